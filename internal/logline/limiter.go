@@ -17,6 +17,11 @@ const (
 
 const timesKey = "times"
 
+type countedKey struct{}
+
+// Counted returns ctx for lines that a Limiter is to pass on: who writes them sees to it himself that they are few.
+func Counted(ctx context.Context) context.Context { return context.WithValue(ctx, countedKey{}, true) }
+
 // Limiter is a slog.Handler that passes on the first lines of each kind. Of the others it passes on the newest one
 // from time to time, with the attribute "times": for how many it stands. Lines are of one kind if level, message and
 // the attribute "status" are the same; messages are constants, so there are few kinds. What stands for several lines
@@ -70,7 +75,7 @@ func (l *Limiter) WithGroup(name string) slog.Handler {
 
 // Handle passes r on, or counts it.
 func (l *Limiter) Handle(ctx context.Context, r slog.Record) error {
-	if !l.next.Enabled(ctx, slog.LevelDebug) && l.counts.add(l.next, r) {
+	if ctx.Value(countedKey{}) == nil && !l.next.Enabled(ctx, slog.LevelDebug) && l.counts.add(l.next, r) {
 		return nil
 	}
 	return l.next.Handle(ctx, r)

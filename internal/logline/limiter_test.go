@@ -135,3 +135,18 @@ func TestLimiterPassesOn(t *testing.T) {
 		t.Errorf("%d lines of 20 at debug level", n)
 	}
 }
+
+// Lines of which their writer sees to it that they are few are passed on, all of them.
+func TestLimiterPassesOnWhatIsCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var out written
+		log, _ := shortLines(&out)
+		for range 2 * writtenAlike {
+			log.InfoContext(Counted(t.Context()), "ended")
+			log.Info("other")
+		}
+		if text := out.take(); strings.Count(text, "ended") != 2*writtenAlike || strings.Count(text, "other") != writtenAlike {
+			t.Errorf("written: %s", text)
+		}
+	})
+}

@@ -31,3 +31,11 @@ func NeedLong(t testing.TB, why string) {
 		t.Skipf("%s: only with LEASEMQ_LONG_TESTS=1", why)
 	}
 }
+
+// NeedTime skips a test that takes many seconds with -short or under the race detector, where others do the same work.
+func NeedTime(t testing.TB) {
+	t.Helper()
+	if Short() {
+		t.Skip("it takes long, and others do the same work")
+	}
+}

@@ -1,0 +1,57 @@
+// Package configfile reads a configuration file in YAML: keys with values, each with its line. It finds all mistakes of
+// a file at once, and knows nothing of what the keys mean.
+package configfile
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"syscall"
+	"unicode/utf8"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+)
+
+// maxBytes is the longest file that is read.
+const maxBytes = 1 << 20
+
+// Read returns the text of the file at path as UTF-8, without a mark at its beginning. An error names the file.
+func Read(path string) ([]byte, error) {
+	text, err := read(path)
+	if err == nil {
+		return text, nil
+	}
+	if errors.Is(err, syscall.EISDIR) {
+		err = errors.New("that is a directory, and a file is needed")
+	}
+	if inner, ok := errors.AsType[*fs.PathError](err); ok {
+		err = inner.Err
+	}
+	return nil, fmt.Errorf("%s: %w", path, err)
+}
+
+func read(path string) ([]byte, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	raw, err := io.ReadAll(io.LimitReader(file, maxBytes+1))
+	if err != nil {
+		return nil, err
+	}
+	if len(raw) > maxBytes {
+		return nil, fmt.Errorf("it is longer than %d bytes: that is no configuration", maxBytes)
+	}
+	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), raw)
+	if err != nil {
+		return nil, err
+	}
+	if !utf8.Valid(text) {
+		return nil, errors.New("it is not in UTF-8: save it as that")
+	}
+	return text, nil
+}

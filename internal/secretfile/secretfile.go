@@ -1,0 +1,51 @@
+// Package secretfile reads passwords from files.
+package secretfile
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"runtime"
+	"strings"
+)
+
+// maxBytes is more than any password has, so that a wrong file is found out.
+const maxBytes = 1 << 10
+
+var errEmpty = errors.New("it is empty")
+
+// Read returns the first line of a file. exposed: others than its owner may read the file, which is what somebody
+// should be told. Errors name the file, and have nothing of what is in it.
+func Read(path string) (secret string, exposed bool, err error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return "", false, err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return "", false, err
+	}
+	if secret, err = FirstLine(f); err != nil {
+		return "", false, fmt.Errorf("%s: %w", path, err)
+	}
+	return secret, info.Mode().IsRegular() && info.Mode().Perm()&0o077 != 0 && runtime.GOOS != "windows", nil
+}
+
+// FirstLine returns the first line of r, without its end.
+func FirstLine(r io.Reader) (string, error) {
+	b, err := io.ReadAll(io.LimitReader(r, maxBytes+1))
+	if err != nil {
+		return "", err
+	}
+	line, _, _ := strings.Cut(string(b), "\n")
+	line = strings.TrimSuffix(line, "\r")
+	switch {
+	case line == "":
+		return "", errEmpty
+	case len(line) > maxBytes:
+		return "", fmt.Errorf("its first line has more than %d bytes, which is no password", maxBytes)
+	}
+	return line, nil
+}

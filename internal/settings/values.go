@@ -1,0 +1,167 @@
+// Package settings gives flags values from a file and from the environment, too, and knows where each comes from. A
+// flag is the setting: its name is the key in the file, and its Set reads what stands there.
+package settings
+
+import (
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/spf13/pflag"
+)
+
+// EnvPrefix begins the variables of the environment: that of log-level is LEASEMQ_LOG_LEVEL.
+const EnvPrefix = "LEASEMQ_"
+
+// EnvOf is the variable of a setting.
+func EnvOf(name string) string {
+	return EnvPrefix + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
+}
+
+// Section is a flag that has several values with names. Set takes NAME=VALUE, also more of them with commas between.
+// In the file it is a section.
+type Section interface {
+	pflag.Value
+	Names() []string
+	// Named is the value of a name, and whether it was set; else it is the default.
+	Named(name string) (value string, set bool)
+}
+
+// Origin is where a value comes from.
+type Origin struct {
+	From string // default, file, environment, or flag
+	At   string // FILE:LINE, the variable, or the flag
+}
+
+const (
+	fromDefault     = "default"
+	fromFile        = "file"
+	fromEnvironment = "environment"
+	fromFlag        = "flag"
+)
+
+// Values are settings in force. What is read later counts more.
+type Values struct {
+	Flags    *pflag.FlagSet // the table of settings, each with its value
+	File     string         // that was read; "": none
+	Mistakes []Mistake
+
+	explain func(*pflag.Flag, error) error
+	origins map[string]Origin // by name, in a section by SECTION.NAME
+}
+
+// New begins with the defaults of flags. explain puts an error of a flag's Set into words.
+func New(flags *pflag.FlagSet, explain func(*pflag.Flag, error) error) *Values {
+	return &Values{Flags: flags, explain: explain, origins: map[string]Origin{}}
+}
+
+// OriginOf tells where the value of a setting comes from. One in a section has the name SECTION.NAME.
+func (v *Values) OriginOf(name string) Origin {
+	if o, ok := v.origins[name]; ok {
+		return o
+	}
+	return Origin{From: fromDefault}
+}
+
+// ReadEnvironment takes the variables of the settings. An empty one counts as none; a list has commas.
+func (v *Values) ReadEnvironment() {
+	v.Flags.VisitAll(func(f *pflag.Flag) {
+		name := EnvOf(f.Name)
+		text := os.Getenv(name)
+		if text == "" {
+			return
+		}
+		values := []string{text}
+		if _, isList := f.Value.(pflag.SliceValue); isList {
+			values = strings.Split(text, ",")
+		}
+		v.set(f, values, Origin{fromEnvironment, name})
+	})
+}
+
+// Override takes the settings that were given in another set of flags: those of the command line.
+func (v *Values) Override(given *pflag.FlagSet) {
+	given.Visit(func(f *pflag.Flag) {
+		if own := v.Flags.Lookup(f.Name); own != nil {
+			v.SetFlag(f.Name, valuesOf(f.Value))
+		}
+	})
+}
+
+// SetFlag gives a setting the values of a flag of the command line.
+func (v *Values) SetFlag(name string, values []string) {
+	v.set(v.Flags.Lookup(name), values, Origin{fromFlag, "--" + name})
+}
+
+func valuesOf(value pflag.Value) []string {
+	if list, ok := value.(pflag.SliceValue); ok {
+		return list.GetSlice()
+	}
+	return []string{value.String()}
+}
+
+// set replaces the value of f; of a section, the values that are named.
+func (v *Values) set(f *pflag.Flag, values []string, from Origin) {
+	if list, ok := f.Value.(pflag.SliceValue); ok {
+		_ = list.Replace(nil) // no value is no wrong one
+	}
+	for _, text := range values {
+		if err := v.setOne(f, text, from); err != nil {
+			v.wrongValue(f, text, err, from)
+		}
+	}
+}
+
+func (v *Values) setOne(f *pflag.Flag, text string, from Origin) error {
+	if from.From != fromFlag {
+		if err := needsUnit(f, text); err != nil {
+			return err
+		}
+		if f.Value.Type() == "bool" {
+			text = boolOf(text)
+		}
+	}
+	set := f.Value.Set
+	if list, ok := f.Value.(pflag.SliceValue); ok {
+		set = list.Append
+	}
+	if err := set(text); err != nil {
+		return v.explain(f, err)
+	}
+	if _, ok := f.Value.(Section); ok {
+		for one := range strings.SplitSeq(text, ",") {
+			name, _, _ := strings.Cut(strings.TrimSpace(one), "=")
+			v.origins[f.Name+"."+name] = from
+		}
+		return nil
+	}
+	v.origins[f.Name] = from
+	return nil
+}
+
+// boolOf takes the words of YAML, too.
+func boolOf(text string) string {
+	switch strings.ToLower(text) {
+	case "yes", "on":
+		return "true"
+	case "no", "off":
+		return "false"
+	}
+	return text
+}
+
+// leastPlainSize is the smallest number that is taken for bytes where a size is needed: a smaller one lacks its unit.
+const leastPlainSize = 64 << 10
+
+// needsUnit refuses 50 as a size, which means 50 gigabytes or megabytes to who writes it. On the command line it has
+// always meant bytes.
+func needsUnit(f *pflag.Flag, text string) error {
+	if f.Value.Type() != "SIZE" || strings.Trim(text, "0123456789 ") != "" || len(text) > len("65535") {
+		return nil
+	}
+	var n int
+	if _, err := fmt.Sscan(text, &n); err != nil || n == 0 || n >= leastPlainSize {
+		return nil
+	}
+	return fmt.Errorf("the unit is missing: write %dGB or %dMB, for example", n, n)
+}
