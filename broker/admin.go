@@ -3,18 +3,23 @@ package broker
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
+	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/heartbeat"
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// createTopic appends and applies the record of a new topic.
-func (e *section) createTopic(name string, queues uint16, uniqueKeyMs uint32) (slot uint32, status protocol.Status, why protocol.ErrorBody) {
+// createTopic appends and applies the record of a new topic, which u makes.
+func (e *section) createTopic(u *access.User, name string, queues uint16, uniqueKeyMs uint32) (slot uint32, status protocol.Status, why protocol.ErrorBody) {
 	if err := protocol.CheckName("topic", name); err != nil {
 		status, why = protocol.Refusal(err)
+		return 0, status, why
+	}
+	if status, why = e.topicsLeft(u); status != protocol.OK {
 		return 0, status, why
 	}
 	return e.makeTopic(name, queues, uniqueKeyMs)
@@ -48,7 +53,7 @@ func (e *section) createTopicCall(o *op, r *protocol.CreateTopicRequest) {
 		o.refuse(protocol.TopicExists, 0, "the topic exists")
 		return
 	}
-	_, o.status, o.why = e.createTopic(r.Name, r.Queues, r.UniqueKeyMs)
+	_, o.status, o.why = e.createTopic(o.user, r.Name, r.Queues, r.UniqueKeyMs)
 }
 
 func (e *section) updateTopic(o *op, r *protocol.UpdateTopicRequest) {
@@ -78,9 +83,15 @@ func (e *section) updateTopic(o *op, r *protocol.UpdateTopicRequest) {
 		o.status, o.why = protocol.StoreFull, e.noSpace("new state", worstSmall, grantReserve)
 		return
 	}
+	if x := t.At(slot); more > 0 && x.KeyQueues == 0 && e.log.Version() >= 5 { // else keys would move, and overtake themselves
+		e.Append(x.RulesRecord(x.Rules, have))
+	}
 	rec := codec.Topic{Op: codec.OpUpdate, ID: t.At(slot).ID, Queues: queues, UniqueKeyMs: uniqueKeyMs, Name: []byte(r.Name)}
 	e.Append(&rec)
 	e.addTopicRun(slot)
+	for _, n := range e.State.Assigned.OfTopic(rec.ID) {
+		e.unevenShare(n)
+	}
 }
 
 func (e *section) deleteTopic(o *op, r *protocol.NameRequest) {
@@ -90,6 +101,7 @@ func (e *section) deleteTopic(o *op, r *protocol.NameRequest) {
 		o.refuse(protocol.TopicNotFound, 0, "no topic "+r.Name)
 		return
 	}
+	e.noteMessagesOf(o, slot)
 	id := t.At(slot).ID
 	subs, queues, groups := e.topicRun[slot].subs, t.QueuesOf(slot), e.groupsOf(id)
 	for _, q := range queues {
@@ -97,7 +109,15 @@ func (e *section) deleteTopic(o *op, r *protocol.NameRequest) {
 	}
 	e.delays.ForgetTopic(e.Tx, id)
 	rec := codec.Topic{Op: codec.OpDelete, ID: id, Name: []byte(r.Name)}
+	members := map[uint32][]uint64{} // by group: all of them, since nothing else tells those without a queue
+	for _, n := range e.State.Assigned.OfTopic(id) {
+		members[n.Group] = slices.Collect(e.State.Assigned.Find(n).Members.All())
+		e.unevenShare(n)
+	}
 	e.Append(&rec)
+	for _, group := range slices.Sorted(maps.Keys(members)) {
+		e.tellChanged(group, r.Name, members[group])
+	}
 	for _, sub := range subs { // their answers depend on the record
 		e.dropSubRun(sub, protocol.TopicNotFound, "the topic was deleted")
 	}
@@ -115,6 +135,7 @@ func (e *section) purgeTopic(o *op, r *protocol.NameRequest) {
 		o.refuse(protocol.TopicNotFound, 0, "no topic "+r.Name)
 		return
 	}
+	e.noteMessagesOf(o, slot)
 	e.delays.ForgetTopic(e.Tx, t.At(slot).ID)
 	subs := e.topicRun[slot].subs
 	rec := codec.Topic{Op: codec.OpPurge, ID: t.At(slot).ID, Queues: t.At(slot).Queues, Name: []byte(r.Name)}
@@ -136,8 +157,11 @@ func (e *section) purgeTopic(o *op, r *protocol.NameRequest) {
 	for _, sub := range e.State.Leases.SubsOf(rec.ID) {
 		e.addSubRun(sub, e.log.Appended())
 	}
-	for _, q := range t.QueuesOf(slot) {
+	for i, q := range t.QueuesOf(slot) {
 		e.removeEntries(q, t.Queue(q).Begin)
+		for _, n := range e.State.Assigned.OfTopic(rec.ID) {
+			e.claimAnew(n, uint16(i))
+		}
 	}
 	e.freedGroups(e.groupsOf(rec.ID))
 	e.retention.Vacate()
@@ -154,6 +178,9 @@ func (e *section) listTopics(o *op) {
 	t := e.State.Topics
 	for _, slot := range t.Sorted() {
 		x := t.At(slot)
+		if !sees(o.user, protocol.NamesOfTopics, t.Name(slot)) {
+			continue
+		}
 		info := protocol.TopicInfo{Name: t.Name(slot), ID: x.ID, Queues: x.Queues, UniqueKeyMs: x.UniqueKeyMs}
 		for _, q := range t.QueuesOf(slot) {
 			info.Messages += t.Queue(q).Next - t.Queue(q).Begin
@@ -182,6 +209,9 @@ func (e *section) createGroup(name string, rules protocol.GroupRules) (protocol.
 		return protocol.StoreFull, e.noSpace("new state", worstSmall, grantReserve)
 	}
 	e.pauseAsked(&rules, rules.PauseMs)
+	if status, why := e.startAsked(&rules, rules.From); status != protocol.OK {
+		return status, why
+	}
 	return e.writeRules(codec.OpCreate, e.State.Sessions.NextGroupID(), name, protocol.GroupRules{}, rules, named)
 }
 
@@ -233,8 +263,15 @@ func (e *section) updateGroup(o *op, r *protocol.GroupRequest) {
 		o.status, o.why = protocol.StoreFull, e.noSpace("new state", worstSmall, grantReserve)
 		return
 	}
+	if rules.Assigned != old.Assigned && !e.mayChangeMode(o, &g, rules.Assigned) {
+		return
+	}
 	e.pauseAsked(&rules, r.Rules.PauseMs)
+	if o.status, o.why = e.startAsked(&rules, r.Rules.From); o.status != protocol.OK {
+		return
+	}
 	o.status, o.why = e.writeRules(codec.OpUpdate, g.ID, r.Name, old, rules, g.Rules.InForce|r.Rules.Names())
+	e.stallRules(g.ID, &old, &rules)
 	for _, slot := range e.State.Leases.SubsOfGroup(g.ID) { // a cap may have been raised
 		for q := range e.State.Leases.Queues(slot) {
 			e.markActive(slot, uint16(q))
@@ -274,6 +311,7 @@ func (e *section) deleteGroup(o *op, r *protocol.NameRequest) {
 	e.writeGroup(g.ID, &codec.Group{Op: codec.OpDelete, ID: g.ID, Name: []byte(r.Name)})
 	delete(e.gates, g.ID)
 	delete(e.paused, g.ID)
+	delete(e.measures.groups, g.ID)
 	for _, slot := range subs {
 		e.dropSubRun(slot, protocol.GroupNotFound, "the group was deleted")
 	}
@@ -293,6 +331,9 @@ func (e *section) listGroups(o *op) {
 	at := map[uint32]int{}
 	for _, id := range e.State.Sessions.Groups() {
 		g, _ := e.State.Sessions.GroupByID(id)
+		if !sees(o.user, protocol.NamesOfGroups, e.State.Sessions.GroupName(id)) {
+			continue
+		}
 		at[id] = len(a.Groups)
 		a.Groups = append(a.Groups, protocol.GroupSummary{Name: e.State.Sessions.GroupName(id), ID: id, Sessions: g.Live})
 	}
@@ -320,6 +361,9 @@ func (e *section) showGroup(o *op, r *protocol.NameRequest) {
 	}
 	rules := g.Rules.GroupRules
 	rules.PauseMs = e.pauseLeft(&rules)
+	if rules.From != 0 {
+		rules.From = uint64(e.delay.ShownMs(int64(rules.From)))
+	}
 	a := protocol.ShowGroupAnswer{Name: r.Name, ID: g.ID, Version: g.Version, Rules: rules.Known(o.conn.features)}
 	if g.Live == 0 {
 		a.IdleMs = uint64(max(e.journal.WallMs(e.clock.Mono())-g.IdleMs, 0))
@@ -350,7 +394,7 @@ func (e *section) showGroup(o *op, r *protocol.NameRequest) {
 			a.Cursors = append(a.Cursors, protocol.CursorInfo{
 				Topic: e.State.Topics.Name(topicSlot), Queue: uint16(q), Next: pos.Next,
 				End: e.State.Topics.Queue(qSlot).Next, Leased: uint64(pos.Leased), Waiting: uint64(pos.Waiting),
-				Settled: pos.Settled, Skipped: pos.Skipped, Dropped: pos.Dropped,
+				Settled: pos.Settled, Skipped: pos.Skipped + pos.Start - pos.Kept, Dropped: pos.Dropped,
 			})
 		}
 	}

@@ -172,7 +172,7 @@ func (l *Loop) answer(o *op) {
 	}
 	c := o.conn
 	if c.closed {
-		l.end(c, &o.call, nil)
+		l.endUnread(c, &o.call, func() []byte { return l.appendAnswer(nil, o) })
 		return
 	}
 	if o.session != 0 {
@@ -181,7 +181,7 @@ func (l *Loop) answer(o *op) {
 	if o.code == protocol.OpRegister && o.status == protocol.OK {
 		l.finishRegister(o)
 	}
-	out := c.peer.Out()
+	out := c.peer.Room(protocol.HeaderBytes + len(o.body))
 	at := len(out)
 	l.deliver(c, l.appendAnswer(out, o), at, parkedAnswer{call: o.call, gate: o.gate})
 }
@@ -197,12 +197,12 @@ func (l *Loop) release() {
 		a := l.parked.pop()
 		if a.conn.closed {
 			if !a.push {
-				l.end(a.conn, &a.call, nil)
+				l.endUnread(a.conn, &a.call, func() []byte { return a.frame })
 			}
 		} else {
 			a.conn.keep(-len(a.frame))
 			l.made += len(a.frame)
-			out := a.conn.peer.Out()
+			out := a.conn.peer.Room(len(a.frame))
 			at := len(out)
 			switch {
 			case !failed:
@@ -326,6 +326,7 @@ func (e *section) settleDown(l *Loop) {
 		e.failWaiters()
 		return
 	}
+	e.balance()
 	more := e.dispatchTo(e.journal.Stable())
 	if len(e.gone) > 0 {
 		e.removeEntriesTo(e.journal.Stable())
@@ -431,10 +432,17 @@ func (e *Engine) onCommit() {
 	}
 }
 
-// onSegment is called by the log when another segment is there, or cannot be had. Senders may fill several before
-// cleaner.go looks at the disk again.
-func (e *Engine) onSegment() {
+// onAllocate is called by the log when another segment has taken its space, before it is used: senders may fill several
+// before cleaner.go looks at the disk again.
+func (e *Engine) onAllocate() {
 	_ = e.disk.look(e.log) // the next pass of cleaner.go logs an error
+}
+
+// onSegment is called by the log when another segment is there, or cannot be had.
+func (e *Engine) onSegment() {
+	if e.log.DiskFull() {
+		_ = e.disk.look(e.log)
+	}
 	e.onRoom()
 	e.cleaner.Kick() // the state has grown, and what is held for it may have to
 }

@@ -30,13 +30,25 @@ func (e *section) mayDie() bool {
 	return e.keepsAttempts() && e.State.Leases.Dead()+len(e.ended) < e.limits.DeadLetters
 }
 
-// tooOften tells whether a message becomes a dead letter after so many ends of one kind. 0: there is no limit.
-func (e *section) tooOften(ends int, limit uint8) bool {
-	if limit == 0 || ends < int(limit) || !e.mayDie() {
+// tooOften tells whether a leased message of a group becomes a dead letter after so many ends of one kind. 0: there is
+// no limit.
+func (e *section) tooOften(group uint32, m *codec.Attempted, ends int, limit uint8) bool {
+	if limit == 0 || ends < int(limit) || e.isCancelled(m) || !e.mayDie() {
 		return false
 	}
-	e.stats.died.Add(1)
+	e.countDead(group)
 	return true
+}
+
+// isCancelled tells whether a message was cancelled while it ran: it ends with its lease.
+func (e *section) isCancelled(m *codec.Attempted) bool {
+	slot, ok := e.State.Leases.SlotOf(m.Sub)
+	return ok && e.State.Leases.Look(slot, m.Queue, m.Offset).Progress == lease.Passed
+}
+
+func (e *section) countDead(group uint32) {
+	e.stats.died.Add(1)
+	e.measures.of(group).died++
 }
 
 // attemptEnds notes that an attempt ends by the record that is appended next. Then writeAttempts is called.
@@ -45,7 +57,10 @@ func (e *section) attemptEnds(x endedAttempt) {
 		return
 	}
 	if slot, ok := e.State.Leases.SlotOf(x.message.Sub); ok {
-		if got := e.State.Leases.Look(slot, x.message.Queue, x.message.Offset); got.Progress == lease.Leased && got.Token == x.message.Token {
+		switch got := e.State.Leases.Look(slot, x.message.Queue, x.message.Offset); {
+		case got.Progress == lease.Passed: // cancelled while it ran: nobody tries it again
+			return
+		case got.Progress == lease.Leased && got.Token == x.message.Token:
 			x.message.RanMs = uint32(min(max(e.lease.Now()-got.SinceMs, 0), 1<<32-1))
 		}
 	}

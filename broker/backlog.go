@@ -3,6 +3,7 @@ package broker
 import (
 	"sort"
 
+	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
@@ -35,7 +36,7 @@ func (e *section) listBacklog(o *op, r *protocol.ListBacklogRequest) {
 		}
 		group = g.ID
 	}
-	page := backlogPage{e: e, left: backlogSlice}
+	page := backlogPage{e: e, user: o.user, left: backlogSlice}
 	for ; slot < end; slot, sub = slot+1, 0 {
 		if page.left <= 0 {
 			page.answer.Next = uint64(slot) << 32
@@ -78,6 +79,11 @@ func (e *section) firstWaiting(sub lease.Sub, q uint16, pos *lease.Position, end
 	}
 	leases.EachReady(sub.Slot, q, func(offset uint64) bool { add(offset); return false })
 	leases.EachUnseen(sub.Slot, q, func(offset uint64, _ bool) bool { add(offset); return false })
+	if pos.OpenKeys > 0 {
+		if offset, ok := leases.FirstOfOpen(sub.Slot, q); ok {
+			add(offset)
+		}
+	}
 	for offset := pos.Next; offset < min(end, pos.Next+backlogAhead); offset++ {
 		if pos.Ahead == 0 || !leases.Known(sub.Slot, q, offset) {
 			add(offset)
@@ -105,7 +111,8 @@ func (e *Engine) findOldest(page *backlogPage) {
 // backlogPage is an answer that is being made.
 type backlogPage struct {
 	e      *section
-	left   int // cursors that may still be looked at; a topic counts as one
+	user   *access.User // who asks
+	left   int          // cursors that may still be looked at; a topic counts as one
 	answer protocol.ListBacklogAnswer
 	first  []waitingMessage
 }
@@ -122,8 +129,12 @@ func (p *backlogPage) addTopic(slot, from, group uint32) (next uint32) {
 		return 0
 	}
 	subs := leases.SubsOf(id) // by id
-	if len(subs) == 0 {
-		p.answer.Rows = append(p.answer.Rows, protocol.Backlog{Topic: p.e.State.Topics.Name(slot), Delayed: p.e.State.Delayed.OfTopic(id)})
+	if len(subs) == 0 && sees(p.user, protocol.NamesOfTopics, p.e.State.Topics.Name(slot)) {
+		row := protocol.Backlog{Topic: p.e.State.Topics.Name(slot), Delayed: p.e.State.Delayed.OfTopic(id)}
+		for _, q := range p.e.State.Topics.QueuesOf(slot) {
+			row.Sent += p.e.State.Topics.Queue(q).Next
+		}
+		p.answer.Rows = append(p.answer.Rows, row)
 	}
 	for _, sub := range subs[sort.Search(len(subs), func(i int) bool { return leases.At(subs[i]).ID >= from }):] {
 		if p.left <= 0 {
@@ -138,25 +149,33 @@ func (p *backlogPage) addTopic(slot, from, group uint32) (next uint32) {
 func (p *backlogPage) addSub(topicSlot, subSlot uint32) {
 	e := p.e
 	t, sub := e.State.Topics, e.State.Leases.At(subSlot)
+	if !sees(p.user, protocol.NamesOfGroups, e.State.Sessions.GroupName(sub.Group)) {
+		return
+	}
 	row := protocol.Backlog{
 		Topic: t.Name(topicSlot), Group: e.State.Sessions.GroupName(sub.Group), Leased: sub.Leased, Waiting: sub.Waiting,
 		Delayed: e.State.Delayed.OfTopic(sub.Topic), Filtered: len(e.State.Leases.Filter(subSlot)) > 0,
 	}
-	var fresh, again uint64 // never granted, and ready to be granted again
+	var fresh, again, parked uint64 // never granted, ready to be granted again, and waiting for their key
 	for q, queueSlot := range t.QueuesOf(topicSlot) {
 		pos := e.State.Leases.Position(subSlot, uint16(q))
 		// The answer leaves when the log has committed everything up to here, and all of it is visible then.
 		fresh += t.Queue(queueSlot).Next - pos.Next - uint64(pos.Ahead)
-		again += uint64(pos.Ready)
+		again += uint64(pos.Ready + pos.OpenKeys)
+		row.Settled += pos.Settled
+		parked += uint64(pos.Parked)
+		row.ForKeys += uint64(pos.Parked + pos.Returned - pos.OpenKeys)
+		row.HeldKeys += uint64(pos.HeldKeys)
+		row.Sent += t.Queue(queueSlot).Next
 		e.firstWaiting(sub, uint16(q), &pos, t.Queue(queueSlot).Next, func(m *waitingMessage, _ bool) {
 			m.row = len(p.answer.Rows)
 			p.first = append(p.first, *m)
 		})
 	}
 	row.Dead = uint64(e.State.Leases.DeadOf(subSlot))
-	row.Ready, row.Open = fresh+again, fresh+sub.Leased+sub.Waiting
+	row.Ready, row.Open = fresh+again, fresh+parked+sub.Leased+sub.Waiting
 	if g, ok := e.State.Sessions.GroupByID(sub.Group); ok {
-		row.PausedMs = e.pauseLeft(&g.Rules.GroupRules)
+		row.PausedMs, row.Assigned = e.pauseLeft(&g.Rules.GroupRules), g.Rules.Assigned
 	}
 	if k := e.retention.Kept(); k != nil && k.For(sub) {
 		row.KeptLog, row.KeptWhy = e.log.Appended()-k.From, k.Why

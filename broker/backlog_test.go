@@ -3,6 +3,7 @@ package broker
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -40,7 +41,8 @@ func (c *conn) wantBacklog(when string, want protocol.Backlog) {
 	if got.Ready > 0 != (got.OldestMs > 0) {
 		c.r.t.Errorf("%s: %d are ready, the oldest for %d ms", when, got.Ready, got.OldestMs)
 	}
-	got.OldestMs = 0 // TestOldestWaiting
+	got.OldestMs = 0             // TestOldestWaiting
+	got.Settled, got.Sent = 0, 0 // TestBacklogIsWhatIsDelivered
 	if len(rows) != 1 || got != want {
 		c.r.t.Errorf("%s:\n%+v\nwant %+v", when, got, want)
 	}
@@ -55,7 +57,7 @@ func TestBacklog(t *testing.T) {
 	}
 	c.send("jobs", after(time.Minute, "later"), after(time.Hour, "much later"))
 	rows, _ := c.listBacklog("", "")
-	if got := rows[[2]string{"jobs", ""}]; len(rows) != 1 || got != (protocol.Backlog{Topic: "jobs", Delayed: 2}) {
+	if got := rows[[2]string{"jobs", ""}]; len(rows) != 1 || got != (protocol.Backlog{Topic: "jobs", Delayed: 2, Sent: 10}) {
 		t.Errorf("nobody reads it: %+v", rows)
 	}
 	s := c.register("g", "a").Session
@@ -128,7 +130,29 @@ func deliverBacklog(t *testing.T, seed uint64) {
 	groups := []string{"all", "red"}
 	filter := map[string][]string{"red": {"red"}}
 	topics := []string{"a", "b"}
+	type key = [2]string // topic, group
+	settled, sent := map[key]uint64{}, map[string]uint64{}
+	last := map[key]protocol.Backlog{}
+	count := func() {
+		t.Helper()
+		var list protocol.ListTopicsAnswer
+		c.ok(protocol.OpListTopics, 0, nil, &list)
+		for _, x := range list.Topics {
+			if x.Sent < sent[x.Name] {
+				t.Errorf("seed %d: %d were sent to %s, and %d before", seed, x.Sent, x.Name, sent[x.Name])
+			}
+			sent[x.Name] = x.Sent
+		}
+		rows, _ := c.listBacklog("", "")
+		for k, x := range rows {
+			if x.Settled != settled[k] || x.Sent != sent[x.Topic] || x.Settled < last[k].Settled {
+				t.Errorf("seed %d: %d messages were settled, %d sent: %+v", seed, settled[k], sent[x.Topic], x)
+			}
+		}
+		last = rows
+	}
 	type holding struct {
+		key     key
 		session uint64
 		receipt []byte
 	}
@@ -156,12 +180,18 @@ func deliverBacklog(t *testing.T, seed uint64) {
 			}
 			p := c.popped(a)
 			for _, receipt := range receipts(&p) {
-				held = append(held, holding{sessions[g], append([]byte(nil), receipt...)})
+				held = append(held, holding{key{topic, groups[g]}, sessions[g], append([]byte(nil), receipt...)})
 			}
 		case 6:
 			if len(held) > 0 {
-				x := held[rnd.IntN(len(held))]
-				c.call(protocol.OpAck, 0, &protocol.AckRequest{Session: x.session, Entries: []protocol.AckEntry{{Receipt: x.receipt}}})
+				i := rnd.IntN(len(held))
+				x := held[i]
+				a := c.call(protocol.OpAck, 0, &protocol.AckRequest{Session: x.session, Entries: []protocol.AckEntry{{Receipt: x.receipt}}})
+				var results protocol.AckAnswer
+				if a.Status == protocol.OK && results.Decode(a.body) == nil && results.Results[0].Status == protocol.OK {
+					settled[x.key]++
+					held = slices.Delete(held, i, i+1) // another ack of it is answered OK, too
+				}
 			}
 		case 7:
 			if len(held) > 0 {
@@ -174,8 +204,13 @@ func deliverBacklog(t *testing.T, seed uint64) {
 			r.advance(time.Duration(rnd.IntN(4000)) * time.Millisecond)
 			if rnd.IntN(10) == 0 {
 				c.call(protocol.OpPurgeTopic, 0, &protocol.NameRequest{Name: topic})
+				for _, group := range groups {
+					delete(settled, key{topic, group})
+					delete(last, key{topic, group})
+				}
 			}
 		}
+		count()
 	}
 	if rnd.IntN(2) == 0 {
 		r.restart()
@@ -198,6 +233,7 @@ func deliverBacklog(t *testing.T, seed uint64) {
 				}
 			}
 			n += uint64(len(p.Rows))
+			settled[key{topic, group}] += uint64(len(p.Rows))
 		}
 	}
 	check := func(what string, x protocol.Backlog, n, want uint64) {
@@ -222,6 +258,7 @@ func deliverBacklog(t *testing.T, seed uint64) {
 			c.wantBacklog("done", protocol.Backlog{Topic: x.Topic, Group: x.Group, Filtered: x.Filtered})
 		}
 	}
+	count()
 }
 
 // TestBacklogOverRetention: a queue has lost a message from its middle. It counts until a pop passes it.

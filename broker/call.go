@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/actionlog"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -13,9 +14,12 @@ import (
 // whatever its type and wherever its answer is made. What is counted, limited or allowed by type belongs there.
 type call struct {
 	code    protocol.Opcode
-	request uint64        // its id on the connection
-	size    int           // bytes of its frame
-	began   time.Duration // on the monotonic clock, when its network read was taken up
+	request uint64           // its id on the connection
+	size    int              // bytes of its frame
+	began   time.Duration    // on the monotonic clock, when its network read was taken up
+	action  *actionlog.Entry // for the log of actions; nil: it is none, or is noted
+	// underWay counts it, for a limit of its user; nil: none does.
+	underWay *usage
 }
 
 // begin takes up a request, unless its client has more of them open than it was granted.
@@ -38,12 +42,15 @@ func (l *Loop) begin(c *connState, h protocol.Header, body []byte) (call, bool) 
 // undo is for a request that there is no room for. It begins again later.
 func (l *Loop) undo(c *connState, r *call) {
 	*c.used(r.code) -= r.size
-	c.refusedAt = r.began
+	c.refusedAt, c.paid = r.began, true
+	r.notUnderWay()
 }
 
 // end notes the answer of a request, which the connection's output has; no frame: there was nobody to answer.
 func (l *Loop) end(c *connState, r *call, frame []byte) {
+	l.e.noteAction(r, frame)
 	*c.used(r.code) -= r.size
+	r.notUnderWay()
 	if l.answerAt == 0 {
 		l.answerAt = l.e.clock.Mono()
 	}
@@ -60,6 +67,14 @@ func (l *Loop) end(c *connState, r *call, frame []byte) {
 		s.refused.Add(1)
 		l.refusals[status].Add(1)
 	}
+}
+
+// endUnread is end for a request whose connection is closed. answer makes the frame that nobody gets.
+func (l *Loop) endUnread(c *connState, r *call, answer func() []byte) {
+	if r.action != nil {
+		l.e.noteAction(r, answer())
+	}
+	l.end(c, r, nil)
 }
 
 // callCounts counts the requests of one type that have ended in one event loop, which alone writes it.

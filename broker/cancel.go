@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"github.com/leasemq/leasemq/assign"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
@@ -79,6 +80,8 @@ func (e *section) cancelIn(slot uint32, found *foundMessage, topic string) bool 
 	if l.Progress == lease.Leased {
 		session = e.State.Sessions.SessionAt(l.Holder).ID
 	}
+	n := assign.Name{Group: sub.Group, Topic: sub.Topic}
+	atHead := e.State.Assigned.Find(n) != nil && found.Offset == e.firstOpen(slot, found.Queue)
 	e.Append(&codec.Discard{Sub: sub.ID, Cause: codec.DiscardCancelled, Messages: []codec.HeldMessage{{Queue: found.Queue, Offset: found.Offset, Token: l.Token}}})
 	e.stats.cancelled.Add(1)
 	if session != 0 {
@@ -87,7 +90,24 @@ func (e *section) cancelIn(slot uint32, found *foundMessage, topic string) bool 
 			Session: session, Token: l.Token, Queue: found.Queue, Offset: found.Offset, Topic: topic,
 		})
 	}
+	if atHead { // the owner of an assigned queue may fail at it again and again: it begins anew, behind it
+		e.claimAnew(n, found.Queue)
+	}
 	return true
+}
+
+// firstOpen is the offset of the first message of a queue that a group has not come to, but for those that were
+// cancelled. It passes skipSlice of those at most.
+func (e *section) firstOpen(slot uint32, queue uint16) uint64 {
+	pos := e.State.Leases.Position(slot, queue)
+	offset := pos.Next
+	for range min(int(pos.Ahead), skipSlice) {
+		if !e.State.Leases.Known(slot, queue, offset) {
+			break
+		}
+		offset++
+	}
+	return offset
 }
 
 // tellHolder tells the connections that speak for a session, and have a feature, what somebody did with a lease of it.

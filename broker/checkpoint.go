@@ -29,6 +29,7 @@ func (e *section) checkpoint(o *op, r *protocol.CheckpointRequest) {
 		o.status, o.why = status, why
 		return
 	}
+	e.getsOn(s.Slot, e.lease.Fine(e.clock.Mono()))
 	t := &o.tickets[0]
 	res, done := e.checkTicket(t, &s)
 	if !done {

@@ -67,7 +67,7 @@ func (e *Engine) snapshotDue() bool { return e.log.Appended() >= e.nextSnapshot(
 // nextSnapshot is the position at which the log must have arrived for another snapshot.
 func (e *Engine) nextSnapshot() uint64 {
 	position, bytes := e.journal.Newest()
-	return position + uint64(snapshotWait(e.o.SnapshotBytes, bytes))
+	return position + uint64(snapshotWait(e.snapshotBytes.Load(), bytes))
 }
 
 // snapshotWait is how much log lies between a snapshot of that many bytes and the next one.
@@ -86,6 +86,7 @@ func (e *Engine) cleanPass(run background.Run) {
 	s := &e.cleaner
 	s.pass.Lock()
 	defer s.pass.Unlock()
+	e.endIdleBackups()
 	if healed := e.lookAtDisk(); healed {
 		s.retryMs.Store(0)
 	}

@@ -257,7 +257,14 @@ func (t *trial) stepCheckpoint() {
 	if s == nil || len(t.held) == 0 {
 		return
 	}
-	x := t.held[len(t.held)-1-t.rnd.IntN(min(len(t.held), 100))]
+	pick := func() *heldLease { return t.held[len(t.held)-1-t.rnd.IntN(min(len(t.held), 100))] }
+	x := pick()
+	for range 30 { // most are of others
+		if x.session == s && !x.over {
+			break
+		}
+		x = pick()
+	}
 	if x.session != s {
 		return
 	}

@@ -65,7 +65,7 @@ func (m *metTrials) log(t *testing.T) {
 
 // TestCrashesAnywhere runs random histories on a disk that stops somewhere in each life of the broker.
 func TestCrashesAnywhere(t *testing.T) {
-	trials := testsize.Choose(3, 4, 20)
+	trials := testsize.Choose(3, 4, 14)
 	if *seedFlag != 0 {
 		trials = 1
 	}

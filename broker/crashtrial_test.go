@@ -207,10 +207,13 @@ func (t *trial) topic(most int) string {
 // step does something of what clients, and time, do.
 func (t *trial) step() {
 	t.t.Helper()
+	if !t.faulty && !t.drops && t.rnd.IntN(8) == 0 { // only these trials can check what becomes of it
+		t.stepCheckpoint()
+	}
 	switch p := t.rnd.IntN(100); {
 	case p < 24:
 		t.send(t.topic(4), 1+t.rnd.IntN(8))
-	case p < 28:
+	case p < 27:
 		t.stepDead()
 	case p < 30:
 		t.stepCheckpoint()

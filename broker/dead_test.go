@@ -9,6 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/background"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/errorprint"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -78,7 +79,7 @@ func TestDeadLetters(t *testing.T) {
 	d := &list[0]
 	if d.Topic != "jobs" || d.Queue != sent.Queue || d.Offset != sent.Offset || d.MessageID != sent.MessageID || d.Key != "order-1" ||
 		d.Failures != 3 || d.Attempts != 3 || d.End != protocol.AttemptFailed || d.Error != "card 2 declined" || d.ConsumerID != "host-billing" ||
-		int64(d.DiedMs) != r.clock.wall.UnixMilli() || d.Print != printOf("card 7 declined") || !bytes.Contains(d.Record, []byte("charge")) {
+		int64(d.DiedMs) != r.clock.wall.UnixMilli() || d.Print != errorprint.Of("card 7 declined") || !bytes.Contains(d.Record, []byte("charge")) {
 		t.Errorf("%+v", d)
 	}
 	if list := c.dead(protocol.ListDeadRequest{Group: "shipping"}); len(list) != 0 {
@@ -201,7 +202,7 @@ func TestDeadLettersArePagedAndDropped(t *testing.T) {
 	if n := len(c.dead(protocol.ListDeadRequest{Group: "g"})); n != 10 {
 		t.Errorf("%d dead letters", n)
 	}
-	list := c.dead(protocol.ListDeadRequest{Group: "g", Topic: "b", Print: printOf("line 0 failed")})
+	list := c.dead(protocol.ListDeadRequest{Group: "g", Topic: "b", Print: errorprint.Of("line 0 failed")})
 	if len(list) != 2 || list[0].Topic != "b" || list[0].Error != "line 1 failed" {
 		t.Errorf("%+v", list)
 	}

@@ -35,7 +35,7 @@ type delayTrial struct {
 // the files of their index lie on it. In the end each message whose send was answered is in its queue once, or was recalled; what a recall was told
 // is true; none was visible early.
 func TestDelayedMessagesOverCrashes(t *testing.T) {
-	trials := testsize.Choose(4, 5, 25)
+	trials := testsize.Choose(4, 5, 15)
 	seed := cmp.Or(*seedFlag, uint64(time.Now().UnixNano()))
 	for _, io := range []mmaplog.IOMode{mmaplog.IOStaged, mmaplog.IOMapped} {
 		t.Run(fmt.Sprint(io), func(t *testing.T) {

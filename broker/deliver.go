@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
@@ -47,10 +48,15 @@ func (l *Loop) finishPop(w *waiter) {
 	var bad []popRow
 	err := errCold
 	if !w.result.noted {
-		out, bad, err = l.e.appendPop(out, w, l.e.log.TryRead)
+		if w.pull.on {
+			out, bad, err = l.e.appendPull(out, w, l.e.log.TryRead)
+		} else {
+			out, bad, err = l.e.appendPop(out, w, l.e.log.TryRead)
+		}
 	}
 	switch {
-	case err == nil && len(bad) == 0:
+	case err == nil && len(bad) == 0 && l.e.fitLeases(w, out[at:]):
+		a.gate = w.gate
 		l.deliver(c, out, at, a)
 		l.recycle(w)
 	default:
@@ -63,6 +69,10 @@ func (l *Loop) finishPop(w *waiter) {
 // finishSlowly answers a pop from a worker: it may wait for the disk. What cannot be read, or is damaged, is
 // told apart record by record before anything is passed.
 func (e *Engine) finishSlowly(w *waiter) {
+	if w.pull.on {
+		e.finishPullSlowly(w)
+		return
+	}
 	stopped := false
 	read := func(dst []byte, position uint64) (bool, error) {
 		err := e.log.ReadAt(dst, position)
@@ -72,6 +82,7 @@ func (e *Engine) finishSlowly(w *waiter) {
 	e.readCheckpoints(w)
 	frame, bad, err := e.appendPop(make([]byte, 0, e.popBytes(w)), w, read)
 	for err != nil || len(bad) > 0 {
+		w.singly = w.singly || err != nil // what cannot be read may lie between its messages
 		rows := e.findBad(w, read)
 		if stopped {
 			return // that says nothing about the messages, and nobody hears an answer
@@ -81,6 +92,12 @@ func (e *Engine) finishSlowly(w *waiter) {
 		}
 		e.readCheckpoints(w)
 		frame, bad, err = e.appendPop(nil, w, read)
+	}
+	for range ringPauses {
+		if e.fitLeases(w, frame) {
+			break
+		}
+		time.Sleep(ringPause)
 	}
 	l := w.conn.loop
 	l.put(inboxItem{call: func() { l.sendFrame(w, frame) }})
@@ -141,7 +158,7 @@ func (l *Loop) sendFrame(w *waiter, frame []byte) {
 		l.end(w.conn, &w.call, nil)
 		return
 	}
-	out := w.conn.peer.Out()
+	out := w.conn.peer.Room(len(frame))
 	at := len(out)
 	l.deliver(w.conn, append(out, frame...), at, parkedAnswer{call: w.call, gate: w.gate, output: w.output})
 }
@@ -294,6 +311,9 @@ func (e *section) passRow(w *waiter, row *badRow) {
 
 // takeBack gives back unseen what was granted to a pop whose connection is gone: nobody knows of it.
 func (e *Engine) takeBack(w *waiter) {
+	if w.pull.on {
+		return // nothing was given out
+	}
 	sec := e.enter()
 	defer sec.leave()
 	if e.failed.Load() || sec.subRun[w.sub].id != w.subID || w.sequence != 0 {
@@ -325,7 +345,7 @@ func (e *Engine) popBytes(w *waiter) int {
 	n := protocol.HeaderBytes + protocol.PopAnswerHeadBytes(len(rows), w.result.checkpointBytes())
 	most := n
 	for first := 0; first < len(rows); {
-		k, span, useful := e.span(rows[first:])
+		k, span, useful := e.span(w, rows[first:])
 		most = max(most, n+span)
 		n += useful
 		first += k
@@ -344,6 +364,7 @@ func (e *Engine) appendPop(dst []byte, w *waiter, read reader) (_ []byte, bad []
 	nowMs := e.lease.Fine(e.clock.Mono())
 	remainingMs := uint32(max(w.result.leaseMs-max(nowMs-w.result.startMs, 0), 0))
 	at := len(dst)
+	w.result.lengths = w.result.lengths[:0]
 	checkpoints := 0
 	if len(rows) > 0 {
 		checkpoints = w.result.checkpointBytes()
@@ -357,7 +378,7 @@ func (e *Engine) appendPop(dst []byte, w *waiter, read reader) (_ []byte, bad []
 	dst = dst[:bodyAt+head]
 	recordsAt := len(dst)
 	for first := 0; first < len(rows); {
-		n, span, useful := e.span(rows[first:])
+		n, span, useful := e.span(w, rows[first:])
 		start := rows[first].position
 		from := len(dst)
 		dst = slices.Grow(dst, span)[:from+span]
@@ -399,11 +420,11 @@ func (e *Engine) appendPop(dst []byte, w *waiter, read reader) (_ []byte, bad []
 
 // span is how many rows one read takes, its bytes, and how many of them are asked for: a run of records,
 // or one that others lie between, if they are not too many. Reads stay inside a segment.
-func (e *Engine) span(rows []popRow) (n, bytes, useful int) {
+func (e *Engine) span(w *waiter, rows []popRow) (n, bytes, useful int) {
 	start := rows[0].position
 	end := start + uint64(codec.Padded(int(rows[0].size)))
 	useful = int(end - start)
-	for n = 1; n < len(rows); n++ {
+	for n = 1; n < len(rows) && !w.singly; n++ {
 		row := &rows[n]
 		size := codec.Padded(int(row.size))
 		if row.position < end || !e.log.SameSegment(start, row.position) {
@@ -438,6 +459,7 @@ func (e *Engine) putRow(body []byte, i int, w *waiter, row *popRow, record []byt
 	if e.isLate(row, record) {
 		return false
 	}
+	w.noteLength(i, payloadOf(row.flags, record))
 	length := row.size
 	if row.flags&delay.QueueEntryFlag != 0 {
 		skip := uint32(codec.Delivered(record, row.offset))

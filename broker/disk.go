@@ -2,6 +2,7 @@ package broker
 
 import (
 	"fmt"
+	"sync"
 	"sync/atomic"
 
 	"github.com/leasemq/leasemq/codec"
@@ -28,9 +29,12 @@ import (
 // diskSpace is what the file system of the data directory had free when it was looked at last.
 type diskSpace struct {
 	free, total atomic.Int64 // total 0: not known
+	looking     sync.Mutex   // so that what is seen last stays
 }
 
 func (d *diskSpace) look(l *mmaplog.Log) error {
+	d.looking.Lock()
+	defer d.looking.Unlock()
 	free, total, err := l.Space()
 	if err != nil {
 		return err
@@ -101,7 +105,7 @@ func (e *section) reserveHold() int64 {
 // from there: see mmaplog.Log.Reserve, and snapshotWithin.
 func (e *Engine) keepReserve() {
 	total, free, held := e.disk.total.Load(), e.disk.free.Load(), e.log.Reserved()
-	if total == 0 || e.o.Watermark <= 0 {
+	if total == 0 || e.watermark.Load() <= 0 {
 		return
 	}
 	hold := func() int64 {
@@ -131,7 +135,7 @@ func (e *section) reserveLack(share int64) int64 { return max(-e.reserveLeft(sha
 // reserveLeft is how many bytes of the file system can still be used up before there is a lack; 0: that is not known.
 func (e *section) reserveLeft(share int64) int64 {
 	total, free := e.disk.total.Load(), e.disk.free.Load()
-	if total == 0 || e.o.Watermark <= 0 {
+	if total == 0 || e.watermark.Load() <= 0 {
 		return 0
 	}
 	room := free + e.log.Reserved()
@@ -139,7 +143,7 @@ func (e *section) reserveLeft(share int64) int64 {
 		return room - e.reserveNeed()
 	}
 	more := e.log.Recovery().SegmentBytes + int64(e.State.Delayed.Len())*perFire
-	return min(room-e.reserveHold()-more, free-total/100*int64(100-e.o.Watermark))
+	return min(room-e.reserveHold()-more, free-total/100*(100-e.watermark.Load()))
 }
 
 // segmentAdvice says what helps where the disk is too small for the segments of the log, however empty it is: it has to

@@ -16,17 +16,22 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"math/rand/v2"
+	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/access"
+	"github.com/leasemq/leasemq/assign"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/internal/actionlog"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -37,6 +42,7 @@ import (
 	"github.com/leasemq/leasemq/scheduler"
 	"github.com/leasemq/leasemq/state"
 	"github.com/leasemq/leasemq/timingwheel"
+	"github.com/xdg-go/scram"
 )
 
 // Options configure an engine. Only Dir must be set.
@@ -58,6 +64,8 @@ type Options struct {
 	// LockWait is how long Open waits for a broker that has the directory: one that was killed keeps it until
 	// the system has taken its memory apart.
 	LockWait time.Duration
+	// LocalWithoutUsers: while there are no users, connections from other machines are refused (LOGIN_REQUIRED).
+	LocalWithoutUsers bool
 	// FrontStats are figures of the network, which STATS tells beside the engine's. Event loops call it. nil: there
 	// are none.
 	FrontStats func() []protocol.Stat
@@ -95,7 +103,7 @@ var ErrStoreFailed = errors.New("broker: store failed")
 // belong to their event loops.
 type Engine struct {
 	o      Options
-	limits Limits
+	limits Limits // what Adjust changes is guarded by the journal's lock
 	logger *slog.Logger
 	// requests is the table of request types. (As a global variable it would refer to itself.)
 	requests *[256]requestType
@@ -122,16 +130,25 @@ type Engine struct {
 	deadTopics   deadTopics
 	evicting     evictor
 	retention    *retention.Retention
-	mender       *reindex.Mender
+	policy       atomic.Pointer[Retention] // of retention, from its next pass on
+	// watermark and snapshotBytes are those of Options, or of Adjust.
+	watermark, snapshotBytes atomic.Int64
+	mender                   *reindex.Mender
 
 	locked section // guarded by the journal's lock: only enter gives it out
 	// sessions are those of the state, for what needs no lock: heartbeats.
 	sessions *heartbeat.Registry
+	// users are those of the state, for requests that have not entered the section.
+	users         *access.Table
+	usages        usages
+	scram         *scram.Server
+	mostStrangers int
 
 	waiting     atomic.Int64  // parked pops
 	opened      atomic.Uint64 // connections since the start
 	dispatched  atomic.Uint64 // up to where visible ends have been moved
 	draining    atomic.Bool
+	withheldTo  atomic.Int64  // lease clock until which no messages are given out; 0: they are. Written in the section
 	todo        atomic.Bool   // the section has work left: look at it at the next wake-up
 	markerRound atomic.Uint64 // see watchSessions
 	failed      atomic.Bool
@@ -147,22 +164,25 @@ type Engine struct {
 	peeks   workers
 	recalls workers
 	finds   workers
+	backups backups
 	ticking ticker
 	stats   counters
 	flushes flushMeasures
 	waited  knownWaiting
+	actions *actionlog.Log
 
 	reindexed bool // the start has built the index anew
 }
 
 // scratch are values that the section reuses.
 type scratch struct {
-	grant   codec.Grant
-	settle  codec.Settle
-	change  codec.Change
-	expire  codec.Expire
-	end     codec.SessionEnd
-	holders []uint64
+	grant      codec.Grant
+	grantByKey codec.GrantByKey
+	settle     codec.Settle
+	change     codec.Change
+	expire     codec.Expire
+	end        codec.SessionEnd
+	holders    []uint64
 
 	attempts codec.Attempts
 }
@@ -182,27 +202,28 @@ func Open(o Options) (*Engine, error) {
 		o.FS = mmaplog.OS
 	}
 	o.FS = mmaplog.Tolerant(o.FS, o.Logger)
-	if o.SnapshotBytes <= 0 {
-		o.SnapshotBytes = defaultSnapshotBytes
-	}
 	e := &Engine{
 		o: o, limits: o.Limits.withDefaults(), logger: o.Logger, clock: o.Clock,
-		failedCh: make(chan struct{}), requests: newRequests(), flushes: newFlushMeasures(),
+		failedCh: make(chan struct{}), requests: newRequests(), mostStrangers: mostStrangers(), flushes: newFlushMeasures(),
 	}
 	e.locked = section{
-		Engine: e, measures: newLeaseMeasures(), rnd: rand.New(rand.NewPCG(o.Seed, 1)), gates: map[uint32]uint64{}, paused: map[uint32]bool{}, pauseEnds: protocol.PauseForever, toldFull: map[string]int64{},
+		Engine: e, measures: newLeaseMeasures(o.Clock.Mono()), progress: newProgressNotes(), rnd: rand.New(rand.NewPCG(o.Seed, 1)), gates: map[uint32]uint64{}, paused: map[uint32]bool{}, pauseEnds: protocol.PauseForever, toldFull: map[string]int64{},
+		shares: map[assign.Name]*shareRun{},
 	}
-	e.locked.waiters.wheel = timingwheel.New(0)
+	e.keep(Adjustable{o.Limits, o.Retention, o.Watermark, o.SnapshotBytes})
+	e.locked.waiters.wheel, e.locked.stalls.wheel = timingwheel.New(0), timingwheel.New(0)
 	e.ctx, e.cancel = context.WithCancel(context.Background())
 	e.loopList.Store(&[]*Loop{})
 	if err := e.locked.recover(); err != nil {
 		e.abort()
 		return nil, err
 	}
+	e.openActions()
 	e.work.start(2, e.workerPanic)
 	e.peeks.start(1, e.workerPanic)
 	e.recalls.start(1, e.workerPanic)
 	e.finds.start(1, e.workerPanic)
+	e.backups.work.start(1, e.workerPanic)
 	if !o.Manual {
 		if chaos != nil {
 			e.disturbed = chaos(e)
@@ -218,6 +239,10 @@ func Open(o Options) (*Engine, error) {
 
 // recover opens the log, replays it, and begins the new epoch.
 func (e *section) recover() (err error) {
+	_, err = os.Stat(e.indexDir())
+	shorter := errors.Is(err, fs.ErrNotExist) // a backup was restored, which has no index; or there is no log
+	_, err = os.Stat(journal.CutFile(e.o.Dir))
+	cut := err == nil
 	if err = e.openIndex(); err != nil {
 		return err
 	}
@@ -225,7 +250,7 @@ func (e *section) recover() (err error) {
 		Log: mmaplog.Options{
 			Dir: e.o.Dir, IO: e.o.IO, Policy: e.o.Fsync, Interval: e.o.FsyncInterval,
 			SegmentBytes: e.o.SegmentBytes, RingBytes: e.o.RingBytes, OpenSegments: openSegments(fileLimit()),
-			OnCommit: e.onCommit, OnFlush: e.onFlush, OnRoom: e.onSegment, OnFail: e.fail, FS: e.o.FS, Logger: e.logger,
+			OnCommit: e.onCommit, OnFlush: e.onFlush, OnAllocate: e.onAllocate, OnRoom: e.onSegment, OnFail: e.fail, FS: e.o.FS, Logger: e.logger,
 		},
 		Clock: e.clock, LockWait: e.o.LockWait, Found: e.found, Replayed: e.replayed, Sync: e.syncIndexes, Misfit: e.misfit,
 		Verify: e.o.Verify, Observe: e.o.Observe,
@@ -244,7 +269,7 @@ func (e *section) recover() (err error) {
 		return err
 	}
 	e.mender = reindex.NewMender(e.ctx, reindex.Options{
-		Journal: e.journal, Index: e.index, Logger: e.logger, Visible: e.visible, Sync: func() { e.enter().leave() },
+		Journal: e.journal, Index: e.index, Logger: e.logger, Visible: e.visible, Copied: func(m state.MessageName) (consumequeue.Entry, bool) { return e.copyOf(m.Topic, m.Queue, m.Offset) }, Sync: func() { e.enter().leave() },
 		Mended: e.lookAtQueues, Fail: e.fail,
 	})
 	if err := e.delays.FinishReplay(e.ctx, found.From); err != nil {
@@ -258,11 +283,25 @@ func (e *section) recover() (err error) {
 		return err
 	}
 	e.State.Delivered = e.delivered
-	e.noteClocks()
 	e.index.Start()
 	e.retention = e.newRetention()
 	e.rebuildRuns()
-	e.sessions = e.State.Sessions
+	if shorter || cut || e.Rebooted() && !found.CleanStop {
+		e.claimAllAnew()
+	}
+	e.noteClocks() // after that: should it be the last that a crash leaves, the next start would take all claims for good
+	if cut {
+		if err := e.log.Sync(); err != nil {
+			return err
+		}
+		if err := os.Remove(journal.CutFile(e.o.Dir)); err != nil { // then the next start does the same again
+			e.logger.Warn("cannot remove the mark of a repair", "error", err)
+		}
+	}
+	e.sessions, e.users = e.State.Sessions, e.State.Users
+	if e.scram, err = scram.SHA256.NewServer(e.credentials); err != nil {
+		return err
+	}
 	e.sessions.Serve(e.lease.Now())
 	e.lookAtDisk()
 	if e.log.Traits().CopiesOnWrite {
@@ -320,10 +359,12 @@ func (e *Engine) syncIndexes(ctx context.Context) error {
 // soon after the engine's context.
 var chaos func(*Engine) <-chan struct{}
 
+func (e *Engine) indexDir() string { return filepath.Join(e.o.Dir, "queues") }
+
 // openIndex opens the index files. What is in them is looked at by finishIndex.
 func (e *Engine) openIndex() (err error) {
 	e.index, err = consumequeue.Open(consumequeue.Options{
-		Dir: filepath.Join(e.o.Dir, "queues"), OnLoad: e.onLoad, Logger: e.logger, OnFail: e.fail,
+		Dir: e.indexDir(), OnLoad: e.onLoad, Logger: e.logger, OnFail: e.fail,
 		OpenFile: e.o.IndexFile, MaxOpenFiles: openIndexFiles(fileLimit()),
 		Place:  func(x consumequeue.Entry) uint64 { return delay.PlaceOf(x, e.journal.SegmentBytes()) },
 		OnHole: func(topic uint32, q uint16, _ uint64) { e.mender.Wrong(topic, q) },
@@ -369,13 +410,18 @@ func (e *Engine) abort() {
 	}
 }
 
-// lastSnapshotTime is how long the snapshot of an orderly stop may wait for the log.
-const lastSnapshotTime = 30 * time.Second
+// lastSnapshotTime is how long the snapshot of an orderly stop may take. Without it the next start replays more.
+const lastSnapshotTime = 3 * time.Second
 
 // Close stops in order: the log is flushed and marked as stopped cleanly. The front has been shut down
 // before.
 func (e *Engine) Close() error {
 	e.ticking.stop()
+	func() {
+		sec := e.enter()
+		defer sec.leave()
+		sec.tellEnds(true)
+	}()
 	e.cancel() // what runs in the background must not wait for a disk that is full
 	e.log.StopWaiting()
 	e.stopDelays()
@@ -386,6 +432,8 @@ func (e *Engine) Close() error {
 	e.peeks.stop()
 	e.recalls.stop()
 	e.finds.stop()
+	e.stopBackups()
+	e.actions.Close()
 	e.mender.Stop()
 	if position, _ := e.journal.Newest(); e.log.Appended() > position && !e.failed.Load() && !e.log.DiskFull() {
 		ctx, cancel := context.WithTimeout(context.Background(), lastSnapshotTime)
@@ -418,6 +466,8 @@ func (e *Engine) Abort() {
 	e.peeks.stop()
 	e.recalls.stop()
 	e.finds.stop()
+	e.stopBackups()
+	e.actions.Abort()
 	e.mender.Stop()
 	e.abort()
 }

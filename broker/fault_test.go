@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -191,6 +192,7 @@ func TestFullDiskRefusesInOrder(t *testing.T) {
 
 // TestDeadLettersAreDroppedOnAFullDisk: all of them, however many there are; and the broker answers meanwhile.
 func TestDeadLettersAreDroppedOnAFullDisk(t *testing.T) {
+	testsize.NeedTime(t)
 	// Given many dead letters, and then no room for another segment,
 	const letters = 10000
 	disk := &faultFS{FS: mmaplog.OS}
@@ -497,6 +499,24 @@ func TestOneUnreadableMessageCostsNoOther(t *testing.T) {
 	// then the nine others have come, and the one is passed and counted.
 	if strings.Join(got, "") != "012356789" || r.e.stats.unreadable.Load() != 1 {
 		t.Fatalf("got %v, %d unreadable", got, r.e.stats.unreadable.Load())
+	}
+}
+
+// Messages are read together with what lies between them. What cannot be read there is no matter of theirs.
+func TestAnUnreadableMessageOfAnotherTopic(t *testing.T) {
+	disk := &faultFS{FS: mmaplog.OS}
+	r := newRig(t, func(o *Options) { o.FS = disk })
+	c := r.assigned(1, protocol.GroupRules{})
+	c.sendTo(0, "a")
+	between := c.sendBodies("other", "x")
+	c.sendTo(0, "b")
+	c.pushOutOfRing()
+	disk.broken.Store(positionOf(between[0]) + 10)
+	s := c.register("g", "a").Session
+	_, got := c.pulled(c.call(protocol.OpPull, 0, pullOf(s, c.join(s).Own[0])))
+	r.want(got, "a", "b")
+	if p := c.pop(popRequest(c.register("pops", "a").Session, "jobs", 2)); len(p.Rows) != 2 || c.bodyOf(&p, 0)+c.bodyOf(&p, 1) != "ab" {
+		t.Errorf("popped %d messages", len(p.Rows))
 	}
 }
 

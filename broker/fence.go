@@ -1,6 +1,9 @@
 package broker
 
 import (
+	"cmp"
+	"slices"
+
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -17,7 +20,7 @@ func (e *section) listSessions(o *op, r *protocol.ListSessionsRequest) {
 	a.Next = next
 	for _, id := range ids {
 		s, _ := e.State.Sessions.Session(id)
-		x := protocol.SessionStatus{Session: id, Leases: e.State.Leases.Held(s.Slot)}
+		x := protocol.SessionStatus{Session: id, Leases: e.State.Leases.Held(s.Slot), Acked: e.sessRun[s.Slot].acked}
 		x.ConsumerID, x.ClientInfo = e.State.Sessions.Names(s.Slot)
 		if live, ok := e.State.Sessions.Live(id); ok {
 			seen, _ := live.Seen()
@@ -30,7 +33,22 @@ func (e *section) listSessions(o *op, r *protocol.ListSessionsRequest) {
 			x.OldestMs = uint64(max(nowMs-since, 1))
 		}
 		a.Rows = append(a.Rows, x)
+		if w := &e.sessRun[s.Slot].work; w.stalledMs != 0 && o.conn.features&protocol.FeatureStalled != 0 {
+			a.Stalled = append(a.Stalled, protocol.StalledSession{Session: id, ForMs: uint64(max(nowMs-w.sinceMs, 1))})
+		}
 	}
+	o.body = a.Append(o.body[:0])
+}
+
+// listStalled tells which groups have stalled sessions.
+func (e *section) listStalled(o *op) {
+	a := protocol.ListStalledAnswer{}
+	for id, m := range e.measures.groups {
+		if name := e.State.Sessions.GroupName(id); m.stalledNow > 0 && sees(o.user, protocol.NamesOfGroups, name) {
+			a.Groups = append(a.Groups, protocol.StalledGroup{Sessions: uint32(m.stalledNow), Name: name})
+		}
+	}
+	slices.SortFunc(a.Groups, func(a, b protocol.StalledGroup) int { return cmp.Compare(a.Name, b.Name) })
 	o.body = a.Append(o.body[:0])
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"sync/atomic"
 
+	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/dedup"
@@ -21,7 +22,10 @@ import (
 
 // findMessage answers what became of a message.
 func (e *section) findMessage(o *op, r *protocol.FindMessageRequest) {
-	e.findThen(o, r, &protocol.FindMessageAnswer{}, e.tellFound)
+	user := o.user
+	e.findThen(o, r, &protocol.FindMessageAnswer{}, func(id codec.MessageID, found *foundMessage) (protocol.Body, uint64) {
+		return e.tellFound(id, found, user)
+	})
 }
 
 // findThen finds a message and has then make the answer, which depends on everything below gate. It reads the log, so a
@@ -125,7 +129,7 @@ func (e *Engine) find(id codec.MessageID, handle codec.DelayHandle, gone *atomic
 	default:
 		return foundMessage{}, nil
 	}
-	if ok, err := e.pointsTo(found.MessageName, position); !ok {
+	if ok, err := e.pointsTo(found.MessageName, id, position); !ok {
 		return foundMessage{}, err
 	}
 	found.state = protocol.MessageQueued
@@ -146,7 +150,7 @@ func (e *Engine) findDelayed(id codec.MessageID, handle codec.DelayHandle) (foun
 	case protocol.NotPending:
 		found.state = protocol.MessageTakenBack
 	case protocol.AlreadyDelivered:
-		if ok, err := e.pointsTo(found.MessageName, w.Position); !ok {
+		if ok, err := e.pointsTo(found.MessageName, id, w.Position); !ok {
 			return foundMessage{}, err
 		}
 		found.state = protocol.MessageQueued
@@ -156,12 +160,15 @@ func (e *Engine) findDelayed(id codec.MessageID, handle codec.DelayHandle) (foun
 	return found, nil
 }
 
-// pointsTo tells whether the index of a queue has a message at a position of the log.
-func (e *Engine) pointsTo(m state.MessageName, position uint64) (bool, error) {
+// pointsTo tells whether the index of a queue has a message at a position of the log. One that the limits of its topic
+// have removed while somebody held it has a copy instead.
+func (e *Engine) pointsTo(m state.MessageName, id codec.MessageID, position uint64) (bool, error) {
 	var entry [1]consumequeue.Entry
 	n, err := e.index.Read(m.Topic, m.Queue, m.Offset, entry[:])
 	if _, removed := errors.AsType[*consumequeue.RemovedError](err); removed {
-		return false, nil
+		at, copied := e.copyOf(m.Topic, m.Queue, m.Offset)
+		var raw [codec.HeaderBytes + codec.MessageAssignedBytes]byte
+		return copied && e.log.ReadAt(raw[:], at.Position) == nil && codec.ParseMessagePlace(raw[codec.HeaderBytes:]).ID == id, nil
 	}
 	return n == 1 && entry[0].Position == position, err
 }
@@ -217,14 +224,15 @@ func (e *Engine) findAmongCopies(id codec.MessageID, gone *atomic.Bool) (found f
 	return found, nil
 }
 
-// tellFound says what each group does with a message. The answer depends on everything below gate.
-func (e *Engine) tellFound(id codec.MessageID, found *foundMessage) (_ protocol.Body, gate uint64) {
+// tellFound says what each group does with a message, as far as a user may see it. The answer depends on everything
+// below gate.
+func (e *Engine) tellFound(id codec.MessageID, found *foundMessage, user *access.User) (_ protocol.Body, gate uint64) {
 	sec := e.enter()
 	defer sec.leave()
 	a := &protocol.FindMessageAnswer{}
 	gate = e.log.Appended()
 	topicSlot, ok := sec.State.Topics.WithID(found.Topic)
-	if found.state == protocol.MessageUnknown || !ok {
+	if found.state == protocol.MessageUnknown || !ok || !sees(user, protocol.NamesOfTopics, sec.State.Topics.Name(topicSlot)) {
 		return a, gate
 	}
 	*a = protocol.FindMessageAnswer{
@@ -236,7 +244,9 @@ func (e *Engine) tellFound(id codec.MessageID, found *foundMessage) (_ protocol.
 	}
 	nowMs := e.lease.Fine(e.clock.Mono())
 	for _, slot := range sec.State.Leases.SubsOf(found.Topic) {
-		a.Groups = append(a.Groups, sec.inGroup(slot, found, nowMs))
+		if x := sec.inGroup(slot, found, nowMs); sees(user, protocol.NamesOfGroups, x.Group) {
+			a.Groups = append(a.Groups, x)
+		}
 	}
 	return a, gate
 }
@@ -259,6 +269,7 @@ func (e *section) inGroup(slot uint32, found *foundMessage, nowMs int64) protoco
 		x.State, x.LeftMs = protocol.GroupRunning, uint64(max(l.AtMs-nowMs, 0))
 		x.Session = e.State.Sessions.SessionAt(l.Holder).ID
 		x.ConsumerID, _ = e.State.Sessions.Names(l.Holder)
+		x.Progress, x.ProgressMs = e.progressOf(heldMessage{x.Session, l.Token, found.Queue, found.Offset}, nowMs)
 	case lease.Waiting:
 		x.State, x.LeftMs = protocol.GroupWaiting, uint64(max(l.AtMs-nowMs, 0))
 	case lease.Passed:
@@ -269,6 +280,9 @@ func (e *section) inGroup(slot uint32, found *foundMessage, nowMs int64) protoco
 		x.State = protocol.GroupSettled
 	default:
 		x.State = protocol.GroupWaiting
+	}
+	if l.Progress == lease.Settled && !l.Known && found.Offset < e.State.Leases.Position(slot, found.Queue).Start {
+		x.State = protocol.GroupSkipped
 	}
 	if (l.Progress == lease.Settled || l.Progress == lease.NotReached) && l.Attempts == 0 && !e.State.Leases.Accepts(slot, found.tagHash) {
 		x.State = protocol.GroupSkipped

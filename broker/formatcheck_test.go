@@ -15,7 +15,7 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 	version := uint32(1)
 	ends := func(atMs int64) {
 		if atMs == codec.DeadAtMs {
-			version = 3
+			version = max(version, 3)
 		}
 	}
 	decode := func(r codec.StateRecord) {
@@ -29,8 +29,12 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 		decode(&r)
 		for _, x := range r.Entries {
 			switch {
+			case x.Kind > codec.ChangeFitted:
+				version = 6
+			case x.Kind > codec.ChangeExtended:
+				version = max(version, 5)
 			case x.Kind > codec.ChangeUnseen:
-				version = 3
+				version = max(version, 3)
 			case x.Kind == codec.ChangeUnseen:
 				version = max(version, 2)
 			}
@@ -51,14 +55,43 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 			ends(x.AtMs)
 		}
 		return version
+	case codec.TypeGrant:
+		var r codec.Grant
+		decode(&r)
+		for _, x := range r.Runs {
+			if x.Kind == codec.RunFiltered {
+				version = 5
+			}
+		}
+		return version
 	case codec.TypeEpoch, codec.TypeSegmentEnd, codec.TypeCleanStop, codec.TypeClock, codec.TypeMessage, codec.TypeCopy,
-		codec.TypeDelayed, codec.TypeTopic, codec.TypeGroup, codec.TypeSubscribe, codec.TypeRetain, codec.TypeGrant,
+		codec.TypeDelayed, codec.TypeTopic, codec.TypeGroup, codec.TypeSubscribe, codec.TypeRetain,
 		codec.TypeSettle, codec.TypeUnreadable, codec.TypeSessionStart, codec.TypeFire, codec.TypeRecall:
 		return version
-	case codec.TypeWallClock, codec.TypeGroupRules, codec.TypeForget:
+	case codec.TypeGroupRules:
+		var r codec.GroupRules
+		decode(&r)
+		return rulesVersion(r.Rules)
+	case codec.TypeJoin, codec.TypeAssign, codec.TypeCommit:
+		return 6
+	case codec.TypeWallClock, codec.TypeForget:
 		return 2
+	case codec.TypeUser, codec.TypeSessionOwner:
+		return 4
+	case codec.TypeTopicRules, codec.TypeReset, codec.TypeFilter, codec.TypeKeyLimit, codec.TypeGrantByKey:
+		return 5
 	}
 	return 3
+}
+
+// rulesVersion is the first format version that has all of these group rules.
+func rulesVersion(list []codec.Rule) uint32 {
+	for _, x := range list {
+		if x.Number == 16 || x.Number > 23 {
+			return 6
+		}
+	}
+	return 2
 }
 
 // rowVersion is the same for a row of a snapshot.
@@ -68,6 +101,12 @@ func rowVersion(kind codec.RowKind) uint32 {
 		return 2
 	case kind <= codec.RowReady, kind >= codec.RowProducer && kind <= codec.RowUniqueKey, kind >= codec.RowDelay && kind <= codec.RowDelayedTopic:
 		return 1
+	case kind == codec.RowUsers, kind == codec.RowUser, kind == codec.RowSessionOwner:
+		return 4
+	case kind >= codec.RowTopicRules && kind <= codec.RowKeyLimit:
+		return 5
+	case kind == codec.RowShare, kind == codec.RowMember:
+		return 6
 	}
 	return 3
 }

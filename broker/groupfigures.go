@@ -3,6 +3,8 @@ package broker
 import (
 	"sort"
 	"time"
+
+	"github.com/leasemq/leasemq/assign"
 )
 
 // figureSlice is how many cursors one hold of the section looks at for monitoring, up to the queues of one topic
@@ -18,6 +20,10 @@ type GroupFigures struct {
 	Ready      uint64 // could be had by a pop at this moment; with a tag filter some may be passed over
 	Leased     uint64
 	BackingOff uint64 // given back or expired, and not to be had yet
+	ForKeys    uint64 // wait until their order key has room
+	HeldKeys   uint64 // keys that have such messages
+	Unowned    uint64 // queues that no consumer has, in an assigned group
+	Moving     uint64 // queues that are to go from one consumer to another
 	Dead       uint64
 	Settled    uint64        // since the group began with the topic
 	Oldest     time.Duration // how long the message has been ready that has been so for longest; 0: there is none
@@ -47,6 +53,8 @@ func (e *Engine) AllGroups() GroupFigures {
 		sum.Ready += f.Ready
 		sum.Leased += f.Leased
 		sum.BackingOff += f.BackingOff
+		sum.ForKeys += f.ForKeys
+		sum.HeldKeys += f.HeldKeys
 		sum.Dead += f.Dead
 		sum.Settled += f.Settled
 		all.merge(oldest)
@@ -117,8 +125,10 @@ func (e *section) groupFigures(slot uint32) (f GroupFigures, oldest oldestWaitin
 	for q, queueSlot := range e.State.Topics.QueuesOf(topicSlot) {
 		pos := e.State.Leases.Position(slot, uint16(q))
 		fresh := e.State.Topics.Queue(queueSlot).Next - pos.Next - uint64(pos.Ahead)
-		f.Ready += fresh + uint64(pos.Ready)
-		f.BackingOff -= uint64(pos.Ready)
+		f.Ready += fresh + uint64(pos.Ready+pos.OpenKeys)
+		f.BackingOff -= uint64(pos.Ready + pos.Returned)
+		f.ForKeys += uint64(pos.Parked + pos.Returned - pos.OpenKeys)
+		f.HeldKeys += uint64(pos.HeldKeys)
 		f.Settled += pos.Settled
 		e.firstWaiting(sub, uint16(q), &pos, e.State.Topics.Queue(queueSlot).Next, func(m *waitingMessage, copied bool) {
 			if !copied {
@@ -126,6 +136,18 @@ func (e *section) groupFigures(slot uint32) (f GroupFigures, oldest oldestWaitin
 			}
 			oldest.add(m, copied)
 		})
+	}
+	if g, _ := e.State.Sessions.GroupByID(sub.Group); g.Rules.Assigned {
+		n := assign.Name{Group: sub.Group, Topic: sub.Topic}
+		share := e.State.Assigned.Find(n)
+		for q := range e.State.Leases.Queues(slot) {
+			if share.Owner(uint16(q)).Session == 0 {
+				f.Unowned++
+			}
+		}
+		if run := e.shares[n]; run != nil {
+			f.Moving = uint64(len(run.moving))
+		}
 	}
 	return f, oldest
 }

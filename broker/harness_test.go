@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"cmp"
+	"crypto/tls"
 	"fmt"
 	"io/fs"
 	"testing"
@@ -157,6 +159,9 @@ type conn struct {
 	why     string
 	backlog bool
 	bye     bool // the broker has ended it
+	tls     *tls.ConnectionState
+	addr    string
+	own     bool
 	answers map[uint64]answer
 	pushes  []answer
 }
@@ -172,16 +177,18 @@ func (r *rig) dial() *conn {
 	return c
 }
 
-func (c *conn) Out() []byte          { return c.out }
-func (c *conn) Room(int) []byte      { return c.out }
-func (c *conn) SetOut(b []byte)      { c.out = b }
-func (c *conn) Unsent() int          { return len(c.out) + c.unsent }
-func (c *conn) Keep(n int)           { c.kept += n }
-func (c *conn) Backlogged() bool     { return c.backlog }
-func (c *conn) ClosedByBroker() bool { return c.bye }
-func (c *conn) Context() any         { return c.ctx }
-func (c *conn) SetContext(v any)     { c.ctx = v }
-func (c *conn) Addr() string         { return "test" }
+func (c *conn) Out() []byte               { return c.out }
+func (c *conn) Room(int) []byte           { return c.out }
+func (c *conn) SetOut(b []byte)           { c.out = b }
+func (c *conn) Unsent() int               { return len(c.out) + c.unsent }
+func (c *conn) Keep(n int)                { c.kept += n }
+func (c *conn) Backlogged() bool          { return c.backlog }
+func (c *conn) ClosedByBroker() bool      { return c.bye }
+func (c *conn) Context() any              { return c.ctx }
+func (c *conn) SetContext(v any)          { c.ctx = v }
+func (c *conn) Addr() string              { return cmp.Or(c.addr, "test") }
+func (c *conn) InProcess() bool           { return c.own }
+func (c *conn) TLS() *tls.ConnectionState { return c.tls }
 func (c *conn) Fail(s protocol.Status, why string) {
 	c.failed, c.why = s, why
 }

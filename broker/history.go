@@ -86,24 +86,35 @@ func (e *section) hasQueue(o *op, sub *lease.Sub, queue uint16) bool {
 
 // answerReading has a worker make the body of an answer that takes reading the log.
 func (e *section) answerReading(o *op, read func() (protocol.Body, error)) {
+	e.answerReadingWith(o, &e.peeks, read)
+}
+
+// answerReadingWith is answerReading with other workers. Without a body the answer is empty.
+func (e *section) answerReadingWith(o *op, w *workers, read func() (protocol.Body, error)) {
 	if o.conn.peeks.Load() >= maxPeeks {
 		o.refuse(protocol.LimitExceeded, maxPeeks, "lists of the connection that are not answered yet")
 		return
 	}
 	c, code, request := o.conn, o.code, o.request
 	c.peeks.Add(1)
-	e.answerFrom(o, &e.peeks, func() ([]byte, uint64) {
+	e.answerFrom(o, w, func() ([]byte, uint64) {
 		defer c.peeks.Add(-1)
 		if c.gone.Load() {
 			return nil, 0
 		}
 		body, err := read()
 		gate := e.log.Appended() // it may have come upon what is newer than the request
+		if refused, ok := errors.AsType[*protocol.RequestError](err); ok {
+			status, why := protocol.Refusal(refused)
+			return appendError(nil, code, request, status, &why), gate
+		}
 		if err != nil {
 			return appendError(nil, code, request, protocol.Unreadable, &protocol.ErrorBody{Message: err.Error()}), gate
 		}
 		frame := protocol.BeginFrame(nil, protocol.Header{Opcode: code, Flags: protocol.FlagAnswer, RequestID: request})
-		frame = body.Append(frame)
+		if body != nil {
+			frame = body.Append(frame)
+		}
 		protocol.EndFrame(frame, 0)
 		return frame, gate
 	})

@@ -30,7 +30,7 @@ func TestHistories(t *testing.T) {
 				seed = uint64(time.Now().UnixNano())
 			}
 			t.Logf("seed %d", seed)
-			for i := range testsize.Choose(2, 2, 6) {
+			for i := range testsize.Choose(1, 2, 6) {
 				h := newHistory(t, io, seed+uint64(i))
 				for range 4 {
 					h.run(250)

@@ -93,6 +93,7 @@ func (e *section) heldFrom(a *protocol.ListLeasesAnswer, subs []uint32, r *proto
 				if !r.Brief {
 					x.Topic = topic
 					x.ConsumerID, x.ClientInfo = e.State.Sessions.Names(h.Holder)
+					x.Progress, x.ProgressMs = e.progressOf(heldMessage{x.Session, h.Token, q, h.Offset}, nowMs)
 					row := deadRow{sub: sub.ID, name: state.MessageName{Topic: sub.Topic, Queue: q, Offset: h.Offset}, topic: topic}
 					row.Offset, row.Note = h.Offset, h.Note
 					row.entry, row.copied = e.State.Topics.CopyAt(e.State.Topics.SlotOfQueue(sub.Topic, q), h.Offset)

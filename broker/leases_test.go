@@ -271,6 +271,12 @@ func TestSessionsListedAndFenced(t *testing.T) {
 	r.commit()
 	ids := []uint64{c.register("g", "a").Session}
 	c.pop(popRequest(ids[0], "jobs", 1))
+	c.sendBodies("done", "y")
+	r.commit()
+	done := receipts(ptr(c.pop(popRequest(ids[0], "done", 1))))[0]
+	for range 2 { // the second one settles nothing
+		c.ack(ids[0], done)
+	}
 	r.advance(3 * time.Second)
 	for _, name := range []string{"b", "c", "d"} {
 		ids = append(ids, c.register("g", name).Session)
@@ -289,7 +295,7 @@ func TestSessionsListedAndFenced(t *testing.T) {
 	}
 	for _, max := range []uint16{1, 2, 1000} {
 		rows := list(max)
-		if len(rows) != 3 || rows[0] != (protocol.SessionStatus{Session: ids[0], AgeMs: 3000, SilentMs: 3000, OldestMs: 3000, Leases: 1, ConsumerID: "a"}) ||
+		if len(rows) != 3 || rows[0] != (protocol.SessionStatus{Session: ids[0], AgeMs: 3000, SilentMs: 3000, OldestMs: 3000, Acked: 1, Leases: 1, ConsumerID: "a"}) ||
 			rows[1].ConsumerID != "b" || rows[2].ConsumerID != "d" || rows[2].OldestMs != 0 {
 			t.Errorf("%+v", rows)
 		}

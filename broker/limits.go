@@ -19,6 +19,7 @@ type Limits struct {
 	LeasesPerSession int // 4,096, so that the record that ends a session is bounded
 	UnsettledQueue   int // of a queue and group, leased or waiting: no limit but that of all
 	Unsettled        int // 32 M of all queues and groups; one may have as many as are still free
+	Parked           int // 64 M that wait for their keys in all groups; those behind them wait until some were given out
 	Delayed          int // 256 M pending delayed messages of all topics; one may have as many as are still free
 	UniqueKeys       int // 32 M of all topics; one may have as many as are still free
 	DeadLetters      int // 16 M of all groups: those that fail beyond are given out for ever
@@ -50,6 +51,7 @@ var limits = []limit{
 	{"sessions", func(l *Limits) *int { return &l.Sessions }, 200_000, 200_000, 0},
 	{"session-leases", func(l *Limits) *int { return &l.LeasesPerSession }, 4096, 4096, 0},
 	{"unsettled", func(l *Limits) *int { return &l.Unsettled }, 32 << 20, 1 << 30, 0},
+	{"parked", func(l *Limits) *int { return &l.Parked }, 64 << 20, 1 << 30, 0},
 	{"delayed", func(l *Limits) *int { return &l.Delayed }, 256 << 20, 1 << 30, 0},
 	{"dead-letters", func(l *Limits) *int { return &l.DeadLetters }, 16 << 20, 1 << 30, 0},
 	{"unique-keys", func(l *Limits) *int { return &l.UniqueKeys }, 32 << 20, 1 << 30, 0},
@@ -88,6 +90,26 @@ func (l *Limits) Set(name string, n int) error {
 	return fmt.Errorf("no limit has the name %q; there are %s", name, strings.Join(LimitNames(), ", "))
 }
 
+// Named returns the limit of a name of LimitNames; 0: the default.
+func (l Limits) Named(name string) int {
+	for i := range limits {
+		if limits[i].name == name {
+			return *limits[i].value(&l)
+		}
+	}
+	return 0
+}
+
+// LimitBounds are the least, the default and the most of the limit of a name of LimitNames.
+func LimitBounds(name string) (least, usual, most int) {
+	for i := range limits {
+		if x := &limits[i]; x.name == name {
+			return max(x.least, 1), x.usual, x.most
+		}
+	}
+	return 0, 0, 0
+}
+
 func (l Limits) withDefaults() Limits {
 	for i := range limits {
 		setLimit(limits[i].value(&l), limits[i].usual, limits[i].most)
@@ -99,7 +121,11 @@ func (l Limits) withDefaults() Limits {
 }
 
 // Limits are those in force.
-func (e *Engine) Limits() Limits { return e.limits }
+func (e *Engine) Limits() Limits {
+	sec := e.enter()
+	defer sec.leave()
+	return sec.limits
+}
 
 func setLimit(v *int, usual, most int) {
 	if *v <= 0 {

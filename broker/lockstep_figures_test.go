@@ -1,6 +1,9 @@
 package broker
 
-import "strings"
+import (
+	"maps"
+	"strings"
+)
 
 // compareFigures holds what monitoring is told against the model.
 func (d *lockstep) compareFigures() {
@@ -9,11 +12,18 @@ func (d *lockstep) compareFigures() {
 	d.e.EachGroup(d.groups, func(got *GroupFigures) bool {
 		want := d.modelFigures(got.Group, got.Topic)
 		want.Oldest = got.Oldest
+		whole := *got
+		if d.m.groups[got.Group].byKey() { // which messages wait for their keys is known when pops have come to them
+			got.Ready, got.ForKeys, got.HeldKeys = got.Ready+got.ForKeys, 0, 0
+		}
 		if got.Oldest < 0 || got.Ready == 0 && got.Oldest > 0 {
 			d.fail("%s has had messages of %s for %v, %d are ready", got.Group, got.Topic, got.Oldest, got.Ready)
 		}
 		d.same("figures of a group", *got, want)
+		got = &whole
 		sum.Ready += got.Ready
+		sum.ForKeys += got.ForKeys
+		sum.HeldKeys += got.HeldKeys
 		sum.Leased += got.Leased
 		sum.BackingOff += got.BackingOff
 		sum.Dead += got.Dead
@@ -47,6 +57,19 @@ func (d *lockstep) compareCounters(sum *GroupFigures) {
 		for _, n := range x.Counts {
 			counted[x.Name] += n
 		}
+		if name := "sum of " + x.Name; x.Name == "lease_work_ms" || x.Name == "heartbeat_late_ms" {
+			counted[name] = uint64(x.Sum)
+		}
+	}
+	for name, n := range d.measured(d.groups, d.gone) {
+		whole, told := stats[name]
+		if !told {
+			whole, told = counted[name]
+		}
+		if !told {
+			d.fail("the groups have %s, the broker has none", name)
+		}
+		d.same(name+" of the groups", n, whole)
 	}
 	for what, pair := range map[string][2]uint64{
 		"leases":               {stats["leases"], sum.Leased},
@@ -61,6 +84,35 @@ func (d *lockstep) compareCounters(sum *GroupFigures) {
 	}
 }
 
+// measured adds what was measured of groups to what there is, by the names of the figures of the broker.
+func (d *lockstep) measured(groups []string, before map[string]uint64) map[string]uint64 {
+	sum := maps.Clone(before)
+	if sum == nil {
+		sum = map[string]uint64{}
+	}
+	d.e.MeasureGroups(groups, func(f *GroupMeasures) bool {
+		for name, n := range map[string]uint64{
+			"acks_near_lease_end": f.AckedLate, "attempts_failed": f.Failures, "dead_letters_made": f.Died,
+			"leases_expired": f.Expired, "leases_expired_session_alive": f.ExpiredAlive,
+			"lease_renewals": f.Renewals, "lease_renewals_refused": f.RenewalsRefused, "lease_renewals_used_up": f.RenewalsUsedUp,
+			"sessions_ended_expired": f.SessionsExpired, "heartbeats_near_timeout": f.HeartbeatsNearEnd,
+			"sum of lease_work_ms": uint64(f.Work.Sum), "sum of heartbeat_late_ms": uint64(f.HeartbeatsLate.Sum),
+		} {
+			sum[name] += n
+		}
+		for cause, n := range f.Redelivered {
+			sum["messages_redelivered_"+cause] += n
+		}
+		for _, d := range []*Distribution{&f.Work, &f.HeartbeatsLate} {
+			for _, n := range d.Counts {
+				sum[d.Name] += n
+			}
+		}
+		return true
+	})
+	return sum
+}
+
 func (d *lockstep) modelFigures(group, topic string) GroupFigures {
 	f := GroupFigures{Group: group, Topic: topic, Dead: uint64(len(d.m.dead(group, topic)))}
 	for _, s := range d.m.sessions {
@@ -72,17 +124,24 @@ func (d *lockstep) modelFigures(group, topic string) GroupFigures {
 	slot, _ := state.Leases.SlotOf(sub.id)
 	for q, queue := range d.m.topics[topic].queues {
 		next := state.Leases.Position(slot, uint16(q)).Next
-		for offset := sub.starts[q]; offset < uint64(len(queue)); offset++ {
-			switch e := sub.entries[modelPlace{uint16(q), offset}]; {
-			case e == nil:
+		for i, message := range queue {
+			offset := uint64(i)
+			at := modelPlace{uint16(q), offset}
+			switch e := sub.entries[at]; {
+			case e == nil && offset >= next: // also one that the filter leaves out
 				f.Ready++
+			case e == nil && sub.isNew(at, &message) && d.m.groups[group].byKey(): // it waits for its key
+				f.Ready++
+			case e == nil && sub.isNew(at, &message):
+				d.fail("the cursor has passed the message at %v", at)
+			case e == nil:
 			case e.state == modelLeased:
 				f.Leased++
 			case e.state == modelWaiting && e.ready > 0:
 				f.Ready++
 			case e.state == modelWaiting:
 				f.BackingOff++
-			case e.state == modelSettled && offset < next:
+			case e.state == modelSettled && !e.removed && offset < next:
 				f.Settled++
 			}
 		}

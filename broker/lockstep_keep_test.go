@@ -28,8 +28,11 @@ func (d *lockstep) stepKeep() {
 	rec := codec.Keep{Sub: sub.id}
 	for offset := next; offset < end; offset++ {
 		run := codec.GrantRun{Queue: q, Kind: codec.RunNew, Count: 1, Offset: offset}
-		if table.Known(slot, q, offset) {
+		switch {
+		case table.Known(slot, q, offset):
 			run.Kind = codec.RunKnown
+		case !sub.fits(&d.m.topics[topic].queues[q][offset]):
+			run.Kind = codec.RunSkipped
 		}
 		rec.Runs = append(rec.Runs, run)
 	}

@@ -14,6 +14,7 @@ import (
 func (d *lockstep) drain() {
 	d.say("everything is drained")
 	for _, group := range d.groups {
+		d.freeKeys(group)
 		x := &client{group: group, consumer: "drain"}
 		for i := 0; i < 60 && d.unsettled(group); i++ {
 			d.stepRegisterDrain(x)
@@ -81,8 +82,9 @@ func (d *lockstep) drainSome(x *client, topic string) int {
 func (d *lockstep) unsettled(group string) bool {
 	for topic, sub := range d.m.groups[group].subs {
 		for q, queue := range d.m.topics[topic].queues {
-			for offset := sub.starts[q]; offset < uint64(len(queue)); offset++ {
-				if e := sub.entries[modelPlace{uint16(q), offset}]; e == nil || e.state != modelSettled {
+			for offset, message := range queue {
+				at := modelPlace{uint16(q), uint64(offset)}
+				if e := sub.entries[at]; e == nil && sub.isNew(at, &message) || e != nil && e.state != modelSettled {
 					return true
 				}
 			}
@@ -94,6 +96,12 @@ func (d *lockstep) unsettled(group string) bool {
 // compare holds the state of the engine against the model's.
 func (d *lockstep) compare() {
 	d.commit()
+	for name, topic := range d.m.topics {
+		slot, _ := d.e.locked.State.Topics.Named(name)
+		for i, q := range d.e.locked.State.Topics.QueuesOf(slot) {
+			d.same("the beginning of a queue", d.e.locked.State.Topics.Queue(q).Begin, topic.begins[i])
+		}
+	}
 	for name, g := range d.m.groups {
 		for topic, sub := range g.subs {
 			d.compareSub(name, topic, sub)
@@ -147,6 +155,10 @@ func (d *lockstep) compareSub(group, topic string, sub *modelSub) {
 			}
 			return true
 		})
+		table.EachForKey(at.Slot, uint16(q), func(offset uint64) bool {
+			ready[offset] = true
+			return true
+		})
 		passed := uint64(0)
 		for offset := range uint64(len(queue)) {
 			e := sub.entries[modelPlace{uint16(q), offset}]
@@ -156,8 +168,9 @@ func (d *lockstep) compareSub(group, topic string, sub *modelSub) {
 			if e != nil {
 				probe.Token = e.token
 			}
-			d.compareMessage(at.Slot, &probe, e, ready[offset])
-			if e != nil && e.state == modelSettled && offset < pos.Next {
+			void := sub.void[uint16(q)]
+			d.compareMessage(at.Slot, &probe, e, ready[offset], void > 0 && probe.Token <= void)
+			if e != nil && e.state == modelSettled && !e.removed && offset < pos.Next {
 				passed++
 			}
 		}
@@ -167,8 +180,9 @@ func (d *lockstep) compareSub(group, topic string, sub *modelSub) {
 	}
 }
 
-// compareMessage compares one message of a group. The probe has the token that the model knows.
-func (d *lockstep) compareMessage(slot uint32, probe *lease.Receipt, e *modelEntry, ready bool) {
+// compareMessage compares one message of a group. The probe has the token that the model knows; void: it is of before a
+// reset.
+func (d *lockstep) compareMessage(slot uint32, probe *lease.Receipt, e *modelEntry, ready, void bool) {
 	table := d.e.locked.State.Leases
 	differ := func(what string, got, want any) {
 		d.fail("the message at %d:%d, %s:\n got %+v\nwant %+v", probe.Queue, probe.Offset, what, got, want)
@@ -205,7 +219,7 @@ func (d *lockstep) compareMessage(slot uint32, probe *lease.Receipt, e *modelEnt
 		if s := d.e.locked.State.Sessions.SessionAt(holder).ID; s != e.session {
 			differ("its holder", s, e.session)
 		}
-		want = lease.Verdict{Status: protocol.OK, Apply: true, Token: e.token, Renewals: uint16(e.renewed)}
+		want = lease.Verdict{Status: protocol.OK, Apply: true, Token: e.token, Renewals: uint16(e.renewed), EndMs: e.endMs}
 	case modelWaiting, modelDead:
 		want = lease.Verdict{Status: protocol.Stale, Reason: e.why, Token: e.token, AtMs: e.sinceMs}
 		switch e.why {
@@ -219,6 +233,11 @@ func (d *lockstep) compareMessage(slot uint32, probe *lease.Receipt, e *modelEnt
 		if e.discarded {
 			want = lease.Verdict{Status: protocol.AlreadySettled, Reason: protocol.ReasonSettled, Token: e.token, AtMs: e.sinceMs}
 		}
+	}
+	if void {
+		want = lease.Verdict{Status: protocol.Stale, Reason: protocol.ReasonReset}
+	} else if e.cancelled {
+		want = lease.Verdict{Status: protocol.AlreadySettled, Reason: protocol.ReasonSettled, Apply: true, Token: e.token, AtMs: e.sinceMs}
 	}
 	if v != want {
 		differ("its ack", v, want)

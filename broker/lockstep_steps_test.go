@@ -19,16 +19,29 @@ func (d *lockstep) stepSend() {
 	if d.rnd.IntN(2) == 0 {
 		req.Queue = int32(d.rnd.IntN(len(d.m.topics[topic].queues)))
 	}
+	// Without a queue all have one key, and so go to one queue: what a request stores in several may become visible in
+	// parts, and a pop that waits gets the first.
+	keys := []string{"", "a", "b", "c"}
+	if req.Queue == protocol.AnyQueue {
+		keys = []string{one(d.rnd, keys...)}
+	}
 	var messages []codec.Message
 	for range 1 + d.rnd.IntN(5) {
 		d.names++
-		x := codec.Message{Body: fmt.Appendf(nil, "%d-%s", d.names, strings.Repeat("x", d.rnd.IntN(80)))}
+		x := codec.Message{Body: fmt.Appendf(nil, "%d-%s", d.names, strings.Repeat("x", d.rnd.IntN(80))), Tag: one(d.rnd, d.tags...)}
 		switch d.rnd.IntN(4) {
 		case 0: // of a producer that no other history has; some come again
 			x.ProducerID, x.Sequence = uint64(10*d.n+d.rnd.IntN(3)+1), uint64(1+d.rnd.IntN(40))
 		case 1:
-			x.UniqueKey = fmt.Sprint("key ", d.rnd.IntN(12))
+			if keys[0] != "" || len(keys) > 1 {
+				x.UniqueKey = fmt.Sprint("key ", d.rnd.IntN(12))
+			}
 		}
+		if d.rnd.IntN(4) == 0 {
+			ms := one(d.rnd, 1, 10, 700, 2000, 3500, 9000, 30_000_000)
+			x.Properties = []codec.Property{{Name: codec.PropertyInvisible, Value: fmt.Sprint(ms)}}
+		}
+		x.OrderKey = one(d.rnd, keys...)
 		b, err := x.Append(nil)
 		if err != nil {
 			d.fail("%v", err)
@@ -36,6 +49,7 @@ func (d *lockstep) stepSend() {
 		messages, req.Messages = append(messages, x), append(req.Messages, b)
 	}
 	d.say("%d messages to %s", len(messages), topic)
+	d.stamp()
 	a := d.ask(protocol.OpSend, req)
 	var got protocol.SendAnswer
 	if a.Status != protocol.OK || got.Decode(a.body) != nil || len(got.Results) != len(messages) {
@@ -51,10 +65,15 @@ func (d *lockstep) stepSend() {
 		if err := d.m.send(topic, &messages[i], r); r.Status != protocol.OK || err != nil {
 			d.fail("send: %s %v", r.Status, err)
 		}
-		if req.Queue != protocol.AnyQueue && int32(r.Queue) != req.Queue || stored >= 0 && int(r.Queue) != stored {
+		if req.Queue != protocol.AnyQueue && int32(r.Queue) != req.Queue || stored >= 0 && int(r.Queue) != stored && messages[i].OrderKey == "" {
 			d.fail("sent to queue %d", r.Queue)
 		}
-		stored = int(r.Queue)
+		if req.Queue == protocol.AnyQueue {
+			d.routed(topic, &messages[i], r.Queue)
+		}
+		if messages[i].OrderKey == "" && messages[i].UniqueKey == "" {
+			stored = int(r.Queue)
+		}
 	}
 	d.settled()
 }
@@ -208,9 +227,8 @@ func (d *lockstep) stepPop() {
 	if d.rnd.IntN(3) == 0 {
 		req.AwaitMs = uint32(1 + d.rnd.IntN(4000))
 	}
-	if d.rnd.IntN(6) == 0 {
-		req.Start = protocol.StartLatest
-	}
+	d.startSomewhere(req)
+	req.FilterTags = d.someTags(x.group, topic)
 	slot := &x.slots[d.rnd.IntN(len(x.slots))]
 	switch p := d.rnd.IntN(20); {
 	case p < 5: // no pop id
@@ -257,9 +275,13 @@ func (d *lockstep) pop(x *client, req *protocol.PopRequest, lost bool) {
 		x.group, x.consumer, req.Max, req.MaxBytes, req.Topic, req.Sequence, req.Slot, req.PreviousLost, req.AwaitMs,
 		req.InvisibleMs, d.next+1,
 		[]string{"refused", "repeated", "open"}[verdict])
+	if verdict == popOpen && d.m.mostAvailable(p) == 0 && d.m.availableAt(p, 1<<40) > 0 {
+		d.met["pops that find keys at their rate"]++
+	}
 	c := one(d.rnd, d.conns...)
+	p.shorter = c.ctx.(*connState).features&protocol.FeatureOwnLengths != 0
 	p.request = c.start(protocol.OpPop, 0, req)
-	if req.Sequence > 0 && (verdict != popRefused || no.status == protocol.LimitExceeded) {
+	if req.Sequence > 0 && (verdict != popRefused || no.status == protocol.LimitExceeded || no.status == protocol.FilterConflict) {
 		x.slots[req.Slot/7] = clientSlot{req.Sequence, lost, *req}
 	}
 	switch {
@@ -277,10 +299,16 @@ func (d *lockstep) pop(x *client, req *protocol.PopRequest, lost bool) {
 		d.granted(p, x, &got, lost)
 	case req.AwaitMs == 0:
 		a := c.wait(p.request)
-		if d.refused("pop", a, no); a.Status != protocol.Empty {
+		d.refused("pop", a, no)
+		got := d.popAnswer(a)
+		if a.Status == protocol.OK && d.m.mostAvailable(p) > 0 {
+			d.met["starts between two ticks"]++
+			d.granted(p, x, &got, lost)
+			break
+		}
+		if a.Status != protocol.Empty {
 			d.fail("pop: %s, nothing was to be had", a.Status)
 		}
-		got := d.popAnswer(a)
 		d.empty(p, &got)
 	default:
 		d.m.parked = append(d.m.parked, p)
@@ -335,7 +363,13 @@ func (d *lockstep) granted(p *modelPop, x *client, got *protocol.PopAnswer, lost
 	d.met["messages granted"] += len(rows)
 	d.told(rows, want)
 	d.empty(p, got)
+	usual := d.m.remaining(d.m.fineMs + d.m.groups[x.group].leaseMs(p.leaseMs))
 	for _, r := range rows {
+		if r.RemainingMs > usual {
+			d.met["leases longer than the group's"]++
+		} else if r.RemainingMs < usual {
+			d.met["leases shorter than the group's"]++
+		}
 		d.say("  granted %v with token %x", r.at, r.Token&0xffff_ffff)
 		d.got(r.Receipt, d.meaning(x.group, p, &r), !lost)
 	}
@@ -351,7 +385,8 @@ func (d *lockstep) meaning(group string, p *modelPop, r *modelRow) modelReceipt 
 // got notes a receipt and what it means; known: its holder got to know it.
 func (d *lockstep) got(b []byte, means modelReceipt, known bool) {
 	if old, ok := d.bytesOf[means]; ok {
-		if old != string(b) {
+		// (Of a grant that a crash has taken, and a receipt made known again, the broker has another time.)
+		if old != string(b) && !d.m.lostToken(means.token) {
 			d.fail("another receipt of the same lease of %v", means.at)
 		}
 	} else if _, ok := d.means[string(b)]; ok {

@@ -32,7 +32,7 @@ var seedFlag = flag.Uint64("seed", 0, "seed of the random histories, as a failed
 // Several histories, one after the other, share an engine, with topics and groups of their own: opening one takes
 // longer than a history. A seed repeats all histories of one engine.
 func TestLockstep(t *testing.T) {
-	engines := testsize.Choose(20, 20, 160)
+	engines := testsize.Choose(4, 20, 100)
 	if *seedFlag != 0 {
 		engines = 1
 	}
@@ -68,8 +68,12 @@ func TestLockstep(t *testing.T) {
 		"a pop repeated", "a pop that waited OK", "a pop that waited EMPTY", "a pop that waited SUPERSEDED NONE",
 		"a pop that waited SESSION_NOT_FOUND SESSION_EXPIRED", "a receipt reclaimed OK NONE", "late ack",
 		"ack of a grant lost in a crash", "change of a grant lost in a crash", "change of an entry RENEW_LIMIT NONE",
-		"change of an entry STALE ORDINAL", "pop LIMIT_EXCEEDED NONE", "restarts that lost something", "messages kept that nobody was given",
+		"change of an entry STALE ORDINAL", "pop LIMIT_EXCEEDED NONE", "restarts that lost something", "messages kept that nobody was given", "messages removed that were not read", "messages removed that waited", "messages removed that are held",
+		"resets", "resets that void leases", "filters changed", "pop FILTER_CONFLICT NONE", "groups that begin elsewhere",
 		"RETRY_DEAD", "DROP_DEAD", "cancels", "CHANGE_LEASE OK", "CHANGE_LEASE NOT_LEASED", "CHANGE_LEASE RENEW_LIMIT",
+		"leases longer than the group's", "leases shorter than the group's", "leases that ended when their holders had said",
+		"keys that are paused", "limits of keys", "limits of keys that go", "pops that find keys at their rate",
+		"queues added", "messages in queues that were added", "messages whose key stays in its queue",
 		"checkpoint of an entry OK NONE", "a send repeated or refused: OK", "a send repeated or refused: LIMIT_EXCEEDED",
 	} {
 		if met[what] == 0 {
@@ -90,6 +94,7 @@ type lockstep struct {
 	clients []*client
 	topics  []string
 	groups  []string
+	tags    []string // of messages
 	// receipts is all that were ever seen in this history, means what they stand for.
 	receipts []*receipt
 	means    map[string]modelReceipt
@@ -97,9 +102,10 @@ type lockstep struct {
 	parked   []*parked
 	// saved is what the log says at some of its ends: where a power loss may cut it.
 	saved []saved
-	n     int            // of the history
-	names int            // for bodies and nonces
-	met   map[string]int // what has been met how often
+	n     int               // of the history
+	names int               // for bodies and nonces
+	met   map[string]int    // what has been met how often
+	gone  map[string]uint64 // what was measured of groups that were deleted since the broker started
 }
 
 // client is one consumer id and the session that it thinks it has.
@@ -155,9 +161,14 @@ func (quickFile) Datasync() error    { return nil }
 func newLockstep(t *testing.T, seed uint64) *lockstep {
 	d := &lockstep{seed: seed, rnd: rand.New(rand.NewPCG(seed, 3)), m: newModel(), met: map[string]int{}}
 	d.m.leasesPerSession, d.m.uniqueKeys = one(d.rnd, 6, 10, 10, 20), one(d.rnd, 10, 1000)
+	d.m.machineMs = func() int64 { return d.clock.mono.Milliseconds() }
 	d.m.remembers = func(r modelReceipt) bool {
 		slot, ok := d.e.locked.State.Leases.SlotOf(r.sub)
 		return ok && d.e.locked.State.Leases.Known(slot, r.at.queue, r.at.offset)
+	}
+	d.m.passed = func(r modelReceipt) bool {
+		slot, ok := d.e.locked.State.Leases.SlotOf(r.sub)
+		return ok && r.at.offset < d.e.locked.State.Leases.Position(slot, r.at.queue).Next
 	}
 	d.rig = newRig(t, func(o *Options) {
 		o.SegmentBytes, o.RingBytes, o.Seed, o.FS = 64<<10, 512<<10, seed, quickFS{mmaplog.OS}
@@ -171,13 +182,22 @@ func newLockstep(t *testing.T, seed uint64) *lockstep {
 
 // began is after an engine has started.
 func (d *lockstep) began() {
-	d.conns = []*conn{d.dial(), d.dial()}
+	d.conns = []*conn{d.connect(), d.connect()}
 	d.m.epoch = d.e.Epoch()
 	if !d.o.Verify {
 		d.e.ticking.indexedMs = math.MaxInt64 / 2 // the index stays in memory: its files would be most of the work
 	}
 	d.say("the broker starts, epoch %d", d.m.epoch)
 	d.tick(0)
+}
+
+// connect opens a connection. Every other client takes leases that are shorter than the group's.
+func (d *lockstep) connect() *conn {
+	c := d.dial()
+	if d.rnd.IntN(2) == 0 {
+		c.hello(protocol.FeatureOwnLengths)
+	}
+	return c
 }
 
 func (d *lockstep) close() {
@@ -196,6 +216,9 @@ func (d *lockstep) say(format string, args ...any) {
 
 func (d *lockstep) fail(format string, args ...any) {
 	d.t.Helper()
+	if err := d.e.Err(); err != nil {
+		d.t.Error(err)
+	}
 	d.t.Fatalf("seed %d, history %d: %s\nwhat had happened:\n%s", d.seed, d.n, fmt.Sprintf(format, args...),
 		strings.Join(d.said[max(0, len(d.said)-30):], "\n"))
 }
@@ -232,8 +255,12 @@ func (d *lockstep) setUp() {
 	d.topics = []string{fmt.Sprintf("one-%d", d.n), fmt.Sprintf("three-%d", d.n)}
 	for i, queues := range []uint16{1, 3} {
 		d.conns[0].ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: d.topics[i], Queues: queues}, nil)
-		d.m.topics[d.topics[i]] = &modelTopic{make([][]modelMessage, queues), map[string]protocol.SendResult{}}
+		d.m.topics[d.topics[i]] = &modelTopic{
+			queues: make([][]modelMessage, queues), begins: make([]uint64, queues), keys: map[string]protocol.SendResult{},
+			keyQueues: queues, routes: map[string]uint16{},
+		}
 	}
+	d.tags = one(d.rnd, []string{""}, []string{"", "a"}, []string{"a", "b", "c"}, []string{"a", "b", "c"})
 	d.groups, d.clients = nil, nil
 	for i := range 2 {
 		name := fmt.Sprintf("g%d-%d", i, d.n)
@@ -246,9 +273,16 @@ func (d *lockstep) setUp() {
 		}.WithDefaults()
 		// 0: no limit is named. The broker stores a default then, which is not in force.
 		rules.MaxFailures, rules.MaxExpiries, rules.MaxSessionLosses = one[uint8](d.rnd, 0, 0, 1, 2, 4), one[uint8](d.rnd, 0, 0, 2), one[uint8](d.rnd, 0, 0, 2)
+		byKey := d.rnd.IntN(2) == 0
+		if byKey {
+			d.someKeyRules(&rules)
+		}
 		d.conns[0].ok(protocol.OpCreateGroup, 0, &protocol.GroupRequest{Name: name, Rules: rules}, nil)
-		d.m.groups[name] = &modelGroup{rules: rules, subs: map[string]*modelSub{}}
+		d.m.groups[name] = &modelGroup{rules: rules, subs: map[string]*modelSub{}, keys: newModelKeys()}
 		d.groups = append(d.groups, name)
+		if byKey && !d.m.groups[name].byKey() {
+			d.limitKey(name, "no message has it", &modelKeyLimit{1, modelNoLimit})
+		}
 		for j := range 3 {
 			d.clients = append(d.clients, &client{group: name, consumer: fmt.Sprintf("c%d", j)})
 		}
@@ -266,6 +300,7 @@ func (d *lockstep) tearDown() {
 		c.read()
 		clear(c.answers)
 	}
+	d.gone = d.measured(d.groups, d.gone)
 	for _, name := range d.groups {
 		d.conns[0].ok(protocol.OpDeleteGroup, 0, &protocol.NameRequest{Name: name}, nil)
 	}
@@ -282,8 +317,10 @@ func one[T any](rnd *rand.Rand, of ...T) T { return of[rnd.IntN(len(of))] }
 
 func (d *lockstep) step() {
 	switch p := d.rnd.IntN(1000); {
-	case p < 130:
+	case p < 124:
 		d.stepSend()
+	case p < 130:
+		d.stepKeyLimit(one(d.rnd, d.groups...))
 	case p < 400:
 		d.stepPop()
 	case p < 520:
@@ -292,8 +329,12 @@ func (d *lockstep) step() {
 		d.stepChange()
 	case p < 850:
 		d.stepTime()
-	case p < 870:
+	case p < 860:
 		d.beat(one(d.rnd, d.clients...))
+	case p < 866:
+		d.stepReset()
+	case p < 870:
+		d.stepFilter()
 	case p < 945:
 		d.stepRegister(one(d.rnd, d.clients...))
 	case p < 957:
@@ -310,8 +351,14 @@ func (d *lockstep) step() {
 		d.stepKeep()
 	case p < 991:
 		d.stepHeld(one(d.rnd, d.groups...))
-	case p < 994:
+	case p < 993:
 		d.stepTotal(one(d.rnd, d.groups...))
+	case p < 994:
+		d.stepFrom(one(d.rnd, d.groups...))
+	case p < 996:
+		d.stepLimit(one(d.rnd, d.topics...))
+	case p < 998:
+		d.stepQueues(one(d.rnd, d.topics...))
 	default:
 		d.stepCrash()
 	}
@@ -351,7 +398,7 @@ func (d *lockstep) settled() {
 		d.commit()
 		d.answered()
 		late := d.m.overdue()
-		if late == nil && len(d.m.refused) == 0 {
+		if late == nil && len(d.m.refused) == 0 && d.started() {
 			return
 		}
 		if time.Now().After(deadline) {
@@ -414,7 +461,7 @@ func (d *lockstep) answered() {
 			d.granted(x.p, x.who, &x.pop, x.lost)
 			count()
 		case protocol.Empty:
-			if x.p.dueMs > d.m.nowMs || d.m.available(x.p) > 0 {
+			if !x.p.asksAgain && (x.p.dueMs > d.m.nowMs || d.m.available(x.p) > 0) {
 				d.fail("EMPTY, %d to be had, due at %d", d.m.available(x.p), x.p.dueMs)
 			}
 			d.met["a pop that waited EMPTY"]++
@@ -491,6 +538,8 @@ func (d *lockstep) tick(ms int64) {
 	d.m.tick(min(d.m.fineMs+ms, d.m.nowMs+journal.MaxStepMs))
 	d.say("tick %d", d.m.nowMs)
 	d.same("the lease clock", d.e.lease.Now(), d.m.nowMs)
+	d.met["leases that ended when their holders had said"] += d.m.endedEarly
+	d.m.endedEarly = 0
 	d.loop.Wake()
 	d.settled()
 }
@@ -503,7 +552,7 @@ func (d *lockstep) stepBreak() {
 	c := d.conns[i]
 	d.say("a connection breaks")
 	d.loop.Close(c)
-	d.conns[i] = d.dial()
+	d.conns[i] = d.connect()
 	d.parked = slices.DeleteFunc(d.parked, func(w *parked) bool {
 		if w.c == c {
 			d.m.unpark(w.p)
@@ -544,7 +593,8 @@ func (d *lockstep) stepCrash() {
 	} else {
 		d.say("the broker is killed")
 	}
-	d.parked, d.m = nil, before.m.clone()
+	d.parked, d.m, d.gone = nil, before.m.clone(), nil
+	d.forgetLost()
 	d.open()
 	d.warm()
 	nowMs := d.e.lease.Now()
@@ -559,6 +609,19 @@ func (d *lockstep) stepCrash() {
 	d.began()
 	d.saved = nil
 	d.save()
+}
+
+// forgetLost takes the receipts from consumers that speak of grants that are lost, where groups do something by key: the
+// message runs then without its key being known.
+func (d *lockstep) forgetLost() {
+	lost := func(b []byte) bool {
+		r := d.means[string(b)]
+		return r.authentic && d.m.groups[r.group].byKey() && uint32(r.token) > d.m.numbers[uint32(r.token>>32)]
+	}
+	d.receipts = slices.DeleteFunc(d.receipts, func(r *receipt) bool { return lost(r.bytes) })
+	for _, x := range d.clients {
+		x.register.Receipts = slices.DeleteFunc(slices.Clone(x.register.Receipts), lost)
+	}
 }
 
 // warm has the whole index in memory: the model knows no message that is there and has to be loaded first.

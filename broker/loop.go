@@ -6,6 +6,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/xdg-go/scram"
+
+	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/heartbeat"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -24,9 +27,12 @@ type Loop struct {
 	freed  []*op
 	idle   []*waiter
 	conns  map[*connState]struct{}
-	full   []*connState // their pops are held back: see output.go
-	parked parkedRing
-	made   int // bytes of answers since the last Wake
+	// strangers are the connections that have to log in, the oldest first; strange of them have not.
+	strangers []*connState
+	strange   int
+	full      []*connState // their pops are held back: see output.go
+	parked    parkedRing
+	made      int // bytes of answers since the last Wake
 
 	// Of the monotonic clock; 0: not read yet.
 	readAt   time.Duration // when the requests that are taken up were read
@@ -66,6 +72,7 @@ type connState struct {
 	gone       atomic.Bool  // closed, for workers
 	peeks      atomic.Int32 // PEEKs that workers have still to answer
 	greeted    bool
+	clientInfo string        // of HELLO
 	features   uint64        // agreed on by the first HELLO
 	refusedAt  time.Duration // when the frame began that waits for room; 0: none does
 	unanswered int           // request bytes not answered yet
@@ -79,6 +86,14 @@ type connState struct {
 	output     output
 	kept       int // bytes of answers that are not in its output yet
 	waiters    []*waiter
+	foreign    bool                      // it comes from another machine, which needs a log-in also where there are no users
+	user       uint32                    // that the connection is logged in as; 0: none
+	login      *scram.ServerConversation // the log-in that is under way
+	loginFails bool                      // one has failed and is not answered yet
+	stranger   bool                      // it has to log in, and has not
+	usage      *usage                    // of the user; nil: there is none
+	paid       bool                      // the frame that waits for room counts already
+	heldBy     uint8                     // the limit that a SEND was above: others wait for FlagResume; 0: none
 }
 
 // used is what is used of the credit that requests of a kind count against.
@@ -95,7 +110,8 @@ type op struct {
 	create  bool
 	worst   int // log bytes at worst
 	conn    *connState
-	session uint64 // that the connection speaks for afterwards
+	user    *access.User // who asks; nil: there are no users
+	session uint64       // that the connection speaks for afterwards
 
 	sendRequest   *protocol.SendRequest
 	ackRequest    *protocol.AckRequest
@@ -171,9 +187,14 @@ func (l *Loop) put(item inboxItem) {
 // Open begins a connection.
 func (l *Loop) Open(p Peer) {
 	c := &connState{peer: p, loop: l}
+	// A page that serves other machines always needs a log-in: it has no directories from before that rule.
+	c.foreign = (l.e.o.LocalWithoutUsers || p.InProcess()) && !c.local()
 	c.beats.Opened = l.e.opened.Add(1)
 	p.SetContext(c)
 	l.conns[c] = struct{}{}
+	if c.foreign || l.e.users.Rules().Len() > 0 {
+		l.isStranger(c)
+	}
 }
 
 // Close ends a connection. Pops that wait on it are forgotten. What was granted to it and not yet encoded
@@ -184,15 +205,19 @@ func (l *Loop) Close(p Peer) {
 		return
 	}
 	c.closed = true
+	l.knows(c)
 	c.gone.Store(true)
 	delete(l.conns, c)
+	c.disconnected()
 	l.silence(c)
 	l.dropParked(c)
 	l.e.connClosed(c)
 	sec := l.e.enter()
 	defer sec.leave()
 	for len(c.waiters) > 0 {
-		sec.unpark(c.waiters[0])
+		w := c.waiters[0]
+		sec.unpark(w)
+		w.notUnderWay()
 	}
 	if c.output.full {
 		c.output.full = false
@@ -226,7 +251,7 @@ func (l *Loop) Pending() int {
 	l.inboxMu.Lock()
 	n := len(l.inbox) + len(l.taken) - l.takenDone
 	l.inboxMu.Unlock()
-	return l.parked.len() + n + int(l.e.work.pending.Load()+l.e.peeks.pending.Load()+l.e.recalls.pending.Load()+l.e.finds.pending.Load())
+	return l.parked.len() + n + int(l.e.work.pending.Load()+l.e.peeks.pending.Load()+l.e.recalls.pending.Load()+l.e.finds.pending.Load()+l.e.backups.work.pending.Load())
 }
 
 // take is an op from the free list, or a new one.
@@ -251,14 +276,30 @@ func (l *Loop) Frame(p Peer, h protocol.Header, body []byte) bool {
 	c := p.Context().(*connState)
 	e := l.e
 	r, ok := l.begin(c, h, body)
-	if !ok || h.Opcode == protocol.OpHeartbeat && l.heartbeat(c, &r, body) {
+	if !ok {
 		return true
 	}
-	if h.Opcode == protocol.OpHello {
+	switch h.Opcode {
+	case protocol.OpHello:
+		l.countKnown(c, &r)
 		l.hello(c, h, r, body)
 		return true
+	case protocol.OpLogin:
+		l.countKnown(c, &r)
+		l.login(c, h, r, body)
+		return true
 	}
-	worst := e.worstOf(h.Opcode, body)
+	user, refusal, why := l.admit(c, h.Opcode, body)
+	if user != nil && (len(user.Limits) > 0 || c.heldBy != 0) && refusal == protocol.OK && !l.throttle(c, user, h, &r) {
+		return true
+	}
+	if refusal == protocol.OK && h.Opcode == protocol.OpHeartbeat && l.heartbeat(c, &r, body) {
+		return true
+	}
+	worst := 0
+	if refusal == protocol.OK {
+		worst = e.worstOf(h.Opcode, body)
+	}
 	oversize := int64(worst) > e.most(h.Opcode)
 	if oversize {
 		worst = 0
@@ -275,10 +316,18 @@ func (l *Loop) Frame(p Peer, h protocol.Header, body []byte) bool {
 	// Should decoding panic, the op is there all the same, and gives back what it was promised.
 	o.status = protocol.Internal
 	l.ops = append(l.ops, o)
-	if oversize {
+	o.user = user
+	switch {
+	case refusal != protocol.OK:
+		o.refuse(refusal, 0, why)
+	case oversize:
 		o.refuse(protocol.TooLarge, uint64(e.most(h.Opcode)), "the request may need more of the log at once than there is")
-	} else {
+	default:
 		l.read(o, body)
+	}
+	if action := e.requests[o.code].action; action != "" {
+		o.action = e.newAction(c, action)
+		describeAction(o.action, o.code, o.asked)
 	}
 	return true
 }
@@ -339,10 +388,15 @@ func (l *Loop) heartbeat(c *connState, call *call, b []byte) bool {
 	if r.Decode(b) != nil || r.ValidateWith(c.features) != nil || l.e.failed.Load() {
 		return false
 	}
+	nowMs := l.e.lease.Fine(l.e.clock.Mono())
 	live, ok := l.e.sessions.Live(r.Session)
-	if !ok || !live.Refresh(l.e.lease.Fine(l.e.clock.Mono())) {
+	if !ok || !live.Refresh(nowMs) {
 		return false
 	}
+	if l.e.sessions.Beat(live, nowMs) {
+		l.tellTooFast(c, live)
+	}
+	live.Tell(r.Held, r.ProgressMs)
 	l.speaksFor(c, r.Session)
 	l.e.sessions.Bind(live, &c.beats, r.CloseGraceMs)
 	a := protocol.HeartbeatAnswer{
@@ -360,6 +414,22 @@ func (l *Loop) heartbeat(c *connState, call *call, b []byte) bool {
 	return true
 }
 
+// tellTooFast warns of a session whose client does not keep to the interval that it was told.
+func (l *Loop) tellTooFast(c *connState, live *heartbeat.Live) {
+	consumer, everyMs := "", uint32(0)
+	func() {
+		sec := l.e.enter()
+		defer sec.leave()
+		if s, ok := sec.State.Sessions.Session(live.ID); ok {
+			consumer, _ = sec.State.Sessions.Names(s.Slot)
+			everyMs = s.HeartbeatMs
+		}
+	}()
+	l.e.logger.Warn("a consumer sends heartbeats much more often than it was told: they are answered, and cost the broker time",
+		"group", live.GroupName(), "consumer", consumer, "session", live.ID,
+		"told", time.Duration(everyMs)*time.Millisecond, "addr", c.peer.Addr())
+}
+
 // hello answers a HELLO.
 func (l *Loop) hello(c *connState, h protocol.Header, call call, b []byte) {
 	var r protocol.HelloRequest
@@ -368,23 +438,28 @@ func (l *Loop) hello(c *connState, h protocol.Header, call call, b []byte) {
 	if err == nil {
 		err = r.Validate()
 	}
-	if err != nil {
+	users := l.e.users.Rules().Len() > 0
+	switch {
+	case err != nil:
 		o.status, o.why = protocol.Refusal(err)
-	} else {
+	case !users && c.foreign:
+		o.refuse(protocol.LoginRequired, 0, noUsersYet)
+	case users && r.Features&protocol.FeatureLogin == 0:
+		o.refuse(protocol.LoginRequired, 0, "the broker has users, and this client is too old to log in")
+	default:
 		if !c.greeted {
-			c.greeted, c.features = true, r.Features&protocol.Features
+			c.greeted, c.features, c.clientInfo = true, r.Features&protocol.Features, r.ClientInfo
+		}
+		features := c.features
+		if !users {
+			features &^= protocol.FeatureLogin
 		}
 		a := protocol.HelloAnswer{
-			Version: protocol.Version, Features: c.features, BrokerID: "leasemq", Epoch: l.e.Epoch(),
+			Version: protocol.Version, Features: features, BrokerID: "leasemq", Epoch: l.e.Epoch(),
 			CreditBytes: uint32(l.e.limits.CreditBytes), MaxFrameBytes: protocol.MaxFrameBytes,
 			MaxBodyBytes: uint32(l.e.limits.MaxBodyBytes),
 		}
 		o.body = a.Append(o.body[:0])
 	}
-	out := c.peer.Out()
-	at := len(out)
-	out = l.appendAnswer(out, o)
-	c.peer.SetOut(out)
-	l.end(c, &call, out[at:])
-	l.freed = append(l.freed, o)
+	l.answerNow(c, o)
 }

@@ -15,6 +15,10 @@ func reaches(count int, limit uint8) bool { return limit > 0 && count >= int(lim
 
 // die ends the lease e for good.
 func (m *model) die(e *modelEntry, why protocol.Reason) {
+	if e.cancelled {
+		m.discard(e)
+		return
+	}
 	e.state, e.why, e.endMs, e.sinceMs, e.ready = modelDead, why, 0, m.nowMs, 0
 }
 
@@ -27,7 +31,7 @@ func (m *model) retry(e *modelEntry) {
 
 // discard ends a message that no receipt has settled.
 func (m *model) discard(e *modelEntry) {
-	e.state, e.sinceMs, e.ready, e.kept, e.discarded = modelSettled, m.nowMs, 0, true, true
+	e.state, e.sinceMs, e.ready, e.kept, e.discarded, e.cancelled = modelSettled, m.nowMs, 0, true, true, false
 }
 
 // dead are the dead letters of a group in a topic, by place.
@@ -150,10 +154,11 @@ func (d *lockstep) stepCancel() {
 	topic := one(d.rnd, d.topics...)
 	queues := d.m.topics[topic].queues
 	q := d.rnd.IntN(len(queues))
-	if len(queues[q]) == 0 {
+	begin := int(d.m.topics[topic].begins[q])
+	if len(queues[q]) == begin {
 		return
 	}
-	at := modelPlace{uint16(q), uint64(d.rnd.IntN(len(queues[q])))}
+	at := modelPlace{uint16(q), uint64(begin + d.rnd.IntN(len(queues[q])-begin))}
 	req := protocol.CancelRequest{MessageID: queues[q][at.offset].id, Group: one(d.rnd, "", d.groups[0], d.groups[1])}
 	d.say("%s%v is cancelled in %q", topic, at, req.Group)
 	d.met["cancels"]++
@@ -179,11 +184,20 @@ func (d *lockstep) stepCancel() {
 		e := sub.entries[at]
 		x := protocol.CancelledIn{Group: group, Was: protocol.GroupWaiting, Cancelled: true}
 		switch {
-		case at.offset < sub.starts[q]: // before the group began to read
+		case e == nil && sub.skipped[at] && sub.fits(&queues[q][at.offset]): // it goes by the filter of now
 			x.Was, x.Cancelled = protocol.GroupSettled, false
+		case e == nil && !sub.isNew(at, &queues[q][at.offset]):
+			x.Was, x.Cancelled = protocol.GroupSkipped, false
 		case e == nil:
 			e = &modelEntry{}
 			sub.entries[at] = e
+		case e.state == modelLeased && e.cancelled:
+			x.Was, x.Cancelled = protocol.GroupDropped, false
+		case e.state == modelLeased && d.m.hasLine(group, topic, at):
+			x.Was = protocol.GroupRunning
+			e.cancelled = true
+			want[group] = x
+			continue
 		case e.state == modelLeased:
 			x.Was = protocol.GroupRunning
 		case e.state == modelDead:
@@ -206,6 +220,8 @@ func (m *model) checkpoint(s *modelSession, r modelReceipt, data []byte) protoco
 	switch {
 	case no != nil:
 		return *no
+	case e != nil && e.cancelled:
+		return m.endCancelled(e, false)
 	case e != nil && e.state == modelSettled:
 		return protocol.SettleResult{Status: protocol.AlreadySettled, Reason: protocol.ReasonSettled, Token: r.token}
 	case e == nil || r.token > e.token: // a crash has taken the grant

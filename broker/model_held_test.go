@@ -80,7 +80,7 @@ func (d *lockstep) changeHeld(sub *modelSub, req *protocol.ChangeLeaseRequest) {
 	case !req.Beyond && (toMs > d.m.fineMs+int64(rules.MaxInvisibleMs) || e.totalMs > 0 && toMs > e.sinceMs+int64(e.totalMs)):
 		want = protocol.RenewLimit
 	default:
-		e.endMs = toMs
+		e.endMs, e.shortened = toMs, false
 	}
 	d.say("the lease of %d/%d by token %d of %s is extended by %d ms (0: released): %s", req.Queue, req.Offset, req.Token, req.Group, req.ExtendMs, want)
 	a := d.ask(protocol.OpChangeLease, req)

@@ -16,7 +16,7 @@ import (
 func (m *model) lend(e *modelEntry, s *modelSession, token uint64, endMs int64) {
 	e.state, e.token, e.session, e.endMs, e.sinceMs = modelLeased, token, s.id, endMs, m.nowMs
 	e.ordinal, e.newest, e.renewed, e.ready = 0, modelNewEnd, 0, 0
-	e.unseen, e.taken = false, false
+	e.unseen, e.taken, e.shortened = false, false, false
 	e.counts.attempts++
 	e.grants++
 	g := m.groups[s.group]
@@ -44,15 +44,30 @@ func (g *modelGroup) leaseMs(ms int64) int64 {
 	return ms
 }
 
+// ownMs is how long a lease by p is of a message that asks for ms.
+func (g *modelGroup) ownMs(p *modelPop, ms int64) int64 {
+	usual := g.leaseMs(p.leaseMs)
+	own := g.leaseMs(min(max(ms, 10), int64(g.rules.MaxInvisibleMs)))
+	if ms == 0 || !p.asksNone || own < usual && !p.shorter {
+		return usual
+	}
+	return own
+}
+
 // giveBackUnseen takes back the grant of the lease e: it does not count, and the message is in its place again.
 func (m *model) giveBackUnseen(e *modelEntry) {
-	m.giveBack(e, protocol.ReasonReleased, m.nowMs)
-	e.unseen = true
-	e.counts.attempts--
+	if m.giveBack(e, protocol.ReasonReleased, m.nowMs); e.state == modelWaiting {
+		e.unseen = true
+		e.counts.attempts--
+	}
 }
 
 // giveBack ends the lease e.
 func (m *model) giveBack(e *modelEntry, why protocol.Reason, visibleMs int64) {
+	if e.cancelled {
+		m.discard(e)
+		return
+	}
 	e.state, e.why, e.endMs, e.sinceMs, e.ready = modelWaiting, why, visibleMs, m.nowMs, 0
 	if visibleMs <= m.nowMs {
 		e.ready = m.event
@@ -112,12 +127,16 @@ func (m *model) lostToken(token uint64) bool {
 // false when the subscription is another one by now, or a crash has taken the message.
 func (m *model) find(r modelReceipt) (sub *modelSub, e *modelEntry, there bool) {
 	sub = m.groups[r.group].subs[r.topic]
-	if sub == nil || sub.id != r.sub || r.at.offset < sub.starts[r.at.queue] {
+	if sub == nil || sub.id != r.sub || r.token <= sub.void[r.at.queue] || r.at.offset < sub.starts[r.at.queue] && sub.entries[r.at] == nil {
 		return nil, nil, false
 	}
 	queue := m.topics[r.topic].queues[r.at.queue]
 	if r.at.offset < uint64(len(queue)) && queue[r.at.offset].id == r.message {
-		return sub, sub.entries[r.at], true
+		if e = sub.entries[r.at]; e == nil && !sub.isNew(r.at, &queue[r.at.offset]) && m.passed(r) {
+			// A crash has taken the subscription that it was granted by, and the filter of the new one leaves it out.
+			e = &modelEntry{state: modelSettled}
+		}
+		return sub, e, true
 	}
 	return nil, nil, false
 }
@@ -210,6 +229,8 @@ func (m *model) ack(s *modelSession, r modelReceipt) protocol.SettleResult {
 	switch {
 	case no != nil:
 		return *no
+	case e != nil && e.cancelled:
+		return m.endCancelled(e, true)
 	case e != nil && e.state == modelSettled: // by this receipt
 	case e == nil || r.token > e.token:
 		e = m.found(sub, e, r)
@@ -236,6 +257,8 @@ func (m *model) change(s *modelSession, r modelReceipt, x *protocol.ChangeEntry)
 		return protocol.SettleResult{Status: protocol.Invalid}
 	case no != nil:
 		return *no
+	case e != nil && e.cancelled:
+		return m.endCancelled(e, x.Ordinal == e.ordinal+1 && asks(x) != modelNewEnd)
 	case e != nil && e.state == modelSettled:
 		return *m.settledBy(e, r)
 	case (e == nil || r.token > e.token) && x.Cause == protocol.CauseUnseen: // a crash has taken it back already
@@ -319,10 +342,11 @@ func (m *model) changeLease(e *modelEntry, x *protocol.ChangeEntry, g *modelGrou
 			a.Status = protocol.RenewLimit
 			break
 		}
-		e.endMs = toMs
+		e.endMs, e.shortened = toMs, false
 		e.renewed++
 		e.ordinal = x.Ordinal
 	case x.Cause == protocol.CauseRenew && x.InvisibleMs > 0: // shorter: free
+		e.shortened = e.shortened || e.endMs-toMs >= max((e.endMs-e.sinceMs+4)/5, 1) // not by what a client takes for the time of its call
 		e.endMs = toMs
 		e.ordinal = x.Ordinal
 	case x.Cause == protocol.CauseUnseen:
@@ -375,7 +399,7 @@ func (m *model) reclaim(s *modelSession, receipts []modelReceipt, ms uint32, got
 		good := r.authentic && r.group == s.group && (of == nil || of.ended != protocol.ReasonNone || of == s)
 		if good {
 			sub, e, there = m.find(r)
-			if r.sub != last {
+			if r.sub != last || g.byKey() { // there each has a record of its own
 				last, token = r.sub, 0
 			}
 		}
@@ -391,6 +415,8 @@ func (m *model) reclaim(s *modelSession, receipts []modelReceipt, ms uint32, got
 			no = m.refusal(protocol.Stale, protocol.ReasonRegranted, e.token, e.sinceMs)
 		case e != nil && e.token == r.token && e.why == protocol.ReasonReleased:
 			no = m.refusal(protocol.Stale, protocol.ReasonReleased, e.token, e.sinceMs)
+		case !m.mayGoOn(g, r.topic, r.at, e):
+			no = m.refusal(protocol.Stale, protocol.ReasonSessionExpired, e.token, e.sinceMs)
 		case m.held(s.id) >= m.leasesPerSession:
 			no = m.refusal(protocol.LimitExceeded, protocol.ReasonNone, 0, 0)
 		case i >= len(got) || got[i].Status != protocol.OK:
@@ -404,6 +430,7 @@ func (m *model) reclaim(s *modelSession, receipts []modelReceipt, ms uint32, got
 			}
 			e = m.found(sub, e, r)
 			m.lend(e, s, token, m.fineMs+leaseMs)
+			_ = m.start(g, m.keyAt(r.topic, r.at), m.nowMs, true)
 		}
 		if no != nil {
 			want = append(want, protocol.Reclaimed{Status: no.Status, Reason: no.Reason, Token: no.Token, AgoMs: no.AgoMs})

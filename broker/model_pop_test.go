@@ -36,23 +36,17 @@ func (m *model) pop(r *protocol.PopRequest, p *modelPop) (
 		}
 	}
 	g := m.groups[s.group]
-	p.leaseMs = int64(cmp.Or(r.InvisibleMs, g.rules.InvisibleMs))
+	p.leaseMs, p.asksNone = int64(cmp.Or(r.InvisibleMs, g.rules.InvisibleMs)), r.InvisibleMs == 0
 	if p.leaseMs > int64(g.rules.MaxInvisibleMs) {
 		return popRefused, modelRefusal{status: protocol.Invalid, detail: uint64(g.rules.MaxInvisibleMs)}, nil
 	}
 	p.session, p.topic, p.max, p.slot, p.sequence = s.id, r.Topic, int(r.Max), r.Slot, r.Sequence
 	p.maxBytes, p.dueMs = int(cmp.Or(r.MaxBytes, protocol.MaxPopBytes)), m.fineMs+int64(r.AwaitMs)
 	if g.subs[r.Topic] == nil { // the first pop
-		sub := &modelSub{id: m.nextSub, entries: map[modelPlace]*modelEntry{}, newFirst: map[uint16]bool{}}
-		m.nextSub++
-		for _, queue := range m.topics[r.Topic].queues {
-			start := uint64(0)
-			if r.Start == protocol.StartLatest {
-				start = uint64(len(queue))
-			}
-			sub.starts = append(sub.starts, start)
-		}
-		g.subs[r.Topic] = sub
+		m.subscribe(g, r)
+	}
+	if !g.subs[r.Topic].reads(r.FilterTags) {
+		return popRefused, modelRefusal{status: protocol.FilterConflict}, nil
 	}
 	if m.held(s.id) >= m.leasesPerSession {
 		return popRefused, modelRefusal{status: protocol.LimitExceeded, detail: uint64(m.leasesPerSession)}, nil
@@ -153,8 +147,9 @@ func (m *model) onQueue(g *modelGroup, topic string, q uint16) (x modelQueue) {
 		}
 	}
 	slices.SortFunc(x.ready, func(a, b modelPlace) int { return cmp.Compare(sub.entries[a].ready, sub.entries[b].ready) })
-	for offset := sub.starts[q]; offset < uint64(len(m.topics[topic].queues[q])); offset++ {
-		if at := (modelPlace{q, offset}); sub.entries[at] == nil || sub.entries[at].state == modelWaiting && sub.entries[at].unseen {
+	for offset, message := range m.topics[topic].queues[q] {
+		at := modelPlace{q, uint64(offset)}
+		if e := sub.entries[at]; e == nil && sub.isNew(at, &message) || e != nil && e.state == modelWaiting && e.unseen {
 			x.fresh = append(x.fresh, at)
 		}
 	}
@@ -190,8 +185,17 @@ func (x *modelQueue) take(sub *modelSub, at modelPlace, fewBytes bool) error {
 }
 
 // available is how many messages p can have.
-func (m *model) available(p *modelPop) (n int) {
+func (m *model) available(p *modelPop) (n int) { return m.availableAt(p, m.nowMs) }
+
+// mostAvailable is how many messages p can have if it comes to them now. The broker sees only at a tick that a key
+// whose messages wait may go on.
+func (m *model) mostAvailable(p *modelPop) (n int) { return m.availableAt(p, m.fineMs) }
+
+func (m *model) availableAt(p *modelPop, atMs int64) (n int) {
 	g := m.groups[m.sessions[p.session].group]
+	if g.byKey() {
+		return min(m.availableByKey(g, p.topic, atMs), p.max, m.leasesPerSession-m.held(p.session))
+	}
 	for q := range m.topics[p.topic].queues {
 		x := m.onQueue(g, p.topic, uint16(q))
 		n += x.available()
@@ -217,10 +221,10 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 	for _, r := range rows {
 		total += r.bytes
 	}
-	switch n := m.available(p); {
+	switch n := m.mostAvailable(p); {
 	case len(rows) > 1 && total > p.maxBytes:
 		return nil, fmt.Errorf("%d bytes, at most %d were asked for", total, p.maxBytes)
-	case len(rows) > n, len(rows) < n && p.maxBytes == protocol.MaxPopBytes, len(rows) == 0:
+	case len(rows) > n, len(rows) < n && p.maxBytes == protocol.MaxPopBytes && !g.byKey(), len(rows) == 0:
 		return nil, fmt.Errorf("%d messages, %d were to be had", len(rows), n)
 	}
 	if err := m.newToken(rows[0].Token); err != nil {
@@ -230,10 +234,10 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 	for q := range m.topics[p.topic].queues {
 		queues = append(queues, m.onQueue(g, p.topic, uint16(q)))
 	}
-	for queues[sub.turn].available() == 0 {
+	for !g.byKey() && queues[sub.turn].available() == 0 {
 		sub.turn = (sub.turn + 1) % len(queues)
 	}
-	if int(rows[0].at.queue) != sub.turn {
+	if int(rows[0].at.queue) != sub.turn && !g.byKey() {
 		return nil, fmt.Errorf("the answer begins with queue %d, it is the turn of queue %d", rows[0].at.queue, sub.turn)
 	}
 	sub.turn = (sub.turn + 1) % len(queues)
@@ -245,7 +249,11 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 		if !began[q] {
 			began[q], sub.newFirst[q] = true, sub.entries[r.at] != nil && !sub.entries[r.at].unseen
 		}
-		if err := queues[q].take(sub, r.at, p.maxBytes < protocol.MaxPopBytes); err != nil {
+		if g.byKey() {
+			if err := m.takeByKey(g, p.topic, r.at); err != nil {
+				return nil, err
+			}
+		} else if err := queues[q].take(sub, r.at, p.maxBytes < protocol.MaxPopBytes); err != nil {
 			return nil, err
 		}
 		if message := m.topics[p.topic].queues[q][r.at.offset]; message.id != r.id || message.body != r.body {
@@ -256,7 +264,10 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 			e = &modelEntry{}
 			sub.entries[r.at] = e
 		}
-		m.lend(e, s, rows[0].Token, m.fineMs+g.leaseMs(p.leaseMs))
+		if err := m.start(g, m.keyAt(p.topic, r.at), m.fineMs, false); err != nil {
+			return nil, err
+		}
+		m.lend(e, s, rows[0].Token, m.fineMs+g.ownMs(p, m.topics[p.topic].queues[q][r.at.offset].askMs))
 		want = append(want, m.row(g, e))
 	}
 	if p.sequence > 0 {

@@ -25,7 +25,7 @@ import (
 //	dead                     given to nobody until it is retried or dropped (model_dead_test.go)
 //	settled                  for ever
 //
-// Left out: tag filters, deletion, changes of a group's rules,
+// Left out: deletion, changes of a group's rules, stalled consumers,
 // damaged messages, full disks, the bound on the memory of settled messages, jitter of back-offs, which of several pops
 // that wait is served first, and the number of the next grant (but it must grow).
 type model struct {
@@ -51,9 +51,16 @@ type model struct {
 	// sent is the results of messages with numbers, by producer and sequence. A history is shorter than they are known.
 	sent map[[2]uint64]protocol.SendResult
 
+	stampMs int64 // delay clock of the newest record
+
 	leasesPerSession, uniqueKeys int
+	endedEarly                   int // leases that ended at a time that their holders had made earlier
 	// remembers asks the broker whether it remembers a message that it has just settled.
 	remembers func(modelReceipt) bool
+	// passed asks the broker whether the group has come behind a message.
+	passed func(modelReceipt) bool
+	// machineMs is the clock of the machine, which goes on while the broker is down.
+	machineMs func() int64
 }
 
 // Where the broker does otherwise than the documents say. Each goes, with what it switches, when one of the two has
@@ -71,12 +78,20 @@ const (
 
 type modelTopic struct {
 	queues [][]modelMessage
+	begins []uint64                       // of each queue: its limits have removed what lies below
 	keys   map[string]protocol.SendResult // by unique key; a history is shorter than they are remembered
+	// keyQueues is how many queues the topic began with. Messages with a key go to those, routes says where.
+	keyQueues uint16
+	routes    map[string]uint16
 }
 
 type modelMessage struct {
-	id   codec.MessageID
-	body string
+	id     codec.MessageID
+	body   string
+	askMs  int64 // how long its leases are to be; 0: it does not say
+	sentMs int64 // by the delay clock
+	tag    string
+	key    string // order key
 }
 
 type modelGroup struct {
@@ -84,6 +99,8 @@ type modelGroup struct {
 	version uint64
 	subs    map[string]*modelSub // by topic
 	totals  []modelTotal         // caps on the total time of a lease that were replaced, oldest first
+	fromMs  int64                // where it begins with a topic; 0: with the first message
+	keys    modelKeys
 }
 
 // modelTotal is the cap of leases up to a token.
@@ -94,6 +111,11 @@ type modelSub struct {
 	id      uint32 // its incarnation
 	starts  []uint64
 	entries map[modelPlace]*modelEntry // of messages that are not new
+
+	// See model_moves_test.go.
+	filter  []string            // none: everything
+	skipped map[modelPlace]bool // passed by a filter of before
+	void    map[uint16]uint64   // by queue: receipts up to this token are void
 
 	// Whose turn it is. A start begins anew.
 	turn     int             // the queue that the next answer begins with, or the next one that has something
@@ -134,8 +156,11 @@ type modelEntry struct {
 	unseen     bool   // waiting in its place: its newest grant does not count
 	grants     int    // with those that do not count
 	discarded  bool   // settled: by no receipt
+	removed    bool   // settled: by a limit of the topic
 	checkpoint []byte
 	taken      bool // waiting: somebody has released its lease
+	shortened  bool // leased: the newest change of its end was an earlier one, by its holder
+	cancelled  bool // leased: its end is the end of the message
 }
 
 // modelChange is what a change asks for: a repetition asks for the same.
@@ -185,15 +210,18 @@ type modelReceipt struct {
 }
 
 type modelPop struct {
-	request  uint64
-	session  uint64
-	topic    string
-	max      int
-	maxBytes int
-	leaseMs  int64
-	dueMs    int64
-	slot     uint8
-	sequence uint64
+	request   uint64
+	session   uint64
+	topic     string
+	max       int
+	maxBytes  int
+	leaseMs   int64
+	dueMs     int64
+	slot      uint8
+	sequence  uint64
+	asksNone  bool // it names no invisible time
+	shorter   bool // its client takes leases that are shorter than the group's
+	asksAgain bool // the filter was changed: it is answered with EMPTY
 }
 
 type modelRefusal struct {
@@ -235,15 +263,24 @@ func (m *model) send(topic string, x *codec.Message, res protocol.SendResult) er
 	if x.UniqueKey != "" {
 		m.topics[topic].keys[x.UniqueKey] = res
 	}
-	return m.store(topic, res.Queue, res.Offset, res.MessageID, string(x.Body))
+	if err := m.store(topic, res.Queue, res.Offset, modelMessage{id: res.MessageID, body: string(x.Body), tag: x.Tag, key: x.OrderKey, sentMs: m.stampMs}); err != nil {
+		return err
+	}
+	for _, p := range x.Properties {
+		if p.Name == "leasemq-invisible-ms" {
+			_, err := fmt.Sscan(p.Value, &m.topics[topic].queues[res.Queue][res.Offset].askMs)
+			return err
+		}
+	}
+	return nil
 }
 
-func (m *model) store(topic string, q uint16, offset uint64, id codec.MessageID, body string) error {
+func (m *model) store(topic string, q uint16, offset uint64, x modelMessage) error {
 	t := m.topics[topic]
 	if int(q) >= len(t.queues) || offset != uint64(len(t.queues[q])) {
 		return fmt.Errorf("stored at offset %d of queue %d", offset, q)
 	}
-	t.queues[q] = append(t.queues[q], modelMessage{id, body})
+	t.queues[q] = append(t.queues[q], x)
 	return nil
 }
 
@@ -368,7 +405,8 @@ func (m *model) refuse(no modelRefusal, which func(*modelPop) bool) {
 
 // Time
 
-// tick moves the lease clock. Leases that are over end first, and wait a second; then sessions that have been
+// tick moves the lease clock. Leases that are over end first, and wait a second, unless their holder
+// has shortened them; then sessions that have been
 // silent end, if two rounds of markers have found them silent still.
 func (m *model) tick(nowMs int64) {
 	m.nowMs, m.fineMs = nowMs, nowMs
@@ -386,7 +424,12 @@ func (m *model) tick(nowMs int64) {
 						m.die(e, protocol.ReasonExpired)
 						continue
 					}
-					m.giveBack(e, protocol.ReasonExpired, max(e.endMs+1000, nowMs))
+					visibleMs := e.endMs + 1000
+					if e.shortened {
+						m.endedEarly++
+						visibleMs = e.endMs
+					}
+					m.giveBack(e, protocol.ReasonExpired, max(visibleMs, nowMs))
 				}
 			}
 		}
@@ -441,7 +484,7 @@ func (m *model) clone() *model {
 	c.numbers, c.sent = maps.Clone(m.numbers), maps.Clone(m.sent)
 	c.topics, c.groups, c.sessions = map[string]*modelTopic{}, map[string]*modelGroup{}, map[uint64]*modelSession{}
 	for name, t := range m.topics {
-		c.topics[name] = &modelTopic{slices.Clone(t.queues), maps.Clone(t.keys)}
+		c.topics[name] = &modelTopic{slices.Clone(t.queues), slices.Clone(t.begins), maps.Clone(t.keys), t.keyQueues, t.routes}
 	}
 	for name, g := range m.groups {
 		subs := map[string]*modelSub{}
@@ -451,9 +494,12 @@ func (m *model) clone() *model {
 				copied := *e
 				entries[at] = &copied
 			}
-			subs[topic] = &modelSub{id: sub.id, starts: sub.starts, entries: entries, newFirst: map[uint16]bool{}}
+			subs[topic] = &modelSub{
+				id: sub.id, starts: slices.Clone(sub.starts), entries: entries, newFirst: map[uint16]bool{},
+				filter: sub.filter, skipped: maps.Clone(sub.skipped), void: maps.Clone(sub.void),
+			}
 		}
-		c.groups[name] = &modelGroup{g.rules, g.version, subs, slices.Clone(g.totals)}
+		c.groups[name] = &modelGroup{g.rules, g.version, subs, slices.Clone(g.totals), g.fromMs, g.keys.clone()}
 	}
 	for id, s := range m.sessions {
 		copied := *s

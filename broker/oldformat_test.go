@@ -126,6 +126,9 @@ func formatIn(t testing.TB, path string) uint32 {
 // oldDirectories are archives of testdata, by the format version of their log.
 var oldDirectories = map[uint32]string{1: "version1.tar.gz", 2: "version2.tar.gz"}
 
+// newestFormat is the format version of new segments and snapshots.
+const newestFormat = 6
+
 // The log of an old directory goes on in a segment of the newest format version, which the releases of before refuse,
 // and its next snapshot has that version, too.
 func TestOldVersionsGoOnInTheNewest(t *testing.T) {
@@ -145,16 +148,16 @@ func TestOldVersionsGoOnInTheNewest(t *testing.T) {
 			base, _ := strconv.ParseUint(strings.TrimSuffix(filepath.Base(name), ".log"), 10, 64)
 			want := old
 			if base+r.e.journal.SegmentBytes() > last {
-				want = 3
+				want = newestFormat
 			}
 			if got := formatIn(t, name); got != want {
 				t.Errorf("%s: %s has format version %d, want %d", archive, filepath.Base(name), got, want)
 			}
 		}
-		if version != 3 {
+		if version != newestFormat {
 			t.Errorf("%s: the next record lies in a segment of version %d", archive, version)
 		}
-		if got := r.snapshotFormat(); got != 3 {
+		if got := r.snapshotFormat(); got != newestFormat {
 			t.Errorf("%s: a snapshot has format version %d", archive, got)
 		}
 	}
@@ -249,6 +252,20 @@ func (r *rig) fail(group string, limits protocol.GroupRules) {
 	r.advance(time.Minute)
 }
 
+// move moves a group that reads the topic of its name in every way that there is, and gives the answers.
+func (r *rig) move(group string) map[protocol.Opcode]protocol.Status {
+	r.t.Helper()
+	answers, c := map[protocol.Opcode]protocol.Status{}, r.dial()
+	for code, body := range map[protocol.Opcode]protocol.Body{
+		protocol.OpResetGroup:  &protocol.ResetGroupRequest{Group: group, Topic: group, To: protocol.ResetToLatest},
+		protocol.OpSetFilter:   &protocol.SetFilterRequest{Group: group, Topic: group, Tags: []string{"a"}},
+		protocol.OpUpdateGroup: &protocol.GroupRequest{Name: group, Rules: protocol.GroupRules{From: protocol.FromLatest}},
+	} {
+		answers[code], _ = c.refused(code, 0, body)
+	}
+	return answers
+}
+
 // On a full disk such a broker starts and serves, and writes nothing that the release which made the log does not know:
 // no record, and no snapshot of a higher version than the log's. Only snapshots of version 1 are not written any more.
 // When there is room it goes on in the newest version.
@@ -277,6 +294,12 @@ func TestOldVersionsOnAFullDisk(t *testing.T) {
 				r.advance(time.Second)
 				r.busy()
 				r.fail(fmt.Sprint("group", i), limits)
+				r.refusesLimits("orders")
+				for code, status := range r.move(fmt.Sprint("group", i)) {
+					if status != protocol.StoreFull {
+						t.Errorf("%s in a log of version %d: %s", code, old, status)
+					}
+				}
 				check(old, 2)
 				r.restart()
 			}
@@ -285,7 +308,20 @@ func TestOldVersionsOnAFullDisk(t *testing.T) {
 			r.clock.wall = r.clock.wall.Add(time.Hour)
 			r.busy()
 			r.fail("group", limits)
-			check(3, 3)
+			for code, status := range r.move("group") {
+				if status != protocol.OK {
+					t.Errorf("%s in a new log: %s", code, status)
+				}
+			}
+			c, session := r.fitting("fitted")
+			c.send("fitted", asking("slow", 300_000))
+			r.commit()
+			c.pop(popRequest(session, "fitted", 1))
+			r.commit()
+			r.dial().limit("orders", 0, 1<<30)
+			r.dial().ok(protocol.OpCreateGroup, 0, &protocol.GroupRequest{Name: "assigned", Rules: protocol.GroupRules{Assigned: true}}, nil)
+			r.commit()
+			check(newestFormat, newestFormat)
 		})
 	}
 }

@@ -125,10 +125,23 @@ func (e *section) capAll() {
 	e.capped = true
 }
 
+// hasNew tells whether there are messages that the group of a pop was not given yet.
+func (e *section) hasNew(w *waiter) bool {
+	for q, slot := range e.State.Topics.QueuesOf(e.State.Topics.SlotOf(w.topic)) {
+		if e.State.Leases.Position(w.sub, uint16(q)).Next < e.queueRun[slot].visible {
+			return true
+		}
+	}
+	return false
+}
+
 // heldBack tells whether a limit of unsettled messages is why a pop gets nothing.
 func (e *section) heldBack(w *waiter) (why protocol.ErrorBody, full bool) {
-	if w.repeats != 0 {
-		return why, false // it asks for what it was given before
+	if w.repeats != 0 || w.pull.on {
+		return why, false // it asks for what it was given before, or for nothing that has to be settled
+	}
+	if e.parkedFull && e.State.Leases.HasKeyRules(w.group) && e.hasNew(w) {
+		return atLimit("messages that wait for their keys; those behind them wait until some were given out", "parked", e.limits.Parked), true
 	}
 	sub := e.State.Leases.At(w.sub)
 	if room, _ := e.unsettledRoom(int(sub.Leased+sub.Waiting), 0); room > 0 {

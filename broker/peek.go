@@ -51,23 +51,27 @@ func (e *Engine) answerFrom(o *op, w *workers, answer func() (frame []byte, gate
 	r, c := o.call, o.conn
 	o.parked = true
 	most := 0
-	if o.code == protocol.OpPeek {
+	switch o.code {
+	case protocol.OpPeek:
 		most = protocol.MaxPopBytes
+	case protocol.OpReadBackup:
+		most = protocol.MaxBackupBytes
 	}
 	c.keep(most)
 	w.add(c, func() {
 		frame, gate := answer()
 		if frame == nil || c.gone.Load() || e.ctx.Err() != nil {
+			e.noteAction(&r, frame)
 			return
 		}
 		l := c.loop
 		l.put(inboxItem{call: func() {
 			if c.closed {
-				l.end(c, &r, nil)
+				l.endUnread(c, &r, func() []byte { return frame })
 				return
 			}
 			c.keep(-most)
-			out := c.peer.Out()
+			out := c.peer.Room(len(frame))
 			at := len(out)
 			l.deliver(c, append(out, frame...), at, parkedAnswer{call: r, gate: gate})
 		}})
@@ -134,9 +138,11 @@ func (e *Engine) peekOne(a *protocol.PeekAnswer, topic uint32, q uint16, offset 
 		return false, errIndexLost
 	}
 	m := state.MessageName{Topic: topic, Queue: q, Offset: offset}
-	if entry.Position < e.log.First() && state.WasDelayed(entry, m) {
-		var copied bool
-		if entry, copied = e.copyOf(topic, q, offset); !copied {
+	if entry.Position < e.log.First() {
+		at, copied := e.copyOf(topic, q, offset)
+		if copied {
+			entry = at
+		} else if state.WasDelayed(entry, m) {
 			return true, nil
 		}
 	}
@@ -148,7 +154,7 @@ func (e *Engine) peekOne(a *protocol.PeekAnswer, topic uint32, q uint16, offset 
 	err = e.log.ReadAt(a.Records[at:], entry.Position)
 	if errors.Is(err, mmaplog.ErrRemoved) { // just now
 		a.Records = a.Records[:at]
-		if state.WasDelayed(entry, m) {
+		if _, copied := e.copyOf(topic, q, offset); copied || state.WasDelayed(entry, m) {
 			return e.peekOne(a, topic, q, offset, entry)
 		}
 		a.Begin = offset + 1

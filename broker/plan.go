@@ -28,6 +28,8 @@ type plan struct {
 	again bool // somebody may have begun with one of the messages before
 	known bool // one of the messages was granted before
 	load  bool
+	nowMs int64 // lease clock, read finely
+	byKey
 }
 
 // queuePlan is what the plan goes by in one queue.
@@ -35,9 +37,10 @@ type queuePlan struct {
 	q         uint16
 	slot      uint32 // of the queue
 	pos       lease.Position
-	room      int // leases that the group's cap leaves
-	unsettled int // messages between first grant and settling, with the planned ones
-	most      int // rows of the whole plan
+	room      int  // leases that the group's cap leaves
+	unsettled int  // messages between first grant and settling, with the planned ones
+	most      int  // rows of the whole plan
+	ruled     bool // the group has order, or limits, by key
 }
 
 // planQueue adds to the plan what a queue has for w. It is true when the queue has nothing more that
@@ -49,8 +52,19 @@ func (e *section) planQueue(w *waiter, p *plan, q uint16, most int) (exhausted b
 	}
 	x.room = int(g.Rules.MaxInFlight) - int(x.pos.Leased)
 	x.unsettled = int(x.pos.Leased) + int(x.pos.Waiting)
+	if x.pos.ByKey {
+		x.ruled = e.State.Leases.HasKeyRules(w.group)
+		p.begin(len(p.rows))
+	}
 	run := &e.subRun[w.sub]
 	had, newFirst := len(p.rows), run.newFirst.has(q)
+	if x.pos.ByKey {
+		exhausted = e.planByKey(w, p, &x, newFirst)
+		if len(p.rows) > had {
+			run.newFirst.put(q, !newFirst)
+		}
+		return exhausted
+	}
 	if newFirst {
 		exhausted = e.planNew(w, p, &x)
 	} else {
@@ -120,18 +134,31 @@ func (e *section) planKnown(w *waiter, p *plan, x *queuePlan, known *knownPlan, 
 		known.exhausted = len(p.runs) < maxGrantRuns && p.pass < skipSlice
 		return known.exhausted
 	}
-	if known.exhausted = p.take(w, x, codec.RunAgain, offset, entry); known.exhausted {
+	if entry.Flags&reindex.Lost == 0 && !e.State.Leases.Accepts(w.sub, entry.TagHash) { // the filter was changed
+		p.passed(x.q, codec.RunFiltered, offset)
+		known.exhausted = len(p.runs) < maxGrantRuns && p.pass < skipSlice
+		return known.exhausted
+	}
+	key := x.keyOf(&entry)
+	if !e.keyHasRoom(w, p, x, key) {
+		p.parks(x.q, codec.RunJoined, offset, key)
+		known.exhausted = len(p.runs) < maxGrantRuns && len(p.keys) < parkSlice
+		return known.exhausted
+	}
+	if known.exhausted = p.take(w, x, codec.RunAgain, offset, entry, key); known.exhausted {
 		p.known, p.again = true, p.again || !first
 	}
 	return known.exhausted
 }
 
-// planNew plans what has not been granted before, as far as the caps let it. It is true when there is no more, or a cap
-// holds the rest whose easing marks the queue active.
+// planNew plans what nobody has begun with.
 func (e *section) planNew(w *waiter, p *plan, x *queuePlan) (exhausted bool) {
-	if !e.planUnseen(w, p, x) {
-		return false
-	}
+	return e.planUnseen(w, p, x) && e.planFresh(w, p, x)
+}
+
+// planFresh plans what has not been granted before, as far as the caps let it. It is true when there is no more, or a cap
+// holds the rest whose easing marks the queue active.
+func (e *section) planFresh(w *waiter, p *plan, x *queuePlan) (exhausted bool) {
 	table, run := e.State.Leases, &e.queueRun[x.slot]
 	for offset := x.pos.Next; offset < run.visible; offset++ {
 		room, all := e.unsettledRoom(x.unsettled, len(p.rows))
@@ -142,7 +169,7 @@ func (e *section) planNew(w *waiter, p *plan, x *queuePlan) (exhausted bool) {
 			e.capAll() // settling anywhere goes on here
 			return false
 		}
-		if len(p.runs) >= maxGrantRuns || p.pass >= skipSlice {
+		if len(p.runs) >= maxGrantRuns || p.pass >= skipSlice || len(p.keys) >= parkSlice {
 			return false
 		}
 		if x.pos.Ahead > 0 && table.Known(w.sub, x.q, offset) {
@@ -172,7 +199,15 @@ func (e *section) planNew(w *waiter, p *plan, x *queuePlan) (exhausted bool) {
 			p.passed(x.q, kind, offset)
 			continue
 		}
-		if !p.take(w, x, codec.RunNew, offset, entry) {
+		key := x.keyOf(&entry)
+		if !e.keyHasRoom(w, p, x, key) {
+			if !e.mayPark(p) {
+				return false
+			}
+			p.parks(x.q, codec.RunParked, offset, key)
+			continue
+		}
+		if !p.take(w, x, codec.RunNew, offset, entry, key) {
 			return false
 		}
 		e.hasRead(w.sub, entry.Position)
@@ -182,7 +217,7 @@ func (e *section) planNew(w *waiter, p *plan, x *queuePlan) (exhausted bool) {
 }
 
 // take adds a message to the plan unless the answer is full. One message always fits.
-func (p *plan) take(w *waiter, x *queuePlan, kind codec.RunKind, offset uint64, entry consumequeue.Entry) bool {
+func (p *plan) take(w *waiter, x *queuePlan, kind codec.RunKind, offset uint64, entry consumequeue.Entry, key uint64) bool {
 	if len(p.rows) >= x.most || len(p.runs) >= maxGrantRuns {
 		return false
 	}
@@ -193,6 +228,9 @@ func (p *plan) take(w *waiter, x *queuePlan, kind codec.RunKind, offset uint64, 
 	p.bytes += size
 	p.rows = append(p.rows, popRow{offset: offset, position: entry.Position, size: entry.Size, flags: entry.Flags, queue: x.q, attempts: 1})
 	p.run(x.q, kind, offset)
+	if p.on {
+		p.note(kind, key)
+	}
 	x.room--
 	return true
 }

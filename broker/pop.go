@@ -1,8 +1,6 @@
 package broker
 
 import (
-	"slices"
-
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
@@ -42,6 +40,7 @@ type popResult struct {
 	noted       bool         // some have checkpoints
 	checkpoints [][]byte     // of each row, if there are any; read by a worker
 	terms       []leaseTerms // of each row, where they are not alike: of a repeated answer
+	lengths     []ownLength  // that messages ask for: see fitted.go
 }
 
 // leaseTerms are what is left of one lease.
@@ -69,16 +68,23 @@ const (
 func (e *section) pop(o *op) (done bool) {
 	w, r := o.pop, o.popRequest
 	if !e.openPop(o, w, r) {
-		return true
+		return !w.starting
 	}
+	return e.beginPop(w)
+}
+
+// beginPop gives a pop what it can have at once, or parks it.
+func (e *section) beginPop(w *waiter) (done bool) {
 	nowMs := e.lease.Fine(e.clock.Mono())
 	w.dueMs = nowMs + w.awaitMs
-	for range 64 { // each round passes over skipSlice offsets at most
+	for round := range 64 { // each passes over skipSlice offsets at most
 		switch e.give(w, nowMs) {
 		case popGranted:
 			return true
 		case popMore:
-			continue
+			if !e.plan.any || round < parkRounds {
+				continue
+			}
 		case popGone, popSessionFull:
 			w.status = protocol.LimitExceeded
 			w.refusal = atLimit("the session holds as many leases as it may", "session-leases", e.limits.LeasesPerSession)
@@ -113,10 +119,11 @@ func (e *section) parkNew(w *waiter, again bool) (done bool) {
 	return false
 }
 
-// parkedEnough tells whether the session, or the connection, has as many pops waiting as it may.
+// parkedEnough tells whether the session, or the connection, has as many pops waiting as it may. A session may have a
+// pull beside them for each queue that it owns.
 func (e *section) parkedEnough(w *waiter) (why protocol.ErrorBody, over bool) {
 	switch {
-	case len(e.sessRun[w.sessSlot].waiters) >= protocol.MaxSessionWaitingPops:
+	case !w.pull.on && len(e.sessRun[w.sessSlot].waiters) >= protocol.MaxSessionWaitingPops:
 		return protocol.ErrorBody{Message: "pops of the session that wait", Detail: protocol.MaxSessionWaitingPops}, true
 	case len(w.conn.waiters) >= protocol.MaxWaitingPops:
 		return protocol.ErrorBody{Message: "pops on the connection that wait", Detail: protocol.MaxWaitingPops}, true
@@ -137,6 +144,7 @@ func (e *section) openPop(o *op, w *waiter, r *protocol.PopRequest) bool {
 		return false
 	}
 	w.session, w.sessSlot, w.group = s.ID, s.Slot, s.Group
+	e.takesMore(s.Slot)
 	if expected, ok := e.numberPop(w); !ok {
 		return refuse(protocol.Invalid, expected, "the pop's sequence is neither the newest of its slot nor the next one")
 	}
@@ -151,6 +159,9 @@ func (e *section) openPop(o *op, w *waiter, r *protocol.PopRequest) bool {
 		return false
 	}
 	g, _ := e.State.Sessions.GroupByID(s.Group)
+	if g.Rules.Assigned {
+		return refuse(protocol.GroupModeConflict, 0, onlyAssigned)
+	}
 	w.leaseMs = int64(r.InvisibleMs)
 	if w.leaseMs == 0 {
 		w.leaseMs = int64(g.Rules.InvisibleMs)
@@ -158,70 +169,52 @@ func (e *section) openPop(o *op, w *waiter, r *protocol.PopRequest) bool {
 	if w.leaseMs > int64(g.Rules.MaxInvisibleMs) {
 		return refuse(protocol.Invalid, uint64(g.Rules.MaxInvisibleMs), overLimit("invisible time", w.leaseMs, g.Rules.MaxInvisibleMs))
 	}
-	topicSlot, ok := e.State.Topics.Named(r.Topic)
-	if !ok {
-		if !o.create {
-			return refuse(protocol.TopicNotFound, 0, "no topic "+r.Topic)
-		}
-		var status protocol.Status
-		if isDeadTopic(r.Topic) && e.keepsAttempts() {
-			topicSlot, status, why = e.makeTopic(r.Topic, 1, deadTopicKeyMs)
-		} else {
-			topicSlot, status, why = e.createTopic(r.Topic, defaultQueues, 0)
-		}
-		if status != protocol.OK {
-			return refuse(status, why.Detail, why.Message)
-		}
+	topicSlot, status, why := e.topicToRead(o, r.Topic)
+	if status != protocol.OK {
+		return refuse(status, why.Detail, why.Message)
 	}
 	topicID := e.State.Topics.At(topicSlot).ID
 	sub, ok := e.State.Leases.Find(g.ID, topicID)
 	if ok {
-		if !sameFilter(e.State.Leases.Filter(sub.Slot), r.FilterTags) {
-			return refuse(protocol.FilterConflict, 0, "the group reads the topic with another tag filter")
+		if !e.fitsFilter(w, &sub, filterHashes(r.FilterTags)) {
+			return refuse(protocol.FilterConflict, 0, otherFilter)
 		}
-	} else if sub, status, why = e.subscribe(g.ID, topicSlot, r); status != protocol.OK {
-		return refuse(status, why.Detail, why.Message)
+	} else {
+		at := e.startOf(&g.Rules.GroupRules, r)
+		starts := e.startsOf(at, topicSlot)
+		if starts == nil {
+			e.searchStart(w, topicSlot, at, r)
+			return false
+		}
+		if sub, status, why = e.subscribe(g.ID, topicSlot, filterHashes(r.FilterTags), starts); status != protocol.OK {
+			return refuse(status, why.Detail, why.Message)
+		}
 	}
 	w.sub, w.subID, w.topic = sub.Slot, sub.ID, topicID
+	if run := &e.sessRun[w.sessSlot]; !run.byKey && e.State.Leases.HasKeyRules(w.group) { // it got its first rule since
+		run.byKey = true
+		e.tellHolder(w.session, protocol.FeatureGroupByKey, protocol.OpGroupByKey, &protocol.GroupByKey{Session: w.session})
+	}
 	return true
 }
 
-// subscribe makes the subscription of a group's first pop of a topic.
-func (e *section) subscribe(group, topicSlot uint32, r *protocol.PopRequest) (lease.Sub, protocol.Status, protocol.ErrorBody) {
-	queues := e.State.Topics.QueuesOf(topicSlot)
-	if e.State.Leases.Cursors()+len(queues) > e.limits.Cursors {
-		return lease.Sub{}, protocol.LimitExceeded, atLimit("cursors, which are queues times groups", "cursors", e.limits.Cursors)
+// topicToRead finds the topic that a request names, and makes it if the request may.
+func (e *section) topicToRead(o *op, name string) (slot uint32, status protocol.Status, why protocol.ErrorBody) {
+	slot, ok := e.State.Topics.Named(name)
+	switch {
+	case ok:
+		return slot, protocol.OK, why
+	case !o.create:
+		return 0, protocol.TopicNotFound, protocol.ErrorBody{Message: "no topic " + name}
+	case isDeadTopic(name) && e.keepsAttempts():
+		slot, status, why = e.makeTopic(name, 1, deadTopicKeyMs)
+	default:
+		slot, status, why = e.createTopic(o.user, name, defaultQueues, 0)
 	}
-	rec := codec.Subscribe{
-		Sub: e.State.Leases.NextID(), Group: group, Topic: e.State.Topics.At(topicSlot).ID,
-		Filter: filterHashes(r.FilterTags), Starts: make([]uint64, len(queues)),
+	if status == protocol.OK {
+		e.noteFirstUse(o, "topic create", name, "")
 	}
-	for i, q := range queues {
-		rec.Starts[i] = e.State.Topics.Queue(q).Begin
-		if r.Start == protocol.StartLatest {
-			rec.Starts[i] = e.State.Topics.Queue(q).Next
-		}
-	}
-	e.Append(&rec)
-	sub, _ := e.State.Leases.Find(group, rec.Topic)
-	e.addSubRun(sub.Slot, e.log.Appended())
-	return sub, protocol.OK, protocol.ErrorBody{}
-}
-
-func filterHashes(tags []string) []uint64 {
-	hashes := make([]uint64, 0, len(tags))
-	for _, tag := range tags {
-		hashes = append(hashes, codec.TagHash(tag))
-	}
-	slices.Sort(hashes)
-	return slices.Compact(hashes)
-}
-
-func sameFilter(have []uint64, tags []string) bool {
-	if len(tags) == 0 {
-		return len(have) == 0
-	}
-	return slices.Equal(have, filterHashes(tags))
+	return slot, status, why
 }
 
 // tryPop grants w what it can have now. The session is checked again, although its end has taken its
@@ -230,10 +223,13 @@ func (e *section) tryPop(w *waiter, nowMs int64) popOutcome {
 	if e.sessRun[w.sessSlot].id != w.session || e.subRun[w.sub].id != w.subID {
 		return popGone
 	}
+	if w.pull.on {
+		return e.tryPull(w)
+	}
 	if w.repeats != 0 {
 		return e.repeat(w, nowMs)
 	}
-	if e.subRun[w.sub].paused {
+	if e.withholds(w.sub) {
 		return popNothing
 	}
 	held := int(e.State.Leases.Held(w.sessSlot))
@@ -246,7 +242,8 @@ func (e *section) tryPop(w *waiter, nowMs int64) popOutcome {
 	}
 	defer e.Release(worstPop)
 	p := &e.plan
-	p.runs, p.rows, p.bytes, p.pass, p.again, p.known, p.load = p.runs[:0], p.rows[:0], 0, 0, false, false, false
+	p.runs, p.rows, p.bytes, p.pass, p.again, p.known, p.load, p.nowMs = p.runs[:0], p.rows[:0], 0, 0, false, false, false, nowMs
+	p.reset()
 	run := &e.subRun[w.sub]
 	queues := e.State.Leases.Queues(w.sub)
 	for i := 0; i < queues && len(p.rows) < most && len(p.runs) < maxGrantRuns; i++ {
@@ -262,7 +259,7 @@ func (e *section) tryPop(w *waiter, nowMs int64) popOutcome {
 		}
 	}
 	switch {
-	case p.pass >= skipSlice: // queues behind one in which much was passed over may not have been looked at
+	case p.pass >= skipSlice, len(p.keys) >= parkSlice: // queues behind one in which much was passed over may not have been looked at
 		run.turn = (run.turn + 1) % queues
 	case len(p.rows) > 0:
 		run.turn = (int(p.rows[0].queue) + 1) % queues
@@ -293,7 +290,7 @@ func (e *section) entryOf(queueSlot uint32, offset uint64) (consumequeue.Entry, 
 		return entry, true // one that is not there is not sound
 	}
 	entry, ok := entryAt(e.queueRun[queueSlot].index, offset)
-	if ok && e.isRemoved(entry) {
+	if ok && entry.Position < e.State.Topics.LogStart() {
 		entry = e.copyOrGone(queueSlot, offset, entry)
 	}
 	return entry, ok
@@ -305,8 +302,8 @@ func (e *section) isRemoved(entry consumequeue.Entry) bool {
 	return entry.Position < e.State.Topics.LogStart() && entry.Flags&delay.QueueEntryFlag != 0
 }
 
-// copyOrGone is the copy of such a message; the entry as it is if there is none, since nobody needed it; nothing if the entry is not of that
-// place: then the index is wrong.
+// copyOrGone is the copy of a message whose segment was deleted before its offset; the entry as it is if there is none,
+// since nobody needed it; nothing if the entry is not of that place: then the index is wrong.
 func (e *section) copyOrGone(queueSlot uint32, offset uint64, entry consumequeue.Entry) consumequeue.Entry {
 	t := e.State.Topics
 	if copied, ok := t.CopyAt(queueSlot, offset); ok {
@@ -357,7 +354,15 @@ func (e *section) grant(w *waiter, p *plan, nowMs int64) {
 		PopSequence: w.sequence, PopSlot: w.slot, Lost: w.lost, Runs: p.runs,
 	}
 	dropped := table.Dropped()
-	h := e.Append(rec)
+	var h codec.Header
+	if p.any {
+		byKey := &e.scratch.grantByKey
+		*byKey = codec.GrantByKey{Grant: *rec, AtMs: nowMs, Keys: p.keys}
+		h = e.Append(byKey)
+		e.lookAtOpen(w.sub)
+	} else {
+		h = e.Append(rec)
+	}
 	e.measures.grant(uint64(epoch)<<32|uint64(rec.Number), nowMs)
 	e.stats.dropped.Add(table.Dropped() - dropped)
 	if len(p.rows) == 0 {
@@ -372,7 +377,7 @@ func (e *section) grant(w *waiter, p *plan, nowMs int64) {
 	sub := table.At(w.sub)
 	res.leased, res.waiting = sub.Leased, sub.Waiting
 	w.status = protocol.OK
-	if !p.again && !w.wholly {
+	if !p.again && !w.wholly && !p.any {
 		// A first grant may be told before its record is on disk: should it be lost, the receipt proves it.
 		w.gate = max(e.sessRun[w.sessSlot].gate, e.subRun[w.sub].gate, e.gates[w.group], e.EpochGate)
 	} else {
@@ -388,6 +393,7 @@ func (e *section) grant(w *waiter, p *plan, nowMs int64) {
 				if got.Attempts > 1 && p.again {
 					e.stats.redelivered.Add(1)
 					e.stats.redeliveredAfter[got.After].Add(1)
+					e.measures.of(w.group).redelivered[got.After]++
 				}
 			}
 		}

@@ -150,6 +150,8 @@ func (e *section) repeat(w *waiter, nowMs int64) popOutcome {
 	sub := table.At(w.sub)
 	res.token, res.leased, res.waiting = w.repeats, sub.Leased, sub.Waiting
 	w.status, w.gate = protocol.OK, e.log.Appended()
+	run := &e.sessRun[w.sessSlot]
+	run.repeated = max(run.repeated, w.repeats)
 	e.stats.popsRepeated.Add(1)
 	return popGranted
 }

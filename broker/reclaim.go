@@ -57,6 +57,10 @@ func (e *section) reclaim(o *op, s *heartbeat.Session, ms uint32) {
 			default:
 				pending[at] = struct{}{}
 				rec.Runs = append(rec.Runs, codec.GrantRun{Queue: r.Queue, Kind: codec.RunReclaimed, Count: 1, Offset: r.Offset})
+				if e.State.Leases.HasKeyRules(s.Group) { // the next one may be of the same key
+					e.flushReclaim(&rec, s)
+					clear(pending)
+				}
 			}
 			res = e.result(&v)
 		}

@@ -293,3 +293,34 @@ func TestReclaimOfALostGrant(t *testing.T) {
 		}
 	}
 }
+
+// TestWhatIsGivenBackMakesRoomInTheSameRequest: a lease whose grant a crash has taken counts anew, and finds the room
+// of one that the same request gives back.
+func TestWhatIsGivenBackMakesRoomInTheSameRequest(t *testing.T) {
+	r := newRig(t, func(o *Options) { o.Limits.LeasesPerSession = 2 })
+	c := r.dial()
+	c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: 1}, nil)
+	c.sendBodies("jobs", "a", "b")
+	c.sendBodies("other", "x")
+	s := c.register("g", "w").Session
+	first := receipts(ptr(c.pop(popRequest(s, "jobs", 1))))[0]
+	r.commit()
+	end := r.e.Log().Appended()
+	lost := receipts(ptr(c.pop(popRequest(s, "jobs", 1))))[0]
+	r.e.Abort()
+	r.cut(end)
+	r.open()
+	c = r.dial()
+	for n := 0; n == 0; {
+		n = len(c.pop(popRequest(s, "other", 1)).Rows)
+	}
+	renew := protocol.ChangeEntry{Receipt: lost, Ordinal: 1, InvisibleMs: 20_000}
+	if res := c.change(s, renew)[0]; res.Status != protocol.LimitExceeded {
+		t.Fatalf("beyond what a session may hold: %+v", res)
+	}
+	for i, res := range c.change(s, protocol.ChangeEntry{Receipt: first, Ordinal: 1, Cause: protocol.CauseFailed}, renew) {
+		if res.Status != protocol.OK {
+			t.Errorf("entry %d: %+v", i, res)
+		}
+	}
+}

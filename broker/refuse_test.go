@@ -87,7 +87,7 @@ func TestValuesOutOfBounds(t *testing.T) {
 		"lease over 6 h":        {pop(func(p *protocol.PopRequest) { p.InvisibleMs = protocol.MaxInvisibleMs + 1 }), protocol.Invalid, protocol.MaxInvisibleMs},
 		"no messages":           {pop(func(p *protocol.PopRequest) { p.Max = 0 }), protocol.Invalid, protocol.MaxPopMessages},
 		"too many messages":     {pop(func(p *protocol.PopRequest) { p.Max = 257 }), protocol.Invalid, protocol.MaxPopMessages},
-		"a start by time":       {pop(func(p *protocol.PopRequest) { p.Start = protocol.StartTime }), protocol.Unsupported, 0},
+		"a start by time":       {pop(func(p *protocol.PopRequest) { p.Start = protocol.StartTime }), protocol.Invalid, protocol.MaxMomentMs},
 		"a topic that is not":   {pop(func(p *protocol.PopRequest) { p.Topic = "none" }), protocol.TopicNotFound, 0},
 		"illegal characters":    {pop(func(p *protocol.PopRequest) { p.Topic = "a/b" }), protocol.Invalid, 0},
 		"an unknown session":    {pop(func(p *protocol.PopRequest) { p.Session = 7 }), protocol.SessionNotFound, 0},
@@ -106,10 +106,8 @@ func TestValuesOutOfBounds(t *testing.T) {
 	if status, _ := c.refused(0x7e, 0, nil); status != protocol.Unsupported {
 		t.Errorf("unknown opcode: %s", status)
 	}
-	for _, code := range []protocol.Opcode{protocol.OpReject, protocol.OpPull, protocol.OpCommitOffset, protocol.OpQueryOffset} {
-		if status, _ := c.refused(code, 0, nil); status != protocol.Unsupported {
-			t.Errorf("%s: %s", code, status)
-		}
+	if status, _ := c.refused(protocol.OpReject, 0, nil); status != protocol.Unsupported {
+		t.Errorf("REJECT: %s", status)
 	}
 }
 

@@ -18,13 +18,19 @@ type requestType struct {
 	decide func(e *section, o *op)
 	// answer appends the body of an answer of status OK. nil: it is o.body.
 	answer func(dst []byte, o *op) []byte
+	// needs is the right that a user needs. nil: none.
+	needs func(o *op) right
+	// action is what a request is called in the log of actions: it changes something for others than its sender. Empty:
+	// it reads, or is about the sender's own work.
+	action string
 	// alone: it may look at much, or change much, and has a hold of the section to itself.
 	alone bool
 }
 
-// newRequests is the table of all types of requests that are served, by opcode. HELLO is answered by the loop itself.
+// newRequests is the table of all types of requests that are served, by opcode. HELLO and LOGIN are answered by the
+// loop itself.
 func newRequests() *[256]requestType {
-	return &[256]requestType{
+	rows := &[256]requestType{
 		protocol.OpSend:            {read: readSend, worst: worstOfSend, decide: (*section).send, answer: answerSend},
 		protocol.OpPop:             {read: readPop, worst: atMost(worstPop), decide: (*section).popCall},
 		protocol.OpAck:             {read: readAck, worst: worstOfAck, decide: (*section).ack, answer: answerSettled},
@@ -34,39 +40,71 @@ func newRequests() *[256]requestType {
 		protocol.OpHeartbeat:  {read: readHeartbeat, decide: with((*section).heartbeatCall)},
 		protocol.OpUnregister: writes(worstSessionID, (*section).unregister),
 
+		protocol.OpProgress: reads((*section).noteProgress),
+
+		protocol.OpJoinTopic:    writes(worstPop, (*section).joinTopic),
+		protocol.OpGiveUpQueues: {read: readGiveUp, worst: worstOfQueues, decide: with((*section).giveUpQueues)},
+		protocol.OpPull:         {read: readPull, decide: (*section).pullCall},
+		protocol.OpCommitOffset: {read: readCommit, worst: worstOfQueues, decide: with((*section).commitOffset)},
+		protocol.OpQueryOffset:  alone(reads((*section).queryOffset)),
+
 		protocol.OpPeek:         reads((*section).peek),
 		protocol.OpFindMessage:  reads((*section).findMessage),
-		protocol.OpCancel:       reads((*section).cancel),
+		protocol.OpCancel:       action("message cancel", reads((*section).cancel)),
 		protocol.OpListLeases:   alone(reads((*section).listLeases)),
-		protocol.OpChangeLease:  writes(worstSmall, (*section).changeLease),
+		protocol.OpChangeLease:  action("lease release", writes(worstSmall, (*section).changeLease)),
 		protocol.OpListSessions: alone(reads((*section).listSessions)),
-		protocol.OpFenceSession: alone(writes(worstSessionID, (*section).fenceSession)),
+		protocol.OpListStalled:  {read: readNothing, decide: (*section).listStalled, alone: true},
+		protocol.OpFenceSession: action("session fence", alone(writes(worstSessionID, (*section).fenceSession))),
 		protocol.OpCheckpoint: {
 			read: readCheckpoint, worst: atMost(worstSmall), decide: with((*section).checkpoint), answer: answerSettled,
 		},
 		protocol.OpShowAttempts: reads((*section).showAttempts),
 		protocol.OpListDead:     alone(reads((*section).listDead)),
-		protocol.OpRetryDead:    alone(requestType{read: readDead, worst: worstOfDead, decide: with((*section).retryDead)}),
-		protocol.OpDropDead:     alone(requestType{read: readDead, worst: worstOfDead, decide: with((*section).dropDead)}),
+		protocol.OpRetryDead:    action("dlq retry", alone(requestType{read: readDead, worst: worstOfDead, decide: with((*section).retryDead)})),
+		protocol.OpDropDead:     action("dlq drop", alone(requestType{read: readDead, worst: worstOfDead, decide: with((*section).dropDead)})),
 
-		protocol.OpRecall:      reads((*section).recall),
-		protocol.OpReschedule:  reads((*section).reschedule),
+		protocol.OpRecall:      action("delay recall", reads((*section).recall)),
+		protocol.OpReschedule:  action("delay reschedule", reads((*section).reschedule)),
 		protocol.OpListDelayed: {read: readListDelayed, decide: with((*section).listDelayed)},
 
-		protocol.OpCreateTopic: writes(worstSmall, (*section).createTopicCall),
-		protocol.OpUpdateTopic: alone(writes(worstSmall, (*section).updateTopic)),
-		protocol.OpDeleteTopic: alone(writes(worstSmall, (*section).deleteTopic)),
-		protocol.OpPurgeTopic:  alone(writes(worstSmall, (*section).purgeTopic)),
-		protocol.OpCreateGroup: writes(worstSmall, (*section).createGroupCall),
-		protocol.OpUpdateGroup: {read: readUpdateGroup, worst: atMost(worstSmall), decide: with((*section).updateGroup), alone: true},
-		protocol.OpDeleteGroup: alone(writes(worstSmall, (*section).deleteGroup)),
+		protocol.OpCreateTopic: action("topic create", writes(worstSmall, (*section).createTopicCall)),
+		protocol.OpUpdateTopic: action("topic update", alone(writes(worstSmall, (*section).updateTopic))),
+		protocol.OpDeleteTopic: action("topic delete", alone(writes(worstSmall, (*section).deleteTopic))),
+		protocol.OpPurgeTopic:  action("topic purge", alone(writes(worstSmall, (*section).purgeTopic))),
+		protocol.OpPutTopic:    action("topic update", alone(writes(3*worstSmall, (*section).putTopic))),
+		protocol.OpCreateGroup: action("group create", writes(worstSmall, (*section).createGroupCall)),
+		protocol.OpUpdateGroup: action("group update", requestType{read: readUpdateGroup, worst: atMost(worstSmall), decide: with((*section).updateGroup), alone: true}),
+		protocol.OpDeleteGroup: action("group delete", alone(writes(worstSmall, (*section).deleteGroup))),
 
-		protocol.OpListTopics:  {read: readNothing, decide: (*section).listTopics, alone: true},
-		protocol.OpListGroups:  {read: readNothing, decide: (*section).listGroups, alone: true},
-		protocol.OpShowGroup:   alone(reads((*section).showGroup)),
-		protocol.OpListBacklog: alone(reads((*section).listBacklog)),
-		protocol.OpStats:       {read: readStats, decide: (*section).statsCall, alone: true},
+		protocol.OpResetGroup:  action("group reset", alone(reads((*section).resetGroup))),
+		protocol.OpSetFilter:   action("group filter", writes(worstSmall, (*section).setFilter)),
+		protocol.OpSetKeyLimit: action("group key", alone(writes(worstSmall, (*section).setKeyLimit))),
+		protocol.OpListKeys:    reads((*section).listKeys),
+
+		protocol.OpListTopics:     {read: readNothing, decide: (*section).listTopics, alone: true},
+		protocol.OpListTopicRules: {read: readNothing, decide: (*section).listTopicRules, alone: true},
+		protocol.OpListGroups:     {read: readNothing, decide: (*section).listGroups, alone: true},
+		protocol.OpShowGroup:      alone(reads((*section).showGroup)),
+		protocol.OpListBacklog:    alone(reads((*section).listBacklog)),
+		protocol.OpMeasureGroup:   alone(reads((*section).measureGroup)),
+		protocol.OpListActions:    reads((*section).listActions),
+		protocol.OpStats:          {read: readStats, decide: (*section).statsCall, alone: true},
+
+		protocol.OpPutUser:    action("user update", alone(writes(worstUser, (*section).putUser))),
+		protocol.OpDeleteUser: action("user delete", alone(writes(worstUser, (*section).deleteUser))),
+		protocol.OpListUsers:  {read: readNothing, decide: (*section).listUsers, alone: true},
+
+		protocol.OpPrepareStop: action("broker drain", alone(reads((*section).prepareStop))),
+
+		protocol.OpBeginBackup: action("backup", reads((*section).beginBackup)),
+		protocol.OpReadBackup:  reads((*section).readBackup),
+		protocol.OpEndBackup:   reads((*section).endBackup),
 	}
+	for code, needs := range rights() {
+		rows[code].needs = needs
+	}
+	return rows
 }
 
 // body is what a request decodes into.
@@ -93,6 +131,12 @@ func reads[T any, P body[T]](decide func(*section, *op, P)) requestType {
 func writes[T any, P body[T]](worst int, decide func(*section, *op, P)) requestType {
 	t := reads(decide)
 	t.worst = atMost(worst)
+	return t
+}
+
+// action is a type of request that the log of actions notes under a name: the command that sends it.
+func action(name string, t requestType) requestType {
+	t.action = name
 	return t
 }
 
@@ -134,10 +178,11 @@ func (l *Loop) read(o *op, body []byte) {
 	} else {
 		err = &protocol.RequestError{Status: protocol.Unsupported, Message: "opcode " + o.code.String() + " is not served"}
 	}
-	o.status = protocol.OK
-	if err != nil {
+	if o.status = protocol.OK; err != nil {
 		o.status, o.why = protocol.Refusal(err)
+		return
 	}
+	l.allowed(o)
 }
 
 // worstOf is the most log bytes that a request can need.

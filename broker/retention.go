@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"errors"
 	"math"
 
 	"github.com/leasemq/leasemq/background"
@@ -16,7 +17,7 @@ const mostKept = 1 << 20
 
 func (e *Engine) newRetention() *retention.Retention {
 	return retention.New(retention.Options{
-		Policy: e.o.Retention, MostKept: min(mostKept, e.limits.Unsettled/8), Context: e.ctx, Journal: e.journal, Clock: e.clock, Index: e.index, Mender: e.mender, Delayed: e.delays,
+		Policy: *e.policy.Load(), MostKept: min(mostKept, e.limits.Unsettled/8), Context: e.ctx, Journal: e.journal, Clock: e.clock, Index: e.index, Mender: e.mender, Delayed: e.delays,
 		Logger: e.logger, Hold: e.hold, Failed: e.failed.Load, Retained: e.locked.retained, DiskRoom: e.copyRoom,
 	})
 }
@@ -31,8 +32,15 @@ func (e *Engine) copyRoom() int64 {
 	return max(e.disk.free.Load()+e.log.Reserved()-sec.reserveNeed()-sec.SnapshotRoom(), 0)
 }
 
-// retain deletes the old segments that may go.
+// retain removes what is beyond the limits of topics, and deletes the old segments that may go. What fails of one does not
+// keep the other.
 func (e *Engine) retain(run background.Run) error {
+	e.retention.SetPolicy(*e.policy.Load())
+	return errors.Join(e.retention.LimitTopics(run), e.removeOld(run))
+}
+
+// removeOld deletes the old segments that may go.
+func (e *Engine) removeOld(run background.Run) error {
 	for run.Current() && e.ctx.Err() == nil {
 		outcome, err := e.retention.Review(run, e.reserveShort.Load())
 		if err != nil {
@@ -67,7 +75,8 @@ func (e *Engine) moveOn() {
 	}
 }
 
-// retained follows a RETAIN record that moved the beginnings of queues, and took lost unsettled messages from groups.
+// retained follows a RETAIN or TOPIC_RULES record that moved the beginnings of queues, and took lost unsettled messages
+// from groups.
 func (e *section) retained(queues []codec.QueueBegin, lost uint64) {
 	e.stats.dropped.Add(lost)
 	for i, q := range queues {
@@ -80,10 +89,5 @@ func (e *section) retained(queues []codec.QueueBegin, lost uint64) {
 				e.freedGroups(e.groupsOf(q.Topic))
 			}
 		}
-	}
-	if lost > 0 {
-		e.Later(func() {
-			e.logger.Warn("messages were dropped that a group had not settled", "messages", lost)
-		})
 	}
 }

@@ -56,6 +56,14 @@ type sessionRun struct {
 	gate    uint64 // end of the SESSION_START record
 	waiters []*waiter
 	seen    []uint64 // by pop slot: newest sequence that came since the start; see popid.go
+	acked   uint64   // messages, since the start of the broker
+	// repeated is the newest token of which an answer was given again.
+	repeated uint64
+	// filtered has the subscriptions whose filter lets less through than the session has asked for, once it was told.
+	filtered []uint32
+	// byKey: the session was told that its group has order, or limits, by key.
+	byKey bool
+	work  sessionWork
 }
 
 // fit grows s so that i is a valid index.
@@ -83,9 +91,14 @@ func (e *section) rebuildRuns() {
 		s, _ := e.State.Sessions.Session(id)
 		e.sessRun = fit(e.sessRun, s.Slot)
 		e.sessRun[s.Slot].id = id
+		g, _ := e.State.Sessions.GroupByID(s.Group)
+		e.expectStall(s.Slot, &g.Rules.GroupRules, e.lease.Now())
 	}
 	for _, id := range e.State.Sessions.Groups() {
 		e.notePause(id)
+	}
+	for _, n := range e.State.Assigned.Names() {
+		e.unevenShare(n)
 	}
 	e.State.Leases.OnReady = e.markActive
 	e.dispatched.Store(e.journal.Stable())

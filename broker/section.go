@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"runtime/debug"
 
+	"github.com/leasemq/leasemq/assign"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/journal"
@@ -35,19 +36,31 @@ type section struct {
 	dirty       []uint32  // subscriptions to look at before the section is left
 	loading     []uint32  // subscriptions that wait for the index to be loaded
 	waiters     waiterTable
+	starting    []*startSearch
 	fullConns   int // connections with pops that are held back
 	loops       []*Loop
 	wakeSet     []*Loop
 	silent      silentSessions
+	stalls      stallWatch
+	ends        endLog
 	plan        plan
 	ended       []endedAttempt   // by the record that is appended next
 	oldDead     uint32           // subscription that was looked at last for dead letters that are too old
 	beyond      uint64           // log bytes that requests have appended beyond their promises
 	capped      bool             // a pop was held back by the cap on all unsettled messages
+	parkedFull  bool             // one was held back because too many messages wait for their keys
 	cappedBelow int              // with so many the pops are looked at again
 	toldFull    map[string]int64 // by the name of a limit: lease clock of its last warning
 	scratch     scratch
 	measures    *leaseMeasures
+	progress    *progressNotes
+
+	// Of assigned groups: see shares.go.
+	shares     map[assign.Name]*shareRun
+	uneven     []assign.Name // to be shared out before the section is left
+	movesMs    int64         // lease clock at which the next queue is taken from its owner; 0: none is to move
+	claimEpoch uint32
+	claimed    uint32 // claims since that epoch began
 }
 
 // enter takes the lock. Whoever enters defers leave.

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"errors"
 	"strings"
 
@@ -98,16 +99,18 @@ func (e *section) send(o *op) {
 		return
 	case !ok:
 		var status protocol.Status
-		if slot, status, o.why = e.createTopic(r.Topic, defaultQueues, 0); status != protocol.OK {
+		if slot, status, o.why = e.createTopic(o.user, r.Topic, defaultQueues, 0); status != protocol.OK {
 			o.status = status
 			return
 		}
+		e.noteFirstUse(o, "topic create", r.Topic, "")
 	}
 	queues := uint32(e.State.Topics.At(slot).Queues)
 	if r.Queue != protocol.AnyQueue && uint32(r.Queue) >= queues {
 		o.refuse(protocol.Invalid, uint64(queues-1), noQueue(int(r.Queue), int(queues)))
 		return
 	}
+	keyQueues := cmp.Or(uint32(e.State.Topics.At(slot).KeyQueues), queues)
 	e.dispatch.seal()
 	e.forgetSequences()
 	turn, turned := uint32(0), false
@@ -127,7 +130,7 @@ func (e *section) send(o *op) {
 			case r.Queue != protocol.AnyQueue:
 				res.Queue = uint16(r.Queue)
 			case m.routed:
-				res.Queue = uint16(m.route % uint64(queues))
+				res.Queue = uint16(m.route % uint64(keyQueues))
 			default:
 				if !turned {
 					run := &e.topicRun[slot]

@@ -1,6 +1,9 @@
 package broker
 
 import (
+	"slices"
+
+	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/heartbeat"
 	"github.com/leasemq/leasemq/lease"
@@ -55,6 +58,7 @@ func (e *section) register(o *op, r *protocol.RegisterRequest) {
 			return
 		}
 		g, _ = e.State.Sessions.GroupNamed(r.Group)
+		e.noteFirstUse(o, "group create", "", r.Group)
 	}
 	if r.ReclaimMs > g.Rules.MaxInvisibleMs {
 		o.refuse(protocol.Invalid, uint64(g.Rules.MaxInvisibleMs), overLimit("reclaimed lease", int64(r.ReclaimMs), g.Rules.MaxInvisibleMs))
@@ -82,30 +86,39 @@ func (e *section) register(o *op, r *protocol.RegisterRequest) {
 		return
 	}
 	if fenced {
+		if r.Previous != old.ID {
+			e.noteTakeover(o, r.Group, &old)
+		}
 		e.endSession(old.ID, codec.EndFenced)
 	}
 	if e.State.Sessions.Sessions() >= e.limits.Sessions {
 		o.status, o.why = protocol.LimitExceeded, atLimit("sessions", "sessions", e.limits.Sessions)
 		return
 	}
-	s := e.startSession(g.ID, r)
+	s := e.startSession(g.ID, r, o.user)
 	e.reclaim(o, &s, r.ReclaimMs)
 	e.answerRegister(o, &s)
 }
 
 // startSession begins a session.
-func (e *section) startSession(group uint32, r *protocol.RegisterRequest) heartbeat.Session {
+func (e *section) startSession(group uint32, r *protocol.RegisterRequest, user *access.User) heartbeat.Session {
 	rec := codec.SessionStart{
 		Session: e.State.Sessions.NextSessionID(e.State.Epoch), Group: group, Nonce: r.Nonce,
 		ConsumerID: []byte(r.ConsumerID), ClientInfo: []byte(r.ClientInfo),
 	}
 	e.Append(&rec)
+	if user != nil {
+		e.Append(&codec.SessionOwner{Session: rec.Session, User: user.ID})
+	}
 	s, _ := e.State.Sessions.Session(rec.Session)
 	e.sessRun = fit(e.sessRun, s.Slot)
 	e.sessRun[s.Slot] = sessionRun{id: s.ID, gate: e.log.Appended()}
+	nowMs := e.lease.Fine(e.clock.Mono())
 	if live, ok := e.State.Sessions.Live(s.ID); ok {
-		live.Refresh(e.lease.Fine(e.clock.Mono()))
+		live.Refresh(nowMs)
 	}
+	g, _ := e.State.Sessions.GroupByID(group)
+	e.expectStall(s.Slot, &g.Rules.GroupRules, nowMs)
 	return s
 }
 
@@ -120,6 +133,12 @@ func (e *section) answerRegister(o *op, s *heartbeat.Session) {
 	if a.MaxInFlight = 0; o.conn.features&protocol.FeatureInFlight != 0 {
 		a.MaxInFlight = g.Rules.MaxInFlight
 	}
+	if a.ByKey = protocol.KeysNotTold; o.conn.features&protocol.FeatureByKey != 0 {
+		if a.ByKey = protocol.KeysUnused; e.State.Leases.HasKeyRules(s.Group) {
+			a.ByKey = protocol.KeysUsed
+			e.sessRun[s.Slot].byKey = true
+		}
+	}
 	o.session = s.ID
 }
 
@@ -131,6 +150,10 @@ func (e *section) endSession(id uint64, cause codec.EndCause) {
 		return
 	}
 	g, _ := e.State.Sessions.GroupByID(s.Group)
+	silentMs := int64(0)
+	if live, ok := e.State.Sessions.Live(id); ok {
+		silentMs = max(e.lease.Fine(e.clock.Mono())-live.LastSeen(), 0)
+	}
 	rec := &e.scratch.end
 	*rec = codec.SessionEnd{Session: id, Cause: cause, Releases: rec.Releases[:0]}
 	nowMs := e.lease.Now()
@@ -140,22 +163,33 @@ func (e *section) endSession(id uint64, cause codec.EndCause) {
 			at += lease.FailureBackOffMs(&g.Rules.GroupRules, int(losses), e.rnd)
 		}
 		if cause != codec.EndLeft {
-			if e.tooOften(int(losses)+1, g.Rules.Limits.SessionLosses) {
+			lost := codec.Attempted{Sub: sub, Queue: q, Offset: offset, Token: token}
+			if e.tooOften(g.ID, &lost, int(losses)+1, g.Rules.Limits.SessionLosses) {
 				at = codec.DeadAtMs
 			}
-			e.attemptEnds(endedAttempt{codec.AttemptLost, id, "", 0, codec.Attempted{Sub: sub, Queue: q, Offset: offset, Token: token}})
+			e.attemptEnds(endedAttempt{codec.AttemptLost, id, "", 0, lost})
 		}
 		rec.Releases = append(rec.Releases, codec.ReleaseEntry{Sub: sub, Queue: q, Offset: offset, Token: token, AtMs: at})
 	})
+	shares, queues := slices.Clone(e.State.Assigned.OfSession(id)), e.State.Assigned.Owned(id)
 	e.Append(rec)
+	for _, n := range shares {
+		e.unevenShare(n)
+	}
 	e.writeAttempts()
 	for i := range rec.Releases {
 		e.freed(rec.Releases[i].Sub, rec.Releases[i].Queue, id)
 	}
+	e.logEnd(&s, cause, silentMs, len(rec.Releases), queues)
 	e.stats.sessionsEnded.Add(1)
 	e.stats.endedBy[cause].Add(1)
+	if cause == codec.EndExpired {
+		e.measures.of(s.Group).sessionsExpired++
+	}
 	_, status, why := e.session(id)
 	e.refuseWaiters(e.sessRun[s.Slot].waiters, status, why)
+	e.unmarkStalled(s.Slot, s.Group)
+	e.stalls.wheel.Cancel(s.Slot)
 	e.sessRun[s.Slot].id = 0
 	for _, l := range e.loops {
 		l.put(inboxItem{ended: id, reason: endReason(cause), gate: e.log.Appended()})

@@ -3,6 +3,7 @@ package broker
 import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/internal/errorprint"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -77,7 +78,7 @@ func (l *Loop) prepareChange(o *op) {
 		if i > 0 && x.Reason == o.changeRequest.Entries[i-1].Reason {
 			t.print = o.tickets[i-1].print
 		} else {
-			t.print = printOf(x.Reason)
+			t.print = errorprint.Of(x.Reason)
 		}
 		o.tickets = append(o.tickets, t)
 	}
@@ -155,6 +156,8 @@ func (e *section) ack(o *op) {
 	*rec = codec.Settle{Session: s.ID, Runs: rec.Runs[:0]}
 	o.settled = o.settled[:0]
 	nowMs := e.lease.Fine(e.clock.Mono())
+	e.getsOn(s.Slot, nowMs)
+	var measures *groupMeasures
 	for i := range o.tickets {
 		t := &o.tickets[i]
 		if t.good && (rec.Sub != t.receipt.Sub || pendingSettle(rec.Runs, t.receipt.Queue, t.receipt.Offset)) {
@@ -166,8 +169,13 @@ func (e *section) ack(o *op) {
 			v := e.State.Leases.CheckAck(&t.receipt)
 			if v.Apply {
 				addSettle(rec, &t.receipt, v.Lost)
-				e.measures.work.add(nowMs - e.measures.grantMs(t.receipt.Token, t.receipt.GrantMs))
-				e.measures.renewals.add(int64(v.Renewals))
+				if measures == nil {
+					measures = e.measures.of(s.Group)
+				}
+				if v.Status == protocol.OK {
+					e.measureAck(measures, &t.receipt, &v, nowMs)
+					e.sessRun[s.Slot].acked++
+				}
 			}
 			res = e.result(&v)
 			e.countAck(&v, o.ackRequest.Entries[i].Duplicate)
@@ -242,9 +250,15 @@ func (e *section) freed(subID uint32, q uint16, session uint64) {
 
 // uncap has pops looked at that the cap on all unsettled messages held back, when there is room again.
 func (e *section) uncap() {
+	e.unparked()
 	if !e.capped || e.State.Leases.Unsettled() > e.cappedBelow {
 		return
 	}
+	e.lookAtPops()
+}
+
+// lookAtPops has all pops looked at that wait.
+func (e *section) lookAtPops() {
 	e.capped = false
 	for slot := range e.subRun {
 		if e.subRun[slot].id != 0 {
@@ -258,6 +272,7 @@ func (e *section) change(o *op) {
 	s, status, why := e.session(o.changeRequest.Session)
 	if status != protocol.OK {
 		o.status, o.why = status, why
+		e.countLostRenewals(s.Group, o.changeRequest.Entries)
 		return
 	}
 	g, _ := e.State.Sessions.GroupByID(s.Group)
@@ -292,7 +307,11 @@ func (e *section) change(o *op) {
 			c := e.State.Leases.CheckChange(&t.receipt, lease.Change{
 				Ordinal: x.Ordinal, Cause: cause, InvisibleMs: int64(x.InvisibleMs), MaxFailures: maxFailures, Full: full,
 			}, g.Rules.Of(t.receipt.Token), nowMs, e.rnd)
-			switch lends := c.Lost && c.Entry.Kind <= codec.ChangeShortened; {
+			lends := c.Lost && c.Entry.Kind <= codec.ChangeShortened
+			if lends && c.Apply {
+				e.flushChange(rec) // what this request gives back does not count
+			}
+			switch {
 			case !c.Apply:
 			case lends && int(e.State.Leases.Held(s.Slot)) >= e.limits.LeasesPerSession:
 				c = lease.Changed{Verdict: lease.Verdict{Status: protocol.LimitExceeded, Token: c.Token}}
@@ -315,7 +334,12 @@ func (e *section) change(o *op) {
 			res.RenewalsLeft = c.RenewalsLeft
 			res.RemainingMs = uint32(min(c.RemainingMs, 1<<32-1))
 			res.BudgetMs = uint32(min(c.BudgetMs, 1<<32-1))
-			e.countChange(&c)
+			e.countChange(s.Group, &c)
+		}
+		if x.Cause == protocol.CauseRenew && x.InvisibleMs > 0 {
+			e.countRefusedRenewal(s.Group, &res, &t.receipt)
+		} else if x.Cause != protocol.CauseUnseen {
+			e.getsOn(s.Slot, nowMs)
 		}
 		o.settled = append(o.settled, res)
 	}
@@ -332,8 +356,10 @@ func (e *section) changeEnds(s *heartbeat.Session, sub uint32, x *codec.ChangeEn
 	default:
 		return
 	}
+	e.stats.failures.Add(1)
+	e.measures.of(s.Group).failures++
 	if x.AtMs == codec.DeadAtMs {
-		e.stats.died.Add(1)
+		e.countDead(s.Group)
 	}
 	e.attemptEnds(endedAttempt{end, s.ID, reason, print, codec.Attempted{Sub: sub, Queue: x.Queue, Offset: x.Offset, Token: x.Token}})
 }
@@ -349,12 +375,13 @@ func (e *Engine) unseenKind() codec.ChangeKind {
 	return codec.ChangeTaken
 }
 
-func (e *Engine) countChange(c *lease.Changed) {
+func (e *section) countChange(group uint32, c *lease.Changed) {
 	switch {
 	case c.Status != protocol.OK:
 		e.stats.staleChanges.Add(1)
 	case c.Apply && c.Entry.Kind == codec.ChangeRenewed:
 		e.stats.renewals.Add(1)
+		e.measures.of(group).renewals++
 	case c.Apply && c.Entry.Kind != codec.ChangeShortened:
 		e.stats.releases.Add(1)
 	}
@@ -377,7 +404,7 @@ func (e *section) flushChange(rec *codec.Change) {
 	e.Append(rec)
 	e.writeAttempts()
 	for i := range rec.Entries {
-		if k := rec.Entries[i].Kind; k > codec.ChangeShortened && k != codec.ChangeExtended {
+		if k := rec.Entries[i].Kind; k > codec.ChangeShortened && k != codec.ChangeExtended && k != codec.ChangeFitted {
 			e.freed(rec.Sub, rec.Entries[i].Queue, rec.Session)
 		}
 	}

@@ -180,7 +180,7 @@ func TestASnapshotOfANewerFormatIsRefused(t *testing.T) {
 	f.WriteAt(head, 0)
 	f.Close()
 	_, err = Open(r.o)
-	if err == nil || !strings.Contains(err.Error(), "version 9") || !strings.Contains(err.Error(), "up to 3") {
+	if err == nil || !strings.Contains(err.Error(), "version 9") || !strings.Contains(err.Error(), "up to 6") {
 		t.Fatalf("%v", err)
 	}
 	r.e = nil

@@ -18,9 +18,15 @@ type counters struct {
 	popsRepeated, popsGivenBack, reclaimed                            atomic.Uint64
 	dropped, snapshots, snapshotsFailed                               atomic.Uint64
 	duplicateSends, sequencesForgotten                                atomic.Uint64
+	logins, loginsFailed                                              atomic.Uint64
+	overUserLimit                                                     [8]atomic.Uint64 // refusals, by the number of the limit
 	died, deadRetried, deadDropped, cancelled                         atomic.Uint64
 	expiredAlive                                                      atomic.Uint64 // their sessions lived
+	ackedLate, failures, renewalsRefused, renewalsUsedUp              atomic.Uint64
+	pulled, committed, commitsRefused                                 atomic.Uint64 // messages; entries
 	snapshotUs, frozenUsMax                                           atomic.Int64
+	stalled                                                           atomic.Uint64
+	stalledNow                                                        atomic.Int64
 
 	redeliveredAfter [lease.Causes]atomic.Uint64
 	endedBy          [codec.EndLeft + 1]atomic.Uint64 // sessions
@@ -77,6 +83,9 @@ func (e *section) figures() []protocol.Stat {
 	add("messages_sent", s.sent.Load())
 	add("messages_popped", s.popped.Load())
 	add("messages_redelivered", s.redelivered.Load())
+	add("messages_pulled", s.pulled.Load())
+	add("messages_committed", s.committed.Load())
+	add("commits_refused", s.commitsRefused.Load())
 	for cause := range lease.Causes {
 		add("messages_redelivered_"+cause.String(), s.redeliveredAfter[cause].Load())
 	}
@@ -89,13 +98,18 @@ func (e *section) figures() []protocol.Stat {
 	add("index_entries_mended", e.mender.Stored())
 	add("messages_acked", s.acked.Load())
 	add("acks_late", s.lateAcks.Load())
+	add("acks_near_lease_end", s.ackedLate.Load())
+	add("attempts_failed", s.failures.Load())
 	add("acks_refused", s.staleAcks.Load())
 	add("duplicates_reported", s.duplicates.Load())
 	add("lease_renewals", s.renewals.Load())
+	add("lease_renewals_refused", s.renewalsRefused.Load())
+	add("lease_renewals_used_up", s.renewalsUsedUp.Load())
 	add("lease_releases", s.releases.Load())
 	add("lease_changes_refused", s.staleChanges.Load())
 	add("leases_expired", s.expired.Load())
 	add("leases_expired_session_alive", s.expiredAlive.Load())
+	add("messages_for_keys", uint64(e.State.Leases.Parked()))
 	add("dead_letters", uint64(e.State.Leases.Dead()))
 	add("dead_letters_made", s.died.Load())
 	add("dead_letters_retried", s.deadRetried.Load())
@@ -105,6 +119,8 @@ func (e *section) figures() []protocol.Stat {
 	add("messages_unreadable", s.unreadable.Load())
 	add("index_holes", s.indexHoles.Load())
 	add("heartbeats", s.heartbeats.Load())
+	add("heartbeats_near_timeout", e.State.Sessions.Beats().NearTimeout)
+	add("heartbeats_too_early", e.State.Sessions.EarlyBeats())
 	add("pops_repeated", s.popsRepeated.Load())
 	add("leases_given_back_unseen", s.popsGivenBack.Load())
 	add("leases_reclaimed", s.reclaimed.Load())
@@ -112,6 +128,8 @@ func (e *section) figures() []protocol.Stat {
 	add("sessions_ended_expired", s.endedBy[codec.EndExpired].Load())
 	add("sessions_ended_fenced", s.endedBy[codec.EndFenced].Load())
 	add("sessions_ended_left", s.endedBy[codec.EndLeft].Load())
+	add("sessions_stalled", uint64(s.stalledNow.Load()))
+	add("sessions_found_stalled", s.stalled.Load())
 	leased := e.State.Leases.Leased()
 	add("leases", uint64(leased))
 	add("messages_unsettled", uint64(e.State.Leases.Unsettled()))
@@ -122,7 +140,12 @@ func (e *section) figures() []protocol.Stat {
 	add("sessions", uint64(e.State.Sessions.Sessions()))
 	add("topics", uint64(e.State.Topics.Count()))
 	add("groups", uint64(e.State.Sessions.GroupCount()))
+	add("users", uint64(e.State.Users.Rules().Len()))
+	add("logins", s.logins.Load())
+	add("logins_failed", s.loginsFailed.Load())
+	e.userLimitStats(add)
 	add("pops_parked", uint64(e.waiters.count))
+	add("drain_left_ms", uint64(e.Withholds().Milliseconds()))
 	add("epoch", uint64(e.State.Epoch))
 	add("lease_clock_ms", uint64(e.lease.Now()))
 	add("log_appended", e.log.Appended())
@@ -160,6 +183,8 @@ func (e *section) figures() []protocol.Stat {
 	add("snapshot_us", uint64(s.snapshotUs.Load()))
 	add("snapshot_frozen_us_max", uint64(s.frozenUsMax.Load()))
 	e.delays.Stats(e.Tx, add)
+	add("actions_logged", e.actions.Written())
+	add("actions_lost", e.actions.Lost())
 	e.limitStats(add)
 	e.callStats(add)
 	return list

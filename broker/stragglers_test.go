@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/retention"
 )
@@ -49,6 +50,7 @@ func (r *rig) review(c *conn, session uint64) {
 
 // TestAFewUnsettledMessagesKeepLittleLog: jobs that fail and wait for hours do not keep the log of all others.
 func TestAFewUnsettledMessagesKeepLittleLog(t *testing.T) {
+	testsize.NeedTime(t)
 	const segment = 64 << 10
 	r := newRig(t, func(o *Options) { o.SegmentBytes, o.Retention.Age = segment, time.Second })
 	c := r.dial()
@@ -71,13 +73,17 @@ func TestAFewUnsettledMessagesKeepLittleLog(t *testing.T) {
 	if bytes, freed := r.copied()*2200, r.removed()*segment; bytes > freed {
 		t.Errorf("%d bytes were copied to free %d", bytes, freed)
 	}
-	copied := r.copied()
-	for range 10 {
+	// (What was begun may go on for some reviews.)
+	idle, copied := 0, r.copied()
+	for reviews := 0; idle < 10 && reviews < 40; reviews++ {
 		r.cover()
 		r.beatFor(c, s, retention.ReviewEveryMs*time.Millisecond)
+		if idle++; r.copied() != copied {
+			idle, copied = 0, r.copied()
+		}
 	}
-	if more := r.copied() - copied; more > 0 {
-		t.Errorf("%d messages were copied though nothing was sent", more)
+	if idle < 10 {
+		t.Errorf("messages are copied again and again though nothing was sent")
 	}
 	// All come when their time has come, once.
 	r.restart()

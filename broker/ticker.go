@@ -57,6 +57,9 @@ func (e *section) near() bool {
 	if at, ok := e.State.Sessions.NextTimer(); ok && at <= soon {
 		return true
 	}
+	if e.movesMs != 0 && e.movesMs <= soon {
+		return true
+	}
 	at, ok := e.waiters.wheel.Next()
 	return ok && at <= soon
 }
@@ -134,8 +137,12 @@ func (e *Engine) tickOnce(run background.Run, first bool) (more bool, held time.
 	}
 	more = sec.expireLeases(nowMs)
 	more = sec.watchSessions(nowMs) || more
+	sec.takeMoving(nowMs)
+	more = sec.watchStalls(nowMs) || more
 	more = sec.tickWaiters(nowMs, expireSlice) || more
+	sec.tellEnds(false)
 	sec.endPauses()
+	sec.endWithholding(nowMs)
 	sec.recordClock()
 	sec.PromiseNewest()
 	sec.removeEntriesTo(e.journal.Stable())
@@ -159,14 +166,17 @@ func (e *section) expireLeases(nowMs int64) (more bool) {
 			session = s.ID
 			slot, _ := e.State.Leases.SlotOf(x.Sub)
 			ended, _ := e.State.Leases.Granted(slot, x.Queue, x.Offset)
-			e.measures.late.add(nowMs - ended.EndMs)
-			if g, ok := e.State.Sessions.GroupByID(s.Group); ok && e.tooOften(int(expiries)+1, g.Rules.Limits.Expiries) {
+			e.measures.late.Add(nowMs - ended.EndMs)
+			e.measures.of(s.Group).expired++
+			over := codec.Attempted{Sub: x.Sub, Queue: x.Queue, Offset: x.Offset, Token: x.Token}
+			if g, ok := e.State.Sessions.GroupByID(s.Group); ok && e.tooOften(g.ID, &over, int(expiries)+1, g.Rules.Limits.Expiries) {
 				x.AtMs = codec.DeadAtMs
 			}
-			e.attemptEnds(endedAttempt{codec.AttemptExpired, session, "", 0, codec.Attempted{Sub: x.Sub, Queue: x.Queue, Offset: x.Offset, Token: x.Token}})
+			e.attemptEnds(endedAttempt{codec.AttemptExpired, session, "", 0, over})
 			if live, ok := e.State.Sessions.Live(session); ok {
 				live.AddLost()
 				e.stats.expiredAlive.Add(1)
+				e.measures.of(s.Group).expiredAlive++
 			}
 		}
 		holders = append(holders, session)

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"fmt"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -145,4 +146,90 @@ func TestTooManyUnreadMessagesKeepTheLog(t *testing.T) {
 	if got := c.drainAll(c.register("away", "c").Session, "slow"); len(got) != 120 {
 		t.Errorf("%d messages came", len(got))
 	}
+}
+
+// An assigned group that stands still keeps all log. Where that comes to the hard limit the group loses messages, but
+// no other one does.
+func TestTheHardLimitCostsOnlyTheAssignedGroup(t *testing.T) {
+	const segment = 64 << 10
+	r := newRig(t, func(o *Options) {
+		o.SegmentBytes, o.Retention.Age, o.Retention.HardBytes = segment, time.Second, 12*segment
+	})
+	c := r.assigned(1, protocol.GroupRules{})
+	c.join(c.register("g", "a").Session)
+	s, away := c.register("others", "a").Session, c.register("away", "b").Session
+	for _, topic := range []string{"busy", "slow"} {
+		c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: topic, Queues: 1}, nil)
+	}
+	c.drainAll(away, "slow")
+	const sent = 40
+	for i := range sent {
+		c.sendTo(0, "x")
+		c.sendBodies("slow", fmt.Sprint(i))
+		for range 25 {
+			c.sendBodies("busy", strings.Repeat("x", 2000))
+		}
+		r.commit()
+		c.drainAll(s, "busy")
+		r.review(c, s)
+	}
+	var a protocol.QueryOffsetAnswer
+	if c.ok(protocol.OpQueryOffset, 0, &protocol.QueryOffsetRequest{Group: "g", Topic: "jobs"}, &a); a.Queues[0].Committed == 0 {
+		t.Error("the assigned group has lost nothing")
+	}
+	if got := c.drainAll(c.register("away", "b").Session, "slow"); len(got) != sent {
+		t.Errorf("%d messages came, of %d", len(got), sent)
+	}
+}
+
+// spyClock tells when it is read.
+type spyClock struct {
+	*testClock
+	read func()
+}
+
+func (c *spyClock) Mono() time.Duration {
+	if c.read != nil {
+		c.read()
+	}
+	return c.testClock.Mono()
+}
+
+// A group becomes an assigned one just when what it was not given is about to be kept apart: it would never be given
+// that.
+func TestAGroupIsAssignedWhileItsMessagesAreKept(t *testing.T) {
+	const segment = 64 << 10
+	var clock *spyClock
+	r := newRig(t, func(o *Options) {
+		clock = &spyClock{testClock: o.Clock.(*testClock)}
+		o.SegmentBytes, o.Retention.Age, o.Clock = segment, time.Second, clock
+	})
+	c := r.dial()
+	for _, topic := range []string{"busy", "jobs"} {
+		c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: topic, Queues: 1}, nil)
+	}
+	s, away := c.register("g", "a").Session, c.register("away", "b").Session
+	c.drainAll(away, "jobs")
+	c.ok(protocol.OpUnregister, 0, &protocol.UnregisterRequest{Session: away}, nil)
+	c.sendTo(0, "a", "b")
+	r.fill(c, "busy", 4)
+	c.drainAll(s, "busy")
+	changed := false
+	clock.read = func() {
+		if changed || !strings.Contains(string(debug.Stack()), ".unreadRuns(") {
+			return
+		}
+		changed = true
+		r.e.locked.Later(func() { // when the section is left
+			r.dial().ok(protocol.OpUpdateGroup, 0, &protocol.GroupRequest{Name: "away", Rules: protocol.GroupRules{Assigned: true}}, nil)
+		})
+	}
+	r.review(c, s)
+	if !changed {
+		t.Fatal("nothing was to be kept")
+	}
+	session := c.register("away", "b").Session
+	queue := c.join(session).Own[0]
+	_, got := c.pulled(c.call(protocol.OpPull, 0, pullOf(session, queue)))
+	r.want(got, "a", "b")
 }

@@ -3,6 +3,8 @@ package broker
 import (
 	"fmt"
 
+	"github.com/leasemq/leasemq/assign"
+	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/state"
 )
 
@@ -51,7 +53,7 @@ func (e *section) check() error {
 
 // checkWaiters looks for a parked pop beside a message that it could have, the long way.
 func (e *section) checkWaiters() error {
-	if len(e.dirty) > 0 || len(e.loading) > 0 || e.todo.Load() || e.mender.Busy() {
+	if len(e.dirty) > 0 || len(e.loading) > 0 || e.todo.Load() || e.mender.Busy() || e.withheldTo.Load() != 0 {
 		return nil // somebody will look
 	}
 	for slot := range e.subRun {
@@ -65,6 +67,12 @@ func (e *section) checkWaiters() error {
 			if int(e.State.Leases.Held(w.sessSlot)) >= e.limits.LeasesPerSession || e.log.RingFree()-int(e.journal.Promised()) < worstPop {
 				continue
 			}
+			if w.pull.on {
+				if e.pullable(w) {
+					return fmt.Errorf("session %d waits beside messages of its queue %d", w.session, w.pull.queue)
+				}
+				continue
+			}
 			for q := range e.State.Leases.Queues(uint32(slot)) {
 				if e.deliverable(w, uint16(q)) {
 					return fmt.Errorf("session %d waits beside messages of queue %d that it could have", w.session, q)
@@ -73,6 +81,25 @@ func (e *section) checkWaiters() error {
 		}
 	}
 	return nil
+}
+
+// pullable tells whether a PULL that waits should have been answered, as far as the index is in memory.
+func (e *section) pullable(w *waiter) bool {
+	n := assign.Name{Group: w.group, Topic: w.topic}
+	if _, owns := e.ownership(n, w.pull.queue, w.session, w.pull.claim); !owns || e.movesLeft(n, w.pull.queue) > 0 {
+		return true
+	}
+	queueSlot := e.State.Topics.SlotOfQueue(w.topic, w.pull.queue)
+	for offset := max(w.pull.offset, e.State.Topics.Queue(queueSlot).Begin); offset < e.queueRun[queueSlot].visible; offset++ {
+		entry, ok := e.entryOf(queueSlot, offset)
+		if !ok || !e.sound(entry) {
+			return false
+		}
+		if !e.isRemoved(entry) && e.State.Leases.Accepts(w.sub, entry.TagHash) && !e.State.Leases.Known(w.sub, w.pull.queue, offset) {
+			return true
+		}
+	}
+	return false
 }
 
 // deliverable tells whether a queue has something for w, as far as the index is in memory.
@@ -91,10 +118,17 @@ func (e *section) deliverable(w *waiter, q uint16) bool {
 	if !sound {
 		e.State.Leases.EachUnseen(w.sub, q, func(offset uint64, _ bool) bool { return look(offset) })
 	}
+	leases, nowMs := e.State.Leases, e.lease.Now()
+	if !sound && pos.ByKey {
+		leases.EachOpen(w.sub, q, nowMs, func(k lease.OpenKey) bool {
+			leases.EachOfKey(k, false, func(offset uint64, _ bool) bool { look(offset); return false })
+			return !sound
+		})
+	}
 	if sound {
 		return true
 	}
-	if room, _ := e.unsettledRoom(int(pos.Leased+pos.Waiting), 0); e.capped || room <= 0 {
+	if room, _ := e.unsettledRoom(int(pos.Leased+pos.Waiting), 0); e.capped || e.parkedFull || room <= 0 {
 		return false
 	}
 	queueSlot := e.State.Topics.SlotOfQueue(w.topic, q)
@@ -103,7 +137,8 @@ func (e *section) deliverable(w *waiter, q uint16) bool {
 		if !ok || !e.sound(entry) {
 			return false
 		}
-		if !e.isRemoved(entry) && e.State.Leases.Accepts(w.sub, entry.TagHash) && !e.State.Leases.Known(w.sub, q, offset) {
+		if !e.isRemoved(entry) && leases.Accepts(w.sub, entry.TagHash) && !leases.Known(w.sub, q, offset) &&
+			leases.KeyRoom(w.sub, q, entry.OrderHash, nowMs) > 0 {
 			return true
 		}
 	}

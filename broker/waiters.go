@@ -26,6 +26,12 @@ type waiter struct {
 	sequence uint64
 	repeats  uint64 // token of the answer that it asks for again; 0: it is a new pop
 	wholly   bool   // its answer depends on everything, whatever it is given
+	starting bool   // it waits for the start of its subscription: see startsearch.go
+	singly   bool   // its messages are read one by one: something could not be read
+	// lengthOpen: it names no invisible time, so messages may have their own.
+	lengthOpen bool
+
+	pull pullTerms // of a PULL
 
 	id         uint32 // in the table while parked; 0: not parked
 	prev, next *waiter
@@ -171,20 +177,31 @@ func (e *section) serve(limit int) (more bool) {
 				e.markDirty(slot)
 				return true
 			}
+			if w.pull.on && !run.active.has(w.pull.queue) {
+				w = next
+				continue
+			}
 			switch e.give(w, nowMs) {
 			case popGranted:
 				limit -= len(w.result.rows)
 				e.unpark(w)
 				e.hand(w)
 			case popNothing:
-				if w.repeats == 0 {
+				if w.pull.on && w.dueMs <= nowMs { // it has waited for the index only
+					e.answerEmpty(w)
+					e.unpark(w)
+					e.hand(w)
+				}
+				if w.repeats == 0 && !w.pull.on { // the others would get nothing, either
 					next = nil
 				}
 			case popMore:
 				e.markDirty(slot)
 				return true
 			case popLoading:
-				next = nil
+				if !w.pull.on {
+					next = nil
+				}
 			case popSessionFull, popGone, popHeldBack:
 			case popNoRoom:
 				e.markDirty(slot) // the next section looks again
@@ -202,6 +219,9 @@ func (e *section) tickWaiters(nowMs int64, limit int) (more bool) {
 	return e.waiters.wheel.Advance(nowMs, limit, func(id uint32) {
 		w := e.waiters.byID[id]
 		outcome := e.give(w, nowMs)
+		if outcome == popMore { // what it has passed over may have been all
+			outcome = e.give(w, nowMs)
+		}
 		switch {
 		case outcome == popMore || outcome == popLoading || outcome == popHeldBack, outcome == popNoRoom && e.diskFor(worstPop, grantReserve):
 			e.waiters.wheel.Schedule(id, nowMs+tickFineMs)

@@ -28,6 +28,11 @@ const (
 	RowGroupRules   RowKind = 15 // in place of RowGroup, since format version 2
 	RowSettled      RowKind = 16 // of the subscription before, in place of RowMemory, since format version 2
 	RowNotes        RowKind = 17 // behind all subscriptions, since format version 3
+	RowUsers        RowKind = 18 // before all users, since format version 4, as the next two
+	RowUser         RowKind = 19
+	RowSessionOwner RowKind = 20 // behind all sessions
+	RowTopicRules   RowKind = 21 // behind all topics, since format version 5
+	RowShortened    RowKind = 22 // of the cursor before: leases that their holders have shortened, since format version 5
 
 	// What is known of sends that were stored, in the order in which it is written (rows_dedup.go).
 	RowProducer   RowKind = 32
@@ -318,8 +323,8 @@ type QueueOffset struct {
 // MaxMemoryRow is the most messages of one MemoryRow.
 const MaxMemoryRow = 4096
 
-// MemoryRow goes on with the list of settled messages that are kept, oldest first, each of which has a MessageRow. A
-// row of kind RowReady has the same layout.
+// MemoryRow goes on with the list of settled messages that are kept, oldest first, each of which has a MessageRow. Rows
+// of the kinds RowReady and RowShortened have the same layout.
 type MemoryRow struct {
 	Messages []QueueOffset
 }

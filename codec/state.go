@@ -202,6 +202,9 @@ const (
 	// they became visible long after they were stored, among newer ones. The cursor passes them; what came back of
 	// them is over.
 	RunDropped RunKind = 5
+	// RunFiltered is messages that came back and do not fit a filter that was changed meanwhile: they are passed. Since
+	// format version 5.
+	RunFiltered RunKind = 7
 )
 
 // Passes tells whether the cursor passes all offsets of the run, so that it must begin at the cursor.
@@ -240,10 +243,14 @@ func (r *Grant) Append(dst []byte) []byte {
 
 func (r *Grant) Decode(b []byte) error {
 	f := fields{b: b}
+	r.decode(&f)
+	return f.end()
+}
+
+func (r *Grant) decode(f *fields) {
 	r.Sub, r.Number, r.Session, r.DeadlineMs = f.u32(), f.u32(), f.u64(), f.i64()
 	r.PopSequence, r.PopSlot, r.Lost = f.u64(), f.u8(), f.bool()
 	r.Runs = f.grantRuns(r.Runs)
-	return f.end()
 }
 
 // SettleRun is Count offsets of one queue from Offset on, settled by receipts of one token. Lost: the
@@ -312,6 +319,12 @@ const (
 	// ChangeExtended is not the holder's: somebody has the lease end later. It counts as no renewal, has no ordinal,
 	// and stands only in log segments of format version 3.
 	ChangeExtended ChangeKind = 9
+	// ChangeFitted is the broker's own: the lease gets the length that its message asks for, before its holder hears of
+	// it. It has no ordinal, and stands only in log segments of format version 5.
+	ChangeFitted ChangeKind = 10
+	// ChangeStalled is the broker's own: it takes a lease whose holder gets nowhere, and that counts like an expiry. It
+	// has no ordinal, and stands only in log segments of format version 6.
+	ChangeStalled ChangeKind = 11
 )
 
 // ChangeEntry is one lease that was changed. AtMs is its new end, or when the message is visible again.

@@ -59,9 +59,9 @@ func stateRecords() []stateRecord {
 	return []stateRecord{
 		new(Topic), new(Group), new(Subscribe), new(Grant), new(Settle), new(Change), new(Expire), new(Unreadable),
 		new(SessionStart), new(SessionEnd), new(Retain),
-		new(StateRow), new(EpochRow), new(TopicRow), new(CopyRow), new(GroupRow), new(GroupRules), new(Keep), new(GroupRulesRow), new(SessionRow), new(SubscriptionRow),
+		new(StateRow), new(EpochRow), new(TopicRow), new(CopyRow), new(GroupRow), new(GroupRules), new(Keep), new(TopicRules), new(TopicRulesRow), new(GroupRulesRow), new(SessionRow), new(SubscriptionRow),
 		new(CursorRow), new(MessageRow), new(MemoryRow), new(UnseenRow), new(SettledRow), new(PopMarkRow),
-		new(WallClock), new(Forget), new(Attempts), new(History), new(Checkpoint), new(Retry), new(Discard), new(Published), new(NotesRow), new(Fire), new(Recall), new(DelayRow), new(PendingRow), new(DelayedSegmentRow), new(LateRow), new(FireMarkRow), new(DelayedTopicRow),
+		new(User), new(UsersRow), new(SessionOwner), new(KeyLimit), new(GrantByKey), new(KeysRow), new(KeyStartRow), new(WallClock), new(Forget), new(Attempts), new(History), new(Checkpoint), new(Retry), new(Discard), new(Published), new(NotesRow), new(Reset), new(Filter), new(ResetRow), new(Join), new(Assign), new(Commit), new(MemberRow), new(Fire), new(Recall), new(DelayRow), new(PendingRow), new(DelayedSegmentRow), new(LateRow), new(FireMarkRow), new(DelayedTopicRow),
 	}
 }
 
@@ -76,6 +76,9 @@ func like(m stateRecord) stateRecord {
 func randomState(r *rand.Rand, m stateRecord) {
 	fill(r, reflect.ValueOf(m).Elem())
 	if s, ok := m.(*Subscribe); ok {
+		s.Filter = s.Filter[:min(len(s.Filter), MaxFilterTags)]
+	}
+	if s, ok := m.(*Filter); ok {
 		s.Filter = s.Filter[:min(len(s.Filter), MaxFilterTags)]
 	}
 	if s, ok := m.(*SubscriptionRow); ok {

@@ -13,11 +13,14 @@ type StateRecord interface {
 func (*Topic) Type() Type        { return TypeTopic }
 func (*Group) Type() Type        { return TypeGroup }
 func (*GroupRules) Type() Type   { return TypeGroupRules }
+func (*TopicRules) Type() Type   { return TypeTopicRules }
 func (*Subscribe) Type() Type    { return TypeSubscribe }
 func (*Retain) Type() Type       { return TypeRetain }
 func (*Keep) Type() Type         { return TypeKeep }
 func (*WallClock) Type() Type    { return TypeWallClock }
 func (*Forget) Type() Type       { return TypeForget }
+func (*Reset) Type() Type        { return TypeReset }
+func (*Filter) Type() Type       { return TypeFilter }
 func (*Grant) Type() Type        { return TypeGrant }
 func (*Settle) Type() Type       { return TypeSettle }
 func (*Change) Type() Type       { return TypeChange }
@@ -33,6 +36,13 @@ func (*Checkpoint) Type() Type   { return TypeCheckpoint }
 func (*Retry) Type() Type        { return TypeRetry }
 func (*Discard) Type() Type      { return TypeDiscard }
 func (*Published) Type() Type    { return TypePublished }
+func (*User) Type() Type         { return TypeUser }
+func (*SessionOwner) Type() Type { return TypeSessionOwner }
+func (*KeyLimit) Type() Type     { return TypeKeyLimit }
+func (*GrantByKey) Type() Type   { return TypeGrantByKey }
+func (*Join) Type() Type         { return TypeJoin }
+func (*Assign) Type() Type       { return TypeAssign }
+func (*Commit) Type() Type       { return TypeCommit }
 
 // NewStateRecord is an empty record of a type; nil: it is none of state.
 func NewStateRecord(t Type) StateRecord {
@@ -43,8 +53,14 @@ func NewStateRecord(t Type) StateRecord {
 		return new(Group)
 	case TypeGroupRules:
 		return new(GroupRules)
+	case TypeTopicRules:
+		return new(TopicRules)
 	case TypeSubscribe:
 		return new(Subscribe)
+	case TypeReset:
+		return new(Reset)
+	case TypeFilter:
+		return new(Filter)
 	case TypeRetain:
 		return new(Retain)
 	case TypeKeep:
@@ -83,6 +99,20 @@ func NewStateRecord(t Type) StateRecord {
 		return new(Discard)
 	case TypePublished:
 		return new(Published)
+	case TypeUser:
+		return new(User)
+	case TypeSessionOwner:
+		return new(SessionOwner)
+	case TypeKeyLimit:
+		return new(KeyLimit)
+	case TypeGrantByKey:
+		return new(GrantByKey)
+	case TypeJoin:
+		return new(Join)
+	case TypeAssign:
+		return new(Assign)
+	case TypeCommit:
+		return new(Commit)
 	}
 	return nil
 }

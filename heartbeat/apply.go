@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"sort"
-	"sync/atomic"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -25,7 +24,7 @@ func (r *Registry) Group(rec *codec.Group, wallMs int64, newest uint64) bool {
 	r.forgetEndedOf(slot)
 	delete(r.groupNames, r.groups.At(slot).name.String())
 	delete(r.groupIDs, rec.ID)
-	delete(r.versions, rec.ID)
+	delete(r.words, rec.ID)
 	r.groups.Free(slot)
 	return true
 }
@@ -75,14 +74,21 @@ func (r *Registry) linkGroup(slot uint32) {
 	g := r.groups.At(slot)
 	r.groupNames[g.name.String()] = slot
 	r.groupIDs[g.id] = slot
-	r.versions[g.id] = new(atomic.Uint64)
-	r.versions[g.id].Store(g.version)
+	r.words[g.id] = &groupWords{name: g.name.String()}
+	r.words[g.id].version.Store(g.version)
 }
 
 func (r *Registry) bumpVersion(slot uint32) {
 	g := r.groups.Mut(slot)
 	g.version++
-	r.versions[g.id].Store(g.version)
+	r.words[g.id].version.Store(g.version)
+}
+
+// Assigned notes that queues of a group were shared out anew.
+func (r *Registry) Assigned(group uint32) {
+	if slot, ok := r.groupIDs[group]; ok {
+		r.bumpVersion(slot)
+	}
 }
 
 // StartSession applies a SESSION_START record.
@@ -109,13 +115,27 @@ func (r *Registry) StartSession(rec *codec.SessionStart, stampMs int64) {
 	r.lives[i].SinceMs = stampMs
 }
 
+// Owner applies a SESSION_OWNER record.
+func (r *Registry) Owner(rec *codec.SessionOwner) {
+	i, known := r.slots[rec.Session]
+	if !known || r.sessions.At(i).owner != 0 {
+		r.violate("user %d owns session %d", rec.User, rec.Session)
+		return
+	}
+	r.sessions.Mut(i).owner = rec.User
+	if int(i) < len(r.lives) && r.lives[i] != nil { // else a snapshot tells of a session that has ended
+		r.lives[i].owner.Store(rec.User)
+	}
+}
+
 // link makes the derived parts of a live session.
 func (r *Registry) link(i uint32, seenMs int64) {
 	s := r.sessions.At(i)
 	group := r.groups.At(s.group).id
 	r.slots[s.id] = i
 	r.consumers[consumerKey{group, s.consumer.String()}] = i
-	l := &Live{ID: s.id, Group: group, Slot: i, version: r.versions[group]}
+	l := &Live{ID: s.id, Group: group, Slot: i, group: r.words[group], intervalMs: int64(s.heartbeatMs), timeoutMs: int64(s.timeoutMs)}
+	l.owner.Store(s.owner)
 	l.word.Store(seenMs)
 	r.live.Store(s.id, l)
 	for len(r.lives) <= int(i) {
@@ -254,7 +274,7 @@ func (r *Registry) Hash() uint64 {
 		if s.ended {
 			ended = 1
 		}
-		put(s.id, uint64(r.groups.At(s.group).id), uint64(s.heartbeatMs)<<32|uint64(s.timeoutMs), ended, uint64(s.cause), uint64(s.endedMs))
+		put(s.id, uint64(r.groups.At(s.group).id)<<32|uint64(s.owner), uint64(s.heartbeatMs)<<32|uint64(s.timeoutMs), ended, uint64(s.cause), uint64(s.endedMs))
 		_, _ = h.Write(s.nonce[:])
 		for _, text := range [...]*text{&s.consumer, &s.info} {
 			put(uint64(text.n)) // so that no two pairs look the same in a row

@@ -29,7 +29,19 @@ type Live struct {
 	lost    atomic.Uint32
 	// suspect: it was found silent, and has no timer until Resume. Guarded by the lock of the state.
 	suspect bool
-	version *atomic.Uint64 // of the group
+	owner   atomic.Uint32
+	group   *groupWords
+
+	beatMs                atomic.Int64 // lease clock of the newest heartbeat, and 1; 0: there was none since the broker started
+	intervalMs, timeoutMs int64        // as the session was told
+	pace                  pace
+
+	// See still.go.
+	stillMs   atomic.Uint32 // by the newest heartbeat, for how long the work has not got on, and 1; 0: it holds nothing
+	backMs    atomic.Int64  // lease clock at which heartbeats came again that had been missing; 0: none were
+	recovered bool          // it is older than the start of the broker
+
+	seenMs int64 // of one that has expired: its last sign of life. Guarded by the lock of the state
 }
 
 // Refresh notes a sign of life: an atomic maximum, so that late calls never take time back. It is false
@@ -57,13 +69,33 @@ func (l *Live) Seen() (ms int64, ok bool) {
 
 // Expire ends the session if its newest sign of life is still the one that the caller judged: a
 // heartbeat that came in between wins.
-func (l *Live) Expire(seen int64) bool { return l.word.CompareAndSwap(seen, expired) }
+func (l *Live) Expire(seen int64) bool {
+	if !l.word.CompareAndSwap(seen, expired) {
+		return false
+	}
+	l.seenMs = seen
+	return true
+}
+
+// LastSeen is the newest sign of life, also of a session that Expire has ended.
+func (l *Live) LastSeen() int64 {
+	if seen, alive := l.Seen(); alive {
+		return seen
+	}
+	return l.seenMs
+}
 
 // close ends the word whatever it is.
 func (l *Live) close() { l.word.Store(expired) }
 
 // GroupVersion is the version of the session's group.
-func (l *Live) GroupVersion() uint64 { return l.version.Load() }
+func (l *Live) GroupVersion() uint64 { return l.group.version.Load() }
+
+// GroupName is the name of the session's group.
+func (l *Live) GroupName() string { return l.group.name }
+
+// Owner is the user who has registered the session; 0: there were no users then.
+func (l *Live) Owner() uint32 { return l.owner.Load() }
 
 // LeasesLost counts leases of the session that ended by time since the broker started.
 func (l *Live) LeasesLost() uint32 { return l.lost.Load() }

@@ -68,6 +68,7 @@ type session struct {
 	nonce         [16]byte
 	// The timings that REGISTER told it. A change of the group's rules is for sessions that start later.
 	heartbeatMs, timeoutMs uint32
+	owner                  uint32 // user; 0: there were none when it began
 	consumer               text
 	info                   text
 }
@@ -85,13 +86,15 @@ type Registry struct {
 	wheel      *timingwheel.Wheel
 	groupNames map[string]uint32
 	groupIDs   map[uint32]uint32
-	versions   map[uint32]*atomic.Uint64 // by group id
-	slots      map[uint64]uint32         // session id to slot, ended ones included
-	consumers  map[consumerKey]uint32    // newest session of a consumer, while it lives
-	live       sync.Map                  // session id to *Live
-	lives      []*Live                   // the same by slot, for whoever has the lock: far cheaper
-	nameBytes  int64                     // of all sessions' names, as in their rows
-	binding    sync.Mutex                // guards which sessions end with which connection
+	words      map[uint32]*groupWords // by group id
+	slots      map[uint64]uint32      // session id to slot, ended ones included
+	consumers  map[consumerKey]uint32 // newest session of a consumer, while it lives
+	live       sync.Map               // session id to *Live
+	lives      []*Live                // the same by slot, for whoever has the lock: far cheaper
+	nameBytes  int64                  // of all sessions' names, as in their rows
+	binding    sync.Mutex             // guards which sessions end with which connection
+	beats      Beats                  // of all groups
+	early      atomic.Uint64          // heartbeats that came too early
 
 	// OnViolation is told of a record whose precondition did not hold; the record then does nothing.
 	OnViolation func(what string)
@@ -112,7 +115,7 @@ func New() *Registry {
 		wheel:      timingwheel.New(0),
 		groupNames: map[string]uint32{},
 		groupIDs:   map[uint32]uint32{},
-		versions:   map[uint32]*atomic.Uint64{},
+		words:      map[uint32]*groupWords{},
 		slots:      map[uint64]uint32{},
 		consumers:  map[consumerKey]uint32{},
 	}
@@ -280,6 +283,25 @@ func (r *Registry) LiveFrom(group uint32, from uint64, most int) (ids []uint64, 
 	return ids, 0
 }
 
+// EachLive calls visit with the live sessions in limit slots from a slot on. next is where to go on, if there are more.
+func (r *Registry) EachLive(from uint32, limit int, visit func(*Live)) (next uint32, more bool) {
+	end := min(int(from)+limit, len(r.lives))
+	for _, l := range r.lives[min(int(from), end):end] {
+		if l != nil {
+			visit(l)
+		}
+	}
+	return uint32(end), end < len(r.lives)
+}
+
+// LiveAt is the live session in a slot; nil: there is none.
+func (r *Registry) LiveAt(slot uint32) *Live {
+	if int(slot) >= len(r.lives) {
+		return nil
+	}
+	return r.lives[slot]
+}
+
 // Live finds a live session. Safe anywhere, without a lock.
 func (r *Registry) Live(id uint64) (*Live, bool) {
 	v, ok := r.live.Load(id)
@@ -308,6 +330,7 @@ func (r *Registry) Serve(nowMs int64) {
 	for _, id := range r.LiveOf(0) {
 		if l, ok := r.Live(id); ok {
 			l.Refresh(nowMs)
+			l.recovered = true
 			r.watch(l, nowMs)
 		}
 	}

@@ -10,7 +10,7 @@ var (
 	groupRowBytes = codec.RowBytes(&codec.GroupRulesRow{
 		Rules: make([]codec.Rule, len(protocol.Rules)), Totals: make([]codec.EarlierTotal, maxTotals), Name: make([]byte, protocol.MaxWireNameBytes),
 	})
-	sessionRowBytes = codec.RowBytes(&codec.SessionRow{})
+	sessionRowBytes = codec.RowBytes(&codec.SessionRow{}) + codec.RowBytes(&codec.SessionOwner{})
 )
 
 // RowBytes is how many bytes the rows of the registry come to at most. It costs nothing.

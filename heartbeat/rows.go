@@ -61,6 +61,25 @@ func (v *View) Rows(emit func(kind codec.RowKind, row []byte) error) error {
 			return err
 		}
 	}
+	return v.ownerRows(emit)
+}
+
+// ownerRows gives out a row for each session that a user has registered, by id.
+func (v *View) ownerRows(emit func(kind codec.RowKind, row []byte) error) error {
+	var owned []codec.SessionOwner
+	for i := uint32(1); i < v.sessions.End(); i++ {
+		if s := v.sessions.At(i); v.sessions.Used(i) && s.owner != 0 {
+			owned = append(owned, codec.SessionOwner{Session: s.id, User: s.owner})
+		}
+	}
+	slices.SortFunc(owned, func(a, b codec.SessionOwner) int { return cmp.Compare(a.Session, b.Session) })
+	var b []byte
+	for i := range owned {
+		b = owned[i].Append(b[:0])
+		if err := emit(codec.RowSessionOwner, b); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
@@ -152,5 +171,14 @@ func (r *Registry) LoadSession(row *codec.SessionRow, leaseMs int64) error {
 	r.groups.Mut(group).live++
 	r.link(i, leaseMs)
 	r.lives[i].SinceMs = -1
+	return nil
+}
+
+// LoadOwner takes the row of the owner of a session.
+func (r *Registry) LoadOwner(row *codec.SessionOwner) error {
+	if _, known := r.slots[row.Session]; !known || row.User == 0 {
+		return fmt.Errorf("user %d owns session %d", row.User, row.Session)
+	}
+	r.Owner(row)
 	return nil
 }

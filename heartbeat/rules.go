@@ -86,10 +86,14 @@ func readRules(list []codec.Rule) (r protocol.GroupRules, inForce protocol.RuleS
 	return r.WithLaterDefaults(), inForce, nil
 }
 
-// storedRules is the reverse of readRules.
+// lastOfVersion5 is the last rule that programs of format version 5 know.
+const lastOfVersion5 = 23
+
+// storedRules is the reverse of readRules. Of the rules since format version 6 it leaves out those with their defaults,
+// so that older segments can hold the rest: their defaults never change.
 func storedRules(r *protocol.GroupRules, inForce protocol.RuleSet) (list []codec.Rule) {
 	for i := range protocol.Rules {
-		if x := &protocol.Rules[i]; x.Get(r) != 0 {
+		if x := &protocol.Rules[i]; x.Get(r) != 0 && (x.Number <= lastOfVersion5 || x.Get(r) != x.Default) {
 			list = append(list, codec.Rule{Number: x.Number, InForce: !x.Named || inForce.Has(x.Number), Value: x.Get(r)})
 		}
 	}
@@ -106,14 +110,28 @@ func countNamed() (s protocol.RuleSet) {
 	return s
 }
 
-// errOldLog says that a log segment of format version 1 can't hold the rules.
-var errOldLog = errors.New("the log goes on in a segment of the old format, which has no room for such rules, until there is space for a new one")
+// errOldLog says that a log segment of an old format can't hold the rules.
+var errOldLog = errors.New("the log goes on in a segment of an old format, which has no room for such rules, until there is space for a new one")
 
-// GroupRecord is the record that makes a group or changes its rules, for a log of a format version. Version 1 can't
+// assignedVersion is the first format version whose segments can hold that queues are assigned, and what becomes of
+// stalled sessions.
+const assignedVersion = 6
+
+// startVersion is the first format version whose segments can hold where a group begins, and what it does by key.
+const startVersion = 5
+
+// GroupRecord is the record that makes a group or changes its rules, for a log of a format version. Old ones can't
 // hold all rules.
 func GroupRecord(version uint32, op codec.Op, id uint32, name string, rules *protocol.GroupRules, inForce protocol.RuleSet) (codec.StateRecord, error) {
+	if byKey := (protocol.GroupRules{Ordered: rules.Ordered, OnDead: rules.OnDead, MaxPerKey: rules.MaxPerKey, MaxKeyRate: rules.MaxKeyRate}); version < startVersion && (rules.From != 0 || byKey != (protocol.GroupRules{})) {
+		return nil, errOldLog
+	}
 	if version >= 2 {
-		return &codec.GroupRules{Op: op, ID: id, Rules: storedRules(rules, inForce), Name: []byte(name)}, nil
+		stored := storedRules(rules, inForce)
+		if version < assignedVersion && (rules.Assigned || stored[len(stored)-1].Number > lastOfVersion5) {
+			return nil, errOldLog
+		}
+		return &codec.GroupRules{Op: op, ID: id, Rules: stored, Name: []byte(name)}, nil
 	}
 	old := codec.Rules{
 		InvisibleMs: rules.InvisibleMs, MaxInvisibleMs: rules.MaxInvisibleMs, MaxRenewals: rules.MaxRenewals, MaxTotalMs: rules.MaxTotalMs,

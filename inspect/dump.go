@@ -26,7 +26,7 @@ func Dump(ctx context.Context, dir string, f *Filter, each func(*Line) error) (t
 	}
 	defer r.Close()
 	d := &dump{ctx: ctx, r: r, f: f, each: each}
-	d.describer = describer{names: newNames(), body: f.Body}
+	d.describer = describer{names: newNames(), body: f.Body, done: map[queueOfSub]uint64{}}
 	from, err := d.begin(dir)
 	if err != nil {
 		return tail, false, err

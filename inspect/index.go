@@ -471,7 +471,7 @@ func (x *indexCheck) settle() error {
 					purged[rec.topic.ID] = true
 				}
 			}
-			if r.Header.Type == codec.TypeTopic || r.Header.Type == codec.TypeRetain {
+			if r.Header.Type == codec.TypeTopic || r.Header.Type == codec.TypeTopicRules || r.Header.Type == codec.TypeRetain {
 				later.record(&r)
 			}
 			return x.ctx.Err()

@@ -2,11 +2,14 @@ package inspect
 
 import (
 	"fmt"
+	"math"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // Line is one record as Dump gives it out. What a record does not have is empty. A topic or group whose name
@@ -48,7 +51,13 @@ type describer struct {
 
 	state   stateDecoder
 	touched touched
+	done    map[queueOfSub]uint64 // offsets that assigned groups have committed, as far as records were read
 	view    codec.View
+}
+
+type queueOfSub struct {
+	sub   uint32
+	queue uint16
 }
 
 // line describes a record. What it touches is in d.touched until the next one.
@@ -154,13 +163,14 @@ func token(t uint64) string { return fmt.Sprintf("%d-%d", t>>32, t&(1<<32-1)) }
 
 var runKinds = map[codec.RunKind]string{
 	codec.RunNew: "new", codec.RunAgain: "again", codec.RunSkipped: "skipped", codec.RunKnown: "known", codec.RunReclaimed: "reclaimed",
-	codec.RunDropped: "dropped",
+	codec.RunDropped: "dropped", codec.RunFiltered: "filtered", codec.RunParked: "waits for its key", codec.RunUnparked: "granted, had waited for its key",
+	codec.RunJoined: "came back, waits for its key",
 }
 
 var changeKinds = map[codec.ChangeKind]string{
 	codec.ChangeRenewed: "renewed", codec.ChangeShortened: "shortened", codec.ChangeReleased: "released", codec.ChangeFailed: "failed",
 	codec.ChangePostponed: "postponed", codec.ChangeTaken: "taken back", codec.ChangeUnseen: "given back unseen", codec.ChangeRejected: "rejected", codec.ChangeTooLate: "too late to begin",
-	codec.ChangeExtended: "extended",
+	codec.ChangeExtended: "extended", codec.ChangeFitted: "as long as its message asks", codec.ChangeStalled: "taken from a stalled holder",
 }
 
 var endCauses = map[codec.EndCause]string{codec.EndExpired: "expired", codec.EndFenced: "fenced", codec.EndLeft: "left"}
@@ -282,6 +292,30 @@ func (d *describer) group(l *Line, t *detail, op codec.Op, id uint32) {
 	fmt.Fprintf(t, "%s group %d", word(ops, op), id)
 }
 
+func (d *describer) topicRules(l *Line, t *detail, r *codec.TopicRules) {
+	l.Topic = d.names.topic(r.ID)
+	if r.Op == codec.OpPurge {
+		fmt.Fprintf(t, "limits of topic %d, %d queues begin:", r.ID, len(r.Trims))
+		for _, x := range r.Trims {
+			d.touched.run(r.ID, x.Queue, min(x.From, x.Begin), x.Begin)
+			t.item("%d at %d", x.Queue, x.Begin)
+		}
+		return
+	}
+	d.touched.wholeTopic(r.ID)
+	fmt.Fprintf(t, "limits of topic %d:", r.ID)
+	if len(r.Rules) == 0 {
+		t.item("none")
+	}
+	for _, value := range r.Rules {
+		if x := protocol.TopicRuleNumbered(value.Number); x != nil {
+			t.item("%s %s", x.Name, x.Text(value.Value))
+		} else {
+			t.item("rule %d: %d", value.Number, value.Value)
+		}
+	}
+}
+
 func (d *describer) others(l *Line, rec *decoded) {
 	var t detail
 	switch {
@@ -293,6 +327,8 @@ func (d *describer) others(l *Line, rec *decoded) {
 		if r.Op == codec.OpCreate || r.Op == codec.OpUpdate {
 			fmt.Fprintf(&t, ", %d queues", r.Queues)
 		}
+	case rec.topicRules != nil:
+		d.topicRules(l, &t, rec.topicRules)
 	case rec.group != nil:
 		d.group(l, &t, rec.group.Op, rec.group.ID)
 	case rec.groupRules != nil:
@@ -301,6 +337,23 @@ func (d *describer) others(l *Line, rec *decoded) {
 		r := rec.subscribe
 		d.of(l, r.Sub)
 		fmt.Fprintf(&t, "sub %d, %d filter tags, starts at %v", r.Sub, len(r.Filter), r.Starts[:min(len(r.Starts), mostRuns)])
+	case rec.reset != nil:
+		r := rec.reset
+		d.of(l, r.Sub)
+		fmt.Fprintf(&t, "sub %d goes on, ", r.Sub)
+		if r.DropDead {
+			t.WriteString("without its dead letters, ")
+		}
+		t.WriteString("queue and offset:")
+		for _, q := range r.Queues {
+			delete(d.done, queueOfSub{r.Sub, q.Queue})
+			t.item("%d at %d", q.Queue, q.Next)
+		}
+	case rec.join != nil, rec.assign != nil, rec.commit != nil:
+		d.assigned(l, &t, rec)
+	case rec.filter != nil:
+		d.of(l, rec.filter.Sub)
+		fmt.Fprintf(&t, "sub %d, %d filter tags", rec.filter.Sub, len(rec.filter.Filter))
 	case rec.retain != nil:
 		r := rec.retain
 		if r.LogStart != 0 {
@@ -328,6 +381,27 @@ func (d *describer) others(l *Line, rec *decoded) {
 		d.touched.groups = append(d.touched.groups, r.Group)
 		d.session(l, r.Session)
 		fmt.Fprintf(&t, "consumer %q, client %q", r.ConsumerID, r.ClientInfo)
+	case rec.user != nil: // what log-ins are checked with stays out of it
+		r := rec.user
+		fmt.Fprintf(&t, "%s user %d %q, %d rights", word(ops, r.Op), r.ID, r.Name, len(r.Rights))
+	case rec.sessionOwner != nil:
+		r := rec.sessionOwner
+		d.session(l, r.Session)
+		fmt.Fprintf(&t, "registered by user %d", r.User)
+	case rec.keyLimit != nil:
+		r := rec.keyLimit
+		l.Group = d.names.group(r.Group)
+		limit := func(n uint32) string {
+			if n == math.MaxUint32 {
+				return "any number"
+			}
+			return strconv.Itoa(int(n))
+		}
+		if r.Op == codec.OpDelete {
+			fmt.Fprintf(&t, "key %q has the limits of its group", r.Key)
+		} else {
+			fmt.Fprintf(&t, "key %q: %s at once, %s a second", r.Key, limit(r.Running), limit(r.PerSecond))
+		}
 	case rec.sessionEnd != nil:
 		r := rec.sessionEnd
 		d.session(l, r.Session)

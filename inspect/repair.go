@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -344,7 +346,14 @@ func Repair(p *Plan) (Done, error) {
 		d.Headings = kept
 		return d, err
 	}
+	mark := journal.CutFile(p.Dir)
+	if err := os.WriteFile(mark, nil, 0o644); err != nil { // before, since an interrupted cut counts, too
+		return d, err
+	}
 	report, err := mmaplog.Repair(nil, p.Dir, p.At)
+	if _, locked := errors.AsType[*mmaplog.LockedError](err); locked {
+		return d, errors.Join(err, os.Remove(mark))
+	}
 	d.Records, d.Bytes = report.Records, report.Bytes
 	for _, m := range report.Moved {
 		d.Moved = append(d.Moved, Moved{Move{m.Segment, m.Copied, m.From, m.Records, m.Bytes}, m.Aside})

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/inspect"
+	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -115,7 +116,13 @@ func TestTheEndOfTheLogIsGone(t *testing.T) {
 			if again := r.plan(0); again.Needed {
 				t.Fatalf("once more: %+v", again)
 			}
+			if _, err := os.Stat(journal.CutFile(r.path())); err != nil {
+				t.Errorf("nothing tells the next start: %v", err)
+			}
 			r.open()
+			if _, err := os.Stat(journal.CutFile(r.path())); err == nil {
+				t.Error("the start after it would be told, too")
+			}
 			r.clean("started")
 		})
 	}

@@ -22,6 +22,9 @@ type rowValue struct {
 	group        codec.GroupRow
 	groupRules   codec.GroupRulesRow
 	session      codec.SessionRow
+	owner        codec.SessionOwner
+	users        codec.UsersRow
+	user         codec.User
 	subscription codec.SubscriptionRow
 	cursor       codec.CursorRow
 	message      codec.MessageRow
@@ -30,11 +33,18 @@ type rowValue struct {
 	settled      codec.SettledRow
 	notes        codec.NotesRow
 	mark         codec.PopMarkRow
+	reset        codec.ResetRow
 	producer     codec.ProducerRow
 	sequences    codec.SequencesRow
 	key          codec.UniqueKeyRow
 	single       codec.SingleSendRow
 	clocks       codec.WallClock
+	topicRules   codec.TopicRulesRow
+	keys         codec.KeysRow
+	keyStart     codec.KeyStartRow
+	keyLimit     codec.KeyLimit
+	share        codec.Assign
+	member       codec.MemberRow
 	raw          []byte // of rows of delayed messages
 }
 
@@ -49,6 +59,14 @@ func (r *rowValue) decode(kind codec.RowKind, b []byte) error {
 		return r.epoch.Decode(b)
 	case codec.RowTopic:
 		return r.topic.Decode(b)
+	case codec.RowTopicRules:
+		return r.topicRules.Decode(b)
+	case codec.RowUsers:
+		return r.users.Decode(b)
+	case codec.RowUser:
+		return r.user.Decode(b)
+	case codec.RowSessionOwner:
+		return r.owner.Decode(b)
 	case codec.RowCopy:
 		return r.copied.Decode(b)
 	case codec.RowGroup:
@@ -61,9 +79,21 @@ func (r *rowValue) decode(kind codec.RowKind, b []byte) error {
 		return r.subscription.Decode(b)
 	case codec.RowCursor:
 		return r.cursor.Decode(b)
+	case codec.RowReset:
+		return r.reset.Decode(b)
+	case codec.RowKeys:
+		return r.keys.Decode(b)
+	case codec.RowKeyStart:
+		return r.keyStart.Decode(b)
+	case codec.RowKeyLimit:
+		return r.keyLimit.Decode(b)
+	case codec.RowShare:
+		return r.share.Decode(b)
+	case codec.RowMember:
+		return r.member.Decode(b)
 	case codec.RowMessage:
 		return r.message.Decode(b)
-	case codec.RowMemory, codec.RowReady:
+	case codec.RowMemory, codec.RowReady, codec.RowShortened:
 		return r.memory.Decode(b)
 	case codec.RowUnseen:
 		return r.unseen.Decode(b)

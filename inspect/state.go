@@ -12,11 +12,13 @@ import (
 var typeNames = map[codec.Type]string{
 	codec.TypeEpoch: "EPOCH", codec.TypeSegmentEnd: "SEGMENT_END", codec.TypeCleanStop: "CLEAN_STOP", codec.TypeClock: "CLOCK",
 	codec.TypeMessage: "MESSAGE", codec.TypeCopy: "COPY", codec.TypeDelayed: "DELAYED", codec.TypeFire: "FIRE", codec.TypeRecall: "RECALL",
-	codec.TypeTopic: "TOPIC", codec.TypeGroup: "GROUP", codec.TypeSubscribe: "SUBSCRIBE", codec.TypeRetain: "RETAIN", codec.TypeKeep: "KEEP",
+	codec.TypeTopic: "TOPIC", codec.TypeGroup: "GROUP", codec.TypeSubscribe: "SUBSCRIBE", codec.TypeRetain: "RETAIN", codec.TypeKeep: "KEEP", codec.TypeReset: "RESET", codec.TypeFilter: "FILTER",
 	codec.TypeGrant: "GRANT", codec.TypeSettle: "SETTLE", codec.TypeChange: "CHANGE", codec.TypeExpire: "EXPIRE",
-	codec.TypeUnreadable: "UNREADABLE", codec.TypeWallClock: "WALL_CLOCK", codec.TypeForget: "FORGET", codec.TypeGroupRules: "GROUP_RULES",
+	codec.TypeUnreadable: "UNREADABLE", codec.TypeWallClock: "WALL_CLOCK", codec.TypeForget: "FORGET", codec.TypeGroupRules: "GROUP_RULES", codec.TypeTopicRules: "TOPIC_RULES",
 	codec.TypeAttempts: "ATTEMPTS", codec.TypeHistory: "HISTORY", codec.TypeCheckpoint: "CHECKPOINT", codec.TypeRetry: "RETRY", codec.TypeDiscard: "DISCARD", codec.TypePublished: "PUBLISHED",
-	codec.TypeSessionStart: "SESSION_START", codec.TypeSessionEnd: "SESSION_END",
+	codec.TypeSessionStart: "SESSION_START", codec.TypeSessionEnd: "SESSION_END", codec.TypeUser: "USER", codec.TypeSessionOwner: "SESSION_OWNER",
+	codec.TypeKeyLimit: "KEY_LIMIT", codec.TypeGrantByKey: "GRANT_BY_KEY",
+	codec.TypeJoin: "JOIN", codec.TypeAssign: "ASSIGN", codec.TypeCommit: "COMMIT",
 }
 
 // TypeName is a record type in words.
@@ -52,8 +54,11 @@ type decoded struct {
 	topic        *codec.Topic
 	group        *codec.Group
 	groupRules   *codec.GroupRules
+	topicRules   *codec.TopicRules
 	retain       *codec.Retain
 	keep         *codec.Keep
+	reset        *codec.Reset
+	filter       *codec.Filter
 	subscribe    *codec.Subscribe
 	grant        *codec.Grant
 	settle       *codec.Settle
@@ -72,6 +77,13 @@ type decoded struct {
 	retry        *codec.Retry
 	discard      *codec.Discard
 	published    *codec.Published
+	user         *codec.User
+	sessionOwner *codec.SessionOwner
+	keyLimit     *codec.KeyLimit
+	grantByKey   *codec.GrantByKey
+	join         *codec.Join
+	assign       *codec.Assign
+	commit       *codec.Commit
 }
 
 // stateDecoder decodes records into values that it uses again.
@@ -79,8 +91,11 @@ type stateDecoder struct {
 	topic        codec.Topic
 	group        codec.Group
 	groupRules   codec.GroupRules
+	topicRules   codec.TopicRules
 	retain       codec.Retain
 	keep         codec.Keep
+	reset        codec.Reset
+	filter       codec.Filter
 	subscribe    codec.Subscribe
 	grant        codec.Grant
 	settle       codec.Settle
@@ -99,6 +114,13 @@ type stateDecoder struct {
 	retry        codec.Retry
 	discard      codec.Discard
 	published    codec.Published
+	user         codec.User
+	sessionOwner codec.SessionOwner
+	keyLimit     codec.KeyLimit
+	grantByKey   codec.GrantByKey
+	join         codec.Join
+	assign       codec.Assign
+	commit       codec.Commit
 }
 
 // decode decodes the payload of a record that changes state.
@@ -108,10 +130,16 @@ func (s *stateDecoder) decode(t codec.Type, payload []byte) (decoded, error) {
 		return decoded{topic: &s.topic}, s.topic.Decode(payload)
 	case codec.TypeGroup:
 		return decoded{group: &s.group}, s.group.Decode(payload)
+	case codec.TypeTopicRules:
+		return decoded{topicRules: &s.topicRules}, s.topicRules.Decode(payload)
 	case codec.TypeRetain:
 		return decoded{retain: &s.retain}, s.retain.Decode(payload)
 	case codec.TypeKeep:
 		return decoded{keep: &s.keep}, s.keep.Decode(payload)
+	case codec.TypeReset:
+		return decoded{reset: &s.reset}, s.reset.Decode(payload)
+	case codec.TypeFilter:
+		return decoded{filter: &s.filter}, s.filter.Decode(payload)
 	case codec.TypeGroupRules:
 		return decoded{groupRules: &s.groupRules}, s.groupRules.Decode(payload)
 	case codec.TypeSubscribe:
@@ -148,6 +176,21 @@ func (s *stateDecoder) decode(t codec.Type, payload []byte) (decoded, error) {
 		return decoded{discard: &s.discard}, s.discard.Decode(payload)
 	case codec.TypePublished:
 		return decoded{published: &s.published}, s.published.Decode(payload)
+	case codec.TypeUser:
+		return decoded{user: &s.user}, s.user.Decode(payload)
+	case codec.TypeSessionOwner:
+		return decoded{sessionOwner: &s.sessionOwner}, s.sessionOwner.Decode(payload)
+	case codec.TypeKeyLimit:
+		return decoded{keyLimit: &s.keyLimit}, s.keyLimit.Decode(payload)
+	case codec.TypeGrantByKey:
+		err := s.grantByKey.Decode(payload)
+		return decoded{grant: &s.grantByKey.Grant, grantByKey: &s.grantByKey}, err
+	case codec.TypeJoin:
+		return decoded{join: &s.join}, s.join.Decode(payload)
+	case codec.TypeAssign:
+		return decoded{assign: &s.assign}, s.assign.Decode(payload)
+	case codec.TypeCommit:
+		return decoded{commit: &s.commit}, s.commit.Decode(payload)
 	case codec.TypeRecall:
 		return decoded{recall: &s.recall}, s.recall.Decode(payload)
 	}

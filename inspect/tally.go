@@ -49,6 +49,7 @@ type topicTally struct {
 type queueTally struct {
 	begin, next           uint64
 	beginKnown, nextKnown bool
+	copied                map[uint64]bool // offsets of messages that have copies: their records may be gone
 	places                places
 }
 
@@ -98,6 +99,8 @@ func (t *tally) record(r *mmaplog.Record) {
 		t.find(h, "a %s record has a good checksum and cannot be decoded: %v", TypeName(h.Type), err)
 	case rec.topic != nil:
 		t.topic(h, rec.topic)
+	case rec.topicRules != nil:
+		t.topicRules(h, rec.topicRules)
 	case rec.retain != nil:
 		t.retain(h, rec.retain)
 	case rec.grant != nil:
@@ -181,6 +184,10 @@ func (t *tally) copied(r *mmaplog.Record) {
 	if q.nextKnown && p.Offset >= q.next {
 		t.find(h, "a COPY record has offset %d of %s, whose next is %d", p.Offset, t.nameOf(p.Topic, p.Queue), q.next)
 	}
+	if q.copied == nil {
+		q.copied = map[uint64]bool{}
+	}
+	q.copied[p.Offset] = true
 	epoch, birth := p.ID.Birth()
 	if birth >= h.Position || epoch > h.Epoch {
 		t.find(h, "a COPY record carries the id %s, which is of a later message", p.ID)
@@ -285,6 +292,21 @@ func (t *tally) retain(h *codec.Header, r *codec.Retain) {
 		default:
 			q.begin, q.beginKnown = b.Begin, true
 			q.places.dropBefore(b.Begin)
+		}
+	}
+}
+
+func (t *tally) topicRules(h *codec.Header, r *codec.TopicRules) {
+	for _, x := range r.Trims {
+		q := t.queue(r.ID, x.Queue)
+		switch {
+		case q == nil:
+			t.find(h, "a TOPIC_RULES record is of %s, which there is not", t.nameOf(r.ID, x.Queue))
+		case q.nextKnown && x.Begin > q.next:
+			t.find(h, "a TOPIC_RULES record has %s begin at offset %d, it has %d to %d", t.nameOf(r.ID, x.Queue), x.Begin, q.begin, q.next)
+		case x.Begin > q.begin: // else it is about copies
+			q.begin = x.Begin
+			q.places.dropBefore(x.Begin)
 		}
 	}
 }
@@ -421,7 +443,7 @@ func (t *tally) finish() {
 			if q.begin >= q.next || !q.beginKnown {
 				continue
 			}
-			if _, _, ok := q.places.at(q.begin); !ok {
+			if _, _, ok := q.places.at(q.begin); !ok && !q.copied[q.begin] {
 				t.report.find(Finding{What: fmt.Sprintf("%s has offsets %d to %d, and the log has no message of offset %d",
 					t.nameOf(id, uint16(i)), q.begin, q.next-1, q.begin)})
 			}

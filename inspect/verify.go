@@ -24,7 +24,14 @@ import (
 // Order: the log's files are opened first, so that a running broker can remove none of them from under it; then the snapshots
 // are read, which such a broker keeps until there are newer ones; then names of the index files; then the log from front
 // to back; then the index files, which must say what the log said.
-func Verify(ctx context.Context, dir string) (*Report, error) {
+func Verify(ctx context.Context, dir string) (*Report, error) { return verify(ctx, dir, true) }
+
+// VerifyWithoutIndex is Verify for a backup, which has no queue index: a start builds it anew.
+func VerifyWithoutIndex(ctx context.Context, dir string) (*Report, error) {
+	return verify(ctx, dir, false)
+}
+
+func verify(ctx context.Context, dir string, index bool) (*Report, error) {
 	r, err := mmaplog.OpenReader(nil, dir)
 	if err != nil {
 		return nil, err
@@ -32,6 +39,9 @@ func Verify(ctx context.Context, dir string) (*Report, error) {
 	defer r.Close()
 	v := &verifier{ctx: ctx, dir: dir, r: r, report: newReport(dir), seen: map[Finding]struct{}{}}
 	steps := []func() error{v.segments, v.snapshots, v.listIndex, v.log, v.segmentProblems, v.lateSnapshots, v.index, v.key, v.finish}
+	if !index {
+		steps = []func() error{v.segments, v.snapshots, v.log, v.segmentProblems, v.lateSnapshots, v.key, v.finish}
+	}
 	for _, step := range steps {
 		if err := step(); err != nil {
 			return nil, err

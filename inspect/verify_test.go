@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/inspect"
 )
@@ -55,6 +56,18 @@ func TestACleanDirectoryHasNoFindings(t *testing.T) {
 	}
 	r.send("mail", "anew")
 	r.clean("topics changed")
+	// Groups that were moved, and users, are no findings, either.
+	if _, err := r.c.ResetGroup(t.Context(), "workers", client.Earliest(), client.ResetOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := r.c.SetFilter(t.Context(), "workers", "orders", client.FilterOptions{Tags: []string{"a"}}); err != nil {
+		t.Fatal(err)
+	}
+	if err := r.c.AddUser(t.Context(), "ada", "a long password"); err != nil {
+		t.Fatal(err)
+	}
+	r.snapshot()
+	r.clean("a group moved, and a user")
 	r.kill()
 	r.clean("topics changed, killed")
 }
@@ -482,5 +495,91 @@ func TestNothingToLookAt(t *testing.T) {
 	}
 	if _, _, err := inspect.Dump(context.Background(), t.TempDir(), &inspect.Filter{}, nil); err == nil {
 		t.Fatal("an empty directory has a log")
+	}
+}
+
+// What assigned groups, and groups with order and limits by key, write is no finding, and Dump says it in words.
+func TestGroupsThatWorkInOtherWays(t *testing.T) {
+	r := newRig(t, nil)
+	ctx := t.Context()
+	for name, rules := range map[string]client.GroupRules{"shares": {Assigned: true}, "lines": {Ordered: true}, "few": {MaxPerKey: 2, MaxKeyRate: 5}} {
+		if err := r.c.CreateGroup(ctx, name, rules); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := r.c.SetKeyLimit(ctx, "few", "customer 1", client.KeyLimit{Running: 1, PerSecond: client.NoKeyLimit}); err != nil {
+		t.Fatal(err)
+	}
+	if err := r.c.CreateTopic(ctx, "orders", 4); err != nil {
+		t.Fatal(err)
+	}
+	owner, lines, few := r.register("shares"), r.register("lines"), r.register("few")
+	work := func() {
+		t.Helper()
+		for i := range 40 {
+			if _, err := r.c.Producer(client.ProducerOptions{}).Send(ctx, &client.Message{Topic: "orders", OrderKey: fmt.Sprint("customer ", i%3)}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, s := range []*client.Session{lines, few} {
+			held := r.pop(s, "orders", 40)
+			if len(held) == 0 {
+				t.Fatal("no message of an order key comes")
+			}
+			r.ack(s, held[0])
+		}
+		share, err := owner.JoinTopic(ctx, "orders", client.JoinOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		offsets, err := r.c.GroupOffsets(ctx, "shares", "orders")
+		if err != nil {
+			t.Fatal(err)
+		}
+		var done []client.QueueOffset
+		for _, q := range share.Own {
+			done = append(done, client.QueueOffset{Queue: q.Queue, Claim: q.Claim, Offset: offsets.Queues[q.Queue].End})
+		}
+		if _, err := owner.CommitOffsets(ctx, "orders", done); err != nil {
+			t.Fatal(err)
+		}
+	}
+	work()
+	r.clean("beside a running broker")
+	r.snapshot()
+	r.advance(time.Second)
+	work()
+	r.clean("beside a running broker, after a snapshot")
+	r.kill()
+	report := r.clean("killed")
+	for _, name := range []string{"JOIN", "ASSIGN", "COMMIT", "GRANT_BY_KEY", "KEY_LIMIT"} {
+		if report.RecordsByType[name] == 0 {
+			t.Errorf("there is no %s: %v", name, report.RecordsByType)
+		}
+	}
+	r.open()
+	r.snapshot()
+	r.stop()
+	r.clean("stopped")
+
+	session := fmt.Sprint(owner.ID())
+	for kind, want := range map[codec.Type]string{
+		codec.TypeJoin: "takes part in sharing the queues", codec.TypeAssign: "queue and session: 0=" + session + " (claim ", codec.TypeCommit: "has done what lies below, queue and offset: ",
+	} {
+		lines := r.dump(inspect.Filter{Types: []codec.Type{kind}, Topic: "orders", Group: "shares"})
+		if len(lines) == 0 || !strings.Contains(lines[0].Detail, want) {
+			t.Errorf("%s: %+v", inspect.TypeName(kind), lines)
+		}
+	}
+	if lines := r.dump(inspect.Filter{Session: owner.ID(), Types: []codec.Type{codec.TypeJoin, codec.TypeAssign}}); len(lines) != 2 {
+		t.Errorf("of the session: %v", types(lines))
+	}
+	// The story of a message has the commit that says that it is done, and not those behind it.
+	message := r.dump(inspect.Filter{Types: []codec.Type{codec.TypeMessage}, Limit: 1})[0]
+	story := r.dump(inspect.Filter{
+		Types: []codec.Type{codec.TypeMessage, codec.TypeCommit}, Topic: "orders", Queue: message.Queue, Offsets: &inspect.OffsetRange{From: *message.Offset, To: *message.Offset},
+	})
+	if got := types(story); len(got) != 2 || got[1] != "COMMIT" {
+		t.Errorf("the story is %v", got)
 	}
 }

@@ -170,6 +170,13 @@ func (tx *Tx) WatchClocks() (slept bool) {
 	return slept
 }
 
+// Rebooted tells whether the machine was started anew since the log has said how the clocks stand. NoteClocks ends
+// that.
+func (tx *Tx) Rebooted() bool {
+	known := tx.State.Clocks
+	return known != nil && known.Boot != tx.j.Delay.clocks.Boot
+}
+
 // ClocksBytes is the most log that NoteClocks needs.
 const ClocksBytes = 128
 

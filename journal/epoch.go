@@ -15,9 +15,9 @@ const (
 	spareEpochs = 1 << 23
 )
 
-// epochAt is the least number of an epoch that begins at a wall time. It never falls as time passes: so a backup that
+// EpochAt is the least number of an epoch that begins at a wall time. It never falls as time passes: so a backup that
 // is restored, of whose later epochs nobody knows, does not hand out tokens again.
-func epochAt(wall time.Time) int64 {
+func EpochAt(wall time.Time) int64 {
 	seconds := wall.Unix()
 	if seconds > slowEpochs {
 		seconds = slowEpochs + (seconds-slowEpochs)/16
@@ -29,7 +29,7 @@ func epochAt(wall time.Time) int64 {
 func (tx *Tx) nextEpoch() (uint32, error) {
 	// A start that died may have left no EPOCH record, but the end of a segment that had no room for it.
 	last := max(tx.State.Epoch, tx.j.log.Recovery().LastEpoch)
-	epoch := max(int64(last)+1, epochAt(tx.j.clock.Wall()))
+	epoch := max(int64(last)+1, EpochAt(tx.j.clock.Wall()))
 	if epoch > maxEpoch {
 		return 0, fmt.Errorf("broker: epoch %d is the last one there can be: this data directory cannot be started again", last)
 	}

@@ -10,7 +10,7 @@ import (
 func TestEpochsNeverFall(t *testing.T) {
 	last := int64(-1)
 	for wall := time.Unix(0, 0); wall.Year() < 2300; wall = wall.Add(1000 * time.Hour) {
-		epoch := epochAt(wall)
+		epoch := EpochAt(wall)
 		if epoch < last || wall.Year() < 2033 && epoch != wall.Unix() || epoch >= maxEpoch || wall.Year() < 2100 && epoch == last {
 			t.Fatalf("%v: epoch %d after %d", wall, epoch, last)
 		}

@@ -73,6 +73,9 @@ type Journal struct {
 	tx Tx
 }
 
+// CutFile is in a data directory whose log was cut off by a repair since the newest start.
+func CutFile(dir string) string { return filepath.Join(dir, "log-was-cut") }
+
 // New makes a journal that is not open yet.
 func New(o Options) *Journal {
 	j := &Journal{o: o, logger: o.Log.Logger, clock: o.Clock}

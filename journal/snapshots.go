@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/snapshot"
 	"github.com/leasemq/leasemq/state"
@@ -106,12 +107,35 @@ func (j *Journal) Newest() (position uint64, bytes int64) {
 // SnapshotPath is the file of the snapshot at a position.
 func (j *Journal) SnapshotPath(position uint64) string { return j.snaps.store.Path(position) }
 
+// rowsOf is emit without the rows that a format version does not have and a start can do without.
+func rowsOf(version uint32, emit state.Emit) state.Emit {
+	if version >= 5 {
+		return emit
+	}
+	return func(kind codec.RowKind, row []byte) error {
+		if kind == codec.RowShortened {
+			return nil
+		}
+		return emit(kind, row)
+	}
+}
+
+// until is emit, which fails when ctx has ended.
+func until(ctx context.Context, emit state.Emit) state.Emit {
+	return func(kind codec.RowKind, row []byte) error {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		return emit(kind, row)
+	}
+}
+
 func (j *Journal) snapshot(ctx context.Context) (r SnapshotReport, err error) {
 	began := time.Now()
 	head, view := j.freeze(&r)
 	w, err := j.snaps.store.Create(head)
 	if err == nil {
-		err = view.Rows(w.Row)
+		err = view.Rows(rowsOf(head.Version, until(ctx, w.Row)))
 	}
 	j.thaw()
 	if w == nil {

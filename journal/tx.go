@@ -70,6 +70,18 @@ func (tx *Tx) StampWall() {
 	tx.stamped = true
 }
 
+// NextMs has the next records say that they are later than all before them, and gives their time. It may be a little
+// ahead of the clock, which catches up.
+func (tx *Tx) NextMs() int64 {
+	if tx.StampMs() <= tx.j.WallMs(tx.j.clock.Mono())+mostAheadMs {
+		tx.lastWallMs++
+	}
+	return tx.lastWallMs
+}
+
+// mostAheadMs is by how much stamps may be ahead of the delay clock.
+const mostAheadMs = 100
+
 // Append appends a record of state and applies it. Log().Appended() is then the position to wait for.
 func (tx *Tx) Append(r codec.StateRecord) codec.Header {
 	payload := r.Append(tx.payload[:0])

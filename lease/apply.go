@@ -48,6 +48,9 @@ func (t *Table) addQueue(slot uint32, start uint64) {
 	i := t.cursors.Alloc()
 	*t.cursors.Mut(i) = cursor{start: start, next: start, sub: slot, queue: uint16(len(t.queues[slot]))}
 	t.queues[slot] = append(t.queues[slot], i)
+	if t.keyed[t.subs.At(slot).group] != nil {
+		t.laneOf(i)
+	}
 }
 
 // GrowTopic gives the subscriptions of a topic cursors for queues that were added; they start at 0.
@@ -61,6 +64,11 @@ func (t *Table) GrowTopic(topic uint32, queues int) {
 
 // Grant applies a GRANT record of the session in the slot holder.
 func (t *Table) Grant(r *codec.Grant, epoch uint32, stampMs int64, holder uint32) {
+	t.grant(r, epoch, stampMs, holder, stampMs, t.grantRun)
+}
+
+// grant applies a GRANT, each of its runs by do. startMs is when its messages start.
+func (t *Table) grant(r *codec.Grant, epoch uint32, stampMs int64, holder uint32, startMs int64, do func(*granting, uint32, *codec.GrantRun)) {
 	slot, ok := t.byID[r.Sub]
 	if !ok {
 		t.violate("grant for subscription %d", r.Sub)
@@ -73,14 +81,14 @@ func (t *Table) Grant(r *codec.Grant, epoch uint32, stampMs int64, holder uint32
 	}
 	t.epochs[last].number = r.Number
 	t.fitHolders(holder)
-	g := granting{uint64(epoch)<<32 | uint64(r.Number), r.DeadlineMs, stampMs, holder, 0}
+	g := granting{uint64(epoch)<<32 | uint64(r.Number), r.DeadlineMs, stampMs, startMs, holder, 0}
 	for i := range r.Runs {
 		run := &r.Runs[i]
 		if int(run.Queue) >= len(t.queues[slot]) {
 			t.violate("grant for queue %d of subscription %d", run.Queue, r.Sub)
 			continue
 		}
-		t.grantRun(&g, t.queues[slot][run.Queue], run)
+		do(&g, t.queues[slot][run.Queue], run)
 	}
 	t.freeGone(2 * g.lent)
 	if g.lent > 0 && r.PopSequence > 0 {
@@ -100,6 +108,7 @@ type granting struct {
 	token    uint64
 	deadline int64
 	stampMs  int64
+	startMs  int64
 	holder   uint32
 	lent     int // leases made so far
 }
@@ -148,6 +157,8 @@ func (t *Table) grantRun(g *granting, ci uint32, run *codec.GrantRun) {
 		for offset := run.Offset; offset < run.Offset+uint64(run.Count); offset++ {
 			t.dropAt(g, ci, c, offset)
 		}
+	case codec.RunFiltered:
+		t.filterRun(g, ci, run)
 	default:
 		t.violate("run of kind %d", run.Kind)
 	}
@@ -159,8 +170,10 @@ func (t *Table) reclaim(g *granting, ci uint32, c *cursor, offset uint64) {
 	i := t.index.get(ci, &c.tree, offset)
 	switch {
 	case i == 0 && offset < c.next:
-		t.violate("reclaim of offset %d, which is settled", offset)
-		return
+		if i = t.takeParked(ci, c, offset); i == 0 {
+			t.violate("reclaim of offset %d, which is settled", offset)
+			return
+		}
 	case i == 0:
 		i = t.entries.Alloc()
 		*t.entries.Mut(i) = entry{offset: offset, cursor: ci}
@@ -212,6 +225,9 @@ func (t *Table) lend(g *granting, c *cursor, i uint32) {
 	c.leased++
 	t.subs.Mut(c.sub).leased++
 	t.leased++
+	if c.lane != 0 {
+		t.started(i, g.startMs)
+	}
 }
 
 // leaveLeased takes entry i off its holder's list and its timer.
@@ -219,35 +235,41 @@ func (t *Table) leaveLeased(c *cursor, i uint32) {
 	e := t.entries.Mut(i)
 	t.unlink(&t.holders[e.holder].list, i)
 	t.wheel.Cancel(i)
+	e.ready = false
 	c.leased--
 	t.subs.Mut(c.sub).leased--
 	t.leased--
+	if c.lane != 0 {
+		t.ended(i)
+	}
 }
 
 // leaveWaiting takes entry i off the ready list, or its timer.
 func (t *Table) leaveWaiting(c *cursor, i uint32) {
-	e := t.entries.Mut(i)
-	switch {
-	case !e.ready:
+	if t.entries.At(i).ready {
+		t.leaveReady(c, i)
+	} else {
 		t.wheel.Cancel(i)
-	case e.inPlace():
-		t.index.remove(unseenTree(e.cursor), &c.unseen, e.offset)
-		c.nUnseen--
-	default:
-		t.unlink(&c.ready, i)
 	}
-	e.ready = false
 	c.waiting--
 	t.subs.Mut(c.sub).waiting--
+	if l := t.lineOf(i); l != 0 {
+		t.lines.Mut(l).waiting--
+	}
 }
 
 // giveBack makes the lease i a waiting message, or a dead letter if atMs is codec.DeadAtMs.
 func (t *Table) giveBack(c *cursor, i uint32, atMs, stampMs int64, how ending) {
 	t.leaveLeased(c, i)
 	e := t.entries.Mut(i)
+	if e.ending == endedDiscarded { // while it was held: see Discard
+		t.remember(e.cursor, c, i, stampMs)
+		return
+	}
 	e.ending, e.sinceMs = how, stampMs
 	if atMs == codec.DeadAtMs {
 		t.makeDead(c, i)
+		t.dies(i)
 		return
 	}
 	e.state, e.atMs = waiting, atMs
@@ -258,6 +280,7 @@ func (t *Table) giveBack(c *cursor, i uint32, atMs, stampMs int64, how ending) {
 	} else {
 		t.wheel.Schedule(i, atMs)
 	}
+	t.waits(i)
 }
 
 // Settle applies a SETTLE record.
@@ -305,10 +328,11 @@ func (t *Table) settle(ci uint32, offset, token uint64, stampMs int64) {
 		t.violate("settle of offset %d by token %d: state %d, token %d", offset, token, e.state, e.token)
 		return
 	}
-	if offset < c.next && e.attempts == 1 && !t.lostToken(token) {
+	if offset < c.next && e.attempts == 1 && !t.lostToken(token) && e.ending != endedDiscarded {
 		// Only one receipt was ever made of it, and the log knows it: that one needs no memory.
 		c.settled++
 		t.forgetNote(i)
+		t.leaveKey(i)
 		t.index.remove(ci, &c.tree, offset)
 		t.entries.Free(i)
 		return
@@ -320,6 +344,7 @@ func (t *Table) settle(ci uint32, offset, token uint64, stampMs int64) {
 // it: that is what keeps the message from being granted.
 func (t *Table) remember(ci uint32, c *cursor, i uint32, stampMs int64) {
 	t.forgetNote(i)
+	t.leaveKey(i)
 	e := t.entries.Mut(i)
 	e.state, e.sinceMs, e.atMs = settled, stampMs, 0
 	t.done++
@@ -364,8 +389,16 @@ func (t *Table) change(ci uint32, x *codec.ChangeEntry, stampMs int64, holder ui
 	case codec.ChangeTaken:
 		t.giveBack(c, i, x.AtMs, stampMs, endedTaken)
 		return
+	case codec.ChangeStalled:
+		bump8(&e.expiries)
+		t.giveBack(c, i, x.AtMs, stampMs, endedStalled)
+		return
 	case codec.ChangeExtended:
-		e.atMs = x.AtMs // the timer moves when it fires
+		e.atMs, e.ready = x.AtMs, false // the timer moves when it fires
+		return
+	case codec.ChangeFitted:
+		e.atMs = x.AtMs
+		t.wheel.Schedule(i, x.AtMs)
 		return
 	}
 	e.ordinal = uint16(x.Ordinal) // 0 where the broker took it back: the holder never heard of the lease, and repeats nothing
@@ -376,9 +409,10 @@ func (t *Table) change(ci uint32, x *codec.ChangeEntry, stampMs int64, holder ui
 		}
 		t.giveBack(c, i, x.AtMs, stampMs, endedUnseen)
 	case codec.ChangeRenewed:
-		e.atMs = x.AtMs // the timer moves when it fires
+		e.atMs, e.ready = x.AtMs, false // the timer moves when it fires
 		bump16(&e.renewals)
 	case codec.ChangeShortened:
+		e.ready = e.ready || e.isShortenedBy(x.AtMs)
 		e.atMs = x.AtMs
 		t.wheel.Schedule(i, x.AtMs)
 	case codec.ChangeReleased:
@@ -404,6 +438,9 @@ func (e *entry) fits(x *codec.ChangeEntry) bool {
 	if x.Kind == codec.ChangeTooLate {
 		return x.AtMs == codec.DeadAtMs && x.Ordinal == 0 && !x.Lost
 	}
+	if x.Kind == codec.ChangeStalled {
+		return x.Ordinal == 0 && !x.Lost
+	}
 	if x.AtMs == codec.DeadAtMs && x.Kind != codec.ChangeFailed && x.Kind != codec.ChangeRejected {
 		return false
 	}
@@ -421,7 +458,7 @@ func (e *entry) fits(x *codec.ChangeEntry) bool {
 		if x.AtMs != codec.DeadAtMs {
 			return false
 		}
-	case codec.ChangeTaken:
+	case codec.ChangeTaken, codec.ChangeFitted:
 		return x.Ordinal == 0 && !x.Lost
 	case codec.ChangeExtended:
 		return x.Ordinal == 0 && !x.Lost && x.AtMs > e.atMs

@@ -32,7 +32,7 @@ func (t *Table) Hash(sessionID func(slot uint32) uint64) uint64 {
 		put(s.filter[:s.nTags]...)
 		for _, ci := range t.queues[slot] {
 			c := t.cursors.At(ci)
-			put(c.start, c.next, uint64(c.leased), uint64(c.waiting), uint64(c.ahead), c.settled, c.skipped, c.unreadable, c.dropped)
+			put(c.start, c.next, uint64(c.leased), uint64(c.waiting), uint64(c.ahead), c.settled, c.skipped, c.unreadable, c.dropped, c.voidToken, c.kept)
 			t.index.walk(&c.tree, func(offset uint64, i uint32) bool {
 				e := t.entries.At(i)
 				holder := uint64(0)
@@ -44,6 +44,9 @@ func (t *Table) Hash(sessionID func(slot uint32) uint64) uint64 {
 					uint64(e.unseen)<<24|uint64(e.failures)<<16|uint64(e.expiries)<<8|uint64(e.losses))
 				if e.published {
 					put(1)
+				}
+				if e.state == leased && e.ready {
+					put(2)
 				}
 				if e.noted {
 					n := t.notes.rows.At(t.notes.find(e.cursor, e.offset))
@@ -75,6 +78,7 @@ func (t *Table) Hash(sessionID func(slot uint32) uint64) uint64 {
 			put(session, uint64(m.slot), m.Sequence, m.Token, uint64(m.Sub))
 		}
 	}
+	t.hashKeys(put)
 	return h.Sum64()
 }
 
@@ -146,6 +150,9 @@ func (t *Table) Audit() error {
 	if err := t.auditNotes(); err != nil {
 		return err
 	}
+	if err := t.auditKeys(); err != nil {
+		return err
+	}
 	goneTotal, goneDone := t.countGone()
 	total, done = total+goneTotal, done+goneDone
 	if total != t.entries.Len() || done != t.done || goneTotal-goneDone != t.gone.unsettled {
@@ -178,7 +185,7 @@ func (t *Table) auditMarks() error {
 // auditCursor counts the entries of a cursor.
 func (t *Table) auditCursor(ci uint32, held map[uint32]uint32) (n int, err error) {
 	c := t.cursors.At(ci)
-	var leasedN, waitingN, aheadN, readyN, unseenN, deadN uint32
+	var leasedN, waitingN, aheadN, readyN, returnedN, unseenN, deadN uint32
 	var unsettledBelow uint64
 	t.index.walk(&c.tree, func(offset uint64, i uint32) bool {
 		n++
@@ -204,6 +211,10 @@ func (t *Table) auditCursor(ci uint32, held map[uint32]uint32) (n int, err error
 		case waiting:
 			waitingN++
 			switch {
+			case t.lineOf(i) != 0:
+				if e.ready {
+					returnedN++
+				}
 			case e.inPlace():
 				unseenN++
 				if t.index.get(unseenTree(ci), &c.unseen, offset) != i {
@@ -239,9 +250,15 @@ func (t *Table) auditCursor(ci uint32, held map[uint32]uint32) (n int, err error
 		return n, fmt.Errorf("leased %d of %d, waiting %d of %d, ahead %d of %d, ready %d of %d, unseen %d of %d, dead %d of %d",
 			c.leased, leasedN, c.waiting, waitingN, c.ahead, aheadN, c.ready.count, readyN, c.nUnseen, unseenN, c.nDead, deadN)
 	}
-	if c.next-c.start != c.settled+c.skipped+c.unreadable+c.dropped+unsettledBelow {
+	if c.lane != 0 {
+		lane := t.lanes.At(c.lane)
+		if unsettledBelow += uint64(lane.nParked); returnedN != lane.returned {
+			return n, fmt.Errorf("%d messages wait for their keys again, counted %d", returnedN, lane.returned)
+		}
+	}
+	if c.next-c.start+c.kept != c.settled+c.skipped+c.unreadable+c.dropped+unsettledBelow {
 		return n, fmt.Errorf("passed %d, settled %d, skipped %d, unreadable %d, dropped %d, unsettled %d",
-			c.next-c.start, c.settled, c.skipped, c.unreadable, c.dropped, unsettledBelow)
+			c.next-c.start+c.kept, c.settled, c.skipped, c.unreadable, c.dropped, unsettledBelow)
 	}
 	return n, nil
 }

@@ -7,7 +7,8 @@ import (
 )
 
 // afterExpiryMs is the wait after a lease that ended by time: long enough for a holder that is alive to
-// settle late, short beside any lease worth having.
+// settle late, short beside any lease worth having. There is none where the holder has shortened the lease: it knows when
+// it ends.
 const afterExpiryMs = 1000
 
 // levelsMs are the waits of protocol.BackOffLevels.

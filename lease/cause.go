@@ -6,7 +6,7 @@ type Cause uint8
 // The causes. Their names are part of the names of figures.
 const (
 	CauseOther     Cause = iota // there was no lease before, or the broker does not know
-	CauseExpired                // by time
+	CauseExpired                // by time, or since its holder was stalled
 	CauseLost                   // with its session
 	CauseFailed                 // its holder said that it has failed
 	CausePostponed              // its holder wants it later
@@ -21,7 +21,7 @@ func (c Cause) String() string {
 
 func (x ending) cause() Cause {
 	switch x {
-	case endedExpired:
+	case endedExpired, endedStalled:
 		return CauseExpired
 	case endedSession:
 		return CauseLost

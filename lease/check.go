@@ -19,20 +19,23 @@ type Verdict struct {
 	AtMs   int64
 	// Renewals is how often the lease was renewed that an ack ends.
 	Renewals uint16
+	// EndMs is when that lease ends; 0: it has ended.
+	EndMs int64
 }
 
 func refuse(s protocol.Status, why protocol.Reason, token uint64, atMs int64) Verdict {
 	return Verdict{Status: s, Reason: why, Token: token, AtMs: atMs}
 }
 
-// slotOf finds the subscription that r names. An id that a crash took back may have gone to another one.
+// slotOf finds the subscription that r names, unless it was reset since. An id that a crash took back may have gone to
+// another one.
 func (t *Table) slotOf(r *Receipt) (slot uint32, ok bool) {
 	slot, ok = t.byID[r.Sub]
 	if !ok || int(r.Queue) >= len(t.queues[slot]) {
 		return 0, false
 	}
-	s := t.subs.At(slot)
-	return slot, s.group == r.Group && s.topic == r.Topic
+	s, void := t.subs.At(slot), t.cursors.At(t.queues[slot][r.Queue]).voidToken
+	return slot, s.group == r.Group && s.topic == r.Topic && (void == 0 || r.Token > void)
 }
 
 // CheckAck decides an ack by the receipt r, whose session the caller has found live and the caller's.
@@ -51,6 +54,10 @@ func (t *Table) CheckAck(r *Receipt) Verdict {
 	switch {
 	case e.state == settled && e.token == r.Token && !e.passed():
 		return Verdict{Status: protocol.OK, Token: e.token}
+	case e.cancelled() && r.Token == e.token: // the answer of its holder ends it
+		v := refuse(protocol.AlreadySettled, protocol.ReasonSettled, e.token, e.sinceMs)
+		v.Apply = true
+		return v
 	case e.state == settled:
 		return refuse(protocol.AlreadySettled, protocol.ReasonSettled, e.token, e.sinceMs)
 	case r.Token > e.token && t.lostToken(r.Token): // and not granted since, or the table knew a newer token
@@ -58,10 +65,10 @@ func (t *Table) CheckAck(r *Receipt) Verdict {
 	case r.Token != e.token:
 		return refuse(protocol.Stale, protocol.ReasonRegranted, e.token, e.sinceMs)
 	case e.state == leased:
-		return Verdict{Status: protocol.OK, Apply: true, Token: e.token, Renewals: e.renewals}
+		return Verdict{Status: protocol.OK, Apply: true, Token: e.token, Renewals: e.renewals, EndMs: e.atMs}
 	case e.ending == endedExpired:
 		return Verdict{Status: protocol.OK, Apply: true, Late: true, Token: e.token, Renewals: e.renewals}
-	case e.ending.byHolder(), e.ending == endedTaken:
+	case e.ending.byHolder(), e.ending.byOthers():
 		return refuse(protocol.Stale, protocol.ReasonReleased, e.token, e.sinceMs)
 	default:
 		return refuse(protocol.Stale, protocol.ReasonSessionExpired, e.token, e.sinceMs)
@@ -74,6 +81,7 @@ func (t *Table) CheckHeld(r *Receipt) Verdict {
 	v := t.CheckAck(r)
 	switch {
 	case v.Status != protocol.OK:
+		v.Apply = false
 		return v
 	case v.Late:
 		slot, _ := t.slotOf(r)
@@ -90,12 +98,13 @@ func (t *Table) CheckHeld(r *Receipt) Verdict {
 func (t *Table) checkAckWithout(slot uint32, r *Receipt) Verdict {
 	lost := t.lostToken(r.Token)
 	c := t.cursors.At(t.queues[slot][r.Queue])
+	fresh := r.Offset >= c.next || t.isParked(t.queues[slot][r.Queue], r.Offset)
 	switch {
 	case r.Offset < c.start: // a crash took the position from which it was granted
 		return refuse(protocol.Stale, protocol.ReasonReset, 0, 0)
-	case r.Offset >= c.next && lost:
+	case fresh && lost:
 		return Verdict{Status: protocol.OK, Apply: true, Lost: true, Token: r.Token}
-	case r.Offset >= c.next: // the position was set back
+	case fresh: // the position was set back
 		return refuse(protocol.Stale, protocol.ReasonReset, 0, 0)
 	case lost || r.GrantMs <= t.subs.At(slot).horizonMs:
 		return refuse(protocol.AlreadySettled, protocol.ReasonSettled, 0, 0)
@@ -120,6 +129,9 @@ func (t *Table) CheckReclaim(r *Receipt, holder uint32) Verdict {
 		if v.Status == protocol.OK && !v.Lost { // settled by this very receipt
 			v = refuse(protocol.AlreadySettled, protocol.ReasonSettled, r.Token, 0)
 		}
+		if l := t.parkedIn(t.queues[slot][r.Queue], r.Offset); v.Apply && l != 0 && !t.mayRun(l) {
+			v = refuse(protocol.Stale, protocol.ReasonSessionExpired, 0, 0)
+		}
 		return v
 	}
 	lost := r.Token > e.token && t.lostToken(r.Token)
@@ -130,8 +142,10 @@ func (t *Table) CheckReclaim(r *Receipt, holder uint32) Verdict {
 		return Verdict{Status: protocol.OK, Token: e.token}
 	case e.state == leased, !lost && r.Token != e.token:
 		return refuse(protocol.Stale, protocol.ReasonRegranted, e.token, e.sinceMs)
-	case !lost && (e.ending.byHolder() || e.ending == endedTaken):
+	case !lost && (e.ending.byHolder() || e.ending.byOthers()):
 		return refuse(protocol.Stale, protocol.ReasonReleased, e.token, e.sinceMs)
+	case !t.mayGoOn(slot, r.Queue, e):
+		return refuse(protocol.Stale, protocol.ReasonSessionExpired, e.token, e.sinceMs)
 	}
 	return Verdict{Status: protocol.OK, Apply: true, Lost: lost}
 }
@@ -146,7 +160,7 @@ func (t *Table) Newest(r *Receipt) (isSettled bool, token uint64, sinceMs int64)
 		return e.state == settled && !e.passed(), e.token, e.sinceMs
 	}
 	c := t.cursors.At(t.queues[slot][r.Queue])
-	return r.Offset >= c.start && r.Offset < c.next, 0, 0
+	return r.Offset >= c.start && r.Offset < c.next && !t.isParked(t.queues[slot][r.Queue], r.Offset), 0, 0
 }
 
 // Change is what a CHANGE_INVISIBLE asks of one lease, its values checked.
@@ -202,6 +216,8 @@ func (t *Table) CheckChange(r *Receipt, x Change, rules *protocol.GroupRules, no
 		return decideLostChange(r, e.failures, x, rules, nowMs, rnd)
 	case r.Token != e.token:
 		return Changed{Verdict: refuse(protocol.Stale, protocol.ReasonRegranted, e.token, e.sinceMs)}
+	case e.cancelled():
+		return endCancelled(r, e, x)
 	case e.state == leased:
 		return decideChange(r, e, x, rules, nowMs, rnd, Verdict{Status: protocol.OK, Token: e.token})
 	case e.ending == endedExpired:
@@ -213,11 +229,21 @@ func (t *Table) CheckChange(r *Receipt, x Change, rules *protocol.GroupRules, no
 		c := Changed{Verdict: Verdict{Status: protocol.OK, Token: e.token}}
 		c.RemainingMs = max(e.atMs-nowMs, 0)
 		return c
-	case e.ending.byHolder(), e.ending == endedTaken:
+	case e.ending.byHolder(), e.ending.byOthers():
 		return Changed{Verdict: refuse(protocol.Stale, protocol.ReasonReleased, e.token, e.sinceMs)}
 	default:
 		return Changed{Verdict: refuse(protocol.Stale, protocol.ReasonSessionExpired, e.token, e.sinceMs)}
 	}
+}
+
+// endCancelled decides a change of a lease whose message was cancelled. To give it back is its end; no other one counts.
+func endCancelled(r *Receipt, e *entry, x Change) Changed {
+	c := Changed{Verdict: refuse(protocol.AlreadySettled, protocol.ReasonSettled, e.token, e.sinceMs)}
+	if (x.Cause != protocol.CauseRenew || x.InvisibleMs == 0) && x.Ordinal == uint32(e.ordinal)+1 && x.Ordinal <= MaxOrdinal {
+		c.Apply = true
+		c.Entry = codec.ChangeEntry{Queue: r.Queue, Kind: codec.ChangeReleased, Ordinal: x.Ordinal, Offset: r.Offset, Token: r.Token}
+	}
+	return c
 }
 
 // decideChange decides a change of the lease e.

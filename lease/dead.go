@@ -31,6 +31,9 @@ func (t *Table) leaveDead(c *cursor, i uint32) {
 	t.publish(c, i)
 	e := t.entries.Mut(i)
 	e.published = false
+	if l := t.lineOf(i); l != 0 {
+		t.lines.Mut(l).dead--
+	}
 	t.index.remove(deadTree(e.cursor), &c.dead, e.offset)
 	c.nDead--
 	t.unlink(&t.subs.Mut(c.sub).dead, i)
@@ -76,10 +79,13 @@ func (t *Table) Retry(r *codec.Retry, stampMs int64) {
 		c.waiting++
 		t.subs.Mut(c.sub).waiting++
 		t.makeReady(i)
+		t.waits(i)
 	}
 }
 
 // Discard applies a DISCARD record. The messages are remembered, so that no receipt is told that it has settled one.
+// A cancelled message that has a key stays with its holder, whose next call or end is its end, too: until then it runs,
+// and its key is busy.
 func (t *Table) Discard(r *codec.Discard, stampMs int64) {
 	slot, ok := t.byID[r.Sub]
 	for k := range r.Messages {
@@ -88,13 +94,17 @@ func (t *Table) Discard(r *codec.Discard, stampMs int64) {
 		switch {
 		case i != 0 && t.entries.At(i).state == settled:
 			i = 0
+		case i != 0 && t.entries.At(i).state == leased && r.Cause == codec.DiscardCancelled && t.lineOf(i) != 0:
+			t.entries.Mut(i).ending = endedDiscarded
+			continue
 		case i != 0 && t.entries.At(i).state == leased:
 			t.leaveLeased(c, i)
 		case i != 0:
 			t.leaveUnheld(c, i)
 		case ok && m.Token == 0 && int(m.Queue) < len(t.queues[slot]): // one that no pop has come to
 			ci := t.queues[slot][m.Queue]
-			if c = t.cursors.Mut(ci); m.Offset < c.next || t.index.get(ci, &c.tree, m.Offset) != 0 {
+			c = t.cursors.Mut(ci)
+			if i = t.takeParked(ci, c, m.Offset); i != 0 || m.Offset < c.next || t.index.get(ci, &c.tree, m.Offset) != 0 {
 				break
 			}
 			i = t.entries.Alloc()

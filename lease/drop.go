@@ -1,6 +1,9 @@
 package lease
 
-import "slices"
+import (
+	"maps"
+	"slices"
+)
 
 // A subscription that is dropped is gone at once: for records, answers, figures and snapshots. The memory of its
 // messages, which may be millions, is freed afterwards: some by each record that makes new leases, the rest by
@@ -36,7 +39,10 @@ func (t *Table) Drop(group, topic uint32) {
 func (t *Table) dropSub(slot uint32) {
 	s := t.subs.At(slot)
 	for _, ci := range t.queues[slot] {
-		t.cursors.Mut(ci).sub = 0
+		c := t.cursors.Mut(ci)
+		if c.sub = 0; c.lane != 0 {
+			t.leaveLane(c.lane)
+		}
 	}
 	if len(t.queues[slot]) > 0 {
 		t.gone.subs = append(t.gone.subs, goneSub{s.memory.head, t.queues[slot]})
@@ -103,6 +109,8 @@ func (t *Table) freeGone(limit int) (more bool) {
 			t.index.takeLeaf(&c.unseen, func(uint32) {})
 		case c.dead.height > 0:
 			t.index.takeLeaf(&c.dead, func(uint32) {})
+		case c.lane != 0:
+			t.freeLane(ci, c)
 		default:
 			t.cursors.Free(ci)
 			t.gone.cursors--
@@ -128,7 +136,39 @@ func (t *Table) freeEntry(i uint32) {
 	}
 	t.wheel.Cancel(i)
 	t.forgetNote(i)
+	if e := t.entries.At(i); t.cursors.At(e.cursor).lane != 0 {
+		if m := t.members.find(e.cursor, e.offset); m != 0 {
+			t.members.remove(m) // its line goes with the others
+		}
+	}
 	t.entries.Free(i)
+}
+
+// leaveLane notes that the cursor of a lane is gone. Its keys may have room in other queues.
+func (t *Table) leaveLane(lane uint32) {
+	x := t.lanes.At(lane)
+	if t.parked -= int(x.nParked); x.lines != 0 {
+		t.lookAtKeys()
+	}
+}
+
+// freeLane frees a part of what a cursor knows of keys: a leaf of 64 parked messages, or a line. The other lines of its
+// key may then go on.
+func (t *Table) freeLane(ci uint32, c *cursor) {
+	switch x := t.lanes.Mut(c.lane); {
+	case x.of.height > 0:
+		t.index.takeLeaf(&x.of, func(uint32) {})
+	case x.next.height > 0:
+		t.index.takeLeaf(&x.next, func(uint32) {})
+	case x.lines != 0:
+		l := t.lines.Mut(x.lines)
+		l.leased, l.waiting, l.dead, l.parked = 0, 0, 0, 0
+		t.tidy(x.lines)
+	default:
+		maps.DeleteFunc(t.far, func(at messagePlace, _ uint64) bool { return at.cursor == ci })
+		t.lanes.Free(c.lane)
+		c.lane = 0
+	}
 }
 
 // leasesOf is the list of the leases of the session in a slot.

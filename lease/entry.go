@@ -33,10 +33,17 @@ const (
 	endedRejected  ending = 11 // by its holder: it is in vain to try again
 	endedDiscarded ending = 12 // somebody dropped or cancelled the message
 	endedTooLate   ending = 13 // by the broker: the message was not worth it any more; the grant does not count
+	endedFiltered  ending = 14 // it did not fit a filter that was changed meanwhile, and was passed
+	endedStalled   ending = 15 // by the broker, since its holder got nowhere: the receipt is void
 )
 
 // byHolder tells whether the holder gave the message back.
-func (x ending) byHolder() bool { return x == endedReleased || x >= endedGivenBack }
+func (x ending) byHolder() bool {
+	return x == endedReleased || x >= endedGivenBack && x != endedStalled
+}
+
+// byOthers tells whether somebody else has taken it, and it is not given back to its holder.
+func (x ending) byOthers() bool { return x == endedTaken || x == endedStalled }
 
 // entry is one message between first grant and settling, for one cursor. 64 bytes, no pointers.
 type entry struct {
@@ -63,19 +70,28 @@ type entry struct {
 	ending     ending
 	published  bool // a dead letter that was copied to the topic of dead letters
 	noted      bool // there is a note of it; derived
-	ready      bool // on the ready list of its cursor, or among its unseen; derived
+	// ready: a waiting message is on the ready list of its cursor, or among its unseen, which is derived. A leased one will
+	// be as soon as its lease is over, since its holder has shortened that.
+	ready bool
 }
 
 // passed tells whether a settled entry is one that no receipt has settled.
 func (e *entry) passed() bool {
-	return e.ending == endedUnreadable || e.ending == endedDropped || e.ending == endedDiscarded
+	return e.ending == endedUnreadable || e.ending == endedDropped || e.ending == endedDiscarded || e.ending == endedFiltered
 }
+
+// cancelled tells whether a lease is of a message that was cancelled, and whose holder has not answered yet.
+func (e *entry) cancelled() bool { return e.state == leased && e.ending == endedDiscarded }
 
 // inPlace tells whether a waiting message has kept its place: it goes before those that come behind it in the queue.
 func (e *entry) inPlace() bool { return e.state == waiting && e.ending == endedUnseen }
 
 // atOnce tells whether a waiting message was given back without a wait, behind those that came back before.
 func (e *entry) atOnce() bool { return e.state == waiting && !e.inPlace() && e.atMs <= e.sinceMs }
+
+// isShortenedBy tells whether the lease is much shorter if it ends at atMs: by a fifth. A client that asks for what is left, to
+// keep a lease as it is, asks for a little less, since it counts from before the grant.
+func (e *entry) isShortenedBy(atMs int64) bool { return 5*(e.atMs-atMs) >= max(e.atMs-e.sinceMs, 1) }
 
 // begun is how often somebody may have begun with the message.
 func (e *entry) begun() uint16 { return e.attempts - min(e.attempts, e.unseen) }

@@ -44,7 +44,7 @@ func (t *Table) EachHeld(slot uint32, queue uint16, from uint64, most int, visit
 func (t *Table) HeldAt(slot uint32, queue uint16, offset, token uint64) (h Held, reason protocol.Reason, sinceMs int64, ok bool) {
 	e := t.find(slot, queue, offset)
 	switch {
-	case e == nil && offset < t.Position(slot, queue).Next:
+	case e == nil && offset < t.Position(slot, queue).Next && !t.isParked(t.queues[slot][queue], offset):
 		return h, protocol.ReasonSettled, 0, false
 	case e == nil:
 		return h, protocol.ReasonNone, 0, false

@@ -57,17 +57,22 @@ func (l *Loader) Row(kind codec.RowKind, b []byte) error {
 			return err
 		}
 		return l.newCursor(&r)
+	case codec.RowReset:
+		return l.reset(b)
 	case codec.RowMessage:
 		if err := l.message.Decode(b); err != nil {
 			return err
 		}
 		return l.newMessage(&l.message)
-	case codec.RowReady, codec.RowMemory:
+	case codec.RowReady, codec.RowMemory, codec.RowShortened:
 		if err := l.memory.Decode(b); err != nil {
 			return err
 		}
-		if kind == codec.RowReady {
+		switch kind {
+		case codec.RowReady:
 			return l.makeReady(&l.memory)
+		case codec.RowShortened:
+			return l.shorten(&l.memory)
 		}
 		return l.remember(&l.memory)
 	case codec.RowSettled:
@@ -80,6 +85,8 @@ func (l *Loader) Row(kind codec.RowKind, b []byte) error {
 			return err
 		}
 		return l.countUnseen(&l.unseen)
+	case codec.RowKeys, codec.RowKeyLimit, codec.RowKeyStart:
+		return l.keyRow(kind, b)
 	case codec.RowNotes:
 		var r codec.NotesRow
 		if err := r.Decode(b); err != nil {
@@ -102,9 +109,9 @@ func (l *Loader) endCursor() error {
 		return nil
 	}
 	c := l.t.cursors.At(l.cursor)
-	if c.next-c.start != c.settled+c.skipped+c.unreadable+c.dropped+l.below {
+	if c.next-c.start+c.kept != c.settled+c.skipped+c.unreadable+c.dropped+l.below {
 		return fmt.Errorf("the cursor of queue %d has passed %d, settled %d, skipped %d, unreadable %d, dropped %d, unsettled %d",
-			c.queue, c.next-c.start, c.settled, c.skipped, c.unreadable, c.dropped, l.below)
+			c.queue, c.next-c.start+c.kept, c.settled, c.skipped, c.unreadable, c.dropped, l.below)
 	}
 	l.cursor, l.below = 0, 0
 	return nil
@@ -217,6 +224,22 @@ func (l *Loader) makeReady(r *codec.MemoryRow) error {
 		}
 		t.makeReady(i)
 		l.unready--
+	}
+	return nil
+}
+
+// shorten takes leases of the newest cursor that their holders have shortened.
+func (l *Loader) shorten(r *codec.MemoryRow) error {
+	t := l.t
+	for _, m := range r.Messages {
+		i := uint32(0)
+		if l.cursor != 0 && t.cursors.At(l.cursor).queue == m.Queue {
+			i = t.index.get(l.cursor, &t.cursors.At(l.cursor).tree, m.Offset)
+		}
+		if i == 0 || t.entries.At(i).state != leased || t.entries.At(i).ready {
+			return fmt.Errorf("the lease of offset %d of queue %d was shortened", m.Offset, m.Queue)
+		}
+		t.entries.Mut(i).ready = true
 	}
 	return nil
 }

@@ -135,6 +135,9 @@ func (l *lockstep) grant() *codec.Grant {
 func (l *lockstep) aim(run *codec.GrantRun, slot uint32, passed map[uint16]uint64) {
 	next := l.live.Position(slot, run.Queue).Next + passed[run.Queue]
 	if run.Kind == codec.RunAgain {
+		if l.one(8) {
+			run.Kind = codec.RunFiltered
+		}
 		run.Count = 0
 		l.live.EachReady(slot, run.Queue, func(offset uint64) bool {
 			run.Offset, run.Count = offset, 1
@@ -180,7 +183,7 @@ func (l *lockstep) change() (*codec.Change, uint32) {
 	c := &codec.Change{Sub: l.sub()}
 	by := uint32(1 + l.r.IntN(lockstepHolders))
 	for range 1 + l.r.IntN(2) {
-		x := codec.ChangeEntry{Kind: codec.ChangeKind(l.r.IntN(10)), Lost: l.one(5), Ordinal: 1, AtMs: l.atMs()}
+		x := codec.ChangeEntry{Kind: codec.ChangeKind(l.r.IntN(12)), Lost: l.one(5), Ordinal: 1, AtMs: l.atMs()}
 		x.Queue, x.Offset, x.Token = l.entry(c.Sub, l.anyState())
 		if x.Lost {
 			x.Queue, x.Offset, x.Token = l.unknown(c.Sub)
@@ -272,6 +275,23 @@ func (l *lockstep) note() encoder {
 	}}
 }
 
+// reset is one of some queues, to somewhere near.
+func (l *lockstep) reset() *codec.Reset {
+	r := &codec.Reset{Sub: l.sub(), DropDead: l.one(3)}
+	slot, ok := l.live.SlotOf(r.Sub)
+	for q := range uint16(3) {
+		if l.one(3) {
+			continue
+		}
+		next := uint64(l.r.IntN(40))
+		if ok && int(q) < l.live.Queues(slot) && !l.one(4) {
+			next = max(l.live.Position(slot, q).Next+uint64(l.r.IntN(20)), 12) - 12
+		}
+		r.Queues = append(r.Queues, codec.NewStart{Queue: q, Next: next})
+	}
+	return r
+}
+
 // next is a record, and the slot of the session that it names.
 func (l *lockstep) next() (encoder, uint32) {
 	by := uint32(1 + l.r.IntN(lockstepHolders))
@@ -279,7 +299,7 @@ func (l *lockstep) next() (encoder, uint32) {
 	case op < 20:
 		l.epoch += l.r.Uint32N(3)
 		return nil, 0
-	case op < 40:
+	case op < 36:
 		sub := &codec.Subscribe{Sub: l.live.NextID(), Group: 1 + l.r.Uint32N(3), Topic: 1 + l.r.Uint32N(lockstepTopics)}
 		if l.one(10) {
 			sub.Sub += l.r.Uint32N(3) - 1
@@ -288,6 +308,10 @@ func (l *lockstep) next() (encoder, uint32) {
 			sub.Starts = append(sub.Starts, uint64(l.r.IntN(3))*(1<<30))
 		}
 		return sub, 0
+	case op < 38:
+		return l.reset(), 0
+	case op < 39:
+		return &codec.Filter{Sub: l.sub(), Filter: make([]uint64, l.r.IntN(3))}, 0
 	case op < 43:
 		return grown{1 + l.r.Uint32N(lockstepTopics), l.r.IntN(5)}, 0
 	case op < 50:

@@ -10,6 +10,7 @@ const (
 	Settled                    // by an ack
 	Passed                     // without an ack: damaged, removed by retention, dropped or cancelled
 	Dead                       // a dead letter
+	Parked                     // nobody was given it: it waits for its key
 )
 
 // Look is what is known of a message. Times are of the lease clock.
@@ -28,7 +29,10 @@ type Look struct {
 func (t *Table) Look(slot uint32, queue uint16, offset uint64) (l Look) {
 	e := t.find(slot, queue, offset)
 	if e == nil {
-		if offset < t.Position(slot, queue).Next {
+		switch {
+		case t.isParked(t.queues[slot][queue], offset):
+			l.Progress = Parked
+		case offset < t.Position(slot, queue).Next:
 			l.Progress = Settled
 		}
 		return l
@@ -37,6 +41,8 @@ func (t *Table) Look(slot uint32, queue uint16, offset uint64) (l Look) {
 		Known: true, Attempts: e.begun(), Token: e.token, Failures: e.failures, Expiries: e.expiries, Losses: e.losses, SinceMs: e.sinceMs, AtMs: e.atMs,
 	}
 	switch {
+	case e.cancelled():
+		l.Progress = Passed
 	case e.state == leased:
 		l.Progress, l.Holder = Leased, e.holder
 	case e.state == waiting:

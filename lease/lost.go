@@ -67,8 +67,10 @@ func (t *Table) takeLost(ci uint32, c *cursor, offset, token uint64) (i uint32) 
 		t.violate("token %d of offset %d was not lost", token, offset)
 		return 0
 	case i == 0 && offset < c.next:
-		t.violate("lost grant of offset %d, which is settled", offset)
-		return 0
+		if i = t.takeParked(ci, c, offset); i == 0 {
+			t.violate("lost grant of offset %d, which is settled", offset)
+		}
+		return i
 	case i == 0:
 		i = t.entries.Alloc()
 		*t.entries.Mut(i) = entry{offset: offset, cursor: ci}
@@ -101,7 +103,7 @@ func (t *Table) lendLost(ci uint32, c *cursor, x *codec.ChangeEntry, stampMs int
 		return false
 	}
 	t.fitHolders(holder)
-	t.lend(&granting{x.Token, stampMs, stampMs, holder, 0}, c, i)
+	t.lend(&granting{x.Token, stampMs, stampMs, stampMs, holder, 0}, c, i)
 	t.entries.Mut(i).ordinal = ordinal
 	return true
 }

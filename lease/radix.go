@@ -75,6 +75,12 @@ func (x *radix) set(id uint32, t *tree, offset uint64, entry uint32) {
 	n.used++
 }
 
+// replace puts another entry at offset, which must hold one.
+func (x *radix) replace(id uint32, t *tree, offset uint64, entry uint32) {
+	x.get(id, t, offset) // now its leaf is the one touched last
+	x.nodes.Mut(x.lastLeaf).slot[offset&fanMask] = entry
+}
+
 // grow makes the path to the leaf of offset and returns the leaf.
 func (x *radix) grow(t *tree, offset uint64) uint32 {
 	if t.height == 0 { // at once as high as it must be: no node is ever left empty

@@ -1,6 +1,8 @@
 package lease
 
 import (
+	"crypto/hmac"
+	"crypto/sha256"
 	"encoding/binary"
 
 	"github.com/dchest/siphash"
@@ -45,6 +47,14 @@ const KeyBytes = 16
 // NewKey makes a key of KeyBytes random bytes.
 func NewKey(secret [KeyBytes]byte) Key {
 	return Key{binary.LittleEndian.Uint64(secret[:]), binary.LittleEndian.Uint64(secret[8:])}
+}
+
+// Derive makes 32 bytes of a text that only who has the key can make. They are no receipt, and say nothing of the key.
+func (k Key) Derive(text string) []byte {
+	secret := binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, k.k0), k.k1)
+	mac := hmac.New(sha256.New, secret)
+	mac.Write([]byte(text))
+	return mac.Sum(nil)
 }
 
 // Append encodes r behind dst.

@@ -4,21 +4,38 @@ package lease
 // queue and has not settled; in order, until it returns false.
 func (t *Table) UnsettledBetween(slot uint32, queue uint16, from, end uint64, visit func(offset uint64) bool) {
 	c := t.cursors.At(t.queues[slot][queue])
-	if c.leased+c.waiting+c.nDead == 0 {
+	parked, any := t.nextParked(c, from)
+	if c.leased+c.waiting+c.nDead == 0 && !any {
 		return
 	}
+	visitParked := func(below uint64) bool {
+		for any && parked < min(below, end) {
+			if !visit(parked) {
+				return false
+			}
+			parked, any = t.nextParked(c, parked+1)
+		}
+		return true
+	}
+	stopped := false
 	t.index.walkFrom(&c.tree, from, func(offset uint64, i uint32) bool {
 		if offset >= end {
 			return false
 		}
-		return t.entries.At(i).state == settled || visit(offset)
+		stopped = !visitParked(offset) || t.entries.At(i).state != settled && !visit(offset)
+		return !stopped
 	})
+	if !stopped {
+		visitParked(end)
+	}
 }
 
 // IsUnsettled tells whether a subscription knows a message and has not settled it.
 func (t *Table) IsUnsettled(slot uint32, queue uint16, offset uint64) bool {
-	e := t.find(slot, queue, offset)
-	return e != nil && e.state != settled
+	if e := t.find(slot, queue, offset); e != nil {
+		return e.state != settled
+	}
+	return int(queue) < len(t.queues[slot]) && t.isParked(t.queues[slot][queue], offset)
 }
 
 // Retain applies what a RETAIN record says of one queue: the messages below begin are gone, but for those that kept
@@ -59,7 +76,7 @@ func (t *Table) DropMessage(topic uint32, queue uint16, offset uint64, stampMs i
 // dropAt applies that a message is gone which a pop came upon: one that waits to be granted again, or the next one of the cursor.
 func (t *Table) dropAt(g *granting, ci uint32, c *cursor, offset uint64) {
 	switch i := t.index.get(ci, &c.tree, offset); {
-	case i != 0 && t.entries.At(i).state == waiting:
+	case i != 0 && t.entries.At(i).state == waiting, i == 0 && t.isParked(ci, offset):
 		t.drop(ci, offset, g.stampMs)
 	case i == 0 && offset == c.next:
 		c.next++
@@ -73,6 +90,11 @@ func (t *Table) dropAt(g *granting, ci uint32, c *cursor, offset uint64) {
 // drop ends a message that a cursor knows and that is gone: remembered, so that no receipt of it is told that it was settled.
 func (t *Table) drop(ci uint32, offset uint64, stampMs int64) {
 	c := t.cursors.Mut(ci)
+	if t.dropParked(ci, offset) { // it never had a receipt
+		c.dropped++
+		t.dropped++
+		return
+	}
 	i := t.index.get(ci, &c.tree, offset)
 	if t.entries.At(i).state == leased {
 		t.leaveLeased(c, i)
@@ -84,19 +106,25 @@ func (t *Table) drop(ci uint32, offset uint64, stampMs int64) {
 	t.remember(ci, c, i, stampMs)
 }
 
-// passTo moves a cursor over offsets that are gone. Those of which the table knows something ahead of the cursor count as
-// what they are.
+// passTo moves a cursor over offsets that are gone.
 func (t *Table) passTo(ci uint32, begin uint64) {
+	n := t.pass(ci, begin)
+	t.cursors.Mut(ci).dropped += n
+	t.dropped += n
+}
+
+// pass moves a cursor up to an offset, and tells how many messages it has passed of which the table knew nothing ahead
+// of the cursor. The others count as what they are.
+func (t *Table) pass(ci uint32, begin uint64) (n uint64) {
 	c := t.cursors.Mut(ci)
 	if c.next >= begin {
-		return
+		return 0
 	}
 	from := c.next
-	c.dropped += begin - from
-	t.dropped += begin - from
+	n = begin - from
 	c.next = begin
 	if c.ahead == 0 {
-		return
+		return n
 	}
 	var done []uint32
 	t.index.walk(&c.tree, func(offset uint64, i uint32) bool {
@@ -106,8 +134,7 @@ func (t *Table) passTo(ci uint32, begin uint64) {
 			return false
 		default:
 			c.ahead--
-			c.dropped--
-			t.dropped--
+			n--
 			if t.entries.At(i).state == settled {
 				done = append(done, i)
 			}
@@ -117,4 +144,5 @@ func (t *Table) passTo(ci uint32, begin uint64) {
 	for _, i := range done {
 		t.keep(ci, c, i)
 	}
+	return n
 }

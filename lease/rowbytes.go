@@ -14,6 +14,10 @@ var (
 	unseenBytes     = codec.RowBytes(&codec.UnseenRow{Messages: make([]codec.UnseenGrants, 1)}) - listRowBytes
 	notesRowBytes   = codec.RowBytes(&codec.NotesRow{})
 	noteBytes       = codec.RowBytes(&codec.NotesRow{Notes: make([]codec.Note, 1)}) - notesRowBytes
+	keysRowBytes    = codec.RowBytes(&codec.KeysRow{})
+	keyedBytes      = codec.RowBytes(&codec.KeysRow{Messages: make([]codec.KeyedMessage, 1)}) - keysRowBytes
+	keyLimitBytes   = codec.RowBytes(&codec.KeyLimit{})
+	keyStartBytes   = codec.RowBytes(&codec.KeyStartRow{})
 	settledBytes    = codec.RowBytes(&codec.SettledRow{Messages: make([]codec.SettledMessage, 1)}) - listRowBytes
 )
 
@@ -21,9 +25,11 @@ var (
 func (t *Table) RowBytes() int64 {
 	return int64(len(t.epochs))*epochRowBytes +
 		int64(t.subs.Len())*(subRowBytes+listRowBytes+2*codec.RowBlockBytes) +
-		int64(t.cursors.Len())*(cursorRowBytes+2*listRowBytes+4*codec.RowBlockBytes) +
+		int64(t.cursors.Len())*(cursorRowBytes+3*listRowBytes+5*codec.RowBlockBytes) +
 		int64(t.entries.Len())*(messageRowBytes+readyBytes+unseenBytes) +
 		int64(t.settled.rows.Len())*settledBytes +
 		int64(t.notes.rows.Len())*noteBytes + int64(t.cursors.Len())*(notesRowBytes+codec.RowBlockBytes) +
-		int64(t.marks.Len())*popMarkRowBytes
+		int64(t.marks.Len())*popMarkRowBytes +
+		int64(t.lanes.Len())*(keysRowBytes+codec.RowBlockBytes) + int64(t.members.rows.Len()+t.parked)*keyedBytes +
+		int64(t.keyLimits)*keyLimitBytes + t.keyLimitBytes + int64(t.keys.rows.Len())*keyStartBytes
 }

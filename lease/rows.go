@@ -20,6 +20,7 @@ type View struct {
 	index   radix
 	epochs  []epochSpan
 	marked  []uint32
+	keysView
 	// NextSub is the counter of subscriptions.
 	NextSub uint32
 }
@@ -30,7 +31,7 @@ func (t *Table) Freeze() *View {
 		subs: t.subs.Freeze(), cursors: t.cursors.Freeze(), entries: t.entries.Freeze(), marks: t.marks.Freeze(),
 		settled: t.settled.rows.Freeze(), notes: t.notes.rows.Freeze(),
 		index: radix{nodes: t.index.nodes.Freeze()}, NextSub: t.nextSub,
-		epochs: slices.Clone(t.epochs), marked: slices.Clone(t.marked),
+		epochs: slices.Clone(t.epochs), marked: slices.Clone(t.marked), keysView: t.freezeKeys(),
 	}
 }
 
@@ -42,6 +43,7 @@ func (t *Table) Thaw() {
 	t.marks.Thaw()
 	t.settled.rows.Thaw()
 	t.notes.rows.Thaw()
+	t.thawKeys()
 	t.index.nodes.Thaw()
 }
 
@@ -78,6 +80,7 @@ func (v *View) Rows(sessionID func(slot uint32) uint64, emit func(kind codec.Row
 	}
 	slices.SortFunc(slots, func(a, b uint32) int { return cmp.Compare(v.subs.At(a).id, v.subs.At(b).id) })
 	w := rowWriter{v: v, sessionID: sessionID, emit: emit}
+	w.keyLimits()
 	for _, slot := range slots {
 		list := cursors[slot]
 		slices.SortFunc(list, func(a, b uint32) int { return cmp.Compare(v.cursors.At(a).queue, v.cursors.At(b).queue) })
@@ -85,6 +88,7 @@ func (v *View) Rows(sessionID func(slot uint32) uint64, emit func(kind codec.Row
 	}
 	w.notes()
 	w.popMarks()
+	w.keyStarts()
 	return w.err
 }
 
@@ -95,6 +99,7 @@ type rowWriter struct {
 	emit      func(codec.RowKind, []byte) error
 	buf       []byte
 	unseen    codec.UnseenRow // of the cursor at hand
+	shortened codec.MemoryRow // the same
 	err       error
 }
 
@@ -116,10 +121,18 @@ func (w *rowWriter) subscription(s *sub, cursors []uint32) {
 			Settled: c.settled, Skipped: c.skipped, Unreadable: c.unreadable, Dropped: c.dropped,
 		}
 		w.row(codec.RowCursor, row.Append(w.buf))
+		w.reset(c)
 		w.v.index.walk(&c.tree, func(_ uint64, i uint32) bool { return w.message(w.v.entries.At(i)) })
 		// What waited has a timer again when it is loaded, as it has after a replay; what did not keeps its place.
 		w.ready(c.ready.head)
+		if c.lane != 0 {
+			for l := w.v.lanes.At(c.lane).lines; l != 0; l = w.v.lines.At(l).after {
+				w.ready(w.v.lines.At(l).returned.head)
+			}
+		}
 		w.flushUnseen()
+		w.flushShortened()
+		w.keys(i)
 	}
 	w.settled(s.memory.head)
 }
@@ -139,6 +152,9 @@ func (w *rowWriter) message(e *entry) bool {
 	if !w.row(codec.RowMessage, row.Append(w.buf)) {
 		return false
 	}
+	if e.state == leased && e.ready {
+		w.shortened.Messages = append(w.shortened.Messages, codec.QueueOffset{Queue: w.v.cursors.At(e.cursor).queue, Offset: e.offset})
+	}
 	if e.unseen > 0 {
 		w.unseen.Messages = append(w.unseen.Messages, codec.UnseenGrants{Offset: e.offset, Grants: e.unseen})
 	}
@@ -152,6 +168,15 @@ func (w *rowWriter) flushUnseen() {
 		w.row(codec.RowUnseen, row.Append(w.buf))
 	}
 	w.unseen.Messages = w.unseen.Messages[:0]
+}
+
+// flushShortened gives out the leases of the cursor at hand that their holders have shortened.
+func (w *rowWriter) flushShortened() {
+	for part := range slices.Chunk(w.shortened.Messages, codec.MaxMemoryRow) {
+		row := codec.MemoryRow{Messages: part}
+		w.row(codec.RowShortened, row.Append(w.buf))
+	}
+	w.shortened.Messages = w.shortened.Messages[:0]
 }
 
 // ready gives out the order of the messages that were given back without a wait.

@@ -93,6 +93,9 @@ func (t *Table) keep(ci uint32, c *cursor, i uint32) {
 	case endedDropped:
 		c.dropped++
 		m.cursor |= lostMessage
+	case endedFiltered:
+		c.skipped++
+		m.cursor |= lostMessage
 	case endedDiscarded:
 		c.settled++
 		m.cursor |= lostMessage

@@ -77,6 +77,10 @@ func (r *record) apply(t *Table, body encoder) {
 		t.Discard(b, r.stampMs)
 	case *codec.Published:
 		t.Published(b)
+	case *codec.Reset:
+		t.Reset(b)
+	case *codec.Filter:
+		t.SetFilter(b)
 	case grown:
 		t.GrowTopic(b.topic, b.queues)
 	case dropped:

@@ -5,7 +5,7 @@
 // way when the broker runs and when it recovers. Its Check methods (check.go) read it to decide what a
 // record should say. Invariants, per cursor:
 //
-//  1. next - start = settled + skipped + unreadable + dropped + unsettled entries below next.
+//  1. next - start + kept = settled + skipped + unreadable + dropped + parked + unsettled entries below next.
 //  2. An entry exists for every offset below next that is not settled, and for offsets at or above next that a
 //     receipt of a grant lost in a crash has spoken of (ahead). Settled ones below next that more than one receipt
 //     may speak of are kept in fewer bytes, and not for ever (settled.go).
@@ -63,6 +63,8 @@ type cursor struct {
 	// dead has the dead letters; derived.
 	dead  tree
 	nDead uint32
+	// lane has what it knows of keys; 0: its group does nothing by key.
+	lane uint32
 
 	leased     uint32
 	waiting    uint32
@@ -71,6 +73,10 @@ type cursor struct {
 	skipped    uint64
 	unreadable uint64
 	dropped    uint64 // removed by retention before anybody settled them
+
+	// Of the newest reset: see reset.go.
+	voidToken uint64 // receipts with this token or an older one are void
+	kept      uint64 // dead letters before start that it has left
 }
 
 // epochSpan is what is known of one broker start.
@@ -93,6 +99,22 @@ type Table struct {
 	settled settledMessages
 	notes   placed[note, *note]
 
+	// Order and limits by key: see keys.go.
+	keyed         map[uint32]*keyedGroup // by group id
+	keys          placed[busyKey, *busyKey]
+	lanes         *slab.Slab[lane]
+	lines         *slab.Slab[line]
+	members       placed[member, *member]
+	far           map[messagePlace]uint64 // see parked.go
+	mostApart     uint64
+	parked        int
+	grantedMs     int64 // stamp of the newest GRANT_BY_KEY: after a restart the lease clock is no earlier
+	keyLimits     int
+	keyLimitBytes int64 // of their names
+	idleKeys      []idleKey
+	keyWheel      *timingwheel.Wheel // by key: when it may start again
+	unseenKeys    uint32             // see lookAtKeys
+
 	// Derived.
 	wheel       *timingwheel.Wheel
 	holders     []holding           // by session slot
@@ -107,6 +129,7 @@ type Table struct {
 	unpublished int                 // of them, those without that mark
 	gone        gone
 	dropped     uint64 // messages that retention took from subscriptions, since the start
+	moves       uint64 // resets and changes of filters since the start
 
 	// OnReady is told when a message of a subscription (slot) and queue can be granted again. May be nil.
 	OnReady func(sub uint32, queue uint16)
@@ -127,6 +150,8 @@ func New() *Table {
 		nextSub: 1,
 		settled: newSettledMessages(),
 		notes:   newPlaced[note](),
+		keyed:   map[uint32]*keyedGroup{}, keys: newPlaced[busyKey](), lanes: slab.New[lane](), lines: slab.New[line](),
+		members: newPlaced[member](), far: map[messagePlace]uint64{}, mostApart: mostApart, keyWheel: timingwheel.New(0),
 		wheel:   timingwheel.New(0),
 		byID:    map[uint32]uint32{},
 		byPair:  map[uint64]uint32{},
@@ -213,12 +238,29 @@ type Position struct {
 	Ready                        uint32 // that can be granted again
 	Unseen                       uint32 // those of them that kept their place
 	Dead                         uint32
+	Kept                         uint64 // dead letters before Start that a reset has left
+
+	ByKey    bool   // the group does something by key, or has messages that wait for theirs
+	Parked   uint32 // wait for their key, and were never given out
+	Returned uint32 // came back, and are given out when their key has room: not among Ready
+	HeldKeys uint32 // keys that have messages and no room
+	OpenKeys uint32 // keys that have messages, and room for one of them at least
 }
 
 // Position reads the cursor of a queue.
 func (t *Table) Position(slot uint32, queue uint16) Position {
 	c := t.cursors.At(t.queues[slot][queue])
-	return Position{c.start, c.next, c.leased, c.waiting, c.ahead, c.settled, c.skipped, c.unreadable, c.dropped, c.ready.count + c.nUnseen, c.nUnseen, c.nDead}
+	p := Position{
+		Start: c.start, Next: c.next, Leased: c.leased, Waiting: c.waiting, Ahead: c.ahead,
+		Settled: c.settled, Skipped: c.skipped, Unreadable: c.unreadable, Dropped: c.dropped,
+		Ready: c.ready.count + c.nUnseen, Unseen: c.nUnseen, Dead: c.nDead, Kept: c.kept,
+	}
+	if c.lane != 0 {
+		lane := t.lanes.At(c.lane)
+		p.ByKey, p.Parked, p.Returned, p.HeldKeys = true, lane.nParked, lane.returned, lane.held
+		p.OpenKeys = lane.nOpen
+	}
+	return p
 }
 
 // EachUnseen calls visit with the offsets that can be granted again and kept their place, in their order, until it
@@ -341,7 +383,16 @@ func (t *Table) violate(format string, args ...any) {
 }
 
 // NextTimer is a lower bound of the earliest deadline.
-func (t *Table) NextTimer() (atMs int64, ok bool) { return t.wheel.Next() }
+func (t *Table) NextTimer() (atMs int64, ok bool) {
+	atMs, ok = t.wheel.Next()
+	if t.unseenKeys > 1 {
+		return t.wheel.Now(), true
+	}
+	if keyMs, any := t.keyWheel.Next(); any && (!ok || keyMs < atMs) {
+		return keyMs, true
+	}
+	return atMs, ok
+}
 
 // Advance moves the timers to now. Messages whose wait is over become ready; leases that are over are
 // appended to proposals, for an EXPIRE record that the caller must apply before anything else happens.
@@ -358,14 +409,19 @@ func (t *Table) Advance(nowMs int64, limit int, proposals []codec.ReleaseEntry) 
 			t.makeReady(i)
 		case e.state == leased:
 			c := t.cursors.At(e.cursor)
+			waitMs := int64(afterExpiryMs)
+			if e.ready {
+				waitMs = 0
+			}
 			proposals = append(proposals, codec.ReleaseEntry{
 				Sub: t.subs.At(c.sub).id, Queue: c.queue, Offset: e.offset, Token: e.token,
-				AtMs: max(e.atMs+afterExpiryMs, nowMs),
+				AtMs: max(e.atMs+waitMs, nowMs),
 			})
 			// Should the record not come to be, the timer is there again.
 			t.wheel.Schedule(i, nowMs+1)
 		}
 	})
+	more = t.advanceKeys(nowMs, limit) || more
 	return proposals, t.freeGone(limit) || more
 }
 
@@ -375,6 +431,11 @@ func unseenTree(cursor uint32) uint32 { return cursor | 1<<31 }
 func (t *Table) makeReady(i uint32) {
 	e := t.entries.Mut(i)
 	e.ready = true
+	if l := t.lineOf(i); l != 0 {
+		t.pushReturned(l, i)
+		t.reopen(t.lines.At(l).key)
+		return
+	}
 	c := t.cursors.Mut(e.cursor)
 	if e.inPlace() {
 		t.index.set(unseenTree(e.cursor), &c.unseen, e.offset, i)

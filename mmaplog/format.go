@@ -32,7 +32,7 @@ import (
 // p % SegmentBytes.
 const (
 	segmentMagic       = "leasemqL"
-	formatVersion      = 3 // of the segments that are made; older ones are read, too
+	formatVersion      = 6 // of the segments that are made; older ones are read, too
 	segmentHeaderBytes = 64
 
 	// endBytes is kept free at the end of each segment for its closing record.

@@ -87,6 +87,7 @@ type Log struct {
 
 	segments atomic.Pointer[segmentTable] // replaced under segMu when one is added or removed
 	segMu    sync.Mutex
+	holds    []*Hold           // what keeps segments from being removed; guarded by segMu
 	reading  openSegments      // of those, the ones that are open for reading
 	hurried  atomic.Bool       // see StopWaiting
 	feeders  map[uint64]feeder // segments that can be written to: from the oldest unsynced one on

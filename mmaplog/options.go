@@ -42,6 +42,9 @@ type Options struct {
 	// OnCommit is called after committed advanced, by the goroutine that advanced it, under no lock. It must
 	// not block: no append reaches the disk while it runs.
 	OnCommit func()
+	// OnAllocate is called after the disk has given the space of another segment, and before anything is written to
+	// that segment, by the goroutine that makes segments, under no lock. It must not block.
+	OnAllocate func()
 	// OnRoom is called after DiskFree has grown or DiskFull has changed, by the goroutine that makes segments,
 	// under no lock. It must not block.
 	OnRoom func()
@@ -89,6 +92,9 @@ func (o Options) withDefaults() (Options, error) {
 	}
 	if o.OnCommit == nil {
 		o.OnCommit = func() {}
+	}
+	if o.OnAllocate == nil {
+		o.OnAllocate = func() {}
 	}
 	if o.OnRoom == nil {
 		o.OnRoom = func() {}

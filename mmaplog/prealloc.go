@@ -67,8 +67,7 @@ func (l *Log) runPreallocator() {
 
 // prepareSegment makes a segment file: under a temporary name it is allocated, gets its header and is
 // synced; then it is renamed, and the directory synced. So a file with a segment's name is a whole, durable segment.
-// An
-// error for which IsShortage holds may be tried again; after any other the state of the directory is unknown.
+// An error for which IsShortage holds may be tried again; after any other the state of the directory is unknown.
 func (l *Log) prepareSegment(index uint64) error {
 	began := time.Now()
 	base, size := l.geo.base(index), int64(l.geo.segmentBytes)
@@ -90,6 +89,7 @@ func (l *Log) prepareSegment(index uint64) error {
 		// Not even a full disk may be retried here: the name may be durable or not.
 		return fmt.Errorf("mmaplog: new segment %s: sync of the directory failed: %v", path, err)
 	}
+	l.o.OnAllocate()
 	if err := l.adoptSegment(index, path, f); err != nil {
 		return err
 	}

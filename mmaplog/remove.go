@@ -53,7 +53,7 @@ func (l *Log) takeOldest(position uint64) *segment {
 		return nil
 	}
 	s := t.list[0]
-	if l.geo.base(s.index+1) > position || s.index >= l.geo.segment(l.synced.Load()) {
+	if l.geo.base(s.index+1) > min(position, l.heldFrom()) || s.index >= l.geo.segment(l.synced.Load()) {
 		return nil
 	}
 	l.segments.Store(&segmentTable{first: t.first + 1, list: t.list[1:]})

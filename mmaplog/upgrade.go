@@ -15,7 +15,10 @@ import (
 // makeNext, after that), and ends the old one with a SEGMENT_END record. Killed anywhere between, the next start does
 // the rest. If the disk has no room for a next segment, the log goes on in the old one until it has.
 
-// Version is the format version of the segment that is being appended to: 3, or 1 or 2 while an old log has no room for
+// Formats returns the oldest format version of segments that a log is read from, and the one that it is written in.
+func Formats() (reads, writes int) { return 1, formatVersion }
+
+// Version is the format version of the segment that is being appended to: 6, or less while an old log has no room for
 // a new segment. A record of a type that exists since version n may be appended if it is n or above, even if the record
 // will lie in the next segment. Section only; after Start.
 func (l *Log) Version() uint32 {

@@ -230,7 +230,7 @@ func TestOldProgramsRefuse(t *testing.T) {
 		sum := binary.LittleEndian.Uint32(head[12:])
 		plain := append([]byte{}, head...)
 		clear(plain[12:16])
-		if string(head[:8]) != "leasemqL" || binary.LittleEndian.Uint32(head[8:]) != 3 || sum != codec.Checksum(0, plain) {
+		if string(head[:8]) != "leasemqL" || binary.LittleEndian.Uint32(head[8:]) != formatVersion || sum != codec.Checksum(0, plain) {
 			t.Errorf("the header is % x", head)
 		}
 	})

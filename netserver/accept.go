@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -26,15 +27,40 @@ func listen(addr string) (net.Listener, error) {
 	return c.Listen(context.Background(), "tcp", addr)
 }
 
-// accept hands connections to the engines in turn, until the listener is closed. What the system lacks for one of them,
-// descriptors or memory for example, it will have again: the others wait in its queue meanwhile.
-func (s *Server) accept() {
-	defer close(s.acceptEnded)
+// port is a listener and who serves its connections.
+type port struct {
+	server   *Server
+	listener net.Listener
+	serve    func(c *net.TCPConn) error // which closes c after an error
+	failed   atomic.Bool                // an accept, since the last one
+	ended    chan struct{}
+}
+
+func (s *Server) addPort(addr string, serve func(c *net.TCPConn) error) error {
+	l, err := s.opts.listen(addr)
+	if err != nil {
+		return fmt.Errorf("netserver: %w", err)
+	}
+	s.ports = append(s.ports, &port{server: s, listener: l, serve: serve, ended: make(chan struct{})})
+	return nil
+}
+
+func (s *Server) closePorts() {
+	for _, p := range s.ports {
+		_ = p.listener.Close()
+	}
+}
+
+// accept has connections served until the listener is closed. What the system lacks for one of them, descriptors or
+// memory for example, it will have again: the others wait in its queue meanwhile.
+func (p *port) accept() {
+	defer close(p.ended)
 	var arriving sync.WaitGroup
 	defer arriving.Wait()
+	s := p.server
 	places := make(chan struct{}, mostArriving)
-	for pause, turn := shortestPause, 0; ; {
-		if s.acceptFailed.Swap(false) {
+	for pause := shortestPause; ; {
+		if p.failed.Swap(false) {
 			select {
 			case <-time.After(pause):
 			case <-s.stopAccept:
@@ -43,7 +69,7 @@ func (s *Server) accept() {
 		} else {
 			pause = shortestPause
 		}
-		c, err := s.listener.Accept()
+		c, err := p.listener.Accept()
 		switch {
 		case err == nil:
 		case s.stopping.Load() || s.void.Load():
@@ -52,22 +78,26 @@ func (s *Server) accept() {
 			s.finish(fmt.Errorf("%w: no connection can be accepted any more: %w", ErrEnded, err))
 			return
 		default:
-			s.noteFailedAccept(err)
+			p.noteFailure(err)
 			continue
 		}
 		places <- struct{}{}
-		e := s.engines[turn%len(s.engines)]
-		turn++
 		s.open.Add(1)
 		arriving.Go(func() {
-			if err := e.enroll(c.(*net.TCPConn)); err != nil {
-				s.noteFailedAccept(err)
+			if err := p.serve(c.(*net.TCPConn)); err != nil {
+				p.noteFailure(err)
 				s.open.Add(-1)
 				s.poke()
 			}
 			<-places
 		})
 	}
+}
+
+// enroll gives a connection to one event loop after the other.
+func (s *Server) enroll(c *net.TCPConn) error {
+	turn := s.enrolled.Add(1) - 1
+	return s.engines[turn%uint64(len(s.engines))].enroll(c)
 }
 
 // isBroken tells whether no accept will succeed any more.
@@ -80,8 +110,8 @@ func isBroken(err error) bool {
 	return false
 }
 
-func (s *Server) noteFailedAccept(err error) {
-	s.failedAccepts.Add(1)
-	s.acceptFailed.Store(true)
-	s.log.Warn("a connection could not be accepted: that is tried again", "error", err)
+func (p *port) noteFailure(err error) {
+	p.server.failedAccepts.Add(1)
+	p.failed.Store(true)
+	p.server.log.Warn("a connection could not be accepted: that is tried again", "error", err)
 }

@@ -86,6 +86,7 @@ func TestRefusalsAreCounted(t *testing.T) {
 
 // gnet takes the memory of a zone's name for a buffer of its own when the connection ends.
 func TestNamesOfZonesStayOutOfGnet(t *testing.T) {
+	ofGnet(t)
 	zoned := make(chan *net.TCPAddr, 1)
 	fx := start(t, Options{listen: func(addr string) (net.Listener, error) {
 		l, err := listen(addr)

@@ -18,7 +18,7 @@ import (
 // Each loop counts its own peers, when their memory changes and at ticks: nobody tells when output drains. Ticks are
 // frequent while more than half of the budget is used, so that counts are never much too high when they matter.
 type budget struct {
-	limit int64
+	limit atomic.Int64
 	used  atomic.Int64
 	cut   atomic.Uint64 // connections closed for it
 
@@ -43,8 +43,8 @@ type holding struct {
 	listed bool         // in budget.holders; the loop's
 }
 
-func (b *budget) lacks(need int) bool { return b.used.Load()+int64(need) > b.limit }
-func (b *budget) crowded() bool       { return b.used.Load() > b.limit/2 }
+func (b *budget) lacks(need int) bool { return b.used.Load()+int64(need) > b.limit.Load() }
+func (b *budget) crowded() bool       { return b.used.Load() > b.limit.Load()/2 }
 
 // set counts bytes for p.
 func (b *budget) set(p *peer, bytes int64) {
@@ -77,11 +77,11 @@ func (b *budget) forget(p *peer) {
 func (b *budget) slowest(need int, now time.Time, patient bool) []*peer {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	excess := b.used.Load() + int64(need) - b.limit
+	excess := b.used.Load() + int64(need) - b.limit.Load()
 	if excess <= 0 {
 		return nil
 	}
-	excess += b.limit / spareShare
+	excess += b.limit.Load() / spareShare
 	type candidate struct {
 		peer   *peer
 		weight float64
@@ -183,7 +183,7 @@ func (l *loop) settleBudget() {
 // cut closes a connection for want of room.
 func (l *loop) cut(p *peer) {
 	why := fmt.Sprintf("%d bytes of answers are not read or not ready, and %d of requests not complete or not taken; "+
-		"the broker needs the memory for others (--limit unread=%d)", p.wire.buffered()+p.kept, p.in.len(), l.server.budget.limit)
+		"the broker needs the memory for others (--limit unread=%d)", p.wire.buffered()+p.kept, p.in.len(), l.server.budget.limit.Load())
 	l.fail(p, protocol.SlowConsumer, why)
 	if p.wire.buffered() > 0 {
 		p.wire.abort() // a GOODBYE would wait behind what the client does not read

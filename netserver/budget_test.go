@@ -92,7 +92,8 @@ func TestHalfFramesShareTheBudget(t *testing.T) {
 // more than are needed.
 func TestTheSlowestGoFirst(t *testing.T) {
 	now := time.Unix(1000, 0)
-	b := budget{limit: 1600, holders: map[*peer]struct{}{}}
+	b := budget{holders: map[*peer]struct{}{}}
+	b.limit.Store(1600)
 	add := func(bytes int64, quiet time.Duration) *peer {
 		p := &peer{}
 		p.holding.since.Store(now.Add(-quiet).UnixNano())

@@ -172,6 +172,7 @@ func TestAClientThatDoesNotReadItsLastAnswersIsClosed(t *testing.T) {
 // number, without an error. Given a client that resets the connection while its request is handled, then what is
 // written after the failure reaches nothing: not by the socket, not by the peer.
 func TestNoWriteAfterAFailedOneReachesAReusedDescriptor(t *testing.T) {
+	ofGnet(t)
 	dir := t.TempDir()
 	const content = "MAGIC000 and the rest of a segment"
 	var files []*os.File
@@ -316,7 +317,7 @@ func TestWhoClosedTheConnection(t *testing.T) {
 	}{
 		"the client":     {func(_ *fixture, c *client) { _ = c.Close() }, false},
 		"half a close":   {func(_ *fixture, c *client) { _ = c.CloseWrite() }, false},
-		"a reset":        {func(_ *fixture, c *client) { _ = c.SetLinger(0); _ = c.Close() }, false},
+		"a reset":        {func(_ *fixture, c *client) { c.reset() }, false},
 		"the end of all": {func(fx *fixture, _ *client) { _ = fx.Close() }, true},
 		"a broken frame": {func(_ *fixture, c *client) {
 			c.send(make([]byte, 100))

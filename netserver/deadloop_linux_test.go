@@ -29,6 +29,7 @@ func pollers(t *testing.T) map[int]bool {
 
 // An event loop that ends by itself takes its connections with it, and gnet tells nobody but its logger.
 func TestADeadEventLoopEndsTheServer(t *testing.T) {
+	ofGnet(t)
 	before := pollers(t)
 	fx := start(t, Options{}, &fake{})
 	c := fx.greeted()

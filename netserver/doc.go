@@ -5,20 +5,30 @@
 //
 // # Parts
 //
-//	Server    listens, stops in order or at once, counts; accept hands connections to the engines in turn
+//	Server    listens, stops in order or at once, counts; port hands connections to the engines in turn, or to TLS
 //	engine    the glue to gnet: an event loop and its callbacks, nothing else
 //	socket    the one way to write to a gnet connection
+//	stream    a connection without gnet, with TLS for example; rawSocket is the one way to write to it
+//	turns     runs the loop of streams
 //	loop      the dispatcher of one event loop: frames, batches, wakes, timeouts
 //	peer      one connection as loop and Handler see it (conn.Peer)
 //	budget    the memory that all connections share for what is unread; closes the slowest
 //	ticker    a goroutine that puts ticks onto loops that have something to watch
 //
-// Only engine and socket know gnet. The dispatcher reaches a connection through the interface wire, so
-// that another front (TLS, with a goroutine a connection) can feed the same dispatcher.
+// Only engine and socket know gnet, which has no TLS. The dispatcher reaches a connection through the interface wire,
+// so both kinds of connections have the same limits, timeouts and counts. The tests run over both.
+//
+// # Streams
+//
+// A stream has a goroutine that reads. It waits without a buffer, takes all that has arrived, and then takes the
+// loop's lock (turns) and runs the dispatcher itself: no other goroutine is woken for a request. Answers are
+// encrypted on the loop and written at once, without waiting. What the system does not take is kept (wire.buffered),
+// and a goroutine that ends when it is out sends it. So an idle stream is one goroutine, and a slow reader costs what
+// it costs without TLS.
 //
 // # Concurrency
 //
-// A loop, its peers and its Handler belong to one goroutine, the event loop's, and need no lock. What
+// A loop, its peers and its Handler belong to one goroutine at a time: the event loop's, or who holds turns.mu. What
 // crosses threads is in atomics (counters, the wake state, the pace of ticks) or behind small mutexes, which
 // are held one at a time and never while a Handler runs. Each entry into a loop (traffic, open, close,
 // wake, tick) ends with one write for each connection whose output grew in it.

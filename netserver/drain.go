@@ -22,6 +22,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 		}
 		return true
 	})
+	s.streams.closeUngreeted()
 	s.sayGoodbye(protocol.Draining, "the broker is stopping")
 	if err == nil {
 		err = s.await(ctx, func() bool { return s.open.Load() == 0 })

@@ -77,7 +77,7 @@ func TestShutdownWaitsForOwedAnswers(t *testing.T) {
 	if err := fx.Err(); err != nil {
 		t.Errorf("Err is %v after a wanted stop", err)
 	}
-	if _, err := net.Dial("tcp", fx.Addr().String()); err == nil {
+	if _, err := net.Dial("tcp", fx.port().String()); err == nil {
 		t.Error("the port is still open")
 	}
 }

@@ -17,10 +17,11 @@ const (
 // answerWeight is the largest answer that a request may get, where that is far more than the request.
 func answerWeight(op protocol.Opcode) int {
 	switch op {
-	case protocol.OpPop, protocol.OpPeek:
+	case protocol.OpPop, protocol.OpPeek, protocol.OpPull, protocol.OpReadBackup:
 		return protocol.MaxPopBytes
-	case protocol.OpListTopics, protocol.OpListGroups, protocol.OpShowGroup, protocol.OpListBacklog,
-		protocol.OpFindMessage, protocol.OpCancel, protocol.OpShowAttempts, protocol.OpListDead, protocol.OpListLeases, protocol.OpListSessions, protocol.OpStats:
+	case protocol.OpListTopics, protocol.OpListTopicRules, protocol.OpListGroups, protocol.OpShowGroup, protocol.OpListBacklog, protocol.OpMeasureGroup,
+		protocol.OpFindMessage, protocol.OpCancel, protocol.OpShowAttempts, protocol.OpListDead, protocol.OpListLeases, protocol.OpListSessions, protocol.OpListStalled, protocol.OpListActions, protocol.OpStats, protocol.OpResetGroup,
+		protocol.OpQueryOffset:
 		return listWeight
 	}
 	return 0
@@ -158,6 +159,9 @@ func (l *loop) next(p *peer, data []byte) (h protocol.Header, body, left []byte,
 		view = p.in.bytes()
 	}
 	if h, err = protocol.ParseHeader(view); err != nil {
+		if !p.greeted && p.tls == nil && isClientHello(view) {
+			err = &protocol.FrameError{Status: protocol.BadFrame, Reason: "the client speaks TLS, and this port does not"}
+		}
 		return h, nil, data, err
 	}
 	if err = h.CheckRequest(); err != nil {

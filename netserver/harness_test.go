@@ -2,6 +2,7 @@ package netserver
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -162,6 +163,9 @@ func start(t *testing.T, o Options, f *fake) *fixture {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
+	if overTLS {
+		o.TLSListen, o.TLS, o.Listen = o.Listen, testTLS(t).server, ""
+	}
 	s, err := Listen(o)
 	if err != nil {
 		t.Fatal(err)
@@ -258,14 +262,25 @@ func waitFor(t *testing.T, what string, cond func() bool) {
 
 // client is the other end of a connection.
 type client struct {
-	*net.TCPConn
-	t *testing.T
+	net.Conn // TLS over tcp, or tcp itself
+	tcp      *net.TCPConn
+	t        *testing.T
 }
+
+func (c *client) CloseWrite() error { return c.Conn.(interface{ CloseWrite() error }).CloseWrite() }
 
 // connect opens a connection. One with a small receive buffer makes the server keep what is not read.
 func (fx *fixture) connect(receiveBuffer ...int) *client {
 	fx.t.Helper()
-	return dialTest(fx.t, fx.Addr().String(), receiveBuffer...)
+	return dialTest(fx.t, fx.port().String(), receiveBuffer...)
+}
+
+// port is the address of the only port.
+func (fx *fixture) port() net.Addr {
+	if overTLS {
+		return fx.TLSAddr()
+	}
+	return fx.Addr()
 }
 
 func dialTest(t *testing.T, addr string, receiveBuffer ...int) *client {
@@ -285,7 +300,14 @@ func dialTest(t *testing.T, addr string, receiveBuffer ...int) *client {
 	}
 	t.Cleanup(func() { _ = c.Close() })
 	_ = c.SetDeadline(time.Now().Add(patience))
-	return &client{c.(*net.TCPConn), t}
+	if !overTLS {
+		return &client{c, c.(*net.TCPConn), t}
+	}
+	secured := tls.Client(c, testTLS(t).client)
+	if err := secured.Handshake(); err != nil {
+		t.Fatal(err)
+	}
+	return &client{secured, c.(*net.TCPConn), t}
 }
 
 // greeted opens a connection and has its HELLO answered.
@@ -358,8 +380,8 @@ func (c *client) expectGoodbye(status protocol.Status) string {
 
 // reset ends the connection with RST.
 func (c *client) reset() {
-	_ = c.SetLinger(0)
-	_ = c.Close()
+	_ = c.tcp.SetLinger(0)
+	_ = c.tcp.Close()
 }
 
 func appendFrame(dst []byte, h protocol.Header, body []byte) []byte {

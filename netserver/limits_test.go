@@ -36,6 +36,7 @@ func TestConnectionsOverTheCapAreToldAndClosed(t *testing.T) {
 
 // Each refused connection that lingers holds a descriptor; only so many may.
 func TestAFloodOfRefusedConnectionsDoesNotLinger(t *testing.T) {
+	ofGnet(t)
 	fx := start(t, Options{MaxConnections: 1}, &fake{})
 	fx.greeted()
 	var flood []*client
@@ -98,7 +99,7 @@ func TestTheFileLimitIsRaised(t *testing.T) {
 
 func TestAPortInUseIsAClearError(t *testing.T) {
 	fx := start(t, Options{}, &fake{})
-	addr := fx.Addr().String()
+	addr := fx.port().String()
 	_, err := Listen(Options{Listen: addr, NewHandler: func(func()) Handler { return &fake{} }})
 	if !errors.Is(err, syscall.EADDRINUSE) {
 		t.Errorf("Listen on a port in use: %v", err)
@@ -165,13 +166,13 @@ func TestAShortageOfDescriptorsPasses(t *testing.T) {
 		_ = unix.Close(fd)
 	}
 	waitFor(t, "a connection is served again", func() bool {
-		conn, err := net.Dial("tcp", fx.Addr().String())
+		conn, err := net.Dial("tcp", fx.port().String())
 		if err != nil {
 			return false // this side, too, may lack a descriptor for a moment
 		}
 		defer conn.Close()
 		_ = conn.SetDeadline(time.Now().Add(patience))
-		c := &client{conn.(*net.TCPConn), t}
+		c := &client{conn, conn.(*net.TCPConn), t}
 		_, _ = c.Write(request(protocol.OpHello, 1, nil))
 		_, _, err = c.read()
 		return err == nil
@@ -183,4 +184,4 @@ func TestAShortageOfDescriptorsPasses(t *testing.T) {
 	}
 }
 
-func portOf(fx *fixture) int { return fx.Addr().(*net.TCPAddr).Port }
+func portOf(fx *fixture) int { return fx.port().(*net.TCPAddr).Port }

@@ -115,6 +115,7 @@ func (l *loop) opened(p *peer, refused protocol.Status, why string) {
 		return
 	}
 	p.admitted = true
+	l.server.accepted.Add(1)
 	if !l.call(p, "NewHandler", l.needHandler) || l.handler == nil {
 		l.fail(p, protocol.Internal, internalFault)
 		return

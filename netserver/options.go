@@ -1,6 +1,7 @@
 package netserver
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -15,12 +16,14 @@ import (
 const (
 	DefaultMaxConnections = 10_000
 	DefaultHelloTimeout   = 10 * time.Second
-	DefaultFrameTimeout   = 10 * time.Second
-	DefaultSlowTimeout    = 10 * time.Second
-	DefaultHighWater      = 4 << 20
-	DefaultHardCap        = 64 << 20
-	DefaultCreditBytes    = 4 << 20
-	DefaultUnreadBytes    = 512 << 20
+	// DefaultHandshakeTimeout is by the clock of the system, whatever Options.Clock says.
+	DefaultHandshakeTimeout = 10 * time.Second
+	DefaultFrameTimeout     = 10 * time.Second
+	DefaultSlowTimeout      = 10 * time.Second
+	DefaultHighWater        = 4 << 20
+	DefaultHardCap          = 64 << 20
+	DefaultCreditBytes      = 4 << 20
+	DefaultUnreadBytes      = 512 << 20
 )
 
 const (
@@ -47,16 +50,23 @@ const (
 
 // Options says what to listen on, whom to serve, and within which limits. Zero fields take the default.
 type Options struct {
-	Listen string // host:port; port 0 takes a free one
+	Listen string // host:port; port 0 takes a free one; empty: only the port with TLS is served
 	Loops  int    // event loops; 0: max(1, GOMAXPROCS/2)
 	// NewHandler makes the engine's half of a loop. It runs on that loop, before its first connection. wake
 	// may be called from any goroutine, is cheap when a wake is already due, and does nothing after the stop.
 	NewHandler func(wake func()) Handler
 
+	// TLSListen is a second port, on which connections begin with a handshake of TLS. Empty: there is none.
+	TLSListen string
+	// TLS configures it: certificates, who may connect. Its GetConfigForClient can replace them at any time.
+	TLS *tls.Config
+
 	// MaxConnections; 0: min(10,000, RLIMIT_NOFILE - 1,024). One more is told TOO_MANY_CONNECTIONS.
 	MaxConnections int
 
-	HelloTimeout time.Duration // from the opening of a connection to its HELLO
+	HandshakeTimeout time.Duration // of TLS
+
+	HelloTimeout time.Duration // from the opening of a connection, or the end of its handshake, to its HELLO
 	FrameTimeout time.Duration // from the first byte of a frame to its last
 	SlowTimeout  time.Duration // output waits and the client takes no byte of it; also: time for the last output
 
@@ -90,11 +100,8 @@ func (o Options) withDefaults() (Options, error) {
 	if o.NewHandler == nil {
 		return o, errors.New("netserver: Options.NewHandler is missing")
 	}
-	if _, _, err := net.SplitHostPort(o.Listen); err != nil {
-		return o, fmt.Errorf("netserver: listen address %q: %w", o.Listen, err)
-	}
-	if _, err := net.ResolveTCPAddr("tcp", o.Listen); err != nil {
-		return o, fmt.Errorf("netserver: listen address %q: %w", o.Listen, err)
+	if err := o.checkPorts(); err != nil {
+		return o, err
 	}
 	if o.MaxConnections <= 0 {
 		o.MaxConnections = connectionCap(raiseFileLimit())
@@ -107,6 +114,7 @@ func (o Options) withDefaults() (Options, error) {
 		o.Loops = max(1, runtime.GOMAXPROCS(0)/2)
 	}
 	o.Loops = min(o.Loops, maxLoops)
+	setDefault(&o.HandshakeTimeout, DefaultHandshakeTimeout)
 	setDefault(&o.HelloTimeout, DefaultHelloTimeout)
 	setDefault(&o.FrameTimeout, DefaultFrameTimeout)
 	setDefault(&o.SlowTimeout, DefaultSlowTimeout)
@@ -128,6 +136,28 @@ func (o Options) withDefaults() (Options, error) {
 		o.Logger = slog.Default()
 	}
 	return o, nil
+}
+
+// checkPorts says what is wrong with the addresses.
+func (o *Options) checkPorts() error {
+	if (o.TLSListen == "") != (o.TLS == nil) {
+		return errors.New("netserver: Options.TLSListen and Options.TLS need each other")
+	}
+	addrs := []string{o.Listen}
+	if o.TLS != nil {
+		if addrs = append(addrs, o.TLSListen); o.Listen == "" {
+			addrs = addrs[1:]
+		}
+	}
+	for _, addr := range addrs {
+		if _, _, err := net.SplitHostPort(addr); err != nil {
+			return fmt.Errorf("netserver: listen address %q: %w", addr, err)
+		}
+		if _, err := net.ResolveTCPAddr("tcp", addr); err != nil {
+			return fmt.Errorf("netserver: listen address %q: %w", addr, err)
+		}
+	}
+	return nil
 }
 
 func setDefault[T int | time.Duration](v *T, def T) {

@@ -98,7 +98,7 @@ func (l *loop) finishLeaving(p *peer, held int) {
 	if p.state != leaving || held > 0 {
 		return
 	}
-	if !p.admitted && !l.server.mayLinger(p) {
+	if !p.admitted && !p.refusal && !l.server.mayLinger(p) {
 		p.wire.close()
 		return
 	}

@@ -1,6 +1,7 @@
 package netserver
 
 import (
+	"crypto/tls"
 	"time"
 
 	"github.com/leasemq/leasemq/netserver/conn"
@@ -29,6 +30,8 @@ type peer struct {
 	loop *loop
 	wire wire
 	addr string
+	own  bool // made by Server.Connect
+	tls  *tls.ConnectionState
 	slot int // in loop.peers
 	ctx  any
 
@@ -137,3 +140,7 @@ func (p *peer) ClosedByBroker() bool { return p.goodbye != 0 || p.loop.server.st
 func (p *peer) Context() any     { return p.ctx }
 func (p *peer) SetContext(v any) { p.ctx = v }
 func (p *peer) Addr() string     { return p.addr }
+func (p *peer) InProcess() bool  { return p.own }
+
+// TLS is what the handshake has established; nil: the connection is not encrypted.
+func (p *peer) TLS() *tls.ConnectionState { return p.tls }

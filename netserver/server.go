@@ -18,18 +18,21 @@ var ErrEnded = errors.New("netserver: the network front has failed")
 // ErrVoid is in the error of a server whose Options.Fatal said that the process must end.
 var ErrVoid = errors.New("netserver: the engine's state is void")
 
-// Server listens on one port. All its methods may be called from any goroutine but an event loop's.
+// Server listens on one port, or on one without TLS and one with it. All its methods may be called from any goroutine
+// but an event loop's.
 type Server struct {
 	opts     Options
 	log      *slog.Logger
 	lines    *logline.Limiter // of log: connections come and fail in crowds
-	listener net.Listener
+	ports    []*port          // with the one without TLS first, if there is one
 	engines  []*engine
+	enrolled atomic.Uint64 // connections given to engines
+	streams  streams
+	tls      tlsCounters
 
 	open, served                                 atomic.Int64 // connections now; those within the cap
 	lingeringRefusals                            atomic.Int64
 	accepted, refused, failedAccepts             atomic.Uint64
-	acceptFailed                                 atomic.Bool // since the last one
 	closedByClient, closedByBroker, closedByStop atomic.Uint64
 
 	draining atomic.Bool
@@ -40,7 +43,6 @@ type Server struct {
 	stopTicker  chan struct{}
 	tickerEnded chan struct{}
 	stopAccept  chan struct{}
-	acceptEnded chan struct{}
 	stopOnce    sync.Once
 	loopDied    chan struct{}
 	diedOnce    sync.Once
@@ -69,32 +71,53 @@ func Listen(o Options) (*Server, error) {
 	s := &Server{
 		opts: o, log: slog.New(lines), lines: lines,
 		kicked: make(chan struct{}, 1), stopTicker: make(chan struct{}), tickerEnded: make(chan struct{}),
-		stopAccept: make(chan struct{}), acceptEnded: make(chan struct{}),
-		loopDied: make(chan struct{}), poked: make(chan struct{}, 1),
+		stopAccept: make(chan struct{}), loopDied: make(chan struct{}), poked: make(chan struct{}, 1),
 		ended: make(chan struct{}), done: make(chan struct{}),
 		goodbyes: make(map[protocol.Status]uint64),
-		budget:   budget{limit: int64(o.UnreadBytes), holders: make(map[*peer]struct{})},
+		budget:   budget{holders: make(map[*peer]struct{})},
 	}
+	s.streams = streams{server: s, open: make(map[*stream]struct{}), greeted: make(map[*stream]struct{})}
+	s.tls.failed = make(map[HandshakeFailure]uint64)
+	s.SetUnreadBytes(o.UnreadBytes)
 	s.loops.Store(new([]*loop))
-	if s.listener, err = o.listen(o.Listen); err != nil {
-		return nil, fmt.Errorf("netserver: %w", err)
-	}
-	for range o.Loops {
-		e, err := startEngine(s)
-		if err != nil {
-			s.stopEngines()
-			s.listener.Close()
-			return nil, fmt.Errorf("netserver: event loop: %w", err)
-		}
-		s.engines = append(s.engines, e)
+	if err := s.bind(); err != nil {
+		s.stopEngines()
+		s.closePorts()
+		return nil, err
 	}
 	go func() {
 		s.runTicker()
 		close(s.tickerEnded)
 	}()
-	go s.accept()
+	for _, p := range s.ports {
+		go p.accept()
+	}
 	return s, nil
 }
+
+// bind opens the ports, and starts the event loops of the one without TLS.
+func (s *Server) bind() error {
+	if s.opts.Listen != "" {
+		if err := s.addPort(s.opts.Listen, s.enroll); err != nil {
+			return err
+		}
+		for range s.opts.Loops {
+			e, err := startEngine(s)
+			if err != nil {
+				return fmt.Errorf("netserver: event loop: %w", err)
+			}
+			s.engines = append(s.engines, e)
+		}
+	}
+	if s.opts.TLSListen != "" {
+		return s.addPort(s.opts.TLSListen, s.serveTLS)
+	}
+	return nil
+}
+
+// SetUnreadBytes replaces Options.UnreadBytes. Any goroutine may call it. If more is held, connections are closed when
+// the next one needs memory.
+func (s *Server) SetUnreadBytes(n int) { s.budget.limit.Store(int64(n)) }
 
 // engineDied ends the server: a part of the connections is not served any more.
 func (s *Server) engineDied(why string) {
@@ -113,8 +136,21 @@ func (s *Server) finish(err error) {
 	})
 }
 
-// Addr is the address that is listened on, with the port in use.
-func (s *Server) Addr() net.Addr { return s.listener.Addr() }
+// Addr is the address that is listened on without TLS, with the port in use. nil: there is none.
+func (s *Server) Addr() net.Addr {
+	if s.opts.Listen == "" {
+		return nil
+	}
+	return s.ports[0].listener.Addr()
+}
+
+// TLSAddr is the address that is listened on with TLS, with the port in use. nil: there is none.
+func (s *Server) TLSAddr() net.Addr {
+	if s.opts.TLSListen == "" {
+		return nil
+	}
+	return s.ports[len(s.ports)-1].listener.Addr()
+}
 
 // Done is closed when nothing is served any more, wanted or not.
 func (s *Server) Done() <-chan struct{} { return s.done }
@@ -150,11 +186,14 @@ func (s *Server) beginStop() {
 	s.stopOnce.Do(func() {
 		go func() {
 			close(s.stopAccept)
-			_ = s.listener.Close()
-			select {
-			case <-s.acceptEnded:
-			case <-s.loopDied: // connections to that one never arrive
+			s.closePorts()
+			for _, p := range s.ports {
+				select {
+				case <-p.ended:
+				case <-s.loopDied: // connections to that one never arrive
+				}
 			}
+			s.streams.stop()
 			s.stopEngines()
 			close(s.stopTicker)
 			<-s.tickerEnded
@@ -209,7 +248,6 @@ func (s *Server) admit() (protocol.Status, string) {
 		return protocol.TooManyConnections,
 			fmt.Sprintf("the broker is at its limit of %d connections", s.opts.MaxConnections)
 	}
-	s.accepted.Add(1)
 	return 0, ""
 }
 
@@ -229,6 +267,18 @@ func (s *Server) mayLinger(p *peer) bool {
 	}
 	p.refusal = true
 	return true
+}
+
+// neverOpened counts the end of a connection for which admit has returned refused, and which no loop has seen.
+func (s *Server) neverOpened(p *peer, refused protocol.Status) {
+	if p.refusal {
+		s.lingeringRefusals.Add(-1)
+	}
+	if refused == 0 {
+		s.served.Add(-1)
+	}
+	s.open.Add(-1)
+	s.poke()
 }
 
 // gone counts the end of a connection that was in state before.

@@ -52,8 +52,14 @@ func TestOnlyTheSocketWrites(t *testing.T) {
 			return true
 		})
 	}
-	if !slices.Equal(found, []string{"socket.go: Write", "socket.go: Write"}) { // to the system, and to gnet
-		t.Errorf("calls that write: %q, want those of socket.write", found)
+	slices.Sort(found)
+	want := []string{
+		"rawsocket.go: Write", "rawsocket.go: Write", // to the system, at once and later
+		"socket.go: Write", "socket.go: Write", // to the system, and to gnet
+		"stream.go: Write", "tls.go: Write", // to a rawSocket
+	}
+	if !slices.Equal(found, want) {
+		t.Errorf("calls that write: %q, want %q", found, want)
 	}
 }
 

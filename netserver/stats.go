@@ -29,6 +29,12 @@ type Stats struct {
 	// Goodbyes counts connections that the broker ended, by the status told; SLOW_CONSUMER may go unsaid.
 	Goodbyes map[protocol.Status]uint64
 
+	// Of the port with TLS: connections open now, handshakes that succeeded, and those that failed. Without such a port
+	// HandshakesFailed is nil.
+	TLSConnections   int
+	Handshakes       uint64
+	HandshakesFailed map[HandshakeFailure]uint64
+
 	Unread    int    // bytes that connections hold of Options.UnreadBytes
 	CutUnread uint64 // connections closed because all held too much
 
@@ -55,6 +61,12 @@ func (s *Server) Stats() Stats {
 	s.mu.Lock()
 	st.Goodbyes = maps.Clone(s.goodbyes)
 	s.mu.Unlock()
+	if s.opts.TLS != nil {
+		st.TLSConnections, st.Handshakes = int(s.tls.open.Load()), s.tls.shaken.Load()
+		s.tls.mu.Lock()
+		st.HandshakesFailed = maps.Clone(s.tls.failed)
+		s.tls.mu.Unlock()
+	}
 	for _, l := range s.allLoops() {
 		c := &l.counters
 		st.BytesIn += c.bytesIn.Load()
@@ -69,7 +81,7 @@ func (s *Server) Stats() Stats {
 
 // Named are the figures of connections as the broker's answer to STATS has them.
 func (st Stats) Named() []protocol.Stat {
-	return []protocol.Stat{
+	list := []protocol.Stat{
 		{Name: "connections", Value: uint64(st.Connections)},
 		{Name: "connections_accepted", Value: st.Accepted},
 		{Name: "connections_refused", Value: st.Refused},
@@ -77,4 +89,13 @@ func (st Stats) Named() []protocol.Stat {
 		{Name: "connections_cut_unread", Value: st.CutUnread},
 		{Name: "unread_bytes", Value: uint64(st.Unread)},
 	}
+	if st.HandshakesFailed == nil {
+		return list
+	}
+	list = append(list, protocol.Stat{Name: "connections_tls", Value: uint64(st.TLSConnections)},
+		protocol.Stat{Name: "tls_handshakes", Value: st.Handshakes})
+	for _, why := range HandshakeFailures {
+		list = append(list, protocol.Stat{Name: "tls_handshakes_failed_" + string(why), Value: st.HandshakesFailed[why]})
+	}
+	return list
 }

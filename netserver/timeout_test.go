@@ -88,6 +88,7 @@ func TestALoopWithNothingToWatchGetsNoTicks(t *testing.T) {
 
 // The ticker of production, with the real clock.
 func TestTheTickerTicksByItself(t *testing.T) {
+	ofGnet(t)
 	s, err := Listen(Options{
 		Listen: "127.0.0.1:0", Loops: 1, HelloTimeout: time.Millisecond, Logger: slog.New(slog.DiscardHandler),
 		NewHandler: func(func()) Handler { return &fake{} },

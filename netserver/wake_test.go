@@ -220,6 +220,7 @@ func TestAWakeAfterTheStopIsHarmless(t *testing.T) {
 
 // OnShutdown comes before gnet closes anything: from there on nothing is put into a queue of its.
 func TestNothingIsExecutedOnceTheStopBegan(t *testing.T) {
+	ofGnet(t)
 	fx := start(t, Options{}, &fake{})
 	fx.greeted()
 	fx.engines[0].OnShutdown(gnet.Engine{})

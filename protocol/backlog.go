@@ -27,6 +27,11 @@ type Backlog struct {
 	PausedMs uint64 // for how long the group still gets no messages; PauseForever; 0: it is not paused
 	Dead     uint64 // dead letters of the group
 	OldestMs uint64 // for how long the oldest message that a pop gets now has been visible; 0: there is none
+	Settled  uint64 // messages that the group has settled since it began with the topic, or since the topic was purged
+	Sent     uint64 // messages ever sent to the topic, as in TopicInfo
+	ForKeys  uint64 // messages that wait until their order key has room: not among Ready
+	HeldKeys uint64 // order keys that have such messages
+	Assigned bool   // the queues of the group are assigned (GroupRules.Assigned)
 }
 
 // ListBacklogAnswer is one page. A page may be empty and not the last one.
@@ -73,6 +78,11 @@ func (m *ListBacklogAnswer) Append(dst []byte) []byte {
 		dst = appendU64(dst, x.PausedMs)
 		dst = appendU64(dst, x.Dead)
 		dst = appendU64(dst, x.OldestMs)
+		dst = appendU64(dst, x.Settled)
+		dst = appendU64(dst, x.Sent)
+		dst = appendU64(dst, x.ForKeys)
+		dst = appendU64(dst, x.HeldKeys)
+		dst = appendBool(dst, x.Assigned)
 		dst = appendShort(dst, x.Topic)
 		dst = appendShort(dst, x.Group)
 		dst = appendText(dst, x.KeptWhy)
@@ -83,7 +93,7 @@ func (m *ListBacklogAnswer) Append(dst []byte) []byte {
 func (m *ListBacklogAnswer) Decode(b []byte) error {
 	r := reader{b: b, body: "LIST_BACKLOG answer"}
 	m.Next = r.u64("next")
-	m.Rows = resize(m.Rows, r.count("rows", 76, 0))
+	m.Rows = resize(m.Rows, r.count("rows", 109, 0))
 	for i := range m.Rows {
 		r.entry("rows", i)
 		x := &m.Rows[i]
@@ -97,6 +107,11 @@ func (m *ListBacklogAnswer) Decode(b []byte) error {
 		x.PausedMs = r.u64("paused ms")
 		x.Dead = r.u64("dead")
 		x.OldestMs = r.u64("oldest ms")
+		x.Settled = r.u64("settled")
+		x.Sent = r.u64("sent")
+		x.ForKeys = r.u64("for keys")
+		x.HeldKeys = r.u64("held keys")
+		x.Assigned = r.bool("assigned")
 		r.text("topic", MaxWireNameBytes, &x.Topic)
 		r.text("group", MaxWireNameBytes, &x.Group)
 		r.text("kept why", MaxFieldBytes, &x.KeptWhy)

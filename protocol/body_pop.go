@@ -124,6 +124,14 @@ func PutLeaseRow(body []byte, i int, row *LeaseRow) {
 	copy(b[36:], row.Receipt)
 }
 
+// PutLeaseTerms changes in row i of the POP answer body what PutLeaseRow has written of how long the lease lasts.
+func PutLeaseTerms(body []byte, i int, remainingMs, budgetMs uint32, renewalsLeft uint16) {
+	b := body[popHeadBytes+i*LeaseRowBytes:][:LeaseRowBytes]
+	binary.LittleEndian.PutUint32(b[20:], remainingMs)
+	binary.LittleEndian.PutUint32(b[24:], budgetMs)
+	binary.LittleEndian.PutUint16(b[28:], renewalsLeft)
+}
+
 // LeaseRowReceipt is the place of the receipt of row i in the POP answer body. A receipt may be made
 // there and handed to PutLeaseRow as it lies.
 func LeaseRowReceipt(body []byte, i int) []byte {
@@ -230,22 +238,28 @@ func (m *PeekAnswer) Append(dst []byte) []byte {
 	return append(dst, m.Records...)
 }
 
+// records reads the log records at the end of an answer, and where each lies in them.
+func (r *reader) records(rows []RecordRange, most int) ([]RecordRange, []byte) {
+	rows = resize(rows, r.count("rows", RecordRangeBytes, most))
+	for i := range rows {
+		r.entry("rows", i)
+		rows[i].Offset = r.u32("offset")
+		rows[i].Length = r.u32("length")
+	}
+	r.list = ""
+	records := r.long("records")
+	for i := range rows {
+		r.entry("rows", i)
+		r.inside("record", rows[i].Offset, rows[i].Length, len(records))
+	}
+	return rows, records
+}
+
 func (m *PeekAnswer) Decode(b []byte) error {
 	r := reader{b: b, body: "PEEK answer"}
 	m.Begin = r.u64("begin")
 	m.End = r.u64("end")
-	m.Rows = resize(m.Rows, r.count("rows", RecordRangeBytes, MaxPeekMessages))
-	for i := range m.Rows {
-		r.entry("rows", i)
-		m.Rows[i].Offset = r.u32("offset")
-		m.Rows[i].Length = r.u32("length")
-	}
-	r.list = ""
-	m.Records = r.long("records")
-	for i := range m.Rows {
-		r.entry("rows", i)
-		r.inside("record", m.Rows[i].Offset, m.Rows[i].Length, len(m.Records))
-	}
+	m.Rows, m.Records = r.records(m.Rows, MaxPeekMessages)
 	return r.done()
 }
 

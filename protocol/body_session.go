@@ -114,6 +114,9 @@ func (m *RegisterAnswer) Append(dst []byte) []byte {
 	if m.MaxInFlight != 0 {
 		dst = appendU32(dst, m.MaxInFlight)
 	}
+	if m.ByKey != KeysNotTold {
+		dst = append(dst, byte(m.ByKey))
+	}
 	return dst
 }
 
@@ -141,9 +144,14 @@ func (m *RegisterAnswer) Decode(b []byte) error {
 		x.Receipt = r.short("receipt")
 	}
 	r.list = ""
-	if m.MaxInFlight = 0; len(r.b) > 0 {
+	if m.MaxInFlight = 0; len(r.b) >= 4 {
 		if m.MaxInFlight = r.u32("max in flight"); m.MaxInFlight == 0 {
 			r.fail(Invalid, "max in flight", 0, "is there and zero")
+		}
+	}
+	if m.ByKey = KeysNotTold; len(r.b) > 0 {
+		if m.ByKey = KeyUse(r.u8("by key")); m.ByKey == KeysNotTold {
+			r.fail(Invalid, "by key", 0, "is there and zero")
 		}
 	}
 	return r.done()

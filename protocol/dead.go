@@ -18,7 +18,7 @@ const (
 	AttemptExpired  AttemptEnd = 3 // its lease ended by time
 	AttemptLost     AttemptEnd = 4 // its session was lost
 	AttemptTooLate  AttemptEnd = 5 // it did not begin: the message was not worth it any more
-	AttemptTaken    AttemptEnd = 6 // somebody has released its lease
+	AttemptTaken    AttemptEnd = 6 // somebody has released its lease, or the broker: its holder was stalled
 )
 
 // DeadMark is a place among the dead letters, or the leases, of a group. Zero: the beginning.

@@ -35,15 +35,47 @@ const (
 	// FeatureLeaseChanged: the broker pushes LEASE_CHANGED.
 	FeatureLeaseChanged uint64 = 1 << 9
 
+	// FeatureProgress: the broker knows PROGRESS.
+	FeatureProgress uint64 = 1 << 10
+
+	// FeatureLogin: the client can log in. In the answer to HELLO: the broker has users, and the connection has to.
+	FeatureLogin uint64 = 1 << 11
+
+	// FeatureFilterDiffers: the broker pushes FILTER_DIFFERS.
+	FeatureFilterDiffers uint64 = 1 << 14
+
+	// FeatureOwnLengths: an answer to POP may have leases that are shorter than the group's, since their messages ask for
+	// it. For a client without it they are only made longer.
+	FeatureOwnLengths uint64 = 1 << 15
+
+	// FeatureResume: a SEND may have FlagResume. After a SEND was answered with THROTTLED all of the connection are,
+	// until one has it. So none overtakes another one that is sent again.
+	FeatureResume uint64 = 1 << 20
+
+	// FeatureByKey: the answer to REGISTER ends with RegisterAnswer.ByKey.
+	FeatureByKey uint64 = 1 << 16
+
+	// FeatureAssigned: the broker has assigned groups, and pushes QUEUES_CHANGED.
+	FeatureAssigned uint64 = 1 << 21
+
+	// FeatureStalled: the answer to LIST_SESSIONS may end with ListSessionsAnswer.Stalled, and the broker knows
+	// LIST_STALLED.
+	FeatureStalled uint64 = 1 << 22
+
+	// FeatureGroupByKey: the broker pushes GROUP_BY_KEY.
+	FeatureGroupByKey uint64 = 1 << 23
+
 	// Features are all that this version knows.
 	Features = FeatureSessionCredit | FeatureInFlight | FeatureCloseGrace | FeatureUnseen | FeatureRefusal | FeatureListPages | FeatureRuleList | FeatureReject |
-		FeatureCancel | FeatureLeaseChanged
+		FeatureCancel | FeatureLeaseChanged | FeatureProgress | FeatureLogin | FeatureFilterDiffers | FeatureOwnLengths | FeatureResume | FeatureByKey | FeatureAssigned |
+		FeatureStalled | FeatureGroupByKey
 )
 
 // OfSession tells whether requests of o belong to a session, which their body names.
 func (o Opcode) OfSession() bool {
 	switch o {
-	case OpPop, OpAck, OpChangeInvisible, OpCheckpoint, OpHeartbeat, OpUnregister:
+	case OpPop, OpAck, OpChangeInvisible, OpCheckpoint, OpProgress, OpHeartbeat, OpUnregister,
+		OpJoinTopic, OpGiveUpQueues, OpPull, OpCommitOffset:
 		return true
 	}
 	return false

@@ -40,7 +40,7 @@ const (
 	GroupSettled GroupState = 3
 	// GroupDropped: it was passed without an ack, because it was damaged or retention removed it.
 	GroupDropped GroupState = 4
-	// GroupSkipped: the group's tag filter leaves it out.
+	// GroupSkipped: the group's tag filter leaves it out, or it lies before the start of the group.
 	GroupSkipped GroupState = 5
 	// GroupDead: it is a dead letter of the group.
 	GroupDead GroupState = 6
@@ -59,6 +59,8 @@ type MessageInGroup struct {
 	Session       uint64 // RUNNING: that holds it
 	ConsumerID    string // of that session
 	PausedMs      uint64 // for how long the group still gets no messages; PauseForever; 0: it is not paused
+	Progress      string // RUNNING: the newest note of its holder
+	ProgressMs    uint64 // since it was made; 0: there is none
 }
 
 // FindMessageAnswer is what is known of a message. All but State is zero if it is UNKNOWN.
@@ -114,6 +116,7 @@ func (m *FindMessageAnswer) Append(dst []byte) []byte {
 		dst = appendU64(appendU32(dst, x.Attempt), x.SinceMs)
 		dst = appendU64(appendU64(appendU64(dst, x.LeftMs), x.Session), x.PausedMs)
 		dst = appendText(appendShort(dst, x.Group), x.ConsumerID)
+		dst = appendShort(appendU64(dst, x.ProgressMs), x.Progress)
 	}
 	return dst
 }
@@ -128,7 +131,7 @@ func (m *FindMessageAnswer) Decode(b []byte) error {
 	m.DueMs = r.u64("due_ms")
 	m.Handle = r.u64("handle")
 	r.text("topic", MaxWireNameBytes, &m.Topic)
-	m.Groups = resize(m.Groups, r.count("groups", 42, 0))
+	m.Groups = resize(m.Groups, r.count("groups", 51, 0))
 	for i := range m.Groups {
 		r.entry("groups", i)
 		x := &m.Groups[i]
@@ -143,6 +146,8 @@ func (m *FindMessageAnswer) Decode(b []byte) error {
 		x.PausedMs = r.u64("paused_ms")
 		r.text("group", MaxWireNameBytes, &x.Group)
 		r.text("consumer_id", MaxFieldBytes, &x.ConsumerID)
+		x.ProgressMs = r.u64("progress_ms")
+		r.text("progress", MaxFieldBytes, &x.Progress)
 	}
 	return r.done()
 }

@@ -19,7 +19,7 @@ import (
 //	 0  u16  magic: the bytes 'L' 'Q'
 //	 2  u8   version: 1
 //	 3  u8   opcode
-//	 4  u16  flags: 1 ANSWER, 2 PUSH, 4 CREATE; the others are zero
+//	 4  u16  flags: 1 ANSWER, 2 PUSH, 4 CREATE, 8 RESUME; the others are zero
 //	 6  u16  status; zero in requests
 //	 8  u64  request id; zero in pushes only
 //	16  u32  length of the body
@@ -45,8 +45,9 @@ const (
 	FlagAnswer Flags = 1 << 0 // an answer of the broker
 	FlagPush   Flags = 1 << 1 // sent by the broker unasked, with request id 0
 	FlagCreate Flags = 1 << 2 // SEND, POP: make the topic when it is missing; REGISTER: the group
+	FlagResume Flags = 1 << 3 // SEND: the client has read every THROTTLED of the connection; see FeatureResume
 
-	flagsKnown = FlagAnswer | FlagPush | FlagCreate
+	flagsKnown = FlagAnswer | FlagPush | FlagCreate | FlagResume
 )
 
 // Header is the fixed part of a frame. A zero Version is written as the package's.

@@ -44,7 +44,7 @@ func TestParseHeaderRefuses(t *testing.T) {
 		"second magic byte":  {change(1, 'E'), BadFrame},
 		"version 0":          {change(2, 0), BadFrame},
 		"version 2":          {change(2, 2), BadFrame},
-		"unknown flag":       {change(4, 8), BadFrame},
+		"unknown flag":       {change(4, 16), BadFrame},
 		"unknown high flag":  {change(5, 0x80), BadFrame},
 		"reserved":           {change(23, 1), BadFrame},
 		"a byte too long":    {change(16, binary.LittleEndian.AppendUint32(nil, MaxFrameBodyBytes+1)...), FrameTooLarge},

@@ -40,6 +40,8 @@ type Lease struct {
 	ConsumerID    string
 	ClientInfo    string // of the holder's session
 	Error         string // of the attempt before
+	Progress      string // the newest note of its holder
+	ProgressMs    uint64 // since it was made; 0: there is none
 }
 
 // ListLeasesAnswer has a page of leases. Fewer than were asked for do not mean that it is the last one.
@@ -125,12 +127,13 @@ func (m *ListLeasesAnswer) Append(dst []byte) []byte {
 		dst = append(appendU16(appendU16(dst, x.Renewals), x.Attempt), x.Failures, x.Expiries, x.SessionLosses, byte(x.End))
 		dst = appendShort(appendShort(append(dst, x.MessageID[:]...), x.Topic), x.Key)
 		dst = appendShort(appendShort(appendShort(dst, x.ConsumerID), x.ClientInfo), x.Error)
+		dst = appendShort(appendU64(dst, x.ProgressMs), x.Progress)
 	}
 	return dst
 }
 
 // leastLeaseRow is the length of a row whose texts are empty.
-const leastLeaseRow = 75
+const leastLeaseRow = 84
 
 func (m *ListLeasesAnswer) Decode(b []byte) error {
 	r := reader{b: b, body: "LIST_LEASES answer"}
@@ -160,6 +163,8 @@ func (m *ListLeasesAnswer) Decode(b []byte) error {
 		r.text("consumer_id", MaxFieldBytes, &x.ConsumerID)
 		r.text("client_info", MaxFieldBytes, &x.ClientInfo)
 		r.text("error", MaxFieldBytes, &x.Error)
+		x.ProgressMs = r.u64("progress_ms")
+		r.text("progress", MaxFieldBytes, &x.Progress)
 	}
 	return r.done()
 }

@@ -45,8 +45,19 @@ const (
 	MaxListDead      = 1000 // rows of one page
 	MaxListLeases    = 1000
 	MaxListSessions  = 1000
-	MaxDeadEntries   = 1000 // of one RETRY_DEAD or DROP_DEAD
-	MaxAttempts      = 16   // that are kept of a message
+	MaxListActions   = 1000
+	MaxActionText    = 1 << 10 // each of the long texts of an action
+	MaxDeadEntries   = 1000    // of one RETRY_DEAD or DROP_DEAD
+	MaxAttempts      = 16      // that are kept of a message
+	MaxProgressNotes = 1024    // of one PROGRESS
+
+	MaxBackupBytes = 1 << 20 // of one READ_BACKUP
+
+	MaxLoginBytes = 1 << 10 // one step of a log-in
+	MaxRights     = 64      // of a user
+	MinIterations = 4096    // of PBKDF2, see UserSecret
+	MaxIterations = 1_000_000
+	MinSaltBytes  = 8
 
 	MaxInFlightPerQueue = 10_000 // leases of one group on one queue
 

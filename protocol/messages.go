@@ -56,6 +56,9 @@ type RegisterAnswer struct {
 	Reclaimed      []Reclaimed // a result for each receipt presented, in order
 	// MaxInFlight is how many leases the group may have on one queue. 0: the answer does not tell (FeatureInFlight).
 	MaxInFlight uint32
+	// ByKey tells whether the group has order, or limits, by key. A message that waits in a consumer would hold its key,
+	// so no consumer of such a group takes any ahead.
+	ByKey KeyUse
 }
 
 // Reclaimed is what became of one receipt presented with REGISTER. With status OK the message is leased to the
@@ -130,16 +133,16 @@ type SendAnswer struct {
 
 // Where a new subscription starts. A subscription is made by the first POP of a group on a topic.
 const (
-	StartEarliest uint8 = 0
+	StartEarliest uint8 = 0 // or where the rules of the group say
 	StartLatest   uint8 = 1
-	StartTime     uint8 = 2 // at PopRequest.StartTimeMs; answers UNSUPPORTED
+	StartTime     uint8 = 2 // at PopRequest.StartTimeMs
 )
 
 // PopRequest takes messages under leases. The frame flag CREATE makes the topic when it is missing.
 type PopRequest struct {
 	Session      uint64
 	Topic        string
-	FilterTags   []string // deliver only these tags; none: everything. Fixed by the first pop
+	FilterTags   []string // deliver only these tags; none: everything. The first pop fixes them
 	Max          uint16   // messages, 1 to MaxPopMessages
 	MaxBytes     uint32   // of message records; 0: MaxPopBytes
 	InvisibleMs  uint32   // 0: the group's default

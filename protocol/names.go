@@ -18,8 +18,11 @@ var statusTexts = [...]statusText{
 	GroupNotFound:     {"GROUP_NOT_FOUND", "There is no such group. Create it, or register with the CREATE flag."},
 	TopicExists:       {"TOPIC_EXISTS", "The topic's name is taken. Use that topic, or choose another name."},
 	GroupExists:       {"GROUP_EXISTS", "The group's name is taken. Use that group, or choose another name."},
-	FilterConflict:    {"FILTER_CONFLICT", "The group already reads the topic with another tag filter. Use that filter, or another group."},
+	FilterConflict:    {"FILTER_CONFLICT", "The tag filter of the group on this topic has a tag that the pop does not name. Name it, change the filter by SET_FILTER, or use another group."},
 	GroupModeConflict: {"GROUP_MODE_CONFLICT", "The group consumes in another mode. Use that mode, or another group."},
+
+	UserNotFound: {"USER_NOT_FOUND", "There is no such user."},
+	UserExists:   {"USER_EXISTS", "The user's name is taken. Change that user, or choose another name."},
 
 	SessionNotFound: {"SESSION_NOT_FOUND", "There is no live session of that id, and every lease it held is released. Stop the work on them and register again."},
 	SessionFenced:   {"SESSION_FENCED", "A newer registration of the same consumer id took over, or somebody has fenced the session. Stop; do not register again."},
@@ -29,6 +32,8 @@ var statusTexts = [...]statusText{
 	AlreadySettled: {"ALREADY_SETTLED", "The message was settled by another receipt. Stop work on the message."},
 	RenewLimit:     {"RENEW_LIMIT", "No renewals, or no time under the cap on the total, are left. Finish before the lease ends."},
 	Superseded:     {"SUPERSEDED", "A later pop of the same pop slot replaced this waiting one. Ignore it."},
+
+	NotOwner: {"NOT_OWNER", "The queue does not belong to the session by this claim; the reason says why. Stop work on its messages, and ask by JOIN_TOPIC which queues it has."},
 
 	StoreFull:   {"STORE_FULL", "There is no disk space for this kind of request. Repeat later."},
 	StoreFailed: {"STORE_FAILED", "The store failed and the broker is going down; the outcome is unknown. Reconnect, and repeat with the same sequence number if the request has one."},
@@ -50,6 +55,11 @@ var statusTexts = [...]statusText{
 	Timeout:            {"TIMEOUT", "HELLO, or the rest of a frame, did not come in time, and the connection is closed. Reconnect."},
 	TooManyConnections: {"TOO_MANY_CONNECTIONS", "The broker is at its connection limit. Reconnect later."},
 	Internal:           {"INTERNAL", "A fault of the broker: the outcome is unknown, and the connection is closed. Reconnect, and repeat with the same sequence number if the request has one."},
+
+	LoginRequired: {"LOGIN_REQUIRED", "The broker has users, and the connection is not logged in. Log in, and repeat the request: it did nothing."},
+	LoginFailed:   {"LOGIN_FAILED", "The user is unknown, or the password is wrong. Do not repeat it unchanged."},
+	NotAllowed:    {"NOT_ALLOWED", "The user may not do this; the message names the right that is missing. Do not repeat it."},
+	Throttled:     {"THROTTLED", "The user is above one of his limits, which the message names. Nothing was done. Repeat the request after as many milliseconds as the detail says."},
 }
 
 // StatusLimit is above the numbers of all statuses.
@@ -112,22 +122,45 @@ var opcodeNames = [...]string{
 	OpChangeLease:     "CHANGE_LEASE",
 	OpListSessions:    "LIST_SESSIONS",
 	OpFenceSession:    "FENCE_SESSION",
+	OpProgress:        "PROGRESS",
 	OpCreateTopic:     "CREATE_TOPIC",
 	OpUpdateTopic:     "UPDATE_TOPIC",
 	OpDeleteTopic:     "DELETE_TOPIC",
 	OpListTopics:      "LIST_TOPICS",
 	OpPurgeTopic:      "PURGE_TOPIC",
+	OpPutTopic:        "PUT_TOPIC",
+	OpListTopicRules:  "LIST_TOPIC_RULES",
 	OpCreateGroup:     "CREATE_GROUP",
 	OpUpdateGroup:     "UPDATE_GROUP",
 	OpDeleteGroup:     "DELETE_GROUP",
 	OpListGroups:      "LIST_GROUPS",
 	OpShowGroup:       "SHOW_GROUP",
 	OpListBacklog:     "LIST_BACKLOG",
+	OpMeasureGroup:    "MEASURE_GROUP",
+	OpResetGroup:      "RESET_GROUP",
 	OpStats:           "STATS",
+	OpListActions:     "LIST_ACTIONS",
+	OpLogin:           "LOGIN",
+	OpPutUser:         "PUT_USER",
+	OpDeleteUser:      "DELETE_USER",
+	OpListUsers:       "LIST_USERS",
+	OpBeginBackup:     "BEGIN_BACKUP",
+	OpReadBackup:      "READ_BACKUP",
+	OpEndBackup:       "END_BACKUP",
+	OpSetFilter:       "SET_FILTER",
+	OpSetKeyLimit:     "SET_KEY_LIMIT",
+	OpListStalled:     "LIST_STALLED",
+	OpListKeys:        "LIST_KEYS",
+	OpJoinTopic:       "JOIN_TOPIC",
+	OpGiveUpQueues:    "GIVE_UP_QUEUES",
+	OpPrepareStop:     "PREPARE_STOP",
 	OpSessionEnded:    "SESSION_ENDED",
 	OpDrain:           "DRAIN",
 	OpCancelled:       "CANCELLED",
 	OpLeaseChanged:    "LEASE_CHANGED",
+	OpFilterDiffers:   "FILTER_DIFFERS",
+	OpQueuesChanged:   "QUEUES_CHANGED",
+	OpGroupByKey:      "GROUP_BY_KEY",
 	OpGoodbye:         "GOODBYE",
 }
 
@@ -161,6 +194,7 @@ var reasonNames = [...]string{
 	ReasonSessionLeft:    "SESSION_LEFT",
 	ReasonOrdinal:        "ORDINAL",
 	ReasonReset:          "RESET",
+	ReasonMoved:          "MOVED",
 }
 
 // String is the name of r in the protocol's words.

@@ -15,9 +15,9 @@ const (
 	OpAck             Opcode = 0x07
 	OpChangeInvisible Opcode = 0x08
 	OpReject          Opcode = 0x09 // answers UNSUPPORTED
-	OpPull            Opcode = 0x0a // answers UNSUPPORTED
-	OpCommitOffset    Opcode = 0x0b // answers UNSUPPORTED
-	OpQueryOffset     Opcode = 0x0c // answers UNSUPPORTED
+	OpPull            Opcode = 0x0a
+	OpCommitOffset    Opcode = 0x0b
+	OpQueryOffset     Opcode = 0x0c
 	OpRecall          Opcode = 0x0d
 	OpPeek            Opcode = 0x0e
 	OpReschedule      Opcode = 0x0f
@@ -33,19 +33,39 @@ const (
 	OpChangeLease     Opcode = 0x19
 	OpListSessions    Opcode = 0x1a
 	OpFenceSession    Opcode = 0x1b
+	OpProgress        Opcode = 0x1c
 
-	OpCreateTopic Opcode = 0x20
-	OpUpdateTopic Opcode = 0x21
-	OpDeleteTopic Opcode = 0x22
-	OpListTopics  Opcode = 0x23
-	OpPurgeTopic  Opcode = 0x24
-	OpCreateGroup Opcode = 0x28
-	OpUpdateGroup Opcode = 0x29
-	OpDeleteGroup Opcode = 0x2a
-	OpListGroups  Opcode = 0x2b
-	OpShowGroup   Opcode = 0x2c
-	OpListBacklog Opcode = 0x2d
-	OpStats       Opcode = 0x30
+	OpCreateTopic    Opcode = 0x20
+	OpUpdateTopic    Opcode = 0x21
+	OpDeleteTopic    Opcode = 0x22
+	OpListTopics     Opcode = 0x23
+	OpPurgeTopic     Opcode = 0x24
+	OpPutTopic       Opcode = 0x25
+	OpListTopicRules Opcode = 0x26
+	OpCreateGroup    Opcode = 0x28
+	OpUpdateGroup    Opcode = 0x29
+	OpDeleteGroup    Opcode = 0x2a
+	OpListGroups     Opcode = 0x2b
+	OpShowGroup      Opcode = 0x2c
+	OpListBacklog    Opcode = 0x2d
+	OpMeasureGroup   Opcode = 0x2e
+	OpResetGroup     Opcode = 0x2f
+	OpStats          Opcode = 0x30
+	OpListActions    Opcode = 0x31
+	OpLogin          Opcode = 0x32
+	OpPutUser        Opcode = 0x33
+	OpDeleteUser     Opcode = 0x34
+	OpListUsers      Opcode = 0x35
+	OpBeginBackup    Opcode = 0x36
+	OpReadBackup     Opcode = 0x37
+	OpEndBackup      Opcode = 0x38
+	OpSetFilter      Opcode = 0x39
+	OpSetKeyLimit    Opcode = 0x3c
+	OpListKeys       Opcode = 0x3d
+	OpJoinTopic      Opcode = 0x3e
+	OpGiveUpQueues   Opcode = 0x3f
+	OpListStalled    Opcode = 0x42
+	OpPrepareStop    Opcode = 0x44
 
 	// OpSessionEnded is pushed to a connection when a session named on it has ended (body: SessionEnded).
 	OpSessionEnded Opcode = 0x80
@@ -57,6 +77,15 @@ const (
 	// OpLeaseChanged is pushed when somebody else has changed a lease of a session named on the connection (body:
 	// LeaseChanged).
 	OpLeaseChanged Opcode = 0x83
+	// OpFilterDiffers is pushed when a session on the connection pops with more tags than its group's filter has (body:
+	// FilterDiffers).
+	OpFilterDiffers Opcode = 0x84
+	// OpQueuesChanged is pushed when the queues of a topic that a session on the connection takes part in are shared out
+	// anew (body: QueuesChanged).
+	OpQueuesChanged Opcode = 0x85
+	// OpGroupByKey is pushed when a session on the connection pops for a group that has got order, or limits, by key since
+	// the session began (body: GroupByKey).
+	OpGroupByKey Opcode = 0x86
 	// OpGoodbye is the last frame of a connection that the broker closes: the status of its header and
 	// the text of its body (ErrorBody) say why.
 	OpGoodbye Opcode = 0x8f

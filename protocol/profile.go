@@ -23,25 +23,49 @@ var Profiles = []Profile{
 			MaxFailures: 25, MaxExpiries: 5, MaxSessionLosses: 3,
 		},
 	},
+	{
+		Name: "events", Meaning: "work of milliseconds to seconds in great numbers",
+		Rules: GroupRules{
+			InvisibleMs: 30_000, MaxTotalMs: 10 * 60 * 1000,
+			HeartbeatMs: 3000, SessionTimeoutMs: 10_000,
+			BackOff: BackOffExponentialAgain, BackOffMinMs: 1000, BackOffMaxMs: 10 * 60 * 1000,
+			MaxFailures: 16, MaxExpiries: 5, MaxSessionLosses: 3,
+			StalledMs: 60_000,
+		},
+	},
 }
 
-// ProfileNames has the name of every profile.
-func ProfileNames() []string {
-	names := make([]string, len(Profiles))
-	for i := range Profiles {
-		names[i] = Profiles[i].Name
+// Heartbeats are pairs of heartbeat interval and session timeout by name.
+var Heartbeats = []Profile{
+	{Name: "realtime", Meaning: "others take over within 4 s", Rules: GroupRules{HeartbeatMs: 1000, SessionTimeoutMs: 3000}},
+	{Name: "standard", Meaning: "others take over within 14 s", Rules: GroupRules{HeartbeatMs: 3000, SessionTimeoutMs: 10_000}},
+	{Name: "tolerant", Meaning: "a worker may pause for 27 s", Rules: GroupRules{HeartbeatMs: 5000, SessionTimeoutMs: 30_000}},
+}
+
+// NamesOfProfiles has the name of each profile of a list.
+func NamesOfProfiles(list []Profile) []string {
+	names := make([]string, len(list))
+	for i := range list {
+		names[i] = list[i].Name
 	}
 	return names
 }
 
-// ProfileNamed finds a profile. The error says which there are.
-func ProfileNamed(name string) (*Profile, error) {
-	for i := range Profiles {
-		if Profiles[i].Name == name {
-			return &Profiles[i], nil
+// ProfileNamed finds one of Profiles. The error says which there are.
+func ProfileNamed(name string) (*Profile, error) { return findProfile(Profiles, "profile", name) }
+
+// HeartbeatsNamed finds one of Heartbeats. The error says which there are.
+func HeartbeatsNamed(name string) (*Profile, error) {
+	return findProfile(Heartbeats, "heartbeats", name)
+}
+
+func findProfile(list []Profile, what, name string) (*Profile, error) {
+	for i := range list {
+		if list[i].Name == name {
+			return &list[i], nil
 		}
 	}
-	return nil, fmt.Errorf("no profile has the name %q; there is %s", name, strings.Join(ProfileNames(), ", "))
+	return nil, fmt.Errorf("no %s of the name %q; there are %s", what, name, strings.Join(NamesOfProfiles(list), ", "))
 }
 
 // Complete is r with the rules of p where r has none. Of two rules that go together, such as the heartbeat interval
@@ -56,6 +80,9 @@ func (p *Profile) Complete(r GroupRules) GroupRules {
 	}
 	if r.FewHeartbeats() {
 		r.HeartbeatMs, r.SessionTimeoutMs = named.HeartbeatMs, named.SessionTimeoutMs
+	}
+	if r.MaxInvisibleMs > 0 && r.InvisibleMs > r.MaxInvisibleMs || r.MaxTotalMs > 0 && uint64(r.InvisibleMs) > r.MaxTotalMs {
+		r.InvisibleMs, r.MaxTotalMs = named.InvisibleMs, named.MaxTotalMs
 	}
 	if r.BackOffMinMs > r.BackOffMaxMs {
 		r.BackOffMinMs, r.BackOffMaxMs = named.BackOffMinMs, named.BackOffMaxMs

@@ -1,14 +1,14 @@
 package protocol
 
 import (
+	"slices"
 	"strings"
 	"testing"
 )
 
 // A profile with any single legal rule beside it makes legal rules, and the rule is what was asked for.
 func TestProfileWithOneRule(t *testing.T) {
-	for i := range Profiles {
-		p := &Profiles[i]
+	for _, p := range slices.Concat(Profiles, Heartbeats) {
 		if err := p.Rules.Validate(); err != nil || p.Rules.WithDefaults().FewHeartbeats() {
 			t.Errorf("%s: %v", p.Name, err)
 		}
@@ -32,12 +32,15 @@ func TestProfileWithOneRule(t *testing.T) {
 }
 
 func TestProfileNamed(t *testing.T) {
-	for _, name := range ProfileNames() {
+	for _, name := range NamesOfProfiles(Profiles) {
 		if p, err := ProfileNamed(name); err != nil || p.Name != name {
 			t.Errorf("%s: %+v, %v", name, p, err)
 		}
 	}
-	if _, err := ProfileNamed("job"); err == nil || !strings.Contains(err.Error(), `"job"; there is jobs`) {
+	if _, err := ProfileNamed("job"); err == nil || !strings.Contains(err.Error(), `"job"; there are jobs, events`) {
+		t.Errorf("got %v", err)
+	}
+	if _, err := HeartbeatsNamed("fast"); err == nil || !strings.Contains(err.Error(), `"fast"; there are realtime, standard, tolerant`) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -15,13 +15,18 @@ func bodies() []Body {
 		&UnregisterRequest{}, &SendRequest{}, &SendAnswer{}, &PopRequest{}, &PopAnswer{}, &AckRequest{}, &AckAnswer{},
 		&ChangeInvisibleRequest{}, &ChangeInvisibleAnswer{}, &PeekRequest{}, &PeekAnswer{}, &CreateTopicRequest{},
 		&UpdateTopicRequest{}, &NameRequest{}, &ListTopicsAnswer{}, &GroupRules{}, &GroupRequest{}, &ListGroupsAnswer{},
-		&ShowGroupAnswer{}, &StatsAnswer{}, &ErrorBody{}, &SessionEnded{},
+		&ShowGroupAnswer{}, &MeasureGroupAnswer{}, &SetKeyLimitRequest{}, &PrepareStopRequest{}, &ListKeysAnswer{}, &StatsAnswer{}, &ErrorBody{}, &SessionEnded{},
 		&RecallRequest{}, &RescheduleRequest{}, &DelayAnswer{}, &ListDelayedRequest{}, &ListDelayedAnswer{}, &ListBacklogRequest{}, &ListBacklogAnswer{},
 		&FindMessageRequest{}, &FindMessageAnswer{},
 		&CheckpointRequest{}, &ListDeadRequest{}, &ListDeadAnswer{}, &DeadRequest{}, &DeadAnswer{}, &ShowAttemptsRequest{}, &ShowAttemptsAnswer{},
 		&CancelRequest{}, &CancelAnswer{}, &Cancelled{},
+		&ResetGroupRequest{}, &ResetGroupAnswer{}, &SetFilterRequest{}, &SetFilterAnswer{}, &FilterDiffers{},
 		&ListLeasesRequest{}, &ListLeasesAnswer{}, &ChangeLeaseRequest{}, &ChangeLeaseAnswer{}, &LeaseChanged{},
-		&ListSessionsRequest{}, &ListSessionsAnswer{}, &FenceSessionRequest{}, &FenceSessionAnswer{},
+		&ListSessionsRequest{}, &ListSessionsAnswer{}, &ListStalledAnswer{}, &FenceSessionRequest{}, &FenceSessionAnswer{},
+		&JoinTopicRequest{}, &JoinTopicAnswer{}, &GiveUpQueuesRequest{}, &PullRequest{}, &PullAnswer{}, &CommitOffsetRequest{}, &CommitOffsetAnswer{},
+		&QueryOffsetRequest{}, &QueryOffsetAnswer{}, &QueuesChanged{}, &GroupByKey{},
+		&ListActionsRequest{}, &ListActionsAnswer{},
+		&BeginBackupRequest{}, &BeginBackupAnswer{}, &ReadBackupRequest{}, &ReadBackupAnswer{}, &EndBackupRequest{},
 	}
 }
 
@@ -92,6 +97,10 @@ func randomiseRecords(rng *rand.Rand, m any) {
 			m.Rows[i].RecordOffset, m.Rows[i].RecordLength = place(m.Records)
 		}
 	case *PeekAnswer:
+		for i := range m.Rows {
+			m.Rows[i].Offset, m.Rows[i].Length = place(m.Records)
+		}
+	case *PullAnswer:
 		for i := range m.Rows {
 			m.Rows[i].Offset, m.Rows[i].Length = place(m.Records)
 		}

@@ -8,6 +8,8 @@ const (
 	defaultBackOffMaxMs     = 5 * 60 * 1000
 	defaultHoldMs           = 7 * 24 * 60 * 60 * 1000
 	defaultDeadForMs        = 30 * 24 * 60 * 60 * 1000
+	defaultMoveMs           = 30_000
+	defaultStalledMs        = 10 * 60 * 1000
 )
 
 // WithDefaults fills the zero fields of r with their defaults. Where a field that was set has a partner
@@ -69,6 +71,12 @@ func (r GroupRules) settled() GroupRules {
 			x.set(&r, 0)
 		}
 	}
+	if r.Unordered {
+		r.Ordered, r.Unordered = false, false
+	}
+	if r.Unassigned {
+		r.Assigned, r.Unassigned = false, false
+	}
 	return r
 }
 
@@ -88,6 +96,9 @@ func (r GroupRules) Validate() error {
 	if err := checkOrder("heartbeat interval", uint64(r.HeartbeatMs), "session timeout", uint64(r.SessionTimeoutMs)); err != nil {
 		return err
 	}
+	if x := r.settled(); x.Assigned && (x.Ordered || x.MaxPerKey != 0 || x.MaxKeyRate != 0) {
+		return invalid(0, "an assigned group has the order of its queues: order and limits by key are for other groups; --ordered=false, --max-per-key 0 and --max-key-rate 0 take them away")
+	}
 	return checkOrder("back-off min", uint64(r.BackOffMinMs), "back-off max", uint64(r.BackOffMaxMs))
 }
 
@@ -100,6 +111,8 @@ func (x *Rule) check(value uint64) error {
 		return unsupported(x.Name + " groups")
 	case x.Unit == Milliseconds:
 		return checkRange(x.Name, value, x.Least, x.Most)
+	case x.Unit == Moment && value > MaxMomentMs && value != x.Unlimited && value != x.Zero:
+		return invalid(MaxMomentMs, "%s %d, which is no time in ms since 1970", x.Name, value)
 	case x.Unit == Word && value > x.Most:
 		return invalid(x.Most, "unknown %s %d", x.Name, value)
 	case value < x.Least:
@@ -109,6 +122,9 @@ func (x *Rule) check(value uint64) error {
 	}
 	return nil
 }
+
+// MaxMomentMs is the last time that a request can name, in ms since 1970: the end of the year 9999.
+const MaxMomentMs uint64 = 253_402_300_799_999
 
 // checkRange allows 0: it stands for the default or for what the field was.
 func checkRange(what string, ms, least, most uint64) error {

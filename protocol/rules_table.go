@@ -24,11 +24,54 @@ type GroupRules struct {
 	MaxSessionLosses uint8
 	MaxInFlight      uint32 // leases per queue
 	HoldMs           uint64 // how long the group holds data after its last session has ended. HoldForever: always
-	Ordered          bool   // UNSUPPORTED
-	Assigned         bool   // UNSUPPORTED
+	Ordered          bool   // messages of one order key run one at a time, in order
+	Assigned         bool   // each queue belongs to one session, which commits offsets
 	PauseMs          uint64 // for how long from now its consumers get no message. PauseForever; EndPause: no longer
 	DeadForMs        uint64 // how long its dead letters are kept. HoldForever: always
+	From             uint64 // where it begins with a topic: ms since 1970; 0: with the first message. FromLatest; FromEarliest
+	Unordered        bool   // asks UPDATE_GROUP to take Ordered away. The rules of a group never hold it
+	OnDead           OnDead // what a dead letter of an ordered group does to its key
+	MaxPerKey        uint32 // messages of one order key that run at once; 0: no limit. UnlimitedPerKey takes it away
+	MaxKeyRate       uint32 // messages of one order key that start in a second; the same
+	Unassigned       bool   // asks UPDATE_GROUP to take Assigned away. The rules of a group never hold it
+	MoveMs           uint32 // how long a session may finish with a queue that another is to have
+	StalledMs        uint64 // after how long without progress a session that holds messages is stalled. NeverStalled
+	OnStalled        OnStalled
 }
+
+// NeverStalled in StalledMs: no session of the group counts as stalled.
+const NeverStalled uint64 = 1<<64 - 1
+
+// OnStalled says what becomes of the leases of a stalled session.
+type OnStalled uint8
+
+const (
+	OnStalledMark    OnStalled = 0 // they stay
+	OnStalledRelease OnStalled = 1 // others get the messages
+	// OnStalledMarkAgain asks for OnStalledMark in UPDATE_GROUP, where 0 means: what it was.
+	OnStalledMarkAgain OnStalled = 2
+)
+
+// FromLatest in From is the moment at which the request is decided; FromEarliest the first message, outright. The rules
+// of a group hold neither.
+const (
+	FromLatest   uint64 = 1<<64 - 1
+	FromEarliest uint64 = 1<<64 - 2
+)
+
+// OnDead says what a dead letter of an ordered group does to the messages of its key that come after it.
+type OnDead uint8
+
+const (
+	OnDeadFree OnDead = 0 // they go on
+	OnDeadHold OnDead = 1 // they wait until it is retried or dropped
+	// OnDeadFreeAgain asks for OnDeadFree in UPDATE_GROUP, where 0 means: what it was.
+	OnDeadFreeAgain OnDead = 2
+)
+
+// UnlimitedPerKey in MaxPerKey and MaxKeyRate asks for no limit in UPDATE_GROUP, where 0 means: what it was. The rules
+// of a group never hold it.
+const UnlimitedPerKey uint32 = 1<<32 - 1
 
 // PauseForever in PauseMs is a pause that has no end; EndPause ends one. The rules of a group never hold EndPause.
 const (
@@ -52,6 +95,8 @@ const (
 	Count
 	Word   // one of Rule.Words
 	Switch // 0 or 1
+	Bytes
+	Moment // ms since 1970
 )
 
 // Rule describes one field of GroupRules. All that treats every rule alike goes by the table of them: defaults, updates
@@ -154,11 +199,13 @@ var Rules = []Rule{
 		ruleField: at(func(r *GroupRules) *uint64 { return &r.HoldMs }),
 	},
 	{
-		Number: 15, Name: "ordered", Unit: Switch, Most: 1, Refused: true,
+		Number: 15, Name: "ordered", Flag: "ordered", Unit: Switch, Most: 1,
+		Meaning:   "messages of one order key run one at a time, in their order",
 		ruleField: isSet(func(r *GroupRules) *bool { return &r.Ordered }),
 	},
 	{
-		Number: 16, Name: "assigned", Unit: Switch, Most: 1, Refused: true,
+		Number: 16, Name: "assigned", Flag: "assigned", Unit: Switch, Most: 1,
+		Meaning:   "each queue belongs to one consumer at a time, which reads it in order and commits offsets",
 		ruleField: isSet(func(r *GroupRules) *bool { return &r.Assigned }),
 	},
 	{
@@ -170,6 +217,51 @@ var Rules = []Rule{
 		Number: 18, Name: "dead for", Flag: "dead-for", Default: defaultDeadForMs, Least: MinHoldMs, Most: HoldForever, Unlimited: HoldForever,
 		Meaning:   "how long the group keeps a dead letter that nobody retries or drops, while the broker runs",
 		ruleField: at(func(r *GroupRules) *uint64 { return &r.DeadForMs }),
+	},
+	{
+		Number: 19, Name: "start", Flag: "from", Unit: Moment, Least: 1, Most: FromLatest, Unlimited: FromLatest, Zero: FromEarliest, None: "earliest",
+		Meaning:   "where the group begins with each topic that it has not read before; latest is the moment of the command",
+		ruleField: at(func(r *GroupRules) *uint64 { return &r.From }),
+	},
+	{
+		Number: 20, Name: "unordered", Unit: Switch, Most: 1,
+		Meaning:   "takes the rule ordered away",
+		ruleField: isSet(func(r *GroupRules) *bool { return &r.Unordered }),
+	},
+	{
+		Number: 21, Name: "on dead", Flag: "on-dead", Unit: Word, Words: []string{"free", "hold"}, Most: uint64(OnDeadFreeAgain), Zero: uint64(OnDeadFreeAgain),
+		Meaning:   "in an ordered group, whether a dead letter holds back its key until it is retried or dropped",
+		ruleField: at(func(r *GroupRules) *OnDead { return &r.OnDead }),
+	},
+	{
+		Number: 22, Name: "max per key", Flag: "max-per-key", Unit: Count, Least: 1, Most: uint64(UnlimitedPerKey), Zero: uint64(UnlimitedPerKey),
+		Meaning:   "messages of one order key that run at once, in all topics of the group",
+		ruleField: at(func(r *GroupRules) *uint32 { return &r.MaxPerKey }),
+	},
+	{
+		Number: 23, Name: "max key rate", Flag: "max-key-rate", Unit: Count, Least: 1, Most: uint64(UnlimitedPerKey), Zero: uint64(UnlimitedPerKey),
+		Meaning:   "messages of one order key that start in a second",
+		ruleField: at(func(r *GroupRules) *uint32 { return &r.MaxKeyRate }),
+	},
+	{
+		Number: 24, Name: "unassigned", Unit: Switch, Most: 1,
+		Meaning:   "takes the rule assigned away",
+		ruleField: isSet(func(r *GroupRules) *bool { return &r.Unassigned }),
+	},
+	{
+		Number: 25, Name: "move within", Flag: "move-within", Default: defaultMoveMs, Least: 100, Most: MaxInvisibleMs,
+		Meaning:   "in an assigned group, how long a consumer may finish with a queue that another is to have",
+		ruleField: at(func(r *GroupRules) *uint32 { return &r.MoveMs }),
+	},
+	{
+		Number: 26, Name: "stalled after", Flag: "stalled-after", Default: defaultStalledMs, Least: 1000, Most: NeverStalled, Unlimited: NeverStalled,
+		Meaning:   "a consumer that holds messages and finishes none, nor reports progress, for so long is stalled",
+		ruleField: at(func(r *GroupRules) *uint64 { return &r.StalledMs }),
+	},
+	{
+		Number: 27, Name: "on stalled", Flag: "on-stalled", Unit: Word, Words: []string{"mark", "release"}, Most: uint64(OnStalledMarkAgain), Zero: uint64(OnStalledMarkAgain),
+		Meaning:   "whether others get the messages of a stalled consumer",
+		ruleField: at(func(r *GroupRules) *OnStalled { return &r.OnStalled }),
 	},
 }
 
@@ -240,23 +332,49 @@ func (r GroupRules) Names() (s RuleSet) {
 // Text is a value of the rule as people read it, a time as "30s".
 func (x *Rule) Text(value uint64) string {
 	switch {
+	case x.Unit == Moment:
+		return x.textOfMoment(value)
 	case x.Unit == Word && value < uint64(len(x.Words)):
 		return x.Words[value]
 	case x.Unit == Word:
 		return "unknown"
 	case value == 0 && x.None != "":
 		return x.None
+	case x.Unit == Switch && value != 0:
+		return "yes"
+	case x.Unit == Switch:
+		return "no"
 	case value != 0 && (value == x.Unlimited || value == x.Zero), value == 0 && x.Default == 0:
 		return "no limit"
 	case x.Unit == Milliseconds:
-		text := (time.Duration(min(value, math.MaxInt64/uint64(time.Millisecond))) * time.Millisecond).String()
-		if strings.HasSuffix(text, "m0s") {
-			text = strings.TrimSuffix(text, "0s")
-		}
-		if strings.HasSuffix(text, "h0m") {
-			text = strings.TrimSuffix(text, "0m")
-		}
-		return text
+		return TextOfMs(value)
 	}
 	return strconv.FormatUint(value, 10)
+}
+
+func (x *Rule) textOfMoment(ms uint64) string {
+	switch ms {
+	case 0, x.Zero:
+		return x.None
+	case x.Unlimited:
+		return "latest"
+	}
+	return TextOfMoment(ms)
+}
+
+// TextOfMoment is a time, in ms since 1970, as 2026-12-24T18:00:00Z.
+func TextOfMoment(ms uint64) string {
+	return time.UnixMilli(int64(min(ms, MaxMomentMs))).UTC().Format(time.RFC3339Nano)
+}
+
+// TextOfMs is a length of time as people write it: 2h, not 2h0m0s.
+func TextOfMs(ms uint64) string {
+	text := (time.Duration(min(ms, math.MaxInt64/uint64(time.Millisecond))) * time.Millisecond).String()
+	if strings.HasSuffix(text, "m0s") {
+		text = strings.TrimSuffix(text, "0s")
+	}
+	if strings.HasSuffix(text, "h0m") {
+		text = strings.TrimSuffix(text, "0m")
+	}
+	return text
 }

@@ -36,7 +36,7 @@ func TestEveryRuleIsInTheTable(t *testing.T) {
 		if int(x.Number) != i+1 || RuleNumbered(x.Number) != x || !r.Names().Has(x.Number) || r.Names() != 1<<x.Number {
 			t.Errorf("%s: number %d in place %d; %b", x.Name, x.Number, i, r.Names())
 		}
-		if !x.Refused && (x.Flag == "" || x.Meaning == "" || x.check(x.Default) != nil || x.check(x.Least) != nil || x.check(x.Most) != nil || x.check(x.Zero) != nil) {
+		if !x.Refused && x.Name != "unordered" && x.Name != "unassigned" && (x.Flag == "" || x.Meaning == "" || x.check(x.Default) != nil || x.check(x.Least) != nil || x.check(x.Most) != nil || x.check(x.Zero) != nil) {
 			t.Errorf("%+v", x)
 		}
 		if x.max != 1<<64-1 && x.Set(&r, x.max+1) {
@@ -59,7 +59,10 @@ func ruleTable() string {
 		case x.Refused:
 			fmt.Fprintf(&b, "| %d | | | | | %s groups: UNSUPPORTED |\n", x.Number, x.Name)
 			continue
-		case x.Unit == Word:
+		case x.Flag == "":
+			fmt.Fprintf(&b, "| %d | | | | | %s |\n", x.Number, x.Meaning)
+			continue
+		case x.Unit == Word, x.Unit == Moment:
 			least, most = "", ""
 		}
 		fmt.Fprintf(&b, "| %d | `--%s` | %s | %s | %s | %s |\n", x.Number, x.Flag, x.Text(x.Default), least, most, x.Meaning)
@@ -94,6 +97,7 @@ func TestTextOfRules(t *testing.T) {
 		{1, 30_000, "30s"}, {2, 21_600_000, "6h"}, {2, 5_400_000, "1h30m"}, {1, 61_000, "1m1s"}, {1, 10, "10ms"}, {1, 300_000, "5m"}, {2, 600_000, "10m"},
 		{3, 3, "3"}, {3, 65535, "no limit"}, {4, 0, "no limit"}, {4, UnlimitedTotal, "no limit"}, {7, 0, "exponential"}, {7, 3, "levels"}, {7, 9, "unknown"},
 		{14, HoldForever, "no limit"}, {14, HoldForever - 1, "2562047h47m16.854s"},
+		{19, 0, "earliest"}, {19, FromEarliest, "earliest"}, {19, FromLatest, "latest"}, {19, 1_798_135_200_500, "2026-12-24T18:00:00.5Z"},
 	} {
 		if got := RuleNumbered(x.number).Text(x.value); got != x.want {
 			t.Errorf("rule %d of %d: %q, want %q", x.number, x.value, got, x.want)

@@ -6,7 +6,7 @@ func TestDefaultRules(t *testing.T) {
 	want := GroupRules{
 		InvisibleMs: 30_000, MaxInvisibleMs: 21_600_000, MaxRenewals: 3, HeartbeatMs: 3000, SessionTimeoutMs: 10_000,
 		BackOffMinMs: 1000, BackOffMaxMs: 300_000, MaxFailures: 16, MaxExpiries: 5, MaxSessionLosses: 3, MaxInFlight: 10_000, HoldMs: 604_800_000,
-		DeadForMs: 2_592_000_000,
+		DeadForMs: 2_592_000_000, MoveMs: 30_000, StalledMs: 600_000,
 	}
 	if got := (GroupRules{}).WithDefaults(); got != want {
 		t.Errorf("got  %+v\nwant %+v", got, want)
@@ -86,8 +86,8 @@ func TestValidateRules(t *testing.T) {
 		"back-off least beyond the limit": {GroupRules{BackOffMinMs: MaxInvisibleMs + 1}, Invalid, MaxInvisibleMs},
 		"hold":                            {GroupRules{HoldMs: MinHoldMs - 1}, Invalid, MinHoldMs},
 		"in flight":                       {GroupRules{MaxInFlight: MaxInFlightPerQueue + 1}, Invalid, MaxInFlightPerQueue},
-		"ordered":                         {GroupRules{Ordered: true}, Unsupported, 0},
-		"assigned":                        {GroupRules{Assigned: true}, Unsupported, 0},
+		"assigned and ordered":            {GroupRules{Assigned: true, Ordered: true}, Invalid, 0},
+		"assigned with limits by key":     {GroupRules{Assigned: true, MaxPerKey: 1}, Invalid, 0},
 	} {
 		wantRefusal(t, what, c.rules, c.status, c.detail)
 	}

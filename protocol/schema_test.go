@@ -51,8 +51,16 @@ func numbers[T ~uint8 | ~uint16 | ~uint64](list []T, name func(T) string) (all [
 // featureNames are the words of the document for the bits of Features.
 var featureNames = map[uint64]string{
 	FeatureSessionCredit: "SESSION_CREDIT", FeatureInFlight: "IN_FLIGHT", FeatureCloseGrace: "CLOSE_GRACE", FeatureUnseen: "UNSEEN",
-	FeatureRefusal: "REFUSAL", FeatureListPages: "LIST_PAGES", FeatureRuleList: "RULE_LIST", FeatureReject: "REJECT", FeatureCancel: "CANCEL",
+	FeatureRefusal: "REFUSAL", FeatureListPages: "LIST_PAGES", FeatureRuleList: "RULE_LIST", FeatureReject: "REJECT", FeatureCancel: "CANCEL", FeatureFilterDiffers: "FILTER_DIFFERS",
 	FeatureLeaseChanged: "LEASE_CHANGED",
+	FeatureProgress:     "PROGRESS",
+	FeatureLogin:        "LOGIN",
+	FeatureOwnLengths:   "OWN_LENGTHS",
+	FeatureResume:       "RESUME",
+	FeatureByKey:        "BY_KEY",
+	FeatureAssigned:     "ASSIGNED",
+	FeatureStalled:      "STALLED",
+	FeatureGroupByKey:   "GROUP_BY_KEY",
 }
 
 // featureList is every bit of Features.
@@ -68,8 +76,8 @@ func schemaOfDocument(t *testing.T) *schema {
 	all := layouts(t)
 	s := &schema{
 		Version: Version,
-		Flags: numbers([]Flags{FlagAnswer, FlagPush, FlagCreate}, func(f Flags) string {
-			return map[Flags]string{FlagAnswer: "ANSWER", FlagPush: "PUSH", FlagCreate: "CREATE"}[f]
+		Flags: numbers([]Flags{FlagAnswer, FlagPush, FlagCreate, FlagResume}, func(f Flags) string {
+			return map[Flags]string{FlagAnswer: "ANSWER", FlagPush: "PUSH", FlagCreate: "CREATE", FlagResume: "RESUME"}[f]
 		}),
 		Features: numbers(featureList(), func(f uint64) string { return featureNames[f] }),
 		Statuses: numbers(Statuses(), Status.String),

@@ -20,6 +20,7 @@ type SessionStatus struct {
 	AgeMs      uint64 // since it was registered; 0: not known, it is older than the start of the broker
 	SilentMs   uint64 // since its last sign of life
 	OldestMs   uint64 // for how long it has held the message that it has held for longest; 0: it holds none
+	Acked      uint64 // messages that it has acked since it began, or since the start of the broker
 	Leases     uint32
 	ConsumerID string
 	ClientInfo string
@@ -27,8 +28,9 @@ type SessionStatus struct {
 
 // ListSessionsAnswer has a page of sessions. Fewer than were asked for do not mean that it is the last one.
 type ListSessionsAnswer struct {
-	Next uint64 // where the next page begins; 0: this one is the last
-	Rows []SessionStatus
+	Next    uint64 // where the next page begins; 0: this one is the last
+	Rows    []SessionStatus
+	Stalled []StalledSession // those of the rows that are stalled; only with FeatureStalled
 }
 
 // FenceSessionRequest ends a session as a newer registration of its consumer id would.
@@ -69,15 +71,16 @@ func (m *ListSessionsAnswer) Append(dst []byte) []byte {
 	for i := range m.Rows {
 		x := &m.Rows[i]
 		dst = appendU64(appendU64(appendU64(appendU64(dst, x.Session), x.AgeMs), x.SilentMs), x.OldestMs)
-		dst = appendShort(appendShort(appendU32(dst, x.Leases), x.ConsumerID), x.ClientInfo)
+		dst = appendU32(appendU64(dst, x.Acked), x.Leases)
+		dst = appendShort(appendShort(dst, x.ConsumerID), x.ClientInfo)
 	}
-	return dst
+	return appendStalled(dst, m.Stalled)
 }
 
 func (m *ListSessionsAnswer) Decode(b []byte) error {
 	r := reader{b: b, body: "LIST_SESSIONS answer"}
 	m.Next = r.u64("next")
-	m.Rows = resize(m.Rows, r.count("rows", 38, 0))
+	m.Rows = resize(m.Rows, r.count("rows", 46, 0))
 	for i := range m.Rows {
 		r.entry("rows", i)
 		x := &m.Rows[i]
@@ -85,10 +88,12 @@ func (m *ListSessionsAnswer) Decode(b []byte) error {
 		x.AgeMs = r.u64("age_ms")
 		x.SilentMs = r.u64("silent_ms")
 		x.OldestMs = r.u64("oldest_ms")
+		x.Acked = r.u64("acked")
 		x.Leases = r.u32("leases")
 		r.text("consumer_id", MaxFieldBytes, &x.ConsumerID)
 		r.text("client_info", MaxFieldBytes, &x.ClientInfo)
 	}
+	r.stalled(&m.Stalled)
 	return r.done()
 }
 

@@ -31,6 +31,10 @@ const (
 	FilterConflict Status = 14
 	// GroupModeConflict: the group consumes in another mode. Use that mode or another group.
 	GroupModeConflict Status = 15
+	// UserNotFound: no such user.
+	UserNotFound Status = 16
+	// UserExists: the name is taken. Change that user, or choose another name.
+	UserExists Status = 17
 
 	// SessionNotFound: no live session of that id. Register again; every lease it held is released.
 	SessionNotFound Status = 20
@@ -48,6 +52,9 @@ const (
 	RenewLimit Status = 33
 	// Superseded: a later pop of the same pop slot replaced this waiting one. Ignore.
 	Superseded Status = 34
+
+	// NotOwner: the queue does not belong to the session by this claim. Stop work on its messages.
+	NotOwner Status = 35
 
 	// StoreFull: no disk space for this kind of request. Repeat later.
 	StoreFull Status = 40
@@ -88,6 +95,16 @@ const (
 	TooManyConnections Status = 56
 	// Internal: a fault of the broker. The connection is closed; the outcome is unknown.
 	Internal Status = 57
+
+	// LoginRequired: the broker has users, and the connection is not logged in. Log in, and repeat the request.
+	LoginRequired Status = 60
+	// LoginFailed: the user is unknown, or the password is wrong.
+	LoginFailed Status = 61
+	// NotAllowed: the user may not do this. Do not repeat it.
+	NotAllowed Status = 62
+	// Throttled: the user is above a limit, and nothing was done. Repeat it after the milliseconds that the detail
+	// says.
+	Throttled Status = 63
 )
 
 // Reason says why an entry of an ACK or CHANGE_INVISIBLE was refused, or why a session ended. Part of
@@ -96,13 +113,14 @@ type Reason uint8
 
 const (
 	ReasonNone           Reason = 0
-	ReasonExpired        Reason = 1 // the lease ended by time and the message waits or is ready
-	ReasonRegranted      Reason = 2 // granted again: Token is the newer fencing token
-	ReasonSettled        Reason = 3 // settled by another receipt
-	ReasonReleased       Reason = 4 // the holder gave it back (failed, postponed, or invisible time 0), or it was taken from him
-	ReasonSessionExpired Reason = 5 // the session stopped heartbeating
-	ReasonSessionFenced  Reason = 6 // a newer registration of the same consumer id, or FENCE_SESSION
-	ReasonSessionLeft    Reason = 7 // the session unregistered
-	ReasonOrdinal        Reason = 8 // an ordinal that is neither the next nor that of the same change, done before
-	ReasonReset          Reason = 9 // the topic, the group or the group's position on the topic was made anew
+	ReasonExpired        Reason = 1  // the lease ended by time and the message waits or is ready
+	ReasonRegranted      Reason = 2  // granted again: Token is the newer fencing token
+	ReasonSettled        Reason = 3  // settled by another receipt
+	ReasonReleased       Reason = 4  // the holder gave it back (failed, postponed, or invisible time 0), or it was taken from him
+	ReasonSessionExpired Reason = 5  // the session stopped heartbeating
+	ReasonSessionFenced  Reason = 6  // a newer registration of the same consumer id, or FENCE_SESSION
+	ReasonSessionLeft    Reason = 7  // the session unregistered
+	ReasonOrdinal        Reason = 8  // an ordinal that is neither the next nor that of the same change, done before
+	ReasonReset          Reason = 9  // the topic, the group or the group's position on the topic was made anew
+	ReasonMoved          Reason = 10 // the queue belongs to another session
 )

@@ -102,15 +102,11 @@ func (m *PopRequest) ValidateWith(features uint64) error {
 		return invalid(0, "previous lost without a pop sequence")
 	case m.Start > StartTime:
 		return invalid(uint64(StartTime), "start %d, 0 to %d are legal", m.Start, StartTime)
-	case m.Start == StartTime:
-		return unsupported("start at a time")
-	case len(m.FilterTags) > MaxFilterTags:
-		return invalid(MaxFilterTags, "%d filter tags, limit %d", len(m.FilterTags), MaxFilterTags)
+	case m.Start == StartTime && (m.StartTimeMs == 0 || m.StartTimeMs > MaxMomentMs):
+		return invalid(MaxMomentMs, "start time %d, which is no time in ms since 1970", m.StartTimeMs)
 	}
-	for _, tag := range m.FilterTags {
-		if err := checkText("filter tag", tag, 1); err != nil {
-			return err
-		}
+	if err := checkFilterTags(m.FilterTags); err != nil {
+		return err
 	}
 	return checkRange("invisible time", uint64(m.InvisibleMs), MinInvisibleMs, MaxInvisibleMs)
 }

@@ -19,7 +19,7 @@ var update = flag.Bool("update", false, "write testdata/vectors.txt and schema.j
 const vectorsFile = "testdata/vectors.txt"
 
 // notServed are the opcodes that have no bodies yet.
-var notServed = map[Opcode]bool{OpReject: true, OpPull: true, OpCommitOffset: true, OpQueryOffset: true}
+var notServed = map[Opcode]bool{OpReject: true}
 
 // vector is one frame with its canonical bytes. A nil body is an empty one.
 type vector struct {
@@ -121,6 +121,9 @@ func describe(b *strings.Builder, name string, v reflect.Value) {
 			describe(b, field, v.Field(i))
 		}
 	case reflect.Slice:
+		if v.Len() == 0 && name == "stalled" { // without any there is no list
+			return
+		}
 		fmt.Fprintf(b, "# %s: %d\n", name, v.Len())
 		for i := range v.Len() {
 			describe(b, fmt.Sprintf("%s[%d]", name, i), v.Index(i))
@@ -302,14 +305,21 @@ func vectors() []vector {
 		}),
 		request("LIST_BACKLOG", OpListBacklog, &ListBacklogRequest{From: 3<<32 | 17, Topic: "orders", Group: "billing"}),
 		answer("LIST_BACKLOG", OpListBacklog, &ListBacklogAnswer{Next: 4 << 32, Rows: []Backlog{
-			{Topic: "invoices", Delayed: 12}, {Topic: "orders", Group: "billing", Ready: 999, Leased: 31, Waiting: 7, Open: 1035, Delayed: 5, Filtered: true, Dead: 812, OldestMs: 61_000, KeptLog: 64 << 20, KeptWhy: "the group is at offset 3 of queue 5", PausedMs: 60_000},
+			{Topic: "invoices", Delayed: 12, Sent: 18}, {Topic: "orders", Group: "billing", Ready: 999, Leased: 31, Waiting: 7, Open: 1035, Delayed: 5, Filtered: true, Assigned: true, Dead: 812, OldestMs: 61_000, Settled: 4_300_000_000, Sent: 4_300_001_847, KeptLog: 64 << 20, KeptWhy: "the group is at offset 3 of queue 5", PausedMs: 60_000},
 		}}),
+		request("MEASURE_GROUP", OpMeasureGroup, &NameRequest{Name: "billing"}),
+		answer("MEASURE_GROUP", OpMeasureGroup, &MeasureGroupAnswer{
+			SinceMs: 86_400_000, Acked: 4712, WorkMs: 9_000_000, WorkMaxMs: 61_000, AckedLate: 3, Failures: 41, DeadMade: 2, Expired: 9, AliveStill: 8,
+			RedeliveredExpired: 7, RedeliveredLost: 1, RedeliveredFailed: 39, RedeliveredPostponed: 5, RedeliveredReleased: 4, RedeliveredUnseen: 6, RedeliveredOther: 10,
+			Renewals: 812, RenewalsRefused: 12, RenewalsUsedUp: 11, SessionsExpired: 1, Heartbeats: 57_600, BeatLateMs: 30_000, BeatLateMaxMs: 412, BeatsNearEnd: 13,
+			Work: []TimeClass{{MostMs: 1983, Count: 4700}, {MostMs: 61_439, Count: 12}}, BeatLate: []TimeClass{{MostMs: 0, Count: 57_500}, {MostMs: 415, Count: 100}},
+		}),
 		request("FIND_MESSAGE", OpFindMessage, &FindMessageRequest{Topic: "orders", UniqueKey: []byte("order-4711")}),
 		answer("FIND_MESSAGE", OpFindMessage, &FindMessageAnswer{
 			State: MessageQueued, MessageID: vectorMessageID(), Topic: "orders", Queue: 5, Offset: 41, BornMs: 1_790_000_000_000,
 			Groups: []MessageInGroup{{
 				Group: "billing", State: GroupRunning, Attempt: 3, Failures: 1, Expiries: 1, SinceMs: 812, LeftMs: 29_188,
-				Session: session, ConsumerID: "host-3:9921", PausedMs: PauseForever,
+				Session: session, ConsumerID: "host-3:9921", PausedMs: PauseForever, Progress: "page 7 of 12", ProgressMs: 1500,
 			}},
 		}),
 		request("CHECKPOINT", OpCheckpoint, &CheckpointRequest{Session: session, Receipt: receipt, Data: []byte("page 7")}),
@@ -337,20 +347,87 @@ func vectors() []vector {
 		answer("LIST_LEASES", OpListLeases, &ListLeasesAnswer{Leases: 812, More: true, Next: DeadMark{3, 5, 42}, Rows: []Lease{{
 			Sub: 3, Queue: 5, Offset: 41, Token: 5<<32 | 17, Session: session, HeldMs: 312_000, LeftMs: 48_000, Renewals: 2, Attempt: 3, Failures: 1, Expiries: 1,
 			End: AttemptFailed, MessageID: vectorMessageID(), Topic: "orders", Key: "order-4711", ConsumerID: "host-3:9921", ClientInfo: "shop/1.4", Error: "no route to host",
+			Progress: "page 7 of 12", ProgressMs: 1500,
 		}}}),
 		request("CHANGE_LEASE", OpChangeLease, &ChangeLeaseRequest{Group: "billing", Topic: "orders", Queue: 5, Offset: 41, Token: 5<<32 | 17, ExtendMs: 600_000, Beyond: true}),
 		answer("CHANGE_LEASE", OpChangeLease, &ChangeLeaseAnswer{Token: 5<<32 | 17, Session: session, HeldMs: 312_000, LeftMs: 648_000, ConsumerID: "host-3:9921"}),
 		request("LIST_SESSIONS", OpListSessions, &ListSessionsRequest{Group: "billing", From: session, Max: 100}),
 		answer("LIST_SESSIONS", OpListSessions, &ListSessionsAnswer{Next: session + 1, Rows: []SessionStatus{{
-			Session: session, AgeMs: 3_600_000, SilentMs: 812, OldestMs: 312_000, Leases: 2, ConsumerID: "host-3:9921", ClientInfo: "shop/1.4",
+			Session: session, AgeMs: 3_600_000, SilentMs: 812, OldestMs: 312_000, Acked: 4711, Leases: 2, ConsumerID: "host-3:9921", ClientInfo: "shop/1.4",
 		}}}),
+		answer("LIST_SESSIONS", OpListSessions, &ListSessionsAnswer{Rows: []SessionStatus{{
+			Session: session, SilentMs: 812, OldestMs: 912_000, Leases: 2, ConsumerID: "host-3:9921",
+		}}, Stalled: []StalledSession{{Session: session, ForMs: 911_000}}}).of("STALLED"),
+		request("LIST_STALLED", OpListStalled, nil),
+		answer("LIST_STALLED", OpListStalled, &ListStalledAnswer{Groups: []StalledGroup{{Sessions: 2, Name: "billing"}}}),
 		request("FENCE_SESSION", OpFenceSession, &FenceSessionRequest{Group: "billing", Session: session}),
 		answer("FENCE_SESSION", OpFenceSession, &FenceSessionAnswer{Leases: 2, Group: "billing", ConsumerID: "host-3:9921"}),
+		request("PROGRESS", OpProgress, &ProgressRequest{Session: session, Notes: []ProgressNote{{Token: 5<<32 | 17, Queue: 5, Offset: 41, AgoMs: 1500, Text: "page 7 of 12"}}}),
+		answer("PROGRESS", OpProgress, nil),
+		request("LOGIN", OpLogin, &LoginRequest{Mechanism: MechanismScram, Data: []byte("n,,n=shop,r=5UyVU7")}),
+		answer("LOGIN", OpLogin, &LoginAnswer{Done: true, Data: []byte("v=AQID")}),
+		request("PUT_TOPIC", OpPutTopic, &PutTopicRequest{
+			Create: true, Queues: 8, UniqueKeyMs: 600_000, Name: "orders", Rules: []TopicRuleValue{{1, 86_400_000}, {2, 10 << 30}},
+		}),
+		answer("PUT_TOPIC", OpPutTopic, nil),
+		request("LIST_TOPIC_RULES", OpListTopicRules, nil),
+		answer("LIST_TOPIC_RULES", OpListTopicRules, &ListTopicRulesAnswer{
+			Rules:    []TopicRuleInfo{{3, 1, 86_400_000}, {3, 2, 10 << 30}},
+			Removals: []TopicRemovals{{3, 1000, 12}},
+		}),
+		request("RESET_GROUP", OpResetGroup, &ResetGroupRequest{Group: "billing", Topic: "orders", Queues: []uint16{2, 5}, To: ResetToOffset, At: 41, DropDead: true}),
+		answer("RESET_GROUP", OpResetGroup, &ResetGroupAnswer{Rows: []ResetQueue{{Queue: 2, Before: 812, Next: 41, Again: 770, Leased: 3, Dead: 1}, {Queue: 5, Before: 40, Next: 41, Passed: 1}}}),
+		request("SET_FILTER", OpSetFilter, &SetFilterRequest{Group: "billing", Topic: "orders", Tags: []string{"new", "paid"}, DryRun: true}),
+		answer("SET_FILTER", OpSetFilter, &SetFilterAnswer{Changed: true, Skipped: 4711, Waiting: 12}),
+		request("SET_KEY_LIMIT", OpSetKeyLimit, &SetKeyLimitRequest{Running: 20, PerSecond: UnlimitedPerKey, Group: "billing", Key: "customer 7"}),
+		answer("SET_KEY_LIMIT", OpSetKeyLimit, nil),
+		request("LIST_KEYS", OpListKeys, &NameRequest{Name: "billing"}),
+		answer("LIST_KEYS", OpListKeys, &ListKeysAnswer{Rows: []KeyRow{
+			{Running: 20, Waiting: 1000, Own: true, MostAtOnce: 21, PerSecond: 22, Key: "customer 7"}, {Waiting: 1, MostAtOnce: 5, PerSecond: UnlimitedPerKey, Key: "c"},
+		}}),
+		request("JOIN_TOPIC", OpJoinTopic, &JoinTopicRequest{Session: session, Start: StartLatest, Topic: "orders", FilterTags: []string{"paid"}}),
+		answer("JOIN_TOPIC", OpJoinTopic, &JoinTopicAnswer{GroupVersion: 12, Queues: 8, Members: 3, Own: []OwnedQueue{{Queue: 2, Claim: 5<<32 | 7, Offset: 41}, {3, 29_000, 5<<32 | 8, 812}}}),
+		request("GIVE_UP_QUEUES", OpGiveUpQueues, &GiveUpQueuesRequest{Session: session, Topic: "orders", Queues: []ClaimedQueue{{3, 5<<32 | 8}}}),
+		answer("GIVE_UP_QUEUES", OpGiveUpQueues, nil),
+		request("PULL", OpPull, &PullRequest{Session: session, Claim: 5<<32 | 7, Offset: 41, MaxBytes: 65_536, AwaitMs: 20_000, Max: 64, Queue: 2, Topic: "orders"}),
+		answer("PULL", OpPull, &PullAnswer{Next: 42, End: 43, Rows: []RecordRange{{0, uint32(len(record))}}, Records: record}),
+		request("COMMIT_OFFSET", OpCommitOffset, &CommitOffsetRequest{Session: session, Topic: "orders", Queues: []QueueOffset{{2, 5<<32 | 7, 42}, {3, 5<<32 | 8, 813}}}),
+		answer("COMMIT_OFFSET", OpCommitOffset, &CommitOffsetAnswer{Results: []CommitResult{{Offset: 42}, {NotOwner, ReasonMoved, 815}}}),
+		request("QUERY_OFFSET", OpQueryOffset, &QueryOffsetRequest{Group: "billing", Topic: "orders"}),
+		answer("QUERY_OFFSET", OpQueryOffset, &QueryOffsetAnswer{GroupVersion: 12, Queues: []QueueState{{Begin: 7, Committed: 41, End: 43, Session: session, Claim: 5<<32 | 7}},
+			Members: []QueueMember{{session, 1, "host-3:9921", "billing 2.1"}}}),
+		request("PREPARE_STOP", OpPrepareStop, &PrepareStopRequest{ForMs: 1_200_000}),
+		answer("PREPARE_STOP", OpPrepareStop, nil),
+		request("PUT_USER", OpPutUser, &PutUserRequest{Create: true, SetSecret: true, SetRights: true, Name: "shop", Secret: UserSecret{
+			Iterations: 100_000, Salt: []byte("saltsalt"), StoredKey: bytes.Repeat([]byte("s"), 32), ServerKey: bytes.Repeat([]byte("k"), 32),
+		}, Rights: []UserRight{{Actions: MaySend, Of: NamesOfTopics, Pattern: "orders*"}, {Actions: MayLook, Pattern: "*"}},
+			Limits: []UserLimit{{LimitRequests, 1000}, {LimitTopics, 0}}}),
+		answer("PUT_USER", OpPutUser, nil),
+		request("DELETE_USER", OpDeleteUser, &NameRequest{Name: "shop"}),
+		answer("DELETE_USER", OpDeleteUser, nil),
+		request("LIST_USERS", OpListUsers, nil),
+		answer("LIST_USERS", OpListUsers, &ListUsersAnswer{Rows: []UserRow{{UserRight{MaySend, NamesOfTopics, "orders*"}, "shop"}, {Name: "till"}},
+			Limits: []UserLimitRow{{UserLimit{LimitRequests, 1000}, "shop"}}}),
+		request("BEGIN_BACKUP", OpBeginBackup, &BeginBackupRequest{LastPosition: 4096, LastCRC: 0x01020304}),
+		answer("BEGIN_BACKUP", OpBeginBackup, &BeginBackupAnswer{Backup: 7, First: 1 << 28, Position: 1<<28 + 8192, LastPosition: 1<<28 + 8128, LastCRC: 0x05060708,
+			Epoch: 5, SegmentBytes: 1 << 28, AtMs: 1_790_000_000_000, Continues: true, Snapshots: []SnapshotFile{{Position: 1<<28 + 4096, Bytes: 812}}}),
+		request("READ_BACKUP", OpReadBackup, &ReadBackupRequest{Backup: 7, Of: BackupSnapshot, Position: 1<<28 + 4096, Offset: 512, Length: 300}),
+		answer("READ_BACKUP", OpReadBackup, &ReadBackupAnswer{Data: []byte("snap")}),
+		request("END_BACKUP", OpEndBackup, &EndBackupRequest{Backup: 7}),
+		answer("END_BACKUP", OpEndBackup, nil),
 		request("STATS", OpStats, nil),
 		answer("STATS", OpStats, &StatsAnswer{Stats: []Stat{{Name: "acks", Value: 1}, {Name: "messages_sent", Value: 1 << 33}}}),
+		request("LIST_ACTIONS", OpListActions, &ListActionsRequest{Group: "billing", Topic: "orders", WithinMs: 7_200_000, From: 3<<32 | 4711, Max: 100}),
+		answer("LIST_ACTIONS", OpListActions, &ListActionsAnswer{Next: 3<<32 | 812, Damaged: 1, Rows: []LoggedAction{{
+			AtMs: 1_790_000_000_000, ForMs: 812, Messages: 2, Session: session, Requests: 3, Status: NotLeased, Action: "lease extend", Topic: "orders", Group: "billing",
+			ConsumerID: "host-3:9921", Names: "5/41 5/42", Details: "--by 10m", Error: "nobody holds the message", ClientInfo: "leasemq by ada at desk-2", Address: "10.0.0.7:51234", User: "ada",
+		}}}),
 		push("SESSION_ENDED", OpSessionEnded, &SessionEnded{Session: session, Reason: ReasonSessionFenced}),
 		push("CANCELLED", OpCancelled, &Cancelled{Session: session, Token: 5<<32 | 17, Queue: 5, Offset: 41, Topic: "orders"}),
 		push("LEASE_CHANGED", OpLeaseChanged, &LeaseChanged{Session: session, Token: 5<<32 | 17, Queue: 5, Offset: 41, Ordinal: 3, ExtendMs: 600_000, LeftMs: 648_000, Topic: "orders"}),
+		push("FILTER_DIFFERS", OpFilterDiffers, &FilterDiffers{Session: session, Topic: "orders"}),
+		push("QUEUES_CHANGED", OpQueuesChanged, &QueuesChanged{Session: session, GroupVersion: 13, Topic: "orders"}),
+		push("GROUP_BY_KEY", OpGroupByKey, &GroupByKey{Session: session}),
 		push("DRAIN", OpDrain, nil),
 		push("GOODBYE", OpGoodbye, &ErrorBody{Message: "the frame begins with 47 45, not with 'L' 'Q'"}).with(0, BadFrame),
 	}

@@ -28,8 +28,16 @@ func lostEntry(damage uint64) consumequeue.Entry {
 
 // reindexing is how far the index of a queue is, that is built anew.
 type reindexing struct {
-	next uint64 // offset
-	last uint64 // position of the record before; 0: none yet
+	next  uint64 // offset
+	last  uint64 // position of the record before; 0: none yet
+	place uint64 // of the newest entry (delay.PlaceOf)
+}
+
+// movedEntry is the index entry of a message of which the log has only a copy: it names a place where no record is
+// any more, and that is not before that of the entry before.
+func movedEntry(copied consumequeue.Entry, place uint64) consumequeue.Entry {
+	copied.Position = max(place, mmaplog.FirstPosition)
+	return copied
 }
 
 // Build gives the index every message of the log. Those whose records are damaged get an entry by which they are
@@ -46,14 +54,21 @@ func Build(ctx context.Context, j *journal.Journal, st *state.State, index *cons
 		return q
 	}
 	fill := func(topic uint32, queue uint16, q *reindexing, to uint64) error {
-		if damage <= q.last {
-			return nil
-		}
+		slot, _ := st.Topics.QueueSlot(topic, queue)
 		for ; q.next < to; q.next++ {
-			if err := index.Recover(topic, queue, q.next, lostEntry(damage)); err != nil {
+			entry, copied := st.Topics.CopyAt(slot, q.next)
+			switch {
+			case copied:
+				entry = movedEntry(entry, q.place)
+			case damage <= q.last:
+				return nil
+			default:
+				entry = lostEntry(damage)
+				lost++
+			}
+			if err := index.Recover(topic, queue, q.next, entry); err != nil {
 				return err
 			}
-			lost++
 		}
 		return nil
 	}
@@ -74,7 +89,7 @@ func Build(ctx context.Context, j *journal.Journal, st *state.State, index *cons
 			if err := fill(name.Topic, name.Queue, q, offset); err != nil {
 				return err
 			}
-			q.next, q.last = max(q.next, offset+1), r.Header.Position
+			q.next, q.last, q.place = max(q.next, offset+1), r.Header.Position, delay.PlaceOf(entry, j.SegmentBytes())
 			return index.Recover(name.Topic, name.Queue, offset, entry)
 		})
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/state"
@@ -35,6 +36,7 @@ type queueComparison struct {
 	end     uint64 // offsets below it were committed when the scan began
 	next    uint64 // offset of the message that should come next
 	last    uint64 // position of the record that the offset before is from; 0: none yet
+	place   uint64 // of the newest entry (delay.PlaceOf)
 	from    uint64 // offset of the first of entries
 	entries []consumequeue.Entry
 	stored  int // entries that differed
@@ -117,7 +119,7 @@ func (c *comparison) message(q *queueComparison, offset uint64, entry consumeque
 	if err := c.add(q, offset, entry); err != nil {
 		return err
 	}
-	q.next, q.last = offset+1, at
+	q.next, q.last, q.place = offset+1, at, delay.PlaceOf(entry, c.o.Journal.SegmentBytes())
 	return nil
 }
 
@@ -129,6 +131,15 @@ func (c *comparison) missing(q *queueComparison, to uint64) error {
 		return errors.New("broker: the topic was deleted while its index was mended")
 	}
 	q.next = max(q.next, min(begin, to))
+	for ; q.next < to; q.next++ {
+		entry, copied := c.o.Copied(state.MessageName{Topic: q.name.Topic, Queue: q.name.Queue, Offset: q.next})
+		if !copied {
+			break
+		}
+		if err := c.add(q, q.next, movedEntry(entry, q.place)); err != nil {
+			return err
+		}
+	}
 	if q.next == to {
 		return nil
 	}
@@ -201,6 +212,11 @@ func (c *comparison) flush(q *queueComparison) error {
 	for i := range entries {
 		if entries[i].Flags&Lost != 0 && Sound(c.o.Journal.Log(), have[i]) {
 			entries[i] = have[i] // it is as good, and perhaps the true one
+		}
+		if first := c.o.Journal.Log().First(); entries[i].Flags == 0 && entries[i].Position < first && have[i].Written() && have[i].Position < first {
+			if moved := entries[i]; moved == (consumequeue.Entry{Position: moved.Position, Size: have[i].Size, Flags: have[i].Flags, TagHash: have[i].TagHash, OrderHash: have[i].OrderHash}) {
+				entries[i] = have[i] // both name places where no record is any more: there is a copy
+			}
 		}
 		if entries[i] == have[i] {
 			continue

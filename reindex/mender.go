@@ -42,6 +42,8 @@ type Options struct {
 	// Visible is how many messages of a queue can be given out: their records are stable. ok is false if there is no
 	// such queue. It takes the journal's lock.
 	Visible func(q state.QueueName) (begin, end uint64, ok bool)
+	// Copied is where the copy of a message lies that was copied forward. It takes the journal's lock.
+	Copied func(m state.MessageName) (consumequeue.Entry, bool)
 	// Sync has the index take over what was stored. It takes the journal's lock.
 	Sync func()
 	// Mended is called with queues whose index was compared with the log: pops are to look at them again.

@@ -26,7 +26,7 @@ func (s *segment) copyNeeded() (bool, error) {
 			return false, err
 		}
 		few := s.r.log.Recovery().SegmentBytes / CopyShare
-		if !allowed && (s.more || bytes > few) {
+		if !allowed && !s.sparse && (s.more || bytes > few) {
 			if allowed, err = s.worthCopying(); err != nil {
 				return false, err
 			}

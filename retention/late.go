@@ -46,6 +46,7 @@ func (s *segment) findLates(aged bool) error {
 	var free []uint64                                                                 // of each run: up to where every group has come
 	visibleMs := s.r.Journal.WallMs(s.r.Clock.Mono()) - s.r.Policy.Age.Milliseconds() // what is visible since then is young
 	s.r.Hold(func(tx *journal.Tx) {
+		s.moves = tx.State.Leases.Moves()
 		tx.State.Delayed.Late(s.first, func(topic uint32, queue uint16, end uint64, firedMs int64) {
 			name := state.QueueName{Topic: topic, Queue: queue}
 			s.lateEnds[name] = end
@@ -58,7 +59,7 @@ func (s *segment) findLates(aged bool) error {
 				from = max(from, s.begins[i].Begin)
 			}
 			if from < end {
-				runs = append(runs, lateRun{name, from, end, aged && firedMs >= visibleMs})
+				runs = append(runs, lateRun{name, from, end, s.sparse || aged && firedMs >= visibleMs})
 				free = append(free, s.comeTo(tx, &runs[len(runs)-1]))
 			}
 		})
@@ -125,6 +126,12 @@ func (s *segment) firstKept(r *lateRun, to uint64) (uint64, error) {
 // cannot be told now.
 func (s *segment) checkLates() (bool, error) {
 	for i := range s.lates {
+		if s.sparse { // all of it stays
+			if ok, err := s.gatherYoung(&s.lates[i]); !ok {
+				return false, err
+			}
+			continue
+		}
 		offsets, ok := s.neededOf(&s.lates[i])
 		if !ok {
 			return false, nil
@@ -219,7 +226,14 @@ func (s *segment) gatherYoung(r *lateRun) (bool, error) {
 		}
 		for _, entry := range some[:n] {
 			name := state.MessageName{Topic: r.Topic, Queue: r.Queue, Offset: from}
-			if entry.Position >= s.first && entry.Position < s.end && state.WasDelayed(entry, name) {
+			is := entry.Position >= s.first && entry.Position < s.end && state.WasDelayed(entry, name)
+			if s.sparse {
+				var known bool
+				if is, known = s.isRest(name, entry); !known {
+					return false, nil
+				}
+			}
+			if is {
 				found = append(found, liveMessage{MessageName: name, entry: entry, young: true})
 			}
 			from++
@@ -257,14 +271,15 @@ func (s *segment) keeps(tx *journal.Tx, m *liveMessage) bool {
 	return s.r.wanted(tx, m.MessageName, m.entry.TagHash)
 }
 
-// lateNews tells whether more has become visible from the segment, or a group has come, or come back, since it was
-// looked what is needed.
+// lateNews tells whether more has become visible from the segment, or a group has come, or come back, or was moved, since
+// it was looked what is needed.
 func (s *segment) lateNews(tx *journal.Tx) (news bool) {
+	news = len(s.lates) > 0 && tx.State.Leases.Moves() != s.moves
 	tx.State.Delayed.Late(s.first, func(topic uint32, queue uint16, end uint64, _ int64) {
 		news = news || end != s.lateEnds[state.QueueName{Topic: topic, Queue: queue}]
 	})
 	topic := uint32(0)
-	for i := 0; i < len(s.lates) && !news; i++ {
+	for i := 0; i < len(s.lates) && !news && !s.sparse; i++ {
 		if s.lates[i].Topic == topic {
 			continue
 		}

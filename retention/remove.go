@@ -125,6 +125,9 @@ func (s *segment) retain(tx *journal.Tx, queues []codec.QueueBegin, start uint64
 		lost := tx.State.Leases.Dropped() - before
 		s.dropped += lost
 		s.r.Retained(rec.Queues, lost)
+		if lost > 0 {
+			tx.Later(func() { s.r.Logger.Warn("messages were dropped that a group had not settled", "messages", lost) })
+		}
 	}
 	return true
 }

@@ -90,8 +90,8 @@ type Options struct {
 	// DiskRoom is how many bytes the log may take of the disk, beside the segments that there are, without taking
 	// what acks need.
 	DiskRoom func() int64
-	// Retained is called in a Hold, after a RETAIN record that moved the beginnings of these queues, and took lost
-	// unsettled messages from groups.
+	// Retained is called in a Hold, after a RETAIN or TOPIC_RULES record that moved the beginnings of these queues, and
+	// took lost unsettled messages from groups.
 	Retained func(queues []codec.QueueBegin, lost uint64)
 
 	// BeforeRemove is called when a segment was looked at and what is unsettled in it was copied. For tests.
@@ -108,6 +108,8 @@ type Retention struct {
 	waiting         atomic.Uint64 // see KeptUnread
 	kept            atomic.Pointer[KeptLog]
 
+	topics    topicLimits
+	visible   visibleSize
 	unsettled unsettled
 	unread    unreadSize
 	examined  uint64 // the oldest segment when it was last looked at in vain
@@ -122,10 +124,19 @@ type Retention struct {
 
 // New makes a Retention for a journal that is open.
 func New(o Options) *Retention {
-	if o.Policy.Age == 0 {
-		o.Policy.Age = DefaultAge
+	r := &Retention{Options: o, log: o.Journal.Log()}
+	r.SetPolicy(o.Policy)
+	return r
+}
+
+// SetPolicy replaces the policy. The next Review goes by it.
+func (r *Retention) SetPolicy(p Policy) {
+	if p.Age == 0 {
+		p.Age = DefaultAge
 	}
-	return &Retention{Options: o, log: o.Journal.Log()}
+	if p != r.Policy {
+		r.Policy, r.againMs = p, 0
+	}
 }
 
 // Vacate has old segments looked at, whatever their age: a topic was deleted or emptied. Any goroutine may call it.

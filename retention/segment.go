@@ -25,6 +25,8 @@ type segment struct {
 	force      bool // the log is over its hard limit
 	short      bool // sends are refused, because the disk is nearly full
 	early      bool // it goes because of that: it is neither old, nor is the log too long
+	sparse     bool // it goes because the limits of topics have left little of it: see sparse.go
+	rest       []lateRun
 	begins     []codec.QueueBegin
 	live       []liveMessage // what must be copied
 	known      map[state.MessageName]bool
@@ -35,6 +37,7 @@ type segment struct {
 	lates      []lateRun
 	lateEnds   map[state.QueueName]uint64 // of all queues that got messages late, when that was looked at
 	asked      map[uint32]bool            // subscriptions whose needs in lates are known
+	moves      uint64                     // lease.Table.Moves when they were asked first
 	tooMuch    bool                       // a group was not given so much of it that it stays
 	held       string                     // who needs it
 	kept       *KeptLog                   // that again, if it is a group
@@ -64,6 +67,9 @@ type liveMessage struct {
 func (s *segment) retire() (gone bool, err error) {
 	r := s.r
 	s.end = r.log.SegmentEnd(s.first)
+	if r.log.Held(s.end) { // a backup reads it
+		return false, nil
+	}
 	if s.end > r.logStart() { // else its messages were removed before, and its file is still there
 		why := s.expired()
 		if why == "" && !s.look || s.end >= r.log.Synced() {
@@ -71,6 +77,14 @@ func (s *segment) retire() (gone bool, err error) {
 		}
 		if ok, err := s.findBegins(); !ok {
 			return false, err
+		}
+		if why == "" {
+			if s.sparse, err = s.isSparse(); err != nil {
+				return false, err
+			}
+			if s.sparse {
+				why, s.begins, s.lates = "limits of topics have left little of it", nil, s.rest
+			}
 		}
 		if err := s.findLates(why == ageOver); err != nil {
 			return false, err
@@ -223,7 +237,7 @@ func (s *segment) believed(topic uint32, q uint16, begin uint64) bool {
 // the index is mended.
 func (s *segment) trusted(m state.MessageName, entry consumequeue.Entry) bool {
 	r := s.r
-	if reindex.Sound(r.log, entry) && (s.isAt(m, entry) || entry.Position < s.first && state.WasDelayed(entry, m)) ||
+	if reindex.Sound(r.log, entry) && (s.isAt(m, entry) || entry.Position < s.first && (state.WasDelayed(entry, m) || r.hasCopy(m))) ||
 		entry.Flags&reindex.Lost != 0 || r.Mender.Lost(m.Topic, m.Queue, m.Offset) {
 		return true
 	}
@@ -234,16 +248,24 @@ func (s *segment) trusted(m state.MessageName, entry consumequeue.Entry) bool {
 
 // isAt reports whether the log has the message where an index entry says.
 func (s *segment) isAt(m state.MessageName, entry consumequeue.Entry) bool {
+	raw, err := s.r.readPlace(m, entry)
+	return err == nil && raw != nil
+}
+
+// readPlace reads the beginning of a message's record, up to its place; nil: another record lies there.
+func (r *Retention) readPlace(m state.MessageName, entry consumequeue.Entry) ([]byte, error) {
 	raw := make([]byte, codec.HeaderBytes+codec.MessageAssignedBytes)
 	if entry.Flags&delay.QueueEntryFlag != 0 {
 		raw = make([]byte, codec.HeaderBytes+codec.DelayedAssignedBytes)
 	}
-	if err := s.r.log.ReadAt(raw, entry.Position); err != nil {
-		return false
+	if err := r.log.ReadAt(raw, entry.Position); err != nil {
+		return nil, err
 	}
 	h := codec.ParseHeader(raw)
-	return h.Position == entry.Position && (h.Type == codec.TypeDelayed) == (entry.Flags&delay.QueueEntryFlag != 0) &&
-		state.IsRecordOf(raw, h.Type, m, entry.Flags)
+	if h.Position != entry.Position || (h.Type == codec.TypeDelayed) != (entry.Flags&delay.QueueEntryFlag != 0) || !state.IsRecordOf(raw, h.Type, m, entry.Flags) {
+		return nil, nil
+	}
+	return raw, nil
 }
 
 // inSlices calls do with slices of the queues, each in a hold of the section, until it returns false.
@@ -381,7 +403,7 @@ func (s *segment) mustCopy(m liveMessage) bool {
 // addCopies gathers the messages whose copies lie in the segment and that are still unsettled.
 func (s *segment) addCopies(tx *journal.Tx) {
 	tx.State.Topics.CopiesBelow(s.end, func(m state.CopiedMessage) bool {
-		return !s.r.wanted(tx, m.MessageName, m.Entry.TagHash) || s.mustCopy(liveMessage{MessageName: m.MessageName, entry: m.Entry, copied: true})
+		return !s.outlasts(tx, m) || s.mustCopy(liveMessage{MessageName: m.MessageName, entry: m.Entry, copied: true, young: s.sparse && isVisible(tx, m.MessageName)})
 	})
 }
 
@@ -389,7 +411,7 @@ func (s *segment) addCopies(tx *journal.Tx) {
 // since.
 func (s *segment) missesCopy(tx *journal.Tx, start uint64) (missed bool) {
 	tx.State.Topics.CopiesBelow(start, func(m state.CopiedMessage) bool {
-		missed = !s.damaged[m.MessageName] && s.r.wanted(tx, m.MessageName, m.Entry.TagHash)
+		missed = !s.damaged[m.MessageName] && s.outlasts(tx, m)
 		return !missed
 	})
 	return missed

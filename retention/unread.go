@@ -28,6 +28,7 @@ type unreadRun struct {
 	sub       uint32 // id
 	from, end uint64
 	filter    []uint64 // of the subscription
+	assigned  bool     // the group has nothing but offsets: no message can wait while it goes on behind it
 }
 
 // accepts reports whether the group wants a message. Of one that is lost nobody knows the tag.
@@ -51,6 +52,13 @@ func (s *segment) keepUnread() (bool, error) {
 	runs, ok := s.unreadRuns()
 	if !ok || len(runs) == 0 {
 		return ok, nil
+	}
+	if others := slices.DeleteFunc(slices.Clone(runs), func(u unreadRun) bool { return u.assigned }); len(others) < len(runs) {
+		s.tooMuch = true
+		if !s.force || len(others) == 0 {
+			return true, nil
+		}
+		runs = others // it goes all the same, and they need lose nothing by that
 	}
 	switch few, err := s.isFew(runs); {
 	case err != nil:
@@ -86,7 +94,8 @@ func (r *Retention) unreadOf(tx *journal.Tx, runs []unreadRun, q state.QueueName
 	for _, slot := range tx.State.Leases.SubsOf(q.Topic) {
 		sub := tx.State.Leases.At(slot)
 		if next := tx.State.Leases.Position(slot, q.Queue).Next; next < end && r.holds(tx, sub.Group) {
-			runs = append(runs, unreadRun{q, sub.ID, next, end, slices.Clone(tx.State.Leases.Filter(slot))})
+			g, _ := tx.State.Sessions.GroupByID(sub.Group)
+			runs = append(runs, unreadRun{q, sub.ID, next, end, slices.Clone(tx.State.Leases.Filter(slot)), g.Rules.Assigned})
 		}
 	}
 	return runs
@@ -252,10 +261,16 @@ func (s *segment) keepRun(u *unreadRun) (bool, error) {
 				u.from = u.end
 				return true
 			}
-			first, end := u.from, u.from+uint64(n)
-			if u.from = max(tx.State.Leases.Position(slot, u.Queue).Next, first); u.from >= end {
+			g, _ := tx.State.Sessions.GroupByID(tx.State.Leases.At(slot).Group)
+			first, end, next := u.from, u.from+uint64(n), tx.State.Leases.Position(slot, u.Queue).Next
+			if next < first || g.Rules.Assigned { // somebody has put the group back, or has its queues assigned since
+				s.busy = true
+				return false
+			}
+			if u.from = next; u.from >= end {
 				return true
 			}
+			u.filter = append(u.filter[:0], tx.State.Leases.Filter(slot)...)
 			rec.Runs = keptRuns(tx, slot, u, some[u.from-first:n], rec.Runs[:0])
 			worst := worstSmall + len(rec.Runs)*codec.GrantRunBytes
 			if !tx.Claim(worst) {

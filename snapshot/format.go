@@ -46,7 +46,7 @@ import (
 
 const (
 	magic         = "leasemqS"
-	formatVersion = 3 // each has kinds of rows that the one before has not; older ones are read, too
+	formatVersion = 6 // each has kinds of rows that the one before has not; older ones are read, too
 	headBytes     = 64
 	blockHead     = codec.RowBlockBytes
 	endRowBytes   = 16
@@ -55,6 +55,9 @@ const (
 	blockBytes = 256 << 10
 	maxBlock   = 1 << 20
 )
+
+// Formats returns the oldest format version of snapshots that is read, and the one that is written.
+func Formats() (reads, writes int) { return 1, formatVersion }
 
 // MostBytes is the length of a snapshot whose rows come to that many bytes, at most.
 func MostBytes(rows int64) int64 {

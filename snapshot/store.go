@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -111,4 +112,13 @@ func (s *Store) SetAside(position uint64) (string, error) {
 		}
 		return aside, nil
 	}
+}
+
+// OpenFile opens the file of a snapshot for reading. It can be read to its end even when the snapshot is removed.
+func (s *Store) OpenFile(position uint64) (mmaplog.File, error) {
+	f, err := s.fs.OpenFile(s.Path(position), os.O_RDONLY, 0)
+	if err != nil {
+		return nil, fmt.Errorf("snapshot: %w", err)
+	}
+	return f, nil
 }

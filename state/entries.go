@@ -42,3 +42,17 @@ func IsRecordOf(record []byte, t codec.Type, m MessageName, flags uint32) bool {
 func WasDelayed(entry consumequeue.Entry, m MessageName) bool {
 	return entry.Flags&delay.QueueEntryFlag != 0 && delay.InPlace(entry.Flags, m.Topic, m.Queue, m.Offset, entry.Position)
 }
+
+// VisibleMs is when a message became visible first, by the delay clock: the beginning of its record, up to its place, is
+// enough, and the flags of its index entry. aheadMs is by how much the wall clock is ahead of that clock.
+func VisibleMs(record []byte, flags uint32, aheadMs int64) int64 {
+	h := codec.ParseHeader(record)
+	if flags&delay.QueueEntryFlag == 0 {
+		return h.Born()
+	}
+	p := codec.ParseDelayedPlace(record[codec.HeaderBytes:])
+	if p.Kind == codec.DelayCalendar {
+		return max(h.Born(), p.DueMs-aheadMs)
+	}
+	return max(h.Born(), p.DueMs)
+}

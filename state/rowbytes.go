@@ -8,14 +8,15 @@ import (
 // What each part of the state takes in a snapshot at most.
 var (
 	countersBytes = codec.RowBytes(&codec.StateRow{}) + codec.RowBytes(&codec.WallClock{})
-	topicRowBytes = codec.RowBytes(&codec.TopicRow{Name: make([]byte, protocol.MaxWireNameBytes)})
-	queueBytes    = codec.RowBytes(&codec.TopicRow{Queues: make([]codec.QueueRange, 1)}) - codec.RowBytes(&codec.TopicRow{})
-	copyRowBytes  = codec.RowBytes(&codec.CopyRow{})
+	topicRowBytes = codec.RowBytes(&codec.TopicRow{Name: make([]byte, protocol.MaxWireNameBytes)}) +
+		codec.RowBytes(&codec.TopicRulesRow{Rules: make([]codec.Rule, len(protocol.TopicRuleTable)+1)})
+	queueBytes   = codec.RowBytes(&codec.TopicRow{Queues: make([]codec.QueueRange, 1)}) - codec.RowBytes(&codec.TopicRow{})
+	copyRowBytes = codec.RowBytes(&codec.CopyRow{})
 )
 
 // RowBytes is how many bytes the rows of a snapshot of the state come to at most. It costs nothing.
 func (st *State) RowBytes() int64 {
 	t := st.Topics
 	return countersBytes + int64(t.slab.Len())*topicRowBytes + int64(t.queues.Len())*queueBytes + int64(t.copies.Len())*copyRowBytes +
-		st.Sessions.RowBytes() + st.Leases.RowBytes() + st.Stored.RowBytes() + st.Delayed.RowBytes()
+		st.Sessions.RowBytes() + st.Leases.RowBytes() + st.Stored.RowBytes() + st.Delayed.RowBytes() + st.Users.RowBytes() + st.Assigned.RowBytes()
 }

@@ -3,6 +3,8 @@ package state
 import (
 	"fmt"
 
+	"github.com/leasemq/leasemq/access"
+	"github.com/leasemq/leasemq/assign"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/dedup"
 	"github.com/leasemq/leasemq/delay"
@@ -20,6 +22,8 @@ type View struct {
 	delayed  *delay.View
 	state    codec.StateRow
 	clocks   *codec.WallClock
+	users    *access.Rules
+	assigned *assign.View
 }
 
 // Freeze takes a view of the state. It costs copies of page tables, not of pages.
@@ -29,7 +33,8 @@ func (st *State) Freeze() *View {
 		LogStart: st.Topics.logStart, NextTopic: st.Topics.nextID, NextGroup: v.sessions.NextGroup,
 		NextSub: v.leases.NextSub, LastSession: v.sessions.LastSession,
 	}
-	v.clocks = st.Clocks
+	v.clocks, v.users = st.Clocks, st.Users.Rules()
+	v.assigned = st.Assigned.Freeze()
 	return v
 }
 
@@ -52,6 +57,9 @@ func (v *View) Rows(emit Emit) error {
 			return err
 		}
 	}
+	if err := v.users.Rows(emit); err != nil {
+		return err
+	}
 	if err := v.leases.EpochRows(emit); err != nil {
 		return err
 	}
@@ -59,6 +67,9 @@ func (v *View) Rows(emit Emit) error {
 		return err
 	}
 	if err := v.sessions.Rows(emit); err != nil {
+		return err
+	}
+	if err := v.assigned.Rows(emit); err != nil {
 		return err
 	}
 	if err := v.leases.Rows(v.sessions.SessionID, emit); err != nil {
@@ -72,14 +83,15 @@ func (v *View) Rows(emit Emit) error {
 
 // Loader fills an empty state with the rows of a snapshot.
 type Loader struct {
-	st     *State
-	leases *lease.Loader
+	st       *State
+	leases   *lease.Loader
+	assigned *assign.Loader
 }
 
 // Load begins to load a snapshot whose newest record had these clocks and was of this epoch.
 func (st *State) Load(epoch uint32, leaseMs, wallMs int64) *Loader {
 	st.Epoch, st.LeaseMs, st.WallMs = epoch, leaseMs, wallMs
-	return &Loader{st: st}
+	return &Loader{st: st, assigned: st.Assigned.Load()}
 }
 
 // Row takes a row. An error says that it contradicts others.
@@ -112,6 +124,12 @@ func (l *Loader) take(kind codec.RowKind, b []byte) error {
 			return err
 		}
 		return l.st.Topics.loadTopic(&r)
+	case codec.RowTopicRules:
+		var r codec.TopicRulesRow
+		if err := r.Decode(b); err != nil {
+			return err
+		}
+		return l.st.Topics.loadRules(&r)
 	case codec.RowCopy:
 		var r codec.CopyRow
 		if err := r.Decode(b); err != nil {
@@ -129,13 +147,25 @@ func (l *Loader) take(kind codec.RowKind, b []byte) error {
 		if err := r.Decode(b); err != nil {
 			return err
 		}
-		return l.st.Sessions.LoadGroupRules(&r)
+		err := l.st.Sessions.LoadGroupRules(&r)
+		l.st.setKeyRules(r.ID)
+		return err
 	case codec.RowSession:
 		var r codec.SessionRow
 		if err := r.Decode(b); err != nil {
 			return err
 		}
 		return l.st.Sessions.LoadSession(&r, l.st.LeaseMs)
+	case codec.RowSessionOwner:
+		var r codec.SessionOwner
+		if err := r.Decode(b); err != nil {
+			return err
+		}
+		return l.st.Sessions.LoadOwner(&r)
+	case codec.RowShare, codec.RowMember:
+		return l.assigned.Row(kind, b)
+	case codec.RowUsers, codec.RowUser:
+		return l.st.Users.Load(kind, b)
 	case codec.RowProducer, codec.RowSequences, codec.RowUniqueKey, codec.RowSingleSend:
 		return l.st.Stored.Load(kind, b)
 	case codec.RowDelay, codec.RowPending, codec.RowDelayedSegment, codec.RowLate, codec.RowFireMark, codec.RowDelayedTopic:
@@ -159,6 +189,9 @@ func (l *Loader) Finish() error {
 		return fmt.Errorf("the counters of the state are missing")
 	}
 	if err := l.leases.Finish(); err != nil {
+		return err
+	}
+	if err := l.assigned.Finish(); err != nil {
 		return err
 	}
 	l.st.Topics.sortPlaces()

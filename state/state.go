@@ -9,6 +9,8 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/leasemq/leasemq/access"
+	"github.com/leasemq/leasemq/assign"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/dedup"
 	"github.com/leasemq/leasemq/delay"
@@ -33,6 +35,8 @@ type State struct {
 	Leases   *lease.Table
 	Stored   *dedup.Table // sends
 	Delayed  *delay.Table
+	Users    *access.Table
+	Assigned *assign.Table // queues of assigned groups
 
 	LeaseMs int64 // stamp of the newest record
 	WallMs  int64
@@ -50,7 +54,7 @@ type State struct {
 // New makes the state of an empty log with segments of that many bytes.
 func New(segmentBytes uint64, onViolation func(string)) *State {
 	st := &State{
-		Sessions: heartbeat.New(), Leases: lease.New(), Stored: dedup.New(), Delayed: delay.NewTable(segmentBytes),
+		Sessions: heartbeat.New(), Leases: lease.New(), Stored: dedup.New(), Delayed: delay.NewTable(segmentBytes), Users: access.New(), Assigned: assign.New(),
 		records: map[codec.Type]codec.StateRecord{}, OnViolation: onViolation,
 	}
 	st.Topics = newTopics(st.violate)
@@ -58,6 +62,8 @@ func New(segmentBytes uint64, onViolation func(string)) *State {
 	st.Leases.OnViolation = onViolation
 	st.Stored.OnViolation = onViolation
 	st.Delayed.OnViolation = onViolation
+	st.Users.OnViolation = onViolation
+	st.Assigned.OnViolation = onViolation
 	return st
 }
 
@@ -70,7 +76,7 @@ func (st *State) violate(format string, args ...any) {
 
 // TotalViolations is how many records did not fit the state.
 func (st *State) TotalViolations() uint64 {
-	return st.violations + st.Sessions.Violations() + st.Leases.Violations() + st.Stored.Violations() + st.Delayed.Violations()
+	return st.violations + st.Sessions.Violations() + st.Leases.Violations() + st.Stored.Violations() + st.Delayed.Violations() + st.Users.Violations() + st.Assigned.Violations()
 }
 
 // Stamp notes the clocks of a record, which never fall.
@@ -128,18 +134,36 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 	switch r := record.(type) {
 	case *codec.Topic:
 		st.topic(h, r)
+	case *codec.TopicRules:
+		return st.topicRules(h, r)
 	case *codec.Group:
 		st.group(h, r)
 	case *codec.GroupRules:
-		return st.Sessions.GroupRules(r, h.WallMs, st.Leases.NewestToken())
+		err := st.Sessions.GroupRules(r, h.WallMs, st.Leases.NewestToken())
+		st.setKeyRules(r.ID)
+		return err
+	case *codec.KeyLimit:
+		if _, ok := st.Sessions.GroupByID(r.Group); !ok {
+			st.violate("limit of a key of group %d, which there is not", r.Group)
+			return nil
+		}
+		st.Leases.ApplyKeyLimit(r)
 	case *codec.Retain:
 		st.retain(h, r)
 	case *codec.Keep:
 		st.Leases.Keep(r, h.LeaseMs)
 	case *codec.Subscribe:
 		st.Leases.Subscribe(r)
+	case *codec.Reset:
+		if slot, ok := st.Leases.Reset(r); ok { // what is given out again waits for the group's consumers
+			st.Sessions.HoldAnew(st.Leases.At(slot).Group, h.WallMs)
+		}
+	case *codec.Filter:
+		st.Leases.SetFilter(r)
 	case *codec.Grant:
-		st.grant(h, r)
+		st.grant(h, r, func(holder uint32) { st.Leases.Grant(r, h.Epoch, h.LeaseMs, holder) })
+	case *codec.GrantByKey:
+		st.grant(h, &r.Grant, func(holder uint32) { st.Leases.GrantByKey(r, h.Epoch, h.LeaseMs, holder) })
 	case *codec.Settle:
 		st.Leases.Settle(r, h.LeaseMs)
 	case *codec.Change:
@@ -165,6 +189,17 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 		st.Leases.Published(r)
 	case *codec.SessionStart:
 		st.Sessions.StartSession(r, h.LeaseMs)
+	case *codec.Join:
+		st.join(r)
+	case *codec.Assign:
+		st.Assigned.Assign(r)
+		st.Sessions.Assigned(r.Group)
+	case *codec.Commit:
+		st.Leases.Commit(r, h.LeaseMs)
+	case *codec.SessionOwner:
+		st.Sessions.Owner(r)
+	case *codec.User:
+		st.Users.Apply(r)
 	case *codec.SessionEnd:
 		st.endSession(h, r)
 	case *codec.Fire:
@@ -330,12 +365,33 @@ func (st *State) topic(h *codec.Header, r *codec.Topic) {
 		st.Stored.DropTopic(r.ID)
 		st.Delayed.DropTopic(r.ID)
 		st.Leases.Drop(0, r.ID)
+		for _, n := range st.Assigned.OfTopic(r.ID) {
+			st.Sessions.Assigned(n.Group)
+		}
+		st.Assigned.DropTopic(r.ID)
 	}
+}
+
+// join has a session take part in sharing the queues of a topic.
+func (st *State) join(r *codec.Join) {
+	s, live := st.Sessions.Session(r.Session)
+	if _, ok := st.Topics.WithID(r.Topic); !ok || !live || s.Ended {
+		st.violate("session %d takes part in topic %d", r.Session, r.Topic)
+		return
+	}
+	st.Assigned.Join(assign.Name{Group: s.Group, Topic: r.Topic}, r.Session)
+}
+
+// livesIn tells whether a session lives and is one of a group.
+func (st *State) livesIn(session uint64, group uint32) bool {
+	s, ok := st.Sessions.Session(session)
+	return ok && !s.Ended && s.Group == group
 }
 
 func (st *State) group(h *codec.Header, r *codec.Group) {
 	if st.Sessions.Group(r, h.WallMs, st.Leases.NewestToken()) && r.Op == codec.OpDelete {
 		st.Leases.Drop(r.ID, 0)
+		st.Leases.DropKeyRules(r.ID)
 	}
 }
 
@@ -360,13 +416,31 @@ func (st *State) retain(h *codec.Header, r *codec.Retain) {
 	}
 }
 
-func (st *State) grant(h *codec.Header, r *codec.Grant) {
+// setKeyRules tells the leases what a group does by key.
+func (st *State) setKeyRules(group uint32) {
+	g, ok := st.Sessions.GroupByID(group)
+	if !ok {
+		return
+	}
+	limit := func(v uint32) uint32 {
+		if v == 0 {
+			return lease.NoLimit
+		}
+		return v
+	}
+	st.Leases.SetKeyRules(group, lease.KeyRules{
+		Ordered: g.Rules.Ordered, HoldDead: g.Rules.OnDead == protocol.OnDeadHold,
+		KeyLimit: lease.KeyLimit{Running: limit(g.Rules.MaxPerKey), PerSecond: limit(g.Rules.MaxKeyRate)},
+	})
+}
+
+func (st *State) grant(h *codec.Header, r *codec.Grant, apply func(holder uint32)) {
 	s, ok := st.Sessions.Session(r.Session)
 	if !ok || s.Ended {
 		st.violate("grant to session %d, which does not live", r.Session)
 		return
 	}
-	st.Leases.Grant(r, h.Epoch, h.LeaseMs, s.Slot)
+	apply(s.Slot)
 }
 
 func (st *State) changeLeases(h *codec.Header, r *codec.Change) {
@@ -382,6 +456,7 @@ func (st *State) changeLeases(h *codec.Header, r *codec.Change) {
 func (st *State) endSession(h *codec.Header, r *codec.SessionEnd) {
 	if slot, ok := st.Sessions.EndSession(r, h.LeaseMs, h.WallMs); ok {
 		st.Leases.EndSession(r.Releases, h.LeaseMs, slot, r.Cause != codec.EndLeft)
+		st.Assigned.EndSession(r.Session)
 	}
 }
 
@@ -389,7 +464,7 @@ func (st *State) endSession(h *codec.Header, r *codec.SessionEnd) {
 func (st *State) sessionID(slot uint32) uint64 { return st.Sessions.SessionAt(slot).ID }
 
 // Hash is a hash of each part of the state.
-type Hash [6]uint64
+type Hash [8]uint64
 
 // Hash is the same for equal states. It walks everything.
 func (st *State) Hash() Hash {
@@ -397,6 +472,7 @@ func (st *State) Hash() Hash {
 	if st.Clocks != nil {
 		h[5] = xxhash.Sum64(st.Clocks.Append(nil))
 	}
+	h[6], h[7] = st.Users.Hash(), st.Assigned.Hash()
 	return h
 }
 
@@ -419,6 +495,9 @@ func (st *State) Audit() error {
 	}
 	if err := st.auditBegins(); err != nil {
 		return err
+	}
+	if err := st.Assigned.Audit(st.livesIn); err != nil {
+		return fmt.Errorf("assigned queues: %w", err)
 	}
 	var held, leased uint64
 	for _, id := range st.Sessions.LiveOf(0) {

@@ -20,7 +20,14 @@ type Topic struct {
 	UniqueKeyMs uint32
 	Queues      uint16
 	nName       uint8
-	name        [protocol.MaxWireNameBytes]byte
+	Rules       protocol.TopicRules
+	// KeyQueues is how many queues, from the first one on, get messages with an order key or a key: as many as there were
+	// before some were added, so that each key stays where it is. 0: all.
+	KeyQueues uint16
+	// Removed is how many messages the rules have removed, Dropped how many of them groups had not settled: one for
+	// each group.
+	Removed, Dropped uint64
+	name             [protocol.MaxWireNameBytes]byte
 }
 
 // Queue is one queue of a topic.
@@ -54,6 +61,7 @@ type Topics struct {
 	copyOf   map[movedKey]uint32 // slot
 	places   []copyPlace         // of copies, by position; some are not true any more
 	messages uint64              // in all queues
+	limited  map[uint32]struct{} // ids of the topics that have rules
 
 	violate func(format string, args ...any)
 }
@@ -61,7 +69,7 @@ type Topics struct {
 func newTopics(violate func(string, ...any)) *Topics {
 	return &Topics{
 		slab: slab.New[Topic](), queues: slab.New[Queue](), copies: slab.New[moved](), nextID: 1,
-		names: map[string]uint32{}, ids: map[uint32]uint32{}, copyOf: map[movedKey]uint32{}, violate: violate,
+		names: map[string]uint32{}, ids: map[uint32]uint32{}, copyOf: map[movedKey]uint32{}, limited: map[uint32]struct{}{}, violate: violate,
 	}
 }
 
@@ -172,6 +180,7 @@ func (t *Topics) apply(r *codec.Topic) (slot uint32, ok bool) {
 		t.queueOf[slot] = t.queueOf[slot][:0]
 		delete(t.names, t.Name(slot))
 		delete(t.ids, r.ID)
+		delete(t.limited, r.ID)
 		t.slab.Free(slot)
 	default:
 		t.violate("topic operation %d", r.Op)
@@ -265,6 +274,9 @@ func (t *Topics) hash() uint64 {
 	for _, slot := range t.Sorted() {
 		x := t.slab.At(slot)
 		b = fmt.Appendf(b, "%d %s %d %d", x.ID, t.Name(slot), x.Queues, x.UniqueKeyMs)
+		if row := x.rulesRow(); row != nil {
+			b = row.Append(b)
+		}
 		for _, q := range t.queueOf[slot] {
 			b = binary.LittleEndian.AppendUint64(b, t.queues.At(q).Begin)
 			b = binary.LittleEndian.AppendUint64(b, t.queues.At(q).Next)
@@ -280,9 +292,12 @@ func (t *Topics) hash() uint64 {
 // audit recomputes what is counted and linked.
 func (t *Topics) audit() error {
 	var messages uint64
-	queues := 0
+	queues, limited := 0, 0
 	for name, slot := range t.names {
 		x := t.slab.At(slot)
+		if x.Rules != (protocol.TopicRules{}) {
+			limited++
+		}
 		if t.ids[x.ID] != slot || t.Name(slot) != name || int(x.Queues) != len(t.queueOf[slot]) {
 			return fmt.Errorf("topic %q in slot %d: id %d, %d queues", name, slot, x.ID, x.Queues)
 		}
@@ -298,6 +313,9 @@ func (t *Topics) audit() error {
 	if messages != t.messages || queues != t.queues.Len() || len(t.names) != t.slab.Len() || len(t.ids) != t.slab.Len() || len(t.copyOf) != t.copies.Len() {
 		return fmt.Errorf("%d messages, counted %d; %d queues of %d; %d topics, %d named; %d copies, %d known",
 			messages, t.messages, queues, t.queues.Len(), t.slab.Len(), len(t.names), t.copies.Len(), len(t.copyOf))
+	}
+	if limited != len(t.limited) {
+		return fmt.Errorf("%d topics have rules, %d are known", limited, len(t.limited))
 	}
 	placed := 0
 	for i, p := range t.places {

@@ -3,6 +3,7 @@ package state
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/leasemq/leasemq/codec"
@@ -30,14 +31,18 @@ func (t *Topics) thaw() {
 	t.copies.Thaw()
 }
 
-// rows gives out a row for each topic, by id, then one for each copy.
+// rows gives out a row for each topic, by id, then those of their rules, then one for each copy.
 func (v *topicsView) rows(emit Emit) error {
 	byID := map[uint32]*codec.TopicRow{}
+	rules := map[uint32]*codec.TopicRulesRow{}
 	for i := uint32(1); i < v.slab.End(); i++ {
 		if v.slab.Used(i) {
 			x := v.slab.At(i)
 			byID[x.ID] = &codec.TopicRow{
 				ID: x.ID, UniqueKeyMs: x.UniqueKeyMs, Name: x.name[:x.nName], Queues: make([]codec.QueueRange, x.Queues),
+			}
+			if row := x.rulesRow(); row != nil {
+				rules[x.ID] = row
 			}
 		}
 	}
@@ -56,6 +61,12 @@ func (v *topicsView) rows(emit Emit) error {
 	for _, id := range ids {
 		b = byID[id].Append(b[:0])
 		if err := emit(codec.RowTopic, b); err != nil {
+			return err
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(rules)) {
+		b = rules[id].Append(b[:0])
+		if err := emit(codec.RowTopicRules, b); err != nil {
 			return err
 		}
 	}

@@ -2,6 +2,7 @@ package brokertest
 
 import (
 	"bufio"
+	"crypto/tls"
 	"io"
 	"net"
 	"sync"
@@ -37,11 +38,13 @@ type frame struct {
 	body   []byte
 }
 
-func (c *conn) Context() any     { return c.state }
-func (c *conn) SetContext(v any) { c.state = v }
-func (c *conn) Addr() string     { return "pipe" }
-func (c *conn) Out() []byte      { return c.out }
-func (c *conn) Room(int) []byte  { return c.out }
+func (c *conn) Context() any              { return c.state }
+func (c *conn) SetContext(v any)          { c.state = v }
+func (c *conn) Addr() string              { return "pipe" }
+func (c *conn) InProcess() bool           { return true }
+func (c *conn) TLS() *tls.ConnectionState { return nil }
+func (c *conn) Out() []byte               { return c.out }
+func (c *conn) Room(int) []byte           { return c.out }
 func (c *conn) Unsent() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -12,17 +12,30 @@ import (
 
 // profileFlag names the rules that a group gets where no flag does.
 type profileFlag struct {
+	find    func(name string) (*protocol.Profile, error)
+	names   []string
 	profile *protocol.Profile // nil: none
 }
 
 func newProfileFlag(flags *pflag.FlagSet) *profileFlag {
-	f := new(profileFlag)
+	f := &profileFlag{find: protocol.ProfileNamed, names: protocol.NamesOfProfiles(protocol.Profiles)}
 	var usage []string
 	for i := range protocol.Profiles {
 		p := &protocol.Profiles[i]
 		usage = append(usage, fmt.Sprintf("%s is for %s: %s", p.Name, p.Meaning, flagsOf(p)))
 	}
 	flags.Var(f, "profile", "rules by name; other flags replace single ones. "+strings.Join(usage, "; "))
+	return f
+}
+
+func newHeartbeatsFlag(flags *pflag.FlagSet) *profileFlag {
+	f := &profileFlag{find: protocol.HeartbeatsNamed, names: protocol.NamesOfProfiles(protocol.Heartbeats)}
+	var usage []string
+	for i := range protocol.Heartbeats {
+		p := &protocol.Heartbeats[i]
+		usage = append(usage, fmt.Sprintf("%s (%s): %s", p.Name, p.Meaning, flagsOf(p)))
+	}
+	flags.Var(f, "heartbeats", "heartbeat interval and session timeout by name; their own flags go before it. "+strings.Join(usage, "; "))
 	return f
 }
 
@@ -45,7 +58,7 @@ func flagsOf(p *protocol.Profile) string {
 }
 
 func (f *profileFlag) Type() string    { return strings.Join(f.words(), "|") }
-func (f *profileFlag) words() []string { return protocol.ProfileNames() }
+func (f *profileFlag) words() []string { return f.names }
 
 func (f *profileFlag) String() string {
 	if f.profile == nil {
@@ -55,7 +68,7 @@ func (f *profileFlag) String() string {
 }
 
 func (f *profileFlag) Set(name string) (err error) {
-	f.profile, err = protocol.ProfileNamed(name)
+	f.profile, err = f.find(name)
 	return err
 }
 

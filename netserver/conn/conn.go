@@ -1,7 +1,11 @@
 // Package conn is what a network server and whoever answers its requests know of each other.
 package conn
 
-import "github.com/leasemq/leasemq/protocol"
+import (
+	"crypto/tls"
+
+	"github.com/leasemq/leasemq/protocol"
+)
 
 // Peer is a connection as a Handler sees it; the network server implements it. Every method may be
 // called only on the event loop that owns the connection.
@@ -33,6 +37,11 @@ type Peer interface {
 	SetContext(any)
 	// Addr is the remote address, for logs.
 	Addr() string
+	// InProcess tells whether the connection was made within this process, for whoever has Addr.
+	InProcess() bool
+	// TLS is what the handshake has established; nil: the connection is not encrypted. The client has proved who it is
+	// where VerifiedChains is not empty: PeerCertificates[0] is its certificate then.
+	TLS() *tls.ConnectionState
 }
 
 // Handler answers the requests of one event loop. All its methods run on that loop, one at a time, never

@@ -1,0 +1,45 @@
+package assign
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+)
+
+// Members are those that came and did not go, by id; and what was is not changed by what comes.
+func TestMembers(t *testing.T) {
+	seed := rand.Uint64()
+	rnd := rand.New(rand.NewPCG(seed, 1))
+	type version struct {
+		m    Members
+		want []uint64
+	}
+	var now version
+	var before []version
+	for step := range 20_000 {
+		more := 9 // times of ten one comes
+		if step/5000%2 == 1 {
+			more = 1
+		}
+		if len(now.want) > 0 && rnd.IntN(10) >= more {
+			at := rnd.IntN(len(now.want))
+			now = version{now.m.without(now.want[at]), slices.Delete(slices.Clone(now.want), at, at+1)}
+		} else {
+			session := uint64(100*step + 1) // mostly they come in order
+			if rnd.IntN(4) == 0 {
+				session = rnd.Uint64N(session/8 + 1)
+			}
+			if at, there := slices.BinarySearch(now.want, session); !there {
+				now = version{now.m.with(session), slices.Insert(slices.Clone(now.want), at, session)}
+			}
+		}
+		if step%100 == 0 {
+			before = append(before, now)
+		}
+	}
+	for i, v := range before {
+		if got := slices.Collect(v.m.All()); !slices.Equal(got, v.want) || v.m.Len() != len(v.want) {
+			t.Fatalf("seed %d, step %d: %d members, want %d", seed, 100*i, len(got), len(v.want))
+		}
+	}
+}

@@ -1,0 +1,90 @@
+package broker
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/retention"
+)
+
+func (c *conn) beginBackup() (a protocol.BeginBackupAnswer) {
+	c.r.t.Helper()
+	c.ok(protocol.OpBeginBackup, 0, &protocol.BeginBackupRequest{}, &a)
+	return a
+}
+
+// TestBackupKeepsLog that it has not read, for a minute after its last request.
+func TestBackupKeepsLog(t *testing.T) {
+	const segment = 64 << 10
+	r := newRig(t, func(o *Options) { o.SegmentBytes = segment })
+	c := r.dial()
+	r.fill(c, "old", 4)
+	r.cover()
+	r.clock.mono += retention.DefaultAge + time.Hour
+	r.clock.wall = r.clock.wall.Add(retention.DefaultAge + time.Hour)
+	r.calm()
+	b := c.beginBackup()
+	read := func(position uint64) (protocol.Status, string) {
+		status, why := c.refusal(protocol.OpReadBackup, &protocol.ReadBackupRequest{Backup: b.Backup, Position: position, Length: 100})
+		return status, why.Message
+	}
+	first := func(want uint64, when string) {
+		t.Helper()
+		if got := r.e.Log().First() / segment; got != want {
+			t.Fatalf("%s the log begins with segment %d, want %d", when, got, want)
+		}
+	}
+	r.pass(30 * time.Second)
+	first(0, "while nothing is read")
+	if status, why := read(segment); status != protocol.OK {
+		t.Fatal(status, why)
+	}
+	r.pass(30 * time.Second)
+	first(1, "while the second segment is read")
+	if status, why := read(0); status != protocol.Unreadable {
+		t.Errorf("a segment that was given up: %s %s", status, why)
+	}
+	if status, why := read(b.Position - 50); status != protocol.Unreadable || !strings.Contains(why, "behind the backup") {
+		t.Errorf("what is newer than the backup: %s %s", status, why)
+	}
+	r.pass(time.Minute)
+	r.pass(30 * time.Second)
+	if r.e.Log().First() < 2*segment {
+		t.Error("a client that is gone keeps the log")
+	}
+	if status, why := read(2 * segment); status != protocol.Unreadable || !strings.Contains(why, "has ended") {
+		t.Errorf("after a minute: %s %s", status, why)
+	}
+}
+
+func TestFewBackupsAtATime(t *testing.T) {
+	r := newRig(t, nil)
+	c := r.dial()
+	c.sendBodies("t", "x")
+	var last protocol.BeginBackupAnswer
+	for range maxBackups {
+		last = c.beginBackup()
+	}
+	if status, why := c.refusal(protocol.OpBeginBackup, &protocol.BeginBackupRequest{}); status != protocol.LimitExceeded {
+		t.Errorf("one more: %s %s", status, why.Message)
+	}
+	for range 2 { // the second time it has ended
+		c.ok(protocol.OpEndBackup, 0, &protocol.EndBackupRequest{Backup: last.Backup}, nil)
+	}
+	if next := c.beginBackup(); next.Backup == last.Backup {
+		t.Error("a number is given out twice")
+	}
+	var again protocol.BeginBackupAnswer
+	c.ok(protocol.OpEndBackup, 0, &protocol.EndBackupRequest{Backup: last.Backup + 1}, nil)
+	c.ok(protocol.OpBeginBackup, 0, &protocol.BeginBackupRequest{LastPosition: last.LastPosition, LastCRC: last.LastCRC}, &again)
+	if !again.Continues {
+		t.Error("the log is not taken for the one that it is")
+	}
+	c.ok(protocol.OpEndBackup, 0, &protocol.EndBackupRequest{Backup: again.Backup}, nil)
+	c.ok(protocol.OpBeginBackup, 0, &protocol.BeginBackupRequest{LastPosition: last.LastPosition, LastCRC: last.LastCRC + 1}, &again)
+	if again.Continues {
+		t.Error("another log is taken for this one")
+	}
+}

@@ -1,0 +1,118 @@
+package broker
+
+import (
+	"cmp"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// Limits of keys that change, and queues that are added.
+
+// someKeyRules gives a group order, or limits, by key; or nothing: then it gets a limit of a single key.
+func (d *lockstep) someKeyRules(rules *protocol.GroupRules) {
+	rules.MaxInFlight = 10_000
+	switch d.rnd.IntN(4) {
+	case 0, 1:
+		rules.Ordered, rules.OnDead = true, one(d.rnd, protocol.OnDeadFree, protocol.OnDeadHold)
+	case 2:
+		rules.MaxPerKey = uint32(one(d.rnd, 1, 2, 3))
+	}
+	if d.rnd.IntN(2) == 0 {
+		rules.MaxKeyRate = uint32(one(d.rnd, 1, 2, 5, 30))
+	}
+}
+
+// stepKeyLimit changes the limit of a key in a group that does something by key.
+func (d *lockstep) stepKeyLimit(group string) {
+	if !d.m.groups[group].byKey() {
+		return
+	}
+	key := one(d.rnd, "a", "b", "c")
+	if d.rnd.IntN(3) == 0 {
+		d.limitKey(group, key, nil)
+		return
+	}
+	d.limitKey(group, key, &modelKeyLimit{one(d.rnd, 0, 1, 2, 3, modelNoLimit), one(d.rnd, 1, 3, 20, modelNoLimit)})
+}
+
+// limitKey gives a key a limit of its own; nil: takes it away.
+func (d *lockstep) limitKey(group, key string, limit *modelKeyLimit) {
+	g := d.m.groups[group]
+	req := protocol.SetKeyLimitRequest{Group: group, Key: key, Delete: limit == nil}
+	if limit == nil {
+		d.say("key %q of %s has no limit of its own", key, group)
+		d.met["limits of keys that go"]++
+		delete(g.keys.own, key)
+	} else {
+		d.say("key %q of %s has the limit %+v", key, group, *limit)
+		d.met["limits of keys"]++
+		if g.keys.own[key] = *limit; limit.running == 0 {
+			d.met["keys that are paused"]++
+		}
+		wire := func(n int) uint32 {
+			if n == modelNoLimit {
+				return protocol.UnlimitedPerKey
+			}
+			return uint32(n)
+		}
+		req.Running, req.PerSecond = wire(limit.running), wire(limit.perSecond)
+	}
+	delete(g.keys.began, key)
+	if a := d.ask(protocol.OpSetKeyLimit, &req); a.Status != protocol.OK {
+		d.fail("SET_KEY_LIMIT: %s", a.Status)
+	}
+	d.settled()
+}
+
+// freeKeys lifts all limits of a group that has some.
+func (d *lockstep) freeKeys(group string) {
+	for _, key := range []string{"a", "b", "c"} {
+		if d.m.groups[group].byKey() {
+			d.limitKey(group, key, &modelKeyLimit{modelNoLimit, modelNoLimit})
+		}
+	}
+}
+
+// stepQueues adds queues to a topic. All groups read them from the beginning.
+func (d *lockstep) stepQueues(topic string) {
+	t := d.m.topics[topic]
+	queues := len(t.queues) + 1 + d.rnd.IntN(2)
+	if queues > 6 {
+		return
+	}
+	d.say("%s gets %d queues", topic, queues)
+	if a := d.ask(protocol.OpUpdateTopic, &protocol.UpdateTopicRequest{Name: topic, Queues: uint16(queues)}); a.Status != protocol.OK {
+		d.fail("UPDATE_TOPIC: %s", a.Status)
+	}
+	for len(t.queues) < queues {
+		t.queues, t.begins = append(t.queues, nil), append(t.begins, 0)
+		for _, g := range d.m.groups {
+			if sub := g.subs[topic]; sub != nil {
+				sub.starts = append(sub.starts, 0)
+			}
+		}
+	}
+	d.met["queues added"]++
+	d.settled()
+}
+
+// routed looks at the queue that the broker has chosen for a message: those of a key stay in one, however many are
+// added.
+func (d *lockstep) routed(topic string, x *codec.Message, queue uint16) {
+	t := d.m.topics[topic]
+	key := cmp.Or(x.OrderKey, x.UniqueKey)
+	if key == "" {
+		if queue >= t.keyQueues {
+			d.met["messages in queues that were added"]++
+		}
+		return
+	}
+	before, ok := t.routes[key]
+	if ok && len(t.queues) > int(t.keyQueues) {
+		d.met["messages whose key stays in its queue"]++
+	}
+	if t.routes[key] = queue; ok && before != queue || queue >= t.keyQueues {
+		d.fail("a message of key %q is sent to queue %d, one before to queue %d; the topic began with %d", key, queue, before, t.keyQueues)
+	}
+}

@@ -1,0 +1,74 @@
+package broker
+
+import (
+	"slices"
+	"sort"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// removeOld is the age limit of a topic: what became visible before oldMs goes, but for what somebody holds, and for
+// dead letters.
+func (m *model) removeOld(topic string, oldMs int64, met map[string]int) {
+	t := m.topics[topic]
+	m.event++
+	for q, queue := range t.queues {
+		begin := uint64(sort.Search(len(queue), func(i int) bool { return queue[i].sentMs >= oldMs }))
+		t.begins[q] = max(t.begins[q], begin)
+		for _, g := range m.groups {
+			sub := g.subs[topic]
+			if sub == nil {
+				continue
+			}
+			for offset := range begin {
+				at := modelPlace{uint16(q), offset}
+				switch e := sub.entries[at]; {
+				case e == nil && (offset < sub.starts[q] || sub.skipped[at]):
+				case e == nil:
+					sub.entries[at] = &modelEntry{state: modelSettled, removed: true}
+					met["messages removed that were not read"]++
+				case e.state == modelWaiting:
+					m.discard(e)
+					e.removed = true
+					met["messages removed that waited"]++
+				case e.state == modelLeased:
+					met["messages removed that are held"]++
+				}
+			}
+		}
+	}
+}
+
+// stepLimit gives a topic an age limit for a moment, and has the broker keep to it.
+func (d *lockstep) stepLimit(topic string) {
+	mono := d.e.clock.Mono()
+	if !d.e.journal.Delay.Calm(mono) || d.waitsForKey(topic) {
+		return
+	}
+	ageMs := one[uint64](d.rnd, 1000, 1000, 2000, 5000)
+	d.say("messages of %s that are older than %d ms go", topic, ageMs)
+	limit := func(ms uint64) {
+		req := protocol.PutTopicRequest{Name: topic, Rules: []protocol.TopicRuleValue{{Number: 1, Value: ms}}}
+		if a := d.ask(protocol.OpPutTopic, &req); a.Status != protocol.OK {
+			d.fail("PUT_TOPIC: %s", a.Status)
+		}
+	}
+	limit(ageMs)
+	d.commit()
+	d.m.removeOld(topic, d.e.journal.WallMs(mono)-int64(ageMs), d.met)
+	d.e.Clean()
+	limit(0)
+	d.settled()
+	d.saved = nil // a snapshot may have been taken: no loss of power takes what lies before it
+	d.save()
+	d.compare()
+}
+
+// waitsForKey tells whether a pop waits for messages of a topic in a group with rules by key. The broker removes up to
+// the next held message at a time. A key that is free after one such step can have a message that the next would
+// remove, where the model removes all at once.
+func (d *lockstep) waitsForKey(topic string) bool {
+	return slices.ContainsFunc(d.m.parked, func(p *modelPop) bool {
+		return p.topic == topic && d.m.groups[d.m.sessions[p.session].group].byKey()
+	})
+}

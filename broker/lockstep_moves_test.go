@@ -1,0 +1,231 @@
+package broker
+
+import (
+	"slices"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// Groups that begin elsewhere, are reset, or read with another filter.
+
+// stamp notes what the next record says of the time.
+func (d *lockstep) stamp() {
+	d.m.stampMs = max(d.m.stampMs, d.e.journal.WallMs(d.clock.Mono()))
+}
+
+// started tells whether no pop waits for a search for the start of its group.
+func (d *lockstep) started() bool {
+	sec := d.e.enter()
+	defer sec.leave()
+	return len(sec.starting) == 0
+}
+
+// someTime is when a message was stored, or another time that has come.
+func (d *lockstep) someTime() uint64 {
+	d.stamp()
+	if queue := one(d.rnd, d.m.topics[one(d.rnd, d.topics...)].queues...); len(queue) > 0 && d.rnd.IntN(4) > 0 {
+		return uint64(queue[d.rnd.IntN(len(queue))].sentMs + int64(d.rnd.IntN(2)))
+	}
+	return uint64(d.m.stampMs - int64(d.rnd.IntN(3000)))
+}
+
+func (d *lockstep) startSomewhere(req *protocol.PopRequest) {
+	switch d.rnd.IntN(10) {
+	case 0:
+		req.Start = protocol.StartLatest
+	case 1, 2:
+		req.Start, req.StartTimeMs = protocol.StartTime, d.someTime()
+	}
+}
+
+// stepFrom changes where a group begins with topics that it has not read.
+func (d *lockstep) stepFrom(group string) {
+	d.stamp()
+	req := protocol.GroupRequest{Name: group, Rules: protocol.GroupRules{From: protocol.FromLatest}}
+	now := d.e.journal.WallMs(d.clock.Mono())
+	if from := d.someTime(); int64(from) <= now && d.rnd.IntN(2) == 0 {
+		req.Rules.From = from
+	}
+	d.say("%s begins at %d", group, req.Rules.From)
+	if a := d.ask(protocol.OpUpdateGroup, &req); a.Status != protocol.OK {
+		d.fail("update: %s", a.Status)
+	}
+	g := d.m.groups[group]
+	if g.fromMs = int64(req.Rules.From); req.Rules.From == protocol.FromLatest {
+		d.m.stampMs++
+		g.fromMs = d.m.stampMs
+	}
+	d.met["groups that begin elsewhere"]++
+	d.settled()
+}
+
+// subscribed is a subscription and what the broker knows of it; nil: the group does not read the topic.
+func (d *lockstep) subscribed(group, topic string) (sub *modelSub, next []uint64) {
+	if sub = d.m.groups[group].subs[topic]; sub == nil {
+		return nil, nil
+	}
+	sec := d.e.enter()
+	defer sec.leave()
+	slot, _ := sec.State.Leases.SlotOf(sub.id)
+	for q := range sub.starts {
+		next = append(next, sec.State.Leases.Position(slot, uint16(q)).Next)
+	}
+	return sub, next
+}
+
+// forKeys are the messages of each queue that wait for their keys.
+func (d *lockstep) forKeys(sub *modelSub) []map[uint64]bool {
+	sec := d.e.enter()
+	defer sec.leave()
+	slot, _ := sec.State.Leases.SlotOf(sub.id)
+	list := make([]map[uint64]bool, len(sub.starts))
+	for q := range list {
+		list[q] = map[uint64]bool{}
+		sec.State.Leases.EachForKey(slot, uint16(q), func(offset uint64) bool {
+			list[q][offset] = true
+			return true
+		})
+	}
+	return list
+}
+
+func (d *lockstep) stepReset() {
+	group, topic := one(d.rnd, d.groups...), one(d.rnd, d.topics...)
+	sub, next := d.subscribed(group, topic)
+	if sub == nil {
+		return
+	}
+	queues := d.m.topics[topic].queues
+	req := protocol.ResetGroupRequest{Group: group, Topic: topic, To: protocol.ResetTo(d.rnd.IntN(4)), DropDead: d.rnd.IntN(3) == 0}
+	for q := range queues {
+		if d.rnd.IntN(3) == 0 {
+			req.Queues = append(req.Queues, uint16(q))
+		}
+	}
+	least := uint64(1 << 62)
+	for q := range queues {
+		if len(req.Queues) == 0 || slices.Contains(req.Queues, uint16(q)) {
+			least = min(least, uint64(len(queues[q])))
+		}
+	}
+	switch req.To {
+	case protocol.ResetToTime:
+		if req.At = d.someTime(); int64(req.At) > d.e.journal.WallMs(d.clock.Mono()) {
+			return
+		}
+	case protocol.ResetToOffset:
+		req.At = d.rnd.Uint64N(least + 1)
+	}
+	parked := d.forKeys(sub)
+	told := protocol.ResetGroupAnswer{}
+	if d.rnd.IntN(2) == 0 {
+		req.DryRun = true
+		if a := d.ask(protocol.OpResetGroup, &req); a.Status != protocol.OK || told.Decode(a.body) != nil {
+			d.fail("a dry run: %s", a.Status)
+		}
+		req.DryRun = false
+		d.compare()
+	}
+	d.say("%s is reset on %s: %+v", group, topic, req)
+	var got, want protocol.ResetGroupAnswer
+	if a := d.ask(protocol.OpResetGroup, &req); a.Status != protocol.OK || got.Decode(a.body) != nil {
+		d.fail("reset: %s", a.Status)
+	}
+	d.m.event++
+	for i := range queues {
+		q := uint16(i)
+		if len(req.Queues) > 0 && !slices.Contains(req.Queues, q) {
+			continue
+		}
+		to := []uint64{0, uint64(len(queues[i])), firstSince(queues[i], int64(req.At)), req.At}[req.To]
+		to = max(to, d.m.topics[topic].begins[i])
+		row := d.m.reset(sub, queues[i], q, to, next[i], parked[i], req.DropDead)
+		want.Rows = append(want.Rows, row)
+		if row.Leased > 0 {
+			d.met["resets that void leases"]++
+		}
+	}
+	d.same("a reset", got, want)
+	if told.Rows != nil {
+		d.same("a reset and its dry run", told, got)
+	}
+	d.met["resets"]++
+	if d.m.groups[group].byKey() { // the next tick gives room to keys that had leases there
+		d.commit()
+		d.answered()
+		d.tick(0)
+	}
+	d.settled()
+}
+
+// someTags are tags to pop with: mostly the group's, or more.
+func (d *lockstep) someTags(group, topic string) (tags []string) {
+	for _, tag := range d.tags {
+		if tag != "" && d.rnd.IntN(3) == 0 {
+			tags = append(tags, tag)
+		}
+	}
+	if sub := d.m.groups[group].subs[topic]; sub != nil && d.rnd.IntN(12) > 0 {
+		if len(sub.filter) == 0 {
+			return nil
+		}
+		tags = append(tags, sub.filter...)
+		slices.Sort(tags)
+		return slices.Compact(tags)
+	}
+	if d.rnd.IntN(2) == 0 {
+		return nil
+	}
+	return tags
+}
+
+// stepFilter changes the filter of a group, to one that fits what it has unsettled: when the broker passes what does not
+// is its own affair.
+func (d *lockstep) stepFilter() {
+	group, topic := one(d.rnd, d.groups...), one(d.rnd, d.topics...)
+	sub, next := d.subscribed(group, topic)
+	if sub == nil || slices.Contains(d.tags, "") || d.m.groups[group].byKey() {
+		return
+	}
+	queues := d.m.topics[topic].queues
+	req := protocol.SetFilterRequest{Group: group, Topic: topic, Tags: []string{one(d.rnd, d.tags...)}}
+	for at, e := range sub.entries {
+		if tag := queues[at.queue][at.offset].tag; e.state != modelSettled && !slices.Contains(req.Tags, tag) {
+			req.Tags = append(req.Tags, tag)
+		}
+	}
+	if slices.Sort(req.Tags); d.rnd.IntN(4) == 0 {
+		req.Tags = nil
+	}
+	d.say("%s reads %s with the filter %v, before with %v", group, topic, req.Tags, sub.filter)
+	_, waiting := d.m.counts(group, topic)
+	for q, queue := range queues {
+		for i := sub.starts[q]; i < next[q]; i++ {
+			at := modelPlace{uint16(q), i}
+			if sub.entries[at] != nil || sub.skipped[at] {
+				continue
+			}
+			if sub.fits(&queue[i]) {
+				d.fail("the message at %v fits and was passed", at)
+			}
+			sub.skipped[at] = true
+		}
+	}
+	var got protocol.SetFilterAnswer
+	if a := d.ask(protocol.OpSetFilter, &req); a.Status != protocol.OK || got.Decode(a.body) != nil {
+		d.fail("filter: %s", a.Status)
+	}
+	want := protocol.SetFilterAnswer{Changed: !slices.Equal(req.Tags, sub.filter), Skipped: uint64(len(sub.skipped)), Waiting: waiting}
+	if slices.Max(d.m.topics[topic].begins) > 0 { // what was passed by a filter before it was removed is not known
+		want.Skipped = got.Skipped
+	}
+	d.same("a changed filter", got, want)
+	if got.Changed {
+		for _, p := range d.m.parked {
+			p.asksAgain = p.asksAgain || p.topic == topic && d.m.sessions[p.session].group == group
+		}
+		d.met["filters changed"]++
+	}
+	sub.filter = req.Tags
+	d.settled()
+}

@@ -1,0 +1,98 @@
+package broker
+
+import (
+	"slices"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// The model of where a group begins, of resets, and of tag filters.
+
+// subscribe has a group begin with a topic.
+func (m *model) subscribe(g *modelGroup, r *protocol.PopRequest) {
+	sub := &modelSub{
+		id: m.nextSub, entries: map[modelPlace]*modelEntry{}, newFirst: map[uint16]bool{},
+		filter: r.FilterTags, skipped: map[modelPlace]bool{}, void: map[uint16]uint64{},
+	}
+	m.nextSub++
+	for q, queue := range m.topics[r.Topic].queues {
+		start := uint64(len(queue))
+		switch r.Start {
+		case protocol.StartEarliest:
+			start = firstSince(queue, g.fromMs)
+		case protocol.StartTime:
+			start = firstSince(queue, int64(r.StartTimeMs))
+		}
+		sub.starts = append(sub.starts, max(start, m.topics[r.Topic].begins[q]))
+	}
+	g.subs[r.Topic] = sub
+}
+
+// firstSince is the offset of the first message that was stored at a time or later.
+func firstSince(queue []modelMessage, ms int64) (offset uint64) {
+	for offset < uint64(len(queue)) && queue[offset].sentMs < ms {
+		offset++
+	}
+	return offset
+}
+
+// reads tells whether a pop with some tags may read with the filter of the group.
+func (s *modelSub) reads(tags []string) bool {
+	if len(tags) == 0 {
+		return true
+	}
+	return len(s.filter) > 0 && !slices.ContainsFunc(s.filter, func(tag string) bool { return !slices.Contains(tags, tag) })
+}
+
+func (s *modelSub) fits(x *modelMessage) bool {
+	return len(s.filter) == 0 || slices.Contains(s.filter, x.tag)
+}
+
+// isNew tells whether a message of which nothing is known is still to come.
+func (s *modelSub) isNew(at modelPlace, x *modelMessage) bool {
+	return at.offset >= s.starts[at.queue] && !s.skipped[at] && s.fits(x)
+}
+
+// reset has a group go on elsewhere in a queue, of which it has passed what lies before next, and tells what that changes.
+// parked are those of which it has, and that wait for their keys.
+func (m *model) reset(sub *modelSub, queue []modelMessage, q uint16, to, next uint64, parked map[uint64]bool, dropDead bool) protocol.ResetQueue {
+	a := protocol.ResetQueue{Queue: q, Before: next, Next: to}
+	for i := range queue {
+		at := modelPlace{q, uint64(i)}
+		e := sub.entries[at]
+		comes := at.offset >= to
+		switch {
+		case e == nil && at.offset < next && !parked[at.offset]: // before the start, or left out by a filter
+			if comes {
+				a.Again++
+			}
+		case e == nil:
+			if !comes {
+				a.Passed++
+			}
+		case e.state == modelDead:
+			if dropDead {
+				a.Dead++
+				if comes {
+					a.Again++
+				}
+			}
+		case comes && e.state != modelWaiting:
+			a.Again++
+		case !comes && e.state != modelSettled:
+			a.Passed++
+		}
+		if e != nil && e.state == modelLeased {
+			a.Leased++
+		}
+		if e != nil && e.state == modelDead && !dropDead {
+			e.found = e.found || comes // retried, it is given before new messages that lie before it
+		} else {
+			delete(sub.entries, at)
+		}
+		delete(sub.skipped, at)
+	}
+	sub.starts[q] = to
+	sub.void[q] = uint64(m.epoch)<<32 | uint64(m.numbers[m.epoch])
+	return a
+}

@@ -1,0 +1,313 @@
+package broker
+
+import (
+	"bytes"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// worker is a consumer whose heartbeats tell how its work gets on.
+type worker struct {
+	*conn
+	session uint64
+	gotOn   time.Duration // by the test's clock
+	held    uint32
+}
+
+func (r *rig) worker(group, name string) *worker {
+	r.t.Helper()
+	c := r.dial()
+	c.ok(protocol.OpHello, 0, &protocol.HelloRequest{MinVersion: protocol.Version, MaxVersion: protocol.Version, Features: protocol.Features}, nil)
+	return &worker{conn: c, session: c.register(group, name).Session}
+}
+
+func (w *worker) take(max int) protocol.PopAnswer {
+	w.r.t.Helper()
+	a := w.pop(popRequest(w.session, "jobs", max))
+	if w.held == 0 {
+		w.gotOn = w.r.clock.mono
+	}
+	w.held += uint32(len(a.Rows))
+	return a
+}
+
+// beat sends a heartbeat.
+func (w *worker) beat() {
+	w.r.t.Helper()
+	m := protocol.HeartbeatRequest{Session: w.session, Held: w.held}
+	if w.held > 0 {
+		m.ProgressMs = uint32((w.r.clock.mono - w.gotOn).Milliseconds())
+	}
+	w.ok(protocol.OpHeartbeat, 0, &m, nil)
+}
+
+// live has time pass in which the workers send their heartbeats.
+func (r *rig) live(d time.Duration, workers ...*worker) {
+	r.t.Helper()
+	for d > 0 {
+		step := min(d, 3*time.Second)
+		r.advance(step)
+		for _, w := range workers {
+			w.beat()
+		}
+		d -= step
+	}
+	r.advance(250 * time.Millisecond) // a tick, which sees the newest of them
+}
+
+// stalled are the sessions of a group that are, and how many LIST_STALLED tells.
+func (c *conn) stalled(group string) (ids []uint64) {
+	c.r.t.Helper()
+	var a protocol.ListSessionsAnswer
+	c.ok(protocol.OpListSessions, 0, &protocol.ListSessionsRequest{Group: group, Max: 100}, &a)
+	for _, x := range a.Stalled {
+		ids = append(ids, x.Session)
+	}
+	var all protocol.ListStalledAnswer
+	c.ok(protocol.OpListStalled, 0, nil, &all)
+	told := uint32(0)
+	for _, g := range all.Groups {
+		if g.Name == group {
+			told = g.Sessions
+		}
+	}
+	if int(told) != len(ids) {
+		c.r.t.Errorf("%d sessions are stalled, LIST_STALLED says %d", len(ids), told)
+	}
+	return ids
+}
+
+// longLeases are rules by which no lease ends during a test.
+func longLeases(rules protocol.GroupRules) *protocol.GroupRequest {
+	rules.InvisibleMs = protocol.MaxInvisibleMs
+	return &protocol.GroupRequest{Name: "g", Rules: rules}
+}
+
+// A consumer that holds messages and gets nowhere is marked when the time of the rule is over, not before, and no
+// longer when it gets on, however the broker learns that.
+func TestStalledConsumerIsMarked(t *testing.T) {
+	var lines bytes.Buffer
+	r := newRig(t, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&lines, nil)) })
+	c := r.dial()
+	c.ok(protocol.OpCreateGroup, 0, longLeases(protocol.GroupRules{StalledMs: 120_000}), nil)
+	c.sendBodies("jobs", "a", "b", "c", "d", "e", "f")
+	w, idle, mute := r.worker("g", "stuck"), r.worker("g", "idle"), r.worker("g", "mute")
+	r.live(time.Minute, w, idle, mute)
+	mute.take(1)
+	mute.held = 0 // it never says
+	got := w.take(3)
+	stalls := func(when string, want bool) {
+		t.Helper()
+		if ids := w.stalled("g"); len(ids) != 0 != want || want && !slices.Equal(ids, []uint64{w.session}) {
+			t.Errorf("%s: %d are stalled", when, ids)
+		}
+	}
+	again := func(when string) {
+		t.Helper()
+		r.live(118*time.Second, w, idle, mute)
+		stalls(when+", 118 s later", false)
+		r.live(2*time.Second, w, idle, mute)
+		stalls(when+", 120 s later", true)
+	}
+	again("messages were taken")
+	if n := strings.Count(lines.String(), "a consumer is stalled"); n != 1 || !strings.Contains(lines.String(), "group=g consumer=stuck session=") {
+		t.Errorf("%d lines: %s", n, lines.String())
+	}
+
+	w.gotOn = r.clock.mono // a handler has said that it goes on
+	r.live(6*time.Second, w, idle, mute)
+	stalls("by its heartbeats", false)
+	if n := strings.Count(lines.String(), "a consumer that was stalled gets on"); n != 1 {
+		t.Errorf("%d lines: %s", n, lines.String())
+	}
+	r.live(110*time.Second, w, idle, mute)
+	stalls("116 s later", false)
+
+	// What the broker sees itself counts, also if the heartbeats know nothing of it.
+	w.ack(w.session, got.Rows[0].Receipt)
+	again("an ack")
+	w.ok(protocol.OpProgress, 0, &protocol.ProgressRequest{Session: w.session, Notes: []protocol.ProgressNote{{Token: got.Rows[1].Token}}}, nil)
+	r.advance(250 * time.Millisecond)
+	stalls("a note of progress", false)
+	again("a note of progress")
+	// A renewal does not.
+	w.change(w.session, protocol.ChangeEntry{Receipt: got.Rows[1].Receipt, Ordinal: 1, InvisibleMs: protocol.MaxInvisibleMs})
+	r.live(6*time.Second, w, idle, mute)
+	stalls("a renewal", true)
+	w.change(w.session, protocol.ChangeEntry{Receipt: got.Rows[1].Receipt, Ordinal: 2, Cause: protocol.CauseFailed})
+	r.advance(250 * time.Millisecond)
+	stalls("a failure", false)
+
+	// With its session goes its mark.
+	again("a failure")
+	c.ok(protocol.OpUnregister, 0, &protocol.UnregisterRequest{Session: w.session}, nil)
+	stalls("it has left", false)
+	for _, s := range r.e.Stats() {
+		if s.Name == "sessions_stalled" && s.Value != 0 || s.Name == "sessions_found_stalled" && s.Value != 4 {
+			t.Errorf("%s is %d", s.Name, s.Value)
+		}
+	}
+}
+
+// The rule of the group counts at once when it changes, for those who are stalled, too.
+func TestStalledByNewRules(t *testing.T) {
+	r := newRig(t, nil)
+	c := r.dial()
+	c.ok(protocol.OpCreateGroup, 0, longLeases(protocol.GroupRules{StalledMs: protocol.NeverStalled}), nil)
+	c.sendBodies("jobs", "a")
+	w := r.worker("g", "w")
+	w.take(1)
+	for _, step := range []struct {
+		rules   protocol.GroupRules
+		stalled int
+		held    uint32
+	}{
+		{protocol.GroupRules{}, 0, 1},
+		{protocol.GroupRules{StalledMs: 60_000}, 1, 1},
+		{protocol.GroupRules{StalledMs: 3_600_000}, 0, 1},
+		{protocol.GroupRules{StalledMs: 30_000}, 1, 1},
+		{protocol.GroupRules{StalledMs: protocol.NeverStalled}, 0, 1},
+		{protocol.GroupRules{StalledMs: 30_000, OnStalled: protocol.OnStalledRelease}, 1, 0},
+	} {
+		r.live(70*time.Second, w)
+		if step.rules != (protocol.GroupRules{}) {
+			c.ok(protocol.OpUpdateGroup, 0, &protocol.GroupRequest{Name: "g", Rules: step.rules}, nil)
+		}
+		r.advance(250 * time.Millisecond)
+		if got, held := w.stalled("g"), r.e.locked.State.Leases.Leased(); len(got) != step.stalled || held != int(step.held) {
+			t.Errorf("%+v: %d are stalled, %d leases", step.rules, got, held)
+		}
+	}
+}
+
+// The messages of a stalled consumer go to others if the group says so. Its late ack is refused, and a message that
+// stalls everybody becomes a dead letter.
+func TestStalledConsumerLosesItsMessages(t *testing.T) {
+	r := newRig(t, nil)
+	c := r.dial()
+	c.ok(protocol.OpCreateGroup, 0, longLeases(protocol.GroupRules{StalledMs: 60_000, OnStalled: protocol.OnStalledRelease, MaxExpiries: 2}), nil)
+	c.sendBodies("jobs", "a", "b", "c")
+	c.sendBodies("other", "d")
+	first := r.worker("g", "first")
+	got := first.take(3)
+	first.pop(popRequest(first.session, "other", 1))
+	own := first.start(protocol.OpPop, protocol.FlagCreate, &protocol.PopRequest{Session: first.session, Topic: "jobs", Max: 10, AwaitMs: protocol.MaxAwaitMs, Slot: 1})
+	second := r.worker("g", "second")
+	waits := second.start(protocol.OpPop, protocol.FlagCreate, &protocol.PopRequest{Session: second.session, Topic: "jobs", Max: 10, AwaitMs: protocol.MaxAwaitMs})
+	r.live(58*time.Second, first, second)
+	if a, ok := second.peekAnswer(waits); ok && a.Status == protocol.OK {
+		t.Fatal("the messages were released too early")
+	}
+	r.live(2*time.Second, first, second)
+	taken := second.popped(second.wait(waits))
+	second.held, second.gotOn = 3, r.clock.mono
+	if len(taken.Rows) != 3 || taken.Rows[0].Expiries != 1 || taken.Rows[0].Attempt != 2 {
+		t.Fatalf("the second has %+v", taken.Rows)
+	}
+	if a := first.wait(own); a.Status != protocol.Empty {
+		t.Errorf("its own pop that waited is answered with %s", a.Status)
+	}
+	r.commit()
+	first.read()
+	told := map[string]int{}
+	for _, p := range first.pushes {
+		var m protocol.LeaseChanged
+		if p.Opcode != protocol.OpLeaseChanged || m.Decode(p.body) != nil || m.Session != first.session || m.ExtendMs != 0 {
+			t.Errorf("pushed %s: %+v", p.Opcode, m)
+		}
+		told[m.Topic]++
+	}
+	if told["jobs"] != 3 || told["other"] != 1 {
+		t.Errorf("the first was told of %v", told)
+	}
+	if res := first.ack(first.session, got.Rows[0].Receipt); res[0].Status != protocol.Stale {
+		t.Errorf("a late ack: %+v", res)
+	}
+	r.live(60*time.Second, first, second)
+	var dead protocol.ListDeadAnswer
+	c.ok(protocol.OpListDead, 0, &protocol.ListDeadRequest{Group: "g", Topic: "jobs", Max: 10}, &dead)
+	if len(dead.Rows) != 3 || dead.Rows[0].Expiries != 2 || dead.Rows[0].End != protocol.AttemptTaken || !strings.Contains(dead.Rows[0].Error, "stalled") {
+		t.Errorf("dead letters: %+v", dead.Rows)
+	}
+	// Nobody knows whether its work goes on until it asks for more.
+	second.held = 0
+	r.live(30*time.Second, first, second)
+	if got := second.stalled("g"); !slices.Equal(got, []uint64{second.session}) {
+		t.Errorf("%d are stalled", got)
+	}
+	second.take(1)
+	r.advance(250 * time.Millisecond)
+	if got := second.stalled("g"); len(got) != 0 {
+		t.Errorf("%d are stalled that ask for more", got)
+	}
+	checkFormats(t, r.o.Dir)
+}
+
+// Who comes back after an outage, or after a restart of the broker, may have finished its work and first gets the time
+// to say so.
+func TestStalledOnlyWhenItCouldSpeak(t *testing.T) {
+	r := newRig(t, nil)
+	c := r.dial()
+	rules := longLeases(protocol.GroupRules{StalledMs: 60_000, OnStalled: protocol.OnStalledRelease, SessionTimeoutMs: 300_000})
+	c.ok(protocol.OpCreateGroup, 0, rules, nil)
+	c.sendBodies("jobs", "a")
+	w := r.worker("g", "w")
+	held := func() int { return r.e.locked.State.Leases.Leased() }
+	taken := w.take(1)
+	r.live(30*time.Second, w)
+	r.advance(4 * time.Minute)
+	r.live(290*time.Second, w)
+	if held() != 1 {
+		t.Error("its messages were released before it could say that they are done")
+	}
+	r.live(15*time.Second, w)
+	if held() != 0 {
+		t.Error("it has said nothing, and has its messages still")
+	}
+
+	taken = w.take(1)
+	r.live(50*time.Second, w)
+	r.restart()
+	w.conn = r.dial()
+	r.live(290*time.Second, w)
+	if held() != 1 {
+		t.Error("its messages were released too soon after the restart")
+	}
+	if res := w.ack(w.session, taken.Rows[0].Receipt); res[0].Status != protocol.OK {
+		t.Errorf("%+v", res)
+	}
+}
+
+// The owner of queues has no leases: what his heartbeats say is that a handler hangs, and a commit says that he gets
+// on.
+func TestStalledOwnerOfQueues(t *testing.T) {
+	var lines bytes.Buffer
+	r := newRig(t, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&lines, nil)) })
+	c := r.assigned(1, protocol.GroupRules{StalledMs: 60_000, OnStalled: protocol.OnStalledRelease})
+	c.sendTo(0, "a", "b")
+	w := r.worker("g", "a")
+	own := w.join(w.session).Own[0]
+	w.held, w.gotOn = 1, r.clock.mono
+	r.live(54*time.Second, w)
+	if got := c.stalled("g"); len(got) != 0 {
+		t.Errorf("%v are stalled before their time", got)
+	}
+	r.live(12*time.Second, w)
+	if got := c.stalled("g"); !slices.Equal(got, []uint64{w.session}) {
+		t.Errorf("%v are stalled", got)
+	}
+	if got := logged(&lines, "a consumer is stalled"); len(got) != 1 || !strings.Contains(got[0], "it has queues") || strings.Contains(got[0], "others get them") {
+		t.Errorf("logged %q", got)
+	}
+	w.commitTo(w.session, protocol.QueueOffset{Claim: own.Claim, Offset: 1})
+	w.gotOn = r.clock.mono
+	r.live(6*time.Second, w)
+	if got := c.stalled("g"); len(got) != 0 {
+		t.Errorf("%v are stalled after a commit", got)
+	}
+}

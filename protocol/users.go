@@ -1,0 +1,295 @@
+package protocol
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+var (
+	_ Body = (*LoginRequest)(nil)
+	_ Body = (*LoginAnswer)(nil)
+	_ Body = (*PutUserRequest)(nil)
+	_ Body = (*ListUsersAnswer)(nil)
+)
+
+// MechanismScram is the mechanism of LOGIN that takes a name and a password: SCRAM-SHA-256 (RFC 5802 and 7677), without
+// channel binding. The password never travels.
+const MechanismScram = "SCRAM-SHA-256"
+
+// MechanismExternal is the mechanism of LOGIN that takes the certificate which the client has shown in the handshake of
+// TLS: its common name is that of the user.
+const MechanismExternal = "EXTERNAL"
+
+// LoginRequest is a step of a log-in. The data of the mechanism's messages travels as it is.
+type LoginRequest struct {
+	Mechanism string
+	Data      []byte
+}
+
+// LoginAnswer is the broker's step. A log-in that fails is answered with LOGIN_FAILED.
+type LoginAnswer struct {
+	Done bool   // the connection is logged in. Without data in the answer to the first step: the broker has no users
+	Data []byte // of the mechanism
+}
+
+// UserSecret is what a log-in by SCRAM-SHA-256 is checked with. The password can't be had from it.
+type UserSecret struct {
+	Iterations uint32 // of PBKDF2, MinIterations to MaxIterations
+	Salt       []byte // MinSaltBytes or more
+	StoredKey  []byte // 32 bytes
+	ServerKey  []byte // 32 bytes
+}
+
+// What users may do, as bits of UserRight.Actions.
+const (
+	MaySend    uint8 = 1 << 0 // topics: send messages, and take back delayed ones
+	MayConsume uint8 = 1 << 1 // topics: read them. Groups: consume in them. It includes MayLook
+	MayLook    uint8 = 1 << 2 // see what there is, messages included
+	MayManage  uint8 = 1 << 3 // make, change and delete, and act on the work of others. It includes the others
+
+	mayAll = MaySend | MayConsume | MayLook | MayManage
+)
+
+// NamesOf says of what kind the names are that a right is about.
+type NamesOf uint8
+
+const (
+	NamesOfAll    NamesOf = 0 // topics and groups
+	NamesOfTopics NamesOf = 1
+	NamesOfGroups NamesOf = 2
+)
+
+// UserRight allows actions on the topics and groups whose names match a pattern: * stands for any characters, ? for
+// one. Who may manage all topics and groups also administers the users.
+type UserRight struct {
+	Actions uint8
+	Of      NamesOf
+	Pattern string
+}
+
+// PutUserRequest makes a user, or changes parts of one.
+type PutUserRequest struct {
+	Create    bool // there is none of the name; else there is one
+	SetSecret bool // always with Create
+	SetRights bool
+	Secret    UserSecret // zero without SetSecret
+	Name      string
+	Rights    []UserRight // none without SetRights
+	Limits    []UserLimit // those that change, by number. The others stay
+}
+
+// UserRow is one right of a user, or a user without rights: then the right is zero.
+type UserRow struct {
+	Right UserRight
+	Name  string
+}
+
+// UserLimitRow is one limit of a user.
+type UserLimitRow struct {
+	Limit UserLimit
+	Name  string
+}
+
+// ListUsersAnswer is sorted by name.
+type ListUsersAnswer struct {
+	Rows   []UserRow
+	Limits []UserLimitRow
+}
+
+func (m *LoginRequest) Append(dst []byte) []byte {
+	return appendMedium(appendShort(dst, m.Mechanism), m.Data)
+}
+
+func (m *LoginRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "LOGIN request"}
+	r.text("mechanism", MaxFieldBytes, &m.Mechanism)
+	m.Data = r.medium("data", MaxLoginBytes)
+	return r.done()
+}
+
+func (m *LoginAnswer) Append(dst []byte) []byte { return appendMedium(appendBool(dst, m.Done), m.Data) }
+
+func (m *LoginAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "LOGIN answer"}
+	m.Done = r.bool("done")
+	m.Data = r.medium("data", MaxLoginBytes)
+	return r.done()
+}
+
+func (m *PutUserRequest) Append(dst []byte) []byte {
+	dst = appendBool(appendBool(appendBool(dst, m.Create), m.SetSecret), m.SetRights)
+	dst = appendShort(appendU32(dst, m.Secret.Iterations), m.Secret.Salt)
+	dst = appendShort(appendShort(dst, m.Secret.StoredKey), m.Secret.ServerKey)
+	dst = appendCount(appendShort(dst, m.Name), len(m.Rights))
+	for i := range m.Rights {
+		dst = appendRight(dst, &m.Rights[i])
+	}
+	dst = appendCount(dst, len(m.Limits))
+	for i := range m.Limits {
+		dst = appendLimit(dst, &m.Limits[i])
+	}
+	return dst
+}
+
+func appendRight(dst []byte, x *UserRight) []byte {
+	return appendShort(append(dst, x.Actions, byte(x.Of)), x.Pattern)
+}
+
+func (m *PutUserRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "PUT_USER request"}
+	m.Create = r.bool("create")
+	m.SetSecret = r.bool("set secret")
+	m.SetRights = r.bool("set rights")
+	m.Secret.Iterations = r.u32("iterations")
+	m.Secret.Salt = r.short("salt")
+	m.Secret.StoredKey = r.short("stored key")
+	m.Secret.ServerKey = r.short("server key")
+	r.text("name", MaxFieldBytes, &m.Name)
+	m.Rights = resize(m.Rights, r.count("rights", 3, MaxRights))
+	for i := range m.Rights {
+		r.entry("rights", i)
+		r.right(&m.Rights[i])
+	}
+	r.list = ""
+	m.Limits = resize(m.Limits, r.count("limits", 9, len(UserLimitTypes)))
+	for i := range m.Limits {
+		r.entry("limits", i)
+		r.limit(&m.Limits[i])
+	}
+	return r.done()
+}
+
+func (r *reader) right(x *UserRight) {
+	x.Actions = r.u8("actions")
+	x.Of = NamesOf(r.u8("of"))
+	r.text("pattern", MaxFieldBytes, &x.Pattern)
+}
+
+// Validate checks names, bounds, and that nothing is set that is not meant.
+func (m *PutUserRequest) Validate() error {
+	s := &m.Secret
+	switch {
+	case m.Create && !m.SetSecret:
+		return invalid(0, "a new user needs a secret")
+	case !m.SetSecret && (s.Iterations != 0 || len(s.Salt)+len(s.StoredKey)+len(s.ServerKey) > 0) || !m.SetRights && len(m.Rights) > 0:
+		return invalid(0, "there are values that are not to be set")
+	case m.SetSecret && (s.Iterations < MinIterations || s.Iterations > MaxIterations):
+		return invalid(MaxIterations, "%d iterations, %d to %d are legal", s.Iterations, MinIterations, MaxIterations)
+	case m.SetSecret && (len(s.Salt) < MinSaltBytes || len(s.StoredKey) != 32 || len(s.ServerKey) != 32):
+		return invalid(MinSaltBytes, "a salt of at least %d bytes and two keys of 32 are needed", MinSaltBytes)
+	}
+	for i := range m.Rights {
+		if err := m.Rights[i].validate(); err != nil {
+			return err
+		}
+	}
+	for i, x := range m.Limits {
+		if err := x.Validate(); err != nil {
+			return err
+		}
+		if i > 0 && x.Number <= m.Limits[i-1].Number { // so that no list has two spellings
+			return invalid(uint64(x.Number), "limit %s is behind one with the same number or a higher one", x)
+		}
+	}
+	return CheckName("user", m.Name)
+}
+
+func (x *UserRight) validate() error {
+	if x.Actions == 0 || x.Actions&^mayAll != 0 || x.Of > NamesOfGroups {
+		return invalid(0, "right %+v: unknown actions or names", *x)
+	}
+	return CheckPattern(x.Pattern)
+}
+
+// CheckPattern says what is wrong with the pattern of a right. The error is a *RequestError.
+func CheckPattern(s string) error {
+	if s == "" {
+		return invalid(0, "a pattern is empty; * matches every name")
+	}
+	for _, c := range s {
+		switch {
+		case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9', c == '.', c == '_', c == '-', c == '%', c == '*', c == '?':
+		default:
+			return invalid(0, "pattern %q: letters, digits, '.', '_', '-', '%%' and the wildcards '*' and '?' are legal, %q is not", s, c)
+		}
+	}
+	return nil
+}
+
+func (m *ListUsersAnswer) Append(dst []byte) []byte {
+	dst = appendCount(dst, len(m.Rows))
+	for i := range m.Rows {
+		x := &m.Rows[i]
+		dst = appendShort(appendRight(dst, &x.Right), x.Name)
+	}
+	dst = appendCount(dst, len(m.Limits))
+	for i := range m.Limits {
+		x := &m.Limits[i]
+		dst = appendShort(appendLimit(dst, &x.Limit), x.Name)
+	}
+	return dst
+}
+
+func (m *ListUsersAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "LIST_USERS answer"}
+	m.Rows = resize(m.Rows, r.count("rows", 4, 0))
+	for i := range m.Rows {
+		r.entry("rows", i)
+		x := &m.Rows[i]
+		r.right(&x.Right)
+		r.text("name", MaxFieldBytes, &x.Name)
+	}
+	r.list = ""
+	m.Limits = resize(m.Limits, r.count("limits", 10, 0))
+	for i := range m.Limits {
+		r.entry("limits", i)
+		x := &m.Limits[i]
+		r.limit(&x.Limit)
+		r.text("name", MaxFieldBytes, &x.Name)
+	}
+	return r.done()
+}
+
+// String hides the keys: who has them can pretend to be the broker, or try passwords.
+func (s UserSecret) String() string { return fmt.Sprintf("secret of %d iterations", s.Iterations) }
+
+// actionNames are the words of the actions of a right, in the order of their bits.
+var actionNames = [...]string{"send", "consume", "look", "manage"}
+
+// String is the right as ParseRight reads it: "send,consume topic:orders*".
+func (x UserRight) String() string {
+	var names []string
+	for i, name := range actionNames {
+		if x.Actions&(1<<i) != 0 {
+			names = append(names, name)
+		}
+	}
+	return strings.Join(names, ",") + " " + [...]string{NamesOfAll: "", NamesOfTopics: "topic:", NamesOfGroups: "group:"}[min(x.Of, NamesOfGroups)] + x.Pattern
+}
+
+// ParseRight reads a right: actions (send, consume, look, manage), and the names that it is about, as topic:PATTERN,
+// group:PATTERN, or PATTERN for both.
+func ParseRight(s string) (x UserRight, err error) {
+	actions, names, found := strings.Cut(strings.TrimSpace(s), " ")
+	if !found {
+		return x, fmt.Errorf("right %q: what, and of which names? As in \"send topic:orders*\"", s)
+	}
+	for word := range strings.SplitSeq(actions, ",") {
+		i := slices.Index(actionNames[:], word)
+		if i < 0 {
+			return x, fmt.Errorf("right %q: %q is none of send, consume, look, manage", s, word)
+		}
+		x.Actions |= 1 << i
+	}
+	x.Pattern = strings.TrimSpace(names)
+	if pattern, ok := strings.CutPrefix(x.Pattern, "topic:"); ok {
+		x.Of, x.Pattern = NamesOfTopics, pattern
+	} else if pattern, ok := strings.CutPrefix(x.Pattern, "group:"); ok {
+		x.Of, x.Pattern = NamesOfGroups, pattern
+	}
+	if err := CheckPattern(x.Pattern); err != nil {
+		return x, fmt.Errorf("right %q: %w", s, err)
+	}
+	return x, nil
+}

@@ -1,0 +1,133 @@
+package state
+
+import (
+	"fmt"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// The rules of topics: when their messages are deleted. TOPIC_RULES records change them, and remove messages by them.
+
+// RulesRecord is the record that gives a topic other rules, and KeyQueues.
+func (x *Topic) RulesRecord(rules protocol.TopicRules, keyQueues uint16) *codec.TopicRules {
+	return &codec.TopicRules{Op: codec.OpUpdate, ID: x.ID, Rules: storedRules(rules, keyQueues)}
+}
+
+// ruleKeyQueues is Topic.KeyQueues among the stored rules. No request names it.
+const ruleKeyQueues = 200
+
+func storedRules(rules protocol.TopicRules, keyQueues uint16) (list []codec.Rule) {
+	for _, x := range rules.Values() {
+		list = append(list, codec.Rule{Number: x.Number, InForce: true, Value: x.Value})
+	}
+	if keyQueues > 0 {
+		list = append(list, codec.Rule{Number: ruleKeyQueues, InForce: true, Value: uint64(keyQueues)})
+	}
+	return list
+}
+
+// rulesOf reads stored rules. One that this version does not know can't be kept to, so it is an error.
+func rulesOf(list []codec.Rule) (rules protocol.TopicRules, keyQueues uint16, err error) {
+	for _, x := range list {
+		if x.Number == ruleKeyQueues {
+			keyQueues = uint16(x.Value)
+			continue
+		}
+		rule := protocol.TopicRuleNumbered(x.Number)
+		if rule == nil {
+			return rules, 0, fmt.Errorf("rule %d of topics is not known to this version", x.Number)
+		}
+		rule.Set(&rules, x.Value)
+	}
+	return rules, keyQueues, nil
+}
+
+// topicRules applies a TOPIC_RULES record.
+func (st *State) topicRules(h *codec.Header, r *codec.TopicRules) error {
+	slot, ok := st.Topics.ids[r.ID]
+	if !ok {
+		st.violate("rules of topic %d, which there is not", r.ID)
+		return nil
+	}
+	switch r.Op {
+	case codec.OpUpdate:
+		rules, keyQueues, err := rulesOf(r.Rules)
+		if err != nil {
+			return err
+		}
+		st.Topics.setRules(slot, rules, keyQueues)
+	case codec.OpPurge:
+		st.trim(h, slot, r)
+	default:
+		st.violate("operation %d on the rules of topic %d", r.Op, r.ID)
+	}
+	return nil
+}
+
+// trim removes messages by the rules of their topic.
+func (st *State) trim(h *codec.Header, slot uint32, r *codec.TopicRules) {
+	removed, dropped := st.Topics.messages, st.Leases.Dropped()
+	for _, x := range r.Trims {
+		q, _, ok := st.Topics.retain(&codec.QueueBegin{Topic: r.ID, Queue: x.Queue, Begin: max(x.Begin, st.Topics.beginOf(slot, x.Queue))})
+		if !ok {
+			continue
+		}
+		st.Leases.Trim(r.ID, x.Queue, x.From, x.Begin, h.LeaseMs, func(offset uint64) bool {
+			_, kept := st.Topics.CopyAt(q, offset)
+			return kept
+		})
+	}
+	x := st.Topics.slab.Mut(slot)
+	x.Removed += removed - st.Topics.messages
+	x.Dropped += st.Leases.Dropped() - dropped
+}
+
+func (t *Topics) beginOf(slot uint32, queue uint16) uint64 {
+	if int(queue) >= len(t.queueOf[slot]) {
+		return 0
+	}
+	return t.queues.At(t.queueOf[slot][queue]).Begin
+}
+
+func (t *Topics) setRules(slot uint32, rules protocol.TopicRules, keyQueues uint16) {
+	x := t.slab.Mut(slot)
+	x.Rules, x.KeyQueues = rules, keyQueues
+	if rules == (protocol.TopicRules{}) {
+		delete(t.limited, x.ID)
+	} else {
+		t.limited[x.ID] = struct{}{}
+	}
+}
+
+// Limited lists the ids of the topics that have a rule, in no order.
+func (t *Topics) Limited() []uint32 {
+	list := make([]uint32, 0, len(t.limited))
+	for id := range t.limited {
+		list = append(list, id)
+	}
+	return list
+}
+
+// rulesRow is what a snapshot says of a topic's rules; nil: nothing.
+func (x *Topic) rulesRow() *codec.TopicRulesRow {
+	if x.Rules == (protocol.TopicRules{}) && x.Removed == 0 && x.Dropped == 0 && x.KeyQueues == 0 {
+		return nil
+	}
+	return &codec.TopicRulesRow{ID: x.ID, Removed: x.Removed, Dropped: x.Dropped, Rules: storedRules(x.Rules, x.KeyQueues)}
+}
+
+func (t *Topics) loadRules(r *codec.TopicRulesRow) error {
+	slot, ok := t.ids[r.ID]
+	if !ok {
+		return fmt.Errorf("rules of topic %d, which there is not", r.ID)
+	}
+	rules, keyQueues, err := rulesOf(r.Rules)
+	if err != nil {
+		return err
+	}
+	t.setRules(slot, rules, keyQueues)
+	x := t.slab.Mut(slot)
+	x.Removed, x.Dropped = r.Removed, r.Dropped
+	return nil
+}
