@@ -18,6 +18,11 @@ type TopicOptions struct {
 	// UniqueKeyFor is for how long a unique key deduplicates (Message.UniqueKey), in whole milliseconds, up to a day;
 	// a change counts for messages that are sent from then on.
 	UniqueKeyFor time.Duration
+	// MaxAge and MaxBytes are limits of the topic (Client.TopicLimits): older messages are deleted, and the oldest
+	// beyond so many bytes of the log, whether groups have settled them or not. MaxAge is in whole milliseconds, from
+	// 1 s on; MaxBytes from 64 KiB on. 0: no limit, in UpdateTopicWith what it was; negative: none any more.
+	MaxAge   time.Duration
+	MaxBytes int64
 }
 
 // A create, update, purge or delete whose answer was lost with its connection fails with ErrOutcomeUnknown: look with
@@ -29,11 +34,15 @@ func (c *Client) CreateTopic(ctx context.Context, name string, queues int) error
 	return c.CreateTopicWith(ctx, name, TopicOptions{Queues: queues})
 }
 
-// CreateTopicWith is CreateTopic with all settings. A zero UniqueKeyFor takes the default of 10 min.
+// CreateTopicWith is CreateTopic with all settings. A zero UniqueKeyFor takes the default of 10 min. With limits it fails
+// with ErrUnsupported when the broker is older than they are.
 func (c *Client) CreateTopicWith(ctx context.Context, name string, o TopicOptions) error {
 	queues, uniqueKeyMs, err := o.wire(protocol.OpCreateTopic, 1)
 	if err != nil {
 		return err
+	}
+	if rules := o.rules(); len(rules) > 0 {
+		return c.putTopic(ctx, &protocol.PutTopicRequest{Create: true, Name: name, Queues: queues, UniqueKeyMs: uniqueKeyMs, Rules: rules}, &o)
 	}
 	request := protocol.CreateTopicRequest{Name: name, Queues: queues, UniqueKeyMs: uniqueKeyMs}
 	return c.admin(ctx, protocol.OpCreateTopic, request.Validate(), &request, nil)
@@ -47,11 +56,15 @@ func (c *Client) UpdateTopic(ctx context.Context, name string, queues int) error
 	return c.UpdateTopicWith(ctx, name, TopicOptions{Queues: queues})
 }
 
-// UpdateTopicWith changes the settings of a topic. Zero fields stay what they were; one is needed.
+// UpdateTopicWith changes the settings of a topic. Zero fields stay what they were; one is needed. With limits it fails
+// with ErrUnsupported when the broker is older than they are.
 func (c *Client) UpdateTopicWith(ctx context.Context, name string, o TopicOptions) error {
 	queues, uniqueKeyMs, err := o.wire(protocol.OpUpdateTopic, 0)
 	if err != nil {
 		return err
+	}
+	if rules := o.rules(); len(rules) > 0 {
+		return c.putTopic(ctx, &protocol.PutTopicRequest{Name: name, Queues: queues, UniqueKeyMs: uniqueKeyMs, Rules: rules}, &o)
 	}
 	request := protocol.UpdateTopicRequest{Name: name, Queues: queues, UniqueKeyMs: uniqueKeyMs}
 	return c.admin(ctx, protocol.OpUpdateTopic, request.Validate(), &request, nil)

@@ -42,14 +42,42 @@ type GroupSummary = protocol.GroupSummary
 //	MaxSessionLosses uint8    the same for lost sessions: 3
 //	MaxInFlight      uint32   leases on one queue: 10,000
 //	HoldMs           uint64   how long it holds messages without a session: 604,800,000 (7 days); protocol.HoldForever
-//	Ordered          bool     refused: not supported yet
-//	Assigned         bool     refused: not supported yet
+//	Ordered          bool     messages of one order key run one at a time, in order: no
+//	Assigned         bool     each queue belongs to one consumer at a time, which commits offsets: no
 //	PauseMs          uint64   for how long it is still paused: none. See Client.PauseGroup
 //	DeadForMs        uint64   how long it keeps a dead letter: 2,592,000,000 (30 days); protocol.HoldForever
+//	From             uint64   where it begins with a topic that it has not read, ms since 1970: earliest. protocol.FromLatest
+//	Unordered        bool     asks Client.UpdateGroup to take Ordered away: no
+//	OnDead           OnDead   whether a dead letter holds back its key in an ordered group: OnDeadFree
+//	MaxPerKey        uint32   messages of one order key that run at once: no limit; protocol.UnlimitedPerKey takes one away
+//	MaxKeyRate       uint32   messages of one order key that start in a second: no limit; the same
+//	Unassigned       bool     asks Client.UpdateGroup to take Assigned away: no
+//	MoveMs           uint32   how long a consumer may finish with a queue that another is to have: 30,000
+//	StalledMs        uint64   after how long without progress a consumer that holds messages is stalled: 600,000 (10 min); protocol.NeverStalled
+//	OnStalled        OnStalled  whether others get the messages of a stalled consumer: OnStalledMark
 type GroupRules = protocol.GroupRules
 
 // BackOff is how the wait after a failed attempt grows.
 type BackOff = protocol.BackOff
+
+// OnStalled says what becomes of the leases of a stalled consumer.
+type OnStalled = protocol.OnStalled
+
+// OnDead says what a dead letter of an ordered group does to the messages of its key that come after it.
+type OnDead = protocol.OnDead
+
+const (
+	// OnDeadFree: they go on.
+	OnDeadFree = protocol.OnDeadFree
+	// OnDeadHold: they wait until it is retried or dropped.
+	OnDeadHold = protocol.OnDeadHold
+	// OnStalledMark: they stay with it. OnStalledMarkAgain asks for that in Client.UpdateGroup.
+	OnStalledMark, OnStalledMarkAgain = protocol.OnStalledMark, protocol.OnStalledMarkAgain
+	// OnStalledRelease: others get its messages.
+	OnStalledRelease = protocol.OnStalledRelease
+	// OnDeadFreeAgain asks for OnDeadFree in UpdateGroupWith, where 0 stands for what it was.
+	OnDeadFreeAgain = protocol.OnDeadFreeAgain
+)
 
 const (
 	BackOffExponential = protocol.BackOffExponential // from BackOffMinMs, doubling up to BackOffMaxMs, with jitter
@@ -93,7 +121,7 @@ type SessionInfo = protocol.SessionInfo
 //	Leased  uint64  messages
 //	Waiting uint64  messages that were given back or expired, and were not leased again
 //	Settled uint64  messages
-//	Skipped uint64  messages that the tag filter left out, or that were removed before the group came
+//	Skipped uint64  messages that the tag filter left out, or that lie before the start of the group
 //	Dropped uint64  messages that retention took away before the group had settled them
 type CursorInfo = protocol.CursorInfo
 

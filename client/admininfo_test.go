@@ -21,7 +21,7 @@ func TestCommentsOfAliasesTellTheirFields(t *testing.T) {
 		"GroupInfo": reflect.TypeFor[GroupInfo](), "SessionInfo": reflect.TypeFor[SessionInfo](), "CursorInfo": reflect.TypeFor[CursorInfo](),
 		"Stat": reflect.TypeFor[Stat](), "AckEntry": reflect.TypeFor[AckEntry](),
 	}
-	others := []string{"BackOff", "Cause", "MessageID", "Property"} // without fields, or told in a sentence
+	others := []string{"BackOff", "OnDead", "OnStalled", "Cause", "MessageID", "Property"} // without fields, or told in a sentence
 	for name, comment := range aliases(t) {
 		x, known := types[name]
 		if !known {
@@ -69,7 +69,7 @@ func TestCommentOfGroupRulesTellsTheDefaults(t *testing.T) {
 		case x.Refused:
 			want = "refused"
 		case x.Unit == protocol.Word:
-			want = "BackOff" + strings.ToUpper(want[:1]) + want[1:]
+			want = fields.Field(i).Type.Name() + strings.ToUpper(want[:1]) + want[1:]
 		case x.Default != 0: // 10,000
 			want = fmt.Sprint(x.Default)
 			for at := len(want) - 3; at > 0; at -= 3 {

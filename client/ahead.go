@@ -96,6 +96,12 @@ func (p *pace) popped(n int, deliveries []*Delivery) {
 // ahead is how many messages may wait for workers. The caller holds r.mu.
 func (r *consumerRun) ahead(now time.Time) int {
 	p := &r.pace
+	if r.byKey() { // what waits here would hold its key
+		return 0
+	}
+	if r.busy == r.opts.Workers && r.released == r.busy { // it may be stuck, and others are to have its messages
+		return 0
+	}
 	if r.opts.Prefetch != 0 {
 		return r.prefetch
 	}
@@ -112,6 +118,9 @@ func (r *consumerRun) ahead(now time.Time) int {
 	}
 	return max(n, 0)
 }
+
+// byKey tells whether the group has order, or limits, by key. The caller holds r.mu.
+func (r *consumerRun) byKey() bool { return r.session != nil && r.session.byKey.Load() }
 
 // staleDue gives back what workers will not come to soon: everything when none has begun anything for a while, and else
 // what has waited for too long. The caller holds r.mu.

@@ -204,3 +204,71 @@ func TestNothingIsGivenBackWhileAWorkerIsFree(t *testing.T) {
 		ok(t, s.stop())
 	})
 }
+
+// A group that is ordered, or has limits, by key: a message that waits in a consumer would hold its key.
+func TestNothingIsTakenAheadByKey(t *testing.T) {
+	for _, prefetch := range []int{0, 100} {
+		r := &consumerRun{opts: &ConsumerOptions{Workers: 2, Prefetch: prefetch}, prefetch: prefetch, session: &Session{inFlight: 10_000}}
+		r.session.byKey.Store(true)
+		r.pace.each = time.Microsecond
+		if n := r.ahead(time.Now()); n != 0 {
+			t.Errorf("%d messages are taken ahead with Prefetch %d", n, prefetch)
+		}
+	}
+}
+
+// Free workers of such a group ask together: a pop for the first one of them has all others wait for its answer.
+func TestFreeWorkersPopTogetherByKey(t *testing.T) {
+	for _, byKey := range []bool{true, false} {
+		r := &consumerRun{opts: &ConsumerOptions{Workers: 3, Prefetch: -1}, batch: 1, room: make(chan struct{}, 1), session: new(Session)}
+		r.session.byKey.Store(byKey)
+		r.buffer = []*job{new(job), new(job)}
+		want := 0
+		if !byKey {
+			want = 1
+		}
+		if n, _, _ := r.roomNow(); n != want {
+			t.Errorf("by key %t: a pop of %d while two messages wait for workers that are free, want %d", byKey, n, want)
+		}
+		r.buffer = nil
+		if n, _, _ := r.roomNow(); n != 3 {
+			t.Errorf("by key %t: a pop of %d for three free workers", byKey, n)
+		}
+	}
+}
+
+// They ask as soon as the last message of the pop before has begun, however long it runs.
+func TestOthersGoOnBesideALongJobByKey(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		b.hello.Features = protocol.Features
+		s := stageFor(t, b, ConsumerOptions{Workers: 3})
+		s.byKey = true
+		s.run(func(context.Context, *Delivery) error {
+			time.Sleep(5 * time.Second)
+			return nil
+		})
+		if m := s.give("long"); m.Max != 3 {
+			t.Errorf("a pop of %d for three workers", m.Max)
+		}
+		if n := s.asked(20_000); n != 2 || time.Since(s.began) > time.Second {
+			t.Errorf("a pop of %d beside a job that runs, after %v", n, time.Since(s.began))
+		}
+		s.acked()
+		ok(t, s.stop())
+	})
+}
+
+// The group gets its first rule by key while the consumer runs.
+func TestNothingIsTakenAheadOnceKeysCount(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		b.hello.Features = protocol.Features
+		s, _ := timed(t, b, ConsumerOptions{Workers: 2, Prefetch: 10}, 10_000)
+		if n := s.asked(20_000); n != 12 {
+			t.Errorf("a pop of %d for two workers and ten ahead", n)
+		}
+		s.p.push(protocol.OpGroupByKey, protocol.OK, &protocol.GroupByKey{Session: 77})
+		if n := s.asked(20_000); n != 2 {
+			t.Errorf("a pop of %d for two workers of a group with order, or limits, by key", n)
+		}
+	})
+}

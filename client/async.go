@@ -269,12 +269,18 @@ func (p *Producer) callBack(b *asyncBatch) {
 		case done != nil:
 			done(r, r.Err)
 		case r.Err != nil:
-			p.reports.put(event{eventKind: eventKind{slog.LevelWarn, "a message was not sent, and nobody is told", r.Err.Error()}, topic: b.lane.key.topic})
+			p.ReportUnsent(b.lane.key.topic, r.Err)
 		}
 	}
 	p.link.free(c)
 	clear(b.callbacks)
 	b.call, b.callbacks = nil, b.callbacks[:0]
+}
+
+// ReportUnsent logs that a message for a topic was not sent, as SendAsync does where it got no callback. It is for code
+// that puts a callback of its own in that place. It does not block.
+func (p *Producer) ReportUnsent(topic string, err error) {
+	p.reports.put(event{eventKind: eventKind{slog.LevelWarn, "a message was not sent, and nobody is told", err.Error()}, topic: topic})
 }
 
 // Flush sends what has gathered, and waits until every message that SendAsync has taken before is answered and

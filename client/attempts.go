@@ -22,7 +22,8 @@ const (
 	AttemptLost AttemptEnd = "lost"
 	// AttemptLate: it did not begin, since the message was not worth it any more.
 	AttemptLate AttemptEnd = "late"
-	// AttemptTaken: somebody released its lease (Client.ReleaseLease).
+	// AttemptTaken: somebody released its lease (Client.ReleaseLease), or the broker, as its consumer was stalled: then
+	// there is an error text.
 	AttemptTaken AttemptEnd = "released"
 	// AttemptUnknown: nothing is kept of it.
 	AttemptUnknown AttemptEnd = "unknown"

@@ -13,7 +13,7 @@ import (
 // Backlog is what one group has still to do on one topic that it reads, in messages.
 type Backlog struct {
 	Topic string
-	Group string // empty: no group reads the topic. Then only Delayed is known
+	Group string // empty: no group reads the topic. Then only Delayed and Sent are known
 
 	Ready   uint64 // visible and not leased: the next pops get them
 	Leased  uint64 // held by consumers
@@ -24,6 +24,18 @@ type Backlog struct {
 	// Oldest is for how long the oldest message has been visible that a pop gets now; 0: there is none. It is how far
 	// the group is behind in time.
 	Oldest time.Duration
+
+	// Settled is how many messages the group has settled since it began with the topic or since the topic was purged,
+	// and Sent how many were ever sent to the topic, without those that are still delayed. Both only grow, a purge
+	// aside: two calls give the rates of the time between them.
+	Settled, Sent uint64
+
+	// ForKeys is how many messages wait until their order key has room (GroupOptions.Ordered, MaxPerKey, MaxKeyRate), and
+	// HeldKeys how many keys have such messages. Ready does not count them, Open does.
+	ForKeys, HeldKeys uint64
+
+	// Assigned: each queue belongs to one consumer (GroupOptions.Assigned). Client.GroupOffsets tells which.
+	Assigned bool
 
 	// Filtered: the group reads with a tag filter. Ready, Open and Delayed are then upper bounds, since messages that
 	// the filter leaves out are counted until a pop has passed them.
@@ -42,7 +54,7 @@ type Backlog struct {
 func backlogOf(x *protocol.Backlog) Backlog {
 	b := Backlog{
 		Topic: x.Topic, Group: x.Group, Ready: x.Ready, Leased: x.Leased, Waiting: x.Waiting, Open: x.Open, Delayed: x.Delayed,
-		Filtered: x.Filtered, KeptLog: x.KeptLog, KeptWhy: x.KeptWhy, Dead: x.Dead,
+		Filtered: x.Filtered, KeptLog: x.KeptLog, KeptWhy: x.KeptWhy, Dead: x.Dead, Settled: x.Settled, Sent: x.Sent, ForKeys: x.ForKeys, HeldKeys: x.HeldKeys, Assigned: x.Assigned,
 		Oldest: time.Duration(min(x.OldestMs, math.MaxInt64/uint64(time.Millisecond))) * time.Millisecond,
 	}
 	b.Paused, b.PauseLeft = pauseOf(x.PausedMs)

@@ -22,9 +22,9 @@ func TestBacklogOfSeveralPages(t *testing.T) {
 			{Topic: "b", Group: "g", Ready: 1, Open: 1}, {Topic: "a", Group: "g", Leased: 2, Open: 2},
 		}})
 		p.answer(p.expect(protocol.OpListBacklog, &second), protocol.OK, &protocol.ListBacklogAnswer{Next: 9})
-		p.answer(p.expect(protocol.OpListBacklog, &third), protocol.OK, &protocol.ListBacklogAnswer{Rows: []protocol.Backlog{{Topic: "b", Group: "g", Filtered: true, PausedMs: 1000}}})
+		p.answer(p.expect(protocol.OpListBacklog, &third), protocol.OK, &protocol.ListBacklogAnswer{Rows: []protocol.Backlog{{Topic: "b", Group: "g", Filtered: true, PausedMs: 1000, Settled: 7, Sent: 9}}})
 		ok(t, wait())
-		if want := []Backlog{{Topic: "a", Group: "g", Leased: 2, Open: 2}, {Topic: "b", Group: "g", Filtered: true, Paused: true, PauseLeft: time.Second}}; !slices.Equal(got, want) {
+		if want := []Backlog{{Topic: "a", Group: "g", Leased: 2, Open: 2}, {Topic: "b", Group: "g", Filtered: true, Paused: true, PauseLeft: time.Second, Settled: 7, Sent: 9}}; !slices.Equal(got, want) {
 			t.Errorf("%+v\nwant %+v", got, want)
 		}
 		if first != (protocol.ListBacklogRequest{Group: "g"}) || second.From != 7 || third.From != 9 || third.Group != "g" {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/bits"
 	"sync"
+	"time"
 
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -50,6 +51,15 @@ func (b *Batch) Release() {
 	b.body, b.Deliveries = nil, b.Deliveries[:0]
 	b.answer = protocol.PopAnswer{Rows: b.answer.Rows[:0]}
 	batches.Put(b)
+}
+
+// shortestLease is the length of the shortest lease. There are deliveries.
+func (b *Batch) shortestLease() time.Duration {
+	shortest := b.memory[0].lease
+	for i := range b.memory {
+		shortest = min(shortest, b.memory[i].lease)
+	}
+	return shortest
 }
 
 // newBatch decodes the body of a POP answer. A record that is damaged costs its own delivery its contents

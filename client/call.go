@@ -21,30 +21,36 @@ func lossOf(op protocol.Opcode) lossRule {
 	switch op {
 	case protocol.OpRegister, protocol.OpHeartbeat, protocol.OpUnregister,
 		protocol.OpPop, protocol.OpAck, protocol.OpChangeInvisible, protocol.OpCheckpoint,
-		protocol.OpPeek, protocol.OpListDelayed, protocol.OpListTopics, protocol.OpListGroups, protocol.OpShowGroup,
-		protocol.OpListBacklog, protocol.OpFindMessage, protocol.OpStats,
+		protocol.OpJoinTopic, protocol.OpGiveUpQueues, protocol.OpPull, protocol.OpCommitOffset, protocol.OpQueryOffset,
+		protocol.OpPeek, protocol.OpListDelayed, protocol.OpListTopics, protocol.OpListTopicRules, protocol.OpListGroups, protocol.OpShowGroup,
+		protocol.OpListBacklog, protocol.OpMeasureGroup, protocol.OpListKeys, protocol.OpFindMessage, protocol.OpStats,
 		protocol.OpShowAttempts, protocol.OpListDead, protocol.OpRetryDead, protocol.OpDropDead,
-		protocol.OpListLeases, protocol.OpListSessions:
+		protocol.OpListLeases, protocol.OpListSessions, protocol.OpListStalled, protocol.OpListActions, protocol.OpListUsers,
+		protocol.OpBeginBackup, protocol.OpReadBackup, protocol.OpEndBackup:
 		return lossRepeat
 	}
 	return lossUnknown
 }
 
-// urgent tells whether calls of op go before others: they keep sessions and leases alive, and must not
+// urgent tells whether calls of op go before others: they log in, or keep sessions and leases alive, and must not
 // wait behind what a producer has queued.
 func urgent(op protocol.Opcode) bool {
 	switch op {
-	case protocol.OpHeartbeat, protocol.OpUnregister, protocol.OpAck, protocol.OpChangeInvisible, protocol.OpCheckpoint:
+	case protocol.OpLogin, protocol.OpHeartbeat, protocol.OpUnregister, protocol.OpAck, protocol.OpChangeInvisible, protocol.OpCheckpoint,
+		protocol.OpCommitOffset, protocol.OpGiveUpQueues:
 		return true
 	}
 	return false
 }
 
+// takes tells whether calls of op take messages, and may wait for them at the broker.
+func takes(op protocol.Opcode) bool { return op == protocol.OpPop || op == protocol.OpPull }
+
 // keepsBody tells whether what is decoded from an answer points into it, so that the answer gets a
 // buffer of its own.
 func keepsBody(op protocol.Opcode) bool {
 	switch op {
-	case protocol.OpPop, protocol.OpPeek, protocol.OpListDead, protocol.OpShowAttempts:
+	case protocol.OpPop, protocol.OpPull, protocol.OpPeek, protocol.OpListDead, protocol.OpShowAttempts, protocol.OpLogin, protocol.OpReadBackup:
 		return true
 	}
 	return false

@@ -105,6 +105,10 @@ func (r *consumerRun) taken(m *takenLease) {
 		r.early = r.early[max(len(r.early)-maxEarly, 0):]
 	} else if !j.told && j.lost == nil {
 		j.lost = m.why
+		if j.state == jobRunning && errors.Is(m.why, ErrReleased) && !j.work.released {
+			j.work.released = true
+			r.released++
+		}
 		if j.state != jobFinished {
 			r.keeper.drop(&j.moment)
 			r.leaseOver(j, m.why, &due)

@@ -77,3 +77,47 @@ func TestCancelDelayed(t *testing.T) {
 		}
 	})
 }
+
+// A cancelled job of an ordered group frees its key when its handler has returned, not when its lease would be over.
+func TestCancelledJobFreesItsKey(t *testing.T) {
+	inHouse(t, func(t *testing.T, h *house) {
+		c, _ := h.process()
+		defer c.Close()
+		if err := c.CreateGroupWith(t.Context(), "g", client.GroupOptions{Ordered: true, Invisible: time.Hour}); err != nil {
+			t.Fatal(err)
+		}
+		p := c.Producer(client.ProducerOptions{Create: true})
+		var sent [2]client.SendResult
+		for i := range sent {
+			var err error
+			if sent[i], err = p.Send(t.Context(), &client.Message{Topic: "jobs", OrderKey: "a", Body: []byte{byte('0' + i)}}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		began, ended := make(chan string, 2), make(chan error, 1)
+		go func() {
+			ended <- c.Consumer("g", "jobs", client.ConsumerOptions{}).Run(ctx, func(ctx context.Context, d *client.Delivery) error {
+				body, err := d.Body()
+				began <- string(body)
+				if string(body) == "0" {
+					<-ctx.Done()
+				}
+				return errors.Join(err, ctx.Err())
+			})
+		}()
+		<-began
+		at := time.Now()
+		if _, err := c.CancelMessage(t.Context(), sent[0].ID, ""); err != nil {
+			t.Fatal(err)
+		}
+		if next := <-began; next != "1" || time.Since(at) > time.Minute {
+			t.Errorf("%q began %v after the cancel", next, time.Since(at))
+		}
+		stop()
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -44,7 +44,8 @@ type Change struct {
 	// stays.
 	Checkpoint []byte
 
-	extends bool // CauseRenew: a lease that ends later stays as it is
+	extends  bool // CauseRenew: a lease that ends later stays as it is
+	byItself bool // no handler has asked for it: that a lease is renewed says nothing of the work
 }
 
 // An ordinal makes a change idempotent: the broker carries out the next one, answers the newest one again, and
@@ -117,6 +118,12 @@ func (s *Session) changeAll(ctx context.Context, changes []Change, entries []pro
 	s.mu.Unlock()
 	results := s.change(ctx, entries, func(i int) *Delivery { return changes[i].Delivery })
 	s.giveBackAgain(ctx, changes, entries, results)
+	for i := range changes {
+		if results[i].Err == nil && !changes[i].byItself && changes[i].Cause != CauseUnseen {
+			s.moved()
+			break
+		}
+	}
 	return results, nil
 }
 

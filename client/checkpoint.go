@@ -18,10 +18,14 @@ const MaxCheckpointBytes = protocol.MaxCheckpointBytes
 // A call whose answer was lost is made again by itself. With a nil error the data is as durable as an ack.
 //
 // Errors: ErrTooLarge, and nothing was sent; ErrStale, ErrAlreadySettled and the like where the lease is over, with the
-// reason, as those of Session.Extend; ErrUnsupported from a broker that is older than this call.
+// reason, as those of Session.Extend; ErrUnsupported from a broker that is older than this call; ErrNotLeased in
+// RunAssigned, where nothing is leased.
 func (d *Delivery) SaveCheckpoint(ctx context.Context, data []byte) error {
 	if err := checkCheckpoint(protocol.OpCheckpoint, data); err != nil {
 		return err
+	}
+	if d.turn != nil {
+		return notLeased(protocol.OpCheckpoint)
 	}
 	held := d.held()
 	s := held.session

@@ -20,16 +20,27 @@ type Client struct {
 	closed   bool
 	sessions map[uint64]*Session // live, by id
 	timings  map[timing]int      // how many of sessions have them
-	beating  sync.WaitGroup      // heartbeat goroutines
+	heart    heart
 
 	noGrace  sync.Once // see closeGraceUnknown
 	noReject sync.Once // see known
 }
 
-// Dial connects to the broker at addr ("host:port"). It tries once, within ctx; once it has succeeded, the
-// client connects again by itself until Close. A broker that refuses HELLO gives a *StatusError.
+// Dial connects to the broker at addr: "host:port", or "leasemq://user:password@host:port". It tries once, within
+// ctx; once it has succeeded, the client connects again by itself until Close. A broker that refuses HELLO gives a
+// *StatusError.
+//
+// A broker that has users wants one: ErrLoginRequired, ErrLoginFailed. See Options.Login.
 func Dial(ctx context.Context, addr string, o Options) (*Client, error) {
+	addr, login, err := splitAddress(addr)
+	if err != nil {
+		return nil, err
+	}
+	if o.Login == nil {
+		o.Login = login
+	}
 	c := &Client{sessions: make(map[uint64]*Session), timings: make(map[timing]int)}
+	c.heart.client = c
 	l, err := newLink(ctx, addr, o.withDefaults(), c)
 	if err != nil {
 		return nil, err
@@ -56,7 +67,7 @@ func (c *Client) Close() error {
 	}
 	c.leave(left)
 	c.link.close()
-	c.beating.Wait()
+	c.heart.stop()
 	return nil
 }
 
@@ -106,7 +117,7 @@ func (c *Client) sessionEnded(p protocol.SessionEnded) {
 	}
 	e := &StatusError{Op: protocol.OpSessionEnded, Status: protocol.SessionNotFound, Reason: p.Reason}
 	if p.Reason == protocol.ReasonSessionFenced {
-		e.Status = protocol.SessionFenced
+		e.Status, e.Message = protocol.SessionFenced, "another process has registered the consumer id, or somebody has fenced the session"
 	}
 	s.end(e)
 }
@@ -134,7 +145,7 @@ func (c *Client) add(s *Session) error {
 	c.sessions[s.id] = s
 	c.timings[s.timing()]++
 	c.setPatience()
-	c.beating.Go(s.beat)
+	c.heart.beatBy(s.mustBeat)
 	return nil
 }
 

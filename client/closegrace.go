@@ -46,10 +46,11 @@ func (s *Session) connectionLost(at time.Time) {
 }
 
 // greeted has each session that ends with its connection say something over the new one, ahead of everything else. No
-// call has gone over that yet.
+// call has gone over that yet. All ask for their queues again.
 func (c *Client) greeted() {
 	unknown := false
 	for _, s := range c.live() {
+		s.signalShared() // what the broker has said meanwhile was not heard
 		if s.grace == 0 {
 			continue
 		}
@@ -77,7 +78,9 @@ func (s *Session) sayFirst() {
 	if s.saying.Swap(true) {
 		return // it waits for a connection yet
 	}
+	s.mu.Lock()
 	x := s.newHeartbeat()
+	s.mu.Unlock()
 	x.first = true
 	x.notify = func(x *call) {
 		s.saying.Store(false)

@@ -32,12 +32,13 @@ const (
 // conn is one connection, greeted. The supervisor's goroutine reads; one more writes. Everything but err,
 // moved and the channels belongs to one of the two.
 type conn struct {
-	link   *link
-	net    net.Conn
-	limits limits
-	epoch  uint32 // of the broker
-	born   time.Time
-	moved  atomic.Int64 // ns after born at which the peer last gave a sign of life
+	link     *link
+	net      net.Conn
+	limits   limits
+	hasUsers bool   // the broker: the connection has to log in
+	epoch    uint32 // of the broker
+	born     time.Time
+	moved    atomic.Int64 // ns after born at which the peer last gave a sign of life
 
 	watchdog *time.Timer
 	looks    [2]atomic.Int64 // ns after born of the watchdog's last look and of the one before
@@ -63,13 +64,18 @@ type conn struct {
 	writeErr error
 }
 
-// connect makes a connection and greets the broker. The error is a *StatusError when the broker refused.
-func (l *link) connect(ctx context.Context) (*conn, error) {
+// open makes a connection and greets the broker. The error is a *StatusError when the broker refused.
+func (l *link) open(ctx context.Context) (*conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, l.connectTimeout())
 	defer cancel()
 	nc, err := l.opts.Dialer(ctx, l.addr)
 	if err != nil {
 		return nil, fmt.Errorf("leasemq: connect to %s: %w", l.addr, err)
+	}
+	if l.opts.TLS != nil {
+		if nc, err = l.secure(ctx, nc); err != nil {
+			return nil, fmt.Errorf("leasemq: connect to %s: %w", l.addr, err)
+		}
 	}
 	c := &conn{
 		link: l, net: nc, born: time.Now(),
@@ -86,6 +92,7 @@ func (l *link) connect(ctx context.Context) (*conn, error) {
 	}
 	if err != nil {
 		nc.Close()
+		err = whyNotSecure(err) // with TLS 1.3 a client learns only here that its certificate is refused
 		if ctx.Err() != nil {
 			err = fmt.Errorf("%w: %w", ctx.Err(), err)
 		}
@@ -123,7 +130,7 @@ func (c *conn) greet() error {
 		if answer.Version != protocol.Version {
 			return fmt.Errorf("the broker chose protocol version %d, this side speaks %d", answer.Version, protocol.Version)
 		}
-		c.epoch = answer.Epoch
+		c.epoch, c.hasUsers = answer.Epoch, answer.Features&protocol.FeatureLogin != 0
 		c.limits = limits{
 			credit: int(answer.CreditBytes),
 			frame:  lowered(answer.MaxFrameBytes, protocol.MaxFrameBytes),
@@ -134,6 +141,8 @@ func (c *conn) greet() error {
 			unseen:        answer.Features&protocol.FeatureUnseen != 0,
 			ruleList:      answer.Features&protocol.FeatureRuleList != 0,
 			reject:        answer.Features&protocol.FeatureReject != 0,
+			progress:      answer.Features&protocol.FeatureProgress != 0,
+			ownLengths:    answer.Features&protocol.FeatureOwnLengths != 0,
 		}
 		return nil
 	}
@@ -291,7 +300,7 @@ func (c *conn) read() error {
 			return err
 		}
 		c.settle(x, h, body)
-		c.link.answered(x)
+		c.link.answered(c, x)
 	}
 }
 
@@ -323,23 +332,31 @@ func (c *conn) settle(x *call, h protocol.Header, body []byte) {
 func (c *conn) push(h protocol.Header, body []byte) {
 	switch h.Opcode {
 	case protocol.OpSessionEnded:
-		var ended protocol.SessionEnded
-		if ended.Decode(body) == nil {
-			c.link.pushed(ended)
-		}
+		pushed(body, c.link.pushed)
 	case protocol.OpCancelled:
-		var m protocol.Cancelled
-		if m.Decode(body) == nil {
-			c.link.cancelled(m)
-		}
+		pushed(body, c.link.cancelled)
 	case protocol.OpLeaseChanged:
-		var m protocol.LeaseChanged
-		if m.Decode(body) == nil {
-			c.link.changed(m)
-		}
+		pushed(body, c.link.changed)
+	case protocol.OpFilterDiffers:
+		pushed(body, c.link.filtered)
+	case protocol.OpQueuesChanged:
+		pushed(body, c.link.shared)
+	case protocol.OpGroupByKey:
+		pushed(body, c.link.byKey)
 	case protocol.OpDrain:
 		c.link.draining.Store(true)
 		c.link.outage(c.readSince(), 0)
+	}
+}
+
+// pushed hands over what a push says; one that is broken is passed over.
+func pushed[M any, B interface {
+	*M
+	protocol.Body
+}](body []byte, to func(M)) {
+	var m M
+	if B(&m).Decode(body) == nil {
+		to(m)
 	}
 }
 

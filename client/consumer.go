@@ -27,15 +27,17 @@ type ConsumerOptions struct {
 	// ConsumerID names the consumer in its group: whoever registers it later fences this one, and Run ends.
 	// Default: random. ClientInfo is shown to people beside it. Default: that of the client.
 	ConsumerID, ClientInfo string
-	// Create makes group and topic if they are missing. The log says when the topic was.
+	// Create makes group and topic if they are missing. The log says when the topic was. A topic that is deleted later is
+	// not made again: the run ends with ErrTopicNotFound.
 	Create bool
 	// Profile is a set of settings by name for the group that Create makes: see GroupOptions.Profile. A group that
 	// exists keeps its settings; Client.UpdateGroupWith and "leasemq group update --profile" change them. Default:
 	// none.
 	Profile string
-	// FilterTags and Start count when the group reads the topic for the first time; see PopOptions.
+	// FilterTags, Start and StartAt count when the group reads the topic for the first time; see PopOptions.
 	FilterTags []string
 	Start      Start
+	StartAt    time.Time
 
 	// Workers is how many handlers run at once, at most 4,096. Default: 1.
 	Workers int
@@ -81,6 +83,9 @@ type ConsumerOptions struct {
 	// goroutine, which no handler waits for; when it is 4,096 messages behind, no more are taken.
 	OnSettled func(d *Delivery, err error)
 
+	// Assigned are the options of RunAssigned alone.
+	Assigned AssignedOptions
+
 	// Logger is told of what goes wrong, each failure of a handler included. Default: the client's (Options.Logger).
 	Logger *slog.Logger
 }
@@ -99,6 +104,7 @@ func (o ConsumerOptions) withDefaults(c *Client) ConsumerOptions {
 	if o.StopWithin <= 0 {
 		o.StopWithin = defaultStopWithin
 	}
+	o.Assigned = o.Assigned.withDefaults()
 	if o.Logger == nil {
 		o.Logger = c.link.opts.Logger
 	}
@@ -171,5 +177,5 @@ func (k *Consumer) run(ctx context.Context, batch int, call func(*work) error) e
 	defer k.running.Store(false)
 	r := newRun(ctx, k, batch, call)
 	r.start()
-	return r.stop(r.withHint(ctx, r.serve(ctx)))
+	return r.stop(k.withHint(ctx, r.serve(ctx)))
 }

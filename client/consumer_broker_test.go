@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,6 +16,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -23,6 +26,7 @@ type house struct {
 	t      *testing.T
 	engine *broker.Engine
 	server *brokertest.Server
+	lines  linesOf // of clients that log to it
 }
 
 func inHouse(t *testing.T, f func(t *testing.T, h *house)) {
@@ -34,7 +38,7 @@ func inHouse(t *testing.T, f func(t *testing.T, h *house)) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		h := &house{t, e, brokertest.New(e)}
+		h := &house{t: t, engine: e, server: brokertest.New(e)}
 		defer func() {
 			h.server.Close()
 			if err := errors.Join(e.Err(), e.Check(), e.Close()); err != nil {
@@ -146,6 +150,7 @@ func start(c *client.Client, o client.ConsumerOptions, h client.Handler) *runnin
 // A job of ten minutes on a lease of thirty seconds, with three renewals, is done once; also when renewals
 // or their answers get lost.
 func TestALongJob(t *testing.T) {
+	testsize.NeedTime(t)
 	for _, x := range []struct {
 		name   string
 		lose   func(s *brokertest.Server)
@@ -194,6 +199,7 @@ func TestALongJob(t *testing.T) {
 
 // Consumers that join move no lease that runs.
 func TestConsumersJoinWhileLeasesRun(t *testing.T) {
+	testsize.NeedTime(t)
 	inHouse(t, func(t *testing.T, h *house) {
 		const n = 1000
 		c, _ := h.process()
@@ -269,6 +275,43 @@ func TestTwoConsumersOfOneID(t *testing.T) {
 			t.Errorf("sessions change: %+v, %+v", older.Stats(), newer.Stats())
 		}
 		newer.stop(t)
+	})
+}
+
+// The log of a consumer that another process has replaced says so in one line, however many messages it had.
+func TestAReplacedConsumerLogsOneLine(t *testing.T) {
+	inHouse(t, func(t *testing.T, h *house) {
+		var lines linesOf
+		older, err := h.dial("broker", client.Options{Logger: slog.New(slog.NewTextHandler(&lines, nil))})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer older.Close()
+		newer, _ := h.process()
+		defer newer.Close()
+		h.send(newer, "jobs", 5)
+		o := client.ConsumerOptions{ConsumerID: "one", Workers: 5, Create: true}
+		begun, ended := make(chan struct{}), make(chan error, 1)
+		go func() {
+			ended <- older.Consumer("group", "jobs", o).Run(t.Context(), func(ctx context.Context, _ *client.Delivery) error {
+				begun <- struct{}{}
+				<-ctx.Done()
+				return context.Cause(ctx)
+			})
+		}()
+		for range 5 {
+			<-begun
+		}
+		r := start(newer, o, func(context.Context, *client.Delivery) error { return nil })
+		err = <-ended
+		const why = "another process has registered the consumer id, or somebody has fenced the session"
+		if !errors.Is(err, client.ErrSessionFenced) || !strings.Contains(err.Error(), why) {
+			t.Errorf("it ends with %v", err)
+		}
+		if log := lines.String(); strings.Count(log, "\n") != 1 || !strings.Contains(log, "this consumer stops") || !strings.Contains(log, why) {
+			t.Errorf("it logs\n%s", log)
+		}
+		r.stop(t)
 	})
 }
 

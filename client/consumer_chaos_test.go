@@ -81,9 +81,8 @@ func (l *ledger) onSettled(d *client.Delivery, err error) {
 	}
 }
 
-// trouble breaks lines, loses frames and holds them up for half an hour, and then mends everything.
-func (l *ledger) trouble(s *brokertest.Server, lines []*line) {
-	ops := []protocol.Opcode{protocol.OpHeartbeat, protocol.OpAck, protocol.OpChangeInvisible, protocol.OpRegister, protocol.OpPop}
+// trouble breaks lines, loses frames of ops and holds them up for half an hour, and then mends everything.
+func (l *ledger) trouble(s *brokertest.Server, lines []*line, ops ...protocol.Opcode) {
 	for end := time.Now().Add(30 * time.Minute); time.Now().Before(end); {
 		time.Sleep(time.Duration(l.chance(20_000)) * time.Millisecond)
 		way, op, to := lines[l.chance(len(lines))], ops[l.chance(len(ops))], brokertest.Direction(l.chance(2))
@@ -149,7 +148,7 @@ func TestConsumersInTrouble(t *testing.T) {
 					}
 				})
 			}
-			l.trouble(h.server, lines)
+			l.trouble(h.server, lines, protocol.OpHeartbeat, protocol.OpAck, protocol.OpChangeInvisible, protocol.OpRegister, protocol.OpPop)
 			for deadline := time.Now().Add(time.Hour); ; time.Sleep(time.Minute) {
 				l.mu.Lock()
 				done := len(l.settled)

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leasemq/leasemq/internal/logline"
@@ -71,7 +72,8 @@ type consumerRun struct {
 	teller   teller
 	kept     sync.WaitGroup // the keeper
 
-	complained string // the newest cause of trouble that was logged; Run's goroutine only
+	complained string    // the newest cause of trouble that was logged; Run's goroutine only
+	filtered   sync.Once // the log says that the group's filter lets less through
 
 	mu       sync.Mutex
 	session  *Session // nil: between two sessions
@@ -86,6 +88,8 @@ type consumerRun struct {
 	returns  int          // how often some were given back
 	early    []takenLease // that were ended by others before they had come; the newest maxEarly
 	ready    *sync.Cond   // there may be something for a worker
+	taking   atomic.Int32 // words that somebody has released a lease which are being followed
+	released int          // works of which somebody has released a lease, and whose handlers have not returned
 	prefetch int          // as much of ConsumerOptions.Prefetch as leases have time for
 	pace     pace
 	busy     int
@@ -108,7 +112,7 @@ func newRun(ctx context.Context, k *Consumer, batch int, call func(*work) error)
 	r.keeper.init(r)
 	r.acks.init(r, sendAcks)
 	r.gives.init(r, sendChanges)
-	r.teller.init(k.opts.OnSettled, r)
+	r.teller.init(k.opts.OnSettled, &r.mu, &r.reports, r.signalRoom)
 	return r
 }
 
@@ -133,7 +137,7 @@ func (r *consumerRun) serve(ctx context.Context) error {
 			return err
 		}
 		if before == nil {
-			r.askForTopic(ctx)
+			r.k.askForTopic(ctx, r.log, &r.notes)
 		}
 		began := time.Now()
 		if err := r.fetch(ctx, s); err != nil {
@@ -153,8 +157,7 @@ func (r *consumerRun) serve(ctx context.Context) error {
 	}
 }
 
-// register opens the session after before (nil: the first one). All its attempts are one registration to the
-// broker. It returns nil without an error when ctx has ended.
+// register opens the session after before (nil: the first one). It returns nil without an error when ctx has ended.
 func (r *consumerRun) register(ctx context.Context, before *Session, wait *backOff) (*Session, error) {
 	o := RegisterOptions{
 		ConsumerID: r.opts.ConsumerID, ClientInfo: r.opts.ClientInfo, Create: r.opts.Create && r.opts.Profile == "",
@@ -171,32 +174,41 @@ func (r *consumerRun) register(ctx context.Context, before *Session, wait *backO
 			o.Reclaim = append(o.Reclaim, j.held.Receipt)
 		}
 	}
+	s, err := r.k.register(ctx, &o, GroupOptions{Profile: r.opts.Profile}, wait, r.complain)
+	if s != nil {
+		r.adopt(s, former)
+	}
+	return s, err
+}
+
+// register registers until it has succeeded; group is made if it is missing and may be. All attempts are one
+// registration to the broker. It returns nil without an error when ctx has ended.
+func (k *Consumer) register(ctx context.Context, o *RegisterOptions, group GroupOptions, wait *backOff, complain func(string, error)) (*Session, error) {
 	for {
-		s, err := r.k.client.Register(ctx, r.k.group, o)
-		if r.opts.Create && errors.Is(err, ErrGroupNotFound) {
-			if err = r.makeGroup(ctx); err == nil {
+		s, err := k.client.Register(ctx, k.group, *o)
+		if k.opts.Create && errors.Is(err, ErrGroupNotFound) {
+			if err = k.makeGroup(ctx, group); err == nil {
 				continue
 			}
 		}
 		switch {
 		case err == nil:
-			r.adopt(s, former)
 			return s, nil
 		case ctx.Err() != nil:
 			return nil, nil
 		case endsRun(err):
 			return nil, err
 		}
-		r.complain("cannot register", err)
+		complain("cannot register", err)
 		if !pause(ctx, wait.next()) {
 			return nil, nil
 		}
 	}
 }
 
-// makeGroup makes the group by its profile, unless somebody else has made it meanwhile.
-func (r *consumerRun) makeGroup(ctx context.Context) error {
-	err := r.k.client.CreateGroupWith(ctx, r.k.group, GroupOptions{Profile: r.opts.Profile})
+// makeGroup makes the group, unless somebody else has made it meanwhile.
+func (k *Consumer) makeGroup(ctx context.Context, o GroupOptions) error {
+	err := k.client.CreateGroupWith(ctx, k.group, o)
 	if e, ok := errors.AsType[*StatusError](err); ok && e.Status == protocol.GroupExists {
 		return nil
 	}
@@ -278,6 +290,7 @@ func (r *consumerRun) takeBack(s *Session, former []*job) (reclaimed int, over [
 		reclaimed++
 		j.leased(x.Delivery(j.d))
 		if j.state == jobRunning {
+			j.work.repeatProgress(j.held)
 			r.keeper.keep(j)
 		}
 		r.settle(j)
@@ -324,5 +337,13 @@ func (r *consumerRun) lose(s *Session) {
 	}
 	r.mu.Unlock()
 	carryOut(over)
-	r.notes.Go(func() { r.log.Warn("session lost", "session", s.id, "error", s.Err(), "handlers", len(over)) })
+	r.notes.Go(func() { r.log.Warn(sessionLost(why), "session", s.id, "error", s.Err(), "handlers", len(over)) })
+}
+
+// sessionLost is what the log says when a session is over because of why.
+func sessionLost(why error) string {
+	if errors.Is(why, ErrSessionFenced) {
+		return "session lost for good: this consumer stops"
+	}
+	return "session lost"
 }

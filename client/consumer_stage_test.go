@@ -26,6 +26,7 @@ type stage struct {
 	began  time.Time
 
 	inFlight uint32 // of the group, as REGISTER tells; 0: it does not
+	byKey    bool   // the group has order, or limits, by key
 
 	mu      sync.Mutex
 	mute    bool
@@ -39,12 +40,18 @@ const (
 	changes  = protocol.OpChangeInvisible
 	sessions = protocol.OpRegister
 	leaves   = protocol.OpUnregister
+	joins    = protocol.OpJoinTopic
+	pulls    = protocol.OpPull
+	commits  = protocol.OpCommitOffset
+	giveUps  = protocol.OpGiveUpQueues
 )
 
 // stageFor is a client with a consumer that does not run yet.
 func stageFor(t *testing.T, b *fakeBroker, o ConsumerOptions) *stage {
 	s := &stage{t: t, b: b, by: map[protocol.Opcode]chan request{}}
-	for _, op := range []protocol.Opcode{pops, acks, changes, sessions, leaves, protocol.OpHeartbeat} {
+	for _, op := range []protocol.Opcode{
+		pops, acks, changes, sessions, leaves, protocol.OpHeartbeat, joins, pulls, commits, giveUps, protocol.OpCreateGroup,
+	} {
 		s.by[op] = make(chan request, 10_000)
 	}
 	s.c, s.p = b.client(Options{})
@@ -175,6 +182,9 @@ func (s *stage) register(id uint64, reclaimed ...protocol.Reclaimed) protocol.Re
 	answer := registered(id)
 	answer.MaxInvisibleMs = 6 * 60 * 60 * 1000
 	answer.Reclaimed, answer.MaxInFlight = reclaimed, s.inFlight
+	if s.byKey {
+		answer.ByKey = protocol.KeysUsed
+	}
 	s.p.answer(r, protocol.OK, answer)
 	return m
 }

@@ -127,6 +127,25 @@ func TestConsumerContext(t *testing.T) {
 	})
 }
 
+// A topic is made by the first pop only. Who deletes it while all workers are busy has it deleted, and the run ends.
+func TestConsumerTopicDeleted(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		h := newHeld()
+		s := stageFor(t, b, ConsumerOptions{Create: true, Prefetch: -1}).run(h.handle)
+		s.give("a")
+		h.wantBegun(t, "a")
+		h.returns(nil)
+		s.acked()
+		r := s.expect(pops, nil)
+		if r.Flags&protocol.FlagCreate != 0 {
+			t.Error("the topic is to be made again")
+		}
+		s.p.refuse(r, protocol.TopicNotFound, "no topic t")
+		s.p.answer(s.expect(leaves, nil), protocol.OK, nil)
+		wantErr(t, s.wait(), ErrTopicNotFound)
+	})
+}
+
 // What a consumer with nothing buffered asks for is what its free workers start at once.
 func TestConsumerTakesWhatFreeWorkersStart(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {

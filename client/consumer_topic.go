@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/leasemq/leasemq/internal/nearest"
@@ -17,31 +19,34 @@ const topicPatience = time.Second
 
 // askForTopic asks, before the first pop, whether the topic exists: that pop makes it if it does not. A mistyped name
 // would otherwise wait for ever without a word.
-func (r *consumerRun) askForTopic(ctx context.Context) {
-	if !r.opts.Create {
+func (k *Consumer) askForTopic(ctx context.Context, log *slog.Logger, notes *sync.WaitGroup) {
+	if !k.opts.Create {
 		return
 	}
 	soon, cancel := context.WithTimeout(ctx, topicPatience)
 	defer cancel()
-	_, err := r.k.client.Peek(soon, r.k.topic, 0, math.MaxUint64, 1) // behind every message
+	_, err := k.client.Peek(soon, k.topic, 0, math.MaxUint64, 1) // behind every message
 	if errors.Is(err, ErrTopicNotFound) {
-		r.notes.Go(func() { r.reportNewTopic(ctx) })
+		notes.Go(func() { k.reportNewTopic(ctx, log) })
 	}
 }
 
 // reportNewTopic logs that the topic was made for this consumer, and which one may have been meant.
-func (r *consumerRun) reportNewTopic(ctx context.Context) {
+func (k *Consumer) reportNewTopic(ctx context.Context, log *slog.Logger) {
 	const what = "the topic did not exist: it is new and empty"
-	if hint := r.topicMeant(ctx); hint != "" {
-		r.log.Warn(what, "hint", hint)
+	if hint := k.topicMeant(ctx); hint != "" {
+		log.Warn(what, "hint", hint)
 	} else {
-		r.log.Info(what)
+		log.Info(what)
 	}
 }
 
 // withHint adds to err, with which the run ends, which topic or group may have been meant.
-func (r *consumerRun) withHint(ctx context.Context, err error) error {
+func (k *Consumer) withHint(ctx context.Context, err error) error {
 	e, ok := err.(*StatusError)
+	if ok && e.Status == protocol.GroupModeConflict {
+		return k.withGroupMode(e)
+	}
 	if !ok || e.Status != protocol.TopicNotFound && e.Status != protocol.GroupNotFound {
 		return err
 	}
@@ -49,9 +54,9 @@ func (r *consumerRun) withHint(ctx context.Context, err error) error {
 	defer cancel()
 	hint := ""
 	if e.Status == protocol.TopicNotFound {
-		hint = r.topicMeant(ctx)
+		hint = k.topicMeant(ctx)
 	} else {
-		hint = r.groupMeant(ctx)
+		hint = k.groupMeant(ctx)
 	}
 	if hint == "" {
 		return err
@@ -61,24 +66,35 @@ func (r *consumerRun) withHint(ctx context.Context, err error) error {
 	return &hinted
 }
 
+// withGroupMode says what to do about a refusal because the group works in the other way.
+func (k *Consumer) withGroupMode(e *StatusError) error {
+	hinted := *e
+	if e.Op == protocol.OpPop {
+		hinted.Message = fmt.Sprintf("the queues of the group are assigned to its consumers: use RunAssigned, or \"leasemq group update %s --assigned=false\" while it has no consumer", k.group)
+	} else {
+		hinted.Message = fmt.Sprintf("the group gives its messages to whoever asks: use Run, or \"leasemq group update %s --assigned\" while it has no consumer", k.group)
+	}
+	return &hinted
+}
+
 // topicMeant is a question about the topic of the run, which is missing or was; empty: there is none like it.
-func (r *consumerRun) topicMeant(ctx context.Context) string {
-	topics, _ := r.k.client.ListTopics(ctx) // without them there is no hint
+func (k *Consumer) topicMeant(ctx context.Context) string {
+	topics, _ := k.client.ListTopics(ctx) // without them there is no hint
 	names := make([]string, len(topics))
 	for i := range topics {
 		names[i] = topics[i].Name
 	}
-	return meant("topic", r.k.topic, r.k.group, names)
+	return meant("topic", k.topic, k.group, names)
 }
 
 // groupMeant is topicMeant for the group.
-func (r *consumerRun) groupMeant(ctx context.Context) string {
-	groups, _ := r.k.client.ListGroups(ctx)
+func (k *Consumer) groupMeant(ctx context.Context) string {
+	groups, _ := k.client.ListGroups(ctx)
 	names := make([]string, len(groups))
 	for i := range groups {
 		names[i] = groups[i].Name
 	}
-	return meant("group", r.k.group, r.k.topic, names)
+	return meant("group", k.group, k.topic, names)
 }
 
 // meant asks whether one of the names there are was meant by name, or whether other, which was given beside it, is one.

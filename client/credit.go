@@ -19,6 +19,8 @@ type limits struct {
 	unseen     bool // the broker knows CauseUnseen
 	ruleList   bool // and rules that came after its first release (protocol.FeatureRuleList)
 	reject     bool // and CauseReject
+	progress   bool // and PROGRESS
+	ownLengths bool // messages may have leases of their own length
 }
 
 // known is the cause that the broker takes for x: x itself, or the nearest one if the broker is too old for it.
@@ -70,7 +72,9 @@ func (l *link) take(to *conn, frames []*frame) []*frame {
 		}
 		l.lastID++
 		c.header.RequestID, c.header.BodyLen = l.lastID, uint32(n-protocol.HeaderBytes)
-		c.header.Put(c.frame.b)
+		h := c.header
+		h.Flags = l.requestFlags(c)
+		h.Put(c.frame.b)
 		if !c.sent {
 			c.retryUntil = now.Add(c.retryFor)
 		}
@@ -89,13 +93,20 @@ func (l *link) take(to *conn, frames []*frame) []*frame {
 func (l *link) next(lim *limits) *call {
 	fits := func(c *call, used, credit int) bool { return c != nil && (used == 0 || used+len(c.frame.b) <= credit) }
 	urgent, pop, other := l.urgent.first, l.pops.first, l.ordinary.first
+	if l.throttled != nil {
+		pop, other = nil, nil
+	}
+	ordinary := lim.credit
+	if l.mostUnanswered > 0 {
+		ordinary = min(ordinary, l.mostUnanswered)
+	}
 	if lim.sessionCredit { // neither kind waits for the other
 		switch {
 		case fits(urgent, l.ofSessions, lim.credit):
 			return urgent
 		case fits(pop, l.ofSessions, lim.pops()):
 			return pop
-		case fits(other, l.unanswered, lim.credit):
+		case fits(other, l.unanswered, ordinary):
 			return other
 		}
 		return nil

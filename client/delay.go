@@ -177,6 +177,25 @@ func (c *Client) DelayedPages(topic string, from time.Time) *DelayedPages {
 	return p
 }
 
+// DelayedMark is a place in the list of the pending messages of a topic, for a program that keeps no DelayedPages from
+// one page to the next.
+type DelayedMark struct {
+	Due    time.Time // of the last message before it
+	Behind uint64    // tells it from others that are due in the same millisecond
+}
+
+// Mark is the place behind the messages that Next has returned. more is false if there are none behind it.
+func (p *DelayedPages) Mark() (mark DelayedMark, more bool) {
+	return DelayedMark{time.UnixMilli(int64(p.request.FromMs)), p.request.Behind}, !p.over && p.request.Behind != 0
+}
+
+// DelayedPagesBehind goes on with the list of the pending messages of a topic at a place that Mark has given.
+func (c *Client) DelayedPagesBehind(topic string, mark DelayedMark) *DelayedPages {
+	p := c.DelayedPages(topic, mark.Due)
+	p.request.Behind = mark.Behind
+	return p
+}
+
 // Next returns up to most (1 to 1,024) further messages, and none at the end. A broker of an older version cannot go
 // on among messages that are due in the same millisecond: with one the list ends after its first page.
 func (p *DelayedPages) Next(ctx context.Context, most int) (list []DelayedInfo, err error) {

@@ -17,6 +17,9 @@ const (
 
 // Delivery is one message under a lease of a session. The exported fields do not change; the methods may be
 // called by any number of goroutines.
+//
+// In Consumer.RunAssigned there is no lease: Attempt and Failures count the calls of the handler since the consumer got
+// the queue, Token is the claim of the queue, and Receipt, Checkpoint and what tells of the lease are empty.
 type Delivery struct {
 	StoredMessage
 
@@ -31,7 +34,8 @@ type Delivery struct {
 	Checkpoint []byte
 
 	session *Session
-	job     *job // of a Consumer; set before the handler gets it
+	job     *job  // of Consumer.Run; set before the handler gets it
+	turn    *turn // of Consumer.RunAssigned, which gives no lease
 
 	// Guarded by session.mu.
 	deadline     time.Time     // but for what Session.standstill adds to it
@@ -49,12 +53,32 @@ func (d *Delivery) String() string {
 	return fmt.Sprintf("%v, attempt %d, token %d", &d.StoredMessage, d.Attempt, d.Token)
 }
 
+// Group is the group that the message was granted to.
+func (d *Delivery) Group() string {
+	if d.session == nil {
+		return ""
+	}
+	return d.session.group
+}
+
+// Addr is the address of the broker that the message came from, as Dial got it.
+func (d *Delivery) Addr() string {
+	if d.session == nil {
+		return ""
+	}
+	return d.session.client.link.addr
+}
+
 // Deadline is when the lease ends, by the local monotonic clock. It is counted from the moment the request
 // was sent, so it lies before the broker's. Where the request waited at the broker (PopOptions.Await), it is counted
 // from the newest moment that is known to lie before the answer, also when this process was stopped while the answer
 // came: that is a heartbeat interval too early at most, or a tenth of a lease that is short beside that. It moves on
-// while the broker is known to be down, since leases stand still then: see OutageRule.
+// while the broker is known to be down, since leases stand still then: see OutageRule. Zero: RunAssigned leases
+// nothing.
 func (d *Delivery) Deadline() time.Time {
+	if d.turn != nil {
+		return time.Time{}
+	}
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
 	return d.deadline.Add(d.session.standstill())
@@ -74,28 +98,24 @@ func (d *Delivery) Budget() time.Duration {
 	return d.budget
 }
 
-// Progress tells the Consumer that handed the message out that its handler is at work: it begins
-// ConsumerOptions.ProgressTimeout anew. The note is told with a stall. On a Delivery of Session.Pop it does nothing.
-func (d *Delivery) Progress(note string) {
-	if d.job == nil {
-		return
-	}
-	s := d.job.work.noteProgress(d.job, note)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.progressAt = time.Now()
-}
-
 // Attempts tells how earlier attempts of the group at this message have ended: who had it, when, how, and the error.
 // These are the last 16, the newest first, without those that were given back uncounted. It asks the broker: a
 // handler needs it only where Failures, Expiries or SessionLosses are not zero. Errors are those of
-// Client.ShowAttempts.
+// Client.ShowAttempts; in RunAssigned, where the broker knows of no attempts, ErrNotLeased.
 func (d *Delivery) Attempts(ctx context.Context) ([]Attempt, error) {
+	if d.turn != nil {
+		return nil, notLeased(protocol.OpShowAttempts)
+	}
 	history, err := d.session.client.ShowAttempts(ctx, d.session.group, d.Topic, d.Queue, d.Offset)
 	if err != nil {
 		return nil, err
 	}
 	return history.Attempts, nil
+}
+
+// notLeased refuses to do with a message of an assigned queue what is for leases.
+func notLeased(op protocol.Opcode) error {
+	return &StatusError{Op: op, Status: protocol.NotLeased, Message: "the queue of the message belongs to the consumer: there is no lease"}
 }
 
 // forget notes that the session does not hold d any more, without the broker's being asked.
@@ -131,5 +151,6 @@ func (d *Delivery) noLongerHeld() {
 	if !d.over {
 		d.over = true
 		d.session.held--
+		delete(d.session.notes, d)
 	}
 }

@@ -84,8 +84,9 @@ func (l *link) firstConn(ctx context.Context) (*conn, error) {
 func worthAnotherDial(err error) bool {
 	var address *net.AddrError
 	var refused *StatusError
+	var insecure *TLSError
 	switch {
-	case errors.As(err, &address): // a port is missing, for instance
+	case errors.As(err, &address), errors.As(err, &insecure): // a port is missing, for instance
 		return false
 	case errors.As(err, &refused):
 		return goingDown(err) || refused.Status == protocol.LimitExceeded || refused.Status == protocol.Internal

@@ -12,6 +12,8 @@
 //	}
 //	defer c.Close()
 //
+// A broker that has users wants a log-in: Options.Login, or LEASEMQ_USER and LEASEMQ_PASSWORD_FILE in the environment.
+//
 // # Send
 //
 //	p := c.Producer(client.ProducerOptions{Create: true}) // Create: make a missing topic
@@ -54,11 +56,15 @@
 // same then: keep it with the result, and look for it before the work. Delivery.Token grows with each delivery of a
 // message: a store that keeps the highest one beside the result can refuse the writes of a worker that was too late.
 //
+// Consumer.RunAssigned calls the same function for groups whose queues belong to one consumer at a time: the messages
+// of each queue one after the other, in their order.
+//
 // Session, with Pop and Ack, is for programs that schedule their work by themselves.
 //
 // # Look and administer
 //
-// Client.Backlog tells what each group has still to do, for a dashboard or to start more workers.
+// Client.Backlog tells what each group has still to do, for a dashboard or to start more workers, and
+// Client.MeasureGroup how long its work takes and how its attempts end.
 // Client.DeadLetters lists messages that a group has given up, and Client.RetryDead has it try again.
 // Client.CreateTopicWith, Client.CreateGroupWith and their like do what "leasemq topic" and "leasemq group" do.
 //

@@ -39,6 +39,21 @@ var (
 	ErrStoreFull       = errors.New("leasemq: store full")
 	ErrStoreFailed     = errors.New("leasemq: store failed")
 	ErrDraining        = errors.New("leasemq: broker draining")
+	// ErrGroupMode: the group is an assigned one (GroupOptions.Assigned) and the call is for others, or the other way
+	// round.
+	ErrGroupMode = errors.New("leasemq: the group works in another way")
+	// ErrNotOwner: the queue of an assigned group does not belong to the session, or not any more. The reason of the
+	// *StatusError is MOVED if another session was to have it, RESET if the group was reset.
+	ErrNotOwner = errors.New("leasemq: the queue belongs to somebody else")
+	// ErrLoginRequired: the broker has users, and the client has none to log in as. See Options.Login.
+	ErrLoginRequired = errors.New("leasemq: log-in required")
+	// ErrLoginFailed: the user is unknown, or the password is wrong.
+	ErrLoginFailed = errors.New("leasemq: log-in failed")
+	// ErrNotAllowed: the user may not do this. The *StatusError names the right that is missing.
+	ErrNotAllowed = errors.New("leasemq: not allowed")
+	// ErrThrottled: the user is above one of his limits, which the *StatusError names. The client waits and tries again
+	// by itself; this stands beside the error of a context that ended before.
+	ErrThrottled = errors.New("leasemq: throttled")
 )
 
 // sentinelOf is the error that errors.Is finds for a status.
@@ -58,11 +73,21 @@ var sentinelOf = map[protocol.Status]error{
 	protocol.StoreFailed:     ErrStoreFailed,
 	protocol.Draining:        ErrDraining,
 
+	protocol.GroupModeConflict: ErrGroupMode,
+	protocol.NotOwner:          ErrNotOwner,
+
 	protocol.AlreadyDelivered: ErrAlreadyDelivered,
 	protocol.NotPending:       ErrNotPending,
 	protocol.HandleNotFound:   ErrHandleNotFound,
 	protocol.NotDead:          ErrNotDead,
 	protocol.NotLeased:        ErrNotLeased,
+
+	protocol.LoginRequired: ErrLoginRequired,
+	protocol.LoginFailed:   ErrLoginFailed,
+	protocol.NotAllowed:    ErrNotAllowed,
+	protocol.Throttled:     ErrThrottled,
+	protocol.UserNotFound:  ErrUserNotFound,
+	protocol.UserExists:    ErrUserExists,
 }
 
 // StatusError is a call, or one entry of a batch, that did not end with OK. Most come from the broker; a
@@ -84,8 +109,8 @@ type StatusError struct {
 
 func (e *StatusError) Error() string {
 	text := fmt.Sprintf("leasemq: %s: %s", e.Op, e.Status)
-	if e.Reason != protocol.ReasonNone {
-		text += " (" + e.Reason.String() + ")"
+	if reason := e.Reason.String(); e.Reason != protocol.ReasonNone && reason != e.Status.String() {
+		text += " (" + reason + ")"
 	}
 	if e.Message != "" {
 		text += ": " + e.Message

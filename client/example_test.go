@@ -157,6 +157,42 @@ func ExampleConsumer_Run() {
 	// ended: <nil>
 }
 
+// RunAssigned handles the messages of each queue one after the other. What fails is tried again before the next one.
+func ExampleConsumer_RunAssigned() {
+	addr, stop := startBroker() // "127.0.0.1:7650"
+	defer stop()
+	ctx, cancel := context.WithCancel(context.Background()) // in a service: signal.NotifyContext
+	defer cancel()
+	c, err := client.Dial(ctx, addr, client.Options{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+	p := c.Producer(client.ProducerOptions{Create: true})
+	for _, change := range []string{"made", "paid", "sent"} {
+		if _, err := p.Send(ctx, &client.Message{Topic: "changes", Key: "4711", Body: []byte(change)}); err != nil {
+			log.Fatal(err)
+		}
+	}
+
+	// By key. Where a consumer has several queues, each has a goroutine of its own, and so needs a map of its own, too.
+	state := map[string]string{}
+	k := c.Consumer("search", "changes", client.ConsumerOptions{Create: true}) // Create: make an assigned group
+	err = k.RunAssigned(ctx, func(ctx context.Context, d *client.Delivery) error {
+		change, err := d.Body()
+		if err != nil {
+			return err
+		}
+		state[d.Key()] += " " + string(change)
+		if string(change) == "sent" {
+			cancel() // that is all for an example
+		}
+		return nil
+	})
+	fmt.Println("4711:"+state["4711"], err)
+	// Output: 4711: made paid sent <nil>
+}
+
 // Pop and Ack are for programs that schedule their work by themselves. Each message is leased: it has to be acked
 // before its Deadline.
 func ExampleSession_Pop() {
@@ -193,6 +229,58 @@ func ExampleSession_Pop() {
 		}
 	}
 	// Output: two coffees, held for 30s
+}
+
+// JoinTopic, Pull and CommitOffsets are for programs that read the queues of an assigned group by themselves. This one
+// reads what is there, once.
+func ExampleSession_Pull() {
+	addr, stop := startBroker() // "127.0.0.1:7650"
+	defer stop()
+	ctx := context.Background()
+	c, err := client.Dial(ctx, addr, client.Options{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+	p := c.Producer(client.ProducerOptions{Create: true})
+	if _, err := p.Send(ctx, &client.Message{Topic: "changes", Body: []byte("paid")}); err != nil {
+		log.Fatal(err)
+	}
+	if err := c.CreateGroupWith(ctx, "search", client.GroupOptions{Assigned: true}); err != nil {
+		log.Fatal(err)
+	}
+
+	s, err := c.Register(ctx, "search", client.RegisterOptions{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer s.Close(ctx) // others get its queues
+	share, err := s.JoinTopic(ctx, "changes", client.JoinOptions{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	var done []client.QueueOffset
+	for _, q := range share.Own {
+		read, err := s.Pull(ctx, client.PullOptions{Topic: q.Topic, Queue: q.Queue, Claim: q.Claim, Offset: q.Offset, Max: 256})
+		if err != nil {
+			log.Fatal(err) // client.ErrNotOwner: another session has the queue
+		}
+		for _, m := range read.Messages {
+			change, err := m.Body()
+			if err != nil {
+				log.Fatal(err)
+			}
+			fmt.Printf("%s\n", change)
+		}
+		done = append(done, client.QueueOffset{Queue: q.Queue, Claim: q.Claim, Offset: read.Next})
+	}
+	if _, err := s.CommitOffsets(ctx, "changes", done); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(len(done), "queues")
+	// Output:
+	// paid
+	// 8 queues
 }
 
 // Backlog tells what workers have still to do: to show it, or to start more of them.

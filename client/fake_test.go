@@ -120,6 +120,7 @@ func (b *fakeBroker) dial(ctx context.Context, addr string) (net.Conn, error) {
 	ours, theirs := net.Pipe()
 	p := &peer{b: b, t: b.t, conn: ours, frames: make(chan request, 10_000), gone: make(chan struct{})}
 	hello, mute, bye := b.hello, b.mute, b.bye
+	hello.Features &^= protocol.FeatureLogin // it has no users
 	go p.serve(hello, mute, bye)
 	c := &clientEnd{Conn: theirs}
 	b.conns = append(b.conns, c)

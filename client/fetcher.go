@@ -27,15 +27,17 @@ func (r *consumerRun) fetch(ctx context.Context, s *Session) error {
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
 	var wait backOff
-	late := false // the pop before got no answer in time
+	create := r.opts.Create // for the first time only: a topic that is deleted afterwards stays so, and ends the run
+	late := false           // the pop before got no answer in time
 	for {
 		n, await, returns := r.waitForRoom(ctx)
 		if n == 0 {
 			return nil
 		}
 		began := time.Now()
-		batch, err := r.pop(ctx, s, n, await)
+		batch, err := r.pop(ctx, s, n, await, create)
 		if err == nil {
+			create = false
 			r.take(s, n, returns, batch.Deliveries)
 		}
 		switch {
@@ -49,7 +51,7 @@ func (r *consumerRun) fetch(ctx context.Context, s *Session) error {
 			return err
 		case errors.Is(err, context.DeadlineExceeded) && !late:
 			late = true // an outage in the middle of a pop takes the time of that one
-		case err != nil:
+		case err != nil && !errors.Is(err, ErrDraining): // of that the end of the connection tells
 			r.complain("cannot pop", err)
 		}
 		if !pause(ctx, wait.next()) {
@@ -60,12 +62,12 @@ func (r *consumerRun) fetch(ctx context.Context, s *Session) error {
 
 // pop takes up to n messages. One that gets no answer is given up in the end, and the next one gives back what may have
 // been granted to it.
-func (r *consumerRun) pop(ctx context.Context, s *Session, n int, await time.Duration) (*Batch, error) {
+func (r *consumerRun) pop(ctx context.Context, s *Session, n int, await time.Duration, create bool) (*Batch, error) {
 	ctx, cancel := context.WithTimeout(ctx, await+answerPatience)
 	defer cancel()
 	return s.Pop(ctx, PopOptions{
 		Topic: r.k.topic, Max: n, MaxBytes: min(n*fetchBytes, protocol.MaxPopBytes), Invisible: r.opts.Invisible, Await: await,
-		FilterTags: r.opts.FilterTags, Start: r.opts.Start, Create: r.opts.Create,
+		FilterTags: r.opts.FilterTags, Start: r.opts.Start, StartAt: r.opts.StartAt, Create: create,
 	})
 }
 
@@ -75,12 +77,21 @@ func endsRun(err error) bool {
 		return true
 	}
 	var e *StatusError
-	if !errors.As(err, &e) || e.Op != protocol.OpRegister && e.Op != protocol.OpPop && e.Op != protocol.OpCreateGroup {
+	if !errors.As(err, &e) || !opensRun(e.Op) {
 		return false
 	}
 	switch e.Status {
 	case protocol.Invalid, protocol.Unsupported, protocol.TooLarge, protocol.TopicNotFound, protocol.GroupNotFound,
-		protocol.FilterConflict, protocol.GroupModeConflict:
+		protocol.FilterConflict, protocol.GroupModeConflict, protocol.NotAllowed:
+		return true
+	}
+	return false
+}
+
+// opensRun tells whether a refusal of op is about the run as a whole, and not about single messages.
+func opensRun(op protocol.Opcode) bool {
+	switch op {
+	case protocol.OpRegister, protocol.OpCreateGroup, protocol.OpPop, protocol.OpJoinTopic, protocol.OpPull:
 		return true
 	}
 	return false
@@ -105,10 +116,13 @@ func (r *consumerRun) waitForRoom(ctx context.Context) (n int, await time.Durati
 func (r *consumerRun) roomNow() (n int, await time.Duration, returns int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.silent || r.stopping || r.inOrder() && r.unseen > 0 {
+	if r.silent || r.stopping || r.taking.Load() > 0 || r.inOrder() && r.unseen > 0 {
 		return 0, 0, 0
 	}
 	free, buffered := r.opts.Workers-r.busy, len(r.buffer)
+	if buffered > 0 && r.byKey() { // a pop for the first worker that is free has all others wait for its answer
+		return 0, 0, 0
+	}
 	ahead := r.ahead(time.Now())
 	n, await = ahead, fetchAwait
 	taking := (buffered + r.batch - 1) / r.batch

@@ -37,7 +37,7 @@ const (
 	JobSettled JobState = "settled"
 	// JobDropped: it was passed without an ack, because it was damaged or retention removed it.
 	JobDropped JobState = "dropped"
-	// JobSkipped: the group's tag filter leaves it out.
+	// JobSkipped: the group's tag filter leaves it out, or it lies before the start of the group.
 	JobSkipped JobState = "skipped"
 	// JobDead: the group has given it up. It is one of its DeadLetters until it is retried or dropped.
 	JobDead JobState = "dead"
@@ -74,6 +74,9 @@ type JobStatus struct {
 	// Paused: the group gets no messages (Client.PauseGroup), for PauseLeft or, if that is 0, until it is resumed.
 	Paused    bool
 	PauseLeft time.Duration
+	// Progress is the newest note of who runs it (Delivery.Progress), made ProgressAge ago; 0: there is none.
+	Progress    string
+	ProgressAge time.Duration
 }
 
 // FindMessage tells where a message is, and what each group does with it: whether it waits, runs (where, since when,
@@ -127,6 +130,7 @@ func (c *Client) findMessage(ctx context.Context, r *protocol.FindMessageRequest
 			Group: x.Group, State: jobStateOf(x.State), Attempt: int(x.Attempt), Failures: int(x.Failures), Expiries: int(x.Expiries),
 			SessionLosses: int(x.SessionLosses), Since: time.Duration(x.SinceMs) * time.Millisecond,
 			Left: time.Duration(x.LeftMs) * time.Millisecond, SessionID: x.Session, ConsumerID: x.ConsumerID, Paused: paused, PauseLeft: left,
+			Progress: x.Progress, ProgressAge: time.Duration(x.ProgressMs) * time.Millisecond,
 		})
 	}
 	return m, nil

@@ -1,10 +1,13 @@
 package client
 
 import (
+	"context"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // FuzzPopAnswer: whatever comes as a POP answer, it is refused or gives deliveries of which every part can be
@@ -53,4 +56,33 @@ func repairSums(b []byte) {
 		h := codec.ParseHeader(record)
 		codec.Seal(record, &h, codec.MessageAssignedBytes, codec.Checksum(0, record[codec.HeaderBytes+codec.MessageAssignedBytes:]))
 	}
+}
+
+// FuzzLogin: whatever a broker answers to a log-in, it does not prove that it knows the password, and this side does
+// not compute for long.
+func FuzzLogin(f *testing.F) {
+	f.Add("r=abcdef,s=c2FsdHNhbHQ=,i=4096", "v=AAAA", false, true)
+	f.Add("r=abcdef,s=c2FsdHNhbHQ=,i=99999999999999999999", "", false, false)
+	f.Add("r=abcdef,s=c2FsdHNhbHQ=,i=1000001,x", "e=other-error", false, true)
+	f.Add("", "", true, true)
+	f.Fuzz(func(t *testing.T, first, last string, early, done bool) {
+		keys, err := newScram("ada", "s3cret")
+		if err != nil {
+			t.Fatal(err)
+		}
+		a := authenticator{login: LoginAs("ada", "s3cret"), user: "ada", password: "s3cret", scram: keys.WithNonceGenerator(func() string { return "abc" })}
+		steps := 0
+		err = a.run(t.Context(), func(context.Context, *protocol.LoginRequest) (string, bool, error) {
+			if steps++; steps == 1 {
+				return first, early, nil
+			}
+			return last, done, nil
+		})
+		if noUsers := early && first == ""; (err == nil) != noUsers || steps > 2 {
+			t.Errorf("%d steps, %v", steps, err)
+		}
+		if err != nil && strings.Contains(err.Error(), "s3cret") && !strings.Contains(first+last, "s3cret") {
+			t.Errorf("the password is in %v", err)
+		}
+	})
 }

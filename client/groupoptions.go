@@ -12,8 +12,9 @@ import (
 // GroupOptions are the settings of a group. A zero field stands for the default, in UpdateGroupWith for what it was.
 // Times are whole milliseconds.
 type GroupOptions struct {
-	// Profile is a set of settings by name, for those of this struct that are zero. There is one, "jobs", for work of
-	// seconds to hours that is not tried for ever; docs/GUIDE.md lists what is in it. Default: none.
+	// Profile is a set of settings by name, for those of this struct that are zero: "jobs" for work of seconds to hours
+	// that is not tried for ever, "events" for work of milliseconds to seconds in great numbers. docs/GUIDE.md lists what
+	// is in them. Default: none.
 	Profile string
 
 	// Invisible is the length of a lease when the consumer asks for no other. Default: 30 s.
@@ -29,6 +30,9 @@ type GroupOptions struct {
 	// get its messages. Default: 3 s and 10 s. With a timeout below three heartbeats a late one can end a session
 	// that is well: the broker takes it, and warns in its log.
 	Heartbeat, SessionTimeout time.Duration
+	// Heartbeats is both by name, for those of them that are zero: "realtime" 1 s and 3 s, "standard" 3 s and 10 s,
+	// "tolerant" 5 s and 30 s. It goes before Profile.
+	Heartbeats string
 
 	// BackOff is how the wait after a failed attempt grows, from BackOffMin (default: 1 s) to BackOffMax (5 min).
 	// Default: BackOffExponential, for which UpdateGroupWith has BackOffExponentialAgain.
@@ -48,6 +52,25 @@ type GroupOptions struct {
 	// Hold is for how long the group keeps messages from retention after its last consumer has left. Default: 7 days;
 	// negative: for ever.
 	Hold time.Duration
+	// From is where the group begins with each topic that it reads for the first time: Latest is the moment of this call.
+	// Not an offset. Default: Earliest.
+	From Position
+	// Ordered has the messages of one order key run one at a time, in their order. Unordered takes it away. With
+	// OnDead: OnDeadHold a dead letter holds back its key until it is retried or dropped.
+	Ordered, Unordered bool
+	OnDead             OnDead
+	// MaxPerKey is how many messages of one order key run at once, MaxKeyRate how many start in a second. Default: no
+	// limit; negative: none any more. SetKeyLimit has limits for single keys.
+	MaxPerKey, MaxKeyRate int
+	// Assigned has each queue belong to one consumer at a time, which reads it in order and commits offsets:
+	// Consumer.RunAssigned. Unassigned takes it away. It changes only while the group has no consumer. Move is how long
+	// a consumer may finish with a queue that another is to have. Default: 30 s.
+	Assigned, Unassigned bool
+	Move                 time.Duration
+	// Stalled is after how long a consumer that holds messages, finishes none and reports no progress is shown as
+	// stalled. Default: 10 min; negative: never. With OnStalled: OnStalledRelease others get its messages then.
+	Stalled   time.Duration
+	OnStalled OnStalled
 	// Pause is for how long from now the group's consumers get no message; negative: until ResumeGroup. See PauseGroup.
 	Pause time.Duration
 }
@@ -95,6 +118,21 @@ func (o *GroupOptions) rules(op protocol.Opcode) (r GroupRules, err error) {
 			}
 		case BackOff:
 			value = int64(v)
+		case Position:
+			from, err := v.from(op)
+			if err != nil {
+				return r, err
+			}
+			x.Set(&r, from)
+			continue
+		case OnDead:
+			value = int64(v)
+		case OnStalled:
+			value = int64(v)
+		case bool:
+			if v {
+				value = 1
+			}
 		}
 		wire := uint64(value)
 		if value < 0 {
@@ -104,12 +142,19 @@ func (o *GroupOptions) rules(op protocol.Opcode) (r GroupRules, err error) {
 			return r, invalid(op, "%s %v is beyond what is legal", x.Name, option)
 		}
 	}
-	if o.Profile == "" {
-		return r, nil
+	if o.Heartbeats != "" {
+		p, err := protocol.HeartbeatsNamed(o.Heartbeats)
+		if err != nil {
+			return r, refused(op, err)
+		}
+		r = p.Complete(r)
 	}
-	p, err := protocol.ProfileNamed(o.Profile)
-	if err != nil {
-		return r, refused(op, err)
+	if o.Profile != "" {
+		p, err := protocol.ProfileNamed(o.Profile)
+		if err != nil {
+			return r, refused(op, err)
+		}
+		r = p.Complete(r)
 	}
-	return p.Complete(r), nil
+	return r, nil
 }

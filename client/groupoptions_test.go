@@ -53,7 +53,7 @@ func TestGroupOptions(t *testing.T) {
 		for _, o := range []GroupOptions{
 			{MaxFailures: 256}, {Profile: "job"},
 			{Invisible: time.Microsecond}, {Invisible: -1}, {Heartbeat: 2000 * time.Hour}, {MaxTotal: time.Microsecond}, {MaxRenewals: 65_535}, {MaxInFlight: 10_001}, {MaxInFlight: -1},
-			{Invisible: 7 * time.Hour}, {Hold: time.Second},
+			{Invisible: 7 * time.Hour}, {Hold: time.Second}, {From: AtOffset(1)},
 		} {
 			wantErr(t, c.CreateGroupWith(ctx, "g", o), ErrInvalid)
 			wantErr(t, c.UpdateGroupWith(ctx, "g", o), ErrInvalid)
@@ -62,19 +62,41 @@ func TestGroupOptions(t *testing.T) {
 	})
 }
 
+// Own times go before heartbeats by name, and these before the profile.
+func TestHeartbeatsByName(t *testing.T) {
+	for _, x := range []struct {
+		o                  GroupOptions
+		heartbeat, timeout uint32
+	}{
+		{GroupOptions{Heartbeats: "realtime"}, 1000, 3000},
+		{GroupOptions{Heartbeats: "standard", Profile: "jobs"}, 3000, 10_000},
+		{GroupOptions{Heartbeats: "tolerant", SessionTimeout: time.Minute}, 5000, 60_000},
+	} {
+		if r, err := x.o.rules(protocol.OpCreateGroup); err != nil || r.HeartbeatMs != x.heartbeat || r.SessionTimeoutMs != x.timeout {
+			t.Errorf("%+v: %+v, %v", x.o, r, err)
+		}
+	}
+	_, err := (&GroupOptions{Heartbeats: "fast"}).rules(protocol.OpCreateGroup)
+	wantErr(t, err, ErrInvalid)
+}
+
 // An option is found by its name: one without a rule would do nothing.
 func TestEveryGroupOptionIsARule(t *testing.T) {
 	options := reflect.TypeFor[GroupOptions]()
 	for i := range options.NumField() {
 		o := new(GroupOptions)
-		if options.Field(i).Name == "Profile" {
+		if name := options.Field(i).Name; name == "Profile" || name == "Heartbeats" { // of several rules
 			continue
 		}
 		switch v := reflect.ValueOf(o).Elem().Field(i); v.Kind() {
 		case reflect.Int64:
 			v.SetInt(int64(time.Hour))
+		case reflect.Bool:
+			v.SetBool(true)
 		case reflect.Uint8:
 			v.SetUint(2)
+		case reflect.Struct:
+			v.Set(reflect.ValueOf(Latest()))
 		default:
 			v.SetInt(7)
 		}

@@ -1,54 +1,117 @@
 package client
 
 import (
-	"context"
 	"errors"
-	"runtime/pprof"
-	"strconv"
+	"sync"
 	"time"
 
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// leastBeat is the shortest time between two heartbeats, however late the last one was.
+// leastBeat is the shortest time from the answer to a heartbeat to the next one, however late the answer was.
 const leastBeat = protocol.MinHeartbeatMs * time.Millisecond
 
-// beat is the heartbeat goroutine of s. It does nothing else, and no handler can hold it up. There is at most
-// one heartbeat unanswered: one that is lost with its connection goes out again on the next, and a
-// connection that swallows it is given up by its watchdog.
-func (s *Session) beat() {
-	defer close(s.beatStopped)
-	labels := pprof.Labels("group", s.group, "consumer", s.consumerID, "session", strconv.FormatUint(s.id, 10))
-	pprof.Do(s.ctx, labels, s.beatUntilLost)
+// heart sends the heartbeats of a client's sessions, by a timer that no handler can hold up. Those that beat at about
+// the same time do so together, in one write: when one is due, each goes along that has half of its interval behind it.
+// So sessions with the same interval soon have one rhythm, whenever they began.
+//
+// A session has at most one heartbeat unanswered: one that is lost with its connection goes out again on the next, and
+// a connection that swallows it is given up by its watchdog.
+type heart struct {
+	client *Client
+
+	mu    sync.Mutex
+	timer *time.Timer
+	at    time.Time // when it runs; zero: it does not
 }
 
-func (s *Session) beatUntilLost(ctx context.Context) {
-	wait := s.interval
-	if s.grace > 0 {
-		wait = 0 // the broker does not know of the grace yet
+// beatBy has the heart look at the sessions at a moment, or before.
+func (h *heart) beatBy(at time.Time) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !h.at.IsZero() && !at.Before(h.at) {
+		return
 	}
-	timer := time.NewTimer(wait)
-	defer timer.Stop()
-	for {
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			return
+	if h.at = at; h.timer == nil {
+		h.timer = time.AfterFunc(time.Until(at), h.beat)
+	} else {
+		h.timer.Reset(time.Until(at))
+	}
+}
+
+func (h *heart) beat() {
+	h.mu.Lock()
+	h.at = time.Time{}
+	h.mu.Unlock()
+	now := time.Now()
+	var calls []*call
+	var next time.Time
+	for _, s := range h.client.live() {
+		x, due := s.beat(now)
+		switch {
+		case x != nil:
+			calls = append(calls, x)
+		case !due.IsZero() && (next.IsZero() || due.Before(next)):
+			next = due
 		}
-		began := time.Now()
-		s.heartbeat(ctx)
-		timer.Reset(max(s.interval-time.Since(began), leastBeat))
+	}
+	h.client.link.submitAll(calls)
+	if !next.IsZero() {
+		h.beatBy(next)
 	}
 }
 
-// heartbeat sends one heartbeat and waits for its answer.
-func (s *Session) heartbeat(ctx context.Context) {
-	x := s.newHeartbeat()
-	if owned, err := s.client.link.do(ctx, x); owned {
-		s.heartbeatOver(x, err)
+// stop ends the timer. All sessions are over, so a beat that has begun finds nothing to do.
+func (h *heart) stop() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.timer != nil {
+		h.timer.Stop()
 	}
 }
 
+// beat is a heartbeat to be submitted, or when the next one is due; neither while one is unanswered.
+func (s *Session) beat(now time.Time) (x *call, due time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.err != nil || s.beating != nil {
+		return nil, time.Time{}
+	}
+	if now.Before(s.mayBeat) {
+		return nil, s.mustBeat
+	}
+	x = s.newHeartbeat()
+	x.notify = func(x *call) { s.beaten(x, now) }
+	s.beating = x
+	return x, time.Time{}
+}
+
+// beaten notes what became of the heartbeat that began at a moment.
+func (s *Session) beaten(x *call, began time.Time) {
+	s.mu.Lock()
+	s.beating = nil
+	s.nextBeat(began, time.Now().Add(leastBeat))
+	due := s.mustBeat
+	s.mu.Unlock()
+	s.heartbeatOver(x, x.err)
+	if s.Err() == nil {
+		s.tellProgress()
+		s.client.heart.beatBy(due)
+	}
+}
+
+// nextBeat sets the time of the heartbeat after one that began at a moment. The caller holds mu.
+func (s *Session) nextBeat(began, soonest time.Time) {
+	s.mayBeat, s.mustBeat = began.Add(s.interval/2), began.Add(s.interval)
+	if s.mayBeat.Before(soonest) {
+		s.mayBeat = soonest
+	}
+	if s.mustBeat.Before(soonest) {
+		s.mustBeat = soonest
+	}
+}
+
+// newHeartbeat makes a heartbeat. The caller holds mu.
 func (s *Session) newHeartbeat() *call {
 	request := s.vitals()
 	x := s.client.link.newCall(protocol.OpHeartbeat, 0, 1<<leastFrameClass)
@@ -73,7 +136,11 @@ func (s *Session) heartbeatOver(x *call, err error) {
 	if sentAt.After(s.cutAt) {
 		s.cutAt = time.Time{}
 	}
-	s.groupVersion = max(s.groupVersion, answer.GroupVersion)
+	// It is lower after a power loss of the broker, and when a backup was restored. 0 says nothing.
+	if v := answer.GroupVersion; v != 0 && v != s.groupVersion {
+		s.groupVersion = v
+		s.signalShared()
+	}
 	s.leasesLost = answer.LeasesLost
 	s.draining = answer.Draining
 	select {
@@ -82,10 +149,23 @@ func (s *Session) heartbeatOver(x *call, err error) {
 	}
 }
 
-// vitals is what a heartbeat says. Progress is whatever happens to a message that the session holds.
-func (s *Session) vitals() protocol.HeartbeatRequest {
+// moved notes that the work of the session has got on: a message was finished, or a handler has asked for something.
+func (s *Session) moved() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.progressAt = time.Now()
+}
+
+// takes notes messages that arrived at a time. Who has some does not get on by taking more. The caller holds s.mu.
+func (s *Session) takes(n int, at time.Time) {
+	if s.held == 0 {
+		s.progressAt = at
+	}
+	s.held += n
+}
+
+// vitals is what a heartbeat says. The caller holds mu.
+func (s *Session) vitals() protocol.HeartbeatRequest {
 	now := time.Now()
 	h := protocol.HeartbeatRequest{
 		Session: s.id, GroupVersion: s.groupVersion,
@@ -93,6 +173,10 @@ func (s *Session) vitals() protocol.HeartbeatRequest {
 	}
 	if s.held > 0 {
 		h.ProgressMs = uint32(min(now.Sub(s.progressAt).Milliseconds(), 1<<32-1))
+	}
+	if n := s.handling.Load(); n > 0 {
+		h.Held = uint32(n)
+		h.ProgressMs = uint32(min(max(now.UnixNano()-s.handledAt.Load(), 0)/int64(time.Millisecond), 1<<32-1))
 	}
 	if s.client.link.limits.Load().closeGrace {
 		h.CloseGraceMs = uint32(s.grace.Milliseconds())

@@ -12,8 +12,9 @@ var (
 	// ErrNotLeased: nobody holds the message, or another lease of it than the one that was meant. The *StatusError says
 	// what became of it.
 	ErrNotLeased = errors.New("leasemq: no such lease")
-	// ErrReleased is the cause of a handler's context when somebody else has released its lease (Client.ReleaseLease):
-	// others get the message. errors.Is finds ErrLeaseLost beside it.
+	// ErrReleased is the cause of a handler's context when somebody else has released its lease (Client.ReleaseLease), or
+	// the broker, as its consumer was stalled (GroupOptions.OnStalled): others get the message. errors.Is finds
+	// ErrLeaseLost beside it.
 	ErrReleased = errors.New("leasemq: somebody has released the lease")
 )
 
@@ -102,7 +103,12 @@ func (c *Client) leaseChanged(m protocol.LeaseChanged) {
 	switch {
 	case run == nil:
 	case m.ExtendMs == 0:
-		go run.taken(&takenLease{protocol.Cancelled{Session: m.Session, Token: m.Token, Queue: m.Queue, Offset: m.Offset, Topic: m.Topic}, ErrReleased})
+		run.taking.Add(1) // before the next pop is thought of
+		go func() {
+			run.taken(&takenLease{protocol.Cancelled{Session: m.Session, Token: m.Token, Queue: m.Queue, Offset: m.Offset, Topic: m.Topic}, ErrReleased})
+			run.taking.Add(-1)
+			run.signalRoom()
+		}()
 	default:
 		go run.extended(&m, at)
 	}

@@ -36,6 +36,10 @@ type Lease struct {
 	// How the attempt before has ended; AttemptUnknown: there was none, or it is not known.
 	LastEnd   AttemptEnd
 	LastError string // up to 255 bytes; empty: there was no text
+
+	// Progress is the newest note of the holder (Delivery.Progress), made ProgressAge ago; 0: there is none.
+	Progress    string
+	ProgressAge time.Duration
 }
 
 // LeaseOrder is an order of leases.
@@ -193,5 +197,6 @@ func leaseOf(x *protocol.Lease) *Lease {
 		Held: time.Duration(x.HeldMs) * time.Millisecond, Left: time.Duration(x.LeftMs) * time.Millisecond, Renewals: int(x.Renewals),
 		Attempt: int(x.Attempt), Failures: int(x.Failures), Expiries: int(x.Expiries), SessionLosses: int(x.SessionLosses),
 		LastEnd: attemptEndOf(x.End), LastError: x.Error,
+		Progress: x.Progress, ProgressAge: time.Duration(x.ProgressMs) * time.Millisecond,
 	}
 }

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -46,11 +47,17 @@ type link struct {
 	pushed    func(protocol.SessionEnded) // by the reader; must not block
 	cancelled func(protocol.Cancelled)    // the same
 	changed   func(protocol.LeaseChanged) // the same
-	began     func(epoch uint32)          // a connection to another start of the broker was made; must not block
+	filtered  func(protocol.FilterDiffers)
+	byKey     func(protocol.GroupByKey)
+	shared    func(protocol.QueuesChanged)
+	began     func(epoch uint32) // a connection to another start of the broker was made; must not block
 
 	outage  func(at time.Time, still time.Duration) // the broker was down; must not block; see outage.go
 	lost    func(at time.Time)                      // the connection was lost; must not block; see closegrace.go
 	greeted func()                                  // there is another one, and nothing was sent over it; must not block
+
+	login  authenticator
+	logins sync.WaitGroup // over connections that are in use, see loginagain.go
 
 	log   *slog.Logger // for which nothing waits but close
 	lines *logline.Handler
@@ -69,6 +76,7 @@ type link struct {
 	patience atomic.Int64 // see watch; a time.Duration
 	haste    atomic.Int64 // the shortest timeout of a live session, a time.Duration; 0: none lives
 	draining atomic.Bool  // the broker of the newest connection said so
+	loggedIn atomic.Bool  // loggingIn, and the log-in has succeeded
 	awake    awake
 	calls    sync.Pool // of *call; one a link, since the channels in them must not outlive a test's bubble
 
@@ -82,6 +90,7 @@ type link struct {
 	ordinary   callList // the rest
 	parked     callList // what waits for the next connection; see retry.go
 	holding    bool     // what may be sent again is parked at once, until there is another connection
+	loggingIn  bool     // conn logs in while calls go over it
 	turns      uint64   // given out
 	retryTimer *time.Timer
 	retryAt    time.Time // when retryTimer runs; zero: it does not
@@ -89,15 +98,24 @@ type link struct {
 	unanswered int
 	ofSessions int
 	lastID     uint64
+
+	// See throttled.go.
+	throttled      *StatusError // why only urgent calls are sent; nil: all are
+	isThrottled    atomic.Bool  // it is not nil
+	throttledUntil time.Time
+	resumes        bool // the next SEND has FlagResume
+	mostUnanswered int  // request bytes of ordinary calls; 0: what the credit allows
 }
 
 // newLink connects to addr for owner, which is told of what concerns its sessions.
 func newLink(ctx context.Context, addr string, opts Options, owner *Client) (*link, error) {
 	l := &link{
 		addr: addr, opts: opts, stopped: make(chan struct{}), pending: make(map[uint64]*call),
-		pushed: owner.sessionEnded, cancelled: owner.messageCancelled, changed: owner.leaseChanged, began: owner.brokerBegan, outage: owner.brokerDown,
+		pushed: owner.sessionEnded, cancelled: owner.messageCancelled, changed: owner.leaseChanged, filtered: owner.filterDiffers, byKey: owner.groupByKey, shared: owner.queuesChanged, began: owner.brokerBegan, outage: owner.brokerDown,
 		lost: owner.connectionLost, greeted: owner.greeted,
 	}
+	l.login.login = opts.Login
+	l.login.certificate = opts.TLS != nil && (len(opts.TLS.Certificates) > 0 || opts.TLS.GetClientCertificate != nil)
 	l.log, l.lines = withoutWaiting(opts.Logger)
 	l.calls.New = func() any { return &call{done: make(chan struct{}, 1)} }
 	l.patience.Store(int64(opts.StallTimeout))
@@ -142,13 +160,45 @@ func (l *link) submit(c *call) error {
 		l.mu.Unlock()
 		return ErrClosed
 	}
+	to := l.conn
+	l.queue(c)
+	l.mu.Unlock()
+	if to != nil {
+		to.wakeWriter()
+	}
+	return nil
+}
+
+// submitAll queues calls that have notify and fit into a frame, so that they leave in one write. What was withdrawn
+// meanwhile does not leave, nor does any when the link is closed.
+func (l *link) submitAll(calls []*call) {
+	var dropped []*call
+	l.mu.Lock()
+	for _, c := range calls {
+		if l.closed || c.abandoned {
+			dropped = append(dropped, c)
+		} else {
+			l.queue(c)
+		}
+	}
+	to := l.conn
+	l.mu.Unlock()
+	if to != nil {
+		to.wakeWriter()
+	}
+	for _, c := range dropped {
+		l.free(c)
+	}
+}
+
+// queue puts c where the writer takes it from. The caller holds mu.
+func (l *link) queue(c *call) {
 	l.turns++
 	c.turn = l.turns
 	if l.holding && c.retryFor > 0 {
 		l.park(c)
 		l.waitsAway(c)
-		l.mu.Unlock()
-		return nil
+		return
 	}
 	c.state = callQueued
 	if c.first {
@@ -156,13 +206,27 @@ func (l *link) submit(c *call) error {
 	} else {
 		l.list(c).pushBack(c)
 	}
-	to := l.conn
 	l.waitsAway(c)
-	l.mu.Unlock()
-	if to != nil {
-		to.wakeWriter()
+}
+
+// withdraw is for a call with notify whose end nobody wants to know any more: it is not sent, if it was not yet. The
+// caller holds a lock that notify needs, so that c is not over meanwhile.
+func (l *link) withdraw(c *call) {
+	l.mu.Lock()
+	waits := false
+	switch c.state {
+	case callQueued, callParked:
+		l.list(c).remove(c)
+		waits = true
+	case callFinished:
+		c.left = true
+	default:
+		c.abandoned = true
 	}
-	return nil
+	l.mu.Unlock()
+	if waits {
+		l.free(c)
+	}
 }
 
 func (l *link) fits(c *call) error {
@@ -180,7 +244,7 @@ func (l *link) list(c *call) *callList {
 	if urgent(c.op()) {
 		return &l.urgent
 	}
-	if c.op() == protocol.OpPop {
+	if takes(c.op()) {
 		return &l.pops
 	}
 	return &l.ordinary
@@ -227,12 +291,20 @@ func (l *link) abandon(why error, c *call) (owned bool, err error) {
 	}
 	// A call that waits to be sent again has left doubt or not; one in flight does.
 	doubt, setback, down := c.doubt || !owned, c.setback, l.down
+	var throttled error
+	if l.throttled != nil && !urgent(op) {
+		throttled = l.throttled
+	} else if errors.Is(setback, ErrThrottled) { // it was, and has not been sent again
+		throttled = setback
+	}
 	l.mu.Unlock()
 	switch {
 	case doubt && setback != nil:
 		err = fmt.Errorf("leasemq: %s: %w (%w): %w", op, ErrOutcomeUnknown, setback, why)
 	case doubt && lossOf(op) == lossUnknown:
 		err = fmt.Errorf("leasemq: %s: %w: %w", op, ErrOutcomeUnknown, why)
+	case owned && down == nil && throttled != nil:
+		err = fmt.Errorf("leasemq: %s: %w (%w)", op, why, throttled)
 	case owned && down != nil:
 		err = fmt.Errorf("leasemq: %s: %w to %s (%w): %w", op, ErrNotConnected, l.addr, down, why)
 	default:
@@ -255,6 +327,11 @@ func (l *link) claim(from *conn, h protocol.Header) (*call, error) {
 	delete(l.pending, h.RequestID)
 	*l.used(l.limits.Load(), c.op()) -= len(c.frame.b)
 	c.state = callFinished
+	if l.mostUnanswered > 0 && h.Status != protocol.Throttled {
+		if l.mostUnanswered += len(c.frame.b); l.mostUnanswered >= l.limits.Load().credit {
+			l.mostUnanswered = 0
+		}
+	}
 	if !l.urgent.empty() || !l.pops.empty() || !l.ordinary.empty() {
 		from.wakeWriter()
 	}
@@ -309,7 +386,7 @@ func (l *link) stalled(before time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, c := range l.pending {
-		if c.op() != protocol.OpPop && c.sentAt.Before(before) {
+		if !takes(c.op()) && c.sentAt.Before(before) {
 			return true
 		}
 	}
@@ -327,6 +404,7 @@ func (l *link) close() {
 		c.fail(ErrClosed)
 	}
 	<-l.stopped
+	l.logins.Wait()
 	l.lines.Rest(logPatience)
 }
 

@@ -63,9 +63,16 @@ type Message struct {
 
 	// StartWithin is for how long the message is worth starting, counted from when it is visible first; 0: always. A
 	// group that has not begun with it by then does not begin any more: it is a dead letter, with that reason. So is
-	// one that has failed and would be tried again after that time. It travels as a property of the message. A broker
-	// of an older version begins however late it is, and the log of the client says so.
+	// one that has failed and would be tried again after that time. It does not count in Consumer.RunAssigned. It
+	// travels as a property of the message. A broker of an older version begins however late it is, and the log of
+	// the client says so.
 	StartWithin time.Duration
+
+	// Invisible is how long the leases of the message are, in each group: how long its job takes, with a margin. 0: as long
+	// as the group's. A group that allows no such lease gives its longest one. A consumer or a pop that names an invisible
+	// time itself gets that. It travels as a property of the message. Fractions of a millisecond are rounded up, and 10 ms
+	// are the least. A broker of an older version passes it over, and the log of the client says so.
+	Invisible time.Duration
 }
 
 // String says in a log what m is, without its body.
@@ -80,6 +87,36 @@ func (m Message) String() string {
 		b = fmt.Appendf(b, ", queue %d", *m.Queue)
 	}
 	return string(fmt.Appendf(b, ", %d bytes", len(m.Body)))
+}
+
+// HasRoomFor tells whether m may have more properties, too, by the limits on their number and length.
+func (m *Message) HasRoomFor(more ...Property) bool {
+	n, size := len(m.Properties)+len(more), propertyBytes(m.Properties)+propertyBytes(more)
+	own := m.ownProperties()
+	n, size = n+len(own), size+propertyBytes(own)
+	return n <= codec.MaxProperties && size <= codec.MaxPropertyBytes
+}
+
+func propertyBytes(list []Property) (n int) {
+	for i := range list {
+		n += 3 + len(list[i].Name) + len(list[i].Value)
+	}
+	return n
+}
+
+// ownProperties are those that StartWithin and Invisible travel in, which stand before all others, in this order.
+func (m *Message) ownProperties() (own []Property) {
+	if m.StartWithin > 0 {
+		own = append(own, startWithin(m.StartWithin))
+	}
+	if m.Invisible > 0 {
+		own = append(own, Property{Name: codec.PropertyInvisible, Value: strconv.FormatInt(max(ceilMs(m.Invisible), protocol.MinInvisibleMs), 10)})
+	}
+	return own
+}
+
+func startWithin(d time.Duration) Property {
+	return Property{Name: codec.PropertyStartWithin, Value: strconv.FormatInt(ceilMs(d), 10)}
 }
 
 // SendResult is where one message was stored.
@@ -109,16 +146,11 @@ func (p *Producer) stored(x *codec.Message, m *Message) error {
 		Properties: m.Properties, Body: m.Body,
 		ProducerID: p.id, // the sequence is put when the request is submitted
 	}
-	if m.StartWithin != 0 {
-		if m.StartWithin < 0 {
-			return invalid(protocol.OpSend, "a message that is worth starting for %v", m.StartWithin)
+	if m.StartWithin != 0 || m.Invisible != 0 {
+		if err := p.checkOwn(m); err != nil {
+			return err
 		}
-		if !p.link.limits.Load().reject { // of the same version
-			p.lateStarts.Do(func() {
-				p.link.opts.Logger.Warn("the broker is too old for StartWithin: messages are begun however late it is", "broker", p.link.addr)
-			})
-		}
-		x.Properties = append([]Property{{Name: codec.PropertyStartWithin, Value: strconv.FormatInt(ceilMs(m.StartWithin), 10)}}, m.Properties...)
+		x.Properties = append(m.ownProperties(), m.Properties...)
 	}
 	if m.Delay != 0 || m.DelayLevel != 0 || !m.DeliverAt.IsZero() {
 		if err := setDeliverAt(x, m); err != nil {
@@ -133,6 +165,28 @@ func (p *Producer) stored(x *codec.Message, m *Message) error {
 	if limit := p.link.limits.Load().body; len(x.Body) > limit {
 		return &StatusError{Op: protocol.OpSend, Status: protocol.TooLarge, Detail: uint64(limit),
 			Message: fmt.Sprintf("body of %d bytes as stored, limit %d", len(x.Body), limit)}
+	}
+	return nil
+}
+
+// checkOwn checks StartWithin and Invisible, and says in the log once which of them the broker is too old for.
+func (p *Producer) checkOwn(m *Message) error {
+	limits := p.link.limits.Load()
+	switch {
+	case m.StartWithin < 0:
+		return invalid(protocol.OpSend, "a message that is worth starting for %v", m.StartWithin)
+	case m.Invisible < 0:
+		return invalid(protocol.OpSend, "a message whose leases are %v long", m.Invisible)
+	}
+	if m.StartWithin > 0 && !limits.reject { // of the same version
+		p.lateStarts.Do(func() {
+			p.link.opts.Logger.Warn("the broker is too old for StartWithin: messages are begun however late it is", "broker", p.link.addr)
+		})
+	}
+	if m.Invisible > 0 && !limits.ownLengths {
+		p.groupLengths.Do(func() {
+			p.link.opts.Logger.Warn("the broker is too old for Message.Invisible: leases are as long as the group's", "broker", p.link.addr)
+		})
 	}
 	return nil
 }
@@ -153,11 +207,7 @@ func ceilMs(d time.Duration) int64 {
 
 // entryBytes is about how many bytes m needs in a SEND frame; it may be too few.
 func entryBytes(m *Message) int {
-	n := 48 + len(m.Tag) + len(m.Key) + len(m.OrderKey) + len(m.UniqueKey) + len(m.Body)
-	for i := range m.Properties {
-		n += 3 + len(m.Properties[i].Name) + len(m.Properties[i].Value)
-	}
-	return n
+	return 48 + len(m.Tag) + len(m.Key) + len(m.OrderKey) + len(m.UniqueKey) + len(m.Body) + propertyBytes(m.Properties)
 }
 
 // A SEND body is built in place: its head, then the messages, each behind its length, then the count is

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"crypto/tls"
 	"log/slog"
 	"net"
 	"time"
@@ -23,8 +24,20 @@ type Options struct {
 	// the number of the process and the version of this package.
 	ClientInfo string
 
-	// Dialer makes a connection, for TLS, a proxy or a test. Default: TCP. Where it goes through a proxy a refused
-	// connection does not prove that the broker is down: see OutageRule.
+	// TLS, if not nil, has each connection begin with a handshake of TLS, as the broker's port with TLS wants it
+	// (--tls-listen). The zero value of tls.Config trusts the authorities of this machine; RootCAs names others, and
+	// Certificates proves who the client is. ServerName is the broker's name in its certificate, if not that of the
+	// address. A wrong certificate gives a *TLSError.
+	TLS *tls.Config
+
+	// Login tells the user and the password, for a broker that has users: LoginAs, LoginFromFile, or a function that
+	// fetches them. Default: what the environment has as LEASEMQ_USER, and LEASEMQ_PASSWORD or LEASEMQ_PASSWORD_FILE.
+	// The password does not travel. Without any of it, and with a certificate in TLS, the user is the one whom that
+	// names (common name).
+	Login Login
+
+	// Dialer makes a connection, for a proxy or a test; TLS goes over it. Default: TCP. Where it goes through a proxy
+	// a refused connection does not prove that the broker is down: see OutageRule.
 	Dialer func(ctx context.Context, addr string) (net.Conn, error)
 
 	// ConnectTimeout limits one attempt to connect, HELLO included. Default: 10 s. A live session shortens it to half
@@ -51,6 +64,9 @@ type Options struct {
 func (o Options) withDefaults() Options {
 	if o.ClientInfo == "" {
 		o.ClientInfo = processInfo()
+	}
+	if o.Login == nil {
+		o.Login = loginFromEnv()
 	}
 	if o.Dialer == nil {
 		o.Dialer = new(tcpDialer).dial

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"runtime/debug"
@@ -32,6 +33,11 @@ func (o Outcome) String() string {
 // Outcome tells what the handler of a Consumer has decided for the message, and the error that it returned. It is for
 // OnSettled, whose own error tells only whether that was done. OutcomeNone: no handler has returned for it.
 func (d *Delivery) Outcome() (Outcome, error) {
+	if t := d.turn; t != nil {
+		t.q.mu.Lock()
+		defer t.q.mu.Unlock()
+		return t.outcome.kind, t.outcome.err
+	}
 	j := d.job
 	if j == nil {
 		return OutcomeNone, nil
@@ -40,6 +46,19 @@ func (d *Delivery) Outcome() (Outcome, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return j.outcome.kind, j.outcome.err
+}
+
+// OutcomesOf tells what a Consumer makes of err, which a handler has returned for n messages: one outcome for each.
+// ctx is the handler's context: if it has ended, an error may count as OutcomeReturned. It is for code that calls a
+// handler in place of the Consumer, to count or to time.
+func OutcomesOf(ctx context.Context, err error, n int) []Outcome {
+	decided := make([]outcome, n)
+	outcomesOf(err, context.Cause(ctx), decided)
+	kinds := make([]Outcome, n)
+	for i := range decided {
+		kinds[i] = decided[i].kind
+	}
+	return kinds
 }
 
 // outcome is an Outcome with all that it needs.

@@ -11,8 +11,8 @@ import (
 type Start uint8
 
 const (
-	StartEarliest = Start(protocol.StartEarliest)
-	StartLatest   = Start(protocol.StartLatest)
+	StartEarliest = Start(protocol.StartEarliest) // with the first message, or where GroupOptions.From says
+	StartLatest   = Start(protocol.StartLatest)   // behind the newest message
 )
 
 // PopOptions of Session.Pop.
@@ -31,10 +31,13 @@ type PopOptions struct {
 	// context of the call lives.
 	Await time.Duration
 
-	// FilterTags, Start and Create count when the group reads the topic for the first time. Tags: deliver only
-	// messages with one of these; a later pop must name the same. Create: make the topic if it is missing.
+	// FilterTags, Start, StartAt and Create count when the group reads the topic for the first time. Tags: deliver only
+	// messages with one of these. A later pop names the same, or more, and gets what fits the group's; SetFilter changes
+	// them. StartAt, in place of Start: with the first message that was stored then or later. Create: make the topic if
+	// it is missing.
 	FilterTags []string
 	Start      Start
+	StartAt    time.Time
 	Create     bool
 }
 
@@ -160,10 +163,9 @@ func (s *Session) popOnce(ctx context.Context, slot *popSlot, r *protocol.PopReq
 		return nil, err
 	}
 	if n := len(b.Deliveries); n > 0 {
-		s.noteShort(b.Deliveries[0].lease)
+		s.noteShort(b.shortestLease())
 		s.mu.Lock()
-		s.held += n
-		s.progressAt = x.arrivedAt
+		s.takes(n, x.arrivedAt)
 		s.mu.Unlock()
 	}
 	return b, nil
@@ -188,6 +190,9 @@ func (s *Session) popRequest(o *PopOptions) (protocol.PopRequest, error) {
 		Session: s.id, Topic: o.Topic, FilterTags: o.FilterTags,
 		Max: uint16(max(o.Max, 1)), MaxBytes: uint32(o.MaxBytes), InvisibleMs: invisible,
 		Start: uint8(o.Start), GroupVersion: s.GroupVersion(),
+	}
+	if !o.StartAt.IsZero() {
+		r.Start, r.StartTimeMs = protocol.StartTime, uint64(max(o.StartAt.UnixMilli(), 1))
 	}
 	if err := r.Validate(); err != nil {
 		return r, refused(protocol.OpPop, err)

@@ -25,12 +25,21 @@ var processInfo = sync.OnceValue(func() string {
 
 // moduleVersion is the version of this package, as the program was built with it.
 func moduleVersion() string {
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return "devel"
+	if info, ok := debug.ReadBuildInfo(); ok {
+		return versionIn(info)
 	}
+	return "devel"
+}
+
+func versionIn(info *debug.BuildInfo) string {
 	for _, m := range append(info.Deps, &info.Main) {
-		if m.Path == modulePath && m.Version != "" && m.Version != "(devel)" {
+		if m.Path != modulePath {
+			continue
+		}
+		if m.Replace != nil { // a directory has no version
+			m = m.Replace
+		}
+		if m.Version != "" && m.Version != "(devel)" {
 			return m.Version
 		}
 	}

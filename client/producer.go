@@ -73,7 +73,8 @@ type Producer struct {
 	compression codec.Compression
 	above       int
 
-	lateStarts sync.Once // see StartWithin in stored
+	lateStarts   sync.Once // see checkOwn, as the next one
+	groupLengths sync.Once
 
 	async   async
 	reports reporter    // of messages whose callers are not told
@@ -116,6 +117,9 @@ func (c *Client) Producer(o ProducerOptions) *Producer {
 	}
 	return p
 }
+
+// Addr is the address of the broker that p sends to, as Dial got it.
+func (p *Producer) Addr() string { return p.link.addr }
 
 // newSend makes a SEND for a frame of about so many bytes.
 func (p *Producer) newSend(room int) *call {

@@ -11,18 +11,30 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// A message of a group with the profile jobs is tried for 18 hours: as long as a service is down over night.
-func TestJobsAreTriedOverNight(t *testing.T) {
+// A message of a group with the profile jobs is tried for 18 hours: as long as a service is down over night. One with
+// the profile events is tried for 50 minutes.
+func TestProfilesTryForAsLongAsTheGuideSays(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 1))
-	p, err := protocol.ProfileNamed("jobs")
+	for profile, want := range map[string]time.Duration{"jobs": 18 * time.Hour, "events": 50 * time.Minute} {
+		mean, least := triedFor(t, profile, rnd)
+		if off := mean - want; off.Abs() > want/20 || least < want*6/10 {
+			t.Errorf("%s: %v on average, %v at least", profile, mean, least)
+		}
+	}
+}
+
+// triedFor is how long messages wait in all until their last attempt, if all fail.
+func triedFor(t *testing.T, profile string, rnd *rand.Rand) (mean, least time.Duration) {
+	t.Helper()
+	p, err := protocol.ProfileNamed(profile)
 	if err != nil {
 		t.Fatal(err)
 	}
 	rules := p.Rules.WithDefaults()
 	const messages = 1000
-	var sum, least time.Duration
+	var sum time.Duration
 	for range messages {
 		var all time.Duration
 		for n := 1; n < int(rules.MaxFailures); n++ { // no wait follows the last one
@@ -32,9 +44,7 @@ func TestJobsAreTriedOverNight(t *testing.T) {
 			least = all
 		}
 	}
-	if mean := sum / messages; mean < 17*time.Hour+30*time.Minute || mean > 19*time.Hour || least < 12*time.Hour {
-		t.Errorf("%v on average, %v at least", mean, least)
-	}
+	return sum / messages, least
 }
 
 // The group that a consumer makes has the rules of its profile; one that exists keeps its own.

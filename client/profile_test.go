@@ -51,7 +51,7 @@ func TestUnknownProfile(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		s := stageFor(t, b, ConsumerOptions{Profile: "job"})
 		err := s.k.Run(t.Context(), func(context.Context, *Delivery) error { return nil })
-		if wantErr(t, err, ErrInvalid); !strings.Contains(err.Error(), "there is jobs") {
+		if wantErr(t, err, ErrInvalid); !strings.Contains(err.Error(), "there are jobs") {
 			t.Errorf("got %v", err)
 		}
 		s.quiet(sessions)

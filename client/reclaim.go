@@ -86,7 +86,6 @@ func (r *Reclaimed) Delivery(former *Delivery) *Delivery {
 	s := r.session
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.held++
-	s.progressAt = time.Now()
+	s.takes(1, time.Now())
 	return d
 }

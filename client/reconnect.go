@@ -36,6 +36,7 @@ func (l *link) supervise(c *conn) {
 func (l *link) reconnect(wait *backOff) *conn {
 	timer := time.NewTimer(wait.within(l.mostWait()))
 	defer timer.Stop()
+	refused := leastLoginRetry
 	for {
 		select {
 		case <-timer.C:
@@ -61,7 +62,12 @@ func (l *link) reconnect(wait *backOff) *conn {
 		l.mu.Lock()
 		l.down = err
 		l.mu.Unlock()
-		timer.Reset(wait.within(l.mostWait()))
+		again := wait.within(l.mostWait())
+		if loginRefused(err) {
+			again, refused = refused, min(2*refused, mostLoginRetry)
+			l.complainOfLogin(err, again)
+		}
+		timer.Reset(again)
 	}
 }
 
@@ -111,7 +117,10 @@ func (l *link) attach(c *conn) bool {
 		c.close()
 		return false
 	}
-	l.conn, l.down = c, nil
+	l.conn, l.down, l.loggingIn = c, nil, false
+	l.loggedIn.Store(false)
+	l.endThrottle()
+	l.resumes = false
 	l.unpark()
 	for _, list := range []*callList{&l.urgent, &l.pops, &l.ordinary} {
 		for x, next := list.first, (*call)(nil); x != nil; x = next {

@@ -114,12 +114,16 @@ func (d *Delivery) unproven(epoch uint32) bool {
 	return d.ordinal == 0 && !d.open.is && uint32(d.Token>>32) < epoch
 }
 
-// leaseLength is how long the lease of j is without renewals.
+// leaseLength is how long the lease of j is without renewals. What an answer told is a little less.
 func (r *consumerRun) leaseLength(j *job) time.Duration {
 	if r.opts.Invisible > 0 {
 		return r.opts.Invisible
 	}
-	return j.held.session.Invisible()
+	usual, told := j.held.session.Invisible(), j.granted.length
+	if told > 0 && (told > usual || told < usual-usual/10) { // the message has its own
+		return told
+	}
+	return usual
 }
 
 // ladder is how long the next renewal of j is by itself: the first one 8 times the lease, the next 64 times ...
@@ -175,7 +179,7 @@ func (r *consumerRun) renew(list []renewal, began time.Time) {
 	defer context.AfterFunc(s.ctx, cancel)()
 	changes := make([]Change, len(list))
 	for i := range list {
-		changes[i] = Change{Delivery: list[i].held, Cause: CauseRenew, Invisible: list[i].ask}
+		changes[i] = Change{Delivery: list[i].held, Cause: CauseRenew, Invisible: list[i].ask, byItself: true}
 	}
 	results, err := s.ChangeInvisible(ctx, changes)
 	if results == nil {

@@ -33,7 +33,7 @@ func (x *call) retries(now time.Time) bool { return x.retryFor > 0 && now.Before
 func (l *link) park(x *call) {
 	x.state = callParked
 	l.parked.pushBack(x)
-	if x.sent {
+	if x.sent && x.retryFor > 0 {
 		l.lookAt(x.retryUntil)
 	}
 }
@@ -65,12 +65,21 @@ func (l *link) unpark() {
 	slices.SortFunc(parked, func(a, b *call) int { return cmp.Compare(b.turn, a.turn) })
 	for _, x := range parked {
 		x.state = callQueued
-		l.ordinary.pushFront(x)
+		l.list(x).pushFront(x)
 	}
 }
 
 // answered finishes x, or parks it when it is to be sent again.
-func (l *link) answered(x *call) {
+func (l *link) answered(from *conn, x *call) {
+	if l.loggedIn.Load() {
+		defer l.goOnAfterLogin()
+	}
+	if l.isThrottled.Load() {
+		defer l.goOnThrottled()
+	}
+	if l.parkForLogin(from, x) || l.parkThrottled(x) {
+		return
+	}
 	if x.retryFor > 0 && x.err != nil {
 		if l.again(x) {
 			return
@@ -179,7 +188,7 @@ func (l *link) expire() {
 		switch {
 		case x.doubt:
 			x.err = fmt.Errorf("%w: sent again for %v: %w", ErrOutcomeUnknown, x.retryFor, x.setback)
-		case x.setback != nil:
+		case x.setback != nil && x.sent:
 			x.err = x.setback
 		default:
 			x.err = fmt.Errorf("leasemq: %s: %w to %s for %v: %w", x.op(), ErrNotConnected, l.addr, x.mostAway, down)

@@ -329,7 +329,7 @@ func TestContextEndsWhileTheAnswerComes(t *testing.T) {
 		synctest.Wait()
 		began := time.Now()
 		l.conn.settle(x, answer, new(protocol.ErrorBody).Append(nil)) // and it turns out to be one that is sent again
-		l.answered(x)
+		l.answered(nil, x)
 		wantErr(t, waiting(), ErrDraining)
 		if waited := time.Since(began); waited > 0 {
 			t.Errorf("waited for another %v", waited)

@@ -46,9 +46,8 @@ type RegisterOptions struct {
 	nonce [protocol.NonceBytes]byte
 }
 
-// Session is one registration of a consumer in a group. It is kept alive by a goroutine that sends heartbeats,
-// over whatever connection there is, until the session is closed or lost. It may be used by any number of
-// goroutines.
+// Session is one registration of a consumer in a group. It is kept alive by heartbeats, over whatever connection there
+// is, until the session is closed or lost. It may be used by any number of goroutines.
 //
 // Once lost, every call fails with the error of Err, and no message taken with the session may be worked on
 // any more: others get them. ErrSessionNotFound: register again. ErrSessionFenced: another one took over under
@@ -66,12 +65,12 @@ type Session struct {
 	invisible   time.Duration
 	most        time.Duration // the longest lease of the group
 	inFlight    int           // leases that the group may have on one queue; 0: the broker does not tell
+	byKey       atomic.Bool   // the group has order, or limits, by key
 	reclaimed   []Reclaimed
 	slots       popSlots
-	ctx         context.Context // ends with the session; for the heartbeats
+	ctx         context.Context // ends with the session
 	cancel      context.CancelFunc
 	lost        chan struct{}
-	beatStopped chan struct{}
 	answered    chan struct{} // room for one signal: a heartbeat was answered
 	restarted   chan struct{} // room for one signal: the broker has been started anew
 	brokerEpoch atomic.Uint32 // of that start
@@ -79,22 +78,31 @@ type Session struct {
 	outage      OutageRule
 	grace       time.Duration               // see RegisterOptions.CloseGrace
 	cut         chan struct{}               // room for one signal: cutAt was set
+	shared      chan struct{}               // room for one signal: see QueuesChanged
 	saying      atomic.Bool                 // see sayFirst
 	running     bool                        // see RegisterOptions
 	run         atomic.Pointer[consumerRun] // of the Consumer that has it; nil: there is none
+	handling    atomic.Int32                // messages of assigned queues that are being handled
+	handledAt   atomic.Int64                // when the newest of them was begun, or told of progress, in ns since 1970
 	still       atomic.Int64                // for how long the broker has been known to be down, in ns: leases stand still then
 
 	// mu guards what follows, and the state of this session's deliveries.
 	mu           sync.Mutex
 	err          error
 	closing      bool      // Close was called: whatever ends the session now, it was meant to end
+	beating      *call     // the unanswered heartbeat
+	mayBeat      time.Time // the next one goes along with others from then on
+	mustBeat     time.Time // and is due then
 	aliveAt      time.Time // the newest answered heartbeat was sent then, or the broker was down
 	cutAt        time.Time // the connection was lost then, and no heartbeat sent since was answered; zero: it was not
 	groupVersion uint64
 	leasesLost   uint32
 	draining     bool
 	held         int       // messages taken and neither settled nor given back
-	progressAt   time.Time // when one was taken, settled, changed or given back last
+	progressAt   time.Time // when the work on them last got on; see moved and takes
+	notes        map[*Delivery]*progressNote
+	notesEpoch   uint32 // of the broker that has those that were told
+	telling      bool   // notes are on their way
 }
 
 // Register opens a session in group.
@@ -145,6 +153,9 @@ func (c *Client) Register(ctx context.Context, group string, o RegisterOptions) 
 	}
 	s := newSession(c, &request, answer, sentAt)
 	s.outage, s.running, s.grace = o.OnOutage, o.running, o.CloseGrace
+	if now := time.Now(); s.grace == 0 { // else the broker does not know of the grace yet
+		s.nextBeat(now, now)
+	}
 	if err := c.add(s); err != nil {
 		s.cancel()
 		return nil, err
@@ -168,13 +179,14 @@ func newSession(c *Client, request *protocol.RegisterRequest, answer *protocol.R
 		inFlight:     int(answer.MaxInFlight),
 		slots:        newPopSlots(c.link.limits.Load()),
 		lost:         make(chan struct{}),
-		beatStopped:  make(chan struct{}),
 		answered:     make(chan struct{}, 1),
 		restarted:    make(chan struct{}, 1),
 		cut:          make(chan struct{}, 1),
+		shared:       make(chan struct{}, 1),
 		aliveAt:      sentAt,
 		groupVersion: answer.GroupVersion,
 	}
+	s.byKey.Store(answer.ByKey == protocol.KeysUsed)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.reclaimed = reclaimed(s, request, answer, sentAt)
 	return s
@@ -282,7 +294,6 @@ func (s *Session) Close(ctx context.Context) error {
 		l.free(x)
 	}
 	s.end(ErrClosed)
-	<-s.beatStopped
 	if sessionOver(err) {
 		return nil // by an earlier transmission of this request, or by itself
 	}
@@ -321,6 +332,9 @@ func (s *Session) end(why error) {
 		}
 		close(s.lost)
 		s.cancel()
+		if s.beating != nil {
+			s.client.link.withdraw(s.beating)
+		}
 	}
 	s.mu.Unlock()
 	if first {

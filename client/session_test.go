@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"runtime/pprof"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -92,14 +90,6 @@ func TestHeartbeats(t *testing.T) {
 		if got, want := time.Until(s.AliveUntil()), 9*time.Second; got != want {
 			t.Errorf("alive for %v, want %v", got, want)
 		}
-		synctest.Wait()
-		var profile strings.Builder
-		pprof.Lookup("goroutine").WriteTo(&profile, 1)
-		for _, label := range []string{`"consumer":"me"`, `"group":"g"`, `"session":"77"`} {
-			if !strings.Contains(profile.String(), label) {
-				t.Errorf("no goroutine has the label %s", label)
-			}
-		}
 		last := time.Now()
 		for i := range 5 {
 			var m protocol.HeartbeatRequest
@@ -126,6 +116,89 @@ func TestHeartbeats(t *testing.T) {
 		if !s.Draining() {
 			t.Error("not draining")
 		}
+	})
+}
+
+// Sessions that began at different times, and with different intervals, soon beat together, in one write. One whose
+// heartbeat is not answered holds up no other.
+func TestSessionsBeatTogether(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		c, p := b.client(Options{})
+		for i := range 10 {
+			wait := going(func() error { _, err := c.Register(t.Context(), "g", RegisterOptions{}); return err })
+			a := registered(uint64(i + 1))
+			if i == 9 {
+				a.HeartbeatMs = 4000
+			}
+			p.answer(p.expect(protocol.OpRegister, nil), protocol.OK, a)
+			ok(t, wait())
+			time.Sleep(270 * time.Millisecond)
+		}
+		beats := func(n int) (at time.Time, of map[uint64]request) {
+			t.Helper()
+			of = map[uint64]request{}
+			for range n {
+				var m protocol.HeartbeatRequest
+				r := p.expect(protocol.OpHeartbeat, &m)
+				if of[m.Session] = r; at.IsZero() {
+					at = time.Now()
+				} else if !time.Now().Equal(at) {
+					t.Errorf("session %d beats %v after others", m.Session, time.Since(at))
+				}
+			}
+			p.quiet()
+			return at, of
+		}
+		answer := func(of map[uint64]request) {
+			for _, r := range of {
+				p.answer(r, protocol.OK, &protocol.HeartbeatAnswer{})
+			}
+		}
+		_, first := beats(6) // the others are too young to go along
+		answer(first)
+		last, all := beats(10)
+		answer(all)
+		b.conns[0].set(func() { b.conns[0].writes = 0 })
+		for range 3 {
+			at, all := beats(10)
+			if since := at.Sub(last); since != 3*time.Second {
+				t.Errorf("all beat after %v", since)
+			}
+			last = at
+			answer(all)
+		}
+		b.conns[0].set(func() {
+			if b.conns[0].writes != 3 {
+				t.Errorf("%d writes for 3 heartbeats of all", b.conns[0].writes)
+			}
+		})
+		_, all = beats(10)
+		silent := all[3]
+		delete(all, 3)
+		answer(all)
+		at, rest := beats(9)
+		if rest[3].Opcode != 0 {
+			t.Error("two heartbeats of a session are unanswered")
+		}
+		answer(rest)
+		p.answer(silent, protocol.OK, &protocol.HeartbeatAnswer{})
+		if late, one := beats(1); one[3].Opcode == 0 || late.Sub(at) != leastBeat {
+			t.Errorf("got %v after %v", one, late.Sub(at))
+		}
+	})
+}
+
+// A heartbeat that waits for a connection does not leave when its session is over.
+func TestHeartbeatOfAnEndedSession(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		c, p := b.client(Options{})
+		s := p.session(c)
+		b.set(func() { b.refuse = errors.New("down") })
+		p.close()
+		time.Sleep(4 * time.Second)
+		s.end(ErrSessionLost)
+		b.set(func() { b.refuse = nil })
+		b.accept().quiet()
 	})
 }
 

@@ -17,7 +17,9 @@ type SessionStatus struct {
 	Age        time.Duration // since it was registered; 0: not known, it is older than the start of the broker
 	Silent     time.Duration // since its last sign of life
 	Leases     int           // messages that it holds
+	Acked      uint64        // messages that it has acked since it began, or since the start of the broker
 	Oldest     time.Duration // for how long it has held the one that it has held for longest
+	Stalled    time.Duration // since it has finished one or told of progress, if it is stalled; else 0
 }
 
 // Sessions lists the live sessions of a group or, if that is empty, of all groups, the oldest of each group first. The
@@ -54,12 +56,16 @@ func (c *Client) sessionsOf(ctx context.Context, group string, mayBeGone bool, y
 			yield(nil, err)
 			return false
 		}
+		stalled := make(map[uint64]time.Duration, len(a.Stalled))
+		for _, x := range a.Stalled {
+			stalled[x.Session] = time.Duration(x.ForMs) * time.Millisecond
+		}
 		for i := range a.Rows {
 			x := &a.Rows[i]
 			s := &SessionStatus{
-				ID: x.Session, Group: group, ConsumerID: x.ConsumerID, ClientInfo: x.ClientInfo, Leases: int(x.Leases),
+				ID: x.Session, Group: group, ConsumerID: x.ConsumerID, ClientInfo: x.ClientInfo, Leases: int(x.Leases), Acked: x.Acked,
 				Age: time.Duration(x.AgeMs) * time.Millisecond, Silent: time.Duration(x.SilentMs) * time.Millisecond,
-				Oldest: time.Duration(x.OldestMs) * time.Millisecond,
+				Oldest: time.Duration(x.OldestMs) * time.Millisecond, Stalled: stalled[x.Session],
 			}
 			if !yield(s, nil) {
 				return false

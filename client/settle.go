@@ -138,7 +138,10 @@ func (s *Session) AckReceipts(ctx context.Context, entries []AckEntry) ([]Settle
 }
 
 func checkReceipt(op protocol.Opcode, receipt []byte) error {
-	if n := len(receipt); n == 0 || n > protocol.MaxFieldBytes {
+	if len(receipt) == 0 {
+		return invalid(op, "no receipt: the message is not leased, as in RunAssigned")
+	}
+	if n := len(receipt); n > protocol.MaxFieldBytes {
 		return invalid(op, "a receipt of %d bytes, 1 to %d are legal", n, protocol.MaxFieldBytes)
 	}
 	return nil
@@ -281,7 +284,7 @@ func (r *settleRun) collect(ctx context.Context, p *settlePart) {
 			}
 		}
 	}
-	r.session.mu.Lock()
-	r.session.progressAt = time.Now()
-	r.session.mu.Unlock()
+	if r.op == protocol.OpAck {
+		r.session.moved()
+	}
 }

@@ -10,11 +10,12 @@ import (
 
 // teller calls OnSettled, one message at a time, on a goroutine that nothing else waits for.
 type teller struct {
-	r       *consumerRun
 	call    func(d *Delivery, err error) // may be nil
+	reports *reporter
+	room    func() // it is called when there may be room for more messages
 	stopped chan struct{}
 
-	// Guarded by consumerRun.mu.
+	mu      *sync.Mutex // of the run; guards what follows
 	queue   []told
 	calling bool
 	closed  bool
@@ -26,11 +27,12 @@ type told struct {
 	err error
 }
 
-func (t *teller) init(call func(*Delivery, error), r *consumerRun) {
-	t.r, t.call, t.stopped, t.wake = r, call, make(chan struct{}), sync.NewCond(&r.mu)
+func (t *teller) init(call func(*Delivery, error), mu *sync.Mutex, reports *reporter, room func()) {
+	t.call, t.mu, t.reports, t.room = call, mu, reports, room
+	t.stopped, t.wake = make(chan struct{}), sync.NewCond(mu)
 }
 
-// add queues a message to be told of. The caller holds r.mu.
+// add queues a message to be told of. The caller holds mu.
 func (t *teller) add(d *Delivery, err error) {
 	if t.call != nil {
 		t.queue = append(t.queue, told{d, err})
@@ -38,7 +40,7 @@ func (t *teller) add(d *Delivery, err error) {
 	}
 }
 
-// behind is how many messages are still to be told of. The caller holds r.mu.
+// behind is how many messages are still to be told of. The caller holds mu.
 func (t *teller) behind() int {
 	if t.calling {
 		return len(t.queue) + 1
@@ -66,11 +68,11 @@ func (t *teller) run() {
 
 // next waits for a message; ok is false when there are no more.
 func (t *teller) next() (x told, ok bool) {
-	t.r.mu.Lock()
-	defer t.r.mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	if t.calling {
 		t.calling = false
-		t.r.signalRoom()
+		t.room()
 	}
 	for len(t.queue) == 0 {
 		if t.closed {
@@ -88,7 +90,7 @@ func (t *teller) next() (x told, ok bool) {
 func (t *teller) tell(x told) {
 	defer func() {
 		if v := recover(); v != nil {
-			t.r.reports.add(slog.LevelError, "panic in OnSettled", x.d, fmt.Sprint(v), string(debug.Stack()))
+			t.reports.add(slog.LevelError, "panic in OnSettled", x.d, fmt.Sprint(v), string(debug.Stack()))
 		}
 	}()
 	t.call(x.d, x.err)
@@ -96,10 +98,10 @@ func (t *teller) tell(x told) {
 
 // stop has the rest told, and waits for that; false: it took longer than it may.
 func (t *teller) stop(within time.Duration) bool {
-	t.r.mu.Lock()
+	t.mu.Lock()
 	t.closed = true
 	t.wake.Signal()
-	t.r.mu.Unlock()
+	t.mu.Unlock()
 	timer := time.NewTimer(within)
 	defer timer.Stop()
 	select {

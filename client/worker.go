@@ -65,6 +65,7 @@ type work struct {
 	cancelled bool
 	stalled   bool // its leases are not renewed any more
 	givenUp   bool // it was told as hung; what it returns does not count
+	released  bool // somebody has released a lease of it
 
 	before, after *work // in pace
 }
@@ -74,12 +75,19 @@ type progressMark struct {
 	note string
 }
 
-// noteProgress is called by the handler. It returns the session that holds j by now.
-func (w *work) noteProgress(j *job, note string) *Session {
+// noteProgress is called by the handler. It returns the lease that j has by now.
+func (w *work) noteProgress(j *job, note string) *Delivery {
 	w.marked.Store(&progressMark{time.Now(), note})
 	w.r.mu.Lock()
 	defer w.r.mu.Unlock()
-	return j.held.session
+	return j.held
+}
+
+// repeatProgress has the newest note told with another lease of a message of w.
+func (w *work) repeatProgress(held *Delivery) {
+	if m := w.marked.Load(); m != nil {
+		held.session.noteProgress(held, progressNote{text: m.note, at: m.at})
+	}
 }
 
 // progress is when the work last told of progress, and what it said.
@@ -150,6 +158,9 @@ func (r *consumerRun) next() *work {
 	w.jobs = append(w.one[:0], r.buffer[:n]...)
 	if clear(r.buffer[:n]); n == len(r.buffer) {
 		r.buffer = r.buffer[:0:0]
+		if r.byKey() {
+			r.signalRoom()
+		}
 	} else {
 		r.buffer = r.buffer[n:]
 	}
@@ -225,6 +236,9 @@ func (r *consumerRun) finish(w *work, outcomes []outcome) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.pace.ended(w, now)
+	if w.released {
+		r.released--
+	}
 	if w.givenUp {
 		return
 	}
@@ -286,6 +300,14 @@ func (j *job) unreclaimed() error {
 // tell ends a job; err is nil when what its outcome asked for was done. The caller holds r.mu.
 func (r *consumerRun) tell(j *job, err error) {
 	j.told = true
+	if s := j.held.session; j.wasCancelled() && s.byKey.Load() && s.Err() == nil { // others of its key wait for an answer
+		receipt := j.held.Receipt
+		go func() {
+			ctx, cancel := context.WithTimeout(s.ctx, answerPatience)
+			defer cancel()
+			s.AckReceipts(ctx, []AckEntry{{Receipt: receipt}}) // refused, since it is cancelled; without the answer its lease ends
+		}()
+	}
 	if j.outcome.unseen {
 		r.unseen--
 	}
@@ -297,7 +319,8 @@ func (r *consumerRun) tell(j *job, err error) {
 	if j.work != nil {
 		if err != nil {
 			r.stats.refused.Add(1)
-			if r.opts.OnSettled == nil && !j.wasCancelled() {
+			// One that was to be given back is: its lease has ended.
+			if r.opts.OnSettled == nil && !j.wasCancelled() && j.outcome.kind != OutcomeReturned {
 				r.reports.add(slog.LevelWarn, "a message did not become what its handler decided", j.d, j.outcome.kind.String()+": "+err.Error(), "")
 			}
 		}

@@ -28,7 +28,7 @@ func main() {
 	err = worker.Run(ctx, func(ctx context.Context, d *client.Delivery) error {
 		order, err := d.Body()
 		if err != nil {
-			return err // any error gives the message back for another attempt; client.ErrReject gives it up
+			return err // any error gives the message back for another attempt; client.ErrReject("why") gives it up
 		}
 		log.Printf("attempt %d at %s, fencing token %d: %s", d.Attempt, d.ID, d.Token, order)
 		return nil // acked. ctx ends when the message may be with somebody else by now

@@ -183,6 +183,8 @@ func (f *fields) set(column, cell string) (err error) {
 		f.Delay = text(cell)
 	case "deliver_at":
 		f.DeliverAt = text(cell)
+	case "invisible":
+		f.Invisible = text(cell)
 	case "delay_level":
 		f.DelayLevel, err = strconv.Atoi(cell)
 	case "body":

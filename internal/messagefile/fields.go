@@ -2,6 +2,7 @@ package messagefile
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/nearest"
 )
 
@@ -34,6 +36,7 @@ type fields struct {
 	Delay      text `json:"delay"`
 	DeliverAt  text `json:"deliver_at"`
 	DelayLevel int  `json:"delay_level"`
+	Invisible  text `json:"invisible"`
 
 	// What pop and peek say of where a message was. It is passed over.
 	Topic         *string         `json:"topic"`
@@ -50,13 +53,13 @@ type fields struct {
 
 // names are those of the fields that say something of a message to send.
 var names = []string{
-	"key", "tag", "order_key", "unique_key", "properties", "body", "delay", "deliver_at", "delay_level",
+	"key", "tag", "order_key", "unique_key", "properties", "body", "delay", "deliver_at", "delay_level", "invisible",
 	"key_base64", "tag_base64", "order_key_base64", "unique_key_base64", "properties_base64", "body_base64",
 }
 
 // unknown is the error for a field that there is not.
 func unknown(kind, name string) error {
-	guess := "they are " + strings.Join(names[:9], ", ")
+	guess := "they are " + strings.Join(names[:10], ", ")
 	if near, ok := nearest.Of(name, names); ok {
 		guess = "did you mean " + near + "?"
 	}
@@ -161,7 +164,9 @@ func (f *fields) message(o *Options) (*client.Message, error) {
 		}
 		m.Properties = append(m.Properties, client.Property{Name: string(decoded), Value: string(value)})
 	}
-	slices.SortFunc(m.Properties, func(a, b client.Property) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(m.Properties, func(a, b client.Property) int {
+		return cmp.Or(cmp.Compare(rank(a.Name), rank(b.Name)), strings.Compare(a.Name, b.Name))
+	})
 	if f.Delay != "" {
 		if m.Delay, err = o.Duration(string(f.Delay)); err != nil {
 			return nil, fmt.Errorf("delay is %q: %w", f.Delay, err)
@@ -172,7 +177,23 @@ func (f *fields) message(o *Options) (*client.Message, error) {
 			return nil, fmt.Errorf("deliver_at is %q: %w", f.DeliverAt, err)
 		}
 	}
+	if f.Invisible != "" {
+		if m.Invisible, err = o.Duration(string(f.Invisible)); err != nil {
+			return nil, fmt.Errorf("invisible is %q: %w", f.Invisible, err)
+		}
+	}
 	return m, nil
+}
+
+// rank is the place of a property: those that the broker reads count only before the others.
+func rank(name string) int {
+	switch name {
+	case codec.PropertyStartWithin:
+		return 0
+	case codec.PropertyInvisible:
+		return 1
+	}
+	return 2
 }
 
 // body is a string as it is, and any other value as its JSON text.

@@ -301,3 +301,28 @@ func TestACellThatDoesNotEnd(t *testing.T) {
 		t.Fatalf("%v\nwant %s", err, want)
 	}
 }
+
+// How long leases are to be is a field of its own. What a message has said of it once, as pop -o json prints it, counts
+// again: it stands before the other properties.
+func TestInvisible(t *testing.T) {
+	for format, input := range map[string]string{
+		"jsonl": `{"body":"a","invisible":"10m","properties":{"a":"b","leasemq-invisible-ms":"5","leasemq-start-within-ms":"6"}}`,
+		"csv":   "body,Invisible,properties.a,properties.leasemq-invisible-ms,properties.leasemq-start-within-ms\na,10m,b,5,6\n",
+	} {
+		r, err := New(strings.NewReader(input), options(format))
+		if err != nil {
+			t.Fatal(err)
+		}
+		m, _, err := r.Next()
+		if err != nil {
+			t.Fatal(err)
+		}
+		want := []client.Property{{Name: "leasemq-start-within-ms", Value: "6"}, {Name: "leasemq-invisible-ms", Value: "5"}, {Name: "a", Value: "b"}}
+		if m.Invisible != 10*time.Minute || !slices.Equal(m.Properties, want) {
+			t.Errorf("%s: %v, %v", format, m.Invisible, m.Properties)
+		}
+	}
+	if _, _, err := readAll(t, `{"invisible":"soon"}`, options("jsonl")); err == nil || !strings.Contains(err.Error(), `invisible is "soon"`) {
+		t.Errorf("%v", err)
+	}
+}

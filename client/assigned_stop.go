@@ -1,0 +1,108 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// stop ends the run, which err has ended (nil: its context): first nothing more is begun, then the handlers end, then
+// what they have done is committed, and then the session ends, which gives the queues to others.
+func (r *assignedRun) stop(err error) error {
+	s := r.k.session.Load()
+	if s != nil && s.Err() != nil {
+		r.lose(s)
+	}
+	close(r.stopping)
+	queues := r.all()
+	for _, q := range queues {
+		q.stop()
+	}
+	r.await(s, queues)
+	hung := r.giveUpHung(queues)
+	r.committer.close(settleWithin)
+	errs := []error{err}
+	if hung != nil {
+		errs = append(errs, hung)
+	}
+	if !r.teller.stop(r.opts.StopWithin) {
+		errs = append(errs, errors.New("leasemq: OnSettled does not return"))
+	}
+	if s != nil {
+		if why := s.Err(); errors.Is(why, ErrSessionFenced) {
+			errs = append(errs, why)
+		}
+		r.mu.Lock()
+		r.session = nil // it is not lost, but left
+		r.mu.Unlock()
+		ctx, cancel := context.WithTimeout(context.Background(), leaveWithin)
+		defer cancel()
+		errs = append(errs, s.Close(ctx))
+	}
+	r.k.session.Store(nil)
+	r.others.Wait()
+	r.notes.Wait()
+	close(r.told)
+	r.reports.rest()
+	r.lines.Rest(logPatience)
+	return firstOrAll(errs)
+}
+
+// await waits for the handlers to end: those that are not cancelled yet have FinishWithin, and then StopWithin. s is
+// the session that they work in.
+func (r *assignedRun) await(s *Session, queues []*queueRun) {
+	if s == nil || r.opts.FinishWithin > 0 && allEnded(queues, r.opts.FinishWithin, s.Lost()) {
+		return
+	}
+	for _, q := range queues {
+		q.cancel(ErrShutdown)
+	}
+	allEnded(queues, r.opts.StopWithin, nil)
+}
+
+// allEnded waits for queues; false: they take longer than they may, or lost was closed.
+func allEnded(queues []*queueRun, within time.Duration, lost <-chan struct{}) bool {
+	timer := time.NewTimer(within)
+	defer timer.Stop()
+	for _, q := range queues {
+		select {
+		case <-q.ended:
+		case <-timer.C:
+			return false
+		case <-lost:
+			return false
+		}
+	}
+	return true
+}
+
+// giveUpHung gives up handlers that have not returned, and names them.
+func (r *assignedRun) giveUpHung(queues []*queueRun) error {
+	hung := new(HungError)
+	for _, q := range queues {
+		if h, ok := q.giveUpHung(); ok {
+			hung.Handlers = append(hung.Handlers, h)
+		}
+	}
+	if len(hung.Handlers) == 0 {
+		return nil
+	}
+	slices.SortFunc(hung.Handlers, func(a, b HungHandler) int { return a.Queue - b.Queue })
+	r.log.Error("handlers do not return", "error", hung)
+	return hung
+}
+
+func (q *queueRun) giveUpHung() (h HungHandler, ok bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	t := q.running
+	if t == nil {
+		return h, false
+	}
+	q.hung = true
+	running, d := time.Since(t.began), &t.d
+	q.r.tell([]told{{d, fmt.Errorf("%w: the handler has not returned for %v", ErrShutdown, running)}})
+	return HungHandler{d.Topic, d.Queue, d.Offset, d.ID, d.Token, running}, true
+}

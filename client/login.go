@@ -1,0 +1,261 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/xdg-go/scram"
+
+	"github.com/leasemq/leasemq/internal/secretfile"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// Login tells the user and the password that a connection logs in with. It is asked for each connection, so the
+// password may change while the client runs. It may be called by several goroutines. While it fails the client tries
+// again. Without a user the connection is not logged in, and calls get ErrLoginRequired.
+type Login func(ctx context.Context) (user, password string, err error)
+
+// The environment that Options.Login is taken from where it is nil.
+const (
+	userEnv         = "LEASEMQ_USER"
+	passwordEnv     = "LEASEMQ_PASSWORD"
+	passwordFileEnv = "LEASEMQ_PASSWORD_FILE"
+)
+
+// LoginAs logs in with a password that does not change.
+func LoginAs(user, password string) Login {
+	return func(context.Context) (string, string, error) { return user, password, nil }
+}
+
+// NoLogin logs in as nobody, whatever the environment has.
+func NoLogin(context.Context) (user, password string, err error) { return "", "", nil }
+
+// LoginFromFile logs in with the password that is the first line of a file. The file is read for each connection.
+func LoginFromFile(user, path string) Login {
+	return func(context.Context) (string, string, error) {
+		password, _, err := secretfile.Read(path)
+		return user, password, err
+	}
+}
+
+// loginFromEnv is nil where the environment names no user.
+func loginFromEnv() Login {
+	user := os.Getenv(userEnv)
+	if user == "" {
+		return nil
+	}
+	if password := os.Getenv(passwordEnv); password != "" {
+		return LoginAs(user, password)
+	}
+	if path := os.Getenv(passwordFileEnv); path != "" {
+		return LoginFromFile(user, path)
+	}
+	return func(context.Context) (string, string, error) {
+		return "", "", fmt.Errorf("%s is set, and neither %s nor %s", userEnv, passwordFileEnv, passwordEnv)
+	}
+}
+
+// The time between two log-ins grows while they are refused. The broker slows them down, too, and counts them.
+const (
+	leastLoginRetry = time.Second
+	mostLoginRetry  = 10 * time.Second
+)
+
+func (l *link) complainOfLogin(err error, again time.Duration) {
+	l.log.Error("cannot log in; trying again", "broker", l.addr, "in", again, "error", err)
+}
+
+// authenticator logs the connections of a link in.
+type authenticator struct {
+	login       Login
+	certificate bool // without login: the one that TLS shows names the user
+
+	mu             sync.Mutex
+	user, password string
+	scram          *scram.Client // of user and password. It keeps the keys, which take long to derive
+}
+
+// loginError is a log-in that another attempt with the same password would not mend.
+func loginError(status protocol.Status, message string, cause error) error {
+	return &StatusError{Op: protocol.OpLogin, Status: status, Message: message, cause: cause}
+}
+
+// loginRefused tells whether err is one of those, or the broker's word that a log-in has failed.
+func loginRefused(err error) bool {
+	e, ok := errors.AsType[*StatusError](err)
+	return ok && (e.Status == protocol.LoginRequired || e.Status == protocol.LoginFailed)
+}
+
+// conversation begins a log-in with what Login tells.
+func (a *authenticator) conversation(ctx context.Context) (*scram.ClientConversation, string, error) {
+	var user, password string
+	var err error
+	if a.login != nil {
+		user, password, err = a.login(ctx)
+	}
+	switch {
+	case err != nil:
+	case user == "":
+		err = errNobody
+	case password == "":
+		err = errors.New("user " + user + " has no password")
+	}
+	if err != nil {
+		return nil, user, loginError(protocol.LoginRequired, err.Error(), err)
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.scram == nil || a.user != user || a.password != password {
+		if a.scram, err = newScram(user, password); err != nil {
+			return nil, user, loginError(protocol.LoginFailed, err.Error(), nil)
+		}
+		a.user, a.password = user, password
+	}
+	return a.scram.NewConversation(), user, nil
+}
+
+// errNobody: the client knows no user.
+var errNobody = errors.New("the broker has users, and this client has none to log in as: set Options.Login, or " + userEnv + " and " + passwordFileEnv)
+
+var errNoText = errors.New("the user or the password has characters that none may have, such as control characters")
+
+// newScram is scram.SHA256.NewClient with an error that does not have the password in it.
+func newScram(user, password string) (*scram.Client, error) {
+	c, err := scram.SHA256.NewClient(user, password, "")
+	if err != nil {
+		return nil, errNoText
+	}
+	return c, nil
+}
+
+// knowsUser tells whether there is somebody to log in as.
+func (a *authenticator) knowsUser() bool { return a.login != nil || a.certificate }
+
+// loginStep sends one message of a log-in, and returns the broker's.
+type loginStep func(ctx context.Context, request *protocol.LoginRequest) (answer string, done bool, err error)
+
+// byCertificate logs in the user whom the certificate names that was shown in the handshake of TLS.
+func (a *authenticator) byCertificate(ctx context.Context, step loginStep) error {
+	_, done, err := step(ctx, &protocol.LoginRequest{Mechanism: protocol.MechanismExternal})
+	switch {
+	case err != nil:
+		return fmt.Errorf("log-in by the certificate, whose common name has to be that of a user (or set Options.Login): %w", err)
+	case !done:
+		return brokenLogin(errors.New("it is not over"))
+	}
+	return nil
+}
+
+// run logs in, and has the broker prove that it knows the user, too.
+func (a *authenticator) run(ctx context.Context, step loginStep) error {
+	if a.login == nil && a.certificate {
+		return a.byCertificate(ctx, step)
+	}
+	talk, user, err := a.conversation(ctx)
+	if err != nil {
+		return err
+	}
+	text, err := talk.Step("")
+	if err != nil {
+		return brokenLogin(err)
+	}
+	text, done, err := step(ctx, scramMessage(text))
+	switch {
+	case err != nil:
+		return fmt.Errorf("log-in as %s: %w", user, err)
+	case done && text == "": // the last user is gone since HELLO
+		return nil
+	case done:
+		return brokenLogin(errors.New("it is over too early"))
+	}
+	if err = checkIterations(text); err == nil {
+		text, err = talk.Step(text)
+	}
+	if err != nil {
+		return brokenLogin(err)
+	}
+	if text, done, err = step(ctx, scramMessage(text)); err != nil {
+		return fmt.Errorf("log-in as %s: %w", user, err)
+	}
+	if _, err := talk.Step(text); err != nil || !done || !talk.Valid() {
+		return loginError(protocol.LoginFailed, "the broker does not prove that it knows user "+user+": it may be another one than was meant", nil)
+	}
+	return nil
+}
+
+func brokenLogin(err error) error {
+	return fmt.Errorf("leasemq: broken answer of the broker to a log-in: %w", err)
+}
+
+// checkIterations refuses a message of the broker that would have this side compute for long. Whether the number is one
+// at all, and high enough, the library finds out.
+func checkIterations(text string) error {
+	for field := range strings.SplitSeq(text, ",") {
+		if n, found := strings.CutPrefix(field, "i="); found {
+			if n, err := strconv.ParseUint(n, 10, 64); err != nil || n > protocol.MaxIterations {
+				return fmt.Errorf("more than %d iterations", protocol.MaxIterations)
+			}
+		}
+	}
+	return nil
+}
+
+// connect makes a connection over which calls can go: greeted, and logged in where the broker has users.
+func (l *link) connect(ctx context.Context) (*conn, error) {
+	c, err := l.open(ctx)
+	if err != nil || !c.hasUsers {
+		return c, err
+	}
+	// The broker takes a second to refuse a log-in, and has proved that it is there: a short limit is none of these.
+	ctx, cancel := context.WithTimeout(ctx, l.opts.ConnectTimeout)
+	defer cancel()
+	release := context.AfterFunc(ctx, func() { c.net.SetDeadline(time.Unix(1, 0)) })
+	err = l.login.run(ctx, c.loginStep)
+	if !release() && err == nil {
+		err = ctx.Err()
+	}
+	if err != nil {
+		c.net.Close()
+		return nil, fmt.Errorf("leasemq: broker at %s: %w", l.addr, err)
+	}
+	return c, nil
+}
+
+// loginStep is for a connection on which nothing else is under way.
+func (c *conn) loginStep(_ context.Context, request *protocol.LoginRequest) (string, bool, error) {
+	const id = 1<<64 - 2 // of no call
+	frame := protocol.BeginFrame(nil, protocol.Header{Opcode: protocol.OpLogin, RequestID: id})
+	frame = request.Append(frame)
+	protocol.EndFrame(frame, 0)
+	if _, err := c.net.Write(frame); err != nil {
+		return "", false, err
+	}
+	for {
+		h, body, err := c.next()
+		switch {
+		case err != nil:
+			return "", false, err
+		case h.Flags&protocol.FlagPush != 0:
+			continue
+		case h.Opcode != protocol.OpLogin || h.RequestID != id:
+			return "", false, fmt.Errorf("the answer is to %s, request %d", h.Opcode, h.RequestID)
+		case h.Status != protocol.OK:
+			return "", false, statusError(h, body)
+		}
+		var answer protocol.LoginAnswer
+		if err := answer.Decode(body); err != nil {
+			return "", false, brokenLogin(err)
+		}
+		return string(answer.Data), answer.Done, nil
+	}
+}
+
+func scramMessage(text string) *protocol.LoginRequest {
+	return &protocol.LoginRequest{Mechanism: protocol.MechanismScram, Data: []byte(text)}
+}

@@ -1,0 +1,112 @@
+package client
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// The newest note of each message goes out once, behind a heartbeat, and again if it did not arrive or the broker has
+// been started anew.
+func TestProgressGoesWithHeartbeats(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		b.hello.Features = protocol.Features
+		c, p := b.client(Options{})
+		s := p.session(c)
+		batch := p.popped(s, messageRecord(t, 0, codec.Message{}), messageRecord(t, 1, codec.Message{}))
+		first, second := batch.Deliveries[0], batch.Deliveries[1]
+		beat := func() {
+			t.Helper()
+			p.answer(p.expect(protocol.OpHeartbeat, nil), protocol.OK, &protocol.HeartbeatAnswer{})
+			synctest.Wait() // the client looks for notes after it has sent the heartbeat
+		}
+		notes := func(status protocol.Status, want ...string) {
+			t.Helper()
+			var m protocol.ProgressRequest
+			beat()
+			p.answer(p.expect(protocol.OpProgress, &m), status, nil)
+			got := map[string]protocol.ProgressNote{}
+			for _, x := range m.Notes {
+				got[x.Text] = x
+			}
+			for _, text := range want {
+				if _, ok := got[text]; !ok || len(got) != len(want) || m.Session != s.ID() {
+					t.Errorf("got %+v, want %q", m, want)
+				}
+			}
+		}
+		beat()
+		first.Progress("page 1")
+		first.Progress("page 2")
+		second.Progress("line\n" + strings.Repeat("x", 300))
+		notes(protocol.Internal, "page 2", "line "+strings.Repeat("x", 250))
+		second.Progress("") // it goes on
+		notes(protocol.OK, "page 2", "line "+strings.Repeat("x", 250))
+		beat()
+		beat() // without notes: there is nothing new
+		first.Progress("page 3")
+		wait := going(func() error { _, err := s.Ack(t.Context(), first); return err })
+		p.settled(p.expect(protocol.OpAck, nil), protocol.SettleResult{})
+		ok(t, wait())
+		first.Progress("page 4")
+		beat()
+		beat() // without notes: the message is settled
+		c.brokerBegan(8)
+		notes(protocol.OK, "line "+strings.Repeat("x", 250))
+	})
+}
+
+// A broker that does not know notes gets none.
+func TestProgressAtAnOldBroker(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		b.hello.Features = protocol.Features &^ protocol.FeatureProgress
+		c, p := b.client(Options{})
+		s := p.session(c)
+		p.popped(s, messageRecord(t, 0, codec.Message{})).Deliveries[0].Progress("page 1")
+		for range 3 {
+			p.answer(p.expect(protocol.OpHeartbeat, nil), protocol.OK, &protocol.HeartbeatAnswer{})
+			time.Sleep(time.Millisecond)
+		}
+	})
+}
+
+// A heartbeat tells since when the work has not got on. Taking more, giving back what nobody has begun with, and
+// renewals that no handler has asked for do not count; what a handler does and says counts.
+func TestWhatCountsAsProgress(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		b.hello.Features = protocol.Features &^ protocol.FeatureProgress
+		c, p := b.client(Options{})
+		s := p.session(c)
+		first := p.popped(s, messageRecord(t, 0, codec.Message{})).Deliveries[0]
+		idle := func(held uint32, want time.Duration) {
+			t.Helper()
+			var m protocol.HeartbeatRequest
+			p.answer(p.expect(protocol.OpHeartbeat, &m), protocol.OK, &protocol.HeartbeatAnswer{})
+			if got := time.Duration(m.ProgressMs) * time.Millisecond; got != want || m.Held != held {
+				t.Errorf("%d held, no progress for %v; want %d, %v", m.Held, got, held, want)
+			}
+		}
+		change := func(x Change) {
+			t.Helper()
+			time.Sleep(time.Second)
+			wait := going(func() error { _, err := s.ChangeInvisible(t.Context(), []Change{x}); return err })
+			p.settled(p.expect(protocol.OpChangeInvisible, nil), protocol.SettleResult{RemainingMs: 60_000, RenewalsLeft: 3, BudgetMs: 60_000})
+			ok(t, wait())
+		}
+		time.Sleep(time.Second)
+		second := p.popped(s, messageRecord(t, 1, codec.Message{})).Deliveries[0]
+		idle(2, 3*time.Second)
+		change(Change{Delivery: first, Cause: CauseRenew, Invisible: time.Minute, byItself: true})
+		change(Change{Delivery: second, Cause: CauseUnseen})
+		idle(1, 6*time.Second)
+		change(Change{Delivery: first, Cause: CauseRenew, Invisible: time.Minute})
+		idle(1, 2*time.Second)
+		time.Sleep(2 * time.Second)
+		first.Progress("")
+		idle(1, time.Second)
+	})
+}

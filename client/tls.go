@@ -1,0 +1,78 @@
+package client
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+)
+
+// TLSError says why there is no connection with TLS, and what to do about it. Another attempt would not mend it, so
+// Dial makes none. It wraps the error of crypto/tls or crypto/x509.
+type TLSError struct {
+	Advice string
+	Err    error
+}
+
+func (e *TLSError) Error() string { return e.Advice + ": " + e.Err.Error() }
+
+// Unwrap returns the error of crypto/tls or crypto/x509.
+func (e *TLSError) Unwrap() error { return e.Err }
+
+// secure puts TLS over nc, which it closes after an error.
+func (l *link) secure(ctx context.Context, nc net.Conn) (net.Conn, error) {
+	config := l.opts.TLS.Clone()
+	config.DynamicRecordSizingDisabled = true // large frames are usual
+	if config.ServerName == "" {
+		host, _, _ := net.SplitHostPort(l.addr)
+		config.ServerName, _, _ = strings.Cut(host, "%")
+		if host == "" { // as in ":7650"
+			config.ServerName = "localhost"
+		}
+	}
+	c := tls.Client(nc, config)
+	if err := c.HandshakeContext(ctx); err != nil {
+		nc.Close()
+		return nil, whyNotSecure(err)
+	}
+	return c, nil
+}
+
+// whyNotSecure explains an error that another attempt would not mend. Others it returns as they are.
+func whyNotSecure(err error) error {
+	var header tls.RecordHeaderError
+	var name x509.HostnameError
+	var authority x509.UnknownAuthorityError
+	var invalid x509.CertificateInvalidError
+	var certificate *tls.CertificateVerificationError
+	var remote *net.OpError
+	switch {
+	case errors.As(err, &header):
+		return &TLSError{"the port speaks no TLS: connect without it, or to the broker's port with TLS (--tls-listen)", err}
+	case errors.As(err, &name):
+		return &TLSError{"the broker's certificate is for other names: connect by one of them, or name it as the server's name (ServerName, --server-name)", err}
+	case errors.As(err, &authority):
+		return &TLSError{"the broker's certificate is of an authority that is not trusted here: name the authority's certificate (RootCAs, --ca)", err}
+	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
+		return &TLSError{"the broker's certificate is not valid at this time: it has to be renewed, or a clock is wrong", err}
+	case errors.As(err, &certificate):
+		return &TLSError{"the broker's certificate is not accepted", err}
+	case errors.As(err, &remote) && remote.Op == "remote error":
+		return &TLSError{adviceOnAlert(remote.Err.Error()), err}
+	}
+	return err
+}
+
+// adviceOnAlert explains why the broker has ended the handshake.
+func adviceOnAlert(alert string) string {
+	switch {
+	case strings.Contains(alert, "certificate required"):
+		return "the broker wants a certificate from its clients: name one and its key (Certificates, --cert and --cert-key)"
+	case strings.Contains(alert, "certificate"):
+		return "the broker does not accept the client's certificate: it has to be valid, and of an authority that the broker trusts (--tls-client-ca)"
+	}
+	return fmt.Sprintf("the broker refuses the handshake (%s); its log has the reason", strings.TrimPrefix(alert, "tls: "))
+}
