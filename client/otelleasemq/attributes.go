@@ -1,0 +1,104 @@
+package otelleasemq
+
+import (
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"strconv"
+
+	"go.opentelemetry.io/otel/attribute"
+	semconv "go.opentelemetry.io/otel/semconv/v1.44.0"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+const (
+	system = "leasemq"
+
+	attemptKey  = attribute.Key("messaging.leasemq.attempt")
+	failuresKey = attribute.Key("messaging.leasemq.failures")
+	outcomeKey  = attribute.Key("messaging.leasemq.outcome")
+)
+
+// place is where messages go to or come from. group is empty for a producer.
+type place struct{ topic, group, addr string }
+
+// placeAttributes are the attributes that spans and metrics of one place have in common.
+type placeAttributes struct {
+	list []attribute.KeyValue
+	set  attribute.Set
+}
+
+// mostPlaces is how many places are kept. A producer may be asked for any number of topics that do not exist.
+const mostPlaces = 10_000
+
+// attributesOf has the attributes of a place. They are made once for each of the first mostPlaces.
+func (t *telemetry) attributesOf(operation attribute.KeyValue, at place) *placeAttributes {
+	if known, ok := t.places.Load(at); ok {
+		return known.(*placeAttributes)
+	}
+	list := []attribute.KeyValue{
+		semconv.MessagingSystemKey.String(system), operation, semconv.MessagingOperationName(operation.Value.AsString()),
+		semconv.MessagingDestinationName(at.topic),
+	}
+	if at.group != "" {
+		list = append(list, semconv.MessagingConsumerGroupName(at.group))
+	}
+	host, port, err := net.SplitHostPort(at.addr)
+	if err != nil {
+		host = at.addr
+	}
+	list = append(list, semconv.ServerAddress(host))
+	if n, err := strconv.Atoi(port); err == nil {
+		list = append(list, semconv.ServerPort(n))
+	}
+	made := &placeAttributes{slices.Clip(list), attribute.NewSet(slices.Clone(list)...)} // NewSet sorts
+	if t.kept.Add(1) <= mostPlaces {
+		t.places.Store(at, made)
+	}
+	return made
+}
+
+// with is the set of a metric: that of the place, and the type of an error if there is one.
+func (p *placeAttributes) with(errorType string) attribute.Set {
+	if errorType == "" {
+		return p.set
+	}
+	return attribute.NewSet(append(slices.Clone(p.list), semconv.ErrorTypeKey.String(errorType))...)
+}
+
+// errorTypes are the values of error.type for errors that have no type of their own.
+var errorTypes = []struct {
+	err  error
+	name string
+}{
+	{client.ErrLeaseLost, "lease_lost"},
+	{client.ErrSessionLost, "session_lost"},
+	{client.ErrStalled, "stalled"},
+	{client.ErrShutdown, "shutdown"},
+	{client.ErrOutcomeUnknown, "outcome_unknown"},
+	{client.ErrConnectionLost, "connection_lost"},
+	{client.ErrNotConnected, "not_connected"},
+	{client.ErrClosed, "closed"},
+	{context.DeadlineExceeded, "timeout"},
+	{context.Canceled, "canceled"},
+}
+
+// errorType is the value of error.type for err: a status of the broker such as STORE_FULL, one of errorTypes, or the Go
+// type; empty for nil.
+func errorType(err error) string {
+	if err == nil {
+		return ""
+	}
+	var status *client.StatusError
+	if errors.As(err, &status) {
+		return status.Status.String()
+	}
+	for _, x := range errorTypes {
+		if errors.Is(err, x.err) {
+			return x.name
+		}
+	}
+	return semconv.ErrorType(err).Value.AsString()
+}

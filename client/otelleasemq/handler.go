@@ -1,0 +1,184 @@
+package otelleasemq
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"time"
+
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
+	semconv "go.opentelemetry.io/otel/semconv/v1.44.0"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+// WrapHandler makes a handler for Consumer.Run that calls h with a context which also has the span, and the baggage of
+// the sender. Whoever uses Session.Pop can call it as well.
+func WrapHandler(h client.Handler, options ...Option) client.Handler {
+	if h == nil {
+		return nil
+	}
+	t := newTelemetry(options)
+	return func(ctx context.Context, d *client.Delivery) error {
+		ctx, p := t.beginOne(ctx, d)
+		return p.run(func() error { return h(ctx, d) })
+	}
+}
+
+// WrapBatchHandler is WrapHandler for Consumer.RunBatch. A batch is one span, with a link for each message; the SDK
+// keeps 128 links of a span unless it is told another number. The context has no baggage of senders, since there are
+// several.
+func WrapBatchHandler(h client.BatchHandler, options ...Option) client.BatchHandler {
+	if h == nil {
+		return nil
+	}
+	t := newTelemetry(options)
+	return func(ctx context.Context, batch []*client.Delivery) error {
+		if len(batch) == 0 { // of a caller other than RunBatch
+			return h(ctx, batch)
+		}
+		ctx, p := t.beginBatch(ctx, batch)
+		return p.run(func() error { return h(ctx, batch) })
+	}
+}
+
+// processing is one call of a handler.
+type processing struct {
+	telemetry *telemetry
+	ctx       context.Context
+	span      trace.Span
+	began     time.Time
+	common    *placeAttributes
+	messages  int
+	batch     bool
+}
+
+func (t *telemetry) beginOne(ctx context.Context, d *client.Delivery) (context.Context, *processing) {
+	var links []trace.Link
+	if properties := Properties(d.Properties()); len(properties) > 0 {
+		around := trace.SpanFromContext(ctx)
+		ctx = t.propagator.Extract(trace.ContextWithSpanContext(ctx, trace.SpanContext{}), &properties)
+		sender := trace.SpanContextFromContext(ctx)
+		if sender.IsValid() {
+			links = []trace.Link{{SpanContext: sender}}
+		}
+		if !t.senderAsParent || !sender.IsValid() {
+			ctx = trace.ContextWithSpan(ctx, around)
+		}
+	}
+	p := &processing{telemetry: t, messages: 1}
+	p.begin(ctx, d, links, semconv.MessagingMessageID(d.ID.String()), partition(d.Queue),
+		attemptKey.Int(d.Attempt), failuresKey.Int(d.Failures))
+	return p.ctx, p
+}
+
+func (t *telemetry) beginBatch(ctx context.Context, batch []*client.Delivery) (context.Context, *processing) {
+	var links []trace.Link
+	for _, d := range batch {
+		if sender := t.senderOf(d.Properties()); sender.IsValid() {
+			links = append(links, trace.Link{SpanContext: sender, Attributes: []attribute.KeyValue{
+				semconv.MessagingMessageID(d.ID.String()), attemptKey.Int(d.Attempt),
+			}})
+		}
+	}
+	p := &processing{telemetry: t, messages: len(batch), batch: true}
+	p.begin(ctx, batch[0], links, semconv.MessagingBatchMessageCount(len(batch)))
+	return p.ctx, p
+}
+
+// begin starts the span. Topic, group and broker are those of d.
+func (p *processing) begin(ctx context.Context, d *client.Delivery, links []trace.Link, more ...attribute.KeyValue) {
+	t := p.telemetry
+	p.began = time.Now()
+	p.common = t.attributesOf(semconv.MessagingOperationTypeProcess, place{d.Topic, d.Group(), d.Addr()})
+	p.ctx, p.span = t.tracer.Start(ctx, "process "+d.Topic, trace.WithTimestamp(p.began), trace.WithSpanKind(trace.SpanKindConsumer),
+		trace.WithAttributes(p.common.list...), trace.WithAttributes(more...), trace.WithLinks(links...))
+	t.consumed.AddSet(p.ctx, int64(p.messages), p.common.set)
+}
+
+var errGoexit = errors.New("the handler ended its goroutine")
+
+// run calls the handler. A panic goes on to the Consumer.
+func (p *processing) run(handle func() error) (err error) {
+	returned := false
+	defer func() {
+		if returned {
+			return
+		}
+		p.setOutcome(client.OutcomeFailed)
+		v := recover()
+		if v == nil {
+			p.end("goexit", errGoexit)
+			return
+		}
+		// As the SDK records a panic in a span that is ended by defer.
+		p.span.AddEvent(semconv.ExceptionEventName, trace.WithAttributes(semconv.ExceptionType(fmt.Sprintf("%T", v)),
+			semconv.ExceptionMessage(fmt.Sprint(v)), semconv.ExceptionStacktrace(string(debug.Stack()))))
+		p.finish("panic", fmt.Sprint("panic: ", v))
+		panic(v)
+	}()
+	err = handle()
+	returned = true
+	p.returned(err)
+	return err
+}
+
+// returned ends the span of a handler that has returned err. It has an error if a message has: the first one's.
+func (p *processing) returned(err error) {
+	outcomes := client.OutcomesOf(p.ctx, err, p.messages)
+	p.setOutcome(outcomes[0])
+	bad, first := 0, 0
+	for i, o := range outcomes {
+		if o == client.OutcomeFailed || o == client.OutcomeRejected || o == client.OutcomeReturned {
+			if bad++; bad == 1 {
+				first = i
+			}
+		}
+	}
+	if bad == 0 {
+		p.end("", nil)
+		return
+	}
+	var each *client.BatchError
+	if errors.As(err, &each) && len(each.Errs) == p.messages {
+		err = each.Errs[first]
+	}
+	why := err
+	if outcomes[first] == client.OutcomeReturned {
+		why = context.Cause(p.ctx) // the handler was to stop
+	}
+	if each != nil {
+		err = fmt.Errorf("%d of %d messages: %w", bad, p.messages, err)
+	}
+	p.end(errorType(why), err)
+}
+
+// setOutcome notes what becomes of a single message.
+func (p *processing) setOutcome(o client.Outcome) {
+	if !p.batch {
+		p.span.SetAttributes(outcomeKey.String(o.String()))
+	}
+}
+
+// end ends the span, with err if that is not nil; why is its error.type.
+func (p *processing) end(why string, err error) {
+	if err == nil {
+		p.finish("", "")
+		return
+	}
+	p.span.RecordError(err)
+	p.finish(why, err.Error())
+}
+
+func (p *processing) finish(why, text string) {
+	ended := time.Now()
+	if why != "" {
+		p.span.SetAttributes(semconv.ErrorTypeKey.String(why))
+		p.span.SetStatus(codes.Error, text)
+	}
+	p.span.End(trace.WithTimestamp(ended))
+	p.telemetry.process.RecordSet(p.ctx, ended.Sub(p.began).Seconds(), p.common.with(why))
+}

@@ -1,0 +1,79 @@
+package otelleasemq
+
+import (
+	"context"
+	"slices"
+
+	"go.opentelemetry.io/otel/propagation"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+// Properties carries a trace context in the properties of a message. It is for code that prepares messages which others
+// send, as for an outbox:
+//
+//	otel.GetTextMapPropagator().Inject(ctx, (*otelleasemq.Properties)(&m.Properties))
+type Properties []client.Property
+
+var _ propagation.TextMapCarrier = (*Properties)(nil)
+
+// Get is the value of the first property of that name; empty: there is none.
+func (p *Properties) Get(name string) string {
+	if i := p.index(name); i >= 0 {
+		return (*p)[i].Value
+	}
+	return ""
+}
+
+// Set changes the first property of that name, or adds one.
+func (p *Properties) Set(name, value string) {
+	if i := p.index(name); i >= 0 {
+		(*p)[i].Value = value
+		return
+	}
+	*p = append(*p, client.Property{Name: name, Value: value})
+}
+
+// Keys are the names of all properties.
+func (p *Properties) Keys() []string {
+	names := make([]string, len(*p))
+	for i := range *p {
+		names[i] = (*p)[i].Name
+	}
+	return names
+}
+
+func (p *Properties) index(name string) int {
+	return slices.IndexFunc(*p, func(x client.Property) bool { return x.Name == name })
+}
+
+// senderOf is the span whose context the properties of a message carry; not valid: there is none.
+func (t *telemetry) senderOf(properties []client.Property) trace.SpanContext {
+	if len(properties) == 0 {
+		return trace.SpanContext{}
+	}
+	ctx := t.propagator.Extract(context.Background(), (*Properties)(&properties))
+	return trace.SpanContextFromContext(ctx)
+}
+
+// baggageName is the one property of the common propagators that says nothing of a trace.
+const baggageName = "baggage"
+
+// withContext is m with what a propagator has carried, whose fields are given. m itself does not change, nor does
+// what it refers to. It is returned as it is if it has a trace context, or no room for one.
+func withContext(m *client.Message, carried Properties, fields []string) *client.Message {
+	if own := Properties(m.Properties); len(own) > 0 {
+		has := func(name string) bool { return own.index(name) >= 0 }
+		if slices.ContainsFunc(fields, func(name string) bool { return name != baggageName && has(name) }) {
+			return m
+		}
+		carried = slices.DeleteFunc(slices.Clone(carried), func(p client.Property) bool { return has(p.Name) })
+	}
+	if len(carried) == 0 || !m.HasRoomFor(carried...) {
+		return m
+	}
+	sent := *m
+	sent.Properties = slices.Concat(m.Properties, carried)
+	return &sent
+}
