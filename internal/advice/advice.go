@@ -1,0 +1,185 @@
+// Package advice turns what a broker has measured of a group into settings for it, and says why.
+package advice
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// Options are what acks do not tell.
+type Options struct {
+	Network time.Duration // the longest that an ack may take to the broker
+	Margin  time.Duration
+	// Held is for how long consumers have had the message that they have had for longest. It is not acked yet.
+	Held time.Duration
+}
+
+// Defaults suit workers and brokers in one region.
+var Defaults = Options{Network: 700 * time.Millisecond, Margin: 500 * time.Millisecond}
+
+// Advice is what the measures of a group say.
+type Advice struct {
+	Group    string   `json:"group"`
+	Measured Measured `json:"measured"`
+	// AcksNeeded is how many there must be for advice on the length of leases.
+	AcksNeeded uint64 `json:"acks_needed"`
+	// Changes are the settings that are to be others than they are, Command what makes them so; empty: there are none.
+	Changes []Change `json:"changes"`
+	Command string   `json:"command,omitempty"`
+	// Notes are what else the figures show.
+	Notes []Note `json:"notes"`
+	// Rules has the changed settings for client.Client.UpdateGroup, and zeros for the others.
+	Rules client.GroupRules `json:"-"`
+}
+
+// Measured is what the advice is made of. Times are in milliseconds.
+type Measured struct {
+	SinceMs int64  `json:"since_ms"` // for how long
+	Acks    uint64 `json:"acks"`     // messages
+	// From the delivery of a message to its ack: the time that a half, 99 % and 99.9 % stay within.
+	P50Ms     int64 `json:"p50_ms"`
+	P99Ms     int64 `json:"p99_ms"`
+	P999Ms    int64 `json:"p99_9_ms"`
+	LongestMs int64 `json:"longest_ms"`
+	PauseMs   int64 `json:"pause_ms"` // the longest by which a heartbeat was late
+}
+
+// Change is one setting, with a flag of "leasemq group update".
+type Change struct {
+	Flag  string `json:"flag"`
+	Is    string `json:"is"`
+	ToBe  string `json:"to_be"`
+	Why   string `json:"why"`
+	value uint64
+}
+
+// Note is something to know, and the command that shows more of it; empty: there is none.
+type Note struct {
+	Text    string `json:"text"`
+	Command string `json:"command,omitempty"`
+}
+
+// For advises a group. info is what client.Client.ShowGroup tells of it.
+func For(info *client.GroupInfo, m *client.GroupMeasures, o Options) *Advice {
+	now, t, acks := info.Rules, timesOf(m, o), m.Work.Count
+	a := &Advice{Group: info.Name, AcksNeeded: EnoughAcks, Changes: []Change{}, Notes: []Note{}, Measured: Measured{
+		m.Since.Milliseconds(), acks, m.Work.Quantile(0.5).Milliseconds(), t.P99.Milliseconds(), t.P999.Milliseconds(), m.Work.Longest.Milliseconds(), t.Pause.Milliseconds(),
+	}}
+	hours := acks >= acksForP99 && t.P99 > longestLease // then P99.9 changes nothing
+	switch {
+	case acks >= EnoughAcks || hours:
+		if hours {
+			a.AcksNeeded = acksForP99
+		}
+		a.setLease(&now, LeaseFor(t), t.Longest, m)
+	case m.RenewalsUsedUp > 0:
+		a.change(&now, "max-renewals", uint64(protocol.UnlimitedRenewals), usedUp(m, &now))
+	}
+	a.setHeartbeats(&now, m)
+	if o.Held > m.Work.Longest {
+		a.Notes = append(a.Notes, Note{
+			fmt.Sprintf("A message has been held for %v, longer than any that was acked: a long job, or a handler that hangs.", short(o.Held)),
+			"leasemq lease list --group " + a.Group + " --sort held",
+		})
+	}
+	a.addNotes(info, m)
+	if len(a.Changes) > 0 {
+		a.Command = "leasemq group update " + a.Group
+		for _, x := range a.Changes {
+			a.Command += " --" + x.Flag + " " + x.ToBe
+		}
+	}
+	return a
+}
+
+// change has a setting changed, unless it is as it should be.
+func (a *Advice) change(now *client.GroupRules, flag string, value uint64, why string) {
+	for i := range protocol.Rules {
+		x := &protocol.Rules[i]
+		if x.Flag != flag || x.Get(now) == value {
+			continue
+		}
+		c := Change{Flag: flag, Is: x.Text(x.Get(now)), ToBe: typed(x, value), Why: why, value: value}
+		x.Set(&a.Rules, value)
+		x.Set(now, value)
+		a.Changes = append(a.Changes, c)
+	}
+}
+
+// typed is the value of a rule as its flag takes it.
+func typed(x *protocol.Rule, value uint64) string {
+	switch {
+	case x.Unit == protocol.Count && value == x.Unlimited:
+		return "-1"
+	case x.Unit == protocol.Milliseconds:
+		return spelled(time.Duration(value) * time.Millisecond)
+	}
+	return fmt.Sprint(value)
+}
+
+// setLease takes the longest time that a message was seen to take, acked or not.
+func (a *Advice) setLease(now *client.GroupRules, l Lease, seen time.Duration, m *client.GroupMeasures) {
+	a.change(now, "invisible", ms(l.Length), l.Why)
+	if now.MaxInvisibleMs < now.InvisibleMs {
+		a.change(now, "max-invisible", ms(l.Length), "No lease may be longer than that.")
+	}
+	longest := 2 * seen
+	carries := reach(l.Length, time.Duration(now.MaxInvisibleMs)*time.Millisecond, int(now.MaxRenewals))
+	switch {
+	case now.MaxRenewals == protocol.UnlimitedRenewals:
+	case m.RenewalsUsedUp > 0:
+		a.change(now, "max-renewals", uint64(protocol.UnlimitedRenewals), usedUp(m, now))
+	case l.Renewed && carries < longest:
+		a.change(now, "max-renewals", uint64(protocol.UnlimitedRenewals), fmt.Sprintf(
+			"%s a lease for %v, and messages have taken up to %v.", count(uint64(now.MaxRenewals), "renewal carries", "renewals carry"), short(carries), short(seen)))
+	}
+	total := time.Duration(min(now.MaxTotalMs, 1<<40)) * time.Millisecond
+	switch {
+	case l.Cap > 0 && (total == 0 || total < l.Cap):
+		a.change(now, "max-total", ms(l.Cap), "It ends a job that never ends, and no other: it is twice the longest time seen.")
+	case total > 0 && total < max(longest, l.Length):
+		a.change(now, "max-total", ms(roundUp(max(longest, l.Length))), fmt.Sprintf("Messages have taken up to %v, which is close to the cap.", short(seen)))
+	}
+}
+
+func usedUp(m *client.GroupMeasures, now *client.GroupRules) string {
+	return fmt.Sprintf("%s refused since the %d that the group allows were used up.", count(m.RenewalsUsedUp, "renewal was", "renewals were"), now.MaxRenewals)
+}
+
+func ms(d time.Duration) uint64 { return uint64(d.Milliseconds()) }
+
+// Sentences say what was measured.
+func (a *Advice) Sentences() []string {
+	m := &a.Measured
+	of := func(ms int64) time.Duration { return short(time.Duration(max(ms, 1)) * time.Millisecond) } // below 1 ms nothing is measured
+	list := []string{fmt.Sprintf("Of %s in the last %v a half took up to %v from delivery to ack, 99 %% up to %v, and 99.9 %% up to %v. The longest took %v.",
+		count(m.Acks, "message", "messages"), of(m.SinceMs), of(m.P50Ms), of(m.P99Ms), of(m.P999Ms), of(m.LongestMs))}
+	if m.Acks < a.AcksNeeded {
+		list = append(list, fmt.Sprintf("That is too few to say how long leases should be: %d messages are needed, there are %d.", a.AcksNeeded, m.Acks))
+	}
+	return list
+}
+
+// short is a time with three digits or so.
+func short(d time.Duration) time.Duration {
+	switch {
+	case d >= time.Minute:
+		return d.Round(time.Second)
+	case d >= time.Second:
+		return d.Round(10 * time.Millisecond)
+	}
+	return d.Round(time.Millisecond)
+}
+
+// spelled is a time without its zeros at the end.
+func spelled(d time.Duration) string { return protocol.TextOfMs(ms(d)) }
+
+func count(n uint64, one, more string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return fmt.Sprintf("%d %s", n, more)
+}

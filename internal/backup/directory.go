@@ -1,0 +1,381 @@
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/mmaplog"
+)
+
+// A directory that has a backup is brought up to date in steps that can each be the last:
+//
+//  1. backup.part gets a line for each file that is there and stays as it is. The first line is the manifest without files.
+//  2. What is missing is copied: to NAME.tmp, then renamed to NAME, or to NAME.new where the old backup has a NAME.
+//     Then it gets a line in backup.part.
+//  3. backup.next is the manifest of the new backup. From here on the new one counts, before that the old one.
+//  4. NAME.new becomes NAME, backup.next becomes backup.json, and files that are not listed go.
+//
+// Who is interrupted before 3 goes on with what backup.part lists. Who is interrupted after 3 leaves a whole backup, of
+// which finish does the rest.
+const (
+	nextName = "backup.next"
+	partName = "backup.part"
+	lockName = "LOCK"
+	newMark  = ".new"
+	tmpMark  = ".tmp"
+)
+
+// stepped is called between two steps that change a directory. For tests: the process may die there.
+var stepped = func() {}
+
+// Report is what a backup came to.
+type Report struct {
+	*Manifest
+	Copied int64 // bytes that were read from the broker; the rest was there
+}
+
+// target is a directory that is brought up to date.
+type target struct {
+	dir  string
+	old  *Manifest        // nil: there is none yet
+	have map[string]entry // files that stay as they are, or were copied
+	part *os.File
+}
+
+// entry is a line of backup.part.
+type entry struct {
+	File
+	New bool `json:"new,omitempty"` // it is called NAME.new
+}
+
+// ToDirectory makes a backup of the broker in dir, or brings the one that is there up to date. An error leaves the old
+// one as it was, and the next call goes on with what was copied.
+func ToDirectory(ctx context.Context, c *client.Client, dir string, o Options) (*Report, error) {
+	t := &target{dir: dir, have: map[string]entry{}}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+	if err := checkTarget(dir); err != nil {
+		return nil, err
+	}
+	lock, err := lockDirectory(dir)
+	if err != nil {
+		return nil, err
+	}
+	defer lock.Close()
+	known, err := t.load()
+	if err != nil {
+		return nil, err
+	}
+	s, err := begin(ctx, c, known, o)
+	if err != nil {
+		return nil, err
+	}
+	defer s.end()
+	parts := s.parts()
+	if err := t.begin(ctx, s, known, parts); err != nil {
+		return nil, err
+	}
+	defer t.part.Close()
+	m := s.manifest()
+	for i := range parts {
+		p := &parts[i]
+		if there, ok := t.have[p.Name]; ok {
+			p.File = there.File
+		} else if err := t.copy(ctx, s, p); err != nil {
+			return nil, fmt.Errorf("%w. What was copied stays in %s, and the next backup goes on from there", err, dir)
+		}
+		m.Files = append(m.Files, p.File)
+	}
+	if err := t.commit(m); err != nil {
+		return nil, err
+	}
+	return &Report{m, s.done.Bytes}, nil
+}
+
+// ErrNotEmpty says that a directory has files that are not of a backup, or of a data directory that can be restored to.
+var ErrNotEmpty = errors.New("the directory is not empty")
+
+// checkTarget refuses a directory with files of others: old files of a backup are removed.
+func checkTarget(dir string) error {
+	names, err := namesIn(dir)
+	if err != nil || len(names) == 0 {
+		return err
+	}
+	for _, name := range []string{manifestName, nextName, partName} {
+		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
+			return nil
+		}
+	}
+	return fmt.Errorf("%w, and has no backup: %s has %s", ErrNotEmpty, dir, names[0])
+}
+
+// namesIn lists a directory without what is there before anything is stored in it, also by a broker that did not start.
+func namesIn(dir string) (names []string, err error) {
+	list, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	for _, x := range list {
+		if !slices.Contains([]string{"lost+found", lockName, "made"}, x.Name()) {
+			names = append(names, x.Name())
+		}
+	}
+	return names, nil
+}
+
+func lockDirectory(dir string) (interface{ Close() error }, error) {
+	lock, err := mmaplog.OS.Lock(filepath.Join(dir, lockName))
+	if held, ok := errors.AsType[*mmaplog.LockedError](err); ok {
+		return nil, fmt.Errorf("%s is in use by another leasemq, process %d", dir, held.PID)
+	}
+	return lock, err
+}
+
+// load finishes the backup that is there, and lists what can be used again. known is the newest thing that is known of
+// the log that the files are of.
+func (t *target) load() (known *Manifest, err error) {
+	if err := finish(t.dir); err != nil {
+		return nil, err
+	}
+	if t.old, err = readManifest(at(t.dir, manifestName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("%s: %w", t.dir, err)
+	}
+	b, err := os.ReadFile(at(t.dir, partName))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	for i, line := range bytes.Split(b, []byte("\n")) {
+		if i == 0 {
+			if first := new(Manifest); json.Unmarshal(line, first) == nil && first.Format == format {
+				known = first
+				continue
+			}
+			break
+		}
+		var x entry
+		if json.Unmarshal(line, &x) != nil || checkName(x.Name) != nil {
+			break // the last line of a run that was killed
+		}
+		t.have[x.Name] = x
+	}
+	if known == nil && t.old != nil {
+		known = t.old
+		for _, f := range t.old.Files {
+			t.have[f.Name] = entry{File: f}
+		}
+	}
+	return known, nil
+}
+
+// begin keeps of the files that are there those that the new backup has, too, and lists them in backup.part.
+func (t *target) begin(ctx context.Context, s *source, known *Manifest, parts []part) error {
+	key := new(bytes.Buffer)
+	if err := s.copy(ctx, key, &parts[0]); err != nil {
+		return err
+	}
+	s.done = Progress{}
+	old, ok := t.have[keyName]
+	if b, err := os.ReadFile(at(t.dir, old.path())); ok && err == nil && !bytes.Equal(b, key.Bytes()) { // all keys have the same checksum
+		return fmt.Errorf("%s has a backup of another broker: choose another directory", t.dir)
+	}
+	kept := map[string]entry{}
+	for i := range parts {
+		p := &parts[i]
+		there, ok := t.have[p.Name]
+		same := ok && known != nil && s.Continues && there.Bytes == p.Bytes && (!segmentName.MatchString(p.Name) || p.complete) || ok && i == 0
+		if same && t.isThere(&there, known) {
+			kept[p.Name] = there
+			continue
+		}
+		s.done.AllFiles++
+		s.done.AllBytes += p.Bytes
+	}
+	t.have = kept
+	if err := t.clear(); err != nil {
+		return err
+	}
+	for _, dir := range []string{"log", "snapshots"} {
+		if err := os.MkdirAll(filepath.Join(t.dir, dir), 0o700); err != nil {
+			return err
+		}
+	}
+	first, _ := json.Marshal(s.manifest())
+	lines := append(first, '\n')
+	for _, x := range kept {
+		lines = append(lines, x.line()...)
+	}
+	if err := writeDurably(at(t.dir, partName), lines); err != nil {
+		return err
+	}
+	var err error
+	stepped()
+	t.part, err = os.OpenFile(at(t.dir, partName), os.O_WRONLY|os.O_APPEND, 0)
+	return err
+}
+
+func (x entry) line() []byte {
+	b, _ := json.Marshal(x)
+	return append(b, '\n')
+}
+
+func (x *entry) path() string {
+	if x.New {
+		return x.Name + newMark
+	}
+	return x.Name
+}
+
+// isThere looks whether a file that was listed is there still, with its length.
+func (t *target) isThere(x *entry, m *Manifest) bool {
+	info, err := os.Lstat(at(t.dir, x.path()))
+	return err == nil && info.Mode().IsRegular() && info.Size() == m.size(&x.File)
+}
+
+// clear removes what an earlier run has left and nobody needs.
+func (t *target) clear() error {
+	return t.remove(func(name string) bool {
+		plain, isNew := strings.CutSuffix(name, newMark)
+		if x, ok := t.have[plain]; ok && x.New == isNew {
+			return true
+		}
+		return t.old != nil && t.old.file(name) != nil
+	})
+}
+
+// remove removes the files of backups that keep does not want. It touches nothing else.
+func (t *target) remove(keep func(name string) bool) error {
+	for _, dir := range []string{"log", "snapshots", "."} {
+		list, err := os.ReadDir(filepath.Join(t.dir, dir))
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		for _, x := range list {
+			name := filepath.ToSlash(filepath.Join(dir, x.Name()))
+			if checkName(strings.TrimSuffix(strings.TrimSuffix(name, tmpMark), newMark)) != nil || keep(name) {
+				continue
+			}
+			stepped()
+			if err := os.Remove(at(t.dir, name)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// copy copies a file and lists it.
+func (t *target) copy(ctx context.Context, s *source, p *part) error {
+	tmp := at(t.dir, p.Name+tmpMark)
+	f, err := os.OpenFile(tmp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	err = s.copy(ctx, f, p)
+	if err == nil {
+		err = f.Truncate(s.manifest().size(&p.File)) // zeroes behind the end of the log take no room
+	}
+	if err == nil {
+		err = f.Sync()
+	}
+	if err = cmp.Or(err, f.Close()); err != nil {
+		os.Remove(tmp)
+		return err
+	}
+	stepped()
+	x := entry{File: p.File, New: t.old != nil && t.old.file(p.Name) != nil}
+	if err := os.Rename(tmp, at(t.dir, x.path())); err != nil {
+		return err
+	}
+	t.have[p.Name] = x
+	stepped()
+	_, err = t.part.Write(x.line())
+	return err
+}
+
+// commit makes the new backup the one that counts.
+func (t *target) commit(m *Manifest) error {
+	for _, dir := range []string{"log", "snapshots", "."} {
+		if err := syncDir(filepath.Join(t.dir, dir)); err != nil {
+			return err
+		}
+	}
+	if err := writeDurably(at(t.dir, nextName), m.encode()); err != nil {
+		return err
+	}
+	stepped()
+	if err := finish(t.dir); err != nil {
+		return err
+	}
+	return t.remove(func(name string) bool { return m.file(name) != nil })
+}
+
+// finish does what is left to do for a backup that counts.
+func finish(dir string) error {
+	m, err := readManifest(at(dir, nextName))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", dir, err)
+	}
+	for _, f := range m.Files {
+		if err := os.Rename(at(dir, f.Name+newMark), at(dir, f.Name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		stepped()
+	}
+	for _, sub := range []string{"log", "snapshots", "."} {
+		if err := syncDir(filepath.Join(dir, sub)); err != nil {
+			return err
+		}
+	}
+	if err := os.Remove(at(dir, partName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	stepped()
+	if err := os.Rename(at(dir, nextName), at(dir, manifestName)); err != nil {
+		return err
+	}
+	return syncDir(dir)
+}
+
+func syncDir(dir string) error {
+	if err := mmaplog.SyncDir(dir); err != nil && !mmaplog.NoDirSync(err) {
+		return err
+	}
+	return nil
+}
+
+// writeDurably makes a file appear whole or not at all.
+func writeDurably(path string, b []byte) error {
+	f, err := os.OpenFile(path+tmpMark, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(b)
+	if err == nil {
+		err = f.Sync()
+	}
+	if err = cmp.Or(err, f.Close()); err == nil {
+		err = os.Rename(path+tmpMark, path)
+	}
+	if err != nil {
+		os.Remove(path + tmpMark)
+		return err
+	}
+	return syncDir(filepath.Dir(path))
+}

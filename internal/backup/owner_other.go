@@ -1,0 +1,5 @@
+//go:build !unix
+
+package backup
+
+func giveTo(data, dir string) error { return nil }

@@ -1,0 +1,312 @@
+package backup
+
+import (
+	"archive/tar"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/leasemq/leasemq/journal"
+)
+
+// A restore fills the directory restoring inside of the data directory, checks everything, and moves it out.
+// receipt.key comes last: without it no broker starts on a log. So nobody takes for whole what is not.
+const restoringName = "restoring"
+
+// restorer fills a data directory.
+type restorer struct {
+	ctx   context.Context
+	data  string
+	began time.Time
+	files map[string]File // that were stored
+	tell  func(Progress)
+	done  Progress
+}
+
+// FromDirectory restores the backup in from to the data directory data, which must be empty.
+func FromDirectory(ctx context.Context, from, data string, tell func(Progress)) (*Manifest, error) {
+	m, err := openBackup(from)
+	if err != nil {
+		return nil, err
+	}
+	return restore(ctx, data, tell, func(r *restorer) (*Manifest, error) {
+		r.done.AllFiles, r.done.AllBytes = len(m.Files), m.Bytes()
+		for _, x := range m.Files {
+			f, err := os.Open(at(from, x.Name))
+			if err != nil {
+				return nil, err
+			}
+			err = r.store(x.Name, io.LimitReader(f, x.Bytes))
+			f.Close()
+			if err != nil {
+				return nil, err
+			}
+		}
+		return m, nil
+	})
+}
+
+// FromStream restores a tar stream of ToStream to the data directory data, which must be empty.
+func FromStream(ctx context.Context, from io.Reader, data string, tell func(Progress)) (*Manifest, error) {
+	return restore(ctx, data, tell, func(r *restorer) (*Manifest, error) {
+		for in := tar.NewReader(from); ; {
+			h, err := in.Next()
+			if err == io.EOF {
+				return nil, fmt.Errorf("the stream ends without %s: it is cut off, or is no backup", manifestName)
+			}
+			if err != nil {
+				return nil, fmt.Errorf("the stream is cut off, or is no backup: %w", err)
+			}
+			if h.Name == manifestName && h.Size <= 1<<30 {
+				b, err := io.ReadAll(in)
+				if err != nil {
+					return nil, err
+				}
+				return parseManifest(b)
+			}
+			if err := checkName(h.Name); err != nil {
+				return nil, err
+			}
+			if _, twice := r.files[h.Name]; twice || h.Typeflag != tar.TypeReg {
+				return nil, fmt.Errorf("%q is there twice, or is no plain file", h.Name)
+			}
+			if err := r.store(h.Name, in); errors.Is(err, io.ErrUnexpectedEOF) {
+				return nil, fmt.Errorf("the stream is cut off: %w", err)
+			} else if err != nil {
+				return nil, err
+			}
+		}
+	})
+}
+
+// openBackup reads what a directory has.
+func openBackup(dir string) (*Manifest, error) {
+	if err := finish(dir); err != nil {
+		return nil, err
+	}
+	m, err := readManifest(at(dir, manifestName))
+	if errors.Is(err, fs.ErrNotExist) {
+		if _, part := os.Stat(at(dir, partName)); part == nil {
+			return nil, fmt.Errorf("the backup in %s is not complete: 'leasemq backup' goes on with it", dir)
+		}
+		return nil, fmt.Errorf("there is no backup in %s: it has no %s", dir, manifestName)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", dir, err)
+	}
+	return m, nil
+}
+
+// restore has fill store the files, checks them, and puts them in their places.
+func restore(ctx context.Context, data string, tell func(Progress), fill func(*restorer) (*Manifest, error)) (*Manifest, error) {
+	if err := os.MkdirAll(data, 0o755); err != nil {
+		return nil, err
+	}
+	if err := checkEmpty(data); err != nil {
+		return nil, err
+	}
+	lock, err := lockDirectory(data)
+	if err != nil {
+		return nil, err
+	}
+	defer lock.Close()
+	r := &restorer{ctx: ctx, data: data, began: time.Now(), files: map[string]File{}, tell: tell}
+	if err := r.clear(); err != nil {
+		return nil, err
+	}
+	m, err := fill(r)
+	if err == nil {
+		err = r.check(m)
+	}
+	if err != nil {
+		return nil, errors.Join(err, r.clear())
+	}
+	if err := r.awaitEpoch(); err != nil {
+		return nil, errors.Join(err, r.clear())
+	}
+	return m, r.place()
+}
+
+// checkEmpty refuses a data directory that has anything but what an interrupted restore has left.
+func checkEmpty(data string) error {
+	names, err := namesIn(data)
+	if err != nil || len(names) == 0 {
+		return err
+	}
+	if Unfinished(data) {
+		return nil
+	}
+	return fmt.Errorf("%w: %s has %s. A restore needs a directory of its own", ErrNotEmpty, data, names[0])
+}
+
+// Unfinished tells whether all that a data directory has is of a restore that was interrupted.
+func Unfinished(data string) bool {
+	names, err := namesIn(data)
+	if err != nil || len(names) == 0 {
+		return false
+	}
+	_, err = os.Lstat(at(data, restoringName+"/"+keyName))
+	placing := err == nil // then log and snapshots may be in their places already
+	found := false
+	for _, name := range names {
+		found = found || name == restoringName
+		if name != restoringName && !(placing && (name == "log" || name == "snapshots")) {
+			return false
+		}
+	}
+	return found
+}
+
+// clear removes what was restored and is not in its place.
+func (r *restorer) clear() error {
+	names := []string{restoringName}
+	if Unfinished(r.data) {
+		names = []string{"log", "snapshots", restoringName}
+	}
+	for _, name := range names {
+		if err := os.RemoveAll(filepath.Join(r.data, name)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// store stores a file in restoring.
+func (r *restorer) store(name string, from io.Reader) error {
+	path := at(r.data, restoringName+"/"+name)
+	for _, dir := range []string{"log", "snapshots"} {
+		if err := os.MkdirAll(filepath.Join(r.data, restoringName, dir), 0o755); err != nil {
+			return err
+		}
+	}
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, modeOf(name))
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	x := File{Name: name}
+	to := writerFunc(func(b []byte) (int, error) {
+		x.CRC = crc32.Update(x.CRC, castagnoli, b)
+		x.Bytes += int64(len(b))
+		r.done.Bytes += int64(len(b))
+		r.progress()
+		if err := r.ctx.Err(); err != nil {
+			return 0, err
+		}
+		return f.Write(b)
+	})
+	if _, err := io.CopyBuffer(to, from, make([]byte, 1<<20)); err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	r.files[name] = x
+	r.done.Files++
+	return f.Sync()
+}
+
+type writerFunc func(b []byte) (int, error)
+
+func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
+
+func modeOf(name string) fs.FileMode {
+	if name == keyName {
+		return 0o600
+	}
+	return 0o644
+}
+
+func (r *restorer) progress() {
+	if r.tell != nil {
+		r.tell(r.done)
+	}
+}
+
+// check compares what was stored with the manifest, and gives the last segment its length.
+func (r *restorer) check(m *Manifest) error {
+	for i := range m.Files {
+		want := &m.Files[i]
+		got, ok := r.files[want.Name]
+		switch {
+		case !ok:
+			return fmt.Errorf("the backup lacks %s", want.Name)
+		case got != *want:
+			return fmt.Errorf("the backup is damaged: %s has %d bytes with checksum %08x, and had %d with %08x", want.Name, got.Bytes, got.CRC, want.Bytes, want.CRC)
+		}
+		if err := r.fillUp(want, m.size(want)); err != nil {
+			return err
+		}
+	}
+	if len(r.files) != len(m.Files) {
+		return fmt.Errorf("the backup has %d files, and %s lists %d", len(r.files), manifestName, len(m.Files))
+	}
+	if behind := time.Until(m.Time); behind > 0 {
+		return fmt.Errorf("the clock of this machine is %v behind the time of the backup (%s). Fencing tokens grow with the clock: set it, then restore",
+			behind.Round(time.Second), m.Time.Format(time.RFC3339))
+	}
+	return nil
+}
+
+// fillUp writes the zeroes behind the end of the log, so that they have room on the disk.
+func (r *restorer) fillUp(x *File, size int64) error {
+	if x.Bytes == size {
+		return nil
+	}
+	f, err := os.OpenFile(at(r.data, restoringName+"/"+x.Name), os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	zeroes := make([]byte, 1<<20)
+	for at := x.Bytes; at < size && err == nil; at += int64(len(zeroes)) {
+		_, err = f.WriteAt(zeroes[:min(int64(len(zeroes)), size-at)], at)
+	}
+	if err == nil {
+		err = f.Sync()
+	}
+	return cmp.Or(err, f.Close())
+}
+
+// awaitEpoch waits until a broker that starts gives out greater fencing tokens than one that was started before the
+// restore, and perhaps twice in a second: two seconds since the restore began, until 2033.
+func (r *restorer) awaitEpoch() error {
+	for journal.EpochAt(time.Now()) <= journal.EpochAt(r.began)+1 {
+		select {
+		case <-time.After(20 * time.Millisecond):
+		case <-r.ctx.Done():
+			return r.ctx.Err()
+		}
+	}
+	return nil
+}
+
+// place moves the files to their places.
+func (r *restorer) place() error {
+	from := filepath.Join(r.data, restoringName)
+	for _, path := range []string{from, filepath.Join(r.data, lockName)} {
+		if err := giveTo(r.data, path); err != nil {
+			return err
+		}
+	}
+	for _, dir := range []string{filepath.Join(from, "log"), filepath.Join(from, "snapshots"), from} {
+		if err := syncDir(dir); err != nil {
+			return err
+		}
+	}
+	for _, name := range []string{"log", "snapshots", keyName} {
+		if err := os.Rename(filepath.Join(from, name), filepath.Join(r.data, name)); err != nil {
+			return err
+		}
+		if err := syncDir(r.data); err != nil {
+			return err
+		}
+	}
+	if err := os.Remove(from); err != nil {
+		return err
+	}
+	return syncDir(r.data)
+}

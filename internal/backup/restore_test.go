@@ -1,0 +1,225 @@
+package backup
+
+import (
+	"archive/tar"
+	"bytes"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// small is a backup of a broker with a few messages, as a directory and as a stream.
+func small(t *testing.T) (dir string, stream []byte) {
+	t.Helper()
+	r := start(t, t.TempDir())
+	if err := r.CreateTopic(within(t), "t", 1); err != nil {
+		t.Fatal(err)
+	}
+	r.send("a", "b", "c")
+	if _, err := r.engine.Snapshot(); err != nil {
+		t.Fatal(err)
+	}
+	dir = t.TempDir()
+	if _, err := ToDirectory(within(t), r.Client, dir, Options{}); err != nil {
+		t.Fatal(err)
+	}
+	var b bytes.Buffer
+	if _, err := ToStream(within(t), r.Client, &b, Options{}); err != nil {
+		t.Fatal(err)
+	}
+	r.stop()
+	return dir, b.Bytes()
+}
+
+// entries are the files of a tar stream.
+func entries(t *testing.T, stream []byte) (heads []tar.Header, bodies [][]byte) {
+	t.Helper()
+	for in := tar.NewReader(bytes.NewReader(stream)); ; {
+		h, err := in.Next()
+		if err == io.EOF {
+			return heads, bodies
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		body, err := io.ReadAll(in)
+		if err != nil {
+			t.Fatal(err)
+		}
+		heads, bodies = append(heads, *h), append(bodies, body)
+	}
+}
+
+func packed(t *testing.T, heads []tar.Header, bodies [][]byte) []byte {
+	t.Helper()
+	var b bytes.Buffer
+	out := tar.NewWriter(&b)
+	for i := range heads {
+		if err := out.WriteHeader(&heads[i]); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := out.Write(bodies[i]); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := out.Close(); err != nil {
+		t.Fatal(err)
+	}
+	return b.Bytes()
+}
+
+// names lists all that is below a directory.
+func names(t *testing.T, dir string) (list []string) {
+	t.Helper()
+	if err := filepath.WalkDir(dir, func(path string, _ os.DirEntry, err error) error {
+		if path != dir {
+			list = append(list, path[len(dir)+1:])
+		}
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	return list
+}
+
+func TestStreamIsRestored(t *testing.T) {
+	t.Parallel()
+	_, stream := small(t)
+	data := t.TempDir()
+	if _, err := FromStream(within(t), bytes.NewReader(stream), data, nil); err != nil {
+		t.Fatal(err)
+	}
+	if info, err := os.Stat(filepath.Join(data, keyName)); err != nil || info.Mode() != 0o600 {
+		t.Errorf("the key: %v, %v", info, err)
+	}
+	if got := start(t, data).drain("g"); len(got) != 3 {
+		t.Errorf("%d messages, want 3", len(got))
+	}
+}
+
+// TestBadStreams: of a stream that is not whole, or that somebody has changed, nothing is restored, and nothing is
+// written anywhere else.
+func TestBadStreams(t *testing.T) {
+	t.Parallel()
+	_, stream := small(t)
+	heads, bodies := entries(t, stream)
+	last := len(heads) - 1
+	add := func(h tar.Header, body string) []byte {
+		h.Size, h.Mode = int64(len(body)), 0o600
+		return packed(t, append([]tar.Header{h}, heads...), append([][]byte{[]byte(body)}, bodies...))
+	}
+	damaged := bytes.Clone(stream)
+	damaged[bytes.Index(damaged, []byte("b\n\x00"))] ^= 1
+	cases := map[string]struct {
+		stream []byte
+		says   string
+	}{
+		"climbs":            {add(tar.Header{Name: "../outside"}, "x"), "no file of a backup"},
+		"climbs inside":     {add(tar.Header{Name: "log/../../outside"}, "x"), "no file of a backup"},
+		"absolute":          {add(tar.Header{Name: "/tmp/outside"}, "x"), "no file of a backup"},
+		"another file":      {add(tar.Header{Name: "log/x.log"}, "x"), "no file of a backup"},
+		"a link":            {add(tar.Header{Name: "snapshots/00000000000000000001.snap", Typeflag: tar.TypeSymlink, Linkname: "../../outside"}, ""), "no plain file"},
+		"one more":          {add(tar.Header{Name: "snapshots/00000000000000000001.snap"}, "x"), "lists"},
+		"twice":             {packed(t, append(heads[:1:1], heads...), append(bodies[:1:1], bodies...)), "twice"},
+		"one byte":          {damaged, "checksum"},
+		"no manifest":       {packed(t, heads[:last], bodies[:last]), "ends without backup.json"},
+		"one is missing":    {packed(t, heads[1:], bodies[1:]), "lacks receipt.key"},
+		"cut off":           {stream[:len(stream)/2], "cut off"},
+		"empty":             {nil, "ends without backup.json"},
+		"something else":    {bytes.Repeat([]byte("no tar "), 1000), "is no backup"},
+		"a name that is \"": {add(tar.Header{Name: "log"}, "x"), "no file of a backup"},
+	}
+	for name, c := range cases {
+		top := t.TempDir()
+		data := filepath.Join(top, "data")
+		_, err := FromStream(within(t), bytes.NewReader(c.stream), data, nil)
+		if err == nil || !strings.Contains(err.Error(), c.says) {
+			t.Errorf("%s: %v, want %q", name, err, c.says)
+		}
+		if left := names(t, top); len(left) != 2 || left[1] != filepath.Join("data", lockName) {
+			t.Errorf("%s: it leaves %v", name, left)
+		}
+	}
+}
+
+func TestRestoreRefuses(t *testing.T) {
+	t.Parallel()
+	dir, _ := small(t)
+	data := t.TempDir()
+	if err := os.WriteFile(filepath.Join(data, "notes"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := FromDirectory(within(t), dir, data, nil); !errors.Is(err, ErrNotEmpty) {
+		t.Errorf("a directory with a file: %v", err)
+	}
+	if _, err := FromDirectory(within(t), t.TempDir(), t.TempDir(), nil); err == nil || !strings.Contains(err.Error(), "there is no backup") {
+		t.Errorf("a directory without a backup: %v", err)
+	}
+	m, err := readManifest(at(dir, manifestName))
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.Time = time.Now().Add(time.Hour) // fencing tokens would be given out twice
+	if err := os.WriteFile(at(dir, manifestName), m.encode(), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := FromDirectory(within(t), dir, t.TempDir(), nil); err == nil || !strings.Contains(err.Error(), "clock") {
+		t.Errorf("a clock that is late: %v", err)
+	}
+	m.Format = format + 1
+	if err := os.WriteFile(at(dir, manifestName), m.encode(), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := FromDirectory(within(t), dir, t.TempDir(), nil); err == nil || !strings.Contains(err.Error(), "newer") {
+		t.Errorf("a newer format: %v", err)
+	}
+}
+
+// TestInterruptedRestore: what a restore leaves that was killed is no reason to refuse the next one, at whatever step
+// it was.
+func TestInterruptedRestore(t *testing.T) {
+	t.Parallel()
+	dir, _ := small(t)
+	for step := range 4 {
+		data := t.TempDir()
+		if _, err := FromDirectory(within(t), dir, data, nil); err != nil {
+			t.Fatal(err)
+		}
+		restoring := filepath.Join(data, restoringName)
+		if err := os.Mkdir(restoring, 0o755); err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range []string{keyName, "snapshots", "log"}[:step] {
+			if err := os.Rename(filepath.Join(data, name), filepath.Join(restoring, name)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		_, err := FromDirectory(within(t), dir, data, nil)
+		if whole := step == 0; whole != errors.Is(err, ErrNotEmpty) || !whole && err != nil {
+			t.Errorf("step %d: %v", step, err)
+		}
+	}
+}
+
+func TestBackupRefuses(t *testing.T) {
+	t.Parallel()
+	dir, _ := small(t)
+	other := start(t, t.TempDir())
+	if _, err := ToDirectory(within(t), other.Client, dir, Options{}); err == nil || !strings.Contains(err.Error(), "another broker") {
+		t.Errorf("a directory with the backup of another broker: %v", err)
+	}
+	if _, err := Verify(within(t), dir, nil); err != nil {
+		t.Errorf("the backup that was there: %v", err)
+	}
+	full := t.TempDir()
+	if err := os.WriteFile(filepath.Join(full, "notes"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := ToDirectory(within(t), other.Client, full, Options{}); !errors.Is(err, ErrNotEmpty) {
+		t.Errorf("a directory with other files: %v", err)
+	}
+}

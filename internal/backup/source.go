@@ -1,0 +1,180 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// Options say how a backup is made. The zero value: as fast as it goes, and silently.
+type Options struct {
+	By       string        // the version of leasemq, for the manifest
+	Rate     int64         // bytes a second that are read from the broker at most; 0: no limit
+	Within   time.Duration // how long the broker may take for an answer; 0: a minute
+	Progress func(Progress)
+}
+
+// Progress is how far a backup or a restore is.
+type Progress struct {
+	Files, AllFiles int
+	Bytes, AllBytes int64 // without what is there from before
+}
+
+// ahead is how many pieces are asked for before the first of them has come.
+const ahead = 2
+
+// source is a backup that a broker has begun.
+type source struct {
+	*client.Backup
+	o     Options
+	began time.Time
+	read  int64
+	done  Progress
+}
+
+func begin(ctx context.Context, c *client.Client, older *Manifest, o Options) (*source, error) {
+	o.Within = cmp.Or(o.Within, time.Minute)
+	var request protocol.BeginBackupRequest
+	if older != nil {
+		request = protocol.BeginBackupRequest{LastPosition: older.LastPosition, LastCRC: older.LastCRC}
+	}
+	ctx, cancel := context.WithTimeout(ctx, max(o.Within, time.Minute)) // the broker may wait for its disk
+	defer cancel()
+	b, err := c.BeginBackup(ctx, request)
+	if err != nil {
+		return nil, err
+	}
+	return &source{Backup: b, o: o, began: time.Now()}, nil
+}
+
+// end lets the broker delete old log again. It also does so by itself, after a minute.
+func (s *source) end() {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	_ = s.End(ctx)
+}
+
+// part is a file that the broker has for the backup.
+type part struct {
+	File
+	of       uint8
+	position uint64
+	complete bool // a segment that never changes again
+}
+
+// manifest is what the backup has, without files.
+func (s *source) manifest() *Manifest {
+	return &Manifest{
+		Format: format, Time: time.UnixMilli(int64(s.AtMs)).UTC(), By: s.o.By, SegmentBytes: int64(s.SegmentBytes),
+		Position: s.Position, LastPosition: s.LastPosition, LastCRC: s.LastCRC,
+	}
+}
+
+// keyBytes is the length of receipt.key.
+const keyBytes = 20
+
+// parts are the files, segments in their order.
+func (s *source) parts() []part {
+	list := []part{{File: File{Name: keyName, Bytes: keyBytes}, of: protocol.BackupKey}}
+	for _, x := range s.Snapshots {
+		list = append(list, part{File{Name: fmt.Sprintf("snapshots/%020d.snap", x.Position), Bytes: int64(x.Bytes)}, protocol.BackupSnapshot, x.Position, false})
+	}
+	const header = 64 // of a segment: one without records is not needed
+	for base := s.First; base+header < s.Position; base += s.SegmentBytes {
+		list = append(list, part{
+			File{Name: fmt.Sprintf("log/%020d.log", base), Bytes: int64(min(s.SegmentBytes, s.Position-base))},
+			protocol.BackupLog, base, base+s.SegmentBytes <= s.Position,
+		})
+	}
+	return list
+}
+
+// copy writes a file of the broker to w and notes its checksum.
+func (s *source) copy(ctx context.Context, w io.Writer, p *part) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type answer struct {
+		data []byte
+		err  error
+	}
+	answers := make(chan chan answer, ahead)
+	go func() {
+		defer close(answers)
+		piece := s.piece()
+		for offset := int64(0); offset < p.Bytes; offset += piece {
+			r := protocol.ReadBackupRequest{Of: p.of, Position: p.position, Offset: uint64(offset), Length: uint32(min(piece, p.Bytes-offset))}
+			next := make(chan answer, 1)
+			select {
+			case answers <- next:
+			case <-ctx.Done():
+				return
+			}
+			go func() {
+				ctx, cancel := context.WithTimeout(ctx, s.o.Within)
+				defer cancel()
+				data, err := s.Read(ctx, r)
+				if err == nil && len(data) != int(r.Length) {
+					err = fmt.Errorf("the broker has answered with %d bytes, not %d", len(data), r.Length)
+				}
+				next <- answer{data, err}
+			}()
+		}
+	}()
+	p.CRC = 0
+	for next := range answers {
+		a := <-next
+		if a.err != nil {
+			return fmt.Errorf("%s: %w", p.Name, a.err)
+		}
+		p.CRC = crc32.Update(p.CRC, castagnoli, a.data)
+		if _, err := w.Write(a.data); err != nil {
+			return err
+		}
+		if err := s.pace(ctx, len(a.data)); err != nil {
+			return err
+		}
+	}
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	s.done.Files++
+	s.tell()
+	return nil
+}
+
+// piece is how many bytes are asked for at a time: about what a second may take, so that the broker hears from us.
+func (s *source) piece() int64 {
+	if s.o.Rate <= 0 {
+		return protocol.MaxBackupBytes
+	}
+	return min(max(s.o.Rate, 4<<10), protocol.MaxBackupBytes)
+}
+
+// pace waits until as much may have been read as was.
+func (s *source) pace(ctx context.Context, n int) error {
+	s.read += int64(n)
+	s.done.Bytes += int64(n)
+	s.tell()
+	if s.o.Rate <= 0 {
+		return nil
+	}
+	due := time.Duration(float64(s.read) / float64(s.o.Rate) * float64(time.Second))
+	select {
+	case <-time.After(due - time.Since(s.began)):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (s *source) tell() {
+	if s.o.Progress != nil {
+		s.o.Progress(s.done)
+	}
+}

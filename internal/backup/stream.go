@@ -1,0 +1,45 @@
+package backup
+
+import (
+	"archive/tar"
+	"context"
+	"io"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+// ToStream writes a backup of the broker to w as a tar stream. Its last file is backup.json: a stream without it is
+// cut off.
+func ToStream(ctx context.Context, c *client.Client, w io.Writer, o Options) (*Report, error) {
+	s, err := begin(ctx, c, nil, o)
+	if err != nil {
+		return nil, err
+	}
+	defer s.end()
+	parts, m, out := s.parts(), s.manifest(), tar.NewWriter(w)
+	s.done.AllFiles = len(parts)
+	for i := range parts {
+		s.done.AllBytes += parts[i].Bytes
+	}
+	add := func(name string, size int64) error {
+		return out.WriteHeader(&tar.Header{Name: name, Typeflag: tar.TypeReg, Size: size, Mode: 0o600, ModTime: m.Time})
+	}
+	for i := range parts {
+		p := &parts[i]
+		if err := add(p.Name, p.Bytes); err != nil {
+			return nil, err
+		}
+		if err := s.copy(ctx, out, p); err != nil {
+			return nil, err
+		}
+		m.Files = append(m.Files, p.File)
+	}
+	b := m.encode()
+	if err := add(manifestName, int64(len(b))); err != nil {
+		return nil, err
+	}
+	if _, err := out.Write(b); err != nil {
+		return nil, err
+	}
+	return &Report{m, s.done.Bytes}, out.Close()
+}

@@ -1,0 +1,54 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+)
+
+// Verify reads the backup in a directory and compares every file with its checksum.
+func Verify(ctx context.Context, dir string, tell func(Progress)) (*Manifest, error) {
+	m, err := openBackup(dir)
+	if err != nil {
+		return nil, err
+	}
+	done := Progress{AllFiles: len(m.Files), AllBytes: m.Bytes()}
+	for i := range m.Files {
+		if err := m.verify(ctx, dir, &m.Files[i], func(n int) {
+			done.Bytes += int64(n)
+			if tell != nil {
+				tell(done)
+			}
+		}); err != nil {
+			return nil, fmt.Errorf("the backup in %s is damaged: %w", dir, err)
+		}
+		done.Files++
+	}
+	return m, nil
+}
+
+func (m *Manifest) verify(ctx context.Context, dir string, x *File, read func(n int)) error {
+	f, err := os.Open(at(dir, x.Name))
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if info, err := f.Stat(); err != nil || info.Size() != m.size(x) {
+		return fmt.Errorf("%s has not the %d bytes that it had", x.Name, m.size(x))
+	}
+	crc := uint32(0)
+	sum := writerFunc(func(b []byte) (int, error) {
+		crc = crc32.Update(crc, castagnoli, b)
+		read(len(b))
+		return len(b), ctx.Err()
+	})
+	if _, err := io.CopyBuffer(sum, io.LimitReader(f, x.Bytes), make([]byte, 1<<20)); err != nil {
+		return fmt.Errorf("%s: %w", x.Name, err)
+	}
+	if crc != x.CRC {
+		return fmt.Errorf("%s has checksum %08x, and had %08x", x.Name, crc, x.CRC)
+	}
+	return nil
+}
