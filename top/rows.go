@@ -1,0 +1,220 @@
+package top
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"charm.land/lipgloss/v2"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/plaintext"
+	"github.com/leasemq/leasemq/internal/summary"
+)
+
+// Group is what a group has to do, and how quickly that changes.
+type Group struct {
+	client.Backlog // of all topics that it reads
+	Consumers      int
+	Stalled        int  // of them
+	In, Done       Rate // a second
+	Topics         []string
+}
+
+type (
+	lease   = *client.Lease
+	session = *client.SessionStatus
+	kind    = *summary.Kind // of error
+)
+
+// span is a length of time in a few cells: its two largest units.
+func span(d time.Duration) string {
+	whole := d.Round(time.Second)
+	switch {
+	case d <= 0:
+		return "-"
+	case d < 10*time.Second:
+		return fmt.Sprintf("%.1fs", d.Seconds())
+	case whole < time.Minute:
+		return fmt.Sprintf("%ds", whole/time.Second)
+	case whole < time.Hour:
+		return fmt.Sprintf("%dm%02ds", whole/time.Minute, whole%time.Minute/time.Second)
+	case whole < 48*time.Hour:
+		return fmt.Sprintf("%dh%02dm", whole/time.Hour, whole%time.Hour/time.Minute)
+	}
+	return fmt.Sprintf("%dd%02dh", whole/(24*time.Hour), whole%(24*time.Hour)/time.Hour)
+}
+
+// bound is a number of messages that may be fewer, where a group reads with a tag filter.
+func bound(n uint64, filtered bool) string {
+	if filtered && n > 0 {
+		return fmt.Sprintf("<=%d", n)
+	}
+	return fmt.Sprint(n)
+}
+
+func number[T any](of func(T) uint64) func(T) string {
+	return func(x T) string { return fmt.Sprint(of(x)) }
+}
+
+// most sorts what has most of something to the head.
+func most[T any, N cmp.Ordered](of func(T) N) func(a, b T) int {
+	return func(a, b T) int { return cmp.Compare(of(b), of(a)) }
+}
+
+func styled[T any](style lipgloss.Style, when func(T) bool) func(T) lipgloss.Style {
+	return func(x T) lipgloss.Style {
+		if when(x) {
+			return style
+		}
+		return plain
+	}
+}
+
+// behind is from when on a group counts as behind.
+const behind = 10 * time.Second
+
+func groupTable() *table[*Group] {
+	oldest := func(g *Group) time.Duration { return g.Oldest.Truncate(time.Second) } // what changes below that moves no row
+	return &table[*Group]{
+		empty: "there is no group yet",
+		name:  func(g *Group) string { return g.Group },
+		texts: func(g *Group) []string { return append([]string{g.Group}, g.Topics...) },
+		columns: []column[*Group]{
+			{title: "GROUP", text: func(g *Group) string { return g.Group }, words: true, grows: true, by: func(a, b *Group) int { return cmp.Compare(a.Group, b.Group) }},
+			{title: "READY", text: func(g *Group) string { return bound(g.Ready, g.Filtered) }, by: most(func(g *Group) uint64 { return g.Ready })},
+			{title: "HELD", text: func(g *Group) string {
+				if g.Assigned {
+					return "assigned"
+				}
+				return fmt.Sprint(g.Leased)
+			}, by: most(func(g *Group) uint64 { return g.Leased })},
+			{title: "LATER", text: number(func(g *Group) uint64 { return summary.BackLater(&g.Backlog) }), by: most(func(g *Group) uint64 { return summary.BackLater(&g.Backlog) }), late: 3},
+			{title: "FAILED", text: number(func(g *Group) uint64 { return g.Dead }), style: styled(bad, func(g *Group) bool { return g.Dead > 0 }), by: most(func(g *Group) uint64 { return g.Dead })},
+			{title: "OLDEST", text: func(g *Group) string { return span(g.Oldest) }, style: styled(warning, func(g *Group) bool { return g.Oldest >= behind }), by: most(oldest)},
+			{title: "IN/S", text: func(g *Group) string { return g.In.String() }, by: most(func(g *Group) Rate { return g.In }), late: 2},
+			{title: "DONE/S", text: func(g *Group) string { return g.Done.String() }, by: most(func(g *Group) Rate { return g.Done }), late: 1},
+			{title: "CONS", text: func(g *Group) string {
+				if g.Paused {
+					return "paused"
+				}
+				if g.Stalled > 0 {
+					return "stalled"
+				}
+				return fmt.Sprint(g.Consumers)
+			}, style: styled(warning, func(g *Group) bool { return g.Paused || g.Stalled > 0 || g.Consumers == 0 && g.Ready > 0 }), by: most(func(g *Group) int { return g.Consumers }), late: 4},
+			{title: "TOPICS", text: func(g *Group) string { return strings.Join(g.Topics, " ") }, words: true, most: 40, late: 5},
+		},
+		sortBy: 5,
+	}
+}
+
+// idCells has room for the ids that consumers get by themselves.
+const idCells = 26
+
+// progress begins with the age: where a note is cut, that tells who is stuck.
+func progress(x lease) string {
+	if x.ProgressAge == 0 {
+		return "-"
+	}
+	said := span(x.ProgressAge) + " ago"
+	if x.Progress != "" {
+		said += ": " + plaintext.Escape(x.Progress)
+	}
+	return said
+}
+
+func leaseTable(group string, command func(words ...string) string) *table[lease] {
+	last := func(x lease) string {
+		if x.LastEnd == client.AttemptUnknown {
+			return "-"
+		}
+		return plaintext.Error(x.LastError, x.LastEnd)
+	}
+	return &table[lease]{
+		empty: "nobody holds a message",
+		name:  func(x lease) string { return x.ID.String() },
+		texts: func(x lease) []string {
+			return []string{x.ID.String(), x.Topic, x.Key, x.ConsumerID, x.ClientInfo, x.LastError}
+		},
+		columns: []column[lease]{
+			{title: "CONSUMER", text: func(x lease) string { return plaintext.Escape(x.ConsumerID) }, words: true, most: idCells},
+			{title: "HELD FOR", text: func(x lease) string { return span(max(x.Held, 1)) }, by: most(func(x lease) time.Duration { return x.Held })},
+			{title: "LEFT", text: func(x lease) string { return span(x.Left) }, by: func(a, b lease) int { return cmp.Compare(a.Left, b.Left) }},
+			{title: "ATTEMPT", text: func(x lease) string { return fmt.Sprint(x.Attempt) }, style: styled(warning, func(x lease) bool { return x.Attempt > 1 }), by: most(func(x lease) int { return x.Attempt })},
+			{title: "KEY", text: func(x lease) string { return plaintext.Escape(x.Key) }, words: true, most: 20, late: 3},
+			{title: "TOPIC", text: func(x lease) string { return x.Topic }, words: true, most: 20, late: 5},
+			{title: "PROGRESS", text: progress, words: true, most: 22, late: 1, silent: func(x lease) bool { return x.ProgressAge == 0 }},
+			{title: "MESSAGE", text: func(x lease) string { return x.ID.String() }, words: true, late: 4},
+			{title: "CLIENT", text: func(x lease) string { return plaintext.Escape(x.ClientInfo) }, words: true, most: 50, late: 6},
+			{title: "LAST ERROR", text: last, words: true, grows: true, late: 2, silent: func(x lease) bool { return x.LastEnd == client.AttemptUnknown }},
+		},
+		sortBy: 1,
+		more: func(x lease) [][2]string {
+			return [][2]string{
+				{"message", x.ID.String()}, {"topic", fmt.Sprintf("%s, queue %d, offset %d", x.Topic, x.Queue, x.Offset)}, {"key", plaintext.Escape(x.Key)},
+				{"consumer", plaintext.Escape(x.ConsumerID)}, {"client", plaintext.Escape(x.ClientInfo)}, {"session", fmt.Sprint(x.SessionID)},
+				{"held for", plaintext.Length(max(x.Held, 1))}, {"left", plaintext.Length(x.Left)}, {"renewals", fmt.Sprint(x.Renewals)},
+				{"attempt", fmt.Sprintf("%d (before: %d failed, %d expired, %d lost with their session)", x.Attempt, x.Failures, x.Expiries, x.SessionLosses)},
+				{"progress", plaintext.Progress(x.Progress, x.ProgressAge)}, {"last error", last(x)},
+				{"", ""}, {"its story", command("message show", x.ID.String())}, {"release it", command("lease release --group", group, x.ID.String())},
+			}
+		},
+	}
+}
+
+func consumerTable(group string, command func(words ...string) string) *table[session] {
+	return &table[session]{
+		empty: "no consumer is connected",
+		name:  func(x session) string { return fmt.Sprint(x.ID) },
+		texts: func(x session) []string { return []string{x.ConsumerID, x.ClientInfo, fmt.Sprint(x.ID)} },
+		columns: []column[session]{
+			{title: "CONSUMER", text: func(x session) string { return plaintext.Escape(x.ConsumerID) }, words: true, most: idCells, by: func(a, b session) int { return cmp.Compare(a.ConsumerID, b.ConsumerID) }},
+			{title: "HOLDS", text: func(x session) string { return fmt.Sprint(x.Leases) }, by: most(func(x session) int { return x.Leases })},
+			{title: "LONGEST", text: func(x session) string { return span(x.Oldest) }, by: most(func(x session) time.Duration { return x.Oldest })},
+			{title: "STALLED", text: func(x session) string { return span(x.Stalled) }, style: styled(warning, func(x session) bool { return x.Stalled > 0 }), silent: func(x session) bool { return x.Stalled == 0 }},
+			{title: "DONE", text: func(x session) string { return fmt.Sprint(x.Acked) }, by: most(func(x session) uint64 { return x.Acked }), late: 3},
+			{title: "HEARD OF", text: func(x session) string { return span(max(x.Silent, 1)) + " ago" }, by: most(func(x session) time.Duration { return x.Silent })},
+			{title: "THERE FOR", text: func(x session) string { return span(x.Age) }, by: most(func(x session) time.Duration { return x.Age }), late: 2},
+			{title: "CLIENT", text: func(x session) string { return plaintext.Escape(x.ClientInfo) }, words: true, grows: true, late: 1},
+		},
+		sortBy: 2,
+		more: func(x session) [][2]string {
+			stalled := "no"
+			if x.Stalled > 0 {
+				stalled = "for " + plaintext.Length(x.Stalled) + ": it has finished nothing since, and told of no progress"
+			}
+			return [][2]string{
+				{"consumer", plaintext.Escape(x.ConsumerID)}, {"client", plaintext.Escape(x.ClientInfo)}, {"session", fmt.Sprint(x.ID)},
+				{"there for", plaintext.Length(x.Age)}, {"heard of", plaintext.Length(max(x.Silent, 1)) + " ago"}, {"holds", fmt.Sprint(x.Leases)}, {"longest", plaintext.Length(x.Oldest)}, {"stalled", stalled}, {"done", fmt.Sprint(x.Acked)},
+				{"", ""}, {"fence it", command("session fence --group", group, fmt.Sprint(x.ID))},
+			}
+		},
+	}
+}
+
+func failureTable(group string, command func(words ...string) string) *table[kind] {
+	newest := func(x kind) string {
+		if x.Newest.IsZero() {
+			return "-"
+		}
+		return x.Newest.Local().Format(time.DateTime)
+	}
+	return &table[kind]{
+		empty: "nothing has failed for good",
+		name:  func(x kind) string { return string(x.Kind) },
+		texts: func(x kind) []string { return []string{x.Error, string(x.End), string(x.Kind)} },
+		columns: []column[kind]{
+			{title: "MESSAGES", text: number(func(x kind) uint64 { return x.Count }), by: most(func(x kind) uint64 { return x.Count })},
+			{title: "NEWEST", text: newest, by: func(a, b kind) int { return b.Newest.Compare(a.Newest) }},
+			{title: "ERROR", text: func(x kind) string { return plaintext.Error(x.Error, x.End) }, words: true, grows: true},
+		},
+		more: func(x kind) [][2]string {
+			return [][2]string{
+				{"messages", fmt.Sprint(x.Count)}, {"newest", newest(x)}, {"error", plaintext.Error(x.Error, x.End)},
+				{"", ""}, {"list them", command("dlq list --group", group, "--kind", string(x.Kind))}, {"retry them", command("dlq retry --group", group, "--kind", string(x.Kind))},
+			}
+		},
+	}
+}

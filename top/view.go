@@ -1,0 +1,203 @@
+package top
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	tea "charm.land/bubbletea/v2"
+	"charm.land/lipgloss/v2"
+	"github.com/charmbracelet/x/ansi"
+
+	"github.com/leasemq/leasemq/internal/summary"
+)
+
+// Of colours there are only the 16 that each terminal has in shades that can be read there.
+var (
+	plain    = lipgloss.NewStyle()
+	heading  = lipgloss.NewStyle().Bold(true)
+	selected = lipgloss.NewStyle().Reverse(true)
+	old      = lipgloss.NewStyle().Faint(true)
+	warning  = lipgloss.NewStyle().Foreground(lipgloss.Yellow)
+	bad      = lipgloss.NewStyle().Foreground(lipgloss.Red).Bold(true)
+)
+
+func (s *screen) View() tea.View {
+	v := tea.NewView(strings.Join(s.text(), "\n"))
+	v.AltScreen = true
+	return v
+}
+
+// text is the screen, line by line: never more or wider than the terminal.
+func (s *screen) text() []string {
+	lines := []string{s.title()}
+	if s.help {
+		lines = append(lines, "")
+		for _, k := range explained() {
+			lines = append(lines, fmt.Sprintf("  %-12s %s", k.name, k.does))
+		}
+		return s.fit(lines, "any key: back")
+	}
+	lines = append(lines, s.figures()...)
+	status := s.status()
+	lines = append(lines, status)
+	if s.open {
+		facts, listed := s.table().details()
+		if !listed {
+			lines = append(lines, warning.Render("  it is not in the list any more: this is what was told last"))
+		}
+		return s.fit(append(lines, s.facts(facts)...), "Esc back  Space stop  q quit")
+	}
+	if !s.gone {
+		lines = append(lines, s.table().lines(s.width, s.height-len(lines)-1)...)
+	}
+	foot := "Enter open  s sort  / filter  Space stop  ? keys  q quit"
+	if s.group != "" {
+		foot = "Tab list  Esc back  " + foot
+	}
+	return s.fit(lines, foot)
+}
+
+// fit cuts what has no room, and puts foot into the last line.
+func (s *screen) fit(lines []string, foot string) []string {
+	for len(lines) < s.height-1 {
+		lines = append(lines, "")
+	}
+	lines = append(lines[:max(s.height-1, 0)], old.Render(foot))
+	for i := range lines {
+		lines[i] = ansi.Truncate(lines[i], s.width, "")
+	}
+	return lines
+}
+
+// rows is how many lines the table has.
+func (s *screen) rows() int { return s.height - len(s.figures()) - 3 }
+
+func (s *screen) title() string {
+	left := heading.Render("leasemq top") + "  " + s.Addr
+	if s.work.drained() {
+		left += "  " + warning.Render("DRAINING")
+	}
+	if s.group != "" {
+		left += "  " + heading.Render(s.group)
+	}
+	every := max(s.Every, s.took*(1+restShare)).Round(100 * time.Millisecond)
+	right := fmt.Sprintf("every %v  %s", every, s.now.Format(time.TimeOnly))
+	return left + strings.Repeat(" ", max(s.width-ansi.StringWidth(left)-len(right), 2)) + right
+}
+
+// figure is a number and what it means.
+type figure struct {
+	name, value string
+	style       lipgloss.Style
+}
+
+const figureCells = 20 // so that four are beside each other in a terminal of 80
+
+// figures are as many beside each other as there is room for.
+func (s *screen) figures() (lines []string) {
+	list := s.work.figures()
+	if s.group != "" {
+		list = s.work.Of(s.group).figures()
+	}
+	perLine := max(s.width/figureCells, 1)
+	for i, f := range list {
+		if i%perLine == 0 {
+			lines = append(lines, "")
+		}
+		space := strings.Repeat(" ", max(figureCells-3-len(f.name)-ansi.StringWidth(f.value), 1))
+		style := f.style
+		if s.away() {
+			style = old
+		}
+		lines[len(lines)-1] += " " + f.name + space + style.Render(f.value) + "  "
+	}
+	return lines[:min(len(lines), max(s.height/4, 1))]
+}
+
+func alarm(style lipgloss.Style, when bool) lipgloss.Style {
+	if when {
+		return style
+	}
+	return plain
+}
+
+// drained tells whether the broker gives out no messages, so that it can be stopped.
+func (w *Work) drained() bool { return w.Look.Stats["drain_left_ms"] > 0 }
+
+func (w *Work) figures() []figure {
+	stats := w.Look.Stats
+	stat := func(name string) string {
+		if n, known := stats[name]; known {
+			return fmt.Sprint(n)
+		}
+		return "-"
+	}
+	disk, full := "-", stats["disk_reserve_short"] > 0
+	switch {
+	case full:
+		disk = "FULL"
+	case stats["disk_left"] > 0:
+		disk = size(stats["disk_left"])
+	}
+	return []figure{
+		{"sent/s", w.Sent.String(), plain}, {"delivered/s", w.Delivered.String(), plain}, {"done/s", w.Done.String(), plain},
+		{"failed/s", w.Failed.String(), alarm(bad, w.Failed > 0)},
+		{"ready", fmt.Sprint(w.Ready), plain}, {"held", stat("leases"), plain}, {"back later", fmt.Sprint(w.Later), plain},
+		{"failed", stat("dead_letters"), alarm(bad, stats["dead_letters"] > 0)},
+		{"delayed", stat("delay_pending"), plain}, {"oldest", span(w.Oldest), alarm(warning, w.Oldest >= behind)}, {"consumers", stat("sessions"), plain},
+		{"disk left", disk, alarm(bad, full)},
+	}
+}
+
+func (g *Group) figures() []figure {
+	if g == nil {
+		return nil
+	}
+	paused := "no"
+	if g.Paused {
+		if paused = "yes"; g.PauseLeft > 0 {
+			paused = span(g.PauseLeft)
+		}
+	}
+	held, later := figure{"held", fmt.Sprint(g.Leased), plain}, figure{"back later", fmt.Sprint(summary.BackLater(&g.Backlog)), plain}
+	if g.Assigned { // it has no leases
+		held, later = figure{"queues", "assigned", plain}, figure{"consumers", fmt.Sprint(g.Consumers), plain}
+	}
+	return []figure{
+		{"in/s", g.In.String(), plain}, {"done/s", g.Done.String(), plain}, {"oldest", span(g.Oldest), alarm(warning, g.Oldest >= behind)},
+		{"paused", paused, alarm(warning, g.Paused)},
+		{"ready", bound(g.Ready, g.Filtered), plain}, held, later,
+		{"failed", fmt.Sprint(g.Dead), alarm(bad, g.Dead > 0)},
+	}
+}
+
+// size is a number of bytes.
+func size(n uint64) string {
+	const units = "KMGTPE"
+	x, unit := float64(n)/1024, 0
+	for ; x >= 1024 && unit < len(units)-1; unit++ {
+		x /= 1024
+	}
+	return fmt.Sprintf("%.1f %ciB", x, units[unit])
+}
+
+// facts are lines with a name and a value. Long values go on in the next line, commands so that a shell takes them.
+func (s *screen) facts(facts [][2]string) (lines []string) {
+	const name = 14
+	for _, f := range facts {
+		more := ""
+		if strings.HasPrefix(f[1], "leasemq ") {
+			more = " \\"
+		}
+		value := strings.Split(ansi.Wrap(f[1], max(s.width-name-len(more), 10), " "), "\n")
+		for i, part := range value {
+			if i < len(value)-1 {
+				part = strings.TrimRight(part, " ") + more
+			}
+			lines = append(lines, fmt.Sprintf("  %-*s%s", name-2, f[0], part))
+			f[0] = ""
+		}
+	}
+	return lines
+}

@@ -1,0 +1,97 @@
+package top
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/summary"
+)
+
+// Work is what looks have told: the newest figures, and with a second look how quickly they change.
+type Work struct {
+	Look   *Look // the newest one
+	Groups []*Group
+
+	Sent, Delivered, Done, Failed Rate // a second, of the whole broker
+	Ready, Later                  uint64
+	Oldest                        time.Duration
+
+	counters rates[string]               // of the broker, by name
+	sent     rates[string]               // by topic
+	settled  rates[client.BacklogFilter] // by topic and group
+}
+
+// Take adds a look.
+func (w *Work) Take(l *Look) {
+	if w.Look != nil && w.Look.Stats["epoch"] != l.Stats["epoch"] { // the broker has started again, and counts from 0
+		w.counters, w.sent, w.settled = rates[string]{}, rates[string]{}, rates[client.BacklogFilter]{}
+	}
+	w.Look = l
+	of := func(counter, ofAssigned string) Rate {
+		if n, known := l.Stats[counter]; known {
+			return w.counters.read(counter, l.At, n+l.Stats[ofAssigned])
+		}
+		return unknown
+	}
+	w.Sent, w.Failed = of("messages_sent", ""), of("dead_letters_made", "")
+	w.Delivered, w.Done = of("messages_popped", "messages_pulled"), of("messages_acked", "messages_committed")
+
+	groups := make(map[string]*Group, len(l.Groups))
+	for name, sum := range summary.ByGroup(l.Backlog) {
+		groups[name] = &Group{Backlog: *sum, Consumers: len(l.Sessions), In: unknown, Done: unknown}
+	}
+	for i := range l.Backlog {
+		x := &l.Backlog[i]
+		if g := groups[x.Group]; g != nil {
+			g.Topics = append(g.Topics, x.Topic)
+			g.In = g.In.plus(w.sent.read(x.Topic, l.At, x.Sent))
+			g.Done = g.Done.plus(w.settled.read(client.BacklogFilter{Topic: x.Topic, Group: x.Group}, l.At, x.Settled))
+		}
+	}
+	if l.Group != "" {
+		w.replace(l, groups[l.Group])
+		return
+	}
+	w.sent.forget(l.At)
+	w.settled.forget(l.At)
+	w.Groups, w.Ready, w.Later, w.Oldest = make([]*Group, 0, len(l.Groups)), 0, 0, 0
+	for _, x := range l.Groups {
+		g := groups[x.Name]
+		if g == nil { // it has read no topic yet
+			g = &Group{Backlog: client.Backlog{Group: x.Name}, In: unknown, Done: unknown}
+		}
+		g.Consumers, g.Stalled = int(x.Sessions), l.Stalled[x.Name]
+		w.Groups = append(w.Groups, g)
+		w.Ready, w.Later, w.Oldest = w.Ready+g.Ready, w.Later+summary.BackLater(&g.Backlog), max(w.Oldest, g.Oldest)
+	}
+}
+
+// replace takes what is new of one group.
+func (w *Work) replace(l *Look, g *Group) {
+	name := l.Group
+	if g == nil {
+		g = &Group{Backlog: client.Backlog{Group: name}, Consumers: len(l.Sessions), In: unknown, Done: unknown}
+	}
+	for _, x := range l.Sessions {
+		if x.Stalled > 0 {
+			g.Stalled++
+		}
+	}
+	i, found := slices.BinarySearchFunc(w.Groups, name, func(g *Group, name string) int { return cmp.Compare(g.Group, name) })
+	if !found {
+		w.Groups = slices.Insert(w.Groups, i, g)
+		return
+	}
+	w.Groups[i] = g
+}
+
+// Of is a group; nil: it is not known.
+func (w *Work) Of(name string) *Group {
+	i, found := slices.BinarySearchFunc(w.Groups, name, func(g *Group, name string) int { return cmp.Compare(g.Group, name) })
+	if !found {
+		return nil
+	}
+	return w.Groups[i]
+}
