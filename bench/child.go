@@ -62,6 +62,7 @@ func StartChild(ctx context.Context, o ChildOptions) (*Child, error) {
 	}
 	args := slices.Concat(o.Command, []string{"--listen", o.Listen, "--data", o.Dir}, o.Args)
 	c := &Child{Dir: o.Dir, cmd: exec.Command(o.Program, args...), done: make(chan struct{})}
+	c.cmd.Env = brokerEnvironment(os.Environ())
 	endWithParent(c.cmd)
 	log, err := c.cmd.StderrPipe()
 	if err != nil {
@@ -80,6 +81,16 @@ func StartChild(ctx context.Context, o ChildOptions) (*Child, error) {
 	case <-ctx.Done():
 		return nil, errors.Join(fmt.Errorf("bench: the broker is not ready: %w", context.Cause(ctx)), c.Kill())
 	}
+}
+
+// brokerEnvironment leaves out of an environment what would be settings of the broker: those of this machine's own one
+// are not meant, nor is its configuration file.
+func brokerEnvironment(from []string) []string {
+	env := slices.DeleteFunc(slices.Clone(from), func(pair string) bool {
+		name, ours := strings.CutPrefix(pair, "LEASEMQ_")
+		return ours && !strings.HasPrefix(name, "TEST_") && !strings.HasPrefix(name, "VERIFY=")
+	})
+	return append(env, "LEASEMQ_CONFIG="+os.DevNull)
 }
 
 // follow reads what the child logs until it ends.

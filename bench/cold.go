@@ -36,12 +36,12 @@ func (w *coldWorkload) Run(ctx context.Context, run *Run) error {
 	if !run.Embedded || run.Duration == 0 || w.backlog < 0 || messages == 0 {
 		return &SettingError{errors.New("--embedded is off, or --duration or --backlog is too small")}
 	}
-	consumers, err := dialAll(ctx, run.Addr, "leasemq bench cold", run.Consumers)
+	consumers, err := run.dialAll(ctx, "leasemq bench cold", run.Consumers)
 	if err != nil {
 		return err
 	}
 	defer closeAll(consumers)
-	producers, err := dialAll(ctx, run.Addr, "leasemq bench cold", run.Producers)
+	producers, err := run.dialAll(ctx, "leasemq bench cold", run.Producers)
 	if err != nil {
 		return err
 	}

@@ -48,7 +48,7 @@ func (*consumeWorkload) Run(ctx context.Context, run *Run) error {
 	if run.Messages == 0 {
 		return &SettingError{errors.New("--messages is too small")}
 	}
-	clients, err := dialAll(ctx, run.Addr, "leasemq bench consume", run.Consumers)
+	clients, err := run.dialAll(ctx, "leasemq bench consume", run.Consumers)
 	if err != nil {
 		return err
 	}

@@ -68,7 +68,7 @@ func (w *deathsWorkload) Run(ctx context.Context, run *Run) (err error) {
 		return &SettingError{errors.New("--workers or --patience is less than one, or --session-timeout less than 1s")}
 	}
 	d := &deaths{deathsWorkload: w, run: run, topic: run.Group + "-jobs"}
-	if d.others, err = dialAll(ctx, run.Addr, "leasemq bench deaths", run.Consumers); err != nil {
+	if d.others, err = run.dialAll(ctx, "leasemq bench deaths", run.Consumers); err != nil {
 		return err
 	}
 	defer closeAll(d.others)
@@ -77,7 +77,7 @@ func (w *deathsWorkload) Run(ctx context.Context, run *Run) (err error) {
 		leave(ctx, admin, run.Group, nil)
 		admin.DeleteTopic(context.WithoutCancel(ctx), d.topic)
 	}()
-	fill := SendOptions{Addr: run.Addr, Topic: d.topic, Queues: run.Queues, Size: run.Size, Batch: fillBatch, Producers: heldClients, Messages: uint64(w.workers)}
+	fill := SendOptions{Addr: run.Addr, TLS: run.TLS, Topic: d.topic, Queues: run.Queues, Size: run.Size, Batch: fillBatch, Producers: heldClients, Messages: uint64(w.workers)}
 	if _, err := Send(ctx, fill); err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (w *deathsWorkload) Run(ctx context.Context, run *Run) (err error) {
 	if err := admin.CreateGroup(ctx, run.Group, rules); err != nil {
 		return fmt.Errorf("bench: group %s: %w", run.Group, err)
 	}
-	d.dying = &rawWorkers{addr: run.Addr, group: run.Group, topic: d.topic, every: w.timeout / 3}
+	d.dying = &rawWorkers{addr: run.Addr, tls: run.TLS, group: run.Group, topic: d.topic, info: "leasemq bench deaths", every: w.timeout / 3}
 	defer d.dying.close()
 	began := time.Now()
 	if err := d.dying.register(ctx, w.workers); err != nil {

@@ -64,7 +64,7 @@ func (w *delayWorkload) Run(ctx context.Context, run *Run) error {
 		seen: make([]atomic.Uint64, run.Messages/64+1),
 	}
 	var err error
-	if d.clients, err = dialAll(ctx, run.Addr, "leasemq bench delay", max(run.Producers, run.Consumers)); err != nil {
+	if d.clients, err = run.dialAll(ctx, "leasemq bench delay", max(run.Producers, run.Consumers)); err != nil {
 		return err
 	}
 	defer closeAll(d.clients)

@@ -3,6 +3,7 @@ package bench
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -33,7 +34,7 @@ func (run *Run) besideHeartbeats(ctx context.Context, c *client.Client, work fun
 		return fmt.Errorf("bench: group %s: %w", group, err)
 	}
 	defer leave(ctx, c, group, []*client.Session{s})
-	h, err := dialHeart(ctx, run.Addr)
+	h, err := dialHeart(ctx, run.Addr, run.TLS)
 	if err != nil {
 		return err
 	}
@@ -58,9 +59,14 @@ type heart struct {
 	id   uint64 // of the last request
 }
 
-// dialHeart connects and says HELLO.
-func dialHeart(ctx context.Context, addr string) (*heart, error) {
-	var d net.Dialer
+// dialHeart connects, with TLS if config is not nil, and says HELLO.
+func dialHeart(ctx context.Context, addr string, config *tls.Config) (*heart, error) {
+	var d interface {
+		DialContext(ctx context.Context, network, addr string) (net.Conn, error)
+	} = new(net.Dialer)
+	if config != nil {
+		d = &tls.Dialer{Config: config}
+	}
 	conn, err := d.DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return nil, fmt.Errorf("bench: heartbeats: %w", err)
@@ -88,6 +94,8 @@ func (h *heart) ask(op protocol.Opcode, body func([]byte) []byte) error {
 		switch {
 		case err != nil:
 			return fmt.Errorf("bench: answer to %s: %w", op, err)
+		case answer.Opcode == protocol.OpGoodbye:
+			return closedByBroker(answer.Status)
 		case answer.Flags&protocol.FlagPush != 0:
 		case answer.RequestID != h.id || answer.Status != protocol.OK:
 			return fmt.Errorf("bench: %s was answered with %s (request %d, answer to %d)", op, answer.Status, h.id, answer.RequestID)
@@ -95,6 +103,15 @@ func (h *heart) ask(op protocol.Opcode, body func([]byte) []byte) error {
 			return nil
 		}
 	}
+}
+
+// closedByBroker is the error of a connection on which a GOODBYE came.
+func closedByBroker(status protocol.Status) error {
+	why := "the broker closes a connection"
+	if status == protocol.TooManyConnections {
+		why = "the broker's limit of open files (ulimit -n) is too low for so many connections"
+	}
+	return fmt.Errorf("bench: %s: %w", why, &client.StatusError{Op: protocol.OpGoodbye, Status: status})
 }
 
 // next reads a frame.

@@ -57,7 +57,7 @@ func (w *keptWorkload) Run(ctx context.Context, run *Run) error {
 	if !run.Embedded || run.Messages == 0 || run.Topics != 1 || w.givenBack < 0 || w.delayed < 0 || w.delay <= 0 {
 		return &SettingError{errors.New("--embedded is off, --topics is not 1, or --messages, --given-back, --delayed or --delay is too small")}
 	}
-	clients, err := dialAll(ctx, run.Addr, "leasemq bench kept", 2)
+	clients, err := run.dialAll(ctx, "leasemq bench kept", 2)
 	if err != nil {
 		return err
 	}

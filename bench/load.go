@@ -68,12 +68,12 @@ func (run *Run) load(ctx context.Context, h handling) error {
 		Run: run, handling: h, filler: run.body(run.Size-loadHead-loadTail, 3),
 		toHandler: run.Lane("send_to_handler", true), sending: run.Lane("send", false), hold: run.Lane("receive_to_ack", false),
 	}
-	producers, err := dialAll(ctx, run.Addr, "leasemq bench", run.Producers)
+	producers, err := run.dialAll(ctx, "leasemq bench", run.Producers)
 	if err != nil {
 		return err
 	}
 	defer closeAll(producers)
-	consumers, err := dialAll(ctx, run.Addr, "leasemq bench", run.Consumers)
+	consumers, err := run.dialAll(ctx, "leasemq bench", run.Consumers)
 	if err != nil {
 		return err
 	}

@@ -89,12 +89,12 @@ func (w *mixedWorkload) Run(ctx context.Context, run *Run) error {
 // mixed sends as fast as the broker takes it, while consumers pop and ack as fast as it gives.
 func (run *Run) mixed(ctx context.Context) error {
 	lane := run.Lane("send", true)
-	producers, err := dialAll(ctx, run.Addr, "leasemq bench mixed", run.Producers)
+	producers, err := run.dialAll(ctx, "leasemq bench mixed", run.Producers)
 	if err != nil {
 		return err
 	}
 	defer closeAll(producers)
-	consumers, err := dialAll(ctx, run.Addr, "leasemq bench mixed", run.Consumers)
+	consumers, err := run.dialAll(ctx, "leasemq bench mixed", run.Consumers)
 	if err != nil {
 		return err
 	}

@@ -73,7 +73,7 @@ func newMonitor(ctx context.Context, run *Run) *monitor {
 	if run.Addr == "" {
 		return m
 	}
-	if c, err := client.Dial(ctx, run.Addr, quiet("leasemq bench monitor")); err == nil {
+	if c, err := client.Dial(ctx, run.Addr, run.options("leasemq bench monitor")); err == nil {
 		m.c = c
 	}
 	if run.child != nil {

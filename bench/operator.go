@@ -121,7 +121,7 @@ func (o *operator) hangUp() {
 // ask makes a request. The error is a refusal (client.StatusError), or that there was no answer.
 func (o *operator) ask(ctx context.Context, op protocol.Opcode, request, answer protocol.Body) (err error) {
 	if o.conn == nil {
-		h, err := dialHeart(ctx, o.r.broker.Addr)
+		h, err := dialHeart(ctx, o.r.broker.Addr, nil)
 		if err != nil {
 			return err
 		}

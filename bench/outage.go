@@ -73,12 +73,12 @@ func (w *outageWorkload) Run(ctx context.Context, run *Run) (err error) {
 		return &SettingError{errors.New("--outage, --scale, --calm, --messages, --rate or --size is too small")}
 	}
 	o := &outage{outageWorkload: w, run: run, jobs: run.Group + "-jobs"}
-	if o.workers, err = dialAll(ctx, run.Addr, "leasemq bench outage", run.Consumers); err != nil {
+	if o.workers, err = run.dialAll(ctx, "leasemq bench outage", run.Consumers); err != nil {
 		return err
 	}
 	defer closeAll(o.workers)
 	admin := o.workers[0]
-	fill := SendOptions{Addr: run.Addr, Topic: o.jobs, Queues: run.Queues, Size: run.Size, Batch: fillBatch, Producers: heldClients, Messages: run.Messages}
+	fill := SendOptions{Addr: run.Addr, TLS: run.TLS, Topic: o.jobs, Queues: run.Queues, Size: run.Size, Batch: fillBatch, Producers: heldClients, Messages: run.Messages}
 	if _, err := Send(ctx, fill); err != nil {
 		return err
 	}

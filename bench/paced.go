@@ -29,7 +29,7 @@ type paced struct {
 
 func (run *Run) newPaced(ctx context.Context, name string) (p *paced, err error) {
 	p = &paced{topic: name, group: name}
-	if p.clients, err = dialAll(ctx, run.Addr, "leasemq bench, beside", 2); err != nil {
+	if p.clients, err = run.dialAll(ctx, "leasemq bench, beside", 2); err != nil {
 		return nil, err
 	}
 	sessions, err := subscribe(ctx, p.clients[1:], []string{name}, name, run.Queues)

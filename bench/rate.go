@@ -86,11 +86,23 @@ func quiet(info string) client.Options {
 	return client.Options{ClientInfo: info, Logger: slog.New(slog.DiscardHandler)}
 }
 
+// options are quiet ones for the run's broker.
+func (run *Run) options(info string) client.Options {
+	o := quiet(info)
+	o.TLS, o.Login = run.TLS, run.Login
+	return o
+}
+
 // dialAll makes n clients. Those that were made before an error are closed.
 func dialAll(ctx context.Context, addr, info string, n int) ([]*client.Client, error) {
+	return (&Run{Addr: addr}).dialAll(ctx, info, n)
+}
+
+// dialAll makes n clients of the run's broker.
+func (run *Run) dialAll(ctx context.Context, info string, n int) ([]*client.Client, error) {
 	clients := make([]*client.Client, 0, n)
 	for range n {
-		c, err := client.Dial(ctx, addr, quiet(info))
+		c, err := client.Dial(ctx, run.Addr, run.options(info))
 		if err != nil {
 			closeAll(clients)
 			return nil, fmt.Errorf("bench: %w", err)

@@ -1,13 +1,16 @@
 package bench
 
 import (
+	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -15,7 +18,9 @@ import (
 )
 
 const (
-	// rawShare is how many workers share a connection: a broker remembers up to 1,024 for each.
+	// mostConnSessions is for how many sessions a broker remembers that a connection speaks for them.
+	mostConnSessions = 1024
+	// rawShare is how many workers share a connection, unless rawWorkers say otherwise.
 	rawShare = 1000
 	// rawBatch is how many requests are sent before their answers are read.
 	rawBatch = 100
@@ -23,11 +28,16 @@ const (
 	rawDials = 8
 )
 
-// rawWorkers are sessions that hold one message each and send heartbeats, and do nothing else. They have no client of
-// their own, so that there can be hundreds of thousands.
+// rawWorkers are sessions that hold one message each, or none, and send heartbeats, and do nothing else. They have no
+// client of their own, so that there can be hundreds of thousands.
 type rawWorkers struct {
-	addr, group, topic string
-	every              time.Duration // between heartbeats
+	tls         *tls.Config // nil: no TLS
+	addr, group string
+	topic       string               // of the messages; "": they hold none
+	info        string               // what they say of themselves
+	every       time.Duration        // between heartbeats
+	share       int                  // workers of a connection; 0: rawShare
+	keep        func(*rawConn) error // sends the heartbeats of a connection until ending is closed; nil: beat
 
 	conns   []*rawConn
 	ending  chan struct{} // closed when they send their last heartbeat
@@ -37,34 +47,40 @@ type rawWorkers struct {
 // rawConn is a connection of some of them.
 type rawConn struct {
 	*heart
+	number   int    // of those of its rawWorkers
 	body     []byte // of the answer that was read last
 	sessions []uint64
-	last     time.Time // when the newest heartbeats began to be sent
-	err      error     // of the heartbeats; guarded by rawWorkers.beating
+	refused  *atomic.Uint64 // counts requests that were refused; nil: a refusal is an error
+	last     time.Time      // when the newest heartbeats began to be sent
+	err      error          // of the heartbeats; guarded by rawWorkers.beating
 }
 
 // register registers so many, and has each take a message.
 func (w *rawWorkers) register(ctx context.Context, workers int) error {
 	w.ending = make(chan struct{})
+	share, keep := cmp.Or(w.share, rawShare), w.keep
+	if keep == nil {
+		keep = w.beat
+	}
 	var working sync.WaitGroup
 	var first firstError
 	places := make(chan struct{}, rawDials)
-	for from := 0; from < workers && first.get() == nil; from += rawShare {
+	for from := 0; from < workers && first.get() == nil; from += share {
 		places <- struct{}{}
-		h, err := dialHeart(ctx, w.addr)
+		h, err := dialHeart(ctx, w.addr, w.tls)
 		if err != nil {
 			first.set(err)
 			break
 		}
-		c := &rawConn{heart: h}
+		c := &rawConn{heart: h, number: len(w.conns)}
 		w.conns = append(w.conns, c)
 		working.Go(func() {
 			defer func() { <-places }()
-			if err := w.begin(ctx, c, from, min(workers-from, rawShare)); err != nil {
+			if err := w.begin(ctx, c, from, min(workers-from, share)); err != nil {
 				first.set(err)
 				return
 			}
-			w.beating.Go(func() { c.err = w.beat(c) })
+			w.beating.Go(func() { c.err = keep(c) })
 		})
 	}
 	working.Wait()
@@ -76,7 +92,7 @@ func (w *rawWorkers) begin(ctx context.Context, c *rawConn, from, n int) error {
 	for ; n > 0 && ctx.Err() == nil; from, n = from+rawBatch, n-rawBatch {
 		batch, known := min(n, rawBatch), len(c.sessions)
 		c.sessions = append(c.sessions, make([]uint64, batch)...)
-		register := protocol.RegisterRequest{Group: w.group, ClientInfo: "leasemq bench deaths"}
+		register := protocol.RegisterRequest{Group: w.group, ClientInfo: w.info}
 		err := c.askAll(protocol.OpRegister, batch, func(i int, dst []byte) []byte {
 			register.ConsumerID = "worker-" + strconv.Itoa(from+i)
 			binary.LittleEndian.PutUint64(register.Nonce[:], uint64(from+i)+1)
@@ -89,6 +105,9 @@ func (w *rawWorkers) begin(ctx context.Context, c *rawConn, from, n int) error {
 		})
 		if err != nil {
 			return err
+		}
+		if w.topic == "" {
+			continue
 		}
 		pop := protocol.PopRequest{Topic: w.topic, Max: 1, InvisibleMs: uint32(heldFor.Milliseconds()), AwaitMs: 10_000}
 		err = c.askAll(protocol.OpPop, batch, func(i int, dst []byte) []byte {
@@ -168,10 +187,14 @@ func (c *rawConn) askAll(op protocol.Opcode, n int, request func(i int, dst []by
 		switch {
 		case err != nil:
 			return fmt.Errorf("bench: answer to %s: %w", op, err)
+		case h.Opcode == protocol.OpGoodbye:
+			return closedByBroker(h.Status)
 		case h.Flags&protocol.FlagPush != 0:
 			continue
 		case h.RequestID < from || h.RequestID > c.id:
 			return fmt.Errorf("bench: %s, requests %d to %d, had an answer to %d", op, from, c.id, h.RequestID)
+		case h.Status != protocol.OK && c.refused != nil:
+			c.refused.Add(1)
 		case h.Status != protocol.OK:
 			return fmt.Errorf("bench: %w", &client.StatusError{Op: op, Status: h.Status})
 		case answer != nil:

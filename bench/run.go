@@ -3,6 +3,7 @@ package bench
 import (
 	"context"
 	"crypto/rand"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -28,8 +29,12 @@ const (
 // Run is one run of a workload: its settings, what it records, and what a sampler sees meanwhile.
 type Run struct {
 	Settings
-	Addr  string // of the broker
+	Addr  string      // of the broker
+	TLS   *tls.Config // what its clients connect with; nil: no TLS
+	Login client.Login
 	Group string // a name that nobody else has
+
+	orderKeys int // not 0: each message that fill sends has one of so many order keys
 
 	report   *Report
 	progress io.Writer
@@ -46,10 +51,13 @@ type Run struct {
 
 // Setup is what a run needs besides its workload.
 type Setup struct {
-	Addr     string    // of the broker, unless it is embedded
-	Version  string    // of this program
-	Goals    []Goal    // besides those that the workload always has
-	Progress io.Writer // nil: none
+	Addr string // of the broker, unless it is embedded
+	// TLS is what clients connect with; nil: no TLS. An embedded broker gets certificates of its own.
+	TLS      *tls.Config
+	Login    client.Login // of clients; nil: as the environment says
+	Version  string       // of this program
+	Goals    []Goal       // besides those that the workload always has
+	Progress io.Writer    // nil: none
 	// CopyLoop is echo.Copy: given, so that this package needs no log. It tells when it has ended. Only ceiling needs it.
 	CopyLoop func(context.Context, CopyLoop) (time.Time, error)
 }
@@ -57,7 +65,7 @@ type Setup struct {
 // Execute runs a workload, and reports also what an error has cut short. The report is nil when nothing was begun.
 func Execute(ctx context.Context, w Workload, f *Flags, setup Setup) (report *Report, err error) {
 	run := &Run{
-		Settings: f.Settings, Addr: setup.Addr, Group: "bench-" + rand.Text()[:8], progress: setup.Progress, copyLoop: setup.CopyLoop,
+		Settings: f.Settings, Addr: setup.Addr, TLS: setup.TLS, Login: setup.Login, Group: "bench-" + rand.Text()[:8], progress: setup.Progress, copyLoop: setup.CopyLoop,
 		report: newReport(w.About().Name, setup.Version, f),
 	}
 	if err := run.check(); err != nil {
@@ -74,7 +82,13 @@ func Execute(ctx context.Context, w Workload, f *Flags, setup Setup) (report *Re
 		if more, ok := w.(interface{ BrokerArgs() []string }); ok {
 			args = append(args, more.BrokerArgs()...)
 		}
-		run.child, err = StartChild(ctx, ChildOptions{Dir: dir, Args: args})
+		child := ChildOptions{Dir: dir, Args: args}
+		if run.TLS != nil {
+			if run.TLS, err = securedChild(&child); err != nil {
+				return nil, err
+			}
+		}
+		run.child, err = StartChild(ctx, child)
 		if err != nil {
 			return nil, err
 		}

@@ -3,8 +3,11 @@ package bench
 import (
 	"context"
 	"crypto/rand"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	mathrand "math/rand/v2"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -45,7 +48,7 @@ func (w *sendWorkload) Run(ctx context.Context, run *Run) error {
 		return &SettingError{errors.New("--duration or --messages is needed")}
 	}
 	lane := run.Lane("send", true)
-	clients, err := dialAll(ctx, run.Addr, "leasemq bench send", run.Producers)
+	clients, err := run.dialAll(ctx, "leasemq bench send", run.Producers)
 	if err != nil {
 		return err
 	}
@@ -97,6 +100,8 @@ type sender struct {
 	client  *client.Client // not nil: it makes a producer for each request
 	options client.ProducerOptions
 	keys    bool // each message gets a unique key
+
+	orderKeys int // not 0: each message gets one of so many order keys
 }
 
 // newSending prepares to send from some clients, and makes the topics. Each request is encoded once and sent again and again.
@@ -112,7 +117,7 @@ func (run *Run) newSending(ctx context.Context, clients []*client.Client, lane *
 	for i, c := range clients {
 		p := c.Producer(run.producerOptions())
 		for j := range run.Window {
-			x := &sender{run: s, producer: p, record: lane.Recorder(), results: make([]client.SendResult, 0, run.Batch)}
+			x := &sender{run: s, producer: p, record: lane.Recorder(), results: make([]client.SendResult, 0, run.Batch), orderKeys: run.orderKeys}
 			for range run.Batch {
 				x.messages = append(x.messages, &client.Message{Body: body})
 			}
@@ -211,7 +216,12 @@ func (x *sender) next(n int) (*client.EncodedBatch, error) {
 			x.messages[j] = &client.Message{Body: x.messages[j].Body, UniqueKey: rand.Text()}
 		}
 	}
-	if n < len(x.messages) || x.keys || x.client != nil {
+	if x.orderKeys > 0 {
+		for _, m := range x.messages {
+			m.OrderKey = strconv.Itoa(mathrand.IntN(x.orderKeys))
+		}
+	}
+	if n < len(x.messages) || x.keys || x.orderKeys > 0 || x.client != nil {
 		return x.producer.Encode(x.topics[i], x.messages[:n])
 	}
 	return x.encoded[i], nil
@@ -220,12 +230,12 @@ func (x *sender) next(n int) (*client.EncodedBatch, error) {
 // fill sends messages over connections of its own, several requests at once, and, if that is asked for, waits until they are
 // on the disk. What it takes is no part of what a run measures.
 func (run *Run) fill(ctx context.Context, connections int, messages uint64, flushed bool) (Rate, error) {
-	clients, err := dialAll(ctx, run.Addr, "leasemq bench fill", connections)
+	clients, err := run.dialAll(ctx, "leasemq bench fill", connections)
 	if err != nil {
 		return Rate{}, err
 	}
 	defer closeAll(clients)
-	load := &Run{Settings: run.Settings}
+	load := &Run{Settings: run.Settings, orderKeys: run.orderKeys}
 	load.Window, load.Batch = fillWindow, max(run.Batch, fillBatch)
 	lane := newLane("fill", run.Size)
 	s, err := load.newSending(ctx, clients, lane)
@@ -248,7 +258,8 @@ func (run *Run) fill(ctx context.Context, connections int, messages uint64, flus
 // SendOptions say what Send sends.
 type SendOptions struct {
 	Addr      string
-	Topic     string // made with Queues queues if it is missing
+	TLS       *tls.Config // nil: no TLS
+	Topic     string      // made with Queues queues if it is missing
 	Queues    int
 	Size      int // bytes of a body
 	Batch     int // messages of a request, at least
@@ -258,7 +269,7 @@ type SendOptions struct {
 
 // Send sends so many messages as fast as the broker takes them.
 func Send(ctx context.Context, o SendOptions) (Rate, error) {
-	run := &Run{Settings: DefaultSettings(), Addr: o.Addr}
+	run := &Run{Settings: DefaultSettings(), Addr: o.Addr, TLS: o.TLS}
 	run.Topic, run.Queues, run.Size, run.Batch = o.Topic, o.Queues, o.Size, o.Batch
 	return run.fill(ctx, o.Producers, o.Messages, false)
 }

@@ -47,7 +47,7 @@ func (w *unreadWorkload) Run(ctx context.Context, run *Run) error {
 	if w.silent < 0 || w.silent > 5000 || run.Duration == 0 || run.Size < 1024 {
 		return &SettingError{errors.New("--silent is out of range, or --duration or --size is too small")}
 	}
-	clients, err := dialAll(ctx, run.Addr, "leasemq bench unread", 2)
+	clients, err := run.dialAll(ctx, "leasemq bench unread", 2)
 	if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func (w *unreadWorkload) Run(ctx context.Context, run *Run) error {
 
 // askOnly connects, and asks for messages of a topic without reading the answers.
 func (run *Run) askOnly(ctx context.Context, topic string, session uint64) (net.Conn, error) {
-	h, err := dialHeart(ctx, run.Addr)
+	h, err := dialHeart(ctx, run.Addr, run.TLS)
 	if err != nil {
 		return nil, err
 	}

@@ -12,7 +12,11 @@ import (
 )
 
 // workWorkload is `bench work`.
-type workWorkload struct{ workers, prefetch, batch int }
+type workWorkload struct {
+	workers, prefetch, batch int
+	keys, maxPerKey          int
+	ordered, assigned        bool
+}
 
 func (*workWorkload) About() About {
 	return About{
@@ -20,7 +24,9 @@ func (*workWorkload) About() About {
 		Long: `Fills a topic, waits until it is on the disk, and then starts the clock: consumers with workers, as programs have them
 (client.Consumer), call a handler for each message that does nothing, until all are acked or, with --duration, so much time
 has passed. A latency is the time from the start of a handler until its ack was taken. With --batch the handler gets so
-many messages at most (RunBatch).`,
+many messages at most (RunBatch). With --keys each message has one of so many order keys, by chance; --ordered and
+--max-per-key are rules of the group. With --assigned each queue belongs to one consumer, which handles its messages one at a
+time (RunAssigned): --queues says how many run side by side, and --workers, --prefetch and --batch do not count.`,
 	}
 }
 
@@ -30,16 +36,26 @@ func (w *workWorkload) Flags(f *Flags) {
 	f.IntVar(&w.workers, "workers", 64, "handlers at once of each consumer")
 	f.IntVar(&w.prefetch, "prefetch", 0, "messages taken beyond those that are being handled; 0: what is handled in 50 ms, -1: none")
 	f.IntVar(&w.batch, "batch", 0, "most messages of a call of the handler, with RunBatch; 0: one, with Run")
+	f.IntVar(&w.keys, "keys", 0, "order keys of the messages; 0: they have none")
+	f.BoolVar(&w.ordered, "ordered", false, "have the messages of a key handled one at a time, in their order")
+	f.BoolVar(&w.assigned, "assigned", false, "have each queue belong to one consumer at a time, which commits offsets")
+	f.IntVar(&w.maxPerKey, "max-per-key", 0, "most messages of a key that are handled at once; 0: any number")
 }
 
 func (w *workWorkload) Run(ctx context.Context, run *Run) error {
-	if w.workers < 1 || w.prefetch < -1 || w.batch < 0 || run.Messages == 0 {
-		return &SettingError{errors.New("--workers, --prefetch, --batch or --messages is too small")}
+	if w.workers < 1 || w.prefetch < -1 || w.batch < 0 || w.keys < 0 || w.maxPerKey < 0 || run.Messages == 0 {
+		return &SettingError{errors.New("--workers, --prefetch, --batch, --keys, --max-per-key or --messages is too small")}
+	}
+	if w.assigned && (w.ordered || w.maxPerKey > 0) {
+		return &SettingError{errors.New("--assigned has the order of its queues: --ordered and --max-per-key are for other groups")}
 	}
 	run.Extra("workers", w.workers)
 	run.Extra("prefetch", w.prefetch)
 	run.Extra("batch", w.batch)
-	clients, err := dialAll(ctx, run.Addr, "leasemq bench work", run.Consumers)
+	run.Extra("keys", w.keys)
+	run.Extra("assigned", w.assigned)
+	run.orderKeys = w.keys
+	clients, err := run.dialAll(ctx, "leasemq bench work", run.Consumers)
 	if err != nil {
 		return err
 	}
@@ -54,6 +70,12 @@ func (w *workWorkload) Run(ctx context.Context, run *Run) error {
 	if err != nil {
 		return err
 	}
+	if w.ordered || w.maxPerKey > 0 || w.assigned {
+		o := client.GroupOptions{Ordered: w.ordered, MaxPerKey: w.maxPerKey, Assigned: w.assigned}
+		if err := clients[0].UpdateGroupWith(ctx, run.Group, o); err != nil {
+			return fmt.Errorf("bench: group %s: %w", run.Group, err)
+		}
+	}
 	filled, err := run.fill(ctx, run.Consumers, run.Messages, true)
 	run.Extra("fill", filled)
 	if err != nil {
@@ -62,21 +84,25 @@ func (w *workWorkload) Run(ctx context.Context, run *Run) error {
 	return w.work(ctx, run, clients)
 }
 
+// workCommitInterval is short, since the last messages of a run wait for it.
+const workCommitInterval = 10 * time.Millisecond
+
 // workRun is the state of one run.
 type workRun struct {
-	batch   int
-	most    uint64
-	running context.Context
-	ended   context.CancelFunc
-	settled atomic.Uint64
-	cut     atomic.Uint64 // not settled when the run had ended: nobody waits for their answers for long
-	first   firstError
+	batch    int
+	assigned bool
+	most     uint64
+	running  context.Context
+	ended    context.CancelFunc
+	settled  atomic.Uint64
+	cut      atomic.Uint64 // not settled when the run had ended: nobody waits for their answers for long
+	first    firstError
 }
 
 func (w *workWorkload) work(ctx context.Context, run *Run, clients []*client.Client) error {
 	running, ended := context.WithCancel(ctx)
 	defer ended()
-	x := &workRun{batch: w.batch, most: run.Messages, running: running, ended: ended}
+	x := &workRun{batch: w.batch, assigned: w.assigned, most: run.Messages, running: running, ended: ended}
 	lane := run.Lane("handler_to_ack", true)
 	takers := make([]workTaker, len(clients))
 	run.Begin(0)
@@ -89,6 +115,7 @@ func (w *workWorkload) work(ctx context.Context, run *Run, clients []*client.Cli
 		t.run, t.record = x, lane.Recorder()
 		t.consumer = c.Consumer(run.Group, run.Topic, client.ConsumerOptions{
 			Workers: w.workers, Prefetch: w.prefetch, Batch: w.batch, OnSettled: t.settled,
+			Assigned: client.AssignedOptions{CommitInterval: workCommitInterval},
 		})
 		working.Go(func() { t.work(running) })
 	}
@@ -121,8 +148,15 @@ type workTaker struct {
 }
 
 func (t *workTaker) work(ctx context.Context) {
+	begin := func(_ context.Context, d *client.Delivery) error {
+		t.starts.Store(d, time.Now())
+		return nil
+	}
 	var err error
-	if t.run.batch > 0 {
+	switch {
+	case t.run.assigned:
+		err = t.consumer.RunAssigned(ctx, begin)
+	case t.run.batch > 0:
 		err = t.consumer.RunBatch(ctx, func(_ context.Context, batch []*client.Delivery) error {
 			now := time.Now()
 			for _, d := range batch {
@@ -130,11 +164,8 @@ func (t *workTaker) work(ctx context.Context) {
 			}
 			return nil
 		})
-	} else {
-		err = t.consumer.Run(ctx, func(_ context.Context, d *client.Delivery) error {
-			t.starts.Store(d, time.Now())
-			return nil
-		})
+	default:
+		err = t.consumer.Run(ctx, begin)
 	}
 	if err != nil {
 		t.run.first.set(fmt.Errorf("bench: work: %w", err))

@@ -30,7 +30,7 @@ type About struct {
 
 // Workloads makes one of each.
 func Workloads() []Workload {
-	return []Workload{&sendWorkload{}, &consumeWorkload{}, &e2eWorkload{}, &mixedWorkload{}, &coldWorkload{}, &delayWorkload{}, &deathsWorkload{}, &outageWorkload{}, &workWorkload{}, &unreadWorkload{}, &keptWorkload{}, &ceilingWorkload{}, &diskWorkload{}}
+	return []Workload{&sendWorkload{}, &consumeWorkload{}, &e2eWorkload{}, &mixedWorkload{}, &coldWorkload{}, &delayWorkload{}, &deathsWorkload{}, &heartbeatWorkload{}, &outageWorkload{}, &workWorkload{}, &unreadWorkload{}, &keptWorkload{}, &ceilingWorkload{}, &diskWorkload{}}
 }
 
 // Settings are what workloads have in common.

@@ -46,7 +46,12 @@ func (o ours) start(ctx context.Context, dir string, flushed bool) (broker, erro
 	if flushed {
 		policy = "always"
 	}
-	child, err := bench.StartChild(ctx, bench.ChildOptions{Program: o.program, Dir: dir, Args: []string{"--fsync", policy}})
+	c := bench.ChildOptions{Program: o.program, Dir: dir, Args: []string{"--fsync", policy}}
+	if over.file != "" {
+		c.Listen = "none"
+		c.Args = append(c.Args, "--tls-listen", "127.0.0.1:0", "--tls-cert", over.file, "--tls-key", over.file)
+	}
+	child, err := bench.StartChild(ctx, c)
 	if err != nil {
 		return nil, err
 	}
@@ -59,7 +64,7 @@ func (r *oursRunning) pid() int    { return r.child.PID() }
 func (r *oursRunning) stop() error { return r.child.Stop(stopPatience) }
 
 func (r *oursRunning) dial(ctx context.Context) (*client.Client, error) {
-	return client.Dial(ctx, r.child.Addr, client.Options{ClientInfo: "peers", Logger: slog.New(slog.DiscardHandler)})
+	return client.Dial(ctx, r.child.Addr, client.Options{TLS: over.client, ClientInfo: "peers", Logger: slog.New(slog.DiscardHandler)})
 }
 
 // oursQueues is the number of queues of a topic, the broker's default.
@@ -291,7 +296,7 @@ type oursOwnClient struct {
 }
 
 func (r *oursRunning) ownClient(ctx context.Context, queue string) (ownClient, error) {
-	c, err := client.Dial(ctx, r.child.Addr, client.Options{})
+	c, err := client.Dial(ctx, r.child.Addr, client.Options{TLS: over.client})
 	if err != nil {
 		return nil, err
 	}

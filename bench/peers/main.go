@@ -35,6 +35,7 @@ type options struct {
 	lapMiB      int64
 	dir, output string
 	install     bool
+	tls         bool
 }
 
 func main() {
@@ -69,6 +70,7 @@ func flags() *options {
 	flag.IntVar(&o.laps, "laps", 10, "laps of a run that has laps")
 	flag.Int64Var(&o.lapMiB, "lap-mib", 200, "size of a lap in MiB; smaller ones are for trying things out")
 	flag.BoolVar(&o.install, "install", false, "on Debian, as root: install what is missing first, without starting it as a service")
+	flag.BoolVar(&o.tls, "tls", false, "connect with TLS; only NATS is measured beside leasemq then")
 	flag.StringVar(&o.dir, "dir", "", "where the servers' directories are made (default: the system's place for temporary files)")
 	flag.StringVar(&o.output, "o", "text", "text, markdown or json")
 	flag.Parse()
@@ -92,6 +94,12 @@ func measure(ctx context.Context, o *options) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	if o.tls {
+		if err := makeSecured(dir); err != nil {
+			return err
+		}
+		o.peers = "nats"
+	}
 	root, err := filepath.Abs("../..")
 	if err != nil {
 		return err

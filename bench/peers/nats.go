@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"os"
@@ -21,6 +22,7 @@ const (
 	natsEnv     = "PEERS_NATS_PORT"
 	natsDirEnv  = "PEERS_NATS_DIR"
 	natsSyncEnv = "PEERS_NATS_SYNC"
+	natsTLSEnv  = "PEERS_NATS_TLS" // the file with its certificate and key; empty: no TLS
 )
 
 // serveNATS runs a NATS server until SIGTERM.
@@ -31,6 +33,13 @@ func serveNATS(port string) error {
 	}
 	if os.Getenv(natsSyncEnv) != "" {
 		o.SyncAlways = true // "sync_interval: always"
+	}
+	if file := os.Getenv(natsTLSEnv); file != "" {
+		pair, err := tls.LoadX509KeyPair(file, file)
+		if err != nil {
+			return err
+		}
+		o.TLS, o.TLSConfig = true, &tls.Config{Certificates: []tls.Certificate{pair}}
 	}
 	s, err := server.NewServer(o)
 	if err != nil {
@@ -100,11 +109,19 @@ func (natsPeer) start(ctx context.Context, dir string, flushed bool) (broker, er
 	if flushed {
 		env = append(env, natsSyncEnv+"=1")
 	}
+	env = append(env, natsTLSEnv+"="+over.file)
 	p, err := launch(ctx, addr, env, program)
 	if err != nil {
 		return nil, err
 	}
 	return &natsRunning{p, addr}, nil
+}
+
+func natsConnect(addr string, options ...nats.Option) (*nats.Conn, error) {
+	if over.client != nil {
+		options = append(options, nats.Secure(over.client))
+	}
+	return nats.Connect("nats://"+addr, options...)
 }
 
 type natsRunning struct {
@@ -113,7 +130,7 @@ type natsRunning struct {
 }
 
 func (r *natsRunning) dial() (*nats.Conn, jetstream.JetStream, error) {
-	nc, err := nats.Connect("nats://"+r.addr, nats.NoReconnect())
+	nc, err := natsConnect(r.addr, nats.NoReconnect())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -325,7 +342,7 @@ type natsOwnClient struct {
 }
 
 func (r *natsRunning) ownClient(_ context.Context, queue string) (ownClient, error) {
-	nc, err := nats.Connect("nats://" + r.addr)
+	nc, err := natsConnect(r.addr)
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,287 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+const (
+	// flatOutFor is for how long messages are sent flat out, to learn what half of that is.
+	flatOutFor = 2 * time.Second
+	// mostHeartbeatCPU is the goal for the broker's processor time, in percent of one core.
+	mostHeartbeatCPU = 15
+	// mostHeartbeatP99 is the goal for heartbeats beside other work.
+	mostHeartbeatP99 = 5 * time.Millisecond
+)
+
+// heartbeatWorkload is `bench heartbeat`.
+type heartbeatWorkload struct {
+	sessions, connections, pops int
+	interval                    time.Duration
+	flags                       FlagSet
+}
+
+func (*heartbeatWorkload) About() About {
+	return About{
+		Name: "heartbeat", Short: "Keep very many sessions alive, alone and beside other work",
+		Long: `Registers --sessions over --connections and keeps them alive. The sessions of a connection send their heartbeats together, in one
+write; the connections take turns within --interval. In the first half of --duration nothing else happens, which tells what heartbeats
+cost the broker. In the second half --pops wait, and messages are sent at half of the rate that was reached flat out before, or at --rate.
+
+A latency is that of a heartbeat, from when those of its connection began to be sent until all of them are answered: in the lane quiet
+in the first half, in the lane busy in the second.
+
+--check holds that against what leasemq promises: no session ends, heartbeats take at most 15 % of one core of the broker, and p99 beside
+the other work is at most 5 ms.`,
+	}
+}
+
+func (w *heartbeatWorkload) Flags(f *Flags) {
+	w.flags = f.FlagSet
+	f.Settings.Window, f.Settings.Size, f.Settings.Duration = 4, 256, 30*time.Second
+	f.Share(brokerSettings...)
+	f.Share("batch", "producers", "window", "rate", "duration")
+	f.IntVar(&w.sessions, "sessions", 100_000, "sessions that are kept alive")
+	f.IntVar(&w.connections, "connections", 200, "connections of the sessions; up to 1,024 share one")
+	f.IntVar(&w.pops, "pops", 1000, "pops that wait in the second half, each of another session")
+	f.DurationVar(&w.interval, "interval", 3*time.Second, "between two heartbeats of a session, which ends after 10/3 of it")
+}
+
+// check says what cannot be.
+func (w *heartbeatWorkload) check(run *Run) error {
+	switch {
+	case w.sessions < 1 || w.connections < 1 || w.connections > w.sessions:
+		return &SettingError{errors.New("--sessions or --connections is less than one, or there are more connections than sessions")}
+	case w.sessions > w.connections*mostConnSessions:
+		return &SettingError{fmt.Errorf("--sessions: up to %d share a connection, which takes --connections %d",
+			mostConnSessions, (w.sessions+mostConnSessions-1)/mostConnSessions)}
+	case w.pops < 0 || w.pops > min(w.sessions, protocol.MaxWaitingPops):
+		return &SettingError{fmt.Errorf("--pops is less than 0, or more than --sessions or %d", protocol.MaxWaitingPops)}
+	case w.interval < 100*time.Millisecond || w.interval > time.Minute:
+		return &SettingError{errors.New("--interval is out of range: 100ms to 1m")}
+	case run.Duration < 4*w.interval:
+		return &SettingError{errors.New("--duration is less than four times --interval")}
+	}
+	return nil
+}
+
+// beatingSessions is one run of it.
+type beatingSessions struct {
+	*heartbeatWorkload
+	run     *Run
+	raw     *rawWorkers
+	epoch   time.Time                // from which the turns of the connections are counted
+	record  atomic.Pointer[Recorder] // of the heartbeats of the moment
+	lane    atomic.Pointer[Lane]     // the same
+	refused atomic.Uint64            // heartbeats of sessions that have ended
+	failure firstError               // of a connection
+}
+
+func (w *heartbeatWorkload) Run(ctx context.Context, run *Run) error {
+	if w.pops > w.sessions && !w.flags.Changed("pops") {
+		w.pops = w.sessions
+		run.set("pops", w.pops)
+	}
+	if err := w.check(run); err != nil {
+		return err
+	}
+	clients, err := run.dialAll(ctx, "leasemq bench heartbeat", run.Producers)
+	if err != nil {
+		return err
+	}
+	defer closeAll(clients)
+	if err := w.fits(ctx, clients[0]); err != nil {
+		return err
+	}
+	ms := uint32(w.interval.Milliseconds())
+	rules := client.GroupRules{HeartbeatMs: ms, SessionTimeoutMs: max(ms*10/3, protocol.MinSessionTimeoutMs)}
+	if err := clients[0].CreateGroup(ctx, run.Group, rules); err != nil {
+		return fmt.Errorf("bench: group %s: %w", run.Group, err)
+	}
+	defer leave(ctx, clients[0], run.Group, nil)
+	if run.Rate == 0 {
+		if err := run.halfOfFlatOut(ctx, clients); err != nil {
+			return err
+		}
+	}
+	b := &beatingSessions{heartbeatWorkload: w, run: run, epoch: time.Now()}
+	b.set(newLane("", 0)) // until there is one that counts
+	b.raw = &rawWorkers{
+		addr: run.Addr, tls: run.TLS, group: run.Group, every: w.interval, info: "leasemq bench heartbeat",
+		share: (w.sessions + w.connections - 1) / w.connections, keep: b.keep,
+	}
+	defer b.raw.close()
+	began := time.Now()
+	err = b.raw.register(ctx, w.sessions)
+	if err == nil {
+		run.Count("registered_per_s", uint64(float64(w.sessions)/time.Since(began).Seconds()))
+		err = b.measure(ctx, clients)
+	}
+	close(b.raw.ending)
+	b.raw.beating.Wait()
+	return errors.Join(err, b.failure.get())
+}
+
+// fits asks whether the broker takes so many sessions.
+func (w *heartbeatWorkload) fits(ctx context.Context, c *client.Client) error {
+	figures, err := figuresOf(ctx, c)
+	if err != nil {
+		return err
+	}
+	if most, there := figures["limit_sessions"], figures["sessions"]; there+uint64(w.sessions) > most {
+		return &SettingError{fmt.Errorf("--sessions: the broker has %d, and takes %d in all (--limit sessions=%d)", there, most, most)}
+	}
+	return nil
+}
+
+// halfOfFlatOut sets the run's rate to half of what the broker takes.
+func (run *Run) halfOfFlatOut(ctx context.Context, clients []*client.Client) error {
+	lane := newLane("flat out", run.Size)
+	s, err := run.newSending(ctx, clients, lane)
+	if err != nil {
+		return err
+	}
+	began := time.Now()
+	lane.begin(began)
+	if err := s.run(ctx, newPacer(began, began.Add(flatOutFor), 0, 0)); err != nil {
+		return err
+	}
+	run.Rate = max(int(lane.rate().MessagesPerS/2), 1)
+	run.set("rate", run.Rate)
+	return nil
+}
+
+// set has heartbeats counted in another lane.
+func (b *beatingSessions) set(l *Lane) {
+	b.record.Store(l.Recorder())
+	b.lane.Store(l)
+}
+
+// keep sends the heartbeats of a connection's sessions until the run ends.
+func (b *beatingSessions) keep(c *rawConn) error {
+	c.refused = &b.refused
+	turn := b.interval * time.Duration(c.number) / time.Duration(b.connections)
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		timer.Reset(b.interval - (time.Since(b.epoch)-turn)%b.interval)
+		select {
+		case <-timer.C:
+		case <-b.raw.ending:
+			return nil
+		}
+		record, lane, began := b.record.Load(), b.lane.Load(), time.Now()
+		err := c.askAll(protocol.OpHeartbeat, len(c.sessions), func(i int, dst []byte) []byte {
+			return (&protocol.HeartbeatRequest{Session: c.sessions[i]}).Append(dst)
+		}, nil)
+		if err != nil {
+			record.Fail(len(c.sessions))
+			b.failure.set(err)
+			return err
+		}
+		now := time.Now()
+		record.Record(began, now.Sub(began), len(c.sessions))
+		lane.End(now)
+	}
+}
+
+// measure is both halves.
+func (b *beatingSessions) measure(ctx context.Context, clients []*client.Client) error {
+	run := b.run
+	quiet, busy, send := run.Lane("quiet", true), run.Lane("busy", true), run.Lane("send", false)
+	quiet.size, busy.size = 0, 0
+	sending, err := run.newSending(ctx, clients, send)
+	if err != nil {
+		return err
+	}
+	run.Begin(0)
+	half := run.Duration / 2
+	b.set(quiet)
+	m := newMonitor(ctx, run)
+	defer m.close()
+	before := m.sample(ctx, time.Second)
+	if err := sleep(ctx, half); err != nil {
+		return err
+	}
+	after := m.sample(ctx, time.Second)
+	if !before.complete || !after.complete {
+		return errors.New("bench: the broker did not tell its figures within a second")
+	}
+	run.Extra("heartbeat_cpu_cores", cores(&before, &after))
+	run.Count("heartbeat_cpu_percent", uint64(100*cores(&before, &after)+0.5))
+	run.report.always = append(run.report.always, Goal{Metric: "heartbeat_cpu_percent", Most: true, Bound: mostHeartbeatCPU},
+		Goal{Lane: busy.name, Metric: "p99", Most: true, Bound: microseconds(mostHeartbeatP99)})
+
+	waiting, err := b.wait(ctx, clients[0])
+	if err != nil {
+		return err
+	}
+	defer waiting.conn.Close()
+	began := time.Now()
+	for _, l := range []*Lane{busy, send} {
+		l.begin(began)
+	}
+	b.set(busy)
+	if err := sending.run(ctx, newPacer(began, began.Add(half), run.Rate, 0)); err != nil {
+		return err
+	}
+	if err := sleep(ctx, time.Until(began.Add(half))); err != nil { // the last batch may have been early
+		return err
+	}
+	figures, err := figuresOf(ctx, clients[0])
+	if err != nil {
+		return err
+	}
+	run.Count("pops_waiting", figures["pops_parked"])
+	run.report.always = append(run.report.always, Goal{Metric: "pops_waiting", Bound: float64(b.pops)})
+	groups, err := clients[0].ListGroups(ctx)
+	if err != nil {
+		return fmt.Errorf("bench: groups: %w", err)
+	}
+	live := 0
+	for i := range groups {
+		if groups[i].Name == run.Group {
+			live = int(groups[i].Sessions)
+		}
+	}
+	run.Count("sessions", uint64(live))
+	run.MustBeZero("sessions_lost", uint64(b.sessions-live))
+	run.MustBeZero("heartbeats_refused", b.refused.Load())
+	return nil
+}
+
+// wait has pops wait for messages that do not come.
+func (b *beatingSessions) wait(ctx context.Context, c *client.Client) (*heart, error) {
+	topic := b.run.Group + "-empty"
+	if _, err := needTopic(ctx, c, topic, b.run.Queues); err != nil {
+		return nil, err
+	}
+	h, err := dialHeart(ctx, b.run.Addr, b.run.TLS)
+	if err != nil {
+		return nil, err
+	}
+	h.out = h.out[:0]
+	pop := protocol.PopRequest{Topic: topic, Max: 1, AwaitMs: protocol.MaxAwaitMs}
+	sessions := make([]uint64, 0, b.sessions)
+	for _, c := range b.raw.conns {
+		sessions = append(sessions, c.sessions...)
+	}
+	for i := range b.pops {
+		pop.Session = sessions[i*len(sessions)/b.pops] // spread over the connections
+		h.id++
+		at := len(h.out)
+		h.out = pop.Append(protocol.BeginFrame(h.out, protocol.Header{Opcode: protocol.OpPop, RequestID: h.id}))
+		protocol.EndFrame(h.out, at)
+	}
+	if _, err := h.conn.Write(h.out); err != nil {
+		h.conn.Close()
+		return nil, fmt.Errorf("bench: pops that wait: %w", err)
+	}
+	return h, nil
+}

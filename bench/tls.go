@@ -1,0 +1,33 @@
+package bench
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/leasemq/leasemq/internal/certificate"
+)
+
+// securedChild has a broker listen with TLS only, and returns what its clients connect with.
+func securedChild(o *ChildOptions) (*tls.Config, error) {
+	authority, err := certificate.NewAuthority("leasemq bench", 24*time.Hour)
+	if err != nil {
+		return nil, fmt.Errorf("bench: %w", err)
+	}
+	pair, err := authority.Broker("leasemq bench", []string{"127.0.0.1"}, 24*time.Hour)
+	if err != nil {
+		return nil, fmt.Errorf("bench: %w", err)
+	}
+	both := filepath.Join(o.Dir, "bench.pem")
+	if err := os.WriteFile(both, append(pair.Certificate, pair.Key...), 0o600); err != nil {
+		return nil, fmt.Errorf("bench: %w", err)
+	}
+	o.Listen = "none"
+	o.Args = append(o.Args, "--tls-listen", "127.0.0.1:0", "--tls-cert", both, "--tls-key", both)
+	config := &tls.Config{RootCAs: x509.NewCertPool()}
+	config.RootCAs.AppendCertsFromPEM(authority.PEM())
+	return config, nil
+}
