@@ -2,7 +2,6 @@ package console
 
 import (
 	"context"
-	"errors"
 	"net/url"
 	"strconv"
 	"time"
@@ -10,49 +9,16 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// retry gives dead letters out again; drop ends them. Both take all that match, for actTime. The answer says how many
-// matched and how many are done, so that the page can go on with the rest.
-func (c *Console) retry(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
-	return actOnDead(ctx, broker.RetryDead, q)
-}
-
-func (c *Console) drop(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
-	return actOnDead(ctx, broker.DropDead, q)
-}
-
-type deadCall func(context.Context, string, client.DeadQuery, client.DeadOptions) (client.DeadResult, error)
-
-func actOnDead(ctx context.Context, call deadCall, q url.Values) (any, error) {
-	query := client.DeadQuery{Kind: client.ErrorKind(q.Get("kind"))}
-	if q.Get("id") != "" {
-		id, err := client.ParseMessageID(q.Get("id"))
-		if err != nil {
-			return nil, badRequest{err}
-		}
-		query.ID = id
-	}
-	if query.Kind == "" && query.ID == (client.MessageID{}) && q.Get("all") == "" {
-		return nil, badRequest{errors.New("neither a kind of error nor a message was named")}
-	}
-	within, cancel := context.WithTimeout(ctx, actTime)
-	defer cancel()
-	result, err := call(within, q.Get("group"), query, client.DeadOptions{})
-	if err != nil && within.Err() != nil && ctx.Err() == nil { // the rest is for the next request
-		err = nil
-	}
-	return map[string]count{"matched": count(result.Matched), "done": count(result.Done), "gone": count(result.Gone)}, err
-}
-
-func (c *Console) pause(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+func pause(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	return struct{}{}, broker.PauseGroup(ctx, q.Get("group"), 0)
 }
 
-func (c *Console) resume(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+func resume(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	return struct{}{}, broker.ResumeGroup(ctx, q.Get("group"))
 }
 
 // release takes a lease from its holder: others get the message.
-func (c *Console) release(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+func release(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	id, token, err := leaseOf(q)
 	if err != nil {
 		return nil, err
@@ -62,7 +28,7 @@ func (c *Console) release(ctx context.Context, broker *client.Client, q url.Valu
 }
 
 // extend has a lease last for longer, as far as the group's rules reach.
-func (c *Console) extend(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+func extend(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	id, token, err := leaseOf(q)
 	if err != nil {
 		return nil, err
@@ -93,7 +59,7 @@ func changedLease(x *client.ChangedLease, err error) (any, error) {
 }
 
 // fence ends a session, as a newer registration of its consumer would.
-func (c *Console) fence(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+func fence(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	session, err := strconv.ParseUint(q.Get("session"), 10, 64)
 	if err != nil {
 		return nil, badRequest{err}
@@ -105,7 +71,7 @@ func (c *Console) fence(ctx context.Context, broker *client.Client, q url.Values
 	return map[string]any{"consumer": x.ConsumerID, "leases": x.Leases}, nil
 }
 
-func (c *Console) cancel(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+func cancel(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	id, err := client.ParseMessageID(q.Get("id"))
 	if err != nil {
 		return nil, badRequest{err}

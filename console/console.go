@@ -4,12 +4,15 @@ package console
 
 import (
 	"context"
+	"crypto/sha256"
 	"embed"
 	"encoding/json"
 	"errors"
+	"hash/fnv"
 	"io/fs"
 	"net/http"
 	"net/url"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -22,8 +25,12 @@ var files embed.FS
 
 // Console serves the page and what it asks for. Make one with New.
 type Console struct {
-	dial func(context.Context) (*client.Client, error)
-	mux  http.ServeMux
+	dial     Dial
+	mux      http.ServeMux
+	version  string // of the page
+	origins  http.CrossOriginProtection
+	logins   logins
+	attempts attempts
 
 	mu     sync.Mutex
 	client *client.Client // nil: nobody has asked yet
@@ -36,31 +43,72 @@ const (
 	maxBody = 16 << 10 // of a request
 )
 
-// New makes a console. dial connects to the broker; it is called when the first question comes.
-func New(dial func(context.Context) (*client.Client, error)) *Console {
-	c := &Console{dial: dial}
+// Asker is whom a connection to the broker is for.
+type Asker struct {
+	Who  string // what the connection says of itself: client.Options.ClientInfo
+	Addr string // of the browser. The broker lets nobody at another machine in without a user. Empty: the console itself
+}
+
+// Dial connects to the broker. login tells the user: it must not be another one.
+type Dial func(ctx context.Context, a Asker, login client.Login) (*client.Client, error)
+
+// New makes a console. All questions go over one connection, which is made when the first one comes. Each action has
+// its own, so that the broker's log of actions says whose browser asked for it. Where the broker has users see
+// login.go.
+func New(dial Dial) *Console {
 	page, err := fs.Sub(files, "page")
 	if err != nil {
 		panic(err) // the files are part of the program
 	}
+	c := &Console{dial: dial, version: versionOf(page)}
+	c.logins.byHash, c.logins.idle = map[[sha256.Size]byte]*login{}, loginIdle
+	c.mux.HandleFunc("POST /api/login", c.logIn)
+	c.mux.HandleFunc("POST /api/logout", c.logOut)
 	c.mux.Handle("GET /", http.FileServerFS(page))
-	for path, answer := range map[string]answerer{
-		"groups": (*Console).groups, "failed": (*Console).failed, "letters": (*Console).letters, "leases": (*Console).leases,
-		"sessions": (*Console).sessions, "message": (*Console).message, "topics": (*Console).topics, "stored": (*Console).stored,
-	} {
+	for path, answer := range questions {
 		c.mux.HandleFunc("GET /api/"+path, c.answer(answer))
 	}
-	for path, act := range map[string]answerer{
-		"retry": (*Console).retry, "drop": (*Console).drop, "pause": (*Console).pause, "resume": (*Console).resume,
-		"release": (*Console).release, "extend": (*Console).extend, "fence": (*Console).fence, "cancel": (*Console).cancel,
-	} {
+	for path, act := range actions {
 		c.mux.HandleFunc("POST /api/"+path, c.answer(act))
 	}
 	return c
 }
 
-// Close ends the connection to the broker.
+// versionOf is the same for pages that are the same.
+func versionOf(page fs.FS) string {
+	hash := fnv.New64a()
+	err := fs.WalkDir(page, ".", func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		text, err := fs.ReadFile(page, path)
+		hash.Write(text)
+		return err
+	})
+	if err != nil {
+		panic(err) // as above
+	}
+	return strconv.FormatUint(hash.Sum64(), 16)
+}
+
+var questions = map[string]answerer{
+	"groups": groups, "group": group, "topics": topics, "stored": stored, "delayed": delayed, "message": message, "body": body, "matching": matching,
+	"actions":  actionLog,
+	"ready":    ofGroup(func(b *client.Backlog) uint64 { return b.Ready }, ready),
+	"failed":   ofGroup(func(b *client.Backlog) uint64 { return b.Dead }, failed),
+	"letters":  ofGroup(func(b *client.Backlog) uint64 { return b.Dead }, letters),
+	"leases":   ofGroup(func(b *client.Backlog) uint64 { return b.Leased }, leases),
+	"sessions": ofGroup(func(b *client.Backlog) uint64 { return b.Leased }, sessions),
+}
+
+var actions = map[string]answerer{
+	"retry": actOnDead((*client.Client).RetryDead), "drop": actOnDead((*client.Client).DropDead), "pause": pause, "resume": resume, "reset": reset,
+	"release": release, "extend": extend, "fence": fence, "cancel": cancel, "recall": recall, "reschedule": reschedule,
+}
+
+// Close ends the connections to the broker.
 func (c *Console) Close() error {
+	c.logins.close()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.client == nil {
@@ -78,29 +126,23 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Referrer-Policy", "no-referrer")
 	h.Set("Cache-Control", "no-store")
-	if r.Method == http.MethodPost && !ownPage(r) {
+	h.Set("X-Leasemq-Page", c.version) // a tab that is open while the broker is updated loads the new page
+	// Another site can't set the header, and browsers say where a request comes from.
+	if r.Method == http.MethodPost && (r.Header.Get("X-Leasemq-Console") == "" || c.origins.Check(r) != nil) {
 		tell(w, http.StatusForbidden, map[string]string{"error": "the request comes from another site"})
 		return
 	}
 	c.mux.ServeHTTP(w, r)
 }
 
-// ownPage tells whether a request comes from this page. Another site can't set the header, and a browser names the
-// site in Origin.
-func ownPage(r *http.Request) bool {
-	if r.Header.Get("X-Leasemq-Console") == "" {
-		return false
-	}
-	origin := r.Header.Get("Origin")
-	if origin == "" {
-		return true
-	}
-	u, err := url.Parse(origin)
-	return err == nil && strings.EqualFold(u.Host, r.Host)
-}
+// answerer answers one question. What it returns becomes JSON: numbers that may not fit a double are texts (count),
+// times are RFC 3339 in UTC, lengths of time seconds.
+type answerer func(ctx context.Context, broker *client.Client, q url.Values) (any, error)
 
-// answerer answers one question. What it returns becomes JSON.
-type answerer func(c *Console, ctx context.Context, broker *client.Client, q url.Values) (any, error)
+// count is a number of any size.
+type count uint64
+
+func (n count) MarshalText() ([]byte, error) { return strconv.AppendUint(nil, uint64(n), 10), nil }
 
 // badRequest is an error of the request.
 type badRequest struct{ error }
@@ -114,27 +156,71 @@ func (c *Console) answer(ask answerer) http.HandlerFunc {
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), askTime+actTime)
 		defer cancel()
-		broker, err := c.connected(ctx)
+		var broker *client.Client
+		var err error
+		known := c.logins.of(r)
+		switch {
+		case known != nil:
+			broker = known.broker
+			w.Header().Set(userHeader, known.user)
+		case isElsewhere(r):
+			tell(w, http.StatusUnauthorized, map[string]string{"error": "other machines need a user of the broker: log in"})
+			return
+		case r.Method != http.MethodPost:
+			broker, err = c.connected(ctx)
+		default:
+			if broker, err = c.dial(ctx, asker(r), client.NoLogin); err == nil {
+				defer broker.Close()
+			}
+		}
 		var result any
 		if err == nil {
-			result, err = ask(c, ctx, broker, r.Form)
+			result, err = ask(ctx, broker, r.Form)
+		}
+		if file, is := result.(download); is && err == nil { // never shown: it may be a page with a script
+			w.Header().Set("Content-Type", "application/octet-stream")
+			w.Header().Set("Content-Disposition", `attachment; filename="`+file.name+`"`)
+			_, _ = w.Write(file.body) // as in tell
+			return
 		}
 		if err == nil {
 			tell(w, http.StatusOK, result)
 			return
 		}
-		code := http.StatusBadGateway
-		var bad badRequest
-		switch {
-		case errors.As(err, &bad), errors.Is(err, client.ErrInvalid):
-			code = http.StatusBadRequest
-		case errors.Is(err, client.ErrGroupNotFound), errors.Is(err, client.ErrTopicNotFound), errors.Is(err, client.ErrMessageNotFound):
-			code = http.StatusNotFound
-		case errors.Is(err, client.ErrNotLeased), errors.Is(err, client.ErrRenewLimit):
-			code = http.StatusConflict
+		if known != nil && errors.Is(err, client.ErrClosed) { // it has ended meanwhile
+			err = client.ErrLoginRequired
 		}
-		tell(w, code, map[string]string{"error": err.Error()})
+		refuse(w, err)
 	}
+}
+
+// refuse answers with an error.
+func refuse(w http.ResponseWriter, err error) {
+	code, text := http.StatusBadGateway, shown(err)
+	var bad badRequest
+	switch {
+	case errors.Is(err, client.ErrLoginFailed):
+		code = http.StatusUnauthorized
+	case errors.Is(err, client.ErrLoginRequired):
+		code, text = http.StatusUnauthorized, "the broker has users: log in"
+	case errors.Is(err, client.ErrNotAllowed):
+		code = http.StatusForbidden
+	case errors.As(err, &bad), errors.Is(err, client.ErrInvalid):
+		code = http.StatusBadRequest
+	case errors.Is(err, client.ErrGroupNotFound), errors.Is(err, client.ErrTopicNotFound), errors.Is(err, client.ErrMessageNotFound):
+		code = http.StatusNotFound
+	case errors.Is(err, client.ErrNotLeased), errors.Is(err, client.ErrRenewLimit), errors.Is(err, client.ErrAlreadyDelivered), errors.Is(err, client.ErrNotPending):
+		code = http.StatusConflict
+	}
+	tell(w, code, map[string]string{"error": text})
+}
+
+// shown is an error as the page shows it: without the words that programs need.
+func shown(err error) string {
+	if e, refused := errors.AsType[*client.StatusError](err); refused && e.Message != "" {
+		return e.Message
+	}
+	return strings.TrimPrefix(err.Error(), "leasemq: ")
 }
 
 // connected is the connection to the broker, which is made when there is none.
@@ -142,7 +228,7 @@ func (c *Console) connected(ctx context.Context) (*client.Client, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.client == nil {
-		broker, err := c.dial(ctx)
+		broker, err := c.dial(ctx, Asker{Who: "console"}, client.NoLogin)
 		if err != nil {
 			return nil, err
 		}

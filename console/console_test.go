@@ -1,10 +1,14 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
+	"io/fs"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -17,6 +21,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/netserver"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // patience bounds waits for what normally takes milliseconds.
@@ -27,66 +32,106 @@ const hostile = `<img src=x onerror="document.title='run'"> & co`
 
 // work is a broker whose group "cards" has failed messages, a lease and one message that waits; and the console of it.
 type work struct {
+	*served
+	dir    string
 	t      *testing.T
 	url    string
 	client *client.Client
+	sent   []client.MessageID
 	failed []client.MessageID
+	later  client.DelayedID // becomes visible in a day
 	leased *client.Delivery
 	holder *client.Session
 }
 
+// served is a broker with its console.
+type served struct {
+	t       *testing.T
+	engine  *broker.Engine
+	server  *netserver.Server
+	console *Console
+	web     *httptest.Server
+}
+
+// serve starts a broker in a directory. at is the address of its console; empty: any free port.
+func serve(t *testing.T, dir, at string) *served {
+	t.Helper()
+	s := &served{t: t}
+	var err error
+	s.engine, err = broker.Open(broker.Options{Dir: dir, IO: mmaplog.IOStaged, Fsync: mmaplog.SyncInterval, SegmentBytes: 4 << 20, Watermark: 100})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.server, err = netserver.Listen(netserver.Options{
+		Listen: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler), NewHandler: func(wake func()) netserver.Handler { return s.engine.NewLoop(wake) },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.console = New(s.dial)
+	s.web = httptest.NewUnstartedServer(s.console)
+	if at != "" {
+		s.web.Listener.Close()
+		if s.web.Listener, err = net.Listen("tcp", at); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s.web.Start()
+	return s
+}
+
+func (s *served) dial(ctx context.Context, a Asker, login client.Login) (*client.Client, error) {
+	return client.Dial(ctx, "this process", client.Options{
+		ClientInfo: a.Who, Login: login,
+		Dialer: func(context.Context, string) (net.Conn, error) { return s.server.Connect(cmp.Or(a.Addr, "console")) },
+	})
+}
+
+func (s *served) stop() {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	s.web.Close()
+	if err := errors.Join(s.console.Close(), s.server.Shutdown(ctx), s.engine.Close()); err != nil {
+		s.t.Error(err)
+	}
+}
+
 func startWork(t *testing.T) *work {
 	t.Helper()
-	e, err := broker.Open(broker.Options{Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncInterval, SegmentBytes: 4 << 20, Watermark: 100})
-	if err != nil {
-		t.Fatal(err)
-	}
-	server, err := netserver.Listen(netserver.Options{
-		Listen: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler), NewHandler: func(wake func()) netserver.Handler { return e.NewLoop(wake) },
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	dir := t.TempDir()
+	s := serve(t, dir, "")
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	dial := func(ctx context.Context) (*client.Client, error) {
-		return client.Dial(ctx, server.Addr().String(), client.Options{})
-	}
-	c, err := dial(ctx)
+	c, err := s.dial(ctx, Asker{Who: "test"}, client.LoginAs("ada", "s3cret"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	console := New(dial)
-	web := httptest.NewServer(console)
+	w := &work{t: t, served: s, dir: dir, url: s.web.URL, client: c}
 	t.Cleanup(func() {
-		defer cancel()
-		web.Close()
-		if err := console.Close(); err != nil {
-			t.Error(err)
-		}
+		cancel()
 		c.Close()
-		if err := server.Shutdown(ctx); err != nil {
-			t.Error(err)
-		}
-		if err := e.Close(); err != nil {
-			t.Error(err)
-		}
+		w.stop()
 	})
-
-	w := &work{t: t, url: web.URL, client: c}
 	if err := c.CreateTopic(ctx, "payments", 1); err != nil {
 		t.Fatal(err)
 	}
 	producer := c.Producer(client.ProducerOptions{})
 	for range 5 {
-		if _, err := producer.Send(ctx, &client.Message{Topic: "payments", Key: "order", Body: []byte(hostile)}); err != nil {
+		r, err := producer.Send(ctx, &client.Message{Topic: "payments", Key: "order", Body: []byte(hostile)})
+		if err != nil {
 			t.Fatal(err)
 		}
+		w.sent = append(w.sent, r.ID)
 	}
+	r, err := producer.Send(ctx, &client.Message{Topic: "payments", Key: "later", Body: []byte(hostile), Delay: 24 * time.Hour})
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.later, _ = r.Delayed()
 	w.holder, err = c.Register(ctx, "cards", client.RegisterOptions{Create: true, ConsumerID: "worker"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	batch, err := w.holder.Pop(ctx, client.PopOptions{Topic: "payments", Max: 4, Await: patience})
+	batch, err := w.holder.Pop(ctx, client.PopOptions{Topic: "payments", Max: 4, Await: patience, Invisible: time.Hour})
 	if err != nil || len(batch.Deliveries) != 4 {
 		t.Fatalf("%+v, %v", batch, err)
 	}
@@ -109,6 +154,14 @@ func (w *work) ask(path string, q url.Values, answer any) {
 	w.t.Helper()
 	r, err := http.Get(w.url + "/api/" + path + "?" + q.Encode())
 	w.read(r, err, http.StatusOK, answer)
+}
+
+// rows asks for a list.
+func (w *work) rows(path string, q url.Values) []map[string]any {
+	w.t.Helper()
+	var answer struct{ List list[map[string]any] }
+	w.ask(path, q, &answer)
+	return answer.List.Rows
 }
 
 // act has the console do something, like its page.
@@ -154,7 +207,7 @@ func (w *work) read(r *http.Response, err error, code int, answer any) {
 
 type failedAnswer struct {
 	Total string
-	Kinds []kindRow
+	List  list[struct{ Kind, Count, Error string }]
 }
 
 type actAnswer struct{ Matched, Done string }
@@ -164,14 +217,14 @@ func TestFailedMessagesAreRetriedAndDropped(t *testing.T) {
 	group := url.Values{"group": {"cards"}}
 	var failed failedAnswer
 	w.ask("failed", group, &failed)
-	if failed.Total != "3" || len(failed.Kinds) != 2 || failed.Kinds[0].Count != 2 || !strings.Contains(failed.Kinds[0].Error, hostile) {
+	if failed.Total != "3" || len(failed.List.Rows) != 2 || failed.List.Rows[0].Count != "2" || !strings.Contains(failed.List.Rows[0].Error, hostile) {
 		t.Fatalf("%+v", failed)
 	}
 
-	declined := url.Values{"group": {"cards"}, "kind": {failed.Kinds[0].Kind}}
-	var letters struct{ Rows []letterRow }
+	declined := url.Values{"group": {"cards"}, "kind": {failed.List.Rows[0].Kind}}
+	var letters struct{ List list[letterRow] }
 	w.ask("letters", declined, &letters)
-	if len(letters.Rows) != 2 || letters.Rows[0].Key != "order" || letters.Rows[0].Consumer != "worker" {
+	if len(letters.List.Rows) != 2 || letters.List.Rows[0].Key != "order" || letters.List.Rows[0].Consumer != "worker" {
 		t.Fatalf("%+v", letters)
 	}
 	var done actAnswer
@@ -184,28 +237,24 @@ func TestFailedMessagesAreRetriedAndDropped(t *testing.T) {
 		t.Fatalf("dropped: %+v", done)
 	}
 
-	var groups struct{ Rows []map[string]any }
-	w.ask("groups", group, &groups)
-	if len(groups.Rows) != 1 || groups.Rows[0]["ready"] != "3" || groups.Rows[0]["dead"] != "0" || groups.Rows[0]["leased"] != "1" {
-		t.Fatalf("%v", groups.Rows)
+	groups := w.rows("groups", nil)
+	if len(groups) != 1 || groups[0]["ready"] != "3" || groups[0]["failed"] != "0" || groups[0]["held"] != "1" {
+		t.Fatalf("%v", groups)
 	}
 }
 
 func TestLeaseIsReleasedAndSessionFenced(t *testing.T) {
 	w := startWork(t)
-	var leases struct {
-		Rows []struct{ ID, Token, Consumer, Session string }
-	}
-	w.ask("leases", url.Values{"group": {"cards"}}, &leases)
-	if len(leases.Rows) != 1 || leases.Rows[0].ID != w.leased.ID.String() || leases.Rows[0].Consumer != "worker" {
+	leases := w.rows("leases", url.Values{"group": {"cards"}})
+	if len(leases) != 1 || leases[0]["id"] != w.leased.ID.String() || leases[0]["consumer"] != "worker" {
 		t.Fatalf("%+v", leases)
 	}
-	row := leases.Rows[0]
-	which := url.Values{"group": {"cards"}, "id": {row.ID}, "token": {row.Token}}
+	id, token, session := leases[0]["id"].(string), leases[0]["token"].(string), leases[0]["session"].(string)
+	which := url.Values{"group": {"cards"}, "id": {id}, "token": {token}}
 	var extended struct {
 		Left float64 `json:"left_s"`
 	}
-	w.act("extend", url.Values{"group": {"cards"}, "id": {row.ID}, "token": {row.Token}, "seconds": {"600"}}, http.StatusOK, &extended)
+	w.act("extend", url.Values{"group": {"cards"}, "id": {id}, "token": {token}, "seconds": {"600"}}, http.StatusOK, &extended)
 	if extended.Left < 600 {
 		t.Errorf("the lease ends in %g s", extended.Left)
 	}
@@ -217,8 +266,13 @@ func TestLeaseIsReleasedAndSessionFenced(t *testing.T) {
 		t.Error("the ack of a released lease counted")
 	}
 	w.act("release", which, http.StatusConflict, nil)
+	for x, err := range w.client.Actions(ctx, client.ActionFilter{Max: 1}) {
+		if err != nil || x.Name != "lease release" || x.Status != protocol.NotLeased || x.ClientInfo != "console, browser at 127.0.0.1" {
+			t.Errorf("who did it: %+v, %v", x, err)
+		}
+	}
 
-	w.act("fence", url.Values{"group": {"cards"}, "session": {row.Session}}, http.StatusOK, nil)
+	w.act("fence", url.Values{"group": {"cards"}, "session": {session}}, http.StatusOK, nil)
 	select {
 	case <-w.holder.Lost():
 	case <-ctx.Done():
@@ -243,15 +297,13 @@ func TestStoryOfAMessage(t *testing.T) {
 
 func TestTopicsAndTheirMessages(t *testing.T) {
 	w := startWork(t)
-	var topics struct{ Rows []map[string]any }
-	w.ask("topics", nil, &topics)
-	if len(topics.Rows) != 1 || topics.Rows[0]["topic"] != "payments" || topics.Rows[0]["stored"] != "5" {
-		t.Errorf("%v", topics.Rows)
+	topics := w.rows("topics", nil)
+	if len(topics) != 1 || topics[0]["topic"] != "payments" || topics[0]["stored"] != "5" {
+		t.Errorf("%v", topics)
 	}
-	var stored struct{ Rows []map[string]any }
-	w.ask("stored", url.Values{"topic": {"payments"}}, &stored)
-	if len(stored.Rows) != 5 || stored.Rows[0]["key"] != "order" {
-		t.Errorf("%v", stored.Rows)
+	stored := w.rows("stored", url.Values{"topic": {"payments"}})
+	if len(stored) != 5 || stored[0]["key"] != "order" {
+		t.Errorf("%v", stored)
 	}
 	r, err := http.Get(w.url + "/api/stored?topic=none")
 	w.read(r, err, http.StatusNotFound, nil)
@@ -288,6 +340,9 @@ func TestBadRequestsOfThePage(t *testing.T) {
 		{"release", url.Values{"group": {"cards"}, "id": {w.leased.ID.String()}, "token": {"-1"}}, http.StatusBadRequest},
 		{"fence", url.Values{"group": {"cards"}}, http.StatusBadRequest},
 		{"pause", url.Values{"group": {"nobody"}}, http.StatusNotFound},
+		{"reset", url.Values{"group": {"nobody"}, "to": {"latest"}}, http.StatusNotFound},
+		{"reset", url.Values{"group": {"cards"}, "to": {"yesterday"}}, http.StatusBadRequest},
+		{"reset", url.Values{"group": {"cards"}, "to": {"2h"}}, http.StatusBadRequest},
 	} {
 		var answer struct{ Error string }
 		w.act(x.path, x.q, x.code, &answer)
@@ -299,14 +354,52 @@ func TestBadRequestsOfThePage(t *testing.T) {
 
 func TestPageLoadsNothingFromElsewhere(t *testing.T) {
 	w := startWork(t)
-	for _, file := range []string{"", "console.js", "show.js", "console.css", "icon.svg"} {
-		r, err := http.Get(w.url + "/" + file)
+	names, err := fs.ReadDir(files, "page")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, file := range names {
+		r, err := http.Get(w.url + "/" + strings.TrimSuffix(file.Name(), "index.html"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		r.Body.Close()
 		if r.StatusCode != http.StatusOK || !strings.Contains(r.Header.Get("Content-Security-Policy"), "default-src 'none'") {
-			t.Errorf("/%s: %d, %v", file, r.StatusCode, r.Header)
+			t.Errorf("/%s: %d, %v", file.Name(), r.StatusCode, r.Header)
 		}
 	}
+}
+
+// The page shows the beginning of a long body, and all of it can be had as a file that no browser runs.
+func TestWholeBody(t *testing.T) {
+	w := startWork(t)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	long := strings.Repeat(hostile, 2*maxShownBody/len(hostile))
+	sent, err := w.client.Producer(client.ProducerOptions{}).Send(ctx, &client.Message{Topic: "payments", Body: []byte(long)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var m struct {
+		Body string
+		Cut  bool
+	}
+	w.ask("message", url.Values{"id": {sent.ID.String()}}, &m)
+	if !m.Cut || len(m.Body) != maxShownBody || !strings.HasPrefix(long, m.Body) {
+		t.Errorf("%d bytes are shown, cut: %v", len(m.Body), m.Cut)
+	}
+	r, err := http.Get(w.url + "/api/body?id=" + sent.ID.String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Body.Close()
+	whole, err := io.ReadAll(r.Body)
+	if err != nil || string(whole) != long {
+		t.Errorf("%d bytes of %d, %v", len(whole), len(long), err)
+	}
+	if h := r.Header; !strings.HasPrefix(h.Get("Content-Disposition"), "attachment") || h.Get("Content-Type") != "application/octet-stream" || h.Get("X-Content-Type-Options") != "nosniff" {
+		t.Errorf("a browser may show it: %v", h)
+	}
+	r, err = http.Get(w.url + "/api/body?id=" + w.later.ID.String())
+	w.read(r, err, http.StatusNotFound, nil)
 }

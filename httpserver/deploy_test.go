@@ -2,7 +2,10 @@ package httpserver
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -63,5 +66,41 @@ func TestDashboardIsWhole(t *testing.T) {
 	}
 	if len(board.Panels) < 20 {
 		t.Errorf("there are %d panels", len(board.Panels))
+	}
+}
+
+// TestAlertOfQueuesWithoutOwner: it comes after a minute, and not for a group that has no consumer at all.
+func TestAlertOfQueuesWithoutOwner(t *testing.T) {
+	program, err := exec.LookPath("promtool")
+	if err != nil {
+		t.Skip("there is no promtool")
+	}
+	rules, err := filepath.Abs("../deploy/prometheus/alerts.yml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(t.TempDir(), "test.yml")
+	text := fmt.Sprintf(`rule_files: [%q]
+evaluation_interval: 15s
+tests:
+  - interval: 15s
+    input_series:
+      - {series: 'leasemq_group_queues_unowned{group="works",topic="mails"}', values: '4x20'}
+      - {series: 'leasemq_group_sessions{group="works",topic="mails"}', values: '2x20'}
+      - {series: 'leasemq_group_queues_unowned{group="gone",topic="mails"}', values: '4x20'}
+      - {series: 'leasemq_group_sessions{group="gone",topic="mails"}', values: '0x20'}
+    alert_rule_test:
+      - {eval_time: 45s, alertname: LeasemqQueuesWithoutOwner, exp_alerts: []}
+      - eval_time: 2m
+        alertname: LeasemqQueuesWithoutOwner
+        exp_alerts:
+          - exp_labels: {severity: warning, group: works, topic: mails}
+            exp_annotations: {summary: "works has consumers, and none of them has 4 of the queues of mails.", command: leasemq group offsets works}
+`, rules)
+	if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := exec.Command(program, "test", "rules", file).CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
 	}
 }

@@ -49,6 +49,10 @@ func (*telling) EachGroup(_ []string, visit func(*broker.GroupFigures) bool) {
 	visit(&broker.GroupFigures{Group: "g", Topic: "t"})
 }
 
+func (*telling) MeasureGroups(_ []string, visit func(*broker.GroupMeasures) bool) {
+	visit(&broker.GroupMeasures{Group: "g", Redelivered: map[string]uint64{"failed": 0}})
+}
+
 // metricNames are all metrics of the broker, as Prometheus sees them.
 func metricNames(t *testing.T) map[string]*dto.MetricFamily {
 	t.Helper()

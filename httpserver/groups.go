@@ -16,6 +16,8 @@ import (
 const (
 	// maxGroupRows is how many topics of groups one answer has at most: some 8 MB.
 	maxGroupRows = 10_000
+	// measuredRows is how many of them the measures of one group are worth.
+	measuredRows = 5
 	// maxPatternBytes bounds the memory that a regular expression may take.
 	maxPatternBytes = 1000
 )
@@ -33,6 +35,14 @@ var groupMetrics = []groupMetric{
 		func(f *broker.GroupFigures) float64 { return float64(f.Leased) }},
 	{"leasemq_group_messages_backing_off", "Messages that failed or expired and are not to be had yet.",
 		func(f *broker.GroupFigures) float64 { return float64(f.BackingOff) }},
+	{"leasemq_group_messages_waiting_for_keys", "Messages that wait until their order key has room.",
+		func(f *broker.GroupFigures) float64 { return float64(f.ForKeys) }},
+	{"leasemq_group_keys_held", "Order keys that have messages to give and no room: at their limit, or behind a message that runs or has failed.",
+		func(f *broker.GroupFigures) float64 { return float64(f.HeldKeys) }},
+	{"leasemq_group_queues_unowned", "Queues that no consumer has, in an assigned group.",
+		func(f *broker.GroupFigures) float64 { return float64(f.Unowned) }},
+	{"leasemq_group_queues_moving", "Queues that are to go from one consumer to another, in an assigned group.",
+		func(f *broker.GroupFigures) float64 { return float64(f.Moving) }},
 	{"leasemq_group_dead_letters", "Dead letters that wait for somebody.",
 		func(f *broker.GroupFigures) float64 { return float64(f.Dead) }},
 	{"leasemq_group_messages_ready_oldest_seconds", "Age of the oldest message that consumers of the group could have at this moment: since it became visible.",
@@ -71,6 +81,7 @@ func (s *Server) groupMetrics(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	var rows rowsCollector
+	var measured measuresCollector
 	found, tooMany := false, false
 	asked := s.ask(func(b Broker) {
 		var names []string
@@ -90,18 +101,29 @@ func (s *Server) groupMetrics(w http.ResponseWriter, r *http.Request) {
 			}
 			return !tooMany
 		})
+		if topics != nil || tooMany { // measures are those of all topics together
+			return
+		}
+		measured.oldest = b.OldestLeases()
+		b.MeasureGroups(names, func(f *broker.GroupMeasures) bool {
+			if !f.Idle {
+				measured.groups = append(measured.groups, *f)
+			}
+			tooMany = len(rows)+measuredRows*len(measured.groups) > maxGroupRows
+			return !tooMany
+		})
 	})
 	switch {
 	case !asked:
 		c := s.condition()
-		sayText(w, http.StatusServiceUnavailable, c.String())
+		s.tell(w, r, http.StatusServiceUnavailable, c)
 	case !found:
 		sayText(w, http.StatusNotFound, "no group has such a name")
 	case tooMany:
-		sayText(w, http.StatusBadRequest, fmt.Sprintf("these groups read more than %d topics together: name fewer groups, or topics by &topic=REGEX", maxGroupRows))
+		sayText(w, http.StatusBadRequest, fmt.Sprintf("that is more than an answer holds (%d rows, and a group that has consumers takes %d more): name fewer groups, or topics by &topic=REGEX", maxGroupRows, measuredRows))
 	default:
 		registry := prometheus.NewRegistry()
-		registry.MustRegister(rows)
+		registry.MustRegister(rows, measured)
 		promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
 	}
 }

@@ -2,6 +2,7 @@ package httpserver
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"log/slog"
@@ -54,13 +55,16 @@ func startEngine(t *testing.T) (*broker.Engine, *client.Client) {
 	var server *netserver.Server
 	e, err := broker.Open(broker.Options{
 		Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncInterval, SegmentBytes: 4 << 20, Watermark: 100,
-		FrontStats: func() []protocol.Stat { return server.Stats().Named() },
+		FrontStats: func() []protocol.Stat {
+			return append(server.Stats().Named(), protocol.Stat{Name: "tls_certificate_expires", Value: 1}) // as cmd/leasemq does
+		},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	server, err = netserver.Listen(netserver.Options{
-		Listen: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler), NewHandler: func(wake func()) netserver.Handler { return e.NewLoop(wake) },
+		Listen: "127.0.0.1:0", TLSListen: "127.0.0.1:0", TLS: new(tls.Config), // nobody connects there
+		Logger: slog.New(slog.DiscardHandler), NewHandler: func(wake func()) netserver.Handler { return e.NewLoop(wake) },
 	})
 	if err != nil {
 		t.Fatal(err)

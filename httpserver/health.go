@@ -6,6 +6,8 @@ import "net/http"
 type condition struct {
 	state state
 	why   string // for people; may be empty
+	// needed: consumers must reach the broker all the same, to finish what they hold.
+	needed bool
 }
 
 type state string
@@ -27,38 +29,43 @@ func (s *Server) condition() condition {
 	b := s.broker
 	switch {
 	case s.over:
-		return condition{draining, "the broker is stopping"}
+		return condition{state: draining, why: "the broker is stopping"}
 	case b == nil:
-		return condition{recovering, "the broker reads its log; clients cannot connect yet"}
+		return condition{state: recovering, why: "the broker reads its log; clients cannot connect yet"}
 	case b.Err() != nil:
-		return condition{failed, b.Err().Error()}
+		return condition{state: failed, why: b.Err().Error()}
 	case b.Draining():
-		return condition{draining, "the broker is stopping"}
+		return condition{state: draining, why: "the broker is stopping"}
+	case b.Withholds() > 0:
+		return condition{draining, "no messages are given out, so that the broker can be stopped", true}
 	}
 	if why := b.SendsRefused(); why != "" {
-		return condition{readOnly, why}
+		return condition{readOnly, why, true}
 	}
 	return condition{state: ready}
 }
 
-func (c *condition) String() string {
-	if c.why == "" {
-		return string(c.state)
+// tell answers with the state, and with the reason where who asks may know it.
+func (s *Server) tell(w http.ResponseWriter, r *http.Request, code int, c condition) {
+	text := string(c.state)
+	if c.why != "" && s.access.reasons(r) {
+		text += ": " + c.why
 	}
-	return string(c.state) + ": " + c.why
+	sayText(w, code, text)
 }
 
 // health answers whether the broker has failed. All other states are no reason to start it again.
-func (s *Server) health(w http.ResponseWriter, _ *http.Request) {
+func (s *Server) health(w http.ResponseWriter, r *http.Request) {
 	c, code := s.condition(), http.StatusOK
 	if c.state == failed {
 		code = http.StatusServiceUnavailable
 	}
-	sayText(w, code, c.String())
+	s.tell(w, r, code, c)
 }
 
-// ready answers whether the broker takes all requests. With exclude=disk a full disk counts as ready: consumers must
-// reach the broker then, since what they settle makes room.
+// ready answers whether the broker takes all requests and gives out messages. With exclude=disk it also counts as ready
+// when it does not, and consumers must reach it all the same: what they settle makes room on a full disk, and ends a
+// drain.
 func (s *Server) ready(w http.ResponseWriter, r *http.Request) {
 	c, code := s.condition(), http.StatusOK
 	for _, name := range r.URL.Query()["exclude"] {
@@ -68,10 +75,11 @@ func (s *Server) ready(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	switch {
-	case c.state == readOnly && !r.URL.Query().Has("exclude"):
+	case c.needed && r.URL.Query().Has("exclude"):
+	case c.state == readOnly:
 		code = http.StatusInsufficientStorage
-	case c.state != ready && c.state != readOnly:
+	case c.state != ready:
 		code = http.StatusServiceUnavailable
 	}
-	sayText(w, code, c.String())
+	s.tell(w, r, code, c)
 }

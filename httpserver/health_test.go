@@ -2,11 +2,13 @@ package httpserver
 
 import (
 	"errors"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/protocol"
@@ -17,16 +19,20 @@ type played struct {
 	err      error
 	draining bool
 	refused  string
+	withheld time.Duration
 }
 
-func (p *played) Err() error                                          { return p.err }
-func (p *played) Draining() bool                                      { return p.draining }
-func (p *played) SendsRefused() string                                { return p.refused }
-func (p *played) Stats() []protocol.Stat                              { return []protocol.Stat{{Name: "topics", Value: 3}} }
-func (p *played) Distributions() []broker.Distribution                { return nil }
-func (p *played) AllGroups() broker.GroupFigures                      { return broker.GroupFigures{} }
-func (p *played) Groups() []string                                    { return []string{"g"} }
-func (p *played) EachGroup([]string, func(*broker.GroupFigures) bool) {}
+func (p *played) Err() error                                               { return p.err }
+func (p *played) Draining() bool                                           { return p.draining }
+func (p *played) Withholds() time.Duration                                 { return p.withheld }
+func (p *played) SendsRefused() string                                     { return p.refused }
+func (p *played) Stats() []protocol.Stat                                   { return []protocol.Stat{{Name: "topics", Value: 3}} }
+func (p *played) Distributions() []broker.Distribution                     { return nil }
+func (p *played) AllGroups() broker.GroupFigures                           { return broker.GroupFigures{} }
+func (p *played) Groups() []string                                         { return []string{"g"} }
+func (p *played) EachGroup([]string, func(*broker.GroupFigures) bool)      {}
+func (p *played) MeasureGroups([]string, func(*broker.GroupMeasures) bool) {}
+func (p *played) OldestLeases() map[string]time.Duration                   { return nil }
 
 // TestStates: the port says in words and by its code what the broker can do, also while there is none that can be
 // asked.
@@ -42,6 +48,7 @@ func TestStates(t *testing.T) {
 		{"recovering", func() {}, 200, 503, 503, "recovering: ", "recovering", false},
 		{"ready", func() { s.Attach(&played{}) }, 200, 200, 200, "ready", "ready", true},
 		{"disk", func() { s.Attach(&played{refused: "no disk space for messages"}) }, 200, 507, 200, "read-only: no disk space", "read_only", true},
+		{"to be stopped", func() { s.Attach(&played{withheld: time.Minute, refused: "x"}) }, 200, 503, 200, "draining: no messages are given out", "draining", true},
 		{"draining", func() { s.Attach(&played{draining: true, refused: "x"}) }, 200, 503, 503, "draining: ", "draining", true},
 		{"failed", func() { s.Attach(&played{err: errors.New("disk is gone"), draining: true}) }, 503, 503, 503, "failed: disk is gone", "failed", false},
 		{"stopped", s.Detach, 200, 503, 503, "draining: ", "draining", false},
@@ -103,6 +110,41 @@ func TestCheckAddr(t *testing.T) {
 	for _, addr := range []string{"", ":7651", "0.0.0.0:7651", "[::]:7651", "127.0.0.1"} {
 		if CheckAddr(within(t), addr) == nil {
 			t.Errorf("%q is taken", addr)
+		}
+	}
+}
+
+// TestMetricsToken: metrics are for who names the token; whether the broker is well is for everybody.
+func TestMetricsToken(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := Start(Options{Listener: l, Logger: slog.New(slog.DiscardHandler), MetricsToken: "s3cret"})
+	defer s.Close()
+	s.Attach(&telling{})
+	for _, path := range []string{"/metrics", "/metrics/groups?group=g", "/healthz"} {
+		for named, want := range map[string]int{
+			"": 401, "s3cret": 401, "Basic s3cret": 401, "Bearer": 401, "Bearer s3cre": 401, "Bearer s3cret2": 401, "Bearer s3cret": 200, "bearer  s3cret": 200,
+		} {
+			if path == "/healthz" {
+				want = 200
+			}
+			r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+l.Addr().String()+path, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if named != "" {
+				r.Header.Set("Authorization", named)
+			}
+			a, err := http.DefaultClient.Do(r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			a.Body.Close()
+			if a.StatusCode != want {
+				t.Errorf("%s with %q: %d, want %d", path, named, a.StatusCode, want)
+			}
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"runtime"
 	"strings"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -11,6 +12,9 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/protocol"
 )
+
+// A scrape asks the broker and keeps nothing: the metrics of /metrics are made of its figures (figures.go) and
+// distributions, those of /metrics/groups of what it measures of single groups (groups.go, groupmeasures.go).
 
 // desc describes a metric.
 func desc(name, help string, labels ...string) *prometheus.Desc {
@@ -23,7 +27,9 @@ var (
 
 	messagesReady      = desc("leasemq_messages_ready", "Messages that consumers could have at this moment, of all groups.")
 	messagesBackingOff = desc("leasemq_messages_backing_off", "Messages that failed or expired and are not to be had yet, of all groups.")
+	messagesForKeys    = desc("leasemq_messages_waiting_for_keys", "Messages that wait until their order key has room, of all groups.")
 	messagesOldest     = desc("leasemq_messages_ready_oldest_seconds", "Age of the oldest message that consumers could have at this moment: since it became visible.")
+	leaseOldest        = desc("leasemq_lease_oldest_seconds", "For how long the message has been held that is held for longest, of all groups; 0: none is.")
 	logBytes           = desc("leasemq_log_bytes", "Size of the log.")
 
 	requestTime       = desc("leasemq_request_duration_seconds", "Requests that have ended, and the time from their read to their answer; pops may wait.", "type")
@@ -62,7 +68,13 @@ func collectGroups(ch chan<- prometheus.Metric, b Broker) {
 	all := b.AllGroups()
 	ch <- gauge(messagesReady, float64(all.Ready))
 	ch <- gauge(messagesBackingOff, float64(all.BackingOff))
+	ch <- gauge(messagesForKeys, float64(all.ForKeys))
 	ch <- gauge(messagesOldest, all.Oldest.Seconds())
+	oldest := time.Duration(0)
+	for _, age := range b.OldestLeases() {
+		oldest = max(oldest, age)
+	}
+	ch <- gauge(leaseOldest, oldest.Seconds())
 }
 
 func collectStats(ch chan<- prometheus.Metric, list []protocol.Stat) {
@@ -128,14 +140,7 @@ func collectDistributions(ch chan<- prometheus.Metric, list []broker.Distributio
 		if d == nil {
 			continue
 		}
-		buckets, sum := make(map[float64]uint64, len(d.Bounds)), uint64(0)
-		for i, n := range d.Counts {
-			sum += n
-			if i < len(d.Bounds) {
-				buckets[float64(d.Bounds[i])/x.per] = sum
-			}
-		}
-		ch <- prometheus.MustNewConstHistogram(desc(x.metric, x.help), sum, float64(d.Sum)/x.per, buckets)
+		ch <- histogram(desc(x.metric, x.help), d, x.per)
 	}
 }
 

@@ -15,6 +15,8 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
+
+	"github.com/leasemq/leasemq/client"
 )
 
 // parse reads metrics as Prometheus does, and checks that their names keep to its conventions and no value is negative.
@@ -79,11 +81,11 @@ next:
 var notMetrics = map[string]string{
 	"messages_redelivered": "the sum of those by cause", "sessions_ended": "the sum of those by cause",
 	"messages_waiting": "leasemq_messages_backing_off, and part of leasemq_messages_ready", "messages_unsettled": "leased, backing off and given back",
-	"messages_noted": "bounded by dead letters and checkpoints", "messages_kept_unread": "part of deleting old log", "messages_copied_forward": "part of deleting old log",
+	"messages_for_keys": "leasemq_messages_waiting_for_keys, and part of leasemq_messages_ready", "messages_noted": "bounded by dead letters and checkpoints", "messages_kept_unread": "part of deleting old log", "messages_copied_forward": "part of deleting old log",
 	"delay_sent": "part of leasemq_messages_sent_total", "delay_rescheduled": "few ask", "delay_pending_bytes": "few ask",
 	"delay_error_max_ms": "leasemq_delayed_lateness_seconds", "delay_index_memory": "process memory", "delay_index_runs": "for developers",
 	"delay_index_entries": "for developers", "delay_index_bytes": "for developers",
-	"disk_reserve_short": "leasemq_state", "epoch": "no quantity", "lease_clock_ms": "no quantity",
+	"disk_reserve_short": "leasemq_state", "drain_left_ms": "leasemq_state", "epoch": "no quantity", "lease_clock_ms": "no quantity",
 	"index_holes": "leasemq_index_entries_mended_total",
 	"log_first":   "leasemq_log_bytes", "log_committed": "a position", "log_synced": "a position", "log_written": "a position",
 	"log_flush_us_max": "leasemq_log_flush_duration_seconds", "log_flush_us_total": "the same", "log_flushes": "the same", "log_flushed_bytes": "leasemq_log_flush_size_bytes",
@@ -190,8 +192,8 @@ func TestMetricsOfGroups(t *testing.T) {
 			t.Errorf("%s is %v, not %v: %v", name, v, want, got[name].Metric)
 		}
 	}
-	if len(got) != len(groupMetrics) {
-		t.Errorf("%d metrics, not %d", len(got), len(groupMetrics))
+	if want := len(groupMetrics) + len(measureMetrics) + 5; len(got) != want {
+		t.Errorf("%d metrics, not %d", len(got), want)
 	}
 	for query, want := range map[string]int{"group=pay.*": 2, "group=pay&group=pay-late": 2, "group=.*&topic=mails": 1} {
 		_, text := get(t, url+"/metrics/groups?"+query)
@@ -262,4 +264,47 @@ func TestSlowReaderHoldsUpNobody(t *testing.T) {
 	all.Wait()
 	pop(t, c, "g", "jobs", 1)
 	h.Detach() // would wait for a scrape that holds the broker
+}
+
+// Queues of an assigned group that nobody has are counted, and those that are to move.
+func TestMetricsOfAssignedGroups(t *testing.T) {
+	e, c := startEngine(t)
+	h, url := start(t)
+	h.Attach(e)
+	ctx := within(t)
+	if err := c.CreateGroup(ctx, "g", client.GroupRules{Assigned: true}); err != nil {
+		t.Fatal(err)
+	}
+	join := func(topic string) *client.Session {
+		t.Helper()
+		s, err := c.Register(ctx, "g", client.RegisterOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := s.JoinTopic(ctx, topic, client.JoinOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		return s
+	}
+	for _, topic := range []string{"jobs", "mails"} {
+		if err := c.CreateTopic(ctx, topic, 4); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := join("mails").Close(ctx); err != nil {
+		t.Fatal(err)
+	}
+	join("jobs")
+	join("jobs")
+	_, text := get(t, url+"/metrics/groups?group=g")
+	got := parse(t, text)
+	for _, x := range []struct {
+		topic           string
+		unowned, moving float64
+	}{{"jobs", 0, 2}, {"mails", 4, 0}} {
+		unowned, moving := value(t, got, "leasemq_group_queues_unowned", "g", x.topic), value(t, got, "leasemq_group_queues_moving", "g", x.topic)
+		if unowned != x.unowned || moving != x.moving {
+			t.Errorf("%s: %v queues without an owner and %v that are to move, not %v and %v", x.topic, unowned, moving, x.unowned, x.moving)
+		}
+	}
 }

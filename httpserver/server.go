@@ -3,14 +3,13 @@
 package httpserver
 
 import (
-	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"log"
 	"log/slog"
 	"net"
 	"net/http"
-	"net/netip"
-	"strings"
 	"sync"
 	"time"
 
@@ -26,6 +25,8 @@ type Broker interface {
 	// Err is why the broker has failed; nil: it has not.
 	Err() error
 	Draining() bool
+	// Withholds tells for how long no messages are given out, so that the broker can be stopped; 0: they are.
+	Withholds() time.Duration
 	// SendsRefused says why no messages are taken; empty: they are.
 	SendsRefused() string
 	// Stats are the figures that `leasemq stats` shows.
@@ -34,16 +35,26 @@ type Broker interface {
 	AllGroups() broker.GroupFigures
 	Groups() []string
 	EachGroup(groups []string, visit func(*broker.GroupFigures) bool)
+	MeasureGroups(groups []string, visit func(*broker.GroupMeasures) bool)
+	// OldestLeases tells for how long the oldest lease of each group has lasted.
+	OldestLeases() map[string]time.Duration
 }
 
 // Options say where the server listens.
 type Options struct {
 	// Listener is where requests come in. The server closes it.
 	Listener net.Listener
-	Version  string // of the broker
+	// TLS has the server speak HTTPS; nil: HTTP.
+	TLS     *tls.Config
+	Version string // of the broker
 	// Console answers what the server does not know itself; nil: nothing does.
 	Console http.Handler
-	Logger  *slog.Logger
+	// MetricsToken is what who asks for metrics has to name, as in "Authorization: Bearer TOKEN"; empty: nothing, and
+	// other machines get none.
+	MetricsToken string
+	// Anywhere tells other machines all that this one is told, but for the console.
+	Anywhere bool
+	Logger   *slog.Logger
 }
 
 const (
@@ -57,6 +68,7 @@ const (
 // Server is a running server.
 type Server struct {
 	http     http.Server
+	access   access
 	registry *prometheus.Registry
 
 	// mu is held for reading while the broker is asked.
@@ -71,12 +83,17 @@ func Start(o Options) *Server {
 	s.registry.MustRegister(
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), brokerCollector{s, o.Version},
 	)
+	s.access = access{o.MetricsToken, o.Anywhere}
 	s.http = http.Server{
 		Handler: checkHost(o.Listener.Addr(), s.routes(o.Console)), ReadHeaderTimeout: readTime, ReadTimeout: readTime, WriteTimeout: writeTime,
-		IdleTimeout: idleTime, MaxHeaderBytes: maxHeaderBytes, ErrorLog: slog.NewLogLogger(o.Logger.Handler(), slog.LevelWarn),
+		IdleTimeout: idleTime, MaxHeaderBytes: maxHeaderBytes, ErrorLog: log.New(serverLog{o.Logger}, "", 0),
+	}
+	var l net.Listener = &limited{Listener: o.Listener, log: o.Logger}
+	if o.TLS != nil {
+		l = overTLS(l, o.TLS)
 	}
 	go func() {
-		if err := s.http.Serve(o.Listener); !errors.Is(err, http.ErrServerClosed) {
+		if err := s.http.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 			o.Logger.Error("the HTTP port answers no more", "error", err)
 		}
 	}()
@@ -128,8 +145,8 @@ func (s *Server) routes(console http.Handler) http.Handler {
 	}
 	mux.HandleFunc("GET /healthz", s.health)
 	mux.HandleFunc("GET /readyz", s.ready)
-	mux.Handle("GET /metrics", s.metrics())
-	mux.HandleFunc("GET /metrics/groups", s.groupMetrics)
+	mux.Handle("GET /metrics", s.access.metrics(s.metrics()))
+	mux.Handle("GET /metrics/groups", s.access.metrics(http.HandlerFunc(s.groupMetrics)))
 	return mux
 }
 
@@ -140,53 +157,4 @@ func sayText(w http.ResponseWriter, code int, text string) {
 	h.Set("Cache-Control", "no-store")
 	w.WriteHeader(code)
 	fmt.Fprintln(w, text)
-}
-
-// checkHost refuses requests for another host where the server listens on the loopback: a page of another site may have
-// its name point here, to have the user's browser read what it may not.
-func checkHost(addr net.Addr, next http.Handler) http.Handler {
-	if tcp, ok := addr.(*net.TCPAddr); !ok || !tcp.IP.IsLoopback() {
-		return next
-	}
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !isLoopback(r.Host) {
-			sayText(w, http.StatusForbidden, "the request is for another host than this machine: ask for localhost or 127.0.0.1")
-			return
-		}
-		next.ServeHTTP(w, r)
-	})
-}
-
-// isLoopback tells whether HOST or HOST:PORT names this machine's loopback.
-func isLoopback(host string) bool {
-	if name, _, err := net.SplitHostPort(host); err == nil {
-		host = name
-	}
-	if strings.EqualFold(host, "localhost") {
-		return true
-	}
-	ip, err := netip.ParseAddr(strings.Trim(host, "[]"))
-	return err == nil && ip.Unmap().IsLoopback()
-}
-
-// CheckAddr refuses an address that others than this machine reach: whoever reaches the port may read all that it
-// tells.
-func CheckAddr(ctx context.Context, addr string) error {
-	host, _, err := net.SplitHostPort(addr)
-	if err != nil {
-		return err
-	}
-	if host == "" {
-		return errors.New("that is every address of this machine")
-	}
-	ips, err := net.DefaultResolver.LookupIPAddr(ctx, host)
-	if err != nil {
-		return err
-	}
-	for _, ip := range ips {
-		if !ip.IP.IsLoopback() {
-			return fmt.Errorf("%s is not an address of the loopback", ip.IP)
-		}
-	}
-	return nil
 }

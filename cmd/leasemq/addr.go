@@ -60,6 +60,14 @@ func parseAddr(s string) (string, error) {
 	return net.JoinHostPort(host, port), nil
 }
 
+// withoutPassword is an address as errors may show it: it may be a URL for programs, with a password in it.
+func withoutPassword(addr string) string {
+	if at := strings.LastIndex(addr, "@"); at >= 0 {
+		return "..." + addr[at:]
+	}
+	return addr
+}
+
 // brokerAddr is where the broker is: what --addr says, else the environment, else the default.
 func (a *app) brokerAddr(flags *pflag.FlagSet) (hostPort, error) {
 	env := os.Getenv(addrEnv)
@@ -68,7 +76,7 @@ func (a *app) brokerAddr(flags *pflag.FlagSet) (hostPort, error) {
 	}
 	addr, err := parseAddr(env)
 	if err != nil {
-		return "", fmt.Errorf("%s=%s: %w", addrEnv, env, err)
+		return "", fmt.Errorf("%s=%s: %w", addrEnv, withoutPassword(env), err)
 	}
 	return hostPort(addr), nil
 }

@@ -20,6 +20,7 @@ LEASED   messages that consumers hold
 WAITING  messages given back or expired, and not given out again; READY has those whose wait is over, too
 OPEN     everything that the group has not settled, each message once: 0 when it is done
 DELAYED  messages that become visible later
+FOR KEY  messages that wait until their order key has room, if there are any: see leasemq group keys
 DEAD     dead letters, if there are any: see leasemq dlq
 OLDEST   age of the oldest message that a pop gets now, if a group is more than 10 s behind
 
@@ -31,6 +32,8 @@ type openWork struct {
 	Ready    uint64  `json:"ready"`
 	Open     uint64  `json:"open"`
 	Delayed  uint64  `json:"delayed"`
+	ForKeys  uint64  `json:"for_keys,omitempty"`  // wait until their order key has room
+	HeldKeys uint64  `json:"held_keys,omitempty"` // keys that have such messages
 	Dead     uint64  `json:"dead,omitempty"`
 	OldestS  float64 `json:"oldest_s,omitempty"` // for how long the oldest of those that are ready has been visible
 	Filtered bool    `json:"filtered,omitempty"` // ready, open and delayed are upper bounds
@@ -74,20 +77,24 @@ func (a *app) listBacklog(ctx context.Context, c *client.Client, f client.Backlo
 }
 
 func workOf(x *client.Backlog) openWork {
-	return openWork{Ready: x.Ready, Open: x.Open, Delayed: x.Delayed, Dead: x.Dead, OldestS: x.Oldest.Seconds(), Filtered: x.Filtered}
+	return openWork{Ready: x.Ready, Open: x.Open, Delayed: x.Delayed, ForKeys: x.ForKeys, HeldKeys: x.HeldKeys, Dead: x.Dead, OldestS: x.Oldest.Seconds(), Filtered: x.Filtered}
 }
 
 // behindS is from when on a group counts as behind, in seconds.
 const behindS = 10
 
 // lateColumns are columns that are left out while they have nothing to say.
-type lateColumns struct{ dead, oldest bool }
+type lateColumns struct{ forKeys, dead, oldest bool }
 
 func (l *lateColumns) look(x *openWork) {
+	l.forKeys = l.forKeys || x.ForKeys > 0
 	l.dead, l.oldest = l.dead || x.Dead > 0, l.oldest || x.OldestS >= behindS
 }
 
 func (l *lateColumns) head(w io.Writer) {
+	if l.forKeys {
+		fmt.Fprint(w, "\tFOR KEY")
+	}
 	if l.dead {
 		fmt.Fprint(w, "\tDEAD")
 	}
@@ -97,6 +104,9 @@ func (l *lateColumns) head(w io.Writer) {
 }
 
 func (l *lateColumns) row(w io.Writer, x *openWork) {
+	if l.forKeys {
+		fmt.Fprintf(w, "\t%d", x.ForKeys)
+	}
 	if l.dead {
 		fmt.Fprintf(w, "\t%d", x.Dead)
 	}
@@ -106,19 +116,6 @@ func (l *lateColumns) row(w io.Writer, x *openWork) {
 	case l.oldest:
 		fmt.Fprintf(w, "\t%v", time.Duration(x.OldestS*float64(time.Second)).Round(time.Second))
 	}
-}
-
-// workByGroup sums up what each group has still to do.
-func workByGroup(rows []client.Backlog) map[string]openWork {
-	sums := map[string]openWork{}
-	for i := range rows {
-		x, sum := workOf(&rows[i]), sums[rows[i].Group]
-		sums[rows[i].Group] = openWork{
-			Ready: sum.Ready + x.Ready, Open: sum.Open + x.Open, Delayed: sum.Delayed + x.Delayed, Dead: sum.Dead + x.Dead,
-			OldestS: max(sum.OldestS, x.OldestS), Filtered: sum.Filtered || x.Filtered,
-		}
-	}
-	return sums
 }
 
 // topicBacklog is what a list of topics tells beside each: what is delayed, and what its groups have still to do.
@@ -169,7 +166,8 @@ func (t *topicBacklog) text() string {
 		}
 		add(g.ready(), "ready")
 		add(fmt.Sprint(g.Leased), "leased")
-		add(fmt.Sprint(g.Open-g.Ready-g.Leased), "back later")
+		add(fmt.Sprint(g.Open-g.Ready-g.Leased-g.ForKeys), "back later")
+		add(fmt.Sprint(g.ForKeys), "for their keys")
 		if len(figures) == 0 {
 			figures = []string{"done"}
 		}

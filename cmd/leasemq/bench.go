@@ -53,7 +53,11 @@ func (a *app) benchWorkload(w bench.Workload) *cobra.Command {
 	w.Flags(flags)
 	o.register(c.Flags())
 	c.RunE = a.does(whileRead(func(ctx context.Context, _ []string) error {
-		setup := bench.Setup{Addr: string(a.addr), Version: version(), CopyLoop: echo.Copy}
+		secured, err := a.tls()
+		if err != nil {
+			return err
+		}
+		setup := bench.Setup{Addr: string(a.addr), TLS: secured, Login: a.login, Version: version(), CopyLoop: echo.Copy}
 		for _, text := range o.goals {
 			goal, err := bench.ParseGoal(text)
 			if err != nil {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -135,8 +136,8 @@ func TestBenchBesideOtherMessages(t *testing.T) {
 	for range 2 {
 		checkRate(t, at(t, b, "", strings.Fields("bench consume --topics 3 --size 100 --batch 8 --consumers 2 --messages 1000 -o json")...), 1000)
 	}
-	for _, batch := range []string{"0", "16"} {
-		checkRate(t, at(t, b, "", strings.Fields("bench work --size 100 --consumers 2 --workers 4 --prefetch 8 --messages 1000 -o json --batch "+batch)...), 1000)
+	for _, how := range []string{"--batch 0", "--batch 16", "--assigned"} {
+		checkRate(t, at(t, b, "", strings.Fields("bench work --size 100 --consumers 2 --workers 4 --prefetch 8 --messages 1000 -o json "+how)...), 1000)
 	}
 	if groups := at(t, b, "", "group", "list", "-o", "json").stdout; groups != "[]\n" {
 		t.Errorf("groups are left: %s", groups)
@@ -280,6 +281,53 @@ func TestBenchDeaths(t *testing.T) {
 	}
 	if r := leasemq(t, nil, strings.Fields("bench deaths --embedded --workers 0")...); r.code != exitUsage {
 		t.Errorf("exit code %d: %s", r.code, r.stderr)
+	}
+}
+
+// Many sessions are kept alive over few connections, alone and beside pops that wait and messages that are sent.
+func TestBenchHeartbeat(t *testing.T) {
+	t.Parallel() // it mostly waits
+	args := "bench heartbeat --embedded --io staged --sessions 3001 --connections 90 --interval 1s --duration 4s --pops 3001 --rate 1 -o json --dir "
+	r := leasemq(t, nil, strings.Fields(args+t.TempDir())...)
+	if r.code != exitOK {
+		t.Fatalf("exit code %d: %s", r.code, r.stderr)
+	}
+	report := object(t, r.stdout)
+	if report["sessions"] != 3001.0 || report["pops_waiting"] != 3001.0 || report["sessions_lost"] != 0.0 || report["heartbeats_refused"] != 0.0 {
+		t.Errorf("%v sessions, %v lost, %v heartbeats refused, %v pops wait",
+			report["sessions"], report["sessions_lost"], report["heartbeats_refused"], report["pops_waiting"])
+	}
+	if cores, _ := report["heartbeat_cpu_cores"].(float64); cores <= 0 {
+		t.Errorf("heartbeats take %v cores", report["heartbeat_cpu_cores"])
+	}
+	for _, lane := range report["lanes"].([]any) {
+		if l := lane.(map[string]any); l["lane"] != "send" && l["messages"].(float64) < 3000 || l["errors"] != 0.0 || l["p99_us"] == 0.0 {
+			t.Errorf("got %v", l)
+		}
+	}
+	goals := map[string]bool{}
+	for _, goal := range report["goals"].([]any) {
+		goals[goal.(map[string]any)["goal"].(string)] = true
+	}
+	for _, goal := range []string{"heartbeat_cpu_percent<=15", "busy.p99<=5ms", "sessions_lost<=0", "pops_waiting>=3001"} {
+		if !goals[goal] {
+			t.Errorf("%s is not among the goals %v", goal, goals)
+		}
+	}
+	for wrong, want := range map[string]string{
+		"--sessions 2049 --connections 2": "takes --connections 3", "--sessions 200001 --connections 200": "--limit sessions=200000",
+		"--duration 5s": "four times --interval", "--pops 3 --sessions 2 --connections 1": "--pops",
+	} {
+		r := leasemq(t, nil, strings.Fields("bench heartbeat --embedded --io staged "+wrong+" --dir "+t.TempDir())...)
+		if r.code != exitUsage || !strings.Contains(r.stderr, want) {
+			t.Errorf("%s: exit code %d, %s", wrong, r.code, r.stderr)
+		}
+	}
+	// With few open files the broker says so, and the sessions do not begin.
+	few := exec.CommandContext(within(t), "sh", "-c", `ulimit -n 120 && exec "$0" "$@"`, os.Args[0], "bench", "heartbeat", "--embedded", "--io", "staged",
+		"--sessions", "200", "--connections", "200", "--interval", "1s", "--duration", "4s", "--rate", "1", "--dir", t.TempDir())
+	if out, err := few.CombinedOutput(); err == nil || !strings.Contains(string(out), "open files (ulimit -n) is too low") {
+		t.Errorf("with 120 open files: %v, %s", err, out)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"runtime"
 	"runtime/debug"
@@ -16,18 +17,23 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/console"
+	"github.com/leasemq/leasemq/internal/backup"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/netserver"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 const (
-	// drainTime is how long answers and output may take after SIGTERM.
-	drainTime = 30 * time.Second
+	// stopTime is how long a broker takes to end after SIGTERM, whatever its clients do, on a disk that keeps up.
+	stopTime = 10 * time.Second
+	// drainTime is how much of it answers and output may take. The rest is for the engine: see broker.Engine.Close.
+	drainTime = 5 * time.Second
 	// failTime is how long the answers of a broker whose store has failed may take.
 	failTime = time.Second
 
@@ -42,11 +48,15 @@ const (
 )
 
 type brokerFlags struct {
-	listen          hostPort
+	listen          hostPort // "": no port without TLS
+	listenAnywhere  bool
+	tls             tlsFlags
 	data            string
 	profiles        string
 	http            string
+	httpTLS         bool
 	httpAnywhere    bool
+	metricsToken    string
 	fsync, io       choice
 	segment         byteSize
 	level, logShape choice
@@ -58,11 +68,6 @@ type brokerFlags struct {
 }
 
 func (a *app) brokerCommand() *cobra.Command {
-	f := brokerFlags{
-		fsync: oneOf("always", "interval", "never"),
-		io:    oneOf("auto", "mapped", "staged"),
-		level: oneOf("info", "debug", "warn", "error"), logShape: oneOf("text", "json"),
-	}
 	c := &cobra.Command{
 		Use:   "broker",
 		Short: "Run a broker",
@@ -70,22 +75,41 @@ func (a *app) brokerCommand() *cobra.Command {
 flushed and marked as stopped cleanly. A second signal ends it at once; so does kill -9, and nothing that
 was answered is lost by it.
 
-It logs to standard error. The line "listening on ADDR" says that clients can connect.`,
+It logs to standard error. The line "listening on ADDR" says that clients can connect.
+
+Each setting can also stand in a configuration file, and in the environment as LEASEMQ_ and its name, as in
+LEASEMQ_LOG_LEVEL: see 'leasemq config'. SIGHUP reads the file again.`,
 		Args: noArguments,
 	}
 	c.RunE = a.does(func(ctx context.Context, _ []string) error {
-		if c.Flags().Changed("addr") {
-			if !c.Flags().Changed("listen") {
-				f.listen = a.addr
-			} else if f.listen != a.addr {
-				a.note("leasemq: listening on %s as --listen says; --addr %s is not used", f.listen, a.addr)
-			}
+		read := func(ctx context.Context) *brokerSettings {
+			return a.readSettings(ctx, c.Flags(), configFile(c.Flags()))
 		}
-		return a.runBroker(ctx, &f)
+		s := read(ctx)
+		if err := s.err(); err != nil {
+			return err
+		}
+		if c.Flags().Changed("addr") && s.listen != a.addr {
+			a.note("leasemq: listening on %s as --listen says; --addr %s is not used", s.listen, a.addr)
+		}
+		return a.runBroker(ctx, s, read)
 	})
-	flags := c.Flags()
+	new(brokerFlags).define(c.Flags())
+	configFlag(c.Flags())
+	c.AddCommand(a.brokerDrain())
+	return c
+}
+
+// define adds the settings of a broker to flags. Each of them can also stand in the configuration file and in the
+// environment. Those that can change while the broker runs have a row in reload.go, too.
+func (f *brokerFlags) define(flags *pflag.FlagSet) {
+	f.fsync = oneOf("always", "interval", "never")
+	f.io = oneOf("auto", "mapped", "staged")
+	f.level, f.logShape = oneOf("info", "debug", "warn", "error"), oneOf("text", "json")
 	f.listen = defaultAddr
-	flags.Var(&f.listen, "listen", "where to listen; port 0 takes a free one. --addr means the same here")
+	flags.Var(portOrNone{&f.listen}, "listen", "where to listen; port 0 takes a free one; none: only with TLS. --addr means the same here")
+	flags.BoolVar(&f.listenAnywhere, "listen-anywhere", false, "let --listen be an address that other machines reach, and let them in while there are no users: for networks where everybody may do everything")
+	f.tls.define(flags)
 	flags.StringVar(&f.data, "data", "leasemq-data", "`DIR` where its files are, made if it is missing")
 	flags.Var(&f.fsync, "fsync", "always: what is answered is on disk. interval: a power loss may take the last 100 ms, a kill -9 nothing. never: for tests")
 	flags.Var(&f.io, "io", "how the log is written: mapped stores, staged pwrites, or what a probe at the directory's first start finds faster")
@@ -98,11 +122,12 @@ It logs to standard error. The line "listening on ADDR" says that clients can co
 	flags.Var(&f.watermark, "watermark", "how full the disk may be, in percent, before sends are refused; 0: until only a reserve for acks and snapshots is left")
 	flags.Var(&f.limits, "limit", "how many there may be of something, as sequences=64M; again for another one. They are listed in docs/OPERATIONS.md, and by leasemq stats")
 	flags.StringVar(&f.http, "http", "", "`HOST:PORT` where the console, /metrics, /healthz and /readyz are served; port 0 takes a free one (default: nowhere)")
-	flags.BoolVar(&f.httpAnywhere, "http-anywhere", false, "let --http be an address that other machines reach, too. Whoever reaches it can read without a password; it gets no console")
+	flags.BoolVar(&f.httpTLS, "http-tls", false, "have --http speak HTTPS, with --tls-cert and --tls-key. Other machines may reach it then; they need a user for the console, and a token for metrics")
+	flags.BoolVar(&f.httpAnywhere, "http-anywhere", false, "let other machines reach --http also without TLS, but for the console, and read metrics without a token")
+	flags.StringVar(&f.metricsToken, "metrics-token-file", "", "`FILE` whose first line has to be named by who asks --http for metrics, as a bearer token (default: this machine needs none)")
 	flags.StringVar(&f.profiles, "profile", "", "`HOST:PORT` where profiles of the broker are served to go tool pprof; keep it to the loopback (default: nowhere)")
 	flags.Var(&f.level, "log-level", "least severe lines that are logged")
 	flags.Var(&f.logShape, "log-format", "shape of the log lines")
-	return c
 }
 
 // checkDataDir finds what can't be a directory before anything is made. Parts of the path may be missing: they are
@@ -126,31 +151,19 @@ func checkDataDir(dir string) error {
 	}
 }
 
-func (a *app) runBroker(ctx context.Context, f *brokerFlags) error {
-	logger, flushLog, err := a.openLog(f)
-	if err != nil {
-		return err
-	}
+// runBroker returns when the broker has ended. read reads its settings again.
+func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(context.Context) *brokerSettings) error {
+	f := &s.brokerFlags
+	hangups := make(chan os.Signal, 1) // one that comes during the start counts
+	signal.Notify(hangups, syscall.SIGHUP)
+	lines := a.openLog(f)
+	logger, flushLog := lines.logger, lines.flush
 	defer flushLog()
-	if err := mmaplog.CheckSegmentBytes(int64(f.segment)); err != nil {
-		return usageError{fmt.Errorf("--segment-size: %w", err)}
+	for _, said := range s.StrangeVariables(otherVariables()...) {
+		logger.Warn(said)
 	}
-	if f.hardSize > 0 && f.hardSize < smallestLog {
-		return usageError{fmt.Errorf("--retention-hard-size %d: no log is as short as so many bytes; for gigabytes write %dGB",
-			f.hardSize, f.hardSize)}
-	}
-	if _, _, err := net.SplitHostPort(f.profiles); f.profiles != "" && err != nil {
-		return usageError{fmt.Errorf("--profile: %w", err)}
-	}
-	if err := checkHTTP(ctx, f); err != nil {
-		return err
-	}
-	if err := checkDataDir(f.data); err != nil {
-		return usageError{fmt.Errorf("--data %s: %w", f.data, err)}
-	}
-	age := f.retention
-	if age == 0 {
-		age = -1
+	if s.File != "" {
+		logger.Info("configuration read", "file", s.File)
 	}
 	if f.profiles != "" {
 		stop, err := serveProfiles(f.profiles, logger)
@@ -159,13 +172,27 @@ func (a *app) runBroker(ctx context.Context, f *brokerFlags) error {
 		}
 		defer stop()
 	}
-	if err := awaitFreePort(ctx, string(f.listen)); err != nil {
+	if backup.Unfinished(f.data) {
+		return fmt.Errorf("a restore to %s has not finished: run it again, or remove what is in there", f.data)
+	}
+	old := madeBefore(f.data)
+	if err := f.checkReach(ctx, old, logger); err != nil {
+		return err
+	}
+	certificates, err := f.openCertificates(logger)
+	if err != nil {
+		return err
+	}
+	if certificates != nil {
+		defer watchCertificates(certificates)()
+	}
+	if err := awaitFreePorts(ctx, f.listen, f.tls.listen); err != nil {
 		return err
 	}
 	own := new(ownClient)
 	page := console.New(own.dial)
 	defer page.Close()
-	http, err := startHTTP(ctx, f, page, logger)
+	http, err := startHTTP(ctx, f, certificates, page, logger)
 	if err != nil {
 		return err
 	}
@@ -177,16 +204,21 @@ func (a *app) runBroker(ctx context.Context, f *brokerFlags) error {
 	}
 	ballast := make([]byte, ballastBytes)
 	defer runtime.KeepAlive(ballast)
+	if !old {
+		if err := noteMade(f.data); err != nil {
+			return fmt.Errorf("--data %s: %w", f.data, err)
+		}
+	}
 	var front atomic.Pointer[netserver.Server]
+	adjustable := f.adjustable()
 	engine, err := broker.Open(broker.Options{
 		Dir: f.data, IO: mmaplog.IOMode(f.io.value), Fsync: mmaplog.Policy(f.fsync.value),
 		SegmentBytes: int64(f.segment), Logger: logger, Verify: os.Getenv(verifyEnv) == "1",
-		LockWait: lockWait, Watermark: int(cmp.Or(f.watermark, 100)), SnapshotBytes: int64(f.snapshot),
-		Limits:    f.limits.limits,
-		Retention: broker.Retention{Age: age, Bytes: int64(f.retentionSize), HardBytes: int64(f.hardSize)},
+		LockWait: lockWait, Watermark: adjustable.Watermark, SnapshotBytes: adjustable.SnapshotBytes,
+		Limits: adjustable.Limits, Retention: adjustable.Retention, LocalWithoutUsers: !old && !f.listenAnywhere,
 		FrontStats: func() []protocol.Stat {
 			if s := front.Load(); s != nil {
-				return s.Stats().Named()
+				return append(s.Stats().Named(), certificateStats(certificates)...)
 			}
 			return nil // it is just starting
 		},
@@ -194,25 +226,38 @@ func (a *app) runBroker(ctx context.Context, f *brokerFlags) error {
 	if err != nil {
 		return err
 	}
-	server, err := netserver.Listen(netserver.Options{
+	ports := netserver.Options{
 		Listen: string(f.listen), Logger: logger, UnreadBytes: engine.Limits().UnreadBytes,
 		NewHandler: func(wake func()) netserver.Handler { return engine.NewLoop(wake) },
-	})
+	}
+	if f.tls.listen != "" {
+		ports.TLSListen, ports.TLS = string(f.tls.listen), certificates.Config()
+	}
+	server, err := netserver.Listen(ports)
 	if err != nil {
-		return errors.Join(cannotListen(string(f.listen), err), engine.Close())
+		return errors.Join(cannotListen(string(cmp.Or(f.listen, f.tls.listen)), err), engine.Close())
 	}
 	front.Store(server)
-	own.listens(server.Addr())
+	own.listens(server)
 	if http != nil {
 		http.Attach(engine)
 	}
-	logger.Info("listening on "+server.Addr().String(), "data", f.data, "fsync", f.fsync.value, "version", version())
-	err = serve(ctx, watchedEngine{engine, http}, server, logger)
+	logger.Info("listening on "+portsOf(server), "data", f.data, "fsync", f.fsync.value, "version", version())
+	notifySystemd(daemon.SdNotifyReady, logger)
+	stopReloading := reloadOnHangup(hangups, &running{started: s, settings: s, read: read, lines: lines, engine: engine, server: server, certificates: certificates})
+	err = serve(ctx, watchedEngine{engine, http, stopReloading}, server, logger)
 	flushLog()
 	if err == nil {
 		logger.Info("stopped cleanly")
 	}
 	return err
+}
+
+// notifySystemd tells systemd what the broker does, if it was started by it as a unit of type notify.
+func notifySystemd(state string, logger *slog.Logger) {
+	if _, err := daemon.SdNotify(false, state); err != nil {
+		logger.Warn("systemd was not told the state of the broker", "state", state, "error", err)
+	}
 }
 
 // awaitFreePort finds out whether the broker will be able to listen, before it makes anything on the disk. A broker
@@ -281,6 +326,7 @@ func serve(ctx context.Context, engine store, server front, logger *slog.Logger)
 // stopInOrder lets answers and output go out, then flushes the log and marks it.
 func stopInOrder(engine store, server front, logger *slog.Logger) error {
 	logger.Info("stopping")
+	notifySystemd(daemon.SdNotifyStopping, logger)
 	drained := make(chan error, 1)
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), drainTime)

@@ -24,7 +24,8 @@ func (a *app) messageCancel() *cobra.Command {
 		Use:   "cancel {ID | --topic T --unique-key K}",
 		Short: "Have a message given to nobody any more",
 		Long: `Cancels a message, for one group or for all that read its topic: what waits never runs, and where it runs, its handler is told
-to stop. It prints what each group did with the message. One that is delayed is taken back.`,
+to stop. In an assigned group the consumer that is at it goes on behind it; one that a consumer has read ahead may still run. It prints
+what each group did with the message. One that is delayed is taken back.`,
 		Args: func(c *cobra.Command, args []string) error {
 			if byKey := topic != "" || key != ""; byKey == (len(args) > 0) || byKey && (topic == "" || key == "") || len(args) > 1 {
 				return usageError{errors.New("a message is found by its ID, or by --topic and --unique-key")}

@@ -22,8 +22,8 @@ type nameList func(context.Context, *client.Client) ([]string, error)
 func (a *app) addCompletion(c *cobra.Command) {
 	if c.ValidArgsFunction == nil && c.Args != nil {
 		c.ValidArgsFunction = cobra.NoFileCompletions
-		if strings.HasSuffix(c.Use, " NAME") && c.Name() != "create" {
-			c.ValidArgsFunction = a.completeName(map[string]nameList{"topic": topicNames, "group": groupNames}[c.Parent().Name()])
+		if strings.HasSuffix(c.Use, " NAME") && c.Name() != "create" && c.Name() != "add" {
+			c.ValidArgsFunction = a.completeName(map[string]nameList{"topic": topicNames, "group": groupNames, "user": userNames}[c.Parent().Name()])
 		}
 	}
 	c.LocalFlags().VisitAll(func(f *pflag.Flag) {
@@ -44,7 +44,7 @@ func (a *app) completionOf(f *pflag.Flag) cobra.CompletionFunc {
 		return a.completeNames(topicNames)
 	case "group":
 		return a.completeNames(groupNames)
-	case "file", "html":
+	case "file", "html", "config", "password-file":
 		return func(*cobra.Command, []string, string) ([]cobra.Completion, cobra.ShellCompDirective) {
 			return nil, cobra.ShellCompDirectiveDefault
 		}
@@ -79,7 +79,11 @@ func (a *app) completeNames(list nameList) cobra.CompletionFunc {
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		conn, err := client.Dial(ctx, string(addr), client.Options{ClientInfo: "leasemq completion", Logger: slog.New(slog.DiscardHandler)})
+		secured, err := a.secure.secured(c.Flags())
+		if err != nil {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		conn, err := client.Dial(ctx, string(addr), client.Options{Login: a.login, TLS: secured, ClientInfo: "leasemq completion", Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
@@ -93,6 +97,14 @@ func topicNames(ctx context.Context, c *client.Client) (names []string, err erro
 	topics, err := c.ListTopics(ctx)
 	for _, t := range topics {
 		names = append(names, t.Name)
+	}
+	return names, err
+}
+
+func userNames(ctx context.Context, c *client.Client) (names []string, err error) {
+	users, err := c.Users(ctx)
+	for _, u := range users {
+		names = append(names, u.Name)
 	}
 	return names, err
 }

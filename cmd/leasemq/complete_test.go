@@ -22,7 +22,7 @@ func TestCompletion(t *testing.T) {
 	}
 	for args, want := range map[string]string{
 		"pop --topic": "orders", "send --topic": "orders", "pop --group": "billing", "topic delete": "orders", "topic delete orders": "", "topic create": "",
-		"group show": "billing", "group update": "billing", "delay list --topic": "orders", "dlq list --group": "billing", "dlq retry --to": "orders", "-o": "text json", "broker --fsync": "always interval never",
+		"group show": "billing", "group offsets": "billing", "top --group": "billing", "group update": "billing", "delay list --topic": "orders", "dlq list --group": "billing", "dlq retry --to": "orders", "-o": "text json", "broker --fsync": "always interval never",
 		"group create g --hold": "forever", "bench e2e --topic": "orders",
 	} {
 		if got := complete(strings.Fields(args)...); got != want {

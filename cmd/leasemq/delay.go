@@ -15,12 +15,13 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// delayFlags say when a message becomes visible.
+// delayFlags say when a message becomes visible, and for how long it is invisible to others then.
 type delayFlags struct {
 	delay       time.Duration
 	at          time.Time
 	level       int
 	startWithin time.Duration
+	invisible   time.Duration
 }
 
 const atHelp = "`TIME` at which they become visible: " + momentHelp
@@ -40,6 +41,8 @@ func (f *delayFlags) add(c *cobra.Command) {
 	})
 	flags.Var((*duration)(&f.startWithin), "start-within", "`TIME` for which they are worth starting: a group that has not begun by then has a dead letter")
 	c.Flags().Lookup("start-within").DefValue = ""
+	flags.Var((*duration)(&f.invisible), "invisible", "`TIME` that their leases last, at most what each group allows: how long the job takes, with a margin (default: each group's)")
+	c.Flags().Lookup("invisible").DefValue = ""
 	c.MarkFlagsMutuallyExclusive("delay", "at", "delay-level")
 }
 
@@ -90,6 +93,9 @@ func (f *delayFlags) of(m *client.Message) {
 		m.Delay, m.DelayLevel, m.DeliverAt = f.delay, f.level, f.at
 	}
 	m.StartWithin = f.startWithin
+	if m.Invisible == 0 {
+		m.Invisible = f.invisible
+	}
 }
 
 func (a *app) delayCommand() *cobra.Command {
@@ -269,7 +275,7 @@ func (a *app) delayReschedule() *cobra.Command {
 		Use:   "reschedule --topic T ID (--delay D | --at TIME)",
 		Short: "Have a message become visible at another time",
 		Long:  "Has a message that is not visible yet become visible at another time, and prints its new name: the old one is void.",
-		Args:  cobra.ExactArgs(1),
+		Args:  oneArgument("the name of a message, as delay list shows it"),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			id, err := client.ParseDelayedID(args[0])
 			if err != nil {

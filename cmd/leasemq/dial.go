@@ -21,13 +21,31 @@ const (
 	redialEvery   = 100 * time.Millisecond
 )
 
-// dial connects. While nobody listens it tries again for a moment, so that a script may start a broker and use it in
-// the next line.
+// dial connects, and asks for a password where one is needed.
 func (a *app) dial(ctx context.Context) (*client.Client, error) {
+	c, err := a.dialOnce(ctx)
+	if errors.Is(err, errNoPassword) {
+		if typed, failed := a.askPassword(ctx, "Password of "+a.userName()+": "); failed == nil {
+			a.typed = typed
+			return a.dialOnce(ctx)
+		} else if !errors.Is(failed, errNoPassword) {
+			return nil, failed
+		}
+	}
+	return c, err
+}
+
+// dialOnce connects. While nobody listens it tries again for a moment, so that a script may start a broker and use it
+// in the next line.
+func (a *app) dialOnce(ctx context.Context) (*client.Client, error) {
+	secured, err := a.tls()
+	if err != nil {
+		return nil, err
+	}
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	for began, told := time.Now(), !isTerminal(a.stderr); ; {
-		c, err := client.Dial(ctx, string(a.addr), client.Options{Logger: slog.New(slog.DiscardHandler)})
+		c, err := client.Dial(ctx, string(a.addr), client.Options{Login: a.login, TLS: secured, ClientInfo: a.whoAsks(), Logger: slog.New(slog.DiscardHandler)})
 		if err == nil {
 			return c, nil
 		}
@@ -57,8 +75,15 @@ func (a *app) noBroker(err error) error {
 		}
 		return fmt.Errorf("there is no broker at %s: %w. To start one there: leasemq broker --listen %s", a.addr, syscall.ECONNREFUSED, listen)
 	}
-	_, refused := errors.AsType[*client.StatusError](err)
-	if network, ok := errors.AsType[*net.OpError](err); refused || ok && network.Op == "dial" {
+	if explained := a.loginRefused(err); explained != nil {
+		return explained
+	}
+	status, refused := errors.AsType[*client.StatusError](err)
+	if refused && status.Message != "" {
+		return fmt.Errorf("broker at %s: %w", a.addr, refusal{status})
+	}
+	_, insecure := errors.AsType[*client.TLSError](err)
+	if network, ok := errors.AsType[*net.OpError](err); refused || insecure || ok && network.Op == "dial" {
 		return fmt.Errorf("broker at %s: %w", a.addr, err)
 	}
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded) {

@@ -3,14 +3,12 @@ package main
 import (
 	"errors"
 	"fmt"
-	"strconv"
-	"strings"
 	"time"
-	"unicode"
 
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/plaintext"
 )
 
 func (a *app) dlqCommand() *cobra.Command {
@@ -98,17 +96,7 @@ func parseMessageName(s string) (client.MessageID, error) {
 }
 
 // escaped is a text of users for a line at a terminal: what would move the cursor or change colours is shown as \x1b.
-func escaped(s string) string {
-	var b strings.Builder
-	for _, r := range strings.ToValidUTF8(s, "\uFFFD") {
-		if unicode.IsPrint(r) {
-			b.WriteRune(r)
-		} else {
-			b.WriteString(strings.Trim(strconv.QuoteRune(r), "'"))
-		}
-	}
-	return b.String()
-}
+func escaped(s string) string { return plaintext.Escape(s) }
 
 // shownMoment is a moment as a table has it.
 func shownMoment(t time.Time) string {

@@ -6,13 +6,14 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/plaintext"
+	"github.com/leasemq/leasemq/internal/summary"
 )
 
 // deadLine is a dead letter as JSON.
@@ -137,22 +138,7 @@ func matching(n uint64, group string) string {
 }
 
 // errorOf is the error of an attempt, or how it ended where there was no text.
-func errorOf(text string, end client.AttemptEnd) string {
-	if text != "" {
-		return escaped(text)
-	}
-	switch end {
-	case client.AttemptExpired:
-		return "(its lease ended by time)"
-	case client.AttemptLost:
-		return "(the session of its consumer was lost)"
-	case client.AttemptTaken:
-		return "(somebody released its lease)"
-	case client.AttemptLate:
-		return "(too late to begin)"
-	}
-	return "(" + string(end) + ", without a text)"
-}
+func errorOf(text string, end client.AttemptEnd) string { return plaintext.Error(text, end) }
 
 func deadLetters(n uint64) string {
 	if n == 1 {
@@ -170,36 +156,23 @@ type kindLine struct {
 	End    string     `json:"end"`
 }
 
+func kindLineOf(k *summary.Kind) kindLine {
+	return kindLine{string(k.Kind), k.Count, utc(k.Newest), k.Error, string(k.End)}
+}
+
 // mostKinds is how many kinds of errors are told apart.
 const mostKinds = 10_000
 
 func (a *app) listKinds(ctx context.Context, c *client.Client, group string, q client.DeadQuery) error {
-	found := map[client.ErrorKind]*kindLine{}
-	var n, others uint64
-	for x, err := range c.DeadLetters(ctx, group, q) {
-		if err != nil {
-			return err
-		}
-		n++
-		kind := found[x.Kind]
-		if kind == nil {
-			if len(found) == mostKinds {
-				others++
-				continue
-			}
-			kind = &kindLine{Kind: string(x.Kind)}
-			found[x.Kind] = kind
-		}
-		if kind.Count++; kind.Count == 1 || kind.Newest == nil || x.DiedAt.After(*kind.Newest) {
-			kind.Newest, kind.Error, kind.End = utc(x.DiedAt), x.Error, string(x.End)
-		}
+	kinds, n, err := summary.Kinds(c.DeadLetters(ctx, group, q), mostKinds, nil)
+	if err != nil {
+		return err
 	}
-	rows := make([]*kindLine, 0, len(found))
-	for _, kind := range found {
-		rows = append(rows, kind)
+	rows, others := make([]kindLine, len(kinds)), n
+	for i, k := range kinds {
+		rows[i], others = kindLineOf(k), others-k.Count
 	}
-	slices.SortFunc(rows, func(a, b *kindLine) int { return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.Kind, b.Kind)) })
-	err := a.print(rows, func(w io.Writer) {
+	err = a.print(rows, func(w io.Writer) {
 		if len(rows) == 0 {
 			return
 		}

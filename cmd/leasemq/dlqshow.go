@@ -70,7 +70,7 @@ func (a *app) dlqShow() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "show --group G ID",
 		Short: "Show a dead letter: its message, and how each attempt has ended",
-		Args:  cobra.ExactArgs(1),
+		Args:  oneArgument("the ID of a message, as dlq list --all shows it"),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			id, err := parseMessageName(args[0])
 			if err != nil {
@@ -99,11 +99,7 @@ func deadTable(w io.Writer, x *client.DeadLetter, h *client.AttemptHistory, body
 	fmt.Fprintf(w, "stored\t%s\ndied\t%s\n", shownMoment(x.BornAt), shownMoment(x.DiedAt))
 	fmt.Fprintf(w, "attempts\t%d: %d failures, %d expiries, %d session losses\n", x.Attempts, x.Failures, x.Expiries, x.SessionLosses)
 	fmt.Fprintf(w, "error\t%s\nkind\t%s\n", errorOf(x.Error, x.End), x.Kind)
-	for _, f := range [][2]string{{"key", x.Message.Key()}, {"tag", x.Message.Tag()}, {"order key", x.Message.OrderKey()}, {"unique key", x.Message.UniqueKey()}} {
-		if f[1] != "" {
-			fmt.Fprintf(w, "%s\t%s\n", f[0], escaped(f[1]))
-		}
-	}
+	showKeys(w, x.Message)
 	for _, p := range x.Message.Properties() {
 		fmt.Fprintf(w, "property\t%s = %s\n", escaped(p.Name), escaped(p.Value))
 	}

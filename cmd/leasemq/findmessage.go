@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/plaintext"
 )
 
 // foundLine is what became of a message, as JSON.
@@ -24,8 +25,9 @@ type foundLine struct {
 	BornAt time.Time  `json:"born_at"`
 	Due    *time.Time `json:"due,omitempty"`
 	// DelayedID is for delay recall and delay reschedule.
-	DelayedID string    `json:"delayed_id,omitempty"`
-	Groups    []jobLine `json:"groups"`
+	DelayedID   string    `json:"delayed_id,omitempty"`
+	messageLine           // what was sent, as long as it is there
+	Groups      []jobLine `json:"groups"`
 }
 
 type jobLine struct {
@@ -40,6 +42,7 @@ type jobLine struct {
 	Session       string  `json:"session,omitempty"` // as a string: it may not fit a double
 	Consumer      string  `json:"consumer,omitempty"`
 	Pause         pauseMs `json:"pause_ms,omitempty"` // of the group
+	progressLine
 
 	History    []attemptLine `json:"history,omitempty"` // how attempts have ended, the newest first
 	Checkpoint []byte        `json:"checkpoint_base64,omitempty"`
@@ -53,8 +56,10 @@ func (a *app) messageCommand() *cobra.Command {
 
 func (a *app) messageShow() *cobra.Command {
 	var topic, key string
+	var queue int
+	var offset uint64
 	c := &cobra.Command{
-		Use:   "show {ID | --topic T --unique-key K}",
+		Use:   "show {ID | --topic T --unique-key K | --topic T --queue Q --offset N}",
 		Short: "Show where a message is, and what each group does with it",
 		Long: `Shows where a message is, and what each group that reads its topic does with it: whether it waits, who runs it and since when, or
 that it is settled, or dead (see dlq). Where a group has not settled it, it shows how the last attempts have ended.
@@ -65,15 +70,21 @@ By its unique key a message is found for as long as the topic finds out repetiti
 SINCE  for how long it has been running, or waits since it was given back
 LEFT   until its lease ends, or until a pop gets it`,
 		Args: func(c *cobra.Command, args []string) error {
-			if byKey := topic != "" || key != ""; byKey == (len(args) > 0) || byKey && (topic == "" || key == "") || len(args) > 1 {
-				return usageError{errors.New("a message is found by its ID, or by --topic and --unique-key")}
+			byPlace := c.Flags().Changed("queue") && c.Flags().Changed("offset")
+			someOfPlace := c.Flags().Changed("queue") || c.Flags().Changed("offset")
+			byTopic := topic != "" && (key != "" && !someOfPlace || key == "" && byPlace)
+			if named := topic != "" || key != "" || someOfPlace; len(args) > 1 || named == (len(args) > 0) || named && !byTopic {
+				return usageError{errors.New("a message is found by its ID, by --topic and --unique-key, or by --topic, --queue and --offset")}
 			}
 			return nil
 		},
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			show := func(m *client.MessageStatus, err error) error { return a.showFound(ctx, c, m, err) }
-			if len(args) == 0 {
+			if len(args) == 0 && key != "" {
 				return show(c.FindMessageByKey(ctx, topic, key))
+			}
+			if len(args) == 0 {
+				return show(findAt(ctx, c, topic, queue, offset))
 			}
 			id, err := client.ParseMessageID(args[0])
 			if err != nil {
@@ -86,9 +97,23 @@ LEFT   until its lease ends, or until a pop gets it`,
 			return show(c.FindMessage(ctx, id))
 		}),
 	}
-	c.Flags().StringVar(&topic, "topic", "", "topic of the message with --unique-key")
+	c.Flags().StringVar(&topic, "topic", "", "topic of the message, with --unique-key or --queue and --offset")
+	c.Flags().IntVar(&queue, "queue", 0, "its queue, with --offset")
+	c.Flags().Uint64Var(&offset, "offset", 0, "its offset in the queue, as logs and peek have it")
 	c.Flags().StringVar(&key, "unique-key", "", "unique key with which the message was sent")
 	return c
+}
+
+// findAt finds the message at a place.
+func findAt(ctx context.Context, c *client.Client, topic string, queue int, offset uint64) (*client.MessageStatus, error) {
+	found, err := c.Peek(ctx, topic, queue, offset, 1)
+	if err != nil {
+		return nil, err
+	}
+	if len(found.Messages) == 0 || found.Messages[0].Offset != offset {
+		return nil, fmt.Errorf("%w: queue %d of %s has none at offset %d; it has those from %d to below %d", client.ErrMessageNotFound, queue, topic, offset, found.Begin, found.End)
+	}
+	return c.FindMessage(ctx, found.Messages[0].ID)
 }
 
 func (a *app) showFound(ctx context.Context, c *client.Client, m *client.MessageStatus, err error) error {
@@ -115,6 +140,7 @@ func (a *app) showFound(ctx context.Context, c *client.Client, m *client.Message
 		x := jobLine{
 			Group: g.Group, State: string(g.State), Attempt: g.Attempt, Failures: g.Failures, Expiries: g.Expiries, SessionLosses: g.SessionLosses,
 			SinceS: g.Since.Seconds(), LeftS: g.Left.Seconds(), Consumer: g.ConsumerID, Pause: pauseOf(g.Paused, g.PauseLeft),
+			progressLine: progressLine{g.Progress, g.ProgressAge.Seconds()},
 		}
 		if g.SessionID != 0 {
 			x.Session = fmt.Sprint(g.SessionID)
@@ -124,8 +150,15 @@ func (a *app) showFound(ctx context.Context, c *client.Client, m *client.Message
 		}
 		line.Groups = append(line.Groups, x)
 	}
+	stored := storedOf(ctx, c, m)
+	if stored != nil {
+		line.addAttributes(stored)
+		if body, err := stored.Body(); err == nil {
+			line.setBody(body)
+		}
+	}
 	return a.print(line, func(w io.Writer) {
-		foundTable(w, m)
+		foundTable(w, m, stored)
 		for i, h := range histories {
 			if h != nil && len(h.Attempts)+len(h.Checkpoint) > 0 {
 				fmt.Fprintf(w, "\nattempts of %s\n", m.Groups[i].Group)
@@ -147,7 +180,26 @@ func attemptsOf(ctx context.Context, c *client.Client, m *client.MessageStatus, 
 	return h, err
 }
 
-func foundTable(w io.Writer, m *client.MessageStatus) {
+// storedOf reads a message that is visible; nil: it cannot be read any more.
+func storedOf(ctx context.Context, c *client.Client, m *client.MessageStatus) *client.StoredMessage {
+	if m.State != client.MessageQueued {
+		return nil
+	}
+	if found, err := c.Peek(ctx, m.Topic, m.Queue, m.Offset, 1); err == nil && len(found.Messages) == 1 && found.Messages[0].ID == m.ID {
+		return found.Messages[0]
+	}
+	for _, g := range m.Groups {
+		if g.State != client.JobDead {
+			continue
+		}
+		if letter, _, err := c.ShowDead(ctx, g.Group, m.ID); err == nil {
+			return letter.Message
+		}
+	}
+	return nil
+}
+
+func foundTable(w io.Writer, m *client.MessageStatus, stored *client.StoredMessage) {
 	fmt.Fprintf(w, "message\t%s\ntopic\t%s, queue %d", m.ID, m.Topic, m.Queue)
 	if m.State == client.MessageQueued {
 		fmt.Fprintf(w, ", offset %d", m.Offset)
@@ -157,6 +209,15 @@ func foundTable(w io.Writer, m *client.MessageStatus) {
 		fmt.Fprintf(w, " until %s\ndelayed id\t%s", m.Due.Format(time.DateTime), m.Delayed)
 	}
 	fmt.Fprintln(w)
+	if stored != nil {
+		showKeys(w, stored)
+		for _, p := range stored.Properties() {
+			fmt.Fprintf(w, "property\t%s=%s\n", escaped(p.Name), escaped(p.Value))
+		}
+		if body, err := stored.Body(); err == nil {
+			fmt.Fprintf(w, "body\t%s\n", beginningOf(body))
+		}
+	}
 	if m.State != client.MessageQueued {
 		return
 	}
@@ -169,6 +230,10 @@ func foundTable(w io.Writer, m *client.MessageStatus) {
 	if paused {
 		fmt.Fprint(w, "\tPAUSED UNTIL")
 	}
+	progress := slices.ContainsFunc(m.Groups, func(g client.JobStatus) bool { return g.ProgressAge > 0 })
+	if progress {
+		fmt.Fprint(w, "\tPROGRESS")
+	}
 	fmt.Fprintln(w)
 	for _, g := range m.Groups {
 		attempt, failures := fmt.Sprint(g.Attempt), fmt.Sprint(g.Failures)
@@ -179,17 +244,12 @@ func foundTable(w io.Writer, m *client.MessageStatus) {
 		if paused {
 			fmt.Fprintf(w, "\t%s", pauseOf(g.Paused, g.PauseLeft).until())
 		}
+		if progress {
+			fmt.Fprintf(w, "\t%s", shownProgress(g.Progress, g.ProgressAge))
+		}
 		fmt.Fprintln(w)
 	}
 }
 
 // shownTime is a time as a table has it.
-func shownTime(d time.Duration) string {
-	if d <= 0 {
-		return "-"
-	}
-	if d < time.Minute {
-		return d.Round(100 * time.Millisecond).String()
-	}
-	return d.Round(time.Second).String()
-}
+func shownTime(d time.Duration) string { return plaintext.Length(d) }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 	"testing"
 )
@@ -23,6 +24,13 @@ func TestMessageShow(t *testing.T) {
 	if text := at(t, b, "", "message", "show", found.ID).stdout; !strings.Contains(text, "billing  settled") {
 		t.Errorf("by its id:\n%s", text)
 	}
+	place := []string{"message", "show", "--topic", "jobs", "--queue", fmt.Sprint(found.Queue), "--offset"}
+	if text := at(t, b, "", append(place, fmt.Sprint(*found.Offset))...).stdout; !strings.Contains(text, found.ID) || !strings.Contains(text, "\nbody        x\n") {
+		t.Errorf("by its place:\n%s", text)
+	}
+	if r := leasemq(t, nil, append(place, "17", "--addr", b.Addr)...); r.code != 1 || !strings.Contains(r.stderr, "has none at offset 17") {
+		t.Errorf("a place without a message: exit code %d, %s", r.code, r.stderr)
+	}
 	if text := at(t, b, "", "message", "show", later).stdout; !strings.Contains(text, "delayed until") || !strings.Contains(text, later) {
 		t.Errorf("a delayed one:\n%s", text)
 	}
@@ -41,7 +49,8 @@ func TestMessageShow(t *testing.T) {
 			t.Errorf("%v: exit code %d, %s", args, r.code, r.stderr)
 		}
 	}
-	for _, args := range [][]string{{}, {"--topic", "jobs"}, {"--unique-key", "k"}, {found.ID, "--topic", "jobs", "--unique-key", "k"}} {
+	for _, args := range [][]string{{}, {"--topic", "jobs"}, {"--unique-key", "k"}, {found.ID, "--topic", "jobs", "--unique-key", "k"},
+		{"--topic", "jobs", "--queue", "0"}, {"--queue", "0", "--offset", "0"}, {"--topic", "jobs", "--unique-key", "k", "--offset", "0"}} {
 		if r := leasemq(t, nil, append([]string{"message", "show", "--addr", b.Addr}, args...)...); r.code != 2 {
 			t.Errorf("%v: exit code %d, %s", args, r.code, r.stderr)
 		}
@@ -87,5 +96,21 @@ func TestGroupPause(t *testing.T) {
 	at(t, b, "", "group", "resume", "g")
 	if got := at(t, b, "", "pop", "--topic", "jobs", "--group", "g").stdout; got != "x\n" {
 		t.Errorf("a group that goes on got %q", got)
+	}
+}
+
+// TestBeginningOfABody: a long one is cut between two characters, and what is no text is not printed.
+func TestBeginningOfABody(t *testing.T) {
+	for body, want := range map[string]string{
+		"":                                      "",
+		"a\tb\x1b[2J":                           `a\tb\x1b[2J`,
+		strings.Repeat("x", shownBody):          strings.Repeat("x", shownBody),
+		strings.Repeat("x", 199) + "äö":         strings.Repeat("x", 199) + " ... (203 bytes; -o json has all)",
+		"\xff\x00":                              "(2 bytes that are no text; -o json has them)",
+		strings.Repeat("ä", shownBody) + "\xff": "(401 bytes that are no text; -o json has them)",
+	} {
+		if got := beginningOf([]byte(body)); got != want {
+			t.Errorf("%q is shown as %q", body, got)
+		}
 	}
 }

@@ -40,10 +40,14 @@ func (a *app) noteIfNew(ctx context.Context, c *client.Client, topic string) {
 	}
 }
 
-// noteNewGroup is noteNewTopic for a group.
-func (a *app) noteNewGroup(ctx context.Context, c *client.Client, group string) {
+// noteNewGroup is noteNewTopic for a group. from is where it begins; empty: nobody has said.
+func (a *app) noteNewGroup(ctx context.Context, c *client.Client, group, from string) {
 	names, _ := groupNames(ctx, c)
-	a.note("leasemq: group %s did not exist: making it; it begins with the oldest message%s", group, didYouMean(group, names))
+	begins := "it begins with the oldest message"
+	if from != "" && from != earliest {
+		begins = "it begins at " + from
+	}
+	a.note("leasemq: group %s did not exist: making it; %s%s", group, begins, didYouMean(group, names))
 }
 
 func didYouMean(name string, known []string) string {

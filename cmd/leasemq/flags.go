@@ -34,10 +34,11 @@ func (w *word) Type() string    { return strings.Join(w.from, "|") }
 func (w *word) words() []string { return w.from }
 
 func (w *word) Set(s string) error {
-	if !slices.Contains(w.from, s) {
+	at := slices.IndexFunc(w.from, func(known string) bool { return strings.EqualFold(known, s) })
+	if at < 0 {
 		return fmt.Errorf("it is one of %s", strings.Join(w.from, ", "))
 	}
-	*w.value = s
+	*w.value = w.from[at]
 	return nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/summary"
 )
 
 type groupRow struct {
@@ -20,7 +21,13 @@ type groupRow struct {
 	Leased   uint64 `json:"leased"`
 	Waiting  uint64 `json:"waiting"`
 	*openWork
-	Pause pauseMs `json:"pause_ms,omitempty"`
+	groupWay
+}
+
+// groupWay is how a group works.
+type groupWay struct {
+	Pause    pauseMs `json:"pause_ms,omitempty"`
+	Assigned bool    `json:"assigned,omitempty"` // each queue belongs to one consumer
 }
 
 func (a *app) groupCommand() *cobra.Command {
@@ -28,7 +35,7 @@ func (a *app) groupCommand() *cobra.Command {
 	c.AddCommand(
 		a.groupChange("create", "created", "Make a group", (*client.Client).CreateGroup),
 		a.groupChange("update", "updated", "Change the rules of a group; what is not named stays", (*client.Client).UpdateGroup),
-		a.groupPause(), a.groupResume(), a.groupList(), a.groupShow(), a.groupDelete(),
+		a.groupPause(), a.groupResume(), a.groupReset(), a.groupFilter(), a.groupKey(), a.groupKeys(), a.groupList(), a.groupShow(), a.groupOffsets(), a.groupAdvise(), a.groupDelete(),
 	)
 	return c
 }
@@ -37,9 +44,9 @@ func (a *app) groupCommand() *cobra.Command {
 func (a *app) groupChange(verb, done, short string, call func(*client.Client, context.Context, string, client.GroupRules) error) *cobra.Command {
 	c := &cobra.Command{Use: verb + " NAME", Short: short, Args: oneName("group")}
 	f := newRuleFlags(c.Flags())
-	profile := newProfileFlag(c.Flags())
+	heartbeats, profile := newHeartbeatsFlag(c.Flags()), newProfileFlag(c.Flags())
 	c.RunE = func(c *cobra.Command, args []string) error {
-		rules := profile.complete(f.rules())
+		rules := profile.complete(heartbeats.complete(f.rules()))
 		if verb == "update" && rules == (client.GroupRules{}) {
 			return usageError{errors.New("nothing to change: name a rule, as in --invisible 1m")}
 		}
@@ -119,17 +126,20 @@ func (a *app) groupList() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			work, pauses := workByGroup(backlog), map[string]pauseMs{}
+			work, ways := summary.ByGroup(backlog), map[string]groupWay{}
 			if known {
-				if pauses, err = a.pausesOf(ctx, c, groups, backlog); err != nil {
+				if ways, err = a.waysOf(ctx, c, groups, backlog); err != nil {
 					return err
 				}
 			}
 			rows := make([]groupRow, 0, len(groups))
 			for _, g := range groups {
-				row := groupRow{Name: g.Name, ID: g.ID, Sessions: g.Sessions, Leased: g.Leased, Waiting: g.Waiting, Pause: pauses[g.Name]}
-				if x := work[g.Name]; known {
-					row.openWork = &x
+				row := groupRow{Name: g.Name, ID: g.ID, Sessions: g.Sessions, Leased: g.Leased, Waiting: g.Waiting, groupWay: ways[g.Name]}
+				if known {
+					row.openWork = new(openWork)
+					if x := work[g.Name]; x != nil {
+						*row.openWork = workOf(x)
+					}
 				}
 				rows = append(rows, row)
 			}
@@ -149,6 +159,10 @@ func (a *app) groupList() *cobra.Command {
 				if paused {
 					fmt.Fprint(w, "\tPAUSED UNTIL")
 				}
+				assigned := slices.ContainsFunc(rows, func(r groupRow) bool { return r.Assigned })
+				if assigned {
+					fmt.Fprint(w, "\tQUEUES")
+				}
 				fmt.Fprintln(w)
 				for _, r := range rows {
 					fmt.Fprintf(w, "%s\t%d\t%d\t%d", r.Name, r.Sessions, r.Leased, r.Waiting)
@@ -159,6 +173,9 @@ func (a *app) groupList() *cobra.Command {
 					if paused {
 						fmt.Fprintf(w, "\t%s", r.Pause.until())
 					}
+					if assigned {
+						fmt.Fprintf(w, "\t%s", r.queues())
+					}
 					fmt.Fprintln(w)
 				}
 			})
@@ -166,28 +183,36 @@ func (a *app) groupList() *cobra.Command {
 	}
 }
 
-// pausesOf tells for how long groups are still paused. The backlog says it of those that read a topic.
-func (a *app) pausesOf(ctx context.Context, c *client.Client, groups []client.GroupSummary, backlog []client.Backlog) (map[string]pauseMs, error) {
-	pauses := map[string]pauseMs{}
+// queues is a cell of a table with the headline QUEUES.
+func (g groupWay) queues() string {
+	if g.Assigned {
+		return "assigned"
+	}
+	return "shared"
+}
+
+// waysOf tells how groups work. The backlog says it of those that read a topic.
+func (a *app) waysOf(ctx context.Context, c *client.Client, groups []client.GroupSummary, backlog []client.Backlog) (map[string]groupWay, error) {
+	ways := map[string]groupWay{}
 	for i := range backlog {
-		pauses[backlog[i].Group] = pauseOf(backlog[i].Paused, backlog[i].PauseLeft)
+		ways[backlog[i].Group] = groupWay{pauseOf(backlog[i].Paused, backlog[i].PauseLeft), backlog[i].Assigned}
 	}
 	for _, g := range groups {
-		if _, told := pauses[g.Name]; told {
+		if _, told := ways[g.Name]; told {
 			continue
 		}
-		pause, err := pauseOfGroup(ctx, c, g.Name)
+		way, err := wayOfGroup(ctx, c, g.Name)
 		switch {
 		case errors.Is(err, client.ErrGroupNotFound): // deleted a moment ago
 		case errors.Is(err, context.DeadlineExceeded):
-			a.note("some groups may be paused: the broker did not tell it within %v (--timeout)", a.timeout)
-			return pauses, nil
+			a.note("some groups may be paused or assigned: the broker did not tell it within %v (--timeout)", a.timeout)
+			return ways, nil
 		case err != nil:
 			return nil, err
 		}
-		pauses[g.Name] = pause
+		ways[g.Name] = way
 	}
-	return pauses, nil
+	return ways, nil
 }
 
 func (a *app) groupDelete() *cobra.Command {
@@ -213,6 +238,7 @@ type sessionRow struct {
 	ClientInfo string `json:"client_info"`
 	Leases     uint32 `json:"leases"`
 	SilentMs   uint32 `json:"silent_ms"`
+	StalledMs  int64  `json:"stalled_ms,omitempty"`
 }
 
 type cursorRow struct {
@@ -263,7 +289,11 @@ func (a *app) groupShow() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			g := shown(info)
+			stalled, err := stalledOf(ctx, c, args[0])
+			if err != nil {
+				return err
+			}
+			g := shown(info, stalled)
 			if g.Dead, err = c.CountDead(ctx, args[0], ""); err != nil && !errors.Is(err, client.ErrUnsupported) { // an older broker
 				return err
 			}
@@ -276,14 +306,32 @@ func (a *app) groupShow() *cobra.Command {
 	}
 }
 
-func shown(info *client.GroupInfo) *groupShown {
+// stalledOf tells which consumers of a group are stalled, by session, and for how long.
+func stalledOf(ctx context.Context, c *client.Client, group string) (map[uint64]time.Duration, error) {
+	counts, err := c.StalledConsumers(ctx)
+	if err != nil || counts[group] == 0 {
+		return nil, err
+	}
+	stalled := map[uint64]time.Duration{}
+	for s, err := range c.Sessions(ctx, group) {
+		if err != nil {
+			return nil, err
+		}
+		if s.Stalled > 0 {
+			stalled[s.ID] = s.Stalled
+		}
+	}
+	return stalled, nil
+}
+
+func shown(info *client.GroupInfo, stalled map[uint64]time.Duration) *groupShown {
 	g := &groupShown{
 		Name: info.Name, ID: info.ID, Version: info.Version, IdleMs: info.IdleMs, Rules: (*rulesShown)(&info.Rules),
 		Sessions: make([]sessionRow, 0, len(info.Sessions)), Cursors: make([]cursorRow, 0, len(info.Cursors)),
 		SessionsLeftOff: info.SessionsLeftOff, CursorsLeftOff: info.CursorsLeftOff,
 	}
 	for _, s := range info.Sessions {
-		g.Sessions = append(g.Sessions, sessionRow{fmt.Sprint(s.Session), s.ConsumerID, s.ClientInfo, s.Leases, s.SilentMs})
+		g.Sessions = append(g.Sessions, sessionRow{fmt.Sprint(s.Session), s.ConsumerID, s.ClientInfo, s.Leases, s.SilentMs, stalled[s.Session].Milliseconds()})
 	}
 	for i := range info.Cursors {
 		g.Cursors = append(g.Cursors, cursorOf(&info.Cursors[i]))
@@ -295,16 +343,29 @@ func (g *groupShown) text(w io.Writer) {
 	fmt.Fprintf(w, "group %s\n", g.Name)
 	g.Rules.text(w)
 	fmt.Fprintf(w, "idle, without a session\t%s\n", spelled(g.IdleMs))
+	if g.Rules.Assigned {
+		fmt.Fprintf(w, "who has which queue\tsee leasemq group offsets %s\n", g.Name)
+	}
 	if g.Dead > 0 {
 		fmt.Fprintf(w, "dead letters\t%d, see leasemq dlq list --group %s\n", g.Dead, g.Name)
 	}
-	fmt.Fprintf(w, "\nSESSION\tCONSUMER\tCLIENT\tLEASES\tSILENT\n")
+	stalled := slices.ContainsFunc(g.Sessions, func(s sessionRow) bool { return s.StalledMs > 0 })
+	fmt.Fprintf(w, "\nSESSION\tCONSUMER\tCLIENT\tLEASES\tSILENT")
+	if stalled {
+		fmt.Fprint(w, "\tSTALLED")
+	}
+	fmt.Fprintln(w)
 	for _, s := range g.Sessions {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%v\n", s.Session, escaped(s.ConsumerID), escaped(s.ClientInfo), s.Leases, time.Duration(s.SilentMs)*time.Millisecond)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%v", s.Session, escaped(s.ConsumerID), escaped(s.ClientInfo), s.Leases, time.Duration(s.SilentMs)*time.Millisecond)
+		if stalled {
+			fmt.Fprintf(w, "\t%s", shownTime(time.Duration(s.StalledMs)*time.Millisecond))
+		}
+		fmt.Fprintln(w)
 	}
 	leftOff(w, g.SessionsLeftOff)
 	if len(g.Topics) > 0 {
 		showTopics(w, g.Topics)
+		g.adviseOnKeys(w)
 	}
 	fmt.Fprintf(w, "\nTOPIC\tQUEUE\tNEXT\tEND\tLEASED\tWAITING\tSETTLED\tSKIPPED\tDROPPED\tDEAD\n")
 	for _, c := range g.Cursors {
@@ -312,6 +373,18 @@ func (g *groupShown) text(w io.Writer) {
 			c.Topic, c.Queue, c.Next, c.End, c.Leased, c.Waiting, c.Settled, c.Skipped, c.Dropped, c.Dead)
 	}
 	leftOff(w, g.CursorsLeftOff)
+}
+
+// manyForOneKey is from how many messages on that wait for a single key it looks like a mistake.
+const manyForOneKey = 100
+
+// adviseOnKeys says when all that waits has one key: more workers do not help then.
+func (g *groupShown) adviseOnKeys(w io.Writer) {
+	for i := range g.Topics {
+		if x := &g.Topics[i]; x.HeldKeys == 1 && x.ForKeys >= manyForOneKey && x.Ready == 0 {
+			fmt.Fprintf(w, "\nAll %d messages of %s that wait have one order key, so more workers do not help: see leasemq group keys %s.\n", x.ForKeys, x.Topic, g.Name)
+		}
+	}
 }
 
 func leftOff(w io.Writer, n uint32) {

@@ -26,6 +26,7 @@ func TestMain(m *testing.M) {
 	}
 	os.Setenv(asProgramEnv, "1")
 	os.Setenv(verifyEnv, "1")
+	os.Setenv(configEnv, os.DevNull) // this machine may have a configuration
 	os.Exit(m.Run())
 }
 

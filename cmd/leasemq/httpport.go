@@ -1,25 +1,28 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
+	"os"
 	"sync/atomic"
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/console"
 	"github.com/leasemq/leasemq/httpserver"
+	"github.com/leasemq/leasemq/internal/certificate"
+	"github.com/leasemq/leasemq/internal/secretfile"
+	"github.com/leasemq/leasemq/netserver"
 )
 
 // checkHTTP finds out what is wrong with --http before anything is made.
 func checkHTTP(ctx context.Context, f *brokerFlags) error {
 	if f.http == "" {
-		if f.httpAnywhere {
-			return usageError{fmt.Errorf("--http-anywhere needs --http HOST:PORT")}
-		}
 		return nil
 	}
 	_, port, err := net.SplitHostPort(f.http)
@@ -27,30 +30,44 @@ func checkHTTP(ctx context.Context, f *brokerFlags) error {
 		_, err = net.LookupPort("tcp", port)
 	}
 	if err != nil || port == "" {
-		return usageError{fmt.Errorf("--http %s: an address like 127.0.0.1:7651 is needed", f.http)}
+		return errors.New("an address like 127.0.0.1:7651 is needed")
 	}
-	if f.httpAnywhere {
+	if f.httpAnywhere || f.httpTLS {
 		return nil
 	}
 	if err := httpserver.CheckAddr(ctx, f.http); err != nil {
-		return usageError{fmt.Errorf("--http %s: %w. Whoever reaches the port can read names and figures without a password, so it has to be "+
-			"on the loopback, as %s; --http-anywhere allows it all the same", f.http, err, net.JoinHostPort(defaultHost, port))}
+		return fmt.Errorf("%w. Without TLS others could read along, so it has to be on the loopback, as %s. "+
+			"For other machines use --http-tls; --http-anywhere allows it without, for all but the console", err, net.JoinHostPort(defaultHost, port))
 	}
 	return nil
 }
 
 // startHTTP answers at --http from here on. Without it there is no server: nil.
-func startHTTP(ctx context.Context, f *brokerFlags, page http.Handler, logger *slog.Logger) (*httpserver.Server, error) {
+func startHTTP(ctx context.Context, f *brokerFlags, certificates *certificate.Store, page http.Handler, logger *slog.Logger) (*httpserver.Server, error) {
 	if f.http == "" {
 		return nil, nil
+	}
+	token := ""
+	if f.metricsToken != "" {
+		secret, _, err := secretfile.Read(f.metricsToken)
+		if err != nil {
+			return nil, fmt.Errorf("--metrics-token-file: %w", err)
+		}
+		token = secret
+		if info, err := os.Stat(f.metricsToken); err == nil && info.Mode().Perm()&0o007 != 0 {
+			logger.Warn("every user of the machine can read the file with the token for metrics: chmod 0600, or 0640 for a group", "file", f.metricsToken)
+		}
 	}
 	listener, err := listenWhenFree(ctx, f.http)
 	if err != nil {
 		return nil, fmt.Errorf("--http: %w", err)
 	}
+	o := httpserver.Options{Listener: listener, Version: version(), Logger: logger, MetricsToken: token, Anywhere: f.httpAnywhere}
 	at := "http://" + listener.Addr().String()
-	o := httpserver.Options{Listener: listener, Version: version(), Logger: logger}
-	if f.httpAnywhere { // nobody logs in, and the console does more than tell
+	if f.httpTLS {
+		at, o.TLS = "https://"+listener.Addr().String(), certificates.WebConfig()
+	}
+	if f.httpAnywhere && !f.httpTLS { // passwords would be readable on their way
 		logger.Info("metrics at " + at + "/metrics")
 	} else {
 		logger.Info("console at " + at + ", metrics at " + at + "/metrics")
@@ -59,36 +76,33 @@ func startHTTP(ctx context.Context, f *brokerFlags, page http.Handler, logger *s
 	return httpserver.Start(o), nil
 }
 
-// ownClient connects the console to the broker that this process runs.
+// ownClient connects the console to the broker that this process runs, whatever ports that has.
 type ownClient struct {
-	addr atomic.Pointer[net.TCPAddr] // nil: it does not listen yet
+	server atomic.Pointer[netserver.Server] // nil: it does not listen yet
 }
 
-func (c *ownClient) listens(addr net.Addr) {
-	if tcp, ok := addr.(*net.TCPAddr); ok {
-		here := *tcp
-		if here.IP.IsUnspecified() {
-			here.IP = net.IPv4(127, 0, 0, 1)
-		}
-		c.addr.Store(&here)
-	}
-}
+func (c *ownClient) listens(s *netserver.Server) { c.server.Store(s) }
 
-func (c *ownClient) dial(ctx context.Context) (*client.Client, error) {
-	addr := c.addr.Load()
-	if addr == nil {
+func (c *ownClient) dial(ctx context.Context, a console.Asker, login client.Login) (*client.Client, error) {
+	server := c.server.Load()
+	if server == nil {
 		return nil, errors.New("the broker is starting")
 	}
-	return client.Dial(ctx, addr.String(), client.Options{ClientInfo: "console", Logger: slog.New(slog.DiscardHandler)})
+	return client.Dial(ctx, "this process", client.Options{
+		ClientInfo: a.Who, Login: login, Logger: slog.New(slog.DiscardHandler),
+		Dialer: func(context.Context, string) (net.Conn, error) { return server.Connect(cmp.Or(a.Addr, "console")) },
+	})
 }
 
-// watchedEngine is an engine that nobody asks any more when it is closed.
+// watchedEngine is an engine that nobody asks or changes any more when it is closed.
 type watchedEngine struct {
 	*broker.Engine
-	http *httpserver.Server // nil: there is none
+	http          *httpserver.Server // nil: there is none
+	stopReloading func()
 }
 
 func (e watchedEngine) Close() error {
+	e.stopReloading()
 	if e.http != nil {
 		e.http.Detach()
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // metricsAt finds where a broker says that its metrics are.
-var metricsAt = regexp.MustCompile(`metrics at (http://127\.0\.0\.1:\d+)/metrics`)
+var metricsAt = regexp.MustCompile(`metrics at (https?://127\.0\.0\.1:\d+)/metrics`)
 
 func getHTTP(t *testing.T, url string) (code int, body string) {
 	t.Helper()
@@ -96,11 +96,21 @@ func TestHTTPPortRefused(t *testing.T) {
 		{"--http 127.0.0.1:", "an address like 127.0.0.1:7651 is needed"},
 		{"--http 127.0.0.1:http-port", "an address like 127.0.0.1:7651 is needed"},
 		{"--http-anywhere", "--http-anywhere needs --http"},
+		{"--metrics-token-file x", "--metrics-token-file needs --http"},
+		{"--http-tls", "--http-tls needs --http"},
+		{"--http 0.0.0.0:0 --http-tls", "--http-tls needs --tls-cert FILE and --tls-key FILE"},
+		{"--http 127.0.0.1:0 --tls-cert x", "--tls-client-ca need --tls-listen"},
+		{"--http 127.0.0.1:0 --http-tls --tls-cert x --tls-key x --tls-client-ca x", "--tls-client-ca needs --tls-listen"},
+		{"--http 127.0.0.1:7 --profile 127.0.0.1:7", "--http and --profile are both 127.0.0.1:7"},
 	} {
 		r := leasemq(t, nil, append([]string{"broker", "--data", dir + "/new", "--listen", "127.0.0.1:0"}, strings.Fields(x.flags)...)...)
 		if r.code != exitUsage || !strings.Contains(r.stderr, x.says) {
 			t.Errorf("%s: exit code %d, %s", x.flags, r.code, r.stderr)
 		}
+	}
+	r := leasemq(t, nil, "broker", "--data", dir+"/new", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--metrics-token-file", dir+"/missing")
+	if r.code != exitError || !strings.Contains(r.stderr, "--metrics-token-file: open ") {
+		t.Errorf("without its file: exit code %d, %s", r.code, r.stderr)
 	}
 	if r := leasemq(t, nil, "log", "verify", "--data", dir+"/new"); r.code == exitOK {
 		t.Error("a refused start has made a directory")

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/plaintext"
 )
 
 func (a *app) leaseCommand() *cobra.Command {
@@ -46,7 +47,17 @@ type leaseLine struct {
 	SessionLosses int     `json:"session_losses"`
 	LastEnd       string  `json:"last_end,omitempty"`
 	LastError     string  `json:"last_error,omitempty"`
+	progressLine
 }
+
+// progressLine is the newest note of who holds a message.
+type progressLine struct {
+	Progress  string  `json:"progress,omitempty"`
+	ProgressS float64 `json:"progress_s,omitempty"` // since it was made
+}
+
+// shownProgress is a note of progress as a table has it.
+func shownProgress(note string, age time.Duration) string { return plaintext.Progress(note, age) }
 
 func leaseLineOf(x *client.Lease) leaseLine {
 	line := leaseLine{
@@ -58,6 +69,7 @@ func leaseLineOf(x *client.Lease) leaseLine {
 		line.LastEnd = string(x.LastEnd)
 	}
 	line.Key, line.KeyBase64 = shownText(x.Key)
+	line.progressLine = progressLine{x.Progress, x.ProgressAge.Seconds()}
 	return line
 }
 
@@ -71,19 +83,20 @@ func (a *app) leaseList() *cobra.Command {
 		Short:   "List the messages that consumers of a group hold",
 		Long: `Lists the messages that consumers of a group hold: who has them, since when, and how the attempt before has ended.
 
-SINCE  for how long the consumer has had the message
-LEFT   until its lease ends, unless it is renewed
+SINCE     for how long the consumer has had the message
+LEFT      until its lease ends, unless it is renewed
+PROGRESS  what its handler has said last of its work, with Delivery.Progress
 
 --sort remaining begins with the lease that ends next, held with the one that is held for longest, attempt with the message that was
 tried most often.`,
 		Args: noArguments,
 		PreRunE: func(c *cobra.Command, _ []string) error {
-			for _, name := range []string{"consumer", "older-than", "max"} {
-				if f := c.Flags().Lookup(name); f.Changed && (f.Value.String() == "" || f.Value.String() == "0s" || q.Max < 0) {
+			for _, name := range []string{"consumer", "older-than"} {
+				if f := c.Flags().Lookup(name); f.Changed && (f.Value.String() == "" || f.Value.String() == "0s") {
 					return usageError{fmt.Errorf("--%s is there without a value", name)}
 				}
 			}
-			return nil
+			return atLeastOne(c, "max", q.Max)
 		},
 		RunE: a.connects(func(ctx context.Context, c *client.Client, _ []string) error {
 			if q.AnswerWithin = a.timeout; order.value != "place" {
@@ -118,14 +131,15 @@ func (a *app) listLeases(ctx context.Context, c *client.Client, group string, q 
 			err = jsonTo(out, leaseLineOf(x))
 		} else {
 			if n == 0 {
-				fmt.Fprintln(table, "ID\tTOPIC\tQUEUE\tOFFSET\tKEY\tCONSUMER\tCLIENT\tSINCE\tLEFT\tRENEWALS\tATTEMPT\tLAST ERROR")
+				fmt.Fprintln(table, "ID\tTOPIC\tQUEUE\tOFFSET\tKEY\tCONSUMER\tCLIENT\tSINCE\tLEFT\tRENEWALS\tATTEMPT\tPROGRESS\tLAST ERROR")
 			}
 			last := "-"
 			if x.LastEnd != client.AttemptUnknown {
 				last = errorOf(x.LastError, x.LastEnd)
 			}
-			_, err = fmt.Fprintf(table, "%s\t%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s\t%d\t%d\t%s\n", x.ID, x.Topic, x.Queue, x.Offset, cmp.Or(escaped(x.Key), "-"),
-				escaped(x.ConsumerID), cmp.Or(escaped(x.ClientInfo), "-"), shownTime(x.Held), shownTime(x.Left), x.Renewals, x.Attempt, last)
+			_, err = fmt.Fprintf(table, "%s\t%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s\t%d\t%d\t%s\t%s\n", x.ID, x.Topic, x.Queue, x.Offset, cmp.Or(escaped(x.Key), "-"),
+				escaped(x.ConsumerID), cmp.Or(escaped(x.ClientInfo), "-"), shownTime(x.Held), shownTime(x.Left), x.Renewals, x.Attempt,
+				shownProgress(x.Progress, x.ProgressAge), last)
 		}
 		if n++; err == nil && n%mostRows == 0 {
 			err = table.Flush()

@@ -45,6 +45,7 @@ var changing = []struct {
 	{regexp.MustCompile(`\d{4}-\d\d-\d\d \d\d:\d\d:\d\d`), "WHEN"},
 	{regexp.MustCompile(`<?\b([0-9.]+(h|ms|m|s))+\b`), "TIME"},
 	{regexp.MustCompile(`  -( |\n|$)`), "  TIME$1"}, // one that is too short
+	{regexp.MustCompile(`\b\d+(\n|$)`), "NUMBER$1"},
 	{regexp.MustCompile(` +`), " "},
 }
 
@@ -59,16 +60,27 @@ func unchanging(s string) string {
 func TestStoryOfAStuckWorker(t *testing.T) {
 	b := startBroker(t, t.TempDir(), "")
 	at(t, b, "", "topic", "create", "orders", "--queues", "1")
-	at(t, b, "", "group", "create", "billing", "--back-off", "none")
-	at(t, b, "", "send", "--topic", "orders", "--key", "order-4711", "x")
+	at(t, b, "", "group", "create", "billing", "--back-off", "none", "--heartbeat", "1s", "--stalled-after", "1s")
+	at(t, b, "", "send", "--topic", "orders", "--key", "order-4711", "{\"order\": 4711}")
 	failFirst(t, b, "no route to host")
 	held, stuck := holds(t, b, "worker-2")
 	d := <-held
+	d.Progress("charging the card")
+	awaitProgress(t, b)
 	given, _ := holds(t, b, "worker-1")
 	awaitSessions(t, b, 2)
+	awaitStalled(t, b)
+	for command, want := range map[string]string{
+		"group show billing": "STALLED", "group show billing -o json": `"stalled_ms":`, "session list -o json": `"stalled_s":`,
+		"top --once": " stalled ", "top --once -o json": `"stalled":1`,
+	} {
+		if text := at(t, b, "", strings.Fields(command)...).stdout; !strings.Contains(text, want) {
+			t.Errorf("%s does not say %s: %s", command, want, text)
+		}
+	}
 
 	real := map[string]string{} // by what the page shows
-	blocks := codeBlocks(read(t, "../../docs/OPERATIONS.md"), "console")
+	blocks := codeBlocks(section(t, read(t, "../../docs/OPERATIONS.md"), "## A worker that is stuck"), "console")
 	if len(blocks) != 1 {
 		t.Fatalf("%d stories", len(blocks))
 	}
@@ -111,6 +123,20 @@ func TestStoryOfAStuckWorker(t *testing.T) {
 	}
 }
 
+// awaitProgress waits until the broker has a note on the only lease of billing.
+func awaitProgress(t *testing.T, b *bench.Child) {
+	t.Helper()
+	c, ctx := dial(t, b), within(t)
+	for note := ""; note == ""; time.Sleep(time.Millisecond) {
+		for x, err := range c.Leases(ctx, "billing", client.LeaseQuery{}) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			note = x.Progress
+		}
+	}
+}
+
 // awaitSessions waits until billing has so many sessions.
 func awaitSessions(t *testing.T, b *bench.Child, want int) {
 	t.Helper()
@@ -122,6 +148,19 @@ func awaitSessions(t *testing.T, b *bench.Child, want int) {
 				t.Fatal(err)
 			}
 		}
+	}
+}
+
+// awaitStalled waits until a consumer of billing is stalled.
+func awaitStalled(t *testing.T, b *bench.Child) {
+	t.Helper()
+	c, ctx := dial(t, b), within(t)
+	for stalled := 0; stalled == 0; time.Sleep(time.Millisecond) {
+		counts, err := c.StalledConsumers(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		stalled = counts["billing"]
 	}
 }
 

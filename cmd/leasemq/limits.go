@@ -1,21 +1,48 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/internal/nearest"
+	"github.com/leasemq/leasemq/internal/settings"
 )
 
 // limitFlag is a flag that sets one limit of the broker, or several with commas between: NAME=COUNT.
-type limitFlag struct {
-	limits broker.Limits
-	given  []string
-}
+type limitFlag struct{ limits broker.Limits }
+
+var _ settings.Section = (*limitFlag)(nil)
 
 func (f *limitFlag) Type() string    { return "NAME=COUNT" }
-func (f *limitFlag) String() string  { return strings.Join(f.given, ",") }
+func (f *limitFlag) Names() []string { return broker.LimitNames() }
 func (f *limitFlag) words() []string { return broker.LimitNames() }
+
+func (f *limitFlag) Named(name string) (value string, set bool) {
+	n := f.limits.Named(name)
+	_, usual, _ := broker.LimitBounds(name)
+	return countText(cmp.Or(n, usual)), n > 0
+}
+
+// countText is a number as parseSize reads it: 32M.
+func countText(n int) string {
+	if n > 0 && n%(1<<20) == 0 {
+		return strconv.Itoa(n>>20) + "M"
+	}
+	return strconv.Itoa(n)
+}
+
+func (f *limitFlag) String() string {
+	var given []string
+	for _, name := range broker.LimitNames() {
+		if value, set := f.Named(name); set {
+			given = append(given, name+"="+value)
+		}
+	}
+	return strings.Join(given, ",")
+}
 
 func (f *limitFlag) Set(s string) error {
 	for one := range strings.SplitSeq(s, ",") {
@@ -29,9 +56,9 @@ func (f *limitFlag) Set(s string) error {
 			return fmt.Errorf("%s: a number like 4194304 or 4M is needed (1 M is 1,048,576)", name)
 		}
 		if err := f.limits.Set(name, int(n)); err != nil {
-			return err
+			near, _ := nearest.Of(name, broker.LimitNames())
+			return fmt.Errorf("%w%s", err, orRather(near))
 		}
-		f.given = append(f.given, one)
 	}
 	return nil
 }

@@ -38,7 +38,7 @@ const valuesHelp = `Values:
 const exitHelp = `Exit codes:
   0  done
   1  an error; standard error says which
-  2  the command line is wrong: also a value in it that the broker refuses
+  2  the command line is wrong, or the configuration of a broker; also a value that the broker refuses
   3  the store failed. A broker ends so when what it has in memory may differ from what is on the disk: look
      at the disk, then start it again. From other commands: the broker said so
   4  outcome unknown: the connection was lost before the answer came, so what was asked for may have been
@@ -100,7 +100,7 @@ func inWords(err error) string {
 	if refused, ok := errors.AsType[*client.StatusError](err); ok && refused.Message == "" && refused.Reason == protocol.ReasonNone {
 		text += ": " + strings.TrimSuffix(refused.Status.Advice(), ".")
 	}
-	return text
+	return text + notAllowed(err)
 }
 
 // exitCode is the code for an error of a command that has begun.

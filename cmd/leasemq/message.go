@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/base64"
 	"fmt"
+	"io"
 	"time"
 	"unicode/utf8"
 
@@ -46,20 +47,36 @@ type storedLine struct {
 // showMessage is m, whose body has been read.
 func showMessage(m *client.StoredMessage, body []byte) storedLine {
 	line := storedLine{Topic: m.Topic, Queue: m.Queue, Offset: m.Offset, ID: m.ID.String(), BornAt: m.BornAt.UTC()}
-	line.Key, line.KeyBase64 = shownText(m.Key())
-	line.Tag, line.TagBase64 = shownText(m.Tag())
-	line.OrderKey, line.OrderKeyBase64 = shownText(m.OrderKey())
-	line.UniqueKey, line.UniqueKeyBase64 = shownText(m.UniqueKey())
-	for _, p := range m.Properties() {
-		line.addProperty(p)
-	}
+	line.addAttributes(m)
+	line.setBody(body)
+	return line
+}
+
+func (l *messageLine) setBody(body []byte) {
 	if utf8.Valid(body) {
 		text := string(body)
-		line.Body = &text
+		l.Body = &text
 	} else {
-		line.BodyBase64 = body
+		l.BodyBase64 = body
 	}
-	return line
+}
+
+// shownBody is how much of a body a table has.
+const shownBody = 200
+
+// beginningOf is a body as a table has it: its beginning, and how long it is if that is not all, or if it is no text.
+func beginningOf(body []byte) string {
+	text, rest := string(body[:min(len(body), shownBody)]), len(body) > shownBody
+	for rest && len(text) > 0 && !utf8.RuneStart(body[len(text)]) { // not in the middle of a character
+		text = text[:len(text)-1]
+	}
+	switch {
+	case !utf8.Valid(body):
+		return fmt.Sprintf("(%d bytes that are no text; -o json has them)", len(body))
+	case rest:
+		return fmt.Sprintf("%s ... (%d bytes; -o json has all)", escaped(text), len(body))
+	}
+	return escaped(text)
 }
 
 // shownText is s as a text or, if it is none, as bytes.
@@ -68,6 +85,26 @@ func shownText(s string) (string, []byte) {
 		return s, nil
 	}
 	return "", []byte(s)
+}
+
+// addAttributes takes all of a message but its body.
+func (l *messageLine) addAttributes(m *client.StoredMessage) {
+	l.Key, l.KeyBase64 = shownText(m.Key())
+	l.Tag, l.TagBase64 = shownText(m.Tag())
+	l.OrderKey, l.OrderKeyBase64 = shownText(m.OrderKey())
+	l.UniqueKey, l.UniqueKeyBase64 = shownText(m.UniqueKey())
+	for _, p := range m.Properties() {
+		l.addProperty(p)
+	}
+}
+
+// showKeys writes the keys and the tag of a message, those that it has.
+func showKeys(w io.Writer, m *client.StoredMessage) {
+	for _, f := range [][2]string{{"key", m.Key()}, {"tag", m.Tag()}, {"order key", m.OrderKey()}, {"unique key", m.UniqueKey()}} {
+		if f[1] != "" {
+			fmt.Fprintf(w, "%s\t%s\n", f[0], escaped(f[1]))
+		}
+	}
 }
 
 func (l *messageLine) addProperty(p client.Property) {

@@ -50,7 +50,7 @@ func TestListenWithoutIPv6(t *testing.T) {
 		runtime.LockOSThread() // for ever: nobody else can use this thread
 		s := started{refused: withoutIPv6()}
 		if s.refused == nil {
-			s.b, s.err = bench.StartChild(ctx, bench.ChildOptions{Dir: dir, Listen: ":0", Args: []string{"--io", "staged", "--segment-size", "32MiB"}})
+			s.b, s.err = bench.StartChild(ctx, bench.ChildOptions{Dir: dir, Listen: ":0", Args: []string{"--listen-anywhere", "--io", "staged", "--segment-size", "32MiB"}})
 		}
 		result <- s
 		<-end // the broker ends with the thread that has started it

@@ -39,14 +39,15 @@ func (p pauseMs) note(group string) string {
 	return fmt.Sprintf("group %s is paused until %s", group, p.until())
 }
 
-// pauseOfGroup asks the broker.
-func pauseOfGroup(ctx context.Context, c *client.Client, group string) (pauseMs, error) {
+// wayOfGroup asks the broker.
+func wayOfGroup(ctx context.Context, c *client.Client, group string) (groupWay, error) {
 	g, err := c.ShowGroup(ctx, group)
-	switch {
-	case err != nil:
-		return 0, err
-	case g.Rules.PauseMs == protocol.PauseForever:
-		return unlimited, nil
+	if err != nil {
+		return groupWay{}, err
 	}
-	return pauseMs(g.Rules.PauseMs), nil
+	pause := pauseMs(g.Rules.PauseMs)
+	if g.Rules.PauseMs == protocol.PauseForever {
+		pause = unlimited
+	}
+	return groupWay{pause, g.Rules.Assigned}, nil
 }

@@ -28,6 +28,7 @@ type popFlags struct {
 	noAck            bool
 	invisible, await time.Duration
 	tags             []string
+	from             position
 }
 
 func (a *app) popCommand() *cobra.Command {
@@ -48,7 +49,7 @@ as a JSON object on a line of its own, with everything that is known of it; a bo
 body_base64.
 
 A group or topic that is missing is made, and standard error says so. A new group begins with the oldest message of the
-topic. Its positions and rules outlive the command.`,
+topic, unless --from says otherwise. Its positions and rules outlive the command.`,
 		Args: noArguments,
 		RunE: a.does(func(ctx context.Context, _ []string) error { return a.runPop(ctx, &f) }),
 	}
@@ -60,10 +61,15 @@ topic. Its positions and rules outlive the command.`,
 	flags.BoolVar(&f.noAck, "no-ack", false, "give the messages back when all are printed; each counts as delivered once more")
 	durationVar(flags, &f.invisible, "invisible", 0, "length of the lease (default: the group's)")
 	durationVar(flags, &f.await, "await", 0, "how long to wait for a message when none is ready")
-	flags.StringSliceVar(&f.tags, "tag", nil, "only messages with one of these tags; fixed by the group's first pop of the topic")
+	flags.StringSliceVar(&f.tags, "tag", nil, "only messages with one of these tags, for the group's first pop of the topic; later ones name the same, or more")
+	flags.Var(&f.from, "from", "where the group begins if it has not read the topic: earliest, latest or a time (default: what its rules say)")
+	flags.Lookup("from").DefValue = ""
 	c.MarkFlagRequired("topic")
 	c.MarkFlagRequired("group")
 	c.PreRunE = func(c *cobra.Command, _ []string) error {
+		if f.from.offset() {
+			return usageError{errors.New("--from: a group begins at a time, not at an offset")}
+		}
 		if !c.Flags().Changed("max") {
 			if f.max = 1; f.untilEmpty {
 				f.max = math.MaxInt
@@ -109,7 +115,7 @@ func (a *app) runPop(ctx context.Context, f *popFlags) error {
 		return err
 	}
 	defer c.Close()
-	s, err := a.register(ctx, c, f.group)
+	s, err := a.register(ctx, c, f)
 	if err != nil {
 		return err
 	}
@@ -135,13 +141,13 @@ func (a *app) runPop(ctx context.Context, f *popFlags) error {
 }
 
 // register opens a session, and makes the group if it is missing.
-func (a *app) register(ctx context.Context, c *client.Client, group string) (*client.Session, error) {
+func (a *app) register(ctx context.Context, c *client.Client, f *popFlags) (*client.Session, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	s, err := c.Register(ctx, group, client.RegisterOptions{})
+	s, err := c.Register(ctx, f.group, client.RegisterOptions{})
 	if errors.Is(err, client.ErrGroupNotFound) {
-		a.noteNewGroup(ctx, c, group)
-		s, err = c.Register(ctx, group, client.RegisterOptions{Create: true})
+		a.noteNewGroup(ctx, c, f.group, f.from.typed)
+		s, err = c.Register(ctx, f.group, client.RegisterOptions{Create: true})
 	}
 	return s, err
 }
@@ -196,9 +202,18 @@ func (p *popping) noteEmpty(ctx context.Context, last *client.Batch) {
 		if pause := pauseOf(rows[0].Paused, rows[0].PauseLeft); pause != 0 {
 			ready = fmt.Sprintf("%s, %d are ready", pause.note(p.flags.group), rows[0].Ready)
 		}
-		if n := rows[0].Delayed; n > 0 {
-			delayed = fmt.Sprintf("; %d were sent to become visible later: leasemq delay list --topic %s", n, p.flags.topic)
+		if rows[0].Filtered && len(p.flags.tags) == 0 {
+			ready += " of those that the group's tag filter lets through (leasemq group filter)"
 		}
+		if n := rows[0].ForKeys; n > 0 {
+			delayed = fmt.Sprintf("; %d wait for their order keys: leasemq group keys %s", n, p.flags.group)
+		}
+		if n := rows[0].Delayed; n > 0 {
+			delayed += fmt.Sprintf("; %d were sent to become visible later: leasemq delay list --topic %s", n, p.flags.topic)
+		}
+	}
+	if _, left, err := p.app.heldOf(ctx, p.client); err == nil && left > 0 {
+		ready = "the broker gives out none, so that it can be stopped (leasemq broker drain)"
 	}
 	if p.flags.noAck {
 		p.app.note("%d messages, which are given back; %s", p.printed, ready)
@@ -214,8 +229,8 @@ func (p *popping) notePause(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, p.app.timeout)
 	defer cancel()
-	if pause, err := pauseOfGroup(ctx, p.client, p.flags.group); err == nil && pause != 0 {
-		p.app.note("%s", pause.note(p.flags.group))
+	if way, err := wayOfGroup(ctx, p.client, p.flags.group); err == nil && way.Pause != 0 {
+		p.app.note("%s", way.Pause.note(p.flags.group))
 	}
 }
 
@@ -252,6 +267,10 @@ func (p *popping) pop(ctx context.Context, most int) (*client.Batch, error) {
 func awaitMessages(await time.Duration, pop func(await time.Duration) (*client.Batch, error)) (*client.Batch, error) {
 	for end := time.Now().Add(await); ; {
 		batch, err := pop(max(time.Until(end), 0))
+		if errors.Is(err, client.ErrDraining) && time.Until(end) > redialEvery { // the broker that follows is waited for, too
+			time.Sleep(redialEvery)
+			continue
+		}
 		if err != nil || len(batch.Deliveries) > 0 || time.Until(end) < time.Millisecond {
 			return batch, err
 		}
@@ -264,6 +283,7 @@ func (p *popping) popOnce(ctx context.Context, most int, await time.Duration) (*
 	defer cancel()
 	options := client.PopOptions{
 		Topic: p.flags.topic, Max: most, Invisible: p.flags.invisible, Await: await, FilterTags: p.flags.tags, Create: p.create,
+		Start: p.flags.from.start, StartAt: p.flags.from.time,
 	}
 	batch, err := p.session.Pop(ctx, options)
 	if errors.Is(err, client.ErrTopicNotFound) && !p.create {

@@ -26,11 +26,23 @@ func codeBlocks(text, language string) []string {
 	return blocks
 }
 
-// The Go example of the README is from the program that is compiled.
+// section is a part of a page, up to the next title of the same level.
+func section(t *testing.T, page, title string) string {
+	t.Helper()
+	_, text, found := strings.Cut(page, "\n"+title+"\n")
+	if !found {
+		t.Fatalf("there is no section %q", title)
+	}
+	level, _, _ := strings.Cut(title, " ")
+	text, _, _ = strings.Cut(text, "\n"+level+" ")
+	return text
+}
+
+// The first Go example of the README is from the program that is compiled.
 func TestReadmeExampleIsTheProgram(t *testing.T) {
 	program := read(t, "../../examples/worker/main.go")
 	blocks := codeBlocks(read(t, "../../README.md"), "go")
-	if len(blocks) != 1 || !strings.HasSuffix(program, blocks[0]) || !strings.HasPrefix(blocks[0], "func main() {\n") {
+	if len(blocks) == 0 || !strings.HasSuffix(program, blocks[0]) || !strings.HasPrefix(blocks[0], "func main() {\n") {
 		t.Error("README.md and examples/worker/main.go differ")
 	}
 }

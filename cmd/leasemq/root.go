@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,6 +13,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"golang.org/x/term"
 
 	"github.com/leasemq/leasemq/client"
 )
@@ -21,11 +24,20 @@ type app struct {
 	addr    hostPort
 	output  choice
 	timeout time.Duration
+	secure  secureFlags
+	flags   *pflag.FlagSet // of the command that runs
+
+	user     string         // that --user names
+	typed    string         // the password that somebody typed
+	warned   bool           // of a password file that others can read
+	terminal *term.Terminal // where passwords are asked for; nil: none was yet
 
 	stdin          io.Reader
 	stdout, stderr io.Writer
 
 	endLog func() // writes what waits for standard error; nil: nothing does
+
+	command string // that runs, like "leasemq lease release"
 
 	began bool // the command line was understood; an error is the command's own from here on
 }
@@ -44,11 +56,16 @@ func (a *app) rootCommand() *cobra.Command {
 	}
 	root.SetFlagErrorFunc(flagError)
 	root.PersistentPreRunE = func(c *cobra.Command, _ []string) (err error) {
+		a.command = c.CommandPath()
 		if a.addr, err = a.brokerAddr(c.Flags()); err != nil {
 			return err
 		}
 		if c.Flags().Changed("addr") && ofFiles(c) {
-			a.note("leasemq: --addr is not used: '%s' reads the files in --data", c.CommandPath())
+			a.note("leasemq: --addr is not used: '%s' works on files", c.CommandPath())
+		}
+		a.flags = c.Flags()
+		if err := refuseSecure(c); err != nil {
+			return err
 		}
 		return checkFlags(c)
 	}
@@ -59,11 +76,14 @@ func (a *app) rootCommand() *cobra.Command {
 	flags := root.PersistentFlags()
 	a.addr = defaultAddr
 	flags.Var(&a.addr, "addr", "where the broker is; without it what the environment has as "+addrEnv)
+	flags.StringVar(&a.user, "user", "", "`NAME` to log in as, where the broker has users; without it what the environment has as "+userEnv)
+	a.secure.define(flags)
 	flags.VarP(&a.output, "output", "o", "text for people, json for machines")
 	durationVar(flags, &a.timeout, "timeout", 10*time.Second, "how long to wait for a connection and for an answer")
 	root.AddCommand(
-		a.brokerCommand(), a.topicCommand(), a.groupCommand(), a.sendCommand(), a.popCommand(), a.peekCommand(), a.messageCommand(), a.delayCommand(), a.dlqCommand(), a.leaseCommand(), a.sessionCommand(),
-		a.statsCommand(), a.logCommand(), a.benchCommand(), a.demoCommand(), a.demoWorkerCommand(), a.versionCommand(),
+		a.brokerCommand(), a.configCommand(), a.topicCommand(), a.groupCommand(), a.sendCommand(), a.popCommand(), a.peekCommand(), a.messageCommand(), a.delayCommand(), a.dlqCommand(), a.leaseCommand(), a.sessionCommand(), a.userCommand(), a.actionsCommand(),
+		a.certCommand(), a.statsCommand(), a.topCommand(), a.backupCommand(), a.restoreCommand(), a.logCommand(), a.benchCommand(), a.demoCommand(), a.demoWorkerCommand(), a.versionCommand(),
+		a.healthCommand(), a.manCommand(),
 	)
 	strictDefaults(root)
 	a.addCompletion(root)
@@ -139,9 +159,32 @@ func (a *app) print(v any, text func(w io.Writer)) error {
 
 // jsonTo writes v as one line of JSON.
 func jsonTo(w io.Writer, v any) error {
-	e := json.NewEncoder(w)
+	var line bytes.Buffer
+	e := json.NewEncoder(&line)
 	e.SetEscapeHTML(false)
-	return e.Encode(v)
+	if err := e.Encode(v); err != nil {
+		return err
+	}
+	_, err := w.Write(escapeControls(line.Bytes()))
+	return err
+}
+
+// escapeControls escapes U+0080 to U+009F in JSON, where they may stand as they are: some terminals obey them.
+func escapeControls(line []byte) []byte {
+	const lead = 0xc2 // the first byte of each of them in UTF-8
+	if bytes.IndexByte(line, lead) < 0 {
+		return line
+	}
+	escaped := make([]byte, 0, len(line)+16)
+	for i := 0; i < len(line); i++ {
+		if line[i] == lead && i+1 < len(line) && line[i+1] >= 0x80 && line[i+1] < 0xa0 {
+			i++
+			escaped = fmt.Appendf(escaped, `\u%04x`, line[i])
+		} else {
+			escaped = append(escaped, line[i])
+		}
+	}
+	return escaped
 }
 
 // note tells people something that is not the command's output.

@@ -23,6 +23,9 @@ import (
 // unlimited stands for no limit in flags that take a number, and for no limit or for ever in JSON.
 const unlimited = -1
 
+// earliest and latest are places in a topic.
+const earliest, latest = "earliest", "latest"
+
 // forever stands for no limit in flags that take a time.
 const forever = "forever"
 
@@ -42,17 +45,24 @@ func (f *ruleFlag) String() string { return f.typed }
 
 func (f *ruleFlag) Type() string {
 	switch words := f.words(); {
+	case f.rule.Unit == protocol.Switch:
+		return "bool"
 	case f.rule.Unit == protocol.Word:
 		return strings.Join(words, "|")
 	case f.rule.Unit == protocol.Milliseconds:
 		return strings.Join(append([]string{"duration"}, words...), "|")
+	case f.rule.Unit == protocol.Moment:
+		return strings.Join(words, "|") + "|time"
 	}
 	return "number"
 }
 
 // words are what completion offers.
 func (f *ruleFlag) words() []string {
-	if f.rule.Unit == protocol.Milliseconds && f.rule.Unlimited != 0 {
+	switch {
+	case f.rule.Unit == protocol.Moment:
+		return []string{earliest, latest}
+	case f.rule.Unit == protocol.Milliseconds && f.rule.Unlimited != 0:
 		return []string{forever}
 	}
 	return f.rule.Words
@@ -60,8 +70,16 @@ func (f *ruleFlag) words() []string {
 
 func (f *ruleFlag) Set(s string) (err error) {
 	switch f.rule.Unit {
+	case protocol.Switch:
+		on, err := strconv.ParseBool(s)
+		if f.typed, f.value = s, 0; on {
+			f.value = 1
+		}
+		return err
 	case protocol.Milliseconds:
 		f.typed, f.value, err = f.duration(s)
+	case protocol.Moment:
+		f.typed, f.value, err = f.moment(s)
 	case protocol.Word:
 		i := slices.Index(f.rule.Words, s)
 		if i < 0 {
@@ -96,6 +114,20 @@ func (f *ruleFlag) duration(s string) (typed string, ms uint64, err error) {
 	return "", 0, errDuration
 }
 
+func (f *ruleFlag) moment(s string) (typed string, ms uint64, err error) {
+	switch s {
+	case earliest:
+		return s, f.rule.Zero, nil
+	case latest:
+		return s, f.rule.Unlimited, nil
+	}
+	t, err := parsePastMoment(s, time.Now())
+	if err != nil || t.UnixMilli() < 1 {
+		return "", 0, fmt.Errorf("%s, %s, or %w", earliest, latest, errMoment)
+	}
+	return s, uint64(t.UnixMilli()), nil
+}
+
 func (f *ruleFlag) number(s string) (typed string, n uint64, err error) {
 	if most := f.rule.Unlimited; most != 0 {
 		n, err := strconv.ParseInt(s, 10, 64)
@@ -117,7 +149,7 @@ type ruleFlags []*ruleFlag
 func newRuleFlags(flags *pflag.FlagSet) (all ruleFlags) {
 	for i := range protocol.Rules {
 		x := &protocol.Rules[i]
-		if x.Refused {
+		if x.Flag == "" {
 			continue
 		}
 		usage := x.Meaning
@@ -126,6 +158,9 @@ func newRuleFlags(flags *pflag.FlagSet) (all ruleFlags) {
 		}
 		f := &ruleFlag{rule: x}
 		flags.Var(f, x.Flag, fmt.Sprintf("%s (default %s)", usage, x.Text(x.Default)))
+		if x.Unit == protocol.Switch {
+			flags.Lookup(x.Flag).NoOptDefVal = "true"
+		}
 		all = append(all, f)
 	}
 	return all
@@ -136,6 +171,10 @@ func (all ruleFlags) rules() (r client.GroupRules) {
 	for _, f := range all {
 		if f.typed != "" {
 			f.rule.Set(&r, f.value)
+		}
+		if f.typed != "" && f.rule.Unit == protocol.Switch && f.value == 0 {
+			r.Unordered = r.Unordered || f.rule.Flag == "ordered"
+			r.Unassigned = r.Unassigned || f.rule.Flag == "assigned"
 		}
 	}
 	return r
@@ -149,15 +188,17 @@ func (s *rulesShown) MarshalJSON() ([]byte, error) {
 	var b bytes.Buffer
 	for i := range protocol.Rules {
 		x := &protocol.Rules[i]
-		if x.Refused {
+		if x.Flag == "" {
 			continue
 		}
 		key := strings.ReplaceAll(x.Flag, "-", "_")
 		v := x.Get((*client.GroupRules)(s))
 		var value any = int64(min(v, math.MaxInt64))
 		switch {
-		case x.Unit == protocol.Word:
+		case x.Unit == protocol.Word, x.Unit == protocol.Moment:
 			value = x.Text(v)
+		case x.Unit == protocol.Switch:
+			value = v != 0
 		case v != 0 && v == x.Unlimited:
 			value = unlimited
 		}
@@ -179,7 +220,7 @@ func (s *rulesShown) text(w io.Writer) {
 		x := &protocol.Rules[i]
 		label, text := strings.ReplaceAll(x.Flag, "-", " "), x.Text(x.Get(r))
 		switch v := x.Get(r); {
-		case x.Refused:
+		case x.Flag == "":
 			continue
 		case v != 0 && v == x.Unlimited && x.Unit == protocol.Milliseconds:
 			text = forever
@@ -187,6 +228,8 @@ func (s *rulesShown) text(w io.Writer) {
 			text = "any number"
 		case v != 0 && x.Unit == protocol.Milliseconds:
 			text = spelled(v)
+		case v != 0 && x.Unit == protocol.Moment:
+			text = time.UnixMilli(int64(v)).Format(time.DateTime)
 		}
 		switch x.Flag { // some share a line
 		case "back-off":

@@ -15,15 +15,19 @@ func TestEveryRuleIsAFlag(t *testing.T) {
 	at(t, b, "", "group", "create", "g")
 	for i := range protocol.Rules {
 		x := &protocol.Rules[i]
-		if x.Refused {
+		if x.Flag == "" {
 			continue
 		}
 		typed, want := "20s", any(20_000.0)
 		switch {
+		case x.Unit == protocol.Switch:
+			typed, want = "true", true
 		case x.Unit == protocol.Word:
 			typed, want = x.Words[1], x.Words[1]
 		case x.Unit == protocol.Count:
 			typed, want = "9", 9.0
+		case x.Unit == protocol.Moment:
+			typed, want = "2026-01-02T03:04:05Z", "2026-01-02T03:04:05Z"
 		case x.Most < 6*60*60*1000: // a partner that is shorter, or longer
 			typed, want = "7s", 7000.0
 		case x.Least > 20_000 || x.Flag == "max-invisible":
@@ -31,7 +35,10 @@ func TestEveryRuleIsAFlag(t *testing.T) {
 		case x.Flag == "max-total":
 			typed, want = "5m", 300_000.0
 		}
-		at(t, b, "", "group", "update", "g", "--"+x.Flag, typed)
+		if x.Flag == "assigned" { // not beside order by key
+			at(t, b, "", "group", "update", "g", "--ordered=false")
+		}
+		at(t, b, "", "group", "update", "g", "--"+x.Flag+"="+typed)
 		key := strings.ReplaceAll(x.Flag, "-", "_")
 		if x.Unit == protocol.Milliseconds {
 			key += "_ms"
@@ -42,6 +49,9 @@ func TestEveryRuleIsAFlag(t *testing.T) {
 		}
 		if got != want {
 			t.Errorf("--%s %s: %s is %v, want %v", x.Flag, typed, key, got, want)
+		}
+		if x.Flag == "assigned" {
+			at(t, b, "", "group", "update", "g", "--assigned=false")
 		}
 	}
 }

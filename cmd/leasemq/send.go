@@ -21,6 +21,7 @@ type sendFlags struct {
 	fromLine    int
 	topicTag    string
 	key         string
+	orderKey    string
 	uniqueKey   string
 	compress    choice
 	when        delayFlags
@@ -40,8 +41,8 @@ one message, with a space between its words.
 --format says what a line is:
   lines  A body. Of a text file from Windows, in which every line ends in \r\n, the \r is taken off, and so is the mark at
          the beginning of UTF-8 or UTF-16. --raw sends the bytes between newlines as they are.
-  jsonl  A JSON object with key, tag, order_key, unique_key, properties (an object of texts), body, and delay ("90s"),
-         deliver_at (a time) or delay_level; all may be missing. A body that is no string is sent as its JSON text. Bytes
+  jsonl  A JSON object with key, tag, order_key, unique_key, properties (an object of texts), body, invisible ("10m"), and
+         delay ("90s"), deliver_at (a time) or delay_level; all may be missing. A body that is no string is sent as its JSON text. Bytes
          that are no text are in body_base64, key_base64 and so on. An array of objects, or objects over several lines,
          are read as well. What pop and peek print with -o json can be sent again: topic, queue, offset, id, born_at,
          attempt, token, failures, expiries and session_losses are passed over.
@@ -57,6 +58,9 @@ acknowledged, one a line (with -o json as an object with delayed): delay recall 
 
 --unique-key is for one message: an input of more is refused before anything is sent. While the broker knows the key
 (topic create --unique-for) another message with it is not stored, and the command ends as if it had been.
+
+If TRACEPARENT is in the environment, as otel-cli and CI systems set it, messages that have no trace context get that one,
+with TRACESTATE, as properties.
 
 A message whose answer was lost is sent again for as long as --timeout says; the broker does not store it twice.
 
@@ -79,6 +83,7 @@ was not, it stops reading and says so by its exit code.`,
 	flags.IntVar(&f.fromLine, "from-line", 1, "`NUMBER` of the line to begin with; those before it are not sent")
 	flags.StringVar(&f.topicTag, "tag", "", "tag of the messages, where the input names none")
 	flags.StringVar(&f.key, "key", "", "key of the messages, where the input names none; one key goes to one queue")
+	flags.StringVar(&f.orderKey, "order-key", "", "order key of the messages, where the input names none; one order key goes to one queue, and groups may have order and limits by it")
 	flags.StringVar(&f.uniqueKey, "unique-key", "", "unique key of the message, where the input names none; the input is one message")
 	flags.Var(&f.compress, "compress", "how bodies above 4 KiB are compressed if that makes them smaller; none if consumers in other languages can't read it")
 	c.MarkFlagRequired("topic")

@@ -40,6 +40,7 @@ type sending struct {
 	queue    *int
 	seen     *messagefile.Seen // belongs to who reads until that has ended
 	text     bool              // the message is on the command line
+	trace    []client.Property // of the environment
 
 	mu       sync.Mutex
 	summary  sendSummary
@@ -62,7 +63,7 @@ func (a *app) runSend(ctx context.Context, f *sendFlags, args []string) error {
 		return err
 	}
 	defer c.Close()
-	s := &sending{app: a, flags: f, producer: c.Producer(client.ProducerOptions{
+	s := &sending{app: a, flags: f, trace: traceContext(), producer: c.Producer(client.ProducerOptions{
 		Create: true, RetryFor: a.timeout, Compression: compressions[f.compress.value],
 	})}
 	if f.queue >= 0 {
@@ -199,10 +200,14 @@ func (s *sending) complete(m *client.Message) {
 	if m.Key == "" {
 		m.Key = s.flags.key
 	}
+	if m.OrderKey == "" {
+		m.OrderKey = s.flags.orderKey
+	}
 	if m.UniqueKey == "" {
 		m.UniqueKey = s.flags.uniqueKey
 	}
 	s.flags.when.of(m)
+	addTrace(m, s.trace)
 }
 
 func (s *sending) send(ctx context.Context, m *client.Message, line int) error {

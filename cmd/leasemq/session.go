@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -32,6 +33,14 @@ type sessionLine struct {
 	SilentS  float64 `json:"silent_s"`
 	Leases   int     `json:"leases"`
 	OldestS  float64 `json:"oldest_lease_s,omitempty"`
+	Acked    uint64  `json:"acked"`
+	StalledS float64 `json:"stalled_s,omitempty"`
+}
+
+func sessionLineOf(s *client.SessionStatus) sessionLine {
+	return sessionLine{
+		fmt.Sprint(s.ID), s.Group, s.ConsumerID, s.ClientInfo, s.Age.Seconds(), s.Silent.Seconds(), s.Leases, s.Oldest.Seconds(), s.Acked, s.Stalled.Seconds(),
+	}
 }
 
 func (a *app) sessionList() *cobra.Command {
@@ -44,7 +53,9 @@ func (a *app) sessionList() *cobra.Command {
 
 SINCE   for how long the session has lived; -: it is older than the start of the broker
 SILENT  since its last sign of life
-OLDEST  for how long it has had the message that it has had for longest: much longer than others, and it may be stuck`,
+OLDEST  for how long it has had the message that it has had for longest: much longer than others, and it may be stuck
+STALLED it holds messages, and for so long it has finished none and told of no progress; shown if there is such a consumer
+ACKED   messages that it has finished since it began, or since the start of the broker`,
 		Args: noArguments,
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
 			var list []*client.SessionStatus
@@ -54,18 +65,25 @@ OLDEST  for how long it has had the message that it has had for longest: much lo
 					return err
 				}
 				list = append(list, s)
-				lines = append(lines, sessionLine{
-					fmt.Sprint(s.ID), s.Group, s.ConsumerID, s.ClientInfo, s.Age.Seconds(), s.Silent.Seconds(), s.Leases, s.Oldest.Seconds(),
-				})
+				lines = append(lines, sessionLineOf(s))
 			}
 			return a.print(lines, func(w io.Writer) {
 				if len(list) == 0 {
 					return
 				}
-				fmt.Fprintln(w, "SESSION\tGROUP\tCONSUMER\tCLIENT\tSINCE\tSILENT\tLEASES\tOLDEST")
+				stalled := slices.ContainsFunc(list, func(s *client.SessionStatus) bool { return s.Stalled > 0 })
+				fmt.Fprint(w, "SESSION\tGROUP\tCONSUMER\tCLIENT\tSINCE\tSILENT\tLEASES\tOLDEST")
+				if stalled {
+					fmt.Fprint(w, "\tSTALLED")
+				}
+				fmt.Fprintln(w, "\tACKED")
 				for _, s := range list {
-					fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%s\t%s\t%d\t%s\n", s.ID, s.Group, escaped(s.ConsumerID), cmp.Or(escaped(s.ClientInfo), "-"),
+					fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%s\t%s\t%d\t%s", s.ID, s.Group, escaped(s.ConsumerID), cmp.Or(escaped(s.ClientInfo), "-"),
 						shownTime(s.Age), shownTime(s.Silent), s.Leases, shownTime(s.Oldest))
+					if stalled {
+						fmt.Fprintf(w, "\t%s", shownTime(s.Stalled))
+					}
+					fmt.Fprintf(w, "\t%d\n", s.Acked)
 				}
 			})
 		}),
@@ -89,7 +107,7 @@ func (a *app) sessionFence() *cobra.Command {
 		Short: "End the session of a consumer, and give its messages to others",
 		Long: `Ends a session as a newer consumer with the same id would: others get its messages, and its late acks are refused. The consumer is
 told, and stops for good: start its process again when it is well. For a single message use lease release.`,
-		Args: cobra.ExactArgs(1),
+		Args: oneArgument("the number of a session, as session list shows it"),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			id, err := strconv.ParseUint(args[0], 10, 64)
 			if err != nil {

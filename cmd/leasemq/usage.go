@@ -26,11 +26,14 @@ var otherWords = map[string]string{
 	"publish": "send", "produce": "send", "push": "send", "put": "send", "enqueue": "send",
 	"consume": "pop", "receive": "pop", "read": "pop", "dequeue": "pop", "subscribe": "pop", "browse": "peek", "tail": "peek",
 	"server": "broker", "serve": "broker", "start": "broker", "run": "broker", "daemon": "broker",
-	"queue": "topic", "consumer": "group", "subscription": "group", "status": "stats", "info": "stats", "metrics": "stats", "scheduled": "delay",
+	"queue": "topic", "consumer": "group", "subscription": "group", "status": "stats", "watch": "top", "monitor": "top", "htop": "top", "info": "stats", "metrics": "stats", "scheduled": "delay", "configuration": "config", "settings": "config",
 	"list": "topic list", "ls": "topic list", "create": "topic create", "delete": "topic delete", "rm": "topic delete", "purge": "topic purge",
 	"dead": "dlq", "deadletter": "dlq", "deadletters": "dlq", "dead-letters": "dlq", "failed": "dlq list", "retry": "dlq retry", "redrive": "dlq retry",
 	"leases": "lease list", "held": "lease list", "release": "lease release", "extend": "lease extend",
+	"audit": "actions", "history": "actions", "who": "actions",
 	"workers": "session list", "consumers": "session list", "fence": "session fence",
+	"export": "backup", "import": "restore",
+	"offsets": "group offsets", "lag": "group list",
 	"cancel": "delay recall", "verify": "log verify", "dump": "log dump", "repair": "log repair",
 }
 
@@ -70,7 +73,7 @@ func noArguments(c *cobra.Command, args []string) error {
 		return nil
 	}
 	hint, name := "", "topic"
-	if isRequired(c, "group") && !isRequired(c, "topic") {
+	if c.Flags().Lookup(name) == nil || isRequired(c, "group") && !isRequired(c, "topic") {
 		name = "group"
 	}
 	if f := c.Flags().Lookup(name); f != nil && !f.Changed {
@@ -84,14 +87,21 @@ func isRequired(c *cobra.Command, flag string) bool {
 	return f != nil && len(f.Annotations[cobra.BashCompOneRequiredFlag]) > 0
 }
 
-// oneName is the Args of a command about one topic or group.
-func oneName(kind string) cobra.PositionalArgs {
+// oneArgument is the Args of a command about one thing; what says what is to be named.
+func oneArgument(what string) cobra.PositionalArgs {
 	return func(c *cobra.Command, args []string) error {
 		if len(args) != 1 {
-			return fmt.Errorf("'%s' takes 1 arg, the name of a %s; it has %d", c.CommandPath(), kind, len(args))
+			return fmt.Errorf("'%s' takes 1 arg, %s; it has %d", c.CommandPath(), what, len(args))
 		}
-		return protocol.CheckExistingName(kind, args[0])
+		return nil
 	}
+}
+
+// oneName is the Args of a command about one topic or group.
+func oneName(kind string) cobra.PositionalArgs {
+	return cobra.MatchAll(oneArgument("the name of a "+kind), func(_ *cobra.Command, args []string) error {
+		return protocol.CheckExistingName(kind, args[0])
+	})
 }
 
 // checkFlags refuses values that no command can do anything with. It saves each of them to look, and finds them before
@@ -104,7 +114,7 @@ func checkFlags(c *cobra.Command) (err error) {
 			if !ofFiles(c) || !strings.HasPrefix(value, "#") { // there also by number
 				check = protocol.CheckExistingName(f.Name, value)
 			}
-		case "key", "tag", "unique-key":
+		case "key", "tag", "order-key", "unique-key":
 			if _, several := f.Value.(pflag.SliceValue); !several && len(value) > protocol.MaxFieldBytes {
 				check = fmt.Errorf("%d bytes, limit %d", len(value), protocol.MaxFieldBytes)
 			}
@@ -133,7 +143,7 @@ func zeroSetting(c *cobra.Command, flag string) error {
 		return nil
 	}
 	switch flag {
-	case "max-total": // 0 is no limit
+	case "max-total", "max-age", "max-size", "max-per-key", "max-key-rate": // 0 is no limit
 		return nil
 	case "max-renewals":
 		return errors.New("1 is the least; -1 is for any number")
@@ -146,7 +156,9 @@ func zeroSetting(c *cobra.Command, flag string) error {
 }
 
 // ofFiles tells whether c works on the files of a broker and not with the broker.
-func ofFiles(c *cobra.Command) bool { return c.HasParent() && c.Parent().Name() == "log" }
+func ofFiles(c *cobra.Command) bool {
+	return c.HasParent() && (c.Parent().Name() == "log" || c.Parent().Name() == "backup") || c.Name() == "restore"
+}
 
 // withNearest adds to an err that says that there is no such topic or group the one that was meant perhaps.
 func (a *app) withNearest(ctx context.Context, conn *client.Client, c *cobra.Command, args []string, err error) error {
@@ -220,14 +232,33 @@ func flagError(c *cobra.Command, err error) error {
 		return fmt.Errorf("unknown flag: --%s%s", name, orRather(near))
 	}
 	if value, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
-		if number, ok := errors.AsType[*strconv.NumError](err); ok {
-			what := "a whole number, like 8, is needed"
-			if errors.Is(number, strconv.ErrRange) {
-				what = "that is beyond what is possible"
-			}
-			return fmt.Errorf("invalid argument %q for --%s: %s", value.GetValue(), value.GetFlag().Name, what)
+		given := value.GetValue()
+		if value.GetFlag().Name == "addr" {
+			given = withoutPassword(given)
 		}
-		return fmt.Errorf("invalid argument %q for --%s: %w", value.GetValue(), value.GetFlag().Name, value.Unwrap())
+		return fmt.Errorf("invalid argument %q for --%s: %w", given, value.GetFlag().Name, whyInvalid(value.GetFlag(), value.Unwrap()))
 	}
 	return err
+}
+
+// whyInvalid says what a flag needs whose Set returned err.
+func whyInvalid(f *pflag.Flag, err error) error {
+	number, ok := errors.AsType[*strconv.NumError](err)
+	switch {
+	case !ok:
+		return err
+	case f.Value.Type() == "bool":
+		return errors.New("true or false is needed")
+	case errors.Is(number, strconv.ErrRange):
+		return errors.New("that is beyond what is possible")
+	}
+	return errors.New("a whole number, like 8, is needed")
+}
+
+// atLeastOne refuses a number of rows that is none.
+func atLeastOne(c *cobra.Command, flag string, n int) error {
+	if c.Flags().Changed(flag) && n < 1 {
+		return usageError{fmt.Errorf("--%s %d: at least 1", flag, n)}
+	}
+	return nil
 }

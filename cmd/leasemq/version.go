@@ -9,7 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/snapshot"
 )
 
 type versionInfo struct {
@@ -17,20 +19,44 @@ type versionInfo struct {
 	Protocol int    `json:"protocol"`
 	Go       string `json:"go"`
 	Platform string `json:"platform"`
+	Commit   string `json:"commit,omitempty"` // empty where the Go tool did not know it, as after 'go install PATH@VERSION'
+
+	LogFormat      formatInfo `json:"log_format"`
+	SnapshotFormat formatInfo `json:"snapshot_format"`
+}
+
+// formatInfo has the versions of a file format: all from ReadsFrom to Writes are read.
+type formatInfo struct {
+	ReadsFrom int `json:"reads_from"`
+	Writes    int `json:"writes"`
+}
+
+func formatOf(reads, writes int) formatInfo { return formatInfo{reads, writes} }
+
+func (f formatInfo) String() string {
+	return fmt.Sprintf("writes version %d, reads %d to %d", f.Writes, f.ReadsFrom, f.Writes)
 }
 
 func versionNow() versionInfo {
-	return versionInfo{version(), int(protocol.Version), runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH}
+	commit, _ := builtFrom()
+	return versionInfo{
+		version(), int(protocol.Version), runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH,
+		commit, formatOf(mmaplog.Formats()), formatOf(snapshot.Formats()),
+	}
 }
 
 func (v versionInfo) String() string {
-	return fmt.Sprintf("leasemq %s, protocol %d, %s, %s", v.Version, v.Protocol, v.Go, v.Platform)
+	text := fmt.Sprintf("leasemq %s, protocol %d, %s, %s", v.Version, v.Protocol, v.Go, v.Platform)
+	if v.Commit != "" {
+		text += "\ncommit " + v.Commit
+	}
+	return text + fmt.Sprintf("\nlog: %v\nsnapshots: %v", v.LogFormat, v.SnapshotFormat)
 }
 
 func (a *app) versionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "version",
-		Short: "Print the version of this binary",
+		Short: "Print the version of this binary, and those of the files and the protocol that it knows",
 		Args:  noArguments,
 		RunE: a.does(func(context.Context, []string) error {
 			v := versionNow()
@@ -48,17 +74,29 @@ func version() string {
 	if v := info.Main.Version; v != "" && v != "(devel)" {
 		return v
 	}
-	commit, changed := "", ""
-	for _, s := range info.Settings {
-		switch {
-		case s.Key == "vcs.revision":
-			commit = s.Value
-		case s.Key == "vcs.modified" && s.Value == "true":
-			changed = "+changes"
-		}
-	}
+	commit, changed := builtFrom()
 	if commit == "" {
 		return "devel"
 	}
-	return "devel-" + commit[:min(12, len(commit))] + changed
+	if changed {
+		return "devel-" + commit[:min(12, len(commit))] + "+changes"
+	}
+	return "devel-" + commit[:min(12, len(commit))]
+}
+
+// builtFrom returns the commit that the Go tool noted, and whether files were changed in it. "": it knew none.
+func builtFrom() (commit string, changed bool) {
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return "", false
+	}
+	for _, s := range info.Settings {
+		switch s.Key {
+		case "vcs.revision":
+			commit = s.Value
+		case "vcs.modified":
+			changed = s.Value == "true"
+		}
+	}
+	return commit, changed
 }

@@ -1,5 +1,7 @@
 // What the pages are made of. Text of users goes through textContent only, so it stays text.
 
+import { address, change, place } from "./place.js";
+
 // el makes an element. Attributes that begin with "on" are handlers; children are nodes, texts and lists of them.
 export function el(name, attributes = {}, ...children) {
   const node = document.createElement(name);
@@ -8,8 +10,18 @@ export function el(name, attributes = {}, ...children) {
     if (key.startsWith("on")) node.addEventListener(key.slice(2), value);
     else node.setAttribute(key, value === true ? "" : value);
   }
-  node.append(...children.flat(Infinity).filter((child) => child !== undefined && child !== null));
+  const shown = name === "pre" ? (child) => child : visible; // a body is copied from the page
+  node.append(...children.flat(Infinity).filter((child) => child !== undefined && child !== null).map(shown));
   return node;
+}
+
+// visible has characters written out that cannot be seen, or that turn the direction of what follows, as a terminal gets them.
+function visible(child) {
+  if (typeof child !== "string") return child;
+  return child.replace(/(?![\t\n\r])[\p{Cc}\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]/gu, (c) => {
+    const code = c.charCodeAt(0).toString(16);
+    return code.length > 2 ? `\\u${code.padStart(4, "0")}` : `\\x${code.padStart(2, "0")}`;
+  });
 }
 
 // number is a count of any size, with spaces between thousands.
@@ -32,11 +44,28 @@ export function span(seconds) {
   return `${Math.round(s / 86400)} days`;
 }
 
-// ago is a moment as people see it, with the time in UTC for who compares it with a log.
-export function ago(time) {
+let ahead = 0; // of the clock of this machine, by how many milliseconds the broker's is
+
+// setClock takes the time of an answer, which has whole seconds.
+export function setClock(date) {
+  const difference = Date.parse(date) - Date.now();
+  if (!Number.isNaN(difference)) ahead = Math.abs(difference) > 2000 ? difference : 0;
+}
+
+function moment(time, words) {
   const at = new Date(time);
   if (!(at.getTime() > 0)) return el("span", { class: "dim" }, "-");
-  return el("time", { datetime: time, title: at.toISOString().replace("T", " ").replace("Z", " UTC") }, `${span((Date.now() - at) / 1000)} ago`);
+  return el("time", { datetime: time, title: at.toISOString().replace("T", " ").replace("Z", " UTC") }, words((at - Date.now() - ahead) / 1000));
+}
+
+// ago is a moment as people see it, with the time in UTC for who compares it with a log.
+export function ago(time) {
+  return moment(time, (s) => `${span(-s)} ago`);
+}
+
+// due is a moment to come.
+export function due(time) {
+  return moment(time, (s) => (s > 0 ? `in ${span(s)}` : "now"));
 }
 
 export function bytes(text) {
@@ -46,29 +75,48 @@ export function bytes(text) {
   return `${unit && n < 10 ? n.toFixed(1) : Math.round(n)} ${units[unit]}`;
 }
 
-// address is a link within the page.
-export function address(page, query = {}) {
-  const given = Object.entries(query).filter(([, value]) => value);
-  return `#/${page}${given.length ? `?${new URLSearchParams(given)}` : ""}`;
+// messageLink leads to what became of a message.
+export function messageLink(id) {
+  return el("a", { href: address("message", { id }) }, el("code", {}, id));
 }
 
-const byText = new Intl.Collator(undefined, { numeric: true }).compare; // job-9 before job-10
-const compare = (a, b) => (typeof a === "string" ? byText(a, b) : a < b ? -1 : a > b ? 1 : 0);
+// figure is a number with its name, and leads to what it counts.
+export function figure(what, value, href, kind) {
+  return el(href ? "a" : "div", { class: "figure", href }, el("b", { class: kind }, value), el("span", {}, what));
+}
 
-// mostRows is how many rows of a table are made: more take a browser long, and nobody reads them.
-const mostRows = 200;
+// button does something when it is pressed.
+export function button(text, onclick, kind) {
+  return el("button", { type: "button", class: kind, onclick }, text);
+}
 
-// table shows rows. A column has a title, a cell (row to node or text), and may have a value to sort by and a class.
-export function table(columns, rows, { sort, onsort, empty = "nothing" } = {}) {
-  if (rows.length === 0) return el("p", { class: "dim" }, empty);
-  const [by, down] = sort ?? [];
-  const column = columns.find((c) => c.title === by && c.value);
-  const sorted = column ? rows.toSorted((a, b) => compare(column.value(a), column.value(b)) * (down ? -1 : 1)) : rows;
-  const head = columns.map((c) => el("th", { scope: "col", class: c.class, "aria-sort": c === column ? (down ? "descending" : "ascending") : undefined },
-    c.value && onsort
-      ? el("button", { type: "button", onclick: () => onsort([c.title, c === column ? !down : c.class === "number"]) }, c.title + (c === column ? (down ? " ↓" : " ↑") : ""))
-      : c.title));
-  const body = sorted.slice(0, mostRows).map((row) => el("tr", {}, columns.map((c) => el("td", { class: c.class }, c.cell(row)))));
-  const more = rows.length > mostRows ? el("p", { class: "dim" }, `${number(rows.length - mostRows)} more: use the filter`) : undefined;
-  return el("div", {}, el("div", { class: "scroll" }, el("table", {}, el("thead", {}, el("tr", {}, head)), el("tbody", {}, body))), more);
+// count is a number in a table that leads to what it counts.
+export function count(n, href, kind) {
+  return BigInt(n) === 0n ? el("span", { class: "dim" }, "0") : el("a", { href, class: kind }, number(n));
+}
+
+// note is a remark in small letters.
+export function note(...text) {
+  return el("p", { class: "dim" }, text);
+}
+
+// table shows rows. A column has a title, a cell (row to node or text), and may have a class and the field by which the
+// broker sorts.
+export function table(columns, rows, empty = "nothing") {
+  if (rows.length === 0) return note(empty);
+  const [, { sort, down }] = place();
+  const head = columns.map((c) => {
+    const sorted = c.field && c.field === sort;
+    return el("th", { scope: "col", role: "columnheader", class: c.class, "aria-sort": sorted ? (down ? "descending" : "ascending") : undefined },
+      c.field ? button(c.title, () => change({ sort: c.field, down: (sorted ? !down : c.class === "number") ? "1" : "" })) : c.title || el("span", { class: "unseen" }, "actions"));
+  });
+  // Small screens show a row as a card, where each cell has its title. The roles say that it is still a table.
+  const body = rows.map((row) => el("tr", { role: "row" }, columns.map((c) => el("td", { role: "cell", class: c.class, "data-title": c.title }, c.cell(row)))));
+  return el("div", { class: "scroll" },
+    el("table", { role: "table" }, el("thead", { role: "rowgroup" }, el("tr", { role: "row" }, head)), el("tbody", { role: "rowgroup" }, body)));
+}
+
+// more says how many rows a list has beyond those that are shown.
+export function more(list) {
+  return list.found > list.rows.length ? note(`${number(list.found - list.rows.length)} more: use the filter`) : "";
 }

@@ -1,0 +1,159 @@
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// actionLine is an action as JSON.
+type actionLine struct {
+	Time     time.Time `json:"time"`
+	ForS     float64   `json:"for_s,omitempty"`
+	Requests int       `json:"requests"`
+	Action   string    `json:"action"`
+	Result   string    `json:"result"` // done, or the status of the refusal
+	Error    string    `json:"error,omitempty"`
+	Topic    string    `json:"topic,omitempty"`
+	Group    string    `json:"group,omitempty"`
+	Session  string    `json:"session,omitempty"` // as a string: it may not fit a double
+	Consumer string    `json:"consumer,omitempty"`
+	Messages uint64    `json:"messages,omitempty"`
+	Names    []string  `json:"names,omitempty"`
+	Details  string    `json:"details,omitempty"`
+	User     string    `json:"user,omitempty"` // who was logged in
+	Client   string    `json:"client"`
+	Address  string    `json:"address"`
+}
+
+func actionLineOf(x *client.Action) actionLine {
+	line := actionLine{
+		Time: x.Time.UTC(), ForS: x.For.Seconds(), Requests: x.Requests, Action: x.Name, Result: resultOf(x), Error: x.Error, Topic: x.Topic, Group: x.Group,
+		Consumer: x.ConsumerID, Messages: x.Messages, Names: strings.Fields(x.Names), Details: x.Details, User: x.User, Client: x.ClientInfo, Address: x.Address,
+	}
+	if x.SessionID != 0 {
+		line.Session = fmt.Sprint(x.SessionID)
+	}
+	return line
+}
+
+func resultOf(x *client.Action) string {
+	if x.Status == protocol.OK {
+		return "done"
+	}
+	return x.Status.String()
+}
+
+// actedOn says in one column what an action was about, beside topic and group.
+func actedOn(x *client.Action) string {
+	var list []string
+	if x.Requests > 1 {
+		list = append(list, fmt.Sprintf("%d requests", x.Requests))
+	}
+	if x.ConsumerID != "" {
+		list = append(list, escaped(x.ConsumerID))
+	}
+	if x.Names != "" {
+		names := strings.Fields(x.Names)
+		if len(names) > 3 {
+			names = append(names[:3], "...")
+		}
+		list = append(list, escaped(strings.Join(names, " ")))
+	}
+	if x.Details != "" {
+		list = append(list, escaped(x.Details))
+	}
+	return cmp.Or(strings.Join(list, ", "), "-")
+}
+
+// whoDid is the user who was logged in, and what the client has said of itself.
+func whoDid(x *client.Action) string {
+	who := cmp.Or(escaped(x.ClientInfo), "-")
+	if x.User != "" {
+		who = "user " + escaped(x.User) + ", " + who
+	}
+	return who
+}
+
+func (a *app) actionsCommand() *cobra.Command {
+	var f client.ActionFilter
+	c := &cobra.Command{
+		Use:   "actions",
+		Short: "List who did what to topics, groups, sessions and messages of others",
+		Long: `Lists who released and extended leases, fenced sessions, paused, changed and deleted groups and topics, retried and dropped dead
+letters, and cancelled, recalled and rescheduled messages: the newest first, and also what was refused. What consumers do with their
+own messages is not among it. Requests that are alike, and came soon after each other on one connection, are one line.
+
+MESSAGES  how many were changed, or lost their holder
+BY        the user who was logged in, what the client says of itself, and its address. Only the user is proof of who it was: a client
+          may say anything
+ABOUT     how many requests it were, if not one; the consumer that had the messages, their names or places (queue/offset), and the
+          options of the command`,
+		Args: noArguments,
+		PreRunE: func(c *cobra.Command, _ []string) error {
+			if c.Flags().Changed("since") && f.Within == 0 {
+				return usageError{errors.New("--since is there without a value")}
+			}
+			return atLeastOne(c, "max", f.Max)
+		},
+		RunE: a.connects(func(ctx context.Context, c *client.Client, _ []string) error { return a.listActions(ctx, c, f) }),
+	}
+	flags := c.Flags()
+	flags.StringVar(&f.Group, "group", "", "only what was done to this group")
+	flags.StringVar(&f.Topic, "topic", "", "only what was done to this topic")
+	durationVar(flags, &f.Within, "since", 0, "only what was done within this `TIME` before now, like 2h")
+	flags.IntVar(&f.Max, "max", 0, "actions at most (default: all)")
+	return c
+}
+
+func (a *app) listActions(ctx context.Context, c *client.Client, f client.ActionFilter) error {
+	out := bufio.NewWriter(a.stdout)
+	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	n, damaged := 0, 0
+	f.Damaged, f.AnswerWithin = func(entries int) { damaged += entries }, a.timeout
+	for x, err := range c.Actions(ctx, f) {
+		if err != nil {
+			table.Flush()
+			out.Flush()
+			return err
+		}
+		if a.json() {
+			io.WriteString(out, []string{"[", ","}[min(n, 1)])
+			err = jsonTo(out, actionLineOf(x))
+		} else {
+			if n == 0 {
+				fmt.Fprintln(table, "WHEN\tACTION\tTOPIC\tGROUP\tMESSAGES\tRESULT\tBY\tABOUT")
+			}
+			_, err = fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%d\t%s\t%s, %s\t%s\n", shownMoment(x.Time), escaped(x.Name), cmp.Or(escaped(x.Topic), "-"),
+				cmp.Or(escaped(x.Group), "-"), x.Messages, resultOf(x), whoDid(x), escaped(x.Address), actedOn(x))
+		}
+		if n++; err == nil && n%mostRows == 0 {
+			err = table.Flush()
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if a.json() {
+		io.WriteString(out, []string{"[]\n", "]\n"}[min(n, 1)])
+	}
+	table.Flush()
+	if n == 0 {
+		a.note("no actions")
+	}
+	if damaged > 0 {
+		a.note("%d entries of the broker's log of actions could not be read and were passed over, as after a crash", damaged)
+	}
+	return out.Flush()
+}

@@ -1,0 +1,82 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/advice"
+)
+
+// mostBeside is the most that a lease may have beside the time of the work: no advice for more makes sense.
+const mostBeside = time.Minute
+
+func (a *app) groupAdvise() *cobra.Command {
+	o := advice.Defaults
+	c := &cobra.Command{
+		Use: "advise NAME", Short: "Tell which settings suit the measured times of a group, and why", Args: oneName("group"),
+		Long: `Tells which settings suit the times that the broker has measured of a group since its start, and why: how long its leases should be, how
+often they are to be renewed, and after how much silence a session should end. It changes nothing: it ends with the command that does.
+The length of leases needs 1,000 acked messages, or 100 where they take minutes.`,
+		PreRunE: func(c *cobra.Command, _ []string) error {
+			for name, d := range map[string]time.Duration{"network": o.Network, "margin": o.Margin} {
+				if d > mostBeside { // 500m is not 500ms
+					return usageError{fmt.Errorf("--%s %v: at most %v", name, d, mostBeside)}
+				}
+			}
+			return nil
+		},
+		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
+			info, err := c.ShowGroup(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			if info.Rules.Assigned {
+				return fmt.Errorf("the queues of %s are assigned: it has no leases, and no advice on them; leasemq group offsets %s tells how far it is", args[0], args[0])
+			}
+			m, err := c.MeasureGroup(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			if m.Work.Count == 0 {
+				return fmt.Errorf("group %s has acked no message since the broker started %v ago, so nothing is known of its work", args[0], m.Since.Round(time.Second))
+			}
+			for x, err := range c.Sessions(ctx, args[0]) {
+				if err != nil {
+					return err
+				}
+				o.Held = max(o.Held, x.Oldest)
+			}
+			x := advice.For(info, m, o)
+			return a.print(x, func(w io.Writer) { showAdvice(w, x) })
+		}),
+	}
+	durationVar(c.Flags(), &o.Network, "network", o.Network, "the longest that an ack may take to the broker")
+	durationVar(c.Flags(), &o.Margin, "margin", o.Margin, "what a lease is to have left after the slowest of 1,000 messages")
+	return c
+}
+
+func showAdvice(w io.Writer, x *advice.Advice) {
+	for _, s := range x.Sentences() {
+		fmt.Fprintln(w, s)
+	}
+	for _, c := range x.Changes {
+		fmt.Fprintf(w, "\n--%s is %s and should be %s.\n%s\n", c.Flag, c.Is, c.ToBe, c.Why)
+	}
+	for _, n := range x.Notes {
+		fmt.Fprintf(w, "\n%s\n", n.Text)
+		if n.Command != "" {
+			fmt.Fprintf(w, "  %s\n", n.Command)
+		}
+	}
+	switch {
+	case x.Command != "":
+		fmt.Fprintf(w, "\nTo change the settings:\n  %s\n", x.Command)
+	case x.Measured.Acks >= x.AcksNeeded:
+		fmt.Fprintln(w, "\nThe settings suit that.")
+	}
+}

@@ -1,0 +1,55 @@
+package main
+
+import (
+	"go/parser"
+	"go/token"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// TestPackagesImportWhatIsBelow: the table of packages in docs/ARCHITECTURE.md has them in the order in which they
+// import each other.
+func TestPackagesImportWhatIsBelow(t *testing.T) {
+	const module = "github.com/leasemq/leasemq/"
+	rows := map[string]int{}
+	for i, line := range strings.Split(section(t, read(t, "../../docs/ARCHITECTURE.md"), "## Packages"), "\n") {
+		if cells := strings.Split(line, "|"); len(cells) > 2 {
+			for _, name := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(cells[1], -1) {
+				rows[name[1]] = i
+			}
+		}
+	}
+	checked := 0
+	for name, row := range rows {
+		files, err := filepath.Glob("../../" + name + "/*.go")
+		if err != nil || len(files) == 0 {
+			t.Errorf("there is no package %s: %v", name, err)
+		}
+		for _, path := range files {
+			if strings.HasSuffix(path, "_test.go") {
+				continue
+			}
+			file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.ImportsOnly)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, x := range file.Imports {
+				imported, err := strconv.Unquote(x.Path.Value)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if below, listed := rows[strings.TrimPrefix(imported, module)]; listed {
+					if checked++; below < row {
+						t.Errorf("%s imports %s, which is above it", path, imported)
+					}
+				}
+			}
+		}
+	}
+	if checked < 100 {
+		t.Errorf("%d imports were checked", checked)
+	}
+}

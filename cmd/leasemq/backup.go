@@ -1,0 +1,226 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/inspect"
+	"github.com/leasemq/leasemq/internal/backup"
+)
+
+// backupLine is a backup, or a restore of one, as JSON.
+type backupLine struct {
+	Time     time.Time `json:"time"` // what was answered before is in it
+	Position uint64    `json:"position"`
+	Files    int       `json:"files"`
+	Bytes    int64     `json:"bytes"`
+	Copied   int64     `json:"copied_bytes"`
+	TookS    float64   `json:"took_s"`
+}
+
+func backupLineOf(m *backup.Manifest, copied int64, began time.Time) backupLine {
+	return backupLine{m.Time, m.Position, len(m.Files), m.Bytes(), copied, time.Since(began).Round(time.Millisecond).Seconds()}
+}
+
+func (a *app) backupCommand() *cobra.Command {
+	var rate byteSize
+	c := &cobra.Command{
+		Use:   "backup DIR|-",
+		Short: "Copy all data of a running broker to a directory, or to standard output",
+		Long: `Copies the log, the snapshots and the receipt key of a running broker, also from another machine. Everything that the broker
+had answered when the command began is in the backup. The broker serves others meanwhile.
+
+The same directory again: only what is new is copied, and what the broker has deleted goes. Until the new backup is whole the
+old one counts. A backup that was interrupted goes on where it was.
+
+With - a tar stream goes to standard output, for other places:
+  leasemq backup - | zstd | ssh desk-2 'cat > leasemq.tar.zst'
+
+'leasemq restore' makes a data directory of either. A backup has all messages and the key of all receipts: keep it as
+safe as the broker's own disk. With users it takes the right to manage everything.`,
+		Example: `  leasemq backup /backup/leasemq
+  leasemq backup verify /backup/leasemq
+  leasemq restore /backup/leasemq --data /var/lib/leasemq`,
+		Args: func(c *cobra.Command, args []string) error {
+			if len(args) != 1 || args[0] == "" {
+				return fmt.Errorf("'%s' takes 1 arg, a directory or - for standard output; it has %d", c.CommandPath(), len(args))
+			}
+			return nil
+		},
+		PreRunE: func(c *cobra.Command, args []string) error {
+			if args[0] == "-" && isTerminal(a.stdout) {
+				return usageError{errors.New("a tar stream is nothing for a terminal: send it to a file or a program")}
+			}
+			if c.Flags().Changed("rate") && rate < 64<<10 {
+				return usageError{errors.New("--rate: 64KiB a second is the least")}
+			}
+			return nil
+		},
+		RunE: a.connects(func(ctx context.Context, c *client.Client, args []string) error {
+			return a.backUp(ctx, c, args[0], int64(rate))
+		}),
+	}
+	c.Flags().Var(&rate, "rate", "bytes a second that are read from the broker at most (default: no limit)")
+	c.AddCommand(a.backupVerify())
+	return c
+}
+
+func (a *app) backUp(ctx context.Context, c *client.Client, to string, rate int64) error {
+	began := time.Now()
+	o := backup.Options{By: version(), Rate: rate, Within: a.timeout, Progress: a.tellCopied("copied")}
+	if to == "-" {
+		r, err := backup.ToStream(ctx, c, a.stdout, o)
+		if err == nil {
+			a.note("backup of %s: %d files, %s", shownMoment(r.Time), len(r.Files), shownBytes(r.Bytes()))
+		}
+		return err
+	}
+	r, err := backup.ToDirectory(ctx, c, to, o)
+	if errors.Is(err, backup.ErrNotEmpty) {
+		return usageError{err}
+	}
+	if err != nil {
+		return err
+	}
+	line := backupLineOf(r.Manifest, r.Copied, began)
+	return a.print(line, func(w io.Writer) {
+		fmt.Fprintf(w, "backup of %s in %s: %d files, %s, of which %s were copied in %v\n",
+			shownMoment(line.Time), to, line.Files, shownBytes(line.Bytes), shownBytes(line.Copied), time.Since(began).Round(100*time.Millisecond))
+	})
+}
+
+func (a *app) backupVerify() *cobra.Command {
+	return &cobra.Command{
+		Use:   "verify DIR",
+		Short: "Check a backup: its checksums, and every record in it",
+		Long: `Reads all files of a backup, compares them with their checksums, and then looks at each record as 'leasemq log verify' does: so
+it also finds what was damaged on the broker's disk before it was copied. It needs no broker.
+
+Exit codes: 0 the backup is good, 1 it is not, 2 it could not look.`,
+		Args: oneDirectory,
+		RunE: a.does(func(ctx context.Context, args []string) error {
+			began, dir := time.Now(), args[0]
+			if _, err := os.Stat(dir); err != nil {
+				return usageError{err}
+			}
+			m, err := backup.Verify(ctx, dir, a.tellCopied("read"))
+			if err != nil {
+				return err
+			}
+			report, err := inspect.VerifyWithoutIndex(ctx, dir)
+			if err != nil {
+				return err
+			}
+			if n := len(report.Findings) + report.FindingsLeftOff; n > 0 {
+				for _, f := range report.Findings {
+					a.note("FINDING %s", f)
+				}
+				return fmt.Errorf("%d findings in %s; see 'leasemq log verify --help'", n, dir)
+			}
+			return a.print(backupLineOf(m, 0, began), func(w io.Writer) {
+				fmt.Fprintf(w, "backup of %s in %s is good: %d files, %s, %d records\n", shownMoment(m.Time), dir, len(m.Files), shownBytes(m.Bytes()), report.Records)
+			})
+		}),
+	}
+}
+
+func oneDirectory(c *cobra.Command, args []string) error {
+	if len(args) != 1 || args[0] == "" {
+		return fmt.Errorf("'%s' takes 1 arg, the directory of a backup; it has %d", c.CommandPath(), len(args))
+	}
+	return nil
+}
+
+func (a *app) restoreCommand() *cobra.Command {
+	var data string
+	c := &cobra.Command{
+		Use:   "restore FROM|-",
+		Short: "Make a data directory of a backup",
+		Long: `Copies a backup to a new data directory, from a directory or with - from a tar stream on standard input. It needs no broker, and
+works on this machine. The data directory must be missing or empty. All checksums are compared before the files get their places;
+until then no broker starts on them.
+
+The broker that the backup is of must not run any more: both would give out the same work. What it has done since the backup is not
+known to the restored one: messages that were sent since are missing, and those that were settled since come again.`,
+		Example: `  leasemq restore /backup/leasemq --data /var/lib/leasemq
+  zstd -dc leasemq.tar.zst | leasemq restore - --data /var/lib/leasemq`,
+		Args: func(c *cobra.Command, args []string) error {
+			if len(args) != 1 || args[0] == "" {
+				return fmt.Errorf("'%s' takes 1 arg, a directory with a backup or - for standard input; it has %d", c.CommandPath(), len(args))
+			}
+			return nil
+		},
+		RunE: a.does(func(ctx context.Context, args []string) error { return a.restore(ctx, args[0], data) }),
+	}
+	c.Flags().StringVar(&data, "data", "", "`DIR` where the files of the broker will be")
+	c.MarkFlagRequired("data")
+	return c
+}
+
+func (a *app) restore(ctx context.Context, from, data string) error {
+	if data == "" {
+		return usageError{errors.New("--data is there without a value")}
+	}
+	began := time.Now()
+	var m *backup.Manifest
+	var err error
+	if from == "-" {
+		if isTerminal(a.stdin) {
+			return usageError{errors.New("there is no stream on standard input: 'leasemq backup -' makes one")}
+		}
+		m, err = backup.FromStream(ctx, a.stdin, data, a.tellCopied("restored"))
+	} else {
+		m, err = backup.FromDirectory(ctx, from, data, a.tellCopied("restored"))
+	}
+	if errors.Is(err, backup.ErrNotEmpty) {
+		return usageError{err}
+	}
+	if err != nil {
+		return fmt.Errorf("nothing was restored: %w", err)
+	}
+	if err := noteMade(data); err != nil {
+		return err
+	}
+	return a.print(backupLineOf(m, m.Bytes(), began), func(w io.Writer) {
+		fmt.Fprintf(w, "restored the backup of %s to %s: %d files, %s\n", shownMoment(m.Time), data, len(m.Files), shownBytes(m.Bytes()))
+		fmt.Fprintf(w, "to start: leasemq broker --data %s\n", data)
+	})
+}
+
+// tellCopied tells a person from time to time how far it is.
+func (a *app) tellCopied(what string) func(backup.Progress) {
+	if !isTerminal(a.stderr) {
+		return nil
+	}
+	told := time.Now()
+	return func(p backup.Progress) {
+		if time.Since(told) < tellEvery {
+			return
+		}
+		told = time.Now()
+		if p.AllBytes == 0 {
+			a.note("%s %s", what, shownBytes(p.Bytes))
+			return
+		}
+		a.note("%s %s of %s", what, shownBytes(p.Bytes), shownBytes(p.AllBytes))
+	}
+}
+
+// shownBytes is a size for people.
+func shownBytes(n int64) string {
+	unit, value := 0, float64(n)
+	for value >= 1024 && unit < len(sizeUnits)-1 {
+		unit, value = unit+1, value/1024
+	}
+	if unit == 0 {
+		return fmt.Sprintf("%d bytes", n)
+	}
+	return fmt.Sprintf("%.1f %ciB", value, sizeUnits[unit]-'a'+'A')
+}

@@ -1,0 +1,177 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+const (
+	// afterDrain is for how long beyond --wait the broker gives out no messages: by then it is to be stopped. So one that
+	// is forgotten, or whose drain was killed, serves again.
+	afterDrain = 10 * time.Minute
+	// drainLooks is how often the broker is asked how many messages are held, and drainNotes how often that is printed.
+	drainLooks = 250 * time.Millisecond
+	drainNotes = 5 * time.Second
+)
+
+func (a *app) brokerDrain() *cobra.Command {
+	var wait time.Duration
+	cancel := false
+	c := &cobra.Command{
+		Use:   "drain",
+		Short: "Have consumers finish what they hold, before the broker is stopped",
+		Long: `Has the running broker give out no messages, and waits until none is held any more. What is sent meanwhile is stored. Then stop
+the broker, as by 'systemctl restart leasemq': one that starts gives out messages.
+
+A restart needs no drain: running jobs go on meanwhile, and are acked afterwards. It is for when none may run, as when the workers
+are restarted, too, or when the broker will be away for long.
+
+Exit code 0: nothing is held. The broker gives out no messages until it is stopped, or until 10 min after --wait would have been
+over; --cancel ends that. 1: something is still held after --wait, and who holds it is listed. The broker gives out messages
+again, as after an interrupt.`,
+		Example: `  leasemq broker drain --wait 10m && systemctl restart leasemq
+  leasemq broker drain --cancel`,
+		Args: noArguments,
+	}
+	c.RunE = a.connects(func(ctx context.Context, b *client.Client, _ []string) error {
+		if cancel {
+			err := a.prepareStop(ctx, b, 0)
+			if err == nil {
+				a.note("the broker gives out messages")
+			}
+			return err
+		}
+		return whileRead(func(ctx context.Context, _ []string) error { return a.drainBroker(ctx, b, wait) })(ctx, nil)
+	})
+	durationVar(c.Flags(), &wait, "wait", 10*time.Minute, "how long consumers have to finish")
+	c.Flags().BoolVar(&cancel, "cancel", false, "have the broker give out messages again")
+	c.MarkFlagsMutuallyExclusive("wait", "cancel")
+	return c
+}
+
+// drainLine is what a drain came to, as JSON.
+type drainLine struct {
+	Drained bool         `json:"drained"`
+	TookS   float64      `json:"took_s"`
+	Holders []holderLine `json:"holders"` // who holds messages, whoever has one for longest first
+}
+
+type holderLine struct {
+	Group    string  `json:"group"`
+	Consumer string  `json:"consumer"`
+	Client   string  `json:"client"`
+	Leases   int     `json:"leases"`
+	OldestS  float64 `json:"oldest_lease_s"`
+}
+
+func (a *app) prepareStop(ctx context.Context, c *client.Client, d time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	return c.PrepareStop(ctx, d)
+}
+
+// drainBroker returns nil when nothing is held. After an error the broker gives out messages again.
+func (a *app) drainBroker(ctx context.Context, c *client.Client, wait time.Duration) (err error) {
+	began := time.Now()
+	err = a.prepareStop(ctx, c, wait+afterDrain)
+	if err != nil && !errors.Is(err, client.ErrOutcomeUnknown) {
+		return err
+	}
+	defer func() {
+		if err == nil {
+			return
+		}
+		switch again := a.prepareStop(context.WithoutCancel(ctx), c, 0); {
+		case again != nil:
+			err = errors.Join(err, again)
+		case ctx.Err() != nil: // whatever was under way then, its outcome is known
+			err = ctx.Err()
+		}
+	}()
+	if err != nil {
+		return err
+	}
+	look := time.NewTicker(drainLooks)
+	defer look.Stop()
+	for noted := began.Add(-drainNotes); ; {
+		held, left, err := a.heldOf(ctx, c)
+		switch {
+		case err != nil:
+			return err
+		case left == 0:
+			return errors.New("the broker gives out messages again: it was started anew, or somebody has ended the drain")
+		case held == 0:
+			line := drainLine{Drained: true, TookS: time.Since(began).Seconds(), Holders: []holderLine{}}
+			return a.print(line, func(w io.Writer) {
+				fmt.Fprintf(w, "nothing is held: stop the broker now. Else it gives out messages again in %s\n", shownTime(left))
+			})
+		case time.Since(began) >= wait:
+			return a.notDrained(ctx, c, held, began)
+		case time.Since(noted) >= drainNotes:
+			noted = time.Now()
+			a.note("%s held, %s left", messagesAre(held), shownTime(wait-time.Since(began)))
+		}
+		select {
+		case <-look.C:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// heldOf tells how many messages are held, and for how long the broker gives out none.
+func (a *app) heldOf(ctx context.Context, c *client.Client) (held uint64, left time.Duration, err error) {
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	stats, err := c.Stats(ctx)
+	for _, s := range stats {
+		switch s.Name {
+		case "leases":
+			held = s.Value
+		case "drain_left_ms":
+			left = time.Duration(s.Value) * time.Millisecond
+		}
+	}
+	return held, left, err
+}
+
+// notDrained says who holds what.
+func (a *app) notDrained(ctx context.Context, c *client.Client, held uint64, began time.Time) error {
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	line := drainLine{TookS: time.Since(began).Seconds(), Holders: []holderLine{}}
+	for s, err := range c.Sessions(ctx, "") {
+		if err != nil {
+			return err
+		}
+		if s.Leases > 0 {
+			line.Holders = append(line.Holders, holderLine{s.Group, s.ConsumerID, s.ClientInfo, s.Leases, s.Oldest.Seconds()})
+		}
+	}
+	slices.SortStableFunc(line.Holders, func(a, b holderLine) int { return cmp.Compare(b.OldestS, a.OldestS) })
+	err := a.print(line, func(w io.Writer) {
+		fmt.Fprintln(w, "GROUP\tCONSUMER\tCLIENT\tLEASES\tOLDEST")
+		for _, h := range line.Holders {
+			fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\n", h.Group, escaped(h.Consumer), cmp.Or(escaped(h.Client), "-"), h.Leases,
+				shownTime(time.Duration(h.OldestS*float64(time.Second))))
+		}
+	})
+	return errors.Join(err, fmt.Errorf("%s still held after %s. The broker gives out messages again; 'leasemq lease list --group GROUP' lists what is held",
+		messagesAre(held), shownTime(time.Since(began))))
+}
+
+func messagesAre(n uint64) string {
+	if n == 1 {
+		return "1 message is"
+	}
+	return fmt.Sprintf("%d messages are", n)
+}

@@ -1,0 +1,155 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/leasemq/leasemq/internal/settings"
+	"github.com/leasemq/leasemq/mmaplog"
+)
+
+const (
+	// configEnv names the configuration file where --config does not.
+	configEnv = "LEASEMQ_CONFIG"
+	// usualConfig is read if it is there, and no other file is named.
+	usualConfig = "/etc/leasemq/leasemq.yaml"
+)
+
+// brokerSettings are the settings of a broker, from the file, the environment and the command line. What
+// brokerFlags.define adds can stand in all three.
+type brokerSettings struct {
+	brokerFlags
+	*settings.Values
+}
+
+// otherVariables mean something else than a setting of the broker.
+func otherVariables() []string {
+	return slices.AppendSeq([]string{addrEnv, configEnv, verifyEnv}, maps.Values(secureEnv))
+}
+
+// configFlag adds --config, which is no setting itself.
+func configFlag(flags *pflag.FlagSet) {
+	flags.String("config", "", "`FILE` with settings, in YAML; variables of the environment and flags count more. Without it "+configEnv+", else "+usualConfig+" if it is there")
+}
+
+// configFile is the file to read; "": none, as with --config= or --config /dev/null.
+func configFile(given *pflag.FlagSet) string {
+	path := os.Getenv(configEnv)
+	f := given.Lookup("config")
+	if f.Changed {
+		path = f.Value.String()
+	}
+	if path != "" || f.Changed {
+		return strings.TrimPrefix(path, os.DevNull)
+	}
+	if _, err := os.Stat(usualConfig); err == nil {
+		return usualConfig
+	}
+	return ""
+}
+
+// readSettings returns the settings that a broker has with these flags and this file. What is wrong is in Mistakes.
+func (a *app) readSettings(ctx context.Context, given *pflag.FlagSet, file string) *brokerSettings {
+	s := a.gatherSettings(given, file)
+	found := slices.Clone(s.Mistakes)
+	s.check(ctx, func(setting string, why error) {
+		of := func(m settings.Mistake) bool { return firstWord(m.Name) == firstWord(setting) }
+		if !slices.ContainsFunc(found, of) { // else it may be a consequence
+			s.Refuse(setting, why)
+		}
+	})
+	s.SortMistakes()
+	return s
+}
+
+// firstWord is what settings that belong together have in common: tls, of tls-key.
+func firstWord(setting string) string {
+	word, _, _ := strings.Cut(setting, "-")
+	return word
+}
+
+// gatherSettings is readSettings without the checks that look at several settings, or at the machine.
+func (a *app) gatherSettings(given *pflag.FlagSet, file string) *brokerSettings {
+	s := new(brokerSettings)
+	table := pflag.NewFlagSet("settings", pflag.ContinueOnError)
+	s.define(table)
+	s.Values = settings.New(table, whyInvalid)
+	if file != "" {
+		s.ReadFile(file)
+	}
+	s.ReadEnvironment()
+	if given.Changed("addr") && !given.Changed("listen") {
+		s.SetFlag("listen", []string{string(a.addr)})
+	}
+	s.Override(given)
+	return s
+}
+
+// mistakes are what is wrong with the settings of a broker.
+type mistakes []settings.Mistake
+
+func (m mistakes) Error() string {
+	if len(m) == 1 {
+		return m[0].String()
+	}
+	lines := []string{fmt.Sprintf("%d mistakes in the configuration:", len(m))}
+	for _, one := range m {
+		lines = append(lines, "  "+one.String())
+	}
+	return strings.Join(lines, "\n")
+}
+
+// err is nil if all settings are right.
+func (s *brokerSettings) err() error {
+	if len(s.Mistakes) == 0 {
+		return nil
+	}
+	return usageError{mistakes(s.Mistakes)}
+}
+
+// check calls refuse for each setting that is wrong for a reason that its flag alone does not know. It runs before
+// anything is made, when the settings are checked, and when they are read again.
+func (f *brokerFlags) check(ctx context.Context, refuse func(setting string, why error)) {
+	if err := mmaplog.CheckSegmentBytes(int64(f.segment)); err != nil {
+		refuse("segment-size", err)
+	}
+	if f.hardSize > 0 && f.hardSize < smallestLog {
+		why := "no log is as short as so many bytes; 64KiB is the least"
+		if f.hardSize < 1<<10 {
+			why = fmt.Sprintf("no log is as short as so many bytes; for gigabytes write %dGB", f.hardSize)
+		}
+		refuse("retention-hard-size", errors.New(why))
+	}
+	if _, _, err := net.SplitHostPort(f.profiles); f.profiles != "" && err != nil {
+		refuse("profile", err)
+	}
+	if f.metricsToken != "" && f.http == "" {
+		refuse("metrics-token-file", errors.New("--metrics-token-file needs --http HOST:PORT"))
+	}
+	if f.httpAnywhere && f.http == "" {
+		refuse("http-anywhere", errors.New("--http-anywhere needs --http HOST:PORT"))
+	}
+	if f.httpTLS && f.http == "" {
+		refuse("http-tls", errors.New("--http-tls needs --http HOST:PORT"))
+	} else if f.httpTLS && (f.tls.cert == "" || f.tls.key == "") {
+		refuse("http-tls", errors.New("--http-tls needs --tls-cert FILE and --tls-key FILE; 'leasemq cert dev' makes some for trying"))
+	}
+	if err := f.checkTLS(); err != nil {
+		refuse("tls-listen", err)
+	}
+	f.checkPorts(refuse)
+	if err := checkHTTP(ctx, f); err != nil {
+		refuse("http", err)
+	}
+	if err := checkDataDir(f.data); err != nil {
+		refuse("data", err)
+	}
+}

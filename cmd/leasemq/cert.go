@@ -1,0 +1,139 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/leasemq/leasemq/internal/certificate"
+)
+
+const devValid = 365 * 24 * time.Hour
+
+func (a *app) certCommand() *cobra.Command {
+	c := &cobra.Command{Use: "cert", Short: "Make certificates for trying TLS", Args: onlyCommands, RunE: needsSubcommand}
+	var force bool
+	var hosts []string
+	dev := &cobra.Command{
+		Use: "dev [DIR]", Short: "Make an authority, and certificates for a broker and a client",
+		Long: `Makes an authority, a certificate for a broker on this machine, and one for a client, for trying; and prints the
+commands that use them. They are valid for a year. The authority's key is not kept, so nobody can make more of
+them: run it again for new ones. For production take certificates of your own authority, or of a public one.`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: a.does(func(_ context.Context, args []string) error {
+			dir := "leasemq-cert"
+			if len(args) > 0 {
+				dir = args[0]
+			}
+			return a.makeDevCertificates(dir, hosts, force)
+		}),
+	}
+	dev.Flags().BoolVar(&force, "force", false, "replace the files that are there")
+	dev.Flags().StringSliceVar(&hosts, "host", nil, "another `NAME` or address by which clients reach the broker; may be given more than once")
+	c.AddCommand(dev)
+	return c
+}
+
+// devFiles are what cert dev makes.
+type devFiles struct {
+	CA         string   `json:"ca"`
+	BrokerCert string   `json:"broker_cert"`
+	BrokerKey  string   `json:"broker_key"`
+	ClientCert string   `json:"client_cert"`
+	ClientKey  string   `json:"client_key"`
+	Names      []string `json:"names"`
+}
+
+func (a *app) makeDevCertificates(dir string, hosts []string, force bool) error {
+	names, err := ownNames()
+	if err != nil {
+		return err
+	}
+	for _, host := range hosts {
+		if !slices.Contains(names, host) {
+			names = append(names, host)
+		}
+	}
+	authority, err := certificate.NewAuthority("leasemq dev authority", devValid)
+	if err != nil {
+		return err
+	}
+	broker, err := authority.Broker("leasemq broker", names, devValid)
+	if err != nil {
+		return err
+	}
+	client, err := authority.Client("leasemq client", devValid)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	in := func(name string) string { return filepath.Join(dir, name) }
+	f := devFiles{in("ca.crt"), in("broker.crt"), in("broker.key"), in("client.crt"), in("client.key"), names}
+	files := []struct {
+		path    string
+		content []byte
+		mode    os.FileMode
+	}{
+		{f.CA, authority.PEM(), 0o644}, {f.BrokerKey, broker.Key, 0o600}, {f.BrokerCert, broker.Certificate, 0o644},
+		{f.ClientKey, client.Key, 0o600}, {f.ClientCert, client.Certificate, 0o644},
+	}
+	for _, x := range files {
+		if _, err := os.Lstat(x.path); err == nil && !force {
+			return usageError{fmt.Errorf("%s is there already; --force replaces the files", x.path)}
+		}
+	}
+	for _, x := range files {
+		if err := replaceFile(x.path, x.content, x.mode); err != nil {
+			return err
+		}
+	}
+	if err := shareWithGroup(dir, f.BrokerKey); err != nil {
+		return err
+	}
+	return a.print(f, func(w io.Writer) {
+		fmt.Fprintf(w, "Made in %s, for %s, valid for a year. To go on:\n\n", dir, strings.Join(names, ", "))
+		fmt.Fprintf(w, "leasemq broker --tls-listen 127.0.0.1:7651 --tls-cert %s --tls-key %s --tls-client-ca %s\n", f.BrokerCert, f.BrokerKey, f.CA)
+		fmt.Fprintf(w, "leasemq stats --addr 127.0.0.1:7651 --ca %s --cert %s --cert-key %s\n", f.CA, f.ClientCert, f.ClientKey)
+	})
+}
+
+// replaceFile writes a file as a whole. (The mode of a file that is written over would stay.)
+func replaceFile(path string, content []byte, mode os.FileMode) error {
+	next := path + ".new"
+	if err := os.Remove(next); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	if err := os.WriteFile(next, content, mode); err != nil {
+		return err
+	}
+	return os.Rename(next, path)
+}
+
+// ownNames are the names and addresses of this machine.
+func ownNames() ([]string, error) {
+	names := []string{"localhost", "127.0.0.1", "::1"}
+	if host, err := os.Hostname(); err == nil && !slices.Contains(names, host) {
+		names = append(names, host)
+	}
+	addrs, err := net.InterfaceAddrs()
+	if err != nil {
+		return nil, err
+	}
+	for _, addr := range addrs {
+		if n, ok := addr.(*net.IPNet); ok && !n.IP.IsLoopback() && !n.IP.IsLinkLocalUnicast() {
+			names = append(names, n.IP.String())
+		}
+	}
+	return names, nil
+}

@@ -1,0 +1,106 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/internal/settings"
+)
+
+// possible is what a setting can be, where its unit does not say it.
+var possible = map[string]string{
+	"segment-size":        "64KiB to 4GiB, in steps of 64KiB",
+	"retention-hard-size": "64KiB or more",
+	"limit":               "see [Limits](#limits)",
+}
+
+// ofUnit is what a setting of a unit can be.
+var ofUnit = map[string]string{
+	"duration": "0 or more, as 90s, 2h30m or 7d", "SIZE": "0 or more, as 64MiB or 20GB", "PERCENT": "0 to 100", "DIR": "a directory", "FILE": "a file",
+	"int": "a whole number", "float64": "a number", "string": "a text", "strings": "a list",
+}
+
+// possibleOf says what a setting can be.
+func possibleOf(f *pflag.Flag) string {
+	unit := settings.UnitOf(f)
+	return cmp.Or(possible[f.Name], ofUnit[unit], strings.ReplaceAll(unit, "|", ", "))
+}
+
+// samples are values for settings without a default that could be written.
+var samples = map[string]string{
+	"tls-listen": "127.0.0.1:7651", "tls-cert": "/etc/leasemq/broker.crt", "tls-key": "/etc/leasemq/broker.key", "tls-client-ca": "/etc/leasemq/ca.crt",
+	"data": "/var/lib/leasemq", "retention-size": "100GB", "retention-hard-size": "200GB", "http": "127.0.0.1:7652", "profile": "127.0.0.1:7653",
+}
+
+// sampleOf is a value that a setting can have: its default, if that is one.
+func sampleOf(f *pflag.Flag) string {
+	byUnit := map[string]string{"duration": "1h", "SIZE": "1GB", "HOST:PORT": "127.0.0.1:7654", "FILE": "/etc/leasemq/" + f.Name, "true|false": "false"}
+	return cmp.Or(samples[f.Name], settings.DefaultValueOf(f), byUnit[settings.UnitOf(f)], `""`)
+}
+
+// eachSetting visits the settings of a broker in the order of their flags.
+func eachSetting(visit func(*pflag.Flag)) {
+	table := pflag.NewFlagSet("settings", pflag.ContinueOnError)
+	table.SortFlags = false
+	new(brokerFlags).define(table)
+	table.VisitAll(func(f *pflag.Flag) {
+		if !f.Hidden {
+			visit(f)
+		}
+	})
+}
+
+const exampleHead = `# Settings of 'leasemq broker'. It reads this file as ` + usualConfig + `, or where --config or
+# LEASEMQ_CONFIG says; flags, and variables like LEASEMQ_LOG_LEVEL, count more. Lines that begin with # do nothing:
+# remove the # of a setting to change it. 'leasemq config check' finds mistakes, and 'leasemq config show' tells what
+# is in force. What has "SIGHUP" changes when a running broker gets that signal, the rest at its next start.
+`
+
+// exampleConfig is a configuration file with every setting.
+func exampleConfig() string {
+	var b strings.Builder
+	b.WriteString(exampleHead)
+	eachSetting(func(f *pflag.Flag) {
+		b.WriteByte('\n')
+		about := settings.PurposeOf(f) + ". Possible: " + possibleOf(f)
+		if f.Name == "limit" {
+			about = "how many there may be of something: see Limits in docs/OPERATIONS.md"
+		} else if usual := settings.DefaultOf(f); usual != "" {
+			about += ". Default: " + usual
+		}
+		if isLive(f.Name) {
+			about += ". SIGHUP"
+		}
+		writeComment(&b, about)
+		if f.Name != "limit" {
+			fmt.Fprintf(&b, "#%s: %s\n", f.Name, sampleOf(f))
+			return
+		}
+		fmt.Fprintf(&b, "%s:\n", f.Name)
+		for _, name := range broker.LimitNames() {
+			_, usual, _ := broker.LimitBounds(name)
+			if name == "unread" { // its default depends on the machine
+				usual = 512 << 20
+			}
+			fmt.Fprintf(&b, "#  %s: %s\n", name, countText(usual))
+		}
+	})
+	return b.String()
+}
+
+// writeComment writes words in lines of up to 118 bytes.
+func writeComment(b *strings.Builder, text string) {
+	line := "#"
+	for _, word := range strings.Fields(text) {
+		if len(line)+len(word) >= 118 {
+			b.WriteString(line + "\n")
+			line = "#"
+		}
+		line += " " + word
+	}
+	b.WriteString(line + "\n")
+}

@@ -1,0 +1,185 @@
+package main
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/goccy/go-yaml"
+)
+
+func TestVersionSaysWhatItReadsAndWrites(t *testing.T) {
+	v := object(t, leasemq(t, nil, "version", "-o", "json").stdout)
+	for _, name := range []string{"version", "protocol", "go", "platform"} {
+		if v[name] == nil {
+			t.Errorf("there is no %s in %v", name, v)
+		}
+	}
+	b := startBroker(t, t.TempDir(), "")
+	at(t, b, "x", "send", "--topic", "t")
+	if err := b.Stop(patience); err != nil {
+		t.Fatal(err)
+	}
+	for name, pattern := range map[string]string{"log_format": "log/*.log", "snapshot_format": "snapshots/*.snap"} {
+		files, _ := filepath.Glob(filepath.Join(b.Dir, pattern))
+		if len(files) == 0 {
+			t.Fatalf("there is no %s", pattern)
+		}
+		head := make([]byte, 12)
+		f, err := os.Open(files[0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = io.ReadFull(f, head)
+		f.Close()
+		if err != nil {
+			t.Fatal(err)
+		}
+		format, _ := v[name].(map[string]any)
+		if written := float64(binary.LittleEndian.Uint32(head[8:])); format["writes"] != written || format["reads_from"] != 1.0 {
+			t.Errorf("%s has version %v; said is %v", files[0], written, v[name])
+		}
+	}
+}
+
+func TestHealth(t *testing.T) {
+	if r := leasemq(t, nil, "health"); r.code != exitUsage || !strings.Contains(r.stderr, "needs the setting 'http'") {
+		t.Errorf("without a port: exit code %d, %s", r.code, r.stderr)
+	}
+	b := startBroker(t, t.TempDir(), "", "--http", "127.0.0.1:0")
+	found := metricsAt.FindStringSubmatch(b.LastLines())
+	if found == nil {
+		t.Fatalf("the log does not say where the metrics are:\n%s", b.LastLines())
+	}
+	t.Setenv("LEASEMQ_HTTP", strings.TrimPrefix(found[1], "http://"))
+	for _, args := range [][]string{{"health"}, {"health", "--ready"}} {
+		if r := leasemq(t, nil, args...); r.code != exitOK || r.stdout != "ready\n" {
+			t.Errorf("%v: exit code %d, %s%s", args, r.code, r.stdout, r.stderr)
+		}
+	}
+	if err := b.Kill(); err != nil {
+		t.Fatal(err)
+	}
+	if r := leasemq(t, nil, "health"); r.code != exitError || r.stdout != "" {
+		t.Errorf("without a broker: exit code %d, %s%s", r.code, r.stdout, r.stderr)
+	}
+}
+
+// TestSystemdIsTold: a unit of type notify is active when clients can connect.
+func TestSystemdIsTold(t *testing.T) {
+	dir, err := os.MkdirTemp("", "notify") // a socket's path may have 107 bytes
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+	socket, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: filepath.Join(dir, "s"), Net: "unixgram"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer socket.Close()
+	socket.SetReadDeadline(time.Now().Add(patience))
+	said := func() string {
+		b := make([]byte, 100)
+		n, err := socket.Read(b)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(b[:n])
+	}
+	t.Setenv("NOTIFY_SOCKET", filepath.Join(dir, "s"))
+	b := startBroker(t, t.TempDir(), "")
+	if got := said(); got != "READY=1" {
+		t.Errorf("after the start: %q", got)
+	}
+	if err := b.Stop(patience); err != nil {
+		t.Fatal(err)
+	}
+	if got := said(); got != "STOPPING=1" {
+		t.Errorf("at the end: %q", got)
+	}
+}
+
+func TestManualPages(t *testing.T) {
+	dir := t.TempDir()
+	if r := leasemq(t, nil, "man", dir); r.code != exitOK {
+		t.Fatal(r.stderr)
+	}
+	page, err := os.ReadFile(filepath.Join(dir, "leasemq.1"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !strings.Contains(string(page), "\n  2  the command line is wrong") {
+		t.Errorf("the table of exit codes has lost its lines:\n%s", page)
+	}
+	if _, err := os.Stat(filepath.Join(dir, "leasemq-topic-create.1")); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestTimeToStop: whoever ends a broker waits until it has stopped in order.
+func TestTimeToStop(t *testing.T) {
+	for path, setting := range map[string]string{
+		"package/leasemq.service": `(?m)^TimeoutStopSec=(\d+)$`, "kubernetes.yaml": `(?m)^ +terminationGracePeriodSeconds: (\d+)$`,
+	} {
+		text, err := os.ReadFile("../../deploy/" + path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		found := regexp.MustCompile(setting).FindSubmatch(text)
+		if found == nil {
+			t.Errorf("%s has no %s", path, setting)
+			continue
+		}
+		if seconds, _ := strconv.Atoi(string(found[1])); time.Duration(seconds)*time.Second < 2*stopTime {
+			t.Errorf("%s ends a broker after %d s; an orderly stop may take %v", path, seconds, stopTime)
+		}
+	}
+}
+
+// TestKubernetesSettings: the variables in the file are settings, with values that a broker starts with.
+func TestKubernetesSettings(t *testing.T) {
+	text, err := os.ReadFile("../../deploy/kubernetes.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	set := 0
+	for documents := yaml.NewDecoder(bytes.NewReader(text)); ; {
+		var object struct {
+			Spec struct {
+				Template struct {
+					Spec struct {
+						Containers []struct {
+							Env []struct{ Name, Value string }
+						}
+					}
+				}
+			}
+		}
+		if err := documents.Decode(&object); errors.Is(err, io.EOF) {
+			break
+		} else if err != nil {
+			t.Fatal(err)
+		}
+		for _, c := range object.Spec.Template.Spec.Containers {
+			for _, v := range c.Env {
+				t.Setenv(v.Name, v.Value)
+				set++
+			}
+		}
+	}
+	if set == 0 {
+		t.Fatal("no variables are set")
+	}
+	if r := leasemq(t, nil, "config", "check"); r.code != exitOK || r.stderr != "" {
+		t.Errorf("exit code %d, %s", r.code, r.stderr)
+	}
+}

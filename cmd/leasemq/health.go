@@ -1,0 +1,72 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+// healthCommand is for what watches a broker and has no other program beside it, as in a container.
+func (a *app) healthCommand() *cobra.Command {
+	ready := false
+	c := &cobra.Command{
+		Use:   "health",
+		Short: "Ask the broker of this machine whether it works",
+		Long: `Asks /healthz at the address that the setting 'http' has, from the same file and variables as 'leasemq broker'.
+Exit code 0: the broker works, or is just starting. 1: it has failed, or does not answer.`,
+		Args: noArguments,
+	}
+	c.Flags().BoolVar(&ready, "ready", false, "ask /readyz: whether it takes all requests at the moment")
+	c.Flags().String("http", "", "`HOST:PORT` to ask (default: what the settings say)")
+	c.Flags().Bool("http-tls", false, "ask by HTTPS (default: what the settings say)")
+	configFlag(c.Flags())
+	c.RunE = a.does(func(ctx context.Context, _ []string) error {
+		s := a.gatherSettings(c.Flags(), configFile(c.Flags()))
+		if s.http == "" {
+			return usageError{errors.New("the broker has no port for this: it needs the setting 'http'")}
+		}
+		path := "/healthz"
+		if ready {
+			path = "/readyz"
+		}
+		ctx, cancel := context.WithTimeout(ctx, a.timeout)
+		defer cancel()
+		if s.httpTLS {
+			return a.askHealth(ctx, "https://"+s.http+path)
+		}
+		return a.askHealth(ctx, "http://"+s.http+path)
+	})
+	return c
+}
+
+// askHealth prints what is said at url, and fails if that is not "yes".
+func (a *app) askHealth(ctx context.Context, url string) error {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return err
+	}
+	// No proxy. The certificate is the broker's own, and has other names than the loopback; nothing secret is sent.
+	direct := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
+	answer, err := direct.Do(request)
+	if err != nil {
+		return err
+	}
+	defer answer.Body.Close()
+	text, err := io.ReadAll(io.LimitReader(answer.Body, 4<<10))
+	if err != nil {
+		return err
+	}
+	said := strings.TrimSpace(string(text))
+	if answer.StatusCode != http.StatusOK {
+		return fmt.Errorf("the broker is not well: %s", said)
+	}
+	return a.print(struct {
+		State string `json:"state"`
+	}{said}, func(w io.Writer) { fmt.Fprintln(w, said) })
+}

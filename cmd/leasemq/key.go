@@ -1,0 +1,115 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/plaintext"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+func (a *app) groupKey() *cobra.Command {
+	var running, rate int
+	var pause, clear bool
+	c := &cobra.Command{
+		Use:   "key GROUP KEY",
+		Short: "Give one order key limits of its own, pause it, or take its limits away",
+		Long: `Gives one order key of a group limits of its own, which count instead of --max-per-key and --max-key-rate of the group. They hold at
+once; what runs goes on. What is not named has no limit.
+
+  leasemq group key billing customer-7 --running 20 --rate 5
+  leasemq group key billing customer-7 --pause
+  leasemq group key billing customer-7 --clear`,
+		Args: func(c *cobra.Command, args []string) error {
+			if len(args) != 2 {
+				return fmt.Errorf("'%s' takes 2 args, a group and an order key; it has %d", c.CommandPath(), len(args))
+			}
+			return protocol.CheckName("group", args[0])
+		},
+		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
+			var err error
+			switch {
+			case clear:
+				err = c.ClearKeyLimit(ctx, args[0], args[1])
+			case pause:
+				err = c.SetKeyLimit(ctx, args[0], args[1], client.KeyLimit{PerSecond: client.NoKeyLimit})
+			default:
+				err = c.SetKeyLimit(ctx, args[0], args[1], client.KeyLimit{Running: running, PerSecond: rate})
+			}
+			if err != nil {
+				return err
+			}
+			return a.done("updated", "key", args[1])
+		}),
+	}
+	c.Flags().IntVar(&running, "running", client.NoKeyLimit, "most messages of the key that run at once; 0 pauses it, -1 is any number")
+	c.Flags().IntVar(&rate, "rate", client.NoKeyLimit, "most messages of the key that start in a second; -1 is any number")
+	c.Flags().BoolVar(&pause, "pause", false, "start none of its messages until it gets another limit")
+	c.Flags().BoolVar(&clear, "clear", false, "have the limits of the group count for it again")
+	c.MarkFlagsOneRequired("running", "rate", "pause", "clear")
+	for _, alone := range []string{"pause", "clear"} {
+		c.MarkFlagsMutuallyExclusive(alone, "running")
+		c.MarkFlagsMutuallyExclusive(alone, "rate")
+	}
+	c.MarkFlagsMutuallyExclusive("pause", "clear")
+	return c
+}
+
+type keyLine struct {
+	Key        string `json:"key"`
+	Running    uint32 `json:"running"`
+	Waiting    uint64 `json:"waiting"`
+	MaxRunning int    `json:"max_running"`
+	Rate       int    `json:"max_rate"`
+	Own        bool   `json:"own_limit"`
+}
+
+func (a *app) groupKeys() *cobra.Command {
+	return &cobra.Command{
+		Use:   "keys GROUP",
+		Short: "List the order keys that wait, or that have limits of their own",
+		Long: `Lists the order keys of a group that have limits of their own, and of the others the 100 for which most messages wait. -1 in JSON is
+no limit.`,
+		Args: oneName("group"),
+		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
+			keys, err := c.Keys(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			lines := make([]keyLine, 0, len(keys))
+			for _, k := range keys {
+				lines = append(lines, keyLine{k.Key, k.Running, k.Waiting, k.Limit.Running, k.Limit.PerSecond, k.Own})
+			}
+			if len(lines) == 0 && !a.json() {
+				a.note("no message of %s waits for its order key", args[0])
+				return nil
+			}
+			return a.print(lines, func(w io.Writer) {
+				fmt.Fprintln(w, "KEY\tRUNNING\tWAITING\tMAX RUNNING\tMAX RATE\tLIMIT OF")
+				for _, k := range lines {
+					of := "the group"
+					if k.Own {
+						of = "the key"
+					}
+					fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s\t%s\n", plaintext.Escape(k.Key), k.Running, k.Waiting, limitText(k.MaxRunning), limitText(k.Rate), of)
+				}
+			})
+		}),
+	}
+}
+
+// limitText is a limit as people read it.
+func limitText(n int) string {
+	switch n {
+	case client.NoKeyLimit:
+		return "-"
+	case 0:
+		return "paused"
+	}
+	return strconv.Itoa(n)
+}

@@ -1,0 +1,28 @@
+package main
+
+import (
+	"strings"
+	"testing"
+)
+
+// A group whose messages all have one key works, one message at a time, and group show says why it is slow.
+func TestOneKeyForAll(t *testing.T) {
+	b := startBroker(t, t.TempDir(), "")
+	at(t, b, "", "group", "create", "g", "--ordered")
+	at(t, b, strings.Repeat("x\n", 150), "send", "--topic", "jobs", "--order-key", "all")
+	at(t, b, "", "group", "key", "g", "all", "--pause")
+	at(t, b, "", "pop", "--topic", "jobs", "--group", "g")
+	if r := at(t, b, "", "group", "show", "g"); !strings.Contains(r.stdout, "All 150 messages of jobs that wait have one order key") {
+		t.Errorf("%s", r.stdout)
+	}
+	if keys := at(t, b, "", "group", "keys", "g").stdout; !strings.Contains(keys, "paused") || !strings.Contains(keys, "150") {
+		t.Errorf("%s", keys)
+	}
+	at(t, b, "", "group", "key", "g", "all", "--clear")
+	if r := leasemq(t, nil, "group", "key", "g", strings.Repeat("x", 256), "--pause", "--addr", b.Addr); r.code != exitUsage || !strings.Contains(r.stderr, "limit 255") {
+		t.Errorf("a key of 256 bytes: exit code %d, %s", r.code, r.stderr)
+	}
+	if r := at(t, b, "", "pop", "--topic", "jobs", "--group", "g", "--max", "150"); r.stdout != strings.Repeat("x\n", 150) {
+		t.Errorf("%d lines: %s", strings.Count(r.stdout, "\n"), r.stderr)
+	}
+}

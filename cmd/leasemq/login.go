@@ -1,0 +1,135 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"golang.org/x/term"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/secretfile"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// The environment that commands and programs log in with. There is no flag for a password: others see command lines.
+const (
+	userEnv         = "LEASEMQ_USER"
+	passwordEnv     = "LEASEMQ_PASSWORD"
+	passwordFileEnv = "LEASEMQ_PASSWORD_FILE"
+)
+
+const passwordAdvice = "the password is asked for at a terminal; elsewhere set " + passwordFileEnv + " or " + passwordEnv
+
+var errNoPassword = errors.New("a password is needed, too; " + passwordAdvice)
+
+// userName is whom a command logs in as: what --user says, else the environment; empty: nobody.
+func (a *app) userName() string { return cmp.Or(a.user, os.Getenv(userEnv)) }
+
+// login tells who asks, once the broker wants to know. The password of the environment is that of the user there.
+func (a *app) login(context.Context) (user, password string, err error) {
+	user = a.userName()
+	other := a.user != "" && os.Getenv(userEnv) != "" && a.user != os.Getenv(userEnv)
+	switch password, path := os.Getenv(passwordEnv), os.Getenv(passwordFileEnv); {
+	case user == "":
+		return "", "", errors.New("name yours by --user NAME or " + userEnv + "; " + passwordAdvice)
+	case a.typed != "":
+		return user, a.typed, nil
+	case password != "" && !other:
+		return user, password, nil
+	case path != "" && !other:
+		password, err := a.readPassword(path)
+		return user, password, err
+	}
+	return user, "", errNoPassword
+}
+
+// readPassword reads a file, and warns of one that others can read; "-" is standard input.
+func (a *app) readPassword(path string) (string, error) {
+	if path == "-" {
+		password, err := secretfile.FirstLine(a.stdin)
+		if err != nil {
+			return "", fmt.Errorf("the password on standard input: %w", err)
+		}
+		return password, nil
+	}
+	password, exposed, err := secretfile.Read(path)
+	if exposed && !a.warned {
+		a.warned = true
+		a.note("leasemq: others than the owner can read the password in %s: chmod 600 %s", path, path)
+	}
+	return password, err
+}
+
+// askPassword asks at the terminal, which does not show what is typed.
+func (a *app) askPassword(ctx context.Context, prompt string) (string, error) {
+	f, ok := a.stdin.(*os.File)
+	if !ok || !isTerminal(a.stdin) || !isTerminal(a.stderr) {
+		return "", errNoPassword
+	}
+	before, err := term.MakeRaw(int(f.Fd())) // before the question is there, since somebody may paste the answer
+	if err != nil {
+		return "", err
+	}
+	defer term.Restore(int(f.Fd()), before)
+	if a.terminal == nil { // one for all questions: it may have read ahead
+		a.terminal = term.NewTerminal(struct {
+			io.Reader
+			io.Writer
+		}{a.stdin, a.stderr}, "")
+	}
+	type result struct {
+		password string
+		err      error
+	}
+	typed := make(chan result, 1)
+	go func() {
+		password, err := a.terminal.ReadPassword(prompt)
+		typed <- result{password, err}
+	}()
+	select {
+	case r := <-typed:
+		if errors.Is(r.err, io.EOF) || r.err == nil && r.password == "" { // Ctrl-C, for instance
+			return "", errNothingDone
+		}
+		return r.password, r.err
+	case <-ctx.Done():
+		io.WriteString(a.stderr, "\r\n")
+		return "", context.Cause(ctx)
+	}
+}
+
+// loginRefused explains why a broker with users lets nobody in; nil: that is not why err is there.
+func (a *app) loginRefused(err error) error {
+	refused, ok := errors.AsType[*client.StatusError](err)
+	if !ok {
+		return nil
+	}
+	switch {
+	case refused.Op == protocol.OpHello: // not for lack of a password: it serves nobody from here
+		return nil
+	case errors.Is(err, client.ErrLoginFailed) && a.userName() != "":
+		return fmt.Errorf("the broker at %s does not let %s in: %w", a.addr, a.userName(), refusal{refused})
+	case errors.Is(err, client.ErrLoginRequired):
+		return fmt.Errorf("the broker at %s has users: %w", a.addr, refusal{refused})
+	}
+	return nil
+}
+
+// refusal is a StatusError that says only what people need.
+type refusal struct{ *client.StatusError }
+
+func (r refusal) Error() string { return r.Message }
+func (r refusal) Unwrap() error { return r.StatusError }
+
+// notAllowed adds what to do to the error of a user who lacks a right.
+func notAllowed(err error) string {
+	if refused, ok := errors.AsType[*client.StatusError](err); ok && errors.Is(err, client.ErrNotAllowed) && strings.Contains(refused.Message, "lacks the right") {
+		return ". Who manages the users can give it: leasemq user update --help"
+	}
+	return ""
+}

@@ -1,0 +1,7 @@
+//go:build !unix
+
+package main
+
+func hiddenFrom(string, string) (owner, group string, hidden bool) { return "", "", false }
+
+func shareWithGroup(string, string) error { return nil }

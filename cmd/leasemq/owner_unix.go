@@ -1,0 +1,60 @@
+//go:build unix
+
+package main
+
+import (
+	"os"
+	"os/user"
+	"slices"
+	"strconv"
+	"syscall"
+)
+
+// hiddenFrom tells root whether the owner of a data directory, who runs its broker, may not read a file.
+func hiddenFrom(dataDir, file string) (owner, group string, hidden bool) {
+	dir, errDir := os.Stat(dataDir)
+	info, err := os.Stat(file)
+	if errDir != nil || err != nil || os.Geteuid() != 0 {
+		return "", "", false
+	}
+	has, hasFile := dir.Sys().(*syscall.Stat_t), info.Sys().(*syscall.Stat_t)
+	if has.Uid == 0 {
+		return "", "", false
+	}
+	owner, group = strconv.Itoa(int(has.Uid)), strconv.Itoa(int(has.Gid))
+	groups := []string{group}
+	if u, err := user.LookupId(owner); err == nil {
+		owner = u.Username
+		if all, err := u.GroupIds(); err == nil {
+			groups = append(groups, all...)
+		}
+	}
+	if g, err := user.LookupGroupId(group); err == nil {
+		group = g.Name
+	}
+	readable := os.FileMode(0o004)
+	switch {
+	case hasFile.Uid == has.Uid:
+		readable = 0o400
+	case slices.Contains(groups, strconv.Itoa(int(hasFile.Gid))):
+		readable = 0o040
+	}
+	return owner, group, info.Mode().Perm()&readable == 0
+}
+
+// shareWithGroup lets the group of a directory read a file in it, if root makes it there: the broker's configuration is
+// in such a one, and the broker is in its group.
+func shareWithGroup(dir, file string) error {
+	info, err := os.Stat(dir)
+	if err != nil || os.Geteuid() != 0 {
+		return err
+	}
+	has := info.Sys().(*syscall.Stat_t)
+	if has.Gid == 0 {
+		return nil
+	}
+	if err := os.Chown(file, -1, int(has.Gid)); err != nil {
+		return err
+	}
+	return os.Chmod(file, 0o640)
+}

@@ -1,0 +1,155 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/internal/certificate"
+	"github.com/leasemq/leasemq/internal/settings"
+	"github.com/leasemq/leasemq/netserver"
+)
+
+// running is a broker whose settings can be read again.
+type running struct {
+	started  *brokerSettings // those that it was started with
+	settings *brokerSettings // those that were read last
+	read     func(context.Context) *brokerSettings
+	lines    *brokerLog
+	engine   *broker.Engine
+	server   *netserver.Server
+
+	certificates *certificate.Store // nil: there is no port with TLS
+}
+
+// reloads are what SIGHUP puts into force, by the settings that each is about. apply runs at each SIGHUP whose settings
+// are right, also when none of them has changed: files that they name may have. It must be safe while requests are
+// served. What an error of it leaves in force is what was.
+//
+// What can be wrong with a setting belongs in brokerFlags.check: then nothing at all is changed.
+var reloads = []struct {
+	settings []string
+	apply    func(r *running, f *brokerFlags) error
+}{
+	{[]string{"log-level", "log-format"}, func(r *running, f *brokerFlags) error {
+		r.lines.adjust(f)
+		return nil
+	}},
+	{[]string{"limit", "retention", "retention-size", "retention-hard-size", "snapshot-every", "watermark"}, func(r *running, f *brokerFlags) error {
+		r.engine.Adjust(f.adjustable())
+		r.server.SetUnreadBytes(r.engine.Limits().UnreadBytes)
+		return nil
+	}},
+	{[]string{"tls-cert", "tls-key", "tls-client-ca", "tls-client-cert"}, func(r *running, f *brokerFlags) error {
+		if r.certificates == nil || !f.needCertificates() { // the port comes, or goes, with the next start
+			return nil
+		}
+		return r.certificates.Use(f.tls.files())
+	}},
+}
+
+// isLive tells whether a setting can change while the broker runs.
+func isLive(name string) bool {
+	for _, r := range reloads {
+		if slices.Contains(r.settings, name) {
+			return true
+		}
+	}
+	return false
+}
+
+// adjustable are the options of the engine that can change while it runs.
+func (f *brokerFlags) adjustable() broker.Adjustable {
+	age := f.retention
+	if age == 0 {
+		age = -1
+	}
+	return broker.Adjustable{
+		Limits: f.limits.limits, Watermark: int(cmp.Or(f.watermark, 100)), SnapshotBytes: int64(f.snapshot),
+		Retention: broker.Retention{Age: age, Bytes: int64(f.retentionSize), HardBytes: int64(f.hardSize)},
+	}
+}
+
+// reloadTime is how long the checks of the settings may take: some look up names.
+const reloadTime = 10 * time.Second
+
+// reloadOnHangup reads the settings again at each SIGHUP, which hangups gets, until stop.
+func reloadOnHangup(hangups <-chan os.Signal, r *running) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		for {
+			select {
+			case <-hangups:
+				r.reload(ctx)
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	return func() {
+		cancel()
+		<-ended
+	}
+}
+
+// reload puts into force what has changed and can. Settings with a mistake change nothing.
+func (r *running) reload(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, reloadTime)
+	defer cancel()
+	if r.certificates != nil {
+		_ = r.certificates.Reload() // it logs what it finds, and whatever is wrong with the settings does not matter for it
+	}
+	log, before := r.lines.logger, r.settings
+	next := before
+	if info, err := os.Stat(before.File); err != nil || info.Mode().IsRegular() { // a pipe can be read only once
+		next = r.read(ctx)
+	}
+	if next.File == "" && before.File != "" {
+		log.Error("the configuration is not changed: its file is gone", "file", before.File)
+		return
+	}
+	if len(next.Mistakes) > 0 {
+		for _, m := range next.Mistakes {
+			log.Error("a mistake in the configuration: " + m.String()) // as the message, since of equal ones few are written
+		}
+		log.Error("the configuration is not changed", "file", next.File, "mistakes", len(next.Mistakes))
+		return
+	}
+	for _, x := range reloads {
+		if err := x.apply(r, &next.brokerFlags); err != nil {
+			log.Error("a setting could not be changed", "settings", strings.Join(x.settings, ", "), "error", err)
+		}
+	}
+	var changed, waiting []string
+	next.Flags.VisitAll(func(f *pflag.Flag) {
+		was := before
+		if !isLive(f.Name) {
+			was = r.started
+		}
+		is := f.Value.String()
+		switch {
+		case is == was.Flags.Lookup(f.Name).Value.String():
+		case !isLive(f.Name):
+			waiting = append(waiting, f.Name)
+		case settings.IsSecret(f):
+			changed = append(changed, f.Name)
+		default:
+			changed = append(changed, f.Name+"="+is)
+		}
+	})
+	r.settings = next
+	if next.File != "" {
+		log.Info("configuration read again", "file", next.File, "changed", strings.Join(changed, " "))
+	}
+	if len(waiting) > 0 {
+		log.Warn("these settings change at the next start of the broker", "settings", strings.Join(waiting, ", "))
+	}
+}

@@ -1,0 +1,39 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	"github.com/leasemq/leasemq/internal/secretfile"
+)
+
+// checkStart finds what a start would find behind the settings: files, and ports that are too open.
+func (s *brokerSettings) checkStart(ctx context.Context) {
+	for _, x := range []struct{ setting, file string }{
+		{"tls-cert", s.tls.cert}, {"tls-key", s.tls.key}, {"tls-client-ca", s.tls.clientCA}, {"metrics-token-file", s.metricsToken},
+	} {
+		if user, group, hidden := hiddenFrom(s.data, x.file); hidden {
+			s.Refuse(x.setting, fmt.Errorf("%s cannot be read by the user %s, who has the data directory and runs the broker: chgrp %s %[1]s; chmod 0640 %[1]s", x.file, user, group))
+			return // it can be read here, so the rest would say that all is well
+		}
+	}
+	if _, err := s.openCertificates(slog.New(slog.DiscardHandler)); err != nil {
+		s.Refuse("tls-cert", err)
+	}
+	if s.metricsToken != "" {
+		if _, _, err := secretfile.Read(s.metricsToken); err != nil {
+			s.Refuse("metrics-token-file", err)
+		}
+	}
+	// Who may not look into the directory does not know whether it is an old one.
+	if _, err := os.Stat(filepath.Join(s.data, madeFile)); err == nil || errors.Is(err, fs.ErrNotExist) {
+		if err := s.checkReach(ctx, madeBefore(s.data), slog.New(slog.DiscardHandler)); err != nil {
+			s.Refuse("listen", err)
+		}
+	}
+}

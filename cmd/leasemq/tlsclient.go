@@ -1,0 +1,79 @@
+package main
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/leasemq/leasemq/internal/certificate"
+)
+
+// secureFlags say how commands connect with TLS. (--key is a message's in some commands, so a file with a key has
+// another name.)
+type secureFlags struct {
+	on                        bool
+	ca, cert, key, serverName string
+}
+
+// secureEnv are the variables of the environment that stand for these flags where they are not given.
+var secureEnv = map[string]string{
+	"tls": "LEASEMQ_TLS", "ca": "LEASEMQ_CA", "cert": "LEASEMQ_CERT", "cert-key": "LEASEMQ_CERT_KEY", "server-name": "LEASEMQ_SERVER_NAME",
+}
+
+func (f *secureFlags) define(flags *pflag.FlagSet) {
+	flags.BoolVar(&f.on, "tls", false, "connect with TLS, as the broker's --tls-listen wants it; --ca and --cert mean it, too. The environment can have all of these, as LEASEMQ_TLS, LEASEMQ_CA and so on")
+	flags.StringVar(&f.ca, "ca", "", "`FILE` with the authorities that may have signed the broker's certificate (default: those that this machine trusts)")
+	flags.StringVar(&f.cert, "cert", "", "`FILE` with a certificate that tells the broker who connects")
+	flags.StringVar(&f.key, "cert-key", "", "`FILE` with its private key, if --cert has it not")
+	flags.StringVar(&f.serverName, "server-name", "", "the broker's `NAME` in its certificate, if not that in --addr")
+}
+
+// secured makes what clients connect with; nil: no TLS.
+func (f *secureFlags) secured(flags *pflag.FlagSet) (*tls.Config, error) {
+	for name, variable := range secureEnv {
+		value := os.Getenv(variable)
+		if value == "" || flags.Changed(name) || name == "cert-key" && flags.Changed("cert") { // the key of another one
+			continue
+		}
+		if err := flags.Lookup(name).Value.Set(value); err != nil {
+			return nil, fmt.Errorf("%s=%s: %w", variable, value, err)
+		}
+	}
+	switch {
+	case flags.Changed("tls") && !f.on:
+		return nil, nil
+	case f.cert == "" && f.key != "":
+		return nil, errors.New("--cert-key needs --cert FILE, the certificate that it belongs to")
+	case !f.on && f.ca == "" && f.cert == "":
+		return nil, nil
+	}
+	config, err := certificate.Client(f.ca, f.cert, f.key)
+	if err != nil {
+		return nil, fmt.Errorf("TLS: %w", err)
+	}
+	config.ServerName = f.serverName
+	return config, nil
+}
+
+// tls is what the command connects with; nil: no TLS. Only a command that connects reads the files.
+func (a *app) tls() (*tls.Config, error) {
+	config, err := a.secure.secured(a.flags)
+	if err != nil {
+		return nil, usageError{err}
+	}
+	return config, nil
+}
+
+// refuseSecure refuses flags for clients that the broker itself gets, which has others.
+func refuseSecure(c *cobra.Command) error {
+	for name := range secureEnv {
+		if c.Name() == "broker" && c.Flags().Changed(name) {
+			return fmt.Errorf("--%s is for commands that connect to a broker; the broker's own are --tls-listen, --tls-cert, --tls-key and --tls-client-ca", name)
+		}
+	}
+	return nil
+}

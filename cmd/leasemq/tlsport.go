@@ -1,0 +1,149 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+
+	"github.com/spf13/pflag"
+
+	"github.com/leasemq/leasemq/internal/certificate"
+	"github.com/leasemq/leasemq/netserver"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// tlsFlags are the settings of the broker's port with TLS.
+type tlsFlags struct {
+	listen              hostPort // "": there is none
+	cert, key, clientCA string
+	clientCert          choice
+}
+
+func (f *tlsFlags) define(flags *pflag.FlagSet) {
+	f.clientCert = oneOf("required", "optional")
+	flags.Var(&f.listen, "tls-listen", "where to listen with TLS, beside --listen; usual is port 7651 (default: nowhere)")
+	flags.StringVar(&f.cert, "tls-cert", "", "`FILE` with the broker's certificate, and behind it those that signed it, in PEM. For trying: leasemq cert dev")
+	flags.StringVar(&f.key, "tls-key", "", "`FILE` with its private key, which only the broker's user or group may read")
+	flags.StringVar(&f.clientCA, "tls-client-ca", "", "`FILE` with the authorities that sign the certificates of clients (default: clients need none)")
+	flags.Var(&f.clientCert, "tls-client-cert", "with --tls-client-ca: whether a client without a certificate is refused")
+}
+
+// checkTLS finds what does not go together.
+func (f *brokerFlags) checkTLS() error {
+	t := &f.tls
+	switch {
+	case !f.needCertificates() && t.cert+t.key+t.clientCA != "":
+		return errors.New("--tls-cert, --tls-key and --tls-client-ca need --tls-listen HOST:PORT, for example --tls-listen 127.0.0.1:7651")
+	case t.listen == "" && f.listen == "":
+		return errors.New("--listen none needs --tls-listen HOST:PORT: there would be no port at all")
+	case t.listen == "" && t.clientCA != "":
+		return errors.New("--tls-client-ca needs --tls-listen HOST:PORT: at --http nobody needs a certificate")
+	case t.listen != "" && (t.cert == "" || t.key == ""):
+		return errors.New("--tls-listen needs --tls-cert FILE and --tls-key FILE; 'leasemq cert dev' makes some for trying")
+	}
+	return nil
+}
+
+// checkPorts refuses two ports with one address.
+func (f *brokerFlags) checkPorts(refuse func(setting string, why error)) {
+	taken := map[string]string{}
+	for _, x := range []struct{ name, addr string }{
+		{"listen", string(f.listen)}, {"tls-listen", string(f.tls.listen)}, {"http", f.http}, {"profile", f.profiles},
+	} {
+		if x.addr == "" || strings.HasSuffix(x.addr, ":0") {
+			continue
+		}
+		if other := taken[x.addr]; other != "" {
+			refuse(x.name, fmt.Errorf("--%s and --%s are both %s, and each needs a port of its own", other, x.name, x.addr))
+		}
+		taken[x.addr] = x.name
+	}
+}
+
+// needCertificates tells whether a port speaks TLS.
+func (f *brokerFlags) needCertificates() bool { return f.tls.listen != "" || f.http != "" && f.httpTLS }
+
+func (f *tlsFlags) files() certificate.Files {
+	return certificate.Files{
+		Certificate: f.cert, Key: f.key, ClientCA: f.clientCA, ClientOptional: f.clientCert.value == "optional",
+	}
+}
+
+// openCertificates reads them; nil: there is no port with TLS.
+func (f *brokerFlags) openCertificates(log *slog.Logger) (*certificate.Store, error) {
+	if !f.needCertificates() {
+		return nil, nil
+	}
+	s, err := certificate.Open(f.tls.files(), log)
+	if err != nil {
+		return nil, fmt.Errorf("TLS: %w", err)
+	}
+	return s, nil
+}
+
+// watchCertificates has the files read again when they change, until stop. SIGHUP has that done at once: see reload.go.
+func watchCertificates(s *certificate.Store) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { s.Watch(ctx) })
+	return func() {
+		cancel()
+		running.Wait()
+	}
+}
+
+// portsOf tells people where a broker listens.
+func portsOf(s *netserver.Server) string {
+	switch plain, secured := s.Addr(), s.TLSAddr(); {
+	case secured == nil:
+		return plain.String()
+	case plain == nil:
+		return secured.String() + " with TLS"
+	default:
+		return plain.String() + " and, with TLS, on " + secured.String()
+	}
+}
+
+// certificateStats tells when the certificate in force ends.
+func certificateStats(s *certificate.Store) []protocol.Stat {
+	if s == nil {
+		return nil
+	}
+	return []protocol.Stat{{Name: "tls_certificate_expires", Value: uint64(max(s.Expires().Unix(), 0))}}
+}
+
+// awaitFreePorts finds out whether the broker will be able to listen.
+func awaitFreePorts(ctx context.Context, addrs ...hostPort) error {
+	for _, addr := range addrs {
+		if addr == "" {
+			continue
+		}
+		if err := awaitFreePort(ctx, string(addr)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// portOrNone is an address that can be "none".
+type portOrNone struct{ *hostPort }
+
+func (p portOrNone) Type() string { return "HOST:PORT|none" }
+
+func (p portOrNone) String() string {
+	if p.hostPort == nil || *p.hostPort == "" {
+		return "none"
+	}
+	return string(*p.hostPort)
+}
+
+func (p portOrNone) Set(s string) error {
+	if s == "none" {
+		*p.hostPort = ""
+		return nil
+	}
+	return p.hostPort.Set(s)
+}

@@ -1,0 +1,137 @@
+package main
+
+import (
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/bench"
+)
+
+// devCertificates makes what `leasemq cert dev` makes, and returns where.
+func devCertificates(t *testing.T) string {
+	t.Helper()
+	dir := filepath.Join(t.TempDir(), "cert")
+	if r := leasemq(t, nil, "cert", "dev", dir); r.code != exitOK {
+		t.Fatal(r.stderr)
+	}
+	return dir
+}
+
+// securedBroker starts a broker that has only a port with TLS.
+func securedBroker(t *testing.T, dir string, args ...string) *bench.Child {
+	t.Helper()
+	args = append([]string{"--tls-listen", "127.0.0.1:0", "--tls-cert", dir + "/broker.crt", "--tls-key", dir + "/broker.key"}, args...)
+	return startBroker(t, t.TempDir(), "none", args...)
+}
+
+// What `cert dev` prints works, and so do the variables of the environment; and a client that is not let in is told
+// what to do.
+func TestCommandsOverTLS(t *testing.T) {
+	dir := devCertificates(t)
+	addr := securedBroker(t, dir, "--tls-client-ca", dir+"/ca.crt").Addr
+	secure := []string{"--addr", addr, "--ca", dir + "/ca.crt", "--cert", dir + "/client.crt", "--cert-key", dir + "/client.key"}
+	if r := leasemq(t, nil, append([]string{"send", "--topic", "t", "--key", "k", "hello"}, secure...)...); r.code != exitOK {
+		t.Fatal(r.stderr)
+	}
+	for want, args := range map[string][]string{
+		"this port speaks TLS, and the client does not":         {"--addr", addr},
+		"of an authority that is not trusted here":              {"--addr", addr, "--tls"},
+		"the broker wants a certificate from its clients":       {"--addr", addr, "--ca", dir + "/ca.crt"},
+		"is for other names":                                    append(slices.Clone(secure), "--server-name", "elsewhere"),
+		"has no certificate of an authority, but a private key": {"--addr", addr, "--ca", dir + "/client.key"},
+		"--cert-key needs --cert FILE":                          {"--addr", addr, "--cert-key", dir + "/client.key"},
+	} {
+		began := time.Now()
+		r := leasemq(t, nil, append([]string{"topic", "list"}, args...)...)
+		if r.code == exitOK || !strings.Contains(r.stderr, want) {
+			t.Errorf("%q: exit code %d, %s", args, r.code, r.stderr)
+		}
+		if took := time.Since(began); took > startPatience {
+			t.Errorf("%q: that took %v", args, took)
+		}
+	}
+	t.Setenv("LEASEMQ_ADDR", addr)
+	t.Setenv("LEASEMQ_CA", dir+"/ca.crt")
+	t.Setenv("LEASEMQ_CERT", dir+"/client.crt")
+	t.Setenv("LEASEMQ_CERT_KEY", dir+"/client.key")
+	if r := leasemq(t, nil, "pop", "--topic", "t", "--group", "g", "--until-empty"); r.stdout != "hello\n" {
+		t.Errorf("with the environment: %+v", r)
+	}
+}
+
+// SIGHUP puts a new certificate into force, and the console needs no port without TLS.
+func TestNewCertificateAtSIGHUP(t *testing.T) {
+	dir := devCertificates(t)
+	b := securedBroker(t, dir, "--http", "127.0.0.1:0")
+	old := dir + "/old.crt"
+	ca, err := os.ReadFile(dir + "/ca.crt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(old, ca, 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if r := leasemq(t, nil, "stats", "--addr", b.Addr, "--ca", old); r.code != exitOK {
+		t.Fatal(r.stderr)
+	}
+	if r := leasemq(t, nil, "cert", "dev", dir); r.code != exitUsage || !strings.Contains(r.stderr, "is there already") {
+		t.Errorf("certificates are replaced unasked: %+v", r)
+	}
+	if r := leasemq(t, nil, "cert", "dev", "--force", dir); r.code != exitOK {
+		t.Fatal(r.stderr)
+	}
+	if err := syscall.Kill(b.PID(), syscall.SIGHUP); err != nil {
+		t.Fatal(err)
+	}
+	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
+		r := leasemq(t, nil, "stats", "--addr", b.Addr, "--ca", dir+"/ca.crt")
+		if r.code == exitOK {
+			break
+		}
+		if time.Now().After(end) {
+			t.Fatal(r.stderr)
+		}
+	}
+	if r := leasemq(t, nil, "stats", "--addr", b.Addr, "--ca", old); r.code == exitOK {
+		t.Error("the old certificate is still shown")
+	}
+	found := metricsAt.FindStringSubmatch(b.LastLines())
+	if found == nil {
+		t.Fatalf("the log does not say where the console is:\n%s", b.LastLines())
+	}
+	if code, text := getHTTP(t, found[1]+"/api/groups"); code != http.StatusOK {
+		t.Errorf("the console: %d %s", code, text)
+	}
+}
+
+// Settings that do not go together are refused before anything is made.
+func TestTLSSettingsThatCannotBe(t *testing.T) {
+	dir := devCertificates(t)
+	data := filepath.Join(t.TempDir(), "data")
+	for want, args := range map[string][]string{
+		"need --tls-listen HOST:PORT":                   {"--tls-cert", dir + "/broker.crt"},
+		"there would be no port at all":                 {"--listen", "none"},
+		"needs --tls-cert FILE and --tls-key FILE":      {"--tls-listen", "127.0.0.1:0"},
+		"each needs a port of its own":                  {"--listen", ":7", "--tls-listen", ":7", "--tls-cert", "x", "--tls-key", "x"},
+		"does not belong to the certificate":            {"--tls-listen", "127.0.0.1:0", "--tls-cert", dir + "/broker.crt", "--tls-key", dir + "/client.key"},
+		"--ca is for commands that connect to a broker": {"--ca", dir + "/ca.crt"},
+	} {
+		r := leasemq(t, nil, append([]string{"broker", "--data", data}, args...)...)
+		if r.code == exitOK || !strings.Contains(r.stderr, want) {
+			t.Errorf("%q: exit code %d, %s", args, r.code, r.stderr)
+		}
+	}
+	if _, err := os.Stat(data); err == nil {
+		t.Error("a data directory was made")
+	}
+	t.Setenv("LEASEMQ_CA", dir+"/missing")
+	if r := leasemq(t, nil, "version"); r.code != exitOK {
+		t.Errorf("a command that does not connect needs the files: %s", r.stderr)
+	}
+}

@@ -1,0 +1,171 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/top"
+)
+
+const (
+	leastEvery = 100 * time.Millisecond
+	// rateTime is the most time between the two looks of one that is printed: its rates are of that time.
+	rateTime = time.Second
+)
+
+func (a *app) topCommand() *cobra.Command {
+	var group string
+	var every time.Duration
+	var once, named bool // named: --addr is there, and has to be in commands that people copy
+	c := &cobra.Command{
+		Use:   "top",
+		Short: "Watch the work in the terminal: rates, what waits, who holds what, what fails",
+		Long: `Shows what the groups have to do, and keeps it up to date. Enter opens a group: its leases, its consumers, and its dead letters by
+error. ? lists the keys. Looking changes nothing.
+
+READY   messages that a pop gets now
+HELD    messages that consumers have
+LATER   messages that have failed or expired, and come back later
+FAILED  dead letters
+OLDEST  for how long the oldest message has waited that a pop gets now
+IN/S    messages sent a second to the topics that the group reads; DONE/S those that it has settled
+CONS    consumers that are connected; or that the group is paused
+
+Where nobody watches, in a pipe for example, it prints one look and ends, as with --once and with -o json.`,
+		Args: noArguments,
+		PreRunE: func(c *cobra.Command, _ []string) error {
+			named = c.Flags().Changed("addr")
+			if every < leastEvery {
+				return usageError{fmt.Errorf("--every %v: at least %v is needed", every, leastEvery)}
+			}
+			return nil
+		},
+		RunE: a.connects(func(ctx context.Context, c *client.Client, _ []string) error {
+			o := top.Options{
+				Addr: string(a.addr), Group: group, Every: every, Timeout: a.timeout,
+				Ask:   func(ctx context.Context, q top.Question) (*top.Look, error) { return top.Ask(ctx, c, q) },
+				Reach: a.reach,
+			}
+			if named {
+				o.Flags = "--addr " + o.Addr
+			}
+			watched := isTerminal(a.stdin) && isTerminal(a.stdout) && os.Getenv("TERM") != "dumb"
+			if once || a.json() || !watched {
+				return a.printTop(ctx, o)
+			}
+			first, err := firstLook(ctx, o, top.Leases)
+			if err != nil {
+				return err
+			}
+			return whileRead(func(ctx context.Context, _ []string) error { return top.Run(ctx, o, first, a.stdin, a.stdout) })(ctx, nil)
+		}),
+	}
+	flags := c.Flags()
+	flags.StringVar(&group, "group", "", "begin with this group")
+	durationVar(flags, &every, "every", 2*time.Second, "time between two looks; it is longer where a look takes long")
+	flags.BoolVar(&once, "once", false, "print one look and end")
+	return c
+}
+
+// reach connects once, to see whether that is possible.
+func (a *app) reach(ctx context.Context) error {
+	secured, err := a.tls()
+	if err != nil {
+		return err
+	}
+	c, err := client.Dial(ctx, string(a.addr), client.Options{Login: a.login, TLS: secured, ClientInfo: a.whoAsks(), Logger: slog.New(slog.DiscardHandler)})
+	if err == nil {
+		err = c.Close()
+	}
+	return err
+}
+
+func firstLook(ctx context.Context, o top.Options, list top.List) (*top.Look, error) {
+	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
+	defer cancel()
+	look, err := o.Ask(ctx, top.Question{Group: o.Group, List: list, Order: client.LeasesByHeld})
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = fmt.Errorf("the broker did not tell it within %v (--timeout): %w", o.Timeout, err)
+	}
+	return look, err
+}
+
+// printTop prints one look. Its rates need another one before.
+func (a *app) printTop(ctx context.Context, o top.Options) error {
+	var work top.Work
+	for i := range 2 {
+		if i > 0 {
+			select {
+			case <-time.After(min(o.Every, rateTime)):
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+		look, err := firstLook(ctx, o, top.Everything)
+		if err != nil {
+			return err
+		}
+		work.Take(look)
+	}
+	if a.json() {
+		return jsonTo(a.stdout, topLineOf(&work))
+	}
+	return top.Print(a.stdout, &work)
+}
+
+// topLine is a look as JSON. Rates are messages a second; null: not known, as the broker has started again meanwhile.
+type topLine struct {
+	At         time.Time      `json:"at"`
+	SentS      *float64       `json:"sent_per_s"`
+	DeliveredS *float64       `json:"delivered_per_s"`
+	DoneS      *float64       `json:"done_per_s"`
+	FailedS    *float64       `json:"failed_per_s"`
+	DiskLeft   uint64         `json:"disk_left_bytes"` // before sends are refused
+	Groups     []topGroupLine `json:"groups"`
+	Leases     []leaseLine    `json:"leases,omitempty"` // of the group that was named, like those that follow
+	Consumers  []sessionLine  `json:"consumers,omitempty"`
+	Failures   []kindLine     `json:"failures,omitempty"`
+}
+
+type topGroupLine struct {
+	Name     string `json:"name"`
+	Sessions int    `json:"sessions"`
+	Stalled  int    `json:"stalled,omitempty"` // of them
+	Leased   uint64 `json:"leased"`
+	Waiting  uint64 `json:"waiting"`
+	openWork
+	Pause  pauseMs  `json:"pause_ms,omitempty"`
+	InS    *float64 `json:"in_per_s"`
+	DoneS  *float64 `json:"done_per_s"`
+	Topics []string `json:"topics"`
+}
+
+func topLineOf(w *top.Work) *topLine {
+	line := &topLine{
+		At: w.Look.At.UTC(), SentS: w.Sent.Known(), DeliveredS: w.Delivered.Known(), DoneS: w.Done.Known(), FailedS: w.Failed.Known(),
+		DiskLeft: w.Look.Stats["disk_left"], Groups: make([]topGroupLine, len(w.Groups)),
+	}
+	for i, g := range w.Groups {
+		line.Groups[i] = topGroupLine{
+			Name: g.Group, Sessions: g.Consumers, Stalled: g.Stalled, Leased: g.Leased, Waiting: g.Waiting, openWork: workOf(&g.Backlog),
+			Pause: pauseOf(g.Paused, g.PauseLeft), InS: g.In.Known(), DoneS: g.Done.Known(), Topics: append([]string{}, g.Topics...),
+		}
+	}
+	for _, x := range w.Look.Leases {
+		line.Leases = append(line.Leases, leaseLineOf(x))
+	}
+	for _, x := range w.Look.Sessions {
+		line.Consumers = append(line.Consumers, sessionLineOf(x))
+	}
+	for _, x := range w.Look.Failures {
+		line.Failures = append(line.Failures, kindLineOf(x))
+	}
+	return line
+}

@@ -1,0 +1,25 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"os/user"
+)
+
+// whoAsks is what a command says of itself to the broker, which shows it to people: the command, the user, the host
+// and the process, as far as the system tells them.
+func (a *app) whoAsks() string {
+	name := cmp.Or(os.Getenv("USER"), os.Getenv("USERNAME"), "unknown user")
+	if u, err := user.Current(); err == nil {
+		name = u.Username
+	}
+	if before := os.Getenv("SUDO_USER"); before != "" && before != name {
+		name = before + " as " + name
+	}
+	host, err := os.Hostname()
+	if err != nil {
+		host = "unknown host"
+	}
+	return fmt.Sprintf("%s by %s at %s, process %d", cmp.Or(a.command, "leasemq"), name, host, os.Getpid())
+}

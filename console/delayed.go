@@ -1,0 +1,211 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+type delayedRow struct {
+	ID    string    `json:"id"` // of the message
+	Name  string    `json:"name"`
+	Due   time.Time `json:"due"`
+	Key   string    `json:"key"`
+	Queue int       `json:"queue"`
+	Sent  time.Time `json:"sent"`
+	Bytes int       `json:"bytes"`
+}
+
+// delayedFields are those by which delayed messages can be chosen.
+var delayedFields = []string{"due", "key", "id"}
+
+// delayedQuery is what the filter of delayed messages says.
+type delayedQuery struct {
+	from, until time.Time // when they are due; zero: any time
+	key         string
+	id          string
+}
+
+func readDelayedQuery(text string, now time.Time) (d delayedQuery, err error) {
+	splitFilter(text, func(name string) bool { return slices.Contains(delayedFields, name) }, func(name, value string) {
+		switch name {
+		case "due":
+			if len(value) < 2 {
+				return // somebody is writing it
+			}
+			at, wrong := readMoment(value[1:], now)
+			switch {
+			case wrong != nil || value[0] != '<' && value[0] != '>':
+				err = badRequest{fmt.Errorf("due:%s: a time like >2h or <2026-12-24T15:00 (UTC) is needed", value)}
+			case value[0] == '<':
+				d.until = at
+			default:
+				d.from = at
+			}
+		case "id":
+			d.id = value
+		default:
+			d.key = value
+		}
+	})
+	return d, err
+}
+
+// readMoment reads a time in UTC, or one that is so long after now.
+func readMoment(text string, now time.Time) (time.Time, error) {
+	if after, err := time.ParseDuration(text); err == nil {
+		return now.Add(after), nil
+	}
+	text = strings.Replace(strings.TrimSpace(text), " ", "T", 1)
+	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02"} {
+		if at, err := time.Parse(layout, text); err == nil {
+			return at, nil
+		}
+	}
+	return time.Time{}, badRequest{fmt.Errorf("%q: a time like 2h or 2026-12-24T15:00 (UTC) is needed", text)}
+}
+
+// delayed is a page of the messages of a topic that become visible later, the first due first.
+func delayed(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+	query, err := readDelayedQuery(q.Get("q"), time.Now())
+	if err != nil {
+		return nil, err
+	}
+	if query.id != "" {
+		return delayedByID(ctx, broker, query.id)
+	}
+	backlog, err := broker.Backlog(ctx, client.BacklogFilter{})
+	if err != nil {
+		return nil, err
+	}
+	n := map[string]count{}
+	for i := range backlog {
+		if x := &backlog[i]; x.Delayed > 0 || x.Topic == q.Get("topic") {
+			n[x.Topic] = count(x.Delayed) // each group of a topic has the same
+		}
+	}
+	topic, topics := choices(n, q.Get("topic"))
+	if topic == "" {
+		return map[string]any{"topic": ""}, nil
+	}
+	pages := broker.DelayedPages(topic, query.from)
+	if q.Get("behind") != "" {
+		mark, err := readDelayedMark(q.Get("behind"))
+		if err != nil {
+			return nil, err
+		}
+		pages = broker.DelayedPagesBehind(topic, mark)
+	}
+	rows, whole, over, err := nextDelayed(ctx, pages, &query)
+	if err != nil {
+		return nil, err
+	}
+	next := ""
+	if mark, more := pages.Mark(); more && !over {
+		next = fmt.Sprintf("%d-%d", mark.Due.UnixMilli(), mark.Behind)
+	}
+	chosen := list[delayedRow]{rows, len(rows), delayedFields}
+	return map[string]any{"topic": topic, "choices": topics, "pending": count(pages.Pending), "next": next, "whole": whole, "list": chosen}, nil
+}
+
+// nextDelayed reads the next pageRows messages that are meant. whole is false if it has looked for lookTime before;
+// over is true if all others are due later than those that are meant.
+func nextDelayed(ctx context.Context, pages *client.DelayedPages, query *delayedQuery) (rows []delayedRow, whole, over bool, err error) {
+	rows = []delayedRow{}
+	for began := time.Now(); len(rows) < pageRows; {
+		page, err := pages.Next(ctx, pageRows-len(rows)) // no more than are shown, since the mark is behind them
+		if err != nil || len(page) == 0 {
+			return rows, true, false, err
+		}
+		for _, m := range page {
+			if !query.until.IsZero() && m.Due.After(query.until) {
+				return rows, true, true, nil
+			}
+			if query.key == "" || strings.Contains(m.Key, query.key) {
+				rows = append(rows, delayedRow{m.ID.ID.String(), m.ID.String(), m.Due.UTC(), m.Key, m.Queue, m.BornAt.UTC(), m.Bytes})
+			}
+		}
+		if time.Since(began) > lookTime {
+			return rows, false, false, nil
+		}
+	}
+	return rows, true, false, nil
+}
+
+// delayedByID finds a message by its id, or by the name that its sender has for it.
+func delayedByID(ctx context.Context, broker *client.Client, text string) (any, error) {
+	name, err := client.ParseDelayedID(text)
+	var m *client.MessageStatus
+	if err == nil {
+		m, err = broker.FindDelayed(ctx, name)
+	} else if id, wrong := client.ParseMessageID(text); wrong != nil {
+		return nil, badRequest{wrong}
+	} else {
+		m, err = broker.FindMessage(ctx, id)
+	}
+	if err != nil {
+		return nil, err
+	}
+	chosen := list[delayedRow]{Rows: []delayedRow{}, Fields: delayedFields}
+	if m.State == client.MessageDelayed {
+		chosen.Rows = append(chosen.Rows, delayedRow{ID: m.ID.String(), Name: m.Delayed.String(), Due: m.Due.UTC(), Queue: m.Queue, Sent: m.BornAt.UTC()})
+	}
+	chosen.Found = len(chosen.Rows)
+	return map[string]any{
+		"topic": m.Topic, "choices": []choice{{m.Topic, 1}}, "pending": count(len(chosen.Rows)), "whole": true, "state": m.State, "id": m.ID.String(), "list": chosen,
+	}, nil
+}
+
+func readDelayedMark(text string) (mark client.DelayedMark, err error) {
+	due, behind, _ := strings.Cut(text, "-")
+	ms, err := strconv.ParseInt(due, 10, 64)
+	mark.Due = time.UnixMilli(ms)
+	if err == nil {
+		mark.Behind, err = strconv.ParseUint(behind, 10, 64)
+	}
+	if err != nil {
+		return mark, badRequest{errors.New("behind: there is no such page")}
+	}
+	return mark, nil
+}
+
+// recall takes a delayed message back.
+func recall(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+	name, err := client.ParseDelayedID(q.Get("name"))
+	if err != nil {
+		return nil, err
+	}
+	results, err := broker.Recall(ctx, q.Get("topic"), name)
+	if err != nil {
+		return nil, err
+	}
+	return struct{}{}, results[0]
+}
+
+// reschedule has a delayed message become visible at another time.
+func reschedule(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+	name, err := client.ParseDelayedID(q.Get("name"))
+	if err != nil {
+		return nil, err
+	}
+	var at time.Time
+	after, isLength := time.ParseDuration(cmp.Or(q.Get("when"), "none"))
+	if isLength != nil {
+		if at, err = readMoment(q.Get("when"), time.Now()); err != nil {
+			return nil, err
+		}
+	}
+	r, err := broker.Reschedule(ctx, q.Get("topic"), name, after, at)
+	if err != nil {
+		return nil, err
+	}
+	return map[string]any{"due": r.Due.UTC()}, nil
+}

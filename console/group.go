@@ -1,0 +1,125 @@
+package console
+
+import (
+	"context"
+	"net/url"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/advice"
+	"github.com/leasemq/leasemq/internal/summary"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+type readRow struct {
+	Topic   string  `json:"topic"`
+	Ready   count   `json:"ready"`
+	Held    count   `json:"held"`
+	Later   count   `json:"later"`
+	ForKeys count   `json:"for_keys"`
+	Delayed count   `json:"delayed"`
+	Failed  count   `json:"failed"`
+	OldestS float64 `json:"oldest_s"`
+	Sent    count   `json:"sent" filter:"no"` // ever
+	Done    count   `json:"done" filter:"no"` // ever, by the group
+}
+
+type settingRow struct {
+	Name    string `json:"name"`
+	Value   string `json:"value"`
+	Meaning string `json:"meaning"`
+	Flag    string `json:"flag"`
+	Default bool   `json:"default"`
+}
+
+// group is one group: what it has to do on each topic, who works for it, and its settings.
+func group(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+	name := q.Get("group")
+	info, err := broker.ShowGroup(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	backlog, err := broker.Backlog(ctx, client.BacklogFilter{Group: name})
+	if err != nil {
+		return nil, err
+	}
+	topics := make([]readRow, len(backlog))
+	for i := range backlog {
+		x := &backlog[i]
+		topics[i] = readRow{x.Topic, count(x.Ready), count(x.Leased), count(summary.BackLater(x)), count(x.ForKeys), count(x.Delayed), count(x.Dead), x.Oldest.Seconds(), count(x.Sent), count(x.Settled)}
+	}
+	read, err := choose(topics, q)
+	if err != nil {
+		return nil, err
+	}
+	members, err := sessionsOf(ctx, broker, name)
+	if err != nil {
+		return nil, err
+	}
+	found := len(members)
+	done, err := actionsOn(ctx, broker, client.ActionFilter{Group: name}, func(*actionRow) bool { return true })
+	if err != nil {
+		return nil, err
+	}
+	measures, err := broker.MeasureGroup(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	var queues *queuesAnswer // null: the group is no assigned one
+	if info.Rules.Assigned {
+		if queues, err = queuesOf(ctx, broker, name, read.Rows); err != nil {
+			return nil, err
+		}
+	}
+	settings := []settingRow{}
+	for i := range protocol.Rules {
+		x := &protocol.Rules[i]
+		if value := x.Get(&info.Rules); x.Flag != "" && x.Flag != "pause" {
+			settings = append(settings, settingRow{x.Name, x.Text(value), x.Meaning, x.Flag, value == x.Default})
+		}
+	}
+	return map[string]any{
+		"list": read, "queues": queues, "members": members[:min(found, pageRows)], "members_found": found, "settings": settings, "actions": done,
+		"redelivered": redelivered(&measures.Redelivered), "measured_s": measures.Since.Seconds(), "advice": adviceFor(info, measures, members),
+		"paused": info.Rules.PauseMs != 0, "pause_left_s": pauseLeft(info.Rules.PauseMs),
+	}, nil
+}
+
+// pauseLeft is for how many seconds a group is still paused; 0: the pause has no end.
+func pauseLeft(ms uint64) float64 {
+	if ms == protocol.PauseForever {
+		return 0
+	}
+	return float64(ms) / 1000
+}
+
+// causeRow is how often messages were given out again for one reason.
+type causeRow struct {
+	Cause string `json:"cause"`
+	N     count  `json:"n"`
+}
+
+func redelivered(r *client.Redelivered) []causeRow {
+	return []causeRow{
+		{"failed", count(r.Failed)}, {"lease expired", count(r.Expired)}, {"session lost", count(r.SessionLost)}, {"postponed", count(r.Postponed)},
+		{"released", count(r.Released)}, {"never begun", count(r.Unseen)}, {"other", count(r.Other)},
+	}
+}
+
+type adviceAnswer struct {
+	Sentences []string `json:"sentences"`
+	*advice.Advice
+}
+
+// adviceFor is what "leasemq group advise" says; nil: the group has acked nothing since the start of the broker.
+func adviceFor(info *client.GroupInfo, m *client.GroupMeasures, members []sessionRow) *adviceAnswer {
+	if m.Work.Count == 0 {
+		return nil
+	}
+	o := advice.Defaults
+	for i := range members {
+		o.Held = max(o.Held, time.Duration(members[i].OldestS*float64(time.Second)))
+	}
+	a := advice.For(info, m, o)
+	return &adviceAnswer{a.Sentences(), a}
+}

@@ -1,0 +1,124 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"iter"
+	"net/url"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+type leaseRow struct {
+	ID       string  `json:"id"`
+	Topic    string  `json:"topic"`
+	Key      string  `json:"key"`
+	Consumer string  `json:"consumer"`
+	Client   string  `json:"client" filter:"part"`
+	Session  count   `json:"session" filter:"no"`
+	Token    count   `json:"token" filter:"no"`
+	HeldS    float64 `json:"held_s"`
+	LeftS    float64 `json:"left_s"`
+	Renewals int     `json:"renewals"`
+	Attempt  int     `json:"attempt"`
+	Error    string  `json:"error" filter:"part"`
+	Progress string  `json:"progress" filter:"part"` // newest note of the holder
+	NotedS   float64 `json:"noted_s"`                // age of that
+}
+
+// leases is who holds what in a group, what is held for longest first.
+func leases(ctx context.Context, broker *client.Client, group string, q url.Values) (map[string]any, error) {
+	f, err := readFilter(q.Get("q"), reflect.TypeFor[leaseRow]())
+	if err != nil {
+		return nil, err
+	}
+	total, err := broker.CountLeases(ctx, group, "")
+	if err != nil {
+		return nil, err
+	}
+	query := client.LeaseQuery{Sort: client.LeasesByHeld, Max: pageRows}
+	if len(f.terms) > 0 {
+		query = client.LeaseQuery{}
+	}
+	began := time.Now()
+	rows, found, whole, err := longestHeld(broker.Leases(ctx, group, query), &f, func() bool { return time.Since(began) > lookTime })
+	if err != nil {
+		return nil, err
+	}
+	if len(f.terms) == 0 {
+		found = int(total)
+	}
+	chosen, err := choose(rows, url.Values{"sort": q["sort"], "down": q["down"]})
+	chosen.Found = found
+	return map[string]any{"total": count(total), "whole": whole, "list": chosen}, err
+}
+
+// longestHeld are the leases that fit a filter and are held for longest, pageRows at most, and how many fit. whole is
+// false if enough was true before the end.
+func longestHeld(all iter.Seq2[*client.Lease, error], f *filter, enough func() bool) (rows []leaseRow, found int, whole bool, err error) {
+	cut := func() {
+		slices.SortStableFunc(rows, func(a, b leaseRow) int { return cmp.Compare(b.HeldS, a.HeldS) })
+		rows = rows[:min(len(rows), pageRows)]
+	}
+	whole = true
+	for x, err := range all {
+		if errors.Is(err, client.ErrTopicNotFound) {
+			break
+		}
+		if err != nil {
+			return nil, 0, false, err
+		}
+		row := leaseRow{
+			x.ID.String(), x.Topic, x.Key, x.ConsumerID, x.ClientInfo, count(x.SessionID), count(x.Token), x.Held.Seconds(), x.Left.Seconds(),
+			x.Renewals, x.Attempt, x.LastError, x.Progress, x.ProgressAge.Seconds(),
+		}
+		if f.fits(reflect.ValueOf(&row).Elem()) {
+			if found, rows = found+1, append(rows, row); len(rows) >= 4*pageRows {
+				cut()
+			}
+		}
+		if enough() {
+			whole = false
+			break
+		}
+	}
+	cut()
+	return rows, found, whole, nil
+}
+
+type sessionRow struct {
+	Session  count   `json:"session" filter:"no"`
+	Consumer string  `json:"consumer"`
+	Client   string  `json:"client" filter:"part"`
+	AgeS     float64 `json:"age_s"`
+	SilentS  float64 `json:"silent_s"`
+	Holds    int     `json:"holds"`
+	OldestS  float64 `json:"oldest_s"`
+	Done     count   `json:"done"`      // since it began, or since the start of the broker
+	StalledS float64 `json:"stalled_s"` // since it has finished one or told of progress, if it is stalled
+}
+
+// sessions are the consumers of a group.
+func sessions(ctx context.Context, broker *client.Client, group string, q url.Values) (map[string]any, error) {
+	rows, err := sessionsOf(ctx, broker, group)
+	if err != nil {
+		return nil, err
+	}
+	chosen, err := choose(rows, q)
+	return map[string]any{"list": chosen}, err
+}
+
+func sessionsOf(ctx context.Context, broker *client.Client, group string) ([]sessionRow, error) {
+	rows := []sessionRow{}
+	for x, err := range broker.Sessions(ctx, group) {
+		if err != nil {
+			return nil, err
+		}
+		rows = append(rows, sessionRow{count(x.ID), x.ConsumerID, x.ClientInfo, x.Age.Seconds(), x.Silent.Seconds(), x.Leases, x.Oldest.Seconds(), count(x.Acked), x.Stalled.Seconds()})
+	}
+	return rows, nil
+}

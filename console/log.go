@@ -1,0 +1,100 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// actionRow is an entry of the log of who did what.
+type actionRow struct {
+	Time     time.Time `json:"time"`
+	Action   string    `json:"action" filter:"part"`
+	Topic    string    `json:"topic"`
+	Group    string    `json:"group"`
+	Consumer string    `json:"consumer"`
+	Messages count     `json:"messages"`
+	Names    string    `json:"names" filter:"part"` // of messages; of many the first ones
+	Details  string    `json:"details" filter:"part"`
+	Result   string    `json:"result"`
+	Error    string    `json:"error" filter:"part"`
+	User     string    `json:"user"` // who was logged in
+	Who      string    `json:"who" filter:"part"`
+	Address  string    `json:"address" filter:"part"`
+}
+
+func actionRowOf(x *client.Action) actionRow {
+	row := actionRow{
+		x.Time.UTC(), x.Name, x.Topic, x.Group, x.ConsumerID, count(x.Messages), x.Names, x.Details, x.Status.String(), x.Error, x.User, x.ClientInfo, x.Address,
+	}
+	if x.Status == protocol.OK {
+		row.Result = "done"
+	}
+	return row
+}
+
+// actionLog is who did what to topics, groups, sessions and messages of others, the newest first.
+func actionLog(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+	f, err := readFilter(q.Get("q"), reflect.TypeFor[actionRow]())
+	if err != nil {
+		return nil, err
+	}
+	rows, more, err := findActions(ctx, broker, client.ActionFilter{}, pageRows, func(row *actionRow) bool { return f.fits(reflect.ValueOf(row).Elem()) })
+	if err != nil {
+		return nil, err
+	}
+	chosen, err := choose(rows, url.Values{})
+	return map[string]any{"list": chosen, "more": more}, err
+}
+
+// findActions are the newest actions that fit, most of them at most. more is true if there may be others.
+func findActions(
+	ctx context.Context, broker *client.Client, filter client.ActionFilter, most int, fits func(*actionRow) bool,
+) (rows []actionRow, more bool, err error) {
+	rows = []actionRow{}
+	began := time.Now()
+	for x, err := range broker.Actions(ctx, filter) {
+		if err != nil {
+			return nil, false, err
+		}
+		if len(rows) == most || time.Since(began) > lookTime {
+			return rows, true, nil
+		}
+		if row := actionRowOf(x); fits(&row) {
+			rows = append(rows, row)
+		}
+	}
+	return rows, false, nil
+}
+
+// actionsOn is what the page of a group or a message shows: the newest actions that fit, and none to a user who may
+// not see the log.
+func actionsOn(ctx context.Context, broker *client.Client, filter client.ActionFilter, fits func(*actionRow) bool) ([]actionRow, error) {
+	rows, _, err := findActions(ctx, broker, filter, maxShownActions, fits)
+	if errors.Is(err, client.ErrNotAllowed) {
+		return []actionRow{}, nil
+	}
+	return rows, err
+}
+
+// actionsOnMessage is what was done to one message, as far as the log names it.
+func actionsOnMessage(ctx context.Context, broker *client.Client, m *client.MessageStatus) ([]actionRow, error) {
+	place := fmt.Sprintf("%d/%d", m.Queue, m.Offset)
+	sinceSent := client.ActionFilter{Topic: m.Topic, Within: max(time.Since(m.BornAt), 0) + time.Minute}
+	return actionsOn(ctx, broker, sinceSent, func(row *actionRow) bool {
+		return slices.ContainsFunc(strings.Fields(row.Names), func(name string) bool { // of delayed ones the id is the end of the name
+			return strings.HasSuffix(name, m.ID.String()) || m.State == client.MessageQueued && name == place
+		})
+	})
+}
+
+// maxShownActions is how many are shown on the page of a group or a message.
+const maxShownActions = 20

@@ -1,0 +1,192 @@
+package console
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/cookiejar"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+// addUsers makes ada, who may do everything, and guest, who may look.
+func (w *work) addUsers() {
+	w.t.Helper()
+	look, err := client.ParseRight("look *")
+	if err := errors.Join(err, w.client.AddUser(w.t.Context(), "ada", "s3cret"), w.client.AddUser(w.t.Context(), "guest", "gu3st", look)); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// visitor is somebody with a browser.
+type visitor struct {
+	w  *work
+	at string // the console
+	http.Client
+}
+
+func (w *work) visitor() *visitor {
+	jar, err := cookiejar.New(nil)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return &visitor{w, w.url, http.Client{Jar: jar}}
+}
+
+func (v *visitor) get(path string, code int) {
+	v.w.t.Helper()
+	r, err := v.Get(v.at + "/api/" + path)
+	v.w.read(r, err, code, nil)
+}
+
+// asks sends a request as the page does.
+func (v *visitor) asks(path string, q url.Values) (*http.Response, error) {
+	request, err := http.NewRequest(http.MethodPost, v.at+"/api/"+path, strings.NewReader(q.Encode()))
+	if err != nil {
+		return nil, err
+	}
+	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	request.Header.Set("X-Leasemq-Console", "1")
+	return v.Do(request)
+}
+
+// post returns the cookie that the console has set; nil: none.
+func (v *visitor) post(path string, q url.Values, code int) *http.Cookie {
+	v.w.t.Helper()
+	r, err := v.asks(path, q)
+	v.w.read(r, err, code, nil)
+	if list := r.Cookies(); len(list) > 0 {
+		return list[0]
+	}
+	return nil
+}
+
+func (v *visitor) logIn(user, password string, code int) *http.Cookie {
+	v.w.t.Helper()
+	return v.post("login", url.Values{"user": {user}, "password": {password}}, code)
+}
+
+// TestLogInToTheConsole: from the first user on nothing is told without a log-in, and each visitor may do what his
+// user may.
+func TestLogInToTheConsole(t *testing.T) {
+	t.Setenv("LEASEMQ_USER", "ada") // which is nobody's who only reaches the page
+	t.Setenv("LEASEMQ_PASSWORD", "s3cret")
+	w := startWork(t)
+	stranger, ada, guest := w.visitor(), w.visitor(), w.visitor()
+	stranger.get("groups", http.StatusOK)
+	w.addUsers()
+	paused := url.Values{"group": {"cards"}}
+	stranger.get("groups", http.StatusUnauthorized)
+	stranger.post("pause", paused, http.StatusUnauthorized)
+	stranger.logIn("ada", "gu3st", http.StatusUnauthorized)
+	stranger.logIn("", "", http.StatusUnauthorized)
+	stranger.get("groups", http.StatusUnauthorized)
+	r, err := w.post("login", url.Values{"user": {"ada"}, "password": {"s3cret"}}, nil)
+	w.read(r, err, http.StatusForbidden, nil) // a form of another site
+
+	cookie := ada.logIn("ada", "s3cret", http.StatusOK)
+	if cookie == nil || !cookie.HttpOnly || cookie.SameSite != http.SameSiteStrictMode || cookie.Secure || len(cookie.Value) < 26 {
+		t.Errorf("the cookie is %+v", cookie)
+	}
+	guest.logIn("guest", "gu3st", http.StatusOK)
+	ada.get("groups", http.StatusOK)
+	guest.get("groups", http.StatusOK)
+	guest.post("pause", paused, http.StatusForbidden)
+	ada.post("pause", paused, http.StatusOK)
+	stranger.get("groups", http.StatusUnauthorized)
+
+	ada.post("logout", nil, http.StatusOK)
+	ada.get("groups", http.StatusUnauthorized)
+	r, err = http.Get(w.url + "/api/groups") // the cookie is worth nothing
+	w.read(r, err, http.StatusUnauthorized, nil)
+	request, _ := http.NewRequest(http.MethodGet, w.url+"/api/groups", nil)
+	request.AddCookie(cookie)
+	r, err = http.DefaultClient.Do(request)
+	w.read(r, err, http.StatusUnauthorized, nil)
+
+	// A user who is gone is logged out.
+	if err := w.client.DeleteUser(t.Context(), "guest"); err != nil {
+		t.Fatal(err)
+	}
+	guest.get("groups", http.StatusUnauthorized)
+}
+
+// TestPagesOfAUserWithFewRights: who may look at one group and its topic sees their pages whole, but for the log of
+// actions.
+func TestPagesOfAUserWithFewRights(t *testing.T) {
+	w := startWork(t)
+	w.addUsers()
+	group, err := client.ParseRight("look group:cards")
+	topic, err2 := client.ParseRight("look topic:payments")
+	if err := errors.Join(err, err2, w.client.AddUser(t.Context(), "clerk", "cl3rk", group, topic)); err != nil {
+		t.Fatal(err)
+	}
+	clerk := w.visitor()
+	clerk.logIn("clerk", "cl3rk", http.StatusOK)
+	for _, path := range []string{
+		"groups", "group?group=cards", "failed?group=cards", "letters?group=cards", "leases?group=cards", "sessions?group=cards", "ready?group=cards",
+		"delayed?topic=payments", "topics", "stored?topic=payments", "message?id=" + w.failed[0].String(), "body?id=" + w.failed[0].String(),
+	} {
+		clerk.get(path, http.StatusOK)
+	}
+	clerk.get("actions", http.StatusForbidden)
+}
+
+// TestLogInsEnd when nobody uses them, and when there are many.
+func TestLogInsEnd(t *testing.T) {
+	w := startWork(t)
+	w.addUsers()
+	first := w.visitor()
+	first.logIn("ada", "s3cret", http.StatusOK)
+	cookies := map[string]bool{}
+	for range mostLogins {
+		cookies[w.visitor().logIn("guest", "gu3st", http.StatusOK).Value] = true
+	}
+	if n := len(w.console.logins.byHash); n != mostLogins || len(cookies) != mostLogins {
+		t.Errorf("%d log-ins, %d cookies", n, len(cookies))
+	}
+	first.get("groups", http.StatusUnauthorized)
+
+	w.console.logins.idle = 100 * time.Millisecond
+	first.logIn("ada", "s3cret", http.StatusOK)
+	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
+		w.console.logins.mu.Lock()
+		n := len(w.console.logins.byHash)
+		w.console.logins.mu.Unlock()
+		if n == mostLogins-1 {
+			break
+		}
+		if time.Now().After(end) {
+			t.Fatalf("%d log-ins", n)
+		}
+	}
+	first.get("groups", http.StatusUnauthorized)
+}
+
+// TestLogInForm: the page asks, shows what the user may see, and forgets it.
+func TestLogInForm(t *testing.T) {
+	w := startWork(t)
+	b := openTab(t, w.url)
+	b.shows("payments")
+	w.addUsers()
+	const form = `document.querySelector("#login [name=%s]")`
+	b.until(fmt.Sprintf(form, "user"))
+	for _, password := range []string{"wrong", "s3cret"} {
+		b.do(fmt.Sprintf(form+`.value = "ada"; `+form+`.value = %q`, "user", "password", password))
+		b.press("#login", "Log in")
+		if password == "wrong" {
+			b.shows("the password is wrong")
+		}
+	}
+	b.until(`!document.getElementById("dialog").open`)
+	b.shows("payments")
+	b.press("header", "log out ada")
+	b.until(fmt.Sprintf(form, "user"))
+	if strings.Contains(eval[string](b, "document.body.innerText"), "payments") {
+		t.Error("the page still shows what ada may see")
+	}
+}

@@ -1,0 +1,146 @@
+package console
+
+import (
+	"context"
+	"net/url"
+	"time"
+	"unicode/utf8"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+type attemptRow struct {
+	Number   int       `json:"number"`
+	End      string    `json:"end"`
+	Error    string    `json:"error"`
+	Consumer string    `json:"consumer"`
+	Ended    time.Time `json:"ended"`
+	RanS     float64   `json:"ran_s"`
+}
+
+type jobRow struct {
+	Group    string       `json:"group"`
+	State    string       `json:"state"`
+	Attempt  int          `json:"attempt"`
+	SinceS   float64      `json:"since_s"`
+	LeftS    float64      `json:"left_s"`
+	Consumer string       `json:"consumer"`
+	Progress string       `json:"progress"` // newest note of who runs it
+	NotedS   float64      `json:"noted_s"`  // age of that
+	Attempts []attemptRow `json:"attempts"`
+}
+
+type messageAnswer struct {
+	ID     string            `json:"id"`
+	State  string            `json:"state"`
+	Topic  string            `json:"topic"`
+	Queue  int               `json:"queue"`
+	Offset count             `json:"offset"`
+	Sent   time.Time         `json:"sent"`
+	Due    time.Time         `json:"due"`  // of a delayed one
+	Name   string            `json:"name"` // of a delayed one, for recall and reschedule
+	Key    string            `json:"key"`
+	Body   *string           `json:"body"`  // null: it is not there, or no text
+	Bytes  int               `json:"bytes"` // of the body
+	Cut    bool              `json:"cut"`   // Body is the beginning of it
+	Props  map[string]string `json:"properties"`
+	Groups []jobRow          `json:"groups"`
+	// Actions is what people did to it.
+	Actions []actionRow `json:"actions"`
+}
+
+// maxShownBody is how much of a body the page shows.
+const maxShownBody = 256 << 10
+
+func findMessage(ctx context.Context, broker *client.Client, q url.Values) (*client.MessageStatus, error) {
+	id, err := client.ParseMessageID(q.Get("id"))
+	if err != nil {
+		return nil, badRequest{err}
+	}
+	return broker.FindMessage(ctx, id)
+}
+
+// message is the story of one message.
+func message(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+	m, err := findMessage(ctx, broker, q)
+	if err != nil {
+		return nil, err
+	}
+	a := messageAnswer{
+		ID: m.ID.String(), State: string(m.State), Topic: m.Topic, Queue: m.Queue, Offset: count(m.Offset), Sent: m.BornAt.UTC(),
+		Props: map[string]string{}, Groups: []jobRow{},
+	}
+	if m.State == client.MessageDelayed {
+		a.Due, a.Name = m.Due.UTC(), m.Delayed.String()
+	}
+	for _, g := range m.Groups {
+		x := jobRow{Group: g.Group, State: string(g.State), Attempt: g.Attempt, SinceS: g.Since.Seconds(), LeftS: g.Left.Seconds(), Consumer: g.ConsumerID, Attempts: []attemptRow{}}
+		x.Progress, x.NotedS = g.Progress, g.ProgressAge.Seconds()
+		history, err := broker.ShowAttempts(ctx, g.Group, m.Topic, m.Queue, m.Offset)
+		if err == nil {
+			for _, t := range history.Attempts {
+				x.Attempts = append(x.Attempts, attemptRow{t.Number, string(t.End), t.Error, t.ConsumerID, t.EndedAt.UTC(), t.Ran.Seconds()})
+			}
+		}
+		a.Groups = append(a.Groups, x)
+	}
+	if stored := storedMessage(ctx, broker, m); stored != nil {
+		a.read(stored)
+	}
+	a.Actions, err = actionsOnMessage(ctx, broker, m)
+	return a, err
+}
+
+// storedMessage reads a message as it was sent; nil: it is not there, or can't be read.
+func storedMessage(ctx context.Context, broker *client.Client, m *client.MessageStatus) *client.StoredMessage {
+	for _, g := range m.Groups {
+		if g.State != client.JobDead {
+			continue
+		}
+		if letter, _, err := broker.ShowDead(ctx, g.Group, m.ID); err == nil && letter.Message.Err() == nil {
+			return letter.Message
+		}
+	}
+	if m.State != client.MessageQueued {
+		return nil
+	}
+	found, err := broker.Peek(ctx, m.Topic, m.Queue, m.Offset, 1)
+	if err != nil || len(found.Messages) != 1 || found.Messages[0].ID != m.ID || found.Messages[0].Err() != nil {
+		return nil
+	}
+	return found.Messages[0]
+}
+
+// download is the whole body of a message, as a file.
+type download struct {
+	name string
+	body []byte
+}
+
+func body(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+	m, err := findMessage(ctx, broker, q)
+	if err != nil {
+		return nil, err
+	}
+	stored := storedMessage(ctx, broker, m)
+	if stored == nil {
+		return nil, client.ErrMessageNotFound
+	}
+	text, err := stored.Body()
+	return download{m.ID.String(), text}, err
+}
+
+// read takes what a stored message says.
+func (a *messageAnswer) read(stored *client.StoredMessage) {
+	a.Key = stored.Key()
+	for _, p := range stored.Properties() {
+		a.Props[p.Name] = p.Value
+	}
+	if body, err := stored.Body(); err == nil {
+		a.Bytes = len(body)
+		if shown := body[:min(len(body), maxShownBody)]; utf8.Valid(shown) || len(body) > maxShownBody {
+			text := string(shown)
+			a.Body, a.Cut = &text, len(shown) < len(body)
+		}
+	}
+}

@@ -1,0 +1,30 @@
+import { ask } from "./ask.js";
+import { address } from "./place.js";
+import { ago, el, note, number, table } from "./show.js";
+
+// actions is who did what to topics, groups, sessions and messages of others.
+export async function actions(query) {
+  const { list, more } = await ask("actions", query);
+  return {
+    title: "Actions", filter: list,
+    top: note("What people and programs did to the work of others, the newest first. Only a user who logs in is known for sure: what clients say of themselves is no proof."),
+    content: [actionTable(list.rows, query.q ? "no action fits" : "nobody did anything yet"), more ? note("There are more: use the filter, or ", el("code", {}, "leasemq actions"), ".") : ""],
+  };
+}
+
+// done is what was done to the group or message of the page.
+export function done(rows) {
+  return rows.length ? [el("h2", {}, "Actions"), actionTable(rows)] : "";
+}
+
+function actionTable(rows, empty) {
+  return table([
+    { title: "when", cell: (x) => ago(x.time) },
+    { title: "action", cell: (x) => [x.action, x.details ? el("div", { class: "dim" }, x.details) : ""] },
+    { title: "group", cell: (x) => (x.group ? el("a", { href: address("group", { group: x.group }) }, x.group) : "") },
+    { title: "about", class: "text", cell: (x) => [x.topic, x.consumer, x.names.split(" ").slice(0, 3).join(" ")].filter(Boolean).join(", ") },
+    { title: "messages", class: "number", cell: (x) => (x.messages === "0" ? "" : number(x.messages)) },
+    { title: "result", class: "text", cell: (x) => (x.result === "done" ? "done" : el("span", { class: "bad" }, x.error || x.result)) },
+    { title: "who", cell: (x) => [x.user || x.who || "-", el("div", { class: "dim" }, [x.user && x.who, x.address].filter(Boolean).join(", "))] },
+  ], rows, empty);
+}

@@ -1,0 +1,66 @@
+// Questions to the broker, and to people.
+
+import { el, setClock } from "./show.js";
+import { renew } from "./place.js";
+import { askLogin, showUser } from "./login.js";
+
+const notice = document.getElementById("notice");
+const dialog = document.getElementById("dialog");
+
+export async function ask(path, query = {}) {
+  return answer(await fetch(`api/${path}?${new URLSearchParams(query)}`));
+}
+
+export async function act(path, query) {
+  return answer(await fetch(`api/${path}`, { method: "POST", headers: { "X-Leasemq-Console": "1" }, body: new URLSearchParams(query) }));
+}
+
+let version; // of the page
+
+async function answer(response) {
+  if (!response.headers.get("Content-Type")?.startsWith("application/json")) throw new TypeError("it is not the broker that answers");
+  setClock(response.headers.get("Date"));
+  const served = response.headers.get("X-Leasemq-Page") ?? version;
+  version ??= served;
+  if (version !== served) location.reload(); // the broker was updated
+  const result = await response.json();
+  showUser(response.headers.get("X-Leasemq-User"));
+  if (response.status === 401) askLogin();
+  if (!response.ok) throw new Error(result.error);
+  return result;
+}
+
+export function say(text, bad = false) {
+  notice.replaceChildren(...[text].flat());
+  notice.className = bad ? "bad" : "";
+}
+
+// run does something, says what came of it, and shows the page anew.
+export async function run(what) {
+  try {
+    say(await what());
+  } catch (error) {
+    say(error.message, true);
+  }
+  renew();
+}
+
+// confirmed asks before something is done that cannot be undone.
+export function confirmed(question, button, danger) {
+  return asked(question, button, { danger });
+}
+
+// asked shows a question. The answer is what was written in the field or, without one, true; undefined: leave it.
+export function asked(question, button, { danger, field, value } = {}) {
+  return new Promise((resolve) => {
+    const input = field && el("input", { value, autofocus: true, autocomplete: "off" });
+    const form = el("form", { method: "dialog", onsubmit: () => resolve(input ? input.value : true) },
+      el("p", { id: "question" }, question), input && el("label", {}, field, " ", input),
+      el("div", { class: "bar" },
+        el("button", { type: "button", autofocus: !input, onclick: () => dialog.close() }, "Leave it"),
+        el("button", { class: danger ? "danger" : "main" }, button)));
+    dialog.replaceChildren(form);
+    dialog.onclose = () => resolve(undefined); // after an answer this does nothing
+    dialog.showModal();
+  });
+}

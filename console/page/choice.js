@@ -1,0 +1,18 @@
+import { address, place } from "./place.js";
+import { el, number } from "./show.js";
+
+// chooser lets people choose one of the names, of which each has a number of something. others is what stays in the
+// address beside the filter.
+export function chooser(what, names, chosen, others = {}) {
+  const choice = el("select", { "aria-label": what, onchange: () => {
+    const [page, { q }] = place();
+    choice.blur(); // what it offers is made anew
+    location.hash = address(page, { ...others, [what]: choice.value, q });
+  } }, names.map(({ name, n }) => el("option", { value: name, selected: name === chosen }, `${name} (${number(n)})`)));
+  return choice;
+}
+
+// noGroup is shown where there is none to choose.
+export function noGroup(title) {
+  return { title, content: el("p", { class: "dim" }, "There is no group yet.") };
+}

@@ -1,0 +1,9 @@
+import { say } from "./ask.js";
+
+// copied does without navigator.clipboard, which browsers do not have over plain HTTP.
+export function copied(node) {
+  getSelection().selectAllChildren(node);
+  const done = document.execCommand("copy");
+  if (done) getSelection().removeAllRanges(); // the page is not refreshed while text is marked
+  say(done ? "copied" : "the text is marked: copy it with the keyboard");
+}

@@ -1,0 +1,47 @@
+import { act, ask, asked, confirmed, run } from "./ask.js";
+import { chooser } from "./choice.js";
+import { address } from "./place.js";
+import { ago, bytes, button, due, el, messageLink, messages, note, number, table } from "./show.js";
+
+// delayed is the messages of a topic that become visible later.
+export async function delayed(query) {
+  const { topic, choices, pending, next, whole, state, id, list } = await ask("delayed", query);
+  if (!topic) return { title: "Delayed", content: note("nothing is delayed") };
+  const columns = [
+    { title: "message", cell: (x) => messageLink(x.id) },
+    { title: "due", cell: (x) => due(x.due) },
+    { title: "key", cell: (x) => x.key },
+    { title: "sent", cell: (x) => ago(x.sent) },
+    { title: "queue", class: "number", cell: (x) => number(x.queue) },
+    { title: "size", class: "number", cell: (x) => (x.bytes ? bytes(x.bytes) : "-") },
+    { title: "", class: "actions", cell: (x) => delayedButtons(topic, x) },
+  ];
+  const elsewhere = state && state !== "delayed" ? el("p", {}, messageLink(id), ` is not delayed: ${state}.`) : "";
+  return {
+    title: `Delayed: ${messages(pending)} of ${topic}`, filter: list, choice: chooser("topic", choices, topic),
+    content: [
+      elsewhere || table(columns, list.rows, query.q ? "no message fits" : "nothing is delayed"),
+      whole ? "" : note("There are so many that not all were looked at. The next page goes on."),
+      el("p", { class: "bar" },
+        query.behind ? el("a", { href: address("delayed", { topic, q: query.q }) }, "← first page") : "",
+        next ? el("a", { href: address("delayed", { topic, q: query.q, behind: next }) }, "next page →") : ""),
+    ],
+  };
+}
+
+// delayedButtons take a message back, or have it become visible at another time.
+export function delayedButtons(topic, { id, name }) {
+  return [
+    button("Reschedule", async () => {
+      const when = await asked(`When is message ${id} to become visible?`, "Reschedule", { field: "in 2h, or at 2026-12-24 15:00 (UTC):", value: "0s" });
+      if (when !== undefined) {
+        run(async () => { const r = await act("reschedule", { topic, name, when }); return ["the message becomes visible ", due(r.due)]; });
+      }
+    }), " ",
+    button("Recall", async () => {
+      if (await confirmed(`Take message ${id} back? No group will ever get it.`, "Recall", true)) {
+        run(async () => { await act("recall", { topic, name }); return "the message was taken back"; });
+      }
+    }, "danger"),
+  ];
+}

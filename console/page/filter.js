@@ -1,0 +1,36 @@
+// The field above a list: words, and field:value with suggestions. What it says is in the address, and the broker's side
+// does the choosing.
+
+import { change, place, where } from "./place.js";
+import { el } from "./show.js";
+
+const input = document.getElementById("filter");
+const list = document.getElementById("suggested");
+const maxSuggested = 30;
+
+let known = { fields: [], rows: [] }, waits;
+
+// suggest offers the fields of the list, and the values that its rows have.
+export function suggest(by) {
+  known = by;
+  offer();
+}
+
+function offer() {
+  const [, before, token] = /^(.*?)((?:[a-z]+:)?(?:"[^"]*|\S*))$/s.exec(input.value);
+  const [, field, begun] = /^([a-z]+):"?(.*)$/s.exec(token) ?? [];
+  const offers = known.fields.includes(field)
+    ? [...new Set(known.rows.map((row) => row[field]))].filter((value) => typeof value === "string" && value.toLowerCase().startsWith(begun.toLowerCase()))
+      .slice(0, maxSuggested).map((value) => where(field, value))
+    : known.fields.filter((name) => name.startsWith(token)).map((name) => `${name}:`);
+  const texts = offers.map((text) => before + text);
+  if (texts.join("\n") !== [...list.children].map((option) => option.value).join("\n")) {
+    list.replaceChildren(...texts.map((value) => el("option", { value })));
+  }
+}
+
+input.addEventListener("input", () => {
+  offer();
+  clearTimeout(waits);
+  waits = setTimeout(() => { if (input.value !== (place()[1].q ?? "")) change({ q: input.value, behind: "" }); }, 300);
+});

@@ -1,0 +1,54 @@
+// Where the broker has users, whoever uses the page logs in. The browser keeps a cookie that the page can't read.
+
+import { renew } from "./place.js";
+import { el } from "./show.js";
+
+const dialog = document.getElementById("dialog"), out = document.getElementById("logout");
+
+function post(path, query) {
+  return fetch(`api/${path}`, { method: "POST", headers: { "X-Leasemq-Console": "1" }, body: new URLSearchParams(query) });
+}
+
+// showUser says who is logged in; null: nobody.
+export function showUser(name) {
+  out.hidden = !name;
+  out.textContent = `log out ${name ?? ""}`;
+}
+
+// askLogin shows the form, unless it is there.
+export function askLogin() {
+  if (document.getElementById("login")) return;
+  const wrong = el("p", { class: "bad", role: "alert" });
+  const user = el("input", { name: "user", autocomplete: "username", autofocus: true, required: true, autocapitalize: "none", spellcheck: "false" });
+  const password = el("input", { name: "password", type: "password", autocomplete: "current-password", required: true });
+  const button = el("button", { class: "main" }, "Log in");
+  const form = el("form", { id: "login", method: "dialog" },
+    el("p", { id: "question" }, "Log in as a user of the broker."), el("label", {}, "User ", user), el("label", {}, "Password ", password), wrong,
+    el("div", { class: "bar" }, button));
+  form.addEventListener("submit", async (event) => {
+    event.preventDefault();
+    button.disabled = true;
+    try {
+      const response = await post("login", { user: user.value, password: password.value });
+      if (response.ok) {
+        form.remove();
+        dialog.close();
+        renew();
+      } else {
+        wrong.textContent = (await response.json()).error;
+        password.select();
+      }
+    } catch {
+      wrong.textContent = "the broker does not answer";
+    }
+    button.disabled = false;
+  });
+  dialog.onclose = () => form.remove();
+  dialog.replaceChildren(form);
+  if (!dialog.open) dialog.showModal();
+}
+
+out.addEventListener("click", async () => {
+  await post("logout");
+  location.reload(); // nothing of what was shown stays
+});

@@ -1,0 +1,23 @@
+import { number } from "./show.js";
+
+const span = 10_000; // ms over which rates are taken
+let of, samples = [];
+
+// rates gives how much the counters of a page grow in a second. It remembers those of the last seconds, and of one page.
+export function rates(page, counters) {
+  const now = { at: performance.now(), counters };
+  if (of !== page) [of, samples] = [page, []];
+  while (samples.length > 1 && samples[1].at < now.at - span) samples.shift();
+  const before = samples.find((sample) => now.at - sample.at >= 900);
+  if (samples.length === 0 || now.at - samples.at(-1).at >= 900) samples.push(now);
+  const rate = (name) => {
+    const grown = before?.counters[name] === undefined ? -1n : BigInt(counters[name]) - BigInt(before.counters[name]);
+    return grown < 0n ? "-" : words(Number(grown) * 1000 / (now.at - before.at)); // below 0: the broker was restarted
+  };
+  rate.unknown = !before;
+  return rate;
+}
+
+function words(n) {
+  return n > 0 && n < 10 ? n.toFixed(1) : number(Math.round(n));
+}

@@ -1,0 +1,19 @@
+import { act, asked, confirmed, run } from "./ask.js";
+import { button, number } from "./show.js";
+
+// resetButton has a group go on elsewhere, once it was shown what that does.
+export function resetButton(group) {
+  return button("Reset", async () => {
+    const to = await asked(`Where is ${group} to go on?`, "See what it does", { field: "earliest, latest, or 2026-12-24 15:00 (UTC):", value: "latest" });
+    if (to === undefined) return;
+    run(async () => {
+      const would = await act("reset", { group, to, dry: 1 });
+      if (!(await confirmed(`${group} to ${told(would)}`, "Reset it", true))) return "";
+      return `${group} went to ${told(await act("reset", { group, to }))}`;
+    });
+  });
+}
+
+function told({ to, again, passed, held }) {
+  return `${to}. Messages that come again: ${number(again)}; passed: ${number(passed)}; taken from consumers: ${number(held)}.`;
+}

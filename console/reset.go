@@ -1,0 +1,39 @@
+package console
+
+import (
+	"context"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+// reset has a group go on elsewhere on all topics that it reads. With dry it only tells what would happen.
+func reset(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+	to, err := readPosition(q.Get("to"))
+	if err != nil {
+		return nil, err
+	}
+	list, err := broker.ResetGroup(ctx, q.Get("group"), to, client.ResetOptions{DryRun: q.Get("dry") != ""})
+	if err != nil {
+		return nil, err
+	}
+	var again, passed, held uint64
+	for _, x := range list {
+		again, passed, held = again+x.Again, passed+x.Passed, held+x.Leased
+	}
+	return map[string]any{"to": to.String(), "again": count(again), "passed": count(passed), "held": count(held)}, nil
+}
+
+// readPosition reads earliest, latest, or a time in UTC.
+func readPosition(text string) (client.Position, error) {
+	switch text = strings.TrimSpace(text); text {
+	case "earliest":
+		return client.Earliest(), nil
+	case "latest":
+		return client.Latest(), nil
+	}
+	at, err := readMoment(text, time.Now())
+	return client.At(at), err
+}

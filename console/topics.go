@@ -1,0 +1,171 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+type topicRow struct {
+	Topic  string `json:"topic"`
+	Queues int    `json:"queues"`
+	Stored count  `json:"stored"`
+	Sent   count  `json:"sent"`
+	Limits string `json:"limits"` // age and size; empty: none
+	// Dropped is what groups had not settled of the messages that the limits have removed.
+	Dropped count `json:"dropped"`
+}
+
+func topics(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+	topics, err := broker.ListTopics(ctx)
+	if err != nil {
+		return nil, err
+	}
+	limits, err := broker.TopicLimits(ctx)
+	if err != nil && !errors.Is(err, client.ErrUnsupported) { // an older broker
+		return nil, err
+	}
+	rows := make([]topicRow, len(topics))
+	for i, x := range topics {
+		l := limits[x.ID]
+		rows[i] = topicRow{x.Name, int(x.Queues), count(x.Messages), count(x.Sent), limitsText(l), count(l.Dropped)}
+	}
+	chosen, err := choose(rows, q)
+	return map[string]any{"list": chosen}, err
+}
+
+func limitsText(l client.TopicLimits) string {
+	var list []string
+	if l.MaxAge > 0 {
+		list = append(list, protocol.TextOfMs(uint64(l.MaxAge.Milliseconds())))
+	}
+	if l.MaxBytes > 0 {
+		list = append(list, protocol.TextOfBytes(uint64(l.MaxBytes)))
+	}
+	return strings.Join(list, ", ")
+}
+
+type storedRow struct {
+	ID     string    `json:"id"`
+	Queue  int       `json:"queue"`
+	Offset count     `json:"offset"`
+	Sent   time.Time `json:"sent"`
+	Key    string    `json:"key"`
+	Tag    string    `json:"tag"`
+}
+
+const (
+	maxLookedQueues = 64 // of a topic
+	shownOfQueue    = 10
+)
+
+// stored is the newest messages of each queue of a topic. Nobody loses them by that.
+func stored(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+	topics, err := broker.ListTopics(ctx)
+	if err != nil {
+		return nil, err
+	}
+	i, found := slices.BinarySearchFunc(topics, q.Get("topic"), func(x client.TopicInfo, name string) int { return cmp.Compare(x.Name, name) })
+	if !found {
+		return nil, client.ErrTopicNotFound
+	}
+	queues := int(topics[i].Queues)
+	rows := []storedRow{}
+	for queue := range min(queues, maxLookedQueues) {
+		ends, err := broker.Peek(ctx, topics[i].Name, queue, 0, 1)
+		if err != nil {
+			return nil, err
+		}
+		if rows, err = lookAt(ctx, broker, topics[i].Name, queue, ends.End-min(ends.End, shownOfQueue), rows); err != nil {
+			return nil, err
+		}
+	}
+	slices.SortStableFunc(rows, func(a, b storedRow) int { return b.Sent.Compare(a.Sent) })
+	chosen, err := choose(rows, q)
+	return map[string]any{"list": chosen, "queues": queues, "looked": min(queues, maxLookedQueues)}, err
+}
+
+// lookAt appends the next messages of a queue to rows.
+func lookAt(ctx context.Context, broker *client.Client, topic string, queue int, offset uint64, rows []storedRow) ([]storedRow, error) {
+	some, err := broker.Peek(ctx, topic, queue, offset, shownOfQueue)
+	if err != nil {
+		return nil, err
+	}
+	for _, m := range some.Messages {
+		row := storedRow{ID: m.ID.String(), Queue: queue, Offset: count(m.Offset), Sent: m.BornAt.UTC()}
+		if m.Err() == nil {
+			row.Key, row.Tag = m.Key(), m.Tag()
+		}
+		rows = append(rows, row)
+	}
+	return rows, nil
+}
+
+// ready is what the consumers of a group get next of a topic: of each queue the first messages that none has had.
+func ready(ctx context.Context, broker *client.Client, group string, q url.Values) (map[string]any, error) {
+	backlog, err := broker.Backlog(ctx, client.BacklogFilter{Group: group})
+	if err != nil {
+		return nil, err
+	}
+	n := map[string]count{}
+	for i := range backlog {
+		n[backlog[i].Topic] = count(backlog[i].Ready)
+	}
+	topic, topics := choices(n, q.Get("topic"))
+	rows, queues, waiting := []storedRow{}, 0, count(0)
+	if topic != "" {
+		info, err := broker.ShowGroup(ctx, group)
+		if err != nil {
+			return nil, err
+		}
+		for _, c := range info.Cursors {
+			if c.Topic != topic {
+				continue
+			}
+			if waiting += count(c.Waiting); c.Next == c.End {
+				continue
+			}
+			if queues++; queues > maxLookedQueues {
+				break
+			}
+			if rows, err = lookAt(ctx, broker, topic, int(c.Queue), c.Next, rows); err != nil {
+				return nil, err
+			}
+		}
+	}
+	slices.SortStableFunc(rows, func(a, b storedRow) int { return a.Sent.Compare(b.Sent) })
+	rows, err = waitingOf(ctx, broker, group, rows[:min(len(rows), pageRows)])
+	if err != nil {
+		return nil, err
+	}
+	chosen, err := choose(rows, q)
+	return map[string]any{"topic": topic, "topics": topics, "ready": n[topic], "later": waiting, "list": chosen}, err
+}
+
+// waitingOf leaves out what the group does not get: messages that were cancelled, or that its tag filter skips.
+func waitingOf(ctx context.Context, broker *client.Client, group string, rows []storedRow) (waiting []storedRow, err error) {
+	for _, row := range rows {
+		id, err := client.ParseMessageID(row.ID)
+		if err != nil {
+			return nil, err
+		}
+		m, err := broker.FindMessage(ctx, id)
+		if errors.Is(err, client.ErrMessageNotFound) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		if slices.ContainsFunc(m.Groups, func(g client.JobStatus) bool { return g.Group == group && g.State == client.JobWaiting }) {
+			waiting = append(waiting, row)
+		}
+	}
+	return waiting, nil
+}

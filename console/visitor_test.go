@@ -1,0 +1,162 @@
+package console
+
+import (
+	"crypto/tls"
+	"fmt"
+	"net/http"
+	"net/http/cookiejar"
+	"net/http/httptest"
+	"net/url"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+// elsewhere is an address of another machine, as documents use them.
+const elsewhere = "192.0.2.7"
+
+// serveFar serves the console over TLS as a machine at addr sees it.
+func (w *work) serveFar(addr string) (url string, trust *tls.Config) {
+	web := httptest.NewTLSServer(http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
+		r.RemoteAddr = addr + ":4711"
+		w.console.ServeHTTP(out, r)
+	}))
+	w.t.Cleanup(web.Close)
+	return web.URL, web.Client().Transport.(*http.Transport).TLSClientConfig
+}
+
+// farVisitor has a browser at another machine.
+func (w *work) farVisitor(addr string) *visitor {
+	jar, err := cookiejar.New(nil)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	at, trust := w.serveFar(addr)
+	v := &visitor{w: w, at: at, Client: http.Client{Jar: jar, Transport: &http.Transport{TLSClientConfig: trust}}}
+	w.t.Cleanup(v.CloseIdleConnections)
+	return v
+}
+
+// TestOtherMachinesNeedAUser, also when the last user goes while somebody is logged in.
+func TestOtherMachinesNeedAUser(t *testing.T) {
+	w := startWork(t)
+	far := w.farVisitor(elsewhere)
+	far.get("groups", http.StatusUnauthorized)
+	far.post("pause", url.Values{"group": {"cards"}}, http.StatusUnauthorized)
+	if cookie := far.logIn("ada", "s3cret", http.StatusUnauthorized); cookie != nil {
+		t.Errorf("a log-in without users gave %+v", cookie)
+	}
+	if users, err := w.client.Users(t.Context()); err != nil || len(users) != 0 {
+		t.Errorf("users: %v, %v", users, err)
+	}
+
+	w.addUsers()
+	far.get("groups", http.StatusUnauthorized)
+	if cookie := far.logIn("ada", "s3cret", http.StatusOK); cookie == nil || !cookie.Secure || !cookie.HttpOnly || cookie.SameSite != http.SameSiteStrictMode {
+		t.Errorf("the cookie is %+v", cookie)
+	}
+	far.get("groups", http.StatusOK)
+	far.post("pause", url.Values{"group": {"cards"}}, http.StatusOK)
+	for _, name := range []string{"guest", "ada"} {
+		if err := w.client.DeleteUser(t.Context(), name); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w.visitor().get("groups", http.StatusOK) // this machine may everything
+	far.get("groups", http.StatusUnauthorized)
+	far.post("resume", url.Values{"group": {"cards"}}, http.StatusUnauthorized)
+	far.get("groups", http.StatusUnauthorized)
+}
+
+// TestCookieOfThisMachine: a log-in that was made on the broker's machine is worth nothing elsewhere.
+func TestCookieOfThisMachine(t *testing.T) {
+	w := startWork(t)
+	w.addUsers()
+	cookie := w.visitor().logIn("ada", "s3cret", http.StatusOK)
+	for addr, want := range map[string]int{"127.0.0.1:4711": http.StatusOK, elsewhere + ":4711": http.StatusUnauthorized} {
+		r := httptest.NewRequest(http.MethodGet, "/api/groups", nil)
+		r.RemoteAddr = addr
+		r.AddCookie(cookie)
+		answer := httptest.NewRecorder()
+		if w.console.ServeHTTP(answer, r); answer.Code != want {
+			t.Errorf("from %s: %d, not %d", addr, answer.Code, want)
+		}
+	}
+}
+
+// TestLogInsAtOnce: one machine that tries passwords is slowed, and keeps nobody else out.
+func TestLogInsAtOnce(t *testing.T) {
+	w := startWork(t)
+	w.addUsers()
+	far, other := w.farVisitor(elsewhere), w.farVisitor("192.0.2.8")
+	const tries = 20
+	codes := make(chan int, tries)
+	var running sync.WaitGroup
+	began := time.Now()
+	for range tries {
+		running.Go(func() {
+			r, err := far.asks("login", url.Values{"user": {"ada"}, "password": {"guess"}})
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			r.Body.Close()
+			codes <- r.StatusCode
+		})
+	}
+	other.logIn("ada", "s3cret", http.StatusOK)
+	running.Wait()
+	close(codes)
+	count := map[int]int{}
+	for code := range codes {
+		count[code]++
+	}
+	// Each that is checked takes a second, two at once.
+	most := 2 * (1 + int(time.Since(began)/time.Second))
+	if checked := count[http.StatusUnauthorized]; checked == 0 || checked > most || checked+count[http.StatusTooManyRequests] != tries {
+		t.Errorf("%v, and at most %d should be checked", count, most)
+	}
+	stats, err := w.client.Stats(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if i := slices.IndexFunc(stats, func(s client.Stat) bool { return s.Name == "logins_failed" }); i < 0 || stats[i].Value != uint64(count[http.StatusUnauthorized]) {
+		t.Errorf("%v, and the broker has counted %+v", count, stats)
+	}
+	far.logIn("ada", "s3cret", http.StatusOK)
+}
+
+func TestHostsOfAttempts(t *testing.T) {
+	for addr, want := range map[string]string{
+		"192.0.2.7:1": "192.0.2.7/32", "[::ffff:192.0.2.7]:1": "192.0.2.7/32", "[2001:db8::1:2:3:4]:1": "2001:db8::/64", "[fe80::1%eth0]:1": "fe80::/64",
+		"127.0.0.1:1": "invalid Prefix", "[::1]:1": "invalid Prefix", "": "invalid Prefix",
+	} {
+		if got := fmt.Sprint(hostOf(&http.Request{RemoteAddr: addr})); got != want {
+			t.Errorf("%s: %s, not %s", addr, got, want)
+		}
+	}
+}
+
+// TestLogInOverTLS: a browser at another machine, from the form to the end.
+func TestLogInOverTLS(t *testing.T) {
+	w := startWork(t)
+	w.addUsers()
+	at, _ := w.serveFar(elsewhere)
+	b := openTab(t, at)
+	b.until(`document.querySelector("#login [name=user]")`)
+	b.do(`document.querySelector("#login [name=user]").value = "ada"; document.querySelector("#login [name=password]").value = "s3cret"`)
+	b.press("#login", "Log in")
+	b.shows("payments")
+	if cookies := eval[string](b, "document.cookie"); cookies != "" {
+		t.Errorf("scripts can read the cookie: %s", cookies)
+	}
+	b.open("group?group=cards")
+	b.until(`document.querySelector("button.switch")`)
+	b.do(`document.querySelector("button.switch").click()`)
+	b.shows("console, browser at " + elsewhere)
+	b.press("header", "log out ada")
+	b.until(`document.querySelector("#login [name=user]")`)
+}

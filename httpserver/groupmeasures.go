@@ -1,0 +1,73 @@
+package httpserver
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/leasemq/leasemq/broker"
+)
+
+// measureMetric is a counter of what was measured of a group.
+type measureMetric struct {
+	name, help string
+	value      func(*broker.GroupMeasures) uint64
+}
+
+var measureMetrics = []measureMetric{
+	{"leasemq_group_attempts_failed_total", "Attempts whose holders said that they have failed.",
+		func(f *broker.GroupMeasures) uint64 { return f.Failures }},
+	{"leasemq_group_dead_letters_made_total", "Messages that became dead letters.",
+		func(f *broker.GroupMeasures) uint64 { return f.Died }},
+	{"leasemq_group_leases_expired_session_alive_total", "Leases that ended by time while the session of their holder lived.",
+		func(f *broker.GroupMeasures) uint64 { return f.ExpiredAlive }},
+	{"leasemq_group_acks_near_lease_end_total", "Messages acked when more than 0.8 of a lease was over that was never extended.",
+		func(f *broker.GroupMeasures) uint64 { return f.AckedLate }},
+	{"leasemq_group_lease_renewals_total", "Leases that were extended.",
+		func(f *broker.GroupMeasures) uint64 { return f.Renewals }},
+	{"leasemq_group_lease_renewals_refused_total", "Leases that were to be extended, and were not.",
+		func(f *broker.GroupMeasures) uint64 { return f.RenewalsRefused }},
+	{"leasemq_group_lease_renewals_used_up_total", "Those of them that the rules of the group did not allow.",
+		func(f *broker.GroupMeasures) uint64 { return f.RenewalsUsedUp }},
+	{"leasemq_group_heartbeats_near_timeout_total", "Heartbeats that came when more than 0.8 of the timeout of their session was over.",
+		func(f *broker.GroupMeasures) uint64 { return f.HeartbeatsNearEnd }},
+	{"leasemq_group_sessions_found_stalled_total", "How often a session of the group was found to be stalled.",
+		func(f *broker.GroupMeasures) uint64 { return f.FoundStalled }},
+}
+
+var (
+	groupWork        = desc("leasemq_group_lease_work_seconds", "Time from the delivery of a message to its ack.", "group")
+	groupLate        = desc("leasemq_group_heartbeat_lateness_seconds", "By how much heartbeats came later than their interval: pauses of workers, or of the network.", "group")
+	groupRedelivered = desc("leasemq_group_messages_redelivered_total", "Messages given out again that somebody may have begun with, by how the lease before ended.", "group", "cause")
+	groupStalled     = desc("leasemq_group_sessions_stalled", "Sessions of the group that hold messages, finish none and tell of no progress.", "group")
+	groupOldest      = desc("leasemq_group_lease_oldest_seconds", "For how long the message has been held that is held for longest; 0: none is.", "group")
+)
+
+// measuresCollector makes the metrics of groups that have consumers, or have had some since the broker started.
+type measuresCollector struct {
+	groups []broker.GroupMeasures
+	oldest map[string]time.Duration
+}
+
+func (c measuresCollector) Describe(chan<- *prometheus.Desc) {}
+
+func (c measuresCollector) Collect(ch chan<- prometheus.Metric) {
+	for _, m := range measureMetrics {
+		d := desc(m.name, m.help, "group")
+		for i := range c.groups {
+			ch <- counter(d, m.value(&c.groups[i]), c.groups[i].Group)
+		}
+	}
+	for i := range c.groups {
+		f := &c.groups[i]
+		ch <- histogram(groupWork, &f.Work, msPerSecond, f.Group)
+		ch <- histogram(groupLate, &f.HeartbeatsLate, msPerSecond, f.Group)
+		for _, cause := range slices.Sorted(maps.Keys(f.Redelivered)) {
+			ch <- counter(groupRedelivered, f.Redelivered[cause], f.Group, cause)
+		}
+		ch <- gauge(groupStalled, float64(f.Stalled), f.Group)
+		ch <- gauge(groupOldest, c.oldest[f.Group].Seconds(), f.Group)
+	}
+}
