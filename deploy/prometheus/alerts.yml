@@ -17,6 +17,13 @@ groups:
         annotations:
           summary: Within a day there will be no room for messages.
           command: leasemq group list
+      - alert: LeasemqCertificateExpires
+        expr: leasemq_tls_certificate_expiration_timestamp_seconds - time() < 7 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: The broker's TLS certificate expires in {{ $value | humanizeDuration }}; from then on clients do not connect. Replace its file.
+          command: leasemq stats
       - alert: LeasemqBehind
         expr: leasemq_messages_ready_oldest_seconds > 600
         for: 10m
@@ -31,6 +38,13 @@ groups:
         annotations:
           summary: "{{ $labels.group }} has messages of {{ $labels.topic }} and nobody who takes them."
           command: leasemq group show {{ $labels.group }}
+      - alert: LeasemqQueuesWithoutOwner
+        expr: leasemq_group_queues_unowned > 0 and leasemq_group_sessions > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.group }} has consumers, and none of them has {{ $value }} of the queues of {{ $labels.topic }}."
+          command: leasemq group offsets {{ $labels.group }}
       - alert: LeasemqDeadLetters
         expr: increase(leasemq_dead_letters_made_total[15m]) > 0 and leasemq_dead_letters > 0
         labels: {severity: warning}
@@ -43,15 +57,41 @@ groups:
         annotations:
           summary: Leases have ended while their holders lived; others may do the same work. The lease is too short, or a worker is stuck.
           command: leasemq group list
-      - alert: LeasemqChangesRefused
-        expr: |
-          rate(leasemq_lease_changes_refused_total[15m])
-            > 0.01 * (rate(leasemq_lease_changes_refused_total[15m]) + rate(leasemq_lease_renewals_total[15m]))
+      - alert: LeasemqConsumersStalled
+        expr: leasemq_sessions_stalled > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Consumers that are stuck: {{ $value }}. They hold messages, finish none and tell of no progress. leasemq_group_sessions_stalled has the groups."
+          command: leasemq session list
+      - alert: LeasemqAcksNearLeaseEnd
+        expr: increase(leasemq_acks_near_lease_end_total[1h]) > 0.01 * increase(leasemq_messages_acked_total[1h])
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: More than 1 % of the renewals are refused; consumers lose messages that they work on.
-          command: leasemq stats
+          summary: More than 1 % of the messages are acked when over 0.8 of their lease is gone. leasemq_group_acks_near_lease_end_total has the groups.
+          command: leasemq group advise GROUP
+      - alert: LeasemqRenewalsRefused
+        expr: |
+          increase(leasemq_lease_renewals_refused_total[15m])
+            > 0.01 * (increase(leasemq_lease_renewals_refused_total[15m]) + increase(leasemq_lease_renewals_total[15m]))
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Less than 99 % of the renewals succeed; consumers lose messages that they work on. leasemq_group_lease_renewals_refused_total has the groups.
+          command: leasemq group advise GROUP
+      - alert: LeasemqRenewalsUsedUp
+        expr: increase(leasemq_lease_renewals_used_up_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Work takes longer than the renewals that its group allows. leasemq_group_lease_renewals_used_up_total has the groups.
+          command: leasemq group advise GROUP
+      - alert: LeasemqHeartbeatsLate
+        expr: increase(leasemq_heartbeats_near_timeout_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Workers were silent for more than 0.8 of their session timeout, and lived. leasemq_group_heartbeats_near_timeout_total has the groups.
+          command: leasemq group advise GROUP
       - alert: LeasemqWorkersLost
         expr: increase(leasemq_messages_redelivered_total{cause="session_lost"}[1d]) > 1
         labels: {severity: info}

@@ -1,0 +1,89 @@
+# One broker with a volume. Replace the image by yours (deploy/Containerfile), then: kubectl apply -f kubernetes.yaml
+# Programs in the namespace reach it as leasemq:7650. They need no password, so the policy at the end keeps others out.
+apiVersion: v1
+kind: Service
+metadata:
+  name: leasemq
+  labels: {app.kubernetes.io/name: leasemq}
+spec:
+  selector: {app.kubernetes.io/name: leasemq}
+  ports:
+    - {name: leasemq, port: 7650, targetPort: leasemq}
+    - {name: http, port: 7652, targetPort: http}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: leasemq
+  labels: {app.kubernetes.io/name: leasemq}
+spec:
+  serviceName: leasemq
+  replicas: 1 # more would be brokers that know nothing of each other
+  selector:
+    matchLabels: {app.kubernetes.io/name: leasemq}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: leasemq}
+    spec:
+      # A broker that is stopped in order ends within 10 s, on a disk that keeps up.
+      terminationGracePeriodSeconds: 30
+      automountServiceAccountToken: false
+      enableServiceLinks: false # they would set LEASEMQ_ variables, which are settings
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: broker
+          image: leasemq
+          env:
+            - {name: LEASEMQ_LISTEN, value: "0.0.0.0:7650"}
+            - {name: LEASEMQ_LISTEN_ANYWHERE, value: "true"}
+            - {name: LEASEMQ_HTTP, value: "0.0.0.0:7652"}
+            - {name: LEASEMQ_HTTP_ANYWHERE, value: "true"}
+            - {name: LEASEMQ_RETENTION_SIZE, value: 40GB} # four fifths of the volume
+            - {name: LEASEMQ_LOG_FORMAT, value: json}
+          ports:
+            - {name: leasemq, containerPort: 7650}
+            - {name: http, containerPort: 7652}
+          # A broker that reads its log is alive and not ready. One whose disk is full is ready: consumers make room.
+          livenessProbe:
+            httpGet: {path: /healthz, port: http}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: "/readyz?exclude=disk", port: http}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          resources:
+            requests: {cpu: "1", memory: 1Gi}
+            limits: {memory: 2Gi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/leasemq}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 50Gi}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: leasemq
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: leasemq}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector: {} # all of this namespace

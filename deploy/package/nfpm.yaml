@@ -1,0 +1,41 @@
+# The deb and the rpm package. deploy/build calls nfpm in a directory with these files.
+name: leasemq
+arch: ${ARCH}
+version: ${VERSION}
+section: net
+maintainer: The leasemq authors
+license: Apache-2.0
+description: |
+  message broker whose unit of consumption is a lease
+  Consumers pop messages under leases, and ack, extend or give them back. One
+  program is the broker and all commands to work with it; one durable log has
+  the messages.
+depends: [passwd]
+overrides:
+  rpm:
+    depends: [shadow-utils]
+scripts:
+  preinstall: package/preinstall
+  postinstall: package/postinstall
+  preremove: package/preremove
+  postremove: package/postremove
+rpm:
+  buildhost: localhost
+  group: System Environment/Daemons
+contents:
+  - {dst: /etc/leasemq, type: dir, file_info: {mode: 0755, group: leasemq}}
+  - {src: leasemq, dst: /usr/bin/leasemq, file_info: {mode: 0755}}
+  - {src: leasemq.yaml, dst: /etc/leasemq/leasemq.yaml, type: config|noreplace, file_info: {mode: 0640, group: leasemq}}
+  - {dst: /var/lib/leasemq, type: dir, file_info: {mode: 0750, owner: leasemq, group: leasemq}}
+  - {src: package/leasemq.service, dst: /usr/lib/systemd/system/leasemq.service, file_info: {mode: 0644}}
+  - {src: man/, dst: /usr/share/man/man1, type: tree}
+  - {src: completions/leasemq.bash, dst: /usr/share/bash-completion/completions/leasemq}
+  - {src: completions/leasemq.zsh, dst: /usr/share/zsh/vendor-completions/_leasemq, packager: deb}
+  - {src: completions/leasemq.zsh, dst: /usr/share/zsh/site-functions/_leasemq, packager: rpm}
+  - {src: completions/leasemq.fish, dst: /usr/share/fish/vendor_completions.d/leasemq.fish}
+  - {src: README.md, dst: /usr/share/doc/leasemq/README.md}
+  - {src: docs/, dst: /usr/share/doc/leasemq/docs, type: tree}
+  - {src: deploy/, dst: /usr/share/doc/leasemq/deploy, type: tree}
+  - {src: LICENSES, dst: /usr/share/doc/leasemq/copyright, packager: deb}
+  - {src: LICENSES, dst: /usr/share/licenses/leasemq/LICENSES, type: license, packager: rpm}
+  - {src: LICENSE, dst: /usr/share/licenses/leasemq/LICENSE, type: license, packager: rpm}
