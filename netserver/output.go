@@ -25,9 +25,7 @@ func (l *loop) writeOut(p *peer) {
 			l.slowConsumer(p, held+len(p.out))
 			return
 		}
-		n := len(p.out)
-		p.written += uint64(n)
-		l.counters.bytesOut.Add(uint64(n))
+		l.counters.bytesOut.Add(uint64(len(p.out)))
 		l.counters.writes.Add(1)
 		ok := p.wire.write(p.out)
 		l.recycle(p)

@@ -59,8 +59,7 @@ type peer struct {
 	unacked int // bytes of output that the system keeps, at the last tick; valid while backedUp
 	holding holding
 
-	written    uint64    // bytes handed to the wire
-	taken      uint64    // bytes of them that the client has got, at the last tick; valid while backedUp
+	taken      uint64    // bytes of output that the client has got, at the last tick; valid while backedUp
 	takenAt    time.Time // when taken last grew
 	backedUp   bool      // the wire held bytes at the last tick
 	endBy      time.Time // leaving, lingering: close then

@@ -29,8 +29,9 @@ type rawSocket struct {
 	gotErr  error
 	tryRead func(fd uintptr) bool
 
-	taking atomic.Bool  // bytes have left the system, or are about to, that the loop has not got yet
-	kept   atomic.Int64 // bytes in queue
+	taking atomic.Bool   // bytes have left the system, or are about to, that the loop has not got yet
+	kept   atomic.Int64  // bytes in queue
+	total  atomic.Uint64 // bytes that put was given
 
 	mu       sync.Mutex
 	batch    *[]byte  // of several writes, which the system gets at once; nil: it gets each
@@ -142,6 +143,7 @@ func (s *rawSocket) put(b []byte) error {
 	if s.writeErr != nil || len(b) == 0 {
 		return s.writeErr
 	}
+	s.total.Add(uint64(len(b)))
 	rest := b
 	if len(s.queue) == 0 {
 		s.out = b

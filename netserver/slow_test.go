@@ -116,11 +116,7 @@ func TestASlowReaderIsClosedWhenItTakesNothing(t *testing.T) {
 	if n := fx.Stats().ClosedByBroker; n != 0 {
 		t.Fatal("closed too early")
 	}
-	// The kernel of the client may have taken a late byte, from which on the time runs anew: then it is over some ticks later.
-	fx.tickUntil("the slow reader is closed", func() bool {
-		fx.clock.advance(DefaultSlowTimeout / 8)
-		return fx.Stats().ClosedByBroker == 1
-	})
+	passSlowTimeout(fx)
 	if n := fx.Stats().Goodbyes[protocol.SlowConsumer]; n != 1 {
 		t.Errorf("counted %d", n)
 	}
@@ -129,6 +125,24 @@ func TestASlowReaderIsClosedWhenItTakesNothing(t *testing.T) {
 	}
 	other.send(request(protocol.OpAck, 2, nil))
 	other.expect(2, nil)
+}
+
+// Answers that join those that wait are not taken by the client, whatever TLS adds to them.
+func TestASlowReaderIsClosedThoughItGoesOnAsking(t *testing.T) {
+	fx := start(t, Options{listen: listenSmall}, big(1<<20))
+	slow := fx.greeted(smallReceiveBuffer)
+	slow.send(pops(2, 3))
+	fx.hasRead(2 * protocol.HeaderBytes)
+	// Three rounds are enough, and two more each time that the client's kernel takes late bytes.
+	for id := 3; fx.Stats().Goodbyes[protocol.SlowConsumer] == 0; id++ {
+		if id == 100 {
+			t.Fatal("the connection stays open")
+		}
+		slow.send(request(protocol.OpAck, uint64(id), nil))
+		fx.hasRead(id * protocol.HeaderBytes)
+		fx.clock.advance(DefaultSlowTimeout / 2)
+		fx.onLoop(func(l *loop) { l.examine(l.peers[0], l.now()) })
+	}
 }
 
 // Given a client that has read for a while and then stops, little of its answers lies in the system, where no budget
@@ -146,17 +160,41 @@ func TestTheSystemHoldsLittleThatIsNotRead(t *testing.T) {
 		slow.expect(id, pattern(id, answer))
 	}
 	stop()
+	fx.tickUntil("the system takes no more", func() bool {
+		held := 0
+		fx.onLoop(func(l *loop) { held = l.peers[0].wire.buffered() })
+		return held > 0
+	})
 	waitForStillOutput(fx)
 	fx.onLoop(func(l *loop) {
 		if held := l.peers[0].wire.unacked(); held == 0 || held > 6*unsentBytes {
 			t.Errorf("the system holds %d bytes", held)
 		}
 	})
-	fx.clock.advance(DefaultSlowTimeout)
-	fx.settle()
+	passSlowTimeout(fx)
 	if _, err := io.Copy(io.Discard, slow); !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("the connection ends with %v, and what was not read would be kept", err)
 	}
+}
+
+// passSlowTimeout lets time pass until the first connection is closed for not reading. The client's kernel may take or
+// acknowledge bytes at any moment, from which the time runs anew; nothing else may put off the end.
+func passSlowTimeout(fx *fixture) {
+	fx.t.Helper()
+	var p *peer
+	fx.onLoop(func(l *loop) { p = l.peers[0] })
+	waitFor(fx.t, "the slow reader is closed", func() bool {
+		var before, after uint64
+		var waited, closed bool
+		fx.onLoop(func(*loop) { before, waited = p.taken, p.backedUp })
+		fx.clock.advance(DefaultSlowTimeout)
+		fx.settle()
+		fx.onLoop(func(*loop) { after, closed = p.taken, p.state == dead })
+		if waited && !closed && after == before {
+			fx.t.Fatalf("the connection is open, and its client has taken nothing for %v", DefaultSlowTimeout)
+		}
+		return closed
+	})
 }
 
 // waitForStillOutput returns when the kernels take no more of the first connection's output.
@@ -165,6 +203,7 @@ func waitForStillOutput(fx *fixture) {
 	last, same := -1, 0
 	waitFor(fx.t, "the socket is full", func() bool {
 		held := 0
+		fx.tick()
 		fx.onLoop(func(l *loop) { held = l.peers[0].wire.buffered() + l.peers[0].wire.unacked() })
 		if held != last {
 			last, same = held, 0

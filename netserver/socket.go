@@ -11,8 +11,9 @@ import (
 // error of a write, whichever comes first. gnet has closed the descriptor then, its number may belong to a
 // segment file already, and gnet itself would write there without an error.
 type socket struct {
-	conn gnet.Conn
-	dead bool
+	conn  gnet.Conn
+	total uint64 // bytes that write was given
+	dead  bool
 }
 
 var _ wire = (*socket)(nil)
@@ -25,6 +26,7 @@ func (s *socket) write(b []byte) bool {
 	if s.dead {
 		return false
 	}
+	s.total += uint64(len(b))
 	if len(b) > keptPiece && s.conn.OutboundBuffered() == 0 {
 		// An error comes again below, where gnet closes the connection for it.
 		if n, err := unix.Write(s.conn.Fd(), b); err == nil {
@@ -40,6 +42,8 @@ func (s *socket) write(b []byte) bool {
 	}
 	return !s.dead
 }
+
+func (s *socket) written() uint64 { return s.total }
 
 func (s *socket) buffered() int {
 	if s.dead {

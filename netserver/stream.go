@@ -90,6 +90,8 @@ func (s *stream) write(b []byte) bool {
 	return !s.dead
 }
 
+func (s *stream) written() uint64 { return s.socket.total.Load() }
+
 func (s *stream) buffered() int {
 	if s.dead {
 		return 0

@@ -96,7 +96,7 @@ func (l *loop) examineServing(p *peer, now time.Time) pace {
 			need = paceFast
 		}
 		p.unacked = p.wire.unacked()
-		taken := p.written - uint64(held) - uint64(p.unacked)
+		taken := p.wire.written() - uint64(held) - uint64(p.unacked)
 		if !p.backedUp || taken != p.taken {
 			p.backedUp, p.taken, p.takenAt = true, taken, now
 		} else if now.Sub(p.takenAt) >= l.opts.SlowTimeout {

@@ -6,6 +6,9 @@ type wire interface {
 	// write sends b, or keeps what can't be sent at once and sends it later; b is free again on return.
 	// false: the connection is gone, and the loop's closed has run inside the call.
 	write(b []byte) bool
+	// written is the number of bytes that write has sent or kept so far. Like buffered and unacked it counts bytes of
+	// the socket, so with what TLS adds.
+	written() uint64
 	// buffered is the number of bytes that write has kept and that are not sent yet.
 	buffered() int
 	// unacked is the number of bytes that were sent and that the client's side has not acknowledged, as far as it
