@@ -157,7 +157,7 @@ func (c *ceiling) against(ctx context.Context, lane *Lane, o ChildOptions, flush
 		return err
 	}
 	defer closeAll(clients)
-	load := &Run{Settings: c.run.Settings, Addr: child.Addr}
+	load := &Run{Settings: c.run.Settings, Target: Target{Addr: child.Addr}}
 	s, err := load.newSending(ctx, clients, lane)
 	if err != nil {
 		return err

@@ -77,7 +77,7 @@ func (w *deathsWorkload) Run(ctx context.Context, run *Run) (err error) {
 		leave(ctx, admin, run.Group, nil)
 		admin.DeleteTopic(context.WithoutCancel(ctx), d.topic)
 	}()
-	fill := SendOptions{Addr: run.Addr, TLS: run.TLS, Topic: d.topic, Queues: run.Queues, Size: run.Size, Batch: fillBatch, Producers: heldClients, Messages: uint64(w.workers)}
+	fill := SendOptions{Target: run.Target, Topic: d.topic, Queues: run.Queues, Size: run.Size, Batch: fillBatch, Producers: heldClients, Messages: uint64(w.workers)}
 	if _, err := Send(ctx, fill); err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (w *deathsWorkload) Run(ctx context.Context, run *Run) (err error) {
 	if err := admin.CreateGroup(ctx, run.Group, rules); err != nil {
 		return fmt.Errorf("bench: group %s: %w", run.Group, err)
 	}
-	d.dying = &rawWorkers{addr: run.Addr, tls: run.TLS, group: run.Group, topic: d.topic, info: "leasemq bench deaths", every: w.timeout / 3}
+	d.dying = &rawWorkers{target: run.Target, group: run.Group, topic: d.topic, info: "leasemq bench deaths", every: w.timeout / 3}
 	defer d.dying.close()
 	began := time.Now()
 	if err := d.dying.register(ctx, w.workers); err != nil {

@@ -113,7 +113,7 @@ func (w *heartbeatWorkload) Run(ctx context.Context, run *Run) error {
 	b := &beatingSessions{heartbeatWorkload: w, run: run, epoch: time.Now()}
 	b.set(newLane("", 0)) // until there is one that counts
 	b.raw = &rawWorkers{
-		addr: run.Addr, tls: run.TLS, group: run.Group, every: w.interval, info: "leasemq bench heartbeat",
+		target: run.Target, group: run.Group, every: w.interval, info: "leasemq bench heartbeat",
 		share: (w.sessions + w.connections - 1) / w.connections, keep: b.keep,
 	}
 	defer b.raw.close()
@@ -262,7 +262,7 @@ func (b *beatingSessions) wait(ctx context.Context, c *client.Client) (*heart, e
 	if _, err := needTopic(ctx, c, topic, b.run.Queues); err != nil {
 		return nil, err
 	}
-	h, err := dialHeart(ctx, b.run.Addr, b.run.TLS)
+	h, err := b.run.dialHeart(ctx)
 	if err != nil {
 		return nil, err
 	}

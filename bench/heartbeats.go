@@ -3,7 +3,6 @@ package bench
 import (
 	"bufio"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -34,7 +33,7 @@ func (run *Run) besideHeartbeats(ctx context.Context, c *client.Client, work fun
 		return fmt.Errorf("bench: group %s: %w", group, err)
 	}
 	defer leave(ctx, c, group, []*client.Session{s})
-	h, err := dialHeart(ctx, run.Addr, run.TLS)
+	h, err := run.dialHeart(ctx)
 	if err != nil {
 		return err
 	}
@@ -57,27 +56,6 @@ type heart struct {
 	in   *bufio.Reader
 	out  []byte
 	id   uint64 // of the last request
-}
-
-// dialHeart connects, with TLS if config is not nil, and says HELLO.
-func dialHeart(ctx context.Context, addr string, config *tls.Config) (*heart, error) {
-	var d interface {
-		DialContext(ctx context.Context, network, addr string) (net.Conn, error)
-	} = new(net.Dialer)
-	if config != nil {
-		d = &tls.Dialer{Config: config}
-	}
-	conn, err := d.DialContext(ctx, "tcp", addr)
-	if err != nil {
-		return nil, fmt.Errorf("bench: heartbeats: %w", err)
-	}
-	h := &heart{conn: conn, in: bufio.NewReader(conn)}
-	hello := protocol.HelloRequest{MinVersion: protocol.Version, MaxVersion: protocol.Version, ClientInfo: "leasemq bench heartbeats"}
-	if err := h.ask(protocol.OpHello, hello.Append); err != nil {
-		conn.Close()
-		return nil, err
-	}
-	return h, nil
 }
 
 // ask sends a request and waits for its answer.

@@ -121,14 +121,13 @@ func (o *operator) hangUp() {
 // ask makes a request. The error is a refusal (client.StatusError), or that there was no answer.
 func (o *operator) ask(ctx context.Context, op protocol.Opcode, request, answer protocol.Body) (err error) {
 	if o.conn == nil {
-		h, err := dialHeart(ctx, o.r.broker.Addr, nil)
+		h, err := Target{Addr: o.r.broker.Addr}.dialHeart(ctx)
 		if err != nil {
 			return err
 		}
 		o.conn = &rawConn{heart: h}
 	}
-	err = o.conn.askAll(op, 1, func(_ int, dst []byte) []byte { return request.Append(dst) }, func(_ int, body []byte) error { return answer.Decode(body) })
-	if err != nil {
+	if err = o.conn.call(op, request, answer); err != nil {
 		o.hangUp()
 	}
 	return err

@@ -95,7 +95,7 @@ func (run *Run) options(info string) client.Options {
 
 // dialAll makes n clients. Those that were made before an error are closed.
 func dialAll(ctx context.Context, addr, info string, n int) ([]*client.Client, error) {
-	return (&Run{Addr: addr}).dialAll(ctx, info, n)
+	return (&Run{Target: Target{Addr: addr}}).dialAll(ctx, info, n)
 }
 
 // dialAll makes n clients of the run's broker.

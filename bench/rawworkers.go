@@ -3,7 +3,6 @@ package bench
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -31,13 +30,13 @@ const (
 // rawWorkers are sessions that hold one message each, or none, and send heartbeats, and do nothing else. They have no
 // client of their own, so that there can be hundreds of thousands.
 type rawWorkers struct {
-	tls         *tls.Config // nil: no TLS
-	addr, group string
-	topic       string               // of the messages; "": they hold none
-	info        string               // what they say of themselves
-	every       time.Duration        // between heartbeats
-	share       int                  // workers of a connection; 0: rawShare
-	keep        func(*rawConn) error // sends the heartbeats of a connection until ending is closed; nil: beat
+	target Target
+	group  string
+	topic  string               // of the messages; "": they hold none
+	info   string               // what they say of themselves
+	every  time.Duration        // between heartbeats
+	share  int                  // workers of a connection; 0: rawShare
+	keep   func(*rawConn) error // sends the heartbeats of a connection until ending is closed; nil: beat
 
 	conns   []*rawConn
 	ending  chan struct{} // closed when they send their last heartbeat
@@ -67,7 +66,7 @@ func (w *rawWorkers) register(ctx context.Context, workers int) error {
 	places := make(chan struct{}, rawDials)
 	for from := 0; from < workers && first.get() == nil; from += share {
 		places <- struct{}{}
-		h, err := dialHeart(ctx, w.addr, w.tls)
+		h, err := w.target.dialHeart(ctx)
 		if err != nil {
 			first.set(err)
 			break
@@ -166,6 +165,13 @@ func (w *rawWorkers) close() {
 	for _, c := range w.conns {
 		c.conn.Close()
 	}
+}
+
+// call makes one request. What answer points to is good until the next one.
+func (c *rawConn) call(op protocol.Opcode, request, answer protocol.Body) error {
+	return c.askAll(op, 1,
+		func(_ int, dst []byte) []byte { return request.Append(dst) },
+		func(_ int, body []byte) error { return answer.Decode(body) })
 }
 
 // askAll sends n requests at once and waits for all answers. The answers may come in any order; answer may be nil.

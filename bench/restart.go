@@ -168,7 +168,7 @@ func fillRestart(ctx context.Context, addr string, o RestartOptions, report *Res
 const restartRecord = restartBody + 120
 
 func sendRestart(ctx context.Context, addr string, messages uint64) (Rate, error) {
-	return Send(ctx, SendOptions{Addr: addr, Topic: restartTopic, Queues: 1, Size: restartBody, Batch: 64, Producers: 4, Messages: messages})
+	return Send(ctx, SendOptions{Target: Target{Addr: addr}, Topic: restartTopic, Queues: 1, Size: restartBody, Batch: 64, Producers: 4, Messages: messages})
 }
 
 // worstMoment sends on until the next snapshot is nearly due, and tells how much log a start then has to replay: there is

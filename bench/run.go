@@ -3,7 +3,6 @@ package bench
 import (
 	"context"
 	"crypto/rand"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -29,9 +28,7 @@ const (
 // Run is one run of a workload: its settings, what it records, and what a sampler sees meanwhile.
 type Run struct {
 	Settings
-	Addr  string      // of the broker
-	TLS   *tls.Config // what its clients connect with; nil: no TLS
-	Login client.Login
+	Target
 	Group string // a name that nobody else has
 
 	orderKeys int // not 0: each message that fill sends has one of so many order keys
@@ -51,13 +48,10 @@ type Run struct {
 
 // Setup is what a run needs besides its workload.
 type Setup struct {
-	Addr string // of the broker, unless it is embedded
-	// TLS is what clients connect with; nil: no TLS. An embedded broker gets certificates of its own.
-	TLS      *tls.Config
-	Login    client.Login // of clients; nil: as the environment says
-	Version  string       // of this program
-	Goals    []Goal       // besides those that the workload always has
-	Progress io.Writer    // nil: none
+	Target             // an embedded broker has an address of its own, and with TLS its own certificates
+	Version  string    // of this program
+	Goals    []Goal    // besides those that the workload always has
+	Progress io.Writer // nil: none
 	// CopyLoop is echo.Copy: given, so that this package needs no log. It tells when it has ended. Only ceiling needs it.
 	CopyLoop func(context.Context, CopyLoop) (time.Time, error)
 }
@@ -65,7 +59,7 @@ type Setup struct {
 // Execute runs a workload, and reports also what an error has cut short. The report is nil when nothing was begun.
 func Execute(ctx context.Context, w Workload, f *Flags, setup Setup) (report *Report, err error) {
 	run := &Run{
-		Settings: f.Settings, Addr: setup.Addr, TLS: setup.TLS, Login: setup.Login, Group: "bench-" + rand.Text()[:8], progress: setup.Progress, copyLoop: setup.CopyLoop,
+		Settings: f.Settings, Target: setup.Target, Group: "bench-" + rand.Text()[:8], progress: setup.Progress, copyLoop: setup.CopyLoop,
 		report: newReport(w.About().Name, setup.Version, f),
 	}
 	if err := run.check(); err != nil {

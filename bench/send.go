@@ -3,7 +3,6 @@ package bench
 import (
 	"context"
 	"crypto/rand"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	mathrand "math/rand/v2"
@@ -257,9 +256,8 @@ func (run *Run) fill(ctx context.Context, connections int, messages uint64, flus
 
 // SendOptions say what Send sends.
 type SendOptions struct {
-	Addr      string
-	TLS       *tls.Config // nil: no TLS
-	Topic     string      // made with Queues queues if it is missing
+	Target
+	Topic     string // made with Queues queues if it is missing
 	Queues    int
 	Size      int // bytes of a body
 	Batch     int // messages of a request, at least
@@ -269,7 +267,7 @@ type SendOptions struct {
 
 // Send sends so many messages as fast as the broker takes them.
 func Send(ctx context.Context, o SendOptions) (Rate, error) {
-	run := &Run{Settings: DefaultSettings(), Addr: o.Addr, TLS: o.TLS}
+	run := &Run{Settings: DefaultSettings(), Target: o.Target}
 	run.Topic, run.Queues, run.Size, run.Batch = o.Topic, o.Queues, o.Size, o.Batch
 	return run.fill(ctx, o.Producers, o.Messages, false)
 }

@@ -88,12 +88,12 @@ func (w *unreadWorkload) Run(ctx context.Context, run *Run) error {
 
 // askOnly connects, and asks for messages of a topic without reading the answers.
 func (run *Run) askOnly(ctx context.Context, topic string, session uint64) (net.Conn, error) {
-	h, err := dialHeart(ctx, run.Addr, run.TLS)
+	h, err := run.dialHeart(ctx)
 	if err != nil {
 		return nil, err
 	}
 	// The system has a limit of memory for all sockets: on one machine these clients would take it from the broker.
-	if err := h.conn.(*net.TCPConn).SetReadBuffer(unreadReceive); err != nil {
+	if err := h.socket().SetReadBuffer(unreadReceive); err != nil {
 		h.conn.Close()
 		return nil, fmt.Errorf("bench: a client that does not read: %w", err)
 	}

@@ -29,7 +29,7 @@ func (run *Run) watchBroker(ctx context.Context) (watched context.Context, unwat
 	if run.Addr == "" {
 		return watched, func() { end(nil) }
 	}
-	h, err := dialHeart(ctx, run.Addr, run.TLS)
+	h, err := run.dialHeart(ctx)
 	if err != nil { // the workload tells
 		return watched, func() { end(nil) }
 	}

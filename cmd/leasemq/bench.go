@@ -57,7 +57,8 @@ func (a *app) benchWorkload(w bench.Workload) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		setup := bench.Setup{Addr: string(a.addr), TLS: secured, Login: a.login, Version: version(), CopyLoop: echo.Copy}
+		target := bench.Target{Addr: string(a.addr), TLS: secured, Login: a.loginOver(secured)}
+		setup := bench.Setup{Target: target, Version: version(), CopyLoop: echo.Copy}
 		for _, text := range o.goals {
 			goal, err := bench.ParseGoal(text)
 			if err != nil {

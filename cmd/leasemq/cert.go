@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,7 +28,9 @@ func (a *app) certCommand() *cobra.Command {
 		Use: "dev [DIR]", Short: "Make an authority, and certificates for a broker and a client",
 		Long: `Makes an authority, a certificate for a broker on this machine, and one for a client, for trying; and prints the
 commands that use them. They are valid for a year. The authority's key is not kept, so nobody can make more of
-them: run it again for new ones. For production take certificates of your own authority, or of a public one.`,
+them: run it again for new ones. For production take certificates of your own authority, or of a public one.
+
+The client's certificate logs in as the user that --user names, else as "client".`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: a.does(func(_ context.Context, args []string) error {
 			dir := "leasemq-cert"
@@ -71,7 +74,7 @@ func (a *app) makeDevCertificates(dir string, hosts []string, force bool) error 
 	if err != nil {
 		return err
 	}
-	client, err := authority.Client("leasemq client", devValid)
+	client, err := authority.Client(cmp.Or(a.userName(), "client"), devValid)
 	if err != nil {
 		return err
 	}

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"log/slog"
 	"strings"
 	"time"
 
@@ -83,7 +82,7 @@ func (a *app) completeNames(list nameList) cobra.CompletionFunc {
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		conn, err := client.Dial(ctx, string(addr), client.Options{Login: a.login, TLS: secured, ClientInfo: "leasemq completion", Logger: slog.New(slog.DiscardHandler)})
+		conn, err := client.Dial(ctx, string(addr), a.clientOptions(secured, "leasemq completion"))
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -45,7 +46,7 @@ func (a *app) dialOnce(ctx context.Context) (*client.Client, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	for began, told := time.Now(), !isTerminal(a.stderr); ; {
-		c, err := client.Dial(ctx, string(a.addr), client.Options{Login: a.login, TLS: secured, ClientInfo: a.whoAsks(), Logger: slog.New(slog.DiscardHandler)})
+		c, err := client.Dial(ctx, string(a.addr), a.clientOptions(secured, a.whoAsks()))
 		if err == nil {
 			return c, nil
 		}
@@ -64,6 +65,11 @@ func (a *app) dialOnce(ctx context.Context) (*client.Client, error) {
 			return nil, a.noBroker(err)
 		}
 	}
+}
+
+// clientOptions are those of each client of a command.
+func (a *app) clientOptions(secured *tls.Config, info string) client.Options {
+	return client.Options{Login: a.loginOver(secured), TLS: secured, ClientInfo: info, Logger: slog.New(slog.DiscardHandler)}
 }
 
 // noBroker says why there is no connection, and how to start a broker that is missing.

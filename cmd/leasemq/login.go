@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -29,6 +30,14 @@ var errNoPassword = errors.New("a password is needed, too; " + passwordAdvice)
 
 // userName is whom a command logs in as: what --user says, else the environment; empty: nobody.
 func (a *app) userName() string { return cmp.Or(a.user, os.Getenv(userEnv)) }
+
+// loginOver is how a connection logs in; nil: as the user whom its certificate names.
+func (a *app) loginOver(secured *tls.Config) client.Login {
+	if secured != nil && a.secure.cert != "" && a.userName() == "" {
+		return nil
+	}
+	return a.login
+}
 
 // login tells who asks, once the broker wants to know. The password of the environment is that of the user there.
 func (a *app) login(context.Context) (user, password string, err error) {
@@ -114,6 +123,9 @@ func (a *app) loginRefused(err error) error {
 		return nil
 	case errors.Is(err, client.ErrLoginFailed) && a.userName() != "":
 		return fmt.Errorf("the broker at %s does not let %s in: %w", a.addr, a.userName(), refusal{refused})
+	case errors.Is(err, client.ErrLoginFailed):
+		return fmt.Errorf("the broker at %s does not let in whom %s names: its common name has to be that of a user, "+
+			"or name yours by --user NAME: %w", a.addr, a.secure.cert, refusal{refused})
 	case errors.Is(err, client.ErrLoginRequired):
 		return fmt.Errorf("the broker at %s has users: %w", a.addr, refusal{refused})
 	}

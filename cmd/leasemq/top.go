@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"time"
 
@@ -80,7 +79,7 @@ func (a *app) reach(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c, err := client.Dial(ctx, string(a.addr), client.Options{Login: a.login, TLS: secured, ClientInfo: a.whoAsks(), Logger: slog.New(slog.DiscardHandler)})
+	c, err := client.Dial(ctx, string(a.addr), a.clientOptions(secured, a.whoAsks()))
 	if err == nil {
 		err = c.Close()
 	}

@@ -1,0 +1,84 @@
+package bench
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+
+	"github.com/xdg-go/scram"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// Target is a broker, and what it takes to be let in.
+type Target struct {
+	Addr  string
+	TLS   *tls.Config  // nil: no TLS
+	Login client.Login // asked if the broker has users; nil: the certificate of TLS names the user
+}
+
+// dialHeart makes a connection without a client: it says HELLO, and logs in if the broker has users.
+func (t Target) dialHeart(ctx context.Context) (*heart, error) {
+	dial := new(net.Dialer).DialContext
+	if t.TLS != nil {
+		dial = (&tls.Dialer{Config: t.TLS}).DialContext
+	}
+	conn, err := dial(ctx, "tcp", t.Addr)
+	if err != nil {
+		return nil, fmt.Errorf("bench: %w", err)
+	}
+	c := &rawConn{heart: &heart{conn: conn, in: bufio.NewReader(conn)}}
+	var answer protocol.HelloAnswer
+	err = c.call(protocol.OpHello, &protocol.HelloRequest{
+		MinVersion: protocol.Version, MaxVersion: protocol.Version,
+		Features: protocol.FeatureLogin, ClientInfo: "leasemq bench heartbeats",
+	}, &answer)
+	if err == nil && answer.Features&protocol.FeatureLogin != 0 {
+		err = c.logIn(ctx, t.Login)
+	}
+	if err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return c.heart, nil
+}
+
+func (c *rawConn) logIn(ctx context.Context, login client.Login) error {
+	var answer protocol.LoginAnswer
+	if login == nil {
+		return c.call(protocol.OpLogin, &protocol.LoginRequest{Mechanism: protocol.MechanismExternal}, &answer)
+	}
+	user, password, err := login(ctx)
+	if err != nil {
+		return fmt.Errorf("bench: log-in: %w", err)
+	}
+	keys, err := scram.SHA256.NewClient(user, password, "")
+	if err != nil { // its text has the password
+		return errors.New("bench: log-in: the user or the password has characters that none may have")
+	}
+	for talk := keys.NewConversation(); ; {
+		text, err := talk.Step(string(answer.Data))
+		if err != nil {
+			return fmt.Errorf("bench: log-in as %s: %w", user, err)
+		}
+		if talk.Done() {
+			return nil
+		}
+		request := protocol.LoginRequest{Mechanism: protocol.MechanismScram, Data: []byte(text)}
+		if err := c.call(protocol.OpLogin, &request, &answer); err != nil {
+			return err
+		}
+	}
+}
+
+// socket is the connection below TLS, if there is any.
+func (h *heart) socket() *net.TCPConn {
+	if secured, ok := h.conn.(*tls.Conn); ok {
+		return secured.NetConn().(*net.TCPConn)
+	}
+	return h.conn.(*net.TCPConn)
+}
