@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -288,9 +289,9 @@ func TestDiskFilledByOthersHeals(t *testing.T) {
 		holder, held := holding(t, c, 10)
 
 		ballast := filepath.Join(disk, "ballast")
-		fillWithBallast(t, ballast)
+		fillWithBallast(t, b, ballast)
 		saysWhatIsMissing(t, f.fill())
-		fillWithBallast(t, ballast+"2") // what a segment that was given up has left
+		fillWithBallast(t, b, ballast+"2") // what a segment that was given up has left
 		lives(t, b, c)
 		settle(t, holder, held[:5], got)
 		if err := leaver.Close(within(t)); err != nil {
@@ -336,7 +337,7 @@ func TestFullDiskIsDrained(t *testing.T) {
 		holder, held := holding(t, c, leased)
 		saysWhatIsMissing(t, f.fill())
 		ballast := filepath.Join(disk, "ballast")
-		fillWithBallast(t, ballast)
+		fillWithBallast(t, b, ballast)
 
 		for i := range held { // each with a flush of its own
 			settle(t, holder, held[i:i+1], got)
@@ -384,7 +385,7 @@ func TestAcksBesideACopyThatSharesBlocks(t *testing.T) {
 			if out, err := cp.CombinedOutput(); err != nil {
 				t.Skipf("no such copy can be made: %v\n%s", err, out)
 			}
-			fillWithBallast(t, filepath.Join(disk, "ballast"))
+			fillWithBallast(t, b, filepath.Join(disk, "ballast"))
 			settle(t, holder, held, map[string]bool{})
 			lives(t, b, c)
 		})
@@ -420,9 +421,14 @@ func TestBtrfsIsNotWrittenThroughMappings(t *testing.T) {
 	}
 }
 
-// fillWithBallast writes a file until nothing more fits on its disk.
-func fillWithBallast(t *testing.T, path string) {
+// fillWithBallast writes a file until nothing more fits on its disk. The broker stands still meanwhile: else the file
+// would also take each piece of the reserve that the broker frees for itself, and how much is left would be chance.
+func fillWithBallast(t *testing.T, b *bench.Child, path string) {
 	t.Helper()
+	if err := b.Signal(syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	defer b.Signal(syscall.SIGCONT)
 	f, err := os.Create(path)
 	if mmaplog.IsFull(err) { // there is not even room for its name
 		return
@@ -474,7 +480,7 @@ func TestDiskFilledByOthersBeforeTheFirstSnapshotIsDrained(t *testing.T) {
 			}
 			return err
 		})
-		fillWithBallast(t, filepath.Join(disk, "ballast"))
+		fillWithBallast(t, b, filepath.Join(disk, "ballast"))
 		s, err := c.Register(within(t), "g", client.RegisterOptions{Create: true})
 		if err != nil {
 			t.Fatal(err)
