@@ -35,20 +35,25 @@ func (e *section) checkpoint(o *op, r *protocol.CheckpointRequest) {
 	if !done {
 		v := e.State.Leases.CheckHeld(&t.receipt)
 		res = e.result(&v)
-		if v.Apply && !e.keepCheckpoint(&t.receipt, r.Data) {
+		switch {
+		case !v.Apply:
+		case e.mayCheckpoint():
+			e.keepCheckpoint(&t.receipt, r.Data)
+		default:
 			res = protocol.SettleResult{Status: protocol.StoreFull, Token: v.Token}
 		}
 	}
 	o.settled = append(o.settled[:0], res)
 }
 
-// keepCheckpoint appends what a holder leaves with a message. It is false when there is no room.
-func (e *section) keepCheckpoint(r *lease.Receipt, data []byte) bool {
-	if !e.keepsAttempts() || !e.diskFor(worstCheckpoint, grantReserve) {
-		return false
-	}
+// mayCheckpoint tells whether the log has room for a checkpoint.
+func (e *section) mayCheckpoint() bool {
+	return e.keepsAttempts() && e.diskFor(worstCheckpoint, grantReserve)
+}
+
+// keepCheckpoint appends what a holder leaves with a message.
+func (e *section) keepCheckpoint(r *lease.Receipt, data []byte) {
 	e.Append(&codec.Checkpoint{Sub: r.Sub, Queue: r.Queue, Offset: r.Offset, Token: r.Token, Data: data})
-	return true
 }
 
 // worstCheckpoint is the longest CHECKPOINT record.

@@ -100,6 +100,10 @@ func TestANearlyFullDiskRefusesInOrder(t *testing.T) {
 	if res := c.change(s.Session, protocol.ChangeEntry{Receipt: receipts(&q)[0], Ordinal: 1, InvisibleMs: 3_600_000}); res[0].Status != protocol.StoreFull {
 		t.Fatalf("a renewal: %s", res[0].Status)
 	}
+	noted := protocol.ChangeEntry{Receipt: receipts(&q)[0], Ordinal: 1, Checkpoint: []byte("row 7")}
+	if res := c.change(s.Session, noted); res[0].Status != protocol.StoreFull {
+		t.Fatalf("a release with a checkpoint that cannot be kept: %s", res[0].Status)
+	}
 	// then acks, releases and leaving go through.
 	if res := c.ack(s.Session, receipts(&p)...); res[0].Status != protocol.OK {
 		t.Fatalf("an ack: %s", res[0].Status)

@@ -41,7 +41,7 @@ type Change struct {
 	// Reason stays with the message, for people: text without control characters, of which at most 255 bytes are kept.
 	Reason string
 	// Checkpoint is kept with the message for its next holder, as by Delivery.SaveCheckpoint; empty: what was kept
-	// stays.
+	// stays. On a full disk a change with one is refused (ErrStoreFull); without it the message can still be given back.
 	Checkpoint []byte
 
 	extends  bool // CauseRenew: a lease that ends later stays as it is
