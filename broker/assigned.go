@@ -195,6 +195,10 @@ func (e *section) commitOffset(o *op, r *protocol.CommitOffsetRequest) {
 	if !ok {
 		return
 	}
+	if !e.mayDrop(o.worst) {
+		o.status, o.why = protocol.StoreFull, e.noSpace("offsets", o.worst, dropReserve)
+		return
+	}
 	rec := codec.Commit{Sub: e.State.Leases.At(sub).ID}
 	a := protocol.CommitOffsetAnswer{Results: make([]protocol.CommitResult, len(r.Queues))}
 	for i, q := range r.Queues {

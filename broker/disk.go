@@ -14,7 +14,8 @@ import (
 )
 
 // A full disk. Requests are refused (STORE_FULL) in this order: sends, then what makes state (grants, renewals,
-// registrations, topics). Acks, releases and ends of sessions never are, since they are what lets old log be deleted.
+// pulls, registrations, topics), last commits of offsets, whose number has no bound. Acks, releases and ends of sessions
+// never are, since they are what lets old log be deleted.
 //
 //	what is short                        looked at                 refused
 //	free space, by the watermark         each second               sends

@@ -71,6 +71,10 @@ func (e *section) openPull(o *op, r *protocol.PullRequest) bool {
 		o.refuse(protocol.Draining, 0, "the broker is stopping")
 		return false
 	}
+	if !e.diskFor(worstSmall, grantReserve) { // it writes nothing, but commits follow
+		o.status, o.why = protocol.StoreFull, e.noSpace("offsets", worstSmall, grantReserve)
+		return false
+	}
 	n, sub, ok := e.sharedTopic(o, &s, r.Topic)
 	if !ok {
 		return false
