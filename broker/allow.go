@@ -55,8 +55,18 @@ func (l *Loop) admit(c *connState, code protocol.Opcode, body []byte) (u *access
 		if ok && !mayUse(u, live.Owner(), live.GroupName()) {
 			return u, protocol.NotAllowed, "the session is of another user"
 		}
+		// Who has lost the right to the group may still finish what the session holds.
+		if ok && asksForWork(code) && !u.May(protocol.MayConsume, protocol.NamesOfGroups, live.GroupName()) {
+			lacking := right{protocol.MayConsume, protocol.NamesOfGroups, live.GroupName()}
+			return u, protocol.NotAllowed, fmt.Sprintf("user %s lacks the right %q", u.Name, lacking)
+		}
 	}
 	return u, protocol.OK, ""
+}
+
+// asksForWork tells the requests by which a session gets messages.
+func asksForWork(code protocol.Opcode) bool {
+	return code == protocol.OpPop || code == protocol.OpPull || code == protocol.OpJoinTopic
 }
 
 // mayUse tells whether a user may use a session. One that began before there were users is for those who may consume in

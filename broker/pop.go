@@ -204,7 +204,7 @@ func (e *section) topicToRead(o *op, name string) (slot uint32, status protocol.
 	switch {
 	case ok:
 		return slot, protocol.OK, why
-	case !o.create:
+	case !o.create, isDeadTopic(name) && !e.mayMakeDeadTopic(o.user, name):
 		return 0, protocol.TopicNotFound, protocol.ErrorBody{Message: "no topic " + name}
 	case isDeadTopic(name) && e.keepsAttempts():
 		slot, status, why = e.makeTopic(name, 1, deadTopicKeyMs)

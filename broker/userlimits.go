@@ -93,13 +93,7 @@ func (u *usages) forget(id uint32) {
 
 // neverThrottled tells whether a request only counts.
 func neverThrottled(code protocol.Opcode) bool {
-	switch code {
-	case protocol.OpHello, protocol.OpLogin:
-		return true
-	case protocol.OpPop, protocol.OpPull, protocol.OpJoinTopic:
-		return false
-	}
-	return code.OfSession()
+	return code == protocol.OpHello || code == protocol.OpLogin || code.OfSession() && !asksForWork(code)
 }
 
 // throttle counts a request of a user who has limits. It is false when he is above one: then the request is answered.
@@ -228,6 +222,13 @@ func (e *section) topicsLeft(u *access.User) (protocol.Status, protocol.ErrorBod
 	}
 	e.stats.overUserLimit[protocol.LimitTopics].Add(1)
 	return protocol.LimitExceeded, protocol.ErrorBody{Message: fmt.Sprintf("user %s may have %d topics, and has %d", u.Name, most, n), Detail: most}
+}
+
+// mayMakeDeadTopic tells whether a user may make a topic of dead letters. Those count for no limit, so who has one gets
+// only those of groups that exist.
+func (e *section) mayMakeDeadTopic(u *access.User, name string) bool {
+	_, exists := e.State.Sessions.GroupNamed(strings.TrimPrefix(name, protocol.DeadLetterPrefix))
+	return exists || u == nil || u.Limit(protocol.LimitTopics) == 0
 }
 
 // userLimitStats adds how many requests each limit of users has refused.

@@ -333,3 +333,20 @@ func TestThrottledIsTold(t *testing.T) {
 		t.Errorf("a figure is missing: %s", s)
 	}
 }
+
+func TestTopicsOfDeadLettersAndTheLimitOfAUser(t *testing.T) {
+	r := newRig(t, nil)
+	c, _ := r.keyed(protocol.GroupRules{})
+	c.addUser("root")
+	root := r.as("root")
+	root.addUser("w", "manage topic:*", "consume group:g")
+	root.ok(protocol.OpPutUser, 0, &protocol.PutUserRequest{Name: "w", Limits: []protocol.UserLimit{{Number: protocol.LimitTopics, Value: 1}}}, nil)
+	w := r.as("w")
+	s := w.register("g", "w").Session
+	if a := w.call(protocol.OpPop, protocol.FlagCreate, popRequest(s, "%DLQ%nobody", 1)); a.Status != protocol.TopicNotFound {
+		t.Errorf("of a group that there is not: %s", a.Status)
+	}
+	if a := w.call(protocol.OpPop, protocol.FlagCreate, popRequest(s, "%DLQ%g", 1)); a.Status == protocol.TopicNotFound {
+		t.Errorf("of one that there is: %s", a.Status)
+	}
+}

@@ -575,3 +575,18 @@ func TestOwnPassword(t *testing.T) {
 		t.Errorf("the old password: %s", got)
 	}
 }
+
+func TestARightToAGroupEndsForItsSessions(t *testing.T) {
+	r := newRig(t, nil)
+	c, _ := r.keyed(protocol.GroupRules{})
+	c.addUser("root")
+	root := r.as("root")
+	root.addUser("w", "consume topic:jobs", "consume group:g")
+	w := r.as("w")
+	s := w.register("g", "w").Session
+	root.ok(protocol.OpPutUser, 0, &protocol.PutUserRequest{Name: "w", SetRights: true, Rights: rightsOf(t, "consume topic:jobs", "consume group:other")}, nil)
+	root.sendBodies("jobs", "x")
+	if a := w.call(protocol.OpPop, 0, popRequest(s, "jobs", 1)); a.Status != protocol.NotAllowed {
+		t.Errorf("a pop in a group without the right: %s", a.Status)
+	}
+}
