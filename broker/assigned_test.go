@@ -548,3 +548,20 @@ func TestACrashWithinAReset(t *testing.T) {
 	r.o.Dir = whole
 	r.open()
 }
+
+// Pulls know no keys, so a key that is paused would go on.
+func TestAssignedGroupsHaveNoLimitsOfKeys(t *testing.T) {
+	r := newRig(t, nil)
+	c := r.assigned(1, protocol.GroupRules{})
+	pause := protocol.SetKeyLimitRequest{Group: "g", Key: "a", PerSecond: protocol.UnlimitedPerKey}
+	if a := c.call(protocol.OpSetKeyLimit, 0, &pause); a.Status != protocol.GroupModeConflict {
+		t.Errorf("a key of an assigned group is paused: %s", a.Status)
+	}
+	pause.Group = "h"
+	c.ok(protocol.OpCreateGroup, 0, &protocol.GroupRequest{Name: "h"}, nil)
+	c.ok(protocol.OpSetKeyLimit, 0, &pause, nil)
+	assigned := protocol.GroupRequest{Name: "h", Rules: protocol.GroupRules{Assigned: true}}
+	if a := c.call(protocol.OpUpdateGroup, 0, &assigned); a.Status != protocol.GroupModeConflict {
+		t.Errorf("a group with a paused key becomes assigned: %s", a.Status)
+	}
+}

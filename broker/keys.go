@@ -30,6 +30,9 @@ func (e *section) setKeyLimit(o *op, r *protocol.SetKeyLimitRequest) {
 		o.refuse(protocol.GroupNotFound, 0, "no group "+r.Group)
 	case r.Delete && !own: // done already
 		return
+	case !r.Delete && g.Rules.Assigned:
+		o.refuse(protocol.GroupModeConflict, 0, "the queues of the group are assigned, and are read in order: "+
+			"no key can wait while others go on. leasemq group pause stops all of them")
 	case !own && e.State.Leases.KeyLimits() >= maxKeyLimits:
 		o.refuse(protocol.LimitExceeded, maxKeyLimits, fmt.Sprintf("%d keys have limits of their own", maxKeyLimits))
 	case e.log.Version() < 5:

@@ -84,6 +84,9 @@ func (e *section) retained(queues []codec.QueueBegin, lost uint64) {
 			e.removeEntries(slot, q.Begin)
 			for _, sub := range e.State.Leases.SubsOf(q.Topic) {
 				e.markActive(sub, q.Queue)
+				if lost > 0 {
+					e.tellPassed(sub, q)
+				}
 			}
 			if lost > 0 && (i == 0 || queues[i-1].Topic != q.Topic) {
 				e.freedGroups(e.groupsOf(q.Topic))

@@ -265,6 +265,16 @@ func (e *section) tellNews(n assign.Name, run *shareRun) {
 	e.tellChanged(n.Group, e.State.Topics.Name(e.State.Topics.SlotOf(n.Topic)), sessions)
 }
 
+// tellPassed tells the owner of a queue, if it has one, that retention has moved the committed offset up to its
+// beginning. The claim stays: a new one would cancel the handler of an owner who lags with each removal.
+func (e *section) tellPassed(sub uint32, q codec.QueueBegin) {
+	n := assign.Name{Group: e.State.Leases.At(sub).Group, Topic: q.Topic}
+	owner := e.State.Assigned.Find(n).Owner(q.Queue).Session
+	if owner != 0 && e.State.Leases.Position(sub, q.Queue).Next == q.Begin {
+		e.tellChanged(n.Group, e.State.Topics.Name(e.State.Topics.SlotOf(n.Topic)), []uint64{owner})
+	}
+}
+
 // tellChanged tells sessions of a group that their queues of a topic have changed.
 func (e *section) tellChanged(group uint32, topic string, sessions []uint64) {
 	g, _ := e.State.Sessions.GroupByID(group)
@@ -302,6 +312,11 @@ func (e *section) mayChangeMode(o *op, g *heartbeat.Group, assigned bool) bool {
 	}
 	if !assigned {
 		return true
+	}
+	if n := len(e.State.Leases.OwnLimits(g.ID)); n > 0 {
+		o.refuse(protocol.GroupModeConflict, uint64(n), fmt.Sprintf("keys of the group (%d) have limits of their own, "+
+			"and an assigned group knows none: leasemq group keys shows them, and leasemq group key takes them away", n))
+		return false
 	}
 	var n uint64
 	for _, slot := range e.State.Leases.SubsOfGroup(g.ID) {

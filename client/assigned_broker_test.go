@@ -307,3 +307,39 @@ func TestAssignedOverARestart(t *testing.T) {
 		}
 	})
 }
+
+// A message that always fails holds up its queue only until the limits of the topic have removed it.
+func TestAssignedQueueGoesOnBehindARemovedMessage(t *testing.T) {
+	inHouse(t, func(t *testing.T, h *house) {
+		c, _ := h.process()
+		defer c.Close()
+		if err := c.CreateTopicWith(t.Context(), "changes", client.TopicOptions{Queues: 1, MaxAge: 20 * time.Second}); err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		ended, done := make(chan error, 1), make(chan uint64, 10)
+		go func() {
+			r := c.Consumer("group", "changes", client.ConsumerOptions{Create: true})
+			ended <- r.RunAssigned(ctx, func(_ context.Context, d *client.Delivery) error {
+				if d.Offset == 0 {
+					return errors.New("no luck")
+				}
+				done <- d.Offset
+				return nil
+			})
+		}()
+		p := c.Producer(client.ProducerOptions{})
+		for want := range 2 {
+			if _, err := p.Send(t.Context(), &client.Message{Topic: "changes", Body: []byte("x")}); err != nil {
+				t.Error(err)
+			}
+			if time.Sleep(15 * time.Second); len(done) != want {
+				t.Errorf("%d messages are done, want %d", len(done), want)
+			}
+		}
+		cancel()
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	})
+}

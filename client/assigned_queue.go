@@ -42,6 +42,7 @@ type queueRun struct {
 
 	done      uint64 // all below is done
 	committed uint64
+	groupAt   uint64 // as the broker has told last; above done where it has removed messages
 	fresh     passed // and in no commit yet
 	sent      passed // in the commit that is under way
 	sentTo    uint64 // its offset; the committer's

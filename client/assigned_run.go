@@ -232,6 +232,7 @@ func (r *assignedRun) take(s *Session, share *Share, asked uint64) (leave []Owne
 		q := r.queues[o.Queue]
 		switch {
 		case q != nil && q.own.Claim == o.Claim:
+			q.groupIsAt(o.Offset)
 			if o.Move > 0 {
 				q.move(o.Move)
 			}

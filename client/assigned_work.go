@@ -103,6 +103,9 @@ func (q *queueRun) ready(now time.Time) (t *turn, wait time.Duration) {
 	case q.full(1):
 		return nil, 0
 	}
+	if q.again != nil && q.again.d.Offset < q.groupAt { // nobody could cancel it any more
+		q.again = nil
+	}
 	if t = q.again; t != nil {
 		if wait = q.againAt.Sub(now); wait > 0 {
 			return nil, wait
@@ -115,6 +118,14 @@ func (q *queueRun) ready(now time.Time) (t *turn, wait time.Duration) {
 	q.s.handledAt.Store(now.UnixNano())
 	q.s.handling.Add(1)
 	return t, 0
+}
+
+// groupIsAt notes the committed offset that the broker has. A message below it is not tried again.
+func (q *queueRun) groupIsAt(offset uint64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.groupAt = offset
+	signal(q.wake)
 }
 
 // alive tells whether the session is known to be alive. The process may have been stopped: so it looks at the clock.
