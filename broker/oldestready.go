@@ -96,7 +96,7 @@ func (e *Engine) readVisibleMs(m *waitingMessage) (ms int64, ok bool) {
 		}
 		m.entry = one[0]
 	}
-	var room [codec.HeaderBytes + codec.DelayedAssignedBytes]byte
+	var room [state.VisibleBytes]byte
 	head := room[:min(int(m.entry.Size), len(room))]
 	if e.ctx.Err() != nil || len(head) < codec.HeaderBytes || e.log.ReadAt(head, m.entry.Position) != nil {
 		return 0, false

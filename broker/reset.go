@@ -38,6 +38,11 @@ func (e *section) resetGroup(o *op, r *protocol.ResetGroupRequest) {
 				return nil, err
 			}
 			starts = e.searchTime(sub.Topic, spans, ms)
+			for q, span := range spans {
+				if starts[q] == span.begin {
+					starts[q] = e.searchCopies(&sub, uint16(q), span.begin, ms)
+				}
+			}
 		}
 		return e.moveGroup(r, sub.ID, starts)
 	})
@@ -66,9 +71,10 @@ func (e *Engine) moveGroup(r *protocol.ResetGroupRequest, subID uint32, starts [
 			return nil, err
 		}
 		rec.Queues = append(rec.Queues, codec.NewStart{Queue: q, Next: next})
-		x := sec.State.Leases.CheckReset(slot, q, next, r.DropDead)
+		x := sec.State.Leases.CheckReset(slot, q, next, span.begin, r.DropDead)
 		a.Rows = append(a.Rows, protocol.ResetQueue{
-			Queue: q, Before: sec.State.Leases.Position(slot, q).Next, Next: next, Again: x.Again, Passed: x.Passed, Leased: x.Leased, Dead: x.Dead,
+			Queue: q, Before: sec.State.Leases.Position(slot, q).Next, Next: max(next, span.begin),
+			Again: x.Again, Passed: x.Passed, Leased: x.Leased, Dead: x.Dead,
 		})
 	}
 	if r.DryRun {
@@ -83,9 +89,9 @@ func (e *Engine) moveGroup(r *protocol.ResetGroupRequest, subID uint32, starts [
 	return a, nil
 }
 
-// newStart is where a group is to go on in a queue.
+// newStart is where a group is to go on in a queue. Below its beginning that counts for what the group has not settled.
 func newStart(r *protocol.ResetGroupRequest, q uint16, span queueSpan, starts []uint64) (uint64, error) {
-	next := span.begin
+	var next uint64
 	switch r.To {
 	case protocol.ResetToLatest:
 		next = span.next
@@ -100,7 +106,7 @@ func newStart(r *protocol.ResetGroupRequest, q uint16, span queueSpan, starts []
 			}
 		}
 	}
-	return max(next, span.begin), nil
+	return next, nil
 }
 
 // reset appends and applies a RESET, and tells who holds messages of before. Pops that wait go on with the new position.

@@ -96,6 +96,36 @@ func (e *Engine) searchQueue(topic uint32, q uint16, span queueSpan, ms int64) u
 	return end
 }
 
+// searchCopies is searchQueue for what a subscription has not settled below the beginning of a queue.
+func (e *Engine) searchCopies(sub *lease.Sub, q uint16, begin uint64, ms int64) uint64 {
+	first, end := uint64(0), begin
+	for first < end && e.ctx.Err() == nil {
+		middle := first + (end-first)/2
+		if at := e.firstUnsettled(sub.ID, q, middle, end); at < end {
+			visibleMs, known := e.visibleSince(state.MessageName{Topic: sub.Topic, Queue: q, Offset: at})
+			if known && visibleMs < ms {
+				first = at + 1
+				continue
+			}
+		}
+		end = middle
+	}
+	return first
+}
+
+// firstUnsettled is the first offset from from on that a subscription knows and has not settled, or end.
+func (e *Engine) firstUnsettled(subID uint32, q uint16, from, end uint64) uint64 {
+	sec := e.enter()
+	defer sec.leave()
+	if slot, ok := sec.State.Leases.SlotOf(subID); ok {
+		sec.State.Leases.UnsettledBetween(slot, q, from, end, func(offset uint64) bool {
+			end = offset
+			return false
+		})
+	}
+	return end
+}
+
 // visibleSince reads since when a message is visible, by the delay clock. It is false for one that is gone or damaged.
 func (e *Engine) visibleSince(name state.MessageName) (ms int64, ok bool) {
 	m := waitingMessage{MessageName: name}

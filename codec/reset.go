@@ -18,7 +18,8 @@ type NewStart struct {
 }
 
 // Reset gives the cursors of some queues of a subscription a new start. What was known of their messages is void, but for
-// dead letters, if they are not dropped.
+// dead letters, if they are not dropped. With a start below the beginning of its queue the cursor starts at that
+// beginning, and what was not settled in between waits.
 type Reset struct {
 	Sub      uint32
 	DropDead bool
@@ -77,7 +78,7 @@ func (r *Filter) Decode(b []byte) error {
 // ResetRow is what a cursor keeps of its newest reset.
 type ResetRow struct {
 	Token uint64 // receipts with this token or an older one are void
-	Kept  uint64 // dead letters that lie before its start
+	Kept  uint64 // dead letters, and copies that waited, before its start
 }
 
 func (r *ResetRow) Append(dst []byte) []byte {

@@ -1,6 +1,10 @@
 package lease
 
-import "github.com/leasemq/leasemq/codec"
+import (
+	"math"
+
+	"github.com/leasemq/leasemq/codec"
+)
 
 // GrantByKey applies a GRANT_BY_KEY record of the session in the slot holder.
 func (t *Table) GrantByKey(r *codec.GrantByKey, epoch uint32, stampMs int64, holder uint32) {
@@ -96,39 +100,29 @@ func (t *Table) EachOpen(slot uint32, queue uint16, nowMs int64, visit func(Open
 func (t *Table) EachOfKey(k OpenKey, onlyReturned bool, visit func(offset uint64, parked bool) bool) {
 	x := t.lines.At(k.line)
 	g := t.keyed[t.keys.rows.At(x.key).group]
+	ordered := g != nil && g.Ordered
 	i := x.returned.head
-	returned := func() bool {
-		for ; i != 0; i = t.entries.At(i).next {
+	returnedBelow := func(end uint64) bool {
+		for ; i != 0 && t.entries.At(i).offset < end; i = t.entries.At(i).next {
 			if !visit(t.entries.At(i).offset, false) {
 				return false
 			}
 		}
 		return true
 	}
-	parkedFirst := x.parkedFirst
-	if g != nil && g.Ordered {
-		parkedFirst = x.parked > 0 && i != 0 && x.head < t.entries.At(i).offset
-	}
-	if onlyReturned {
-		if g == nil || !g.Ordered || !parkedFirst {
-			returned()
-		}
-		return
-	}
-	if !parkedFirst && !returned() {
+	if !ordered && (onlyReturned || !x.parkedFirst) && (!returnedBelow(math.MaxUint64) || onlyReturned) {
 		return
 	}
 	lane := t.lanes.At(t.cursors.At(x.cursor).lane)
-	offset, more := x.head, x.parked > 0
-	for more {
-		if t.isParked(x.cursor, offset) && !visit(offset, true) {
+	for offset, more := x.head, x.parked > 0; more; offset, more = following(&t.index, t.far, x.cursor, lane, offset) {
+		if !t.isParked(x.cursor, offset) {
+			continue
+		}
+		if ordered && !returnedBelow(offset) || onlyReturned || !visit(offset, true) {
 			return
 		}
-		offset, more = following(&t.index, t.far, x.cursor, lane, offset)
 	}
-	if parkedFirst {
-		returned()
-	}
+	returnedBelow(math.MaxUint64)
 }
 
 // FirstOfOpen is the next message of the open key of a queue that has waited for longest.

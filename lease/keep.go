@@ -26,13 +26,18 @@ func (t *Table) Keep(r *codec.Keep, stampMs int64) {
 			continue
 		}
 		for offset := run.Offset; offset < run.Offset+uint64(run.Count); offset++ {
-			i := t.entries.Alloc()
-			*t.entries.Mut(i) = entry{offset: offset, cursor: ci, sinceMs: stampMs, state: waiting, ending: endedUnseen}
-			t.index.set(ci, &c.tree, offset, i)
 			c.next++
-			c.waiting++
-			t.subs.Mut(slot).waiting++
-			t.makeReady(i)
+			t.addUnseen(ci, c, offset, stampMs)
 		}
 	}
+}
+
+// addUnseen has a message wait that lies before the position of a cursor, as one that nobody was given.
+func (t *Table) addUnseen(ci uint32, c *cursor, offset uint64, stampMs int64) {
+	i := t.entries.Alloc()
+	*t.entries.Mut(i) = entry{offset: offset, cursor: ci, sinceMs: stampMs, state: waiting, ending: endedUnseen}
+	t.index.set(ci, &c.tree, offset, i)
+	c.waiting++
+	t.subs.Mut(c.sub).waiting++
+	t.makeReady(i)
 }

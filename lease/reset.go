@@ -2,6 +2,7 @@ package lease
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/leasemq/leasemq/codec"
 )
@@ -12,12 +13,15 @@ import (
 // Nobody is told OK by such a receipt.
 //
 // A dead letter stays one, unless it is dropped, and the cursor passes it when it comes to it.
+//
+// Below the beginning of a queue only copies are left of what is not settled. A reset to an offset down there has the
+// cursor start at the beginning, and those copies wait from the offset on: going back takes no work away.
 
 // Moves counts resets and changes of filters since the start.
 func (t *Table) Moves() uint64 { return t.moves }
 
-// Reset applies a RESET record, and tells the slot of the subscription.
-func (t *Table) Reset(r *codec.Reset) (slot uint32, ok bool) {
+// Reset applies a RESET record, and tells the slot of the subscription. begin tells where a queue begins.
+func (t *Table) Reset(r *codec.Reset, stampMs int64, begin func(topic uint32, queue uint16) uint64) (slot uint32, ok bool) {
 	if slot, ok = t.byID[r.Sub]; !ok {
 		t.violate("reset of subscription %d", r.Sub)
 		return 0, false
@@ -29,7 +33,25 @@ func (t *Table) Reset(r *codec.Reset) (slot uint32, ok bool) {
 		}
 	}
 	t.moves++
-	t.beginAnew(slot, r.Queues, r.DropDead)
+	starts, copies := slices.Clone(r.Queues), make([][]uint64, len(r.Queues))
+	for i, q := range r.Queues {
+		starts[i].Next = max(q.Next, begin(t.subs.At(slot).topic, q.Queue))
+		t.UnsettledBetween(slot, q.Queue, q.Next, starts[i].Next, func(offset uint64) bool {
+			if e := t.find(slot, q.Queue, offset); e == nil || e.state != dead {
+				copies[i] = append(copies[i], offset)
+			}
+			return true
+		})
+	}
+	t.beginAnew(slot, starts, r.DropDead)
+	for i, q := range starts {
+		ci := t.queues[slot][q.Queue]
+		for _, offset := range copies[i] {
+			c := t.cursors.Mut(ci)
+			c.kept++
+			t.addUnseen(ci, c, offset, stampMs)
+		}
+	}
 	return slot, true
 }
 
@@ -151,9 +173,9 @@ type ResetRange struct {
 	Dead   uint64 // dead letters that are dropped
 }
 
-// CheckReset tells what a reset of a queue to an offset would change.
-func (t *Table) CheckReset(slot uint32, queue uint16, to uint64, dropDead bool) (r ResetRange) {
-	c := t.cursors.At(t.queues[slot][queue])
+// CheckReset tells what a reset of a queue to an offset would change. The queue begins at begin.
+func (t *Table) CheckReset(slot uint32, queue uint16, offset, begin uint64, dropDead bool) (r ResetRange) {
+	c, to := t.cursors.At(t.queues[slot][queue]), max(offset, begin)
 	behind, before := t.countFrom(c, to)
 	r.Leased = uint64(c.leased)
 	r.Again = max(c.next, to) - to + behind.ahead - behind.waiting
@@ -163,6 +185,11 @@ func (t *Table) CheckReset(slot uint32, queue uint16, to uint64, dropDead bool) 
 		r.Again -= behind.dead
 	}
 	r.Passed = max(c.next, to) - c.next - before.ahead + before.leased + before.waiting
+	if offset < to && before.leased+before.waiting > 0 {
+		_, passed := t.countFrom(c, offset)
+		r.Again += before.leased - passed.leased
+		r.Passed -= before.leased - passed.leased + before.waiting - passed.waiting
+	}
 	return r
 }
 

@@ -123,7 +123,7 @@ func TestCheckResetTellsWhatComes(t *testing.T) {
 				want.Leased++
 			}
 		}
-		told := s.table.CheckReset(s.slot(), 0, to, drop)
+		told := s.table.CheckReset(s.slot(), 0, to, 0, drop)
 		s.reset(drop, codec.NewStart{Next: to})
 		comes := map[uint64]bool{}
 		for _, m := range s.pop(worker, 0, 100, hour) {

@@ -78,7 +78,7 @@ func (r *record) apply(t *Table, body encoder) {
 	case *codec.Published:
 		t.Published(b)
 	case *codec.Reset:
-		t.Reset(b)
+		t.Reset(b, 0, func(uint32, uint16) uint64 { return 0 })
 	case *codec.Filter:
 		t.SetFilter(b)
 	case grown:

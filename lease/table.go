@@ -76,7 +76,7 @@ type cursor struct {
 
 	// Of the newest reset: see reset.go.
 	voidToken uint64 // receipts with this token or an older one are void
-	kept      uint64 // dead letters before start that it has left
+	kept      uint64 // dead letters and copies before start that it has left
 }
 
 // epochSpan is what is known of one broker start.
@@ -238,7 +238,7 @@ type Position struct {
 	Ready                        uint32 // that can be granted again
 	Unseen                       uint32 // those of them that kept their place
 	Dead                         uint32
-	Kept                         uint64 // dead letters before Start that a reset has left
+	Kept                         uint64 // dead letters and copies before Start that a reset has left
 
 	ByKey    bool   // the group does something by key, or has messages that wait for theirs
 	Parked   uint32 // wait for their key, and were never given out

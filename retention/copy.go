@@ -159,6 +159,10 @@ func (s *segment) copyOne(m *liveMessage) (bool, error) {
 		return s.doubt(m), nil
 	}
 	place := placeIn(raw, h.Type, m.Offset)
+	if h.Type == codec.TypeDelayed {
+		due := codec.ParseDelayedPlace(raw[codec.HeaderBytes:])
+		codec.NoteDue(payload, &due, h.Born())
+	}
 	crc := codec.Checksum(0, payload)
 	ok := s.change(func(tx *journal.Tx) bool {
 		switch worst := len(raw) + worstSmall; {

@@ -140,8 +140,7 @@ func (r *Retention) cutOldCopies(q *topicQueue, oldMs int64) {
 	})
 }
 
-// copyVisibleMs is when a message became visible that was copied. Of a delayed one the copy knows only what its sender
-// had asked for.
+// copyVisibleMs is when a message became visible that was copied.
 func (r *Retention) copyVisibleMs(m *liveMessage) (int64, error) {
 	if !m.copied {
 		return 0, errNoCopy
@@ -150,18 +149,10 @@ func (r *Retention) copyVisibleMs(m *liveMessage) (int64, error) {
 	if err := r.log.ReadAt(raw, m.entry.Position); err != nil {
 		return 0, err
 	}
-	h, _, payload, err := codec.ReadRecord(raw)
-	var v codec.View
-	if err == nil {
-		err = v.Parse(payload)
+	if _, _, _, err := codec.ReadRecord(raw); err != nil {
+		return 0, err
 	}
-	switch {
-	case err != nil || !v.Delayed:
-		return h.Born(), err
-	case v.Calendar:
-		return max(h.Born(), int64(v.DeliverAt)-r.Journal.Delay.AheadMs()), nil
-	}
-	return h.Born() + int64(v.DeliverAt), nil
+	return state.VisibleMs(raw, m.entry.Flags, r.Journal.Delay.AheadMs()), nil
 }
 
 var errNoCopy = errors.New("broker: the message has no copy")

@@ -43,12 +43,19 @@ func WasDelayed(entry consumequeue.Entry, m MessageName) bool {
 	return entry.Flags&delay.QueueEntryFlag != 0 && delay.InPlace(entry.Flags, m.Topic, m.Queue, m.Offset, entry.Position)
 }
 
-// VisibleMs is when a message became visible first, by the delay clock: the beginning of its record, up to its place, is
+// VisibleBytes is how much of a record VisibleMs needs.
+const VisibleBytes = codec.HeaderBytes + max(codec.DelayedAssignedBytes, codec.MessageAssignedBytes+codec.DeliverAtEnd)
+
+// VisibleMs is when a message became visible first, by the delay clock: the first VisibleBytes of its record are
 // enough, and the flags of its index entry. aheadMs is by how much the wall clock is ahead of that clock.
 func VisibleMs(record []byte, flags uint32, aheadMs int64) int64 {
 	h := codec.ParseHeader(record)
-	if flags&delay.QueueEntryFlag == 0 {
-		return h.Born()
+	if flags&delay.QueueEntryFlag == 0 { // the copy of a delayed message has the time in the message
+		ms, calendar, _ := codec.DeliverAt(record[codec.HeaderBytes+codec.MessageAssignedBytes:])
+		if calendar {
+			return max(h.Born(), int64(ms)-aheadMs)
+		}
+		return h.Born() + int64(ms)
 	}
 	p := codec.ParseDelayedPlace(record[codec.HeaderBytes:])
 	if p.Kind == codec.DelayCalendar {

@@ -155,7 +155,7 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 	case *codec.Subscribe:
 		st.Leases.Subscribe(r)
 	case *codec.Reset:
-		if slot, ok := st.Leases.Reset(r); ok { // what is given out again waits for the group's consumers
+		if slot, ok := st.Leases.Reset(r, h.LeaseMs, st.Topics.begin); ok { // what is given out again waits for the group's consumers
 			st.Sessions.HoldAnew(st.Leases.At(slot).Group, h.WallMs)
 		}
 	case *codec.Filter:

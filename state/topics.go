@@ -351,3 +351,11 @@ func (t *Topics) Ends() iter.Seq[consumequeue.QueueEnd] {
 		}
 	}
 }
+
+// begin is the first offset that a queue has; 0 if there is no such queue.
+func (t *Topics) begin(topic uint32, queue uint16) uint64 {
+	if slot, ok := t.QueueSlot(topic, queue); ok {
+		return t.Queue(slot).Begin
+	}
+	return 0
+}

@@ -1,0 +1,131 @@
+package broker
+
+import (
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// Messages that were copied out of old log keep their times and their order, and outlast a reset.
+
+func shortLog(o *Options) { o.SegmentBytes, o.Retention.Age = 64<<10, time.Second }
+
+// Going back takes nothing from a group that it has still to do, be it held, failed, parked or unread.
+func TestResetOverCopiedMessages(t *testing.T) {
+	all := []string{"held", "failed", "parked", "unread"}
+	for name, x := range map[string]struct {
+		request protocol.ResetGroupRequest
+		passed  int
+	}{
+		"earliest": {protocol.ResetGroupRequest{To: protocol.ResetToEarliest}, 0},
+		"offset":   {protocol.ResetGroupRequest{To: protocol.ResetToOffset, At: 1, Queues: []uint16{0}}, 1},
+		"time":     {protocol.ResetGroupRequest{To: protocol.ResetToTime}, 2},
+		"latest":   {protocol.ResetGroupRequest{To: protocol.ResetToLatest}, 4},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, shortLog)
+			c, s := r.keyed(protocol.GroupRules{Ordered: true, InvisibleMs: 3_600_000})
+			send := func(body, key string) { c.send("jobs", codec.Message{OrderKey: key, Body: []byte(body)}) }
+			send("held", "a")
+			send("failed", "b")
+			r.beatFor(c, s, 10*time.Second)
+			if x.request.To == protocol.ResetToTime {
+				x.request.At = wallMs(r.clock.wall)
+			}
+			send("parked", "a")
+			_, held := c.take(s, 10)
+			c.change(s, protocol.ChangeEntry{Receipt: held[1], Ordinal: 1, Cause: protocol.CauseFailed, InvisibleMs: 3_600_000})
+			send("unread", "a")
+			r.fill(c, "other", 4)
+			r.review(c, s)
+			r.want(r.left("jobs"))
+
+			x.request.Group, x.request.Topic = "g", "jobs"
+			want := protocol.ResetQueue{Before: 4, Next: 4, Leased: 1, Passed: uint64(x.passed), Again: uint64(max(1-x.passed, 0))}
+			if got := c.reset(&x.request).Rows[0]; got != want {
+				t.Errorf("got %+v, want %+v", got, want)
+			}
+			if res := c.ack(s, held[0]); res[0].Status != protocol.Stale {
+				t.Errorf("an ack of before: %s", res[0].Status)
+			}
+			r.restart() // by the record
+			c = r.dial()
+			r.fill(c, "other", 4)
+			r.review(c, s)
+			r.restart() // by a snapshot
+			c = r.dial()
+			var got []string
+			for range all {
+				if bodies, held := c.take(s, 10); len(held) > 0 {
+					got = append(got, bodies...)
+					c.ack(s, held...)
+				}
+			}
+			r.want(got, all[x.passed:]...)
+		})
+	}
+}
+
+func TestResetToATimeOverACopiedDelayedMessage(t *testing.T) {
+	r := newRig(t, func(o *Options) { o.SegmentBytes = 64 << 10 })
+	c, s := r.keyed(protocol.GroupRules{})
+	c.take(s, 1)
+	c.send("jobs", codec.Message{Body: []byte("late"), Delayed: true, DeliverAt: 30_000})
+	r.beatFor(c, s, 10*time.Second)
+	req := &protocol.ResetGroupRequest{Group: "g", Topic: "jobs", To: protocol.ResetToTime, At: wallMs(r.clock.wall), DryRun: true}
+	r.beatFor(c, s, 10*time.Second)
+	c.sendBodies("jobs", "0", "1", "2")
+	r.beatFor(c, s, 20*time.Second)
+	c.sendBodies("jobs", "4", "5", "6")
+	before := c.reset(req).Rows[0]
+	r.fill(c, "big", 8)
+	c.limit("big", 0, 64<<10)
+	for range 8 {
+		r.beatFor(c, s, 10*time.Second)
+	}
+	if after := c.reset(req).Rows[0]; after != before {
+		t.Errorf("%+v, before the messages were copied %+v", after, before)
+	}
+}
+
+// The time to start counts from when a message was due, also when that was changed.
+func TestStartWithinOfCopiedDelayedMessages(t *testing.T) {
+	r := newRig(t, shortLog)
+	c, s := r.keyed(protocol.GroupRules{})
+	c.take(s, 1)
+	send := func(body string, delay time.Duration) protocol.DelayRef {
+		return refOf(c.send("jobs", codec.Message{
+			Body: []byte(body), Delayed: true, DeliverAt: uint64(delay.Milliseconds()),
+			Properties: []codec.Property{{Name: codec.PropertyStartWithin, Value: "180000"}},
+		})[0])
+	}
+	send("as sent", 4*time.Minute)
+	c.reschedule("jobs", send("later", time.Second), 4*time.Minute+time.Second)
+	c.reschedule("jobs", send("earlier, and too late", time.Hour), time.Second)
+	r.beatFor(c, s, 4*time.Minute+10*time.Second)
+	r.fill(c, "other", 4)
+	r.review(c, s)
+	r.want(r.left("jobs"))
+	got, _ := c.take(s, 10)
+	r.want(got, "as sent", "later")
+}
+
+func TestOrderOfAKeyOverAFilterAndKeptMessages(t *testing.T) {
+	r := newRig(t, shortLog)
+	c, s := r.keyed(protocol.GroupRules{Ordered: true, InvisibleMs: 3_600_000})
+	send := func(body, tag string) { c.send("jobs", codec.Message{OrderKey: "a", Tag: tag, Body: []byte(body)}) }
+	send("0", "old")
+	send("1", "new")
+	_, held := c.take(s, 10)
+	send("2", "new")
+	r.fill(c, "other", 4)
+	r.review(c, s)
+	c.take(s, 10)
+	c.change(s, protocol.ChangeEntry{Receipt: held[0], Ordinal: 1})
+	c.ok(protocol.OpSetFilter, 0, &protocol.SetFilterRequest{Group: "g", Topic: "jobs", Tags: []string{"new"}}, nil)
+	r.advance(2 * time.Second)
+	got, _ := c.take(s, 10)
+	r.want(got, "1")
+}
