@@ -177,7 +177,7 @@ func (p *backlogPage) addSub(topicSlot, subSlot uint32) {
 	if g, ok := e.State.Sessions.GroupByID(sub.Group); ok {
 		row.PausedMs, row.Assigned = e.pauseLeft(&g.Rules.GroupRules), g.Rules.Assigned
 	}
-	if k := e.retention.Kept(); k != nil && k.For(sub) {
+	if k := e.retention.Kept(); k != nil && k.For(sub, parked) {
 		row.KeptLog, row.KeptWhy = e.log.Appended()-k.From, k.Why
 	}
 	p.answer.Rows = append(p.answer.Rows, row)

@@ -86,6 +86,10 @@ func (e *entry) cancelled() bool { return e.state == leased && e.ending == ended
 // inPlace tells whether a waiting message has kept its place: it goes before those that come behind it in the queue.
 func (e *entry) inPlace() bool { return e.state == waiting && e.ending == endedUnseen }
 
+// retried tells whether a waiting message was a dead letter, and nobody has begun with it since: attempts were noted of
+// it, and none counts.
+func (e *entry) retried() bool { return e.inPlace() && e.noted && e.begun() == 0 }
+
 // atOnce tells whether a waiting message was given back without a wait, behind those that came back before.
 func (e *entry) atOnce() bool { return e.state == waiting && !e.inPlace() && e.atMs <= e.sinceMs }
 

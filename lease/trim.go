@@ -1,10 +1,10 @@
 package lease
 
-// Outlasts tells whether a message stays with a subscription when the limits of its topic remove it: it is leased, or a
-// dead letter.
+// Outlasts tells whether a message stays with a subscription when the limits of its topic remove it: it is leased, a
+// dead letter, or one that was retried and has not had its attempt.
 func (t *Table) Outlasts(slot uint32, queue uint16, offset uint64) bool {
 	e := t.find(slot, queue, offset)
-	return e != nil && (e.state == leased || e.state == dead)
+	return e != nil && (e.state == leased || e.state == dead || e.retried())
 }
 
 // Trim applies that the limits of a topic have removed the messages of a queue below begin. What waits of those from

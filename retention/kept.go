@@ -10,10 +10,10 @@ type KeptLog struct {
 	group, topic uint32 // whose messages; 0: those of all groups that have some unsettled
 }
 
-// For reports whether it stays for a subscription.
-func (k *KeptLog) For(sub lease.Sub) bool {
+// For reports whether it stays for a subscription, of which so many messages are parked.
+func (k *KeptLog) For(sub lease.Sub, parked uint64) bool {
 	if k.group == 0 {
-		return sub.Leased+sub.Waiting+uint64(sub.Dead) > 0
+		return sub.Leased+sub.Waiting+uint64(sub.Dead)+parked > 0
 	}
 	return k.group == sub.Group && k.topic == sub.Topic
 }

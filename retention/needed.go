@@ -60,7 +60,9 @@ func (r *Retention) needed() (bytes int64) {
 func (s *segment) measureAgain() error {
 	r := s.r
 	var count int
-	r.Hold(func(tx *journal.Tx) { count = tx.State.Leases.Unsettled() + tx.State.Leases.Dead() })
+	r.Hold(func(tx *journal.Tx) {
+		count = tx.State.Leases.Unsettled() + tx.State.Leases.Dead() + tx.State.Leases.Parked()
+	})
 	u := &r.unsettled
 	grown := r.log.Appended() - u.at
 	if changed := max(count-u.count, u.count-count); changed > u.count/8 || grown > uint64(r.log.Stats().Segments)*r.Journal.SegmentBytes()/8 {
@@ -83,7 +85,7 @@ func (s *segment) measure() (bytes int64, err error) {
 			sub := tx.State.Leases.At(slot)
 			for q := range tx.State.Leases.Queues(slot) {
 				name := state.QueueName{Topic: sub.Topic, Queue: uint16(q)}
-				if x := tx.State.Leases.Position(slot, uint16(q)); x.Leased+x.Waiting+x.Dead > 0 && !known[name] {
+				if x := tx.State.Leases.Position(slot, uint16(q)); x.Leased+x.Waiting+x.Dead+x.Parked > 0 && !known[name] {
 					known[name] = true
 					queues = append(queues, name)
 				}

@@ -179,8 +179,8 @@ func (r *Retention) Review(run background.Run, short bool) (Outcome, error) {
 	s.look = vacated || s.first != r.examined
 	s.short = short
 	gone, err := s.retire()
-	if vacated && !s.looked {
-		r.vacated.Store(true) // nobody has looked yet
+	if vacated && (!s.looked || s.uncovered) {
+		r.vacated.Store(true) // nobody has looked yet, or has to again behind the next snapshot
 	}
 	if err != nil {
 		return Stays, err

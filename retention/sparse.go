@@ -81,7 +81,8 @@ func (s *segment) isSparse() (bool, error) {
 	return left <= most, nil
 }
 
-// visibleBytes is roughly how many bytes of the log are of messages that are there for a new group, or are delayed.
+// visibleBytes is roughly how many bytes of the log are of messages that are there for a new group, are delayed, or
+// were copied for a group that needs them.
 func (r *Retention) visibleBytes() (int64, error) {
 	x, nowMs, began := &r.visible, r.Journal.Lease.Now(), r.Clock.Mono()
 	if nowMs < x.nextMs && r.log.Appended()-x.at < r.Journal.SegmentBytes() {
@@ -121,8 +122,26 @@ func (r *Retention) visibleBytes() (int64, error) {
 		}
 		bytes += int64(float64(sum) * float64(span) / float64(max(looked, 1)))
 	}
+	bytes += r.neededCopies()
 	*x = visibleSize{bytes: bytes, at: r.log.Appended(), nextMs: nowMs + max(100*(r.Clock.Mono()-began).Milliseconds(), reviewSoonMs)}
 	return bytes, nil
+}
+
+// neededCopies is how many bytes the copies take that groups need below the beginnings of their queues.
+func (r *Retention) neededCopies() (bytes int64) {
+	for from, more := uint64(0), true; more; {
+		r.Hold(func(tx *journal.Tx) {
+			list := tx.State.Topics.CopiesFrom(from, measureSlice)
+			for _, m := range list {
+				if !isVisible(tx, m.MessageName) && r.wanted(tx, m.MessageName, m.Entry.TagHash) {
+					bytes += int64(codec.Padded(int(m.Entry.Size)))
+				}
+				from = m.Entry.Position + 1
+			}
+			more = len(list) == measureSlice
+		})
+	}
+	return bytes
 }
 
 // isVisible reports whether a message lies at or behind the beginning of its queue.

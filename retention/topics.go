@@ -177,7 +177,7 @@ func (r *Retention) eachWaiting(q state.QueueName, begin uint64, do func(list []
 			}
 			var offsets []uint64
 			for _, sub := range tx.State.Leases.SubsOf(q.Topic) {
-				if tx.State.Leases.Position(sub, q.Queue).Waiting == 0 {
+				if x := tx.State.Leases.Position(sub, q.Queue); x.Waiting+x.Parked == 0 {
 					continue
 				}
 				n := 0
