@@ -55,7 +55,10 @@ type ReadBackupRequest struct {
 type ReadBackupAnswer struct{ Data []byte }
 
 // EndBackupRequest ends a backup. One that has ended is no error.
-type EndBackupRequest struct{ Backup uint64 }
+type EndBackupRequest struct {
+	Backup   uint64
+	Complete bool // the client has stored all of it
+}
 
 func (m *BeginBackupRequest) Append(dst []byte) []byte {
 	return appendU32(appendU64(dst, m.LastPosition), m.LastCRC)
@@ -134,10 +137,13 @@ func (m *ReadBackupAnswer) Decode(b []byte) error {
 	return r.done()
 }
 
-func (m *EndBackupRequest) Append(dst []byte) []byte { return appendU64(dst, m.Backup) }
+func (m *EndBackupRequest) Append(dst []byte) []byte {
+	return appendBool(appendU64(dst, m.Backup), m.Complete)
+}
 
 func (m *EndBackupRequest) Decode(b []byte) error {
 	r := reader{b: b, body: "END_BACKUP request"}
 	m.Backup = r.u64("backup")
+	m.Complete = r.bool("complete")
 	return r.done()
 }

@@ -19,6 +19,10 @@ type SetFilterAnswer struct {
 	Changed bool   // false: the group has this filter
 	Skipped uint64 // messages that the group has passed without having been given them: they stay passed
 	Waiting uint64 // messages that were given out and came back: those that do not fit are passed when they come up again
+
+	// Only a dry run tells these. The broker keeps hashes of tags, so it cannot name them.
+	Has    uint8  // how many tags the group's filter has
+	Shared uint16 // bit i: tag i of the request is one of them
 }
 
 // FilterDiffers is pushed to connections with FeatureFilterDiffers, once for each session and topic, when a pop names
@@ -75,7 +79,8 @@ func checkFilterTags(tags []string) error {
 }
 
 func (m *SetFilterAnswer) Append(dst []byte) []byte {
-	return appendU64(appendU64(appendBool(dst, m.Changed), m.Skipped), m.Waiting)
+	dst = appendU64(appendU64(appendBool(dst, m.Changed), m.Skipped), m.Waiting)
+	return appendU16(append(dst, m.Has), m.Shared)
 }
 
 func (m *SetFilterAnswer) Decode(b []byte) error {
@@ -83,6 +88,8 @@ func (m *SetFilterAnswer) Decode(b []byte) error {
 	m.Changed = r.bool("changed")
 	m.Skipped = r.u64("skipped")
 	m.Waiting = r.u64("waiting")
+	m.Has = r.u8("has")
+	m.Shared = r.u16("shared")
 	return r.done()
 }
 

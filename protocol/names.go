@@ -42,7 +42,7 @@ var statusTexts = [...]statusText{
 	SeqTooOld:   {"SEQ_TOO_OLD", "The producer's sequence number lies below the window in which duplicates are known. Whether it was stored is unknown; do not take it for OK."},
 
 	AlreadyDelivered: {"ALREADY_DELIVERED", "The delayed message became visible before; the result says when and where. It cannot be taken back any more."},
-	NotPending:       {"NOT_PENDING", "The delayed message is not pending under this handle any more: it was recalled, rescheduled, or went with its topic. Nothing is left to do."},
+	NotPending:       {"NOT_PENDING", "The delayed message is not pending under this handle any more: it was recalled, rescheduled, or went with its topic. One that was rescheduled still comes, under its new name: look for it in the list of delayed messages."},
 	NotDead:          {"NOT_DEAD", "The group has no such dead letter any more: it was retried, dropped, settled or removed. Nothing is left to do."},
 	NotLeased:        {"NOT_LEASED", "Nobody holds the message, or somebody else than was meant; the reason says what became of it. Look again."},
 	HandleNotFound:   {"HANDLE_NOT_FOUND", "No delayed message has this handle, or it was over so long ago that nothing is known of it. Do not repeat it."},
@@ -60,6 +60,8 @@ var statusTexts = [...]statusText{
 	LoginFailed:   {"LOGIN_FAILED", "The user is unknown, or the password is wrong. Do not repeat it unchanged."},
 	NotAllowed:    {"NOT_ALLOWED", "The user may not do this; the message names the right that is missing. Do not repeat it."},
 	Throttled:     {"THROTTLED", "The user is above one of his limits, which the message names. Nothing was done. Repeat the request after as many milliseconds as the detail says."},
+
+	Incomplete: {"INCOMPLETE", "Only in the log of actions: a backup has ended before all of it was stored. Make it again."},
 }
 
 // StatusLimit is above the numbers of all statuses.

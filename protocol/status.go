@@ -105,6 +105,9 @@ const (
 	// Throttled: the user is above a limit, and nothing was done. Repeat it after the milliseconds that the detail
 	// says.
 	Throttled Status = 63
+
+	// Incomplete is in no answer's header, only in the log of actions: a backup has ended before all of it was stored.
+	Incomplete Status = 64
 )
 
 // Reason says why an entry of an ACK or CHANGE_INVISIBLE was refused, or why a session ended. Part of
