@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 )
 
@@ -31,6 +32,13 @@ func (l *link) secure(ctx context.Context, nc net.Conn) (net.Conn, error) {
 		config.ServerName, _, _ = strings.Cut(host, "%")
 		if host == "" { // as in ":7650"
 			config.ServerName = "localhost"
+		}
+	}
+	if len(config.Certificates) > 0 && config.GetClientCertificate == nil {
+		config.GetClientCertificate = func(wanted *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			// Where none fits crypto/tls would show none, and the broker could only say that it wants one.
+			i := slices.IndexFunc(config.Certificates, func(c tls.Certificate) bool { return wanted.SupportsCertificate(&c) == nil })
+			return &config.Certificates[max(i, 0)], nil
 		}
 	}
 	c := tls.Client(nc, config)

@@ -99,8 +99,7 @@ func (s *secured) trusting(by *certificate.Authority) *tls.Config {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	// As someone who shows it whatever the broker asks for.
-	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &own, nil }
+	config.Certificates = []tls.Certificate{own}
 	return config
 }
 
