@@ -153,7 +153,7 @@ func (a *app) listActions(ctx context.Context, c *client.Client, f client.Action
 		a.note("no actions")
 	}
 	if damaged > 0 {
-		a.note("%d entries of the broker's log of actions could not be read and were passed over, as after a crash", damaged)
+		a.note("%s of the broker's log of actions could not be read, as after a crash", countedAs(damaged, "entry", "entries"))
 	}
 	return out.Flush()
 }

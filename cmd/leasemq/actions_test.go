@@ -101,7 +101,7 @@ func TestWhoDidWhat(t *testing.T) {
 	}) {
 		t.Errorf("after a kill:\n%+v\nnot\n%+v", again, list)
 	}
-	if !strings.HasPrefix(said, "1 entries ") {
+	if !strings.HasPrefix(said, "1 entry ") {
 		t.Errorf("the half line: %q", said)
 	}
 	at(t, b, "", "topic", "delete", "orders", "--yes")

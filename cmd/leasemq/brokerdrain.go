@@ -112,7 +112,7 @@ func (a *app) drainBroker(ctx context.Context, c *client.Client, wait time.Durat
 		case held == 0:
 			line := drainLine{Drained: true, TookS: time.Since(began).Seconds(), Holders: []holderLine{}}
 			return a.print(line, func(w io.Writer) {
-				fmt.Fprintf(w, "nothing is held: stop the broker now. Else it gives out messages again in %s\n", shownTime(left))
+				fmt.Fprintf(w, "nothing is held: stop the broker now. Else it gives out no messages for %s; 'leasemq broker drain --cancel' ends that at once\n", shownTime(left))
 			})
 		case time.Since(began) >= wait:
 			return a.notDrained(ctx, c, held, began)
@@ -170,8 +170,5 @@ func (a *app) notDrained(ctx context.Context, c *client.Client, held uint64, beg
 }
 
 func messagesAre(n uint64) string {
-	if n == 1 {
-		return "1 message is"
-	}
-	return fmt.Sprintf("%d messages are", n)
+	return countedAs(n, "message is", "messages are")
 }

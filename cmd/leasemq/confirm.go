@@ -109,7 +109,7 @@ func lostOfTopic(ctx context.Context, c *client.Client, topic string) (string, e
 	if messages+delayed == 0 {
 		return "", nil
 	}
-	text := fmt.Sprintf("%s has %d messages", topic, messages)
+	text := fmt.Sprintf("%s has %s", topic, counted(messages, "message"))
 	if delayed > 0 {
 		text += fmt.Sprintf(", and %d that are not visible yet", delayed)
 	}
@@ -136,7 +136,11 @@ func lostOfGroup(ctx context.Context, c *client.Client, group string) (string, e
 	if topics == 0 {
 		return "", nil
 	}
-	return fmt.Sprintf("%s has not settled %s messages of %d topics.", group, openOf(sum), topics), nil
+	noun := "messages"
+	if sum.Open == 1 {
+		noun = "message"
+	}
+	return fmt.Sprintf("%s has not settled %s %s of %s.", group, openOf(sum), noun, counted(topics, "topic")), nil
 }
 
 // openOf is how many messages a group has not settled, in words.

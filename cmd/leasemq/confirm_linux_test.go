@@ -80,7 +80,7 @@ func TestDeletionAsksAtTheTerminal(t *testing.T) {
 	}{
 		{"topic purge t", "t has 3 messages, and 1 that are not visible yet; not settled yet by billing (2). purge topic t? [y/N]"},
 		{"topic delete t", "t has 3 messages, and 1 that are not visible yet; not settled yet by billing (2). delete topic t? [y/N]"},
-		{"group delete billing", "billing has not settled 2 messages of 1 topics. delete group billing? [y/N]"},
+		{"group delete billing", "billing has not settled 2 messages of 1 topic. delete group billing? [y/N]"},
 	} {
 		args := strings.Fields(x.args)
 		for _, answer := range []string{"\n", "n\n", "what\n"} {

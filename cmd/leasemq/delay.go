@@ -172,7 +172,7 @@ func (a *app) delayList() *cobra.Command {
 				}
 			})
 			if err == nil {
-				a.note("%d of %d pending messages of %s", len(rows), pages.Pending, topic)
+				a.note("%d of %s of %s", len(rows), counted(pages.Pending, "pending message"), topic)
 			}
 			return err
 		}),
@@ -245,7 +245,7 @@ func (a *app) runRecall(ctx context.Context, c *client.Client, topic string, arg
 		}
 	})
 	if err == nil && missed > 0 {
-		return fmt.Errorf("%d of %d messages were not recalled", missed, len(rows))
+		return fmt.Errorf("%d of %s not recalled", missed, countedAs(len(rows), "message was", "messages were"))
 	}
 	return err
 }

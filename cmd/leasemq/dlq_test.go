@@ -108,7 +108,7 @@ func TestDeadLettersFromTheShell(t *testing.T) {
 	if history := shown["history"].([]any); len(history) != 1 || shown["message"].(map[string]any)["body"] != "7" || shown["attempts"] != 1.0 {
 		t.Errorf("%v", shown)
 	}
-	if text := dlq("show " + id); !strings.Contains(text, "1: 1 failures, 0 expiries, 0 session losses\n") || !strings.HasSuffix(text, "no address for customer 7\n\n7\n") {
+	if text := dlq("show " + id); !strings.Contains(text, "1: 1 failure, 0 expiries, 0 session losses\n") || !strings.HasSuffix(text, "no address for customer 7\n\n7\n") {
 		t.Errorf("%s", text)
 	}
 

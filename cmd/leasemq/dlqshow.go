@@ -97,7 +97,7 @@ func (a *app) dlqShow() *cobra.Command {
 func deadTable(w io.Writer, x *client.DeadLetter, h *client.AttemptHistory, body []byte) {
 	fmt.Fprintf(w, "message\t%s\ntopic\t%s, queue %d, offset %d\n", x.ID, x.Topic, x.Queue, x.Offset)
 	fmt.Fprintf(w, "stored\t%s\ndied\t%s\n", shownMoment(x.BornAt), shownMoment(x.DiedAt))
-	fmt.Fprintf(w, "attempts\t%d: %d failures, %d expiries, %d session losses\n", x.Attempts, x.Failures, x.Expiries, x.SessionLosses)
+	fmt.Fprintf(w, "attempts\t%d: %s, %s, %s\n", x.Attempts, counted(x.Failures, "failure"), countedAs(x.Expiries, "expiry", "expiries"), countedAs(x.SessionLosses, "session loss", "session losses"))
 	fmt.Fprintf(w, "error\t%s\nkind\t%s\n", errorOf(x.Error, x.End), x.Kind)
 	showKeys(w, x.Message)
 	for _, p := range x.Message.Properties() {

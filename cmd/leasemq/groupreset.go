@@ -65,7 +65,7 @@ func (a *app) groupReset() *cobra.Command {
 	c := &cobra.Command{
 		Use: "reset NAME --to PLACE", Short: "Have a group go on elsewhere: get messages again, or pass some", Args: oneName("group"),
 		Long: `Has a group go on elsewhere on the topics that it reads: with the first message, behind the newest, with the first that was stored at a time, or
-at an offset. Times: ` + momentHelp + `; a time of day is the last one.
+at an offset. Times: ` + pastMomentHelp + `.
 
 Consumers may be at work. What they hold is taken from them, their late acks are refused, and they go on at the new place. In an assigned group
 the owners of the queues begin there, and what they commit of before is refused. Dead letters stay dead letters, and do not come again. --dry-run tells how many messages come again, and how many the group never gets. At a terminal it tells that and
@@ -128,12 +128,12 @@ func resetLineOf(group string, f *resetFlags, list []client.ResetQueue) *resetLi
 
 // words is the sum in words.
 func (r *resetLine) words() string {
-	text := fmt.Sprintf("%s to %s: %d messages come again, %d are passed", r.Group, r.To, r.Again, r.Passed)
+	text := fmt.Sprintf("%s to %s: %s again, %s passed", r.Group, r.To, countedAs(r.Again, "message comes", "messages come"), countedAs(r.Passed, "is", "are"))
 	if r.Leased > 0 {
-		text += fmt.Sprintf(", %d are taken from consumers", r.Leased)
+		text += fmt.Sprintf(", %s taken from consumers", countedAs(r.Leased, "is", "are"))
 	}
 	if r.Dead > 0 {
-		text += fmt.Sprintf(", %d dead letters are forgotten", r.Dead)
+		text += fmt.Sprintf(", %s forgotten", countedAs(r.Dead, "dead letter is", "dead letters are"))
 	}
 	return text
 }
@@ -142,7 +142,13 @@ func (a *app) resetGroup(ctx context.Context, c *client.Client, group string, f 
 	call := func(o client.ResetOptions) ([]client.ResetQueue, error) {
 		ctx, cancel := context.WithTimeout(ctx, a.timeout)
 		defer cancel()
-		return c.ResetGroup(ctx, group, f.to.at, o)
+		list, err := c.ResetGroup(ctx, group, f.to.at, o)
+		if o.Topic == "" && errors.Is(err, client.ErrTopicNotFound) { // the list of its topics is empty for who may not see them
+			if _, hidden := c.ShowGroup(ctx, group); errors.Is(hidden, client.ErrNotAllowed) {
+				err = hidden
+			}
+		}
+		return list, err
 	}
 	if !f.options.DryRun && !f.yes && isTerminal(a.stdin) && isTerminal(a.stderr) {
 		o := f.options

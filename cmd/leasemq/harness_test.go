@@ -115,3 +115,11 @@ func object(t *testing.T, text string) map[string]any {
 	}
 	return m
 }
+
+// fails runs a command that must end with an exit code, and say something on standard error.
+func fails(t *testing.T, code int, says string, args ...string) {
+	t.Helper()
+	if r := leasemq(t, strings.NewReader(""), args...); r.code != code || !strings.Contains(r.stderr, says) {
+		t.Fatalf("leasemq %s: %+v, want exit code %d and %q", strings.Join(args, " "), r, code, says)
+	}
+}

@@ -54,6 +54,9 @@ func (a *app) askHealth(ctx context.Context, url string) error {
 	// No proxy. The certificate is the broker's own, and has other names than the loopback; nothing secret is sent.
 	direct := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
 	answer, err := direct.Do(request)
+	if errors.Is(err, http.ErrSchemeMismatch) {
+		return fmt.Errorf("%s speaks no HTTPS: ask with --http-tls=false", request.URL.Host)
+	}
 	if err != nil {
 		return err
 	}
@@ -63,6 +66,9 @@ func (a *app) askHealth(ctx context.Context, url string) error {
 		return err
 	}
 	said := strings.TrimSpace(string(text))
+	if answer.StatusCode == http.StatusBadRequest && answer.TLS == nil && strings.Contains(said, "HTTPS") {
+		return fmt.Errorf("%s speaks HTTPS: ask with --http-tls", request.URL.Host)
+	}
 	if answer.StatusCode != http.StatusOK {
 		return fmt.Errorf("the broker is not well: %s", said)
 	}

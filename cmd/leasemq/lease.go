@@ -157,7 +157,7 @@ func (a *app) listLeases(ctx context.Context, c *client.Client, group string, q 
 	}
 	all, err := c.CountLeases(ctx, group, "")
 	if err == nil {
-		a.note("%d of %d leases of %s", n, max(all, uint64(n)), group)
+		a.note("%d of %s of %s", n, counted(max(all, uint64(n)), "lease"), group)
 	}
 	return err
 }
@@ -276,7 +276,7 @@ func (a *app) changeLeases(args []string, done string, change func(client.Messag
 	case err != nil || failure != nil:
 		return errors.Join(err, failure)
 	case missed > 0:
-		return fmt.Errorf("%d of %d leases were not %s", missed, len(rows), done)
+		return fmt.Errorf("%d of %s not %s", missed, countedAs(len(rows), "lease was", "leases were"), done)
 	}
 	return nil
 }

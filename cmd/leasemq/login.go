@@ -26,7 +26,7 @@ const (
 
 const passwordAdvice = "the password is asked for at a terminal; elsewhere set " + passwordFileEnv + " or " + passwordEnv
 
-var errNoPassword = errors.New("a password is needed, too; " + passwordAdvice)
+var errNoPassword = errors.New("a password is needed, too")
 
 // userName is whom a command logs in as: what --user says, else the environment; empty: nobody.
 func (a *app) userName() string { return cmp.Or(a.user, os.Getenv(userEnv)) }
@@ -53,8 +53,11 @@ func (a *app) login(context.Context) (user, password string, err error) {
 	case path != "" && !other:
 		password, err := a.readPassword(path)
 		return user, password, err
+	case other:
+		return user, "", fmt.Errorf("%w; %s and %s count only for %s, which is %s: set %[4]s=%[6]s, or type the password at a terminal",
+			errNoPassword, passwordFileEnv, passwordEnv, userEnv, os.Getenv(userEnv), user)
 	}
-	return user, "", errNoPassword
+	return user, "", fmt.Errorf("%w; %s", errNoPassword, passwordAdvice)
 }
 
 // readPassword reads a file, and warns of one that others can read; "-" is standard input.

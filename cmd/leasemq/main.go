@@ -32,7 +32,8 @@ const (
 const valuesHelp = `Values:
   durations  500ms, 90s, 5min, 2h30m, 7d
   sizes      1048576, 64KB, 256MiB, 1.5G; 1 KB is 1,024 bytes
-  times      2026-12-24T18:00:00Z; in local time 2026-12-24 18:00, 2026-12-24, or 18:00 for the next one; Unix time in
+  times      2026-12-24T18:00:00Z; in local time 2026-12-24 18:00, 2026-12-24, or 18:00: the next one for a delay,
+             the last one for what has happened, as in group reset; Unix time in
              seconds, or finer: from 100000000000 on it is milliseconds, from 1000 times that microseconds`
 
 const exitHelp = `Exit codes:

@@ -10,6 +10,8 @@ import (
 
 const momentHelp = "2026-12-24T18:00:00Z; 2026-12-24 18:00, 2026-12-24 or 18:00 (the next one) in local time; or Unix time"
 
+const pastMomentHelp = "2026-12-24T18:00:00Z; 2026-12-24 18:00, 2026-12-24 or 18:00 (the last one) in local time; or Unix time"
+
 var errMoment = errors.New("a time like 2026-12-24T18:00:00Z, 2026-12-24 18:00, 2026-12-24, 18:00 or 1798135200 is needed")
 
 // parseMoment reads a time as people and programs write it. What names no zone is in that of now, and a time of day is

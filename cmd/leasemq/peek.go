@@ -78,9 +78,9 @@ func (a *app) runPeek(ctx context.Context, c *client.Client, f *peekFlags) error
 	}
 	switch left := there - min(there, uint64(len(messages))); {
 	case queues > 1 && left > 0:
-		a.note("%d of %d messages in %d queues of %s; --max shows more, --queue and --offset those behind them", len(messages), there, queues, f.topic)
+		a.note("%d of %s in %s of %s; --max shows more, --queue and --offset those behind them", len(messages), counted(there, "message"), counted(queues, "queue"), f.topic)
 	case queues > 1:
-		a.note("%d messages in %d queues of %s", there, queues, f.topic)
+		a.note("%s in %s of %s", counted(there, "message"), counted(queues, "queue"), f.topic)
 	case last.End == last.Begin:
 		a.note("queue %d of %s is empty", queue, f.topic)
 	default:

@@ -153,7 +153,7 @@ func (p *popping) ack(ctx context.Context, printed []*client.Delivery) error {
 	if errors.Is(err, client.ErrStale) || errors.Is(err, client.ErrAlreadySettled) {
 		return nil // a slow reader of the output: others have these messages now; go on with the next ones
 	}
-	return fmt.Errorf("ack of %d printed messages: %w", len(printed), err)
+	return fmt.Errorf("ack of %s: %w", counted(len(printed), "printed message"), err)
 }
 
 func (p *popping) bad(err error) {

@@ -294,11 +294,11 @@ func (s *sending) notStored() error {
 	case s.summary.Acknowledged == 0 && failed+unknown == 1: // all that there was, often
 		return s.first
 	case unknown == 0:
-		return fmt.Errorf("%d messages were not stored; the first: %w", failed, s.first)
+		return fmt.Errorf("%s not stored; the first: %w", countedAs(failed, "message was", "messages were"), s.first)
 	case failed == 0:
-		return fmt.Errorf("of %d messages it is not known whether they were stored; the first: %w", unknown, s.first)
+		return fmt.Errorf("of %s stored; the first: %w", countedAs(unknown, "message it is not known whether it was", "messages it is not known whether they were"), s.first)
 	}
-	return fmt.Errorf("%d messages were not stored, and of %d it is not known; the first: %w", failed, unknown, s.first)
+	return fmt.Errorf("%s not stored, and of %d it is not known; the first: %w", countedAs(failed, "message was", "messages were"), unknown, s.first)
 }
 
 func (s *sending) report(took time.Duration, err error) error {
@@ -310,14 +310,14 @@ func (s *sending) report(took time.Duration, err error) error {
 	if sum.ID != "" {
 		a.note("sent 1 message: %s", sum.ID)
 	} else {
-		a.note("sent %d messages, %.1f MB, in %.2f s: %.0f messages/s", sum.Acknowledged, float64(sum.Bytes)/1e6, sum.Seconds, sum.MessagesPerS)
+		a.note("sent %s, %.1f MB, in %.2f s: %.0f messages/s", counted(sum.Acknowledged, "message"), float64(sum.Bytes)/1e6, sum.Seconds, sum.MessagesPerS)
 	}
 	if (err != nil || s.first != nil) && sum.Acknowledged > 0 {
 		next, ahead := s.progress.next()
 		sum.NextLine = next
 		twice := ""
 		if ahead += int(sum.Unknown); ahead > 0 {
-			twice = fmt.Sprintf("; up to %d messages from there on are stored already, and would be stored twice", ahead)
+			twice = fmt.Sprintf("; up to %s stored already, and would be stored twice", countedAs(ahead, "message from there on is", "messages from there on are"))
 		}
 		a.note("to go on: --from-line %d%s", next, twice)
 	}

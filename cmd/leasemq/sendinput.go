@@ -156,7 +156,7 @@ func (s *sending) noteSeen(seen *messagefile.Seen) {
 		s.app.note("leasemq: no line ends in \\n, so that all is one message, with \\r inside")
 	}
 	if seen.NotUTF8 > 0 {
-		s.app.note("leasemq: %d lines are no UTF-8, the first is line %d: they are sent as they are. --encoding windows-1252, or what it is, makes UTF-8 of a text",
-			seen.NotUTF8, seen.FirstNotUTF8)
+		s.app.note("leasemq: %s no UTF-8, the first is line %d: they are sent as they are. --encoding windows-1252, or what it is, makes UTF-8 of a text",
+			countedAs(seen.NotUTF8, "line is", "lines are"), seen.FirstNotUTF8)
 	}
 }

@@ -69,6 +69,7 @@ ACKED   messages that it has finished since it began, or since the start of the 
 			}
 			return a.print(lines, func(w io.Writer) {
 				if len(list) == 0 {
+					a.note("no sessions")
 					return
 				}
 				stalled := slices.ContainsFunc(list, func(s *client.SessionStatus) bool { return s.Stalled > 0 })
@@ -118,11 +119,7 @@ told, and stops for good: start its process again when it is well. For a single 
 				return err
 			}
 			return a.print(fencedLine{args[0], x.Group, x.ConsumerID, x.Leases}, func(w io.Writer) {
-				messages := fmt.Sprintf("%d messages", x.Leases)
-				if x.Leases == 1 {
-					messages = "1 message"
-				}
-				fmt.Fprintf(w, "fenced %s of %s, which held %s\n", escaped(x.ConsumerID), x.Group, messages)
+				fmt.Fprintf(w, "fenced %s of %s, which held %s\n", escaped(x.ConsumerID), x.Group, counted(x.Leases, "message"))
 			})
 		}),
 	}
