@@ -53,6 +53,15 @@ func (e *section) setFilter(o *op, r *protocol.SetFilterRequest) {
 	for q := range e.State.Leases.Queues(sub.Slot) {
 		a.Skipped += e.State.Leases.Position(sub.Slot, uint16(q)).Skipped
 	}
+	if r.DryRun {
+		have := e.State.Leases.Filter(sub.Slot)
+		a.Has = uint8(len(have))
+		for i, tag := range r.Tags {
+			if slices.Contains(have, codec.TagHash(tag)) {
+				a.Shared |= 1 << i
+			}
+		}
+	}
 	o.body = a.Append(o.body[:0])
 	switch {
 	case r.DryRun:

@@ -81,7 +81,9 @@ func TestTheFilterIsChanged(t *testing.T) {
 	pop.AwaitMs = 60_000
 	waiting := c.start(protocol.OpPop, 0, pop)
 	want := protocol.SetFilterAnswer{Changed: true, Skipped: 1, Waiting: 2}
-	if got := c.setFilter(true, "c", "a"); got != want {
+	dry := want
+	dry.Has, dry.Shared = 2, 0b10
+	if got := c.setFilter(true, "c", "a"); got != dry {
 		t.Errorf("a dry run tells %+v", got)
 	}
 	if _, answered := c.peekAnswer(waiting); answered {
@@ -113,7 +115,7 @@ func TestTheFilterIsChanged(t *testing.T) {
 	if got := c.bodiesOf(c.pop(pop)); len(got) != 2 || got[0]+got[1] != "ac" && got[0]+got[1] != "ca" {
 		t.Errorf("%q come", got)
 	}
-	if got := c.setFilter(true); got != (protocol.SetFilterAnswer{Changed: true, Skipped: 3}) {
+	if got := c.setFilter(true); got != (protocol.SetFilterAnswer{Changed: true, Skipped: 3, Has: 2}) {
 		t.Errorf("in the end %+v", got)
 	}
 }

@@ -34,6 +34,28 @@ func (c *Client) SetFilter(ctx context.Context, group, topic string, o FilterOpt
 	return &FilterChange{a.Changed, a.Skipped, a.Waiting}, nil
 }
 
+// MatchFilter tells which of some tags are in the filter with which a group reads a topic, and how many tags that has in
+// all; 0: the group gets every message. The broker keeps hashes of tags, so it cannot list them.
+//
+// Errors: those of SetFilter.
+func (c *Client) MatchFilter(ctx context.Context, group, topic string, tags ...string) (matched []string, all int, err error) {
+	for {
+		r := protocol.SetFilterRequest{Group: group, Topic: topic, Tags: tags[:min(len(tags), protocol.MaxFilterTags)], DryRun: true}
+		var a protocol.SetFilterAnswer
+		if err := c.admin(ctx, protocol.OpSetFilter, r.Validate(), &r, &a); err != nil {
+			return nil, 0, err
+		}
+		for i, tag := range r.Tags {
+			if a.Shared&(1<<i) != 0 {
+				matched = append(matched, tag)
+			}
+		}
+		if tags = tags[len(r.Tags):]; len(tags) == 0 {
+			return matched, int(a.Has), nil
+		}
+	}
+}
+
 // filterDiffers is the broker's word, unasked, that a pop asks for more than the group's filter lets through.
 func (c *Client) filterDiffers(m protocol.FilterDiffers) {
 	c.mu.Lock()

@@ -69,7 +69,7 @@ func TestGroupPause(t *testing.T) {
 		t.Errorf("a paused group is shown as\n%s", text)
 	}
 	r := at(t, b, "", "pop", "--topic", "jobs", "--group", "g")
-	if r.stdout != "" || !strings.Contains(r.stderr, "group g is paused until 2") || !strings.Contains(r.stderr, "1 are ready") {
+	if r.stdout != "" || !strings.Contains(r.stderr, "group g is paused until 2") || !strings.Contains(r.stderr, "1 is ready") {
 		t.Errorf("a paused group got %q and was told %q", r.stdout, r.stderr)
 	}
 	at(t, b, "", "group", "create", "unread")

@@ -63,7 +63,7 @@ func TestGroupsAreMoved(t *testing.T) {
 		{"group reset all --to 2099-01-01", "the time has not come", exitUsage},
 		{"group reset nobody --to latest", "no group nobody", exitError},
 		{"group reset all --to latest --topic none", "no topic none", exitError},
-		{"group filter all --topic jobs", "either --tag", exitUsage},
+		{"group filter all --topic jobs --all --tag a", "either --tag", exitUsage},
 		{"pop --topic jobs --group all --tag b", "leasemq group filter changes it", exitError},
 		{"pop --topic jobs --group all --from 1", "not at an offset", exitUsage},
 	} {

@@ -67,6 +67,9 @@ topic, unless --from says otherwise. Its positions and rules outlive the command
 	c.MarkFlagRequired("topic")
 	c.MarkFlagRequired("group")
 	c.PreRunE = func(c *cobra.Command, _ []string) error {
+		if err := checkTags(f.tags); err != nil { // not refused: there may be groups that read such tags
+			a.note("leasemq: %v, or no --tag for every message", err)
+		}
 		if f.from.offset() {
 			return usageError{errors.New("--from: a group begins at a time, not at an offset")}
 		}
@@ -183,9 +186,9 @@ func (p *popping) run(ctx context.Context) error {
 	}
 	switch {
 	case p.refused > 0:
-		return fmt.Errorf("%d messages were printed and could not be acked, so they may come again; the first: %w", p.refused, p.firstBad)
+		return fmt.Errorf("%s printed, could not be acked, and may come again; the first: %w", countedAs(p.refused, "message was", "messages were"), p.firstBad)
 	case p.unreadable > 0:
-		return fmt.Errorf("%d messages could not be read and were given back; the first: %w", p.unreadable, p.firstBad)
+		return fmt.Errorf("%s could not be read and went back to the group; the first: %w", counted(p.unreadable, "message"), p.firstBad)
 	}
 	return nil
 }
@@ -200,7 +203,7 @@ func (p *popping) noteEmpty(ctx context.Context, last *client.Batch) {
 	// Without the answer the note is shorter.
 	if rows, err := p.client.Backlog(ctx, client.BacklogFilter{Topic: p.flags.topic, Group: p.flags.group}); err == nil && len(rows) == 1 {
 		if pause := pauseOf(rows[0].Paused, rows[0].PauseLeft); pause != 0 {
-			ready = fmt.Sprintf("%s, %d are ready", pause.note(p.flags.group), rows[0].Ready)
+			ready = fmt.Sprintf("%s, %s ready", pause.note(p.flags.group), countedAs(rows[0].Ready, "is", "are"))
 		}
 		if rows[0].Filtered && len(p.flags.tags) == 0 {
 			ready += " of those that the group's tag filter lets through (leasemq group filter)"
@@ -216,10 +219,11 @@ func (p *popping) noteEmpty(ctx context.Context, last *client.Batch) {
 		ready = "the broker gives out none, so that it can be stopped (leasemq broker drain)"
 	}
 	if p.flags.noAck {
-		p.app.note("%d messages, which are given back; %s", p.printed, ready)
+		p.app.note("%s given back; %s", countedAs(p.printed, "message, which is", "messages, which are"), ready)
 		return
 	}
-	p.app.note("%d messages; %s, %d are leased, %d wait until they are visible again%s", p.printed, ready, last.Leased, last.Waiting, delayed)
+	p.app.note("%s; %s, %s leased, %s visible again%s", counted(p.printed, "message"), ready,
+		countedAs(last.Leased, "is", "are"), countedAs(last.Waiting, "waits until it is", "wait until they are"), delayed)
 }
 
 // notePause says before a wait that it may be in vain.

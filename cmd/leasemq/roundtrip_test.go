@@ -171,7 +171,7 @@ func TestUntilEmptyCountsWhatOthersHold(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := at(t, b, "", "pop", "--topic", "t", "--group", "g", "--until-empty")
-	if got.stdout != "3\n4\n" || !strings.HasPrefix(got.stderr, "2 messages; nothing more is ready, 1 are leased, 1 wait") {
+	if got.stdout != "3\n4\n" || !strings.HasPrefix(got.stderr, "2 messages; nothing more is ready, 1 is leased, 1 waits") {
 		t.Errorf("got %q, and %q", got.stdout, got.stderr)
 	}
 	if _, err := s.Ack(within(t), held.Delivery); err != nil {
