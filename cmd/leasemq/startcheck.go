@@ -22,7 +22,11 @@ func (s *brokerSettings) checkStart(ctx context.Context) {
 			return // it can be read here, so the rest would say that all is well
 		}
 	}
-	if _, err := s.openCertificates(slog.New(slog.DiscardHandler)); err != nil {
+	certificates, err := s.openCertificates(slog.New(slog.DiscardHandler))
+	if certificates != nil {
+		err = certificates.CheckTime()
+	}
+	if err != nil {
 		s.Refuse("tls-cert", err)
 	}
 	if s.metricsToken != "" {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/internal/certificate"
 )
 
 // devCertificates makes what `leasemq cert dev` makes, and returns where.
@@ -134,4 +135,17 @@ func TestTLSSettingsThatCannotBe(t *testing.T) {
 	if r := leasemq(t, nil, "version"); r.code != exitOK {
 		t.Errorf("a command that does not connect needs the files: %s", r.stderr)
 	}
+}
+
+func TestCheckFindsAnExpiredCertificate(t *testing.T) {
+	authority, err := certificate.NewAuthority("test", time.Hour)
+	if err != nil {
+		t.Fatal(err)
+	}
+	pair, err := authority.Broker("broker", []string{"localhost"}, -time.Hour)
+	if err != nil {
+		t.Fatal(err)
+	}
+	both := writeConfig(t, string(pair.Certificate)+string(pair.Key))
+	fails(t, exitUsage, "has expired", "config", "check", writeConfig(t, "tls-listen: 127.0.0.1:0\ntls-cert: "+both+"\ntls-key: "+both+"\n"))
 }

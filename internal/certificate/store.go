@@ -4,6 +4,8 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
+	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -64,6 +66,21 @@ func (s *Store) WebConfig() *tls.Config {
 // Expires is when the certificate in force ends.
 func (s *Store) Expires() time.Time { return s.current.Load().leaf.NotAfter }
 
+// CheckTime says why clients refuse the certificate in force at this time; nil: it is valid.
+func (s *Store) CheckTime() error { return s.current.Load().checkTime() }
+
+var errNotYetValid = errors.New("is not valid yet")
+
+func (c *inForce) checkTime() error {
+	switch now := time.Now(); {
+	case now.Before(c.leaf.NotBefore):
+		return fmt.Errorf("the certificate %s %w: clients refuse it until %s", c.files.Certificate, errNotYetValid, c.leaf.NotBefore.Format(time.RFC3339))
+	case now.After(c.leaf.NotAfter):
+		return fmt.Errorf("the certificate %s has expired: clients refuse it since %s", c.files.Certificate, c.leaf.NotAfter.Format(time.RFC3339))
+	}
+	return nil
+}
+
 // Reload reads the files at once. After an error the certificates of before stay in force. Both are logged.
 func (s *Store) Reload() error {
 	s.mu.Lock()
@@ -74,14 +91,14 @@ func (s *Store) Reload() error {
 }
 
 // Use takes the certificates from other files from now on. After an error those of before stay in force, and are
-// watched.
+// watched. Only a certificate that is not valid yet is watched instead, and taken when it is.
 func (s *Store) Use(f Files) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	before := s.files
 	s.files = f
 	changed, err := s.take()
-	if err != nil {
+	if err != nil && !errors.Is(err, errNotYetValid) {
 		s.files = before
 	}
 	s.tell(changed, err)
@@ -119,13 +136,15 @@ func (s *Store) look() {
 		s.tell(changed, nil)
 		return
 	}
-	if s.broken != nil && s.broken.equal(&now) {
+	again, early := s.broken != nil && s.broken.equal(&now), errors.Is(err, errNotYetValid)
+	if again && !early || early && !again { // one that only has to wait is logged once
 		s.tell(false, err)
 	}
 	s.broken = &now
+	s.warn()
 }
 
-// take reads the files and puts them into force, if they are good.
+// take reads the files and puts them into force, if they are good. Only a valid certificate replaces a valid one.
 func (s *Store) take() (changed bool, err error) {
 	c, err := s.files.read()
 	if err != nil {
@@ -140,7 +159,13 @@ func (s *Store) take() (changed bool, err error) {
 	}
 	web := config.Clone()
 	web.ClientAuth, web.ClientCAs, web.NextProtos = tls.NoClientCert, nil, []string{"http/1.1"}
-	s.current.Store(&inForce{c, s.files, config, web, leaf})
+	next := &inForce{c, s.files, config, web, leaf}
+	if old := s.current.Load(); old != nil && old.checkTime() == nil {
+		if err := next.checkTime(); err != nil {
+			return false, err
+		}
+	}
+	s.current.Store(next)
 	s.warnedAt = time.Time{}
 	return true, nil
 }
@@ -148,6 +173,8 @@ func (s *Store) take() (changed bool, err error) {
 func (s *Store) tell(changed bool, err error) {
 	leaf := s.current.Load().leaf
 	switch {
+	case errors.Is(err, errNotYetValid):
+		s.log.Warn("the new TLS certificates are taken when they are valid: those of before stay in force", "error", err, "expires", leaf.NotAfter)
 	case err != nil:
 		s.log.Error("the new TLS certificates are not taken: those of before stay in force", "error", err, "expires", leaf.NotAfter)
 	case changed:
@@ -163,7 +190,7 @@ func (s *Store) warn() {
 		return
 	}
 	left := leaf.NotAfter.Sub(now)
-	file := slog.String("file", s.files.Certificate)
+	file := slog.String("file", s.current.Load().files.Certificate)
 	switch {
 	case now.Before(leaf.NotBefore):
 		s.log.Error("the TLS certificate is not valid yet, and clients refuse it: look at the clock", file, "from", leaf.NotBefore)

@@ -173,3 +173,31 @@ func TestExpiryIsWarnedOf(t *testing.T) {
 		t.Error("a start with an expired certificate does not say so")
 	}
 }
+
+func TestOnlyAValidCertificateReplacesAValidOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, other := newDirectory(t, 365*day), newDirectory(t, day)
+		s, _ := open(t, d)
+		first := served(t, s)
+		d.renew(-day)
+		if err := s.Reload(); err == nil || !bytes.Equal(served(t, s), first) {
+			t.Fatalf("an expired certificate is taken: %v", err)
+		}
+		template := validFor("broker", 100*day)
+		template.NotBefore = time.Now().Add(day)
+		early, err := other.authority.sign(template)
+		if err != nil {
+			t.Fatal(err)
+		}
+		other.write(other.files.Certificate, early.Certificate, 0o644)
+		other.write(other.files.Key, early.Key, 0o600)
+		err = s.Use(other.files)
+		if s.look(); err == nil || !bytes.Equal(served(t, s), first) {
+			t.Fatalf("a certificate is taken before its time: %v", err)
+		}
+		time.Sleep(day)
+		if s.look(); bytes.Equal(served(t, s), first) {
+			t.Error("it is not taken when its time has come")
+		}
+	})
+}
