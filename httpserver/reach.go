@@ -10,19 +10,20 @@ import (
 	"net/http"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 )
 
 // access says who may read what. The console asks for users itself.
 type access struct {
-	token    string // for metrics; empty: this machine needs none
-	anywhere bool   // nor do others
+	token    atomic.Pointer[string] // for metrics; empty: this machine needs none
+	anywhere bool                   // nor do others
 }
 
 // metrics answers only those who may read them.
-func (a access) metrics(next http.Handler) http.Handler {
-	want := sha256.Sum256([]byte(a.token))
+func (a *access) metrics(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if a.token == "" {
+		token := *a.token.Load()
+		if token == "" {
 			if !a.anywhere && isElsewhere(r) {
 				sayText(w, http.StatusForbidden, "other machines need a token for metrics, and the broker has none: it needs the setting metrics-token-file")
 				return
@@ -31,6 +32,7 @@ func (a access) metrics(next http.Handler) http.Handler {
 			return
 		}
 		scheme, named, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+		want := sha256.Sum256([]byte(token))
 		got := sha256.Sum256([]byte(strings.TrimSpace(named))) // of one length, whatever was named
 		if !strings.EqualFold(scheme, "Bearer") || subtle.ConstantTimeCompare(got[:], want[:]) != 1 {
 			w.Header().Set("WWW-Authenticate", "Bearer")
@@ -42,7 +44,7 @@ func (a access) metrics(next http.Handler) http.Handler {
 }
 
 // reasons tells whether who asks for the state of the broker may know why it is so.
-func (a access) reasons(r *http.Request) bool { return a.anywhere || !isElsewhere(r) }
+func (a *access) reasons(r *http.Request) bool { return a.anywhere || !isElsewhere(r) }
 
 // isElsewhere tells whether a request comes from another machine. A proxy on this one counts as this one.
 func isElsewhere(r *http.Request) bool { return !hostOf(r.RemoteAddr).IsLoopback() }

@@ -83,7 +83,8 @@ func Start(o Options) *Server {
 	s.registry.MustRegister(
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), brokerCollector{s, o.Version},
 	)
-	s.access = access{o.MetricsToken, o.Anywhere}
+	s.access.anywhere = o.Anywhere
+	s.SetMetricsToken(o.MetricsToken)
 	s.http = http.Server{
 		Handler: checkHost(o.Listener.Addr(), s.routes(o.Console)), ReadHeaderTimeout: readTime, ReadTimeout: readTime, WriteTimeout: writeTime,
 		IdleTimeout: idleTime, MaxHeaderBytes: maxHeaderBytes, ErrorLog: log.New(serverLog{o.Logger}, "", 0),
@@ -99,6 +100,9 @@ func Start(o Options) *Server {
 	}()
 	return s
 }
+
+// SetMetricsToken replaces Options.MetricsToken, from the next request on.
+func (s *Server) SetMetricsToken(token string) { s.access.token.Store(&token) }
 
 // Attach has the server ask a broker that has recovered.
 func (s *Server) Attach(b Broker) {
