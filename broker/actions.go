@@ -120,6 +120,8 @@ func describeAction(x *actionlog.Entry, code protocol.Opcode, asked any) {
 		}
 	case *protocol.PutUserRequest:
 		describeUser(x, r)
+	case *protocol.BeginBackupRequest:
+		x.Action = "backup begin" // closeBackup notes what comes of it
 	case *protocol.PrepareStopRequest:
 		if x.Details = "--cancel"; r.ForMs > 0 {
 			x.Details = "for " + protocol.TextOfMs(uint64(r.ForMs)) + " at most"

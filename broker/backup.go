@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/actionlog"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -17,6 +18,8 @@ const (
 	maxBackups = 4
 	// backupIdle is how long a backup waits for the next request. It keeps old log from being deleted meanwhile.
 	backupIdle = time.Minute
+	// backupComplete is why a backup ends that has not failed.
+	backupComplete = "it is complete"
 )
 
 // backups are the backups that clients read. A worker reads for them: the journal's lock is held only to see where
@@ -30,16 +33,17 @@ type backups struct {
 
 type runningBackup struct {
 	*journal.Backup
-	usedAt time.Duration // on the monotonic clock
+	usedAt time.Duration    // on the monotonic clock
+	action *actionlog.Entry // noted when it ends
 }
 
 // beginBackup fixes what a backup has. It waits until all of it is durable.
 func (e *section) beginBackup(o *op, r *protocol.BeginBackupRequest) {
-	older := *r
-	e.answerReadingWith(o, &e.backups.work, func() (protocol.Body, error) { return e.openBackup(&older) })
+	older, action := *r, e.newAction(o.conn, "backup")
+	e.answerReadingWith(o, &e.backups.work, func() (protocol.Body, error) { return e.openBackup(&older, action) })
 }
 
-func (e *Engine) openBackup(older *protocol.BeginBackupRequest) (protocol.Body, error) {
+func (e *Engine) openBackup(older *protocol.BeginBackupRequest, action *actionlog.Entry) (protocol.Body, error) {
 	s := &e.backups
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -57,7 +61,7 @@ func (e *Engine) openBackup(older *protocol.BeginBackupRequest) (protocol.Body, 
 		s.last = uint64(b.Epoch) << 32 // those of a start before are not taken for ours
 	}
 	s.last++
-	s.list[s.last] = &runningBackup{b, e.clock.Mono()}
+	s.list[s.last] = &runningBackup{b, e.clock.Mono(), action}
 	e.logger.Info("a backup has begun", "backup", s.last, "from", b.First, "to", b.Position)
 	a := &protocol.BeginBackupAnswer{
 		Backup: s.last, First: b.First, Position: b.Position, LastPosition: b.LastPosition, LastCRC: b.LastCRC, Epoch: b.Epoch,
@@ -110,11 +114,14 @@ func (e *Engine) pieceOfKey(r *protocol.ReadBackupRequest) ([]byte, error) {
 
 // endBackup ends a backup, if it is there.
 func (e *section) endBackup(o *op, r *protocol.EndBackupRequest) {
-	number := r.Backup
+	number, why := r.Backup, "the client has given it up"
+	if r.Complete {
+		why = backupComplete
+	}
 	e.answerReadingWith(o, &e.backups.work, func() (protocol.Body, error) {
 		e.backups.mu.Lock()
 		defer e.backups.mu.Unlock()
-		e.closeBackup(number, "it is complete, or was given up")
+		e.closeBackup(number, why)
 		return nil, nil
 	})
 }
@@ -130,6 +137,12 @@ func (e *Engine) closeBackup(number uint64, why string) {
 		e.logger.Warn("a file of a backup could not be closed", "error", err)
 	}
 	e.logger.Info("a backup has ended", "backup", number, "why", why)
+	x := *b.action
+	x.Time, x.Result = e.clock.Wall(), actionlog.Done
+	if why != backupComplete {
+		x.Result, x.Error = protocol.Incomplete.String(), why
+	}
+	e.actions.Note(x)
 }
 
 // endIdleBackups ends those whose clients are gone. A read or a begin that takes long is not waited for.

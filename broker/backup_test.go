@@ -88,3 +88,22 @@ func TestFewBackupsAtATime(t *testing.T) {
 		t.Error("another log is taken for this one")
 	}
 }
+
+func TestBackupIsDoneWhenComplete(t *testing.T) {
+	r := newRig(t, nil)
+	c := r.dial()
+	for _, complete := range []bool{true, false} {
+		c.ok(protocol.OpEndBackup, 0, &protocol.EndBackupRequest{Backup: c.beginBackup().Backup, Complete: complete}, nil)
+	}
+	c.beginBackup() // whose client dies
+	r.pass(2 * backupIdle)
+	var a protocol.ListActionsAnswer
+	c.ok(protocol.OpListActions, 0, &protocol.ListActionsRequest{Max: 100}, &a)
+	got := map[string]uint32{}
+	for i := range a.Rows {
+		got[a.Rows[i].Action+" "+a.Rows[i].Status.String()] += a.Rows[i].Requests
+	}
+	if got["backup begin OK"] != 3 || got["backup OK"] != 1 || got["backup INCOMPLETE"] != 2 {
+		t.Errorf("the actions are %v", got)
+	}
+}

@@ -13,7 +13,7 @@ type Backup struct {
 }
 
 // BeginBackup fixes what a backup has: everything that was answered before. The broker keeps old log for it until
-// End, or until a minute has passed without a Read. older names an earlier backup, by its BeginBackupAnswer: then
+// End or GiveUp, or until a minute has passed without a Read. older names an earlier backup, by its BeginBackupAnswer: then
 // Continues says whether the log is the same. The zero value: there is none.
 //
 // Errors: ErrUnsupported from a broker that is older than this call.
@@ -38,7 +38,12 @@ func (b *Backup) Read(ctx context.Context, r protocol.ReadBackupRequest) ([]byte
 	return a.Data, nil
 }
 
-// End tells the broker that nothing more is read.
+// End tells the broker that all of the backup is stored. Its log of actions says so.
 func (b *Backup) End(ctx context.Context) error {
+	return b.client.admin(ctx, protocol.OpEndBackup, nil, &protocol.EndBackupRequest{Backup: b.Backup, Complete: true}, nil)
+}
+
+// GiveUp tells the broker that nothing more is read, and that the backup is incomplete.
+func (b *Backup) GiveUp(ctx context.Context) error {
 	return b.client.admin(ctx, protocol.OpEndBackup, nil, &protocol.EndBackupRequest{Backup: b.Backup}, nil)
 }

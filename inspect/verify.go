@@ -24,20 +24,38 @@ import (
 // Order: the log's files are opened first, so that a running broker can remove none of them from under it; then the snapshots
 // are read, which such a broker keeps until there are newer ones; then names of the index files; then the log from front
 // to back; then the index files, which must say what the log said.
-func Verify(ctx context.Context, dir string) (*Report, error) { return verify(ctx, dir, true) }
-
-// VerifyWithoutIndex is Verify for a backup, which has no queue index: a start builds it anew.
-func VerifyWithoutIndex(ctx context.Context, dir string) (*Report, error) {
-	return verify(ctx, dir, false)
+func Verify(ctx context.Context, dir string) (*Report, error) {
+	return verify(ctx, mmaplog.OS, dir, true)
 }
 
-func verify(ctx context.Context, dir string, index bool) (*Report, error) {
-	r, err := mmaplog.OpenReader(nil, dir)
+// VerifyBackup is Verify for a backup, which has no queue index: a start builds it anew. Of segments and snapshots it
+// reads those that files names, relative to dir. Others are of a later backup that was interrupted.
+func VerifyBackup(ctx context.Context, dir string, files []string) (*Report, error) {
+	listed := listedFiles{mmaplog.OS, map[string]bool{}}
+	for _, name := range files {
+		listed.paths[filepath.Join(dir, name)] = true
+	}
+	return verify(ctx, listed, dir, false)
+}
+
+// listedFiles is a file system whose directories show only some files.
+type listedFiles struct {
+	mmaplog.FS
+	paths map[string]bool
+}
+
+func (l listedFiles) ReadDir(dir string) ([]string, error) {
+	names, err := l.FS.ReadDir(dir)
+	return slices.DeleteFunc(names, func(name string) bool { return !l.paths[filepath.Join(dir, name)] }), err
+}
+
+func verify(ctx context.Context, disk mmaplog.FS, dir string, index bool) (*Report, error) {
+	r, err := mmaplog.OpenReader(disk, dir)
 	if err != nil {
 		return nil, err
 	}
 	defer r.Close()
-	v := &verifier{ctx: ctx, dir: dir, r: r, report: newReport(dir), seen: map[Finding]struct{}{}}
+	v := &verifier{ctx: ctx, disk: disk, dir: dir, r: r, report: newReport(dir), seen: map[Finding]struct{}{}}
 	steps := []func() error{v.segments, v.snapshots, v.listIndex, v.log, v.segmentProblems, v.lateSnapshots, v.index, v.key, v.finish}
 	if !index {
 		steps = []func() error{v.segments, v.snapshots, v.log, v.segmentProblems, v.lateSnapshots, v.key, v.finish}
@@ -55,6 +73,7 @@ func verify(ctx context.Context, dir string, index bool) (*Report, error) {
 
 type verifier struct {
 	ctx    context.Context
+	disk   mmaplog.FS
 	dir    string
 	r      *mmaplog.Reader
 	report *Report
@@ -136,7 +155,7 @@ func (v *verifier) damage(f Finding) {
 
 // snapshots reads them all. One that a running broker removes meanwhile was replaced by a newer one: they are listed again.
 func (v *verifier) snapshots() error {
-	store := storeOf(v.dir)
+	store := snapshot.NewStore(v.disk, filepath.Join(v.dir, snapshotDirName))
 	done := map[uint64]bool{}
 	for again := true; again; {
 		again = false
@@ -206,7 +225,7 @@ func (v *verifier) lateSnapshots() error {
 	if len(v.ahead) == 0 {
 		return nil
 	}
-	now, err := mmaplog.OpenReader(nil, v.dir)
+	now, err := mmaplog.OpenReader(v.disk, v.dir)
 	if err != nil {
 		return err
 	}

@@ -31,6 +31,7 @@ func backupLineOf(m *backup.Manifest, copied int64, began time.Time) backupLine 
 
 func (a *app) backupCommand() *cobra.Command {
 	var rate byteSize
+	var check bool
 	c := &cobra.Command{
 		Use:   "backup DIR|-",
 		Short: "Copy all data of a running broker to a directory, or to standard output",
@@ -38,7 +39,9 @@ func (a *app) backupCommand() *cobra.Command {
 had answered when the command began is in the backup. The broker serves others meanwhile.
 
 The same directory again: only what is new is copied, and what the broker has deleted goes. Until the new backup is whole the
-old one counts. A backup that was interrupted goes on where it was.
+old one counts. A backup that was interrupted goes on where it was. Files that were modified since they were copied are compared
+with their checksums, with --check all files, and damaged ones are copied again. A backup with log that the broker has not is
+not replaced.
 
 With - a tar stream goes to standard output, for other places:
   leasemq backup - | zstd | ssh desk-2 'cat > leasemq.tar.zst'
@@ -58,23 +61,27 @@ safe as the broker's own disk. With users it takes the right to manage everythin
 			if args[0] == "-" && isTerminal(a.stdout) {
 				return usageError{errors.New("a tar stream is nothing for a terminal: send it to a file or a program")}
 			}
+			if args[0] == "-" && check {
+				return usageError{errors.New("--check is for a directory: a stream is always copied whole")}
+			}
 			if c.Flags().Changed("rate") && rate < 64<<10 {
 				return usageError{errors.New("--rate: 64KiB a second is the least")}
 			}
 			return nil
 		},
 		RunE: a.connects(func(ctx context.Context, c *client.Client, args []string) error {
-			return a.backUp(ctx, c, args[0], int64(rate))
+			return a.backUp(ctx, c, args[0], int64(rate), check)
 		}),
 	}
 	c.Flags().Var(&rate, "rate", "bytes a second that are read from the broker at most (default: no limit)")
+	c.Flags().BoolVar(&check, "check", false, "read all files that the directory has, and copy damaged ones again")
 	c.AddCommand(a.backupVerify())
 	return c
 }
 
-func (a *app) backUp(ctx context.Context, c *client.Client, to string, rate int64) error {
+func (a *app) backUp(ctx context.Context, c *client.Client, to string, rate int64, check bool) error {
 	began := time.Now()
-	o := backup.Options{By: version(), Rate: rate, Within: a.timeout, Progress: a.tellCopied("copied")}
+	o := backup.Options{By: version(), Rate: rate, Check: check, Within: a.timeout, Progress: a.tellCopied("copied")}
 	if to == "-" {
 		r, err := backup.ToStream(ctx, c, a.stdout, o)
 		if err == nil {
@@ -88,6 +95,9 @@ func (a *app) backUp(ctx context.Context, c *client.Client, to string, rate int6
 	}
 	if err != nil {
 		return err
+	}
+	for _, name := range r.Damaged {
+		a.note("leasemq: %s in %s was damaged or missing, and is replaced", name, to)
 	}
 	line := backupLineOf(r.Manifest, r.Copied, began)
 	return a.print(line, func(w io.Writer) {
@@ -107,6 +117,10 @@ Exit codes: 0 the backup is good, 1 it is not, 2 it could not look.`,
 		Args: oneDirectory,
 		RunE: a.does(func(ctx context.Context, args []string) error {
 			began, dir := time.Now(), args[0]
+			if dir == "-" || isFile(dir) {
+				return usageError{errors.New("the directory of a backup is needed. To check a stream, restore it: " +
+					"'zstd -dc FILE | leasemq restore - --data DIR' compares all checksums")}
+			}
 			if _, err := os.Stat(dir); err != nil {
 				return usageError{err}
 			}
@@ -114,7 +128,7 @@ Exit codes: 0 the backup is good, 1 it is not, 2 it could not look.`,
 			if err != nil {
 				return err
 			}
-			report, err := inspect.VerifyWithoutIndex(ctx, dir)
+			report, err := inspect.VerifyBackup(ctx, dir, m.Names())
 			if err != nil {
 				return err
 			}
@@ -122,13 +136,27 @@ Exit codes: 0 the backup is good, 1 it is not, 2 it could not look.`,
 				for _, f := range report.Findings {
 					a.note("FINDING %s", f)
 				}
-				return fmt.Errorf("%d findings in %s; see 'leasemq log verify --help'", n, dir)
+				return fmt.Errorf("%s in %s; see 'leasemq log verify --help'", counted(n, "finding"), dir)
 			}
 			return a.print(backupLineOf(m, 0, began), func(w io.Writer) {
-				fmt.Fprintf(w, "backup of %s in %s is good: %d files, %s, %d records\n", shownMoment(m.Time), dir, len(m.Files), shownBytes(m.Bytes()), report.Records)
+				fmt.Fprintf(w, "backup of %s in %s is good: %d files, %s, %s\n", shownMoment(m.Time), dir, len(m.Files), shownBytes(m.Bytes()), counted(report.Records, "record"))
 			})
 		}),
 	}
+}
+
+// isFile tells whether there is something else than a directory at path.
+func isFile(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && !info.IsDir()
+}
+
+// refuseBackup is for commands that write to a data directory.
+func refuseBackup(dir string) error {
+	if !backup.IsIn(dir) {
+		return nil
+	}
+	return fmt.Errorf("this is a backup, and writing to it would ruin it. Make a data directory of it: leasemq restore %s --data DIR", dir)
 }
 
 func oneDirectory(c *cobra.Command, args []string) error {
@@ -167,6 +195,10 @@ known to the restored one: messages that were sent since are missing, and those 
 func (a *app) restore(ctx context.Context, from, data string) error {
 	if data == "" {
 		return usageError{errors.New("--data is there without a value")}
+	}
+	if from != "-" && isFile(from) {
+		return usageError{fmt.Errorf("%s is a file, and a stream is read from standard input: 'zstd -dc %[1]s | leasemq restore - --data %[2]s', "+
+			"or if it is not compressed 'leasemq restore - --data %[2]s < %[1]s'", from, data)}
 	}
 	began := time.Now()
 	var m *backup.Manifest

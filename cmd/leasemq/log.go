@@ -250,8 +250,8 @@ func (a *app) dump(ctx context.Context, data string, f *inspect.Filter) error {
 	}
 	if ended && tail.Damage != nil {
 		d := tail.Damage
-		a.note("leasemq: the log is damaged in %s at byte %d (position %d): %s. %d good records lie behind; see 'leasemq log verify'",
-			d.File, d.Offset, d.Position, d.What, tail.BehindRecords)
+		a.note("leasemq: the log is damaged in %s at byte %d (position %d): %s. %s behind; see 'leasemq log verify'",
+			d.File, d.Offset, d.Position, d.What, countedAs(tail.BehindRecords, "good record lies", "good records lie"))
 	}
 	return nil
 }
@@ -324,7 +324,7 @@ Exit codes: 0 there is no finding, 1 there are some, 2 it could not look.`,
 				return err
 			}
 			if n := len(report.Findings) + report.FindingsLeftOff; n > 0 {
-				return fmt.Errorf("%d findings in %s", n, data)
+				return fmt.Errorf("%s in %s", counted(n, "finding"), data)
 			}
 			return nil
 		}),
@@ -338,18 +338,18 @@ func verifyText(w io.Writer, r *inspect.Report) {
 		fmt.Fprintf(w, "FINDING %s\n", f)
 	}
 	if r.FindingsLeftOff > 0 {
-		fmt.Fprintf(w, "... and %d more findings\n", r.FindingsLeftOff)
+		fmt.Fprintf(w, "... and %s\n", counted(r.FindingsLeftOff, "more finding"))
 	}
 	for _, f := range r.Notes {
 		fmt.Fprintf(w, "note %s\n", f)
 	}
 	if r.NotesLeftOff > 0 {
-		fmt.Fprintf(w, "... and %d more notes\n", r.NotesLeftOff)
+		fmt.Fprintf(w, "... and %s\n", counted(r.NotesLeftOff, "more note"))
 	}
 	for _, path := range r.Aside {
 		fmt.Fprintf(w, "aside %s\n", path)
 	}
-	fmt.Fprintf(w, "log\t%d segments of %d bytes, positions %d to %d\n", r.Segments, r.SegmentBytes, r.First, r.End)
+	fmt.Fprintf(w, "log\t%s of %d bytes, positions %d to %d\n", counted(r.Segments, "segment"), r.SegmentBytes, r.First, r.End)
 	fmt.Fprintf(w, "ends\t%s\n", r.HowItEnds)
 	fmt.Fprintf(w, "records\t%d of %d bytes\n", r.Records, r.Bytes)
 	for _, t := range inspect.TypeNames() {
@@ -357,14 +357,14 @@ func verifyText(w io.Writer, r *inspect.Report) {
 			fmt.Fprintf(w, "\t%d %s\n", n, t)
 		}
 	}
-	fmt.Fprintf(w, "queues\t%d of %d topics, with %d messages\n", r.Queues, r.Topics, r.Messages)
-	fmt.Fprintf(w, "index\t%d entries compared\n", r.IndexEntries)
+	fmt.Fprintf(w, "queues\t%d of %s, with %s\n", r.Queues, counted(r.Topics, "topic"), counted(r.Messages, "message"))
+	fmt.Fprintf(w, "index\t%s compared\n", countedAs(r.IndexEntries, "entry", "entries"))
 	for _, s := range r.Snapshots {
 		state := "good"
 		if !s.Good {
 			state = "not used"
 		}
-		fmt.Fprintf(w, "snapshot\tof position %d, %d rows, %s\n", s.Position, s.Rows, state)
+		fmt.Fprintf(w, "snapshot\tof position %d, %s, %s\n", s.Position, counted(s.Rows, "row"), state)
 	}
 	fmt.Fprintf(w, "findings\t%d\n", len(r.Findings)+r.FindingsLeftOff)
 }
@@ -407,6 +407,9 @@ it by itself. Damage in an old part of the log, which a start does not read, is 
 }
 
 func (a *app) repair(ctx context.Context, data string, at uint64, yes bool) error {
+	if err := refuseBackup(data); err != nil {
+		return usageError{fmt.Errorf("--data %s: %w", data, err)}
+	}
 	plan, err := inspect.PlanRepair(ctx, data, at)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, inspect.ErrPosition) {
 		return couldNotLook(data, err)
@@ -458,9 +461,9 @@ func planText(w io.Writer, p *inspect.Plan) {
 		if m.Copied {
 			how = fmt.Sprintf("copied aside and cut at position %d", m.From)
 		}
-		fmt.Fprintf(w, "%s would be %s: %d good records of %d bytes\n", m.Segment, how, m.Records, m.Bytes)
+		fmt.Fprintf(w, "%s would be %s: %s of %d bytes\n", m.Segment, how, counted(m.Records, "good record"), m.Bytes)
 	}
-	fmt.Fprintf(w, "%d good records of %d bytes would leave the log\n", p.Records, p.Bytes)
+	fmt.Fprintf(w, "%s of %d bytes would leave the log\n", counted(p.Records, "good record"), p.Bytes)
 	if p.Promise != 0 {
 		fmt.Fprintf(w, "broken promise: a record among them, or a snapshot beyond the cut, says that everything below position %d was durable, so it may have been acknowledged\n", p.Promise)
 	}
@@ -488,11 +491,11 @@ func doneText(w io.Writer, p *inspect.Plan, d *inspect.Done, data string) {
 		if m.Copied {
 			how = fmt.Sprintf("cut at position %d, as it was before it is", m.From)
 		}
-		fmt.Fprintf(w, "%s %s %s: %d good records of %d bytes\n", m.Segment, how, m.Aside, m.Records, m.Bytes)
+		fmt.Fprintf(w, "%s %s %s: %s of %d bytes\n", m.Segment, how, m.Aside, counted(m.Records, "good record"), m.Bytes)
 	}
 	for _, name := range d.Snapshots {
 		fmt.Fprintf(w, "a snapshot was set aside as %s\n", name)
 	}
-	fmt.Fprintf(w, "%d good records of %d bytes left the log. To look at them: leasemq log dump --data %s --aside --from %d\n", d.Records, d.Bytes, data, p.At)
+	fmt.Fprintf(w, "%s of %d bytes left the log. To look at them: leasemq log dump --data %s --aside --from %d\n", counted(d.Records, "good record"), d.Bytes, data, p.At)
 	fmt.Fprintf(w, "the next start of the broker replays from position %d on\n", p.Replay)
 }

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -41,7 +42,8 @@ var stepped = func() {}
 // Report is what a backup came to.
 type Report struct {
 	*Manifest
-	Copied int64 // bytes that were read from the broker; the rest was there
+	Copied  int64    // bytes that were read from the broker; the rest was there
+	Damaged []string // files that were damaged or missing, and are replaced or not needed any more
 }
 
 // target is a directory that is brought up to date.
@@ -50,6 +52,8 @@ type target struct {
 	old  *Manifest        // nil: there is none yet
 	have map[string]entry // files that stay as they are, or were copied
 	part *os.File
+
+	damaged []string // files that were listed, and are not as they were
 }
 
 // entry is a line of backup.part.
@@ -73,11 +77,7 @@ func ToDirectory(ctx context.Context, c *client.Client, dir string, o Options) (
 		return nil, err
 	}
 	defer lock.Close()
-	known, err := t.load()
-	if err != nil {
-		return nil, err
-	}
-	s, err := begin(ctx, c, known, o)
+	s, known, err := t.open(ctx, c, o)
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +100,59 @@ func ToDirectory(ctx context.Context, c *client.Client, dir string, o Options) (
 	if err := t.commit(m); err != nil {
 		return nil, err
 	}
-	return &Report{m, s.done.Bytes}, nil
+	s.whole = true
+	slices.Sort(t.damaged)
+	return &Report{m, s.done.Bytes, slices.Compact(t.damaged)}, nil
+}
+
+// open finds the files that can be used again, and then begins the backup: the broker would not wait while they are read.
+func (t *target) open(ctx context.Context, c *client.Client, o Options) (s *source, known *Manifest, err error) {
+	if known, err = t.load(); err != nil {
+		return nil, nil, err
+	}
+	for {
+		if err := t.dropDamaged(ctx, known, o.Check); err != nil {
+			return nil, nil, err
+		}
+		s, err = begin(ctx, c, known, o)
+		if err != nil || !s.lacks(known) || t.old == nil || known == t.old {
+			return s, known, err
+		}
+		// An interrupted run has seen log that this broker lacks. It may have been restored from the backup before.
+		s.end()
+		known = t.useOld()
+	}
+}
+
+// dropDamaged forgets the files that are not as they were copied. It reads those that were modified since, or all.
+func (t *target) dropDamaged(ctx context.Context, m *Manifest, all bool) error {
+	for name, x := range t.have {
+		path := at(t.dir, x.path())
+		info, err := os.Lstat(path)
+		good := err == nil && info.Mode().IsRegular() && info.Size() == m.size(&x.File)
+		if good && (all || name == keyName || info.ModTime().UnixNano() != x.ModifiedNs) {
+			good = m.verify(ctx, path, &x.File, func(int) {}) == nil
+		}
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if !good {
+			delete(t.have, name)
+			t.damaged = append(t.damaged, name)
+			continue
+		}
+		x.ModifiedNs = info.ModTime().UnixNano()
+		t.have[name] = x
+	}
+	return nil
+}
+
+// IsIn tells whether a directory has a backup, or a part of one. Only ToDirectory may write there.
+func IsIn(dir string) bool {
+	return slices.ContainsFunc([]string{manifestName, nextName, partName}, func(name string) bool {
+		_, err := os.Lstat(filepath.Join(dir, name))
+		return err == nil
+	})
 }
 
 // ErrNotEmpty says that a directory has files that are not of a backup, or of a data directory that can be restored to.
@@ -109,13 +161,8 @@ var ErrNotEmpty = errors.New("the directory is not empty")
 // checkTarget refuses a directory with files of others: old files of a backup are removed.
 func checkTarget(dir string) error {
 	names, err := namesIn(dir)
-	if err != nil || len(names) == 0 {
+	if err != nil || len(names) == 0 || IsIn(dir) {
 		return err
-	}
-	for _, name := range []string{manifestName, nextName, partName} {
-		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
-			return nil
-		}
 	}
 	return fmt.Errorf("%w, and has no backup: %s has %s", ErrNotEmpty, dir, names[0])
 }
@@ -149,7 +196,7 @@ func (t *target) load() (known *Manifest, err error) {
 		return nil, err
 	}
 	if t.old, err = readManifest(at(t.dir, manifestName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%s: %w", t.dir, err)
+		return nil, fmt.Errorf("%s: %w. A backup to another directory begins anew", t.dir, err)
 	}
 	b, err := os.ReadFile(at(t.dir, partName))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -170,12 +217,18 @@ func (t *target) load() (known *Manifest, err error) {
 		t.have[x.Name] = x
 	}
 	if known == nil && t.old != nil {
-		known = t.old
-		for _, f := range t.old.Files {
-			t.have[f.Name] = entry{File: f}
-		}
+		known = t.useOld()
 	}
 	return known, nil
+}
+
+// useOld goes on from the files of the complete backup alone.
+func (t *target) useOld() *Manifest {
+	clear(t.have)
+	for _, f := range t.old.Files {
+		t.have[f.Name] = entry{File: f}
+	}
+	return t.old
 }
 
 // begin keeps of the files that are there those that the new backup has, too, and lists them in backup.part.
@@ -189,12 +242,19 @@ func (t *target) begin(ctx context.Context, s *source, known *Manifest, parts []
 	if b, err := os.ReadFile(at(t.dir, old.path())); ok && err == nil && !bytes.Equal(b, key.Bytes()) { // all keys have the same checksum
 		return fmt.Errorf("%s has a backup of another broker: choose another directory", t.dir)
 	}
+	if t.old != nil && s.lacks(known) {
+		return fmt.Errorf("the backup in %s, of %s, has log that this broker has not, as when the broker was restored from an older backup, or its log was repaired. "+
+			"The backup stays as it is: choose another directory, or restore the broker from this one", t.dir, t.old.Time.Format(time.RFC3339))
+	}
+	if t.old != nil && !ok && !s.Continues {
+		return fmt.Errorf("%s in %s is damaged, so the backup there may be of another broker: choose another directory", keyName, t.dir)
+	}
 	kept := map[string]entry{}
 	for i := range parts {
 		p := &parts[i]
 		there, ok := t.have[p.Name]
 		same := ok && known != nil && s.Continues && there.Bytes == p.Bytes && (!segmentName.MatchString(p.Name) || p.complete) || ok && i == 0
-		if same && t.isThere(&there, known) {
+		if same {
 			kept[p.Name] = there
 			continue
 		}
@@ -234,12 +294,6 @@ func (x *entry) path() string {
 		return x.Name + newMark
 	}
 	return x.Name
-}
-
-// isThere looks whether a file that was listed is there still, with its length.
-func (t *target) isThere(x *entry, m *Manifest) bool {
-	info, err := os.Lstat(at(t.dir, x.path()))
-	return err == nil && info.Mode().IsRegular() && info.Size() == m.size(&x.File)
 }
 
 // clear removes what an earlier run has left and nobody needs.
@@ -295,6 +349,11 @@ func (t *target) copy(ctx context.Context, s *source, p *part) error {
 		os.Remove(tmp)
 		return err
 	}
+	info, err := os.Lstat(tmp)
+	if err != nil {
+		return err
+	}
+	p.ModifiedNs = info.ModTime().UnixNano()
 	stepped()
 	x := entry{File: p.File, New: t.old != nil && t.old.file(p.Name) != nil}
 	if err := os.Rename(tmp, at(t.dir, x.path())); err != nil {

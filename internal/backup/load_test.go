@@ -129,7 +129,7 @@ func TestBackupUnderLoad(t *testing.T) {
 		if _, err := Verify(within(t), dir, nil); err != nil {
 			t.Fatal(err)
 		}
-		if found, err := inspect.VerifyWithoutIndex(within(t), dir); err != nil || len(found.Findings) > 0 {
+		if found, err := inspect.VerifyBackup(within(t), dir, report.Names()); err != nil || len(found.Findings) > 0 {
 			t.Fatalf("%v, %v", found, err)
 		}
 		data := t.TempDir()

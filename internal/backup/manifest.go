@@ -39,6 +39,8 @@ type File struct {
 	Name  string `json:"name"`
 	Bytes int64  `json:"bytes"` // of a segment without the zeroes behind the end of the log
 	CRC   uint32 `json:"crc32c"`
+	// ModifiedNs is the modification time that the file had in a directory when it was last known to be good.
+	ModifiedNs int64 `json:"modified_ns,omitempty"`
 }
 
 // Bytes is the length of all files.
@@ -47,6 +49,15 @@ func (m *Manifest) Bytes() (n int64) {
 		n += m.Files[i].Bytes
 	}
 	return n
+}
+
+// Names are those of all files, with slashes.
+func (m *Manifest) Names() []string {
+	names := make([]string, len(m.Files))
+	for i := range m.Files {
+		names[i] = m.Files[i].Name
+	}
+	return names
 }
 
 func (m *Manifest) file(name string) *File {

@@ -235,7 +235,7 @@ func (r *restorer) check(m *Manifest) error {
 		switch {
 		case !ok:
 			return fmt.Errorf("the backup lacks %s", want.Name)
-		case got != *want:
+		case got.Bytes != want.Bytes || got.CRC != want.CRC:
 			return fmt.Errorf("the backup is damaged: %s has %d bytes with checksum %08x, and had %d with %08x", want.Name, got.Bytes, got.CRC, want.Bytes, want.CRC)
 		}
 		if err := r.fillUp(want, m.size(want)); err != nil {

@@ -18,6 +18,8 @@ type Options struct {
 	Rate     int64         // bytes a second that are read from the broker at most; 0: no limit
 	Within   time.Duration // how long the broker may take for an answer; 0: a minute
 	Progress func(Progress)
+	// Check compares all files that a directory has with their checksums, not only those that were modified since.
+	Check bool
 }
 
 // Progress is how far a backup or a restore is.
@@ -36,6 +38,7 @@ type source struct {
 	began time.Time
 	read  int64
 	done  Progress
+	whole bool // all of it is stored
 }
 
 func begin(ctx context.Context, c *client.Client, older *Manifest, o Options) (*source, error) {
@@ -55,9 +58,19 @@ func begin(ctx context.Context, c *client.Client, older *Manifest, o Options) (*
 
 // end lets the broker delete old log again. It also does so by itself, after a minute.
 func (s *source) end() {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	end, within := s.GiveUp, time.Second
+	if s.whole { // worth waiting for: the broker's log of actions would call it incomplete
+		end, within = s.End, s.o.Within
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()
-	_ = s.End(ctx)
+	_ = end(ctx)
+}
+
+// lacks tells whether the older backup that s was begun with has log that the broker has not. Log that the broker has
+// deleted since cannot be compared, and counts as its own.
+func (s *source) lacks(older *Manifest) bool {
+	return older != nil && !s.Continues && older.LastPosition > s.First
 }
 
 // part is a file that the broker has for the backup.

@@ -41,5 +41,9 @@ func ToStream(ctx context.Context, c *client.Client, w io.Writer, o Options) (*R
 	if _, err := out.Write(b); err != nil {
 		return nil, err
 	}
-	return &Report{m, s.done.Bytes}, out.Close()
+	if err := out.Close(); err != nil {
+		return nil, err
+	}
+	s.whole = true
+	return &Report{Manifest: m, Copied: s.done.Bytes}, nil
 }

@@ -16,21 +16,24 @@ func Verify(ctx context.Context, dir string, tell func(Progress)) (*Manifest, er
 	}
 	done := Progress{AllFiles: len(m.Files), AllBytes: m.Bytes()}
 	for i := range m.Files {
-		if err := m.verify(ctx, dir, &m.Files[i], func(n int) {
+		if err := m.verify(ctx, at(dir, m.Files[i].Name), &m.Files[i], func(n int) {
 			done.Bytes += int64(n)
 			if tell != nil {
 				tell(done)
 			}
 		}); err != nil {
-			return nil, fmt.Errorf("the backup in %s is damaged: %w", dir, err)
+			if ctx.Err() != nil {
+				return nil, ctx.Err()
+			}
+			return nil, fmt.Errorf("the backup in %s is damaged: %w. 'leasemq backup %[1]s --check' copies damaged files from the broker again", dir, err)
 		}
 		done.Files++
 	}
 	return m, nil
 }
 
-func (m *Manifest) verify(ctx context.Context, dir string, x *File, read func(n int)) error {
-	f, err := os.Open(at(dir, x.Name))
+func (m *Manifest) verify(ctx context.Context, path string, x *File, read func(n int)) error {
+	f, err := os.Open(path)
 	if err != nil {
 		return err
 	}
