@@ -93,7 +93,7 @@ limit:
 #http-anywhere: false
 
 # file whose first line has to be named by who asks --http for metrics, as a bearer token. Possible: a file. Default:
-# this machine needs none
+# this machine needs none. SIGHUP
 #metrics-token-file: /etc/leasemq/metrics-token-file
 
 # where profiles of the broker are served to go tool pprof; keep it to the loopback. Possible: HOST:PORT. Default:

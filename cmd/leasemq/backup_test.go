@@ -136,3 +136,36 @@ func TestBackupToAFullDisk(t *testing.T) {
 		t.Errorf("exit code %d: %s", r.code, r.stderr)
 	}
 }
+
+func TestNothingElseWritesToABackup(t *testing.T) {
+	for _, name := range []string{"backup.json", "backup.next", "backup.part"} {
+		dir := t.TempDir()
+		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		fails(t, exitUsage, "leasemq restore "+dir, "log", "repair", "--yes", "--data", dir)
+		fails(t, exitUsage, "leasemq restore "+dir, "broker", "--listen", "127.0.0.1:0", "--data", dir)
+		if list, err := os.ReadDir(dir); len(list) != 1 {
+			t.Errorf("the backup has %v, %v", list, err)
+		}
+	}
+}
+
+// Files that an interrupted backup has left are no part of the complete one.
+func TestVerifyReadsTheCompleteBackupOnly(t *testing.T) {
+	b, dir := startBroker(t, t.TempDir(), "", "--segment-size", "1MiB"), t.TempDir()
+	at(t, b, "", "backup", dir)
+	for _, name := range []string{"snapshots/00000000000002100000.snap", "log/00000000000002097152.log"} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte("of a later backup"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	at(t, b, "", "backup", "verify", dir)
+}
+
+func TestStreamInPlaceOfADirectory(t *testing.T) {
+	file := writeConfig(t, "")
+	fails(t, exitUsage, "| leasemq restore -", "restore", file, "--data", t.TempDir())
+	fails(t, exitUsage, "| leasemq restore -", "backup", "verify", file)
+	fails(t, exitUsage, "| leasemq restore -", "backup", "verify", "-")
+}

@@ -136,6 +136,9 @@ func checkDataDir(dir string) error {
 	if dir == "" {
 		return errors.New("a directory is needed")
 	}
+	if err := refuseBackup(dir); err != nil {
+		return err
+	}
 	for path := filepath.Clean(dir); ; path = filepath.Dir(path) {
 		switch info, err := os.Stat(path); {
 		case err == nil && !info.IsDir() && path == filepath.Clean(dir):
@@ -244,7 +247,7 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	}
 	logger.Info("listening on "+portsOf(server), "data", f.data, "fsync", f.fsync.value, "version", version())
 	notifySystemd(daemon.SdNotifyReady, logger)
-	stopReloading := reloadOnHangup(hangups, &running{started: s, settings: s, read: read, lines: lines, engine: engine, server: server, certificates: certificates})
+	stopReloading := reloadOnHangup(hangups, &running{started: s, settings: s, read: read, lines: lines, engine: engine, server: server, certificates: certificates, http: http})
 	err = serve(ctx, watchedEngine{engine, http, stopReloading}, server, logger)
 	flushLog()
 	if err == nil {

@@ -47,16 +47,9 @@ func startHTTP(ctx context.Context, f *brokerFlags, certificates *certificate.St
 	if f.http == "" {
 		return nil, nil
 	}
-	token := ""
-	if f.metricsToken != "" {
-		secret, _, err := secretfile.Read(f.metricsToken)
-		if err != nil {
-			return nil, fmt.Errorf("--metrics-token-file: %w", err)
-		}
-		token = secret
-		if info, err := os.Stat(f.metricsToken); err == nil && info.Mode().Perm()&0o007 != 0 {
-			logger.Warn("every user of the machine can read the file with the token for metrics: chmod 0600, or 0640 for a group", "file", f.metricsToken)
-		}
+	token, err := f.readMetricsToken(logger)
+	if err != nil {
+		return nil, err
 	}
 	listener, err := listenWhenFree(ctx, f.http)
 	if err != nil {
@@ -74,6 +67,21 @@ func startHTTP(ctx context.Context, f *brokerFlags, certificates *certificate.St
 		o.Console = page
 	}
 	return httpserver.Start(o), nil
+}
+
+// readMetricsToken reads --metrics-token-file; empty: there is none.
+func (f *brokerFlags) readMetricsToken(logger *slog.Logger) (string, error) {
+	if f.metricsToken == "" {
+		return "", nil
+	}
+	token, _, err := secretfile.Read(f.metricsToken)
+	if err != nil {
+		return "", fmt.Errorf("--metrics-token-file: %w", err)
+	}
+	if info, err := os.Stat(f.metricsToken); err == nil && info.Mode().Perm()&0o007 != 0 {
+		logger.Warn("every user of the machine can read the file with the token for metrics: chmod 0600, or 0640 for a group", "file", f.metricsToken)
+	}
+	return token, nil
 }
 
 // ownClient connects the console to the broker that this process runs, whatever ports that has.

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/httpserver"
 	"github.com/leasemq/leasemq/internal/certificate"
 	"github.com/leasemq/leasemq/internal/settings"
 	"github.com/leasemq/leasemq/netserver"
@@ -26,6 +27,7 @@ type running struct {
 	server   *netserver.Server
 
 	certificates *certificate.Store // nil: there is no port with TLS
+	http         *httpserver.Server // nil: there is none
 }
 
 // reloads are what SIGHUP puts into force, by the settings that each is about. apply runs at each SIGHUP whose settings
@@ -52,6 +54,24 @@ var reloads = []struct {
 		}
 		return r.certificates.Use(f.tls.files())
 	}},
+	{[]string{"metrics-token-file"}, (*running).reloadMetricsToken},
+}
+
+func (r *running) reloadMetricsToken(f *brokerFlags) error {
+	if r.http == nil {
+		return nil
+	}
+	if f.metricsToken == "" && (f.http != r.started.http || f.httpAnywhere != r.started.httpAnywhere) {
+		return nil // the port that is to have no token comes with the next start
+	}
+	if info, err := os.Stat(f.metricsToken); err == nil && info.Mode()&os.ModeNamedPipe != 0 {
+		return nil // a pipe can be read only once
+	}
+	token, err := f.readMetricsToken(r.lines.logger)
+	if err == nil {
+		r.http.SetMetricsToken(token)
+	}
+	return err
 }
 
 // isLive tells whether a setting can change while the broker runs.

@@ -2,6 +2,8 @@ package main
 
 import (
 	"bufio"
+	"errors"
+	"net/http"
 	"os"
 	"strings"
 	"syscall"
@@ -161,5 +163,43 @@ func TestBrokersOfToolsHaveNoSettingsOfTheMachine(t *testing.T) {
 	b := startBroker(t, t.TempDir(), "")
 	if log := b.LastLines(); strings.Contains(log, "configuration read") {
 		t.Errorf("the broker has read a configuration:\n%s", log)
+	}
+}
+
+func TestHangupReadsTheMetricsTokenAgain(t *testing.T) {
+	token := writeConfig(t, "old\n")
+	log, into, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer log.Close()
+	defer into.Close()
+	b, err := bench.StartChild(within(t), bench.ChildOptions{Dir: t.TempDir(), Log: into, Args: []string{
+		"--io", "staged", "--segment-size", "1MiB", "--config", writeConfig(t, "http: 127.0.0.1:0\n"), "--metrics-token-file", token,
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Kill()
+	log.SetReadDeadline(time.Now().Add(patience))
+	lines := bufio.NewReader(log)
+	url := metricsAt.FindStringSubmatch(awaitLine(t, lines, "metrics at"))[1] + "/metrics"
+	for _, content := range []string{"new\n", ""} { // an empty file changes nothing
+		if err := errors.Join(os.WriteFile(token, []byte(content), 0o600), syscall.Kill(b.PID(), syscall.SIGHUP)); err != nil {
+			t.Fatal(err)
+		}
+		awaitLine(t, lines, "configuration read again")
+		for bearer, want := range map[string]int{"old": http.StatusUnauthorized, "new": http.StatusOK} {
+			request, _ := http.NewRequestWithContext(within(t), http.MethodGet, url, nil)
+			request.Header.Set("Authorization", "Bearer "+bearer)
+			answer, err := http.DefaultClient.Do(request)
+			if err != nil {
+				t.Fatal(err)
+			}
+			answer.Body.Close()
+			if answer.StatusCode != want {
+				t.Errorf("the file has %q, and %q gets %s", content, bearer, answer.Status)
+			}
+		}
 	}
 }
