@@ -37,6 +37,7 @@ type screen struct {
 	waits  bool          // for its answer
 	silent time.Time     // since when no question was answered; zero: the newest one was
 	took   time.Duration // how long the newest look took
+	cost   time.Duration // the shorter of the newest two looks: one alone may have waited for a broker that was away
 	number int           // of the newest question: answers to others come too late
 	cancel context.CancelFunc
 	due    time.Time // when to ask next
@@ -158,8 +159,9 @@ func (s *screen) answered(a answer) {
 		s.due = s.now.Add(min(s.Every, time.Second))
 		return
 	}
+	s.cost = min(s.took, s.now.Sub(s.asked))
 	s.silent, s.reach, s.took = time.Time{}, "", s.now.Sub(s.asked)
-	s.due = s.asked.Add(max(s.Every, (1+restShare)*s.took))
+	s.due = s.asked.Add(max(s.Every, (1+restShare)*s.cost))
 	s.show(a.look)
 }
 

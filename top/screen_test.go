@@ -345,3 +345,35 @@ func TestSlowLooksAreRare(t *testing.T) {
 		}
 	})
 }
+
+// The client waits for a broker that restarts, so one look takes as long as the outage.
+func TestRestartIsNoSlowLook(t *testing.T) {
+	var looks atomic.Int32
+	ask := func(ctx context.Context, q Question) (*Look, error) {
+		if looks.Add(1) == 2 {
+			time.Sleep(3 * time.Second)
+		}
+		return shop(ctx, q)
+	}
+	watch(t, Options{}, ask, func(v *viewer) {
+		v.pass(7500 * time.Millisecond)
+		if looks.Load() < 3 || !strings.Contains(v.text(), "every 2s") {
+			t.Errorf("after %d looks:\n%s", looks.Load(), v.text())
+		}
+	})
+}
+
+func TestFiguresCountWhatTheUserSees(t *testing.T) {
+	ask := func(ctx context.Context, q Question) (*Look, error) {
+		l, err := shop(ctx, q)
+		for _, name := range []string{"leases", "dead_letters", "delay_pending", "sessions"} {
+			l.Stats[name] = 4711
+		}
+		return l, err
+	}
+	watch(t, Options{}, ask, func(v *viewer) {
+		if strings.Contains(v.text(), "4711") {
+			t.Error(v.text())
+		}
+	})
+}

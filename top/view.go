@@ -81,7 +81,7 @@ func (s *screen) title() string {
 	if s.group != "" {
 		left += "  " + heading.Render(s.group)
 	}
-	every := max(s.Every, s.took*(1+restShare)).Round(100 * time.Millisecond)
+	every := max(s.Every, s.cost*(1+restShare)).Round(100 * time.Millisecond)
 	right := fmt.Sprintf("every %v  %s", every, s.now.Format(time.TimeOnly))
 	return left + strings.Repeat(" ", max(s.width-ansi.StringWidth(left)-len(right), 2)) + right
 }
@@ -127,12 +127,6 @@ func (w *Work) drained() bool { return w.Look.Stats["drain_left_ms"] > 0 }
 
 func (w *Work) figures() []figure {
 	stats := w.Look.Stats
-	stat := func(name string) string {
-		if n, known := stats[name]; known {
-			return fmt.Sprint(n)
-		}
-		return "-"
-	}
 	disk, full := "-", stats["disk_reserve_short"] > 0
 	switch {
 	case full:
@@ -143,9 +137,9 @@ func (w *Work) figures() []figure {
 	return []figure{
 		{"sent/s", w.Sent.String(), plain}, {"delivered/s", w.Delivered.String(), plain}, {"done/s", w.Done.String(), plain},
 		{"failed/s", w.Failed.String(), alarm(bad, w.Failed > 0)},
-		{"ready", fmt.Sprint(w.Ready), plain}, {"held", stat("leases"), plain}, {"back later", fmt.Sprint(w.Later), plain},
-		{"failed", stat("dead_letters"), alarm(bad, stats["dead_letters"] > 0)},
-		{"delayed", stat("delay_pending"), plain}, {"oldest", span(w.Oldest), alarm(warning, w.Oldest >= behind)}, {"consumers", stat("sessions"), plain},
+		{"ready", fmt.Sprint(w.Ready), plain}, {"held", fmt.Sprint(w.held), plain}, {"back later", fmt.Sprint(w.Later), plain},
+		{"failed", fmt.Sprint(w.dead), alarm(bad, w.dead > 0)},
+		{"delayed", fmt.Sprint(w.delayed), plain}, {"oldest", span(w.Oldest), alarm(warning, w.Oldest >= behind)}, {"consumers", fmt.Sprint(w.consumers), plain},
 		{"disk left", disk, alarm(bad, full)},
 	}
 }

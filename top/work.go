@@ -18,6 +18,8 @@ type Work struct {
 	Ready, Later                  uint64
 	Oldest                        time.Duration
 
+	held, dead, delayed, consumers uint64 // sums of what the user may see: the broker's own figures count everything
+
 	counters rates[string]               // of the broker, by name
 	sent     rates[string]               // by topic
 	settled  rates[client.BacklogFilter] // by topic and group
@@ -54,6 +56,7 @@ func (w *Work) Take(l *Look) {
 		w.replace(l, groups[l.Group])
 		return
 	}
+	w.sum(l)
 	w.sent.forget(l.At)
 	w.settled.forget(l.At)
 	w.Groups, w.Ready, w.Later, w.Oldest = make([]*Group, 0, len(l.Groups)), 0, 0, 0
@@ -65,6 +68,23 @@ func (w *Work) Take(l *Look) {
 		g.Consumers, g.Stalled = int(x.Sessions), l.Stalled[x.Name]
 		w.Groups = append(w.Groups, g)
 		w.Ready, w.Later, w.Oldest = w.Ready+g.Ready, w.Later+summary.BackLater(&g.Backlog), max(w.Oldest, g.Oldest)
+	}
+}
+
+// sum adds up a look at all groups.
+func (w *Work) sum(l *Look) {
+	w.held, w.dead, w.delayed, w.consumers = 0, 0, 0, 0
+	topics := map[string]bool{}
+	for i := range l.Backlog {
+		x := &l.Backlog[i]
+		w.held, w.dead = w.held+x.Leased, w.dead+x.Dead
+		if !topics[x.Topic] { // each row of a topic has all its delayed messages
+			topics[x.Topic] = true
+			w.delayed += x.Delayed
+		}
+	}
+	for _, g := range l.Groups {
+		w.consumers += uint64(g.Sessions)
 	}
 }
 
