@@ -53,7 +53,8 @@ func groups(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 	if err != nil {
 		return nil, err
 	}
-	figures := map[string]count{}
+	// These are sums of what the user may see: the broker's own figures count everything.
+	figures := map[string]count{"leases": 0, "dead_letters": 0, "delay_pending": 0}
 	for _, s := range stats {
 		name := s.Name
 		if name == "messages_committed" { // done is done, in assigned groups, too
@@ -64,10 +65,16 @@ func groups(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 		}
 	}
 	var oldest oldestReady
-	topics := map[string][]string{}
+	topics, counted := map[string][]string{}, map[string]bool{}
 	for i := range backlog {
 		x := &backlog[i]
 		topics[x.Group] = append(topics[x.Group], x.Topic)
+		figures["leases"] += count(x.Leased)
+		figures["dead_letters"] += count(x.Dead)
+		if !counted[x.Topic] { // each row of a topic has all its delayed messages
+			counted[x.Topic] = true
+			figures["delay_pending"] += count(x.Delayed)
+		}
 		if figures["ready"] += count(x.Ready); x.Oldest.Seconds() > oldest.AgeS {
 			oldest = oldestReady{x.Group, x.Topic, x.Oldest.Seconds()}
 		}
@@ -101,7 +108,7 @@ func groups(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 	return map[string]any{"list": chosen, "figures": figures, "oldest": oldest}, nil
 }
 
-var shownStats = []string{"messages_sent", "messages_acked", "leases", "dead_letters", "delay_pending", "disk_left", "disk_reserve_short", "drain_left_ms"}
+var shownStats = []string{"messages_sent", "messages_acked", "disk_left", "disk_reserve_short", "drain_left_ms"}
 
 // choice is what a page lets people choose from: the names with the most of something first.
 type choice struct {

@@ -190,3 +190,24 @@ func TestLogInForm(t *testing.T) {
 		t.Error("the page still shows what ada may see")
 	}
 }
+
+func TestOverviewCountsWhatTheUserSees(t *testing.T) {
+	w := startWork(t)
+	w.addUsers()
+	right, err := client.ParseRight("manage shop.*")
+	if err := errors.Join(err, w.client.AddUser(t.Context(), "shop", "s3cret", right)); err != nil {
+		t.Fatal(err)
+	}
+	for user, none := range map[string]bool{"shop": true, "ada": false} {
+		v := w.visitor()
+		v.logIn(user, "s3cret", http.StatusOK)
+		var got struct{ Figures map[string]string }
+		r, err := v.Get(v.at + "/api/groups")
+		w.read(r, err, http.StatusOK, &got)
+		for _, name := range []string{"leases", "dead_letters", "delay_pending"} {
+			if (got.Figures[name] == "0") != none {
+				t.Errorf("%s sees %q %s", user, got.Figures[name], name)
+			}
+		}
+	}
+}
