@@ -106,3 +106,19 @@ func TestDocsDialTheDefaultPort(t *testing.T) {
 		}
 	}
 }
+
+// The README's commands for a running broker work from top to bottom, and leave it serving. Benchmarks are left out.
+func TestReadmeCommandsRunInOrder(t *testing.T) {
+	block := codeBlocks(section(t, read(t, "../../README.md"), "## Run a broker"), "sh")[1]
+	b := startBroker(t, t.TempDir(), "")
+	paths := strings.NewReplacer("/var/lib/leasemq", b.Dir, "~/leasemq-backup", t.TempDir(), "README.md", "../../README.md")
+	for line := range strings.Lines(block) {
+		line, _, _ = strings.Cut(line, "#")
+		if _, command, ok := strings.Cut(line, "leasemq "); ok && !strings.HasPrefix(command, "bench") {
+			at(t, b, "later\n", strings.Fields(paths.Replace(command))...)
+		}
+	}
+	if left, _ := object(t, at(t, b, "", "stats", "-o", "json").stdout)["drain_left_ms"].(float64); left > 0 {
+		t.Error("the broker is left draining")
+	}
+}
