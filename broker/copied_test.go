@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -128,4 +129,63 @@ func TestOrderOfAKeyOverAFilterAndKeptMessages(t *testing.T) {
 	r.advance(2 * time.Second)
 	got, _ := c.take(s, 10)
 	r.want(got, "1")
+}
+
+func TestAckOfAKeptCopyIsRepeated(t *testing.T) {
+	r := newRig(t, shortLog)
+	c, s := r.keyed(protocol.GroupRules{})
+	c.take(s, 1)
+	c.sendBodies("jobs", "x")
+	r.fill(c, "other", 4)
+	r.review(c, s)
+	c.reset(&protocol.ResetGroupRequest{Group: "g", Topic: "jobs", To: protocol.ResetToEarliest})
+	r.take()
+	r.restart()
+	c = r.dial()
+	_, held := c.take(s, 1)
+	for i := range 2 {
+		if res := c.ack(s, held...); res[0].Status != protocol.OK {
+			t.Errorf("ack %d: %+v", i, res[0])
+		}
+	}
+}
+
+func TestResetThatDropsACopiedDeadLetter(t *testing.T) {
+	for name, segments := range map[string]int{"in place": 0, "copied": 4} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, shortLog)
+			c, s := r.keyed(protocol.GroupRules{})
+			c.sendBodies("jobs", "dead")
+			_, held := c.take(s, 1)
+			c.change(s, protocol.ChangeEntry{Receipt: held[0], Ordinal: 1, Cause: protocol.CauseReject})
+			r.fill(c, "other", segments)
+			r.review(c, s)
+			if x := c.reset(&protocol.ResetGroupRequest{Group: "g", Topic: "jobs", To: protocol.ResetToEarliest, DropDead: true}).Rows[0]; x.Again != 1 {
+				t.Errorf("%+v", x)
+			}
+			r.again(func(string) {})
+			got, _ := r.dial().take(s, 1)
+			r.want(got, "dead")
+		})
+	}
+}
+
+func TestResetOfParkedCopiesLeavesRoomForOthers(t *testing.T) {
+	r := newRig(t, func(o *Options) { shortLog(o); o.Limits.Unsettled = 64 })
+	c, s := r.keyed(protocol.GroupRules{})
+	c.pauseKey("a", true)
+	c.sendKeys(slices.Repeat([]string{"a"}, 70)...)
+	c.take(s, 10)
+	r.fill(c, "other", 4)
+	r.review(c, s)
+	r.want(r.left("jobs"))
+	c.sendBodies("work", "1", "2")
+	h := c.register("h", "a").Session
+	c.ack(h, c.pop(popRequest(h, "work", 1)).Rows[0].Receipt)
+	if a := c.call(protocol.OpResetGroup, 0, &protocol.ResetGroupRequest{Group: "g", Topic: "jobs"}); a.Status != protocol.LimitExceeded {
+		t.Errorf("the reset: %s", a.Status)
+	}
+	if a := c.call(protocol.OpPop, 0, popRequest(h, "work", 1)); a.Status != protocol.OK {
+		t.Errorf("another group, on another topic: %s", a.Status)
+	}
 }

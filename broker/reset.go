@@ -61,6 +61,7 @@ func (e *Engine) moveGroup(r *protocol.ResetGroupRequest, subID uint32, starts [
 	}
 	rec, a := codec.Reset{Sub: subID, DropDead: r.DropDead}, &protocol.ResetGroupAnswer{}
 	topicSlot, _ := sec.State.Topics.WithID(sec.State.Leases.At(slot).Topic)
+	more := 0 // unsettled messages: copies that were parked or dead are among them afterwards
 	for i, span := range sec.spansOf(topicSlot) {
 		q := uint16(i)
 		if len(r.Queues) > 0 && !slices.Contains(r.Queues, q) {
@@ -72,10 +73,16 @@ func (e *Engine) moveGroup(r *protocol.ResetGroupRequest, subID uint32, starts [
 		}
 		rec.Queues = append(rec.Queues, codec.NewStart{Queue: q, Next: next})
 		x := sec.State.Leases.CheckReset(slot, q, next, span.begin, r.DropDead)
+		before := sec.State.Leases.Position(slot, q)
+		more += int(x.Copies) - int(before.Leased+before.Waiting)
 		a.Rows = append(a.Rows, protocol.ResetQueue{
-			Queue: q, Before: sec.State.Leases.Position(slot, q).Next, Next: max(next, span.begin),
+			Queue: q, Before: before.Next, Next: max(next, span.begin),
 			Again: x.Again, Passed: x.Passed, Leased: x.Leased, Dead: x.Dead,
 		})
+	}
+	if more > 0 && more > (sec.limits.Unsettled-sec.State.Leases.Unsettled())/2 {
+		why := atLimit("messages that are not settled, with the old ones that the reset keeps", "unsettled", sec.limits.Unsettled)
+		return nil, &protocol.RequestError{Status: protocol.LimitExceeded, Message: why.Message, Detail: why.Detail}
 	}
 	if r.DryRun {
 		return a, nil

@@ -100,7 +100,7 @@ func (t *Table) checkAckWithout(slot uint32, r *Receipt) Verdict {
 	c := t.cursors.At(t.queues[slot][r.Queue])
 	fresh := r.Offset >= c.next || t.isParked(t.queues[slot][r.Queue], r.Offset)
 	switch {
-	case r.Offset < c.start: // a crash took the position from which it was granted
+	case t.beforeStart(c, r):
 		return refuse(protocol.Stale, protocol.ReasonReset, 0, 0)
 	case fresh && lost:
 		return Verdict{Status: protocol.OK, Apply: true, Lost: true, Token: r.Token}
@@ -110,6 +110,12 @@ func (t *Table) checkAckWithout(slot uint32, r *Receipt) Verdict {
 		return refuse(protocol.AlreadySettled, protocol.ReasonSettled, 0, 0)
 	}
 	return Verdict{Status: protocol.OK, Token: r.Token}
+}
+
+// beforeStart tells whether a crash took the position from which r was granted. Otherwise a cursor grants before its
+// start only what a reset has kept.
+func (t *Table) beforeStart(c *cursor, r *Receipt) bool {
+	return r.Offset < c.start && (c.kept == 0 || t.lostToken(r.Token))
 }
 
 // CheckReclaim decides whether the session in the slot holder may have the message of r again, whose session has
@@ -160,7 +166,7 @@ func (t *Table) Newest(r *Receipt) (isSettled bool, token uint64, sinceMs int64)
 		return e.state == settled && !e.passed(), e.token, e.sinceMs
 	}
 	c := t.cursors.At(t.queues[slot][r.Queue])
-	return r.Offset >= c.start && r.Offset < c.next && !t.isParked(t.queues[slot][r.Queue], r.Offset), 0, 0
+	return !t.beforeStart(c, r) && r.Offset < c.next && !t.isParked(t.queues[slot][r.Queue], r.Offset), 0, 0
 }
 
 // Change is what a CHANGE_INVISIBLE asks of one lease, its values checked.

@@ -37,7 +37,7 @@ func (t *Table) Reset(r *codec.Reset, stampMs int64, begin func(topic uint32, qu
 	for i, q := range r.Queues {
 		starts[i].Next = max(q.Next, begin(t.subs.At(slot).topic, q.Queue))
 		t.UnsettledBetween(slot, q.Queue, q.Next, starts[i].Next, func(offset uint64) bool {
-			if e := t.find(slot, q.Queue, offset); e == nil || e.state != dead {
+			if e := t.find(slot, q.Queue, offset); e == nil || e.state != dead || r.DropDead {
 				copies[i] = append(copies[i], offset)
 			}
 			return true
@@ -171,6 +171,7 @@ type ResetRange struct {
 	Passed uint64 // messages that it has not settled, and does not get
 	Leased uint64 // leases that are void
 	Dead   uint64 // dead letters that are dropped
+	Copies uint64 // messages below the beginning of the queue that wait afterwards
 }
 
 // CheckReset tells what a reset of a queue to an offset would change. The queue begins at begin.
@@ -185,10 +186,15 @@ func (t *Table) CheckReset(slot uint32, queue uint16, offset, begin uint64, drop
 		r.Again -= behind.dead
 	}
 	r.Passed = max(c.next, to) - c.next - before.ahead + before.leased + before.waiting
-	if offset < to && before.leased+before.waiting > 0 {
+	if offset < to && before.leased+before.waiting+before.dead > 0 {
 		_, passed := t.countFrom(c, offset)
 		r.Again += before.leased - passed.leased
-		r.Passed -= before.leased - passed.leased + before.waiting - passed.waiting
+		r.Copies = before.leased - passed.leased + before.waiting - passed.waiting
+		r.Passed -= r.Copies
+		if dropDead {
+			r.Again += before.dead - passed.dead
+			r.Copies += before.dead - passed.dead
+		}
 	}
 	return r
 }
