@@ -683,38 +683,3 @@ func TestAPopParkedBeforeAPanicIsAnsweredOnce(t *testing.T) {
 		t.Fatalf("answered again: %s", a.Status)
 	}
 }
-
-// A log that is full to its last byte answers nobody. So pulls are refused like pops, and then commits.
-func TestCommitsDoNotUseUpAFullDisk(t *testing.T) {
-	disk := &faultFS{FS: mmaplog.OS}
-	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.Verify = disk, 256<<10, false })
-	c := r.assigned(1, protocol.GroupRules{})
-	s, other := c.register("g", "a").Session, c.register("h", "a").Session
-	q := c.join(s).Own[0]
-	c.sendBodies("work", "x")
-	p := c.pop(popRequest(other, "work", 1))
-	r.ahead()
-	disk.full.Store(true)
-	defer disk.full.Store(false)
-	send := &protocol.SendRequest{Topic: "jobs", Queue: protocol.AnyQueue, Messages: slices.Repeat([][]byte{encoded(t, "x")}, 20)}
-	for c.call(protocol.OpSend, 0, send).Status == protocol.OK {
-	}
-	commit := func() protocol.Status {
-		q.Offset++
-		offsets := []protocol.QueueOffset{{Claim: q.Claim, Offset: q.Offset}}
-		return c.call(protocol.OpCommitOffset, 0, &protocol.CommitOffsetRequest{Session: s, Topic: "jobs", Queues: offsets}).Status
-	}
-	for c.call(protocol.OpPull, 0, pullOf(s, q)).Status == protocol.OK {
-		if status := commit(); status != protocol.OK {
-			t.Fatalf("the commit of what was just pulled: %s", status)
-		}
-	}
-	for n := 0; commit() != protocol.StoreFull; n++ {
-		if n == 1000 {
-			t.Fatal("commits are never refused")
-		}
-	}
-	if res := c.ack(other, p.Rows[0].Receipt); res[0].Status != protocol.OK {
-		t.Errorf("the ack of another group: %s", res[0].Status)
-	}
-}

@@ -19,6 +19,7 @@ func (e *Engine) newRetention() *retention.Retention {
 	return retention.New(retention.Options{
 		Policy: *e.policy.Load(), MostKept: min(mostKept, e.limits.Unsettled/8), Context: e.ctx, Journal: e.journal, Clock: e.clock, Index: e.index, Mender: e.mender, Delayed: e.delays,
 		Logger: e.logger, Hold: e.hold, Failed: e.failed.Load, Retained: e.locked.retained, DiskRoom: e.copyRoom,
+		MayAppend: e.locked.mayDrop,
 	})
 }
 

@@ -315,7 +315,7 @@ func (e *section) change(o *op) {
 			case !c.Apply:
 			case lends && int(e.State.Leases.Held(s.Slot)) >= e.limits.LeasesPerSession:
 				c = lease.Changed{Verdict: lease.Verdict{Status: protocol.LimitExceeded, Token: c.Token}}
-			case c.Entry.Kind == codec.ChangeRenewed && !e.diskFor(perChange, grantReserve),
+			case (c.Entry.Kind == codec.ChangeRenewed || c.Entry.Kind == codec.ChangeShortened) && !e.diskFor(perChange, grantReserve),
 				len(x.Checkpoint) > 0 && !e.mayCheckpoint():
 				c = lease.Changed{Verdict: lease.Verdict{Status: protocol.StoreFull, Token: c.Token}}
 			default:

@@ -194,7 +194,7 @@ func (e *section) expireLeases(nowMs int64) (more bool) {
 // recordClock keeps the lease clock of an idle broker in the log while something runs by it.
 func (e *section) recordClock() {
 	_, leases := e.State.Leases.NextTimer()
-	if !leases && e.State.Sessions.Sessions() == 0 {
+	if !leases && e.State.Sessions.Sessions() == 0 || e.log.DiskFull() { // pops and acks need the room more
 		return
 	}
 	e.KeepClock()

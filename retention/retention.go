@@ -90,6 +90,8 @@ type Options struct {
 	// DiskRoom is how many bytes the log may take of the disk, beside the segments that there are, without taking
 	// what acks need.
 	DiskRoom func() int64
+	// MayAppend tells, with the lock held, whether so many bytes leave what acks need on a full disk.
+	MayAppend func(bytes int) bool
 	// Retained is called in a Hold, after a RETAIN or TOPIC_RULES record that moved the beginnings of these queues, and
 	// took lost unsettled messages from groups.
 	Retained func(queues []codec.QueueBegin, lost uint64)

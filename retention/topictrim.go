@@ -56,7 +56,10 @@ func (r *Retention) removals(id uint32) (removed, dropped uint64) {
 // must be copied before the rest can go.
 func (s *segment) trimSome(tx *journal.Tx, t *limitedTopic, trims *[]codec.QueueTrim, held *[]liveMessage) bool {
 	slot, ok := tx.State.Topics.WithID(t.id)
-	if !ok || tx.State.Topics.At(slot).Rules != t.rules || !tx.Claim(worstSmall) { // else it was deleted, or has other limits
+	if !ok || tx.State.Topics.At(slot).Rules != t.rules { // it was deleted, or has other limits
+		return false
+	}
+	if !s.r.MayAppend(worstSmall) || !tx.Claim(worstSmall) {
 		return false
 	}
 	defer tx.Release(worstSmall)
@@ -120,7 +123,7 @@ func (s *segment) keepHeld(held []liveMessage) (ok bool, err error) {
 		if ok, err := s.place(m); !ok {
 			return false, err
 		}
-		if log := s.r.log; log.DiskFull() && log.DiskFree() < int64(m.entry.Size)+worstSmall {
+		if !s.change(func(*journal.Tx) bool { return s.r.MayAppend(int(m.entry.Size) + 2*worstSmall) }) {
 			return false, nil
 		}
 		if ok, err := s.copyOne(m); !ok {

@@ -1,0 +1,135 @@
+package broker
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/background"
+	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// A log that is full to its last byte answers nobody. So whatever can be written again and again leaves room for acks.
+
+// onFullDisk has a session hold so many messages, and sends to "other" until that is refused.
+func onFullDisk(t *testing.T, held, size int) (r *rig, c *conn, s uint64, receipts [][]byte) {
+	disk := &faultFS{FS: mmaplog.OS}
+	r = newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.Verify = disk, 256<<10, false })
+	c, s = r.keyed(protocol.GroupRules{InvisibleMs: 3_600_000})
+	for range held {
+		c.sendBodies("jobs", strings.Repeat("x", size))
+	}
+	_, receipts = c.take(s, held)
+	c.createTopic("other", 256)
+	r.ahead()
+	disk.full.Store(true)
+	t.Cleanup(func() { disk.full.Store(false) })
+	send := &protocol.SendRequest{Topic: "other", Queue: protocol.AnyQueue, Messages: slices.Repeat([][]byte{encoded(t, "x")}, 20)}
+	for c.call(protocol.OpSend, 0, send).Status == protocol.OK {
+	}
+	return r, c, s, receipts
+}
+
+func (c *conn) acksEach(s uint64, receipts [][]byte) {
+	c.r.t.Helper()
+	for _, receipt := range receipts {
+		if res := c.ack(s, receipt); res[0].Status != protocol.OK {
+			c.r.t.Fatalf("ack: %s", res[0].Status)
+		}
+	}
+}
+
+func TestClocksDoNotUseUpAFullDisk(t *testing.T) {
+	r, c, s, held := onFullDisk(t, 1, 1)
+	for i := 0; i < 600 && r.e.Log().DiskFree() > 0; i++ {
+		c.ok(protocol.OpHeartbeat, 0, &protocol.HeartbeatRequest{Session: s}, nil)
+		r.advance(5 * time.Second)
+	}
+	c.acksEach(s, held)
+}
+
+func TestCopiesForLimitsDoNotUseUpAFullDisk(t *testing.T) {
+	r, c, s, held := onFullDisk(t, 200, 500)
+	c.limit("jobs", 60_000, 0)
+	r.beatFor(c, s, 2*time.Minute)
+	c.acksEach(s, held)
+}
+
+func TestShorteningDoesNotUseUpAFullDisk(t *testing.T) {
+	_, c, s, held := onFullDisk(t, 1, 1)
+	for i := uint32(1); i < 2000; i++ {
+		if c.change(s, protocol.ChangeEntry{Receipt: held[0], Ordinal: i, InvisibleMs: 60_000})[0].Status != protocol.OK {
+			break
+		}
+	}
+	c.acksEach(s, held)
+}
+
+func TestTrimsDoNotUseUpAFullDisk(t *testing.T) {
+	disk := &faultFS{FS: mmaplog.OS}
+	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.Verify = disk, 64<<10, false })
+	c, s := r.keyed(protocol.GroupRules{InvisibleMs: 3_600_000})
+	c.sendBodies("jobs", "x")
+	_, held := c.take(s, 1)
+	c.createTopic("aging", 1)
+	c.limit("aging", 1_600_000, 0)
+	wait := func() {
+		c.ok(protocol.OpHeartbeat, 0, &protocol.HeartbeatRequest{Session: s}, nil)
+		r.advance(5 * time.Second)
+	}
+	for range 300 {
+		c.sendBodies("aging", "x")
+		c.sendBodies("other", strings.Repeat("x", 4000))
+		wait()
+	}
+	r.ahead()
+	disk.full.Store(true)
+	defer disk.full.Store(false)
+	send := &protocol.SendRequest{Topic: "other", Queue: protocol.AnyQueue, Messages: [][]byte{encoded(t, strings.Repeat("x", 1000))}}
+	for c.call(protocol.OpSend, 0, send).Status == protocol.OK {
+	}
+	for i := 0; i < 330 && r.e.Log().DiskFree() > 0; i++ {
+		wait()
+		if err := r.e.retention.LimitTopics(background.ByHand()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.acksEach(s, held)
+}
+
+// Pulls are refused like pops, and then commits.
+func TestCommitsDoNotUseUpAFullDisk(t *testing.T) {
+	disk := &faultFS{FS: mmaplog.OS}
+	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.Verify = disk, 256<<10, false })
+	c := r.assigned(1, protocol.GroupRules{})
+	s, other := c.register("g", "a").Session, c.register("h", "a").Session
+	q := c.join(s).Own[0]
+	c.sendBodies("work", "x")
+	p := c.pop(popRequest(other, "work", 1))
+	r.ahead()
+	disk.full.Store(true)
+	defer disk.full.Store(false)
+	send := &protocol.SendRequest{Topic: "jobs", Queue: protocol.AnyQueue, Messages: slices.Repeat([][]byte{encoded(t, "x")}, 20)}
+	for c.call(protocol.OpSend, 0, send).Status == protocol.OK {
+	}
+	commit := func() protocol.Status {
+		q.Offset++
+		offsets := []protocol.QueueOffset{{Claim: q.Claim, Offset: q.Offset}}
+		return c.call(protocol.OpCommitOffset, 0, &protocol.CommitOffsetRequest{Session: s, Topic: "jobs", Queues: offsets}).Status
+	}
+	for c.call(protocol.OpPull, 0, pullOf(s, q)).Status == protocol.OK {
+		if status := commit(); status != protocol.OK {
+			t.Fatalf("the commit of what was just pulled: %s", status)
+		}
+	}
+	for n := 0; commit() != protocol.StoreFull; n++ {
+		if n == 1000 {
+			t.Fatal("commits are never refused")
+		}
+	}
+	if res := c.ack(other, p.Rows[0].Receipt); res[0].Status != protocol.OK {
+		t.Errorf("the ack of another group: %s", res[0].Status)
+	}
+}
