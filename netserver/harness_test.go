@@ -155,7 +155,9 @@ func start(t *testing.T, o Options, f *fake) *fixture {
 	}
 	if o.NewHandler == nil {
 		o.NewHandler = func(wake func()) Handler {
-			f.wakeUp.Store(&wake)
+			if !f.wakeUp.CompareAndSwap(nil, &wake) { // loops run beside each other, and share no Handler
+				return newFake(f)
+			}
 			return f
 		}
 	}

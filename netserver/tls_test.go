@@ -342,5 +342,5 @@ func TestConnectNeedsNoPort(t *testing.T) {
 	go func() { _, _ = own.Write(request(protocol.OpSend, 2, big)) }()
 	c.expect(2, append([]byte("console "), big...))
 	_ = own.Close()
-	waitFor(t, "it is gone", func() bool { return f.closes.Load() == 1 })
+	waitFor(t, "it is gone", func() bool { return fx.Stats().ClosedByClient == 1 })
 }
