@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/retention"
@@ -101,7 +102,7 @@ func TestAnOrderlyStopDoesNotWaitForAFullDisk(t *testing.T) {
 	disk := &faultFS{FS: mmaplog.OS}
 	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes = disk, 64<<10 })
 	c := r.dial()
-	s := c.register("g", "a")
+	r.ahead()
 	disk.full.Store(true)
 	body := strings.Repeat("x", 4000)
 	for range 100 {
@@ -110,18 +111,13 @@ func TestAnOrderlyStopDoesNotWaitForAFullDisk(t *testing.T) {
 			break
 		}
 	}
-	for range 1500 {
-		r.advance(time.Second)
-		r.loop.Wake()
-		c.start(protocol.OpHeartbeat, 0, &protocol.HeartbeatRequest{Session: s.Session})
-		if r.e.log.DiskFree() <= 0 {
-			break
+	func() { // no request would be allowed to
+		sec := r.e.enter()
+		defer sec.leave()
+		for range r.e.log.DiskFree()/codec.HeaderBytes + 20 {
+			sec.AppendClock()
 		}
-	}
-	for range 20 {
-		r.advance(time.Second)
-		c.start(protocol.OpHeartbeat, 0, &protocol.HeartbeatRequest{Session: s.Session})
-	}
+	}()
 	if r.e.log.DiskFree() > 0 || !r.e.log.DiskFull() {
 		t.Fatalf("%d bytes are free", r.e.log.DiskFree())
 	}
@@ -330,6 +326,7 @@ func TestATopicThatGoesConcernsItsOwnGroups(t *testing.T) {
 // TestRowsThatContradictEachOther: whatever bit of a row is wrong, or whichever row is missing, loading refuses it, or what
 // is loaded is sound.
 func TestRowsThatContradictEachOther(t *testing.T) {
+	testsize.NeedTime(t)
 	r := newRig(t, func(o *Options) { o.Verify = false })
 	c, _, _ := r.busy()
 	c.sendBodies("more", "1", "2", "3")
