@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
@@ -47,6 +48,7 @@ var clockSteps = map[string]time.Duration{"forward": 2 * time.Hour, "back": -2 *
 // TestAClockThatIsPutRightMovesNoDelay: whether the broker sees it or not, and is started again or not, an hour is an
 // hour, and a unique key holds for it.
 func TestAClockThatIsPutRightMovesNoDelay(t *testing.T) {
+	testsize.NeedTime(t)
 	for name, step := range clockSteps {
 		for _, when := range []string{"while the broker runs", "while it is down", "while the machine is down"} {
 			if when == "while the machine is down" && step > 0 {

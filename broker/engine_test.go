@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -126,6 +127,7 @@ func TestSilentSessionLosesItsLeases(t *testing.T) {
 
 // However many pops of a connection wait: one that can be served is.
 func TestPopBesideManyThatWait(t *testing.T) {
+	testsize.NeedTime(t)
 	r := newRig(t, nil)
 	c := r.dial()
 	c.sendBodies("full", "x")

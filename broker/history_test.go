@@ -32,8 +32,8 @@ func TestHistories(t *testing.T) {
 			t.Logf("seed %d", seed)
 			for i := range testsize.Choose(1, 2, 6) {
 				h := newHistory(t, io, seed+uint64(i))
-				for range 4 {
-					h.run(250)
+				for range testsize.Choose(2, 4, 4) {
+					h.run(testsize.Choose(150, 250, 250))
 					h.crash()
 				}
 			}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -32,6 +33,7 @@ func (c *conn) parkAll(topic string) (ids map[uint64]bool, last uint64) {
 }
 
 func TestWaitingPopsAreBoundedByCount(t *testing.T) {
+	testsize.NeedTime(t)
 	// Given sessions of one connection that wait with as many pops as they may, each for up to 1 MiB,
 	r := newRig(t, nil)
 	c := r.dial()

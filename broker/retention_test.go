@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
@@ -194,6 +195,7 @@ func TestWhatAGroupNeedsStays(t *testing.T) {
 // TestAFewUnsettledMessagesAreCopiedForward: one message that is unsettled for days does not keep a segment. It keeps its
 // identity, its receipt, its state and its place.
 func TestAFewUnsettledMessagesAreCopiedForward(t *testing.T) {
+	testsize.NeedTime(t)
 	r := newRig(t, func(o *Options) { o.SegmentBytes = 64 << 10 })
 	c := r.dial()
 	forever := protocol.GroupRequest{Name: "g", Rules: protocol.GroupRules{HoldMs: protocol.HoldForever}}

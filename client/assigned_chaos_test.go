@@ -17,7 +17,7 @@ import (
 func TestAssignedInTrouble(t *testing.T) {
 	for range testsize.Choose(1, 1, 2) {
 		inHouse(t, func(t *testing.T, h *house) {
-			const n = 3000
+			n := testsize.Choose(600, 3000, 3000)
 			seed := rand.Uint64()
 			chaos := &ledger{t: t, seed: seed, rnd: rand.New(rand.NewPCG(seed, 1))}
 			l := newQueueLedger(t)
@@ -47,12 +47,13 @@ func TestAssignedInTrouble(t *testing.T) {
 			}
 			chaos.trouble(h.server, lines, protocol.OpHeartbeat, protocol.OpRegister, protocol.OpUnregister,
 				protocol.OpJoinTopic, protocol.OpPull, protocol.OpCommitOffset, protocol.OpGiveUpQueues, protocol.OpQueuesChanged)
-			for limit := time.Now().Add(3 * time.Hour); l.done() < n; time.Sleep(time.Minute) {
+			for limit := time.Now().Add(3 * time.Hour); l.done() < uint64(n); time.Sleep(time.Minute) {
 				if time.Now().After(limit) {
 					t.Errorf("%d of %d messages were done", l.done(), n)
 					break
 				}
 			}
+			time.Sleep(time.Minute) // sessions end that could not leave, and clients connect again
 			stop()
 			all.Wait()
 			g, err := admin.GroupOffsets(t.Context(), "group", "jobs")

@@ -81,9 +81,10 @@ func (l *ledger) onSettled(d *client.Delivery, err error) {
 	}
 }
 
-// trouble breaks lines, loses frames of ops and holds them up for half an hour, and then mends everything.
+// trouble breaks lines, loses frames of ops and holds them up for some minutes, and then mends everything.
 func (l *ledger) trouble(s *brokertest.Server, lines []*line, ops ...protocol.Opcode) {
-	for end := time.Now().Add(30 * time.Minute); time.Now().Before(end); {
+	minutes := time.Duration(testsize.Choose(6, 30, 30))
+	for end := time.Now().Add(minutes * time.Minute); time.Now().Before(end); {
 		time.Sleep(time.Duration(l.chance(20_000)) * time.Millisecond)
 		way, op, to := lines[l.chance(len(lines))], ops[l.chance(len(ops))], brokertest.Direction(l.chance(2))
 		within := time.Duration(l.chance(25_000)) * time.Millisecond

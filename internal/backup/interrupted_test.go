@@ -5,11 +5,14 @@ import (
 	"maps"
 	"slices"
 	"testing"
+
+	"github.com/leasemq/leasemq/internal/testsize"
 )
 
 // TestInterruptedAtEveryStep kills the process that makes a backup between any two of its steps. What it leaves
 // restores as the old backup or as the new one, and the next backup into it is whole.
 func TestInterruptedAtEveryStep(t *testing.T) {
+	testsize.NeedTime(t)
 	r := start(t, t.TempDir())
 	if err := r.CreateTopic(within(t), "t", 1); err != nil {
 		t.Fatal(err)
