@@ -46,14 +46,28 @@ type metTrials struct {
 	met map[string]int
 }
 
-func (m *metTrials) add(x *trial) {
+func (m *metTrials) add(met map[string]int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.met == nil {
 		m.met = map[string]int{}
 	}
-	for what, n := range x.met {
+	for what, n := range met {
 		m.met[what] += n
+	}
+}
+
+// need wants rare cases to be met, or nothing is proved of them. While chance has left one out it runs another trial,
+// up to most.
+func (m *metTrials) need(t *testing.T, most int, another func(i int), rare ...string) {
+	for i := 0; !t.Failed(); i++ {
+		if rare = slices.DeleteFunc(rare, func(what string) bool { return m.met[what] > 0 }); len(rare) == 0 {
+			return
+		}
+		if i == most {
+			t.Fatalf("not met: %q", rare)
+		}
+		another(i)
 	}
 }
 
@@ -71,38 +85,38 @@ func TestCrashesAnywhere(t *testing.T) {
 	}
 	seed := cmp.Or(*seedFlag, uint64(time.Now().UnixNano()))
 	var met metTrials
+	run := func(t *testing.T, m, i int) {
+		mode := trialModes[m]
+		runTrial(t, seed+uint64(i), func(t *testing.T, seed uint64) {
+			x := newTrial(t, seed, mode.io, mode.fsync)
+			for range 4 {
+				x.disk.FreezeAt(1 + x.rnd.IntN(300))
+				x.life(60)
+			}
+			x.lastLife()
+			met.add(x.met)
+		})
+	}
 	t.Run("modes", func(t *testing.T) {
-		for _, mode := range trialModes {
+		for m, mode := range trialModes {
 			t.Run(fmt.Sprint(mode.io, " ", mode.fsync), func(t *testing.T) {
 				t.Parallel()
 				for i := range trials {
-					runTrial(t, seed+uint64(i), func(t *testing.T, seed uint64) {
-						x := newTrial(t, seed, mode.io, mode.fsync)
-						for range 4 {
-							x.disk.FreezeAt(1 + x.rnd.IntN(300))
-							x.life(60)
-						}
-						x.lastLife()
-						met.add(x)
-					})
+					run(t, m, i)
 				}
 			})
 		}
 	})
-	met.log(t)
-	if trials < 20 || t.Failed() {
+	defer met.log(t)
+	if !testsize.Long() || *seedFlag != 0 {
 		return
 	}
-	for _, what := range []string{ // what is rare must be met, or nothing is proved
+	met.need(t, 1000, func(i int) { run(t, i%len(trialModes), trials+i) },
 		"the process died", "the power failed", "the disk stopped during recovery", "segments removed", "messages copied forward", "messages kept that nobody was given",
 		"a send repeated", "a lease of before a crash settled", "an ack of before a crash repeated", "a lease reclaimed",
 		"a start with a snapshot", "a start whose index files were harmed", "a start that found index entries lost", "a start compared with the state before",
 		"a dead letter found after a crash", "RETRY_DEAD answered", "DROP_DEAD answered", "CANCEL answered", "a checkpoint that came back",
-	} {
-		if met.met[what] == 0 {
-			t.Errorf("not met: %s", what)
-		}
-	}
+	)
 }
 
 // TestCrashesEverywhere runs one short history as often as the disk has operations in it, and stops it at each of
@@ -124,7 +138,7 @@ func TestCrashesEverywhere(t *testing.T) {
 						x.disk.FreezeAt(1 + x.rnd.IntN(60))
 						x.life(4)
 						x.lastLife()
-						met.add(x)
+						met.add(x.met)
 					})
 				}
 			})

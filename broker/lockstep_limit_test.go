@@ -8,7 +8,7 @@ import (
 )
 
 // removeOld is the age limit of a topic: what became visible before oldMs goes, but for what somebody holds, and for
-// dead letters.
+// dead letters, also those that were retried and have not had their attempt.
 func (m *model) removeOld(topic string, oldMs int64, met map[string]int) {
 	t := m.topics[topic]
 	m.event++
@@ -27,6 +27,8 @@ func (m *model) removeOld(topic string, oldMs int64, met map[string]int) {
 				case e == nil:
 					sub.entries[at] = &modelEntry{state: modelSettled, removed: true}
 					met["messages removed that were not read"]++
+				case e.retried && e.untouched():
+					met["messages removed that were retried"]++
 				case e.state == modelWaiting:
 					m.discard(e)
 					e.removed = true
@@ -39,10 +41,30 @@ func (m *model) removeOld(topic string, oldMs int64, met map[string]int) {
 	}
 }
 
+// untouched tells whether a message waits, and no attempt at it counts.
+func (e *modelEntry) untouched() bool {
+	return e.state == modelWaiting && e.unseen && e.counts.attempts == 0
+}
+
+// cameBackUntouched tells whether a holder has given back a message of a topic unseen. If it had left a checkpoint, or
+// lost a session over it, the broker keeps that message like a retried one; the model does not follow that.
+func (m *model) cameBackUntouched(topic string) bool {
+	for _, g := range m.groups {
+		if sub := g.subs[topic]; sub != nil {
+			for _, e := range sub.entries {
+				if e.untouched() && e.token != 0 && !e.retried {
+					return true
+				}
+			}
+		}
+	}
+	return false
+}
+
 // stepLimit gives a topic an age limit for a moment, and has the broker keep to it.
 func (d *lockstep) stepLimit(topic string) {
 	mono := d.e.clock.Mono()
-	if !d.e.journal.Delay.Calm(mono) || d.waitsForKey(topic) {
+	if !d.e.journal.Delay.Calm(mono) || d.waitsForKey(topic) || d.m.cameBackUntouched(topic) {
 		return
 	}
 	ageMs := one[uint64](d.rnd, 1000, 1000, 2000, 5000)

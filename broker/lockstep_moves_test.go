@@ -138,8 +138,7 @@ func (d *lockstep) stepReset() {
 			continue
 		}
 		to := []uint64{0, uint64(len(queues[i])), firstSince(queues[i], int64(req.At)), req.At}[req.To]
-		to = max(to, d.m.topics[topic].begins[i])
-		row := d.m.reset(sub, queues[i], q, to, next[i], parked[i], req.DropDead)
+		row := d.m.reset(sub, queues[i], q, to, d.m.topics[topic].begins[i], next[i], parked[i], req.DropDead)
 		want.Rows = append(want.Rows, row)
 		if row.Leased > 0 {
 			d.met["resets that void leases"]++

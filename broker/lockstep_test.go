@@ -5,7 +5,6 @@ import (
 	"flag"
 	"fmt"
 	"io/fs"
-	"maps"
 	"math"
 	"math/rand/v2"
 	"os"
@@ -13,7 +12,6 @@ import (
 	"runtime"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -37,34 +35,30 @@ func TestLockstep(t *testing.T) {
 		engines = 1
 	}
 	seed := cmp.Or(*seedFlag, uint64(time.Now().UnixNano()))
-	var mu sync.Mutex
-	met := map[string]int{}
+	var met metTrials
+	run := func(t *testing.T, i int) {
+		d := newLockstep(t, seed+uint64(i))
+		for range 10 {
+			d.history()
+		}
+		d.close()
+		met.add(d.met)
+	}
 	t.Run("lanes", func(t *testing.T) {
 		for lane := range min(engines, 2) {
 			t.Run(fmt.Sprint(lane), func(t *testing.T) {
 				t.Parallel()
 				for i := lane; i < engines; i += 2 {
-					d := newLockstep(t, seed+uint64(i))
-					for range 10 {
-						d.history()
-					}
-					d.close()
-					mu.Lock()
-					for what, n := range d.met {
-						met[what] += n
-					}
-					mu.Unlock()
+					run(t, i)
 				}
 			})
 		}
 	})
-	for _, what := range slices.Sorted(maps.Keys(met)) {
-		t.Logf("%7d %s", met[what], what)
-	}
-	if engines < 100 || t.Failed() {
+	defer met.log(t)
+	if engines < 100 {
 		return
 	}
-	for _, what := range []string{ // what is rare must be met, or nothing is proved
+	met.need(t, 20*engines, func(i int) { run(t, engines+i) },
 		"a pop repeated", "a pop that waited OK", "a pop that waited EMPTY", "a pop that waited SUPERSEDED NONE",
 		"a pop that waited SESSION_NOT_FOUND SESSION_EXPIRED", "a receipt reclaimed OK NONE", "late ack",
 		"ack of a grant lost in a crash", "change of a grant lost in a crash", "change of an entry RENEW_LIMIT NONE",
@@ -75,11 +69,7 @@ func TestLockstep(t *testing.T) {
 		"keys that are paused", "limits of keys", "limits of keys that go", "pops that find keys at their rate",
 		"queues added", "messages in queues that were added", "messages whose key stays in its queue",
 		"checkpoint of an entry OK NONE", "a send repeated or refused: OK", "a send repeated or refused: LIMIT_EXCEEDED",
-	} {
-		if met[what] == 0 {
-			t.Errorf("not met: %s", what)
-		}
-	}
+	)
 }
 
 // lockstep is one engine, its model, and the clients, which are played by the test.

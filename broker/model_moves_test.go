@@ -54,13 +54,15 @@ func (s *modelSub) isNew(at modelPlace, x *modelMessage) bool {
 }
 
 // reset has a group go on elsewhere in a queue, of which it has passed what lies before next, and tells what that changes.
-// parked are those of which it has, and that wait for their keys.
-func (m *model) reset(sub *modelSub, queue []modelMessage, q uint16, to, next uint64, parked map[uint64]bool, dropDead bool) protocol.ResetQueue {
+// parked are those of which it has, and that wait for their keys. Below begin only what is not settled can come.
+func (m *model) reset(sub *modelSub, queue []modelMessage, q uint16, asked, begin, next uint64, parked map[uint64]bool, dropDead bool) protocol.ResetQueue {
+	to := max(asked, begin)
 	a := protocol.ResetQueue{Queue: q, Before: next, Next: to}
 	for i := range queue {
 		at := modelPlace{q, uint64(i)}
 		e := sub.entries[at]
-		comes := at.offset >= to
+		copied := at.offset >= asked && at.offset < to && e != nil && e.state != modelSettled && (e.state != modelDead || dropDead)
+		comes := at.offset >= to || copied
 		switch {
 		case e == nil && at.offset < next && !parked[at.offset]: // before the start, or left out by a filter
 			if comes {
@@ -87,6 +89,8 @@ func (m *model) reset(sub *modelSub, queue []modelMessage, q uint16, to, next ui
 		}
 		if e != nil && e.state == modelDead && !dropDead {
 			e.found = e.found || comes // retried, it is given before new messages that lie before it
+		} else if copied {
+			sub.entries[at] = &modelEntry{state: modelWaiting, why: protocol.ReasonReleased, unseen: true, sinceMs: m.nowMs, ready: m.event}
 		} else {
 			delete(sub.entries, at)
 		}

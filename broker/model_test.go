@@ -157,6 +157,7 @@ type modelEntry struct {
 	grants     int    // with those that do not count
 	discarded  bool   // settled: by no receipt
 	removed    bool   // settled: by a limit of the topic
+	retried    bool   // it was a dead letter
 	checkpoint []byte
 	taken      bool // waiting: somebody has released its lease
 	shortened  bool // leased: the newest change of its end was an earlier one, by its holder

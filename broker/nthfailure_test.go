@@ -41,7 +41,7 @@ func TestNthFailure(t *testing.T) {
 							x.life(2)
 						}
 						x.lastLife()
-						met.add(x)
+						met.add(x.met)
 					})
 				}
 			})
