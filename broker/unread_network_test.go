@@ -84,11 +84,13 @@ func TestWhatIsCutIsNotLost(t *testing.T) {
 			})
 		}
 	}
-	for small.Stats().CutUnread == 0 && ctx.Err() == nil {
+	// In the middle of an entry of a loop the count may be above the budget.
+	for s := small.Stats(); s.CutUnread == 0 || s.Unread > 16<<20; s = small.Stats() {
+		if ctx.Err() != nil {
+			t.Errorf("%d bytes are unread, %d connections were cut", s.Unread, s.CutUnread)
+			break
+		}
 		time.Sleep(time.Millisecond)
-	}
-	if n := small.Stats().Unread; n > 16<<20 {
-		t.Errorf("%d bytes are unread", n)
 	}
 	reading.Done()
 	working.Wait()

@@ -29,6 +29,12 @@ func (l smallListener) Accept() (net.Conn, error) {
 	return c, err
 }
 
+// unread is what the budget counts between two entries of the loop: each makes room when it ends.
+func (fx *fixture) unread() (n int) {
+	fx.onLoop(func(*loop) { n = fx.Stats().Unread })
+	return n
+}
+
 // A few hundred clients ask for large answers and read nothing. Together they hold no more than the budget, and a
 // client that reads is served all the time.
 func TestUnreadAnswersShareABudget(t *testing.T) {
@@ -41,15 +47,14 @@ func TestUnreadAnswersShareABudget(t *testing.T) {
 		fx.greeted(smallReceiveBuffer).send(pops(2, 2+popsEach))
 		other.send(request(protocol.OpAck, uint64(i+2), []byte("on")))
 		other.expect(uint64(i+2), []byte("on"))
-		most = max(most, fx.Stats().Unread)
+		most = max(most, fx.unread())
 	}
 	waitFor(t, "all requests were looked at", func() bool {
 		waiting := false
 		fx.onLoop(func(l *loop) { waiting = len(l.stalled) > 0 })
 		return !waiting && fx.Stats().Accepted == clients+1
 	})
-	fx.onLoop(func(*loop) {})
-	if most = max(most, fx.Stats().Unread); most > budget {
+	if most = max(most, fx.unread()); most > budget {
 		t.Errorf("%d bytes were unread, the budget is %d", most, budget)
 	}
 	if grown := int64(heapBytes()) - int64(heap); grown > 2*budget {
@@ -75,7 +80,7 @@ func TestHalfFramesShareTheBudget(t *testing.T) {
 			t.Fatal(err)
 		}
 		fx.clock.advance(time.Millisecond)
-		if n := fx.Stats().Unread; n > budget {
+		if n := fx.unread(); n > budget {
 			t.Fatalf("%d bytes are half received, the budget is %d", n, budget)
 		}
 	}
