@@ -89,6 +89,9 @@ func (v *viewer) pass(d time.Duration) {
 		case msg := <-v.msgs:
 			v.give(msg)
 		case <-end:
+			for synctest.Wait(); len(v.msgs) > 0; synctest.Wait() { // what is due at the same moment
+				v.give(<-v.msgs)
+			}
 			return
 		}
 	}
