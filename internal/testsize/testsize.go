@@ -1,5 +1,5 @@
 // Package testsize says how much the slow tests do: little with -short and under the race detector, a sample by
-// default, and everything with LEASEMQ_LONG_TESTS=1 in the environment, as .ci/run has it.
+// default, and everything with LEASEMQ_LONG_TESTS=1 in the environment.
 package testsize
 
 import (
