@@ -20,9 +20,9 @@ func Formats() (reads, writes int) { return 1, formatVersion }
 
 // Version is the format version of the segment that is being appended to: 6, or less while an old log has no room for
 // a new segment. A record of a type that exists since version n may be appended if it is n or above, even if the record
-// will lie in the next segment. Section only; after Start.
+// will lie in the next segment. Any goroutine may ask, after Start: the answer only grows.
 func (l *Log) Version() uint32 {
-	if l.geo.segment(l.section.head) < l.newestFrom {
+	if l.geo.segment(l.appended.Load()) < l.newestFrom { // the end of a segment is published at once
 		return l.tailVersion
 	}
 	return formatVersion

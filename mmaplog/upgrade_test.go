@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 
@@ -260,4 +261,30 @@ func TestHeadingsOfAllVersions(t *testing.T) {
 			t.Errorf("%v, %d records", tail.Damage, len(k.own()))
 		}
 	})
+}
+
+// TestAskingBesideAppends is for the race detector: retention, backups and metrics ask these things without the
+// appender's lock.
+func TestAskingBesideAppends(t *testing.T) {
+	r, _ := open(t, smallOptions(newMemFS(), IOStaged))
+	defer r.Abort()
+	var asking sync.WaitGroup
+	// Each has a goroutine of its own: an atomic load of one would order the reads of the next.
+	for name, sound := range map[string]func() bool{
+		"Version":   func() bool { return r.Version() == formatVersion },
+		"First":     func() bool { return r.First() == FirstPosition },
+		"Committed": func() bool { return r.Committed() <= r.Appended() },
+		"Evictable": func() bool { return r.Evictable() <= r.Appended() },
+		"RingFree":  func() bool { return r.RingFree() > 0 },
+		"DiskFree":  func() bool { return r.DiskFree() > 0 },
+		"Stats":     func() bool { return r.Stats().Segments > 0 },
+	} {
+		asking.Go(func() {
+			if !sound() {
+				t.Errorf("%s is wrong", name)
+			}
+		})
+	}
+	r.add(100)
+	asking.Wait()
 }
