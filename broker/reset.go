@@ -39,9 +39,7 @@ func (e *section) resetGroup(o *op, r *protocol.ResetGroupRequest) {
 			}
 			starts = e.searchTime(sub.Topic, spans, ms)
 			for q, span := range spans {
-				if starts[q] == span.begin {
-					starts[q] = e.searchCopies(&sub, uint16(q), span.begin, ms)
-				}
+				starts[q] = e.searchCopies(&sub, uint16(q), span.begin, starts[q], ms)
 			}
 		}
 		return e.moveGroup(r, sub.ID, starts)

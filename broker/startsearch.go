@@ -7,7 +7,6 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/state"
 )
 
 // Where a group begins with a topic that it reads for the first time: at the first message, behind the newest, or at a
@@ -63,79 +62,6 @@ func (e *section) startsOf(at subscriptionStart, topicSlot uint32) (starts []uin
 		}
 	}
 	return starts
-}
-
-// searchTime gives for each queue of a topic the offset of the first message that was visible at a time or later. It reads
-// the log.
-func (e *Engine) searchTime(topic uint32, spans []queueSpan, ms int64) []uint64 {
-	starts := make([]uint64, len(spans))
-	for q, span := range spans {
-		starts[q] = e.searchQueue(topic, uint16(q), span, ms)
-	}
-	return starts
-}
-
-// mostUnknown is how many messages in a row are passed over whose time is not known. Behind more, the search goes on as if
-// the first of them were late enough: a group rather gets too much.
-const mostUnknown = 64
-
-func (e *Engine) searchQueue(topic uint32, q uint16, span queueSpan, ms int64) uint64 {
-	first, end := span.begin, span.next // what lies before first is too early, what lies at end or behind is not
-	for first < end && e.ctx.Err() == nil {
-		middle := first + (end-first)/2
-		at, visibleMs, known := middle, int64(0), false
-		for ; at < min(end, middle+mostUnknown) && !known; at++ {
-			visibleMs, known = e.visibleSince(state.MessageName{Topic: topic, Queue: q, Offset: at})
-		}
-		if known && visibleMs < ms {
-			first = at
-		} else {
-			end = middle
-		}
-	}
-	return end
-}
-
-// searchCopies is searchQueue for what a subscription has not settled below the beginning of a queue.
-func (e *Engine) searchCopies(sub *lease.Sub, q uint16, begin uint64, ms int64) uint64 {
-	first, end := uint64(0), begin
-	for first < end && e.ctx.Err() == nil {
-		middle := first + (end-first)/2
-		if at := e.firstUnsettled(sub.ID, q, middle, end); at < end {
-			visibleMs, known := e.visibleSince(state.MessageName{Topic: sub.Topic, Queue: q, Offset: at})
-			if known && visibleMs < ms {
-				first = at + 1
-				continue
-			}
-		}
-		end = middle
-	}
-	return first
-}
-
-// firstUnsettled is the first offset from from on that a subscription knows and has not settled, or end.
-func (e *Engine) firstUnsettled(subID uint32, q uint16, from, end uint64) uint64 {
-	sec := e.enter()
-	defer sec.leave()
-	if slot, ok := sec.State.Leases.SlotOf(subID); ok {
-		sec.State.Leases.UnsettledBetween(slot, q, from, end, func(offset uint64) bool {
-			end = offset
-			return false
-		})
-	}
-	return end
-}
-
-// visibleSince reads since when a message is visible, by the delay clock. It is false for one that is gone or damaged.
-func (e *Engine) visibleSince(name state.MessageName) (ms int64, ok bool) {
-	m := waitingMessage{MessageName: name}
-	if ms, ok = e.readVisibleMs(&m); ok {
-		return ms, true
-	}
-	if m.entry, ok = e.copyOf(name.Topic, name.Queue, name.Offset); !ok {
-		return 0, false
-	}
-	return e.readVisibleMs(&m)
 }
 
 // startSearch is a search for the start of a subscription, and the pops that wait for it.
