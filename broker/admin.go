@@ -135,6 +135,10 @@ func (e *section) purgeTopic(o *op, r *protocol.NameRequest) {
 		o.refuse(protocol.TopicNotFound, 0, "no topic "+r.Name)
 		return
 	}
+	if !e.mayDrop(worstSmall) && e.isEmpty(slot) { // it would take what acks need, and give nothing back
+		o.status, o.why = protocol.StoreFull, e.noSpace("the purge of a topic that is empty", worstSmall, grantReserve)
+		return
+	}
 	e.noteMessagesOf(o, slot)
 	e.delays.ForgetTopic(e.Tx, t.At(slot).ID)
 	subs := e.topicRun[slot].subs
@@ -165,6 +169,21 @@ func (e *section) purgeTopic(o *op, r *protocol.NameRequest) {
 	}
 	e.freedGroups(e.groupsOf(rec.ID))
 	e.retention.Vacate()
+}
+
+// isEmpty tells whether a topic has no message: in its queues, delayed, or kept for a group.
+func (e *section) isEmpty(topicSlot uint32) bool {
+	empty := e.State.Delayed.OfTopic(e.State.Topics.At(topicSlot).ID) == 0
+	for q, span := range e.spansOf(topicSlot) {
+		empty = empty && span.begin == span.next
+		for _, sub := range e.topicRun[topicSlot].subs {
+			e.State.Leases.UnsettledBetween(sub, uint16(q), 0, span.begin, func(uint64) bool {
+				empty = false
+				return false
+			})
+		}
+	}
+	return empty
 }
 
 // dropSubRun answers who waits for a subscription that is gone.

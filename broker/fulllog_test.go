@@ -133,3 +133,26 @@ func TestCommitsDoNotUseUpAFullDisk(t *testing.T) {
 		t.Errorf("the ack of another group: %s", res[0].Status)
 	}
 }
+
+func TestChangesOfTopicsDoNotUseUpAFullDisk(t *testing.T) {
+	for name, change := range map[string]func(c *conn, i uint64) protocol.Status{
+		"limits": func(c *conn, i uint64) protocol.Status {
+			rules := []protocol.TopicRuleValue{{Number: 1, Value: 3_600_000 + i}}
+			return c.call(protocol.OpPutTopic, 0, &protocol.PutTopicRequest{Name: "jobs", Rules: rules}).Status
+		},
+		"purges": func(c *conn, _ uint64) protocol.Status {
+			return c.call(protocol.OpPurgeTopic, 0, &protocol.NameRequest{Name: "other"}).Status
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r, c, s, held := onFullDisk(t, 1, 1)
+			for i := uint64(0); change(c, i) != protocol.StoreFull; i++ {
+				if free := r.e.Log().DiskFree(); free < 1<<10 || i == 10_000 {
+					t.Fatalf("%d bytes are left after %d changes", free, i)
+				}
+			}
+			c.acksEach(s, held)
+			c.ok(protocol.OpPurgeTopic, 0, &protocol.NameRequest{Name: "jobs"}, nil) // it makes room
+		})
+	}
+}

@@ -13,6 +13,7 @@ func (e *section) putTopic(o *op, r *protocol.PutTopicRequest) {
 		o.refuse(protocol.StoreFull, 0, oldSegment("topics have limits"))
 		return
 	}
+	before := e.log.Appended() // a request of which a part is done is done whole
 	if r.Create {
 		e.createTopicCall(o, &protocol.CreateTopicRequest{Name: r.Name, Queues: r.Queues, UniqueKeyMs: r.UniqueKeyMs})
 	} else {
@@ -23,7 +24,11 @@ func (e *section) putTopic(o *op, r *protocol.PutTopicRequest) {
 	}
 	slot, _ := e.State.Topics.Named(r.Name)
 	x := e.State.Topics.At(slot)
-	if rules := x.Rules.With(r.Rules); rules != x.Rules {
+	switch rules := x.Rules.With(r.Rules); {
+	case rules == x.Rules:
+	case e.log.Appended() == before && !e.mayDrop(worstSmall): // limits can make room, so they are refused last
+		o.status, o.why = protocol.StoreFull, e.noSpace("new state", worstSmall, grantReserve)
+	default:
 		e.Append(x.RulesRecord(rules, x.KeyQueues))
 	}
 }
