@@ -89,7 +89,7 @@ func (c *Client) topicsOf(ctx context.Context, group, topic string) (list []stri
 		list = append(list, rows[i].Topic)
 	}
 	if len(list) == 0 {
-		return nil, &StatusError{Op: protocol.OpResetGroup, Status: protocol.TopicNotFound, Message: "the group " + group + " reads no topic"}
+		return nil, &StatusError{Op: protocol.OpResetGroup, Status: protocol.TopicNotFound, Message: "the group " + group + " reads no topic, or none that this user may look at"}
 	}
 	return list, nil
 }

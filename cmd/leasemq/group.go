@@ -54,9 +54,7 @@ func (a *app) groupChange(verb, done, short string, call func(*client.Client, co
 			if err := call(conn, ctx, args[0], rules); err != nil {
 				return err
 			}
-			if rules.HeartbeatMs > 0 || rules.SessionTimeoutMs > 0 {
-				a.warnOfFewHeartbeats(ctx, conn, args[0])
-			}
+			a.warnOfRules(ctx, conn, args[0], &rules, f)
 			return a.done(done, "group", args[0])
 		})(c, args)
 	}
@@ -97,17 +95,6 @@ func (a *app) groupResume() *cobra.Command {
 			return a.done("resumed", "group", args[0])
 		}),
 	}
-}
-
-// warnOfFewHeartbeats says so if late heartbeats can end sessions of a group that are well. What was not named in a
-// change only the broker knows.
-func (a *app) warnOfFewHeartbeats(ctx context.Context, c *client.Client, group string) {
-	g, err := c.ShowGroup(ctx, group)
-	if err != nil || !g.Rules.FewHeartbeats() { // the change was made in any case
-		return
-	}
-	a.note("leasemq: the session timeout of %v is shorter than three heartbeat intervals of %v: a late heartbeat can end the session of a consumer that is well",
-		spelled(uint64(g.Rules.SessionTimeoutMs)), spelled(uint64(g.Rules.HeartbeatMs)))
 }
 
 func (a *app) groupList() *cobra.Command {

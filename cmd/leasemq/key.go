@@ -4,12 +4,14 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/plaintext"
+	"github.com/leasemq/leasemq/internal/summary"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -89,6 +91,9 @@ no limit.`,
 				a.note("no message of %s waits for its order key", args[0])
 				return nil
 			}
+			if !a.json() && slices.ContainsFunc(lines, func(k keyLine) bool { return k.Running == 0 && k.Waiting > 0 }) {
+				defer a.noteHeldKeys(ctx, c, args[0])
+			}
 			return a.print(lines, func(w io.Writer) {
 				fmt.Fprintln(w, "KEY\tRUNNING\tWAITING\tMAX RUNNING\tMAX RATE\tLIMIT OF")
 				for _, k := range lines {
@@ -100,6 +105,18 @@ no limit.`,
 				}
 			})
 		}),
+	}
+}
+
+// noteHeldKeys says so if dead letters of a group hold their keys: no limit explains why those wait.
+func (a *app) noteHeldKeys(ctx context.Context, c *client.Client, group string) {
+	g, err := c.ShowGroup(ctx, group)
+	if err != nil || !g.Rules.Ordered || g.Rules.OnDead != client.OnDeadHold {
+		return
+	}
+	rows, err := c.Backlog(ctx, client.BacklogFilter{Group: group})
+	if work := summary.ByGroup(rows)[group]; err == nil && work != nil && work.Dead > 0 {
+		a.note("the group has dead letters, which hold their keys until they are retried or dropped: leasemq dlq list --group %s", group)
 	}
 }
 

@@ -26,3 +26,21 @@ func TestOneKeyForAll(t *testing.T) {
 		t.Errorf("%d lines: %s", strings.Count(r.stdout, "\n"), r.stderr)
 	}
 }
+
+func TestKeysTellOfDeadLettersThatHoldThem(t *testing.T) {
+	b := startBroker(t, t.TempDir(), "")
+	at(t, b, "", "group", "create", "billing", "--ordered", "--on-dead", "hold", "--max-failures", "1")
+	at(t, b, numbers(3), "send", "--topic", "orders", "--order-key", "ada")
+	failAll(t, b, "orders", func(string) string { return "no address" })
+	_, command, ok := strings.Cut(at(t, b, "", "group", "keys", "billing").stderr, "dropped: leasemq ")
+	if !ok {
+		t.Fatal("nothing says why the key waits")
+	}
+	if list := at(t, b, "", strings.Fields(command)...).stdout; !strings.Contains(list, "no address") {
+		t.Errorf("%s: %s", command, list)
+	}
+	at(t, b, "", "group", "update", "billing", "--on-dead", "free")
+	if r := at(t, b, "", "group", "keys", "billing"); strings.Contains(r.stderr, "dead letters") {
+		t.Errorf("they hold nothing: %s", r.stderr)
+	}
+}

@@ -1,0 +1,38 @@
+package main
+
+import (
+	"context"
+	"slices"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+// leaseRules are the flags of rules about leases and dead letters, which an assigned group does not have.
+var leaseRules = []string{
+	"invisible", "max-invisible", "max-renewals", "max-total", "back-off", "back-off-min", "back-off-max",
+	"max-failures", "max-expiries", "max-session-losses", "max-in-flight", "dead-for", "on-dead", "on-stalled",
+}
+
+// warnOfRules tells of rules that were asked for and taken, but will not do what one expects. What was not named in a
+// change only the broker knows.
+func (a *app) warnOfRules(ctx context.Context, c *client.Client, group string, asked *client.GroupRules, flags ruleFlags) {
+	g, err := c.ShowGroup(ctx, group)
+	if err != nil { // the change was made in any case
+		return
+	}
+	if (asked.HeartbeatMs > 0 || asked.SessionTimeoutMs > 0) && g.Rules.FewHeartbeats() {
+		a.note("leasemq: the session timeout of %v is shorter than three heartbeat intervals of %v: a late heartbeat can end the session of a consumer that is well",
+			spelled(uint64(g.Rules.SessionTimeoutMs)), spelled(uint64(g.Rules.HeartbeatMs)))
+	}
+	for _, f := range flags {
+		switch name := f.rule.Flag; {
+		case f.typed == "":
+		case g.Rules.Assigned && slices.Contains(leaseRules, name):
+			a.note("leasemq: --%s has no effect while the group is assigned: it has no leases and no dead letters", name)
+		case name == "move-within" && !g.Rules.Assigned:
+			a.note("leasemq: --move-within has no effect without --assigned")
+		case name == "on-dead" && g.Rules.OnDead == client.OnDeadHold && !g.Rules.Ordered:
+			a.note("leasemq: --on-dead hold has no effect without --ordered")
+		}
+	}
+}
