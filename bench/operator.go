@@ -56,6 +56,7 @@ func (h *holder) failAgain(ctx context.Context, m *held) {
 // messages. Each request is made once, so that it is known of which there was no answer.
 type operator struct {
 	r      *rounds
+	addr   string // of the broker, whose process r replaces with each kill
 	random *rand.Rand
 	conn   *rawConn // nil: there is none
 	wanted chan unwanted
@@ -121,7 +122,7 @@ func (o *operator) hangUp() {
 // ask makes a request. The error is a refusal (client.StatusError), or that there was no answer.
 func (o *operator) ask(ctx context.Context, op protocol.Opcode, request, answer protocol.Body) (err error) {
 	if o.conn == nil {
-		h, err := Target{Addr: o.r.broker.Addr}.dialHeart(ctx)
+		h, err := Target{Addr: o.addr}.dialHeart(ctx)
 		if err != nil {
 			return err
 		}

@@ -226,6 +226,7 @@ func (r *rounds) run(ctx context.Context) (err error) {
 	if err := r.noteEpoch(ctx); err != nil {
 		return err
 	}
+	r.operator.addr = r.broker.Addr
 	producing.Go(func() { r.operator.work(ctx) })
 	for i, c := range others {
 		random := rand.New(rand.NewPCG(o.Seed, uint64(i)))
