@@ -50,8 +50,8 @@ func (e *section) findThen(o *op, r *protocol.FindMessageRequest, unknown protoc
 			known = &foundMessage{MessageName: state.MessageName{Topic: e.State.Topics.At(slot).ID, Queue: at.Queue, Offset: at.Offset}}
 		}
 	}
-	if o.conn.peeks.Load() >= maxPeeks {
-		o.refuse(protocol.LimitExceeded, maxPeeks, "PEEKs of the connection that are not answered yet")
+	if o.conn.peeks.Load() >= protocol.MaxLookups {
+		o.refuse(protocol.LimitExceeded, protocol.MaxLookups, "PEEKs of the connection that are not answered yet")
 		return
 	}
 	o.conn.peeks.Add(1)

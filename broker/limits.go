@@ -174,8 +174,6 @@ const (
 	dispatchSlice = 16 << 10
 	// roomyWaiters is how many parked pops of a connection keep the memory for the rows of their answer.
 	roomyWaiters = 64
-	// maxPeeks is how many PEEKs a connection may have with the workers.
-	maxPeeks = 4
 
 	// spanFactor: a read that spans other records is worth it up to this many times the useful bytes.
 	spanFactor = 8

@@ -22,8 +22,8 @@ func (e *section) listDelayed(o *op, r *protocol.ListDelayedRequest) {
 		o.refuse(protocol.TopicNotFound, 0, "no topic "+r.Topic)
 		return
 	}
-	if o.conn.peeks.Load() >= maxPeeks {
-		o.refuse(protocol.LimitExceeded, maxPeeks, "lists of the connection that are not answered yet")
+	if o.conn.peeks.Load() >= protocol.MaxLookups {
+		o.refuse(protocol.LimitExceeded, protocol.MaxLookups, "lists of the connection that are not answered yet")
 		return
 	}
 	id, from := e.State.Topics.At(slot).ID, scheduler.ListPlace{DueMs: int64(min(r.FromMs, math.MaxInt64/2)), Behind: r.Behind}

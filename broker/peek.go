@@ -28,8 +28,8 @@ func (e *section) peek(o *op, r *protocol.PeekRequest) {
 	visible := e.queueRun[e.State.Topics.QueuesOf(slot)[r.Queue]].visible
 	topicID := e.State.Topics.At(slot).ID
 	begin := e.State.Topics.Queue(e.State.Topics.QueuesOf(slot)[r.Queue]).Begin
-	if o.conn.peeks.Load() >= maxPeeks {
-		o.refuse(protocol.LimitExceeded, maxPeeks, "PEEKs of the connection that are not answered yet")
+	if o.conn.peeks.Load() >= protocol.MaxLookups {
+		o.refuse(protocol.LimitExceeded, protocol.MaxLookups, "PEEKs of the connection that are not answered yet")
 		return
 	}
 	o.conn.peeks.Add(1)

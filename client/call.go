@@ -88,6 +88,8 @@ type call struct {
 	mostAway time.Duration
 	// first: it goes before all calls that wait.
 	first bool
+	// lookup: it holds one of link.lookups.
+	lookup bool
 	// over is called when the call has ended, before its owner hears of it and unless notify is set. It may block
 	// for a lock and for nothing else.
 	over func(*call)

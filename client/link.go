@@ -56,6 +56,8 @@ type link struct {
 	lost    func(at time.Time)                      // the connection was lost; must not block; see closegrace.go
 	greeted func()                                  // there is another one, and nothing was sent over it; must not block
 
+	lookups chan struct{} // one for each that is under way; see lookups.go
+
 	login  authenticator
 	logins sync.WaitGroup // over connections that are in use, see loginagain.go
 
@@ -112,7 +114,7 @@ func newLink(ctx context.Context, addr string, opts Options, owner *Client) (*li
 	l := &link{
 		addr: addr, opts: opts, stopped: make(chan struct{}), pending: make(map[uint64]*call),
 		pushed: owner.sessionEnded, cancelled: owner.messageCancelled, changed: owner.leaseChanged, filtered: owner.filterDiffers, byKey: owner.groupByKey, shared: owner.queuesChanged, began: owner.brokerBegan, outage: owner.brokerDown,
-		lost: owner.connectionLost, greeted: owner.greeted,
+		lost: owner.connectionLost, greeted: owner.greeted, lookups: make(chan struct{}, protocol.MaxLookups),
 	}
 	l.login.login = opts.Login
 	l.login.certificate = opts.TLS != nil && (len(opts.TLS.Certificates) > 0 || opts.TLS.GetClientCertificate != nil)
@@ -146,6 +148,9 @@ func (l *link) callWith(h protocol.Header, f *frame) *call {
 // free gives c and its frame back. The caller owns c.
 func (l *link) free(c *call) {
 	c.frame.release()
+	if c.lookup {
+		<-l.lookups
+	}
 	*c = call{done: c.done, send: protocol.SendAnswer{Results: c.send.Results[:0]}}
 	l.calls.Put(c)
 }
@@ -416,7 +421,7 @@ func (l *link) simple(ctx context.Context, op protocol.Opcode, flags protocol.Fl
 		c.frame.b = request.Append(c.frame.b)
 	}
 	c.answer = answer
-	owned, err := l.do(ctx, c)
+	owned, err := l.doInTurn(ctx, c)
 	if owned {
 		l.free(c)
 	}
@@ -427,7 +432,7 @@ func (l *link) simple(ctx context.Context, op protocol.Opcode, flags protocol.Fl
 func (l *link) whole(ctx context.Context, op protocol.Opcode, request, answer protocol.Body) error {
 	c := l.newCall(op, 0, 1<<leastFrameClass)
 	c.frame.b = request.Append(c.frame.b)
-	owned, err := l.do(ctx, c)
+	owned, err := l.doInTurn(ctx, c)
 	if !owned {
 		return err
 	}

@@ -13,6 +13,9 @@ const (
 	MaxPeekMessages = 256
 	MaxFilterTags   = 16
 
+	// MaxLookups is how many requests that read the log or long lists, as PEEK does, a connection may have unanswered.
+	MaxLookups = 4
+
 	MaxNameBytes = 127 // topics and groups
 	// MaxWireNameBytes is the longest name that a body may carry: the dead-letter topic of the group with the
 	// longest name.
