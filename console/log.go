@@ -18,6 +18,7 @@ import (
 type actionRow struct {
 	Time     time.Time `json:"time"`
 	Action   string    `json:"action" filter:"part"`
+	Requests count     `json:"requests"` // that the entry stands for
 	Topic    string    `json:"topic"`
 	Group    string    `json:"group"`
 	Consumer string    `json:"consumer"`
@@ -33,7 +34,7 @@ type actionRow struct {
 
 func actionRowOf(x *client.Action) actionRow {
 	row := actionRow{
-		x.Time.UTC(), x.Name, x.Topic, x.Group, x.ConsumerID, count(x.Messages), x.Names, x.Details, x.Status.String(), x.Error, x.User, x.ClientInfo, x.Address,
+		x.Time.UTC(), x.Name, count(x.Requests), x.Topic, x.Group, x.ConsumerID, count(x.Messages), x.Names, x.Details, x.Status.String(), x.Error, x.User, x.ClientInfo, x.Address,
 	}
 	if x.Status == protocol.OK {
 		row.Result = "done"

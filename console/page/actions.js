@@ -20,7 +20,7 @@ export function done(rows) {
 function actionTable(rows, empty) {
   return table([
     { title: "when", cell: (x) => ago(x.time) },
-    { title: "action", cell: (x) => [x.action, x.details ? el("div", { class: "dim" }, x.details) : ""] },
+    { title: "action", cell: (x) => [x.action, x.requests > 1 ? ` (${number(x.requests)} requests)` : "", x.details ? el("div", { class: "dim" }, x.details) : ""] },
     { title: "group", cell: (x) => (x.group ? el("a", { href: address("group", { group: x.group }) }, x.group) : "") },
     { title: "about", class: "text", cell: (x) => [x.topic, x.consumer, x.names.split(" ").slice(0, 3).join(" ")].filter(Boolean).join(", ") },
     { title: "messages", class: "number", cell: (x) => (x.messages === "0" ? "" : number(x.messages)) },

@@ -1,0 +1,23 @@
+package console
+
+import (
+	"testing"
+
+	"github.com/chromedp/cdproto/emulation"
+)
+
+// Buttons stay at the right edge of a table that is too wide, where they cover its last columns.
+func TestLeasesFitASmallLaptop(t *testing.T) {
+	w := startWork(t)
+	w.leased.Progress("page 7 of 12")
+	b := openTab(t, w.url)
+	b.open("leases?group=cards")
+	b.shows("page 7 of 12")
+	for _, width := range []int64{1100, 1280} {
+		call(b, emulation.SetDeviceMetricsOverride, emulation.SetDeviceMetricsOverrideParams{Width: width, Height: 700, DeviceScaleFactor: 1})
+		covered := eval[float64](b, `((td) => td.previousElementSibling.getBoundingClientRect().right - td.getBoundingClientRect().left)(document.querySelector("td.actions"))`)
+		if covered > 1 {
+			t.Errorf("at a width of %d the buttons cover %.0f pixels", width, covered)
+		}
+	}
+}
