@@ -68,6 +68,9 @@ func (e *section) joinTopic(o *op, r *protocol.JoinTopicRequest) {
 
 // joinAt is join when the offsets of a time have been found in the log.
 func (e *Engine) joinAt(r *protocol.JoinTopicRequest, topic uint32, starts []uint64) (protocol.Body, error) {
+	if err := e.ctx.Err(); err != nil { // the search was cut short
+		return nil, err
+	}
 	sec := e.enter()
 	defer sec.leave()
 	if e.failed.Load() {

@@ -39,7 +39,9 @@ func (e *section) resetGroup(o *op, r *protocol.ResetGroupRequest) {
 			}
 			starts = e.searchTime(sub.Topic, spans, ms)
 			for q, span := range spans {
-				starts[q] = e.searchCopies(&sub, uint16(q), span.begin, starts[q], ms)
+				if len(r.Queues) == 0 || slices.Contains(r.Queues, uint16(q)) {
+					starts[q] = e.searchCopies(&sub, uint16(q), span.begin, starts[q], ms)
+				}
 			}
 		}
 		return e.moveGroup(r, sub.ID, starts)
@@ -48,6 +50,9 @@ func (e *section) resetGroup(o *op, r *protocol.ResetGroupRequest) {
 
 // moveGroup decides a reset, and makes it so unless it is a dry run. starts are the offsets of a time.
 func (e *Engine) moveGroup(r *protocol.ResetGroupRequest, subID uint32, starts []uint64) (protocol.Body, error) {
+	if err := e.ctx.Err(); err != nil { // the search was cut short
+		return nil, err
+	}
 	sec := e.enter()
 	defer sec.leave()
 	if e.failed.Load() {

@@ -2,10 +2,12 @@ package broker
 
 import (
 	"slices"
+	"sort"
 
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/state"
 )
 
@@ -13,7 +15,7 @@ import (
 // was due, and lies behind later ones if it became visible late: that it is too early says nothing of those before it.
 
 // searchTime gives for each queue of a topic the offset of the first message that was visible at a time or later. It reads
-// the log.
+// the log. The result is void when the engine's context has ended.
 func (e *Engine) searchTime(topic uint32, spans []queueSpan, ms int64) []uint64 {
 	starts := make([]uint64, len(spans))
 	for q, span := range spans {
@@ -22,27 +24,43 @@ func (e *Engine) searchTime(topic uint32, spans []queueSpan, ms int64) []uint64 
 	return starts
 }
 
-// mostUnknown is how many messages in a row are passed over whose time is not known. Behind more, the search goes on as if
-// the first of them were late enough: a group rather gets too much.
-const mostUnknown = 64
-
+// searchQueue narrows by segments, then by messages without a delay, and reads each of the delayed ones that are left. Of
+// messages whose time is not known a group rather gets too many.
 func (e *Engine) searchQueue(topic uint32, q uint16, span queueSpan, ms int64) uint64 {
-	first, end := span.begin, span.next // what lies before first is too early, what lies at end or behind is not
-	for first < end && e.ctx.Err() == nil {
-		middle := first + (end-first)/2
-		at, visibleMs, known := middle, int64(0), false
-		for ; at < min(end, middle+mostUnknown) && !known; at++ {
-			visibleMs, known = e.visibleSince(state.MessageName{Topic: topic, Queue: q, Offset: at})
-		}
-		if !known || visibleMs >= ms {
-			end = middle
-		} else if plain, sentMs, ok := e.lastUndelayed(topic, q, first, at); ok && sentMs >= ms {
-			end = plain
-		} else {
-			first = at
+	first := span.begin + uint64(sort.Search(int(span.next-span.begin), func(i int) bool { // what lies before it is too early
+		return !e.segmentEndedBefore(topic, q, span.begin+uint64(i), ms)
+	}))
+	end := span.next
+	for from := first; from < end; {
+		behind := from + (end-from)/2 + 1
+		switch at, sentMs, ok := e.lastUndelayed(topic, q, from, behind); {
+		case !ok:
+			from = behind
+		case sentMs < ms:
+			first, from = at+1, behind
+		default:
+			end = at
 		}
 	}
-	return end
+	for at := first; at < end && e.ctx.Err() == nil; at++ {
+		switch visibleMs, known := e.visibleSince(state.MessageName{Topic: topic, Queue: q, Offset: at}); {
+		case known && visibleMs >= ms:
+			return first
+		case known:
+			first = at + 1
+		}
+	}
+	return first
+}
+
+// segmentEndedBefore tells whether a message got its offset in a segment that is known to have ended before a time.
+func (e *Engine) segmentEndedBefore(topic uint32, q uint16, offset uint64, ms int64) bool {
+	var one [1]consumequeue.Entry
+	if n, err := e.index.Read(topic, q, offset, one[:]); err != nil || n == 0 || !one[0].Written() || e.ctx.Err() != nil {
+		return false
+	}
+	h, err := e.log.ReadHeader(e.log.SegmentEnd(delay.PlaceOf(one[0], e.journal.SegmentBytes())) + mmaplog.FirstPosition)
+	return err == nil && h.WallMs < ms
 }
 
 // lastUndelayed finds the last message from first up to end that was sent without a delay, and its time.
