@@ -50,13 +50,9 @@ func (e *section) listBacklog(o *op, r *protocol.ListBacklogRequest) {
 			break
 		}
 	}
-	code, request, gate := o.code, o.request, e.log.Appended()
-	e.answerFrom(o, &e.finds, func() ([]byte, uint64) {
+	e.answerReadingWith(o, &e.finds, func() (protocol.Body, error) {
 		e.findOldest(&page)
-		frame := protocol.BeginFrame(nil, protocol.Header{Opcode: code, Flags: protocol.FlagAnswer, RequestID: request})
-		frame = page.answer.Append(frame)
-		protocol.EndFrame(frame, 0)
-		return frame, gate
+		return &page.answer, nil
 	})
 }
 

@@ -69,13 +69,9 @@ func (e *section) listKeys(o *op, r *protocol.NameRequest) {
 	for _, own := range e.State.Leases.OwnLimits(g.ID) {
 		names[codec.TagHash(own.Key)] = own.Key
 	}
-	code, request, gate := o.code, o.request, e.log.Appended()
-	e.answerFrom(o, &e.finds, func() ([]byte, uint64) {
+	e.answerReadingWith(o, &e.finds, func() (protocol.Body, error) {
 		a := e.keysOf(g.ID, names)
-		frame := protocol.BeginFrame(nil, protocol.Header{Opcode: code, Flags: protocol.FlagAnswer, RequestID: request})
-		frame = a.Append(frame)
-		protocol.EndFrame(frame, 0)
-		return frame, gate
+		return &a, nil
 	})
 }
 

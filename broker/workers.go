@@ -54,7 +54,7 @@ func (w *workers) run() {
 			return
 		}
 		t := w.queue[0]
-		w.queue = w.queue[1:]
+		w.queue[0], w.queue = task{}, w.queue[1:] // or the array would keep what it holds
 		w.mu.Unlock()
 		w.do(t)
 		w.pending.Add(-1)

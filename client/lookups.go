@@ -12,7 +12,7 @@ import (
 func looksUp(op protocol.Opcode) bool {
 	switch op {
 	case protocol.OpPeek, protocol.OpFindMessage, protocol.OpCancel, protocol.OpShowAttempts, protocol.OpResetGroup,
-		protocol.OpListDelayed, protocol.OpListDead, protocol.OpListLeases, protocol.OpListActions,
+		protocol.OpListDelayed, protocol.OpListDead, protocol.OpListLeases, protocol.OpListActions, protocol.OpListBacklog, protocol.OpListKeys,
 		protocol.OpBeginBackup, protocol.OpReadBackup, protocol.OpEndBackup:
 		return true
 	}
