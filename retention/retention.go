@@ -105,7 +105,8 @@ type Retention struct {
 	Options
 	log *mmaplog.Log
 
-	vacated         atomic.Bool // see Vacate
+	vacated         atomic.Bool   // see Vacate
+	vacatedAt       atomic.Uint64 // end of the log then
 	removed, copied atomic.Uint64
 	waiting         atomic.Uint64 // see KeptUnread
 	kept            atomic.Pointer[KeptLog]
@@ -142,7 +143,10 @@ func (r *Retention) SetPolicy(p Policy) {
 }
 
 // Vacate has old segments looked at, whatever their age: a topic was deleted or emptied. Any goroutine may call it.
-func (r *Retention) Vacate() { r.vacated.Store(true) }
+func (r *Retention) Vacate() {
+	r.vacatedAt.Store(r.log.Appended())
+	r.vacated.Store(true)
+}
 
 // Held says why the oldest segment could not go when it was looked at last; "" when nobody needs it.
 func (r *Retention) Held() string { return r.held }

@@ -25,7 +25,7 @@ type segment struct {
 	force      bool // the log is over its hard limit
 	short      bool // sends are refused, because the disk is nearly full
 	early      bool // it goes because of that: it is neither old, nor is the log too long
-	sparse     bool // it goes because the limits of topics have left little of it: see sparse.go
+	sparse     bool // it goes because little is left of it: see sparse.go
 	rest       []lateRun
 	begins     []codec.QueueBegin
 	live       []liveMessage // what must be copied
@@ -83,7 +83,7 @@ func (s *segment) retire() (gone bool, err error) {
 				return false, err
 			}
 			if s.sparse {
-				why, s.begins, s.lates = "limits of topics have left little of it", nil, s.rest
+				why, s.begins, s.lates = "limits, purges or deletions of topics have left little of it", nil, s.rest
 			}
 		}
 		if err := s.findLates(why == ageOver); err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
-// Segments of which the limits of topics have left little. They go before their time, so that the space of what was
-// removed comes free although other topics have messages between it. What is left is copied to the end of the log,
+// Segments of which limits, purges or deletions of topics have left little. They go before their time, so that the
+// space comes free although other topics have messages between it. What is left is copied to the end of the log,
 // whether a group needs it or not, and stays where it is in its queue: the queue does not begin later, and its index
 // names records that are gone. Whoever reads such an entry finds the copy in the state, as with messages that became
 // visible late.
@@ -32,17 +32,18 @@ type visibleSize struct {
 func (s *segment) isSparse() (bool, error) {
 	r := s.r
 	limited, copies, left := false, 0, uint64(0)
+	vacatedAt := r.vacatedAt.Load()
 	r.Hold(func(tx *journal.Tx) {
 		limited, copies = len(tx.State.Topics.Limited()) > 0, tx.State.Topics.Copies()
 		_, left = tx.State.Delayed.InSegment(s.first)
-		if limited {
+		if limited || s.end <= vacatedAt {
 			tx.State.Topics.CopiesBelow(s.end, func(m state.CopiedMessage) bool {
 				left += uint64(codec.Padded(int(m.Entry.Size)))
 				return true
 			})
 		}
 	})
-	if !limited || r.log.Version() < 5 {
+	if !limited && s.end > vacatedAt || r.log.Version() < 5 {
 		return false, nil
 	}
 	visible, err := r.visibleBytes()
@@ -52,6 +53,8 @@ func (s *segment) isSparse() (bool, error) {
 	most := r.Journal.SegmentBytes() / CopyShare
 	if visible <= s.mostNeeded() {
 		most = r.Journal.SegmentBytes()
+	} else if r.visible.at < vacatedAt { // the estimate is of before
+		r.vacated.Store(true)
 	}
 	s.rest = s.rest[:0]
 	for _, q := range s.begins {
