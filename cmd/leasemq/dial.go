@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"os"
@@ -50,8 +51,10 @@ func (a *app) dialOnce(ctx context.Context) (*client.Client, error) {
 		if err == nil {
 			return c, nil
 		}
-		// A broker that starts tries for a moment whether it can listen: whoever meets that is reset.
-		mayStart := errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ECONNRESET)
+		// A broker that starts tries for a moment whether it can listen: whoever meets that is reset. One that stops says
+		// so, or closes the connection if it is one of TLS.
+		mayStart := errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ECONNRESET) ||
+			errors.Is(err, client.ErrDraining) || errors.Is(err, io.EOF)
 		if !mayStart || time.Since(began) > startPatience {
 			return nil, a.noBroker(err)
 		}
