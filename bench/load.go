@@ -126,7 +126,7 @@ func (l *load) run(ctx context.Context, producers, consumers []*client.Client) e
 	l.toHandler.End(l.began.Add(time.Duration(l.lastFirst.Load())))
 	l.hold.End(time.Now())
 	taking.Wait()
-	l.report(takers)
+	l.report(takers, l.first.get() != nil || ctx.Err() != nil)
 	if err := l.first.get(); err != nil {
 		return err
 	}
@@ -212,7 +212,7 @@ func (l *load) checkEnd() {
 	}
 }
 
-func (l *load) report(takers []*loadTaker) {
+func (l *load) report(takers []*loadTaker, aborted bool) {
 	var renewals, lost, sessions uint64
 	for _, t := range takers {
 		stats := t.consumer.Stats()
@@ -229,7 +229,12 @@ func (l *load) report(takers []*loadTaker) {
 	l.Count("renewals", renewals)
 	l.Count("leases_lost", lost)
 	l.Count("sessions", sessions)
-	l.MustBeZero("lost", sent-min(settled, sent))
+	open := sent - min(settled, sent)
+	if aborted { // nobody has waited for them
+		l.Count("cut_off", open)
+		open = 0
+	}
+	l.MustBeZero("lost", open)
 	l.MustBeZero("settled_twice", l.twice.Load())
 	l.MustBeZero("corrupt", l.corrupt.Load())
 	l.MustBeZero("send_errors", l.sending.rate().Errors)

@@ -161,6 +161,25 @@ func TestBenchEndsWithItsBroker(t *testing.T) {
 	}
 }
 
+// Jobs that are at work when a run is aborted are not called lost.
+func TestBenchThatIsAborted(t *testing.T) {
+	t.Parallel() // it mostly waits
+	b := startBroker(t, t.TempDir(), "", "--fsync", "interval")
+	c, ctx := dial(t, b), within(t)
+	go func() {
+		for held := false; !held && ctx.Err() == nil; time.Sleep(time.Millisecond) {
+			stats, _ := c.Stats(ctx)
+			held = slices.ContainsFunc(stats, func(s client.Stat) bool { return s.Name == "leases" && s.Value > 20 })
+		}
+		b.Kill()
+	}()
+	r := leasemq(t, nil, strings.Fields("bench mixed --scenario infer --rate 100 --duration 1m --warm-up 0s -o json --addr "+b.Addr)...)
+	report := object(t, r.stdout)
+	if cut, _ := report["cut_off"].(float64); r.code != exitError || report["lost"] != 0.0 || cut == 0 {
+		t.Errorf("exit code %d, %v lost, %v cut off: %s", r.code, report["lost"], cut, r.stderr)
+	}
+}
+
 // Of 4,000 messages one of six stays: the log keeps these and a few files.
 func TestBenchKept(t *testing.T) {
 	r := leasemq(t, nil, strings.Fields("bench kept --io staged --size 1000 --messages 4000 --rate 8000 --delayed 100 --delay 200ms --still 1s --segment-size 1MiB --check -o json --dir "+t.TempDir())...)
