@@ -470,11 +470,12 @@ func TestDiskFilledByOthersBeforeTheFirstSnapshotIsDrained(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		const keyBytes = 50 // of a snapshot, at least
+		// The reserve follows the state once a second, and all of this may have been sent in one.
+		const keyBytes, beside = 76, 768 << 10 // of a snapshot; for acks and copies
 		eventually(t, healTime, "room for two snapshots was held", func() error {
 			stats, err := c.Stats(within(t))
 			for _, s := range stats {
-				if s.Name == "disk_reserve_bytes" && s.Value < 2*batches*perBatch*keyBytes {
+				if s.Name == "disk_reserve_bytes" && s.Value < 2*batches*perBatch*keyBytes+beside {
 					return fmt.Errorf("%d bytes are held", s.Value)
 				}
 			}
