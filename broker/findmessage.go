@@ -50,11 +50,9 @@ func (e *section) findThen(o *op, r *protocol.FindMessageRequest, unknown protoc
 			known = &foundMessage{MessageName: state.MessageName{Topic: e.State.Topics.At(slot).ID, Queue: at.Queue, Offset: at.Offset}}
 		}
 	}
-	if o.conn.peeks.Load() >= protocol.MaxLookups {
-		o.refuse(protocol.LimitExceeded, protocol.MaxLookups, "PEEKs of the connection that are not answered yet")
+	if !o.beginLookup() {
 		return
 	}
-	o.conn.peeks.Add(1)
 	code, request, c := o.code, o.request, o.conn
 	e.answerFrom(o, &e.finds, func() ([]byte, uint64) {
 		defer c.peeks.Add(-1)

@@ -91,12 +91,10 @@ func (e *section) answerReading(o *op, read func() (protocol.Body, error)) {
 
 // answerReadingWith is answerReading with other workers. Without a body the answer is empty.
 func (e *section) answerReadingWith(o *op, w *workers, read func() (protocol.Body, error)) {
-	if o.conn.peeks.Load() >= protocol.MaxLookups {
-		o.refuse(protocol.LimitExceeded, protocol.MaxLookups, "lists of the connection that are not answered yet")
+	if !o.beginLookup() {
 		return
 	}
 	c, code, request := o.conn, o.code, o.request
-	c.peeks.Add(1)
 	e.answerFrom(o, w, func() ([]byte, uint64) {
 		defer c.peeks.Add(-1)
 		if c.gone.Load() {

@@ -22,8 +22,7 @@ func (e *section) listDelayed(o *op, r *protocol.ListDelayedRequest) {
 		o.refuse(protocol.TopicNotFound, 0, "no topic "+r.Topic)
 		return
 	}
-	if o.conn.peeks.Load() >= protocol.MaxLookups {
-		o.refuse(protocol.LimitExceeded, protocol.MaxLookups, "lists of the connection that are not answered yet")
+	if !o.beginLookup() {
 		return
 	}
 	id, from := e.State.Topics.At(slot).ID, scheduler.ListPlace{DueMs: int64(min(r.FromMs, math.MaxInt64/2)), Behind: r.Behind}
@@ -31,7 +30,6 @@ func (e *section) listDelayed(o *op, r *protocol.ListDelayedRequest) {
 	most := int(min(uint64(r.Max), pending)) // who has them all looks no further
 	c := o.conn
 	paged := c.features&protocol.FeatureListPages != 0
-	c.peeks.Add(1)
 	gate := e.log.Appended()
 	e.answerFrom(o, &e.peeks, func() ([]byte, uint64) {
 		defer c.peeks.Add(-1)

@@ -28,11 +28,9 @@ func (e *section) peek(o *op, r *protocol.PeekRequest) {
 	visible := e.queueRun[e.State.Topics.QueuesOf(slot)[r.Queue]].visible
 	topicID := e.State.Topics.At(slot).ID
 	begin := e.State.Topics.Queue(e.State.Topics.QueuesOf(slot)[r.Queue]).Begin
-	if o.conn.peeks.Load() >= protocol.MaxLookups {
-		o.refuse(protocol.LimitExceeded, protocol.MaxLookups, "PEEKs of the connection that are not answered yet")
+	if !o.beginLookup() {
 		return
 	}
-	o.conn.peeks.Add(1)
 	code, request, gate, c := o.code, o.request, e.log.Appended(), o.conn
 	most := int(r.Max)
 	queue, offset := r.Queue, max(r.Offset, begin)
@@ -43,6 +41,16 @@ func (e *section) peek(o *op, r *protocol.PeekRequest) {
 		}
 		return e.readPeek(code, request, topicID, queue, offset, begin, visible, most), gate
 	})
+}
+
+// beginLookup counts o among the lookups of its connection, or refuses it as one too many. Its worker counts it out.
+func (o *op) beginLookup() bool {
+	if o.conn.peeks.Load() >= protocol.MaxLookups {
+		o.refuse(protocol.LimitExceeded, protocol.MaxLookups, "PEEKs and other lookups of the connection that are not answered yet")
+		return false
+	}
+	o.conn.peeks.Add(1)
+	return true
 }
 
 // answerFrom has a worker make the answer of an op, which waits for its gate. Without a frame there is none; nor when the engine stops, which may have cut it

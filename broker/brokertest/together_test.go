@@ -63,7 +63,7 @@ func TestBackgroundWorkBesideTraffic(t *testing.T) {
 		x.must(x.c.PauseGroup(ctx, "paused", 50*time.Second))
 		const messages = 240
 		x.send(messages)
-		x.look(s)
+		x.look()
 		x.every(250*time.Millisecond, func(int) error { e.Clean(); return nil })
 		x.every(5*time.Second, func(int) error { return errOf(x.c.RetryDead(ctx, "plain", client.DeadQuery{}, client.DeadOptions{})) })
 		time.Sleep(100 * time.Second)
@@ -149,33 +149,30 @@ func (x *together) send(messages int) {
 	})
 }
 
-func (x *together) look(s *Server) {
-	e, ctx := x.e, x.t.Context()
-	for _, view := range []func(c *client.Client) error{
-		func(c *client.Client) error { return errOf(c.Stats(ctx)) },
-		func(c *client.Client) error { return errOf(c.Backlog(ctx, client.BacklogFilter{})) },
-		func(c *client.Client) error { return errOf(c.ShowGroup(ctx, "paused")) },
-		func(c *client.Client) error { return errOf(c.Keys(ctx, "ordered")) },
-		func(c *client.Client) error { return errOf(c.GroupOffsets(ctx, "assigned", "jobs")) },
-		func(c *client.Client) error { return errOf(c.MeasureGroup(ctx, "plain")) },
-		func(c *client.Client) error { return errOf(c.TopicLimits(ctx)) },
-		func(c *client.Client) error { return errOf(c.StalledConsumers(ctx)) },
-		func(c *client.Client) error { return errIn(c.Leases(ctx, "plain", client.LeaseQuery{})) },
-		func(c *client.Client) error { return errIn(c.Sessions(ctx, "plain")) },
-		func(c *client.Client) error {
+func (x *together) look() {
+	c, e, ctx := x.c, x.e, x.t.Context()
+	for _, view := range []func() error{
+		func() error { return errOf(c.Stats(ctx)) },
+		func() error { return errOf(c.Backlog(ctx, client.BacklogFilter{})) },
+		func() error { return errOf(c.ShowGroup(ctx, "paused")) },
+		func() error { return errOf(c.Keys(ctx, "ordered")) },
+		func() error { return errOf(c.GroupOffsets(ctx, "assigned", "jobs")) },
+		func() error { return errOf(c.MeasureGroup(ctx, "plain")) },
+		func() error { return errOf(c.TopicLimits(ctx)) },
+		func() error { return errOf(c.StalledConsumers(ctx)) },
+		func() error { return errIn(c.Leases(ctx, "plain", client.LeaseQuery{})) },
+		func() error { return errIn(c.Sessions(ctx, "plain")) },
+		func() error {
 			return errIn(c.DeadLetters(ctx, "plain", client.DeadQuery{Messages: true}))
 		},
-		func(c *client.Client) error { return errIn(c.Actions(ctx, client.ActionFilter{})) },
-		func(c *client.Client) error {
+		func() error { return errIn(c.Actions(ctx, client.ActionFilter{})) },
+		func() error {
 			return errOf(c.ResetGroup(ctx, "paused", client.At(time.Now().Add(-20*time.Second)), client.ResetOptions{DryRun: true}))
 		},
-		func(c *client.Client) error { _, _, err := c.ListDelayed(ctx, "jobs", time.Time{}, 10); return err },
-		func(*client.Client) error { e.AllGroups(); e.Distributions(); e.OldestLeases(); return nil },
+		func() error { _, _, err := c.ListDelayed(ctx, "jobs", time.Time{}, 10); return err },
+		func() error { e.AllGroups(); e.Distributions(); e.OldestLeases(); return nil },
 	} {
-		c, err := client.Dial(ctx, "anywhere", client.Options{Dialer: s.Dial}) // a connection has few lists under way
-		x.must(err)
-		x.t.Cleanup(func() { c.Close() })
-		x.every(time.Second, func(int) error { return view(c) })
+		x.every(time.Second, func(int) error { return view() })
 	}
 }
 
