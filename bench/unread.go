@@ -71,14 +71,21 @@ func (w *unreadWorkload) Run(ctx context.Context, run *Run) error {
 	}
 	defer leave(ctx, clients[1], run.Group, []*client.Session{beside.session})
 	err = run.besideHeartbeats(ctx, clients[1], func() error {
+		// It works while the others connect: that is the worst time, and may be all of the run.
+		working, stop := context.WithCancel(ctx)
+		defer stop()
+		worked := make(chan error, 1)
+		go func() { worked <- beside.work(working, run.until()) }()
 		for _, s := range sessions {
 			conn, err := run.askOnly(ctx, full, s.ID())
 			if err != nil {
+				stop()
+				<-worked
 				return err
 			}
 			defer conn.Close()
 		}
-		return beside.work(ctx, run.until())
+		return <-worked
 	})
 	if figures, statsErr := figuresOf(ctx, clients[1]); statsErr == nil {
 		run.Count("connections_cut", figures["connections_cut_unread"])
@@ -140,9 +147,9 @@ func (run *Run) newBeside(ctx context.Context, c *client.Client) (*beside, error
 
 func (b *beside) work(ctx context.Context, until time.Time) error {
 	pace := newPacer(time.Now(), time.Time{}, besideRate, 0)
-	for {
+	for first := true; ; first = false {
 		due, _ := pace.next(time.Now(), 1)
-		if due.After(until) {
+		if due.After(until) && !first {
 			return nil
 		}
 		if wait := time.Until(due); wait > 0 && sleep(ctx, wait) != nil {

@@ -147,14 +147,7 @@ func TestBenchBesideOtherMessages(t *testing.T) {
 // TestBenchEndsWithItsBroker rather than wait, as clients do, for one that is started again.
 func TestBenchEndsWithItsBroker(t *testing.T) {
 	b := startBroker(t, t.TempDir(), "", "--fsync", "interval")
-	c, ctx := dial(t, b), within(t)
-	go func() {
-		for acked := false; !acked && ctx.Err() == nil; time.Sleep(time.Millisecond) {
-			stats, _ := c.Stats(ctx)
-			acked = slices.ContainsFunc(stats, func(s client.Stat) bool { return s.Name == "messages_acked" && s.Value > 0 })
-		}
-		b.Kill()
-	}()
+	killAbove(t, b, "messages_acked", 0)
 	r := leasemq(t, nil, "bench", "work", "--messages", "50000", "--size", "10", "--workers", "1", "--prefetch", "-1", "--addr", b.Addr)
 	if r.code != exitError || !strings.Contains(r.stderr, "has ended") {
 		t.Errorf("exit code %d, %s", r.code, r.stderr)
@@ -165,14 +158,7 @@ func TestBenchEndsWithItsBroker(t *testing.T) {
 func TestBenchThatIsAborted(t *testing.T) {
 	t.Parallel() // it mostly waits
 	b := startBroker(t, t.TempDir(), "", "--fsync", "interval")
-	c, ctx := dial(t, b), within(t)
-	go func() {
-		for held := false; !held && ctx.Err() == nil; time.Sleep(time.Millisecond) {
-			stats, _ := c.Stats(ctx)
-			held = slices.ContainsFunc(stats, func(s client.Stat) bool { return s.Name == "leases" && s.Value > 20 })
-		}
-		b.Kill()
-	}()
+	killAbove(t, b, "leases", 20)
 	r := leasemq(t, nil, strings.Fields("bench mixed --scenario infer --rate 100 --duration 1m --warm-up 0s -o json --addr "+b.Addr)...)
 	report := object(t, r.stdout)
 	if cut, _ := report["cut_off"].(float64); r.code != exitError || report["lost"] != 0.0 || cut == 0 {
@@ -285,16 +271,11 @@ func TestBenchDeaths(t *testing.T) {
 	for _, how := range []string{"", "--frozen"} {
 		t.Run("deaths"+how, func(t *testing.T) {
 			t.Parallel() // it mostly waits
-			args := "bench deaths --embedded --io staged --workers 1500 --queues 4 --session-timeout 3s -o json " + how
+			args := "bench deaths --embedded --io staged --workers 1500 --queues 4 --session-timeout 3s --check -o json " + how
 			report := checkRate(t, leasemq(t, nil, append(strings.Fields(args), "--dir", t.TempDir())...), 1500)
 			checkHeartbeats(t, report)
 			if report["handed_over"] != 1500.0 {
 				t.Errorf("handed over were %v", report["handed_over"])
-			}
-			for _, goal := range report["goals"].([]any) { // how long it takes is up to the machine
-				if g := goal.(map[string]any); g["unknown"] == true || g["met"] != true && !strings.Contains(g["goal"].(string), ".max<=") {
-					t.Errorf("missed: %v", g)
-				}
 			}
 			for _, lane := range report["lanes"].([]any) {
 				if l := lane.(map[string]any); l["lane"] == "lease_end" && l["messages"] == 0.0 {
@@ -359,7 +340,7 @@ func TestBenchHeartbeat(t *testing.T) {
 func TestBenchOutage(t *testing.T) {
 	args := "bench outage --embedded --io staged --messages 3000 --rate 500 --calm 300ms --outage 1m --scale 0.01 --check -o json --dir " + t.TempDir()
 	report := checkRate(t, leasemq(t, nil, strings.Fields(args)...), 0)
-	if report["done"] != 3000.0 || report["failed_attempts"].(float64) == 0 || report["log_mb_during"] == nil {
+	if report["done"] != 3000.0 || report["failed_attempts"].(float64) < 6000 || report["log_mb_during"] == 0.0 {
 		t.Errorf("%v done, %v attempts failed, %v MiB of log", report["done"], report["failed_attempts"], report["log_mb_during"])
 	}
 	for _, lane := range report["lanes"].([]any) {
@@ -513,4 +494,25 @@ func TestDemoTableMarksWhatMustBeZero(t *testing.T) {
 
 func brokenReport() bench.CrashReport {
 	return bench.CrashReport{Verdict: bench.Verdict{Acknowledged: 10, Delivered: 9, Acked: 9, Lost: 1, AfterAck: 1}}
+}
+
+// The client that works is measured while the others connect, which can take longer than the run.
+func TestBenchUnread(t *testing.T) {
+	args := "bench unread --embedded --io staged --fsync interval --silent 20 --duration 1ms -o json --dir " + t.TempDir()
+	r := leasemq(t, nil, strings.Fields(args)...)
+	if n, _ := object(t, r.stdout)["messages"].(float64); r.code != exitOK || n == 0 {
+		t.Errorf("exit code %d, %v messages: %s", r.code, n, r.stderr)
+	}
+}
+
+// killAbove kills a broker as soon as one of its figures is above a value.
+func killAbove(t *testing.T, b *bench.Child, figure string, value uint64) {
+	c, ctx := dial(t, b), within(t)
+	go func() {
+		for above := false; !above && ctx.Err() == nil; time.Sleep(time.Millisecond) {
+			stats, _ := c.Stats(ctx)
+			above = slices.ContainsFunc(stats, func(s client.Stat) bool { return s.Name == figure && s.Value > value })
+		}
+		b.Kill()
+	}()
 }
