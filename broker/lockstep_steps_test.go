@@ -296,6 +296,7 @@ func (d *lockstep) pop(x *client, req *protocol.PopRequest, lost bool) {
 			d.fail("pop: %s, %d were to be had", a.Status, d.m.available(p))
 		}
 		got := d.popAnswer(a)
+		d.grantedBefore(&got)
 		d.granted(p, x, &got, lost)
 	case req.AwaitMs == 0:
 		a := c.wait(p.request)
@@ -303,6 +304,7 @@ func (d *lockstep) pop(x *client, req *protocol.PopRequest, lost bool) {
 		got := d.popAnswer(a)
 		if a.Status == protocol.OK && d.m.mostAvailable(p) > 0 {
 			d.met["starts between two ticks"]++
+			d.grantedBefore(&got)
 			d.granted(p, x, &got, lost)
 			break
 		}

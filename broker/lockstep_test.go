@@ -397,7 +397,17 @@ func (d *lockstep) settled() {
 	}
 }
 
-func (d *lockstep) answered() {
+func (d *lockstep) answered() { d.answeredIf(func(answer) bool { return true }) }
+
+// grantedBefore takes up the grants to waiting pops that were decided while another pop was under way, and before it.
+func (d *lockstep) grantedBefore(got *protocol.PopAnswer) {
+	d.commit()
+	d.answeredIf(func(a answer) bool {
+		return a.Status == protocol.OK && d.popAnswer(a).Rows[0].Token < got.Rows[0].Token
+	})
+}
+
+func (d *lockstep) answeredIf(wanted func(answer) bool) {
 	type came struct {
 		*parked
 		a     answer
@@ -418,7 +428,7 @@ func (d *lockstep) answered() {
 	}
 	d.parked = slices.DeleteFunc(d.parked, func(w *parked) bool {
 		a, ok := w.c.peekAnswer(w.p.request)
-		if !ok {
+		if !ok || !wanted(a) {
 			return false
 		}
 		delete(w.c.answers, w.p.request)
