@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"math"
+
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -195,30 +197,33 @@ func (l *Loop) release() {
 			break
 		}
 		a := l.parked.pop()
-		if a.conn.closed {
-			if !a.push {
-				l.endUnread(a.conn, &a.call, func() []byte { return a.frame })
-			}
-		} else {
-			a.conn.keep(-len(a.frame))
-			l.made += len(a.frame)
-			out := a.conn.peer.Room(len(a.frame))
-			at := len(out)
-			switch {
-			case !failed:
-				out = append(out, a.frame...)
-			case !a.push:
-				out = appendError(out, a.code, a.request, protocol.StoreFailed, &storeFailed)
-			}
-			a.conn.peer.SetOut(out)
-			if !a.push {
-				l.end(a.conn, &a.call, out[at:])
-			}
-			l.handed(a.conn, a.output)
+		if failed {
+			a.gate = math.MaxUint64 // it is answered with STORE_FAILED
 		}
-		l.parked.done(&a)
+		l.frameReady(a)
 	}
 	l.pending.Store(int64(l.parked.len()))
+}
+
+// sendKept is deliver for an answer whose frame lies elsewhere, and is counted as kept.
+func (l *Loop) sendKept(a *parkedAnswer) {
+	if c := a.conn; !c.closed {
+		c.keep(-len(a.frame))
+		out := c.peer.Room(len(a.frame))
+		l.deliver(c, append(out, a.frame...), len(out), parkedAnswer{call: a.call, gate: a.gate, output: a.output, push: a.push})
+	} else if !a.push {
+		l.endUnread(c, &a.call, func() []byte { return a.frame })
+	}
+	l.parked.done(a)
+}
+
+// push sends a frame that answers no request. It may speak of messages in answers that wait for their turn, so it does
+// not pass them.
+func (l *Loop) push(c *connState, code protocol.Opcode, body protocol.Body, gate uint64) {
+	frame := body.Append(protocol.BeginFrame(nil, protocol.Header{Opcode: code, Flags: protocol.FlagPush}))
+	protocol.EndFrame(frame, 0)
+	c.keep(len(frame))
+	l.frameReady(parkedAnswer{conn: c, frame: frame, gate: gate, push: true})
 }
 
 var storeFailed = protocol.ErrorBody{Message: "the store failed and the broker goes down; the outcome is unknown"}
@@ -246,6 +251,9 @@ func (l *Loop) Flush(p Peer) {
 	// The log may have moved between a look at its position and the answer's being parked. It reads
 	// pending after it has moved, so one of the two sees the other.
 	l.release()
+	if l.ready > 0 {
+		l.wake()
+	}
 }
 
 // giveBack returns what requests that were not decided had been promised.
@@ -373,6 +381,12 @@ func (l *Loop) catchUp() {
 		l.marked.Store(round)
 	}
 	l.release()
+	if l.turns.Len() > 0 {
+		l.giveTurns()
+		if l.release(); l.ready > 0 { // as in Flush
+			l.wake()
+		}
+	}
 }
 
 // advance is a hold of the section for its own sake.
@@ -410,7 +424,7 @@ func (l *Loop) readInbox() {
 		l.takenDone++
 		switch {
 		case item.waiter != nil:
-			l.finishPop(item.waiter)
+			l.popReady(item.waiter)
 		case item.full != nil:
 			l.watch(item.full)
 		case item.call != nil:

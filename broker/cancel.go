@@ -121,14 +121,8 @@ func (e *section) tellHolder(session, feature uint64, push protocol.Opcode, m pr
 
 func (l *Loop) tell(session, feature uint64, push protocol.Opcode, m protocol.Body, gate uint64) {
 	for c := l.speakers[session]; c != nil; c = c.sessions[session] {
-		if c.features&feature == 0 {
-			continue
+		if c.features&feature != 0 {
+			l.push(c, push, m, gate)
 		}
-		out := c.peer.Out()
-		at := len(out)
-		out = protocol.BeginFrame(out, protocol.Header{Opcode: push, Flags: protocol.FlagPush})
-		out = m.Append(out)
-		protocol.EndFrame(out, at)
-		l.deliver(c, out, at, parkedAnswer{gate: gate, push: true})
 	}
 }

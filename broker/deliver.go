@@ -158,9 +158,8 @@ func (l *Loop) sendFrame(w *waiter, frame []byte) {
 		l.end(w.conn, &w.call, nil)
 		return
 	}
-	out := w.conn.peer.Room(len(frame))
-	at := len(out)
-	l.deliver(w.conn, append(out, frame...), at, parkedAnswer{call: w.call, gate: w.gate, output: w.output})
+	w.conn.keep(len(frame))
+	l.frameReady(parkedAnswer{call: w.call, gate: w.gate, conn: w.conn, frame: frame, output: w.output})
 }
 
 // misplacedWaitMs is how long a message waits that the index does not find, while the index is mended.

@@ -145,6 +145,7 @@ type Engine struct {
 	mostStrangers int
 
 	waiting     atomic.Int64  // parked pops
+	unencoded   atomic.Int64  // bytes of granted pops that wait for their turn
 	opened      atomic.Uint64 // connections since the start
 	dispatched  atomic.Uint64 // up to where visible ends have been moved
 	draining    atomic.Bool

@@ -29,13 +29,14 @@ func (c *testClock) Wall() time.Time     { return c.wall }
 // rig is an engine with one event loop, driven by one goroutine: the test. Nothing happens by itself but
 // the writing of the log.
 type rig struct {
-	t     testing.TB
-	o     Options
-	clock *testClock
-	e     *Engine
-	loop  *Loop
-	woken chan struct{}
-	next  uint64
+	t      testing.TB
+	o      Options
+	clock  *testClock
+	e      *Engine
+	loop   *Loop
+	woken  chan struct{}
+	next   uint64
+	unread int // bytes that other connections hold
 }
 
 // unsyncedFS is the machine's file system without its flushes: in most tests nothing crashes, and they would mostly
@@ -182,6 +183,7 @@ func (c *conn) Room(int) []byte           { return c.out }
 func (c *conn) SetOut(b []byte)           { c.out = b }
 func (c *conn) Unsent() int               { return len(c.out) + c.unsent }
 func (c *conn) Keep(n int)                { c.kept += n }
+func (c *conn) Congested(more int) bool   { return c.r.unread+more > 16<<20 }
 func (c *conn) Backlogged() bool          { return c.backlog }
 func (c *conn) ClosedByBroker() bool      { return c.bye }
 func (c *conn) Context() any              { return c.ctx }

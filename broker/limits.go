@@ -169,6 +169,8 @@ const (
 	skipSlice = 4096
 	// serveSlice is how many messages one hold of the section grants to parked pops.
 	serveSlice = 4096
+	// While much is unread a pop counts popWeight beside its messages, and both count congestedWeight times.
+	popWeight, congestedWeight = 8, 16
 
 	// dispatchSlice is how many runs of messages one hold makes visible.
 	dispatchSlice = 16 << 10

@@ -10,6 +10,7 @@ import (
 
 	"github.com/leasemq/leasemq/access"
 	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/internal/fairqueue"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -31,8 +32,12 @@ type Loop struct {
 	strangers []*connState
 	strange   int
 	full      []*connState // their pops are held back: see output.go
+	still     []*connState // the same, and their clients take nothing
+	ticked    atomic.Bool  // those are to be looked at
 	parked    parkedRing
-	made      int // bytes of answers since the last Wake
+	turns     fairqueue.Queue[*connState] // have answers that are ready: see turns.go
+	ready     int                         // how many such answers there are
+	made      int                         // bytes of answers since the last Wake
 
 	// Of the monotonic clock; 0: not read yet.
 	readAt   time.Duration // when the requests that are taken up were read
@@ -84,7 +89,8 @@ type connState struct {
 	backlogged bool
 	asked      uint64
 	output     output
-	kept       int // bytes of answers that are not in its output yet
+	kept       int           // bytes of answers that are not in its output yet
+	ready      []readyAnswer // wait for its turn
 	waiters    []*waiter
 	foreign    bool                      // it comes from another machine, which needs a log-in also where there are no users
 	user       uint32                    // that the connection is logged in as; 0: none
@@ -212,6 +218,12 @@ func (l *Loop) Close(p Peer) {
 	l.silence(c)
 	l.dropParked(c)
 	l.e.connClosed(c)
+	l.forgetPops(c)
+	l.dropReady(c)
+}
+
+// forgetPops drops the pops that wait on a connection that was closed.
+func (l *Loop) forgetPops(c *connState) {
 	sec := l.e.enter()
 	defer sec.leave()
 	for len(c.waiters) > 0 {
@@ -251,7 +263,7 @@ func (l *Loop) Pending() int {
 	l.inboxMu.Lock()
 	n := len(l.inbox) + len(l.taken) - l.takenDone
 	l.inboxMu.Unlock()
-	return l.parked.len() + n + int(l.e.work.pending.Load()+l.e.peeks.pending.Load()+l.e.recalls.pending.Load()+l.e.finds.pending.Load()+l.e.backups.work.pending.Load())
+	return l.parked.len() + l.ready + n + int(l.e.work.pending.Load()+l.e.peeks.pending.Load()+l.e.recalls.pending.Load()+l.e.finds.pending.Load()+l.e.backups.work.pending.Load())
 }
 
 // take is an op from the free list, or a new one.

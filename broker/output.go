@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"sync/atomic"
@@ -13,34 +14,65 @@ import (
 // soon: while popOutput bytes of such answers are on their way to a connection, its pops are held back. They wait like
 // those that find nothing, and are looked at again when the system has taken enough of the output. A pop that merely
 // waits counts for nothing here.
+//
+// While all connections together hold much, each has about one answer on its way, whose size grows with what the client
+// has read. So a crowd that does not read costs little time and memory, and gets few leases.
 
 // popOutput is how many bytes of answers to pops may be on their way to a connection; one answer always may. It is no
 // more than what the front buffers before it stops to read requests.
 const popOutput = 4 << 20
 
+// While much is unread, an answer has one in takenShare of the bytes that its client has taken, or leastAnswer bytes.
+const (
+	takenShare  = 8
+	leastAnswer = 64 << 10
+)
+
 // output is what is known of the answers to pops that are on their way to a connection.
 type output struct {
 	// granted is their bytes, from the grant until the loop has seen that the system took them.
 	granted atomic.Int64
+	// taken is the bytes of all that the system has taken, and still says that it took none between the last two ticks
+	// that looked at it while pops were held back. The loop writes them.
+	taken atomic.Int64
+	still atomic.Bool
 
 	// Its loop owns these.
-	handed  int  // bytes of granted that the front has been given
-	watched bool // it is in Loop.full
+	handed      int  // bytes of granted that the front has been given
+	watched     bool // it is in Loop.full or Loop.still
+	takenAtTick int64
 
 	// The section owns these.
 	full     bool                // a pop is held back, and the loop knows that
+	aside    bool                // some of them are set aside
 	heldBack map[uint32]struct{} // slots of the subscriptions of pops that are held back
 }
 
-// hasRoom tells whether an answer of up to n bytes may be granted.
-func (o *output) hasRoom(n int) bool {
-	granted := o.granted.Load()
-	return granted == 0 || granted+int64(n) <= popOutput
+// congested tells whether all connections together hold much that is unread, or soon will.
+func (c *connState) congested() bool { return c.peer.Congested(int(c.loop.e.unencoded.Load())) }
+
+// congestedBytes is the most bytes of messages that one answer to c has while much is unread.
+func (c *connState) congestedBytes() int {
+	return int(min(max(c.output.taken.Load()/takenShare, leastAnswer), protocol.MaxPopBytes))
+}
+
+// roomFor is how many of n bytes the next answer to a pop may have; 0: none may be granted.
+func (c *connState) roomFor(n int) int {
+	granted := int(c.output.granted.Load())
+	if !c.congested() {
+		if granted == 0 || granted+n <= popOutput {
+			return n
+		}
+	} else if most := c.congestedBytes(); granted < most/2 {
+		return min(n, most)
+	}
+	return 0
 }
 
 // give grants w what it can have now, if its answer can be sent soon.
 func (e *section) give(w *waiter, nowMs int64) popOutcome {
-	if !w.conn.output.hasRoom(w.maxBytes) && e.sessRun[w.sessSlot].id == w.session && e.subRun[w.sub].id == w.subID {
+	w.maxBytes = w.conn.roomFor(w.askedBytes)
+	if w.maxBytes == 0 && e.sessRun[w.sessSlot].id == w.session && e.subRun[w.sub].id == w.subID {
 		e.holdBack(w)
 		return popHeldBack
 	}
@@ -82,10 +114,42 @@ func (e *section) letOn(c *connState) {
 	}
 	o.full = false
 	e.fullConns--
+	e.putBack(c)
 	for _, slot := range slices.Sorted(maps.Keys(o.heldBack)) { // in order: what a seed gives is always the same
 		e.markDirty(slot)
 	}
 	clear(o.heldBack)
+}
+
+// setAside takes a parked pop that is held back out of the way of others, unless its client is known to read: each
+// message of its subscription, and each tick, would else look at all such pops.
+func (e *section) setAside(w *waiter) {
+	o := &w.conn.output
+	if w.aside || w.conn.class() == classReader {
+		return
+	}
+	run := &e.subRun[w.sub]
+	run.waiters.unlink(w)
+	run.aside.push(w)
+	e.waiters.wheel.Cancel(w.id)
+	w.aside, o.aside = true, true
+}
+
+// putBack has the pops of c that were set aside wait like others, the oldest first.
+func (e *section) putBack(c *connState) {
+	if !c.output.aside {
+		return
+	}
+	c.output.aside = false
+	list := slices.DeleteFunc(slices.Clone(c.waiters), func(w *waiter) bool { return !w.aside })
+	slices.SortStableFunc(list, func(a, b *waiter) int { return cmp.Compare(a.began, b.began) })
+	for _, w := range list {
+		run := &e.subRun[w.sub]
+		run.aside.unlink(w)
+		run.waiters.push(w)
+		e.waiters.wheel.Schedule(w.id, w.dueMs)
+		w.aside = false
+	}
 }
 
 // ungrant takes the answer of w out of the count: it is not sent.
@@ -110,21 +174,17 @@ func (c *connState) look() {
 	}
 	if taken := o.handed - c.peer.Unsent(); taken > 0 {
 		o.handed -= taken
+		o.taken.Add(int64(taken))
 		o.granted.Add(-int64(taken))
 	}
 }
 
-// wakeBytes is how many bytes of answers leave in one wake-up. The rest leaves in the next ones, and other
-// connections are served in between.
-const wakeBytes = 1 << 20
-
-// madeEnough tells whether answers have to wait for the next wake-up, which comes.
-func (l *Loop) madeEnough() bool {
-	if l.made < wakeBytes {
-		return false
-	}
-	l.wake()
-	return true
+// tookNothing is for a tick: it tells whether the system has had output and taken none since the last one.
+func (o *output) tookNothing() bool {
+	still := o.handed > 0 && o.taken.Load() == o.takenAtTick
+	o.takenAtTick = o.taken.Load()
+	o.still.Store(still)
+	return still
 }
 
 // keep counts n bytes more, or fewer, of answers to c that are not in its output yet, as memory that all connections
@@ -154,33 +214,54 @@ func (l *Loop) dropParked(c *connState) {
 	}
 }
 
-// watch has the output of c looked at with each wake-up until there is room.
+// watch has the output of c looked at until there is room.
 func (l *Loop) watch(c *connState) {
 	if c.closed || c.output.watched {
 		return
 	}
-	c.output.watched = true
+	c.output.watched, c.output.takenAtTick = true, -1
 	l.full = append(l.full, c)
 	l.wake()
 }
 
+// A wake-up looks at fewFull connections whose pops are held back, in turn, and a tick at all. But of those whose clients
+// take nothing it looks at fewFull, or at so many that it has seen all after stillTicks.
+const (
+	fewFull    = 64
+	stillTicks = 25
+)
+
 // serveHeldBack serves the pops that were held back on connections that have room again. The ticker wakes a loop for it
 // while the system takes the output slowly.
 func (l *Loop) serveHeldBack() {
-	if len(l.full) == 0 {
+	if len(l.full)+len(l.still) == 0 {
 		return
 	}
+	n := min(len(l.full), fewFull)
+	tick := l.ticked.Swap(false)
+	if tick {
+		some := min(len(l.still), max(fewFull, len(l.still)/stillTicks))
+		l.full = append(l.full, l.still[:some]...)
+		l.still = slices.Delete(l.still, 0, some)
+		n = len(l.full)
+	}
 	var ready []*connState
-	l.full = slices.DeleteFunc(l.full, func(c *connState) bool {
-		if !c.closed {
-			if c.look(); !c.output.hasRoom(protocol.MaxPopBytes) {
-				return false
-			}
-			ready = append(ready, c)
+	for _, c := range l.full[:n] {
+		if c.closed {
+			continue
 		}
-		c.output.watched = false
-		return true
-	})
+		switch c.look(); {
+		case c.roomFor(protocol.MaxPopBytes) > 0:
+			c.output.watched = false
+			c.output.still.Store(false)
+			ready = append(ready, c)
+		case tick && c.output.tookNothing():
+			l.still = append(l.still, c)
+		default:
+			l.full = append(l.full, c)
+		}
+	}
+	l.full = slices.Delete(l.full, 0, n)
 	if len(ready) == 0 {
 		return
 	}

@@ -32,15 +32,23 @@ func (e *section) peek(o *op, r *protocol.PeekRequest) {
 		return
 	}
 	code, request, gate, c := o.code, o.request, e.log.Appended(), o.conn
-	most := int(r.Max)
+	most, maxBytes := int(r.Max), c.peekBytes()
 	queue, offset := r.Queue, max(r.Offset, begin)
 	e.answerFrom(o, &e.peeks, func() ([]byte, uint64) {
 		defer c.peeks.Add(-1)
 		if c.gone.Load() {
 			return nil, 0
 		}
-		return e.readPeek(code, request, topicID, queue, offset, begin, visible, most), gate
+		return e.readPeek(code, request, topicID, queue, offset, begin, visible, most, maxBytes), gate
 	})
+}
+
+// peekBytes is the most bytes of records that an answer to PEEK has, unless one alone has more.
+func (c *connState) peekBytes() int {
+	if c.congested() {
+		return c.congestedBytes()
+	}
+	return protocol.MaxPopBytes
 }
 
 // beginLookup counts o among the lookups of its connection, or refuses it as one too many. Its worker counts it out.
@@ -61,7 +69,7 @@ func (e *Engine) answerFrom(o *op, w *workers, answer func() (frame []byte, gate
 	most := 0
 	switch o.code {
 	case protocol.OpPeek:
-		most = protocol.MaxPopBytes
+		most = c.peekBytes()
 	case protocol.OpReadBackup:
 		most = protocol.MaxBackupBytes
 	}
@@ -78,10 +86,8 @@ func (e *Engine) answerFrom(o *op, w *workers, answer func() (frame []byte, gate
 				l.endUnread(c, &r, func() []byte { return frame })
 				return
 			}
-			c.keep(-most)
-			out := c.peer.Room(len(frame))
-			at := len(out)
-			l.deliver(c, append(out, frame...), at, parkedAnswer{call: r, gate: gate})
+			c.keep(len(frame) - most)
+			l.frameReady(parkedAnswer{call: r, gate: gate, conn: c, frame: frame})
 		}})
 		l.wake()
 	})
@@ -89,7 +95,7 @@ func (e *Engine) answerFrom(o *op, w *workers, answer func() (frame []byte, gate
 
 // readPeek makes the answer of a PEEK. Where everything that was asked for went with an old segment it looks further: an answer without a
 // message says that there is none up to the end.
-func (e *Engine) readPeek(code protocol.Opcode, request uint64, topic uint32, q uint16, offset, begin, visible uint64, most int) []byte {
+func (e *Engine) readPeek(code protocol.Opcode, request uint64, topic uint32, q uint16, offset, begin, visible uint64, most, maxBytes int) []byte {
 	a := protocol.PeekAnswer{Begin: begin, End: max(begin, visible)}
 	entries := make([]consumequeue.Entry, most)
 	for more := true; more && offset < visible && len(a.Rows) == 0 && e.ctx.Err() == nil; {
@@ -103,10 +109,10 @@ func (e *Engine) readPeek(code protocol.Opcode, request uint64, topic uint32, q 
 		}
 		more = n > 0
 		if a.Records == nil {
-			a.Records = make([]byte, 0, answerBytes(entries[:n]))
+			a.Records = make([]byte, 0, answerBytes(entries[:n], maxBytes))
 		}
 		for i := 0; i < n && more; i++ {
-			if more, err = e.peekOne(&a, topic, q, offset+uint64(i), entries[i]); err != nil {
+			if more, err = e.peekOne(&a, topic, q, offset+uint64(i), entries[i], maxBytes); err != nil {
 				return appendError(nil, code, request, protocol.Unreadable, &protocol.ErrorBody{
 					Message: fmt.Sprintf("offset %d: %v", offset+uint64(i), err), Detail: offset + uint64(i),
 				})
@@ -126,10 +132,10 @@ func (e *Engine) readPeek(code protocol.Opcode, request uint64, topic uint32, q 
 const peekHeadBytes = 64
 
 // answerBytes is how many bytes of records a PEEK answers with at most when these entries are next.
-func answerBytes(entries []consumequeue.Entry) (n int) {
+func answerBytes(entries []consumequeue.Entry, maxBytes int) (n int) {
 	for i := range entries {
 		size := codec.Padded(int(entries[i].Size))
-		if n > 0 && n+size > protocol.MaxPopBytes {
+		if n > 0 && n+size > maxBytes {
 			break
 		}
 		n += size
@@ -141,7 +147,7 @@ func answerBytes(entries []consumequeue.Entry) (n int) {
 var errIndexLost = errors.New("the queue index has lost it; it is being mended from the log")
 
 // peekOne adds a message to the answer of a PEEK, if it is there. more is false when the answer is full.
-func (e *Engine) peekOne(a *protocol.PeekAnswer, topic uint32, q uint16, offset uint64, entry consumequeue.Entry) (more bool, err error) {
+func (e *Engine) peekOne(a *protocol.PeekAnswer, topic uint32, q uint16, offset uint64, entry consumequeue.Entry, maxBytes int) (more bool, err error) {
 	if !e.sound(entry) {
 		return false, errIndexLost
 	}
@@ -155,7 +161,7 @@ func (e *Engine) peekOne(a *protocol.PeekAnswer, topic uint32, q uint16, offset 
 		}
 	}
 	size, at := codec.Padded(int(entry.Size)), len(a.Records)
-	if len(a.Rows) > 0 && at+size > protocol.MaxPopBytes {
+	if len(a.Rows) > 0 && at+size > maxBytes {
 		return false, nil
 	}
 	a.Records = append(a.Records, make([]byte, size)...)
@@ -163,7 +169,7 @@ func (e *Engine) peekOne(a *protocol.PeekAnswer, topic uint32, q uint16, offset 
 	if errors.Is(err, mmaplog.ErrRemoved) { // just now
 		a.Records = a.Records[:at]
 		if _, copied := e.copyOf(topic, q, offset); copied || state.WasDelayed(entry, m) {
-			return e.peekOne(a, topic, q, offset, entry)
+			return e.peekOne(a, topic, q, offset, entry, maxBytes)
 		}
 		a.Begin = offset + 1
 		return true, nil

@@ -38,7 +38,7 @@ func (l *Loop) preparePop(o *op) {
 	o.pop = l.newWaiter()
 	*o.pop = waiter{
 		call: o.call, conn: o.conn, session: r.Session,
-		max: int(r.Max), maxBytes: maxBytes, awaitMs: int64(r.AwaitMs),
+		max: int(r.Max), askedBytes: maxBytes, awaitMs: int64(r.AwaitMs),
 		slot: r.Slot, lost: r.PreviousLost, sequence: r.Sequence,
 		lengthOpen: r.InvisibleMs == 0,
 		result:     popResult{rows: o.pop.result.rows[:0], terms: o.pop.result.terms[:0], lengths: o.pop.result.lengths[:0]},

@@ -43,7 +43,7 @@ func readPull(l *Loop, o *op, b []byte) error {
 	}
 	o.pop = l.newWaiter()
 	*o.pop = waiter{
-		call: o.call, conn: o.conn, session: r.Session, max: int(r.Max), maxBytes: maxBytes, awaitMs: int64(r.AwaitMs),
+		call: o.call, conn: o.conn, session: r.Session, max: int(r.Max), askedBytes: maxBytes, awaitMs: int64(r.AwaitMs),
 		pull:   pullTerms{on: true, queue: r.Queue, claim: r.Claim, offset: r.Offset},
 		result: popResult{rows: o.pop.result.rows[:0], terms: o.pop.result.terms[:0], lengths: o.pop.result.lengths[:0]},
 	}

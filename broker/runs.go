@@ -27,9 +27,10 @@ type subRun struct {
 	newFirst queueSet // where new messages go first in the next answer, before those that came back
 	turn     int      // queue at which the next pop begins to look
 	waiters  waiterList
-	gate     uint64 // end of the SUBSCRIBE record
-	logStart uint64 // where the log began when it was made; 0: not known
-	since    uint64 // messages from this log position on count as unread by it: see unread
+	aside    waiterList // parked pops of clients that may not read: see setAside
+	gate     uint64     // end of the SUBSCRIBE record
+	logStart uint64     // where the log began when it was made; 0: not known
+	since    uint64     // messages from this log position on count as unread by it: see unread
 	dirty    bool
 	loading  bool
 	paused   bool // its group is: see pause.go

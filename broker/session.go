@@ -232,12 +232,7 @@ func (e *Engine) closeSlice(c *connState) {
 func (l *Loop) tellEnded(item *inboxItem) {
 	body := protocol.SessionEnded{Session: item.ended, Reason: item.reason}
 	for c := l.speakers[item.ended]; c != nil; {
-		out := c.peer.Out()
-		at := len(out)
-		out = protocol.BeginFrame(out, protocol.Header{Opcode: protocol.OpSessionEnded, Flags: protocol.FlagPush})
-		out = body.Append(out)
-		protocol.EndFrame(out, at)
-		l.deliver(c, out, at, parkedAnswer{gate: item.gate, push: true})
+		l.push(c, protocol.OpSessionEnded, &body, item.gate)
 		next := c.sessions[item.ended]
 		delete(c.sessions, item.ended)
 		c = next

@@ -118,6 +118,7 @@ func (e *Engine) tickOnce(run background.Run, first bool) (more bool, held time.
 		}
 		if sec.fullConns > 0 { // nobody tells when the system has taken output
 			for _, l := range sec.loops {
+				l.ticked.Store(true)
 				sec.wakeSoon(l)
 			}
 		}

@@ -10,24 +10,25 @@ import (
 // It is answered exactly once. The section owns it until it is answered, its loop afterwards.
 type waiter struct {
 	call
-	conn     *connState
-	session  uint64
-	sessSlot uint32
-	group    uint32
-	sub      uint32 // slot
-	subID    uint32
-	topic    uint32
-	max      int
-	maxBytes int
-	leaseMs  int64
-	awaitMs  int64
-	slot     uint8
-	lost     bool
-	sequence uint64
-	repeats  uint64 // token of the answer that it asks for again; 0: it is a new pop
-	wholly   bool   // its answer depends on everything, whatever it is given
-	starting bool   // it waits for the start of its subscription: see startsearch.go
-	singly   bool   // its messages are read one by one: something could not be read
+	conn       *connState
+	session    uint64
+	sessSlot   uint32
+	group      uint32
+	sub        uint32 // slot
+	subID      uint32
+	topic      uint32
+	max        int
+	askedBytes int
+	maxBytes   int // of those, what its connection has room for
+	leaseMs    int64
+	awaitMs    int64
+	slot       uint8
+	lost       bool
+	sequence   uint64
+	repeats    uint64 // token of the answer that it asks for again; 0: it is a new pop
+	wholly     bool   // its answer depends on everything, whatever it is given
+	starting   bool   // it waits for the start of its subscription: see startsearch.go
+	singly     bool   // its messages are read one by one: something could not be read
 	// lengthOpen: it names no invisible time, so messages may have their own.
 	lengthOpen bool
 
@@ -35,8 +36,9 @@ type waiter struct {
 
 	id         uint32 // in the table while parked; 0: not parked
 	prev, next *waiter
-	inSession  int // place in its session's list, while parked
-	inConn     int // place in its connection's
+	aside      bool // see setAside
+	inSession  int  // place in its session's list, while parked
+	inConn     int  // place in its connection's
 	dueMs      int64
 
 	// The outcome.
@@ -118,9 +120,12 @@ func (e *section) unpark(w *waiter) {
 	t.freed = append(t.freed, w.id)
 	t.count--
 	w.id = 0
-	if run := &e.subRun[w.sub]; run.id == w.subID {
+	if run := &e.subRun[w.sub]; run.id == w.subID && w.aside {
+		run.aside.unlink(w)
+	} else if run.id == w.subID {
 		run.waiters.unlink(w)
 	}
+	w.aside = false
 	run := &e.sessRun[w.sessSlot]
 	last := len(run.waiters) - 1
 	run.waiters[w.inSession] = run.waiters[last]
@@ -153,8 +158,10 @@ func (e *section) refuseWaiters(list []*waiter, s protocol.Status, why protocol.
 
 // waitersOf lists the parked pops of a subscription.
 func (e *section) waitersOf(slot uint32) (list []*waiter) {
-	for w := e.subRun[slot].waiters.head; w != nil; w = w.next {
-		list = append(list, w)
+	for _, w := range [...]*waiter{e.subRun[slot].waiters.head, e.subRun[slot].aside.head} {
+		for ; w != nil; w = w.next {
+			list = append(list, w)
+		}
 	}
 	return list
 }
@@ -183,7 +190,7 @@ func (e *section) serve(limit int) (more bool) {
 			}
 			switch e.give(w, nowMs) {
 			case popGranted:
-				limit -= len(w.result.rows)
+				limit -= w.serveWeight()
 				e.unpark(w)
 				e.hand(w)
 			case popNothing:
@@ -202,7 +209,11 @@ func (e *section) serve(limit int) (more bool) {
 				if !w.pull.on {
 					next = nil
 				}
-			case popSessionFull, popGone, popHeldBack:
+			case popHeldBack:
+				if e.setAside(w); w.aside {
+					limit--
+				}
+			case popSessionFull, popGone:
 			case popNoRoom:
 				e.markDirty(slot) // the next section looks again
 				return false
@@ -211,6 +222,15 @@ func (e *section) serve(limit int) (more bool) {
 		}
 	}
 	return false
+}
+
+// serveWeight is what a pop that was granted counts in a hold of the section. Holds are shorter while much is unread:
+// thousands of pops may be due then, and each request of others ends with such a hold.
+func (w *waiter) serveWeight() int {
+	if w.conn.congested() {
+		return (len(w.result.rows) + popWeight) * congestedWeight
+	}
+	return len(w.result.rows)
 }
 
 // tickWaiters answers pops whose await time is over, and tells whether more are due. Each is tried once more:
@@ -225,6 +245,9 @@ func (e *section) tickWaiters(nowMs int64, limit int) (more bool) {
 		switch {
 		case outcome == popMore || outcome == popLoading || outcome == popHeldBack, outcome == popNoRoom && e.diskFor(worstPop, grantReserve):
 			e.waiters.wheel.Schedule(id, nowMs+tickFineMs)
+			if outcome == popHeldBack {
+				e.setAside(w)
+			}
 			return
 		case outcome == popNoRoom:
 			w.status, w.refusal = protocol.StoreFull, e.noSpace("leases", worstPop, grantReserve)

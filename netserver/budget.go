@@ -33,6 +33,8 @@ const (
 	leastQuiet = 10 * time.Millisecond
 	// spareShare of the budget is freed beyond what is needed, so that connections are not compared for each read.
 	spareShare = 16
+	// congestedBytes is from how much on answers are made in small steps: more than two connections may hold.
+	congestedBytes = 16 << 20
 )
 
 // holding is what the budget knows of a peer. Its loop writes it, except that slowest empties it.
@@ -45,6 +47,10 @@ type holding struct {
 
 func (b *budget) lacks(need int) bool { return b.used.Load()+int64(need) > b.limit.Load() }
 func (b *budget) crowded() bool       { return b.used.Load() > b.limit.Load()/2 }
+
+func (b *budget) congested(more int) bool {
+	return b.used.Load()+int64(more) > min(congestedBytes, b.limit.Load()/2)
+}
 
 // set counts bytes for p.
 func (b *budget) set(p *peer, bytes int64) {

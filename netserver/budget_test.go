@@ -51,7 +51,7 @@ func TestUnreadAnswersShareABudget(t *testing.T) {
 	}
 	waitFor(t, "all requests were looked at", func() bool {
 		waiting := false
-		fx.onLoop(func(l *loop) { waiting = len(l.stalled) > 0 })
+		fx.onLoop(func(l *loop) { waiting = len(l.stalled)+l.waiting.Len() > 0 })
 		return !waiting && fx.Stats().Accepted == clients+1
 	})
 	if most = max(most, fx.unread()); most > budget {

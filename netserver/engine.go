@@ -17,6 +17,9 @@ type engine struct {
 	server *Server
 	client *gnet.Client
 	loop   *loop // made with the first connection; the event loop's own
+	// self is a socket whose other end the event loop watches, with the engine as its context. signalled: a byte is in it.
+	self                   net.Conn
+	watchesSelf, signalled bool
 
 	// Execute writes 8 bytes to the loop's event descriptor, whose number belongs to somebody else once a
 	// stopping engine has closed it. So nothing is executed after shut, which OnShutdown sets before gnet
@@ -40,11 +43,41 @@ func startEngine(s *Server) (*engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	return e, e.client.Start()
+	var watched net.Conn
+	if e.self, watched, err = socketPair(); err != nil {
+		return nil, err
+	}
+	defer watched.Close() // the event loop has a descriptor of its own
+	if err := e.client.Start(); err != nil {
+		_ = e.self.Close()
+		return nil, err
+	}
+	if watched.LocalAddr() == nil || watched.RemoteAddr() == nil {
+		return e, nil // gnet takes no such socket: wakes are handed on
+	}
+	if _, err := e.client.EnrollContext(watched, e); err != nil {
+		e.stop()
+		return nil, err
+	}
+	return e, nil
+}
+
+// wakeLater has the loop's wake run as traffic, so after the next poll. A task could run before that, also one that
+// another goroutine is asked to add: that goroutine may get the processor at once.
+func (e *engine) wakeLater() {
+	if e.watchesSelf && !e.signalled {
+		e.signalled = signal(e.self)
+	}
+	if !e.signalled {
+		e.loop.handWakeOn()
+	}
 }
 
 // stop closes all connections, and returns when the event loop has ended.
-func (e *engine) stop() { _ = e.client.Stop() }
+func (e *engine) stop() {
+	_ = e.client.Stop()
+	_ = e.self.Close()
+}
 
 // arrival is a connection on its way from the listener to an event loop.
 type arrival struct {
@@ -87,11 +120,16 @@ func (e *engine) OnShutdown(gnet.Engine) {
 }
 
 func (e *engine) OnOpen(c gnet.Conn) ([]byte, gnet.Action) {
-	a := c.Context().(*arrival)
+	a, ok := c.Context().(*arrival)
+	if !ok {
+		e.watchesSelf = true
+		return nil, gnet.None
+	}
 	a.opened = true
 	if e.loop == nil {
 		el := c.EventLoop()
 		e.loop = newLoop(e.server, func(f func()) { e.execute(el, f) })
+		e.loop.wakeLater = e.wakeLater
 		e.server.addLoop(e.loop)
 	}
 	limitUnsent(c.Fd(), unsentBytes)
@@ -104,6 +142,12 @@ func (e *engine) OnOpen(c gnet.Conn) ([]byte, gnet.Action) {
 }
 
 func (e *engine) OnTraffic(c gnet.Conn) gnet.Action {
+	if c.Context() == e {
+		_, _ = c.Next(-1)
+		e.signalled = false
+		e.loop.onWake()
+		return gnet.None
+	}
 	p, ok := c.Context().(*peer)
 	if !ok {
 		return gnet.Close

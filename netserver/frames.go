@@ -14,22 +14,6 @@ const (
 	batchBytes  = 1 << 20
 )
 
-// answerWeight is the largest answer that a request may get, where that is far more than the request.
-func answerWeight(op protocol.Opcode) int {
-	switch op {
-	case protocol.OpPop, protocol.OpPeek, protocol.OpPull, protocol.OpReadBackup:
-		return protocol.MaxPopBytes
-	case protocol.OpListTopics, protocol.OpListTopicRules, protocol.OpListGroups, protocol.OpShowGroup, protocol.OpListBacklog, protocol.OpMeasureGroup,
-		protocol.OpFindMessage, protocol.OpCancel, protocol.OpShowAttempts, protocol.OpListDead, protocol.OpListLeases, protocol.OpListSessions, protocol.OpListStalled, protocol.OpListActions, protocol.OpStats, protocol.OpResetGroup,
-		protocol.OpQueryOffset:
-		return listWeight
-	}
-	return 0
-}
-
-// listWeight stands for answers that grow with what the broker has: 10,000 topics are about 1 MiB.
-const listWeight = 1 << 20
-
 // receive takes what one read brought for p: parses it, or keeps it when p may not be parsed now.
 func (l *loop) receive(p *peer, data []byte) {
 	if p.state != serving {
@@ -86,6 +70,7 @@ func (l *loop) handOver(p *peer, data []byte) (frames int, rest []byte) {
 	}
 	defer l.caught(p, "Frame or Flush")
 	var batch, bytes, weight, large int // since the last Flush
+	waits := false
 	l.chokeIfOver(p)
 	for p.state == serving && !p.stalled && !p.choked {
 		fromIn := p.in.len() > 0
@@ -100,10 +85,12 @@ func (l *loop) handOver(p *peer, data []byte) (frames int, rest []byte) {
 			break
 		}
 		heavy := answerWeight(h.Opcode)
+		if heavy > 0 && l.mustReadFirst(p, h.Opcode) {
+			l.choke(p)
+			break
+		}
 		if heavy > 0 && !l.mayAnswer(weight+heavy) {
-			p.waiting = true
-			l.waiting++
-			l.stall(p)
+			waits = true
 			break
 		}
 		if !l.handler.Frame(p, h, body) {
@@ -125,7 +112,7 @@ func (l *loop) handOver(p *peer, data []byte) (frames int, rest []byte) {
 		if weight += heavy; heavy > 0 {
 			large++
 		}
-		if batch >= batchFrames || bytes >= batchBytes || len(p.out)+weight > l.opts.HighWater || large*l.largeBytes > passBytes/2 {
+		if batch >= batchFrames || bytes >= batchBytes || len(p.out)+weight > l.opts.HighWater || l.enoughLarge(p, large) {
 			l.flush(p, large)
 			batch, bytes, weight, large = 0, 0, 0, 0
 			if len(p.out) >= min(batchBytes, l.opts.HighWater) {
@@ -137,16 +124,10 @@ func (l *loop) handOver(p *peer, data []byte) (frames int, rest []byte) {
 	if batch > 0 {
 		l.flush(p, large)
 	}
-	return frames, data
-}
-
-// flush ends a batch with so many requests for large answers, and notes how large these have become.
-func (l *loop) flush(p *peer, large int) {
-	before := l.made
-	l.handler.Flush(p)
-	if large > 0 {
-		l.largeBytes = max((l.made-before)/large, l.largeBytes-l.largeBytes/16)
+	if waits {
+		l.waitForTurn(p)
 	}
+	return frames, data
 }
 
 // next finds the next frame: in p.in, which it completes from data, else in data. ErrShort: there is no
@@ -203,53 +184,20 @@ func (l *loop) stall(p *peer) {
 	l.stalled = append(l.stalled, p)
 }
 
-// passBytes is how much output a loop makes before it looks at all its sockets again. Beyond that, requests that may
-// get large answers wait for the next Wake, and those that come later wait behind them. So a crowd that asks for them
-// holds up nobody for longer than one or two of them take.
-const passBytes = 1 << 20
-
-// mayAnswer tells whether a request may be taken up whose answer has up to n bytes. If not, the loop is going to be
-// woken when there is room.
-func (l *loop) mayAnswer(n int) bool {
-	if l.server.budget.lacks(n) {
-		l.needed = max(l.needed, n)
-		return false
-	}
-	if l.made >= passBytes || l.waiting > 0 && !l.retrying {
-		l.wakeUp()
-		return false
-	}
-	return true
-}
-
-// retryStalled parses the peers whose frames were refused, in the order in which they were, until enough output was
-// made.
+// retryStalled parses the peers whose frames were refused, in the order in which they were.
 func (l *loop) retryStalled() {
-	if len(l.stalled) == 0 {
-		return
-	}
 	list := l.stalled
 	l.stalled = l.spare.stalled[:0]
-	l.retrying = true
-	done := 0
-	for ; done < len(list) && (done == 0 || l.made < passBytes); done++ {
-		p := list[done]
-		list[done] = nil
-		p.stalled = false
-		if p.waiting {
-			p.waiting = false
-			l.waiting--
-		}
-		if p.state == serving && !p.choked {
-			l.parse(p, nil)
-		}
+	for i, p := range list {
+		list[i] = nil
+		l.resume(p)
 	}
-	l.retrying = false
-	if done == len(list) {
-		l.spare.stalled = list[:0]
-		return
+	l.spare.stalled = list[:0]
+}
+
+func (l *loop) resume(p *peer) {
+	p.stalled = false
+	if p.state == serving && !p.choked {
+		l.parse(p, nil)
 	}
-	// The others come first the next time.
-	l.stalled, l.spare.stalled = append(list[done:], l.stalled...), nil
-	l.wakeUp()
 }

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/fairqueue"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -25,6 +26,8 @@ type loop struct {
 	server  *Server
 	log     *slog.Logger
 	execute func(func()) // runs a function on the loop later; from any goroutine; drops it after the stop
+	// wakeLater has onWake run when connections that have sent something have had their chance.
+	wakeLater func()
 
 	handler Handler // nil until the first connection that is served
 	depth   int
@@ -35,12 +38,11 @@ type loop struct {
 	spare   struct{ stalled, watched []*peer } // the arrays used before, to be used again
 	pool    bufpool
 
-	// Requests for large answers take turns: see mayAnswer.
-	made       int  // bytes of output since the sockets were last looked at for certain
-	largeBytes int  // of such an answer, by the largest of late
-	waiting    int  // peers in stalled that wait for their turn
-	retrying   bool // retryStalled runs: it is their turn
-	needed     int  // bytes of the budget that one of them waits for
+	// Requests for large answers take turns: see large.go.
+	made     int // bytes of answers since the sockets were last looked at
+	waiting  fairqueue.Queue[*peer]
+	turnsEnd int // while giveTurns runs: up to what made it goes on
+	needed   int // bytes of the budget that one of them waits for
 
 	wake    wake
 	entries entries
@@ -62,6 +64,7 @@ type entries struct {
 func newLoop(s *Server, execute func(func())) *loop {
 	l := &loop{opts: &s.opts, server: s, log: s.log, execute: execute}
 	l.entries = entries{wake: l.onWake, tick: l.onTick}
+	l.wakeLater = l.handWakeOn
 	return l
 }
 

@@ -36,6 +36,8 @@ const (
 	reservedFiles = 1024
 	// unsentBytes is how much output a socket accepts beyond what it can send.
 	unsentBytes = 256 << 10
+	// narrowBytes is that for a client which may not read: see fitUnsent.
+	narrowBytes = 16 << 10
 	// lingerTimeout is how long a connection whose last byte is out waits for the client to close.
 	lingerTimeout = 2 * time.Second
 	// maxLingeringRefusals bounds the connections over the cap that wait like that.

@@ -27,6 +27,7 @@ func (l *loop) writeOut(p *peer) {
 		}
 		l.counters.bytesOut.Add(uint64(len(p.out)))
 		l.counters.writes.Add(1)
+		l.fitUnsent(p)
 		ok := p.wire.write(p.out)
 		l.recycle(p)
 		if !ok {
@@ -45,6 +46,20 @@ func (l *loop) writeOut(p *peer) {
 	l.finishLeaving(p, held)
 }
 
+// fitUnsent has the system accept less from p while much is unread and its client is not known to read. So it shows
+// sooner that the client does not.
+func (l *loop) fitUnsent(p *peer) {
+	narrow := l.server.budget.congested(0) && p.wire.written() < readerBytes
+	if narrow == p.narrow {
+		return
+	}
+	if p.narrow = narrow; narrow {
+		p.wire.limitUnsent(narrowBytes)
+	} else {
+		p.wire.limitUnsent(unsentBytes)
+	}
+}
+
 // recycle gives p's output buffer back and remembers roughly how large it grew.
 func (l *loop) recycle(p *peer) {
 	if p.out == nil {
@@ -61,9 +76,13 @@ func (l *loop) overHighWater(p *peer) bool { return p.wire.buffered() > l.opts.H
 // tells when the output drains.
 func (l *loop) chokeIfOver(p *peer) {
 	if p.state == serving && l.overHighWater(p) {
-		p.choked = true
-		l.watch(p, paceFast)
+		l.choke(p)
 	}
+}
+
+func (l *loop) choke(p *peer) {
+	p.choked = true
+	l.watch(p, paceFast)
 }
 
 // fail makes a GOODBYE owed. It is written when the loop entry ends, behind all that the Handler still

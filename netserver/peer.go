@@ -21,8 +21,8 @@ import (
 // Invariants:
 //
 //  1. A peer that is not parsed though it is serving is stalled (a frame was refused, or has to wait for its
-//     turn: it is in loop.stalled and the next Wake looks at it) or choked (output above the high-water mark: it is
-//     in loop.watched and a tick looks at it). Otherwise in holds less than a frame.
+//     turn: it is in loop.stalled or loop.waiting, and a Wake looks at it) or choked (output above the high-water mark,
+//     or see mustReadFirst: it is in loop.watched and a tick looks at it). Otherwise in holds less than a frame.
 //  2. out is not empty only while the peer is in loop.dirty, so every loop entry writes it out.
 //  3. Whatever waits for time (HELLO, half a frame, buffered output, leaving, lingering) keeps the peer in
 //     loop.watched.
@@ -40,7 +40,6 @@ type peer struct {
 	served   bool // the Handler knows it: Open was called, Close is owed
 	greeted  bool // its HELLO was accepted
 	stalled  bool
-	waiting  bool // stalled, and counted in loop.waiting
 	choked   bool
 	parsing  bool // a batch is under way, frames may point into in
 	dirty    bool // in loop.dirty
@@ -50,6 +49,10 @@ type peer struct {
 	in      inbound
 	out     []byte
 	outHint int // size of the buffer to begin with, from the last ones
+
+	askedLarge bool // a request that may get a large answer was taken
+	narrow     bool // the system accepts only narrowBytes that it cannot send
+	largeBytes int  // of such an answer, by the largest of late
 
 	openedAt   time.Time
 	partialAt  time.Time // first byte of the half frame in in; zero: none, or not parsed for now
@@ -62,6 +65,9 @@ type peer struct {
 	taken      uint64    // bytes of output that the client has got, at the last tick; valid while backedUp
 	takenAt    time.Time // when taken last grew
 	backedUp   bool      // the wire held bytes at the last tick
+	still      bool      // and the client had taken none since the tick before
+	restUntil  time.Time // ticks may pass it over until then
+	pace       pace      // that it needed when it was last looked at
 	endBy      time.Time // leaving, lingering: close then
 	goodbye    protocol.Status
 	goodbyeWhy string
@@ -117,9 +123,13 @@ func (p *peer) Unsent() int { return len(p.out) + p.wire.buffered() }
 func (p *peer) Keep(n int) {
 	p.kept += n
 	if n >= countStep {
+		p.loop.made += n
 		p.loop.markDirty(p) // so that it is counted when the entry ends
 	}
 }
+
+// Congested tells whether all connections together hold much, with more bytes added.
+func (p *peer) Congested(more int) bool { return p.loop.server.budget.congested(more) }
 
 // Fail ends the connection with a GOODBYE behind what Out holds.
 func (p *peer) Fail(status protocol.Status, reason string) { p.loop.fail(p, status, reason) }

@@ -59,6 +59,12 @@ func (s *socket) unacked() int {
 	return unackedBytes(s.conn.Fd())
 }
 
+func (s *socket) limitUnsent(bytes int) {
+	if !s.dead {
+		limitUnsent(s.conn.Fd(), bytes)
+	}
+}
+
 func (s *socket) waiting() bool {
 	if s.dead {
 		return false

@@ -56,6 +56,7 @@ func TestOnlyTheSocketWrites(t *testing.T) {
 	want := []string{
 		"rawsocket.go: Write", "rawsocket.go: Write", // to the system, at once and later
 		"socket.go: Write", "socket.go: Write", // to the system, and to gnet
+		"socketpair.go: Write",              // to no connection, and no descriptor of gnet's
 		"stream.go: Write", "tls.go: Write", // to a rawSocket
 	}
 	if !slices.Equal(found, want) {

@@ -106,6 +106,10 @@ func (s *stream) unacked() int {
 	return s.socket.unacked()
 }
 
+func (s *stream) limitUnsent(bytes int) {
+	_ = s.socket.raw.Control(func(fd uintptr) { limitUnsent(int(fd), bytes) }) // an error means that it is closed
+}
+
 func (s *stream) waiting() bool { return !s.dead && s.socket.waiting() }
 
 func (s *stream) closeWrite() {

@@ -15,8 +15,7 @@ import "sync/atomic"
 // until the queue is empty, sockets come after that, and with wakes that keep coming it would not look at a socket
 // again. So only a few runs follow each other, and only while they make little output. The next one is deferred, to
 // whichever comes first: the end of the next traffic of the loop (there are sockets to serve, and one was served), or
-// the ticker goroutine putting it onto the loop (the goroutine gets the processor when the loop has nothing to do).
-// Either way the sockets were polled before it.
+// loop.wakeLater. Either way the sockets were polled before it.
 type wake struct {
 	state    atomic.Int32
 	ran      bool        // loop-only: in this entry; it is not done yet
@@ -66,9 +65,9 @@ func (l *loop) onWake() {
 	}
 }
 
-// wakeIfDeferred runs a deferred wake at the end of a traffic, unless others have to come first: then the ticker does.
+// wakeIfDeferred runs a deferred wake at the end of a traffic, unless others have to come first: then wakeLater does.
 func (l *loop) wakeIfDeferred() {
-	if l.wake.deferred && l.made < passBytes {
+	if l.wake.deferred && l.made < l.pass() {
 		l.runWake()
 	}
 }
@@ -80,6 +79,7 @@ func (l *loop) runWake() {
 	if l.handler != nil {
 		l.call(nil, "Wake", l.handler.Wake)
 		l.retryStalled()
+		l.giveTurns()
 	}
 }
 
@@ -91,12 +91,17 @@ func (l *loop) endWake() {
 		return
 	}
 	l.wake.state.Store(wakeQueued)
-	if l.made < passBytes && l.wake.chained < mostChained {
+	if l.made < l.pass() && l.wake.chained < mostChained {
 		l.wake.chained++
 		l.execute(l.entries.wake)
 		return
 	}
 	l.wake.chained, l.wake.deferred = 0, true
+	l.wakeLater()
+}
+
+// handWakeOn is wakeLater for a loop of streams: those that wait for it take the loop meanwhile.
+func (l *loop) handWakeOn() {
 	l.wake.handOn.Store(true)
 	l.server.kick()
 }

@@ -18,6 +18,13 @@ const (
 
 var paceInterval = [...]time.Duration{paceSlow: 250 * time.Millisecond, paceFast: 10 * time.Millisecond}
 
+// Up to fewWatched peers are looked at with each tick. Of more, one whose client takes nothing is passed over for a
+// share of the time that it has been so, up to a slow tick: each look takes a call of the system.
+const (
+	fewWatched = 64
+	restShare  = 2
+)
+
 // watch makes ticks look at p, at least as often as need says.
 func (l *loop) watch(p *peer, need pace) {
 	if !p.watched {
@@ -48,12 +55,16 @@ func (l *loop) onTick() {
 	for i, p := range list {
 		list[i] = nil
 		p.watched = false
-		if need := l.examine(p, now); need != paceNone && p.state != dead {
-			l.watch(p, need)
+		if len(list) > fewWatched && p.state == serving && now.Before(p.restUntil) {
+			l.watch(p, p.pace)
+			continue
+		}
+		if p.pace = l.examine(p, now); p.pace != paceNone && p.state != dead {
+			l.watch(p, p.pace)
 		}
 	}
 	l.spare.watched = list[:0]
-	if l.waiting > 0 {
+	if l.waiting.Len() > 0 {
 		l.wakeUp()
 	}
 	if l.draining {
@@ -90,19 +101,20 @@ func (l *loop) examineServing(p *peer, now time.Time) pace {
 	held := p.wire.buffered()
 	defer l.count(p)
 	if held == 0 {
-		p.backedUp = false
+		p.backedUp, p.still = false, false
 	} else {
 		if need = paceSlow; l.server.budget.crowded() {
 			need = paceFast
 		}
 		p.unacked = p.wire.unacked()
 		taken := p.wire.written() - uint64(held) - uint64(p.unacked)
-		if !p.backedUp || taken != p.taken {
+		if p.still = p.backedUp && taken == p.taken; !p.still {
 			p.backedUp, p.taken, p.takenAt = true, taken, now
 		} else if now.Sub(p.takenAt) >= l.opts.SlowTimeout {
 			l.slowConsumer(p, held)
 			return paceNone
 		}
+		p.restUntil = now.Add(min(now.Sub(p.takenAt)/restShare, paceInterval[paceSlow]))
 	}
 	if p.choked && !l.overHighWater(p) {
 		p.choked = false

@@ -15,6 +15,8 @@ type wire interface {
 	// can be known. (A socket accepts bytes again only when much of its buffer is free, so the bytes that leave
 	// buffered come in leaps of a megabyte, and would make a slow but steady reader look as if it took none.)
 	unacked() int
+	// limitUnsent bounds the bytes that the system accepts beyond those that it can send, where it has such a bound.
+	limitUnsent(bytes int)
 	// waiting tells whether the client's bytes lie in the socket and were not handed to the loop yet.
 	waiting() bool
 	// closeWrite tells the client that nothing follows (FIN); reading goes on.

@@ -214,3 +214,6 @@ func (c *conn) write() {
 		}
 	}
 }
+
+// Congested is false: these connections share no limit of memory.
+func (c *conn) Congested(int) bool { return false }

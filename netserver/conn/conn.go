@@ -7,7 +7,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Peer is a connection as a Handler sees it; the network server implements it. Every method may be
+// Peer is a connection as a Handler sees it; the network server implements it. Every method but Congested may be
 // called only on the event loop that owns the connection.
 type Peer interface {
 	// Out is the connection's output buffer: append whole frames to it and hand the grown slice back with
@@ -23,6 +23,9 @@ type Peer interface {
 	// Keep tells that the Handler holds n bytes more for the connection, outside of its output buffer: answers that
 	// are not ready to be sent. Negative: fewer. They are part of the memory that all connections share.
 	Keep(n int)
+	// Congested tells whether much of that memory is in use, or would be with more bytes. Large answers should then be
+	// made only for clients that read. Any goroutine may call it.
+	Congested(more int) bool
 	// Fail sends what Out holds and a GOODBYE frame with status and reason, and closes the connection.
 	Fail(status protocol.Status, reason string)
 	// Backlogged tells whether bytes of the connection wait to be parsed: a frame was refused for now, its

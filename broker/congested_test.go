@@ -1,0 +1,120 @@
+package broker
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// congestedRig has so many MiB of messages in the topic jobs, while other connections hold much.
+func congestedRig(t *testing.T, mebibytes int) *rig {
+	r := largeRig(t)
+	r.unread = 1 << 30
+	c := r.dial()
+	c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: 1}, nil)
+	for range mebibytes {
+		c.send("jobs", slices.Repeat([]codec.Message{{Body: make([]byte, 16<<10)}}, 64)...)
+	}
+	return r
+}
+
+func TestAnswersGrowWithWhatIsRead(t *testing.T) {
+	r := congestedRig(t, 12)
+	c := r.dial()
+	session := c.register("g", "c").Session
+	peek := func(c *conn) int {
+		var a protocol.PeekAnswer
+		c.ok(protocol.OpPeek, 0, &protocol.PeekRequest{Topic: "jobs", Max: 256}, &a)
+		return len(a.Rows)
+	}
+	if n := peek(c); n != 3 {
+		t.Errorf("the first PEEK has %d messages of 16 KiB", n)
+	}
+	var sizes []int
+	for all := 0; all < 10*64 && len(sizes) < 100; all += sizes[len(sizes)-1] {
+		sizes = append(sizes, len(c.pop(popRequest(session, "jobs", 256)).Rows))
+	}
+	if sizes[0] != 3 || sizes[len(sizes)-1] != 63 || !slices.IsSorted(sizes) {
+		t.Errorf("the pops have %v messages", sizes)
+	}
+	r.unread = 0
+	if peeked, popped := peek(r.dial()), len(r.dial().pop(popRequest(session, "jobs", 256)).Rows); peeked != 63 || popped != 63 {
+		t.Errorf("%d and %d messages while little is unread", peeked, popped)
+	}
+}
+
+// The pops of a client that does not read are out of the way of others, and are answered whatever comes.
+func TestPopsThatAreSetAside(t *testing.T) {
+	for want, then := range map[protocol.Status]func(other *conn, session uint64){
+		protocol.OK: func(*conn, uint64) {},
+		protocol.Empty: func(other *conn, session uint64) {
+			for other.call(protocol.OpPop, 0, popRequest(session, "jobs", 256)).Status == protocol.OK {
+			}
+		},
+		protocol.TopicNotFound: func(other *conn, _ uint64) {
+			other.ok(protocol.OpDeleteTopic, 0, &protocol.NameRequest{Name: "jobs"}, nil)
+		},
+		protocol.SessionNotFound: func(other *conn, session uint64) {
+			other.ok(protocol.OpUnregister, 0, &protocol.UnregisterRequest{Session: session}, nil)
+		},
+	} {
+		t.Run(want.String(), func(t *testing.T) {
+			r := congestedRig(t, 1)
+			stuck := r.dial()
+			session := stuck.register("g", "c").Session
+			var ids []uint64
+			for range 8 {
+				ids = append(ids, stuck.start(protocol.OpPop, 0, popRequest(session, "jobs", 256)))
+			}
+			r.commit()
+			r.advance(time.Second)
+			sec := r.e.enter()
+			_, timed := sec.waiters.wheel.Next()
+			listed := slices.ContainsFunc(sec.subRun, func(s subRun) bool { return s.waiters.head != nil })
+			leased := sec.State.Leases.Unsettled()
+			sec.leave()
+			if leased != 3 || timed || listed {
+				t.Fatalf("%d messages are leased; ticks look at the other pops: %t, new messages do: %t", leased, timed, listed)
+			}
+			then(r.dial(), session)
+			for range 2 * len(ids) {
+				stuck.read()
+				r.advance(tickFineMs * time.Millisecond)
+				r.commit()
+			}
+			for _, id := range ids[1:] {
+				if a, ok := stuck.peekAnswer(id); !ok || a.Status != want {
+					t.Errorf("pop %d: answered %t, %s", id, ok, a.Status)
+				}
+			}
+		})
+	}
+}
+
+func TestEachOfACrowdIsServedWhenItReads(t *testing.T) {
+	r := congestedRig(t, 1)
+	second := map[*conn]uint64{}
+	for i := range 200 {
+		c := r.dial()
+		pop := popRequest(c.register(fmt.Sprint("g", i), "c").Session, "jobs", 256)
+		c.start(protocol.OpPop, 0, pop)
+		second[c] = c.start(protocol.OpPop, 0, pop)
+		r.commit()
+	}
+	r.advance(time.Second)
+	for c, id := range second {
+		if _, ok := c.peekAnswer(id); ok {
+			t.Fatal("a client that has not read got a second answer")
+		}
+	}
+	r.advance(time.Second)
+	for c, id := range second {
+		if a := c.wait(id); a.Status != protocol.OK {
+			t.Fatalf("status %s", a.Status)
+		}
+	}
+}
