@@ -86,6 +86,15 @@ func eachWritten(f *os.File, off, n int64, do func(off, n int64) error) error {
 	return nil
 }
 
+// writtenEnd is the end of the last part of [off, end) that may have been written, or off.
+func (o *osFile) writtenEnd(off, end int64) int64 {
+	last := off
+	if eachWritten(o.f, off, end-off, func(off, n int64) error { last = off + n; return nil }) != nil {
+		return end
+	}
+	return last
+}
+
 // traitsOf reads the type of the file system, and whether new files in dir are exempt from copying (chattr +C on
 // btrfs).
 func traitsOf(dir string) (t Traits) {

@@ -205,6 +205,7 @@ func (v *recoverer) lookBehind() error {
 		if i == v.index {
 			from = v.stop.off
 		}
+		s.zeroFrom = v.writtenEnd(s.path, from)
 		b, err := s.look(from, noRecord)
 		if err != nil {
 			return err
@@ -227,6 +228,17 @@ func (v *recoverer) lookBehind() error {
 		damage.What = "the segment file is missing"
 	}
 	return damage
+}
+
+// writtenEnd is from where on, at or behind from, a segment was only allocated; 0: that cannot be told. To read those
+// hundreds of MiB would take long, and would put them into the page cache. There they count as written, and clear would
+// write them.
+func (v *recoverer) writtenEnd(path string, from int64) int64 {
+	f, _ := v.reader.open(path) // an error comes again when it is read
+	if f, ok := f.(interface{ writtenEnd(off, end int64) int64 }); ok {
+		return f.writtenEnd(from, int64(v.l.geo.segmentBytes))
+	}
+	return 0
 }
 
 // syncNames makes the names of the segments durable. One that a broker renamed and died before the

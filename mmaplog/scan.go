@@ -2,6 +2,7 @@ package mmaplog
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"io"
@@ -42,12 +43,13 @@ type chain struct {
 
 // segmentScan reads the records of one segment in order.
 type segmentScan struct {
-	file io.ReaderAt
-	path string
-	base uint64
-	size int64
-	to   int64 // no record that begins here or behind is read; 0: no such bound
-	have int64 // nor one that ends behind this, nor any byte there; 0: no such bound
+	file     io.ReaderAt
+	path     string
+	base     uint64
+	size     int64
+	to       int64 // no record that begins here or behind is read; 0: no such bound
+	have     int64 // nor one that ends behind this, nor any byte there; 0: no such bound
+	zeroFrom int64 // the file is known to be zero from here on, so look ends here; 0: not known
 
 	buf []byte // file bytes from off on
 	off int64
@@ -224,7 +226,7 @@ func (s *segmentScan) look(off int64, found func(Record) error) (behind, error) 
 	buf := make([]byte, min(lookBuffer+fieldsEnd, s.size-off))
 	var record []byte
 	skip := off // good records are stepped over whole
-	for ; off < s.size; off += lookBuffer {
+	for end := cmp.Or(s.zeroFrom, s.size); off < end; off += lookBuffer {
 		window := buf[:min(int64(len(buf)), s.size-off)]
 		if err := readFull(s.file, s.path, window, off); err != nil {
 			return b, err
