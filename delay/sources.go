@@ -122,7 +122,7 @@ func (x *Index) skipping(missing *error) skipping {
 func (x *Index) between(kind Kind, topic *uint32, from, to Entry, do func(Entry) bool) (missing error) {
 	sources := x.sources(kind, topic, from, to)
 	defer x.letGo(sources)
-	sortEntries(sources[0].entries)
+	sortByDue(sources[0].entries)
 	for i := range sources {
 		s := &sources[i]
 		if topic != nil {

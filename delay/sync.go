@@ -11,8 +11,6 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-func sortEntries(entries []Entry) { slices.SortFunc(entries, byDue) }
-
 // tail is a file of what was in memory at a Sync. The next one that finds something new there replaces it; after Open it is a run like others.
 type tail struct {
 	listed
@@ -153,7 +151,7 @@ func (x *Index) writeTail(kind Kind) (*tail, error) {
 	if len(memory) == 0 {
 		return nil, nil
 	}
-	sortEntries(memory)
+	sortByDue(memory)
 	id := x.nextID
 	x.nextID++
 	f, h, err := x.create(kind, id, uint64(len(memory)), func(w *runWriter) error {

@@ -105,7 +105,7 @@ func (x *Index) spill(kind Kind) {
 	if len(l.heap) <= x.o.MemoryEntries {
 		return
 	}
-	slices.SortFunc(l.heap, byDue)
+	sortByDue(l.heap)
 	near, _ := slices.BinarySearchFunc(l.heap, l.nowMs+nearMs, func(e Entry, ms int64) int {
 		if e.Due < ms {
 			return -1

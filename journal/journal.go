@@ -39,7 +39,7 @@ type Options struct {
 
 	// Found is called when the state has been loaded from a snapshot, before the log behind it is replayed.
 	Found func(found *mmaplog.Found, from mmaplog.From) error
-	// Replayed is called with each record of the replay, when it has been applied.
+	// Replayed is called with each record of the replay, when it has been applied. r is good during the call.
 	Replayed func(r *mmaplog.Record) error
 	// Sync stores what else a start needs beside a snapshot: indexes of what lies before it.
 	Sync func(ctx context.Context) error
@@ -88,8 +88,13 @@ func New(o Options) *Journal {
 // Open opens the log, loads the newest good snapshot, and replays the log behind it. Nothing may be appended before
 // Start.
 func (j *Journal) Open() error {
+	var record mmaplog.Record // one for all: it is on the heap
+	replay := func(r mmaplog.Record) error {
+		record = r
+		return j.replay(&record)
+	}
 	for began := time.Now(); ; time.Sleep(20 * time.Millisecond) {
-		l, err := mmaplog.Open(j.o.Log, j.replay)
+		l, err := mmaplog.Open(j.o.Log, replay)
 		if _, locked := errors.AsType[*mmaplog.LockedError](err); locked && time.Since(began) < j.o.LockWait {
 			continue
 		}
@@ -104,7 +109,7 @@ func (j *Journal) Open() error {
 }
 
 // replay applies a record that was appended before the start.
-func (j *Journal) replay(r mmaplog.Record) error {
+func (j *Journal) replay(r *mmaplog.Record) error {
 	tx := &j.tx
 	if tx.shadow != nil {
 		if err := tx.shadow.Apply(&r.Header, r.Assigned, r.Payload); err != nil {
@@ -114,7 +119,7 @@ func (j *Journal) replay(r mmaplog.Record) error {
 	if err := tx.State.Apply(&r.Header, r.Assigned, r.Payload); err != nil {
 		return err
 	}
-	return j.o.Replayed(&r)
+	return j.o.Replayed(r)
 }
 
 // Start sets the clocks and begins a new epoch. Then records can be appended. Snapshots that were found to be no good
