@@ -104,6 +104,56 @@ func TestWhatIsCutIsNotLost(t *testing.T) {
 	}
 }
 
+// The broker's answers are short while much is unread; what Client.Peek returns is not.
+func TestPeekIsWholeWhileMuchIsUnread(t *testing.T) {
+	s := serve(t, 1, func(o *broker.Options) { o.SegmentBytes = 64 << 20 })
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	front, err := netserver.Listen(netserver.Options{
+		Listen: "127.0.0.1:0", Loops: 1,
+		NewHandler: func(wake func()) netserver.Handler { return congesting{s.engine.NewLoop(wake)} },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer front.Close()
+	c, err := client.Dial(ctx, front.Addr().String(), client.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if err := c.CreateTopic(ctx, "jobs", 1); err != nil {
+		t.Fatal(err)
+	}
+	producer := c.Producer(client.ProducerOptions{Compression: client.CompressNone})
+	for range 100 {
+		if _, err := producer.Send(ctx, &client.Message{Topic: "jobs", Body: make([]byte, 16<<10)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, x := range []struct{ offset, most, want int }{{0, 20, 20}, {5, 256, 63}, {90, 256, 10}, {100, 1, 0}} {
+		seen, err := c.Peek(ctx, "jobs", 0, uint64(x.offset), x.most)
+		if err != nil || len(seen.Messages) != x.want || seen.Begin != 0 || seen.End != 100 {
+			t.Fatalf("%+v: %+v, %v", x, seen, err)
+		}
+		for i, m := range seen.Messages {
+			if m.Offset != uint64(x.offset+i) {
+				t.Fatalf("%+v: offset %d in place %d", x, m.Offset, i)
+			}
+		}
+	}
+}
+
+// congesting is a loop whose connections are told that much is unread.
+type congesting struct{ *broker.Loop }
+
+func (l congesting) Open(p broker.Peer)  { l.Loop.Open(congested{p}) }
+func (l congesting) Flush(p broker.Peer) { l.Loop.Flush(congested{p}) }
+
+type congested struct{ broker.Peer }
+
+func (congested) Congested(int) bool { return true }
+
 // held is a connection that is read little of until a moment: its greeting, and the answer to REGISTER.
 type held struct {
 	net.Conn

@@ -492,6 +492,10 @@ func TestPeek(t *testing.T) {
 		one, two := messageRecord(t, 40, codec.Message{Key: "a"}), messageRecord(t, 41, codec.Message{Key: "b"})
 		p.answer(r, protocol.OK, &protocol.PeekAnswer{Begin: 2, End: 50, Records: append(bytes.Clone(one), two...),
 			Rows: []protocol.RecordRange{{Offset: 0, Length: uint32(len(one))}, {Offset: uint32(len(one)), Length: uint32(len(two))}}})
+		if r = p.expect(protocol.OpPeek, &m); m.Offset != 42 || m.Max != 8 {
+			t.Errorf("the rest is asked for with %+v", m)
+		}
+		p.answer(r, protocol.OK, &protocol.PeekAnswer{Begin: 2, End: 50})
 		got := wait()
 		if got.Begin != 2 || got.End != 50 || len(got.Messages) != 2 || got.Messages[1].Key() != "b" || got.Messages[1].Offset != 41 {
 			t.Errorf("got %+v", got)
