@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // sendWorkload is `bench send`.
@@ -235,7 +236,7 @@ func (run *Run) fill(ctx context.Context, connections int, messages uint64, flus
 	}
 	defer closeAll(clients)
 	load := &Run{Settings: run.Settings, orderKeys: run.orderKeys}
-	load.Window, load.Batch = fillWindow, max(run.Batch, fillBatch)
+	load.Window, load.Batch = fillWindow, min(max(run.Batch, fillBatch), max(protocol.MaxFrameBytes/2/max(run.Size, 1), 1))
 	lane := newLane("fill", run.Size)
 	s, err := load.newSending(ctx, clients, lane)
 	if err != nil {

@@ -7,6 +7,8 @@ import (
 	"net"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -21,18 +23,24 @@ const (
 	unreadReceive = 64 << 10
 	// besideRate is how many messages a second the client sends and takes that reads.
 	besideRate = 100
+	// newcomerRate is how many clients a second connect and take a message.
+	newcomerRate = 10
 	// besideBytes is the size of their bodies.
 	besideBytes = 1024
 )
 
 // unreadWorkload is `bench unread`.
-type unreadWorkload struct{ silent int }
+type unreadWorkload struct {
+	silent  int
+	waiting bool
+}
 
 func (*unreadWorkload) About() About {
 	return About{
 		Name: "unread", Short: "Ask for large answers and read none of them, beside a client that works",
 		Long: `Fills a topic. Then many clients, each of a group of its own, ask for all of it and read nothing. Reported is what others notice: the
-round trips of heartbeats, and how long a message takes from its send until a pop has it. The broker's memory is in the report, too.`,
+round trips of heartbeats, how long a message takes from its send until a pop has it, and how long a client that connects meanwhile
+waits for its first message. The broker's memory is in the report, too.`,
 	}
 }
 
@@ -41,6 +49,7 @@ func (w *unreadWorkload) Flags(f *Flags) {
 	f.Share(brokerSettings...)
 	f.Share("duration")
 	f.IntVar(&w.silent, "silent", 200, "clients that ask and do not read")
+	f.BoolVar(&w.waiting, "waiting", false, "they ask while the topic is empty, and it is filled when all their pops wait")
 }
 
 func (w *unreadWorkload) Run(ctx context.Context, run *Run) error {
@@ -52,7 +61,16 @@ func (w *unreadWorkload) Run(ctx context.Context, run *Run) error {
 		return err
 	}
 	defer closeAll(clients)
-	if _, err := run.fill(ctx, 1, unreadBacklog/uint64(run.Size), true); err != nil {
+	fill := func() error {
+		_, err := run.fill(ctx, 1, unreadBacklog/uint64(run.Size), true)
+		return err
+	}
+	if w.waiting {
+		_, err = needTopic(ctx, clients[0], run.Topic, run.Queues)
+	} else {
+		err = fill()
+	}
+	if err != nil {
 		return err
 	}
 	sessions := make([]*client.Session, w.silent)
@@ -63,29 +81,40 @@ func (w *unreadWorkload) Run(ctx context.Context, run *Run) error {
 		}
 		defer leave(ctx, clients[0], group, sessions[i:i+1])
 	}
-	full := run.Topic
-	run.Topic += "-live"
-	beside, err := run.newBeside(ctx, clients[1])
-	if err != nil {
-		return err
-	}
-	defer leave(ctx, clients[1], run.Group, []*client.Session{beside.session})
-	err = run.besideHeartbeats(ctx, clients[1], func() error {
-		// It works while the others connect: that is the worst time, and may be all of the run.
-		working, stop := context.WithCancel(ctx)
-		defer stop()
-		worked := make(chan error, 1)
-		go func() { worked <- beside.work(working, run.until()) }()
-		for _, s := range sessions {
-			conn, err := run.askOnly(ctx, full, s.ID())
-			if err != nil {
-				stop()
-				<-worked
-				return err
-			}
-			defer conn.Close()
+	var others []*beside
+	for _, newcomer := range []bool{false, true} {
+		b, err := run.newBeside(ctx, clients[1], newcomer)
+		if err != nil {
+			return err
 		}
-		return <-worked
+		defer leave(ctx, clients[1], b.group, []*client.Session{b.session})
+		others = append(others, b)
+	}
+	err = run.besideHeartbeats(ctx, clients[1], func() error {
+		// They work while the silent ones connect: that is the worst time, and may be all of the run.
+		working, ctx := errgroup.WithContext(ctx)
+		for _, b := range others {
+			working.Go(func() error { return b.work(ctx, run.until()) })
+		}
+		var conns []net.Conn
+		working.Go(func() error {
+			for _, s := range sessions {
+				conn, err := run.askOnly(ctx, run.Topic, s.ID())
+				if err != nil {
+					return err
+				}
+				conns = append(conns, conn)
+			}
+			if w.waiting {
+				return fill()
+			}
+			return nil
+		})
+		err := working.Wait()
+		for _, conn := range conns {
+			conn.Close()
+		}
+		return err
 	})
 	if figures, statsErr := figuresOf(ctx, clients[1]); statsErr == nil {
 		run.Count("connections_cut", figures["connections_cut_unread"])
@@ -112,12 +141,13 @@ func (run *Run) askOnly(ctx context.Context, topic string, session uint64) (net.
 		protocol.EndFrame(h.out, at)
 	}
 	peek := protocol.PeekRequest{Topic: topic, Max: protocol.MaxPeekMessages}
-	for range unreadPeeks {
-		add(protocol.OpPeek, peek.Append)
-	}
 	pop := protocol.PopRequest{Session: session, Topic: topic, Max: protocol.MaxPopMessages, AwaitMs: 60_000}
+	add(protocol.OpPeek, peek.Append)
 	for range unreadPops {
 		add(protocol.OpPop, pop.Append)
+	}
+	for range unreadPeeks - 1 { // behind the pops, which the broker would else not come to
+		add(protocol.OpPeek, peek.Append)
 	}
 	if _, err := h.conn.Write(h.out); err != nil {
 		h.conn.Close()
@@ -128,25 +158,35 @@ func (run *Run) askOnly(ctx context.Context, topic string, session uint64) (net.
 
 // beside sends messages and takes them, one at a time.
 type beside struct {
-	topic    string
-	producer *client.Producer
-	session  *client.Session
-	lane     *Lane
-	record   *Recorder
+	run          *Run
+	topic, group string
+	newcomer     bool // each is taken by a client that connects for it
+	rate         int
+	producer     *client.Producer
+	session      *client.Session
+	lane         *Lane
+	record       *Recorder
 }
 
-func (run *Run) newBeside(ctx context.Context, c *client.Client) (*beside, error) {
-	sessions, err := subscribe(ctx, []*client.Client{c}, run.topics(), run.Group, run.Queues)
+func (run *Run) newBeside(ctx context.Context, c *client.Client, newcomer bool) (*beside, error) {
+	name, suffix, rate := "send_to_pop", "-live", besideRate
+	if newcomer {
+		name, suffix, rate = "new_client", "-new", newcomerRate
+	}
+	b := &beside{run: run, topic: run.Topic + suffix, group: run.Group + suffix, newcomer: newcomer, rate: rate}
+	sessions, err := subscribe(ctx, []*client.Client{c}, []string{b.topic}, b.group, run.Queues)
 	if err != nil {
 		return nil, err
 	}
-	lane := run.Lane("send_to_pop", true)
-	lane.size = besideBytes
-	return &beside{run.Topic, c.Producer(run.producerOptions()), sessions[0], lane, lane.Recorder()}, nil
+	b.producer, b.session = c.Producer(run.producerOptions()), sessions[0]
+	b.lane = run.Lane(name, !newcomer)
+	b.lane.size = besideBytes
+	b.record = b.lane.Recorder()
+	return b, nil
 }
 
 func (b *beside) work(ctx context.Context, until time.Time) error {
-	pace := newPacer(time.Now(), time.Time{}, besideRate, 0)
+	pace := newPacer(time.Now(), time.Time{}, b.rate, 0)
 	for first := true; ; first = false {
 		due, _ := pace.next(time.Now(), 1)
 		if due.After(until) && !first {
@@ -158,15 +198,38 @@ func (b *beside) work(ctx context.Context, until time.Time) error {
 		if _, err := b.producer.Send(ctx, &client.Message{Topic: b.topic, Body: make([]byte, besideBytes)}); err != nil {
 			return fmt.Errorf("bench: send: %w", err)
 		}
-		batch, err := b.session.Pop(ctx, client.PopOptions{Topic: b.topic, Max: 1, Await: 30 * time.Second})
-		if err != nil || len(batch.Deliveries) != 1 {
-			return fmt.Errorf("bench: pop of what was sent: %d messages, %w", len(batch.Deliveries), err)
-		}
-		now := time.Now()
-		b.record.Record(due, now.Sub(due), 1)
-		b.lane.End(now)
-		if _, err := b.session.Ack(ctx, batch.Deliveries...); err != nil {
-			return fmt.Errorf("bench: ack: %w", err)
+		if err := b.take(ctx, due); err != nil {
+			return err
 		}
 	}
+}
+
+// take pops and acks the message that was due to be sent at a time.
+func (b *beside) take(ctx context.Context, due time.Time) error {
+	session := b.session
+	if b.newcomer {
+		clients, err := b.run.dialAll(ctx, "leasemq bench unread", 1)
+		if err != nil {
+			return err
+		}
+		defer closeAll(clients)
+		if session, err = clients[0].Register(ctx, b.group, client.RegisterOptions{}); err != nil {
+			return fmt.Errorf("bench: group %s: %w", b.group, err)
+		}
+		defer session.Close(ctx)
+	}
+	batch, err := session.Pop(ctx, client.PopOptions{Topic: b.topic, Max: 1, Await: 30 * time.Second})
+	if err != nil {
+		return fmt.Errorf("bench: pop of what was sent: %w", err)
+	}
+	if len(batch.Deliveries) != 1 {
+		return fmt.Errorf("bench: pop of what was sent: %d messages", len(batch.Deliveries))
+	}
+	now := time.Now()
+	b.record.Record(due, now.Sub(due), 1)
+	b.lane.End(now)
+	if _, err := session.Ack(ctx, batch.Deliveries...); err != nil {
+		return fmt.Errorf("bench: ack: %w", err)
+	}
+	return nil
 }

@@ -498,10 +498,12 @@ func brokenReport() bench.CrashReport {
 
 // The client that works is measured while the others connect, which can take longer than the run.
 func TestBenchUnread(t *testing.T) {
-	args := "bench unread --embedded --io staged --fsync interval --silent 20 --duration 1ms -o json --dir " + t.TempDir()
-	r := leasemq(t, nil, strings.Fields(args)...)
-	if n, _ := object(t, r.stdout)["messages"].(float64); r.code != exitOK || n == 0 {
-		t.Errorf("exit code %d, %v messages: %s", r.code, n, r.stderr)
+	for _, more := range []string{"", " --waiting --size 1MiB"} {
+		args := "bench unread --embedded --io staged --fsync interval --silent 20 --duration 1ms -o json --dir " + t.TempDir() + more
+		r := leasemq(t, nil, strings.Fields(args)...)
+		if n, _ := object(t, r.stdout)["messages"].(float64); r.code != exitOK || n == 0 || !strings.Contains(r.stdout, "new_client") {
+			t.Errorf("%s: exit code %d, %v messages: %s", args, r.code, n, r.stderr)
+		}
 	}
 }
 
