@@ -65,7 +65,8 @@
 //     report it.
 //   - The names of zones in addresses go into gnet's pool of buffers: it gets addresses without them.
 //   - Tasks run until their queue is empty, before any socket is looked at: a wake that arrives while the
-//     wake of the same loop runs is never put into the queue by that loop (see wake.go).
+//     wake of the same loop runs is put into the queue only a few times in a row. Then it comes through a socket
+//     (see wake.go).
 //   - A panic ends the process: every call of a Handler recovers, and closes one connection.
 //   - A client of gnet's with several event loops gives each connection to the one that has the fewest, without those
 //     on their way, so that a burst lands on one loop: each engine has one event loop, and connections go round.
