@@ -32,12 +32,13 @@ type chunk struct {
 
 type parkedAnswer struct {
 	call
-	gate   uint64
-	conn   *connState
-	frame  []byte
-	chunk  *chunk // nil: the frame has a buffer of its own
-	output int    // bytes of it that output.granted counts
-	push   bool   // of no request
+	gate     uint64
+	conn     *connState
+	frame    []byte
+	chunk    *chunk // nil: the frame has a buffer of its own
+	output   int    // bytes of it that output.granted counts
+	push     bool   // of no request
+	released bool   // it has been in the ring
 }
 
 // parkedRing is the answers of one loop that wait for the log. Its loop owns it.
@@ -138,8 +139,9 @@ func appendError(dst []byte, code protocol.Opcode, request uint64, s protocol.St
 
 // deliver sends the frame that lies in its connection's output buffer from at on, or parks it.
 func (l *Loop) deliver(c *connState, out []byte, at int, a parkedAnswer) {
+	passes := a.push && !a.released && l.parked.len() > 0 // see push
 	switch {
-	case a.gate <= l.e.journal.Stable():
+	case a.gate <= l.e.journal.Stable() && !passes:
 	case !l.e.failed.Load():
 		a.conn, a.frame = c, out[at:]
 		l.parked.add(a)
@@ -197,7 +199,7 @@ func (l *Loop) release() {
 			break
 		}
 		a := l.parked.pop()
-		if failed {
+		if a.released = true; failed {
 			a.gate = math.MaxUint64 // it is answered with STORE_FAILED
 		}
 		l.frameReady(a)
@@ -210,15 +212,15 @@ func (l *Loop) sendKept(a *parkedAnswer) {
 	if c := a.conn; !c.closed {
 		c.keep(-len(a.frame))
 		out := c.peer.Room(len(a.frame))
-		l.deliver(c, append(out, a.frame...), len(out), parkedAnswer{call: a.call, gate: a.gate, output: a.output, push: a.push})
+		l.deliver(c, append(out, a.frame...), len(out), parkedAnswer{call: a.call, gate: a.gate, output: a.output, push: a.push, released: a.released})
 	} else if !a.push {
 		l.endUnread(c, &a.call, func() []byte { return a.frame })
 	}
 	l.parked.done(a)
 }
 
-// push sends a frame that answers no request. It may speak of messages in answers that wait for their turn, so it does
-// not pass them.
+// push sends a frame that answers no request. It may speak of messages in answers that wait for the log or for their turn,
+// so it does not pass them.
 func (l *Loop) push(c *connState, code protocol.Opcode, body protocol.Body, gate uint64) {
 	frame := body.Append(protocol.BeginFrame(nil, protocol.Header{Opcode: code, Flags: protocol.FlagPush}))
 	protocol.EndFrame(frame, 0)

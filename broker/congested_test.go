@@ -118,3 +118,46 @@ func TestEachOfACrowdIsServedWhenItReads(t *testing.T) {
 		}
 	}
 }
+
+func TestNewerPopsDoNotTakeTheRoomOfOlderOnes(t *testing.T) {
+	r := congestedRig(t, 4)
+	c := r.dial()
+	session := c.register("g", "c").Session
+	c.sendBodies("seldom", "x", "y")
+	c.pop(popRequest(session, "seldom", 1))
+	c.start(protocol.OpPop, 0, popRequest(session, "jobs", 256))
+	older := c.start(protocol.OpPop, 0, popRequest(session, "seldom", 1))
+	r.commit()
+	r.advance(time.Second)
+	c.read()
+	newer := c.start(protocol.OpPop, 0, popRequest(session, "jobs", 256))
+	r.commit()
+	for _, id := range []uint64{older, newer} {
+		if a, ok := c.peekAnswer(id); !ok || a.Status != protocol.OK {
+			t.Errorf("pop %d of %d and %d: answered %t, %s", id, older, newer, ok, a.Status)
+		}
+	}
+}
+
+func TestAClosedConnectionThatTookNothingIsForgotten(t *testing.T) {
+	r := congestedRig(t, 1)
+	c := r.dial()
+	pop := popRequest(c.register("g", "c").Session, "jobs", 256)
+	c.start(protocol.OpPop, 0, pop)
+	c.start(protocol.OpPop, 0, pop)
+	r.commit()
+	r.advance(time.Second)
+	before := len(r.loop.still)
+	r.loop.Close(c)
+	if r.advance(time.Second); before != 1 || len(r.loop.still) != 0 {
+		t.Errorf("%d connections were listed, %d are", before, len(r.loop.still))
+	}
+}
+
+func TestAnEmptyPeekIsNoLargeAnswer(t *testing.T) {
+	c := congestedRig(t, 1).dial()
+	id := c.start(protocol.OpPeek, 0, &protocol.PeekRequest{Topic: "jobs", Offset: 64, Max: 1})
+	if kept := c.kept; c.wait(id).Status != protocol.OK || kept != 0 {
+		t.Errorf("%d bytes were counted for it", kept)
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
@@ -43,9 +44,9 @@ type output struct {
 	takenAtTick int64
 
 	// The section owns these.
-	full     bool                // a pop is held back, and the loop knows that
-	aside    bool                // some of them are set aside
-	heldBack map[uint32]struct{} // slots of the subscriptions of pops that are held back
+	full     bool                     // a pop is held back, and the loop knows that
+	aside    bool                     // some of them are set aside
+	heldBack map[uint32]time.Duration // by the slot of their subscription: when the oldest pop began that is held back
 }
 
 // congested tells whether all connections together hold much that is unread, or soon will.
@@ -95,9 +96,11 @@ func (e *section) holdBack(w *waiter) {
 	}
 	o := &w.conn.output
 	if o.heldBack == nil {
-		o.heldBack = map[uint32]struct{}{}
+		o.heldBack = map[uint32]time.Duration{}
 	}
-	o.heldBack[w.sub] = struct{}{}
+	if began, ok := o.heldBack[w.sub]; !ok || w.began < began {
+		o.heldBack[w.sub] = w.began
+	}
 	if !o.full {
 		o.full = true
 		e.fullConns++
@@ -115,7 +118,9 @@ func (e *section) letOn(c *connState) {
 	o.full = false
 	e.fullConns--
 	e.putBack(c)
-	for _, slot := range slices.Sorted(maps.Keys(o.heldBack)) { // in order: what a seed gives is always the same
+	// There may be room for one only. What is marked last is served first, and what a seed gives is always the same.
+	oldestLast := func(a, b uint32) int { return cmp.Or(cmp.Compare(o.heldBack[b], o.heldBack[a]), cmp.Compare(a, b)) }
+	for _, slot := range slices.SortedFunc(maps.Keys(o.heldBack), oldestLast) {
 		e.markDirty(slot)
 	}
 	clear(o.heldBack)
@@ -175,6 +180,7 @@ func (c *connState) look() {
 	if taken := o.handed - c.peer.Unsent(); taken > 0 {
 		o.handed -= taken
 		o.taken.Add(int64(taken))
+		o.still.Store(false)
 		o.granted.Add(-int64(taken))
 	}
 }

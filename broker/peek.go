@@ -34,7 +34,10 @@ func (e *section) peek(o *op, r *protocol.PeekRequest) {
 	code, request, gate, c := o.code, o.request, e.log.Appended(), o.conn
 	most, maxBytes := int(r.Max), c.peekBytes()
 	queue, offset := r.Queue, max(r.Offset, begin)
-	e.answerFrom(o, &e.peeks, func() ([]byte, uint64) {
+	if offset >= visible {
+		maxBytes = 0 // it only asks whether the topic is there, as consumers do
+	}
+	e.answerOfSize(o, &e.peeks, maxBytes, func() ([]byte, uint64) {
 		defer c.peeks.Add(-1)
 		if c.gone.Load() {
 			return nil, 0
@@ -64,15 +67,17 @@ func (o *op) beginLookup() bool {
 // answerFrom has a worker make the answer of an op, which waits for its gate. Without a frame there is none; nor when the engine stops, which may have cut it
 // short.
 func (e *Engine) answerFrom(o *op, w *workers, answer func() (frame []byte, gate uint64)) {
-	r, c := o.call, o.conn
-	o.parked = true
 	most := 0
-	switch o.code {
-	case protocol.OpPeek:
-		most = c.peekBytes()
-	case protocol.OpReadBackup:
+	if o.code == protocol.OpReadBackup {
 		most = protocol.MaxBackupBytes
 	}
+	e.answerOfSize(o, w, most, answer)
+}
+
+// answerOfSize is answerFrom for an answer of about most bytes, which count as kept from now on.
+func (e *Engine) answerOfSize(o *op, w *workers, most int, answer func() (frame []byte, gate uint64)) {
+	r, c := o.call, o.conn
+	o.parked = true
 	c.keep(most)
 	w.add(c, func() {
 		frame, gate := answer()

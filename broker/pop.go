@@ -77,6 +77,12 @@ func (e *section) pop(o *op) (done bool) {
 func (e *section) beginPop(w *waiter) (done bool) {
 	nowMs := e.lease.Fine(e.clock.Mono())
 	w.dueMs = nowMs + w.awaitMs
+	if c := w.conn; c.output.full && c.roomFor(protocol.MaxPopBytes) > 0 { // that room is for older pops first
+		e.holdBack(w)
+		done = e.parkNew(w, false)
+		e.letOn(c)
+		return done
+	}
 	for round := range 64 { // each passes over skipSlice offsets at most
 		switch e.give(w, nowMs) {
 		case popGranted:

@@ -116,9 +116,8 @@ func (e *Engine) tickOnce(run background.Run, first bool) (more bool, held time.
 			e.ticking.indexedMs = nowMs
 			e.index.Tick(nowMs)
 		}
-		if sec.fullConns > 0 { // nobody tells when the system has taken output
-			for _, l := range sec.loops {
-				l.ticked.Store(true)
+		for _, l := range sec.loops {
+			if l.ticked.Store(true); sec.fullConns > 0 { // nobody tells when the system has taken output
 				sec.wakeSoon(l)
 			}
 		}

@@ -1,6 +1,10 @@
 package broker
 
-import "github.com/leasemq/leasemq/protocol"
+import (
+	"slices"
+
+	"github.com/leasemq/leasemq/protocol"
+)
 
 // Thousands of large answers can become ready at once: when the log commits, or messages come for pops that wait. Their
 // connections take turns, and small answers to others leave meanwhile. Clients that are known to read have half of the
@@ -34,12 +38,9 @@ func (l *Loop) madeEnough() bool {
 	return true
 }
 
-// takesTurn tells whether an answer of n bytes has to wait for the turn of c. None passes those that wait.
-func (c *connState) takesTurn(n int) bool { return !c.closed && (n >= ownBytes || len(c.ready) > 0) }
-
 // popReady answers a pop that has waited.
 func (l *Loop) popReady(w *waiter) {
-	if !w.conn.takesTurn(w.output) {
+	if w.conn.closed || w.output < ownBytes {
 		l.finishPop(w)
 		return
 	}
@@ -49,15 +50,22 @@ func (l *Loop) popReady(w *waiter) {
 
 // frameReady sends an answer whose frame is counted as kept, or parks it until its gate is reached.
 func (l *Loop) frameReady(a parkedAnswer) {
-	if a.conn.takesTurn(len(a.frame)) {
+	if c := a.conn; !c.closed && (len(a.frame) >= ownBytes || a.push && len(c.ready) > 0) {
 		l.addReady(a.conn, readyAnswer{parkedAnswer: a})
 	} else {
 		l.sendKept(&a)
 	}
 }
 
+// addReady has an answer wait for the turn of c. One that was parked meanwhile stays before the pushes that came after it.
 func (l *Loop) addReady(c *connState, a readyAnswer) {
-	if c.ready = append(c.ready, a); len(c.ready) == 1 {
+	at := len(c.ready)
+	if a.released {
+		if i := slices.IndexFunc(c.ready, func(x readyAnswer) bool { return x.push && !x.released }); i >= 0 {
+			at = i
+		}
+	}
+	if c.ready = slices.Insert(c.ready, at, a); len(c.ready) == 1 {
 		l.turns.Push(c.class(), c)
 	}
 	l.ready++
@@ -84,13 +92,23 @@ func (l *Loop) giveTurns() {
 		if c.congested() {
 			most = congestedWakeBytes
 		}
-		if len(c.ready) > 1 {
-			l.turns.Push(c.class(), c)
-		}
-		n := l.sendReady(c)
+		n := l.takeTurn(c)
 		l.turns.Charge(class, n)
 		made += n
 	}
+}
+
+// takeTurn sends one large answer to c, and the pushes behind it. It tells about how many bytes they have.
+func (l *Loop) takeTurn(c *connState) (n int) {
+	defer func() { // also after a panic, which the loop survives
+		if len(c.ready) > 0 {
+			l.turns.Push(c.class(), c)
+		}
+	}()
+	for n = l.sendReady(c); len(c.ready) > 0 && c.ready[0].push; {
+		n += l.sendReady(c)
+	}
+	return n
 }
 
 // sendReady sends the oldest answer that waits for the turn of c, and tells about how many bytes it has.
@@ -110,7 +128,7 @@ func (l *Loop) sendReady(c *connState) (n int) {
 	n = a.pop.output
 	l.e.unencoded.Add(-int64(n))
 	l.finishPop(a.pop)
-	return max(n, protocol.HeaderBytes)
+	return n
 }
 
 // dropReady ends the answers that wait for a connection that was closed.

@@ -57,6 +57,11 @@ func (e *section) checkWaiters() error {
 		return nil // somebody will look
 	}
 	for slot := range e.subRun {
+		for w := e.subRun[slot].aside.head; w != nil; w = w.next {
+			if _, noted := w.conn.output.heldBack[w.sub]; !w.conn.gone.Load() && (!noted || !w.conn.output.full) {
+				return fmt.Errorf("a pop of session %d is set aside, and nobody is going to look at it", w.session)
+			}
+		}
 		if e.subRun[slot].paused {
 			continue
 		}

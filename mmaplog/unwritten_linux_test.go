@@ -42,7 +42,7 @@ func TestAStartLeavesAloneWhatWasOnlyAllocated(t *testing.T) {
 		}
 		r, k := open(t, o)
 		defer r.Close()
-		if n := written(); n == sparseSegmentBytes || len(k.own()) != 1 {
+		if n := written(); n > sparseSegmentBytes/2 || len(k.own()) != 1 {
 			t.Errorf("%d bytes of the segment are written after a start with %d records", n, len(k.own()))
 		}
 	})

@@ -22,7 +22,7 @@ const (
 )
 
 const (
-	classSmall   = iota // its answers have been small
+	classSmall   = iota // its last answers were small
 	classReader         // it has read large answers
 	classNew            // this is its first such request
 	classUnknown        // it has not read much yet, or is behind
@@ -46,7 +46,7 @@ func (p *peer) class() int {
 	switch {
 	case !p.askedLarge:
 		return classNew
-	case held == 0 && p.largeBytes < smallBytes:
+	case held == 0 && p.kept < smallBytes && p.lastBytes < smallBytes:
 		return classSmall
 	case p.wire.written()-uint64(held) >= readerBytes && !p.still:
 		return classReader
@@ -66,7 +66,7 @@ func (l *loop) pass() int {
 // unread, unless it is known to read. The Handler holds back pops itself, without stopping the acks behind them.
 func (l *loop) mustReadFirst(p *peer, op protocol.Opcode) bool {
 	return op != protocol.OpPop && op != protocol.OpPull && l.server.budget.congested(0) &&
-		p.Unsent()+p.kept >= smallBytes && p.class() != classReader
+		p.wire.buffered()+p.kept >= smallBytes && p.class() != classReader
 }
 
 // mayAnswer tells whether a request may be taken up whose answer has up to n bytes. If not, the loop is going to be
@@ -93,8 +93,8 @@ func (l *loop) flush(p *peer, large int) {
 	before := len(p.out) + p.kept
 	l.handler.Flush(p)
 	if large > 0 {
-		p.askedLarge = true
-		p.largeBytes = max((len(p.out)+p.kept-before)/large, p.largeBytes-p.largeBytes/16)
+		p.askedLarge, p.lastBytes = true, (len(p.out)+p.kept-before)/large
+		p.largeBytes = max(p.lastBytes, p.largeBytes-p.largeBytes/16)
 	}
 }
 

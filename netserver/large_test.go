@@ -206,3 +206,37 @@ func TestSocketsArePolledBetweenPasses(t *testing.T) {
 		}
 	})
 }
+
+func TestTicksGoOnForAPeerThatFallsBehindAgain(t *testing.T) {
+	h := loopByHand(t)
+	p := h.connect(false, 1<<20)
+	h.traffic(p, pops(2, 3))
+	h.onTick()
+	h.fx.clock.advance(time.Second)
+	h.onTick()
+	wireOf(p).held = 0
+	h.onTick()
+	h.traffic(p, pops(3, 11))
+	h.runWakes()
+	for range fewWatched {
+		h.connect(true, 0)
+	}
+	if h.onTick(); !p.choked || pace(h.wanted.Load()) != paceFast {
+		t.Errorf("choked: %t, pace %d", p.choked, h.wanted.Load())
+	}
+}
+
+func TestAClientThatReadsIsNotTakenForOneOfTheCrowd(t *testing.T) {
+	h := loopByHand(t)
+	h.server.budget.used.Add(32 << 20)
+	p := h.connect(true, 20<<10)
+	h.traffic(p, append(pops(2, 3), request(protocol.OpListTopics, 3, nil)...))
+	if h.runWakes(); len(h.answered) != 2 {
+		t.Error("a lookup waits for output that the socket was not offered yet")
+	}
+	wireOf(p).answerBytes = 100
+	h.traffic(p, pops(4, 5))
+	if h.runWakes(); p.class() != classSmall {
+		t.Errorf("class %d after a small answer", p.class())
+	}
+}

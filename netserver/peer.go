@@ -52,6 +52,7 @@ type peer struct {
 
 	askedLarge bool // a request that may get a large answer was taken
 	narrow     bool // the system accepts only narrowBytes that it cannot send
+	lastBytes  int  // of the last such answers
 	largeBytes int  // of such an answer, by the largest of late
 
 	openedAt   time.Time

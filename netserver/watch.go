@@ -31,6 +31,7 @@ func (l *loop) watch(p *peer, need pace) {
 		p.watched = true
 		l.watched = append(l.watched, p)
 	}
+	p.pace = max(p.pace, need)
 	l.raisePace(need)
 }
 
@@ -101,7 +102,7 @@ func (l *loop) examineServing(p *peer, now time.Time) pace {
 	held := p.wire.buffered()
 	defer l.count(p)
 	if held == 0 {
-		p.backedUp, p.still = false, false
+		p.backedUp, p.still, p.restUntil = false, false, noTime
 	} else {
 		if need = paceSlow; l.server.budget.crowded() {
 			need = paceFast
