@@ -146,6 +146,12 @@ func TestAClosedConnectionThatTookNothingIsForgotten(t *testing.T) {
 	c.start(protocol.OpPop, 0, pop)
 	c.start(protocol.OpPop, 0, pop)
 	r.commit()
+	for range 5 {
+		r.advance(tickFineMs * time.Millisecond)
+	}
+	if len(r.loop.still) != 0 {
+		t.Error("a pause of 50 ms has a client looked at seldom")
+	}
 	r.advance(time.Second)
 	before := len(r.loop.still)
 	r.loop.Close(c)

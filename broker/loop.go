@@ -31,7 +31,7 @@ type Loop struct {
 	// strangers are the connections that have to log in, the oldest first; strange of them have not.
 	strangers []*connState
 	strange   int
-	full      []*connState // their pops are held back: see output.go
+	full      []*connState // their pops are held back: see heldback.go
 	still     []*connState // the same, and their clients take nothing
 	ticked    atomic.Bool  // those are to be looked at
 	parked    parkedRing

@@ -1,9 +1,6 @@
 package broker
 
 import (
-	"cmp"
-	"maps"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -42,6 +39,7 @@ type output struct {
 	handed      int  // bytes of granted that the front has been given
 	watched     bool // it is in Loop.full or Loop.still
 	takenAtTick int64
+	movedAt     time.Duration // of the last tick that found taken changed, on the monotonic clock
 
 	// The section owns these.
 	full     bool                     // a pop is held back, and the loop knows that
@@ -88,75 +86,6 @@ func (e *section) give(w *waiter, nowMs int64) popOutcome {
 	return outcome
 }
 
-// holdBack has w looked at again when its connection has room. One that is closed, while a worker still has a pop of
-// it, gets none.
-func (e *section) holdBack(w *waiter) {
-	if w.conn.gone.Load() {
-		return
-	}
-	o := &w.conn.output
-	if o.heldBack == nil {
-		o.heldBack = map[uint32]time.Duration{}
-	}
-	if began, ok := o.heldBack[w.sub]; !ok || w.began < began {
-		o.heldBack[w.sub] = w.began
-	}
-	if !o.full {
-		o.full = true
-		e.fullConns++
-		w.conn.loop.put(inboxItem{full: w.conn})
-		e.wakeSoon(w.conn.loop)
-	}
-}
-
-// letOn ends the holding back of a connection's pops.
-func (e *section) letOn(c *connState) {
-	o := &c.output
-	if !o.full {
-		return
-	}
-	o.full = false
-	e.fullConns--
-	e.putBack(c)
-	// There may be room for one only. What is marked last is served first, and what a seed gives is always the same.
-	oldestLast := func(a, b uint32) int { return cmp.Or(cmp.Compare(o.heldBack[b], o.heldBack[a]), cmp.Compare(a, b)) }
-	for _, slot := range slices.SortedFunc(maps.Keys(o.heldBack), oldestLast) {
-		e.markDirty(slot)
-	}
-	clear(o.heldBack)
-}
-
-// setAside takes a parked pop that is held back out of the way of others, unless its client is known to read: each
-// message of its subscription, and each tick, would else look at all such pops.
-func (e *section) setAside(w *waiter) {
-	o := &w.conn.output
-	if w.aside || w.conn.class() == classReader {
-		return
-	}
-	run := &e.subRun[w.sub]
-	run.waiters.unlink(w)
-	run.aside.push(w)
-	e.waiters.wheel.Cancel(w.id)
-	w.aside, o.aside = true, true
-}
-
-// putBack has the pops of c that were set aside wait like others, the oldest first.
-func (e *section) putBack(c *connState) {
-	if !c.output.aside {
-		return
-	}
-	c.output.aside = false
-	list := slices.DeleteFunc(slices.Clone(c.waiters), func(w *waiter) bool { return !w.aside })
-	slices.SortStableFunc(list, func(a, b *waiter) int { return cmp.Compare(a.began, b.began) })
-	for _, w := range list {
-		run := &e.subRun[w.sub]
-		run.aside.unlink(w)
-		run.waiters.push(w)
-		e.waiters.wheel.Schedule(w.id, w.dueMs)
-		w.aside = false
-	}
-}
-
 // ungrant takes the answer of w out of the count: it is not sent.
 func (w *waiter) ungrant() {
 	w.conn.output.granted.Add(-int64(w.output))
@@ -185,14 +114,6 @@ func (c *connState) look() {
 	}
 }
 
-// tookNothing is for a tick: it tells whether the system has had output and taken none since the last one.
-func (o *output) tookNothing() bool {
-	still := o.handed > 0 && o.taken.Load() == o.takenAtTick
-	o.takenAtTick = o.taken.Load()
-	o.still.Store(still)
-	return still
-}
-
 // keep counts n bytes more, or fewer, of answers to c that are not in its output yet, as memory that all connections
 // share.
 func (c *connState) keep(n int) {
@@ -218,63 +139,4 @@ func (l *Loop) dropParked(c *connState) {
 			a.frame = nil
 		}
 	}
-}
-
-// watch has the output of c looked at until there is room.
-func (l *Loop) watch(c *connState) {
-	if c.closed || c.output.watched {
-		return
-	}
-	c.output.watched, c.output.takenAtTick = true, -1
-	l.full = append(l.full, c)
-	l.wake()
-}
-
-// A wake-up looks at fewFull connections whose pops are held back, in turn, and a tick at all. But of those whose clients
-// take nothing it looks at fewFull, or at so many that it has seen all after stillTicks.
-const (
-	fewFull    = 64
-	stillTicks = 25
-)
-
-// serveHeldBack serves the pops that were held back on connections that have room again. The ticker wakes a loop for it
-// while the system takes the output slowly.
-func (l *Loop) serveHeldBack() {
-	if len(l.full)+len(l.still) == 0 {
-		return
-	}
-	n := min(len(l.full), fewFull)
-	tick := l.ticked.Swap(false)
-	if tick {
-		some := min(len(l.still), max(fewFull, len(l.still)/stillTicks))
-		l.full = append(l.full, l.still[:some]...)
-		l.still = slices.Delete(l.still, 0, some)
-		n = len(l.full)
-	}
-	var ready []*connState
-	for _, c := range l.full[:n] {
-		if c.closed {
-			continue
-		}
-		switch c.look(); {
-		case c.roomFor(protocol.MaxPopBytes) > 0:
-			c.output.watched = false
-			c.output.still.Store(false)
-			ready = append(ready, c)
-		case tick && c.output.tookNothing():
-			l.still = append(l.still, c)
-		default:
-			l.full = append(l.full, c)
-		}
-	}
-	l.full = slices.Delete(l.full, 0, n)
-	if len(ready) == 0 {
-		return
-	}
-	sec := l.e.enter()
-	defer sec.leave()
-	for _, c := range ready {
-		sec.letOn(c)
-	}
-	sec.settleDown(l)
 }
