@@ -88,6 +88,11 @@ func eachWritten(f *os.File, off, n int64, do func(off, n int64) error) error {
 
 // writtenEnd is the end of the last part of [off, end) that may have been written, or off.
 func (o *osFile) writtenEnd(off, end int64) int64 {
+	// What somebody has only read counts as written while it is in the page cache. Pages near off stay: they may hold
+	// records that have still to be written again.
+	if from := off + scanBuffer; from < end {
+		evict(o.f, from, end-from)
+	}
 	last := off
 	if eachWritten(o.f, off, end-off, func(off, n int64) error { last = off + n; return nil }) != nil {
 		return end

@@ -3,6 +3,7 @@ package mmaplog
 import (
 	"bytes"
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"testing"
@@ -39,6 +40,9 @@ func TestAStartLeavesAloneWhatWasOnlyAllocated(t *testing.T) {
 		}
 		if written() > sparseSegmentBytes/4 {
 			t.Skip("this file system does not tell what was only allocated")
+		}
+		if _, err := io.Copy(io.Discard, f); err != nil { // as a check of the log does, or a copy
+			t.Fatal(err)
 		}
 		r, k := open(t, o)
 		defer r.Close()
