@@ -40,7 +40,7 @@ func (*unreadWorkload) About() About {
 		Name: "unread", Short: "Ask for large answers and read none of them, beside a client that works",
 		Long: `Fills a topic. Then many clients, each of a group of its own, ask for all of it and read nothing. Reported is what others notice: the
 round trips of heartbeats, how long a message takes from its send until a pop has it, and how long a client that connects meanwhile
-waits for its first message. The broker's memory is in the report, too.`,
+waits for its first message. The broker's memory is in the report, too. The others use the topics TOPIC-live and TOPIC-new.`,
 	}
 }
 
@@ -53,8 +53,13 @@ func (w *unreadWorkload) Flags(f *Flags) {
 }
 
 func (w *unreadWorkload) Run(ctx context.Context, run *Run) error {
-	if w.silent < 0 || w.silent > 5000 || run.Duration == 0 || run.Size < 1024 {
-		return &SettingError{errors.New("--silent is out of range, or --duration or --size is too small")}
+	switch {
+	case w.silent < 0 || w.silent > 5000:
+		return &SettingError{fmt.Errorf("--silent %d: 0 to 5000 are legal", w.silent)}
+	case run.Size < 1024:
+		return &SettingError{fmt.Errorf("--size %d: at least 1024 bytes", run.Size)}
+	case run.Duration == 0:
+		return &SettingError{errors.New("--duration must be above 0")}
 	}
 	clients, err := run.dialAll(ctx, "leasemq bench unread", 2)
 	if err != nil {
