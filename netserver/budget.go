@@ -31,6 +31,10 @@ const (
 	countStep = 4 << 10
 	// leastQuiet is for how long a connection counts as quiet at least: among those that move the largest goes first.
 	leastQuiet = 10 * time.Millisecond
+	// A slow network delivers in bursts. So for each trustBytes that a client has read it may be quiet as long again as one
+	// that has read nothing, up to mostTrust times.
+	trustBytes = 256 << 10
+	mostTrust  = 16
 	// spareShare of the budget is freed beyond what is needed, so that connections are not compared for each read.
 	spareShare = 16
 	// congestedBytes is from how much on answers are made in small steps: more than two connections may hold.
@@ -41,6 +45,7 @@ const (
 type holding struct {
 	bytes  atomic.Int64
 	since  atomic.Int64 // when the client last took or sent something, in ns; 0: nothing waits for it
+	taken  atomic.Int64 // bytes of output that the client had got at the last tick that found it behind
 	doomed atomic.Bool  // it is being closed, and counts no more
 	listed bool         // in budget.holders; the loop's
 }
@@ -101,7 +106,8 @@ func (b *budget) slowest(need int, now time.Time, patient bool) []*peer {
 			continue
 		}
 		if bytes := p.holding.bytes.Load(); bytes > 0 {
-			list = append(list, candidate{p, float64(bytes) * quiet.Seconds()})
+			trust := float64(min(1+p.holding.taken.Load()/trustBytes, mostTrust))
+			list = append(list, candidate{p, float64(bytes) * quiet.Seconds() / trust})
 		}
 	}
 	slices.SortFunc(list, func(a, b candidate) int { return cmp.Compare(b.weight, a.weight) })

@@ -136,6 +136,28 @@ func TestTheSlowestGoFirst(t *testing.T) {
 	}
 }
 
+func TestAReaderBetweenTwoBurstsGoesAfterThoseThatNeverRead(t *testing.T) {
+	for pause, readerGoes := range map[time.Duration]bool{300 * time.Millisecond: false, 5 * time.Second: true} {
+		h := loopByHand(t)
+		fallBehind := func(p *peer, then time.Duration) {
+			wireOf(p).reads = false
+			h.traffic(p, pops(100, 101))
+			h.runWakes()
+			h.onTick()
+			h.fx.clock.advance(then)
+		}
+		reader := h.connect(true, 1<<20)
+		h.traffic(reader, pops(2, 50))
+		h.runWakes()
+		fallBehind(reader, pause)
+		fallBehind(h.connect(false, 1<<20), 100*time.Millisecond)
+		h.server.budget.limit.Store(2 << 20)
+		if cut := h.server.budget.slowest(0, h.now(), false); len(cut) != 1 || (cut[0] == reader) != readerGoes {
+			t.Errorf("after a pause of %v: %d are cut, or the wrong one", pause, len(cut))
+		}
+	}
+}
+
 // What is counted is what is held, whatever clients do.
 func TestTheBudgetCountsWhatIsHeld(t *testing.T) {
 	seed := rand.Uint64()

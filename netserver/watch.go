@@ -111,6 +111,7 @@ func (l *loop) examineServing(p *peer, now time.Time) pace {
 		taken := p.wire.written() - uint64(held) - uint64(p.unacked)
 		if p.still = p.backedUp && taken == p.taken; !p.still {
 			p.backedUp, p.taken, p.takenAt = true, taken, now
+			p.holding.taken.Store(int64(taken))
 		} else if now.Sub(p.takenAt) >= l.opts.SlowTimeout {
 			l.slowConsumer(p, held)
 			return paceNone
