@@ -35,7 +35,7 @@ type Loop struct {
 	still     []*connState // the same, and their clients take nothing
 	ticked    atomic.Bool  // those are to be looked at
 	parked    parkedRing
-	turns     fairqueue.Queue[*connState] // have answers that are ready: see turns.go
+	turns     fairqueue.Queue[*connState] // have answers that are ready: see largeanswers.go
 	ready     int                         // how many such answers there are
 	made      int                         // bytes of answers since the last Wake
 

@@ -230,9 +230,8 @@ func (e *Engine) closeSlice(c *connState) {
 
 // tellEnded tells the connections that spoke for a session that it is over.
 func (l *Loop) tellEnded(item *inboxItem) {
-	body := protocol.SessionEnded{Session: item.ended, Reason: item.reason}
 	for c := l.speakers[item.ended]; c != nil; {
-		l.push(c, protocol.OpSessionEnded, &body, item.gate)
+		l.push(c, protocol.OpSessionEnded, &protocol.SessionEnded{Session: item.ended, Reason: item.reason}, item.gate)
 		next := c.sessions[item.ended]
 		delete(c.sessions, item.ended)
 		c = next

@@ -6,7 +6,7 @@ import (
 )
 
 // sortByDue sorts entries. It sorts numbers made of each due time and place, and then moves each entry once: comparing
-// and swapping whole entries takes several times as long, which a start waits for.
+// and swapping whole entries takes longer, and a start waits for it.
 func sortByDue(entries []Entry) {
 	if len(entries) == 0 {
 		return
