@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,22 +17,30 @@ type deathsWorkload struct {
 	workers  int
 	timeout  time.Duration
 	patience time.Duration
+	grace    time.Duration
 	frozen   bool
+	waiting  bool
+	assigned bool
 }
+
+// afterGrace is how soon after their close grace the messages of killed workers are to be with others.
+const afterGrace = 300 * time.Millisecond
 
 func (*deathsWorkload) About() About {
 	return About{
 		Name: "deaths", Short: "Have many workers die at once, and measure when their jobs are with others",
 		Long: `Registers --workers sessions, each of which holds one message with a lease of an hour. All of them send a last heartbeat at the same moment.
 Then their connections are closed as when the processes are killed; with --frozen they stay open, as when the processes are stopped or the
-network is gone. --consumers others wait for the messages.
+network is gone. --consumers others wait for the messages. With --waiting each of the dead has a pop waiting, too, as a worker with a free
+handler has. With --assigned they share the queues of the topic and have committed nothing.
 
-A latency of the lane hand_over is the time from the last heartbeat plus --session-timeout until another worker has the message. Meanwhile a
-worker of another group lets leases of one second end. Their messages come again one second after that: a latency of the lane lease_end is how
-much later they come. The lane heartbeat has the heartbeats of a session that has nothing to do with all this.
+A latency of the lane hand_over is the time from the last heartbeat plus --session-timeout until another worker has the message; with
+--close-grace, from the closing of the last connection plus the grace. Meanwhile a worker of another group lets leases of one second end.
+Their messages come again one second after that: a latency of the lane lease_end is how much later they come. The lane heartbeat has the
+heartbeats of a session that has nothing to do with all this.
 
---check holds that against what leasemq promises: all messages are with others within a third of the timeout and one second, none
-twice and none early; leases of others end within a second after they are due.`,
+--check holds that against what leasemq promises: all messages are with others within a third of the timeout and one second (300 ms after a
+close grace), none twice, none early and none by way of another of the dead; leases of others end within a second after they are due.`,
 	}
 }
 
@@ -42,6 +51,37 @@ func (w *deathsWorkload) Flags(f *Flags) {
 	f.DurationVar(&w.timeout, "session-timeout", 10*time.Second, "of the workers' group")
 	f.DurationVar(&w.patience, "patience", time.Minute, "how long to wait for the last message after the session timeout")
 	f.BoolVar(&w.frozen, "frozen", false, "leave the connections of the dead open")
+	f.BoolVar(&w.waiting, "waiting", false, "each of the dead has a pop waiting for another message")
+	f.BoolVar(&w.assigned, "assigned", false, "the queues of the workers' group are assigned")
+	f.DurationVar(&w.grace, "close-grace", 0, "the sessions end so long after their connections were closed (default: by their timeout)")
+}
+
+// check says what is wrong with the flags.
+func (w *deathsWorkload) check(queues int) error {
+	switch {
+	case w.workers < 1 || w.timeout < time.Second || w.patience <= 0:
+		return errors.New("--workers or --patience is less than one, or --session-timeout less than 1s")
+	case w.grace != 0 && (w.grace < time.Millisecond || w.grace > w.timeout/2):
+		return errors.New("--close-grace is less than 1ms, or more than half of --session-timeout")
+	case w.grace != 0 && w.frozen:
+		return errors.New("--close-grace needs connections that are closed, and --frozen leaves them open")
+	case w.assigned && w.waiting:
+		return errors.New("--waiting is about pops, and consumers of an --assigned group make none")
+	case w.assigned && w.workers < queues:
+		return fmt.Errorf("--assigned needs as many --workers as --queues (%d), or the others get queues before anybody dies", queues)
+	}
+	return nil
+}
+
+// lasts is how long the sessions of the dead go on.
+func (w *deathsWorkload) lasts() time.Duration { return cmp.Or(w.grace, w.timeout) }
+
+// bound is how soon after that their messages are to be with others.
+func (w *deathsWorkload) bound() time.Duration {
+	if w.grace > 0 {
+		return afterGrace
+	}
+	return w.timeout/3 + time.Second
 }
 
 // deaths is one run of it.
@@ -56,6 +96,7 @@ type deaths struct {
 	taken  atomic.Int64 // of these
 	twice  atomic.Uint64
 	early  atomic.Uint64
+	again  atomic.Uint64 // had lost more than one session
 	silent atomic.Pointer[silence]
 	first  firstError
 }
@@ -64,8 +105,8 @@ type deaths struct {
 type silence struct{ from, to time.Time }
 
 func (w *deathsWorkload) Run(ctx context.Context, run *Run) (err error) {
-	if w.workers < 1 || w.timeout < time.Second || w.patience <= 0 {
-		return &SettingError{errors.New("--workers or --patience is less than one, or --session-timeout less than 1s")}
+	if err := w.check(run.Queues); err != nil {
+		return &SettingError{err}
 	}
 	d := &deaths{deathsWorkload: w, run: run, topic: run.Group + "-jobs"}
 	if d.others, err = run.dialAll(ctx, "leasemq bench deaths", run.Consumers); err != nil {
@@ -81,11 +122,14 @@ func (w *deathsWorkload) Run(ctx context.Context, run *Run) (err error) {
 	if _, err := Send(ctx, fill); err != nil {
 		return err
 	}
-	rules := client.GroupRules{SessionTimeoutMs: uint32(w.timeout.Milliseconds()), HeartbeatMs: uint32(w.timeout.Milliseconds() / 3)}
+	rules := client.GroupRules{SessionTimeoutMs: uint32(w.timeout.Milliseconds()), HeartbeatMs: uint32(w.timeout.Milliseconds() / 3), Assigned: w.assigned}
 	if err := admin.CreateGroup(ctx, run.Group, rules); err != nil {
 		return fmt.Errorf("bench: group %s: %w", run.Group, err)
 	}
-	d.dying = &rawWorkers{target: run.Target, group: run.Group, topic: d.topic, info: "leasemq bench deaths", every: w.timeout / 3}
+	d.dying = &rawWorkers{
+		target: run.Target, group: run.Group, topic: d.topic, info: "leasemq bench deaths", every: w.timeout / 3,
+		assigned: w.assigned, waiting: w.waiting, grace: w.grace,
+	}
 	defer d.dying.close()
 	began := time.Now()
 	if err := d.dying.register(ctx, w.workers); err != nil {
@@ -111,19 +155,18 @@ func (w *deathsWorkload) Run(ctx context.Context, run *Run) (err error) {
 
 // die has all workers fall silent, and waits until others have what they held.
 func (d *deaths) die(ctx context.Context, lane *Lane) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	var working sync.WaitGroup
 	defer working.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	for _, c := range d.others {
-		s, err := c.Register(ctx, d.run.Group, client.RegisterOptions{})
-		if err != nil {
-			return err
+		take := d.pop
+		if d.assigned {
+			take = d.pull
 		}
-		defer s.Close(context.WithoutCancel(ctx))
 		record := lane.Recorder()
 		working.Go(func() {
-			if err := d.take(ctx, s, record); err != nil && ctx.Err() == nil {
+			if err := take(ctx, c, record); err != nil && ctx.Err() == nil {
 				d.first.set(err)
 				cancel()
 			}
@@ -134,7 +177,7 @@ func (d *deaths) die(ctx context.Context, lane *Lane) error {
 		return err
 	}
 	d.silent.Store(&last)
-	due := last.to.Add(d.timeout)
+	due := last.to.Add(d.lasts())
 	lane.begin(due)
 	for d.taken.Load() < int64(d.workers) && time.Since(due) < d.patience {
 		if sleep(ctx, 5*time.Millisecond) != nil {
@@ -147,8 +190,24 @@ func (d *deaths) die(ctx context.Context, lane *Lane) error {
 	return d.first.get()
 }
 
-// take takes messages and acks them.
-func (d *deaths) take(ctx context.Context, s *client.Session, record *Recorder) error {
+// pull takes messages from the queues that it is given.
+func (d *deaths) pull(ctx context.Context, c *client.Client, record *Recorder) error {
+	var recording sync.Mutex // each queue has a handler of its own
+	return c.Consumer(d.run.Group, d.topic, client.ConsumerOptions{}).RunAssigned(ctx, func(_ context.Context, m *client.Delivery) error {
+		recording.Lock()
+		defer recording.Unlock()
+		d.got(record, time.Now(), m)
+		return nil
+	})
+}
+
+// pop takes messages and acks them.
+func (d *deaths) pop(ctx context.Context, c *client.Client, record *Recorder) error {
+	s, err := c.Register(ctx, d.run.Group, client.RegisterOptions{})
+	if err != nil {
+		return err
+	}
+	defer s.Close(context.WithoutCancel(ctx))
 	for {
 		batch, err := s.Pop(ctx, client.PopOptions{Topic: d.topic, Max: d.run.Batch, Await: 10 * time.Second})
 		if err != nil {
@@ -156,7 +215,7 @@ func (d *deaths) take(ctx context.Context, s *client.Session, record *Recorder) 
 		}
 		now := time.Now()
 		for _, m := range batch.Deliveries {
-			d.got(record, now, m.ID)
+			d.got(record, now, m)
 		}
 		if len(batch.Deliveries) == 0 {
 			continue
@@ -171,17 +230,20 @@ func (d *deaths) take(ctx context.Context, s *client.Session, record *Recorder) 
 // clockGrain is by how much the session timeout may seem to be missed: the lease clock counts whole milliseconds.
 const clockGrain = 2 * time.Millisecond
 
-func (d *deaths) got(record *Recorder, now time.Time, id client.MessageID) {
-	if _, again := d.seen.LoadOrStore(id, struct{}{}); again {
+func (d *deaths) got(record *Recorder, now time.Time, m *client.Delivery) {
+	if _, again := d.seen.LoadOrStore(m.ID, struct{}{}); again {
 		d.twice.Add(1)
 		return
 	}
+	if m.SessionLosses > 1 {
+		d.again.Add(1)
+	}
 	last := d.silent.Load()
-	if last == nil || now.Before(last.from.Add(d.timeout-clockGrain)) {
+	if last == nil || now.Before(last.from.Add(d.lasts()-clockGrain)) {
 		d.early.Add(1)
 	}
 	if last != nil {
-		due := last.to.Add(d.timeout)
+		due := last.to.Add(d.lasts())
 		record.Record(due, max(now.Sub(due), time.Microsecond), 1)
 	}
 	d.taken.Add(1)
@@ -193,7 +255,8 @@ func (d *deaths) report() {
 	run.MustBeZero("not_handed_over", uint64(int64(d.workers)-d.taken.Load()))
 	run.MustBeZero("early", d.early.Load())
 	run.MustBeZero("delivered_twice", d.twice.Load())
-	for _, text := range []string{fmt.Sprintf("hand_over.max<=%v", d.timeout/3+time.Second), "lease_end.max<=1s"} {
+	run.MustBeZero("given_to_the_dead", d.again.Load())
+	for _, text := range []string{fmt.Sprintf("hand_over.max<=%v", d.bound()), "lease_end.max<=1s"} {
 		g, err := ParseGoal(text)
 		if err != nil {
 			panic(err)

@@ -35,7 +35,7 @@ func (t Target) dialHeart(ctx context.Context) (*heart, error) {
 	var answer protocol.HelloAnswer
 	err = c.call(protocol.OpHello, &protocol.HelloRequest{
 		MinVersion: protocol.Version, MaxVersion: protocol.Version,
-		Features: protocol.FeatureLogin, ClientInfo: "leasemq bench heartbeats",
+		Features: protocol.FeatureLogin | protocol.FeatureCloseGrace | protocol.FeatureAssigned, ClientInfo: "leasemq bench heartbeats",
 	}, &answer)
 	if err == nil && answer.Features&protocol.FeatureLogin != 0 {
 		err = c.logIn(ctx, t.Login)

@@ -38,6 +38,10 @@ type rawWorkers struct {
 	share  int                  // workers of a connection; 0: rawShare
 	keep   func(*rawConn) error // sends the heartbeats of a connection until ending is closed; nil: beat
 
+	assigned bool          // they take part in sharing the topic's queues, and hold no message
+	waiting  bool          // each has a pop wait when it falls silent
+	grace    time.Duration // after which they end with their connection; 0: they do not
+
 	conns   []*rawConn
 	ending  chan struct{} // closed when they send their last heartbeat
 	beating sync.WaitGroup
@@ -105,19 +109,28 @@ func (w *rawWorkers) begin(ctx context.Context, c *rawConn, from, n int) error {
 		if err != nil {
 			return err
 		}
-		if w.topic == "" {
-			continue
+		switch fresh := c.sessions[known:]; {
+		case w.assigned:
+			err = c.askAll(protocol.OpJoinTopic, batch, func(i int, dst []byte) []byte {
+				return (&protocol.JoinTopicRequest{Session: fresh[i], Topic: w.topic}).Append(dst)
+			}, nil)
+		case w.topic != "":
+			err = c.askAll(protocol.OpPop, batch, w.pops(fresh, 10*time.Second), nil)
 		}
-		pop := protocol.PopRequest{Topic: w.topic, Max: 1, InvisibleMs: uint32(heldFor.Milliseconds()), AwaitMs: 10_000}
-		err = c.askAll(protocol.OpPop, batch, func(i int, dst []byte) []byte {
-			pop.Session = c.sessions[known+i]
-			return pop.Append(dst)
-		}, nil)
 		if err != nil {
 			return err
 		}
 	}
 	return ctx.Err()
+}
+
+// pops makes a pop of one message for each of some sessions.
+func (w *rawWorkers) pops(sessions []uint64, await time.Duration) func(i int, dst []byte) []byte {
+	pop := protocol.PopRequest{Topic: w.topic, Max: 1, InvisibleMs: uint32(heldFor.Milliseconds()), AwaitMs: uint32(await.Milliseconds())}
+	return func(i int, dst []byte) []byte {
+		pop.Session = sessions[i]
+		return pop.Append(dst)
+	}
 }
 
 // beat sends heartbeats of a connection's workers until they are to fall silent, and then a last time.
@@ -130,9 +143,14 @@ func (w *rawWorkers) beat(c *rawConn) error {
 		case <-w.ending:
 			ending = true
 		}
+		if ending && w.waiting {
+			if err := c.sendAll(protocol.OpPop, len(c.sessions), w.pops(c.sessions, protocol.MaxAwaitMs*time.Millisecond)); err != nil {
+				return err
+			}
+		}
 		c.last = time.Now()
 		err := c.askAll(protocol.OpHeartbeat, len(c.sessions), func(i int, dst []byte) []byte {
-			return (&protocol.HeartbeatRequest{Session: c.sessions[i]}).Append(dst)
+			return (&protocol.HeartbeatRequest{Session: c.sessions[i], CloseGraceMs: uint32(w.grace.Milliseconds())}).Append(dst)
 		}, nil)
 		if err != nil {
 			return err
@@ -141,7 +159,8 @@ func (w *rawWorkers) beat(c *rawConn) error {
 	return nil
 }
 
-// fallSilent has all send a last heartbeat, and closes their connections unless these are to stay open.
+// fallSilent has all send a last heartbeat, and closes their connections unless these are to stay open. It tells from
+// when their timeouts count, or their close graces.
 func (w *rawWorkers) fallSilent(open bool) (last silence, err error) {
 	close(w.ending)
 	w.beating.Wait()
@@ -155,7 +174,10 @@ func (w *rawWorkers) fallSilent(open bool) (last silence, err error) {
 		}
 	}
 	if !open {
-		w.close()
+		closing := time.Now()
+		if w.close(); w.grace > 0 {
+			last = silence{closing, time.Now()}
+		}
 	}
 	return last, err
 }
@@ -174,9 +196,8 @@ func (c *rawConn) call(op protocol.Opcode, request, answer protocol.Body) error 
 		func(_ int, body []byte) error { return answer.Decode(body) })
 }
 
-// askAll sends n requests at once and waits for all answers. The answers may come in any order; answer may be nil.
-func (c *rawConn) askAll(op protocol.Opcode, n int, request func(i int, dst []byte) []byte, answer func(i int, body []byte) error) error {
-	from := c.id + 1
+// sendAll sends n requests at once.
+func (c *rawConn) sendAll(op protocol.Opcode, n int, request func(i int, dst []byte) []byte) error {
 	c.out = c.out[:0]
 	for i := range n {
 		c.id++
@@ -187,6 +208,15 @@ func (c *rawConn) askAll(op protocol.Opcode, n int, request func(i int, dst []by
 	c.conn.SetDeadline(time.Now().Add(heartbeatPatience))
 	if _, err := c.conn.Write(c.out); err != nil {
 		return fmt.Errorf("bench: %s: %w", op, err)
+	}
+	return nil
+}
+
+// askAll sends n requests at once and waits for all answers. The answers may come in any order; answer may be nil.
+func (c *rawConn) askAll(op protocol.Opcode, n int, request func(i int, dst []byte) []byte, answer func(i int, body []byte) error) error {
+	from := c.id + 1
+	if err := c.sendAll(op, n, request); err != nil {
+		return err
 	}
 	for n > 0 {
 		h, err := c.read()
