@@ -1,12 +1,6 @@
 package heartbeat
 
 import (
-	"encoding/binary"
-	"fmt"
-	"sort"
-
-	"github.com/cespare/xxhash/v2"
-
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -117,7 +111,7 @@ func (r *Registry) StartSession(rec *codec.SessionStart, stampMs int64) {
 
 // Owner applies a SESSION_OWNER record.
 func (r *Registry) Owner(rec *codec.SessionOwner) {
-	i, known := r.slots[rec.Session]
+	i, known := r.slotOf(rec.Session)
 	if !known || r.sessions.At(i).owner != 0 {
 		r.violate("user %d owns session %d", rec.User, rec.Session)
 		return
@@ -132,12 +126,11 @@ func (r *Registry) Owner(rec *codec.SessionOwner) {
 func (r *Registry) link(i uint32, seenMs int64) {
 	s := r.sessions.At(i)
 	group := r.groups.At(s.group).id
-	r.slots[s.id] = i
 	r.consumers[consumerKey{group, s.consumer.String()}] = i
 	l := &Live{ID: s.id, Group: group, Slot: i, group: r.words[group], intervalMs: int64(s.heartbeatMs), timeoutMs: int64(s.timeoutMs)}
 	l.owner.Store(s.owner)
 	l.word.Store(seenMs)
-	r.live.Store(s.id, l)
+	r.live.add(l)
 	for len(r.lives) <= int(i) {
 		r.lives = append(r.lives, nil)
 	}
@@ -154,7 +147,7 @@ func (r *Registry) HoldAnew(id uint32, wallMs int64) {
 
 // EndSession applies a SESSION_END record to the session itself; its leases are the lease table's.
 func (r *Registry) EndSession(rec *codec.SessionEnd, stampMs, wallMs int64) (slot uint32, ok bool) {
-	i, known := r.slots[rec.Session]
+	i, known := r.slotOf(rec.Session)
 	if !known || r.sessions.At(i).ended {
 		r.violate("end of session %d", rec.Session)
 		return 0, false
@@ -169,7 +162,7 @@ func (r *Registry) EndSession(rec *codec.SessionEnd, stampMs, wallMs int64) (slo
 	r.bumpVersion(s.group)
 	if l := r.lives[i]; l != nil {
 		l.close()
-		r.live.Delete(rec.Session)
+		r.live.remove(l)
 		r.lives[i] = nil
 		r.release(l)
 	}
@@ -184,7 +177,9 @@ func (r *Registry) rememberEnded(i uint32) {
 	} else {
 		r.endedHead = i
 	}
-	r.sessions.Mut(i).previous = r.endedTail
+	s := r.sessions.Mut(i)
+	s.previous = r.endedTail
+	r.ended[s.id] = i
 	r.endedTail = i
 	if r.endedCount++; r.endedCount > endedMemory {
 		r.forget(r.endedHead)
@@ -206,7 +201,7 @@ func (r *Registry) forget(i uint32) {
 	}
 	r.endedCount--
 	r.leaveGroup(i)
-	delete(r.slots, s.id)
+	delete(r.ended, s.id)
 	r.sessions.Free(i)
 }
 
@@ -244,116 +239,4 @@ func (r *Registry) leaveGroup(i uint32) {
 	} else {
 		g.last = s.before
 	}
-}
-
-// Hash is the same for equal states. Signs of life are not part of it. It walks everything.
-func (r *Registry) Hash() uint64 {
-	h := xxhash.New()
-	put := func(vs ...uint64) {
-		var b [8]byte
-		for _, v := range vs {
-			binary.LittleEndian.PutUint64(b[:], v)
-			_, _ = h.Write(b[:]) // never fails
-		}
-	}
-	put(uint64(r.nextGroup), r.lastID, uint64(r.endedCount))
-	for _, id := range r.Groups() {
-		g := r.groups.At(r.groupIDs[id])
-		put(uint64(g.live))
-		_, _ = h.Write(g.row(nil))
-	}
-	ids := make([]uint64, 0, len(r.slots))
-	for id := range r.slots {
-		ids = append(ids, id)
-	}
-	sort.Slice(ids, func(i, j int) bool { return ids[i] < ids[j] })
-	for _, id := range ids {
-		i := r.slots[id]
-		s := r.sessions.At(i)
-		ended := uint64(0)
-		if s.ended {
-			ended = 1
-		}
-		put(s.id, uint64(r.groups.At(s.group).id)<<32|uint64(s.owner), uint64(s.heartbeatMs)<<32|uint64(s.timeoutMs), ended, uint64(s.cause), uint64(s.endedMs))
-		_, _ = h.Write(s.nonce[:])
-		for _, text := range [...]*text{&s.consumer, &s.info} {
-			put(uint64(text.n)) // so that no two pairs look the same in a row
-			_, _ = h.Write(text.b[:text.n])
-		}
-	}
-	for i := r.endedHead; i != 0; i = r.sessions.At(i).next {
-		put(r.sessions.At(i).id)
-	}
-	return h.Sum64()
-}
-
-// Audit recomputes counters and links and returns the first thing that does not hold.
-func (r *Registry) Audit() error {
-	live, listed := map[uint32]uint32{}, map[uint32]int{}
-	ended := uint32(0)
-	for id, i := range r.slots {
-		s := r.sessions.At(i)
-		if s.id != id {
-			return fmt.Errorf("session %d lies under id %d", s.id, id)
-		}
-		listed[s.group]++
-		if s.ended {
-			ended++
-			continue
-		}
-		live[s.group]++
-		if c, ok := r.consumers[consumerKey{r.groups.At(s.group).id, s.consumer.String()}]; !ok || c != i {
-			return fmt.Errorf("session %d is not the one of its consumer", id)
-		}
-		l, ok := r.Live(id)
-		if !ok || r.lives[i] != l {
-			return fmt.Errorf("session %d lives and has no word", id)
-		}
-		if _, ok := r.wheel.Scheduled(i); !ok && !l.suspect {
-			return fmt.Errorf("session %d lives and has no timer", id)
-		}
-	}
-	for id, slot := range r.groupIDs {
-		if g := r.groups.At(slot); g.live != live[slot] {
-			return fmt.Errorf("group %d counts %d sessions, has %d", id, g.live, live[slot])
-		}
-		n := 0
-		for i, before := r.groups.At(slot).first, uint32(0); i != 0 && n <= listed[slot]; before, i = i, r.sessions.At(i).after {
-			if s := r.sessions.At(i); s.group != slot || s.before != before {
-				return fmt.Errorf("session %d is out of place among those of group %d", s.id, id)
-			}
-			n++
-		}
-		if n != listed[slot] {
-			return fmt.Errorf("group %d lists %d sessions, has %d", id, n, listed[slot])
-		}
-	}
-	if ended != r.endedCount || len(r.slots) != r.sessions.Len() {
-		return fmt.Errorf("%d ended sessions are kept, %d counted; %d sessions are named, %d in memory",
-			ended, r.endedCount, len(r.slots), r.sessions.Len())
-	}
-	return r.auditEnded()
-}
-
-// auditEnded walks the memory of ended sessions, and counts the words of the live ones.
-func (r *Registry) auditEnded() error {
-	n, last := uint32(0), uint32(0)
-	for i := r.endedHead; i != 0 && n <= r.endedCount; i = r.sessions.At(i).next {
-		if s := r.sessions.At(i); !s.ended || (last != 0 && s.endedMs < r.sessions.At(last).endedMs) || s.previous != last {
-			return fmt.Errorf("session %d is out of place among the ended ones", s.id)
-		}
-		if _, timed := r.wheel.Scheduled(i); timed {
-			return fmt.Errorf("session %d has ended and has a timer", r.sessions.At(i).id)
-		}
-		n, last = n+1, i
-	}
-	if n != r.endedCount || last != r.endedTail {
-		return fmt.Errorf("%d ended sessions are listed, %d counted; the last is %d, not %d", n, r.endedCount, last, r.endedTail)
-	}
-	words := 0
-	r.live.Range(func(any, any) bool { words++; return true })
-	if words != len(r.consumers) || words+int(r.endedCount) != len(r.slots) {
-		return fmt.Errorf("%d words, %d consumers, %d sessions, %d of them ended", words, len(r.consumers), len(r.slots), r.endedCount)
-	}
-	return nil
 }

@@ -92,14 +92,14 @@ func (r *Registry) Closed(c *Conn, nowMs int64, limit int) {
 		l.endsMs.Store(nowMs + int64(l.graceMs.Load())) // before unbind: see Bind
 		r.unbind(l)
 		if seen, alive := l.Seen(); alive {
-			r.wheel.Schedule(l.Slot, r.endsAt(l, seen))
+			r.wheel.Schedule(l.Slot, l.endsAt(seen))
 		}
 	}
 }
 
 // endsAt is the lease clock at which a session ends that was heard of last at seenMs.
-func (r *Registry) endsAt(l *Live, seenMs int64) int64 {
-	at := seenMs + r.timeoutMs(l.Slot)
+func (l *Live) endsAt(seenMs int64) int64 {
+	at := seenMs + l.timeoutMs
 	if ends := l.endsMs.Load(); ends != 0 {
 		return min(at, ends)
 	}

@@ -39,7 +39,7 @@ func TestSignsOfLifeAreNoState(t *testing.T) {
 
 func TestHashOfDifferentStates(t *testing.T) {
 	sessionOf := func(r *Registry, k int) *session {
-		for id, i := range r.slots {
+		for id, i := range r.slots() {
 			if int(uint32(id)) == k {
 				return r.sessions.Mut(i)
 			}
@@ -92,18 +92,18 @@ func TestAuditFinds(t *testing.T) {
 	for name, spoil := range map[string]func(*Registry){
 		"a count of a group":        func(r *Registry) { r.groups.Mut(1).live++ },
 		"a count of the ended":      func(r *Registry) { r.endedCount-- },
-		"an id":                     func(r *Registry) { r.sessions.Mut(r.slots[live(r)]).id++ },
+		"an id":                     func(r *Registry) { r.sessions.Mut(r.slots()[live(r)]).id++ },
 		"a consumer":                func(r *Registry) { delete(r.consumers, consumerKey{1, "a"}) },
 		"a consumer's newest":       func(r *Registry) { r.consumers[consumerKey{1, "a"}] = 99 },
 		"a consumer that is none":   func(r *Registry) { r.consumers[consumerKey{1, "z"}] = 1 },
-		"a word":                    func(r *Registry) { r.live.Delete(live(r)) },
-		"a session of a group":      func(r *Registry) { r.leaveGroup(r.slots[live(r)]) },
-		"a word by slot":            func(r *Registry) { r.lives[r.slots[live(r)]] = nil },
-		"a word of nobody":          func(r *Registry) { r.live.Store(uint64(99), &Live{}) },
-		"a timer":                   func(r *Registry) { r.wheel.Cancel(r.slots[live(r)]) },
+		"a word":                    func(r *Registry) { r.live.remove(r.live.find(live(r))) },
+		"a session of a group":      func(r *Registry) { r.leaveGroup(r.slots()[live(r)]) },
+		"a word by slot":            func(r *Registry) { r.lives[r.slots()[live(r)]] = nil },
+		"a word of nobody":          func(r *Registry) { r.live.add(&Live{ID: 99}) },
+		"a timer":                   func(r *Registry) { r.wheel.Cancel(r.slots()[live(r)]) },
 		"a timer of an ended one":   func(r *Registry) { r.wheel.Schedule(r.endedHead, 1<<40) },
 		"a session without a name":  func(r *Registry) { r.sessions.Alloc() },
-		"a live one that has ended": func(r *Registry) { r.sessions.Mut(r.slots[live(r)]).ended = true },
+		"a live one that has ended": func(r *Registry) { r.sessions.Mut(r.slots()[live(r)]).ended = true },
 		"an ended one that lives":   func(r *Registry) { r.sessions.Mut(r.endedHead).ended = false },
 		"the last of the ended":     func(r *Registry) { r.endedTail = r.endedHead },
 		"the first of the ended":    func(r *Registry) { r.endedHead = r.sessions.At(r.endedHead).next },

@@ -17,6 +17,7 @@ type Live struct {
 	ID    uint64
 	Group uint32
 	Slot  uint32
+	next  atomic.Pointer[Live] // of its chain in the liveTable
 	// SinceMs is the lease clock at which the session began; -1: not known, it comes from a snapshot.
 	SinceMs int64
 	// word is the lease-clock time of the newest sign of life, or expired.

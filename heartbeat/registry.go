@@ -87,10 +87,10 @@ type Registry struct {
 	groupNames map[string]uint32
 	groupIDs   map[uint32]uint32
 	words      map[uint32]*groupWords // by group id
-	slots      map[uint64]uint32      // session id to slot, ended ones included
+	ended      map[uint64]uint32      // session id to slot, of the ended ones
 	consumers  map[consumerKey]uint32 // newest session of a consumer, while it lives
-	live       sync.Map               // session id to *Live
-	lives      []*Live                // the same by slot, for whoever has the lock: far cheaper
+	live       liveTable              // by session id
+	lives      []*Live                // the same by slot, for whoever has the lock
 	nameBytes  int64                  // of all sessions' names, as in their rows
 	binding    sync.Mutex             // guards which sessions end with which connection
 	beats      Beats                  // of all groups
@@ -116,7 +116,7 @@ func New() *Registry {
 		groupNames: map[string]uint32{},
 		groupIDs:   map[uint32]uint32{},
 		words:      map[uint32]*groupWords{},
-		slots:      map[uint64]uint32{},
+		ended:      map[uint64]uint32{},
 		consumers:  map[consumerKey]uint32{},
 	}
 }
@@ -214,9 +214,18 @@ func (r *Registry) viewSession(slot uint32) Session {
 	return Session{s.id, slot, r.groups.At(s.group).id, s.ended, s.cause, s.endedMs, s.nonce, s.heartbeatMs, s.timeoutMs}
 }
 
+// slotOf finds a session that lives, or has ended and is remembered.
+func (r *Registry) slotOf(id uint64) (slot uint32, ok bool) {
+	if l := r.live.find(id); l != nil {
+		return l.Slot, true
+	}
+	slot, ok = r.ended[id]
+	return slot, ok
+}
+
 // Session finds a session by id, also one that ended not too long ago.
 func (r *Registry) Session(id uint64) (Session, bool) {
-	slot, ok := r.slots[id]
+	slot, ok := r.slotOf(id)
 	if !ok {
 		return Session{}, false
 	}
@@ -267,7 +276,7 @@ func (r *Registry) LiveFrom(group uint32, from uint64, most int) (ids []uint64, 
 		return nil, 0
 	}
 	i := r.groups.At(slot).first
-	if at, ok := r.slots[from]; ok && r.sessions.At(at).group == slot {
+	if at, ok := r.slotOf(from); ok && r.sessions.At(at).group == slot {
 		i = at
 	}
 	for ; i != 0; i = r.sessions.At(i).after { // the ids of live ones ascend
@@ -304,11 +313,8 @@ func (r *Registry) LiveAt(slot uint32) *Live {
 
 // Live finds a live session. Safe anywhere, without a lock.
 func (r *Registry) Live(id uint64) (*Live, bool) {
-	v, ok := r.live.Load(id)
-	if !ok {
-		return nil, false
-	}
-	return v.(*Live), true
+	l := r.live.find(id)
+	return l, l != nil
 }
 
 // Sessions is the number of live sessions.
@@ -336,12 +342,8 @@ func (r *Registry) Serve(nowMs int64) {
 	}
 }
 
-func (r *Registry) timeoutMs(slot uint32) int64 {
-	return int64(r.sessions.At(slot).timeoutMs)
-}
-
 func (r *Registry) watch(l *Live, seenMs int64) {
-	r.wheel.Schedule(l.Slot, seenMs+r.timeoutMs(l.Slot))
+	r.wheel.Schedule(l.Slot, seenMs+l.timeoutMs)
 }
 
 // NextTimer is a lower bound of the earliest time at which a session may be found silent.
@@ -356,7 +358,7 @@ func (r *Registry) Advance(nowMs int64, limit int, silent []*Live) (_ []*Live, m
 			return
 		}
 		if seen, alive := l.Seen(); alive {
-			if at := r.endsAt(l, seen); at > nowMs {
+			if at := l.endsAt(seen); at > nowMs {
 				r.wheel.Schedule(slot, at)
 				return
 			}
@@ -371,12 +373,12 @@ func (r *Registry) Advance(nowMs int64, limit int, silent []*Live) (_ []*Live, m
 func (r *Registry) Resume(l *Live, nowMs int64) {
 	l.suspect = false
 	seen, _ := l.Seen()
-	r.wheel.Schedule(l.Slot, max(r.endsAt(l, seen), nowMs+1))
+	r.wheel.Schedule(l.Slot, max(l.endsAt(seen), nowMs+1))
 }
 
 // Silent tells whether a session has been silent for its timeout, or for its close grace after its connection was
 // closed, and when it was heard of last.
 func (r *Registry) Silent(l *Live, nowMs int64) (seenMs int64, silent bool) {
 	seen, ok := l.Seen()
-	return seen, ok && r.endsAt(l, seen) <= nowMs
+	return seen, ok && l.endsAt(seen) <= nowMs
 }

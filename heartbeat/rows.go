@@ -149,7 +149,7 @@ func (r *Registry) LoadGroupRules(row *codec.GroupRulesRow) error {
 // LoadSession takes the row of a session. Live ones have shown their last sign of life at the lease clock leaseMs.
 func (r *Registry) LoadSession(row *codec.SessionRow, leaseMs int64) error {
 	group, known := r.groupIDs[row.Group]
-	_, twice := r.slots[row.ID]
+	_, twice := r.slotOf(row.ID)
 	if !known || twice || row.ID == 0 || row.ID > r.lastID {
 		return fmt.Errorf("session %d of group %d", row.ID, row.Group)
 	}
@@ -164,7 +164,6 @@ func (r *Registry) LoadSession(row *codec.SessionRow, leaseMs int64) error {
 	}
 	r.joinGroup(i)
 	if row.Ended {
-		r.slots[row.ID] = i
 		r.rememberEnded(i)
 		return nil
 	}
@@ -176,7 +175,7 @@ func (r *Registry) LoadSession(row *codec.SessionRow, leaseMs int64) error {
 
 // LoadOwner takes the row of the owner of a session.
 func (r *Registry) LoadOwner(row *codec.SessionOwner) error {
-	if _, known := r.slots[row.Session]; !known || row.User == 0 {
+	if _, known := r.slotOf(row.Session); !known || row.User == 0 {
 		return fmt.Errorf("user %d owns session %d", row.User, row.Session)
 	}
 	r.Owner(row)

@@ -1,0 +1,128 @@
+package heartbeat
+
+import (
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+)
+
+// slots has the slot of each session that can be found, by id.
+func (r *Registry) slots() map[uint64]uint32 {
+	slots := maps.Clone(r.ended)
+	for l := range r.live.all() {
+		slots[l.ID] = l.Slot
+	}
+	return slots
+}
+
+// Hash is the same for equal states. Signs of life are not part of it. It walks everything.
+func (r *Registry) Hash() uint64 {
+	h := xxhash.New()
+	put := func(vs ...uint64) {
+		var b [8]byte
+		for _, v := range vs {
+			binary.LittleEndian.PutUint64(b[:], v)
+			_, _ = h.Write(b[:]) // never fails
+		}
+	}
+	put(uint64(r.nextGroup), r.lastID, uint64(r.endedCount))
+	for _, id := range r.Groups() {
+		g := r.groups.At(r.groupIDs[id])
+		put(uint64(g.live))
+		_, _ = h.Write(g.row(nil))
+	}
+	slots := r.slots()
+	for _, id := range slices.Sorted(maps.Keys(slots)) {
+		s := r.sessions.At(slots[id])
+		ended := uint64(0)
+		if s.ended {
+			ended = 1
+		}
+		put(s.id, uint64(r.groups.At(s.group).id)<<32|uint64(s.owner), uint64(s.heartbeatMs)<<32|uint64(s.timeoutMs), ended, uint64(s.cause), uint64(s.endedMs))
+		_, _ = h.Write(s.nonce[:])
+		for _, text := range [...]*text{&s.consumer, &s.info} {
+			put(uint64(text.n)) // so that no two pairs look the same in a row
+			_, _ = h.Write(text.b[:text.n])
+		}
+	}
+	for i := r.endedHead; i != 0; i = r.sessions.At(i).next {
+		put(r.sessions.At(i).id)
+	}
+	return h.Sum64()
+}
+
+// Audit recomputes counters and links and returns the first thing that does not hold.
+func (r *Registry) Audit() error {
+	live, listed := map[uint32]uint32{}, map[uint32]int{}
+	ended, slots := uint32(0), r.slots()
+	for id, i := range slots {
+		s := r.sessions.At(i)
+		if s.id != id {
+			return fmt.Errorf("session %d lies under id %d", s.id, id)
+		}
+		listed[s.group]++
+		if s.ended {
+			ended++
+			continue
+		}
+		live[s.group]++
+		if c, ok := r.consumers[consumerKey{r.groups.At(s.group).id, s.consumer.String()}]; !ok || c != i {
+			return fmt.Errorf("session %d is not the one of its consumer", id)
+		}
+		l, ok := r.Live(id)
+		if !ok || r.lives[i] != l {
+			return fmt.Errorf("session %d lives and has no word", id)
+		}
+		if _, ok := r.wheel.Scheduled(i); !ok && !l.suspect {
+			return fmt.Errorf("session %d lives and has no timer", id)
+		}
+	}
+	for id, slot := range r.groupIDs {
+		if g := r.groups.At(slot); g.live != live[slot] {
+			return fmt.Errorf("group %d counts %d sessions, has %d", id, g.live, live[slot])
+		}
+		n := 0
+		for i, before := r.groups.At(slot).first, uint32(0); i != 0 && n <= listed[slot]; before, i = i, r.sessions.At(i).after {
+			if s := r.sessions.At(i); s.group != slot || s.before != before {
+				return fmt.Errorf("session %d is out of place among those of group %d", s.id, id)
+			}
+			n++
+		}
+		if n != listed[slot] {
+			return fmt.Errorf("group %d lists %d sessions, has %d", id, n, listed[slot])
+		}
+	}
+	if ended != r.endedCount || len(slots) != r.sessions.Len() {
+		return fmt.Errorf("%d ended sessions are kept, %d counted; %d sessions are named, %d in memory",
+			ended, r.endedCount, len(slots), r.sessions.Len())
+	}
+	return r.auditEnded()
+}
+
+// auditEnded walks the memory of ended sessions, and counts the words of the live ones.
+func (r *Registry) auditEnded() error {
+	n, last := uint32(0), uint32(0)
+	for i := r.endedHead; i != 0 && n <= r.endedCount; i = r.sessions.At(i).next {
+		if s := r.sessions.At(i); !s.ended || (last != 0 && s.endedMs < r.sessions.At(last).endedMs) || s.previous != last {
+			return fmt.Errorf("session %d is out of place among the ended ones", s.id)
+		}
+		if _, timed := r.wheel.Scheduled(i); timed {
+			return fmt.Errorf("session %d has ended and has a timer", r.sessions.At(i).id)
+		}
+		n, last = n+1, i
+	}
+	if n != r.endedCount || last != r.endedTail {
+		return fmt.Errorf("%d ended sessions are listed, %d counted; the last is %d, not %d", n, r.endedCount, last, r.endedTail)
+	}
+	words := 0
+	for range r.live.all() {
+		words++
+	}
+	if words != len(r.consumers) || int(r.endedCount) != len(r.ended) {
+		return fmt.Errorf("%d words, %d consumers; %d ended sessions are named, %d counted", words, len(r.consumers), len(r.ended), r.endedCount)
+	}
+	return nil
+}

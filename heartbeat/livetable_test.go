@@ -1,0 +1,59 @@
+package heartbeat
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+)
+
+// TestLiveTableIsAMap: sessions of several epochs, most of which share their chain with others.
+func TestLiveTableIsAMap(t *testing.T) {
+	rnd := newRand(t)
+	var table liveTable
+	want := map[uint64]*Live{}
+	for range 20_000 {
+		id := uint64(rnd.IntN(3))<<32 | uint64(rnd.IntN(5)*chainCount+rnd.IntN(4)*pageChains+rnd.IntN(2))
+		l := want[id]
+		if got := table.find(id); got != l {
+			t.Fatalf("session %d is %v, not %v", id, got, l)
+		}
+		if l != nil {
+			table.remove(l)
+			delete(want, id)
+		} else {
+			want[id] = &Live{ID: id}
+			table.add(want[id])
+		}
+	}
+	all := slices.Collect(table.all())
+	if len(all) != len(want) || slices.ContainsFunc(all, func(l *Live) bool { return want[l.ID] != l }) {
+		t.Errorf("%d sessions are listed, %d are there", len(all), len(want))
+	}
+}
+
+// TestASessionIsFoundWhileOthersOfItsChainComeAndGo: a heartbeat that missed it would be a sign of life lost.
+func TestASessionIsFoundWhileOthersOfItsChainComeAndGo(t *testing.T) {
+	var table liveTable
+	stays := &Live{ID: 1}
+	table.add(stays)
+	var done atomic.Bool
+	var reading sync.WaitGroup
+	reading.Go(func() {
+		for !done.Load() {
+			if table.find(stays.ID) != stays {
+				t.Error("the session was not found")
+				return
+			}
+		}
+	})
+	for i := range uint64(100_000) {
+		a, b := &Live{ID: 1 + (1+i%7)*chainCount}, &Live{ID: 1 + 8*chainCount}
+		table.add(a)
+		table.add(b)
+		table.remove(a)
+		table.remove(b)
+	}
+	done.Store(true)
+	reading.Wait()
+}
