@@ -19,17 +19,22 @@ type Name struct {
 	Group, Topic uint32
 }
 
+// Compare orders shares by topic and group.
+func (n Name) Compare(other Name) int {
+	return cmp.Or(cmp.Compare(n.Topic, other.Topic), cmp.Compare(n.Group, other.Group))
+}
+
 // Owner is to whom a queue belongs.
 type Owner struct {
 	Session uint64 // 0: nobody
 	Claim   uint64 // greater than that of every owner before
 }
 
-// Share is the queues of a topic among the sessions of a group. It never changes: who changes something makes a new
-// one.
+// Share is the queues of a topic among the sessions of a group.
 type Share struct {
 	Members Members
-	Owners  []Owner // by queue; those behind the end have none
+	// Owners are by queue; those behind the end have none. A snapshot may read the list: who changes it makes a new one.
+	Owners []Owner
 }
 
 // Owner is to whom a queue belongs.
@@ -62,9 +67,6 @@ var (
 func (t *Table) RowBytes() int64 { return t.rowBytes }
 
 func (s *Share) rowBytes() int64 {
-	if s == nil || s.Members.Len() == 0 {
-		return 0
-	}
 	return shareRowBytes + int64(len(s.Owners))*codec.QueueOwnerBytes + int64(s.Members.Len())*memberRowBytes
 }
 
@@ -114,18 +116,23 @@ func (t *Table) Names() (names []Name) {
 // Owned is how many queues a session has, in all topics.
 func (t *Table) Owned(session uint64) int { return t.owned[session] }
 
-func (t *Table) put(n Name, s *Share) {
-	t.rowBytes += s.rowBytes() - t.Find(n).rowBytes()
-	if s.Members.Len() == 0 {
-		if delete(t.shares[n.Topic], n.Group); len(t.shares[n.Topic]) == 0 {
-			delete(t.shares, n.Topic)
-		}
-		return
-	}
+// addShare makes a share for its first member.
+func (t *Table) addShare(n Name) *Share {
 	if t.shares[n.Topic] == nil {
 		t.shares[n.Topic] = map[uint32]*Share{}
 	}
+	s := &Share{Members: newMembers()}
 	t.shares[n.Topic][n.Group] = s
+	t.rowBytes += s.rowBytes()
+	return s
+}
+
+// removeShare forgets a share whose last member has gone.
+func (t *Table) removeShare(n Name) {
+	t.rowBytes -= t.Find(n).rowBytes()
+	if delete(t.shares[n.Topic], n.Group); len(t.shares[n.Topic]) == 0 {
+		delete(t.shares, n.Topic)
+	}
 }
 
 // Join applies a JOIN record.
@@ -134,40 +141,40 @@ func (t *Table) Join(n Name, session uint64) {
 		t.violate("session %d joins topic %d again", session, n.Topic)
 		return
 	}
-	next := new(Share)
-	if old := t.Find(n); old != nil {
-		*next = *old
+	s := t.Find(n)
+	if s == nil {
+		s = t.addShare(n)
 	}
-	next.Members = next.Members.with(session)
+	s.Members.add(session)
+	t.rowBytes += memberRowBytes
 	t.ofSession[session] = append(t.ofSession[session], n)
-	t.put(n, next)
 }
 
 // Assign applies an ASSIGN record.
 func (t *Table) Assign(r *codec.Assign) {
 	n := Name{r.Group, r.Topic}
-	old := t.Find(n)
-	if old == nil {
+	s := t.Find(n)
+	if s == nil {
 		t.violate("queues of topic %d are given to sessions of group %d, which has none", r.Topic, r.Group)
 		return
 	}
-	next := &Share{Members: old.Members, Owners: slices.Clone(old.Owners)}
 	for _, q := range r.Queues {
-		if q.Session != 0 && !t.TakesPart(q.Session, n) || q.Claim <= old.Owner(q.Queue).Claim {
+		if q.Session != 0 && !t.TakesPart(q.Session, n) || q.Claim <= s.Owner(q.Queue).Claim {
 			t.violate("queue %d of topic %d is given to session %d by claim %d", q.Queue, r.Topic, q.Session, q.Claim)
 			return
 		}
 	}
+	s.Owners = slices.Clone(s.Owners)
 	for _, q := range r.Queues {
-		for int(q.Queue) >= len(next.Owners) {
-			next.Owners = append(next.Owners, Owner{})
+		for int(q.Queue) >= len(s.Owners) {
+			s.Owners = append(s.Owners, Owner{})
+			t.rowBytes += codec.QueueOwnerBytes
 		}
-		x := &next.Owners[q.Queue]
+		x := &s.Owners[q.Queue]
 		t.count(x.Session, -1)
 		*x = Owner{q.Session, q.Claim}
 		t.count(x.Session, 1)
 	}
-	t.put(n, next)
 }
 
 func (t *Table) count(session uint64, n int) {
@@ -182,17 +189,20 @@ func (t *Table) count(session uint64, n int) {
 // EndSession takes a session out of all shares. Its queues belong to nobody then.
 func (t *Table) EndSession(session uint64) {
 	for _, n := range t.ofSession[session] {
-		old := t.Find(n)
-		next := &Share{Members: old.Members.without(session), Owners: old.Owners}
-		if t.Owned(session) > 0 {
-			next.Owners = slices.Clone(old.Owners)
-			for i := range next.Owners {
-				if next.Owners[i].Session == session {
-					next.Owners[i].Session = 0
+		s := t.Find(n)
+		s.Members.remove(session)
+		t.rowBytes -= memberRowBytes
+		switch {
+		case s.Members.Len() == 0:
+			t.removeShare(n)
+		case t.Owned(session) > 0:
+			s.Owners = slices.Clone(s.Owners)
+			for i := range s.Owners {
+				if s.Owners[i].Session == session {
+					s.Owners[i].Session = 0
 				}
 			}
 		}
-		t.put(n, next)
 	}
 	delete(t.ofSession, session)
 	delete(t.owned, session)
@@ -238,9 +248,10 @@ func (t *Table) Hash() uint64 {
 
 // Audit recomputes what the table counts. live tells whether a session is one that lives, of a group.
 func (t *Table) Audit(live func(session uint64, group uint32) bool) error {
-	owned, members := map[uint64]int{}, 0
+	owned, members, rowBytes := map[uint64]int{}, 0, int64(0)
 	for _, n := range t.Names() {
 		s := t.Find(n)
+		rowBytes += s.rowBytes()
 		members += s.Members.Len()
 		for m := range s.Members.All() {
 			if !live(m, n.Group) || !slices.Contains(t.ofSession[m], n) {
@@ -263,20 +274,24 @@ func (t *Table) Audit(live func(session uint64, group uint32) bool) error {
 	if members != 0 || !maps.Equal(owned, t.owned) {
 		return fmt.Errorf("%d sessions are listed for shares that they have no part in, or not; or own %v, not %v", -members, owned, t.owned)
 	}
+	if rowBytes != t.rowBytes {
+		return fmt.Errorf("the rows of the shares have %d bytes, %d are counted", rowBytes, t.rowBytes)
+	}
 	return nil
 }
 
 // View is the table as it was when it was frozen.
 type View struct {
 	names  []Name
-	shares []*Share
+	shares []Share
 }
 
-// Freeze takes a view. It costs a pointer for each share.
+// Freeze takes a view. It costs the same for each share, however many members it has.
 func (t *Table) Freeze() *View {
 	v := &View{names: t.Names()}
 	for _, n := range v.names {
-		v.shares = append(v.shares, t.Find(n))
+		s := t.Find(n)
+		v.shares = append(v.shares, Share{s.Members.frozen(), s.Owners})
 	}
 	return v
 }

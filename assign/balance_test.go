@@ -113,7 +113,7 @@ func TestBalanceOfManyMembers(t *testing.T) {
 		shareOut(t, table, n, queues, &claim)
 	}
 	runtime.ReadMemStats(&after)
-	if each := (after.TotalAlloc - before.TotalAlloc) / members; each > 20_000 {
+	if each := (after.TotalAlloc - before.TotalAlloc) / members; each > 2_000 {
 		t.Errorf("a member that comes or goes takes %d bytes", each)
 	}
 }

@@ -2,74 +2,26 @@ package assign
 
 import (
 	"iter"
-	"slices"
-	"sort"
+
+	"github.com/tidwall/btree"
 )
 
-// Members are sessions, by id. They never change: who adds or removes one makes new Members, which share most of their
-// memory with those of before. So in a large group one that comes or goes costs little.
+// Members are sessions, by id. One that comes or goes costs the same in a group of any size, and so does a copy for a
+// snapshot: it shares its memory until that is changed.
 type Members struct {
-	blocks [][]uint64 // none is empty
-	n      int
+	set *btree.Set[uint64]
 }
 
-// blockMembers is how many sessions a block gets, as long as they come in order.
-const blockMembers = 512
+func newMembers() Members { return Members{new(btree.Set[uint64])} }
 
 // Len is how many there are.
-func (m Members) Len() int { return m.n }
+func (m Members) Len() int { return m.set.Len() }
 
 // All gives them out.
-func (m Members) All() iter.Seq[uint64] {
-	return func(yield func(uint64) bool) {
-		for _, block := range m.blocks {
-			for _, session := range block {
-				if !yield(session) {
-					return
-				}
-			}
-		}
-	}
-}
+func (m Members) All() iter.Seq[uint64] { return m.set.Scan }
 
-// find is the place of a session, whether it is there or not.
-func (m Members) find(session uint64) (block, at int) {
-	block = max(sort.Search(len(m.blocks), func(i int) bool { return m.blocks[i][0] > session })-1, 0)
-	at, _ = slices.BinarySearch(m.blocks[block], session)
-	return block, at
-}
+func (m Members) add(session uint64)    { m.set.Insert(session) }
+func (m Members) remove(session uint64) { m.set.Delete(session) }
 
-// with adds a session that is not there.
-func (m Members) with(session uint64) Members {
-	if m.n == 0 {
-		return Members{[][]uint64{{session}}, 1}
-	}
-	next := Members{slices.Clone(m.blocks), m.n + 1}
-	i, at := m.find(session)
-	block := m.blocks[i]
-	switch last := i == len(m.blocks)-1 && at == len(block); {
-	case last && len(block) < blockMembers:
-		next.blocks[i] = append(block, session) // behind what m has of the same memory
-	case last:
-		next.blocks = append(next.blocks, []uint64{session})
-	default:
-		block = slices.Insert(slices.Clone(block), at, session)
-		if next.blocks[i] = block; len(block) > 2*blockMembers {
-			next.blocks[i] = block[:blockMembers:blockMembers]
-			next.blocks = slices.Insert(next.blocks, i+1, block[blockMembers:])
-		}
-	}
-	return next
-}
-
-// without takes out a session that is there.
-func (m Members) without(session uint64) Members {
-	next := Members{slices.Clone(m.blocks), m.n - 1}
-	i, at := m.find(session)
-	if len(m.blocks[i]) == 1 {
-		next.blocks = slices.Delete(next.blocks, i, i+1)
-	} else {
-		next.blocks[i] = slices.Delete(slices.Clone(m.blocks[i]), at, at+1)
-	}
-	return next
-}
+// frozen is a copy that another goroutine may read while m changes.
+func (m Members) frozen() Members { return Members{m.set.Copy()} }

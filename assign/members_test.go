@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// Members are those that came and did not go, by id; and what was is not changed by what comes.
+// Members are those that came and did not go, by id; and a frozen copy is not changed by what comes.
 func TestMembers(t *testing.T) {
 	seed := rand.Uint64()
 	rnd := rand.New(rand.NewPCG(seed, 1))
@@ -14,7 +14,7 @@ func TestMembers(t *testing.T) {
 		m    Members
 		want []uint64
 	}
-	var now version
+	now := version{m: newMembers()}
 	var before []version
 	for step := range 20_000 {
 		more := 9 // times of ten one comes
@@ -23,18 +23,20 @@ func TestMembers(t *testing.T) {
 		}
 		if len(now.want) > 0 && rnd.IntN(10) >= more {
 			at := rnd.IntN(len(now.want))
-			now = version{now.m.without(now.want[at]), slices.Delete(slices.Clone(now.want), at, at+1)}
+			now.m.remove(now.want[at])
+			now.want = slices.Delete(now.want, at, at+1)
 		} else {
 			session := uint64(100*step + 1) // mostly they come in order
 			if rnd.IntN(4) == 0 {
 				session = rnd.Uint64N(session/8 + 1)
 			}
 			if at, there := slices.BinarySearch(now.want, session); !there {
-				now = version{now.m.with(session), slices.Insert(slices.Clone(now.want), at, session)}
+				now.m.add(session)
+				now.want = slices.Insert(now.want, at, session)
 			}
 		}
 		if step%100 == 0 {
-			before = append(before, now)
+			before = append(before, version{now.m.frozen(), slices.Clone(now.want)})
 		}
 	}
 	for i, v := range before {
