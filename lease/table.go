@@ -24,6 +24,8 @@ package lease
 
 import (
 	"fmt"
+	"iter"
+	"maps"
 	"sort"
 
 	"github.com/leasemq/leasemq/codec"
@@ -205,6 +207,9 @@ func (t *Table) SubsOf(topic uint32) []uint32 { return t.ofTopic[topic] }
 
 // SubsOfGroup lists the slots of a group's subscriptions, by id. The list is the table's own.
 func (t *Table) SubsOfGroup(group uint32) []uint32 { return t.ofGroup[group] }
+
+// ReadingGroups gives out the groups that have a subscription, in no order.
+func (t *Table) ReadingGroups() iter.Seq[uint32] { return maps.Keys(t.ofGroup) }
 
 // Accepts tells whether the filter of a subscription lets a tag hash pass.
 func (t *Table) Accepts(slot uint32, tag uint64) bool {

@@ -51,12 +51,8 @@ func (r *Retention) WarnIdle() {
 	nowMs := r.Journal.Lease.Now()
 	r.Hold(func(tx *journal.Tx) {
 		wall := r.Journal.WallMs(r.Clock.Mono())
-		reads := map[uint32]bool{}
-		for _, slot := range tx.State.Leases.Subs() {
-			reads[tx.State.Leases.At(slot).Group] = true
-		}
 		warned := map[uint32]warning{}
-		for id := range reads {
+		for id := range tx.State.Leases.ReadingGroups() {
 			g, ok := tx.State.Sessions.GroupByID(id)
 			if !ok || g.Live > 0 || g.Rules.HoldMs == protocol.HoldForever {
 				continue

@@ -78,21 +78,7 @@ func (s *segment) measureAgain() error {
 
 // measure adds up the records of all messages that groups which hold data have unsettled.
 func (s *segment) measure() (bytes int64, err error) {
-	var queues []state.QueueName
-	s.r.Hold(func(tx *journal.Tx) {
-		known := map[state.QueueName]bool{}
-		for _, slot := range tx.State.Leases.Subs() {
-			sub := tx.State.Leases.At(slot)
-			for q := range tx.State.Leases.Queues(slot) {
-				name := state.QueueName{Topic: sub.Topic, Queue: uint16(q)}
-				if x := tx.State.Leases.Position(slot, uint16(q)); x.Leased+x.Waiting+x.Dead+x.Parked > 0 && !known[name] {
-					known[name] = true
-					queues = append(queues, name)
-				}
-			}
-		}
-	})
-	for _, q := range queues {
+	for _, q := range s.r.unsettledQueues() {
 		for from, more := uint64(0), true; more; {
 			var sum int64
 			var offsets []uint64
@@ -112,6 +98,33 @@ func (s *segment) measure() (bytes int64, err error) {
 		}
 	}
 	return bytes, nil
+}
+
+// unsettledQueues lists the queues of which some group has not settled a message that it was given.
+func (r *Retention) unsettledQueues() (queues []state.QueueName) {
+	var topics []uint32
+	r.Hold(func(tx *journal.Tx) { topics = tx.State.Topics.Sorted() })
+	for len(topics) > 0 {
+		r.Hold(func(tx *journal.Tx) {
+			for cursors := 0; len(topics) > 0 && cursors < measureSlice; topics = topics[1:] {
+				if !tx.State.Topics.Used(topics[0]) {
+					continue
+				}
+				topic := tx.State.Topics.At(topics[0])
+				subs := tx.State.Leases.SubsOf(topic.ID)
+				cursors += 1 + len(subs)*int(topic.Queues)
+				for q := range topic.Queues {
+					if slices.ContainsFunc(subs, func(slot uint32) bool {
+						x := tx.State.Leases.Position(slot, q)
+						return x.Leased+x.Waiting+x.Dead+x.Parked > 0
+					}) {
+						queues = append(queues, state.QueueName{Topic: topic.ID, Queue: q})
+					}
+				}
+			}
+		})
+	}
+	return queues
 }
 
 // unsettledFrom lists what groups that hold data have unsettled of a queue from an offset on, in order, up to next.

@@ -1,10 +1,12 @@
 package state
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"iter"
-	"sort"
+	"maps"
+	"slices"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -56,6 +58,7 @@ type Topics struct {
 
 	// Derived.
 	names    map[string]uint32   // slot
+	sorted   []uint32            // slots, by name
 	ids      map[uint32]uint32   // slot
 	queueOf  [][]uint32          // by slot of the topic: slot of each queue
 	copyOf   map[movedKey]uint32 // slot
@@ -120,17 +123,15 @@ func (t *Topics) Name(slot uint32) string {
 }
 
 // Sorted lists the slots in use, by name.
-func (t *Topics) Sorted() []uint32 {
-	names := make([]string, 0, len(t.names))
-	for n := range t.names {
-		names = append(names, n)
-	}
-	sort.Strings(names)
-	slots := make([]uint32, len(names))
-	for i, n := range names {
-		slots[i] = t.names[n]
-	}
-	return slots
+func (t *Topics) Sorted() []uint32 { return slices.Clone(t.sorted) }
+
+// rank is the place of a topic in sorted, whether it stands there or not.
+func (t *Topics) rank(slot uint32) int {
+	at, _ := slices.BinarySearchFunc(t.sorted, slot, func(a, b uint32) int {
+		x, y := t.slab.At(a), t.slab.At(b)
+		return bytes.Compare(x.name[:x.nName], y.name[:y.nName])
+	})
+	return at
 }
 
 // apply applies a TOPIC record and tells the slot it is about.
@@ -179,6 +180,8 @@ func (t *Topics) apply(r *codec.Topic) (slot uint32, ok bool) {
 		}
 		t.queueOf[slot] = t.queueOf[slot][:0]
 		delete(t.names, t.Name(slot))
+		at := t.rank(slot)
+		t.sorted = slices.Delete(t.sorted, at, at+1)
 		delete(t.ids, r.ID)
 		delete(t.limited, r.ID)
 		t.slab.Free(slot)
@@ -201,6 +204,7 @@ func (t *Topics) ends(slot uint32) []uint64 {
 // link makes the derived parts of a topic.
 func (t *Topics) link(slot uint32) {
 	t.names[t.Name(slot)] = slot
+	t.sorted = slices.Insert(t.sorted, t.rank(slot), slot)
 	t.ids[t.slab.At(slot).ID] = slot
 	for int(slot) >= len(t.queueOf) {
 		t.queueOf = append(t.queueOf, nil)
@@ -313,6 +317,9 @@ func (t *Topics) audit() error {
 	if messages != t.messages || queues != t.queues.Len() || len(t.names) != t.slab.Len() || len(t.ids) != t.slab.Len() || len(t.copyOf) != t.copies.Len() {
 		return fmt.Errorf("%d messages, counted %d; %d queues of %d; %d topics, %d named; %d copies, %d known",
 			messages, t.messages, queues, t.queues.Len(), t.slab.Len(), len(t.names), t.copies.Len(), len(t.copyOf))
+	}
+	if !slices.EqualFunc(t.sorted, slices.Sorted(maps.Keys(t.names)), func(slot uint32, name string) bool { return t.names[name] == slot }) {
+		return fmt.Errorf("%d topics are listed by name, or out of order; there are %d", len(t.sorted), len(t.names))
 	}
 	if limited != len(t.limited) {
 		return fmt.Errorf("%d topics have rules, %d are known", limited, len(t.limited))
