@@ -161,9 +161,10 @@ func (e *section) purgeTopic(o *op, r *protocol.NameRequest) {
 	for _, sub := range e.State.Leases.SubsOf(rec.ID) {
 		e.addSubRun(sub, e.log.Appended())
 	}
+	shares := e.State.Assigned.OfTopic(rec.ID)
 	for i, q := range t.QueuesOf(slot) {
 		e.removeEntries(q, t.Queue(q).Begin)
-		for _, n := range e.State.Assigned.OfTopic(rec.ID) {
+		for _, n := range shares {
 			e.claimAnew(n, uint16(i))
 		}
 	}
@@ -347,21 +348,18 @@ func removeSlot(list []uint32, slot uint32) []uint32 {
 
 func (e *section) listGroups(o *op) {
 	var a protocol.ListGroupsAnswer
-	at := map[uint32]int{}
 	for _, id := range e.State.Sessions.Groups() {
 		g, _ := e.State.Sessions.GroupByID(id)
-		if !sees(o.user, protocol.NamesOfGroups, e.State.Sessions.GroupName(id)) {
+		x := protocol.GroupSummary{Name: e.State.Sessions.GroupName(id), ID: id, Sessions: g.Live}
+		if !sees(o.user, protocol.NamesOfGroups, x.Name) {
 			continue
 		}
-		at[id] = len(a.Groups)
-		a.Groups = append(a.Groups, protocol.GroupSummary{Name: e.State.Sessions.GroupName(id), ID: id, Sessions: g.Live})
-	}
-	for _, slot := range e.State.Leases.Subs() {
-		sub := e.State.Leases.At(slot)
-		if i, ok := at[sub.Group]; ok {
-			a.Groups[i].Leased += sub.Leased
-			a.Groups[i].Waiting += sub.Waiting
+		for _, slot := range e.State.Leases.SubsOfGroup(id) {
+			sub := e.State.Leases.At(slot)
+			x.Leased += sub.Leased
+			x.Waiting += sub.Waiting
 		}
+		a.Groups = append(a.Groups, x)
 	}
 	o.body = a.Append(o.body[:0])
 }
@@ -388,11 +386,9 @@ func (e *section) showGroup(o *op, r *protocol.NameRequest) {
 		a.IdleMs = uint64(max(e.journal.WallMs(e.clock.Mono())-g.IdleMs, 0))
 	}
 	nowMs := e.lease.Now()
-	for _, id := range e.State.Sessions.LiveOf(g.ID) {
-		if len(a.Sessions) == maxShownSessions {
-			a.SessionsLeftOff++
-			continue
-		}
+	shown, _ := e.State.Sessions.LiveFrom(g.ID, 0, maxShownSessions)
+	a.SessionsLeftOff = g.Live - uint32(len(shown))
+	for _, id := range shown {
 		s, _ := e.State.Sessions.Session(id)
 		info := protocol.SessionInfo{Session: id, Leases: e.State.Leases.Held(s.Slot)}
 		info.ConsumerID, info.ClientInfo = e.State.Sessions.Names(s.Slot)

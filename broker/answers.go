@@ -296,11 +296,11 @@ func (l *Loop) decideSome(ops []*op) (n int) {
 	}
 	// What the log has committed meanwhile is visible to these requests, but those who waited come first.
 	sec.settleDown(l)
-	for entries := 0; n < len(ops) && entries < sectionEntries; n++ {
+	for full := sec.done + sectionEntries; n < len(ops) && sec.done < full; n++ {
 		o := ops[n]
 		before, beyond := e.log.Appended(), sec.beyond
 		if o.status == protocol.OK {
-			entries += e.weight(o)
+			sec.done += e.weight(o)
 			sec.Deciding(o.worst)
 			sec.decide(o)
 			sec.Deciding(0)
@@ -336,8 +336,8 @@ func (e *section) settleDown(l *Loop) {
 		e.failWaiters()
 		return
 	}
-	e.balance()
-	more := e.dispatchTo(e.journal.Stable())
+	more := e.balance()
+	more = e.dispatchTo(e.journal.Stable()) || more
 	if len(e.gone) > 0 {
 		e.removeEntriesTo(e.journal.Stable())
 	}
@@ -380,7 +380,6 @@ func (l *Loop) catchUp() {
 	l.readInbox()
 	if round := e.markerRound.Load(); round > l.marked.Load() {
 		l.mark(round)
-		l.marked.Store(round)
 	}
 	l.release()
 	if l.turns.Len() > 0 {

@@ -114,9 +114,14 @@ func (e *section) join(s *heartbeat.Session, r *protocol.JoinTopicRequest, topic
 	}
 	if !e.State.Assigned.TakesPart(s.ID, n) {
 		e.Append(&codec.Join{Session: s.ID, Topic: n.Topic})
-		e.unevenShare(n)
+		// When there is a member for each queue already, one more changes nothing.
+		if e.State.Assigned.Find(n).Members.Len() <= int(e.State.Topics.At(topicSlot).Queues) {
+			e.unevenShare(n)
+		}
 	}
-	e.balance()
+	if run := e.shares[n]; run != nil && run.uneven { // before its turn, for the answer
+		e.balanceShare(n, run)
+	}
 	g, _ := e.State.Sessions.GroupByID(n.Group)
 	share := e.State.Assigned.Find(n)
 	a := &protocol.JoinTopicAnswer{GroupVersion: g.Version, Queues: e.State.Topics.At(topicSlot).Queues, Members: uint32(share.Members.Len())}

@@ -118,11 +118,3 @@ func (e *section) tellHolder(session, feature uint64, push protocol.Opcode, m pr
 		e.wakeSoon(loop)
 	}
 }
-
-func (l *Loop) tell(session, feature uint64, push protocol.Opcode, m protocol.Body, gate uint64) {
-	for c := l.speakers[session]; c != nil; c = c.sessions[session] {
-		if c.features&feature != 0 {
-			l.push(c, push, m, gate)
-		}
-	}
-}

@@ -74,7 +74,7 @@ func TestPopsThatAreSetAside(t *testing.T) {
 			r.advance(time.Second)
 			sec := r.e.enter()
 			_, timed := sec.waiters.wheel.Next()
-			listed := slices.ContainsFunc(sec.subRun, func(s subRun) bool { return s.waiters.head != nil })
+			listed := slices.ContainsFunc(sec.subRun, func(s subRun) bool { return s.waiters[inLine].head != nil })
 			leased := sec.State.Leases.Unsettled()
 			sec.leave()
 			if leased != 3 || timed || listed {

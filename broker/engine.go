@@ -209,7 +209,7 @@ func Open(o Options) (*Engine, error) {
 	}
 	e.locked = section{
 		Engine: e, measures: newLeaseMeasures(o.Clock.Mono()), progress: newProgressNotes(), rnd: rand.New(rand.NewPCG(o.Seed, 1)), gates: map[uint32]uint64{}, paused: map[uint32]bool{}, pauseEnds: protocol.PauseForever, toldFull: map[string]int64{},
-		shares: map[assign.Name]*shareRun{},
+		shares: map[assign.Name]*shareRun{}, moving: map[assign.Name]*shareRun{}, starting: map[subName]*startSearch{},
 	}
 	e.keep(Adjustable{o.Limits, o.Retention, o.Watermark, o.SnapshotBytes})
 	e.locked.waiters.wheel, e.locked.stalls.wheel = timingwheel.New(0), timingwheel.New(0)

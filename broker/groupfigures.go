@@ -65,6 +65,7 @@ func (e *Engine) AllGroups() GroupFigures {
 }
 
 func (e *Engine) eachGroup(groups []string, visit func(*GroupFigures, *oldestWaiting) bool) {
+	var rest rest
 	for from := uint32(0); len(groups) > 0; {
 		var page groupPage
 		var held time.Duration
@@ -74,8 +75,8 @@ func (e *Engine) eachGroup(groups []string, visit func(*GroupFigures, *oldestWai
 				return
 			}
 		}
-		if len(groups) > 0 && !e.o.Manual {
-			time.Sleep(restAfter(held))
+		if len(groups) > 0 {
+			rest.take(held, e.sleep)
 		}
 	}
 }

@@ -171,11 +171,12 @@ const leaseSlice = 4096
 // Groups without a lease are left out.
 func (e *Engine) OldestLeases() map[string]time.Duration {
 	oldest := map[string]int64{} // since when
+	var rest rest
 	for from, more := uint32(0), true; more; {
 		var held time.Duration
 		from, more, held = e.oldestOfSome(from, oldest)
-		if more && !e.o.Manual {
-			time.Sleep(restAfter(held))
+		if more {
+			rest.take(held, e.sleep)
 		}
 	}
 	nowMs := e.lease.Fine(e.clock.Mono())

@@ -52,15 +52,12 @@ func (e *section) letOn(c *connState) {
 // setAside takes a parked pop that is held back out of the way of others, unless its client is known to read: each
 // message of its subscription, and each tick, would else look at all such pops.
 func (e *section) setAside(w *waiter) {
-	o := &w.conn.output
-	if w.aside || w.conn.class() == classReader {
+	if w.list == setAside || w.conn.class() == classReader {
 		return
 	}
-	run := &e.subRun[w.sub]
-	run.waiters.unlink(w)
-	run.aside.push(w)
+	e.moveWaiter(w, setAside)
 	e.waiters.wheel.Cancel(w.id)
-	w.aside, o.aside = true, true
+	w.conn.output.aside = true
 }
 
 // putBack has the pops of c that were set aside wait like others, the oldest first.
@@ -69,14 +66,11 @@ func (e *section) putBack(c *connState) {
 		return
 	}
 	c.output.aside = false
-	list := slices.DeleteFunc(slices.Clone(c.waiters), func(w *waiter) bool { return !w.aside })
+	list := slices.DeleteFunc(slices.Clone(c.waiters), func(w *waiter) bool { return w.list != setAside })
 	slices.SortStableFunc(list, func(a, b *waiter) int { return cmp.Compare(a.began, b.began) })
 	for _, w := range list {
-		run := &e.subRun[w.sub]
-		run.aside.unlink(w)
-		run.waiters.push(w)
+		e.moveWaiter(w, inLine)
 		e.waiters.wheel.Schedule(w.id, w.dueMs)
-		w.aside = false
 	}
 }
 

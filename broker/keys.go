@@ -79,6 +79,7 @@ func (e *section) listKeys(o *op, r *protocol.NameRequest) {
 func (e *Engine) keysOf(group uint32, names map[uint64]string) (a protocol.ListKeysAnswer) {
 	var own, others []waitingKey
 	byWaiting := func(x, y waitingKey) int { return cmp.Compare(y.Waiting, x.Waiting) }
+	var rest rest
 	for from := uint32(1); from != 0 && e.ctx.Err() == nil; {
 		held := func() time.Duration {
 			sec := e.enter()
@@ -100,8 +101,8 @@ func (e *Engine) keysOf(group uint32, names map[uint64]string) (a protocol.ListK
 			}
 			return time.Since(began)
 		}()
-		if from != 0 && !e.o.Manual {
-			time.Sleep(restAfter(held))
+		if from != 0 {
+			rest.take(held, e.sleep)
 		}
 	}
 	busy := map[uint64]bool{}

@@ -158,11 +158,17 @@ const (
 
 	// What one hold of the section may do is bounded, so that nobody waits long for it. A SEND, and a REGISTER with
 	// receipts, are not split: they have up to 4,096 entries. A request that looks at everything has a hold to itself
-	// (requestType.alone). Only deleting a topic or a group, and emptying a topic, has no bound:
-	// what is kept of it is dropped in one hold.
+	// (requestType.alone). Only what an operator does to a whole topic or group has no bound: deleting, emptying, a
+	// reset, another filter. Its leases and waiting pops are handled in one hold.
 
-	// sectionEntries is how many entries one hold of the section handles.
+	// sectionEntries is how many entries one step of a hold handles: its requests, the sessions that it ends, the
+	// queues that it shares out. An entry is a message, a lease or a waiting pop that changes. Work that only the state
+	// tells of is added to section.done where it is done.
 	sectionEntries = 1000
+	// sessionWeight is what the end of a session counts, beside its leases, waiting pops and shares.
+	sessionWeight = 4
+	// looksPerEntry is how many queues or topics that are only looked at count as one entry.
+	looksPerEntry = 8
 	// expireSlice is how many timers one hold of the section handles.
 	expireSlice = 1000
 	// skipSlice is how many offsets one pop may pass over by its filter in one hold.

@@ -457,11 +457,14 @@ func (d *lockstep) answeredIf(wanted func(answer) bool) {
 		d.m.unpark(x.p)
 		switch x.a.Status {
 		case protocol.OK:
+			if d.m.mayHaveDied(x.p) {
+				d.fail("messages for a session that may have died with their holder")
+			}
 			d.met["a pop that waited OK"]++
 			d.granted(x.p, x.who, &x.pop, x.lost)
 			count()
 		case protocol.Empty:
-			if !x.p.asksAgain && (x.p.dueMs > d.m.nowMs || d.m.available(x.p) > 0) {
+			if !x.p.asksAgain && !d.m.mayHaveDied(x.p) && (x.p.dueMs > d.m.nowMs || d.m.available(x.p) > 0) {
 				d.fail("EMPTY, %d to be had, due at %d", d.m.available(x.p), x.p.dueMs)
 			}
 			d.met["a pop that waited EMPTY"]++

@@ -48,7 +48,8 @@ type Loop struct {
 	// pending is read after the log has moved: does anything here wait for it?
 	pending atomic.Int64
 	stalled atomic.Bool
-	marked  atomic.Uint64 // newest marker round seen
+	marked  atomic.Uint64 // newest marker round that it has gone through
+	marking int           // of the next one, how many sessions it has looked at
 
 	inboxMu   sync.Mutex
 	inbox     []inboxItem
@@ -82,8 +83,8 @@ type connState struct {
 	refusedAt  time.Duration // when the frame began that waits for room; 0: none does
 	unanswered int           // request bytes not answered yet
 	ofSessions int           // the same of requests of sessions, where these have a credit of their own
-	// sessions are those that the connection speaks for, each with the next connection of the loop that does, too.
-	sessions map[uint64]*connState
+	// sessions are those that the connection speaks for: see speakers.go.
+	sessions map[uint64]speaker
 	beats    heartbeat.Conn // the sessions that end with the connection
 	// backlogged: it had something unread when the marker round asked came through the loop.
 	backlogged bool

@@ -299,6 +299,14 @@ func (m *model) counts(group, topic string) (leased, waiting uint64) {
 	return leased, waiting
 }
 
+// mayHaveDied tells whether a pop that waits gets nothing, and may be answered EMPTY at any time: its session has been
+// silent for half of its timeout, and since a holder of such messages was lost.
+func (m *model) mayHaveDied(p *modelPop) bool {
+	s := m.sessions[p.session]
+	g := m.groups[s.group]
+	return s.seenMs < g.subs[p.topic].lostMs && 2*(m.fineMs-s.seenMs) >= int64(g.rules.SessionTimeoutMs)
+}
+
 // overdue is a pop that waits and should not: beside messages that it could have, or beyond its time.
 func (m *model) overdue() *modelPop {
 	for _, p := range m.parked {

@@ -117,6 +117,8 @@ type modelSub struct {
 	skipped map[modelPlace]bool // passed by a filter of before
 	void    map[uint16]uint64   // by queue: receipts up to this token are void
 
+	lostMs int64 // when a holder of its messages has last ended by silence
+
 	// Whose turn it is. A start begins anew.
 	turn     int             // the queue that the next answer begins with, or the next one that has something
 	newFirst map[uint16]bool // queues of which the next answer begins with a new message, if there is one
@@ -374,6 +376,9 @@ func (m *model) endSession(s *modelSession, why protocol.Reason) {
 		for _, e := range sub.entries {
 			if e.state != modelLeased || e.session != s.id {
 				continue
+			}
+			if why == protocol.ReasonSessionExpired {
+				sub.lostMs = m.nowMs
 			}
 			atMs := m.nowMs
 			if why != protocol.ReasonSessionLeft {

@@ -180,6 +180,10 @@ func (e *section) openPop(o *op, w *waiter, r *protocol.PopRequest) bool {
 		return refuse(status, why.Detail, why.Message)
 	}
 	topicID := e.State.Topics.At(topicSlot).ID
+	if search := e.starting[subName{g.ID, topicID}]; search != nil {
+		search.add(w, r)
+		return false
+	}
 	sub, ok := e.State.Leases.Find(g.ID, topicID)
 	if ok {
 		if !e.fitsFilter(w, &sub, filterHashes(r.FilterTags)) {

@@ -43,6 +43,9 @@ func (e *section) removeEntriesTo(committed uint64) {
 func (e *section) freedGroups(groups []uint32) {
 	for _, g := range groups {
 		for _, sub := range e.State.Leases.SubsOfGroup(g) {
+			for full := &e.subRun[sub].waiters[sessionFull]; full.head != nil; {
+				e.moveWaiter(full.head, inLine)
+			}
 			e.markDirty(sub)
 		}
 	}

@@ -156,10 +156,14 @@ func (e *section) heldOf(slot uint32, topic string, rec *codec.Reset) map[uint64
 	if e.State.Leases.At(slot).Leased == 0 {
 		return held
 	}
+	var queues queueSet
+	for _, q := range rec.Queues {
+		queues.put(q.Queue, true)
+	}
 	for _, id := range e.State.Sessions.LiveOf(e.State.Leases.At(slot).Group) {
 		s, _ := e.State.Sessions.Session(id)
 		e.State.Leases.HeldBy(s.Slot, func(sub uint32, queue uint16, offset, token uint64, _, _ uint8) {
-			if sub == rec.Sub && slices.ContainsFunc(rec.Queues, func(q codec.NewStart) bool { return q.Queue == queue }) {
+			if sub == rec.Sub && queues.has(queue) {
 				got, _ := e.State.Leases.Granted(slot, queue, offset)
 				held[id] = append(held[id], protocol.LeaseChanged{
 					Session: id, Token: token, Queue: queue, Offset: offset, Ordinal: uint32(got.Ordinal), Topic: topic,

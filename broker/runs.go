@@ -26,11 +26,11 @@ type subRun struct {
 	active   queueSet // that may have something
 	newFirst queueSet // where new messages go first in the next answer, before those that came back
 	turn     int      // queue at which the next pop begins to look
-	waiters  waiterList
-	aside    waiterList // parked pops of clients that may not read: see setAside
-	gate     uint64     // end of the SUBSCRIBE record
-	logStart uint64     // where the log began when it was made; 0: not known
-	since    uint64     // messages from this log position on count as unread by it: see unread
+	waiters  [waiterPlaces]waiterList
+	gate     uint64 // end of the SUBSCRIBE record
+	logStart uint64 // where the log began when it was made; 0: not known
+	since    uint64 // messages from this log position on count as unread by it: see unread
+	lostMs   int64  // lease clock at which a session that held messages of it has last ended by silence
 	dirty    bool
 	loading  bool
 	paused   bool // its group is: see pause.go
@@ -142,7 +142,7 @@ func (e *section) markActive(slot uint32, q uint16) {
 // markDirty has the waiters of a subscription looked at before the section is left.
 func (e *section) markDirty(slot uint32) {
 	run := &e.subRun[slot]
-	if run.waiters.head != nil && !run.dirty {
+	if run.waiters[inLine].head != nil && !run.dirty {
 		run.dirty = true
 		e.dirty = append(e.dirty, slot)
 	}

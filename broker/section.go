@@ -23,6 +23,7 @@ type section struct {
 	*journal.Tx
 
 	sections    uint64
+	done        int // entries that this hold has handled: see sectionEntries
 	rnd         *rand.Rand
 	topicRun    []topicRun        // by slot of the topic
 	queueRun    []queueRun        // by slot of the queue
@@ -36,7 +37,7 @@ type section struct {
 	dirty       []uint32  // subscriptions to look at before the section is left
 	loading     []uint32  // subscriptions that wait for the index to be loaded
 	waiters     waiterTable
-	starting    []*startSearch
+	starting    map[subName]*startSearch
 	fullConns   int // connections with pops that are held back
 	loops       []*Loop
 	wakeSet     []*Loop
@@ -57,8 +58,9 @@ type section struct {
 
 	// Of assigned groups: see shares.go.
 	shares     map[assign.Name]*shareRun
-	uneven     []assign.Name // to be shared out before the section is left
-	movesMs    int64         // lease clock at which the next queue is taken from its owner; 0: none is to move
+	uneven     []assign.Name             // to be shared out, a slice of them before the section is left
+	moving     map[assign.Name]*shareRun // the shares of which a queue is to move
+	movesMs    int64                     // lease clock at which the next queue is taken from its owner; 0: none is to move
 	claimEpoch uint32
 	claimed    uint32 // claims since that epoch began
 }
@@ -67,6 +69,7 @@ type section struct {
 func (e *Engine) enter() *section {
 	e.journal.Begin()
 	e.locked.sections++
+	e.locked.done = 0
 	e.index.Poll()
 	return &e.locked
 }

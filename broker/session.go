@@ -173,12 +173,23 @@ func (e *section) endSession(id uint64, cause codec.EndCause) {
 	})
 	shares, queues := slices.Clone(e.State.Assigned.OfSession(id)), e.State.Assigned.Owned(id)
 	e.Append(rec)
-	for _, n := range shares {
-		e.unevenShare(n)
-	}
 	e.writeAttempts()
+	e.done += sessionWeight + len(rec.Releases) + len(e.sessRun[s.Slot].waiters) + len(shares)
+	_, status, why := e.session(id)
+	e.refuseWaiters(e.sessRun[s.Slot].waiters, status, why)
+	for _, n := range shares {
+		if cause == codec.EndExpired {
+			e.silent.shareLater(n)
+		} else {
+			e.unevenShare(n)
+		}
+	}
 	for i := range rec.Releases {
-		e.freed(rec.Releases[i].Sub, rec.Releases[i].Queue, id)
+		slot, _ := e.State.Leases.SlotOf(rec.Releases[i].Sub)
+		if cause == codec.EndExpired {
+			e.subRun[slot].lostMs = nowMs
+		}
+		e.markActive(slot, rec.Releases[i].Queue)
 	}
 	e.logEnd(&s, cause, silentMs, len(rec.Releases), queues)
 	e.stats.sessionsEnded.Add(1)
@@ -186,8 +197,6 @@ func (e *section) endSession(id uint64, cause codec.EndCause) {
 	if cause == codec.EndExpired {
 		e.measures.of(s.Group).sessionsExpired++
 	}
-	_, status, why := e.session(id)
-	e.refuseWaiters(e.sessRun[s.Slot].waiters, status, why)
 	e.unmarkStalled(s.Slot, s.Group)
 	e.stalls.wheel.Cancel(s.Slot)
 	e.sessRun[s.Slot].id = 0
@@ -226,47 +235,4 @@ func (e *Engine) closeSlice(c *connState) {
 	sec := e.enter()
 	defer sec.leave()
 	sec.State.Sessions.Closed(&c.beats, e.lease.Fine(e.clock.Mono()), expireSlice)
-}
-
-// tellEnded tells the connections that spoke for a session that it is over.
-func (l *Loop) tellEnded(item *inboxItem) {
-	for c := l.speakers[item.ended]; c != nil; {
-		l.push(c, protocol.OpSessionEnded, &protocol.SessionEnded{Session: item.ended, Reason: item.reason}, item.gate)
-		next := c.sessions[item.ended]
-		delete(c.sessions, item.ended)
-		c = next
-	}
-	delete(l.speakers, item.ended)
-}
-
-// maxConnSessions is how many sessions a connection is remembered to speak for.
-const maxConnSessions = 1024
-
-// speaksFor notes that a session is spoken for by a connection of this loop.
-func (l *Loop) speaksFor(c *connState, session uint64) {
-	if _, ok := c.sessions[session]; ok || len(c.sessions) >= maxConnSessions {
-		return
-	}
-	if c.sessions == nil {
-		c.sessions = map[uint64]*connState{}
-	}
-	c.sessions[session] = l.speakers[session]
-	l.speakers[session] = c
-}
-
-// silence is for a connection that was closed: it speaks for nobody any more.
-func (l *Loop) silence(c *connState) {
-	for id, next := range c.sessions {
-		if first := l.speakers[id]; first != c {
-			for first.sessions[id] != c {
-				first = first.sessions[id]
-			}
-			first.sessions[id] = next
-		} else if next != nil {
-			l.speakers[id] = next
-		} else {
-			delete(l.speakers, id)
-		}
-	}
-	c.sessions = nil
 }

@@ -243,6 +243,9 @@ func (e *section) freed(subID uint32, q uint16, session uint64) {
 	}
 	if s, ok := e.State.Sessions.Session(session); ok && len(e.sessRun[s.Slot].waiters) > 0 {
 		for _, w := range e.sessRun[s.Slot].waiters {
+			if w.list == sessionFull {
+				e.moveWaiter(w, inLine)
+			}
 			e.markDirty(w.sub)
 		}
 	}

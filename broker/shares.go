@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -38,7 +37,7 @@ func (run *shareRun) concerns(sessions ...uint64) {
 	}
 }
 
-// unevenShare has a share looked at before the section is left.
+// unevenShare has a share looked at: before the section is left, unless very many are.
 func (e *section) unevenShare(n assign.Name) *shareRun {
 	run := e.shares[n]
 	if run == nil {
@@ -78,7 +77,8 @@ func (e *section) claimAllAnew() {
 			e.claimAnew(n, uint16(q))
 		}
 	}
-	e.balance()
+	for e.balance() {
+	}
 }
 
 // nextClaim names an ownership: greater than all before, also those of earlier starts.
@@ -93,20 +93,23 @@ func (e *section) nextClaim() uint64 {
 	return uint64(e.claimEpoch)<<32 | uint64(e.claimed)
 }
 
-// balance shares out what is uneven. What the log's buffer has no room for waits for the next hold of the section.
-func (e *section) balance() {
+// balance shares out a slice of what is uneven, and tells whether it has left some. What the log's buffer has no room for
+// waits for the next hold of the section.
+func (e *section) balance() (more bool) {
 	if len(e.uneven) == 0 {
-		return
+		return false
 	}
-	names := e.uneven
-	e.uneven = nil
-	for _, n := range names {
+	left := len(e.uneven)
+	for full := e.done + sectionEntries; left > 0 && e.done < full; left-- {
+		n := e.uneven[0]
+		e.uneven = e.uneven[1:]
 		if run := e.shares[n]; run != nil {
 			if run.uneven = false; !e.balanceShare(n, run) {
 				e.unevenShare(n)
 			}
 		}
 	}
+	return left > 0
 }
 
 // balanceShare shares out the queues of one topic. It is false when there is no room for the record.
@@ -115,9 +118,12 @@ func (e *section) balanceShare(n assign.Name, run *shareRun) bool {
 	s := e.State.Assigned.Find(n)
 	if !ok || s == nil {
 		delete(e.shares, n)
+		delete(e.moving, n)
 		return true
 	}
-	give, move := e.State.Assigned.Balance(n, int(e.State.Topics.At(topicSlot).Queues))
+	queues := int(e.State.Topics.At(topicSlot).Queues)
+	give, move := e.State.Assigned.Balance(n, queues)
+	e.done += 1 + queues/looksPerEntry + len(give) + len(move)
 	e.setMoving(n, run, move)
 	most := len(give) + len(run.anew)
 	if most+len(run.news) == 0 {
@@ -175,8 +181,10 @@ func (e *section) setMoving(n assign.Name, run *shareRun, move []uint16) {
 		}
 	}
 	if len(move) == 0 {
+		delete(e.moving, n)
 		return
 	}
+	e.moving[n] = run
 	g, _ := e.State.Sessions.GroupByID(n.Group)
 	untilMs := e.lease.Now() + int64(g.Rules.MoveMs)
 	for _, q := range move {
@@ -208,19 +216,20 @@ func (e *section) movesLeft(n assign.Name, queue uint16) uint32 {
 	return uint32(max(untilMs-e.lease.Now(), 1))
 }
 
-// takeMoving takes queues from owners that have not given them up in time.
+// takeMoving takes queues from owners that have not given them up in time, a slice of them.
 func (e *section) takeMoving(nowMs int64) {
 	if e.movesMs == 0 || nowMs < e.movesMs {
 		return
 	}
 	e.movesMs = 0
-	names := slices.SortedFunc(maps.Keys(e.shares), func(a, b assign.Name) int {
-		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Group, b.Group))
-	})
-	for _, n := range names {
-		run := e.shares[n]
+	full := e.done + sectionEntries
+	for _, n := range slices.SortedFunc(maps.Keys(e.moving), assign.Name.Compare) {
+		run, s := e.moving[n], e.State.Assigned.Find(n)
 		rec := codec.Assign{Group: n.Group, Topic: n.Topic}
 		for _, q := range slices.Sorted(maps.Keys(run.moving)) {
+			if s.Owner(q).Session == 0 { // given up, or its owner has ended: it is about to be shared out
+				continue
+			}
 			if run.moving[q] <= nowMs {
 				rec.Queues = append(rec.Queues, codec.QueueOwner{Queue: q, Claim: e.nextClaim()})
 			} else if e.movesMs == 0 || run.moving[q] < e.movesMs {
@@ -231,10 +240,11 @@ func (e *section) takeMoving(nowMs int64) {
 			continue
 		}
 		worst := worstSmall + len(rec.Queues)*codec.QueueOwnerBytes
-		if !e.Claim(worst) {
+		if e.done >= full || !e.Claim(worst) {
 			e.movesMs = nowMs // the next tick tries again
 			return
 		}
+		e.done += len(rec.Queues)
 		e.warnOfTaken(n, &rec)
 		e.assign(n, run, &rec)
 		e.Release(worst)

@@ -1,6 +1,10 @@
 package broker
 
 import (
+	"maps"
+	"slices"
+
+	"github.com/leasemq/leasemq/assign"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/heartbeat"
 )
@@ -15,6 +19,16 @@ type silentSessions struct {
 	once    []*heartbeat.Live // the newest round is their first
 	twice   []*heartbeat.Live // the newest round is their second
 	overdue []*heartbeat.Live // both rounds are over; to be ended
+	// shares have lost members of overdue. They are shared out when all of these have ended: before, their queues would
+	// go from one of the dead to the next.
+	shares map[assign.Name]struct{}
+}
+
+func (s *silentSessions) shareLater(n assign.Name) {
+	if s.shares == nil {
+		s.shares = map[assign.Name]struct{}{}
+	}
+	s.shares[n] = struct{}{}
 }
 
 func (s *silentSessions) any() bool {
@@ -61,13 +75,10 @@ func (e *section) nextMarkerRound() bool {
 	return true
 }
 
-// sessionWeight is what the end of a session counts in a hold of the section, beside the leases that it held.
-const sessionWeight = 4
-
 // endOverdue ends the overdue sessions that are silent still, as many as one hold of the section may.
 func (e *section) endOverdue(nowMs int64) (more bool) {
 	s := &e.silent
-	for entries := 0; len(s.overdue) > 0 && entries < sectionEntries; s.overdue = s.overdue[1:] {
+	for full := e.done + sectionEntries; len(s.overdue) > 0 && e.done < full; s.overdue = s.overdue[1:] {
 		live := s.overdue[0]
 		if _, alive := live.Seen(); !alive { // it was ended meanwhile
 			continue
@@ -78,39 +89,71 @@ func (e *section) endOverdue(nowMs int64) (more bool) {
 		}
 		if !silent {
 			e.State.Sessions.Resume(live, nowMs)
-			entries++
+			e.done++
 			continue
 		}
 		if live.Expire(seen) {
-			entries += sessionWeight + int(e.State.Leases.Held(live.Slot))
 			e.endSession(live.ID, codec.EndExpired)
 		} else {
 			e.State.Sessions.Resume(live, nowMs)
 		}
 		e.Release(worstSessionID)
 	}
-	return len(s.overdue) > 0
+	if len(s.overdue) > 0 {
+		return true
+	}
+	for _, n := range slices.SortedFunc(maps.Keys(s.shares), assign.Name.Compare) {
+		e.unevenShare(n)
+	}
+	s.shares = nil
+	return false
 }
 
-// mark is this loop's part of a marker round: sessions whose connections may still have something unread are not
-// silent.
+// mayHaveDied tells whether the session of a waiting pop may have died together with one whose messages have come back:
+// it was not heard of since that one ended, and not for half of its timeout. Such a pop gets none of them. They would be
+// lost again, wait for a back-off, and in the end be dead letters that nobody has begun with. It is answered EMPTY, so
+// that a consumer that lives asks again.
+func (e *section) mayHaveDied(w *waiter, nowMs int64) bool {
+	lostMs := e.subRun[w.sub].lostMs
+	if lostMs <= w.dueMs-w.awaitMs || w.repeats != 0 || w.pull.on { // a pop is a sign of life when it comes
+		return false
+	}
+	live := e.State.Sessions.LiveAt(w.sessSlot)
+	return live != nil && live.LastSeen() < lostMs && live.Missed(nowMs)
+}
+
+// markSlice is how many sessions a loop looks at for a marker round before it turns to its connections again.
+const markSlice = 4096
+
+// mark is this loop's part of a marker round, or a slice of it: sessions whose connections may still have something
+// unread are not silent.
 func (l *Loop) mark(round uint64) {
 	lists := l.e.suspected.Load()
-	if lists == nil {
+	nowMs := l.e.lease.Fine(l.e.clock.Mono())
+	all := len(lists[0]) + len(lists[1])
+	for end := min(l.marking+markSlice, all); l.marking < end; l.marking++ {
+		if i := l.marking; i < len(lists[0]) {
+			l.markSession(lists[0][i], round, nowMs)
+		} else {
+			l.markSession(lists[1][i-len(lists[0])], round, nowMs)
+		}
+	}
+	if l.marking < all {
+		l.wake()
 		return
 	}
-	nowMs := l.e.lease.Fine(l.e.clock.Mono())
-	for _, list := range lists {
-		for _, live := range list {
-			for c := l.speakers[live.ID]; c != nil; c = c.sessions[live.ID] {
-				if c.asked != round { // once: a connection may speak for many, and it takes a call of the system
-					c.asked, c.backlogged = round, c.peer.Backlogged()
-				}
-				if c.backlogged {
-					live.Refresh(nowMs)
-					break
-				}
-			}
+	l.marking = 0
+	l.marked.Store(round)
+}
+
+func (l *Loop) markSession(live *heartbeat.Live, round uint64, nowMs int64) {
+	for c := l.speakers[live.ID]; c != nil; c = c.sessions[live.ID].older {
+		if c.asked != round { // once: a connection may speak for many, and it takes a call of the system
+			c.asked, c.backlogged = round, c.peer.Backlogged()
+		}
+		if c.backlogged {
+			live.Refresh(nowMs)
+			return
 		}
 	}
 }

@@ -74,15 +74,3 @@ func TestASessionIsSpokenForByTheNewestConnection(t *testing.T) {
 		t.Errorf("%d sessions are remembered", len(r.loop.speakers))
 	}
 }
-
-// TestTheTickerRestsShortly: as long as it held the lock, but not after a process was stopped while it did.
-func TestTheTickerRestsShortly(t *testing.T) {
-	for held, want := range map[time.Duration]time.Duration{
-		time.Millisecond: time.Millisecond,
-		time.Hour:        10 * time.Millisecond,
-	} {
-		if got := restAfter(held); got != want {
-			t.Errorf("%v after %v", got, held)
-		}
-	}
-}

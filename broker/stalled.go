@@ -238,9 +238,7 @@ func (e *section) takeFromStalled(live *heartbeat.Live) int {
 	e.uncap()
 	// Its pops that wait would get the messages again. It learns first that they are gone, and then it may ask anew.
 	for _, w := range slices.Clone(e.sessRun[live.Slot].waiters) {
-		e.answerEmpty(w)
-		e.unpark(w)
-		e.hand(w)
+		e.endWait(w)
 	}
 	return n
 }

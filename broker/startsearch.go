@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
@@ -64,52 +63,82 @@ func (e *section) startsOf(at subscriptionStart, topicSlot uint32) (starts []uin
 	return starts
 }
 
+// subName names a subscription by the ids of its group and its topic.
+type subName struct{ group, topic uint32 }
+
 // startSearch is a search for the start of a subscription, and the pops that wait for it.
 type startSearch struct {
-	group, topic uint32
-	pops         []startingPop
+	subName
+	pops   []*startingPop
+	newest map[popSlot]*startingPop // of those with a number
+}
+
+type popSlot struct {
+	session uint64
+	slot    uint8
 }
 
 type startingPop struct {
-	w      *waiter
-	filter []uint64
+	w          *waiter
+	filter     []uint64
+	superseded bool // a later one of its slot waits, too
 }
 
-// searchStart has a pop wait for the search for the start of its subscription.
-func (e *section) searchStart(w *waiter, topicSlot uint32, at subscriptionStart, r *protocol.PopRequest) {
-	w.starting, w.topic = true, e.State.Topics.At(topicSlot).ID
-	pop := startingPop{w, filterHashes(r.FilterTags)}
-	for _, s := range e.starting {
-		if s.group == w.group && s.topic == w.topic {
-			s.pops = append(s.pops, pop)
-			return
-		}
+// add has a pop wait behind the others.
+func (s *startSearch) add(w *waiter, r *protocol.PopRequest) {
+	w.starting, w.topic = true, s.topic
+	pop := &startingPop{w: w, filter: filterHashes(r.FilterTags)}
+	s.pops = append(s.pops, pop)
+	if w.sequence == 0 {
+		return
 	}
-	s := &startSearch{group: w.group, topic: w.topic, pops: []startingPop{pop}}
-	e.starting = append(e.starting, s)
+	slot := popSlot{w.session, w.slot}
+	if before := s.newest[slot]; before != nil {
+		before.superseded = true
+	}
+	s.newest[slot] = pop
+}
+
+// searchStart begins the search for the start of a subscription, and has its first pop wait for that.
+func (e *section) searchStart(w *waiter, topicSlot uint32, at subscriptionStart, r *protocol.PopRequest) {
+	s := &startSearch{subName: subName{w.group, e.State.Topics.At(topicSlot).ID}, newest: map[popSlot]*startingPop{}}
+	s.add(w, r)
+	e.starting[s.subName] = s
 	spans := e.spansOf(topicSlot)
 	e.work.add(w.conn, func() { e.endSearch(s, e.searchTime(s.topic, spans, at.ms)) })
 }
 
-// endSearch makes the subscription, and has the pops go on.
+// endSearch makes the subscription, and has the pops go on, a slice of them in each hold of the section. New ones wait
+// behind them until the last has.
 func (e *Engine) endSearch(s *startSearch, starts []uint64) {
 	if e.ctx.Err() != nil {
 		return // nobody hears an answer
 	}
 	sec := e.enter()
 	defer sec.leave()
-	if !e.failed.Load() && !sec.Claim(worstPop) { // the ring is full
+	began := time.Now()
+	again := func(after time.Duration) {
 		e.work.add(s.pops[0].w.conn, func() {
-			time.Sleep(tickFineMs * time.Millisecond)
+			time.Sleep(after)
 			e.endSearch(s, starts)
 		})
+	}
+	if !e.failed.Load() && !sec.Claim(worstPop) { // the ring is full
+		again(tickFineMs * time.Millisecond)
 		return
 	}
-	sec.starting = slices.DeleteFunc(sec.starting, func(x *startSearch) bool { return x == s })
-	for i := range s.pops {
-		if sec.goOn(&s.pops[i], s.pops[i+1:], starts) {
-			sec.hand(s.pops[i].w)
+	for ; len(s.pops) > 0 && sec.done < sectionEntries; s.pops = s.pops[1:] {
+		w := s.pops[0].w
+		if sec.goOn(s.pops[0], starts) {
+			sec.done += len(w.result.rows)
+			sec.hand(w)
 		}
+		sec.done++
+	}
+	if len(s.pops) > 0 {
+		again(min(time.Since(began), mostRest))
+	} else {
+		delete(sec.starting, s.subName)
 	}
 	if !e.failed.Load() {
 		sec.Release(worstPop)
@@ -118,8 +147,8 @@ func (e *Engine) endSearch(s *startSearch, starts []uint64) {
 }
 
 // goOn decides a pop that has waited for the start of its subscription, which it makes if it is the first. It is false when
-// the pop waits for messages. later are those that came behind it.
-func (e *section) goOn(pop *startingPop, later []startingPop, starts []uint64) (done bool) {
+// the pop waits for messages.
+func (e *section) goOn(pop *startingPop, starts []uint64) (done bool) {
 	w := pop.w
 	w.gate, w.starting = e.log.Appended(), false
 	refuse := func(s protocol.Status, message string) bool {
@@ -140,9 +169,7 @@ func (e *section) goOn(pop *startingPop, later []startingPop, starts []uint64) (
 		return refuse(protocol.Draining, "the broker is stopping")
 	case !there:
 		return refuse(protocol.TopicNotFound, "the topic was deleted")
-	case w.sequence != 0 && (e.sessRun[w.sessSlot].seen[w.slot] > w.sequence || slices.ContainsFunc(later, func(p startingPop) bool {
-		return p.w.session == w.session && p.w.slot == w.slot && p.w.sequence != 0
-	})):
+	case pop.superseded || e.superseded(w):
 		return refuse(protocol.Superseded, "a later pop of the slot took its place")
 	}
 	sub, ok := e.State.Leases.Find(w.group, w.topic)

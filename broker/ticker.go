@@ -69,14 +69,13 @@ func (e *Engine) Tick() { e.tick(background.ByHand()) }
 
 // tick moves the lease clock, ends what is over, and tells when to come back.
 func (e *Engine) tick(run background.Run) time.Duration {
+	var rest rest
 	for first := true; ; first = false {
 		more, held := e.tickOnce(run, first)
 		if !more {
 			break
 		}
-		if !e.o.Manual {
-			time.Sleep(restAfter(held))
-		}
+		rest.take(held, e.sleep)
 	}
 	sec := e.enter()
 	defer sec.leave()
@@ -86,12 +85,6 @@ func (e *Engine) tick(run background.Run) time.Duration {
 		return tickFineMs * time.Millisecond
 	}
 	return tickCoarseMs * time.Millisecond
-}
-
-// restAfter is how long requests have the lock to themselves after a tick that held it. A process that was stopped
-// meanwhile has held it for however long that was.
-func restAfter(held time.Duration) time.Duration {
-	return min(held, tickFineMs*time.Millisecond)
 }
 
 // tickOnce is one hold of the section. It handles a slice of what is due, and tells whether more is and how long it

@@ -211,6 +211,7 @@ func (e *section) topicsLeft(u *access.User) (protocol.Status, protocol.ErrorBod
 		return protocol.OK, protocol.ErrorBody{}
 	}
 	most, n := u.Limit(protocol.LimitTopics), uint64(0)
+	e.done += e.State.Topics.Count() / looksPerEntry
 	for _, slot := range e.State.Topics.Sorted() {
 		name := e.State.Topics.Name(slot)
 		if !strings.HasPrefix(name, protocol.DeadLetterPrefix) && u.May(protocol.MayManage, protocol.NamesOfTopics, name) {

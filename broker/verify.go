@@ -57,15 +57,20 @@ func (e *section) checkWaiters() error {
 		return nil // somebody will look
 	}
 	for slot := range e.subRun {
-		for w := e.subRun[slot].aside.head; w != nil; w = w.next {
+		for w := e.subRun[slot].waiters[setAside].head; w != nil; w = w.next {
 			if _, noted := w.conn.output.heldBack[w.sub]; !w.conn.gone.Load() && (!noted || !w.conn.output.full) {
 				return fmt.Errorf("a pop of session %d is set aside, and nobody is going to look at it", w.session)
+			}
+		}
+		for w := e.subRun[slot].waiters[sessionFull].head; w != nil; w = w.next {
+			if int(e.State.Leases.Held(w.sessSlot)) < e.limits.LeasesPerSession {
+				return fmt.Errorf("session %d has room for a lease, and nobody is going to look at its pop", w.session)
 			}
 		}
 		if e.subRun[slot].paused {
 			continue
 		}
-		for w := e.subRun[slot].waiters.head; w != nil; w = w.next {
+		for w := e.subRun[slot].waiters[inLine].head; w != nil; w = w.next {
 			if w.conn.output.full {
 				continue
 			}

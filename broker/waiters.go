@@ -36,9 +36,9 @@ type waiter struct {
 
 	id         uint32 // in the table while parked; 0: not parked
 	prev, next *waiter
-	aside      bool // see setAside
-	inSession  int  // place in its session's list, while parked
-	inConn     int  // place in its connection's
+	list       waiterPlace
+	inSession  int // place in its session's list, while parked
+	inConn     int // place in its connection's
 	dueMs      int64
 
 	// The outcome.
@@ -49,6 +49,17 @@ type waiter struct {
 	output  int // bytes of the answer that output.granted counts
 	kept    int // bytes of the answer that the front counts while a worker makes it
 }
+
+// waiterPlace is one of the lists of a subscription's parked pops. Only the first is looked at for each message: so pops
+// that can have none cost the others nothing.
+type waiterPlace uint8
+
+const (
+	inLine      waiterPlace = iota
+	setAside                // its client may not read: see section.setAside
+	sessionFull             // its session holds as many leases as it may
+	waiterPlaces
+)
 
 // waiterList is the parked pops of one subscription, first come first served.
 type waiterList struct{ head, tail *waiter }
@@ -102,7 +113,7 @@ func (e *section) park(w *waiter) {
 	t.count++
 	e.waiting.Store(int64(t.count)) // before committed is read again: see Loop.Flush
 	t.wheel.Schedule(w.id, w.dueMs)
-	e.subRun[w.sub].waiters.push(w)
+	e.subRun[w.sub].waiters[inLine].push(w)
 	run := &e.sessRun[w.sessSlot]
 	w.inSession, w.inConn = len(run.waiters), len(w.conn.waiters)
 	run.waiters = append(run.waiters, w)
@@ -120,12 +131,10 @@ func (e *section) unpark(w *waiter) {
 	t.freed = append(t.freed, w.id)
 	t.count--
 	w.id = 0
-	if run := &e.subRun[w.sub]; run.id == w.subID && w.aside {
-		run.aside.unlink(w)
-	} else if run.id == w.subID {
-		run.waiters.unlink(w)
+	if run := &e.subRun[w.sub]; run.id == w.subID {
+		run.waiters[w.list].unlink(w)
 	}
-	w.aside = false
+	w.list = inLine
 	run := &e.sessRun[w.sessSlot]
 	last := len(run.waiters) - 1
 	run.waiters[w.inSession] = run.waiters[last]
@@ -138,6 +147,14 @@ func (e *section) unpark(w *waiter) {
 	c.waiters[w.inConn].inConn = w.inConn
 	c.waiters[last] = nil
 	c.waiters = c.waiters[:last]
+}
+
+// moveWaiter puts a parked pop at the end of another list of its subscription.
+func (e *section) moveWaiter(w *waiter, to waiterPlace) {
+	lists := &e.subRun[w.sub].waiters
+	lists[w.list].unlink(w)
+	lists[to].push(w)
+	w.list = to
 }
 
 // hand gives an answered pop to its loop.
@@ -158,8 +175,8 @@ func (e *section) refuseWaiters(list []*waiter, s protocol.Status, why protocol.
 
 // waitersOf lists the parked pops of a subscription.
 func (e *section) waitersOf(slot uint32) (list []*waiter) {
-	for _, w := range [...]*waiter{e.subRun[slot].waiters.head, e.subRun[slot].aside.head} {
-		for ; w != nil; w = w.next {
+	for _, l := range e.subRun[slot].waiters {
+		for w := l.head; w != nil; w = w.next {
 			list = append(list, w)
 		}
 	}
@@ -178,13 +195,19 @@ func (e *section) serve(limit int) (more bool) {
 		if run.id == 0 {
 			continue
 		}
-		for w := run.waiters.head; w != nil; {
+		for w := run.waiters[inLine].head; w != nil; {
 			next := w.next
 			if limit <= 0 {
 				e.markDirty(slot)
 				return true
 			}
 			if w.pull.on && !run.active.has(w.pull.queue) {
+				w = next
+				continue
+			}
+			if e.mayHaveDied(w, nowMs) {
+				limit -= sessionWeight
+				e.endWait(w)
 				w = next
 				continue
 			}
@@ -195,9 +218,7 @@ func (e *section) serve(limit int) (more bool) {
 				e.hand(w)
 			case popNothing:
 				if w.pull.on && w.dueMs <= nowMs { // it has waited for the index only
-					e.answerEmpty(w)
-					e.unpark(w)
-					e.hand(w)
+					e.endWait(w)
 				}
 				if w.repeats == 0 && !w.pull.on { // the others would get nothing, either
 					next = nil
@@ -210,10 +231,13 @@ func (e *section) serve(limit int) (more bool) {
 					next = nil
 				}
 			case popHeldBack:
-				if e.setAside(w); w.aside {
+				if e.setAside(w); w.list == setAside {
 					limit--
 				}
-			case popSessionFull, popGone:
+			case popSessionFull:
+				e.moveWaiter(w, sessionFull)
+				limit--
+			case popGone:
 			case popNoRoom:
 				e.markDirty(slot) // the next section looks again
 				return false
@@ -238,6 +262,10 @@ func (w *waiter) serveWeight() int {
 func (e *section) tickWaiters(nowMs int64, limit int) (more bool) {
 	return e.waiters.wheel.Advance(nowMs, limit, func(id uint32) {
 		w := e.waiters.byID[id]
+		if e.mayHaveDied(w, nowMs) {
+			e.endWait(w)
+			return
+		}
 		outcome := e.give(w, nowMs)
 		if outcome == popMore { // what it has passed over may have been all
 			outcome = e.give(w, nowMs)
@@ -258,6 +286,13 @@ func (e *section) tickWaiters(nowMs int64, limit int) (more bool) {
 		e.unpark(w)
 		e.hand(w)
 	})
+}
+
+// endWait answers a parked pop without messages.
+func (e *section) endWait(w *waiter) {
+	e.answerEmpty(w)
+	e.unpark(w)
+	e.hand(w)
 }
 
 // answerEmpty makes EMPTY the outcome of w; or what holds it back, if that is a limit.

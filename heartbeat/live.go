@@ -86,6 +86,11 @@ func (l *Live) LastSeen() int64 {
 	return l.seenMs
 }
 
+// Missed tells whether the session has been silent for half of its timeout at the lease clock nowMs. With a timeout of
+// more than two intervals, one whose heartbeats come in time never has; and one that died together with another has
+// when that one ends.
+func (l *Live) Missed(nowMs int64) bool { return 2*(nowMs-l.LastSeen()) >= l.timeoutMs }
+
 // close ends the word whatever it is.
 func (l *Live) close() { l.word.Store(expired) }
 
