@@ -268,7 +268,7 @@ func TestBenchCold(t *testing.T) {
 
 // The messages of workers that die come to others, whether their connections are closed or not.
 func TestBenchDeaths(t *testing.T) {
-	for _, how := range []string{"", "--frozen"} {
+	for _, how := range []string{"", "--frozen --waiting", "--assigned"} {
 		t.Run("deaths"+how, func(t *testing.T) {
 			t.Parallel() // it mostly waits
 			args := "bench deaths --embedded --io staged --workers 1500 --queues 4 --session-timeout 3s --check -o json " + how
@@ -284,8 +284,16 @@ func TestBenchDeaths(t *testing.T) {
 			}
 		})
 	}
-	if r := leasemq(t, nil, strings.Fields("bench deaths --embedded --workers 0")...); r.code != exitUsage {
-		t.Errorf("exit code %d: %s", r.code, r.stderr)
+	// Without --check: its bound is too short for a busy machine.
+	report := checkRate(t, leasemq(t, nil, append(strings.Fields("bench deaths --embedded --io staged --workers 1500 --queues 4 "+
+		"--session-timeout 5m --close-grace 100ms -o json --dir"), t.TempDir())...), 1500)
+	if report["handed_over"] != 1500.0 || report["early"] != 0.0 {
+		t.Errorf("with a close grace %v were handed over, %v too early", report["handed_over"], report["early"])
+	}
+	for _, wrong := range []string{"--workers 0", "--close-grace 6s", "--close-grace 1s --frozen", "--assigned --waiting", "--assigned --workers 100"} {
+		if r := leasemq(t, nil, strings.Fields("bench deaths --embedded "+wrong)...); r.code != exitUsage {
+			t.Errorf("%s: exit code %d: %s", wrong, r.code, r.stderr)
+		}
 	}
 }
 
