@@ -79,7 +79,12 @@ func Restart(ctx context.Context, o RestartOptions) (report RestartReport, err e
 		return report, err
 	}
 	defer func() { err = errors.Join(err, broker.Kill()) }()
-	if err := fillRestart(ctx, broker.Addr, o, &report); err != nil {
+	holders, err := dialAll(ctx, broker.Addr, "leasemq crash restart", holdClients)
+	if err != nil {
+		return report, err
+	}
+	defer closeAll(holders)
+	if err := fillRestart(ctx, broker.Addr, holders, o, &report); err != nil {
 		return report, err
 	}
 	for i, cache := range []string{"warm", "cold"} {
@@ -95,6 +100,7 @@ func Restart(ctx context.Context, o RestartOptions) (report RestartReport, err e
 		if err := broker.Kill(); err != nil {
 			return report, err
 		}
+		closeAll(holders) // not before the kill: their sessions would leave, and give back what they hold
 		if cache == "cold" {
 			if s.Cache, err = dropCache(o.Dir); err != nil {
 				return report, err
@@ -117,13 +123,8 @@ func startRestart(ctx context.Context, o RestartOptions, listen string, log *byt
 	return StartChild(ctx, c)
 }
 
-// fillRestart writes the log and leases the messages.
-func fillRestart(ctx context.Context, addr string, o RestartOptions, report *RestartReport) error {
-	clients, err := dialAll(ctx, addr, "leasemq crash restart", holdClients)
-	if err != nil {
-		return err
-	}
-	defer closeAll(clients)
+// fillRestart writes the log and has sessions of the clients lease the messages.
+func fillRestart(ctx context.Context, addr string, clients []*client.Client, o RestartOptions, report *RestartReport) error {
 	watcher := clients[0]
 	if _, err := needTopic(ctx, watcher, restartTopic, o.Queues); err != nil {
 		return err
@@ -193,6 +194,8 @@ func worstMoment(ctx context.Context, addr string, o RestartOptions, report *Res
 			_, err = sendRestart(ctx, addr, max(1000, (near-replay)/restartRecord))
 		case replay >= distance || figures["log_synced"] < figures["log_appended"]:
 			err = sleep(ctx, workStep) // the snapshot is being taken, or the disk is behind
+		case figures["leases"] < uint64(o.Unsettled):
+			err = fmt.Errorf("bench: sessions hold %d messages before the kill, not %d", figures["leases"], o.Unsettled)
 		default:
 			report.Segments, report.LogBytes = figures["log_segments"], figures["log_appended"]-figures["log_first"]
 			report.Unsettled, report.Sessions = figures["leases"]+figures["messages_waiting"], figures["sessions"]
