@@ -8,7 +8,7 @@ type statusText struct{ name, advice string }
 
 var statusTexts = [...]statusText{
 	OK:            {"OK", "Done, and as durable as the broker's fsync policy promises."},
-	Empty:         {"EMPTY", "Nothing became visible within the await time. Pop again."},
+	Empty:         {"EMPTY", "Nothing became visible within the await time, or the wait was ended early. Pop again."},
 	Invalid:       {"INVALID", "The request breaks a rule or a limit that the message names. Do not repeat it unchanged."},
 	Unsupported:   {"UNSUPPORTED", "This broker does not serve the opcode or a field of the request. Do not repeat it."},
 	TooLarge:      {"TOO_LARGE", "A body, its zstd window (16 MiB), a property set or a batch is over its limit. Do not repeat it; make it smaller."},
