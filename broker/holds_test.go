@@ -2,6 +2,7 @@ package broker
 
 import (
 	"fmt"
+	"math"
 	"runtime"
 	"slices"
 	"testing"
@@ -145,13 +146,7 @@ func TestAMemberWithoutAQueueJoinsAtNoCost(t *testing.T) {
 func TestManySharesAreBalancedInSlices(t *testing.T) {
 	const groups, queues = 12, 512
 	r := newRig(t, unverified)
-	c := r.assigned(1, protocol.GroupRules{})
-	var sessions []uint64
-	for i := range groups {
-		c.createGroup(fmt.Sprint(i), protocol.GroupRules{Assigned: true})
-		sessions = append(sessions, c.register(fmt.Sprint(i), "member").Session)
-		c.join(sessions[i])
-	}
+	c, sessions := r.manyShares(groups, 1)
 	served := func() (n int) {
 		for _, s := range sessions {
 			if r.e.locked.State.Assigned.Owned(s) == queues {
@@ -224,5 +219,85 @@ func TestALoopLooksAtSilentSessionsInSlices(t *testing.T) {
 	r.advance(time.Second)
 	if _, ok := r.e.sessions.Live(spared); !ok || pauses == 0 {
 		t.Errorf("the session with unread requests lives: %v; the loop has paused %d times", ok, pauses)
+	}
+}
+
+// manyShares makes assigned groups with one member each, which read the topic jobs.
+func (r *rig) manyShares(groups, queues int) (c *conn, sessions []uint64) {
+	c = r.assigned(queues, protocol.GroupRules{})
+	for i := range groups {
+		c.createGroup(fmt.Sprint(i), protocol.GroupRules{Assigned: true})
+		sessions = append(sessions, c.register(fmt.Sprint(i), "member").Session)
+		c.join(sessions[i])
+	}
+	return c, sessions
+}
+
+// TestSharesWaitForRoomInTheLog: no loop is woken for them meanwhile, and a tick goes on with them.
+func TestSharesWaitForRoomInTheLog(t *testing.T) {
+	r := newRig(t, unverified)
+	r.manyShares(40, 512)
+	room := r.e.log.RingBytes()
+	r.e.journal.Promise(room, math.MaxInt64)
+	func() {
+		sec := r.e.enter()
+		defer sec.leave()
+		for _, n := range sec.State.Assigned.Names() {
+			sec.claimAnew(n, 0)
+		}
+		if sec.balance() {
+			t.Error("it is to go on at once")
+		}
+	}()
+	r.e.journal.Return(room)
+	r.e.Tick()
+	for r.e.todo.Load() {
+		r.loop.Wake()
+	}
+	if left := len(r.e.locked.uneven); left != 0 {
+		t.Errorf("%d shares are left", left)
+	}
+}
+
+// TestAFullSessionLosesALeaseToALostGrant, and has room for its waiting pop then.
+func TestAFullSessionLosesALeaseToALostGrant(t *testing.T) {
+	for name, use := range map[string]func(c *conn, session uint64, receipt []byte) []protocol.SettleResult{
+		"ack": func(c *conn, session uint64, receipt []byte) []protocol.SettleResult { return c.ack(session, receipt) },
+		"renewal": func(c *conn, session uint64, receipt []byte) []protocol.SettleResult {
+			return c.change(session, protocol.ChangeEntry{Receipt: receipt, Ordinal: 1, Cause: protocol.CauseRenew, InvisibleMs: 60_000})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			// Given a crash that takes the end of b's lease, and the grant of its message to a,
+			r := newRig(t, func(o *Options) { o.Limits.LeasesPerSession = 2 })
+			c := r.dial()
+			c.createTopic("jobs", 1)
+			c.sendBodies("jobs", "first")
+			a, b := c.register("g", "a").Session, c.register("g", "b").Session
+			short := popRequest(b, "jobs", 1)
+			short.InvisibleMs = 2000
+			c.pop(short)
+			r.commit()
+			end := r.e.Log().Appended()
+			r.advance(3 * time.Second)
+			lost := c.pop(popRequest(a, "jobs", 1))
+			r.commit()
+			r.e.Abort()
+			r.cut(end)
+			r.open()
+			// and a pop of b that waits since b is full,
+			c = r.dial()
+			first, second := c.waitFor(b, time.Minute), c.waitFor(b, time.Minute)
+			c.sendBodies("jobs", "second", "third")
+			c.wait(first)
+			// when a uses its receipt, then that pop is served.
+			if got := use(c, a, receipts(&lost)[0]); got[0].Status != protocol.OK {
+				t.Fatal(got[0].Status)
+			}
+			r.commit()
+			if got, ok := c.peekAnswer(second); !ok || got.Status != protocol.OK {
+				t.Errorf("answered: %v, with %s", ok, got.Status)
+			}
+		})
 	}
 }

@@ -158,8 +158,8 @@ const (
 
 	// What one hold of the section may do is bounded, so that nobody waits long for it. A SEND, and a REGISTER with
 	// receipts, are not split: they have up to 4,096 entries. A request that looks at everything has a hold to itself
-	// (requestType.alone). Only what an operator does to a whole topic or group has no bound: deleting, emptying, a
-	// reset, another filter. Its leases and waiting pops are handled in one hold.
+	// (requestType.alone). What is done to a whole topic or group has no bound: deleting, emptying, a reset, another
+	// filter. Its leases and waiting pops are handled in one hold.
 
 	// sectionEntries is how many entries one step of a hold handles: its requests, the sessions that it ends, the
 	// queues that it shares out. An entry is a message, a lease or a waiting pop that changes. Work that only the state

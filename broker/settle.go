@@ -228,12 +228,25 @@ func (e *section) flushSettle(rec *codec.Settle) {
 	if len(rec.Runs) == 0 {
 		return
 	}
+	for i := range rec.Runs {
+		for run, n := &rec.Runs[i], uint32(0); run.Lost && n < run.Count; n++ {
+			e.displace(rec.Sub, run.Queue, run.Offset+uint64(n))
+		}
+	}
 	e.Append(rec)
 	for i := range rec.Runs {
 		e.freed(rec.Sub, rec.Runs[i].Queue, rec.Session)
 	}
 	e.uncap()
 	rec.Runs = rec.Runs[:0]
+}
+
+// displace is called before a record of a grant that a crash has lost: by the log an older lease of the message may live
+// still, and ends with it.
+func (e *section) displace(subID uint32, q uint16, offset uint64) {
+	if holder, _, ok := e.State.Leases.Holder(subID, q, offset); ok {
+		e.freed(subID, q, e.sessRun[holder].id)
+	}
 }
 
 // freed notes that leases of a queue and of a session are over: what a cap held back may go on.
@@ -404,6 +417,11 @@ func pendingChange(list []codec.ChangeEntry, q uint16, offset uint64) bool {
 func (e *section) flushChange(rec *codec.Change) {
 	if len(rec.Entries) == 0 {
 		return
+	}
+	for i := range rec.Entries {
+		if x := &rec.Entries[i]; x.Lost {
+			e.displace(rec.Sub, x.Queue, x.Offset)
+		}
 	}
 	e.Append(rec)
 	e.writeAttempts()

@@ -93,23 +93,20 @@ func (e *section) nextClaim() uint64 {
 	return uint64(e.claimEpoch)<<32 | uint64(e.claimed)
 }
 
-// balance shares out a slice of what is uneven, and tells whether it has left some. What the log's buffer has no room for
-// waits for the next hold of the section.
+// balance shares out a slice of what is uneven, and tells whether the next one can follow at once. When the log's buffer
+// has no room, what is left waits for a later hold of the section: the next tick at the latest.
 func (e *section) balance() (more bool) {
-	if len(e.uneven) == 0 {
-		return false
-	}
-	left := len(e.uneven)
-	for full := e.done + sectionEntries; left > 0 && e.done < full; left-- {
+	for full := e.done + sectionEntries; len(e.uneven) > 0 && e.done < full; {
 		n := e.uneven[0]
 		e.uneven = e.uneven[1:]
 		if run := e.shares[n]; run != nil {
 			if run.uneven = false; !e.balanceShare(n, run) {
 				e.unevenShare(n)
+				return false
 			}
 		}
 	}
-	return left > 0
+	return len(e.uneven) > 0
 }
 
 // balanceShare shares out the queues of one topic. It is false when there is no room for the record.
@@ -123,7 +120,7 @@ func (e *section) balanceShare(n assign.Name, run *shareRun) bool {
 	}
 	queues := int(e.State.Topics.At(topicSlot).Queues)
 	give, move := e.State.Assigned.Balance(n, queues)
-	e.done += 1 + queues/looksPerEntry + len(give) + len(move)
+	e.done += 1 + queues/looksPerEntry + len(give) + len(move) + len(run.anew)
 	e.setMoving(n, run, move)
 	most := len(give) + len(run.anew)
 	if most+len(run.news) == 0 {

@@ -28,7 +28,7 @@ type PopOptions struct {
 	Invisible time.Duration
 
 	// Await is how long the broker waits for a message when there is none, at most 5 min; no longer than the
-	// context of the call lives.
+	// context of the call lives. A process that stood still for half of its session timeout may get an empty batch sooner.
 	Await time.Duration
 
 	// FilterTags, Start, StartAt and Create count when the group reads the topic for the first time. Tags: deliver only
