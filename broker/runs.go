@@ -31,6 +31,7 @@ type subRun struct {
 	logStart uint64 // where the log began when it was made; 0: not known
 	since    uint64 // messages from this log position on count as unread by it: see unread
 	lostMs   int64  // lease clock at which a session that held messages of it has last ended by silence
+	doubtMs  int64  // until when the newest pops are served first: see noteLoss
 	dirty    bool
 	loading  bool
 	paused   bool // its group is: see pause.go

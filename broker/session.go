@@ -187,7 +187,7 @@ func (e *section) endSession(id uint64, cause codec.EndCause) {
 	for i := range rec.Releases {
 		slot, _ := e.State.Leases.SlotOf(rec.Releases[i].Sub)
 		if cause == codec.EndExpired {
-			e.subRun[slot].lostMs = nowMs
+			e.subRun[slot].noteLoss(nowMs, int64(s.TimeoutMs))
 		}
 		e.markActive(slot, rec.Releases[i].Queue)
 	}

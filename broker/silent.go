@@ -109,19 +109,6 @@ func (e *section) endOverdue(nowMs int64) (more bool) {
 	return false
 }
 
-// mayHaveDied tells whether the session of a waiting pop may have died together with one whose messages have come back:
-// it was not heard of since that one ended, and not for half of its timeout. With it the messages would be lost again,
-// wait for a back-off, and in the end be dead letters that nobody has begun with. So it gets none at all. It is answered
-// EMPTY, and a consumer that lives asks again.
-func (e *section) mayHaveDied(w *waiter, nowMs int64) bool {
-	lostMs := e.subRun[w.sub].lostMs
-	if lostMs <= w.dueMs-w.awaitMs || w.repeats != 0 || w.pull.on { // a pop is a sign of life when it comes
-		return false
-	}
-	live := e.State.Sessions.LiveAt(w.sessSlot)
-	return live != nil && live.LastSeen() < lostMs && live.Missed(nowMs)
-}
-
 // markSlice is how many sessions a loop looks at for a marker round before it turns to its connections again.
 const markSlice = 4096
 

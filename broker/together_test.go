@@ -8,8 +8,6 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Workers that die together, with their connections open: a rack without power, a network that is gone.
-
 // waitFor has a session wait for a message of the topic jobs.
 func (c *conn) waitFor(session uint64, await time.Duration) (request uint64) {
 	pop := popRequest(session, "jobs", 1)
@@ -89,6 +87,30 @@ func TestPopsOfTheLivingWaitOn(t *testing.T) {
 	if a, ok := c.peekAnswer(pop); !ok || len(c.popped(a).Rows) != 1 {
 		t.Errorf("answered: %v, with %s", ok, a.Status)
 	}
+}
+
+// TestAfterALossTheNewestPopIsServedFirst: a worker that has died a moment ago looks like one that lives. Later the
+// oldest is again.
+func TestAfterALossTheNewestPopIsServedFirst(t *testing.T) {
+	r := newRig(t, nil)
+	c := r.dial()
+	c.holder("g")
+	older, newer := c.register("g", "older").Session, c.register("g", "newer").Session
+	first, second := c.waitFor(older, time.Minute), c.waitFor(newer, time.Minute)
+	served := func(when string, want, not uint64) {
+		t.Helper()
+		r.commit()
+		_, wrong := c.peekAnswer(not)
+		if a, ok := c.peekAnswer(want); wrong || !ok || a.Status != protocol.OK {
+			t.Fatalf("%s: the right pop is answered: %v, with %s; the other one: %v", when, ok, a.Status, wrong)
+		}
+	}
+	c.keepAlive(11*time.Second, older, newer)
+	served("after the loss", second, first)
+	second = c.waitFor(newer, time.Minute)
+	c.keepAlive(5*time.Second, older, newer)
+	c.sendBodies("jobs", "later")
+	served("half of a timeout later", first, second)
 }
 
 // TestAConsumerWithoutHeartbeats lives by its pops. They wait for their whole time while nobody is lost; else it asks

@@ -61,7 +61,7 @@ const (
 	waiterPlaces
 )
 
-// waiterList is the parked pops of one subscription, first come first served.
+// waiterList is the parked pops of one subscription, in the order in which they came.
 type waiterList struct{ head, tail *waiter }
 
 func (l *waiterList) push(w *waiter) {
@@ -184,7 +184,8 @@ func (e *section) waitersOf(slot uint32) (list []*waiter) {
 }
 
 // serve grants messages to waiting pops. After every hold of the section, and whenever the log has committed more, no
-// pop may wait while there is a message for it. It grants at most limit messages and tells whether it left work.
+// pop may wait while there is a message for it. The oldest pop is served first, but for the time after a loss (see
+// noteLoss). It grants at most limit messages and tells whether it left work.
 func (e *section) serve(limit int) (more bool) {
 	nowMs := e.lease.Fine(e.clock.Mono())
 	for len(e.dirty) > 0 {
@@ -195,8 +196,15 @@ func (e *section) serve(limit int) (more bool) {
 		if run.id == 0 {
 			continue
 		}
-		for w := run.waiters[inLine].head; w != nil; {
+		w, newestFirst := run.waiters[inLine].head, nowMs < run.doubtMs
+		if newestFirst {
+			w = run.waiters[inLine].tail
+		}
+		for w != nil {
 			next := w.next
+			if newestFirst {
+				next = w.prev
+			}
 			if limit <= 0 {
 				e.markDirty(slot)
 				return true
