@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // deathsWorkload is `bench deaths`.
@@ -57,12 +58,21 @@ func (w *deathsWorkload) Flags(f *Flags) {
 }
 
 // check says what is wrong with the flags.
-func (w *deathsWorkload) check(queues int) error {
+func (w *deathsWorkload) check(queues, batch int) error {
+	const leastGrace = protocol.MinCloseGraceMs * time.Millisecond
 	switch {
-	case w.workers < 1 || w.timeout < time.Second || w.patience <= 0:
-		return errors.New("--workers or --patience is less than one, or --session-timeout less than 1s")
-	case w.grace != 0 && (w.grace < time.Millisecond || w.grace > w.timeout/2):
-		return errors.New("--close-grace is less than 1ms, or more than half of --session-timeout")
+	case w.workers < 1:
+		return errors.New("--workers is less than one")
+	case w.patience <= 0:
+		return errors.New("--patience is no time")
+	case w.timeout < time.Second:
+		return errors.New("--session-timeout is less than 1s")
+	case batch > protocol.MaxPopMessages:
+		return fmt.Errorf("--batch is more than a pop may take: %d", protocol.MaxPopMessages)
+	case !w.assigned && w.workers > queues*protocol.MaxInFlightPerQueue:
+		return fmt.Errorf("--workers needs more --queues: a group holds at most %d messages of one", protocol.MaxInFlightPerQueue)
+	case w.grace != 0 && (w.grace < leastGrace || w.grace > w.timeout/2):
+		return fmt.Errorf("--close-grace is less than %v, or more than half of --session-timeout", leastGrace)
 	case w.grace != 0 && w.frozen:
 		return errors.New("--close-grace needs connections that are closed, and --frozen leaves them open")
 	case w.assigned && w.waiting:
@@ -105,7 +115,7 @@ type deaths struct {
 type silence struct{ from, to time.Time }
 
 func (w *deathsWorkload) Run(ctx context.Context, run *Run) (err error) {
-	if err := w.check(run.Queues); err != nil {
+	if err := w.check(run.Queues, run.Batch); err != nil {
 		return &SettingError{err}
 	}
 	d := &deaths{deathsWorkload: w, run: run, topic: run.Group + "-jobs"}
@@ -171,6 +181,9 @@ func (d *deaths) die(ctx context.Context, lane *Lane) error {
 				cancel()
 			}
 		})
+	}
+	if err := sleep(ctx, max(shortLease+expiryWait-d.lasts(), 0)); err != nil { // until short leases come back
+		return cmp.Or(d.first.get(), err)
 	}
 	last, err := d.dying.fallSilent(d.frozen)
 	if err != nil {

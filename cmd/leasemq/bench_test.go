@@ -290,8 +290,11 @@ func TestBenchDeaths(t *testing.T) {
 	if report["handed_over"] != 1500.0 || report["early"] != 0.0 {
 		t.Errorf("with a close grace %v were handed over, %v too early", report["handed_over"], report["early"])
 	}
-	for _, wrong := range []string{"--workers 0", "--close-grace 6s", "--close-grace 1s --frozen", "--assigned --waiting", "--assigned --workers 100"} {
-		if r := leasemq(t, nil, strings.Fields("bench deaths --embedded "+wrong)...); r.code != exitUsage {
+	for _, wrong := range []string{
+		"--workers 0", "--batch 1000", "--queues 1", "--close-grace 99ms", "--close-grace 6s", "--close-grace 1s --frozen",
+		"--assigned --waiting", "--assigned --workers 100",
+	} {
+		if r := leasemq(t, nil, strings.Fields("bench deaths --embedded "+wrong)...); r.code != exitUsage || !strings.Contains(r.stderr, strings.Fields(wrong)[0]) {
 			t.Errorf("%s: exit code %d: %s", wrong, r.code, r.stderr)
 		}
 	}
