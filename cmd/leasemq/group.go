@@ -54,7 +54,7 @@ func (a *app) groupChange(verb, done, short string, call func(*client.Client, co
 			if err := call(conn, ctx, args[0], rules); err != nil {
 				return err
 			}
-			a.warnOfRules(ctx, conn, args[0], &rules, f)
+			a.warnOfRules(ctx, conn, args[0], &rules, f, heartbeats.profile)
 			return a.done(done, "group", args[0])
 		})(c, args)
 	}

@@ -46,6 +46,13 @@ func TestGroupProfile(t *testing.T) {
 		}
 		at(t, b, "", "group", "delete", "h", "--yes")
 	}
+	for flags, told := range map[string]bool{"--heartbeat 2s": true, "--heartbeat 500ms": false, "--session-timeout 5s": false, "": false} {
+		r := at(t, b, "", strings.Fields("group create h --heartbeats realtime "+flags)...)
+		if strings.Contains(r.stderr, "realtime has no effect") != told || told && !strings.Contains(r.stderr, "the timeout 10s") {
+			t.Errorf("%q: %s", flags, r.stderr)
+		}
+		at(t, b, "", "group", "delete", "h", "--yes")
+	}
 	if events := create("i", "--profile events"); events["stalled_after_ms"] != 60_000.0 || events["max_failures"] != 16.0 {
 		t.Errorf("--profile events has %v", events)
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // leaseRules are the flags of rules about leases and dead letters, which an assigned group does not have.
@@ -14,8 +15,8 @@ var leaseRules = []string{
 }
 
 // warnOfRules tells of rules that were asked for and taken, but will not do what one expects. What was not named in a
-// change only the broker knows.
-func (a *app) warnOfRules(ctx context.Context, c *client.Client, group string, asked *client.GroupRules, flags ruleFlags) {
+// change only the broker knows. heartbeats are those that were asked for by name; nil: none.
+func (a *app) warnOfRules(ctx context.Context, c *client.Client, group string, asked *client.GroupRules, flags ruleFlags, heartbeats *protocol.Profile) {
 	g, err := c.ShowGroup(ctx, group)
 	if err != nil { // the change was made in any case
 		return
@@ -23,6 +24,11 @@ func (a *app) warnOfRules(ctx context.Context, c *client.Client, group string, a
 	if (asked.HeartbeatMs > 0 || asked.SessionTimeoutMs > 0) && g.Rules.FewHeartbeats() {
 		a.note("leasemq: the session timeout of %v is shorter than three heartbeat intervals of %v: a late heartbeat can end the session of a consumer that is well",
 			spelled(uint64(g.Rules.SessionTimeoutMs)), spelled(uint64(g.Rules.HeartbeatMs)))
+	}
+	if named := flags.rules(); heartbeats != nil && (named.HeartbeatMs == 0 && g.Rules.HeartbeatMs != heartbeats.Rules.HeartbeatMs ||
+		named.SessionTimeoutMs == 0 && g.Rules.SessionTimeoutMs != heartbeats.Rules.SessionTimeoutMs) {
+		a.note("leasemq: --heartbeats %s has no effect, since fewer than three heartbeats would fit into the session timeout: the interval is %v, and the timeout %v",
+			heartbeats.Name, spelled(uint64(g.Rules.HeartbeatMs)), spelled(uint64(g.Rules.SessionTimeoutMs)))
 	}
 	for _, f := range flags {
 		switch name := f.rule.Flag; {
