@@ -36,10 +36,14 @@ func (r *rig) lives(session uint64) bool {
 	return ok && !s.Ended
 }
 
-// tickFor is advance with the ticks of a broker that has something due soon.
+// tickFor is advance with the ticks of a broker that has something due soon. A loop that asks to be woken again
+// is, as by the front: it does not wait for the next tick.
 func (r *rig) tickFor(d time.Duration) {
 	for ; d > 0; d -= tickFineMs * time.Millisecond {
 		r.advance(tickFineMs * time.Millisecond)
+		for len(r.woken) > 0 {
+			r.await()
+		}
 	}
 }
 
