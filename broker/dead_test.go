@@ -394,6 +394,34 @@ func TestTopicOfDeadLetters(t *testing.T) {
 	}
 }
 
+// TestCopiesOfDeadLettersLeaveUniqueKeysToOthers: each copy has one, and waits while its topic has its share of them.
+func TestCopiesOfDeadLettersLeaveUniqueKeysToOthers(t *testing.T) {
+	const limit, letters = 8, 8
+	r := newRig(t, func(o *Options) { o.Limits.UniqueKeys = limit })
+	c := r.dial()
+	session := c.limited("billing", protocol.GroupRules{MaxFailures: 1})
+	for range letters {
+		c.sendBodies("jobs", "charge")
+		c.failOnce(session, "jobs", "card declined")
+	}
+	copied := func() int {
+		r.commit()
+		for r.e.deadTopics.publish(r.e, background.ByHand()) {
+		}
+		return letters - r.e.locked.State.Leases.Unpublished()
+	}
+	if got := copied(); got != limit/2 {
+		t.Errorf("%d dead letters are copied", got)
+	}
+	if got := c.send("other", codec.Message{UniqueKey: "u-1", Body: []byte("x")}); got[0].Status != protocol.OK {
+		t.Errorf("a keyed send to another topic: %s", got[0].Status)
+	}
+	r.advance(deadTopicKeyMs*time.Millisecond + time.Second)
+	if got := copied(); got != letters {
+		t.Errorf("%d dead letters are copied when the keys have expired", got)
+	}
+}
+
 // TestTopicOfDeadLettersIsReadBeforeThereAreAny: a reader may begin before the first dead letter, and before the group.
 func TestTopicOfDeadLettersIsReadBeforeThereAreAny(t *testing.T) {
 	r := newRig(t, nil)

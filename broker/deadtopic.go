@@ -106,7 +106,7 @@ func (d *deadTopics) next(e *Engine) (rows []deadRow, group string, more bool) {
 		sub := leases.At(d.from)
 		topicSlot, _ := sec.State.Topics.WithID(sub.Topic)
 		topic, group := sec.State.Topics.Name(topicSlot), sec.State.Sessions.GroupName(sub.Group)
-		if !isDeadTopic(topic) && !sec.makeDeadTopic(group) {
+		if !isDeadTopic(topic) && !sec.readyDeadTopic(group) {
 			continue
 		}
 		leases.EachUnpublished(d.from, func(q uint16, letter lease.DeadLetter) bool {
@@ -122,12 +122,22 @@ func (d *deadTopics) next(e *Engine) (rows []deadRow, group string, more bool) {
 
 func isDeadTopic(topic string) bool { return strings.HasPrefix(topic, protocol.DeadLetterPrefix) }
 
-// makeDeadTopic makes the topic of dead letters of a group, if there is none. It is false when there is no room for
-// one.
-func (e *section) makeDeadTopic(group string) bool {
+// hasRoomForCopy tells whether a topic of dead letters may have another unique key. It has its share of them like any
+// other topic, or many dead letters would have the keyed sends of all be refused. Copies wait meanwhile.
+func (e *section) hasRoomForCopy(topicSlot uint32) bool {
+	x := e.roomFor(topicSlot, &state.Sending{Keyed: true})
+	if x.limit != "" {
+		e.explain(topicSlot, x)
+	}
+	return x.limit == ""
+}
+
+// readyDeadTopic makes the topic of dead letters of a group, if there is none. It is false when there is no room for
+// one, or for another copy in it.
+func (e *section) readyDeadTopic(group string) bool {
 	name := protocol.DeadLetterPrefix + group
-	if _, there := e.State.Topics.Named(name); there {
-		return true
+	if slot, there := e.State.Topics.Named(name); there {
+		return e.hasRoomForCopy(slot)
 	}
 	if !e.Claim(worstSmall) {
 		return false
@@ -222,6 +232,10 @@ func (e *Engine) publishOne(x *deadRow, group string, m *message) bool {
 		sec.dispatch.seal()
 		var res protocol.SendResult
 		if !sec.sentBefore(topicSlot, m, &res) {
+			if !sec.hasRoomForCopy(topicSlot) {
+				sec.Release(worst)
+				return false
+			}
 			sec.appendMessage(topicSlot, 0, m)
 			sec.Publish()
 		}
