@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 const (
@@ -87,7 +88,7 @@ func Long(ctx context.Context, o LongOptions) (report LongReport, err error) {
 	l := &long{o: o, report: &report, rounds: newRounds(o.RoundsOptions, &report.RoundsReport), due: map[uint64]time.Duration{}}
 	l.load = roundsLoad{
 		args: longArgs, rules: roundsRules, topic: client.TopicOptions{Queues: roundsQueues, UniqueKeyFor: longKeyFor},
-		connect: l.connect, produce: l.produce, treat: l.treat, disturb: l.disturb, drained: l.drained,
+		prepare: prepareDeadTopic, connect: l.connect, produce: l.produce, treat: l.treat, disturb: l.disturb, drained: l.drained,
 	}
 	err = l.run(ctx)
 	if l.relay != nil {
@@ -110,6 +111,21 @@ func longArgs(n int) []string {
 	return append(smallLogArgs(n),
 		"--limit", "topics=16", "--limit", "groups=16", "--limit", "queues=64", "--limit", "cursors=256", "--limit", "sessions=256",
 		"--limit", "unsettled=65536", "--limit", "delayed=65536", "--limit", "unique-keys=32768", "--limit", "sequences=65536")
+}
+
+// prepareDeadTopic has the topic of dead letters keep unique keys as long as the other topic does. By itself it keeps
+// them for an hour, so they would grow for as long as the run lasts. Only a pop can make it before its first message.
+func prepareDeadTopic(ctx context.Context, c *client.Client) error {
+	const group, topic = "prepare", protocol.DeadLetterPrefix + workGroup
+	s, err := c.Register(ctx, group, client.RegisterOptions{Create: true})
+	if err == nil {
+		_, err = s.Pop(ctx, client.PopOptions{Topic: topic, Create: true})
+		err = errors.Join(err, s.Close(ctx), c.DeleteGroup(ctx, group), c.UpdateTopicWith(ctx, topic, client.TopicOptions{UniqueKeyFor: longKeyFor}))
+	}
+	if err != nil {
+		return fmt.Errorf("bench: topic %s: %w", topic, err)
+	}
+	return nil
 }
 
 // connect has two clients of three go through the relay.

@@ -130,6 +130,7 @@ type roundsLoad struct {
 	connect func(ctx context.Context, addr string, n int) ([]*client.Client, error)
 	rules   client.GroupRules
 	topic   client.TopicOptions
+	prepare func(ctx context.Context, c *client.Client) error              // makes what else the load needs; nil: nothing
 	produce func(ctx context.Context, c *client.Client, random *rand.Rand) // until sending ends
 	treat   func(ctx context.Context, h *holder, m *held) (ack bool)       // what a worker does with a message
 	disturb func(ctx context.Context) error                                // kills the broker; sends end when it returns
@@ -304,6 +305,9 @@ func (r *rounds) prepare(ctx context.Context) error {
 		if err := r.watcher.CreateGroup(ctx, group, rules); err != nil {
 			return fmt.Errorf("bench: group %s: %w", group, err)
 		}
+	}
+	if r.load.prepare != nil {
+		return r.load.prepare(ctx, r.watcher)
 	}
 	return nil
 }
