@@ -9,9 +9,9 @@ import (
 	"unicode"
 )
 
-const formatDocument = "../docs/FORMAT.md"
+const formatDocument = "../docs/reference/file-formats.md"
 
-// documented are the payloads and rows whose layouts docs/FORMAT.md lists, in its order. Where a layout is not the fields
+// documented are the payloads and rows whose layouts the reference lists, in its order. Where a layout is not the fields
 // of its struct in their order, lines says it.
 var documented = []struct {
 	name  string
@@ -34,11 +34,13 @@ var documented = []struct {
 	{name: "SETTLE, type 49", value: Settle{}},
 	{name: "CHANGE, type 50", value: Change{}},
 	{name: "EXPIRE, type 51", value: Expire{}},
+	{name: "ABANDON, type 84", value: Abandon{}},
 	{name: "UNREADABLE, type 52", value: Unreadable{}},
 	{name: "ATTEMPTS, type 53", value: Attempts{}},
 	{name: "HISTORY, type 54", value: History{}},
 	{name: "CHECKPOINT, type 55", value: Checkpoint{}},
 	{name: "RETRY, type 56", value: Retry{}},
+	{name: "RETRY_NOW, type 89", value: RetryNow{}},
 	{name: "DISCARD, type 57", value: Discard{}},
 	{name: "PUBLISHED, type 58", value: Published{}},
 	{name: "GRANT_BY_KEY, type 60", value: GrantByKey{}},
@@ -50,6 +52,11 @@ var documented = []struct {
 	{name: "ASSIGN, type 68; row 27, SHARE", value: Assign{}},
 	{name: "FIRE, type 80", value: Fire{}},
 	{name: "RECALL, type 81", value: Recall{}},
+	{name: "SCHEDULE, type 82", value: Schedule{}},
+	{name: "TICK, type 83", value: Tick{}},
+	{name: "KEY_HOLDS, type 86; row 86, KEY_HOLDS", value: KeyHolds{}},
+	{name: "KEY_START, type 87; row 25, KEY_START", value: KeyStartRow{}},
+	{name: "LEASE_KEYS, type 88", value: LeaseKeys{}},
 	{name: "FORGET, type 96", value: Forget{}},
 	{name: "row 1, STATE", value: StateRow{}},
 	{name: "row 2, EPOCH", value: EpochRow{}},
@@ -70,7 +77,6 @@ var documented = []struct {
 	{name: "row 21, TOPIC_RULES", value: TopicRulesRow{}},
 	{name: "row 24, RESET", value: ResetRow{}},
 	{name: "row 23, KEYS", value: KeysRow{}},
-	{name: "row 25, KEY_START", value: KeyStartRow{}},
 	{name: "row 28, MEMBER", value: MemberRow{}},
 	{name: "row 32, PRODUCER", value: ProducerRow{}},
 	{name: "row 33, SEQUENCES", lines: []string{
@@ -78,12 +84,15 @@ var documented = []struct {
 	}},
 	{name: "row 34, UNIQUE_KEY", value: UniqueKeyRow{}},
 	{name: "row 35, SINGLE_SEND", value: SingleSendRow{}},
+	{name: "row 65, UNIQUE_JOB", value: UniqueJobRow{}},
+	{name: "row 63, SCHEDULE", value: ScheduleRow{}},
 	{name: "row 48, DELAY", value: DelayRow{}},
 	{name: "row 49, PENDING", value: PendingRow{}},
 	{name: "row 50, DELAYED_SEGMENT", value: DelayedSegmentRow{}},
 	{name: "row 51, LATE", value: LateRow{}},
 	{name: "row 52, FIRE_MARK", value: FireMarkRow{}},
 	{name: "row 53, DELAYED_TOPIC", value: DelayedTopicRow{}},
+	{name: "row 60, ENDINGS", value: EndingsRow{}},
 }
 
 // words is a field's name as the document has it.
@@ -155,7 +164,7 @@ const (
 	layoutsEnd   = "<!-- end of layouts -->\n"
 )
 
-// TestDocumentHasEveryLayout: docs/FORMAT.md lists the fields of every record of state and of every row, as they are.
+// TestDocumentHasEveryLayout: the reference lists the fields of every record of state and of every row, as they are.
 func TestDocumentHasEveryLayout(t *testing.T) {
 	var want strings.Builder
 	for _, d := range documented {
@@ -163,7 +172,7 @@ func TestDocumentHasEveryLayout(t *testing.T) {
 		if d.value != nil {
 			lines = layoutLines(reflect.TypeOf(d.value))
 		}
-		fmt.Fprintf(&want, "\n%s\n\n```\n%s\n```\n", d.name, strings.Join(lines, "\n"))
+		fmt.Fprintf(&want, "\n### %s\n\n```\n%s\n```\n", d.name, strings.Join(lines, "\n"))
 	}
 	want.WriteString("\n")
 	text, err := os.ReadFile(formatDocument)

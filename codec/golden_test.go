@@ -176,6 +176,7 @@ func vectors() []vector {
 			{Kind: ChangeShortened, Ordinal: 1}, {Kind: ChangeReleased, Ordinal: 2}, {Kind: ChangeFailed, Ordinal: 3}, {Kind: ChangePostponed, Ordinal: 4}, {Kind: ChangeTaken},
 		}}),
 		stateVector("EXPIRE", &Expire{Entries: release}),
+		stateVector("ABANDON", &Abandon{Entries: release}),
 		stateVector("UNREADABLE", &Unreadable{Sub: 0x01020304, Queue: 0x0506, Offset: 0x0708090a0b0c0d0e, Token: 0x1112131415161718}),
 		stateVector("SESSION_START", &SessionStart{
 			Session: 0x0102030405060708, Group: 0x11121314, Nonce: [16]byte{0xf0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 0xff},
@@ -221,6 +222,7 @@ func vectors() []vector {
 		stateVector("CHECKPOINT", &Checkpoint{
 			Sub: 0x01020304, Queue: 0x1112, Offset: 0x2122232425262728, Token: 0x3132333435363738, Data: []byte("page 7"),
 		}),
+		stateVector("RETRY_NOW", &RetryNow{Sub: 0x01020304, Messages: []HeldMessage{{0x1112, 2, 0x3132333435363738}}}),
 		stateVector("RETRY", &Retry{Sub: 0x01020304, Messages: []HeldMessage{{0x1112, 0x2122232425262728, 0x3132333435363738}, {1, 2, 3}}}),
 		stateVector("DISCARD", &Discard{Sub: 0x01020304, Cause: DiscardCancelled, Messages: []HeldMessage{{0x1112, 0x2122232425262728, 0}}}),
 		stateVector("PUBLISHED", &Published{Sub: 0x01020304, Messages: []HeldMessage{{0x1112, 0x2122232425262728, 0x3132333435363738}}}),
@@ -265,7 +267,18 @@ func vectors() []vector {
 			Grant: Grant{Sub: 0x01020304, Number: 1, Session: 2, DeadlineMs: 3, Runs: []GrantRun{{0x1112, RunParked, 2, 0x2122232425262728}}},
 			AtMs:  0x3132333435363738, Keys: []uint64{0x4142434445464748, 5},
 		}),
+		stateVector("SCHEDULE", &Schedule{
+			OpUpdate, 0x01020304, 0x1112131415161718, 0, true, []byte("nightly"), []byte("@daily"), []byte("UTC"), payload,
+		}),
+		stateVector("TICK", &Tick{TickState{0x0102030405060708, 2, 0x1112, 3, 4, 5, 6}, []byte("nightly")}),
+		stateVector("row SCHEDULE", &ScheduleRow{
+			Schedule{Op: OpUpdate, Topic: 1, SinceMs: 2, EveryMs: 0x0102030405060708, Name: []byte("poll"), Message: payload},
+			TickState{3, 4, 5, 6, 7, 8, 9}, TickState{10, 11, 12, 13, 14, 15, 16},
+		}),
+		stateVector("KEY_HOLDS", &KeyHolds{Holds: []KeyHold{{0x0102030405060708, 2, 0x1112, 3, 0x21222324, 4, 5}}}),
+		stateVector("LEASE_KEYS", &LeaseKeys{Messages: []LeaseKey{{0x01020304, 0x1112, 2, 0x2122232425262728}}}),
 		stateVector("row KEYS", &KeysRow{Messages: []KeyedMessage{{0x0102030405060708, 0x1112131415161718}}}),
+		stateVector("row ENDINGS", &EndingsRow{Marks: []EndingMark{{0x0102, MarkCancelled, 0x1112131415161718}}}),
 		stateVector("row KEY_START", &KeyStartRow{Group: 0x01020304, Key: 0x1112131415161718, NextUs: 0x2122232425262728}),
 		stateVector("row STATE", &StateRow{
 			LogStart: 0x0102030405060708, NextTopic: 0x11121314, NextGroup: 0x21222324, NextSub: 0x31323334, LastSession: 0x4142434445464748,

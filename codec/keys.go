@@ -110,7 +110,7 @@ func (r *KeysRow) Decode(b []byte) error {
 }
 
 // KeyStartRow is when a key of a group may start again: behind the newest start by the share of a second that its limit
-// gives it.
+// gives it. Since format version 7, Key 0 stands for the whole group and its max rate.
 type KeyStartRow struct {
 	Group  uint32
 	Key    uint64

@@ -13,7 +13,35 @@ const (
 	PropertyStartWithin = "leasemq-start-within-ms"
 	// PropertyInvisible names the property by which a message says how long its leases are: a decimal number of ms.
 	PropertyInvisible = "leasemq-invisible-ms"
+	// PropertyPriority names the property that holds the priority of a message: high, normal or low.
+	PropertyPriority = "leasemq-priority"
 )
+
+// PropertyRank returns the sort key that puts the broker's properties first and in their order.
+func PropertyRank(name string) int {
+	switch name {
+	case PropertyStartWithin:
+		return 0
+	case PropertyInvisible:
+		return 1
+	case PropertyPriority:
+		return 2
+	}
+	return 3
+}
+
+// Priority returns the value of PropertyPriority in a payload that has been checked, and whether the message has one.
+func Priority(payload []byte) (name []byte, ok bool) {
+	if payload[6]|payload[7] == 0 {
+		return nil, false
+	}
+	at := firstProperty(payload)
+	payload = payload[:at+int(binary.LittleEndian.Uint16(payload[6:]))] // the body may look like a property
+	_, at = propertyAt(payload, at, PropertyStartWithin)
+	_, at = propertyAt(payload, at, PropertyInvisible)
+	name, next := propertyAt(payload, at, PropertyPriority)
+	return name, next != at
+}
 
 // StartWithin is for how many ms the message in a payload, which has been checked, is worth starting; 0: always.
 func StartWithin(payload []byte) (ms int64) {
@@ -46,15 +74,24 @@ func firstProperty(payload []byte) int {
 	return at
 }
 
-// propertyMs reads the property at a place in a payload, if it has that name: 0 is no time. next is what lies behind it,
-// or the same place.
-func propertyMs(payload []byte, at int, name string) (ms int64, next int) {
+// propertyAt returns the value of the property at a place in a payload, if it has that name. next is the place behind
+// that property, or at if the name differs.
+func propertyAt(payload []byte, at int, name string) (value []byte, next int) {
 	head := at + 3 + len(name)
 	if len(payload) < head || payload[at] != byte(len(name)) || string(payload[at+3:head]) != name {
-		return 0, at
+		return nil, at
 	}
 	next = min(head+int(binary.LittleEndian.Uint16(payload[at+1:])), len(payload))
-	ms, err := strconv.ParseInt(string(payload[head:next]), 10, 64)
+	return payload[head:next], next
+}
+
+// propertyMs is propertyAt for a number of milliseconds. A missing or invalid number is 0.
+func propertyMs(payload []byte, at int, name string) (ms int64, next int) {
+	value, next := propertyAt(payload, at, name)
+	if len(value) == 0 {
+		return 0, next
+	}
+	ms, err := strconv.ParseInt(string(value), 10, 64)
 	if err != nil || ms < 0 {
 		return 0, next
 	}

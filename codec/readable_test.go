@@ -6,9 +6,10 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/leasemq/leasemq/internal/testsize"
 )
 
 func view(c Compression, raw int, body []byte) *View {
@@ -17,7 +18,7 @@ func view(c Compression, raw int, body []byte) *View {
 
 // What a consumer can read is not refused, however it was compressed.
 func TestReadableBodiesPass(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
+	seed := testsize.Seed()
 	r := rand.New(rand.NewPCG(seed, 0))
 	for range 40 {
 		body := append(repetitive(r.IntN(300_000)), noise(r, r.IntN(300_000))...)
@@ -83,7 +84,7 @@ func TestWindowsOverTheLimit(t *testing.T) {
 
 // What is found is really unreadable, and all that its frames tell is found.
 func TestUnreadableBodiesAreFound(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
+	seed := testsize.Seed()
 	r := rand.New(rand.NewPCG(seed, 0))
 	for name, m := range hostileBodies(t, r) {
 		if m.Compression > S2 || m.RawBytes > MaxDecompressed {

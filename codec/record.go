@@ -18,7 +18,7 @@
 //	24  u64  lease clock, ms
 //	32  u64  wall clock, ms since 1970
 //	40  u64  synced position when it was appended: the promise that all below it was on disk
-//	48  u64  term (replication; zero)
+//	48  u64  of an ENTRY the Raft term; else zero
 //	56  u64  of a copy the wall clock of the message's birth, ms since 1970; else zero
 //	64       assigned fields, then payload
 //

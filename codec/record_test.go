@@ -20,7 +20,8 @@ func sealed(h *Header, assigned, payload []byte) []byte {
 // recordTypes is every type of the format.
 var recordTypes = [...]Type{
 	TypeEpoch, TypeSegmentEnd, TypeCleanStop, TypeClock, TypeMessage, TypeCopy, TypeTopic, TypeGroup, TypeSubscribe,
-	TypeGrant, TypeSettle, TypeChange, TypeExpire, TypeUnreadable, TypeSessionStart, TypeSessionEnd, TypeDelayed, TypeFire, TypeRecall, TypeRetain, TypeWallClock, TypeForget, TypeGroupRules, TypeTopicRules, TypeAttempts, TypeHistory, TypeCheckpoint, TypeRetry, TypeDiscard, TypePublished, TypeKeep,
+	TypeGrant, TypeSettle, TypeChange, TypeExpire, TypeUnreadable, TypeSessionStart, TypeSessionEnd, TypeDelayed, TypeFire, TypeRecall, TypeRetain, TypeWallClock, TypeForget, TypeGroupRules, TypeTopicRules, TypeAttempts, TypeHistory, TypeCheckpoint, TypeRetry, TypeRetryNow, TypeDiscard, TypePublished, TypeKeep,
+	TypeAbandon,
 }
 
 func randomHeader(r *rand.Rand) Header {

@@ -1,7 +1,7 @@
 package codec
 
-// The rows of a snapshot: the broker's state below one position of the log, as docs/FORMAT.md describes the file around
-// them. Like the records that change state (state.go) each has Append and Decode, fields in the order of the struct,
+// The rows of a snapshot: the broker's state below one position of the log (docs/reference/file-formats.md).
+// Like the records that change state (state.go) each has Append and Decode, fields in the order of the struct,
 // u32 counts before lists, a u8 length before short strings. A row is at most MaxRowBytes long.
 //
 // Slots of memory and list links are not stored: a snapshot outlives the program that wrote it. What refers to a
@@ -39,6 +39,7 @@ const (
 	RowSequences  RowKind = 33
 	RowUniqueKey  RowKind = 34
 	RowSingleSend RowKind = 35 // since format version 2
+	RowUniqueJob  RowKind = 65 // since format version 7
 
 	// What is known of delayed messages, in the order in which it is written (rows_delay.go).
 	RowDelay          RowKind = 48

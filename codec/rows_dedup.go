@@ -146,3 +146,33 @@ func (r *SingleSendRow) Decode(b []byte) error {
 	r.Producer, r.Sequence, r.StampMs, r.Place = f.u64(), f.u64(), f.i64(), f.storedPlace()
 	return f.end()
 }
+
+// UniqueJobRow describes the message that holds a unique key, on a topic whose keys are unique until started or ended.
+// A message that has no tag and is not delayed has no row.
+//
+//	 0  u32     topic id
+//	 4  2 u64   the hash of the key, as in UniqueKeyRow
+//	20  u64     the hash of the message's tag, or 0
+//	28  u64     the number of the message while it is delayed, or 0
+type UniqueJobRow struct {
+	Topic   uint32
+	Hash    [2]uint64
+	TagHash uint64
+	Number  uint64
+}
+
+// Append appends the encoded row to dst.
+func (r *UniqueJobRow) Append(dst []byte) []byte {
+	dst = le.AppendUint32(dst, r.Topic)
+	dst = le.AppendUint64(dst, r.Hash[0])
+	dst = le.AppendUint64(dst, r.Hash[1])
+	dst = le.AppendUint64(dst, r.TagHash)
+	return le.AppendUint64(dst, r.Number)
+}
+
+// Decode reads the row from b. It returns an error if b has the wrong length.
+func (r *UniqueJobRow) Decode(b []byte) error {
+	f := fields{b: b}
+	r.Topic, r.Hash, r.TagHash, r.Number = f.u32(), [2]uint64{f.u64(), f.u64()}, f.u64(), f.u64()
+	return f.end()
+}

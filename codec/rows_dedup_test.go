@@ -17,7 +17,7 @@ var (
 )
 
 func dedupRows() []stateRecord {
-	return []stateRecord{new(ProducerRow), new(SequencesRow), new(UniqueKeyRow), new(SingleSendRow)}
+	return []stateRecord{new(ProducerRow), new(SequencesRow), new(UniqueKeyRow), new(SingleSendRow), new(UniqueJobRow)}
 }
 
 // randomRow sets m to legal random values: a sequence that is not known has no place.
@@ -90,6 +90,10 @@ func TestDedupRowBytes(t *testing.T) {
 				"0100" + "02000000" + "0300000000000000" + "0400000000000000"},
 		{&UniqueKeyRow{Topic: 0x01020304, Hash: [2]uint64{0x1112131415161718, 0x2122232425262728}, ExpiresMs: 0x3132333435363738, Place: place},
 			"04030201" + "1817161514131211" + "2827262524232221" + "3837363534333231" + placeHex},
+		{&UniqueJobRow{
+			Topic: 0x01020304, Hash: [2]uint64{0x1112131415161718, 0x2122232425262728},
+			TagHash: 0x3132333435363738, Number: 0x4142434445464748,
+		}, "04030201" + "1817161514131211" + "2827262524232221" + "3837363534333231" + "4847464544434241"},
 		{&SingleSendRow{Producer: 0x0102030405060708, Sequence: 0x1112131415161718, StampMs: 0x2122232425262728, Place: place},
 			"0807060504030201" + "1817161514131211" + "2827262524232221" + placeHex},
 	} {

@@ -77,6 +77,8 @@ func NewStateRecord(t Type) StateRecord {
 		return new(Change)
 	case TypeExpire:
 		return new(Expire)
+	case TypeAbandon:
+		return new(Abandon)
 	case TypeUnreadable:
 		return new(Unreadable)
 	case TypeSessionStart:
@@ -93,6 +95,8 @@ func NewStateRecord(t Type) StateRecord {
 		return new(History)
 	case TypeCheckpoint:
 		return new(Checkpoint)
+	case TypeRetryNow:
+		return new(RetryNow)
 	case TypeRetry:
 		return new(Retry)
 	case TypeDiscard:
@@ -105,6 +109,16 @@ func NewStateRecord(t Type) StateRecord {
 		return new(SessionOwner)
 	case TypeKeyLimit:
 		return new(KeyLimit)
+	case TypeSchedule:
+		return new(Schedule)
+	case TypeTick:
+		return new(Tick)
+	case TypeKeyHolds:
+		return new(KeyHolds)
+	case TypeKeyStart:
+		return new(KeyStartRow)
+	case TypeLeaseKeys:
+		return new(LeaseKeys)
 	case TypeGrantByKey:
 		return new(GrantByKey)
 	case TypeJoin:

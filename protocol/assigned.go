@@ -16,6 +16,7 @@ var (
 	_ Body = (*QueryOffsetRequest)(nil)
 	_ Body = (*QueryOffsetAnswer)(nil)
 	_ Body = (*QueuesChanged)(nil)
+	_ Body = (*PrefetchRevoked)(nil)
 )
 
 // JoinTopicRequest has a session take its share of a topic's queues. Repeated, it tells the share as it is.
@@ -143,6 +144,17 @@ type QueuesChanged struct {
 	GroupVersion uint64
 	Topic        string
 }
+
+// PrefetchRevoked is pushed to connections with FeaturePrefetchRevoked when the session must not start the messages
+// that it has pulled. The session keeps its claim, and pulls again from the first message that it has not finished.
+type PrefetchRevoked struct {
+	Session uint64
+	Queue   uint16 // or AllQueues
+	Topic   string
+}
+
+// AllQueues in PrefetchRevoked stands for every queue of the topic that the session owns.
+const AllQueues uint16 = 1<<16 - 1
 
 func (m *JoinTopicRequest) Append(dst []byte) []byte {
 	dst = append(appendU64(appendU64(dst, m.Session), m.StartTimeMs), m.Start)
@@ -412,6 +424,18 @@ func (m *QueuesChanged) Decode(b []byte) error {
 	r := reader{b: b, body: "QUEUES_CHANGED push"}
 	m.Session = r.u64("session")
 	m.GroupVersion = r.u64("group version")
+	r.text("topic", MaxWireNameBytes, &m.Topic)
+	return r.done()
+}
+
+func (m *PrefetchRevoked) Append(dst []byte) []byte {
+	return appendShort(appendU16(appendU64(dst, m.Session), m.Queue), m.Topic)
+}
+
+func (m *PrefetchRevoked) Decode(b []byte) error {
+	r := reader{b: b, body: "PREFETCH_REVOKED push"}
+	m.Session = r.u64("session")
+	m.Queue = r.u16("queue")
 	r.text("topic", MaxWireNameBytes, &m.Topic)
 	return r.done()
 }

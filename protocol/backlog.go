@@ -15,7 +15,7 @@ type ListBacklogRequest struct {
 // Backlog is what one group has still to do on one topic that it reads.
 type Backlog struct {
 	Topic    string
-	Group    string // empty: no group reads the topic
+	Group    string // empty: no group that the user may see reads the topic
 	Ready    uint64 // visible and not leased: a pop gets them
 	Leased   uint64
 	Waiting  uint64 // given back or expired, and not leased again; Ready has those whose wait is over, too

@@ -68,15 +68,26 @@ func AppendSendResult(dst []byte, m *SendResult) []byte {
 // AppendRefusal ends a SEND answer with SendAnswer.Refusal, which is not empty and is cut to MaxFieldBytes.
 func AppendRefusal(dst []byte, text string) []byte { return appendText(dst, text) }
 
+// AppendSendAnswerTail ends a SEND answer with SendAnswer.Refusal and SendAnswer.Duplicates. Both may be empty.
+func AppendSendAnswerTail(dst []byte, refusal string, duplicates []uint32) []byte {
+	if refusal != "" || len(duplicates) > 0 {
+		dst = appendText(dst, refusal)
+	}
+	if len(duplicates) > 0 {
+		dst = appendCount(dst, len(duplicates))
+		for _, index := range duplicates {
+			dst = appendU32(dst, index)
+		}
+	}
+	return dst
+}
+
 func (m *SendAnswer) Append(dst []byte) []byte {
 	dst = AppendSendAnswerHead(dst, len(m.Results))
 	for i := range m.Results {
 		dst = AppendSendResult(dst, &m.Results[i])
 	}
-	if m.Refusal != "" {
-		dst = AppendRefusal(dst, m.Refusal)
-	}
-	return dst
+	return AppendSendAnswerTail(dst, m.Refusal, m.Duplicates)
 }
 
 func (m *SendAnswer) Decode(b []byte) error {
@@ -90,9 +101,17 @@ func (m *SendAnswer) Decode(b []byte) error {
 		copy(result.MessageID[:], row[12:28])
 		result.Handle = binary.LittleEndian.Uint64(row[28:])
 	}
+	m.Duplicates = m.Duplicates[:0]
 	if len(r.b) == 0 {
 		m.Refusal = ""
-	} else if r.text("refusal", MaxFieldBytes, &m.Refusal); m.Refusal == "" {
+	} else if r.text("refusal", MaxFieldBytes, &m.Refusal); len(r.b) > 0 {
+		if m.Duplicates = resize(m.Duplicates, r.count("duplicates", 4, MaxSendEntries)); len(m.Duplicates) == 0 {
+			r.fail(Invalid, "duplicates", 0, "is there and empty")
+		}
+		for i := range m.Duplicates {
+			m.Duplicates[i] = r.u32("duplicates")
+		}
+	} else if m.Refusal == "" {
 		r.fail(Invalid, "refusal", 0, "is there and empty")
 	}
 	return r.done()

@@ -188,7 +188,11 @@ func (m *HeartbeatAnswer) Append(dst []byte) []byte {
 	dst = appendU64(dst, m.GroupVersion)
 	dst = appendU64(dst, m.Timestamp)
 	dst = appendU32(dst, m.LeasesLost)
-	return appendBool(dst, m.Draining)
+	dst = appendBool(dst, m.Draining)
+	if m.StalledMs != 0 {
+		dst = appendU32(dst, m.StalledMs)
+	}
+	return dst
 }
 
 func (m *HeartbeatAnswer) Decode(b []byte) error {
@@ -197,6 +201,11 @@ func (m *HeartbeatAnswer) Decode(b []byte) error {
 	m.Timestamp = r.u64("timestamp")
 	m.LeasesLost = r.u32("leases lost")
 	m.Draining = r.bool("draining")
+	if m.StalledMs = 0; len(r.b) > 0 {
+		if m.StalledMs = r.u32("stalled ms"); m.StalledMs == 0 {
+			r.fail(Invalid, "stalled ms", 0, "is there and zero")
+		}
+	}
 	return r.done()
 }
 

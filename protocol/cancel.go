@@ -39,6 +39,7 @@ type CancelAnswer struct {
 	Offset    uint64
 	Handle    uint64 // DELAYED: for RECALL
 	Groups    []CancelledIn
+	Endings   []Ending // one for each of Groups, from before the request; only with FeatureEndings
 }
 
 // Cancelled is pushed to connections with FeatureCancel, when a message was cancelled that a session of theirs holds.
@@ -82,7 +83,7 @@ func (m *CancelAnswer) Append(dst []byte) []byte {
 		x := &m.Groups[i]
 		dst = appendShort(appendBool(append(dst, byte(x.Was)), x.Cancelled), x.Group)
 	}
-	return dst
+	return appendEndings(dst, m.Endings)
 }
 
 func (m *CancelAnswer) Decode(b []byte) error {
@@ -101,6 +102,7 @@ func (m *CancelAnswer) Decode(b []byte) error {
 		x.Cancelled = r.bool("cancelled")
 		r.text("group", MaxWireNameBytes, &x.Group)
 	}
+	r.endings(&m.Endings)
 	return r.done()
 }
 

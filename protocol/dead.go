@@ -19,6 +19,8 @@ const (
 	AttemptLost     AttemptEnd = 4 // its session was lost
 	AttemptTooLate  AttemptEnd = 5 // it did not begin: the message was not worth it any more
 	AttemptTaken    AttemptEnd = 6 // somebody has released its lease, or the broker: its holder was stalled
+	// AttemptPostponed means that its handler asked for a later attempt. Only LIST_OPEN reports it.
+	AttemptPostponed AttemptEnd = 7
 )
 
 // DeadMark is a place among the dead letters, or the leases, of a group. Zero: the beginning.
@@ -82,7 +84,7 @@ type DeadRequest struct {
 	Entries []DeadRef
 }
 
-// DeadAnswer has the outcome of each entry: OK, or NOT_DEAD.
+// DeadAnswer has the outcome of each entry: OK, NOT_DEAD, or STALE in the answer to CHANGE_OPEN.
 type DeadAnswer struct {
 	Results []Status
 }
@@ -132,19 +134,23 @@ func (m *ListDeadRequest) Append(dst []byte) []byte {
 
 func (m *ListDeadRequest) Decode(b []byte) error {
 	r := reader{b: b, body: "LIST_DEAD request"}
+	m.read(&r)
+	return r.done()
+}
+
+func (m *ListDeadRequest) read(r *reader) {
 	r.text("group", MaxWireNameBytes, &m.Group)
 	r.text("topic", MaxWireNameBytes, &m.Topic)
 	m.From = r.deadMark()
 	m.Max = r.u16("max")
 	m.Print = r.u64("print")
 	m.Bodies = r.bool("bodies")
-	return r.done()
 }
 
 // Validate checks names and bounds.
 func (m *ListDeadRequest) Validate() error {
 	if m.Max == 0 || m.Max > MaxListDead {
-		return invalid(MaxListDead, "a page of %d dead letters, 1 to %d are legal", m.Max, MaxListDead)
+		return invalid(MaxListDead, "a page of %d rows, 1 to %d are legal", m.Max, MaxListDead)
 	}
 	if m.Topic != "" {
 		if err := CheckExistingName("topic", m.Topic); err != nil {
@@ -158,13 +164,7 @@ func (m *ListDeadAnswer) Append(dst []byte) []byte {
 	dst = appendBool(appendU64(dst, m.Dead), m.More)
 	dst = appendCount(appendDeadMark(dst, &m.Next), len(m.Rows))
 	for i := range m.Rows {
-		x := &m.Rows[i]
-		dst = appendU64(appendU64(appendU16(dst, x.Queue), x.Offset), x.Token)
-		dst = append(dst, x.MessageID[:]...)
-		dst = appendU32(appendU64(appendU64(dst, x.BornMs), x.DiedMs), x.Bytes)
-		dst = append(appendU16(dst, x.Attempts), x.Failures, x.Expiries, x.SessionLosses, byte(x.End))
-		dst = appendShort(appendShort(appendU64(dst, x.Print), x.Topic), x.Key)
-		dst = appendLong(appendShort(appendShort(dst, x.ConsumerID), x.Error), x.Record)
+		dst = appendDeadLetter(dst, &m.Rows[i])
 	}
 	return dst
 }
@@ -177,27 +177,39 @@ func (m *ListDeadAnswer) Decode(b []byte) error {
 	m.Rows = resize(m.Rows, r.count("rows", leastDeadRow, 0))
 	for i := range m.Rows {
 		r.entry("rows", i)
-		x := &m.Rows[i]
-		x.Queue = r.u16("queue")
-		x.Offset = r.u64("offset")
-		x.Token = r.u64("token")
-		copy(x.MessageID[:], r.take("message_id", 16))
-		x.BornMs = r.u64("born_ms")
-		x.DiedMs = r.u64("died_ms")
-		x.Bytes = r.u32("bytes")
-		x.Attempts = r.u16("attempts")
-		x.Failures = r.u8("failures")
-		x.Expiries = r.u8("expiries")
-		x.SessionLosses = r.u8("session_losses")
-		x.End = AttemptEnd(r.u8("end"))
-		x.Print = r.u64("print")
-		r.text("topic", MaxWireNameBytes, &x.Topic)
-		r.text("key", MaxFieldBytes, &x.Key)
-		r.text("consumer_id", MaxFieldBytes, &x.ConsumerID)
-		r.text("error", MaxFieldBytes, &x.Error)
-		x.Record = r.long("record")
+		r.deadLetter(&m.Rows[i])
 	}
 	return r.done()
+}
+
+func appendDeadLetter(dst []byte, x *DeadLetter) []byte {
+	dst = appendU64(appendU64(appendU16(dst, x.Queue), x.Offset), x.Token)
+	dst = append(dst, x.MessageID[:]...)
+	dst = appendU32(appendU64(appendU64(dst, x.BornMs), x.DiedMs), x.Bytes)
+	dst = append(appendU16(dst, x.Attempts), x.Failures, x.Expiries, x.SessionLosses, byte(x.End))
+	dst = appendShort(appendShort(appendU64(dst, x.Print), x.Topic), x.Key)
+	return appendLong(appendShort(appendShort(dst, x.ConsumerID), x.Error), x.Record)
+}
+
+func (r *reader) deadLetter(x *DeadLetter) {
+	x.Queue = r.u16("queue")
+	x.Offset = r.u64("offset")
+	x.Token = r.u64("token")
+	copy(x.MessageID[:], r.take("message_id", 16))
+	x.BornMs = r.u64("born_ms")
+	x.DiedMs = r.u64("died_ms")
+	x.Bytes = r.u32("bytes")
+	x.Attempts = r.u16("attempts")
+	x.Failures = r.u8("failures")
+	x.Expiries = r.u8("expiries")
+	x.SessionLosses = r.u8("session_losses")
+	x.End = AttemptEnd(r.u8("end"))
+	x.Print = r.u64("print")
+	r.text("topic", MaxWireNameBytes, &x.Topic)
+	r.text("key", MaxFieldBytes, &x.Key)
+	r.text("consumer_id", MaxFieldBytes, &x.ConsumerID)
+	r.text("error", MaxFieldBytes, &x.Error)
+	x.Record = r.long("record")
 }
 
 // leastDeadRow is the length of a row whose texts are empty.
@@ -213,6 +225,11 @@ func (m *DeadRequest) Append(dst []byte) []byte {
 
 func (m *DeadRequest) Decode(b []byte) error {
 	r := reader{b: b, body: "RETRY_DEAD or DROP_DEAD request"}
+	m.read(&r)
+	return r.done()
+}
+
+func (m *DeadRequest) read(r *reader) {
 	r.text("group", MaxWireNameBytes, &m.Group)
 	r.text("topic", MaxWireNameBytes, &m.Topic)
 	m.Entries = resize(m.Entries, r.count("entries", 18, MaxDeadEntries))
@@ -220,7 +237,6 @@ func (m *DeadRequest) Decode(b []byte) error {
 		r.entry("entries", i)
 		m.Entries[i] = DeadRef{r.u16("queue"), r.u64("offset"), r.u64("token")}
 	}
-	return r.done()
 }
 
 // Validate checks names and the number of entries.

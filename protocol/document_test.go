@@ -7,31 +7,76 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/leasemq/leasemq/codec"
 )
 
-// TestDocumentHasTheProgram: the document begins with the program that examples/python tests.
-func TestDocumentHasTheProgram(t *testing.T) {
-	program, err := os.ReadFile("../examples/python/hello.py")
+const (
+	clientGuide   = "../docs/writing-a-client.md"
+	overviewPage  = "../docs/reference/protocol.md"
+	messagingPage = "../docs/reference/protocol-messaging.md"
+	adminPage     = "../docs/reference/protocol-admin.md"
+)
+
+func readPage(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	text := document(t)
-	before, rest, _ := strings.Cut(text, "```python\n")
-	_, after, ok := strings.Cut(rest, "```\n")
-	if !ok {
-		t.Fatal("there is no program")
-	}
-	want := before + "```python\n" + string(program) + "```\n" + after
-	if *update {
-		if err := os.WriteFile(documentFile, []byte(want), 0o644); err != nil {
+	return string(text)
+}
+
+// document returns all pages of the protocol reference.
+func document(t *testing.T) string {
+	t.Helper()
+	return readPage(t, overviewPage) + readPage(t, messagingPage) + readPage(t, adminPage)
+}
+
+// checkGenerated verifies that the text between begin and the next end in a page is want. With -update it writes it.
+func checkGenerated(t *testing.T, path, begin, end, want string) {
+	t.Helper()
+	before, rest, _ := strings.Cut(readPage(t, path), begin)
+	have, after, found := strings.Cut(rest, end)
+	switch {
+	case !found:
+		t.Fatalf("%s does not contain %q", path, begin)
+	case *update:
+		if err := os.WriteFile(path, []byte(before+begin+want+end+after), 0o644); err != nil {
 			t.Fatal(err)
 		}
-	} else if text != want {
-		t.Error("the program is not examples/python/hello.py; -update copies it")
+	case have != want:
+		t.Errorf("%s is out of date after %q; run go test ./protocol -update", path, begin)
 	}
 }
 
-// TestDocumentHasEveryNumber: tables of opcodes, statuses and reasons are complete and say the same as the code.
+// checkTable is checkGenerated for the Markdown table that has the given columns.
+func checkTable(t *testing.T, path string, columns []string, rows [][]string) {
+	t.Helper()
+	line := func(cells []string) string {
+		return strings.ReplaceAll("\n| "+strings.Join(cells, " | ")+" |", "  ", " ")
+	}
+	table := "\n" + strings.Repeat("|---", len(columns)) + "|"
+	for _, row := range rows {
+		table += line(row)
+	}
+	checkGenerated(t, path, line(columns), "\n\n", table)
+}
+
+// TestDocumentHasTheProgram checks that the guide shows the program that examples/python tests.
+func TestDocumentHasTheProgram(t *testing.T) {
+	checkGenerated(t, clientGuide, "```python\n", "```\n", readPage(t, "../examples/python/hello.py"))
+}
+
+func TestDocumentHasTheStatuses(t *testing.T) {
+	var rows [][]string
+	for _, s := range Statuses() {
+		rows = append(rows, []string{fmt.Sprint(uint16(s)), s.String(), s.Advice()})
+	}
+	checkTable(t, overviewPage, []string{"Number", "Status", "Meaning and response"}, rows)
+}
+
+// TestDocumentHasEveryNumber checks the tables whose explanations are written by hand.
 func TestDocumentHasEveryNumber(t *testing.T) {
 	text := document(t)
 	want := func(line string) {
@@ -39,26 +84,11 @@ func TestDocumentHasEveryNumber(t *testing.T) {
 			t.Errorf("missing: %s", line)
 		}
 	}
-	for _, o := range Opcodes() {
-		want(fmt.Sprintf("| 0x%02x | %s |", uint8(o), o))
-	}
-	for _, s := range Statuses() {
-		want(fmt.Sprintf("| %d | %s | %s |\n", uint16(s), s, s.Advice()))
-	}
 	for _, r := range Reasons() {
 		want(fmt.Sprintf("| %d | %s |", uint8(r), r))
 	}
 	for _, bit := range featureList() {
 		want(fmt.Sprintf("| %d | %s |", bit, featureNames[bit]))
-	}
-	var ofSession []string
-	for _, o := range Opcodes() {
-		if o.OfSession() {
-			ofSession = append(ofSession, o.String())
-		}
-	}
-	if list := "Requests of a session (" + strings.Join(ofSession, ", ") + ")"; !strings.Contains(text, list) {
-		t.Errorf("missing: %s", list)
 	}
 	for _, c := range []Cause{CauseRenew, CauseFailed, CausePostponed, CauseUnseen, CauseReject} {
 		want(fmt.Sprintf("| %d | %s |", uint8(c), c))
@@ -68,42 +98,49 @@ func TestDocumentHasEveryNumber(t *testing.T) {
 	}
 }
 
-// TestDocumentHasTheLimits: each limit of the code is that of the document.
 func TestDocumentHasTheLimits(t *testing.T) {
-	text := document(t)
-	for what, limit := range map[string]string{
-		"frame, header included":                                            fmt.Sprintf("%d bytes", MaxFrameBytes),
-		"body of a message, as stored":                                      fmt.Sprintf("%d bytes", MaxBodyBytes),
-		"messages in a SEND":                                                fmt.Sprint(MaxSendEntries),
-		"entries in an ACK or CHANGE_INVISIBLE":                             fmt.Sprint(MaxAckEntries),
-		"messages in a POP answer":                                          fmt.Sprint(MaxPopMessages),
-		"record bytes in a POP answer, one message excepted":                fmt.Sprintf("%d bytes", MaxPopBytes),
-		"messages in a PEEK answer":                                         fmt.Sprint(MaxPeekMessages),
-		"filter tags":                                                       fmt.Sprint(MaxFilterTags),
-		"name of a topic or a group":                                        fmt.Sprintf("%d bytes", MaxNameBytes),
-		"tag, key, order key, unique key, consumer id, client info, reason": fmt.Sprintf("%d bytes", MaxFieldBytes),
-		"checkpoint":                                                        fmt.Sprintf("%d bytes", MaxCheckpointBytes),
-		"await time":                                                        fmt.Sprintf("%d ms", MaxAwaitMs),
-		"invisible time, least":                                             fmt.Sprintf("%d ms", MinInvisibleMs),
-		"invisible time, most":                                              fmt.Sprintf("%d ms", MaxInvisibleMs),
-		"session timeout, least":                                            fmt.Sprintf("%d ms", MinSessionTimeoutMs),
-		"session timeout, most":                                             fmt.Sprintf("%d ms", MaxSessionTimeoutMs),
-		"heartbeat interval, least":                                         fmt.Sprintf("%d ms", MinHeartbeatMs),
-		"close grace, least":                                                fmt.Sprintf("%d ms", MinCloseGraceMs),
-		"close grace, most":                                                 fmt.Sprintf("%d ms", MaxCloseGraceMs),
-		"hold of a group, least":                                            fmt.Sprintf("%d ms", MinHoldMs),
-		"unique key time, most":                                             fmt.Sprintf("%d ms", MaxUniqueKeyMs),
-		"pop slots":                                                         fmt.Sprintf("0 to %d", MaxPopSlot),
-		"pop slots with feature SESSION_CREDIT":                             fmt.Sprintf("0 to %d", MaxPopSlotWide),
-		"pops of a session that wait":                                       fmt.Sprint(MaxSessionWaitingPops),
-		"pops on a connection that wait":                                    fmt.Sprint(MaxWaitingPops),
-		"queues of a topic":                                                 fmt.Sprint(MaxQueuesPerTopic),
-		"leases of a group on a queue":                                      fmt.Sprint(MaxInFlightPerQueue),
-	} {
-		if line := fmt.Sprintf("\n| %s | %s |\n", what, limit); !strings.Contains(text, line) {
-			t.Errorf("missing: %s", strings.TrimSpace(line))
-		}
-	}
+	count := func(n int) string { return fmt.Sprint(n) }
+	size := func(n int) string { return fmt.Sprintf("%d bytes", n) }
+	span := func(least, most uint64) string { return fmt.Sprintf("%d to %d ms", least, most) }
+	checkTable(t, overviewPage, []string{"Item", "Limit"}, [][]string{
+		{"Frame, including its header", size(MaxFrameBytes)},
+		{"Message body, after compression", size(MaxBodyBytes)},
+		{"Message body, decompressed", size(codec.MaxDecompressed)},
+		{"Topic or group name", size(MaxNameBytes)},
+		{"Tag, key, order key, unique key, consumer id, client info, reason", size(MaxFieldBytes)},
+		{"Checkpoint", size(MaxCheckpointBytes)},
+		{"Records in a POP answer, unless it has only one", size(MaxPopBytes)},
+		{"Data in a READ_BACKUP answer", size(MaxBackupBytes)},
+		{"Messages in a SEND", count(MaxSendEntries)},
+		{"Messages in a POP answer", count(MaxPopMessages)},
+		{"Messages in a PEEK answer", count(MaxPeekMessages)},
+		{"Entries in an ACK or CHANGE_INVISIBLE", count(MaxAckEntries)},
+		{"Entries in a RECALL or RESCHEDULE", count(MaxRecallEntries)},
+		{"Entries in a RETRY_DEAD or DROP_DEAD", count(MaxDeadEntries)},
+		{"Rows in a page of LIST_DELAYED", count(MaxListDelayed)},
+		{"Rows in a page of LIST_DEAD", count(MaxListDead)},
+		{"Rows in a page of LIST_LEASES", count(MaxListLeases)},
+		{"Rows in a page of LIST_SESSIONS", count(MaxListSessions)},
+		{"Rows in a page of LIST_ACTIONS", count(MaxListActions)},
+		{"Rows in a page of LIST_SCHEDULES", count(MaxListSchedules)},
+		{"Message of a schedule, encoded", size(MaxScheduleMessageBytes)},
+		{"Tags in a filter", count(MaxFilterTags)},
+		{"Queues in a topic", count(MaxQueuesPerTopic)},
+		{"Leases of a group on one queue", count(MaxInFlightPerQueue)},
+		{"Pop slots", "0 to " + count(MaxPopSlot)},
+		{"Pop slots with the feature SESSION_CREDIT", "0 to " + count(MaxPopSlotWide)},
+		{"Waiting pops per session", count(MaxSessionWaitingPops)},
+		{"Waiting pops per connection", count(MaxWaitingPops)},
+		{"Unanswered lookups per connection", count(MaxLookups)},
+		{"Waiting time of a pop", span(0, MaxAwaitMs)},
+		{"Invisible time", span(MinInvisibleMs, MaxInvisibleMs)},
+		{"Session timeout", span(MinSessionTimeoutMs, MaxSessionTimeoutMs)},
+		{"Heartbeat interval", span(MinHeartbeatMs, MaxSessionTimeoutMs)},
+		{"Close grace", span(MinCloseGraceMs, MaxCloseGraceMs)},
+		{"Delay", span(0, MaxDelayMs)},
+		{"Lifetime of a unique key", fmt.Sprintf("at most %d ms", uint64(MaxUniqueForMs))},
+		{"Hold time of a group", fmt.Sprintf("at least %d ms", MinHoldMs)},
+	})
 }
 
 // compareWithDescription checks the values that the document's layout found against those that the vector

@@ -48,6 +48,9 @@ const (
 	// it. For a client without it they are only made longer.
 	FeatureOwnLengths uint64 = 1 << 15
 
+	// FeatureDuplicates: the answer to SEND may end with SendAnswer.Duplicates.
+	FeatureDuplicates uint64 = 1 << 38
+
 	// FeatureResume: a SEND may have FlagResume. After a SEND was answered with THROTTLED all of the connection are,
 	// until one has it. So none overtakes another one that is sent again.
 	FeatureResume uint64 = 1 << 20
@@ -65,18 +68,39 @@ const (
 	// FeatureGroupByKey: the broker pushes GROUP_BY_KEY.
 	FeatureGroupByKey uint64 = 1 << 23
 
+	// FeatureAnswersRevoked: after LEASE_CHANGED has ended a lease in a group with key rules, the client acks or releases
+	// the message as soon as its handler has returned. The broker can therefore hold the key until then.
+	FeatureAnswersRevoked uint64 = 1 << 35
+
+	// FeaturePrefetchRevoked: the broker pushes PREFETCH_REVOKED and CANCELLED to the owners of assigned queues.
+	FeaturePrefetchRevoked uint64 = 1 << 36
+
+	// FeatureStalledHandlers: the answer to HEARTBEAT may end with HeartbeatAnswer.StalledMs, and the broker knows
+	// REPORT_STALLED.
+	FeatureStalledHandlers uint64 = 1 << 41
+
+	// FeatureEndings: the answers to FIND_MESSAGE and CANCEL may end with a list of endings.
+	FeatureEndings uint64 = 1 << 42
+
+	// FeatureSuspects: the answer to LIST_LEASES may end with ListLeasesAnswer.Suspects.
+	FeatureSuspects uint64 = 1 << 34
+
+	// FeatureCluster: the broker is a node of a cluster. Another node takes over when it fails, so nothing proves that
+	// leases stand still, and a close grace is at least ClusterCloseGraceMs. A single broker never answers with it.
+	FeatureCluster uint64 = 1 << 24
+
+	// FeaturePriorities: the broker reads the priority of a message, and refuses a message whose priority cannot apply.
+	FeaturePriorities uint64 = 1 << 44
+
 	// Features are all that this version knows.
-	Features = FeatureSessionCredit | FeatureInFlight | FeatureCloseGrace | FeatureUnseen | FeatureRefusal | FeatureListPages | FeatureRuleList | FeatureReject |
+	Features = FeatureDuplicates |
+		FeatureSuspects |
+		FeatureStalledHandlers | FeatureEndings |
+		FeaturePriorities |
+		FeatureCluster |
+		FeatureSessionCredit | FeatureInFlight | FeatureCloseGrace | FeatureUnseen | FeatureRefusal | FeatureListPages | FeatureRuleList | FeatureReject |
 		FeatureCancel | FeatureLeaseChanged | FeatureProgress | FeatureLogin | FeatureFilterDiffers | FeatureOwnLengths | FeatureResume | FeatureByKey | FeatureAssigned |
+		FeatureAnswersRevoked |
+		FeaturePrefetchRevoked |
 		FeatureStalled | FeatureGroupByKey
 )
-
-// OfSession tells whether requests of o belong to a session, which their body names.
-func (o Opcode) OfSession() bool {
-	switch o {
-	case OpPop, OpAck, OpChangeInvisible, OpCheckpoint, OpProgress, OpHeartbeat, OpUnregister,
-		OpJoinTopic, OpGiveUpQueues, OpPull, OpCommitOffset:
-		return true
-	}
-	return false
-}

@@ -36,9 +36,9 @@ const (
 	GroupWaiting GroupState = 1
 	// GroupRunning: a consumer holds it.
 	GroupRunning GroupState = 2
-	// GroupSettled: it was acked.
+	// GroupSettled: it was acked, or the broker no longer knows how it ended. Ending tells these cases apart.
 	GroupSettled GroupState = 3
-	// GroupDropped: it was passed without an ack, because it was damaged or retention removed it.
+	// GroupDropped: it ended without an ack, because it was cancelled, dropped, damaged, or deleted by retention.
 	GroupDropped GroupState = 4
 	// GroupSkipped: the group's tag filter leaves it out, or it lies before the start of the group.
 	GroupSkipped GroupState = 5
@@ -74,6 +74,7 @@ type FindMessageAnswer struct {
 	DueMs     uint64 // DELAYED: when it becomes visible, in ms since 1970
 	Handle    uint64 // DELAYED: names it to RECALL and RESCHEDULE, together with its id
 	Groups    []MessageInGroup
+	Endings   []Ending // one for each of Groups; only with FeatureEndings
 }
 
 func (m *FindMessageRequest) Append(dst []byte) []byte {
@@ -118,7 +119,7 @@ func (m *FindMessageAnswer) Append(dst []byte) []byte {
 		dst = appendText(appendShort(dst, x.Group), x.ConsumerID)
 		dst = appendShort(appendU64(dst, x.ProgressMs), x.Progress)
 	}
-	return dst
+	return appendEndings(dst, m.Endings)
 }
 
 func (m *FindMessageAnswer) Decode(b []byte) error {
@@ -149,5 +150,6 @@ func (m *FindMessageAnswer) Decode(b []byte) error {
 		x.ProgressMs = r.u64("progress_ms")
 		r.text("progress", MaxFieldBytes, &x.Progress)
 	}
+	r.endings(&m.Endings)
 	return r.done()
 }

@@ -1,6 +1,6 @@
 // Package protocol is the wire format between a client and a broker: frames, opcodes, statuses, limits
 // and the body of every request, answer and push. It imports nothing of ours and knows no connection;
-// docs/PROTOCOL.md is the same in prose.
+// docs/reference/protocol.md is the same in prose.
 //
 // Encoders cannot fail: they panic when a name or a receipt is longer than its length byte can say, which
 // Validate or CheckName would have found. Decoders trust nothing and allocate nothing that the bytes at

@@ -1,25 +1,13 @@
 package protocol
 
 import (
-	"os"
 	"regexp"
 	"strconv"
 	"strings"
 	"testing"
 )
 
-const documentFile = "../docs/PROTOCOL.md"
-
-func document(t *testing.T) string {
-	t.Helper()
-	text, err := os.ReadFile(documentFile)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
-}
-
-// field is one line of a layout block of docs/PROTOCOL.md, which explains the types. schema.json has it as it is here.
+// field is one line of a layout block of the reference, which explains the types. schema.json has it as it is here.
 type field struct {
 	Name    string  `json:"name"`
 	Type    string  `json:"type"`

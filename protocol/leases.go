@@ -50,6 +50,8 @@ type ListLeasesAnswer struct {
 	More   bool
 	Next   DeadMark // if there are more
 	Rows   []Lease
+	// Suspects has the indexes of the rows whose messages may be killing their workers; only with FeatureSuspects.
+	Suspects []uint16
 }
 
 // ChangeLeaseRequest has a lease end at once, so that others get its message, or last for longer. It is for people: the
@@ -129,6 +131,12 @@ func (m *ListLeasesAnswer) Append(dst []byte) []byte {
 		dst = appendShort(appendShort(appendShort(dst, x.ConsumerID), x.ClientInfo), x.Error)
 		dst = appendShort(appendU64(dst, x.ProgressMs), x.Progress)
 	}
+	if len(m.Suspects) > 0 {
+		dst = appendCount(dst, len(m.Suspects))
+		for _, row := range m.Suspects {
+			dst = appendU16(dst, row)
+		}
+	}
 	return dst
 }
 
@@ -166,7 +174,26 @@ func (m *ListLeasesAnswer) Decode(b []byte) error {
 		x.ProgressMs = r.u64("progress_ms")
 		r.text("progress", MaxFieldBytes, &x.Progress)
 	}
+	r.suspects(&m.Suspects)
 	return r.done()
+}
+
+// suspects reads the optional list at the end of a LIST_LEASES answer.
+func (r *reader) suspects(to *[]uint16) {
+	r.list = ""
+	if *to = (*to)[:0]; len(r.b) == 0 {
+		return
+	}
+	const list = "suspects"
+	n := r.count(list, 2, 0)
+	if n == 0 {
+		r.fail(Invalid, list, 0, "is there and empty")
+	}
+	*to = resize(*to, n)
+	for i := range *to {
+		r.entry(list, i)
+		(*to)[i] = r.u16("row")
+	}
 }
 
 func (m *ChangeLeaseRequest) Append(dst []byte) []byte {

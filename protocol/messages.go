@@ -94,6 +94,9 @@ type HeartbeatAnswer struct {
 	LeasesLost   uint32 // leases of this session that ended by expiry since it began, or since the broker started
 	Draining     bool   // the broker is stopping in order
 	Timestamp    uint64
+	// StalledMs is the time without progress after which the client reports a handler with REPORT_STALLED. 0 means
+	// never. It is sent only with FeatureStalledHandlers.
+	StalledMs uint32
 }
 
 // UnregisterRequest ends a session and releases what it holds.
@@ -129,6 +132,9 @@ type SendAnswer struct {
 	// Refusal is why the first message with LIMIT_EXCEEDED was refused, for people. Empty: there is none, or the answer
 	// does not tell (FeatureRefusal).
 	Refusal string
+	// Duplicates are the indexes in Results, in ascending order, of the messages that were not stored because the topic
+	// already knew their unique key (FeatureDuplicates).
+	Duplicates []uint32
 }
 
 // Where a new subscription starts. A subscription is made by the first POP of a group on a topic.

@@ -2,7 +2,7 @@ package protocol
 
 // Opcode names what a frame asks for. An answer carries the opcode of its request. Opcodes of
 // 0x80 and above are pushed by the broker with request id 0. The numbers are part of the wire
-// format and are never reused.
+// format and are never reused. Each opcode has a row in opcode_table.go.
 type Opcode uint8
 
 const (
@@ -47,6 +47,7 @@ const (
 	OpDeleteGroup    Opcode = 0x2a
 	OpListGroups     Opcode = 0x2b
 	OpShowGroup      Opcode = 0x2c
+	OpShowRules      Opcode = 0x7c
 	OpListBacklog    Opcode = 0x2d
 	OpMeasureGroup   Opcode = 0x2e
 	OpResetGroup     Opcode = 0x2f
@@ -65,7 +66,21 @@ const (
 	OpJoinTopic      Opcode = 0x3e
 	OpGiveUpQueues   Opcode = 0x3f
 	OpListStalled    Opcode = 0x42
+	OpListHidden     Opcode = 0x6e
 	OpPrepareStop    Opcode = 0x44
+	OpListMembers    Opcode = 0x45
+	OpChangeCluster  Opcode = 0x46
+	OpSubscribe      Opcode = 0x60
+	OpListFailures   Opcode = 0x61
+	OpListOpen       Opcode = 0x62
+	OpChangeOpen     Opcode = 0x63
+	OpReportStalled  Opcode = 0x64
+	OpShowTimeline   Opcode = 0x65
+	OpPeekDelayed    Opcode = 0x72
+
+	OpPutSchedule    Opcode = 0x66
+	OpDeleteSchedule Opcode = 0x67
+	OpListSchedules  Opcode = 0x68
 
 	// OpSessionEnded is pushed to a connection when a session named on it has ended (body: SessionEnded).
 	OpSessionEnded Opcode = 0x80
@@ -86,6 +101,9 @@ const (
 	// OpGroupByKey is pushed when a session on the connection pops for a group that has got order, or limits, by key since
 	// the session began (body: GroupByKey).
 	OpGroupByKey Opcode = 0x86
+	// OpPrefetchRevoked is pushed when the owner of assigned queues must not start the messages that it has pulled
+	// (body: PrefetchRevoked).
+	OpPrefetchRevoked Opcode = 0x87
 	// OpGoodbye is the last frame of a connection that the broker closes: the status of its header and
 	// the text of its body (ErrorBody) say why.
 	OpGoodbye Opcode = 0x8f

@@ -15,7 +15,7 @@ type Profile struct {
 // Profiles is every profile. No broker knows them: they become rules before a group is made.
 var Profiles = []Profile{
 	{
-		Name: "jobs", Meaning: "work of seconds to hours that is not tried for ever",
+		Name: "jobs", Meaning: "jobs that take seconds to hours",
 		Rules: GroupRules{
 			MaxRenewals: UnlimitedRenewals, MaxTotalMs: 24 * 60 * 60 * 1000,
 			HeartbeatMs: 5000, SessionTimeoutMs: 30_000,
@@ -24,7 +24,7 @@ var Profiles = []Profile{
 		},
 	},
 	{
-		Name: "events", Meaning: "work of milliseconds to seconds in great numbers",
+		Name: "events", Meaning: "large numbers of jobs that take milliseconds to seconds",
 		Rules: GroupRules{
 			InvisibleMs: 30_000, MaxTotalMs: 10 * 60 * 1000,
 			HeartbeatMs: 3000, SessionTimeoutMs: 10_000,
@@ -37,8 +37,8 @@ var Profiles = []Profile{
 
 // Heartbeats are pairs of heartbeat interval and session timeout by name.
 var Heartbeats = []Profile{
-	{Name: "realtime", Meaning: "others take over within 4 s", Rules: GroupRules{HeartbeatMs: 1000, SessionTimeoutMs: 3000}},
-	{Name: "standard", Meaning: "others take over within 14 s", Rules: GroupRules{HeartbeatMs: 3000, SessionTimeoutMs: 10_000}},
+	{Name: "realtime", Meaning: "hand-over within 4 s", Rules: GroupRules{HeartbeatMs: 1000, SessionTimeoutMs: 3000}},
+	{Name: "standard", Meaning: "hand-over within 14 s", Rules: GroupRules{HeartbeatMs: 3000, SessionTimeoutMs: 10_000}},
 	{Name: "tolerant", Meaning: "a worker may pause for 27 s", Rules: GroupRules{HeartbeatMs: 5000, SessionTimeoutMs: 30_000}},
 }
 

@@ -5,7 +5,8 @@ import (
 	"math/rand/v2"
 	"reflect"
 	"testing"
-	"time"
+
+	"github.com/leasemq/leasemq/internal/testsize"
 )
 
 // bodies has one value of every type with a layout.
@@ -17,14 +18,21 @@ func bodies() []Body {
 		&UpdateTopicRequest{}, &NameRequest{}, &ListTopicsAnswer{}, &GroupRules{}, &GroupRequest{}, &ListGroupsAnswer{},
 		&ShowGroupAnswer{}, &MeasureGroupAnswer{}, &SetKeyLimitRequest{}, &PrepareStopRequest{}, &ListKeysAnswer{}, &StatsAnswer{}, &ErrorBody{}, &SessionEnded{},
 		&RecallRequest{}, &RescheduleRequest{}, &DelayAnswer{}, &ListDelayedRequest{}, &ListDelayedAnswer{}, &ListBacklogRequest{}, &ListBacklogAnswer{},
-		&FindMessageRequest{}, &FindMessageAnswer{},
+		&FindMessageRequest{}, &FindMessageAnswer{}, &ReportStalledRequest{}, &ReportStalledAnswer{},
+		&PeekDelayedRequest{}, &PeekDelayedAnswer{},
+		&Schedule{}, &PutScheduleAnswer{}, &ListSchedulesRequest{}, &ListSchedulesAnswer{},
+		&ShowTimelineRequest{}, &ShowTimelineAnswer{},
 		&CheckpointRequest{}, &ListDeadRequest{}, &ListDeadAnswer{}, &DeadRequest{}, &DeadAnswer{}, &ShowAttemptsRequest{}, &ShowAttemptsAnswer{},
+		&ListOpenRequest{}, &ListOpenAnswer{}, &ChangeOpenRequest{},
 		&CancelRequest{}, &CancelAnswer{}, &Cancelled{},
 		&ResetGroupRequest{}, &ResetGroupAnswer{}, &SetFilterRequest{}, &SetFilterAnswer{}, &FilterDiffers{},
+		&SubscribeRequest{}, &SubscribeAnswer{}, &ListFailuresAnswer{},
 		&ListLeasesRequest{}, &ListLeasesAnswer{}, &ChangeLeaseRequest{}, &ChangeLeaseAnswer{}, &LeaseChanged{},
+		&ListHiddenAnswer{},
+		&ListMembersAnswer{}, &ChangeClusterRequest{},
 		&ListSessionsRequest{}, &ListSessionsAnswer{}, &ListStalledAnswer{}, &FenceSessionRequest{}, &FenceSessionAnswer{},
 		&JoinTopicRequest{}, &JoinTopicAnswer{}, &GiveUpQueuesRequest{}, &PullRequest{}, &PullAnswer{}, &CommitOffsetRequest{}, &CommitOffsetAnswer{},
-		&QueryOffsetRequest{}, &QueryOffsetAnswer{}, &QueuesChanged{}, &GroupByKey{},
+		&QueryOffsetRequest{}, &QueryOffsetAnswer{}, &QueuesChanged{}, &GroupByKey{}, &PrefetchRevoked{},
 		&ListActionsRequest{}, &ListActionsAnswer{},
 		&BeginBackupRequest{}, &BeginBackupAnswer{}, &ReadBackupRequest{}, &ReadBackupAnswer{}, &EndBackupRequest{},
 	}
@@ -129,7 +137,7 @@ func randomBytes(rng *rand.Rand, limit int) []byte {
 }
 
 func newSeed(t *testing.T) *rand.Rand {
-	seed := uint64(time.Now().UnixNano())
+	seed := testsize.Seed()
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Logf("seed %d", seed)

@@ -99,6 +99,10 @@ func (r GroupRules) Validate() error {
 	if x := r.settled(); x.Assigned && (x.Ordered || x.MaxPerKey != 0 || x.MaxKeyRate != 0) {
 		return invalid(0, "an assigned group has the order of its queues: order and limits by key are for other groups; --ordered=false, --max-per-key 0 and --max-key-rate 0 take them away")
 	}
+	if x := r.settled(); x.Assigned && x.MaxRate != 0 {
+		return invalid(0, "an assigned group cannot have a max rate, because its consumers read their queues at their "+
+			"own pace; --max-rate -1 removes the rate")
+	}
 	return checkOrder("back-off min", uint64(r.BackOffMinMs), "back-off max", uint64(r.BackOffMaxMs))
 }
 

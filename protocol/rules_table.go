@@ -37,7 +37,13 @@ type GroupRules struct {
 	MoveMs           uint32 // how long a session may finish with a queue that another is to have
 	StalledMs        uint64 // after how long without progress a session that holds messages is stalled. NeverStalled
 	OnStalled        OnStalled
+	MaxRate          uint32 // messages that the whole group starts in RatePerMs; 0: no limit. UnlimitedRate removes it
+	RatePerMs        uint32 // the period of MaxRate
 }
+
+// UnlimitedRate in MaxRate asks for no limit in UPDATE_GROUP, where 0 keeps the current value. The rules of a group
+// never hold it.
+const UnlimitedRate uint32 = 1<<32 - 1
 
 // NeverStalled in StalledMs: no session of the group counts as stalled.
 const NeverStalled uint64 = 1<<64 - 1
@@ -101,7 +107,7 @@ const (
 
 // Rule describes one field of GroupRules. All that treats every rule alike goes by the table of them: defaults, updates
 // and checks (rules.go), records of the log and rows of snapshots, the list of rules in requests, the command line, and
-// the table in docs/PROTOCOL.md. What a rule does is decided by the field.
+// the table in docs/reference/protocol-admin.md. What a rule does is decided by the field.
 type Rule struct {
 	Number  uint8  // names the rule in records and requests; never reused
 	Name    string // for people
@@ -129,139 +135,150 @@ type Rule struct {
 var Rules = []Rule{
 	{
 		Number: 1, Name: "invisible time", Flag: "invisible", Default: DefaultInvisibleMs, Least: MinInvisibleMs, Most: MaxInvisibleMs,
-		Meaning:   "length of a lease unless a pop says otherwise",
+		Meaning:   "length of a lease, unless the consumer or the message sets one",
 		ruleField: at(func(r *GroupRules) *uint32 { return &r.InvisibleMs }),
 	},
 	{
 		Number: 2, Name: "max invisible time", Flag: "max-invisible", Default: MaxInvisibleMs, Least: MinInvisibleMs, Most: MaxInvisibleMs,
-		Meaning:   "longest lease or renewal",
+		Meaning:   "maximum length of a lease or of one renewal",
 		ruleField: at(func(r *GroupRules) *uint32 { return &r.MaxInvisibleMs }),
 	},
 	{
 		Number: 3, Name: "max renewals", Flag: "max-renewals", Unit: Count, Default: 3, Least: 1, Most: uint64(UnlimitedRenewals), Unlimited: uint64(UnlimitedRenewals),
-		Meaning:   "renewals of one grant",
+		Meaning:   "maximum number of renewals per attempt",
 		ruleField: at(func(r *GroupRules) *uint16 { return &r.MaxRenewals }),
 	},
 	{
 		Number: 4, Name: "max total", Flag: "max-total", Least: MinInvisibleMs, Most: UnlimitedTotal, Zero: UnlimitedTotal,
-		Meaning:   "longest time for one grant with all its renewals; a lease keeps the one under which it was granted",
+		Meaning:   "maximum duration of an attempt, including renewals; a change applies only to new leases",
 		ruleField: at(func(r *GroupRules) *uint64 { return &r.MaxTotalMs }),
 	},
 	{
 		Number: 5, Name: "heartbeat interval", Flag: "heartbeat", Default: defaultHeartbeatMs, Least: MinHeartbeatMs, Most: MaxSessionTimeoutMs,
-		Meaning:   "interval of heartbeats",
+		Meaning:   "time between a consumer's heartbeats",
 		ruleField: at(func(r *GroupRules) *uint32 { return &r.HeartbeatMs }),
 	},
 	{
 		Number: 6, Name: "session timeout", Flag: "session-timeout", Default: defaultSessionTimeoutMs, Least: MinSessionTimeoutMs, Most: MaxSessionTimeoutMs,
-		Meaning:   "silence that ends a session and gives its messages back",
+		Meaning:   "time without a heartbeat after which a session ends and its leases are released",
 		ruleField: at(func(r *GroupRules) *uint32 { return &r.SessionTimeoutMs }),
 	},
 	{
 		Number: 7, Name: "back-off", Flag: "back-off", Unit: Word, Words: []string{"exponential", "none", "fixed", "levels"},
 		Most: uint64(BackOffExponentialAgain), Zero: uint64(BackOffExponentialAgain),
-		Meaning:   "wait after a failed attempt",
+		Meaning:   "how the wait before a retry grows",
 		ruleField: at(func(r *GroupRules) *BackOff { return &r.BackOff }),
 	},
 	{
 		Number: 8, Name: "back-off min", Flag: "back-off-min", Default: defaultBackOffMinMs, Least: 1, Most: MaxInvisibleMs,
-		Meaning:   "first, or fixed, wait",
+		Meaning:   "first wait of the exponential back-off, or every wait of the fixed one",
 		ruleField: at(func(r *GroupRules) *uint32 { return &r.BackOffMinMs }),
 	},
 	{
 		Number: 9, Name: "back-off max", Flag: "back-off-max", Default: defaultBackOffMaxMs, Least: 1, Most: MaxInvisibleMs,
-		Meaning:   "longest wait",
+		Meaning:   "longest wait of the exponential back-off",
 		ruleField: at(func(r *GroupRules) *uint32 { return &r.BackOffMaxMs }),
 	},
 	{
 		Number: 10, Name: "max failures", Flag: "max-failures", Unit: Count, Default: 16, Least: 1, Most: math.MaxUint8, Unlimited: math.MaxUint8, Named: true,
-		Meaning:   "failures after which a message is a dead letter",
+		Meaning:   "number of failed attempts that makes a job dead",
 		ruleField: at(func(r *GroupRules) *uint8 { return &r.MaxFailures }),
 	},
 	{
 		Number: 11, Name: "max expiries", Flag: "max-expiries", Unit: Count, Default: 5, Least: 1, Most: math.MaxUint8, Unlimited: math.MaxUint8, Named: true,
-		Meaning:   "the same for leases that expire",
+		Meaning:   "number of expired leases that makes a job dead",
 		ruleField: at(func(r *GroupRules) *uint8 { return &r.MaxExpiries }),
 	},
 	{
 		Number: 12, Name: "max session losses", Flag: "max-session-losses", Unit: Count, Default: 3, Least: 1, Most: math.MaxUint8, Unlimited: math.MaxUint8, Named: true,
-		Meaning:   "the same for lost sessions",
+		Meaning:   "number of lost sessions that makes a job dead",
 		ruleField: at(func(r *GroupRules) *uint8 { return &r.MaxSessionLosses }),
 	},
 	{
 		Number: 13, Name: "max in flight", Flag: "max-in-flight", Unit: Count, Default: MaxInFlightPerQueue, Least: 1, Most: MaxInFlightPerQueue,
-		Meaning:   "leases that the group may have on one queue, messages that came back included",
+		Meaning:   "maximum number of leased jobs per queue",
 		ruleField: at(func(r *GroupRules) *uint32 { return &r.MaxInFlight }),
 	},
 	{
 		Number: 14, Name: "hold", Flag: "hold", Default: defaultHoldMs, Least: MinHoldMs, Most: HoldForever, Unlimited: HoldForever,
-		Meaning:   "how long the group holds what it has not settled after its last session has ended",
+		Meaning:   "how long unfinished jobs are protected from retention after the last session has ended",
 		ruleField: at(func(r *GroupRules) *uint64 { return &r.HoldMs }),
 	},
 	{
 		Number: 15, Name: "ordered", Flag: "ordered", Unit: Switch, Most: 1,
-		Meaning:   "messages of one order key run one at a time, in their order",
+		Meaning:   "run jobs with the same order key one at a time, in order",
 		ruleField: isSet(func(r *GroupRules) *bool { return &r.Ordered }),
 	},
 	{
 		Number: 16, Name: "assigned", Flag: "assigned", Unit: Switch, Most: 1,
-		Meaning:   "each queue belongs to one consumer at a time, which reads it in order and commits offsets",
+		Meaning:   "assign each queue to one consumer, which reads it in order and commits offsets",
 		ruleField: isSet(func(r *GroupRules) *bool { return &r.Assigned }),
 	},
 	{
 		Number: 17, Name: "pause", Flag: "pause", Most: PauseForever, Unlimited: PauseForever, Zero: EndPause, None: "none",
-		Meaning:   "for so long the group's consumers get no message, and finish what they hold; 0 ends it",
+		Meaning:   "deliver no jobs for this long, while leased jobs finish; 0 ends the pause",
 		ruleField: at(func(r *GroupRules) *uint64 { return &r.PauseMs }),
 	},
 	{
 		Number: 18, Name: "dead for", Flag: "dead-for", Default: defaultDeadForMs, Least: MinHoldMs, Most: HoldForever, Unlimited: HoldForever,
-		Meaning:   "how long the group keeps a dead letter that nobody retries or drops, while the broker runs",
+		Meaning:   "how long a dead job is kept, counted while the broker runs",
 		ruleField: at(func(r *GroupRules) *uint64 { return &r.DeadForMs }),
 	},
 	{
 		Number: 19, Name: "start", Flag: "from", Unit: Moment, Least: 1, Most: FromLatest, Unlimited: FromLatest, Zero: FromEarliest, None: "earliest",
-		Meaning:   "where the group begins with each topic that it has not read before; latest is the moment of the command",
+		Meaning:   "where the group starts in a topic that it has not read; latest is the time of the command",
 		ruleField: at(func(r *GroupRules) *uint64 { return &r.From }),
 	},
 	{
 		Number: 20, Name: "unordered", Unit: Switch, Most: 1,
-		Meaning:   "takes the rule ordered away",
+		Meaning:   "turns off the rule ordered",
 		ruleField: isSet(func(r *GroupRules) *bool { return &r.Unordered }),
 	},
 	{
 		Number: 21, Name: "on dead", Flag: "on-dead", Unit: Word, Words: []string{"free", "hold"}, Most: uint64(OnDeadFreeAgain), Zero: uint64(OnDeadFreeAgain),
-		Meaning:   "in an ordered group, whether a dead letter holds back its key until it is retried or dropped",
+		Meaning:   "in an ordered group, whether a dead job blocks its key until it is retried or dropped",
 		ruleField: at(func(r *GroupRules) *OnDead { return &r.OnDead }),
 	},
 	{
 		Number: 22, Name: "max per key", Flag: "max-per-key", Unit: Count, Least: 1, Most: uint64(UnlimitedPerKey), Zero: uint64(UnlimitedPerKey),
-		Meaning:   "messages of one order key that run at once, in all topics of the group",
+		Meaning:   "maximum number of leased jobs per order key, across all topics of the group",
 		ruleField: at(func(r *GroupRules) *uint32 { return &r.MaxPerKey }),
 	},
 	{
 		Number: 23, Name: "max key rate", Flag: "max-key-rate", Unit: Count, Least: 1, Most: uint64(UnlimitedPerKey), Zero: uint64(UnlimitedPerKey),
-		Meaning:   "messages of one order key that start in a second",
+		Meaning:   "maximum number of jobs per order key that start in one second",
 		ruleField: at(func(r *GroupRules) *uint32 { return &r.MaxKeyRate }),
 	},
 	{
 		Number: 24, Name: "unassigned", Unit: Switch, Most: 1,
-		Meaning:   "takes the rule assigned away",
+		Meaning:   "turns off the rule assigned",
 		ruleField: isSet(func(r *GroupRules) *bool { return &r.Unassigned }),
 	},
 	{
 		Number: 25, Name: "move within", Flag: "move-within", Default: defaultMoveMs, Least: 100, Most: MaxInvisibleMs,
-		Meaning:   "in an assigned group, how long a consumer may finish with a queue that another is to have",
+		Meaning:   "in an assigned group, how long a consumer has to hand over a queue",
 		ruleField: at(func(r *GroupRules) *uint32 { return &r.MoveMs }),
 	},
 	{
 		Number: 26, Name: "stalled after", Flag: "stalled-after", Default: defaultStalledMs, Least: 1000, Most: NeverStalled, Unlimited: NeverStalled,
-		Meaning:   "a consumer that holds messages and finishes none, nor reports progress, for so long is stalled",
+		Meaning:   "time without a finished job or progress after which a consumer with leased jobs is stalled",
 		ruleField: at(func(r *GroupRules) *uint64 { return &r.StalledMs }),
 	},
 	{
 		Number: 27, Name: "on stalled", Flag: "on-stalled", Unit: Word, Words: []string{"mark", "release"}, Most: uint64(OnStalledMarkAgain), Zero: uint64(OnStalledMarkAgain),
-		Meaning:   "whether others get the messages of a stalled consumer",
+		Meaning:   "whether a stalled consumer is only marked, or its leases are also released",
 		ruleField: at(func(r *GroupRules) *OnStalled { return &r.OnStalled }),
+	},
+	{
+		Number: 28, Name: "max rate", Flag: "max-rate", Unit: Count, Least: 1, Most: uint64(UnlimitedRate),
+		Unlimited: uint64(UnlimitedRate), Zero: uint64(UnlimitedRate),
+		Meaning:   "maximum number of jobs that the whole group starts per --rate-per",
+		ruleField: at(func(r *GroupRules) *uint32 { return &r.MaxRate }),
+	},
+	{
+		Number: 29, Name: "rate per", Flag: "rate-per", Default: 1000, Least: 1000, Most: 30 * 24 * 60 * 60 * 1000,
+		Meaning:   "period of --max-rate, over which the starts are evenly spaced",
+		ruleField: at(func(r *GroupRules) *uint32 { return &r.RatePerMs }),
 	},
 }
 

@@ -2,7 +2,7 @@ package protocol
 
 import (
 	"fmt"
-	"os"
+	"math"
 	"reflect"
 	"strings"
 	"testing"
@@ -48,44 +48,46 @@ func TestEveryRuleIsInTheTable(t *testing.T) {
 	}
 }
 
-// ruleTable is the table of the rules in the document.
-func ruleTable() string {
-	b := strings.Builder{}
-	b.WriteString("| rule | flag | default | least | most | meaning |\n|---|---|---|---|---|---|\n")
-	for i := range Rules {
-		x := &Rules[i]
-		least, most := x.Text(x.Least), x.Text(x.Most)
-		switch {
-		case x.Refused:
-			fmt.Fprintf(&b, "| %d | | | | | %s groups: UNSUPPORTED |\n", x.Number, x.Name)
-			continue
-		case x.Flag == "":
-			fmt.Fprintf(&b, "| %d | | | | | %s |\n", x.Number, x.Meaning)
-			continue
-		case x.Unit == Word, x.Unit == Moment:
-			least, most = "", ""
+// specialValues lists the wire values of a rule that are not plain quantities.
+func specialValues(x *Rule) string {
+	var values []string
+	add := func(value uint64, meaning string) {
+		number := fmt.Sprint(value)
+		if value > math.MaxUint32 {
+			number = fmt.Sprintf("2^64 - %d", -value)
 		}
-		fmt.Fprintf(&b, "| %d | `--%s` | %s | %s | %s | %s |\n", x.Number, x.Flag, x.Text(x.Default), least, most, x.Meaning)
+		values = append(values, number+": "+meaning)
 	}
-	return b.String()
+	for value, word := range x.Words {
+		add(uint64(value), word)
+	}
+	if x.Unlimited != 0 && x.Unlimited != x.Zero {
+		add(x.Unlimited, x.Text(x.Unlimited))
+	}
+	if x.Zero != 0 {
+		add(x.Zero, "reset to "+x.Text(0))
+	}
+	return strings.Join(values, "; ")
 }
 
 func TestDocumentHasTheRules(t *testing.T) {
-	text := document(t)
-	head, _, _ := strings.Cut(ruleTable(), "\n")
-	before, rest, ok := strings.Cut(text, head+"\n")
-	_, after, end := strings.Cut(rest, "\n\n")
-	if !ok || !end {
-		t.Fatal("there is no table of the rules")
-	}
-	want := before + ruleTable() + "\n" + after
-	if *update {
-		if err := os.WriteFile(documentFile, []byte(want), 0o644); err != nil {
-			t.Fatal(err)
+	var rows [][]string
+	for i := range Rules {
+		x := &Rules[i]
+		flag, standard, least, most, meaning := "`--"+x.Flag+"`", x.Text(x.Default), x.Text(x.Least), x.Text(x.Most), x.Meaning
+		switch {
+		case x.Refused:
+			flag, standard, least, most, meaning = "", "", "", "", x.Name+" groups: UNSUPPORTED"
+		case x.Flag == "":
+			flag, standard, least, most = "", "", "", ""
+		case x.Unit == Word, x.Unit == Moment:
+			least, most = "", ""
+		case x.Named:
+			standard = x.Text(x.Unlimited)
 		}
-	} else if text != want {
-		t.Error("the table of the rules is not that of the code; -update writes it")
+		rows = append(rows, []string{fmt.Sprint(x.Number), flag, standard, least, most, meaning, specialValues(x)})
 	}
+	checkTable(t, adminPage, []string{"Rule", "Flag", "Default", "Minimum", "Maximum", "Meaning", "Special values"}, rows)
 }
 
 func TestTextOfRules(t *testing.T) {

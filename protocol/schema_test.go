@@ -36,6 +36,8 @@ type named struct {
 type opcode struct {
 	Number  uint64   `json:"number"`
 	Name    string   `json:"name"`
+	Traits  []string `json:"traits,omitempty"`
+	Feature string   `json:"feature,omitempty"` // that a push needs
 	Request *[]field `json:"request,omitempty"`
 	Answer  *[]field `json:"answer,omitempty"`
 	Push    *[]field `json:"push,omitempty"`
@@ -52,15 +54,23 @@ func numbers[T ~uint8 | ~uint16 | ~uint64](list []T, name func(T) string) (all [
 var featureNames = map[uint64]string{
 	FeatureSessionCredit: "SESSION_CREDIT", FeatureInFlight: "IN_FLIGHT", FeatureCloseGrace: "CLOSE_GRACE", FeatureUnseen: "UNSEEN",
 	FeatureRefusal: "REFUSAL", FeatureListPages: "LIST_PAGES", FeatureRuleList: "RULE_LIST", FeatureReject: "REJECT", FeatureCancel: "CANCEL", FeatureFilterDiffers: "FILTER_DIFFERS",
-	FeatureLeaseChanged: "LEASE_CHANGED",
-	FeatureProgress:     "PROGRESS",
-	FeatureLogin:        "LOGIN",
-	FeatureOwnLengths:   "OWN_LENGTHS",
-	FeatureResume:       "RESUME",
-	FeatureByKey:        "BY_KEY",
-	FeatureAssigned:     "ASSIGNED",
-	FeatureStalled:      "STALLED",
-	FeatureGroupByKey:   "GROUP_BY_KEY",
+	FeatureLeaseChanged:    "LEASE_CHANGED",
+	FeatureProgress:        "PROGRESS",
+	FeatureDuplicates:      "DUPLICATES",
+	FeatureLogin:           "LOGIN",
+	FeaturePriorities:      "PRIORITIES",
+	FeatureOwnLengths:      "OWN_LENGTHS",
+	FeatureResume:          "RESUME",
+	FeatureByKey:           "BY_KEY",
+	FeatureAssigned:        "ASSIGNED",
+	FeaturePrefetchRevoked: "PREFETCH_REVOKED",
+	FeatureStalledHandlers: "STALLED_HANDLERS",
+	FeatureEndings:         "ENDINGS",
+	FeatureSuspects:        "SUSPECTS",
+	FeatureCluster:         "CLUSTER",
+	FeatureStalled:         "STALLED",
+	FeatureGroupByKey:      "GROUP_BY_KEY",
+	FeatureAnswersRevoked:  "ANSWERS_REVOKED",
 }
 
 // featureList is every bit of Features.
@@ -82,7 +92,7 @@ func schemaOfDocument(t *testing.T) *schema {
 		Features: numbers(featureList(), func(f uint64) string { return featureNames[f] }),
 		Statuses: numbers(Statuses(), Status.String),
 		Reasons:  numbers(Reasons(), Reason.String),
-		Causes:   numbers([]Cause{CauseRenew, CauseFailed, CausePostponed, CauseUnseen}, Cause.String),
+		Causes:   numbers([]Cause{CauseRenew, CauseFailed, CausePostponed, CauseUnseen, CauseReject}, Cause.String),
 		BackOffs: numbers([]BackOff{BackOffExponential, BackOffNone, BackOffFixed, BackOffLevels}, BackOff.String),
 		Layouts:  map[string][]field{},
 	}
@@ -97,7 +107,7 @@ func schemaOfDocument(t *testing.T) *schema {
 		s.Reasons[i].Note = row[1]
 	}
 	for _, op := range Opcodes() {
-		o := opcode{Number: uint64(op), Name: op.String()}
+		o := opcode{Number: uint64(op), Name: op.String(), Traits: traitNames(op), Feature: featureNames[op.Feature()]}
 		for kind, body := range map[string]**[]field{"request": &o.Request, "answer": &o.Answer, "push": &o.Push} {
 			name := o.Name + " " + kind
 			if fields, ok := all[name]; ok {
@@ -185,7 +195,7 @@ func TestSchema(t *testing.T) {
 		t.Errorf("%s is not what the document and the code say; go test ./protocol -update writes it", schemaFile)
 	}
 	for _, o := range readSchema(t).Opcodes {
-		if served := o.Request != nil && o.Answer != nil || o.Push != nil; served == notServed[Opcode(o.Number)] {
+		if served := o.Request != nil && o.Answer != nil || o.Push != nil; served == Opcode(o.Number).has(reserved) {
 			t.Errorf("%s: bodies are missing", o.Name)
 		}
 	}

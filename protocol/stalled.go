@@ -1,6 +1,71 @@
 package protocol
 
-var _ Body = (*ListStalledAnswer)(nil)
+var (
+	_ Body = (*ListStalledAnswer)(nil)
+	_ Body = (*ReportStalledRequest)(nil)
+	_ Body = (*ReportStalledAnswer)(nil)
+)
+
+// MaxStalledJobs is the maximum number of jobs in a REPORT_STALLED request.
+const MaxStalledJobs = 1024
+
+// ReportStalledRequest lists the jobs of a session whose handlers have made no progress for HeartbeatAnswer.StalledMs.
+// It replaces the session's previous report.
+type ReportStalledRequest struct {
+	Session uint64
+	Jobs    []StalledJob
+}
+
+// StalledJob is a message whose handler makes no progress.
+type StalledJob struct {
+	Token  uint64
+	Queue  uint16
+	Offset uint64
+	IdleMs uint32 // the time since the handler started or last made progress
+}
+
+func (m *ReportStalledRequest) Append(dst []byte) []byte {
+	dst = appendCount(appendU64(dst, m.Session), len(m.Jobs))
+	for _, x := range m.Jobs {
+		dst = appendU32(appendU64(appendU16(appendU64(dst, x.Token), x.Queue), x.Offset), x.IdleMs)
+	}
+	return dst
+}
+
+func (m *ReportStalledRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "REPORT_STALLED request"}
+	m.Session = r.u64("session")
+	m.Jobs = resize(m.Jobs, r.count("jobs", 22, MaxStalledJobs))
+	for i := range m.Jobs {
+		r.entry("jobs", i)
+		m.Jobs[i] = StalledJob{r.u64("token"), r.u16("queue"), r.u64("offset"), r.u32("idle_ms")}
+	}
+	return r.done()
+}
+
+// ReportStalledAnswer names the reported jobs whose leases the session no longer holds, in case the client has missed
+// their LEASE_CHANGED. It is empty unless the group releases the leases of stalled handlers.
+type ReportStalledAnswer struct {
+	Revoked []uint16 // indexes into ReportStalledRequest.Jobs
+}
+
+func (m *ReportStalledAnswer) Append(dst []byte) []byte {
+	dst = appendCount(dst, len(m.Revoked))
+	for _, i := range m.Revoked {
+		dst = appendU16(dst, i)
+	}
+	return dst
+}
+
+func (m *ReportStalledAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "REPORT_STALLED answer"}
+	m.Revoked = resize(m.Revoked, r.count("revoked", 2, MaxStalledJobs))
+	for i := range m.Revoked {
+		r.entry("revoked", i)
+		m.Revoked[i] = r.u16("job")
+	}
+	return r.done()
+}
 
 // StalledSession is a session that holds messages, finishes none and tells of no progress.
 type StalledSession struct {

@@ -35,6 +35,8 @@ const (
 	UserNotFound Status = 16
 	// UserExists: the name is taken. Change that user, or choose another name.
 	UserExists Status = 17
+	// ScheduleNotFound: no such schedule.
+	ScheduleNotFound Status = 18
 
 	// SessionNotFound: no live session of that id. Register again; every lease it held is released.
 	SessionNotFound Status = 20

@@ -1,24 +1,39 @@
 package protocol
 
 import (
+	"fmt"
+	"slices"
 	"strconv"
+	"strings"
 )
 
-// TopicRules are the limits of a topic. 0: there is none.
+// TopicRules are the limits and other rules of a topic. Zero means no limit, or the default.
 type TopicRules struct {
 	MaxAgeMs uint64 // older messages are deleted
 	MaxBytes uint64 // the oldest messages are deleted that are beyond this size, as they lie in the log
+
+	UniqueUntil UniqueUntil
+	// LevelQueues is the number of queues of each priority, or 0 if the topic has no priorities. In a request any legal
+	// value other than 0 turns priorities on, and the broker stores the topic's number of queues instead.
+	LevelQueues uint64
 }
+
+// HasLimits reports whether r limits the age or the size of the topic.
+func (r TopicRules) HasLimits() bool { return r.MaxAgeMs != 0 || r.MaxBytes != 0 }
+
+// TopicRulePriorities is the number of the rule for TopicRules.LevelQueues.
+const TopicRulePriorities = 4
 
 // TopicRule describes one field of TopicRules. All that treats every rule alike goes by the table of them: checks,
 // records of the log and rows of snapshots, lists in requests and answers, the command line, and the table in
-// docs/PROTOCOL.md.
+// docs/reference/protocol-admin.md.
 type TopicRule struct {
 	Number      uint8  // names the rule in records, requests and answers; never reused
 	Name        string // for people
 	Flag        string // of "leasemq topic create", without dashes
 	Unit        Unit
-	Least, Most uint64 // the legal values, beside 0
+	Words       []string // of a Word, by value
+	Least, Most uint64   // the legal values, beside 0
 	Meaning     string
 	field       func(*TopicRules) *uint64
 }
@@ -35,14 +50,41 @@ const (
 var TopicRuleTable = []TopicRule{
 	{
 		Number: 1, Name: "max age", Flag: "max-age", Least: MinTopicAgeMs, Most: MaxTopicAgeMs,
-		Meaning: "older messages are deleted; a delayed one counts from when it is due",
+		Meaning: "delete messages older than this; the age of a delayed message starts at its due time",
 		field:   func(r *TopicRules) *uint64 { return &r.MaxAgeMs },
 	},
 	{
 		Number: 2, Name: "max size", Flag: "max-size", Unit: Bytes, Least: MinTopicBytes, Most: MaxTopicBytes,
-		Meaning: "the oldest messages are deleted that are beyond this size, as they lie in the log; the newest one always stays",
+		Meaning: "delete the oldest messages when the topic uses more log space than this; the newest is always kept",
 		field:   func(r *TopicRules) *uint64 { return &r.MaxBytes },
 	},
+	{
+		Number: TopicRuleUniqueUntil, Name: "unique until", Flag: "unique-until", Unit: Word, Words: uniqueUntilWords,
+		Least: uint64(UniqueUntilStarted), Most: uint64(UniqueUntilEnded),
+		Meaning: "what frees a unique key early: 0 (window) nothing, 1 (started) the job's start, 2 (ended) the job's end",
+		field:   func(r *TopicRules) *uint64 { return (*uint64)(&r.UniqueUntil) },
+	},
+	{
+		Number: TopicRulePriorities, Name: "priorities", Flag: "priorities", Unit: Switch, Least: 1, Most: MaxQueuesPerLevel,
+		Meaning: "deliver messages by priority: high, normal or low; triples the queues and cannot be turned off",
+		field:   func(r *TopicRules) *uint64 { return &r.LevelQueues },
+	},
+}
+
+// IsLimit reports whether the rule deletes messages.
+func (x *TopicRule) IsLimit() bool {
+	var r TopicRules
+	x.Set(&r, 1)
+	return r.HasLimits()
+}
+
+// ParseWord returns the value of one of the rule's Words. The error lists them.
+func (x *TopicRule) ParseWord(word string) (uint64, error) {
+	i := slices.Index(x.Words, word)
+	if i < 0 {
+		return 0, fmt.Errorf("it must be one of %s", strings.Join(x.Words, ", "))
+	}
+	return uint64(i), nil
 }
 
 // Get is the rule's value in r; 0: none.
@@ -54,6 +96,14 @@ func (x *TopicRule) Set(r *TopicRules, value uint64) { *x.field(r) = value }
 // Text is a value of the rule as people read it.
 func (x *TopicRule) Text(value uint64) string {
 	switch {
+	case x.Unit == Word && value < uint64(len(x.Words)):
+		return x.Words[value]
+	case x.Unit == Word:
+		return strconv.FormatUint(value, 10)
+	case x.Unit == Switch && value == 0:
+		return "no"
+	case x.Unit == Switch:
+		return "yes"
 	case value == 0:
 		return "no limit"
 	case x.Unit == Bytes:
@@ -177,6 +227,10 @@ func (x *TopicRule) check(value uint64) error {
 	switch {
 	case value == 0:
 		return nil
+	case x.Unit == Word && value > x.Most:
+		return invalid(x.Most, "%s is %d, but must be one of %s", x.Name, value, strings.Join(x.Words, ", "))
+	case x.Unit == Switch && value > x.Most:
+		return invalid(x.Most, "%s with the value %d, the most is %d", x.Name, value, x.Most)
 	case value < x.Least:
 		return invalid(x.Least, "%s of %s, the least is %s; 0: no limit", x.Name, x.Text(value), x.Text(x.Least))
 	case value > x.Most:

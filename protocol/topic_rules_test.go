@@ -2,7 +2,6 @@ package protocol
 
 import (
 	"fmt"
-	"os"
 	"reflect"
 	"strings"
 	"testing"
@@ -57,30 +56,15 @@ func TestBoundsOfTopicRules(t *testing.T) {
 	}
 }
 
-func topicRuleTable() string {
-	b := strings.Builder{}
-	b.WriteString("| rule | flag | least | most | meaning |\n|---|---|---|---|---|\n")
+func TestDocumentHasTheTopicRules(t *testing.T) {
+	var rows [][]string
 	for i := range TopicRuleTable {
 		x := &TopicRuleTable[i]
-		fmt.Fprintf(&b, "| %d | `--%s` | %s | %s | %s |\n", x.Number, x.Flag, x.Text(x.Least), x.Text(x.Most), x.Meaning)
-	}
-	return b.String()
-}
-
-func TestDocumentHasTheTopicRules(t *testing.T) {
-	text := document(t)
-	head, _, _ := strings.Cut(topicRuleTable(), "\n")
-	before, rest, ok := strings.Cut(text, head+"\n")
-	_, after, end := strings.Cut(rest, "\n\n")
-	if !ok || !end {
-		t.Fatal("there is no table of the rules of topics")
-	}
-	want := before + topicRuleTable() + "\n" + after
-	if *update {
-		if err := os.WriteFile(documentFile, []byte(want), 0o644); err != nil {
-			t.Fatal(err)
+		least, most := x.Text(x.Least), x.Text(x.Most)
+		if x.Unit == Switch {
+			least, most = fmt.Sprint(x.Least), fmt.Sprint(x.Most)
 		}
-	} else if text != want {
-		t.Error("the table of the rules of topics is not that of the code; -update writes it")
+		rows = append(rows, []string{fmt.Sprint(x.Number), "`--" + x.Flag + "`", least, most, x.Meaning})
 	}
+	checkTable(t, adminPage, []string{"Topic rule", "Flag", "Minimum", "Maximum", "Meaning"}, rows)
 }

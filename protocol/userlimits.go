@@ -26,11 +26,11 @@ type UserLimitType struct {
 
 // UserLimitTypes is every limit, by number, without gaps.
 var UserLimitTypes = []UserLimitType{
-	{LimitRequests, "requests", "requests a second", 1, 10_000_000, "what all connections of the user send"},
-	{LimitBytes, "bytes", "bytes a second", 1 << 10, 10 << 30, "the same, by the size of the requests"},
-	{LimitUnderWay, "under-way", "unanswered requests", 1, 10_000_000, "requests that wait for their answer; a waiting pop is one of them"},
+	{LimitRequests, "requests", "requests a second", 1, 10_000_000, "the rate of requests on all connections of the user"},
+	{LimitBytes, "bytes", "bytes a second", 1 << 10, 10 << 30, "the total size of those requests"},
+	{LimitUnderWay, "under-way", "unanswered requests", 1, 10_000_000, "requests in progress, including waiting pops"},
 	{LimitConnections, "connections", "connections", 1, 100_000, "open connections that are logged in as the user"},
-	{LimitTopics, "topics", "topics", 1, 10_000, "while there are as many that he may manage, he makes no further one"},
+	{LimitTopics, "topics", "topics", 1, 10_000, "topics that the user may manage; checked when creating one"},
 }
 
 // UserLimit is the value of one limit. 0: there is none.

@@ -10,8 +10,7 @@ import (
 
 // TestUserLimits: the table has no gaps, and the documents have the same one.
 func TestUserLimits(t *testing.T) {
-	text := document(t)
-	operations, err := os.ReadFile("../docs/OPERATIONS.md")
+	reference, err := os.ReadFile("../docs/reference/limits.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -19,17 +18,22 @@ func TestUserLimits(t *testing.T) {
 		if int(x.Number) != i+1 || UserLimitNumbered(x.Number).Name != x.Name || UserLimitNamed(x.Name).Number != x.Number {
 			t.Errorf("limit %d %s is not where its number says", x.Number, x.Name)
 		}
-		row := fmt.Sprintf("\n| %d | %s | %s | %s | %s | %s |\n", x.Number, x.Name, x.Unit, UserLimit{x.Number, x.Least}.ValueText(), UserLimit{x.Number, x.Most}.ValueText(), x.Meaning)
-		if !strings.Contains(text, row) {
-			t.Errorf("PROTOCOL does not have%s", row)
-		}
-		if row := fmt.Sprintf("\n| `%s` | %s | %s |\n", x.Name, x.Unit, x.Meaning); !strings.Contains(string(operations), row) {
-			t.Errorf("OPERATIONS does not have%s", row)
+		if row := fmt.Sprintf("\n| `%s` | %s | %s |", x.Name, x.Unit, x.Meaning); !strings.Contains(string(reference), row) {
+			t.Errorf("limits.md does not have%s", row)
 		}
 	}
 	if UserLimitNumbered(0) != nil || UserLimitNumbered(uint8(len(UserLimitTypes)+1)) != nil || UserLimitNamed("x") != nil {
 		t.Error("there is a limit that is not in the table")
 	}
+}
+
+func TestDocumentHasTheUserLimits(t *testing.T) {
+	var rows [][]string
+	for _, x := range UserLimitTypes {
+		least, most := UserLimit{x.Number, x.Least}.ValueText(), UserLimit{x.Number, x.Most}.ValueText()
+		rows = append(rows, []string{fmt.Sprint(x.Number), x.Name, x.Unit, least, most, x.Meaning})
+	}
+	checkTable(t, adminPage, []string{"Number", "User limit", "Unit", "Minimum", "Maximum", "Meaning"}, rows)
 }
 
 func TestUserLimitValues(t *testing.T) {

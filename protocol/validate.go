@@ -147,7 +147,7 @@ func (m *CreateTopicRequest) Validate() error {
 	if err := checkQueues(m.Queues); err != nil {
 		return err
 	}
-	return checkRange("unique key time", uint64(m.UniqueKeyMs), 1, MaxUniqueKeyMs)
+	return checkRange("unique key time", uint64(m.UniqueKeyMs), 1, MaxUniqueForMs)
 }
 
 func (m *UpdateTopicRequest) Validate() error {
@@ -159,7 +159,7 @@ func (m *UpdateTopicRequest) Validate() error {
 			return err
 		}
 	}
-	return checkRange("unique key time", uint64(m.UniqueKeyMs), 1, MaxUniqueKeyMs)
+	return checkRange("unique key time", uint64(m.UniqueKeyMs), 1, MaxUniqueForMs)
 }
 
 func checkQueues(n uint16) error {

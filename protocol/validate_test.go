@@ -122,7 +122,7 @@ func TestValidateSettling(t *testing.T) {
 func TestValidateAdmin(t *testing.T) {
 	wantValid(t, "topic", &CreateTopicRequest{Name: "t", Queues: MaxQueuesPerTopic})
 	wantRefusal(t, "no queues", &CreateTopicRequest{Name: "t"}, Invalid, MaxQueuesPerTopic)
-	wantRefusal(t, "unique keys for longer than a day", &CreateTopicRequest{Name: "t", Queues: 1, UniqueKeyMs: MaxUniqueKeyMs + 1}, Invalid, MaxUniqueKeyMs)
+	wantRefusal(t, "unique keys for longer than 30 days", &CreateTopicRequest{Name: "t", Queues: 1, UniqueKeyMs: MaxUniqueForMs + 1}, Invalid, MaxUniqueForMs)
 	wantValid(t, "a change of the unique key time alone", &UpdateTopicRequest{Name: "t", UniqueKeyMs: 1})
 	wantRefusal(t, "no change", &UpdateTopicRequest{Name: "t"}, Invalid, MaxQueuesPerTopic)
 	wantRefusal(t, "queues", &UpdateTopicRequest{Name: "t", Queues: MaxQueuesPerTopic + 1}, Invalid, MaxQueuesPerTopic)

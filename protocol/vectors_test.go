@@ -14,12 +14,9 @@ import (
 	"unicode"
 )
 
-var update = flag.Bool("update", false, "write testdata/vectors.txt and schema.json, and copy the example into docs/PROTOCOL.md")
+var update = flag.Bool("update", false, "write testdata/vectors.txt, schema.json and the generated parts of the documentation")
 
 const vectorsFile = "testdata/vectors.txt"
-
-// notServed are the opcodes that have no bodies yet.
-var notServed = map[Opcode]bool{OpReject: true}
 
 // vector is one frame with its canonical bytes. A nil body is an empty one.
 type vector struct {
@@ -115,13 +112,14 @@ func describe(b *strings.Builder, name string, v reflect.Value) {
 		}
 		for i := range fields {
 			field := words(v.Type().Field(i).Name)
-			if name != "" {
-				field = name + " " + field
+			switch v.Field(i).Interface().(type) {
+			case DeadLetter, ListDeadRequest, DeadRequest: // a layout lists the fields of these parts as its own
+				field = ""
 			}
-			describe(b, field, v.Field(i))
+			describe(b, strings.TrimSpace(name+" "+field), v.Field(i))
 		}
 	case reflect.Slice:
-		if v.Len() == 0 && name == "stalled" { // without any there is no list
+		if v.Len() == 0 && (name == "suspects" || name == "endings" || name == "stalled" || name == "duplicates") { // without any there is no list
 			return
 		}
 		fmt.Fprintf(b, "# %s: %d\n", name, v.Len())
@@ -231,6 +229,11 @@ func vectors() []vector {
 		request("HEARTBEAT", OpHeartbeat, &HeartbeatRequest{Session: session, GroupVersion: 12, Held: 2, ProgressMs: 1500, Timestamp: 0x1122334455667788}),
 		request("HEARTBEAT", OpHeartbeat, &HeartbeatRequest{Session: session, Timestamp: 0x1122334455667788, CloseGraceMs: 700}).of("CLOSE_GRACE"),
 		answer("HEARTBEAT", OpHeartbeat, &HeartbeatAnswer{GroupVersion: 13, LeasesLost: 1, Draining: true, Timestamp: 0x1122334455667788}),
+		answer("HEARTBEAT", OpHeartbeat, &HeartbeatAnswer{GroupVersion: 13, StalledMs: 600_000}).of("STALLED_HANDLERS"),
+		request("REPORT_STALLED", OpReportStalled, &ReportStalledRequest{
+			Session: session, Jobs: []StalledJob{{Token: 5<<32 | 17, Queue: 5, Offset: 41, IdleMs: 601_500}},
+		}),
+		answer("REPORT_STALLED", OpReportStalled, &ReportStalledAnswer{Revoked: []uint16{0}}),
 		request("UNREGISTER", OpUnregister, &UnregisterRequest{Session: session}),
 		answer("UNREGISTER", OpUnregister, nil),
 		request("SEND", OpSend, &SendRequest{Topic: "orders", Queue: AnyQueue, ProducerID: 77, Sequence: 1001, Messages: [][]byte{vectorPayload(), wireMessage{property: "p"}.bytes()}}).with(FlagCreate, 0),
@@ -238,6 +241,7 @@ func vectors() []vector {
 		sendOf(wireMessage{flags: 1, deliverAt: 60_000, body: "in a minute"}).of("a delayed message"),
 		sendOf(wireMessage{flags: 1 | 4, deliverAt: 1_700_000_600_000, body: "at a time"}).of("a message for a calendar time"),
 		answer("SEND", OpSend, &SendAnswer{Results: []SendResult{{Status: LimitExceeded}}, Refusal: "the topic is full"}).of("REFUSAL"),
+		answer("SEND", OpSend, &SendAnswer{Results: []SendResult{{Offset: 7}, {Offset: 7}}, Duplicates: []uint32{1}}).of("DUPLICATES"),
 		answer("SEND", OpSend, &SendAnswer{Results: []SendResult{{Status: OK, Queue: 5, MessageID: delayed.MessageID, Handle: delayed.Handle}}}).of("a delayed message"),
 		sendOf(wireMessage{flags: 2, producer: 0x1112131415161718, sequence: 1, body: "a"}, wireMessage{flags: 2, producer: 0x1112131415161718, sequence: 2, body: "b"}).of("numbered messages"),
 		sendOf(wireMessage{compression: 1, rawBytes: 120, body: helloZstd}, wireMessage{compression: 2, rawBytes: 120, body: helloS2}).of("compressed messages"),
@@ -279,6 +283,9 @@ func vectors() []vector {
 		answer("LIST_DELAYED", OpListDelayed, &ListDelayedAnswer{Pending: 12, Next: 0x0102030405060708}).of("LIST_PAGES"),
 		request("PEEK", OpPeek, &PeekRequest{Topic: "%DLQ%billing", Queue: 5, Offset: 40, Max: 10}),
 		answer("PEEK", OpPeek, &PeekAnswer{Begin: 40, End: 42, Rows: []RecordRange{{0, uint32(len(record))}}, Records: record}),
+		request("PEEK_DELAYED", OpPeekDelayed,
+			&PeekDelayedRequest{Handle: 0x195498030000002a, MessageID: [16]byte{1, 2, 3}, Topic: "orders"}),
+		answer("PEEK_DELAYED", OpPeekDelayed, &PeekDelayedAnswer{Record: record}),
 		request("CREATE_TOPIC", OpCreateTopic, &CreateTopicRequest{Name: "orders", Queues: 8, UniqueKeyMs: 3_600_000}),
 		answer("CREATE_TOPIC", OpCreateTopic, nil),
 		request("UPDATE_TOPIC", OpUpdateTopic, &UpdateTopicRequest{Name: "orders", Queues: 16, UniqueKeyMs: 60_000}),
@@ -297,6 +304,10 @@ func vectors() []vector {
 		answer("DELETE_GROUP", OpDeleteGroup, nil),
 		request("LIST_GROUPS", OpListGroups, nil),
 		answer("LIST_GROUPS", OpListGroups, &ListGroupsAnswer{Groups: []GroupSummary{{Name: "billing", ID: 4, Sessions: 2, Leased: 31, Waiting: 1}}}),
+		request("SHOW_RULES", OpShowRules, &NameRequest{Name: "billing"}),
+		answer("SHOW_RULES", OpShowRules, &GroupRequest{Name: "billing", Rules: GroupRules{
+			InvisibleMs: 30_000, MaxFailures: 16, MaxExpiries: 255,
+		}}),
 		request("SHOW_GROUP", OpShowGroup, &NameRequest{Name: "billing"}),
 		answer("SHOW_GROUP", OpShowGroup, &ShowGroupAnswer{
 			Name: "billing", ID: 4, Version: 12, IdleMs: 77, Rules: rules,
@@ -306,6 +317,10 @@ func vectors() []vector {
 		request("LIST_BACKLOG", OpListBacklog, &ListBacklogRequest{From: 3<<32 | 17, Topic: "orders", Group: "billing"}),
 		answer("LIST_BACKLOG", OpListBacklog, &ListBacklogAnswer{Next: 4 << 32, Rows: []Backlog{
 			{Topic: "invoices", Delayed: 12, Sent: 18}, {Topic: "orders", Group: "billing", Ready: 999, Leased: 31, Waiting: 7, Open: 1035, Delayed: 5, Filtered: true, Assigned: true, Dead: 812, OldestMs: 61_000, Settled: 4_300_000_000, Sent: 4_300_001_847, KeptLog: 64 << 20, KeptWhy: "the group is at offset 3 of queue 5", PausedMs: 60_000},
+		}}),
+		request("SHOW_TIMELINE", OpShowTimeline, &ShowTimelineRequest{SpanMs: 3_600_000, MaxPoints: 720, Groups: []string{"billing"}}),
+		answer("SHOW_TIMELINE", OpShowTimeline, &ShowTimelineAnswer{Points: []TimelinePoint{
+			{AgeMs: 1200, IntervalMs: 5000, Backlog: 4711, Retrying: 600, WaitMs: 93_000, Done: 250, Failed: 12},
 		}}),
 		request("MEASURE_GROUP", OpMeasureGroup, &NameRequest{Name: "billing"}),
 		answer("MEASURE_GROUP", OpMeasureGroup, &MeasureGroupAnswer{
@@ -339,16 +354,43 @@ func vectors() []vector {
 		answer("RETRY_DEAD", OpRetryDead, &DeadAnswer{Results: []Status{OK}}),
 		request("DROP_DEAD", OpDropDead, &DeadRequest{Group: "billing", Topic: "orders", Entries: []DeadRef{{5, 41, 5<<32 | 17}}}),
 		answer("DROP_DEAD", OpDropDead, &DeadAnswer{Results: []Status{NotDead}}),
+		request("LIST_OPEN", OpListOpen, &ListOpenRequest{
+			Page:     ListDeadRequest{Group: "billing", Topic: "orders", From: DeadMark{3, 5, 40}, Max: 100},
+			Retrying: true, Before: 1 << 33, Tag: "invoice", OrderKey: "customer-7",
+		}),
+		answer("LIST_OPEN", OpListOpen, &ListOpenAnswer{
+			Position: 1 << 34, Sub: 3, More: true, Next: DeadMark{3, 5, 42},
+			Rows: []OpenMessage{{LeftMs: 90_000, DeadLetter: DeadLetter{
+				Topic: "orders", Queue: 5, Offset: 41, Token: 5<<32 | 17, MessageID: [16]byte{1, 15: 2}, Key: "order-4711",
+				BornMs: 1_766_570_000_000, DiedMs: 1_766_570_060_000, Bytes: 230, Attempts: 3, Failures: 2, Expiries: 1,
+				End: AttemptFailed, Print: 0x1122334455667788, ConsumerID: "host-3:9921", Error: "connection refused",
+			}}},
+		}),
+		request("CHANGE_OPEN", OpChangeOpen, &ChangeOpenRequest{Change: RetryNow, Sub: 3, Messages: DeadRequest{
+			Group: "billing", Topic: "orders", Entries: []DeadRef{{5, 41, 5<<32 | 17}},
+		}}),
+		answer("CHANGE_OPEN", OpChangeOpen, &DeadAnswer{Results: []Status{Stale}}),
 		request("CANCEL", OpCancel, &CancelRequest{Group: "billing", Topic: "orders", UniqueKey: []byte("order-4711")}),
 		answer("CANCEL", OpCancel, &CancelAnswer{State: MessageQueued, MessageID: vectorMessageID(), Topic: "orders", Queue: 5, Offset: 41, Groups: []CancelledIn{
 			{Group: "billing", Was: GroupRunning, Cancelled: true}, {Group: "shipping", Was: GroupSettled},
 		}}),
+		answer("CANCEL", OpCancel, &CancelAnswer{
+			State: MessageQueued, MessageID: vectorMessageID(), Topic: "orders", Queue: 5, Offset: 41,
+			Groups: []CancelledIn{{Group: "billing", Was: GroupDropped}}, Endings: []Ending{EndingCancelled},
+		}).of("ENDINGS"),
+		answer("FIND_MESSAGE", OpFindMessage, &FindMessageAnswer{
+			State: MessageQueued, MessageID: vectorMessageID(), Topic: "orders", Queue: 5, Offset: 41,
+			Groups: []MessageInGroup{{Group: "billing", State: GroupSettled}}, Endings: []Ending{EndingUnknown},
+		}).of("ENDINGS"),
 		request("LIST_LEASES", OpListLeases, &ListLeasesRequest{Group: "billing", Topic: "orders", ConsumerID: "host-3:9921", HeldMs: 300_000, From: DeadMark{3, 5, 40}, Max: 100, Brief: true}),
 		answer("LIST_LEASES", OpListLeases, &ListLeasesAnswer{Leases: 812, More: true, Next: DeadMark{3, 5, 42}, Rows: []Lease{{
 			Sub: 3, Queue: 5, Offset: 41, Token: 5<<32 | 17, Session: session, HeldMs: 312_000, LeftMs: 48_000, Renewals: 2, Attempt: 3, Failures: 1, Expiries: 1,
 			End: AttemptFailed, MessageID: vectorMessageID(), Topic: "orders", Key: "order-4711", ConsumerID: "host-3:9921", ClientInfo: "shop/1.4", Error: "no route to host",
 			Progress: "page 7 of 12", ProgressMs: 1500,
 		}}}),
+		answer("LIST_LEASES", OpListLeases, &ListLeasesAnswer{Leases: 1, Rows: []Lease{{
+			Sub: 3, Offset: 41, Token: 5<<32 | 17, Session: session, Attempt: 3, SessionLosses: 2, End: AttemptLost,
+		}}, Suspects: []uint16{0}}).of("SUSPECTS"),
 		request("CHANGE_LEASE", OpChangeLease, &ChangeLeaseRequest{Group: "billing", Topic: "orders", Queue: 5, Offset: 41, Token: 5<<32 | 17, ExtendMs: 600_000, Beyond: true}),
 		answer("CHANGE_LEASE", OpChangeLease, &ChangeLeaseAnswer{Token: 5<<32 | 17, Session: session, HeldMs: 312_000, LeftMs: 648_000, ConsumerID: "host-3:9921"}),
 		request("LIST_SESSIONS", OpListSessions, &ListSessionsRequest{Group: "billing", From: session, Max: 100}),
@@ -358,6 +400,18 @@ func vectors() []vector {
 		answer("LIST_SESSIONS", OpListSessions, &ListSessionsAnswer{Rows: []SessionStatus{{
 			Session: session, SilentMs: 812, OldestMs: 912_000, Leases: 2, ConsumerID: "host-3:9921",
 		}}, Stalled: []StalledSession{{Session: session, ForMs: 911_000}}}).of("STALLED"),
+		request("LIST_HIDDEN", OpListHidden, nil),
+		answer("LIST_HIDDEN", OpListHidden, &ListHiddenAnswer{Topics: []HiddenGroups{{Groups: 2, Topic: "orders"}}}),
+		request("LIST_MEMBERS", OpListMembers, nil),
+		answer("LIST_MEMBERS", OpListMembers, &ListMembersAnswer{LeaderChanges: 2, CommitUs: 1800, Members: []Member{
+			{Name: "a", Addr: "a:7660", Role: RoleLeader, Term: 3, Position: 8192, Voter: true},
+			{
+				Name: "b", Addr: "b:7660", Role: RoleFollower, Term: 3, Position: 8000, LagBytes: 192, ContactMs: 40,
+				LagMs: 7, SkewMs: 12, Voter: true, DiskShort: true,
+			},
+		}}),
+		request("CHANGE_CLUSTER", OpChangeCluster, &ChangeClusterRequest{Change: RemoveMember, Node: "b"}),
+		answer("CHANGE_CLUSTER", OpChangeCluster, nil),
 		request("LIST_STALLED", OpListStalled, nil),
 		answer("LIST_STALLED", OpListStalled, &ListStalledAnswer{Groups: []StalledGroup{{Sessions: 2, Name: "billing"}}}),
 		request("FENCE_SESSION", OpFenceSession, &FenceSessionRequest{Group: "billing", Session: session}),
@@ -396,8 +450,26 @@ func vectors() []vector {
 		request("QUERY_OFFSET", OpQueryOffset, &QueryOffsetRequest{Group: "billing", Topic: "orders"}),
 		answer("QUERY_OFFSET", OpQueryOffset, &QueryOffsetAnswer{GroupVersion: 12, Queues: []QueueState{{Begin: 7, Committed: 41, End: 43, Session: session, Claim: 5<<32 | 7}},
 			Members: []QueueMember{{session, 1, "host-3:9921", "billing 2.1"}}}),
+		request("PUT_SCHEDULE", OpPutSchedule, &Schedule{
+			SkipIfOpen: true, Name: "nightly", Topic: "reports", Cron: "30 2 * * *", Zone: "Europe/Berlin",
+			Message: vectorPayload(),
+		}),
+		answer("PUT_SCHEDULE", OpPutSchedule, &PutScheduleAnswer{Created: true, Changed: true, NextMs: 1_798_335_000_000}),
+		request("DELETE_SCHEDULE", OpDeleteSchedule, &NameRequest{Name: "nightly"}),
+		answer("DELETE_SCHEDULE", OpDeleteSchedule, nil),
+		request("LIST_SCHEDULES", OpListSchedules, &ListSchedulesRequest{Topic: "reports", After: "nightly"}),
+		answer("LIST_SCHEDULES", OpListSchedules, &ListSchedulesAnswer{More: true, Rows: []ScheduleRow{{
+			NextMs: 1_798_335_600_000, LastMs: 1_798_335_000_000, Sent: 144, Skipped: 2, Missed: 1,
+			Schedule: Schedule{
+				EveryMs: 600_000, Name: "poll", Topic: "reports", Message: vectorPayload(),
+			},
+		}}}),
 		request("PREPARE_STOP", OpPrepareStop, &PrepareStopRequest{ForMs: 1_200_000}),
 		answer("PREPARE_STOP", OpPrepareStop, nil),
+		request("SUBSCRIBE", OpSubscribe, &SubscribeRequest{Group: "billing", Topic: "orders", Tags: []string{"new", "paid"}}),
+		answer("SUBSCRIBE", OpSubscribe, &SubscribeAnswer{Created: true}),
+		request("LIST_FAILURES", OpListFailures, nil),
+		answer("LIST_FAILURES", OpListFailures, &ListFailuresAnswer{Groups: []GroupFailures{{Total: 4711, LastMinute: 600, Name: "billing"}}}),
 		request("PUT_USER", OpPutUser, &PutUserRequest{Create: true, SetSecret: true, SetRights: true, Name: "shop", Secret: UserSecret{
 			Iterations: 100_000, Salt: []byte("saltsalt"), StoredKey: bytes.Repeat([]byte("s"), 32), ServerKey: bytes.Repeat([]byte("k"), 32),
 		}, Rights: []UserRight{{Actions: MaySend, Of: NamesOfTopics, Pattern: "orders*"}, {Actions: MayLook, Pattern: "*"}},
@@ -428,6 +500,7 @@ func vectors() []vector {
 		push("FILTER_DIFFERS", OpFilterDiffers, &FilterDiffers{Session: session, Topic: "orders"}),
 		push("QUEUES_CHANGED", OpQueuesChanged, &QueuesChanged{Session: session, GroupVersion: 13, Topic: "orders"}),
 		push("GROUP_BY_KEY", OpGroupByKey, &GroupByKey{Session: session}),
+		push("PREFETCH_REVOKED", OpPrefetchRevoked, &PrefetchRevoked{Session: session, Queue: 3, Topic: "orders"}),
 		push("DRAIN", OpDrain, nil),
 		push("GOODBYE", OpGoodbye, &ErrorBody{Message: "the frame begins with 47 45, not with 'L' 'Q'"}).with(0, BadFrame),
 	}
@@ -532,10 +605,10 @@ func TestEveryOpcodeHasVectors(t *testing.T) {
 		have[direction{v.header.Opcode, v.header.Flags&(FlagAnswer|FlagPush) != 0}] = true
 	}
 	for _, op := range Opcodes() {
-		if notServed[op] {
+		if op.has(reserved) {
 			continue
 		}
-		if !have[direction{op, true}] || (op < 0x80 && !have[direction{op, false}]) {
+		if !have[direction{op, true}] || (op.IsRequest() && !have[direction{op, false}]) {
 			t.Errorf("%s: vectors are missing", op)
 		}
 	}

@@ -3,7 +3,9 @@
 package testsize
 
 import (
+	"math/rand/v2"
 	"os"
+	"strconv"
 	"testing"
 )
 
@@ -38,4 +40,12 @@ func NeedTime(t testing.TB) {
 	if Short() {
 		t.Skip("it takes long, and others do the same work")
 	}
+}
+
+// Seed returns the seed for a random test: the number in LEASEMQ_TEST_SEED, or a random one. The test must print it.
+func Seed() uint64 {
+	if seed, err := strconv.ParseUint(os.Getenv("LEASEMQ_TEST_SEED"), 0, 64); err == nil {
+		return seed
+	}
+	return rand.Uint64()
 }

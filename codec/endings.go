@@ -1,0 +1,49 @@
+package codec
+
+// RowEndings is an EndingsRow of the subscription before. It follows that subscription's RowSettled rows, since format
+// version 7.
+const RowEndings RowKind = 60
+
+// MaxEndingsRow is the maximum number of marks in an EndingsRow.
+const MaxEndingsRow = 4096
+
+// MarkKind says what an EndingMark means. The numbers are part of the on-disk format.
+type MarkKind uint8
+
+const (
+	MarkCancelled MarkKind = 1 // the message at the offset was cancelled
+	MarkDropped   MarkKind = 2 // it was damaged, deleted by retention, or a dead letter that was removed
+	MarkSkipped   MarkKind = 3 // a changed filter excluded it
+	// MarkKnownFrom gives the offset from which the endings of all messages of the queue are known. Without this mark,
+	// they are known from the cursor's next offset.
+	MarkKnownFrom MarkKind = 4
+)
+
+// EndingMark is a fact about how messages of one queue have ended.
+type EndingMark struct {
+	Queue  uint16
+	Kind   MarkKind
+	Offset uint64
+}
+
+// EndingsRow says how the messages of a subscription ended that were not acked.
+type EndingsRow struct {
+	Marks []EndingMark
+}
+
+func (r *EndingsRow) Append(dst []byte) []byte {
+	dst = le.AppendUint32(dst, uint32(len(r.Marks)))
+	for _, m := range r.Marks {
+		dst = le.AppendUint64(append(le.AppendUint16(dst, m.Queue), byte(m.Kind)), m.Offset)
+	}
+	return dst
+}
+
+func (r *EndingsRow) Decode(b []byte) error {
+	f := fields{b: b}
+	r.Marks = r.Marks[:0]
+	for n := f.count(11); n > 0; n-- {
+		r.Marks = append(r.Marks, EndingMark{f.u16(), MarkKind(f.u8()), f.u64()})
+	}
+	return f.end()
+}

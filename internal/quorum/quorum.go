@@ -1,0 +1,97 @@
+// Package quorum defines what a broker's engine and the Raft loop of a cluster node know of each other.
+package quorum
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/mmaplog"
+)
+
+// StateFile names the file, relative to a data directory, that makes the directory a member of a cluster.
+const StateFile = "raft/state"
+
+// RefuseMember returns an error if a data directory belongs to a cluster. Anything that changed its log alone could
+// make the cluster lose confirmed records.
+func RefuseMember(fs mmaplog.FS, dir string) error {
+	f, err := fs.OpenFile(filepath.Join(dir, StateFile), os.O_RDONLY, 0)
+	if err != nil {
+		return nil // opening the log reports a directory that cannot be read
+	}
+	f.Close()
+	return fmt.Errorf("the data directory %s belongs to a cluster and cannot be used alone: "+
+		"start it with its --node, --cluster and --cluster-secret-file", dir)
+}
+
+// Quorum tells an engine what a majority of the cluster has stored and confirmed. It belongs to one engine: a node that
+// reopens its engine makes a new Quorum. Any goroutine may call its methods.
+//
+// A round is one exchange in which a majority confirms that this node leads. Rounds are numbered from 1.
+type Quorum interface {
+	// Stable returns the end of the newest entry that is committed and is flushed on this node.
+	Stable() uint64
+	// Await waits until Stable has reached a position. It fails if ctx ends or the engine is being closed.
+	Await(ctx context.Context, position uint64) error
+	// NextRound returns the number of the next round that will begin.
+	NextRound() uint64
+	// Confirmed returns the newest round that a majority has confirmed.
+	Confirmed() uint64
+	// Confirm says that an answer waits for a round. If the answer is urgent, the round does not wait for any disk.
+	Confirm(round uint64, urgent bool)
+	// Kick says that records were appended or flushed. It does not block, and must not be called under the journal lock.
+	Kick()
+
+	// MajorityIsFull reports whether too many nodes lack disk space for the cluster to accept more messages.
+	MajorityIsFull() bool
+	// Fetch is mmaplog.Options.Fetch.
+	Fetch(position uint64) ([]byte, error)
+
+	// End returns the position at which the engine must cut its log when it opens, or 0.
+	End() uint64
+	// WallAheadMs returns a recent result of Store.WallAheadMs from before the engine opened, if there was one.
+	WallAheadMs() (ms int64, ok bool)
+	// ReceiptKey returns the secret with which all nodes sign receipts, or nil if the engine must use its own.
+	ReceiptKey() []byte
+	// Attach is called once, when the engine has opened.
+	Attach(Store)
+}
+
+// Store is an open engine as the Raft loop sees it. Its methods take the journal lock.
+type Store interface {
+	// Opened returns the position of the last ENTRY record that the log had when it was opened, and that of the snapshot
+	// from which it was replayed. Either is 0 if there was none.
+	Opened() (lastEntry, snapshot uint64)
+	// ReceiptKey returns the secret with which the engine signs receipts.
+	ReceiptKey() []byte
+	// NewestSnapshot returns the position and the size of the newest snapshot, or zeroes.
+	NewestSnapshot() (position uint64, bytes int64)
+	// CloseEntry appends an ENTRY record on the leader, and returns its position. If members is not nil, a MEMBERS
+	// record with that payload precedes it, and e.Members is set.
+	CloseEntry(term uint64, e *codec.Entry, members []byte) (position uint64, err error)
+	// AwaitRoom waits until Follow can probably take so many bytes without waiting.
+	AwaitRoom(ctx context.Context, bytes int) error
+	// Follow appends and applies the records of mmaplog.Log.AppendRecords, whose checksums the caller has verified. It
+	// waits for room in the log's buffer. After an error the engine must be closed.
+	Follow(ctx context.Context, records []byte) error
+	// WallAheadMs returns by how much this machine's wall clock is ahead of the cluster's delay clock. ok is false until
+	// the engine leads or has received the leader's clocks.
+	WallAheadMs() (ms int64, ok bool)
+	// Advanced says that Stable or Confirmed has moved.
+	Advanced()
+	// DiskIsShort reports whether the disk is too full for more messages.
+	DiskIsShort() bool
+	// NeedsSpace reports whether the disk is short or the log is over its hard limit.
+	NeedsSpace() bool
+	// StateCheck returns the newest check of the state, or the zero value.
+	StateCheck() StateCheck
+}
+
+// StateCheck is a hash of the state at an entry. All nodes hash their states at the same entries.
+type StateCheck struct {
+	Term     uint64 `json:"term"`
+	Position uint64 `json:"position"`
+	Hash     uint64 `json:"hash"`
+}

@@ -1,0 +1,128 @@
+package timetable
+
+import (
+	"go/build"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+func ms(t *testing.T, text string) int64 {
+	t.Helper()
+	at, err := time.Parse("2006-01-02 15:04 -0700", text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return at.UnixMilli()
+}
+
+func TestTicks(t *testing.T) {
+	const berlin = "Europe/Berlin"
+	for name, c := range map[string]struct {
+		cron, zone string
+		everyMs    uint64
+		times      []string // the start, and then consecutive ticks
+	}{
+		"a local time that does not exist runs an hour later": {"30 2 * * *", berlin, 0, []string{
+			"2027-03-27 00:00 +0100", "2027-03-27 02:30 +0100", "2027-03-28 03:30 +0200", "2027-03-29 02:30 +0200"}},
+		"a local time that occurs twice runs once": {"30 2 * * *", berlin, 0, []string{
+			"2027-10-30 00:00 +0200", "2027-10-30 02:30 +0200", "2027-10-31 02:30 +0200", "2027-11-01 02:30 +0100"}},
+		"a fixed hour is not repeated": {"*/30 2-3 * * *", berlin, 0, []string{
+			"2027-10-31 00:00 +0200", "2027-10-31 02:00 +0200", "2027-10-31 02:30 +0200", "2027-10-31 03:00 +0100"}},
+		"every hour includes the repeated one": {"30 * * * *", berlin, 0, []string{
+			"2027-10-31 02:00 +0200", "2027-10-31 02:30 +0200", "2027-10-31 02:30 +0100", "2027-10-31 03:30 +0100"}},
+		"so does @hourly": {"@hourly", berlin, 0, []string{
+			"2027-10-31 01:30 +0200", "2027-10-31 02:00 +0200", "2027-10-31 02:00 +0100", "2027-10-31 03:00 +0100"}},
+		"every hour does not double the one after the gap": {"30 * * * *", berlin, 0, []string{
+			"2027-03-28 01:00 +0100", "2027-03-28 01:30 +0100", "2027-03-28 03:30 +0200", "2027-03-28 04:30 +0200"}},
+		"a midnight that does not exist": {"@daily", "America/Havana", 0, []string{
+			"2024-03-09 12:00 -0500", "2024-03-10 01:00 -0400", "2024-03-11 00:00 -0400"}},
+		"a midnight that occurs twice": {"@daily", "America/Havana", 0, []string{
+			"2024-11-02 12:00 -0400", "2024-11-03 00:00 -0400", "2024-11-04 00:00 -0500"}},
+		"clocks that change by half an hour": {"45 1 * * *", "Australia/Lord_Howe", 0, []string{
+			"2024-04-07 00:00 +1100", "2024-04-07 01:45 +1100", "2024-04-08 01:45 +1030"}},
+		"either day field may match": {"0 0 13 * fri", "", 0, []string{
+			"2027-01-05 00:00 +0000", "2027-01-08 00:00 +0000", "2027-01-13 00:00 +0000", "2027-01-15 00:00 +0000"}},
+		"both must match if one begins with a star": {"0 0 */2 * fri", "", 0, []string{
+			"2027-01-02 00:00 +0000", "2027-01-15 00:00 +0000", "2027-01-29 00:00 +0000"}},
+		"the last day of the month": {"0 0 L * *", "UTC", 0, []string{
+			"2028-01-15 00:00 +0000", "2028-01-31 00:00 +0000", "2028-02-29 00:00 +0000"}},
+		"leap days are up to eight years apart": {"0 0 29 2 *", "", 0, []string{
+			"2095-01-01 00:00 +0000", "2096-02-29 00:00 +0000", "2104-02-29 00:00 +0000"}},
+		"an interval counts from 1970": {"", "", 600_000, []string{
+			"2027-01-01 12:03 +0000", "2027-01-01 12:10 +0000", "2027-01-01 12:20 +0000"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			table, err := New(c.cron, c.zone, c.everyMs)
+			if err != nil {
+				t.Fatal(err)
+			}
+			first := ms(t, c.times[1])
+			for i, text := range c.times[1:] {
+				previous, tick := ms(t, c.times[i]), ms(t, text)
+				for _, from := range []int64{previous, previous + 999, tick - 1} {
+					if got := table.Next(from); got != tick {
+						t.Errorf("after %v comes %v, want %s", time.UnixMilli(from).UTC(), time.UnixMilli(got).UTC(), text)
+					}
+				}
+				// After downtime the same ticks count, whenever the broker comes back.
+				for _, now := range []int64{tick, tick + 999, table.Next(tick) - 1} {
+					if got, missed := table.Newest(first, now); got != tick || missed != uint64(i) {
+						t.Errorf("at %v the newest is %v after %d missed, want %s after %d",
+							time.UnixMilli(now).UTC(), time.UnixMilli(got).UTC(), missed, text, i)
+					}
+				}
+			}
+		})
+	}
+}
+
+func TestNewestAfterALongGap(t *testing.T) {
+	table, err := New("* * * * *", "", 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	now := ms(t, "2099-01-01 00:00 +0000")
+	if tick, missed := table.Newest(ms(t, "2027-01-01 00:00 +0000"), now+59_999); tick != now || missed != MaxMissed {
+		t.Errorf("tick %v after %d missed", time.UnixMilli(tick).UTC(), missed)
+	}
+}
+
+func TestErrorsNameTheCause(t *testing.T) {
+	for _, c := range [][3]string{
+		{"", "", "needs a cron expression or an interval"},
+		{" ", "", "needs 5 fields, but has 0"},
+		{"daily", "", "needs 5 fields, but has 1"},
+		{"0 30 2 * * *", "", "has 6 fields, but needs 5"},
+		{"60 * * * *", "", "in its minute field"},
+		{"*/0 * * * *", "", "in its minute field"},
+		{"0 24 * * *", "", "in its hour field"},
+		{"0 0 0 * *", "", "in its day of month field"},
+		{"0 0 * 13 *", "", "in its month field"},
+		{"0 0 * * funday", "", "in its day of week field"},
+		{"0 0 30 2 *", "", "never fires"},
+		{"0 0 31 4,6 *", "", "never fires"},
+		{"@every 1m", "", "use an interval"},
+		{"@reboot", "", "is not one of @hourly"},
+		{"TZ=UTC", "", "contains a time zone"},
+		{"CRON_TZ=Europe/Berlin 0 0 * * *", "", "contains a time zone"},
+		{"@daily", "Europe/Berln", `"Europe/Berln" is unknown`},
+		{"@daily", "Local", "depends on the broker's machine"},
+		{"@daily", "localtime", "is unknown"},
+		{"@daily", "EST", "IANA name"},
+		{"@daily", "Europe/../UTC", "is unknown"},
+	} {
+		if _, err := New(c[0], c[1], 0); err == nil || !strings.Contains(err.Error(), c[2]) {
+			t.Errorf("%q in zone %q: %v, want %q", c[0], c[1], err, c[2])
+		}
+	}
+}
+
+// A test cannot hide the machine's zone files from package time, so this one checks for the embedded copy.
+func TestZonesAreEmbedded(t *testing.T) {
+	pkg, err := build.ImportDir(".", 0)
+	if err != nil || !slices.Contains(pkg.Imports, "time/tzdata") {
+		t.Errorf("a machine without zone files would know no zones: %v", err)
+	}
+}

@@ -1,0 +1,44 @@
+package protocol
+
+// Ending says how a group finished with a message. Unlike GroupState, it never reports a message as done unless the
+// broker knows that it was acked.
+type Ending uint8
+
+const (
+	EndingNone      Ending = 0 // the message is ready, blocked, leased or retrying
+	EndingDone      Ending = 1 // it was acked
+	EndingCancelled Ending = 2 // it was cancelled
+	EndingDead      Ending = 3 // it is a dead letter
+	EndingDropped   Ending = 4 // it was damaged, deleted by retention, or a dead letter that was removed
+	EndingSkipped   Ending = 5 // the group's filter or start position excludes it
+	EndingUnknown   Ending = 6 // the group has finished with it, and the broker does not know how
+)
+
+// appendEndings adds the optional list at the end of an answer. An empty list is left out.
+func appendEndings(dst []byte, list []Ending) []byte {
+	if len(list) == 0 {
+		return dst
+	}
+	dst = appendCount(dst, len(list))
+	for _, x := range list {
+		dst = append(dst, byte(x))
+	}
+	return dst
+}
+
+func (r *reader) endings(to *[]Ending) {
+	r.list = ""
+	if *to = (*to)[:0]; len(r.b) == 0 {
+		return
+	}
+	const list = "endings"
+	n := r.count(list, 1, 0)
+	if n == 0 {
+		r.fail(Invalid, list, 0, "is there and empty")
+	}
+	*to = resize(*to, n)
+	for i := range *to {
+		r.entry(list, i)
+		(*to)[i] = Ending(r.u8("ending"))
+	}
+}

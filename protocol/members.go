@@ -1,0 +1,122 @@
+package protocol
+
+import "fmt"
+
+var (
+	_ Body = (*ListMembersAnswer)(nil)
+	_ Body = (*ChangeClusterRequest)(nil)
+)
+
+// ClusterCloseGraceMs is the shortest close grace in a cluster. It outlasts the election of a new leader.
+const ClusterCloseGraceMs = 4000
+
+// Role is what a member of a cluster does, as the answering node sees it.
+type Role uint8
+
+// The numbers are part of the wire format.
+const (
+	RoleUnreachable Role = iota
+	RoleFollower
+	RoleCandidate
+	RoleLeader
+	RoleLearner // it is joining, and has no vote yet
+)
+
+// String returns the name of the role in lower case.
+func (r Role) String() string {
+	if names := [...]string{"unreachable", "follower", "candidate", "leader", "learner"}; int(r) < len(names) {
+		return names[r]
+	}
+	return fmt.Sprintf("role %d", uint8(r))
+}
+
+// Member is one node of a cluster.
+type Member struct {
+	Name      string
+	Addr      string // of its peer port
+	Role      Role
+	Term      uint64 // the newest Raft term in which the member is known to have taken part
+	Position  uint64 // the end of the log that it is known to have stored
+	LagBytes  uint64 // how far Position is behind the end of the leader's log
+	ContactMs uint64 // since the answering node last heard from it; 0 for that node itself
+	LagMs     uint64 // between the oldest entry that it lacks and the newest; 0 if Position is unknown
+	SkewMs    int64  // by how much its wall clock is ahead of the leader's
+	Voter     bool   // it counts towards the majority, even while it is unreachable
+	DiskShort bool   // its disk has no room for new messages
+	Diverged  bool   // its state differed from the leader's at the newest comparison
+}
+
+// ListMembersAnswer lists the members of a cluster, sorted by name. A single broker lists none. The request is empty.
+type ListMembersAnswer struct {
+	LeaderChanges uint64 // that the leader's process has seen, including its own election
+	CommitUs      uint64 // mean time from proposing an entry to its commit, since the leader's process started
+	Members       []Member
+}
+
+func (m *ListMembersAnswer) Append(dst []byte) []byte {
+	dst = appendCount(appendU64(appendU64(dst, m.LeaderChanges), m.CommitUs), len(m.Members))
+	for i := range m.Members {
+		x := &m.Members[i]
+		dst = appendU64(appendU64(appendU64(appendU64(dst, x.Term), x.Position), x.LagBytes), x.ContactMs)
+		dst = append(appendU64(appendU64(dst, x.LagMs), uint64(x.SkewMs)), byte(x.Role))
+		dst = appendBool(appendBool(appendBool(dst, x.Voter), x.DiskShort), x.Diverged)
+		dst = appendText(appendText(dst, x.Name), x.Addr)
+	}
+	return dst
+}
+
+func (m *ListMembersAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "LIST_MEMBERS answer"}
+	m.LeaderChanges, m.CommitUs = r.u64("leader changes"), r.u64("commit us")
+	m.Members = resize(m.Members, r.count("members", 54, 0))
+	for i := range m.Members {
+		r.entry("members", i)
+		x := &m.Members[i]
+		x.Term, x.Position, x.LagBytes = r.u64("term"), r.u64("position"), r.u64("lag bytes")
+		x.ContactMs, x.LagMs, x.SkewMs = r.u64("contact ms"), r.u64("lag ms"), int64(r.u64("skew ms"))
+		x.Role, x.Voter = Role(r.u8("role")), r.bool("voter")
+		x.DiskShort, x.Diverged = r.bool("disk short"), r.bool("diverged")
+		r.text("name", MaxFieldBytes, &x.Name)
+		r.text("addr", MaxFieldBytes, &x.Addr)
+	}
+	return r.done()
+}
+
+// ClusterChange is what CHANGE_CLUSTER asks for.
+type ClusterChange uint8
+
+// The numbers are part of the wire format.
+const (
+	TransferLead ClusterChange = 1
+	RemoveMember ClusterChange = 2
+)
+
+// ChangeClusterRequest passes the lead to a member, or removes one. It has no answer body.
+type ChangeClusterRequest struct {
+	Change ClusterChange
+	Node   string // with TransferLead, "" means the follower that has the most of the log
+}
+
+func (m *ChangeClusterRequest) Append(dst []byte) []byte {
+	return appendText(append(dst, byte(m.Change)), m.Node)
+}
+
+func (m *ChangeClusterRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "CHANGE_CLUSTER request"}
+	m.Change = ClusterChange(r.u8("change"))
+	r.text("node", MaxFieldBytes, &m.Node)
+	return r.done()
+}
+
+// Validate returns a *RequestError if no broker can serve the request.
+func (m *ChangeClusterRequest) Validate() error {
+	switch {
+	case m.Change != TransferLead && m.Change != RemoveMember:
+		return &RequestError{Status: Unsupported, Message: fmt.Sprintf("unknown change of a cluster: %d", m.Change)}
+	case len(m.Node) > MaxFieldBytes:
+		return &RequestError{Status: Invalid, Message: fmt.Sprintf("the node's name has over %d bytes", MaxFieldBytes)}
+	case m.Change == RemoveMember && m.Node == "":
+		return &RequestError{Status: Invalid, Message: "the name of the node to remove is empty"}
+	}
+	return nil
+}

@@ -1,0 +1,181 @@
+package protocol
+
+import "strings"
+
+var (
+	_ Body = (*Schedule)(nil)
+	_ Body = (*PutScheduleAnswer)(nil)
+	_ Body = (*ListSchedulesRequest)(nil)
+	_ Body = (*ListSchedulesAnswer)(nil)
+)
+
+// Limits of schedules.
+const (
+	MaxScheduleMessageBytes = 4 << 10 // the encoded message, with its keys and properties
+	MaxListSchedules        = 200     // rows of one page
+	MinEveryMs              = 1000
+	MaxEveryMs              = MaxDelayMs
+)
+
+// Schedule sends a message to a topic at each tick of a cron expression or an interval. It is the body of PUT_SCHEDULE.
+type Schedule struct {
+	EveryMs    uint64 // the interval, counted from 1970; 0 with Cron
+	SkipIfOpen bool   // a tick is skipped while the previous message is unfinished
+	Name       string
+	Topic      string
+	Cron       string // empty with EveryMs
+	Zone       string // the time zone of Cron; empty means UTC
+	Message    []byte // encoded as in SEND; after Decode it points into the body
+}
+
+// PutScheduleAnswer reports what PUT_SCHEDULE did.
+type PutScheduleAnswer struct {
+	Created bool
+	Changed bool   // false if an identical schedule existed
+	NextMs  uint64 // the next tick, in ms since 1970
+}
+
+// ListSchedulesRequest asks for a page of schedules, sorted by name.
+type ListSchedulesRequest struct {
+	Topic string // empty means all topics
+	After string // the page begins after this name
+}
+
+// ScheduleRow is a schedule and what it has done.
+type ScheduleRow struct {
+	NextMs  uint64 // the next tick, in ms since 1970; 0 if it is unknown
+	LastMs  uint64 // the newest tick that sent a message; 0 if there is none
+	Sent    uint64 // ticks that sent a message
+	Skipped uint64 // ticks that SkipIfOpen skipped
+	Missed  uint64 // ticks that were superseded by a later one before they could be sent
+	Schedule
+	Problem string // why the schedule does not send; empty if nothing is wrong
+}
+
+// ListSchedulesAnswer is a page of schedules.
+type ListSchedulesAnswer struct {
+	More bool // another page follows
+	Rows []ScheduleRow
+}
+
+// Append adds the body to dst.
+func (m *Schedule) Append(dst []byte) []byte {
+	dst = appendBool(appendU64(dst, m.EveryMs), m.SkipIfOpen)
+	dst = appendShort(appendShort(appendShort(appendShort(dst, m.Name), m.Topic), m.Cron), m.Zone)
+	return appendMedium(dst, m.Message)
+}
+
+// Decode reads a body. The error is a *BodyError.
+func (m *Schedule) Decode(b []byte) error {
+	r := reader{b: b, body: "PUT_SCHEDULE request"}
+	m.read(&r)
+	return r.done()
+}
+
+func (m *Schedule) read(r *reader) {
+	m.EveryMs = r.u64("every ms")
+	m.SkipIfOpen = r.bool("skip if open")
+	r.text("name", MaxWireNameBytes, &m.Name)
+	r.text("topic", MaxWireNameBytes, &m.Topic)
+	r.text("cron", MaxFieldBytes, &m.Cron)
+	r.text("zone", MaxFieldBytes, &m.Zone)
+	m.Message = r.medium("message", MaxScheduleMessageBytes)
+}
+
+// Validate checks the names, the interval and the sizes. Only the broker checks the expression, the zone and the
+// content of the message. The error is a *RequestError.
+func (m *Schedule) Validate() error {
+	if err := CheckName("schedule", m.Name); err != nil {
+		return err
+	}
+	switch {
+	case strings.HasPrefix(m.Topic, DeadLetterPrefix):
+		return invalid(0, "a schedule cannot send to a dead-letter topic")
+	case m.Cron == "" && m.EveryMs == 0:
+		return invalid(0, "a schedule needs a cron expression or an interval")
+	case m.Cron != "" && m.EveryMs != 0:
+		return invalid(0, "a schedule has either a cron expression or an interval, not both")
+	case m.Cron != "":
+	case m.Zone != "":
+		return invalid(0, "an interval has no time zone; use a cron expression for local times")
+	case m.EveryMs < MinEveryMs:
+		return invalid(MinEveryMs, "the interval of %d ms is below the minimum of 1 second", m.EveryMs)
+	case m.EveryMs > MaxEveryMs:
+		return invalid(MaxEveryMs, "the interval is above the maximum of 365 days")
+	case m.EveryMs%1000 != 0:
+		return invalid(0, "the interval of %d ms is not a whole number of seconds", m.EveryMs)
+	}
+	if len(m.Message) > MaxScheduleMessageBytes {
+		return &RequestError{TooLarge, "the message of a schedule may have at most 4 KiB, including its keys and " +
+			"properties", MaxScheduleMessageBytes}
+	}
+	if err := checkText("cron expression", m.Cron, 0); err != nil {
+		return err
+	}
+	if err := checkText("time zone", m.Zone, 0); err != nil {
+		return err
+	}
+	return CheckName("topic", m.Topic)
+}
+
+// Append adds the body to dst.
+func (m *PutScheduleAnswer) Append(dst []byte) []byte {
+	return appendU64(appendBool(appendBool(dst, m.Created), m.Changed), m.NextMs)
+}
+
+// Decode reads a body. The error is a *BodyError.
+func (m *PutScheduleAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "PUT_SCHEDULE answer"}
+	m.Created, m.Changed, m.NextMs = r.bool("created"), r.bool("changed"), r.u64("next ms")
+	return r.done()
+}
+
+// Append adds the body to dst.
+func (m *ListSchedulesRequest) Append(dst []byte) []byte {
+	return appendShort(appendShort(dst, m.Topic), m.After)
+}
+
+// Decode reads a body. The error is a *BodyError.
+func (m *ListSchedulesRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "LIST_SCHEDULES request"}
+	r.text("topic", MaxWireNameBytes, &m.Topic)
+	r.text("after", MaxFieldBytes, &m.After)
+	return r.done()
+}
+
+// Validate checks the name of the topic. The error is a *RequestError.
+func (m *ListSchedulesRequest) Validate() error {
+	if m.Topic == "" {
+		return nil
+	}
+	return CheckExistingName("topic", m.Topic)
+}
+
+// Append adds the body to dst.
+func (m *ListSchedulesAnswer) Append(dst []byte) []byte {
+	dst = appendCount(appendBool(dst, m.More), len(m.Rows))
+	for i := range m.Rows {
+		x := &m.Rows[i]
+		for _, v := range [...]uint64{x.NextMs, x.LastMs, x.Sent, x.Skipped, x.Missed} {
+			dst = appendU64(dst, v)
+		}
+		dst = appendText(x.Schedule.Append(dst), x.Problem)
+	}
+	return dst
+}
+
+// Decode reads a body. The error is a *BodyError.
+func (m *ListSchedulesAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "LIST_SCHEDULES answer"}
+	m.More = r.bool("more")
+	m.Rows = resize(m.Rows, r.count("rows", 56, MaxListSchedules))
+	for i := range m.Rows {
+		r.entry("rows", i)
+		x := &m.Rows[i]
+		x.NextMs, x.LastMs = r.u64("next ms"), r.u64("last ms")
+		x.Sent, x.Skipped, x.Missed = r.u64("sent"), r.u64("skipped"), r.u64("missed")
+		x.read(&r)
+		r.text("problem", MaxFieldBytes, &x.Problem)
+	}
+	return r.done()
+}
