@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/leasemq/leasemq/internal/testsize"
 )
 
 func TestStepsFollowTheirPauses(t *testing.T) {
@@ -107,7 +109,7 @@ func TestAStartStopsTheRunBefore(t *testing.T) {
 // TestRandomStartsAndStops: whatever the interleaving, effects under a lock that checks Current come from one run at a time, and each run's
 // number is greater than the one before.
 func TestRandomStartsAndStops(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testsize.Seed()
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	var l Loop

@@ -66,7 +66,7 @@ func (x *Index) reconcileFiles(found []queueKey) error {
 				if q := x.queues[key]; q != nil {
 					err = x.files.reconcile(q, p, x.log)
 				} else {
-					x.log.Info("index of an unknown queue; removed", "topic", key.topic, "queue", key.queue)
+					x.log.Info("removed the index of an unknown queue", "topic", key.topic, "queue", key.queue)
 					err = x.files.removeQueue(key.topic, key.queue)
 				}
 				if err != nil {
@@ -98,7 +98,7 @@ func (f *files) list(log *slog.Logger) (found []queueKey, err error) {
 		dir := filepath.Join(f.dir, t.Name())
 		topic, ok := parseNumber(t.Name(), 32)
 		if !ok || !t.IsDir() {
-			log.Warn("not a directory of the queue index; left alone", "path", dir)
+			log.Warn("ignoring an unknown directory in the queue index", "path", dir)
 			continue
 		}
 		queues, err := os.ReadDir(dir)
@@ -139,13 +139,14 @@ func (f *files) reconcile(q *Queue, p *probe, log *slog.Logger) error {
 	for _, name := range names {
 		first, ok := parseFile(name)
 		if !ok {
-			log.Warn("not a file of the queue index; left alone", "path", filepath.Join(dir, name))
+			log.Warn("ignoring an unknown file in the queue index", "path", filepath.Join(dir, name))
 			continue
 		}
 		key := keyOf(q, first)
 		if first >= end || first+FileEntries <= begin {
 			f.closeStore(key)
-			log.Info("index file lies outside of the queue; removed", "path", key.path(f.dir), "begin", begin, "end", end)
+			log.Info("removed an index file that is outside its queue's range",
+				"path", key.path(f.dir), "begin", begin, "end", end)
 			if err := f.unlink(key); err != nil {
 				return err
 			}
@@ -190,7 +191,8 @@ func (f *files) reconcileFile(q *Queue, key fileKey, p *probe, log *slog.Logger)
 		return err
 	}
 	if behind {
-		log.Info("index file reaches behind the end of the queue; cut", "path", path, "bytes", end*EntryBytes)
+		log.Info("truncated an index file that extends past the end of its queue",
+			"path", path, "bytes", end*EntryBytes)
 		if err := os.Truncate(path, end*EntryBytes); err != nil {
 			return err
 		}

@@ -2,7 +2,7 @@ package consumequeue
 
 import "encoding/binary"
 
-// Part of the on-disk format (docs/format-consumequeue.md); don't change.
+// Part of the on-disk format (docs/reference/file-formats.md); don't change.
 const (
 	EntryBytes = 32
 	FileBytes  = 1 << 20

@@ -26,7 +26,7 @@ type File interface {
 
 // OpenFile opens an index file, and gives it its size. One that is missing is made, if its directory is there.
 func OpenFile(path string, size int64) (File, error) {
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o644)
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +92,7 @@ type openFile struct {
 var errRemoved = errors.New("consumequeue: the file is not needed any more")
 
 func openFiles(o *Options) (*files, error) {
-	if err := os.MkdirAll(o.Dir, 0o755); err != nil {
+	if err := os.MkdirAll(o.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("consumequeue: %w", err)
 	}
 	return &files{
@@ -197,7 +197,7 @@ func (f *files) openLocked(q *Queue, key fileKey) (*openFile, error) {
 	path := key.path(f.dir)
 	file, err := f.open(path, FileBytes)
 	if errors.Is(err, fs.ErrNotExist) {
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 			return nil, err
 		}
 		file, err = f.open(path, FileBytes)

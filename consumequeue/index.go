@@ -2,7 +2,7 @@
 // must be known of it before it is read.
 //
 // The index is derived: the log is the truth, and recovery rebuilds what is missing. Its entries lie in sparse
-// files of 1 MiB (docs/format-consumequeue.md). What this package is about is that the broker's sequencing section
+// files of 1 MiB (docs/reference/file-formats.md). What this package is about is that the broker's sequencing section
 // never waits for those files:
 //
 //	section           Append, Block: memory only          | index lists, under mu

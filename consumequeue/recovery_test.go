@@ -275,7 +275,7 @@ func TestRecoveryOfADeletedTopic(t *testing.T) {
 	checkFiles(t, s)
 }
 
-// The example of docs/format-consumequeue.md.
+// The example of docs/reference/file-formats.md.
 func TestFormat(t *testing.T) {
 	s := newSection(t, Options{})
 	s.start(fromStart)

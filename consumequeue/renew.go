@@ -37,7 +37,7 @@ func (f *files) renewLocked(q *Queue, key fileKey, must bool) (renewed bool, err
 		return false, err
 	}
 	f.renewals.Add(1)
-	f.log.Warn("index file was made anew", "path", path, "lost entries", lost)
+	f.log.Warn("recreated a damaged index file", "path", path, "lost entries", lost)
 	o, err := f.openLocked(q, key)
 	if err != nil {
 		return true, err

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/leasemq/leasemq/internal/testsize"
 )
 
 // section plays the broker: it owns the lock, the ends of the queues, and what should be in them.
@@ -271,7 +273,7 @@ func entryOf(k queueKey, offset uint64) Entry {
 }
 
 func newRand(t testing.TB) *rand.Rand {
-	seed := uint64(time.Now().UnixNano())
+	seed := testsize.Seed()
 	t.Logf("seed %d", seed)
 	return rand.New(rand.NewPCG(seed, 1))
 }

@@ -60,6 +60,7 @@ func (x *Index) sweep(q *Queue) {
 	}
 	q.firstFile = first
 	if failure != nil {
-		x.log.Warn("index files below the begin of a queue could not be removed; the next start tries again", "topic", q.topic, "queue", q.queue, "begin", q.Begin(), "error", failure)
+		x.log.Warn("cannot remove the index files of deleted messages; the next start tries again",
+			"topic", q.topic, "queue", q.queue, "begin", q.Begin(), "error", failure)
 	}
 }

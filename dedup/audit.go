@@ -61,6 +61,9 @@ func (t *Table) Hash() uint64 {
 		for i := k.list.head; i != 0; i = t.keys.At(i).next {
 			e := t.keys.At(i)
 			put(e.hash[0], e.hash[1], uint64(e.expiresMs), uint64(e.queue)<<32|uint64(e.epoch), e.offset, e.position)
+			if job := t.jobAt(i); job != (Job{}) {
+				put(job.TagHash, job.Number)
+			}
 		}
 	}
 	return h.Sum64()
@@ -69,6 +72,9 @@ func (t *Table) Hash() uint64 {
 // Audit recomputes every counter, link and bitmap and returns the first thing that does not hold.
 func (t *Table) Audit() error {
 	if err := t.auditProducers(); err != nil {
+		return err
+	}
+	if err := t.auditJobs(); err != nil {
 		return err
 	}
 	return t.auditKeys()

@@ -39,6 +39,7 @@ type key struct {
 	epoch     uint32
 	links     // the list of its topic
 	queue     uint16
+	job       uint32 // slot in Table.jobs; 0: the zero Job
 }
 
 // What the memory of a full table is made of.
@@ -144,10 +145,7 @@ func (t *Table) ApplyKey(topic uint32, h KeyHash, at Place, windowMs int64, wall
 
 // FreeKey applies a record that frees a key before its time: the message that it stood for was taken back before anybody was given it.
 func (t *Table) FreeKey(topic uint32, h KeyHash) {
-	i, slot := uint32(0), t.topicOf(topic)
-	if slot != 0 {
-		i = t.findKey(slot, h, t.index.tag(slot, h))
-	}
+	i := t.lookUpKey(topic, h)
 	if i == 0 {
 		t.violate("key %016x%016x of topic %d is freed, which is not known", h[1], h[0], topic)
 		return
@@ -178,6 +176,9 @@ func (t *Table) addKey(tag uint32, k key) {
 
 // removeKey frees a key.
 func (t *Table) removeKey(i uint32) {
+	if t.keys.At(i).job != 0 {
+		t.setJob(i, Job{})
+	}
 	slot := t.keys.At(i).topic
 	topic := t.topics.Mut(slot)
 	first := topic.list.head == i

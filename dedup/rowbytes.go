@@ -13,6 +13,7 @@ var (
 	sequencesRowBytes = codec.RowBytes(&codec.SequencesRow{})
 	sequenceBytes     = (codec.RowBytes(&codec.SequencesRow{Known: math.MaxUint16}) - sequencesRowBytes) / perChunk
 	keyRowBytes       = codec.RowBytes(&codec.UniqueKeyRow{})
+	jobRowBytes       = codec.RowBytes(&codec.UniqueJobRow{})
 )
 
 // RowBytes is how many bytes the rows of the table come to at most. It costs nothing.
@@ -21,5 +22,6 @@ func (t *Table) RowBytes() int64 {
 		int64(t.singles.Len())*singleRowBytes +
 		int64(t.chunks.Len())*sequencesRowBytes +
 		int64(t.sequences)*sequenceBytes +
-		int64(t.keys.Len())*keyRowBytes
+		int64(t.keys.Len())*keyRowBytes +
+		int64(t.jobs.Len())*jobRowBytes
 }

@@ -23,6 +23,7 @@ type View struct {
 	topics    *slab.Slab[topicKeys]
 	keys      *slab.Slab[key]
 	singles   *slab.Slab[single]
+	jobs      *slab.Slab[Job]
 	queue     uint32 // first chunk
 	idle      uint32 // first single without a message
 	sent      uint32 // first single with one
@@ -32,7 +33,7 @@ type View struct {
 func (t *Table) Freeze() *View {
 	return &View{
 		producers: t.producers.Freeze(), chunks: t.chunks.Freeze(), topics: t.topics.Freeze(), keys: t.keys.Freeze(),
-		singles: t.singles.Freeze(), queue: t.queue.head, idle: t.idle.head, sent: t.sent.head,
+		singles: t.singles.Freeze(), jobs: t.jobs.Freeze(), queue: t.queue.head, idle: t.idle.head, sent: t.sent.head,
 	}
 }
 
@@ -43,6 +44,7 @@ func (t *Table) Thaw() {
 	t.topics.Thaw()
 	t.keys.Thaw()
 	t.singles.Thaw()
+	t.jobs.Thaw()
 }
 
 // Rows calls emit with the rows of the view, until it fails. A row is good during the call only.
@@ -96,7 +98,7 @@ func (v *View) Rows(emit func(kind codec.RowKind, row []byte) error) error {
 			return err
 		}
 	}
-	return nil
+	return v.jobRows(emit)
 }
 
 // slots is the topics that have keys and were not dropped, by id.
@@ -145,6 +147,8 @@ func (t *Table) Load(kind codec.RowKind, row []byte) error {
 		return t.loadKey(row)
 	case codec.RowSingleSend:
 		return t.loadSingle(row)
+	case codec.RowUniqueJob:
+		return t.loadJob(row)
 	}
 	return fmt.Errorf("dedup: a row of kind %d", kind)
 }

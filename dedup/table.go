@@ -22,7 +22,8 @@
 //     last message. When more than a million are idle, the one that is for longest is forgotten after 15 minutes.
 //
 // Keys (keys.go). A message may carry a unique key; for how long it is known its topic says. A key is found by topic
-// and siphash-128; it expires at the stamp of its record plus the window, and is not forgotten before, unless FreeKey says so.
+// and siphash-128; it expires at the stamp of its record plus the window, and is not forgotten before, unless
+// FreeKey or ForgetKey (jobs.go) says so.
 //
 // The work of one record is bounded: it adds one chunk or two and evicts up to four of each kind. What a leap of the
 // sequences or DropTopic leaves behind is out of sight at once and freed in such steps.
@@ -112,8 +113,10 @@ type Table struct {
 	// Keys.
 	topics *slab.Slab[topicKeys]
 	keys   *slab.Slab[key]
+	jobs   *slab.Slab[Job]
 	live   int // keys of topics that were not dropped
 	// Derived.
+	delayed map[uint64]uint32 // Job.Number to key
 	index   index
 	expiry  []oldest          // heap.go
 	byTopic map[uint32]uint32 // topic id to slot
@@ -142,6 +145,8 @@ func New() *Table {
 		byID:        map[uint64]uint32{},
 		topics:      slab.New[topicKeys](),
 		keys:        slab.New[key](),
+		jobs:        slab.New[Job](),
+		delayed:     map[uint64]uint32{},
 		index:       newIndex(2),
 		singleIndex: newIndex(1),
 		byTopic:     map[uint32]uint32{},

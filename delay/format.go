@@ -225,7 +225,7 @@ func parseManifest(b []byte) (a Anchor, files []listed, err error) {
 // store makes a file of what write writes, whole or not at all, durable.
 func store(fs mmaplog.FS, dir, name string, write func(mmaplog.File) error) error {
 	path := filepath.Join(dir, name)
-	f, err := fs.OpenFile(path+tmpSuffix, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	f, err := fs.OpenFile(path+tmpSuffix, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}

@@ -485,7 +485,7 @@ func (x *Index) drop(r *run) {
 	r.gone = true
 	if r.users == 0 && r.file != nil {
 		if err := r.file.Close(); err != nil {
-			x.o.Logger.Warn("a file of the index of delayed messages was not closed", "error", err)
+			x.o.Logger.Warn("cannot close an index file of delayed messages", "error", err)
 		}
 		r.file = nil
 	}

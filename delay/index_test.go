@@ -69,7 +69,7 @@ func nothingToAdd(t *testing.T, x *Index) {
 // random. What is taken is what is due, in order, as it was added; what was added before the last Sync and is not done comes after a kill; nothing
 // else but duplicates of what is done.
 func TestIndexAgreesWithItsModel(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testsize.Seed()
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 1))
 	over := map[uint64]bool{}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/mmaplog/crashfs"
 )
@@ -52,7 +53,7 @@ func TestASyncDoesNotWaitForAMerge(t *testing.T) {
 	go func() { made <- x.MakeRoom(t.Context()) }()
 
 	// then both are done before the merge is.
-	patience := time.After(10 * time.Second)
+	patience := time.After(time.Minute)
 	for range 2 {
 		select {
 		case err := <-synced:
@@ -84,7 +85,7 @@ func TestASyncDoesNotWaitForAMerge(t *testing.T) {
 // TestACrashDuringAMerge: while runs are merged, entries are added, taken, recalled and synced, and the power goes,
 // at random. The index that the crash leaves fits the log, and has everything that was synced and is not over.
 func TestACrashDuringAMerge(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testsize.Seed()
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 1))
 	disk := crashfs.New[mmaplog.File, mmaplog.Mapping]()

@@ -27,8 +27,8 @@ const (
 	entryGapMost  = 1<<(32-entryGapShift) - 1
 )
 
-// QueueEntry is the index entry of message i of a run of the FIRE at position fire. A log is never entryGapMost segments long (16 TiB with the
-// usual ones); what would be further away counts as that far.
+// QueueEntry is the index entry of message i of a run of the FIRE at position fire. A longer distance than
+// entryGapMost segments (2 TiB with the default size) counts as that many.
 func QueueEntry(run *codec.FireRun, i int, x *codec.FireEntry, fire, segmentBytes uint64) consumequeue.Entry {
 	gap := min(fire/segmentBytes-x.Position/segmentBytes, entryGapMost)
 	return consumequeue.Entry{

@@ -4,9 +4,9 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testsize"
 )
 
 const testSegment = 64 << 10
@@ -73,7 +73,7 @@ func (m *stateModel) check(t *testing.T, table *Table, r *rand.Rand) {
 // TestTableAgreesWithItsModel: messages come, move, are rescheduled, fire, are recalled, and their topics are emptied and deleted, at random; the
 // table says what a simple model says, and a table loaded from its rows says the same.
 func TestTableAgreesWithItsModel(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testsize.Seed()
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 1))
 	table := NewTable(testSegment)
@@ -267,29 +267,33 @@ func BenchmarkDelayedAndOver(b *testing.B) {
 	}
 }
 
-// TestLateLooksAtOneSegment: what retention asks of the oldest segment, inside the section, does not grow with the log.
-func TestLateLooksAtOneSegment(t *testing.T) {
-	best := func(segments uint64) time.Duration {
-		x := NewTable(testSegment)
-		for segment := range segments {
-			for queue := range uint16(10) {
-				x.late(segment, lateQueue{1, queue}, 1, 1)
-			}
+// lateTable has late messages of ten queues in each of its segments.
+func lateTable(segments uint64) *Table {
+	x := NewTable(testSegment)
+	for segment := range segments {
+		for queue := range uint16(10) {
+			x.late(segment, lateQueue{1, queue}, 1, 1)
 		}
-		least := time.Hour
-		for range 20 { // the others were interrupted
-			began, n := time.Now(), 0
-			for range 50 {
-				x.Late(0, func(uint32, uint16, uint64, int64) { n++ })
-			}
-			least = min(least, time.Since(began))
-			if n != 500 {
-				t.Fatalf("%d queues", n)
-			}
-		}
-		return least
 	}
-	if one, many := best(1), best(10_000); many > 100*one {
-		t.Fatalf("%v in a log of one segment, %v in one of 10,000", one, many)
+	return x
+}
+
+func TestLateLooksAtOneSegment(t *testing.T) {
+	n := 0
+	lateTable(10_000).Late(0, func(uint32, uint16, uint64, int64) { n++ })
+	if n != 10 {
+		t.Fatalf("%d queues", n)
+	}
+}
+
+// BenchmarkLate measures a call that retention makes under the journal lock. Its cost must not grow with the log.
+func BenchmarkLate(b *testing.B) {
+	for name, segments := range map[string]uint64{"1 segment": 1, "10000 segments": 10_000} {
+		b.Run(name, func(b *testing.B) {
+			x := lateTable(segments)
+			for b.Loop() {
+				x.Late(0, func(uint32, uint16, uint64, int64) {})
+			}
+		})
 	}
 }

@@ -52,7 +52,7 @@ func (x *Index) sweep(from uint64) {
 			return false
 		}
 		if err := ignoreGone(x.o.FS.Remove(filepath.Join(x.o.Dir, fileName(id)))); err != nil {
-			x.o.Logger.Warn("a file of the index of delayed messages stays", "error", err)
+			x.o.Logger.Warn("cannot remove an obsolete index file of delayed messages", "error", err)
 		}
 		return true
 	})

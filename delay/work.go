@@ -175,7 +175,7 @@ func (x *Index) unwritten() *run {
 // most is how many entries there may be.
 func (x *Index) create(kind Kind, id, most uint64, fill func(*runWriter) error) (f mmaplog.File, h head, err error) {
 	path := filepath.Join(x.o.Dir, fileName(id))
-	f, err = x.o.FS.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	f, err = x.o.FS.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return nil, h, err
 	}

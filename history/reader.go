@@ -40,6 +40,19 @@ func (r *Reader) record(position uint64) error {
 	if r.position == position && position != 0 {
 		return nil
 	}
+	err := r.read(position)
+	if err == nil || errors.Is(err, mmaplog.ErrRemoved) || errors.Is(err, mmaplog.ErrClosed) {
+		return err
+	}
+	if failed := r.Log.Restore(position); errors.Is(failed, mmaplog.ErrNoGoodCopy) {
+		return err
+	} else if failed != nil {
+		return failed
+	}
+	return r.read(position)
+}
+
+func (r *Reader) read(position uint64) error {
 	r.position = 0
 	head := make([]byte, codec.HeaderBytes)
 	if err := r.Log.ReadAt(head, position); err != nil {

@@ -2,6 +2,7 @@ package mmaplog
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/leasemq/leasemq/codec"
 )
@@ -58,12 +59,27 @@ func (l *Log) AppendMore(h *codec.Header, assigned, payload []byte, payloadCRC u
 }
 
 // Publish makes visible what AppendMore has appended.
-func (l *Log) Publish() { l.publishAppended(false) }
+func (l *Log) Publish() {
+	if l.section.head != l.appended.Load() { // else quiet records would ask for a flush
+		l.publishAppended(false)
+	}
+}
 
 // AppendQuiet is Append for a record that nobody waits for: it is written, and flushed with the next
 // record that asks for it, or by WantSync.
 func (l *Log) AppendQuiet(h *codec.Header, assigned, payload []byte, payloadCRC uint32) uint64 {
 	pos := l.appendRecord(h, assigned, payload, payloadCRC)
+	l.publishAppended(true)
+	return pos
+}
+
+const lazyFlushAfter = 20 * time.Millisecond
+
+// AppendLazy is AppendQuiet for a record that must not stay unflushed for long: under SyncAlways its flush begins at
+// most 20 ms after it was written.
+func (l *Log) AppendLazy(h *codec.Header, assigned, payload []byte, payloadCRC uint32) uint64 {
+	pos := l.appendRecord(h, assigned, payload, payloadCRC)
+	l.lazy.Store(l.section.head)
 	l.publishAppended(true)
 	return pos
 }
@@ -118,7 +134,7 @@ func (l *Log) Last() (position uint64, crc uint32) { return l.section.last, l.se
 // in the other order, never takes a record that asks for a flush for a quiet one.
 func (l *Log) publishAppended(quiet bool) {
 	s := &l.section
-	if quiet != s.quiet {
+	if quiet = quiet || l.o.Replicated; quiet != s.quiet {
 		s.quiet = quiet
 		if quiet {
 			l.quietFrom.Store(l.appended.Load())

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -377,4 +378,33 @@ func TestOptions(t *testing.T) {
 	if _, err := (Options{Dir: "x"}).withDefaults(); err != nil {
 		t.Error(err)
 	}
+}
+
+// A lazy record shares the next flush. If none comes, it gets its own.
+func TestLazyRecords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, _ := open(t, smallOptions(newMemFS(), IOStaged))
+		defer r.Abort()
+		after := func(d time.Duration, wantFlushes int64, synced bool) {
+			t.Helper()
+			before := r.Stats().Flushes
+			r.Kick()
+			time.Sleep(d)
+			synctest.Wait()
+			if got := r.Stats().Flushes - before; got != wantFlushes || r.Written() != r.Appended() || synced != (r.Synced() == r.Written()) {
+				t.Fatalf("%d flushes; appended %d, written %d, synced %d", got, r.Appended(), r.Written(), r.Synced())
+			}
+		}
+		r.addBy(r.AppendLazy, 10)
+		after(lazyFlushAfter/2, 0, false)
+		r.add(10)
+		after(time.Hour, 1, true)
+
+		for range 2 { // later lazy records do not postpone the flush
+			r.addBy(r.AppendLazy, 10)
+			after(lazyFlushAfter-1, 0, false)
+			r.addBy(r.AppendLazy, 10)
+			after(1, 1, true)
+		}
+	})
 }

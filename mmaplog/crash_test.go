@@ -7,6 +7,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/leasemq/leasemq/codec"
 )
 
 // Random histories of appends, commits, kills and power cuts, some of them during recovery, some during the
@@ -193,6 +195,7 @@ func (h *history) work(r *rig, fz *freezer) {
 			return false
 		}
 	}
+	ways := []func(*codec.Header, []byte, []byte, uint32) uint64{r.Append, r.Append, r.Append, r.AppendQuiet, r.AppendLazy}
 	for range 40 {
 		n := h.rng.IntN(300)
 		if h.rng.IntN(6) == 0 {
@@ -201,7 +204,7 @@ func (h *history) work(r *rig, fz *freezer) {
 		if r.RingFree() < n+200 || frozen() {
 			return
 		}
-		r.addAs(n, h.rng.IntN(5) == 0)
+		r.addBy(ways[h.rng.IntN(len(ways))], n)
 		switch h.rng.IntN(6) {
 		case 0, 1:
 			r.Kick()

@@ -20,13 +20,14 @@ func (e *DamageError) Error() string {
 		if e.Snapshot {
 			who = "snapshot"
 		}
-		witness = fmt.Sprintf(" A %s tells that everything below position %d was durable, so this is no torn tail.", who, e.Promise)
+		witness = fmt.Sprintf(" A %s shows that everything below position %d was durable, so this is not a torn tail.",
+			who, e.Promise)
 	}
 	return fmt.Sprintf("mmaplog: the log is damaged in %s at byte %d (position %d): %s.%s"+
-		" The broker does not start, because that would take back acknowledged data."+
-		" Copy the data directory before anything else and check the disk;"+
-		" `leasemq log verify` shows what is damaged, `leasemq log repair` moves what lies behind the damage aside and lets the"+
-		" broker start without it, or restore the file from a backup.",
+		" The broker does not start, because it would lose acknowledged data."+
+		" First copy the data directory and check the disk."+
+		" `leasemq log verify` shows what is damaged. Restore the file from a backup, or run `leasemq log repair`,"+
+		" which sets aside everything after the damage so that the broker can start without it.",
 		e.File, e.Offset, e.Position, e.What, witness)
 }
 
@@ -38,7 +39,8 @@ type VersionError struct {
 }
 
 func (e *VersionError) Error() string {
-	return fmt.Sprintf("mmaplog: %s has format version %d, this leasemq knows versions up to %d: a newer one has written it."+
+	return fmt.Sprintf("mmaplog: %s has format version %d, but this leasemq knows versions up to %d: "+
+		"a newer release wrote it."+
 		" Start the broker with that version or a later one; nothing was changed.", e.File, e.Found, e.Known)
 }
 

@@ -126,7 +126,7 @@ func (p *pathReader) ReadAt(b []byte, off int64) (int, error) {
 func (f *segmentFile) check() error {
 	size := f.size
 	if size < segmentHeaderBytes {
-		return f.damage("the file has %d bytes, not even a segment header", size)
+		return f.damage("the file has %d bytes, too few for a segment header", size)
 	}
 	var head [segmentHeaderBytes]byte
 	if err := readFull(f.file, f.path, head[:], 0); err != nil {
@@ -183,7 +183,8 @@ func follows(base uint64, f *segmentFile, segmentBytes int64) error {
 	expected := base + uint64(segmentBytes)
 	switch {
 	case f.segmentBytes != segmentBytes:
-		return f.damage("its header says %d bytes a segment, those before it have %d", f.segmentBytes, segmentBytes)
+		return f.damage("its header gives a segment size of %d bytes, but earlier segments have %d",
+			f.segmentBytes, segmentBytes)
 	case f.base != expected:
 		return missing(filepath.Dir(f.path), expected, fmt.Sprintf("though there is a later one, %s", segmentName(f.base)))
 	}

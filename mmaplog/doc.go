@@ -1,6 +1,6 @@
 // Package mmaplog is the CommitLog: one endless row of records in segment files, with group commit and crash
-// recovery. It knows bytes and record headers, not messages. docs/FORMAT.md has the layout, docs/CRASH.md
-// what is promised and every crash case.
+// recovery. It knows bytes and record headers, not messages. docs/reference/file-formats.md has the layout,
+// docs/crash-model.md the guarantees, and docs/reference/recovery.md every crash case.
 //
 // # The way of a record
 //
@@ -12,7 +12,7 @@
 //	    | OnCommit
 //	the caller releases the answers that wait for a position <= Committed
 //
-// docs/ARCHITECTURE.md says what the positions on the right mean (Log positions).
+// docs/architecture.md says what the positions on the right mean (Log positions).
 //
 // The section never waits for a disk, makes a system call or takes a page fault: it copies into memory that
 // is there. Everything that can stall happens in a system call of a goroutine of the log, where the Go scheduler sees
@@ -29,7 +29,7 @@
 // # Goroutines
 //
 //	writer         ring to segments                                       writer.go
-//	flusher        makes written bytes durable                            flush.go
+//	flusher        makes written bytes durable, unless the writer does    flush.go
 //	preallocator   keeps a durable, empty segment ahead                   prealloc.go
 //	populator      readies pages of mapped segments ahead of the writer   writer.go
 //	ring filler    puts memory behind the ring during its first lap       writer.go

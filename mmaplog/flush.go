@@ -13,7 +13,7 @@ type syncWaiter struct {
 }
 
 // flush makes everything that was written below to durable, oldest segment first, and publishes it.
-// False: the log has ended. Only the flusher calls it.
+// False: the log has ended. Under SyncAlways the caller holds flushing; otherwise only the flusher calls it.
 //
 // Neither sync_file_range ahead of it nor waiting for larger batches makes it faster.
 func (l *Log) flush(to uint64) bool {
@@ -55,7 +55,8 @@ func (l *Log) retire(index uint64, f feeder) {
 	delete(l.feeders, index)
 	l.segMu.Unlock()
 	if err := f.close(); err != nil {
-		l.o.Logger.Warn("closing a complete segment", slog.Uint64("segment", l.geo.base(index)), slog.Any("error", err))
+		l.o.Logger.Warn("cannot close a complete segment",
+			slog.Uint64("segment", l.geo.base(index)), slog.Any("error", err))
 	}
 }
 
@@ -94,12 +95,27 @@ func (l *Log) runFlusher() {
 			continue
 		}
 		for l.owesFlush() {
-			if !l.flush(l.written.Load()) {
+			if l.flushing <- struct{}{}; !l.flushOwed() {
 				return
 			}
-			l.o.OnCommit()
 		}
 	}
+}
+
+// flushOwed flushes what has been written under SyncAlways, and releases flushing. False: the log has ended.
+func (l *Log) flushOwed() bool {
+	defer func() { <-l.flushing }()
+	if !l.flush(l.written.Load()) {
+		return false
+	}
+	l.o.OnCommit()
+	return true
+}
+
+// flushLazy is what lazyTimer runs.
+func (l *Log) flushLazy() {
+	l.lazyArmed.Store(false)
+	l.WantSync(l.lazy.Load())
 }
 
 // owesFlush decides under SyncAlways whether anybody waits for what is written and not synced.
@@ -172,7 +188,7 @@ func (l *Log) endError() error {
 // fail latches the first failure of the store.
 func (l *Log) fail(err error) {
 	if l.end(err, err) {
-		l.o.Logger.Error("the log failed; nothing more becomes durable", slog.Any("error", err),
+		l.o.Logger.Error("the log failed: no further writes can be made durable", slog.Any("error", err),
 			slog.Uint64("written", l.Written()), slog.Uint64("synced", l.Synced()))
 		l.o.OnFail(err)
 	}

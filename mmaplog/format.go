@@ -10,7 +10,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// The layout of the log directory and of a segment file; docs/FORMAT.md says the same in prose. Part of
+// The layout of the log directory and of a segment file; docs/reference/file-formats.md says the same in prose. Part of
 // the on-disk format.
 //
 //	<Dir>/LOCK                       locked while a broker runs; holds its pid
@@ -32,7 +32,8 @@ import (
 // p % SegmentBytes.
 const (
 	segmentMagic       = "leasemqL"
-	formatVersion      = 6 // of the segments that are made; older ones are read, too
+	formatVersion      = 7 // of the segments that are made; older ones are read, too
+	replicatedVersion  = 8 // of the segments of a replicated log: formatVersion and ENTRY records
 	segmentHeaderBytes = 64
 
 	// endBytes is kept free at the end of each segment for its closing record.
@@ -98,14 +99,14 @@ func parseSegmentHeader(b []byte) (h segmentHeader, err error) {
 		return h, errors.New("the checksum of the segment header is wrong")
 	}
 	version := binary.LittleEndian.Uint32(b[8:])
-	if version > formatVersion {
-		return h, &VersionError{Found: version, Known: formatVersion}
+	if version > replicatedVersion {
+		return h, &VersionError{Found: version, Known: replicatedVersion}
 	} else if version == 0 {
-		return h, errors.New("the segment header says format version 0, which there never was")
+		return h, errors.New("the segment header has the invalid format version 0")
 	}
 	size := binary.LittleEndian.Uint64(b[16:])
 	if !validSegmentBytes(int64(size)) {
-		return h, fmt.Errorf("the segment header says %d bytes a segment", size)
+		return h, fmt.Errorf("the segment header has the invalid segment size %d", size)
 	}
 	return segmentHeader{version: version, segmentBytes: int64(size), base: binary.LittleEndian.Uint64(b[24:])}, nil
 }

@@ -18,7 +18,7 @@ type osFS struct{}
 // OS is the file system of the machine, for tests that put faults in front of it.
 var OS FS = osFS{}
 
-func (osFS) MkdirAll(dir string) error { return os.MkdirAll(dir, 0o755) }
+func (osFS) MkdirAll(dir string) error { return os.MkdirAll(dir, 0o700) }
 
 func (osFS) ReadDir(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)
@@ -78,7 +78,7 @@ func (e *LockedError) Error() string {
 // Lock takes the lock file with flock, which ends with the process however it ends. The pid inside is for
 // the message only.
 func (osFS) Lock(name string) (io.Closer, error) {
-	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o644)
+	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testsize"
 )
 
 func quietLogger() *slog.Logger { return slog.New(slog.NewTextHandler(io.Discard, nil)) }
@@ -27,7 +28,7 @@ func eachIO(t *testing.T, test func(t *testing.T, mode IOMode)) {
 
 // newRand returns a generator whose seed is printed when the test fails.
 func newRand(t testing.TB) *rand.Rand {
-	seed := uint64(time.Now().UnixNano())
+	seed := testsize.Seed()
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Logf("seed %d", seed)

@@ -58,6 +58,9 @@ var errStop = errors.New("enough")
 // not fall; without one it is the newest, which can hold all records.
 func (r *Reader) heading(i int) []byte {
 	h := segmentHeader{formatVersion, int64(r.geo.segmentBytes), r.files[i].base}
+	for _, f := range r.files[:i] {
+		h.version = max(h.version, f.version)
+	}
 	for _, f := range r.files[i+1:] {
 		if f.problem == nil {
 			h.version = f.version
@@ -125,7 +128,7 @@ func keepHeading(fs FS, dir string, f *offlineFile) (path string, err error) {
 			break
 		}
 	}
-	w, err := fs.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	w, err := fs.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return "", err
 	}

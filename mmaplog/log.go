@@ -21,21 +21,21 @@ import (
 // Log is the one CommitLog of a broker: an endless row of records in segment files of equal size.
 //
 // Life: Open recovers and replays; Start writes the epoch record and makes the log appendable; Close or
-// Abort ends it. docs/CRASH.md has what is promised when.
+// Abort ends it. docs/crash-model.md has what is promised when.
 //
-// Invariants. What the positions mean is in docs/ARCHITECTURE.md (Log positions).
+// Invariants. What the positions mean is in docs/architecture.md (Log positions).
 //
 //  1. appended >= written >= synced.
 //  2. written counts only bytes that the system was handed (they outlive the process), synced only bytes
 //     that a flush has returned for without an error, every byte before them included.
 //  3. A position is published by one goroutine: appended by the section, written by the writer, synced by the
-//     flusher.
+//     one that flushes.
 //  4. Once the log has failed or was stopped no position advances any more. That is the fence: publication
 //     checks it under mu, so a goroutine that comes back late from a stuck disk cannot publish.
 //  5. A segment file is durable, its name included, before the writer writes to it. Under SyncAlways every
 //     byte of a segment is durable before the first byte of the next one is handed to the system.
 //
-// Who may call what: Next, Append, AppendQuiet, Last and SetEpoch are the section's; the caller has one lock of its
+// Who may call what: Next, the Append methods, Last and SetEpoch are the section's; the caller has one lock of its
 // own around them. Start, Close and Abort are called once, with nobody appending. Everything else may be called by
 // anybody. Lock order: removeMu, segMu, reading.mu; mu is a leaf, never held together with segMu.
 type Log struct {
@@ -50,6 +50,7 @@ type Log struct {
 	begin    uint64 // position at which this run began to append; what lies below is not in the ring
 	started  bool
 
+	version     uint32 // format version of new segments
 	newestFrom  uint64 // number of the first segment that has the newest format version, or will have it; from Start on it stays
 	tailVersion uint32 // format version of the segment in which recovery found the end
 
@@ -66,6 +67,11 @@ type Log struct {
 	written   atomic.Uint64
 	synced    atomic.Uint64
 	_         [64]byte
+
+	flushing  chan struct{} // holds a token while the writer or the flusher flushes under SyncAlways
+	lazy      atomic.Uint64 // the end of the newest record of AppendLazy
+	lazyArmed atomic.Bool   // lazyTimer runs
+	lazyTimer *time.Timer
 
 	requested atomic.Uint64 // somebody waits for this position to be synced
 	asleep    atomic.Bool   // the writer waits for wake
@@ -141,8 +147,10 @@ func Open(o Options, replay func(Record) error) (*Log, error) {
 		wake:     newSignal(),
 		progress: newSignal(), syncSoon: newSignal(), syncNow: newSignal(),
 		fillRing: newSignal(), readyMore: newSignal(), prepare: newSignal(),
-		done: make(chan struct{}),
+		done: make(chan struct{}), flushing: make(chan struct{}, 1),
 	}
+	l.lazyTimer = time.AfterFunc(time.Hour, l.flushLazy)
+	l.lazyTimer.Stop()
 	l.segments.Store(&segmentTable{})
 	l.quietFrom.Store(noQuiet)
 	if err := l.open(replay); err != nil {
@@ -217,6 +225,9 @@ func (l *Log) syncNewDirectories() error {
 func (l *Log) sizeRing() {
 	crossings := 2*(uint64(l.o.RingBytes)/(l.geo.segmentBytes-3*endBytes)+1) + 1
 	l.slack = (crossings + 2) * endBytes
+	if l.o.Replicated {
+		l.slack += SpareBytes
+	}
 	n := uint64(1)
 	for n < 2*crossings+4 {
 		n *= 2
@@ -237,15 +248,37 @@ func (l *Log) Start(epoch uint32, leaseMs, wallMs int64) error {
 	case leaseMs < r.LastLeaseMs:
 		return fmt.Errorf("mmaplog: lease clock %d ms is behind %d ms, where the log ends", leaseMs, r.LastLeaseMs)
 	}
-	if err := l.renewNext(); err != nil {
-		return err
-	}
-	if err := l.openTail(); err != nil {
-		return err
-	}
-	upgrade, err := l.makeNext()
+	upgrade, err := l.startWriting()
 	if err != nil {
 		return err
+	}
+	l.SetEpoch(epoch)
+	h := codec.Header{Type: codec.TypeEpoch, LeaseMs: leaseMs, WallMs: wallMs}
+	if upgrade {
+		l.endSegment(&h)
+		l.o.Logger.Info("the log was upgraded to a new format version: older releases cannot open this directory",
+			slog.Uint64("version", uint64(l.version)), slog.Uint64("before", uint64(l.tailVersion)))
+	}
+	l.Append(&h, nil, nil, 0)
+	l.Kick()
+	if err := l.Sync(); err != nil {
+		return err
+	}
+	l.ready.Store(true)
+	return nil
+}
+
+// startWriting opens the last segments for writing and starts the log's goroutines. upgrade reports that the last
+// segment has an older format version, and that a newer one is ready.
+func (l *Log) startWriting() (upgrade bool, err error) {
+	if err := l.renewNext(); err != nil {
+		return false, err
+	}
+	if err := l.openTail(); err != nil {
+		return false, err
+	}
+	if upgrade, err = l.makeNext(); err != nil {
+		return false, err
 	}
 	l.started = true
 	l.ring.fill(0, ringAheadBytes)
@@ -256,21 +289,7 @@ func (l *Log) Start(epoch uint32, leaseMs, wallMs int64) error {
 	}
 	l.run("preallocator", l.runPreallocator)
 	l.run("ring filler", l.runRingFiller)
-
-	l.SetEpoch(epoch)
-	h := codec.Header{Type: codec.TypeEpoch, LeaseMs: leaseMs, WallMs: wallMs}
-	if upgrade {
-		l.endSegment(&h)
-		l.o.Logger.Info("the log goes on in a new format version: a leasemq that does not know it refuses this directory",
-			slog.Uint64("version", formatVersion), slog.Uint64("before", uint64(l.tailVersion)))
-	}
-	l.Append(&h, nil, nil, 0)
-	l.Kick()
-	if err := l.Sync(); err != nil {
-		return err
-	}
-	l.ready.Store(true)
-	return nil
+	return upgrade, nil
 }
 
 // run starts one of the log's goroutines. A panic in any of them ends the process.
@@ -355,6 +374,9 @@ func (l *Log) Close() error {
 }
 
 func (l *Log) appendCleanStop() {
+	if l.o.Replicated {
+		return // the other nodes have another record at this position
+	}
 	if l.full.Load() && !l.geo.fits(l.section.head, codec.HeaderBytes) {
 		return // it would need a segment that there is no room for
 	}
@@ -374,6 +396,7 @@ func (l *Log) Abort() {
 func (l *Log) stop() {
 	l.end(ErrClosed, nil)
 	l.group.Wait()
+	l.lazyTimer.Stop()
 	l.section.closed = true
 }
 

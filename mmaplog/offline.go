@@ -106,7 +106,7 @@ func (r *Reader) guessSegmentBytes() int64 {
 			guess = f.size
 		}
 	}
-	return cmp.Or(guess, defaultSegmentBytes)
+	return cmp.Or(guess, DefaultSegmentBytes)
 }
 
 // judge finds the files that are not of the row, and the gaps.
@@ -121,7 +121,8 @@ func (r *Reader) judge() {
 		case f.stray:
 			f.problem = f.damage("no segment of %d bytes begins at that position", size)
 		case f.segmentBytes != size:
-			f.problem = f.damage("its header says %d bytes a segment, others have %d", f.segmentBytes, size)
+			f.problem = f.damage("its header gives a segment size of %d bytes, but other segments have %d",
+				f.segmentBytes, size)
 		}
 		if f.stray {
 			continue

@@ -30,11 +30,20 @@ type Options struct {
 	IO            IOMode        // auto
 	Policy        Policy        // always
 	Interval      time.Duration // of SyncInterval: 100 ms
-	SegmentBytes  int64         // of a fresh directory: 256 MiB; a multiple of 64 KiB. An old directory keeps its own
+	SegmentBytes  int64         // of a fresh directory: 32 MiB; a multiple of 64 KiB. An old directory keeps its own
 	RingBytes     int           // staging ring: 64 MiB
 	PopulateAhead int           // how far ahead of the writer a mapped segment's pages are readied: 8 MiB
 	OpenSegments  int           // most segments that stay open for reading: 128
 	MaxUnsynced   int64         // bound of the bytes that are written and not synced under SyncInterval: 256 MiB
+
+	// Replicated makes the log that of a cluster node. Its segments have format version 8, it is started by Resume, it
+	// is flushed only on request (WantSync, SyncTo), and Close appends nothing.
+	Replicated bool
+	// Fetch, if set, returns another node's copy of the record at a position, for Restore. Its errors are those of Restore.
+	Fetch func(position uint64) ([]byte, error)
+	// End, unless it is 0, makes recovery discard everything from this position on, whatever the records there promise.
+	// It must be a record boundary. The caller must pass it again after a crash, until Open has succeeded.
+	End uint64
 
 	// Begin says where replay may begin. Open calls it once, when it has the lock and has looked at names, sizes and
 	// headers of the files, before any record is read. nil: from the first record.
@@ -58,9 +67,10 @@ type Options struct {
 	Logger *slog.Logger
 }
 
-const (
-	defaultSegmentBytes = 256 << 20
+// DefaultSegmentBytes is the Options.SegmentBytes that 0 stands for.
+const DefaultSegmentBytes = 32 << 20
 
+const (
 	minRingBytes   = 256 << 10
 	maxRingBytes   = 4 << 30
 	maxRingMargin  = 64 << 10

@@ -38,7 +38,8 @@ func (l *Log) runPreallocator() {
 				return
 			}
 			if !l.full.Swap(true) {
-				l.o.Logger.Error("the next log segment could not be allocated: sends are refused until it can",
+				l.o.Logger.Error("the next log segment could not be allocated: "+
+					"sends are refused until allocation succeeds",
 					slog.Uint64("segment", l.geo.base(index)), slog.Any("error", err))
 				l.o.OnRoom()
 			}
@@ -73,7 +74,7 @@ func (l *Log) prepareSegment(index uint64) error {
 	base, size := l.geo.base(index), int64(l.geo.segmentBytes)
 	path := filepath.Join(l.dir, segmentName(base))
 	tmp := path + tmpSuffix
-	f, err := newSegmentFile(l.o.FS, tmp, base, size)
+	f, err := newSegmentFile(l.o.FS, tmp, segmentHeader{l.version, size, base})
 	if err != nil {
 		return err
 	}
@@ -103,17 +104,17 @@ func (l *Log) prepareSegment(index uint64) error {
 
 // newSegmentFile makes an allocated, durable segment file without records, under the temporary name tmp; on an
 // error there is none.
-func newSegmentFile(fs FS, tmp string, base uint64, size int64) (File, error) {
-	f, err := fs.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+func newSegmentFile(fs FS, tmp string, h segmentHeader) (File, error) {
+	f, err := fs.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("mmaplog: new segment: %w", err)
 	}
 	err = func() error {
-		if err := f.Allocate(0, size); err != nil {
+		if err := f.Allocate(0, h.segmentBytes); err != nil {
 			return err
 		}
 		var head [segmentHeaderBytes]byte
-		segmentHeader{formatVersion, size, base}.put(head[:])
+		h.put(head[:])
 		if _, err := f.WriteAt(head[:], 0); err != nil {
 			return err
 		}
@@ -128,7 +129,7 @@ func newSegmentFile(fs FS, tmp string, base uint64, size int64) (File, error) {
 // adoptSegment makes a segment that is durable on disk part of the log: w, open for writing, becomes its
 // feeder. It takes w over.
 func (l *Log) adoptSegment(index uint64, path string, w File) error {
-	feeder, err := newFeeder(l.mode, w, path, int64(l.geo.segmentBytes))
+	feeder, err := l.newFeeder(l.mode, w, path, int64(l.geo.segmentBytes))
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -19,15 +20,19 @@ type probeResult struct {
 	MappedFlushes float64 `json:"mappedFlushes,omitempty"`
 	Staged        float64 `json:"stagedMBs"` // MB/s, written and flushed in chunks of 1 MiB
 	Mapped        float64 `json:"mappedMBs"`
-	Chunks        int     `json:"chunksEach"` // of 1 MiB
+	Chunks        int     `json:"chunksEach"` // of 1 MiB; 0 if small flushes decided
 }
 
 func (p probeResult) String() string {
-	small := ""
+	var parts []string
 	if p.StagedFlushes > 0 {
-		small = fmt.Sprintf("staged %.0f, mapped %.0f flushes/s of a few kB; ", p.StagedFlushes, p.MappedFlushes)
+		parts = append(parts, fmt.Sprintf("staged %.0f, mapped %.0f flushes/s of a few kB", p.StagedFlushes, p.MappedFlushes))
 	}
-	return fmt.Sprintf("probe: %sstaged %.0f MB/s, mapped %.0f MB/s, %d chunks of 1 MiB each, flushed one by one", small, p.Staged, p.Mapped, p.Chunks)
+	if p.Chunks > 0 {
+		parts = append(parts, fmt.Sprintf("staged %.0f MB/s, mapped %.0f MB/s, %d chunks of 1 MiB each, flushed one by one",
+			p.Staged, p.Mapped, p.Chunks))
+	}
+	return "probe: " + strings.Join(parts, "; ")
 }
 
 const (
@@ -36,7 +41,7 @@ const (
 	probeRounds = 16
 	// On a slow disk fewer rounds do: leastRounds, and no more after probeTime.
 	leastRounds = 5
-	probeTime   = 3 * time.Second
+	probeTime   = 1500 * time.Millisecond // for each size of writes
 
 	// clearGain is how much faster than staged writing mapped must be in small flushes. What differs by less may be
 	// noise, and then staged is the better choice: it takes less processor time, and a stalled disk does not stop the
@@ -63,14 +68,15 @@ func (l *Log) chooseIO() error {
 	}
 	if l.traits.StagedOnly {
 		if l.o.IO == IOMapped {
-			l.o.Logger.Warn("segments are written staged, not mapped: on this file system a store into a mapping can lack room or hang",
+			l.o.Logger.Warn("using staged I/O instead of mapped: "+
+				"on this file system, writes through mmap can run out of space or hang",
 				slog.String("dir", l.dir))
 		}
 		return set(IOStaged, "the only way on this file system")
 	}
 	if err := l.tryMapping(); NoMapping(err) {
 		if l.o.IO == IOMapped {
-			return fmt.Errorf("mmaplog: the file system of %s supports no mappings (%w): let the log be written staged", l.dir, err)
+			return fmt.Errorf("mmaplog: the file system of %s does not support mmap (%w): use --io staged", l.dir, err)
 		}
 		return set(IOStaged, "the file system supports no mappings")
 	}
@@ -101,7 +107,7 @@ func (l *Log) chooseIO() error {
 // needs it.
 func (l *Log) tryMapping() error {
 	path := filepath.Join(l.dir, "map"+tmpSuffix) // a crash leaves it to the next start to remove
-	f, err := l.o.FS.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	f, err := l.o.FS.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
@@ -139,7 +145,7 @@ func (l *Log) writeProbe(path string, p probeResult) error {
 		return err
 	}
 	fs, tmp := l.o.FS, path+tmpSuffix
-	f, err := fs.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	f, err := fs.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
@@ -160,13 +166,13 @@ func (l *Log) writeProbe(path string, p probeResult) error {
 }
 
 // probe writes and flushes the same bytes through both kinds of segment, in turns that are short, so that whatever
-// else the disk has to do disturbs both.
+// else the disk has to do disturbs both. It stops as soon as mapped can no longer win, which keeps most first starts short.
 func (l *Log) probe() (probeResult, error) {
 	round := sum(smallWrites) + sum(largeWrites)
 	feeders := map[IOMode]feeder{}
 	for _, mode := range []IOMode{IOStaged, IOMapped} {
 		path := filepath.Join(l.dir, "probe-"+string(mode)+tmpSuffix) // a crash leaves it to the next start to remove
-		f, err := l.o.FS.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+		f, err := l.o.FS.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 		if err != nil {
 			return probeResult{}, err
 		}
@@ -176,7 +182,7 @@ func (l *Log) probe() (probeResult, error) {
 			f.Close()
 			return probeResult{}, err
 		}
-		if feeders[mode], err = newFeeder(mode, f, path, size); err != nil {
+		if feeders[mode], err = l.newFeeder(mode, f, path, size); err != nil {
 			return probeResult{}, err
 		}
 		defer feeders[mode].close()
@@ -186,28 +192,34 @@ func (l *Log) probe() (probeResult, error) {
 		bytes[i] = byte(i*7 + i>>8)
 	}
 	modes, took := []IOMode{IOStaged, IOMapped}, map[IOMode]*probeTimes{IOStaged: {}, IOMapped: {}}
-	began := time.Now()
-	for n := range int64(probeRounds) {
-		if n >= leastRounds && time.Since(began) > probeTime {
-			break
-		}
-		for _, mode := range modes {
-			small, err := timeWrites(feeders[mode], bytes, smallWrites, n*round)
-			if err != nil {
-				return probeResult{}, err
+	staged, mapped := took[IOStaged], took[IOMapped]
+	off := int64(0)
+	// rounds measures writes of the given sizes until there are enough results, or decided reports true.
+	rounds := func(sizes []int, results func(*probeTimes) *[]time.Duration, decided func() bool) error {
+		began := time.Now()
+		for n := 0; n < probeRounds && (n < leastRounds || time.Since(began) < probeTime) && !decided(); n++ {
+			for _, mode := range modes {
+				d, err := timeWrites(feeders[mode], bytes, sizes, off)
+				if err != nil {
+					return err
+				}
+				list := results(took[mode])
+				*list = append(*list, d)
 			}
-			took[mode].small = append(took[mode].small, small)
+			off += sum(sizes)
+			slices.Reverse(modes)
 		}
-		for _, mode := range modes {
-			large, err := timeWrites(feeders[mode], bytes, largeWrites, n*round+sum(smallWrites))
-			if err != nil {
-				return probeResult{}, err
-			}
-			took[mode].large = append(took[mode].large, large)
-		}
-		slices.Reverse(modes)
+		return nil
 	}
-	return judgeProbe(*took[IOStaged], *took[IOMapped]), nil
+	lost := func() bool { return (len(staged.small)-smallGains(*staged, *mapped))*4 > probeRounds }
+	err := rounds(smallWrites, func(t *probeTimes) *[]time.Duration { return &t.small }, lost)
+	if err == nil {
+		err = rounds(largeWrites, func(t *probeTimes) *[]time.Duration { return &t.large }, lost)
+	}
+	if err != nil {
+		return probeResult{}, err
+	}
+	return judgeProbe(*staged, *mapped), nil
 }
 
 // probeTimes is how long each round of smallWrites, and each of largeWrites, took.
@@ -222,20 +234,27 @@ func judgeProbe(staged, mapped probeTimes) probeResult {
 		Mode:          IOStaged,
 		StagedFlushes: perSecond(float64(len(smallWrites)), staged.small),
 		MappedFlushes: perSecond(float64(len(smallWrites)), mapped.small),
-		Staged:        perSecond(float64(sum(largeWrites))/1e6, staged.large),
-		Mapped:        perSecond(float64(sum(largeWrites))/1e6, mapped.large),
 		Chunks:        len(largeWrites) * len(staged.large),
 	}
-	gained := 0
-	for i := range staged.small {
-		if staged.small[i].Seconds() >= mapped.small[i].Seconds()*clearGain {
-			gained++
-		}
+	if p.Chunks == 0 {
+		return p
 	}
-	if gained*4 >= len(staged.small)*3 && p.Mapped >= p.Staged*mappedShare {
+	p.Staged = perSecond(float64(sum(largeWrites))/1e6, staged.large)
+	p.Mapped = perSecond(float64(sum(largeWrites))/1e6, mapped.large)
+	if smallGains(staged, mapped)*4 >= len(staged.small)*3 && p.Mapped >= p.Staged*mappedShare {
 		p.Mode = IOMapped
 	}
 	return p
+}
+
+// smallGains counts the rounds of small flushes in which mapped was clearly faster.
+func smallGains(staged, mapped probeTimes) (n int) {
+	for i := range staged.small {
+		if staged.small[i].Seconds() >= mapped.small[i].Seconds()*clearGain {
+			n++
+		}
+	}
+	return n
 }
 
 // median of the rounds, at least a nanosecond.

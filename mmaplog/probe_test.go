@@ -15,7 +15,7 @@ func TestProbe(t *testing.T) {
 	o := Options{Dir: t.TempDir(), IO: IOAuto, SegmentBytes: minSegmentBytes, RingBytes: minRingBytes, Logger: quietLogger()}
 	r, _ := open(t, o)
 	f := r.Recovery()
-	if f.IO != IOStaged && f.IO != IOMapped || !strings.Contains(f.IOWhy, "MB/s") {
+	if f.IO != IOStaged && f.IO != IOMapped || !strings.Contains(f.IOWhy, "flushes/s") {
 		t.Fatalf("%+v", f)
 	}
 	r.Close()
@@ -96,6 +96,7 @@ func TestJudgeProbe(t *testing.T) {
 		want           IOMode
 	}{
 		"alike":                                 {same, same, IOStaged},
+		"mapped lost before the large ones":     {probeTimes{small: hundred}, probeTimes{small: hundred}, IOStaged},
 		"mapped is 5 % faster":                  {same, probeTimes{rounds(95, 95, 95, 95, 95, 95, 95, 95), hundred}, IOStaged},
 		"mapped is 20 % faster in small ones":   {same, probeTimes{rounds(80, 80, 80, 80, 80, 80, 80, 80), hundred}, IOMapped},
 		"and 8 % slower in large ones":          {same, probeTimes{rounds(80, 80, 80, 80, 80, 80, 80, 80), rounds(108, 108, 108, 108, 108, 108, 108, 108)}, IOMapped},

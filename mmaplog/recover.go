@@ -50,11 +50,12 @@ func (r *Recovery) log(logger *slog.Logger) {
 		slog.Uint64("lastEpoch", uint64(r.LastEpoch)), slog.Int64("bytesRewritten", r.BytesRewritten),
 		slog.Duration("took", r.Duration), slog.String("io", string(r.IO)), slog.String("ioWhy", r.IOWhy))
 	if r.NextMissing {
-		logger.Warn("the last segment of the log is complete, and the one that was made behind it is missing: if somebody removed it, what it held is lost",
+		logger.Warn("the last log segment is complete, but the next one is missing: "+
+			"if that file was deleted, its records are lost",
 			slog.Uint64("end", r.End))
 	}
 	if r.BytesCut > 0 || len(r.Aside) > 0 {
-		logger.Warn("the log had a torn tail, as after a crash: no later record promised that it was durable",
+		logger.Warn("truncated a torn tail of the log, as is normal after a crash: it was not recorded as flushed",
 			slog.Uint64("end", r.End), slog.Int64("bytesCut", r.BytesCut), slog.String("why", r.CutWhy), slog.Int("goodRecordsCut", r.RecordsCut), slog.Any("aside", r.Aside))
 	}
 }
@@ -101,10 +102,17 @@ func (l *Log) recover(replay func(Record) error) error {
 	l.segMu.Lock()
 	defer l.segMu.Unlock()
 	l.segments.Store(&segmentTable{first: v.first})
+	l.version = formatVersion
+	if l.o.Replicated {
+		l.version = replicatedVersion
+	}
+	for _, f := range v.files { // versions never fall, so the restored backup of a cluster keeps its own
+		l.version = max(l.version, f.version)
+	}
 	for i, f := range v.files {
 		index := v.first + uint64(i)
 		l.addSegment(&segment{index: index, path: f.path})
-		if f.version < formatVersion {
+		if f.version < l.version {
 			l.newestFrom = index + 1
 		}
 		if index == v.index {
@@ -133,7 +141,7 @@ func (v *recoverer) openFiles() error {
 		v.files = append(v.files, f)
 	}
 	configured := v.l.o.SegmentBytes
-	size := cmp.Or(configured, defaultSegmentBytes)
+	size := cmp.Or(configured, DefaultSegmentBytes)
 	v.r.Fresh = len(v.files) == 0
 	if !v.r.Fresh {
 		if err := firstProblem(v.files, v.files[0].segmentBytes); err != nil {
@@ -141,7 +149,7 @@ func (v *recoverer) openFiles() error {
 		}
 		size = v.files[0].segmentBytes
 		if configured != 0 && configured != size {
-			v.l.o.Logger.Warn("the data directory keeps the segment size that it was made with",
+			v.l.o.Logger.Warn("ignoring the configured segment size: the data directory keeps its original one",
 				slog.Int64("segmentBytes", size), slog.Int64("configured", configured))
 		}
 	}
@@ -174,6 +182,9 @@ func (v *recoverer) findEnd(replay func(Record) error) error {
 	v.r.End = v.start
 	for v.index = v.l.geo.segment(v.start); v.index < v.end(); v.index++ {
 		s := v.scanOf(v.index, buf)
+		if end := v.l.o.End; end != 0 && v.l.geo.segment(end) == v.index {
+			s.to = v.l.geo.offset(end)
+		}
 		stop, err := s.run(&v.chain, v.l.geo.offset(v.r.End), replay)
 		if err != nil {
 			return err
@@ -216,6 +227,9 @@ func (v *recoverer) lookBehind() error {
 			v.r.CleanStop = false
 		}
 	}
+	if v.discards() {
+		promise = 0
+	}
 	if max(promise, v.durable) <= v.r.End {
 		return nil
 	}
@@ -229,6 +243,9 @@ func (v *recoverer) lookBehind() error {
 	}
 	return damage
 }
+
+// discards reports whether the log ends at Options.End. What follows is then neither damage nor worth keeping.
+func (v *recoverer) discards() bool { return v.l.o.End != 0 && v.r.End == v.l.o.End }
 
 // writtenEnd is from where on, at or behind from, a segment was only allocated; 0: that cannot be told. To read those
 // hundreds of MiB would take long, and would put them into the page cache. There they count as written, and clear would
@@ -296,6 +313,10 @@ func (v *recoverer) clear() error {
 		index, from := v.index+uint64(i), int64(segmentHeaderBytes)
 		if i == 0 {
 			from = v.stop.off
+		}
+		if v.discards() {
+			v.rest[i].used = noOffset
+		} else if i == 0 {
 			v.r.CutWhy = v.stop.why
 			v.r.BytesCut = max(0, b.used-from)
 			if err := v.keepTail(index, b); err != nil {
@@ -390,7 +411,7 @@ func (l *Log) openTail() error {
 			f.Close()
 			return fmt.Errorf("mmaplog: %s: %w", path, err)
 		}
-		feeder, err := newFeeder(l.mode, f, path, size)
+		feeder, err := l.newFeeder(l.mode, f, path, size)
 		if err != nil {
 			return err
 		}

@@ -214,7 +214,7 @@ func (p *repair) copyAside(f *offlineFile) error {
 
 // copyTo copies what can be read of f into a new durable file; on an error there is none.
 func (p *repair) copyTo(f *offlineFile, path string) error {
-	w, err := p.fs.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	w, err := p.fs.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
@@ -278,7 +278,7 @@ func (p *repair) zero(f *offlineFile) error {
 // replace puts an empty segment in the place of f.
 func (p *repair) replace(f *offlineFile) error {
 	tmp := f.path + tmpSuffix
-	w, err := newSegmentFile(p.fs, tmp, f.base, int64(p.r.geo.segmentBytes))
+	w, err := newSegmentFile(p.fs, tmp, segmentHeader{max(f.version, formatVersion), int64(p.r.geo.segmentBytes), f.base})
 	if err != nil {
 		return err
 	}

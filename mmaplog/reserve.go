@@ -110,7 +110,7 @@ func (r *reserve) add(n int64) error {
 		return err
 	}
 	path := filepath.Join(r.dir, strconv.Itoa(r.next))
-	f, err := r.fs.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	f, err := r.fs.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
@@ -199,7 +199,8 @@ func (l *Log) awaitRoom(write func() error) error {
 		}
 		if !waited {
 			waited = true
-			l.o.Logger.Error("the file system has no room for what is written to allocated blocks: everything waits until some is free",
+			l.o.Logger.Error("the file system has no space to overwrite allocated blocks: "+
+				"all writes wait until space is freed",
 				slog.Any("error", err))
 		}
 		select {

@@ -53,11 +53,12 @@ type feeder interface {
 }
 
 // newFeeder makes the writing side of an allocated segment file, and takes f over.
-func newFeeder(mode IOMode, f File, path string, size int64) (feeder, error) {
+func (l *Log) newFeeder(mode IOMode, f File, path string, size int64) (feeder, error) {
 	if mode == IOMapped {
 		return newMappedFeeder(f, path, size)
 	}
-	return &stagedFeeder{file: f, path: path, size: size}, nil
+	zeroesAhead := l.o.Policy == SyncAlways && !l.traits.CopiesOnWrite
+	return &stagedFeeder{file: f, path: path, size: size, zeroesAhead: zeroesAhead}, nil
 }
 
 // bare is err without the name of its file: one that is open keeps the name under which it was opened, and a

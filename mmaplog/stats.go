@@ -31,6 +31,7 @@ type Stats struct {
 
 // counters are the parts of Stats that are counted.
 type counters struct {
+	restored                                 atomic.Uint64
 	writes, writtenBytes                     atomic.Int64
 	flushes, flushedBytes                    atomic.Int64
 	flushNanos, flushMaxNanos                atomic.Int64

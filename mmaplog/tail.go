@@ -30,7 +30,7 @@ func (v *recoverer) keepTail(index uint64, b behind) error {
 		err = fs.SyncDir(v.l.dir)
 	}
 	if IsShortage(err) {
-		v.l.o.Logger.Warn("what lies behind the end of the log could not be copied aside before it was cut off",
+		v.l.o.Logger.Warn("cannot save a copy of the log's torn tail: truncating it without one",
 			slog.Int("goodRecords", b.records), slog.Any("error", err))
 		return nil
 	}
@@ -45,7 +45,7 @@ func (v *recoverer) keepTail(index uint64, b behind) error {
 // copyRanges makes a durable file of parts of a segment, each where it lies there. On an error there is no file, or one that the next
 // start removes.
 func (v *recoverer) copyRanges(index uint64, path string, ranges ...[2]int64) error {
-	w, err := v.l.o.FS.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	w, err := v.l.o.FS.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}

@@ -91,8 +91,9 @@ func (p *tolerantFS) SyncDir(dir string) error {
 		return err
 	}
 	if !p.noSync.Swap(true) {
-		p.logger.Warn("this file system cannot sync directories: a power loss may take files that were made just before, with what is in them; "+
-			"a kill of the broker takes nothing", slog.String("dir", dir), slog.Any("error", err))
+		p.logger.Warn("this file system cannot sync directories: "+
+			"a power loss can lose newly created files and their messages; "+
+			"a crash of the process loses nothing", slog.String("dir", dir), slog.Any("error", err))
 	}
 	return nil
 }

@@ -38,7 +38,7 @@ func TestNoMappings(t *testing.T) {
 		}
 	}
 	_, _, err := tryOpen(t, smallOptions(withoutMappings(), IOMapped))
-	if err == nil || !strings.Contains(err.Error(), "/data/log supports no mappings") {
+	if err == nil || !strings.Contains(err.Error(), "/data/log does not support mmap") {
 		t.Errorf("mapped: %v", err)
 	}
 }

@@ -25,7 +25,7 @@ func (l *Log) Version() uint32 {
 	if l.geo.segment(l.appended.Load()) < l.newestFrom { // the end of a segment is published at once
 		return l.tailVersion
 	}
-	return formatVersion
+	return l.version
 }
 
 // renewNext gives the segment behind the tail the newest version, if it was made ahead with an older one. It has no
@@ -42,7 +42,8 @@ func (l *Log) renewNext() error {
 	}
 	err := l.renewHeader(next)
 	if IsShortage(err) { // a file system that copies on write
-		l.o.Logger.Warn("the next log segment could not get a new header and is made anew", slog.Any("error", err))
+		l.o.Logger.Warn("cannot rewrite the header of the next log segment: recreating the segment",
+			slog.Any("error", err))
 		err = l.dropLast()
 	}
 	l.newestFrom = next
@@ -61,7 +62,8 @@ func (l *Log) makeNext() (bool, error) {
 	}
 	err := l.prepareSegment(next)
 	if IsShortage(err) {
-		l.o.Logger.Warn("there is no room for a log segment of the new format: the log goes on in the old one until there is",
+		l.o.Logger.Warn("no disk space for a log segment of the new format: "+
+			"keeping the old format until space is freed",
 			slog.Any("error", err))
 		return false, nil
 	}
@@ -83,7 +85,7 @@ func (l *Log) renewHeader(index uint64) error {
 				return err
 			}
 			head := make([]byte, segmentHeaderBytes)
-			segmentHeader{formatVersion, int64(l.geo.segmentBytes), l.geo.base(index)}.put(head)
+			segmentHeader{l.version, int64(l.geo.segmentBytes), l.geo.base(index)}.put(head)
 			err = l.onReserve(func() error { _, err := f.WriteAt(head, 0); return err })
 			if err == nil {
 				err = f.Sync()

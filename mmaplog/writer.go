@@ -39,7 +39,7 @@ func (l *Log) runWriter() {
 // broker.
 func (l *Log) afterWrite() {
 	if l.o.Policy == SyncAlways {
-		l.syncNow.raise()
+		l.flushOrDelegate()
 		return
 	}
 	l.o.OnCommit()
@@ -49,6 +49,30 @@ func (l *Log) afterWrite() {
 		l.syncNow.raise()
 	case l.o.Policy == SyncInterval:
 		l.syncSoon.raise()
+	}
+}
+
+// flushOrDelegate starts the flush that written bytes are owed under SyncAlways. The writer performs a small flush
+// itself, which saves waking the flusher; little can be gained by writing on meanwhile.
+func (l *Log) flushOrDelegate() {
+	if l.lazy.Load() > l.synced.Load() && l.lazyArmed.CompareAndSwap(false, true) {
+		l.lazyTimer.Reset(lazyFlushAfter)
+	}
+	switch {
+	case !l.owesFlush():
+	case l.appended.Load()-l.synced.Load() <= smallWriteBytes && l.tryFlushing():
+		l.flushOwed()
+	default:
+		l.syncNow.raise()
+	}
+}
+
+func (l *Log) tryFlushing() bool {
+	select {
+	case l.flushing <- struct{}{}:
+		return true
+	default:
+		return false
 	}
 }
 
@@ -133,7 +157,10 @@ func (w *writer) segmentBefore() bool {
 // demandSync has everything below pos flushed, quiet records or not.
 func (l *Log) demandSync(pos uint64) {
 	raise(&l.requested, pos)
-	l.syncNow.raise()
+	// The writer reads requested after it has moved written, so it will see a request for bytes that it has yet to write.
+	if l.o.Policy != SyncAlways || l.written.Load() >= pos {
+		l.syncNow.raise()
+	}
 }
 
 // findFeeder looks up the segment to write to and waits for it to exist.

@@ -4,8 +4,9 @@ import (
 	"flag"
 	"math/rand/v2"
 	"testing"
-	"time"
 	"unsafe"
+
+	"github.com/leasemq/leasemq/internal/testsize"
 )
 
 var seedFlag = flag.Uint64("seed", 0, "seed of the random tests, as a failed run has printed it")
@@ -13,7 +14,7 @@ var seedFlag = flag.Uint64("seed", 0, "seed of the random tests, as a failed run
 func newRand(t testing.TB) *rand.Rand {
 	seed := *seedFlag
 	if seed == 0 {
-		seed = uint64(time.Now().UnixNano())
+		seed = testsize.Seed()
 	}
 	t.Logf("seed %d", seed)
 	return rand.New(rand.NewPCG(seed, 1))

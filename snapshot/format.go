@@ -46,7 +46,7 @@ import (
 
 const (
 	magic         = "leasemqS"
-	formatVersion = 6 // each has kinds of rows that the one before has not; older ones are read, too
+	formatVersion = 7 // each has kinds of rows that the one before has not; older ones are read, too
 	headBytes     = 64
 	blockHead     = codec.RowBlockBytes
 	endRowBytes   = 16
@@ -143,6 +143,7 @@ type VersionError struct {
 }
 
 func (e *VersionError) Error() string {
-	return fmt.Sprintf("snapshot: %s has format version %d, this leasemq knows versions up to %d: a newer one has written it."+
+	return fmt.Sprintf("snapshot: %s has format version %d, but this leasemq knows versions up to %d: "+
+		"a newer release wrote it."+
 		" Start the broker with that version or a later one.", e.Path, e.Found, e.Known)
 }

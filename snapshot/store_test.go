@@ -12,9 +12,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -69,7 +69,7 @@ func sameRows(a, b []row) bool {
 func TestWhatIsWrittenIsRead(t *testing.T) {
 	seed := *seedFlag
 	if seed == 0 {
-		seed = uint64(time.Now().UnixNano())
+		seed = testsize.Seed()
 	}
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 1))
@@ -211,7 +211,10 @@ func TestSettingAsideNeverOverwrites(t *testing.T) {
 }
 
 // goldenFiles has a snapshot of each format version, by its number.
-var goldenFiles = [...]string{1: "testdata/snapshot.hex", 2: "testdata/snapshot2.hex", 3: "testdata/snapshot3.hex", 4: "testdata/snapshot4.hex", 5: "testdata/snapshot5.hex", 6: "testdata/snapshot6.hex"}
+var goldenFiles = [...]string{
+	1: "testdata/snapshot.hex", 2: "testdata/snapshot2.hex", 3: "testdata/snapshot3.hex", 4: "testdata/snapshot4.hex",
+	5: "testdata/snapshot5.hex", 6: "testdata/snapshot6.hex", 7: "testdata/snapshot7.hex",
+}
 
 // TestGolden: a file that was written once is read for ever, and written the same.
 func TestGolden(t *testing.T) {

@@ -39,7 +39,7 @@ func (s *Store) Create(h Head) (*Writer, error) {
 	}
 	w := &Writer{s: s, path: s.Path(h.Position)}
 	w.tmp = w.path + tmpSuffix
-	f, err := s.fs.OpenFile(w.tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	f, err := s.fs.OpenFile(w.tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("snapshot: %w", err)
 	}

@@ -6,7 +6,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"time"
+
+	"github.com/leasemq/leasemq/internal/testsize"
 )
 
 // model is the wheel that anybody believes: a map.
@@ -34,7 +35,7 @@ func (m *model) due() (ids []uint32) {
 }
 
 func newRand(t testing.TB) *rand.Rand {
-	seed := uint64(time.Now().UnixNano())
+	seed := testsize.Seed()
 	t.Logf("seed %d", seed)
 	return rand.New(rand.NewPCG(seed, 1))
 }

@@ -1,0 +1,142 @@
+package dedup
+
+import (
+	"fmt"
+
+	"github.com/leasemq/leasemq/codec"
+)
+
+// On a topic whose keys are taken only while their jobs are open, nothing releases a key. The broker looks up the job at
+// the key's place instead, and replaces the key if the job is no longer open. This file keeps what that lookup needs
+// besides the place.
+
+// Job describes the message that holds a key. The zero value, a message without a tag or a delay, takes no memory.
+type Job struct {
+	TagHash uint64
+	Number  uint64 // of the message while it is delayed; otherwise 0
+}
+
+// lookUpKey returns the index of a key of a topic, which may have expired, or zero.
+func (t *Table) lookUpKey(topic uint32, h KeyHash) uint32 {
+	slot := t.topicOf(topic)
+	if slot == 0 {
+		return 0
+	}
+	return t.findKey(slot, h, t.index.tag(slot, h))
+}
+
+// ForgetKey removes a key if it is known, so that ApplyKey can give it to another message.
+func (t *Table) ForgetKey(topic uint32, h KeyHash) {
+	if i := t.lookUpKey(topic, h); i != 0 {
+		t.removeKey(i)
+	}
+}
+
+// ApplyJob describes the message for which ApplyKey has just stored a key.
+func (t *Table) ApplyJob(topic uint32, h KeyHash, job Job) {
+	if i := t.lookUpKey(topic, h); i != 0 {
+		t.setJob(i, job)
+	}
+}
+
+// JobOf returns what ApplyJob has stored for a key.
+func (t *Table) JobOf(topic uint32, h KeyHash) Job {
+	if i := t.lookUpKey(topic, h); i != 0 {
+		return t.jobAt(i)
+	}
+	return Job{}
+}
+
+// MoveDelayed applies a record that gives a delayed message a new place, and a new number or, once it is ready, 0. It
+// does nothing unless ApplyJob has stored the old number.
+func (t *Table) MoveDelayed(number, newNumber uint64, queue uint16, offset uint64) {
+	i := t.delayed[number]
+	if i == 0 {
+		return
+	}
+	k := t.keys.Mut(i)
+	k.queue, k.offset = queue, offset
+	t.setJob(i, Job{TagHash: t.jobAt(i).TagHash, Number: newNumber})
+}
+
+func (t *Table) jobAt(i uint32) Job {
+	if slot := t.keys.At(i).job; slot != 0 {
+		return *t.jobs.At(slot)
+	}
+	return Job{}
+}
+
+func (t *Table) setJob(i uint32, job Job) {
+	k := t.keys.Mut(i)
+	if k.job != 0 {
+		delete(t.delayed, t.jobs.At(k.job).Number)
+		t.jobs.Free(k.job)
+		k.job = 0
+	}
+	if job == (Job{}) {
+		return
+	}
+	k.job = t.jobs.Alloc()
+	*t.jobs.Mut(k.job) = job
+	if job.Number != 0 {
+		t.delayed[job.Number] = i
+	}
+}
+
+// jobRows emits a row for each key that has a job, in the order of the keys.
+func (v *View) jobRows(emit func(kind codec.RowKind, row []byte) error) error {
+	if v.jobs.Len() == 0 {
+		return nil
+	}
+	var buffer []byte
+	for _, slot := range v.slots() {
+		topic := v.topics.At(slot)
+		for i := topic.list.head; i != 0; i = v.keys.At(i).next {
+			k := v.keys.At(i)
+			if k.job == 0 {
+				continue
+			}
+			job := v.jobs.At(k.job)
+			row := codec.UniqueJobRow{Topic: topic.id, Hash: k.hash, TagHash: job.TagHash, Number: job.Number}
+			buffer = row.Append(buffer[:0])
+			if err := emit(codec.RowUniqueJob, buffer); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (t *Table) loadJob(row []byte) error {
+	var r codec.UniqueJobRow
+	if err := r.Decode(row); err != nil {
+		return fmt.Errorf("dedup: row of a unique job: %w", err)
+	}
+	i := t.lookUpKey(r.Topic, r.Hash)
+	if i == 0 || t.keys.At(i).job != 0 || t.delayed[r.Number] != 0 {
+		return fmt.Errorf("dedup: the job of key %016x%016x of topic %d has no key or appears twice",
+			r.Hash[1], r.Hash[0], r.Topic)
+	}
+	t.setJob(i, Job{TagHash: r.TagHash, Number: r.Number})
+	return nil
+}
+
+func (t *Table) auditJobs() error {
+	jobs, delayed := 0, 0
+	for i := range t.keys.End() {
+		if !t.keys.Used(i) || t.keys.At(i).job == 0 {
+			continue
+		}
+		jobs++
+		if number := t.jobAt(i).Number; number != 0 {
+			if delayed++; t.delayed[number] != i {
+				return fmt.Errorf("the key of delayed message %d is not found", number)
+			}
+		}
+	}
+	if jobs != t.jobs.Len() || delayed != len(t.delayed) {
+		return fmt.Errorf("keys have %d jobs of %d, and %d delayed messages of %d",
+			jobs, t.jobs.Len(), delayed, len(t.delayed))
+	}
+	return nil
+}

@@ -1,0 +1,87 @@
+package mmaplog
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+
+	"github.com/leasemq/leasemq/codec"
+)
+
+var (
+	// ErrNoGoodCopy means that no node has a good record at a position. For a single broker that is true of all damage.
+	ErrNoGoodCopy = errors.New("mmaplog: no node has a good copy of the record")
+	// ErrRestorePending means that a node that cannot be asked now may have a good copy of a damaged record. The record
+	// must not be treated as lost.
+	ErrRestorePending = errors.New("mmaplog: the record is damaged here, and a node that may have a good copy does not answer")
+)
+
+// Restore overwrites a damaged record with another node's copy. It waits for the network and the disk. It returns nil if
+// the record is good now, ErrNoGoodCopy, or an error that matches ErrRestorePending.
+func (l *Log) Restore(position uint64) error {
+	if l.o.Fetch == nil {
+		return ErrNoGoodCopy
+	}
+	raw, err := l.o.Fetch(position)
+	if err != nil {
+		return err
+	}
+	h, _, _, err := codec.ReadRecord(raw)
+	if err != nil || h.Position != position || int(h.Length) != len(raw) || !l.SameSegment(position, position+uint64(len(raw))-1) {
+		return fmt.Errorf("%w: the copy of the record at position %d is not valid", ErrRestorePending, position)
+	}
+	if own, err := l.ReadHeader(position); err == nil && own.Length == h.Length {
+		return nil // the checksums of two nodes differ, and a snapshot may name this one
+	}
+	if err := l.overwrite(position, raw); err != nil {
+		return fmt.Errorf("%w: %w", ErrRestorePending, err)
+	}
+	l.stats.restored.Add(1)
+	l.o.Logger.Warn("a damaged record was restored from another node: check this node's disk",
+		slog.Uint64("position", position), slog.Int("bytes", len(raw)))
+	return nil
+}
+
+func (l *Log) overwrite(position uint64, raw []byte) error {
+	l.removeMu.Lock() // the directory stays locked, and the segment stays
+	defer l.removeMu.Unlock()
+	s, err := l.segmentAt(position)
+	if err != nil {
+		return err
+	}
+	f, err := l.o.FS.OpenFile(s.path, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	if _, err = f.WriteAt(raw, l.geo.offset(position)); err == nil {
+		err = f.Sync()
+	}
+	if err = errors.Join(err, f.Close()); err == nil {
+		_, err = l.ReadHeader(position)
+	}
+	return err
+}
+
+// ReadWhole is ReadAt for one whole record. In a cluster it restores the record if it is damaged, and may return an
+// error that matches ErrRestorePending. The caller must still verify what it gets.
+func (l *Log) ReadWhole(dst []byte, position uint64) error {
+	err := l.ReadAt(dst, position)
+	if l.o.Fetch == nil || errors.Is(err, ErrRemoved) || errors.Is(err, ErrClosed) {
+		return err
+	}
+	if h, _, _, bad := codec.ReadRecord(dst); err == nil && bad == nil && h.Position == position {
+		return nil
+	}
+	switch failed := l.Restore(position); {
+	case failed == nil:
+		return l.ReadAt(dst, position)
+	case errors.Is(failed, ErrNoGoodCopy):
+		return err
+	default:
+		return failed
+	}
+}
+
+// Restored returns how many damaged records were restored since the log was opened.
+func (l *Log) Restored() uint64 { return l.stats.restored.Load() }
