@@ -31,12 +31,12 @@ func listen(addr string) (net.Listener, error) {
 type port struct {
 	server   *Server
 	listener net.Listener
-	serve    func(c *net.TCPConn) error // which closes c after an error
-	failed   atomic.Bool                // an accept, since the last one
+	serve    func(c *net.TCPConn, addr string) error // which closes c after an error
+	failed   atomic.Bool                             // an accept, since the last one
 	ended    chan struct{}
 }
 
-func (s *Server) addPort(addr string, serve func(c *net.TCPConn) error) error {
+func (s *Server) addPort(addr string, serve func(c *net.TCPConn, addr string) error) error {
 	l, err := s.opts.listen(addr)
 	if err != nil {
 		return fmt.Errorf("netserver: %w", err)
@@ -84,7 +84,7 @@ func (p *port) accept() {
 		places <- struct{}{}
 		s.open.Add(1)
 		arriving.Go(func() {
-			if err := p.serve(c.(*net.TCPConn)); err != nil {
+			if err := p.serveAccepted(c); err != nil {
 				p.noteFailure(err)
 				s.open.Add(-1)
 				s.poke()
@@ -94,10 +94,19 @@ func (p *port) accept() {
 	}
 }
 
+func (p *port) serveAccepted(c net.Conn) error {
+	addr, ok := c.RemoteAddr().(*net.TCPAddr)
+	if !ok {
+		_ = c.Close()
+		return errNoAddress
+	}
+	return p.serve(c.(*net.TCPConn), addr.String())
+}
+
 // enroll gives a connection to one event loop after the other.
-func (s *Server) enroll(c *net.TCPConn) error {
+func (s *Server) enroll(c *net.TCPConn, addr string) error {
 	turn := s.enrolled.Add(1) - 1
-	return s.engines[turn%uint64(len(s.engines))].enroll(c)
+	return s.engines[turn%uint64(len(s.engines))].enroll(c, addr)
 }
 
 // isBroken tells whether no accept will succeed any more.
@@ -113,5 +122,5 @@ func isBroken(err error) bool {
 func (p *port) noteFailure(err error) {
 	p.server.failedAccepts.Add(1)
 	p.failed.Store(true)
-	p.server.log.Warn("a connection could not be accepted: that is tried again", "error", err)
+	p.server.log.Warn("a connection could not be accepted; trying again", "error", err)
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -160,7 +161,7 @@ func TestAReaderBetweenTwoBurstsGoesAfterThoseThatNeverRead(t *testing.T) {
 
 // What is counted is what is held, whatever clients do.
 func TestTheBudgetCountsWhatIsHeld(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testsize.Seed()
 	t.Logf("seed %d", seed)
 	random := rand.New(rand.NewPCG(seed, 0))
 	fx := start(t, Options{listen: listenSmall}, big(100<<10))

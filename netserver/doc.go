@@ -6,6 +6,7 @@
 // # Parts
 //
 //	Server    listens, stops in order or at once, counts; port hands connections to the engines in turn, or to TLS
+//	given     a Server without ports, for a node of a cluster: it is given connections with their client's address
 //	engine    the glue to gnet: an event loop and its callbacks, nothing else
 //	socket    the one way to write to a gnet connection
 //	stream    a connection without gnet, with TLS for example; rawSocket is the one way to write to it

@@ -93,14 +93,14 @@ var (
 
 // enroll gives a connection to the event loop and returns when it has been opened there. c is closed in any case: the
 // event loop has a descriptor of its own.
-func (e *engine) enroll(c *net.TCPConn) error {
+func (e *engine) enroll(c *net.TCPConn, addr string) error {
 	local, hasLocal := c.LocalAddr().(*net.TCPAddr)
 	remote, hasRemote := c.RemoteAddr().(*net.TCPAddr)
 	if !hasLocal || !hasRemote {
 		_ = c.Close()
 		return errNoAddress
 	}
-	a := &arrival{addr: remote.String()}
+	a := &arrival{addr: addr}
 	// gnet puts the memory of these names into a pool of buffers when the connection ends, and they are shared.
 	local.Zone, remote.Zone = "", ""
 	if _, err := e.client.EnrollContext(c, a); err != nil {

@@ -8,7 +8,7 @@ import (
 )
 
 // A batch is flushed in the middle when it has this many frames or bytes, or when its answers may pass the
-// high-water mark (answerWeight): so neither the work nor the output of one read is unbounded.
+// high-water mark (Opcode.LargeAnswerBytes): so neither the work nor the output of one read is unbounded.
 const (
 	batchFrames = 1024
 	batchBytes  = 1 << 20
@@ -84,7 +84,7 @@ func (l *loop) handOver(p *peer, data []byte) (frames int, rest []byte) {
 			l.fail(p, status, why.Message)
 			break
 		}
-		heavy := answerWeight(h.Opcode)
+		heavy := h.Opcode.LargeAnswerBytes()
 		if heavy > 0 && l.mustReadFirst(p, h.Opcode) {
 			l.choke(p)
 			break

@@ -17,8 +17,6 @@ const (
 	readerBytes = 1 << 20
 	// turnBytes is what a turn is charged beside its output.
 	turnBytes = 1 << 10
-	// listWeight stands for answers that grow with what the broker has: 10,000 topics are about 1 MiB.
-	listWeight = 1 << 20
 )
 
 const (
@@ -27,19 +25,6 @@ const (
 	classNew            // this is its first such request
 	classUnknown        // it has not read much yet, or is behind
 )
-
-// answerWeight is the largest answer that a request may get, where that is far more than the request.
-func answerWeight(op protocol.Opcode) int {
-	switch op {
-	case protocol.OpPop, protocol.OpPeek, protocol.OpPull, protocol.OpReadBackup:
-		return protocol.MaxPopBytes
-	case protocol.OpListTopics, protocol.OpListTopicRules, protocol.OpListGroups, protocol.OpShowGroup, protocol.OpListBacklog, protocol.OpMeasureGroup,
-		protocol.OpFindMessage, protocol.OpCancel, protocol.OpShowAttempts, protocol.OpListDead, protocol.OpListLeases, protocol.OpListSessions, protocol.OpListStalled, protocol.OpListActions, protocol.OpStats, protocol.OpResetGroup,
-		protocol.OpQueryOffset:
-		return listWeight
-	}
-	return 0
-}
 
 func (p *peer) class() int {
 	held := p.wire.buffered()
@@ -65,7 +50,7 @@ func (l *loop) pass() int {
 // mustReadFirst tells whether a request for a large answer waits until the client has read what it has: while much is
 // unread, unless it is known to read. The Handler holds back pops itself, without stopping the acks behind them.
 func (l *loop) mustReadFirst(p *peer, op protocol.Opcode) bool {
-	return op != protocol.OpPop && op != protocol.OpPull && l.server.budget.congested(0) &&
+	return !op.Waits() && l.server.budget.congested(0) &&
 		p.wire.buffered()+p.kept >= smallBytes && p.class() != classReader
 }
 

@@ -42,7 +42,7 @@ func loopByHand(t *testing.T) *byHand {
 	h, f := &byHand{}, &fake{}
 	zeroes := make([]byte, protocol.MaxPopBytes)
 	f.answer = func(c conn.Peer, s staged) []byte {
-		if answerWeight(s.h.Opcode) == 0 {
+		if s.h.Opcode.LargeAnswerBytes() == 0 {
 			return nil
 		}
 		h.answered = append(h.answered, c.(*peer))

@@ -63,6 +63,10 @@ type Options struct {
 	// TLS configures it: certificates, who may connect. Its GetConfigForClient can replace them at any time.
 	TLS *tls.Config
 
+	// Cluster makes the server say GOODBYE with INTERNAL in place of DRAINING and STORE_FAILED. Clients take those two as
+	// proof that their leases stand still, which is false when another node takes over.
+	Cluster bool
+
 	// MaxConnections; 0: min(10,000, RLIMIT_NOFILE - 1,024). One more is told TOO_MANY_CONNECTIONS.
 	MaxConnections int
 
@@ -95,6 +99,8 @@ type Options struct {
 	// Fatal is called with the value of a panic of a Handler. true means that the engine's state is void
 	// and the process must end: no Handler is called again, and Done is closed. It may itself end the process.
 	Fatal func(any) bool
+
+	portless bool // set by Start
 }
 
 // withDefaults fills in what is zero and says what is impossible.
@@ -142,6 +148,9 @@ func (o Options) withDefaults() (Options, error) {
 
 // checkPorts says what is wrong with the addresses.
 func (o *Options) checkPorts() error {
+	if o.portless {
+		return nil
+	}
 	if (o.TLSListen == "") != (o.TLS == nil) {
 		return errors.New("netserver: Options.TLSListen and Options.TLS need each other")
 	}

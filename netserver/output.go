@@ -93,7 +93,15 @@ func (l *loop) fail(p *peer, status protocol.Status, why string) {
 	}
 	p.state = failing
 	p.goodbye, p.goodbyeWhy = status, why
-	l.server.said(status)
+	if l.opts.Cluster && (status == protocol.Draining || status == protocol.StoreFailed) {
+		p.goodbye = protocol.Internal
+	}
+	l.server.said(p.goodbye)
+	if status == protocol.TooManyConnections && p.admitted { // it makes room for others, so it lingers as a refused one
+		p.admitted = false
+		l.server.served.Add(-1)
+		l.server.closedByBroker.Add(1)
+	}
 	switch status {
 	case protocol.Draining, protocol.TooManyConnections, protocol.StoreFailed:
 		// These come in crowds, and the broker says once itself what is the matter.

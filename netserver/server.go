@@ -28,7 +28,10 @@ type Server struct {
 	engines  []*engine
 	enrolled atomic.Uint64 // connections given to engines
 	streams  streams
+	given    given
 	tls      tlsCounters
+
+	handshakes handshakes
 
 	open, served                                 atomic.Int64 // connections now; those within the cap
 	lingeringRefusals                            atomic.Int64
@@ -101,6 +104,8 @@ func (s *Server) bind() error {
 		if err := s.addPort(s.opts.Listen, s.enroll); err != nil {
 			return err
 		}
+	}
+	if s.opts.Listen != "" || s.opts.portless {
 		for range s.opts.Loops {
 			e, err := startEngine(s)
 			if err != nil {
@@ -193,6 +198,10 @@ func (s *Server) beginStop() {
 				case <-s.loopDied: // connections to that one never arrive
 				}
 			}
+			select {
+			case <-s.given.close():
+			case <-s.loopDied:
+			}
 			s.streams.stop()
 			s.stopEngines()
 			close(s.stopTicker)
@@ -244,6 +253,12 @@ func (s *Server) admit() (protocol.Status, string) {
 	case s.served.Add(1) > int64(s.opts.MaxConnections):
 		s.served.Add(-1)
 		s.refused.Add(1)
+		// A tenth may stay, so that real clients that arrive together at a full broker do not evict each other.
+		if s.handshakes.evictOldest(s.opts.MaxConnections / 10) {
+			s.log.Warn("at the connection limit: closing the oldest connection that has not finished its TLS handshake",
+				"limit", s.opts.MaxConnections)
+			return 0, ""
+		}
 		s.log.Warn("a connection is refused", "status", protocol.TooManyConnections, "limit", s.opts.MaxConnections)
 		return protocol.TooManyConnections,
 			fmt.Sprintf("the broker is at its limit of %d connections", s.opts.MaxConnections)

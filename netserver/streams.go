@@ -3,11 +3,10 @@ package netserver
 import (
 	"errors"
 	"net"
-	"os"
 	"slices"
 	"sync"
 
-	"golang.org/x/sys/unix"
+	"github.com/leasemq/leasemq/internal/socketpair"
 )
 
 // streams are the connections of a Server that have goroutines of their own: those of the TLS port, and those that
@@ -108,13 +107,8 @@ func (a *streams) stop() {
 // the cap on connections. name stands where others have their address. It is an address where the connection is for
 // somebody who has one: who is at another machine must log in.
 func (s *Server) Connect(name string) (net.Conn, error) {
-	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
+	own, other, err := socketpair.New()
 	if err != nil {
-		return nil, os.NewSyscallError("socketpair", err)
-	}
-	own, err := connOf(ends[0])
-	other, errOther := connOf(ends[1])
-	if err = errors.Join(err, errOther); err != nil {
 		return nil, err
 	}
 	st, err := s.streams.add(own, name)
@@ -130,11 +124,4 @@ func (s *Server) Connect(name string) (net.Conn, error) {
 		s.streams.serve(st, func() { st.turns.loop.opened(st.peer, 0, "") })
 	}()
 	return other, nil
-}
-
-// connOf takes a descriptor over.
-func connOf(fd int) (net.Conn, error) {
-	f := os.NewFile(uintptr(fd), "socketpair")
-	defer f.Close()
-	return net.FileConn(f)
 }

@@ -2,6 +2,7 @@ package netserver
 
 import (
 	"bytes"
+	"container/list"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -49,8 +50,11 @@ func isClientHello(b []byte) bool { return len(b) > 2 && b[0] == 22 && b[1] == 3
 
 // serveTLS serves a connection of the TLS port; it does not wait for that. A connection counts against the cap from the
 // beginning. One that is over it is told so, which takes a handshake: that is done for a few at a time.
-func (s *Server) serveTLS(c *net.TCPConn) error {
-	st, err := s.streams.add(c, c.RemoteAddr().String())
+func (s *Server) serveTLS(c *net.TCPConn, addr string) error { return s.serveStream(c, addr, true) }
+
+// serveStream serves a connection outside the event loops, with or without TLS.
+func (s *Server) serveStream(c net.Conn, addr string, overTLS bool) error {
+	st, err := s.streams.add(c, addr)
 	if errors.Is(err, errStopping) {
 		s.open.Add(-1)
 		s.poke()
@@ -66,10 +70,27 @@ func (s *Server) serveTLS(c *net.TCPConn) error {
 		s.streams.remove(st)
 		return nil
 	}
-	go func() {
-		if err := s.shakeHands(st); err != nil {
+	if !overTLS {
+		go func() {
 			defer s.streams.remove(st)
+			s.streams.serve(st, func() { st.turns.loop.opened(st.peer, refused, why) })
+		}()
+		return nil
+	}
+	var pending *list.Element
+	if refused == 0 {
+		pending = s.handshakes.add(st)
+	}
+	go func() {
+		err := s.shakeHands(st)
+		if err != nil {
 			s.tellWhyNot(st, err)
+		}
+		if pending != nil && !s.handshakes.remove(pending) {
+			refused, err = protocol.TooManyConnections, net.ErrClosed
+		}
+		if err != nil {
+			defer s.streams.remove(st)
 			s.neverOpened(st.peer, refused)
 			return
 		}

@@ -4,7 +4,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
-	"os"
 )
 
 // Client makes what a client needs to connect with TLS. ca has the authorities that it trusts; empty: those of the
@@ -12,13 +11,13 @@ import (
 func Client(ca, certificate, key string) (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if ca != "" {
-		text, err := os.ReadFile(ca)
+		text, err := readFile(ca)
 		if err != nil {
 			return nil, fmt.Errorf("the authority: %w", err)
 		}
 		config.RootCAs = x509.NewCertPool()
 		if !config.RootCAs.AppendCertsFromPEM(text) {
-			return nil, fmt.Errorf("%s has no certificate of an authority%s", ca, whatInstead(text))
+			return nil, fmt.Errorf("%s has no CA certificate%s", ca, whatInstead(text))
 		}
 	}
 	if certificate == "" {
@@ -28,10 +27,7 @@ func Client(ca, certificate, key string) (*tls.Config, error) {
 		key = certificate
 	}
 	f := Files{Certificate: certificate, Key: key}
-	c, err := f.read()
-	if err != nil {
-		return nil, err
-	}
+	c := f.read()
 	pair, err := f.pair(&c)
 	if err != nil {
 		return nil, err

@@ -24,33 +24,57 @@ type Files struct {
 	ClientOptional bool
 }
 
-// contents are the files as they were read together.
-type contents struct{ certificate, key, clientCA []byte }
+// maxFileBytes limits a PEM file. The bundle of all public authorities has about 200 KiB.
+const maxFileBytes = 16 << 20
+
+// contents are the files as they were read together. The key pair and the client CA fail independently.
+type contents struct {
+	certificate, key, clientCA []byte
+	pairErr, clientCAErr       error
+}
 
 func (c *contents) equal(o *contents) bool {
 	return bytes.Equal(c.certificate, o.certificate) && bytes.Equal(c.key, o.key) && bytes.Equal(c.clientCA, o.clientCA)
 }
 
-func (f *Files) read() (c contents, err error) {
-	if c.certificate, err = os.ReadFile(f.Certificate); err != nil {
-		return c, fmt.Errorf("the certificate: %w", err)
-	}
-	if c.key, err = readKey(f.Key); err != nil {
-		return c, err
+func (f *Files) read() (c contents) {
+	var err error
+	if c.certificate, err = readFile(f.Certificate); err != nil {
+		c.pairErr = fmt.Errorf("the certificate: %w", err)
+	} else {
+		c.key, c.pairErr = readKey(f.Key)
 	}
 	if f.ClientCA != "" {
-		if c.clientCA, err = os.ReadFile(f.ClientCA); err != nil {
-			return c, fmt.Errorf("the authority of clients: %w", err)
+		if c.clientCA, err = readFile(f.ClientCA); err != nil {
+			c.clientCAErr = fmt.Errorf("the client CA: %w", err)
 		}
 	}
-	return c, nil
+	return c
+}
+
+func readFile(path string) ([]byte, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	return readLimited(file)
+}
+
+func readLimited(file *os.File) ([]byte, error) {
+	text, err := io.ReadAll(io.LimitReader(file, maxFileBytes+1))
+	if len(text) > maxFileBytes {
+		return nil, fmt.Errorf("%s is larger than %d MiB, so it is not a PEM file", file.Name(), maxFileBytes>>20)
+	}
+	return text, err
 }
 
 // readKey reads a private key that not everybody can read.
 func readKey(path string) ([]byte, error) {
 	file, err := os.Open(path)
 	if errors.Is(err, fs.ErrPermission) {
-		return nil, fmt.Errorf("the private key: %w. Who runs the broker has to own the file, or be in its group with mode 0640", err)
+		return nil, fmt.Errorf("the private key: %w. The broker's user must own the file, or be in its group with "+
+			"mode 0640", err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("the private key: %w", err)
@@ -64,41 +88,18 @@ func readKey(path string) ([]byte, error) {
 		return nil, fmt.Errorf("the private key %s can be read or changed by every user of the machine (mode %#o): chmod 0600 %s, "+
 			"or 0640 for a group (Kubernetes: defaultMode: 0440)", path, info.Mode().Perm(), path)
 	}
-	key, err := io.ReadAll(file)
+	key, err := readLimited(file)
 	if err != nil {
 		return nil, fmt.Errorf("the private key: %w", err)
 	}
 	return key, nil
 }
 
-// config makes what TLS needs of c.
-func (f *Files) config(c *contents) (*tls.Config, *x509.Certificate, error) {
-	pair, err := f.pair(c)
-	if err != nil {
-		return nil, nil, err
-	}
-	config := &tls.Config{
-		MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{pair},
-		// Connections last, so there is little to gain by resuming; and a client that is not to come any more must not
-		// come with a ticket of before.
-		SessionTicketsDisabled:      true,
-		DynamicRecordSizingDisabled: true, // large frames are usual
-	}
-	if f.ClientCA != "" {
-		config.ClientCAs = x509.NewCertPool()
-		if !config.ClientCAs.AppendCertsFromPEM(c.clientCA) {
-			return nil, nil, fmt.Errorf("%s has no certificate of an authority%s", f.ClientCA, whatInstead(c.clientCA))
-		}
-		config.ClientAuth = tls.RequireAndVerifyClientCert
-		if f.ClientOptional {
-			config.ClientAuth = tls.VerifyClientCertIfGiven
-		}
-	}
-	return config, pair.Leaf, nil
-}
-
 // pair joins the broker's certificate and its key, and says what is wrong with them.
 func (f *Files) pair(c *contents) (tls.Certificate, error) {
+	if c.pairErr != nil {
+		return tls.Certificate{}, c.pairErr
+	}
 	chain, err := certificates(c.certificate)
 	if err != nil {
 		return tls.Certificate{}, fmt.Errorf("%s: %w", f.Certificate, err)
@@ -109,8 +110,8 @@ func (f *Files) pair(c *contents) (tls.Certificate, error) {
 	if block := firstBlock(c.key, "PRIVATE KEY"); block == nil {
 		return tls.Certificate{}, fmt.Errorf("%s has no private key%s", f.Key, whatInstead(c.key))
 	} else if block.Type == "ENCRYPTED PRIVATE KEY" || block.Headers["DEK-Info"] != "" {
-		return tls.Certificate{}, fmt.Errorf("the private key %s needs a passphrase, and nobody is there to type it: "+
-			"write it without one (openssl pkey -in %s -out NEW), and keep others from reading it", f.Key, f.Key)
+		return tls.Certificate{}, fmt.Errorf("the private key %s needs a passphrase, which the broker cannot ask for: "+
+			"remove the passphrase (openssl pkey -in %s -out NEW), and restrict access to the new file", f.Key, f.Key)
 	}
 	pair, err := tls.X509KeyPair(c.certificate, c.key)
 	if err == nil {
@@ -119,8 +120,9 @@ func (f *Files) pair(c *contents) (tls.Certificate, error) {
 	for _, other := range chain[1:] {
 		alone := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: other.Raw})
 		if _, err := tls.X509KeyPair(alone, c.key); err == nil {
-			return tls.Certificate{}, fmt.Errorf("the certificates in %s are in the wrong order: that of the broker (%s) has to be the first, "+
-				"and the one that signed it the next", f.Certificate, other.Subject)
+			return tls.Certificate{}, fmt.Errorf("the certificates in %s are in the wrong order: "+
+				"the broker's certificate (%s) must come first, "+
+				"followed by its issuer", f.Certificate, other.Subject)
 		}
 	}
 	if strings.Contains(err.Error(), "does not match") {
@@ -136,7 +138,7 @@ func certificates(text []byte) (list []*x509.Certificate, err error) {
 		}
 		c, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
-			return nil, fmt.Errorf("certificate %d in it is broken: %w", len(list)+1, err)
+			return nil, fmt.Errorf("certificate %d in the file is invalid: %w", len(list)+1, err)
 		}
 		list = append(list, c)
 	}
@@ -163,5 +165,5 @@ func whatInstead(text []byte) string {
 	case firstBlock(text, "CERTIFICATE") != nil:
 		return ", but a certificate: are the two files swapped?"
 	}
-	return ": it is no PEM file, whose parts begin with a line like -----BEGIN CERTIFICATE-----"
+	return ": it is not a PEM file, which has a line like -----BEGIN CERTIFICATE-----"
 }

@@ -68,7 +68,7 @@ func TestWhatIsWrongWithTheFiles(t *testing.T) {
 		{"nothing", func(*directory) {}, ""},
 		{"no certificate file", func(d *directory) { os.Remove(d.files.Certificate) }, "the certificate: open "},
 		{"no key file", func(d *directory) { os.Remove(d.files.Key) }, "the private key: open "},
-		{"no authority file", func(d *directory) { os.Remove(d.files.ClientCA) }, "the authority of clients: open "},
+		{"no authority file", func(d *directory) { os.Remove(d.files.ClientCA) }, "the client CA: open "},
 		{"a key for all", func(d *directory) { d.write(d.files.Key, d.broker.Key, 0o644) }, "can be read or changed by every user of the machine (mode 0644): chmod 0600"},
 		{"a key for a group", func(d *directory) { d.write(d.files.Key, d.broker.Key, 0o640) }, ""},
 		{"another key", func(d *directory) { d.write(d.files.Key, other.broker.Key, 0o600) }, "does not belong to the certificate"},
@@ -78,7 +78,7 @@ func TestWhatIsWrongWithTheFiles(t *testing.T) {
 		}, "are the two files swapped?"},
 		{"the authority first", func(d *directory) {
 			d.write(d.files.Certificate, slices.Concat(d.authority.PEM(), d.broker.Certificate), 0o644)
-		}, "are in the wrong order: that of the broker (CN=broker) has to be the first"},
+		}, "are in the wrong order: the broker's certificate (CN=broker) must come first"},
 		{"the authority last", func(d *directory) {
 			d.write(d.files.Certificate, slices.Concat(d.broker.Certificate, d.authority.PEM()), 0o644)
 		}, ""},
@@ -87,8 +87,8 @@ func TestWhatIsWrongWithTheFiles(t *testing.T) {
 			d.files.Certificate = d.files.Key
 		}, ""},
 		{"an empty certificate", func(d *directory) { d.write(d.files.Certificate, nil, 0o644) }, "has no certificate: it is empty"},
-		{"no PEM", func(d *directory) { d.write(d.files.Certificate, []byte("0\x82\x01"), 0o644) }, "it is no PEM file"},
-		{"a key as authority", func(d *directory) { d.write(d.files.ClientCA, d.broker.Key, 0o644) }, "has no certificate of an authority, but a private key"},
+		{"no PEM", func(d *directory) { d.write(d.files.Certificate, []byte("0\x82\x01"), 0o644) }, "it is not a PEM file"},
+		{"a key as authority", func(d *directory) { d.write(d.files.ClientCA, d.broker.Key, 0o644) }, "has no CA certificate, but a private key"},
 		{"a key with a passphrase", func(d *directory) {
 			out, err := exec.Command("openssl", "pkey", "-in", d.files.Key, "-aes256", "-passout", "pass:x", "-out", d.files.Key+".2").CombinedOutput()
 			if err != nil {

@@ -3,9 +3,7 @@ package certificate
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
-	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -31,20 +29,19 @@ type Store struct {
 	warnedAt time.Time
 }
 
-type inForce struct {
-	contents
-	files  Files
-	config *tls.Config
-	web    *tls.Config
-	leaf   *x509.Certificate
-}
-
 // Open reads the files. The error says what is wrong with them, for the one who starts the broker.
 func Open(f Files, log *slog.Logger) (*Store, error) {
-	s := &Store{log: log, files: f}
-	if _, err := s.take(); err != nil {
+	c := f.read()
+	id, err := f.identity(&c, nil)
+	if err != nil {
 		return nil, err
 	}
+	t, err := f.trust(&c, nil)
+	if err != nil {
+		return nil, err
+	}
+	s := &Store{log: log, files: f}
+	s.current.Store(newInForce(id, t))
 	s.warn()
 	return s, nil
 }
@@ -63,46 +60,37 @@ func (s *Store) WebConfig() *tls.Config {
 	return config
 }
 
-// Expires is when the certificate in force ends.
-func (s *Store) Expires() time.Time { return s.current.Load().leaf.NotAfter }
+// Expires is when the first certificate of the chain in force expires.
+func (s *Store) Expires() time.Time { return s.current.Load().identity.endsFirst.NotAfter }
 
-// CheckTime says why clients refuse the certificate in force at this time; nil: it is valid.
-func (s *Store) CheckTime() error { return s.current.Load().checkTime() }
+// CheckTime says why clients refuse the chain in force at this time; nil: it is valid.
+func (s *Store) CheckTime() error { return s.current.Load().identity.checkTime() }
 
-var errNotYetValid = errors.New("is not valid yet")
-
-func (c *inForce) checkTime() error {
-	switch now := time.Now(); {
-	case now.Before(c.leaf.NotBefore):
-		return fmt.Errorf("the certificate %s %w: clients refuse it until %s", c.files.Certificate, errNotYetValid, c.leaf.NotBefore.Format(time.RFC3339))
-	case now.After(c.leaf.NotAfter):
-		return fmt.Errorf("the certificate %s has expired: clients refuse it since %s", c.files.Certificate, c.leaf.NotAfter.Format(time.RFC3339))
-	}
-	return nil
-}
-
-// Reload reads the files at once. After an error the certificates of before stay in force. Both are logged.
+// Reload reads the files at once. The key pair or client CA that has an error stays as it was. Changes and errors are
+// logged.
 func (s *Store) Reload() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	changed, err := s.take()
-	s.tell(changed, err)
-	return err
+	c := s.files.read()
+	return s.report(s.take(&c))
 }
 
-// Use takes the certificates from other files from now on. After an error those of before stay in force, and are
-// watched. Only a certificate that is not valid yet is watched instead, and taken when it is.
+// Use takes the certificates from other files from now on. If the key pair or the client CA has an error, its previous
+// files stay in force and are watched. Only a certificate that is not valid yet is watched instead, and taken when it is.
 func (s *Store) Use(f Files) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	before := s.files
 	s.files = f
-	changed, err := s.take()
-	if err != nil && !errors.Is(err, errNotYetValid) {
-		s.files = before
+	c := f.read()
+	identityErr, trustErr := s.take(&c)
+	if identityErr != nil && !errors.Is(identityErr, errNotYetValid) {
+		s.files.Certificate, s.files.Key = before.Certificate, before.Key
 	}
-	s.tell(changed, err)
-	return err
+	if trustErr != nil {
+		s.files.ClientCA, s.files.ClientOptional = before.ClientCA, before.ClientOptional
+	}
+	return s.report(identityErr, trustErr)
 }
 
 // Watch looks at the files from time to time until ctx ends.
@@ -124,80 +112,76 @@ func (s *Store) Watch(ctx context.Context) {
 func (s *Store) look() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now, readErr := s.files.read()
-	if readErr == nil && s.current.Load().equal(&now) {
+	defer s.warn()
+	now := s.files.read()
+	identityErr, trustErr := s.take(&now)
+	if identityErr == nil && trustErr == nil {
 		s.broken = nil
-		s.warn()
 		return
 	}
-	changed, err := s.take()
-	if err == nil {
-		s.broken = nil
-		s.tell(changed, nil)
-		return
-	}
-	again, early := s.broken != nil && s.broken.equal(&now), errors.Is(err, errNotYetValid)
-	if again && !early || early && !again { // one that only has to wait is logged once
-		s.tell(false, err)
-	}
+	again := s.broken != nil && s.broken.equal(&now)
 	s.broken = &now
-	s.warn()
+	if early := errors.Is(identityErr, errNotYetValid); early == again { // one that only has to wait is logged once
+		identityErr = nil
+	}
+	if !again {
+		trustErr = nil
+	}
+	_ = s.report(identityErr, trustErr) // there is no caller to return it to
 }
 
-// take reads the files and puts them into force, if they are good. Only a valid certificate replaces a valid one.
-func (s *Store) take() (changed bool, err error) {
-	c, err := s.files.read()
-	if err != nil {
-		return false, err
+// take puts the good parts of c into force, and logs those that have changed.
+func (s *Store) take(c *contents) (identityErr, trustErr error) {
+	old := s.current.Load()
+	id, identityErr := s.files.identity(c, old.identity)
+	t, trustErr := s.files.trust(c, old.trust)
+	if id != old.identity || t != old.trust {
+		s.current.Store(newInForce(id, t))
 	}
-	if old := s.current.Load(); old != nil && old.files == s.files && old.equal(&c) {
-		return false, nil
+	if t != old.trust {
+		s.log.Info("the new TLS client CA is in force", "file", s.files.ClientCA)
 	}
-	config, leaf, err := s.files.config(&c)
-	if err != nil {
-		return false, err
-	}
-	web := config.Clone()
-	web.ClientAuth, web.ClientCAs, web.NextProtos = tls.NoClientCert, nil, []string{"http/1.1"}
-	next := &inForce{c, s.files, config, web, leaf}
-	if old := s.current.Load(); old != nil && old.checkTime() == nil {
-		if err := next.checkTime(); err != nil {
-			return false, err
-		}
-	}
-	s.current.Store(next)
-	s.warnedAt = time.Time{}
-	return true, nil
-}
-
-func (s *Store) tell(changed bool, err error) {
-	leaf := s.current.Load().leaf
-	switch {
-	case errors.Is(err, errNotYetValid):
-		s.log.Warn("the new TLS certificates are taken when they are valid: those of before stay in force", "error", err, "expires", leaf.NotAfter)
-	case err != nil:
-		s.log.Error("the new TLS certificates are not taken: those of before stay in force", "error", err, "expires", leaf.NotAfter)
-	case changed:
-		s.log.Info("new TLS certificates are in force", "subject", leaf.Subject.String(), "expires", leaf.NotAfter)
+	if id != old.identity {
+		s.log.Info("new TLS certificates are in force", "subject", id.pair.Leaf.Subject.String(), "expires", s.Expires())
+		s.warnedAt = time.Time{}
 		s.warn()
 	}
+	return identityErr, trustErr
+}
+
+// report logs the errors of take, and returns them as one.
+func (s *Store) report(identityErr, trustErr error) error {
+	switch {
+	case errors.Is(identityErr, errNotYetValid):
+		s.log.Warn("the new TLS certificates are not valid yet: the previous ones stay in force until then",
+			"error", identityErr, "expires", s.Expires())
+	case identityErr != nil:
+		s.log.Error("the new TLS certificates are rejected: the previous ones stay in force",
+			"error", identityErr, "expires", s.Expires())
+	}
+	if trustErr != nil {
+		s.log.Error("the new TLS client CA is rejected: the previous one stays in force", "error", trustErr)
+	}
+	return errors.Join(identityErr, trustErr)
 }
 
 // warn logs once a day what clients are going to refuse.
 func (s *Store) warn() {
-	now, leaf := time.Now(), s.current.Load().leaf
+	now, id := time.Now(), s.current.Load().identity
 	if now.Sub(s.warnedAt) < warnEvery {
 		return
 	}
-	left := leaf.NotAfter.Sub(now)
-	file := slog.String("file", s.current.Load().files.Certificate)
+	leaf, ending := id.pair.Leaf, id.endsFirst
+	left := ending.NotAfter.Sub(now)
+	file, subject := slog.String("file", id.file), slog.String("subject", ending.Subject.String())
 	switch {
-	case now.Before(leaf.NotBefore):
-		s.log.Error("the TLS certificate is not valid yet, and clients refuse it: look at the clock", file, "from", leaf.NotBefore)
 	case left <= 0:
-		s.log.Error("the TLS certificate has expired, and clients refuse it: replace the file", file, "expired", leaf.NotAfter)
-	case left < min(warnBefore, leaf.NotAfter.Sub(leaf.NotBefore)/5):
-		s.log.Warn("the TLS certificate expires soon: replace the file", file, "expires", leaf.NotAfter, "left", left.Round(time.Minute))
+		s.log.Error("the TLS certificate has expired, and clients refuse it: replace the file", file, "expired", ending.NotAfter, subject)
+	case now.Before(id.beginsLast.NotBefore):
+		s.log.Error("the TLS certificate is not valid yet, and clients refuse it: check the system clock",
+			file, "from", id.beginsLast.NotBefore)
+	case left < min(warnBefore, ending.NotAfter.Sub(ending.NotBefore)/5):
+		s.log.Warn("the TLS certificate expires soon: replace the file", file, "expires", ending.NotAfter, "left", left.Round(time.Minute), subject)
 	case len(leaf.DNSNames)+len(leaf.IPAddresses) == 0:
 		s.log.Warn("the TLS certificate names no host (subjectAltName), and most clients refuse it", file)
 	default:

@@ -80,7 +80,7 @@ func TestChangedFilesAreTaken(t *testing.T) {
 			t.Errorf("half of a change is taken, or blamed at once: %q", text)
 		}
 		wait()
-		if text := log.take(); !strings.Contains(text, "those of before stay in force") || !strings.Contains(text, "does not belong") {
+		if text := log.take(); !strings.Contains(text, "the previous ones stay in force") || !strings.Contains(text, "does not belong") {
 			t.Errorf("a key that does not fit is not blamed: %q", text)
 		}
 		d.write(d.files.Key, d.broker.Key, 0o600)

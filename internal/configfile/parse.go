@@ -9,6 +9,7 @@ import (
 
 	"github.com/goccy/go-yaml"
 	"github.com/goccy/go-yaml/ast"
+	"github.com/goccy/go-yaml/lexer"
 	"github.com/goccy/go-yaml/parser"
 	"github.com/goccy/go-yaml/token"
 )
@@ -36,8 +37,8 @@ type Mistake struct {
 	Text string
 }
 
-// mostMistakes of the syntax are told.
-const mostMistakes = 20
+// MaxMistakes is the most mistakes that are listed for one file. Parsing stops after that many syntax errors.
+const MaxMistakes = 20
 
 var (
 	lineEnd = regexp.MustCompile(`\r\n?`)
@@ -49,34 +50,34 @@ var (
 // Parse returns the settings of a text in their order, and what is wrong with the rest. Both are in the order of lines,
 // and no two settings have the same key.
 func Parse(text []byte) (settings []Setting, mistakes []Mistake) {
-	text = lineEnd.ReplaceAll(text, []byte("\n"))
-	text = wideSpace.ReplaceAll(text, []byte(": "))
-	lines := bytes.Split(tabbed.ReplaceAll(text, []byte("  ")), []byte("\n"))
-	for {
-		file, err := parse(bytes.Join(lines, []byte("\n")))
-		if err == nil {
-			r := reader{mistakes: mistakes}
-			r.readFile(file)
-			slices.SortStableFunc(r.mistakes, func(a, b Mistake) int { return a.Line - b.Line })
-			return r.settings, r.mistakes
-		}
-		wrong := explain(lines, err)
-		mistakes = append(mistakes, wrong)
-		if len(mistakes) == mostMistakes || len(lines[wrong.Line-1]) == 0 {
-			return nil, mistakes
-		}
-		lines[wrong.Line-1] = nil // what else is wrong is found without it
+	var r reader
+	text = tabbed.ReplaceAll(normalize(text), []byte("  "))
+	if top := r.readDocument(text, maxSettingTokens); top != nil {
+		r.eachKey(top, func(key string, line int, value ast.Node) {
+			s := Setting{Key: key, Line: line}
+			r.readValues(&s, value)
+			r.settings = append(r.settings, s)
+		})
 	}
+	return r.settings, r.sortedMistakes()
 }
 
-// parse is the library's, which has no way to go on with the next line. A broker that runs must not end by its panic.
-func parse(text []byte) (file *ast.File, err error) {
+func normalize(text []byte) []byte {
+	return wideSpace.ReplaceAll(lineEnd.ReplaceAll(text, []byte("\n")), []byte(": "))
+}
+
+// parse runs the library's parser within the limits. A broker that runs must not end by its panic.
+func parse(text []byte, maxTokens int) (file *ast.File, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("it cannot be read: %v", p)
 		}
 	}()
-	return parser.ParseBytes(text, 0, parser.AllowDuplicateMapKey())
+	tokens := lexer.Tokenize(string(text))
+	if err := checkTokens(tokens, maxTokens); err != nil {
+		return nil, err
+	}
+	return parser.Parse(tokens, 0, parser.AllowDuplicateMapKey())
 }
 
 // reader turns the tree of a file into settings.
@@ -89,7 +90,38 @@ func (r *reader) wrong(line int, format string, args ...any) {
 	r.mistakes = append(r.mistakes, Mistake{line, fmt.Sprintf(format, args...)})
 }
 
-func (r *reader) readFile(file *ast.File) {
+func (r *reader) sortedMistakes() []Mistake {
+	slices.SortStableFunc(r.mistakes, func(a, b Mistake) int { return a.Line - b.Line })
+	return r.mistakes
+}
+
+// readDocument returns the top-level mapping of text, or nil if there is none. The parser stops at its first error, so
+// each line with a syntax error is removed and the rest is parsed again.
+func (r *reader) readDocument(text []byte, maxTokens int) ast.MapNode {
+	if over, ok := errors.AsType[limitError](CheckSize(text)); ok {
+		r.mistakes = append(r.mistakes, over.Mistake)
+		return nil
+	}
+	lines := bytes.Split(text, []byte("\n"))
+	for {
+		file, err := parse(bytes.Join(lines, []byte("\n")), maxTokens)
+		if err == nil {
+			return r.topOf(file)
+		}
+		if over, ok := errors.AsType[limitError](err); ok {
+			r.wrong(min(over.Line, len(lines)), "%s", over.Text)
+			return nil
+		}
+		wrong := explain(lines, err)
+		r.mistakes = append(r.mistakes, wrong)
+		if len(r.mistakes) == MaxMistakes || len(lines[wrong.Line-1]) == 0 {
+			return nil
+		}
+		lines[wrong.Line-1] = nil
+	}
+}
+
+func (r *reader) topOf(file *ast.File) (top ast.MapNode) {
 	seen := false
 	for _, doc := range file.Docs {
 		if doc.Body == nil || doc.Body.Type() == ast.NullType {
@@ -98,20 +130,15 @@ func (r *reader) readFile(file *ast.File) {
 		line := lineOf(doc.Body)
 		if seen {
 			r.wrong(line, "a second document begins here: a configuration is one, without lines of ---")
-			return
+			break
 		}
 		seen = true
-		top, ok := doc.Body.(ast.MapNode)
-		if !ok {
+		var ok bool
+		if top, ok = doc.Body.(ast.MapNode); !ok {
 			r.wrong(line, needsPair)
-			continue
 		}
-		r.eachKey(top, func(key string, line int, value ast.Node) {
-			s := Setting{Key: key, Line: line}
-			r.readValues(&s, value)
-			r.settings = append(r.settings, s)
-		})
 	}
+	return top
 }
 
 // eachKey visits what is in a mapping. Of two equal keys it refuses the second one.

@@ -39,7 +39,12 @@ func read(path string) ([]byte, error) {
 		return nil, err
 	}
 	defer file.Close()
-	raw, err := io.ReadAll(io.LimitReader(file, maxBytes+1))
+	return ReadFrom(file)
+}
+
+// ReadFrom is Read for a stream. Its errors have no file name.
+func ReadFrom(r io.Reader) ([]byte, error) {
+	raw, err := io.ReadAll(io.LimitReader(r, maxBytes+1))
 	if err != nil {
 		return nil, err
 	}

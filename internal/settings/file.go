@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -28,6 +29,24 @@ func (v *Values) ReadFile(path string) {
 		v.take(&found[i])
 	}
 	v.SortMistakes()
+}
+
+// RelativePaths returns a warning for each relative path that comes from the file, because readers expect such a path to
+// be resolved against the file's directory. If names are given, only those settings are checked.
+func (v *Values) RelativePaths(names ...string) (warnings []string) {
+	v.Flags.VisitAll(func(f *pflag.Flag) {
+		from, path, unit := v.OriginOf(f.Name), f.Value.String(), UnitOf(f)
+		if from.From != fromFile || unit != "FILE" && unit != "DIR" || path == "" || filepath.IsAbs(path) ||
+			len(names) > 0 && !slices.Contains(names, f.Name) {
+			return
+		}
+		if absolute, err := filepath.Abs(path); err == nil {
+			path = absolute
+		}
+		warnings = append(warnings, fmt.Sprintf("%s: %s is a relative path, which is resolved against the working "+
+			"directory and not against this file; here it means %s", from.At, f.Name, path))
+	})
+	return warnings
 }
 
 // SortMistakes brings those of the file into the order of lines, before the others.

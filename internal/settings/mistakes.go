@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/leasemq/leasemq/internal/configfile"
 	"github.com/leasemq/leasemq/internal/nearest"
 )
 
@@ -22,7 +23,14 @@ type Mistake struct {
 func (m Mistake) String() string { return m.At + ": " + m.Text }
 
 func (v *Values) wrong(at, name, format string, args ...any) {
-	v.Mistakes = append(v.Mistakes, Mistake{at, name, fmt.Sprintf(format, args...)})
+	text := fmt.Sprintf(format, args...)
+	v.Mistakes = append(v.Mistakes, Mistake{at, name, configfile.Shorten(text)})
+}
+
+// Listed returns the mistakes to show, and the number of those left out.
+func Listed(all []Mistake) (listed []Mistake, more int) {
+	n := min(len(all), configfile.MaxMistakes)
+	return all[:n], len(all) - n
 }
 
 func (v *Values) wrongValue(f *pflag.Flag, text string, err error, from Origin) {

@@ -1,0 +1,65 @@
+package configfile
+
+import "github.com/goccy/go-yaml/ast"
+
+// Kind is the shape of a Node.
+type Kind int
+
+// The kinds of nodes.
+const (
+	Empty Kind = iota // nothing follows the key
+	Scalar
+	Mapping
+	List
+)
+
+// Node is a value in a file of nested mappings and lists.
+type Node struct {
+	Key      string // in a mapping
+	Line     int    // from 1 on
+	Kind     Kind
+	Text     string // of a Scalar, as it was written, without quotes
+	Children []Node // of a Mapping or a List
+}
+
+// ParseTree returns the keys at the top level of a text, within the same limits of size and depth as Parse. If there
+// are mistakes, it returns only those, in the order of their lines.
+func ParseTree(text []byte) ([]Node, []Mistake) {
+	var r reader
+	var root Node
+	if top := r.readDocument(normalize(text), 2*maxMarks); top != nil && len(r.mistakes) == 0 {
+		r.readMapping(&root, top)
+	}
+	if len(r.mistakes) > 0 {
+		return nil, r.sortedMistakes()
+	}
+	return root.Children, nil
+}
+
+func (r *reader) readMapping(n *Node, m ast.MapNode) {
+	n.Kind = Mapping
+	r.eachKey(m, func(key string, line int, value ast.Node) {
+		n.Children = append(n.Children, r.readNode(key, line, value))
+	})
+}
+
+func (r *reader) readNode(key string, line int, value ast.Node) Node {
+	n := Node{Key: key, Line: line}
+	switch v := value.(type) {
+	case *ast.NullNode:
+	case ast.MapNode:
+		r.readMapping(&n, v)
+	case *ast.SequenceNode:
+		n.Kind = List
+		for _, item := range v.Values {
+			n.Children = append(n.Children, r.readNode("", lineOf(item), item))
+		}
+	default:
+		text, ok := textOf(value)
+		if !ok {
+			r.wrong(line, "YAML anchors, aliases and tags are not supported: put a value that begins with & * or ! in quotes")
+		}
+		n.Kind, n.Text = Scalar, text
+	}
+	return n
+}

@@ -1,0 +1,78 @@
+package netserver
+
+import (
+	"errors"
+	"net"
+	"net/netip"
+	"sync"
+)
+
+// given tracks the calls of Serve that are under way, because gnet must get no connection after it has stopped.
+type given struct {
+	mu      sync.Mutex
+	closed  bool
+	running sync.WaitGroup
+}
+
+func (g *given) begin() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !g.closed {
+		g.running.Add(1)
+	}
+	return !g.closed
+}
+
+// close refuses further calls, and returns a channel that is closed when the running ones have ended.
+func (g *given) close() <-chan struct{} {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.closed = true
+	ended := make(chan struct{})
+	go func() {
+		g.running.Wait()
+		close(ended)
+	}()
+	return ended
+}
+
+// Start returns a server without ports, which gets its connections from Serve. It ignores Options.Listen and
+// Options.TLSListen.
+func Start(o Options) (*Server, error) {
+	o.Listen, o.TLSListen, o.portless = "", "", true
+	return Listen(o)
+}
+
+// Serve takes over a connection that was accepted elsewhere, and closes it after an error. It is only for a server from
+// Start. The Handler sees client as the connection's address; that differs from c's own if another node relays it. With
+// overTLS the connection must begin with a TLS handshake. c must be a TCP or Unix socket. Serve does not wait for the
+// client.
+func (s *Server) Serve(c net.Conn, client netip.AddrPort, overTLS bool) (err error) {
+	switch {
+	case !s.opts.portless:
+		err = errors.New("netserver: Serve needs a server from Start")
+	case !client.IsValid(): // a Handler takes a name that is no address for a client within the process
+		err = errNoAddress
+	case overTLS && s.opts.TLS == nil:
+		err = errors.New("the client uses TLS, but this node has no certificate: give all nodes the same TLS settings")
+	case !s.given.begin():
+		err = errStopping
+	}
+	if err != nil {
+		_ = c.Close()
+		return err
+	}
+	defer s.given.running.Done()
+	s.open.Add(1)
+	if tcp, ok := c.(*net.TCPConn); ok && !overTLS {
+		err = s.enroll(tcp, client.String())
+	} else {
+		err = s.serveStream(c, client.String(), overTLS)
+	}
+	if err != nil {
+		s.failedAccepts.Add(1)
+		s.open.Add(-1)
+		s.poke()
+	}
+	return err
+}
