@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testsize"
 )
 
 // shareOut does what Balance says until it says nothing more, and tells how many queues have moved.
@@ -36,7 +37,7 @@ func shareOut(t *testing.T, table *Table, n Name, queues int, claim *uint64) (mo
 // Members of two topics come and go. Afterwards nobody has two queues more than another, and no queue has moved without
 // need.
 func TestBalance(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testsize.Seed()
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	table, claim, last := New(), uint64(0), uint64(0)
 	table.OnViolation = func(what string) { t.Fatalf("seed %d: %s", seed, what) }

@@ -4,11 +4,13 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/leasemq/leasemq/internal/testsize"
 )
 
 // Members are those that came and did not go, by id; and a frozen copy is not changed by what comes.
 func TestMembers(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testsize.Seed()
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	type version struct {
 		m    Members

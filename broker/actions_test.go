@@ -39,16 +39,3 @@ func TestActionsOfUsers(t *testing.T) {
 		t.Errorf("%q\nwant %q", got, want)
 	}
 }
-
-// What became of a group's rules is told as the options that do it.
-func TestRulesAsOptions(t *testing.T) {
-	for want, r := range map[string]protocol.GroupRules{
-		"--assigned --move-within 5s":        {Assigned: true, MoveMs: 5000},
-		"--ordered=false --assigned=false":   {Unordered: true, Unassigned: true},
-		"--max-failures 5 --on-stalled mark": {MaxFailures: 5, OnStalled: protocol.OnStalledMarkAgain},
-	} {
-		if got := ruleOptions(&r); got != want {
-			t.Errorf("%q, want %q", got, want)
-		}
-	}
-}

@@ -21,7 +21,7 @@ import (
 //     second, counted from the start of the broker; when nothing happens, nobody has two queues more than another.
 //   - Who beats in time keeps his session. Versions, claims and committed offsets only grow.
 func TestAssignedHistories(t *testing.T) {
-	seed := cmp.Or(*seedFlag, uint64(time.Now().UnixNano()))
+	seed := cmp.Or(*seedFlag, testsize.Seed())
 	for i := range testsize.Choose(1, 6, 15) {
 		h := &sharedHistory{rnd: rand.New(rand.NewPCG(seed+uint64(i), 7)), seed: seed + uint64(i), claims: map[uint16]uint64{}, committed: map[uint16]uint64{}, orphaned: map[uint16]orphan{}}
 		h.run(t)

@@ -16,7 +16,7 @@ import (
 // The owner of assigned queues reads and commits while messages become visible late, others are cancelled, old log is
 // removed, and the broker is killed. It gets every message.
 func TestAssignedQueuesSkipNothing(t *testing.T) {
-	seed := cmp.Or(*seedFlag, uint64(time.Now().UnixNano()))
+	seed := cmp.Or(*seedFlag, testsize.Seed())
 	for i := range testsize.Choose(1, 2, 8) {
 		h := &queueOwner{seed: seed + uint64(i), rnd: rand.New(rand.NewPCG(seed+uint64(i), 9)), seen: map[string]bool{}, next: map[uint16]uint64{}}
 		h.run(t)

@@ -345,7 +345,7 @@ func TestOwnersBeginAnewWhereMessagesMayBeLost(t *testing.T) {
 	for how, lose := range map[string]func(*rig, *machineClock){
 		"the machine went down": func(_ *rig, m *machineClock) { m.boot[0]++ },
 		"a backup was restored": func(r *rig, _ *machineClock) {
-			if err := os.RemoveAll(r.e.indexDir()); err != nil {
+			if err := os.RemoveAll(filepath.Join(r.o.Dir, "queues")); err != nil {
 				t.Fatal(err)
 			}
 		},

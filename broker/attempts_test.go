@@ -20,14 +20,14 @@ func TestAttemptsAreToldWhenTheyAreStored(t *testing.T) {
 	p := c.pop(popRequest(session, "jobs", 1))
 	r.commit()
 	busy := make(chan struct{})
-	r.e.peeks.add(nil, func() { <-busy })
+	r.e.node.PeekWorkers.Add(nil, func() { <-busy })
 	show := c.start(protocol.OpShowAttempts, 0, &protocol.ShowAttemptsRequest{Group: "g", Topic: "jobs", Queue: sent.Queue, Offset: sent.Offset})
 	disk.hold.Lock()
 	failed := c.start(protocol.OpChangeInvisible, 0, &protocol.ChangeInvisibleRequest{Session: session, Entries: []protocol.ChangeEntry{
 		{Receipt: p.Rows[0].Receipt, Ordinal: 1, Cause: protocol.CauseFailed, Reason: "no money"},
 	}})
 	close(busy)
-	for deadline := time.Now().Add(patience); r.e.peeks.pending.Load() > 0; r.await() {
+	for deadline := time.Now().Add(patience); r.e.node.PeekWorkers.Pending() > 0; r.await() {
 		if time.Now().After(deadline) {
 			t.Fatal("the worker does not end")
 		}

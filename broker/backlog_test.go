@@ -7,12 +7,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/broker/internal/query"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/retention"
 )
 
-// listBacklog lists everything, page by page, and tells how many pages it took.
+// ListBacklog lists everything, page by page, and tells how many pages it took.
 func (c *conn) listBacklog(topic, group string) (rows map[[2]string]protocol.Backlog, pages int) {
 	c.r.t.Helper()
 	rows = map[[2]string]protocol.Backlog{}
@@ -115,12 +117,13 @@ func TestBacklog(t *testing.T) {
 func TestBacklogIsWhatIsDelivered(t *testing.T) {
 	seed := *seedFlag
 	if seed == 0 {
-		seed = uint64(time.Now().UnixNano())
+		seed = testsize.Seed()
 	}
 	t.Logf("seed %d", seed)
 	for run := range uint64(8) {
 		deliverBacklog(t, seed+run)
 	}
+	deliverBacklog(t, 1798250831445552772) // ends with ready suspects, while another suspect is leased
 }
 
 func deliverBacklog(t *testing.T, seed uint64) {
@@ -219,6 +222,7 @@ func deliverBacklog(t *testing.T, seed uint64) {
 	}
 	before, _ := c.listBacklog("", "")
 	drain := func(topic, group string) (n uint64) {
+		c := r.dial() // the first connection may be running a suspect, and would get no second one
 		s := c.register(group, "drain").Session
 		for {
 			pop := popRequest(s, topic, 50)
@@ -299,7 +303,7 @@ func TestBacklogInPages(t *testing.T) {
 		}
 	}
 	rows, pages := c.listBacklog("", "")
-	if cursors := 9 * 9 * 500; len(rows) != 81 || pages < cursors/(backlogSlice+500) || pages > cursors/backlogSlice+2 {
+	if cursors := 9 * 9 * 500; len(rows) != 81 || pages < cursors/(query.BacklogSlice+500) || pages > cursors/query.BacklogSlice+2 {
 		t.Errorf("%d rows on %d pages", len(rows), pages)
 	}
 	if x := rows[[2]string{"t3", "g8"}]; x.Leased != 1 || x.Open != 1 {

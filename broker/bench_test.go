@@ -123,7 +123,7 @@ func BenchmarkSessionsEnd(b *testing.B) {
 					c.register("g", fmt.Sprint(i))
 				}
 				b.StartTimer()
-				for r.e.locked.State.Sessions.Sessions() > 0 {
+				for r.e.node.State.Sessions.Sessions() > 0 {
 					r.advance(250 * time.Millisecond)
 				}
 				b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*sessions), "ns/session")

@@ -58,8 +58,8 @@ func TestEveryRequestBeginsAndEnds(t *testing.T) {
 			t.Errorf("%s: %d refused", name, n)
 		}
 	}
-	if x := c.ctx.(*connState); x.unanswered != 0 || x.ofSessions != 0 {
-		t.Errorf("%d and %d bytes of credit are not given back", x.unanswered, x.ofSessions)
+	if x := r.inspect(c); x.Unanswered != 0 || x.OfSessions != 0 {
+		t.Errorf("%d and %d bytes of credit are not given back", x.Unanswered, x.OfSessions)
 	}
 }
 

@@ -44,7 +44,7 @@ func TestCancel(t *testing.T) {
 		t.Errorf("an ack of what was cancelled: %+v", res[0])
 	}
 	want := map[string]protocol.CancelledIn{
-		"runs":  {Group: "runs", Was: protocol.GroupSettled},
+		"runs":  {Group: "runs", Was: protocol.GroupDropped},
 		"waits": {Group: "waits", Was: protocol.GroupWaiting, Cancelled: true},
 		"done":  {Group: "done", Was: protocol.GroupSettled},
 	}

@@ -228,7 +228,7 @@ func TestALargeJumpIsFollowedByCalm(t *testing.T) {
 			r.pass(3 * time.Minute)
 			r.pass(2 * retention.ReviewEveryMs * time.Millisecond)
 			if gone := r.e.Log().First() != mmaplog.FirstPosition; gone == (how == "set") {
-				t.Errorf("old messages are gone: %t: %s", gone, r.e.retention.Held())
+				t.Errorf("old messages are gone: %t: %s", gone, r.e.leader().Retention.Held())
 			}
 		})
 	}

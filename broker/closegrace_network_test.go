@@ -69,6 +69,11 @@ func TestWaysToCloseAConnection(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	other := s.dial(ctx)
+	// The session timeout outlasts ctx, so only the close grace can end a session.
+	rules := client.GroupOptions{Heartbeat: 3 * time.Second, SessionTimeout: 5 * time.Minute}
+	if err := other.CreateGroupWith(ctx, "g", rules); err != nil {
+		t.Fatal(err)
+	}
 	for name, end := range map[string]func(*net.TCPConn){
 		"closed":      func(c *net.TCPConn) { _ = c.Close() },
 		"half closed": func(c *net.TCPConn) { _ = c.CloseWrite() },
@@ -86,7 +91,7 @@ func TestWaysToCloseAConnection(t *testing.T) {
 		for sessions(ctx, t, other) > 0 {
 			time.Sleep(5 * time.Millisecond)
 		}
-		if took := time.Since(began); took < 200*time.Millisecond || took > 5*time.Second { // its timeout is 10 s
+		if took := time.Since(began); took < 200*time.Millisecond {
 			t.Errorf("%s: the session ended after %v", name, took)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/broker/internal/leader"
 	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -31,7 +32,7 @@ func (c *conn) close() { c.r.loop.Close(c) }
 // lives tells whether a session has not ended, without being a sign of life of it.
 func (r *rig) lives(session uint64) bool {
 	sec := r.e.enter()
-	defer sec.leave()
+	defer sec.Unlock()
 	s, ok := sec.State.Sessions.Session(session)
 	return ok && !s.Ended
 }
@@ -39,8 +40,8 @@ func (r *rig) lives(session uint64) bool {
 // tickFor is advance with the ticks of a broker that has something due soon. A loop that asks to be woken again
 // is, as by the front: it does not wait for the next tick.
 func (r *rig) tickFor(d time.Duration) {
-	for ; d > 0; d -= tickFineMs * time.Millisecond {
-		r.advance(tickFineMs * time.Millisecond)
+	for ; d > 0; d -= leader.FineTick {
+		r.advance(leader.FineTick)
 		for len(r.woken) > 0 {
 			r.await()
 		}
@@ -74,7 +75,7 @@ func TestSessionEndsWithItsConnection(t *testing.T) {
 	if len(p.Rows) != 2 || p.Rows[0].SessionLosses != 1 {
 		t.Errorf("others get %+v", p.Rows)
 	}
-	if n := r.e.stats.sessionsEnded.Load(); n != 1 {
+	if n := r.e.node.Stats.SessionsEnded.Load(); n != 1 {
 		t.Errorf("%d sessions are counted as ended", n)
 	}
 }
@@ -242,14 +243,14 @@ func TestManySessionsEndWithTheirConnections(t *testing.T) {
 				c.close()
 			}
 			r.tickFor(testGrace - 100*time.Millisecond)
-			if got := r.e.locked.State.Sessions.Sessions(); got != 2*n {
+			if got := r.e.node.State.Sessions.Sessions(); got != 2*n {
 				t.Fatalf("%d of %d sessions live", got, 2*n)
 			}
-			holds := r.e.locked.sections
+			holds := r.e.leader().Inspect().Holds
 			began := time.Now()
 			r.tickFor(200 * time.Millisecond) // of the broker's time: the grace, and a few ticks for the markers
-			t.Logf("they ended in %v and %d holds of the section", time.Since(began), r.e.locked.sections-holds)
-			if got := r.e.locked.State.Sessions.Sessions(); got != n {
+			t.Logf("they ended in %v and %d holds of the section", time.Since(began), r.e.leader().Inspect().Holds-holds)
+			if got := r.e.node.State.Sessions.Sessions(); got != n {
 				t.Errorf("%d sessions live, want %d", got, n)
 			}
 		})

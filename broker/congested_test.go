@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/broker/internal/leader"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -72,18 +73,18 @@ func TestPopsThatAreSetAside(t *testing.T) {
 			}
 			r.commit()
 			r.advance(time.Second)
+			x := r.e.leader().Inspect()
+			timed, listed := x.Timed, x.InLine > 0
 			sec := r.e.enter()
-			_, timed := sec.waiters.wheel.Next()
-			listed := slices.ContainsFunc(sec.subRun, func(s subRun) bool { return s.waiters[inLine].head != nil })
 			leased := sec.State.Leases.Unsettled()
-			sec.leave()
+			sec.Unlock()
 			if leased != 3 || timed || listed {
 				t.Fatalf("%d messages are leased; ticks look at the other pops: %t, new messages do: %t", leased, timed, listed)
 			}
 			then(r.dial(), session)
 			for range 2 * len(ids) {
 				stuck.read()
-				r.advance(tickFineMs * time.Millisecond)
+				r.advance(leader.FineTick)
 				r.commit()
 			}
 			for _, id := range ids[1:] {
@@ -147,16 +148,16 @@ func TestAClosedConnectionThatTookNothingIsForgotten(t *testing.T) {
 	c.start(protocol.OpPop, 0, pop)
 	r.commit()
 	for range 5 {
-		r.advance(tickFineMs * time.Millisecond)
+		r.advance(leader.FineTick)
 	}
-	if len(r.loop.still) != 0 {
+	if r.inspect(nil).Still != 0 {
 		t.Error("a pause of 50 ms has a client looked at seldom")
 	}
 	r.advance(time.Second)
-	before := len(r.loop.still)
+	before := r.inspect(nil).Still
 	r.loop.Close(c)
-	if r.advance(time.Second); before != 1 || len(r.loop.still) != 0 {
-		t.Errorf("%d connections were listed, %d are", before, len(r.loop.still))
+	if r.advance(time.Second); before != 1 || r.inspect(nil).Still != 0 {
+		t.Errorf("%d connections were listed, %d are", before, r.inspect(nil).Still)
 	}
 }
 

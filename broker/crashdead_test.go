@@ -84,7 +84,7 @@ type letter struct {
 	topic, body string
 }
 
-// listDead lists the dead letters, and checks that they may be some.
+// ListDead lists the dead letters, and checks that they may be some.
 func (t *trial) listDead() (list []letter, ok bool) {
 	t.t.Helper()
 	for req := (protocol.ListDeadRequest{Group: deadGroup, Max: protocol.MaxListDead, Bodies: true}); ; {

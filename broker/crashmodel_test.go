@@ -13,7 +13,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/testsize"
@@ -83,7 +82,7 @@ func TestCrashesAnywhere(t *testing.T) {
 	if *seedFlag != 0 {
 		trials = 1
 	}
-	seed := cmp.Or(*seedFlag, uint64(time.Now().UnixNano()))
+	seed := cmp.Or(*seedFlag, testsize.Seed())
 	var met metTrials
 	run := func(t *testing.T, m, i int) {
 		mode := trialModes[m]
@@ -122,7 +121,7 @@ func TestCrashesAnywhere(t *testing.T) {
 // TestCrashesEverywhere runs one short history as often as the disk has operations in it, and stops it at each of
 // them, or at a sample.
 func TestCrashesEverywhere(t *testing.T) {
-	seed := cmp.Or(*seedFlag, uint64(time.Now().UnixNano()))
+	seed := cmp.Or(*seedFlag, testsize.Seed())
 	var met metTrials
 	t.Run("modes", func(t *testing.T) {
 		for _, mode := range trialModes {
@@ -202,7 +201,7 @@ func (t *trial) lastLife() {
 	if err := t.e.Err(); err != nil {
 		t.t.Fatal(err)
 	}
-	if n, holes := t.e.stats.unreadable.Load(), t.e.stats.indexHoles.Load(); n+holes > 0 {
+	if n, holes := t.e.node.Stats.Unreadable.Load(), t.e.node.Stats.IndexHoles.Load(); n+holes > 0 {
 		t.t.Fatalf("%d messages were unreadable, %d index entries wrong", n, holes)
 	}
 	if err := t.e.Close(); err != nil {
@@ -264,7 +263,7 @@ func (t *trial) checkStart() {
 	if t.powerCut && t.o.Fsync != mmaplog.SyncAlways {
 		t.forget(t.cuts())
 	}
-	if t.e.reindexed && !t.harmed {
+	if t.e.node.Reindexed && !t.harmed {
 		t.t.Fatal("index entries that a snapshot stood for were gone")
 	}
 	t.powerCut = false

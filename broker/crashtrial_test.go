@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/broker/internal/leader"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/mmaplog/crashfs"
@@ -104,12 +105,12 @@ func (t *trial) begin() error {
 // end kills the broker.
 func (t *trial) end() {
 	t.e.Abort()
-	t.passed += t.e.stats.unreadable.Load()
+	t.passed += t.e.node.Stats.Unreadable.Load()
 	t.met["segments removed"] += int(t.removed())
 	t.met["messages copied forward"] += int(t.copied())
-	t.met["messages kept that nobody was given"] += int(t.e.retention.KeptUnread())
-	t.met["snapshots taken"] += int(t.e.stats.snapshots.Load())
-	if n, holes := t.e.stats.unreadable.Load(), t.e.stats.indexHoles.Load(); n+holes > 0 && !t.faulty {
+	t.met["messages kept that nobody was given"] += int(t.e.leader().Retention.KeptUnread())
+	t.met["snapshots taken"] += int(t.e.node.Stats.Snapshots.Load())
+	if n, holes := t.e.node.Stats.Unreadable.Load(), t.e.node.Stats.IndexHoles.Load(); n+holes > 0 && !t.faulty {
 		t.t.Fatalf("%d messages were unreadable, %d index entries wrong", n, holes)
 	}
 	if err := t.e.Err(); err != nil && !t.disk.Frozen() && !t.faulty {
@@ -132,8 +133,8 @@ func (t *trial) ask(code protocol.Opcode, flags protocol.Flags, body interface{ 
 		if time.Now().After(deadline) {
 			t.t.Fatalf("%s is not answered (%v)", code, t.e.Err())
 		}
-		if t.e.waiting.Load() > 0 { // for the index to be loaded: that there is nothing it is told by a tick
-			t.advance(tickFineMs * time.Millisecond)
+		if t.e.leader().HasWaitingPops() { // for the index to be loaded: that there is nothing it is told by a tick
+			t.advance(leader.FineTick)
 		}
 	}
 }

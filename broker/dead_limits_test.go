@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leasemq/leasemq/background"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -24,15 +23,14 @@ func TestTopicsOfDeadLettersAtTheLimitOfTopics(t *testing.T) {
 	c := r.dial()
 	publish := func() {
 		r.commit()
-		for r.e.deadTopics.publish(r.e, background.ByHand()) {
-		}
+		r.e.leader().CopyDeadLetters()
 	}
 	c.sendBodies("jobs", "1", "2", "3")
 	for _, group := range []string{"a", "b"} { // a gets the last topic
 		c.failOnce(c.limited(group, protocol.GroupRules{MaxFailures: 1}), "jobs", "")
 		publish()
 	}
-	if n := r.e.locked.State.Leases.Unpublished(); n != 1 {
+	if n := r.e.node.State.Leases.Unpublished(); n != 1 {
 		t.Fatalf("%d dead letters have no copy, not that of b", n)
 	}
 	if !strings.Contains(log.String(), "--limit topics=2") {
@@ -41,12 +39,12 @@ func TestTopicsOfDeadLettersAtTheLimitOfTopics(t *testing.T) {
 	c.failOnce(c.register("a", "w").Session, "jobs", "")
 	c.failOnce(c.register("a", "w").Session, "jobs", "")
 	publish()
-	if n := r.e.locked.State.Leases.Unpublished(); n != 1 {
+	if n := r.e.node.State.Leases.Unpublished(); n != 1 {
 		t.Errorf("%d dead letters have no copy, not only that of b", n)
 	}
 	c.ok(protocol.OpDeleteTopic, 0, &protocol.NameRequest{Name: "%DLQ%a"}, nil)
 	publish()
-	if n := r.e.locked.State.Leases.Unpublished(); n != 0 {
+	if n := r.e.node.State.Leases.Unpublished(); n != 0 {
 		t.Errorf("%d dead letters have no copy, though there is room for a topic", n)
 	}
 }
@@ -113,7 +111,7 @@ func TestDroppedDeadLettersKeepNoLog(t *testing.T) {
 	c.ok(protocol.OpDropDead, 0, request, nil)
 	r.review(c, session)
 	if after := r.e.Log().Stats().Segments; after > before*3/4 {
-		t.Errorf("%d segments stay of %d: %s", after, before, r.e.retention.Held())
+		t.Errorf("%d segments stay of %d: %s", after, before, r.e.leader().Retention.Held())
 	}
 }
 
@@ -163,19 +161,19 @@ func TestDamagedAttemptsAreToldOnce(t *testing.T) {
 	r.fill(c, "old", 1)
 	r.commit()
 	at := c.dead(protocol.ListDeadRequest{Group: "g"})[0]
-	sub := r.e.locked.State.Leases.Subs()[0]
+	sub := r.e.node.State.Leases.Subs()[0]
 	f, err := os.OpenFile(filepath.Join(r.o.Dir, "log", fmt.Sprintf("%020d.log", 0)), os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	if _, err := f.WriteAt(make([]byte, 80), int64(r.e.locked.State.Leases.NoteAt(sub, at.Queue, at.Offset).Newest)); err != nil {
+	if _, err := f.WriteAt(make([]byte, 80), int64(r.e.node.State.Leases.NoteAt(sub, at.Queue, at.Offset).Newest)); err != nil {
 		t.Fatal(err)
 	}
 	for range 3 {
 		r.fillAndRetire(3)
 	}
-	if n := strings.Count(log.String(), "how a message has failed cannot be read"); n != 1 {
+	if n := strings.Count(log.String(), "cannot read the attempt history"); n != 1 {
 		t.Errorf("it is told %d times", n)
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leasemq/leasemq/background"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/errorprint"
 	"github.com/leasemq/leasemq/protocol"
@@ -337,8 +336,7 @@ func TestTopicOfDeadLetters(t *testing.T) {
 	publish := func() {
 		t.Helper()
 		r.commit()
-		for r.e.deadTopics.publish(r.e, background.ByHand()) {
-		}
+		r.e.leader().CopyDeadLetters()
 		r.commit()
 	}
 	c.send("jobs", codec.Message{Key: "order-1", UniqueKey: "u-1", Body: []byte("charge"), Properties: []codec.Property{{Name: "tenant", Value: "7"}}})
@@ -362,8 +360,8 @@ func TestTopicOfDeadLetters(t *testing.T) {
 	}
 	m := v.Message()
 	want := map[string]string{
-		"tenant": "7", deadTopicProperty: "jobs", deadErrorProperty: "card declined", deadEndProperty: "failed", deadAttemptsProperty: "1", deadKeyProperty: "u-1",
-		deadIDProperty: codec.MessageID(c.dead(protocol.ListDeadRequest{Group: "billing"})[0].MessageID).String(),
+		"tenant": "7", "leasemq-dead-topic": "jobs", "leasemq-dead-error": "card declined", "leasemq-dead-cause": "failed", "leasemq-dead-attempts": "1", "leasemq-dead-unique-key": "u-1",
+		"leasemq-dead-id": codec.MessageID(c.dead(protocol.ListDeadRequest{Group: "billing"})[0].MessageID).String(),
 	}
 	for _, x := range m.Properties {
 		if want[x.Name] != x.Value {
@@ -386,8 +384,8 @@ func TestTopicOfDeadLetters(t *testing.T) {
 	publish()
 	c.failOnce(reader, "%DLQ%billing", "")
 	publish()
-	if _, ok := r.e.locked.State.Topics.Named("%DLQ%auditors"); ok || r.e.locked.State.Leases.Unpublished() != 0 {
-		t.Errorf("dead letters of dead letters are copied: %t, %d are left", ok, r.e.locked.State.Leases.Unpublished())
+	if _, ok := r.e.node.State.Topics.Named("%DLQ%auditors"); ok || r.e.node.State.Leases.Unpublished() != 0 {
+		t.Errorf("dead letters of dead letters are copied: %t, %d are left", ok, r.e.node.State.Leases.Unpublished())
 	}
 	if n := len(c.dead(protocol.ListDeadRequest{Group: "auditors"})); n != 1 {
 		t.Errorf("%d dead letters of the readers", n)
@@ -406,9 +404,8 @@ func TestCopiesOfDeadLettersLeaveUniqueKeysToOthers(t *testing.T) {
 	}
 	copied := func() int {
 		r.commit()
-		for r.e.deadTopics.publish(r.e, background.ByHand()) {
-		}
-		return letters - r.e.locked.State.Leases.Unpublished()
+		r.e.leader().CopyDeadLetters()
+		return letters - r.e.node.State.Leases.Unpublished()
 	}
 	if got := copied(); got != limit/2 {
 		t.Errorf("%d dead letters are copied", got)
@@ -437,14 +434,13 @@ func TestTopicOfDeadLettersIsReadBeforeThereAreAny(t *testing.T) {
 	c.send("jobs", codec.Message{Body: []byte("charge")})
 	c.failOnce(c.limited("billing", protocol.GroupRules{MaxFailures: 1}), "jobs", "card declined")
 	r.commit()
-	for r.e.deadTopics.publish(r.e, background.ByHand()) {
-	}
+	r.e.leader().CopyDeadLetters()
 	r.commit()
 	p := c.pop(request)
 	if len(p.Rows) != 1 || c.bodyOf(&p, 0) != "charge" {
 		t.Fatalf("%d messages", len(p.Rows))
 	}
-	if slot, ok := r.e.locked.State.Topics.Named("%DLQ%billing"); !ok || r.e.locked.State.Topics.At(slot).Queues != 1 {
+	if slot, ok := r.e.node.State.Topics.Named("%DLQ%billing"); !ok || r.e.node.State.Topics.At(slot).Queues != 1 {
 		t.Error("the topic has not one queue")
 	}
 }

@@ -43,7 +43,7 @@ func TestARepeatedSendGetsTheFirstAnswer(t *testing.T) {
 					t.Errorf("message %d: %+v, want %+v", i, again[i], want)
 				}
 			}
-			if n := r.e.stats.duplicateSends.Load(); n != 4 {
+			if n := r.e.node.Stats.DuplicateSends.Load(); n != 4 {
 				t.Errorf("%d repeated sends are counted", n)
 			}
 			r.takeAll("jobs", 4)

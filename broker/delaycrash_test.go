@@ -36,7 +36,7 @@ type delayTrial struct {
 // is true; none was visible early.
 func TestDelayedMessagesOverCrashes(t *testing.T) {
 	trials := testsize.Choose(4, 5, 15)
-	seed := cmp.Or(*seedFlag, uint64(time.Now().UnixNano()))
+	seed := cmp.Or(*seedFlag, testsize.Seed())
 	for _, io := range []mmaplog.IOMode{mmaplog.IOStaged, mmaplog.IOMapped} {
 		t.Run(fmt.Sprint(io), func(t *testing.T) {
 			t.Parallel()
@@ -82,7 +82,7 @@ func (x *delayTrial) step() {
 	case 3:
 		_, _ = x.e.Snapshot() // the disk may stop
 	case 4:
-		_ = x.e.delays.Index.Work(x.t.Context())
+		_ = x.e.node.Delays.Index.Work(x.t.Context())
 	case 5:
 		x.recallSome()
 	default:
@@ -178,7 +178,7 @@ func (x *delayTrial) lastLife() {
 		x.t.Fatalf("%d are still pending", n)
 	}
 	count := map[string]int{}
-	if x.e.locked.State.Topics.Count() > 0 {
+	if x.e.node.State.Topics.Count() > 0 {
 		for q := range uint16(defaultQueues) {
 			x.c.bodiesIn("later", q, func(body string) { count[body]++ })
 		}

@@ -6,10 +6,12 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -187,7 +189,7 @@ func TestDueInOrder(t *testing.T) {
 		t.Run(fmt.Sprintf("restart %t", restart), func(t *testing.T) {
 			r := newRig(t, nil)
 			c := r.dial()
-			seed := rand.Uint64()
+			seed := testsize.Seed()
 			t.Logf("seed %d", seed)
 			rnd := rand.New(rand.NewPCG(seed, 1))
 			var want []string
@@ -429,14 +431,27 @@ func TestQueueIndexOfDelayedMessagesIsRebuilt(t *testing.T) {
 	r.want(c.bodies("jobs"), want...)
 }
 
+// fillableFS reports a large disk that is empty, or full.
+type fillableFS struct {
+	mmaplog.FS
+	full atomic.Bool
+}
+
+func (f *fillableFS) Space(string) (free, total int64, err error) {
+	if f.full.Load() {
+		return 0, 1 << 40, nil
+	}
+	return 1 << 40, 1 << 40, nil
+}
+
 // TestAFullStoreKeepsDelayedMessagesPending: no room, no delivery; when there is room again they come, late and once.
 func TestAFullStoreKeepsDelayedMessagesPending(t *testing.T) {
-	r := newRig(t, func(o *Options) { o.FS, o.Watermark = noReserve{mmaplog.OS}, 90 })
+	disk := &fillableFS{FS: noReserve{mmaplog.OS}}
+	r := newRig(t, func(o *Options) { o.FS, o.Watermark = disk, 90 })
 	c := r.dial()
 	c.send("jobs", after(time.Second, "a"))
-	total := r.e.disk.total.Load()
-	r.e.disk.total.Store(1 << 40)
-	r.e.disk.free.Store(0)
+	disk.full.Store(true)
+	r.e.node.CheckDisk()
 	r.clock.mono += 2 * time.Second
 	r.e.FireDue()
 	if n := c.stat("delay_store_full"); n == 0 {
@@ -445,8 +460,8 @@ func TestAFullStoreKeepsDelayedMessagesPending(t *testing.T) {
 	if ms := c.stat("delay_overdue_ms"); ms != 1000 {
 		t.Fatalf("overdue by %d ms", ms)
 	}
-	r.e.disk.total.Store(total)
-	r.e.lookAtDisk()
+	disk.full.Store(false)
+	r.e.node.CheckDisk()
 	r.advance(250 * time.Millisecond)
 	r.want(c.bodies("jobs"), "a")
 	if ms := c.stat("delay_error_max_ms"); ms < 1000 {
@@ -579,7 +594,7 @@ func TestWhatWentWithItsTopicIsEndedSoon(t *testing.T) {
 	stays := many("other", 100)
 	pending := func() uint64 {
 		sec := r.e.enter()
-		defer sec.leave()
+		defer sec.Unlock()
 		return sec.State.Delayed.Len()
 	}
 	for _, restarted := range []bool{false, true} {
@@ -590,7 +605,7 @@ func TestWhatWentWithItsTopicIsEndedSoon(t *testing.T) {
 			r.restart()
 			c = r.dial()
 		}
-		if !r.e.delays.EndForgotten() || pending() != uint64(len(stays)) {
+		if !r.e.node.Delays.EndForgotten() || pending() != uint64(len(stays)) {
 			t.Fatalf("%d are pending, not %d", pending(), len(stays))
 		}
 		if res := c.recall("purged", refOf(gone[5]))[0]; res.Status != protocol.NotPending {
@@ -621,7 +636,7 @@ func TestFarMessagesSurviveRetention(t *testing.T) {
 	c.ok(protocol.OpPurgeTopic, 0, &protocol.NameRequest{Name: "gone"}, nil)
 	for range 3 {
 		r.fillAndRetire(2)
-		if first, _ := r.e.locked.State.Delayed.InSegment(0); first != 0 {
+		if first, _ := r.e.node.State.Delayed.InSegment(0); first != 0 {
 			t.Fatalf("%d are pending in a segment that is gone", first)
 		}
 	}
@@ -692,7 +707,7 @@ func TestWhatBecameVisibleLateStaysAsLongAsOthers(t *testing.T) {
 	if r.e.Log().First() == first {
 		t.Fatal("the segment with the copy stays")
 	}
-	if slot, _ := r.e.locked.State.Topics.QueueSlot(1, res.Queue); r.e.locked.State.Topics.Queue(slot).Begin == 0 {
+	if slot, _ := r.e.node.State.Topics.QueueSlot(1, res.Queue); r.e.node.State.Topics.Queue(slot).Begin == 0 {
 		t.Fatal("the queue begins with a message that is gone")
 	}
 	r.restart()
@@ -771,7 +786,7 @@ func TestAMisplacedIndexEntryOfADelayedMessageIsFoundOut(t *testing.T) {
 	c = r.dial()
 	s := c.register("g", "a").Session
 	c.pop(popRequest(s, "jobs", 10)) // finds it out, and has it mended
-	r.e.mender.Wait()
+	r.e.node.Mender.Wait()
 	r.advance(misplacedWaitMs * time.Millisecond)
 	r.commit()
 	got := c.bodies("jobs")
@@ -793,7 +808,7 @@ func TestAnIndexThatKnowsMoreThanTheLog(t *testing.T) {
 	end := r.e.Log().Appended()
 	c.send("jobs", after(10*time.Second, "lost"))
 	r.commit()
-	if err := r.e.delays.Index.Sync(t.Context()); err != nil {
+	if err := r.e.node.Delays.Index.Sync(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	r.e.Abort()
@@ -820,7 +835,7 @@ func TestAFireThatAPowerCutTookIsMadeAgain(t *testing.T) {
 	r.want(c.bodies("jobs"), "a")
 	c.send("jobs", after(time.Hour, "b")) // so that what is in memory is written anew
 	r.advance(time.Second)                // the loop has looked at what is durable since
-	if err := r.e.delays.Index.Sync(t.Context()); err != nil {
+	if err := r.e.node.Delays.Index.Sync(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	r.e.Abort()
@@ -847,7 +862,7 @@ func TestARepeatedPopGivesDeliveredMessagesBack(t *testing.T) {
 			t.Errorf("the %s POP gives %d messages, not 2", what, len(a.Rows))
 		}
 	}
-	if n := r.e.stats.indexHoles.Load(); n != 0 {
+	if n := r.e.node.Stats.IndexHoles.Load(); n != 0 {
 		t.Errorf("%d holes of the index", n)
 	}
 }

@@ -235,8 +235,8 @@ func TestDamageIsNotForgottenByAStop(t *testing.T) {
 	r.commit()
 	r.advance(time.Second)
 	got := c.bodies("jobs")
-	if len(got) == 0 || r.e.delays.Index.Missing() == nil {
-		t.Fatalf("%d messages came, missing: %v", len(got), r.e.delays.Index.Missing())
+	if len(got) == 0 || r.e.node.Delays.Index.Missing() == nil {
+		t.Fatalf("%d messages came, missing: %v", len(got), r.e.node.Delays.Index.Missing())
 	}
 	if err := r.e.Close(); err != nil {
 		t.Fatal(err)
@@ -300,9 +300,9 @@ func TestAnUnreadableIndexIsMendedFromTheLog(t *testing.T) {
 	disk.blind.Store(true)
 	c = r.dial()
 	c.send("jobs", after(time.Second, "new"))
-	r.e.delays.Start()
+	r.e.node.Delays.Start()
 	now.ms.Add(5000)
-	r.e.delays.Kick()
+	r.e.node.Delays.Kick()
 	await(t, "everything is delivered", func() bool {
 		now.ms.Add(1)
 		return c.stat("delay_pending") == 0
@@ -311,7 +311,7 @@ func TestAnUnreadableIndexIsMendedFromTheLog(t *testing.T) {
 	if n := len(c.bodies("jobs")); n != stored+1 {
 		t.Errorf("%d messages were delivered, not %d", n, stored+1)
 	}
-	r.e.delays.Stop()
+	r.e.node.Delays.Stop()
 	if n := strings.Count(lines.String(), "\n"); n != 1 {
 		t.Errorf("%d lines were logged:\n%s", n, lines.String())
 	}

@@ -111,25 +111,25 @@ func TestALoopThatWasStuckDeliversNothingTwice(t *testing.T) {
 	for i := range 100 {
 		c.send("jobs", after(time.Duration(1+i)*time.Millisecond, fmt.Sprint(i)))
 	}
-	d.e.delays.Restart()
+	d.e.node.Delays.Restart()
 	d.gate.set(true)
 	d.now.ms.Add(50)
 	for restart := range 20 {
-		d.e.delays.Kick()
+		d.e.node.Delays.Kick()
 		await(t, "a delivery is held up", func() bool { return d.gate.held() == restart+1 })
-		d.e.delays.Pause()
+		d.e.node.Delays.Pause()
 		d.now.ms.Add(2)
-		d.e.delays.Restart()
+		d.e.node.Delays.Restart()
 	}
 	await(t, "the newest run is held up, too", func() bool { return d.gate.held() == 21 })
-	if n := d.e.delays.Live(); n != 21 {
+	if n := d.e.node.Delays.Live(); n != 21 {
 		t.Fatalf("%d goroutines, of 20 stale runs and the newest", n)
 	}
 	d.gate.set(false)
 	d.gate.release(r, 21)
-	await(t, "one loop is left", func() bool { return d.e.delays.Live() == 1 })
+	await(t, "one loop is left", func() bool { return d.e.node.Delays.Live() == 1 })
 	d.now.ms.Add(100)
-	d.e.delays.Kick()
+	d.e.node.Delays.Kick()
 	await(t, "everything is delivered", func() bool { return c.stat("delay_pending") == 0 })
 	for body, n := range d.delivered(c, "jobs") {
 		if n != 1 {
@@ -148,7 +148,7 @@ func TestALoopThatWasStuckDeliversNothingTwice(t *testing.T) {
 // random, thousands of times. Each message is delivered or recalled, once, and one loop is left.
 func TestRandomStopsAndStartsOfTheDelayLoop(t *testing.T) {
 	rounds := testsize.Choose(3, 10, 20)
-	seed := rand.Uint64()
+	seed := testsize.Seed()
 	t.Logf("seed %d", seed)
 	for round := range rounds {
 		randomStops(t, rand.New(rand.NewPCG(seed, uint64(round))))
@@ -173,16 +173,16 @@ func randomStops(t *testing.T, r *rand.Rand) {
 			names = append(names, body)
 		case 3, 4:
 			d.now.ms.Add(int64(r.IntN(20)))
-			d.e.delays.Kick()
+			d.e.node.Delays.Kick()
 		case 5:
 			if running {
-				d.e.delays.Pause()
+				d.e.node.Delays.Pause()
 			} else {
-				d.e.delays.Restart()
+				d.e.node.Delays.Restart()
 			}
 			running = !running
 		case 6:
-			d.e.delays.Restart() // stops the one before
+			d.e.node.Delays.Restart() // stops the one before
 			running = true
 		case 7:
 			d.gate.set(r.IntN(2) == 0)
@@ -202,14 +202,14 @@ func randomStops(t *testing.T, r *rand.Rand) {
 		}
 	}
 	d.gate.set(false)
-	d.e.delays.Restart()
+	d.e.node.Delays.Restart()
 	d.gate.release(r, 1000)
 	await(t, "one loop is left", func() bool {
 		d.gate.release(r, 1000)
-		return d.e.delays.Live() == 1
+		return d.e.node.Delays.Live() == 1
 	})
 	d.now.ms.Add(100)
-	d.e.delays.Kick()
+	d.e.node.Delays.Kick()
 	await(t, "nothing is pending", func() bool { return c.stat("delay_pending") == 0 })
 	got := d.delivered(c, "jobs")
 	for _, body := range names {
@@ -224,8 +224,8 @@ func randomStops(t *testing.T, r *rand.Rand) {
 	if len(got)+len(recalled) != len(names) {
 		t.Fatalf("%d messages were sent, %d recalled, %d delivered", len(names), len(recalled), len(got))
 	}
-	d.e.delays.Stop()
-	if n := d.e.delays.Live(); n != 0 {
+	d.e.node.Delays.Stop()
+	if n := d.e.node.Delays.Live(); n != 0 {
 		t.Fatalf("%d goroutines are left", n)
 	}
 }

@@ -85,8 +85,9 @@ func TestANearlyFullDiskRefusesInOrder(t *testing.T) {
 	a := c.call(protocol.OpSend, 0, send)
 	is("a send above the watermark", a, protocol.StoreFull)
 	var why protocol.ErrorBody
-	if err := why.Decode(a.body); err != nil || why.Detail != 50*segment-0 || !strings.Contains(why.Message, "52428800 bytes are free, 52428800 more are needed on the broker's disk") ||
-		!strings.Contains(why.Message, "--retention") { // what is settled already gives no room before that
+	if err := why.Decode(a.body); err != nil || why.Detail != 50*segment-0 ||
+		!strings.Contains(why.Message, "the broker's disk has 50 MiB free and needs 50 MiB more") ||
+		!strings.Contains(why.Message, "--retention-size") { // what is settled already gives no room before that
 		t.Fatalf("%+v %v", why, err)
 	}
 	is("a pop above the watermark", c.call(protocol.OpPop, 0, popRequest(s.Session, "jobs", 1)), protocol.OK)
@@ -191,20 +192,20 @@ func TestWhatIsHeldServesConsumersOnAFullDisk(t *testing.T) {
 	r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, 90, segment })
 	c := r.dial()
 	c.sendBodies("jobs", "1", "2", "3", "4")
-	held := r.e.log.Reserved()
-	if held < r.e.locked.reserveNeed() {
-		t.Fatalf("%d bytes are held, %d are needed", held, r.e.locked.reserveNeed())
+	held := r.e.node.Log.Reserved()
+	if held < r.e.node.ReserveNeed() {
+		t.Fatalf("%d bytes are held, %d are needed", held, r.e.node.ReserveNeed())
 	}
 	disk.free.Store(0)
 	full.now.Store(true)
 	r.e.Clean()
-	if left := r.e.log.Reserved(); left != held {
+	if left := r.e.node.Log.Reserved(); left != held {
 		t.Fatalf("%d of %d bytes are held, though nothing has needed them", left, held)
 	}
 	if _, err := r.e.Snapshot(); err != nil {
 		t.Fatal(err)
 	}
-	if left := r.e.log.Reserved(); left >= held || left < held/2 {
+	if left := r.e.node.Log.Reserved(); left >= held || left < held/2 {
 		t.Fatalf("%d of %d bytes are held after a snapshot", left, held)
 	}
 	send := &protocol.SendRequest{Topic: "jobs", Queue: protocol.AnyQueue, Messages: [][]byte{encoded(t, "5")}}
@@ -227,7 +228,7 @@ func TestWhatIsHeldServesConsumersOnAFullDisk(t *testing.T) {
 	full.now.Store(false)
 	disk.free.Store(500 * segment)
 	r.e.Clean()
-	if again := r.e.log.Reserved(); again < held {
+	if again := r.e.node.Log.Reserved(); again < held {
 		t.Fatalf("%d bytes are held again, not %d", again, held)
 	}
 }
@@ -249,7 +250,7 @@ func TestRoomForSnapshotsIsHeld(t *testing.T) {
 		c.send("jobs", messages...)
 	}
 	r.e.Clean()
-	held := r.e.log.Reserved()
+	held := r.e.node.Log.Reserved()
 	one := r.take().Bytes
 	if one < segment || held < 2*one {
 		t.Fatalf("%d bytes are held, and a snapshot takes %d", held, one)
@@ -257,7 +258,7 @@ func TestRoomForSnapshotsIsHeld(t *testing.T) {
 	c.sendBodies("jobs", "more")
 	r.take()
 	r.e.Clean()
-	if held = r.e.log.Reserved(); held < one || held >= 2*one+segment/2 {
+	if held = r.e.node.Log.Reserved(); held < one || held >= 2*one+segment/2 {
 		t.Fatalf("%d bytes are held beside two snapshots of %d", held, one)
 	}
 }

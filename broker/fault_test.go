@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/broker/internal/leader"
+	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -122,7 +124,7 @@ func TestPanicInTheSectionEndsTheEngine(t *testing.T) {
 	c := r.dial()
 	func() {
 		sec := r.e.enter()
-		defer sec.leave()
+		defer sec.Unlock()
 		panic("a bug")
 	}()
 	if err := r.e.Err(); err == nil || !strings.Contains(err.Error(), "a bug") {
@@ -231,7 +233,7 @@ func TestDeadLettersAreDroppedOnAFullDisk(t *testing.T) {
 	for some := range slices.Chunk(refs, 500) {
 		c.ok(protocol.OpDropDead, 0, &protocol.DeadRequest{Group: "g", Topic: "jobs", Entries: some}, nil)
 	}
-	if n := r.e.locked.State.Leases.Dead(); n != 0 {
+	if n := r.e.node.State.Leases.Dead(); n != 0 {
 		t.Errorf("%d dead letters are left", n)
 	}
 }
@@ -348,7 +350,7 @@ func TestDamagedMessageIsPassed(t *testing.T) {
 	if len(p.Rows) != 2 || c.bodyOf(&p, 0) != "first" || c.bodyOf(&p, 1) != "third" {
 		t.Fatalf("%d rows", len(p.Rows))
 	}
-	if n := r.e.stats.unreadable.Load(); n != 1 {
+	if n := r.e.node.Stats.Unreadable.Load(); n != 1 {
 		t.Fatalf("%d counted", n)
 	}
 	if res := c.ack(s.Session, receipts(&p)...); res[0].Status != protocol.OK || res[1].Status != protocol.OK {
@@ -416,11 +418,11 @@ func TestGrantToAClosedConnectionGoesBack(t *testing.T) {
 	for r.e.Log().Committed() < r.e.Log().Appended() {
 		r.e.Log().Kick()
 	}
-	r.e.advance(r.loop)
-	if r.e.waiting.Load() != 0 {
+	r.e.leader().Advance()
+	if r.e.leader().HasWaitingPops() {
 		t.Fatal("the pop was not served")
 	}
-	gone.ctx.(*connState).closed = true
+	r.loop.Close(gone)
 	r.loop.Wake()
 	c.wait(id)
 	p := c.pop(popRequest(s.Session, "jobs", 1))
@@ -453,20 +455,16 @@ func TestNoOKLeavesAboveItsGateWhenTheStoreFails(t *testing.T) {
 	c := r.dial()
 	c.sendBodies("jobs", "x")
 	disk.hold.Lock()
-	r.next++
-	req := protocol.SendRequest{Topic: "jobs", Queue: 0, Messages: [][]byte{encoded(t, "y")}}
-	body := req.Append(nil)
-	if !r.loop.Frame(c, protocol.Header{Version: protocol.Version, Opcode: protocol.OpSend, RequestID: r.next, BodyLen: uint32(len(body))}, body) {
-		t.Fatal("no room")
+	// when the store fails between the decision and the answer,
+	h := r.e.leader().Handler(protocol.OpSend)
+	decide := h.Decide
+	h.Decide = func(o *leader.Request) {
+		if decide(o); o.Status != protocol.OK {
+			t.Errorf("the send was decided as %s", o.Status)
+		}
+		r.e.node.Fail(errors.New("the store is gone"))
 	}
-	ops := r.loop.ops
-	r.loop.ops = nil
-	if n := r.loop.decideSome(ops); n != 1 || ops[0].status != protocol.OK {
-		t.Fatalf("decided %d, %s", n, ops[0].status)
-	}
-	// when the store fails before its answer is sent,
-	r.e.fail(errors.New("the store is gone"))
-	r.loop.answer(ops[0])
+	c.start(protocol.OpSend, 0, &protocol.SendRequest{Topic: "jobs", Queue: 0, Messages: [][]byte{encoded(t, "y")}})
 	disk.hold.Unlock()
 	// then the answer says that the outcome is unknown.
 	if a := c.wait(r.next); a.Status != protocol.StoreFailed {
@@ -497,8 +495,8 @@ func TestOneUnreadableMessageCostsNoOther(t *testing.T) {
 		}
 	}
 	// then the nine others have come, and the one is passed and counted.
-	if strings.Join(got, "") != "012356789" || r.e.stats.unreadable.Load() != 1 {
-		t.Fatalf("got %v, %d unreadable", got, r.e.stats.unreadable.Load())
+	if strings.Join(got, "") != "012356789" || r.e.node.Stats.Unreadable.Load() != 1 {
+		t.Fatalf("got %v, %d unreadable", got, r.e.node.Stats.Unreadable.Load())
 	}
 }
 
@@ -534,7 +532,7 @@ func TestAPopOfNothingButDamageWaitsOn(t *testing.T) {
 	req := popRequest(s.Session, "jobs", 1)
 	req.AwaitMs = 60_000
 	id := c.start(protocol.OpPop, 0, req)
-	for deadline := time.Now().Add(patience); r.e.stats.unreadable.Load() == 0; r.await() {
+	for deadline := time.Now().Add(patience); r.e.node.Stats.Unreadable.Load() == 0; r.await() {
 		if time.Now().After(deadline) {
 			t.Fatal("the message was not passed")
 		}
@@ -554,7 +552,7 @@ func TestAPanicInABatchCostsTheBatchOnly(t *testing.T) {
 	r := newRig(t, nil)
 	c, other := r.dial(), r.dial()
 	c.sendBodies("jobs", "x")
-	promised := r.e.journal.Promised()
+	promised := r.e.node.Journal.Promised()
 	req := protocol.SendRequest{Topic: "jobs", Queue: 0, Messages: [][]byte{encoded(t, "lost")}}
 	body := req.Append(nil)
 	r.loop.Frame(c, protocol.Header{Version: protocol.Version, Opcode: protocol.OpSend, RequestID: 77, BodyLen: uint32(len(body))}, body)
@@ -566,8 +564,8 @@ func TestAPanicInABatchCostsTheBatchOnly(t *testing.T) {
 	// then nothing of the batch is in the log, and what it was promised is free again.
 	var a protocol.ListTopicsAnswer
 	other.ok(protocol.OpListTopics, 0, nil, &a)
-	if a.Topics[0].Messages != 2 || r.e.journal.Promised() != promised {
-		t.Fatalf("%d messages, %d bytes promised, %d before", a.Topics[0].Messages, r.e.journal.Promised(), promised)
+	if a.Topics[0].Messages != 2 || r.e.node.Journal.Promised() != promised {
+		t.Fatalf("%d messages, %d bytes promised, %d before", a.Topics[0].Messages, r.e.node.Journal.Promised(), promised)
 	}
 }
 
@@ -623,7 +621,7 @@ func TestRequestsLargerThanTheLogCanTake(t *testing.T) {
 func TestDamagedKeyIsRefused(t *testing.T) {
 	r := newRig(t, nil)
 	r.e.Abort()
-	path := filepath.Join(r.o.Dir, keyFile)
+	path := filepath.Join(r.o.Dir, node.KeyFile)
 	b, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -662,16 +660,15 @@ func TestAPopParkedBeforeAPanicIsAnsweredOnce(t *testing.T) {
 	r.loop.Frame(c, protocol.Header{
 		Version: protocol.Version, Opcode: protocol.OpPop, Flags: protocol.FlagCreate, RequestID: r.next, BodyLen: uint32(len(body)),
 	}, body)
-	o := r.loop.ops[0]
-	func() {
-		sec := r.e.enter()
-		defer sec.leave()
-		sec.pop(o)
-		if o.pop.id == 0 {
-			t.Error("not parked")
+	h := r.e.leader().Handler(protocol.OpPop)
+	decide := h.Decide
+	h.Decide = func(o *leader.Request) {
+		if decide(o); !o.Pop.IsWaiting() {
+			t.Error("the pop does not wait")
 		}
+		o.Deferred = false // as if the panic had come a moment earlier
 		panic("a bug")
-	}()
+	}
 	// when the loop goes on, it is answered; conn.read sees to it that no request is answered twice.
 	r.loop.Flush(c)
 	r.loop.Wake()

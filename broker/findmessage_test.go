@@ -145,7 +145,7 @@ func TestFindMessageDelayedForLongerThanTheRetention(t *testing.T) {
 	c := r.dial()
 	sent := c.send("jobs", after(200*time.Hour, "x"))[0]
 	r.fillAndRetire(4)
-	if _, position := codec.MessageID(sent.MessageID).Birth(); position >= r.e.log.First() {
+	if _, position := codec.MessageID(sent.MessageID).Birth(); position >= r.e.node.Log.First() {
 		t.Fatal("the message lies where it was stored")
 	}
 	for _, want := range []protocol.MessageState{protocol.MessageDelayed, protocol.MessageQueued} {
@@ -164,7 +164,7 @@ func TestFindMessageDelayedForLongerThanTheRetention(t *testing.T) {
 // were. That is no "not found", and its handle leads to it.
 func TestFindMessageSaysWhenItGaveUp(t *testing.T) {
 	r := newRig(t, nil)
-	r.e.delays.MostFires = 2
+	r.e.node.Delays.MostFires = 2
 	c := r.dial()
 	sent := c.send("jobs", after(time.Minute, "x"))[0]
 	r.commit()
@@ -194,7 +194,7 @@ func TestFindMessageBelievesNoBody(t *testing.T) {
 	body := make([]byte, 1024)
 	body[0] = 'x'
 	at := codec.HeaderBytes + codec.MessageAssignedBytes + bytes.Index(encoded(t, string(body)), body)
-	end := r.e.log.Appended()
+	end := r.e.node.Log.Appended()
 	pad := -at & (codec.Align - 1)
 	forged := codec.NewMessageID(r.e.Epoch(), end+uint64(at+pad))
 	h := codec.Header{Type: codec.TypeMessage, Position: end + uint64(at+pad), Length: codec.HeaderBytes + codec.MessageAssignedBytes}
@@ -204,7 +204,7 @@ func TestFindMessageBelievesNoBody(t *testing.T) {
 	c.sendBodies("jobs", string(body))
 	r.commit()
 	var raw [codec.HeaderBytes]byte
-	if err := r.e.log.ReadAt(raw[:], h.Position); err != nil || codec.ParseHeader(raw[:]).Position != h.Position {
+	if err := r.e.node.Log.ReadAt(raw[:], h.Position); err != nil || codec.ParseHeader(raw[:]).Position != h.Position {
 		t.Fatal("the body lies elsewhere")
 	}
 	if a := c.find(&protocol.FindMessageRequest{MessageID: forged}); a.State != protocol.MessageUnknown {

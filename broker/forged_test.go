@@ -38,12 +38,12 @@ func recordInsideABody(t *testing.T, forge func(*codec.DelayedPlace)) {
 	probe := codec.MessageID(c.send("jobs", codec.Message{Body: marker})[0].MessageID)
 	_, position := probe.Birth()
 	raw := make([]byte, 1024)
-	if err := r.e.log.ReadAt(raw[:r.e.log.Appended()-position], position); err != nil {
+	if err := r.e.node.Log.ReadAt(raw[:r.e.node.Log.Appended()-position], position); err != nil {
 		t.Fatal(err)
 	}
 	begin := uint64(bytes.Index(raw, marker))
 	pad := -begin % codec.Align
-	next := r.e.log.Appended()
+	next := r.e.node.Log.Appended()
 
 	epoch, _ := probe.Birth()
 	place := mine
@@ -87,7 +87,7 @@ func (r *rig) placeOf(id codec.MessageID) codec.DelayedPlace {
 	r.t.Helper()
 	_, position := id.Birth()
 	var raw [codec.HeaderBytes + codec.DelayedAssignedBytes]byte
-	if err := r.e.log.ReadAt(raw[:], position); err != nil {
+	if err := r.e.node.Log.ReadAt(raw[:], position); err != nil {
 		r.t.Fatal(err)
 	}
 	return codec.ParseDelayedPlace(raw[codec.HeaderBytes:])

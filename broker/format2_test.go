@@ -97,7 +97,7 @@ func checkVersion2(t *testing.T, archive string) {
 		o.Clock.(*testClock).wall = christmas.Add(10 * time.Minute)
 	})
 	c := r.dial()
-	if known := r.e.locked.State.Clocks; known == nil || known.AheadMs != -(2*time.Hour).Milliseconds() {
+	if known := r.e.node.State.Clocks; known == nil || known.AheadMs != -(2*time.Hour).Milliseconds() {
 		t.Errorf("of the clocks it knows %+v", known)
 	}
 	if res := c.send("orders", keyed("key", "order 0"))[0]; res.Offset != 0 {

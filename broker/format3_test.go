@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leasemq/leasemq/background"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -40,8 +39,7 @@ func putVersion3(t *testing.T) {
 		c.change(session, protocol.ChangeEntry{Receipt: p.Rows[0].Receipt, Ordinal: 1, Cause: protocol.CauseFailed, InvisibleMs: 3_600_000, Reason: "no route"})
 		p = c.pop(popRequest(session, "orders", 1))
 		c.change(session, protocol.ChangeEntry{Receipt: p.Rows[0].Receipt, Ordinal: 1, Cause: protocol.CauseReject, Reason: "no such customer"})
-		for r.e.deadTopics.publish(r.e, background.ByHand()) {
-		}
+		r.e.leader().CopyDeadLetters()
 		r.commit()
 	}
 	half()

@@ -70,3 +70,7 @@ func TestDirectoryOfVersion6(t *testing.T) {
 	_, got := c.pulled(c.call(protocol.OpPull, 0, pullOf(a, queue)))
 	r.want(got, "c")
 }
+
+// The last release of format version 6 wrote this archive with putMixed. It has the records of expiries, lost sessions,
+// delayed messages and retention that the other archives lack.
+func TestMixedDirectoryOfVersion6(t *testing.T) { checkMixed(t, "version6-mixed.tar.gz", 6) }

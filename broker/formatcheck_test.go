@@ -6,6 +6,7 @@ import (
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/snapshot"
 )
 
@@ -29,8 +30,10 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 		decode(&r)
 		for _, x := range r.Entries {
 			switch {
+			case x.Kind > codec.ChangeStalled:
+				version = 7
 			case x.Kind > codec.ChangeFitted:
-				version = 6
+				version = max(version, 6)
 			case x.Kind > codec.ChangeExtended:
 				version = max(version, 5)
 			case x.Kind > codec.ChangeUnseen:
@@ -78,14 +81,29 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 		return 2
 	case codec.TypeUser, codec.TypeSessionOwner:
 		return 4
-	case codec.TypeTopicRules, codec.TypeReset, codec.TypeFilter, codec.TypeKeyLimit, codec.TypeGrantByKey:
+	case codec.TypeTopicRules:
+		var r codec.TopicRules
+		decode(&r)
+		for _, x := range r.Rules {
+			if x.Number > 2 && protocol.TopicRuleNumbered(x.Number) != nil {
+				return 7
+			}
+		}
 		return 5
+	case codec.TypeReset, codec.TypeFilter, codec.TypeKeyLimit, codec.TypeGrantByKey:
+		return 5
+	case codec.TypeKeep, codec.TypeAttempts, codec.TypeHistory, codec.TypeCheckpoint, codec.TypeRetry,
+		codec.TypeDiscard, codec.TypePublished:
+		return 3
 	}
-	return 3
+	return newestFormat
 }
 
 // rulesVersion is the first format version that has all of these group rules.
 func rulesVersion(list []codec.Rule) uint32 {
+	if len(list) > 0 && list[len(list)-1].Number > 27 {
+		return 7
+	}
 	for _, x := range list {
 		if x.Number == 16 || x.Number > 23 {
 			return 6
@@ -107,8 +125,10 @@ func rowVersion(kind codec.RowKind) uint32 {
 		return 5
 	case kind == codec.RowShare, kind == codec.RowMember:
 		return 6
+	case kind == codec.RowNotes:
+		return 3
 	}
-	return 3
+	return newestFormat
 }
 
 // checkFormats fails if a segment or a snapshot in a data directory has something that its format version does not

@@ -92,7 +92,7 @@ func TestTrimsDoNotUseUpAFullDisk(t *testing.T) {
 	}
 	for i := 0; i < 330 && r.e.Log().DiskFree() > 0; i++ {
 		wait()
-		if err := r.e.retention.LimitTopics(background.ByHand()); err != nil {
+		if err := r.e.leader().Retention.LimitTopics(background.ByHand()); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -114,7 +114,7 @@ func TestMeasuresOfIdleGroups(t *testing.T) {
 	c.sendBodies("jobs", "x")
 	s := c.register("g7", "a").Session
 	p := c.pop(popRequest(s, "jobs", 1))
-	measured := func() int { return len(r.e.locked.measures.groups) }
+	measured := func() int { return len(r.e.node.Measures.Groups) }
 	if n := measured(); n != 0 {
 		t.Errorf("%d groups are measured, none has finished anything", n)
 	}

@@ -12,7 +12,7 @@ import (
 func (r *rig) groupRules(name string) heartbeat.Rules {
 	r.t.Helper()
 	e := r.e.enter()
-	defer e.leave()
+	defer e.Unlock()
 	g, ok := e.State.Sessions.GroupNamed(name)
 	if !ok {
 		r.t.Fatalf("no group %s", name)

@@ -121,6 +121,7 @@ func (r *rig) restart() {
 func (r *rig) commit() {
 	r.t.Helper()
 	for r.e.Log().Committed() < r.e.Log().Appended() {
+		r.e.Log().WantSync(r.e.Log().Appended())
 		r.e.Log().Kick()
 		r.await()
 	}

@@ -27,7 +27,7 @@ func TestHistories(t *testing.T) {
 		t.Run(string(io), func(t *testing.T) {
 			seed := *seedFlag
 			if seed == 0 {
-				seed = uint64(time.Now().UnixNano())
+				seed = testsize.Seed()
 			}
 			t.Logf("seed %d", seed)
 			for i := range testsize.Choose(1, 2, 6) {
@@ -236,7 +236,7 @@ func (h *randomHistory) stepDelayed() {
 			return
 		}
 		x := &h.delayed[h.rnd.IntN(len(h.delayed))]
-		if _, there := h.e.locked.State.Topics.Named(x.topic); !there {
+		if _, there := h.e.node.State.Topics.Named(x.topic); !there {
 			continue
 		}
 		var res protocol.DelayResult

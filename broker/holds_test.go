@@ -2,12 +2,12 @@ package broker
 
 import (
 	"fmt"
-	"math"
 	"runtime"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -15,11 +15,7 @@ import (
 
 // holds is how often the section was entered while do ran.
 func (r *rig) holds(do func()) uint64 {
-	count := func() uint64 {
-		sec := r.e.enter()
-		defer sec.leave()
-		return sec.sections
-	}
+	count := func() uint64 { return r.e.leader().Inspect().Holds }
 	before := count()
 	do()
 	return count() - before - 1
@@ -44,7 +40,7 @@ func unverified(o *Options) { o.Verify, o.SegmentBytes, o.RingBytes = false, 16<
 
 // TestSessionsThatLeaveCountByWhatTheyHeld in a hold of the section.
 func TestSessionsThatLeaveCountByWhatTheyHeld(t *testing.T) {
-	const sessions, held = 8, sectionEntries
+	const sessions, held = 8, node.EntriesPerHold
 	r := newRig(t, unverified)
 	c := r.dial()
 	var leave []protocol.Body
@@ -59,31 +55,28 @@ func TestSessionsThatLeaveCountByWhatTheyHeld(t *testing.T) {
 	if got := r.holds(func() { c.batch(protocol.OpUnregister, leave...) }); got < sessions {
 		t.Errorf("%d leases were released in %d holds", sessions*held, got)
 	}
-	if got := r.e.locked.State.Leases.Leased(); got != 0 {
+	if got := r.e.node.State.Leases.Leased(); got != 0 {
 		t.Errorf("%d leases are left", got)
 	}
 }
 
 // TestPopsBehindASearchGoOnInSlices, in their order, and the newest of a slot takes the place of the one before.
 func TestPopsBehindASearchGoOnInSlices(t *testing.T) {
-	const sessions = 3 * sectionEntries
+	const sessions = 3 * node.EntriesPerHold
 	r := newRig(t, unverified)
 	// Given one worker, which is busy, and a loop that notes how many answers a hold has brought,
-	r.e.work.stop()
-	r.e.work.stopped = false
-	r.e.work.start(1, r.e.workerPanic)
+	workers := &r.e.leader().PopWorkers
+	workers.Stop()
+	workers.Stopped = false
+	workers.Start(1)
 	free, answers := make(chan struct{}), make(chan int, sessions)
-	r.e.work.add(nil, func() { <-free })
+	workers.Add(nil, func() { <-free })
 	var l *Loop
-	wake := r.loop.wakeUp
 	l = r.e.NewLoop(func() {
 		select {
 		case <-free:
-			l.inboxMu.Lock()
-			defer l.inboxMu.Unlock()
-			answers <- len(l.inbox)
+			answers <- r.e.front.Inspect(l, nil).Inbox
 		default:
-			wake()
 		}
 	})
 	r.loop = l
@@ -104,7 +97,7 @@ func TestPopsBehindASearchGoOnInSlices(t *testing.T) {
 	// then no hold has answered more than a slice.
 	for before := 0; before <= sessions; {
 		n := <-answers
-		if n-before > sectionEntries {
+		if n-before > node.EntriesPerHold {
 			t.Errorf("%d pops are answered in one hold", n-before)
 		}
 		before = max(before, n)
@@ -149,21 +142,21 @@ func TestManySharesAreBalancedInSlices(t *testing.T) {
 	c, sessions := r.manyShares(groups, 1)
 	served := func() (n int) {
 		for _, s := range sessions {
-			if r.e.locked.State.Assigned.Owned(s) == queues {
+			if r.e.node.State.Assigned.Owned(s) == queues {
 				n++
 			}
 		}
 		return n
 	}
 	c.start(protocol.OpUpdateTopic, 0, &protocol.UpdateTopicRequest{Name: "jobs", Queues: queues})
-	if got := served(); got == 0 || got > 1+sectionEntries/(queues-1) {
+	if got := served(); got == 0 || got > 1+node.EntriesPerHold/(queues-1) {
 		t.Errorf("%d groups got their queues in one hold", got)
 	}
 	// Who asks need not wait for its turn.
 	if a := c.join(sessions[groups-1]); len(a.Own) != queues {
 		t.Errorf("the last group has %d queues", len(a.Own))
 	}
-	for r.e.todo.Load() {
+	for r.e.leader().Inspect().WorkLeft {
 		r.loop.Wake()
 	}
 	if got := served(); got != groups {
@@ -184,8 +177,8 @@ func TestPopsOfFullSessionsAreOutOfTheWay(t *testing.T) {
 	}
 	c.sendBodies("jobs", slices.Repeat([]string{"job"}, sessions+1)...)
 	held := c.popped(c.wait(first[7]))
-	if w := r.e.locked.subRun[r.e.locked.State.Leases.Subs()[0]].waiters[inLine].head; w != nil {
-		t.Errorf("each message has the pop of session %d looked at", w.session)
+	if r.e.leader().Inspect().InLine > 0 {
+		t.Error("each message has the pop of a full session retried")
 	}
 	c.ack(ids[7], receipts(&held)...)
 	if got := c.popped(c.wait(second[7])); len(got.Rows) != 1 {
@@ -209,15 +202,15 @@ func TestALoopLooksAtSilentSessionsInSlices(t *testing.T) {
 		r.e.Tick()
 	}
 	pauses := 0
-	for r.e.locked.State.Sessions.Sessions() > 1 {
+	for r.e.node.State.Sessions.Sessions() > 1 {
 		r.clock.mono += time.Millisecond
 		r.e.Tick()
-		for r.loop.Wake(); r.loop.marked.Load() < r.e.markerRound.Load(); r.loop.Wake() {
+		for r.loop.Wake(); r.inspect(nil).Marking; r.loop.Wake() {
 			pauses++
 		}
 	}
 	r.advance(time.Second)
-	if _, ok := r.e.sessions.Live(spared); !ok || pauses == 0 {
+	if _, ok := r.e.node.State.Sessions.Live(spared); !ok || pauses == 0 {
 		t.Errorf("the session with unread requests lives: %v; the loop has paused %d times", ok, pauses)
 	}
 }
@@ -231,32 +224,6 @@ func (r *rig) manyShares(groups, queues int) (c *conn, sessions []uint64) {
 		c.join(sessions[i])
 	}
 	return c, sessions
-}
-
-// TestSharesWaitForRoomInTheLog: no loop is woken for them meanwhile, and a tick goes on with them.
-func TestSharesWaitForRoomInTheLog(t *testing.T) {
-	r := newRig(t, unverified)
-	r.manyShares(40, 512)
-	room := r.e.log.RingBytes()
-	r.e.journal.Promise(room, math.MaxInt64)
-	func() {
-		sec := r.e.enter()
-		defer sec.leave()
-		for _, n := range sec.State.Assigned.Names() {
-			sec.claimAnew(n, 0)
-		}
-		if sec.balance() {
-			t.Error("it is to go on at once")
-		}
-	}()
-	r.e.journal.Return(room)
-	r.e.Tick()
-	for r.e.todo.Load() {
-		r.loop.Wake()
-	}
-	if left := len(r.e.locked.uneven); left != 0 {
-		t.Errorf("%d shares are left", left)
-	}
 }
 
 // TestAFullSessionLosesALeaseToALostGrant, and has room for its waiting pop then.

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leasemq/leasemq/background"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -299,7 +299,7 @@ func TestReadyAndForKeys(t *testing.T) {
 // keys are in length.
 func TestALimitKeepsWorkersBusy(t *testing.T) {
 	const workers, keys, messages, limit = 64, 1000, 12_000, 5
-	seed := uint64(time.Now().UnixNano())
+	seed := testsize.Seed()
 	t.Log("seed", seed)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	r := newRig(t, nil)
@@ -360,9 +360,8 @@ func TestADeadLetterHoldsItsKey(t *testing.T) {
 	r.want(got, "a0", "b2")
 	c.change(s, protocol.ChangeEntry{Receipt: receipts[0], Ordinal: 1, Cause: protocol.CauseFailed})
 	r.commit()
-	for r.e.deadTopics.publish(r.e, background.ByHand()) {
-		r.commit()
-	}
+	r.e.leader().CopyDeadLetters()
+	r.commit()
 	r.again(func(what string) {
 		c = r.dial()
 		if got, _ := c.take(s, 10); len(got) > 0 {
@@ -413,7 +412,7 @@ func TestLimitsOfKeysGoWithTheirGroup(t *testing.T) {
 	c.ok(protocol.OpDeleteGroup, 0, &protocol.NameRequest{Name: "g"}, nil)
 	r.again(func(what string) {
 		sec := r.e.enter()
-		defer sec.leave()
+		defer sec.Unlock()
 		if n := sec.State.Leases.KeyLimits(); n != 0 {
 			t.Errorf("%s: %d limits of a group that was deleted", what, n)
 		}

@@ -90,36 +90,7 @@ func TestAnswersThatWaitForTheirTurn(t *testing.T) {
 	if ended.read(); first.Opcode != protocol.OpPop || len(ended.pushes) != 1 {
 		t.Errorf("%s came first, and there are %d pushes", first.Opcode, len(ended.pushes))
 	}
-	if n := r.e.unencoded.Load(); n != 0 || ended.kept != 0 || other.kept != 0 {
+	if n := r.inspect(nil).Unencoded; n != 0 || ended.kept != 0 || other.kept != 0 {
 		t.Errorf("%d, %d and %d bytes are counted still", n, ended.kept, other.kept)
-	}
-}
-
-// A large answer may have its turn, wait for the log, and need another turn. Small answers pass it; a push does not.
-func TestWhatPassesALargeAnswer(t *testing.T) {
-	r := largeRig(t)
-	c := r.dial()
-	state := c.ctx.(*connState)
-	r.commit()
-	ready := func(code protocol.Opcode, size int, gate uint64) {
-		frame := append(protocol.BeginFrame(nil, protocol.Header{Opcode: code, Flags: protocol.FlagAnswer, RequestID: 1}), make([]byte, size)...)
-		protocol.EndFrame(frame, 0)
-		state.keep(len(frame))
-		r.loop.frameReady(parkedAnswer{conn: state, frame: frame, gate: gate})
-	}
-	ready(protocol.OpPop, wakeBytes, r.e.log.Appended()+1)
-	r.loop.push(state, protocol.OpSessionEnded, &protocol.SessionEnded{}, 0)
-	ready(protocol.OpAck, 10, 0)
-	r.loop.Wake()
-	for r.dial().sendBodies("jobs", "x"); r.loop.Pending() > 0; {
-		r.await()
-	}
-	var got []protocol.Opcode
-	for out := c.out; len(out) > 0; {
-		h, _ := protocol.ParseHeader(out)
-		got, out = append(got, h.Opcode), out[protocol.HeaderBytes+h.BodyLen:]
-	}
-	if want := []protocol.Opcode{protocol.OpAck, protocol.OpPop, protocol.OpSessionEnded}; !slices.Equal(got, want) {
-		t.Errorf("the order is %v, want %v", got, want)
 	}
 }

@@ -43,13 +43,13 @@ func (r *rig) fillNumbered(c *conn, segments int) {
 
 // offsets are those of the only queue of a topic.
 func (r *rig) offsets(topic string) (begin, next uint64) {
-	t := r.e.locked.State.Topics
+	t := r.e.node.State.Topics
 	slot, _ := t.Named(topic)
 	q := t.Queue(t.QueuesOf(slot)[0])
 	return q.Begin, q.Next
 }
 
-// peekAll lists the first words of what is in a queue, from one PEEK to the next as PROTOCOL.md says.
+// peekAll lists the first words of what is in a queue, from one PEEK to the next as the protocol reference says.
 func (c *conn) peekAll(topic string) (list []string) {
 	c.r.t.Helper()
 	for offset := uint64(0); ; {
@@ -94,7 +94,7 @@ func TestALateMessageTakesNothingAlong(t *testing.T) {
 				r.cover()
 				r.pass(2 * retention.ReviewEveryMs * time.Millisecond)
 				if r.e.Log().First() == mmaplog.FirstPosition {
-					t.Fatalf("nothing was removed: %s", r.e.retention.Held())
+					t.Fatalf("nothing was removed: %s", r.e.leader().Retention.Held())
 				}
 				// then the queue begins at the same place; nobody needed the late message, and it is gone.
 				begin, next := r.offsets("q")
@@ -146,7 +146,7 @@ func TestALateMessageIsKeptForWhoeverNeedsIt(t *testing.T) {
 				// when they go,
 				r.beatFor(c, s, 2*retention.ReviewEveryMs*time.Millisecond)
 				if r.e.Log().First() == mmaplog.FirstPosition {
-					t.Fatalf("nothing was removed: %s", r.e.retention.Held())
+					t.Fatalf("nothing was removed: %s", r.e.leader().Retention.Held())
 				}
 				r.restart()
 				c = r.dial()
@@ -187,7 +187,7 @@ func TestMovingPendingMessagesComesToAnEnd(t *testing.T) {
 			r := newRig(t, func(o *Options) { o.SegmentBytes, o.Retention = lateSegment, Retention{HardBytes: 8 * lateSegment} })
 			c := r.dial()
 			sent := uint64(0)
-			for ; r.e.locked.State.Delayed.Bytes() < segments*lateSegment; sent++ {
+			for ; r.e.node.State.Delayed.Bytes() < segments*lateSegment; sent++ {
 				c.send("q", after(time.Hour, strings.Repeat("x", 8000)))
 			}
 			if before, after := r.reviews(10), r.reviews(5); after != before {
@@ -200,8 +200,8 @@ func TestMovingPendingMessagesComesToAnEnd(t *testing.T) {
 			r.clock.mono += time.Hour
 			r.advance(time.Second)
 			r.reviews(3)
-			if n := r.e.log.Stats().Segments; n > 8 {
-				t.Fatalf("%d segments are left: %s", n, r.e.retention.Held())
+			if n := r.e.node.Log.Stats().Segments; n > 8 {
+				t.Fatalf("%d segments are left: %s", n, r.e.leader().Retention.Held())
 			}
 		})
 	}
@@ -221,7 +221,7 @@ func TestMovingUnderASmallLimitComesToAnEnd(t *testing.T) {
 				}
 				r := newRig(t, func(o *Options) { o.SegmentBytes, o.Retention = lateSegment, policy })
 				c := r.dial()
-				for r.e.locked.State.Delayed.Bytes() < quarters*lateSegment/4 {
+				for r.e.node.State.Delayed.Bytes() < quarters*lateSegment/4 {
 					c.send("q", after(time.Hour, strings.Repeat("x", 4000)))
 				}
 				r.fill(c, "now", 3)
@@ -237,7 +237,7 @@ func TestMovingUnderASmallLimitComesToAnEnd(t *testing.T) {
 func TestAHardLimitBelowWhatIsPendingBoundsTheLog(t *testing.T) {
 	r := newRig(t, func(o *Options) { o.SegmentBytes, o.Retention = lateSegment, Retention{HardBytes: 4 * lateSegment} })
 	c := r.dial()
-	for r.e.locked.State.Delayed.Bytes() < 6*lateSegment {
+	for r.e.node.State.Delayed.Bytes() < 6*lateSegment {
 		c.send("q", after(time.Hour, strings.Repeat("x", 8000)))
 	}
 	for range 5 {
@@ -245,8 +245,8 @@ func TestAHardLimitBelowWhatIsPendingBoundsTheLog(t *testing.T) {
 		r.cover()
 		r.pass(retention.ReviewEveryMs * time.Millisecond)
 	}
-	if n := r.e.log.Stats().Segments; n > 2*6+2 {
-		t.Errorf("%d segments, of which 6 are pending messages: %s", n, r.e.retention.Held())
+	if n := r.e.node.Log.Stats().Segments; n > 2*6+2 {
+		t.Errorf("%d segments, of which 6 are pending messages: %s", n, r.e.leader().Retention.Held())
 	}
 }
 
@@ -274,7 +274,7 @@ func TestADelayedMessageThatCannotBeMovedIsGone(t *testing.T) {
 	c = r.dial()
 	r.pass(retention.DefaultAge + time.Hour)
 	if r.e.Log().First() == mmaplog.FirstPosition || c.stat("delay_pending") != 1 {
-		t.Fatalf("%d are pending, the log begins at %d: %s", c.stat("delay_pending"), r.e.Log().First(), r.e.retention.Held())
+		t.Fatalf("%d are pending, the log begins at %d: %s", c.stat("delay_pending"), r.e.Log().First(), r.e.leader().Retention.Held())
 	}
 	for i, want := range []protocol.Status{protocol.HandleNotFound, protocol.OK} {
 		if res := c.recall("q", refOf(sent[i]))[0]; res.Status != want {
@@ -287,7 +287,7 @@ func TestADelayedMessageThatCannotBeMovedIsGone(t *testing.T) {
 // it gives back, and restarts. Each message comes to it, and none again after its ack.
 func TestNothingIsLostToMakeRoom(t *testing.T) {
 	trials := testsize.Choose(2, 3, 6)
-	seed := cmp.Or(*seedFlag, uint64(time.Now().UnixNano()))
+	seed := cmp.Or(*seedFlag, testsize.Seed())
 	for i := range trials {
 		t.Run(fmt.Sprint("seed ", seed+uint64(i)), func(t *testing.T) {
 			rnd := rand.New(rand.NewPCG(seed+uint64(i), 0))
@@ -341,11 +341,11 @@ func TestNothingIsLostToMakeRoom(t *testing.T) {
 			r.advance(time.Minute)
 			for read(256) > 0 {
 			}
-			if len(acked) != sent || r.e.stats.dropped.Load() > 0 {
-				t.Fatalf("%d of %d messages came, %d were dropped", len(acked), sent, r.e.stats.dropped.Load())
+			if len(acked) != sent || r.e.node.Stats.Dropped.Load() > 0 {
+				t.Fatalf("%d of %d messages came, %d were dropped", len(acked), sent, r.e.node.Stats.Dropped.Load())
 			}
 			if r.e.Log().First() == mmaplog.FirstPosition {
-				t.Fatalf("nothing was removed: %s", r.e.retention.Held())
+				t.Fatalf("nothing was removed: %s", r.e.leader().Retention.Held())
 			}
 		})
 	}
@@ -356,7 +356,7 @@ func TestNothingIsLostToMakeRoom(t *testing.T) {
 // any other.
 func TestDelayedMessagesDoNotKeepTheLog(t *testing.T) {
 	const age = time.Minute
-	seed := cmp.Or(*seedFlag, uint64(time.Now().UnixNano()))
+	seed := cmp.Or(*seedFlag, testsize.Seed())
 	t.Log("seed", seed)
 	longest := map[bool]int{}
 	for _, delays := range []bool{false, true} {

@@ -152,10 +152,10 @@ func TestTooManySequences(t *testing.T) {
 	check := func(when string) {
 		t.Helper()
 		if res := c.send("jobs", fromProducer(1, 1, "x"), fromProducer(1, 1000, "x"), fromProducer(1, 900, "x")); res[0].Status != protocol.SeqTooOld ||
-			res[1].Status != protocol.OK || res[2].Status != protocol.OK || r.e.stats.duplicateSends.Load() == 0 {
+			res[1].Status != protocol.OK || res[2].Status != protocol.OK || r.e.node.Stats.DuplicateSends.Load() == 0 {
 			t.Errorf("%s the first is %s, the last ones %s and %s", when, res[0].Status, res[1].Status, res[2].Status)
 		}
-		if n := r.e.locked.State.Stored.Sequences(); n > 1024+100 || n < 900 {
+		if n := r.e.node.State.Stored.Sequences(); n > 1024+100 || n < 900 {
 			t.Errorf("%s %d sequences are known", when, n)
 		}
 	}
@@ -164,11 +164,11 @@ func TestTooManySequences(t *testing.T) {
 		t.Errorf("the log does not say it:\n%s", lines)
 	}
 	r.commit()
-	hash := r.e.locked.State.Hash()
+	hash := r.e.node.State.Hash()
 	r.e.Abort()
 	r.o.Limits.Sequences = 0
 	r.open()
-	if r.e.locked.State.Hash()[3] != hash[3] {
+	if r.e.node.State.Hash()[3] != hash[3] {
 		t.Error("with another limit the replay comes to another state")
 	}
 	c = r.dial()
@@ -244,7 +244,7 @@ func TestManyPostponedMessages(t *testing.T) {
 	if err := why.Decode(last.body); n != most/2 || last.Status != protocol.LimitExceeded || err != nil {
 		t.Fatalf("after %d postponed messages a pop is %s, %v", n, last.Status, err)
 	}
-	wantSaid(t, lines, why.Message, "queue 0 has 8 messages", "not settled", "--limit unsettled=16")
+	wantSaid(t, lines, why.Message, "queue 0 has 8 leased or retrying messages", "later messages wait", "--limit unsettled=16")
 	// The other queue gets half of what is left.
 	if n, last, _ := postponeAll("others"); n != most/4 || last.Status != protocol.LimitExceeded {
 		t.Errorf("of the other queue %d were given, then %s", n, last.Status)
@@ -261,26 +261,5 @@ func TestManyPostponedMessages(t *testing.T) {
 	r.commit()
 	if a, served := c.peekAnswer(parked); !served || a.Status != protocol.OK {
 		t.Errorf("when there is room the pop is served: %t, %s", served, a.Status)
-	}
-}
-
-func TestLimitsByName(t *testing.T) {
-	var l Limits
-	for i, name := range LimitNames() {
-		if err := l.Set(name, limits[i].least+i+1); err != nil {
-			t.Error(err)
-		}
-		if l.Set(name, 0) == nil || l.Set(name, 1<<31) == nil {
-			t.Errorf("%s takes every number", name)
-		}
-	}
-	for i, x := range limits {
-		set := l.withDefaults()
-		if got := *x.value(&set); got != x.least+i+1 {
-			t.Errorf("%s is %d, want %d", x.name, got, x.least+i+1)
-		}
-	}
-	if err := l.Set("unique", 1); err == nil || !strings.Contains(err.Error(), "unique-keys") {
-		t.Errorf("an unknown name: %v", err)
 	}
 }

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"maps"
+	"slices"
 	"strings"
 )
 
@@ -37,8 +38,16 @@ func (d *lockstep) compareFigures() {
 		want += len(d.m.groups[name].subs)
 	}
 	d.same("topics of groups", rows, want)
+	for name, topic := range d.m.topics {
+		if !slices.ContainsFunc(d.groups, func(group string) bool { return d.m.groups[group].subs[name] != nil }) {
+			for q := range topic.queues {
+				sum.Unread += uint64(len(topic.queues[q])) - topic.begins[q]
+			}
+		}
+	}
 	d.same("figures of all groups", d.e.AllGroups(), sum)
 	d.compareCounters(&sum)
+	d.compareTimeline(&sum)
 }
 
 // compareCounters holds figures against each other that count the same.
@@ -120,7 +129,7 @@ func (d *lockstep) modelFigures(group, topic string) GroupFigures {
 			f.Sessions++
 		}
 	}
-	sub, state := d.m.groups[group].subs[topic], d.e.locked.State
+	sub, state := d.m.groups[group].subs[topic], d.e.node.State
 	slot, _ := state.Leases.SlotOf(sub.id)
 	for q, queue := range d.m.topics[topic].queues {
 		next := state.Leases.Position(slot, uint16(q)).Next

@@ -1,7 +1,9 @@
 package broker
 
 import (
+	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -15,16 +17,15 @@ func (d *lockstep) stepKeep() {
 	}
 	d.commit()
 	sec := d.e.enter()
-	defer sec.leave()
+	defer sec.Unlock()
 	table := sec.State.Leases
 	slot, _ := table.SlotOf(sub.id)
 	q := uint16(d.rnd.IntN(table.Queues(slot)))
 	next := table.Position(slot, q).Next
 	end := min(next+uint64(1+d.rnd.IntN(8)), uint64(len(d.m.topics[topic].queues[q])))
-	if next >= end || !sec.Claim(worstSmall) {
+	if next >= end {
 		return
 	}
-	defer sec.Release(worstSmall)
 	rec := codec.Keep{Sub: sub.id}
 	for offset := next; offset < end; offset++ {
 		run := codec.GrantRun{Queue: q, Kind: codec.RunNew, Count: 1, Offset: offset}
@@ -36,7 +37,10 @@ func (d *lockstep) stepKeep() {
 		}
 		rec.Runs = append(rec.Runs, run)
 	}
-	h := sec.Append(&rec)
+	var h codec.Header
+	if _, err := sec.Tx.Write(journal.Need{Bytes: node.SmallRecordBytes}, func(tx *journal.Tx) { h = tx.Append(&rec) }); err != nil {
+		return
+	}
 	for _, run := range rec.Runs {
 		if at := (modelPlace{q, run.Offset}); run.Kind == codec.RunNew {
 			sub.entries[at] = &modelEntry{

@@ -21,6 +21,7 @@ func (d *lockstep) someKeyRules(rules *protocol.GroupRules) {
 	if d.rnd.IntN(2) == 0 {
 		rules.MaxKeyRate = uint32(one(d.rnd, 1, 2, 5, 30))
 	}
+	d.someRate(rules)
 }
 
 // stepKeyLimit changes the limit of a key in a group that does something by key.
@@ -67,6 +68,7 @@ func (d *lockstep) limitKey(group, key string, limit *modelKeyLimit) {
 
 // freeKeys lifts all limits of a group that has some.
 func (d *lockstep) freeKeys(group string) {
+	d.setRate(group, 100_000)
 	for _, key := range []string{"a", "b", "c"} {
 		if d.m.groups[group].byKey() {
 			d.limitKey(group, key, &modelKeyLimit{modelNoLimit, modelNoLimit})
@@ -78,14 +80,21 @@ func (d *lockstep) freeKeys(group string) {
 func (d *lockstep) stepQueues(topic string) {
 	t := d.m.topics[topic]
 	queues := len(t.queues) + 1 + d.rnd.IntN(2)
-	if queues > 6 {
+	if queues > 6 || t.levelQueues != 0 {
 		return
 	}
 	d.say("%s gets %d queues", topic, queues)
 	if a := d.ask(protocol.OpUpdateTopic, &protocol.UpdateTopicRequest{Name: topic, Queues: uint16(queues)}); a.Status != protocol.OK {
 		d.fail("UPDATE_TOPIC: %s", a.Status)
 	}
-	for len(t.queues) < queues {
+	d.queuesAdded(topic, queues)
+	d.met["queues added"]++
+	d.settled()
+}
+
+// queuesAdded grows a topic of the model to a number of queues.
+func (d *lockstep) queuesAdded(topic string, queues int) {
+	for t := d.m.topics[topic]; len(t.queues) < queues; {
 		t.queues, t.begins = append(t.queues, nil), append(t.begins, 0)
 		for _, g := range d.m.groups {
 			if sub := g.subs[topic]; sub != nil {
@@ -93,8 +102,6 @@ func (d *lockstep) stepQueues(topic string) {
 			}
 		}
 	}
-	d.met["queues added"]++
-	d.settled()
 }
 
 // routed looks at the queue that the broker has chosen for a message: those of a key stay in one, however many are

@@ -63,8 +63,8 @@ func (m *model) cameBackUntouched(topic string) bool {
 
 // stepLimit gives a topic an age limit for a moment, and has the broker keep to it.
 func (d *lockstep) stepLimit(topic string) {
-	mono := d.e.clock.Mono()
-	if !d.e.journal.Delay.Calm(mono) || d.waitsForKey(topic) || d.m.cameBackUntouched(topic) {
+	mono := d.e.node.Clock.Mono()
+	if !d.e.node.Journal.Delay.Calm(mono) || d.mayBeServedMidway(topic) || d.m.cameBackUntouched(topic) {
 		return
 	}
 	ageMs := one[uint64](d.rnd, 1000, 1000, 2000, 5000)
@@ -77,7 +77,7 @@ func (d *lockstep) stepLimit(topic string) {
 	}
 	limit(ageMs)
 	d.commit()
-	d.m.removeOld(topic, d.e.journal.WallMs(mono)-int64(ageMs), d.met)
+	d.m.removeOld(topic, d.e.node.Journal.WallMs(mono)-int64(ageMs), d.met)
 	d.e.Clean()
 	limit(0)
 	d.settled()
@@ -86,11 +86,11 @@ func (d *lockstep) stepLimit(topic string) {
 	d.compare()
 }
 
-// waitsForKey tells whether a pop waits for messages of a topic in a group with rules by key. The broker removes up to
-// the next held message at a time. A key that is free after one such step can have a message that the next would
-// remove, where the model removes all at once.
-func (d *lockstep) waitsForKey(topic string) bool {
+// mayBeServedMidway reports whether a pop of a topic waits because of a key or a suspect. The broker removes messages
+// in steps, up to the next leased one, while the model removes them all at once. A step that frees the key or removes
+// the suspect lets the pop see messages that a later step removes.
+func (d *lockstep) mayBeServedMidway(topic string) bool {
 	return slices.ContainsFunc(d.m.parked, func(p *modelPop) bool {
-		return p.topic == topic && d.m.groups[d.m.sessions[p.session].group].byKey()
+		return p.topic == topic && (d.m.groups[d.m.sessions[p.session].group].byKey() || d.m.mayBeHeldBack(p))
 	})
 }

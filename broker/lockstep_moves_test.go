@@ -10,14 +10,12 @@ import (
 
 // stamp notes what the next record says of the time.
 func (d *lockstep) stamp() {
-	d.m.stampMs = max(d.m.stampMs, d.e.journal.WallMs(d.clock.Mono()))
+	d.m.stampMs = max(d.m.stampMs, d.e.node.Journal.WallMs(d.clock.Mono()))
 }
 
 // started tells whether no pop waits for a search for the start of its group.
 func (d *lockstep) started() bool {
-	sec := d.e.enter()
-	defer sec.leave()
-	return len(sec.starting) == 0
+	return d.e.leader().Inspect().Searches == 0
 }
 
 // someTime is when a message was stored, or another time that has come.
@@ -42,7 +40,7 @@ func (d *lockstep) startSomewhere(req *protocol.PopRequest) {
 func (d *lockstep) stepFrom(group string) {
 	d.stamp()
 	req := protocol.GroupRequest{Name: group, Rules: protocol.GroupRules{From: protocol.FromLatest}}
-	now := d.e.journal.WallMs(d.clock.Mono())
+	now := d.e.node.Journal.WallMs(d.clock.Mono())
 	if from := d.someTime(); int64(from) <= now && d.rnd.IntN(2) == 0 {
 		req.Rules.From = from
 	}
@@ -65,7 +63,7 @@ func (d *lockstep) subscribed(group, topic string) (sub *modelSub, next []uint64
 		return nil, nil
 	}
 	sec := d.e.enter()
-	defer sec.leave()
+	defer sec.Unlock()
 	slot, _ := sec.State.Leases.SlotOf(sub.id)
 	for q := range sub.starts {
 		next = append(next, sec.State.Leases.Position(slot, uint16(q)).Next)
@@ -76,7 +74,7 @@ func (d *lockstep) subscribed(group, topic string) (sub *modelSub, next []uint64
 // forKeys are the messages of each queue that wait for their keys.
 func (d *lockstep) forKeys(sub *modelSub) []map[uint64]bool {
 	sec := d.e.enter()
-	defer sec.leave()
+	defer sec.Unlock()
 	slot, _ := sec.State.Leases.SlotOf(sub.id)
 	list := make([]map[uint64]bool, len(sub.starts))
 	for q := range list {
@@ -110,7 +108,7 @@ func (d *lockstep) stepReset() {
 	}
 	switch req.To {
 	case protocol.ResetToTime:
-		if req.At = d.someTime(); int64(req.At) > d.e.journal.WallMs(d.clock.Mono()) {
+		if req.At = d.someTime(); int64(req.At) > d.e.node.Journal.WallMs(d.clock.Mono()) {
 			return
 		}
 	case protocol.ResetToOffset:
@@ -138,6 +136,7 @@ func (d *lockstep) stepReset() {
 			continue
 		}
 		to := []uint64{0, uint64(len(queues[i])), firstSince(queues[i], int64(req.At)), req.At}[req.To]
+		d.m.revokeQueue(group, topic, q)
 		row := d.m.reset(sub, queues[i], q, to, d.m.topics[topic].begins[i], next[i], parked[i], req.DropDead)
 		want.Rows = append(want.Rows, row)
 		if row.Leased > 0 {
@@ -224,6 +223,7 @@ func (d *lockstep) stepFilter() {
 			p.asksAgain = p.asksAgain || p.topic == topic && d.m.sessions[p.session].group == group
 		}
 		d.met["filters changed"]++
+		d.noteFilterChange(sub, next)
 	}
 	sub.filter = req.Tags
 	d.settled()

@@ -56,6 +56,11 @@ func (d *lockstep) stepRegisterDrain(x *client) {
 func (d *lockstep) drainSome(x *client, topic string) int {
 	had := len(d.receipts)
 	d.pop(x, popRequest(x.session, topic, 256), false)
+	return d.ackSince(x, had)
+}
+
+// ackSince acks the receipts of a client from an index on, and returns their number.
+func (d *lockstep) ackSince(x *client, had int) int {
 	req := &protocol.AckRequest{Session: x.session}
 	for _, r := range d.receipts[had:] {
 		if d.means[string(r.bytes)].session == x.session {
@@ -97,43 +102,44 @@ func (d *lockstep) unsettled(group string) bool {
 func (d *lockstep) compare() {
 	d.commit()
 	for name, topic := range d.m.topics {
-		slot, _ := d.e.locked.State.Topics.Named(name)
-		for i, q := range d.e.locked.State.Topics.QueuesOf(slot) {
-			d.same("the beginning of a queue", d.e.locked.State.Topics.Queue(q).Begin, topic.begins[i])
+		slot, _ := d.e.node.State.Topics.Named(name)
+		for i, q := range d.e.node.State.Topics.QueuesOf(slot) {
+			d.same("the beginning of a queue", d.e.node.State.Topics.Queue(q).Begin, topic.begins[i])
 		}
 	}
 	for name, g := range d.m.groups {
 		for topic, sub := range g.subs {
 			d.compareSub(name, topic, sub)
 		}
-		group, ok := d.e.locked.State.Sessions.GroupNamed(name)
+		group, ok := d.e.node.State.Sessions.GroupNamed(name)
 		if !ok || group.Version != g.version {
 			d.fail("%s is at version %d, not %d", name, group.Version, g.version)
 		}
 	}
 	d.compareFigures()
+	d.compareKeyHolds()
 	for id, s := range d.m.sessions {
-		got, ok := d.e.locked.State.Sessions.Session(id)
+		got, ok := d.e.node.State.Sessions.Session(id)
 		if !ok || got.Ended != (s.ended != protocol.ReasonNone) ||
-			got.Ended && (endReason(got.Cause) != s.ended || got.EndedMs != s.endedMs) {
+			got.Ended && (protocol.Reason(got.Cause) != s.ended || got.EndedMs != s.endedMs) {
 			d.fail("session %d is %+v, not %+v", id, got, s)
 		}
 		if got.Ended {
 			continue
 		}
-		d.same("leases of a session", int(d.e.locked.State.Leases.Held(got.Slot)), d.m.held(id))
+		d.same("leases of a session", int(d.e.node.State.Leases.Held(got.Slot)), d.m.held(id))
 		for n, slot := range s.slots {
-			mark := d.e.locked.State.Leases.PopMark(got.Slot, n)
+			mark := d.e.node.State.Leases.PopMark(got.Slot, n)
 			d.same("a pop slot", [2]uint64{mark.Sequence, mark.Token}, [2]uint64{slot.sequence, slot.token})
 		}
 	}
 }
 
 func (d *lockstep) compareSub(group, topic string, sub *modelSub) {
-	table := d.e.locked.State.Leases
-	g, _ := d.e.locked.State.Sessions.GroupNamed(group)
-	topicSlot, _ := d.e.locked.State.Topics.Named(topic)
-	topicID := d.e.locked.State.Topics.At(topicSlot).ID
+	table := d.e.node.State.Leases
+	g, _ := d.e.node.State.Sessions.GroupNamed(group)
+	topicSlot, _ := d.e.node.State.Topics.Named(topic)
+	topicID := d.e.node.State.Topics.At(topicSlot).ID
 	at, ok := table.Find(g.ID, topicID)
 	if !ok || at.ID != sub.id {
 		d.fail("the subscription of %s to %s is %d, not %d", group, topic, at.ID, sub.id)
@@ -183,7 +189,7 @@ func (d *lockstep) compareSub(group, topic string, sub *modelSub) {
 // compareMessage compares one message of a group. The probe has the token that the model knows; void: it is of before a
 // reset.
 func (d *lockstep) compareMessage(slot uint32, probe *lease.Receipt, e *modelEntry, ready, void bool) {
-	table := d.e.locked.State.Leases
+	table := d.e.node.State.Leases
 	differ := func(what string, got, want any) {
 		d.fail("the message at %d:%d, %s:\n got %+v\nwant %+v", probe.Queue, probe.Offset, what, got, want)
 	}
@@ -216,7 +222,7 @@ func (d *lockstep) compareMessage(slot uint32, probe *lease.Receipt, e *modelEnt
 			differ("the lease", got, is)
 		}
 		holder, _, _ := table.Holder(probe.Sub, probe.Queue, probe.Offset)
-		if s := d.e.locked.State.Sessions.SessionAt(holder).ID; s != e.session {
+		if s := d.e.node.State.Sessions.SessionAt(holder).ID; s != e.session {
 			differ("its holder", s, e.session)
 		}
 		want = lease.Verdict{Status: protocol.OK, Apply: true, Token: e.token, Renewals: uint16(e.renewed), EndMs: e.endMs}

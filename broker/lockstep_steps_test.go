@@ -3,6 +3,7 @@ package broker
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/leasemq/leasemq/codec"
@@ -13,8 +14,9 @@ import (
 
 // Sending
 
-func (d *lockstep) stepSend() {
-	topic := one(d.rnd, d.topics...)
+func (d *lockstep) stepSend() { d.sendTo(one(d.rnd, d.topics...)) }
+
+func (d *lockstep) sendTo(topic string) {
 	req := &protocol.SendRequest{Topic: topic, Queue: protocol.AnyQueue}
 	if d.rnd.IntN(2) == 0 {
 		req.Queue = int32(d.rnd.IntN(len(d.m.topics[topic].queues)))
@@ -25,6 +27,7 @@ func (d *lockstep) stepSend() {
 	if req.Queue == protocol.AnyQueue {
 		keys = []string{one(d.rnd, keys...)}
 	}
+	priority, priorityProperty := d.somePriority(req)
 	var messages []codec.Message
 	for range 1 + d.rnd.IntN(5) {
 		d.names++
@@ -41,7 +44,7 @@ func (d *lockstep) stepSend() {
 			ms := one(d.rnd, 1, 10, 700, 2000, 3500, 9000, 30_000_000)
 			x.Properties = []codec.Property{{Name: codec.PropertyInvisible, Value: fmt.Sprint(ms)}}
 		}
-		x.OrderKey = one(d.rnd, keys...)
+		x.OrderKey, x.Properties = one(d.rnd, keys...), append(x.Properties, priorityProperty...)
 		b, err := x.Append(nil)
 		if err != nil {
 			d.fail("%v", err)
@@ -69,7 +72,7 @@ func (d *lockstep) stepSend() {
 			d.fail("sent to queue %d", r.Queue)
 		}
 		if req.Queue == protocol.AnyQueue {
-			d.routed(topic, &messages[i], r.Queue)
+			d.routed(topic, &messages[i], d.queueInLevel(topic, priority, r.Queue))
 		}
 		if messages[i].OrderKey == "" && messages[i].UniqueKey == "" {
 			stored = int(r.Queue)
@@ -81,8 +84,8 @@ func (d *lockstep) stepSend() {
 // Sessions
 
 func (d *lockstep) stepRegister(x *client) {
-	req := x.register
-	if req.Group == "" || d.rnd.IntN(5) > 0 { // else the repetition of the newest one
+	req := x.register // sometimes the newest one is repeated
+	if req.Group == "" || d.rnd.IntN(5) > 0 || slices.ContainsFunc(req.Receipts, d.revivesFiltered) {
 		d.names++
 		req = protocol.RegisterRequest{Group: x.group, ConsumerID: x.consumer}
 		copy(req.Nonce[:], fmt.Sprint(d.names))
@@ -279,7 +282,7 @@ func (d *lockstep) pop(x *client, req *protocol.PopRequest, lost bool) {
 		d.met["pops that find keys at their rate"]++
 	}
 	c := one(d.rnd, d.conns...)
-	p.shorter = c.ctx.(*connState).features&protocol.FeatureOwnLengths != 0
+	p.shorter = c.r.inspect(c).Features&protocol.FeatureOwnLengths != 0
 	p.request = c.start(protocol.OpPop, 0, req)
 	if req.Sequence > 0 && (verdict != popRefused || no.status == protocol.LimitExceeded || no.status == protocol.FilterConflict) {
 		x.slots[req.Slot/7] = clientSlot{req.Sequence, lost, *req}
@@ -290,6 +293,11 @@ func (d *lockstep) pop(x *client, req *protocol.PopRequest, lost bool) {
 	case verdict == popRepeats:
 		d.met["a pop repeated"]++
 		d.repeated(x, req.Topic, again, c.wait(p.request))
+	case d.m.mayLineUp(p):
+		if req.AwaitMs == 0 {
+			p.dueMs = d.m.nowMs
+		}
+		d.m.parked, d.parked = append(d.m.parked, p), append(d.parked, &parked{p, c, x, lost})
 	case d.m.available(p) > 0:
 		a := c.wait(p.request)
 		if d.refused("pop", a, no); a.Status != protocol.OK {
@@ -363,6 +371,9 @@ func (d *lockstep) granted(p *modelPop, x *client, got *protocol.PopAnswer, lost
 		d.fail("pop %d: %v", p.request, err)
 	}
 	d.met["messages granted"] += len(rows)
+	if d.m.runsAlone(p.session) {
+		d.met["suspects granted"]++
+	}
 	d.told(rows, want)
 	d.empty(p, got)
 	usual := d.m.remaining(d.m.fineMs + d.m.groups[x.group].leaseMs(p.leaseMs))
@@ -419,6 +430,9 @@ func (d *lockstep) repeated(x *client, topic string, leases map[modelPlace]*mode
 		d.got(r.Receipt, d.meaning(x.group, &modelPop{topic: topic, session: x.session}, &r), true)
 	}
 	d.told(rows, want)
+	if leases == nil { // its subscription is gone, and so are the counts
+		return
+	}
 	leased, waiting := d.m.counts(x.group, topic)
 	d.same("counts of a pop", [2]uint64{got.Leased, got.Waiting}, [2]uint64{leased, waiting})
 }
@@ -433,6 +447,7 @@ func (d *lockstep) empty(p *modelPop, got *protocol.PopAnswer) {
 
 // pick is a receipt, rather a young one.
 func (d *lockstep) pick() *receipt {
+	d.receipts = slices.DeleteFunc(d.receipts, func(r *receipt) bool { return d.revivesFiltered(r.bytes) })
 	if n := len(d.receipts); n > 0 {
 		if d.rnd.IntN(3) > 0 {
 			return d.receipts[n-1-d.rnd.IntN(min(n, 15))]
@@ -440,6 +455,22 @@ func (d *lockstep) pick() *receipt {
 		return d.receipts[d.rnd.IntN(n)]
 	}
 	return nil
+}
+
+// revivesFiltered reports whether a receipt could bring back a grant that a crash has lost, for a message that the
+// group's filter now rejects. The broker skips such a message when a pop next reaches it. The model does not, because it
+// relies on every unsettled message fitting the filter (see stepFilter), so clients do not present these receipts.
+func (d *lockstep) revivesFiltered(b []byte) bool {
+	r := d.means[string(b)]
+	if !r.authentic || !d.m.lostToken(r.token) {
+		return false
+	}
+	sub, queues := d.m.groups[r.group].subs[r.topic], d.m.topics[r.topic].queues
+	if sub == nil || sub.id != r.sub || sub.entries[r.at] != nil || int(r.at.queue) >= len(queues) {
+		return false
+	}
+	queue := queues[r.at.queue]
+	return r.at.offset < uint64(len(queue)) && !sub.fits(&queue[r.at.offset]) && !d.m.passed(r)
 }
 
 // bent is a receipt, sometimes truncated or forged.
@@ -495,8 +526,12 @@ func (d *lockstep) stepAck() {
 	for again := true; again; again = d.rnd.IntN(6) == 0 { // the answer was lost
 		s, no := d.m.call(session)
 		d.say("session %x acks", session)
+		for _, x := range req.Entries {
+			d.m.answered(session, d.means[string(x.Receipt)])
+		}
 		a := d.ask(protocol.OpAck, req)
 		if d.refused("ack", a, no) {
+			d.settled() // it may have freed a key
 			break
 		}
 		var got protocol.AckAnswer
@@ -553,8 +588,14 @@ func (d *lockstep) stepChange() {
 	for again := true; again; again = d.rnd.IntN(6) == 0 {
 		s, no := d.m.call(session)
 		d.say("session %x changes", session)
+		for i := range req.Entries {
+			if x := &req.Entries[i]; asks(x) != modelNewEnd {
+				d.m.answered(session, d.means[string(x.Receipt)])
+			}
+		}
 		a := d.ask(protocol.OpChangeInvisible, req)
 		if d.refused("change", a, no) {
+			d.settled() // it may have freed a key
 			break
 		}
 		var got protocol.ChangeInvisibleAnswer

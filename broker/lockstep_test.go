@@ -5,7 +5,6 @@ import (
 	"flag"
 	"fmt"
 	"io/fs"
-	"math"
 	"math/rand/v2"
 	"os"
 	"reflect"
@@ -34,7 +33,7 @@ func TestLockstep(t *testing.T) {
 	if *seedFlag != 0 {
 		engines = 1
 	}
-	seed := cmp.Or(*seedFlag, uint64(time.Now().UnixNano()))
+	seed := cmp.Or(*seedFlag, testsize.Seed())
 	var met metTrials
 	run := func(t *testing.T, i int) {
 		d := newLockstep(t, seed+uint64(i))
@@ -66,8 +65,15 @@ func TestLockstep(t *testing.T) {
 		"resets", "resets that void leases", "filters changed", "pop FILTER_CONFLICT NONE", "groups that begin elsewhere",
 		"RETRY_DEAD", "DROP_DEAD", "cancels", "CHANGE_LEASE OK", "CHANGE_LEASE NOT_LEASED", "CHANGE_LEASE RENEW_LIMIT",
 		"leases longer than the group's", "leases shorter than the group's", "leases that ended when their holders had said",
+		"ticks skipped: true", "ticks skipped: false", "ticks missed", "ticks taken back: true",
+		"keys until started, taken true", "keys until started, taken false",
+		"keys until ended, taken true", "keys until ended, taken false",
+		"CHANGE_OPEN 1", "CHANGE_OPEN 2", "CHANGE_OPEN 3",
+		"topics with priorities", "streaks of pops with priorities", "rates of groups changed",
+		"leases of stalled handlers released", "reports that are ignored", "ending 1", "ending 2", "ending 3", "ending 5", "ending 6",
+		"purges", "fences", "keys held for handlers that are stopping",
 		"keys that are paused", "limits of keys", "limits of keys that go", "pops that find keys at their rate",
-		"queues added", "messages in queues that were added", "messages whose key stays in its queue",
+		"suspects granted", "queues added", "messages in queues that were added", "messages whose key stays in its queue",
 		"checkpoint of an entry OK NONE", "a send repeated or refused: OK", "a send repeated or refused: LIMIT_EXCEEDED",
 	)
 }
@@ -91,11 +97,12 @@ type lockstep struct {
 	bytesOf  map[modelReceipt]string
 	parked   []*parked
 	// saved is what the log says at some of its ends: where a power loss may cut it.
-	saved []saved
-	n     int               // of the history
-	names int               // for bodies and nonces
-	met   map[string]int    // what has been met how often
-	gone  map[string]uint64 // what was measured of groups that were deleted since the broker started
+	saved      []saved
+	n          int                 // of the history
+	names      int                 // for bodies and nonces
+	met        map[string]int      // what has been met how often
+	refiltered map[uint32][]uint64 // by subscription id: how far its queues were read when its filter last changed
+	gone       map[string]uint64   // what was measured of groups that were deleted since the broker started
 }
 
 // client is one consumer id and the session that it thinks it has.
@@ -152,13 +159,14 @@ func newLockstep(t *testing.T, seed uint64) *lockstep {
 	d := &lockstep{seed: seed, rnd: rand.New(rand.NewPCG(seed, 3)), m: newModel(), met: map[string]int{}}
 	d.m.leasesPerSession, d.m.uniqueKeys = one(d.rnd, 6, 10, 10, 20), one(d.rnd, 10, 1000)
 	d.m.machineMs = func() int64 { return d.clock.mono.Milliseconds() }
+	d.m.connected = func(session uint64) bool { return d.e.front.IsConnected(session) }
 	d.m.remembers = func(r modelReceipt) bool {
-		slot, ok := d.e.locked.State.Leases.SlotOf(r.sub)
-		return ok && d.e.locked.State.Leases.Known(slot, r.at.queue, r.at.offset)
+		slot, ok := d.e.node.State.Leases.SlotOf(r.sub)
+		return ok && d.e.node.State.Leases.Known(slot, r.at.queue, r.at.offset)
 	}
 	d.m.passed = func(r modelReceipt) bool {
-		slot, ok := d.e.locked.State.Leases.SlotOf(r.sub)
-		return ok && r.at.offset < d.e.locked.State.Leases.Position(slot, r.at.queue).Next
+		slot, ok := d.e.node.State.Leases.SlotOf(r.sub)
+		return ok && r.at.offset < d.e.node.State.Leases.Position(slot, r.at.queue).Next
 	}
 	d.rig = newRig(t, func(o *Options) {
 		o.SegmentBytes, o.RingBytes, o.Seed, o.FS = 64<<10, 512<<10, seed, quickFS{mmaplog.OS}
@@ -175,7 +183,7 @@ func (d *lockstep) began() {
 	d.conns = []*conn{d.connect(), d.connect()}
 	d.m.epoch = d.e.Epoch()
 	if !d.o.Verify {
-		d.e.ticking.indexedMs = math.MaxInt64 / 2 // the index stays in memory: its files would be most of the work
+		d.e.leader().KeepIndexInMemory() // the index stays in memory: its files would be most of the work
 	}
 	d.say("the broker starts, epoch %d", d.m.epoch)
 	d.tick(0)
@@ -185,7 +193,7 @@ func (d *lockstep) began() {
 func (d *lockstep) connect() *conn {
 	c := d.dial()
 	if d.rnd.IntN(2) == 0 {
-		c.hello(protocol.FeatureOwnLengths)
+		c.hello(protocol.FeatureEndings | protocol.FeatureOwnLengths)
 	}
 	return c
 }
@@ -226,12 +234,17 @@ func (d *lockstep) history() {
 	d.said = d.said[max(0, len(d.said)-1):]
 	d.receipts, d.means, d.bytesOf = nil, map[string]modelReceipt{}, map[modelReceipt]string{}
 	d.setUp()
+	if d.n%3 == 0 {
+		d.stepPriorities(one(d.rnd, d.topics...))
+	}
 	d.saved = nil
 	d.save()
 	for range 60 + d.rnd.IntN(90) {
 		d.step()
 		if d.met["steps"]++; d.met["steps"]%4 == 0 {
 			d.compare()
+			d.compareUniqueKeys()
+			d.compareEndings()
 		}
 	}
 	if d.rnd.IntN(4) == 0 {
@@ -249,6 +262,7 @@ func (d *lockstep) setUp() {
 			queues: make([][]modelMessage, queues), begins: make([]uint64, queues), keys: map[string]protocol.SendResult{},
 			keyQueues: queues, routes: map[string]uint16{},
 		}
+		d.stepUniqueUntil(d.topics[i])
 	}
 	d.tags = one(d.rnd, []string{""}, []string{"", "a"}, []string{"a", "b", "c"}, []string{"a", "b", "c"})
 	d.groups, d.clients = nil, nil
@@ -262,7 +276,8 @@ func (d *lockstep) setUp() {
 			BackOffMinMs: uint32(one(d.rnd, 300, 1700)), BackOffMaxMs: 10_000, MaxInFlight: uint32(one(d.rnd, 4, 10_000, 10_000)),
 		}.WithDefaults()
 		// 0: no limit is named. The broker stores a default then, which is not in force.
-		rules.MaxFailures, rules.MaxExpiries, rules.MaxSessionLosses = one[uint8](d.rnd, 0, 0, 1, 2, 4), one[uint8](d.rnd, 0, 0, 2), one[uint8](d.rnd, 0, 0, 2)
+		rules.MaxFailures, rules.MaxExpiries, rules.MaxSessionLosses = one[uint8](d.rnd, 0, 0, 1, 2, 4), one[uint8](d.rnd, 0, 0, 2), one[uint8](d.rnd, 0, 0, 2, 3, 3)
+		d.someStallRules(&rules)
 		byKey := d.rnd.IntN(2) == 0
 		if byKey {
 			d.someKeyRules(&rules)
@@ -299,6 +314,8 @@ func (d *lockstep) tearDown() {
 	}
 	d.parked = nil
 	clear(d.m.sent)
+	d.m.schedule = modelSchedule{} // it is deleted with its topic
+	d.compareSchedule()
 	d.m.topics, d.m.groups = map[string]*modelTopic{}, map[string]*modelGroup{}
 	d.m.sessions, d.m.parked, d.m.refused = map[uint64]*modelSession{}, nil, map[uint64]modelRefusal{}
 }
@@ -306,6 +323,21 @@ func (d *lockstep) tearDown() {
 func one[T any](rnd *rand.Rand, of ...T) T { return of[rnd.IntN(len(of))] }
 
 func (d *lockstep) step() {
+	if d.rnd.IntN(25) == 0 {
+		d.stepOperator()
+	}
+	if d.rnd.IntN(60) == 0 {
+		d.stepPriorityOrRate()
+	}
+	if d.n%2 == 0 && d.rnd.IntN(6) == 0 {
+		d.stepSchedule()
+	}
+	if d.rnd.IntN(100) == 0 {
+		d.stepUniqueUntil(one(d.rnd, d.topics...))
+	}
+	if d.rnd.IntN(40) == 0 {
+		d.stepStalled()
+	}
 	switch p := d.rnd.IntN(1000); {
 	case p < 124:
 		d.stepSend()
@@ -317,6 +349,8 @@ func (d *lockstep) step() {
 		d.stepAck()
 	case p < 650:
 		d.stepChange()
+	case p < 680:
+		d.stepKillWorker(one(d.rnd, d.clients...))
 	case p < 850:
 		d.stepTime()
 	case p < 860:
@@ -329,16 +363,19 @@ func (d *lockstep) step() {
 		d.stepRegister(one(d.rnd, d.clients...))
 	case p < 957:
 		d.stepUnregister(one(d.rnd, d.clients...))
-	case p < 968:
+	case p < 965:
 		d.stepBreak()
-	case p < 976:
+	case p < 971:
 		d.stepCheckpoint()
+	case p < 977:
+		d.stepOpen(one(d.rnd, d.groups...))
 	case p < 981:
 		d.stepCancel()
 	case p < 985:
 		d.stepDead(one(d.rnd, d.groups...))
 	case p < 989:
 		d.stepKeep()
+		d.settled() // a waiting pop that the limit on new messages held back can get the kept ones
 	case p < 991:
 		d.stepHeld(one(d.rnd, d.groups...))
 	case p < 993:
@@ -365,7 +402,7 @@ func (d *lockstep) commit() {
 	for tries := 0; ; tries++ {
 		if d.e.Log().Committed() == d.e.Log().Appended() {
 			d.loop.Wake()
-			if d.e.Log().Committed() == d.e.Log().Appended() && !d.e.todo.Load() {
+			if d.e.Log().Committed() == d.e.Log().Appended() && !d.e.leader().Inspect().WorkLeft {
 				return
 			}
 		}
@@ -388,13 +425,19 @@ func (d *lockstep) settled() {
 		d.commit()
 		d.answered()
 		late := d.m.overdue()
-		if late == nil && len(d.m.refused) == 0 && d.started() {
+		if late == nil && len(d.m.refused) == 0 && d.started() && d.noAnswerUnderWay() {
 			return
 		}
 		if time.Now().After(deadline) {
 			d.fail("waiting pops that should have been answered: %+v, refused %v", late, d.m.refused)
 		}
 	}
+}
+
+// noAnswerUnderWay reports whether every pop that waits in the model waits in the broker, too. The model cannot always
+// tell whether a suspect holds a pop back, and a worker may still be reading the messages of one that was served.
+func (d *lockstep) noAnswerUnderWay() bool {
+	return d.e.leader().Inspect().Waiting == len(d.m.parked)
 }
 
 func (d *lockstep) answered() { d.answeredIf(func(answer) bool { return true }) }
@@ -416,6 +459,8 @@ func (d *lockstep) answeredIf(wanted func(answer) bool) {
 		// counts is what an EMPTY may tell: it may have been decided before or after each of the grants that came with it, since its session may
 		// have been full.
 		counts [][2]uint64
+		// limitRefusal: a suspect may have held the pop back before one of those grants.
+		heldBack bool
 	}
 	var list []came
 	count := func() {
@@ -423,6 +468,7 @@ func (d *lockstep) answeredIf(wanted func(answer) bool) {
 			if x := &list[i]; x.a.Status == protocol.Empty {
 				leased, waiting := d.m.counts(x.who.group, x.p.topic)
 				x.counts = append(x.counts, [2]uint64{leased, waiting})
+				x.heldBack = x.heldBack || d.lives(x.p.session) && d.m.mayBeHeldBack(x.p)
 			}
 		}
 	}
@@ -464,7 +510,7 @@ func (d *lockstep) answeredIf(wanted func(answer) bool) {
 			d.granted(x.p, x.who, &x.pop, x.lost)
 			count()
 		case protocol.Empty:
-			if !x.p.asksAgain && !d.m.mayHaveDied(x.p) && (x.p.dueMs > d.m.nowMs || d.m.available(x.p) > 0) {
+			if !x.p.asksAgain && !d.m.mayHaveDied(x.p) && (x.p.dueMs > d.m.nowMs || d.m.available(x.p) > 0 && !x.heldBack) {
 				d.fail("EMPTY, %d to be had, due at %d", d.m.available(x.p), x.p.dueMs)
 			}
 			d.met["a pop that waited EMPTY"]++
@@ -540,11 +586,13 @@ func (d *lockstep) tick(ms int64) {
 	d.e.Tick()
 	d.m.tick(min(d.m.fineMs+ms, d.m.nowMs+journal.MaxStepMs))
 	d.say("tick %d", d.m.nowMs)
-	d.same("the lease clock", d.e.lease.Now(), d.m.nowMs)
+	d.same("the lease clock", d.e.node.Lease.Now(), d.m.nowMs)
 	d.met["leases that ended when their holders had said"] += d.m.endedEarly
 	d.m.endedEarly = 0
 	d.loop.Wake()
+	d.m.ticked = true
 	d.settled()
+	d.m.ticked = false
 }
 
 // Losing connections, and the broker
@@ -554,6 +602,7 @@ func (d *lockstep) stepBreak() {
 	i := d.rnd.IntN(len(d.conns))
 	c := d.conns[i]
 	d.say("a connection breaks")
+	c.bye = true // the model does not know which sessions a client's close would make absent
 	d.loop.Close(c)
 	d.conns[i] = d.connect()
 	d.parked = slices.DeleteFunc(d.parked, func(w *parked) bool {
@@ -597,10 +646,9 @@ func (d *lockstep) stepCrash() {
 		d.say("the broker is killed")
 	}
 	d.parked, d.m, d.gone = nil, before.m.clone(), nil
-	d.forgetLost()
 	d.open()
 	d.warm()
-	nowMs := d.e.lease.Now()
+	nowMs := d.e.node.Lease.Now()
 	if late := d.m.nowMs - nowMs; late < 0 || late >= journal.ClockEveryMs+journal.MaxStepMs && d.m.busy() {
 		d.fail("the lease clock goes on at %d", nowMs)
 	}
@@ -614,27 +662,15 @@ func (d *lockstep) stepCrash() {
 	d.save()
 }
 
-// forgetLost takes the receipts from consumers that speak of grants that are lost, where groups do something by key: the
-// message runs then without its key being known.
-func (d *lockstep) forgetLost() {
-	lost := func(b []byte) bool {
-		r := d.means[string(b)]
-		return r.authentic && d.m.groups[r.group].byKey() && uint32(r.token) > d.m.numbers[uint32(r.token>>32)]
-	}
-	d.receipts = slices.DeleteFunc(d.receipts, func(r *receipt) bool { return lost(r.bytes) })
-	for _, x := range d.clients {
-		x.register.Receipts = slices.DeleteFunc(slices.Clone(x.register.Receipts), lost)
-	}
-}
-
 // warm has the whole index in memory: the model knows no message that is there and has to be loaded first.
 func (d *lockstep) warm() {
 	resident := func() bool {
 		sec := d.e.enter()
-		defer sec.leave()
+		defer sec.Unlock()
 		all := true
-		for i := range sec.queueRun {
-			if q := sec.queueRun[i].index; q != nil {
+		for _, slot := range sec.State.Topics.Sorted() {
+			for i := range sec.State.Topics.At(slot).Queues {
+				q := sec.Index.Queue(sec.State.Topics.At(slot).ID, i)
 				for offset := q.Begin(); offset < q.End(); offset += consumequeue.BlockEntries {
 					_, ok := q.Block(offset)
 					all = all && ok

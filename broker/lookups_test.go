@@ -14,7 +14,7 @@ func TestListsThatWaitForAWorkerAreBounded(t *testing.T) {
 		r := newRig(t, nil)
 		c, _ := r.keyed(protocol.GroupRules{})
 		busy := make(chan struct{})
-		r.e.finds.add(nil, func() { <-busy })
+		r.e.node.FindWorkers.Add(nil, func() { <-busy })
 		var ids []uint64
 		for range protocol.MaxLookups + 1 {
 			ids = append(ids, c.start(code, 0, request))
@@ -30,5 +30,42 @@ func TestListsThatWaitForAWorkerAreBounded(t *testing.T) {
 			}
 		}
 		c.ok(code, 0, request, nil)
+	}
+}
+
+func TestLookupOfClosedConnectionStopsCountingAgainstItsUser(t *testing.T) {
+	r, root, shop := limited(t, nil)
+	root.limitUser("shop", protocol.UserLimit{Number: protocol.LimitUnderWay, Value: 1})
+	other := r.as("shop")
+	busy, done := make(chan struct{}), make(chan struct{})
+	r.e.node.FindWorkers.Add(nil, func() { <-busy })
+	other.start(protocol.OpListBacklog, 0, &protocol.ListBacklogRequest{})
+	r.e.node.FindWorkers.Add(nil, func() { close(done) })
+	if n := r.inspect(shop).InFlight; n != 1 {
+		t.Errorf("%d requests are in flight while the lookup waits, want 1", n)
+	}
+	other.close()
+	close(busy)
+	<-done
+	shop.ok(protocol.OpListTopics, 0, nil, nil)
+}
+
+func TestQueriesRefuseAnUnknownGroup(t *testing.T) {
+	c, _ := newRig(t, nil).keyed(protocol.GroupRules{})
+	name := &protocol.NameRequest{Name: "missing"}
+	for code, request := range map[protocol.Opcode]protocol.Body{
+		protocol.OpListSessions: &protocol.ListSessionsRequest{Group: "missing", Max: 1},
+		protocol.OpListLeases:   &protocol.ListLeasesRequest{Group: "missing", Max: 1},
+		protocol.OpListDead:     &protocol.ListDeadRequest{Group: "missing", Max: 1},
+		protocol.OpListOpen:     &protocol.ListOpenRequest{Page: protocol.ListDeadRequest{Group: "missing", Max: 1}},
+		protocol.OpListBacklog:  &protocol.ListBacklogRequest{Group: "missing"},
+		protocol.OpListKeys:     name,
+		protocol.OpShowGroup:    name,
+		protocol.OpShowRules:    name,
+		protocol.OpMeasureGroup: name,
+	} {
+		if got, _ := c.refused(code, 0, request); got != protocol.GroupNotFound {
+			t.Errorf("%s: %s, want GROUP_NOT_FOUND", code, got)
+		}
 	}
 }

@@ -80,7 +80,7 @@ type mendCounter struct {
 func (m *mendCounter) Enabled(context.Context, slog.Level) bool { return true }
 
 func (m *mendCounter) Handle(_ context.Context, r slog.Record) error {
-	if strings.HasSuffix(r.Message, "was compared with the log") {
+	if strings.HasSuffix(r.Message, "was wrong and was repaired from the log") {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		m.n++
@@ -114,7 +114,7 @@ func (m *mendRig) pass(d time.Duration) {
 		m.time.c.wall = m.time.c.wall.Add(250 * time.Millisecond)
 		m.time.mu.Unlock()
 		m.e.Tick()
-		m.e.mender.MendDue()
+		m.e.node.Mender.MendDue()
 		m.loop.Wake()
 		for _, x := range m.takers {
 			x.c.ok(protocol.OpHeartbeat, 0, &protocol.HeartbeatRequest{Session: x.session}, nil)
@@ -125,7 +125,7 @@ func (m *mendRig) pass(d time.Duration) {
 // quiet waits until nothing goes on in the background.
 func (m *mendRig) quiet() {
 	m.t.Helper()
-	for deadline := time.Now().Add(patience); m.e.work.pending.Load() > 0 || m.e.mender.Busy(); m.await() {
+	for deadline := time.Now().Add(patience); m.e.leader().PopWorkers.Pending() > 0 || m.e.node.Mender.Busy(); m.await() {
 		if time.Now().After(deadline) {
 			m.t.Fatal("the background does not come to rest")
 		}
@@ -282,7 +282,7 @@ func (x *taker) wantAllBut(n int, lost ...uint64) {
 	if wrong > 5 {
 		x.m.t.Errorf("and %d more", wrong-5)
 	}
-	if n := x.m.e.stats.unreadable.Load(); n != uint64(len(lost)) {
+	if n := x.m.e.node.Stats.Unreadable.Load(); n != uint64(len(lost)) {
 		x.m.t.Errorf("%d messages were passed as unreadable, want %d", n, len(lost))
 	}
 }

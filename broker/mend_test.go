@@ -9,6 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
@@ -30,17 +31,17 @@ func TestASecondWrongEntryWithinAMinute(t *testing.T) {
 			x := m.taker("g", "jobs")
 			x.takeFor(20*time.Second, 10)
 			m.quiet()
-			if got := m.e.mender.Stored(); got != 1 {
+			if got := m.e.node.Mender.Stored(); got != 1 {
 				t.Fatalf("%d entries mended", got)
 			}
-			mendedMs := m.e.lease.Now()
+			mendedMs := m.e.node.Lease.Now()
 			// when another goes wrong at once,
 			harm(900)
 			// then its message waits until the log may be read again, and all come as they were sent.
 			x.takeFor(3*time.Minute, n)
 			x.wantAllBut(n)
-			if m.mends.count() != 2 || m.e.mender.Stored() != 2 || m.e.lease.Now()-mendedMs < reindex.EveryMs/2 {
-				t.Errorf("%d scans, %d entries, %d ms later", m.mends.count(), m.e.mender.Stored(), m.e.lease.Now()-mendedMs)
+			if m.mends.count() != 2 || m.e.node.Mender.Stored() != 2 || m.e.node.Lease.Now()-mendedMs < reindex.EveryMs/2 {
+				t.Errorf("%d scans, %d entries, %d ms later", m.mends.count(), m.e.node.Mender.Stored(), m.e.node.Lease.Now()-mendedMs)
 			}
 		})
 	}
@@ -55,8 +56,8 @@ func TestAHoleIsMendedWithOneScan(t *testing.T) {
 	x.wantAllBut(300)
 	m.pass(3 * time.Minute)
 	m.quiet()
-	if m.mends.count() != 1 || m.e.mender.Stored() != 1 {
-		t.Fatalf("%d scans, %d entries", m.mends.count(), m.e.mender.Stored())
+	if m.mends.count() != 1 || m.e.node.Mender.Stored() != 1 {
+		t.Fatalf("%d scans, %d entries", m.mends.count(), m.e.node.Mender.Stored())
 	}
 }
 
@@ -79,7 +80,7 @@ func TestALongMendPassesNothingAndHoldsUpNoPeek(t *testing.T) {
 		m.pass(10 * time.Second)
 		x.step(50)
 	}
-	if !m.e.mender.Busy() {
+	if !m.e.node.Mender.Busy() {
 		t.Fatal("the scan is over")
 	}
 	// when somebody peeks, then he is answered,
@@ -154,7 +155,7 @@ func TestDamagedMessagesArePassedWhateverTheIndexHas(t *testing.T) {
 				x.tags = tags
 				x.takeFor(30*time.Second, n)
 				x.wantAllBut(n, 100, n-1)
-				if pos := m.e.locked.State.Leases.Position(m.e.locked.State.Leases.Subs()[0], 0); pos.Next != n || pos.Unreadable != 2 || pos.Skipped != 0 || m.mends.count() > 1 {
+				if pos := m.e.node.State.Leases.Position(m.e.node.State.Leases.Subs()[0], 0); pos.Next != n || pos.Unreadable != 2 || pos.Skipped != 0 || m.mends.count() > 1 {
 					t.Errorf("the cursor is %+v, %d scans", pos, m.mends.count())
 				}
 				// and after a restart for another group as well.
@@ -176,13 +177,13 @@ func TestOneQueuesTroubleIsNoOthers(t *testing.T) {
 	m.open()
 	x := m.taker("g", "jobs")
 	x.c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "gone", Queues: 1}, nil)
-	slot, _ := m.e.locked.State.Topics.Named("gone")
-	gone := m.e.locked.State.Topics.At(slot).ID
+	slot, _ := m.e.node.State.Topics.Named("gone")
+	gone := m.e.node.State.Topics.At(slot).ID
 	x.c.ok(protocol.OpDeleteTopic, 0, &protocol.NameRequest{Name: "gone"}, nil)
-	m.e.mender.Wrong(gone, 0)
+	m.e.node.Mender.Wrong(gone, 0)
 	x.takeFor(20*time.Second, 300)
 	x.wantAllBut(300)
-	if n := m.e.mender.Queues(); n != 1 { // that of jobs, for a while
+	if n := m.e.node.Mender.Queues(); n != 1 { // that of jobs, for a while
 		t.Errorf("%d queues are remembered: the deleted topic's, too", n)
 	}
 }
@@ -194,13 +195,13 @@ func TestAFailedMendIsTriedAgain(t *testing.T) {
 	m.quiet()
 	sec := m.e.enter()
 	slot, _ := sec.State.Topics.QueueSlot(1, 0)
-	sec.queueRun[slot].visible++
-	sec.leave()
-	m.e.mender.Wrong(1, 0)
+	sec.SetVisibleEnd(slot, 301)
+	sec.Unlock()
+	m.e.node.Mender.Wrong(1, 0)
 	m.quiet()
 	// then nothing of it counts as lost, and it is compared again, after a pause that grows.
-	if m.e.mender.Lost(1, 0, 300) || m.mends.count() != 1 {
-		t.Fatalf("lost: %v, %d scans", m.e.mender.Lost(1, 0, 300), m.mends.count())
+	if m.e.node.Mender.Lost(1, 0, 300) || m.mends.count() != 1 {
+		t.Fatalf("lost: %v, %d scans", m.e.node.Mender.Lost(1, 0, 300), m.mends.count())
 	}
 	for range 120 {
 		m.pass(250 * time.Millisecond)
@@ -210,8 +211,8 @@ func TestAFailedMendIsTriedAgain(t *testing.T) {
 		t.Fatalf("%d scans in half a minute", got)
 	}
 	sec = m.e.enter()
-	sec.queueRun[slot].visible--
-	sec.leave()
+	sec.SetVisibleEnd(slot, 300)
+	sec.Unlock()
 }
 
 func TestAScanOfTheLogPassesOverWhatIsRemoved(t *testing.T) {
@@ -221,10 +222,10 @@ func TestAScanOfTheLogPassesOverWhatIsRemoved(t *testing.T) {
 	m.fill(c, "jobs", 4)
 	m.commit()
 	var positions []uint64
-	scan := journal.Scan{Log: m.e.log, To: m.e.journal.Stable(), Damaged: func(position uint64, why error) { t.Errorf("damage at %d: %v", position, why) }}
+	scan := journal.Scan{Log: m.e.node.Log, To: m.e.node.Journal.Stable(), Damaged: func(position uint64, why error) { t.Errorf("damage at %d: %v", position, why) }}
 	scan.Each = func(r mmaplog.Record) error {
 		if len(positions) == 0 {
-			if _, _, err := m.e.log.RemoveBefore(m.e.log.SegmentEnd(3 * 64 << 10)); err != nil {
+			if _, _, err := m.e.node.Log.RemoveBefore(m.e.node.Log.SegmentEnd(3 * 64 << 10)); err != nil {
 				return err
 			}
 		}
@@ -251,7 +252,7 @@ func TestAScanOfTheLogPassesOverWhatIsRemoved(t *testing.T) {
 
 // TestNoGoodMessageIsEverPassed: entries go wrong in every way, at any time, also while the index is mended.
 func TestNoGoodMessageIsEverPassed(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
+	seed := testsize.Seed()
 	for round := range uint64(3) {
 		t.Run(fmt.Sprint(seed+round), func(t *testing.T) {
 			t.Logf("seed %d", seed+round)
@@ -264,7 +265,7 @@ func TestNoGoodMessageIsEverPassed(t *testing.T) {
 			m.down()
 			m.open()
 			all := make([]consumequeue.Entry, n)
-			if got, err := m.e.index.Read(1, 0, 0, all); err != nil || got != n {
+			if got, err := m.e.node.Index.Read(1, 0, 0, all); err != nil || got != n {
 				t.Fatal(got, err)
 			}
 			wrong := func() {
@@ -275,14 +276,14 @@ func TestNoGoodMessageIsEverPassed(t *testing.T) {
 					m.zeroEntry(offset)
 					return
 				case 1:
-					entry.Position = m.e.log.Appended() + uint64(rnd.IntN(1000))*8
+					entry.Position = m.e.node.Log.Appended() + uint64(rnd.IntN(1000))*8
 				case 2:
 					entry.Position = uint64(rnd.IntN(64))
 				case 3:
 					entry = all[offset]
 					entry.Size -= uint32(rnd.IntN(5))
 				}
-				if err := m.e.index.Repair(1, 0, uint64(offset), []consumequeue.Entry{entry}); err != nil {
+				if err := m.e.node.Index.Repair(1, 0, uint64(offset), []consumequeue.Entry{entry}); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -306,8 +307,8 @@ func TestNoGoodMessageIsEverPassed(t *testing.T) {
 			for _, x := range consumers {
 				x.wantAllBut(n)
 			}
-			t.Logf("%d entries mended in %d scans", m.e.mender.Stored(), m.mends.count())
-			if m.e.mender.Stored() == 0 {
+			t.Logf("%d entries mended in %d scans", m.e.node.Mender.Stored(), m.mends.count())
+			if m.e.node.Mender.Stored() == 0 {
 				t.Error("nothing was mended: the test shows nothing")
 			}
 		})

@@ -20,6 +20,7 @@ func (m *model) die(e *modelEntry, why protocol.Reason) {
 		return
 	}
 	e.state, e.why, e.endMs, e.sinceMs, e.ready = modelDead, why, 0, m.nowMs, 0
+	e.workerLost = false
 }
 
 // retry gives a dead letter its place back, as if nobody had begun with it.
@@ -51,7 +52,7 @@ func (m *model) dead(group, topic string) (places []modelPlace) {
 
 // The driver
 
-// listDead holds what LIST_DEAD says against the model.
+// ListDead holds what LIST_DEAD says against the model.
 func (d *lockstep) listDead(group, topic string) []protocol.DeadLetter {
 	places := d.m.dead(group, topic)
 	req := protocol.ListDeadRequest{Group: group, Topic: topic, Max: uint16(one(d.rnd, 1, 3, 1000))}
@@ -78,8 +79,10 @@ func (d *lockstep) listDead(group, topic string) []protocol.DeadLetter {
 		e := d.m.groups[group].subs[topic].entries[at]
 		end := protocol.AttemptLost
 		switch {
-		case e.why == protocol.ReasonExpired:
+		case e.why == protocol.ReasonExpired && !e.workerLost:
 			end = protocol.AttemptExpired
+		case e.why == protocol.ReasonReleased && e.taken:
+			end = protocol.AttemptTaken
 		case e.why == protocol.ReasonReleased && e.newest == modelReject:
 			end = protocol.AttemptRejected
 		case e.why == protocol.ReasonReleased:
@@ -135,6 +138,7 @@ func (d *lockstep) act(code protocol.Opcode, req *protocol.DeadRequest) {
 			d.m.retry(e)
 		default:
 			d.m.discard(e)
+			e.dropped = true
 		}
 		want = append(want, protocol.OK)
 	}
@@ -202,8 +206,10 @@ func (d *lockstep) stepCancel() {
 			x.Was = protocol.GroupRunning
 		case e.state == modelDead:
 			x.Was = protocol.GroupDead
+		case e.state == modelSettled && e.discarded:
+			x.Was, x.Cancelled = protocol.GroupDropped, false
 		case e.state == modelSettled:
-			x.Was, x.Cancelled = told[group].Was, false // SETTLED, or DROPPED while the broker knows better
+			x.Was, x.Cancelled = told[group].Was, false // SETTLED, or SKIPPED if the filter has changed
 		}
 		if x.Cancelled {
 			d.m.discard(e)
@@ -216,16 +222,22 @@ func (d *lockstep) stepCancel() {
 
 // checkpoint keeps data with a message that the holder of r has.
 func (m *model) checkpoint(s *modelSession, r modelReceipt, data []byte) protocol.SettleResult {
-	_, e, no := m.judge(s, r)
+	sub, e, no := m.judge(s, r)
 	switch {
 	case no != nil:
 		return *no
-	case e != nil && e.cancelled:
+	case e != nil && e.cancelled && r.token == e.token:
 		return m.endCancelled(e, false)
 	case e != nil && e.state == modelSettled:
 		return protocol.SettleResult{Status: protocol.AlreadySettled, Reason: protocol.ReasonSettled, Token: r.token}
-	case e == nil || r.token > e.token: // a crash has taken the grant
-		return protocol.SettleResult{Status: protocol.LimitExceeded, Token: r.token}
+	case e == nil: // a crash has taken the grant, and the message stays ready
+		m.event++
+		e = m.found(sub, e, r)
+		m.giveBack(e, protocol.ReasonReleased, m.nowMs)
+		e.unseen, e.sinceMs = true, 0
+		fallthrough
+	case r.token > e.token:
+		e.retried = e.retried || e.untouched() && len(data) > 0 // limits of the topic keep it in the same way
 	case e.state != modelLeased:
 		return m.ended(e)
 	}

@@ -9,7 +9,7 @@ import (
 
 // The model of leases that are listed, released and extended by others than their holders.
 
-// listLeases holds what LIST_LEASES says against the model.
+// ListLeases holds what LIST_LEASES says against the model.
 func (d *lockstep) listLeases(group, topic string) []protocol.Lease {
 	req := protocol.ListLeasesRequest{Group: group, Topic: topic, Max: uint16(one(d.rnd, 1, 3, 1000)), Brief: d.rnd.IntN(2) == 0}
 	var rows []protocol.Lease
@@ -75,6 +75,7 @@ func (d *lockstep) changeHeld(sub *modelSub, req *protocol.ChangeLeaseRequest) {
 		want = protocol.NotLeased
 	case req.ExtendMs == 0:
 		d.m.event++
+		d.m.revoke(req.Group, req.Topic, modelPlace{req.Queue, req.Offset}, d.m.fineMs+int64(rules.InvisibleMs))
 		d.m.giveBack(e, protocol.ReasonReleased, d.m.nowMs)
 		e.taken = true
 	case !req.Beyond && (toMs > d.m.fineMs+int64(rules.MaxInvisibleMs) || e.totalMs > 0 && toMs > e.sinceMs+int64(e.totalMs)):

@@ -17,6 +17,11 @@ type modelKeys struct {
 	next map[string]int64 // us on the lease clock: when the next message of a key may start; of keys that had a limit of a second
 	// began is when messages have started of each key since its limit was changed, on the clock of the machine.
 	began map[string][]int64
+	// newest is the token of the grant that moved next last, or 0 if that start cannot be refunded.
+	newest map[string]uint64
+	// stopping are the handlers that may still be running on a revoked lease: see model_revoke_test.go.
+	stopping []modelHandler
+	rate     modelRate // of the whole group
 }
 
 // modelKeyLimit is how many messages of a key run at once, and start in a second.
@@ -25,11 +30,11 @@ type modelKeyLimit struct{ running, perSecond int }
 const modelNoLimit = 1 << 30
 
 func newModelKeys() modelKeys {
-	return modelKeys{map[string]modelKeyLimit{}, map[string]int64{}, map[string][]int64{}}
+	return modelKeys{map[string]modelKeyLimit{}, map[string]int64{}, map[string][]int64{}, map[string]uint64{}, nil, modelRate{}}
 }
 
 func (k *modelKeys) clone() modelKeys {
-	c := modelKeys{maps.Clone(k.own), maps.Clone(k.next), maps.Clone(k.began)}
+	c := modelKeys{maps.Clone(k.own), maps.Clone(k.next), maps.Clone(k.began), maps.Clone(k.newest), slices.Clone(k.stopping), k.rate}
 	for key, list := range c.began {
 		c.began[key] = slices.Clone(list)
 	}
@@ -38,7 +43,7 @@ func (k *modelKeys) clone() modelKeys {
 
 // byKey tells whether a group does something by key. It has done so from its beginning: see setUp.
 func (g *modelGroup) byKey() bool {
-	return g.rules.Ordered || g.rules.MaxPerKey > 0 || g.rules.MaxKeyRate > 0 || len(g.keys.own) > 0
+	return g.rules.Ordered || g.rules.MaxPerKey > 0 || g.rules.MaxKeyRate > 0 || len(g.keys.own) > 0 || g.rules.MaxRate > 0
 }
 
 func (g *modelGroup) limitOf(key string) modelKeyLimit {
@@ -72,15 +77,16 @@ func (g *modelGroup) startRoom(key string, atMs int64) (n int) {
 	return n
 }
 
-// start notes that a message of a key starts. anyway: whatever the limit of a second says.
-func (m *model) start(g *modelGroup, key string, atMs int64, anyway bool) error {
+// start notes that a message of a key starts by the grant of token. Token 0 is a lease that comes back, whatever the
+// limit of a second says.
+func (m *model) start(g *modelGroup, key string, atMs int64, token uint64) error {
 	perSecond := g.limitOf(key).perSecond
 	if key == "" || perSecond == modelNoLimit {
 		return nil
 	}
 	apart := int64((modelSpreadUs + perSecond - 1) / perSecond)
 	g.keys.next[key] = min(max(g.keys.next[key], atMs*1000-modelLateUs)+apart, atMs*1000+modelSpreadUs)
-	if anyway {
+	if g.keys.newest[key] = token; token == 0 {
 		delete(g.keys.began, key)
 		return nil
 	}
@@ -106,7 +112,7 @@ func (m *model) keyRoom(g *modelGroup, key string, atMs int64) int {
 	if key == "" {
 		return modelNoLimit
 	}
-	room := g.limitOf(key).running
+	room := g.limitOf(key).running - g.stoppingOn(key)
 	for topic, sub := range g.subs {
 		for at, e := range sub.entries {
 			if m.keyAt(topic, at) != key {
@@ -162,13 +168,18 @@ func (m *model) takeByKey(g *modelGroup, topic string, at modelPlace) error {
 // mayGoOn tells whether a session may have a message again that it held.
 func (m *model) mayGoOn(g *modelGroup, topic string, at modelPlace, e *modelEntry) bool {
 	key := m.keyAt(topic, at)
-	if e == nil || !g.byKey() || key == "" && e.state != modelDead {
-		return true
-	}
-	if e.state == modelDead && (key == "" || !g.rules.Ordered || g.rules.OnDead != protocol.OnDeadHold) {
+	if g.byKey() && e != nil && e.state == modelDead && (key == "" || !g.rules.Ordered || g.rules.OnDead != protocol.OnDeadHold) {
 		return false
 	}
-	running := 0
+	return m.mayRun(g, key)
+}
+
+// mayRun reports whether one more handler may run on a key.
+func (m *model) mayRun(g *modelGroup, key string) bool {
+	if !g.byKey() || key == "" {
+		return true
+	}
+	running := g.stoppingOn(key)
 	for topic, sub := range g.subs {
 		for at, e := range sub.entries {
 			if e.state == modelLeased && m.keyAt(topic, at) == key {

@@ -56,19 +56,21 @@ func (g *modelGroup) ownMs(p *modelPop, ms int64) int64 {
 
 // giveBackUnseen takes back the grant of the lease e: it does not count, and the message is in its place again.
 func (m *model) giveBackUnseen(e *modelEntry) {
+	m.refundStart(e)
 	if m.giveBack(e, protocol.ReasonReleased, m.nowMs); e.state == modelWaiting {
 		e.unseen = true
 		e.counts.attempts--
 	}
 }
 
-// giveBack ends the lease e.
+// refund ends the lease e.
 func (m *model) giveBack(e *modelEntry, why protocol.Reason, visibleMs int64) {
 	if e.cancelled {
 		m.discard(e)
 		return
 	}
 	e.state, e.why, e.endMs, e.sinceMs, e.ready = modelWaiting, why, visibleMs, m.nowMs, 0
+	e.workerLost = false
 	if visibleMs <= m.nowMs {
 		e.ready = m.event
 	}
@@ -127,7 +129,10 @@ func (m *model) lostToken(token uint64) bool {
 // false when the subscription is another one by now, or a crash has taken the message.
 func (m *model) find(r modelReceipt) (sub *modelSub, e *modelEntry, there bool) {
 	sub = m.groups[r.group].subs[r.topic]
-	if sub == nil || sub.id != r.sub || r.token <= sub.void[r.at.queue] || r.at.offset < sub.starts[r.at.queue] && sub.entries[r.at] == nil {
+	if sub == nil || sub.id != r.sub || int(r.at.queue) >= len(sub.starts) { // a crash may have taken an added queue
+		return nil, nil, false
+	}
+	if r.token <= sub.void[r.at.queue] || r.at.offset < sub.starts[r.at.queue] && sub.entries[r.at] == nil {
 		return nil, nil, false
 	}
 	queue := m.topics[r.topic].queues[r.at.queue]
@@ -229,14 +234,16 @@ func (m *model) ack(s *modelSession, r modelReceipt) protocol.SettleResult {
 	switch {
 	case no != nil:
 		return *no
-	case e != nil && e.cancelled:
+	case e != nil && e.cancelled && r.token == e.token:
 		return m.endCancelled(e, true)
 	case e != nil && e.state == modelSettled: // by this receipt
 	case e == nil || r.token > e.token:
 		e = m.found(sub, e, r)
 		e.counts.attempts++
 		e.grants++
-		m.settle(e, r)
+		if m.settle(e, r); e.cancelled {
+			m.discard(e)
+		}
 	case e.state != modelLeased && e.why != protocol.ReasonExpired:
 		return m.ended(e)
 	default:
@@ -257,7 +264,7 @@ func (m *model) change(s *modelSession, r modelReceipt, x *protocol.ChangeEntry)
 		return protocol.SettleResult{Status: protocol.Invalid}
 	case no != nil:
 		return *no
-	case e != nil && e.cancelled:
+	case e != nil && e.cancelled && r.token == e.token:
 		return m.endCancelled(e, x.Ordinal == e.ordinal+1 && asks(x) != modelNewEnd)
 	case e != nil && e.state == modelSettled:
 		return *m.settledBy(e, r)
@@ -296,10 +303,15 @@ func (m *model) changeLost(s *modelSession, sub *modelSub, e *modelEntry, r mode
 	if a.Status != protocol.OK {
 		return a
 	}
+	key := m.keyAt(r.topic, r.at)
+	if extends && (e == nil || e.state != modelLeased) && !m.mayRun(g, key) {
+		return protocol.SettleResult{Status: protocol.Stale, Reason: protocol.ReasonRegranted}
+	}
 	if extends && m.held(s.id) >= m.leasesPerSession {
 		return protocol.SettleResult{Status: protocol.LimitExceeded, Token: r.token}
 	}
 	*m.found(sub, e, r) = probe
+	_ = m.start(g, key, m.nowMs, 0)
 	return a
 }
 
@@ -390,6 +402,11 @@ func (m *model) reclaim(s *modelSession, receipts []modelReceipt, ms uint32, got
 	var last uint32  // subscription
 	var token uint64 // of the record of the receipts of last
 	m.event++
+	for _, r := range receipts {
+		if of := m.sessions[r.session]; r.group == s.group && (of == nil || of.ended != protocol.ReasonNone) {
+			m.answered(r.session, r)
+		}
+	}
 	for i, r := range receipts {
 		var no *protocol.SettleResult
 		var sub *modelSub
@@ -416,7 +433,7 @@ func (m *model) reclaim(s *modelSession, receipts []modelReceipt, ms uint32, got
 		case e != nil && e.token == r.token && e.why == protocol.ReasonReleased:
 			no = m.refusal(protocol.Stale, protocol.ReasonReleased, e.token, e.sinceMs)
 		case !m.mayGoOn(g, r.topic, r.at, e):
-			no = m.refusal(protocol.Stale, protocol.ReasonSessionExpired, e.token, e.sinceMs)
+			no = m.refuseForKey(e)
 		case m.held(s.id) >= m.leasesPerSession:
 			no = m.refusal(protocol.LimitExceeded, protocol.ReasonNone, 0, 0)
 		case i >= len(got) || got[i].Status != protocol.OK:
@@ -430,7 +447,7 @@ func (m *model) reclaim(s *modelSession, receipts []modelReceipt, ms uint32, got
 			}
 			e = m.found(sub, e, r)
 			m.lend(e, s, token, m.fineMs+leaseMs)
-			_ = m.start(g, m.keyAt(r.topic, r.at), m.nowMs, true)
+			_ = m.start(g, m.keyAt(r.topic, r.at), m.nowMs, 0)
 		}
 		if no != nil {
 			want = append(want, protocol.Reclaimed{Status: no.Status, Reason: no.Reason, Token: no.Token, AgoMs: no.AgoMs})

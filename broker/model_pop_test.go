@@ -67,6 +67,9 @@ func (m *model) popID(s *modelSession, r *protocol.PopRequest) (
 	switch {
 	case r.Sequence == known && r.Sequence == slot.sequence: // the repetition
 		slot.seen = r.Sequence
+		if slot.purged {
+			return popRepeats, no, nil
+		}
 		if slot.topic != r.Topic {
 			return popRefused, modelRefusal{status: protocol.Invalid, detail: r.Sequence + 1}, nil
 		}
@@ -137,14 +140,20 @@ func (x *modelQueue) available() int { return min(len(x.ready)+len(x.fresh), max
 func (m *model) onQueue(g *modelGroup, topic string, q uint16) (x modelQueue) {
 	sub := g.subs[topic]
 	x.room, x.newFirst = int(g.rules.MaxInFlight), sub.newFirst[q]
+	suspect := false
 	for at, e := range sub.entries {
 		switch {
 		case at.queue != q:
+		case e.readySuspect():
+			suspect = true
 		case e.state == modelLeased:
 			x.room--
 		case e.state == modelWaiting && e.ready > 0 && !e.unseen:
 			x.ready = append(x.ready, at)
 		}
+	}
+	if suspect { // a place is kept free for it
+		x.room--
 	}
 	slices.SortFunc(x.ready, func(a, b modelPlace) int { return cmp.Compare(sub.entries[a].ready, sub.entries[b].ready) })
 	for offset, message := range m.topics[topic].queues[q] {
@@ -185,16 +194,34 @@ func (x *modelQueue) take(sub *modelSub, at modelPlace, fewBytes bool) error {
 }
 
 // available is how many messages p can have.
-func (m *model) available(p *modelPop) (n int) { return m.availableAt(p, m.nowMs) }
+func (m *model) available(p *modelPop) (n int) {
+	switch {
+	case m.groups[m.sessions[p.session].group].rateRoom(m.nowMs) == 0:
+		return 0
+	case m.mustGetSuspect(p):
+		return 1
+	case m.mayBeHeldBack(p):
+		return 0
+	}
+	return m.availableAt(p, m.nowMs)
+}
 
 // mostAvailable is how many messages p can have if it comes to them now. The broker sees only at a tick that a key
 // whose messages wait may go on.
-func (m *model) mostAvailable(p *modelPop) (n int) { return m.availableAt(p, m.fineMs) }
+func (m *model) mostAvailable(p *modelPop) (n int) {
+	if n = m.availableAt(p, m.fineMs); n == 0 && m.mayGetSuspect(p) {
+		return 1
+	}
+	return n
+}
 
 func (m *model) availableAt(p *modelPop, atMs int64) (n int) {
 	g := m.groups[m.sessions[p.session].group]
+	if m.runsAlone(p.session) {
+		return 0
+	}
 	if g.byKey() {
-		return min(m.availableByKey(g, p.topic, atMs), p.max, m.leasesPerSession-m.held(p.session))
+		return min(m.availableByKey(g, p.topic, atMs), g.rateRoom(atMs), p.max, m.leasesPerSession-m.held(p.session))
 	}
 	for q := range m.topics[p.topic].queues {
 		x := m.onQueue(g, p.topic, uint16(q))
@@ -221,11 +248,15 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 	for _, r := range rows {
 		total += r.bytes
 	}
+	alone, err := m.checkSuspects(p, rows)
 	switch n := m.mostAvailable(p); {
+	case err != nil:
+		return nil, err
+	case alone:
 	case len(rows) > 1 && total > p.maxBytes:
 		return nil, fmt.Errorf("%d bytes, at most %d were asked for", total, p.maxBytes)
 	case len(rows) > n, len(rows) < n && p.maxBytes == protocol.MaxPopBytes && !g.byKey(), len(rows) == 0:
-		return nil, fmt.Errorf("%d messages, %d were to be had", len(rows), n)
+		return nil, fmt.Errorf("%d messages, %d were to be had; the first: %+v", len(rows), n, rows[:min(len(rows), 1)])
 	}
 	if err := m.newToken(rows[0].Token); err != nil {
 		return nil, err
@@ -234,10 +265,19 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 	for q := range m.topics[p.topic].queues {
 		queues = append(queues, m.onQueue(g, p.topic, uint16(q)))
 	}
-	for !g.byKey() && queues[sub.turn].available() == 0 {
+	if alone {
+		sub.turn = int(rows[0].at.queue)
+	}
+	inTurn := !g.byKey() && m.topics[p.topic].levelQueues == 0
+	if !alone && m.topics[p.topic].levelQueues != 0 {
+		if err := m.checkLevels(g, p, rows); err != nil {
+			return nil, err
+		}
+	}
+	for !alone && inTurn && queues[sub.turn].available() == 0 {
 		sub.turn = (sub.turn + 1) % len(queues)
 	}
-	if int(rows[0].at.queue) != sub.turn && !g.byKey() {
+	if int(rows[0].at.queue) != sub.turn && inTurn {
 		return nil, fmt.Errorf("the answer begins with queue %d, it is the turn of queue %d", rows[0].at.queue, sub.turn)
 	}
 	sub.turn = (sub.turn + 1) % len(queues)
@@ -246,15 +286,17 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 	var want []protocol.LeaseRow
 	for _, r := range rows {
 		q := r.at.queue
-		if !began[q] {
+		if !began[q] && !alone {
 			began[q], sub.newFirst[q] = true, sub.entries[r.at] != nil && !sub.entries[r.at].unseen
 		}
 		if g.byKey() {
 			if err := m.takeByKey(g, p.topic, r.at); err != nil {
 				return nil, err
 			}
-		} else if err := queues[q].take(sub, r.at, p.maxBytes < protocol.MaxPopBytes); err != nil {
-			return nil, err
+		} else if !alone {
+			if err := queues[q].take(sub, r.at, p.maxBytes < protocol.MaxPopBytes); err != nil {
+				return nil, err
+			}
 		}
 		if message := m.topics[p.topic].queues[q][r.at.offset]; message.id != r.id || message.body != r.body {
 			return nil, fmt.Errorf("the message at %v is %x %.10q, not %x %.10q", r.at, r.id, r.body, message.id, message.body)
@@ -264,7 +306,7 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 			e = &modelEntry{}
 			sub.entries[r.at] = e
 		}
-		if err := m.start(g, m.keyAt(p.topic, r.at), m.fineMs, false); err != nil {
+		if err := cmp.Or(m.start(g, m.keyAt(p.topic, r.at), m.fineMs, r.Token), m.startOfGroup(g, r.Token)); err != nil {
 			return nil, err
 		}
 		m.lend(e, s, rows[0].Token, m.fineMs+g.ownMs(p, m.topics[p.topic].queues[q][r.at.offset].askMs))
@@ -272,7 +314,7 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 	}
 	if p.sequence > 0 {
 		slot := s.slots[p.slot]
-		slot.sequence, slot.token, slot.topic = p.sequence, rows[0].Token, p.topic
+		slot.sequence, slot.token, slot.topic, slot.purged = p.sequence, rows[0].Token, p.topic, false
 	}
 	return want, nil
 }
@@ -310,7 +352,7 @@ func (m *model) mayHaveDied(p *modelPop) bool {
 // overdue is a pop that waits and should not: beside messages that it could have, or beyond its time.
 func (m *model) overdue() *modelPop {
 	for _, p := range m.parked {
-		if m.available(p) > 0 || p.dueMs <= m.nowMs {
+		if m.available(p) > 0 && (m.ticked || !m.mustGetSuspect(p)) || p.dueMs <= m.nowMs {
 			return p
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// model is the lease rules, written once more, from docs/PROTOCOL.md, in the most obvious
+// model is the lease rules, written once more, from docs/reference/protocol-messaging.md, in the most obvious
 // way: maps, slices, and a walk over everything wherever something is asked for. It shares no code with the
 // broker. The test that drives it (lockstep_test.go) gives the same history to both and compares each answer.
 //
@@ -25,7 +25,7 @@ import (
 //	dead                     given to nobody until it is retried or dropped (model_dead_test.go)
 //	settled                  for ever
 //
-// Left out: deletion, changes of a group's rules, stalled consumers,
+// Left out: deletion, changes of a group's rules, consumers that are stalled entirely,
 // damaged messages, full disks, the bound on the memory of settled messages, jitter of back-offs, which of several pops
 // that wait is served first, and the number of the next grant (but it must grow).
 type model struct {
@@ -34,6 +34,9 @@ type model struct {
 	nowMs, fineMs int64
 	// event numbers what happens, to tell the order in which messages came back.
 	event int
+	// ticked is set right after a tick. Only a tick tells a waiting pop that its session is back, or that its connection
+	// is free for another suspect.
+	ticked bool
 
 	epoch       uint32
 	numbers     map[uint32]uint32 // of each epoch, the newest number of a grant that the log has
@@ -53,12 +56,16 @@ type model struct {
 
 	stampMs int64 // delay clock of the newest record
 
+	schedule modelSchedule
+
 	leasesPerSession, uniqueKeys int
 	endedEarly                   int // leases that ended at a time that their holders had made earlier
 	// remembers asks the broker whether it remembers a message that it has just settled.
 	remembers func(modelReceipt) bool
 	// passed asks the broker whether the group has come behind a message.
 	passed func(modelReceipt) bool
+	// connected asks the broker whether a connection is open that has spoken for a session.
+	connected func(session uint64) bool
 	// machineMs is the clock of the machine, which goes on while the broker is down.
 	machineMs func() int64
 }
@@ -83,6 +90,10 @@ type modelTopic struct {
 	// keyQueues is how many queues the topic began with. Messages with a key go to those, routes says where.
 	keyQueues uint16
 	routes    map[string]uint16
+
+	uniqueUntil protocol.UniqueUntil
+	// levelQueues is the number of queues of each priority, or 0: see model_priority_test.go.
+	levelQueues uint16
 }
 
 type modelMessage struct {
@@ -92,6 +103,7 @@ type modelMessage struct {
 	sentMs int64 // by the delay clock
 	tag    string
 	key    string // order key
+	keyTag string // the tag that its unique key remembers
 }
 
 type modelGroup struct {
@@ -122,6 +134,7 @@ type modelSub struct {
 	// Whose turn it is. A start begins anew.
 	turn     int             // the queue that the next answer begins with, or the next one that has something
 	newFirst map[uint16]bool // queues of which the next answer begins with a new message, if there is one
+	levels   modelLevels
 }
 
 type modelPlace struct {
@@ -159,11 +172,13 @@ type modelEntry struct {
 	grants     int    // with those that do not count
 	discarded  bool   // settled: by no receipt
 	removed    bool   // settled: by a limit of the topic
+	dropped    bool   // discarded: as a dead letter
 	retried    bool   // it was a dead letter
 	checkpoint []byte
 	taken      bool // waiting: somebody has released its lease
 	shortened  bool // leased: the newest change of its end was an earlier one, by its holder
 	cancelled  bool // leased: its end is the end of the message
+	workerLost bool // its last attempt ended with its session, or ran out while that was absent
 }
 
 // modelChange is what a change asks for: a repetition asks for the same.
@@ -190,6 +205,7 @@ type modelSession struct {
 	silentTicks     int
 	lost            uint32 // leases that ended by time
 	slots           map[uint8]*modelSlot
+	stalls          modelStalls
 }
 
 // modelSlot is what is known of a session's pop slot.
@@ -198,6 +214,7 @@ type modelSlot struct {
 	sequence uint64 // newest sequence that was granted something, and the token of that grant
 	token    uint64
 	topic    string
+	purged   bool // the topic was purged since that grant
 }
 
 // modelReceipt is what a receipt stands for. The driver knows which bytes mean which.
@@ -242,14 +259,14 @@ func newModel() *model {
 
 // Sending
 
-// sentBefore is the answer to a message that must not be stored: the first one's, or that there are too many unique
+// isDuplicate is the answer to a message that must not be stored: the first one's, or that there are too many unique
 // keys. A topic may have as many as are still free.
 func (m *model) sentBefore(topic string, x *codec.Message) (res protocol.SendResult, ok bool) {
 	if res, ok = m.sent[[2]uint64{x.ProducerID, x.Sequence}]; ok || x.UniqueKey == "" {
 		return res, ok
 	}
 	if res, ok = m.topics[topic].keys[x.UniqueKey]; ok {
-		return res, ok
+		return res, m.keyTaken(topic, res, x.Tag)
 	}
 	free := m.uniqueKeys
 	for _, t := range m.topics {
@@ -269,6 +286,7 @@ func (m *model) send(topic string, x *codec.Message, res protocol.SendResult) er
 	if err := m.store(topic, res.Queue, res.Offset, modelMessage{id: res.MessageID, body: string(x.Body), tag: x.Tag, key: x.OrderKey, sentMs: m.stampMs}); err != nil {
 		return err
 	}
+	m.topics[topic].queues[res.Queue][res.Offset].keyTag = m.topics[topic].keyTagOf(x)
 	for _, p := range x.Properties {
 		if p.Name == "leasemq-invisible-ms" {
 			_, err := fmt.Sscan(p.Value, &m.topics[topic].queues[res.Queue][res.Offset].askMs)
@@ -330,6 +348,9 @@ func (m *model) register(r *protocol.RegisterRequest) (a protocol.RegisterAnswer
 	default:
 		if s != nil {
 			m.event++
+			if r.Previous != s.id && m.connected(s.id) {
+				m.revokeSession(s)
+			}
 			m.endSession(s, protocol.ReasonSessionFenced)
 		}
 		m.lastSession = max(m.lastSession, uint64(m.epoch)<<32) + 1
@@ -349,6 +370,7 @@ func (m *model) register(r *protocol.RegisterRequest) (a protocol.RegisterAnswer
 func (m *model) heartbeat(id uint64) (a protocol.HeartbeatAnswer, no modelRefusal) {
 	s, no := m.call(id)
 	if s != nil {
+		m.noteBeat(s)
 		a.GroupVersion, a.LeasesLost = m.groups[s.group].version, s.lost
 	}
 	return a, no
@@ -369,9 +391,11 @@ func (m *model) unregister(id uint64) modelRefusal {
 // endSession gives back what the session holds: visible at once when it left, or when it is the first loss of
 // the message; otherwise after the back-off. Only a loss counts. Its pops that wait are refused.
 func (m *model) endSession(s *modelSession, why protocol.Reason) {
+	m.sessionEnds(s, why)
 	s.ended, s.endedMs, s.slots = why, m.nowMs, nil
 	g := m.groups[s.group]
 	g.version++
+	alone := m.runsAlone(s.id)
 	for _, sub := range g.subs {
 		for _, e := range sub.entries {
 			if e.state != modelLeased || e.session != s.id {
@@ -385,13 +409,14 @@ func (m *model) endSession(s *modelSession, why protocol.Reason) {
 				if e.counts.losses > 0 {
 					atMs += g.backOffMs(e.counts.losses)
 				}
-				e.counts.losses++
-				if reaches(e.counts.losses, g.rules.MaxSessionLosses) {
+				if g.countLoss(e, alone) {
 					m.die(e, why)
+					e.workerLost = true
 					continue
 				}
 			}
 			m.giveBack(e, why, atMs)
+			e.workerLost = true
 		}
 	}
 	_, no := m.call(s.id)
@@ -417,6 +442,11 @@ func (m *model) refuse(no modelRefusal, which func(*modelPop) bool) {
 func (m *model) tick(nowMs int64) {
 	m.nowMs, m.fineMs = nowMs, nowMs
 	m.event++
+	m.stopHandlers(func(h modelHandler) bool { return h.untilMs <= nowMs })
+	alone := map[uint64]bool{}
+	for id, s := range m.sessions {
+		alone[id] = s.ended == protocol.ReasonNone && m.runsAlone(id)
+	}
 	for _, g := range m.groups {
 		for _, sub := range g.subs {
 			for _, e := range sub.entries {
@@ -424,10 +454,15 @@ func (m *model) tick(nowMs int64) {
 				case e.state == modelWaiting && e.ready == 0 && e.endMs <= nowMs:
 					e.ready = m.event
 				case e.state == modelLeased && e.endMs <= nowMs:
-					e.counts.expiries++
 					m.sessions[e.session].lost++
-					if reaches(e.counts.expiries, g.rules.MaxExpiries) {
+					absent := m.absent(e.session)
+					if !absent {
+						e.counts.expiries++
+					}
+					if absent && g.countLoss(e, alone[e.session]) ||
+						!absent && reaches(e.counts.expiries, g.rules.MaxExpiries) {
 						m.die(e, protocol.ReasonExpired)
+						e.workerLost = absent
 						continue
 					}
 					visibleMs := e.endMs + 1000
@@ -436,6 +471,7 @@ func (m *model) tick(nowMs int64) {
 						visibleMs = e.endMs
 					}
 					m.giveBack(e, protocol.ReasonExpired, max(visibleMs, nowMs))
+					e.workerLost = absent
 				}
 			}
 		}
@@ -451,6 +487,7 @@ func (m *model) tick(nowMs int64) {
 			m.endSession(s, protocol.ReasonSessionExpired)
 		}
 	}
+	m.releaseStalled()
 }
 
 // Starting again
@@ -461,7 +498,7 @@ func (m *model) restart(nowMs int64, epoch uint32) {
 	m.nowMs, m.fineMs, m.epoch = nowMs, nowMs, epoch
 	m.parked, m.refused = nil, map[uint64]modelRefusal{}
 	for _, s := range m.sessions {
-		s.silentTicks = 0
+		s.silentTicks, s.stalls = 0, modelStalls{recovered: true}
 		if differsLeasesLost {
 			s.lost = 0
 		}
@@ -490,7 +527,9 @@ func (m *model) clone() *model {
 	c.numbers, c.sent = maps.Clone(m.numbers), maps.Clone(m.sent)
 	c.topics, c.groups, c.sessions = map[string]*modelTopic{}, map[string]*modelGroup{}, map[uint64]*modelSession{}
 	for name, t := range m.topics {
-		c.topics[name] = &modelTopic{slices.Clone(t.queues), slices.Clone(t.begins), maps.Clone(t.keys), t.keyQueues, t.routes}
+		copied := *t
+		copied.queues, copied.begins, copied.keys = slices.Clone(t.queues), slices.Clone(t.begins), maps.Clone(t.keys)
+		c.topics[name] = &copied
 	}
 	for name, g := range m.groups {
 		subs := map[string]*modelSub{}

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/mmaplog/crashfs"
@@ -19,7 +18,7 @@ import (
 // start. Then the process dies, or the power fails - after a failed flush the disk does not have what reads well -
 // and on a sound disk everything that was told is there (crashmodel_test.go).
 func TestNthFailure(t *testing.T) {
-	seed := cmp.Or(*seedFlag, uint64(time.Now().UnixNano()))
+	seed := cmp.Or(*seedFlag, testsize.Seed())
 	faults := []error{syscall.EIO, syscall.ENOSPC, &crashfs.ShortWrite{Err: syscall.EIO}}
 	var met metTrials
 	t.Run("modes", func(t *testing.T) {

@@ -127,7 +127,7 @@ func formatIn(t testing.TB, path string) uint32 {
 var oldDirectories = map[uint32]string{1: "version1.tar.gz", 2: "version2.tar.gz"}
 
 // newestFormat is the format version of new segments and snapshots.
-const newestFormat = 6
+const newestFormat = 7
 
 // The log of an old directory goes on in a segment of the newest format version, which the releases of before refuse,
 // and its next snapshot has that version, too.
@@ -138,8 +138,8 @@ func TestOldVersionsGoOnInTheNewest(t *testing.T) {
 		c.sendBodies("orders", "one more")
 		r.commit()
 		sec := r.e.enter()
-		version, last := r.e.log.Version(), r.e.log.Appended()
-		sec.leave()
+		version, last := r.e.node.Log.Version(), r.e.node.Log.Appended()
+		sec.Unlock()
 		names, err := filepath.Glob(filepath.Join(r.o.Dir, "log", "*.log"))
 		if err != nil {
 			t.Fatal(err)
@@ -147,7 +147,7 @@ func TestOldVersionsGoOnInTheNewest(t *testing.T) {
 		for _, name := range names {
 			base, _ := strconv.ParseUint(strings.TrimSuffix(filepath.Base(name), ".log"), 10, 64)
 			want := old
-			if base+r.e.journal.SegmentBytes() > last {
+			if base+r.e.node.Journal.SegmentBytes() > last {
 				want = newestFormat
 			}
 			if got := formatIn(t, name); got != want {
@@ -171,7 +171,7 @@ func (r *rig) snapshotFormat() uint32 {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	return formatIn(r.t, r.e.journal.SnapshotPath(taken.Position))
+	return formatIn(r.t, r.e.node.Journal.SnapshotPath(taken.Position))
 }
 
 // noSegments is a disk without room for another log segment.
@@ -279,9 +279,10 @@ func TestOldVersionsOnAFullDisk(t *testing.T) {
 					t.Errorf("a snapshot has format version %d, want %d", got, snapshot)
 				}
 				sec := r.e.enter()
-				got := r.e.log.Version()
-				sec.leave()
-				if newest := checkFormats(t, r.o.Dir); got != version || newest != version {
+				got := r.e.node.Log.Version()
+				sec.Unlock()
+				// The requests of this test write records of every version up to 6.
+				if newest := checkFormats(t, r.o.Dir); got != version || newest > version || newest < min(version, 6) {
 					t.Errorf("the log goes on in version %d, want %d, and has records of version %d", got, version, newest)
 				}
 			}

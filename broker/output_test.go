@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/broker/internal/leader"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/protocol"
@@ -83,7 +84,7 @@ func TestPopsAreGrantedWhatCanBeSent(t *testing.T) {
 	r.advance(time.Second)
 	leased := func() int {
 		sec := r.e.enter()
-		defer sec.leave()
+		defer sec.Unlock()
 		return sec.State.Leases.Unsettled()
 	}
 	first := leased()
@@ -114,7 +115,7 @@ func TestPopsAreGrantedWhatCanBeSent(t *testing.T) {
 			answered[id] = a
 			delete(stuck.answers, id)
 		}
-		r.advance(tickFineMs * time.Millisecond)
+		r.advance(leader.FineTick)
 	}
 	got := 0
 	for _, id := range append(ids, at) {
@@ -126,28 +127,8 @@ func TestPopsAreGrantedWhatCanBeSent(t *testing.T) {
 		t.Fatalf("%d messages came, one of %d went elsewhere", got, pops)
 	}
 	// The count ends where it began.
-	stuck.ctx.(*connState).look()
-	if o := &stuck.ctx.(*connState).output; o.granted.Load() != 0 || o.handed != 0 || o.full || o.watched || r.e.locked.fullConns != 0 {
-		t.Fatalf("%d bytes are on their way, %d handed over, full %t, watched %t, %d connections are full",
-			o.granted.Load(), o.handed, o.full, o.watched, r.e.locked.fullConns)
-	}
-}
-
-// TestAClosedConnectionHoldsNothingBack: a worker may try a pop again whose connection has been closed. Nobody would
-// look at that connection again, and the ticker would run fast for ever.
-func TestAClosedConnectionHoldsNothingBack(t *testing.T) {
-	r := newRig(t, nil)
-	c := r.dial()
-	c.parkPop(c.register("g", "a").Session, "jobs")
-	r.commit()
-	state := c.ctx.(*connState)
-	w := state.waiters[0]
-	state.output.granted.Store(popOutput)
-	r.loop.Close(c)
-	sec := r.e.enter()
-	defer sec.leave()
-	if outcome := sec.give(w, r.e.lease.Now()); outcome != popHeldBack || sec.fullConns != 0 {
-		t.Fatalf("outcome %d, %d connections are full", outcome, sec.fullConns)
+	if x, full := r.inspect(stuck), r.e.leader().Inspect().HeldBackConns; x.Output != 0 || x.Watched || full != 0 {
+		t.Fatalf("%d bytes are on their way, watched %t, %d connections are full", x.Output, x.Watched, full)
 	}
 }
 
@@ -182,7 +163,7 @@ func TestACreditForSessions(t *testing.T) {
 		c := r.dial()
 		var hello protocol.HelloAnswer
 		c.ok(protocol.OpHello, 0, &protocol.HelloRequest{MinVersion: 1, MaxVersion: 1, Features: features}, &hello)
-		if hello.Features != features&protocol.Features&^protocol.FeatureLogin { // there are no users
+		if hello.Features != features&protocol.Features&^protocol.FeatureLogin&^protocol.FeatureCluster { // one broker, no users
 			t.Fatalf("features %x of %x", hello.Features, features)
 		}
 		// A second HELLO changes nothing: requests are counted already.
@@ -195,7 +176,7 @@ func TestACreditForSessions(t *testing.T) {
 		req.Slot, req.Sequence = protocol.MaxPopSlotWide, 1
 		status := c.call(protocol.OpPop, 0, req).Status
 		// A request as long as the credit, which is too long for the log of this broker.
-		send := protocol.SendRequest{Topic: "jobs", Queue: protocol.AnyQueue, Messages: [][]byte{make([]byte, r.e.limits.CreditBytes)}}
+		send := protocol.SendRequest{Topic: "jobs", Queue: protocol.AnyQueue, Messages: [][]byte{make([]byte, r.e.node.Limits.CreditBytes)}}
 		id := c.start(protocol.OpSend, 0, &send)
 		if features == 0 {
 			if status != protocol.Invalid || c.failed != protocol.FlowViolation {
@@ -207,8 +188,8 @@ func TestACreditForSessions(t *testing.T) {
 			t.Errorf("with the feature: pop in a high slot %s, long send: %s %s", status, c.failed, c.why)
 		}
 		c.wait(id)
-		if state := c.ctx.(*connState); state.unanswered != 0 || state.ofSessions == 0 {
-			t.Errorf("%d bytes unanswered, %d of sessions", state.unanswered, state.ofSessions)
+		if state := r.inspect(c); state.Unanswered != 0 || state.OfSessions == 0 {
+			t.Errorf("%d bytes unanswered, %d of sessions", state.Unanswered, state.OfSessions)
 		}
 	}
 }

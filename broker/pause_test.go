@@ -104,7 +104,7 @@ func TestAPausedGroupIsForgottenWhenItIsDeleted(t *testing.T) {
 	group := &protocol.GroupRequest{Name: "g", Rules: protocol.GroupRules{PauseMs: protocol.PauseForever}}
 	c.ok(protocol.OpCreateGroup, 0, group, nil)
 	c.ok(protocol.OpDeleteGroup, 0, &protocol.NameRequest{Name: "g"}, nil)
-	if n := len(r.e.locked.paused); n != 0 {
+	if n := r.e.leader().Inspect().PausedGroups; n != 0 {
 		t.Errorf("%d paused groups are remembered", n)
 	}
 	c.sendBodies("jobs", "x")

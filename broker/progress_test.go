@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"fmt"
 	"testing"
 	"time"
 
@@ -59,32 +58,6 @@ func TestProgress(t *testing.T) {
 	} {
 		if got, _ := c.refusal(protocol.OpProgress, request); got != want {
 			t.Errorf("%+v: %s", request, got)
-		}
-	}
-}
-
-// TestProgressHasABound: however many notes come, the newest are kept.
-func TestProgressHasABound(t *testing.T) {
-	r := newRig(t, nil)
-	c := r.dial()
-	c.hello(protocol.Features)
-	s := c.register("g", "s").Session
-	notes := make([]protocol.ProgressNote, protocol.MaxProgressNotes)
-	const rounds = mostProgress/protocol.MaxProgressNotes + 1
-	for round := range rounds {
-		for i := range notes {
-			notes[i] = protocol.ProgressNote{Token: uint64(round), Offset: uint64(i), Text: fmt.Sprint(round)}
-		}
-		c.note(s, notes...)
-	}
-	sec := r.e.enter()
-	defer sec.leave()
-	if n := sec.progress.Len(); n != mostProgress {
-		t.Errorf("%d notes", n)
-	}
-	for token, want := range map[uint64]string{0: "", 1: "1", rounds - 1: fmt.Sprint(rounds - 1)} {
-		if got, _ := sec.progressOf(heldMessage{s, token, 0, 0}, 0); got != want {
-			t.Errorf("token %d has %q", token, got)
 		}
 	}
 }

@@ -19,20 +19,20 @@ func TestAnIdleBrokerPromisesItsLastRecords(t *testing.T) {
 	c := r.dial()
 	c.sendBodies("jobs", "a", "b", "c")
 	r.commit()
-	end := r.e.log.Appended()
+	end := r.e.node.Log.Appended()
 	// when a second has passed, then one record promises them,
 	for range 5 {
 		r.advance(500 * time.Millisecond)
 		r.commit()
 	}
-	promised := r.e.log.Appended()
+	promised := r.e.node.Log.Appended()
 	if promised != end+codec.HeaderBytes {
 		t.Fatalf("the log grew from %d to %d", end, promised)
 	}
 	// and no more follow it,
 	r.advance(time.Minute)
-	if r.e.log.Appended() != promised {
-		t.Errorf("the log of an idle broker grows: from %d to %d", promised, r.e.log.Appended())
+	if r.e.node.Log.Appended() != promised {
+		t.Errorf("the log of an idle broker grows: from %d to %d", promised, r.e.node.Log.Appended())
 	}
 	// and a broker that was killed does not start on a log in which one of them is damaged.
 	r.e.Abort()

@@ -104,7 +104,7 @@ func TestAListHasEachMessageOnce(t *testing.T) {
 	r.take()
 	c.send("jobs", after(time.Hour, "b"), after(time.Hour, "c"))
 	r.commit()
-	if err := r.e.delays.Index.Sync(t.Context()); err != nil {
+	if err := r.e.node.Delays.Index.Sync(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	r.restart()
@@ -125,12 +125,12 @@ func TestAFullStoreRefusesRecalls(t *testing.T) {
 	c := r.dial()
 	sent := c.send("jobs", after(time.Second, "a"))[0]
 	disk.free.Store(0)
-	r.e.lookAtDisk()
+	r.e.node.CheckDisk()
 	if res := c.recall("jobs", refOf(sent))[0]; res.Status != protocol.StoreFull {
 		t.Errorf("%+v", res)
 	}
 	disk.free.Store(1 << 30)
-	r.e.lookAtDisk()
+	r.e.node.CheckDisk()
 	r.advance(time.Second)
 	r.want(c.bodies("jobs"), "a")
 }

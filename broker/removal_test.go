@@ -11,6 +11,7 @@ import (
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/testsize"
+	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/retention"
@@ -113,13 +114,15 @@ func TestAnOrderlyStopDoesNotWaitForAFullDisk(t *testing.T) {
 	}
 	func() { // no request would be allowed to
 		sec := r.e.enter()
-		defer sec.leave()
-		for range r.e.log.DiskFree()/codec.HeaderBytes + 20 {
-			sec.AppendClock()
+		defer sec.Unlock()
+		for range r.e.node.Log.DiskFree()/codec.HeaderBytes + 20 {
+			if _, err := sec.Tx.Write(journal.Need{}, (*journal.Tx).AppendClock); err != nil {
+				t.Error(err)
+			}
 		}
 	}()
-	if r.e.log.DiskFree() > 0 || !r.e.log.DiskFull() {
-		t.Fatalf("%d bytes are free", r.e.log.DiskFree())
+	if r.e.node.Log.DiskFree() > 0 || !r.e.node.Log.DiskFull() {
+		t.Fatalf("%d bytes are free", r.e.node.Log.DiskFree())
 	}
 	done := make(chan error, 1)
 	e := r.e
@@ -179,7 +182,7 @@ func TestDroppedLeasesMakeRoomForTheirSession(t *testing.T) {
 	}
 	r.commit()
 	if _, ok := c.peekAnswer(parked); !ok {
-		t.Fatalf("the pop still waits; %d messages were dropped", r.e.stats.dropped.Load())
+		t.Fatalf("the pop still waits; %d messages were dropped", r.e.node.Stats.Dropped.Load())
 	}
 }
 
@@ -221,14 +224,14 @@ func TestDroppedCopiesAreCounted(t *testing.T) {
 		r.pass(retention.ReviewEveryMs * time.Millisecond)
 	}
 	dropped := uint64(0)
-	for _, slot := range r.e.locked.State.Leases.Subs() {
-		for q := range r.e.locked.State.Leases.Queues(slot) {
-			dropped += r.e.locked.State.Leases.Position(slot, uint16(q)).Dropped
+	for _, slot := range r.e.node.State.Leases.Subs() {
+		for q := range r.e.node.State.Leases.Queues(slot) {
+			dropped += r.e.node.State.Leases.Position(slot, uint16(q)).Dropped
 		}
 	}
 	_, served := c.peekAnswer(parked)
-	if dropped == 0 || dropped != r.e.stats.dropped.Load() || !served {
-		t.Errorf("%d messages were dropped, %d are counted; the pop that waited was served: %t", dropped, r.e.stats.dropped.Load(), served)
+	if dropped == 0 || dropped != r.e.node.Stats.Dropped.Load() || !served {
+		t.Errorf("%d messages were dropped, %d are counted; the pop that waited was served: %t", dropped, r.e.node.Stats.Dropped.Load(), served)
 	}
 }
 
@@ -311,15 +314,8 @@ func TestATopicThatGoesConcernsItsOwnGroups(t *testing.T) {
 	}
 	c.ok(protocol.OpPurgeTopic, 0, &protocol.NameRequest{Name: "purged"}, nil)
 	c.ok(protocol.OpDeleteTopic, 0, &protocol.NameRequest{Name: "deleted"}, nil)
-	sec := r.e.enter()
-	defer sec.leave()
-	slot, _ := sec.State.Topics.Named("another")
-	for _, sub := range sec.topicRun[slot].subs {
-		for q := range uint16(sec.State.Leases.Queues(sub)) {
-			if sec.subRun[sub].active.has(q) {
-				t.Errorf("queue %d of another topic is to be looked at again", q)
-			}
-		}
+	if n := r.e.leader().Inspect().ActiveQueues; n != defaultQueues {
+		t.Errorf("%d queues are to be looked at again, want only the %d of the purged topic", n, defaultQueues)
 	}
 }
 
@@ -346,7 +342,7 @@ func TestRowsThatContradictEachOther(t *testing.T) {
 	})
 	sec.State.Thaw()
 	epoch, leaseMs, wallMs := sec.State.Epoch, sec.State.LeaseMs, sec.State.WallMs
-	sec.leave()
+	sec.Unlock()
 	try := func(list []row) (res string) {
 		defer func() {
 			if p := recover(); p != nil {
@@ -428,12 +424,12 @@ func TestASnapshotThatCannotBeReadIsPassedOver(t *testing.T) {
 		taken = append(taken, r.take())
 		r.commit()
 		r.e.Abort()
-		disk.name = filepath.Base(r.e.journal.SnapshotPath(taken[i].Position))
+		disk.name = filepath.Base(r.e.node.Journal.SnapshotPath(taken[i].Position))
 		r.open()
 		if found := r.e.Log().Recovery(); found.From != taken[1-i].Position {
 			t.Errorf("%s is unreadable: replay began at %d", which, found.From)
 		}
-		if _, err := os.Stat(r.e.journal.SnapshotPath(taken[i].Position)); err != nil {
+		if _, err := os.Stat(r.e.node.Journal.SnapshotPath(taken[i].Position)); err != nil {
 			t.Errorf("%s is unreadable: %v", which, err)
 		}
 		disk.name = ""
@@ -513,15 +509,15 @@ func TestAGroupThatComesBackKeepsItsStraggler(t *testing.T) {
 	c.ok(protocol.OpUnregister, 0, &protocol.UnregisterRequest{Session: s.Session}, nil)
 	r.cover()
 	r.advance(protocol.MinHoldMs * time.Millisecond)
-	r.e.retention.WarnIdle()
+	r.e.leader().Retention.WarnIdle()
 	r.advance(protocol.MinHoldMs / 7 * time.Millisecond)
 	// when the segment of the copy is about to go, and the group comes back,
 	back := uint64(0)
-	r.e.retention.BeforeRemove = func() {
+	r.e.leader().Retention.BeforeRemove = func() {
 		first := r.e.Log().First()
-		r.e.locked.State.Topics.CopiesBelow(r.e.Log().SegmentEnd(first), func(state.CopiedMessage) bool { back = first; return false })
+		r.e.node.State.Topics.CopiesBelow(r.e.Log().SegmentEnd(first), func(state.CopiedMessage) bool { back = first; return false })
 		if back > 0 {
-			r.e.retention.BeforeRemove = nil
+			r.e.leader().Retention.BeforeRemove = nil
 			c.register("g", "a")
 		}
 	}
@@ -533,7 +529,7 @@ func TestAGroupThatComesBackKeepsItsStraggler(t *testing.T) {
 	}
 	r.pass(retention.ReviewEveryMs * time.Millisecond)
 	if first := r.e.Log().First(); first == back || r.copied() != copied+1 {
-		t.Fatalf("the log still begins at %d, %d copied: %s", first, r.copied()-copied, r.e.retention.Held())
+		t.Fatalf("the log still begins at %d, %d copied: %s", first, r.copied()-copied, r.e.leader().Retention.Held())
 	}
 	s = c.register("g", "a")
 	for range 12 {

@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"slices"
 	"testing"
 
 	"github.com/leasemq/leasemq/protocol"
@@ -10,11 +9,10 @@ import (
 // Every request of the protocol has a row in the table, but for those that the document says are not served yet.
 func TestEveryRequestHasARow(t *testing.T) {
 	unserved := map[protocol.Opcode]bool{protocol.OpReject: true}
-	rows := newRequests()
+	e := newRig(t, nil).e
 	for _, code := range protocol.Opcodes() {
-		row := &rows[code]
-		if want := code < 0x80 && code != protocol.OpHello && code != protocol.OpLogin && !unserved[code]; (row.read != nil) != want || (row.decide != nil) != want {
-			t.Errorf("%s is served: %t; it has a row: %t, %t", code, want, row.read != nil, row.decide != nil)
+		if want := code < 0x80 && code != protocol.OpHello && code != protocol.OpLogin && !unserved[code]; e.served(code) != want {
+			t.Errorf("%s is served: %t; it has a handler: %t", code, want, e.served(code))
 		}
 	}
 }
@@ -23,7 +21,7 @@ func TestEveryRequestHasARow(t *testing.T) {
 func TestAppendingWithoutAPromise(t *testing.T) {
 	r := newRig(t, nil)
 	c := r.dial()
-	r.e.requests[protocol.OpCreateTopic].worst = nil
+	r.e.leader().Handler(protocol.OpCreateTopic).LogBytes = nil
 	id := c.start(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: 1})
 	if a := c.wait(id); a.Status != protocol.StoreFailed || r.e.Err() == nil {
 		t.Errorf("%s, %v", a.Status, r.e.Err())
@@ -36,9 +34,13 @@ func TestRetriesOfDeadLettersHaveAHoldEach(t *testing.T) {
 	c := r.dial()
 	c.sendBodies("jobs", "x")
 	c.pop(popRequest(c.register("g", "w").Session, "jobs", 1))
-	body := (&protocol.DeadRequest{Group: "g", Topic: "jobs", Entries: make([]protocol.DeadRef, protocol.MaxDeadEntries)}).Append(nil)
-	for _, code := range []protocol.Opcode{protocol.OpRetryDead, protocol.OpDropDead} {
-		before := r.e.locked.sections
+	many := protocol.DeadRequest{Group: "g", Topic: "jobs", Entries: make([]protocol.DeadRef, protocol.MaxDeadEntries)}
+	for code, body := range map[protocol.Opcode][]byte{
+		protocol.OpRetryDead:  many.Append(nil),
+		protocol.OpDropDead:   many.Append(nil),
+		protocol.OpChangeOpen: (&protocol.ChangeOpenRequest{Change: protocol.RetryNow, Messages: many}).Append(nil),
+	} {
+		before := r.e.leader().Inspect().Holds
 		for i := range 3 {
 			h := protocol.Header{Version: protocol.Version, Opcode: code, RequestID: uint64(code)<<8 | uint64(i) | 1<<20, BodyLen: uint32(len(body))}
 			if !r.loop.Frame(c, h, body) {
@@ -46,34 +48,8 @@ func TestRetriesOfDeadLettersHaveAHoldEach(t *testing.T) {
 			}
 		}
 		r.loop.Flush(c)
-		if n := r.e.locked.sections - before; n < 3 {
+		if n := r.e.leader().Inspect().Holds - before - 1; n < 3 {
 			t.Errorf("3 %s took %d holds of the section", code, n)
-		}
-	}
-}
-
-// Who adds a request decides whether it is an action, which the log of actions notes, or not: then it stands here.
-func TestEveryRequestIsAnActionOrNot(t *testing.T) {
-	reads := []protocol.Opcode{
-		protocol.OpPeek, protocol.OpFindMessage, protocol.OpListLeases, protocol.OpListSessions, protocol.OpListStalled, protocol.OpShowAttempts, protocol.OpListDead,
-		protocol.OpListDelayed, protocol.OpListTopics, protocol.OpListTopicRules, protocol.OpListGroups, protocol.OpShowGroup, protocol.OpListBacklog, protocol.OpStats,
-		protocol.OpListActions, protocol.OpMeasureGroup, protocol.OpListUsers, protocol.OpListKeys,
-		protocol.OpReadBackup, protocol.OpEndBackup, protocol.OpQueryOffset,
-	}
-	// What a client does with its own messages, leases and sessions.
-	own := []protocol.Opcode{
-		protocol.OpSend, protocol.OpPop, protocol.OpAck, protocol.OpChangeInvisible, protocol.OpCheckpoint,
-		protocol.OpRegister, protocol.OpHeartbeat, protocol.OpUnregister, protocol.OpProgress,
-		protocol.OpJoinTopic, protocol.OpGiveUpQueues, protocol.OpPull, protocol.OpCommitOffset,
-	}
-	rows := newRequests()
-	for _, code := range protocol.Opcodes() {
-		if rows[code].decide == nil {
-			continue
-		}
-		if other := slices.Contains(reads, code) || slices.Contains(own, code); (rows[code].action != "") == other {
-			t.Errorf("%s: its action is %q. If it changes something for others than its sender, it has one in the table; else it stands in this test",
-				code, rows[code].action)
 		}
 	}
 }

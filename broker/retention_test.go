@@ -65,7 +65,7 @@ func (r *rig) pass(d time.Duration) {
 	r.advance(d)
 	r.e.Clean()
 	r.commit()
-	for r.e.mender.Busy() { // it looks at the clock, which the test moves
+	for r.e.node.Mender.Busy() { // it looks at the clock, which the test moves
 		r.await()
 	}
 }
@@ -92,13 +92,13 @@ func (r *rig) cover() {
 
 // copied is how many messages were copied forward since the start.
 func (r *rig) copied() uint64 {
-	_, copied := r.e.retention.Counts()
+	_, copied := r.e.leader().Retention.Counts()
 	return copied
 }
 
 // removed is how many segments were deleted since the start.
 func (r *rig) removed() uint64 {
-	removed, _ := r.e.retention.Counts()
+	removed, _ := r.e.leader().Retention.Counts()
 	return removed
 }
 
@@ -187,8 +187,8 @@ func TestWhatAGroupNeedsStays(t *testing.T) {
 	for _, cursor := range a.Cursors {
 		dropped += cursor.Dropped
 	}
-	if dropped == 0 || dropped != r.e.stats.dropped.Load() || a.IdleMs == 0 {
-		t.Fatalf("%d dropped, %d counted, idle for %d ms", dropped, r.e.stats.dropped.Load(), a.IdleMs)
+	if dropped == 0 || dropped != r.e.node.Stats.Dropped.Load() || a.IdleMs == 0 {
+		t.Fatalf("%d dropped, %d counted, idle for %d ms", dropped, r.e.node.Stats.Dropped.Load(), a.IdleMs)
 	}
 }
 
@@ -235,7 +235,7 @@ func TestAFewUnsettledMessagesAreCopiedForward(t *testing.T) {
 	r.beatFor(c, s.Session, time.Minute)
 	// when they go,
 	if r.e.Log().First() == mmaplog.FirstPosition {
-		t.Fatalf("nothing was removed: %s", r.e.retention.Held())
+		t.Fatalf("nothing was removed: %s", r.e.leader().Retention.Held())
 	}
 	if r.copied() != 2 {
 		t.Fatalf("%d messages were copied", r.copied())
@@ -274,8 +274,8 @@ func TestAFewUnsettledMessagesAreCopiedForward(t *testing.T) {
 	r.restart()
 	r.calm()
 	r.pass(time.Minute)
-	if n := r.e.locked.State.Topics.Copies(); n != 0 {
-		t.Fatalf("%d copies are kept: %s", n, r.e.retention.Held())
+	if n := r.e.node.State.Topics.Copies(); n != 0 {
+		t.Fatalf("%d copies are kept: %s", n, r.e.leader().Retention.Held())
 	}
 }
 
@@ -305,8 +305,8 @@ func TestTheHardLimitDrops(t *testing.T) {
 		t.Fatalf("%d segments are left", segments)
 	}
 	// What was held was copied; what was not taken is gone, and the group goes on behind it.
-	if r.e.stats.dropped.Load() == 0 || r.copied() != 1 {
-		t.Fatalf("%d dropped, %d copied", r.e.stats.dropped.Load(), r.copied())
+	if r.e.node.Stats.Dropped.Load() == 0 || r.copied() != 1 {
+		t.Fatalf("%d dropped, %d copied", r.e.node.Stats.Dropped.Load(), r.copied())
 	}
 	if res := c.ack(s.Session, receipts(&p)[0]); res[0].Status != protocol.OK {
 		t.Fatalf("ack: %s", res[0].Status)
@@ -446,9 +446,9 @@ func TestAClockSetBackEndsNothing(t *testing.T) {
 	r.clock.wall = r.clock.wall.Add(-time.Hour)
 	r.open()
 	r.pass(time.Second)
-	if r.e.Log().First() != mmaplog.FirstPosition || r.e.stats.expired.Load() != 0 || r.e.stats.sessionsEnded.Load() != 0 {
+	if r.e.Log().First() != mmaplog.FirstPosition || r.e.node.Stats.Expired.Load() != 0 || r.e.node.Stats.SessionsEnded.Load() != 0 {
 		t.Fatalf("the log begins at %d, %d leases expired, %d sessions ended",
-			r.e.Log().First(), r.e.stats.expired.Load(), r.e.stats.sessionsEnded.Load())
+			r.e.Log().First(), r.e.node.Stats.Expired.Load(), r.e.node.Stats.SessionsEnded.Load())
 	}
 	if res := r.dial().ack(s.Session, receipts(&p)[0]); res[0].Status != protocol.OK {
 		t.Fatalf("ack: %s", res[0].Status)
@@ -503,12 +503,12 @@ func TestOldLogGoesThoughASnapshotFails(t *testing.T) {
 	disk.full.Store(true)
 	r.fill(c, "old", 1)
 	r.commit()
-	if !r.e.snapshotDue() {
+	if !r.e.node.SnapshotDue() {
 		t.Fatal("no snapshot is due")
 	}
-	failed := r.e.stats.snapshotsFailed.Load()
+	failed := r.e.node.Stats.SnapshotsFailed.Load()
 	r.pass(retention.DefaultAge + time.Hour)
-	if r.e.stats.snapshotsFailed.Load() == failed {
+	if r.e.node.Stats.SnapshotsFailed.Load() == failed {
 		t.Fatal("no snapshot was tried")
 	}
 	if first := r.e.Log().First(); first == mmaplog.FirstPosition {

@@ -70,8 +70,10 @@ func TestCallsOfSessionsThatDoNotLive(t *testing.T) {
 	// and nothing has changed: all that they held is there to be had.
 	r.advance(5 * time.Second) // one was lost twice and waits a moment
 	s := c.register("g", "another")
-	if p := c.pop(popRequest(s.Session, "jobs", 5)); len(p.Rows) != 3 {
-		t.Errorf("%d messages are left", len(p.Rows))
+	suspect := c.pop(popRequest(s.Session, "jobs", 5)) // and runs alone
+	c.ack(s.Session, receipts(&suspect)...)
+	if p := c.pop(popRequest(s.Session, "jobs", 5)); len(suspect.Rows)+len(p.Rows) != 3 {
+		t.Errorf("%d messages are left", len(suspect.Rows)+len(p.Rows))
 	}
 }
 

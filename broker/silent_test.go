@@ -30,11 +30,11 @@ func TestTheLeaseClockGoesOnWhileSessionsEnd(t *testing.T) {
 		r.clock.mono += time.Millisecond
 		r.e.Tick()
 		// when they are ended, then the lease clock is never behind by more than one hold.
-		most = max(most, r.e.lease.Fine(r.clock.mono)-r.e.lease.Now())
+		most = max(most, r.e.node.Lease.Fine(r.clock.mono)-r.e.node.Lease.Now())
 		r.loop.Wake()
 		other.Wake()
 	}
-	if got := r.e.locked.State.Sessions.Sessions(); got != 0 {
+	if got := r.e.node.State.Sessions.Sessions(); got != 0 {
 		t.Fatalf("%d sessions live", got)
 	}
 	if most > 2*holdTime.Milliseconds() {
@@ -56,7 +56,7 @@ func TestASessionIsSpokenForByTheNewestConnection(t *testing.T) {
 	for _, backlogged := range []*conn{a, c} {
 		backlogged.backlog = true
 		r.advance(time.Minute)
-		if got := r.e.locked.State.Sessions.Sessions(); got != 1 {
+		if got := r.e.node.State.Sessions.Sessions(); got != 1 {
 			t.Fatalf("%d sessions live", got)
 		}
 		backlogged.backlog = false
@@ -70,7 +70,7 @@ func TestASessionIsSpokenForByTheNewestConnection(t *testing.T) {
 			t.Errorf("%s was told %d things", name, len(conn.pushes))
 		}
 	}
-	if len(r.loop.speakers) != 0 {
-		t.Errorf("%d sessions are remembered", len(r.loop.speakers))
+	if r.inspect(nil).Sessions != 0 {
+		t.Errorf("%d sessions are remembered", r.inspect(nil).Sessions)
 	}
 }

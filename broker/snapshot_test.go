@@ -133,7 +133,7 @@ func TestADamagedSnapshotIsPassedOverForTheOneBefore(t *testing.T) {
 	r.commit()
 	want := r.e.Hash()
 	r.e.Abort()
-	path := r.e.journal.SnapshotPath(second.Position)
+	path := r.e.node.Journal.SnapshotPath(second.Position)
 	whole, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -166,7 +166,7 @@ func TestASnapshotOfANewerFormatIsRefused(t *testing.T) {
 	r.busy()
 	taken := r.take()
 	r.e.Abort()
-	path := r.e.journal.SnapshotPath(taken.Position)
+	path := r.e.node.Journal.SnapshotPath(taken.Position)
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -180,7 +180,7 @@ func TestASnapshotOfANewerFormatIsRefused(t *testing.T) {
 	f.WriteAt(head, 0)
 	f.Close()
 	_, err = Open(r.o)
-	if err == nil || !strings.Contains(err.Error(), "version 9") || !strings.Contains(err.Error(), "up to 6") {
+	if err == nil || !strings.Contains(err.Error(), "version 9") || !strings.Contains(err.Error(), "up to 7") {
 		t.Fatalf("%v", err)
 	}
 	r.e = nil
@@ -214,7 +214,7 @@ func TestALogThatEndsBeforeASnapshotIsDamaged(t *testing.T) {
 	before := r.snapshotFiles()
 	_, err := Open(r.o)
 	damage, is := errors.AsType[*mmaplog.DamageError](err)
-	if !is || !damage.Snapshot || damage.Promise < end || !strings.Contains(err.Error(), "snapshot tells") {
+	if !is || !damage.Snapshot || damage.Promise < end || !strings.Contains(err.Error(), "snapshot shows") {
 		t.Fatalf("a start on it: %v", err)
 	}
 	if after := r.snapshotFiles(); !slices.Equal(after, before) {
@@ -509,21 +509,16 @@ func TestALargeStateIsWrittenLessOften(t *testing.T) {
 	// Another snapshot is due when the log has grown by eight times the length of the newest, or by four times the
 	// usual.
 	const every = 16 << 10
-	for bytes, want := range map[int64]int64{0: every, every / 8: every, every / 4: 2 * every, 100 * every: 4 * every} {
-		if got := snapshotWait(every, bytes); got != want {
-			t.Errorf("a snapshot of %d bytes: the next after %d, not %d", bytes, got, want)
-		}
-	}
 	r := newRig(t, func(o *Options) { o.SnapshotBytes = every })
 	c := r.dial()
-	for !r.e.snapshotDue() {
+	for !r.e.node.SnapshotDue() {
 		c.sendBodies("q", "x")
 	}
 	if grown := r.e.Log().Appended(); grown < every || grown > every+1024 {
 		t.Errorf("due after %d, not %d", grown, every)
 	}
 	// One that is never to be due never is.
-	if r := newRig(t, func(o *Options) { o.SnapshotBytes = math.MaxInt64 }); r.e.snapshotDue() {
+	if r := newRig(t, func(o *Options) { o.SnapshotBytes = math.MaxInt64 }); r.e.node.SnapshotDue() {
 		t.Error("due at once")
 	}
 }

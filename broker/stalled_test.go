@@ -122,7 +122,7 @@ func TestStalledConsumerIsMarked(t *testing.T) {
 	w.gotOn = r.clock.mono // a handler has said that it goes on
 	r.live(6*time.Second, w, idle, mute)
 	stalls("by its heartbeats", false)
-	if n := strings.Count(lines.String(), "a consumer that was stalled gets on"); n != 1 {
+	if n := strings.Count(lines.String(), "a stalled consumer is making progress again"); n != 1 {
 		t.Errorf("%d lines: %s", n, lines.String())
 	}
 	r.live(110*time.Second, w, idle, mute)
@@ -179,7 +179,7 @@ func TestStalledByNewRules(t *testing.T) {
 			c.ok(protocol.OpUpdateGroup, 0, &protocol.GroupRequest{Name: "g", Rules: step.rules}, nil)
 		}
 		r.advance(250 * time.Millisecond)
-		if got, held := w.stalled("g"), r.e.locked.State.Leases.Leased(); len(got) != step.stalled || held != int(step.held) {
+		if got, held := w.stalled("g"), r.e.node.State.Leases.Leased(); len(got) != step.stalled || held != int(step.held) {
 			t.Errorf("%+v: %d are stalled, %d leases", step.rules, got, held)
 		}
 	}
@@ -257,7 +257,7 @@ func TestStalledOnlyWhenItCouldSpeak(t *testing.T) {
 	c.ok(protocol.OpCreateGroup, 0, rules, nil)
 	c.sendBodies("jobs", "a")
 	w := r.worker("g", "w")
-	held := func() int { return r.e.locked.State.Leases.Leased() }
+	held := func() int { return r.e.node.State.Leases.Leased() }
 	taken := w.take(1)
 	r.live(30*time.Second, w)
 	r.advance(4 * time.Minute)
@@ -301,7 +301,7 @@ func TestStalledOwnerOfQueues(t *testing.T) {
 	if got := c.stalled("g"); !slices.Equal(got, []uint64{w.session}) {
 		t.Errorf("%v are stalled", got)
 	}
-	if got := logged(&lines, "a consumer is stalled"); len(got) != 1 || !strings.Contains(got[0], "it has queues") || strings.Contains(got[0], "others get them") {
+	if got := logged(&lines, "a consumer is stalled"); len(got) != 1 || !strings.Contains(got[0], "it owns queues") || strings.Contains(got[0], "its leases are released") {
 		t.Errorf("logged %q", got)
 	}
 	w.commitTo(w.session, protocol.QueueOffset{Claim: own.Claim, Offset: 1})

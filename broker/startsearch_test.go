@@ -162,7 +162,7 @@ func TestWorkersThatBeginAtTheSameTime(t *testing.T) {
 			got[body] = true
 		}
 	}
-	if len(got) != 20 || got["19"] || !got["20"] || len(r.e.locked.starting) != 0 {
+	if len(got) != 20 || got["19"] || !got["20"] || r.e.leader().Inspect().Searches != 0 {
 		t.Errorf("%d messages came: %v", len(got), got)
 	}
 	if a := c.wait(first); a.Status != protocol.Superseded && a.Status != protocol.OK && a.Status != protocol.Empty {

@@ -66,7 +66,7 @@ func TestAFewUnsettledMessagesKeepLittleLog(t *testing.T) {
 		// then the log is at most twice as long as what waits, and the segments that there are at least.
 		unsettled := failed * 2200
 		if have, most := r.e.Log().Stats().Segments, 2*unsettled/segment+5; have > most {
-			t.Errorf("round %d: %d segments for %d bytes that wait, at most %d are wanted: %s", round, have, unsettled, most, r.e.retention.Held())
+			t.Errorf("round %d: %d segments for %d bytes that wait, at most %d are wanted: %s", round, have, unsettled, most, r.e.leader().Retention.Held())
 		}
 	}
 	// No more was copied than was freed, and when nothing more is sent nothing more is copied.
@@ -111,7 +111,7 @@ func TestAFewUnsettledMessagesKeepLittleLog(t *testing.T) {
 	}
 	r.review(c, s)
 	if n := r.e.Log().Stats().Segments; n > 4 {
-		t.Errorf("%d segments stay when all is settled: %s", n, r.e.retention.Held())
+		t.Errorf("%d segments stay when all is settled: %s", n, r.e.leader().Retention.Held())
 	}
 }
 

@@ -89,11 +89,11 @@ func TestAStopDuringASearchForATime(t *testing.T) {
 			}
 			r.advance(time.Second)
 			c.sendBodies("jobs", "wanted")
-			r.e.finds.add(nil, func() { <-r.e.ctx.Done() })
+			r.e.node.FindWorkers.Add(nil, func() { <-r.e.node.Ctx.Done() })
 			c.start(code, 0, request)
 			before, done := r.e.Log().Appended(), make(chan struct{})
-			r.e.finds.add(nil, func() { close(done) })
-			r.e.cancel()
+			r.e.node.FindWorkers.Add(nil, func() { close(done) })
+			r.e.node.Interrupt()
 			<-done
 			if n := r.e.Log().Appended() - before; n > 0 {
 				t.Errorf("%d bytes were appended", n)

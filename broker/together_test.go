@@ -56,7 +56,7 @@ func TestAMessageDoesNotGoFromOneDeadWorkerToTheNext(t *testing.T) {
 			}
 			// when the holder's session has ended, and theirs have not,
 			c.keepAlive(7500*time.Millisecond, living)
-			if got := r.e.locked.State.Sessions.Sessions(); got != 4 {
+			if got := r.e.node.State.Sessions.Sessions(); got != 4 {
 				t.Fatalf("%d sessions live", got)
 			}
 			// then they get nothing, and a worker that was busy until now has the message.
@@ -153,10 +153,10 @@ func TestQueuesDoNotGoFromOneDeadMemberToTheNext(t *testing.T) {
 	}
 	living := c.register("g", "living").Session
 	c.join(living)
-	before := r.e.locked.claimed
+	before := r.e.leader().Inspect().Claims
 	c.keepAlive(12*time.Second, living)
 	c.wantShare("when the others are dead", living, []uint16{0, 1, 2, 3}, nil)
-	if claims := r.e.locked.claimed - before; claims > 3*queues {
+	if claims := r.e.leader().Inspect().Claims - before; claims > 3*queues {
 		t.Errorf("%d queues have changed their owners %d times", queues, claims)
 	}
 }

@@ -216,13 +216,13 @@ func TestSpaceOfALimitedTopic(t *testing.T) {
 		return r.e.Log().Stats().Segments
 	}
 	if after := shrink(); before < 10 || after > 5 {
-		t.Fatalf("%d segments, there were %d; %s", after, before, r.e.retention.Held())
+		t.Fatalf("%d segments, there were %d; %s", after, before, r.e.leader().Retention.Held())
 	}
 	check("after the limit")
 	// Again, when copies lie in what goes, and after restarts, also without the files of the index.
 	send(200)
 	if after := shrink(); after > 6 {
-		t.Fatalf("%d segments after more; %s", after, r.e.retention.Held())
+		t.Fatalf("%d segments after more; %s", after, r.e.leader().Retention.Held())
 	}
 	check("after more")
 	r.restart()
@@ -238,10 +238,10 @@ func TestSpaceOfALimitedTopic(t *testing.T) {
 	c = r.dial()
 	check("with an index that was built anew")
 	for _, topic := range []string{"read", "unread"} { // the index is compared with the log, and nothing is found wrong
-		slot, _ := r.e.locked.State.Topics.Named(topic)
-		r.e.mender.Wrong(r.e.locked.State.Topics.At(slot).ID, 0)
+		slot, _ := r.e.node.State.Topics.Named(topic)
+		r.e.node.Mender.Wrong(r.e.node.State.Topics.At(slot).ID, 0)
 	}
-	for r.e.mender.Busy() {
+	for r.e.node.Mender.Busy() {
 		r.await()
 	}
 	check("with an index that was mended")
@@ -259,7 +259,7 @@ func TestSpaceOfALimitedTopic(t *testing.T) {
 	r.cover()
 	r.pass(time.Minute)
 	if got := r.left("nobody"); len(got) > len(want["nobody"])/2 {
-		t.Errorf("%d of %d messages are left that are old; %s", len(got), len(want["nobody"]), r.e.retention.Held())
+		t.Errorf("%d of %d messages are left that are old; %s", len(got), len(want["nobody"]), r.e.leader().Retention.Held())
 	}
 }
 
@@ -269,7 +269,7 @@ func (r *rig) refusesLimits(topic string) {
 	c := r.dial()
 	a := c.call(protocol.OpPutTopic, 0, &protocol.PutTopicRequest{Name: topic, Rules: []protocol.TopicRuleValue{{Number: 1, Value: 60_000}}})
 	var why protocol.ErrorBody
-	if err := why.Decode(a.body); err != nil || a.Status != protocol.StoreFull || !strings.Contains(why.Message, "a segment of an old format, which can't say that topics have limits") {
+	if err := why.Decode(a.body); err != nil || a.Status != protocol.StoreFull || !strings.Contains(why.Message, "a segment of an old format, which cannot store the limits of a topic") {
 		r.t.Errorf("%s: %s (%v)", a.Status, why.Message, err)
 	}
 }

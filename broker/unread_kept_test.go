@@ -79,7 +79,7 @@ func TestAFewUnreadMessagesKeepLittleLog(t *testing.T) {
 				// when the retention is over, then the log is at most four times as long, beside what it has at least.
 				r.review(c, s)
 				if have, most := r.e.Log().Stats().Segments, 4*len(sent)*2200/segment+6; have > most {
-					t.Fatalf("batch %d: %d segments for %d unread messages, at most %d are wanted: %s", n, have, len(sent), most, r.e.retention.Held())
+					t.Fatalf("batch %d: %d segments for %d unread messages, at most %d are wanted: %s", n, have, len(sent), most, r.e.leader().Retention.Held())
 				}
 				if n == 39 {
 					r.restart()
@@ -109,7 +109,7 @@ func TestAFewUnreadMessagesKeepLittleLog(t *testing.T) {
 			}
 			c.drainAll(s, "busy")
 			r.review(c, s)
-			if n := r.e.locked.State.Topics.Copies(); n > 0 {
+			if n := r.e.node.State.Topics.Copies(); n > 0 {
 				t.Errorf("%d copies are left", n)
 			}
 		})
@@ -148,8 +148,8 @@ func TestTooManyUnreadMessagesKeepTheLog(t *testing.T) {
 	}
 }
 
-// An assigned group that stands still keeps all log. Where that comes to the hard limit the group loses messages, but
-// no other one does.
+// An assigned group that stands still with a large backlog keeps all log. Where that comes to the hard limit the group
+// loses messages, but no other one does.
 func TestTheHardLimitCostsOnlyTheAssignedGroup(t *testing.T) {
 	const segment = 64 << 10
 	r := newRig(t, func(o *Options) {
@@ -164,7 +164,7 @@ func TestTheHardLimitCostsOnlyTheAssignedGroup(t *testing.T) {
 	c.drainAll(away, "slow")
 	const sent = 40
 	for i := range sent {
-		c.sendTo(0, "x")
+		c.sendTo(0, slices.Repeat([]string{strings.Repeat("x", 2000)}, 12)...)
 		c.sendBodies("slow", fmt.Sprint(i))
 		for range 25 {
 			c.sendBodies("busy", strings.Repeat("x", 2000))
@@ -220,7 +220,7 @@ func TestAGroupIsAssignedWhileItsMessagesAreKept(t *testing.T) {
 			return
 		}
 		changed = true
-		r.e.locked.Later(func() { // when the section is left
+		r.e.node.Later(func() { // when the section is left
 			r.dial().ok(protocol.OpUpdateGroup, 0, &protocol.GroupRequest{Name: "away", Rules: protocol.GroupRules{Assigned: true}}, nil)
 		})
 	}

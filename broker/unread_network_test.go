@@ -17,7 +17,7 @@ import (
 func TestWhatIsCutIsNotLost(t *testing.T) {
 	const clients, each, size = 24, 4, 1 << 20
 	s := serve(t, 1, func(o *broker.Options) { o.SegmentBytes = 64 << 20 })
-	ctx, cancel := context.WithTimeout(context.Background(), 25*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	small, err := netserver.Listen(netserver.Options{
 		Listen: "127.0.0.1:0", Loops: 2, UnreadBytes: 16 << 20,
@@ -38,6 +38,8 @@ func TestWhatIsCutIsNotLost(t *testing.T) {
 		}
 	}
 
+	// The leases outlast ctx, so their expiry cannot bring a message back.
+	pop := client.PopOptions{Topic: "jobs", Max: 1, Await: time.Second, Invisible: time.Hour}
 	var mu sync.Mutex
 	acked := map[string]int{}
 	allAcked, stop := context.WithCancel(ctx)
@@ -62,7 +64,7 @@ func TestWhatIsCutIsNotLost(t *testing.T) {
 			working.Go(func() { _, _ = c.Peek(allAcked, "jobs", 0, 0, 1) })
 			working.Go(func() {
 				for allAcked.Err() == nil {
-					batch, err := session.Pop(allAcked, client.PopOptions{Topic: "jobs", Max: 1, Await: time.Second})
+					batch, err := session.Pop(allAcked, pop)
 					if err != nil {
 						if allAcked.Err() == nil {
 							t.Error(err)

@@ -59,7 +59,7 @@ func TestRequestsOfUser(t *testing.T) {
 		shop.ok(protocol.OpListTopics, 0, nil, nil)
 	}
 	r.loop = two
-	if n, comeBack := other.passes(protocol.OpListTopics, nil); n != rate/2 || comeBack != leastComeBack {
+	if n, comeBack := other.passes(protocol.OpListTopics, nil); n != rate/2 || comeBack != minRetryAfter {
 		t.Errorf("%d requests beside %d others, come back in %v", n, rate/2, comeBack)
 	}
 	r.loop = one
@@ -182,7 +182,7 @@ func TestRequestsUnderWay(t *testing.T) {
 	root.limitUser("shop", protocol.UserLimit{Number: protocol.LimitUnderWay, Value: 3})
 	other := r.as("shop")
 	pops := []uint64{shop.parkPop(session, "jobs"), other.parkPop(session, "jobs"), other.parkPop(session, "jobs")}
-	if n, comeBack := shop.passes(protocol.OpListTopics, nil); n != 0 || comeBack != leastComeBack {
+	if n, comeBack := shop.passes(protocol.OpListTopics, nil); n != 0 || comeBack != minRetryAfter {
 		t.Errorf("%d more, come back in %v", n, comeBack)
 	}
 	root.sendBodies("jobs", "x", "y")
@@ -197,7 +197,7 @@ func TestRequestsUnderWay(t *testing.T) {
 	r.loop.Close(other)
 	shop.ok(protocol.OpListTopics, 0, nil, nil)
 	r.loop.Close(shop)
-	if n := r.e.usages.byID[2].underWay.Load(); n != 0 {
+	if n := r.inspect(shop).InFlight; n != 0 {
 		t.Errorf("%d requests are under way of connections that are closed", n)
 	}
 }
@@ -319,9 +319,9 @@ func TestThrottledIsTold(t *testing.T) {
 				refused++
 			}
 		}
-		r.clock.mono += 2 * throttledAnew
+		r.clock.mono += 2 * throttleLogEvery
 	}
-	if n := strings.Count(log.String(), "above a limit"); n != 3 || !strings.Contains(log.String(), "user=shop limit=\"requests=1\"") {
+	if n := strings.Count(log.String(), "has exceeded a limit"); n != 3 || !strings.Contains(log.String(), "user=shop limit=\"requests=1\"") {
 		t.Errorf("%d lines, want 3:\n%s", n, log.String())
 	}
 	for _, x := range r.e.Stats() {

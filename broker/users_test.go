@@ -133,7 +133,7 @@ func TestFirstUser(t *testing.T) {
 		root := r.as("root")
 		var users protocol.ListUsersAnswer
 		root.ok(protocol.OpListUsers, 0, nil, &users)
-		if len(users.Rows) != 1 || users.Rows[0] != (protocol.UserRow{Right: all, Name: "root"}) {
+		if len(users.Rows) != 1 || users.Rows[0] != (protocol.UserRow{Right: manageAll, Name: "root"}) {
 			t.Errorf("%+v", users)
 		}
 		root.ok(protocol.OpHeartbeat, 0, &protocol.HeartbeatRequest{Session: before}, nil)
@@ -148,7 +148,7 @@ func TestFirstUser(t *testing.T) {
 		{protocol.OpDeleteUser, &protocol.NameRequest{Name: "root"}},
 		{protocol.OpPutUser, &protocol.PutUserRequest{SetRights: true, Name: "root"}},
 	} {
-		if got, why := root.refusal(request.code, request.body); got != protocol.Invalid || !strings.Contains(why.Message, "nobody else") {
+		if got, why := root.refusal(request.code, request.body); got != protocol.Invalid || !strings.Contains(why.Message, "the last administrator") {
 			t.Errorf("%s of the only one who administers: %s", request.code, got)
 		}
 	}
@@ -261,7 +261,7 @@ func TestLoginByCertificate(t *testing.T) {
 func TestStrangersMakeRoom(t *testing.T) {
 	r := newRig(t, nil)
 	r.dialled().addUser("root")
-	r.e.mostStrangers = 3
+	r.e.front.MaxStrangers = 3
 	first := r.as("root")
 	var all []*conn
 	for range 200 {
@@ -272,7 +272,7 @@ func TestStrangersMakeRoom(t *testing.T) {
 			t.Errorf("connection %d of %d is closed: %t", i, len(all), got)
 		}
 	}
-	if n := len(r.loop.strangers); n > 3*2+64+1 {
+	if n := r.inspect(nil).Strangers; n > 3*2+64+1 {
 		t.Errorf("%d connections are remembered", n)
 	}
 	last := all[len(all)-3]
@@ -357,6 +357,7 @@ func TestSessionsBelongToUsers(t *testing.T) {
 	shop.ok(protocol.OpRegister, 0, &protocol.RegisterRequest{Group: "g", ConsumerID: "a"}, &session)
 	p := shop.pop(popRequest(session.Session, "jobs", 1))
 	receipt := p.Rows[0].Receipt
+	want := protocol.NotAllowed
 	stolen := func(when string) {
 		t.Helper()
 		for code, body := range map[protocol.Opcode]protocol.Body{
@@ -366,12 +367,13 @@ func TestSessionsBelongToUsers(t *testing.T) {
 			protocol.OpAck:             &protocol.AckRequest{Session: session.Session, Entries: []protocol.AckEntry{{Receipt: receipt}}},
 			protocol.OpChangeInvisible: &protocol.ChangeInvisibleRequest{Session: session.Session, Entries: []protocol.ChangeEntry{{Receipt: receipt, Ordinal: 1}}},
 			protocol.OpCheckpoint:      &protocol.CheckpointRequest{Session: session.Session, Receipt: receipt},
+			protocol.OpReportStalled:   &protocol.ReportStalledRequest{Session: session.Session},
 			protocol.OpProgress:        &protocol.ProgressRequest{Session: session.Session, Notes: make([]protocol.ProgressNote, 1)},
 		} {
 			if !code.OfSession() {
 				t.Errorf("%s is not of a session", code)
 			}
-			if got, _ := root.refusal(code, body); got != protocol.NotAllowed {
+			if got, _ := root.refusal(code, body); got != want {
 				t.Errorf("%s: %s of another user's session: %s", when, code, got)
 			}
 		}
@@ -395,8 +397,9 @@ func TestSessionsBelongToUsers(t *testing.T) {
 	}
 	root.addUser("shop", "consume group:*", "consume topic:*")
 	shop = r.as("shop")
+	want = protocol.SessionFenced // deleting the user has ended the session
 	stolen("a new user of the name")
-	if got, _ := shop.refusal(protocol.OpHeartbeat, &protocol.HeartbeatRequest{Session: session.Session}); got != protocol.NotAllowed {
+	if got, _ := shop.refusal(protocol.OpHeartbeat, &protocol.HeartbeatRequest{Session: session.Session}); got != want {
 		t.Errorf("a new user of the name has the session: %s", got)
 	}
 }
@@ -418,45 +421,59 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpRecall:       {&protocol.RecallRequest{Topic: "orders", Entries: make([]protocol.DelayRef, 1)}, "send topic:orders"},
 		protocol.OpReschedule:   {&protocol.RescheduleRequest{Topic: "orders", Entries: make([]protocol.RescheduleEntry, 1)}, "send topic:orders"},
 		protocol.OpListDelayed:  {&protocol.ListDelayedRequest{Topic: "orders", Max: 1}, "look topic:orders"},
+		protocol.OpPeekDelayed:  {&protocol.PeekDelayedRequest{Topic: "orders"}, "look topic:orders"},
 		protocol.OpPeek:         {&protocol.PeekRequest{Topic: "orders", Max: 1}, "look topic:orders"},
 		protocol.OpFindMessage:  {&protocol.FindMessageRequest{Topic: "orders", UniqueKey: []byte("k")}, "look topic:orders"},
 		protocol.OpCancel:       {&protocol.CancelRequest{Topic: "orders", UniqueKey: []byte("k")}, "manage topic:orders"},
 		protocol.OpShowAttempts: {&protocol.ShowAttemptsRequest{Group: "billing", Topic: "orders"}, "look group:billing"},
 		protocol.OpListDead:     {&protocol.ListDeadRequest{Group: "billing", Max: 1}, "look group:billing"},
-		protocol.OpRetryDead:    {&protocol.DeadRequest{Group: "billing", Topic: "orders", Entries: make([]protocol.DeadRef, 1)}, "manage group:billing"},
-		protocol.OpDropDead:     {&protocol.DeadRequest{Group: "billing", Topic: "orders", Entries: make([]protocol.DeadRef, 1)}, "manage group:billing"},
-		protocol.OpListLeases:   {&protocol.ListLeasesRequest{Group: "billing", Max: 1}, "look group:billing"},
-		protocol.OpChangeLease:  {&protocol.ChangeLeaseRequest{Group: "billing", Topic: "orders"}, "manage group:billing"},
-		protocol.OpListSessions: {&protocol.ListSessionsRequest{Group: "billing", Max: 1}, "look group:billing"},
-		protocol.OpFenceSession: {&protocol.FenceSessionRequest{Group: "billing", Session: 1}, "manage group:billing"},
-		protocol.OpCreateTopic:  {&protocol.CreateTopicRequest{Name: "orders", Queues: 1}, "manage topic:orders"},
-		protocol.OpUpdateTopic:  {&protocol.UpdateTopicRequest{Name: "orders", Queues: 8}, "manage topic:orders"},
-		protocol.OpPutTopic:     {&protocol.PutTopicRequest{Name: "orders", Queues: 8}, "manage topic:orders"},
-		protocol.OpDeleteTopic:  {&protocol.NameRequest{Name: "orders"}, "manage topic:orders"},
-		protocol.OpPurgeTopic:   {&protocol.NameRequest{Name: "orders"}, "manage topic:orders"},
-		protocol.OpCreateGroup:  {&protocol.GroupRequest{Name: "billing"}, "manage group:billing"},
-		protocol.OpUpdateGroup:  {&protocol.GroupRequest{Name: "billing"}, "manage group:billing"},
-		protocol.OpDeleteGroup:  {&protocol.NameRequest{Name: "billing"}, "manage group:billing"},
-		protocol.OpShowGroup:    {&protocol.NameRequest{Name: "billing"}, "look group:billing"},
-		protocol.OpMeasureGroup: {&protocol.NameRequest{Name: "billing"}, "look group:billing"},
-		protocol.OpResetGroup:   {&protocol.ResetGroupRequest{Group: "billing", Topic: "orders"}, "manage group:billing"},
-		protocol.OpSetFilter:    {&protocol.SetFilterRequest{Group: "billing", Topic: "orders"}, "manage group:billing"},
-		protocol.OpListKeys:     {&protocol.NameRequest{Name: "billing"}, "look group:billing"},
-		protocol.OpSetKeyLimit:  {&protocol.SetKeyLimitRequest{Running: 1, PerSecond: 1, Group: "billing", Key: "a"}, "manage group:billing"},
-		protocol.OpQueryOffset:  {&protocol.QueryOffsetRequest{Group: "billing", Topic: "orders"}, "look group:billing"},
-		protocol.OpListActions:  {&protocol.ListActionsRequest{Max: 1}, "look *"},
-		protocol.OpPutUser:      {&protocol.PutUserRequest{SetRights: true, Name: "none"}, "manage *"},
-		protocol.OpDeleteUser:   {&protocol.NameRequest{Name: "nobody"}, "manage *"},
-		protocol.OpListUsers:    {nil, "manage *"},
-		protocol.OpPrepareStop:  {&protocol.PrepareStopRequest{}, "manage *"},
-		protocol.OpBeginBackup:  {&protocol.BeginBackupRequest{}, "manage *"},
-		protocol.OpReadBackup:   {&protocol.ReadBackupRequest{Length: 1}, "manage *"},
-		protocol.OpEndBackup:    {&protocol.EndBackupRequest{}, "manage *"},
+		protocol.OpListOpen:     {&protocol.ListOpenRequest{Page: protocol.ListDeadRequest{Group: "billing", Max: 1}}, "look group:billing"},
+		protocol.OpChangeOpen: {&protocol.ChangeOpenRequest{Change: protocol.RetryNow, Messages: protocol.DeadRequest{
+			Group: "billing", Topic: "orders", Entries: make([]protocol.DeadRef, 1),
+		}}, "manage group:billing"},
+		protocol.OpRetryDead:     {&protocol.DeadRequest{Group: "billing", Topic: "orders", Entries: make([]protocol.DeadRef, 1)}, "manage group:billing"},
+		protocol.OpDropDead:      {&protocol.DeadRequest{Group: "billing", Topic: "orders", Entries: make([]protocol.DeadRef, 1)}, "manage group:billing"},
+		protocol.OpListLeases:    {&protocol.ListLeasesRequest{Group: "billing", Max: 1}, "look group:billing"},
+		protocol.OpChangeLease:   {&protocol.ChangeLeaseRequest{Group: "billing", Topic: "orders"}, "manage group:billing"},
+		protocol.OpListSessions:  {&protocol.ListSessionsRequest{Group: "billing", Max: 1}, "look group:billing"},
+		protocol.OpFenceSession:  {&protocol.FenceSessionRequest{Group: "billing", Session: 1}, "manage group:billing"},
+		protocol.OpCreateTopic:   {&protocol.CreateTopicRequest{Name: "orders", Queues: 1}, "manage topic:orders"},
+		protocol.OpUpdateTopic:   {&protocol.UpdateTopicRequest{Name: "orders", Queues: 8}, "manage topic:orders"},
+		protocol.OpPutTopic:      {&protocol.PutTopicRequest{Name: "orders", Queues: 8}, "manage topic:orders"},
+		protocol.OpDeleteTopic:   {&protocol.NameRequest{Name: "orders"}, "manage topic:orders"},
+		protocol.OpPurgeTopic:    {&protocol.NameRequest{Name: "orders"}, "manage topic:orders"},
+		protocol.OpCreateGroup:   {&protocol.GroupRequest{Name: "billing"}, "manage group:billing"},
+		protocol.OpUpdateGroup:   {&protocol.GroupRequest{Name: "billing"}, "manage group:billing"},
+		protocol.OpDeleteGroup:   {&protocol.NameRequest{Name: "billing"}, "manage group:billing"},
+		protocol.OpShowRules:     {&protocol.NameRequest{Name: "billing"}, "look group:billing"},
+		protocol.OpShowGroup:     {&protocol.NameRequest{Name: "billing"}, "look group:billing"},
+		protocol.OpMeasureGroup:  {&protocol.NameRequest{Name: "billing"}, "look group:billing"},
+		protocol.OpShowTimeline:  {&protocol.ShowTimelineRequest{MaxPoints: 1, Groups: []string{"billing"}}, "look group:billing"},
+		protocol.OpResetGroup:    {&protocol.ResetGroupRequest{Group: "billing", Topic: "orders"}, "manage group:billing"},
+		protocol.OpSetFilter:     {&protocol.SetFilterRequest{Group: "billing", Topic: "orders"}, "manage group:billing"},
+		protocol.OpSubscribe:     {&protocol.SubscribeRequest{Group: "billing", Topic: "orders"}, "manage group:billing"},
+		protocol.OpListKeys:      {&protocol.NameRequest{Name: "billing"}, "look group:billing"},
+		protocol.OpSetKeyLimit:   {&protocol.SetKeyLimitRequest{Running: 1, PerSecond: 1, Group: "billing", Key: "a"}, "manage group:billing"},
+		protocol.OpQueryOffset:   {&protocol.QueryOffsetRequest{Group: "billing", Topic: "orders"}, "look group:billing"},
+		protocol.OpListActions:   {&protocol.ListActionsRequest{Max: 1}, "look *"},
+		protocol.OpPutUser:       {&protocol.PutUserRequest{SetRights: true, Name: "none"}, "manage *"},
+		protocol.OpDeleteUser:    {&protocol.NameRequest{Name: "nobody"}, "manage *"},
+		protocol.OpListUsers:     {nil, "manage *"},
+		protocol.OpPrepareStop:   {&protocol.PrepareStopRequest{}, "manage *"},
+		protocol.OpChangeCluster: {&protocol.ChangeClusterRequest{Change: protocol.TransferLead}, "manage *"},
+		protocol.OpBeginBackup:   {&protocol.BeginBackupRequest{}, "manage *"},
+		protocol.OpReadBackup:    {&protocol.ReadBackupRequest{Length: 1}, "manage *"},
+		protocol.OpEndBackup:     {&protocol.EndBackupRequest{}, "manage *"},
+
+		protocol.OpPutSchedule:   {everySecond(t, "s", "orders"), "manage topic:orders"},
+		protocol.OpListSchedules: {&protocol.ListSchedulesRequest{Topic: "orders"}, "look topic:orders"},
 	}
 	// They need no right. Lists leave out what may not be seen: TestListsOfUsers.
 	free := map[protocol.Opcode]bool{
-		protocol.OpHello: true, protocol.OpLogin: true, protocol.OpStats: true,
-		protocol.OpListTopics: true, protocol.OpListTopicRules: true, protocol.OpListGroups: true, protocol.OpListStalled: true, protocol.OpListBacklog: true,
+		protocol.OpHello: true, protocol.OpLogin: true, protocol.OpStats: true, protocol.OpListHidden: true,
+		protocol.OpListFailures: true, protocol.OpListMembers: true,
+		protocol.OpDeleteSchedule: true, // its right depends on the schedule: see TestRightsOfSchedules
+		protocol.OpListTopics:     true, protocol.OpListTopicRules: true, protocol.OpListGroups: true, protocol.OpListStalled: true, protocol.OpListBacklog: true,
 	}
 	root.addUser("one")
 	one := r.as("one")
@@ -469,7 +486,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 	}
 	for _, code := range protocol.Opcodes() {
 		x, tested := requests[code]
-		if served := r.e.requests[code].decide != nil; !served || free[code] || code.OfSession() {
+		if served := r.e.served(code); !served || free[code] || code.OfSession() {
 			if tested {
 				t.Errorf("%s needs no right", code)
 			}
@@ -561,8 +578,8 @@ func TestOwnPassword(t *testing.T) {
 	shop.ok(protocol.OpPutUser, 0, &protocol.PutUserRequest{SetSecret: true, Name: "shop", Secret: secretOf(t, "new")}, nil)
 	for _, request := range []*protocol.PutUserRequest{
 		{SetSecret: true, Name: "till", Secret: secretOf(t, "new")},
-		{SetRights: true, Name: "shop", Rights: []protocol.UserRight{all}},
-		{SetSecret: true, SetRights: true, Name: "shop", Secret: secretOf(t, "new"), Rights: []protocol.UserRight{all}},
+		{SetRights: true, Name: "shop", Rights: []protocol.UserRight{manageAll}},
+		{SetSecret: true, SetRights: true, Name: "shop", Secret: secretOf(t, "new"), Rights: []protocol.UserRight{manageAll}},
 	} {
 		if got, _ := shop.refusal(protocol.OpPutUser, request); got != protocol.NotAllowed {
 			t.Errorf("%+v: %s", request, got)

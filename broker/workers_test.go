@@ -13,15 +13,15 @@ func TestAPanicOnAWorkerClosesOneConnection(t *testing.T) {
 	c := r.dial()
 	sent := c.send("jobs", after(time.Second, "a"))[0]
 	r.commit()
-	index := r.e.delays.Index
-	r.e.delays.Index = nil
+	index := r.e.node.Delays.Index
+	r.e.node.Delays.Index = nil
 	c.start(protocol.OpRecall, 0, &protocol.RecallRequest{Topic: "jobs", Entries: []protocol.DelayRef{refOf(sent)}})
 	for deadline := time.Now().Add(patience); c.failed == protocol.OK; r.await() {
 		if time.Now().After(deadline) {
 			t.Fatal("the connection stays open")
 		}
 	}
-	r.e.delays.Index = index
+	r.e.node.Delays.Index = index
 	if c.failed != protocol.Internal || r.e.Err() != nil {
 		t.Fatalf("the connection ends with %s, the engine with %v", c.failed, r.e.Err())
 	}

@@ -56,6 +56,7 @@ func (r *Registry) setGroup(op codec.Op, id uint32, name []byte, rules protocol.
 		total := g.rules.MaxTotalMs
 		g.rules.set(rules, inForce)
 		g.rules.replaceTotal(total, newest)
+		r.words[id].stalledMs.Store(g.rules.StalledMs)
 	default:
 		r.violate("group operation %d", op)
 		return false
@@ -70,6 +71,7 @@ func (r *Registry) linkGroup(slot uint32) {
 	r.groupIDs[g.id] = slot
 	r.words[g.id] = &groupWords{name: g.name.String()}
 	r.words[g.id].version.Store(g.version)
+	r.words[g.id].stalledMs.Store(g.rules.StalledMs)
 }
 
 func (r *Registry) bumpVersion(slot uint32) {

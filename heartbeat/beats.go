@@ -47,9 +47,10 @@ func (b *Beats) Figures() BeatFigures {
 
 // groupWords are what calls read and write of a group without the section's lock.
 type groupWords struct {
-	name    string
-	version atomic.Uint64
-	beats   Beats
+	name      string
+	version   atomic.Uint64
+	stalledMs atomic.Uint64 // the group's rule
+	beats     Beats
 }
 
 // Beat measures a heartbeat of a live session. tooFast is true once for a session that does not keep to its interval.

@@ -23,7 +23,7 @@ type Live struct {
 	// word is the lease-clock time of the newest sign of life, or expired.
 	word atomic.Int64
 	// conn is the connection that the session ends with, graceMs after it was closed; nil: it ends with none. endsMs
-	// is the lease clock at which it ends by that, 0 if it does not: see closing.go.
+	// is the lease clock at which it ends by that, 0 if it does not: see closing.go and Disconnected.
 	conn    atomic.Pointer[Conn]
 	graceMs atomic.Uint32
 	endsMs  atomic.Int64
@@ -90,6 +90,16 @@ func (l *Live) LastSeen() int64 {
 // more than two intervals, one whose heartbeats come in time never has; and one that died together with another has
 // when that one ends.
 func (l *Live) Missed(nowMs int64) bool { return 2*(nowMs-l.LastSeen()) >= l.timeoutMs }
+
+// Absent reports whether the session is probably dead at the lease clock nowMs, although it has not ended: it has
+// missed two heartbeats, or has given no sign of life since a connection that it used was closed.
+func (l *Live) Absent(nowMs int64) bool {
+	return l.endsMs.Load() != 0 || nowMs-l.LastSeen() >= 2*l.intervalMs
+}
+
+// Disconnected notes that a connection that the session used was closed. The session is absent until its next sign of
+// life, but does not end any earlier.
+func (l *Live) Disconnected() { l.endsMs.CompareAndSwap(0, math.MaxInt64) }
 
 // close ends the word whatever it is.
 func (l *Live) close() { l.word.Store(expired) }

@@ -117,6 +117,9 @@ var errOldLog = errors.New("the log goes on in a segment of an old format, which
 // stalled sessions.
 const assignedVersion = 6
 
+// rateVersion is the first format version whose segments can hold the rate of a group.
+const rateVersion = 7
+
 // startVersion is the first format version whose segments can hold where a group begins, and what it does by key.
 const startVersion = 5
 
@@ -124,6 +127,9 @@ const startVersion = 5
 // hold all rules.
 func GroupRecord(version uint32, op codec.Op, id uint32, name string, rules *protocol.GroupRules, inForce protocol.RuleSet) (codec.StateRecord, error) {
 	if byKey := (protocol.GroupRules{Ordered: rules.Ordered, OnDead: rules.OnDead, MaxPerKey: rules.MaxPerKey, MaxKeyRate: rules.MaxKeyRate}); version < startVersion && (rules.From != 0 || byKey != (protocol.GroupRules{})) {
+		return nil, errOldLog
+	}
+	if version < rateVersion && (rules.MaxRate != 0 || rules.RatePerMs > 1000) {
 		return nil, errOldLog
 	}
 	if version >= 2 {

@@ -36,3 +36,12 @@ func (l *Live) SteadyAt(nowMs int64) int64 {
 	}
 	return 0
 }
+
+// StalledMs returns the time without progress after which the session's client must report a handler. It returns 0 if
+// the group's rule is too long for a report to express, or turns the detection off.
+func (l *Live) StalledMs() uint32 {
+	if ms := l.group.stalledMs.Load(); ms <= math.MaxUint32 {
+		return uint32(ms)
+	}
+	return 0
+}

@@ -6,9 +6,9 @@ import (
 	"math"
 	"math/rand/v2"
 	"testing"
-	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testsize"
 )
 
 var seedFlag = flag.Uint64("seed", 0, "seed of the random tests, as a failed run has printed it")
@@ -16,7 +16,7 @@ var seedFlag = flag.Uint64("seed", 0, "seed of the random tests, as a failed run
 func newRand(t testing.TB) *rand.Rand {
 	seed := *seedFlag
 	if seed == 0 {
-		seed = uint64(time.Now().UnixNano())
+		seed = testsize.Seed()
 	}
 	t.Logf("seed %d", seed)
 	return rand.New(rand.NewPCG(seed, 1))

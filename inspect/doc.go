@@ -28,7 +28,7 @@ import (
 	"github.com/leasemq/leasemq/snapshot"
 )
 
-// The parts of a data directory (docs/OPERATIONS.md).
+// The parts of a data directory (docs/reference/storage-rules.md).
 const (
 	logDirName      = "log"
 	snapshotDirName = "snapshots"

@@ -36,7 +36,10 @@ func (v *verifier) listIndex() error {
 	foreign := func(path string) {
 		v.report.note(Finding{What: "the file is not one of a broker; it is left alone", File: path})
 	}
-	topics, err := readDir(root)
+	topics, err := os.ReadDir(root)
+	if v.noIndex = errors.Is(err, fs.ErrNotExist); v.noIndex {
+		return nil
+	}
 	if err != nil {
 		return err
 	}
@@ -107,6 +110,13 @@ func parseIndexFile(name string) (first uint64, ok bool) {
 
 // index compares the index files with what the log said.
 func (v *verifier) index() error {
+	if v.noIndex {
+		v.report.note(Finding{
+			What: "there is no queue index, as after a restore; the next start builds it",
+			File: filepath.Join(v.dir, queuesDirName),
+		})
+		return nil
+	}
 	x := &indexCheck{verifier: v, of: map[queueID]map[uint64]indexFile{}}
 	for _, f := range v.files {
 		id := queueID{f.topic, f.queue}
@@ -332,7 +342,7 @@ func (c *fileCheck) endHole(offset uint64) {
 	position, _, _ := c.q.places.at(c.hole)
 	what := fmt.Sprintf("the index of %s has no entries for offsets %d to %d, which are older than the newest snapshot", c.x.tally.nameOf(c.id.topic, c.id.queue), c.hole, offset-1)
 	if c.file == nil {
-		what = fmt.Sprintf("the index file is missing: %s has no entries for offsets %d to %d; a start builds the index anew", c.x.tally.nameOf(c.id.topic, c.id.queue), c.hole, offset-1)
+		what = fmt.Sprintf("the index file is missing: %s has no entries for offsets %d to %d; the next start rebuilds the index", c.x.tally.nameOf(c.id.topic, c.id.queue), c.hole, offset-1)
 	}
 	c.x.find(c.id, offset-1, Finding{What: what, File: c.f.path, Offset: c.place(c.hole), Position: position})
 }

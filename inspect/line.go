@@ -75,6 +75,13 @@ func (d *describer) line(r *mmaplog.Record, rec *decoded, broken error) *Line {
 		d.message(l, r)
 	case h.Type == codec.TypeDelayed:
 		d.delayed(l, r)
+	case h.Type == codec.TypeEntry:
+		var e codec.Entry
+		if err := e.Decode(r.Payload); err != nil {
+			l.Detail = "cannot be decoded: " + err.Error()
+		} else {
+			l.Detail = fmt.Sprintf("entry %d of term %d; committed up to entry %d", e.Index, h.Term, e.Commit)
+		}
 	case rec.fire != nil:
 		d.fires(l, rec.fire)
 	case rec.recall != nil:
@@ -303,7 +310,7 @@ func (d *describer) topicRules(l *Line, t *detail, r *codec.TopicRules) {
 		return
 	}
 	d.touched.wholeTopic(r.ID)
-	fmt.Fprintf(t, "limits of topic %d:", r.ID)
+	fmt.Fprintf(t, "rules of topic %d:", r.ID)
 	if len(r.Rules) == 0 {
 		t.item("none")
 	}
@@ -381,6 +388,10 @@ func (d *describer) others(l *Line, rec *decoded) {
 		d.touched.groups = append(d.touched.groups, r.Group)
 		d.session(l, r.Session)
 		fmt.Fprintf(&t, "consumer %q, client %q", r.ConsumerID, r.ClientInfo)
+	case rec.schedule != nil:
+		d.schedule(l, &t, rec.schedule)
+	case rec.tick != nil:
+		describeTick(&t, rec.tick)
 	case rec.user != nil: // what log-ins are checked with stays out of it
 		r := rec.user
 		fmt.Fprintf(&t, "%s user %d %q, %d rights", word(ops, r.Op), r.ID, r.Name, len(r.Rights))
@@ -402,6 +413,8 @@ func (d *describer) others(l *Line, rec *decoded) {
 		} else {
 			fmt.Fprintf(&t, "key %q: %s at once, %s a second", r.Key, limit(r.Running), limit(r.PerSecond))
 		}
+	case rec.keyHolds != nil, rec.keyStart != nil, rec.leaseKeys != nil:
+		d.orderKeys(l, &t, rec)
 	case rec.sessionEnd != nil:
 		r := rec.sessionEnd
 		d.session(l, r.Session)

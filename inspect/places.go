@@ -53,7 +53,7 @@ func (p *places) dropBefore(offset uint64) {
 	p.pieces = append([]piece(nil), p.pieces[n:]...)
 }
 
-// An index entry is {u64 position, u32 size, u32 flags, u64 tag hash, u64 order hash} (docs/format-consumequeue.md).
+// An index entry is {u64 position, u32 size, u32 flags, u64 tag hash, u64 order hash} (docs/reference/file-formats.md).
 const entryRest = 8
 
 // entrySum is the checksum of an index entry behind its position.

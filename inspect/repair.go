@@ -8,6 +8,7 @@ import (
 	"os"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/quorum"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -338,6 +339,9 @@ func Repair(p *Plan) (Done, error) {
 	if !p.Needed {
 		return d, nil
 	}
+	if err := quorum.RefuseMember(mmaplog.OS, p.Dir); err != nil {
+		return d, err
+	}
 	if err := p.Uncovers(); err != nil {
 		return d, err
 	}
@@ -347,7 +351,7 @@ func Repair(p *Plan) (Done, error) {
 		return d, err
 	}
 	mark := journal.CutFile(p.Dir)
-	if err := os.WriteFile(mark, nil, 0o644); err != nil { // before, since an interrupted cut counts, too
+	if err := os.WriteFile(mark, nil, 0o600); err != nil { // before, since an interrupted cut counts, too
 		return d, err
 	}
 	report, err := mmaplog.Repair(nil, p.Dir, p.At)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/inspect"
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -102,7 +103,7 @@ func TestTheEndOfTheLogIsGone(t *testing.T) {
 					}
 				}
 			}
-			if err := r.tryOpen(); err == nil || !strings.Contains(err.Error(), "snapshot tells") {
+			if err := r.tryOpen(); err == nil || !strings.Contains(err.Error(), "snapshot shows") {
 				t.Fatalf("a start: %v", err)
 			}
 			r.finds("snapshot", "does not fit the log")
@@ -427,7 +428,7 @@ func TestADamagedHeaderIsWrittenAnew(t *testing.T) {
 
 // Whatever the files hold, nothing panics, and looking changes nothing.
 func TestGarbage(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testsize.Seed()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	r := shortened(t)

@@ -25,12 +25,14 @@ type rowValue struct {
 	owner        codec.SessionOwner
 	users        codec.UsersRow
 	user         codec.User
+	schedule     codec.ScheduleRow
 	subscription codec.SubscriptionRow
 	cursor       codec.CursorRow
 	message      codec.MessageRow
 	memory       codec.MemoryRow
 	unseen       codec.UnseenRow
 	settled      codec.SettledRow
+	endings      codec.EndingsRow
 	notes        codec.NotesRow
 	mark         codec.PopMarkRow
 	reset        codec.ResetRow
@@ -38,11 +40,13 @@ type rowValue struct {
 	sequences    codec.SequencesRow
 	key          codec.UniqueKeyRow
 	single       codec.SingleSendRow
+	uniqueJob    codec.UniqueJobRow
 	clocks       codec.WallClock
 	topicRules   codec.TopicRulesRow
 	keys         codec.KeysRow
 	keyStart     codec.KeyStartRow
 	keyLimit     codec.KeyLimit
+	keyHolds     codec.KeyHolds
 	share        codec.Assign
 	member       codec.MemberRow
 	raw          []byte // of rows of delayed messages
@@ -61,6 +65,8 @@ func (r *rowValue) decode(kind codec.RowKind, b []byte) error {
 		return r.topic.Decode(b)
 	case codec.RowTopicRules:
 		return r.topicRules.Decode(b)
+	case codec.RowSchedule:
+		return r.schedule.Decode(b)
 	case codec.RowUsers:
 		return r.users.Decode(b)
 	case codec.RowUser:
@@ -85,6 +91,8 @@ func (r *rowValue) decode(kind codec.RowKind, b []byte) error {
 		return r.keys.Decode(b)
 	case codec.RowKeyStart:
 		return r.keyStart.Decode(b)
+	case codec.RowKeyHolds:
+		return r.keyHolds.Decode(b)
 	case codec.RowKeyLimit:
 		return r.keyLimit.Decode(b)
 	case codec.RowShare:
@@ -99,6 +107,8 @@ func (r *rowValue) decode(kind codec.RowKind, b []byte) error {
 		return r.unseen.Decode(b)
 	case codec.RowSettled:
 		return r.settled.Decode(b)
+	case codec.RowEndings:
+		return r.endings.Decode(b)
 	case codec.RowNotes:
 		return r.notes.Decode(b)
 	case codec.RowPopMark:
@@ -111,6 +121,8 @@ func (r *rowValue) decode(kind codec.RowKind, b []byte) error {
 		return r.key.Decode(b)
 	case codec.RowSingleSend:
 		return r.single.Decode(b)
+	case codec.RowUniqueJob:
+		return r.uniqueJob.Decode(b)
 	case codec.RowDelay, codec.RowPending, codec.RowDelayedSegment, codec.RowLate, codec.RowFireMark, codec.RowDelayedTopic:
 		r.raw = b
 		return nil
@@ -217,7 +229,9 @@ func anchored(r *mmaplog.Reader, h *snapshot.Head) error {
 	case err != nil:
 		return fmt.Errorf("it ends with a record that the log does not have: %w", err)
 	case rec.Header.CRC != h.LastCRC || rec.Header.Epoch != h.Epoch || rec.Header.LeaseMs != h.LeaseMs || rec.Header.WallMs != h.WallMs:
-		return fmt.Errorf("it is of another log: the record at %d is another one (checksum %08x, not %08x)", h.LastPosition, rec.Header.CRC, h.LastCRC)
+		return fmt.Errorf("it belongs to another log: "+
+			"the record at position %d does not match (checksum %08x, not %08x)",
+			h.LastPosition, rec.Header.CRC, h.LastCRC)
 	}
 	next := behind(&rec.Header, size)
 	if next != h.Position && firstOf(h.Position) == h.Position && rec.Header.Type != codec.TypeSegmentEnd {

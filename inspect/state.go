@@ -11,13 +11,17 @@ import (
 
 var typeNames = map[codec.Type]string{
 	codec.TypeEpoch: "EPOCH", codec.TypeSegmentEnd: "SEGMENT_END", codec.TypeCleanStop: "CLEAN_STOP", codec.TypeClock: "CLOCK",
+	codec.TypeEntry: "ENTRY", codec.TypeMembers: "MEMBERS",
 	codec.TypeMessage: "MESSAGE", codec.TypeCopy: "COPY", codec.TypeDelayed: "DELAYED", codec.TypeFire: "FIRE", codec.TypeRecall: "RECALL",
 	codec.TypeTopic: "TOPIC", codec.TypeGroup: "GROUP", codec.TypeSubscribe: "SUBSCRIBE", codec.TypeRetain: "RETAIN", codec.TypeKeep: "KEEP", codec.TypeReset: "RESET", codec.TypeFilter: "FILTER",
 	codec.TypeGrant: "GRANT", codec.TypeSettle: "SETTLE", codec.TypeChange: "CHANGE", codec.TypeExpire: "EXPIRE",
 	codec.TypeUnreadable: "UNREADABLE", codec.TypeWallClock: "WALL_CLOCK", codec.TypeForget: "FORGET", codec.TypeGroupRules: "GROUP_RULES", codec.TypeTopicRules: "TOPIC_RULES",
 	codec.TypeAttempts: "ATTEMPTS", codec.TypeHistory: "HISTORY", codec.TypeCheckpoint: "CHECKPOINT", codec.TypeRetry: "RETRY", codec.TypeDiscard: "DISCARD", codec.TypePublished: "PUBLISHED",
 	codec.TypeSessionStart: "SESSION_START", codec.TypeSessionEnd: "SESSION_END", codec.TypeUser: "USER", codec.TypeSessionOwner: "SESSION_OWNER",
-	codec.TypeKeyLimit: "KEY_LIMIT", codec.TypeGrantByKey: "GRANT_BY_KEY",
+	codec.TypeRetryNow: "RETRY_NOW",
+	codec.TypeKeyLimit: "KEY_LIMIT", codec.TypeGrantByKey: "GRANT_BY_KEY", codec.TypeAbandon: "ABANDON",
+	codec.TypeKeyHolds: "KEY_HOLDS", codec.TypeKeyStart: "KEY_START", codec.TypeLeaseKeys: "LEASE_KEYS",
+	codec.TypeSchedule: "SCHEDULE", codec.TypeTick: "TICK",
 	codec.TypeJoin: "JOIN", codec.TypeAssign: "ASSIGN", codec.TypeCommit: "COMMIT",
 }
 
@@ -78,8 +82,13 @@ type decoded struct {
 	discard      *codec.Discard
 	published    *codec.Published
 	user         *codec.User
+	schedule     *codec.Schedule
+	tick         *codec.Tick
 	sessionOwner *codec.SessionOwner
 	keyLimit     *codec.KeyLimit
+	keyHolds     *codec.KeyHolds
+	keyStart     *codec.KeyStartRow
+	leaseKeys    *codec.LeaseKeys
 	grantByKey   *codec.GrantByKey
 	join         *codec.Join
 	assign       *codec.Assign
@@ -115,8 +124,13 @@ type stateDecoder struct {
 	discard      codec.Discard
 	published    codec.Published
 	user         codec.User
+	schedule     codec.Schedule
+	tick         codec.Tick
 	sessionOwner codec.SessionOwner
 	keyLimit     codec.KeyLimit
+	keyHolds     codec.KeyHolds
+	keyStart     codec.KeyStartRow
+	leaseKeys    codec.LeaseKeys
 	grantByKey   codec.GrantByKey
 	join         codec.Join
 	assign       codec.Assign
@@ -150,7 +164,7 @@ func (s *stateDecoder) decode(t codec.Type, payload []byte) (decoded, error) {
 		return decoded{settle: &s.settle}, s.settle.Decode(payload)
 	case codec.TypeChange:
 		return decoded{change: &s.change}, s.change.Decode(payload)
-	case codec.TypeExpire:
+	case codec.TypeExpire, codec.TypeAbandon:
 		return decoded{expire: &s.expire}, s.expire.Decode(payload)
 	case codec.TypeUnreadable:
 		return decoded{unreadable: &s.unreadable}, s.unreadable.Decode(payload)
@@ -170,18 +184,28 @@ func (s *stateDecoder) decode(t codec.Type, payload []byte) (decoded, error) {
 		return decoded{history: &s.history}, s.history.Decode(payload)
 	case codec.TypeCheckpoint:
 		return decoded{checkpoint: &s.checkpoint}, s.checkpoint.Decode(payload)
-	case codec.TypeRetry:
+	case codec.TypeRetry, codec.TypeRetryNow:
 		return decoded{retry: &s.retry}, s.retry.Decode(payload)
 	case codec.TypeDiscard:
 		return decoded{discard: &s.discard}, s.discard.Decode(payload)
 	case codec.TypePublished:
 		return decoded{published: &s.published}, s.published.Decode(payload)
+	case codec.TypeSchedule:
+		return decoded{schedule: &s.schedule}, s.schedule.Decode(payload)
+	case codec.TypeTick:
+		return decoded{tick: &s.tick}, s.tick.Decode(payload)
 	case codec.TypeUser:
 		return decoded{user: &s.user}, s.user.Decode(payload)
 	case codec.TypeSessionOwner:
 		return decoded{sessionOwner: &s.sessionOwner}, s.sessionOwner.Decode(payload)
 	case codec.TypeKeyLimit:
 		return decoded{keyLimit: &s.keyLimit}, s.keyLimit.Decode(payload)
+	case codec.TypeKeyHolds:
+		return decoded{keyHolds: &s.keyHolds}, s.keyHolds.Decode(payload)
+	case codec.TypeKeyStart:
+		return decoded{keyStart: &s.keyStart}, s.keyStart.Decode(payload)
+	case codec.TypeLeaseKeys:
+		return decoded{leaseKeys: &s.leaseKeys}, s.leaseKeys.Decode(payload)
 	case codec.TypeGrantByKey:
 		err := s.grantByKey.Decode(payload)
 		return decoded{grant: &s.grantByKey.Grant, grantByKey: &s.grantByKey}, err

@@ -90,7 +90,7 @@ func (t *tally) record(r *mmaplog.Record) {
 			t.delayed.StartEpoch(h.Epoch)
 		}
 		return
-	case codec.TypeSegmentEnd, codec.TypeCleanStop, codec.TypeClock:
+	case codec.TypeSegmentEnd, codec.TypeCleanStop, codec.TypeClock, codec.TypeEntry, codec.TypeMembers:
 		return
 	}
 	rec, err := t.state.decode(h.Type, r.Payload)

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/quorum"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/snapshot"
@@ -84,6 +85,16 @@ type verifier struct {
 	files []indexFile
 	tally *tally
 	tail  mmaplog.Tail
+
+	noIndex bool // the directory of the queue index does not exist
+}
+
+func (v *verifier) belongsToCluster() bool {
+	f, err := v.disk.OpenFile(filepath.Join(v.dir, quorum.StateFile), os.O_RDONLY, 0)
+	if err == nil {
+		f.Close()
+	}
+	return err == nil
 }
 
 // segments looks at the names in the directory of the log.
@@ -182,7 +193,8 @@ func (v *verifier) snapshots() error {
 	slices.SortFunc(v.good, byPosition)
 	slices.SortFunc(v.report.Snapshots, func(a, b SnapshotInfo) int { return cmp.Compare(b.Position, a.Position) })
 	if first := v.r.First(); first > firstPosition && len(v.good) == 0 && len(v.ahead) == 0 {
-		v.report.find(Finding{What: fmt.Sprintf("the log begins at position %d, and no good snapshot stands for what lay before: the state cannot be had", first),
+		v.report.find(Finding{What: fmt.Sprintf("the log begins at position %d, and no usable snapshot covers the "+
+			"deleted part: the state cannot be recovered", first),
 			File: filepath.Join(v.dir, snapshotDirName)})
 	}
 	return v.otherFiles(filepath.Join(v.dir, snapshotDirName), func(name string) bool {
@@ -335,6 +347,8 @@ func (v *verifier) finish() error {
 		r.note(Finding{What: what, File: file, Offset: offset, Position: t.End})
 	case t.Clean:
 		r.HowItEnds = "cleanly stopped"
+	case v.belongsToCluster():
+		r.HowItEnds = "open: a node of a cluster does not mark a graceful shutdown"
 	default:
 		r.HowItEnds = "not stopped: the broker was killed, or is running"
 	}

@@ -357,7 +357,7 @@ func TestACopyThatIsNoneIsFound(t *testing.T) {
 	}
 }
 
-// TestAnIndexIsBuiltAnew: what docs/OPERATIONS.md says to do about a damaged index helps.
+// TestAnIndexIsBuiltAnew: what docs/reference/storage-rules.md says to do about a damaged index helps.
 func TestAnIndexIsBuiltAnew(t *testing.T) {
 	r := shortened(t)
 	r.stop()
@@ -368,7 +368,9 @@ func TestAnIndexIsBuiltAnew(t *testing.T) {
 	if err := os.Rename(r.path("queues"), filepath.Join(t.TempDir(), "queues")); err != nil {
 		t.Fatal(err)
 	}
-	r.finds("the index file is missing")
+	if notes := r.clean("without an index").Notes; !strings.Contains(fmt.Sprint(notes), "there is no queue index") {
+		t.Fatalf("notes: %v", notes)
+	}
 	r.open()
 	r.stop()
 	if report := r.clean("built anew"); report.IndexEntries == 0 || report.IndexEntries != report.Messages {
@@ -461,7 +463,7 @@ func TestWhatStandsForTheBeginning(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	r.finds("the log begins at position", "no good snapshot")
+	r.finds("the log begins at position", "no usable snapshot")
 }
 
 // Rot that a start does not read does not keep Verify from looking at the rest.

@@ -21,8 +21,9 @@ type Backup struct {
 	SegmentBytes uint64
 	Snapshots    []BackupSnapshot // newest first
 
-	log  *mmaplog.Log
-	hold *mmaplog.Hold
+	log        *mmaplog.Log
+	hold       *mmaplog.Hold
+	replicated bool
 }
 
 // BackupSnapshot is a snapshot of a backup.
@@ -34,12 +35,12 @@ type BackupSnapshot struct {
 
 // Backup fixes what a backup has: everything that was appended until now. It waits until that is durable.
 func (j *Journal) Backup(ctx context.Context) (*Backup, error) {
-	b := &Backup{SegmentBytes: j.segmentBytes, log: j.log}
+	b := &Backup{SegmentBytes: j.segmentBytes, log: j.log, replicated: j.o.Quorum != nil}
 	b.hold, b.First = j.log.Hold()
 	err := j.openSnapshots(b)
 	if err == nil {
 		b.Position, b.LastPosition, b.LastCRC, b.Epoch = j.end()
-		err = j.log.SyncTo(ctx, b.Position)
+		err = j.Await(ctx, b.Position)
 	}
 	if err != nil {
 		b.Close()
@@ -72,22 +73,23 @@ func (j *Journal) openSnapshots(b *Backup) error {
 func (j *Journal) end() (position, last uint64, crc, epoch uint32) {
 	tx := j.Begin()
 	defer tx.finish()
-	if atBegin := j.log.Appended()%j.segmentBytes <= mmaplog.FirstPosition; atBegin && !j.log.DiskFull() && tx.Claim(codec.HeaderBytes) {
-		tx.AppendClock() // so that the last segment of the backup is one in which the log can go on
-		tx.Release(codec.HeaderBytes)
+	if atBegin := j.log.Appended()%j.segmentBytes <= mmaplog.FirstPosition; atBegin && !j.log.DiskFull() {
+		// The record lets the log continue in the last segment of the backup. A backup without it is still valid.
+		_, _ = tx.Write(Need{Bytes: codec.HeaderBytes}, (*Tx).AppendClock)
 	}
 	last, crc = j.log.Last()
 	return j.log.Appended(), last, crc, tx.State.Epoch
 }
 
 // Continues tells whether the log has a record with this checksum at a position, as Backup.LastPosition and LastCRC
-// of an older backup say. Then all that lies before it is the same, too.
+// of an older backup say. Then all that lies before it is the same, too. The nodes of a cluster differ in the checksums
+// of some records, so there the record must also be of this leader's epoch: only then has this node served that backup.
 func (b *Backup) Continues(position uint64, crc uint32) bool {
 	if position == 0 || position > b.LastPosition {
 		return false
 	}
 	h, err := b.log.ReadHeader(position)
-	return err == nil && h.CRC == crc
+	return err == nil && h.CRC == crc && (!b.replicated || h.Epoch == b.Epoch)
 }
 
 // ReadLog fills dst with the bytes of the segment files from position on. The range must lie in one segment and below

@@ -26,7 +26,10 @@ func SystemClock() Clock { return systemClock{time.Now()} }
 type systemClock struct{ start time.Time }
 
 func (c systemClock) Mono() time.Duration { return time.Since(c.start) }
-func (c systemClock) Wall() time.Time     { return time.Now() }
+func (c systemClock) Wall() time.Time     { return wallNow() }
+
+// wallNow is replaced only in builds with the tag leasemq_chaos.
+var wallNow = time.Now
 
 // MaxStepMs is the most that one tick moves the lease clock: what is missing from it is time in which
 // the broker did not run, and nobody's lease pays for that.

@@ -119,7 +119,7 @@ func (j *Journal) startDelayClock() {
 	r := readClocksOften(j.clock)
 	c, st := &j.Delay, j.tx.State
 	last := time.Duration(st.WallMs) * time.Millisecond
-	c.start(last, st.Clocks, r)
+	c.start(last, j.knownClocks(r), r)
 	// The start before may have followed a jump that was put right since: the wall clock is behind this one then. Other
 	// restarts wait for nothing, or a full disk would, too.
 	ahead := time.Duration(c.clocks.AheadMs) * time.Millisecond
@@ -131,7 +131,8 @@ func (j *Journal) startDelayClock() {
 	}
 	if step := c.At(r.mono) - last; last != 0 && step >= largeJump {
 		c.calmAt.Store(int64(r.mono + CalmTime))
-		j.logger.Warn("the newest record is old by the machine's clock: delays went on by that, and nothing is removed for its age for a while",
+		j.logger.Warn("the system clock is far ahead of the newest record: "+
+			"delays have advanced, and deletion by age is paused",
 			"age", step.Round(time.Second), "while", CalmTime)
 	}
 }
@@ -151,7 +152,7 @@ func (tx *Tx) WatchClocks() (slept bool) {
 		if step >= largeJump {
 			c.calmAt.Store(int64(r.mono + CalmTime))
 			tx.Later(func() {
-				tx.j.logger.Warn("the machine has slept: delays went on, and nothing is removed for its age for a while",
+				tx.j.logger.Warn("the machine was suspended: delays have advanced, and deletion by age is paused",
 					"slept", step.Round(time.Second), "while", CalmTime)
 			})
 		}
@@ -162,7 +163,8 @@ func (tx *Tx) WatchClocks() (slept bool) {
 		c.show()
 		if step.Abs() >= shownStep {
 			tx.Later(func() {
-				tx.j.logger.Warn("the wall clock was set: delays, unique keys and retention go on by the time that passes",
+				tx.j.logger.Warn("the wall clock was set: "+
+					"delays, unique keys and retention follow elapsed time and are not affected",
 					"by", step.Round(time.Millisecond))
 			})
 		}
@@ -183,9 +185,8 @@ const ClocksBytes = 128
 // NoteClocks has the log say how the clocks stand, if they have changed. A segment of format version 1 cannot say it.
 func (tx *Tx) NoteClocks() {
 	rec := tx.j.Delay.clocks
-	if known := tx.State.Clocks; known != nil && *known == rec || tx.j.log.Version() < 2 || !tx.Claim(ClocksBytes) {
-		return
+	if known := tx.State.Clocks; known == nil || *known != rec {
+		// After a refusal the next call tries again.
+		_, _ = tx.Write(Need{Bytes: ClocksBytes, Disk: ForState, Format: FormatUnseen}, func(tx *Tx) { tx.Append(&rec) })
 	}
-	defer tx.Release(ClocksBytes)
-	tx.Append(&rec)
 }

@@ -4,11 +4,13 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/leasemq/leasemq/internal/testsize"
 )
 
 // TestRestartGoesOnWithTheSameDelayClock: not a microsecond ahead, or a message would be early.
 func TestRestartGoesOnWithTheSameDelayClock(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testsize.Seed()
 	t.Logf("seed %d", seed)
 	random := rand.New(rand.NewPCG(seed, 1))
 	for range 1000 {

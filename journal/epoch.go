@@ -31,7 +31,8 @@ func (tx *Tx) nextEpoch() (uint32, error) {
 	last := max(tx.State.Epoch, tx.j.log.Recovery().LastEpoch)
 	epoch := max(int64(last)+1, EpochAt(tx.j.clock.Wall()))
 	if epoch > maxEpoch {
-		return 0, fmt.Errorf("broker: epoch %d is the last one there can be: this data directory cannot be started again", last)
+		return 0, fmt.Errorf("broker: epoch %d is the highest possible: this data directory cannot be started again",
+			last)
 	}
 	return uint32(epoch), nil
 }

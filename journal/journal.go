@@ -5,13 +5,10 @@
 // Whoever changes the state begins a Tx, looks at Tx.State, and appends what was decided:
 //
 //	tx := j.Begin()
-//	if tx.Claim(bytes) {
-//		tx.Append(&record)
-//		tx.Release(bytes)
-//	}
+//	end, err := tx.Write(Need{Bytes: n, Disk: ForState}, func(tx *Tx) { tx.Append(&record) })
 //	notes := tx.End()
 //
-// Nobody else appends to the log. So a log that is kept by several nodes can be put in here, and nowhere else.
+// Nothing else appends to the log, so this is also where replication enters (cluster.go).
 package journal
 
 import (
@@ -25,6 +22,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/quorum"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/snapshot"
 	"github.com/leasemq/leasemq/state"
@@ -36,6 +34,8 @@ type Options struct {
 	Clock Clock
 	// LockWait is how long Open waits for another process that has the directory.
 	LockWait time.Duration
+	// Quorum is set on the node of a cluster, and is nil on a single broker.
+	Quorum quorum.Quorum
 
 	// Found is called when the state has been loaded from a snapshot, before the log behind it is replayed.
 	Found func(found *mmaplog.Found, from mmaplog.From) error
@@ -46,11 +46,18 @@ type Options struct {
 	// Misfit is called with what is wrong when a record does not fit the state and does nothing. It runs under the
 	// lock.
 	Misfit func(what string)
+	// CheckDisk returns the refusal of a write for which the disk has no room, or nil. It runs under the lock. If it is
+	// nil, no write is refused for lack of disk space.
+	CheckDisk func(Need) error
+	// Failed reports whether the broker has failed, so that every write must be refused. It may be nil.
+	Failed func() bool
 
 	// For tests. Verify keeps a second state, which applies records as a replay does. Observe is called after each
 	// record with the end of the log and the hash of that state.
 	Verify  bool
 	Observe func(end uint64, hash func() state.Hash)
+	// RequireWrite makes a Tx panic when a record is appended outside Write. It is for tests.
+	RequireWrite bool
 }
 
 // Journal is the log, the state that its records give, and the lock that guards both.
@@ -68,9 +75,13 @@ type Journal struct {
 	promised     atomic.Int64 // ring bytes that requests may still append
 	void         atomic.Bool  // the state is not that of the log
 	snaps        snapshots
+	lastEntry    uint64 // see LastEntry
 
-	mu sync.Mutex
-	tx Tx
+	mu      sync.Mutex
+	tx      Tx
+	started bool // Start has succeeded; guarded by mu
+	// hasLeaderClock says that the delay clock was set by the records of a leader. It is guarded by mu.
+	hasLeaderClock bool
 }
 
 // CutFile is in a data directory whose log was cut off by a repair since the newest start.
@@ -82,6 +93,10 @@ func New(o Options) *Journal {
 	j.snaps.store = snapshot.NewStore(o.Log.FS, filepath.Join(o.Log.Dir, "snapshots"))
 	j.tx.j = j
 	j.o.Log.Begin = j.begin
+	if o.Quorum != nil {
+		j.o.Log.Replicated, j.o.Log.End, j.o.Log.OnCommit = true, o.Quorum.End(), o.Quorum.Kick
+		j.o.Log.Fetch = o.Quorum.Fetch
+	}
 	return j
 }
 
@@ -103,6 +118,7 @@ func (j *Journal) Open() error {
 		}
 		j.log = l
 		j.Lease.start(j.tx.State.LeaseMs, j.clock.Mono())
+		j.Delay.start(time.Duration(j.tx.State.WallMs)*time.Millisecond, j.tx.State.Clocks, readClocksOften(j.clock))
 		j.tx.lastMs = j.tx.State.LeaseMs
 		return j.check()
 	}
@@ -119,27 +135,36 @@ func (j *Journal) replay(r *mmaplog.Record) error {
 	if err := tx.State.Apply(&r.Header, r.Assigned, r.Payload); err != nil {
 		return err
 	}
+	if r.Header.Type == codec.TypeEntry {
+		j.lastEntry = r.Header.Position
+	}
 	return j.o.Replayed(r)
 }
 
 // Start sets the clocks and begins a new epoch. Then records can be appended. Snapshots that were found to be no good
-// are set aside.
+// are set aside. On the node of a cluster the log must have been resumed, and Start does not wait for the disk.
 func (j *Journal) Start() error {
+	tx := j.Begin()
+	defer tx.finish()
 	j.startDelayClock()
-	mono, tx := j.clock.Mono(), &j.tx
+	mono := j.clock.Mono()
+	j.Lease.start(tx.State.LeaseMs, mono)
 	epoch, err := tx.nextEpoch()
 	if err != nil {
 		return err
 	}
 	h := codec.Header{Type: codec.TypeEpoch, Epoch: epoch, LeaseMs: j.Lease.Now(), WallMs: j.WallMs(mono)}
-	if err := j.log.Start(epoch, h.LeaseMs, h.WallMs); err != nil {
+	if j.o.Quorum != nil { // every answer waits for this record
+		j.log.SetEpoch(epoch)
+		j.log.Append(&h, nil, nil, 0)
+	} else if err := j.log.Start(epoch, h.LeaseMs, h.WallMs); err != nil {
 		return err
 	}
 	h.Position = j.log.Appended() - codec.HeaderBytes
 	tx.follow(&h, nil, nil)
 	tx.State.Stamp(&h)
 	tx.State.StartEpoch(&h)
-	tx.lastWallMs = h.WallMs
+	tx.lastWallMs, j.started = h.WallMs, true
 	for _, position := range j.snaps.unfit {
 		j.setAside(position)
 	}
@@ -150,6 +175,9 @@ func (j *Journal) Start() error {
 func (j *Journal) Begin() *Tx {
 	j.mu.Lock()
 	j.tx.stamped = false
+	if j.o.Quorum != nil && j.started {
+		j.tx.began = j.log.Appended()
+	}
 	return &j.tx
 }
 
@@ -161,12 +189,17 @@ func (j *Journal) Log() *mmaplog.Log { return j.log }
 
 // Stable is the position below which no record is ever taken back, as far as Options.Log.Policy promises that. What
 // depends on records below it may be told to clients.
-func (j *Journal) Stable() uint64 { return j.log.Committed() }
+func (j *Journal) Stable() uint64 {
+	if j.o.Quorum != nil {
+		return j.o.Quorum.Stable()
+	}
+	return j.log.Committed()
+}
 
 // Durable is the position below which the log outlives what Options.Log.Policy promises to outlive: a power loss, or
 // only the end of the process.
 func (j *Journal) Durable() uint64 {
-	if j.o.Log.Policy == mmaplog.SyncNever {
+	if j.o.Log.Policy == mmaplog.SyncNever || j.o.Quorum != nil {
 		return j.Stable()
 	}
 	return j.log.Synced()
@@ -178,23 +211,6 @@ func (j *Journal) SegmentBytes() uint64 { return j.segmentBytes }
 // WallMs is the delay clock at a moment of the monotonic one. It is cut off to milliseconds here and nowhere before, so
 // that it is not ahead of itself after a restart.
 func (j *Journal) WallMs(mono time.Duration) int64 { return j.Delay.At(mono).Milliseconds() }
-
-// Promise sets bytes of the log's ring aside for a request that is decided later. It is false when more than most would
-// be in use then.
-func (j *Journal) Promise(bytes int, most int64) bool {
-	used := int64(j.log.RingBytes() - j.log.RingFree())
-	if used+j.promised.Add(int64(bytes)) <= most {
-		return true
-	}
-	j.Return(bytes)
-	return false
-}
-
-// Return gives back what was promised.
-func (j *Journal) Return(bytes int) { j.promised.Add(-int64(bytes)) }
-
-// Promised is how many bytes of the ring are promised.
-func (j *Journal) Promised() int64 { return j.promised.Load() }
 
 // misfit tells of a record that does not fit the state.
 func (j *Journal) misfit(what string) { j.o.Misfit(what) }

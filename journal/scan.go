@@ -41,7 +41,7 @@ type Scan struct {
 }
 
 // Run scans what is in the log. Segments that retention removes meanwhile are passed over. The error is that of the
-// context or of Each, or the log was closed.
+// context or of Each, mmaplog.ErrRestorePending, or that the log was closed.
 func (s *Scan) Run(ctx context.Context) error {
 	s.Next = s.Log.First()
 	for s.Next < s.To {
@@ -91,6 +91,13 @@ func (s *Scan) walk(ctx context.Context, why error) error {
 	good := true
 	for s.Next < end {
 		r, err := s.read(end)
+		if err != nil && good && !ends(ctx, err) {
+			if failed := s.Log.Restore(s.Next); failed == nil {
+				r, err = s.read(end)
+			} else if !errors.Is(failed, mmaplog.ErrNoGoodCopy) {
+				return failed
+			}
+		}
 		if err == nil {
 			good = true
 			if err := s.give(r); err != nil {

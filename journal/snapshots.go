@@ -109,11 +109,11 @@ func (j *Journal) SnapshotPath(position uint64) string { return j.snaps.store.Pa
 
 // rowsOf is emit without the rows that a format version does not have and a start can do without.
 func rowsOf(version uint32, emit state.Emit) state.Emit {
-	if version >= 5 {
+	if version >= 7 {
 		return emit
 	}
 	return func(kind codec.RowKind, row []byte) error {
-		if kind == codec.RowShortened {
+		if kind == codec.RowEndings || kind == codec.RowShortened && version < 5 {
 			return nil
 		}
 		return emit(kind, row)
@@ -148,7 +148,7 @@ func (j *Journal) snapshot(ctx context.Context) (r SnapshotReport, err error) {
 		err = j.o.Sync(ctx)
 	}
 	if err == nil {
-		err = j.log.SyncTo(ctx, head.Position)
+		err = j.Await(ctx, head.Position)
 	}
 	if err == nil && j.void.Load() {
 		err = errors.New("the state is not that of the log")
@@ -171,8 +171,9 @@ func (j *Journal) freeze(r *SnapshotReport) (head snapshot.Head, view *state.Vie
 	began := time.Now()
 	tx.dropView()
 	last, crc := j.log.Last()
+	_, newest := snapshot.Formats() // the format of a cluster's log adds no rows
 	head = snapshot.Head{
-		Version:  max(j.log.Version(), leastSnapshotVersion),
+		Version:  min(max(j.log.Version(), leastSnapshotVersion), uint32(newest)),
 		Position: j.log.Appended(), LastPosition: last, LastCRC: crc,
 		Epoch: tx.State.Epoch, LeaseMs: tx.State.LeaseMs, WallMs: tx.State.WallMs,
 	}
@@ -203,13 +204,13 @@ func (j *Journal) keep(k keptSnapshot) {
 	s.noteOldest()
 	list, err := s.store.List()
 	if err != nil {
-		j.logger.Warn("old snapshots stay", "error", err)
+		j.logger.Warn("cannot list the snapshots to remove old ones", "error", err)
 		return
 	}
 	for _, p := range list {
 		if p < s.kept[len(s.kept)-1].position && len(s.kept) == keptSnapshots {
 			if err := s.store.Remove(p); err != nil {
-				j.logger.Warn("an old snapshot stays", "error", err)
+				j.logger.Warn("cannot remove an old snapshot", "error", err)
 			}
 		}
 	}
@@ -234,7 +235,8 @@ func (j *Journal) Pinned() (position uint64, ok bool) {
 	}
 	for i, k := range s.kept {
 		if err := s.store.Verify(k.position); err != nil {
-			j.logger.Error("a snapshot is no good: no log is removed until there are newer ones", "position", k.position, "error", err)
+			j.logger.Error("a snapshot failed verification: no segments are deleted until there are newer snapshots",
+				"position", k.position, "error", err)
 			if _, damaged := errors.AsType[*snapshot.DamagedError](err); damaged {
 				s.kept = append(s.kept[:i:i], s.kept[i+1:]...)
 				s.noteOldest()
@@ -258,10 +260,10 @@ func (j *Journal) Covered(position uint64) bool {
 func (j *Journal) setAside(position uint64) {
 	name, err := j.snaps.store.SetAside(position)
 	if err != nil {
-		j.logger.Warn("a snapshot that is no good stays", "position", position, "error", err)
+		j.logger.Warn("cannot set an unusable snapshot aside", "position", position, "error", err)
 		return
 	}
-	j.logger.Warn("a snapshot that is no good was set aside", "position", position, "name", name)
+	j.logger.Warn("an unusable snapshot was set aside", "position", position, "name", name)
 }
 
 // begin chooses the snapshot that recovery begins with: the newest that is good and belongs to this log. It fills the
@@ -303,11 +305,11 @@ func (j *Journal) begin(found *mmaplog.Found) (mmaplog.From, error) {
 		case isNewer(err):
 			return from, err
 		case isUnfit(err):
-			j.logger.Error("a snapshot cannot be used: the one before is tried", "position", position, "error", err)
+			j.logger.Error("a snapshot cannot be used: trying the previous one", "position", position, "error", err)
 			why = append(why, err.Error())
 			s.unfit = append(s.unfit, position) // it stays where it is until it is sure that nobody needs it
 		default: // it cannot be read now; it may be read another time
-			j.logger.Error("a snapshot cannot be read: the one before is tried", "position", position, "error", err)
+			j.logger.Error("a snapshot cannot be read: trying the previous one", "position", position, "error", err)
 			why = append(why, err.Error())
 		}
 	}
@@ -315,6 +317,8 @@ func (j *Journal) begin(found *mmaplog.Found) (mmaplog.From, error) {
 		return from, &UncoveredError{First: found.First, Snapshots: why}
 	}
 	from.Durable = s.durable
+	// A cluster node publishes a snapshot only when an entry covers it. Unless the replay finds one, it ends here.
+	j.lastEntry = from.LastPosition
 	if err := j.o.Found(found, from); err != nil {
 		return from, err
 	}
@@ -328,8 +332,8 @@ func (j *Journal) begin(found *mmaplog.Found) (mmaplog.From, error) {
 
 // ErrLogGone says that there is a snapshot, which is taken of a log, and not a single segment of one: a volume that was not mounted,
 // mostly. A start would begin an empty log.
-var ErrLogGone = errors.New("broker: the log has no segment files, but there is a snapshot of one: bring the log directory back, " +
-	"or move the snapshots away if its messages are to be given up")
+var ErrLogGone = errors.New("broker: the log has no segment files, but there is a snapshot: " +
+	"restore or mount the log directory, or move the snapshots away to start empty and lose all messages")
 
 // UncoveredError says that the beginning of the log is gone and that no snapshot stands for it: the state cannot be had.
 type UncoveredError struct {
@@ -342,7 +346,7 @@ func (e *UncoveredError) Error() string {
 	if len(e.Snapshots) > 0 {
 		what = strings.Join(e.Snapshots, "; ")
 	}
-	return fmt.Sprintf("broker: the log begins at position %d and no good snapshot stands for what lay before: %s. "+
+	return fmt.Sprintf("broker: the log begins at position %d and no usable snapshot covers the deleted part: %s. "+
 		"Restore the snapshots directory from a backup.", e.First, what)
 }
 
@@ -387,7 +391,8 @@ func (j *Journal) tryBegin(found *mmaplog.Found, position uint64, load bool) (he
 		j.snaps.durable = max(j.snaps.durable, head.Position)
 		return head, unfitError{fmt.Errorf("the snapshot at position %d reaches beyond the log: %w", head.Position, err)}
 	case h.CRC != head.LastCRC:
-		return head, unfitError{fmt.Errorf("the snapshot at position %d is of another log: the record at %d is another one", head.Position, head.LastPosition)}
+		return head, unfitError{fmt.Errorf("the snapshot at position %d belongs to another log: "+
+			"the record at position %d does not match", head.Position, head.LastPosition)}
 	}
 	if !load {
 		return head, store.Verify(position)

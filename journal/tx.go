@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/quorum"
 	"github.com/leasemq/leasemq/state"
 )
 
@@ -15,12 +16,21 @@ type Tx struct {
 	State *state.State
 	// EpochGate is the end of the newest EPOCH record that BeginEpoch appended.
 	EpochGate uint64
+	// StateCheck is the newest hash of the state that the nodes of a cluster compare.
+	StateCheck quorum.StateCheck
+	// Changes counts the appended records, except the CLOCK records by which an idle broker keeps time.
+	Changes uint64
 
-	lastMs     int64 // lease clock at the newest record
-	lastWallMs int64 // delay clock at the newest record
-	stamped    bool  // the delay clock was read since the lock was taken
-	unpromised bool  // there are records since the last one that stands for what lies before it
-	current    int   // ring bytes promised to the request that is being decided
+	lastMs     int64  // lease clock at the newest record
+	lastWallMs int64  // delay clock at the newest record
+	stamped    bool   // the delay clock was read since the lock was taken
+	unpromised bool   // there are records since the last one that stands for what lies before it
+	current    int    // ring bytes promised to the request that is being decided
+	writes     int    // calls of Write that are running
+	extra      uint64 // bytes that writes with Need.Extra have appended
+	began      uint64 // on the leader of a cluster: the end of the log when the lock was taken
+	period     int64  // of checkState, at the newest ENTRY record
+	heard      bool   // Follow has applied a record with the leader's clocks
 	notes      []func()
 
 	payload  []byte // of the newest record of state
@@ -34,7 +44,11 @@ type Tx struct {
 // done without the lock.
 func (tx *Tx) End() (notes []func()) {
 	notes, tx.notes = tx.notes, nil
+	replicate := tx.j.o.Quorum != nil && tx.j.started && tx.j.log.Appended() != tx.began
 	tx.j.mu.Unlock()
+	if replicate {
+		tx.j.o.Quorum.Kick()
+	}
 	tx.j.log.Kick()
 	return notes
 }
@@ -51,8 +65,14 @@ func (tx *Tx) Later(f func()) { tx.notes = append(tx.notes, f) }
 // header begins a record. The lease clock moves by ticks, which may be far apart; people see the other one, so it is
 // read anew whenever the lock was taken.
 func (tx *Tx) header(t codec.Type) codec.Header {
+	if tx.writes == 0 && tx.j.o.RequireWrite {
+		panic("journal: a record is appended outside Tx.Write")
+	}
 	tx.lastMs = tx.j.Lease.Now()
 	tx.unpromised = tx.unpromised || t != codec.TypeClock
+	if t != codec.TypeClock {
+		tx.Changes++
+	}
 	return codec.Header{Type: t, LeaseMs: tx.lastMs, WallMs: tx.StampMs()}
 }
 
@@ -83,11 +103,21 @@ func (tx *Tx) NextMs() int64 {
 const mostAheadMs = 100
 
 // Append appends a record of state and applies it. Log().Appended() is then the position to wait for.
-func (tx *Tx) Append(r codec.StateRecord) codec.Header {
+func (tx *Tx) Append(r codec.StateRecord) codec.Header { return tx.append(r, false) }
+
+// AppendLazy is Append for a record that no answer waits for. It gets a flush of its own only if no other flush
+// follows soon (see mmaplog.Log.AppendLazy).
+func (tx *Tx) AppendLazy(r codec.StateRecord) codec.Header { return tx.append(r, tx.j.o.Quorum == nil) }
+
+func (tx *Tx) append(r codec.StateRecord, lazy bool) codec.Header {
 	payload := r.Append(tx.payload[:0])
 	tx.payload = payload
 	h := tx.header(r.Type())
-	tx.j.log.Append(&h, nil, payload, codec.Checksum(0, payload)) // fills in position and epoch
+	if crc := codec.Checksum(0, payload); lazy { // both fill in position and epoch
+		tx.j.log.AppendLazy(&h, nil, payload, crc)
+	} else {
+		tx.j.log.Append(&h, nil, payload, crc)
+	}
 	tx.State.Stamp(&h)
 	tx.follow(&h, nil, payload)
 	if err := tx.State.Change(&h, r); err != nil {
@@ -138,7 +168,7 @@ func (tx *Tx) AppendDelayed(topicSlot uint32, place *codec.DelayedPlace, m *Mess
 	if h.Position != position {
 		panic(fmt.Sprintf("broker: record lies at %d, not at %d", h.Position, position))
 	}
-	tx.State.Sent(topicSlot, &m.Sending, state.PlaceOfDelayed(place), h.WallMs)
+	tx.State.SentDelayed(topicSlot, &m.Sending, place, h.WallMs)
 	tx.follow(&h, tx.delayed[:], m.Payload)
 	return h
 }
@@ -150,6 +180,7 @@ func (tx *Tx) AppendAgain(place *codec.DelayedPlace, from uint64, born int64, pa
 	h.BornMs = born
 	place.Replaces, place.From, place.Number = place.Number, from, tx.State.Delayed.Next()
 	tx.putDelayed(&h, place, payload, crc)
+	tx.State.MovedDelayed(place)
 	tx.follow(&h, tx.delayed[:], payload)
 	return h
 }
@@ -225,32 +256,6 @@ func (tx *Tx) applyClock(h *codec.Header) {
 	tx.State.Stored.Age(h.WallMs)
 	tx.follow(h, nil, nil)
 }
-
-// Deciding says how many ring bytes are promised to the request that is being decided; 0: none is.
-func (tx *Tx) Deciding(bytes int) { tx.current = bytes }
-
-// Claim promises ring bytes to what is appended without a request: an expiry, the answer of a parked pop. Release gives
-// them back after the append. The request that is being decided has its own promise.
-func (tx *Tx) Claim(bytes int) bool {
-	total := int(tx.j.promised.Add(int64(bytes))) - tx.current
-	if total <= tx.j.log.RingFree() {
-		return true
-	}
-	tx.Release(bytes)
-	return false
-}
-
-// ClaimMore is Claim for what a request appends beyond its own promise.
-func (tx *Tx) ClaimMore(bytes int) bool {
-	if int(tx.j.promised.Add(int64(bytes))) <= tx.j.log.RingFree() {
-		return true
-	}
-	tx.Release(bytes)
-	return false
-}
-
-// Release gives back what Claim promised.
-func (tx *Tx) Release(bytes int) { tx.j.Return(bytes) }
 
 // finish is End for the journal itself.
 func (tx *Tx) finish() {

@@ -81,7 +81,7 @@ func (t *Table) grant(r *codec.Grant, epoch uint32, stampMs int64, holder uint32
 	}
 	t.epochs[last].number = r.Number
 	t.fitHolders(holder)
-	g := granting{uint64(epoch)<<32 | uint64(r.Number), r.DeadlineMs, stampMs, startMs, holder, 0}
+	g := granting{uint64(epoch)<<32 | uint64(r.Number), r.DeadlineMs, stampMs, startMs, holder, 0, 0}
 	for i := range r.Runs {
 		run := &r.Runs[i]
 		if int(run.Queue) >= len(t.queues[slot]) {
@@ -89,6 +89,9 @@ func (t *Table) grant(r *codec.Grant, epoch uint32, stampMs int64, holder uint32
 			continue
 		}
 		do(&g, t.queues[slot][run.Queue], run)
+	}
+	if g.refundable != 0 { // a plain GRANT in a group with a rate only gives leases back to running handlers
+		t.countStarts(slot, &g)
 	}
 	t.freeGone(2 * g.lent)
 	if g.lent > 0 && r.PopSequence > 0 {
@@ -111,6 +114,8 @@ type granting struct {
 	startMs  int64
 	holder   uint32
 	lent     int // leases made so far
+	// refundable is the token, if this is a GRANT_BY_KEY: see noteStart.
+	refundable uint64
 }
 
 func (t *Table) grantRun(g *granting, ci uint32, run *codec.GrantRun) {
@@ -226,7 +231,7 @@ func (t *Table) lend(g *granting, c *cursor, i uint32) {
 	t.subs.Mut(c.sub).leased++
 	t.leased++
 	if c.lane != 0 {
-		t.started(i, g.startMs)
+		t.started(i, g.startMs, g.refundable)
 	}
 }
 
@@ -262,7 +267,7 @@ func (t *Table) leaveWaiting(c *cursor, i uint32) {
 func (t *Table) giveBack(c *cursor, i uint32, atMs, stampMs int64, how ending) {
 	t.leaveLeased(c, i)
 	e := t.entries.Mut(i)
-	if e.ending == endedDiscarded { // while it was held: see Discard
+	if e.ending == endedCancelled { // while it was held: see Discard
 		t.remember(e.cursor, c, i, stampMs)
 		return
 	}
@@ -322,13 +327,13 @@ func (t *Table) settle(ci uint32, offset, token uint64, stampMs int64) {
 	switch {
 	case e.token == token && e.state == leased:
 		t.leaveLeased(c, i)
-	case e.token == token && (e.state == waiting || e.state == dead) && e.ending == endedExpired:
+	case e.token == token && (e.state == waiting || e.state == dead) && e.ending.byTime():
 		t.leaveUnheld(c, i)
 	default:
 		t.violate("settle of offset %d by token %d: state %d, token %d", offset, token, e.state, e.token)
 		return
 	}
-	if offset < c.next && e.attempts == 1 && !t.lostToken(token) && e.ending != endedDiscarded {
+	if offset < c.next && e.attempts == 1 && !t.lostToken(token) && e.ending != endedCancelled {
 		// Only one receipt was ever made of it, and the log knows it: that one needs no memory.
 		c.settled++
 		t.forgetNote(i)
@@ -479,14 +484,21 @@ func (e *entry) fits(x *codec.ChangeEntry) bool {
 func (t *Table) Expire(r *codec.Expire, stampMs int64) {
 	for k := range r.Entries {
 		x := &r.Entries[k]
-		c, i := t.leaseOf(x)
-		if i == 0 || t.entries.At(i).atMs > stampMs {
-			t.violate("expiry of offset %d by token %d, which is not due", x.Offset, x.Token)
-			continue
+		if c, i := t.dueLease(x, stampMs); i != 0 {
+			bump8(&t.entries.Mut(i).expiries)
+			t.giveBack(c, i, x.AtMs, stampMs, endedExpired)
 		}
-		bump8(&t.entries.Mut(i).expiries)
-		t.giveBack(c, i, x.AtMs, stampMs, endedExpired)
 	}
+}
+
+// dueLease finds the lease that x names if its time is over. Otherwise it counts a violation and returns zero.
+func (t *Table) dueLease(x *codec.ReleaseEntry, stampMs int64) (*cursor, uint32) {
+	c, i := t.leaseOf(x)
+	if i == 0 || t.entries.At(i).atMs > stampMs {
+		t.violate("expiry of offset %d by token %d, which is not due", x.Offset, x.Token)
+		return nil, 0
+	}
+	return c, i
 }
 
 // leaseOf finds the lease that x names, or zero.

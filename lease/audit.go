@@ -40,7 +40,7 @@ func (t *Table) Hash(sessionID func(slot uint32) uint64) uint64 {
 					holder = sessionID(e.holder)
 				}
 				put(offset, e.token, uint64(e.atMs), uint64(e.sinceMs), holder,
-					uint64(e.attempts)<<48|uint64(e.ordinal)<<32|uint64(e.renewals)<<16|uint64(e.state)<<8|uint64(e.ending),
+					uint64(e.attempts)<<48|uint64(e.ordinal)<<32|uint64(e.renewals)<<16|uint64(e.state)<<8|uint64(e.ending.stored()),
 					uint64(e.unseen)<<24|uint64(e.failures)<<16|uint64(e.expiries)<<8|uint64(e.losses))
 				if e.published {
 					put(1)
@@ -104,6 +104,9 @@ func (t *Table) Audit() error {
 		if leasedN != s.leased || waitingN != s.waiting || deadN != uint64(s.dead.count) {
 			return fmt.Errorf("subscription %d: leased %d of %d, waiting %d of %d, dead %d of %d",
 				s.id, s.leased, leasedN, s.waiting, waitingN, s.dead.count, deadN)
+		}
+		if !t.auditSuspects(slot) {
+			return fmt.Errorf("subscription %d: its index of %d ready suspects is wrong", s.id, s.suspects)
 		}
 		deadTotal += int(deadN)
 		leasedTotal += int(leasedN)

@@ -23,7 +23,7 @@ func (x ending) cause() Cause {
 	switch x {
 	case endedExpired, endedStalled:
 		return CauseExpired
-	case endedSession:
+	case endedSession, endedAbandoned:
 		return CauseLost
 	case endedFailed, endedRejected:
 		return CauseFailed

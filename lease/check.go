@@ -66,7 +66,7 @@ func (t *Table) CheckAck(r *Receipt) Verdict {
 		return refuse(protocol.Stale, protocol.ReasonRegranted, e.token, e.sinceMs)
 	case e.state == leased:
 		return Verdict{Status: protocol.OK, Apply: true, Token: e.token, Renewals: e.renewals, EndMs: e.atMs}
-	case e.ending == endedExpired:
+	case e.ending.byTime():
 		return Verdict{Status: protocol.OK, Apply: true, Late: true, Token: e.token, Renewals: e.renewals}
 	case e.ending.byHolder(), e.ending.byOthers():
 		return refuse(protocol.Stale, protocol.ReasonReleased, e.token, e.sinceMs)
@@ -76,7 +76,7 @@ func (t *Table) CheckAck(r *Receipt) Verdict {
 }
 
 // CheckHeld decides whether the holder by the receipt r, whose session the caller has found live and the caller's, may
-// leave something with the message: it holds the lease still.
+// leave something with the message: it holds the lease still, or a crash lost its grant and nobody got the message since.
 func (t *Table) CheckHeld(r *Receipt) Verdict {
 	v := t.CheckAck(r)
 	switch {
@@ -86,8 +86,6 @@ func (t *Table) CheckHeld(r *Receipt) Verdict {
 	case v.Late:
 		slot, _ := t.slotOf(r)
 		return refuse(protocol.Stale, protocol.ReasonExpired, v.Token, t.known(slot, r.Queue, r.Offset).sinceMs)
-	case v.Lost: // a crash took the grant; the next renewal makes it known
-		return refuse(protocol.LimitExceeded, protocol.ReasonNone, v.Token, 0)
 	case !v.Apply:
 		return refuse(protocol.AlreadySettled, protocol.ReasonSettled, v.Token, 0)
 	}
@@ -226,7 +224,7 @@ func (t *Table) CheckChange(r *Receipt, x Change, rules *protocol.GroupRules, no
 		return endCancelled(r, e, x)
 	case e.state == leased:
 		return decideChange(r, e, x, rules, nowMs, rnd, Verdict{Status: protocol.OK, Token: e.token})
-	case e.ending == endedExpired:
+	case e.ending.byTime():
 		return Changed{Verdict: refuse(protocol.Stale, protocol.ReasonExpired, e.token, e.sinceMs)}
 	case e.ending.byHolder() && x.Ordinal <= uint32(e.ordinal) && x.Ordinal > 0: // done already
 		if !e.did(x) {

@@ -95,7 +95,7 @@ func (t *Table) Discard(r *codec.Discard, stampMs int64) {
 		case i != 0 && t.entries.At(i).state == settled:
 			i = 0
 		case i != 0 && t.entries.At(i).state == leased && r.Cause == codec.DiscardCancelled && t.lineOf(i) != 0:
-			t.entries.Mut(i).ending = endedDiscarded
+			t.entries.Mut(i).ending = endedCancelled
 			continue
 		case i != 0 && t.entries.At(i).state == leased:
 			t.leaveLeased(c, i)
@@ -116,7 +116,7 @@ func (t *Table) Discard(r *codec.Discard, stampMs int64) {
 			t.violate("offset %d by token %d is discarded, which is settled", m.Offset, m.Token)
 			continue
 		}
-		t.entries.Mut(i).ending = endedDiscarded
+		t.entries.Mut(i).ending = discardEnding(r.Cause == codec.DiscardCancelled)
 		t.remember(t.entries.At(i).cursor, c, i, stampMs)
 	}
 	if ok {

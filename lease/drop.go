@@ -109,6 +109,8 @@ func (t *Table) freeGone(limit int) (more bool) {
 			t.index.takeLeaf(&c.unseen, func(uint32) {})
 		case c.dead.height > 0:
 			t.index.takeLeaf(&c.dead, func(uint32) {})
+		case c.suspects.height > 0:
+			t.index.takeLeaf(&c.suspects, func(uint32) {})
 		case c.lane != 0:
 			t.freeLane(ci, c)
 		default:

@@ -35,12 +35,30 @@ const (
 	endedTooLate   ending = 13 // by the broker: the message was not worth it any more; the grant does not count
 	endedFiltered  ending = 14 // it did not fit a filter that was changed meanwhile, and was passed
 	endedStalled   ending = 15 // by the broker, since its holder got nowhere: the receipt is void
+
+	// Like endedExpired, but its holder was absent. Since format version 7.
+	endedAbandoned ending = 20
+
+	// The two causes of endedDiscarded. They exist only in memory; see stored.
+	endedCancelled ending = 21
+	endedRemoved   ending = 22 // a dead letter that was dropped, or kept for as long as its group says
 )
+
+// stored returns the value that stands for x in a snapshot's MESSAGE row and in the hash.
+func (x ending) stored() ending {
+	if x == endedCancelled || x == endedRemoved {
+		return endedDiscarded
+	}
+	return x
+}
 
 // byHolder tells whether the holder gave the message back.
 func (x ending) byHolder() bool {
-	return x == endedReleased || x >= endedGivenBack && x != endedStalled
+	return x == endedReleased || x >= endedGivenBack && x != endedStalled && x != endedAbandoned
 }
+
+// byTime reports whether the lease ran out, so that a late ack of its holder is still accepted.
+func (x ending) byTime() bool { return x == endedExpired || x == endedAbandoned }
 
 // byOthers tells whether somebody else has taken it, and it is not given back to its holder.
 func (x ending) byOthers() bool { return x == endedTaken || x == endedStalled }
@@ -77,11 +95,11 @@ type entry struct {
 
 // passed tells whether a settled entry is one that no receipt has settled.
 func (e *entry) passed() bool {
-	return e.ending == endedUnreadable || e.ending == endedDropped || e.ending == endedDiscarded || e.ending == endedFiltered
+	return e.ending == endedDiscarded || e.ending.mark() != 0
 }
 
 // cancelled tells whether a lease is of a message that was cancelled, and whose holder has not answered yet.
-func (e *entry) cancelled() bool { return e.state == leased && e.ending == endedDiscarded }
+func (e *entry) cancelled() bool { return e.state == leased && e.ending == endedCancelled }
 
 // inPlace tells whether a waiting message has kept its place: it goes before those that come behind it in the queue.
 func (e *entry) inPlace() bool { return e.state == waiting && e.ending == endedUnseen }

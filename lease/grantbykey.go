@@ -11,6 +11,7 @@ func (t *Table) GrantByKey(r *codec.GrantByKey, epoch uint32, stampMs int64, hol
 	keys := r.Keys
 	t.grantedMs = max(t.grantedMs, stampMs)
 	t.grant(&r.Grant, epoch, stampMs, holder, r.AtMs, func(g *granting, ci uint32, run *codec.GrantRun) {
+		g.refundable = g.token
 		if !run.Kind.HasKeys() {
 			t.grantRun(g, ci, run)
 			return
@@ -58,7 +59,7 @@ func (t *Table) grantKeyed(g *granting, ci uint32, run *codec.GrantRun, keys []u
 		}
 		t.join(i, key)
 		if l := t.lineOf(i); t.entries.At(i).state == leased {
-			t.noteStart(t.lines.At(l).key, g.startMs)
+			t.noteStart(t.lines.At(l).key, g.startMs, g.refundable)
 			t.reopen(t.lines.At(l).key)
 		}
 	}
@@ -168,6 +169,7 @@ func (t *Table) KeyRoom(slot uint32, queue uint16, hash uint64, nowMs int64) int
 		if g.Ordered {
 			limit.Running = min(limit.Running, 1)
 		}
+		limit.Running -= min(limit.Running, t.holds.perKey[groupKey{group, hash}])
 		return int(min(limit.Running, startsAt(0, nowMs, limit.PerSecond), 1<<30))
 	}
 	ci := t.queues[slot][queue]
@@ -205,17 +207,6 @@ func (t *Table) mayGoOn(slot uint32, queue uint16, e *entry) bool {
 
 // mayRun tells whether another message may run for the key of a line, whatever waits for it.
 func (t *Table) mayRun(l uint32) bool {
-	k, leased := t.lines.At(l).key, uint32(0)
-	g := t.keyed[t.keys.rows.At(k).group]
-	if g == nil {
-		return true
-	}
-	for l := t.keys.rows.At(k).lines; l != 0; l = t.lines.At(l).ofKey {
-		leased += t.lines.At(l).leased
-	}
-	limit := g.limitOf(t.keys.rows.At(k).hash).Running
-	if g.Ordered {
-		limit = min(limit, 1)
-	}
-	return leased < limit
+	key := t.keys.rows.At(t.lines.At(l).key)
+	return t.KeyMayRun(key.group, key.hash)
 }

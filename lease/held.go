@@ -54,7 +54,7 @@ func (t *Table) HeldAt(slot uint32, queue uint16, offset, token uint64) (h Held,
 		return h, protocol.ReasonRegranted, e.sinceMs, false
 	case e.state == leased:
 		return t.held(e), protocol.ReasonNone, 0, true
-	case e.ending == endedExpired:
+	case e.ending.byTime():
 		return h, protocol.ReasonExpired, e.sinceMs, false
 	case e.ending == endedSession:
 		return h, protocol.ReasonSessionExpired, e.sinceMs, false

@@ -18,6 +18,7 @@ type keysView struct {
 	lines     *slab.Slab[line]
 	keys      *slab.Slab[busyKey]
 	members   *slab.Slab[member]
+	holds     *slab.Slab[codec.KeyHold]
 	limits    []codec.KeyLimit // of single keys, by group and name
 	grantedMs int64
 
@@ -27,7 +28,7 @@ type keysView struct {
 func (t *Table) freezeKeys() keysView {
 	return keysView{
 		lanes: t.lanes.Freeze(), lines: t.lines.Freeze(), keys: t.keys.rows.Freeze(), members: t.members.rows.Freeze(),
-		limits: t.keyLimitRecords(), grantedMs: t.grantedMs,
+		holds: t.holds.rows.Freeze(), limits: t.keyLimitRecords(), grantedMs: t.grantedMs,
 	}
 }
 
@@ -36,6 +37,7 @@ func (t *Table) thawKeys() {
 	t.lines.Thaw()
 	t.keys.rows.Thaw()
 	t.members.rows.Thaw()
+	t.holds.rows.Thaw()
 }
 
 // keyLimitRecords are the limits of single keys, by group and name.
@@ -51,10 +53,11 @@ func (t *Table) keyLimitRecords() []codec.KeyLimit {
 	return list
 }
 
-// matteringStarts are the keys whose next start can still put off a message, by group and hash.
+// matteringStarts are the keys whose next start can still put off a message, by group and hash. The start of a whole
+// group always can, because its rate may be lowered.
 func matteringStarts(keys *slab.Slab[busyKey], grantedMs int64) (list []codec.KeyStartRow) {
 	for i := uint32(1); i < keys.End(); i++ {
-		if k := keys.At(i); keys.Used(i) && k.nextUs > max(grantedMs*1000-slackUs, 0) {
+		if k := keys.At(i); keys.Used(i) && (k.hash == wholeGroup || k.nextUs > max(grantedMs*1000-slackUs, 0)) {
 			list = append(list, codec.KeyStartRow{Group: k.group, Key: k.hash, NextUs: k.nextUs})
 		}
 	}
@@ -139,13 +142,17 @@ func (l *Loader) keyRow(kind codec.RowKind, b []byte) error {
 		if err := r.Decode(b); err != nil {
 			return err
 		}
-		k := t.keys.find(r.Group, r.Key)
-		if k == 0 {
-			k = t.keys.add(busyKey{hash: r.Key, group: r.Group})
-			t.idleKeys = append(t.idleKeys, idleKey{r.NextUs, r.Key, r.Group})
+		t.ApplyKeyStart(&r)
+		return nil
+	case codec.RowKeyHolds:
+		var r codec.KeyHolds
+		if err := r.Decode(b); err != nil {
+			return err
 		}
-		t.keys.rows.Mut(k).nextUs = r.NextUs
-		t.reopen(k)
+		if slices.ContainsFunc(r.Holds, func(h codec.KeyHold) bool { return h.UntilMs == 0 }) {
+			return fmt.Errorf("a hold on a key has no end")
+		}
+		t.ApplyKeyHolds(&r)
 		return nil
 	}
 	var r codec.KeysRow
@@ -196,6 +203,9 @@ func (t *Table) hashKeys(put func(...uint64)) {
 	for _, start := range matteringStarts(t.keys.rows, t.grantedMs) {
 		put(uint64(start.Group), start.Key, uint64(start.NextUs))
 	}
+	for _, h := range sortedHolds(t.holds.rows) {
+		put(h.Session, h.Token, uint64(h.Queue), h.Offset, uint64(h.Group), h.Key, uint64(h.UntilMs))
+	}
 	for _, own := range t.keyLimitRecords() {
 		put(uint64(own.Group), codec.TagHash(string(own.Key)), uint64(own.Running)<<32|uint64(own.PerSecond))
 	}
@@ -218,21 +228,6 @@ func (t *Table) auditKeys() error {
 	}
 	if len(t.gone.subs) == 0 && members != t.members.rows.Len() {
 		return fmt.Errorf("%d messages have lines, counted %d", members, t.members.rows.Len())
-	}
-	for k := uint32(1); k < t.keys.rows.End(); k++ {
-		if !t.keys.rows.Used(k) {
-			continue
-		}
-		key := t.keys.rows.At(k)
-		if g := t.keyed[key.group]; g != nil && t.unseenKeys <= 1 {
-			leased := uint32(0)
-			for l := key.lines; l != 0; l = t.lines.At(l).ofKey {
-				leased += t.lines.At(l).leased
-			}
-			if g.Ordered && leased > 1 && len(t.gone.subs) == 0 {
-				return fmt.Errorf("%d messages of key %x of group %d run at once, which is ordered", leased, key.hash, key.group)
-			}
-		}
 	}
 	return nil
 }

@@ -17,14 +17,20 @@ type KeyRules struct {
 	Ordered  bool // the messages of a key run one at a time, in their order
 	HoldDead bool // in an ordered group a dead letter holds its key until it is retried or dropped
 	KeyLimit      // of each key that has none of its own
+
+	Rate GroupRate // of all messages together, with or without a key
 }
 
-func (r KeyRules) none() bool { return !r.Ordered && r.KeyLimit == KeyLimit{NoLimit, NoLimit} }
+func (r KeyRules) none() bool {
+	return !r.Ordered && r.KeyLimit == KeyLimit{NoLimit, NoLimit} && r.Rate.Starts == 0
+}
 
 // keyedGroup is a group that does something by key.
 type keyedGroup struct {
 	KeyRules
 	own map[uint64]ownLimit // by hash of the key
+
+	startedSub uint32 // slot of the subscription that got the newest start under Rate; derived
 }
 
 // ownLimit is the limit of a single key.
@@ -41,7 +47,7 @@ func (g *keyedGroup) limitOf(hash uint64) KeyLimit {
 	return g.KeyLimit
 }
 
-// HasKeyRules tells whether a group has order, or limits, by key.
+// HasKeyRules tells whether a group has order or limits by key, or a rate.
 func (t *Table) HasKeyRules(group uint32) bool { return t.keyed[group] != nil }
 
 // SetKeyRules says what a group does by key. It is told of each change of the group's rules.
@@ -53,6 +59,7 @@ func (t *Table) SetKeyRules(group uint32, rules KeyRules) {
 	case g == nil:
 		g = t.addKeyedGroup(group)
 	}
+	t.changeRate(group, g.Rate, rules.Rate)
 	g.KeyRules = rules
 	t.dropKeyedGroup(group)
 	t.lookAtKeys()
@@ -91,7 +98,7 @@ func (t *Table) ApplyKeyLimit(r *codec.KeyLimit) {
 
 // addKeyedGroup has the queues of a group know keys.
 func (t *Table) addKeyedGroup(group uint32) *keyedGroup {
-	g := &keyedGroup{KeyRules{KeyLimit: KeyLimit{NoLimit, NoLimit}}, map[uint64]ownLimit{}}
+	g := &keyedGroup{KeyRules: KeyRules{KeyLimit: KeyLimit{NoLimit, NoLimit}}, own: map[uint64]ownLimit{}}
 	t.keyed[group] = g
 	for _, slot := range t.ofGroup[group] {
 		for _, ci := range t.queues[slot] {
@@ -111,6 +118,7 @@ func (t *Table) dropKeyedGroup(group uint32) {
 // DropKeyRules forgets what a group that is deleted did by key.
 func (t *Table) DropKeyRules(group uint32) {
 	if g := t.keyed[group]; g != nil {
+		t.changeRate(group, g.Rate, GroupRate{})
 		t.keyLimits -= len(g.own)
 		for _, own := range g.own {
 			t.keyLimitBytes -= int64(len(own.name))
@@ -213,10 +221,11 @@ func (t *Table) EachKey(group, from uint32, most int, visit func(*KeyInfo)) (nex
 		if most--; most < 0 {
 			return k
 		}
-		if !rows.Used(k) || rows.At(k).group != group {
+		if !rows.Used(k) || rows.At(k).group != group || rows.At(k).hash == wholeGroup {
 			continue
 		}
 		info := KeyInfo{Hash: rows.At(k).hash, Limit: t.LimitOf(group, rows.At(k).hash)}
+		info.Running = t.holds.perKey[groupKey{group, info.Hash}]
 		for l := rows.At(k).lines; l != 0; l = t.lines.At(l).ofKey {
 			x := t.lines.At(l)
 			c := t.cursors.At(x.cursor)

@@ -6,7 +6,7 @@ package lease
 //
 // A key is known here while something of it runs or waits. It has a line in each queue where that is so: messages that
 // came back, and behind them those that are parked. A line is open while it has something to give and its key has room;
-// pops take from open lines (broker/planbykey.go). Which lines are open is derived, like the lists of messages that came back.
+// pops take from open lines (broker/internal/leader/planbykey.go). Which lines are open is derived, like the lists of messages that came back.
 //
 // Messages that a group has known since before it did anything by key, and those that it was given again from dead
 // letters, have no line until a pop comes to them and tells their key.
@@ -14,7 +14,8 @@ package lease
 // busyKey is a key of a group of which something runs or waits, or ran a moment ago.
 type busyKey struct {
 	hash   uint64
-	nextUs int64 // when the next message may start, on the lease clock; 0: no limit has ever said
+	nextUs int64  // when the next message may start, on the lease clock; 0: no limit has ever said
+	newest uint64 // token of the grant that moved nextUs last, if its start can be refunded; derived
 	group  uint32
 	lines  uint32 // the first one
 }
@@ -141,8 +142,8 @@ func (t *Table) join(i uint32, hash uint64) {
 	t.reopen(t.lines.At(l).key)
 }
 
-// started counts a lease of entry i for its key.
-func (t *Table) started(i uint32, atMs int64) {
+// started counts a lease of entry i for its key. refundable is as in noteStart.
+func (t *Table) started(i uint32, atMs int64, refundable uint64) {
 	l := t.lineOf(i)
 	if l == 0 {
 		return
@@ -150,22 +151,24 @@ func (t *Table) started(i uint32, atMs int64) {
 	x := t.lines.Mut(l)
 	x.leased++
 	x.parkedFirst = t.entries.At(i).attempts > 1
-	t.noteStart(x.key, atMs)
+	t.noteStart(x.key, atMs, refundable)
 	if x.open { // others come first
 		t.setOpen(l, false, false)
 	}
 	t.reopen(x.key)
 }
 
-// noteStart has the limit of starts of a key count one more.
-func (t *Table) noteStart(k uint32, atMs int64) {
+// noteStart has the limit of starts of a key count one more. refundable is the token of the grant, or 0 for a lease that
+// comes back to a handler that has already started.
+func (t *Table) noteStart(k uint32, atMs int64, refundable uint64) {
 	key := t.keys.rows.At(k)
 	g := t.keyed[key.group]
 	if g == nil {
 		return
 	}
 	if perSecond := g.limitOf(key.hash).PerSecond; perSecond != NoLimit {
-		t.keys.rows.Mut(k).nextUs = nextStart(key.nextUs, atMs, perSecond)
+		x := t.keys.rows.Mut(k)
+		x.nextUs, x.newest = nextStart(key.nextUs, atMs, perSecond), refundable
 	}
 }
 
@@ -279,7 +282,8 @@ func (t *Table) room(k uint32, nowMs int64) (n uint32, putOffMs int64) {
 	if g == nil {
 		return NoLimit, 0
 	}
-	var leased, waiting, returned, dead uint32
+	var waiting, returned, dead uint32
+	leased := t.holds.perKey[groupKey{key.group, key.hash}]
 	for l := key.lines; l != 0; l = t.lines.At(l).ofKey {
 		x := t.lines.At(l)
 		if t.cursors.At(x.cursor).sub == 0 { // gone
@@ -306,6 +310,10 @@ func (t *Table) room(k uint32, nowMs int64) (n uint32, putOffMs int64) {
 
 // reopen opens the lines of a key that have something to give, if it has room, and closes the others.
 func (t *Table) reopen(k uint32) {
+	if t.keys.rows.At(k).hash == wholeGroup {
+		t.awaitStart(k)
+		return
+	}
 	room, putOffMs := t.room(k, t.wheel.Now())
 	for l := t.keys.rows.At(k).lines; l != 0; l = t.lines.At(l).ofKey {
 		x := t.lines.At(l)
@@ -406,6 +414,7 @@ func (t *Table) pushReturned(l, i uint32) {
 
 // leaveReady takes the ready entry i off the list that it is on.
 func (t *Table) leaveReady(c *cursor, i uint32) {
+	t.removeSuspect(c, i)
 	e := t.entries.Mut(i)
 	if l := t.lineOf(i); l != 0 {
 		t.unlink(&t.lines.Mut(l).returned, i)

@@ -59,6 +59,8 @@ func (l *Loader) Row(kind codec.RowKind, b []byte) error {
 		return l.newCursor(&r)
 	case codec.RowReset:
 		return l.reset(b)
+	case codec.RowEndings:
+		return l.endings(b)
 	case codec.RowMessage:
 		if err := l.message.Decode(b); err != nil {
 			return err
@@ -85,7 +87,7 @@ func (l *Loader) Row(kind codec.RowKind, b []byte) error {
 			return err
 		}
 		return l.countUnseen(&l.unseen)
-	case codec.RowKeys, codec.RowKeyLimit, codec.RowKeyStart:
+	case codec.RowKeys, codec.RowKeyLimit, codec.RowKeyStart, codec.RowKeyHolds:
 		return l.keyRow(kind, b)
 	case codec.RowNotes:
 		var r codec.NotesRow
@@ -143,6 +145,7 @@ func (l *Loader) newCursor(r *codec.CursorRow) error {
 	c := t.cursors.Mut(l.cursor)
 	// What is remembered adds itself below; it is counted here.
 	c.next, c.settled, c.skipped, c.unreadable, c.dropped = r.Next, r.Settled, r.Skipped, r.Unreadable, r.Dropped
+	c.knownFrom = c.next // unless a mark follows
 	return nil
 }
 
@@ -182,6 +185,9 @@ func (l *Loader) newMessage(r *codec.MessageRow) error {
 		holder, live := l.slotOf(r.Session)
 		if !live {
 			return fmt.Errorf("offset %d is leased to session %d, which does not live", r.Offset, r.Session)
+		}
+		if e.ending == endedDiscarded { // only a cancellation leaves a message leased
+			e.ending = endedCancelled
 		}
 		t.fitHolders(holder)
 		e.holder = holder

@@ -103,7 +103,35 @@ func (t *Table) lendLost(ci uint32, c *cursor, x *codec.ChangeEntry, stampMs int
 		return false
 	}
 	t.fitHolders(holder)
-	t.lend(&granting{x.Token, stampMs, stampMs, stampMs, holder, 0}, c, i)
+	t.lend(&granting{x.Token, stampMs, stampMs, stampMs, holder, 0, 0}, c, i)
 	t.entries.Mut(i).ordinal = ordinal
 	return true
+}
+
+// entryOfLost returns the entry for the checkpoint of a grant that was lost in a crash, or zero if the record does not
+// fit. A message without an entry gets one and stays ready in its place. The lease is not restored, because its end was
+// lost with the grant; the holder's next renewal restores it.
+func (t *Table) entryOfLost(r *codec.Checkpoint) uint32 {
+	slot, ok := t.byID[r.Sub]
+	if !ok || int(r.Queue) >= len(t.queues[slot]) {
+		return 0
+	}
+	if i, e := t.lookup(slot, r.Queue, r.Offset); e != nil {
+		if e.token > r.Token {
+			return 0
+		}
+		return i
+	}
+	ci := t.queues[slot][r.Queue]
+	c := t.cursors.Mut(ci)
+	i := t.takeLost(ci, c, r.Offset, r.Token)
+	if i != 0 {
+		e := t.entries.Mut(i)
+		e.state, e.ending = waiting, endedUnseen
+		c.waiting++
+		t.subs.Mut(c.sub).waiting++
+		t.makeReady(i)
+		t.waits(i)
+	}
+	return i
 }

@@ -96,6 +96,9 @@ func (t *Table) History(r *codec.History, position uint64) {
 // Checkpoint applies a CHECKPOINT record that lies at position.
 func (t *Table) Checkpoint(r *codec.Checkpoint, position uint64) {
 	_, i := t.messageOf(r.Sub, &codec.HeldMessage{Queue: r.Queue, Offset: r.Offset, Token: r.Token})
+	if i == 0 && t.lostToken(r.Token) {
+		i = t.entryOfLost(r)
+	}
 	if i == 0 || t.entries.At(i).state == settled {
 		t.violate("checkpoint of offset %d by token %d, which is settled", r.Offset, r.Token)
 		return

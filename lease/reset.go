@@ -77,6 +77,7 @@ func (t *Table) replaceCursor(slot uint32, q codec.NewStart, dropDead bool) {
 	*t.cursors.Mut(to) = cursor{start: q.Next, next: q.Next, sub: slot, queue: q.Queue, voidToken: t.NewestToken()}
 	t.queues[slot][q.Queue] = to
 	old := t.cursors.Mut(from)
+	t.cursors.Mut(to).knownFrom = old.knownAfterReset(q.Next)
 	if t.keyed[t.subs.At(slot).group] != nil {
 		t.laneOf(to)
 	}
@@ -99,6 +100,7 @@ func (t *Table) replaceCursor(slot uint32, q codec.NewStart, dropDead bool) {
 	s := t.subs.Mut(slot)
 	s.leased -= uint64(old.leased)
 	s.waiting -= uint64(old.waiting)
+	s.suspects -= old.nSuspects
 	t.leased -= int(old.leased)
 	t.gone.unsettled += int(old.leased) + int(old.waiting)
 	old.sub = 0
@@ -270,6 +272,10 @@ func (t *Table) SetFilter(r *codec.Filter) {
 	s := t.subs.Mut(slot)
 	s.nTags = uint32(copy(s.filter[:], r.Filter))
 	clear(s.filter[s.nTags:])
+	for _, ci := range t.queues[slot] {
+		c := t.cursors.Mut(ci)
+		c.doubtBelow(c.next)
+	}
 }
 
 // reset gives out what a cursor keeps of its newest reset.

@@ -30,6 +30,13 @@ func (t *Table) UnsettledBetween(slot uint32, queue uint16, from, end uint64, vi
 	}
 }
 
+// UnsettledBelow is UnsettledBetween from offset 0.
+//
+// Deprecated: Use [Table.UnsettledBetween].
+func (t *Table) UnsettledBelow(slot uint32, queue uint16, end uint64, visit func(offset uint64) bool) {
+	t.UnsettledBetween(slot, queue, 0, end, visit)
+}
+
 // IsUnsettled tells whether a subscription knows a message and has not settled it.
 func (t *Table) IsUnsettled(slot uint32, queue uint16, offset uint64) bool {
 	if e := t.find(slot, queue, offset); e != nil {
@@ -80,6 +87,7 @@ func (t *Table) dropAt(g *granting, ci uint32, c *cursor, offset uint64) {
 		t.drop(ci, offset, g.stampMs)
 	case i == 0 && offset == c.next:
 		c.next++
+		c.doubtBelow(c.next)
 		c.dropped++
 		t.dropped++
 	default:
@@ -91,12 +99,16 @@ func (t *Table) dropAt(g *granting, ci uint32, c *cursor, offset uint64) {
 func (t *Table) drop(ci uint32, offset uint64, stampMs int64) {
 	c := t.cursors.Mut(ci)
 	if t.dropParked(ci, offset) { // it never had a receipt
+		c.doubtBelow(offset + 1)
 		c.dropped++
 		t.dropped++
 		return
 	}
 	i := t.index.get(ci, &c.tree, offset)
-	if t.entries.At(i).state == leased {
+	if e := t.entries.At(i); e.state == leased {
+		if h, ok := t.keyHoldFor(i); ok && t.OnLeaseDropped != nil {
+			t.OnLeaseDropped(e.holder, h)
+		}
 		t.leaveLeased(c, i)
 	} else {
 		t.leaveUnheld(c, i)
@@ -123,6 +135,7 @@ func (t *Table) pass(ci uint32, begin uint64) (n uint64) {
 	from := c.next
 	n = begin - from
 	c.next = begin
+	c.doubtBelow(begin)
 	if c.ahead == 0 {
 		return n
 	}

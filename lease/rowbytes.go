@@ -17,7 +17,9 @@ var (
 	keysRowBytes    = codec.RowBytes(&codec.KeysRow{})
 	keyedBytes      = codec.RowBytes(&codec.KeysRow{Messages: make([]codec.KeyedMessage, 1)}) - keysRowBytes
 	keyLimitBytes   = codec.RowBytes(&codec.KeyLimit{})
+	keyHoldBytes    = codec.RowBytes(&codec.KeyHolds{Holds: make([]codec.KeyHold, 1)})
 	keyStartBytes   = codec.RowBytes(&codec.KeyStartRow{})
+	endingBytes     = codec.RowBytes(&codec.EndingsRow{Marks: make([]codec.EndingMark, 1)}) - listRowBytes
 	settledBytes    = codec.RowBytes(&codec.SettledRow{Messages: make([]codec.SettledMessage, 1)}) - listRowBytes
 )
 
@@ -28,8 +30,10 @@ func (t *Table) RowBytes() int64 {
 		int64(t.cursors.Len())*(cursorRowBytes+3*listRowBytes+5*codec.RowBlockBytes) +
 		int64(t.entries.Len())*(messageRowBytes+readyBytes+unseenBytes) +
 		int64(t.settled.rows.Len())*settledBytes +
+		int64(t.settled.rows.Len()+t.done+t.cursors.Len())*(endingBytes+1) +
+		int64(t.subs.Len())*(listRowBytes+codec.RowBlockBytes) +
 		int64(t.notes.rows.Len())*noteBytes + int64(t.cursors.Len())*(notesRowBytes+codec.RowBlockBytes) +
-		int64(t.marks.Len())*popMarkRowBytes +
+		int64(t.marks.Len())*popMarkRowBytes + int64(t.holds.rows.Len())*keyHoldBytes +
 		int64(t.lanes.Len())*(keysRowBytes+codec.RowBlockBytes) + int64(t.members.rows.Len()+t.parked)*keyedBytes +
 		int64(t.keyLimits)*keyLimitBytes + t.keyLimitBytes + int64(t.keys.rows.Len())*keyStartBytes
 }

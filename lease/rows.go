@@ -89,6 +89,7 @@ func (v *View) Rows(sessionID func(slot uint32) uint64, emit func(kind codec.Row
 	w.notes()
 	w.popMarks()
 	w.keyStarts()
+	w.keyHolds()
 	return w.err
 }
 
@@ -98,8 +99,9 @@ type rowWriter struct {
 	sessionID func(uint32) uint64
 	emit      func(codec.RowKind, []byte) error
 	buf       []byte
-	unseen    codec.UnseenRow // of the cursor at hand
-	shortened codec.MemoryRow // the same
+	unseen    codec.UnseenRow  // of the cursor at hand
+	shortened codec.MemoryRow  // the same
+	marks     codec.EndingsRow // of the current subscription
 	err       error
 }
 
@@ -135,13 +137,15 @@ func (w *rowWriter) subscription(s *sub, cursors []uint32) {
 		w.keys(i)
 	}
 	w.settled(s.memory.head)
+	w.endings(s, cursors)
 }
 
 func (w *rowWriter) message(e *entry) bool {
 	row := codec.MessageRow{
 		Offset: e.offset, Token: e.token, AtMs: e.atMs, SinceMs: e.sinceMs,
 		Attempts: e.attempts, Ordinal: e.ordinal, Renewals: e.renewals,
-		Failures: e.failures, Expiries: e.expiries, Losses: e.losses, State: uint8(e.state), Ending: uint8(e.ending),
+		Failures: e.failures, Expiries: e.expiries, Losses: e.losses, State: uint8(e.state),
+		Ending: uint8(e.ending.stored()),
 	}
 	if e.state == leased {
 		row.Session = w.sessionID(e.holder)

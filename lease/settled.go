@@ -29,14 +29,14 @@ type settledMessage struct {
 	offset  uint64
 	token   uint64 // of the newest grant
 	sinceMs int64  // when it was settled
-	cursor  uint32 // with the bit lostMessage
+	cursor  uint32 // with the bits lostMessage and markBits
 	next    uint32 // the one of the same subscription that was settled after it
 }
 
-// lostMessage marks a message that no receipt has settled: its bytes are damaged, or retention removed it.
+// lostMessage marks a message that no receipt has settled. markBits say how it ended instead.
 const lostMessage = 1 << 31
 
-func (m *settledMessage) cursorAt() uint32 { return m.cursor &^ lostMessage }
+func (m *settledMessage) cursorAt() uint32 { return m.cursor &^ (lostMessage | markBits) }
 
 func (m *settledMessage) place() (cursor uint32, offset uint64) { return m.cursorAt(), m.offset }
 
@@ -86,7 +86,8 @@ func (t *Table) known(slot uint32, queue uint16, offset uint64) *entry {
 func (t *Table) keep(ci uint32, c *cursor, i uint32) {
 	e := t.entries.At(i)
 	m := settledMessage{offset: e.offset, token: e.token, sinceMs: e.sinceMs, cursor: ci}
-	switch e.ending {
+	m.cursor |= uint32(e.ending.mark()) << markShift
+	switch e.ending.stored() {
 	case endedUnreadable:
 		c.unreadable++
 		m.cursor |= lostMessage
@@ -137,6 +138,9 @@ func (t *Table) forget(slot uint32) {
 	i := l.head
 	m := t.settled.rows.At(i)
 	s.horizonMs = max(s.horizonMs, m.sinceMs)
+	if m.lost() {
+		t.cursors.Mut(m.cursorAt()).doubtBelow(m.offset + 1)
+	}
 	if l.head = m.next; l.head == 0 {
 		l.tail = 0
 	}

@@ -7,9 +7,9 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -18,7 +18,7 @@ var seedFlag = flag.Uint64("seed", 0, "seed of the random tests, as a failed run
 func newRand(t testing.TB) *rand.Rand {
 	seed := *seedFlag
 	if seed == 0 {
-		seed = uint64(time.Now().UnixNano())
+		seed = testsize.Seed()
 	}
 	t.Logf("seed %d", seed)
 	return rand.New(rand.NewPCG(seed, 1))
@@ -217,7 +217,7 @@ func auditAll(t *Table) error {
 	for _, cursors := range all {
 		for _, ci := range cursors {
 			c := t.cursors.At(ci)
-			for _, tree := range []*tree{&c.tree, &c.unseen, &c.dead} {
+			for _, tree := range []*tree{&c.tree, &c.unseen, &c.dead, &c.suspects} {
 				n, err := countNodes(&t.index, tree)
 				if err != nil {
 					return err

@@ -49,6 +49,7 @@ type sub struct {
 	// unpublished is the first of them that was not copied to the topic of dead letters; 0: there is none. Derived.
 	unpublished  uint32
 	nUnpublished uint32
+	suspects     uint32 // ready suspects of its cursors; derived
 }
 
 // cursor is one subscription's position on one queue.
@@ -65,6 +66,9 @@ type cursor struct {
 	// dead has the dead letters; derived.
 	dead  tree
 	nDead uint32
+	// suspects has the ready suspects; derived.
+	suspects  tree
+	nSuspects uint32
 	// lane has what it knows of keys; 0: its group does nothing by key.
 	lane uint32
 
@@ -75,6 +79,8 @@ type cursor struct {
 	skipped    uint64
 	unreadable uint64
 	dropped    uint64 // removed by retention before anybody settled them
+
+	knownFrom uint64 // see endings.go
 
 	// Of the newest reset: see reset.go.
 	voidToken uint64 // receipts with this token or an older one are void
@@ -116,6 +122,7 @@ type Table struct {
 	idleKeys      []idleKey
 	keyWheel      *timingwheel.Wheel // by key: when it may start again
 	unseenKeys    uint32             // see lookAtKeys
+	holds         keyHolds
 
 	// Derived.
 	wheel       *timingwheel.Wheel
@@ -135,6 +142,11 @@ type Table struct {
 
 	// OnReady is told when a message of a subscription (slot) and queue can be granted again. May be nil.
 	OnReady func(sub uint32, queue uint16)
+	// OnStartRoom is called for each subscription (slot) of a group when its rate allows another start. May be nil.
+	OnStartRoom func(sub uint32)
+	// OnLeaseDropped is called when retention removes a leased message that counts against a key. It gets the slot of
+	// the holder and the result of KeyHoldFor. May be nil.
+	OnLeaseDropped func(holder uint32, h codec.KeyHold)
 	// OnViolation is told of a record whose precondition did not hold; the record then does nothing. It is
 	// counted in any case. May be nil.
 	OnViolation func(what string)
@@ -154,6 +166,7 @@ func New() *Table {
 		notes:   newPlaced[note](),
 		keyed:   map[uint32]*keyedGroup{}, keys: newPlaced[busyKey](), lanes: slab.New[lane](), lines: slab.New[line](),
 		members: newPlaced[member](), far: map[messagePlace]uint64{}, mostApart: mostApart, keyWheel: timingwheel.New(0),
+		holds:   newKeyHolds(),
 		wheel:   timingwheel.New(0),
 		byID:    map[uint32]uint32{},
 		byPair:  map[uint64]uint32{},
@@ -188,6 +201,9 @@ func (t *Table) Find(group, topic uint32) (Sub, bool) {
 
 // At is the subscription in a slot that is in use.
 func (t *Table) At(slot uint32) Sub { return t.view(slot) }
+
+// End is greater than every slot that is in use. A free slot below it has no messages.
+func (t *Table) End() uint32 { return t.subs.End() }
 
 // NextID is the id that the next SUBSCRIBE record must carry.
 func (t *Table) NextID() uint32 { return t.nextSub }
@@ -393,6 +409,9 @@ func (t *Table) NextTimer() (atMs int64, ok bool) {
 	if t.unseenKeys > 1 {
 		return t.wheel.Now(), true
 	}
+	if holdMs, any := t.holds.wheel.Next(); any && (!ok || holdMs < atMs) {
+		atMs, ok = holdMs, true
+	}
 	if keyMs, any := t.keyWheel.Next(); any && (!ok || keyMs < atMs) {
 		return keyMs, true
 	}
@@ -436,6 +455,7 @@ func unseenTree(cursor uint32) uint32 { return cursor | 1<<31 }
 func (t *Table) makeReady(i uint32) {
 	e := t.entries.Mut(i)
 	e.ready = true
+	t.addSuspect(i)
 	if l := t.lineOf(i); l != 0 {
 		t.pushReturned(l, i)
 		t.reopen(t.lines.At(l).key)

@@ -76,7 +76,8 @@ func Build(ctx context.Context, j *journal.Journal, st *state.State, index *cons
 	scan.Damaged = func(position uint64, why error) {
 		damage = position
 		if scan.Places <= journal.MostDamageLines {
-			logger.Error("the log is damaged where the index is built anew from it; the messages there cannot be delivered", "position", position, "why", why)
+			logger.Error("found damage in the log while rebuilding the queue index: "+
+				"the affected messages cannot be delivered", "position", position, "why", why)
 		}
 	}
 	scan.Each = func(r mmaplog.Record) error {

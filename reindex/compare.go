@@ -59,7 +59,8 @@ func (m *Mender) compareWithLog(ctx context.Context, names []state.QueueName) (m
 	scan.Damaged = func(position uint64, why error) {
 		c.damage = position
 		if scan.Places <= journal.MostDamageLines {
-			m.o.Logger.Error("the log is damaged where the queue index is mended from it; the messages there cannot be delivered", "position", position, "why", why)
+			m.o.Logger.Error("found damage in the log while repairing the queue index: "+
+				"the affected messages cannot be delivered", "position", position, "why", why)
 		}
 	}
 	if err := scan.Run(ctx); err != nil {
@@ -128,7 +129,7 @@ func (c *comparison) message(q *queueComparison, offset uint64, entry consumeque
 func (c *comparison) missing(q *queueComparison, to uint64) error {
 	begin, ok := c.beginOf(q.name)
 	if !ok {
-		return errors.New("broker: the topic was deleted while its index was mended")
+		return errors.New("broker: the topic was deleted while its index was being repaired")
 	}
 	q.next = max(q.next, min(begin, to))
 	for ; q.next < to; q.next++ {

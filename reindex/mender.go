@@ -145,7 +145,7 @@ func (m *Mender) start() {
 		defer cancel()
 		defer func() {
 			if r := recover(); r != nil {
-				m.o.Fail(fmt.Errorf("panic while the queue index was mended: %v\n%s", r, debug.Stack()))
+				m.o.Fail(fmt.Errorf("panic while repairing the queue index: %v\n%s", r, debug.Stack()))
 			}
 		}()
 		for {
@@ -222,9 +222,11 @@ func (m *Mender) mend(ctx context.Context, names []state.QueueName) {
 	if ctx.Err() != nil {
 		return
 	}
-	m.o.Logger.Warn("the queue index was wrong and was compared with the log", "queues", len(names), "entries stored again", entries, "damaged messages", lost)
+	m.o.Logger.Warn("the queue index was wrong and was repaired from the log",
+		"queues", len(names), "entries stored again", entries, "damaged messages", lost)
 	if len(failed) > 0 {
-		m.o.Logger.Error("the queue index could not be compared with the log; that is tried again", "queues", len(failed), "error", failed[0])
+		m.o.Logger.Error("cannot repair the queue index from the log; trying again",
+			"queues", len(failed), "error", failed[0])
 	}
 	for some := range slices.Chunk(names, mendSlice) {
 		m.o.Mended(some)

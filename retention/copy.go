@@ -32,6 +32,8 @@ func (s *segment) copyNeeded() (bool, error) {
 			}
 			switch {
 			case allowed:
+			case s.force && s.giveUpInPlace():
+				continue
 			case s.force:
 				s.keepFirst(few)
 			default:
@@ -128,12 +130,13 @@ func (s *segment) doubt(m *liveMessage) (damaged bool) {
 	r := s.r
 	if !m.copied && m.entry.Flags&reindex.Lost == 0 && !r.Mender.Lost(m.Topic, m.Queue, m.Offset) {
 		r.Mender.Wrong(m.Topic, m.Queue)
-		s.held, s.busy = "a queue index that is being mended", true
+		s.held, s.busy = "a queue index that is being repaired", true
 		return false
 	}
 	// Nobody can be given it. It goes with its segment, and counts as dropped.
 	s.damaged[m.MessageName] = true
-	r.Logger.Error("an unsettled message is damaged and cannot be kept", "topic", m.Topic, "queue", m.Queue, "offset", m.Offset,
+	r.Logger.Error("an unfinished message is damaged and cannot be kept",
+		"topic", m.Topic, "queue", m.Queue, "offset", m.Offset,
 		"position", m.entry.Position)
 	return true
 }
@@ -146,8 +149,8 @@ func (s *segment) copyOne(m *liveMessage) (bool, error) {
 		return true, nil
 	}
 	raw := make([]byte, m.entry.Size)
-	err := r.log.ReadAt(raw, m.entry.Position)
-	if errors.Is(err, mmaplog.ErrClosed) {
+	err := r.log.ReadWhole(raw, m.entry.Position)
+	if errors.Is(err, mmaplog.ErrClosed) || errors.Is(err, mmaplog.ErrRestorePending) {
 		return false, err
 	}
 	var h codec.Header
@@ -165,18 +168,11 @@ func (s *segment) copyOne(m *liveMessage) (bool, error) {
 	}
 	crc := codec.Checksum(0, payload)
 	ok := s.change(func(tx *journal.Tx) bool {
-		switch worst := len(raw) + worstSmall; {
-		case !s.keeps(tx, m):
-		case !tx.Claim(worst):
-			s.busy = true
-			return false
-		default:
+		return !s.keeps(tx, m) || s.write(tx, len(raw)+worstSmall, func(tx *journal.Tx) {
 			tx.AppendCopy(&place, h.Born(), payload, crc)
 			r.copied.Add(1)
 			s.copied++
-			tx.Release(worst)
-		}
-		return true
+		})
 	})
 	return ok, nil
 }

@@ -72,7 +72,7 @@ func (r *Retention) WarnIdle() {
 		r.warned = warned
 	})
 	for _, g := range list {
-		r.Logger.Warn("a group has had no session for long and will soon stop holding data: what it has not settled may then go",
+		r.Logger.Warn("an idle group will soon stop holding data: retention may then delete its unfinished messages",
 			"group", g.name, "in", max(g.left, time.Duration(IdleGraceMs)*time.Millisecond).Round(time.Second))
 	}
 }

@@ -47,17 +47,18 @@ func (s *segment) moveHistories() (bool, error) {
 func (s *segment) moveHistory(reader *history.Reader, m *lease.NotedMessage) (moved, ok bool, err error) {
 	r := s.r
 	record, err := readHistory(reader, m)
-	if errors.Is(err, mmaplog.ErrClosed) {
+	if errors.Is(err, mmaplog.ErrClosed) || errors.Is(err, mmaplog.ErrRestorePending) {
 		return false, false, err
 	}
 	if err != nil {
-		r.Logger.Error("how a message has failed cannot be read any more", "queue", m.Queue, "offset", m.Offset, "error", err)
+		r.Logger.Error("cannot read the attempt history of a message",
+			"queue", m.Queue, "offset", m.Offset, "error", err)
 	}
 	if len(record.Attempts) == 0 && len(record.Checkpoint) == 0 {
 		return true, true, nil // its notes name what is gone
 	}
 	if r.log.DiskFull() && r.log.DiskFree() < longestHistory+worstSmall {
-		s.held = "a disk that has no room for how messages have failed"
+		s.held = "a disk that has no room to copy the attempt history of messages"
 		return false, false, nil
 	}
 	ok = s.change(func(tx *journal.Tx) bool {
@@ -71,14 +72,8 @@ func (s *segment) moveHistory(reader *history.Reader, m *lease.NotedMessage) (mo
 			moved = now == lease.Note{} // it is settled
 			return true
 		}
-		if !tx.Claim(longestHistory) {
-			s.busy = true
-			return false
-		}
-		defer tx.Release(longestHistory)
-		tx.Append(record)
-		moved = true
-		return true
+		moved = s.write(tx, longestHistory, func(tx *journal.Tx) { tx.Append(record) })
+		return moved
 	})
 	return moved, ok, nil
 }

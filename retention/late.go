@@ -22,7 +22,7 @@ import (
 // the log's start, and a pop that meets one passes it as dropped. What a group needs of them is copied like any
 // unsettled message, also what its cursor has not reached: it may have been visible for a millisecond.
 //
-// The copy is looked up when an entry points below the log's start (section.entryOf in package broker).
+// The copy is looked up when an entry points below the log's start (EntryOf in broker/internal/node).
 
 // lateRun is offsets of a queue, from from up to end, of which some are of messages that became visible late from the
 // segment.
@@ -127,7 +127,7 @@ func (s *segment) firstKept(r *lateRun, to uint64) (uint64, error) {
 func (s *segment) checkLates() (bool, error) {
 	for i := range s.lates {
 		if s.sparse { // all of it stays
-			if ok, err := s.gatherYoung(&s.lates[i]); !ok {
+			if ok, err := s.gatherYoung(&s.lates[i], true); !ok {
 				return false, err
 			}
 			continue
@@ -140,7 +140,7 @@ func (s *segment) checkLates() (bool, error) {
 			return false, err
 		}
 		if s.lates[i].young {
-			if ok, err := s.gatherYoung(&s.lates[i]); !ok {
+			if ok, err := s.gatherYoung(&s.lates[i], false); !ok {
 				return false, err
 			}
 		}
@@ -211,8 +211,8 @@ func (s *segment) gatherLate(q state.QueueName, offsets []uint64) (bool, error) 
 	return s.addLate(found), nil
 }
 
-// gatherYoung has all messages of a run copied that lie in the segment. What groups need of them was gathered before.
-func (s *segment) gatherYoung(r *lateRun) (bool, error) {
+// gatherYoung has the messages of a run copied that lie in the segment: all of them, or only those that were delayed.
+func (s *segment) gatherYoung(r *lateRun, all bool) (bool, error) {
 	var found []liveMessage
 	var some [consumequeue.BlockEntries]consumequeue.Entry
 	for from := r.from; from < r.end; {
@@ -227,7 +227,7 @@ func (s *segment) gatherYoung(r *lateRun) (bool, error) {
 		for _, entry := range some[:n] {
 			name := state.MessageName{Topic: r.Topic, Queue: r.Queue, Offset: from}
 			is := entry.Position >= s.first && entry.Position < s.end && state.WasDelayed(entry, name)
-			if s.sparse {
+			if all {
 				var known bool
 				if is, known = s.isRest(name, entry); !known {
 					return false, nil

@@ -37,7 +37,8 @@ func (s *segment) movePending() (bool, error) {
 	}
 	scan := journal.Scan{Log: r.log, To: s.end}
 	scan.Damaged = func(position uint64, why error) {
-		r.Logger.Error("the log is damaged where delayed messages are moved out of it", "position", position, "why", why)
+		r.Logger.Error("found damage in the log while copying delayed messages out of an old segment",
+			"position", position, "why", why)
 	}
 	scan.Each = func(rec mmaplog.Record) error {
 		if rec.Header.Type != codec.TypeDelayed {
@@ -88,20 +89,15 @@ func (s *segment) moveOne(rec *mmaplog.Record) error {
 		if !tx.State.Delayed.Pending(place.Number) {
 			return true
 		}
-		worst := int(rec.Header.Length) + worstSmall
-		if !tx.Claim(worst) {
-			s.busy = true
-			return false
-		}
-		defer tx.Release(worst)
-		if !tx.State.Delayed.Kept(place.Topic, rec.Header.Position) {
-			x := scheduler.EntryOf(&place, &rec.Header, order)
-			r.Delayed.Drop(tx, delay.Kind(place.Kind), &x)
-			return true
-		}
-		r.Delayed.AppendAgain(tx, &place, rec.Header.Position, rec.Header.Born(), rec.Payload, crc, order)
-		r.copied.Add(1)
-		return true
+		return s.write(tx, int(rec.Header.Length)+worstSmall, func(tx *journal.Tx) {
+			if !tx.State.Delayed.Kept(place.Topic, rec.Header.Position) {
+				x := scheduler.EntryOf(&place, &rec.Header, order)
+				r.Delayed.Drop(tx, delay.Kind(place.Kind), &x)
+				return
+			}
+			r.Delayed.AppendAgain(tx, &place, rec.Header.Position, rec.Header.Born(), rec.Payload, crc, order)
+			r.copied.Add(1)
+		})
 	})
 	if !ok {
 		return errStopMoving
@@ -123,11 +119,9 @@ func (s *segment) giveUpPending() (bool, error) {
 				if !tx.State.Delayed.Pending(x.Number) {
 					return true
 				}
-				if !tx.Claim(worstSmall) {
+				if !s.write(tx, worstSmall, func(tx *journal.Tx) { r.Delayed.Drop(tx, kind, &x) }) {
 					return false
 				}
-				defer tx.Release(worstSmall)
-				r.Delayed.Drop(tx, kind, &x)
 				tx.Later(func() {
 					r.Logger.Error("a delayed message is damaged and cannot be kept", "topic", x.Topic, "queue", x.Queue, "position", x.Position)
 				})

@@ -108,11 +108,6 @@ func (s *segment) retain(tx *journal.Tx, queues []codec.QueueBegin, start uint64
 		s.busy = true
 		return false
 	}
-	if !tx.Claim(worstSmall) {
-		s.busy = true
-		return false
-	}
-	defer tx.Release(worstSmall)
 	rec := codec.Retain{LogStart: start}
 	for _, q := range queues {
 		if slot, ok := tx.State.Topics.QueueSlot(q.Topic, q.Queue); ok && q.Begin > tx.State.Topics.Queue(slot).Begin {
@@ -121,12 +116,19 @@ func (s *segment) retain(tx *journal.Tx, queues []codec.QueueBegin, start uint64
 	}
 	if len(rec.Queues) > 0 || start > 0 {
 		before := tx.State.Leases.Dropped()
-		tx.Append(&rec)
+		if !s.write(tx, worstSmall, func(tx *journal.Tx) {
+			s.r.countUnread(tx, rec.Queues, "retention")
+			tx.Append(&rec)
+		}) {
+			return false
+		}
 		lost := tx.State.Leases.Dropped() - before
 		s.dropped += lost
 		s.r.Retained(rec.Queues, lost)
 		if lost > 0 {
-			tx.Later(func() { s.r.Logger.Warn("messages were dropped that a group had not settled", "messages", lost) })
+			tx.Later(func() {
+				s.r.Logger.Warn("retention dropped messages that a group had not finished", "messages", lost)
+			})
 		}
 	}
 	return true

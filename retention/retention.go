@@ -3,7 +3,8 @@
 //   - two snapshots stand for its records (journal.Journal.Covered);
 //   - its messages are older than Policy.Age, or the log is longer than Policy.Bytes, or than the disk has room for; or
 //     none of them can be read any more, because their topics were deleted or emptied;
-//   - every group that holds data has been given them, or lacks only a few, which wait for it from then on (unread.go).
+//   - every group that holds data has been given them, or lacks only a few, which wait for it from then on (unread.go,
+//     inplace.go).
 //     What is not settled is copied to the end of the log, as it is (COPY records), and keeps its offset, its id and its
 //     state (docs/decisions/006). needed.go says how much is copied.
 //
@@ -90,7 +91,8 @@ type Options struct {
 	// DiskRoom is how many bytes the log may take of the disk, beside the segments that there are, without taking
 	// what acks need.
 	DiskRoom func() int64
-	// MayAppend tells, with the lock held, whether so many bytes leave what acks need on a full disk.
+	// MayAppend tells, with the lock held, whether so many bytes leave what acks need on a full disk. It may be nil;
+	// prefer journal.Options.CheckDisk, which applies to every write.
 	MayAppend func(bytes int) bool
 	// Retained is called in a Hold, after a RETAIN or TOPIC_RULES record that moved the beginnings of these queues, and
 	// took lost unsettled messages from groups.
@@ -109,6 +111,7 @@ type Retention struct {
 	vacatedAt       atomic.Uint64 // end of the log then
 	removed, copied atomic.Uint64
 	waiting         atomic.Uint64 // see KeptUnread
+	deletedUnread   atomic.Uint64
 	kept            atomic.Pointer[KeptLog]
 
 	topics    topicLimits
@@ -119,6 +122,7 @@ type Retention struct {
 	againMs   int64  // when it is looked at again
 	held      string // why it could not go
 	idleMs    int64  // when idle groups are looked at again
+	retainEnd uint64 // end of the records with which the newest segment was given up
 	missedEnd uint64 // end of the newest segment for whose pending messages the whole log was read
 	// warned has the groups that were warned, by id. The journal's lock guards it.
 	warned     map[uint32]warning

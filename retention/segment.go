@@ -38,7 +38,7 @@ type segment struct {
 	lateEnds   map[state.QueueName]uint64 // of all queues that got messages late, when that was looked at
 	asked      map[uint32]bool            // subscriptions whose needs in lates are known
 	moves      uint64                     // lease.Table.Moves when they were asked first
-	tooMuch    bool                       // a group was not given so much of it that it stays
+	inPlace    inPlace                    // what stays in its queues for assigned groups
 	held       string                     // who needs it
 	kept       *KeptLog                   // that again, if it is a group
 	busy       bool                       // something is in the way that will not be for long: try again soon
@@ -117,12 +117,15 @@ func (s *segment) retire() (gone bool, err error) {
 		if position, ok := r.Journal.Pinned(); !ok || position < s.end || !s.remove() {
 			return false, nil
 		}
-		if err := r.log.SyncTo(r.Context, r.log.Appended()); err != nil {
+		r.retainEnd = r.log.Appended()
+		if err := r.Journal.Await(r.Context, r.retainEnd); err != nil {
 			return false, err
 		}
 		r.Logger.Info("old log removed", "from", s.first, "to", s.end, "why", cmp.Or(why, "nothing in it can be read"), "queues", len(s.begins), "copied", s.copied, "dropped", s.dropped)
 	} else if !r.Journal.Covered(s.end) {
 		return false, nil
+	} else if err := r.Journal.Await(r.Context, r.retainEnd); err != nil { // an earlier pass may have failed to wait
+		return false, err
 	}
 	n, _, err := r.log.RemoveBefore(s.end)
 	r.removed.Add(uint64(n))
@@ -195,7 +198,7 @@ func (s *segment) findBegins() (bool, error) {
 		begin, err := r.Index.Search(q.Topic, q.Queue, s.end)
 		if _, hole := errors.AsType[*consumequeue.HoleError](err); hole {
 			r.Mender.Wrong(q.Topic, q.Queue)
-			s.held, s.busy = "a queue index that is being mended", true
+			s.held, s.busy = "a queue index that is being repaired", true
 			return false, nil
 		}
 		if err != nil {
@@ -242,7 +245,7 @@ func (s *segment) trusted(m state.MessageName, entry consumequeue.Entry) bool {
 		return true
 	}
 	r.Mender.Wrong(m.Topic, m.Queue)
-	s.held, s.busy = "a queue index that is being mended", true
+	s.held, s.busy = "a queue index that is being repaired", true
 	return false
 }
 
@@ -286,6 +289,13 @@ func (s *segment) change(do func(tx *journal.Tx) bool) (ok bool) {
 	return ok
 }
 
+// write appends up to bytes to the log. If the write is refused, it marks the segment as busy and returns false.
+func (s *segment) write(tx *journal.Tx, bytes int, do func(*journal.Tx)) bool {
+	_, err := tx.Write(journal.Need{Bytes: bytes}, do)
+	s.busy = s.busy || err != nil
+	return err == nil
+}
+
 // isRead reports whether every group that holds data has come behind what the segment has of the queues. If not, held
 // names one that has not.
 func (s *segment) isRead() bool {
@@ -309,19 +319,21 @@ func (s *segment) queueIsRead(tx *journal.Tx, q *codec.QueueBegin) bool {
 		return false
 	}
 	for _, slot := range subs {
-		group := tx.State.Leases.At(slot).Group
-		if next := tx.State.Leases.Position(slot, q.Queue).Next; next < q.Begin && s.r.holds(tx, group) {
-			s.held = fmt.Sprintf("group %s, which is at offset %d of queue %d of topic %s",
-				tx.State.Sessions.GroupName(group), next, q.Queue, tx.State.Topics.Name(tx.State.Topics.SlotOf(q.Topic)))
-			why := fmt.Sprintf("the group is at offset %d of queue %d", next, q.Queue)
-			if s.tooMuch {
-				why += ", and what it has before it is too much to be copied"
-			}
-			s.kept = &KeptLog{From: s.first, Why: why, group: group, topic: q.Topic}
+		if tx.State.Leases.Position(slot, q.Queue).Next < q.Begin && s.r.holds(tx, tx.State.Leases.At(slot).Group) {
+			s.heldBy(tx, slot, q.Queue)
 			return false
 		}
 	}
 	return true
+}
+
+// heldBy records that the segment stays because a subscription is behind in a queue.
+func (s *segment) heldBy(tx *journal.Tx, slot uint32, queue uint16) {
+	sub, next := tx.State.Leases.At(slot), tx.State.Leases.Position(slot, queue).Next
+	s.held = fmt.Sprintf("group %s, which is at offset %d of queue %d of topic %s",
+		tx.State.Sessions.GroupName(sub.Group), next, queue, tx.State.Topics.Name(tx.State.Topics.SlotOf(sub.Topic)))
+	why := fmt.Sprintf("the group is at offset %d of queue %d", next, queue)
+	s.kept = &KeptLog{From: s.first, Why: why, group: sub.Group, topic: sub.Topic}
 }
 
 // gather lists unsettled messages of the segment that have no copy behind it: about maxCopies of them. more tells
@@ -345,6 +357,11 @@ func (s *segment) gather() (ok bool, err error) {
 	})
 	if s.more || !ok {
 		return s.more, nil
+	}
+	for i := range s.inPlace.runs {
+		if ok, err := s.gatherYoung(&s.inPlace.runs[i], true); !ok {
+			return false, err
+		}
 	}
 	ok, err = s.checkLates()
 	s.more = len(s.live) > maxCopies
@@ -403,7 +420,7 @@ func (s *segment) mustCopy(m liveMessage) bool {
 // addCopies gathers the messages whose copies lie in the segment and that are still unsettled.
 func (s *segment) addCopies(tx *journal.Tx) {
 	tx.State.Topics.CopiesBelow(s.end, func(m state.CopiedMessage) bool {
-		return !s.outlasts(tx, m) || s.mustCopy(liveMessage{MessageName: m.MessageName, entry: m.Entry, copied: true, young: s.sparse && isVisible(tx, m.MessageName)})
+		return !s.outlasts(tx, m) || s.mustCopy(liveMessage{MessageName: m.MessageName, entry: m.Entry, copied: true, young: s.staysInQueue(tx, m.MessageName)})
 	})
 }
 

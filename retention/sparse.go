@@ -43,7 +43,7 @@ func (s *segment) isSparse() (bool, error) {
 			})
 		}
 	})
-	if !limited && s.end > vacatedAt || r.log.Version() < 5 {
+	if !limited && s.end > vacatedAt || !r.Journal.Supports(journal.FormatRules) {
 		return false, nil
 	}
 	visible, err := r.visibleBytes()
@@ -155,7 +155,7 @@ func isVisible(tx *journal.Tx, m state.MessageName) bool {
 
 // outlasts reports whether a copied message is still needed when the segment with its copy goes.
 func (s *segment) outlasts(tx *journal.Tx, m state.CopiedMessage) bool {
-	return s.sparse && isVisible(tx, m.MessageName) || s.r.wanted(tx, m.MessageName, m.Entry.TagHash)
+	return s.staysInQueue(tx, m.MessageName) || s.r.wanted(tx, m.MessageName, m.Entry.TagHash)
 }
 
 // isRest reports whether an index entry is that of a message that lies in the segment. It is false, too, where the
@@ -166,7 +166,7 @@ func (s *segment) isRest(m state.MessageName, entry consumequeue.Entry) (is, kno
 	}
 	if !reindex.Sound(s.r.log, entry) {
 		s.r.Mender.Wrong(m.Topic, m.Queue)
-		s.held, s.busy = "a queue index that is being mended", true
+		s.held, s.busy = "a queue index that is being repaired", true
 		return false, false
 	}
 	return entry.Position >= s.first && entry.Position < s.end, true

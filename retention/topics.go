@@ -69,7 +69,7 @@ type topicLimits struct {
 func (r *Retention) LimitTopics(run background.Run) (failed error) {
 	var ids []uint32
 	r.Hold(func(tx *journal.Tx) { ids = tx.State.Topics.Limited() })
-	if r.topics.forget(ids); len(ids) == 0 || r.log.Version() < 5 {
+	if r.topics.forget(ids); len(ids) == 0 || !r.Journal.Supports(journal.FormatRules) {
 		return nil
 	}
 	slices.Sort(ids)

@@ -59,10 +59,20 @@ func (s *segment) trimSome(tx *journal.Tx, t *limitedTopic, trims *[]codec.Queue
 	if !ok || tx.State.Topics.At(slot).Rules != t.rules { // it was deleted, or has other limits
 		return false
 	}
-	if !s.r.MayAppend(worstSmall) || !tx.Claim(worstSmall) {
+	if !s.r.mayDrop(tx, worstSmall) {
 		return false
 	}
-	defer tx.Release(worstSmall)
+	_, err := tx.Write(journal.Need{Bytes: worstSmall}, func(tx *journal.Tx) { s.writeTrims(tx, t, trims, held) })
+	return err == nil
+}
+
+// mayDrop reports whether so many bytes can be appended without taking the disk space that acks need.
+func (r *Retention) mayDrop(tx *journal.Tx, bytes int) bool {
+	return tx.Admit(journal.Need{Bytes: bytes, Disk: journal.ForDrops}) == nil && (r.MayAppend == nil || r.MayAppend(bytes))
+}
+
+// writeTrims appends the record for the first of trims, and removes those from the list.
+func (s *segment) writeTrims(tx *journal.Tx, t *limitedTopic, trims *[]codec.QueueTrim, held *[]liveMessage) {
 	rec := codec.TopicRules{Op: codec.OpPurge, ID: t.id}
 	var begins []codec.QueueBegin
 	for left := dropSlice; len(*trims) > 0 && len(rec.Trims) < trimSlice && left > 0 && len(*held) == 0; {
@@ -70,7 +80,7 @@ func (s *segment) trimSome(tx *journal.Tx, t *limitedTopic, trims *[]codec.Queue
 		end := s.trimTo(tx, t.id, x, &left, held)
 		if end > x.From {
 			rec.Trims = append(rec.Trims, codec.QueueTrim{Queue: x.Queue, From: x.From, Begin: end})
-			queue := tx.State.Topics.Queue(tx.State.Topics.QueuesOf(slot)[x.Queue])
+			queue := tx.State.Topics.Queue(tx.State.Topics.SlotOfQueue(t.id, x.Queue))
 			begins = append(begins, codec.QueueBegin{Topic: t.id, Queue: x.Queue, Begin: max(end, queue.Begin)})
 		}
 		if x.From = end; end == x.Begin {
@@ -79,10 +89,10 @@ func (s *segment) trimSome(tx *journal.Tx, t *limitedTopic, trims *[]codec.Queue
 	}
 	if len(rec.Trims) > 0 {
 		before := tx.State.Leases.Dropped()
+		s.r.countUnread(tx, begins, "the limits of the topic")
 		tx.Append(&rec)
 		s.r.Retained(begins, tx.State.Leases.Dropped()-before)
 	}
-	return true
 }
 
 // trimTo is how far one record may remove messages of a queue, and takes from left how many unsettled ones it had to
@@ -123,7 +133,7 @@ func (s *segment) keepHeld(held []liveMessage) (ok bool, err error) {
 		if ok, err := s.place(m); !ok {
 			return false, err
 		}
-		if !s.change(func(*journal.Tx) bool { return s.r.MayAppend(int(m.entry.Size) + 2*worstSmall) }) {
+		if !s.change(func(tx *journal.Tx) bool { return s.r.mayDrop(tx, int(m.entry.Size)+2*worstSmall) }) {
 			return false, nil
 		}
 		if ok, err := s.copyOne(m); !ok {
@@ -145,7 +155,8 @@ func (r *Retention) tellLoss(t *limitedTopic, removed, dropped uint64) {
 	loss.removed += removed
 	loss.dropped += dropped
 	if loss.dropped > 0 && nowMs >= loss.nextMs {
-		r.Logger.Warn("the limits of a topic have removed messages that groups had not settled", "topic", t.name, "messages", loss.removed, "unsettled", loss.dropped,
+		r.Logger.Warn("the limits of a topic have removed messages that groups had not finished",
+			"topic", t.name, "messages", loss.removed, "unsettled", loss.dropped,
 			"max_age", protocol.TopicRuleTable[0].Text(t.rules.MaxAgeMs), "max_size", protocol.TopicRuleTable[1].Text(t.rules.MaxBytes))
 		loss = topicLoss{nextMs: nowMs + tellLossMs}
 	}

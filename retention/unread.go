@@ -27,8 +27,8 @@ type unreadRun struct {
 	state.QueueName
 	sub       uint32 // id
 	from, end uint64
-	filter    []uint64 // of the subscription
-	assigned  bool     // the group has nothing but offsets: no message can wait while it goes on behind it
+	filter    []uint64 // of the subscription; none for an assigned group, for which every message is copied
+	assigned  bool     // the group has nothing but offsets: see inplace.go
 }
 
 // accepts reports whether the group wants a message. Of one that is lost nobody knows the tag.
@@ -46,33 +46,68 @@ type unreadSize struct {
 
 // keepUnread has what groups were not given of the segment wait, if it is little. It is false when the pass has to end.
 func (s *segment) keepUnread() (bool, error) {
-	if s.r.log.Version() < 3 {
+	if !s.r.Journal.Supports(journal.FormatAttempts) {
 		return true, nil
 	}
 	runs, ok := s.unreadRuns()
 	if !ok || len(runs) == 0 {
 		return ok, nil
 	}
-	if others := slices.DeleteFunc(slices.Clone(runs), func(u unreadRun) bool { return u.assigned }); len(others) < len(runs) {
-		s.tooMuch = true
-		if !s.force || len(others) == 0 {
-			return true, nil
-		}
-		runs = others // it goes all the same, and they need lose nothing by that
-	}
-	switch few, err := s.isFew(runs); {
-	case err != nil:
+	few, err := s.isFew(runs)
+	if err != nil {
 		return false, err
-	case !few:
-		s.tooMuch = true // isRead says who needs the segment
-		return true, nil
 	}
-	for i := range runs {
-		if ok, err := s.keepRun(&runs[i]); !ok {
+	shared := slices.DeleteFunc(slices.Clone(runs), func(u unreadRun) bool { return u.assigned })
+	assigned := slices.DeleteFunc(runs, func(u unreadRun) bool { return !u.assigned })
+	if len(assigned) > 0 && !s.r.Journal.Supports(journal.FormatRules) { // older formats cannot keep copies in their queues
+		few = false
+	}
+	if !few && !s.force {
+		return false, s.blameLargest(append(shared, assigned...))
+	}
+	if !few && len(assigned) > 0 && len(shared) > 0 { // the segment goes anyway, and shared groups need not lose by that
+		assigned, s.r.unread = nil, unreadSize{}
+		few, err = s.isFew(shared)
+	}
+	if !few {
+		return err == nil, err
+	}
+	for i := range shared {
+		if ok, err := s.keepRun(&shared[i]); !ok {
 			return false, err
 		}
 	}
+	s.keepInPlace(assigned)
 	return true, nil
+}
+
+// blameLargest reports that the segment stays for the subscription that has the most unread bytes in it. Other groups
+// may be behind, too, but their few messages alone would not keep it. The bytes are estimated from the start of each run.
+func (s *segment) blameLargest(runs []unreadRun) error {
+	bytesOf := map[uint32]float64{} // by subscription
+	largest := runs[0]
+	for _, u := range runs {
+		sample := u
+		sample.end = min(u.end, u.from+consumequeue.BlockEntries)
+		_, bytes, err := s.r.sizeOf([]unreadRun{sample}, consumequeue.BlockEntries)
+		if err != nil {
+			return err
+		}
+		bytesOf[u.sub] += float64(bytes) * float64(u.end-u.from) / float64(sample.end-sample.from)
+		if bytesOf[u.sub] > bytesOf[largest.sub] {
+			largest = u
+		}
+	}
+	s.r.Hold(func(tx *journal.Tx) {
+		slot, ok := tx.State.Leases.SlotOf(largest.sub)
+		if !ok { // the group or the topic was deleted meanwhile
+			s.busy = true
+			return
+		}
+		s.heldBy(tx, slot, largest.Queue)
+		s.kept.Why += ", and what it has before it is too much to be copied"
+	})
+	return nil
 }
 
 // unreadRuns lists what groups that hold data were not given of the segment.
@@ -95,7 +130,11 @@ func (r *Retention) unreadOf(tx *journal.Tx, runs []unreadRun, q state.QueueName
 		sub := tx.State.Leases.At(slot)
 		if next := tx.State.Leases.Position(slot, q.Queue).Next; next < end && r.holds(tx, sub.Group) {
 			g, _ := tx.State.Sessions.GroupByID(sub.Group)
-			runs = append(runs, unreadRun{q, sub.ID, next, end, slices.Clone(tx.State.Leases.Filter(slot)), g.Rules.Assigned})
+			u := unreadRun{QueueName: q, sub: sub.ID, from: next, end: end, assigned: g.Rules.Assigned}
+			if !u.assigned {
+				u.filter = slices.Clone(tx.State.Leases.Filter(slot))
+			}
+			runs = append(runs, u)
 		}
 	}
 	return runs
@@ -251,7 +290,7 @@ func (s *segment) keepRun(u *unreadRun) (bool, error) {
 		for i := range some[:n] {
 			if !reindex.Sound(r.log, some[i]) {
 				r.Mender.Wrong(u.Topic, u.Queue)
-				s.held, s.busy = "a queue index that is being mended", true
+				s.held, s.busy = "a queue index that is being repaired", true
 				return false, nil
 			}
 		}
@@ -272,13 +311,9 @@ func (s *segment) keepRun(u *unreadRun) (bool, error) {
 			}
 			u.filter = append(u.filter[:0], tx.State.Leases.Filter(slot)...)
 			rec.Runs = keptRuns(tx, slot, u, some[u.from-first:n], rec.Runs[:0])
-			worst := worstSmall + len(rec.Runs)*codec.GrantRunBytes
-			if !tx.Claim(worst) {
-				s.busy = true
+			if !s.write(tx, worstSmall+len(rec.Runs)*codec.GrantRunBytes, func(tx *journal.Tx) { tx.Append(&rec) }) {
 				return false
 			}
-			defer tx.Release(worst)
-			tx.Append(&rec)
 			for _, run := range rec.Runs {
 				if run.Kind == codec.RunNew {
 					r.waiting.Add(uint64(run.Count))

@@ -22,23 +22,34 @@ const (
 
 // filesStep writes the files of the index, mends what cannot be read of them, and ends what was forgotten.
 func (s *Scheduler) filesStep(run background.Run) time.Duration {
+	s.mend(run)
+	ended := s.endForgotten(run)
+	pause := s.storeStep(run)
+	if pause == filesIdle && !ended {
+		return filesRetry
+	}
+	return pause
+}
+
+// mend rebuilds the index from the log if a part of it cannot be read.
+func (s *Scheduler) mend(run background.Run) {
 	if why := s.Index.Missing(); why != nil && s.o.Clock.Mono() >= s.mendAt {
-		s.o.Logger.Error("the index of delayed messages is damaged: it is mended from the log", "error", why)
+		s.o.Logger.Error("the index of delayed messages is damaged: repairing it from the log", "error", why)
 		err := s.Index.Mend(func() error { return s.rebuild(run.Context(), s.MakeRoom) })
 		if err != nil && run.Current() {
-			s.o.Logger.Error("the index of delayed messages could not be mended from the log: that is tried again", "error", err)
+			s.o.Logger.Error("cannot repair the index of delayed messages from the log; trying again", "error", err)
 		}
 		s.mendAt = s.o.Clock.Mono() + filesRetry
 	}
-	ended := s.endForgotten(run)
+}
+
+// storeStep writes and merges the files of the index.
+func (s *Scheduler) storeStep(run background.Run) time.Duration {
 	if !s.Index.WorkDue() {
-		if !ended {
-			return filesRetry
-		}
 		return filesIdle
 	}
 	if err := s.Index.Work(run.Context()); err != nil && run.Current() {
-		s.o.Logger.Error("the index of delayed messages could not be stored: that is tried again", "error", err)
+		s.o.Logger.Error("cannot store the index of delayed messages; trying again", "error", err)
 		return filesRetry
 	}
 	return 0
@@ -97,7 +108,8 @@ func (s *Scheduler) rebuild(ctx context.Context, makeRoom func(context.Context) 
 	}
 	scan.Damaged = func(position uint64, why error) {
 		if scan.Places <= journal.MostDamageLines {
-			s.o.Logger.Error("the log is damaged where the index of delayed messages is built anew from it; messages there cannot be delivered",
+			s.o.Logger.Error("found damage in the log while rebuilding the index of delayed messages: "+
+				"the affected messages cannot be delivered",
 				"position", position, "why", why)
 		}
 	}

@@ -3,6 +3,7 @@ package scheduler
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -129,41 +130,30 @@ func (f *finder) elsewhere(open []int) (left []int, moved bool) {
 	return open, moved && len(open) > 0
 }
 
-// whilePending does something to a message under the journal's lock, if it is pending there: else it is not decided.
-// do appends worst bytes at most. message says that it stores a message: see Options.DiskFor.
+// whilePending calls do under the journal's lock if the message is still pending there; otherwise the request is not
+// decided. do appends at most worst bytes, and message says that it stores a message. If the log's buffer is full,
+// whilePending waits for room.
 func (s *Scheduler) whilePending(ctx context.Context, at *located, worst int, message bool, res *protocol.DelayResult, do func(tx *journal.Tx)) (decided bool) {
-	return s.whenClaimed(ctx, worst, func(tx *journal.Tx) bool {
-		switch {
-		case s.o.Failed():
-			res.Status = protocol.StoreFailed
-		case !tx.State.Delayed.Pending(at.place.Number):
-			return false
-		case !tx.State.Delayed.Kept(at.place.Topic, at.position):
-			res.Status = protocol.NotPending
-		case !s.o.DiskFor(worst, message):
-			res.Status = protocol.StoreFull
-		default:
-			do(tx)
-		}
-		return true
-	})
-}
-
-// whenClaimed runs do under the journal's lock when the log's ring has room for worst bytes. It waits for that.
-func (s *Scheduler) whenClaimed(ctx context.Context, worst int, do func(tx *journal.Tx) bool) (done bool) {
 	for {
-		claimed := true
+		var err error
+		decided = true
 		s.o.Hold(func(tx *journal.Tx) {
-			if !s.o.Failed() {
-				if claimed = tx.Claim(worst); !claimed {
-					return
-				}
-				defer tx.Release(worst)
+			switch {
+			case s.o.Failed():
+				err = journal.ErrFailed
+			case !tx.State.Delayed.Pending(at.place.Number):
+				decided = false
+			case !tx.State.Delayed.Kept(at.place.Topic, at.position):
+				res.Status = protocol.NotPending
+			default:
+				err = s.write(tx, worst, message, do)
 			}
-			done = do(tx)
 		})
-		if claimed {
-			return done
+		if !errors.Is(err, journal.ErrBufferFull) {
+			if err != nil {
+				res.Status, _ = protocol.Refusal(err)
+			}
+			return decided
 		}
 		select {
 		case <-ctx.Done():
@@ -171,4 +161,17 @@ func (s *Scheduler) whenClaimed(ctx context.Context, worst int, do func(tx *jour
 		case <-time.After(claimPause):
 		}
 	}
+}
+
+// write calls do, which appends at most bytes, or returns why it may not. message says that do stores a message.
+func (s *Scheduler) write(tx *journal.Tx, bytes int, message bool, do func(tx *journal.Tx)) error {
+	if s.o.DiskFor != nil && !s.o.DiskFor(bytes, message) {
+		return &protocol.RequestError{Status: protocol.StoreFull}
+	}
+	need := journal.Need{Bytes: bytes, Disk: journal.ForState, What: "delayed messages"}
+	if message {
+		need.Disk = journal.ForMessages
+	}
+	_, err := tx.Write(need, do)
+	return err
 }

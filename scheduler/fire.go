@@ -39,23 +39,21 @@ func (s *Scheduler) fire(run background.Run, kind codec.DelayKind, batch []delay
 			result = fenced
 			return
 		}
-		if !s.o.DiskFor(worstFire, false) || !tx.Claim(worstFire) {
-			result = noRoom
-			return
-		}
-		defer tx.Release(worstFire)
-		rec := &s.record
-		rec.Previous, rec.Runs, rec.Entries = tx.State.Delayed.LastFire(), rec.Runs[:0], rec.Entries[:0]
-		nowMs := s.nowMs(kind)
-		for i := range batch {
-			if x := &batch[i]; which == everything || !tx.State.Delayed.Kept(x.Topic, x.Position) {
-				plan(tx, rec, kind, x)
+		result = noRoom
+		_ = s.write(tx, worstFire, false, func(tx *journal.Tx) {
+			rec := &s.record
+			rec.Previous, rec.Runs, rec.Entries = tx.State.Delayed.LastFire(), rec.Runs[:0], rec.Entries[:0]
+			nowMs := s.nowMs(kind)
+			for i := range batch {
+				if x := &batch[i]; which == everything || !tx.State.Delayed.Kept(x.Topic, x.Position) {
+					plan(tx, rec, kind, x)
+				}
 			}
-		}
-		if len(rec.Entries) > 0 {
-			s.appendFire(tx, rec, nowMs)
-		}
-		result, end = fired, s.j.Log().Appended()
+			if len(rec.Entries) > 0 {
+				s.appendFire(tx, rec, nowMs)
+			}
+			result, end = fired, s.j.Log().Appended()
+		})
 	})
 	return result, end
 }

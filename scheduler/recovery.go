@@ -69,10 +69,10 @@ func (s *Scheduler) FinishReplay(ctx context.Context, from uint64) error {
 		if from == 0 || pending == 0 {
 			return nil
 		}
-		s.o.Logger.Warn("the index of delayed messages is missing or damaged: it is built anew from the log", "found", why)
+		s.o.Logger.Warn("the index of delayed messages is missing or damaged: rebuilding it from the log", "found", why)
 		began := time.Now()
 		err := s.rebuild(ctx, s.makeRoomAtStart)
-		s.o.Logger.Info("the index of delayed messages was built anew", "pending", pending, "took", time.Since(began))
+		s.o.Logger.Info("the index of delayed messages was rebuilt", "pending", pending, "took", time.Since(began))
 		return err
 	})
 }

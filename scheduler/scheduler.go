@@ -22,7 +22,6 @@
 package scheduler
 
 import (
-	"context"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -35,7 +34,7 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// Options configure a scheduler. All must be set.
+// Options configure a scheduler. All but DiskFor must be set.
 type Options struct {
 	Dir     string // of the index; made if missing
 	MaxRuns int    // delay.Options.MaxRuns
@@ -50,7 +49,8 @@ type Options struct {
 	// is released.
 	Hold func(do func(tx *journal.Tx))
 	// DiskFor tells whether the disk has room to append so many bytes. It is called in a Hold. A message that is stored
-	// again must leave more room free than what lets consumers go on.
+	// again must leave more room free than what lets consumers go on. It may be nil; prefer
+	// journal.Options.CheckDisk, which applies to every write.
 	DiskFor func(bytes int, message bool) bool
 	// Failed tells whether the broker has failed: then nothing is appended any more.
 	Failed func() bool
@@ -99,7 +99,7 @@ func Open(o Options, found *mmaplog.Found, from mmaplog.From) (*Scheduler, error
 	s.Index, err = delay.Open(delay.Options{
 		Dir: o.Dir, MaxRuns: o.MaxRuns, FS: o.FS, Logger: o.Logger, Pending: s.pending, OnRoom: o.OnRoom,
 		Fits:   func(a delay.Anchor) error { return fits(found, from, a) },
-		Anchor: s.anchor, Durable: func(ctx context.Context, position uint64) error { return s.j.Log().SyncTo(ctx, position) },
+		Anchor: s.anchor, Durable: s.j.Await,
 	})
 	if err != nil {
 		return nil, err

@@ -24,6 +24,8 @@ type View struct {
 	clocks   *codec.WallClock
 	users    *access.Rules
 	assigned *assign.View
+
+	schedules *Schedules
 }
 
 // Freeze takes a view of the state. It costs copies of page tables, not of pages.
@@ -35,6 +37,7 @@ func (st *State) Freeze() *View {
 	}
 	v.clocks, v.users = st.Clocks, st.Users.Rules()
 	v.assigned = st.Assigned.Freeze()
+	v.schedules = st.Schedules.Copy()
 	return v
 }
 
@@ -64,6 +67,9 @@ func (v *View) Rows(emit Emit) error {
 		return err
 	}
 	if err := v.topics.rows(emit); err != nil {
+		return err
+	}
+	if err := v.schedules.rows(emit); err != nil {
 		return err
 	}
 	if err := v.sessions.Rows(emit); err != nil {
@@ -130,6 +136,8 @@ func (l *Loader) take(kind codec.RowKind, b []byte) error {
 			return err
 		}
 		return l.st.Topics.loadRules(&r)
+	case codec.RowSchedule:
+		return l.st.loadSchedule(b)
 	case codec.RowCopy:
 		var r codec.CopyRow
 		if err := r.Decode(b); err != nil {
@@ -166,7 +174,7 @@ func (l *Loader) take(kind codec.RowKind, b []byte) error {
 		return l.assigned.Row(kind, b)
 	case codec.RowUsers, codec.RowUser:
 		return l.st.Users.Load(kind, b)
-	case codec.RowProducer, codec.RowSequences, codec.RowUniqueKey, codec.RowSingleSend:
+	case codec.RowProducer, codec.RowSequences, codec.RowUniqueKey, codec.RowSingleSend, codec.RowUniqueJob:
 		return l.st.Stored.Load(kind, b)
 	case codec.RowDelay, codec.RowPending, codec.RowDelayedSegment, codec.RowLate, codec.RowFireMark, codec.RowDelayedTopic:
 		return l.st.Delayed.Load(kind, b)

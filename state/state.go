@@ -38,6 +38,8 @@ type State struct {
 	Users    *access.Table
 	Assigned *assign.Table // queues of assigned groups
 
+	Schedules Schedules
+
 	LeaseMs int64 // stamp of the newest record
 	WallMs  int64
 	Epoch   uint32
@@ -103,7 +105,7 @@ func (st *State) Apply(h *codec.Header, assigned, payload []byte) error {
 		st.delay(h, &p, payload)
 	case codec.TypeClock:
 		st.Stored.Age(h.WallMs)
-	case codec.TypeSegmentEnd, codec.TypeCleanStop:
+	case codec.TypeSegmentEnd, codec.TypeCleanStop, codec.TypeEntry, codec.TypeMembers:
 	default:
 		return st.applyState(h, payload)
 	}
@@ -148,12 +150,21 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 			return nil
 		}
 		st.Leases.ApplyKeyLimit(r)
+	case *codec.KeyHolds:
+		st.Leases.ApplyKeyHolds(r)
+	case *codec.KeyStartRow:
+		st.Leases.ApplyKeyStart(r)
+	case *codec.LeaseKeys:
+		st.Leases.ApplyLeaseKeys(r, h.LeaseMs)
 	case *codec.Retain:
 		st.retain(h, r)
 	case *codec.Keep:
 		st.Leases.Keep(r, h.LeaseMs)
 	case *codec.Subscribe:
 		st.Leases.Subscribe(r)
+		// A group that is bound without a session must keep its new messages. Before format 7 only sessions wrote this
+		// record, and for a group with a session the call does nothing.
+		st.Sessions.HoldAnew(r.Group, h.WallMs)
 	case *codec.Reset:
 		if slot, ok := st.Leases.Reset(r, h.LeaseMs, st.Topics.begin); ok { // what is given out again waits for the group's consumers
 			st.Sessions.HoldAnew(st.Leases.At(slot).Group, h.WallMs)
@@ -170,6 +181,8 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 		st.changeLeases(h, r)
 	case *codec.Expire:
 		st.Leases.Expire(r, h.LeaseMs)
+	case *codec.Abandon:
+		st.Leases.Abandon(r, h.LeaseMs)
 	case *codec.Unreadable:
 		st.Leases.Unreadable(r)
 	case *codec.Attempts:
@@ -178,6 +191,8 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 		st.Leases.History(r, h.Position)
 	case *codec.Checkpoint:
 		st.Leases.Checkpoint(r, h.Position)
+	case *codec.RetryNow:
+		st.Leases.RetryNow(r)
 	case *codec.Retry:
 		st.Leases.Retry(r, h.LeaseMs)
 		if slot, ok := st.Leases.SlotOf(r.Sub); ok { // what is given out again waits for the group's consumers
@@ -206,6 +221,10 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 		return st.fire(h, r)
 	case *codec.Recall:
 		st.recall(r)
+	case *codec.Schedule:
+		st.schedule(r)
+	case *codec.Tick:
+		st.tick(r)
 	case *codec.Forget:
 		st.Stored.ForgetSequences(int(r.Chunks))
 	case *codec.WallClock:
@@ -223,6 +242,9 @@ func (st *State) Appended(h *codec.Header, p *codec.MessagePlace, topicSlot, que
 	st.Topics.queues.Mut(queueSlot).Next++
 	st.Topics.messages++
 	st.Sent(topicSlot, s, dedup.Place{Queue: p.Queue, Offset: p.Offset, ID: p.ID}, h.WallMs)
+	if s.Keyed {
+		st.noteJob(topicSlot, s.Key, dedup.Job{TagHash: p.TagHash})
+	}
 }
 
 // Message applies a MESSAGE record. It is false when the topic was deleted later.
@@ -233,6 +255,9 @@ func (st *State) Message(h *codec.Header, p *codec.MessagePlace, payload []byte)
 	}
 	s := sendingOf(payload)
 	st.Sent(slot, &s, dedup.Place{Queue: p.Queue, Offset: p.Offset, ID: p.ID}, h.WallMs)
+	if s.Keyed {
+		st.noteJob(slot, s.Key, dedup.Job{TagHash: p.TagHash})
+	}
 	return true
 }
 
@@ -254,10 +279,12 @@ func (st *State) delay(h *codec.Header, p *codec.DelayedPlace, payload []byte) {
 		return
 	}
 	st.Delayed.ApplyDelayed(p, h.Position, h.Length)
-	if p.Replaces == 0 {
-		s := sendingOf(payload)
-		st.Sent(slot, &s, PlaceOfDelayed(p), h.WallMs)
+	if p.Replaces != 0 {
+		st.MovedDelayed(p)
+		return
 	}
+	s := sendingOf(payload)
+	st.SentDelayed(slot, &s, p, h.WallMs)
 }
 
 // PlaceDelayed in the queue of a dedup.Place says that its offset is a message's handle for RECALL.
@@ -293,6 +320,9 @@ func (st *State) fire(h *codec.Header, r *codec.Fire) error {
 			slot, _ := st.Topics.QueueSlot(run.Topic, run.Queue)
 			st.Topics.queues.Mut(slot).Next += uint64(run.Count)
 			st.Topics.messages += uint64(run.Count)
+			for i := range entries {
+				st.Stored.MoveDelayed(entries[i].Number, 0, run.Queue, run.Offset+uint64(i))
+			}
 			if st.Delivered != nil {
 				failed = st.Delivered(h, run, entries)
 			}
@@ -336,6 +366,9 @@ func (st *State) Sent(topicSlot uint32, s *Sending, at dedup.Place, wallMs int64
 	}
 	if s.Keyed {
 		x := st.Topics.At(topicSlot)
+		if x.Rules.UniqueUntil != protocol.UniqueUntilWindow { // the record proves that KeyTaken has found the key free
+			st.Stored.ForgetKey(x.ID, s.Key)
+		}
 		st.Stored.ApplyKey(x.ID, s.Key, at, int64(x.UniqueKeyMs), wallMs)
 	}
 	if s.Producer == 0 && !s.Keyed {
@@ -347,6 +380,7 @@ func (st *State) StartEpoch(h *codec.Header) {
 	st.Epoch = h.Epoch
 	st.Leases.StartEpoch(h.Epoch, h.Position)
 	st.Delayed.StartEpoch(h.Epoch)
+	st.undoUnsentTicks()
 }
 
 func (st *State) topic(h *codec.Header, r *codec.Topic) {
@@ -364,6 +398,7 @@ func (st *State) topic(h *codec.Header, r *codec.Topic) {
 	case codec.OpDelete:
 		st.Stored.DropTopic(r.ID)
 		st.Delayed.DropTopic(r.ID)
+		st.Schedules.dropTopic(r.ID)
 		st.Leases.Drop(0, r.ID)
 		for _, n := range st.Assigned.OfTopic(r.ID) {
 			st.Sessions.Assigned(n.Group)
@@ -428,7 +463,12 @@ func (st *State) setKeyRules(group uint32) {
 		}
 		return v
 	}
+	var rate lease.GroupRate
+	if g.Rules.MaxRate != 0 {
+		rate = lease.GroupRate{Starts: g.Rules.MaxRate, PerMs: g.Rules.RatePerMs}
+	}
 	st.Leases.SetKeyRules(group, lease.KeyRules{
+		Rate:    rate,
 		Ordered: g.Rules.Ordered, HoldDead: g.Rules.OnDead == protocol.OnDeadHold,
 		KeyLimit: lease.KeyLimit{Running: limit(g.Rules.MaxPerKey), PerSecond: limit(g.Rules.MaxKeyRate)},
 	})
@@ -472,6 +512,7 @@ func (st *State) Hash() Hash {
 	if st.Clocks != nil {
 		h[5] = xxhash.Sum64(st.Clocks.Append(nil))
 	}
+	h[0] ^= st.Schedules.hash()
 	h[6], h[7] = st.Users.Hash(), st.Assigned.Hash()
 	return h
 }

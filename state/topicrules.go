@@ -14,6 +14,15 @@ func (x *Topic) RulesRecord(rules protocol.TopicRules, keyQueues uint16) *codec.
 	return &codec.TopicRules{Op: codec.OpUpdate, ID: x.ID, Rules: storedRules(rules, keyQueues)}
 }
 
+// LevelQueues returns the number of queues of each priority, or 0 if the topic has no priorities. The rule is written
+// before the queues are added, and counts only once they exist.
+func (x *Topic) LevelQueues() uint16 {
+	if x.Rules.LevelQueues*protocol.PriorityLevels != uint64(x.Queues) {
+		return 0
+	}
+	return uint16(x.Rules.LevelQueues)
+}
+
 // ruleKeyQueues is Topic.KeyQueues among the stored rules. No request names it.
 const ruleKeyQueues = 200
 
@@ -93,14 +102,20 @@ func (t *Topics) beginOf(slot uint32, queue uint16) uint64 {
 func (t *Topics) setRules(slot uint32, rules protocol.TopicRules, keyQueues uint16) {
 	x := t.slab.Mut(slot)
 	x.Rules, x.KeyQueues = rules, keyQueues
-	if rules == (protocol.TopicRules{}) {
+	if !rules.HasLimits() {
 		delete(t.limited, x.ID)
 	} else {
 		t.limited[x.ID] = struct{}{}
 	}
 }
 
-// Limited lists the ids of the topics that have a rule, in no order.
+// UniqueUntilStarted reports whether the first delivery of a job frees its unique key, in the topic with that id.
+func (t *Topics) UniqueUntilStarted(id uint32) bool {
+	slot, ok := t.ids[id]
+	return ok && t.At(slot).Rules.UniqueUntil == protocol.UniqueUntilStarted
+}
+
+// Limited lists the ids of the topics that have a limit, in no order.
 func (t *Topics) Limited() []uint32 {
 	list := make([]uint32, 0, len(t.limited))
 	for id := range t.limited {

@@ -299,7 +299,7 @@ func (t *Topics) audit() error {
 	queues, limited := 0, 0
 	for name, slot := range t.names {
 		x := t.slab.At(slot)
-		if x.Rules != (protocol.TopicRules{}) {
+		if x.Rules.HasLimits() {
 			limited++
 		}
 		if t.ids[x.ID] != slot || t.Name(slot) != name || int(x.Queues) != len(t.queueOf[slot]) {

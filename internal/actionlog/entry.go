@@ -13,7 +13,7 @@ type Entry struct {
 	Time     time.Time `json:"time"`            // of the last one
 	ForMs    int64     `json:"for_ms,omitzero"` // between the first and the last
 	Action   string    `json:"action"`
-	Result   string    `json:"result"` // Done, or the status of the refusal
+	Result   string    `json:"result"` // Done, Unknown, or the status of the refusal
 	Topic    string    `json:"topic,omitzero"`
 	Group    string    `json:"group,omitzero"`
 	Messages uint64    `json:"messages,omitzero"` // that were changed
@@ -32,6 +32,9 @@ type Entry struct {
 
 // Done is the Result of what was not refused.
 const Done = "done"
+
+// Unknown is the Result of an action that the leader of a cluster accepted but did not see committed.
+const Unknown = "unknown"
 
 // Texts are cut to these lengths, in bytes.
 const (

@@ -101,7 +101,7 @@ func (l *Log) write() bool {
 // append writes some of the entries that wait behind end.
 func (l *Log) append(end place) (n int, next place, err error) {
 	if end.file == 0 || end.offset >= l.o.FileBytes {
-		if err := os.MkdirAll(l.o.Dir, 0o755); err != nil {
+		if err := os.MkdirAll(l.o.Dir, 0o700); err != nil {
 			return 0, end, err
 		}
 		end, l.torn = place{file: end.file + 1}, false
@@ -123,7 +123,7 @@ func (l *Log) append(end place) (n int, next place, err error) {
 		lines = append(append(lines, line...), '\n')
 		n++
 	}
-	f, err := os.OpenFile(fileName(l.o.Dir, end.file), os.O_RDWR|os.O_CREATE, 0o644)
+	f, err := os.OpenFile(fileName(l.o.Dir, end.file), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return 0, end, err
 	}

@@ -115,13 +115,34 @@ func (t *target) open(ctx context.Context, c *client.Client, o Options) (s *sour
 			return nil, nil, err
 		}
 		s, err = begin(ctx, c, known, o)
-		if err != nil || !s.lacks(known) || t.old == nil || known == t.old {
+		if err != nil || !s.lacks(known) || t.old == nil {
+			return s, known, err
+		}
+		if known == t.old {
+			s, err = t.beginAtAnotherLeader(ctx, c, s)
 			return s, known, err
 		}
 		// An interrupted run has seen log that this broker lacks. It may have been restored from the backup before.
 		s.end()
 		known = t.useOld()
 	}
+}
+
+// beginAtAnotherLeader finds out whether s comes from a later leader of the cluster that the old backup came from.
+// Nodes have the same records with different checksums, so s then replaces the old backup but uses none of its files.
+func (t *target) beginAtAnotherLeader(ctx context.Context, c *client.Client, s *source) (*source, error) {
+	same, err := s.hasLastRecordOf(ctx, t.old, t.dir)
+	if err == nil && !same {
+		return s, nil
+	}
+	s.end() // the read has let the broker delete the log before that record
+	if err != nil {
+		return nil, err
+	}
+	if s, err = begin(ctx, c, t.old, s.o); err == nil {
+		s.otherLeader = true
+	}
+	return s, err
 }
 
 // dropDamaged forgets the files that are not as they were copied. It reads those that were modified since, or all.
@@ -196,7 +217,7 @@ func (t *target) load() (known *Manifest, err error) {
 		return nil, err
 	}
 	if t.old, err = readManifest(at(t.dir, manifestName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%s: %w. A backup to another directory begins anew", t.dir, err)
+		return nil, fmt.Errorf("%s: %w. Back up to another directory to start again", t.dir, err)
 	}
 	b, err := os.ReadFile(at(t.dir, partName))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -2,6 +2,8 @@ package backup
 
 import (
 	"archive/tar"
+	"bufio"
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -55,8 +57,12 @@ func FromDirectory(ctx context.Context, from, data string, tell func(Progress)) 
 
 // FromStream restores a tar stream of ToStream to the data directory data, which must be empty.
 func FromStream(ctx context.Context, from io.Reader, data string, tell func(Progress)) (*Manifest, error) {
+	stream := bufio.NewReader(from)
+	if err := checkUncompressed(stream); err != nil {
+		return nil, err
+	}
 	return restore(ctx, data, tell, func(r *restorer) (*Manifest, error) {
-		for in := tar.NewReader(from); ; {
+		for in := tar.NewReader(stream); ; {
 			h, err := in.Next()
 			if err == io.EOF {
 				return nil, fmt.Errorf("the stream ends without %s: it is cut off, or is no backup", manifestName)
@@ -86,6 +92,19 @@ func FromStream(ctx context.Context, from io.Reader, data string, tell func(Prog
 	})
 }
 
+// checkUncompressed refuses a stream that begins with the magic number of a common compressor.
+func checkUncompressed(stream *bufio.Reader) error {
+	head, _ := stream.Peek(6) // the tar reader reports a short or broken stream
+	for tool, magic := range map[string]string{
+		"gzip": "\x1f\x8b", "zstd": "\x28\xb5\x2f\xfd", "bzip2": "BZh", "xz": "\xfd7zXZ\x00", "lz4": "\x04\x22\x4d\x18",
+	} {
+		if bytes.HasPrefix(head, []byte(magic)) {
+			return fmt.Errorf("the stream is compressed with %s; pipe it through '%[1]s -dc' first", tool)
+		}
+	}
+	return nil
+}
+
 // openBackup reads what a directory has.
 func openBackup(dir string) (*Manifest, error) {
 	if err := finish(dir); err != nil {
@@ -106,7 +125,7 @@ func openBackup(dir string) (*Manifest, error) {
 
 // restore has fill store the files, checks them, and puts them in their places.
 func restore(ctx context.Context, data string, tell func(Progress), fill func(*restorer) (*Manifest, error)) (*Manifest, error) {
-	if err := os.MkdirAll(data, 0o755); err != nil {
+	if err := os.MkdirAll(data, 0o700); err != nil {
 		return nil, err
 	}
 	if err := checkEmpty(data); err != nil {
@@ -182,11 +201,11 @@ func (r *restorer) clear() error {
 func (r *restorer) store(name string, from io.Reader) error {
 	path := at(r.data, restoringName+"/"+name)
 	for _, dir := range []string{"log", "snapshots"} {
-		if err := os.MkdirAll(filepath.Join(r.data, restoringName, dir), 0o755); err != nil {
+		if err := os.MkdirAll(filepath.Join(r.data, restoringName, dir), 0o700); err != nil {
 			return err
 		}
 	}
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, modeOf(name))
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
@@ -213,13 +232,6 @@ func (r *restorer) store(name string, from io.Reader) error {
 type writerFunc func(b []byte) (int, error)
 
 func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
-
-func modeOf(name string) fs.FileMode {
-	if name == keyName {
-		return 0o600
-	}
-	return 0o644
-}
 
 func (r *restorer) progress() {
 	if r.tell != nil {

@@ -6,9 +6,12 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"os"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -39,6 +42,8 @@ type source struct {
 	read  int64
 	done  Progress
 	whole bool // all of it is stored
+	// otherLeader says that the broker has the records of the older backup, but perhaps with other checksums.
+	otherLeader bool
 }
 
 func begin(ctx context.Context, c *client.Client, older *Manifest, o Options) (*source, error) {
@@ -70,7 +75,39 @@ func (s *source) end() {
 // lacks tells whether the older backup that s was begun with has log that the broker has not. Log that the broker has
 // deleted since cannot be compared, and counts as its own.
 func (s *source) lacks(older *Manifest) bool {
-	return older != nil && !s.Continues && older.LastPosition > s.First
+	return older != nil && !s.Continues && !s.otherLeader && older.LastPosition > s.First
+}
+
+// hasLastRecordOf reports whether the broker has the last record of the backup in dir. It ignores the two fields of a
+// header that each node of a cluster writes for itself.
+func (s *source) hasLastRecordOf(ctx context.Context, older *Manifest, dir string) (bool, error) {
+	if older.LastPosition > s.LastPosition || uint64(older.SegmentBytes) != s.SegmentBytes {
+		return false, nil
+	}
+	offset := older.LastPosition % s.SegmentBytes
+	base := older.LastPosition - offset
+	f, err := os.Open(mmaplog.SegmentPath(dir, base))
+	if err != nil {
+		return false, nil // without the record, nothing shows that the broker has it
+	}
+	defer f.Close()
+	stored := make([]byte, codec.HeaderBytes)
+	if _, err := f.ReadAt(stored, int64(offset)); err != nil {
+		return false, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.o.Within)
+	defer cancel()
+	current, err := s.Read(ctx, protocol.ReadBackupRequest{
+		Of: protocol.BackupLog, Position: base, Offset: offset, Length: codec.HeaderBytes,
+	})
+	if err != nil || len(current) != codec.HeaderBytes {
+		return false, err
+	}
+	a, b := codec.ParseHeader(stored), codec.ParseHeader(current)
+	if a.Synced != b.Synced {
+		a.CRC, a.Synced = b.CRC, b.Synced
+	}
+	return a == b && a.Position == older.LastPosition, nil
 }
 
 // part is a file that the broker has for the backup.

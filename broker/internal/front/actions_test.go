@@ -1,0 +1,49 @@
+package front
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// What became of a group's rules is told as the options that do it.
+func TestRulesAsOptions(t *testing.T) {
+	for want, r := range map[string]protocol.GroupRules{
+		"--assigned --move-within 5s":        {Assigned: true, MoveMs: 5000},
+		"--ordered=false --assigned=false":   {Unordered: true, Unassigned: true},
+		"--max-failures 5 --on-stalled mark": {MaxFailures: 5, OnStalled: protocol.OnStalledMarkAgain},
+	} {
+		if got := ruleOptions(&r); got != want {
+			t.Errorf("%q, want %q", got, want)
+		}
+	}
+}
+
+// Who adds a request decides whether it is an action, which the log of actions notes, or not: then it stands here.
+func TestEveryRequestIsAnActionOrNot(t *testing.T) {
+	reads := []protocol.Opcode{
+		protocol.OpPeek, protocol.OpFindMessage, protocol.OpListLeases, protocol.OpListSessions, protocol.OpListStalled, protocol.OpShowAttempts, protocol.OpListDead,
+		protocol.OpListDelayed, protocol.OpListTopics, protocol.OpListTopicRules, protocol.OpListGroups, protocol.OpShowGroup, protocol.OpShowRules, protocol.OpListBacklog, protocol.OpStats,
+		protocol.OpListActions, protocol.OpMeasureGroup, protocol.OpListUsers, protocol.OpListKeys, protocol.OpShowTimeline,
+		protocol.OpListHidden, protocol.OpListFailures, protocol.OpListMembers, protocol.OpPeekDelayed,
+		protocol.OpListSchedules,
+		protocol.OpReadBackup, protocol.OpEndBackup, protocol.OpQueryOffset, protocol.OpListOpen,
+	}
+	// What a client does with its own messages, leases and sessions.
+	own := []protocol.Opcode{
+		protocol.OpSend, protocol.OpPop, protocol.OpAck, protocol.OpChangeInvisible, protocol.OpCheckpoint,
+		protocol.OpRegister, protocol.OpHeartbeat, protocol.OpUnregister, protocol.OpProgress, protocol.OpReportStalled,
+		protocol.OpJoinTopic, protocol.OpGiveUpQueues, protocol.OpPull, protocol.OpCommitOffset,
+	}
+	fr := openLoop(t).front
+	for _, code := range protocol.Opcodes() {
+		if _, err := fr.handler(code); err != nil {
+			continue
+		}
+		if other := slices.Contains(reads, code) || slices.Contains(own, code); (code.Action() != "") == other {
+			t.Errorf("%s: its action is %q. If it changes something for others than its sender, it has one in the table; else it stands in this test",
+				code, code.Action())
+		}
+	}
+}

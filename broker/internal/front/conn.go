@@ -1,0 +1,162 @@
+package front
+
+import (
+	"errors"
+	"net/netip"
+	"runtime/debug"
+	"sync/atomic"
+	"time"
+
+	"github.com/leasemq/leasemq/broker/internal/leader"
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// conn is the state of one connection. Only its event loop uses it, except for the atomic fields and for pops, which
+// the journal lock guards.
+type conn struct {
+	peer       Peer
+	loop       *Loop
+	closed     bool
+	gone       atomic.Bool  // a copy of closed that workers can read
+	lookups    atomic.Int32 // lookups that workers have not finished
+	greeted    bool
+	clientInfo string        // from HELLO
+	refusedAt  time.Duration // when the frame that waits for room was first read; 0 if there is none
+	unanswered int           // request bytes not answered yet
+	ofSessions int           // the same for session requests, if they have their own credit
+	// sessions holds the sessions that requests on this connection have named: see pushes.go.
+	sessions map[uint64]sessionLink
+	beats    heartbeat.Conn // the sessions that end with the connection
+	// backlogged says whether the connection had unread input in the marker round whose number is in asked.
+	backlogged bool
+	asked      uint64
+	output     output
+	kept       int           // bytes of answers that are not in its output yet
+	ready      []readyAnswer // answers that wait for the connection's turn
+	pops       leader.Conn   // the leader's part, with the features of the first HELLO
+	identity
+	shared     *sharedLogin   // see Login
+	login      *scramExchange // the log-in in progress
+	loginFails bool           // a failed log-in has not been answered yet
+	stranger   bool           // the connection needs a log-in and has none
+	paid       bool           // the frame that waits for room is already charged to the user's rate limits
+	heldBy     uint8          // the limit that throttled a SEND, or 0; later SENDs are refused until FlagResume
+
+	hadGatedAction bool // the answer to an action has waited for the majority of a cluster
+}
+
+// used returns the counter of the credit that an opcode is charged to.
+func (c *conn) used(code protocol.Opcode) *int {
+	if c.pops.Features&protocol.FeatureSessionCredit != 0 && code.OfSession() {
+		return &c.ofSessions
+	}
+	return &c.unanswered
+}
+
+// Local reports whether the connection comes from this machine or this process.
+func (c *conn) Local() bool {
+	addr, err := netip.ParseAddrPort(c.peer.Addr())
+	return err != nil || addr.Addr().Unmap().IsLoopback()
+}
+
+// connOf returns the connection of a request.
+func connOf(o *leader.Request) *conn { return o.Client.(*conn) }
+
+// Gone implements request.Client.
+func (c *conn) Gone() bool { return c.gone.Load() }
+
+// Touch implements request.Client.
+func (c *conn) Touch(session uint64) {
+	fr := c.loop.front
+	if live, ok := fr.State.Sessions.Live(session); ok && live.Refresh(fr.NowMs()) {
+		c.loop.trackSession(c, session)
+	}
+}
+
+// Defer implements request.Client. The answer depends on everything that was appended when the job ended. A job that
+// ends after the node was interrupted may have been cut short, and is not answered.
+func (c *conn) Defer(o *request.Request, job request.Job) {
+	if !job.Unlimited && c.lookups.Add(1) > protocol.MaxLookups {
+		c.lookups.Add(-1)
+		o.Refuse(protocol.LimitExceeded, protocol.MaxLookups,
+			"the connection has too many unanswered PEEKs and other lookups")
+		return
+	}
+	l, fr, call, login, needs := c.loop, c.loop.front, o.Call, c.Login(), o.Needs
+	o.Deferred = true
+	c.keep(job.Bytes)
+	job.Workers.Add(c, func() {
+		frame := c.run(&call, &job, login, needs)
+		if job.LogAtOnce {
+			fr.noteAction(&call, frame)
+		}
+		if frame == nil || c.Gone() || fr.Ctx.Err() != nil {
+			fr.noteUnanswered(&call, frame)
+			call.EndInFlight() // the user's other connections share the count
+			return
+		}
+		gate := fr.Log.Appended()
+		l.call(func() {
+			if c.closed {
+				l.endUnread(c, &call, func() []byte { return frame })
+				return
+			}
+			c.keep(len(frame) - job.Bytes)
+			l.frameReady(gatedAnswer{Call: call, gate: gate, conn: c, frame: frame})
+		})
+	})
+}
+
+// run runs a job on a worker and returns the frame of its answer, or nil if the job was skipped.
+func (c *conn) run(call *request.Call, job *request.Job, login request.Login, needs request.Right) []byte {
+	if !job.Unlimited {
+		defer c.lookups.Add(-1)
+		if c.Gone() {
+			return nil
+		}
+	}
+	var body protocol.Body
+	err := login.Check(needs)
+	if err == nil {
+		body, err = job.Answer()
+	}
+	if err == nil {
+		return call.AppendAnswer(nil, protocol.OK, body)
+	}
+	status, why := protocol.Unreadable, protocol.ErrorBody{Message: err.Error()}
+	if refused, ok := errors.AsType[*protocol.RequestError](err); ok {
+		status, why = protocol.Refusal(refused)
+	}
+	return call.AppendAnswer(nil, status, &why)
+}
+
+// Abort implements request.Client. The connection is closed because its requests may be half done.
+func (c *conn) Abort(panicked any) {
+	c.loop.front.Logger.Error("panic on a worker", "panic", panicked, "stack", string(debug.Stack()))
+	c.loop.call(func() {
+		if !c.closed {
+			c.peer.Fail(protocol.Internal, "internal error in the broker")
+		}
+	})
+}
+
+// connClosed starts the close grace of the sessions that are bound to a connection. It does not if the broker closed
+// the connection or is shutting down. It takes the journal lock.
+func (fr *Front) connClosed(c *conn) {
+	if c.peer.ClosedByBroker() || fr.Stopping.Load() {
+		fr.State.Sessions.Forget(&c.beats)
+		return
+	}
+	for fr.State.Sessions.Bound(&c.beats) {
+		fr.closeSlice(c)
+	}
+}
+
+func (fr *Front) closeSlice(c *conn) {
+	fr.Lock()
+	defer fr.Unlock()
+	fr.State.Sessions.Closed(&c.beats, fr.NowMs(), node.EntriesPerHold)
+}

@@ -1,0 +1,60 @@
+package front
+
+import "github.com/leasemq/leasemq/broker/internal/leader"
+
+// Answer implements leader.Receiver.
+func (c *conn) Answer(w *leader.Pop) {
+	c.loop.put(inboxItem{conn: c, pop: w})
+	c.loop.wakeSoon()
+}
+
+// finishPop encodes and sends the answer to a decided pop.
+func (l *Loop) finishPop(c *conn, w *leader.Pop) {
+	ld := l.front.Leader()
+	if c.closed {
+		ld.Abandon(w)
+		l.end(c, &w.Call, nil)
+		l.recycle(w)
+		return
+	}
+	bytes, gate := ld.AnswerBytes(w), l.front.gateOf(w)
+	out := c.peer.Room(bytes)
+	if encoded, ok := ld.Encode(out, w); ok {
+		l.deliver(c, encoded, len(out), gatedAnswer{Call: w.Call, gate: gate, output: w.Output})
+		l.recycle(w)
+		return
+	}
+	c.keep(bytes)
+	ld.EncodeLater(w, func(frame []byte) {
+		l.call(func() {
+			switch c.keep(-bytes); {
+			case frame == nil:
+			case c.closed:
+				ld.Abandon(w)
+				l.end(c, &w.Call, nil)
+			default:
+				c.keep(len(frame))
+				l.frameReady(gatedAnswer{Call: w.Call, gate: gate, conn: c, frame: frame, output: w.Output})
+			}
+		})
+	})
+}
+
+// NewPop implements leader.Receiver.
+func (c *conn) NewPop() *leader.Pop {
+	l := c.loop
+	c.countTaken()
+	if n := len(l.idle); n > 0 {
+		w := l.idle[n-1]
+		l.idle = l.idle[:n-1]
+		return w
+	}
+	return &leader.Pop{}
+}
+
+// recycle keeps an answered pop for reuse. Nothing else may refer to it.
+func (l *Loop) recycle(w *leader.Pop) {
+	if len(l.idle) < 64 {
+		l.idle = append(l.idle, w)
+	}
+}

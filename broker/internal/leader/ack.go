@@ -1,0 +1,230 @@
+package leader
+
+import (
+	"slices"
+
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/stats"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// leases settles, renews, releases and expires leases.
+type leases struct{ *Leader }
+
+// ticket is one receipt of a request. Its signature is checked before the lock is taken.
+type ticket struct {
+	receipt lease.Receipt
+	good    bool
+	bad     protocol.Status // refusal of a CHANGE_INVISIBLE entry whose values are out of range
+	print   uint64          // fingerprint of the entry's reason
+}
+
+// addTicket checks the signature of a receipt, and adds it to the request.
+func (o *Request) addTicket(key *lease.Key, receipt []byte) *ticket {
+	o.tickets = append(o.tickets, ticket{})
+	t := &o.tickets[len(o.tickets)-1]
+	t.good = key.Parse(receipt, &t.receipt)
+	return t
+}
+
+// readAck checks the signatures of the receipts of an ACK, without the lock.
+func (ls *leases) readAck(o *Request, b []byte) error {
+	r := &o.ackRequest
+	if err := r.Decode(b); err != nil {
+		return err
+	}
+	if err := r.Validate(); err != nil {
+		return err
+	}
+	o.Client.Touch(r.Session)
+	for i := range r.Entries {
+		o.addTicket(&ls.Key, r.Entries[i].Receipt)
+	}
+	return nil
+}
+
+func ackLogBytes(b []byte) int {
+	return len(b)/protocol.ReceiptBytes*node.SettleBytes + node.SmallRecordBytes
+}
+
+func answerSettled(dst []byte, o *Request) []byte {
+	dst = protocol.AppendSettleAnswerHead(dst, len(o.settled))
+	for i := range o.settled {
+		dst = protocol.AppendSettleResult(dst, &o.settled[i])
+	}
+	return dst
+}
+
+// checkTicket rejects a receipt that is invalid or that does not belong to session s. If done is false, the caller must
+// check the lease itself.
+func (ls *leases) checkTicket(t *ticket, s *heartbeat.Session) (res protocol.SettleResult, done bool) {
+	r := &t.receipt
+	if !t.good || r.Group != s.Group {
+		return protocol.SettleResult{Status: protocol.InvalidReceipt}, true
+	}
+	if _, ok := ls.State.Topics.WithID(r.Topic); !ok {
+		return protocol.SettleResult{Status: protocol.TopicNotFound}, true
+	}
+	if r.Session == s.ID {
+		return res, false
+	}
+	of, ok := ls.State.Sessions.Session(r.Session)
+	if ok && !of.Ended {
+		return protocol.SettleResult{Status: protocol.InvalidReceipt}, true
+	}
+	v := lease.Verdict{Status: protocol.Stale, Reason: protocol.ReasonSessionExpired}
+	if ok {
+		v.Reason, v.AtMs = endReason(of.Cause), of.EndedMs
+	}
+	var settled bool
+	var sinceMs int64
+	if settled, v.Token, sinceMs = ls.State.Leases.Newest(r); settled {
+		v.Status, v.Reason, v.AtMs = protocol.AlreadySettled, protocol.ReasonSettled, sinceMs
+	}
+	return ls.settleResult(&v), true
+}
+
+func (ls *leases) settleResult(v *lease.Verdict) protocol.SettleResult {
+	res := protocol.SettleResult{Status: v.Status, Reason: v.Reason, Token: v.Token}
+	if v.Reason != protocol.ReasonNone && v.AtMs > 0 {
+		res.AgoMs = uint64(max(ls.Lease.Now()-v.AtMs, 0))
+	}
+	return res
+}
+
+// ack decides an ACK. Consecutive entries of one subscription share a SETTLE record.
+func (ls *leases) ack(o *Request) {
+	if session := o.ackRequest.Session; ls.State.Leases.HasKeyHolds(session) {
+		ls.endHolds(o, func(_ int, r *lease.Receipt) bool { return r.Session == session })
+	}
+	s, ok := ls.LiveSession(&o.Request, o.ackRequest.Session)
+	if !ok {
+		return
+	}
+	rec := &ls.scratch.settle
+	*rec = codec.Settle{Session: s.ID, Runs: rec.Runs[:0]}
+	o.settled = o.settled[:0]
+	nowMs := ls.NowMs()
+	ls.stalls.markProgress(s.Slot, nowMs)
+	var measures *stats.Group
+	for i := range o.tickets {
+		t := &o.tickets[i]
+		if t.good && (rec.Sub != t.receipt.Sub || pendingSettle(rec.Runs, t.receipt.Queue, t.receipt.Offset)) {
+			ls.flushSettle(rec) // the verdict must see the earlier entries
+			rec.Sub = t.receipt.Sub
+		}
+		res, done := ls.checkTicket(t, &s)
+		if !done {
+			v := ls.State.Leases.CheckAck(&t.receipt)
+			if v.Apply {
+				addSettle(rec, &t.receipt, v.Lost)
+				if measures == nil {
+					measures = ls.Measures.Of(s.Group)
+				}
+				if v.Status == protocol.OK {
+					ls.measureAck(measures, &t.receipt, &v, nowMs)
+					ls.sessions.bySlot[s.Slot].acked++
+				}
+			}
+			res = ls.settleResult(&v)
+			ls.countAck(&v, o.ackRequest.Entries[i].Duplicate)
+		}
+		o.settled = append(o.settled, res)
+	}
+	ls.flushSettle(rec)
+}
+
+func (ls *leases) countAck(v *lease.Verdict, duplicate bool) {
+	switch {
+	case v.Status != protocol.OK:
+		ls.Stats.StaleAcks.Add(1)
+		return
+	case v.Late:
+		ls.Stats.LateAcks.Add(1)
+	}
+	if v.Apply {
+		ls.Stats.Acked.Add(1)
+	}
+	if duplicate {
+		ls.Stats.Duplicates.Add(1)
+	}
+}
+
+// pendingSettle reports whether the record being built already covers an offset, which happens when a request repeats a
+// receipt.
+func pendingSettle(runs []codec.SettleRun, q uint16, offset uint64) bool {
+	for i := len(runs) - 1; i >= 0; i-- {
+		if r := &runs[i]; r.Queue == q && offset >= r.Offset && offset < r.Offset+uint64(r.Count) {
+			return true
+		}
+	}
+	return false
+}
+
+func addSettle(rec *codec.Settle, r *lease.Receipt, lost bool) {
+	if n := len(rec.Runs); n > 0 {
+		last := &rec.Runs[n-1]
+		if last.Queue == r.Queue && last.Token == r.Token && last.Lost == lost &&
+			last.Offset+uint64(last.Count) == r.Offset {
+			last.Count++
+			return
+		}
+	}
+	rec.Runs = append(rec.Runs, codec.SettleRun{Queue: r.Queue, Lost: lost, Count: 1, Offset: r.Offset, Token: r.Token})
+}
+
+// flushSettle appends the runs of rec, if there are any, and empties it.
+func (ls *leases) flushSettle(rec *codec.Settle) {
+	if len(rec.Runs) == 0 {
+		return
+	}
+	for i := range rec.Runs {
+		for run, n := &rec.Runs[i], uint32(0); run.Lost && n < run.Count; n++ {
+			ls.freeOlderLease(rec.Sub, run.Queue, run.Offset+uint64(n))
+		}
+	}
+	ls.Tx.Append(rec)
+	for i := range rec.Runs {
+		ls.waiting.leaseEnded(rec.Sub, rec.Runs[i].Queue, rec.Session)
+	}
+	ls.planner.retryBlockedPops()
+	rec.Runs = rec.Runs[:0]
+}
+
+// freeOlderLease must precede a record about a grant that a crash has lost. The state may still hold an older lease of
+// the message, which that record ends, so the pops of its holder must be retried.
+func (ls *leases) freeOlderLease(subID uint32, q uint16, offset uint64) {
+	if holder, _, ok := ls.State.Leases.Holder(subID, q, offset); ok {
+		ls.waiting.leaseEnded(subID, q, ls.sessions.bySlot[holder].id)
+	}
+}
+
+// nearEnd reports whether more than 80% of a duration has passed.
+func nearEnd(passed, whole int64) bool { return passed*5 > whole*4 }
+
+func (ls *leases) measureAck(m *stats.Group, r *lease.Receipt, v *lease.Verdict, nowMs int64) {
+	granted := ls.Measures.GrantMs(r.Token, r.GrantMs)
+	ls.Measures.Work.Add(nowMs - granted)
+	ls.Measures.Renewals.Add(int64(v.Renewals))
+	m.Work.Add(nowMs - granted)
+	if v.Late || v.Renewals == 0 && v.EndMs > 0 && nearEnd(nowMs-granted, v.EndMs-granted) {
+		m.AckedLate++
+		ls.Stats.AckedLate.Add(1)
+	}
+}
+
+// endHolds ends the key holds of those receipts in o for which answered is true. Their session may have been fenced.
+func (ls *leases) endHolds(o *Request, answered func(i int, r *lease.Receipt) bool) {
+	var holds []codec.KeyHold
+	for i := range o.tickets {
+		if t := &o.tickets[i]; t.good && answered(i, &t.receipt) {
+			if h, ok := ls.State.Leases.KeyHoldOf(&t.receipt); ok && !slices.Contains(holds, h) {
+				holds = append(holds, h)
+			}
+		}
+	}
+	ls.keys.End(holds)
+}

@@ -1,0 +1,143 @@
+// Package cleaner takes snapshots, checks the free disk space and deletes old segments.
+package cleaner
+
+import (
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/leasemq/leasemq/background"
+	"github.com/leasemq/leasemq/broker/internal/leader/backups"
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/retention"
+)
+
+const (
+	// cleanEveryMs is how often the cleaner checks the disk and the oldest segment.
+	cleanEveryMs = 1000
+	// maxCleanPauseMs is the longest backoff after a failed pass. The usual cause is a full disk.
+	maxCleanPauseMs = 60_000
+	// maxKeptMessages limits the undelivered messages that retention copies forward. They take about 200 MB of memory.
+	maxKeptMessages = 1 << 20
+)
+
+// Cleaner is the background loop that does this work. Its methods run without the journal lock.
+type Cleaner struct {
+	*node.Node
+	Retention *retention.Retention
+	backups   *backups.Backups
+	Loop      background.Loop
+	seenMs    atomic.Int64 // lease clock when Poke last woke the loop
+
+	pass    sync.Mutex // held during a pass; guards the writes of the fields below
+	pauseMs int64      // current backoff after a failure
+	// coveredMs is the earliest lease clock time for another snapshot whose only purpose is to free a segment.
+	coveredMs int64
+	retryMs   atomic.Int64 // lease clock when the backoff ends
+}
+
+// New returns a cleaner whose loop is not started. retained is retention.Options.Retained.
+func New(nd *node.Node, b *backups.Backups, retained func(queues []codec.QueueBegin, lost uint64)) *Cleaner {
+	return &Cleaner{Node: nd, backups: b, Retention: retention.New(retention.Options{
+		Policy: *nd.Policy.Load(), MostKept: min(maxKeptMessages, nd.Limits.Unsettled/8), Context: nd.Ctx,
+		Journal: nd.Journal, Clock: nd.Clock, Index: nd.Index, Mender: nd.Mender, Delayed: nd.Delays,
+		Logger: nd.Logger, Hold: nd.Hold, Failed: nd.HasFailed.Load, Retained: retained, DiskRoom: nd.CopyRoom,
+	})}
+}
+
+// Start starts the loop.
+func (cl *Cleaner) Start() {
+	cl.Loop.Start(nil, func(run background.Run) time.Duration {
+		cl.Pass(run)
+		return background.Never
+	})
+}
+
+// Poke wakes the loop if a pass or a snapshot is due.
+func (cl *Cleaner) Poke() {
+	nowMs := cl.Lease.Now()
+	due := nowMs >= cl.retryMs.Load() && cl.SnapshotDue()
+	if nowMs-cl.seenMs.Load() < cleanEveryMs && !due {
+		return
+	}
+	cl.seenMs.Store(nowMs)
+	cl.Loop.Kick()
+}
+
+// Pass does all work that is due.
+func (cl *Cleaner) Pass(run background.Run) {
+	cl.pass.Lock()
+	defer cl.pass.Unlock()
+	cl.backups.EndIdle()
+	if recovered := cl.CheckDisk(); recovered {
+		cl.retryMs.Store(0)
+	}
+	nowMs := cl.Lease.Now()
+	if cl.HasFailed.Load() || !run.Current() || nowMs < cl.retryMs.Load() {
+		return
+	}
+	cl.Mender.MendDue()
+	if err := cl.snapshotAndRetain(run); err != nil && cl.Ctx.Err() == nil {
+		cl.pauseMs = min(max(2*cl.pauseMs, cleanEveryMs), maxCleanPauseMs)
+		cl.retryMs.Store(nowMs + cl.pauseMs)
+		cl.Logger.Error("cannot take a snapshot or delete old segments", "error", err,
+			"next try in", time.Duration(cl.pauseMs)*time.Millisecond)
+		return
+	}
+	cl.pauseMs = 0
+	cl.retryMs.Store(0)
+}
+
+// snapshotAndRetain takes a snapshot when one is due and deletes old segments.
+func (cl *Cleaner) snapshotAndRetain(run background.Run) error {
+	var failed error
+	if cl.SnapshotDue() {
+		_, failed = cl.Snapshot(cl.Ctx)
+	}
+	// Deleting the segments that older snapshots cover may free the space that a failed snapshot lacked.
+	return errors.Join(failed, cl.retain(run))
+}
+
+// retain enforces the limits of topics and deletes old segments. A failure of one step does not prevent the other.
+func (cl *Cleaner) retain(run background.Run) error {
+	cl.Retention.SetPolicy(*cl.Policy.Load())
+	return errors.Join(cl.Retention.LimitTopics(run), cl.removeOld(run))
+}
+
+// removeOld deletes segments for as long as the retention policy allows it.
+func (cl *Cleaner) removeOld(run background.Run) error {
+	for run.Current() && cl.Ctx.Err() == nil {
+		outcome, err := cl.Retention.Review(run, cl.DiskIsShort())
+		if err != nil {
+			return err
+		}
+		switch outcome {
+		case retention.Removed:
+			cl.CheckDisk() // unblock writers that wait for space
+			continue
+		case retention.Uncovered:
+			if nowMs := cl.Lease.Now(); nowMs >= cl.coveredMs {
+				if cl.coveredMs = nowMs; !cl.DiskIsShort() { // on a full disk, senders are waiting
+					cl.coveredMs += retention.ReviewEveryMs
+				}
+				cl.appendIfIdle()
+				_, err = cl.Snapshot(cl.Ctx) // a segment is deleted only when two snapshots cover it
+			}
+		}
+		return err
+	}
+	return nil
+}
+
+// appendIfIdle appends a record if none follows the newest snapshot, so that the next snapshot has a new position.
+func (cl *Cleaner) appendIfIdle() {
+	_, _ = cl.Write(journal.Need{Bytes: node.SmallRecordBytes}, func(tx *journal.Tx) error { // the next pass retries
+		if position, _ := cl.Journal.Newest(); cl.Log.Appended() == position {
+			tx.AppendClock()
+		}
+		return nil
+	})
+}

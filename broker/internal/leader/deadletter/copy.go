@@ -1,0 +1,283 @@
+package deadletter
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/leasemq/leasemq/background"
+	"github.com/leasemq/leasemq/broker/internal/leader/send"
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/dedup"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/state"
+)
+
+// Each dead letter is copied to its group's %DLQ% topic, oldest first, so that programs can consume dead letters like
+// other messages. Acking the copy does not affect the dead letter, which stays until it is retried or dropped. Dead
+// letters of a %DLQ% topic are not copied, because that could loop forever.
+
+const (
+	deadTopicEvery = 250 * time.Millisecond
+	// deadTopicSlice is how many dead letters are listed in one hold of the lock.
+	deadTopicSlice = 100
+	// TopicKeyMs is the deduplication window of a %DLQ% topic, which suppresses a second copy after a crash.
+	TopicKeyMs = 60 * 60 * 1000
+)
+
+// Properties of the copy of a dead letter.
+const (
+	deadTopicProperty    = "leasemq-dead-topic"
+	deadErrorProperty    = "leasemq-dead-error"
+	deadEndProperty      = "leasemq-dead-cause"
+	deadAttemptsProperty = "leasemq-dead-attempts"
+	deadKeyProperty      = "leasemq-dead-unique-key"
+	deadIDProperty       = "leasemq-dead-id"
+	deadOmittedProperty  = "leasemq-dead-omitted-properties"
+)
+
+// Copier is the background loop that makes the copies.
+type Copier struct {
+	*node.Node
+	Loop      background.Loop
+	sender    *send.Sender
+	makeTopic func(name string) (slot uint32, err error)
+	copying   sync.Mutex // held while copies are made, by the loop or by Flush; taken before the journal lock
+
+	from uint32 // slot of the subscription that was checked last
+	idle uint32 // subscriptions checked since the last copy
+}
+
+// NewCopier returns a copier whose loop is not started. makeTopic creates a %DLQ% topic.
+func NewCopier(nd *node.Node, sender *send.Sender, makeTopic func(name string) (uint32, error)) *Copier {
+	return &Copier{Node: nd, sender: sender, makeTopic: makeTopic}
+}
+
+// Start starts the loop.
+func (d *Copier) Start() {
+	d.Loop.Start(nil, func(run background.Run) time.Duration {
+		for run.Current() && d.CopySome(run) {
+		}
+		return deadTopicEvery
+	})
+}
+
+// CopySome copies some dead letters, and reports whether it should be called again at once. It takes the lock.
+func (d *Copier) CopySome(run background.Run) (more bool) {
+	d.copying.Lock()
+	defer d.copying.Unlock()
+	rows, group, more := d.next()
+	if len(rows) > 0 || !more {
+		d.idle = 0
+	}
+	return d.copyDead(rows, group, run.Current) && more
+}
+
+// copyDead copies rows for as long as wanted returns true, and reports whether it copied all. It takes the lock.
+func (d *Copier) copyDead(rows []node.MessageRow, group string, wanted func() bool) bool {
+	describe := d.Describer(true)
+	for i := range rows {
+		letter, ok, err := describe(&rows[i])
+		if errors.Is(err, mmaplog.ErrRestorePending) {
+			return false // a later pass retries
+		}
+		var m *send.Message
+		if ok && err == nil {
+			m, err = copyOfDead(&letter)
+		}
+		if err != nil {
+			d.Logger.Error("a dead letter cannot be copied to the topic of dead letters", "group", group,
+				"topic", rows[i].Topic, "queue", rows[i].Name.Queue, "offset", rows[i].Offset, "error", err)
+		}
+		done := false
+		if wanted() {
+			d.Hold(func(*journal.Tx) { done = d.publishOne(&rows[i], group, m) })
+		}
+		if !done {
+			return false // a later pass retries
+		}
+	}
+	return true
+}
+
+// next lists uncopied dead letters of one subscription. It checks at most scanSlice subscriptions; more is false once a
+// full round has found nothing. It takes the lock.
+func (d *Copier) next() (rows []node.MessageRow, group string, more bool) {
+	d.Lock()
+	defer d.Unlock()
+	leases := d.State.Leases
+	if d.HasFailed.Load() || d.Stopping.Load() || leases.Unpublished() == 0 ||
+		!d.Journal.Supports(journal.FormatAttempts) {
+		return nil, "", false
+	}
+	subs := leases.End()
+	for range scanSlice {
+		if d.idle >= subs {
+			return nil, "", false
+		}
+		d.idle++
+		d.from = (d.from + 1) % subs
+		if leases.UnpublishedOf(d.from) == 0 {
+			continue
+		}
+		if rows, group = d.uncopied(d.from); len(rows) > 0 {
+			return rows, group, true
+		}
+	}
+	return nil, "", true
+}
+
+// uncopied lists the oldest dead letters of a subscription that have no copy yet. It lists none if there is no room
+// for a copy.
+func (d *Copier) uncopied(slot uint32) (rows []node.MessageRow, group string) {
+	sub := d.State.Leases.At(slot)
+	topicSlot, _ := d.State.Topics.WithID(sub.Topic)
+	topic, group := d.State.Topics.Name(topicSlot), d.State.Sessions.GroupName(sub.Group)
+	if !IsTopic(topic) && !d.ensureDeadTopic(group) {
+		return nil, group
+	}
+	d.State.Leases.EachUnpublished(slot, func(q uint16, letter lease.DeadLetter) bool {
+		rows = append(rows, d.RowOf(&sub, q, letter))
+		return len(rows) < deadTopicSlice
+	})
+	return rows, group
+}
+
+// IsTopic reports whether a topic is the %DLQ% topic of a group.
+func IsTopic(topic string) bool { return strings.HasPrefix(topic, protocol.DeadLetterPrefix) }
+
+// ensureDeadTopic creates the %DLQ% topic of a group if it is missing. It returns false if there is no room for the
+// topic or for another copy.
+func (d *Copier) ensureDeadTopic(group string) bool {
+	name := protocol.DeadLetterPrefix + group
+	if slot, there := d.State.Topics.Named(name); there {
+		return d.sender.HasRoomForKey(slot)
+	}
+	var err error
+	wrote := d.TryWrite(journal.Need{Bytes: node.SmallRecordBytes}, func(*journal.Tx) { _, err = d.makeTopic(name) })
+	if why, ok := errors.AsType[*protocol.RequestError](err); ok && why.Status == protocol.LimitExceeded {
+		d.WarnLimit("dead-letter topics", why, "topic", name)
+	}
+	return wrote && err == nil
+}
+
+// copyOfDead builds the copy of a dead letter. Its unique key identifies the dead letter, so that a crash between the
+// copy and the PUBLISHED record does not cause a duplicate.
+func copyOfDead(d *protocol.DeadLetter) (*send.Message, error) {
+	_, _, payload, err := codec.ReadRecord(d.Record)
+	if err != nil {
+		return nil, err
+	}
+	var v codec.View
+	if err := v.Parse(payload); err != nil {
+		return nil, err
+	}
+	m := v.Message()
+	m.Delayed, m.Calendar, m.DeliverAt, m.ProducerID, m.Sequence = false, false, 0, 0, 0
+	ours := []codec.Property{
+		{Name: deadIDProperty, Value: codec.MessageID(d.MessageID).String()}, {Name: deadTopicProperty, Value: d.Topic},
+		{Name: deadEndProperty, Value: endWord(d.End)},
+		{Name: deadAttemptsProperty, Value: strconv.Itoa(int(d.Attempts))}, {Name: deadErrorProperty, Value: d.Error},
+	}
+	if m.UniqueKey != "" {
+		ours = append(ours, codec.Property{Name: deadKeyProperty, Value: m.UniqueKey})
+	}
+	m.UniqueKey = fmt.Sprintf("%v/%d", codec.MessageID(d.MessageID), d.Token)
+	m.Properties = propertiesOfCopy(ours, m.Properties)
+	b, err := m.Append(nil)
+	if err != nil {
+		return nil, err
+	}
+	x := &send.Message{
+		Message: journal.Message{Payload: b, CRC: codec.Checksum(0, b), TagHash: codec.TagHash(m.Tag)},
+		Order:   codec.TagHash(m.OrderKey),
+	}
+	x.Sending = state.Sending{Keyed: true, Key: dedup.Hash([]byte(m.UniqueKey))}
+	return x, nil
+}
+
+// propertiesOfCopy returns ours, which describe the dead letter, followed by as many of the original properties as
+// the limits of a message allow. The start deadline of the original does not apply to the copy, and neither does the
+// description of an earlier death, which a copy that was sent again still carries.
+func propertiesOfCopy(ours, original []codec.Property) []codec.Property {
+	original = slices.DeleteFunc(original, func(p codec.Property) bool {
+		return p.Name == codec.PropertyStartWithin || strings.HasPrefix(p.Name, "leasemq-dead-")
+	})
+	for omitted := 0; ; omitted++ {
+		all := slices.Concat(ours, original)
+		if omitted > 0 {
+			all = append(all, codec.Property{Name: deadOmittedProperty, Value: strconv.Itoa(omitted)})
+		}
+		bytes := 0
+		for _, p := range all {
+			bytes += propertyBytes(p)
+		}
+		if len(all) <= codec.MaxProperties && bytes <= codec.MaxPropertyBytes || len(original) == 0 {
+			return all
+		}
+		drop := len(original) - 1
+		if bytes > codec.MaxPropertyBytes { // omitting the longest one keeps the most
+			longest := slices.MaxFunc(original, func(a, b codec.Property) int {
+				return propertyBytes(a) - propertyBytes(b)
+			})
+			drop = slices.Index(original, longest)
+		}
+		original = slices.Delete(original, drop, drop+1)
+	}
+}
+
+// propertyBytes is what a property counts towards codec.MaxPropertyBytes.
+func propertyBytes(p codec.Property) int { return 3 + len(p.Name) + len(p.Value) }
+
+// endWord returns the value of deadEndProperty.
+func endWord(end protocol.AttemptEnd) string {
+	switch end {
+	case protocol.AttemptFailed:
+		return "failed"
+	case protocol.AttemptRejected:
+		return "rejected"
+	case protocol.AttemptExpired:
+		return "expired"
+	case protocol.AttemptLost:
+		return "session lost"
+	case protocol.AttemptTooLate:
+		return "too late"
+	}
+	return ""
+}
+
+// publishOne appends the copy m and marks the dead letter as copied. m is nil if no copy could be built. It returns
+// false if there is no room, or if the %DLQ% topic was just deleted.
+func (d *Copier) publishOne(x *node.MessageRow, group string, m *send.Message) (done bool) {
+	slot, ok := d.State.Leases.SlotOf(x.Sub)
+	if !ok {
+		return true
+	}
+	if letter, dead := d.State.Leases.DeadAt(slot, x.Name.Queue, x.Offset); !dead || letter.Token != x.Token {
+		return true // it was retried or dropped meanwhile
+	}
+	topicSlot, there := d.State.Topics.Named(protocol.DeadLetterPrefix + group)
+	need, sends := journal.Need{Bytes: 2 * node.SmallRecordBytes}, m != nil && !IsTopic(x.Topic)
+	if sends {
+		need.Bytes, need.Disk = need.Bytes+len(m.Payload), journal.ForMessages
+		if !there || !d.SegmentReady(int64(need.Bytes)) || d.Index.DirtyFree() <= 0 {
+			return false
+		}
+	}
+	d.TryWrite(need, func(tx *journal.Tx) {
+		if done = !sends || d.sender.StoreKeyed(topicSlot, m); done {
+			tx.Append(&codec.Published{
+				Sub: x.Sub, Messages: []codec.HeldMessage{{Queue: x.Name.Queue, Offset: x.Offset, Token: x.Token}},
+			})
+		}
+	})
+	return done
+}

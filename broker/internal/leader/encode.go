@@ -1,0 +1,240 @@
+package leader
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/history"
+	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/state"
+)
+
+// encoder makes the answers to pops: it reads the bodies and signs the receipts. Its methods run without the lock,
+// unless they say otherwise.
+type encoder struct {
+	*Leader
+	readMemory reader
+}
+
+// Encode appends the frame that answers a decided pop. If a body is not in memory or needs further checks, it returns
+// false; the caller must then discard dst and call EncodeLater. It must be called without the lock.
+func (ld *Leader) Encode(dst []byte, w *Pop) (_ []byte, ok bool) {
+	at, en := len(dst), &ld.encoder
+	if w.Status != protocol.OK && w.Status != protocol.Empty {
+		return w.AppendAnswer(dst, w.Status, &w.refusal), true
+	}
+	if w.result.noted {
+		return dst, false
+	}
+	dst, err := en.appendAnswer(dst, w, en.readMemory)
+	return dst, err == nil && en.fitLeases(w, dst[at:])
+}
+
+// EncodeLater has a worker encode the answer to w and call done with the frame. A nil frame means that the pop was
+// decided again: it waits or goes to Receiver.Answer, and done must not touch it.
+func (ld *Leader) EncodeLater(w *Pop, done func(frame []byte)) {
+	ld.PopWorkers.Add(w.conn, func() { done(ld.encoder.encodeFromDisk(w)) })
+}
+
+// AnswerBytes returns how much room Encode needs at most. It needs no lock.
+func (ld *Leader) AnswerBytes(w *Pop) int { return ld.encoder.popBytes(w) }
+
+// readCheckpoints reads the checkpoints of the granted messages. An unreadable checkpoint is omitted, because the job
+// can run without it. If an unreachable node may have a good copy, the row is returned instead and must wait.
+func (en *encoder) readCheckpoints(w *Pop) (waiting []undeliverableRow) {
+	res := &w.result
+	if !res.noted {
+		return nil
+	}
+	reader := history.Reader{Log: en.Log}
+	res.checkpoints = make([][]byte, len(res.rows))
+	for i := range res.rows {
+		row := &res.rows[i]
+		data, err := reader.Checkpoint(row.checkpoint)
+		if errors.Is(err, mmaplog.ErrRemoved) { // retention has copied it forward
+			_, data, err = en.HistoryOf(history.Message{Sub: w.subID, Queue: row.queue, Offset: row.offset})
+		}
+		if errors.Is(err, mmaplog.ErrRestorePending) {
+			waiting = append(waiting, undeliverableRow{popRow: *row, misplaced: true, why: err.Error()})
+		} else if err != nil {
+			en.Logger.Warn("a checkpoint cannot be read", "queue", row.queue, "offset", row.offset, "error", err)
+		}
+		res.checkpoints[i] = data
+	}
+	return waiting
+}
+
+func (res *popResult) checkpointBytes() (n int) {
+	for _, c := range res.checkpoints {
+		n += len(c)
+	}
+	return n
+}
+
+// checkpointOf returns the checkpoint of row i, or nil.
+func (res *popResult) checkpointOf(i int) []byte {
+	if i < len(res.checkpoints) {
+		return res.checkpoints[i]
+	}
+	return nil
+}
+
+var (
+	errCold          = errors.New("broker: not in memory") // a read would have to wait for the disk
+	errUndeliverable = errors.New("broker: a message is damaged, misplaced or past its start deadline")
+)
+
+// reader reads log bytes into dst. ok is false when that would have to wait for the disk.
+type reader func(dst []byte, position uint64) (ok bool, err error)
+
+// checkRecord verifies the record that the index names for row. misplaced means that the record does not identify
+// itself as that message, in which case the index may be wrong.
+func checkRecord(w *Pop, row *popRow, record []byte) (misplaced bool, err error) {
+	h, _, _, err := codec.ReadRecord(record)
+	if h.Position != row.position || h.Length != row.size {
+		return true, cmp.Or(err, errors.New("the log has a different record at that position"))
+	}
+	name := state.MessageName{Topic: w.topic, Queue: row.queue, Offset: row.offset}
+	if !state.IsRecordOf(record, h.Type, name, row.flags) {
+		return true, cmp.Or(err, errors.New("the log has a different message at that position"))
+	}
+	return false, err
+}
+
+// popBytes returns the peak size of a pop's answer during encoding, including the gaps that compact removes.
+func (en *encoder) popBytes(w *Pop) int {
+	rows := w.result.rows
+	n := protocol.HeaderBytes + protocol.PopAnswerHeadBytes(len(rows), w.result.checkpointBytes())
+	most := n
+	for first := 0; first < len(rows); {
+		k, span, useful := en.span(w, rows[first:])
+		most = max(most, n+span)
+		n += useful
+		first += k
+	}
+	return most
+}
+
+// appendAnswer encodes the answer to a POP or PULL. It returns errCold, errUndeliverable or a read error if the result
+// must be discarded.
+func (en *encoder) appendAnswer(dst []byte, w *Pop, read reader) ([]byte, error) {
+	res := &w.result
+	if res.lengths = res.lengths[:0]; w.Status == protocol.Empty {
+		res.rows, res.checkpoints = res.rows[:0], nil
+	}
+	rows, checkpoints := res.rows, res.checkpointBytes()
+	head, ranges := protocol.PopAnswerHeadBytes(len(rows), checkpoints), []protocol.RecordRange(nil)
+	if w.pull.on {
+		head, ranges = protocol.PullAnswerHeadBytes(len(rows)), make([]protocol.RecordRange, len(rows))
+	}
+	at, nowMs := len(dst), en.NowMs() // the leases have been running while the bodies were read
+	dst = protocol.BeginFrame(slices.Grow(dst, protocol.HeaderBytes+head), protocol.Header{
+		Opcode: w.Code, Flags: protocol.FlagAnswer, Status: w.Status, RequestID: w.ID,
+	})
+	bodyAt, recordsAt := len(dst), len(dst)+head
+	dst = dst[:recordsAt]
+	for first := 0; first < len(rows); {
+		n, span, useful := en.span(w, rows[first:])
+		start, place := rows[first].position, len(dst)
+		dst = slices.Grow(dst, span)[:place+span]
+		if ok, err := read(dst[place:], start); err != nil || !ok {
+			return dst[:at], cmp.Or(err, errCold)
+		}
+		if useful < span {
+			dst = dst[:place+compact(dst[place:], rows[first:first+n], start)]
+		}
+		for i := first; i < first+n; i++ {
+			row := &rows[i]
+			record := dst[place : place+int(row.size)]
+			if _, err := checkRecord(w, row, record); err != nil || en.isLate(row, record) {
+				return dst[:at], errUndeliverable
+			}
+			w.noteLength(i, payloadOf(row.flags, record))
+			skip := 0
+			if row.flags&delay.QueueEntryFlag != 0 {
+				skip = codec.Delivered(record, row.offset)
+			}
+			en.ShowWallTime(record[skip:])
+			x := protocol.RecordRange{Offset: uint32(place - recordsAt + skip), Length: row.size - uint32(skip)}
+			if w.pull.on {
+				ranges[i] = x
+			} else {
+				en.putLease(dst[bodyAt:], i, w, record[skip:], x, nowMs)
+			}
+			place += codec.Padded(int(row.size))
+		}
+		first += n
+	}
+	if body, records := dst[bodyAt:], uint32(len(dst)-recordsAt); w.pull.on {
+		protocol.PutPullAnswerHead(body, &protocol.PullAnswer{
+			Next: w.pull.offset, End: w.pull.end, Damaged: w.pull.damaged, MoveMs: w.pull.moveMs, Rows: ranges,
+		}, records)
+	} else {
+		protocol.PutPopAnswerHead(body, res.leased, res.waiting, len(rows), checkpoints, records)
+		to := protocol.PopCheckpointsAt(len(rows))
+		for _, c := range res.checkpoints {
+			to += copy(body[to:], c)
+		}
+	}
+	protocol.EndFrame(dst, at)
+	return dst, nil
+}
+
+// putLease writes row i of the answer to a POP, and signs its receipt. at is the place of record in the answer.
+func (en *encoder) putLease(body []byte, i int, w *Pop, record []byte, at protocol.RecordRange, nowMs int64) {
+	res, row := &w.result, &w.result.rows[i]
+	terms := leaseTerms{endMs: min(res.startMs, nowMs) + res.leaseMs, renewals: res.renewals, budgetMs: res.budgetMs}
+	if len(res.terms) > 0 {
+		terms = res.terms[i]
+	}
+	r := lease.Receipt{
+		Topic: w.topic, Group: w.group, Sub: w.subID, Queue: row.queue, Session: w.session, Offset: row.offset,
+		ID: codec.ParseMessagePlace(record[codec.HeaderBytes:]).ID, Token: res.token, GrantMs: res.grantMs,
+	}
+	receipt := protocol.LeaseRowReceipt(body, i)
+	en.Key.Append(receipt[:0], &r)
+	protocol.PutLeaseRow(body, i, &protocol.LeaseRow{
+		RecordOffset: at.Offset, RecordLength: at.Length, Token: res.token, Attempt: uint32(row.attempts),
+		RemainingMs: uint32(max(terms.endMs-nowMs, 0)), RenewalsLeft: terms.renewals,
+		Failures: row.failures, Expiries: row.expiries, SessionLosses: row.losses,
+		BudgetMs: uint32(min(terms.budgetMs, 1<<32-1)), Receipt: receipt, Checkpoint: res.checkpointOf(i),
+	})
+}
+
+// span returns how many of the first rows one read can fetch, the size of that read, and how many of its bytes belong
+// to the rows. A read may include small gaps, and stays within one segment.
+func (en *encoder) span(w *Pop, rows []popRow) (n, bytes, useful int) {
+	start := rows[0].position
+	end := start + uint64(codec.Padded(int(rows[0].size)))
+	useful = int(end - start)
+	for n = 1; n < len(rows) && !w.readSingly; n++ {
+		row := &rows[n]
+		size := codec.Padded(int(row.size))
+		if row.position < end || row.position-end > maxSpanGap || !en.Log.SameSegment(start, row.position) {
+			break
+		}
+		if all := int(row.position-start) + size; all > spanFactor*(useful+size) || all > maxSpan {
+			break
+		}
+		end = row.position + uint64(size)
+		useful += size
+	}
+	return n, int(end - start), useful
+}
+
+// compact moves the records of rows to the front of b, which begins at log position start, and returns their length.
+func compact(b []byte, rows []popRow, start uint64) int {
+	to := 0
+	for i := range rows {
+		size := codec.Padded(int(rows[i].size))
+		from := int(rows[i].position - start)
+		copy(b[to:to+size], b[from:from+size])
+		to += size
+	}
+	return to
+}

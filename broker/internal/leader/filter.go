@@ -1,0 +1,96 @@
+package leader
+
+import (
+	"slices"
+
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// The tag filter belongs to the subscription, and only SET_FILTER changes it. If pops could, old and new workers would
+// switch it back and forth during a deployment, and each switch would skip messages permanently. A pop that asks for
+// more tags than the filter allows gets the matching messages, and its consumer is notified once.
+
+var errOtherFilter = request.Refusal(protocol.FilterConflict, 0,
+	"the group reads the topic with another tag filter; leasemq group filter changes it")
+
+func filterHashes(tags []string) []uint64 {
+	hashes := make([]uint64, 0, len(tags))
+	for _, tag := range tags {
+		hashes = append(hashes, codec.TagHash(tag))
+	}
+	slices.Sort(hashes)
+	return slices.Compact(hashes)
+}
+
+// fitsFilter reports whether a pop that asks for the given tag hashes may use the subscription's filter.
+func (sb *subscriptions) fitsFilter(sessSlot uint32, sub *lease.Sub, asked []uint64) bool {
+	have := sb.State.Leases.Filter(sub.Slot)
+	if slices.Equal(have, asked) {
+		return true
+	}
+	if len(have) == 0 ||
+		len(asked) > 0 && slices.ContainsFunc(have, func(tag uint64) bool { return !slices.Contains(asked, tag) }) {
+		return false
+	}
+	if session := &sb.sessions.bySlot[sessSlot]; !slices.Contains(session.filtered, sub.ID) {
+		session.filtered = append(session.filtered, sub.ID)
+		topicSlot, _ := sb.State.Topics.WithID(sub.Topic)
+		sb.notify(session.id, protocol.OpFilterDiffers, &protocol.FilterDiffers{
+			Session: session.id, Topic: sb.State.Topics.Name(topicSlot),
+		})
+	}
+	return true
+}
+
+func (sb *subscriptions) setFilter(o *request.Request, r *protocol.SetFilterRequest) {
+	sub, ok := sb.Subscription(o, r.Group, r.Topic)
+	if !ok {
+		return
+	}
+	filter := filterHashes(r.Tags)
+	a := protocol.SetFilterAnswer{
+		Changed: !slices.Equal(sb.State.Leases.Filter(sub.Slot), filter), Waiting: sub.Waiting,
+	}
+	for q := range sb.State.Leases.Queues(sub.Slot) {
+		a.Skipped += sb.State.Leases.Position(sub.Slot, uint16(q)).Skipped
+	}
+	if r.DryRun {
+		have := sb.State.Leases.Filter(sub.Slot)
+		a.Has = uint8(len(have))
+		for i, tag := range r.Tags {
+			if slices.Contains(have, codec.TagHash(tag)) {
+				a.Shared |= 1 << i
+			}
+		}
+	}
+	o.Reply(&a)
+	switch {
+	case r.DryRun:
+		o.Action = nil
+		return
+	case !a.Changed:
+		return
+	case o.Refused(sb.Tx.Admit(journal.Need{
+		Bytes: node.SmallRecordBytes, Disk: journal.ForState, Format: journal.FormatRules, What: "a filter",
+	})):
+		return
+	}
+	waited := sb.waiting.ofSubscription(sub.Slot)
+	for _, w := range waited { // the clients pop again, which checks their tags against the new filter
+		sb.waiting.remove(w)
+		sb.waiting.setEmpty(w)
+	}
+	sb.Tx.Append(&codec.Filter{Sub: sub.ID, Filter: filter})
+	sb.bySlot[sub.Slot].gate = sb.Log.Appended()
+	sb.shares.RevokeSubscription(sub.Slot)
+	for _, w := range waited {
+		w.Gate = sb.Log.Appended()
+		w.conn.Answer(w)
+	}
+	sb.markAllActive(sub.Slot)
+}

@@ -1,0 +1,223 @@
+package leader
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/leasemq/leasemq/broker/internal/leader/priority"
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// createGroup appends and applies the record of a new group.
+func (ad *admin) createGroup(name string, rules protocol.GroupRules) error {
+	named := rules.Names()
+	rules = rules.WithDefaults()
+	if err := cmp.Or(protocol.CheckName("group", name), rules.Validate()); err != nil {
+		return err
+	}
+	if ad.State.Sessions.GroupCount() >= ad.Limits.Groups {
+		return node.AtLimit("groups", "groups", ad.Limits.Groups)
+	}
+	if err := ad.Tx.Admit(node.NewState(node.SmallRecordBytes)); err != nil {
+		return err
+	}
+	ad.subs.resolvePause(&rules, rules.PauseMs)
+	if err := ad.resolveStart(&rules, rules.From); err != nil {
+		return err
+	}
+	return ad.writeRules(codec.OpCreate, ad.State.Sessions.NextGroupID(), name, protocol.GroupRules{}, rules, named)
+}
+
+// writeRules appends the record that creates a group or replaces its rules old. inForce is the set of rules that
+// requests have set explicitly.
+func (ad *admin) writeRules(
+	op codec.Op, id uint32, name string, old, rules protocol.GroupRules, inForce protocol.RuleSet,
+) error {
+	rec, err := heartbeat.GroupRecord(ad.Log.Version(), op, id, name, &rules, inForce)
+	if err != nil {
+		return request.Refusal(protocol.StoreFull, 0, err.Error())
+	}
+	hadKeyRules := ad.State.Leases.HasKeyRules(id)
+	ad.writeGroup(id, rec)
+	if !hadKeyRules {
+		ad.keys.FindUnkeyed(id)
+		ad.keys.LearnKeys(id)
+	}
+	ad.subs.notePause(id)
+	ad.warnOfFewHeartbeats(name, old, rules)
+	return nil
+}
+
+func (ad *admin) writeGroup(id uint32, rec codec.StateRecord) {
+	ad.Tx.Append(rec)
+	ad.subs.ruleGates[id] = ad.Log.Appended()
+}
+
+func (ad *admin) handleCreateGroup(o *request.Request, r *protocol.GroupRequest) {
+	if _, taken := ad.State.Sessions.GroupNamed(r.Name); taken {
+		o.Refuse(protocol.GroupExists, 0, "the group exists")
+		return
+	}
+	o.Refused(ad.createGroup(r.Name, r.Rules))
+}
+
+// readUpdateGroup does not validate the rules, because the request contains only the rules that change.
+func readUpdateGroup(o *request.Request, b []byte) error {
+	_, err := request.Decode[protocol.GroupRequest](o, b)
+	return err
+}
+
+func (ad *admin) updateGroup(o *request.Request, r *protocol.GroupRequest) {
+	g, ok := ad.Group(o, r.Name)
+	if !ok {
+		return
+	}
+	old := g.Rules.GroupRules
+	rules := r.Rules.Merge(old)
+	if o.Refused(rules.Validate()) || o.Refused(ad.Tx.Admit(node.NewState(node.SmallRecordBytes))) {
+		return
+	}
+	if rules.Assigned != old.Assigned && !ad.mayChangeMode(o, &g, rules.Assigned) {
+		return
+	}
+	ad.subs.resolvePause(&rules, r.Rules.PauseMs)
+	if o.Refused(ad.resolveStart(&rules, r.Rules.From)) ||
+		o.Refused(ad.writeRules(codec.OpUpdate, g.ID, r.Name, old, rules, g.Rules.InForce|r.Rules.Names())) {
+		return
+	}
+	ad.stalls.rulesChanged(g.ID, &old, &rules)
+	for _, slot := range ad.State.Leases.SubsOfGroup(g.ID) { // a cap may have been raised
+		ad.subs.markAllActive(slot)
+	}
+}
+
+// warnOfFewHeartbeats warns when new rules let one or two late heartbeats end a session.
+func (ad *admin) warnOfFewHeartbeats(group string, old, rules protocol.GroupRules) {
+	if !rules.FewHeartbeats() ||
+		old.HeartbeatMs == rules.HeartbeatMs && old.SessionTimeoutMs == rules.SessionTimeoutMs {
+		return
+	}
+	ad.Later(func() {
+		ad.Logger.Warn("the session timeout of a group is shorter than three heartbeat intervals: "+
+			"a late heartbeat can end the session of a healthy consumer",
+			"group", group, "heartbeat", time.Duration(rules.HeartbeatMs)*time.Millisecond,
+			"session_timeout", time.Duration(rules.SessionTimeoutMs)*time.Millisecond)
+	})
+}
+
+func (ad *admin) deleteGroup(o *request.Request, r *protocol.NameRequest) {
+	g, ok := ad.Group(o, r.Name)
+	if !ok {
+		return
+	}
+	if g.Live > 0 {
+		// Ending all sessions would hold the lock for an unbounded time, and the request is probably a mistake.
+		o.Refuse(protocol.Invalid, uint64(g.Live), fmt.Sprintf("the group has %d live sessions", g.Live))
+		return
+	}
+	subs := slices.Clone(ad.State.Leases.SubsOfGroup(g.ID))
+	ad.writeGroup(g.ID, &codec.Group{Op: codec.OpDelete, ID: g.ID, Name: []byte(r.Name)})
+	delete(ad.subs.ruleGates, g.ID)
+	delete(ad.subs.paused, g.ID)
+	ad.keys.ForgetGroup(g.ID)
+	delete(ad.Measures.Groups, g.ID)
+	for _, slot := range subs {
+		ad.subs.drop(slot, errGroupDeleted)
+	}
+}
+
+// maxKeyLimits is how many keys, across all groups, may have their own limits.
+const maxKeyLimits = 100_000
+
+// setKeyLimit sets or deletes the limits of one key.
+func (ad *admin) setKeyLimit(o *request.Request, r *protocol.SetKeyLimitRequest) {
+	g, ok := ad.Group(o, r.Group)
+	own := ok && ad.State.Leases.HasOwnLimit(g.ID, r.Key)
+	switch {
+	case !ok, r.Delete && !own: // nothing to delete
+		return
+	case !r.Delete && g.Rules.Assigned:
+		o.Refuse(protocol.GroupModeConflict, 0, "the group has assigned queues, which are read in order, "+
+			"so it cannot limit keys: leasemq group pause stops all delivery")
+	case !own && ad.State.Leases.KeyLimits() >= maxKeyLimits:
+		o.Refuse(protocol.LimitExceeded, maxKeyLimits, fmt.Sprintf("%d keys have limits of their own", maxKeyLimits))
+	default:
+		o.Refused(ad.Tx.Admit(journal.Need{
+			Bytes: node.SmallRecordBytes, Disk: journal.ForState,
+			Format: journal.FormatRules, What: "the limits of a key",
+		}))
+	}
+	if o.Status != protocol.OK {
+		return
+	}
+	rec := codec.KeyLimit{
+		Op: codec.OpUpdate, Group: g.ID, Running: r.Running, PerSecond: r.PerSecond, Key: []byte(r.Key),
+	}
+	if r.Delete {
+		rec.Op = codec.OpDelete
+	}
+	hadKeyRules := ad.State.Leases.HasKeyRules(g.ID)
+	ad.Tx.Append(&rec)
+	if !hadKeyRules {
+		ad.keys.FindUnkeyed(g.ID)
+		ad.keys.LearnKeys(g.ID)
+	}
+}
+
+// mayChangeMode refuses to switch a group between pops and assigned queues while it has consumers, or state that an
+// assigned group cannot represent.
+func (ad *admin) mayChangeMode(o *request.Request, g *heartbeat.Group, assigned bool) bool {
+	if g.Live > 0 {
+		o.Refuse(protocol.GroupModeConflict, uint64(g.Live), fmt.Sprintf("the group has consumers (%d): "+
+			"stop them before you change --assigned; leasemq session list shows them", g.Live))
+		return false
+	}
+	if !assigned {
+		return true
+	}
+	if n := len(ad.State.Leases.OwnLimits(g.ID)); n > 0 {
+		o.Refuse(protocol.GroupModeConflict, uint64(n), fmt.Sprintf("keys of the group (%d) have limits of their own, "+
+			"which an assigned group does not support: leasemq group keys shows them, "+
+			"and leasemq group key --clear removes them", n))
+		return false
+	}
+	var n uint64
+	for _, slot := range ad.State.Leases.SubsOfGroup(g.ID) {
+		sub := ad.State.Leases.At(slot)
+		n += sub.Leased + sub.Waiting + uint64(sub.Dead)
+		for q := range ad.State.Leases.Queues(slot) {
+			n += uint64(ad.State.Leases.Position(slot, uint16(q)).Parked)
+		}
+	}
+	if n > 0 {
+		o.Refuse(protocol.GroupModeConflict, n, fmt.Sprintf("the group has messages (%d) that are leased, "+
+			"retrying, blocked or dead, and an assigned group "+
+			"tracks only offsets: let a consumer finish them, and retry or drop the dead letters (leasemq dlq), "+
+			"or reset the group (leasemq group reset --drop-dead)", n))
+	}
+	return n == 0 && !o.Refused(priority.CheckAssign(ad.State, g.ID))
+}
+
+// resolveStart converts the start that a request names for a group into a time on the delay clock. FromLatest becomes a
+// time that includes only the messages stored from now on.
+func (ad *admin) resolveStart(rules *protocol.GroupRules, named uint64) error {
+	switch {
+	case named == 0 || rules.From == 0:
+	case named == protocol.FromLatest:
+		rules.From = uint64(ad.Tx.NextMs())
+	default:
+		ms, err := ad.PastMs(named)
+		if err != nil {
+			return err
+		}
+		rules.From = uint64(ms)
+	}
+	return nil
+}

@@ -1,0 +1,163 @@
+package leader
+
+import (
+	"github.com/leasemq/leasemq/broker/internal/leader/assigned"
+	"github.com/leasemq/leasemq/broker/internal/leader/deadletter"
+	"github.com/leasemq/leasemq/broker/internal/leader/schedules"
+	"github.com/leasemq/leasemq/broker/internal/leader/send"
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// Request is a request with the buffers that sends, pops and acks reuse, so that they allocate nothing.
+type Request struct {
+	request.Request
+	Conn    *Conn
+	Handler *Handler // nil if the opcode is not served
+	// Pop is set by a POP or PULL. Unless the request is refused or deferred, it is the answer: see Leader.Encode.
+	Pop *Pop
+	// Session is a session that the request has opened, and whose pushes its client wants; 0 if there is none.
+	Session uint64
+
+	batch         send.Batch
+	ackRequest    protocol.AckRequest
+	changeRequest protocol.ChangeInvisibleRequest
+	popRequest    protocol.PopRequest
+
+	tickets    []ticket
+	settled    []protocol.SettleResult
+	registered protocol.RegisterAnswer
+}
+
+// Reset prepares o for the next request of a connection.
+func (o *Request) Reset(call request.Call, c *Conn) {
+	o.Request = request.Request{Call: call, Client: c.Receiver, Features: c.Features, Body: o.Body[:0]}
+	o.Conn, o.Handler, o.Pop, o.Session = c, nil, nil, 0
+	o.batch.Messages, o.tickets = o.batch.Messages[:0], o.tickets[:0]
+}
+
+// Entries returns the number of messages or receipts in the request.
+func (o *Request) Entries() int { return len(o.batch.Messages) + len(o.tickets) }
+
+// Handler serves one opcode. Read, Decide and Alone are as in request.Handler.
+type Handler struct {
+	Read   func(o *Request, body []byte) error
+	Decide func(o *Request)
+	Alone  bool
+	// LogBytes returns the most that Decide appends. That much of the log's buffer must be promised to the request
+	// before the lock is taken. It is nil if Decide appends nothing itself.
+	LogBytes func(body []byte) int
+	// Answer appends the body of an OK answer, without the lock. If it is nil, the body is Request.Body.
+	Answer func(dst []byte, o *Request) []byte
+}
+
+// Adapt turns the handler of a plain request into a Handler.
+func Adapt(h request.Handler) Handler {
+	return Handler{
+		Read:   func(o *Request, body []byte) error { return h.Read(&o.Request, body) },
+		Decide: func(o *Request) { h.Decide(&o.Request) },
+		Alone:  h.Alone,
+	}
+}
+
+// Handler returns the handler of an opcode, or nil if the leader does not serve it. It needs no lock.
+func (ld *Leader) Handler(code protocol.Opcode) *Handler {
+	if h := &ld.handlers[code]; h.Decide != nil {
+		return h
+	}
+	return nil
+}
+
+func (ld *Leader) addHandlers() {
+	sd, ps, ls, ss := ld.sender, &ld.pops, &ld.leases, &ld.sessions
+	sh, dl, ad, bk := ld.shares, ld.dead, &ld.admin, ld.backups
+	atMost := func(bytes int) func([]byte) int { return func([]byte) int { return bytes } }
+	small, alone := atMost(node.SmallRecordBytes), request.Alone
+	plain := func(logBytes func([]byte) int, h request.Handler) Handler {
+		adapted := Adapt(h)
+		adapted.LogBytes = logBytes
+		return adapted
+	}
+	removing := func(h request.Handler) request.Handler { return ld.copier.AfterCopies(alone(h)) }
+	updateGroup := alone(request.Handle(ad.updateGroup))
+	updateGroup.Read = readUpdateGroup
+	ld.handlers = [256]Handler{
+		protocol.OpSend: {
+			Read:     func(o *Request, body []byte) error { return sd.Read(&o.Request, &o.batch, body) },
+			LogBytes: send.LogBytes,
+			Decide:   func(o *Request) { sd.Store(&o.Request, &o.batch) },
+			Answer:   func(dst []byte, o *Request) []byte { return o.batch.AppendAnswer(dst, &o.Request) },
+		},
+		protocol.OpPop:  {Read: readPop, LogBytes: atMost(maxPopLogBytes), Decide: ps.handlePop},
+		protocol.OpPull: {Read: readPull, Decide: ps.handlePull},
+		protocol.OpAck:  {Read: ls.readAck, LogBytes: ackLogBytes, Decide: ls.ack, Answer: answerSettled},
+		protocol.OpChangeInvisible: {
+			Read: ls.readChange, LogBytes: changeLogBytes, Decide: ls.change, Answer: answerSettled,
+		},
+		protocol.OpCheckpoint: {Read: ls.readCheckpoint, LogBytes: small, Decide: ls.checkpoint, Answer: answerSettled},
+		protocol.OpRegister: {
+			Read: ss.readRegister, LogBytes: registerLogBytes, Decide: ss.register, Answer: ls.answerRegister,
+		},
+
+		protocol.OpHeartbeat:     plain(nil, request.Handle(ss.heartbeat)),
+		protocol.OpProgress:      plain(nil, request.Handle(ss.noteProgress)),
+		protocol.OpReportStalled: plain(nil, request.Handle(ld.stalls.noteReport)),
+		protocol.OpUnregister:    plain(atMost(maxSessionEndBytes), request.Handle(ss.unregister)),
+		protocol.OpFenceSession:  plain(atMost(maxSessionEndBytes), alone(request.Handle(ss.fenceSession))),
+		protocol.OpChangeLease:   plain(small, request.Handle(ls.changeLease)),
+		protocol.OpRetryDead:     plain(deadletter.LogBytes, removing(request.Handle(dl.Retry))),
+		protocol.OpDropDead:      plain(deadletter.LogBytes, removing(request.Handle(dl.Drop))),
+		protocol.OpChangeOpen:    plain(deadletter.LogBytes, alone(request.Handle(ad.changeOpen))),
+
+		protocol.OpJoinTopic:    plain(atMost(maxPopLogBytes), request.Handle(ld.subs.joinTopic)),
+		protocol.OpGiveUpQueues: plain(assigned.LogBytes, request.Handle(sh.GiveUpQueues)),
+		protocol.OpCommitOffset: plain(assigned.LogBytes, request.Handle(sh.CommitOffset)),
+
+		protocol.OpCreateTopic: plain(small, request.Handle(ad.handleCreateTopic)),
+		protocol.OpUpdateTopic: plain(small, alone(request.Handle(ad.updateTopic))),
+		protocol.OpDeleteTopic: plain(small, removing(request.Handle(ad.deleteTopic))),
+		protocol.OpPurgeTopic:  plain(small, removing(request.Handle(ad.purgeTopic))),
+		protocol.OpPutTopic:    plain(atMost(3*node.SmallRecordBytes), alone(request.Handle(ad.putTopic))),
+		protocol.OpCreateGroup: plain(small, request.Handle(ad.handleCreateGroup)),
+		protocol.OpUpdateGroup: plain(small, updateGroup),
+		protocol.OpDeleteGroup: plain(small, removing(request.Handle(ad.deleteGroup))),
+		protocol.OpSetFilter:   plain(small, request.Handle(ld.subs.setFilter)),
+		protocol.OpSetKeyLimit: plain(small, alone(request.Handle(ad.setKeyLimit))),
+		protocol.OpPutUser:     plain(atMost(maxUserRecordBytes), alone(request.Handle(ad.putUser))),
+		protocol.OpDeleteUser:  plain(atMost(maxUserRecordBytes), alone(request.Handle(ad.deleteUser))),
+
+		protocol.OpPutSchedule: plain(atMost(schedules.PutLogBytes), request.Handler{
+			Read: ld.schedules.ReadPut, Decide: ld.schedules.DecidePut,
+		}),
+		protocol.OpDeleteSchedule: plain(small, request.Handle(ld.schedules.Delete)),
+
+		// These requests read the log first, so a worker appends their records.
+		protocol.OpCancel:     plain(nil, request.Handle(ad.cancel)),
+		protocol.OpResetGroup: plain(nil, alone(request.Handle(ad.resetGroup))),
+		protocol.OpSubscribe:  plain(nil, alone(request.Handle(ld.subs.handleSubscribe))),
+		protocol.OpRecall:     plain(nil, request.Handle(sd.Recall)),
+		protocol.OpReschedule: plain(nil, request.Handle(sd.Reschedule)),
+
+		protocol.OpPrepareStop: plain(nil, alone(request.Handle(ld.subs.prepareStop))),
+		protocol.OpBeginBackup: plain(nil, request.Handle(bk.Begin)),
+		protocol.OpReadBackup:  plain(nil, request.Handle(bk.Read)),
+		protocol.OpEndBackup:   plain(nil, request.Handle(bk.End)),
+
+		protocol.OpChangeCluster: plain(nil, request.Handle(ld.changeCluster)),
+	}
+	for code := range ld.handlers {
+		if h := &ld.handlers[code]; h.Decide != nil {
+			h.Decide = ld.asWrite(h.Decide)
+		}
+	}
+}
+
+// asWrite runs the decision of a request as one write, on the bytes that were promised to the request.
+func (ld *Leader) asWrite(decide func(*Request)) func(*Request) {
+	return func(o *Request) {
+		_, err := ld.Tx.Write(journal.Need{Bytes: o.Reserved, Promised: true}, func(*journal.Tx) { decide(o) })
+		o.Refused(err)
+	}
+}

@@ -1,0 +1,57 @@
+package leader
+
+import (
+	"math"
+	"math/bits"
+
+	"github.com/leasemq/leasemq/background"
+)
+
+// The methods in this file let the tests of package broker drive and observe a leader with Options.Manual.
+
+// Inspection describes the leader's memory.
+type Inspection struct {
+	Holds         uint64 // how often the journal lock was held
+	WorkLeft      bool   // Advance has something to do
+	Waiting       int    // pops
+	InLine        int    // subscriptions with a waiting pop that each new message retries
+	Timed         bool   // a waiting pop has a timer
+	ActiveQueues  int    // queues that may have a message for a subscription
+	HeldBackConns int
+	Searches      int // running searches for the start of a subscription
+	PausedGroups  int
+	Claims        uint32 // claims of assigned queues in this epoch
+}
+
+// Inspect takes the lock and describes the leader's memory.
+func (ld *Leader) Inspect() Inspection {
+	ld.Lock()
+	defer ld.Unlock()
+	x := Inspection{
+		Holds: ld.holds, Waiting: ld.waiting.count,
+		WorkLeft: ld.workLeft.Load(), HeldBackConns: ld.waiting.heldBackConns,
+		Searches: len(ld.pops.starting), PausedGroups: len(ld.subs.paused), Claims: ld.shares.Claims(),
+	}
+	_, x.Timed = ld.waiting.wheel.Next()
+	for i := range ld.subs.bySlot {
+		if ld.subs.bySlot[i].waiters[inLine].head != nil {
+			x.InLine++
+		}
+		for _, queues := range ld.subs.bySlot[i].active {
+			x.ActiveQueues += bits.OnesCount64(queues)
+		}
+	}
+	return x
+}
+
+// CopyDeadLetters copies dead letters to their groups' %DLQ% topics while there is room. It takes the lock.
+func (ld *Leader) CopyDeadLetters() {
+	for ld.copier.CopySome(background.ByHand()) {
+	}
+}
+
+// Evict frees the memory of log chunks that were read. The first call only starts the tracking. It takes the lock.
+func (ld *Leader) Evict() { ld.evictor.Evict() }
+
+// KeepIndexInMemory stops ticks from writing and unloading blocks of the queue index.
+func (ld *Leader) KeepIndexInMemory() { ld.ticker.indexedMs = math.MaxInt64 / 2 }

@@ -1,0 +1,138 @@
+package keyhold
+
+import (
+	"slices"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/lease"
+)
+
+// The state learns the key of a message from its grant. Two kinds of lease have no grant with a key: a lease that a
+// receipt restores after a crash or a restore has lost the record, and a lease that is older than its group's first key
+// rule. The leader reads their keys from the queue index, and the group gets no messages until that is done.
+
+// unkeyedLease is a message whose key has yet to be read.
+type unkeyedLease struct {
+	sub    uint32 // id
+	queue  uint16
+	offset uint64
+}
+
+// NoteUnkeyed notes a message that was just leased without a grant that names its key.
+func (kh *Holds) NoteUnkeyed(subID uint32, queue uint16, offset uint64) {
+	slot, ok := kh.State.Leases.SlotOf(subID)
+	if !ok {
+		return
+	}
+	group := kh.State.Leases.At(slot).Group
+	if !kh.State.Leases.HasKeyRules(group) || !kh.State.Leases.LacksKey(slot, queue, offset) {
+		return
+	}
+	if kh.unkeyed == nil {
+		kh.unkeyed = map[uint32][]unkeyedLease{}
+	}
+	kh.unkeyed[group] = append(kh.unkeyed[group], unkeyedLease{subID, queue, offset})
+}
+
+// FindUnkeyed notes all leases of a group that count against no key. It is called by Lead, and when the group gets its
+// first key rule.
+func (kh *Holds) FindUnkeyed(group uint32) {
+	if !kh.State.Leases.HasKeyRules(group) {
+		return
+	}
+	for _, id := range kh.State.Sessions.LiveOf(group) {
+		s, _ := kh.State.Sessions.Session(id)
+		kh.State.Leases.HeldBy(s.Slot, func(sub uint32, queue uint16, offset, _ uint64, _, _ uint8) {
+			kh.NoteUnkeyed(sub, queue, offset)
+		})
+	}
+}
+
+// ForgetGroup forgets the noted messages of a deleted group.
+func (kh *Holds) ForgetGroup(group uint32) { delete(kh.unkeyed, group) }
+
+// LearnLostKeys records the keys of lost grants that a CHANGE record has just restored.
+func (kh *Holds) LearnLostKeys(rec *codec.Change, unkeyed []codec.ChangeEntry) {
+	for _, x := range unkeyed {
+		kh.NoteUnkeyed(rec.Sub, x.Queue, x.Offset)
+	}
+	s, _ := kh.State.Sessions.Session(rec.Session)
+	kh.LearnKeys(s.Group)
+}
+
+// LearnKeys records the keys of the noted messages of a group. It reports false if it has to wait for the index.
+func (kh *Holds) LearnKeys(group uint32) (done bool) {
+	if len(kh.unkeyed[group]) == 0 {
+		return true
+	}
+	var cold []unkeyedLease
+	var found []codec.LeaseKey
+	seen := map[unkeyedLease]bool{}
+	for _, x := range kh.unkeyed[group] {
+		slot, ok := kh.State.Leases.SlotOf(x.sub)
+		if !ok || seen[x] || !kh.State.Leases.LacksKey(slot, x.queue, x.offset) {
+			continue
+		}
+		seen[x] = true
+		switch key, loaded := kh.keyAt(slot, x.queue, x.offset); {
+		case !loaded:
+			cold = append(cold, x)
+		case key != 0:
+			found = append(found, codec.LeaseKey{Sub: x.sub, Queue: x.queue, Offset: x.offset, Key: key})
+		}
+	}
+	if kh.unkeyed[group] = cold; len(cold) == 0 {
+		delete(kh.unkeyed, group)
+	}
+	for part := range slices.Chunk(found, codec.MaxKeyHolds) {
+		if kh.appendKeyRecord(&codec.LeaseKeys{Messages: part}, len(part)*codec.LeaseKeyBytes) ||
+			!kh.Journal.Supports(journal.FormatKeyHolds) {
+			continue
+		}
+		for _, m := range part { // the log is full; the group's pops wait until the keys are recorded
+			kh.unkeyed[group] = append(kh.unkeyed[group], unkeyedLease{m.Sub, m.Queue, m.Offset})
+		}
+	}
+	return len(kh.unkeyed[group]) == 0
+}
+
+// keyAt returns the hash of a message's order key, or 0 if it has none. If that part of the index is not in memory,
+// loaded is false and the index begins to load it.
+func (kh *Holds) keyAt(slot uint32, queue uint16, offset uint64) (key uint64, loaded bool) {
+	entry, loaded := kh.EntryOf(kh.State.Topics.SlotOfQueue(kh.State.Leases.At(slot).Topic, queue), offset)
+	if !loaded || !kh.IsValidEntry(entry) {
+		return 0, loaded
+	}
+	return entry.OrderHash, true
+}
+
+// KeyRefuses reports whether the lease of a receipt must not be restored, because other handlers have reached its key's
+// limit in the meantime. If the key cannot be read yet, the lease is restored and blocks the key from then on.
+func (kh *Holds) KeyRefuses(r *lease.Receipt) bool {
+	table := kh.State.Leases
+	if !table.HasKeyRules(r.Group) {
+		return false
+	}
+	slot, _ := table.SlotOf(r.Sub)
+	if _, leased := table.Granted(slot, r.Queue, r.Offset); leased { // it replaces an older lease of the message
+		return false
+	}
+	key, _ := kh.keyAt(slot, r.Queue, r.Offset)
+	return key != 0 && !table.KeyMayRun(r.Group, key)
+}
+
+// RefundStart returns the start that a lease has used to the rates of its key and its group, because no handler has
+// seen the message. The caller then appends the record that ends the lease.
+func (kh *Holds) RefundStart(subID uint32, queue uint16, offset uint64) {
+	slot, ok := kh.State.Leases.SlotOf(subID)
+	if !ok || !kh.State.Leases.HasKeyRules(kh.State.Leases.At(slot).Group) {
+		return
+	}
+	if r, ok := kh.State.Leases.RefundedStart(slot, queue, offset, kh.NowMs()); ok {
+		kh.appendKeyRecord(&r, 0)
+	}
+	if r, ok := kh.State.Leases.RefundedGroupStart(slot, queue, offset); ok {
+		kh.appendKeyRecord(&r, 0)
+	}
+}

@@ -1,0 +1,63 @@
+package leader
+
+import (
+	"github.com/leasemq/leasemq/broker/internal/leader/deadletter"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/history"
+)
+
+// A message may have a start deadline (codec.StartWithin). A pop detects a missed deadline only when it has read the
+// body. The message then becomes a dead letter of the group instead of being delivered. A retried dead letter is always
+// delivered, however late it is.
+
+// payloadOf returns the sender's encoding of the message in a verified record. flags come from its index entry.
+func payloadOf(flags uint32, record []byte) []byte {
+	assigned := codec.MessageAssignedBytes
+	if flags&delay.QueueEntryFlag != 0 {
+		assigned = codec.DelayedAssignedBytes
+	}
+	return record[codec.HeaderBytes+assigned:]
+}
+
+// isLate reports whether the message in a verified record has missed its start deadline.
+func (en *encoder) isLate(row *popRow, record []byte) bool {
+	if row.allowLate {
+		return false
+	}
+	withinMs := codec.StartWithin(payloadOf(row.flags, record))
+	return withinMs != 0 && en.DelayNowMs()-en.VisibleMs(record, row.flags) > withinMs
+}
+
+// runsAlthoughLate reports whether a late message is delivered anyway, because its recorded attempts show that it is a
+// retried dead letter, or because it cannot become a dead letter. It takes the lock.
+func (en *encoder) runsAlthoughLate(w *Pop, row *popRow) bool {
+	attempts, _, _ := en.HistoryOf(history.Message{Sub: w.subID, Queue: row.queue, Offset: row.offset})
+	en.Lock()
+	defer en.Unlock()
+	slot, ok := en.State.Leases.SlotOf(w.subID)
+	return !en.dead.HasRoom() || ok && wasRetried(attempts, en.State.Leases.Look(slot, row.queue, row.offset).Attempts)
+}
+
+// wasRetried reports whether a message has been a dead letter, given its ended attempts, newest first, and the number
+// of the current one. Attempt numbers only grow, except that a retry restarts them at 1.
+func wasRetried(ended []codec.Attempt, current uint16) bool {
+	next := current
+	for i := range ended {
+		if ended[i].End == codec.AttemptTooLate || next == 1 && ended[i].Number >= 1 {
+			return true
+		}
+		next = ended[i].Number
+	}
+	return false
+}
+
+// deadLetterLate turns a leased message that its holder has not received into a dead letter. It needs the lock.
+func (en *encoder) deadLetterLate(w *Pop, row *undeliverableRow, token uint64) {
+	en.dead.CountDead(w.group)
+	m := codec.Attempted{Sub: w.subID, Queue: row.queue, Offset: row.offset, Token: token}
+	en.dead.NoteAttemptEnd(deadletter.Attempt{End: codec.AttemptTooLate, Session: w.session, Message: m})
+	en.leases.flushChange(en.leases.beginChange(w.subID, w.session, codec.ChangeEntry{
+		Queue: row.queue, Kind: codec.ChangeTooLate, Offset: row.offset, Token: token, AtMs: codec.DeadAtMs,
+	}))
+}

@@ -1,0 +1,292 @@
+// Package leader makes every decision that appends to the log: it stores and delivers messages, settles leases, keeps
+// sessions, administers topics, groups and users, and runs the timers. It knows its clients only through
+// request.Client, Receiver and Front, never as connections.
+//
+// Subjects that need little from the others are packages below this one. Each remaining subject is a type that reaches
+// the others through the Leader that it embeds. The state of a subject only helps to find work without searching for
+// it. Lead rebuilds it from the node's state, and the journal lock guards it. A method needs the lock unless it takes
+// the lock itself or its comment says otherwise.
+package leader
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"sync/atomic"
+
+	"github.com/leasemq/leasemq/background"
+	"github.com/leasemq/leasemq/broker/internal/leader/assigned"
+	"github.com/leasemq/leasemq/broker/internal/leader/backups"
+	"github.com/leasemq/leasemq/broker/internal/leader/cleaner"
+	"github.com/leasemq/leasemq/broker/internal/leader/deadletter"
+	"github.com/leasemq/leasemq/broker/internal/leader/evict"
+	"github.com/leasemq/leasemq/broker/internal/leader/keyhold"
+	"github.com/leasemq/leasemq/broker/internal/leader/schedules"
+	"github.com/leasemq/leasemq/broker/internal/leader/send"
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/retention"
+	"github.com/leasemq/leasemq/timingwheel"
+)
+
+// Leader is a node while it leads.
+type Leader struct {
+	*node.Node
+	front    Front
+	handlers [256]Handler
+
+	subs     subscriptions // which queues may have a message for which group
+	pops     pops          // POP and PULL, from the request to the grant
+	planner  planner       // which messages a pop gets
+	waiting  waitingPops   // pops that have found nothing yet
+	encoder  encoder       // answers to pops, with their bodies
+	leases   leases        // acks, renewals, releases and expiries
+	sessions sessions
+	stalls   stalls // consumers that make no progress
+	admin    admin  // topics, groups and users
+	ticker   ticker
+
+	sender    *send.Sender
+	dead      *deadletter.Letters
+	copier    *deadletter.Copier
+	schedules *schedules.Schedules
+	keys      *keyhold.Holds
+	shares    *assigned.Shares
+	backups   *backups.Backups
+	evictor   *evict.Evictor
+	cleaner   *cleaner.Cleaner
+	Retention *retention.Retention
+	disturbed <-chan struct{} // see chaos
+
+	PopWorkers request.Workers // read bodies that are not in memory
+
+	waitingCount atomic.Int64 // waiting pops, for readers without the lock
+	workLeft     atomic.Bool  // Serve has left work for a later call
+
+	holds   uint64 // how often the lock was held
+	rnd     *rand.Rand
+	scratch scratch
+}
+
+// Front is how the leader reaches clients other than the sender of a request. It is called under the journal lock.
+type Front interface {
+	// Push sends each push to the clients that use its session and have the feature.
+	Push(feature uint64, code protocol.Opcode, pushes ...request.Push)
+	// SessionEnded tells the clients that use a session that it has ended.
+	SessionEnded(session uint64, reason protocol.Reason)
+	// IsConnected reports whether any client uses a session.
+	IsConnected(session uint64) bool
+	// PasswordSet reports that a client has set the password of a user. It precedes the increment of UserChanges.
+	PasswordSet(by request.Client, user uint32)
+	// UserDeleted reports that a user's id is no longer in use.
+	UserDeleted(id uint32)
+	// CallAdvance has Leader.Advance called soon.
+	CallAdvance()
+	// Tick is called with each tick. heldBack says that pops wait for clients to read their output.
+	Tick(heldBack bool)
+	// CheckSuspects begins a round in which each of these sessions is refreshed if its client has unread input.
+	CheckSuspects(lists [2][]*heartbeat.Live)
+	// SuspectsChecked reports whether that round is over.
+	SuspectsChecked() bool
+}
+
+// Lead begins a new epoch on an open node, gives every session a full timeout, and starts the loops that append.
+func Lead(nd *node.Node, front Front) (*Leader, error) {
+	ld := &Leader{Node: nd, front: front}
+	ld.rnd = rand.New(rand.NewPCG(cmp.Or(nd.Options.Seed, rand.Uint64()), 1))
+	ld.encoder, ld.leases, ld.admin = encoder{ld, nd.Log.TryRead}, leases{ld}, admin{ld}
+	ld.planner.Leader, ld.ticker.Leader = ld, ld
+	ld.subs.Leader, ld.subs.pauseEnds = ld, protocol.PauseForever
+	ld.subs.paused, ld.subs.ruleGates = map[uint32]bool{}, map[uint32]uint64{}
+	ld.pops = pops{Leader: ld, starting: map[subName]*startSearch{}}
+	ld.waiting = waitingPops{Leader: ld, wheel: timingwheel.New(0)}
+	ld.sessions = sessions{Leader: ld, progress: newProgressNotes()}
+	ld.stalls = stalls{Leader: ld, wheel: timingwheel.New(0)}
+	ld.keys, ld.backups, ld.evictor = &keyhold.Holds{Node: nd}, &backups.Backups{Node: nd}, &evict.Evictor{Node: nd}
+	ld.sender = send.New(nd, ld.evictor, ld.admin.topicToUse)
+	ld.dead = deadletter.New(nd, ld.subs.markActive)
+	ld.copier = deadletter.NewCopier(nd, ld.sender, ld.admin.makeDeadTopic)
+	ld.schedules = schedules.New(nd, ld.sender, ld.admin.topicToUse)
+	ld.shares = assigned.New(nd, sharesLeader{front, ld})
+	ld.cleaner = cleaner.New(nd, ld.backups, ld.subs.retained)
+	ld.Retention = ld.cleaner.Retention
+	ld.addHandlers()
+	if err := nd.Start(ld.takeOver); err != nil {
+		return nil, err
+	}
+	ld.PopWorkers.Start(2)
+	ld.sender.RecallWorkers.Start(1)
+	ld.backups.Workers.Start(1)
+	if !nd.Options.Manual {
+		if chaos != nil {
+			ld.disturbed = chaos(ld)
+		}
+		ld.Delays.Start()
+		ld.evictor.Start()
+		ld.cleaner.Start()
+		ld.copier.Start()
+		ld.schedules.Start()
+		ld.ticker.start() // last, because it wakes the cleaner
+	}
+	return ld, nil
+}
+
+// takeOver builds the leader's memory from the state, all of which is stable.
+func (ld *Leader) takeOver() {
+	for _, slot := range ld.State.Leases.Subs() {
+		ld.subs.add(slot, 0)
+		ld.subs.bySlot[slot].logStart = 0
+	}
+	for _, id := range ld.State.Sessions.LiveOf(0) {
+		s, _ := ld.State.Sessions.Session(id)
+		ld.sessions.bySlot = node.Grow(ld.sessions.bySlot, s.Slot)
+		ld.sessions.bySlot[s.Slot].id = id
+		g, _ := ld.State.Sessions.GroupByID(s.Group)
+		ld.stalls.schedule(s.Slot, &g.Rules.GroupRules, ld.Lease.Now())
+	}
+	for _, id := range ld.State.Sessions.Groups() {
+		ld.subs.notePause(id)
+		ld.keys.FindUnkeyed(id)
+	}
+	for _, n := range ld.State.Assigned.Names() {
+		ld.shares.MarkUneven(n)
+	}
+	ld.State.Leases.OnReady, ld.State.Leases.OnStartRoom = ld.subs.markActive, ld.subs.markDirty
+	ld.State.Leases.OnLeaseDropped = ld.keys.NoteDropped
+	servePops := func() {
+		ld.keys.BeginForDropped() // retention may have removed leased messages
+		ld.serveWaitingPops()
+	}
+	ld.SetLeader(node.Hooks{
+		ServePops: servePops, QueueChanged: ld.subs.queueChanged, BeforeUnlock: ld.beforeUnlock,
+		Flushed: ld.evictor.OnFlush, DiskChanged: ld.cleaner.Loop.Kick,
+	})
+	if ld.TailMayBeLost {
+		ld.shares.RenewAllClaims()
+	}
+	ld.State.Sessions.Serve(ld.Lease.Now())
+}
+
+// Stop interrupts the node, ends the leader's loops and workers, and waits for them. It takes the lock.
+func (ld *Leader) Stop() {
+	stop := func(loop *background.Loop) {
+		loop.Stop()
+		loop.Wait()
+	}
+	ld.Interrupt() // no loop may wait for a full disk
+	stop(&ld.ticker.loop)
+	if ld.disturbed != nil {
+		<-ld.disturbed // the disturbances start the scheduler's loop, too
+	}
+	ld.Delays.Stop()
+	stop(&ld.cleaner.Loop)
+	stop(&ld.copier.Loop)
+	stop(&ld.schedules.Loop)
+	stop(&ld.evictor.Loop)
+	ld.PopWorkers.Stop()
+	ld.sender.RecallWorkers.Stop()
+	ld.backups.Stop()
+	ld.Hold(func(*journal.Tx) { ld.sessions.flushEndLog(true) })
+}
+
+// chaos is set only in builds with the tag leasemq_chaos. The channel that it returns is closed when the disturbances
+// have ended, soon after the node's context.
+var chaos func(*Leader) <-chan struct{}
+
+// Serve makes stable messages visible and grants them to waiting pops. It must end every hold of the lock in which a
+// request was decided. It returns true if it has left work, for which the caller must have Advance called.
+func (ld *Leader) Serve() (more bool) {
+	if ld.HasFailed.Load() {
+		ld.waiting.failAll()
+		return false
+	}
+	more = ld.sessions.endOwnerlessSessions()
+	more = ld.shares.Balance() || more
+	more = ld.Dispatch() || more
+	if more = ld.waiting.serve(serveSlice) || more; more {
+		ld.workLeft.Store(true)
+	}
+	return more
+}
+
+// serveWaitingPops is Serve for a caller that is not an event loop.
+func (ld *Leader) serveWaitingPops() {
+	if ld.Serve() {
+		ld.front.CallAdvance()
+	}
+}
+
+// Advance takes the lock and serves waiting pops, if there can be anything to do. It returns true if it has left work.
+func (ld *Leader) Advance() (more bool) {
+	if !ld.workLeft.Swap(false) &&
+		!(ld.HasWaitingPops() && (ld.HasFailed.Load() || ld.Journal.Stable() > ld.Dispatched.Load())) {
+		return false
+	}
+	ld.Lock()
+	defer ld.Unlock()
+	ld.subs.retryLoading()
+	return ld.Serve()
+}
+
+// HasWaitingPops reports whether any pop waits. It needs no lock.
+func (ld *Leader) HasWaitingPops() bool { return ld.waitingCount.Load() > 0 }
+
+// IndexLoaded makes the next Advance retry the pops that waited for the queue index. It needs no lock.
+func (ld *Leader) IndexLoaded() { ld.workLeft.Store(true) }
+
+// PendingJobs returns how many requests the leader's workers have still to answer. It needs no lock.
+func (ld *Leader) PendingJobs() int {
+	return ld.PopWorkers.Pending() + ld.sender.RecallWorkers.Pending() + ld.backups.Workers.Pending()
+}
+
+// LimitsChanged retries whatever a limit or the retention policy has held back. It takes the lock.
+func (ld *Leader) LimitsChanged() {
+	ld.Lock()
+	defer ld.Unlock()
+	ld.planner.retryAllPops()
+	ld.serveWaitingPops()
+	ld.Later(ld.cleaner.Loop.Kick)
+}
+
+func (ld *Leader) beforeUnlock() {
+	if ld.holds++; ld.Options.Verify && !ld.HasFailed.Load() {
+		ld.verify()
+	}
+	ld.waitingCount.Store(int64(ld.waiting.count))
+	if ld.ticker.shouldTickSooner() {
+		ld.Later(ld.ticker.loop.Kick)
+	}
+}
+
+// notify sends a push to the clients that use a session and have the opcode's feature.
+func (ld *Leader) notify(session uint64, code protocol.Opcode, body protocol.Body) {
+	ld.notifyAll(code, request.Push{Session: session, Body: body})
+}
+
+// notifyAll is notify for several pushes.
+func (ld *Leader) notifyAll(code protocol.Opcode, pushes ...request.Push) {
+	ld.front.Push(code.Feature(), code, pushes...)
+}
+
+// scratch holds records and slices that are reused under the lock to avoid allocations.
+type scratch struct {
+	grant      codec.Grant
+	grantByKey codec.GrantByKey
+	settle     codec.Settle
+	change     codec.Change
+	expire     codec.Expire
+	abandon    codec.Abandon
+	due        []codec.ReleaseEntry
+	end        codec.SessionEnd
+	holders    []uint64
+}
+
+// overLimit returns the refusal of a duration that exceeds the group's limit.
+func overLimit(what string, ms int64, most uint32) error {
+	return request.Refusal(protocol.Invalid, uint64(most),
+		fmt.Sprintf("%s of %d ms, the group's limit is %d ms", what, ms, most))
+}

@@ -1,0 +1,206 @@
+package leader
+
+import (
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/lease"
+)
+
+// This file plans pops for groups that order or limit messages by key (lease/keys.go). A message whose key has no room
+// is blocked, and a later pop delivers it once the key has room.
+
+const (
+	// keySlice is how many messages with keys one pop may grant or block in one hold of the lock.
+	keySlice = 2048
+	// blockRounds is how often a new pop tries again in the same hold if it has only blocked messages so far.
+	blockRounds = 4
+	// maxUnloadedKeys is how many keys one pop skips because their next message is ahead of the cursor or its index
+	// entry is not in memory.
+	maxUnloadedKeys = 64
+)
+
+// byKey is the part of a plan that tracks keys.
+type byKey struct {
+	on      bool           // keys has an element for each planned or blocked message
+	any     bool           // some key is not 0, or the group has a rate, so the record must list the keys
+	keys    []uint64       // hashes
+	started map[uint64]int // the number of planned messages of each key
+}
+
+func (b *byKey) reset() {
+	if b.on {
+		clear(b.started)
+		b.on, b.any, b.keys = false, false, b.keys[:0]
+	}
+}
+
+// begin starts tracking keys. The rows that are already planned get the key 0.
+func (b *byKey) begin(rows int) {
+	if b.on {
+		return
+	}
+	b.on = true
+	if b.started == nil {
+		b.started = map[uint64]int{}
+	}
+	for range rows {
+		b.keys = append(b.keys, 0)
+	}
+}
+
+// note records the key of a planned or blocked message.
+func (b *byKey) note(kind codec.RunKind, key uint64) {
+	b.keys = append(b.keys, key)
+	b.any = b.any || key != 0
+	switch {
+	case key == 0 || kind == codec.RunParked:
+	case kind == codec.RunJoined: // it may precede the key's blocked messages, which the state does not know yet
+		b.started[key] += noMore
+	default:
+		b.started[key]++
+	}
+}
+
+// noMore is more messages than any key may start.
+const noMore = 1 << 40
+
+// planByKey is planQueue for a group with key rules. Messages whose key the state does not know come first, and are
+// either granted or blocked, which records their key.
+func (pl *planner) planByKey(w *Pop, p *plan, x *queuePlan, newFirst bool) (exhausted bool) {
+	if !pl.planReturned(w, p, x) || !pl.planUnseen(w, p, x) {
+		return false
+	}
+	if newFirst {
+		exhausted = pl.planFresh(w, p, x)
+		return pl.planKeys(w, p, x) && exhausted
+	}
+	exhausted = pl.planKeys(w, p, x)
+	return pl.planFresh(w, p, x) && exhausted
+}
+
+// keyOf returns the key hash of a message, or 0 if the group has no key rules.
+func (x *queuePlan) keyOf(entry *consumequeue.Entry) uint64 {
+	if !x.ruled {
+		return 0
+	}
+	return entry.OrderHash
+}
+
+// keyHasRoom reports whether the limits of a key allow one more message beyond the planned ones.
+func (pl *planner) keyHasRoom(w *Pop, p *plan, x *queuePlan, key uint64) bool {
+	return key == 0 || pl.State.Leases.KeyRoom(w.sub, x.q, key, p.nowMs) > p.started[key]
+}
+
+// wouldOvertake reports whether a message of an ordered group must wait until the cursor has passed it. A reset leaves
+// dead letters ahead of the cursor, and a lost grant can leave other messages there. The cursor may yet find earlier
+// messages of the same key. If a limit stops the cursor, the message goes first, because only that can make room.
+func (pl *planner) wouldOvertake(x *queuePlan, offset uint64) bool {
+	if !x.ordered || offset < x.pos.Next || pl.blockedLimitReached {
+		return false
+	}
+	room, _ := pl.unsettledRoom(int(x.pos.Waiting), 0)
+	return room > 0
+}
+
+// block adds a message to the plan as blocked.
+func (p *plan) block(q uint16, kind codec.RunKind, offset, key uint64) {
+	p.skip(q, kind, offset)
+	p.note(kind, key)
+}
+
+// planKeys plans blocked messages whose keys have room again. It returns false if it left some that could be granted.
+func (pl *planner) planKeys(w *Pop, p *plan, x *queuePlan) (exhausted bool) {
+	more, stop, unloaded := false, false, 0
+	pl.State.Leases.EachOpen(w.sub, x.q, p.nowMs, func(k lease.OpenKey) bool {
+		room := k.Room - p.started[k.Key]
+		if room <= 0 {
+			return true // markOpenQueues checks the key again after the grant
+		}
+		left, all := pl.unsettledRoom(x.unsettled, len(p.rows))
+		if left <= 0 { // returned messages are already unsettled and need no room
+			if all {
+				pl.noteUnsettledLimit() // retryBlockedPops continues when any queue settles messages
+			}
+			more = more || all
+			if x.pos.Returned == 0 {
+				stop = true
+				return false
+			}
+		}
+		pl.State.Leases.EachOfKey(k, left <= 0, func(offset uint64, parked bool) bool {
+			if x.room <= 0 { // the end of a lease marks the queue active
+				stop = true
+				return false
+			}
+			if left, _ := pl.unsettledRoom(x.unsettled, len(p.rows)); parked && left <= 0 {
+				more = true // returned messages may follow this one
+				return false
+			}
+			if pl.wouldOvertake(x, offset) {
+				unloaded++
+				more, stop = true, unloaded == maxUnloadedKeys
+				return false
+			}
+			entry, v := pl.inspect(w.sub, x.slot, offset)
+			switch v {
+			case notLoaded: // continue with other keys
+				p.load, more = true, true
+				unloaded++
+				stop = unloaded == maxUnloadedKeys
+				return false
+			case entryLost:
+				pl.indexHole(w, x.q, offset)
+				return false
+			case filtered, removed:
+				stop = !p.skipKnown(x.q, v, offset)
+				more = more || stop
+				return !stop
+			}
+			if p.suspects && pl.State.Leases.IsSuspect(w.sub, x.q, offset) { // it keeps its place in the key's limits
+				room--
+				return room > 0
+			}
+			kind := codec.RunAgain
+			if parked {
+				kind = codec.RunUnparked
+			}
+			if !p.take(w, x, kind, offset, entry, k.Key) {
+				more, stop = true, true
+				return false
+			}
+			if parked {
+				x.unsettled++
+				pl.noteRead(w.sub, entry.Position)
+			} else {
+				p.known, p.again = true, true
+			}
+			room--
+			return room > 0
+		})
+		return !stop
+	})
+	return !more
+}
+
+// markOpenQueues marks the queues active in which some key has room after a grant. The plan knew only the room before
+// the grant.
+func (pl *planner) markOpenQueues(slot uint32) {
+	pl.State.Leases.OpenQueues(slot, func(q uint16) { pl.subs.markActive(slot, q) })
+}
+
+// mayBlock reports whether the limit allows another blocked message. If not, retryKeyBlockedPops continues later.
+func (pl *planner) mayBlock(p *plan) bool {
+	if pl.State.Leases.Parked()+len(p.keys) < pl.Limits.Parked {
+		return true
+	}
+	pl.blockedLimitReached = true
+	return false
+}
+
+// retryKeyBlockedPops retries the pops that the limit on blocked messages held back, once there is room.
+func (pl *planner) retryKeyBlockedPops() {
+	if pl.blockedLimitReached && pl.State.Leases.Parked() <= pl.Limits.Parked-max(1, pl.Limits.Parked/64) {
+		pl.blockedLimitReached = false
+		pl.retryAllPops()
+	}
+}

@@ -1,0 +1,407 @@
+package leader
+
+import (
+	"cmp"
+
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// pops takes a POP or PULL from its request to its grant.
+type pops struct {
+	*Leader
+	starting map[subName]*startSearch // subscriptions whose first offsets are being searched for
+}
+
+const onlyAssigned = "the group has assigned queues, so it cannot be popped: use Consumer.RunAssigned (PULL), " +
+	"choose another group, or run leasemq group update --assigned=false while the group has no consumers"
+
+// popRow is one message of a pop's answer.
+type popRow struct {
+	offset    uint64
+	position  uint64
+	size      uint32
+	flags     uint32 // of the index entry
+	queue     uint16
+	attempts  uint16
+	failures  uint8
+	expiries  uint8
+	losses    uint8
+	allowLate bool // deliver the message even if it is late
+	// checkpoint is the log position of the message's checkpoint, or 0.
+	checkpoint uint64
+}
+
+// popResult is what a pop was granted. It is filled under the lock. Bodies are read and receipts are signed afterwards,
+// when the answer is encoded.
+type popResult struct {
+	token       uint64
+	grantMs     int64
+	leaseMs     int64
+	startMs     int64 // exact reading of the lease clock, from which leaseMs counts
+	renewals    uint16
+	budgetMs    int64
+	leased      uint64
+	waiting     uint64
+	rows        []popRow
+	noted       bool         // some rows have checkpoints
+	checkpoints [][]byte     // per row, if noted; a worker reads them
+	terms       []leaseTerms // per row, only in a repeated answer
+	lengths     []ownLength  // the lease lengths that messages ask for
+}
+
+// leaseTerms is the time and the renewals that one lease has left.
+type leaseTerms struct {
+	endMs    int64
+	budgetMs int64
+	renewals uint16
+}
+
+// popOutcome is the result of an attempt to serve a pop.
+type popOutcome uint8
+
+const (
+	popGranted popOutcome = iota
+	popNothing
+	popMore        // only skipped offsets so far; try again
+	popLoading     // the index is being loaded; IndexLoaded retries the pop
+	popSessionFull // the session has reached its limit of leases
+	popGone        // the session has ended, or the subscription was deleted
+	popNoRoom      // the log's buffer is full
+	popHeldBack    // the connection has too much unsent output; ResumePops retries the pop
+	popSuspect     // a suspect keeps this pop from getting messages, but not other pops: see suspects.go
+	popLineUp      // a new pop must take its turn among the waiting ones: see rate.go
+)
+
+// handlePop decides a POP, or has it wait.
+func (ps *pops) handlePop(o *Request) {
+	w := o.Pop
+	s, ok := ps.LiveSession(&o.Request, w.session)
+	if ok && !o.Refused(ps.openPop(o, &s)) && w.Status != protocol.Empty {
+		o.Deferred = w.starting || !ps.beginPop(w)
+	}
+}
+
+// beginPop grants a pop the messages that are ready, or makes it wait.
+func (ps *pops) beginPop(w *Pop) (done bool) {
+	nowMs := ps.NowMs()
+	w.dueMs = nowMs + w.awaitMs
+	if c := w.conn; c.full && c.Room(protocol.MaxPopBytes) > 0 { // older pops get the room first
+		ps.waiting.holdBack(w)
+		done = ps.waiting.waitOrRefuse(w, false)
+		ps.waiting.resumePops(c)
+		return done
+	}
+	for round := range 64 { // each round skips at most skipSlice offsets
+		switch ps.offer(w, nowMs) {
+		case popGranted:
+			return true
+		case popMore:
+			if !ps.planner.plan.any || round < blockRounds {
+				continue
+			}
+		case popGone, popSessionFull:
+			ps.waiting.finish(w, node.AtLimit("the session has reached its limit of leases", "session-leases",
+				ps.Limits.LeasesPerSession))
+			return true
+		case popNoRoom, popLineUp:
+			return ps.waiting.waitOrRefuse(w, true)
+		case popLoading, popHeldBack:
+			return ps.waiting.waitOrRefuse(w, false)
+		case popNothing, popSuspect:
+			if w.awaitMs == 0 {
+				ps.waiting.setEmpty(w)
+				return true
+			}
+			return ps.waiting.waitOrRefuse(w, false)
+		}
+		break
+	}
+	return ps.waiting.waitOrRefuse(w, true)
+}
+
+// openPop resolves the names in a POP, and creates the topic and the subscription if that is allowed. It sets
+// Pop.starting if the pop has to wait for a search for its start offsets.
+func (ps *pops) openPop(o *Request, s *heartbeat.Session) error {
+	w, r := o.Pop, &o.popRequest
+	w.sessSlot, w.group = s.Slot, s.Group
+	ps.stalls.notePop(s.Slot)
+	ps.sessions.bySlot[s.Slot].stopsSilently = stopsSilently(w.conn.Features)
+	if expected, ok := ps.numberPop(w); !ok {
+		return request.Refusal(protocol.Invalid, expected,
+			"the pop's sequence is neither the newest of its slot nor the next one")
+	}
+	if ps.Stopping.Load() {
+		return node.ErrStopping
+	}
+	if w.repeats != 0 {
+		return ps.openRepetition(w, r)
+	}
+	if err := ps.Tx.Admit(grantNeed); err != nil {
+		return err
+	}
+	g, _ := ps.State.Sessions.GroupByID(s.Group)
+	if g.Rules.Assigned {
+		return request.Refusal(protocol.GroupModeConflict, 0, onlyAssigned)
+	}
+	if w.leaseMs = int64(cmp.Or(r.InvisibleMs, g.Rules.InvisibleMs)); w.leaseMs > int64(g.Rules.MaxInvisibleMs) {
+		return overLimit("invisible time", w.leaseMs, g.Rules.MaxInvisibleMs)
+	}
+	topicSlot, err := ps.admin.topicToUse(&o.Request, r.Topic)
+	if err != nil {
+		return err
+	}
+	topicID := ps.State.Topics.At(topicSlot).ID
+	if search := ps.starting[subName{g.ID, topicID}]; search != nil {
+		search.add(w, r)
+		return nil
+	}
+	sub, ok := ps.State.Leases.Find(g.ID, topicID)
+	if !ok {
+		at := ps.startOf(&g.Rules.GroupRules, r)
+		starts := ps.startsOf(at, topicSlot)
+		if starts == nil {
+			ps.searchStart(w, topicSlot, at, r)
+			return nil
+		}
+		if sub, err = ps.subs.subscribe(g.ID, topicSlot, filterHashes(r.FilterTags), starts); err != nil {
+			return err
+		}
+	} else if !ps.subs.fitsFilter(s.Slot, &sub, filterHashes(r.FilterTags)) {
+		return errOtherFilter
+	}
+	w.sub, w.subID, w.topic = sub.Slot, sub.ID, topicID
+	// The group may have got its first key rule after the session began.
+	if run := &ps.sessions.bySlot[w.sessSlot]; !run.byKey && ps.State.Leases.HasKeyRules(w.group) {
+		run.byKey = true
+		ps.notify(w.session, protocol.OpGroupByKey, &protocol.GroupByKey{Session: w.session})
+	}
+	return nil
+}
+
+// tryGrant grants w the messages that are ready. It checks the session again, because the end of a session removes only
+// its waiting pops, and a worker may have had this one.
+func (ps *pops) tryGrant(w *Pop, nowMs int64) popOutcome {
+	if ps.sessions.bySlot[w.sessSlot].id != w.session || ps.subs.bySlot[w.sub].id != w.subID {
+		return popGone
+	}
+	if w.pull.on {
+		return ps.tryPull(w)
+	}
+	if w.repeats != 0 {
+		return ps.repeat(w, nowMs)
+	}
+	if ps.subs.isPaused(w.sub) {
+		return popNothing
+	}
+	held := int(ps.State.Leases.Held(w.sessSlot))
+	most := min(w.max, ps.Limits.LeasesPerSession-held)
+	if most <= 0 {
+		return popSessionFull
+	}
+	room, rated := ps.State.Leases.StartRoom(w.group, nowMs)
+	if room == 0 {
+		return popNothing
+	}
+	if rated && !w.IsWaiting() && len(ps.subs.rivals(w.group, nowMs)) > 0 {
+		return popLineUp
+	}
+	outcome := popNoRoom
+	ps.TryWrite(grantNeed, func(*journal.Tx) { outcome = ps.planAndGrant(w, min(most, room), rated, nowMs) })
+	return outcome
+}
+
+// grantNeed is what a grant requires of the log.
+var grantNeed = journal.Need{Bytes: maxPopLogBytes, Disk: journal.ForState, What: "leases"}
+
+// planAndGrant grants w up to most messages. rated says that its group has a rate.
+func (ps *pops) planAndGrant(w *Pop, most int, rated bool, nowMs int64) popOutcome {
+	p := &ps.planner.plan
+	p.runs, p.rows, p.bytes, p.skipped, p.again, p.known, p.load, p.nowMs = p.runs[:0], p.rows[:0], 0, 0, false, false, false, nowMs
+	p.reset()
+	if !ps.keys.LearnKeys(w.group) {
+		return ps.awaitIndex(w.sub)
+	}
+	if !ps.planner.planSuspects(w, p) {
+		return popSuspect
+	}
+	run := &ps.subs.bySlot[w.sub]
+	if n := ps.State.Topics.At(ps.State.Topics.SlotOf(w.topic)).LevelQueues(); n == 0 {
+		ps.planner.planQueues(w, most, 0, ps.State.Leases.Queues(w.sub), &run.turn)
+	} else if !p.alone {
+		run.levels.Plan(int(n), run.active.has, func(first, n int, turn *int) (served, stop bool) {
+			// A level whose index is loading, or whose search is unfinished, must not be overtaken.
+			return ps.planner.planQueues(w, most, first, n, turn), p.load || p.isCutShort() || p.needsAnotherRound()
+		})
+	}
+	if rated && len(p.rows) > 0 {
+		p.any = true // GRANT_BY_KEY has the exact time of the starts, and its answer waits until it is stable
+	}
+	if p.load {
+		ps.awaitIndex(w.sub)
+	}
+	if len(p.runs) > 0 {
+		ps.grant(w, p, nowMs)
+	}
+	switch {
+	case len(p.rows) > 0:
+		if p.alone {
+			w.conn.suspectHolder = w.session
+		}
+		return popGranted
+	case p.skipped > 0:
+		return popMore
+	case p.load:
+		return popLoading
+	case p.suspectWaits:
+		return popSuspect
+	}
+	return popNothing
+}
+
+// awaitIndex has the pops of a subscription retried when the index has loaded a block.
+func (ps *pops) awaitIndex(slot uint32) popOutcome {
+	if run := &ps.subs.bySlot[slot]; !run.loading {
+		run.loading = true
+		ps.subs.loading = append(ps.subs.loading, slot)
+	}
+	return popLoading
+}
+
+// grant appends the GRANT record of the plan and fills w.result.
+func (ps *pops) grant(w *Pop, p *plan, nowMs int64) {
+	table := ps.State.Leases
+	epoch, number := ps.grantNumber()
+	g, _ := ps.State.Sessions.GroupByID(w.group)
+	leaseMs := w.leaseMs
+	if g.Rules.MaxTotalMs > 0 {
+		leaseMs = min(leaseMs, int64(g.Rules.MaxTotalMs))
+	}
+	rec := &ps.scratch.grant
+	*rec = codec.Grant{
+		Sub: w.subID, Number: number, Session: w.session, DeadlineMs: nowMs + leaseMs,
+		PopSequence: w.sequence, PopSlot: w.slot, Lost: w.lost, Runs: p.runs,
+	}
+	dropped := table.Dropped()
+	// A first grant may be sent before its record is stable. If the record is lost, the receipt proves the grant.
+	// A grant that frees a unique key must not be lost, or the key would be taken again while its job runs.
+	early := !p.again && !w.fullGate && !p.any && !ps.State.Topics.UniqueUntilStarted(w.topic)
+	var h codec.Header
+	if p.any {
+		byKey := &ps.scratch.grantByKey
+		*byKey = codec.GrantByKey{Grant: *rec, AtMs: nowMs, Keys: p.keys}
+		h = ps.Tx.Append(byKey)
+		ps.planner.markOpenQueues(w.sub)
+	} else if early {
+		h = ps.Tx.AppendLazy(rec) // usually flushed with its ack
+	} else {
+		h = ps.Tx.Append(rec)
+	}
+	ps.Measures.Grant(uint64(epoch)<<32|uint64(rec.Number), nowMs)
+	ps.Stats.Dropped.Add(table.Dropped() - dropped)
+	if len(p.rows) == 0 {
+		return
+	}
+	res := &w.result
+	res.rows = append(res.rows[:0], p.rows...)
+	res.noted, res.checkpoints = false, nil
+	res.token = uint64(epoch)<<32 | uint64(rec.Number)
+	res.grantMs, res.leaseMs, res.startMs = h.LeaseMs, leaseMs, nowMs
+	res.renewals, res.budgetMs = lease.Budget(&g.Rules.GroupRules, 0, rec.DeadlineMs, h.LeaseMs)
+	sub := table.At(w.sub)
+	res.leased, res.waiting = sub.Leased, sub.Waiting
+	w.Status = protocol.OK
+	if early {
+		w.Gate = max(ps.sessions.bySlot[w.sessSlot].gate, ps.subs.bySlot[w.sub].gate, ps.subs.ruleGates[w.group], ps.Tx.EpochGate)
+	} else {
+		w.Gate = ps.Log.Appended()
+	}
+	if p.known || w.fullGate {
+		for i := range res.rows {
+			row := &res.rows[i]
+			if got, ok := table.Granted(w.sub, row.queue, row.offset); ok {
+				row.attempts, row.failures, row.expiries, row.losses = got.Attempts, got.Failures, got.Expiries, got.Losses
+				row.checkpoint = got.Checkpoint
+				res.noted = res.noted || got.Checkpoint != 0
+				if got.Attempts > 1 && p.again {
+					ps.Stats.Redelivered.Add(1)
+					ps.Stats.RedeliveredAfter[got.After].Add(1)
+					ps.Measures.Of(w.group).Redelivered[got.After]++
+				}
+			}
+		}
+		if res.noted {
+			w.Gate = ps.Log.Appended()
+		}
+	}
+	ps.Stats.Popped.Add(uint64(len(res.rows)))
+}
+
+// grantNumber returns the epoch and number of the next GRANT record. It begins a new epoch if the numbers run out.
+func (ps *pops) grantNumber() (epoch, number uint32) {
+	epoch, number = ps.State.Leases.Number()
+	if number == ^uint32(0)-1 {
+		ps.Tx.BeginEpoch()
+		epoch, number = ps.State.Leases.Number()
+	}
+	return epoch, number + 1
+}
+
+// readPop decodes and validates a POP. It runs without the lock.
+func readPop(o *Request, b []byte) error {
+	r := &o.popRequest
+	if err := r.Decode(b); err != nil {
+		return err
+	}
+	if err := r.ValidateWith(o.Features); err != nil {
+		return err
+	}
+	o.Args = r
+	w := o.newPop(r.Session, r.Max, r.MaxBytes, r.AwaitMs)
+	w.slot, w.lost, w.sequence, w.lengthOpen = r.Slot, r.PreviousLost, r.Sequence, r.InvisibleMs == 0
+	return nil
+}
+
+// newPop sets o.Pop with the terms that POP and PULL have in common.
+func (o *Request) newPop(session uint64, most uint16, maxBytes, awaitMs uint32) *Pop {
+	o.Client.Touch(session)
+	if maxBytes == 0 || maxBytes > protocol.MaxPopBytes {
+		maxBytes = protocol.MaxPopBytes
+	}
+	w := o.Conn.NewPop()
+	*w = Pop{
+		Call: o.Call, conn: o.Conn, login: o.Client.Login(), session: session, max: int(most), askedBytes: int(maxBytes), awaitMs: int64(awaitMs),
+		result: popResult{rows: w.result.rows[:0], terms: w.result.terms[:0], lengths: w.result.lengths[:0]},
+	}
+	o.Pop = w
+	return w
+}
+
+// offer grants w what it can have now, if its answer can be sent soon.
+func (ps *pops) offer(w *Pop, nowMs int64) popOutcome {
+	w.maxBytes = w.conn.Room(w.askedBytes)
+	if w.maxBytes == 0 && ps.sessions.bySlot[w.sessSlot].id == w.session && ps.subs.bySlot[w.sub].id == w.subID {
+		ps.waiting.holdBack(w)
+		return popHeldBack
+	}
+	outcome := ps.tryGrant(w, nowMs)
+	if outcome == popGranted {
+		w.Output = protocol.HeaderBytes + protocol.PopAnswerHeadBytes(len(w.result.rows), 0)
+		for i := range w.result.rows {
+			w.Output += codec.Padded(int(w.result.rows[i].size))
+		}
+		w.conn.Granted(w.Output)
+	}
+	return outcome
+}
+
+// uncountOutput subtracts an answer that will not be sent from its connection's output.
+func (w *Pop) uncountOutput() {
+	w.conn.Granted(-w.Output)
+	w.Output = 0
+}

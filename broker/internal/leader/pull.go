@@ -1,0 +1,97 @@
+package leader
+
+import (
+	"github.com/leasemq/leasemq/assign"
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// A PULL reads from an offset in a queue that the session owns. Like a POP, it waits among the subscription's waiting
+// pops, and its bodies are read without the lock. Unlike a POP, it grants no lease and writes no record.
+
+// pullTerms holds the arguments of a PULL and the fields of its answer other than the messages.
+type pullTerms struct {
+	on      bool // the pop is a PULL
+	queue   uint16
+	damaged uint32
+	moveMs  uint32
+	claim   uint64
+	offset  uint64 // the next offset to read
+	end     uint64 // the visible end of the queue
+}
+
+func readPull(o *Request, b []byte) error {
+	r, err := request.Decode[protocol.PullRequest](&o.Request, b)
+	if err != nil {
+		return err
+	}
+	if err := r.Validate(); err != nil {
+		return err
+	}
+	w := o.newPop(r.Session, r.Max, r.MaxBytes, r.AwaitMs)
+	w.pull = pullTerms{on: true, queue: r.Queue, claim: r.Claim, offset: r.Offset}
+	return nil
+}
+
+// handlePull decides a PULL, or has it wait.
+func (ps *pops) handlePull(o *Request) {
+	o.Deferred = ps.openPull(o, o.Args.(*protocol.PullRequest)) && !ps.beginPop(o.Pop)
+}
+
+// openPull resolves the names in a PULL, and supersedes an earlier PULL that waits on the same queue.
+func (ps *pops) openPull(o *Request, r *protocol.PullRequest) bool {
+	w := o.Pop
+	s, n, sub, ok := ps.shares.Member(&o.Request, r.Session, r.Topic)
+	commits := journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForState, What: "offsets"} // they follow a pull
+	if !ok || ps.Stopping.Load() && o.Refused(node.ErrStopping) || o.Refused(ps.Tx.Admit(commits)) ||
+		!node.HasQueue(&o.Request, int(r.Queue), ps.State.Leases.Queues(sub)) {
+		return false
+	}
+	w.sessSlot, w.group, w.topic, w.sub, w.subID = s.Slot, s.Group, n.Topic, sub, ps.State.Leases.At(sub).ID
+	ps.subs.bySlot[sub].active.put(r.Queue, true) // the previous pull may have started at a later offset
+	for _, other := range ps.sessions.bySlot[s.Slot].waiters {
+		if other.pull.on && other.sub == sub && other.pull.queue == r.Queue {
+			ps.waiting.refuseWith([]*Pop{other},
+				request.Refusal(protocol.Superseded, 0, "a later pull of the same queue has replaced this one"))
+			break // there is one at most
+		}
+	}
+	return true
+}
+
+// tryPull gives w the messages that its queue has now.
+func (ps *pops) tryPull(w *Pop) popOutcome {
+	n := assign.Name{Group: w.group, Topic: w.topic}
+	answer := func(status protocol.Status) popOutcome {
+		w.Status, w.Gate = status, ps.Log.Appended()
+		w.result.rows = w.result.rows[:0]
+		return popGranted
+	}
+	if reason, owns := ps.shares.Ownership(n, w.pull.queue, w.session, w.pull.claim); !owns {
+		w.refusal = protocol.ErrorBody{Message: "the session does not own the queue under this claim", Reason: reason}
+		return answer(protocol.NotOwner)
+	}
+	queueSlot := ps.State.Topics.SlotOfQueue(w.topic, w.pull.queue)
+	w.pull.end = ps.VisibleEnd(queueSlot)
+	if w.pull.moveMs = ps.shares.MoveLeftMs(n, w.pull.queue); w.pull.moveMs > 0 {
+		return answer(protocol.Empty)
+	}
+	run := &ps.subs.bySlot[w.sub]
+	if ps.subs.isPaused(w.sub) {
+		return popNothing
+	}
+	outcome := ps.planner.planPull(w, queueSlot)
+	switch outcome {
+	case popGranted:
+		w.Status = protocol.OK
+		w.Gate = max(ps.sessions.bySlot[w.sessSlot].gate, run.gate, ps.shares.Gate(n), ps.Tx.EpochGate)
+		ps.Stats.Pulled.Add(uint64(len(w.result.rows)))
+	case popNothing:
+		run.active.put(w.pull.queue, false)
+	case popLoading:
+		ps.awaitIndex(w.sub)
+	}
+	return outcome
+}

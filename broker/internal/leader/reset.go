@@ -1,0 +1,190 @@
+package leader
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/leasemq/leasemq/broker/internal/leader/keyhold"
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// maxResetBytes bounds the log space of a RESET record and the new claims of its queues.
+const maxResetBytes = 2*node.SmallRecordBytes + (codec.NewStartBytes+codec.QueueOwnerBytes)*protocol.MaxQueuesPerTopic
+
+// resetNeed is what a reset requires of the log.
+var resetNeed = journal.Need{Bytes: maxResetBytes, Disk: journal.ForState, Format: journal.FormatRules, What: "a reset"}
+
+// resetGroup moves a group's position in a topic, and binds the group if necessary. A worker completes the request,
+// because it may search the log.
+func (ad *admin) resetGroup(o *request.Request, r *protocol.ResetGroupRequest) {
+	b, bound, ok := ad.subs.bindingOf(o, r.Group, r.Topic)
+	switch n := len(r.Queues); {
+	case !ok, n > 0 && !node.HasQueue(o, int(r.Queues[n-1]), len(b.spans)):
+		return
+	case r.DryRun:
+		o.Action = nil
+	case bound && o.Refused(ad.Tx.Admit(resetNeed)), !bound && !ad.subs.mayBind(o, r.Topic):
+		return
+	}
+	sub, _ := ad.State.Leases.Find(b.group, b.topic)
+	o.Lookup(&ad.FindWorkers, func() (protocol.Body, error) {
+		var starts []uint64
+		if r.To == protocol.ResetToTime {
+			ms, err := ad.PastMs(r.At)
+			if err != nil {
+				return nil, err
+			}
+			starts = ad.SearchTime(b.topic, b.spans, ms)
+			for q, span := range b.spans {
+				if bound && (len(r.Queues) == 0 || slices.Contains(r.Queues, uint16(q))) {
+					starts[q] = ad.SearchCopies(&sub, uint16(q), span.Begin, starts[q], ms)
+				}
+			}
+		}
+		if !bound {
+			a, subID, err := ad.subs.bindAtReset(r, &b, ad.subs.findStarts(&b), starts)
+			if sub.ID = subID; subID == 0 {
+				return a, err
+			}
+		}
+		if !r.DryRun {
+			ad.copier.Flush(func() []uint32 { return ad.State.Leases.SubsOf(b.topic) })
+		}
+		return ad.moveGroup(r, sub.ID, starts)
+	})
+}
+
+// moveGroup decides a reset and, unless it is a dry run, appends it. starts are the offsets of the requested time. It
+// takes the lock.
+func (ad *admin) moveGroup(r *protocol.ResetGroupRequest, subID uint32, starts []uint64) (protocol.Body, error) {
+	if err := ad.Ctx.Err(); err != nil { // the search was cut short
+		return nil, err
+	}
+	ad.Lock()
+	defer ad.Unlock()
+	slot, ok := ad.State.Leases.SlotOf(subID)
+	if !ok {
+		return nil, &protocol.RequestError{
+			Status: protocol.TopicNotFound, Message: "the topic or the group was deleted or purged during the reset",
+		}
+	}
+	rec, a := codec.Reset{Sub: subID, DropDead: r.DropDead}, &protocol.ResetGroupAnswer{}
+	topicSlot, _ := ad.State.Topics.WithID(ad.State.Leases.At(slot).Topic)
+	more := 0 // growth of the unacked messages, which will include the blocked and dead copies
+	for i, span := range ad.SpansOf(topicSlot) {
+		q := uint16(i)
+		if len(r.Queues) > 0 && !slices.Contains(r.Queues, q) {
+			continue
+		}
+		next, err := newStart(r, q, span, starts)
+		if err != nil {
+			return nil, err
+		}
+		rec.Queues = append(rec.Queues, codec.NewStart{Queue: q, Next: next})
+		x := ad.State.Leases.CheckReset(slot, q, next, span.Begin, r.DropDead)
+		before := ad.State.Leases.Position(slot, q)
+		more += int(x.Copies) - int(before.Leased+before.Waiting)
+		a.Rows = append(a.Rows, protocol.ResetQueue{
+			Queue: q, Before: before.Next, Next: max(next, span.Begin),
+			Again: x.Again, Passed: x.Passed, Leased: x.Leased, Dead: x.Dead,
+		})
+	}
+	if more > 0 && more > (ad.Limits.Unsettled-ad.State.Leases.Unsettled())/2 {
+		return nil, node.AtLimit("the reset would leave too many unacked messages", "unsettled",
+			ad.Limits.Unsettled)
+	}
+	if r.DryRun {
+		return a, nil
+	}
+	_, err := ad.Tx.Write(resetNeed, func(*journal.Tx) { ad.reset(slot, r.Topic, &rec) })
+	ad.serveWaitingPops()
+	return a, err
+}
+
+// newStart returns the offset at which a group continues in a queue. An offset before the queue's beginning still
+// matters, because it selects among the older messages that were kept for the group.
+func newStart(r *protocol.ResetGroupRequest, q uint16, span node.QueueSpan, starts []uint64) (uint64, error) {
+	var next uint64
+	switch r.To {
+	case protocol.ResetToLatest:
+		next = span.Next
+	case protocol.ResetToTime:
+		if int(q) < len(starts) { // otherwise the queue was added during the search
+			next = starts[q]
+		}
+	case protocol.ResetToOffset:
+		if next = r.At; next > span.Next {
+			return 0, &protocol.RequestError{
+				Status: protocol.Invalid, Detail: span.Next,
+				Message: fmt.Sprintf("offset %d is past the end of queue %d, which is %d", r.At, q, span.Next),
+			}
+		}
+	}
+	return next, nil
+}
+
+// reset appends a RESET and notifies the holders of the revoked leases. Waiting pops continue at the new position.
+func (ad *admin) reset(slot uint32, topic string, rec *codec.Reset) {
+	group := ad.State.Leases.At(slot).Group
+	held := ad.heldOf(slot, topic, rec)
+	ad.holdKeysForReset(slot, held)
+	ad.shares.ClaimBeforeReset(slot, rec)
+	ad.Tx.Append(rec)
+	sub := &ad.subs.bySlot[slot]
+	sub.gate, sub.logStart = ad.Log.Appended(), ad.State.Topics.LogStart()
+	for _, q := range rec.Queues {
+		ad.subs.markActive(slot, q.Queue)
+	}
+	var pushes []request.Push
+	for session, list := range held {
+		for i := range list {
+			pushes = append(pushes, request.Push{Session: session, Body: &list[i]})
+		}
+	}
+	ad.notifyAll(protocol.OpLeaseChanged, pushes...)
+	ad.waiting.leasesEnded([]uint32{group})
+}
+
+// heldOf lists the leases that a reset revokes, by session.
+func (ad *admin) heldOf(slot uint32, topic string, rec *codec.Reset) map[uint64][]protocol.LeaseChanged {
+	held := map[uint64][]protocol.LeaseChanged{}
+	var queues queueSet
+	for _, q := range rec.Queues {
+		queues.put(q.Queue, true)
+	}
+	for _, x := range ad.keys.LeasesOfSub(slot) {
+		if queues.has(x.Queue) {
+			got, _ := ad.State.Leases.Granted(slot, x.Queue, x.Offset)
+			held[x.Session] = append(held[x.Session], protocol.LeaseChanged{
+				Session: x.Session, Token: x.Token, Queue: x.Queue,
+				Offset: x.Offset, Ordinal: uint32(got.Ordinal), Topic: topic,
+			})
+		}
+	}
+	return held
+}
+
+// holdKeysForReset holds the keys of the leases that a reset is about to revoke.
+func (ad *admin) holdKeysForReset(slot uint32, held map[uint64][]protocol.LeaseChanged) {
+	var answering, silent []keyhold.Revocation
+	for session, leases := range held {
+		list := &answering
+		if s, _ := ad.State.Sessions.Session(session); ad.sessions.bySlot[s.Slot].stopsSilently {
+			list = &silent
+		}
+		for _, x := range leases {
+			*list = append(*list, keyhold.Revocation{Session: session, Sub: slot, Queue: x.Queue, Offset: x.Offset})
+		}
+	}
+	ad.keys.Begin(answering)
+	ad.keys.BeginBriefly(silent)
+}
+
+// stopsSilently reports whether a client with these features stops a handler on LEASE_CHANGED and never answers.
+func stopsSilently(features uint64) bool {
+	return features&(protocol.FeatureLeaseChanged|protocol.FeatureAnswersRevoked) == protocol.FeatureLeaseChanged
+}

@@ -1,0 +1,163 @@
+package schedules
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/timetable"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/state"
+)
+
+// PutLogBytes is the most that a PUT_SCHEDULE appends: a topic and a schedule.
+const PutLogBytes = 2*node.SmallRecordBytes + protocol.MaxScheduleMessageBytes
+
+// Put is a PUT_SCHEDULE request whose times and message have been checked.
+type Put struct {
+	*protocol.Schedule
+	times    *timetable.Timetable
+	priority protocol.Priority
+}
+
+// ReadPut decodes and checks a PUT_SCHEDULE. It runs without the lock, because it may read a zone file.
+func (sc *Schedules) ReadPut(o *request.Request, body []byte) error {
+	put := &Put{Schedule: new(protocol.Schedule)}
+	if err := put.Decode(body); err != nil {
+		return err
+	}
+	o.Args = put
+	if err := put.Validate(); err != nil {
+		return err
+	}
+	if put.Zone == "UTC" {
+		put.Zone = ""
+	}
+	var err error
+	if put.times, err = timetable.New(put.Cron, put.Zone, put.EveryMs); err == nil {
+		err = checkMessage(put.Message)
+	}
+	if err == nil {
+		if name, ok := codec.Priority(put.Message); ok {
+			err = put.priority.UnmarshalText(name)
+		}
+	}
+	if err != nil {
+		return request.Refusal(protocol.Invalid, 0, err.Error())
+	}
+	return nil
+}
+
+// checkMessage returns an error if a payload cannot be sent at every tick.
+func checkMessage(payload []byte) error {
+	var v codec.View
+	if err := v.Parse(payload); err != nil {
+		return err
+	}
+	m := v.Message()
+	isOurs := func(p codec.Property) bool { return p.Name == codec.PropertySchedule || p.Name == codec.PropertyTick }
+	var what string
+	switch {
+	case m.Delayed:
+		what = "a delay"
+	case m.ProducerID != 0:
+		what = "a producer id"
+	case m.UniqueKey != "":
+		what = "a unique key, which would drop ticks; let the schedule skip ticks while its job is open instead"
+	case len(m.Properties) > codec.MaxProperties-2:
+		what = fmt.Sprintf("more than %d properties", codec.MaxProperties-2)
+	case slices.ContainsFunc(m.Properties, isOurs):
+		what = "the properties " + codec.PropertySchedule + " and " + codec.PropertyTick + ", which the broker sets"
+	default:
+		return v.CheckCompressed()
+	}
+	return fmt.Errorf("the message of a schedule cannot have %s", what)
+}
+
+// DecidePut creates or replaces a schedule.
+func (sc *Schedules) DecidePut(o *request.Request) {
+	put := o.Args.(*Put)
+	old := sc.State.Schedules.Named(put.Name)
+	switch {
+	case old != nil && !sc.mayManage(o, old):
+		return
+	case old == nil && sc.State.Schedules.Len() >= sc.Limits.Schedules:
+		what := fmt.Sprintf("the broker already has %d schedules", sc.State.Schedules.Len())
+		o.Refused(node.AtLimit(what, "schedules", sc.Limits.Schedules))
+		return
+	}
+	rec := codec.Schedule{
+		Op: codec.OpUpdate, SinceMs: sc.Clock.Wall().UnixMilli(), EveryMs: put.EveryMs, SkipIfOpen: put.SkipIfOpen,
+		Name: []byte(put.Name), Cron: []byte(put.Cron), Zone: []byte(put.Zone), Message: put.Message,
+	}
+	if old != nil && old.EveryMs == put.EveryMs && string(old.Cron) == put.Cron && string(old.Zone) == put.Zone {
+		rec.SinceMs = old.SinceMs // a tick that is due stays due
+	}
+	levelQueues := uint16(0) // as in a topic that the request creates
+	slot, topicExists := sc.State.Topics.Named(put.Topic)
+	if topicExists {
+		rec.Topic, levelQueues = sc.State.Topics.At(slot).ID, sc.State.Topics.At(slot).LevelQueues()
+	}
+	if put.priority != protocol.PriorityNormal && levelQueues == 0 { // a topic never loses its priorities
+		why := protocol.SendNoPriorities.String()
+		if !topicExists {
+			why = "no topic " + put.Topic + ": for a priority, first create it with leasemq topic create --priorities"
+		}
+		o.Refuse(protocol.Invalid, 0, why)
+		return
+	}
+	changed := old == nil || !bytes.Equal(rec.Append(nil), old.Schedule.Append(nil))
+	if changed && o.Refused(sc.store(o, put.Topic, &rec)) {
+		return
+	}
+	nextMs := put.times.Next(sc.State.Schedules.Named(put.Name).AfterMs())
+	o.Reply(&protocol.PutScheduleAnswer{Created: old == nil, Changed: changed, NextMs: uint64(nextMs)})
+}
+
+// store appends rec, after creating its topic if that is missing and the request allows it.
+func (sc *Schedules) store(o *request.Request, topic string, rec *codec.Schedule) error {
+	need := journal.Need{Bytes: PutLogBytes, Disk: journal.ForState, Format: journal.FormatKeyHolds, What: "schedules"}
+	if err := sc.Tx.Admit(need); err != nil {
+		return err
+	}
+	slot, err := sc.topicToUse(o, topic)
+	if err != nil {
+		return err
+	}
+	rec.Topic = sc.State.Topics.At(slot).ID
+	sc.Tx.Append(rec)
+	sc.Later(sc.Loop.Kick)
+	return nil
+}
+
+// Delete deletes a schedule. The messages that it has sent stay.
+func (sc *Schedules) Delete(o *request.Request, r *protocol.NameRequest) {
+	s := sc.State.Schedules.Named(r.Name)
+	if s == nil {
+		o.Refuse(protocol.ScheduleNotFound, 0, "no schedule "+r.Name)
+	} else if sc.mayManage(o, s) {
+		if o.Action != nil {
+			o.Action.Topic = sc.topicOf(s)
+		}
+		sc.Tx.Append(&codec.Schedule{Op: codec.OpDelete, Topic: s.Topic, Name: s.Name})
+	}
+}
+
+// mayManage refuses the request unless its user may manage the topic of an existing schedule.
+func (sc *Schedules) mayManage(o *request.Request, s *state.Schedule) bool {
+	right := request.Right{Action: protocol.MayManage, Of: protocol.NamesOfTopics, Name: sc.topicOf(s)}
+	if !right.HeldBy(o.User) && !request.MaySee(o.User, right.Of, right.Name) {
+		o.Refuse(protocol.NotAllowed, 0,
+			fmt.Sprintf("schedule %s belongs to a topic that user %s may not manage", s.Name, o.User.Name))
+		return false
+	}
+	return o.Require(right)
+}
+
+func (sc *Schedules) topicOf(s *state.Schedule) string {
+	return sc.State.Topics.Name(sc.State.Topics.SlotOf(s.Topic))
+}

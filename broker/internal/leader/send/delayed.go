@@ -1,0 +1,46 @@
+package send
+
+import (
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// Package scheduler makes delayed messages ready, recalls them and reschedules them. A message that is already due when
+// it is sent is stored as an ordinary message.
+
+// prepareDelayed validates the delivery time of a message. It needs no lock.
+func (sd *Sender) prepareDelayed(m *Message, v *codec.View) {
+	kind, valid := sd.Delays.Check(v.Calendar, v.DeliverAt)
+	if !valid {
+		m.status = protocol.Invalid
+		return
+	}
+	m.delayed, m.kind, m.at = true, kind, int64(v.DeliverAt)
+}
+
+// changeDelayed runs change on a worker, without the lock, because it may wait for the disk.
+func (sd *Sender) changeDelayed(o *request.Request, topic string, change func(topic uint32) []protocol.DelayResult) {
+	slot, ok := sd.Topic(o, topic)
+	if !ok {
+		return
+	}
+	id := sd.State.Topics.At(slot).ID
+	o.Client.Defer(o, request.Job{Workers: &sd.RecallWorkers, Unlimited: true, Answer: func() (protocol.Body, error) {
+		return &protocol.DelayAnswer{Results: change(id)}, nil
+	}})
+}
+
+// Recall decides a RECALL.
+func (sd *Sender) Recall(o *request.Request, r *protocol.RecallRequest) {
+	sd.changeDelayed(o, r.Topic, func(topic uint32) []protocol.DelayResult {
+		return sd.Delays.Recall(sd.Ctx, topic, r.Entries)
+	})
+}
+
+// Reschedule decides a RESCHEDULE.
+func (sd *Sender) Reschedule(o *request.Request, r *protocol.RescheduleRequest) {
+	sd.changeDelayed(o, r.Topic, func(topic uint32) []protocol.DelayResult {
+		return sd.Delays.Reschedule(sd.Ctx, topic, r.Entries)
+	})
+}

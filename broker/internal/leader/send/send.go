@@ -1,0 +1,308 @@
+// Package send stores the messages that clients send, suppresses duplicates, and recalls and reschedules delayed
+// messages.
+package send
+
+import (
+	"cmp"
+	"errors"
+	"strings"
+
+	"github.com/leasemq/leasemq/broker/internal/leader/evict"
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/dedup"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/state"
+)
+
+// NewTopicQueues is the number of queues of a topic that is created on first use.
+const NewTopicQueues = 8
+
+// Sender stores messages. Its methods need the journal lock unless they say otherwise.
+type Sender struct {
+	*node.Node
+	RecallWorkers request.Workers
+
+	evictor     *evict.Evictor
+	createTopic func(o *request.Request, name string) (slot uint32, err error)
+	turns       []turn // by topic slot
+}
+
+// turn is the queue of a topic that gets the next SEND without a key.
+type turn struct{ topic, queue uint32 }
+
+// New returns a sender. createTopic creates a topic on its first use.
+func New(nd *node.Node, ev *evict.Evictor, createTopic func(*request.Request, string) (uint32, error)) *Sender {
+	return &Sender{Node: nd, evictor: ev, createTopic: createTopic}
+}
+
+// Batch holds one SEND and its results. Its buffers are reused for the next one.
+type Batch struct {
+	request    protocol.SendRequest
+	Messages   []Message
+	results    []protocol.SendResult
+	duplicates []uint32 // indexes in results of the messages whose unique key was already known
+}
+
+// Read checks the messages of a SEND and computes their checksums, without the lock.
+func (sd *Sender) Read(o *request.Request, batch *Batch, b []byte) error {
+	r := &batch.request
+	if err := r.Decode(b); err != nil {
+		return err
+	}
+	if err := r.Validate(); err != nil {
+		return err
+	}
+	o.Args = r
+	var v codec.View
+	for _, payload := range r.Messages {
+		m := Message{Message: journal.Message{Payload: payload}}
+		err := v.Parse(payload)
+		if err == nil {
+			err = v.CheckCompressed()
+		}
+		switch {
+		case err != nil:
+			m.status = protocol.Invalid
+			if errors.Is(err, codec.ErrTooLarge) {
+				m.status = protocol.TooLarge
+			}
+		case len(v.Body) > sd.Limits.MaxBodyBytes:
+			m.status = protocol.TooLarge
+		case v.ProducerID != 0 && v.Sequence == 0:
+			m.status = protocol.Invalid
+		default:
+			m.CRC = codec.Checksum(0, payload)
+			m.TagHash = codec.TagHash(v.Tag)
+			m.Order = codec.TagHash(v.OrderKey)
+			m.route, m.routed = v.RouteHash()
+			m.readPriority()
+			m.Sending.Producer, m.Sending.Sequence = v.ProducerID, v.Sequence
+			if m.Sending.Keyed = len(v.UniqueKey) > 0; m.Sending.Keyed {
+				m.Sending.Key = dedup.Hash(v.UniqueKey)
+			}
+			if v.Delayed {
+				sd.prepareDelayed(&m, &v)
+			}
+		}
+		batch.Messages = append(batch.Messages, m)
+	}
+	return nil
+}
+
+// LogBytes returns the log space of a SEND in the worst case, in which all its messages are delayed.
+func LogBytes(b []byte) int {
+	const perMessage = codec.HeaderBytes + codec.DelayedAssignedBytes + codec.Align
+	return len(b) + protocol.SendCount(b)*perMessage + node.SmallRecordBytes
+}
+
+// AppendAnswer appends the body of the answer to o. It needs no lock.
+func (batch *Batch) AppendAnswer(dst []byte, o *request.Request) []byte {
+	dst = protocol.AppendSendAnswerHead(dst, len(batch.results))
+	for i := range batch.results {
+		dst = protocol.AppendSendResult(dst, &batch.results[i])
+	}
+	refusal, duplicates := o.Why.Message, batch.duplicates
+	if o.Features&protocol.FeatureRefusal == 0 {
+		refusal = ""
+	}
+	if o.Features&protocol.FeatureDuplicates == 0 {
+		duplicates = nil
+	}
+	return protocol.AppendSendAnswerTail(dst, refusal, duplicates)
+}
+
+// Store appends the messages of a SEND. A batch is not atomic: each message has its own result.
+func (sd *Sender) Store(o *request.Request, batch *Batch) {
+	r := &batch.request
+	slot, ok := sd.State.Topics.Named(r.Topic)
+	switch {
+	case strings.HasPrefix(r.Topic, protocol.DeadLetterPrefix):
+		o.Refuse(protocol.Invalid, 0, "only the broker sends to topics of dead letters")
+		return
+	case sd.Stopping.Load():
+		o.Refused(node.ErrStopping)
+		return
+	case !ok && !o.Create:
+		o.Refused(o.NotCreated(protocol.NamesOfTopics, r.Topic))
+		return
+	case o.Refused(sd.Tx.Admit(journal.Need{Bytes: o.Reserved, Disk: journal.ForMessages, What: "messages"})):
+		return
+	case !ok:
+		// A send that stores nothing creates no topic.
+		if r.Queue != protocol.AnyQueue && !node.HasQueue(o, int(r.Queue), NewTopicQueues) || batch.refuseAll() {
+			return
+		}
+		var err error
+		if slot, err = sd.createTopic(o, r.Topic); o.Refused(err) {
+			return
+		}
+	}
+	queues := uint32(sd.State.Topics.At(slot).Queues)
+	if r.Queue != protocol.AnyQueue && !node.HasQueue(o, int(r.Queue), int(queues)) {
+		return
+	}
+	levelQueues := sd.State.Topics.At(slot).LevelQueues()
+	keyQueues := cmp.Or(uint32(sd.State.Topics.At(slot).KeyQueues), uint32(levelQueues), queues)
+	readers := sd.readersOf(slot)
+	sd.BeginBatch()
+	sd.forgetSequences()
+	turn, turned := uint32(0), false
+	batch.results, batch.duplicates = batch.results[:0], batch.duplicates[:0]
+	for i := range batch.Messages {
+		m := &batch.Messages[i]
+		res := m.check(levelQueues, r.Queue)
+		if res.Status == protocol.OK && !sd.isDuplicate(slot, m, &res) {
+			if x := sd.roomFor(slot, m.Sending.Producer, m.Sending.Keyed && !m.keyReused); x.limit != "" {
+				if o.Why.Message == "" {
+					o.Why.Message = sd.limitRefusal(slot, x).Message
+				}
+				batch.results = append(batch.results, protocol.SendResult{Status: protocol.LimitExceeded})
+				continue
+			}
+			switch {
+			case r.Queue != protocol.AnyQueue:
+				res.Queue = uint16(r.Queue)
+			case m.routed:
+				res.Queue = uint16(m.route % uint64(keyQueues))
+			default:
+				if !turned {
+					turn, turned = sd.nextTurn(slot), true
+				}
+				res.Queue = uint16(turn)
+			}
+			res.Queue += uint16(m.priority) * levelQueues
+			if sd.store(slot, readers, m, &res); res.Status == protocol.LimitExceeded && o.Why.Message == "" {
+				o.Why.Message = sd.delayedLimitRefusal(slot).Message
+			}
+		}
+		if m.keyTaken {
+			batch.duplicates = append(batch.duplicates, uint32(i))
+		}
+		batch.results = append(batch.results, res)
+	}
+	sd.Tx.Publish()
+}
+
+// refuseAll reports whether a topic that is created on first use would refuse every message. If so, it sets the results.
+func (batch *Batch) refuseAll() bool {
+	batch.results, batch.duplicates = batch.results[:0], batch.duplicates[:0]
+	for i := range batch.Messages {
+		res := batch.Messages[i].check(0, batch.request.Queue)
+		if res.Status == protocol.OK {
+			return false
+		}
+		batch.results = append(batch.results, res)
+	}
+	return true
+}
+
+// check returns the result of a message that is invalid for a topic with levelQueues queues per priority, or the zero
+// result. queue is the queue that the request names.
+func (m *Message) check(levelQueues uint16, queue int32) protocol.SendResult {
+	if cause := m.priorityRefusal(levelQueues, queue); cause != 0 && m.status == protocol.OK {
+		return protocol.SendResult{Status: protocol.Invalid, Offset: uint64(cause)}
+	}
+	return protocol.SendResult{Status: m.status}
+}
+
+// nextTurn returns the queue of a topic for a SEND without a key. With priorities it is a queue of the normal level.
+func (sd *Sender) nextTurn(topicSlot uint32) uint32 {
+	sd.turns = node.Grow(sd.turns, topicSlot)
+	topic, queue := sd.State.Topics.At(topicSlot), uint32(0)
+	if t := sd.turns[topicSlot]; t.topic == topic.ID {
+		queue = t.queue % uint32(cmp.Or(topic.LevelQueues(), topic.Queues))
+	}
+	sd.turns[topicSlot] = turn{topic.ID, queue + 1}
+	return queue
+}
+
+// readersOf returns how many groups read a topic.
+func (sd *Sender) readersOf(topicSlot uint32) int {
+	return len(sd.State.Leases.SubsOf(sd.State.Topics.At(topicSlot).ID))
+}
+
+// store appends a message, ready or delayed, to the queue that res names, and completes res.
+func (sd *Sender) store(topicSlot uint32, readers int, m *Message, res *protocol.SendResult) {
+	if m.delayed {
+		if dueMs, later := sd.Delays.Due(m.kind, m.at); later {
+			if !sd.delayedRoom(topicSlot) {
+				*res = protocol.SendResult{Status: protocol.LimitExceeded}
+				return
+			}
+			place := codec.DelayedPlace{
+				Topic: sd.State.Topics.At(topicSlot).ID, Queue: res.Queue,
+				Kind: m.kind, TagHash: m.TagHash, DueMs: dueMs,
+			}
+			sd.evictor.Expect(sd.Delays.Append(sd.Tx, topicSlot, &place, &m.Message, m.Order).Position, readers)
+			res.MessageID, res.Handle = place.ID, uint64(place.Handle())
+			sd.Stats.Sent.Add(1)
+			return
+		}
+	}
+	place, position := sd.AppendMessage(topicSlot, res.Queue, &m.Message, m.Order)
+	sd.evictor.Expect(position, readers)
+	res.Offset, res.MessageID = place.Offset, place.ID
+	sd.Stats.Sent.Add(1)
+}
+
+// isDuplicate reports whether a message was or may have been stored before. If so, it sets res to the result.
+func (sd *Sender) isDuplicate(topicSlot uint32, m *Message, res *protocol.SendResult) bool {
+	s := &m.Sending
+	verdict, at := dedup.Fresh, dedup.Place{}
+	if s.Producer != 0 {
+		verdict, at = sd.State.Stored.CheckSequence(s.Producer, s.Sequence)
+	}
+	if verdict == dedup.Fresh && s.Keyed {
+		verdict, at = sd.State.Stored.CheckKey(sd.State.Topics.At(topicSlot).ID, s.Key, sd.StampMs())
+		if verdict == dedup.Duplicate && !sd.State.KeyTaken(topicSlot, s.Key, at, m.TagHash, sd.StampMs()) {
+			verdict, m.keyReused = dedup.Fresh, true
+		}
+		m.keyTaken = verdict == dedup.Duplicate
+	}
+	switch verdict {
+	case dedup.Fresh:
+		return false
+	case dedup.Duplicate:
+		res.Queue, res.Offset, res.MessageID = at.Queue, at.Offset, at.ID
+		if at.Queue&state.PlaceDelayed != 0 {
+			res.Queue, res.Offset, res.Handle = at.Queue&^state.PlaceDelayed, 0, at.Offset
+		}
+		sd.Stats.DuplicateSends.Add(1)
+	case dedup.TooOld:
+		res.Status = protocol.SeqTooOld
+	}
+	return true
+}
+
+// Message is a message to be appended. It is prepared before the lock is taken.
+type Message struct {
+	journal.Message
+	Order   uint64 // hash of the order key
+	route   uint64
+	routed  bool
+	status  protocol.Status
+	delayed bool // kind and at say when it is due: see scheduler.Scheduler.Due
+	kind    codec.DelayKind
+	at      int64
+
+	priority protocol.Priority // protocol.PriorityLevels if its name is unknown
+
+	keyTaken  bool // not stored, because the topic already knew its unique key
+	keyReused bool // takes over the key of a job that has started or ended, so it needs no room for a key
+}
+
+// StoreKeyed appends a message that the broker has made to the first queue of a topic, unless the topic knows its
+// unique key. It returns false if the topic has no room for the key.
+func (sd *Sender) StoreKeyed(topicSlot uint32, m *Message) bool {
+	if sd.isDuplicate(topicSlot, m, new(protocol.SendResult)) {
+		return true
+	}
+	if !sd.HasRoomForKey(topicSlot) {
+		return false
+	}
+	sd.StoreIn(topicSlot, 0, m)
+	return true
+}

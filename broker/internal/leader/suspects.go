@@ -1,0 +1,140 @@
+package leader
+
+import (
+	"slices"
+
+	"github.com/leasemq/leasemq/internal/errorprint"
+)
+
+// A job that kills its worker takes the other jobs of that worker with it, and the broker cannot tell which job was the
+// cause. So a suspect (lease/suspects.go) runs alone, and only the loss of such an attempt makes it a dead letter:
+//
+//   - A suspect goes only to a session that holds nothing and is not absent. The session gets nothing else meanwhile.
+//   - A connection runs one suspect at a time, because one process may have several sessions.
+//   - A busy session may never become empty by itself. So while a suspect could start, one session of its subscription
+//     is reserved and gets nothing new. Any other empty session may still take the suspect.
+//   - A session is not reserved for a suspect that it could not start even if it were empty. It would stay idle beside
+//     ready messages for as long as another job runs.
+//   - Other messages pass a waiting suspect, but leave it a place under the limits of its queue and its key.
+//
+// Reservations are not in the log. After a restart the next pop makes one again.
+
+// reservation is the session that is kept free for the suspects of one subscription.
+type reservation struct {
+	sub, subID uint32 // slot and id of the subscription
+	group      uint32 // id of its group
+	session    uint64 // 0: none is reserved
+	conn       *Conn  // over which the session last popped the subscription
+	untilMs    int64  // lease clock at which the reservation ends unless the session pops the subscription again
+}
+
+// suspectPlan is the part of a plan that concerns suspects.
+type suspectPlan struct {
+	suspects     bool // the subscription has ready suspects
+	suspectWaits bool // one of them could start
+	alone        bool // the plan is for one suspect and nothing else
+}
+
+// planSuspects plans a suspect for w if its session may have one. It returns false if the session must get nothing.
+func (pl *planner) planSuspects(w *Pop, p *plan) bool {
+	table := pl.State.Leases
+	p.suspectPlan = suspectPlan{suspects: table.HasSuspects(w.sub)}
+	if table.RunsAlone(w.sessSlot) {
+		return false
+	}
+	if p.suspectWaits = p.suspects && pl.suspectCanStart(w.group, w.sub, p.nowMs); p.suspectWaits {
+		eligible := !pl.isAbsent(w.sessSlot, p.nowMs) && !pl.runsAlone(w.conn.suspectHolder)
+		if eligible && table.Held(w.sessSlot) == 0 && pl.planSuspect(w, p) {
+			return true
+		}
+		pl.reserve(w, eligible, p.nowMs)
+	}
+	return !pl.isReserved(w.session)
+}
+
+// planSuspect plans the next suspect of the subscription of w. It returns false if the plan is still empty.
+func (pl *planner) planSuspect(w *Pop, p *plan) bool {
+	p.alone = true
+	for q := range uint16(pl.State.Leases.Queues(w.sub)) {
+		if offset, ok := pl.State.Leases.NextSuspect(w.sub, q, p.nowMs); ok {
+			x := pl.beginQueue(w, p, q, 1)
+			if pl.planKnown(w, p, &x, &knownPlan{}, offset, false); len(p.runs) > 0 || p.load {
+				return true
+			}
+		}
+	}
+	p.alone = false
+	return false
+}
+
+// suspectCanStart reports whether a subscription has a ready suspect that its queue and its key have room for.
+func (pl *planner) suspectCanStart(group, sub uint32, nowMs int64) bool {
+	table := pl.State.Leases
+	g, _ := pl.State.Sessions.GroupByID(group)
+	for q := range uint16(table.Queues(sub)) {
+		if _, ok := table.NextSuspect(sub, q, nowMs); ok && table.Position(sub, q).Leased < g.Rules.MaxInFlight {
+			return true
+		}
+	}
+	return false
+}
+
+// isAbsent reports whether the session in a slot is probably dead, although it has not timed out yet.
+func (pl *planner) isAbsent(slot uint32, nowMs int64) bool {
+	live := pl.State.Sessions.LiveAt(slot)
+	return live != nil && live.Absent(nowMs)
+}
+
+// runsAlone reports whether a session is live and holds a suspect and nothing else.
+func (pl *planner) runsAlone(session uint64) bool {
+	live, ok := pl.State.Sessions.Live(session)
+	return ok && pl.State.Leases.RunsAlone(live.Slot)
+}
+
+// reserve notes that w cannot have the suspect that waits in its subscription. If no other session is reserved for the
+// suspect and the session of w is eligible to take it once empty, that session is reserved.
+func (pl *planner) reserve(w *Pop, eligible bool, nowMs int64) {
+	i := slices.IndexFunc(pl.reserved, func(r reservation) bool { return r.subID == w.subID })
+	if i < 0 {
+		i, pl.reserved = len(pl.reserved), append(pl.reserved, reservation{sub: w.sub, subID: w.subID, group: w.group})
+	}
+	if r := &pl.reserved[i]; eligible && (r.session == 0 || r.session == w.session) {
+		timeoutMs := int64(pl.State.Sessions.SessionAt(w.sessSlot).TimeoutMs)
+		r.session, r.conn, r.untilMs = w.session, w.conn, max(w.dueMs, nowMs)+timeoutMs
+	}
+}
+
+func (pl *planner) isReserved(session uint64) bool {
+	return slices.ContainsFunc(pl.reserved, func(r reservation) bool { return r.session == session })
+}
+
+// reviewReservations ends the reservations that are no longer needed or whose session cannot take the suspect, and
+// retries the pops that they held back.
+func (pl *planner) reviewReservations(nowMs int64) {
+	pl.reserved = slices.DeleteFunc(pl.reserved, func(r reservation) bool {
+		live, lives := pl.State.Sessions.Live(r.session)
+		usable := r.session == 0 ||
+			lives && nowMs < r.untilMs && !pl.runsAlone(r.session) && !pl.runsAlone(r.conn.suspectHolder)
+		if usable && pl.subs.bySlot[r.sub].id == r.subID && pl.suspectCanStart(r.group, r.sub, nowMs) {
+			return false
+		}
+		pl.subs.markDirty(r.sub)
+		if lives {
+			pl.waiting.retryPopsOf(live.Slot)
+		}
+		return true
+	})
+}
+
+// retryReservedPops retries the pops of subscriptions with a waiting suspect. The ticker calls it, because nothing
+// signals that an absent session is back or that a connection has finished another suspect.
+func (pl *planner) retryReservedPops() {
+	for _, r := range pl.reserved {
+		pl.subs.markDirty(r.sub)
+	}
+}
+
+// diedAloneText is the error of an attempt that ran alone and was lost.
+const diedAloneText = "its worker died or lost its session while running only this job"
+
+var diedAlonePrint = errorprint.Of(diedAloneText)

@@ -1,0 +1,197 @@
+package leader
+
+import (
+	"time"
+
+	"github.com/leasemq/leasemq/background"
+	"github.com/leasemq/leasemq/broker/internal/leader/deadletter"
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/journal"
+)
+
+const (
+	tickFineMs   = 10  // while a deadline is near
+	tickCoarseMs = 250 // otherwise
+	nearMs       = 1000
+	indexTickMs  = 1000
+)
+
+// FineTick is the time between ticks while a deadline is near or a pop is held back.
+const FineTick = tickFineMs * time.Millisecond
+
+// ticker is the background loop that advances the lease clock and runs the timers.
+type ticker struct {
+	*Leader
+	loop background.Loop
+
+	// Guarded by the journal lock.
+	coarse    bool
+	indexedMs int64
+}
+
+func (tk *ticker) start() {
+	tk.loop.Start(nil, func(run background.Run) time.Duration {
+		next := tk.tick(run)
+		tk.cleaner.Poke()
+		return next
+	})
+}
+
+// shouldTickSooner reports, once, that a deadline has become near while the ticker is in a long sleep.
+func (tk *ticker) shouldTickSooner() bool {
+	if !tk.coarse || tk.Options.Manual || !tk.deadlineIsNear() {
+		return false
+	}
+	tk.coarse = false
+	return true
+}
+
+// deadlineIsNear reports whether a timer is due within nearMs or a pop is held back.
+func (tk *ticker) deadlineIsNear() bool {
+	if tk.waiting.heldBackConns > 0 {
+		return true
+	}
+	soon := tk.Lease.Now() + nearMs
+	if at, ok := tk.State.Leases.NextTimer(); ok && at <= soon {
+		return true
+	}
+	if at, ok := tk.State.Sessions.NextTimer(); ok && at <= soon {
+		return true
+	}
+	if at, ok := tk.shares.NextDeadline(); ok && at <= soon {
+		return true
+	}
+	at, ok := tk.waiting.wheel.Next()
+	return ok && at <= soon
+}
+
+// Tick runs one tick, for Options.Manual. It takes the lock.
+func (ld *Leader) Tick() { ld.ticker.tick(background.ByHand()) }
+
+// tick advances the lease clock, runs all due timers, and returns the time until the next tick. It takes the lock.
+func (tk *ticker) tick(run background.Run) time.Duration {
+	var rest node.Rest
+	for first := true; ; first = false {
+		more, held := tk.tickOnce(run, first)
+		if !more {
+			break
+		}
+		rest.Take(held, tk.Sleep)
+	}
+	tk.Lock()
+	defer tk.Unlock()
+	near := tk.deadlineIsNear() || tk.sessions.silent.any()
+	tk.coarse = !near
+	if near {
+		return tickFineMs * time.Millisecond
+	}
+	return tickCoarseMs * time.Millisecond
+}
+
+// tickOnce runs as many due timers as fit in one hold. It reports whether more are due and how long it held the lock,
+// which it takes.
+func (tk *ticker) tickOnce(run background.Run, first bool) (more bool, held time.Duration) {
+	tk.Lock()
+	defer tk.Unlock()
+	began := time.Now()
+	if !run.Current() {
+		return false, 0
+	}
+	if tk.HasFailed.Load() {
+		tk.waiting.failAll()
+		return false, 0
+	}
+	// The lease clock stands still during a shutdown, because clients rely on no lease or session expiring then.
+	if !tk.Stopping.Load() {
+		tk.Lease.Tick(tk.Clock.Mono()) // in every hold, so that many due timers do not delay short leases
+	}
+	if first && !tk.Stopping.Load() {
+		if nowMs := tk.Lease.Now(); nowMs-tk.indexedMs >= indexTickMs {
+			tk.indexedMs = nowMs
+			tk.Index.Tick(nowMs)
+		}
+		tk.front.Tick(tk.waiting.heldBackConns > 0)
+	}
+	nowMs := tk.Lease.Now()
+	// After a refusal the next tick finds the same work.
+	tk.TryWrite(journal.Need{Bytes: expireSlice*32 + node.SmallRecordBytes}, func(*journal.Tx) {
+		more = tk.runTimers(nowMs, first)
+	})
+	return more, time.Since(began)
+}
+
+// runTimers runs some of the due timers, and reports whether more are due.
+func (tk *ticker) runTimers(nowMs int64, first bool) (more bool) {
+	if first {
+		if tk.Tx.WatchClocks() {
+			tk.Later(tk.Delays.Kick) // the machine was suspended, and so was the scheduler's timer
+		}
+		tk.Tx.NoteClocks()
+		tk.dead.DropExpired()
+		tk.planner.retryReservedPops()
+	}
+	more = tk.leases.expireLeases(nowMs)
+	more = tk.keys.Expire(nowMs) || more
+	more = tk.sessions.watchSessions(nowMs) || more
+	tk.shares.TakeOverdueQueues(nowMs)
+	more = tk.stalls.tick(nowMs) || more
+	more = tk.waiting.expire(nowMs, expireSlice) || more
+	tk.sessions.flushEndLog(false)
+	tk.subs.endPauses()
+	tk.subs.endDrain(nowMs)
+	tk.recordClock()
+	tk.Tx.PromiseNewest()
+	tk.serveWaitingPops()
+	return more
+}
+
+// endAttemptByTime counts an expired lease and decides whether its message becomes a dead letter. It returns the
+// holder, and whether the expiry counts as a session loss.
+func (tk *ticker) endAttemptByTime(x *codec.ReleaseEntry, nowMs int64) (session uint64, lost bool) {
+	holder, expiries, ok := tk.State.Leases.Holder(x.Sub, x.Queue, x.Offset)
+	if !ok {
+		return 0, false
+	}
+	s := tk.State.Sessions.SessionAt(holder)
+	slot, _ := tk.State.Leases.SlotOf(x.Sub)
+	ended, _ := tk.State.Leases.Granted(slot, x.Queue, x.Offset)
+	tk.Measures.Late.Add(nowMs - ended.EndMs)
+	tk.Measures.Of(s.Group).Expired++
+	if live, ok := tk.State.Sessions.Live(s.ID); ok {
+		live.AddLost()
+		tk.Stats.ExpiredAlive.Add(1)
+		tk.Measures.Of(s.Group).ExpiredAlive++
+	}
+	over := codec.Attempted{Sub: x.Sub, Queue: x.Queue, Offset: x.Offset, Token: x.Token}
+	dead := false
+	if lost = tk.planner.isAbsent(holder, nowMs) && tk.Journal.Supports(journal.FormatKeyHolds); lost {
+		dead = tk.leases.loseAttempt(&s, over, ended.Losses)
+	} else {
+		g, ok := tk.State.Sessions.GroupByID(s.Group)
+		dead = ok && tk.dead.ReachesLimit(g.ID, &over, int(expiries)+1, g.Rules.Limits.Expiries)
+		tk.dead.NoteAttemptEnd(deadletter.Attempt{End: codec.AttemptExpired, Session: s.ID, Message: over})
+	}
+	if dead {
+		x.AtMs = codec.DeadAtMs
+	}
+	return s.ID, lost
+}
+
+// recordClock records the lease clock of an idle broker for as long as leases or sessions depend on it. The leader of a
+// cluster always does, because its followers set their clocks by its records.
+func (tk *ticker) recordClock() {
+	_, leases := tk.State.Leases.NextTimer()
+	needed := leases || tk.State.Sessions.Sessions() > 0 || tk.Options.Quorum != nil
+	if !needed || tk.Log.DiskFull() { // leave the space to pops and acks
+		return
+	}
+	tk.Tx.KeepClock()
+}
+
+// Clean runs one pass of the cleaner, for Options.Manual. It takes the lock.
+func (ld *Leader) Clean() { ld.cleaner.Pass(background.ByHand()) }
+
+// SendTicks sends the due ticks of schedules and returns the time until it is due again, for Options.Manual. It takes
+// the lock.
+func (ld *Leader) SendTicks() time.Duration { return ld.schedules.Pass(background.ByHand()) }

@@ -1,0 +1,165 @@
+package leader
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/leasemq/leasemq/assign"
+	"github.com/leasemq/leasemq/lease"
+)
+
+// fullCheckEvery is the number of holds of the lock between two full checks.
+const fullCheckEvery = 200
+
+// verify panics if an invariant is broken. With Options.Verify it runs at the end of every hold of the lock, and checks
+// that log positions are in order and that no pop waits beside a message that it could have. A full check also
+// recomputes all counters and links, and compares the state with a shadow that has replayed the records.
+func (ld *Leader) verify() {
+	appended, written, synced, committed := ld.Log.Appended(), ld.Log.Written(), ld.Log.Synced(), ld.Journal.Stable()
+	if written > appended || committed > appended || synced > ld.Log.Appended() ||
+		ld.Dispatched.Load() > ld.Journal.Stable() {
+		panic(fmt.Sprintf("broker: appended %d, written %d, synced %d, committed %d, dispatched %d",
+			appended, written, synced, committed, ld.Dispatched.Load()))
+	}
+	if ld.State.LeaseMs > ld.Lease.Now() {
+		panic(fmt.Sprintf("broker: a record is stamped %d, the lease clock is at %d", ld.State.LeaseMs, ld.Lease.Now()))
+	}
+	if ld.waiting.count > 0 && ld.waiting.count < 64 {
+		if err := ld.CheckWaitingPops(); err != nil {
+			panic("broker: " + err.Error())
+		}
+	}
+	if ld.holds%fullCheckEvery == 0 {
+		if err := errors.Join(ld.Tx.Check(), ld.CheckWaitingPops()); err != nil {
+			panic("broker: " + err.Error())
+		}
+	}
+}
+
+// CheckWaitingPops searches all queues for a message that a waiting pop should have received.
+func (ld *Leader) CheckWaitingPops() error {
+	if len(ld.subs.dirty) > 0 || len(ld.subs.loading) > 0 || ld.workLeft.Load() || ld.Mender.Busy() ||
+		ld.subs.drainUntilMs.Load() != 0 {
+		return nil // a retry is pending
+	}
+	for slot := range ld.subs.bySlot {
+		for w := ld.subs.bySlot[slot].waiters[setAside].head; w != nil; w = w.next {
+			if _, noted := w.conn.heldBack[w.sub]; !w.conn.Gone() && (!noted || !w.conn.full) {
+				return fmt.Errorf("a pop of session %d is set aside, and nothing will retry it", w.session)
+			}
+		}
+		for w := ld.subs.bySlot[slot].waiters[sessionFull].head; w != nil; w = w.next {
+			if int(ld.State.Leases.Held(w.sessSlot)) < ld.Limits.LeasesPerSession && !ld.holdsSuspect(w.sessSlot) {
+				return fmt.Errorf("session %d has room for a lease, and nothing will retry its pop", w.session)
+			}
+		}
+		if ld.subs.bySlot[slot].paused {
+			continue
+		}
+		for w := ld.subs.bySlot[slot].waiters[inLine].head; w != nil; w = w.next {
+			room, _ := ld.State.Leases.StartRoom(w.group, ld.Lease.Now())
+			if room == 0 || w.conn.full || ld.State.Leases.RunsAlone(w.sessSlot) || ld.planner.isReserved(w.session) {
+				continue
+			}
+			if int(ld.State.Leases.Held(w.sessSlot)) >= ld.Limits.LeasesPerSession ||
+				ld.Log.RingFree()-int(ld.Journal.Promised()) < maxPopLogBytes {
+				continue
+			}
+			if w.pull.on {
+				if ld.pullable(w) {
+					return fmt.Errorf("session %d waits beside messages of its queue %d", w.session, w.pull.queue)
+				}
+				continue
+			}
+			for q := range ld.State.Leases.Queues(uint32(slot)) {
+				if ld.deliverable(w, uint16(q)) {
+					return fmt.Errorf("session %d waits beside messages of queue %d that it could have", w.session, q)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// holdsSuspect reports whether one of the leases of the session in a slot is a suspect.
+func (ld *Leader) holdsSuspect(holder uint32) (holds bool) {
+	ld.State.Leases.HeldBy(holder, func(sub uint32, q uint16, offset, _ uint64, _, _ uint8) {
+		slot, _ := ld.State.Leases.SlotOf(sub)
+		holds = holds || ld.State.Leases.IsSuspect(slot, q, offset)
+	})
+	return holds
+}
+
+// pullable reports whether a waiting PULL should have been answered. It uses only the index blocks in memory.
+func (ld *Leader) pullable(w *Pop) bool {
+	n := assign.Name{Group: w.group, Topic: w.topic}
+	_, owns := ld.shares.Ownership(n, w.pull.queue, w.session, w.pull.claim)
+	if !owns || ld.shares.MoveLeftMs(n, w.pull.queue) > 0 {
+		return true
+	}
+	queueSlot := ld.State.Topics.SlotOfQueue(w.topic, w.pull.queue)
+	first := max(w.pull.offset, ld.State.Topics.Queue(queueSlot).Begin)
+	for offset := first; offset < ld.VisibleEnd(queueSlot); offset++ {
+		entry, ok := ld.EntryOf(queueSlot, offset)
+		if !ok || !ld.IsValidEntry(entry) {
+			return false
+		}
+		if !ld.IsRemoved(entry) && ld.State.Leases.Accepts(w.sub, entry.TagHash) &&
+			!ld.State.Leases.Known(w.sub, w.pull.queue, offset) {
+			return true
+		}
+	}
+	return false
+}
+
+// deliverable reports whether a queue has a message for w. It uses only the index blocks in memory.
+func (ld *Leader) deliverable(w *Pop, q uint16) bool {
+	pos := ld.State.Leases.Position(w.sub, q)
+	if _, waits := ld.State.Leases.NextSuspect(w.sub, q, ld.NowMs()); waits {
+		pos.Leased++ // a place is kept free for the suspect
+	}
+	if g, _ := ld.State.Sessions.GroupByID(w.group); pos.Leased >= g.Rules.MaxInFlight {
+		return false
+	}
+	found := false
+	look := func(offset uint64) bool {
+		entry, ok := ld.EntryOf(ld.State.Topics.SlotOfQueue(w.topic, q), offset)
+		found = ok && ld.IsValidEntry(entry) && !ld.IsRemoved(entry) && !ld.State.Leases.IsSuspect(w.sub, q, offset)
+		return !found
+	}
+	ld.State.Leases.EachReady(w.sub, q, look)
+	if !found {
+		ld.State.Leases.EachUnseen(w.sub, q, func(offset uint64, _ bool) bool { return look(offset) })
+	}
+	leases, nowMs := ld.State.Leases, ld.Lease.Now()
+	if !found && pos.ByKey {
+		leases.EachOpen(w.sub, q, nowMs, func(k lease.OpenKey) bool {
+			leases.EachOfKey(k, false, func(offset uint64, _ bool) bool {
+				if offset < pos.Next { // see wouldOvertake
+					look(offset)
+				}
+				return false
+			})
+			return !found
+		})
+	}
+	if found {
+		return true
+	}
+	room, _ := ld.planner.unsettledRoom(int(pos.Leased+pos.Waiting), 0)
+	if ld.planner.unsettledLimitReached || ld.planner.blockedLimitReached || room <= 0 {
+		return false
+	}
+	queueSlot := ld.State.Topics.SlotOfQueue(w.topic, q)
+	for offset := pos.Next; offset < ld.VisibleEnd(queueSlot); offset++ {
+		entry, ok := ld.EntryOf(queueSlot, offset)
+		if !ok || !ld.IsValidEntry(entry) {
+			return false
+		}
+		if !ld.IsRemoved(entry) && leases.Accepts(w.sub, entry.TagHash) && !leases.Known(w.sub, q, offset) &&
+			leases.KeyRoom(w.sub, q, entry.OrderHash, nowMs) > 0 {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,114 @@
+package node
+
+import (
+	"errors"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/reindex"
+	"github.com/leasemq/leasemq/state"
+)
+
+// WaitingMessage is a ready message and the row of its group in a report.
+type WaitingMessage struct {
+	state.MessageName
+	Row   int
+	Entry consumequeue.Entry // set if the message has a copy
+}
+
+// ShowWallTime converts the store time in an outgoing record from the delay clock to the wall clock. It needs no lock.
+func (rd *Reader) ShowWallTime(record []byte) {
+	if ahead := rd.Delay.AheadMs(); ahead != 0 {
+		codec.AddWallMs(record, ahead)
+	}
+}
+
+// VisibleMs returns when the message in record became visible, by the delay clock. It needs no lock.
+func (rd *Reader) VisibleMs(record []byte, flags uint32) int64 {
+	return state.VisibleMs(record, flags, rd.Delay.AheadMs())
+}
+
+// ReadVisibleMs reads from the log when a message became visible, by the delay clock. ok is false if the message is
+// gone or unreadable. It must be called without the lock.
+func (rd *Reader) ReadVisibleMs(m *WaitingMessage) (ms int64, ok bool) {
+	if !m.Entry.Written() {
+		var one [1]consumequeue.Entry
+		if n, err := rd.Index.Read(m.Topic, m.Queue, m.Offset, one[:]); err != nil || n == 0 {
+			return 0, false
+		}
+		m.Entry = one[0]
+	}
+	var room [state.VisibleBytes]byte
+	head := room[:min(int(m.Entry.Size), len(room))]
+	if rd.Ctx.Err() != nil || len(head) < codec.HeaderBytes || rd.Log.ReadAt(head, m.Entry.Position) != nil {
+		return 0, false
+	}
+	if h := codec.ParseHeader(head); h.Position != m.Entry.Position {
+		return 0, false
+	}
+	return rd.VisibleMs(room[:], m.Entry.Flags), true
+}
+
+// ErrIndexLost means that the index entry of a message is missing or wrong.
+var ErrIndexLost = errors.New("the queue index has lost the entry and is being repaired from the log")
+
+// CopyOf returns the index entry of a message's copy, if retention has made one. It takes the lock.
+func (rd *Reader) CopyOf(topic uint32, q uint16, offset uint64) (entry consumequeue.Entry, ok bool) {
+	rd.Lock()
+	defer rd.Unlock()
+	slot, ok := rd.State.Topics.QueueSlot(topic, q)
+	if !ok {
+		return entry, false
+	}
+	return rd.State.Topics.CopyAt(slot, offset)
+}
+
+// EntryOf returns the index entry of a message, or of its copy if retention has moved it. The result is false if the
+// entry must first be loaded from disk.
+func (rd *Reader) EntryOf(queueSlot uint32, offset uint64) (consumequeue.Entry, bool) {
+	if offset < rd.State.Topics.Queue(queueSlot).Begin {
+		entry, _ := rd.State.Topics.CopyAt(queueSlot, offset)
+		return entry, true // a missing copy yields an entry that IsValidEntry rejects
+	}
+	entry, ok := rd.IndexEntry(queueSlot, offset)
+	if ok && entry.Position < rd.State.Topics.LogStart() {
+		entry = rd.copyOrGone(queueSlot, offset, entry)
+	}
+	return entry, ok
+}
+
+// IsRemoved reports whether entry belongs to a delayed message whose record was deleted with its segment while its
+// offset is still in the queue.
+func (rd *Reader) IsRemoved(entry consumequeue.Entry) bool {
+	return entry.Position < rd.State.Topics.LogStart() && entry.Flags&delay.QueueEntryFlag != 0
+}
+
+// copyOrGone resolves an entry that points into a deleted segment. It returns the entry of the copy if there is one,
+// and the entry itself if no group needed a copy. If the entry does not belong to this offset, the index is wrong, and
+// it returns the zero entry.
+func (rd *Reader) copyOrGone(queueSlot uint32, offset uint64, entry consumequeue.Entry) consumequeue.Entry {
+	t := rd.State.Topics
+	if copied, ok := t.CopyAt(queueSlot, offset); ok {
+		return copied
+	}
+	if q := t.Queue(queueSlot); !delay.InPlace(entry.Flags, t.At(q.Topic).ID, q.Index, offset, entry.Position) {
+		return consumequeue.Entry{}
+	}
+	return entry
+}
+
+// IndexEntry returns the entry of the queue index for an offset. ok is false if its block is not in memory; the index
+// then loads it.
+func (rd *Reader) IndexEntry(queueSlot uint32, offset uint64) (_ consumequeue.Entry, ok bool) {
+	b, ok := rd.queues[queueSlot].index.Block(offset)
+	if !ok {
+		return consumequeue.Entry{}, false
+	}
+	return b.Entries[offset-b.First], true
+}
+
+// IsValidEntry reports whether an index entry is plausible for the log.
+func (rd *Reader) IsValidEntry(entry consumequeue.Entry) bool {
+	return reindex.Sound(rd.node.Log, entry)
+}

@@ -1,0 +1,148 @@
+package node
+
+import (
+	"errors"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/history"
+	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/state"
+)
+
+// HistoryOf reads the attempts and the checkpoint of an unsettled message, and tries again if retention moves them
+// meanwhile. It takes the lock.
+func (rd *Reader) HistoryOf(m history.Message) (attempts []codec.Attempt, checkpoint []byte, err error) {
+	reader := history.Reader{Log: rd.node.Log}
+	for range 3 {
+		note := func() (n lease.Note) {
+			rd.Lock()
+			defer rd.Unlock()
+			if slot, ok := rd.State.Leases.SlotOf(m.Sub); ok {
+				n = rd.State.Leases.NoteAt(slot, m.Queue, m.Offset)
+			}
+			return n
+		}()
+		var noCheckpoint error
+		attempts, err = reader.Newest(m, note.Newest, codec.MaxAttempts)
+		checkpoint, noCheckpoint = reader.Checkpoint(note.Checkpoint)
+		err = errors.Join(err, noCheckpoint)
+		if !errors.Is(err, mmaplog.ErrRemoved) {
+			break
+		}
+	}
+	if errors.Is(err, mmaplog.ErrRemoved) { // the size limit of the log has deleted the history
+		err = nil
+	}
+	return attempts, checkpoint, err
+}
+
+// MessageRow is what Describer needs to know about a dead letter or another unsettled message.
+type MessageRow struct {
+	lease.DeadLetter
+	Sub    uint32 // id of the subscription
+	Name   state.MessageName
+	Topic  string
+	Entry  consumequeue.Entry // of the copy, if Copied
+	Copied bool
+}
+
+// describe reads the last attempt and the record of a message. ok is false if the message is gone.
+func (rd *Reader) describe(reader *history.Reader, x *MessageRow, body bool) (d protocol.DeadLetter, ok bool, err error) {
+	d = protocol.DeadLetter{
+		Topic: x.Topic, Queue: x.Name.Queue, Offset: x.Offset, Token: x.Token, Attempts: x.Attempts,
+		Failures: x.Failures, Expiries: x.Expiries, SessionLosses: x.Losses, Print: x.Note.Print,
+	}
+	m := history.Message{Sub: x.Sub, Queue: x.Name.Queue, Offset: x.Offset}
+	attempts, err := reader.Newest(m, x.Note.Newest, 1)
+	if errors.Is(err, mmaplog.ErrRemoved) { // retention has moved the attempt
+		attempts, _, err = rd.HistoryOf(m)
+	}
+	if err != nil { // the message is still listed, without its attempt
+		rd.Logger.Warn("cannot read the attempts of a message",
+			"topic", x.Topic, "queue", x.Name.Queue, "offset", x.Offset, "error", err)
+	}
+	if len(attempts) > 0 {
+		a := &attempts[0]
+		d.End, d.DiedMs = protocol.AttemptEnd(a.End), uint64(rd.Delay.ShownMs(a.EndedMs))
+		d.ConsumerID, d.Error = string(a.Consumer), string(a.Error)
+	}
+	ok, err = rd.describeMessage(&d, x, body)
+	return d, ok, err
+}
+
+// describeMessage reads the record of a message, or only its head unless body is set. ok is false if it is gone.
+func (rd *Reader) describeMessage(d *protocol.DeadLetter, x *MessageRow, body bool) (ok bool, err error) {
+	for range 3 {
+		if !x.Copied {
+			var one [1]consumequeue.Entry
+			n, err := rd.Index.Read(x.Name.Topic, x.Name.Queue, x.Offset, one[:])
+			if _, removed := errors.AsType[*consumequeue.RemovedError](err); !removed && err != nil {
+				return false, err
+			} else if !removed && n == 1 && one[0].Position >= rd.Log.First() {
+				x.Entry = one[0]
+			} else if x.Entry, x.Copied = rd.CopyOf(x.Name.Topic, x.Name.Queue, x.Offset); !x.Copied {
+				return false, nil
+			}
+		}
+		size := int(x.Entry.Size)
+		if !body {
+			size = min(size, codec.HeaderBytes+codec.DelayedAssignedBytes+codec.MaxKeysBytes)
+		}
+		record := make([]byte, size)
+		read := rd.Log.ReadAt
+		if size == int(x.Entry.Size) {
+			read = rd.Log.ReadWhole
+		}
+		switch err = read(record, x.Entry.Position); {
+		case errors.Is(err, mmaplog.ErrRemoved):
+			x.Copied = false
+			continue
+		case err != nil:
+			return false, err
+		}
+		h := codec.ParseHeader(record)
+		if h.Position != x.Entry.Position || !state.IsRecordOf(record, h.Type, x.Name, x.Entry.Flags) {
+			return false, ErrIndexLost
+		}
+		assigned := h.Type.AssignedBytes()
+		key, _ := codec.Keys(record[codec.HeaderBytes+assigned:])
+		d.Key, d.Bytes, d.BornMs = string(key), h.Length, uint64(rd.Delay.ShownMs(h.Born()))
+		if h.Type == codec.TypeDelayed {
+			d.MessageID = codec.ParseDelayedPlace(record[codec.HeaderBytes:]).ID
+		} else {
+			d.MessageID = codec.ParseMessagePlace(record[codec.HeaderBytes:]).ID
+		}
+		if body {
+			if _, _, _, err := codec.ReadRecord(record); err != nil {
+				return false, err
+			}
+			if x.Entry.Flags&delay.QueueEntryFlag != 0 {
+				record = record[codec.Delivered(record, x.Offset):]
+			}
+			rd.ShowWallTime(record)
+			d.Record = record
+		}
+		return true, nil
+	}
+	return false, err
+}
+
+// Describer returns a function that reads the details of a message, with its body if bodies is set. ok is false if the
+// message is gone. Neither Describer nor the function needs the lock, and the function must be called without it.
+func (rd *Reader) Describer(bodies bool) func(*MessageRow) (d protocol.DeadLetter, ok bool, err error) {
+	reader := &history.Reader{Log: rd.node.Log}
+	return func(x *MessageRow) (protocol.DeadLetter, bool, error) { return rd.describe(reader, x, bodies) }
+}
+
+// RowOf returns the row by which a message of a subscription can be described.
+func (rd *Reader) RowOf(sub *lease.Sub, q uint16, d lease.DeadLetter) MessageRow {
+	t := rd.State.Topics
+	x := MessageRow{DeadLetter: d, Sub: sub.ID, Name: state.MessageName{Topic: sub.Topic, Queue: q, Offset: d.Offset}}
+	x.Topic = t.Name(t.SlotOf(sub.Topic))
+	x.Entry, x.Copied = t.CopyAt(t.SlotOfQueue(sub.Topic, q), d.Offset)
+	return x
+}

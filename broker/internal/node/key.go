@@ -1,0 +1,83 @@
+package node
+
+import (
+	"bytes"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/quorum"
+	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/mmaplog"
+)
+
+// KeyFile names the file that holds the secret that signs receipts, followed by its CRC-32C. Every backup includes it,
+// because another key would invalidate the receipts that consumers hold.
+const KeyFile = "receipt.key"
+
+// loadKey reads the receipt key, or creates it if the log is empty. The node of a cluster gets its key from q.
+func loadKey(dir string, logEmpty bool, q quorum.Quorum) ([]byte, error) {
+	path := filepath.Join(dir, KeyFile)
+	var b []byte
+	err := mmaplog.AwaitDescriptor(func() (err error) { b, err = os.ReadFile(path); return err })
+	switch {
+	case q != nil && q.ReceiptKey() != nil: // the file is only for backups
+		if want := keyFileBytes(q.ReceiptKey()); !bytes.Equal(b, want) {
+			err = writeDurably(path, want)
+		}
+		return q.ReceiptKey(), err
+	case err == nil && len(b) == lease.KeyBytes+4 &&
+		codec.Checksum(0, b[:lease.KeyBytes]) == binary.LittleEndian.Uint32(b[lease.KeyBytes:]):
+		return b[:lease.KeyBytes], nil
+	case err == nil:
+		return nil, fmt.Errorf("receipt key %s is damaged: restore it from a backup", path)
+	case !errors.Is(err, fs.ErrNotExist):
+		return nil, fmt.Errorf("receipt key: %w", err)
+	case !logEmpty:
+		return nil, fmt.Errorf("receipt key %s is missing, but the log is not empty: "+
+			"without it every receipt that consumers hold is invalid; restore it from a backup", path)
+	}
+	secret := make([]byte, lease.KeyBytes)
+	if _, err := rand.Read(secret); err != nil {
+		return nil, fmt.Errorf("receipt key: %w", err)
+	}
+	if err := writeDurably(path, keyFileBytes(secret)); err != nil {
+		return nil, fmt.Errorf("receipt key: %w", err)
+	}
+	return secret, nil
+}
+
+func keyFileBytes(secret []byte) []byte {
+	return binary.LittleEndian.AppendUint32(bytes.Clone(secret), codec.Checksum(0, secret))
+}
+
+// writeDurably creates a file atomically and syncs it to disk.
+func writeDurably(path string, b []byte) error {
+	tmp := path + ".tmp"
+	f, err := os.OpenFile(tmp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(b)
+	if err == nil {
+		err = f.Sync()
+	}
+	if cerr := f.Close(); err == nil {
+		err = cerr
+	}
+	if err == nil {
+		err = os.Rename(tmp, path)
+	}
+	if err != nil {
+		return err
+	}
+	if err = mmaplog.SyncDir(filepath.Dir(path)); mmaplog.NoDirSync(err) {
+		return nil // the log already warns about this file system
+	}
+	return err
+}

@@ -1,0 +1,182 @@
+package node
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/broker/internal/stats"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// Limits bound what the broker holds. A zero field takes the default, which its comment gives. Limits are checked
+// before a record is written and never during replay, so lowering one does not keep a data directory from opening.
+type Limits struct {
+	Topics           int // 10,000
+	Groups           int // 10,000
+	Schedules        int // 10,000
+	Queues           int // 65,536 in all topics
+	Cursors          int // 1 M: queues times the groups that read them
+	Sessions         int // 200,000
+	LeasesPerSession int // 4,096, which bounds the record that ends a session
+	UnsettledQueue   int // leased or retrying messages per queue and group; the default is Unsettled
+	Unsettled        int // 32 M in all groups; one queue may have as many as are still free
+	Parked           int // 64 M blocked messages in all groups; later messages wait until some are delivered
+	Delayed          int // 256 M delayed messages in all topics; one topic may have as many as are still free
+	UniqueKeys       int // 32 M in all topics; one topic may have as many as are still free
+	DeadLetters      int // 16 M in all groups; beyond that, messages are retried without end
+	Producers        int // 16 M that have sent within the last 15 minutes
+	Sequences        int // 64 M sequence numbers that are remembered to detect duplicates
+	UnreadBytes      int // for unread answers and partial requests: 1/32 of the memory, 64 MiB to 1 GiB
+	MaxBodyBytes     int // 4 MiB for one message as stored
+	CreditBytes      int // 4 MiB of unanswered requests per connection, and as much again for session requests
+}
+
+// limit is a limit that the operator can set by its name.
+type limit struct {
+	name        string
+	value       func(*Limits) *int
+	usual, most int
+	least       int // 0 means 1
+}
+
+const (
+	minUnreadBytes = 16 << 20
+	maxUnreadBytes = 1<<31 - 1
+)
+
+var limitTable = []limit{
+	{"topics", func(l *Limits) *int { return &l.Topics }, 10_000, 10_000, 0},
+	{"groups", func(l *Limits) *int { return &l.Groups }, 10_000, 10_000, 0},
+	{"schedules", func(l *Limits) *int { return &l.Schedules }, 10_000, 10_000, 0},
+	{"queues", func(l *Limits) *int { return &l.Queues }, 65_536, 65_536, 0},
+	{"cursors", func(l *Limits) *int { return &l.Cursors }, 1 << 20, 1 << 20, 0},
+	{"sessions", func(l *Limits) *int { return &l.Sessions }, 200_000, 200_000, 0},
+	{"session-leases", func(l *Limits) *int { return &l.LeasesPerSession }, 4096, 4096, 0},
+	{"unsettled", func(l *Limits) *int { return &l.Unsettled }, 32 << 20, 1 << 30, 0},
+	{"parked", func(l *Limits) *int { return &l.Parked }, 64 << 20, 1 << 30, 0},
+	{"delayed", func(l *Limits) *int { return &l.Delayed }, 256 << 20, 1 << 30, 0},
+	{"dead-letters", func(l *Limits) *int { return &l.DeadLetters }, 16 << 20, 1 << 30, 0},
+	{"unique-keys", func(l *Limits) *int { return &l.UniqueKeys }, 32 << 20, 1 << 30, 0},
+	{"producers", func(l *Limits) *int { return &l.Producers }, 16 << 20, 1 << 30, 0},
+	{"sequences", func(l *Limits) *int { return &l.Sequences }, 64 << 20, 1 << 30, 0},
+	{"unread", func(l *Limits) *int { return &l.UnreadBytes }, defaultUnreadBytes(stats.MemoryBytes()), maxUnreadBytes, minUnreadBytes},
+}
+
+// defaultUnreadBytes returns the default of UnreadBytes for a memory size in bytes, which is 0 if unknown.
+func defaultUnreadBytes(memory uint64) int {
+	if memory == 0 {
+		return 512 << 20
+	}
+	return int(min(max(memory/32, 64<<20), 1<<30))
+}
+
+// LimitNames returns the names that Limits.Set accepts.
+func LimitNames() (names []string) {
+	for i := range limitTable {
+		names = append(names, limitTable[i].name)
+	}
+	return names
+}
+
+// Set sets the named limit. It returns an error if the name is unknown or n is out of range.
+func (l *Limits) Set(name string, n int) error {
+	for i := range limitTable {
+		if x := &limitTable[i]; x.name == name {
+			if least := max(x.least, 1); n < least || n > x.most {
+				return fmt.Errorf("%s is a number from %d to %d", name, least, x.most)
+			}
+			*x.value(l) = n
+			return nil
+		}
+	}
+	return fmt.Errorf("no limit has the name %q; there are %s", name, strings.Join(LimitNames(), ", "))
+}
+
+// Named returns the value of a limit from LimitNames. 0 stands for the default.
+func (l Limits) Named(name string) int {
+	for i := range limitTable {
+		if limitTable[i].name == name {
+			return *limitTable[i].value(&l)
+		}
+	}
+	return 0
+}
+
+// LimitBounds returns the minimum, the default and the maximum of a limit from LimitNames.
+func LimitBounds(name string) (least, usual, most int) {
+	for i := range limitTable {
+		if x := &limitTable[i]; x.name == name {
+			return max(x.least, 1), x.usual, x.most
+		}
+	}
+	return 0, 0, 0
+}
+
+func (l Limits) withDefaults() Limits {
+	for i := range limitTable {
+		setLimit(limitTable[i].value(&l), limitTable[i].usual, limitTable[i].most)
+	}
+	setLimit(&l.UnsettledQueue, l.Unsettled, l.Unsettled)
+	setLimit(&l.MaxBodyBytes, 4<<20, 4<<20)
+	setLimit(&l.CreditBytes, 4<<20, 4<<20)
+	return l
+}
+
+func setLimit(v *int, usual, most int) {
+	if *v <= 0 {
+		*v = usual
+	}
+	*v = min(*v, most)
+}
+
+// fit lowers the limits that determine the size of a record, so that no record exceeds maxRecord bytes.
+func (l *Limits) fit(maxRecord int) {
+	const overhead = codec.HeaderBytes + codec.DelayedAssignedBytes + 64
+	l.LeasesPerSession = max(1, min(l.LeasesPerSession, (maxRecord-overhead)/32))
+	l.MaxBodyBytes = max(0, min(l.MaxBodyBytes, maxRecord-overhead-4*protocol.MaxFieldBytes-codec.MaxPropertyBytes))
+}
+
+// SmallRecordBytes is an upper bound for a record that holds no message and no list.
+const SmallRecordBytes = 4 << 10
+
+// SettleBytes is the most that settling one lease appends, which happens when its receipt needs its own record.
+const SettleBytes = 128
+
+// EntriesPerHold bounds the work of one step under the lock, such as deciding a batch of requests or ending sessions.
+// An entry is a message, lease or waiting pop that changes. Work whose size depends on the state is added to
+// Reader.EntriesHandled where it is done.
+const EntriesPerHold = 1000
+
+// LooksPerEntry is how many queues or topics can be inspected for the cost of one entry.
+const LooksPerEntry = 8
+
+// AtLimit returns the refusal of a request that exceeds the named limit. what describes the problem.
+func AtLimit(what, name string, most int) *protocol.RequestError {
+	return request.Refusal(protocol.LimitExceeded, uint64(most), fmt.Sprintf("%s (--limit %s=%d)", what, name, most))
+}
+
+// warnLimitEvery is how often the log repeats that a limit is reached.
+const warnLimitEvery = time.Minute
+
+// WarnLimit logs that a limit is reached, at most once per warnLimitEvery for each name.
+func (nd *Node) WarnLimit(name string, why *protocol.RequestError, where ...any) {
+	nowMs := nd.Lease.Now()
+	if last, warned := nd.limitWarnedMs[name]; warned && nowMs-last < warnLimitEvery.Milliseconds() {
+		return
+	}
+	if nd.limitWarnedMs == nil {
+		nd.limitWarnedMs = map[string]int64{}
+	}
+	nd.limitWarnedMs[name] = nowMs
+	nd.Later(func() { nd.Logger.Warn("a limit is reached: "+why.Message, where...) })
+}
+
+// limitStats adds the limits that can be set.
+func (nd *Node) limitStats(add func(string, uint64)) {
+	for i := range limitTable {
+		add("limit_"+strings.ReplaceAll(limitTable[i].name, "-", "_"), uint64(*limitTable[i].value(&nd.Limits)))
+	}
+}

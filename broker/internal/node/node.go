@@ -1,0 +1,291 @@
+// Package node holds what a broker has whether or not it leads: the journal, the indexes, the disk and the snapshots.
+// Opening a node recovers a data directory and appends nothing.
+//
+// The journal lock, or "the lock", guards the state, the limits, the queues and everything that packages leader and
+// query keep beside them. A hold is the time from one Lock to its Unlock. Code under the lock makes no system call,
+// touches no mapped file and wakes no goroutine; it leaves such work to Later. A method needs the lock unless its
+// comment says otherwise.
+//
+// Locks are taken in this order: those of the scheduler and its index, the journal lock, and last the short locks
+// inside mmaplog, the queue index and the inboxes of the event loops.
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime/debug"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/broker/internal/stats"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/actionlog"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/reindex"
+	"github.com/leasemq/leasemq/scheduler"
+	"github.com/leasemq/leasemq/state"
+)
+
+// ErrStoreFailed wraps the reason why a node has failed.
+var ErrStoreFailed = errors.New("broker: store failed")
+
+// ErrStopping refuses new work during a graceful shutdown.
+var ErrStopping error = &protocol.RequestError{Status: protocol.Draining, Message: "the broker is stopping"}
+
+// Reader is the part of a node that queries use. Nothing that can append a record is reachable from it.
+type Reader struct {
+	Ctx    context.Context // ends when the node closes
+	Logger *slog.Logger
+	Clock  Clock
+	Lease  *journal.LeaseClock
+	Delay  *journal.DelayClock
+
+	// State changes only by records. Its live sessions and its users can be read without the lock.
+	State  *state.State
+	Limits Limits
+	// EntriesHandled counts the work of the current hold of the lock: see EntriesPerHold.
+	EntriesHandled int
+
+	Journal interface {
+		WallMs(mono time.Duration) int64
+		SegmentBytes() uint64
+	}
+	Log interface {
+		First() uint64
+		Appended() uint64
+		SegmentEnd(position uint64) uint64
+		ReadAt(dst []byte, position uint64) error
+		ReadWhole(dst []byte, position uint64) error
+		ReadHeader(position uint64) (codec.Header, error)
+	}
+	Index interface {
+		Read(topic uint32, queue uint16, offset uint64, dst []consumequeue.Entry) (int, error)
+	}
+	Delays interface {
+		List(ctx context.Context, topic uint32, from scheduler.ListPlace, most int) ([]protocol.DelayedRow, uint64, error)
+		Read(ctx context.Context, topic uint32, ref protocol.DelayRef) ([]byte, error)
+		Lateness() (bounds []int64, counts []uint64, sum int64)
+	}
+	Actions *actionlog.Log
+
+	Stats    stats.Counters
+	Measures *stats.Leases
+	Flushes  stats.Flushes
+
+	// Searches have their own workers, so that a long search does not delay a PEEK.
+	PeekWorkers, FindWorkers request.Workers
+	// ClusterWorkers wait for changes of the cluster. They run only if Options.ChangeCluster is set.
+	ClusterWorkers request.Workers
+
+	queues []queueState // by slot of the queue
+	node   *Node
+}
+
+// Node is an open data directory. Its fields hide those of Reader with the full types.
+type Node struct {
+	Reader
+	Options Options
+	Journal *journal.Journal
+	Tx      *journal.Tx // valid while the lock is held
+	Log     *mmaplog.Log
+	Index   *consumequeue.Index
+	Delays  *scheduler.Scheduler
+	Mender  *reindex.Mender
+	Key     lease.Key // signs receipts
+
+	Policy      atomic.Pointer[Retention] // applies from the next pass of retention on
+	Dispatched  atomic.Uint64             // log position below which messages can be popped
+	Stopping    atomic.Bool               // a graceful shutdown has begun
+	UserChanges atomic.Uint64             // counts changes to users; incremented last, after the change can be seen
+	HasFailed   atomic.Bool               // see Fail
+	Reindexed   bool                      // Open has rebuilt the queue index
+	// TailMayBeLost says that the log may lack records that clients were told of: the machine crashed, a backup was
+	// restored, or a repair cut the log. It is valid after Start.
+	TailMayBeLost bool
+
+	secret   []byte    // of Key
+	follower *follower // nil on a single broker
+	front    Front
+	leader   atomic.Pointer[Hooks]
+	cancel   context.CancelFunc
+	wakers   []*Waker // to be woken when the lock is released
+	started  bool
+	noting   sync.WaitGroup // see NoteWhenStable
+
+	limitWarnedMs map[string]int64 // by the name of a limit: lease clock of its last warning
+
+	dispatch dispatchList
+	removals []pendingRemoval // in log order
+
+	disk                     diskSpace
+	watermark, snapshotBytes atomic.Int64
+
+	failure  error
+	failed   chan struct{}
+	failOnce sync.Once
+}
+
+// Front is notified when waiting requests or gated answers may be able to proceed. Any goroutine may call its methods.
+type Front interface {
+	Committed()   // the stable position has moved
+	RoomFreed()   // there may be room for a request that had none
+	IndexLoaded() // blocks of the queue index were loaded or written
+	StoreFailed() // the node has failed
+}
+
+// Hooks are the calls that a node makes to its leader. Until SetLeader they do nothing.
+type Hooks struct {
+	// These run under the lock.
+	ServePops    func()                               // records were appended by Hold or Write
+	QueueChanged func(topicSlot uint32, queue uint16) // a queue may have new messages to deliver
+	BeforeUnlock func()
+	// These run without it.
+	Flushed     func() // the log was flushed
+	DiskChanged func() // the disk space that is used or needed has changed
+}
+
+// SetLeader installs the hooks of the leader. It needs no lock.
+func (nd *Node) SetLeader(h Hooks) { nd.leader.Store(&h) }
+
+// Waker wakes an event loop.
+type Waker struct{ Wake func() }
+
+// WakeAfterUnlock has w woken once when the lock is released.
+func (nd *Node) WakeAfterUnlock(w *Waker) {
+	if !slices.Contains(nd.wakers, w) {
+		nd.wakers = append(nd.wakers, w)
+	}
+}
+
+// Lock takes the journal lock. The caller must defer Unlock.
+func (rd *Reader) Lock() {
+	rd.node.Journal.Begin()
+	rd.EntriesHandled = 0
+	rd.node.Index.Poll()
+}
+
+// Unlock releases the journal lock and runs the functions passed to Later. It must be deferred: a panic under the lock
+// leaves a state that does not match the log, so Unlock recovers from it and fails the node.
+func (rd *Reader) Unlock() {
+	nd, r := rd.node, recover()
+	if r == nil {
+		r = nd.beforeUnlock()
+	}
+	if r != nil {
+		nd.Tx.Void()
+		nd.Fail(fmt.Errorf("panic under the journal lock: %v\n%s", r, debug.Stack()))
+		return
+	}
+	wakers := nd.wakers
+	nd.wakers = nil
+	later := nd.Tx.End()
+	nd.Index.Kick()
+	for _, w := range wakers {
+		w.Wake()
+	}
+	for _, f := range later {
+		f()
+	}
+}
+
+func (nd *Node) beforeUnlock() (panicked any) {
+	defer func() { panicked = recover() }()
+	nd.leader.Load().BeforeUnlock()
+	return nil
+}
+
+// Later runs f after the lock was released.
+func (rd *Reader) Later(f func()) { rd.node.Tx.Later(f) }
+
+// StampMs returns the delay-clock time that the next record would carry.
+func (rd *Reader) StampMs() int64 { return rd.node.Tx.StampMs() }
+
+// Changes returns a number that grows whenever a record changes more than the clocks.
+func (rd *Reader) Changes() uint64 { return rd.node.Tx.Changes }
+
+// NowMs reads the lease clock exactly, not as of the last tick. It needs no lock.
+func (rd *Reader) NowMs() int64 { return rd.Lease.Fine(rd.Clock.Mono()) }
+
+// DelayNowMs reads the delay clock. It needs no lock.
+func (rd *Reader) DelayNowMs() int64 { return rd.Journal.WallMs(rd.Clock.Mono()) }
+
+// Hold takes the lock and runs do. If do appends a record, waiting pops are served before the lock is released.
+func (nd *Node) Hold(do func(tx *journal.Tx)) {
+	nd.Lock()
+	defer nd.Unlock()
+	before := nd.Log.Appended()
+	do(nd.Tx)
+	if nd.Log.Appended() != before {
+		nd.leader.Load().ServePops()
+	}
+}
+
+// Write takes the lock and calls journal.Tx.Write. It returns the refusal, or the error of write.
+func (nd *Node) Write(need journal.Need, write func(*journal.Tx) error) (end uint64, err error) {
+	nd.Lock()
+	defer nd.Unlock()
+	_, refusal := nd.Tx.Write(need, func(tx *journal.Tx) { err = write(tx) })
+	nd.leader.Load().ServePops()
+	return nd.Log.Appended(), cmp.Or(refusal, err)
+}
+
+// TryWrite is journal.Tx.Write for work that no request waits for, and that is tried again after a refusal.
+func (nd *Node) TryWrite(need journal.Need, write func(*journal.Tx)) bool {
+	_, err := nd.Tx.Write(need, write)
+	return err == nil
+}
+
+// NewState is the need of a write that adds to the state.
+func NewState(bytes int) journal.Need {
+	return journal.Need{Bytes: bytes, Disk: journal.ForState, What: "new state"}
+}
+
+// misfit reports a record that does not fit the state.
+func (nd *Node) misfit(what string) {
+	if nd.Options.Verify {
+		panic("broker: a record does not fit the state: " + what)
+	}
+	nd.Later(func() { nd.Logger.Error("a record does not fit the state and does nothing", "what", what) })
+}
+
+// Fail marks the state in memory as void: no request is answered OK any more, and the process must end. Any goroutine
+// may call it, with or without the lock.
+func (nd *Node) Fail(err error) {
+	nd.failOnce.Do(func() {
+		nd.failure = fmt.Errorf("%w: %w", ErrStoreFailed, err)
+		nd.HasFailed.Store(true)
+		close(nd.failed)
+		nd.Logger.Error("the broker is shutting down: its state in memory may differ from the log", "error", err)
+	})
+	nd.front.StoreFailed()
+}
+
+// Failed returns a channel that is closed when the node has failed. It needs no lock.
+func (nd *Node) Failed() <-chan struct{} { return nd.failed }
+
+// Err returns why the node has failed, or nil. It needs no lock.
+func (nd *Node) Err() error {
+	select {
+	case <-nd.failed:
+		return nd.failure
+	default:
+		return nil
+	}
+}
+
+// Epoch returns the current epoch, which grows with each Start. It takes the lock.
+func (nd *Node) Epoch() uint32 {
+	nd.Lock()
+	defer nd.Unlock()
+	return nd.State.Epoch
+}

@@ -1,0 +1,170 @@
+package query
+
+import (
+	"slices"
+	"sort"
+
+	"github.com/leasemq/leasemq/access"
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/state"
+)
+
+// BacklogSlice is about how many cursors one page of LIST_BACKLOG covers; a subscription is never split. Each page
+// takes one hold of the lock, so that a million cursors do not block other requests.
+const BacklogSlice = 4096
+
+// listBacklog answers with a page of the groups' backlogs. From holds a topic slot in its upper half and a subscription
+// id in its lower half.
+func (qs *Queries) listBacklog(o *request.Request, r *protocol.ListBacklogRequest) {
+	t := qs.State.Topics
+	slot, end, sub := max(uint32(r.From>>32), 1), t.End(), uint32(r.From)
+	if r.Topic != "" {
+		named, ok := qs.Topic(o, r.Topic)
+		if !ok {
+			return
+		}
+		slot, end = named, named+1
+	}
+	group, ok := qs.GroupOrAll(o, r.Group)
+	if !ok {
+		return
+	}
+	page := backlogPage{qs: qs, user: o.User, left: BacklogSlice}
+	for ; slot < end; slot, sub = slot+1, 0 {
+		if page.left <= 0 {
+			page.answer.Next = uint64(slot) << 32
+			break
+		}
+		if !t.Used(slot) {
+			continue
+		}
+		if next := page.addTopic(slot, sub, group); next != 0 {
+			page.answer.Next = uint64(slot)<<32 | uint64(next)
+			break
+		}
+	}
+	o.Lookup(&qs.FindWorkers, func() (protocol.Body, error) {
+		qs.findOldest(&page)
+		return &page.answer, nil
+	})
+}
+
+// firstWaiting calls give for each message of a queue that may be its oldest ready one. If the message has a copy, its
+// Entry is that of the copy.
+func (qs *Queries) firstWaiting(sub lease.Sub, q uint16, pos *lease.Position, end uint64, give func(m *node.WaitingMessage, copied bool)) {
+	leases := qs.State.Leases
+	add := func(offset uint64) {
+		m := node.WaitingMessage{MessageName: state.MessageName{Topic: sub.Topic, Queue: q, Offset: offset}}
+		var copied bool
+		m.Entry, copied = qs.State.Topics.CopyAt(qs.State.Topics.SlotOfQueue(sub.Topic, q), offset)
+		give(&m, copied)
+	}
+	leases.EachReady(sub.Slot, q, func(offset uint64) bool { add(offset); return false })
+	leases.EachUnseen(sub.Slot, q, func(offset uint64, _ bool) bool { add(offset); return false })
+	if pos.OpenKeys > 0 {
+		if offset, ok := leases.FirstOfOpen(sub.Slot, q); ok {
+			add(offset)
+		}
+	}
+	for offset := pos.Next; offset < min(end, pos.Next+backlogAhead); offset++ {
+		if pos.Ahead == 0 || !leases.Known(sub.Slot, q, offset) {
+			add(offset)
+			break
+		}
+	}
+}
+
+// backlogAhead is how far firstWaiting looks past the cursor for a message that was not delivered out of order.
+const backlogAhead = 64
+
+// findOldest adds the age of the oldest ready message to each row. It reads the log and runs without the lock.
+func (qs *Queries) findOldest(page *backlogPage) {
+	nowMs := qs.DelayNowMs()
+	for i := range page.first {
+		m := &page.first[i]
+		if ms, ok := qs.ReadVisibleMs(m); ok {
+			row := &page.answer.Rows[m.Row]
+			row.OldestMs = max(row.OldestMs, uint64(max(nowMs-ms, 1)))
+		}
+	}
+}
+
+// backlogPage builds one answer to LIST_BACKLOG.
+type backlogPage struct {
+	qs     *Queries
+	user   *access.User
+	left   int // how many more cursors fit; a topic counts as one
+	answer protocol.ListBacklogAnswer
+	first  []node.WaitingMessage
+}
+
+// addTopic adds the rows of a topic for one group, or for all if group is 0, starting at the subscription id from. If
+// the page fills up, it returns the id of the first subscription that did not fit.
+func (p *backlogPage) addTopic(slot, from, group uint32) (next uint32) {
+	p.left--
+	leases, id := p.qs.State.Leases, p.qs.State.Topics.At(slot).ID
+	if group != 0 {
+		if sub, ok := leases.Find(group, id); ok {
+			p.addSub(slot, sub.Slot)
+		}
+		return 0
+	}
+	subs := leases.SubsOf(id) // by id
+	visible := func(sub uint32) bool { return p.qs.seesGroupOf(p.user, sub) }
+	if !slices.ContainsFunc(subs, visible) && request.MaySee(p.user, protocol.NamesOfTopics, p.qs.State.Topics.Name(slot)) {
+		row := protocol.Backlog{Topic: p.qs.State.Topics.Name(slot), Delayed: p.qs.State.Delayed.OfTopic(id)}
+		for _, q := range p.qs.State.Topics.QueuesOf(slot) {
+			row.Sent += p.qs.State.Topics.Queue(q).Next
+		}
+		p.answer.Rows = append(p.answer.Rows, row)
+	}
+	for _, sub := range subs[sort.Search(len(subs), func(i int) bool { return leases.At(subs[i]).ID >= from }):] {
+		if p.left <= 0 {
+			return leases.At(sub).ID
+		}
+		p.addSub(slot, sub)
+	}
+	return 0
+}
+
+// addSub adds the row of one subscription.
+func (p *backlogPage) addSub(topicSlot, subSlot uint32) {
+	qs := p.qs
+	t, sub := qs.State.Topics, qs.State.Leases.At(subSlot)
+	if !request.MaySee(p.user, protocol.NamesOfGroups, qs.State.Sessions.GroupName(sub.Group)) {
+		return
+	}
+	row := protocol.Backlog{
+		Topic: t.Name(topicSlot), Group: qs.State.Sessions.GroupName(sub.Group), Leased: sub.Leased, Waiting: sub.Waiting,
+		Delayed: qs.State.Delayed.OfTopic(sub.Topic), Filtered: len(qs.State.Leases.Filter(subSlot)) > 0,
+	}
+	var fresh, again, parked uint64 // never delivered, ready again, and blocked
+	for q, queueSlot := range t.QueuesOf(topicSlot) {
+		pos := qs.State.Leases.Position(subSlot, uint16(q))
+		// The answer is sent when the log is stable up to here, and all of these messages are visible by then.
+		fresh += t.Queue(queueSlot).Next - pos.Next - uint64(pos.Ahead)
+		again += uint64(pos.Ready + pos.OpenKeys)
+		row.Settled += pos.Settled
+		parked += uint64(pos.Parked)
+		row.ForKeys += uint64(pos.Parked + pos.Returned - pos.OpenKeys)
+		row.HeldKeys += uint64(pos.HeldKeys)
+		row.Sent += t.Queue(queueSlot).Next
+		qs.firstWaiting(sub, uint16(q), &pos, t.Queue(queueSlot).Next, func(m *node.WaitingMessage, _ bool) {
+			m.Row = len(p.answer.Rows)
+			p.first = append(p.first, *m)
+		})
+	}
+	row.Dead = uint64(qs.State.Leases.DeadOf(subSlot))
+	row.Ready, row.Open = fresh+again, fresh+parked+sub.Leased+sub.Waiting
+	if g, ok := qs.State.Sessions.GroupByID(sub.Group); ok {
+		row.PausedMs, row.Assigned = qs.PauseLeft(&g.Rules.GroupRules), g.Rules.Assigned
+	}
+	if k := qs.leader.Kept(); k != nil && k.For(sub, parked) {
+		row.KeptLog, row.KeptWhy = qs.Log.Appended()-k.From, k.Why
+	}
+	p.answer.Rows = append(p.answer.Rows, row)
+	p.left -= len(t.QueuesOf(topicSlot))
+}

@@ -1,0 +1,52 @@
+package query
+
+import (
+	"math"
+
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/scheduler"
+)
+
+// listDelayed answers with a page of a topic's delayed messages, which a worker reads from the delay index.
+func (qs *Queries) listDelayed(o *request.Request, r *protocol.ListDelayedRequest) {
+	slot, ok := qs.Topic(o, r.Topic)
+	if !ok {
+		return
+	}
+	id, from := qs.State.Topics.At(slot).ID, scheduler.ListPlace{DueMs: int64(min(r.FromMs, math.MaxInt64/2)), Behind: r.Behind}
+	pending := qs.State.Delayed.OfTopic(id)
+	most := int(min(uint64(r.Max), pending)) // stop the scan once all are found
+	paged := o.Features&protocol.FeatureListPages != 0
+	o.Lookup(&qs.PeekWorkers, func() (protocol.Body, error) {
+		rows, next, err := qs.Delays.List(qs.Ctx, id, from, most)
+		a := &protocol.ListDelayedAnswer{Pending: pending, Rows: rows}
+		if paged && uint64(len(rows)) < pending {
+			a.Next = next
+		}
+		return a, err
+	})
+}
+
+// peekDelayed answers with a delayed message, which a worker reads from the log.
+func (qs *Queries) peekDelayed(o *request.Request, r *protocol.PeekDelayedRequest) {
+	slot, ok := qs.Topic(o, r.Topic)
+	if !ok {
+		return
+	}
+	topic, ref := qs.State.Topics.At(slot).ID, protocol.DelayRef{Handle: r.Handle, MessageID: r.MessageID}
+	read := func() (protocol.Body, error) {
+		record, err := qs.Delays.Read(qs.Ctx, topic, ref)
+		if err != nil {
+			return nil, err
+		}
+		if record == nil {
+			return nil, &protocol.RequestError{Status: protocol.NotPending, Message: "the topic has no such delayed message"}
+		}
+		record = record[codec.Delivered(record, 0):]
+		qs.ShowWallTime(record)
+		return &protocol.PeekDelayedAnswer{Record: record}, nil
+	}
+	o.Client.Defer(o, request.Job{Workers: &qs.PeekWorkers, Bytes: o.Client.MaxAnswerBytes(), Answer: read})
+}

@@ -1,0 +1,51 @@
+package query
+
+import (
+	"github.com/leasemq/leasemq/access"
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// findMessage answers FIND_MESSAGE.
+func (qs *Queries) findMessage(o *request.Request, r *protocol.FindMessageRequest) {
+	user, endings := o.User, o.Features&protocol.FeatureEndings != 0
+	qs.FindMessageThen(o, r, &protocol.FindMessageAnswer{}, func(id codec.MessageID, found *node.FoundMessage) (protocol.Body, error) {
+		return qs.describeFound(id, found, user, endings), nil
+	})
+}
+
+// describeFound reports the state of a message in each group that the user may see. It takes the lock.
+func (qs *Queries) describeFound(
+	id codec.MessageID, found *node.FoundMessage, user *access.User, withEndings bool,
+) protocol.Body {
+	qs.Lock()
+	defer qs.Unlock()
+	a := &protocol.FindMessageAnswer{}
+	topicSlot, ok := qs.State.Topics.WithID(found.Topic)
+	if found.State == protocol.MessageUnknown || !ok || !request.MaySee(user, protocol.NamesOfTopics, qs.State.Topics.Name(topicSlot)) {
+		return a
+	}
+	*a = protocol.FindMessageAnswer{
+		State: found.State, MessageID: id, Topic: qs.State.Topics.Name(topicSlot), Queue: found.Queue, Offset: found.Offset,
+		BornMs: uint64(qs.Delay.ShownMs(found.BornMs)), DueMs: found.DueMs, Handle: uint64(found.Handle),
+	}
+	if found.State != protocol.MessageQueued {
+		return a
+	}
+	nowMs := qs.NowMs()
+	for _, slot := range qs.State.Leases.SubsOf(found.Topic) {
+		if x := qs.StateInGroup(slot, found, nowMs); request.MaySee(user, protocol.NamesOfGroups, x.Group) {
+			if x.State == protocol.GroupRunning {
+				token := qs.State.Leases.Look(slot, found.Queue, found.Offset).Token
+				x.Progress, x.ProgressMs = qs.leader.Progress(x.Session, token, found.Queue, found.Offset, nowMs)
+			}
+			a.Groups = append(a.Groups, x)
+			if withEndings {
+				a.Endings = append(a.Endings, qs.EndingInGroup(slot, found))
+			}
+		}
+	}
+	return a
+}

@@ -1,0 +1,158 @@
+package query
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/leasemq/leasemq/access"
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+const (
+	// keysSlice is how many keys LIST_KEYS scans in one hold of the lock.
+	keysSlice = 20_000
+	// maxKeysBytes bounds the rows of LIST_KEYS, so that they fit a frame.
+	maxKeysBytes = protocol.MaxFrameBytes - 4096
+)
+
+// waitingKey is a key with blocked messages, and the location of one of them.
+type waitingKey struct {
+	lease.KeyInfo
+	topic  uint32
+	entry  consumequeue.Entry // zero unless the index had it in memory
+	hidden bool               // the user may not see the topic
+}
+
+// listKeys answers with the keys that have their own limits and those with the most blocked messages. The state has
+// only hashes of the latter, so a worker reads one message of each.
+func (qs *Queries) listKeys(o *request.Request, r *protocol.NameRequest) {
+	g, ok := qs.Group(o, r.Name)
+	if !ok {
+		return
+	}
+	names := map[uint64]string{}
+	for _, own := range qs.State.Leases.OwnLimits(g.ID) {
+		names[codec.TagHash(own.Key)] = own.Key
+	}
+	user := o.User
+	o.Lookup(&qs.FindWorkers, func() (protocol.Body, error) {
+		a := qs.keysOf(g.ID, names, user)
+		return &a, nil
+	})
+}
+
+// keysOf scans all keys of a group. It takes the lock for each slice of them.
+func (qs *Queries) keysOf(group uint32, names map[uint64]string, user *access.User) (a protocol.ListKeysAnswer) {
+	var own, others []waitingKey
+	byWaiting := func(x, y waitingKey) int { return cmp.Compare(y.Waiting, x.Waiting) }
+	var rest node.Rest
+	for from := uint32(1); from != 0 && qs.Ctx.Err() == nil; {
+		held := func() time.Duration {
+			qs.Lock()
+			defer qs.Unlock()
+			began := time.Now()
+			from = qs.State.Leases.EachKey(group, from, keysSlice, func(k *lease.KeyInfo) {
+				if _, named := names[k.Hash]; named {
+					own = append(own, waitingKey{KeyInfo: *k})
+				} else if k.Waiting > 0 {
+					others = append(others, waitingKey{KeyInfo: *k})
+				}
+			})
+			slices.SortFunc(others, byWaiting)
+			others = others[:min(len(others), protocol.MaxListedKeys)]
+			if from == 0 {
+				for i := range others {
+					qs.findOne(&others[i])
+					others[i].hidden = !qs.seesTopicOf(user, others[i].Sub)
+				}
+			}
+			return time.Since(began)
+		}()
+		if from != 0 {
+			rest.Take(held, qs.Sleep)
+		}
+	}
+	busy := map[uint64]bool{}
+	for i := range own {
+		busy[own[i].Hash] = true
+	}
+	for hash := range names {
+		if !busy[hash] {
+			own = append(own, waitingKey{KeyInfo: lease.KeyInfo{Hash: hash}})
+		}
+	}
+	qs.Lock()
+	for i := range own {
+		own[i].Limit = qs.State.Leases.LimitOf(group, own[i].Hash)
+	}
+	qs.Unlock()
+	list := append(own, others...)
+	slices.SortStableFunc(list, byWaiting)
+	bytes := 0
+	for i := range list {
+		if bytes > maxKeysBytes-protocol.MaxFieldBytes {
+			break
+		}
+		k := &list[i]
+		name, isOwn := names[k.Hash]
+		if !isOwn {
+			if name, isOwn = qs.readKey(k), false; name == "" {
+				continue // the message is gone
+			}
+			if k.hidden {
+				name = request.HiddenText
+			}
+		}
+		a.Rows = append(a.Rows, protocol.KeyRow{
+			Running: k.Running, Waiting: k.Waiting, Own: isOwn, MostAtOnce: k.Limit.Running, PerSecond: k.Limit.PerSecond, Key: name,
+		})
+		bytes += 32 + len(name)
+	}
+	return a
+}
+
+// findOne locates a message of a key. Its topic or group may have been deleted since the key was scanned.
+func (qs *Queries) findOne(k *waitingKey) {
+	sub, ok := qs.State.Leases.SlotOf(k.Sub)
+	if !ok {
+		return
+	}
+	topic := qs.State.Leases.At(sub).Topic
+	if q, ok := qs.State.Topics.QueueSlot(topic, k.Queue); ok && k.Offset < qs.State.Topics.Queue(q).Next {
+		k.topic = topic
+		k.entry, _ = qs.EntryOf(q, k.Offset)
+	}
+}
+
+// readKey reads the order key from the message that findOne located, or returns "". It runs without the lock.
+func (qs *Queries) readKey(k *waitingKey) string {
+	if k.topic == 0 {
+		return ""
+	}
+	if !k.entry.Written() {
+		var one [1]consumequeue.Entry
+		if n, err := qs.Index.Read(k.topic, k.Queue, k.Offset, one[:]); err != nil || n == 0 {
+			return ""
+		}
+		k.entry = one[0]
+	}
+	if uint64(k.entry.Size) > qs.Journal.SegmentBytes() || !qs.IsValidEntry(k.entry) {
+		return ""
+	}
+	record := make([]byte, k.entry.Size)
+	if qs.Log.ReadAt(record, k.entry.Position) != nil {
+		return ""
+	}
+	h, _, payload, err := codec.ReadRecord(record)
+	var v codec.View
+	if err != nil || h.Position != k.entry.Position || v.Parse(payload) != nil {
+		return ""
+	}
+	return string(v.OrderKey)
+}

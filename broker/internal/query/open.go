@@ -1,0 +1,195 @@
+package query
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// openPage builds one answer to LIST_OPEN. Under the lock it collects the open messages among at most deadSlice. A
+// worker then reads their tags and order keys from the queue index, and the details of those that match from the log.
+type openPage struct {
+	qs     *Queries
+	r      *protocol.ListOpenRequest
+	answer protocol.ListOpenAnswer
+	rows   []openRow
+	filter []uint64 // tag hashes of the subscription
+	left   int      // how many more messages and cursors may be inspected
+
+	block      []consumequeue.Entry // the index entries that were read last
+	blockQueue uint16
+	blockFirst uint64
+}
+
+// openRow is an open message that may be part of the answer.
+type openRow struct {
+	node.MessageRow
+	unreached   bool // no pop has come to it
+	leftMs      uint64
+	postponedMs int64 // when its handler postponed it, by the delay clock; 0 if its last attempt ended otherwise
+}
+
+// listOpen answers with a page of a group's open messages.
+func (qs *Queries) listOpen(o *request.Request, r *protocol.ListOpenRequest) {
+	subs, ok := qs.listedSubscriptions(o, &r.Page)
+	if !ok {
+		return
+	}
+	if o.User != nil && (r.Tag != "" || r.OrderKey != "") { // the answer reveals the tags and keys of messages
+		topics := qs.State.Topics
+		for _, slot := range subs {
+			if !o.Require(request.LookAtTopic(topics.Name(topics.SlotOf(qs.State.Leases.At(slot).Topic)))) {
+				return
+			}
+		}
+	}
+	p := &openPage{qs: qs, r: r, left: deadSlice}
+	p.answer.Position = qs.Log.Appended()
+	p.collect(subs)
+	user := o.User
+	o.Lookup(&qs.PeekWorkers, func() (protocol.Body, error) { return &p.answer, p.fill(qs.pageReader(user, &r.Page)) })
+}
+
+// collect gathers the rows of the first subscription that has any, and sets where the next page begins.
+func (p *openPage) collect(subs []uint32) {
+	a := &p.answer
+	wanted := func(sub *lease.Sub) bool { return !p.r.Retrying || sub.Waiting > 0 }
+	for sub, at := range p.qs.queuesFrom(subs, p.r.Page.From, wanted) {
+		if p.left--; p.left < 0 || len(p.rows) > 0 && sub.ID != a.Sub {
+			a.More, a.Next = true, at
+			return
+		}
+		if sub.ID != a.Sub {
+			a.Sub, p.filter = sub.ID, slices.Clone(p.qs.State.Leases.Filter(sub.Slot))
+		}
+		if p.collectQueue(sub, at); a.More {
+			return
+		}
+	}
+}
+
+// collectQueue gathers the rows of one queue, starting at a mark.
+func (p *openPage) collectQueue(sub *lease.Sub, at protocol.DeadMark) {
+	qs, q, nowMs := p.qs, at.Queue, p.qs.NowMs()
+	leases := qs.State.Leases
+	pos := leases.Position(sub.Slot, q)
+	if p.r.Retrying && pos.Waiting == pos.Ready+pos.Returned {
+		return
+	}
+	allMatch := p.r.Retrying && p.r.Tag == "" && p.r.OrderKey == "" // so there is no use in more rows than a page has
+	add := func(offset uint64) bool {
+		if p.left--; p.left < 0 || allMatch && len(p.rows) == int(p.r.Page.Max) {
+			p.answer.More, p.answer.Next = true, protocol.DeadMark{Sub: sub.ID, Queue: q, Offset: offset}
+			return false
+		}
+		if l := leases.Look(sub.Slot, q, offset); l.IsRetrying(nowMs) || !p.r.Retrying && l.IsOpen() {
+			p.addRow(sub, q, offset, &l, nowMs)
+		}
+		return true
+	}
+	leases.UnsettledBetween(sub.Slot, q, at.Offset, pos.Next, add)
+	if p.answer.More || p.r.Retrying && pos.Ahead == 0 {
+		return
+	}
+	end := qs.State.Topics.Queue(qs.State.Topics.SlotOfQueue(sub.Topic, q)).Next
+	for offset := max(at.Offset, pos.Next); offset < end && add(offset); offset++ {
+	}
+}
+
+// addRow adds an open message, unless the request asks for another kind of error.
+func (p *openPage) addRow(sub *lease.Sub, q uint16, offset uint64, l *lease.Look, nowMs int64) {
+	x := openRow{unreached: l.Progress == lease.NotReached}
+	d := lease.DeadLetter{
+		Offset: offset, Token: l.Token, Attempts: l.Attempts, Failures: l.Failures, Expiries: l.Expiries, Losses: l.Losses,
+	}
+	if l.Progress == lease.Waiting && l.After == lease.CausePostponed { // the note is that of an earlier attempt
+		x.postponedMs = p.qs.DelayNowMs() - (nowMs - l.SinceMs)
+	} else if l.Known {
+		d.Note = p.qs.State.Leases.NoteAt(sub.Slot, q, offset)
+	}
+	if l.IsRetrying(nowMs) {
+		x.leftMs = uint64(l.AtMs - nowMs)
+	}
+	if print := p.r.Page.Print; print == 0 || print == d.Note.Print {
+		x.MessageRow = p.qs.RowOf(sub, q, d)
+		p.rows = append(p.rows, x)
+	}
+}
+
+// fill adds the rows that match to the answer. It runs without the lock.
+func (p *openPage) fill(reader *pageReader) error {
+	a, r := &p.answer, p.r
+	tag, orderKey := codec.TagHash(r.Tag), codec.TagHash(r.OrderKey)
+	for i := range p.rows {
+		x := &p.rows[i]
+		if x.unreached || tag != 0 || orderKey != 0 {
+			entry, ok, err := p.indexEntry(x)
+			if err != nil {
+				return err
+			}
+			if ok && x.unreached && r.Before != 0 && entry.Position >= r.Before && entry.Flags&delay.QueueEntryFlag == 0 {
+				p.skipRestOf(x.Name.Queue)
+				continue
+			}
+			if !ok || tag != 0 && entry.TagHash != tag || orderKey != 0 && entry.OrderHash != orderKey ||
+				x.unreached && len(p.filter) > 0 && !slices.Contains(p.filter, entry.TagHash) {
+				continue
+			}
+		}
+		letter, ok, err := reader.read(&x.MessageRow)
+		if err != nil {
+			return err
+		}
+		if _, born := codec.MessageID(letter.MessageID).Birth(); !ok || r.Before != 0 && born >= r.Before {
+			continue
+		}
+		if reader.isFull(len(a.Rows)) {
+			a.More, a.Next = true, markOf(&x.MessageRow)
+			break
+		}
+		if x.postponedMs != 0 {
+			letter.End, letter.DiedMs = protocol.AttemptPostponed, uint64(p.qs.Delay.ShownMs(x.postponedMs))
+		}
+		a.Rows = append(a.Rows, protocol.OpenMessage{DeadLetter: letter, LeftMs: x.leftMs})
+	}
+	return nil
+}
+
+// skipRestOf makes the next page begin after a queue whose remaining messages are too new. Otherwise a list could never
+// catch up with fast producers.
+func (p *openPage) skipRestOf(queue uint16) {
+	if a := &p.answer; a.More && a.Next.Sub == a.Sub && a.Next.Queue == queue {
+		a.Next.Queue, a.Next.Offset = queue+1, 0
+	}
+}
+
+// indexEntry returns the index entry of a row. ok is false if retention has removed the message.
+func (p *openPage) indexEntry(x *openRow) (entry consumequeue.Entry, ok bool, err error) {
+	if x.Copied {
+		return x.Entry, true, nil
+	}
+	m := x.Name
+	if m.Queue != p.blockQueue || m.Offset < p.blockFirst || m.Offset-p.blockFirst >= uint64(len(p.block)) {
+		p.block = slices.Grow(p.block[:0], consumequeue.BlockEntries)[:consumequeue.BlockEntries]
+		n, err := p.qs.Index.Read(m.Topic, m.Queue, m.Offset, p.block)
+		p.block, p.blockQueue, p.blockFirst = p.block[:n], m.Queue, m.Offset
+		if _, removed := errors.AsType[*consumequeue.RemovedError](err); err != nil && !removed {
+			return entry, false, err
+		}
+		if n == 0 {
+			entry, ok = p.qs.CopyOf(m.Topic, m.Queue, m.Offset)
+			return entry, ok, nil
+		}
+	}
+	if entry = p.block[m.Offset-p.blockFirst]; !entry.Written() {
+		return entry, false, node.ErrIndexLost
+	}
+	return entry, true, nil
+}

@@ -1,0 +1,125 @@
+package query
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/state"
+)
+
+// peek answers with stable messages without leasing them. The range is fixed under the lock, and a worker reads it.
+func (qs *Queries) peek(o *request.Request, r *protocol.PeekRequest) {
+	slot, ok := qs.Topic(o, r.Topic)
+	if !ok || !node.HasQueue(o, int(r.Queue), int(qs.State.Topics.At(slot).Queues)) {
+		return
+	}
+	qs.Dispatch()
+	visible := qs.VisibleEnd(qs.State.Topics.QueuesOf(slot)[r.Queue])
+	topicID := qs.State.Topics.At(slot).ID
+	begin := qs.State.Topics.Queue(qs.State.Topics.QueuesOf(slot)[r.Queue]).Begin
+	maxBytes, offset := o.Client.MaxAnswerBytes(), max(r.Offset, begin)
+	if offset >= visible {
+		maxBytes = 0 // consumers use such a PEEK to check that the topic exists
+	}
+	o.Client.Defer(o, request.Job{Workers: &qs.PeekWorkers, Bytes: maxBytes, Answer: func() (protocol.Body, error) {
+		return qs.readPeek(topicID, r.Queue, offset, begin, visible, int(r.Max), maxBytes)
+	}})
+}
+
+// readPeek builds the answer to a PEEK, without the lock. It continues past deleted messages, because an empty answer
+// tells the client that there are no more.
+func (qs *Queries) readPeek(topic uint32, q uint16, offset, begin, visible uint64, most, maxBytes int) (protocol.Body, error) {
+	a := protocol.PeekAnswer{Begin: begin, End: max(begin, visible)}
+	entries := make([]consumequeue.Entry, most)
+	for more := true; more && offset < visible && len(a.Rows) == 0 && qs.Ctx.Err() == nil; {
+		n, err := qs.Index.Read(topic, q, offset, entries[:min(uint64(most), visible-offset)])
+		if removed, ok := errors.AsType[*consumequeue.RemovedError](err); ok && removed.Begin > offset {
+			offset, a.Begin = removed.Begin, removed.Begin
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		more = n > 0
+		if a.Records == nil {
+			a.Records = make([]byte, 0, answerBytes(entries[:n], maxBytes))
+		}
+		for i := 0; i < n && more; i++ {
+			if more, err = qs.peekOne(&a, topic, q, offset+uint64(i), entries[i], maxBytes); err != nil {
+				return nil, &protocol.RequestError{
+					Status: protocol.Unreadable, Message: fmt.Sprintf("offset %d: %v", offset+uint64(i), err), Detail: offset + uint64(i),
+				}
+			}
+		}
+		offset += uint64(n)
+	}
+	a.End = max(a.End, a.Begin)
+	return &a, nil
+}
+
+// answerBytes returns the most record bytes that a PEEK of these entries answers with.
+func answerBytes(entries []consumequeue.Entry, maxBytes int) (n int) {
+	for i := range entries {
+		size := codec.Padded(int(entries[i].Size))
+		if n > 0 && n+size > maxBytes {
+			break
+		}
+		n += size
+	}
+	return n
+}
+
+// peekOne adds a message to the answer of a PEEK, unless it was deleted. more is false if the answer is full.
+func (qs *Queries) peekOne(a *protocol.PeekAnswer, topic uint32, q uint16, offset uint64, entry consumequeue.Entry, maxBytes int) (more bool, err error) {
+	if !qs.IsValidEntry(entry) {
+		return false, node.ErrIndexLost
+	}
+	m := state.MessageName{Topic: topic, Queue: q, Offset: offset}
+	if entry.Position < qs.Log.First() {
+		at, copied := qs.CopyOf(topic, q, offset)
+		if copied {
+			entry = at
+		} else if state.WasDelayed(entry, m) {
+			return true, nil
+		}
+	}
+	size, at := codec.Padded(int(entry.Size)), len(a.Records)
+	if len(a.Rows) > 0 && at+size > maxBytes {
+		return false, nil
+	}
+	a.Records = append(a.Records, make([]byte, size)...)
+	err = qs.Log.ReadWhole(a.Records[at:], entry.Position)
+	if errors.Is(err, mmaplog.ErrRemoved) { // the segment was deleted just now
+		a.Records = a.Records[:at]
+		if _, copied := qs.CopyOf(topic, q, offset); copied || state.WasDelayed(entry, m) {
+			return qs.peekOne(a, topic, q, offset, entry, maxBytes)
+		}
+		a.Begin = offset + 1
+		return true, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	record := a.Records[at : at+int(entry.Size)]
+	h, _, _, err := codec.ReadRecord(record)
+	if err != nil {
+		return false, err
+	}
+	if h.Position != entry.Position || !state.IsRecordOf(record, h.Type, m, entry.Flags) {
+		return false, errors.New("the index names another record")
+	}
+	skip := 0
+	if entry.Flags&delay.QueueEntryFlag != 0 {
+		skip = codec.Delivered(a.Records[at:], offset)
+	}
+	qs.ShowWallTime(a.Records[at+skip:])
+	a.Rows = append(a.Rows, protocol.RecordRange{Offset: uint32(at + skip), Length: entry.Size - uint32(skip)})
+	return true, nil
+}

@@ -1,0 +1,43 @@
+package stats
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
+	"golang.org/x/sys/unix"
+)
+
+// processUse returns the CPU time and the resident anonymous memory, in bytes, of this process.
+func processUse() (cpu time.Duration, rssAnon uint64) {
+	var u unix.Rusage
+	if unix.Getrusage(unix.RUSAGE_SELF, &u) == nil {
+		cpu = time.Duration(u.Utime.Nano() + u.Stime.Nano())
+	}
+	status, err := os.ReadFile("/proc/self/status")
+	if err != nil {
+		return cpu, 0
+	}
+	if _, rest, ok := strings.Cut(string(status), "\nRssAnon:"); ok {
+		var kb uint64
+		if _, err := fmt.Sscan(rest, &kb); err == nil {
+			rssAnon = kb << 10
+		}
+	}
+	return cpu, rssAnon
+}
+
+// MemoryBytes returns the memory limit of the container or the memory of the machine, or 0 if it is unknown.
+func MemoryBytes() uint64 {
+	var s unix.Sysinfo_t
+	if unix.Sysinfo(&s) != nil {
+		return 0
+	}
+	machine := uint64(s.Totalram) * uint64(s.Unit)
+	if limit, err := memlimit.FromCgroup(); err == nil {
+		return min(limit, machine)
+	}
+	return machine // there is no limit, or none that can be read
+}

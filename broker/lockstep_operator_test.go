@@ -1,0 +1,81 @@
+package broker
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// stepOperator does something that an operator does while consumers are at work.
+func (d *lockstep) stepOperator() {
+	group := one(d.rnd, d.groups...)
+	switch d.rnd.IntN(8) {
+	case 0:
+		d.stepPurge(one(d.rnd, d.topics...))
+	case 1, 2:
+		d.stepFence(one(d.rnd, d.clients...))
+	case 3, 4:
+		d.stepHeld(group)
+	case 5, 6:
+		d.stepReset()
+		for _, group := range d.groups {
+			d.stepDead(group)
+		}
+	case 7:
+		d.stepCrash() // a loss of power is a restore of a recent backup
+	}
+}
+
+func (d *lockstep) stepPurge(topic string) {
+	d.say("%s is purged", topic)
+	d.met["purges"]++
+	if a := d.ask(protocol.OpPurgeTopic, &protocol.NameRequest{Name: topic}); a.Status != protocol.OK {
+		d.fail("PURGE_TOPIC: %s", a.Status)
+	}
+	for _, p := range d.m.parked {
+		p.asksAgain = p.asksAgain || p.topic == topic
+	}
+	d.commit()
+	d.answeredIf(func(a answer) bool { return a.Status == protocol.Empty }) // these tell the counts from before
+	d.m.purge(topic)
+	d.commit()
+	d.answered()
+	d.tick(0) // it opens the keys that messages of the topic had blocked
+}
+
+func (d *lockstep) stepFence(x *client) {
+	if !d.lives(x.session) {
+		return
+	}
+	d.say("session %x is fenced", x.session)
+	d.met["fences"]++
+	d.m.event++
+	s := d.m.sessions[x.session]
+	d.m.revokeSession(s)
+	d.m.endSession(s, protocol.ReasonSessionFenced)
+	if a := d.ask(protocol.OpFenceSession, &protocol.FenceSessionRequest{Session: s.id}); a.Status != protocol.OK {
+		d.fail("FENCE_SESSION: %s", a.Status)
+	}
+	d.settled()
+}
+
+// compareKeyHolds checks that the broker holds a key for each handler that may be running without a lease, and no other.
+func (d *lockstep) compareKeyHolds() {
+	var got, want []string
+	for id := range d.m.sessions {
+		for _, h := range d.e.node.State.Leases.KeyHoldsOf(id) {
+			got = append(got, fmt.Sprint(id, h.Token, modelPlace{h.Queue, h.Offset}, h.Key, h.UntilMs))
+		}
+	}
+	for _, g := range d.m.groups {
+		for _, h := range g.keys.stopping {
+			want = append(want, fmt.Sprint(h.session, h.token, h.at, codec.TagHash(h.key), h.untilMs))
+			d.met["keys held for handlers that are stopping"]++
+		}
+	}
+	slices.Sort(got)
+	slices.Sort(want)
+	d.same("holds on keys", got, want)
+}

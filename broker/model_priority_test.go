@@ -1,0 +1,235 @@
+package broker
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// The model of priorities and of the rate of a group, and the steps that exercise them. The broker may choose which
+// queue of a level and which topic of a group comes next.
+
+// modelStreak is how many pops a level serves before it leaves one to lower levels.
+const modelStreak = 9
+
+// modelLevels counts the pops of a subscription by rank: 0 is high, 1 is normal and 2 is low.
+type modelLevels struct {
+	served  [3]int // pops that took from the level since a lower level last overtook it
+	starved [3]int // consecutive pops that took from the level and nothing from the lower levels that had messages
+}
+
+func (t *modelTopic) rankOf(queue uint16) int { return [...]int{1, 0, 2}[queue/t.levelQueues] }
+
+// availableByRank returns how many messages of each level a pop is certain to find.
+func (m *model) availableByRank(g *modelGroup, topic string) (n [3]int) {
+	t := m.topics[topic]
+	for q, queue := range t.queues {
+		rank := t.rankOf(uint16(q))
+		if !g.byKey() {
+			x := m.onQueue(g, topic, uint16(q))
+			n[rank] += x.available()
+			continue
+		}
+		for offset, message := range queue {
+			at := modelPlace{uint16(q), uint64(offset)}
+			if e := g.subs[topic].entries[at]; e != nil && e.readySuspect() {
+				return [3]int{} // it keeps a place in the limits of its key
+			}
+			if m.open(g, topic, at) && m.keyRoom(g, message.key, m.nowMs) > 0 {
+				n[rank] = 1
+			}
+		}
+	}
+	return n
+}
+
+// checkLevels returns an error if the rows of a pop prefer a lower level out of turn, or starve one.
+func (m *model) checkLevels(g *modelGroup, p *modelPop, rows []modelRow) error {
+	t, levels := m.topics[p.topic], &g.subs[p.topic].levels
+	available := m.availableByRank(g, p.topic)
+	exact := !g.byKey() && p.maxBytes == protocol.MaxPopBytes // otherwise a row can take the room of another
+	var taken [3]int
+	var overtaken [3]bool
+	for i, r := range rows {
+		rank := t.rankOf(r.at.queue)
+		for higher := range rank {
+			overtaken[higher] = overtaken[higher] || (exact || i == 0) && taken[higher] < available[higher]
+		}
+		taken[rank]++
+	}
+	for rank := range 2 {
+		lowerWaits, lowerServed := slices.Max(available[rank+1:]) > 0, slices.Max(taken[rank+1:]) > 0
+		switch {
+		case overtaken[rank] && levels.served[rank] < modelStreak:
+			return fmt.Errorf("level %d is overtaken after %d pops; available %v", rank, levels.served[rank], available)
+		case overtaken[rank]:
+			levels.served[rank] = 0
+		case taken[rank] > 0:
+			levels.served[rank]++
+		}
+		switch {
+		case lowerServed || !lowerWaits || !exact:
+			levels.starved[rank] = 0
+		case taken[rank] > 0:
+			if levels.starved[rank]++; levels.starved[rank] > modelStreak {
+				return fmt.Errorf("level %d starves lower levels; available %v", rank, available)
+			}
+		}
+	}
+	return nil
+}
+
+// stepPriorities turns the priorities of a topic on.
+func (d *lockstep) stepPriorities(topic string) {
+	t := d.m.topics[topic]
+	d.say("%s gets priorities", topic)
+	if a := d.ask(protocol.OpPutTopic, withPriorities(topic, false, 0)); a.Status != protocol.OK {
+		d.fail("PUT_TOPIC: %s", a.Status)
+	}
+	t.levelQueues = cmp.Or(t.levelQueues, uint16(len(t.queues)))
+	d.queuesAdded(topic, 3*int(t.levelQueues))
+	d.met["topics with priorities"]++
+	d.settled()
+}
+
+// somePriority chooses the priority of the messages of a SEND, and keeps the queue of the request legal.
+func (d *lockstep) somePriority(req *protocol.SendRequest) (p protocol.Priority, properties []codec.Property) {
+	if n := int32(d.m.topics[req.Topic].levelQueues); n == 0 {
+		return p, nil
+	} else if req.Queue != protocol.AnyQueue {
+		req.Queue %= n
+		return p, nil
+	}
+	p = one(d.rnd, protocol.PriorityHigh, protocol.PriorityHigh, protocol.PriorityNormal, protocol.PriorityLow)
+	return p, []codec.Property{{Name: codec.PropertyPriority, Value: p.String()}}
+}
+
+// queueInLevel checks that a queue belongs to a priority, and returns its index within that level.
+func (d *lockstep) queueInLevel(topic string, p protocol.Priority, queue uint16) uint16 {
+	n := d.m.topics[topic].levelQueues
+	if n != 0 && queue/n != uint16(p) {
+		d.fail("a %s message is sent to queue %d, with %d queues per level", p, queue, n)
+	}
+	return queue - uint16(p)*n
+}
+
+// stepStreak takes single messages from one topic until its levels have had to take turns.
+func (d *lockstep) stepStreak() {
+	x, topic := one(d.rnd, d.clients...), one(d.rnd, d.topics...)
+	if d.m.topics[topic].levelQueues == 0 || !d.lives(x.session) {
+		return
+	}
+	for range 8 {
+		d.sendTo(topic)
+	}
+	for i := 0; i < modelStreak+3 && d.lives(x.session); i++ {
+		had := len(d.receipts)
+		req := popRequest(x.session, topic, 1)
+		req.FilterTags = d.someTags(x.group, topic)
+		if d.pop(x, req, false); len(d.receipts) == had {
+			return
+		}
+		d.ackSince(x, had)
+	}
+	d.met["streaks of pops with priorities"]++
+}
+
+// modelRate is what a group with a rate remembers of its starts.
+type modelRate struct {
+	lastUs  int64   // lease clock at which the newest start was due
+	any     bool    // there has been a start
+	token   uint64  // of the newest start, if it can be refunded
+	startMs []int64 // machine clock of the starts since the rate was changed; never modified in place
+}
+
+func (g *modelGroup) spacingUs() int64 {
+	n := int64(g.rules.MaxRate)
+	return (int64(g.rules.RatePerMs)*1000 + modelLateUs + n - 1) / n
+}
+
+// dueUs returns when the next start of a group is due, as seen at atMs. Idle time saves up at most modelLateUs.
+func (g *modelGroup) dueUs(atMs int64) int64 {
+	if !g.keys.rate.any {
+		return max(atMs*1000-modelLateUs, 0)
+	}
+	return max(atMs*1000-modelLateUs, g.keys.rate.lastUs+g.spacingUs())
+}
+
+// rateRoom returns how many messages a group may start at atMs.
+func (g *modelGroup) rateRoom(atMs int64) (n int) {
+	if g.rules.MaxRate == 0 {
+		return modelNoLimit
+	}
+	for us := g.dueUs(atMs); us <= atMs*1000; us += g.spacingUs() {
+		n++
+	}
+	return n
+}
+
+// startOfGroup counts one start, and returns an error if some period has too many.
+func (m *model) startOfGroup(g *modelGroup, token uint64) error {
+	if g.rules.MaxRate == 0 {
+		return nil
+	}
+	now, r := m.machineMs(), &g.keys.rate
+	recent := slices.DeleteFunc(slices.Clone(r.startMs), func(ms int64) bool { return now-ms >= int64(g.rules.RatePerMs) })
+	*r = modelRate{lastUs: g.dueUs(m.fineMs), any: true, token: token, startMs: append(recent, now)}
+	if len(r.startMs) > int(g.rules.MaxRate) {
+		return fmt.Errorf("starts at %v ms exceed %d in %d ms", r.startMs, g.rules.MaxRate, g.rules.RatePerMs)
+	}
+	return nil
+}
+
+// refundStartOfGroup takes back the start of a lease that no handler has seen, unless another start has followed.
+func (m *model) refundStartOfGroup(g *modelGroup, e *modelEntry) {
+	if r := &g.keys.rate; r.token == e.token && uint32(e.token>>32) == m.epoch {
+		r.lastUs -= g.spacingUs()
+		r.startMs = r.startMs[:max(len(r.startMs)-1, 0)]
+	}
+}
+
+// mayLineUp reports whether a new pop may have to take its turn behind waiting pops, which can use up the rate.
+func (m *model) mayLineUp(p *modelPop) bool {
+	group := m.sessions[p.session].group
+	g := m.groups[group]
+	return g.rules.MaxRate > 0 && len(g.subs) > 1 &&
+		slices.ContainsFunc(m.parked, func(other *modelPop) bool { return m.sessions[other.session].group == group })
+}
+
+// someRate gives some groups a rate.
+func (d *lockstep) someRate(rules *protocol.GroupRules) {
+	if d.rnd.IntN(3) == 0 {
+		rules.MaxRate, rules.RatePerMs = one[uint32](d.rnd, 2, 7, 30, 250), one[uint32](d.rnd, 1000, 1000, 3000)
+	}
+}
+
+// setRate changes the rate of a group that has one.
+func (d *lockstep) setRate(group string, starts uint32) {
+	g := d.m.groups[group]
+	if g.rules.MaxRate == 0 || g.rules.MaxRate == starts {
+		return
+	}
+	d.say("%s may start %d in %d ms", group, starts, g.rules.RatePerMs)
+	g.rules.MaxRate, g.keys.rate.token, g.keys.rate.startMs = starts, 0, nil
+	req := protocol.GroupRequest{Name: group, Rules: protocol.GroupRules{MaxRate: starts}}
+	if a := d.ask(protocol.OpUpdateGroup, &req); a.Status != protocol.OK {
+		d.fail("UPDATE_GROUP: %s", a.Status)
+	}
+	d.met["rates of groups changed"]++
+	d.settled()
+}
+
+// stepPriorityOrRate is one random step of this file.
+func (d *lockstep) stepPriorityOrRate() {
+	switch d.rnd.IntN(5) {
+	case 0:
+		d.stepPriorities(one(d.rnd, d.topics...))
+	case 1, 2:
+		d.stepStreak()
+	default:
+		d.setRate(one(d.rnd, d.groups...), one[uint32](d.rnd, 1, 5, 40, 500))
+	}
+}

@@ -1,0 +1,150 @@
+package broker
+
+import (
+	"slices"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// The model of revoked leases, and of starts that no handler has used.
+//
+// The invariant about keys is in takeByKey and mayRun: no message starts or comes back while its key has as many
+// handlers as its limit allows. A handler counts while its lease lasts, and after a revocation until it has stopped.
+
+// modelHandler is a handler whose lease was revoked.
+type modelHandler struct {
+	session, token uint64
+	at             modelPlace
+	key            string
+	untilMs        int64 // it has stopped by then
+}
+
+// stoppingOn returns how many handlers of revoked leases may be running on a key.
+func (g *modelGroup) stoppingOn(key string) (n int) {
+	for _, h := range g.keys.stopping {
+		if h.key == key {
+			n++
+		}
+	}
+	return n
+}
+
+// revoke notes that the handler of a message, if it has one, is about to lose its lease. It stops by untilMs.
+func (m *model) revoke(group, topic string, at modelPlace, untilMs int64) {
+	g := m.groups[group]
+	if e := g.subs[topic].entries[at]; e.state == modelLeased && m.hasLine(group, topic, at) {
+		h := modelHandler{e.session, e.token, at, m.keyAt(topic, at), min(e.endMs, untilMs)}
+		g.keys.stopping = append(g.keys.stopping, h)
+	}
+}
+
+func (m *model) revokeQueue(group, topic string, queue uint16) {
+	for at := range m.groups[group].subs[topic].entries {
+		if at.queue == queue {
+			m.revoke(group, topic, at, 1<<62)
+		}
+	}
+}
+
+// revokeSession revokes the leases of a session that is about to be fenced.
+func (m *model) revokeSession(s *modelSession) {
+	for topic, sub := range m.groups[s.group].subs {
+		for at, e := range sub.entries {
+			if e.session == s.id {
+				m.revoke(s.group, topic, at, 1<<62)
+			}
+		}
+	}
+}
+
+// sessionEnds stops the handlers of a session. Those of a fenced one run until their client notices its timeout.
+func (m *model) sessionEnds(s *modelSession, why protocol.Reason) {
+	if why != protocol.ReasonSessionFenced {
+		m.stopHandlers(func(h modelHandler) bool { return h.session == s.id })
+		return
+	}
+	g := m.groups[s.group]
+	for i := range g.keys.stopping {
+		if h := &g.keys.stopping[i]; h.session == s.id {
+			h.untilMs = min(h.untilMs, s.seenMs+int64(g.rules.SessionTimeoutMs))
+		}
+	}
+}
+
+// answered notes that a session has acked or released the lease of r, which shows that its handler has returned.
+func (m *model) answered(session uint64, r modelReceipt) {
+	m.stopHandlers(func(h modelHandler) bool {
+		return r.authentic && r.session == session && h.session == session && h.token == r.token && h.at == r.at
+	})
+}
+
+func (m *model) stopHandlers(stopped func(modelHandler) bool) {
+	for _, g := range m.groups {
+		g.keys.stopping = slices.DeleteFunc(g.keys.stopping, stopped)
+	}
+}
+
+// refuseForKey is the answer to a reclaim whose key has no room. Token and age are those of the lease before, if the
+// broker knows the message together with its key.
+func (m *model) refuseForKey(e *modelEntry) *protocol.SettleResult {
+	if e == nil {
+		return m.refusal(protocol.Stale, protocol.ReasonSessionExpired, 0, 0)
+	}
+	return m.refusal(protocol.Stale, protocol.ReasonSessionExpired, e.token, e.sinceMs)
+}
+
+// refundStart takes back the start of the lease e, which no handler has seen, unless its key has started again since.
+func (m *model) refundStart(e *modelEntry) {
+	g := m.groups[m.sessions[e.session].group]
+	m.refundStartOfGroup(g, e)
+	for topic, sub := range g.subs {
+		for at, other := range sub.entries {
+			key := m.keyAt(topic, at)
+			perSecond := g.limitOf(key).perSecond
+			if other != e || perSecond == modelNoLimit || g.keys.newest[key] != e.token || uint32(e.token>>32) != m.epoch {
+				continue
+			}
+			g.keys.next[key] -= int64((modelSpreadUs + perSecond - 1) / perSecond)
+			if g.keys.next[key] <= m.fineMs*1000-modelLateUs {
+				g.keys.next[key] = 0
+			}
+			if began := g.keys.began[key]; len(began) > 0 {
+				g.keys.began[key] = began[:len(began)-1]
+			}
+		}
+	}
+}
+
+// purge removes all messages of a topic. Its groups get new subscriptions that begin behind them.
+func (m *model) purge(topic string) {
+	t := m.topics[topic]
+	clear(t.keys)
+	for q, queue := range t.queues {
+		t.begins[q] = uint64(len(queue))
+	}
+	for _, s := range m.sessions {
+		for _, slot := range s.slots {
+			slot.purged = slot.purged || slot.topic == topic
+		}
+	}
+	var groups []string
+	for name, g := range m.groups {
+		if g.subs[topic] != nil {
+			groups = append(groups, name)
+		}
+	}
+	slices.SortFunc(groups, func(a, b string) int {
+		return int(m.groups[a].subs[topic].id) - int(m.groups[b].subs[topic].id)
+	})
+	for _, name := range groups {
+		for q := range t.queues {
+			m.revokeQueue(name, topic, uint16(q))
+		}
+		subs := m.groups[name].subs
+		subs[topic] = &modelSub{
+			id: m.nextSub, starts: slices.Clone(t.begins), entries: map[modelPlace]*modelEntry{}, filter: subs[topic].filter,
+			newFirst: map[uint16]bool{}, skipped: map[modelPlace]bool{}, void: map[uint16]uint64{},
+		}
+		m.nextSub++
+	}
+}

@@ -1,0 +1,160 @@
+package broker
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// The model of REPORT_STALLED. The heartbeats of a history report no held messages, so no session stalls entirely.
+
+// modelStalls is what decides about the reports of a session. A restart forgets it.
+type modelStalls struct {
+	recovered bool // the session is older than the broker's start
+	beaten    bool
+	beatMs    int64        // of the newest heartbeat
+	trustedMs int64        // reports before this time are ignored
+	release   []modelLease // by the next tick
+}
+
+type modelLease struct {
+	topic string
+	at    modelPlace
+	token uint64
+}
+
+func (m *model) noteBeat(s *modelSession) {
+	rules, x := &m.groups[s.group].rules, &s.stalls
+	if !x.beaten && x.recovered || x.beaten && m.fineMs-x.beatMs > 2*int64(rules.HeartbeatMs) {
+		x.trustedMs = m.fineMs + int64(rules.SessionTimeoutMs)
+	}
+	x.beaten, x.beatMs = true, m.fineMs
+}
+
+// trusts reports whether the heartbeats of a session have been regular for long enough.
+func (m *model) trusts(s *modelSession) bool {
+	x := &s.stalls
+	return x.beaten && m.fineMs-x.beatMs <= 2*int64(m.groups[s.group].rules.HeartbeatMs) && m.fineMs >= x.trustedMs
+}
+
+// sortedLeases returns the leases of a session in a fixed order.
+func (m *model) sortedLeases(s *modelSession) (list []modelLease) {
+	for topic, sub := range m.groups[s.group].subs {
+		for at, e := range sub.entries {
+			if e.state == modelLeased && e.session == s.id {
+				list = append(list, modelLease{topic, at, e.token})
+			}
+		}
+	}
+	slices.SortFunc(list, func(a, b modelLease) int {
+		return cmp.Or(cmp.Compare(a.token, b.token), cmp.Compare(a.at.queue, b.at.queue),
+			cmp.Compare(a.at.offset, b.at.offset))
+	})
+	return list
+}
+
+// reportStalled returns the answer to a report, and whether the report marks the session.
+func (m *model) reportStalled(s *modelSession, jobs []protocol.StalledJob) (revoked []uint16, marks bool) {
+	if !m.trusts(s) {
+		return nil, false
+	}
+	g, held := m.groups[s.group], m.sortedLeases(s)
+	for i, x := range jobs {
+		if uint64(x.IdleMs) < g.rules.StalledMs {
+			continue
+		}
+		marks = true
+		k := slices.IndexFunc(held, func(l modelLease) bool {
+			return l.token == x.Token && l.at == modelPlace{x.Queue, x.Offset}
+		})
+		switch {
+		case g.rules.OnStalled != protocol.OnStalledRelease:
+		case k < 0:
+			revoked = append(revoked, uint16(i))
+		case m.fineMs-g.subs[held[k].topic].entries[held[k].at].sinceMs >= int64(g.rules.StalledMs):
+			s.stalls.release = append(s.stalls.release, held[k])
+		}
+	}
+	return revoked, marks
+}
+
+// releaseStalled ends the reported leases that have outlasted the other timers of a tick. Each counts as an expiry.
+func (m *model) releaseStalled() {
+	m.event++
+	for _, s := range m.sessions {
+		g := m.groups[s.group]
+		for _, l := range s.stalls.release {
+			e := g.subs[l.topic].entries[l.at]
+			if e.state != modelLeased || !m.trusts(s) {
+				continue
+			}
+			m.revoke(s.group, l.topic, l.at, m.fineMs+int64(g.rules.InvisibleMs))
+			if e.counts.expiries++; reaches(e.counts.expiries, g.rules.MaxExpiries) {
+				m.die(e, protocol.ReasonReleased)
+			} else {
+				m.giveBack(e, protocol.ReasonReleased, 0)
+			}
+			e.taken = true
+			for _, p := range m.parked {
+				p.asksAgain = p.asksAgain || p.session == s.id
+			}
+		}
+		s.stalls.release = nil
+	}
+}
+
+func (d *lockstep) someStallRules(rules *protocol.GroupRules) {
+	rules.StalledMs = 1000
+	rules.OnStalled = one(d.rnd, protocol.OnStalledMark, protocol.OnStalledRelease, protocol.OnStalledRelease)
+}
+
+// stepStalled lets some time pass with regular heartbeats, and then has a consumer report some of its jobs.
+func (d *lockstep) stepStalled() {
+	x := one(d.rnd, d.clients...)
+	for _, other := range d.clients {
+		if d.lives(other.session) && (!d.lives(x.session) || d.m.held(other.session) > d.m.held(x.session)) {
+			x = other
+		}
+	}
+	for range d.rnd.IntN(7) {
+		for _, other := range d.clients {
+			d.beat(other)
+		}
+		d.tick(250)
+	}
+	if d.beat(x); !d.lives(x.session) {
+		return
+	}
+	s, _ := d.m.call(x.session)
+	req := protocol.ReportStalledRequest{Session: s.id}
+	for _, l := range d.m.sortedLeases(s) {
+		if d.rnd.IntN(3) > 0 {
+			req.Jobs = append(req.Jobs, protocol.StalledJob{
+				Token: l.token + one[uint64](d.rnd, 0, 0, 0, 1<<20), Queue: l.at.queue, Offset: l.at.offset,
+				IdleMs: one[uint32](d.rnd, 999, 1000, 60_000),
+			})
+		}
+	}
+	d.say("session %x reports the stalled jobs %+v", s.id, req.Jobs)
+	var got protocol.ReportStalledAnswer
+	one(d.rnd, d.conns...).ok(protocol.OpReportStalled, 0, &req, &got)
+	revoked, marks := d.m.reportStalled(s, req.Jobs)
+	d.same("revoked jobs", append([]uint16(nil), got.Revoked...), revoked)
+	d.met["leases of stalled handlers released"] += len(s.stalls.release)
+	if !d.m.trusts(s) {
+		d.met["reports that are ignored"]++
+	}
+	d.tick(1)
+	if marks && !d.isMarked(s.id) {
+		d.fail("session %x is not marked as stalled", s.id)
+	}
+}
+
+func (d *lockstep) isMarked(session uint64) bool {
+	sec := d.e.enter()
+	defer sec.Unlock()
+	s, _ := sec.State.Sessions.Session(session)
+	_, _, stalled := d.e.leader().SessionWork(s.Slot)
+	return stalled
+}

@@ -1,0 +1,119 @@
+package broker
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// The model of suspects. Which session is reserved for a suspect is left to the broker, and the model does not know the
+// connection of a pop. suspects_test.go covers both.
+
+func (e *modelEntry) suspect() bool { return e.counts.losses >= 2 && e.workerLost && !e.cancelled }
+
+func (e *modelEntry) readySuspect() bool {
+	return e.state == modelWaiting && e.ready > 0 && e.suspect()
+}
+
+// countLoss counts a session loss and reports whether it makes the message a dead letter.
+func (g *modelGroup) countLoss(e *modelEntry, alone bool) bool {
+	e.counts.losses++
+	return reaches(e.counts.losses, g.rules.MaxSessionLosses) && (alone || g.rules.MaxSessionLosses <= 2)
+}
+
+// absent reports whether a session has missed two heartbeats.
+func (m *model) absent(session uint64) bool {
+	s := m.sessions[session]
+	return m.fineMs-s.seenMs >= 2*int64(m.groups[s.group].rules.HeartbeatMs)
+}
+
+// runsAlone reports whether a session holds a suspect and nothing else.
+func (m *model) runsAlone(session uint64) bool {
+	for _, sub := range m.groups[m.sessions[session].group].subs {
+		for _, e := range sub.entries {
+			if e.state == modelLeased && e.session == session {
+				return e.suspect() && m.held(session) == 1
+			}
+		}
+	}
+	return false
+}
+
+// mayBeHeldBack reports whether a suspect may be the reason why p gets nothing.
+func (m *model) mayBeHeldBack(p *modelPop) bool {
+	for _, sub := range m.groups[m.sessions[p.session].group].subs {
+		for _, e := range sub.entries {
+			if e.readySuspect() {
+				return true
+			}
+		}
+	}
+	return m.runsAlone(p.session)
+}
+
+// suspectsFor lists the ready suspects that p may get, as far as its session and the limits of queues and keys decide.
+func (m *model) suspectsFor(p *modelPop, atMs int64) map[modelPlace]bool {
+	g := m.groups[m.sessions[p.session].group]
+	if m.held(p.session) > 0 || m.absent(p.session) {
+		return nil
+	}
+	places := map[modelPlace]bool{}
+	for at, e := range g.subs[p.topic].entries {
+		// onQueue has subtracted the place of the suspect from the room.
+		if e.readySuspect() && m.onQueue(g, p.topic, at.queue).room >= 0 &&
+			(!g.byKey() || m.keyRoom(g, m.keyAt(p.topic, at), atMs) > 0 && m.takeByKey(g, p.topic, at) == nil) {
+			places[at] = true
+		}
+	}
+	return places
+}
+
+func (m *model) mayGetSuspect(p *modelPop) bool { return len(m.suspectsFor(p, m.fineMs)) > 0 }
+
+// mustGetSuspect reports whether p is certain to get a suspect: no other session, which might share its connection, is
+// running one.
+func (m *model) mustGetSuspect(p *modelPop) bool {
+	if len(m.suspectsFor(p, m.nowMs)) == 0 {
+		return false
+	}
+	for id := range m.sessions {
+		if m.runsAlone(id) {
+			return false
+		}
+	}
+	return true
+}
+
+// checkSuspects checks the rows of a pop against the rules for suspects, and reports whether they are a suspect.
+func (m *model) checkSuspects(p *modelPop, rows []modelRow) (alone bool, err error) {
+	sub := m.groups[m.sessions[p.session].group].subs[p.topic]
+	for _, r := range rows {
+		if e := sub.entries[r.at]; e != nil && e.suspect() {
+			if len(rows) > 1 || !m.suspectsFor(p, m.fineMs)[r.at] {
+				return false, fmt.Errorf("the suspect at %v is granted in %d rows to a session that holds %d messages",
+					r.at, len(rows), m.held(p.session))
+			}
+			return true, nil
+		}
+	}
+	if m.mustGetSuspect(p) {
+		return false, errors.New("an empty session gets other messages although a suspect waits")
+	}
+	return false, nil
+}
+
+// stepKillWorker has a worker take what it can get, die and start again, up to three times.
+func (d *lockstep) stepKillWorker(x *client) {
+	topic := one(d.rnd, d.topics...)
+	for range 1 + d.rnd.IntN(3) {
+		if d.lives(x.session) {
+			d.pop(x, popRequest(x.session, topic, 4), false)
+		}
+		d.names++
+		req := protocol.RegisterRequest{Group: x.group, ConsumerID: x.consumer}
+		copy(req.Nonce[:], fmt.Sprint(d.names))
+		d.register(x, req)
+		d.settled()
+	}
+}

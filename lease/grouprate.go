@@ -1,0 +1,110 @@
+package lease
+
+import (
+	"slices"
+
+	"github.com/leasemq/leasemq/codec"
+)
+
+// The rate of a whole group works like the rate of a key. The group's next start is kept in the busyKey with the hash
+// wholeGroup, which no message has. It thereby shares the timers, the KEY_START record and the snapshot row of keys.
+// That busyKey has no lines, and exists from the group's first start until its rate is removed.
+
+// wholeGroup is the key hash that stands for all messages of a group.
+const wholeGroup = 0
+
+// GroupRate limits a group to Starts messages in PerMs milliseconds. The zero value is no limit.
+type GroupRate struct{ Starts, PerMs uint32 }
+
+// spacingUs returns the time between two starts. As for a key, it includes a share of slackUs, so that no period has
+// more starts than the limit.
+func (r GroupRate) spacingUs() int64 {
+	return (int64(r.PerMs)*1000 + slackUs + int64(r.Starts) - 1) / int64(r.Starts)
+}
+
+// StartRoom returns how many messages a group may start at nowMs on the lease clock, and whether the group has a rate.
+func (t *Table) StartRoom(group uint32, nowMs int64) (room int, limited bool) {
+	g := t.keyed[group]
+	if g == nil || g.Rate.Starts == 0 {
+		return 1 << 30, false
+	}
+	nextUs := int64(0)
+	if k := t.keys.find(group, wholeGroup); k != 0 {
+		nextUs = t.keys.rows.At(k).nextUs
+	}
+	if lateUs := min(nowMs*1000-nextUs, slackUs); lateUs >= 0 {
+		room = int(lateUs/g.Rate.spacingUs()) + 1
+	}
+	return room, true
+}
+
+// RateTurns returns the slots of a group's subscriptions in the order in which they get its next starts. It returns nil
+// unless the group has a rate, may start a message at nowMs and reads several topics.
+func (t *Table) RateTurns(group uint32, nowMs int64) []uint32 {
+	if room, limited := t.StartRoom(group, nowMs); !limited || room == 0 || len(t.ofGroup[group]) < 2 {
+		return nil
+	}
+	subs := t.ofGroup[group]
+	next := slices.Index(subs, t.keyed[group].startedSub) + 1
+	return slices.Concat(subs[next:], subs[:next])
+}
+
+// countStarts charges the leases of a GRANT_BY_KEY to the rate of the group of the subscription in a slot.
+func (t *Table) countStarts(slot uint32, grant *granting) {
+	group := t.subs.At(slot).group
+	g := t.keyed[group]
+	if g == nil || g.Rate.Starts == 0 || grant.lent == 0 {
+		return
+	}
+	k := t.keys.find(group, wholeGroup)
+	if k == 0 {
+		k = t.keys.add(busyKey{hash: wholeGroup, group: group})
+	}
+	key := t.keys.rows.Mut(k)
+	key.nextUs = max(key.nextUs, grant.startMs*1000-slackUs) + int64(grant.lent)*g.Rate.spacingUs()
+	key.newest, g.startedSub = grant.token, slot
+	t.awaitStart(k)
+}
+
+// awaitStart sets the timer for the next start of a group, or calls OnStartRoom if that time has come.
+func (t *Table) awaitStart(k uint32) {
+	key := t.keys.rows.At(k)
+	if key.nextUs > t.wheel.Now()*1000 {
+		t.keyWheel.Schedule(k, (key.nextUs+999)/1000)
+		return
+	}
+	t.keyWheel.Cancel(k)
+	if t.OnStartRoom != nil {
+		for _, slot := range t.ofGroup[key.group] {
+			t.OnStartRoom(slot)
+		}
+	}
+}
+
+// changeRate moves the next start of a group, so that it follows the newest start by the spacing of the new rate.
+func (t *Table) changeRate(group uint32, from, to GroupRate) {
+	k := t.keys.find(group, wholeGroup)
+	switch {
+	case k == 0 || from == to:
+	case to.Starts == 0:
+		t.keyWheel.Cancel(k)
+		t.keys.remove(k)
+	default:
+		key := t.keys.rows.Mut(k)
+		key.nextUs += to.spacingUs() - from.spacingUs()
+		key.newest = 0 // a refund would return the new spacing for a start that has used the old one
+		t.awaitStart(k)
+	}
+}
+
+// RefundedGroupStart is RefundedStart for the rate of the whole group.
+func (t *Table) RefundedGroupStart(slot uint32, queue uint16, offset uint64) (r codec.KeyStartRow, ok bool) {
+	group := t.subs.At(slot).group
+	k := t.keys.find(group, wholeGroup)
+	_, e := t.lookup(slot, queue, offset)
+	if epoch, _ := t.Number(); k == 0 || e == nil || t.keys.rows.At(k).newest != e.token || uint32(e.token>>32) != epoch {
+		return r, false
+	}
+	nextUs := t.keys.rows.At(k).nextUs - t.keyed[group].Rate.spacingUs()
+	return codec.KeyStartRow{Group: group, Key: wholeGroup, NextUs: nextUs}, true
+}

@@ -1,0 +1,163 @@
+package lease
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/slab"
+	"github.com/leasemq/leasemq/timingwheel"
+)
+
+// keyHolds are the holds on keys. A lease that is revoked (by a reset, a purge, a release and so on) ends in the table
+// at once, but its handler needs time to stop. Until then a hold counts against the key as the lease did.
+//
+// A hold belongs to no subscription, so it outlives the message and its topic. Only KEY_HOLDS records begin and end
+// holds. The broker decides when: see broker/internal/leader/keyhold.
+type keyHolds struct {
+	rows *slab.Slab[codec.KeyHold]
+
+	// Derived from rows.
+	bySession map[uint64]map[heldLease]uint32
+	perKey    map[groupKey]uint32
+	wheel     *timingwheel.Wheel
+}
+
+// heldLease identifies a lease among those of one session.
+type heldLease struct {
+	token, offset uint64
+	queue         uint16
+}
+
+type groupKey struct {
+	group uint32
+	hash  uint64
+}
+
+func newKeyHolds() keyHolds {
+	return keyHolds{
+		rows: slab.New[codec.KeyHold](), bySession: map[uint64]map[heldLease]uint32{}, perKey: map[groupKey]uint32{},
+		wheel: timingwheel.New(0),
+	}
+}
+
+// ApplyKeyHolds applies a KEY_HOLDS record.
+func (t *Table) ApplyKeyHolds(r *codec.KeyHolds) {
+	for _, h := range r.Holds {
+		i := t.holds.bySession[h.Session][heldLease{h.Token, h.Offset, h.Queue}]
+		if i == 0 && h.UntilMs == 0 {
+			t.violate("end of a hold of session %d on offset %d, which does not exist", h.Session, h.Offset)
+			continue
+		}
+		if i != 0 {
+			t.holds.remove(i)
+		}
+		if h.UntilMs != 0 {
+			t.holds.add(h)
+		}
+		if k := t.keys.find(h.Group, h.Key); k != 0 {
+			t.reopen(k)
+		}
+	}
+}
+
+func (s *keyHolds) add(h codec.KeyHold) {
+	i := s.rows.Alloc()
+	*s.rows.Mut(i) = h
+	if s.bySession[h.Session] == nil {
+		s.bySession[h.Session] = map[heldLease]uint32{}
+	}
+	s.bySession[h.Session][heldLease{h.Token, h.Offset, h.Queue}] = i
+	s.perKey[groupKey{h.Group, h.Key}]++
+	s.wheel.Schedule(i, h.UntilMs)
+}
+
+func (s *keyHolds) remove(i uint32) {
+	h := s.rows.At(i)
+	delete(s.bySession[h.Session], heldLease{h.Token, h.Offset, h.Queue})
+	if len(s.bySession[h.Session]) == 0 {
+		delete(s.bySession, h.Session)
+	}
+	key := groupKey{h.Group, h.Key}
+	if s.perKey[key]--; s.perKey[key] == 0 {
+		delete(s.perKey, key)
+	}
+	s.wheel.Cancel(i)
+	s.rows.Free(i)
+}
+
+// HasKeyHolds reports whether a session has any hold.
+func (t *Table) HasKeyHolds(session uint64) bool { return len(t.holds.bySession[session]) > 0 }
+
+// KeyHoldOf returns the hold that replaced the lease of a receipt, if there is one.
+func (t *Table) KeyHoldOf(r *Receipt) (h codec.KeyHold, ok bool) {
+	if i := t.holds.bySession[r.Session][heldLease{r.Token, r.Offset, r.Queue}]; i != 0 {
+		return *t.holds.rows.At(i), true
+	}
+	return h, false
+}
+
+// KeyHoldsOf returns the holds of a session.
+func (t *Table) KeyHoldsOf(session uint64) (list []codec.KeyHold) {
+	for _, i := range t.holds.bySession[session] {
+		list = append(list, *t.holds.rows.At(i))
+	}
+	slices.SortFunc(list, compareHolds)
+	return list
+}
+
+// DueKeyHolds returns at most limit holds whose time is over at the lease clock nowMs, and reports whether there are
+// more. A hold that the caller does not end is returned again later.
+func (t *Table) DueKeyHolds(nowMs int64, limit int) (due []codec.KeyHold, more bool) {
+	more = t.holds.wheel.Advance(nowMs, limit, func(i uint32) {
+		due = append(due, *t.holds.rows.At(i))
+		t.holds.wheel.Schedule(i, nowMs+1)
+	})
+	return due, more
+}
+
+// KeyHoldFor returns the hold that would keep the key of a lease busy until the lease ends. The caller fills in the
+// session. ok is false if the message is not leased or counts against no key.
+func (t *Table) KeyHoldFor(slot uint32, queue uint16, offset uint64) (h codec.KeyHold, ok bool) {
+	i, e := t.lookup(slot, queue, offset)
+	if e == nil || e.state != leased {
+		return h, false
+	}
+	return t.keyHoldFor(i)
+}
+
+func (t *Table) keyHoldFor(i uint32) (h codec.KeyHold, ok bool) {
+	l := t.lineOf(i)
+	if l == 0 {
+		return h, false
+	}
+	e, key := t.entries.At(i), t.keys.rows.At(t.lines.At(l).key)
+	return codec.KeyHold{
+		Token: e.token, Queue: t.cursors.At(e.cursor).queue, Offset: e.offset,
+		Group: key.group, Key: key.hash, UntilMs: e.atMs,
+	}, true
+}
+
+func compareHolds(a, b codec.KeyHold) int {
+	return cmp.Or(cmp.Compare(a.Session, b.Session), cmp.Compare(a.Token, b.Token),
+		cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.Offset, b.Offset))
+}
+
+// sortedHolds returns all holds in an order that does not depend on their slots.
+func sortedHolds(rows *slab.Slab[codec.KeyHold]) (list []codec.KeyHold) {
+	for i := uint32(1); i < rows.End(); i++ {
+		if rows.Used(i) {
+			list = append(list, *rows.At(i))
+		}
+	}
+	slices.SortFunc(list, compareHolds)
+	return list
+}
+
+// keyHolds writes the snapshot rows of all holds.
+func (w *rowWriter) keyHolds() {
+	for part := range slices.Chunk(sortedHolds(w.v.holds), codec.MaxKeyHolds) {
+		row := codec.KeyHolds{Holds: part}
+		w.row(codec.RowKeyHolds, row.Append(w.buf))
+	}
+}

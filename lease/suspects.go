@@ -1,0 +1,118 @@
+package lease
+
+import "github.com/leasemq/leasemq/codec"
+
+// A suspect is a message that may be killing its workers: it has lost SuspectLosses sessions or more, and its last
+// attempt ended with such a loss. The broker runs a suspect alone in its session (broker/internal/leader/suspects.go).
+//
+// A ready suspect is on the same list as any other ready message. Each cursor also has a tree of its ready suspects, so
+// that a pop finds one without walking the lists. The tree is derived.
+
+// SuspectLosses is the number of session losses from which a message is a suspect.
+const SuspectLosses = 2
+
+// suspectTree names the tree of ready suspects of a cursor to the index.
+func suspectTree(cursor uint32) uint32 { return cursor | 1<<27 }
+
+// suspect reports whether a leased or waiting message is a suspect. A grant keeps the ending of the previous lease.
+func (e *entry) suspect() bool { return e.losses >= SuspectLosses && e.ending.cause() == CauseLost }
+
+// addSuspect adds entry i, which has become ready, to the tree of its cursor if it is a suspect.
+func (t *Table) addSuspect(i uint32) {
+	if e := t.entries.At(i); e.suspect() {
+		c := t.cursors.Mut(e.cursor)
+		t.index.set(suspectTree(e.cursor), &c.suspects, e.offset, i)
+		c.nSuspects++
+		t.subs.Mut(c.sub).suspects++
+		if l := t.lineOf(i); l != 0 {
+			t.lines.Mut(l).parkedFirst = false // blocked messages would take all the room of its key
+		}
+	}
+}
+
+// removeSuspect undoes addSuspect when entry i stops being ready.
+func (t *Table) removeSuspect(c *cursor, i uint32) {
+	if e := t.entries.At(i); e.suspect() {
+		t.index.remove(suspectTree(e.cursor), &c.suspects, e.offset)
+		c.nSuspects--
+		t.subs.Mut(c.sub).suspects--
+	}
+}
+
+// Abandon applies an ABANDON record. It is like Expire, but counts session losses instead of expiries.
+func (t *Table) Abandon(r *codec.Abandon, stampMs int64) {
+	for k := range r.Entries {
+		x := &r.Entries[k]
+		if c, i := t.dueLease(x, stampMs); i != 0 {
+			bump8(&t.entries.Mut(i).losses)
+			t.giveBack(c, i, x.AtMs, stampMs, endedAbandoned)
+		}
+	}
+}
+
+// HasSuspects reports whether a subscription has ready suspects, including those whose key has no room.
+func (t *Table) HasSuspects(slot uint32) bool { return t.subs.At(slot).suspects > 0 }
+
+// IsSuspect reports whether a leased or waiting message is a suspect.
+func (t *Table) IsSuspect(slot uint32, queue uint16, offset uint64) bool {
+	e := t.find(slot, queue, offset)
+	return e != nil && e.suspect()
+}
+
+// NextSuspect returns the lowest offset in a queue of a ready suspect that its key allows to start at nowMs on the
+// lease clock. ok is false if there is none.
+func (t *Table) NextSuspect(slot uint32, queue uint16, nowMs int64) (offset uint64, ok bool) {
+	c := t.cursors.At(t.queues[slot][queue])
+	if c.nSuspects == 0 {
+		return 0, false
+	}
+	t.index.walk(&c.suspects, func(at uint64, i uint32) bool {
+		offset, ok = at, t.keyAllowsStart(i, nowMs)
+		return !ok
+	})
+	return offset, ok
+}
+
+// keyAllowsStart reports whether the order and the limits of its key allow the ready entry i to start.
+func (t *Table) keyAllowsStart(i uint32, nowMs int64) bool {
+	l := t.lineOf(i)
+	if l == 0 {
+		return true
+	}
+	k := t.lines.At(l).key
+	room, _ := t.room(k, nowMs)
+	allowed := room > 0
+	if g := t.keyed[t.keys.rows.At(k).group]; allowed && g != nil && g.Ordered {
+		if e := t.entries.At(i); e.offset >= t.cursors.At(e.cursor).next { // the cursor may yet find earlier messages
+			return false
+		}
+		t.EachOfKey(OpenKey{line: l}, false, func(first uint64, _ bool) bool {
+			allowed = first == t.entries.At(i).offset
+			return false
+		})
+	}
+	return allowed
+}
+
+// RunsAlone reports whether the session in a slot holds a suspect and nothing else.
+func (t *Table) RunsAlone(holder uint32) bool {
+	l := t.leasesOf(holder)
+	return l.count == 1 && t.entries.At(l.head).suspect()
+}
+
+// auditSuspects reports whether the trees and counts of a subscription have exactly its ready suspects.
+func (t *Table) auditSuspects(slot uint32) bool {
+	total, ok := uint32(0), true
+	for _, ci := range t.queues[slot] {
+		c, n := t.cursors.At(ci), uint32(0)
+		t.index.walk(&c.tree, func(offset uint64, i uint32) bool {
+			if e := t.entries.At(i); e.state == waiting && e.ready && e.suspect() {
+				n++
+				ok = ok && t.index.get(suspectTree(ci), &c.suspects, offset) == i
+			}
+			return true
+		})
+		total, ok = total+n, ok && n == c.nSuspects
+	}
+	return ok && total == t.subs.At(slot).suspects
+}

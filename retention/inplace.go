@@ -1,0 +1,59 @@
+package retention
+
+import (
+	"slices"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/state"
+)
+
+// An assigned group has only an offset per queue, so KEEP records cannot set its unread messages aside (unread.go).
+// Instead the queue keeps beginning at the group's offset, and all its messages in the segment from that offset on are
+// copied forward. They stay at their place in the queue, like the messages of a sparse segment (sparse.go).
+
+// inPlace is the part of a segment that stays in its queues for assigned groups.
+type inPlace struct {
+	runs   []lateRun                  // the offsets to copy
+	from   map[state.QueueName]uint64 // where each of these queues begins afterwards
+	begins []codec.QueueBegin         // what segment.begins would be if nothing stayed
+}
+
+// keepInPlace makes the queues of the runs begin no later than the slowest of their groups.
+func (s *segment) keepInPlace(runs []unreadRun) {
+	if len(runs) == 0 {
+		return
+	}
+	p := inPlace{from: map[state.QueueName]uint64{}, begins: slices.Clone(s.begins)}
+	for _, u := range runs {
+		if from, ok := p.from[u.QueueName]; !ok || u.from < from {
+			p.from[u.QueueName] = u.from
+		}
+	}
+	for i := range s.begins {
+		q := &s.begins[i]
+		name := state.QueueName{Topic: q.Topic, Queue: q.Queue}
+		if from, ok := p.from[name]; ok {
+			p.runs = append(p.runs, lateRun{name, from, q.Begin, true})
+			q.Begin = from
+		}
+	}
+	s.inPlace = p
+}
+
+// giveUpInPlace undoes keepInPlace when the hard limit leaves no room for all copies. A queue must not have gaps, so
+// the assigned groups then lose their messages in the segment. It reports whether there was anything to undo.
+func (s *segment) giveUpInPlace() bool {
+	if len(s.inPlace.runs) == 0 {
+		return false
+	}
+	s.begins, s.inPlace = s.inPlace.begins, inPlace{}
+	return true
+}
+
+// staysInQueue reports whether a message must remain readable in its queue after the segment is deleted, whether or not
+// a group needs it.
+func (s *segment) staysInQueue(tx *journal.Tx, m state.MessageName) bool {
+	from, ok := s.inPlace.from[state.QueueName{Topic: m.Topic, Queue: m.Queue}]
+	return (s.sparse || ok && m.Offset >= from) && isVisible(tx, m)
+}

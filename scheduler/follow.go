@@ -1,0 +1,70 @@
+package scheduler
+
+import (
+	"time"
+
+	"github.com/leasemq/leasemq/background"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/state"
+)
+
+// A follower in a cluster keeps its own index, so that it can deliver delayed messages as soon as it leads.
+
+// followPause is the time between two looks of a follower for index entries that it no longer needs.
+const followPause = time.Second
+
+// StartFollowing starts the loops of a follower, which append nothing. Start replaces them.
+func (s *Scheduler) StartFollowing() {
+	s.files.Start(nil, s.storeStep)
+	s.visible.Start(nil, func(run background.Run) time.Duration {
+		pause := followPause
+		for kind := range delay.Kind(delay.Kinds) {
+			if s.dropEnded(run, kind) == fireSlice {
+				pause = 0
+			}
+		}
+		return pause
+	})
+}
+
+// Follow adds a DELAYED record that a follower has just applied to the index.
+func (s *Scheduler) Follow(tx *journal.Tx, r *mmaplog.Record) {
+	p := codec.ParseDelayedPlace(r.Assigned)
+	if _, much := s.Index.Add(delay.Kind(p.Kind), EntryOf(&p, &r.Header, state.OrderHash(r.Payload))); much {
+		s.filesSoon.after(tx)
+	}
+}
+
+// Followed must be called under the journal lock before a follower calls Start. It has the pending messages of deleted
+// topics ended, which the former leader may not have finished.
+func (s *Scheduler) Followed(tx *journal.Tx) { s.forgotten.all = tx.State.Delayed.Forgotten() > 0 }
+
+// dropEnded removes up to fireSlice of the earliest entries from the index, as far as the leader has ended their
+// messages, and returns how many it removed.
+func (s *Scheduler) dropEnded(run background.Run, kind delay.Kind) (n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !run.Current() {
+		return 0
+	}
+	batch := s.Index.Take(kind, s.nowMs(codec.DelayKind(kind)), fireSlice, nil)
+	if len(batch) == 0 {
+		return 0
+	}
+	defer s.Index.GiveBack(kind)
+	var end uint64
+	s.o.Hold(func(tx *journal.Tx) {
+		for n < len(batch) && !tx.State.Delayed.Pending(batch[n].Number) {
+			n++
+		}
+		end = s.j.Log().Appended()
+	})
+	if n == 0 || s.j.Await(run.Context(), end) != nil {
+		return 0
+	}
+	s.Index.Done(kind, n)
+	return n
+}

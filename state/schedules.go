@@ -1,0 +1,137 @@
+package state
+
+import (
+	"bytes"
+	"fmt"
+	"iter"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/tidwall/btree"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// Schedule is a schedule and its newest ticks. It is immutable: every record that concerns it creates a new one.
+type Schedule struct{ codec.ScheduleRow }
+
+// AfterMs returns the wall-clock time, in ms since 1970, after which the schedule's next tick lies.
+func (s *Schedule) AfterMs() int64 { return max(s.SinceMs, s.Current.TickMs) }
+
+// Schedules is the part of the state that SCHEDULE and TICK records change. The zero value is empty.
+type Schedules struct {
+	byName btree.Map[string, *Schedule]
+}
+
+// Len returns the number of schedules.
+func (t *Schedules) Len() int { return t.byName.Len() }
+
+// Named returns the schedule with a name, or nil.
+func (t *Schedules) Named(name string) *Schedule {
+	s, _ := t.byName.Get(name)
+	return s
+}
+
+// After yields the schedules whose names sort after the given one, in that order.
+func (t *Schedules) After(name string) iter.Seq2[string, *Schedule] {
+	return func(yield func(string, *Schedule) bool) { t.byName.Ascend(name+"\x00", yield) }
+}
+
+// Copy returns a copy in constant time. It needs the journal lock, but the copy can be read without it.
+func (t *Schedules) Copy() *Schedules { return &Schedules{*t.byName.Copy()} }
+
+func (t *Schedules) put(row codec.ScheduleRow) { t.byName.Set(string(row.Name), &Schedule{row}) }
+
+// cloneSchedule returns a copy of r that does not point into a record.
+func cloneSchedule(r codec.Schedule) codec.Schedule {
+	r.Name, r.Cron, r.Zone = bytes.Clone(r.Name), bytes.Clone(r.Cron), bytes.Clone(r.Zone)
+	r.Message = bytes.Clone(r.Message)
+	return r
+}
+
+// schedule applies a SCHEDULE record.
+func (st *State) schedule(r *codec.Schedule) {
+	old := st.Schedules.Named(string(r.Name))
+	_, hasTopic := st.Topics.WithID(r.Topic)
+	switch {
+	case r.Op == codec.OpDelete && old != nil:
+		st.Schedules.byName.Delete(string(r.Name))
+	case r.Op == codec.OpUpdate && hasTopic:
+		var ticks codec.TickState
+		if old != nil {
+			if ticks = old.Current; old.Topic != r.Topic {
+				ticks.SentMs, ticks.Queue, ticks.Offset = 0, 0, 0
+			}
+		}
+		st.Schedules.put(codec.ScheduleRow{Schedule: cloneSchedule(*r), Current: ticks, Previous: ticks})
+	default:
+		st.violate("operation %d on schedule %q of topic %d", r.Op, r.Name, r.Topic)
+	}
+}
+
+// tick applies a TICK record.
+func (st *State) tick(r *codec.Tick) {
+	s := st.Schedules.Named(string(r.Name))
+	if s == nil || r.TickMs <= s.AfterMs() {
+		st.violate("tick %d of schedule %q, which does not exist or is past it", r.TickMs, r.Name)
+		return
+	}
+	st.Schedules.put(codec.ScheduleRow{Schedule: s.Schedule, Current: r.TickState, Previous: s.Current})
+}
+
+// undoUnsentTicks makes a tick due again if the log ended between its TICK and its MESSAGE record. Such a log always
+// continues with an EPOCH record, so no other message can have taken the offset.
+func (st *State) undoUnsentTicks() {
+	for _, s := range st.Schedules.Copy().After("") {
+		queue, ok := st.Topics.QueueSlot(s.Topic, s.Current.Queue)
+		if ok && s.Current.SentMs != 0 && st.Topics.Queue(queue).Next <= s.Current.Offset {
+			st.Schedules.put(codec.ScheduleRow{Schedule: s.Schedule, Current: s.Previous, Previous: s.Previous})
+		}
+	}
+}
+
+func (t *Schedules) dropTopic(topic uint32) {
+	for name, s := range t.Copy().After("") {
+		if s.Topic == topic {
+			t.byName.Delete(name)
+		}
+	}
+}
+
+// scheduleRowBytes is the most that a schedule takes in a snapshot.
+var scheduleRowBytes = codec.RowBytes(&codec.ScheduleRow{}) +
+	protocol.MaxNameBytes + 2*protocol.MaxFieldBytes + protocol.MaxScheduleMessageBytes
+
+func (t *Schedules) rows(emit Emit) error {
+	var b []byte
+	for _, s := range t.After("") {
+		b = s.Append(b[:0])
+		if err := emit(codec.RowSchedule, b); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (st *State) loadSchedule(b []byte) error {
+	var r codec.ScheduleRow
+	if err := r.Decode(b); err != nil {
+		return err
+	}
+	if _, ok := st.Topics.WithID(r.Topic); !ok || st.Schedules.Named(string(r.Name)) != nil {
+		return fmt.Errorf("schedule %q is listed twice, or its topic %d does not exist", r.Name, r.Topic)
+	}
+	r.Schedule = cloneSchedule(r.Schedule)
+	st.Schedules.put(r)
+	return nil
+}
+
+// hash is 0 if there are no schedules.
+func (t *Schedules) hash() (sum uint64) {
+	var b []byte
+	for _, s := range t.After("") {
+		b = s.Append(b[:0])
+		sum += xxhash.Sum64(b)
+	}
+	return sum
+}
