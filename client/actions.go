@@ -8,43 +8,44 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// ActionFilter says which actions are meant. The zero value takes all.
+// ActionFilter selects actions for Client.Actions. The zero value selects all.
 type ActionFilter struct {
 	Group  string
 	Topic  string
-	Within time.Duration // only what was done within this time before now; 0: all
-	Max    int           // actions at most; 0: all
-	// Damaged is told of entries that the broker could not read and has passed over, as after a crash. nil: nobody is.
+	Within time.Duration // maximum age of an action; 0 means any age
+	Max    int           // maximum number of actions; 0 means no limit
+	// Damaged, if not nil, is called with the number of entries that the broker could not read and skipped, for example
+	// after a crash.
 	Damaged func(entries int)
 
-	// AnswerWithin is how long one answer of the broker may take, as in DeadQuery.
+	// AnswerWithin limits the wait for each answer of the broker, as in DeadQuery.
 	AnswerWithin time.Duration
 }
 
-// Action is what somebody did to topics, groups, sessions, leases or messages of others. Requests that are alike, and
-// came soon after each other on one connection, are one action.
+// Action is an entry of the broker's action log: an administrative change to topics, groups, sessions, leases or
+// messages. Similar requests in quick succession on one connection count as one action.
 type Action struct {
-	Time       time.Time     // when it was answered, the last of several requests; by the broker's clock
-	For        time.Duration // between the first and the last request; 0: there was one
+	Time       time.Time     // when the last request was answered, by the broker's clock
+	For        time.Duration // time from the first to the last request; 0 for a single request
 	Requests   int
-	Name       string          // the leasemq command that does it: "lease release", "group update"
-	Status     protocol.Status // OK: it was done
+	Name       string          // the equivalent leasemq command, such as "lease release"
+	Status     protocol.Status // OK if the action succeeded
 	Error      string          // why it was refused
 	Topic      string
 	Group      string
-	SessionID  uint64 // 0: none
-	ConsumerID string // of the session, or of the message's holder
-	Messages   uint64 // that were changed, or lost their holder
-	Names      string // of messages: their ids, or queue/offset, with spaces in between; of many the first ones
-	Details    string // what else was asked for, as options of the command
-	ClientInfo string // who did it: Options.ClientInfo
-	Address    string // of the connection
-	User       string // who was logged in; empty: nobody, as the broker had no users
+	SessionID  uint64 // 0 if no session was involved
+	ConsumerID string // the session's consumer, or the message's holder
+	Messages   uint64 // number of messages that changed or lost their holder
+	Names      string // ids or queue/offset of the first messages, separated by spaces
+	Details    string // the other arguments, written as command-line flags
+	ClientInfo string // the caller's Options.ClientInfo
+	Address    string // the caller's network address
+	User       string // the caller's user name; empty if the broker had no users
 }
 
-// Actions lists who did what, the newest first. The list ends with the first error.
+// Actions lists the broker's action log, newest first. The iteration stops at the first error.
 //
-// Errors: ErrUnsupported from a broker that is older than this call.
+// Errors: ErrUnsupported if the broker is too old for this call.
 func (c *Client) Actions(ctx context.Context, f ActionFilter) iter.Seq2[*Action, error] {
 	return func(yield func(*Action, error) bool) {
 		request := protocol.ListActionsRequest{Group: f.Group, Topic: f.Topic, Max: protocol.MaxListActions}

@@ -10,32 +10,39 @@ import (
 
 // TopicOptions are the settings of a topic.
 type TopicOptions struct {
-	// Queues is how many queues the topic has; there are never fewer than before. Order is kept within a queue only:
-	// with one queue messages are given out in the order in which they were sent, with more that is so for those of one
-	// Message.Key or OrderKey. More queues let a group hold more messages at once (GroupRules.MaxInFlight), and make no
-	// single consumer faster.
+	// Queues is the number of queues. It can grow but never shrink. Messages are delivered in order only within a
+	// queue, and messages with the same Message.Key or OrderKey share a queue. More queues let a group lease more
+	// messages at once (GroupOptions.MaxInFlight), but do not make a single consumer faster.
 	Queues int
-	// UniqueKeyFor is for how long a unique key deduplicates (Message.UniqueKey), in whole milliseconds, up to a day;
-	// a change counts for messages that are sent from then on.
+	// UniqueKeyFor is how long the topic remembers a Message.UniqueKey, in whole milliseconds and at most 30 days. A
+	// change applies to messages that are sent afterwards.
 	UniqueKeyFor time.Duration
-	// MaxAge and MaxBytes are limits of the topic (Client.TopicLimits): older messages are deleted, and the oldest
-	// beyond so many bytes of the log, whether groups have settled them or not. MaxAge is in whole milliseconds, from
-	// 1 s on; MaxBytes from 64 KiB on. 0: no limit, in UpdateTopicWith what it was; negative: none any more.
+	// MaxAge and MaxBytes limit the topic. The broker deletes messages that are older than MaxAge, and the oldest
+	// messages beyond MaxBytes of log, even if a group has not finished them. MaxAge is at least 1 s, in whole
+	// milliseconds, and MaxBytes is at least 64 KiB. Zero means no limit, or no change in UpdateTopicWith. A negative
+	// value removes the limit.
 	MaxAge   time.Duration
 	MaxBytes int64
+	// UniqueUntil lets the start or the end of a job free its unique key. Empty means UniqueUntilWindow, or no change in
+	// UpdateTopicWith. With the other values, the default of UniqueKeyFor is a day.
+	UniqueUntil UniqueUntil
+	// Priorities makes the topic deliver messages by Message.Priority. Each of the three levels gets Queues queues, at
+	// most 341. Afterwards the number of queues cannot change, priorities cannot be turned off, and assigned groups
+	// cannot read the topic. False means no change in UpdateTopicWith.
+	Priorities bool
 }
 
 // A create, update, purge or delete whose answer was lost with its connection fails with ErrOutcomeUnknown: look with
 // the list calls, which are repeated by themselves.
 
-// CreateTopic makes a topic of so many queues: one if all messages are to come in the order in which they were sent,
-// see TopicOptions.Queues. A status of TOPIC_EXISTS says that the name is taken.
+// CreateTopic creates a topic with the given number of queues. Use one queue if all messages must be delivered in the
+// order in which they were sent. If the name is taken, the error has the status TOPIC_EXISTS.
 func (c *Client) CreateTopic(ctx context.Context, name string, queues int) error {
 	return c.CreateTopicWith(ctx, name, TopicOptions{Queues: queues})
 }
 
-// CreateTopicWith is CreateTopic with all settings. A zero UniqueKeyFor takes the default of 10 min. With limits it fails
-// with ErrUnsupported when the broker is older than they are.
+// CreateTopicWith is like CreateTopic, but takes all settings. A zero UniqueKeyFor means 10 min, unless UniqueUntil
+// changes that default. If o has settings that the broker is too old for, the error is ErrUnsupported.
 func (c *Client) CreateTopicWith(ctx context.Context, name string, o TopicOptions) error {
 	queues, uniqueKeyMs, err := o.wire(protocol.OpCreateTopic, 1)
 	if err != nil {
@@ -48,7 +55,7 @@ func (c *Client) CreateTopicWith(ctx context.Context, name string, o TopicOption
 	return c.admin(ctx, protocol.OpCreateTopic, request.Validate(), &request, nil)
 }
 
-// UpdateTopic gives a topic so many queues; there are never fewer than before.
+// UpdateTopic sets the number of queues of a topic. The number cannot shrink.
 func (c *Client) UpdateTopic(ctx context.Context, name string, queues int) error {
 	if queues == 0 {
 		return invalidQueues(protocol.OpUpdateTopic, queues)
@@ -56,8 +63,8 @@ func (c *Client) UpdateTopic(ctx context.Context, name string, queues int) error
 	return c.UpdateTopicWith(ctx, name, TopicOptions{Queues: queues})
 }
 
-// UpdateTopicWith changes the settings of a topic. Zero fields stay what they were; one is needed. With limits it fails
-// with ErrUnsupported when the broker is older than they are.
+// UpdateTopicWith changes the settings of a topic. Zero fields are left unchanged, and at least one field must be set.
+// If o sets limits that the broker is too old for, the error is ErrUnsupported.
 func (c *Client) UpdateTopicWith(ctx context.Context, name string, o TopicOptions) error {
 	queues, uniqueKeyMs, err := o.wire(protocol.OpUpdateTopic, 0)
 	if err != nil {
@@ -70,8 +77,8 @@ func (c *Client) UpdateTopicWith(ctx context.Context, name string, o TopicOption
 	return c.admin(ctx, protocol.OpUpdateTopic, request.Validate(), &request, nil)
 }
 
-// PurgeTopic removes every message that a topic has now. Its queues go on at the offsets that they have, and what
-// groups hold of those messages under leases is void.
+// PurgeTopic deletes all current messages of a topic and ends their leases. Running handlers are cancelled with
+// ErrCancelled. The offsets of the queues continue from where they were.
 func (c *Client) PurgeTopic(ctx context.Context, name string) error {
 	return c.admin(ctx, protocol.OpPurgeTopic, protocol.CheckExistingName("topic", name), &protocol.NameRequest{Name: name}, nil)
 }
@@ -81,7 +88,7 @@ func (c *Client) DeleteTopic(ctx context.Context, name string) error {
 	return c.admin(ctx, protocol.OpDeleteTopic, protocol.CheckExistingName("topic", name), &protocol.NameRequest{Name: name}, nil)
 }
 
-// ListTopics lists all topics, by name.
+// ListTopics returns all topics, sorted by name.
 func (c *Client) ListTopics(ctx context.Context) ([]TopicInfo, error) {
 	var answer protocol.ListTopicsAnswer
 	if err := c.admin(ctx, protocol.OpListTopics, nil, nil, &answer); err != nil {
@@ -90,15 +97,15 @@ func (c *Client) ListTopics(ctx context.Context) ([]TopicInfo, error) {
 	return answer.Topics, nil
 }
 
-// CreateGroup makes a group; CreateGroupWith takes durations instead of milliseconds. Zero fields of rules take their
-// defaults.
+// CreateGroup creates a group. Zero fields of rules get their defaults. CreateGroupWith does the same with durations
+// instead of milliseconds.
 func (c *Client) CreateGroup(ctx context.Context, name string, rules GroupRules) error {
 	request := protocol.GroupRequest{Name: name, Rules: rules}
 	return c.admin(ctx, protocol.OpCreateGroup, c.legalRules(&request), &request, nil)
 }
 
-// UpdateGroup changes the rules of a group; UpdateGroupWith takes durations instead of milliseconds. Zero fields of
-// rules stay what they were.
+// UpdateGroup changes the rules of a group. Zero fields of rules are left unchanged. UpdateGroupWith does the same with
+// durations instead of milliseconds.
 func (c *Client) UpdateGroup(ctx context.Context, name string, rules GroupRules) error {
 	request := protocol.GroupRequest{Name: name, Rules: rules}
 	return c.admin(ctx, protocol.OpUpdateGroup, c.legalRules(&request), &request, nil)
@@ -108,28 +115,28 @@ func (c *Client) UpdateGroup(ctx context.Context, name string, rules GroupRules)
 func (c *Client) legalRules(r *protocol.GroupRequest) error {
 	err := r.Validate()
 	if err == nil && r.Rules != r.Rules.Known(0) && !c.link.limits.Load().ruleList {
-		err = &protocol.RequestError{Status: protocol.Unsupported, Message: "the broker is older than one of these rules"}
+		err = &protocol.RequestError{Status: protocol.Unsupported,
+			Message: "the broker is too old for one of these rules"}
 	}
 	return err
 }
 
-// PauseGroup has the consumers of a group get no more messages for a time; 0: until ResumeGroup. What they hold they
-// finish, and their pops wait. A restart of the broker changes nothing. Another pause takes the place of the one
-// before.
+// PauseGroup stops deliveries to a group for the given time, or until ResumeGroup if length is 0. Consumers finish
+// their leased messages, and their pops wait. The pause survives a broker restart, and replaces any earlier pause.
 //
-// Errors: ErrGroupNotFound; ErrUnsupported from a broker that is older than this call.
+// Errors: ErrGroupNotFound; ErrUnsupported if the broker is too old for this call.
 func (c *Client) PauseGroup(ctx context.Context, name string, length time.Duration) error {
 	ms := protocol.PauseForever
 	switch {
 	case length < 0 || length%time.Millisecond != 0:
-		return invalid(protocol.OpUpdateGroup, "a pause of %v, whole milliseconds are legal", length)
+		return invalid(protocol.OpUpdateGroup, "invalid pause %v: must be whole milliseconds", length)
 	case length > 0:
 		ms = uint64(length.Milliseconds())
 	}
 	return c.UpdateGroup(ctx, name, GroupRules{PauseMs: ms})
 }
 
-// ResumeGroup ends the pause of a group. One that is not paused stays as it is.
+// ResumeGroup ends the pause of a group. It does nothing if the group is not paused.
 func (c *Client) ResumeGroup(ctx context.Context, name string) error {
 	return c.UpdateGroup(ctx, name, GroupRules{PauseMs: protocol.EndPause})
 }
@@ -139,7 +146,7 @@ func (c *Client) DeleteGroup(ctx context.Context, name string) error {
 	return c.admin(ctx, protocol.OpDeleteGroup, protocol.CheckName("group", name), &protocol.NameRequest{Name: name}, nil)
 }
 
-// ListGroups lists all groups, by name.
+// ListGroups returns all groups, sorted by name.
 func (c *Client) ListGroups(ctx context.Context) ([]GroupSummary, error) {
 	var answer protocol.ListGroupsAnswer
 	if err := c.admin(ctx, protocol.OpListGroups, nil, nil, &answer); err != nil {
@@ -148,7 +155,7 @@ func (c *Client) ListGroups(ctx context.Context) ([]GroupSummary, error) {
 	return answer.Groups, nil
 }
 
-// ShowGroup shows a group with its rules, sessions and positions.
+// ShowGroup returns a group's rules, sessions and positions.
 func (c *Client) ShowGroup(ctx context.Context, name string) (*GroupInfo, error) {
 	answer := new(protocol.ShowGroupAnswer)
 	err := c.admin(ctx, protocol.OpShowGroup, protocol.CheckName("group", name), &protocol.NameRequest{Name: name}, answer)
@@ -158,7 +165,7 @@ func (c *Client) ShowGroup(ctx context.Context, name string) (*GroupInfo, error)
 	return answer, nil
 }
 
-// Stats lists the broker's figures, by name.
+// Stats returns the broker's metrics, sorted by name.
 func (c *Client) Stats(ctx context.Context) ([]Stat, error) {
 	var answer protocol.StatsAnswer
 	if err := c.admin(ctx, protocol.OpStats, nil, nil, &answer); err != nil {
@@ -181,11 +188,14 @@ func (o *TopicOptions) wire(op protocol.Opcode, fewest int) (queues uint16, uniq
 		return 0, 0, invalidQueues(op, o.Queues)
 	}
 	if d := o.UniqueKeyFor; d < 0 || d%time.Millisecond != 0 || d.Milliseconds() > math.MaxUint32 {
-		return 0, 0, invalid(op, "a unique-key time of %v, whole milliseconds up to a day are legal", d)
+		return 0, 0, invalid(op, "invalid unique-key time %v: must be whole milliseconds, at most 30 days", d)
+	}
+	if _, ok := o.UniqueUntil.rule(); !ok && o.UniqueUntil != "" {
+		return 0, 0, invalid(op, "invalid unique-until %q: must be window, started or ended", o.UniqueUntil)
 	}
 	return uint16(o.Queues), uint32(o.UniqueKeyFor.Milliseconds()), nil
 }
 
 func invalidQueues(op protocol.Opcode, n int) error {
-	return invalid(op, "%d queues, 1 to %d are legal", n, protocol.MaxQueuesPerTopic)
+	return invalid(op, "invalid number of queues %d: must be 1 to %d", n, protocol.MaxQueuesPerTopic)
 }

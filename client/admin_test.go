@@ -81,7 +81,7 @@ func TestAdminCalls(t *testing.T) {
 		for _, err := range []error{c.CreateTopic(ctx, "a b", 1), c.CreateTopic(ctx, "t", 0), c.UpdateTopic(ctx, "t", 70_000),
 			c.UpdateTopic(ctx, "t", 0), c.UpdateTopic(ctx, "t", -1), c.UpdateTopicWith(ctx, "t", TopicOptions{}),
 			c.CreateTopicWith(ctx, "t", TopicOptions{UniqueKeyFor: time.Hour}), c.PurgeTopic(ctx, "a b"),
-			c.CreateTopicWith(ctx, "t", TopicOptions{Queues: 1, UniqueKeyFor: 25 * time.Hour}),
+			c.CreateTopicWith(ctx, "t", TopicOptions{Queues: 1, UniqueKeyFor: 31 * 24 * time.Hour}),
 			c.UpdateTopicWith(ctx, "t", TopicOptions{UniqueKeyFor: time.Microsecond}),
 			c.UpdateTopicWith(ctx, "t", TopicOptions{UniqueKeyFor: -time.Second}),
 			c.DeleteTopic(ctx, ""), c.CreateGroup(ctx, "%g", GroupRules{}), c.DeleteGroup(ctx, "")} {

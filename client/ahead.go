@@ -41,6 +41,7 @@ type pace struct {
 	bytes int           // of a message, on average
 	calm  time.Time     // nothing is taken ahead before
 	dry   bool          // the newest pop brought less than it had asked for
+	full  bool          // the newest pop brought the most messages that a pop can ask for
 	// The works that are being done, the one that began first at the head.
 	first, last *work
 }
@@ -85,11 +86,12 @@ func (p *pace) ended(w *work, now time.Time) {
 func (p *pace) popped(n int, deliveries []*Delivery) {
 	bytes := 0
 	for _, d := range deliveries {
-		bytes += len(d.view.Body)
+		bytes += int(d.bodyBytes)
 	}
 	if len(deliveries) > 0 {
 		p.bytes = bytes / len(deliveries)
 	}
+	p.full = len(deliveries) == protocol.MaxPopMessages
 	p.dry = len(deliveries) < n && bytes < protocol.MaxPopBytes/2
 }
 

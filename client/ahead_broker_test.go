@@ -9,11 +9,12 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testsize"
 )
 
 // Messages are taken ahead, and yet none waits behind a long job while another consumer is idle.
 func TestNothingWaitsBehindALongJob(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testsize.Seed()
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	inHouse(t, func(t *testing.T, h *house) {

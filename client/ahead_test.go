@@ -227,11 +227,11 @@ func TestFreeWorkersPopTogetherByKey(t *testing.T) {
 		if !byKey {
 			want = 1
 		}
-		if n, _, _ := r.roomNow(); n != want {
+		if n := r.roomNow(0).n; n != want {
 			t.Errorf("by key %t: a pop of %d while two messages wait for workers that are free, want %d", byKey, n, want)
 		}
 		r.buffer = nil
-		if n, _, _ := r.roomNow(); n != 3 {
+		if n := r.roomNow(0).n; n != 3 {
 			t.Errorf("by key %t: a pop of %d for three free workers", byKey, n)
 		}
 	}

@@ -11,9 +11,9 @@ import (
 // The calls below are for programs that schedule the work on an assigned group by themselves. Consumer.RunAssigned does
 // all of it.
 
-// JoinOptions of Session.JoinTopic. The zero value is right for most.
+// JoinOptions configure Session.JoinTopic. The zero value suits most programs.
 type JoinOptions struct {
-	// FilterTags, Start, StartAt and Create count when the group reads the topic for the first time: see PopOptions.
+	// FilterTags, Start, StartAt and Create apply when the group first reads the topic. See PopOptions.
 	FilterTags []string
 	Start      Start
 	StartAt    time.Time
@@ -24,27 +24,28 @@ type JoinOptions struct {
 type OwnedQueue struct {
 	Topic string
 	Queue int
-	// Claim names this ownership. It is greater than that of every owner before, also over restarts of the broker: a
-	// fencing token for the queue.
+	// Claim is the fencing token of the queue. It is greater than the claim of every earlier owner, even across broker
+	// restarts.
 	Claim uint64
-	// Offset is that of the first message that the group has not done.
+	// Offset is the offset of the first message that the group has not committed.
 	Offset uint64
-	// Move is how much time is left to finish with the queue, since another session is to have it; 0: it stays.
+	// Move is the time left to hand the queue over to another session. It is 0 if the queue is not moving.
 	Move time.Duration
 }
 
-// Share is what a session has of a topic's queues.
+// Share lists the queues of a topic that a session owns.
 type Share struct {
 	GroupVersion uint64
-	Queues       int // of the topic
-	Members      int // sessions that share them
+	Queues       int // number of queues in the topic
+	Members      int // number of sessions that share them
 	Own          []OwnedQueue
 }
 
-// JoinTopic has the session take its share of a topic's queues, and tells which it has. Call it again when
-// QueuesChanged says so, and after GiveUpQueues. A session that owns nothing waits until it is given a queue.
+// JoinTopic asks for the session's share of a topic's queues, and returns the queues that the session owns. Call it
+// again when QueuesChanged signals, and after GiveUpQueues. A session that owns no queue stays a member and may get one
+// later.
 //
-// Errors: ErrGroupMode if the group is not assigned; ErrTopicNotFound; those of the session.
+// Errors: ErrGroupMode if the group is not assigned; ErrTopicNotFound; the error of Session.Err.
 func (s *Session) JoinTopic(ctx context.Context, topic string, o JoinOptions) (*Share, error) {
 	request := protocol.JoinTopicRequest{Session: s.id, Topic: topic, FilterTags: o.FilterTags, Start: uint8(o.Start)}
 	if !o.StartAt.IsZero() {
@@ -66,11 +67,12 @@ func (s *Session) JoinTopic(ctx context.Context, topic string, o JoinOptions) (*
 	return share, nil
 }
 
-// QueuesChanged gets a value when the queues of the session's topics may have been shared out anew: JoinTopic tells.
+// QueuesChanged returns a channel that receives a value when the session's queues may have been reassigned. Call
+// JoinTopic to get the new share.
 func (s *Session) QueuesChanged() <-chan struct{} { return s.shared }
 
-// GiveUpQueues gives queues to others. Commit what is done first. Queues that the session does not own by their Claim
-// any more are passed over.
+// GiveUpQueues releases queues to other sessions. Commit their offsets first. It ignores queues that the session no
+// longer owns under the given Claim.
 func (s *Session) GiveUpQueues(ctx context.Context, topic string, queues ...OwnedQueue) error {
 	request := protocol.GiveUpQueuesRequest{Session: s.id, Topic: topic, Queues: make([]protocol.ClaimedQueue, len(queues))}
 	for i := range queues {
@@ -79,35 +81,35 @@ func (s *Session) GiveUpQueues(ctx context.Context, topic string, queues ...Owne
 	return s.assigned(ctx, protocol.OpGiveUpQueues, 0, request.Validate(), &request, nil)
 }
 
-// PullOptions of Session.Pull.
+// PullOptions configure Session.Pull.
 type PullOptions struct {
 	Topic  string
 	Queue  int
-	Claim  uint64 // of the OwnedQueue
-	Offset uint64 // of the first message that is wanted
+	Claim  uint64 // from OwnedQueue
+	Offset uint64 // offset of the first message to read
 
-	// Max messages are read at most, 1 to 256 (0: 1), and at most MaxBytes of records (0 is 1 MiB, the most), but always
-	// one if there is one.
+	// Max is the maximum number of messages, from 1 (the default) to 256. MaxBytes is their maximum total size, at most
+	// 1 MiB (the default). The first message is returned even if it exceeds MaxBytes.
 	Max      int
 	MaxBytes int
-	// Await is how long the broker waits for a message when there is none, at most 5 min; no longer than the context of
-	// the call lives.
+	// Await is how long the broker waits if there is no message, at most 5 min. The call's context can shorten the
+	// wait.
 	Await time.Duration
 }
 
-// Pulled is the answer to Session.Pull.
+// Pulled is the result of Session.Pull.
 type Pulled struct {
-	Messages []*StoredMessage // in the order of the queue; none: nothing came in time
-	Next     uint64           // offset to go on from: others between may be gone, or not for the group's tags
+	Messages []*StoredMessage // in queue order; empty if none arrived in time
+	Next     uint64           // offset for the next Pull, after any deleted or filtered messages
 	End      uint64           // offset that the next message of the queue will get
-	Damaged  int              // messages that were passed because the broker's log is damaged there
-	Move     time.Duration    // another session is to have the queue, after this time at the latest; 0: it stays
+	Damaged  int              // number of messages skipped because the log is damaged
+	Move     time.Duration    // time left to hand the queue over; 0 if it is not moving
 }
 
-// Pull reads messages of a queue that the session owns. Nothing becomes of them: CommitOffsets says how far the work
-// is. One Pull of a queue waits at a time; a later one takes its place.
+// Pull reads messages from a queue that the session owns. Reading does not record progress; CommitOffsets does. Only
+// one Pull per queue can wait, and a later Pull replaces it.
 //
-// Errors: ErrNotOwner if the session does not own the queue by that claim; those of the session.
+// Errors: ErrNotOwner if the session does not own the queue under that claim; the error of Session.Err.
 func (s *Session) Pull(ctx context.Context, o PullOptions) (*Pulled, error) {
 	a, err := s.pull(ctx, &o)
 	if err != nil {
@@ -125,11 +127,12 @@ func (s *Session) Pull(ctx context.Context, o PullOptions) (*Pulled, error) {
 func (s *Session) pull(ctx context.Context, o *PullOptions) (*protocol.PullAnswer, error) {
 	switch {
 	case o.Max < 0 || o.Max > protocol.MaxPopMessages:
-		return nil, invalid(protocol.OpPull, "a pull of %d messages, 1 to %d are legal", o.Max, protocol.MaxPopMessages)
+		return nil, invalid(protocol.OpPull, "cannot pull %d messages: the number must be 1 to %d", o.Max,
+			protocol.MaxPopMessages)
 	case o.MaxBytes < 0 || o.MaxBytes > protocol.MaxPopBytes:
 		return nil, invalid(protocol.OpPull, "a pull of %d bytes, limit %d", o.MaxBytes, protocol.MaxPopBytes)
 	case o.Queue < 0 || o.Queue >= protocol.MaxQueuesPerTopic:
-		return nil, invalid(protocol.OpPull, "queue %d, 0 to %d are legal", o.Queue, protocol.MaxQueuesPerTopic-1)
+		return nil, invalid(protocol.OpPull, "invalid queue %d: must be 0 to %d", o.Queue, protocol.MaxQueuesPerTopic-1)
 	}
 	request := protocol.PullRequest{
 		Session: s.id, Topic: o.Topic, Queue: uint16(o.Queue), Claim: o.Claim, Offset: o.Offset,
@@ -150,22 +153,22 @@ func (s *Session) pull(ctx context.Context, o *PullOptions) (*protocol.PullAnswe
 	return a, nil
 }
 
-// QueueOffset says that the group has done the messages of a queue below Offset.
+// QueueOffset states that all messages of a queue below Offset are done.
 type QueueOffset struct {
 	Queue  int
-	Claim  uint64 // of the OwnedQueue
+	Claim  uint64 // from OwnedQueue
 	Offset uint64
 }
 
-// CommitResult is what became of a QueueOffset.
+// CommitResult is the result of committing one QueueOffset.
 type CommitResult struct {
-	Committed uint64 // what the queue has now; for an offset behind the end of the queue: that end
-	Err       error  // a *StatusError: ErrNotOwner, or ErrInvalid for an offset that lies below Committed or behind the end of the queue
+	Committed uint64 // the committed offset; the end of the queue if the offset was beyond it
+	Err       error  // ErrNotOwner, or ErrInvalid for an offset below Committed or beyond the end
 }
 
-// CommitOffsets says how far the work on queues that the session owns is done, up to 1,024 at once. The answer comes
-// when the broker has it on disk. An offset that is committed already is no error. There is a result for each queue,
-// unless the whole call has failed; the error is the first of theirs.
+// CommitOffsets records the progress in up to 1,024 queues that the session owns, and returns when the broker has it on
+// disk. Committing the same offset again succeeds. Unless the whole call fails, there is one result per queue, and the
+// error is the first error among the results.
 func (s *Session) CommitOffsets(ctx context.Context, topic string, offsets []QueueOffset) ([]CommitResult, error) {
 	request := protocol.CommitOffsetRequest{Session: s.id, Topic: topic, Queues: make([]protocol.QueueOffset, len(offsets))}
 	for i, q := range offsets {

@@ -18,7 +18,7 @@ func TestAssignedInTrouble(t *testing.T) {
 	for range testsize.Choose(1, 1, 2) {
 		inHouse(t, func(t *testing.T, h *house) {
 			n := testsize.Choose(600, 3000, 3000)
-			seed := rand.Uint64()
+			seed := testsize.Seed()
 			chaos := &ledger{t: t, seed: seed, rnd: rand.New(rand.NewPCG(seed, 1))}
 			l := newQueueLedger(t)
 			l.slowest = 5 * time.Second

@@ -245,7 +245,7 @@ func TestAssignedTopicDeleted(t *testing.T) {
 // Who has a queue again, by a new claim, is not told that somebody else has it.
 func TestAssignedQueueByANewClaim(t *testing.T) {
 	for want, own := range map[string][]protocol.OwnedQueue{
-		"the consumer has it by a new claim": {{Queue: 5, Claim: 2}}, "it is not in the consumer's share": nil,
+		"the queue has a new claim": {{Queue: 5, Claim: 2}}, "the queue is no longer assigned to this consumer": nil,
 	} {
 		bubble(t, func(t *testing.T, b *fakeBroker) {
 			var l logged

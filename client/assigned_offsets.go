@@ -7,39 +7,39 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// QueueState is how far an assigned group is with one queue, and who has it.
+// QueueState describes an assigned group's progress in one queue, and the queue's owner.
 type QueueState struct {
 	Queue     int
-	Begin     uint64        // offset of the first message that is kept
-	Committed uint64        // of the first message that the group has not done
-	End       uint64        // that the next message will get
-	Owner     uint64        // the id of a session; 0: nobody has the queue
-	Claim     uint64        // of the owner: see OwnedQueue
-	Move      time.Duration // how long the owner may still finish with it; 0: it stays
+	Begin     uint64        // offset of the first stored message
+	Committed uint64        // offset of the first message that is not committed
+	End       uint64        // offset that the next message will get
+	Owner     uint64        // session id; 0 if the queue has no owner
+	Claim     uint64        // the owner's claim; see OwnedQueue
+	Move      time.Duration // time left to hand the queue over; 0 if it is not moving
 }
 
-// Backlog is how many offsets lie between what the group has done and the end of the queue.
+// Backlog returns the number of offsets between the committed offset and the end of the queue.
 func (q *QueueState) Backlog() uint64 { return q.End - min(max(q.Committed, q.Begin), q.End) }
 
-// QueueMember is a session that takes part in a topic of an assigned group.
+// QueueMember is a session that has joined a topic in an assigned group.
 type QueueMember struct {
 	SessionID  uint64
-	Queues     int // that it has
+	Queues     int // number of queues that it owns
 	ConsumerID string
 	ClientInfo string
 }
 
-// GroupOffsets is the answer to Client.GroupOffsets.
+// GroupOffsets is the result of Client.GroupOffsets.
 type GroupOffsets struct {
 	GroupVersion uint64
-	Queues       []QueueState  // by number
-	Members      []QueueMember // by session
+	Queues       []QueueState  // sorted by queue number
+	Members      []QueueMember // sorted by session
 }
 
-// GroupOffsets tells how far an assigned group has come with each queue of a topic, and who has which.
+// GroupOffsets returns an assigned group's progress in each queue of a topic, and the owners of the queues.
 //
-// Errors: ErrGroupMode if the group is not assigned; ErrTopicNotFound, ErrGroupNotFound; ErrUnsupported from a broker
-// that is older than this call.
+// Errors: ErrGroupMode if the group is not assigned; ErrTopicNotFound; ErrGroupNotFound; ErrUnsupported if the broker
+// is too old for this call.
 func (c *Client) GroupOffsets(ctx context.Context, group, topic string) (*GroupOffsets, error) {
 	request := protocol.QueryOffsetRequest{Group: group, Topic: topic}
 	var a protocol.QueryOffsetAnswer

@@ -13,25 +13,29 @@ const (
 	defaultReadAheadBytes = protocol.MaxPopBytes
 )
 
-// AssignedOptions are those of Consumer.RunAssigned alone. The zero value is right for most.
+// AssignedOptions configure Consumer.RunAssigned. The zero value suits most programs.
 type AssignedOptions struct {
-	// CommitEvery is how many messages of a queue are done and not committed at most: after a crash so many come again.
-	// The queue waits when there are more. 1: each message is committed before the next one begins. Default: 10,000.
+	// CommitEvery is the maximum number of handled but uncommitted messages per queue, and so the maximum number that a
+	// crash repeats. At the limit, the queue waits for the commit. With 1, each message is committed before the next
+	// one starts. Default: 10,000.
 	CommitEvery int
-	// CommitInterval is how long it takes at most until what is done is committed, apart from the call itself. Default:
-	// 1 s.
+	// CommitInterval is the longest time between handling a message and starting its commit. Default: 1 s.
 	CommitInterval time.Duration
 
-	// ReadAhead is how many messages of each queue are read before their turn, and ReadAheadBytes how many bytes of them
-	// as stored, at most 1 MiB; one message more may be on its way, however long it is. Default: 512, and 1 MiB.
+	// ReadAhead is the number of messages to prefetch per queue, and ReadAheadBytes is their maximum stored size, at
+	// most 1 MiB. One more message of any size may be in transit. Default: 512 and 1 MiB.
 	ReadAhead, ReadAheadBytes int
 
-	// OnQueue is called when the consumer has been given a queue, before the first message of it is handled: to load what
-	// belongs to the queue, for example. OnQueueGone is called when the consumer does not have it any more, after the last
-	// handler has returned. lost is nil if the queue is given up in order: what is done is committed then, as soon as
-	// OnQueueGone has returned. Else others may have the queue already, and what was not committed comes again: it is
-	// ErrNotOwner or ErrSessionLost. A queue waits for both calls, and no other queue does. Each OnQueue is followed by an
-	// OnQueueGone, unless a handler does not return (HungError).
+	// OnQueue is called when the consumer gets a queue, before the queue's first message is handled. Use it to load the
+	// queue's state, for example.
+	//
+	// OnQueueGone is called when the consumer stops owning the queue, after the last handler has returned. After a
+	// graceful hand-over, lost is nil, and the offset is committed when OnQueueGone returns. Otherwise lost is
+	// ErrNotOwner or ErrSessionLost: another consumer may already own the queue, and will repeat the uncommitted
+	// messages.
+	//
+	// Each call blocks only its own queue. Every OnQueue is followed by an OnQueueGone, unless a handler never returns
+	// (see HungError).
 	OnQueue     func(q OwnedQueue)
 	OnQueueGone func(q OwnedQueue, lost error)
 }

@@ -40,6 +40,11 @@ type queueRun struct {
 	againAt       time.Time
 	lookAt        time.Time // the session is known to be alive until then
 
+	readFrom        uint64             // offset of the next pull
+	generation      uint64             // counts the revocations of prefetched messages
+	abortPull       context.CancelFunc // of the open pull; nil: there is none
+	cancelledInPull []uint64           // offsets that were cancelled since the open pull began
+
 	done      uint64 // all below is done
 	committed uint64
 	groupAt   uint64 // as the broker has told last; above done where it has removed messages
@@ -59,7 +64,7 @@ type passed struct {
 
 func newQueueRun(r *assignedRun, s *Session, own OwnedQueue, former *queueRun) *queueRun {
 	q := &queueRun{
-		r: r, s: s, own: own, done: own.Offset, committed: own.Offset,
+		r: r, s: s, own: own, done: own.Offset, committed: own.Offset, readFrom: own.Offset,
 		ended: make(chan struct{}), wake: make(chan struct{}, 1), room: make(chan struct{}, 1),
 	}
 	if former != nil {
@@ -196,7 +201,7 @@ func (q *queueRun) move(left time.Duration) {
 	}
 	q.moveBy = time.Now().Add(left)
 	q.stopLocked()
-	cancelled := fmt.Errorf("%w: %w: it is to have it now, after %v", ErrLeaseLost, ErrNotOwner, left)
+	cancelled := fmt.Errorf("%w: %w: the queue had to be handed over within %v", ErrLeaseLost, ErrNotOwner, left)
 	q.mover = time.AfterFunc(left-handOverMargin(left), func() {
 		if q.cancel(cancelled) {
 			q.r.log.Warn("a handler is cancelled: its queue goes to another consumer", "queue", q.own.Queue, "within", left)
@@ -212,7 +217,7 @@ func (q *queueRun) leave(begun bool) {
 		q.mover.Stop()
 	}
 	if moves && lost == nil && time.Now().After(q.moveBy) {
-		lost = fmt.Errorf("%w: the time to hand it over is over", ErrNotOwner)
+		lost = fmt.Errorf("%w: the time to hand the queue over has passed", ErrNotOwner)
 	}
 	q.mu.Unlock()
 	if f := q.r.opts.Assigned.OnQueueGone; begun && !hung && f != nil {
@@ -223,7 +228,7 @@ func (q *queueRun) leave(begun bool) {
 		if err := q.s.GiveUpQueues(ctx, q.own.Topic, q.own); err != nil && q.s.Err() == nil {
 			q.r.complain("cannot give up a queue", err)
 		} else if err == nil {
-			q.r.log.Info("gave up a queue: another consumer is to have it", "queue", q.own.Queue)
+			q.r.log.Info("handed a queue over to another consumer", "queue", q.own.Queue)
 		}
 		cancel()
 	}

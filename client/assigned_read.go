@@ -23,24 +23,15 @@ const tellerPatience = 10 * time.Millisecond
 
 // read reads ahead until the queue is stopped: one PULL at a time, as long as there is room.
 func (q *queueRun) read() {
-	next := q.own.Offset
 	var wait backOff
 	late := false // the pull before got no answer in time
 	for q.waitForRoom() {
 		began := time.Now()
-		a, err := q.pull(next)
-		switch {
-		case err == nil && a.MoveMs > 0:
-			q.move(milliseconds(a.MoveMs))
-			return
-		case err == nil:
-			from := next
-			next, err = q.take(a, next)
-			if err == nil && (next > from || time.Since(began) >= emptyTooSoon) {
-				wait.reset()
-				late = false
-				continue
-			}
+		advanced, err := q.pull()
+		if err == nil && (advanced || time.Since(began) >= emptyTooSoon) {
+			wait.reset()
+			late = false
+			continue
 		}
 		switch {
 		case err == nil: // a broker that answers EMPTY without waiting is not asked again at once
@@ -63,17 +54,47 @@ func (q *queueRun) read() {
 	}
 }
 
-func (q *queueRun) pull(next uint64) (*protocol.PullAnswer, error) {
+// pull makes one PULL and buffers its messages. advanced reports whether the next one can follow at once.
+func (q *queueRun) pull() (advanced bool, err error) {
 	ctx, cancel := context.WithTimeout(q.reading, fetchAwait+answerPatience)
 	defer cancel()
 	o := &q.r.opts.Assigned
 	q.mu.Lock()
 	n, bytes := o.ReadAhead-q.buffered, o.ReadAheadBytes-q.bufferedBytes
+	from, generation := q.readFrom, q.generation
+	q.abortPull = cancel
 	q.mu.Unlock()
-	return q.s.pull(ctx, &PullOptions{
-		Topic: q.own.Topic, Queue: q.own.Queue, Claim: q.own.Claim, Offset: next,
+	a, err := q.s.pull(ctx, &PullOptions{
+		Topic: q.own.Topic, Queue: q.own.Queue, Claim: q.own.Claim, Offset: from,
 		Max: min(n, protocol.MaxPopMessages), MaxBytes: bytes, Await: fetchAwait,
 	})
+	b := &readBatch{next: from}
+	switch {
+	case err == nil && a.MoveMs > 0:
+		q.move(milliseconds(a.MoveMs))
+		return true, nil
+	case err == nil:
+		b, err = q.decode(a, from, generation)
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	cancelled := q.cancelledInPull
+	q.abortPull, q.cancelledInPull = nil, nil
+	switch {
+	case q.generation != generation:
+		return true, nil
+	case q.stopped || b.next == from:
+		return false, err
+	}
+	for _, offset := range cancelled {
+		b.skip(offset)
+	}
+	q.readFrom = b.next
+	q.batches = append(q.batches, b)
+	q.buffered += len(b.turns)
+	q.bufferedBytes += b.bytes
+	signal(q.wake)
+	return b.next > from, err
 }
 
 // waitForRoom waits until half of what may be read ahead is free; false: the queue is stopped.
@@ -98,11 +119,11 @@ func (q *queueRun) waitForRoom() bool {
 	return false
 }
 
-// take puts what came from offset on behind what was read before, and returns where to go on. A record that was damaged
-// on its way is read again: the broker passes those that its log cannot give.
-func (q *queueRun) take(a *protocol.PullAnswer, from uint64) (next uint64, err error) {
-	b := &readBatch{turns: make([]turn, len(a.Rows)), next: a.Next}
-	next = from
+// decode makes a batch of the answer to a pull from an offset. The batch ends before a record that was damaged on its
+// way, which is then read again: the broker skips the records that are damaged in its log.
+func (q *queueRun) decode(a *protocol.PullAnswer, from, generation uint64) (b *readBatch, err error) {
+	b = &readBatch{turns: make([]turn, len(a.Rows)), next: a.Next}
+	next := from
 	for i := range b.turns {
 		t := &b.turns[i]
 		record := a.Record(i)
@@ -111,36 +132,39 @@ func (q *queueRun) take(a *protocol.PullAnswer, from uint64) (next uint64, err e
 			b.turns, b.next = b.turns[:i], next
 			break
 		}
-		t.q, t.bytes = q, len(record)
+		t.q, t.bytes, t.generation = q, len(record), generation
 		t.d.session, t.d.turn, t.d.Token, t.d.Attempt = q.s, t, q.own.Claim, 1
 		b.bytes += len(record)
 		next = t.d.Offset + 1
 	}
 	if a.Damaged > 0 {
 		q.r.reports.put(event{eventKind: eventKind{
-			slog.LevelError, "messages are passed: the broker's log is damaged there", fmt.Sprintf("queue %d, %d messages from offset %d on", q.own.Queue, a.Damaged, from),
+			slog.LevelError, "skipped messages because the broker's log is damaged",
+			fmt.Sprintf("queue %d, %d messages from offset %d on", q.own.Queue, a.Damaged, from),
 		}})
 	}
 	q.r.stats.popped.Add(uint64(len(b.turns)))
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.stopped || b.next == from {
-		return b.next, err
-	}
-	q.batches = append(q.batches, b)
-	q.buffered += len(b.turns)
-	q.bufferedBytes += b.bytes
-	signal(q.wake)
-	return b.next, err
+	return b, err
 }
 
-// nextRead is the next message that was read; nil: there is none yet. The caller holds q.mu.
+// nextRead takes the next message that was read; nil: there is none yet. The caller holds q.mu.
 func (q *queueRun) nextRead() *turn {
+	t := q.peekRead()
+	if t != nil {
+		q.batches[0].at++
+	}
+	return t
+}
+
+// peekRead is nextRead without taking the message. It skips messages that were cancelled, and one that was finished
+// while it was pulled again.
+func (q *queueRun) peekRead() *turn {
 	for len(q.batches) > 0 {
 		b := q.batches[0]
-		if b.at < len(b.turns) {
-			b.at++
-			return &b.turns[b.at-1]
+		for ; b.at < len(b.turns); b.at++ {
+			if t := &b.turns[b.at]; !t.skipped && t.d.Offset >= q.done {
+				return t
+			}
 		}
 		q.batches[0] = nil
 		q.batches = q.batches[1:]

@@ -55,24 +55,23 @@ type assignedRun struct {
 	left     map[int]uint64     // of a queue that is over: joins at that time
 }
 
-// RunAssigned is Run for a group whose queues belong to one consumer at a time (GroupOptions.Assigned). It calls h for
-// the messages of each queue that the consumer has, one after the other in their order; the queues run side by side.
-// Create makes such a group.
+// RunAssigned is like Run, but for a group in which each queue belongs to one consumer (GroupOptions.Assigned). It
+// calls h for the messages of each owned queue one at a time, in order. Different queues run concurrently.
+// ConsumerOptions.Create creates an assigned group.
 //
-// An error of h is logged, and h is called again with the same message: after 1 s, then more, up to 1 min. The queue
-// waits. Delivery.Attempt counts the calls. ErrPostpone has it wait for that time; ErrReject gives the message up: it
-// is logged as an error, and passed. There are no dead letters.
+// If h returns an error, RunAssigned logs it and calls h again with the same message, after 1 s at first and after
+// 1 min at most. The queue waits meanwhile, and Delivery.Attempt counts the calls. ErrPostpone sets the wait. ErrReject
+// logs the message as an error and skips it. An assigned group has no dead letters.
 //
-// What is done is committed a little later (AssignedOptions), so messages may come again after a crash: those behind
-// the committed offset, in their order. Delivery.Token is the claim of the queue: it grows when another consumer gets
-// the queue. A message has no lease, so there is nothing to renew and no checkpoint: such calls fail with ErrNotLeased.
+// Offsets are committed periodically (see AssignedOptions), so a crash repeats the messages after the committed offset,
+// in order. Delivery.Token is the queue's claim, which grows when the queue changes its owner. Messages have no lease,
+// so renewals and checkpoints fail with ErrNotLeased.
 //
-// The context of h ends when the queue goes to another consumer and the group's time for that (GroupOptions.Move) is
-// nearly over, or when it was lost: context.Cause is ErrLeaseLost and ErrNotOwner. It ends with ErrSessionLost,
-// ErrStalled and ErrShutdown as in Run, and outages, the end of ctx and the errors of RunAssigned are those of Run,
-// too. ErrGroupMode says that the group is not assigned.
+// The context of h is cancelled when the queue is lost, or when the time to hand it over (GroupOptions.Move) is nearly
+// used up. context.Cause then matches ErrLeaseLost and ErrNotOwner. The other causes, outages, shutdown and the
+// returned errors are the same as for Run. If the group is not assigned, RunAssigned returns ErrGroupMode.
 //
-// Of ConsumerOptions, Workers, Prefetch, Batch, Invisible and NoRenewals do not count.
+// RunAssigned ignores the options Workers, Prefetch, Batch, Invisible and NoRenewals.
 func (k *Consumer) RunAssigned(ctx context.Context, h Handler) error {
 	if h == nil {
 		return invalid(protocol.OpRegister, "no handler")
@@ -157,6 +156,7 @@ func (r *assignedRun) begin(s *Session) {
 	defer r.mu.Unlock()
 	r.session = s
 	r.k.session.Store(s)
+	s.assignedRun.Store(r)
 	r.labelled = pprof.WithLabels(r.values, labels)
 	r.others.Go(func() { r.watch(s) })
 }
@@ -253,9 +253,9 @@ func (r *assignedRun) take(s *Session, share *Share, asked uint64) (leave []Owne
 	}
 	r.mu.Unlock()
 	for _, q := range lost {
-		why := "it is not in the consumer's share"
+		why := "the queue is no longer assigned to this consumer"
 		if _, again := own[q.own.Queue]; again {
-			why = "the consumer has it by a new claim, as after a reset of the group or a purge of the topic"
+			why = "the queue has a new claim, for example after a group reset or a topic purge"
 		}
 		q.lose(&StatusError{Op: protocol.OpJoinTopic, Status: protocol.NotOwner, Message: why})
 	}
@@ -359,6 +359,6 @@ func (r *assignedRun) setSilent(s *Session, silent bool) {
 		q.signal()
 	}
 	if silent {
-		r.log.Warn("the session may be over", "session", s.id, "error", silence, "cancelled", n)
+		r.log.Warn("the session may have ended", "session", s.id, "error", silence, "cancelled", n)
 	}
 }

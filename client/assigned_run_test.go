@@ -249,7 +249,7 @@ func TestAssignedDamage(t *testing.T) {
 		if !slices.Equal(got, []string{"a", "c"}) {
 			t.Errorf("handled %v", got)
 		}
-		if len(l.of("messages are passed: the broker's log is damaged there")) != 1 || len(l.of("cannot read a queue")) != 1 {
+		if len(l.of("skipped messages because the broker's log is damaged")) != 1 || len(l.of("cannot read a queue")) != 1 {
 			t.Errorf("the log has %v", l.lines)
 		}
 		ok(t, s.stop())

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"runtime/debug"
 	"runtime/pprof"
@@ -31,15 +30,27 @@ type turn struct {
 	marked atomic.Pointer[progressMark]
 
 	// Guarded by queueRun.mu.
-	outcome   outcome
-	cancelled bool
+	outcome    outcome
+	cancelled  bool
+	reported   bool   // it was reported to the broker as stalled
+	skipped    bool   // the message was cancelled
+	generation uint64 // queueRun.generation when the broker last delivered the message
+}
+
+// progress returns when the handler started or last reported progress, and its note.
+func (t *turn) progress() (at time.Time, note string) {
+	if m := t.marked.Load(); m != nil {
+		return m.at, m.note
+	}
+	return t.began, ""
 }
 
 // repeated is the next turn of the same message.
 func (t *turn) repeated() *turn {
-	x := &turn{q: t.q, bytes: t.bytes}
+	x := &turn{q: t.q, bytes: t.bytes, generation: t.generation}
 	from, d := &t.d, &x.d
-	d.ID, d.Topic, d.Queue, d.Offset, d.BornAt, d.view = from.ID, from.Topic, from.Queue, from.Offset, from.BornAt, from.view
+	d.ID, d.Topic, d.Queue, d.Offset, d.BornAt = from.ID, from.Topic, from.Queue, from.Offset, from.BornAt
+	d.contents = from.contents
 	d.plain.Store(from.plain.Load())
 	d.session, d.turn, d.Token, d.Attempt, d.Failures = from.session, x, from.Token, from.Attempt+1, from.Failures
 	x.ctx.values = t.ctx.values
@@ -105,6 +116,9 @@ func (q *queueRun) ready(now time.Time) (t *turn, wait time.Duration) {
 	}
 	if q.again != nil && q.again.d.Offset < q.groupAt { // nobody could cancel it any more
 		q.again = nil
+	}
+	if !q.confirmRetry() {
+		return nil, 0
 	}
 	if t = q.again; t != nil {
 		if wait = q.againAt.Sub(now); wait > 0 {
@@ -181,11 +195,16 @@ func (q *queueRun) finish(t *turn, o *outcome) {
 	}
 	q.r.stats.handled.Add(1)
 	t.outcome = *o
+	if t.skipped {
+		q.refuseTurn(t, lostBecause(ErrLeaseLost, ErrCancelled))
+		q.doneTo(t.d.Offset + 1)
+		return
+	}
 	if o.kind == OutcomeFailed || o.kind == OutcomeRejected {
 		q.reportFailure(t)
 	}
 	if q.lost != nil {
-		q.refuseTurn(t)
+		q.refuseTurn(t, q.lost)
 		return
 	}
 	if o.acks() || o.kind == OutcomeRejected {
@@ -210,11 +229,11 @@ func (q *queueRun) finish(t *turn, o *outcome) {
 	q.again, q.againAt = next, time.Now().Add(wait)
 }
 
-// refuseTurn tells that the queue was lost while t was handled. The caller holds q.mu.
-func (q *queueRun) refuseTurn(t *turn) {
+// refuseTurn tells why the outcome of t does not count. The caller holds q.mu.
+func (q *queueRun) refuseTurn(t *turn, why error) {
 	q.r.stats.refused.Add(1)
 	if q.r.teller.call != nil {
-		q.r.tell([]told{{&t.d, q.lost}})
+		q.r.tell([]told{{&t.d, why}})
 	}
 }
 
@@ -264,10 +283,7 @@ func (q *queueRun) lookForProgress() {
 	}
 	wait := limit
 	if t != nil {
-		at, note := t.began, ""
-		if m := t.marked.Load(); m != nil {
-			at, note = m.at, m.note
-		}
+		at, note := t.progress()
 		if silent := time.Since(at); silent < limit {
 			wait = limit - silent
 		} else {
@@ -278,12 +294,9 @@ func (q *queueRun) lookForProgress() {
 }
 
 func (q *queueRun) stall(t *turn, silent time.Duration, note string) {
-	why := fmt.Errorf("%w for %v", ErrStalled, silent)
-	if note != "" {
-		why = fmt.Errorf("%w; its last note: %s", why, note)
-	}
+	why := stalledFor(silent, note)
 	if q.cancel(why) {
 		q.r.stats.stalled.Add(1)
-		q.r.reports.add(slog.LevelWarn, "a handler makes no progress", &t.d, why.Error(), "")
+		q.r.reports.add(slog.LevelWarn, stalledHandlerText, &t.d, why.Error(), "")
 	}
 }

@@ -81,14 +81,15 @@ func (a *async) init(maxPending int) {
 	a.lanes = make(map[laneKey]*lane)
 }
 
-// SendAsync hands m over and returns; done is called once with the outcome. It may be nil: then the log has the errors.
-// While too many bytes (ProducerOptions.MaxPending) or 65,536 messages are unanswered it waits for room, at most as
-// long as ctx lets it. On an error m was not taken and done is not called. Messages of one topic that ask for the same
-// queue, or for none, are sent in the order in which they were taken, and sent again in that order
-// (ProducerOptions.RetryFor) before what came behind them.
+// SendAsync queues m for sending and returns without waiting for the broker. It calls done once with the result. If
+// done is nil, errors are logged. If SendAsync returns an error, m was not queued and done is not called.
 //
-// Callbacks are called one at a time, on a goroutine of the producer. One that takes long delays the
-// others, and what is finished meanwhile gathers in memory; it may call SendAsync, but not Flush.
+// SendAsync blocks while ProducerOptions.MaxPending bytes or 65,536 messages are unanswered, until there is room or ctx
+// ends. Messages with the same Topic and Queue are sent in the order in which they were queued, even if they have to be
+// retried.
+//
+// Callbacks run one at a time on a goroutine of the producer. A slow callback delays the others, and their results
+// accumulate in memory. A callback may call SendAsync, but not Flush.
 func (p *Producer) SendAsync(ctx context.Context, m *Message, done func(SendResult, error)) error {
 	if err := checkTopic(m.Topic); err != nil {
 		return err
@@ -145,7 +146,8 @@ func (p *Producer) gather(l *lane, x *codec.Message, size int, done func(SendRes
 		}
 		return err
 	}
-	if limit := p.link.limits.Load().frame; len(f.b) > limit {
+	limits := p.link.limits.Load()
+	if limit := limits.frame; len(f.b) > limit || !fresh && !limits.fitsLog(len(f.b), len(b.callbacks)+1) {
 		f.b = f.b[:at]
 		if fresh {
 			p.drop(l)
@@ -263,7 +265,7 @@ func (p *Producer) callBack(b *asyncBatch) {
 	for i, done := range b.callbacks {
 		var r SendResult
 		if r.Err = err; err == nil {
-			r.set(&c.send.Results[i], c.send.Refusal)
+			r.set(&c.send, i)
 		}
 		switch {
 		case done != nil:
@@ -277,14 +279,15 @@ func (p *Producer) callBack(b *asyncBatch) {
 	b.call, b.callbacks = nil, b.callbacks[:0]
 }
 
-// ReportUnsent logs that a message for a topic was not sent, as SendAsync does where it got no callback. It is for code
-// that puts a callback of its own in that place. It does not block.
+// ReportUnsent logs a failed send, as SendAsync does when its callback is nil. It is for wrappers that always pass
+// their own callback. It does not block.
 func (p *Producer) ReportUnsent(topic string, err error) {
-	p.reports.put(event{eventKind: eventKind{slog.LevelWarn, "a message was not sent, and nobody is told", err.Error()}, topic: topic})
+	p.reports.put(event{eventKind: eventKind{slog.LevelWarn, "a send without a callback failed", err.Error()},
+		topic: topic})
 }
 
-// Flush sends what has gathered, and waits until every message that SendAsync has taken before is answered and
-// its callback has returned. It is not to be called from a callback.
+// Flush sends the queued messages, and waits until all earlier calls of SendAsync have their results and their
+// callbacks have returned. Do not call it from a callback.
 func (p *Producer) Flush(ctx context.Context) error {
 	a := &p.async
 	a.mu.Lock()

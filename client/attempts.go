@@ -8,51 +8,54 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// AttemptEnd says how an attempt at a message ended.
+// AttemptEnd describes how an attempt ended.
 type AttemptEnd string
 
 const (
-	// AttemptFailed: its handler returned an error.
+	// AttemptFailed means that the handler returned an error.
 	AttemptFailed AttemptEnd = "failed"
-	// AttemptRejected: its handler said that it is in vain to try again.
+	// AttemptRejected means that the handler rejected the message.
 	AttemptRejected AttemptEnd = "rejected"
-	// AttemptExpired: its lease ended by time.
+	// AttemptExpired means that the lease expired.
 	AttemptExpired AttemptEnd = "expired"
-	// AttemptLost: the session of its consumer was lost.
+	// AttemptLost means that the consumer's session was lost.
 	AttemptLost AttemptEnd = "lost"
-	// AttemptLate: it did not begin, since the message was not worth it any more.
+	// AttemptLate means that the attempt never started, because Message.StartWithin had passed.
 	AttemptLate AttemptEnd = "late"
-	// AttemptTaken: somebody released its lease (Client.ReleaseLease), or the broker, as its consumer was stalled: then
-	// there is an error text.
+	// AttemptTaken means that an operator released the lease (Client.ReleaseLease), or that the broker released it
+	// because the consumer was stalled. Only in the second case does the attempt have an error text.
 	AttemptTaken AttemptEnd = "released"
-	// AttemptUnknown: nothing is kept of it.
+	// AttemptPostponed means that the handler asked for a later attempt. Only a RetryingJob has this end.
+	AttemptPostponed AttemptEnd = "postponed"
+	// AttemptUnknown means that the broker has no record of the attempt.
 	AttemptUnknown AttemptEnd = "unknown"
 )
 
-// Attempt is one attempt at a message.
+// Attempt describes one delivery of a message to a group.
 type Attempt struct {
 	End        AttemptEnd
-	Number     int           // 1: the first one; it begins anew when a dead letter is retried
-	Ran        time.Duration // how long its lease has run
+	Number     int           // starts at 1, and restarts when a dead letter is retried
+	Ran        time.Duration // how long the lease lasted
 	EndedAt    time.Time
 	SessionID  uint64
 	ConsumerID string
-	Error      string // up to 255 bytes; empty: there was no text
+	Error      string // at most 255 bytes; may be empty
 }
 
-// AttemptHistory is what the broker keeps of a group's work on one message.
+// AttemptHistory is the broker's record of a group's attempts at one message.
 type AttemptHistory struct {
-	Attempts   []Attempt // the last 16, the newest first, without those that were given back uncounted
-	Checkpoint []byte    // what a holder left for the next one
+	Attempts   []Attempt // the last 16, newest first, without uncounted releases
+	Checkpoint []byte    // the last saved checkpoint
 }
 
-// ShowAttempts tells how a group's attempts at a message have ended, as long as the group has not settled it.
-// FindMessage has the place of the message.
+// ShowAttempts returns a group's attempts at a message that is not done yet. FindMessage returns the topic, queue and
+// offset for a message id.
 //
-// Errors: ErrGroupNotFound, ErrTopicNotFound; ErrUnsupported from a broker that is older than this call.
+// Errors: ErrGroupNotFound; ErrTopicNotFound; ErrUnsupported if the broker is too old for this call.
 func (c *Client) ShowAttempts(ctx context.Context, group, topic string, queue int, offset uint64) (*AttemptHistory, error) {
 	if queue < 0 || queue >= protocol.MaxQueuesPerTopic {
-		return nil, invalid(protocol.OpShowAttempts, "queue %d, 0 to %d are legal", queue, protocol.MaxQueuesPerTopic-1)
+		return nil, invalid(protocol.OpShowAttempts, "invalid queue %d: must be 0 to %d", queue,
+			protocol.MaxQueuesPerTopic-1)
 	}
 	request := protocol.ShowAttemptsRequest{Group: group, Topic: topic, Queue: uint16(queue), Offset: offset}
 	if err := request.Validate(); err != nil {
@@ -77,7 +80,7 @@ func (c *Client) ShowAttempts(ctx context.Context, group, topic string, queue in
 var attemptEnds = map[protocol.AttemptEnd]AttemptEnd{
 	0: AttemptUnknown, protocol.AttemptFailed: AttemptFailed, protocol.AttemptRejected: AttemptRejected,
 	protocol.AttemptExpired: AttemptExpired, protocol.AttemptLost: AttemptLost, protocol.AttemptTooLate: AttemptLate,
-	protocol.AttemptTaken: AttemptTaken,
+	protocol.AttemptTaken: AttemptTaken, protocol.AttemptPostponed: AttemptPostponed,
 }
 
 func attemptEndOf(e protocol.AttemptEnd) AttemptEnd {

@@ -10,43 +10,48 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Backlog is what one group has still to do on one topic that it reads, in messages.
+// Backlog counts the messages of one topic by their state in one group.
 type Backlog struct {
 	Topic string
-	Group string // empty: no group reads the topic. Then only Delayed and Sent are known
+	Group string // empty if no visible group reads the topic; then only the topic's counts are set
 
-	Ready   uint64 // visible and not leased: the next pops get them
-	Leased  uint64 // held by consumers
-	Waiting uint64 // given back or expired, and not leased again; Ready has those whose wait is over, too
-	Open    uint64 // everything visible or leased that is not settled, each message once: 0 when the group is done
-	Delayed uint64 // sent to the topic to become visible later
-	Dead    uint64 // dead letters of the group; the others do not count them
-	// Oldest is for how long the oldest message has been visible that a pop gets now; 0: there is none. It is how far
-	// the group is behind in time.
+	// HiddenGroups is the number of groups that read the topic and have no row, because the user has no right to see
+	// them. It is 0 if BacklogFilter.Group is set.
+	HiddenGroups int
+
+	Ready   uint64 // ready for the next pop
+	Leased  uint64 // leased to consumers
+	Waiting uint64 // retrying, or ready again after an earlier lease; the latter also count as Ready
+	Open    uint64 // ready, blocked, leased or retrying; 0 when the group has caught up
+	Delayed uint64 // delayed messages of the topic
+	Dead    uint64 // dead letters, which the other fields do not count
+	// Oldest is how long the oldest ready message has been available, which measures the group's lag. It is 0 if no
+	// message is ready.
 	Oldest time.Duration
 
-	// Settled is how many messages the group has settled since it began with the topic or since the topic was purged,
-	// and Sent how many were ever sent to the topic, without those that are still delayed. Both only grow, a purge
-	// aside: two calls give the rates of the time between them.
+	// Settled is the number of messages that the group has finished since it was bound to the topic, or since the topic
+	// was last purged. Sent is the number of messages ever sent to the topic, except those that are still delayed.
+	// Apart from a purge, both only grow, so two calls give a rate.
 	Settled, Sent uint64
 
-	// ForKeys is how many messages wait until their order key has room (GroupOptions.Ordered, MaxPerKey, MaxKeyRate), and
-	// HeldKeys how many keys have such messages. Ready does not count them, Open does.
+	// ForKeys is the number of messages that are blocked by their order key (GroupOptions.Ordered, MaxPerKey,
+	// MaxKeyRate). They count as Open, but not as Ready. HeldKeys is the number of keys that have blocked messages.
 	ForKeys, HeldKeys uint64
 
-	// Assigned: each queue belongs to one consumer (GroupOptions.Assigned). Client.GroupOffsets tells which.
+	// Assigned reports whether each queue belongs to one consumer. Client.GroupOffsets returns the owners.
 	Assigned bool
 
-	// Filtered: the group reads with a tag filter. Ready, Open and Delayed are then upper bounds, since messages that
-	// the filter leaves out are counted until a pop has passed them.
+	// Filtered reports whether the group has a tag filter. If so, Ready, Open and Delayed are upper bounds, because
+	// they include excluded messages until a pop has skipped them.
 	Filtered bool
 
-	// KeptLog is how many bytes of log stay for these messages although they are old enough to be deleted: from the
-	// oldest file to the end of the log. 0: none. KeptWhy says why, for people.
+	// KeptLog is the number of bytes of log that retention cannot delete because of these messages, measured from the
+	// oldest file to the end of the log. KeptWhy gives the reason in words.
 	KeptLog uint64
 	KeptWhy string
 
-	// Paused: the group gets no messages (Client.PauseGroup), for PauseLeft or, if that is 0, until it is resumed.
+	// Paused reports whether the group is paused. PauseLeft is the remaining time, or 0 if the pause lasts until
+	// Client.ResumeGroup.
 	Paused    bool
 	PauseLeft time.Duration
 }
@@ -69,19 +74,19 @@ func pauseOf(ms uint64) (paused bool, left time.Duration) {
 	return true, time.Duration(ms) * time.Millisecond
 }
 
-// BacklogFilter says what Client.Backlog is to tell. The zero value: everything.
+// BacklogFilter selects rows for Client.Backlog. The zero value selects all.
 type BacklogFilter struct {
-	Topic string // empty: all
-	Group string // empty: all, and the topics that no group reads
+	Topic string // empty selects all topics
+	Group string // empty selects all groups, and the topics that no group reads
 }
 
-// Backlog tells what groups have still to do: a row for each topic and each group that reads it, by topic, then by
-// group. A group reads a topic from its first pop on. The figures are exact at the moment at which the broker reads
-// them, but for Backlog.Filtered and for messages that retention has taken from the middle of a queue; with many topics
-// and groups those of one row may be some milliseconds older than those of another.
+// Backlog returns a row for each topic and each group that is bound to it, sorted by topic and then by group. Subscribe
+// or the first pop binds a group.
 //
-// Errors: ErrTopicNotFound and ErrGroupNotFound for a name in f, ErrUnsupported from a broker that is older than this
-// call.
+// The counts of a row are exact when the broker reads them, unless the group has a tag filter or retention has deleted
+// messages from the middle of a queue. With many topics and groups, rows may be read a few milliseconds apart.
+//
+// Errors: ErrTopicNotFound or ErrGroupNotFound for a name in f; ErrUnsupported if the broker is too old for this call.
 func (c *Client) Backlog(ctx context.Context, f BacklogFilter) ([]Backlog, error) {
 	request := protocol.ListBacklogRequest{Topic: f.Topic, Group: f.Group}
 	illegal := request.Validate()
@@ -99,8 +104,16 @@ func (c *Client) Backlog(ctx context.Context, f BacklogFilter) ([]Backlog, error
 			break
 		}
 	}
+	var hidden map[string]int
+	if f.Group == "" {
+		var err error
+		if hidden, err = c.HiddenGroups(ctx); err != nil {
+			return nil, err
+		}
+	}
 	list := make([]Backlog, 0, len(found))
 	for _, row := range found {
+		row.HiddenGroups = hidden[row.Topic]
 		list = append(list, row)
 	}
 	slices.SortFunc(list, func(a, b Backlog) int { return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Group, b.Group)) })

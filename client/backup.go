@@ -6,17 +6,19 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Backup is what a running broker has fixed for a copy of its data. `leasemq backup` stores it as files.
+// Backup is a consistent view of a running broker's data. The command "leasemq backup" copies it to files.
 type Backup struct {
 	protocol.BeginBackupAnswer
 	client *Client
 }
 
-// BeginBackup fixes what a backup has: everything that was answered before. The broker keeps old log for it until
-// End or GiveUp, or until a minute has passed without a Read. older names an earlier backup, by its BeginBackupAnswer: then
-// Continues says whether the log is the same. The zero value: there is none.
+// BeginBackup starts a backup that contains everything that the broker has confirmed so far. The broker keeps the
+// required log until End or GiveUp, or until a minute passes without a Read.
 //
-// Errors: ErrUnsupported from a broker that is older than this call.
+// For an incremental backup, fill older from the BeginBackupAnswer of the earlier backup. Continues then reports
+// whether the broker's log continues that backup. Otherwise, pass the zero value.
+//
+// Errors: ErrUnsupported if the broker is too old for this call.
 func (c *Client) BeginBackup(ctx context.Context, older protocol.BeginBackupRequest) (*Backup, error) {
 	b := &Backup{client: c}
 	if err := c.admin(ctx, protocol.OpBeginBackup, nil, &older, &b.BeginBackupAnswer); err != nil {
@@ -25,7 +27,7 @@ func (c *Client) BeginBackup(ctx context.Context, older protocol.BeginBackupRequ
 	return b, nil
 }
 
-// Read reads a piece of a file: see protocol.ReadBackupRequest, whose Backup it fills in.
+// Read reads part of a file, as described by protocol.ReadBackupRequest. It fills in r.Backup.
 func (b *Backup) Read(ctx context.Context, r protocol.ReadBackupRequest) ([]byte, error) {
 	r.Backup = b.Backup
 	if err := r.Validate(); err != nil {
@@ -38,12 +40,12 @@ func (b *Backup) Read(ctx context.Context, r protocol.ReadBackupRequest) ([]byte
 	return a.Data, nil
 }
 
-// End tells the broker that all of the backup is stored. Its log of actions says so.
+// End tells the broker that the backup is complete. The broker records that in its action log.
 func (b *Backup) End(ctx context.Context) error {
 	return b.client.admin(ctx, protocol.OpEndBackup, nil, &protocol.EndBackupRequest{Backup: b.Backup, Complete: true}, nil)
 }
 
-// GiveUp tells the broker that nothing more is read, and that the backup is incomplete.
+// GiveUp tells the broker that the backup is incomplete and will not be read further.
 func (b *Backup) GiveUp(ctx context.Context) error {
 	return b.client.admin(ctx, protocol.OpEndBackup, nil, &protocol.EndBackupRequest{Backup: b.Backup}, nil)
 }

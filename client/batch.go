@@ -9,18 +9,17 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Batch is the answer to one pop: the deliveries, and the one buffer that they all point into.
+// Batch is the result of one pop. Its deliveries share one buffer.
 type Batch struct {
-	// Deliveries may be none: nothing became visible in time.
+	// Deliveries is empty if no message became ready in time.
 	Deliveries []*Delivery
 
-	// Leased is how many messages of the topic the group holds under leases, these included; Waiting how many
-	// wait for a back-off or a postponement.
+	// Leased is the number of the topic's messages that the group has leased, including this batch. Waiting is the
+	// number of retrying messages.
 	Leased, Waiting uint64
 
 	body   []byte
 	memory []Delivery
-	answer protocol.PopAnswer
 }
 
 // Bodies of POP and PEEK answers, by the power of two in their capacity. They are filled again only after
@@ -29,6 +28,9 @@ type Batch struct {
 var bodyPools [mostFrameClass + 1]sync.Pool
 
 var batches = sync.Pool{New: func() any { return new(Batch) }}
+
+// popAnswers keeps the rows of decoded answers, which only newBatch needs.
+var popAnswers = sync.Pool{New: func() any { return new(protocol.PopAnswer) }}
 
 func newBody(n int) []byte {
 	if class := bits.Len(uint(n)) - 1; class >= leastFrameClass && class <= mostFrameClass {
@@ -39,8 +41,8 @@ func newBody(n int) []byte {
 	return make([]byte, n)
 }
 
-// Release gives the memory of the batch back for the next pops. It need not be called. After it, nothing that
-// came with the batch may be touched: no delivery, body or receipt.
+// Release recycles the batch's memory for later pops; it does not release any lease. Calling it is optional.
+// Afterwards, do not use any delivery, body or receipt of the batch.
 func (b *Batch) Release() {
 	if class := bits.Len(uint(cap(b.body))) - 1; class >= leastFrameClass && class <= mostFrameClass {
 		body := b.body[:0]
@@ -49,7 +51,6 @@ func (b *Batch) Release() {
 	clear(b.memory)
 	clear(b.Deliveries)
 	b.body, b.Deliveries = nil, b.Deliveries[:0]
-	b.answer = protocol.PopAnswer{Rows: b.answer.Rows[:0]}
 	batches.Put(b)
 }
 
@@ -65,12 +66,18 @@ func (b *Batch) shortestLease() time.Duration {
 // newBatch decodes the body of a POP answer. A record that is damaged costs its own delivery its contents
 // (StoredMessage.Err); a body that its layout does not allow is an error.
 func newBatch(s *Session, topic string, body []byte, times popTimes) (*Batch, error) {
-	b := batches.Get().(*Batch)
-	if err := b.answer.Decode(body); err != nil {
+	answer := popAnswers.Get().(*protocol.PopAnswer)
+	defer func() {
+		clear(answer.Rows)
+		answer.Records = nil
+		popAnswers.Put(answer)
+	}()
+	if err := answer.Decode(body); err != nil {
 		return nil, fmt.Errorf("leasemq: broken answer of the broker: %w", err)
 	}
-	b.body, b.Leased, b.Waiting = body, b.answer.Leased, b.answer.Waiting
-	n := len(b.answer.Rows)
+	b := batches.Get().(*Batch)
+	b.body, b.Leased, b.Waiting = body, answer.Leased, answer.Waiting
+	n := len(answer.Rows)
 	if n > cap(b.memory) {
 		b.memory = make([]Delivery, n)
 	}
@@ -79,9 +86,9 @@ func newBatch(s *Session, topic string, body []byte, times popTimes) (*Batch, er
 		b.Deliveries = make([]*Delivery, 0, n)
 	}
 	for i := range b.memory {
-		d, row := &b.memory[i], &b.answer.Rows[i]
+		d, row := &b.memory[i], &answer.Rows[i]
 		d.session = s
-		d.read(protocol.OpPop, topic, b.answer.Record(i))
+		d.read(protocol.OpPop, topic, answer.Record(i))
 		d.Token, d.Attempt = row.Token, int(row.Attempt)
 		d.Receipt, d.Checkpoint = row.Receipt, row.Checkpoint
 		d.Failures, d.Expiries, d.SessionLosses = int(row.Failures), int(row.Expiries), int(row.SessionLosses)

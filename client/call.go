@@ -6,56 +6,6 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// lossRule says what happens to a call that is unanswered when its connection is lost. Most can be repeated, since
-// the broker finds out that it did them already: an ack names a lease by its receipt, a change of the invisible time
-// has an ordinal, REGISTER a nonce, POP a number in its slot. Calls name their session themselves, so a new
-// connection needs no preparation.
-type lossRule uint8
-
-const (
-	lossRepeat  lossRule = iota // idempotent: repeated on the next connection
-	lossUnknown                 // ErrOutcomeUnknown, beside ErrConnectionLost; a SEND that may be sent again is, see retry.go
-)
-
-func lossOf(op protocol.Opcode) lossRule {
-	switch op {
-	case protocol.OpRegister, protocol.OpHeartbeat, protocol.OpUnregister,
-		protocol.OpPop, protocol.OpAck, protocol.OpChangeInvisible, protocol.OpCheckpoint,
-		protocol.OpJoinTopic, protocol.OpGiveUpQueues, protocol.OpPull, protocol.OpCommitOffset, protocol.OpQueryOffset,
-		protocol.OpPeek, protocol.OpListDelayed, protocol.OpListTopics, protocol.OpListTopicRules, protocol.OpListGroups, protocol.OpShowGroup,
-		protocol.OpListBacklog, protocol.OpMeasureGroup, protocol.OpListKeys, protocol.OpFindMessage, protocol.OpStats,
-		protocol.OpShowAttempts, protocol.OpListDead, protocol.OpRetryDead, protocol.OpDropDead,
-		protocol.OpListLeases, protocol.OpListSessions, protocol.OpListStalled, protocol.OpListActions, protocol.OpListUsers,
-		protocol.OpBeginBackup, protocol.OpReadBackup, protocol.OpEndBackup:
-		return lossRepeat
-	}
-	return lossUnknown
-}
-
-// urgent tells whether calls of op go before others: they log in, or keep sessions and leases alive, and must not
-// wait behind what a producer has queued.
-func urgent(op protocol.Opcode) bool {
-	switch op {
-	case protocol.OpLogin, protocol.OpHeartbeat, protocol.OpUnregister, protocol.OpAck, protocol.OpChangeInvisible, protocol.OpCheckpoint,
-		protocol.OpCommitOffset, protocol.OpGiveUpQueues:
-		return true
-	}
-	return false
-}
-
-// takes tells whether calls of op take messages, and may wait for them at the broker.
-func takes(op protocol.Opcode) bool { return op == protocol.OpPop || op == protocol.OpPull }
-
-// keepsBody tells whether what is decoded from an answer points into it, so that the answer gets a
-// buffer of its own.
-func keepsBody(op protocol.Opcode) bool {
-	switch op {
-	case protocol.OpPop, protocol.OpPull, protocol.OpPeek, protocol.OpListDead, protocol.OpShowAttempts, protocol.OpLogin, protocol.OpReadBackup:
-		return true
-	}
-	return false
-}
-
 type callState uint8
 
 const (
@@ -88,6 +38,10 @@ type call struct {
 	mostAway time.Duration
 	// first: it goes before all calls that wait.
 	first bool
+	// awaited: the owner calls wait directly after submit, so it can borrow the connection (lone.go).
+	awaited bool
+	// borrowed is the connection that submit has borrowed for wait.
+	borrowed *conn
 	// lookup: it holds one of link.lookups.
 	lookup bool
 	// over is called when the call has ended, before its owner hears of it and unless notify is set. It may block
@@ -101,6 +55,7 @@ type call struct {
 	// Guarded by link.mu until finished.
 	state      callState
 	abandoned  bool
+	lone       bool // it is small and awaited, and nothing was unanswered when it was sent
 	sent       bool // its bytes may have reached a broker
 	prev, next *call
 	turn       uint64    // its place among all that were submitted
@@ -116,7 +71,7 @@ type call struct {
 	proof      time.Time // a moment known to lie before the answer was written; POP only
 	awakeSince time.Time // see awake.since; POP only
 	status     protocol.Status
-	body       []byte // where keepsBody
+	body       []byte // if Opcode.AnswerAliasesFrame
 	err        error
 
 	done chan struct{} // room for one signal

@@ -3,41 +3,47 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// ErrCancelled is why the context of a handler ends whose message was cancelled (Client.CancelMessage). What the
-// handler returns after that is no failure. errors.Is finds ErrLeaseLost beside it.
+// ErrCancelled is the cause of a handler's cancellation when its message was cancelled (Client.CancelMessage). The
+// cause also matches ErrLeaseLost. The handler's result is not counted as a failure.
 var ErrCancelled = errors.New("leasemq: the message was cancelled")
 
-// CancelledJob is what became of a message in one group when it was cancelled.
+// CancelledJob is the result of cancelling a message in one group.
 type CancelledJob struct {
 	Group     string
-	Was       JobState // what the group did with it
-	Cancelled bool     // false: it was over before
+	Was       JobState // the state before the call
+	Cancelled bool     // false if the message was already finished
+	Ending    Ending   // how the job had ended before the call; empty if it was open
 }
 
-// CancelMessage has a message given to nobody any more: in one group, or in all that read its topic (group ""). What
-// waits never runs. Where it runs, the context of its handler ends with ErrCancelled. The result tells what the message
-// was doing in each group; without any, no group reads the topic, and one that begins to do so later gets the message.
-// One that is delayed is taken back (Recall), which is possible for all groups only.
+// CancelMessage cancels a message in one group, or in all groups that read its topic if group is empty. A message that
+// has not started never runs. A running handler is cancelled with ErrCancelled. The result has the message's previous
+// state in each group.
 //
-// Errors: ErrMessageNotFound; ErrOutcomeUnknown if the answer was lost; ErrUnsupported from a broker that is older than
-// this call.
+// An empty, non-nil result means that no group reads the topic, so nothing was cancelled: a group that is bound later
+// gets the message. A delayed message can be cancelled only for all groups. It is recalled, and the result is nil.
+//
+// Errors: ErrMessageNotFound; ErrTopicNotFound if the named group is not bound to the message's topic (see Subscribe);
+// ErrOutcomeUnknown if the answer was lost; ErrUnsupported if the broker is too old for this call.
 func (c *Client) CancelMessage(ctx context.Context, id MessageID, group string) ([]CancelledJob, error) {
 	return c.cancelMessage(ctx, &protocol.CancelRequest{Group: group, MessageID: id})
 }
 
-// CancelDelayed is CancelMessage for one that is or was delayed, by the name that its send or Reschedule gave.
+// CancelDelayed is like CancelMessage, but takes the id from SendResult.Delayed or Reschedule. The message may already
+// be due.
 func (c *Client) CancelDelayed(ctx context.Context, id DelayedID, group string) ([]CancelledJob, error) {
 	return c.cancelMessage(ctx, &protocol.CancelRequest{Group: group, MessageID: id.ID, Handle: id.Handle})
 }
 
-// CancelMessageByKey is CancelMessage for the message of a topic that was sent with a unique key.
+// CancelMessageByKey is like CancelMessage, but finds the message by its topic and unique key.
 func (c *Client) CancelMessageByKey(ctx context.Context, topic, uniqueKey, group string) ([]CancelledJob, error) {
 	if len(uniqueKey) > protocol.MaxFieldBytes {
-		return nil, invalid(protocol.OpCancel, "a unique key of %d bytes, up to %d are legal", len(uniqueKey), protocol.MaxFieldBytes)
+		return nil, invalid(protocol.OpCancel, "the unique key has %d bytes, but the limit is %d", len(uniqueKey),
+			protocol.MaxFieldBytes)
 	}
 	return c.cancelMessage(ctx, &protocol.CancelRequest{Group: group, Topic: topic, UniqueKey: []byte(uniqueKey)})
 }
@@ -55,7 +61,8 @@ func (c *Client) cancelMessage(ctx context.Context, r *protocol.CancelRequest) (
 			return nil, nil
 		case protocol.MessageDelayed:
 			if r.Group != "" {
-				return nil, invalid(protocol.OpCancel, "the message is delayed, and in no group yet: it can be cancelled for all groups only")
+				return nil, invalid(protocol.OpCancel,
+					"the message is still delayed, so it can be cancelled only for all groups")
 			}
 			errs, err := c.Recall(ctx, a.Topic, DelayedID{a.Handle, a.MessageID})
 			if err == nil {
@@ -66,9 +73,14 @@ func (c *Client) cancelMessage(ctx context.Context, r *protocol.CancelRequest) (
 			}
 			return nil, err
 		}
+		if r.Group != "" && len(a.Groups) == 0 {
+			return nil, &StatusError{Op: protocol.OpCancel, Status: protocol.TopicNotFound, Message: fmt.Sprintf(
+				"the group %s does not read the topic %s; to bind it, run: leasemq group update %[1]s --topic %[2]s",
+				r.Group, a.Topic)}
+		}
 		jobs := make([]CancelledJob, 0, len(a.Groups))
-		for _, g := range a.Groups {
-			jobs = append(jobs, CancelledJob{g.Group, jobStateOf(g.Was), g.Cancelled})
+		for i, g := range a.Groups {
+			jobs = append(jobs, CancelledJob{g.Group, jobStateOf(g.Was), g.Cancelled, endingOf(a.Endings, i, g.Was)})
 		}
 		return jobs, nil
 	}
@@ -84,6 +96,11 @@ func (c *Client) messageCancelled(m protocol.Cancelled) {
 	}
 	if run := s.run.Load(); run != nil {
 		go run.taken(&takenLease{m, ErrCancelled})
+	}
+	for _, q := range s.queueRuns() {
+		if q.own.Claim == m.Token && q.own.Queue == int(m.Queue) && q.own.Topic == m.Topic {
+			q.skip(m.Offset)
+		}
 	}
 }
 
@@ -121,7 +138,7 @@ func (r *consumerRun) taken(m *takenLease) {
 
 // jobOf finds the job whose lease was cancelled; nil: there is none. The caller holds r.mu.
 func (r *consumerRun) jobOf(m *protocol.Cancelled) *job {
-	for j := range r.jobs {
+	for j := range r.jobs.all {
 		if d := j.held; d.Token == m.Token && d.Offset == m.Offset && d.Queue == int(m.Queue) && d.Topic == m.Topic {
 			return j
 		}

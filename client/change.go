@@ -9,39 +9,43 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Cause says why a lease is changed.
+// Cause is the reason for changing a lease.
 type Cause = protocol.Cause
 
 const (
-	CauseRenew     = protocol.CauseRenew     // extend or shorten it
-	CauseFailed    = protocol.CauseFailed    // give the message back: the attempt failed
-	CausePostponed = protocol.CausePostponed // give the message back: not now
-	// CauseUnseen gives back a message that was taken ahead and that nobody has begun with: it keeps its place in its
-	// queue, and its next Attempt has the same number. A broker that does not know it takes CausePostponed.
+	CauseRenew     = protocol.CauseRenew     // extend or shorten the lease
+	CauseFailed    = protocol.CauseFailed    // release the message and count a failure
+	CausePostponed = protocol.CausePostponed // release the message without counting a failure
+	// CauseUnseen releases a prefetched message that no handler has started. The message keeps its position in its
+	// queue and its attempt number. An older broker treats it as CausePostponed.
 	CauseUnseen = protocol.CauseUnseen
-	// CauseReject makes the message a dead letter at once: it is in vain to try again. A broker that does not know it
-	// takes CauseFailed.
+	// CauseReject makes the message a dead letter at once. An older broker treats it as CauseFailed.
 	CauseReject = protocol.CauseReject
 )
 
 // Change is one entry of Session.ChangeInvisible.
 type Change struct {
-	// Delivery is the lease to be changed, and what the answer says of it is noted there. For one of which
-	// only the receipt is at hand, Receipt and Ordinal name it: 1 for the first change of a grant, then 2 ...,
-	// the same again for a repetition.
+	// Delivery is the lease to change, and is updated from the broker's answer. If you have only a receipt, set Receipt
+	// and Ordinal instead. Ordinal is 1 for the first change of a lease, 2 for the second, and so on. A retry repeats
+	// the same ordinal.
 	Delivery *Delivery
 	Receipt  []byte
 	Ordinal  uint32
 
 	Cause Cause
-	// Invisible is for how long from now the message stays invisible. CauseRenew: the new rest of the lease (0
-	// gives the message back, visible now). CausePostponed: the delay. CauseFailed: 0 is the group's back-off,
-	// more replaces it. CauseUnseen and CauseReject: always 0. What is more than 0 is at least 10 ms.
+	// Invisible is how long the message stays unavailable from now. It is 0, or at least 10 ms. Its meaning depends on
+	// the cause:
+	//
+	//	CauseRenew                the new remaining time of the lease; 0 releases the message
+	//	CausePostponed            the delay
+	//	CauseFailed               the delay; 0 selects the group's back-off
+	//	CauseUnseen, CauseReject  must be 0
 	Invisible time.Duration
-	// Reason stays with the message, for people: text without control characters, of which at most 255 bytes are kept.
+	// Reason is stored with the message for operators to read. It is cut to 255 bytes, and control characters are
+	// replaced by spaces.
 	Reason string
-	// Checkpoint is kept with the message for its next holder, as by Delivery.SaveCheckpoint; empty: what was kept
-	// stays. On a full disk a change with one is refused (ErrStoreFull); without it the message can still be given back.
+	// Checkpoint, if not empty, replaces the message's checkpoint, as Delivery.SaveCheckpoint does. On a full disk, a
+	// change with a checkpoint fails with ErrStoreFull, but a change without one can still release the message.
 	Checkpoint []byte
 
 	extends  bool // CauseRenew: a lease that ends later stays as it is
@@ -55,7 +59,6 @@ type Change struct {
 
 // openChange is a change of a lease that was sent and of which the outcome is not known.
 type openChange struct {
-	is          bool
 	cause       Cause
 	invisibleMs uint32
 	reason      string
@@ -72,12 +75,11 @@ type changeRun struct {
 	over chan struct{}
 }
 
-// ChangeInvisible extends leases or gives messages back. There is one result for each change, in order;
-// the error is nil if all were done, else the first one's. It is repeated by itself when a connection is lost.
-// Calls for the same delivery go one after the other. After an error that leaves the outcome open, calling
-// again is safe, with the same change or with another one.
+// ChangeInvisible extends, shortens or releases leases. It returns one result per change, in order, and the first error
+// among them. An invalid change gets ErrInvalid as its result, and does not affect the others.
 //
-// A change that cannot be sent as it is has ErrInvalid as its result, and the others are made.
+// The client retries the call after a lost connection. Calls for the same delivery run one at a time. If the outcome is
+// unknown, it is safe to call again, with the same change or a different one.
 func (s *Session) ChangeInvisible(ctx context.Context, changes []Change) ([]SettleResult, error) {
 	entries := make([]protocol.ChangeEntry, 0, len(changes))
 	changes, refused := splitRefused(changes, func(x *Change) error {
@@ -110,7 +112,7 @@ func (s *Session) changeAll(ctx context.Context, changes []Change, entries []pro
 	for i := range changes {
 		if d := changes[i].Delivery; d != nil {
 			entries[i].Ordinal = d.ordinal + 1
-			if changes[i].extends && !d.open.is {
+			if changes[i].extends && d.open == nil {
 				entries[i].InvisibleMs = max(entries[i].InvisibleMs, d.leftMs())
 			}
 		}
@@ -122,6 +124,11 @@ func (s *Session) changeAll(ctx context.Context, changes []Change, entries []pro
 		if results[i].Err == nil && !changes[i].byItself && changes[i].Cause != CauseUnseen {
 			s.moved()
 			break
+		}
+	}
+	for i := range changes {
+		if x := &changes[i]; x.Cause == CauseRenew && !x.byItself && results[i].Err == nil {
+			x.Delivery.noteActive()
 		}
 	}
 	return results, nil
@@ -172,17 +179,17 @@ func (s *Session) changeEntry(x *Change, e *protocol.ChangeEntry) error {
 	}
 	switch {
 	case x.Cause == CauseUnseen && x.Invisible > 0:
-		return invalid(protocol.OpChangeInvisible, "a message that nobody has begun with is visible at once, not after %v", x.Invisible)
+		return invalid(protocol.OpChangeInvisible, "CauseUnseen does not take a delay, but got %v", x.Invisible)
 	case x.Cause == CauseReject && x.Invisible > 0:
-		return invalid(protocol.OpChangeInvisible, "a message that is rejected does not come back after %v", x.Invisible)
+		return invalid(protocol.OpChangeInvisible, "CauseReject does not take a delay, but got %v", x.Invisible)
 	}
 	if d := x.Delivery; d != nil {
 		if d.session != s {
-			return invalid(protocol.OpChangeInvisible, "a delivery of another session")
+			return invalid(protocol.OpChangeInvisible, "the delivery belongs to another session")
 		}
 		e.Receipt = d.Receipt
 	} else if x.Ordinal == 0 {
-		return invalid(protocol.OpChangeInvisible, "ordinal 0: the first change of a grant has 1")
+		return invalid(protocol.OpChangeInvisible, "invalid ordinal 0: the first change of a lease has ordinal 1")
 	}
 	var err error
 	if e.InvisibleMs, err = leaseMs(protocol.OpChangeInvisible, "invisible time", x.Invisible); err != nil {
@@ -229,7 +236,7 @@ func (s *Session) tryBegin(run *changeRun, changes []Change) (*changeRun, error)
 				}
 			}
 			if other == run {
-				return nil, invalid(protocol.OpChangeInvisible, "two changes of the same delivery")
+				return nil, invalid(protocol.OpChangeInvisible, "the call has two changes for the same delivery")
 			}
 			return other, nil
 		}
@@ -257,7 +264,7 @@ func (s *Session) resolve(ctx context.Context, changes []Change, entries []proto
 	s.mu.Lock()
 	for i := range changes {
 		d := changes[i].Delivery
-		if d == nil || !d.open.is || d.open.same(&entries[i]) {
+		if d == nil || d.open == nil || d.open.same(&entries[i]) {
 			continue
 		}
 		again = append(again, protocol.ChangeEntry{
@@ -274,7 +281,7 @@ func (s *Session) resolve(ctx context.Context, changes []Change, entries []proto
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, d := range of {
-		if d.open.is {
+		if d.open != nil {
 			return fmt.Errorf("leasemq: %s: the outcome of an earlier change is still open: %w", protocol.OpChangeInvisible, results[i].Err)
 		}
 	}
@@ -310,11 +317,11 @@ func (d *Delivery) noteChange(p *settlePart, e *protocol.ChangeEntry, r *SettleR
 		return // refused as a whole; a doubt about an earlier transmission stays
 	case p.err != nil:
 		if p.sent {
-			d.open = openChange{true, e.Cause, e.InvisibleMs, e.Reason, bytes.Clone(e.Checkpoint)}
+			d.open = &openChange{e.Cause, e.InvisibleMs, e.Reason, bytes.Clone(e.Checkpoint)}
 		}
 		return
 	}
-	d.open = openChange{}
+	d.open = nil
 	switch {
 	case r.Err == nil && e.Cause == CauseRenew && e.InvisibleMs > 0:
 		d.ordinal = e.Ordinal
@@ -335,8 +342,8 @@ func outcomeOpen(err error) bool {
 	return !ok || e.Status == protocol.StoreFailed || e.Status == protocol.Internal
 }
 
-// Extend makes the lease of d last for at least the time given from now. One that lasts longer stays as it is:
-// ChangeInvisible can shorten it. 0 gives the message back, visible now.
+// Extend makes the lease of d last for at least the given time from now. It never shortens a lease; ChangeInvisible
+// can. As an exception, a time of 0 releases the message.
 func (s *Session) Extend(ctx context.Context, d *Delivery, invisible time.Duration) error {
 	return s.changeOne(ctx, Change{Delivery: d, Cause: CauseRenew, Invisible: invisible, extends: invisible > 0})
 }
@@ -347,19 +354,18 @@ func (d *Delivery) leftMs() uint32 {
 	return uint32(min(max(left, 0), protocol.MaxInvisibleMs))
 }
 
-// Release gives d back: it is visible after delay, which is at least 10 ms or none. No failure is counted.
+// Release ends the lease of d without counting a failure. The message is ready again after delay, which is 0 or at
+// least 10 ms.
 func (s *Session) Release(ctx context.Context, d *Delivery, delay time.Duration) error {
 	return s.changeOne(ctx, Change{Delivery: d, Cause: CausePostponed, Invisible: delay})
 }
 
-// Fail gives d back: the attempt failed. It is counted, and the message is visible again after the group's
-// back-off.
+// Fail ends the lease of d and counts a failure. The message is retried after the group's back-off.
 func (s *Session) Fail(ctx context.Context, d *Delivery, reason string) error {
 	return s.changeOne(ctx, Change{Delivery: d, Cause: CauseFailed, Reason: reason})
 }
 
-// Reject gives d up: it is in vain to try again. The message is a dead letter of the group at once; a broker that is
-// too old to know them takes it for a failure.
+// Reject makes d a dead letter at once. A broker that is too old for dead letters counts a failure instead.
 func (s *Session) Reject(ctx context.Context, d *Delivery, reason string) error {
 	return s.changeOne(ctx, Change{Delivery: d, Cause: CauseReject, Reason: reason})
 }

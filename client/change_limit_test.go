@@ -128,7 +128,7 @@ func TestPostponedForTooLong(t *testing.T) {
 			t.Errorf("got %+v", got)
 		}
 		synctest.Wait()
-		lines := l.of("a message comes back sooner than its handler asked for")
+		lines := l.of("a postponement was shortened")
 		if len(lines) != 1 || lines[0]["error"] != "postponed by 24h0m0s, but the group's longest invisible time is 6h0m0s" {
 			t.Errorf("got %v", l.lines)
 		}

@@ -12,14 +12,15 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // Connections break at random moments under every kind of call. Each call ends once, with what its kind
 // allows, and nothing is left behind.
 func TestRandomLosses(t *testing.T) {
-	for range 5 {
-		seed := rand.Uint64()
+	for run := range uint64(5) {
+		seed := testsize.Seed() + run
 		t.Logf("seed %d", seed)
 		bubble(t, func(t *testing.T, b *fakeBroker) { randomLosses(t, b, rand.New(rand.NewPCG(seed, 1))) })
 	}

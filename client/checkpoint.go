@@ -7,19 +7,18 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// MaxCheckpointBytes is the length of the longest checkpoint.
+// MaxCheckpointBytes is the maximum size of a checkpoint.
 const MaxCheckpointBytes = protocol.MaxCheckpointBytes
 
-// SaveCheckpoint keeps up to MaxCheckpointBytes (1,024) bytes with the message, in place of what was kept before, until
-// the message is settled. Whoever gets the message next finds them in Delivery.Checkpoint, so that a long job can go on
-// where it was: save how far it is, or where its intermediate result lies. Empty data: nothing is kept any more. The
-// lease ends when it did, and no renewal is used up.
+// SaveCheckpoint stores up to MaxCheckpointBytes (1,024) bytes with the message until it is done. The next attempt
+// finds them in Delivery.Checkpoint, so a long job can resume. Each call replaces the previous checkpoint, and empty
+// data deletes it. The call counts as progress for GroupOptions.Stalled. It neither extends the lease nor uses up a
+// renewal.
 //
-// A call whose answer was lost is made again by itself. With a nil error the data is as durable as an ack.
+// A saved checkpoint is as durable as an ack. The client retries the call after a lost connection.
 //
-// Errors: ErrTooLarge, and nothing was sent; ErrStale, ErrAlreadySettled and the like where the lease is over, with the
-// reason, as those of Session.Extend; ErrUnsupported from a broker that is older than this call; ErrNotLeased in
-// RunAssigned, where nothing is leased.
+// Errors: ErrTooLarge; ErrStale, ErrAlreadySettled or another error of Session.Extend if the lease has ended;
+// ErrNotLeased in RunAssigned; ErrUnsupported if the broker is too old for this call.
 func (d *Delivery) SaveCheckpoint(ctx context.Context, data []byte) error {
 	if err := checkCheckpoint(protocol.OpCheckpoint, data); err != nil {
 		return err
@@ -39,18 +38,23 @@ func (d *Delivery) SaveCheckpoint(ctx context.Context, data []byte) error {
 	if err != nil && leaseOver(err) {
 		held.forget()
 	}
+	if err == nil {
+		d.noteActive()
+	}
 	return err
 }
 
 // held is the delivery with the lease that counts: another one than d if a later session of the Consumer has reclaimed
 // the message.
 func (d *Delivery) held() *Delivery {
+	if d.run == nil {
+		return d
+	}
+	d.run.mu.Lock()
+	defer d.run.mu.Unlock()
 	if d.job == nil {
 		return d
 	}
-	r := d.job.work.r
-	r.mu.Lock()
-	defer r.mu.Unlock()
 	return d.job.held
 }
 

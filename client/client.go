@@ -11,8 +11,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Client is a connection to one broker that is made anew whenever it is lost. It may be used by any number
-// of goroutines.
+// Client is a connection to a broker or a cluster. It reconnects automatically and is safe for concurrent use. One
+// Client is enough for a process.
 type Client struct {
 	link *link
 
@@ -26,22 +26,28 @@ type Client struct {
 	noReject sync.Once // see known
 }
 
-// Dial connects to the broker at addr: "host:port", or "leasemq://user:password@host:port". It tries once, within
-// ctx; once it has succeeded, the client connects again by itself until Close. A broker that refuses HELLO gives a
-// *StatusError.
+// Dial connects to the broker at addr, which is "host:port" or "leasemq://user:password@host:port". It tries once
+// within ctx, unless Options.DialFor is set. After Dial has succeeded, the client reconnects automatically until Close.
 //
-// A broker that has users wants one: ErrLoginRequired, ErrLoginFailed. See Options.Login.
+// For a cluster, list the addresses of its nodes: "a:7650,b:7650,c:7650", or "leasemq://user:password@a,b,c". The
+// client uses the first one that answers, and moves to another one when that node fails.
+//
+// Errors: ErrLoginRequired or ErrLoginFailed if the broker has users (see Options.Login); a *TLSError; a *StatusError
+// if the broker refuses the connection.
 func Dial(ctx context.Context, addr string, o Options) (*Client, error) {
-	addr, login, err := splitAddress(addr)
+	addrs, login, err := splitAddress(addr)
 	if err != nil {
 		return nil, err
 	}
 	if o.Login == nil {
 		o.Login = login
 	}
+	if o.Dialer == nil {
+		o.Dialer = defaultDialer(addrs)
+	}
 	c := &Client{sessions: make(map[uint64]*Session), timings: make(map[timing]int)}
 	c.heart.client = c
-	l, err := newLink(ctx, addr, o.withDefaults(), c)
+	l, err := newLink(ctx, addrs, o.withDefaults(), c)
 	if err != nil {
 		return nil, err
 	}
@@ -49,11 +55,13 @@ func Dial(ctx context.Context, addr string, o Options) (*Client, error) {
 	return c, nil
 }
 
-// Close ends the client and returns when its goroutines have ended, but for callbacks of SendAsync. Calls that wait fail with ErrClosed; of
-// those that were sent, SEND and the changes of topics and groups with ErrOutcomeUnknown, also where they wait to be sent again. Close does not
-// flush: see Producer.Flush. It unregisters sessions that are still open, which releases their messages, as far as the
-// broker answers within a second. Not those of a Consumer that runs: its handlers may still be at work, and the session
-// ends by its timeout or its CloseGrace. See Session.Close.
+// Close shuts the client down, and returns when its goroutines have ended, except for SendAsync callbacks. It does not
+// wait for pending sends, so call Producer.Flush first. Waiting calls fail with ErrClosed. Sends and changes to topics
+// or groups that were already transmitted fail with ErrOutcomeUnknown.
+//
+// Close unregisters open sessions, which releases their leases, and waits up to a second for the broker to confirm
+// that. It leaves the session of a running Consumer alone, because handlers may still be working. That session ends by
+// its timeout or its CloseGrace. Shared sessions stay registered too.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	c.closed = true
@@ -61,7 +69,7 @@ func (c *Client) Close() error {
 	var left []uint64
 	for _, s := range c.live() {
 		s.end(ErrClosed)
-		if !s.running {
+		if !s.running && !s.joint {
 			left = append(left, s.id)
 		}
 	}
@@ -104,7 +112,7 @@ func (c *Client) live() []*Session {
 	return slices.Collect(maps.Values(c.sessions))
 }
 
-// Draining tells whether the broker has said on the current connection that it is stopping in order.
+// Draining reports whether the broker has announced a graceful shutdown on the current connection.
 func (c *Client) Draining() bool { return c.link.draining.Load() }
 
 // sessionEnded is the broker's word, unasked, that a session is over.
@@ -117,7 +125,8 @@ func (c *Client) sessionEnded(p protocol.SessionEnded) {
 	}
 	e := &StatusError{Op: protocol.OpSessionEnded, Status: protocol.SessionNotFound, Reason: p.Reason}
 	if p.Reason == protocol.ReasonSessionFenced {
-		e.Status, e.Message = protocol.SessionFenced, "another process has registered the consumer id, or somebody has fenced the session"
+		e.Status, e.Message = protocol.SessionFenced,
+			"another process has registered the consumer id, or an operator has fenced the session"
 	}
 	s.end(e)
 }

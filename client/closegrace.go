@@ -18,7 +18,7 @@ import (
 func checkCloseGrace(grace time.Duration) error {
 	const least, most = protocol.MinCloseGraceMs * time.Millisecond, protocol.MaxCloseGraceMs * time.Millisecond
 	if grace != 0 && (grace < least || grace > most) {
-		return invalid(protocol.OpRegister, "a CloseGrace of %v: 0, or %v to %v", grace, least, most)
+		return invalid(protocol.OpRegister, "invalid CloseGrace %v: must be 0, or %v to %v", grace, least, most)
 	}
 	return nil
 }
@@ -68,7 +68,8 @@ func (c *Client) greeted() {
 // closeGraceUnknown says, once, that the broker ends no session with its connection.
 func (c *Client) closeGraceUnknown() {
 	c.noGrace.Do(func() {
-		c.link.opts.Logger.Warn("the broker is too old for CloseGrace: the messages of a worker that dies are free after its session's timeout",
+		c.link.opts.Logger.Warn("the broker is too old for CloseGrace: a dead worker's leases end only at the "+
+			"session timeout",
 			"broker", c.link.addr)
 	})
 }
@@ -105,9 +106,10 @@ func (s *Session) silence() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if until := s.cutUntil(); !until.IsZero() && until.Equal(s.aliveUntil()) {
-		return fmt.Errorf("the connection was lost, and no heartbeat was answered on another one in time, of a CloseGrace of %v", s.grace)
+		return fmt.Errorf("the connection was lost, and no heartbeat was answered in time for the CloseGrace of %v",
+			s.grace)
 	}
-	return fmt.Errorf("no heartbeat was answered in time, of a timeout of %v", s.timeout)
+	return fmt.Errorf("no heartbeat was answered in time for the session timeout of %v", s.timeout)
 }
 
 // cutOff has the keeper look earlier: the connection of s was lost.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testsize"
 )
 
 const closeGrace = 700 * time.Millisecond
@@ -104,7 +105,7 @@ func TestAConnectionThatComesBackInTime(t *testing.T) {
 		first := start(a, client.ConsumerOptions{Workers: 5, CloseGrace: closeGrace}, jobs.work)
 		time.Sleep(time.Second)
 		second := start(b, client.ConsumerOptions{Workers: 5, CloseGrace: closeGrace}, elsewhere.work)
-		seed := rand.Uint64()
+		seed := testsize.Seed()
 		t.Logf("seed %d", seed)
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		for range 100 {

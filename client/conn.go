@@ -29,10 +29,11 @@ const (
 	proofOfLife = 10 * time.Millisecond
 )
 
-// conn is one connection, greeted. The supervisor's goroutine reads; one more writes. Everything but err,
-// moved and the channels belongs to one of the two.
+// conn is one connection, greeted. The supervisor's goroutine reads, and one more writes. A lone caller may borrow both
+// roles (lone.go).
 type conn struct {
 	link     *link
+	addr     string
 	net      net.Conn
 	limits   limits
 	hasUsers bool   // the broker: the connection has to log in
@@ -41,6 +42,7 @@ type conn struct {
 	moved    atomic.Int64 // ns after born at which the peer last gave a sign of life
 
 	watchdog *time.Timer
+	probed   atomic.Int64    // ns after born at which the newest probe was submitted
 	looks    [2]atomic.Int64 // ns after born of the watchdog's last look and of the one before
 
 	wake chan struct{} // room for one: there may be something to write
@@ -48,40 +50,45 @@ type conn struct {
 	once sync.Once
 	err  error // why; set before dead is closed
 
+	loan       loan
+	unwritable atomic.Bool // a write has failed
+
 	// The reader's.
 	in      *bufio.Reader
 	skip    int       // bytes of the frame handed out last that still lie in the buffer
 	scratch []byte    // for answers longer than the buffer
 	proof   time.Time // send time of the newest request that was answered
 
-	// The writer's.
+	hurried time.Time // the writer gathers nothing before
+
+	// Guarded by writing, which is held from taking frames until they are written.
+	writing  sync.Mutex
 	frames   []*frame
 	small    []byte
 	vector   [][]byte
 	left     net.Buffers // what a vectored write consumes
 	open     int         // requests that were unanswered when it took the last ones
-	hurried  time.Time   // nothing is gathered before
 	writeErr error
 }
 
-// open makes a connection and greets the broker. The error is a *StatusError when the broker refused.
-func (l *link) open(ctx context.Context) (*conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, l.connectTimeout())
-	defer cancel()
-	nc, err := l.opts.Dialer(ctx, l.addr)
+// openAt makes a connection and greets the broker. The error is a *StatusError when the broker refused.
+func (l *link) openAt(ctx context.Context, addr string) (*conn, error) {
+	nc, err := l.opts.Dialer(ctx, addr)
 	if err != nil {
-		return nil, fmt.Errorf("leasemq: connect to %s: %w", l.addr, err)
+		return nil, fmt.Errorf("leasemq: connect to %s: %w", addr, err)
 	}
+	raw := nc
 	if l.opts.TLS != nil {
-		if nc, err = l.secure(ctx, nc); err != nil {
-			return nil, fmt.Errorf("leasemq: connect to %s: %w", l.addr, err)
+		if nc, err = l.secure(ctx, nc, addr); err != nil {
+			return nil, fmt.Errorf("leasemq: connect to %s: %w", addr, err)
 		}
 	}
 	c := &conn{
-		link: l, net: nc, born: time.Now(),
+		link: l, addr: addr, net: nc, born: time.Now(),
 		wake: make(chan struct{}, 1), dead: make(chan struct{}),
 		small: make([]byte, 0, writeBufferBytes),
 	}
+	c.loan.init(raw)
 	c.in = bufio.NewReaderSize(reads{c}, readBufferBytes)
 	c.watchdog = time.AfterFunc(time.Hour, c.look)
 	c.watchdog.Stop()
@@ -96,14 +103,21 @@ func (l *link) open(ctx context.Context) (*conn, error) {
 		if ctx.Err() != nil {
 			err = fmt.Errorf("%w: %w", ctx.Err(), err)
 		}
-		return nil, fmt.Errorf("leasemq: HELLO to %s: %w", l.addr, err)
+		return nil, fmt.Errorf("leasemq: HELLO to %s: %w", addr, err)
 	}
 	return c, nil
 }
 
+func (l *link) helloRequest() *protocol.HelloRequest {
+	return &protocol.HelloRequest{
+		MinVersion: protocol.Version, MaxVersion: protocol.Version,
+		Features: protocol.Features, ClientInfo: l.opts.ClientInfo,
+	}
+}
+
 // greet exchanges HELLO.
 func (c *conn) greet() error {
-	request := protocol.HelloRequest{MinVersion: protocol.Version, MaxVersion: protocol.Version, Features: protocol.Features, ClientInfo: c.link.opts.ClientInfo}
+	request := c.link.helloRequest()
 	const id = 1<<64 - 1 // of no call
 	hello := protocol.BeginFrame(nil, protocol.Header{Opcode: protocol.OpHello, RequestID: id})
 	hello = request.Append(hello)
@@ -131,6 +145,9 @@ func (c *conn) greet() error {
 			return fmt.Errorf("the broker chose protocol version %d, this side speaks %d", answer.Version, protocol.Version)
 		}
 		c.epoch, c.hasUsers = answer.Epoch, answer.Features&protocol.FeatureLogin != 0
+		if answer.Features&protocol.FeatureCluster != 0 {
+			c.link.cluster.Store(true)
+		}
 		c.limits = limits{
 			credit: int(answer.CreditBytes),
 			frame:  lowered(answer.MaxFrameBytes, protocol.MaxFrameBytes),
@@ -143,6 +160,7 @@ func (c *conn) greet() error {
 			reject:        answer.Features&protocol.FeatureReject != 0,
 			progress:      answer.Features&protocol.FeatureProgress != 0,
 			ownLengths:    answer.Features&protocol.FeatureOwnLengths != 0,
+			priorities:    answer.Features&protocol.FeaturePriorities != 0,
 		}
 		return nil
 	}
@@ -186,8 +204,14 @@ func (c *conn) look() {
 	patience := time.Duration(c.link.patience.Load())
 	silent := time.Since(c.born) - time.Duration(c.moved.Load())
 	if silent >= patience && c.link.stalled(time.Now().Add(-patience)) {
-		c.fail(fmt.Errorf("leasemq: no answer and nothing else from the broker for %v", silent.Round(time.Millisecond)))
+		c.fail(fmt.Errorf("leasemq: the broker has sent nothing for %v", silent.Round(time.Millisecond)))
 		return
+	}
+	if c.link.cluster.Load() {
+		if err := c.probe(silent); err != nil {
+			c.fail(err)
+			return
+		}
 	}
 	c.watchdog.Reset(c.link.watchEvery())
 }
@@ -228,7 +252,7 @@ func (r reads) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// next returns the next frame. Its body is good until the next call, or for good where keepsBody. GOODBYE
+// next returns the next frame. Its body is good until the next call, or for good if Opcode.AnswerAliasesFrame. GOODBYE
 // is returned as the error that it carries.
 func (c *conn) next() (h protocol.Header, body []byte, err error) {
 	c.in.Discard(c.skip)
@@ -243,7 +267,7 @@ func (c *conn) next() (h protocol.Header, body []byte, err error) {
 	c.in.Discard(protocol.HeaderBytes)
 	n := int(h.BodyLen)
 	switch {
-	case keepsBody(h.Opcode) && carriesAnswer(h.Status):
+	case h.Opcode.AnswerAliasesFrame() && carriesAnswer(h.Status):
 		body = newBody(n)
 		_, err = io.ReadFull(c.in, body)
 	case n <= c.in.Size():
@@ -287,21 +311,32 @@ func ended(err error) error {
 // read takes answers and pushes until the connection ends.
 func (c *conn) read() error {
 	for {
-		h, body, err := c.next()
+		lone, err := c.readFrame()
 		if err != nil {
 			return err
 		}
-		if h.Flags&protocol.FlagPush != 0 {
-			c.push(h, body)
-			continue
-		}
-		x, err := c.link.claim(c, h)
-		if err != nil {
-			return err
-		}
-		c.settle(x, h, body)
-		c.link.answered(c, x)
+		c.lend(lone && c.in.Buffered() == c.skip)
 	}
+}
+
+// readFrame handles the next frame. lone reports that it answered a call that could have borrowed the connection.
+func (c *conn) readFrame() (lone bool, err error) {
+	h, body, err := c.next()
+	if err != nil {
+		return false, err
+	}
+	if h.Flags&protocol.FlagPush != 0 {
+		c.push(h, body)
+		return false, nil
+	}
+	x, err := c.link.claim(c, h)
+	if err != nil {
+		return false, err
+	}
+	lone = x.lone
+	c.settle(x, h, body)
+	c.link.answered(c, x)
+	return lone, nil
 }
 
 // carriesAnswer tells whether the body of an answer is the one of its opcode; else it is an error's.
@@ -313,11 +348,11 @@ func (c *conn) settle(x *call, h protocol.Header, body []byte) {
 	switch {
 	case !carriesAnswer(h.Status):
 		x.err = statusError(h, body)
-	case keepsBody(h.Opcode):
+	case h.Opcode.AnswerAliasesFrame():
 		x.body, x.proof, x.awakeSince, x.arrivedAt = body, c.proof, c.link.awake.since(), time.Now()
 	case x.answer != nil && (!x.abandoned || x.orphan != nil):
 		if err := x.answer.Decode(body); err != nil {
-			if lossOf(x.op()) == lossUnknown {
+			if !x.op().Repeatable() {
 				err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
 			}
 			x.err = fmt.Errorf("leasemq: broken answer of the broker: %w", err)
@@ -343,6 +378,8 @@ func (c *conn) push(h protocol.Header, body []byte) {
 		pushed(body, c.link.shared)
 	case protocol.OpGroupByKey:
 		pushed(body, c.link.byKey)
+	case protocol.OpPrefetchRevoked:
+		pushed(body, c.link.revoked)
 	case protocol.OpDrain:
 		c.link.draining.Store(true)
 		c.link.outage(c.readSince(), 0)
@@ -387,29 +424,45 @@ func (c *conn) gather() {
 // write sends what take gives until the connection ends.
 func (c *conn) write() {
 	for {
+		c.writing.Lock()
 		c.gather()
-		c.frames = c.link.take(c, c.frames[:0])
-		if len(c.frames) == 0 {
+		c.frames = c.link.take(c, c.frames[:0], nil)
+		some := len(c.frames) > 0
+		if some {
+			c.loan.recall()
+			c.writeFrames()
+		}
+		c.writing.Unlock()
+		if c.unwritable.Load() {
+			return
+		}
+		if !some {
 			select {
 			case <-c.wake:
-				continue
 			case <-c.dead:
 				return
 			}
 		}
-		err := c.send()
-		for i, f := range c.frames {
-			f.release()
-			c.frames[i] = nil
-		}
-		if err != nil {
-			c.writeErr = fmt.Errorf("leasemq: write: %w", err)
-			// What the broker had to say may still lie in the socket: the reader ends the connection.
-			c.net.SetReadDeadline(time.Now().Add(lastWords))
-			return
-		}
 	}
 }
+
+// writeFrames sends and releases c.frames, and reports whether the connection can still be written to.
+func (c *conn) writeFrames() bool {
+	err := c.send()
+	for i, f := range c.frames {
+		f.release()
+		c.frames[i] = nil
+	}
+	if err != nil {
+		c.writeErr = fmt.Errorf("leasemq: write: %w", err)
+		c.unwritable.Store(true)
+		c.awaitLastWords()
+	}
+	return err == nil
+}
+
+// awaitLastWords leaves the reader a moment to end the connection: what the broker had to say may still be in the socket.
+func (c *conn) awaitLastWords() { c.net.SetReadDeadline(time.Now().Add(lastWords)) }
 
 // send writes c.frames: the small ones in one buffer, the large ones where they are.
 func (c *conn) send() error {

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"log/slog"
 	"sync/atomic"
@@ -22,77 +21,92 @@ const (
 	mostHeld = protocol.MaxReclaimReceipts
 )
 
-// ConsumerOptions of Client.Consumer. The zero value is right for most.
+// ConsumerOptions configure a Consumer. The zero value suits most programs.
 type ConsumerOptions struct {
-	// ConsumerID names the consumer in its group: whoever registers it later fences this one, and Run ends.
-	// Default: random. ClientInfo is shown to people beside it. Default: that of the client.
+	// ConsumerID identifies the consumer in its group. If another process registers the same id, this consumer is
+	// fenced and Run returns ErrSessionFenced. Default: the host, the process id and a random part. ClientInfo
+	// describes the consumer to operators. Default: Options.ClientInfo.
 	ConsumerID, ClientInfo string
-	// Create makes group and topic if they are missing. The log says when the topic was. A topic that is deleted later is
-	// not made again: the run ends with ErrTopicNotFound.
+	// Create creates the group and the topic if they are missing, and logs a new topic. If the topic is deleted later,
+	// it is not created again, and Run returns ErrTopicNotFound.
 	Create bool
-	// Profile is a set of settings by name for the group that Create makes: see GroupOptions.Profile. A group that
-	// exists keeps its settings; Client.UpdateGroupWith and "leasemq group update --profile" change them. Default:
-	// none.
+	// Profile selects the rules of a group that Create creates; see GroupOptions.Profile. An existing group keeps its
+	// rules, which Client.UpdateGroupWith and "leasemq group update" can change. Default: none.
 	Profile string
-	// FilterTags, Start and StartAt count when the group reads the topic for the first time; see PopOptions.
+	// Ordered makes a group that Create creates an ordered group: messages with the same Message.OrderKey run one at a
+	// time, in the order in which they were sent. An existing group keeps its rules, and Run logs a warning if it is
+	// not ordered. RunAssigned ignores the option, because it handles each queue in order.
+	Ordered bool
+	// FilterTags, Start and StartAt apply when the group first reads the topic. See PopOptions.
 	FilterTags []string
 	Start      Start
 	StartAt    time.Time
 
-	// Workers is how many handlers run at once, at most 4,096. Default: 1.
+	// Workers is the number of handlers that run concurrently, at most 4,096. Default: 1.
 	Workers int
-	// Prefetch is how many messages are taken beyond those that are being handled. They wait under their leases,
-	// which are renewed. Default: 0: as many as the handlers finish in 50 ms, going by how long they have taken:
-	// hundreds for handlers of microseconds, none for those of a second. What would wait behind a handler that takes
-	// longer than those before it is given back after 80 ms at the latest, and keeps its place in its queue. Negative:
-	// none; a message is taken when a free worker starts it at once.
+	// Prefetch is the number of messages to lease in advance, beyond those that handlers are working on. Their leases
+	// are renewed while they wait. With a negative value, a message is popped only when a handler is free to start it.
+	//
+	// The default, 0, prefetches as many messages as the handlers have recently finished in 50 ms. That is hundreds for
+	// handlers that take microseconds, and none for handlers that take a second. If a handler is unusually slow, the
+	// consumer releases its prefetched messages within 80 ms, and they keep their positions in their queues.
 	Prefetch int
-	// Batch is the most messages of one call of RunBatch's handler, 1 to 256. Default: 64.
+	// Batch is the maximum number of messages per handler call in RunBatch, from 1 to 256. Default: 64.
 	Batch int
 
-	// Invisible is the length of the leases. Default: the group's.
+	// ReuseMemory lets Run and RunBatch reuse the memory of messages that are done, which saves CPU time if handlers
+	// take only microseconds. A Delivery, its body, its receipt and its checkpoint are then valid only until the handler
+	// returns, and during the call of OnSettled. Copy what you keep for longer, or another message will overwrite it.
+	ReuseMemory bool
+
+	// Invisible is the length of each new lease. Default: Message.Invisible, or else the group's invisible time.
 	Invisible time.Duration
-	// NoRenewals leaves leases as they are.
+	// NoRenewals turns off the automatic renewal of leases.
 	NoRenewals bool
-	// ProgressTimeout cancels (ErrStalled) a handler that has not called Delivery.Progress for so long, ends the
-	// renewals of its leases, and takes back what they have added: they end after Invisible. Default: none.
+	// ProgressTimeout cancels a handler with ErrStalled if it has not called Delivery.Progress for this long. The
+	// consumer then stops renewing the lease, and shortens it to at most one invisible time. Default: no timeout.
 	ProgressTimeout time.Duration
 
-	// OnOutage says what becomes of handlers while the broker cannot be reached. Default: they go on while it is
-	// known to be down, as when it restarts, and are cancelled in silence (ErrSessionLost) before others can have
-	// their messages.
+	// OnOutage selects what happens to handlers while the broker is unreachable. Default: ContinueWhileDown, which
+	// keeps them running through a broker restart, but cancels them with ErrSessionLost if the broker is silent.
 	OnOutage OutageRule
 
-	// CloseGrace has the broker end the session, and give its messages to others, when its connection was closed or
-	// reset and no other one was made for so long. The connections of a process that dies are closed at once: with
-	// 700 ms its jobs are elsewhere within a second, instead of after the session's timeout. Handlers are cancelled
-	// (ErrSessionLost) when three quarters of it are over without an answer over another connection, unless the
-	// broker is known to be down. Not for connections through a proxy or a load balancer, which close them for
-	// reasons of their own. 100 ms to 5 min. Default: 0: the loss of a connection ends nothing.
+	// CloseGrace speeds up the hand-over after a crash. The broker ends the session when its connection has been closed
+	// or reset for this long without a reconnect. The operating system closes the connections of a dead process at
+	// once, so with 700 ms other workers have its messages within a second, instead of after the session timeout.
+	//
+	// If the client cannot reconnect within three quarters of the time, it cancels the handlers with ErrSessionLost,
+	// unless the broker is known to be down. Do not use CloseGrace through a proxy or load balancer, which can close
+	// the connections of healthy workers.
+	//
+	// The range is 100 ms to 5 min. With the default, 0, a lost connection does not end the session. A cluster raises a
+	// shorter grace period to 4 s, so that handlers outlast a fail-over.
 	CloseGrace time.Duration
 
-	// FinishWithin is how long handlers may go on after the context of Run has ended. Then theirs are cancelled
-	// (ErrShutdown). Default: 20 s; negative: at once.
+	// FinishWithin is how long handlers may keep running after the context of Run has ended. They are then cancelled
+	// with ErrShutdown. A negative value cancels them at once. Default: 20 s.
 	FinishWithin time.Duration
-	// StopWithin is how long they get to return after that. Default: 5 s.
+	// StopWithin is how long Run then waits for the cancelled handlers to return. Default: 5 s.
 	StopWithin time.Duration
 
-	// OnSettled is called once for each message that was handed to a handler: err is nil when what its outcome
-	// asked for was done, a failure too (Delivery.Outcome tells which outcome it was), else it says why not: a
-	// *StatusError with the broker's reason, ErrSessionLost ... Without OnSettled that is logged. It is called by one
-	// goroutine, which no handler waits for; when it is 4,096 messages behind, no more are taken.
+	// OnSettled is called once for each message that a handler received. err is nil if the broker recorded the outcome,
+	// even if that outcome is a failure; see Delivery.Outcome. Otherwise err gives the reason, such as a *StatusError
+	// or ErrSessionLost. If OnSettled is nil, such errors are logged.
+	//
+	// One goroutine makes all calls, and handlers do not wait for it. If it falls 4,096 messages behind, the consumer
+	// stops popping until it catches up.
 	OnSettled func(d *Delivery, err error)
 
-	// Assigned are the options of RunAssigned alone.
+	// Assigned holds the options that apply only to RunAssigned.
 	Assigned AssignedOptions
 
-	// Logger is told of what goes wrong, each failure of a handler included. Default: the client's (Options.Logger).
+	// Logger receives the consumer's warnings and errors, including each failed attempt. Default: Options.Logger.
 	Logger *slog.Logger
 }
 
 func (o ConsumerOptions) withDefaults(c *Client) ConsumerOptions {
 	if o.ConsumerID == "" {
-		o.ConsumerID = rand.Text()
+		o.ConsumerID = newConsumerID()
 	}
 	o.Workers = min(max(o.Workers, 1), mostHeld)
 	if o.Batch == 0 {
@@ -111,8 +125,8 @@ func (o ConsumerOptions) withDefaults(c *Client) ConsumerOptions {
 	return o
 }
 
-// Consumer takes messages of a topic for a group and hands them to a handler, in a session that it opens, keeps
-// and replaces when it is lost. It may be used by any number of goroutines.
+// Consumer pops a topic's messages for a group and passes them to a handler. It opens a session, keeps it alive, and
+// replaces it if it is lost. A Consumer is safe for concurrent use.
 type Consumer struct {
 	client       *Client
 	group, topic string
@@ -123,34 +137,35 @@ type Consumer struct {
 	stats   consumerCounters
 }
 
-// Consumer makes a consumer. It does nothing until Run or RunBatch.
+// Consumer returns a consumer, which does nothing until Run, RunBatch or RunAssigned is called.
 func (c *Client) Consumer(group, topic string, o ConsumerOptions) *Consumer {
 	return &Consumer{client: c, group: group, topic: topic, opts: o.withDefaults(c)}
 }
 
-// Session is the newest session of Run; nil before the first and after Run.
+// Session returns the current session of Run. It returns nil before Run has registered and after Run has returned.
 func (k *Consumer) Session() *Session { return k.session.Load() }
 
-var errRunning = errors.New("leasemq: the consumer runs already")
+var errRunning = errors.New("leasemq: the consumer is already running")
 
-// Run takes messages and calls h for each, ConsumerOptions.Workers at a time, until ctx ends. Leases are renewed
-// at a third of their length, for 8 times, then 64 times ... as long, as far as the group's rules reach.
+// Run pops messages and calls h for each, with up to ConsumerOptions.Workers calls at a time, until ctx ends. It renews
+// each lease after a third of its length. Each renewal is eight times longer than the one before, within the group's
+// rules.
 //
-// When ctx ends, Run gives back what no handler has, waits for the handlers, first for FinishWithin, then, with
-// their contexts cancelled, for StopWithin, settles what they have done, and unregisters. Then it returns nil;
-// or a *HungError that names the handlers which have not returned; or why the broker could not be told. Before that it ends
-// only for an error that another attempt would not mend: ErrSessionFenced (somebody else has registered the
-// consumer id), ErrClosed, and refusals such as ErrInvalid, ErrTopicNotFound, ErrGroupNotFound. Everything
-// else is tried again, and logged.
+// When ctx ends, Run shuts down gracefully. It releases the messages that have not started, and waits for the handlers
+// for FinishWithin. It then cancels them, waits for StopWithin, reports their outcomes, and unregisters. It returns
+// nil, a *HungError if some handlers have not returned, or the error that kept it from informing the broker.
+//
+// Run returns earlier only for an error that a retry cannot fix: ErrSessionFenced, ErrClosed, or a refusal such as
+// ErrInvalid, ErrTopicNotFound or ErrGroupNotFound. It logs and retries all other errors.
 func (k *Consumer) Run(ctx context.Context, h Handler) error {
 	if h == nil {
 		return invalid(protocol.OpRegister, "no handler")
 	}
-	return k.run(ctx, 1, func(w *work) error { return h(&w.ctx, w.jobs[0].d) })
+	return k.run(ctx, 1, func(w *work) error { return h(w.ctx, w.jobs[0].d) })
 }
 
-// RunBatch is Run with a handler for up to ConsumerOptions.Batch messages at a time: as many as there are when a worker is
-// free.
+// RunBatch is like Run, but passes up to ConsumerOptions.Batch messages to each call of h. It does not wait for a batch
+// to fill.
 func (k *Consumer) RunBatch(ctx context.Context, h BatchHandler) error {
 	if h == nil {
 		return invalid(protocol.OpRegister, "no handler")
@@ -160,13 +175,13 @@ func (k *Consumer) RunBatch(ctx context.Context, h BatchHandler) error {
 		for i, j := range w.jobs {
 			batch[i] = j.d
 		}
-		return h(&w.ctx, batch)
+		return h(w.ctx, batch)
 	})
 }
 
 func (k *Consumer) run(ctx context.Context, batch int, call func(*work) error) error {
 	if n := k.opts.Batch; n < 1 || n > protocol.MaxPopMessages {
-		return invalid(protocol.OpPop, "batches of %d messages, 1 to %d are legal", n, protocol.MaxPopMessages)
+		return invalid(protocol.OpPop, "invalid Batch %d: must be 1 to %d", n, protocol.MaxPopMessages)
 	}
 	if _, err := (&GroupOptions{Profile: k.opts.Profile}).rules(protocol.OpRegister); err != nil {
 		return err

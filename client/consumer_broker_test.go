@@ -304,7 +304,7 @@ func TestAReplacedConsumerLogsOneLine(t *testing.T) {
 		}
 		r := start(newer, o, func(context.Context, *client.Delivery) error { return nil })
 		err = <-ended
-		const why = "another process has registered the consumer id, or somebody has fenced the session"
+		const why = "another process has registered the consumer id, or an operator has fenced the session"
 		if !errors.Is(err, client.ErrSessionFenced) || !strings.Contains(err.Error(), why) {
 			t.Errorf("it ends with %v", err)
 		}

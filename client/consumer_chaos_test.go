@@ -118,7 +118,7 @@ func (l *ledger) trouble(s *brokertest.Server, lines []*line, ops ...protocol.Op
 func TestConsumersInTrouble(t *testing.T) {
 	for range testsize.Choose(1, 1, 3) {
 		inHouse(t, func(t *testing.T, h *house) {
-			seed := rand.Uint64()
+			seed := testsize.Seed()
 			l := &ledger{
 				t: t, seed: seed, rnd: rand.New(rand.NewPCG(seed, 1)), running: map[client.MessageID]int{},
 				said: map[*client.Delivery]bool{}, settled: map[client.MessageID]int{}, refused: map[client.MessageID][]error{},

@@ -128,7 +128,7 @@ func TestDeafHandlerThatOutlivesItsLease(t *testing.T) {
 		})
 		time.Sleep(4 * time.Second)
 		r.stop(t)
-		for _, want := range []string{"does not return", "the group allows 1s in all (max total)"} {
+		for _, want := range []string{"is still running", "the group allows 1s in all (max total)"} {
 			if !strings.Contains(log.String(), want) {
 				t.Errorf("no line says %q:\n%s", want, &log)
 			}

@@ -20,14 +20,14 @@ func (k *keeper) sessionDue(now time.Time, due *dueList) {
 	r.silent = true
 	silence := r.session.silence()
 	why := lostBecause(ErrSessionLost, silence)
-	for j := range r.jobs {
+	for j := range r.jobs.all {
 		if j.state == jobRunning && r.opts.OnOutage != ContinueInOutage {
 			due.over = r.cancel(due.over, j.work, why)
 		}
 	}
 	s, n := r.session, len(due.over)
 	due.notes = append(due.notes, func() {
-		r.log.Warn("the session may be over", "session", s.ID(), "error", silence, "cancelled", n)
+		r.log.Warn("the session may have ended", "session", s.ID(), "error", silence, "cancelled", n)
 	})
 }
 

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -41,6 +40,8 @@ import (
 //  3. Only leases of the current session are in the keeper's heap or in a settler's queue.
 //  4. After stopping is set no message is handed out, and no session follows the current one.
 //  5. busy is the number of running works, but for those given up.
+//  6. A job may be recycled when its ack is confirmed (jobs.go). Code that keeps a job while mu is not held must set
+//     queued, settling or renewing, or run between two sessions.
 //
 // mu guards everything below it, and the fields of jobs and works that say so. Session.mu may be taken under it.
 // Nothing of the user's is called under it, and nothing under it waits.
@@ -72,8 +73,9 @@ type consumerRun struct {
 	teller   teller
 	kept     sync.WaitGroup // the keeper
 
-	complained string    // the newest cause of trouble that was logged; Run's goroutine only
-	filtered   sync.Once // the log says that the group's filter lets less through
+	complained  string    // the newest cause of trouble that was logged; Run's goroutine only
+	filtered    sync.Once // the log says that the group's filter lets less through
+	orderChecks orderChecks
 
 	mu       sync.Mutex
 	session  *Session // nil: between two sessions
@@ -81,8 +83,7 @@ type consumerRun struct {
 	silent   bool // no heartbeat was answered in time: nothing is handed out
 	stopping bool
 	fenced   error // the session was fenced: that is what Run ends with
-	jobs     map[*job]struct{}
-	lastSeq  uint64
+	jobs     jobList
 	buffer   []*job
 	unseen   int          // messages that no handler has had and that are being given back
 	returns  int          // how often some were given back
@@ -103,7 +104,7 @@ func newRun(ctx context.Context, k *Consumer, batch int, call func(*work) error)
 		log:    log.With("group", k.group, "topic", k.topic, "consumer", k.opts.ConsumerID),
 		values: context.WithoutCancel(ctx),
 		room:   make(chan struct{}, 1), gone: make(chan struct{}), told: make(chan struct{}),
-		jobs: make(map[*job]struct{}), prefetch: max(k.opts.Prefetch, 0),
+		prefetch: max(k.opts.Prefetch, 0),
 	}
 	r.ready = sync.NewCond(&r.mu)
 	r.settling, r.giveUp = context.WithCancel(context.Background())
@@ -139,6 +140,9 @@ func (r *consumerRun) serve(ctx context.Context) error {
 		if before == nil {
 			r.k.askForTopic(ctx, r.log, &r.notes)
 		}
+		if r.opts.Ordered {
+			r.checkGroupIsOrdered(ctx)
+		}
 		began := time.Now()
 		if err := r.fetch(ctx, s); err != nil {
 			return err
@@ -159,8 +163,9 @@ func (r *consumerRun) serve(ctx context.Context) error {
 
 // register opens the session after before (nil: the first one). It returns nil without an error when ctx has ended.
 func (r *consumerRun) register(ctx context.Context, before *Session, wait *backOff) (*Session, error) {
+	group := GroupOptions{Profile: r.opts.Profile, Ordered: r.opts.Ordered}
 	o := RegisterOptions{
-		ConsumerID: r.opts.ConsumerID, ClientInfo: r.opts.ClientInfo, Create: r.opts.Create && r.opts.Profile == "",
+		ConsumerID: r.opts.ConsumerID, ClientInfo: r.opts.ClientInfo, Create: r.opts.Create && group == GroupOptions{},
 		After: before, ReclaimFor: r.opts.Invisible, OnOutage: r.opts.OnOutage, CloseGrace: r.opts.CloseGrace, running: true,
 	}
 	rand.Read(o.nonce[:])
@@ -174,7 +179,7 @@ func (r *consumerRun) register(ctx context.Context, before *Session, wait *backO
 			o.Reclaim = append(o.Reclaim, j.held.Receipt)
 		}
 	}
-	s, err := r.k.register(ctx, &o, GroupOptions{Profile: r.opts.Profile}, wait, r.complain)
+	s, err := r.k.register(ctx, &o, group, wait, r.complain)
 	if s != nil {
 		r.adopt(s, former)
 	}
@@ -239,11 +244,7 @@ func (r *consumerRun) complain(what string, err error) {
 func (r *consumerRun) unsettled() []*job {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	list := make([]*job, 0, len(r.jobs))
-	for j := range r.jobs {
-		list = append(list, j)
-	}
-	slices.SortFunc(list, func(a, b *job) int { return cmp.Compare(a.seq, b.seq) })
+	list := slices.Collect(r.jobs.all)
 	return list[:min(len(list), mostHeld)]
 }
 
@@ -300,9 +301,8 @@ func (r *consumerRun) takeBack(s *Session, former []*job) (reclaimed int, over [
 
 // returned gives back a lease that no handler knows of. The caller holds r.mu.
 func (r *consumerRun) returned(d *Delivery) {
-	r.lastSeq++
-	j := &job{d: d, held: d, seq: r.lastSeq, state: jobFinished, outcome: outcome{kind: OutcomeReturned}}
-	r.jobs[j] = struct{}{}
+	j := r.jobs.add(d)
+	j.state, j.outcome = jobFinished, outcome{kind: OutcomeReturned}
 	r.settle(j)
 }
 
@@ -323,7 +323,8 @@ func (r *consumerRun) lose(s *Session) {
 	}
 	r.acks.queue, r.gives.queue, r.buffer = nil, nil, nil
 	goOn := r.outlives(s)
-	for j := range r.jobs {
+	for j := range r.jobs.all {
+		j.queued = false
 		j.gone = nil // the next session presents its receipt again
 		switch {
 		case j.work == nil: // buffered, or being given back
@@ -343,7 +344,7 @@ func (r *consumerRun) lose(s *Session) {
 // sessionLost is what the log says when a session is over because of why.
 func sessionLost(why error) string {
 	if errors.Is(why, ErrSessionFenced) {
-		return "session lost for good: this consumer stops"
+		return "the session is lost and cannot be replaced: this consumer stops"
 	}
 	return "session lost"
 }

@@ -2,30 +2,30 @@ package client
 
 import "sync/atomic"
 
-// ConsumerStats counts what a Consumer has done since it was made.
+// ConsumerStats counts what a Consumer has done since it was created.
 type ConsumerStats struct {
-	Popped  uint64 // messages taken
+	Popped  uint64 // messages received
 	Handled uint64 // messages whose handler has returned
 
-	// What became of messages, as far as the broker has confirmed it.
-	Acked      uint64 // duplicates included
+	// The outcomes that the broker has confirmed.
+	Acked      uint64 // includes duplicates
 	Duplicates uint64
 	Failed     uint64
 	Postponed  uint64
-	Rejected   uint64 // dead letters by ErrReject
-	Returned   uint64 // given back and counted nowhere: never begun, or cancelled
+	Rejected   uint64 // made dead by ErrReject
+	Returned   uint64 // released without a failure, because the handler never started or was cancelled
 
-	Refused   uint64 // handled, but what the outcome asked for was not done
+	Refused   uint64 // handled, but the outcome was not recorded
 	Panics    uint64
 	Cancelled uint64 // handlers whose context was cancelled
-	Stalled   uint64 // of these: for lack of progress
+	Stalled   uint64 // handlers that were cancelled for lack of progress
 
 	Renewals       uint64
 	RenewalsFailed uint64
-	LeasesLost     uint64 // leases that ended, by this side's clock or the broker's word, before the message was handled
+	LeasesLost     uint64 // leases that ended before their handler had finished
 
-	Sessions  uint64 // registered
-	Reclaimed uint64 // messages that were leased to the next session again
+	Sessions  uint64 // sessions registered
+	Reclaimed uint64 // messages that were leased again after a lost session
 }
 
 // consumerCounters are the counters behind it.
@@ -34,7 +34,7 @@ type consumerCounters struct {
 	renewals, renewalsFailed, leasesLost, sessions, reclaimed atomic.Uint64
 }
 
-// Stats may be called at any time. The counters are read one after the other.
+// Stats returns the consumer's counters. It may be called at any time. The counters are not read atomically as a set.
 func (k *Consumer) Stats() ConsumerStats {
 	c := &k.stats
 	return ConsumerStats{

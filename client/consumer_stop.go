@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -80,7 +79,7 @@ func (r *consumerRun) beginStop() *Session {
 	r.ready.Broadcast()
 	r.returnUnseen(0, len(r.buffer))
 	if r.session == nil {
-		for j := range r.jobs {
+		for j := range r.jobs.all {
 			if j.state == jobFinished && !j.settling && !j.renewing {
 				r.tell(j, lostBecause(ErrSessionLost, r.fenced))
 			}
@@ -105,7 +104,7 @@ func (r *consumerRun) await(s *Session) {
 	}
 	r.mu.Lock()
 	var over []cancellation
-	for j := range r.jobs {
+	for j := range r.jobs.all {
 		if j.state == jobRunning {
 			over = r.cancel(over, j.work, ErrShutdown)
 		}
@@ -134,7 +133,7 @@ func (r *consumerRun) hung() *HungError {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var jobs []*job
-	for j := range r.jobs {
+	for j := range r.jobs.all {
 		if j.state == jobRunning {
 			jobs = append(jobs, j)
 		}
@@ -142,7 +141,6 @@ func (r *consumerRun) hung() *HungError {
 	if len(jobs) == 0 {
 		return nil
 	}
-	slices.SortFunc(jobs, func(a, b *job) int { return cmp.Compare(a.seq, b.seq) })
 	hung := new(HungError)
 	for _, j := range jobs {
 		d := j.held

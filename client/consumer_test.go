@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -213,7 +214,7 @@ func TestConsumerWithADamagedMessage(t *testing.T) {
 
 // The heap of moments, against a sorted list.
 func TestMoments(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
+	seed := testsize.Seed()
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	r := &consumerRun{}
 	k := &r.keeper

@@ -31,9 +31,9 @@ func (k *Consumer) askForTopic(ctx context.Context, log *slog.Logger, notes *syn
 	}
 }
 
-// reportNewTopic logs that the topic was made for this consumer, and which one may have been meant.
+// reportNewTopic logs that the first pop asks for a new topic, and which one may have been meant.
 func (k *Consumer) reportNewTopic(ctx context.Context, log *slog.Logger) {
-	const what = "the topic did not exist: it is new and empty"
+	const what = "asking the broker to create the topic, which did not exist"
 	if hint := k.topicMeant(ctx); hint != "" {
 		log.Warn(what, "hint", hint)
 	} else {
@@ -72,7 +72,8 @@ func (k *Consumer) withGroupMode(e *StatusError) error {
 	if e.Op == protocol.OpPop {
 		hinted.Message = fmt.Sprintf("the queues of the group are assigned to its consumers: use RunAssigned, or \"leasemq group update %s --assigned=false\" while it has no consumer", k.group)
 	} else {
-		hinted.Message = fmt.Sprintf("the group gives its messages to whoever asks: use Run, or \"leasemq group update %s --assigned\" while it has no consumer", k.group)
+		hinted.Message = fmt.Sprintf("the group does not assign queues: use Run, or \"leasemq group update %s "+
+			"--assigned\" while it has no consumer", k.group)
 	}
 	return &hinted
 }

@@ -16,9 +16,9 @@ import (
 func TestConsumerOfANewTopic(t *testing.T) {
 	for _, x := range []struct{ group, topic, want string }{
 		{"billing", "orders", ""},
-		{"orders", "billing", `it is new and empty" group=orders topic=billing consumer=me hint="orders is a topic: are group and topic swapped?"`},
-		{"billing", "ordres", `it is new and empty" group=billing topic=ordres consumer=me hint="did you mean orders?"`},
-		{"billing", "invoices", `it is new and empty" group=billing topic=invoices`},
+		{"orders", "billing", `which did not exist" group=orders topic=billing consumer=me hint="orders is a topic: are group and topic swapped?"`},
+		{"billing", "ordres", `which did not exist" group=billing topic=ordres consumer=me hint="did you mean orders?"`},
+		{"billing", "invoices", `which did not exist" group=billing topic=invoices`},
 	} {
 		inHouse(t, func(t *testing.T, h *house) {
 			c, _ := h.process()

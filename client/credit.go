@@ -21,6 +21,7 @@ type limits struct {
 	reject     bool // and CauseReject
 	progress   bool // and PROGRESS
 	ownLengths bool // messages may have leases of their own length
+	priorities bool // the broker reads the priority of a message
 }
 
 // known is the cause that the broker takes for x: x itself, or the nearest one if the broker is too old for it.
@@ -30,7 +31,8 @@ func (c *Client) known(x Cause) Cause {
 		return CausePostponed
 	case x == CauseReject && !l.reject:
 		c.noReject.Do(func() {
-			c.link.log.Warn("the broker is too old for dead letters: a message that is rejected counts as failed, and comes again", "broker", c.link.addr)
+			c.link.log.Warn("the broker is too old for dead letters: a rejection counts as a failure and is "+
+				"retried", "broker", c.link.addr)
 		})
 		return CauseFailed
 	}
@@ -51,18 +53,19 @@ func (l *limits) pops() int { return l.credit / 4 * 3 }
 const mostWriteBytes = 256 << 10
 
 // take moves the calls that may be sent now from the lists to pending and appends their frames to
-// frames, each with a reference for the writer. (Not the calls: they may be over before the write is.)
-func (l *link) take(to *conn, frames []*frame) []*frame {
+// frames, each with a reference for the writer. (Not the calls: they may be over before the write is.) If only is set, it
+// takes that call or none, and none while another is unanswered.
+func (l *link) take(to *conn, frames []*frame, only *call) []*frame {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.conn != to {
+	if l.conn != to || to.unwritable.Load() {
 		return frames
 	}
 	lim := l.limits.Load()
 	var now time.Time
 	for bytes := 0; bytes < mostWriteBytes; {
 		c := l.next(lim)
-		if c == nil {
+		if c == nil || only != nil && (c != only || len(l.pending) > 0) {
 			break
 		}
 		n := len(c.frame.b)
@@ -79,6 +82,7 @@ func (l *link) take(to *conn, frames []*frame) []*frame {
 			c.retryUntil = now.Add(c.retryFor)
 		}
 		c.state, c.sent, c.sentAt = callInFlight, true, now
+		c.lone = c.awaited && n <= smallFrameBytes && len(l.pending) == 0
 		l.pending[l.lastID] = c
 		*l.used(lim, c.op()) += n
 		bytes += n
@@ -94,7 +98,9 @@ func (l *link) next(lim *limits) *call {
 	fits := func(c *call, used, credit int) bool { return c != nil && (used == 0 || used+len(c.frame.b) <= credit) }
 	urgent, pop, other := l.urgent.first, l.pops.first, l.ordinary.first
 	if l.throttled != nil {
-		pop, other = nil, nil
+		if pop = nil; other != nil && other.op() != protocol.OpHello { // a probe must pass
+			other = nil
+		}
 	}
 	ordinary := lim.credit
 	if l.mostUnanswered > 0 {

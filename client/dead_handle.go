@@ -4,62 +4,71 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"golang.org/x/time/rate"
 
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// DeadOptions say how RetryDead and DropDead go through the dead letters.
+// DeadOptions configure RetryDead and DropDead. As BulkOptions, they apply to retrying and open jobs in the same way.
 type DeadOptions struct {
-	// DryRun: nothing is changed, and the result has what there is.
+	// DryRun only counts the matching dead letters.
 	DryRun bool
-	// Rate is how many letters a second are retried or dropped at most. Zero: no limit.
+	// Rate is the maximum number of dead letters to retry or drop per second. Zero means no limit.
 	Rate int
-	// To is a topic, which must exist. RetryDead sends a new message with the same contents to it, for all groups
-	// that read it, and then drops the dead letter. The unique key names the letter: what an interrupted call has
-	// sent is not sent again while the topic remembers unique keys (TopicOptions.UniqueKeyFor).
+	// To is an existing topic. If it is set, RetryDead sends the contents of each dead letter to that topic as a new
+	// message without StartWithin, and then drops the dead letter. The new message has a unique key, so repeating an
+	// interrupted call sends no duplicates within TopicOptions.UniqueKeyFor, if the topic has UniqueUntilWindow.
+	//
+	// The user needs the right to look at the topics of all matching dead letters. Otherwise the error is
+	// ErrNotAllowed, and nothing is changed.
 	To string
-	// Found is called once, before anything is changed, if there are letters. An error ends the call.
+	// Found is called once before anything is changed, if any dead letters match. Returning an error aborts the call.
 	Found func(DeadResult) error
 	// Progress is called after each request that has changed something.
 	Progress func(DeadResult)
 }
 
-// DeadResult is what RetryDead or DropDead has done.
+// DeadResult reports what RetryDead or DropDead has done. As BulkResult, it counts retrying or open jobs instead.
 type DeadResult struct {
-	Matched uint64 // dead letters that there were when the call began
-	Done    uint64 // of those: retried or dropped
-	// Gone were no dead letters any more when their turn came: somebody else has retried or dropped them, their topic
-	// was deleted, or an answer was lost and this call had done it before.
+	Matched uint64 // dead letters that matched when the call began
+	Done    uint64 // dead letters that were retried or dropped
+	// Gone counts matches that were no longer dead when their turn came. Another caller had retried or dropped them,
+	// their topic was deleted, or this call had handled them in a request whose answer was lost.
 	Gone   uint64
-	Failed uint64 // could not be sent to DeadOptions.To, and are still dead letters
+	Failed uint64 // dead letters that could not be sent to DeadOptions.To, and stay dead
 }
 
-// RetryDead has the dead letters that q means given out again: to this group only, at their old places, and with all
-// counts at zero.
+// RetryDead makes the dead letters that match q ready again, for this group only. They return to their old positions,
+// with their counters at zero.
 //
-// It counts them, and then goes through them page by page. Those that die meanwhile are left alone: so jobs that fail
-// again are not tried for ever. When it ends early, also because ctx ended, the result tells what was done. That is not
-// listed any more, so the same call does the rest.
+// RetryDead first counts the matches, and then processes them page by page. It ignores messages that become dead
+// meanwhile, so it cannot loop on a message that keeps failing. If it stops early, for example because ctx ended, the
+// result reports what was done, and the same call processes the rest.
+//
+// If q names an ID that matches no dead letter, the error is ErrNotDead, except in a dry run.
 func (c *Client) RetryDead(ctx context.Context, group string, q DeadQuery, o DeadOptions) (DeadResult, error) {
 	return c.handleDead(ctx, protocol.OpRetryDead, group, q, o)
 }
 
-// DropDead ends the dead letters that q means: the group will never get them. All else is as for RetryDead.
+// DropDead deletes the dead letters that match q, so that the group does not get them again. Otherwise it works like
+// RetryDead.
 func (c *Client) DropDead(ctx context.Context, group string, q DeadQuery, o DeadOptions) (DeadResult, error) {
 	if o.To != "" {
-		return DeadResult{}, invalid(protocol.OpDropDead, "dropped messages are sent to no topic")
+		return DeadResult{}, invalid(protocol.OpDropDead, "DropDead does not take a target topic")
 	}
 	return c.handleDead(ctx, protocol.OpDropDead, group, q, o)
 }
 
-// deadRun is one run of RetryDead or DropDead.
-type deadRun struct {
+// bulkRun is one call that retries, drops or cancels the jobs that match a query.
+type bulkRun struct {
 	c        *Client
 	op       protocol.Opcode
-	pages    *deadPages
+	change   protocol.OpenChange // if op is CHANGE_OPEN
+	pages    *jobPages
 	opts     DeadOptions
 	most     int           // letters of one request
 	limit    *rate.Limiter // nil: none
@@ -81,22 +90,32 @@ const (
 )
 
 func (c *Client) handleDead(ctx context.Context, op protocol.Opcode, group string, q DeadQuery, o DeadOptions) (DeadResult, error) {
-	r := &deadRun{c: c, op: op, opts: o, most: protocol.MaxDeadEntries}
-	if o.Rate < 0 {
-		return r.result, invalid(op, "%d letters a second", o.Rate)
-	}
-	if o.Rate > 0 {
-		r.most = min(max(o.Rate/requestsPerSecond, 1), r.most)
-		r.limit = rate.NewLimiter(rate.Limit(o.Rate), r.most)
-	}
+	r := &bulkRun{c: c, op: op, opts: o}
 	if o.To != "" {
 		if err := checkTopic(o.To); err != nil {
 			return r.result, err
 		}
 		r.op, r.producer = protocol.OpDropDead, c.Producer(ProducerOptions{})
 	}
+	return r.do(ctx, *c.jobPages(protocol.OpListDead, group, q))
+}
+
+// do goes through the pages twice: first to count the jobs, and then to change them.
+func (r *bulkRun) do(ctx context.Context, pages jobPages) (DeadResult, error) {
+	o, q := &r.opts, &pages.q
+	if o.Rate < 0 {
+		return r.result, invalid(r.op, "invalid rate of %d jobs per second", o.Rate)
+	}
+	if r.most = protocol.MaxDeadEntries; o.Rate > 0 {
+		r.most = min(max(o.Rate/requestsPerSecond, 1), r.most)
+		r.limit = rate.NewLimiter(rate.Limit(o.Rate), r.most)
+	}
 	q.Messages = false
-	newest, err := r.count(ctx, c.deadPages(group, q))
+	counted := pages
+	newest, err := r.count(ctx, &counted)
+	if err == nil && !o.DryRun && r.result.Matched == 0 && q.ID != (MessageID{}) {
+		err = r.noMatch(pages.request.Page.Group, q.ID)
+	}
 	if err != nil || o.DryRun || r.result.Matched == 0 {
 		return r.result, err
 	}
@@ -105,16 +124,29 @@ func (c *Client) handleDead(ctx context.Context, op protocol.Opcode, group strin
 			return r.result, err
 		}
 	}
-	if end := newest.Add(clockChange); !newest.IsZero() && (q.DiedBefore.IsZero() || end.Before(q.DiedBefore)) {
+	// A job that fails again meanwhile has had its retry, but is still to be cancelled.
+	cancels := r.change == protocol.CancelRetrying || r.change == protocol.CancelOpen
+	end := newest.Add(clockChange)
+	if !cancels && !newest.IsZero() && (q.DiedBefore.IsZero() || end.Before(q.DiedBefore)) {
 		q.DiedBefore = end
 	}
-	q.Messages = o.To != ""
-	err = r.run(ctx, c.deadPages(group, q))
+	q.Messages, pages.request.Before = o.To != "", counted.request.Before
+	err = r.run(ctx, &pages)
 	return r.result, err
 }
 
+// noMatch returns the error for an id that matches no job.
+func (r *bulkRun) noMatch(group string, id MessageID) error {
+	if r.op == protocol.OpChangeOpen {
+		return fmt.Errorf("%w of group %s with the id %s matches", ErrNotRetrying, group, id)
+	}
+	message := fmt.Sprintf("no dead letter of group %s with the id %s matches", group, id)
+	return &StatusError{Op: r.op, Status: protocol.NotDead, Message: message}
+}
+
 // count finds out how many letters there are, and when the newest died.
-func (r *deadRun) count(ctx context.Context, pages *deadPages) (newest time.Time, err error) {
+func (r *bulkRun) count(ctx context.Context, pages *jobPages) (newest time.Time, err error) {
+	readable := "" // the last topic that was checked; letters are listed by topic
 	for !pages.over {
 		page, err := pages.next(ctx)
 		if err != nil {
@@ -125,12 +157,30 @@ func (r *deadRun) count(ctx context.Context, pages *deadPages) (newest time.Time
 			if page[i].DiedAt.After(newest) {
 				newest = page[i].DiedAt
 			}
+			if topic := page[i].Topic; r.opts.To != "" && topic != readable {
+				if err := r.checkReadable(ctx, pages, topic); err != nil {
+					return newest, err
+				}
+				readable = topic
+			}
 		}
 	}
 	return newest, nil
 }
 
-func (r *deadRun) run(ctx context.Context, pages *deadPages) error {
+// checkReadable returns ErrNotAllowed if the user may not read the messages of a topic. A list of all topics would
+// skip them silently, and they would be counted as gone.
+func (r *bulkRun) checkReadable(ctx context.Context, pages *jobPages, topic string) error {
+	p := r.c.jobPages(protocol.OpListDead, pages.request.Page.Group,
+		DeadQuery{Topic: topic, Messages: true, AnswerWithin: pages.q.AnswerWithin})
+	p.request.Page.Max = 1
+	if _, err := p.ask(ctx); !errors.Is(err, ErrTopicNotFound) { // the letters of a deleted topic are gone indeed
+		return err
+	}
+	return nil
+}
+
+func (r *bulkRun) run(ctx context.Context, pages *jobPages) error {
 	r.pages = pages
 	for !pages.over {
 		page, err := pages.next(ctx)
@@ -145,13 +195,14 @@ func (r *deadRun) run(ctx context.Context, pages *deadPages) error {
 	x.Matched = max(x.Matched, x.Done+x.Gone+x.Failed)
 	x.Gone = x.Matched - x.Done - x.Failed // also those that were gone before they were listed again
 	if x.Failed > 0 {
-		return fmt.Errorf("leasemq: %d dead letters could not be sent to %s, and stay; the first: %w", x.Failed, r.opts.To, r.failure)
+		return fmt.Errorf("leasemq: %d dead letters could not be sent to %s and stay dead; first error: %w",
+			x.Failed, r.opts.To, r.failure)
 	}
 	return nil
 }
 
 // handle goes through a page.
-func (r *deadRun) handle(ctx context.Context, page []DeadLetter) error {
+func (r *bulkRun) handle(ctx context.Context, page []listedJob) error {
 	for len(page) > 0 {
 		n := r.part(page)
 		if r.limit != nil && !pause(ctx, r.limit.ReserveN(time.Now(), n).Delay()) || ctx.Err() != nil {
@@ -169,11 +220,11 @@ func (r *deadRun) handle(ctx context.Context, page []DeadLetter) error {
 }
 
 // part is how many letters of a page go into the next request: of one topic, and with few enough bytes.
-func (r *deadRun) part(page []DeadLetter) int {
+func (r *bulkRun) part(page []listedJob) int {
 	bytes := 0
 	for i := range page {
 		if m := page[i].Message; m != nil {
-			bytes += max(int(m.view.RawBytes), len(m.view.Body))
+			bytes += int(max(m.view().RawBytes, m.bodyBytes))
 		}
 		if i > 0 && (i == r.most || page[i].Topic != page[0].Topic || bytes > mostBodyBytes) {
 			return i
@@ -182,13 +233,13 @@ func (r *deadRun) part(page []DeadLetter) int {
 	return len(page)
 }
 
-// request retries, drops or moves letters of one topic.
-func (r *deadRun) request(ctx context.Context, letters []DeadLetter) error {
+// request retries, drops, moves or cancels jobs of one topic.
+func (r *bulkRun) request(ctx context.Context, letters []listedJob) error {
 	ctx, stop := outlast(ctx, endPatience)
 	defer stop()
 	ctx, cancel := r.pages.q.within(ctx)
 	defer cancel()
-	request := protocol.DeadRequest{Group: r.pages.request.Group, Topic: letters[0].Topic}
+	request := protocol.DeadRequest{Group: r.pages.request.Page.Group, Topic: letters[0].Topic}
 	var sendErr error
 	if r.producer != nil {
 		letters, sendErr = r.send(ctx, letters)
@@ -201,7 +252,11 @@ func (r *deadRun) request(ctx context.Context, letters []DeadLetter) error {
 		request.Entries = append(request.Entries, protocol.DeadRef{Queue: uint16(x.Queue), Offset: x.Offset, Token: x.Token})
 	}
 	var answer protocol.DeadAnswer
-	err := r.c.link.simple(ctx, r.op, 0, &request, &answer)
+	body := protocol.Body(&request)
+	if r.op == protocol.OpChangeOpen {
+		body = &protocol.ChangeOpenRequest{Change: r.change, Sub: r.pages.sub, Messages: request}
+	}
+	err := r.c.link.simple(ctx, r.op, 0, body, &answer)
 	switch {
 	case errors.Is(err, ErrTopicNotFound): // deleted since it was listed
 		r.result.Gone += uint64(len(letters))
@@ -215,7 +270,7 @@ func (r *deadRun) request(ctx context.Context, letters []DeadLetter) error {
 		switch status {
 		case protocol.OK:
 			r.result.Done++
-		case protocol.NotDead:
+		case protocol.NotDead, protocol.Stale:
 			r.result.Gone++
 		default:
 			err = &StatusError{Op: r.op, Status: status}
@@ -226,9 +281,9 @@ func (r *deadRun) request(ctx context.Context, letters []DeadLetter) error {
 
 // send sends new messages with the contents of letters. It returns the letters whose messages are stored, and an error
 // that the others would meet, too.
-func (r *deadRun) send(ctx context.Context, letters []DeadLetter) (sent []DeadLetter, err error) {
+func (r *bulkRun) send(ctx context.Context, letters []listedJob) (sent []listedJob, err error) {
 	var messages []*Message
-	var read []DeadLetter
+	var read []listedJob
 	for i := range letters {
 		x := &letters[i]
 		body, err := x.Message.Body()
@@ -237,8 +292,11 @@ func (r *deadRun) send(ctx context.Context, letters []DeadLetter) (sent []DeadLe
 			continue
 		}
 		read = append(read, *x)
+		properties := slices.DeleteFunc(x.Message.Properties(), func(p Property) bool {
+			return p.Name == codec.PropertyStartWithin // a retry runs however late it is
+		})
 		messages = append(messages, &Message{
-			Tag: x.Message.Tag(), Key: x.Message.Key(), OrderKey: x.Message.OrderKey(), Properties: x.Message.Properties(), Body: body,
+			Tag: x.Message.Tag(), Key: x.Message.Key(), OrderKey: x.Message.OrderKey(), Properties: properties, Body: body,
 			UniqueKey: fmt.Sprintf("dead letter %s %d", x.ID, x.Token),
 		})
 		x.Message = nil // it keeps its decompressed body
@@ -247,6 +305,7 @@ func (r *deadRun) send(ctx context.Context, letters []DeadLetter) (sent []DeadLe
 		return nil, nil
 	}
 	results, _ := r.producer.SendBatch(ctx, r.opts.To, messages)
+	r.resendWithoutPriority(ctx, messages, results)
 	for i := range results {
 		switch failure := results[i].Err; {
 		case failure == nil:
@@ -260,7 +319,26 @@ func (r *deadRun) send(ctx context.Context, letters []DeadLetter) (sent []DeadLe
 	return sent, err
 }
 
-func (r *deadRun) failed(err error) {
+// resendWithoutPriority repeats the sends that were refused because the target topic has no priorities, and updates
+// their results.
+func (r *bulkRun) resendWithoutPriority(ctx context.Context, messages []*Message, results []SendResult) {
+	var refused []*Message
+	var indexes []int
+	for i, m := range messages {
+		if lacksPriorities(results[i].Err) {
+			m.Properties = slices.DeleteFunc(m.Properties, func(p Property) bool { return p.Name == codec.PropertyPriority })
+			refused, indexes = append(refused, m), append(indexes, i)
+		}
+	}
+	if len(refused) > 0 {
+		again, _ := r.producer.SendBatch(ctx, r.opts.To, refused)
+		for k := range again {
+			results[indexes[k]] = again[k]
+		}
+	}
+}
+
+func (r *bulkRun) failed(err error) {
 	if r.result.Failed++; r.failure == nil {
 		r.failure = err
 	}

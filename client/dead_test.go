@@ -355,3 +355,23 @@ func TestDeadLettersOfAnOlderBroker(t *testing.T) {
 		}
 	})
 }
+
+func TestDeadLetterIsFoundByIDWhileEarlierMessagesDie(t *testing.T) {
+	withDead(t, 30, []string{"a"}, func(t *testing.T, c *Client, d *deadStore) {
+		alive := d.letters[:29]
+		id := d.letters[29].MessageID
+		d.letters = slices.Clone(d.letters[29:])
+		d.before = func(op protocol.Opcode) {
+			if op == protocol.OpListDead && d.lists > 0 {
+				d.letters = slices.Insert(d.letters, 0, alive[len(alive)-1])
+				alive = alive[:len(alive)-1]
+			}
+		}
+		_, _, err := c.ShowDead(t.Context(), "billing", id)
+		ok(t, err)
+		_, err = c.RetryDead(t.Context(), "billing", DeadQuery{ID: id}, DeadOptions{})
+		if ok(t, err); !slices.Equal(d.retried, []codec.MessageID{id}) {
+			t.Errorf("retried %v, want %v", d.retried, id)
+		}
+	})
+}

@@ -9,7 +9,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// MaxDelay is how far ahead a message may be delayed.
+// MaxDelay is the longest delay of a message.
 const MaxDelay = protocol.MaxDelayMs * time.Millisecond
 
 // delayLevels are what Message.DelayLevel stands for, from 1 on.
@@ -19,25 +19,28 @@ var delayLevels = [...]time.Duration{
 	9 * time.Minute, 10 * time.Minute, 20 * time.Minute, 30 * time.Minute, time.Hour, 2 * time.Hour,
 }
 
-// DelayLevels is how many levels Message.DelayLevel has: 1 to 18.
+// DelayLevels is the highest value of Message.DelayLevel.
 const DelayLevels = len(delayLevels)
 
-// Delayed names the message to Recall and Reschedule. ok is false if it was visible at once.
+// Delayed returns the id that Recall and Reschedule take. ok is false if the message was not delayed.
 func (r *SendResult) Delayed() (id DelayedID, ok bool) {
 	return DelayedID{r.Handle, r.ID}, r.Handle != 0
 }
 
-// Errors of Recall and Reschedule, to be found with errors.Is. They are about one message.
+// Recall and Reschedule return these errors for a single message. Test for them with errors.Is.
 var (
-	// ErrAlreadyDelivered: too late, the message has become visible. A *DeliveredError says when and where.
+	// ErrAlreadyDelivered means that the message was already due and is in its queue. A *DeliveredError has the time
+	// and position.
 	ErrAlreadyDelivered = errors.New("leasemq: already delivered")
-	// ErrNotPending: the message was recalled or rescheduled before, or its topic was emptied or deleted.
+	// ErrNotPending means that the message was already recalled or rescheduled, or that its topic was purged or
+	// deleted.
 	ErrNotPending = errors.New("leasemq: not pending any more")
-	// ErrHandleNotFound: there is no such delayed message, or it was over so long ago that nothing is known of it.
+	// ErrHandleNotFound means that the delayed message never existed, or that the broker no longer remembers it.
 	ErrHandleNotFound = errors.New("leasemq: no such delayed message")
 )
 
-// DeliveredError says that a message became visible before it could be taken back. errors.Is finds ErrAlreadyDelivered.
+// DeliveredError reports that a delayed message became due before it could be recalled or rescheduled. It matches
+// ErrAlreadyDelivered.
 type DeliveredError struct {
 	Topic  string
 	Queue  int
@@ -51,9 +54,9 @@ func (e *DeliveredError) Error() string {
 
 func (e *DeliveredError) Is(target error) bool { return target == ErrAlreadyDelivered }
 
-// Recall takes a delayed message back that is not visible yet. With a nil error it never will be; that is as durable as the broker's policy
-// says. If its answer is lost with the connection the error is ErrOutcomeUnknown: a second Recall then gives ErrNotPending if the first one
-// was carried out.
+// Recall cancels a delayed message that is not due yet. If it returns nil, the message is never delivered; the recall
+// is as durable as a send. If the answer is lost, the error is ErrOutcomeUnknown. A second Recall then returns
+// ErrNotPending if the first one succeeded.
 func (p *Producer) Recall(ctx context.Context, topic string, id DelayedID) error {
 	errs, err := recall(ctx, p.link, topic, []DelayedID{id})
 	if err != nil {
@@ -62,7 +65,8 @@ func (p *Producer) Recall(ctx context.Context, topic string, id DelayedID) error
 	return errs[0]
 }
 
-// Recall takes back several messages of a topic, up to 1,024, and has a result for each; see Producer.Recall. A batch is not atomic.
+// Recall cancels up to 1,024 delayed messages of a topic, and returns a result for each; see Producer.Recall. The batch
+// is not atomic.
 func (c *Client) Recall(ctx context.Context, topic string, ids ...DelayedID) ([]error, error) {
 	return recall(ctx, c.link, topic, ids)
 }
@@ -86,14 +90,14 @@ func recall(ctx context.Context, l *link, topic string, ids []DelayedID) ([]erro
 	return errs, nil
 }
 
-// Rescheduled is the outcome of Client.Reschedule.
+// Rescheduled is the result of Client.Reschedule.
 type Rescheduled struct {
-	ID  DelayedID // the message's new name: the old one is void
-	Due time.Time // when it becomes visible, by the broker's clock
+	ID  DelayedID // the new delayed id, which replaces the old one
+	Due time.Time // the new due time, by the broker's clock
 }
 
-// Reschedule has a delayed message that is not visible yet become visible at another time: after delay from now, or, if that is 0, at a calendar time. A
-// time that is over is now.
+// Reschedule changes the due time of a delayed message that is not due yet. The message becomes due after delay, or at
+// the time at if delay is 0. A time in the past means now.
 func (c *Client) Reschedule(ctx context.Context, topic string, id DelayedID, delay time.Duration, at time.Time) (Rescheduled, error) {
 	m := Message{Delay: delay, DeliverAt: at}
 	deliverAt, calendar, err := m.deliverAt(protocol.OpReschedule)
@@ -138,28 +142,29 @@ func delayError(op protocol.Opcode, topic string, r *protocol.DelayResult) error
 	return &StatusError{Op: op, Status: r.Status}
 }
 
-// DelayedInfo is one pending message, as Client.ListDelayed gives it.
+// DelayedInfo describes a delayed message in the result of Client.ListDelayed.
 type DelayedInfo struct {
 	ID       DelayedID
 	Queue    int
 	Due      time.Time
-	Calendar bool // due by the broker's wall clock, wherever that is set; else after a time that no clock setting changes
+	Calendar bool // whether the due time follows the broker's wall clock, as with DeliverAt
 	BornAt   time.Time
-	Bytes    int // of its record
+	Bytes    int // size of its record in the log
 	Key      string
 }
 
-// ListDelayed lists up to most (1 to 1,024) pending messages of a topic that are due from a time on, the first due first; the zero time: from
-// the beginning. pending is how many the topic has in all. DelayedPages goes on behind them.
+// ListDelayed returns a topic's delayed messages that are due at from or later, earliest first. A zero from selects
+// all. The argument most limits the list, and must be from 1 to 1,024. pending is the topic's total number of delayed
+// messages. Use DelayedPages for longer lists.
 func (c *Client) ListDelayed(ctx context.Context, topic string, from time.Time, most int) (list []DelayedInfo, pending uint64, err error) {
 	p := c.DelayedPages(topic, from)
 	list, err = p.Next(ctx, most)
 	return list, p.Pending, err
 }
 
-// DelayedPages goes through the pending messages of a topic. It belongs to one goroutine.
+// DelayedPages iterates over the delayed messages of a topic. It is not safe for concurrent use.
 type DelayedPages struct {
-	// Pending is how many the topic had in all when Next was called last.
+	// Pending is the topic's total number of delayed messages at the last call of Next.
 	Pending uint64
 
 	c       *Client
@@ -167,8 +172,8 @@ type DelayedPages struct {
 	over    bool
 }
 
-// DelayedPages begins a list of the pending messages of a topic that are due from a time on, the first due first; the
-// zero time: from the beginning.
+// DelayedPages returns an iterator over a topic's delayed messages that are due at from or later, earliest first. A
+// zero from selects all.
 func (c *Client) DelayedPages(topic string, from time.Time) *DelayedPages {
 	p := &DelayedPages{c: c, request: protocol.ListDelayedRequest{Topic: topic}}
 	if !from.IsZero() {
@@ -177,27 +182,28 @@ func (c *Client) DelayedPages(topic string, from time.Time) *DelayedPages {
 	return p
 }
 
-// DelayedMark is a place in the list of the pending messages of a topic, for a program that keeps no DelayedPages from
-// one page to the next.
+// DelayedMark is a position in a topic's list of delayed messages. It lets a program resume the list without keeping
+// the DelayedPages.
 type DelayedMark struct {
-	Due    time.Time // of the last message before it
-	Behind uint64    // tells it from others that are due in the same millisecond
+	Due    time.Time // due time of the last message returned
+	Behind uint64    // distinguishes messages that are due in the same millisecond
 }
 
-// Mark is the place behind the messages that Next has returned. more is false if there are none behind it.
+// Mark returns the position after the messages that Next has returned. more is false at the end of the list.
 func (p *DelayedPages) Mark() (mark DelayedMark, more bool) {
 	return DelayedMark{time.UnixMilli(int64(p.request.FromMs)), p.request.Behind}, !p.over && p.request.Behind != 0
 }
 
-// DelayedPagesBehind goes on with the list of the pending messages of a topic at a place that Mark has given.
+// DelayedPagesBehind returns an iterator that resumes a topic's list of delayed messages at a position from Mark.
 func (c *Client) DelayedPagesBehind(topic string, mark DelayedMark) *DelayedPages {
 	p := c.DelayedPages(topic, mark.Due)
 	p.request.Behind = mark.Behind
 	return p
 }
 
-// Next returns up to most (1 to 1,024) further messages, and none at the end. A broker of an older version cannot go
-// on among messages that are due in the same millisecond: with one the list ends after its first page.
+// Next returns the next messages, or none at the end of the list. The argument most limits their number, and must be
+// from 1 to 1,024. With an older broker, which cannot resume among messages that are due in the same millisecond, the
+// list ends after the first page.
 func (p *DelayedPages) Next(ctx context.Context, most int) (list []DelayedInfo, err error) {
 	if p.over {
 		return nil, nil
@@ -225,15 +231,15 @@ func (m *Message) deliverAt(op protocol.Opcode) (at uint64, calendar bool, err e
 	delay := m.Delay
 	switch {
 	case m.DelayLevel < 0 || m.DelayLevel > DelayLevels:
-		return 0, false, invalid(op, "delay level %d, 1 to %d are legal", m.DelayLevel, DelayLevels)
+		return 0, false, invalid(op, "invalid delay level %d: must be 1 to %d", m.DelayLevel, DelayLevels)
 	case m.DelayLevel > 0 && (delay != 0 || !m.DeliverAt.IsZero()), delay != 0 && !m.DeliverAt.IsZero():
-		return 0, false, invalid(op, "more than one of a delay, a delay level and a time of delivery")
+		return 0, false, invalid(op, "set only one of a delay, a delay level and a delivery time")
 	case m.DelayLevel > 0:
 		delay = delayLevels[m.DelayLevel-1]
 	}
 	switch {
 	case delay < 0:
-		return 0, false, invalid(op, "a delay of %v", delay)
+		return 0, false, invalid(op, "the delay %v is negative", delay)
 	case delay > MaxDelay:
 		return 0, false, invalid(op, "a delay of %v, limit %v", delay, MaxDelay)
 	case m.DeliverAt.IsZero():

@@ -10,18 +10,18 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// DelayedID names a delayed message to Recall and Reschedule: what its sender keeps. SendResult.Delayed gives it.
+// DelayedID identifies a delayed message for Recall and Reschedule. SendResult.Delayed returns it.
 //
-// Its text form is that of String, in JSON, as the key of a map, in logs and in flags; ParseDelayedID reads it.
+// String returns its text form, which is also used in JSON, logs and flags. ParseDelayedID parses that form.
 type DelayedID struct {
 	Handle uint64
 	ID     MessageID
 }
 
-// String is the name in 43 characters, as ParseDelayedID reads it.
+// String returns the id as 43 characters.
 func (d DelayedID) String() string { return fmt.Sprintf("%016x-%s", d.Handle, d.ID) }
 
-// ParseDelayedID reads what String wrote. Its error is ErrInvalid.
+// ParseDelayedID parses the result of DelayedID.String. Its error matches ErrInvalid.
 func ParseDelayedID(s string) (d DelayedID, err error) {
 	if err = d.UnmarshalText([]byte(s)); err == nil && d.Handle == 0 {
 		return DelayedID{}, notDelayedID(s)
@@ -30,13 +30,14 @@ func ParseDelayedID(s string) (d DelayedID, err error) {
 }
 
 func notDelayedID(s string) error {
-	return fmt.Errorf("%w: %q is not the name of a delayed message, which is like 195498030000002a-6553f100-0000000000000f80", ErrInvalid, s)
+	return fmt.Errorf("%w: %q is not the id of a delayed message, such as "+
+		"195498030000002a-6553f100-0000000000000f80", ErrInvalid, s)
 }
 
-// MarshalText gives what String does.
+// MarshalText returns the same text as String.
 func (d DelayedID) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
 
-// UnmarshalText reads what String wrote, also with a Handle of 0, which names no message.
+// UnmarshalText parses the result of String. It also accepts a Handle of 0, which identifies no message.
 func (d *DelayedID) UnmarshalText(text []byte) error {
 	left, right, _ := strings.Cut(string(text), "-")
 	handle, err := hex.DecodeString(left)
@@ -51,7 +52,7 @@ func (d *DelayedID) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// UnmarshalJSON reads the text form, and an object with Handle and ID, which programs have stored.
+// UnmarshalJSON accepts the text form, or an object with the fields Handle and ID.
 func (d *DelayedID) UnmarshalJSON(b []byte) error {
 	if len(b) > 0 && b[0] == '"' {
 		var s string

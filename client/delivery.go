@@ -9,33 +9,35 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// What Delivery and SettleResult give where there is no limit.
+// Delivery and SettleResult report these values if there is no limit.
 const (
 	UnlimitedRenewals               = math.MaxInt
 	UnlimitedBudget   time.Duration = math.MaxInt64
 )
 
-// Delivery is one message under a lease of a session. The exported fields do not change; the methods may be
-// called by any number of goroutines.
+// Delivery is a message that is leased to a session. Its exported fields never change, and its methods are safe for
+// concurrent use.
 //
-// In Consumer.RunAssigned there is no lease: Attempt and Failures count the calls of the handler since the consumer got
-// the queue, Token is the claim of the queue, and Receipt, Checkpoint and what tells of the lease are empty.
+// In Consumer.RunAssigned there is no lease. Attempt and Failures then count the handler's calls since the consumer got
+// the queue, Token is the queue's claim, and Receipt, Checkpoint and the lease times are zero.
 type Delivery struct {
 	StoredMessage
 
-	Attempt int    // how many times the message was granted to the group, this time included
-	Token   uint64 // the fencing token: strictly grows with each grant of the message. It fits an int64, but no float64
-	Receipt []byte // names the lease
+	Attempt int    // number of deliveries to the group, including this one
+	Token   uint64 // fencing token, higher for each new lease; fits an int64, but not a float64
+	Receipt []byte // identifies the lease in acks and changes
 
-	// How earlier attempts ended.
+	// Failures, Expiries and SessionLosses count the earlier attempts by how they ended.
 	Failures, Expiries, SessionLosses int
 
-	// Checkpoint is what an earlier holder left with SaveCheckpoint; empty: nothing.
+	// Checkpoint is the data that an earlier attempt stored with SaveCheckpoint, if any.
 	Checkpoint []byte
 
 	session *Session
-	job     *job  // of Consumer.Run; set before the handler gets it
-	turn    *turn // of Consumer.RunAssigned, which gives no lease
+	run     *consumerRun // of Consumer.Run; set before the handler gets the message
+	job     *job         // guarded by run.mu; nil once the message is done and its job was recycled
+	shared  *sharedBatch // the memory of this delivery; nil without ConsumerOptions.ReuseMemory
+	turn    *turn        // of Consumer.RunAssigned, which gives no lease
 
 	// Guarded by session.mu.
 	deadline     time.Time     // but for what Session.standstill adds to it
@@ -44,16 +46,16 @@ type Delivery struct {
 	renewalsLeft int
 	over         bool // settled, given back or known to be lost
 	ordinal      uint32
-	open         openChange
-	changing     *changeRun // the call that changes the lease now
+	open         *openChange // nil: the outcome of every change is known
+	changing     *changeRun  // the call that changes the lease now
 }
 
-// String says in a log which message it is, and which attempt.
+// String describes the message and the attempt, for logging.
 func (d *Delivery) String() string {
 	return fmt.Sprintf("%v, attempt %d, token %d", &d.StoredMessage, d.Attempt, d.Token)
 }
 
-// Group is the group that the message was granted to.
+// Group returns the group to which the message was delivered.
 func (d *Delivery) Group() string {
 	if d.session == nil {
 		return ""
@@ -61,7 +63,7 @@ func (d *Delivery) Group() string {
 	return d.session.group
 }
 
-// Addr is the address of the broker that the message came from, as Dial got it.
+// Addr returns the broker address that was passed to Dial.
 func (d *Delivery) Addr() string {
 	if d.session == nil {
 		return ""
@@ -69,12 +71,13 @@ func (d *Delivery) Addr() string {
 	return d.session.client.link.addr
 }
 
-// Deadline is when the lease ends, by the local monotonic clock. It is counted from the moment the request
-// was sent, so it lies before the broker's. Where the request waited at the broker (PopOptions.Await), it is counted
-// from the newest moment that is known to lie before the answer, also when this process was stopped while the answer
-// came: that is a heartbeat interval too early at most, or a tenth of a lease that is short beside that. It moves on
-// while the broker is known to be down, since leases stand still then: see OutageRule. Zero: RunAssigned leases
-// nothing.
+// Deadline returns the end of the lease by the local monotonic clock. It errs on the early side, because it is counted
+// from when the request was sent. If the pop waited at the broker (PopOptions.Await), the deadline is counted from the
+// latest moment that is known to precede the answer. It is then early by at most one heartbeat interval, or by a tenth
+// of a very short lease.
+//
+// Leases do not run while the broker is down, so the deadline advances while the broker is known to be down; see
+// OutageRule. In RunAssigned, Deadline returns the zero time.
 func (d *Delivery) Deadline() time.Time {
 	if d.turn != nil {
 		return time.Time{}
@@ -84,24 +87,25 @@ func (d *Delivery) Deadline() time.Time {
 	return d.deadline.Add(d.session.standstill())
 }
 
-// RenewalsLeft is how many times the lease may still be extended; UnlimitedRenewals: any number.
+// RenewalsLeft returns how many more times the lease can be extended, or UnlimitedRenewals.
 func (d *Delivery) RenewalsLeft() int {
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
 	return d.renewalsLeft
 }
 
-// Budget is by how much time the lease may still be extended in all; UnlimitedBudget: by any.
+// Budget returns the total time by which the lease can still be extended, or UnlimitedBudget.
 func (d *Delivery) Budget() time.Duration {
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
 	return d.budget
 }
 
-// Attempts tells how earlier attempts of the group at this message have ended: who had it, when, how, and the error.
-// These are the last 16, the newest first, without those that were given back uncounted. It asks the broker: a
-// handler needs it only where Failures, Expiries or SessionLosses are not zero. Errors are those of
-// Client.ShowAttempts; in RunAssigned, where the broker knows of no attempts, ErrNotLeased.
+// Attempts returns the consumer, time, ending and error of the group's last 16 attempts at this message, newest first.
+// Releases that were not counted are omitted. Attempts asks the broker, so call it only if Failures, Expiries or
+// SessionLosses is nonzero.
+//
+// Errors: those of Client.ShowAttempts; ErrNotLeased in RunAssigned.
 func (d *Delivery) Attempts(ctx context.Context) ([]Attempt, error) {
 	if d.turn != nil {
 		return nil, notLeased(protocol.OpShowAttempts)
@@ -115,7 +119,7 @@ func (d *Delivery) Attempts(ctx context.Context) ([]Attempt, error) {
 
 // notLeased refuses to do with a message of an assigned queue what is for leases.
 func notLeased(op protocol.Opcode) error {
-	return &StatusError{Op: op, Status: protocol.NotLeased, Message: "the queue of the message belongs to the consumer: there is no lease"}
+	return &StatusError{Op: op, Status: protocol.NotLeased, Message: "messages of an assigned group have no lease"}
 }
 
 // forget notes that the session does not hold d any more, without the broker's being asked.

@@ -11,7 +11,17 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// tcpDialer is the default of Options.Dialer.
+// defaultDialer returns the default of Options.Dialer.
+func defaultDialer(addrs []string) func(context.Context, string) (net.Conn, error) {
+	if len(addrs) == 1 {
+		return new(tcpDialer).dial
+	}
+	return func(ctx context.Context, addr string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "tcp", addr)
+	}
+}
+
+// tcpDialer connects to a single broker.
 //
 // A name may have several addresses, as localhost often has, and the broker listens at one of them. net.Dialer gives
 // the error of the first address only, but a refusal proves that the broker is down only if it comes from the broker's
@@ -39,7 +49,7 @@ func (d *tcpDialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 	probe, err := d.net.DialContext(ctx, "tcp", *reached)
 	if err == nil { // the name stands for other addresses by now
 		probe.Close()
-		err = fmt.Errorf("%s cannot be reached; the broker at %s, which it stood for, can", addr, *reached)
+		err = fmt.Errorf("%s is unreachable, but the broker still answers at its earlier address %s", addr, *reached)
 	}
 	return nil, err
 }

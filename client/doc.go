@@ -1,10 +1,10 @@
-// Package client is the Go client of leasemq, a message broker whose consumers take messages under leases: a consumer
-// holds a message for a limited time. If it does not ack the message by then, another one gets it.
+// Package client is the Go client of leasemq, a message broker and job queue. A consumer holds each message under a
+// lease. If the consumer dies or does not ack the message in time, another consumer gets it.
 //
 // # Connect
 //
-// A broker is started with "leasemq broker --data DIR" and listens at 127.0.0.1:7650. One Client for each process is
-// enough; it connects again by itself until Close.
+// The command "leasemq broker" starts a broker at 127.0.0.1:7650. One [Client] is enough for a process. It reconnects
+// automatically until it is closed.
 //
 //	c, err := client.Dial(ctx, "127.0.0.1:7650", client.Options{})
 //	if err != nil {
@@ -12,25 +12,20 @@
 //	}
 //	defer c.Close()
 //
-// A broker that has users wants a log-in: Options.Login, or LEASEMQ_USER and LEASEMQ_PASSWORD_FILE in the environment.
+// [Options] configures TLS and the login. By default, the client logs in with the environment variables LEASEMQ_USER
+// and LEASEMQ_PASSWORD_FILE, if they are set.
 //
 // # Send
 //
-//	p := c.Producer(client.ProducerOptions{Create: true}) // Create: make a missing topic
-//	sent, err := p.Send(ctx, &client.Message{Topic: "orders", Key: "4711", Body: body})
+//	p := c.Producer(client.ProducerOptions{Create: true}) // create missing topics
+//	sent, err := p.Send(ctx, &client.Message{Topic: "orders", Body: body})
 //
-// With a nil error the message is on the broker's disk. ErrOutcomeUnknown says that it may be stored or not.
-// Producer.SendBatch and Producer.SendAsync are many times faster than one Send after the other. Message.Delay has a
-// message delivered later.
-//
-// A topic has 8 queues unless it was made with another number, and order is kept within a queue: single messages come
-// out of order. Those with the same Message.Key go to one queue. If all are to come in the order in which they were
-// sent, make the topic with one queue (Client.CreateTopic).
+// A nil error means that the broker has stored the message. [Producer.SendBatch] and [Producer.SendAsync] are many
+// times faster than a loop over Send. A [Message] can also have a delay, and a unique key that prevents duplicates.
 //
 // # Work
 //
-// A Consumer calls a function for each message, renews the lease while it works, and acks the message when it returns
-// nil:
+// A [Consumer] calls a [Handler] for each message, and renews the lease while the handler runs:
 //
 //	worker := c.Consumer("billing", "orders", client.ConsumerOptions{Workers: 8, Create: true, Profile: "jobs"})
 //	err = worker.Run(ctx, func(ctx context.Context, d *client.Delivery) error {
@@ -38,59 +33,54 @@
 //		if err != nil {
 //			return err
 //		}
-//		return charge(ctx, body) // ctx ends when somebody else may get the message
+//		return charge(ctx, body) // ctx is cancelled if the lease is lost
 //	})
 //
-// Consumers of one group ("billing") share the messages of the topic, and each group gets all of them. What the
-// function returns says what becomes of the message:
+// Every group gets all messages of the topic, and the consumers of one group, here "billing", share them. The handler's
+// return value decides the outcome:
 //
-//	nil                       done: the group never gets it again
-//	ErrPostpone(time.Minute)  it comes again after that time; no failure is counted
-//	ErrDuplicate              done, and counted as work that was found done already
-//	ErrReject("why")          a dead letter: the group keeps it, and nobody gets it until somebody retries it
-//	any other error, a panic  it comes again, after a wait that grows with each failure; the failure is logged
+//	nil                       the message is done
+//	ErrDuplicate              the message is done, and is counted as a duplicate
+//	ErrPostpone(time.Minute)  the message is delivered again after that time; no failure is counted
+//	ErrReject("reason")       the message is dead, and stays so until an operator retries it
+//	another error, or panic   the attempt has failed, and the message is retried after a growing wait
 //
-// With the profile "jobs" a message is a dead letter, too, when 25 attempts have failed, which takes 18 hours.
+// With the profile "jobs", a message is also dead after 25 failures, which take about 18 hours. A group without a
+// profile or a limit retries forever.
 //
-// A message can come twice, for instance when a worker dies after its work and before its ack. Delivery.ID stays the
-// same then: keep it with the result, and look for it before the work. Delivery.Token grows with each delivery of a
-// message: a store that keeps the highest one beside the result can refuse the writes of a worker that was too late.
+// A message can be delivered twice, for example if a worker dies just before its ack. Its ID is the same in every
+// attempt, so store the ID with the result and check for it first. Delivery.Token is higher in each attempt, which lets
+// a database refuse the writes of a worker that has lost its lease.
 //
-// Consumer.RunAssigned calls the same function for groups whose queues belong to one consumer at a time: the messages
-// of each queue one after the other, in their order.
+// Programs that schedule their own work can call Pop and Ack on a [Session] instead.
 //
-// Session, with Pop and Ack, is for programs that schedule their work by themselves.
+// # Order
 //
-// # Look and administer
+// By default, messages run concurrently and in no guaranteed order. In an ordered group (ConsumerOptions.Ordered),
+// messages with the same Message.OrderKey run one at a time, in order. [Consumer.RunAssigned] assigns each queue of the
+// topic to one consumer, which handles the queue in order.
 //
-// Client.Backlog tells what each group has still to do, for a dashboard or to start more workers, and
-// Client.MeasureGroup how long its work takes and how its attempts end.
-// Client.DeadLetters lists messages that a group has given up, and Client.RetryDead has it try again.
-// Client.CreateTopicWith, Client.CreateGroupWith and their like do what "leasemq topic" and "leasemq group" do.
+// # Inspect and administer
 //
-// # Keep and log
-//
-// MessageID and DelayedID have a text form, which fmt, log/slog and encoding/json write, and ParseMessageID and
-// ParseDelayedID read.
+// [Client.Backlog] counts each group's ready, leased and dead messages, for dashboards and autoscaling.
+// [Client.FindMessage] reports the state of one message. [Client.DeadLetters] lists dead messages, and
+// [Client.RetryDead] retries them. [Client.CreateTopicWith], [Client.CreateGroupWith] and related methods do what the
+// commands "leasemq topic" and "leasemq group" do.
 //
 // # Errors
 //
-// errors.Is finds the errors of this package (ErrTopicNotFound, ErrStale ...) in what calls return. errors.As with a
-// *StatusError gives the broker's own words, and the limit that was passed.
+// Test errors with errors.Is, for example against [ErrTopicNotFound]. Use errors.As with a [*StatusError] to get the
+// broker's status and explanation.
 //
-// Calls wait for a connection as long as their context lets them, and go on by themselves over a new connection when
-// theirs was lost:
+// A call waits for a connection as long as its context allows. If the connection breaks during a call, the client
+// proceeds as follows:
 //
-//	Send, SendBatch, SendAsync     sent again for 2 min (ProducerOptions.RetryFor), stored once; then ErrOutcomeUnknown
-//	changes of topics and groups,  not made again: ErrOutcomeUnknown
-//	and leases, Recall, Reschedule
-//	everything else                made again until the context ends: acks and pops may be repeated
+//   - It retries a send for ProducerOptions.RetryFor (2 min), and the broker stores the message once. After that time,
+//     the send fails with [ErrOutcomeUnknown]: the message may or may not be stored.
+//   - It does not retry administrative changes, Recall or Reschedule. They fail with ErrOutcomeUnknown.
+//   - It retries all other calls, including pops and acks, until the context ends.
 //
-// # Read on
+// All types are safe for concurrent use, unless their documentation says otherwise.
 //
-// client/example_test.go has examples that run as they are, and examples/worker is a whole program. docs/GUIDE.md tells
-// how to choose lease times, how soon another worker takes over, how to do work once, and how to come from RocketMQ or
-// SQS. How the client works inside is said in link.go and consumer_run.go.
-//
-// All types may be used by any number of goroutines, unless they say otherwise.
+// The manual starts with docs/concepts.md and docs/workers.md, and examples/worker is a complete program.
 package client

@@ -9,8 +9,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// EncodedBatch is a SEND request that was encoded once and is sent any number of times, as by a load
-// generator. It is in flight once at a time. Each time its messages are new ones, with new numbers.
+// EncodedBatch is a send request that is encoded once and can be sent many times, for example by a load generator. Each
+// send stores new messages. Only one send of a batch is in flight at a time.
 type EncodedBatch struct {
 	mu      sync.Mutex
 	frame   *frame
@@ -19,13 +19,14 @@ type EncodedBatch struct {
 	countAt int
 }
 
-// Encode encodes messages of one topic and one queue, which must fit one request, for SendEncoded.
+// Encode prepares messages for SendEncoded. They must have the same topic and queue, and fit into one request.
 func (p *Producer) Encode(topic string, messages []*Message) (*EncodedBatch, error) {
 	if err := checkTopic(topic); err != nil {
 		return nil, err
 	}
 	if n := len(messages); n == 0 || n > protocol.MaxSendEntries {
-		return nil, invalid(protocol.OpSend, "a batch of %d messages, 1 to %d are legal", n, protocol.MaxSendEntries)
+		return nil, invalid(protocol.OpSend, "the batch has %d messages, but must have 1 to %d", n,
+			protocol.MaxSendEntries)
 	}
 	queue, err := messages[0].queue()
 	if err != nil {
@@ -54,8 +55,8 @@ func (p *Producer) Encode(topic string, messages []*Message) (*EncodedBatch, err
 	return e, nil
 }
 
-// SendEncoded sends e and waits for the answer. It appends a result for each message to results. Calls for the
-// same batch go one after the other.
+// SendEncoded sends e, waits for the answer, and appends one result per message to results. Calls for the same batch
+// run one at a time.
 func (p *Producer) SendEncoded(ctx context.Context, e *EncodedBatch, results []SendResult) ([]SendResult, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -83,7 +84,7 @@ func (p *Producer) SendEncoded(ctx context.Context, e *EncodedBatch, results []S
 		failAll(out, fmt.Errorf("%w: %w", ErrOutcomeUnknown, errResults))
 	default:
 		for i := range out {
-			out[i].set(&c.send.Results[i], c.send.Refusal)
+			out[i].set(&c.send, i)
 		}
 	}
 	if owned {

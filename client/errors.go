@@ -11,18 +11,19 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Errors to be found with errors.Is. Those below the line are statuses of the broker: a *StatusError
-// carries the rest.
+// Test for these errors with errors.Is. ErrInvalid and the errors after it correspond to statuses of the broker, and
+// come in a *StatusError that has the details.
 var (
-	// ErrClosed: Close was called.
+	// ErrClosed means that Close was called.
 	ErrClosed = errors.New("leasemq: closed")
-	// ErrConnectionLost: the connection went while the call was unanswered. Wrapped beside it: why.
+	// ErrConnectionLost means that the connection broke before the call was answered. The error also wraps the cause.
 	ErrConnectionLost = errors.New("leasemq: connection lost")
-	// ErrNotConnected: there was no connection for as long as the call could wait. A SEND was not stored.
+	// ErrNotConnected means that the client had no connection for as long as the call could wait. A message that gets
+	// this error was not stored.
 	ErrNotConnected = errors.New("leasemq: no connection")
-	// ErrOutcomeUnknown: the call may have been carried out or not, and the client does not repeat it. Of a SEND: not any
-	// more (ProducerOptions.RetryFor), or its message has fallen out of what the broker knows (SEQ_TOO_OLD). Whoever
-	// sends it once more may store it twice, unless it has a unique key.
+	// ErrOutcomeUnknown means that the call may or may not have taken effect, and that the client will not retry it. A
+	// send gets it when ProducerOptions.RetryFor has passed, or when the broker has forgotten the message's number
+	// (SEQ_TOO_OLD). Sending the message again can store it twice, unless it has a UniqueKey.
 	ErrOutcomeUnknown = errors.New("leasemq: outcome unknown")
 
 	ErrInvalid         = errors.New("leasemq: invalid request")
@@ -39,20 +40,20 @@ var (
 	ErrStoreFull       = errors.New("leasemq: store full")
 	ErrStoreFailed     = errors.New("leasemq: store failed")
 	ErrDraining        = errors.New("leasemq: broker draining")
-	// ErrGroupMode: the group is an assigned one (GroupOptions.Assigned) and the call is for others, or the other way
-	// round.
-	ErrGroupMode = errors.New("leasemq: the group works in another way")
-	// ErrNotOwner: the queue of an assigned group does not belong to the session, or not any more. The reason of the
-	// *StatusError is MOVED if another session was to have it, RESET if the group was reset.
-	ErrNotOwner = errors.New("leasemq: the queue belongs to somebody else")
-	// ErrLoginRequired: the broker has users, and the client has none to log in as. See Options.Login.
+	// ErrGroupMode means that the call requires an assigned group (GroupOptions.Assigned) and the group is not
+	// assigned, or the reverse.
+	ErrGroupMode = errors.New("leasemq: wrong group mode (assigned or shared)")
+	// ErrNotOwner means that the session does not own the queue of an assigned group. The reason in the *StatusError is
+	// MOVED if the queue was reassigned, or RESET if the group was reset.
+	ErrNotOwner = errors.New("leasemq: the session does not own the queue")
+	// ErrLoginRequired means that the broker has users, but the client has no credentials. See Options.Login.
 	ErrLoginRequired = errors.New("leasemq: log-in required")
-	// ErrLoginFailed: the user is unknown, or the password is wrong.
+	// ErrLoginFailed means that the user is unknown or the password is wrong.
 	ErrLoginFailed = errors.New("leasemq: log-in failed")
-	// ErrNotAllowed: the user may not do this. The *StatusError names the right that is missing.
+	// ErrNotAllowed means that the user lacks a right, which the *StatusError names.
 	ErrNotAllowed = errors.New("leasemq: not allowed")
-	// ErrThrottled: the user is above one of his limits, which the *StatusError names. The client waits and tries again
-	// by itself; this stands beside the error of a context that ended before.
+	// ErrThrottled means that the user is above a limit, which the *StatusError names. The client waits and retries, so
+	// a call returns this error only together with the error of its context.
 	ErrThrottled = errors.New("leasemq: throttled")
 )
 
@@ -88,19 +89,22 @@ var sentinelOf = map[protocol.Status]error{
 	protocol.Throttled:     ErrThrottled,
 	protocol.UserNotFound:  ErrUserNotFound,
 	protocol.UserExists:    ErrUserExists,
+
+	protocol.ScheduleNotFound: ErrScheduleNotFound,
 }
 
-// StatusError is a call, or one entry of a batch, that did not end with OK. Most come from the broker; a
-// request that breaks a limit of the wire format is refused here, with the status the broker would give.
+// StatusError reports that a call, or one entry of a batch, ended with a status other than OK. Most come from the
+// broker. The client itself refuses a request that exceeds a limit of the protocol, with the status that the broker
+// would use.
 type StatusError struct {
 	Status  protocol.Status
 	Op      protocol.Opcode
 	Message string
-	Detail  uint64          // the limit or the expected number that Message speaks of, if any
-	Reason  protocol.Reason // why a receipt or a session no longer counts, if that is so
+	Detail  uint64          // the limit or expected value that Message refers to, if any
+	Reason  protocol.Reason // why a receipt or session is no longer valid, if applicable
 
-	// What is known of a receipt that was refused: the newest fencing token of its message, and how long ago
-	// happened what Reason names. Zero: unknown.
+	// For a refused receipt, Token is the message's newest fencing token, and Ago is the time since the event that
+	// Reason names. Both are zero if unknown.
 	Token uint64
 	Ago   time.Duration
 
@@ -122,6 +126,8 @@ func (e *StatusError) Error() string {
 func (e *StatusError) limit() string {
 	switch {
 	case e.Detail == 0 || strings.Contains(e.Message, strconv.FormatUint(e.Detail, 10)):
+		return ""
+	case e.Status == protocol.StoreFull && e.Message != "": // the message has it in a larger unit
 		return ""
 	case e.Reason != protocol.ReasonNone: // of a session that is over
 		return fmt.Sprintf(", %v ago", time.Duration(e.Detail)*time.Millisecond)
@@ -148,11 +154,11 @@ func (e *StatusError) facts() (text string) {
 	return text
 }
 
-// Unwrap returns the error of the codec or the protocol when the request was refused by this side.
+// Unwrap returns the underlying error if the client itself refused the request.
 func (e *StatusError) Unwrap() error { return e.cause }
 
-// Is makes errors.Is find the sentinel of the status, and ErrOutcomeUnknown where that is what the
-// status means for the operation.
+// Is reports whether target is the error for e's status. It also matches ErrOutcomeUnknown if the status leaves the
+// outcome of the operation open.
 func (e *StatusError) Is(target error) bool {
 	if target == ErrOutcomeUnknown {
 		return e.outcomeUnknown()
@@ -169,7 +175,7 @@ func (e *StatusError) outcomeUnknown() bool {
 			return false
 		}
 	}
-	return lossOf(e.Op) == lossUnknown
+	return !e.Op.Repeatable()
 }
 
 // refused turns an error of protocol or codec about something that was not sent into a StatusError.

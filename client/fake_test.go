@@ -46,6 +46,8 @@ type fakeBroker struct {
 	hello protocol.HelloAnswer
 	peers chan *peer
 
+	cluster bool // it may answer with FeatureCluster
+
 	mu     sync.Mutex
 	refuse error       // what the dialer fails with, nil: it connects
 	mute   bool        // accept connections, do not greet
@@ -121,6 +123,9 @@ func (b *fakeBroker) dial(ctx context.Context, addr string) (net.Conn, error) {
 	p := &peer{b: b, t: b.t, conn: ours, frames: make(chan request, 10_000), gone: make(chan struct{})}
 	hello, mute, bye := b.hello, b.mute, b.bye
 	hello.Features &^= protocol.FeatureLogin // it has no users
+	if !b.cluster {
+		hello.Features &^= protocol.FeatureCluster
+	}
 	go p.serve(hello, mute, bye)
 	c := &clientEnd{Conn: theirs}
 	b.conns = append(b.conns, c)

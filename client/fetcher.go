@@ -19,29 +19,43 @@ const fetchBytes = 64 << 10
 // emptyTooSoon: a pop that was to wait and came back with nothing before this is not repeated at once.
 const emptyTooSoon = 100 * time.Millisecond
 
-// fetch takes messages in s until s or ctx is over (nil), or until a pop is refused in a way that ends the run. There
-// is one pop at a time, for what there is room for. While all workers are busy it does not wait at the broker: what
-// comes then is better given to somebody who is free.
+// fetch pops messages in s until s or ctx ends, and then returns nil, or until a pop is refused in a way that ends the
+// run. Each pop asks for as many messages as there is room for. While all workers are busy, a pop does not wait at the
+// broker, because a message that arrives then is better delivered to a consumer that is free.
+//
+// While there is a backlog, a second pop is sent before the first is answered, so that the broker and the consumer work
+// at the same time. The answers are used in the order of the requests.
 func (r *consumerRun) fetch(ctx context.Context, s *Session) error {
 	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+	var next *runPop
+	defer func() {
+		cancel()
+		if next != nil {
+			r.endPop(ctx, next)
+		}
+	}()
 	defer context.AfterFunc(s.ctx, cancel)()
 	var wait backOff
 	create := r.opts.Create // for the first time only: a topic that is deleted afterwards stays so, and ends the run
 	late := false           // the pop before got no answer in time
 	for {
-		n, await, returns := r.waitForRoom(ctx)
-		if n == 0 {
-			return nil
+		p := next
+		if p == nil {
+			room := r.waitForRoom(ctx)
+			if room.n == 0 {
+				return nil
+			}
+			p = r.beginPop(ctx, s, room, create)
 		}
-		began := time.Now()
-		batch, err := r.pop(ctx, s, n, await, create)
-		if err == nil {
-			create = false
-			r.take(s, n, returns, batch.Deliveries)
+		if next = nil; p.overlaps && ctx.Err() == nil {
+			if room := r.roomNow(p.n); room.n > 0 {
+				next = r.beginPop(ctx, s, room, false)
+			}
 		}
+		got, err := r.endPop(ctx, p)
+		create = create && err != nil
 		switch {
-		case err == nil && (len(batch.Deliveries) > 0 || await == 0 || time.Since(began) >= emptyTooSoon):
+		case err == nil && (got > 0 || p.await == 0 || time.Since(p.began) >= emptyTooSoon):
 			wait.reset()
 			r.complained, late = "", false
 			continue
@@ -49,26 +63,64 @@ func (r *consumerRun) fetch(ctx context.Context, s *Session) error {
 			return nil
 		case endsRun(err):
 			return err
-		case errors.Is(err, context.DeadlineExceeded) && !late:
+		case errors.Is(err, context.DeadlineExceeded) && (!late || p.overlaps):
 			late = true // an outage in the middle of a pop takes the time of that one
 		case err != nil && !errors.Is(err, ErrDraining): // of that the end of the connection tells
 			r.complain("cannot pop", err)
 		}
-		if !pause(ctx, wait.next()) {
+		if next == nil && !pause(ctx, wait.next()) {
 			return nil
 		}
 	}
 }
 
-// pop takes up to n messages. One that gets no answer is given up in the end, and the next one gives back what may have
-// been granted to it.
-func (r *consumerRun) pop(ctx context.Context, s *Session, n int, await time.Duration, create bool) (*Batch, error) {
-	ctx, cancel := context.WithTimeout(ctx, await+answerPatience)
-	defer cancel()
-	return s.Pop(ctx, PopOptions{
-		Topic: r.k.topic, Max: n, MaxBytes: min(n*fetchBytes, protocol.MaxPopBytes), Invisible: r.opts.Invisible, Await: await,
+// popRoom describes the pop that a run has room for.
+type popRoom struct {
+	n        int           // messages to ask for; 0: there is no room
+	await    time.Duration // how long the pop may wait at the broker
+	returns  int           // consumerRun.returns at that time
+	overlaps bool          // another pop may be sent before this one is answered
+}
+
+// runPop is a pop of a run that was sent.
+type runPop struct {
+	popRoom
+	pending pendingPop
+	began   time.Time
+	ctx     context.Context
+	cancel  context.CancelFunc
+}
+
+// beginPop sends a pop. A pop that gets no answer is abandoned in the end, and the next pop in its slot releases the
+// messages that were granted to it.
+func (r *consumerRun) beginPop(ctx context.Context, s *Session, room popRoom, create bool) *runPop {
+	if s.slots.unanswered() > 1 { // the pop for the other slot must follow soon
+		room.await = 0
+	}
+	p := &runPop{popRoom: room, began: time.Now()}
+	p.ctx, p.cancel = context.WithTimeout(ctx, room.await+answerPatience)
+	p.pending.begin(p.ctx, s, PopOptions{
+		Topic: r.k.topic, Max: room.n, MaxBytes: min(room.n*fetchBytes, protocol.MaxPopBytes),
+		Invisible: r.opts.Invisible, Await: room.await,
 		FilterTags: r.opts.FilterTags, Start: r.opts.Start, StartAt: r.opts.StartAt, Create: create,
 	})
+	return p
+}
+
+// endPop waits for the answer to p, makes jobs of its messages, and returns their number.
+func (r *consumerRun) endPop(ctx context.Context, p *runPop) (int, error) {
+	defer p.cancel()
+	batch, err := p.pending.wait(p.ctx)
+	if err != nil {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.pace.full = false
+		return 0, err
+	}
+	n := len(batch.Deliveries)
+	r.checkOrder(ctx, p.pending.session, batch.Deliveries)
+	r.take(p.pending.session, p.popRoom, batch)
+	return n, nil
 }
 
 // endsRun tells whether another attempt would end with err again, or must not be made.
@@ -97,34 +149,34 @@ func opensRun(op protocol.Opcode) bool {
 	return false
 }
 
-// waitForRoom waits until messages can be taken, and tells how many, for how long the pop may wait for them, and how
-// often some were given back before it; 0: ctx has ended.
-func (r *consumerRun) waitForRoom(ctx context.Context) (n int, await time.Duration, returns int) {
+// waitForRoom waits until there is room for a pop. It returns no room when ctx has ended.
+func (r *consumerRun) waitForRoom(ctx context.Context) popRoom {
 	for ctx.Err() == nil {
-		if n, await, returns = r.roomNow(); n > 0 {
-			return n, await, returns
+		if room := r.roomNow(0); room.n > 0 {
+			return room
 		}
 		select {
 		case <-r.room:
 		case <-ctx.Done():
 		}
 	}
-	return 0, 0, 0
+	return popRoom{}
 }
 
-// roomNow is how many messages free workers would start at once, plus what may be taken ahead.
-func (r *consumerRun) roomNow() (n int, await time.Duration, returns int) {
+// roomNow returns room for the messages that free workers would start at once, and for those that may be prefetched.
+// asked is the size of the pop that is not answered yet, or 0.
+func (r *consumerRun) roomNow(asked int) popRoom {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.silent || r.stopping || r.taking.Load() > 0 || r.inOrder() && r.unseen > 0 {
-		return 0, 0, 0
+		return popRoom{}
 	}
 	free, buffered := r.opts.Workers-r.busy, len(r.buffer)
 	if buffered > 0 && r.byKey() { // a pop for the first worker that is free has all others wait for its answer
-		return 0, 0, 0
+		return popRoom{}
 	}
 	ahead := r.ahead(time.Now())
-	n, await = ahead, fetchAwait
+	n, await := ahead, fetchAwait
 	taking := (buffered + r.batch - 1) / r.batch
 	if taking <= free {
 		n += (free - taking) * r.batch
@@ -133,15 +185,24 @@ func (r *consumerRun) roomNow() (n int, await time.Duration, returns int) {
 	}
 	if r.opts.Prefetch == 0 && taking >= free {
 		if await = 0; r.pace.dry || n < ahead/2 {
-			return 0, 0, 0 // looked at again when a handler returns
+			return popRoom{} // looked at again when a handler returns
 		}
 	}
-	held := len(r.jobs) + r.teller.behind()
-	return min(n, protocol.MaxPopMessages, mostHeld-held), await, r.returns
+	n = min(n, mostHeld-r.jobs.len-r.teller.behind()) - asked
+	// A single worker gets the messages of a queue in order, and the broker may decide two pops in either order.
+	overlaps := r.pace.full && n >= protocol.MaxPopMessages && ahead > 0 && !r.inOrder()
+	switch {
+	case overlaps:
+		await = 0 // the answer to the following pop would lie unused while this one waits
+	case asked > 0:
+		return popRoom{}
+	}
+	return popRoom{n: min(n, protocol.MaxPopMessages), await: await, returns: r.returns, overlaps: overlaps}
 }
 
-// take makes jobs of what a pop of n messages brought. returns is how often some were given back before it.
-func (r *consumerRun) take(s *Session, n, returns int, deliveries []*Delivery) {
+// take makes jobs of the messages of a pop.
+func (r *consumerRun) take(s *Session, room popRoom, batch *Batch) {
+	deliveries := batch.Deliveries
 	r.stats.popped.Add(uint64(len(deliveries)))
 	now := time.Now()
 	r.mu.Lock()
@@ -149,19 +210,19 @@ func (r *consumerRun) take(s *Session, n, returns int, deliveries []*Delivery) {
 	if r.session != s { // lost since: nobody's any more
 		return
 	}
-	r.pace.popped(n, deliveries)
-	jobs := make([]job, len(deliveries))
-	for i, d := range deliveries {
-		r.lastSeq++
-		j := &jobs[i]
-		j.d, j.held, j.seq, j.at = d, d, r.lastSeq, now
-		j.moment.job = j
-		r.jobs[j] = struct{}{}
+	r.pace.popped(room.n, deliveries)
+	var shared *sharedBatch
+	if r.opts.ReuseMemory {
+		shared = &sharedBatch{batch, len(deliveries)}
+	}
+	for _, d := range deliveries {
+		j := r.jobs.add(d)
+		j.at, d.shared = now, shared
 		r.buffer = append(r.buffer, j)
 		r.keeper.keep(j)
 		r.ready.Signal()
 	}
-	if r.inOrder() && returns != r.returns { // what comes before these in their queues was given back meanwhile
+	if r.inOrder() && room.returns != r.returns { // what comes before these in their queues was given back meanwhile
 		r.returnUnseen(0, len(r.buffer))
 	}
 	r.keeper.watchBuffer()

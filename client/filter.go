@@ -6,25 +6,25 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// FilterOptions of Client.SetFilter.
+// FilterOptions configure Client.SetFilter.
 type FilterOptions struct {
-	Tags   []string // deliver only messages with one of these, up to 16. None: every message
-	DryRun bool     // only tell what would happen
+	Tags   []string // deliver only messages with one of these tags (at most 16); empty means all messages
+	DryRun bool     // report the effect without changing anything
 }
 
-// FilterChange is what a changed filter meets.
+// FilterChange is the result of Client.SetFilter.
 type FilterChange struct {
-	Changed bool   // false: the group had this filter
-	Skipped uint64 // messages that the group has passed without having been given them: they stay passed
-	Waiting uint64 // messages that came back, and wait: those that do not fit are passed when they come up again
+	Changed bool   // false if the group already had this filter
+	Skipped uint64 // messages that the group has already skipped; they stay skipped
+	Waiting uint64 // messages that await another attempt; those that no longer match will be skipped
 }
 
-// SetFilter changes the tag filter with which a group reads a topic. Pops never do; those that name all tags of the filter,
-// or none, go on. So first come workers that name the tags of before and the new ones, then the filter. Messages that are
-// held are finished.
+// SetFilter changes a group's tag filter on a topic. Leased messages are not affected. Pops never change the filter,
+// and they succeed only if they name all of its tags or no tag. To add a tag, first deploy consumers that name the old
+// and the new tags, and then call SetFilter.
 //
-// Errors: ErrGroupNotFound; ErrTopicNotFound, also for a topic that the group does not read; ErrOutcomeUnknown if the
-// answer was lost; ErrUnsupported from a broker that is older than this call.
+// Errors: ErrGroupNotFound; ErrTopicNotFound, also if the group does not read the topic; ErrOutcomeUnknown if the
+// answer was lost; ErrUnsupported if the broker is too old for this call.
 func (c *Client) SetFilter(ctx context.Context, group, topic string, o FilterOptions) (*FilterChange, error) {
 	r := protocol.SetFilterRequest{Group: group, Topic: topic, Tags: o.Tags, DryRun: o.DryRun}
 	var a protocol.SetFilterAnswer
@@ -34,8 +34,9 @@ func (c *Client) SetFilter(ctx context.Context, group, topic string, o FilterOpt
 	return &FilterChange{a.Changed, a.Skipped, a.Waiting}, nil
 }
 
-// MatchFilter tells which of some tags are in the filter with which a group reads a topic, and how many tags that has in
-// all; 0: the group gets every message. The broker keeps hashes of tags, so it cannot list them.
+// MatchFilter returns those of the given tags that are in a group's filter on a topic, and the total number of tags in
+// the filter. A total of 0 means that the group gets every message. The broker cannot list the tags, because it stores
+// only their hashes.
 //
 // Errors: those of SetFilter.
 func (c *Client) MatchFilter(ctx context.Context, group, topic string, tags ...string) (matched []string, all int, err error) {
@@ -64,7 +65,7 @@ func (c *Client) filterDiffers(m protocol.FilterDiffers) {
 	if s == nil {
 		return
 	}
-	const what = "the tag filter of the group lets less through than was asked for; leasemq group filter changes it"
+	const what = "the group's tag filter is narrower than the requested one; leasemq group filter changes it"
 	if run := s.run.Load(); run != nil {
 		run.filtered.Do(func() { go run.log.Warn(what, "tags", run.opts.FilterTags) })
 		return

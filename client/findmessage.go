@@ -9,55 +9,101 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// ErrMessageNotFound: there was no such message, or no group needs it any more and its part of the log was deleted.
-// From FindMessageByKey also: the topic does not remember the key, and the message may still be there.
+// ErrMessageNotFound means that the message never existed, or that no group needs it and retention has deleted it.
+// FindMessageByKey also returns it if the topic has forgotten the key, although the message may still exist.
 var ErrMessageNotFound = errors.New("leasemq: message not found")
 
-// MessageState says where a message is.
+// MessageState describes where a message is, independently of any group.
 type MessageState string
 
 const (
-	// MessageQueued: it has a place in its queue. What each group does with it is in MessageStatus.Groups.
+	// MessageQueued means that the message is in its queue. MessageStatus.Groups has its state in each group.
 	MessageQueued MessageState = "queued"
-	// MessageDelayed: it becomes visible later.
+	// MessageDelayed means that the message is not due yet.
 	MessageDelayed MessageState = "delayed"
-	// MessageTakenBack: it was delayed, and was recalled or purged before it was due. It never becomes visible.
+	// MessageTakenBack means that the message was delayed, and was recalled or purged before it was due.
 	MessageTakenBack MessageState = "taken back"
 )
 
-// JobState says what a group does with a message.
+// JobState is the state of a message in one group. docs/reference/state-names.md maps its values to the names that the
+// manual and the tools use.
 type JobState string
 
 const (
-	// JobWaiting: a pop gets it, at once or when JobStatus.Left is over.
+	// JobWaiting means that the message is ready, blocked, or retrying for the time in JobStatus.Left.
 	JobWaiting JobState = "waiting"
-	// JobRunning: a consumer holds it.
+	// JobRunning means that the message is leased.
 	JobRunning JobState = "running"
-	// JobSettled: it was acked.
+	// JobSettled means that the message is done, or that the broker no longer knows how it ended. JobStatus.Ending tells
+	// these cases apart.
 	JobSettled JobState = "settled"
-	// JobDropped: it was passed without an ack, because it was damaged or retention removed it.
+	// JobDropped means that the message ended without an ack: it was cancelled, dropped, damaged or deleted.
 	JobDropped JobState = "dropped"
-	// JobSkipped: the group's tag filter leaves it out, or it lies before the start of the group.
+	// JobSkipped means that the group's tag filter excludes the message, or that it precedes the group's start.
 	JobSkipped JobState = "skipped"
-	// JobDead: the group has given it up. It is one of its DeadLetters until it is retried or dropped.
+	// JobDead means that the message is a dead letter. It stays one until it is retried or dropped.
 	JobDead JobState = "dead"
 )
 
-// MessageStatus is what became of one message.
+// Ending says how a group finished with a message. It is empty while the message is ready, blocked, leased or retrying.
+// Its values are the names that the manual and the tools use.
+type Ending string
+
+const (
+	// EndingDone means that the message was acked.
+	EndingDone Ending = "done"
+	// EndingCancelled means that the message was cancelled. Its handler may have started.
+	EndingCancelled Ending = "cancelled"
+	// EndingDead means that the message is a dead letter.
+	EndingDead Ending = "dead"
+	// EndingDropped means that the message was damaged, deleted by retention, or a dead letter that was removed.
+	EndingDropped Ending = "dropped"
+	// EndingSkipped means that the group's tag filter excludes the message, or that the group started, or was reset,
+	// past it.
+	EndingSkipped Ending = "skipped"
+	// EndingUnknown means that the group has finished with the message, and that the broker does not know how.
+	// docs/reference/state-names.md lists the reasons.
+	EndingUnknown Ending = "ended"
+)
+
+// endingOf returns the ending of the group with index i of an answer, in which its state is state.
+func endingOf(endings []protocol.Ending, i int, state protocol.GroupState) Ending {
+	switch {
+	case state == protocol.GroupWaiting || state == protocol.GroupRunning:
+		return ""
+	case state == protocol.GroupDead:
+		return EndingDead
+	case i >= len(endings): // an older broker reports cancelled messages as settled
+		return EndingUnknown
+	}
+	switch endings[i] {
+	case protocol.EndingDone:
+		return EndingDone
+	case protocol.EndingCancelled:
+		return EndingCancelled
+	case protocol.EndingDropped:
+		return EndingDropped
+	case protocol.EndingSkipped:
+		return EndingSkipped
+	}
+	return EndingUnknown
+}
+
+// MessageStatus describes a message and its state in each group.
 type MessageStatus struct {
 	ID     MessageID
 	State  MessageState
 	Topic  string
 	Queue  int
-	Offset uint64    // MessageQueued
+	Offset uint64    // set for MessageQueued
 	BornAt time.Time // when the broker stored it
-	Due    time.Time // MessageDelayed: when it becomes visible
-	// Delayed names it to Recall and Reschedule (MessageDelayed).
+	Due    time.Time // set for MessageDelayed
+	// Delayed is the id for Recall and Reschedule. It is set for MessageDelayed.
 	Delayed DelayedID
 	Groups  []JobStatus
 }
 
-// JobStatus is what one group does with a message. Every group that has read the topic has one.
+// JobStatus describes a message in one group. There is one for each group that is bound to the topic.
 type JobStatus struct {
 	Group         string
 	State         JobState
@@ -65,44 +111,47 @@ type JobStatus struct {
 	Failures      int
 	Expiries      int
 	SessionLosses int
-	// Since is for how long the message has been running or settled, or waits since it was given back; 0: not known.
+	// Since is the time since the message was leased, released or ended. It is 0 if unknown.
 	Since time.Duration
-	// Left is the time until its lease ends (JobRunning), or until a pop gets it (JobWaiting).
+	// Left is the time until the lease ends (JobRunning), or until the message is ready (JobWaiting).
 	Left       time.Duration
-	SessionID  uint64 // JobRunning: that holds it
-	ConsumerID string // of that session
-	// Paused: the group gets no messages (Client.PauseGroup), for PauseLeft or, if that is 0, until it is resumed.
+	SessionID  uint64 // the holder's session, for JobRunning
+	ConsumerID string // the holder's consumer id
+	// Paused reports whether the group is paused. PauseLeft is the remaining time, or 0 if the pause lasts until
+	// Client.ResumeGroup.
 	Paused    bool
 	PauseLeft time.Duration
-	// Progress is the newest note of who runs it (Delivery.Progress), made ProgressAge ago; 0: there is none.
+	// Progress is the holder's latest note (Delivery.Progress), and ProgressAge is its age, or 0 if there is no note.
 	Progress    string
 	ProgressAge time.Duration
+	// Ending says how the job ended. Use it instead of State to learn whether a job has succeeded.
+	Ending Ending
 }
 
-// FindMessage tells where a message is, and what each group does with it: whether it waits, runs (where, since when,
-// for how long), or is settled.
+// FindMessage returns a message's position and its state in each group, including the holder and times of a lease.
 //
-// Errors: ErrMessageNotFound; ErrUnsupported from a broker that is older than this call; a status of LIMIT_EXCEEDED if
-// the message may have been delayed, and it would take too long to look for it without its DelayedID.
+// Errors: ErrMessageNotFound; the status LIMIT_EXCEEDED if the message may have been delayed and the search would take
+// too long without its DelayedID; ErrUnsupported if the broker is too old for this call.
 func (c *Client) FindMessage(ctx context.Context, id MessageID) (*MessageStatus, error) {
 	return c.findMessage(ctx, &protocol.FindMessageRequest{MessageID: id})
 }
 
-// FindDelayed is FindMessage for one that is or was delayed, by the name that its send or Reschedule gave. The broker
-// finds it sooner by that, and for longer.
+// FindDelayed is like FindMessage, but takes the id from SendResult.Delayed or Reschedule. The message may already be
+// due. This id finds a delayed message faster, and for longer, than its message id.
 func (c *Client) FindDelayed(ctx context.Context, id DelayedID) (*MessageStatus, error) {
 	return c.findMessage(ctx, &protocol.FindMessageRequest{MessageID: id.ID, Handle: id.Handle})
 }
 
-// FindMessageByKey is FindMessage for the message of a topic that was sent with a unique key. The broker knows it for
-// as long as it finds out repetitions (TopicOptions.UniqueKeyFor).
+// FindMessageByKey is like FindMessage, but finds the message by its topic and unique key. That works while the topic
+// remembers the key (TopicOptions.UniqueKeyFor).
 func (c *Client) FindMessageByKey(ctx context.Context, topic, uniqueKey string) (*MessageStatus, error) {
 	return c.findMessage(ctx, &protocol.FindMessageRequest{Topic: topic, UniqueKey: []byte(uniqueKey)})
 }
 
 func (c *Client) findMessage(ctx context.Context, r *protocol.FindMessageRequest) (*MessageStatus, error) {
 	if len(r.UniqueKey) > protocol.MaxFieldBytes {
-		return nil, invalid(protocol.OpFindMessage, "a unique key of %d bytes, up to %d are legal", len(r.UniqueKey), protocol.MaxFieldBytes)
+		return nil, invalid(protocol.OpFindMessage, "the unique key has %d bytes, but the limit is %d",
+			len(r.UniqueKey), protocol.MaxFieldBytes)
 	}
 	var a protocol.FindMessageAnswer
 	if err := c.admin(ctx, protocol.OpFindMessage, r.Validate(), r, &a); err != nil {
@@ -131,6 +180,7 @@ func (c *Client) findMessage(ctx context.Context, r *protocol.FindMessageRequest
 			SessionLosses: int(x.SessionLosses), Since: time.Duration(x.SinceMs) * time.Millisecond,
 			Left: time.Duration(x.LeftMs) * time.Millisecond, SessionID: x.Session, ConsumerID: x.ConsumerID, Paused: paused, PauseLeft: left,
 			Progress: x.Progress, ProgressAge: time.Duration(x.ProgressMs) * time.Millisecond,
+			Ending: endingOf(a.Endings, i, x.State),
 		})
 	}
 	return m, nil

@@ -34,8 +34,8 @@ func TestFindMessage(t *testing.T) {
 			ID: id, State: MessageQueued, Topic: "jobs", Queue: 2, Offset: 9, BornAt: time.UnixMilli(1000),
 			Groups: []JobStatus{
 				{Group: "g", State: JobRunning, Attempt: 2, Failures: 1, Since: 1500 * time.Millisecond, Left: 500 * time.Millisecond, SessionID: 7, ConsumerID: "w"},
-				{Group: "d", State: JobDead},
-				{Group: "h", State: "state 99", Paused: true, PauseLeft: 1500 * time.Millisecond}, // of a newer broker
+				{Group: "d", State: JobDead, Ending: EndingDead},
+				{Group: "h", State: "state 99", Paused: true, PauseLeft: 1500 * time.Millisecond, Ending: EndingUnknown}, // of a newer broker
 				{Group: "i", State: JobWaiting, Paused: true},
 			},
 		}

@@ -44,12 +44,12 @@ func FuzzPopAnswer(f *testing.F) {
 // repairSums makes the checksums of the records in a POP answer right, so that what lies behind them is
 // reached.
 func repairSums(b []byte) {
-	var probe Batch
-	if probe.answer.Decode(b) != nil {
+	var probe protocol.PopAnswer
+	if probe.Decode(b) != nil {
 		return
 	}
-	for i := range probe.answer.Rows {
-		record := probe.answer.Record(i)
+	for i := range probe.Rows {
+		record := probe.Record(i)
 		if len(record) < codec.HeaderBytes+codec.MessageAssignedBytes {
 			continue
 		}

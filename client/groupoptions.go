@@ -9,73 +9,79 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// GroupOptions are the settings of a group. A zero field stands for the default, in UpdateGroupWith for what it was.
-// Times are whole milliseconds.
+// GroupOptions are the rules of a group. A zero field means the default, or no change in UpdateGroupWith. Durations
+// must be whole milliseconds.
 type GroupOptions struct {
-	// Profile is a set of settings by name, for those of this struct that are zero: "jobs" for work of seconds to hours
-	// that is not tried for ever, "events" for work of milliseconds to seconds in great numbers. docs/GUIDE.md lists what
-	// is in them. Default: none.
+	// Profile supplies values for the fields that are zero. Use "jobs" for work that takes seconds to hours, or
+	// "events" for large numbers of short jobs. docs/reference/group-rules.md lists their rules. Default: none.
 	Profile string
 
-	// Invisible is the length of a lease when the consumer asks for no other. Default: 30 s.
+	// Invisible is the length of a lease, unless the consumer or the message sets one. Default: 30 s.
 	Invisible time.Duration
-	// MaxInvisible is the longest lease, and the longest renewal. Default: 6 h, which is the most.
+	// MaxInvisible is the maximum length of a lease or of one renewal. Default and maximum: 6 h.
 	MaxInvisible time.Duration
-	// MaxRenewals of one lease. Default: 3; negative, or UnlimitedRenewals: any number.
+	// MaxRenewals is the maximum number of renewals per attempt. A negative value or UnlimitedRenewals means no limit.
+	// Default: 3.
 	MaxRenewals int
-	// MaxTotal is the longest that a lease gets with all its renewals. Default: no limit; negative: none any more.
+	// MaxTotal is the maximum duration of an attempt, including renewals. A negative value removes the limit. Default:
+	// no limit.
 	MaxTotal time.Duration
 
-	// Heartbeat is the time between two signs of life of a consumer, SessionTimeout the silence after which others
-	// get its messages. Default: 3 s and 10 s. With a timeout below three heartbeats a late one can end a session
-	// that is well: the broker takes it, and warns in its log.
+	// Heartbeat is the time between a consumer's heartbeats. SessionTimeout is the time without a heartbeat after which
+	// the broker releases the consumer's leases. Default: 3 s and 10 s. The broker logs a warning if the timeout is
+	// shorter than three intervals, because a late heartbeat could then end a healthy session.
 	Heartbeat, SessionTimeout time.Duration
-	// Heartbeats is both by name, for those of them that are zero: "realtime" 1 s and 3 s, "standard" 3 s and 10 s,
-	// "tolerant" 5 s and 30 s. It goes before Profile.
+	// Heartbeats selects a preset for Heartbeat and SessionTimeout, if they are zero: "realtime" (1 s and 3 s),
+	// "standard" (3 s and 10 s) or "tolerant" (5 s and 30 s). It overrides Profile.
 	Heartbeats string
 
-	// BackOff is how the wait after a failed attempt grows, from BackOffMin (default: 1 s) to BackOffMax (5 min).
-	// Default: BackOffExponential, for which UpdateGroupWith has BackOffExponentialAgain.
+	// BackOff selects how the wait before a retry grows from BackOffMin (default: 1 s) to BackOffMax (default: 5 min).
+	// The default is BackOffExponential; to select it in UpdateGroupWith, use BackOffExponentialAgain.
 	BackOff                BackOff
 	BackOffMin, BackOffMax time.Duration
 
-	// MaxFailures, MaxExpiries and MaxSessionLosses are how many attempts at a message may fail, let their lease
-	// expire, or lose their session. The last of them makes the message a dead letter. 1 to 254. Default: no limit;
-	// negative: none any more.
+	// MaxFailures, MaxExpiries and MaxSessionLosses are the numbers of failed attempts, expired leases and lost
+	// sessions that make a message a dead letter, from 1 to 254. A negative value removes the limit. Default: no limit.
 	MaxFailures, MaxExpiries, MaxSessionLosses int
-	// DeadFor is for how long the group keeps a dead letter that nobody retries or drops. Default: 30 days; negative:
-	// for ever.
+	// DeadFor is how long the group keeps a dead letter. A negative value means forever. Default: 30 days.
 	DeadFor time.Duration
 
-	// MaxInFlight is how many leases the group may have on one queue. Default: 10,000, which is the most.
+	// MaxInFlight is the maximum number of the group's leases per queue. Default and maximum: 10,000.
 	MaxInFlight int
-	// Hold is for how long the group keeps messages from retention after its last consumer has left. Default: 7 days;
-	// negative: for ever.
+	// Hold is how long the group's unfinished messages are protected from retention after its last session has ended. A
+	// negative value means forever. Default: 7 days.
 	Hold time.Duration
-	// From is where the group begins with each topic that it reads for the first time: Latest is the moment of this call.
-	// Not an offset. Default: Earliest.
+	// From is where the group starts in a topic that it has not read before. Latest means the time of this call, and
+	// AtOffset is not allowed. Default: Earliest.
 	From Position
-	// Ordered has the messages of one order key run one at a time, in their order. Unordered takes it away. With
-	// OnDead: OnDeadHold a dead letter holds back its key until it is retried or dropped.
+	// Ordered runs messages with the same order key one at a time, in order. Unordered turns that off in an update. If
+	// OnDead is OnDeadHold, a dead letter blocks its key until it is retried or dropped.
 	Ordered, Unordered bool
 	OnDead             OnDead
-	// MaxPerKey is how many messages of one order key run at once, MaxKeyRate how many start in a second. Default: no
-	// limit; negative: none any more. SetKeyLimit has limits for single keys.
+	// MaxPerKey is the maximum number of leased messages per order key, and MaxKeyRate is the maximum number that start
+	// per key in one second. A negative value removes the limit. Default: no limit. Client.SetKeyLimit overrides both
+	// for a single key.
 	MaxPerKey, MaxKeyRate int
-	// Assigned has each queue belong to one consumer at a time, which reads it in order and commits offsets:
-	// Consumer.RunAssigned. Unassigned takes it away. It changes only while the group has no consumer. Move is how long
-	// a consumer may finish with a queue that another is to have. Default: 30 s.
+	// MaxRate is the maximum number of messages that the group starts per RatePer, across all its consumers and topics.
+	// Starts are evenly spaced, and retries count. A negative value removes the limit. Default: no limit. RatePer is
+	// from 1 s (the default) to 30 days.
+	MaxRate int
+	RatePer time.Duration
+	// Assigned assigns each queue to one consumer, which reads it in order and commits offsets; see
+	// Consumer.RunAssigned. Unassigned turns that off in an update. The mode can change only while the group has no
+	// consumer. Move is how long a consumer has to hand over a queue. Default: 30 s.
 	Assigned, Unassigned bool
 	Move                 time.Duration
-	// Stalled is after how long a consumer that holds messages, finishes none and reports no progress is shown as
-	// stalled. Default: 10 min; negative: never. With OnStalled: OnStalledRelease others get its messages then.
+	// Stalled is the time without a finished message or reported progress after which a handler, and thereby its
+	// consumer, is stalled. A negative value means never. Default: 10 min. With OnStalledRelease, the broker also
+	// releases the leases of stalled handlers.
 	Stalled   time.Duration
 	OnStalled OnStalled
-	// Pause is for how long from now the group's consumers get no message; negative: until ResumeGroup. See PauseGroup.
+	// Pause stops deliveries for this long from now, or until ResumeGroup if it is negative. See Client.PauseGroup.
 	Pause time.Duration
 }
 
-// CreateGroupWith makes a group. A status of GROUP_EXISTS says that the name is taken.
+// CreateGroupWith creates a group. If the name is taken, the error has the status GROUP_EXISTS.
 func (c *Client) CreateGroupWith(ctx context.Context, name string, o GroupOptions) error {
 	rules, err := o.rules(protocol.OpCreateGroup)
 	if err != nil {
@@ -84,8 +90,7 @@ func (c *Client) CreateGroupWith(ctx context.Context, name string, o GroupOption
 	return c.CreateGroup(ctx, name, rules)
 }
 
-// UpdateGroupWith changes the settings of a group. Consumers that are registered keep the heartbeats and timeouts that
-// they were told.
+// UpdateGroupWith changes the rules of a group. Existing sessions keep their heartbeat interval and timeout.
 func (c *Client) UpdateGroupWith(ctx context.Context, name string, o GroupOptions) error {
 	rules, err := o.rules(protocol.OpUpdateGroup)
 	if err != nil {
@@ -110,10 +115,10 @@ func (o *GroupOptions) rules(op protocol.Opcode) (r GroupRules, err error) {
 			if value = v.Milliseconds(); v < 0 {
 				value = -1
 			} else if v%time.Millisecond != 0 {
-				return r, invalid(op, "%s of %v, whole milliseconds are legal", x.Name, v)
+				return r, invalid(op, "invalid %s %v: must be whole milliseconds", x.Name, v)
 			}
 		case int:
-			if value = int64(v); v == UnlimitedRenewals && x.Unlimited != 0 {
+			if value = int64(v); v == UnlimitedRenewals && x.Unlimited != 0 && x.Unlimited <= uint64(v) {
 				value = -1
 			}
 		case BackOff:
@@ -139,7 +144,7 @@ func (o *GroupOptions) rules(op protocol.Opcode) (r GroupRules, err error) {
 			wire = max(x.Unlimited, x.Zero) // no limit
 		}
 		if value < 0 && wire == 0 || value > 0 && wire == x.Unlimited || !x.Set(&r, wire) {
-			return r, invalid(op, "%s %v is beyond what is legal", x.Name, option)
+			return r, invalid(op, "%s %v is out of range", x.Name, option)
 		}
 	}
 	if o.Heartbeats != "" {

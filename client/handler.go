@@ -8,56 +8,59 @@ import (
 	"time"
 )
 
-// Handler does the work of one message. What it returns says what becomes of the message:
+// Handler processes one message. Its return value decides the outcome:
 //
-//	nil               acked: the group never gets it again
-//	ErrDuplicate      acked, and counted as a duplicate: the work was found done already
-//	ErrPostpone(d)    given back, visible after d; counted nowhere
-//	ErrReject(why)    a dead letter at once: it is in vain to try again
-//	any other error   given back as failed, visible after the group's back-off; the text stays with the message
-//	a panic           as an error; it is recovered and logged with its stack
+//	nil                    the message is done
+//	ErrDuplicate           the message is done, and is counted as a duplicate
+//	ErrPostpone(d)         the message is delivered again after d; no failure is counted
+//	ErrReject(reason)      the message is a dead letter at once
+//	another error, panic   the attempt has failed, and the message is retried after the group's back-off
 //
-// Where the group has a limit on failures (GroupOptions.MaxFailures, or the profile "jobs"), the message is a dead
-// letter after the last of them: nobody gets it again until somebody retries it. Delivery.Attempts tells the handler
-// why earlier attempts failed, and Delivery.SaveCheckpoint keeps how far this one has come for the next.
+// The broker stores the error text with the message. A panic is recovered and logged with its stack. If the group
+// limits failures (GroupOptions.MaxFailures, or a profile), the failure that reaches the limit makes the message a dead
+// letter. Delivery.Attempts returns the earlier errors, and Delivery.SaveCheckpoint saves progress for the next
+// attempt.
 //
-// The context carries the values of Run's, but not its end. It ends when the work should: context.Cause tells
-// why, by ErrLeaseLost, ErrSessionLost, ErrStalled or ErrShutdown. An error that is returned after that gives
-// the message back without counting a failure, if the lease is still there; nil is still tried as an ack. It is a
-// failure all the same where the job is the cause: after ErrStalled, and where it takes longer than the group's rules
-// let a lease last (ErrLeaseLost that is ErrRenewLimit, too). So is a panic always.
+// The handler's context inherits the values of the context passed to Run, but is not cancelled with it. It is cancelled
+// when the handler has to stop, and context.Cause then matches ErrLeaseLost, ErrSessionLost, ErrStalled or ErrShutdown.
+//
+// After a cancellation, returning nil still tries to ack the message, and returning an error releases it. That error
+// counts as a failure only if the cause matches ErrStalled or ErrRenewLimit. A panic always counts as a failure.
 type Handler func(ctx context.Context, d *Delivery) error
 
-// BatchHandler does the work of several messages: nil acks all of them, a *BatchError gives each its own
-// outcome, any other error is the outcome of each. The context ends when the lease of any of them is lost.
+// BatchHandler processes several messages. Its return value applies to all of them, as for a Handler, unless it is a
+// *BatchError. The context is cancelled when the lease of any of the messages is lost.
 type BatchHandler func(ctx context.Context, batch []*Delivery) error
 
-// ErrDuplicate is what a handler returns that found the work done already.
+// ErrDuplicate is returned by a handler that finds its work already done. The message is acked and counted as a
+// duplicate.
 var ErrDuplicate = errors.New("leasemq: the work was done already")
 
-// Why a handler's context ended; to be found in context.Cause with errors.Is, and in the error of OnSettled.
+// These errors explain why a handler's context was cancelled. Test for them with errors.Is, in the result of
+// context.Cause or in the error passed to OnSettled.
 var (
-	// ErrLeaseLost: the lease has ended, by this side's clock or by the broker's word. Somebody else may have
-	// the message. If errors.Is finds ErrRenewLimit, too, the lease ends within half a second and cannot be extended.
+	// ErrLeaseLost means that the lease has ended, according to the local clock or the broker. Another worker may have
+	// the message. If the error also matches ErrRenewLimit, the lease cannot be extended and ends within half a second.
 	ErrLeaseLost = errors.New("leasemq: lease lost")
-	// ErrSessionLost: the session has ended, or no heartbeat was answered in time, so that it may have ended.
+	// ErrSessionLost means that the session has ended, or may have ended because no heartbeat was answered in time.
 	ErrSessionLost = errors.New("leasemq: session lost")
-	// ErrStalled: the handler has told of no progress for ConsumerOptions.ProgressTimeout.
+	// ErrStalled means that the handler reported no progress for ConsumerOptions.ProgressTimeout.
 	ErrStalled = errors.New("leasemq: no progress")
-	// ErrShutdown: Run is ending, and the time for handlers to finish is over.
+	// ErrShutdown means that Run is shutting down and ConsumerOptions.FinishWithin has passed.
 	ErrShutdown = errors.New("leasemq: shutting down")
 )
 
-// ErrPostpone is the error of a handler that cannot do the work now: return ErrPostpone(time.Minute). The message is
-// visible again after that time, or after the group's longest invisible time (6 h by default) if that is shorter; the
-// log says so then. To have it come later, send it anew with Message.Delay and return nil.
+// ErrPostpone is returned by a handler that cannot do the work now, as in ErrPostpone(time.Minute). The message is
+// delivered again after that time, and no failure is counted. The time is capped at the group's MaxInvisible (6 h by
+// default), and the client logs when that happens. For a longer wait, send a new message with Message.Delay and return
+// nil.
 type ErrPostpone time.Duration
 
 func (e ErrPostpone) Error() string { return "leasemq: postponed by " + time.Duration(e).String() }
 
-// ErrReject is the error of a handler for which it is in vain to try again: return ErrReject("there is no such
-// account"). The message is a dead letter of the group at once, with the error as its reason. An error that wraps it
-// does the same. A broker that is too old to know dead letters takes it for a failure, which the log says once.
+// ErrReject is returned by a handler when a retry cannot succeed, as in ErrReject("no such account"). The message
+// becomes a dead letter at once, with the error as its reason. A wrapped ErrReject has the same effect. A broker that
+// is too old for dead letters counts a failure instead, and the client logs that once.
 type ErrReject string
 
 func (e ErrReject) Error() string {
@@ -69,7 +72,7 @@ func (e ErrReject) Error() string {
 
 // BatchError gives each message of a batch its own outcome.
 type BatchError struct {
-	Errs []error // one for each message, in order; nil: acked
+	Errs []error // one entry per message, in order; nil acks the message
 }
 
 func (e *BatchError) Error() string {
@@ -87,7 +90,7 @@ func (e *BatchError) Error() string {
 	return fmt.Sprintf("leasemq: %d of %d messages: %v", n, len(e.Errs), first)
 }
 
-// HungHandler is a message whose handler did not return.
+// HungHandler identifies a message whose handler did not return.
 type HungHandler struct {
 	Topic   string
 	Queue   int
@@ -97,8 +100,8 @@ type HungHandler struct {
 	Running time.Duration
 }
 
-// HungError names the handlers that had not returned when Run did. Their goroutines still run; everything else of Run
-// has ended.
+// HungError lists the handlers that were still running when Run returned. Their goroutines continue, but the consumer
+// has stopped.
 type HungError struct {
 	Handlers []HungHandler
 }
@@ -106,7 +109,7 @@ type HungError struct {
 func (e *HungError) Error() string {
 	const most = 8
 	var b strings.Builder
-	fmt.Fprintf(&b, "leasemq: %d messages are with handlers that do not return:", len(e.Handlers))
+	fmt.Fprintf(&b, "leasemq: the handlers of %d messages did not return:", len(e.Handlers))
 	for i := range e.Handlers[:min(len(e.Handlers), most)] {
 		h := &e.Handlers[i]
 		fmt.Fprintf(&b, " %s/%d/%d (%s, token %d, for %v)", h.Topic, h.Queue, h.Offset, h.ID, h.Token, h.Running.Round(time.Millisecond))
@@ -126,7 +129,7 @@ type panicError struct {
 
 func (e *panicError) Error() string { return fmt.Sprintf("panic: %v", e.value) }
 
-var errGoexit = errors.New("the handler ended its goroutine")
+var errGoexit = errors.New("the handler called runtime.Goexit")
 
 // lostBecause is the error sentinel with what is known about it.
 func lostBecause(sentinel, why error) error {

@@ -96,6 +96,7 @@ func (s *Session) beaten(x *call, began time.Time) {
 	s.heartbeatOver(x, x.err)
 	if s.Err() == nil {
 		s.tellProgress()
+		s.reportStalled()
 		s.client.heart.beatBy(due)
 	}
 }
@@ -142,6 +143,7 @@ func (s *Session) heartbeatOver(x *call, err error) {
 		s.signalShared()
 	}
 	s.leasesLost = answer.LeasesLost
+	s.stalls.after = milliseconds(answer.StalledMs)
 	s.draining = answer.Draining
 	select {
 	case s.answered <- struct{}{}:
@@ -171,7 +173,10 @@ func (s *Session) vitals() protocol.HeartbeatRequest {
 		Session: s.id, GroupVersion: s.groupVersion,
 		Held: uint32(s.held), Timestamp: uint64(now.UnixMilli()),
 	}
-	if s.held > 0 {
+	if s.joint { // other processes pop and ack too: the broker looks up whether the session holds anything
+		h.Held = 1
+	}
+	if h.Held > 0 {
 		h.ProgressMs = uint32(min(now.Sub(s.progressAt).Milliseconds(), 1<<32-1))
 	}
 	if n := s.handling.Load(); n > 0 {

@@ -249,7 +249,7 @@ func (k *keeper) jobDue(j *job, now time.Time, due *dueList) {
 }
 
 func lateBy(now, deadline time.Time) error {
-	return fmt.Errorf("it ended %v ago by this side's clock", now.Sub(deadline))
+	return fmt.Errorf("it ended %v ago by the local clock", now.Sub(deadline))
 }
 
 // leaseOver ends what is done with a job whose lease is over. The caller holds r.mu.
@@ -269,9 +269,9 @@ func (r *consumerRun) leaseOver(j *job, why error, due *dueList) {
 		r.returnOne(j)
 	case jobRunning:
 		r.stats.leasesLost.Add(1)
-		what, cause := "a handler is cancelled: its lease is over", why
+		what, cause := "a handler is cancelled: its lease has ended", why
 		if j.work.cancelled {
-			what = "a handler does not return, and its lease is over: others get the message"
+			what = "a handler is still running after its lease has ended: the message will be redelivered"
 			if cancelled := j.work.ctx.why(); errors.Is(cancelled, ErrRenewLimit) { // the rule that it ran into
 				cause = cancelled
 			}
@@ -298,13 +298,10 @@ func (k *keeper) workDue(w *work, now time.Time, due *dueList) {
 		return
 	}
 	k.set(&w.moment, now.Add(stallGrace))
-	why := fmt.Errorf("%w for %v", ErrStalled, now.Sub(at))
-	if note != "" {
-		why = fmt.Errorf("%w; its last note: %s", why, note)
-	}
+	why := stalledFor(now.Sub(at), note)
 	if !w.cancelled {
 		k.r.stats.stalled.Add(1)
-		k.r.reports.add(slog.LevelWarn, "a handler makes no progress", w.jobs[0].d, why.Error(), "")
+		k.r.reports.add(slog.LevelWarn, stalledHandlerText, w.jobs[0].d, why.Error(), "")
 	}
 	w.stalled = true
 	due.over = k.r.cancel(due.over, w, why)

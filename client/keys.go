@@ -6,50 +6,49 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// KeyLimit is how many messages of one order key a group may run. NoKeyLimit stands for any number.
+// KeyLimit limits the messages of one order key in a group. Either field can be NoKeyLimit.
 type KeyLimit struct {
-	Running   int // at once; 0: none, the key is paused
-	PerSecond int // that start in a second, 1 to 100,000
+	Running   int // maximum number of leased messages; 0 pauses the key
+	PerSecond int // maximum number of starts per second, from 1 to 100,000
 }
 
-// NoKeyLimit in a KeyLimit is no limit.
+// NoKeyLimit means no limit in a field of KeyLimit.
 const NoKeyLimit = -1
 
-// Key is an order key of a group that has limits of its own, or messages that wait for it.
+// Key describes an order key that has its own limits or has blocked messages.
 type Key struct {
 	Key     string
-	Running uint32 // messages that run
-	Waiting uint64 // messages that wait for the key: it is at its limit, or its next message is given out at once
+	Running uint32 // leased messages
+	Waiting uint64 // blocked messages, including one that is about to be delivered
 	Limit   KeyLimit
-	Own     bool // the limit is the key's own, and not that of its group
+	Own     bool // whether the limit is the key's own rather than the group's
 }
 
-// SetKeyLimit gives one order key of a group limits of its own, which count instead of the group's
-// (GroupOptions.MaxPerKey and MaxKeyRate). They hold at once; what runs goes on. With KeyLimit{Running: 0, PerSecond:
-// NoKeyLimit} the key is paused.
+// SetKeyLimit sets limits for one order key, which override GroupOptions.MaxPerKey and MaxKeyRate. They apply at once,
+// but do not stop running handlers. KeyLimit{Running: 0, PerSecond: NoKeyLimit} pauses the key.
 //
-// Errors: ErrGroupNotFound, ErrInvalid; ErrUnsupported from a broker that is older than this call.
+// Errors: ErrGroupNotFound; ErrInvalid; ErrUnsupported if the broker is too old for this call.
 func (c *Client) SetKeyLimit(ctx context.Context, group, key string, limit KeyLimit) error {
 	if limit.Running < NoKeyLimit || limit.Running >= int(protocol.UnlimitedPerKey) || limit.PerSecond < NoKeyLimit || limit.PerSecond > protocol.MaxKeyRate {
-		return invalid(protocol.OpSetKeyLimit, "%d messages at once and %d a second are beyond what is legal", limit.Running, limit.PerSecond)
+		return invalid(protocol.OpSetKeyLimit,
+			"the limits of %d leased messages and %d per second are out of range", limit.Running, limit.PerSecond)
 	}
 	r := &protocol.SetKeyLimitRequest{Running: uint32(limit.Running), PerSecond: uint32(limit.PerSecond), Group: group, Key: key} // -1 is UnlimitedPerKey
 	return c.admin(ctx, protocol.OpSetKeyLimit, r.Validate(), r, nil)
 }
 
-// ClearKeyLimit takes the limits of a single key away: those of the group count again.
+// ClearKeyLimit removes a key's own limits, so that the group's limits apply again.
 //
-// Errors: ErrGroupNotFound; ErrUnsupported from a broker that is older than this call.
+// Errors: ErrGroupNotFound; ErrUnsupported if the broker is too old for this call.
 func (c *Client) ClearKeyLimit(ctx context.Context, group, key string) error {
 	r := &protocol.SetKeyLimitRequest{Delete: true, Group: group, Key: key}
 	return c.admin(ctx, protocol.OpSetKeyLimit, r.Validate(), r, nil)
 }
 
-// Keys lists the order keys of a group that have limits of their own, and of the others the 100 for which most messages
-// wait; those with most of them come first. The answer has 8 MiB at most, and the last ones are left out of a longer
-// one.
+// Keys returns a group's order keys that have their own limits, and the 100 other keys with the most blocked messages.
+// Keys with more blocked messages come first. The list is cut off at 8 MiB.
 //
-// Errors: ErrGroupNotFound; ErrUnsupported from a broker that is older than this call.
+// Errors: ErrGroupNotFound; ErrUnsupported if the broker is too old for this call.
 func (c *Client) Keys(ctx context.Context, group string) ([]Key, error) {
 	var a protocol.ListKeysAnswer
 	if err := c.admin(ctx, protocol.OpListKeys, protocol.CheckExistingName("group", group), &protocol.NameRequest{Name: group}, &a); err != nil {

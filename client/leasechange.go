@@ -9,40 +9,43 @@ import (
 )
 
 var (
-	// ErrNotLeased: nobody holds the message, or another lease of it than the one that was meant. The *StatusError says
-	// what became of it.
+	// ErrNotLeased means that the message is not leased, or not under the given token. The *StatusError describes its
+	// state.
 	ErrNotLeased = errors.New("leasemq: no such lease")
-	// ErrReleased is the cause of a handler's context when somebody else has released its lease (Client.ReleaseLease), or
-	// the broker, as its consumer was stalled (GroupOptions.OnStalled): others get the message. errors.Is finds
-	// ErrLeaseLost beside it.
-	ErrReleased = errors.New("leasemq: somebody has released the lease")
+	// ErrReleased is the cause of a handler's cancellation when an operator released its lease (Client.ReleaseLease),
+	// or when the broker did so because the consumer was stalled (GroupOptions.OnStalled). Another worker will get the
+	// message. The cause also matches ErrLeaseLost.
+	ErrReleased = errors.New("leasemq: an operator or the broker released the lease")
 )
 
 // ChangedLease is a lease that was released or extended.
 type ChangedLease struct {
 	Token      uint64
-	SessionID  uint64 // of its holder
+	SessionID  uint64 // the holder's session
 	ConsumerID string
-	Held       time.Duration // since it was given out
-	Left       time.Duration // until it ends; 0: it has ended
+	Held       time.Duration // time since the delivery
+	Left       time.Duration // remaining time; 0 if the lease has ended
 }
 
-// ReleaseLease takes a message from the consumer of a group that holds it, and gives it to others at once. The
-// context of its handler ends with ErrReleased, and a late ack is refused. The attempt counts, and not as a failure.
-// token is the fencing token of the lease that is meant; 0: whichever it is.
+// ReleaseLease ends the lease on a message, so that another consumer can pop it at once. The handler is cancelled with
+// ErrReleased, and its ack is refused. The attempt is counted, but not as a failure. In a group with key rules, the key
+// stays busy until the handler has returned, for at most one invisible time. token selects a lease by its fencing
+// token; 0 selects the current lease.
 //
-// Errors: ErrNotLeased, ErrMessageNotFound, ErrGroupNotFound; ErrOutcomeUnknown if the answer was lost; ErrUnsupported
-// from a broker that is older than this call.
+// Errors: ErrNotLeased; ErrMessageNotFound; ErrGroupNotFound; ErrOutcomeUnknown if the answer was lost; ErrUnsupported
+// if the broker is too old for this call.
 func (c *Client) ReleaseLease(ctx context.Context, group string, id MessageID, token uint64) (*ChangedLease, error) {
 	return c.changeLease(ctx, id, &protocol.ChangeLeaseRequest{Group: group, Token: token})
 }
 
-// ExtendLease has the lease of a message last for longer, by whole milliseconds up to 6 h. Its holder is told, and
-// keeps the renewals that he has. The rules of the group count (ErrRenewLimit), unless beyond is set. token is as in
-// ReleaseLease, and so are the errors.
+// ExtendLease adds time to the lease on a message, in whole milliseconds and at most 6 h. The holder is notified and
+// keeps its remaining renewals. Unless beyond is set, an extension past the group's limits fails with ErrRenewLimit.
+// The token and the other errors are the same as for ReleaseLease.
 func (c *Client) ExtendLease(ctx context.Context, group string, id MessageID, token uint64, by time.Duration, beyond bool) (*ChangedLease, error) {
 	if by <= 0 || by%time.Millisecond != 0 || by > protocol.MaxInvisibleMs*time.Millisecond {
-		return nil, invalid(protocol.OpChangeLease, "a lease is extended by %v, whole milliseconds up to %v are legal", by, protocol.MaxInvisibleMs*time.Millisecond)
+		return nil, invalid(protocol.OpChangeLease,
+			"cannot extend a lease by %v: must be whole milliseconds, at most %v", by,
+			protocol.MaxInvisibleMs*time.Millisecond)
 	}
 	return c.changeLease(ctx, id, &protocol.ChangeLeaseRequest{Group: group, Token: token, ExtendMs: uint32(by.Milliseconds()), Beyond: beyond})
 }
@@ -84,7 +87,10 @@ func (c *Client) placeOfLease(ctx context.Context, id MessageID, r *protocol.Cha
 		return err
 	}
 	if m.State != MessageQueued {
-		return &StatusError{Op: protocol.OpChangeLease, Status: protocol.NotLeased, Message: "nobody holds the message: it is " + string(m.State)}
+		return &StatusError{
+			Op: protocol.OpChangeLease, Status: protocol.NotLeased,
+			Message: "the message is not leased: it is " + string(m.State),
+		}
 	}
 	r.Topic, r.Queue, r.Offset = m.Topic, uint16(m.Queue), m.Offset
 	return nil
@@ -133,7 +139,7 @@ func (r *consumerRun) extended(m *protocol.LeaseChanged, at time.Time) {
 func (d *Delivery) extended(m *protocol.LeaseChanged, at time.Time) (deadline time.Time, ok bool) {
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
-	if d.over || d.open.is || d.ordinal != m.Ordinal {
+	if d.over || d.open != nil || d.ordinal != m.Ordinal {
 		return deadline, false
 	}
 	still := d.session.standstill()

@@ -10,7 +10,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Lease is a message that a consumer of a group holds.
+// Lease describes a leased message.
 type Lease struct {
 	ID     MessageID
 	Topic  string
@@ -19,67 +19,71 @@ type Lease struct {
 	Token  uint64 // fencing token
 	Key    string
 
-	// Its holder.
+	// SessionID identifies the holder.
 	SessionID  uint64
 	ConsumerID string
-	ClientInfo string // what the consumer says of itself: RegisterOptions.ClientInfo
+	ClientInfo string // the holder's RegisterOptions.ClientInfo
 
-	Held     time.Duration // since it was given out
-	Left     time.Duration // until the lease ends
+	Held     time.Duration // time since the delivery
+	Left     time.Duration // remaining time of the lease
 	Renewals int
 
-	Attempt       int // 1: the first one
+	Attempt       int // starts at 1
 	Failures      int
 	Expiries      int
 	SessionLosses int
+	// Suspect reports that the message may be killing its workers: it has lost two or more sessions, the last one in
+	// its previous attempt. The broker runs a suspect alone in its consumer.
+	Suspect bool
 
-	// How the attempt before has ended; AttemptUnknown: there was none, or it is not known.
+	// LastEnd is how the previous attempt ended. It is AttemptUnknown if there was none, or if it is not known.
 	LastEnd   AttemptEnd
-	LastError string // up to 255 bytes; empty: there was no text
+	LastError string // at most 255 bytes; may be empty
 
-	// Progress is the newest note of the holder (Delivery.Progress), made ProgressAge ago; 0: there is none.
+	// Progress is the holder's latest note (Delivery.Progress), and ProgressAge is its age, or 0 if there is no note.
 	Progress    string
 	ProgressAge time.Duration
 }
 
-// LeaseOrder is an order of leases.
+// LeaseOrder is a sort order for Client.Leases.
 type LeaseOrder string
 
 const (
-	LeasesByPlace     LeaseOrder = ""          // topic, queue and offset
-	LeasesByRemaining LeaseOrder = "remaining" // the one that ends first
-	LeasesByHeld      LeaseOrder = "held"      // the one that is held for longest
-	LeasesByAttempt   LeaseOrder = "attempt"   // the highest number of attempts
+	LeasesByPlace     LeaseOrder = ""          // by topic, queue and offset
+	LeasesByRemaining LeaseOrder = "remaining" // least remaining time first
+	LeasesByHeld      LeaseOrder = "held"      // oldest lease first
+	LeasesByAttempt   LeaseOrder = "attempt"   // most attempts first
 )
 
-// DefaultSortedLeases is how many leases a sorted list has where LeaseQuery does not say it.
+// DefaultSortedLeases is the length of a sorted list if LeaseQuery.Max is 0.
 const DefaultSortedLeases = 1000
 
-// LeaseQuery says which leases of a group are meant: those that fit all fields that are set. The zero value: all.
+// LeaseQuery selects the leases of a group that match all nonzero fields. The zero value selects all.
 type LeaseQuery struct {
 	Topic      string
 	ConsumerID string
-	HeldFor    time.Duration // for as long, or longer
+	HeldFor    time.Duration // minimum age of a lease
 
 	Sort LeaseOrder
-	Max  int // the first ones of the list; 0: all, or DefaultSortedLeases of a sorted one
+	Max  int // maximum number of leases; 0 means all, or DefaultSortedLeases if sorted
 
-	// AnswerWithin is how long one answer of the broker may take, as in DeadQuery.
+	// AnswerWithin limits the wait for each answer of the broker, as in DeadQuery.
 	AnswerWithin time.Duration
 }
 
-// Leases lists the leases of a group: who holds what, since when, and how it went before. It is read page by page, and
-// nobody is held up by a million of them. A sorted list is put together from the numbers of all leases, and then the
-// first ones are read; those that have ended by then are left out. The list ends with the first error.
+// Leases lists a group's leases with their holders, ages and previous attempts. It fetches them page by page, so a long
+// list does not delay other clients. For a sorted list, it ranks all leases first and then fetches the top ones,
+// omitting those that have ended meanwhile. The iteration stops at the first error.
 //
 //	for lease, err := range c.Leases(ctx, "billing", client.LeaseQuery{HeldFor: 5 * time.Minute}) {
 //
-// Errors: ErrGroupNotFound, ErrTopicNotFound; ErrUnsupported from a broker that is older than this call.
+// Errors: ErrGroupNotFound; ErrTopicNotFound; ErrUnsupported if the broker is too old for this call.
 func (c *Client) Leases(ctx context.Context, group string, q LeaseQuery) iter.Seq2[*Lease, error] {
 	return func(yield func(*Lease, error) bool) {
 		compare, known := leaseOrders[q.Sort]
 		if !known || q.Max < 0 || q.HeldFor < 0 {
-			yield(nil, invalid(protocol.OpListLeases, "a list of %d leases held for %v, by %q", q.Max, q.HeldFor, q.Sort))
+			yield(nil, invalid(protocol.OpListLeases,
+				"invalid lease query: at most %d leases, held for %v, sorted by %q", q.Max, q.HeldFor, q.Sort))
 			return
 		}
 		request := protocol.ListLeasesRequest{
@@ -107,7 +111,7 @@ func (c *Client) Leases(ctx context.Context, group string, q LeaseQuery) iter.Se
 	}
 }
 
-// CountLeases is how many leases a group has, of one topic or, if that is empty, of all.
+// CountLeases returns the number of a group's leases in one topic, or in all topics if topic is empty.
 func (c *Client) CountLeases(ctx context.Context, group, topic string) (uint64, error) {
 	request := protocol.ListLeasesRequest{Group: group, Topic: topic, Max: 1, Brief: true}
 	var answer protocol.ListLeasesAnswer
@@ -131,17 +135,27 @@ func (c *Client) askLeases(ctx context.Context, request *protocol.ListLeasesRequ
 	return answer, c.admin(ctx, protocol.OpListLeases, request.Validate(), request, answer)
 }
 
+// leaseRow is a row of a page, with what the end of the page says about it.
+type leaseRow struct {
+	*protocol.Lease
+	suspect bool
+}
+
+func leaseRowAt(page *protocol.ListLeasesAnswer, i int) leaseRow {
+	return leaseRow{&page.Rows[i], slices.Contains(page.Suspects, uint16(i))}
+}
+
 // leaseRows goes through the pages of a list.
-func (c *Client) leaseRows(ctx context.Context, request protocol.ListLeasesRequest, within time.Duration) iter.Seq2[*protocol.Lease, error] {
-	return func(yield func(*protocol.Lease, error) bool) {
+func (c *Client) leaseRows(ctx context.Context, request protocol.ListLeasesRequest, within time.Duration) iter.Seq2[leaseRow, error] {
+	return func(yield func(leaseRow, error) bool) {
 		for more := true; more; {
 			answer, err := c.askLeases(ctx, &request, within)
 			if err != nil {
-				yield(nil, err)
+				yield(leaseRow{}, err)
 				return
 			}
 			for i := range answer.Rows {
-				if !yield(&answer.Rows[i], nil) {
+				if !yield(leaseRowAt(answer, i), nil) {
 					return
 				}
 			}
@@ -164,7 +178,7 @@ func (c *Client) firstLeases(
 		if err != nil {
 			return nil, err
 		}
-		if first = append(first, x); len(first) >= 2*max(most, protocol.MaxListLeases) {
+		if first = append(first, x.Lease); len(first) >= 2*max(most, protocol.MaxListLeases) {
 			cut()
 		}
 	}
@@ -184,19 +198,19 @@ func (c *Client) eachOf(
 			yield(nil, err)
 			return
 		}
-		if len(answer.Rows) > 0 && answer.Rows[0].Token == x.Token && answer.Rows[0].Offset == x.Offset && !yield(leaseOf(&answer.Rows[0]), nil) {
+		if len(answer.Rows) > 0 && answer.Rows[0].Token == x.Token && answer.Rows[0].Offset == x.Offset && !yield(leaseOf(leaseRowAt(answer, 0)), nil) {
 			return
 		}
 	}
 }
 
-func leaseOf(x *protocol.Lease) *Lease {
+func leaseOf(x leaseRow) *Lease {
 	return &Lease{
 		ID: x.MessageID, Topic: x.Topic, Queue: int(x.Queue), Offset: x.Offset, Token: x.Token, Key: x.Key,
 		SessionID: x.Session, ConsumerID: x.ConsumerID, ClientInfo: x.ClientInfo,
 		Held: time.Duration(x.HeldMs) * time.Millisecond, Left: time.Duration(x.LeftMs) * time.Millisecond, Renewals: int(x.Renewals),
 		Attempt: int(x.Attempt), Failures: int(x.Failures), Expiries: int(x.Expiries), SessionLosses: int(x.SessionLosses),
-		LastEnd: attemptEndOf(x.End), LastError: x.Error,
+		LastEnd: attemptEndOf(x.End), LastError: x.Error, Suspect: x.suspect,
 		Progress: x.Progress, ProgressAge: time.Duration(x.ProgressMs) * time.Millisecond,
 	}
 }

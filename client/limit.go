@@ -105,7 +105,8 @@ func (r *consumerRun) limitReached(j *job, due *dueList) {
 		return
 	}
 	if r.opts.Prefetch > 0 {
-		r.reports.add(slog.LevelInfo, "a message is given back that has waited for a worker for half of what its lease can last; a lower Prefetch avoids it",
+		r.reports.add(slog.LevelInfo,
+			"released a prefetched message after half of its maximum lease time; lower Prefetch to avoid this",
 			j.d, r.ruleOf(j), "")
 	}
 	r.prefetch = max(r.prefetch-r.returnOne(j), 0)

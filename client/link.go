@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -42,13 +43,15 @@ import (
 //
 // mu guards the fields below it and the states of calls. Nothing is called and nothing blocks under it.
 type link struct {
-	addr      string
+	addr      string // addrs, separated by commas
+	addrs     []string
 	opts      Options
 	pushed    func(protocol.SessionEnded) // by the reader; must not block
 	cancelled func(protocol.Cancelled)    // the same
 	changed   func(protocol.LeaseChanged) // the same
 	filtered  func(protocol.FilterDiffers)
 	byKey     func(protocol.GroupByKey)
+	revoked   func(protocol.PrefetchRevoked)
 	shared    func(protocol.QueuesChanged)
 	began     func(epoch uint32) // a connection to another start of the broker was made; must not block
 
@@ -70,6 +73,8 @@ type link struct {
 	lostAt time.Time     // the newest connection was lost then
 	took   time.Duration // what it took to make it
 
+	firstAddr int // index of the address that is tried first
+
 	ctx      context.Context // ends with close
 	cancel   context.CancelFunc
 	stopped  chan struct{} // closed when the supervisor has ended
@@ -78,6 +83,7 @@ type link struct {
 	patience atomic.Int64 // see watch; a time.Duration
 	haste    atomic.Int64 // the shortest timeout of a live session, a time.Duration; 0: none lives
 	draining atomic.Bool  // the broker of the newest connection said so
+	cluster  atomic.Bool  // a broker has answered with FeatureCluster; it is never reset
 	loggedIn atomic.Bool  // loggingIn, and the log-in has succeeded
 	awake    awake
 	calls    sync.Pool // of *call; one a link, since the channels in them must not outlive a test's bubble
@@ -109,11 +115,13 @@ type link struct {
 	mostUnanswered int  // request bytes of ordinary calls; 0: what the credit allows
 }
 
-// newLink connects to addr for owner, which is told of what concerns its sessions.
-func newLink(ctx context.Context, addr string, opts Options, owner *Client) (*link, error) {
+// newLink connects to one of addrs for owner, which is told of what concerns its sessions.
+func newLink(ctx context.Context, addrs []string, opts Options, owner *Client) (*link, error) {
 	l := &link{
-		addr: addr, opts: opts, stopped: make(chan struct{}), pending: make(map[uint64]*call),
-		pushed: owner.sessionEnded, cancelled: owner.messageCancelled, changed: owner.leaseChanged, filtered: owner.filterDiffers, byKey: owner.groupByKey, shared: owner.queuesChanged, began: owner.brokerBegan, outage: owner.brokerDown,
+		addr: strings.Join(addrs, ","), addrs: addrs,
+		opts: opts, stopped: make(chan struct{}), pending: make(map[uint64]*call),
+		revoked: owner.prefetchRevoked,
+		pushed:  owner.sessionEnded, cancelled: owner.messageCancelled, changed: owner.leaseChanged, filtered: owner.filterDiffers, byKey: owner.groupByKey, shared: owner.queuesChanged, began: owner.brokerBegan, outage: owner.brokerDown,
 		lost: owner.connectionLost, greeted: owner.greeted, lookups: make(chan struct{}, protocol.MaxLookups),
 	}
 	l.login.login = opts.Login
@@ -166,6 +174,9 @@ func (l *link) submit(c *call) error {
 		return ErrClosed
 	}
 	to := l.conn
+	if to != nil && to.borrow(c) {
+		c.borrowed, to = to, nil
+	}
 	l.queue(c)
 	l.mu.Unlock()
 	if to != nil {
@@ -246,10 +257,10 @@ func (l *link) list(c *call) *callList {
 	if c.state == callParked {
 		return &l.parked
 	}
-	if urgent(c.op()) {
+	if c.op().Urgent() {
 		return &l.urgent
 	}
-	if takes(c.op()) {
+	if c.op().Waits() {
 		return &l.pops
 	}
 	return &l.ordinary
@@ -269,6 +280,9 @@ func (l *link) do(ctx context.Context, c *call) (owned bool, err error) {
 
 // wait is the second half of do.
 func (l *link) wait(ctx context.Context, c *call) (owned bool, err error) {
+	if c.borrowed != nil {
+		c.borrowed.exchange(ctx, c)
+	}
 	select {
 	case <-c.done:
 		return true, c.err
@@ -297,7 +311,7 @@ func (l *link) abandon(why error, c *call) (owned bool, err error) {
 	// A call that waits to be sent again has left doubt or not; one in flight does.
 	doubt, setback, down := c.doubt || !owned, c.setback, l.down
 	var throttled error
-	if l.throttled != nil && !urgent(op) {
+	if l.throttled != nil && !op.Urgent() {
 		throttled = l.throttled
 	} else if errors.Is(setback, ErrThrottled) { // it was, and has not been sent again
 		throttled = setback
@@ -306,7 +320,7 @@ func (l *link) abandon(why error, c *call) (owned bool, err error) {
 	switch {
 	case doubt && setback != nil:
 		err = fmt.Errorf("leasemq: %s: %w (%w): %w", op, ErrOutcomeUnknown, setback, why)
-	case doubt && lossOf(op) == lossUnknown:
+	case doubt && !op.Repeatable():
 		err = fmt.Errorf("leasemq: %s: %w: %w", op, ErrOutcomeUnknown, why)
 	case owned && down == nil && throttled != nil:
 		err = fmt.Errorf("leasemq: %s: %w (%w)", op, why, throttled)
@@ -383,7 +397,13 @@ func (l *link) setPatience(d time.Duration) {
 }
 
 // watchEvery is how often the watchdog of a connection looks.
-func (l *link) watchEvery() time.Duration { return time.Duration(l.patience.Load()) / 8 }
+func (l *link) watchEvery() time.Duration {
+	patience := time.Duration(l.patience.Load())
+	if l.cluster.Load() {
+		patience = min(patience, probeAfter)
+	}
+	return patience / 8
+}
 
 // stalled tells whether a request that the broker answers without waiting for anything has been
 // unanswered since before the moment given.
@@ -391,7 +411,7 @@ func (l *link) stalled(before time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, c := range l.pending {
-		if !takes(c.op()) && c.sentAt.Before(before) {
+		if !c.op().Waits() && c.sentAt.Before(before) {
 			return true
 		}
 	}
@@ -428,7 +448,7 @@ func (l *link) simple(ctx context.Context, op protocol.Opcode, flags protocol.Fl
 	return err
 }
 
-// whole is simple for an answer that points into its body: see keepsBody.
+// whole is simple for an answer that points into its body: see Opcode.AnswerAliasesFrame.
 func (l *link) whole(ctx context.Context, op protocol.Opcode, request, answer protocol.Body) error {
 	c := l.newCall(op, 0, 1<<leastFrameClass)
 	c.frame.b = request.Append(c.frame.b)

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/xdg-go/scram"
 
@@ -16,9 +18,9 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Login tells the user and the password that a connection logs in with. It is asked for each connection, so the
-// password may change while the client runs. It may be called by several goroutines. While it fails the client tries
-// again. Without a user the connection is not logged in, and calls get ErrLoginRequired.
+// Login returns the credentials for a connection. The client calls it for each new connection, so the password can
+// change while the client runs. It must be safe for concurrent use. If it fails, the client tries again. If it returns
+// an empty user, the connection is not logged in, and a broker with users answers ErrLoginRequired.
 type Login func(ctx context.Context) (user, password string, err error)
 
 // The environment that Options.Login is taken from where it is nil.
@@ -28,15 +30,15 @@ const (
 	passwordFileEnv = "LEASEMQ_PASSWORD_FILE"
 )
 
-// LoginAs logs in with a password that does not change.
+// LoginAs returns a Login with a fixed password.
 func LoginAs(user, password string) Login {
 	return func(context.Context) (string, string, error) { return user, password, nil }
 }
 
-// NoLogin logs in as nobody, whatever the environment has.
+// NoLogin is a Login without a user. It makes the client ignore credentials in the environment.
 func NoLogin(context.Context) (user, password string, err error) { return "", "", nil }
 
-// LoginFromFile logs in with the password that is the first line of a file. The file is read for each connection.
+// LoginFromFile returns a Login whose password is the first line of a file. The file is read for each connection.
 func LoginFromFile(user, path string) Login {
 	return func(context.Context) (string, string, error) {
 		password, _, err := secretfile.Read(path)
@@ -69,6 +71,9 @@ const (
 
 func (l *link) complainOfLogin(err error, again time.Duration) {
 	l.log.Error("cannot log in; trying again", "broker", l.addr, "in", again, "error", err)
+	if l.opts.OnLoginRefused != nil {
+		l.opts.OnLoginRefused(err)
+	}
 }
 
 // authenticator logs the connections of a link in.
@@ -121,17 +126,24 @@ func (a *authenticator) conversation(ctx context.Context) (*scram.ClientConversa
 }
 
 // errNobody: the client knows no user.
-var errNobody = errors.New("the broker has users, and this client has none to log in as: set Options.Login, or " + userEnv + " and " + passwordFileEnv)
+var errNobody = errors.New("the broker requires a login: set Options.Login, or " + userEnv + " and " + passwordFileEnv)
 
-var errNoText = errors.New("the user or the password has characters that none may have, such as control characters")
-
-// newScram is scram.SHA256.NewClient with an error that does not have the password in it.
+// newScram returns the SCRAM client for a user and a password. Its errors do not contain the password.
 func newScram(user, password string) (*scram.Client, error) {
-	c, err := scram.SHA256.NewClient(user, password, "")
-	if err != nil {
-		return nil, errNoText
+	if c, err := scram.SHA256.NewClient(user, password, ""); err == nil {
+		return c, nil
 	}
-	return c, nil
+	// SASLprep also rejects ordinary text: characters newer than Unicode 3.2, such as emoji, and right-to-left letters
+	// next to digits or Latin letters. Such a password is used unchanged, as PostgreSQL does.
+	for _, x := range [...]struct{ what, text string }{{"user name", user}, {"password", password}} {
+		switch {
+		case !utf8.ValidString(x.text):
+			return nil, fmt.Errorf("the %s is not valid UTF-8", x.what)
+		case strings.ContainsFunc(x.text, unicode.IsControl):
+			return nil, fmt.Errorf("the %s contains control characters, such as a tab or a line break", x.what)
+		}
+	}
+	return scram.SHA256.NewClientUnprepped(user, password, "")
 }
 
 // knowsUser tells whether there is somebody to log in as.
@@ -147,7 +159,7 @@ func (a *authenticator) byCertificate(ctx context.Context, step loginStep) error
 	case err != nil:
 		return fmt.Errorf("log-in by the certificate, whose common name has to be that of a user (or set Options.Login): %w", err)
 	case !done:
-		return brokenLogin(errors.New("it is not over"))
+		return brokenLogin(errors.New("the broker did not finish the exchange"))
 	}
 	return nil
 }
@@ -172,7 +184,7 @@ func (a *authenticator) run(ctx context.Context, step loginStep) error {
 	case done && text == "": // the last user is gone since HELLO
 		return nil
 	case done:
-		return brokenLogin(errors.New("it is over too early"))
+		return brokenLogin(errors.New("the broker ended the exchange too early"))
 	}
 	if err = checkIterations(text); err == nil {
 		text, err = talk.Step(text)
@@ -184,7 +196,8 @@ func (a *authenticator) run(ctx context.Context, step loginStep) error {
 		return fmt.Errorf("log-in as %s: %w", user, err)
 	}
 	if _, err := talk.Step(text); err != nil || !done || !talk.Valid() {
-		return loginError(protocol.LoginFailed, "the broker does not prove that it knows user "+user+": it may be another one than was meant", nil)
+		return loginError(protocol.LoginFailed,
+			"the broker does not prove that it knows user "+user+": it may not be the intended broker", nil)
 	}
 	return nil
 }
@@ -222,7 +235,7 @@ func (l *link) connect(ctx context.Context) (*conn, error) {
 	}
 	if err != nil {
 		c.net.Close()
-		return nil, fmt.Errorf("leasemq: broker at %s: %w", l.addr, err)
+		return nil, fmt.Errorf("leasemq: broker at %s: %w", c.addr, err)
 	}
 	return c, nil
 }

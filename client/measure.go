@@ -8,61 +8,61 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// GroupMeasures is what a broker has measured of a group since its start. Counts are of messages or leases unless they
-// say something else.
+// GroupMeasures are the broker's measurements of a group since the broker started. Counts are of messages or leases,
+// unless stated otherwise.
 type GroupMeasures struct {
-	Since time.Duration // for how long the broker has measured: since its start
+	Since time.Duration // time since the broker started
 
 	Work      Times  // from the delivery of a message to its ack
-	AckedLate uint64 // acked when more than 0.8 of a lease was over that was never renewed
+	AckedLate uint64 // acks after more than 80% of a lease that was never renewed
 
 	Failures uint64 // attempts that failed or were rejected
-	DeadMade uint64 // that became dead letters
+	DeadMade uint64 // messages that became dead letters
 
-	Expired      uint64 // leases that ended by time
-	ExpiredAlive uint64 // those of them whose holder's session lived
+	Expired      uint64 // leases that expired
+	ExpiredAlive uint64 // leases that expired while their session was alive
 
 	Redelivered Redelivered
 
-	Renewals        uint64 // that worked
+	Renewals        uint64 // successful renewals
 	RenewalsRefused uint64
-	RenewalsUsedUp  uint64 // those refused as the rules of the group allowed no more
+	RenewalsUsedUp  uint64 // renewals that the group's rules refused
 
-	SessionsExpired uint64 // sessions that ended as they were silent for too long
-	// HeartbeatsLate is by how much heartbeats came later than their interval: a pause of the process, or of the
-	// network. The first one of each session is not counted.
+	SessionsExpired uint64 // sessions that timed out
+	// HeartbeatsLate measures how much later than their interval heartbeats arrived, which reveals pauses of the
+	// process or the network. The first heartbeat of each session is not counted.
 	HeartbeatsLate Times
-	// HeartbeatsNearEnd came when more than 0.8 of their session's timeout was over.
+	// HeartbeatsNearEnd counts heartbeats that arrived after more than 80% of the session timeout.
 	HeartbeatsNearEnd uint64
 }
 
-// Redelivered counts messages that were given out again, by how the lease before had ended.
+// Redelivered counts redeliveries by how the previous lease ended.
 type Redelivered struct {
-	Expired     uint64 // by time
+	Expired     uint64 // the lease expired
 	SessionLost uint64
 	Failed      uint64
 	Postponed   uint64
-	Released    uint64 // its holder gave it back
-	Unseen      uint64 // before its holder had begun with it
+	Released    uint64 // the holder released it
+	Unseen      uint64 // the holder released it before starting
 	Other       uint64
 }
 
-// Times is how long things took.
+// Times is a histogram of durations.
 type Times struct {
 	Count   uint64
 	Sum     time.Duration
 	Longest time.Duration
-	Classes []TimeClass // ascending; those without any are left out
+	Classes []TimeClass // in ascending order, without empty buckets
 }
 
-// TimeClass is how many times there are up to Most, and above the class before.
+// TimeClass is a histogram bucket. It counts the durations that are above the previous bucket and at most Most.
 type TimeClass struct {
 	Most  time.Duration
 	Count uint64
 }
 
-// Quantile is the time that the share q of all stay within, 0.99 for 99 %: up to 3 % more than it was. 0: there are no
-// times.
+// Quantile returns the q-quantile, such as P99 for 0.99. The result is at most 3% too high. It is 0 if the histogram is
+// empty.
 func (t *Times) Quantile(q float64) time.Duration {
 	rank, n := uint64(math.Ceil(q*float64(t.Count))), uint64(0)
 	for _, c := range t.Classes {
@@ -85,10 +85,9 @@ func durationOf(ms uint64) time.Duration {
 	return time.Duration(min(ms, math.MaxInt64/uint64(time.Millisecond))) * time.Millisecond
 }
 
-// MeasureGroup tells what the broker has measured of a group since its start: how long the work takes, how attempts
-// end, and how regularly heartbeats come.
+// MeasureGroup returns a group's job times, attempt outcomes and heartbeat delays since the broker started.
 //
-// Errors: ErrGroupNotFound; ErrUnsupported from a broker that is older than this call.
+// Errors: ErrGroupNotFound; ErrUnsupported if the broker is too old for this call.
 func (c *Client) MeasureGroup(ctx context.Context, group string) (*GroupMeasures, error) {
 	var a protocol.MeasureGroupAnswer
 	if err := c.admin(ctx, protocol.OpMeasureGroup, protocol.CheckName("group", group), &protocol.NameRequest{Name: group}, &a); err != nil {

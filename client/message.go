@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -11,16 +12,17 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Property is one name and value of a message. Its fields are Name and Value, both string.
+// Property is a name and value attached to a message. It has the string fields Name and Value.
 type Property = codec.Property
 
-// MessageID is the broker's identity of a message: the same on redelivery, dead-letter and redrive.
+// MessageID is the id that the broker assigns to a message. It stays the same in every attempt, in a dead letter, and
+// after a dead letter is retried.
 //
-// Its text form, 6553f100-0000000000000f80, is what String, fmt, log/slog and encoding/json write, also for the key of
-// a map, and what ParseMessageID, encoding/json and flag.TextVar read. A JSON array of 16 numbers is read, too.
+// Its text form looks like 6553f100-0000000000000f80. String, fmt, log/slog and encoding/json write that form, and
+// ParseMessageID, encoding/json and flag.TextVar parse it. JSON input may also be an array of 16 numbers.
 type MessageID = codec.MessageID
 
-// ParseMessageID reads what MessageID.String wrote. Its error is ErrInvalid.
+// ParseMessageID parses the result of MessageID.String. Its error matches ErrInvalid.
 func ParseMessageID(s string) (MessageID, error) {
 	id, err := codec.ParseMessageID(s)
 	if err != nil {
@@ -29,53 +31,61 @@ func ParseMessageID(s string) (MessageID, error) {
 	return id, nil
 }
 
-// Message is what a producer sends. It is encoded before the call that takes it returns or waits, and the
-// client keeps no reference to it.
+// Message is what a producer sends. The client encodes it before the call returns or blocks, and keeps no reference to
+// it.
 type Message struct {
-	Topic string // of Send and SendAsync; in SendBatch empty, or the batch's
+	Topic string // required by Send and SendAsync; in SendBatch, empty or the batch's topic
 
-	Tag      string // subscriptions may filter by it; at most 255 bytes, as all of these
-	Key      string // chooses the queue, unless OrderKey does
-	OrderKey string // messages of one order key go to one queue
+	Tag      string // a label by which groups can filter; the tag and each key have at most 255 bytes
+	Key      string // selects the queue, unless OrderKey is set; it does not order the handlers
+	OrderKey string // selects the queue; an ordered group runs the messages of one order key one at a time, in order
 
-	// UniqueKey is the sender's own name for what the message is about. For the topic's unique-key time (10 min
-	// unless the topic says otherwise) a second message of the topic with the same key is not stored: it gets the
-	// result of the first, with a nil error. That is all that it does: it is not an identity for consumers, and says
-	// nothing once the time is over.
+	// UniqueKey deduplicates sends. While the topic remembers the key (TopicOptions.UniqueKeyFor, 10 min by default), a
+	// second message with the same key is not stored. Its send returns the first message's result, with Duplicate set
+	// and a nil error. The key does not prevent redeliveries, and has no effect after that time.
+	// TopicOptions.UniqueUntil can free it earlier, when the job starts or ends.
 	UniqueKey string
 
-	Properties []Property // at most 64, and 16 KiB
+	Properties []Property // at most 64, with 16 KiB in total
 	Body       []byte     // at most 4 MiB as stored, 16 MiB before compression
 
-	// Queue asks for a queue, from 0 on. Nil leaves the choice to the broker: messages of one OrderKey, or else of one
-	// Key, go to one queue. Those without either take turns, one request after the other, and so come out of order
-	// where the topic has more than one queue.
+	// Queue selects a queue, counting from 0. If it is nil, the broker chooses: messages with the same OrderKey, or
+	// else the same Key, go to the same queue. Requests without keys rotate through the queues, so their messages can
+	// be delivered out of order.
 	Queue *int
 
-	// Delay, DeliverAt and DelayLevel make a message visible later: after a time, which the broker counts from when it stores the message and
-	// which no setting of clocks changes; at a calendar time, by the broker's clock; or after the time that a level from 1 to 18 stands for
-	// (1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h). At most one of them is set. A message is never early.
-	// Fractions of a millisecond are rounded up; a time that is over is now; more than MaxDelay ahead is refused.
-	// The message takes its place in the order of its queue, also under an order key, when it becomes visible.
+	// Priority is PriorityNormal by default. PriorityHigh and PriorityLow need a topic with TopicOptions.Priorities and
+	// a nil Queue, or the send fails with ErrInvalid. With an older broker it fails with ErrUnsupported. Retries and
+	// delayed messages keep their priority. An order key keeps its order only among messages of one priority.
+	Priority Priority
+
+	// Delay, DeliverAt and DelayLevel delay the message. Set at most one of them. Delay counts from when the broker
+	// stores the message, and is not affected by clock changes. DeliverAt is a time by the broker's wall clock.
+	// DelayLevel, from 1 to 18, selects one of the delays 1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h.
+	//
+	// A message is never delivered early. Times are rounded up to milliseconds, a time in the past means now, and a
+	// delay above MaxDelay is refused. The message joins its queue when it is due, which also decides its order within
+	// an order key.
 	Delay      time.Duration
 	DeliverAt  time.Time
 	DelayLevel int
 
-	// StartWithin is for how long the message is worth starting, counted from when it is visible first; 0: always. A
-	// group that has not begun with it by then does not begin any more: it is a dead letter, with that reason. So is
-	// one that has failed and would be tried again after that time. It does not count in Consumer.RunAssigned. It
-	// travels as a property of the message. A broker of an older version begins however late it is, and the log of
-	// the client says so.
+	// StartWithin, if not zero, is a deadline for starting the job, counted from when the message is first ready. If an
+	// attempt or a retry would start later, the message becomes a dead letter instead. Consumer.RunAssigned ignores the
+	// deadline.
+	//
+	// The value is sent as a property of the message. An older broker ignores it, and the client logs a warning.
 	StartWithin time.Duration
 
-	// Invisible is how long the leases of the message are, in each group: how long its job takes, with a margin. 0: as long
-	// as the group's. A group that allows no such lease gives its longest one. A consumer or a pop that names an invisible
-	// time itself gets that. It travels as a property of the message. Fractions of a millisecond are rounded up, and 10 ms
-	// are the least. A broker of an older version passes it over, and the log of the client says so.
+	// Invisible, if not zero, is the length of this message's leases in every group. Set it to the expected job time
+	// plus a margin. It is rounded up to milliseconds and to at least 10 ms, and is capped at the group's MaxInvisible.
+	// The Invisible option of a consumer or pop overrides it.
+	//
+	// The value is sent as a property of the message. An older broker ignores it, and the client logs a warning.
 	Invisible time.Duration
 }
 
-// String says in a log what m is, without its body.
+// String describes m without its body, for logging.
 func (m Message) String() string {
 	b := fmt.Appendf(nil, "message for %s", m.Topic)
 	for _, x := range []struct{ name, value string }{{"tag", m.Tag}, {"key", m.Key}, {"order key", m.OrderKey}, {"unique key", m.UniqueKey}} {
@@ -89,7 +99,7 @@ func (m Message) String() string {
 	return string(fmt.Appendf(b, ", %d bytes", len(m.Body)))
 }
 
-// HasRoomFor tells whether m may have more properties, too, by the limits on their number and length.
+// HasRoomFor reports whether the given properties can be added to m within the limits on their number and size.
 func (m *Message) HasRoomFor(more ...Property) bool {
 	n, size := len(m.Properties)+len(more), propertyBytes(m.Properties)+propertyBytes(more)
 	own := m.ownProperties()
@@ -104,13 +114,16 @@ func propertyBytes(list []Property) (n int) {
 	return n
 }
 
-// ownProperties are those that StartWithin and Invisible travel in, which stand before all others, in this order.
+// ownProperties are those that StartWithin, Invisible and Priority travel in.
 func (m *Message) ownProperties() (own []Property) {
 	if m.StartWithin > 0 {
 		own = append(own, startWithin(m.StartWithin))
 	}
 	if m.Invisible > 0 {
 		own = append(own, Property{Name: codec.PropertyInvisible, Value: strconv.FormatInt(max(ceilMs(m.Invisible), protocol.MinInvisibleMs), 10)})
+	}
+	if m.Priority != PriorityNormal {
+		own = append(own, Property{Name: codec.PropertyPriority, Value: m.Priority.String()})
 	}
 	return own
 }
@@ -119,13 +132,18 @@ func startWithin(d time.Duration) Property {
 	return Property{Name: codec.PropertyStartWithin, Value: strconv.FormatInt(ceilMs(d), 10)}
 }
 
-// SendResult is where one message was stored.
+// SendResult describes where a message was stored.
 type SendResult struct {
 	ID     MessageID
 	Queue  int
-	Offset uint64 // 0 for a delayed message: it gets one when it becomes visible
-	Handle uint64 // of a delayed message, see Delayed; 0: it was visible at once
+	Offset uint64 // 0 for a delayed message, which gets its offset when it is due
+	Handle uint64 // nonzero for a delayed message; see Delayed
 	Err    error  // why the message was not stored, or may not have been
+
+	// Duplicate reports that the message was not stored because the topic already knew its UniqueKey. Err is nil, and
+	// the other fields describe the earlier message. A send that the producer repeats by itself is no duplicate. A
+	// broker that is too old to report duplicates leaves the field false.
+	Duplicate bool `json:",omitempty"`
 }
 
 // queue is the queue field of a SEND.
@@ -134,7 +152,7 @@ func (m *Message) queue() (int32, error) {
 	case m.Queue == nil:
 		return protocol.AnyQueue, nil
 	case *m.Queue < 0 || *m.Queue >= protocol.MaxQueuesPerTopic:
-		return 0, invalid(protocol.OpSend, "queue %d, 0 to %d are legal", *m.Queue, protocol.MaxQueuesPerTopic-1)
+		return 0, invalid(protocol.OpSend, "invalid queue %d: must be 0 to %d", *m.Queue, protocol.MaxQueuesPerTopic-1)
 	}
 	return int32(*m.Queue), nil
 }
@@ -146,11 +164,11 @@ func (p *Producer) stored(x *codec.Message, m *Message) error {
 		Properties: m.Properties, Body: m.Body,
 		ProducerID: p.id, // the sequence is put when the request is submitted
 	}
-	if m.StartWithin != 0 || m.Invisible != 0 {
+	if m.StartWithin != 0 || m.Invisible != 0 || m.Priority != PriorityNormal {
 		if err := p.checkOwn(m); err != nil {
 			return err
 		}
-		x.Properties = append(m.ownProperties(), m.Properties...)
+		x.Properties = m.allProperties()
 	}
 	if m.Delay != 0 || m.DelayLevel != 0 || !m.DeliverAt.IsZero() {
 		if err := setDeliverAt(x, m); err != nil {
@@ -169,18 +187,19 @@ func (p *Producer) stored(x *codec.Message, m *Message) error {
 	return nil
 }
 
-// checkOwn checks StartWithin and Invisible, and says in the log once which of them the broker is too old for.
+// checkOwn checks StartWithin, Invisible and Priority, and says in the log once which of them the broker is too old for.
 func (p *Producer) checkOwn(m *Message) error {
 	limits := p.link.limits.Load()
 	switch {
 	case m.StartWithin < 0:
-		return invalid(protocol.OpSend, "a message that is worth starting for %v", m.StartWithin)
+		return invalid(protocol.OpSend, "StartWithin %v is negative", m.StartWithin)
 	case m.Invisible < 0:
-		return invalid(protocol.OpSend, "a message whose leases are %v long", m.Invisible)
+		return invalid(protocol.OpSend, "Invisible %v is negative", m.Invisible)
 	}
 	if m.StartWithin > 0 && !limits.reject { // of the same version
 		p.lateStarts.Do(func() {
-			p.link.opts.Logger.Warn("the broker is too old for StartWithin: messages are begun however late it is", "broker", p.link.addr)
+			p.link.opts.Logger.Warn("the broker is too old for StartWithin: the deadline is ignored", "broker",
+				p.link.addr)
 		})
 	}
 	if m.Invisible > 0 && !limits.ownLengths {
@@ -188,7 +207,7 @@ func (p *Producer) checkOwn(m *Message) error {
 			p.link.opts.Logger.Warn("the broker is too old for Message.Invisible: leases are as long as the group's", "broker", p.link.addr)
 		})
 	}
-	return nil
+	return p.checkPriority(m.Priority)
 }
 
 func setDeliverAt(x *codec.Message, m *Message) (err error) {
@@ -239,18 +258,32 @@ func putSendCount(b []byte, countAt, n int) { binary.LittleEndian.PutUint32(b[co
 // sendTarget is the length at which a SEND frame of several messages is full.
 func (l *limits) sendTarget() int { return min(l.frame, max(4<<10, min(l.credit/4, 1<<20))) }
 
-var errResults = errors.New("leasemq: broken answer of the broker: not as many results as messages")
+// fitsLog reports whether a SEND frame of several messages is certain to fit into one log segment. A broker with small
+// segments announces a low limit for bodies, and reserves the largest record header for each message.
+func (l *limits) fitsLog(frameBytes, messages int) bool {
+	const perMessage = codec.HeaderBytes + codec.DelayedAssignedBytes + codec.Align
+	return frameBytes+messages*perMessage <= max(l.body/2, 16<<10)
+}
 
-// set fills r from the broker's word on its message. refusal is what the answer says of limits.
-func (r *SendResult) set(from *protocol.SendResult, refusal string) {
+var errResults = errors.New("leasemq: broken answer of the broker: wrong number of results")
+
+// set fills r from result i of the broker's answer.
+func (r *SendResult) set(answer *protocol.SendAnswer, i int) {
+	from := &answer.Results[i]
 	*r = SendResult{ID: from.MessageID, Queue: int(from.Queue), Offset: from.Offset, Handle: from.Handle}
+	if len(answer.Duplicates) > 0 {
+		_, r.Duplicate = slices.BinarySearch(answer.Duplicates, uint32(i))
+	}
 	if from.Status != protocol.OK {
 		err := &StatusError{Op: protocol.OpSend, Status: from.Status}
 		switch from.Status {
 		case protocol.Invalid:
-			err.Message = "the broker does not take the message: a time of delivery more than 365 days ahead, mostly"
+			err.Message = "the broker refused the message, probably because it is due in more than 365 days"
+			if cause := protocol.SendCause(from.Offset).String(); cause != "" {
+				err.Message, r.Offset = cause, 0
+			}
 		case protocol.LimitExceeded:
-			err.Message = refusal
+			err.Message = answer.Refusal
 		}
 		r.Err = err
 	}

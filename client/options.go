@@ -18,46 +18,49 @@ const (
 	maxBackOff            = 5 * time.Second
 )
 
-// Options of Dial. The zero value is right for most.
+// Options configure Dial. The zero value suits most programs.
 type Options struct {
-	// ClientInfo tells people at the broker who connects; at most 255 bytes are kept. Default: the program, the host,
-	// the number of the process and the version of this package.
+	// ClientInfo describes the client to operators. The broker keeps the first 255 bytes. Default: the program name,
+	// host name, process id and version of this package.
 	ClientInfo string
 
-	// TLS, if not nil, has each connection begin with a handshake of TLS, as the broker's port with TLS wants it
-	// (--tls-listen). The zero value of tls.Config trusts the authorities of this machine; RootCAs names others, and
-	// Certificates proves who the client is. ServerName is the broker's name in its certificate, if not that of the
-	// address. A wrong certificate gives a *TLSError.
+	// TLS, if not nil, turns on TLS, which the broker serves on its --tls-listen port. A zero tls.Config trusts the
+	// system's certificate authorities. Set RootCAs to trust others, Certificates to present a client certificate, and
+	// ServerName if the broker's certificate has a name other than the dialed host. Certificate problems give a
+	// *TLSError. TLSFromEnv builds a value from the environment.
 	TLS *tls.Config
 
-	// Login tells the user and the password, for a broker that has users: LoginAs, LoginFromFile, or a function that
-	// fetches them. Default: what the environment has as LEASEMQ_USER, and LEASEMQ_PASSWORD or LEASEMQ_PASSWORD_FILE.
-	// The password does not travel. Without any of it, and with a certificate in TLS, the user is the one whom that
-	// names (common name).
+	// Login supplies the user and password for a broker that has users. Use LoginAs, LoginFromFile or your own
+	// function. The password itself is never sent. Default: the environment variables LEASEMQ_USER and LEASEMQ_PASSWORD
+	// or LEASEMQ_PASSWORD_FILE. If none of these is set and TLS has a client certificate, the certificate's common name
+	// is the user.
 	Login Login
 
-	// Dialer makes a connection, for a proxy or a test; TLS goes over it. Default: TCP. Where it goes through a proxy
-	// a refused connection does not prove that the broker is down: see OutageRule.
+	// OnLoginRefused, if not nil, is called each time a log-in is refused after Dial has returned, for example after a
+	// password reset. The client keeps trying, and calls wait until their contexts end. The function must not block or
+	// call Client.Close. The error matches ErrLoginFailed or ErrLoginRequired.
+	OnLoginRefused func(err error)
+
+	// Dialer opens the underlying connection, for example through a proxy. TLS runs on top of it. Default: TCP. Through
+	// a proxy, a refused connection does not prove that the broker is down; see OutageRule.
 	Dialer func(ctx context.Context, addr string) (net.Conn, error)
 
-	// ConnectTimeout limits one attempt to connect, HELLO included. Default: 10 s. A live session shortens it to half
-	// its timeout, but not below 1 s; while its CloseGrace runs, to a third of that, or three times what the last
-	// connection took.
+	// ConnectTimeout limits one connection attempt, including the handshake. Default: 10 s. A live session shortens it
+	// to half the session timeout, but not below 1 s. During a CloseGrace, it is a third of the grace period, or three
+	// times as long as the last connection took.
 	ConnectTimeout time.Duration
 
-	// DialFor is how long Dial tries again while no broker answers at the address, as when both are started together.
-	// Zero: it tries once. Negative: until its context ends. A refusal that another attempt would not mend ends it at
-	// once.
+	// DialFor is how long Dial keeps trying while no broker answers, which helps when both start at the same time. With
+	// zero, Dial tries once. With a negative value, it tries until its context ends. An error that a retry cannot fix
+	// ends Dial at once.
 	DialFor time.Duration
 
-	// StallTimeout is how long a request other than POP may stay unanswered on a connection on which
-	// nothing moves, before the connection is given up and made anew. A live session shortens it to a third
-	// more than its heartbeat interval. Default: 30 s.
+	// StallTimeout is how long a request other than a pop may stay unanswered on a connection without any traffic,
+	// before the client reconnects. A live session shortens it to 4/3 of its heartbeat interval. Default: 30 s.
 	StallTimeout time.Duration
 
-	// Logger is told of lost and of new connections, and of what goes wrong in consumers: each failure of a handler,
-	// and what is tried again. What repeats itself quickly is counted. Default: slog.Default(). For silence:
-	// slog.New(slog.DiscardHandler).
+	// Logger receives lost and restored connections, failed attempts and retries. Lines that repeat quickly are counted
+	// instead of written. Default: slog.Default(). To log nothing, use slog.New(slog.DiscardHandler).
 	Logger *slog.Logger
 }
 
@@ -67,9 +70,6 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Login == nil {
 		o.Login = loginFromEnv()
-	}
-	if o.Dialer == nil {
-		o.Dialer = new(tcpDialer).dial
 	}
 	if o.ConnectTimeout <= 0 {
 		o.ConnectTimeout = defaultConnectTimeout

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testsize"
 )
 
 // jobs is what consumers did with messages that are numbered from 0 on.
@@ -52,7 +53,7 @@ func (j *jobs) wait(n int) {
 // some jobs take, and each at its first attempt, although it takes them ahead; and so does the one that goes on where
 // another one has stopped.
 func TestOneWorkerKeepsTheOrder(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testsize.Seed()
 	t.Logf("seed %d", seed)
 	for name, o := range map[string]client.ConsumerOptions{
 		"by time": {}, "by number": {Prefetch: 20}, "nothing ahead": {Prefetch: -1},

@@ -7,23 +7,26 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// OutageRule says what becomes of running work while the broker cannot be reached.
+// OutageRule selects what happens to running handlers while the broker is unreachable.
 //
-// A broker that is down gives no message to anybody else, and after its start every session has a whole timeout and
-// every lease the time that it had left. So work may go on while the broker is known to be down: a connection is
-// refused, or the broker has said that it is stopping. Silence proves nothing: it may be the network, and then the
-// broker ends the session after its timeout and others get the messages.
+// A broker that is down cannot deliver a message to another worker. After it restarts, each session gets a full
+// timeout, and each lease keeps its remaining time. Handlers can therefore continue while the broker is known to be
+// down, which means that connections are refused or that the broker has announced its shutdown. Silence proves nothing:
+// the network may be partitioned, and the broker then ends the session after its timeout and redelivers the messages.
+//
+// A cluster is never known to be down, because another node may take over. With a cluster, or with several addresses,
+// ContinueWhileDown therefore means StopInOutage.
 type OutageRule uint8
 
 const (
-	// ContinueWhileDown lets work go on while the broker is known to be down, and stops it in silence before the
-	// session's timeout is over. Where connections go through a proxy, a load balancer or a firewall that refuses them
-	// itself, a refusal proves nothing: use StopInOutage there.
+	// ContinueWhileDown keeps handlers running while the broker is known to be down. If the broker is silent, it
+	// cancels them before the session times out. Use StopInOutage instead if a proxy, load balancer or firewall can
+	// refuse connections while the broker is up.
 	ContinueWhileDown OutageRule = iota
-	// StopInOutage stops work before the session's timeout is over, whatever the reason for the outage is.
+	// StopInOutage cancels handlers before the session times out, whatever caused the outage.
 	StopInOutage
-	// ContinueInOutage lets work go on in silence, too, until the broker says that somebody else has the message. The
-	// work may run twice at the same time: it is for handlers that bear that, and cost much to begin anew.
+	// ContinueInOutage keeps handlers running even while the broker is silent, until it reports that another worker has
+	// the message. Use it for jobs that are expensive to restart and safe to run twice concurrently.
 	ContinueInOutage
 )
 
@@ -37,9 +40,10 @@ const (
 // refusedAttempt notes why an attempt to connect that was made at began has failed. Only the supervisor calls it.
 func (l *link) refusedAttempt(began time.Time, err error) {
 	switch {
+	case l.failsOver():
 	case connectionRefused(err):
 		if l.downAt.IsZero() && l.haste.Load() > 0 {
-			l.log.Warn("the broker is down: its sessions and leases stand still until it is back", "broker", l.addr)
+			l.log.Warn("the broker is down: sessions and leases are frozen until it is back", "broker", l.addr)
 		}
 		// Leases stand still from the first refusal to the last. Not where an attempt is missing between two: the
 		// process was stopped, and the broker may have run meanwhile.
@@ -71,6 +75,9 @@ func saidGoodbye(err error) bool {
 
 // brokerDown tells the sessions that the broker was down at a moment, and for how much longer than they knew.
 func (c *Client) brokerDown(at time.Time, still time.Duration) {
+	if c.link.failsOver() {
+		return
+	}
 	for _, s := range c.live() {
 		s.brokerDown(at, still)
 	}

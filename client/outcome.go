@@ -8,17 +8,17 @@ import (
 	"time"
 )
 
-// Outcome is what a message is to become, by what the handler of a Consumer returned for it.
+// Outcome is the result of a handler's work on a message.
 type Outcome uint8
 
 const (
-	OutcomeNone      Outcome = iota // no handler has returned for it
-	OutcomeAcked                    // settled
-	OutcomeDuplicate                // settled, and counted as a duplicate
-	OutcomeFailed                   // given back, and counted as a failure: an error or a panic
-	OutcomePostponed                // given back for a time, counted nowhere
-	OutcomeReturned                 // given back at once, counted nowhere: the context had ended for another reason
-	OutcomeRejected                 // a dead letter: it is in vain to try again
+	OutcomeNone      Outcome = iota // no handler has returned yet
+	OutcomeAcked                    // done
+	OutcomeDuplicate                // done, and counted as a duplicate
+	OutcomeFailed                   // released and counted as a failure, after an error or a panic
+	OutcomePostponed                // released for a given time; no failure is counted
+	OutcomeReturned                 // released at once after the context was cancelled; no failure is counted
+	OutcomeRejected                 // made a dead letter
 )
 
 var outcomeNames = [...]string{"none", "acked", "duplicate", "failed", "postponed", "returned", "rejected"}
@@ -30,27 +30,29 @@ func (o Outcome) String() string {
 	return fmt.Sprintf("outcome %d", uint8(o))
 }
 
-// Outcome tells what the handler of a Consumer has decided for the message, and the error that it returned. It is for
-// OnSettled, whose own error tells only whether that was done. OutcomeNone: no handler has returned for it.
+// Outcome returns the outcome that the handler chose, and the error that it returned. Use it in OnSettled, whose own
+// error only reports whether the broker recorded the outcome. Before the handler returns, the result is OutcomeNone.
 func (d *Delivery) Outcome() (Outcome, error) {
 	if t := d.turn; t != nil {
 		t.q.mu.Lock()
 		defer t.q.mu.Unlock()
 		return t.outcome.kind, t.outcome.err
 	}
-	j := d.job
-	if j == nil {
+	if d.run == nil {
 		return OutcomeNone, nil
 	}
-	r := j.work.r
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	d.run.mu.Lock()
+	defer d.run.mu.Unlock()
+	j := d.job
+	if j == nil { // see consumerRun.recycle
+		return OutcomeAcked, nil
+	}
 	return j.outcome.kind, j.outcome.err
 }
 
-// OutcomesOf tells what a Consumer makes of err, which a handler has returned for n messages: one outcome for each.
-// ctx is the handler's context: if it has ended, an error may count as OutcomeReturned. It is for code that calls a
-// handler in place of the Consumer, to count or to time.
+// OutcomesOf returns the outcomes that a Consumer derives from err, which a handler returned for n messages. ctx is the
+// handler's context; if it is cancelled, an error may become OutcomeReturned. The function is for wrappers that count
+// or time a handler's calls.
 func OutcomesOf(ctx context.Context, err error, n int) []Outcome {
 	decided := make([]outcome, n)
 	outcomesOf(err, context.Cause(ctx), decided)
@@ -132,6 +134,6 @@ func batchErrors(err error) (each *BatchError) {
 			each = nil // outcomeOf finds the same, and says so
 		}
 	}()
-	errors.As(err, &each)
+	each, _ = errors.AsType[*BatchError](err)
 	return each
 }

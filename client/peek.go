@@ -6,17 +6,19 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Peeked is the answer to Client.Peek.
+// Peeked is the result of Client.Peek.
 type Peeked struct {
 	Messages   []*StoredMessage
-	Begin, End uint64 // offsets of the queue: the first kept, the next to come
+	Begin, End uint64 // offsets of the queue's first stored message and of its next message
 }
 
-// Peek reads up to most messages (1 to 256) of a queue from offset on, without taking them. An offset below
-// the first one kept stands for that. It ends early at about 1 MiB of messages, but not before the first.
+// Peek reads messages of a queue without leasing them, starting at offset, or at the first stored message if that is
+// later. The argument most limits their number, and must be from 1 to 256. Peek stops early at about 1 MiB, but always
+// returns the first message.
 func (c *Client) Peek(ctx context.Context, topic string, queue int, offset uint64, most int) (*Peeked, error) {
 	if queue < 0 || queue >= protocol.MaxQueuesPerTopic || most < 0 || most > protocol.MaxPeekMessages {
-		return nil, invalid(protocol.OpPeek, "%d messages of queue %d, 1 to %d of 0 to %d are legal",
+		return nil, invalid(protocol.OpPeek,
+			"cannot peek at %d messages of queue %d: the number must be 1 to %d, and the queue 0 to %d",
 			most, queue, protocol.MaxPeekMessages, protocol.MaxQueuesPerTopic-1)
 	}
 	request := protocol.PeekRequest{Topic: topic, Queue: uint16(queue), Offset: offset, Max: uint16(most)}

@@ -2,39 +2,41 @@ package client
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Start is where a group begins on a topic that it has not read before.
+// Start selects where a group starts in a topic that it has not read before.
 type Start uint8
 
 const (
-	StartEarliest = Start(protocol.StartEarliest) // with the first message, or where GroupOptions.From says
-	StartLatest   = Start(protocol.StartLatest)   // behind the newest message
+	StartEarliest = Start(protocol.StartEarliest) // at the first message, or at GroupOptions.From
+	StartLatest   = Start(protocol.StartLatest)   // after the newest message
 )
 
-// PopOptions of Session.Pop.
+// PopOptions configure Session.Pop.
 type PopOptions struct {
 	Topic string
 
-	// Max messages are taken at most, 1 to 256 (0: 1), and at most MaxBytes of records (0 is 1 MiB, the most),
-	// but always one if there is one.
+	// Max is the maximum number of messages, from 1 (the default) to 256. MaxBytes is their maximum total size, at most
+	// 1 MiB (the default). The first message is returned even if it exceeds MaxBytes.
 	Max      int
 	MaxBytes int
 
-	// Invisible is the length of the leases; 0: the group's default.
+	// Invisible is the length of the leases. Default: Message.Invisible, or else the group's invisible time.
 	Invisible time.Duration
 
-	// Await is how long the broker waits for a message when there is none, at most 5 min; no longer than the
-	// context of the call lives. A process that stood still for half of its session timeout may get an empty batch sooner.
+	// Await is how long the broker waits if no message is ready, at most 5 min. The call's context can shorten the
+	// wait. A process that was frozen for half of its session timeout may get an empty batch earlier.
 	Await time.Duration
 
-	// FilterTags, Start, StartAt and Create count when the group reads the topic for the first time. Tags: deliver only
-	// messages with one of these. A later pop names the same, or more, and gets what fits the group's; SetFilter changes
-	// them. StartAt, in place of Start: with the first message that was stored then or later. Create: make the topic if
-	// it is missing.
+	// FilterTags, Start, StartAt and Create apply when the group first reads the topic.
+	//
+	// FilterTags restricts the group to messages with one of these tags. Later pops must name the same tags or more,
+	// and get what the group's filter allows. Client.SetFilter changes the filter. StartAt replaces Start, and selects
+	// the first message that was stored at that time or later. Create creates the topic if it is missing.
 	FilterTags []string
 	Start      Start
 	StartAt    time.Time
@@ -73,6 +75,16 @@ func (p *popSlot) sent(r *protocol.PopRequest, lost bool) {
 	*p = now
 }
 
+// ended notes how r ended after it went out. status is OK if there was no answer.
+func (p *popSlot) ended(r *protocol.PopRequest, status protocol.Status, err error) {
+	// A broker that fails may have stored a grant that it could not answer.
+	doubt := status == protocol.StoreFailed || status == protocol.Internal
+	if p.lost && (doubt || status == protocol.Draining) {
+		return // the next pop takes the number of r, because only that number releases the lost answer
+	}
+	p.sent(r, doubt || err != nil && status == protocol.OK)
+}
+
 // unseen tells whether err says that the newest of the lost pops before r never reached the broker, and puts the number
 // of the first that did not into r, for r to take its place. before is the slot as it was before r.
 func (before popSlot) unseen(err error, r *protocol.PopRequest) bool {
@@ -90,64 +102,114 @@ func (p *popSlot) unknown(err error) bool {
 	return ok && e.Status == protocol.Invalid && e.Detail == protocol.MaxPopSlot && p.number > protocol.MaxPopSlot
 }
 
-// Pop takes messages under leases. None is no error. Up to 256 pops of a session run at once, up to 240 of them with
-// Await; more wait for their turn. (16 and 16 with a broker that lacks the feature SESSION_CREDIT.)
+// Pop leases messages. An empty batch is not an error. A session runs up to 256 pops at a time, of which 240 can use
+// Await; further calls block. With a broker that lacks the feature SESSION_CREDIT, both limits are 16.
 //
-// A pop is repeated by itself when a connection is lost, under the same pop id: it then gets the leases of the answer
-// that was lost. When ctx ends first, messages that still come are given back, and what the broker may hold for
-// an answer that was lost is given back by the next pop.
+// After a lost connection, the client repeats the pop and gets the leases of the lost answer. If ctx ends first, the
+// client releases any messages that still arrive, and the next pop releases the leases of a lost answer.
 func (s *Session) Pop(ctx context.Context, o PopOptions) (*Batch, error) {
-	request, err := s.popRequest(&o)
-	if err != nil {
-		return nil, err
+	var p pendingPop
+	p.begin(ctx, s, o)
+	return p.wait(ctx)
+}
+
+// pendingPop is a pop between its request and its answer. Each begin must be followed by one wait.
+type pendingPop struct {
+	session *Session
+	opts    PopOptions
+	request protocol.PopRequest
+	slot    *popSlot
+	call    *call
+	ticks   bool  // link.awake ticks for the call
+	err     error // why the request was not sent
+}
+
+// begin sends the request. The pops that one goroutine begins reach the broker in that order.
+func (p *pendingPop) begin(ctx context.Context, s *Session, o PopOptions) {
+	p.session, p.opts = s, o
+	if p.request, p.err = s.popRequest(&o); p.err != nil {
+		return
 	}
-	waits := o.Await > 0
-	slot, err := s.takeSlot(ctx, waits)
-	if err != nil {
-		return nil, err
+	if p.slot, p.err = s.takeSlot(ctx, o.Await > 0); p.err != nil {
+		return
 	}
-	defer s.freeSlot(slot, waits)
+	if !s.joint { // each process would count pop ids from 1, and get the answers of the others
+		p.slot.next(&p.request)
+	}
+	p.err = p.send(ctx)
+}
+
+// wait returns the result of the pop. It sends the request again if the broker refuses its pop id.
+func (p *pendingPop) wait(ctx context.Context) (*Batch, error) {
+	s, slot := p.session, p.slot
+	if slot == nil {
+		return nil, p.err
+	}
+	defer s.freeSlot(slot, p.opts.Await > 0)
+	if s.joint {
+		slot = new(popSlot)
+	}
 	before := *slot
-	before.next(&request)
-	b, err := s.popOnce(ctx, slot, &request, &o)
+	b, err := p.receive(ctx, slot)
 	switch {
-	case before.unseen(err, &request):
-		b, err = s.popOnce(ctx, slot, &request, &o)
+	case before.unseen(err, &p.request):
+		p.err = p.send(ctx)
+		b, err = p.receive(ctx, slot)
 	case slot.unknown(err):
 		// Without a number: it is only not found again should its answer be lost.
-		request.Slot, request.Sequence, request.PreviousLost = 0, 0, false
-		b, err = s.popOnce(ctx, new(popSlot), &request, &o)
+		p.request.Slot, p.request.Sequence, p.request.PreviousLost = 0, 0, false
+		p.err = p.send(ctx)
+		b, err = p.receive(ctx, new(popSlot))
 	}
 	s.heard(err)
 	return b, err
 }
 
-// popOnce sends r and waits for its answer. The caller has the slot.
-func (s *Session) popOnce(ctx context.Context, slot *popSlot, r *protocol.PopRequest, o *PopOptions) (*Batch, error) {
+// send submits the request once.
+func (p *pendingPop) send(ctx context.Context) error {
+	s, l := p.session, p.session.client.link
 	if err := s.Err(); err != nil {
-		return nil, err
+		return err
 	}
-	r.AwaitMs = awaitMs(ctx, o.Await)
+	if err := ctx.Err(); err != nil {
+		return fmt.Errorf("leasemq: %s: %w", protocol.OpPop, err)
+	}
+	p.request.AwaitMs = awaitMs(ctx, p.opts.Await)
 	var flags protocol.Flags
-	if o.Create {
+	if p.opts.Create {
 		flags = protocol.FlagCreate
 	}
-	l := s.client.link
-	if lease, needed := s.needsTicks(o); needed && r.AwaitMs > 0 {
+	lease, needed := s.needsTicks(&p.opts)
+	if p.ticks = needed && p.request.AwaitMs > 0; p.ticks {
 		l.awake.begin(lease)
+	}
+	p.call = l.newCall(protocol.OpPop, flags, 1<<leastFrameClass)
+	p.call.frame.b = p.request.Append(p.call.frame.b)
+	p.call.orphan = s.giveBack
+	return l.submit(p.call)
+}
+
+// receive waits for the answer to the request that send has submitted, and notes in slot whether it was lost.
+func (p *pendingPop) receive(ctx context.Context, slot *popSlot) (*Batch, error) {
+	s, l, x, r := p.session, p.session.client.link, p.call, &p.request
+	if x == nil {
+		return nil, p.err
+	}
+	p.call = nil
+	if p.ticks {
 		defer l.awake.end()
 	}
-	x := l.newCall(protocol.OpPop, flags, 1<<leastFrameClass)
-	x.frame.b = r.Append(x.frame.b)
-	x.orphan = s.giveBack
-	owned, err := l.do(ctx, x)
+	owned, err := true, p.err
+	if err == nil {
+		owned, err = l.wait(ctx, x)
+	}
 	if !owned {
 		slot.sent(r, true)
 		return nil, err
 	}
 	defer l.free(x)
 	if x.sent {
-		slot.sent(r, err != nil && x.status == protocol.OK) // failed, and not by an answer
+		slot.ended(r, x.status, err)
 	}
 	if err != nil {
 		return nil, err
@@ -158,7 +220,7 @@ func (s *Session) popOnce(ctx context.Context, slot *popSlot, r *protocol.PopReq
 	if times.waited && x.proof.After(x.sentAt) {
 		times.grantedAfter = x.proof
 	}
-	b, err := newBatch(s, o.Topic, x.body, times)
+	b, err := newBatch(s, p.opts.Topic, x.body, times)
 	if err != nil {
 		return nil, err
 	}
@@ -175,7 +237,8 @@ func (s *Session) popOnce(ctx context.Context, slot *popSlot, r *protocol.PopReq
 func (s *Session) popRequest(o *PopOptions) (protocol.PopRequest, error) {
 	switch {
 	case o.Max < 0 || o.Max > protocol.MaxPopMessages:
-		return protocol.PopRequest{}, invalid(protocol.OpPop, "a pop of %d messages, 1 to %d are legal", o.Max, protocol.MaxPopMessages)
+		return protocol.PopRequest{}, invalid(protocol.OpPop, "cannot pop %d messages: the number must be 1 to %d",
+			o.Max, protocol.MaxPopMessages)
 	case o.MaxBytes < 0 || o.MaxBytes > protocol.MaxPopBytes:
 		return protocol.PopRequest{}, invalid(protocol.OpPop, "a pop of %d bytes, limit %d", o.MaxBytes, protocol.MaxPopBytes)
 	}

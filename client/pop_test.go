@@ -246,6 +246,40 @@ func TestPopThatNobodyWaitedFor(t *testing.T) {
 	})
 }
 
+// The next broker or leader may have the grant of a pop that a failing one refused.
+func TestPopThatAFailingBrokerRefusedCountsAsLost(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		c, p := b.client(Options{})
+		pop := oneSlot(t, p.session(c))
+		for i, step := range []struct {
+			sequence uint64
+			lost     bool
+			answer   protocol.Status
+		}{
+			{1, false, protocol.StoreFailed},
+			{2, true, protocol.StoreFailed},
+			{2, true, protocol.Draining},
+			{2, true, protocol.Empty},
+			{3, false, protocol.Draining},
+			{4, false, protocol.Internal},
+			{5, true, protocol.Empty},
+		} {
+			wait := pop(t.Context())
+			var m protocol.PopRequest
+			r := p.expect(protocol.OpPop, &m)
+			if m.Sequence != step.sequence || m.PreviousLost != step.lost {
+				t.Errorf("pop %d has the number %d, and reports a lost answer: %v", i, m.Sequence, m.PreviousLost)
+			}
+			if step.answer == protocol.Empty {
+				p.answer(r, protocol.Empty, &protocol.PopAnswer{})
+			} else {
+				p.refuse(r, step.answer, "")
+			}
+			wait()
+		}
+	})
+}
+
 // takeAllButOne leaves one pop slot of s.
 func takeAllButOne(t *testing.T, s *Session) {
 	t.Helper()

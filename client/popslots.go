@@ -75,6 +75,13 @@ func (s *Session) freeSlot(slot *popSlot, waits bool) {
 	}
 }
 
+// unanswered returns the number of free slots whose last answer was lost.
+func (p *popSlots) unanswered() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.lost)
+}
+
 // acquire takes one of sem, or ends with ctx or the session.
 func (s *Session) acquire(ctx context.Context, sem *semaphore.Weighted) error {
 	if sem.TryAcquire(1) {

@@ -7,7 +7,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Position is a place in the queues of a topic. The zero value is none.
+// Position is a position in the queues of a topic. The zero value means that none is set.
 type Position struct {
 	kind  positionKind
 	value uint64
@@ -22,17 +22,17 @@ const (
 	atOffset
 )
 
-// Earliest is the first message that a queue has.
+// Earliest returns the position of the first stored message.
 func Earliest() Position { return Position{kind: atEarliest} }
 
-// Latest is behind the newest message, at the moment at which the broker decides the call.
+// Latest returns the position after the newest message, at the time when the broker handles the call.
 func Latest() Position { return Position{kind: atLatest} }
 
-// At is the first message that was stored at t or later, by the broker's clock. One that was delayed counts by when it was
-// due.
+// At returns the position of the first message that was stored at t or later, by the broker's clock. A delayed message
+// counts from its due time.
 func At(t time.Time) Position { return Position{atTime, uint64(max(t.UnixMilli(), 1))} }
 
-// AtOffset is the message at an offset of a queue.
+// AtOffset returns the position of the message at the given offset of a queue.
 func AtOffset(offset uint64) Position { return Position{atOffset, offset} }
 
 func (p Position) String() string {
@@ -57,7 +57,7 @@ func (p Position) from(op protocol.Opcode) (uint64, error) {
 	case atLatest:
 		return protocol.FromLatest, nil
 	case atOffset:
-		return 0, invalid(op, "a group begins at a time, not at an offset: each queue has its own")
+		return 0, invalid(op, "a group cannot start at an offset, because offsets differ between queues; use a time")
 	}
 	return p.value, nil
 }

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"crypto/rand"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -12,16 +13,26 @@ const modulePath = "github.com/leasemq/leasemq"
 
 // processInfo tells people at the broker which process it is, so that they find a worker that is stuck.
 var processInfo = sync.OnceValue(func() string {
-	host, err := os.Hostname()
-	if err != nil {
-		host = "unknown host"
-	}
 	program := "unknown program"
 	if len(os.Args) > 0 {
 		program = filepath.Base(os.Args[0])
 	}
-	return fmt.Sprintf("%s at %s, process %d, leasemq-go %s", program, host, os.Getpid(), moduleVersion())
+	return fmt.Sprintf("%s at %s, process %d, leasemq-go %s", program, hostName(), os.Getpid(), moduleVersion())
 })
+
+var hostName = sync.OnceValue(func() string {
+	host, err := os.Hostname()
+	if err != nil {
+		return "unknown host"
+	}
+	return host
+})
+
+// newConsumerID returns a unique id that names the host and the process. The id is all that the history of a job keeps
+// of a consumer. The random part has 60 bits, because containers can share both host name and process id.
+func newConsumerID() string {
+	return fmt.Sprintf("%.64s:%d:%.12s", hostName(), os.Getpid(), rand.Text())
+}
 
 // moduleVersion is the version of this package, as the program was built with it.
 func moduleVersion() string {

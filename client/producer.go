@@ -10,13 +10,13 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Compression chooses how a producer compresses bodies.
+// Compression selects how a producer compresses bodies.
 type Compression uint8
 
 const (
 	CompressDefault Compression = iota // zstd
 	CompressZstd
-	CompressS2 // faster, larger
+	CompressS2 // faster than zstd, but compresses less
 	CompressNone
 )
 
@@ -27,42 +27,42 @@ const (
 	mostRetryFor         = 10 * time.Minute
 )
 
-// ProducerOptions of Client.Producer. The zero value is right for most.
+// ProducerOptions configure a Producer. The zero value suits most programs.
 type ProducerOptions struct {
-	// Create makes a topic at the first message sent to it, with the broker's default number of queues.
+	// Create creates a missing topic at the first send, with the default number of queues.
 	Create bool
 
-	// Compression of bodies longer than CompressAbove bytes (default 4,096). A body whose compressed form
-	// is not smaller is sent as it is.
+	// Compression applies to bodies longer than CompressAbove bytes (default: 4,096). A body that does not shrink is
+	// sent uncompressed.
 	Compression   Compression
 	CompressAbove int
 
-	// MaxPending is how many bytes of messages handed to SendAsync may be unanswered before it waits.
-	// Those that are being sent again are among them. Default: 8 MiB.
+	// MaxPending is the number of unanswered bytes at which SendAsync blocks, including messages that are being
+	// retried. Default: 8 MiB.
 	MaxPending int
 
-	// RetryFor is for how long after its first attempt a request is sent again by itself, as it was, when the
-	// connection was lost with its answer or the broker answered that it is going down (STORE_FAILED, DRAINING, INTERNAL).
-	// The broker knows the messages by their numbers and stores none twice. When the time is over no attempt begins any
-	// more, and the error is ErrOutcomeUnknown, or ErrDraining where it is certain that nothing was stored. Default: 2
-	// min. At most 10 min, since the broker knows the numbers for 15. Negative: never.
+	// RetryFor is how long the producer retries a request, counted from its first transmission. It retries when the
+	// connection breaks, or when the broker answers STORE_FAILED, DRAINING or INTERNAL. The broker recognizes retried
+	// messages and stores them once. After that time, the error is ErrOutcomeUnknown, or ErrDraining if the messages
+	// were certainly not stored. A negative value turns retries off. The default is 2 min. The maximum is 10 min,
+	// because the broker remembers a producer for 15 min.
 	//
-	// What was never sent waits for a connection for RetryFor, too, without the bound of 10 min, counted from the call
-	// or from the loss of the last connection; then the error is ErrNotConnected, and it was not stored. Where RetryFor
-	// is not set, a context that can end decides that for Send and SendBatch. Time on a live connection does not count.
+	// RetryFor also limits how long an unsent message waits for a connection, without the maximum of 10 min. That wait
+	// counts from the call or from the loss of the last connection, and ends with ErrNotConnected. If RetryFor is not
+	// set and the context of Send or SendBatch can end, the context limits the wait instead.
 	RetryFor time.Duration
 
-	// NotIdempotent sends messages without numbers, 16 bytes shorter each. Nothing is sent again then: a lost
-	// connection is ErrOutcomeUnknown, and whoever repeats the message may store it twice.
+	// NotIdempotent omits the sequence numbers, which saves 16 bytes per message and turns retries off. A lost
+	// connection then gives ErrOutcomeUnknown, and sending again can store the message twice.
 	NotIdempotent bool
 }
 
-// Producer sends messages. It may be used by any number of goroutines, and needs no closing: Flush waits for
-// what SendAsync has taken.
+// Producer sends messages. It is safe for concurrent use, and does not need to be closed. Call Flush to wait for the
+// messages passed to SendAsync.
 //
-// Each producer has a random id and numbers its messages, by which the broker recognises a message that
-// comes again (see ProducerOptions.RetryFor). It knows the last 65,536 numbers of a producer; so while a message is
-// unanswered no later one is sent that would push it out of there, and who would send it waits.
+// Each producer has a random id and numbers its messages, so the broker can recognize a retry (see
+// ProducerOptions.RetryFor). The broker remembers a producer's last 65,536 numbers. A send therefore blocks if it would
+// be that far ahead of the oldest unanswered message.
 type Producer struct {
 	link        *link
 	id          uint64 // 0: messages are not numbered
@@ -82,7 +82,7 @@ type Producer struct {
 	over    func(*call) // leave, made once; nil: messages are not numbered
 }
 
-// Producer makes a producer that sends over c.
+// Producer returns a producer that sends through c.
 func (c *Client) Producer(o ProducerOptions) *Producer {
 	p := &Producer{link: c.link, above: o.CompressAbove}
 	if o.Create {
@@ -118,7 +118,7 @@ func (c *Client) Producer(o ProducerOptions) *Producer {
 	return p
 }
 
-// Addr is the address of the broker that p sends to, as Dial got it.
+// Addr returns the broker address that was passed to Dial.
 func (p *Producer) Addr() string { return p.link.addr }
 
 // newSend makes a SEND for a frame of about so many bytes.
@@ -141,26 +141,26 @@ func (p *Producer) waitsFor(ctx context.Context, c *call) {
 	}
 }
 
-// Send sends m and waits for the answer: with a nil error it is stored, as durably as the broker's policy
-// says. Messages that are sent one after the other are given out in that order only if they go to one queue: see
-// Message.Queue. ErrOutcomeUnknown means that it may be stored or not, and that the producer has stopped trying: ctx
-// ended, or ProducerOptions.RetryFor. ErrNotConnected: it was not stored. ErrStoreFull and a status of LIMIT_EXCEEDED
-// are answers like others, for the caller to decide about.
+// Send sends m and waits for the answer. A nil error means that the message is stored, as durably as the broker's flush
+// policy provides. Consecutive messages are delivered in order only if they go to the same queue; see Message.Queue.
+//
+// ErrOutcomeUnknown means that the message may be stored, and that the producer has stopped retrying because ctx ended
+// or ProducerOptions.RetryFor passed. After ErrNotConnected, ErrStoreFull or the status LIMIT_EXCEEDED, the message is
+// not stored, and the caller decides whether to send it again.
 func (p *Producer) Send(ctx context.Context, m *Message) (SendResult, error) {
 	var result [1]SendResult
 	results, err := p.SendBatchInto(ctx, m.Topic, []*Message{m}, result[:0])
 	return results[0], err
 }
 
-// SendBatch sends messages of one topic in one request, or in several when a limit asks for it or when they ask
-// for different queues, and waits for all answers. There is one result for each message, in order. The
-// error is nil if all are stored; else it is the first one's. A batch is not atomic. Each request is sent again by
-// itself, see ProducerOptions.RetryFor.
+// SendBatch sends messages to one topic and waits for all answers. It uses one request, unless the messages exceed a
+// limit or ask for different queues. It returns one result per message, in order, and the first error among them. A
+// batch is not atomic. Each request is retried as described for ProducerOptions.RetryFor.
 func (p *Producer) SendBatch(ctx context.Context, topic string, messages []*Message) ([]SendResult, error) {
 	return p.SendBatchInto(ctx, topic, messages, make([]SendResult, 0, len(messages)))
 }
 
-// SendBatchInto is SendBatch with the memory for the results, which it appends to results.
+// SendBatchInto is like SendBatch, but appends the results to results, so that the caller can reuse the slice.
 func (p *Producer) SendBatchInto(ctx context.Context, topic string, messages []*Message, results []SendResult) ([]SendResult, error) {
 	base := len(results)
 	results = append(results, make([]SendResult, len(messages))...)

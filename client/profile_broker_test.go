@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -14,7 +15,7 @@ import (
 // A message of a group with the profile jobs is tried for 18 hours: as long as a service is down over night. One with
 // the profile events is tried for 50 minutes.
 func TestProfilesTryForAsLongAsTheGuideSays(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testsize.Seed()
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	for profile, want := range map[string]time.Duration{"jobs": 18 * time.Hour, "events": 50 * time.Minute} {

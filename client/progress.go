@@ -13,13 +13,12 @@ type progressNote struct {
 	told bool // the broker has it, or gets it
 }
 
-// Progress tells how far the work on the message is, in a few words: "page 7 of 12". The broker gets the newest note
-// with the next heartbeat and shows it to who looks at leases, up to 255 bytes of it. It lives in the broker's
-// memory, with the lease; to go on from there after a crash is what SaveCheckpoint is for. An empty note says that
-// the work goes on. A call costs little, however often it is made.
+// Progress reports that the work is advancing, with an optional short note such as "page 7 of 12". Calls are cheap. The
+// next heartbeat carries the first 255 bytes of the latest note to the broker, which shows it with the lease. The note
+// is not durable; use SaveCheckpoint to resume after a crash.
 //
-// In a handler of a Consumer it also begins ConsumerOptions.ProgressTimeout anew, and the note is told with a stall.
-// In RunAssigned that is all: the broker gets no notes.
+// In a Consumer's handler, Progress also restarts ConsumerOptions.ProgressTimeout, and a stall is reported with the
+// last note. In RunAssigned, the note is not sent to the broker.
 func (d *Delivery) Progress(note string) {
 	if d.turn != nil { // the broker shows notes with leases
 		now := time.Now()
@@ -28,8 +27,8 @@ func (d *Delivery) Progress(note string) {
 		return
 	}
 	held := d
-	if d.job != nil {
-		held = d.job.work.noteProgress(d.job, note)
+	if d.run != nil {
+		held = d.run.noteProgress(d, note)
 	}
 	if held.session == nil { // it is of a test of a handler
 		return

@@ -6,17 +6,17 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Reclaimed is what became of one receipt of RegisterOptions.Reclaim.
+// Reclaimed is the result for one receipt of RegisterOptions.Reclaim.
 type Reclaimed struct {
-	// Err is nil when the message is leased to the session again. Else it is a *StatusError with the status and
-	// reason that an ack would have got: ErrStale, ErrAlreadySettled, ErrInvalidReceipt ...
+	// Err is nil if the message is leased to the new session. Otherwise it is the *StatusError that an ack would have
+	// got, such as ErrStale, ErrAlreadySettled or ErrInvalidReceipt.
 	Err error
 
-	Receipt []byte // of the new lease
-	Token   uint64 // of the new lease; after an error the newest one known, 0: unknown
+	Receipt []byte // the receipt of the new lease
+	Token   uint64 // the new token; after an error, the newest known token or 0
 	Attempt int
 
-	Ago time.Duration // how long ago what the error's Reason names happened; 0: unknown
+	Ago time.Duration // time since the event that the error's Reason names; 0 if unknown
 
 	session      *Session
 	deadline     time.Time
@@ -65,11 +65,11 @@ func reclaimed(s *Session, request *protocol.RegisterRequest, answer *protocol.R
 	return results
 }
 
-// Reclaimed are the results of RegisterOptions.Reclaim, one for each receipt, in order.
+// Reclaimed returns one result for each receipt of RegisterOptions.Reclaim, in order.
 func (s *Session) Reclaimed() []Reclaimed { return s.reclaimed }
 
-// Delivery is the message of former under the reclaimed lease: an old handle of it refuses to be used with the
-// new session. It is nil when the receipt was refused.
+// Delivery returns the message of former under its new lease, or nil if the receipt was refused. Use the result from
+// then on, because the new session does not accept former.
 func (r *Reclaimed) Delivery(former *Delivery) *Delivery {
 	if r.Err != nil {
 		return nil
@@ -81,7 +81,7 @@ func (r *Reclaimed) Delivery(former *Delivery) *Delivery {
 		session:    r.session, deadline: r.deadline.Add(-r.session.standstill()), lease: r.lease, renewalsLeft: r.renewalsLeft, budget: r.budget,
 	}
 	d.ID, d.Topic, d.Queue, d.Offset, d.BornAt = former.ID, former.Topic, former.Queue, former.Offset, former.BornAt
-	d.view, d.err = former.view, former.err
+	d.contents, d.err = former.contents, former.err
 	d.plain.Store(former.plain.Load())
 	s := r.session
 	s.mu.Lock()

@@ -25,7 +25,7 @@ func (l *link) supervise(c *conn) {
 			l.lost(l.lostAt)
 		}
 		if l.ctx.Err() == nil {
-			l.log.Warn("connection lost", "broker", l.addr, "error", err)
+			l.log.Warn("connection lost", "broker", c.addr, "error", err)
 		}
 		c = l.reconnect(&wait)
 	}
@@ -55,7 +55,7 @@ func (l *link) reconnect(wait *backOff) *conn {
 				l.epoch = c.epoch
 				l.began(c.epoch)
 			}
-			l.log.Info("connected again", "broker", l.addr)
+			l.log.Info("connected again", "broker", c.addr)
 			return c
 		}
 		l.refusedAttempt(began, err)
@@ -83,6 +83,9 @@ func (l *link) mostWait() time.Duration {
 		most = min(most, grace/8)
 	} else if grace > 0 { // a broker that stood still counts it from when it goes on
 		most = min(most, grace/2)
+	}
+	if l.failsOver() && time.Since(l.lostAt) < failoverTime {
+		most = min(most, nextAddressAfter)
 	}
 	return most
 }
@@ -161,7 +164,7 @@ func (l *link) detach(c *conn, err error) {
 			x.doubt, x.setback = true, lost
 			l.park(x)
 			continue
-		case lossOf(x.op()) == lossRepeat:
+		case x.op().Repeatable():
 			x.state = callQueued
 			l.list(x).pushFront(x)
 			continue
@@ -173,7 +176,7 @@ func (l *link) detach(c *conn, err error) {
 	l.mu.Unlock()
 	slices.Reverse(over)
 	for _, x := range over {
-		if x.err = lost; lossOf(x.op()) == lossUnknown {
+		if x.err = lost; !x.op().Repeatable() {
 			x.err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, lost)
 		}
 		l.finish(x)

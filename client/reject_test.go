@@ -103,7 +103,7 @@ func TestRejectedAtAnOldBroker(t *testing.T) {
 			t.Errorf("got %+v", got)
 		}
 		ok(t, s.stop())
-		if lines := l.of("the broker is too old for dead letters: a message that is rejected counts as failed, and comes again"); len(lines) != 1 {
+		if lines := l.of("the broker is too old for dead letters: a rejection counts as a failure and is retried"); len(lines) != 1 {
 			t.Errorf("the log has %v", l.lines)
 		}
 	})
@@ -160,7 +160,7 @@ func TestReasonIsText(t *testing.T) {
 
 // Who says for how long a message is worth starting is told, once, that the broker does not look at it.
 func TestStartWithinAtAnOldBroker(t *testing.T) {
-	const warning = "the broker is too old for StartWithin: messages are begun however late it is"
+	const warning = "the broker is too old for StartWithin: the deadline is ignored"
 	for features, want := range map[uint64]int{protocol.Features: 0, 0: 1} {
 		bubble(t, func(t *testing.T, b *fakeBroker) {
 			b.hello.Features = features

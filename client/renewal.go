@@ -91,7 +91,7 @@ func (r *consumerRun) proveLeases(s *Session) {
 	var due []renewal
 	now := time.Now()
 	r.mu.Lock()
-	for j := range r.jobs {
+	for j := range r.jobs.all {
 		d := j.held
 		if d.session != s || j.state == jobFinished || j.renewing || d.Attempt > 1 || !d.unproven(s.brokerEpoch.Load()) {
 			continue
@@ -111,7 +111,7 @@ func (r *consumerRun) proveLeases(s *Session) {
 func (d *Delivery) unproven(epoch uint32) bool {
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
-	return d.ordinal == 0 && !d.open.is && uint32(d.Token>>32) < epoch
+	return d.ordinal == 0 && d.open == nil && uint32(d.Token>>32) < epoch
 }
 
 // leaseLength is how long the lease of j is without renewals. What an answer told is a little less.
@@ -153,7 +153,10 @@ func (d *Delivery) noteLeft(r *SettleResult) {
 func (d *Delivery) openRenewal() (time.Duration, bool) {
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
-	return milliseconds(d.open.invisibleMs), d.open.is && d.open.cause == CauseRenew
+	if d.open == nil || d.open.cause != CauseRenew {
+		return 0, false
+	}
+	return milliseconds(d.open.invisibleMs), true
 }
 
 // renewAll begins list, in as few calls as may be: but none waits less than half as long as its lease would let it,

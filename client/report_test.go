@@ -187,7 +187,7 @@ func TestConsumerLogsWhatIsNotDone(t *testing.T) {
 			s.acked(protocol.SettleResult{Status: protocol.Stale, Reason: protocol.ReasonRegranted, Token: 9})
 			ok(t, s.stop())
 			var lines []map[string]string
-			if lines = l.of("a message did not become what its handler decided"); heard != (len(lines) == 0) {
+			if lines = l.of("the broker did not record a handler's outcome"); heard != (len(lines) == 0) {
 				t.Fatalf("OnSettled %t: got %v", heard, l.lines)
 			}
 			if !heard && (!strings.HasPrefix(lines[0]["error"], "acked: ") || !strings.Contains(lines[0]["error"], "REGRANTED")) {
@@ -243,7 +243,7 @@ func TestSendAsyncLogsWhatNobodyHears(t *testing.T) {
 			ok(t, producer.SendAsync(t.Context(), &Message{Topic: "t", Body: []byte("x")}, done))
 			p.refuse(p.expect(protocol.OpSend, nil), protocol.TopicNotFound, "no topic t")
 			synctest.Wait()
-			lines := l.of("a message was not sent, and nobody is told")
+			lines := l.of("a send without a callback failed")
 			if len(lines) != 1 || lines[0]["topic"] != "t" || !strings.Contains(lines[0]["error"], "no topic t") {
 				t.Errorf("got %v", l.lines)
 			}

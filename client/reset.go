@@ -7,38 +7,39 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// ResetOptions of Client.ResetGroup.
+// ResetOptions configure Client.ResetGroup.
 type ResetOptions struct {
-	// Topic and Queues narrow it. Default: all topics that the group reads, all queues.
+	// Topic and Queues restrict the reset. Default: all queues of all topics that the group reads.
 	Topic  string
 	Queues []int
-	// DropDead has the group forget its dead letters, too. Default: they stay dead letters, and are not given out when the
-	// group comes to them again.
+	// DropDead also drops the group's dead letters. By default, they stay dead and are not delivered again.
 	DropDead bool
-	// DryRun only tells what would happen.
+	// DryRun reports the effect without changing anything.
 	DryRun bool
 }
 
-// ResetQueue is what a reset does on one queue. Messages that a tag filter leaves out are counted, too.
+// ResetQueue describes the effect of a reset on one queue. Its counts include messages that a tag filter excludes.
 type ResetQueue struct {
 	Topic  string
 	Queue  int
-	Before uint64 // the first offset that was never given out, before
-	Next   uint64 // the offset with which the group goes on
-	Again  uint64 // messages that the group has settled, passed or holds, and comes to again
-	Passed uint64 // messages that the group has not settled, and does not get
-	Leased uint64 // leases that are void
-	Dead   uint64 // dead letters that are forgotten
+	Before uint64 // the first offset that had never been delivered before the reset
+	Next   uint64 // the offset at which the group continues
+	Again  uint64 // finished, skipped or leased messages that the group reads again
+	Passed uint64 // unfinished messages that the group skips
+	Leased uint64 // leases that the reset ends
+	Dead   uint64 // dead letters that the reset drops
 }
 
-// ResetGroup has a group go on elsewhere. Consumers may be at work: the contexts of handlers whose leases are void end
-// with ErrReleased, late acks are refused, and pops that wait go on at the new place. Below the first message that a queue
-// has the group begins with that one. The topics are done one after the other; with an error the result has those that
-// were done.
+// ResetGroup moves a group to another position. Consumers can keep running. Handlers whose leases end are cancelled
+// with ErrReleased, their acks are refused, and waiting pops continue at the new position. A position before the first
+// stored message means that message. If the group is not bound to o.Topic, the call binds it at the new position (see
+// Subscribe).
 //
-// Errors: ErrGroupNotFound; ErrTopicNotFound, also for a topic that the group does not read; ErrInvalid for an offset behind
-// the newest message, a time that has not come, or a queue that there is not; ErrOutcomeUnknown if the answer was lost;
-// ErrUnsupported from a broker that is older than this call.
+// Topics are reset one at a time. After an error, the result lists those that were completed.
+//
+// Errors: ErrGroupNotFound; ErrTopicNotFound, also if the group reads no topic and none is named; ErrInvalid for an
+// offset beyond the end of the queue, a future time, or a queue that does not exist; ErrOutcomeUnknown if the answer
+// was lost; ErrUnsupported if the broker is too old for this call.
 func (c *Client) ResetGroup(ctx context.Context, group string, to Position, o ResetOptions) ([]ResetQueue, error) {
 	r := protocol.ResetGroupRequest{Group: group, DropDead: o.DropDead, DryRun: o.DryRun}
 	switch to.kind {
@@ -50,10 +51,10 @@ func (c *Client) ResetGroup(ctx context.Context, group string, to Position, o Re
 	case atOffset:
 		r.To, r.At = protocol.ResetToOffset, to.value
 		if o.Topic == "" {
-			return nil, invalid(protocol.OpResetGroup, "an offset is one of a topic: name it")
+			return nil, invalid(protocol.OpResetGroup, "a reset to an offset needs a topic")
 		}
 	default:
-		return nil, invalid(protocol.OpResetGroup, "a reset to nowhere")
+		return nil, invalid(protocol.OpResetGroup, "a reset needs a position")
 	}
 	for _, q := range slices.Compact(slices.Sorted(slices.Values(o.Queues))) {
 		if q < 0 || q >= protocol.MaxQueuesPerTopic {
@@ -81,15 +82,14 @@ func (c *Client) topicsOf(ctx context.Context, group, topic string) (list []stri
 	if topic != "" {
 		return []string{topic}, nil
 	}
-	rows, err := c.Backlog(ctx, BacklogFilter{Group: group})
-	if err != nil {
+	if list, err = c.Subscriptions(ctx, group); err != nil {
 		return nil, err
 	}
-	for i := range rows {
-		list = append(list, rows[i].Topic)
-	}
 	if len(list) == 0 {
-		return nil, &StatusError{Op: protocol.OpResetGroup, Status: protocol.TopicNotFound, Message: "the group " + group + " reads no topic, or none that this user may look at"}
+		return nil, &StatusError{
+			Op: protocol.OpResetGroup, Status: protocol.TopicNotFound,
+			Message: "the group " + group + " reads no topic, or none that this user may look at; name a topic to bind it to",
+		}
 	}
 	return list, nil
 }

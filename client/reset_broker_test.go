@@ -182,7 +182,7 @@ func TestWorkerWithMoreTags(t *testing.T) {
 		if len(handled) != 1 || <-handled != "a" {
 			t.Error("it gets what the filter leaves out")
 		}
-		const said = "lets less through"
+		const said = "is narrower than"
 		if n := strings.Count(lines.String(), said); n != 1 {
 			t.Errorf("it says %d times that the filter %s:\n%s", n, said, lines.String())
 		}

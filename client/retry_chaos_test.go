@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -16,8 +17,8 @@ import (
 // started anew. Every message is stored once, those of a lane in their order, and every sender is told OK.
 func TestSendsOverRandomLosses(t *testing.T) {
 	repeated := 0
-	for range 5 {
-		seed := rand.Uint64()
+	for run := range uint64(5) {
+		seed := testsize.Seed() + run
 		t.Logf("seed %d", seed)
 		bubble(t, func(t *testing.T, b *fakeBroker) {
 			repeated += sendsOverRandomLosses(t, b, rand.New(rand.NewPCG(seed, 2)))

@@ -57,7 +57,7 @@ func (b *sendBuilder) add(ctx context.Context, i int, m *Message, all []*Message
 	if f.b, err = appendSendEntry(f.b, &b.x); err != nil {
 		return err
 	}
-	if b.entries > 0 && len(f.b) > b.limits.sendTarget() {
+	if b.entries > 0 && (len(f.b) > b.limits.sendTarget() || !b.limits.fitsLog(len(f.b), b.entries+1)) {
 		b.move(ctx, i, queue, at, all[i:])
 	}
 	b.entries++
@@ -105,6 +105,7 @@ func (b *sendBuilder) seal(ctx context.Context, to int) {
 	b.p.waitsFor(ctx, c)
 	err := b.p.number(ctx, c, b.countAt+countBytes, b.entries)
 	if err == nil {
+		c.awaited = len(b.parts) == 0 && to == len(b.out)
 		err = b.p.link.submit(c)
 	}
 	b.parts = append(b.parts, sendPart{call: c, from: b.from, to: to, entries: b.entries, err: err})
@@ -124,11 +125,11 @@ func (b *sendBuilder) collect(ctx context.Context, i int) {
 	if err != nil {
 		failAll(out, err)
 	} else {
-		from := part.call.send.Results
+		next := 0
 		for j := range out {
 			if out[j].Err == nil {
-				out[j].set(&from[0], part.call.send.Refusal)
-				from = from[1:]
+				out[j].set(&part.call.send, next)
+				next++
 			}
 		}
 	}

@@ -11,33 +11,41 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// RegisterOptions of Client.Register. The zero value is right for most.
+// RegisterOptions configure Client.Register. The zero value suits most programs.
 type RegisterOptions struct {
-	// ConsumerID names the consumer in its group; a later registration of the same id fences the earlier
-	// one. At most 255 bytes. Default: random.
+	// ConsumerID identifies the consumer in its group, with at most 255 bytes. A later registration of the same id
+	// fences the earlier one. Default: random.
 	ConsumerID string
-	// ClientInfo is shown to people beside the consumer id. Default: that of the client.
+	// ClientInfo describes the consumer to operators. Default: Options.ClientInfo.
 	ClientInfo string
-	// Create makes the group if it is missing, with the broker's default rules.
+	// Create creates the group with the default rules if it is missing.
 	Create bool
 
-	// After is a session that has ended and that this one comes after. It takes over the consumer id, unless
-	// another process has registered that since: then the answer is ErrSessionFenced, where a registration without After would fence
-	// the other one. ConsumerID counts where After is nil.
+	// After is an ended session that the new session replaces. Its consumer id overrides ConsumerID. If another process
+	// has registered that id in the meantime, Register fails with ErrSessionFenced instead of fencing that process.
 	After *Session
-	// Reclaim are receipts of leases that have ended with their session. What nobody was granted since is leased
-	// to the new session: see Session.Reclaimed. At most 4,096.
+	// Reclaim holds up to 4,096 receipts of leases that ended with their session. Each message that has not been
+	// delivered since is leased to the new session; see Session.Reclaimed.
 	Reclaim [][]byte
-	// ReclaimFor is the length of the reclaimed leases; 0: the group's default.
+	// ReclaimFor is the length of the reclaimed leases. Default: the group's invisible time.
 	ReclaimFor time.Duration
 
-	// OnOutage says what Session.AliveUntil and Delivery.Deadline count while the broker cannot be reached. With
-	// StopInOutage they are what the broker told last; else both move on while the broker is known to be down.
+	// OnOutage selects how Session.AliveUntil and Delivery.Deadline behave while the broker is unreachable. With
+	// StopInOutage, they keep their last values. Otherwise both advance while the broker is known to be down.
 	OnOutage OutageRule
 
-	// CloseGrace is after which time the broker ends the session when the connection was closed or reset, and the
-	// session was not heard of again. 0: only silence ends it. See ConsumerOptions.CloseGrace.
+	// CloseGrace ends the session when its connection has been closed or reset for this long without a reconnect. With
+	// 0, only the session timeout applies. See ConsumerOptions.CloseGrace.
 	CloseGrace time.Duration
+
+	// Shared is for gateways and proxies. Every process that registers the same ConsumerID with Shared joins one
+	// session instead of fencing it, and can ack or change its leases by their receipts. The session lives while any of
+	// them sends heartbeats. Client.Close and Session.Detach leave it running; Session.Close ends it for all.
+	//
+	// Pops of a shared session have no pop ids, so the messages of a lost answer return only when their leases end.
+	// Shared needs a ConsumerID and cannot be combined with CloseGrace. A Client must detach from a session before it
+	// joins that session again.
+	Shared bool
 
 	// running: the session is that of a Consumer, which leaves in order by itself.
 	running bool
@@ -46,12 +54,12 @@ type RegisterOptions struct {
 	nonce [protocol.NonceBytes]byte
 }
 
-// Session is one registration of a consumer in a group. It is kept alive by heartbeats, over whatever connection there
-// is, until the session is closed or lost. It may be used by any number of goroutines.
+// Session is a consumer's registration in a group. The client keeps it alive with heartbeats, across reconnects, until
+// it is closed or lost. A Session is safe for concurrent use.
 //
-// Once lost, every call fails with the error of Err, and no message taken with the session may be worked on
-// any more: others get them. ErrSessionNotFound: register again. ErrSessionFenced: another one took over under
-// this consumer id; stop.
+// Once the session is lost, every call returns the error of Err. Stop working on its messages then, because other
+// consumers will get them. After ErrSessionNotFound, register again. After ErrSessionFenced, stop: another process has
+// taken over the consumer id, or an operator has fenced the session.
 type Session struct {
 	client *Client
 
@@ -80,8 +88,10 @@ type Session struct {
 	cut         chan struct{}               // room for one signal: cutAt was set
 	shared      chan struct{}               // room for one signal: see QueuesChanged
 	saying      atomic.Bool                 // see sayFirst
+	joint       bool                        // see RegisterOptions.Shared
 	running     bool                        // see RegisterOptions
 	run         atomic.Pointer[consumerRun] // of the Consumer that has it; nil: there is none
+	assignedRun atomic.Pointer[assignedRun] // the same for RunAssigned
 	handling    atomic.Int32                // messages of assigned queues that are being handled
 	handledAt   atomic.Int64                // when the newest of them was begun, or told of progress, in ns since 1970
 	still       atomic.Int64                // for how long the broker has been known to be down, in ns: leases stand still then
@@ -103,6 +113,7 @@ type Session struct {
 	notes        map[*Delivery]*progressNote
 	notesEpoch   uint32 // of the broker that has those that were told
 	telling      bool   // notes are on their way
+	stalls       stallReports
 }
 
 // Register opens a session in group.
@@ -112,13 +123,16 @@ func (c *Client) Register(ctx context.Context, group string, o RegisterOptions) 
 		request.Previous, request.ConsumerID = o.After.id, o.After.consumerID
 	}
 	if request.ConsumerID == "" {
-		request.ConsumerID = rand.Text()
+		request.ConsumerID = newConsumerID()
 	}
 	if request.ClientInfo == "" {
 		request.ClientInfo = c.link.opts.ClientInfo
 	}
 	if request.Nonce = o.nonce; o.nonce == [protocol.NonceBytes]byte{} {
 		rand.Read(request.Nonce[:])
+	}
+	if err := shareSession(&request, &o); err != nil {
+		return nil, err
 	}
 	if err := reclaims(&request, &o); err != nil {
 		return nil, err
@@ -137,7 +151,9 @@ func (c *Client) Register(ctx context.Context, group string, o RegisterOptions) 
 	x := c.link.newCall(protocol.OpRegister, flags, 1<<10)
 	x.frame.b = request.Append(x.frame.b)
 	x.answer = answer
-	x.orphan = func(*call) { c.unregister(answer.Session, nil) }
+	if !o.Shared { // other processes may be using the session
+		x.orphan = func(*call) { c.unregister(answer.Session, nil) }
+	}
 	owned, err := c.link.do(ctx, x)
 	if !owned {
 		return nil, err
@@ -152,7 +168,10 @@ func (c *Client) Register(ctx context.Context, group string, o RegisterOptions) 
 		return nil, fmt.Errorf("leasemq: broken answer of the broker: %d results for %d receipts", len(answer.Reclaimed), len(request.Receipts))
 	}
 	s := newSession(c, &request, answer, sentAt)
-	s.outage, s.running, s.grace = o.OnOutage, o.running, o.CloseGrace
+	s.outage, s.running, s.grace, s.joint = o.OnOutage, o.running, o.CloseGrace, o.Shared
+	if s.grace > 0 && c.link.cluster.Load() {
+		s.grace = max(s.grace, clusterCloseGrace)
+	}
 	if now := time.Now(); s.grace == 0 { // else the broker does not know of the grace yet
 		s.nextBeat(now, now)
 	}
@@ -194,45 +213,45 @@ func newSession(c *Client, request *protocol.RegisterRequest, answer *protocol.R
 
 func milliseconds(ms uint32) time.Duration { return time.Duration(ms) * time.Millisecond }
 
-// ID is the number by which the broker knows the session.
+// ID returns the broker's id for the session.
 func (s *Session) ID() uint64 { return s.id }
 
-// Generation grows with each registration of the same consumer id.
+// Generation returns a number that grows with each registration of the same consumer id.
 func (s *Session) Generation() uint64 { return s.generation }
 
-// Group is the name of the session's group.
+// Group returns the name of the session's group.
 func (s *Session) Group() string { return s.group }
 
-// ConsumerID is the name of the consumer, as given or as made up.
+// ConsumerID returns the consumer id, which has the form host:pid:random unless RegisterOptions has set it.
 func (s *Session) ConsumerID() string { return s.consumerID }
 
-// Invisible is the group's default length of a lease.
+// Invisible returns the group's default lease length.
 func (s *Session) Invisible() time.Duration { return s.invisible }
 
-// MaxInvisible is the longest lease that a pop or a renewal may ask for, as the group's rules were when the
-// session began.
+// MaxInvisible returns the longest lease or renewal that the group allowed when the session began.
 func (s *Session) MaxInvisible() time.Duration { return s.most }
 
-// Timeout is how long the session may be silent before the broker ends it.
+// Timeout returns the time without a heartbeat after which the broker ends the session.
 func (s *Session) Timeout() time.Duration { return s.timeout }
 
-// Lost is closed when the session is over: lost, or closed.
+// Lost returns a channel that is closed when the session is lost or closed.
 func (s *Session) Lost() <-chan struct{} { return s.lost }
 
-// Err is nil while the session lives. Then it is ErrSessionNotFound or ErrSessionFenced in a *StatusError
-// with the reason, or ErrClosed.
+// Err returns nil while the session is alive. Afterwards it returns ErrClosed, or a *StatusError that matches
+// ErrSessionNotFound or ErrSessionFenced.
 func (s *Session) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.err
 }
 
-// AliveUntil is the moment, by the local monotonic clock, after which the session may have ended at the
-// broker without this side having heard of it: the send time of the newest answered heartbeat, plus
-// the session's timeout, less max(200 ms, a tenth of it). Work that must not overlap with the next holder's
-// stops there. It moves with each heartbeat, and while the broker is known to be down, unless RegisterOptions.OnOutage
-// says otherwise. With a CloseGrace it is no later than three quarters of that after the connection was lost, until a
-// heartbeat is answered on another one.
+// AliveUntil returns the local monotonic time after which the broker may have ended the session unnoticed. Work that
+// must not overlap with another consumer's has to stop by then.
+//
+// The result is the send time of the last answered heartbeat, plus the session timeout, minus a tenth of the timeout or
+// 200 ms, whichever is more. It also advances while the broker is known to be down, subject to
+// RegisterOptions.OnOutage. After a lost connection, it is at most three quarters of the CloseGrace away, if one is
+// set, until a heartbeat is answered again.
 func (s *Session) AliveUntil() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -248,21 +267,21 @@ func (s *Session) aliveUntil() time.Time {
 	return until
 }
 
-// GroupVersion is the newest known version of the group; it grows with every session that comes or goes.
+// GroupVersion returns the latest known version of the group, which grows whenever a session starts or ends.
 func (s *Session) GroupVersion() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.groupVersion
 }
 
-// LeasesLost is how many leases of this session had ended by expiry as of the newest heartbeat.
+// LeasesLost returns the number of this session's leases that had expired at the last heartbeat.
 func (s *Session) LeasesLost() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return int(s.leasesLost)
 }
 
-// Draining tells whether the broker has said that it is stopping in order.
+// Draining reports whether the broker has announced a graceful shutdown.
 func (s *Session) Draining() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -272,10 +291,9 @@ func (s *Session) Draining() bool {
 // closePatience is for how long Session.Close waits for a connection.
 const closePatience = 5 * time.Second
 
-// Close unregisters the session, which releases every message that it holds, and stops its heartbeats. The
-// heartbeats stop even when the broker could not be told; then the session ends by its timeout. Without a connection
-// Close gives up after 5 s (ErrNotConnected), or when ctx ends. A session that is over already is closed without an
-// error.
+// Close unregisters the session, which releases all of its leases, and stops its heartbeats. Without a connection,
+// Close gives up when ctx ends, or after 5 s with ErrNotConnected. The heartbeats still stop, so the session times out.
+// Closing a session that has already ended returns nil.
 func (s *Session) Close(ctx context.Context) error {
 	s.mu.Lock()
 	over := s.err != nil

@@ -8,24 +8,24 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// SessionStatus is a session of a consumer that lives.
+// SessionStatus describes a live session.
 type SessionStatus struct {
 	ID         uint64
 	Group      string
 	ConsumerID string
-	ClientInfo string        // what the consumer says of itself: RegisterOptions.ClientInfo
-	Age        time.Duration // since it was registered; 0: not known, it is older than the start of the broker
-	Silent     time.Duration // since its last sign of life
-	Leases     int           // messages that it holds
-	Acked      uint64        // messages that it has acked since it began, or since the start of the broker
-	Oldest     time.Duration // for how long it has held the one that it has held for longest
-	Stalled    time.Duration // since it has finished one or told of progress, if it is stalled; else 0
+	ClientInfo string        // the consumer's RegisterOptions.ClientInfo
+	Age        time.Duration // time since registration; 0 if that was before the broker started
+	Silent     time.Duration // time since the broker last heard from the session
+	Leases     int           // number of leased messages
+	Acked      uint64        // acks since registration, or since the broker started
+	Oldest     time.Duration // age of the oldest lease
+	Stalled    time.Duration // time without a finished message or progress; 0 unless stalled
 }
 
-// Sessions lists the live sessions of a group or, if that is empty, of all groups, the oldest of each group first. The
-// list ends with the first error.
+// Sessions lists the live sessions of a group, or of all groups if group is empty. Within a group, the oldest session
+// comes first. The iteration stops at the first error.
 //
-// Errors: ErrGroupNotFound; ErrUnsupported from a broker that is older than this call.
+// Errors: ErrGroupNotFound; ErrUnsupported if the broker is too old for this call.
 func (c *Client) Sessions(ctx context.Context, group string) iter.Seq2[*SessionStatus, error] {
 	return func(yield func(*SessionStatus, error) bool) {
 		groups := []GroupSummary{{Name: group, Sessions: 1}}
@@ -81,14 +81,15 @@ func (c *Client) sessionsOf(ctx context.Context, group string, mayBeGone bool, y
 type FencedSession struct {
 	Group      string
 	ConsumerID string
-	Leases     int // that it had
+	Leases     int // number of leases that it held
 }
 
-// FenceSession ends a session as a newer registration of its consumer id would: others get its messages, its consumer
-// stops with ErrSessionFenced, and late acks are refused. group is the one that it has to be of; empty: any.
+// FenceSession ends a session, as a newer registration of its consumer id would. The broker releases its leases and
+// refuses its acks, and its consumer stops with ErrSessionFenced. If group is not empty, the session must belong to
+// that group.
 //
-// Errors: ErrSessionNotFound, ErrSessionFenced if it had ended before; ErrGroupNotFound; ErrOutcomeUnknown if the
-// answer was lost; ErrUnsupported from a broker that is older than this call.
+// Errors: ErrSessionNotFound or ErrSessionFenced if the session has already ended; ErrGroupNotFound; ErrOutcomeUnknown
+// if the answer was lost; ErrUnsupported if the broker is too old for this call.
 func (c *Client) FenceSession(ctx context.Context, group string, id uint64) (*FencedSession, error) {
 	request := protocol.FenceSessionRequest{Group: group, Session: id}
 	var a protocol.FenceSessionAnswer

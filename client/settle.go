@@ -8,33 +8,33 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// SettleResult is the outcome of one entry of Ack or ChangeInvisible.
+// SettleResult is the result for one entry of Ack or ChangeInvisible.
 type SettleResult struct {
-	Err error // nil: done. ErrStale, ErrAlreadySettled, ErrInvalidReceipt, ErrRenewLimit ... as *StatusError
+	Err error // nil, or a *StatusError such as ErrStale, ErrAlreadySettled or ErrRenewLimit
 
-	Token        uint64        // the newest fencing token known; 0: unknown
-	Ago          time.Duration // how long ago what the error's Reason names happened; 0: unknown
-	Remaining    time.Duration // of the lease, or until a released message is visible
-	RenewalsLeft int           // UnlimitedRenewals: any number
-	Budget       time.Duration // by which the lease may still be extended in all; UnlimitedBudget: any
+	Token        uint64        // the newest known fencing token; 0 if unknown
+	Ago          time.Duration // time since the event that the error's Reason names; 0 if unknown
+	Remaining    time.Duration // time until the lease ends, or until a released message is ready
+	RenewalsLeft int           // remaining renewals, or UnlimitedRenewals
+	Budget       time.Duration // total time by which the lease can still be extended, or UnlimitedBudget
 }
 
-// AckEntry names a lease to be settled by its receipt. Its fields:
+// AckEntry identifies a lease to ack by its receipt. It has these fields:
 //
 //	Receipt   []byte  Delivery.Receipt
-//	Duplicate bool    the work was found done already: it is counted, and otherwise an ack like any
+//	Duplicate bool    whether to count the message as work that was already done
 type AckEntry = protocol.AckEntry
 
-// Ack settles messages: the group never gets them again. There is one result for each, in order; the error
-// is nil if all were settled, else the first one's. An ack is repeated by itself when a connection is lost, and
-// may be repeated by the caller.
+// Ack marks messages as done, so that the group never gets them again. It returns one result per delivery, in order,
+// and the first error among them. The client retries after a lost connection, and it is safe for the caller to repeat
+// an ack.
 func (s *Session) Ack(ctx context.Context, deliveries ...*Delivery) ([]SettleResult, error) {
 	return s.BeginAck(deliveries...).Wait(ctx)
 }
 
-// BeginAck is the first half of Ack: it sends the ack and does not wait for the answer, so that a loop can pop its next batch
-// meanwhile; what is sent at about the same time goes out, and is answered, in one piece. Every PendingAck is to be
-// waited for: that an ack was sent does not say that the messages are settled.
+// BeginAck sends an ack without waiting for the answer, so that a loop can pop its next batch meanwhile. Requests that
+// are sent at about the same time share one write. Always call Wait on the result: the messages are done only when the
+// broker has confirmed the ack.
 func (s *Session) BeginAck(deliveries ...*Delivery) *PendingAck {
 	p := &PendingAck{deliveries: deliveries}
 	entries := make([]protocol.AckEntry, len(deliveries))
@@ -45,12 +45,12 @@ func (s *Session) BeginAck(deliveries ...*Delivery) *PendingAck {
 	return p
 }
 
-// PendingAck is an ack that was sent. It belongs to one goroutine.
+// PendingAck is an ack that was sent by BeginAck. It is not safe for concurrent use.
 type PendingAck struct {
 	deliveries []*Delivery
 	run        settleRun
 	refused    refusedEntries
-	results    []SettleResult // of Wait
+	results    []SettleResult // of Wait; begin reuses their memory
 	err        error
 	over       bool // Wait has returned
 }
@@ -58,15 +58,16 @@ type PendingAck struct {
 // begin sends the ack of entries, but for those without a legal receipt, which the broker would refuse with all others.
 func (p *PendingAck) begin(s *Session, entries []AckEntry) {
 	entries, p.refused = splitRefused(entries, func(x *AckEntry) error { return checkReceipt(protocol.OpAck, x.Receipt) })
-	p.run = settleRun{session: s, op: protocol.OpAck, results: make([]SettleResult, len(entries))}
+	p.run = settleRun{session: s, op: protocol.OpAck, results: fit(p.results, len(entries))}
+	clear(p.run.results)
 	p.run.begin(func(dst []byte, from, to int) []byte {
 		request := protocol.AckRequest{Session: s.id, Entries: entries[from:to]}
 		return request.Append(dst)
 	})
 }
 
-// Wait returns what Ack would. The deliveries of the ack are not to be released before that. When ctx ends first the outcome
-// is unknown, and the ack may be repeated. A second call returns the same again.
+// Wait returns what Ack would have returned. Do not call Batch.Release for the deliveries before Wait has returned. If
+// ctx ends first, the outcome is unknown, and the ack can be repeated. Further calls return the same result.
 func (p *PendingAck) Wait(ctx context.Context) ([]SettleResult, error) {
 	if p.over {
 		return p.results, p.err
@@ -128,9 +129,8 @@ func (s *Session) noteAck(d *Delivery, err error) {
 	}
 }
 
-// AckReceipts is Ack for leases known by their receipts, and for telling the broker that the work was found done
-// already (AckEntry.Duplicate). An entry without a legal receipt has ErrInvalid as its result, and the others are
-// acked.
+// AckReceipts is like Ack, but takes receipts, and can mark messages as duplicates (AckEntry.Duplicate). An entry with
+// a malformed receipt gets ErrInvalid as its result, and does not affect the others.
 func (s *Session) AckReceipts(ctx context.Context, entries []AckEntry) ([]SettleResult, error) {
 	var p PendingAck
 	p.begin(s, entries)
@@ -142,7 +142,7 @@ func checkReceipt(op protocol.Opcode, receipt []byte) error {
 		return invalid(op, "no receipt: the message is not leased, as in RunAssigned")
 	}
 	if n := len(receipt); n > protocol.MaxFieldBytes {
-		return invalid(op, "a receipt of %d bytes, 1 to %d are legal", n, protocol.MaxFieldBytes)
+		return invalid(op, "the receipt has %d bytes, but must have 1 to %d", n, protocol.MaxFieldBytes)
 	}
 	return nil
 }

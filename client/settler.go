@@ -33,14 +33,20 @@ type settlement struct {
 	outcomes []outcome
 	errs     []error         // what became of each
 	most     []time.Duration // the longest delay that the broker lets it have, where it says so
+	entries  []AckEntry
+	ack      PendingAck
 }
 
 func (q *settler) init(r *consumerRun, send func(context.Context, *settlement)) {
 	q.r, q.send, q.wake = r, send, make(chan struct{}, 1)
 }
 
-// add queues j. The caller holds r.mu.
+// add queues j, unless it is in the queue already. The caller holds r.mu.
 func (q *settler) add(j *job) {
+	if j.queued {
+		return
+	}
+	j.queued = true
 	q.queue = append(q.queue, j)
 	q.signal()
 }
@@ -105,7 +111,7 @@ func (q *settler) take() (c *settlement, closed bool) {
 		if j.outcome.kind == OutcomeRejected && c.session.client.known(CauseReject) != CauseReject {
 			j.outcome.kind = OutcomeFailed
 		}
-		j.settling, j.sent = true, true
+		j.queued, j.settling, j.sent = false, true, true
 		c.held[i], c.outcomes[i] = j.held, j.outcome
 	}
 	if clear(q.queue[:n]); n == len(q.queue) {
@@ -126,24 +132,26 @@ func (c *settlement) clear() {
 	clear(c.outcomes)
 	clear(c.errs)
 	clear(c.most)
+	clear(c.entries)
 	c.session = nil
 }
 
 // comesSooner cuts the time for which j is postponed to the most that the group allows. The caller holds r.mu.
 func (r *consumerRun) comesSooner(j *job, most time.Duration) {
-	r.reports.add(slog.LevelWarn, "a message comes back sooner than its handler asked for", j.d,
+	r.reports.add(slog.LevelWarn, "a postponement was shortened", j.d,
 		fmt.Sprintf("postponed by %v, but the group's longest invisible time is %v", j.outcome.delay, most), "")
 	j.outcome.delay = most
 }
 
 // sendAcks is the send of the acks.
 func sendAcks(ctx context.Context, c *settlement) {
-	entries := make([]AckEntry, len(c.held))
+	c.entries = fit(c.entries, len(c.held))
 	for i, d := range c.held {
-		entries[i] = AckEntry{Receipt: d.Receipt, Duplicate: c.outcomes[i].kind == OutcomeDuplicate}
+		c.entries[i] = AckEntry{Receipt: d.Receipt, Duplicate: c.outcomes[i].kind == OutcomeDuplicate}
 	}
-	results, err := c.session.AckReceipts(ctx, entries)
-	c.note(results, err)
+	c.ack = PendingAck{results: c.ack.results}
+	c.ack.begin(c.session, c.entries)
+	c.note(c.ack.Wait(ctx))
 	c.session.mu.Lock()
 	defer c.session.mu.Unlock()
 	for i, d := range c.held {
@@ -189,7 +197,10 @@ func (q *settler) settled(c *settlement) (again bool) {
 		err := c.errs[i]
 		switch {
 		case j.told:
-		case err == nil || leaseOver(err):
+		case err == nil:
+			r.tell(j, nil)
+			r.recycle(j, c.session)
+		case leaseOver(err):
 			r.tell(j, err)
 		case c.session.Err() != nil:
 			r.settle(j)
@@ -201,6 +212,9 @@ func (q *settler) settled(c *settlement) (again bool) {
 		default:
 			r.tell(j, err)
 		}
+	}
+	for _, j := range repeat {
+		j.queued = true
 	}
 	if len(repeat) > 0 {
 		q.queue = append(repeat, q.queue...)

@@ -9,24 +9,42 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// StoredMessage is a message as the broker has it. Its parts are decoded when they are asked for and point into
-// the answer that brought it; whoever keeps a body keeps the whole answer.
+// StoredMessage is a message as the broker stores it. Its parts are decoded on demand, and point into the buffer of the
+// broker's answer. Keeping a body therefore keeps that whole buffer in memory.
 type StoredMessage struct {
 	ID     MessageID
 	Topic  string
 	Queue  int
 	Offset uint64
-	BornAt time.Time // when it was stored first, by the broker's wall clock
+	BornAt time.Time // when it was first stored, by the broker's wall clock
 
-	view  codec.View
+	contents
 	err   error                  // the record is damaged
 	plain atomic.Pointer[[]byte] // the body decompressed, once it was asked for
+}
+
+// contents is the verified payload of a message, and the facts about it that every delivery needs. A codec.View would
+// be a third of a Delivery, so view makes one on demand.
+type contents struct {
+	payload             []byte
+	bodyBytes           uint32 // as stored, at the end of payload
+	compression         codec.Compression
+	hasKey, hasOrderKey bool
+}
+
+// view returns the parts of the payload. They are empty if the record is damaged.
+func (c *contents) view() (v codec.View) {
+	if c.payload != nil {
+		v.Parse(c.payload) // read has verified it
+	}
+	return v
 }
 
 // read checks record, the bytes of a log record in an answer to op, and sets m to it. What is wrong with it is kept in err.
 func (m *StoredMessage) read(op protocol.Opcode, topic string, record []byte) {
 	m.Topic = topic
 	h, assigned, payload, err := codec.ReadRecord(record)
+	var v codec.View
 	switch {
 	case err != nil:
 	case h.Type != codec.TypeMessage && h.Type != codec.TypeCopy:
@@ -34,44 +52,45 @@ func (m *StoredMessage) read(op protocol.Opcode, topic string, record []byte) {
 	case int(h.Length) != len(record):
 		err = fmt.Errorf("a record of %d bytes in %d", h.Length, len(record))
 	default:
-		err = m.view.Parse(payload)
+		err = v.Parse(payload)
 	}
 	if err != nil {
-		m.view = codec.View{}
+		m.contents = contents{}
 		m.err = &StatusError{Op: op, Status: protocol.Unreadable, Message: err.Error(), cause: err}
 		return
 	}
+	m.contents = contents{payload, uint32(len(v.Body)), v.Compression, len(v.Key) > 0, len(v.OrderKey) > 0}
 	place := codec.ParseMessagePlace(assigned)
 	m.ID, m.Queue, m.Offset = place.ID, int(place.Queue), place.Offset
 	m.BornAt = time.UnixMilli(h.Born())
 }
 
-// String says in a log which message it is, without its body.
+// String describes the message without its body, for logging.
 func (m *StoredMessage) String() string {
 	return fmt.Sprintf("message %s of %s, queue %d, offset %d", m.ID, m.Topic, m.Queue, m.Offset)
 }
 
-// Err is not nil when the bytes that came are not the message that was stored (a checksum does not
-// fit): a *StatusError with status UNREADABLE. Everything but Topic and, in a Delivery, the lease, is empty then.
+// Err returns a *StatusError with the status UNREADABLE if the received bytes do not match their checksum. In that
+// case, only Topic and the lease fields of a Delivery are set.
 func (m *StoredMessage) Err() error { return m.err }
 
-// Tag, Key, OrderKey and UniqueKey are the sender's; empty where there was none.
-func (m *StoredMessage) Tag() string       { return string(m.view.Tag) }
-func (m *StoredMessage) Key() string       { return string(m.view.Key) }
-func (m *StoredMessage) OrderKey() string  { return string(m.view.OrderKey) }
-func (m *StoredMessage) UniqueKey() string { return string(m.view.UniqueKey) }
+// Tag returns the tag that the sender set, or an empty string. Key, OrderKey and UniqueKey do the same for the keys.
+func (m *StoredMessage) Tag() string       { return string(m.view().Tag) }
+func (m *StoredMessage) Key() string       { return string(m.view().Key) }
+func (m *StoredMessage) OrderKey() string  { return string(m.view().OrderKey) }
+func (m *StoredMessage) UniqueKey() string { return string(m.view().UniqueKey) }
 
-// Properties are the sender's, in their order. Each call makes them anew.
+// Properties returns the sender's properties in their original order. Each call allocates a new slice.
 func (m *StoredMessage) Properties() []Property {
 	if m.err != nil {
 		return nil
 	}
-	view := m.view
+	view := m.view()
 	view.Body = nil
 	return view.Message().Properties
 }
 
-// Property is the value of the first property of that name.
+// Property returns the value of the first property with the given name.
 func (m *StoredMessage) Property(name string) (value string, ok bool) {
 	for _, p := range m.Properties() {
 		if p.Name == name {
@@ -81,20 +100,21 @@ func (m *StoredMessage) Property(name string) (value string, ok bool) {
 	return "", false
 }
 
-// Body is the body as the sender had it. It is decompressed at the first call; one that was not compressed
-// is not copied. The error is that of Err, or says that the body cannot be decompressed, or not within the
-// limits. The bytes are not to be changed.
+// Body returns the body that the sender passed. The caller must not modify it. The first call decompresses a compressed
+// body; an uncompressed body is not copied. Body returns the error of Err, or an error if the body cannot be
+// decompressed within the size limit.
 func (m *StoredMessage) Body() ([]byte, error) {
 	switch {
 	case m.err != nil:
 		return nil, m.err
-	case m.view.Compression == codec.None:
-		return m.view.Body, nil
+	case m.compression == codec.None:
+		return m.payload[len(m.payload)-int(m.bodyBytes):], nil
 	}
 	if b := m.plain.Load(); b != nil {
 		return *b, nil
 	}
-	packed := codec.Message{Compression: m.view.Compression, RawBytes: m.view.RawBytes, Body: m.view.Body}
+	v := m.view()
+	packed := codec.Message{Compression: v.Compression, RawBytes: v.RawBytes, Body: v.Body}
 	b, err := packed.Decompress()
 	if err != nil {
 		return nil, fmt.Errorf("leasemq: message %s: %w", m.ID, err)

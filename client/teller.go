@@ -17,7 +17,7 @@ type teller struct {
 
 	mu      *sync.Mutex // of the run; guards what follows
 	queue   []told
-	calling bool
+	current *Delivery // OnSettled is being called for it
 	closed  bool
 	wake    *sync.Cond
 }
@@ -35,6 +35,7 @@ func (t *teller) init(call func(*Delivery, error), mu *sync.Mutex, reports *repo
 // add queues a message to be told of. The caller holds mu.
 func (t *teller) add(d *Delivery, err error) {
 	if t.call != nil {
+		d.shared.retain()
 		t.queue = append(t.queue, told{d, err})
 		t.wake.Signal()
 	}
@@ -42,7 +43,7 @@ func (t *teller) add(d *Delivery, err error) {
 
 // behind is how many messages are still to be told of. The caller holds mu.
 func (t *teller) behind() int {
-	if t.calling {
+	if t.current != nil {
 		return len(t.queue) + 1
 	}
 	return len(t.queue)
@@ -70,8 +71,9 @@ func (t *teller) run() {
 func (t *teller) next() (x told, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.calling {
-		t.calling = false
+	if t.current != nil {
+		t.current.shared.release()
+		t.current = nil
 		t.room()
 	}
 	for len(t.queue) == 0 {
@@ -83,7 +85,7 @@ func (t *teller) next() (x told, ok bool) {
 	x = t.queue[0]
 	t.queue[0] = told{}
 	t.queue = t.queue[1:]
-	t.calling = true
+	t.current = x.d
 	return x, true
 }
 

@@ -45,7 +45,7 @@ func (l *link) parkThrottled(x *call) bool {
 	l.isThrottled.Store(true)
 	l.mu.Unlock()
 	if anew {
-		l.log.Warn("calls wait, since their user is above a limit", "broker", l.addr, "error", refusal)
+		l.log.Warn("calls are delayed because the user is above a limit", "broker", l.addr, "error", refusal)
 	}
 	return true
 }

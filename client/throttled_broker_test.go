@@ -118,7 +118,7 @@ func TestThrottledSends(t *testing.T) {
 				if took := time.Since(began); stored.Load() != int64(x.sends) || took < x.took*9/10 || took > x.took*3/2 {
 					t.Errorf("%d messages are stored after %v, want %d after %v", stored.Load(), took, x.sends, x.took)
 				}
-				if n := strings.Count(h.lines.String(), "calls wait"); n != 1 {
+				if n := strings.Count(h.lines.String(), "calls are delayed"); n != 1 {
 					t.Errorf("%d lines in the log: %s", n, h.lines.String())
 				}
 				stats := map[string]uint64{}

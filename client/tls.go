@@ -11,8 +11,8 @@ import (
 	"strings"
 )
 
-// TLSError says why there is no connection with TLS, and what to do about it. Another attempt would not mend it, so
-// Dial makes none. It wraps the error of crypto/tls or crypto/x509.
+// TLSError explains why a TLS connection failed, and how to fix that. Dial does not retry after such an error. It wraps
+// the error of crypto/tls or crypto/x509.
 type TLSError struct {
 	Advice string
 	Err    error
@@ -24,11 +24,11 @@ func (e *TLSError) Error() string { return e.Advice + ": " + e.Err.Error() }
 func (e *TLSError) Unwrap() error { return e.Err }
 
 // secure puts TLS over nc, which it closes after an error.
-func (l *link) secure(ctx context.Context, nc net.Conn) (net.Conn, error) {
+func (l *link) secure(ctx context.Context, nc net.Conn, addr string) (net.Conn, error) {
 	config := l.opts.TLS.Clone()
 	config.DynamicRecordSizingDisabled = true // large frames are usual
 	if config.ServerName == "" {
-		host, _, _ := net.SplitHostPort(l.addr)
+		host, _, _ := net.SplitHostPort(addr)
 		config.ServerName, _, _ = strings.Cut(host, "%")
 		if host == "" { // as in ":7650"
 			config.ServerName = "localhost"
@@ -59,11 +59,14 @@ func whyNotSecure(err error) error {
 	var remote *net.OpError
 	switch {
 	case errors.As(err, &header):
-		return &TLSError{"the port speaks no TLS: connect without it, or to the broker's port with TLS (--tls-listen)", err}
+		return &TLSError{"the port does not use TLS: connect without TLS, or to the broker's TLS port " +
+			"(--tls-listen)", err}
 	case errors.As(err, &name):
-		return &TLSError{"the broker's certificate is for other names: connect by one of them, or name it as the server's name (ServerName, --server-name)", err}
+		return &TLSError{"the broker's certificate is for other names: connect to one of them, or set the server " +
+			"name (ServerName, --server-name)", err}
 	case errors.As(err, &authority):
-		return &TLSError{"the broker's certificate is of an authority that is not trusted here: name the authority's certificate (RootCAs, --ca)", err}
+		return &TLSError{"the broker's certificate is signed by an untrusted authority: supply the authority's " +
+			"certificate (RootCAs, --ca)", err}
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return &TLSError{"the broker's certificate is not valid at this time: it has to be renewed, or a clock is wrong", err}
 	case errors.As(err, &certificate):
@@ -78,9 +81,10 @@ func whyNotSecure(err error) error {
 func adviceOnAlert(alert string) string {
 	switch {
 	case strings.Contains(alert, "certificate required"):
-		return "the broker wants a certificate from its clients: name one and its key (Certificates, --cert and --cert-key)"
+		return "the broker requires a client certificate: supply one with its key (Certificates, --cert and --cert-key)"
 	case strings.Contains(alert, "certificate"):
-		return "the broker does not accept the client's certificate: it has to be valid, and of an authority that the broker trusts (--tls-client-ca)"
+		return "the broker does not accept the client's certificate: it must be valid and signed by an authority " +
+			"that the broker trusts (--tls-client-ca)"
 	}
 	return fmt.Sprintf("the broker refuses the handshake (%s); its log has the reason", strings.TrimPrefix(alert, "tls: "))
 }

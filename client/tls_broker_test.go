@@ -172,10 +172,10 @@ func TestWhatIsWrongWithTLS(t *testing.T) {
 		}, "this port speaks TLS, and the client does not"},
 		{"TLS at the port without it", local, good, false, func(s *secured) (string, *tls.Config) {
 			return s.server.Addr().String(), s.trusting(nil)
-		}, "the port speaks no TLS"},
+		}, "the port does not use TLS"},
 		{"an unknown authority", local, good, false, func(s *secured) (string, *tls.Config) {
 			return s.server.TLSAddr().String(), &tls.Config{}
-		}, "is of an authority that is not trusted here"},
+		}, "is signed by an untrusted authority"},
 		{"another name", []string{"broker.example"}, good, false, func(s *secured) (string, *tls.Config) {
 			return s.server.TLSAddr().String(), s.trusting(nil)
 		}, "is for other names"},
@@ -184,7 +184,7 @@ func TestWhatIsWrongWithTLS(t *testing.T) {
 		}, "is not valid at this time"},
 		{"no client certificate", local, good, true, func(s *secured) (string, *tls.Config) {
 			return s.server.TLSAddr().String(), s.trusting(nil)
-		}, "the broker wants a certificate from its clients"},
+		}, "the broker requires a client certificate"},
 		{"a client certificate of a stranger", local, good, true, func(s *secured) (string, *tls.Config) {
 			return s.server.TLSAddr().String(), s.trusting(stranger)
 		}, "the broker does not accept the client's certificate"},

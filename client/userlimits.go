@@ -8,30 +8,30 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// UserLimit is a limit of a user: on all his connections together. A value of 0 is no limit.
+// UserLimit is a limit that applies to all connections of a user together. A value of 0 means no limit.
 type UserLimit = protocol.UserLimit
 
-// The numbers of UserLimit.
+// These constants are the values of UserLimit.Number.
 const (
-	LimitRequests    = protocol.LimitRequests    // a second
-	LimitBytes       = protocol.LimitBytes       // of requests, a second
-	LimitUnderWay    = protocol.LimitUnderWay    // requests that are not answered yet, waiting pops included
-	LimitConnections = protocol.LimitConnections // that are logged in
-	LimitTopics      = protocol.LimitTopics      // that he may manage
+	LimitRequests    = protocol.LimitRequests    // requests per second
+	LimitBytes       = protocol.LimitBytes       // request bytes per second
+	LimitUnderWay    = protocol.LimitUnderWay    // unanswered requests, including waiting pops
+	LimitConnections = protocol.LimitConnections // logged-in connections
+	LimitTopics      = protocol.LimitTopics      // topics that the user may manage
 )
 
-// SetLimits changes the limits of a user that are named, and leaves the others as they are; a value of 0 takes one
-// away. They hold from the next request on.
+// SetLimits sets the given limits of a user, and leaves the others unchanged. A value of 0 removes a limit. The limits
+// apply from the user's next request.
 //
-// What is above a limit waits: the client of the user sends it again by itself when the broker allows that.
-// ErrThrottled tells those whose context ends before.
+// A request above a limit waits: the user's client retries it when the broker allows. If its context ends first, the
+// call returns ErrThrottled.
 //
 // Errors: ErrUserNotFound, ErrNotAllowed, ErrInvalid.
 func (c *Client) SetLimits(ctx context.Context, name string, limits ...UserLimit) error {
 	return c.putUser(ctx, &protocol.PutUserRequest{Name: name, Limits: sortedLimits(limits)})
 }
 
-// AddLimitedUser is AddUser for a user who has limits from the beginning.
+// AddLimitedUser is like AddUser, but creates the user with limits.
 func (c *Client) AddLimitedUser(ctx context.Context, name, password string, limits []UserLimit, rights ...UserRight) error {
 	secret, err := newSecret(password)
 	if err != nil {

@@ -12,27 +12,28 @@ import (
 )
 
 var (
-	// ErrUserNotFound: there is no such user.
+	// ErrUserNotFound means that there is no such user.
 	ErrUserNotFound = errors.New("leasemq: user not found")
-	// ErrUserExists: the name is taken.
+	// ErrUserExists means that the user name is taken.
 	ErrUserExists = errors.New("leasemq: user exists")
 )
 
-// UserRight allows actions on the topics and groups whose names match a pattern. ParseRight reads one.
+// UserRight allows actions on the topics and groups whose names match a pattern. ParseRight parses its text form.
 type UserRight = protocol.UserRight
 
-// ParseRight reads a right like "send topic:orders*", "consume,look group:billing" or "manage *": what is allowed
-// (send, consume, look, manage), and the names that it is about: of topics, of groups, or of both.
+// ParseRight parses a right such as "send topic:orders*", "consume,look group:billing" or "manage *". The first part
+// lists the allowed actions: send, consume, look or manage. The second part is a pattern for topic names, group names,
+// or both.
 func ParseRight(s string) (UserRight, error) { return protocol.ParseRight(s) }
 
-// User is somebody who may log in.
+// User is an account on the broker.
 type User struct {
 	Name   string
 	Rights []UserRight
-	Limits []UserLimit // by number; none: there are no limits
+	Limits []UserLimit // sorted by number; empty if the user has no limits
 }
 
-// Users lists who may log in, sorted by name. It is empty as long as the broker asks nobody to.
+// Users returns all users, sorted by name. The list is empty if the broker does not require a login.
 func (c *Client) Users(ctx context.Context) ([]User, error) {
 	var a protocol.ListUsersAnswer
 	if err := c.admin(ctx, protocol.OpListUsers, nil, nil, &a); err != nil {
@@ -56,15 +57,17 @@ func (c *Client) Users(ctx context.Context) ([]User, error) {
 	return list, nil
 }
 
-// AddUser makes a user. With the first one everybody has to log in from then on: it may do everything, whatever
-// rights say, and can only be made from the broker's own machine. The password does not travel.
+// AddUser creates a user. Once the first user exists, every client has to log in. The first user gets all rights
+// regardless of the rights argument, and can be created only from the broker's own machine. The password itself is
+// never sent.
 //
 // Errors: ErrUserExists, ErrNotAllowed, ErrInvalid.
 func (c *Client) AddUser(ctx context.Context, name, password string, rights ...UserRight) error {
 	return c.AddLimitedUser(ctx, name, password, nil, rights...)
 }
 
-// SetPassword gives a user another password. Everybody may change his own. Connections that are logged in stay so.
+// SetPassword changes a user's password. Users may change their own password, and their connections stay open. Setting
+// another user's password closes that user's connections and console logins.
 //
 // Errors: ErrUserNotFound, ErrNotAllowed, ErrInvalid.
 func (c *Client) SetPassword(ctx context.Context, name, password string) error {
@@ -75,9 +78,9 @@ func (c *Client) SetPassword(ctx context.Context, name, password string) error {
 	return c.putUser(ctx, &protocol.PutUserRequest{SetSecret: true, Name: name, Secret: secret})
 }
 
-// SetRights replaces all rights of a user. They hold from the next request on.
+// SetRights replaces all rights of a user. They apply at once, even to waiting pops.
 //
-// Errors: ErrUserNotFound, ErrNotAllowed, and ErrInvalid where nobody would be left who may manage everything.
+// Errors: ErrUserNotFound; ErrNotAllowed; ErrInvalid if no remaining user could manage everything.
 func (c *Client) SetRights(ctx context.Context, name string, rights ...UserRight) error {
 	return c.putUser(ctx, &protocol.PutUserRequest{SetRights: true, Name: name, Rights: rights})
 }
@@ -86,9 +89,9 @@ func (c *Client) putUser(ctx context.Context, r *protocol.PutUserRequest) error 
 	return c.admin(ctx, protocol.OpPutUser, r.Validate(), r, nil)
 }
 
-// DeleteUser deletes a user. Without any nobody has to log in.
+// DeleteUser deletes a user and fences the user's sessions. Deleting the last user turns logins off instead.
 //
-// Errors: ErrUserNotFound, ErrNotAllowed, and ErrInvalid where nobody would be left who may manage everything.
+// Errors: ErrUserNotFound; ErrNotAllowed; ErrInvalid if no remaining user could manage everything.
 func (c *Client) DeleteUser(ctx context.Context, name string) error {
 	return c.admin(ctx, protocol.OpDeleteUser, nil, &protocol.NameRequest{Name: name}, nil)
 }

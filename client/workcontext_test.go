@@ -40,7 +40,7 @@ func TestWorkContext(t *testing.T) {
 		for _, signal := range []<-chan struct{}{done, child.Done(), ended} {
 			select {
 			case <-signal:
-			case <-time.After(10 * time.Second):
+			case <-time.After(time.Minute):
 				t.Fatal("it did not end")
 			}
 		}

@@ -18,19 +18,22 @@ const (
 	jobFinished
 )
 
-// job is one message from its pop until it is told of. All but d and seq is guarded by consumerRun.mu.
+// job is one message from its pop until it is told of. It is guarded by consumerRun.mu, but for d, which
+// does not change until the job is recycled.
 type job struct {
-	d   *Delivery // as the handler knows it
-	seq uint64    // in the order of the pops
-	at  time.Time // when it came
+	d  *Delivery // as the handler knows it
+	at time.Time // when it came
+
+	older, newer *job // in consumerRun.jobs
 
 	state   jobState
 	held    *Delivery  // the lease that it is settled by: d, until that was reclaimed
 	gone    *Reclaimed // the lease is over and was not reclaimed: why
 	lost    error      // the broker has said that the lease is over
-	work    *work      // nil: no handler had it
+	work    *work      // nil: no handler had it; once the job is finished, it describes a later call
 	outcome outcome    // once finished
 
+	queued   bool // in a settler's queue
 	settling bool // in a settler's call
 	sent     bool // it was in one at least once, and the answer may have been missed
 	told     bool
@@ -50,20 +53,21 @@ func (j *job) leased(d *Delivery) {
 	j.held, j.gone, j.lost, j.renewed, j.granted = d, nil, nil, 0, jobGrant{}
 }
 
-// work is what one call of the handler gets.
+// work is what one call of the handler gets. A worker uses the same memory for all its calls.
 type work struct {
-	r      *consumerRun
-	jobs   []*job
-	one    [1]*job    // where jobs of one lies
-	oneOf  [1]outcome // where its outcome lies
-	ctx    workContext
-	began  time.Time
-	moment moment // of the next look at its progress
-	marked atomic.Pointer[progressMark]
+	jobs     []*job
+	outcomes []outcome    // one for each job, when the handler has returned
+	ctx      *workContext // new for each call, because the handler may keep it
+	began    time.Time
+	moment   moment // of the next look at its progress
+	marked   atomic.Pointer[progressMark]
+	// activeAfter is the time from began to the newest call of noteActive, in nanoseconds.
+	activeAfter atomic.Int64
 
 	// Guarded by consumerRun.mu.
 	cancelled bool
 	stalled   bool // its leases are not renewed any more
+	reported  bool // it was reported to the broker as stalled
 	givenUp   bool // it was told as hung; what it returns does not count
 	released  bool // somebody has released a lease of it
 
@@ -75,12 +79,26 @@ type progressMark struct {
 	note string
 }
 
-// noteProgress is called by the handler. It returns the lease that j has by now.
-func (w *work) noteProgress(j *job, note string) *Delivery {
-	w.marked.Store(&progressMark{time.Now(), note})
-	w.r.mu.Lock()
-	defer w.r.mu.Unlock()
-	return j.held
+// noteProgress notes the progress of the handler of d, and returns the lease that its message has by now.
+func (r *consumerRun) noteProgress(d *Delivery, note string) *Delivery {
+	mark := &progressMark{time.Now(), note}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if w := d.runningWork(); w != nil {
+		w.marked.Store(mark)
+	}
+	if d.job == nil {
+		return d
+	}
+	return d.job.held
+}
+
+// runningWork returns the call of the handler that has d, or nil if that call is over. The caller holds d.run.mu.
+func (d *Delivery) runningWork() *work {
+	if j := d.job; j != nil && j.state == jobRunning && !j.told {
+		return j.work
+	}
+	return nil
 }
 
 // repeatProgress has the newest note told with another lease of a message of w.
@@ -100,8 +118,8 @@ func (w *work) progress() (at time.Time, note string) {
 
 // cancellation is a context to be ended, once consumerRun.mu is not held: what watches it runs then.
 type cancellation struct {
-	work *work
-	why  error
+	ctx *workContext
+	why error
 }
 
 // cancel adds w to list, unless it was cancelled before. The caller holds r.mu.
@@ -111,12 +129,12 @@ func (r *consumerRun) cancel(list []cancellation, w *work, why error) []cancella
 	}
 	w.cancelled = true
 	r.stats.cancelled.Add(1)
-	return append(list, cancellation{w, why})
+	return append(list, cancellation{w.ctx, why})
 }
 
 func carryOut(list []cancellation) {
 	for _, c := range list {
-		c.work.ctx.cancel(c.why)
+		c.ctx.cancel(c.why)
 	}
 }
 
@@ -128,11 +146,7 @@ func (r *consumerRun) work() {
 			go r.work()
 		}
 	}()
-	for {
-		w := r.next()
-		if w == nil {
-			break
-		}
+	for w := new(work); r.next(w); {
 		r.handle(w)
 	}
 	stopped = true
@@ -143,19 +157,25 @@ func (r *consumerRun) work() {
 	}
 }
 
-// next waits for something to do; nil: the run stops.
-func (r *consumerRun) next() *work {
+// next waits for messages and sets w to the next call of the handler. It returns false when the run stops.
+func (r *consumerRun) next(w *work) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for !r.stopping && !r.anyToHandOut(time.Now()) {
+	clear(w.jobs) // an idle worker keeps no message in memory
+	clear(w.outcomes)
+	w.ctx = nil
+	now := time.Now()
+	for ; !r.stopping && !r.anyToHandOut(now); now = time.Now() {
 		r.ready.Wait()
 	}
 	if r.stopping {
-		return nil
+		return false
 	}
 	n := min(len(r.buffer), r.batch)
-	w := &work{r: r, began: time.Now()}
-	w.jobs = append(w.one[:0], r.buffer[:n]...)
+	*w = work{
+		jobs: append(w.jobs[:0], r.buffer[:n]...), outcomes: fit(w.outcomes, n),
+		ctx: &workContext{values: r.labelled}, began: now,
+	}
 	if clear(r.buffer[:n]); n == len(r.buffer) {
 		r.buffer = r.buffer[:0:0]
 		if r.byKey() {
@@ -164,10 +184,9 @@ func (r *consumerRun) next() *work {
 	} else {
 		r.buffer = r.buffer[n:]
 	}
-	w.ctx.values = r.labelled
 	w.moment.work = w
 	for _, j := range w.jobs {
-		j.state, j.work, j.d.job = jobRunning, w, j
+		j.state, j.work, j.d.run, j.d.job = jobRunning, w, r, j
 	}
 	r.busy++
 	r.pace.began(w)
@@ -175,7 +194,7 @@ func (r *consumerRun) next() *work {
 	if t := r.opts.ProgressTimeout; t > 0 {
 		r.keeper.set(&w.moment, w.began.Add(t))
 	}
-	return w
+	return true
 }
 
 // anyToHandOut tells whether a message is there that a handler may have. It looks at the clock itself: when the process was
@@ -208,13 +227,9 @@ func (r *consumerRun) handle(w *work) {
 		if !returned {
 			err = r.fault(recover())
 		}
-		outcomes := w.oneOf[:]
-		if n := len(w.jobs); n > 1 {
-			outcomes = make([]outcome, n)
-		}
-		outcomesOf(err, w.ctx.why(), outcomes)
+		outcomesOf(err, w.ctx.why(), w.outcomes)
 		w.ctx.cancel(context.Canceled)
-		r.finish(w, outcomes)
+		r.finish(w)
 	}()
 	err = r.call(w)
 	returned = true
@@ -230,7 +245,7 @@ func (r *consumerRun) fault(v any) error {
 }
 
 // finish has done with w what its handler asked for.
-func (r *consumerRun) finish(w *work, outcomes []outcome) {
+func (r *consumerRun) finish(w *work) {
 	r.stats.handled.Add(uint64(len(w.jobs)))
 	now := time.Now()
 	r.mu.Lock()
@@ -239,6 +254,9 @@ func (r *consumerRun) finish(w *work, outcomes []outcome) {
 	if w.released {
 		r.released--
 	}
+	if w.reported && r.session != nil { // so that the mark does not last until the next heartbeat
+		go r.session.reportStalled()
+	}
 	if w.givenUp {
 		return
 	}
@@ -246,7 +264,7 @@ func (r *consumerRun) finish(w *work, outcomes []outcome) {
 	r.keeper.drop(&w.moment)
 	for i, j := range w.jobs {
 		r.keeper.drop(&j.moment)
-		j.state, j.outcome = jobFinished, outcomes[i]
+		j.state, j.outcome = jobFinished, w.outcomes[i]
 		if k := j.outcome.kind; k == OutcomeFailed || k == OutcomeRejected {
 			r.reportFailure(j)
 		}
@@ -299,19 +317,15 @@ func (j *job) unreclaimed() error {
 
 // tell ends a job; err is nil when what its outcome asked for was done. The caller holds r.mu.
 func (r *consumerRun) tell(j *job, err error) {
-	j.told = true
-	if s := j.held.session; j.wasCancelled() && s.byKey.Load() && s.Err() == nil { // others of its key wait for an answer
-		receipt := j.held.Receipt
-		go func() {
-			ctx, cancel := context.WithTimeout(s.ctx, answerPatience)
-			defer cancel()
-			s.AckReceipts(ctx, []AckEntry{{Receipt: receipt}}) // refused, since it is cancelled; without the answer its lease ends
-		}()
+	if j.told {
+		return
 	}
+	j.told = true
+	j.freeKey()
 	if j.outcome.unseen {
 		r.unseen--
 	}
-	delete(r.jobs, j)
+	r.jobs.remove(j)
 	r.keeper.drop(&j.moment)
 	if err == nil {
 		r.stats.done(j.outcome.kind)
@@ -321,7 +335,8 @@ func (r *consumerRun) tell(j *job, err error) {
 			r.stats.refused.Add(1)
 			// One that was to be given back is: its lease has ended.
 			if r.opts.OnSettled == nil && !j.wasCancelled() && j.outcome.kind != OutcomeReturned {
-				r.reports.add(slog.LevelWarn, "a message did not become what its handler decided", j.d, j.outcome.kind.String()+": "+err.Error(), "")
+				r.reports.add(slog.LevelWarn, "the broker did not record a handler's outcome", j.d,
+					j.outcome.kind.String()+": "+err.Error(), "")
 			}
 		}
 		r.teller.add(j.d, err)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,9 +20,11 @@ import (
 type table struct {
 	from    *lineReader
 	options *Options
+	seen    *Seen
 
 	rows    *csv.Reader
 	input   *valueReader // of rows
+	names   []string     // of the columns, as they are written
 	columns []string
 	before  int // lines before the rows
 	line    int // of the row that was read last
@@ -44,15 +47,44 @@ func (t *table) next() (*client.Message, int, error) {
 		if err != nil {
 			return nil, 0, t.explain(err)
 		}
-		if !slices.ContainsFunc(row, func(cell string) bool { return strings.TrimSpace(cell) != "" }) {
+		if !slices.ContainsFunc(row, hasText) {
 			continue // spreadsheets save empty rows as separators alone
 		}
 		line, _ := t.rows.FieldPos(0)
 		t.line = t.before + line
 		m, err := t.message(row)
+		if err == nil {
+			t.noteIfOdd(row, m)
+		}
 		return m, t.line, at(t.line, err)
 	}
 }
+
+var (
+	totalsLabel = regexp.MustCompile(`(?i)^((grand |sub-?)?totals?|sum|summe|gesamt):?$`)
+	unitLabel   = regexp.MustCompile(`^(\([\pL%/°]{1,12}\)|\[[\pL%/°]{1,12}\])$`)
+)
+
+// noteIfOdd records a row that a spreadsheet has beside its data: totals, units, or the header again.
+func (t *table) noteIfOdd(row []string, m *client.Message) {
+	first := strings.TrimSpace(row[slices.IndexFunc(row, hasText)])
+	var why string
+	switch {
+	case len(m.Body) == 0 && !t.seen.NoBodyColumn:
+		why = "has an empty body, as a row of totals or units would"
+	case totalsLabel.MatchString(first):
+		why = "looks like a row of totals"
+	case unitLabel.MatchString(first):
+		why = "looks like a row of units"
+	case slices.EqualFunc(row, t.names, func(cell, name string) bool { return strings.TrimPrefix(cell, "\uFEFF") == name }):
+		why = "repeats the names of the columns"
+	default:
+		return
+	}
+	t.seen.addOddRow(t.line, why)
+}
+
+func hasText(cell string) bool { return strings.TrimSpace(cell) != "" }
 
 // header reads the names of the columns, and finds out what separates them.
 func (t *table) header() error {
@@ -90,7 +122,7 @@ func (t *table) header() error {
 		t.rows.TrimLeadingSpace = len(names) > 1 && strings.HasPrefix(names[1], " ") // one is behind each separator
 		break
 	}
-	t.before, t.line = t.from.line, t.from.line
+	t.names, t.before, t.line = names, t.from.line, t.from.line
 	for _, name := range names {
 		column := columnName(name)
 		if !known(column) {
@@ -101,6 +133,7 @@ func (t *table) header() error {
 		}
 		t.columns = append(t.columns, column)
 	}
+	t.seen.NoBodyColumn = !slices.Contains(t.columns, "body") && !slices.Contains(t.columns, "body_base64")
 	return nil
 }
 
@@ -185,6 +218,8 @@ func (f *fields) set(column, cell string) (err error) {
 		f.DeliverAt = text(cell)
 	case "invisible":
 		f.Invisible = text(cell)
+	case "priority":
+		f.Priority = text(cell)
 	case "delay_level":
 		f.DelayLevel, err = strconv.Atoi(cell)
 	case "body":

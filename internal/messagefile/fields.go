@@ -37,6 +37,7 @@ type fields struct {
 	DeliverAt  text `json:"deliver_at"`
 	DelayLevel int  `json:"delay_level"`
 	Invisible  text `json:"invisible"`
+	Priority   text `json:"priority"`
 
 	// What pop and peek say of where a message was. It is passed over.
 	Topic         *string         `json:"topic"`
@@ -54,12 +55,12 @@ type fields struct {
 // names are those of the fields that say something of a message to send.
 var names = []string{
 	"key", "tag", "order_key", "unique_key", "properties", "body", "delay", "deliver_at", "delay_level", "invisible",
-	"key_base64", "tag_base64", "order_key_base64", "unique_key_base64", "properties_base64", "body_base64",
+	"priority", "key_base64", "tag_base64", "order_key_base64", "unique_key_base64", "properties_base64", "body_base64",
 }
 
 // unknown is the error for a field that there is not.
 func unknown(kind, name string) error {
-	guess := "they are " + strings.Join(names[:10], ", ")
+	guess := "they are " + strings.Join(names[:11], ", ")
 	if near, ok := nearest.Of(name, names); ok {
 		guess = "did you mean " + near + "?"
 	}
@@ -67,7 +68,8 @@ func unknown(kind, name string) error {
 }
 
 // ownObject is what to do with objects that were not written for this.
-const ownObject = `an object of your own belongs in body, as in {"body":{...}}`
+const ownObject = `an object of your own belongs in body, as in {"body":{...}}; ` +
+	`--format lines or --format whole sends it as it is`
 
 // text is a string, or a number or truth value as it is written.
 type text string
@@ -164,8 +166,11 @@ func (f *fields) message(o *Options) (*client.Message, error) {
 		}
 		m.Properties = append(m.Properties, client.Property{Name: string(decoded), Value: string(value)})
 	}
+	if err := f.addPriority(m); err != nil {
+		return nil, err
+	}
 	slices.SortFunc(m.Properties, func(a, b client.Property) int {
-		return cmp.Or(cmp.Compare(rank(a.Name), rank(b.Name)), strings.Compare(a.Name, b.Name))
+		return cmp.Or(cmp.Compare(codec.PropertyRank(a.Name), codec.PropertyRank(b.Name)), strings.Compare(a.Name, b.Name))
 	})
 	if f.Delay != "" {
 		if m.Delay, err = o.Duration(string(f.Delay)); err != nil {
@@ -185,15 +190,16 @@ func (f *fields) message(o *Options) (*client.Message, error) {
 	return m, nil
 }
 
-// rank is the place of a property: those that the broker reads count only before the others.
-func rank(name string) int {
-	switch name {
-	case codec.PropertyStartWithin:
-		return 0
-	case codec.PropertyInvisible:
-		return 1
+// addPriority checks the priority, which is either the field or, in the output of pop and peek, a property. The message
+// gets it as a property, so that an explicit "normal" overrides the flag --priority.
+func (f *fields) addPriority(m *client.Message) error {
+	name := cmp.Or(f.Priority, f.Properties[codec.PropertyPriority])
+	if name == "" {
+		return nil
 	}
-	return 2
+	m.Properties = slices.DeleteFunc(m.Properties, func(p client.Property) bool { return p.Name == codec.PropertyPriority })
+	m.Properties = append(m.Properties, client.Property{Name: codec.PropertyPriority, Value: string(name)})
+	return new(client.Priority).UnmarshalText([]byte(name))
 }
 
 // body is a string as it is, and any other value as its JSON text.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testsize"
 )
 
 func options(format string) Options {
@@ -107,7 +109,7 @@ func TestRawLinesAreBytes(t *testing.T) {
 
 func TestLinesTellWhatTheyAre(t *testing.T) {
 	_, seen, _ := readAll(t, "a\r\nb\n\xfc\nc\r\nd", options("lines"))
-	if want := (Seen{Lines: 4, CRLF: 2, NotUTF8: 1, FirstNotUTF8: 3}); seen != want {
+	if want := (Seen{Lines: 4, CRLF: 2, NotUTF8: 1, FirstNotUTF8: 3}); !reflect.DeepEqual(seen, want) {
 		t.Errorf("seen %+v, not %+v", seen, want)
 	}
 	if _, seen, _ := readAll(t, "a\rb\r", options("lines")); !seen.OnlyCR {
@@ -261,7 +263,7 @@ func TestFaultsAreNamed(t *testing.T) {
 
 // Whatever pieces it comes in, a text is checked to its last byte, and the line is right.
 func TestUTF8InPieces(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testsize.Seed()
 	random := rand.New(rand.NewPCG(seed, 0))
 	line := `{"body":"` + strings.Repeat("üñ😀x", 20_000) + "\"}\n"
 	text := strings.Repeat(line, 5)

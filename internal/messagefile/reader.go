@@ -1,6 +1,6 @@
 // Package messagefile reads the messages of a file or stream as people, spreadsheets and programs save them.
 //
-// One file a format: lines.go, jsonl.go and jsondocument.go, csv.go. What a message is made of is in fields.go, and
+// One file a format: lines.go, whole.go, jsonl.go and jsondocument.go, csv.go. What a message is made of is in fields.go, and
 // text.go turns what was saved into UTF-8. What can't be read for certain is refused, with its line and what to do.
 package messagefile
 
@@ -18,7 +18,7 @@ import (
 
 // Options of New.
 type Options struct {
-	Format   string // lines, jsonl or csv
+	Format   string // lines, whole, jsonl or csv
 	Encoding string // by its usual name; empty: UTF-8, or UTF-16 if the input begins with its mark
 	Raw      bool   // lines: the bytes between two newlines, whatever they are
 
@@ -38,13 +38,34 @@ type Reader struct {
 	Seen Seen
 }
 
-// Seen is what was noticed in lines that are bodies.
+// Seen is what was noticed in the input that the user may not expect.
 type Seen struct {
 	Lines, CRLF  int  // lines that a newline ends, and how many of them end in \r\n
 	KeptCR       int  // how many of those have kept their \r
 	OnlyCR       bool // one line without a newline, and with \r inside
 	NotUTF8      int  // lines that are no UTF-8
 	FirstNotUTF8 int  // the number of the first of them
+
+	// Document is "JSON", "XML" or "binary" if lines seem to be parts of one document of that kind.
+	Document string
+
+	NoBodyColumn bool     // the table has no column for bodies
+	OddRows      int      // rows of a table, or JSON objects, that do not look like messages
+	FirstOddRows []OddRow // at most maxOddRows of them
+}
+
+// OddRow is a row or a JSON object that was read as a message, and is probably none.
+type OddRow struct {
+	Line int
+	Why  string // completes "line 7 ..."
+}
+
+const maxOddRows = 5
+
+func (s *Seen) addOddRow(line int, why string) {
+	if s.OddRows++; s.OddRows <= maxOddRows {
+		s.FirstOddRows = append(s.FirstOddRows, OddRow{line, why})
+	}
 }
 
 const bufferBytes = 256 << 10
@@ -56,7 +77,7 @@ const jsonFactor = 6
 func New(input io.Reader, o Options) (*Reader, error) {
 	r := new(Reader)
 	from := bufio.NewReaderSize(input, bufferBytes)
-	if !o.Raw {
+	if !o.Raw && (o.Format != "whole" || o.Encoding != "") {
 		var err error
 		if from, err = toUTF8(from, o.Encoding, o.Format != "lines"); err != nil {
 			return nil, err
@@ -65,10 +86,12 @@ func New(input io.Reader, o Options) (*Reader, error) {
 	switch o.Format {
 	case "lines":
 		r.format = &lines{from: newLineReader(from, codec.MaxDecompressed), raw: o.Raw, keepCR: o.Raw || o.KeepCR, seen: &r.Seen}
+	case "whole":
+		r.format = &whole{from: from, most: codec.MaxDecompressed}
 	case "jsonl":
 		r.format = &jsonLines{from: newLineReader(from, jsonFactor*codec.MaxDecompressed), options: &o}
 	case "csv":
-		r.format = &table{from: newLineReader(from, jsonFactor*codec.MaxDecompressed), options: &o}
+		r.format = &table{from: newLineReader(from, jsonFactor*codec.MaxDecompressed), options: &o, seen: &r.Seen}
 	default:
 		return nil, fmt.Errorf("unknown format %q", o.Format)
 	}
@@ -77,7 +100,13 @@ func New(input io.Reader, o Options) (*Reader, error) {
 
 // Next returns the next message, and the line on which it begins. io.EOF: there is none. The body is good until the
 // next call.
-func (r *Reader) Next() (m *client.Message, line int, err error) { return r.format.next() }
+func (r *Reader) Next() (m *client.Message, line int, err error) {
+	m, line, err = r.format.next()
+	if _, isJSON := r.format.(*jsonLines); isJSON && err == nil && m.Body == nil {
+		r.Seen.addOddRow(line, "has no body")
+	}
+	return m, line, err
+}
 
 // at says where in the input err is.
 func at(line int, err error) error {

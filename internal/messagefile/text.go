@@ -69,9 +69,11 @@ func toUTF8(input *bufio.Reader, name string, text bool) (*bufio.Reader, error) 
 func packed(input *bufio.Reader) error {
 	switch {
 	case begins(input, "PK\x03\x04"):
-		return errors.New("this is a workbook or a ZIP archive, not a text: save the sheet as CSV, or unpack it")
+		return errors.New("this is a workbook or a ZIP archive, not a text: save the sheet as CSV, or unpack it " +
+			"(--format whole sends the file as one message)")
 	case begins(input, "\x1f\x8b"), begins(input, "\x28\xb5\x2f\xfd"), begins(input, "BZh9"), begins(input, "\xfd7zXZ"):
-		return errors.New("this is compressed: unpack it first, as zcat FILE | leasemq send does (--raw sends its bytes)")
+		return errors.New("this is compressed: unpack it first, as zcat FILE | leasemq send does " +
+			"(--format whole sends the file as one message)")
 	}
 	return nil
 }

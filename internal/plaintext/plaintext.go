@@ -2,6 +2,7 @@
 package plaintext
 
 import (
+	"io"
 	"strconv"
 	"strings"
 	"time"
@@ -12,10 +13,26 @@ import (
 
 // Escape is s with each character escaped that a terminal does not show as itself: control characters, and bytes that
 // are no UTF-8.
-func Escape(s string) string {
+func Escape(s string) string { return escape(s, "") }
+
+// EscapeLines is like Escape, but keeps newlines and tabs.
+func EscapeLines(s string) string { return escape(s, "\n\t") }
+
+// Writer applies EscapeLines to what is written to it. A Write must not end in the middle of a character.
+type Writer struct{ To io.Writer }
+
+// Write implements io.Writer.
+func (w Writer) Write(p []byte) (int, error) {
+	if _, err := io.WriteString(w.To, EscapeLines(string(p))); err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}
+
+func escape(s, keep string) string {
 	var b strings.Builder
 	for _, r := range strings.ToValidUTF8(s, "\uFFFD") {
-		if unicode.IsPrint(r) {
+		if unicode.IsPrint(r) || strings.ContainsRune(keep, r) {
 			b.WriteRune(r)
 		} else {
 			b.WriteString(strings.Trim(strconv.QuoteRune(r), "'"))
@@ -42,15 +59,17 @@ func Error(text string, end client.AttemptEnd) string {
 	}
 	switch end {
 	case client.AttemptExpired:
-		return "(its lease ended by time)"
+		return "(the lease expired)"
 	case client.AttemptLost:
 		return "(the session of its consumer was lost)"
 	case client.AttemptTaken:
-		return "(somebody released its lease)"
+		return "(an operator released the lease)"
+	case client.AttemptPostponed:
+		return "(postponed by its handler)"
 	case client.AttemptLate:
-		return "(too late to begin)"
+		return "(the start deadline passed)"
 	}
-	return "(" + string(end) + ", without a text)"
+	return "(" + string(end) + ", with no error text)"
 }
 
 // Progress is what a handler has said of its work, and for how long that has been so; 0: it has said nothing.

@@ -23,7 +23,7 @@ func TestLengthAndError(t *testing.T) {
 			t.Errorf("%v is %s, not %s", d, got, want)
 		}
 	}
-	if got := Error("\x07", client.AttemptExpired) + Error("", client.AttemptExpired); got != `\a(its lease ended by time)` {
+	if got := Error("\x07", client.AttemptExpired) + Error("", client.AttemptExpired); got != `\a(the lease expired)` {
 		t.Error(got)
 	}
 }

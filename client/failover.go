@@ -1,0 +1,156 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// A cluster elects a new leader in about a second, and every node passes connections on to the leader. The client's
+// part in a fail-over is to notice the loss and to reach a working node, both within 3 s. A frozen node neither refuses
+// nor closes connections, so the client probes a silent connection, and does not wait for one address before it tries
+// the next.
+
+const (
+	// nextAddressAfter is the head start of each attempt to connect, as in RFC 8305.
+	nextAddressAfter = 250 * time.Millisecond
+	// probeAfter is how long a cluster may be silent while requests are open, before the client sends a probe.
+	probeAfter = time.Second
+	// probeTimeout is how long it may stay silent after that.
+	probeTimeout = 1250 * time.Millisecond
+	// failoverTime is how long after the loss of a connection the client retries without backing off further.
+	failoverTime = 10 * time.Second
+
+	clusterCloseGrace = protocol.ClusterCloseGraceMs * time.Millisecond
+)
+
+// failsOver reports whether another broker may take over from the one that the link has lost. Nothing then proves that
+// leases stand still.
+func (l *link) failsOver() bool { return len(l.addrs) > 1 || l.cluster.Load() }
+
+// open returns a greeted connection to the first address that answers. It fails when every address has failed.
+func (l *link) open(ctx context.Context) (*conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, l.connectTimeout())
+	defer cancel()
+	if !l.failsOver() {
+		return l.openAt(ctx, l.addrs[0])
+	}
+	addrs := slices.Concat(l.addrs[l.firstAddr:], l.addrs[:l.firstAddr])
+	if len(addrs) == 1 { // it may be a load balancer, which picks another node for the second attempt
+		addrs = append(addrs, addrs[0])
+	}
+	c, err := l.race(ctx, addrs)
+	if err == nil { // after a loss, this address is the least promising one
+		l.firstAddr = (slices.Index(l.addrs, c.addr) + 1) % len(l.addrs)
+	}
+	return c, err
+}
+
+// race starts an attempt for one address after the other, without ending the earlier ones. While an attempt hangs, the
+// addresses that have failed are tried again, because their nodes may have elected a leader meanwhile.
+func (l *link) race(ctx context.Context, addrs []string) (*conn, error) {
+	type result struct {
+		index int
+		conn  *conn
+		err   error
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	results := make(chan result, len(addrs))
+	var attempts sync.WaitGroup
+	defer func() {
+		cancel()
+		attempts.Wait()
+		close(results)
+		for r := range results {
+			if r.conn != nil {
+				r.conn.close()
+			}
+		}
+	}()
+	running, errs := make([]bool, len(addrs)), make([]error, len(addrs))
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for turn := 0; slices.Contains(errs, nil); {
+		select {
+		case r := <-results:
+			if r.err == nil {
+				return r.conn, nil
+			}
+			if running[r.index] = false; errs[r.index] == nil || ctx.Err() == nil {
+				errs[r.index] = r.err
+			}
+			if turn < len(addrs) {
+				timer.Reset(0)
+			}
+		case <-timer.C:
+			timer.Reset(nextAddressAfter)
+			for range addrs {
+				i := turn % len(addrs)
+				if turn++; running[i] || errs[i] != nil && !worthAnotherDial(errs[i]) {
+					continue
+				}
+				running[i] = true
+				attempts.Go(func() {
+					c, err := l.openAt(ctx, addrs[i])
+					results <- result{i, c, err}
+				})
+				break
+			}
+		}
+	}
+	// A broker's own refusal, such as a missing log-in, says more than the addresses that did not answer.
+	if i := slices.IndexFunc(errs, brokerRefused); i >= 0 {
+		return nil, errs[i]
+	}
+	return nil, addressErrors(errs[:len(l.addrs)])
+}
+
+// brokerRefused reports whether a broker has answered an attempt to connect, and would refuse another one too.
+func brokerRefused(err error) bool {
+	_, insecure := errors.AsType[*TLSError](err)
+	return insecure || saidGoodbye(err) && !worthAnotherDial(err)
+}
+
+// addressErrors holds the error of each address. Unlike errors.Join, it prints them on one line.
+type addressErrors []error
+
+func (e addressErrors) Unwrap() []error { return e }
+
+func (e addressErrors) Error() string {
+	texts := make([]string, len(e))
+	for i, err := range e {
+		texts[i] = err.Error()
+	}
+	return strings.Join(texts, "; ")
+}
+
+// probe is the watchdog's part for a cluster. It returns an error if the leader seems frozen or cut off. The probe is a
+// HELLO, which a leader answers without waiting for its disk or its followers.
+func (c *conn) probe(silent time.Duration) error {
+	l, now := c.link, time.Since(c.born)
+	if sent := time.Duration(c.probed.Load()); time.Duration(c.moved.Load()) < sent {
+		if now-sent < probeTimeout {
+			return nil
+		}
+		return fmt.Errorf("leasemq: the node at %s has not answered for %v", c.addr, silent.Round(time.Millisecond))
+	}
+	if silent >= probeAfter && l.hasPending() {
+		c.probed.Store(int64(now))
+		x := l.newCall(protocol.OpHello, 0, 1<<leastFrameClass)
+		x.frame.b, x.first = l.helloRequest().Append(x.frame.b), true
+		l.forgetful(x, nil)
+	}
+	return nil
+}
+
+func (l *link) hasPending() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.pending) > 0
+}

@@ -1,0 +1,192 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// jobPages goes through the dead letters or the open jobs that match a query. A copy that is made before the first
+// page starts from the beginning.
+type jobPages struct {
+	c       *Client
+	op      protocol.Opcode // LIST_DEAD or LIST_OPEN
+	q       DeadQuery
+	text    string // q.Error in small letters
+	illegal error
+	request protocol.ListOpenRequest // LIST_DEAD sends only its Page
+	dead    uint64                   // the total of the last answer to LIST_DEAD
+	sub     uint32                   // the subscription of the last answer to LIST_OPEN
+	begun   bool
+	sought  bool // the next row is at the place of the message that is asked for, or behind it
+	over    bool
+}
+
+// listedJob is a row of a page.
+type listedJob struct {
+	DeadLetter
+	left time.Duration // until the next attempt of a retrying job
+}
+
+func (c *Client) jobPages(op protocol.Opcode, group string, q DeadQuery) *jobPages {
+	q.Kind = ErrorKind(strings.ToLower(string(q.Kind)))
+	p := &jobPages{c: c, op: op, q: q, text: strings.ToLower(q.Error)}
+	p.request.Page = protocol.ListDeadRequest{Group: group, Topic: q.Topic, Max: protocol.MaxListDead}
+	if !isEnd(q.Kind) && q.Kind != "" {
+		print, err := strconv.ParseUint(string(q.Kind), 16, 64)
+		if err != nil || len(q.Kind) != 16 || print == 0 {
+			p.illegal = fmt.Errorf("invalid error kind %q: must be 16 hexadecimal digits, or how an attempt ended",
+				q.Kind)
+		}
+		p.request.Page.Print = print
+	}
+	return p
+}
+
+// all yields the jobs of all pages, and stops at the first error.
+func (p *jobPages) all(ctx context.Context) iter.Seq2[*listedJob, error] {
+	return func(yield func(*listedJob, error) bool) {
+		for !p.over {
+			page, err := p.next(ctx)
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			for i := range page {
+				if !yield(&page[i], nil) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// next is the next page. It may have no jobs while others follow.
+func (p *jobPages) next(ctx context.Context) ([]listedJob, error) {
+	ask := p.ask
+	if !p.begun && p.q.ID != (MessageID{}) {
+		ask = p.seek
+	}
+	answer, err := ask(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if !p.begun && p.request.Before == 0 {
+		p.request.Before = answer.Position
+	}
+	p.begun, p.sub = true, answer.Sub
+	p.request.Page.From, p.over = answer.Next, !answer.More || p.sought && len(answer.Rows) > 0
+	var page []listedJob
+	for i := range answer.Rows {
+		if x := deadLetter(&answer.Rows[i].DeadLetter); p.fits(&x) {
+			if p.q.Messages {
+				x.Message = new(StoredMessage)
+				x.Message.read(p.op, x.Topic, answer.Rows[i].Record)
+			}
+			page = append(page, listedJob{x, time.Duration(answer.Rows[i].LeftMs) * time.Millisecond})
+		}
+		if answer.Rows[i].MessageID == p.q.ID {
+			p.over = true
+		}
+	}
+	return page, nil
+}
+
+// seek returns the page that begins at the requested message, if the broker knows where that message is. Otherwise it
+// returns the first page, and all pages are searched.
+func (p *jobPages) seek(ctx context.Context) (*protocol.ListOpenAnswer, error) {
+	within, cancel := p.q.within(ctx)
+	defer cancel()
+	m, err := p.c.FindMessage(within, p.q.ID)
+	_, refusal := errors.AsType[*StatusError](err)
+	switch {
+	case refusal, errors.Is(err, ErrMessageNotFound):
+		return p.ask(ctx)
+	case err != nil:
+		return nil, err
+	case m.State != MessageQueued, p.q.Topic != "" && p.q.Topic != m.Topic:
+		return new(protocol.ListOpenAnswer), nil
+	}
+	// A mark contains the id of the subscription, which only a page that has a successor reveals.
+	p.request.Page.Topic, p.request.Page.Max, p.sought = m.Topic, 1, true
+	first, err := p.ask(ctx)
+	if err != nil || !first.More || len(first.Rows) > 0 && first.Rows[0].MessageID == p.q.ID {
+		return first, err // asking for the first page again could return a message that has died since
+	}
+	p.request.Page.From = protocol.DeadMark{Sub: first.Next.Sub, Queue: uint16(m.Queue), Offset: m.Offset}
+	return p.ask(ctx)
+}
+
+// ask makes the request. The answer points into memory of its own.
+func (p *jobPages) ask(ctx context.Context) (*protocol.ListOpenAnswer, error) {
+	if err := cmp.Or(p.illegal, p.request.Validate()); err != nil {
+		return nil, refused(p.op, err)
+	}
+	ctx, cancel := p.q.within(ctx)
+	defer cancel()
+	p.request.Page.Bodies = p.q.Messages
+	answer := new(protocol.ListOpenAnswer)
+	if p.op == protocol.OpListOpen {
+		return answer, p.c.link.whole(ctx, p.op, &p.request, answer)
+	}
+	var dead protocol.ListDeadAnswer
+	if err := p.c.link.whole(ctx, p.op, &p.request.Page, &dead); err != nil {
+		return nil, err
+	}
+	p.dead, answer.More, answer.Next = dead.Dead, dead.More, dead.Next
+	answer.Rows = make([]protocol.OpenMessage, len(dead.Rows))
+	for i := range dead.Rows {
+		answer.Rows[i].DeadLetter = dead.Rows[i]
+	}
+	return answer, nil
+}
+
+// within is ctx for one request.
+func (q *DeadQuery) within(ctx context.Context) (context.Context, context.CancelFunc) {
+	return answerWithin(ctx, q.AnswerWithin)
+}
+
+// answerWithin limits the time of one request; 0: it has no limit.
+func answerWithin(ctx context.Context, within time.Duration) (context.Context, context.CancelFunc) {
+	if within <= 0 {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, within)
+}
+
+func (p *jobPages) fits(x *DeadLetter) bool {
+	q := &p.q
+	switch {
+	case q.ID != (MessageID{}) && x.ID != q.ID,
+		q.Key != "" && x.Key != q.Key,
+		q.Kind != "" && x.Kind != q.Kind,
+		!q.DiedAfter.IsZero() && !x.DiedAt.After(q.DiedAfter),
+		!q.DiedBefore.IsZero() && !x.DiedAt.Before(q.DiedBefore),
+		p.text != "" && !strings.Contains(strings.ToLower(x.Error), p.text):
+		return false
+	}
+	return true
+}
+
+func deadLetter(r *protocol.DeadLetter) DeadLetter {
+	x := DeadLetter{
+		ID: r.MessageID, Topic: r.Topic, Queue: int(r.Queue), Offset: r.Offset, Token: r.Token, Key: r.Key,
+		BornAt: time.UnixMilli(int64(r.BornMs)), Bytes: int(r.Bytes),
+		Attempts: int(r.Attempts), Failures: int(r.Failures), Expiries: int(r.Expiries), SessionLosses: int(r.SessionLosses),
+		End: attemptEndOf(r.End), Error: r.Error, ConsumerID: r.ConsumerID,
+	}
+	if r.DiedMs != 0 {
+		x.DiedAt = time.UnixMilli(int64(r.DiedMs))
+	}
+	if x.Kind = ErrorKind(x.End); r.Print != 0 {
+		x.Kind = ErrorKind(fmt.Sprintf("%016x", r.Print))
+	}
+	return x
+}

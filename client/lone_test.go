@@ -1,0 +1,227 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// lent returns a producer whose next Send borrows the connection, and a function that tells how many sends have done so.
+func lent(t *testing.T, b *fakeBroker) (*Client, *Producer, *peer, func() uint32) {
+	c, broker := b.client(Options{})
+	synctest.Wait()
+	loan := &c.link.conn.loan
+	loan.possible = true // the fake broker always reads
+	p := c.Producer(ProducerOptions{})
+	for i := range uint64(lendAfter) {
+		sendOne(t, p, broker, i)
+	}
+	return c, p, broker, loan.uses.Load
+}
+
+func sendOne(t *testing.T, p *Producer, broker *peer, offset uint64) {
+	t.Helper()
+	wait := sending(p, t.Context(), &Message{Topic: "t"})
+	broker.stored(broker.expect(protocol.OpSend, nil), offset)
+	wantOffset(t, wait, offset)
+	synctest.Wait()
+}
+
+func wantOffset(t *testing.T, wait func() (SendResult, error), offset uint64) {
+	t.Helper()
+	if r, err := wait(); err != nil || r.Offset != offset {
+		t.Fatalf("offset %d and error %v, want offset %d", r.Offset, err, offset)
+	}
+}
+
+func TestLoneSenderBorrowsTheConnectionUntilItPauses(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		_, p, broker, borrowed := lent(t, b)
+		for i := range uint64(10) {
+			sendOne(t, p, broker, 100+i)
+			time.Sleep(lendFor / 3)
+		}
+		time.Sleep(2 * lendFor)
+		sendOne(t, p, broker, 200)
+		if n := borrowed(); n != 10 {
+			t.Errorf("%d sends borrowed the connection, want 10", n)
+		}
+		nothingLeft(t, p)
+	})
+}
+
+func TestBorrowerReturnsWhenItsContextEnds(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		_, p, broker, borrowed := lent(t, b)
+		ctx, cancel := context.WithCancel(t.Context())
+		wait, began := sending(p, ctx, &Message{Topic: "t"}), time.Now()
+		late := broker.expect(protocol.OpSend, nil)
+		cancel()
+		_, err := wait()
+		wantErr(t, err, context.Canceled, ErrOutcomeUnknown)
+		if borrowed() != 1 || time.Since(began) != 0 {
+			t.Errorf("%d sends borrowed the connection, and the send returned after %v", borrowed(), time.Since(began))
+		}
+		broker.stored(late, 7)
+		sendOne(t, p, broker, 8)
+	})
+}
+
+func TestBorrowerSendsNothingIfItsContextHasEnded(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		_, p, broker, borrowed := lent(t, b)
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		_, err := p.Send(ctx, &Message{Topic: "t"})
+		broker.quiet()
+		wantErr(t, err, context.Canceled)
+		notErr(t, err, ErrOutcomeUnknown)
+		if sendOne(t, p, broker, 8); borrowed() != 2 {
+			t.Errorf("%d sends borrowed the connection, want 2", borrowed())
+		}
+		nothingLeft(t, p)
+	})
+}
+
+func TestOtherCallsDoNotWaitForTheBorrower(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		_, p, broker, borrowed := lent(t, b)
+		first, began := sending(p, t.Context(), &Message{Topic: "t"}), time.Now()
+		slow := broker.expect(protocol.OpSend, nil)
+		sendOne(t, p, broker, 9)
+		if borrowed() != 1 || time.Since(began) != 0 {
+			t.Errorf("%d sends borrowed the connection, and the second took %v", borrowed(), time.Since(began))
+		}
+		broker.stored(slow, 8)
+		wantOffset(t, first, 8)
+	})
+}
+
+func TestBorrowerLeavesOtherFramesToTheReader(t *testing.T) {
+	answer := func(r request) []byte {
+		h := protocol.Header{Opcode: r.Opcode, Flags: protocol.FlagAnswer, RequestID: r.RequestID}
+		b := (&protocol.SendAnswer{Results: []protocol.SendResult{{Offset: 8}}}).Append(protocol.BeginFrame(nil, h))
+		protocol.EndFrame(b, 0)
+		return b
+	}
+	drain := protocol.BeginFrame(nil, protocol.Header{Opcode: protocol.OpDrain, Flags: protocol.FlagPush})
+	for name, pieces := range map[string]func(a []byte) [][]byte{
+		"push first":    func(a []byte) [][]byte { return [][]byte{drain, a} },
+		"push behind":   func(a []byte) [][]byte { return [][]byte{slices.Concat(a, drain)} },
+		"cut in header": func(a []byte) [][]byte { return [][]byte{a[:5], slices.Concat(a[5:], drain)} },
+		"cut in body":   func(a []byte) [][]byte { return [][]byte{a[:len(a)-1], slices.Concat(a[len(a)-1:], drain)} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, b *fakeBroker) {
+				c, p, broker, borrowed := lent(t, b)
+				wait, began := sending(p, t.Context(), &Message{Topic: "t"}), time.Now()
+				for _, piece := range pieces(answer(broker.expect(protocol.OpSend, nil))) {
+					broker.raw(piece)
+					synctest.Wait()
+				}
+				wantOffset(t, wait, 8)
+				if draining := c.link.draining.Load(); !draining || borrowed() != 1 || time.Since(began) != 0 {
+					t.Errorf("push seen: %v; %d sends borrowed; took %v", draining, borrowed(), time.Since(began))
+				}
+			})
+		})
+	}
+}
+
+func TestLostConnectionIsNoticedWhileItIsLent(t *testing.T) {
+	for _, when := range []string{"idle", "before the write", "before the answer"} {
+		t.Run(when, func(t *testing.T) {
+			bubble(t, func(t *testing.T, b *fakeBroker) {
+				c, p, broker, _ := lent(t, b)
+				send := func() func() (SendResult, error) { return sending(p, t.Context(), &Message{Topic: "t"}) }
+				var wait func() (SendResult, error)
+				switch old := c.link.conn; when {
+				case "idle":
+					broker.close()
+					time.Sleep(2 * lendFor)
+					synctest.Wait()
+					if old.err == nil {
+						t.Fatal("the client has not noticed the loss")
+					}
+					wait = send()
+				case "before the write":
+					broker.close()
+					wait = send()
+				default:
+					wait = send()
+					broker.expect(protocol.OpSend, nil)
+					broker.close()
+				}
+				broker = b.accept()
+				broker.stored(broker.expect(protocol.OpSend, nil), 8)
+				wantOffset(t, wait, 8)
+				nothingLeft(t, p)
+			})
+		})
+	}
+}
+
+func TestCloseEndsABorrowersSend(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		c, p, broker, _ := lent(t, b)
+		wait := sending(p, t.Context(), &Message{Topic: "t"})
+		broker.expect(protocol.OpSend, nil)
+		c.Close()
+		_, err := wait()
+		wantErr(t, err, ErrClosed)
+	})
+}
+
+// Over real TCP, a second sender keeps interrupting the first. Each must get the answers to its own messages.
+func TestLoansChangeHandsOverTCP(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	ok(t, err)
+	defer listener.Close()
+	log := newSendLog(t)
+	var running sync.WaitGroup
+	defer running.Wait()
+	running.Go(func() {
+		nc, err := listener.Accept()
+		if err != nil {
+			return
+		}
+		defer nc.Close()
+		broker := &peer{t: t, conn: nc}
+		for r, err := readRequest(nc); err == nil; r, err = readRequest(nc) {
+			if r.Opcode == protocol.OpHello {
+				broker.answer(r, protocol.OK, &protocol.HelloAnswer{Version: protocol.Version, CreditBytes: 1 << 20})
+			} else {
+				broker.answer(r, protocol.OK, log.store(r))
+			}
+		}
+	})
+	c, err := Dial(t.Context(), listener.Addr().String(), Options{})
+	ok(t, err)
+	defer c.Close()
+	p := c.Producer(ProducerOptions{})
+	send := func(key string) {
+		r, err := p.Send(t.Context(), &Message{Topic: "t", Key: key})
+		log.mu.Lock()
+		defer log.mu.Unlock()
+		if err != nil || log.stored[r.Offset] != key {
+			t.Errorf("%s got offset %d and error %v", key, r.Offset, err)
+		}
+	}
+	var others sync.WaitGroup
+	for i := range 2000 {
+		if send(fmt.Sprint("a", i)); i%10 == 9 {
+			others.Go(func() { send(fmt.Sprint("b", i)) })
+		}
+	}
+	others.Wait()
+	if len(log.stored) != 2200 || log.repeated != 0 {
+		t.Errorf("%d messages were stored, and %d repeated", len(log.stored), log.repeated)
+	}
+}

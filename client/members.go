@@ -1,0 +1,128 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// Member is one node of a cluster, as the leader sees it.
+type Member struct {
+	Name     string
+	Addr     string // of its peer port, which is not for clients
+	Role     protocol.Role
+	Term     uint64        // the newest Raft term in which the member is known to have taken part
+	Position uint64        // the end of the log that it is known to have stored, in bytes
+	LagBytes uint64        // how far Position is behind the end of the leader's log
+	Silent   time.Duration // since the leader last heard from it; 0 for the leader
+
+	Lag       time.Duration // between the oldest entry that it lacks and the newest; 0 if Position is 0
+	ClockSkew time.Duration // by how much its wall clock is ahead of the leader's
+	Voter     bool          // it counts towards the majority, even while it is unreachable
+	DiskShort bool          // its disk has no room for new messages
+	Diverged  bool          // its state differed from the leader's at the newest comparison
+}
+
+// ClusterStatus is a cluster as its leader sees it. The totals begin with the start of the leader's process.
+type ClusterStatus struct {
+	Members       []Member      // sorted by name; empty for a single broker
+	LeaderChanges uint64        // including the election of this leader
+	CommitTime    time.Duration // mean time from proposing an entry to its commit by a majority
+}
+
+// Leader returns the member that leads, or the zero Member for a single broker.
+func (s *ClusterStatus) Leader() Member {
+	for _, m := range s.Members {
+		if m.Role == protocol.RoleLeader {
+			return m
+		}
+	}
+	return Member{}
+}
+
+// Cluster describes the cluster. A single broker has no members.
+func (c *Client) Cluster(ctx context.Context) (*ClusterStatus, error) {
+	var a protocol.ListMembersAnswer
+	if err := c.admin(ctx, protocol.OpListMembers, nil, nil, &a); err != nil && !errors.Is(err, ErrUnsupported) {
+		return nil, err
+	}
+	s := &ClusterStatus{
+		Members: make([]Member, len(a.Members)), LeaderChanges: a.LeaderChanges,
+		CommitTime: time.Duration(a.CommitUs) * time.Microsecond,
+	}
+	for i, m := range a.Members {
+		s.Members[i] = Member{
+			Name: m.Name, Addr: m.Addr, Role: m.Role, Term: m.Term, Position: m.Position, LagBytes: m.LagBytes,
+			Silent: time.Duration(m.ContactMs) * time.Millisecond, Lag: time.Duration(m.LagMs) * time.Millisecond,
+			ClockSkew: time.Duration(m.SkewMs) * time.Millisecond,
+			Voter:     m.Voter, DiskShort: m.DiskShort, Diverged: m.Diverged,
+		}
+	}
+	return s, nil
+}
+
+// Members returns the Members of Cluster.
+func (c *Client) Members(ctx context.Context) ([]Member, error) {
+	s, err := c.Cluster(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return s.Members, nil
+}
+
+// leaderPollEvery is how often TransferLead asks an old leader whether it still leads.
+const leaderPollEvery = 10 * time.Millisecond
+
+// TransferLead passes the lead to a node, or to the follower that has the most of the log if node is "". It returns the
+// old and the new leader when the new one has answered. They are equal if node leads already. A cluster abandons a
+// transfer to a node that is too slow without saying so, so ctx should have a deadline.
+//
+// Errors: ErrInvalid if the node cannot lead, ErrUnsupported from a single broker, ErrNotAllowed without the right to
+// manage everything, and ErrOutcomeUnknown if ctx ends after the transfer has begun. It is also an error if another
+// node than the named one wins the election.
+func (c *Client) TransferLead(ctx context.Context, node string) (from, to string, err error) {
+	s, err := c.Cluster(ctx)
+	if err != nil {
+		return "", "", err
+	}
+	old := s.Leader()
+	// The old leader may close the connection before it answers.
+	if err := c.changeCluster(ctx, protocol.TransferLead, node); err != nil && !errors.Is(err, ErrOutcomeUnknown) {
+		return "", "", err
+	}
+	for {
+		if s, err = c.Cluster(ctx); err != nil {
+			return "", "", fmt.Errorf("%w: no new leader has answered: %w", ErrOutcomeUnknown, err)
+		}
+		switch now := s.Leader(); {
+		case now.Name == "": // the old leader is stepping down
+		case now.Name == node, node == "" && now.Name != old.Name:
+			return old.Name, now.Name, nil
+		case now.Term > old.Term:
+			return "", "", fmt.Errorf("leasemq: the transfer has failed: node %q won the election", now.Name)
+		}
+		select {
+		case <-time.After(leaderPollEvery):
+		case <-ctx.Done():
+			return "", "", fmt.Errorf("%w: node %q still leads: %w", ErrOutcomeUnknown, old.Name, ctx.Err())
+		}
+	}
+}
+
+// RemoveMember removes a node from the cluster, and returns when that is committed. The node stops if it is running,
+// and can join again only with an empty data directory.
+//
+// Errors: ErrInvalid if the node is the leader or no member, if no majority would be left, or if another change is
+// under way; ErrUnsupported from a single broker; ErrNotAllowed without the right to manage everything; and
+// ErrOutcomeUnknown, after which Members shows whether the node was removed.
+func (c *Client) RemoveMember(ctx context.Context, node string) error {
+	return c.changeCluster(ctx, protocol.RemoveMember, node)
+}
+
+func (c *Client) changeCluster(ctx context.Context, change protocol.ClusterChange, node string) error {
+	r := protocol.ChangeClusterRequest{Change: change, Node: node}
+	return c.admin(ctx, protocol.OpChangeCluster, r.Validate(), &r, nil)
+}
