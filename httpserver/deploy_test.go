@@ -2,13 +2,13 @@ package httpserver
 
 import (
 	"encoding/json"
-	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/goccy/go-yaml"
 )
 
 var metricName = regexp.MustCompile(`\bleasemq_[a-z0-9_]+`)
@@ -69,38 +69,53 @@ func TestDashboardIsWhole(t *testing.T) {
 	}
 }
 
-// TestAlertOfQueuesWithoutOwner: it comes after a minute, and not for a group that has no consumer at all.
-func TestAlertOfQueuesWithoutOwner(t *testing.T) {
+const alertTestsFile = "../deploy/prometheus/alerts_test.yml"
+
+func TestAlertRulesPassTheirUnitTests(t *testing.T) {
 	program, err := exec.LookPath("promtool")
 	if err != nil {
 		t.Skip("there is no promtool")
 	}
-	rules, err := filepath.Abs("../deploy/prometheus/alerts.yml")
-	if err != nil {
-		t.Fatal(err)
-	}
-	file := filepath.Join(t.TempDir(), "test.yml")
-	text := fmt.Sprintf(`rule_files: [%q]
-evaluation_interval: 15s
-tests:
-  - interval: 15s
-    input_series:
-      - {series: 'leasemq_group_queues_unowned{group="works",topic="mails"}', values: '4x20'}
-      - {series: 'leasemq_group_sessions{group="works",topic="mails"}', values: '2x20'}
-      - {series: 'leasemq_group_queues_unowned{group="gone",topic="mails"}', values: '4x20'}
-      - {series: 'leasemq_group_sessions{group="gone",topic="mails"}', values: '0x20'}
-    alert_rule_test:
-      - {eval_time: 45s, alertname: LeasemqQueuesWithoutOwner, exp_alerts: []}
-      - eval_time: 2m
-        alertname: LeasemqQueuesWithoutOwner
-        exp_alerts:
-          - exp_labels: {severity: warning, group: works, topic: mails}
-            exp_annotations: {summary: "works has consumers, and none of them has 4 of the queues of mails.", command: leasemq group offsets works}
-`, rules)
-	if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
-		t.Fatal(err)
-	}
-	if out, err := exec.Command(program, "test", "rules", file).CombinedOutput(); err != nil {
+	if out, err := exec.Command(program, "test", "rules", alertTestsFile).CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
+	}
+}
+
+func TestEveryAlertFiresInAUnitTest(t *testing.T) {
+	var rules struct {
+		Groups []struct{ Rules []struct{ Alert string } }
+	}
+	var unit struct {
+		Tests []struct {
+			Cases []struct {
+				Alert  string `yaml:"alertname"`
+				Firing []any  `yaml:"exp_alerts"`
+			} `yaml:"alert_rule_test"`
+		}
+	}
+	for path, into := range map[string]any{"../deploy/prometheus/alerts.yml": &rules, alertTestsFile: &unit} {
+		text, err := os.ReadFile(path)
+		if err == nil {
+			err = yaml.Unmarshal(text, into)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	fires := map[string]bool{}
+	for _, test := range unit.Tests {
+		for _, c := range test.Cases {
+			fires[c.Alert] = fires[c.Alert] || len(c.Firing) > 0
+		}
+	}
+	if !fires["LeasemqDown"] {
+		t.Error("no alert fires for a dead broker")
+	}
+	for _, group := range rules.Groups {
+		for _, rule := range group.Rules {
+			if !fires[rule.Alert] {
+				t.Errorf("%s has no case in which %s fires", alertTestsFile, rule.Alert)
+			}
+		}
 	}
 }

@@ -15,12 +15,12 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-var update = flag.Bool("update", false, "write the list of metrics in OPERATIONS.md anew")
+var update = flag.Bool("update", false, "write the list of metrics in docs/reference/metrics.md")
 
 const (
-	document  = "../docs/OPERATIONS.md"
-	listBegin = "<!-- metrics: written by go test ./httpserver -update -->\n"
-	listEnd   = "<!-- end of metrics -->\n"
+	document  = "../docs/reference/metrics.md"
+	listBegin = "<!-- begin generated metrics -->\n"
+	listEnd   = "<!-- end generated metrics -->\n"
 )
 
 // telling is a broker that tells every figure that makes a metric.
@@ -45,6 +45,13 @@ func (*telling) Distributions() (list []broker.Distribution) {
 	return list
 }
 
+func (*telling) Members() []protocol.Member {
+	return []protocol.Member{
+		{Name: "a", Role: protocol.RoleLeader, Voter: true, DiskShort: true},
+		{Name: "b", LagBytes: 7, LagMs: 1500, SkewMs: -250, Diverged: true},
+	}
+}
+
 func (*telling) EachGroup(_ []string, visit func(*broker.GroupFigures) bool) {
 	visit(&broker.GroupFigures{Group: "g", Topic: "t"})
 }
@@ -67,16 +74,22 @@ func metricNames(t *testing.T) map[string]*dto.MetricFamily {
 	return all
 }
 
-// TestMetricsAreDocumented: OPERATIONS.md lists every metric with its labels and its help.
-func TestMetricsAreDocumented(t *testing.T) {
+func TestReferenceMetrics(t *testing.T) {
 	all := metricNames(t)
-	list := "\n| metric | labels | |\n|---|---|---|\n"
+	stats := map[string]string{}
+	for _, f := range figures {
+		if stats[f.metric] = "`" + f.stat + "`"; f.label != "" {
+			stats[f.metric] = "`" + strings.TrimSuffix(f.stat, strings.ReplaceAll(f.value, "-", "_")) + "*`"
+		}
+	}
+	list := "\n| Metric | Type | Labels | Statistic | Description |\n|---|---|---|---|---|\n"
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		var labels []string
 		for _, l := range all[name].Metric[0].Label {
 			labels = append(labels, l.GetName())
 		}
-		list += fmt.Sprintf("| `%s` | %s | %s |\n", name, strings.Join(labels, ", "), all[name].GetHelp())
+		list += fmt.Sprintf("| `%s` | %s | %s | %s | %s |\n", name, strings.ToLower(all[name].GetType().String()),
+			strings.Join(labels, ", "), stats[name], all[name].GetHelp())
 	}
 	list += "\n"
 	b, err := os.ReadFile(document)
@@ -95,6 +108,6 @@ func TestMetricsAreDocumented(t *testing.T) {
 			t.Fatal(err)
 		}
 	default:
-		t.Errorf("%s does not list the metrics as they are: run go test ./httpserver -update", document)
+		t.Errorf("%s is out of date; run: go test ./cmd/leasemq ./httpserver -run TestReference -update", document)
 	}
 }

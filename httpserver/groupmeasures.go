@@ -17,32 +17,38 @@ type measureMetric struct {
 }
 
 var measureMetrics = []measureMetric{
-	{"leasemq_group_attempts_failed_total", "Attempts whose holders said that they have failed.",
+	{"leasemq_group_attempts_failed_total", "Attempts that a consumer reported as failed.",
 		func(f *broker.GroupMeasures) uint64 { return f.Failures }},
 	{"leasemq_group_dead_letters_made_total", "Messages that became dead letters.",
 		func(f *broker.GroupMeasures) uint64 { return f.Died }},
-	{"leasemq_group_leases_expired_session_alive_total", "Leases that ended by time while the session of their holder lived.",
+	{"leasemq_group_leases_expired_session_alive_total", "Leases that expired while the consumer's session was alive.",
 		func(f *broker.GroupMeasures) uint64 { return f.ExpiredAlive }},
-	{"leasemq_group_acks_near_lease_end_total", "Messages acked when more than 0.8 of a lease was over that was never extended.",
+	{"leasemq_group_acks_near_lease_end_total", "Messages acked in the last 20% of a lease that was never renewed.",
 		func(f *broker.GroupMeasures) uint64 { return f.AckedLate }},
-	{"leasemq_group_lease_renewals_total", "Leases that were extended.",
+	{"leasemq_group_lease_renewals_total", "Successful lease renewals.",
 		func(f *broker.GroupMeasures) uint64 { return f.Renewals }},
-	{"leasemq_group_lease_renewals_refused_total", "Leases that were to be extended, and were not.",
+	{"leasemq_group_lease_renewals_refused_total",
+		"Renewals refused because the lease was lost or the group's rules allow no more.",
 		func(f *broker.GroupMeasures) uint64 { return f.RenewalsRefused }},
-	{"leasemq_group_lease_renewals_used_up_total", "Those of them that the rules of the group did not allow.",
+	{"leasemq_group_lease_renewals_used_up_total", "Renewals refused because the group's rules allow no more.",
 		func(f *broker.GroupMeasures) uint64 { return f.RenewalsUsedUp }},
-	{"leasemq_group_heartbeats_near_timeout_total", "Heartbeats that came when more than 0.8 of the timeout of their session was over.",
+	{"leasemq_group_heartbeats_near_timeout_total", "Heartbeats that arrived in the last 20% of the session timeout.",
 		func(f *broker.GroupMeasures) uint64 { return f.HeartbeatsNearEnd }},
-	{"leasemq_group_sessions_found_stalled_total", "How often a session of the group was found to be stalled.",
+	{"leasemq_group_sessions_found_stalled_total", "Times that a session was marked as stalled.",
 		func(f *broker.GroupMeasures) uint64 { return f.FoundStalled }},
 }
 
 var (
-	groupWork        = desc("leasemq_group_lease_work_seconds", "Time from the delivery of a message to its ack.", "group")
-	groupLate        = desc("leasemq_group_heartbeat_lateness_seconds", "By how much heartbeats came later than their interval: pauses of workers, or of the network.", "group")
-	groupRedelivered = desc("leasemq_group_messages_redelivered_total", "Messages given out again that somebody may have begun with, by how the lease before ended.", "group", "cause")
-	groupStalled     = desc("leasemq_group_sessions_stalled", "Sessions of the group that hold messages, finish none and tell of no progress.", "group")
-	groupOldest      = desc("leasemq_group_lease_oldest_seconds", "For how long the message has been held that is held for longest; 0: none is.", "group")
+	groupWork = desc("leasemq_group_lease_work_seconds",
+		"Time from the delivery of a message to its ack.", "group")
+	groupLate = desc("leasemq_group_heartbeat_lateness_seconds",
+		"Delay of heartbeats beyond their interval, caused by pauses of workers or the network.", "group")
+	groupRedelivered = desc("leasemq_group_messages_redelivered_total",
+		"Messages delivered again, by the reason why the previous lease ended.", "group", "cause")
+	groupStalled = desc("leasemq_group_sessions_stalled",
+		"Sessions that have leases but neither finish a job nor report progress.", "group")
+	groupOldest = desc("leasemq_group_lease_oldest_seconds",
+		"Age of the group's oldest lease, or 0 if there is none.", "group")
 )
 
 // measuresCollector makes the metrics of groups that have consumers, or have had some since the broker started.

@@ -39,6 +39,11 @@ func (s *Server) condition() condition {
 	case b.Withholds() > 0:
 		return condition{draining, "no messages are given out, so that the broker can be stopped", true}
 	}
+	if node, ok := b.(interface{ Unready() string }); ok {
+		if why := node.Unready(); why != "" {
+			return condition{state: recovering, why: why}
+		}
+	}
 	if why := b.SendsRefused(); why != "" {
 		return condition{readOnly, why, true}
 	}

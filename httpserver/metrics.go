@@ -22,24 +22,34 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 }
 
 var (
-	buildInfo = desc("leasemq_build_info", "1, with the version of the broker.", "version", "goversion")
-	stateInfo = desc("leasemq_state", "1 for the state that the broker is in, as /readyz names it; 0 for the others.", "state")
+	buildInfo = desc("leasemq_build_info",
+		"Always 1. The labels have the versions of the broker and of Go.", "version", "goversion")
+	stateInfo = desc("leasemq_state",
+		"1 for the current state of the broker, as /readyz reports it, and 0 for the other states.", "state")
 
-	messagesReady      = desc("leasemq_messages_ready", "Messages that consumers could have at this moment, of all groups.")
-	messagesBackingOff = desc("leasemq_messages_backing_off", "Messages that failed or expired and are not to be had yet, of all groups.")
-	messagesForKeys    = desc("leasemq_messages_waiting_for_keys", "Messages that wait until their order key has room, of all groups.")
-	messagesOldest     = desc("leasemq_messages_ready_oldest_seconds", "Age of the oldest message that consumers could have at this moment: since it became visible.")
-	leaseOldest        = desc("leasemq_lease_oldest_seconds", "For how long the message has been held that is held for longest, of all groups; 0: none is.")
-	logBytes           = desc("leasemq_log_bytes", "Size of the log.")
+	messagesReady      = desc("leasemq_messages_ready", "Ready messages in all groups.")
+	messagesBackingOff = desc("leasemq_messages_backing_off",
+		"Retrying messages in all groups, which wait for their next attempt.")
+	messagesForKeys = desc("leasemq_messages_waiting_for_keys",
+		"Blocked messages in all groups, which wait for their order key.")
+	messagesUnread = desc("leasemq_messages_unread",
+		"Messages in topics that no group is bound to, excluding dead-letter topics.")
+	messagesOldest = desc("leasemq_messages_ready_oldest_seconds",
+		"Age of the oldest ready message, measured from when it was sent or due.")
+	leaseOldest = desc("leasemq_lease_oldest_seconds",
+		"Age of the oldest lease in any group, or 0 if there is none.")
+	logBytes = desc("leasemq_log_bytes", "Size of the log.")
 
-	requestTime       = desc("leasemq_request_duration_seconds", "Requests that have ended, and the time from their read to their answer; pops may wait.", "type")
+	requestTime = desc("leasemq_request_duration_seconds",
+		"Time from reading a request to answering it. For pops, this includes waiting for a message.", "type")
 	requestsRefused   = desc("leasemq_requests_refused_total", "Requests answered with an error, by type.", "type")
-	requestsAbandoned = desc("leasemq_requests_unanswered_total", "Requests whose connection was closed before their answer.", "type")
-	requestBytes      = desc("leasemq_request_received_bytes_total", "Bytes of requests.", "type")
-	answerBytes       = desc("leasemq_request_sent_bytes_total", "Bytes of answers.", "type")
-	refusals          = desc("leasemq_refusals_total", "Requests answered with an error, by its status.", "status")
+	requestsAbandoned = desc("leasemq_requests_unanswered_total",
+		"Requests whose connection closed before the response.", "type")
+	requestBytes = desc("leasemq_request_received_bytes_total", "Bytes received in requests.", "type")
+	answerBytes  = desc("leasemq_request_sent_bytes_total", "Bytes sent in responses.", "type")
+	refusals     = desc("leasemq_refusals_total", "Requests answered with an error, by status.", "status")
 
-	limit = desc("leasemq_limit", "Limits in force. Most can be set by the broker's --limit.", "name")
+	limit = desc("leasemq_limit", "Current value of each limit. Most limits can be set with --limit.", "name")
 )
 
 // brokerCollector makes the metrics of the broker. It describes none: which there are depends on what was asked of the
@@ -61,6 +71,7 @@ func (c brokerCollector) Collect(ch chan<- prometheus.Metric) {
 		collectGroups(ch, b)
 		collectStats(ch, b.Stats())
 		collectDistributions(ch, b.Distributions())
+		collectMembers(ch, b)
 	})
 }
 
@@ -69,6 +80,7 @@ func collectGroups(ch chan<- prometheus.Metric, b Broker) {
 	ch <- gauge(messagesReady, float64(all.Ready))
 	ch <- gauge(messagesBackingOff, float64(all.BackingOff))
 	ch <- gauge(messagesForKeys, float64(all.ForKeys))
+	ch <- gauge(messagesUnread, float64(all.Unread))
 	ch <- gauge(messagesOldest, all.Oldest.Seconds())
 	oldest := time.Duration(0)
 	for _, age := range b.OldestLeases() {

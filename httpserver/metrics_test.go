@@ -36,7 +36,7 @@ func parse(t *testing.T, text string) map[string]*dto.MetricFamily {
 	}
 	for name, f := range families {
 		for _, m := range f.Metric {
-			if v := valueOf(m); v < 0 || math.IsNaN(v) {
+			if v := valueOf(m); v < 0 && !strings.HasSuffix(name, "_skew_seconds") || math.IsNaN(v) {
 				t.Errorf("%s is %v", name, v)
 			}
 		}
@@ -151,7 +151,7 @@ func TestMetricsOfABroker(t *testing.T) {
 	known := map[string]bool{}
 	for _, f := range figures {
 		known[f.stat] = true
-		if got[f.metric] == nil {
+		if got[f.metric] == nil && !strings.HasPrefix(f.stat, "cluster_") { // a single broker has none of these
 			t.Errorf("%s is made of %s, which the broker does not tell", f.metric, f.stat)
 		}
 	}

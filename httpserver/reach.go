@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync/atomic"
 )
@@ -57,29 +58,37 @@ func hostOf(addr string) netip.Addr {
 
 // checkHost refuses requests for another host where the server listens on the loopback: a page of another site may have
 // its name point here, to have the user's browser read what it may not. Elsewhere there is no console without TLS, and with
-// it browsers compare the name with the certificate.
-func checkHost(addr net.Addr, next http.Handler) http.Handler {
+// it browsers compare the name with the certificate. proxied are the host names that a reverse proxy may pass on.
+func checkHost(addr net.Addr, next http.Handler, proxied ...string) http.Handler {
 	if tcp, ok := addr.(*net.TCPAddr); !ok || !tcp.IP.IsLoopback() {
 		return next
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !isLoopback(r.Host) {
-			sayText(w, http.StatusForbidden, "the request is for another host than this machine: ask for localhost or 127.0.0.1")
+		host := hostName(r.Host)
+		isProxied := slices.ContainsFunc(proxied, func(x string) bool { return strings.EqualFold(hostName(x), host) })
+		if !isLoopback(host) && !isProxied {
+			sayText(w, http.StatusForbidden, "the request is for another host than this machine: "+
+				"ask for localhost or 127.0.0.1. Behind a reverse proxy, add the host name to the broker's setting http-host")
 			return
 		}
 		next.ServeHTTP(w, r)
 	})
 }
 
-// isLoopback tells whether HOST or HOST:PORT names this machine's loopback.
-func isLoopback(host string) bool {
+// hostName returns HOST or HOST:PORT without the port, and without the brackets of an IPv6 address.
+func hostName(host string) string {
 	if name, _, err := net.SplitHostPort(host); err == nil {
-		host = name
+		return name
 	}
+	return strings.Trim(host, "[]")
+}
+
+// isLoopback reports whether a host name is that of this machine's loopback.
+func isLoopback(host string) bool {
 	if strings.EqualFold(host, "localhost") {
 		return true
 	}
-	ip, err := netip.ParseAddr(strings.Trim(host, "[]"))
+	ip, err := netip.ParseAddr(host)
 	return err == nil && ip.Unmap().IsLoopback()
 }
 

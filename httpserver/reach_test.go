@@ -29,6 +29,14 @@ type farConn struct {
 
 func (c farConn) RemoteAddr() net.Addr { return c.from }
 
+// SetReadDeadline ignores deadlines in the future, so that the server never closes a connection for its silence.
+func (c farConn) SetReadDeadline(t time.Time) error {
+	if t.After(time.Now()) {
+		t = time.Time{}
+	}
+	return c.TCPConn.SetReadDeadline(t)
+}
+
 func (l *farListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
@@ -192,12 +200,27 @@ func TestConnectionsThatSayNothing(t *testing.T) {
 	}
 	select {
 	case <-closed:
-	case <-time.After(readTime / 2):
+	case <-time.After(patience):
 		t.Error("one machine has more connections than it may")
 	}
 	far.last.Store(8)
 	if r, text := ask(t, visitor, "https://"+l.Addr().String()+"/healthz", "", ""); r.StatusCode != http.StatusOK {
 		t.Errorf("another machine gets %d %s", r.StatusCode, text)
+	}
+}
+
+func TestSilentConnectionsGiveWay(t *testing.T) {
+	l := listen(t)
+	_, visitor := startTLS(t, l, Options{})
+	for range mostConnections {
+		c, err := net.Dial("tcp", l.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+	}
+	if r, text := ask(t, visitor, "https://"+l.Addr().String()+"/healthz", "", ""); r.StatusCode != http.StatusOK {
+		t.Errorf("got %d %s", r.StatusCode, text)
 	}
 }
 

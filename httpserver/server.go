@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 
@@ -21,6 +22,8 @@ import (
 )
 
 // Broker is what the server asks. A *broker.Engine is one.
+//
+// A node of a cluster also has the method Unready() string. While that returns a reason, the node counts as recovering.
 type Broker interface {
 	// Err is why the broker has failed; nil: it has not.
 	Err() error
@@ -54,7 +57,10 @@ type Options struct {
 	MetricsToken string
 	// Anywhere tells other machines all that this one is told, but for the console.
 	Anywhere bool
-	Logger   *slog.Logger
+	// Hosts is a comma-separated list of the names that a server on the loopback accepts in the Host header, in
+	// addition to localhost. A reverse proxy that passes the header on needs them. Ports are ignored.
+	Hosts  string
+	Logger *slog.Logger
 }
 
 const (
@@ -85,11 +91,14 @@ func Start(o Options) *Server {
 	)
 	s.access.anywhere = o.Anywhere
 	s.SetMetricsToken(o.MetricsToken)
+	hosts := strings.FieldsFunc(o.Hosts, func(r rune) bool { return r == ',' || r == ' ' })
+	connections := &limited{Listener: o.Listener, log: o.Logger}
 	s.http = http.Server{
-		Handler: checkHost(o.Listener.Addr(), s.routes(o.Console)), ReadHeaderTimeout: readTime, ReadTimeout: readTime, WriteTimeout: writeTime,
+		Handler: checkHost(o.Listener.Addr(), s.routes(o.Console), hosts...), ConnState: connections.track,
+		ReadHeaderTimeout: readTime, ReadTimeout: readTime, WriteTimeout: writeTime,
 		IdleTimeout: idleTime, MaxHeaderBytes: maxHeaderBytes, ErrorLog: log.New(serverLog{o.Logger}, "", 0),
 	}
-	var l net.Listener = &limited{Listener: o.Listener, log: o.Logger}
+	var l net.Listener = connections
 	if o.TLS != nil {
 		l = overTLS(l, o.TLS)
 	}
@@ -104,7 +113,8 @@ func Start(o Options) *Server {
 // SetMetricsToken replaces Options.MetricsToken, from the next request on.
 func (s *Server) SetMetricsToken(token string) { s.access.token.Store(&token) }
 
-// Attach has the server ask a broker that has recovered.
+// Attach has the server ask a broker that has recovered. After Attach(nil), nothing asks the earlier broker, and the
+// server says again that it is recovering.
 func (s *Server) Attach(b Broker) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

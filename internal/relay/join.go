@@ -1,0 +1,89 @@
+package relay
+
+import (
+	"context"
+	"net/netip"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/leasemq/leasemq/internal/socketpair"
+)
+
+const (
+	// An idle connection holds only small buffers. io.Copy would hold a pipe in each direction, and so four descriptors.
+	smallBytes, largeBytes = 2 << 10, 256 << 10
+	// lingerTime is how long one direction may go on after the other has ended. A client needs it to read a GOODBYE.
+	lingerTime = 2 * time.Second
+	// writeTimeout frees the connection of a client that has stopped reading. The leader has closed its end long before.
+	writeTimeout = time.Minute
+)
+
+var largeBuffers = sync.Pool{New: func() any { return new([largeBytes]byte) }}
+
+// handOver gives a connection to the server of a route. A server needs a socket, so it gets one end of a pair if the
+// connection is encrypted between the nodes. handOver then copies bytes until the connection ends.
+func handOver(route *route, c Conn, client netip.AddrPort, overTLS bool) error {
+	if _, isSocket := c.(syscall.Conn); isSocket {
+		return route.server.Serve(c, client, overTLS)
+	}
+	defer c.Close()
+	own, other, err := socketpair.New()
+	if err != nil {
+		return err
+	}
+	defer own.Close()
+	if err = route.server.Serve(other, client, overTLS); err == nil {
+		join(route.ctx, c, own)
+	}
+	return err
+}
+
+// join copies bytes both ways until either side or ctx ends, and then closes both connections.
+func join(ctx context.Context, a, b Conn) {
+	closeBoth := func() {
+		a.Close()
+		b.Close()
+	}
+	defer closeBoth()
+	defer context.AfterFunc(ctx, closeBoth)()
+	lingering := sync.OnceValue(func() *time.Timer { return time.AfterFunc(lingerTime, closeBoth) })
+	oneWay := func(dst, src Conn) {
+		copyBytes(dst, src)
+		_ = dst.CloseWrite()
+		lingering()
+	}
+	var other sync.WaitGroup
+	other.Go(func() { oneWay(a, b) })
+	oneWay(b, a)
+	other.Wait()
+	lingering().Stop()
+}
+
+// copyBytes returns at the first error. It borrows a large buffer while reads fill the buffer that it has.
+func copyBytes(dst, src Conn) {
+	small := make([]byte, smallBytes)
+	for {
+		full, err := copyOnce(dst, src, small)
+		if full && err == nil {
+			large := largeBuffers.Get().(*[largeBytes]byte)
+			for full && err == nil {
+				full, err = copyOnce(dst, src, large[:])
+			}
+			largeBuffers.Put(large)
+		}
+		if err != nil {
+			return
+		}
+	}
+}
+
+// copyOnce copies one read, and reports whether it has filled buf.
+func copyOnce(dst, src Conn, buf []byte) (full bool, err error) {
+	n, err := src.Read(buf)
+	if n > 0 {
+		_ = dst.SetWriteDeadline(time.Now().Add(writeTimeout))
+		_, err = dst.Write(buf[:n])
+	}
+	return n == len(buf), err
+}

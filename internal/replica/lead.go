@@ -1,0 +1,116 @@
+package replica
+
+import (
+	"encoding/binary"
+	"fmt"
+	"sync"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/leasemq/leasemq/mmaplog"
+)
+
+// unstableEntries is how many entries may be on their way to the disks. Further records join the next entry, so batches
+// size themselves. Their ENTRY records and one MEMBERS record must fit mmaplog.SpareBytes.
+const unstableEntries = 2
+
+// leadership is the state of a node that has won an election. It lasts until the engine is closed.
+type leadership struct {
+	term       uint64
+	since      time.Time
+	firstIndex uint64        // of the term's first entry
+	hold       *mmaplog.Hold // keeps the log that followers still need
+
+	change     *change   // of members, from its beginning until it is applied; its Index is 0 until it is in the log
+	handedOver time.Time // when the leader last tried to pass the lead on because of its disk
+
+	takingOver bool
+	takeOver   sync.WaitGroup
+	failed     chan error
+
+	proposals []proposal // not committed yet
+	covered   uint64     // the newest round that will be confirmed or has been
+	read      uint64     // the newest round that needs no disk
+	reading   bool       // that round is not confirmed yet
+}
+
+// proposal is a round that is confirmed by the commit of an entry.
+type proposal struct {
+	index, round uint64
+	began        time.Time
+}
+
+func (n *instance) newLeadership() *leadership {
+	hold, _ := n.entries.log.Hold()
+	return &leadership{
+		term: n.vote[0], since: time.Now(), firstIndex: n.entries.last.Index, hold: hold, failed: make(chan error, 1),
+	}
+}
+
+// failure returns the channel that reports a failed take-over. l may be nil.
+func (l *leadership) failure() <-chan error {
+	if l == nil {
+		return nil
+	}
+	return l.failed
+}
+
+// beginRounds proposes the records that wait, and has the lead confirmed for answers that no proposal will confirm.
+func (n *instance) beginRounds() {
+	l, last := n.lead, n.entries.last
+	if !l.takingOver {
+		// The engine takes the whole log for committed, which it is once an entry of this term is.
+		if l.takingOver = n.stableIndex >= l.firstIndex; l.takingOver {
+			l.takeOver.Go(n.takeOver)
+		}
+		return
+	}
+	recordsWait := n.entries.log.Appended() > last.end()
+	changeWaits := l.change != nil && l.change.Index == 0
+	if (recordsWait || changeWaits) && last.Index-n.stableIndex < unstableEntries {
+		round, err := n.begun.Add(1), error(nil)
+		if changeWaits {
+			err = n.raft.ProposeConfChange(&pb.ConfChange{Type: l.change.Type.Enum(), NodeId: new(l.change.ID)})
+		} else {
+			err = n.raft.Propose(nil)
+		}
+		if err == nil { // the library refuses proposals during a hand-over
+			l.proposals, l.covered = append(l.proposals, proposal{last.Index + 1, round, time.Now()}), round
+		}
+	}
+	needed := n.urgent.Load() > max(l.read, n.Confirmed()) || !recordsWait && n.wanted.Load() > l.covered
+	if needed && !l.reading {
+		round := n.begun.Add(1)
+		l.read, l.covered, l.reading = round, round, true
+		n.raft.ReadIndex(binary.LittleEndian.AppendUint64(nil, round))
+	}
+}
+
+// takeOver runs beside the Raft loop, because it may take longer than an election timeout.
+func (n *instance) takeOver() {
+	if err := n.engine.Lead(); n.ctx.Err() != nil {
+		return
+	} else if err != nil {
+		n.lead.failed <- fmt.Errorf("take over as the leader: %w", err)
+	} else if err := n.r.o.OnLead(n.engine); err != nil {
+		n.lead.failed <- err
+	}
+}
+
+// confirmRounds notes the rounds that a majority has answered.
+func (n *instance) confirmRounds(reads []raft.ReadState) {
+	l, round := n.lead, uint64(0)
+	for len(l.proposals) > 0 && l.proposals[0].index <= n.commit {
+		n.r.counts.commits.Add(1)
+		n.r.counts.commitUs.Add(uint64(time.Since(l.proposals[0].began).Microseconds()))
+		round, l.proposals = l.proposals[0].round, l.proposals[1:]
+	}
+	for _, read := range reads {
+		round, l.reading = max(round, binary.LittleEndian.Uint64(read.RequestCtx)), false
+	}
+	if raise(&n.confirmed, round) {
+		n.store.Advanced()
+	}
+}

@@ -1,0 +1,100 @@
+package replica
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+const (
+	rankedTopic, ratedGroup = "ranked", "rated"
+	ratedStarts             = 2 // per second
+)
+
+// rankedLoad takes single jobs from a backlog of all priorities, in a group with a rate. It fails the test if two jobs
+// start too close together, or if a lower level overtakes the high one out of turn.
+type rankedLoad struct {
+	c       *cluster
+	stop    context.CancelFunc
+	working sync.WaitGroup
+
+	askedAt time.Time // when the pop that got the newest job was sent
+	high    int       // high jobs since the last other one
+	failed  int       // failed requests that may still take a high job unnoticed, because they can arrive late
+}
+
+func (c *cluster) startRankedLoad() *rankedLoad {
+	ctx, stop := context.WithCancel(c.t.Context())
+	l, cl := &rankedLoad{c: c, stop: stop}, c.dial(c.connect)
+	c.t.Cleanup(l.finish)
+	must(c.t, cl.CreateTopicWith(ctx, rankedTopic, client.TopicOptions{Queues: 1, Priorities: true}))
+	must(c.t, cl.CreateGroupWith(ctx, ratedGroup, client.GroupOptions{MaxRate: ratedStarts, Invisible: time.Hour}))
+	_, err := cl.Subscribe(ctx, ratedGroup, rankedTopic, client.SubscribeOptions{})
+	must(c.t, err)
+	_, err = cl.Producer(client.ProducerOptions{}).SendBatch(ctx, rankedTopic, slices.Concat(
+		slices.Repeat([]*client.Message{{Priority: client.PriorityLow}, {}}, 20),
+		slices.Repeat([]*client.Message{{Priority: client.PriorityHigh}}, rankedHigh)))
+	must(c.t, err)
+	l.working.Go(func() {
+		for ; ctx.Err() == nil; time.Sleep(200 * time.Millisecond) {
+			if s, err := cl.Register(ctx, ratedGroup, client.RegisterOptions{}); err == nil {
+				l.work(ctx, s)
+				s.Detach()
+				l.failed++
+			}
+			l.high = 9 // the answer of a failed pop may have held a high job
+		}
+	})
+	return l
+}
+
+// rankedHigh is the number of high jobs. The load ends before they run out.
+const rankedHigh = 100
+
+// work pops without waiting, so that each start lies between a known request and its answer. It returns at an error.
+func (l *rankedLoad) work(ctx context.Context, s *client.Session) {
+	for ; ; time.Sleep(l.c.rnd.upTo(400 * time.Millisecond)) {
+		askedAt := time.Now()
+		batch, err := s.Pop(ctx, client.PopOptions{Topic: rankedTopic, Max: 10})
+		if err != nil {
+			return
+		}
+		for _, d := range batch.Deliveries {
+			l.check(d, askedAt)
+			if _, err := s.Ack(ctx, d); err != nil {
+				return
+			}
+		}
+	}
+}
+
+func (l *rankedLoad) check(d *client.Delivery, askedAt time.Time) {
+	const spacing = time.Second/ratedStarts - 10*time.Millisecond // a start may make up for a late timer
+	if apart := time.Since(l.askedAt); apart < spacing {
+		l.c.t.Errorf("%v started at most %v after the previous job, at a rate of %d per second", d, apart, ratedStarts)
+	}
+	l.askedAt = askedAt
+	switch {
+	case d.Queue != int(d.Priority()):
+		l.c.t.Errorf("%v has the priority %s", d, d.Priority())
+	case d.Priority() == client.PriorityHigh:
+		if l.high++; d.Offset > rankedHigh-20 {
+			l.stop()
+		}
+	case d.Attempt == 1 && l.high+l.failed < 9: // a later attempt may be a suspect, which goes first
+		l.c.t.Errorf("%v overtook the high level after only %d of its jobs", d, l.high)
+	case d.Attempt == 1:
+		l.high, l.failed = 0, l.failed-max(9-l.high, 0)
+	}
+}
+
+func (l *rankedLoad) finish() {
+	l.stop()
+	l.working.Wait()
+	if l.askedAt.IsZero() && !l.c.t.Failed() {
+		l.c.t.Error("the group with a rate has started no job")
+	}
+}

@@ -1,0 +1,208 @@
+package replica
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/leasemq/leasemq/codec"
+)
+
+// clockMarginMs keeps the varying delay of the network from causing writes of the state file.
+const clockMarginMs = 250
+
+// handleReady stores and sends what the library has decided. The order of its steps is what makes it safe.
+func (n *instance) handleReady(rd raft.Ready) error {
+	status := n.raft.BasicStatus()
+	if n.lead != nil && status.RaftState != raft.StateLeader && n.flushIsLate() {
+		return errReopen // storing the vote would keep the clients waiting for this disk
+	}
+	if vote := [2]uint64{status.GetTerm(), status.GetVote()}; vote != n.vote {
+		if err := n.r.dir.update(func(s *state) { s.Term, s.Vote = vote[0], vote[1] }); err != nil {
+			return err
+		}
+		n.vote = vote
+	}
+	if err := n.checkReopen(&rd, &status); err != nil {
+		return err
+	}
+	n.commit = status.GetCommit()
+	for _, e := range rd.Entries {
+		if err := n.storeEntry(e); err != nil {
+			return err
+		}
+	}
+	if len(rd.Entries) > 0 {
+		if err := n.rememberClock(); err != nil {
+			return err
+		}
+		n.entries.log.WantSync(n.entries.last.end())
+	}
+	for _, m := range rd.Messages {
+		switch m.GetTo() {
+		case raft.LocalAppendThread:
+			if len(m.Responses) > 0 {
+				n.flushing = append(n.flushing, responses{n.entries.last.end(), time.Now(), m.Responses})
+			}
+		case raft.LocalApplyThread:
+			if err := n.apply(m); err != nil {
+				return err
+			}
+		default:
+			n.send(m)
+		}
+	}
+	if n.lead == nil && status.RaftState == raft.StateLeader {
+		n.lead = n.newLeadership()
+	}
+	if n.lead != nil {
+		n.confirmRounds(rd.ReadStates)
+	}
+	n.noteLeader(status.Lead, status.GetTerm())
+	return nil
+}
+
+// apply applies committed changes of members. All other records were applied when they were appended.
+func (n *instance) apply(m *pb.Message) error {
+	for _, e := range m.Entries {
+		if e.GetType() == pb.EntryConfChange {
+			if err := n.applyChange(e.GetIndex()); err != nil {
+				return err
+			}
+		}
+		n.applied = e.GetIndex()
+	}
+	n.deliver(m.Responses)
+	return nil
+}
+
+// checkReopen returns errReopen if the state in memory may contain records that will never be committed.
+func (n *instance) checkReopen(rd *raft.Ready, status *raft.BasicStatus) error {
+	if len(rd.Entries) > 0 && rd.Entries[0].GetIndex() <= n.entries.last.Index {
+		replaced, err := n.entries.get(rd.Entries[0].GetIndex())
+		if err != nil {
+			return fmt.Errorf("the Raft entry %d, which the leader replaces, cannot be read", rd.Entries[0].GetIndex())
+		}
+		n.cut = replaced.Begin
+	} else if n.lead == nil || status.RaftState == raft.StateLeader && status.GetTerm() == n.lead.term {
+		return nil
+	}
+	// The vote is on the disk, and the election may need it. Nothing else may be confirmed.
+	for _, m := range rd.Messages {
+		for _, response := range m.Responses {
+			if response.GetType() == pb.MsgVoteResp && response.GetTo() != n.opens.ID {
+				n.send(response)
+			}
+		}
+	}
+	return errReopen
+}
+
+// storeEntry appends an entry to the log. The library's own entries have no records, and stand for all records that the
+// engine has appended since the last entry.
+func (n *instance) storeEntry(e *pb.Entry) (err error) {
+	var stored entry
+	if len(e.Data) < codec.EntryBytes {
+		stored, err = n.closeEntry(e)
+	} else if stored, err = parseEntry(e.Data[len(e.Data)-codec.EntryBytes:]); err == nil {
+		err = n.store.Follow(n.ctx, e.Data)
+		e.Data = nil // the frame is about to be reused
+	}
+	if err != nil {
+		return fmt.Errorf("store Raft entry %d: %w", e.GetIndex(), err)
+	}
+	n.entries.add(stored)
+	return nil
+}
+
+func (n *instance) closeEntry(e *pb.Entry) (entry, error) {
+	var members []byte
+	if e.GetType() == pb.EntryConfChange {
+		n.lead.change.Index = e.GetIndex()
+		members, _ = json.Marshal(n.lead.change) // it has nothing that could fail
+	}
+	next := n.entries.next(n.commit)
+	position, err := n.store.CloseEntry(e.GetTerm(), &next, members)
+	if err != nil {
+		return entry{}, err
+	}
+	return n.entries.read(position)
+}
+
+// rememberClock stores how the wall clock stands to the cluster's clock. Without that, a node whose wall clock is ahead
+// would deliver delayed messages early if it were elected right after a restart.
+func (n *instance) rememberClock() error {
+	ms, ok := n.store.WallAheadMs()
+	if stored := n.wallAheadMs; !ok || stored != nil && ms <= *stored && *stored <= ms+4*clockMarginMs {
+		return nil
+	}
+	ms += clockMarginMs
+	n.wallAheadMs = &ms
+	return n.r.dir.update(func(s *state) { s.WallAheadMs = &ms })
+}
+
+// deliverFlushed releases the responses that waited for the disk, and moves Stable.
+func (n *instance) deliverFlushed() {
+	synced := n.entries.log.Synced()
+	done := 0
+	for ; done < len(n.flushing) && n.flushing[done].end <= synced; done++ {
+		n.deliver(n.flushing[done].messages)
+	}
+	n.flushing = slices.Delete(n.flushing, 0, done)
+
+	var stable uint64
+	for n.stableIndex < n.applied {
+		e, err := n.entries.get(n.stableIndex + 1)
+		if err != nil || e.end() > synced {
+			break
+		}
+		n.stableIndex, stable = e.Index, e.end()
+	}
+	if stable != 0 {
+		n.setStable(stable)
+		n.store.Advanced()
+	}
+}
+
+func (n *instance) deliver(messages []*pb.Message) {
+	for _, m := range messages {
+		if m.GetTo() == n.opens.ID {
+			_ = n.raft.Step(m) // it refuses only messages from unknown nodes
+		} else {
+			n.send(m)
+		}
+	}
+}
+
+// send queues a message for a peer. Raft tolerates the loss of any message.
+func (n *instance) send(m *pb.Message) {
+	p, lane, out := n.peers[m.GetTo()], Control, outgoing{}
+	if p == nil {
+		return
+	}
+	if m.GetType() == pb.MsgApp {
+		lane = Entries
+		if len(m.Entries) == 0 {
+			// The library announces every commit, which followers need only for their snapshots.
+			if p.sentEmpty {
+				return
+			}
+			p.sentEmpty = true
+		} else {
+			first, firstErr := n.entries.get(m.Entries[0].GetIndex())
+			last, lastErr := n.entries.get(m.Entries[len(m.Entries)-1].GetIndex())
+			if firstErr != nil || lastErr != nil {
+				return
+			}
+			out = outgoing{from: n, begin: first.Begin, end: last.end()}
+		}
+	}
+	var err error
+	if out.head, err = frameHead(m); err == nil {
+		p.enqueue(lane, out)
+	}
+}
