@@ -1,0 +1,54 @@
+package manifest
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+func (b Broker) readTopics(ctx context.Context) (map[string]topicState, error) {
+	topics := map[string]topicState{}
+	err := b.within(ctx, func(ctx context.Context) error {
+		list, err := b.Client.ListTopics(ctx)
+		if err != nil {
+			return err
+		}
+		rules, err := b.Client.TopicRules(ctx)
+		for _, t := range list {
+			topics[t.Name] = topicState{cmp.Or(uint16(rules[t.ID].LevelQueues), t.Queues), t.UniqueKeyMs, rules[t.ID]}
+		}
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("listing the topics: %w", err)
+	}
+	return topics, nil
+}
+
+// readGroup returns the rules of a group and the topics that it is bound to. The error may be client.ErrGroupNotFound.
+func (b Broker) readGroup(ctx context.Context, name string) (rules protocol.GroupRules, topics []string, err error) {
+	err = b.within(ctx, func(ctx context.Context) (err error) {
+		if rules, err = b.Client.GroupRules(ctx, name); err == nil {
+			topics, err = b.Client.Subscriptions(ctx, name)
+		}
+		return err
+	})
+	if err != nil {
+		err = fmt.Errorf("reading group %s: %w", name, err)
+	}
+	return rules, topics, err
+}
+
+func (b Broker) readUsers(ctx context.Context) (users []client.User, err error) {
+	err = b.within(ctx, func(ctx context.Context) (err error) {
+		users, err = b.Client.Users(ctx)
+		return err
+	})
+	if err != nil {
+		err = fmt.Errorf("listing the users: %w", err)
+	}
+	return users, err
+}

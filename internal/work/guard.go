@@ -1,0 +1,70 @@
+package work
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"log/slog"
+	"os/exec"
+	"os/signal"
+	"strconv"
+	"sync"
+	"syscall"
+)
+
+// guard is a process that kills the process groups of all children when this process dies. Linux's parent-death signal
+// is not enough: it reaches a shell script, but not the encoder that the script has started.
+//
+// The guard reads lines from a pipe. "+N" adds process group N, "-N" removes it, and the end of the pipe kills the rest.
+type guard struct {
+	cmd    *exec.Cmd
+	input  io.WriteCloser
+	logger *slog.Logger
+	warned sync.Once
+}
+
+func startGuard(command []string, logger *slog.Logger) (*guard, error) {
+	g := &guard{cmd: exec.Command(command[0], command[1:]...), logger: logger}
+	g.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // signals to this process's group must not reach it
+	var err error
+	if g.input, err = g.cmd.StdinPipe(); err == nil {
+		err = g.cmd.Start()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot start the guard process: %w", err)
+	}
+	return g, nil
+}
+
+func (g *guard) add(group int)    { g.send(group) }
+func (g *guard) remove(group int) { g.send(-group) }
+
+func (g *guard) send(n int) {
+	if _, err := fmt.Fprintf(g.input, "%+d\n", n); err != nil {
+		g.warned.Do(func() {
+			g.logger.Warn("the guard process has exited: if this process is killed, its children may survive", "error", err)
+		})
+	}
+}
+
+func (g *guard) close() {
+	g.input.Close()
+	g.cmd.Wait()
+}
+
+// RunGuard is the main function of the guard process. It returns when input has ended and the groups are killed.
+func RunGuard(input io.Reader) {
+	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+	groups := map[int]bool{}
+	for lines := bufio.NewScanner(input); lines.Scan(); {
+		n, _ := strconv.Atoi(lines.Text())
+		if n > 1 { // kill(2) takes 0 and -1 to mean many groups
+			groups[n] = true
+		} else {
+			delete(groups, -n)
+		}
+	}
+	for group := range groups {
+		syscall.Kill(-group, syscall.SIGKILL)
+	}
+}

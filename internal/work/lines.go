@@ -1,0 +1,198 @@
+package work
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"time"
+	"unicode/utf8"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+// This file has the JSON lines of docs/reference/work-protocol.md. They are a released interface: fields and types
+// may be added, but not changed.
+
+// jobLine delivers a message. Bytes that are not UTF-8 travel in the field that ends in _base64.
+type jobLine struct {
+	Type             string            `json:"type"`
+	Job              uint64            `json:"job"`
+	ID               client.MessageID  `json:"id"`
+	Topic            string            `json:"topic"`
+	Group            string            `json:"group"`
+	Attempt          int               `json:"attempt"`
+	Failures         int               `json:"failures"`
+	Token            uint64            `json:"token,string"`
+	Tick             time.Time         `json:"tick,omitzero"`
+	Tag              string            `json:"tag,omitempty"`
+	TagBase64        []byte            `json:"tag_base64,omitempty"`
+	Key              string            `json:"key,omitempty"`
+	KeyBase64        []byte            `json:"key_base64,omitempty"`
+	OrderKey         string            `json:"order_key,omitempty"`
+	OrderKeyBase64   []byte            `json:"order_key_base64,omitempty"`
+	UniqueKey        string            `json:"unique_key,omitempty"`
+	UniqueKeyBase64  []byte            `json:"unique_key_base64,omitempty"`
+	Properties       map[string]string `json:"properties,omitempty"`
+	PropertiesBase64 map[string]string `json:"properties_base64,omitempty"`
+	Checkpoint       string            `json:"checkpoint,omitempty"`
+	CheckpointBase64 []byte            `json:"checkpoint_base64,omitempty"`
+	Body             string            `json:"body,omitempty"`
+	BodyBase64       []byte            `json:"body_base64,omitempty"`
+}
+
+func newJobLine(number uint64, d *client.Delivery, body []byte) *jobLine {
+	l := &jobLine{
+		Type: "job", Job: number, ID: d.ID, Topic: d.Topic, Group: d.Group(),
+		Attempt: d.Attempt, Failures: d.Failures, Token: d.Token, Tick: d.Tick(),
+	}
+	l.Tag, l.TagBase64 = textOrBytes([]byte(d.Tag()))
+	l.Key, l.KeyBase64 = textOrBytes([]byte(d.Key()))
+	l.OrderKey, l.OrderKeyBase64 = textOrBytes([]byte(d.OrderKey()))
+	l.UniqueKey, l.UniqueKeyBase64 = textOrBytes([]byte(d.UniqueKey()))
+	l.Checkpoint, l.CheckpointBase64 = textOrBytes(d.Checkpoint)
+	l.Body, l.BodyBase64 = textOrBytes(body)
+	l.Properties, l.PropertiesBase64 = splitProperties(d.Properties())
+	return l
+}
+
+func textOrBytes(b []byte) (string, []byte) {
+	if utf8.Valid(b) {
+		return string(b), nil
+	}
+	return "", b
+}
+
+// splitProperties returns the properties that are text, and the others with name and value in base64. The first value
+// of a name counts.
+func splitProperties(properties []client.Property) (text, binary map[string]string) {
+	if len(properties) == 0 {
+		return nil, nil
+	}
+	text, binary = map[string]string{}, map[string]string{}
+	seen := map[string]bool{}
+	for _, p := range properties {
+		switch {
+		case seen[p.Name]:
+		case utf8.ValidString(p.Name) && utf8.ValidString(p.Value):
+			text[p.Name] = p.Value
+		default:
+			binary[toBase64(p.Name)] = toBase64(p.Value)
+		}
+		seen[p.Name] = true
+	}
+	return text, binary
+}
+
+func toBase64(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) }
+
+// controlLine is any other line to the child: cancel, saved or stop.
+type controlLine struct {
+	Type  string `json:"type"`
+	Job   uint64 `json:"job,omitempty"`
+	Cause string `json:"cause,omitempty"`
+	Error string `json:"error,omitempty"`
+}
+
+// cancelLine tells the child why the context of a job has ended.
+func cancelLine(number uint64, cause error) *controlLine {
+	l := &controlLine{Type: "cancel", Job: number, Cause: "lease_lost", Error: cause.Error()}
+	switch {
+	case errors.Is(cause, client.ErrCancelled):
+		l.Cause = "cancelled"
+	case errors.Is(cause, client.ErrShutdown):
+		l.Cause = "shutdown"
+	case errors.Is(cause, client.ErrStalled):
+		l.Cause = "stalled"
+	}
+	return l
+}
+
+func encodeLine(v any) []byte {
+	var line bytes.Buffer
+	e := json.NewEncoder(&line)
+	e.SetEscapeHTML(false)
+	e.Encode(v) // the types of this file always encode
+	return line.Bytes()
+}
+
+// report is a line from the child.
+type report struct {
+	Type          string         `json:"type"`
+	Job           uint64         `json:"job"`
+	Error         string         `json:"error"`
+	DelayMs       float64        `json:"delay_ms"`
+	Note          string         `json:"note"`
+	Data          string         `json:"data"`
+	DataBase64    []byte         `json:"data_base64"`
+	Concurrency   int            `json:"concurrency"`
+	Subscriptions []subscription `json:"subscriptions"`
+}
+
+const maxReportBytes = 64 << 10
+
+// readReports calls handle for each line until input ends. It returns an error for the first line that is
+// malformed or that handle refuses. An unfinished last line is ignored, since its writer may have been killed.
+func readReports(input io.Reader, handle func(*report) error) error {
+	lines := bufio.NewReaderSize(input, maxReportBytes)
+	for {
+		line, err := lines.ReadSlice('\n')
+		switch {
+		case errors.Is(err, bufio.ErrBufferFull):
+			err = fmt.Errorf("the line is longer than %d bytes", maxReportBytes)
+		case err != nil:
+			return nil
+		case len(bytes.TrimSpace(line)) == 0:
+		default:
+			r := new(report)
+			if err = json.Unmarshal(line, r); err == nil {
+				err = handle(r)
+			}
+		}
+		if err != nil {
+			return fmt.Errorf("bad line on descriptor 4: %w: %.60q", err, bytes.TrimSpace(line))
+		}
+	}
+}
+
+// outcome returns what a handler returns for r. It reports false if r does not end a job.
+func (r *report) outcome() (ends bool, err error) {
+	switch r.Type {
+	case "done":
+		return true, nil
+	case "duplicate":
+		return true, client.ErrDuplicate
+	case "fail":
+		if r.Error == "" {
+			return true, errors.New("the command reported a failure")
+		}
+		return true, errors.New(r.Error)
+	case "reject":
+		return true, client.ErrReject(r.Error)
+	case "postpone":
+		return true, client.ErrPostpone(time.Duration(min(max(math.Ceil(r.DelayMs), 0), math.MaxUint32)) * time.Millisecond)
+	}
+	return false, nil
+}
+
+// saveCheckpoint saves the data of a checkpoint line. It continues for grace after ctx has ended, because a job that
+// is cancelled by a shutdown still has its lease and may want to save its state.
+func saveCheckpoint(ctx context.Context, grace time.Duration, d *client.Delivery, r *report) error {
+	saving, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(ctx, func() {
+		sleep(saving, grace)
+		cancel()
+	})()
+	data := r.DataBase64
+	if data == nil {
+		data = []byte(r.Data)
+	}
+	d.Progress("")
+	return d.SaveCheckpoint(saving, data)
+}

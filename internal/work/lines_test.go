@@ -1,0 +1,75 @@
+package work
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+func TestTailKeepsWholeLinesAndCharacters(t *testing.T) {
+	for _, c := range []struct {
+		writes []string
+		want   string
+	}{
+		{nil, ""},
+		{[]string{"one\n", "two\n"}, "one\ntwo"},
+		{[]string{"a long first line\n", "two\n"}, "two"},
+		{[]string{strings.Repeat("x", 5000), "\nend"}, "end"},
+		{[]string{strings.Repeat("é", 5000), "!"}, "éééé!"},
+		{[]string{"a\xffb"}, "a?b"},
+	} {
+		var kept tail
+		for _, w := range c.writes {
+			kept.add([]byte(w))
+		}
+		if got := kept.last(10); got != c.want || len(kept.kept) > tailBytes {
+			t.Errorf("%.20q: got %q from %d bytes, want %q", c.writes, got, len(kept.kept), c.want)
+		}
+	}
+}
+
+func TestReferenceNamesEveryField(t *testing.T) {
+	page, err := os.ReadFile("../../docs/reference/work-protocol.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, line := range []any{jobLine{}, controlLine{}, report{}, subscription{}} {
+		for field := range reflect.TypeOf(line).Fields() {
+			name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+			if !bytes.Contains(page, []byte("`"+strings.TrimSuffix(name, "_base64")+"`")) {
+				t.Errorf("the reference does not describe the field %s", name)
+			}
+		}
+	}
+}
+
+func FuzzReadReports(f *testing.F) {
+	f.Add([]byte(`{"type":"ready","subscriptions":[{"topic":"t","group":"g","concurrency":-1}]}` + "\n"))
+	f.Add([]byte(`{"type":"postpone","job":1,"delay_ms":1e300}` + "\n\n" + `{"type":"checkpoint","data_base64":"/w=="}`))
+	f.Add([]byte("null\n\xff\n"))
+	r := &runner{Options: Options{Topic: "t", Group: "g"}}
+	f.Fuzz(func(t *testing.T, input []byte) {
+		err := readReports(bytes.NewReader(input), func(line *report) error {
+			_, outcome := line.outcome()
+			if delay, ok := errors.AsType[client.ErrPostpone](outcome); ok && delay < 0 {
+				t.Errorf("a delay of %v ms became %v", line.DelayMs, delay)
+			}
+			subscriptions, err := r.subscriptionsOf(line)
+			for _, s := range subscriptions {
+				if s.Concurrency < 1 || s.Concurrency > MaxConcurrency || s.Topic == "" || s.Group == "" {
+					t.Errorf("accepted %+v", s)
+				}
+			}
+			return err
+		})
+		if err != nil && !utf8.ValidString(err.Error()) {
+			t.Errorf("the error is not text: %q", err)
+		}
+	})
+}

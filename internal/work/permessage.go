@@ -1,0 +1,125 @@
+package work
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+// Exit codes of a per-message process that have a meaning besides failure. They are those of sysexits.h.
+const (
+	ExitReject   = 65 // EX_DATAERR: the job is dead at once
+	ExitPostpone = 75 // EX_TEMPFAIL: the job is tried again later, and no failure is counted
+)
+
+const (
+	jobEnvPrefix  = "LEASEMQ_JOB_"
+	workEnvPrefix = "LEASEMQ_WORK_"
+)
+
+// runOnce is the handler that starts one process for a message.
+func (r *runner) runOnce(ctx context.Context, d *client.Delivery) error {
+	body, err := d.Body()
+	if err != nil {
+		return err
+	}
+	p, err := r.start(jobEnv(d), body)
+	if err != nil {
+		return r.startFailed(err)
+	}
+	defer p.close()
+	defer context.AfterFunc(ctx, p.terminate)()
+
+	broken := readReports(p.reports, func(line *report) error {
+		switch line.Type {
+		case "progress":
+			d.Progress(line.Note)
+		case "checkpoint":
+			if err := saveCheckpoint(ctx, r.KillAfter, d, line); err != nil {
+				r.Logger.Warn("cannot save a checkpoint", "message", d.ID, "error", err)
+			}
+		default:
+			return errors.New(`without --persistent, the type must be "progress" or "checkpoint"`)
+		}
+		return nil
+	})
+	if broken != nil {
+		p.terminate()
+		return broken
+	}
+	<-p.exited
+
+	switch code := p.cmd.ProcessState.ExitCode(); {
+	case p.signalled.Load(): // many programs exit with 0 after SIGTERM although their work is unfinished
+		return context.Cause(ctx)
+	case code == 0:
+		return nil
+	case code == ExitReject:
+		return client.ErrReject(p.exitText())
+	case code == ExitPostpone:
+		return client.ErrPostpone(r.Postpone)
+	case r.stopping.Err() != nil && p.diedOfShutdownSignal():
+		return errRelease
+	}
+	return errors.New(p.exitText())
+}
+
+// startFailed returns the outcome of a message whose process did not start, which is never the message's failure.
+func (r *runner) startFailed(err error) error {
+	shortages := []error{syscall.EAGAIN, syscall.ENOMEM, syscall.EMFILE, syscall.ENFILE, syscall.ENOSPC, syscall.ETXTBSY}
+	for _, shortage := range shortages {
+		if errors.Is(err, shortage) {
+			r.Logger.Warn("the command did not start; its job is released", "error", err)
+			sleep(r.stopping, time.Second)
+			return errRelease
+		}
+	}
+	if errors.Is(err, syscall.ENOEXEC) {
+		err = fmt.Errorf("%w; a script needs a first line such as #!/bin/sh", err)
+	}
+	r.fail(err)
+	return errRelease
+}
+
+// jobEnv returns the variables that describe d.
+func jobEnv(d *client.Delivery) []string {
+	var env []string
+	set := func(name, value string) {
+		if strings.IndexByte(value, 0) >= 0 { // a variable cannot hold a NUL
+			name, value = name+"_BASE64", toBase64(value)
+		}
+		env = append(env, jobEnvPrefix+name+"="+value)
+	}
+	set("ID", d.ID.String())
+	set("TOPIC", d.Topic)
+	set("GROUP", d.Group())
+	set("ATTEMPT", strconv.Itoa(d.Attempt))
+	set("FAILURES", strconv.Itoa(d.Failures))
+	set("TOKEN", strconv.FormatUint(d.Token, 10))
+	set("TAG", d.Tag())
+	set("KEY", d.Key())
+	set("ORDER_KEY", d.OrderKey())
+	set("UNIQUE_KEY", d.UniqueKey())
+	set("CHECKPOINT", string(d.Checkpoint))
+	tick := ""
+	if at := d.Tick(); !at.IsZero() {
+		tick = at.Format(time.RFC3339)
+	}
+	set("TICK", tick)
+	text, binary := splitProperties(d.Properties())
+	if text == nil {
+		text = map[string]string{}
+	}
+	set("PROPERTIES", string(bytes.TrimSpace(encodeLine(text))))
+	if len(binary) > 0 {
+		set("PROPERTIES_BASE64", string(bytes.TrimSpace(encodeLine(binary))))
+	}
+	return env
+}

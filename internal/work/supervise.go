@@ -1,0 +1,121 @@
+package work
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+const (
+	// MaxConcurrency is the number of jobs that one consumer can run at the same time.
+	MaxConcurrency = protocol.MaxReclaimReceipts
+
+	maxSubscriptions = 256
+	maxFailedStarts  = 5
+	minRestartDelay  = 250 * time.Millisecond
+	maxRestartDelay  = 8 * time.Second
+	// stableAfter is how long an idle process must stay ready for its start to count as a success.
+	stableAfter = 10 * time.Second
+	// readyHintAfter is when the log says that a process has not reported ready.
+	readyHintAfter = 10 * time.Second
+)
+
+// lifetime is what the supervisor needs to know about a process that has exited.
+type lifetime struct {
+	started bool  // it read a job, or was ready for stableAfter
+	worked  bool  // it finished a job, or was ready for stableAfter
+	end     error // why it exited
+}
+
+// supervise keeps one persistent process running until the run stops.
+func (r *runner) supervise(index int) {
+	failedStarts, delay := 0, time.Duration(0)
+	for sleep(r.stopping, delay) {
+		life := r.runPersistent(index)
+		if r.stopping.Err() != nil {
+			return
+		}
+		if failedStarts++; life.started {
+			failedStarts = 0
+		}
+		if failedStarts == maxFailedStarts {
+			r.fail(fmt.Errorf("%q failed to start %d times in a row; the last time: %w", r.Command[0], failedStarts, life.end))
+			return
+		}
+		if delay = min(max(2*delay, minRestartDelay), maxRestartDelay); life.worked {
+			delay = 0
+		}
+		r.Logger.Warn("a process has exited and will be restarted", "worker", index, "in", delay, "error", life.end)
+	}
+}
+
+// runPersistent runs one process from its start to its exit. The process has consumers of its own, which exist only
+// while it is ready, so no message waits for a process that is still loading.
+func (r *runner) runPersistent(index int) lifetime {
+	p, err := r.start([]string{workEnvPrefix + "PROTOCOL=1", workEnvPrefix + "INDEX=" + strconv.Itoa(index)}, nil)
+	if err != nil {
+		return lifetime{end: err}
+	}
+	usable, retire := context.WithCancel(r.stopping)
+	defer retire()
+	c := newChild(r, p, retire)
+
+	hint := time.AfterFunc(readyHintAfter, func() {
+		r.Logger.Info(`waiting for a process to write {"type":"ready"} to descriptor 4`, "worker", index, "pid", p.pid())
+	})
+	defer hint.Stop()
+	var readyFor time.Duration
+	select {
+	case subscriptions := <-c.ready:
+		hint.Stop()
+		r.Logger.Info("a process is ready", "worker", index, "pid", p.pid())
+		readyAt := time.Now()
+		var consumers sync.WaitGroup
+		for _, s := range subscriptions {
+			consumers.Go(func() { r.consume(usable, s, c.handle) })
+		}
+		<-usable.Done()
+		readyFor = time.Since(readyAt)
+		consumers.Wait()
+		c.stop()
+	case <-usable.Done():
+		if r.stopping.Err() != nil {
+			p.terminate() // a process that is still loading does not read its input
+		}
+	}
+	<-c.gone
+	stable := readyFor >= stableAfter
+	return lifetime{started: c.readBytes > 0 || stable, worked: c.worked || stable, end: c.end}
+}
+
+// subscriptionsOf returns what a ready line asks for, with the defaults of the command line.
+func (r *runner) subscriptionsOf(ready *report) ([]subscription, error) {
+	list := ready.Subscriptions
+	if len(list) == 0 {
+		list = []subscription{{}}
+	}
+	if len(list) > maxSubscriptions {
+		return nil, fmt.Errorf("there are %d subscriptions; the limit is %d", len(list), maxSubscriptions)
+	}
+	for i := range list {
+		s := &list[i]
+		*s = subscription{cmp.Or(s.Topic, r.Topic), cmp.Or(s.Group, r.Group), cmp.Or(s.Concurrency, ready.Concurrency, 1)}
+		if s.Topic == "" || s.Group == "" {
+			return nil, errors.New("it names no topic and group, so --topic and --group are required")
+		}
+		if s.Concurrency < 1 || s.Concurrency > MaxConcurrency {
+			return nil, fmt.Errorf("the concurrency must be between 1 and %d", MaxConcurrency)
+		}
+		err := cmp.Or(protocol.CheckExistingName("topic", s.Topic), protocol.CheckExistingName("group", s.Group))
+		if err != nil {
+			return nil, err
+		}
+	}
+	return list, nil
+}

@@ -1,0 +1,192 @@
+// Package work runs the handlers of a consumer as child processes. It implements "leasemq work".
+//
+// The calling process keeps the sessions and leases, so a handler that blocks its whole runtime does not lose them.
+// There are two modes: one process per message (permessage.go), and persistent processes that exchange JSON lines
+// (persistent.go). docs/reference/work-protocol.md specifies both.
+//
+// Every child leads a process group of its own. The group is killed when the child exits, and a guard process
+// (guard.go) kills all groups when the calling process dies.
+package work
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+// Options configure Run.
+type Options struct {
+	// Command is the program and its arguments. Env has variables that are added to its environment.
+	Command, Env []string
+	// Guard is the command line of a program that calls RunGuard.
+	Guard []string
+	// Stdout and Stderr receive the output of all children, concurrently.
+	Stdout, Stderr io.Writer
+
+	// Topic and Group say what to consume. They may be empty if persistent children name their own subscriptions.
+	Topic, Group string
+	// Workers is the number of child processes that run at the same time.
+	Workers int
+	// Persistent keeps the children running between messages.
+	Persistent bool
+	// UntilEmpty ends Run when the groups have no ready, leased, blocked or retrying jobs.
+	UntilEmpty bool
+	// Postpone is the delay of a job whose process exits with ExitPostpone.
+	Postpone time.Duration
+	// KillAfter is the time between the steps that stop a child: the cancel line, SIGTERM and SIGKILL.
+	KillAfter time.Duration
+
+	// Consumer is the template for each consumer. Run sets its Workers, StopWithin and Logger.
+	Consumer client.ConsumerOptions
+	Logger   *slog.Logger
+}
+
+// subscription is a topic that a group consumes.
+type subscription struct {
+	Topic       string `json:"topic"`
+	Group       string `json:"group"`
+	Concurrency int    `json:"concurrency"`
+}
+
+// runner is one call of Run.
+type runner struct {
+	Options
+	client *client.Client
+	guard  *guard
+	env    []string
+
+	stopping context.Context // ends when no more messages are to be popped
+	stop     context.CancelFunc
+
+	mu            sync.Mutex
+	err           error          // the first error that ended the run
+	subscriptions []subscription // all that were consumed so far
+}
+
+// Run consumes messages until ctx ends, and then shuts down gracefully as Consumer.Run does. No child is left when it
+// returns. It returns the errors of Consumer.Run, and an error if the command cannot be started.
+func Run(ctx context.Context, c *client.Client, o Options) error {
+	g, err := startGuard(o.Guard, o.Logger)
+	if err != nil {
+		return err
+	}
+	defer g.close()
+	r := &runner{Options: o, client: c, guard: g}
+	// Variables of an outer "leasemq work" describe another job.
+	r.env = slices.DeleteFunc(append(os.Environ(), o.Env...), func(v string) bool {
+		return strings.HasPrefix(v, jobEnvPrefix) || strings.HasPrefix(v, workEnvPrefix)
+	})
+	r.stopping, r.stop = context.WithCancel(ctx)
+	defer r.stop()
+
+	var running sync.WaitGroup
+	if o.UntilEmpty {
+		running.Go(r.stopWhenEmpty)
+	}
+	if o.Persistent {
+		for index := range o.Workers {
+			running.Go(func() { r.supervise(index) })
+		}
+	} else {
+		r.consume(r.stopping, subscription{o.Topic, o.Group, o.Workers}, r.runOnce)
+	}
+	running.Wait()
+	return r.err
+}
+
+// fail starts a graceful shutdown, after which Run returns err.
+func (r *runner) fail(err error) {
+	r.mu.Lock()
+	if r.err == nil {
+		r.err = err
+	}
+	r.mu.Unlock()
+	r.stop()
+}
+
+// consume runs one consumer until ctx ends.
+func (r *runner) consume(ctx context.Context, s subscription, h client.Handler) {
+	r.mu.Lock()
+	if !slices.Contains(r.subscriptions, s) {
+		r.subscriptions = append(r.subscriptions, s)
+	}
+	r.mu.Unlock()
+	o := r.Consumer
+	o.Workers, o.Logger = s.Concurrency, r.Logger
+	// A cancelled handler returns after SIGKILL at the latest. The rest is a margin for the kernel.
+	o.StopWithin = 2*r.KillAfter + 10*time.Second
+	err := r.client.Consumer(s.Group, s.Topic, o).Run(ctx, h)
+	if err == nil {
+		return
+	}
+	// A process that is replaced while the broker is down cannot unregister. That must not end the other processes.
+	_, refused := errors.AsType[*client.StatusError](err)
+	if ctx.Err() != nil && r.stopping.Err() == nil && !refused {
+		r.Logger.Warn("cannot end the session of a process that has exited", "error", err)
+		return
+	}
+	r.fail(err)
+}
+
+// errRelease makes a message ready again without counting a failure.
+const errRelease = client.ErrPostpone(0)
+
+const emptyPollInterval = 100 * time.Millisecond
+
+// stopWhenEmpty stops the run when no subscription has unfinished jobs.
+func (r *runner) stopWhenEmpty() {
+	// The backlogs are read one after the other, and a job may send to a topic that was already read. Two passes that
+	// agree on the number of sent messages prove that all were empty at the same time.
+	var wasEmpty bool
+	var sentBefore uint64
+	for sleep(r.stopping, emptyPollInterval) {
+		empty, sent, err := r.readBacklogs()
+		if errors.Is(err, client.ErrNotAllowed) || errors.Is(err, client.ErrUnsupported) {
+			r.fail(err)
+		}
+		if empty && wasEmpty && sent == sentBefore {
+			r.stop()
+		}
+		wasEmpty, sentBefore = empty, sent
+	}
+}
+
+// readBacklogs reports whether all subscriptions are empty, and how many messages were ever sent to their topics.
+func (r *runner) readBacklogs() (empty bool, sent uint64, err error) {
+	r.mu.Lock()
+	subscriptions := slices.Clone(r.subscriptions)
+	r.mu.Unlock()
+	for _, s := range subscriptions {
+		rows, err := r.client.Backlog(r.stopping, client.BacklogFilter{Topic: s.Topic, Group: s.Group})
+		if err != nil || len(rows) == 0 || rows[0].Open > 0 { // there is no row before the group's first pop
+			return false, 0, err
+		}
+		sent += rows[0].Sent
+	}
+	return len(subscriptions) > 0, sent, nil
+}
+
+// sleep waits for d, and reports false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	return !closedWithin(ctx.Done(), d)
+}
+
+// closedWithin reports whether c is closed within d.
+func closedWithin(c <-chan struct{}, d time.Duration) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-c:
+		return true
+	case <-timer.C:
+		return false
+	}
+}

@@ -1,0 +1,88 @@
+"""Runs the handlers of an App.
+
+usage: python -m leasemq MODULE:APP [flags]
+
+The flags are those of "leasemq work". The most common ones are:
+
+  --workers N       run N processes (default 1)
+  --addr HOST:PORT  the broker; overrides the App's address and LEASEMQ_ADDR
+  --until-empty     exit when no job is left
+"""
+
+from __future__ import annotations
+
+import importlib
+import io
+import os
+import sys
+
+from . import _settings
+from ._app import App
+from ._binary import find_binary
+from ._errors import BinaryNotFound
+from ._worker import Worker, hide_descriptors
+
+
+class _UsageError(Exception):
+    pass
+
+
+def _load(target: str) -> App:
+    module_name, _, attribute = target.partition(":")
+    attribute = attribute or "app"
+    if module_name.endswith(".py") or not all(part.isidentifier() for part in module_name.split(".")):
+        raise _UsageError(f"{target!r} is not like module:app; for the file jobs/worker.py, write jobs.worker:app")
+    try:
+        module = importlib.import_module(module_name)
+    except ModuleNotFoundError as error:
+        if not f"{module_name}.".startswith(f"{error.name}."):
+            raise  # an import of the application has failed, and the traceback says where
+        raise _UsageError(f"there is no module {module_name} in {os.getcwd()} or in Python's path") from None
+    app = getattr(module, attribute, None)
+    if not isinstance(app, App):
+        raise _UsageError(f"the module {module_name} has no leasemq.App named {attribute}")
+    if not app._registry.subscriptions:
+        raise _UsageError(f"{target} has no handlers; register one with @{attribute}.handler")
+    return app
+
+
+def _work(target: str) -> None:
+    """Runs as a child of leasemq work."""
+    hide_descriptors()
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(line_buffering=True)  # a killed process would lose buffered output
+    app = _load(target)
+    # Handlers send to the broker that their jobs come from, even if a flag has overridden the App's address.
+    app._reconfigure({name: value for name, value in app._given.items() if name not in os.environ})
+    Worker(app._registry).run()
+
+
+def _launch(target: str, flags: list[str]) -> None:
+    """Becomes leasemq work, so that signals and the exit code need no forwarding."""
+    binary = find_binary()
+    app = _load(target)
+    child = [sys.executable, *sys.orig_argv[1 : len(sys.orig_argv) - len(flags)]]  # keeps the interpreter's options
+    sys.stdout.flush()
+    sys.stderr.flush()
+    os.execve(binary, [binary, "work", "--persistent", *flags, "--", *child], _settings.merge(app._given))
+
+
+def main(arguments: list[str]) -> int:
+    if "-h" in arguments or "--help" in arguments:
+        print(__doc__)
+        return 0
+    try:
+        if not arguments or arguments[0].startswith("-"):
+            raise _UsageError("the first argument must name the App, as in: python -m leasemq worker:app --workers 2")
+        if os.environ.pop("LEASEMQ_WORK_PROTOCOL", None):
+            _work(arguments[0])
+        else:
+            _launch(arguments[0], arguments[1:])
+    except (_UsageError, BinaryNotFound) as error:
+        print(f"leasemq: {error}", file=sys.stderr)
+        return 2 if isinstance(error, _UsageError) else 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,186 @@
+"""One connection to the broker, with one request at a time."""
+
+from __future__ import annotations
+
+import os
+import socket
+import ssl
+import sys
+import time
+from collections.abc import Mapping
+
+from . import _scram, _settings, _wire
+from ._wire import ProtocolError, Status, StatusError
+
+_FEATURES = (
+    _wire.FEATURE_REFUSAL
+    | _wire.FEATURE_LOGIN
+    | _wire.FEATURE_DUPLICATES
+    | _wire.FEATURE_CLUSTER
+    | _wire.FEATURE_PRIORITIES
+)
+
+# A frozen node neither refuses nor closes connections. These limits keep a fail-over below 3 s.
+_NEXT_ADDRESS_SECONDS = 0.5
+_PROBE_AFTER_SECONDS = 1.0
+_PROBE_TIMEOUT_SECONDS = 1.25
+_PROBE_ID = (1 << 64) - 1
+_WRITE_BYTES = 256 << 10
+
+
+class Connection:
+    """Its methods raise OSError if the connection fails, and StatusError if the broker refuses a request."""
+
+    def __init__(self) -> None:
+        self._socket: socket.socket | None = None
+        self._request_id = 0
+        self._turn = 0  # selects the next address to try
+        self._patience = _NEXT_ADDRESS_SECONDS
+        self._cluster = False  # remembered across connections
+        self._probing = False
+        self.limits = _wire.Hello(0, _wire.MAX_FRAME_BYTES, _wire.MAX_BODY_BYTES)
+
+    def open(self, settings: Mapping[str, str], timeout: float) -> None:
+        """Connects to the first address that answers, and logs in. Raises ValueError for settings that cannot work."""
+        self.close()
+        addresses = _settings.parse_addresses(settings.get(_settings.ADDR, ""))
+        context = _settings.tls_context(settings)
+        try:
+            self._greet_any(addresses, context, settings.get(_settings.SERVER_NAME), timeout)
+            if self.limits.features & _wire.FEATURE_LOGIN:
+                self._log_in(settings, timeout)
+        except BaseException:
+            self.close()
+            raise
+        self._probing = bool(self.limits.features & _wire.FEATURE_CLUSTER)
+        self._cluster |= self._probing
+
+    def _greet_any(
+        self, addresses: list[tuple[str, int]], context: ssl.SSLContext | None, name: str | None, timeout: float
+    ) -> None:
+        """Tries each address once, and begins after the one that was used last."""
+        errors: list[OSError | StatusError] = []
+        if len(addresses) > 1 or self._cluster:
+            timeout = min(timeout / len(addresses), self._patience)
+        for _ in addresses:
+            address = addresses[self._turn % len(addresses)]
+            self._turn += 1
+            try:
+                self._greet(address, context, name, timeout)
+                self._patience = _NEXT_ADDRESS_SECONDS
+                return
+            except (OSError, StatusError) as error:
+                self.close()
+                errors.append(error)
+        if any(isinstance(error, TimeoutError) for error in errors):
+            self._patience = 1.5 * timeout  # the network may just be slow
+        # A broker's own refusal says more than an address that did not answer.
+        raise next((error for error in errors if isinstance(error, StatusError | ssl.SSLError)), errors[-1])
+
+    def _greet(
+        self, address: tuple[str, int], context: ssl.SSLContext | None, name: str | None, timeout: float
+    ) -> None:
+        self._probing = False
+        self._socket = socket.create_connection(address, timeout)
+        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if context:
+            self._socket = context.wrap_socket(self._socket, server_hostname=name or address[0])
+        self.limits = _wire.parse_hello(self.call(_wire.HELLO, _hello_request(), timeout))
+
+    def close(self) -> None:
+        """Closes the descriptor without a shutdown, so a forked child does not disturb its parent's connection."""
+        connected, self._socket = self._socket, None
+        if connected:
+            connected.close()
+
+    def is_usable(self) -> bool:
+        """Reports whether the connection is open and silent. The broker pushes to a sender only before it closes."""
+        if not self._socket:
+            return False
+        self._socket.settimeout(0)
+        try:
+            self._socket.recv(1)
+        except (BlockingIOError, ssl.SSLWantReadError):
+            return True
+        except OSError:
+            pass
+        return False
+
+    def call(self, opcode: int, body: bytes, timeout: float, flags: int = 0) -> bytes:
+        """Sends a request and returns the body of its answer. The timeout applies to each write and read."""
+        assert self._socket
+        silence = min(timeout, _PROBE_AFTER_SECONDS + _PROBE_TIMEOUT_SECONDS) if self._probing else timeout
+        self._socket.settimeout(silence)
+        self._request_id += 1
+        unsent = memoryview(_wire.frame(opcode, flags, self._request_id, body))
+        while unsent:  # sendall would apply the timeout to the whole frame
+            unsent = unsent[self._socket.send(unsent[:_WRITE_BYTES]) :]
+        deadline = time.monotonic() + timeout
+        while True:
+            first = self._await_byte(deadline) if self._probing else b""
+            self._socket.settimeout(silence)
+            header = _wire.parse_header(first + self._read(_wire.HEADER_BYTES - len(first)))
+            answer = self._read(header.body_bytes)
+            if header.opcode == _wire.GOODBYE:
+                error = _wire.parse_error(header.status, answer)
+                if opcode == _wire.SEND:  # a GOODBYE does not say what became of the request
+                    raise ConnectionError(f"the broker closed the connection: {error}")
+                raise error
+            if header.flags & _wire.FLAG_PUSH or header.request_id == _PROBE_ID:
+                continue
+            if (header.opcode, header.request_id) != (opcode, self._request_id):
+                raise ProtocolError("the broker answered another request")
+            if header.status != Status.OK:
+                raise _wire.parse_error(header.status, answer)
+            return answer
+
+    def _await_byte(self, deadline: float) -> bytes:
+        """Reads one byte. It probes a silent leader with HELLO, which is answered without waiting for any disk."""
+        assert self._socket
+        if (left := deadline - time.monotonic()) <= 0:
+            raise TimeoutError("timed out")
+        self._socket.settimeout(min(left, _PROBE_AFTER_SECONDS))
+        try:
+            return self._read(1)
+        except TimeoutError:
+            if left <= _PROBE_AFTER_SECONDS:
+                raise
+        self._socket.settimeout(min(left - _PROBE_AFTER_SECONDS, _PROBE_TIMEOUT_SECONDS))
+        self._socket.sendall(_wire.frame(_wire.HELLO, 0, _PROBE_ID, _hello_request()))
+        return self._read(1)
+
+    def _read(self, count: int) -> bytes:
+        assert self._socket
+        data = b""
+        while len(data) < count:
+            part = self._socket.recv(count - len(data))
+            if not part:
+                raise ConnectionError("the broker closed the connection")
+            data += part
+        return data
+
+    def _log_in(self, settings: Mapping[str, str], timeout: float) -> None:
+        def step(mechanism: str, data: bytes) -> tuple[bool, bytes]:
+            return _wire.parse_login(self.call(_wire.LOGIN, _wire.login_request(mechanism, data), timeout))
+
+        user = settings.get(_settings.USER)
+        if not user and settings.get(_settings.CERT):
+            step("EXTERNAL", b"")
+            return
+        password = _settings.password(settings)
+        if not user or not password:
+            raise StatusError(
+                Status.LOGIN_REQUIRED,
+                f"the broker has users: set user and password, or {_settings.USER} and {_settings.PASSWORD_FILE}",
+            )
+        scram = _scram.Scram(user, password)
+        done, challenge = step(_scram.MECHANISM, scram.first_message())
+        if done and not challenge:  # the last user was deleted after HELLO
+            return
+        _, proof = step(_scram.MECHANISM, scram.final_message(challenge))
+        scram.verify(proof)
+
+
+def _hello_request() -> bytes:
+    program = os.path.basename(sys.argv[0] if sys.argv else "")
+    return _wire.hello_request(_FEATURES, f"Python {program} at {socket.gethostname()}, process {os.getpid()}")

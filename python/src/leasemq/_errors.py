@@ -1,0 +1,75 @@
+"""The errors of the package, and the exceptions by which a handler chooses an outcome."""
+
+from __future__ import annotations
+
+from ._message import Duration, Sent, milliseconds
+
+
+class Error(Exception):
+    """The base class of the errors that this package raises. Invalid arguments raise ValueError or TypeError."""
+
+
+class Refused(Error):
+    """The broker refused the message or the log-in. The message is not stored.
+
+    ``status`` is the protocol's name for the refusal, such as "NOT_ALLOWED" or "STORE_FULL".
+    """
+
+    def __init__(self, status: str, message: str = "") -> None:
+        super().__init__(status, message)
+        self.status = status
+        self.message = message
+
+    def __str__(self) -> str:
+        return f"{self.status}: {self.message}" if self.message else self.status
+
+
+class Unavailable(Error):
+    """No connection to the broker could be made in time. The message is not stored."""
+
+
+class OutcomeUnknown(Error):
+    """The message was sent, but no answer arrived in time. It may be stored."""
+
+
+class BatchError(Error):
+    """Some messages of a batch failed. ``results`` has a Sent or an Error for each message, in order."""
+
+    def __init__(self, results: list[Sent | Error]) -> None:
+        super().__init__(results)
+        self.results = results
+
+    def __str__(self) -> str:
+        errors = [result for result in self.results if isinstance(result, Error)]
+        return f"{len(errors)} of {len(self.results)} messages failed; the first error: {errors[0]}"
+
+
+class CheckpointError(Error):
+    """A checkpoint was not saved, usually because the job has lost its lease."""
+
+
+class BinaryNotFound(Error):
+    """The leasemq binary, which workers and test brokers need, is not installed."""
+
+
+class Reject(Exception):
+    """Raise this in a handler to make the job dead at once. The argument is stored as the reason."""
+
+
+class Postpone(Exception):
+    """Raise this in a handler to get the job again after ``delay`` seconds. No failure is counted."""
+
+    def __init__(self, delay: Duration) -> None:
+        super().__init__(delay)
+        self.delay_ms = milliseconds("delay", delay)
+
+
+class Duplicate(Exception):
+    """Raise this in a handler to ack a job whose work was already done. The broker counts it as a duplicate."""
+
+
+class Cancelled(BaseException):
+    """Job.progress and Job.checkpoint raise this when the job has to stop. The argument is the cause.
+
+    Like asyncio.CancelledError, it is not caught by ``except Exception``.
+    """

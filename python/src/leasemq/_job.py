@@ -1,0 +1,128 @@
+"""What a handler gets."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Awaitable, Generator
+from concurrent.futures import Future
+from dataclasses import KW_ONLY, dataclass, field
+from datetime import datetime
+from typing import Any
+
+from ._errors import Cancelled
+from ._message import to_bytes
+
+MAX_CHECKPOINT_BYTES = 1024
+
+
+class Link:
+    """Connects a Job to its worker. This base class is for a Job that a test has made, and connects to nothing."""
+
+    cause = ""
+    """Why the job has to stop, or "" if it does not."""
+    noticed = False
+    """The handler knows that the job has to stop, so a normal return does not mean that the work is complete."""
+
+    def progress(self, note: str) -> None:
+        pass
+
+    def checkpoint(self, data: bytes) -> Future[None]:
+        saved: Future[None] = Future()
+        saved.set_result(None)
+        return saved
+
+
+@dataclass(eq=False, slots=True)
+class Job:
+    """One attempt at a message. A unit test can make one, as in ``Job(b"body", attempt=2)``, and call the handler."""
+
+    body: bytes = field(repr=False)
+    _: KW_ONLY
+    id: str = ""
+    """The message id, which is the same in every attempt."""
+    topic: str = ""
+    group: str = ""
+    attempt: int = 1
+    """The number of deliveries, including this one."""
+    failures: int = 0
+    """The number of earlier attempts that failed."""
+    token: int = 1
+    """The fencing token, which grows with every delivery of the message."""
+    key: str = ""
+    order_key: str = ""
+    unique_key: str = ""
+    tag: str = ""
+    properties: dict[str, str] = field(default_factory=dict)
+    tick: datetime | None = None
+    """The time, in UTC, for which a schedule sent the message, or None. It is the same in every attempt."""
+    saved: bytes = b""
+    """The latest checkpoint of this or an earlier attempt, or b"" if there is none."""
+    _link: Link = field(default_factory=Link, repr=False)
+
+    def text(self) -> str:
+        """Returns the body, decoded as UTF-8."""
+        return self.body.decode()
+
+    def json(self) -> Any:
+        """Returns the body, decoded as JSON."""
+        return json.loads(self.body)
+
+    @property
+    def cancelled(self) -> bool:
+        """Whether the job has to stop. Once the handler has seen True, returning no longer acks the job."""
+        if self._link.cause:
+            self._link.noticed = True
+        return self._link.noticed
+
+    def progress(self, note: str = "") -> None:
+        """Reports that the job is advancing, without waiting. Raises Cancelled if the job has to stop."""
+        self._raise_if_cancelled()
+        self._link.progress(note)
+
+    def checkpoint(self, state: object) -> Awaitable[None]:
+        """Saves up to 1,024 bytes, which the next attempt finds in ``saved``. The state is encoded like a body.
+
+        In a ``def`` handler, the call returns when the checkpoint is durable. In an ``async def`` handler, await the
+        result. Raises CheckpointError if it was not saved, or Cancelled, after trying to save, if the job has to stop.
+        """
+        data = to_bytes(state)
+        if len(data) > MAX_CHECKPOINT_BYTES:
+            raise ValueError(f"the checkpoint has {len(data)} bytes; the limit is {MAX_CHECKPOINT_BYTES}")
+        saving = _Saving(self, data)
+        if not _in_event_loop():
+            saving.finish()
+        return saving
+
+    def _raise_if_cancelled(self) -> None:
+        if self.cancelled:
+            raise Cancelled(self._link.cause)
+
+
+class _Saving:
+    def __init__(self, job: Job, data: bytes) -> None:
+        self._job, self._data = job, data
+        self._reply = job._link.checkpoint(data)
+
+    def finish(self) -> None:
+        error = self._reply.exception()
+        if not error:
+            self._job.saved = self._data
+        self._job._raise_if_cancelled()
+        if error:
+            raise error
+
+    def __await__(self) -> Generator[Any, None, None]:
+        try:
+            yield from asyncio.wrap_future(self._reply)
+        except Exception:
+            self.finish()  # prefers Cancelled to the error that the cancellation has caused
+        self.finish()
+
+
+def _in_event_loop() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True

@@ -1,0 +1,78 @@
+"""Messages as users describe them, and the conversion of their values."""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from collections.abc import Mapping
+from dataclasses import KW_ONLY, dataclass
+from datetime import datetime, timedelta
+from typing import Literal, TypeAlias
+
+Duration: TypeAlias = float | timedelta
+"""Seconds, or a timedelta."""
+
+Priority: TypeAlias = Literal["high", "normal", "low"]
+
+MAX_DELAY_MS = 365 * 24 * 60 * 60 * 1000
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """A message to send. A body of bytes is sent as it is, a str as UTF-8, and anything else as JSON."""
+
+    body: object
+    _: KW_ONLY
+    key: str = ""
+    """The application's key. It chooses the queue unless there is an order key."""
+    order_key: str = ""
+    """Messages with the same order key go to one queue, and an ordered group runs them one at a time."""
+    unique_key: str = ""
+    """While the topic keeps this key taken, another message with it is not stored, and gets the first's result."""
+    tag: str = ""
+    """Groups can filter by the tag."""
+    properties: Mapping[str, str] | None = None
+    delay: Duration | datetime = 0
+    """The message becomes ready after this time, or at this datetime, which must have a time zone."""
+    start_within: Duration = 0
+    """A job that has not started this long after it became ready is dead. 0 means no limit."""
+    priority: Priority = "normal"
+    """Consumers get high messages first and low ones last. Both need a topic that was created with --priorities."""
+
+
+@dataclass(frozen=True, slots=True)
+class Sent:
+    """Where a message is stored. A delayed message has the offset 0."""
+
+    id: str
+    queue: int
+    offset: int
+    duplicate: bool = False
+    """The message was dropped because of its unique key. The other fields describe the earlier message."""
+
+
+def to_bytes(value: object) -> bytes:
+    if isinstance(value, bytes | bytearray | memoryview):
+        return bytes(value)
+    if not isinstance(value, str):
+        value = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+    return value.encode(errors="surrogateescape")
+
+
+def milliseconds(name: str, duration: Duration) -> int:
+    """Converts a duration, rounding up."""
+    seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
+    if not 0 <= seconds <= MAX_DELAY_MS / 1000:
+        raise ValueError(f"{name} must be between 0 and 365 days, not {duration!r}")
+    return math.ceil(round(seconds * 1000, 6))
+
+
+_NAME = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,126}")
+
+
+def check_name(kind: str, name: str) -> None:
+    if not _NAME.fullmatch(name):
+        raise ValueError(
+            f"the {kind} name {name!r} is invalid: use 1 to 127 letters, digits, '.', '_' and '-', and no leading '.'"
+        )

@@ -1,0 +1,85 @@
+"""Connection settings. They are kept as the LEASEMQ_ variables that the leasemq binary reads too."""
+
+from __future__ import annotations
+
+import os
+import re
+import ssl
+from collections.abc import Mapping
+
+ADDR = "LEASEMQ_ADDR"
+USER = "LEASEMQ_USER"
+PASSWORD = "LEASEMQ_PASSWORD"
+PASSWORD_FILE = "LEASEMQ_PASSWORD_FILE"
+TLS = "LEASEMQ_TLS"
+CA = "LEASEMQ_CA"
+CERT = "LEASEMQ_CERT"
+CERT_KEY = "LEASEMQ_CERT_KEY"
+SERVER_NAME = "LEASEMQ_SERVER_NAME"
+
+_DEFAULT_HOST, _DEFAULT_PORT = "127.0.0.1", 7650
+_ADDRESS = re.compile(r"(?:\[(?P<literal>[^\]]+)\]|(?P<name>[^:/@\[\]\s]*))(?::(?P<port>[0-9]{1,5}))?")
+
+
+def merge(given: Mapping[str, str]) -> dict[str, str]:
+    """Returns the process's environment with the given settings in place of those that they override."""
+    dropped: list[str] = []
+    other_user = USER in given and os.environ.get(USER, given[USER]) != given[USER]
+    if other_user or PASSWORD in given or PASSWORD_FILE in given:
+        dropped += (PASSWORD, PASSWORD_FILE)
+    if CERT in given:
+        dropped.append(CERT_KEY)
+    if given.get(TLS) == "false":
+        dropped += (CA, CERT, CERT_KEY)
+    return {name: value for name, value in os.environ.items() if name not in dropped} | dict(given)
+
+
+def parse_addresses(addresses: str) -> list[tuple[str, int]]:
+    """Parses addresses that are separated by commas. The empty string is the default address."""
+    if "@" in addresses or "," not in addresses:  # no part of a password may reach an error message
+        return [_parse_address(addresses)]
+    parts = [part.strip() for part in addresses.split(",")]
+    if not all(parts):
+        raise ValueError(f"the address list {addresses!r} has an empty entry")
+    return [_parse_address(part) for part in parts]
+
+
+def _parse_address(address: str) -> tuple[str, int]:
+    """Parses HOST:PORT, HOST, :PORT or PORT."""
+    match = _ADDRESS.fullmatch(":" + address if address.isdigit() else address)
+    port = int(match["port"] or _DEFAULT_PORT) if match else 0
+    if not match or not 0 < port < 1 << 16:
+        shown = address.rpartition("@")[2]  # a URL may hold a password
+        raise ValueError(f"the address {shown!r} is not like 127.0.0.1:7650, localhost or [::1]:7650")
+    return match["literal"] or match["name"] or _DEFAULT_HOST, port
+
+
+def tls_context(settings: Mapping[str, str]) -> ssl.SSLContext | None:
+    """Returns None if the settings do not ask for TLS."""
+    switch, ca, cert = settings.get(TLS, "").lower(), settings.get(CA), settings.get(CERT)
+    if switch not in ("", "0", "f", "false", "1", "t", "true"):
+        raise ValueError(f"{TLS} must be true or false, not {switch!r}")
+    if not (switch in ("1", "t", "true") or ca or cert):
+        return None
+    try:
+        context = ssl.create_default_context(cafile=ca or None)
+    except OSError as error:
+        raise ValueError(f"cannot load the certificate authorities from {ca}: {error}") from None
+    if cert:
+        try:
+            context.load_cert_chain(cert, settings.get(CERT_KEY) or None)
+        except OSError as error:
+            raise ValueError(f"cannot load the certificate {cert} and its key: {error}") from None
+    return context
+
+
+def password(settings: Mapping[str, str]) -> str:
+    """Returns "" if there is no password. A file is read for each connection, so the password can be rotated."""
+    path = settings.get(PASSWORD_FILE)
+    if settings.get(PASSWORD) or not path:
+        return settings.get(PASSWORD, "")
+    try:
+        with open(path, encoding="utf-8") as file:
+            return file.readline(1024).rstrip("\r\n")
+    except OSError as error:
+        raise ValueError(f"cannot read the password file: {error}") from None

@@ -1,0 +1,261 @@
+"""The frames of docs/reference/protocol.md that a sender needs. This module does no I/O."""
+
+from __future__ import annotations
+
+import math
+import struct
+from collections.abc import Sequence
+from datetime import datetime
+from enum import IntEnum
+from typing import NamedTuple
+
+from ._errors import Refused
+from ._message import Message, Sent, milliseconds, to_bytes
+
+HELLO, SEND, LOGIN, GOODBYE = 1, 5, 50, 143
+FLAG_PUSH, FLAG_CREATE = 2, 4
+FEATURE_REFUSAL, FEATURE_LOGIN, FEATURE_CLUSTER, FEATURE_DUPLICATES = 1 << 4, 1 << 11, 1 << 24, 1 << 38
+FEATURE_PRIORITIES = 1 << 44
+VERSION = 1
+
+MAX_FRAME_BYTES = 8 << 20
+MAX_BODY_BYTES = 4 << 20
+MAX_FIELD_BYTES = 255
+MAX_PROPERTIES = 64
+MAX_PROPERTY_BYTES = 16 << 10
+MAX_SEND_MESSAGES = 4096
+
+_HEADER = struct.Struct("<2sBBHHQII")
+_MESSAGE_HEAD = struct.Struct("<BBBBBBHII")
+_SEND_RESULT = struct.Struct("<HHQI4xQ8x")
+_DELAYED, _NUMBERED, _CALENDAR = 1, 2, 4
+
+HEADER_BYTES = _HEADER.size
+SEND_OVERHEAD_BYTES = HEADER_BYTES + 20 + 128 + 4
+"""The most that a SEND frame needs besides its messages."""
+RECORD_OVERHEAD_BYTES = 136
+"""What the broker reserves in a log segment for each message, besides the message."""
+
+
+class Status(IntEnum):
+    """The statuses that a sender can get."""
+
+    OK = 0
+    INVALID = 2
+    UNSUPPORTED = 3
+    TOO_LARGE = 4
+    LIMIT_EXCEEDED = 5
+    TOPIC_NOT_FOUND = 10
+    STORE_FULL = 40
+    STORE_FAILED = 41
+    DRAINING = 42
+    SEQ_TOO_OLD = 44
+    BAD_FRAME = 50
+    FRAME_TOO_LARGE = 51
+    HELLO_REQUIRED = 52
+    FLOW_VIOLATION = 53
+    SLOW_CONSUMER = 54
+    TIMEOUT = 55
+    TOO_MANY_CONNECTIONS = 56
+    INTERNAL = 57
+    LOGIN_REQUIRED = 60
+    LOGIN_FAILED = 61
+    NOT_ALLOWED = 62
+    THROTTLED = 63
+
+    @classmethod
+    def _missing_(cls, value: object) -> Status:
+        return cls.INTERNAL  # as the protocol requires for an unknown status
+
+
+_REASONS = {
+    Status.TOO_LARGE: "the message exceeds a limit of the broker",
+    Status.INVALID: "the broker does not accept the message; its time may be more than 365 days ahead",
+    Status.STORE_FULL: "the broker has no disk space",
+}
+# An INVALID result carries its cause in place of the offset.
+_CAUSES = {
+    1: "the priority of the message must be high, normal or low",
+    2: "the topic has no priorities: turn them on with leasemq topic update --priorities",
+}
+# The broker reads these properties only at the front, and in this order.
+_OWN_PROPERTIES = ("leasemq-start-within-ms", "leasemq-invisible-ms", "leasemq-priority")
+
+
+class ProtocolError(ConnectionError):
+    """The peer does not speak the protocol."""
+
+
+class StatusError(Exception):
+    """An answer or a GOODBYE whose status is not OK."""
+
+    def __init__(self, status: Status, message: str = "", detail: int = 0) -> None:
+        super().__init__(f"{status.name}: {message}")
+        self.status, self.message, self.detail = status, message, detail
+
+    def refused(self) -> Refused:
+        return Refused(self.status.name, self.message)
+
+
+class Header(NamedTuple):
+    opcode: int
+    flags: int
+    status: Status
+    request_id: int
+    body_bytes: int
+
+
+class Hello(NamedTuple):
+    features: int
+    max_frame_bytes: int
+    max_body_bytes: int
+
+
+class Encoded(NamedTuple):
+    """A message without its producer id and sequence, which belong between the two parts."""
+
+    head: bytes
+    rest: bytes
+    prioritized: bool = False
+
+    def entry_bytes(self) -> int:
+        return 4 + len(self.head) + 16 + len(self.rest)
+
+    def numbered(self, producer: int, sequence: int) -> bytes:
+        head = self.head
+        return b"%b%c%b%b%b" % (
+            head[:1],
+            head[1] | _NUMBERED,
+            head[2:],
+            struct.pack("<QQ", producer, sequence),
+            self.rest,
+        )
+
+
+def frame(opcode: int, flags: int, request_id: int, body: bytes) -> bytes:
+    return _HEADER.pack(b"LQ", VERSION, opcode, flags, 0, request_id, len(body), 0) + body
+
+
+def parse_header(data: bytes) -> Header:
+    magic, version, opcode, flags, status, request_id, body_bytes, _ = _HEADER.unpack(data)
+    if magic != b"LQ" or version != VERSION or body_bytes > MAX_FRAME_BYTES:
+        raise ProtocolError(f"the peer is not a leasemq broker: it sent {data[:16]!r}")
+    return Header(opcode, flags, Status(status), request_id, body_bytes)
+
+
+def parse_error(status: Status, body: bytes) -> StatusError:
+    _, detail, length = _unpack("<BQH", body)
+    return StatusError(status, body[11 : 11 + length].decode(errors="replace"), detail)
+
+
+def hello_request(features: int, client_info: str) -> bytes:
+    info = client_info.encode(errors="replace")[:MAX_FIELD_BYTES]
+    return struct.pack("<BBQH", VERSION, VERSION, features, 0) + _short(info)
+
+
+def parse_hello(body: bytes) -> Hello:
+    _, features, _, _, max_frame_bytes, max_body_bytes = _unpack("<BQIIII", body)
+    return Hello(features, max_frame_bytes, max_body_bytes)
+
+
+def login_request(mechanism: str, data: bytes) -> bytes:
+    return _short(mechanism.encode()) + struct.pack("<H", len(data)) + data
+
+
+def parse_login(body: bytes) -> tuple[bool, bytes]:
+    done, length = _unpack("<BH", body)
+    return bool(done), body[3 : 3 + length]
+
+
+def encode_message(message: Message) -> Encoded:
+    """Raises ValueError or TypeError for a message that no broker would accept."""
+    body = to_bytes(message.body)
+    if len(body) > MAX_BODY_BYTES:
+        raise ValueError(f"the body has {len(body)} bytes; the limit is {MAX_BODY_BYTES}")
+    fields = (
+        _text("tag", message.tag, MAX_FIELD_BYTES),
+        _text("key", message.key, MAX_FIELD_BYTES),
+        _text("order_key", message.order_key, MAX_FIELD_BYTES),
+        _text("unique_key", message.unique_key, MAX_FIELD_BYTES),
+    )
+    if message.priority not in ("high", "normal", "low"):
+        raise ValueError(f"priority must be 'high', 'normal' or 'low', not {message.priority!r}")
+    prioritized = message.priority != "normal"
+    properties = _encode_properties(message) if message.properties or message.start_within or prioritized else b""
+    flags, deliver_at = 0, b""
+    if isinstance(message.delay, datetime):
+        if message.delay.utcoffset() is None:
+            raise ValueError("a datetime as delay must have a time zone")
+        at_ms = max(math.ceil(round(message.delay.timestamp() * 1000, 3)), 1)
+        flags, deliver_at = _DELAYED | _CALENDAR, struct.pack("<Q", at_ms)
+    elif message.delay:
+        flags, deliver_at = _DELAYED, struct.pack("<Q", milliseconds("delay", message.delay))
+    head = _MESSAGE_HEAD.pack(0, flags, *map(len, fields), len(properties), len(body), len(body))
+    return Encoded(head + deliver_at, b"".join((*fields, properties, body)), prioritized)
+
+
+def _encode_properties(message: Message) -> bytes:
+    properties = dict(message.properties or {})
+    if message.start_within:
+        properties["leasemq-start-within-ms"] = str(milliseconds("start_within", message.start_within))
+    if message.priority != "normal":
+        properties["leasemq-priority"] = message.priority
+    pairs = [(name, properties.pop(name)) for name in _OWN_PROPERTIES if name in properties]
+    pairs += properties.items()
+    if len(pairs) > MAX_PROPERTIES:
+        raise ValueError(f"there are {len(pairs)} properties; the limit is {MAX_PROPERTIES}")
+    encoded = b""
+    for name_text, value_text in pairs:
+        name = _text("a property name", name_text, MAX_FIELD_BYTES)
+        value = _text(f"the property {name_text!r}", value_text, MAX_PROPERTY_BYTES)
+        if not name:
+            raise ValueError("a property name is empty")
+        encoded += struct.pack("<BH", len(name), len(value)) + name + value
+    if len(encoded) > MAX_PROPERTY_BYTES:
+        raise ValueError(f"the properties have {len(encoded)} bytes; the limit is {MAX_PROPERTY_BYTES}")
+    return encoded
+
+
+def send_request(topic: str, messages: Sequence[bytes]) -> bytes:
+    parts = [struct.pack("<iQQ", -1, 0, 0), _short(topic.encode()), struct.pack("<I", len(messages))]
+    for message in messages:
+        parts += (struct.pack("<I", len(message)), message)
+    return b"".join(parts)
+
+
+def parse_send(body: bytes, count: int) -> list[Sent | StatusError]:
+    end = 4 + count * _SEND_RESULT.size
+    if len(body) < end or _unpack("<I", body)[0] != count:
+        raise ProtocolError(f"the answer does not have {count} results")
+    refusal_end = end + 1 + (body[end] if len(body) > end else 0)
+    duplicates: set[int] = set()
+    if len(body) > refusal_end:
+        (length,) = _unpack("<I", body[refusal_end:])
+        duplicates.update(_unpack(f"<4x{min(length, count)}I", body[refusal_end:]))
+    reasons = _REASONS | {Status.LIMIT_EXCEEDED: body[end + 1 : refusal_end].decode(errors="replace")}
+    return [
+        StatusError(Status(status), (status == Status.INVALID and _CAUSES.get(offset)) or reasons.get(status, ""))
+        if status
+        else Sent(f"{epoch:08x}-{position:016x}", queue, offset, i in duplicates)
+        for i, (status, queue, offset, epoch, position) in enumerate(_SEND_RESULT.iter_unpack(body[4:end]))
+    ]
+
+
+def _text(name: str, value: str, limit: int) -> bytes:
+    if not isinstance(value, str):
+        raise TypeError(f"{name} must be a str, not {type(value).__name__}")
+    data = value.encode(errors="surrogateescape")
+    if len(data) > limit:
+        raise ValueError(f"{name} has {len(data)} bytes; the limit is {limit}")
+    return data
+
+
+def _short(data: bytes) -> bytes:
+    return bytes([len(data)]) + data
+
+
+def _unpack(layout: str, body: bytes) -> tuple[int, ...]:
+    try:
+        return struct.unpack_from(layout, body)
+    except struct.error:
+        raise ProtocolError("an answer of the broker is too short") from None

@@ -1,0 +1,102 @@
+import json
+import os
+import subprocess
+import sys
+import textwrap
+import time
+from pathlib import Path
+
+import pytest
+
+import leasemq
+from leasemq.testing import Broker
+
+ROOT = Path(__file__).parents[2]
+PATIENCE = 120
+"""Seconds to wait for what normally takes milliseconds."""
+
+
+def wait_for(condition, what):
+    deadline = time.monotonic() + PATIENCE
+    while not (result := condition()):
+        assert time.monotonic() < deadline, f"timed out waiting for {what}"
+        time.sleep(0.02)
+    return result
+
+
+def code_blocks(page, language):
+    parts = (ROOT / page).read_text().split(f"\n```{language}\n")[1:]
+    return [part.partition("\n```")[0] + "\n" for part in parts]
+
+
+def stored(broker, topic):
+    """Returns the messages of a topic as the Go client decodes them."""
+    output = broker.run("pop", "--topic", topic, "--group", "reader", "--until-empty", "-o", "json")
+    return [json.loads(line) for line in output.split("\n") if line]
+
+
+@pytest.fixture
+def broker():
+    with Broker(timeout=PATIENCE) as broker:
+        yield broker
+
+
+@pytest.fixture
+def sender(broker):
+    with leasemq.Sender(broker.addr, timeout=PATIENCE) as sender:
+        yield sender
+
+
+class Project:
+    """A directory with an application that consumes topic t as group g."""
+
+    def __init__(self, broker, directory):
+        self.broker, self.directory, self.workers = broker, directory, []
+
+    def group(self, *flags):
+        rules = ["--profile", "jobs", "--back-off", "none", "--invisible", "1h", "--session-timeout", "5m"]
+        self.broker.run("group", "create", "g", *rules, *flags)
+
+    def write(self, source, app="leasemq.App()"):
+        prelude = f"""
+            import asyncio, os, sys, time, leasemq
+            app = {app}
+            def note(*words):
+                with open("notes", "a") as notes:
+                    notes.write(" ".join(map(str, words)) + "\\n")
+        """
+        (self.directory / "worker.py").write_text(textwrap.dedent(prelude) + textwrap.dedent(source))
+
+    def start(self, *flags):
+        command = [sys.executable, "-m", "leasemq", "worker:app", *flags]
+        self.workers.append(subprocess.Popen(command, cwd=self.directory, env=self.broker.env))
+        return self.workers[-1]
+
+    def drain(self, *flags):
+        assert self.start("--until-empty", *flags).wait(PATIENCE) == 0
+        return self.notes()
+
+    def notes(self, at_least=0):
+        path = self.directory / "notes"
+        path.touch()
+        wait_for(lambda: path.read_text().count("\n") >= at_least, f"{at_least} notes")
+        return path.read_text().splitlines()
+
+    def dead(self):
+        return self.broker.run("dlq", "list", "--group", "g", "-o", "json")
+
+
+@pytest.fixture
+def project(broker, tmp_path):
+    project = Project(broker, tmp_path)
+    yield project
+    for worker in project.workers:
+        worker.kill()
+        worker.wait()
+
+
+@pytest.fixture(autouse=True)
+def no_outside_settings(monkeypatch):
+    for name in list(os.environ):
+        if name.startswith("LEASEMQ_") and name != "LEASEMQ_BINARY":
+            monkeypatch.delenv(name)

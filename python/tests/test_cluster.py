@@ -1,0 +1,83 @@
+"""Address lists and fail-overs. Proxies in front of one real broker play the nodes of a cluster."""
+
+import socket
+import threading
+
+import pytest
+from conftest import PATIENCE, stored
+from test_sender import server
+
+import leasemq
+from leasemq import _wire
+
+
+def read_frame(connection):
+    header = connection.recv(24, socket.MSG_WAITALL)
+    if len(header) < 24:
+        raise ConnectionError
+    return bytearray(header + connection.recv(_wire.parse_header(header).body_bytes, socket.MSG_WAITALL))
+
+
+def exchange(upstream, request):
+    upstream.sendall(request)
+    answer = read_frame(upstream)
+    if answer[3] == _wire.HELLO:
+        answer[25 + 3] |= _wire.FEATURE_CLUSTER >> 24
+    return answer
+
+
+def node(broker, before_answer=lambda client, upstream: None):
+    def handle(client):
+        with socket.create_connection(broker.addr.split(":")) as upstream:
+            while True:
+                answer = exchange(upstream, read_frame(client))
+                if answer[3] == _wire.SEND:
+                    before_answer(client, upstream)
+                client.sendall(answer)
+
+    return server(handle)
+
+
+def test_addresses_that_fail_are_skipped(broker):
+    with socket.socket() as refuses, socket.create_server(("127.0.0.1", 0)) as hangs, server(lambda _: None) as closes:
+        refuses.bind(("127.0.0.1", 0))
+        addr = f":{refuses.getsockname()[1]}, :{hangs.getsockname()[1]},{closes},{broker.addr}"
+        with leasemq.Sender(addr, timeout=600) as sender:
+            sent = sender.send("t", "x")
+    assert [message["id"] for message in stored(broker, "t")] == [sent.id]
+
+
+def test_a_frozen_leader_is_left(broker):
+    unanswered, left = [], threading.Event()
+
+    def freeze(client, _):
+        try:
+            while True:
+                unanswered.append(read_frame(client)[3])
+        finally:
+            left.set()
+
+    with node(broker, freeze) as a, node(broker) as b, leasemq.Sender(f"{a},{b}", timeout=600) as sender:
+        sent = [sender.send("t", "x").id]
+        while not unanswered:  # on a slow machine, the sender may have begun with b
+            sender.close()
+            sent.append(sender.send("t", "x").id)
+        assert left.wait(PATIENCE)
+    assert set(unanswered) == {_wire.HELLO}
+    assert sorted(message["id"] for message in stored(broker, "t")) == sorted(sent)
+
+
+def test_a_leader_that_answers_probes_is_kept(broker):
+    def answer_probes(client, upstream):
+        for _ in range(3):
+            client.sendall(exchange(upstream, read_frame(client)))
+
+    with node(broker, answer_probes) as addr, leasemq.Sender(addr, timeout=PATIENCE) as sender:
+        assert sender.send("t", "x").offset == 0
+
+
+@pytest.mark.parametrize("addr", ["a,,b", "a,b/c", "leasemq://ada:secret,x@a,b"])
+def test_invalid_lists(addr):
+    with pytest.raises(ValueError, match="address") as error:
+        leasemq.Sender(addr)
+    assert "secret" not in str(error.value)

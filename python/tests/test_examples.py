@@ -1,0 +1,81 @@
+"""Runs the examples of the documents, and installs the package as the documents say."""
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+import venv
+from pathlib import Path
+
+import pytest
+from conftest import PATIENCE, ROOT, code_blocks, stored
+
+
+def run(command, **options):
+    done = subprocess.run(command, capture_output=True, text=True, timeout=4 * PATIENCE, **options)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def test_the_manual(broker, tmp_path):
+    worker, sending, test = code_blocks("docs/python.md", "python")
+    (tmp_path / "worker.py").write_text(worker)
+    (tmp_path / "test_billing.py").write_text(test)
+    env = broker.env | {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.defpath}"}
+    assert run(["sh", "-ec", code_blocks("docs/python.md", "sh")[1]], cwd=tmp_path, env=env) == "billed 6\n"
+    run([sys.executable, "-c", sending], env=env)
+    assert sorted(message["body"] for message in stored(broker, "lines")) == ["four", "one", "three", "two"]
+    assert "1 passed" in run([sys.executable, "-m", "pytest", "-q"], cwd=tmp_path, env=env)
+
+
+def test_the_inference_example_resumes_after_a_kill():
+    output = run([sys.executable, ROOT / "examples/inference/demo.py"])
+    assert int(re.search(r"second worker: attempt 2 starts at word (\d+)", output)[1]) >= 4
+    assert output.count("has loaded the model") == 2
+    assert output.endswith("answer: " + " ".join(["LEASES KEEP LONG JOBS SAFE"] * 3) + "\n")
+
+
+def install(directory, requirement):
+    """Makes a fresh virtual environment, and returns its bin directory."""
+    venv.create(directory, symlinks=True)
+    run([sys.executable, "-m", "pip", "--python", directory / "bin/python", "install", "--no-compile", requirement])
+    return directory / "bin"
+
+
+def run_readme_example(broker, directory, *path):
+    (worker,) = code_blocks("README.md", "python")
+    assert len(worker.splitlines()) <= 10
+    (directory / "worker.py").write_text(worker)
+    (commands,) = (block for block in code_blocks("README.md", "sh") if "worker:app" in block)
+    commands = re.sub(r"(?m)^.*pip install .*", "", commands)
+    env = {"LEASEMQ_ADDR": broker.addr, "PATH": os.pathsep.join(map(str, path))}
+    return subprocess.run(
+        ["/bin/sh", "-ec", commands], cwd=directory, env=env, capture_output=True, text=True, timeout=PATIENCE
+    )
+
+
+def test_the_readme_example_from_the_wheel(broker, tmp_path):
+    wheel = os.environ.get("TEST_WHEEL") or pytest.skip(".ci/python builds the wheel")
+    scripts = install(tmp_path / "venv", wheel)
+    done = run_readme_example(broker, tmp_path, scripts)
+    assert (done.returncode, done.stdout) == (0, "attempt 1: hello\n"), done.stderr
+    # The package finds the wheel's binary without an activated environment.
+    find = "from leasemq._binary import find_binary; print(find_binary())"
+    assert run([scripts / "python", "-c", find], env={"PATH": ""}) == f"{scripts / 'leasemq'}\n"
+
+
+def test_the_readme_example_from_a_git_url(broker, tmp_path):
+    repository = tmp_path / "repository"
+    shutil.copytree(ROOT / "python", repository / "python", ignore=shutil.ignore_patterns(".*", "__pycache__"))
+    git = ["git", "-C", repository, "-c", "user.name=test", "-c", "user.email=test@localhost"]
+    for arguments in (["init"], ["add", "."], ["commit", "-m", "test"]):
+        run([*git, *arguments])
+    scripts = install(tmp_path / "venv", f"git+{repository.as_uri()}#subdirectory=python")
+
+    done = run_readme_example(broker, tmp_path, scripts)
+    assert (done.returncode, "Traceback" in done.stderr) == (1, False)
+    assert "the leasemq binary is not installed" in done.stderr
+    # The first run has sent its job, since sending needs no binary.
+    done = run_readme_example(broker, tmp_path, scripts, Path(broker.env["LEASEMQ_BINARY"]).parent)
+    assert (done.returncode, done.stdout) == (0, "attempt 1: hello\n" * 2), done.stderr
