@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"slices"
 	"time"
@@ -24,27 +25,28 @@ type ceilingWorkload struct {
 
 func (*ceilingWorkload) About() About {
 	return About{
-		Name: "ceiling", Short: "Measure what this machine could do at best, and leasemq's share of it", Alone: true,
-		Long: `Does the work of send, part by part, with nothing of the broker in it, and in between the real thing with an embedded broker;
-all of them round after round, each on a fresh directory, through the same page cache:
+		Name: "ceiling", Short: "Compare the send rate with the limits of this machine", Alone: true,
+		Long: `Measures each part of a send without a broker, and then the send rate of an embedded broker. The
+parts run in turn for several rounds, each in a new directory:
 
-  echo   the same requests over TCP to an event loop that decodes them, copies the messages into a log that nobody
-         waits for, and answers as long as the broker does
-  copy   that log alone: messages are copied into it, and it writes them into the page cache
-  flush  pwrite and fdatasync of as much as all connections may have in flight: one after the other where each answer waits
-         for the disk (always), else beside one another
-  send   leasemq
+  echo   sends the same requests over TCP to an event loop that decodes them, copies the messages
+         into a log without waiting for it, and returns answers of the same size as the broker's
+  copy   copies messages into that log, which writes them to the page cache
+  flush  calls pwrite and fdatasync on as much data as all connections can have in flight; the calls
+         run one at a time with --fsync always, and concurrently otherwise
+  send   sends to leasemq
 
-The limit of a burst is the lower of echo and copy. Where each answer waits for the disk (always), and over a longer time,
-flush is one of the limits, too.`,
+The lower of echo and copy limits a burst. The flush rate is also a limit with --fsync always, and
+for sustained load. Each share is computed round by round, and the median is reported. A note says
+when the rounds disagree too much for the share to be trusted.`,
 	}
 }
 
 func (w *ceilingWorkload) Flags(f *Flags) {
 	f.Settings.Fsync, f.Settings.Window, f.Settings.Duration = "interval", 8, 5*time.Second
 	f.Share("dir", "fsync", "io", "topic", "topics", "queues", "size", "batch", "producers", "window", "duration", "warm-up")
-	f.IntVar(&w.rounds, "rounds", 3, "how often each part is done, for as long as --duration says")
-	f.BytesVar(&w.chunk, "chunk", "bytes of a write of flush (default: what all connections may have in flight)")
+	f.IntVar(&w.rounds, "rounds", 3, "number of rounds; each part runs for --duration in each round")
+	f.BytesVar(&w.chunk, "chunk", "size of each write in the flush part (default: all data that can be in flight)")
 }
 
 // CeilingPart is one part of the work, over all rounds.
@@ -54,7 +56,9 @@ type CeilingPart struct {
 	Median float64   `json:"median_msgs_per_s"`
 	Min    float64   `json:"min_msgs_per_s"`
 	Max    float64   `json:"max_msgs_per_s"`
-	Share  float64   `json:"share"` // leasemq's median of this part's; of its own it is 1
+	Share  float64   `json:"share"` // the median of Shares
+	// Shares is leasemq's rate divided by this part's rate, for each round that both have completed.
+	Shares []float64 `json:"rounds_share,omitempty"`
 }
 
 // The parts, and the limits made of them.
@@ -250,8 +254,32 @@ func (c *ceiling) report() {
 			c.run.Count("share_of_burst_percent", uint64(100*p.Share))
 		case limitSustained:
 			c.run.Count("share_sustained_percent", uint64(100*p.Share))
+		default:
+			continue
+		}
+		if doubt := p.doubt(); doubt != "" {
+			c.run.Note("%s", doubt)
 		}
 	}
+}
+
+// mostDisagreement is the highest ratio of two rounds' shares at which their median is still trusted.
+const mostDisagreement = 1.25
+
+// doubt explains why the share of a limit cannot be trusted. It returns "" if the share can be trusted.
+func (p CeilingPart) doubt() string {
+	if len(p.Shares) == 0 {
+		return ""
+	}
+	const advice = "run again on a quiet machine, or raise --duration and --rounds"
+	switch least, most := slices.Min(p.Shares), slices.Max(p.Shares); {
+	case most > least*mostDisagreement:
+		return fmt.Sprintf("the rounds disagree about the share of %q, which ranges from %.0f %% to %.0f %%; %s",
+			p.Part, 100*least, 100*most, advice)
+	case p.Share > 1:
+		return fmt.Sprintf("a share of %.1f %% shows that %q was measured too low; %s", 100*p.Share, p.Part, advice)
+	}
+	return ""
 }
 
 // partOf sums up the rounds of a part. Of an even number the lower of the middle ones is the median: a round that was.
@@ -260,8 +288,8 @@ func partOf(name string, rates []float64) CeilingPart {
 	return CeilingPart{Part: name, Rounds: rates, Median: sorted[(len(sorted)-1)/2], Min: sorted[0], Max: sorted[len(sorted)-1]}
 }
 
-// limits adds the limits that a policy has, and fills in leasemq's shares. The share of a burst is that of what was answered: its
-// flush comes later.
+// limits adds the limits that a policy has, and fills in leasemq's shares. Both are computed round by round, because the
+// speed of a machine changes over time. The share of a burst counts answered sends, whose flush comes later.
 func limits(fsync string, parts []CeilingPart) []CeilingPart {
 	find := func(name string) (p CeilingPart, ok bool) {
 		i := slices.IndexFunc(parts, func(p CeilingPart) bool { return p.Part == name })
@@ -271,18 +299,18 @@ func limits(fsync string, parts []CeilingPart) []CeilingPart {
 		return parts[i], true
 	}
 	lowest := func(name string, of ...string) {
-		var least CeilingPart
+		var least []float64
 		for i, x := range of {
 			p, ok := find(x)
 			if !ok {
 				return
 			}
-			if i == 0 || p.Median < least.Median {
-				least = p
+			if i == 0 {
+				least = p.Rounds
 			}
+			least = byRound(least, p.Rounds, math.Min)
 		}
-		least.Part = name
-		parts = append(parts, least)
+		parts = append(parts, partOf(name, least))
 	}
 	sent, ok := find(partSend)
 	if !ok {
@@ -299,15 +327,26 @@ func limits(fsync string, parts []CeilingPart) []CeilingPart {
 		lowest(limitSustained, partEcho, partCopy, partFlush)
 	}
 	for i := range parts {
-		mine := burst.Median
-		if parts[i].Part == partFlush || parts[i].Part == limitSustained || parts[i].Part == partSend {
-			mine = sent.Median
+		p, mine := &parts[i], burst
+		if p.Part == partFlush || p.Part == limitSustained || p.Part == partSend {
+			mine = sent
 		}
-		if parts[i].Median > 0 {
-			parts[i].Share = mine / parts[i].Median
+		if p.Min > 0 {
+			p.Shares = byRound(mine.Rounds, p.Rounds, func(a, b float64) float64 { return a / b })
+			p.Share = partOf("", p.Shares).Median
 		}
 	}
 	return parts
+}
+
+// byRound combines the values of the rounds that both a and b have. An interrupted run lacks some parts of its last
+// round.
+func byRound(a, b []float64, combine func(a, b float64) float64) []float64 {
+	combined := make([]float64, min(len(a), len(b)))
+	for i := range combined {
+		combined[i] = combine(a[i], b[i])
+	}
+	return combined
 }
 
 // Shown is the share as people read it: of leasemq's own parts there is none.

@@ -2,6 +2,7 @@ package bench
 
 import (
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -9,7 +10,8 @@ import (
 func TestLimits(t *testing.T) {
 	parts := func(send ...CeilingPart) []CeilingPart {
 		return append([]CeilingPart{
-			partOf(partEcho, []float64{900, 1000, 1100}), partOf(partCopy, []float64{1500}), partOf(partFlush, []float64{500}),
+			partOf(partEcho, []float64{1000, 900, 1100}), partOf(partCopy, []float64{1500, 1500, 1500}),
+			partOf(partFlush, []float64{500, 500, 500}),
 		}, send...)
 	}
 	find := func(parts []CeilingPart, name string) (p CeilingPart) {
@@ -43,5 +45,33 @@ func TestLimits(t *testing.T) {
 func TestTheMiddleRound(t *testing.T) {
 	if p := partOf("x", []float64{4, 1, 3, 2}); p.Median != 2 || p.Min != 1 || p.Max != 4 {
 		t.Errorf("%+v", p)
+	}
+}
+
+func TestSharesAreComputedRoundByRound(t *testing.T) {
+	for _, x := range []struct {
+		name             string
+		echo, copy, send []float64
+		share            float64
+		doubt            string
+	}{
+		{"the machine changes its speed", []float64{500, 1000, 2000}, nil, []float64{400, 800, 1600}, 0.8, ""},
+		{"different parts are the limit", []float64{500, 2000, 2000}, []float64{2000, 500, 2000},
+			[]float64{400, 400, 1600}, 0.8, ""},
+		// The ratio of the medians is 113 %.
+		{"one round is disturbed", []float64{1000, 800, 500}, nil, []float64{904, 1000, 400}, 0.904, "80 % to 125 %"},
+		{"every round exceeds the limit", []float64{1000, 1000, 1000}, nil, []float64{1130, 1130, 1130}, 1.13, "too low"},
+		{"the run is interrupted", []float64{1000, 100, 100}, nil, []float64{800}, 0.8, ""},
+	} {
+		if x.copy == nil {
+			x.copy = x.echo
+		}
+		parts := limits("never", []CeilingPart{partOf(partEcho, x.echo), partOf(partCopy, x.copy), partOf(partSend, x.send)})
+		limit := parts[len(parts)-1]
+		doubt := limit.doubt()
+		if limit.Part != limitBurst || limit.Share != x.share || !strings.Contains(doubt, x.doubt) ||
+			(doubt == "") != (x.doubt == "") {
+			t.Errorf("%s: got %+v with the note %q, want a share of %v and %q", x.name, limit, doubt, x.share, x.doubt)
+		}
 	}
 }

@@ -14,12 +14,13 @@ type coldWorkload struct{ backlog int64 }
 
 func (*coldWorkload) About() About {
 	return About{
-		Name: "cold", Short: "Read a backlog that is on the disk only, while others send flat out",
-		Long: `Fills a topic, waits until it is on the disk, and has the system forget what it has of it in memory. Then sends to another topic
-flat out: alone, while the backlog is popped and acked from the disk, and alone again. Reported are the three rates, and the second
-one as a share of the mean of the others; and heartbeats, which go on all the time. --duration is that of each part.
+		Name: "cold", Short: "Measure sends while a backlog is read from disk",
+		Long: `Fills a topic, flushes it, and evicts it from the page cache. It then sends to another topic at full
+speed in three phases of --duration each: alone, while consumers read the backlog from disk, and
+alone again. The report has the three send rates, the second rate as a share of the mean of the
+others, and the latency of heartbeats.
 
-It needs the files of the broker, so it starts one (--embedded).`,
+The benchmark needs access to the broker's files, so it requires --embedded.`,
 	}
 }
 
@@ -28,7 +29,7 @@ func (w *coldWorkload) Flags(f *Flags) {
 	w.backlog = 20 << 30
 	f.Share(brokerSettings...)
 	f.Share("batch", "producers", "consumers", "window", "duration")
-	f.BytesVar(&w.backlog, "backlog", "bytes of log that the backlog takes")
+	f.BytesVar(&w.backlog, "backlog", "size of the backlog in the log")
 }
 
 func (w *coldWorkload) Run(ctx context.Context, run *Run) error {

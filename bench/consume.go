@@ -31,10 +31,13 @@ type consumeWorkload struct{}
 
 func (*consumeWorkload) About() About {
 	return About{
-		Name: "consume", Short: "Pop and ack as fast as the broker gives",
-		Long: `Fills topics, waits until they are on the disk, and then starts the clock: pops batches over several connections and acks
-each, while the next one is popped, until all are acked or, with --duration, so much time has passed. A latency is the time
-from the start of a pop until its messages are acked. Round trips of heartbeats beside that are a lane of their own.`,
+		Name: "consume", Short: "Measure pops and acks at full speed",
+		Long: `Fills topics and waits until they are on disk. It then pops batches over several connections, and
+acks each batch while it pops the next. The run ends when all messages are acked, or after
+--duration.
+
+Latency is the time from the start of a pop until its messages are acked. The report also has the
+round-trip time of heartbeats.`,
 	}
 }
 
@@ -178,7 +181,7 @@ func subscribe(ctx context.Context, clients []*client.Client, topics []string, g
 		case err != nil:
 			return sessions, fmt.Errorf("bench: first pop of %s: %w", topic, err)
 		case len(b.Deliveries) > 0:
-			return sessions, fmt.Errorf("bench: topic %s is being sent to by somebody else", topic)
+			return sessions, fmt.Errorf("bench: another client is sending to topic %s", topic)
 		}
 	}
 	return sessions, nil

@@ -117,7 +117,7 @@ func Crash(ctx context.Context, o CrashOptions) (CrashReport, error) {
 	run.stop()
 	producers.Wait()
 	run.quiet.Store(true)
-	o.Say("no more sends; consumers take what is left")
+	o.Say("no more sends; consumers process the remaining messages")
 	report.LeftOver = !run.awaitEmpty(ctx)
 	run.drain()
 	consumers.Wait()
@@ -125,7 +125,7 @@ func Crash(ctx context.Context, o CrashOptions) (CrashReport, error) {
 		return report, err
 	}
 	run.sum(&report)
-	o.Say("stopping the broker in order")
+	o.Say("shutting the broker down gracefully")
 	return report, broker.Stop(stopPatience)
 }
 

@@ -29,32 +29,38 @@ const afterGrace = 300 * time.Millisecond
 
 func (*deathsWorkload) About() About {
 	return About{
-		Name: "deaths", Short: "Have many workers die at once, and measure when their jobs are with others",
-		Long: `Registers --workers sessions, each of which holds one message with a lease of an hour. All of them send a last heartbeat at the same moment.
-Then their connections are closed as when the processes are killed; with --frozen they stay open, as when the processes are stopped or the
-network is gone. --consumers others wait for the messages. With --waiting each of the dead has a pop waiting, too, as a worker with a free
-handler has. With --assigned they share the queues of the topic and have committed nothing.
+		Name: "deaths", Short: "Measure hand-over when many workers die at once",
+		Long: `Registers --workers sessions that each hold one message under a one-hour lease. All of them send a
+last heartbeat at the same moment. Their connections are then closed, as if the processes were
+killed. With --frozen the connections stay open, as if the processes were stopped or the network had
+failed. --consumers other workers wait for the messages.
 
-A latency of the lane hand_over is the time from the last heartbeat plus --session-timeout until another worker has the message; with
---close-grace, from the closing of the last connection plus the grace. Meanwhile a worker of another group lets leases of one second end.
-Their messages come again one second after that: a latency of the lane lease_end is how much later they come. The lane heartbeat has the
-heartbeats of a session that has nothing to do with all this.
+The report has three latencies:
 
---check holds that against what leasemq promises: all messages are with others within a third of the timeout and one second (300 ms after a
-close grace), none twice, none early and none by way of another of the dead; leases of others end within a second after they are due.`,
+  hand_over  from the last heartbeat plus --session-timeout until another worker has the message;
+             with --close-grace, from the closing of the last connection plus the grace
+  lease_end  how late another group gets its messages again after their one-second leases expire
+  heartbeat  the round trip of a heartbeat of an unrelated session
+
+--check verifies the broker's guarantees. Every message must reach another worker within a third of
+the timeout plus one second, or within 300 ms after a close grace. No message may be delivered
+twice, early, or to a dead worker. The other group's leases must end within one second of their
+deadline.`,
 	}
 }
 
 func (w *deathsWorkload) Flags(f *Flags) {
 	f.Settings.Queues, f.Settings.Size, f.Settings.Fsync = heldQueues, 100, "interval"
 	f.Share("embedded", "dir", "fsync", "io", "queues", "size", "batch", "consumers")
-	f.IntVar(&w.workers, "workers", 20_000, "sessions that die at once; the broker's limit of sessions is for them and the others together")
-	f.DurationVar(&w.timeout, "session-timeout", 10*time.Second, "of the workers' group")
+	f.IntVar(&w.workers, "workers", 20_000,
+		"number of sessions that die at once; they count towards the broker's session limit")
+	f.DurationVar(&w.timeout, "session-timeout", 10*time.Second, "session timeout of the workers' group")
 	f.DurationVar(&w.patience, "patience", time.Minute, "how long to wait for the last message after the session timeout")
-	f.BoolVar(&w.frozen, "frozen", false, "leave the connections of the dead open")
-	f.BoolVar(&w.waiting, "waiting", false, "each of the dead has a pop waiting for another message")
-	f.BoolVar(&w.assigned, "assigned", false, "the queues of the workers' group are assigned")
-	f.DurationVar(&w.grace, "close-grace", 0, "the sessions end so long after their connections were closed (default: by their timeout)")
+	f.BoolVar(&w.frozen, "frozen", false, "leave the connections of the dead workers open")
+	f.BoolVar(&w.waiting, "waiting", false, "give each dead worker a waiting pop, like a worker with a free handler")
+	f.BoolVar(&w.assigned, "assigned", false, "use an assigned group, whose workers have committed nothing")
+	f.DurationVar(&w.grace, "close-grace", 0,
+		"end each session this long after its connection closes (default: wait for the session timeout)")
 }
 
 // check says what is wrong with the flags.
@@ -64,7 +70,7 @@ func (w *deathsWorkload) check(queues, batch int) error {
 	case w.workers < 1:
 		return errors.New("--workers is less than one")
 	case w.patience <= 0:
-		return errors.New("--patience is no time")
+		return errors.New("--patience must be positive")
 	case w.timeout < time.Second:
 		return errors.New("--session-timeout is less than 1s")
 	case batch > protocol.MaxPopMessages:
@@ -128,7 +134,7 @@ func (w *deathsWorkload) Run(ctx context.Context, run *Run) (err error) {
 		leave(ctx, admin, run.Group, nil)
 		admin.DeleteTopic(context.WithoutCancel(ctx), d.topic)
 	}()
-	fill := SendOptions{Target: run.Target, Topic: d.topic, Queues: run.Queues, Size: run.Size, Batch: fillBatch, Producers: heldClients, Messages: uint64(w.workers)}
+	fill := SendOptions{Target: run.target(), Topic: d.topic, Queues: run.Queues, Size: run.Size, Batch: fillBatch, Producers: heldClients, Messages: uint64(w.workers)}
 	if _, err := Send(ctx, fill); err != nil {
 		return err
 	}
@@ -137,7 +143,7 @@ func (w *deathsWorkload) Run(ctx context.Context, run *Run) (err error) {
 		return fmt.Errorf("bench: group %s: %w", run.Group, err)
 	}
 	d.dying = &rawWorkers{
-		target: run.Target, group: run.Group, topic: d.topic, info: "leasemq bench deaths", every: w.timeout / 3,
+		target: run.target(), group: run.Group, topic: d.topic, info: "leasemq bench deaths", every: w.timeout / 3,
 		assigned: w.assigned, waiting: w.waiting, grace: w.grace,
 	}
 	defer d.dying.close()

@@ -19,14 +19,15 @@ type delayWorkload struct{ spread, first time.Duration }
 
 func (*delayWorkload) About() About {
 	return About{
-		Name: "delay", Short: "Measure delayed messages: sending many, and how exactly they become visible",
-		Long: `Sends plain messages for a while, then --messages delayed ones flat out. They become visible from a moment after that on, at equal distances
-over --spread. For the first --first of it consumers take what comes. A latency of the lane delivery is the time from the moment
-at which a message was due until a consumer had it: never negative, or it counts as early.
+		Name: "delay", Short: "Measure the send rate and punctuality of delayed messages",
+		Long: `Sends plain messages for a while, and then --messages delayed messages at full speed. Their due
+times are spread evenly over --spread. Consumers pop the messages that fall due within the initial
+period given by --first. Latency is the time from a message's due time until a consumer has it.
 
-Reported are the rates of both kinds of sends and their ratio; lost, early and repeated deliveries; and how much memory the broker had at most
-beyond what it has idle, which needs --embedded. --check holds all that against what leasemq promises: at least half the rate, p50 2 ms and p99
-10 ms, 100 MB.`,
+The report has both send rates and their ratio, and the numbers of lost, early and repeated
+deliveries. With --embedded, it also has the broker's peak memory above its idle level. --check
+requires at least half the plain send rate, a p50 of 2 ms, a p99 of 10 ms, and at most 100 MB of
+additional memory.`,
 	}
 }
 
@@ -34,8 +35,8 @@ func (w *delayWorkload) Flags(f *Flags) {
 	f.Settings.Embedded, f.Settings.Window, f.Settings.Messages, f.Settings.Duration = true, 8, 1_000_000, 5*time.Second
 	f.Share(brokerSettings...)
 	f.Share("batch", "producers", "consumers", "window", "messages", "duration")
-	f.DurationVar(&w.spread, "spread", 50*time.Second, "over which the messages become visible")
-	f.DurationVar(&w.first, "first", 30*time.Second, "of that are measured")
+	f.DurationVar(&w.spread, "spread", 50*time.Second, "period over which the due times are spread")
+	f.DurationVar(&w.first, "first", 30*time.Second, "initial part of --spread in which deliveries are measured")
 }
 
 // delaying is one run of it.

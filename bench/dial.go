@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 
 	"github.com/xdg-go/scram"
 
@@ -27,7 +28,13 @@ func (t Target) dialHeart(ctx context.Context) (*heart, error) {
 	if t.TLS != nil {
 		dial = (&tls.Dialer{Config: t.TLS}).DialContext
 	}
-	conn, err := dial(ctx, "tcp", t.Addr)
+	var conn net.Conn
+	var err error
+	for addr := range strings.SplitSeq(t.Addr, ",") {
+		if conn, err = dial(ctx, "tcp", addr); err == nil {
+			break
+		}
+	}
 	if err != nil {
 		return nil, fmt.Errorf("bench: %w", err)
 	}

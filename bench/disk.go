@@ -15,9 +15,9 @@ type diskWorkload struct{ chunk int64 }
 
 func (*diskWorkload) About() About {
 	return About{
-		Name: "disk", Short: "Measure what a plain loop of pwrite and fsync takes, to compare send with", Alone: true,
-		Long: `Writes and flushes a file, chunk by chunk, in messages of the same size, without a network, an index or anybody who waits.
-A latency is that of one write with its flush.`,
+		Name: "disk", Short: "Measure a plain loop of pwrite and fsync, for comparison with send", Alone: true,
+		Long: `Writes and flushes a file in chunks, without a broker, and reports the rate in messages of --size
+bytes. Latency is the time of one write and its flush.`,
 	}
 }
 
@@ -25,7 +25,7 @@ func (w *diskWorkload) Flags(f *Flags) {
 	f.Settings.Duration = 3 * time.Second
 	w.chunk = 1 << 20
 	f.Share("dir", "size", "duration", "warm-up")
-	f.BytesVar(&w.chunk, "chunk", "bytes of a write")
+	f.BytesVar(&w.chunk, "chunk", "size of each write")
 }
 
 func (w *diskWorkload) Run(ctx context.Context, run *Run) error {
@@ -93,10 +93,11 @@ func writeAhead(ctx context.Context, f *os.File, chunk []byte, size int, lane *L
 	return err
 }
 
-// writeChunks writes a file, one chunk behind the other, and calls then after each. A latency is that of both.
+// writeChunks writes a file, one chunk behind the other, and calls then after each. A latency is that of both. It writes
+// at least one chunk, so that a run always has a result.
 func writeChunks(ctx context.Context, f *os.File, chunk []byte, size int, lane *Lane, until time.Time, then func() error) error {
 	record := lane.Recorder()
-	for now, at := time.Now(), int64(0); now.Before(until) && ctx.Err() == nil; at += int64(len(chunk)) {
+	for now, at := time.Now(), int64(0); (at == 0 || now.Before(until)) && ctx.Err() == nil; at += int64(len(chunk)) {
 		if _, err := f.WriteAt(chunk, at); err != nil {
 			return fmt.Errorf("bench: %w", err)
 		}

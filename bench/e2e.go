@@ -10,11 +10,11 @@ type e2eWorkload struct{ h handling }
 
 func (*e2eWorkload) About() About {
 	return About{
-		Name: "e2e", Short: "Measure the time from sending until the handler, at a fixed rate",
-		Long: `Sends at a fixed rate, however slow the answers are, and has consumers with workers (client.Consumer) take what comes. A
-latency is the time from the moment at which a message was to be sent until its handler begins: a stall of the broker, or
-of the sender, is not hidden. Each message is numbered and checked: what is lost, damaged, handled more than once or settled
-twice is counted.`,
+		Name: "e2e", Short: "Measure the latency from send to handler at a fixed rate",
+		Long: `Sends at a fixed rate, even if the answers are slow, while consumers (client.Consumer) handle the
+messages. Latency is the time from a message's scheduled send until its handler starts, so it
+includes stalls of the broker and of the sender. Every message is numbered and verified, and the
+report counts those that were lost, damaged, handled twice or acked twice.`,
 	}
 }
 
@@ -23,8 +23,8 @@ func (w *e2eWorkload) Flags(f *Flags) {
 	f.Share(brokerSettings...)
 	f.Share("producers", "consumers", "compression", "rate", "duration", "warm-up")
 	w.h.patience = 30 * time.Second
-	f.IntVar(&w.h.workers, "workers", 64, "handlers at once of each consumer")
-	f.IntVar(&w.h.prefetch, "prefetch", 64, "messages taken beyond those that are being handled")
+	f.IntVar(&w.h.workers, "workers", 64, "number of concurrent handlers per consumer")
+	f.IntVar(&w.h.prefetch, "prefetch", 64, "number of messages that each consumer prefetches")
 }
 
 func (w *e2eWorkload) Run(ctx context.Context, run *Run) error { return run.load(ctx, w.h) }

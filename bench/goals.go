@@ -53,7 +53,7 @@ func ParseGoal(s string) (g Goal, err error) {
 	}
 	name, bound = strings.TrimSpace(name), strings.TrimSpace(bound)
 	if !found || name == "" || bound == "" {
-		return g, fmt.Errorf("goal %q: a figure, <= or >=, and a bound are needed, as in p99<=1ms or send.rate>=350000", s)
+		return g, fmt.Errorf("goal %q: a metric, <= or >=, and a bound are needed, as in p99<=1ms or send.rate>=350000", s)
 	}
 	if g.Metric = name; !g.known() { // p99.9 has a point of its own
 		if lane, metric, ok := strings.Cut(name, "."); ok {
@@ -143,7 +143,7 @@ func (r *Report) Missed() error {
 	for _, g := range r.Goals {
 		switch {
 		case g.Unknown:
-			missed = append(missed, g.Goal+" (there is no such figure)")
+			missed = append(missed, g.Goal+" (the report has no such metric)")
 		case !g.Met:
 			missed = append(missed, fmt.Sprintf("%s (measured %s)", g.Goal, g.show()))
 		}

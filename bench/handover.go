@@ -205,7 +205,7 @@ func (h *handover) acts(ctx context.Context, r *HandoverReport) (err error) {
 	if err := a.Signal(cutSignal); err != nil {
 		return err
 	}
-	h.o.Say("the connection of worker a was reset in the middle of its jobs, and it makes another one")
+	h.o.Say("the connection of worker a was reset in the middle of its jobs, and it reconnects")
 	if r.Cut, err = h.kept(ctx, a, at); err != nil {
 		return err
 	}
@@ -243,7 +243,7 @@ func (h *handover) acts(ctx context.Context, r *HandoverReport) (err error) {
 	if err := b.Signal(syscall.SIGCONT); err != nil {
 		return err
 	}
-	h.o.Say(fmt.Sprintf("worker b goes on after %.1f s, as if nothing had been", time.Since(at).Seconds()))
+	h.o.Say(fmt.Sprintf("worker b resumes after %.1f s, unaware that its session has ended", time.Since(at).Seconds()))
 	if err := h.awake(ctx, b, mine, r); err != nil {
 		return err
 	}
@@ -255,14 +255,14 @@ func (h *handover) acts(ctx context.Context, r *HandoverReport) (err error) {
 	if err := c.Signal(syscall.SIGTERM); err != nil {
 		return err
 	}
-	h.o.Say("worker c leaves in order, and does not finish its jobs")
+	h.o.Say("worker c shuts down gracefully without finishing its jobs")
 	r.Left, err = h.handed(ctx, c, at, leaveBound)
 	return err
 }
 
 // await waits until is is true, which it asks whenever a worker has something to tell.
 func (h *handover) await(ctx context.Context, patience time.Duration, what string, is func() bool) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("bench: waited %v in vain until %s", patience, what))
+	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("bench: timed out after %v of waiting until %s", patience, what))
 	defer cancel()
 	var unsent error
 	err := AwaitWorkers(ctx, h.workers, func() bool {

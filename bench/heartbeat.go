@@ -29,16 +29,17 @@ type heartbeatWorkload struct {
 
 func (*heartbeatWorkload) About() About {
 	return About{
-		Name: "heartbeat", Short: "Keep very many sessions alive, alone and beside other work",
-		Long: `Registers --sessions over --connections and keeps them alive. The sessions of a connection send their heartbeats together, in one
-write; the connections take turns within --interval. In the first half of --duration nothing else happens, which tells what heartbeats
-cost the broker. In the second half --pops wait, and messages are sent at half of the rate that was reached flat out before, or at --rate.
+		Name: "heartbeat", Short: "Measure the cost and latency of heartbeats of many sessions",
+		Long: `Registers --sessions sessions over --connections connections and keeps them alive. Each connection
+sends the heartbeats of its sessions in one write, and the connections take turns within --interval.
 
-A latency is that of a heartbeat, from when those of its connection began to be sent until all of them are answered: in the lane quiet
-in the first half, in the lane busy in the second.
+The first half of --duration, called quiet, has no other load and shows what heartbeats cost the
+broker. In the second half, called busy, --pops pops wait while messages are sent at --rate, or at
+half of the measured maximum rate. Latency is the time from the start of a connection's write until
+all of its heartbeats are answered.
 
---check holds that against what leasemq promises: no session ends, heartbeats take at most 15 % of one core of the broker, and p99 beside
-the other work is at most 5 ms.`,
+--check requires that no session ends, that heartbeats use at most 15% of one core of the broker,
+and that the p99 of the busy half is at most 5 ms.`,
 	}
 }
 
@@ -47,10 +48,10 @@ func (w *heartbeatWorkload) Flags(f *Flags) {
 	f.Settings.Window, f.Settings.Size, f.Settings.Duration = 4, 256, 30*time.Second
 	f.Share(brokerSettings...)
 	f.Share("batch", "producers", "window", "rate", "duration")
-	f.IntVar(&w.sessions, "sessions", 100_000, "sessions that are kept alive")
-	f.IntVar(&w.connections, "connections", 200, "connections of the sessions; up to 1,024 share one")
-	f.IntVar(&w.pops, "pops", 1000, "pops that wait in the second half, each of another session")
-	f.DurationVar(&w.interval, "interval", 3*time.Second, "between two heartbeats of a session, which ends after 10/3 of it")
+	f.IntVar(&w.sessions, "sessions", 100_000, "number of sessions")
+	f.IntVar(&w.connections, "connections", 200, "number of connections; up to 1,024 sessions share one")
+	f.IntVar(&w.pops, "pops", 1000, "number of waiting pops in the second half, each from a different session")
+	f.DurationVar(&w.interval, "interval", 3*time.Second, "heartbeat interval; the session timeout is 10/3 of it")
 }
 
 // check says what cannot be.
@@ -113,7 +114,7 @@ func (w *heartbeatWorkload) Run(ctx context.Context, run *Run) error {
 	b := &beatingSessions{heartbeatWorkload: w, run: run, epoch: time.Now()}
 	b.set(newLane("", 0)) // until there is one that counts
 	b.raw = &rawWorkers{
-		target: run.Target, group: run.Group, every: w.interval, info: "leasemq bench heartbeat",
+		target: run.target(), group: run.Group, every: w.interval, info: "leasemq bench heartbeat",
 		share: (w.sessions + w.connections - 1) / w.connections, keep: b.keep,
 	}
 	defer b.raw.close()
@@ -205,13 +206,13 @@ func (b *beatingSessions) measure(ctx context.Context, clients []*client.Client)
 	b.set(quiet)
 	m := newMonitor(ctx, run)
 	defer m.close()
-	before := m.sample(ctx, time.Second)
+	before := m.sample(ctx, heartbeatPatience)
 	if err := sleep(ctx, half); err != nil {
 		return err
 	}
-	after := m.sample(ctx, time.Second)
+	after := m.sample(ctx, heartbeatPatience)
 	if !before.complete || !after.complete {
-		return errors.New("bench: the broker did not tell its figures within a second")
+		return fmt.Errorf("bench: the broker did not report its metrics within %v", heartbeatPatience)
 	}
 	run.Extra("heartbeat_cpu_cores", cores(&before, &after))
 	run.Count("heartbeat_cpu_percent", uint64(100*cores(&before, &after)+0.5))
@@ -262,7 +263,7 @@ func (b *beatingSessions) wait(ctx context.Context, c *client.Client) (*heart, e
 	if _, err := needTopic(ctx, c, topic, b.run.Queues); err != nil {
 		return nil, err
 	}
-	h, err := b.run.dialHeart(ctx)
+	h, err := b.run.target().dialHeart(ctx)
 	if err != nil {
 		return nil, err
 	}

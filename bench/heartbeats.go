@@ -33,7 +33,7 @@ func (run *Run) besideHeartbeats(ctx context.Context, c *client.Client, work fun
 		return fmt.Errorf("bench: group %s: %w", group, err)
 	}
 	defer leave(ctx, c, group, []*client.Session{s})
-	h, err := run.dialHeart(ctx)
+	h, err := run.target().dialHeart(ctx)
 	if err != nil {
 		return err
 	}

@@ -20,7 +20,7 @@ const (
 // hold has sessions of a group of its own hold so many leases, of a topic of its own, until release is called.
 func (run *Run) hold(ctx context.Context, leases int) (release func(), err error) {
 	topic, group := run.Topic+"-held", run.Group+"-holders"
-	fill := SendOptions{Target: run.Target, Topic: topic, Queues: heldQueues, Size: 100, Batch: fillBatch, Producers: heldClients, Messages: uint64(leases + leases/10)} // so that no session has to look for the last ones
+	fill := SendOptions{Target: run.target(), Topic: topic, Queues: heldQueues, Size: 100, Batch: fillBatch, Producers: heldClients, Messages: uint64(leases + leases/10)} // so that no session has to look for the last ones
 	if _, err := Send(ctx, fill); err != nil {
 		return nil, err
 	}

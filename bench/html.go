@@ -9,9 +9,11 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/leasemq/leasemq/internal/uplot"
 )
 
-// The page loads nothing: uPlot (MIT, html/uplot.LICENSE), the script that draws with it, and the figures are in it.
+// The page loads nothing: uPlot, the script that draws with it, and the figures are in it.
 var (
 	//go:embed html/report.html.tmpl
 	pageSource string
@@ -19,12 +21,6 @@ var (
 	pageCSS string
 	//go:embed html/report.js
 	pageJS string
-	//go:embed html/uplot.js
-	uplotJS string
-	//go:embed html/uplot.css
-	uplotCSS string
-	//go:embed html/uplot.LICENSE
-	uplotLicense string
 )
 
 var page = template.Must(template.New("report").Funcs(template.FuncMap{
@@ -76,8 +72,8 @@ func (r *Report) HTML(w io.Writer) error {
 			{"system", m.OS}, {"kernel", m.Kernel}, {"file system", m.Filesystem}, {"Go", m.Go}, {"commit", cmp.Or(m.Commit, "unknown")}, {"leasemq", m.Version},
 		},
 		Plotted: plotted{Lanes: r.Lanes, Series: r.Series},
-		UplotJS: template.JS(uplotJS), PageJS: template.JS(pageJS),
-		UplotCSS: template.CSS(uplotCSS), PageCSS: template.CSS(pageCSS), UplotLicense: uplotLicense,
+		UplotJS: template.JS(uplot.JS), PageJS: template.JS(pageJS),
+		UplotCSS: template.CSS(uplot.CSS), PageCSS: template.CSS(pageCSS), UplotLicense: uplot.License,
 	}
 	for _, name := range r.order {
 		p.Counts = append(p.Counts, shownPair{name, fmt.Sprint(r.Counters[name])})
@@ -90,7 +86,7 @@ func (r *Report) HTML(w io.Writer) error {
 	}
 	p.Ceiling, _ = r.extra["ceiling"].([]CeilingPart)
 	for _, part := range p.Ceiling {
-		if part.Part != limitBurst && part.Part != limitSustained { // they are copies of others
+		if part.Part != limitBurst && part.Part != limitSustained { // they repeat values of other parts
 			p.Plotted.Rounds = append(p.Plotted.Rounds, part)
 		}
 	}

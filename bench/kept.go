@@ -26,12 +26,16 @@ type keptWorkload struct {
 
 func (*keptWorkload) About() About {
 	return About{
-		Name: "kept", Short: "Settle most messages and not all, and look how much log is kept",
-		Long: `Sends --messages and takes them at the same time. One of --given-back is given back for five hours; the others are acked. One of --delayed
-is sent with a delay of up to --delay. When all were taken, and the log gets no shorter, the report has its length, that of the messages in it
-that are not settled, and how many were copied to the end of the log. log_bytes_most is its greatest length in the second half of the messages.
+		Name: "kept", Short: "Measure how much log is kept when some jobs stay unfinished",
+		Long: `Sends and consumes --messages messages at the same time. One in --given-back messages is released
+with a five-hour delay, and the others are acked. One in --delayed messages is sent with a delay of
+up to --delay.
 
-The broker has a short retention and small log files, so it has to be one of its own (--embedded).`,
+Once the log has stopped shrinking, the report shows its size, the size of the unfinished messages,
+and how many messages were copied forward. log_bytes_most is the peak size of the log during the
+second half of the run.
+
+The benchmark needs a short retention and small log files, so it requires --embedded.`,
 	}
 }
 
@@ -40,12 +44,13 @@ func (w *keptWorkload) Flags(f *Flags) {
 	w.segment = 16 << 20
 	f.Share(brokerSettings...)
 	f.Share("batch", "messages", "rate")
-	f.IntVar(&w.givenBack, "given-back", 6, "one message of so many is given back; 0: none")
-	f.IntVar(&w.delayed, "delayed", 0, "one message of so many is delayed; 0: none")
-	f.DurationVar(&w.delay, "delay", 20*time.Second, "the longest of these delays")
-	f.DurationVar(&w.retention, "retention", time.Second, "of the broker")
-	f.DurationVar(&w.still, "still", 12*time.Second, "how long the log has to stay as it is, until its length is taken; the broker looks every 10 s what can go")
-	f.BytesVar(&w.segment, "segment-size", "of the broker")
+	f.IntVar(&w.givenBack, "given-back", 6, "release one in this many messages; 0 releases none")
+	f.IntVar(&w.delayed, "delayed", 0, "delay one in this many messages; 0 delays none")
+	f.DurationVar(&w.delay, "delay", 20*time.Second, "maximum delay")
+	f.DurationVar(&w.retention, "retention", time.Second, "retention of the broker")
+	f.DurationVar(&w.still, "still", 12*time.Second,
+		"how long the log must keep its size before it is measured; retention runs every 10 s")
+	f.BytesVar(&w.segment, "segment-size", "size of the broker's log files")
 }
 
 // BrokerArgs are the flags of the embedded broker.

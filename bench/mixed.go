@@ -25,15 +25,16 @@ func (*mixedWorkload) About() About {
 		fmt.Fprintf(&about, "  %-6s %s\n", s.name, s.about)
 	}
 	return About{
-		Name: "mixed", Short: "Send and consume at the same time: flat out, or as users do",
-		Long: `Without a scenario batches are sent, and popped and acked, both as fast as the broker lets them, and heartbeats are measured
-beside that. With one, messages are sent at its rate, and consumers with workers (client.Consumer) work on each for as
-long as it says:
+		Name: "mixed", Short: "Send and consume at the same time, at full speed or in a scenario",
+		Long: `Without a scenario, the benchmark sends, pops and acks batches at full speed, and measures
+heartbeats at the same time. A scenario instead sends at a fixed rate, and consumers
+(client.Consumer) simulate work on each message:
 
 ` + about.String() + `
---scale makes work, pauses and leases shorter or longer; rates, sizes, heartbeats and the timeouts of sessions stay. Work takes
-no processor time. Reported are duplicates that were handled, how many of them went to another consumer, renewals, and how
-long messages were held. Of a scenario, rate, size, queues and consumers are its own; a flag overrides them.`,
+A scenario sets the rate, message size, queues and consumers; flags override them. --scale
+multiplies the durations of work, pauses and leases. It does not change rates, sizes, heartbeats or
+session timeouts. The simulated work uses no CPU time. The report has the number of duplicates, how
+many of them ran in another consumer, the number of renewals, and how long messages were leased.`,
 	}
 }
 
@@ -47,8 +48,8 @@ func (w *mixedWorkload) Flags(f *Flags) {
 		names = append(names, s.name)
 	}
 	w.scenario = flatOut
-	f.WordVar(&w.scenario, "scenario", names, "what to do")
-	f.Float64Var(&w.scale, "scale", 1, "of the times of a scenario")
+	f.WordVar(&w.scenario, "scenario", names, "scenario to run")
+	f.Float64Var(&w.scale, "scale", 1, "factor for the durations in a scenario")
 }
 
 func (w *mixedWorkload) Run(ctx context.Context, run *Run) error {
@@ -62,7 +63,7 @@ func (w *mixedWorkload) Run(ctx context.Context, run *Run) error {
 	}
 	for _, name := range useless {
 		if w.flags.Changed(name) {
-			return &SettingError{fmt.Errorf("--%s says nothing to --scenario %s", name, w.scenario)}
+			return &SettingError{fmt.Errorf("--%s does not apply to --scenario %s", name, w.scenario)}
 		}
 	}
 	if !ok {

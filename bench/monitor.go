@@ -70,10 +70,10 @@ type brokerSample struct {
 
 func newMonitor(ctx context.Context, run *Run) *monitor {
 	m := &monitor{}
-	if run.Addr == "" {
+	if run.target().Addr == "" {
 		return m
 	}
-	if c, err := client.Dial(ctx, run.Addr, run.options("leasemq bench monitor")); err == nil {
+	if c, err := client.Dial(ctx, run.target().Addr, run.options("leasemq bench monitor")); err == nil {
 		m.c = c
 	}
 	if run.child != nil {
@@ -103,7 +103,7 @@ func (m *monitor) sample(ctx context.Context, patience time.Duration) (s brokerS
 	if err != nil {
 		return s
 	}
-	s.figures, s.complete = figures, true
+	s.at, s.figures, s.complete = time.Now(), figures, true
 	s.use = processUse{cpu: time.Duration(figures["process_cpu_us"]) * time.Microsecond, rssAnon: figures["process_rss_anon_bytes"]}
 	if m.pid != 0 {
 		if use, err := processOf(m.pid); err == nil {

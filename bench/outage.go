@@ -30,26 +30,31 @@ const (
 
 func (*outageWorkload) About() About {
 	return About{
-		Name: "outage", Short: "Have every job of one group fail for an hour, beside the work of another group",
-		Long: `Fills a topic with --messages jobs, each of which fails whenever a worker has it, for as long as --outage says: as when a service is down that all of
-them need. The group has the rules of the profile jobs: it waits 1 s after the first failure and twice as long after each further one. Then the
-service is back, and each job is done when its turn comes.
+		Name: "outage", Short: "Measure how a group whose jobs all fail affects another group",
+		Long: `Simulates an outage of a service that all jobs depend on. The benchmark fills a topic with
+--messages jobs, and every attempt fails until --outage has passed. The group uses the profile
+"jobs", whose back-off starts at 1 s and doubles after each failure. After the outage, each job
+succeeds at its next attempt. --scale shortens the outage and the back-off equally, so the number of
+attempts stays the same.
 
---scale makes the outage and these waits shorter alike, so that there are as many attempts as at full length. Another group gets --rate messages a
-second of another topic all the time. The lanes before, during and after have how long these take from when they were due until a consumer has them.
+Throughout the run, another group receives --rate messages per second from another topic. The rows
+before, during and after show its latency from a message's scheduled send until a consumer has it.
 
-heap_mb is what the broker has in use; bytes_a_job is by how much that grew in the outage, for each job: 93 are for any message that waits, the
-rest is for how it has failed. log_mb is by how much the log grew.`,
+  heap_mb      memory that the broker has in use
+  bytes_a_job  growth of that memory per job during the outage; any retrying message needs 93 bytes,
+               and the rest is its failure history
+  log_mb       growth of the log`,
 	}
 }
 
 func (w *outageWorkload) Flags(f *Flags) {
 	f.Settings.Messages, f.Settings.Rate, f.Settings.Fsync = 1_000_000, 2000, "interval"
 	f.Share("embedded", "dir", "fsync", "io", "queues", "size", "consumers", "rate", "messages")
-	f.DurationVar(&w.outage, "outage", time.Hour, "how long every job fails, before it is scaled")
-	f.Float64Var(&w.scale, "scale", 0.05, "of the outage, and of the waits after failures")
-	f.DurationVar(&w.calm, "calm", 20*time.Second, "how long there is only the other group at the beginning")
-	f.BoolVar(&w.sameError, "same-error", false, "all jobs fail with the same text; else each names itself in it")
+	f.DurationVar(&w.outage, "outage", time.Hour, "duration of the outage before scaling")
+	f.Float64Var(&w.scale, "scale", 0.05, "factor for the outage and the back-off")
+	f.DurationVar(&w.calm, "calm", 20*time.Second, "how long the other group runs alone before the outage")
+	f.BoolVar(&w.sameError, "same-error", false,
+		"fail all jobs with the same error text instead of one that names the job")
 }
 
 // outage is one run of it.
@@ -78,7 +83,7 @@ func (w *outageWorkload) Run(ctx context.Context, run *Run) (err error) {
 	}
 	defer closeAll(o.workers)
 	admin := o.workers[0]
-	fill := SendOptions{Target: run.Target, Topic: o.jobs, Queues: run.Queues, Size: run.Size, Batch: fillBatch, Producers: heldClients, Messages: run.Messages}
+	fill := SendOptions{Target: run.target(), Topic: o.jobs, Queues: run.Queues, Size: run.Size, Batch: fillBatch, Producers: heldClients, Messages: run.Messages}
 	if _, err := Send(ctx, fill); err != nil {
 		return err
 	}

@@ -259,7 +259,7 @@ func measureStart(ctx context.Context, broker *Child, o RestartOptions, s *Resta
 		return broker, child.err
 	}
 	s.ListeningS = child.after.Seconds()
-	s.Log = linesWith(child.child.LastLines(), "snapshot loaded", "recovered", "anew")
+	s.Log = linesWith(child.child.LastLines(), "snapshot loaded", "recovered", "rebuil")
 	return child.child, err
 }
 

@@ -101,7 +101,9 @@ type rounds struct {
 	began  time.Time // of all moments
 	report *RoundsReport
 
-	broker          *Child // changed by kill
+	broker          *Child        // changed by kill; in a cluster, a node that runs
+	cluster         *childCluster // nil for a single broker
+	addr            string
 	watcher         *client.Client
 	outages, starts []time.Duration
 
@@ -130,6 +132,8 @@ type roundsLoad struct {
 	connect func(ctx context.Context, addr string, n int) ([]*client.Client, error)
 	rules   client.GroupRules
 	topic   client.TopicOptions
+	perS    int                                                            // of one producer; 0: sendsPerS
+	mayFill bool                                                           // disks fill up, so STORE_FULL is no failure
 	prepare func(ctx context.Context, c *client.Client) error              // makes what else the load needs; nil: nothing
 	produce func(ctx context.Context, c *client.Client, random *rand.Rand) // until sending ends
 	treat   func(ctx context.Context, h *holder, m *held) (ack bool)       // what a worker does with a message
@@ -195,12 +199,17 @@ func newRounds(o RoundsOptions, report *RoundsReport) *rounds {
 
 // run starts the broker and its clients, and ends them when both groups are empty.
 func (r *rounds) run(ctx context.Context) (err error) {
-	o := r.o
 	if r.broker, err = r.startBroker(ctx, ""); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.broker.Kill()) }()
+	r.addr = r.broker.Addr
+	return r.runClients(ctx)
+}
 
+// runClients runs the load against r.addr, shuts the brokers down, and checks their logs.
+func (r *rounds) runClients(ctx context.Context) (err error) {
+	o := r.o
 	ctx, cancel := context.WithCancel(ctx)
 	r.sending, r.stop = context.WithCancel(ctx)
 	r.ending, r.end = context.WithCancel(ctx)
@@ -212,11 +221,11 @@ func (r *rounds) run(ctx context.Context) (err error) {
 		working.Wait()
 		closeAll(clients)
 	}()
-	if clients, err = dialAll(ctx, r.broker.Addr, "leasemq crash", 1); err != nil {
+	if clients, err = dialAll(ctx, r.addr, "leasemq crash", 1); err != nil {
 		return err
 	}
 	r.watcher = clients[0]
-	others, err := r.load.connect(ctx, r.broker.Addr, o.Producers+o.Consumers+1)
+	others, err := r.load.connect(ctx, r.addr, o.Producers+o.Consumers+1)
 	if err != nil {
 		return err
 	}
@@ -227,7 +236,7 @@ func (r *rounds) run(ctx context.Context) (err error) {
 	if err := r.noteEpoch(ctx); err != nil {
 		return err
 	}
-	r.operator.addr = r.broker.Addr
+	r.operator.addr = r.addr
 	producing.Go(func() { r.operator.work(ctx) })
 	for i, c := range others {
 		random := rand.New(rand.NewPCG(o.Seed, uint64(i)))
@@ -259,10 +268,18 @@ func (r *rounds) run(ctx context.Context) (err error) {
 	if err := errors.Join(r.first.get(), ctx.Err(), r.operator.listLast(ctx)); err != nil {
 		return err
 	}
-	if err := r.broker.Stop(stopPatience); err != nil {
-		return err
+	brokers := []*Child{r.broker}
+	if r.cluster != nil {
+		brokers = r.cluster.nodes
 	}
-	r.report.LogVerify, r.report.LogVerifyFail = verifyLog(ctx, o.Program, o.Dir)
+	for _, b := range brokers {
+		if err := b.Stop(stopPatience); err != nil {
+			return err
+		}
+		if !r.report.LogVerifyFail {
+			r.report.LogVerify, r.report.LogVerifyFail = verifyLog(ctx, o.Program, b.Dir)
+		}
+	}
 	r.sum()
 	return nil
 }
@@ -314,9 +331,18 @@ func (r *rounds) prepare(ctx context.Context) error {
 
 // fail ends the run because of something that nobody knows how to go on from.
 func (r *rounds) fail(err error) {
+	if r.isFull(err) {
+		time.Sleep(popAwait) // the caller tries again
+		return
+	}
 	r.first.set(err)
 	r.stop()
 	r.end()
+}
+
+// isFull reports whether err is a refusal by a disk that was filled on purpose.
+func (r *rounds) isFull(err error) bool {
+	return r.load.mayFill && errors.Is(err, client.ErrStoreFull)
 }
 
 // answered notes that a call was answered OK.
@@ -437,7 +463,7 @@ func (r *rounds) look(ctx context.Context) {
 	r.report.Dropped += figures["messages_dropped"]
 	r.report.Unreadable += figures["messages_unreadable"]
 	r.report.Misfits += figures["records_misfit"]
-	bytes, err := dirBytes(filepath.Join(r.o.Dir, "log"))
+	bytes, err := dirBytes(filepath.Join(r.broker.Dir, "log"))
 	if err != nil {
 		r.fail(err)
 	}

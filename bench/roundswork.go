@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,7 +58,7 @@ func (r *rounds) produce(ctx context.Context, c *client.Client, random *rand.Ran
 			r.told(ctx, first+uint64(i), called, results[i].Err)
 		}
 		r.operator.mayCancel(first, results)
-		due = r.pace(due, len(messages), sendsPerS)
+		due = r.pace(due, len(messages), cmp.Or(r.load.perS, sendsPerS))
 	}
 }
 
@@ -131,6 +132,10 @@ type held struct {
 // hold opens a session. It is nil when the end has come.
 func (r *rounds) hold(ctx context.Context, c *client.Client, group string, b *book, random *rand.Rand, lease time.Duration) *holder {
 	s, err := c.Register(ctx, group, client.RegisterOptions{})
+	for r.isFull(err) {
+		time.Sleep(popAwait)
+		s, err = c.Register(ctx, group, client.RegisterOptions{})
+	}
 	if err != nil {
 		if ctx.Err() == nil {
 			r.fail(fmt.Errorf("bench: register: %w", err))

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -30,6 +31,12 @@ type Run struct {
 	Settings
 	Target
 	Group string // a name that nobody else has
+	// Addr starts as a copy of Target.Addr. If a workload changes it, it overrides Target.Addr.
+	//
+	// Deprecated: Use Target.Addr.
+	Addr string
+
+	firstAddr string // the value of Addr when the workload was started
 
 	orderKeys int // not 0: each message that fill sends has one of so many order keys
 
@@ -54,10 +61,15 @@ type Setup struct {
 	Progress io.Writer // nil: none
 	// CopyLoop is echo.Copy: given, so that this package needs no log. It tells when it has ended. Only ceiling needs it.
 	CopyLoop func(context.Context, CopyLoop) (time.Time, error)
+	// Addr overrides Target.Addr unless it is empty. It is a separate field: setting one does not change the other.
+	//
+	// Deprecated: Use Target.Addr.
+	Addr string
 }
 
 // Execute runs a workload, and reports also what an error has cut short. The report is nil when nothing was begun.
 func Execute(ctx context.Context, w Workload, f *Flags, setup Setup) (report *Report, err error) {
+	setup.Target.Addr = cmp.Or(setup.Addr, setup.Target.Addr)
 	run := &Run{
 		Settings: f.Settings, Target: setup.Target, Group: "bench-" + rand.Text()[:8], progress: setup.Progress, copyLoop: setup.CopyLoop,
 		report: newReport(w.About().Name, setup.Version, f),
@@ -86,8 +98,9 @@ func Execute(ctx context.Context, w Workload, f *Flags, setup Setup) (report *Re
 		if err != nil {
 			return nil, err
 		}
-		run.Addr, run.dir = run.child.Addr, dir
+		run.Target.Addr, run.dir = run.child.Addr, dir
 	}
+	run.Addr, run.firstAddr = run.Target.Addr, run.Target.Addr
 	watched, unwatch := run.watchBroker(ctx)
 	err = run.do(watched, w)
 	if err != nil && ctx.Err() == nil && watched.Err() != nil {
@@ -104,6 +117,15 @@ func Execute(ctx context.Context, w Workload, f *Flags, setup Setup) (report *Re
 		err = run.child.Stop(childStop)
 	}
 	return run.report, err
+}
+
+// target returns the broker to connect to.
+func (run *Run) target() Target {
+	t := run.Target
+	if run.Addr != run.firstAddr {
+		t.Addr = run.Addr
+	}
+	return t
 }
 
 // do runs the workload, beside leases that are held if there are to be any.

@@ -23,7 +23,7 @@ type scenario struct {
 // scenarios are those that there are.
 var scenarios = []scenario{
 	{
-		name: "stock", about: "stock deductions: 9,200 messages/s of 1.8 KB, work of 1.9 to 2.2 s, consumers that stand still for 412 ms",
+		name: "stock", about: "stock deductions: 9,200 messages/s of 1.8 KB, work of 1.9 to 2.2 s, consumers that pause for 412 ms",
 		settings: Settings{Rate: 9200, Size: 1800, Queues: 16, Consumers: 6}, workers: 4800,
 		work:  func(r *rand.Rand) time.Duration { return between(r, 1900*time.Millisecond, 2200*time.Millisecond) },
 		lease: 30 * time.Second,

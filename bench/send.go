@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -23,11 +24,12 @@ type sendWorkload struct {
 
 func (*sendWorkload) About() About {
 	return About{
-		Name: "send", Short: "Send batches, flat out or at a rate",
-		Long: `Sends batches over several connections. A latency is that of a request, from the call until the answer; with --rate, from
-the moment at which the request was due, so that a stall is not hidden. Where the broker answers before it flushes, the
-clock stops when the last message is on the disk; what was answered a second is reported, too. Round trips of heartbeats
-beside the sends are a lane of their own.`,
+		Name: "send", Short: "Measure sends at full speed or at a fixed rate",
+		Long: `Sends batches over several connections. Latency is the time from a request until its answer. With
+--rate, it counts from the request's scheduled time, so it includes stalls.
+
+If the broker answers before it flushes, the clock runs until the last message is on disk, and the
+report also shows the rate of answers. The report includes the round-trip time of heartbeats.`,
 	}
 }
 
@@ -36,8 +38,9 @@ func (w *sendWorkload) Flags(f *Flags) {
 	f.Settings.Window, f.Settings.Duration = 8, 5*time.Second
 	f.Share(brokerSettings...)
 	f.Share("batch", "producers", "window", "compression", "rate", "duration", "messages", "warm-up", "leases")
-	f.BoolVar(&w.fresh, "fresh-producers", false, "each request comes from a producer of its own, as that of each leasemq send does")
-	f.BoolVar(&w.keys, "unique-keys", false, "each message has a unique key of its own")
+	f.BoolVar(&w.fresh, "fresh-producers", false,
+		"use a new producer for each request, as separate runs of 'leasemq send' do")
+	f.BoolVar(&w.keys, "unique-keys", false, "give each message its own unique key")
 }
 
 func (w *sendWorkload) Run(ctx context.Context, run *Run) error {
@@ -264,10 +267,15 @@ type SendOptions struct {
 	Batch     int // messages of a request, at least
 	Producers int // connections
 	Messages  uint64
+	// Addr overrides Target.Addr unless it is empty. It is a separate field: setting one does not change the other.
+	//
+	// Deprecated: Use Target.Addr.
+	Addr string
 }
 
 // Send sends so many messages as fast as the broker takes them.
 func Send(ctx context.Context, o SendOptions) (Rate, error) {
+	o.Target.Addr = cmp.Or(o.Addr, o.Target.Addr)
 	run := &Run{Settings: DefaultSettings(), Target: o.Target}
 	run.Topic, run.Queues, run.Size, run.Batch = o.Topic, o.Queues, o.Size, o.Batch
 	return run.fill(ctx, o.Producers, o.Messages, false)

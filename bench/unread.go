@@ -37,10 +37,11 @@ type unreadWorkload struct {
 
 func (*unreadWorkload) About() About {
 	return About{
-		Name: "unread", Short: "Ask for large answers and read none of them, beside a client that works",
-		Long: `Fills a topic. Then many clients, each of a group of its own, ask for all of it and read nothing. Reported is what others notice: the
-round trips of heartbeats, how long a message takes from its send until a pop has it, and how long a client that connects meanwhile
-waits for its first message. The broker's memory is in the report, too. The others use the topics TOPIC-live and TOPIC-new.`,
+		Name: "unread", Short: "Measure how clients that never read affect other clients",
+		Long: `Fills a topic. Many clients, each in its own group, then request all of its messages and never read
+the answers. The report shows the effect on other clients: the round-trip time of heartbeats, the
+latency from send to pop, and how long a new client waits for its first message. It also shows the
+broker's memory. The other clients use the topics TOPIC-live and TOPIC-new.`,
 	}
 }
 
@@ -48,8 +49,8 @@ func (w *unreadWorkload) Flags(f *Flags) {
 	f.Settings.Size, f.Settings.Duration = 16<<10, 10*time.Second
 	f.Share(brokerSettings...)
 	f.Share("duration")
-	f.IntVar(&w.silent, "silent", 200, "clients that ask and do not read")
-	f.BoolVar(&w.waiting, "waiting", false, "they ask while the topic is empty, and it is filled when all their pops wait")
+	f.IntVar(&w.silent, "silent", 200, "number of clients that never read")
+	f.BoolVar(&w.waiting, "waiting", false, "let these clients pop first, and fill the topic while their pops wait")
 }
 
 func (w *unreadWorkload) Run(ctx context.Context, run *Run) error {
@@ -129,7 +130,7 @@ func (w *unreadWorkload) Run(ctx context.Context, run *Run) error {
 
 // askOnly connects, and asks for messages of a topic without reading the answers.
 func (run *Run) askOnly(ctx context.Context, topic string, session uint64) (net.Conn, error) {
-	h, err := run.dialHeart(ctx)
+	h, err := run.target().dialHeart(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -26,10 +26,11 @@ func (run *Run) watchBroker(ctx context.Context) (watched context.Context, unwat
 		}()
 		return watched, func() { end(nil) }
 	}
-	if run.Addr == "" {
+	target := run.target()
+	if target.Addr == "" {
 		return watched, func() { end(nil) }
 	}
-	h, err := run.dialHeart(ctx)
+	h, err := target.dialHeart(ctx)
 	if err != nil { // the workload tells
 		return watched, func() { end(nil) }
 	}
@@ -38,7 +39,7 @@ func (run *Run) watchBroker(ctx context.Context) (watched context.Context, unwat
 		for err == nil {
 			_, err = h.next()
 		}
-		end(&brokerGone{fmt.Errorf("bench: the broker at %s has ended, or a connection to it was cut: %w", run.Addr, err)})
+		end(&brokerGone{fmt.Errorf("bench: the broker at %s has ended, or a connection to it was cut: %w", target.Addr, err)})
 	}()
 	return watched, func() {
 		end(nil)

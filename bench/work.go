@@ -20,26 +20,29 @@ type workWorkload struct {
 
 func (*workWorkload) About() About {
 	return About{
-		Name: "work", Short: "Have workers with empty handlers run through a topic",
-		Long: `Fills a topic, waits until it is on the disk, and then starts the clock: consumers with workers, as programs have them
-(client.Consumer), call a handler for each message that does nothing, until all are acked or, with --duration, so much time
-has passed. A latency is the time from the start of a handler until its ack was taken. With --batch the handler gets so
-many messages at most (RunBatch). With --keys each message has one of so many order keys, by chance; --ordered and
---max-per-key are rules of the group. With --assigned each queue belongs to one consumer, which handles its messages one at a
-time (RunAssigned): --queues says how many run side by side, and --workers, --prefetch and --batch do not count.`,
+		Name: "work", Short: "Measure workers whose handlers do nothing",
+		Long: `Fills a topic and waits until it is on disk. Consumers (client.Consumer) then call an empty handler
+for each message. The run ends when all messages are acked, or after --duration. Latency is the time
+from the start of a handler until the broker has accepted its ack.
+
+With --assigned, each queue belongs to one consumer, which handles its messages one at a time
+(RunAssigned). --queues then sets the concurrency, and --workers, --prefetch and --batch have no
+effect.`,
 	}
 }
 
 func (w *workWorkload) Flags(f *Flags) {
 	f.Settings.Consumers, f.Settings.Messages = 1, 200_000
 	f.Share("embedded", "dir", "fsync", "io", "topic", "queues", "size", "consumers", "compression", "duration", "messages", "warm-up")
-	f.IntVar(&w.workers, "workers", 64, "handlers at once of each consumer")
-	f.IntVar(&w.prefetch, "prefetch", 0, "messages taken beyond those that are being handled; 0: what is handled in 50 ms, -1: none")
-	f.IntVar(&w.batch, "batch", 0, "most messages of a call of the handler, with RunBatch; 0: one, with Run")
-	f.IntVar(&w.keys, "keys", 0, "order keys of the messages; 0: they have none")
-	f.BoolVar(&w.ordered, "ordered", false, "have the messages of a key handled one at a time, in their order")
-	f.BoolVar(&w.assigned, "assigned", false, "have each queue belong to one consumer at a time, which commits offsets")
-	f.IntVar(&w.maxPerKey, "max-per-key", 0, "most messages of a key that are handled at once; 0: any number")
+	f.IntVar(&w.workers, "workers", 64, "number of concurrent handlers per consumer")
+	f.IntVar(&w.prefetch, "prefetch", 0,
+		"number of messages to prefetch; 0 prefetches 50 ms of work, and -1 disables prefetching")
+	f.IntVar(&w.batch, "batch", 0,
+		"maximum number of messages per handler call (RunBatch); 0 passes one at a time (Run)")
+	f.IntVar(&w.keys, "keys", 0, "number of order keys to assign at random; 0 uses none")
+	f.BoolVar(&w.ordered, "ordered", false, "handle the messages of each key one at a time, in order")
+	f.BoolVar(&w.assigned, "assigned", false, "assign each queue to one consumer, which commits offsets")
+	f.IntVar(&w.maxPerKey, "max-per-key", 0, "maximum number of leased messages per key; 0 is no limit")
 }
 
 func (w *workWorkload) Run(ctx context.Context, run *Run) error {

@@ -92,41 +92,47 @@ func (f *Flags) Share(names ...string) {
 	for _, name := range names {
 		switch name {
 		case "embedded":
-			f.BoolVar(&s.Embedded, name, s.Embedded, "start a broker as a child process, on a directory that is removed afterwards, instead of using the one at --addr")
+			f.BoolVar(&s.Embedded, name, s.Embedded,
+				"start a broker as a child process in a temporary directory, instead of using --addr")
 		case "dir":
-			f.StringVar(&s.Dir, name, s.Dir, "where directories are made (default: the system's place for temporary files)")
+			f.StringVar(&s.Dir, name, s.Dir,
+				"parent of the temporary directories (default: the system's temporary directory)")
 		case "fsync":
-			f.WordVar(&s.Fsync, name, []string{"always", "interval", "never"}, "of the embedded broker")
+			f.WordVar(&s.Fsync, name, []string{"always", "interval", "never"}, "flush policy of the embedded broker")
 		case "io":
-			f.WordVar(&s.IO, name, []string{"auto", "mapped", "staged"}, "of the embedded broker")
+			f.WordVar(&s.IO, name, []string{"auto", "mapped", "staged"}, "how the embedded broker writes its log")
 		case "topic":
-			f.StringVar(&s.Topic, name, s.Topic, "topic, made if it is missing")
+			f.StringVar(&s.Topic, name, s.Topic, "topic to use; it is created if it does not exist")
 		case "topics":
-			f.IntVar(&s.Topics, name, s.Topics, "topics that the load is spread over; the further ones are named TOPIC-2, TOPIC-3 ..")
+			f.IntVar(&s.Topics, name, s.Topics,
+				"number of topics; additional ones are named TOPIC-2, TOPIC-3 and so on")
 		case "queues":
-			f.IntVar(&s.Queues, name, s.Queues, "queues of a topic that is made")
+			f.IntVar(&s.Queues, name, s.Queues, "number of queues of a new topic")
 		case "size":
-			f.IntVar(&s.Size, name, s.Size, "bytes of a body")
+			f.IntVar(&s.Size, name, s.Size, "size of a message body")
 		case "batch":
-			f.IntVar(&s.Batch, name, s.Batch, "messages of a request")
+			f.IntVar(&s.Batch, name, s.Batch, "number of messages per request")
 		case "producers":
-			f.IntVar(&s.Producers, name, s.Producers, "connections that send")
+			f.IntVar(&s.Producers, name, s.Producers, "number of sending connections")
 		case "consumers":
-			f.IntVar(&s.Consumers, name, s.Consumers, "connections that consume, each with a session")
+			f.IntVar(&s.Consumers, name, s.Consumers, "number of consuming connections, each with its own session")
 		case "window":
-			f.IntVar(&s.Window, name, s.Window, "requests that each connection has in flight")
+			f.IntVar(&s.Window, name, s.Window, "number of requests in flight per connection")
 		case "compression":
-			f.WordVar(&s.Compression, name, []string{"none", "zstd", "s2"}, "of bodies, which can then be shortened to about a half")
+			f.WordVar(&s.Compression, name, []string{"none", "zstd", "s2"},
+				"compression of bodies; the generated bodies then compress to about half")
 		case "leases":
-			f.IntVar(&s.Leases, name, s.Leases, "leases that sessions of another group hold meanwhile, of a topic of their own")
+			f.IntVar(&s.Leases, name, s.Leases,
+				"number of leases that another group holds on a separate topic during the run")
 		case "rate":
-			f.IntVar(&s.Rate, name, s.Rate, "messages a second in all, each sent when it is due, from when its latency counts; 0: as fast as the answers come")
+			f.IntVar(&s.Rate, name, s.Rate,
+				"total messages per second, with latency counted from the scheduled time; 0 sends at full speed")
 		case "duration":
-			f.DurationVar(&s.Duration, name, s.Duration, "how long, after the warm-up")
+			f.DurationVar(&s.Duration, name, s.Duration, "duration of the run, not counting the warm-up")
 		case "messages":
-			f.Uint64Var(&s.Messages, name, s.Messages, "how many messages at most")
+			f.Uint64Var(&s.Messages, name, s.Messages, "maximum number of messages")
 		case "warm-up":
-			f.DurationVar(&s.WarmUp, name, s.WarmUp, "at the beginning; what begins in it is not counted")
+			f.DurationVar(&s.WarmUp, name, s.WarmUp, "initial period that is not measured")
 		default:
 			panic("bench: no shared setting is called " + name)
 		}

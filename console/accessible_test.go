@@ -15,7 +15,7 @@ import (
 func someOf(w *work) []string {
 	return []string{
 		"", "group?group=cards", "failed?group=cards", "failed?group=cards&each=1", "leases?group=cards", "consumers?group=cards", "delayed", "topics",
-		"actions", "message?id=" + w.failed[0].String(),
+		"schedules", "actions", "message?id=" + w.failed[0].String(),
 	}
 }
 
@@ -111,7 +111,7 @@ func TestKeyboardOnly(t *testing.T) {
 
 	b.keys("\r")
 	b.until("dialog.open")
-	if got := focused(); got != "Leave it" {
+	if got := focused(); got != "Back" {
 		t.Errorf("a question begins at %s", got)
 	}
 	for range 5 {

@@ -188,11 +188,11 @@ func TestPages(t *testing.T) {
 		want    []string
 	}{
 		{"", []string{"Overview", "cards", "payments"}},
-		{"group?group=cards", []string{"Group cards", "gets messages", "worker", "session timeout", "group pause", "console, browser at 127.0.0.1"}},
-		{"failed?group=cards", []string{"Failed: 3 messages of cards", hostile, "no such account"}},
+		{"group?group=cards", []string{"Group cards", "Pause", "Reset position", "worker", "session timeout", "group pause", "console, browser at 127.0.0.1"}},
+		{"failed?group=cards", []string{"Dead letters: 3 messages of cards", hostile, "no such account"}},
 		{"failed?group=cards&each=1", []string{w.failed[0].String(), w.failed[2].String()}},
 		{"leases?group=cards", []string{w.leased.ID.String(), "worker", "page 7 of 12"}},
-		{"message?id=" + w.leased.ID.String(), []string{"running at worker", "page 7 of 12"}},
+		{"message?id=" + w.leased.ID.String(), []string{"leased to worker", "page 7 of 12"}},
 		{"consumers?group=cards", []string{"Consumers of cards", "worker"}},
 		{"delayed", []string{"Delayed: 1 message of payments", "later"}},
 		{"ready", []string{"Ready: 1 message of payments for cards", w.sent[4].String()}},
@@ -218,14 +218,14 @@ func TestResetOfAGroup(t *testing.T) {
 	w := startWork(t)
 	b := openTab(t, w.url)
 	b.open("group?group=cards")
-	b.press("#content, header, main", "Reset")
-	b.press("dialog", "See what it does")
-	b.shows("come again: 0; passed: 2; taken from consumers: 1")
+	b.press("#actions", "Reset position")
+	b.press("dialog", "Preview")
+	b.shows("come again: 0; skipped: 2; taken from consumers: 1")
 	b.press("dialog", "Reset it")
-	b.shows("cards went to latest")
+	b.shows("cards was reset to latest")
 	b.shows("group reset")
 	b.open("ready?group=cards")
-	b.shows("no new message waits")
+	b.shows("no new message is ready")
 }
 
 // A message that was cancelled does not wait, and its page says who did it.
@@ -238,5 +238,5 @@ func TestCancelledMessage(t *testing.T) {
 	b.shows("message cancel")
 	b.shows("console, browser at 127.0.0.1")
 	b.open("ready?group=cards")
-	b.shows("no new message waits")
+	b.shows("no new message is ready")
 }

@@ -8,7 +8,9 @@ import (
 	"embed"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"hash/fnv"
+	"io"
 	"io/fs"
 	"net/http"
 	"net/url"
@@ -18,6 +20,8 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/summary"
+	"github.com/leasemq/leasemq/internal/uplot"
 )
 
 //go:embed page
@@ -41,6 +45,8 @@ const (
 	// actTime is for how long one request retries or drops dead letters. The page asks again for the rest.
 	actTime = 20 * time.Second
 	maxBody = 16 << 10 // of a request
+	// maxSendBody is maxBody for the form that sends a message.
+	maxSendBody = 1 << 20
 )
 
 // Asker is whom a connection to the broker is for.
@@ -65,6 +71,8 @@ func New(dial Dial) *Console {
 	c.mux.HandleFunc("POST /api/login", c.logIn)
 	c.mux.HandleFunc("POST /api/logout", c.logOut)
 	c.mux.Handle("GET /", http.FileServerFS(page))
+	c.mux.HandleFunc("GET /uplot.js", serveText("text/javascript", "/*\n"+uplot.License+"*/\n"+uplot.JS))
+	c.mux.HandleFunc("GET /uplot.css", serveText("text/css", uplot.CSS))
 	for path, answer := range questions {
 		c.mux.HandleFunc("GET /api/"+path, c.answer(answer))
 	}
@@ -72,6 +80,13 @@ func New(dial Dial) *Console {
 		c.mux.HandleFunc("POST /api/"+path, c.answer(act))
 	}
 	return c
+}
+
+func serveText(contentType, text string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", contentType+"; charset=utf-8")
+		_, _ = io.WriteString(w, text) // as in tell
+	}
 }
 
 // versionOf is the same for pages that are the same.
@@ -92,18 +107,40 @@ func versionOf(page fs.FS) string {
 }
 
 var questions = map[string]answerer{
-	"groups": groups, "group": group, "topics": topics, "stored": stored, "delayed": delayed, "message": message, "body": body, "matching": matching,
+	"groups": groups, "group": group, "topics": topics, "stored": stored, "delayed": delayed, "message": message, "body": body,
 	"actions":  actionLog,
+	"cluster":  cluster,
+	"previews": previews,
+	"forms":    forms,
+	"blocked":  ofGroup(func(b *client.Backlog) uint64 { return b.ForKeys }, blocked),
+
+	"schedules": schedules,
+
 	"ready":    ofGroup(func(b *client.Backlog) uint64 { return b.Ready }, ready),
-	"failed":   ofGroup(func(b *client.Backlog) uint64 { return b.Dead }, failed),
-	"letters":  ofGroup(func(b *client.Backlog) uint64 { return b.Dead }, letters),
+	"failed":   ofGroup(deadJobs.total, deadJobs.kinds),
+	"letters":  ofGroup(deadJobs.total, deadJobs.each),
+	"matching": deadJobs.selected((*client.Client).RetryDead).matching,
+	"retrying": ofGroup(retryingJobs.total, retryingJobs.kinds),
+
+	"retrying-jobs":     ofGroup(retryingJobs.total, retryingJobs.each),
+	"retrying-matching": retryingJobs.selected(summary.RetryNow).matching,
+	"open-matching":     bulkCall(cancelOpen).matching,
+
 	"leases":   ofGroup(func(b *client.Backlog) uint64 { return b.Leased }, leases),
-	"sessions": ofGroup(func(b *client.Backlog) uint64 { return b.Leased }, sessions),
+	"sessions": ofGroup(nil, sessions),
 }
 
 var actions = map[string]answerer{
-	"retry": actOnDead((*client.Client).RetryDead), "drop": actOnDead((*client.Client).DropDead), "pause": pause, "resume": resume, "reset": reset,
+	"retry":        deadJobs.selected((*client.Client).RetryDead).act,
+	"drop":         deadJobs.selected((*client.Client).DropDead).act,
+	"retry-now":    retryingJobs.selected(summary.RetryNow).act,
+	"retry-cancel": retryingJobs.selected(summary.CancelRetrying).act,
+	"cancel-open":  bulkCall(cancelOpen).act,
+
+	"pause": pause, "resume": resume, "reset": reset,
+	"send": send, "create-topic": createTopic, "create-group": createGroup,
 	"release": release, "extend": extend, "fence": fence, "cancel": cancel, "recall": recall, "reschedule": reschedule,
+	"create-schedule": createSchedule, "delete-schedule": deleteSchedule,
 }
 
 // Close ends the connections to the broker.
@@ -149,8 +186,15 @@ type badRequest struct{ error }
 
 func (c *Console) answer(ask answerer) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		r.Body = http.MaxBytesReader(w, r.Body, maxBody)
+		limit := int64(maxBody)
+		if r.URL.Path == "/api/send" {
+			limit = maxSendBody
+		}
+		r.Body = http.MaxBytesReader(w, r.Body, limit)
 		if err := r.ParseForm(); err != nil {
+			if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
+				err = fmt.Errorf("the form is larger than %d KiB; use the command line instead", limit>>10)
+			}
 			tell(w, http.StatusBadRequest, map[string]string{"error": err.Error()})
 			return
 		}
@@ -207,9 +251,13 @@ func refuse(w http.ResponseWriter, err error) {
 		code = http.StatusForbidden
 	case errors.As(err, &bad), errors.Is(err, client.ErrInvalid):
 		code = http.StatusBadRequest
-	case errors.Is(err, client.ErrGroupNotFound), errors.Is(err, client.ErrTopicNotFound), errors.Is(err, client.ErrMessageNotFound):
+	case errors.Is(err, client.ErrGroupNotFound), errors.Is(err, client.ErrTopicNotFound), errors.Is(err, client.ErrMessageNotFound),
+		errors.Is(err, client.ErrScheduleNotFound):
 		code = http.StatusNotFound
-	case errors.Is(err, client.ErrNotLeased), errors.Is(err, client.ErrRenewLimit), errors.Is(err, client.ErrAlreadyDelivered), errors.Is(err, client.ErrNotPending):
+	case errors.Is(err, client.ErrNotLeased), errors.Is(err, client.ErrRenewLimit), errors.Is(err, client.ErrAlreadyDelivered), errors.Is(err, client.ErrNotPending),
+		errors.Is(err, client.ErrNotRetrying), errors.Is(err, client.ErrNotDead):
+		code = http.StatusConflict
+	case isNameTaken(err):
 		code = http.StatusConflict
 	}
 	tell(w, code, map[string]string{"error": text})

@@ -54,11 +54,15 @@ type served struct {
 }
 
 // serve starts a broker in a directory. at is the address of its console; empty: any free port.
-func serve(t *testing.T, dir, at string) *served {
+func serve(t *testing.T, dir, at string, change ...func(*broker.Options)) *served {
 	t.Helper()
 	s := &served{t: t}
 	var err error
-	s.engine, err = broker.Open(broker.Options{Dir: dir, IO: mmaplog.IOStaged, Fsync: mmaplog.SyncInterval, SegmentBytes: 4 << 20, Watermark: 100})
+	o := broker.Options{Dir: dir, IO: mmaplog.IOStaged, Fsync: mmaplog.SyncInterval, SegmentBytes: 4 << 20, Watermark: 100}
+	for _, f := range change {
+		f(&o)
+	}
+	s.engine, err = broker.Open(o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -342,7 +346,7 @@ func TestBadRequestsOfThePage(t *testing.T) {
 		{"pause", url.Values{"group": {"nobody"}}, http.StatusNotFound},
 		{"reset", url.Values{"group": {"nobody"}, "to": {"latest"}}, http.StatusNotFound},
 		{"reset", url.Values{"group": {"cards"}, "to": {"yesterday"}}, http.StatusBadRequest},
-		{"reset", url.Values{"group": {"cards"}, "to": {"2h"}}, http.StatusBadRequest},
+		{"reset", url.Values{"group": {"cards"}, "to": {"in 2h"}}, http.StatusBadRequest},
 	} {
 		var answer struct{ Error string }
 		w.act(x.path, x.q, x.code, &answer)
@@ -399,6 +403,9 @@ func TestWholeBody(t *testing.T) {
 	}
 	if h := r.Header; !strings.HasPrefix(h.Get("Content-Disposition"), "attachment") || h.Get("Content-Type") != "application/octet-stream" || h.Get("X-Content-Type-Options") != "nosniff" {
 		t.Errorf("a browser may show it: %v", h)
+	}
+	if _, err := w.client.Recall(ctx, "payments", w.later); err != nil {
+		t.Fatal(err)
 	}
 	r, err = http.Get(w.url + "/api/body?id=" + w.later.ID.String())
 	w.read(r, err, http.StatusNotFound, nil)

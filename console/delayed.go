@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/timetext"
 )
 
 type delayedRow struct {
@@ -41,7 +42,7 @@ func readDelayedQuery(text string, now time.Time) (d delayedQuery, err error) {
 			if len(value) < 2 {
 				return // somebody is writing it
 			}
-			at, wrong := readMoment(value[1:], now)
+			at, wrong := readMoment(timetext.Future, value[1:], now)
 			switch {
 			case wrong != nil || value[0] != '<' && value[0] != '>':
 				err = badRequest{fmt.Errorf("due:%s: a time like >2h or <2026-12-24T15:00 (UTC) is needed", value)}
@@ -59,16 +60,10 @@ func readDelayedQuery(text string, now time.Time) (d delayedQuery, err error) {
 	return d, err
 }
 
-// readMoment reads a time in UTC, or one that is so long after now.
-func readMoment(text string, now time.Time) (time.Time, error) {
-	if after, err := time.ParseDuration(text); err == nil {
-		return now.Add(after), nil
-	}
-	text = strings.Replace(strings.TrimSpace(text), " ", "T", 1)
-	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02"} {
-		if at, err := time.Parse(layout, text); err == nil {
-			return at, nil
-		}
+// readMoment reads a time with timetext.Future or timetext.Past. A time without a zone is in UTC.
+func readMoment(parse func(string, time.Time) (time.Time, error), text string, now time.Time) (time.Time, error) {
+	if at, err := parse(text, now.UTC()); err == nil {
+		return at, nil
 	}
 	return time.Time{}, badRequest{fmt.Errorf("%q: a time like 2h or 2026-12-24T15:00 (UTC) is needed", text)}
 }
@@ -197,9 +192,9 @@ func reschedule(ctx context.Context, broker *client.Client, q url.Values) (any, 
 		return nil, err
 	}
 	var at time.Time
-	after, isLength := time.ParseDuration(cmp.Or(q.Get("when"), "none"))
+	after, isLength := timetext.Duration(cmp.Or(q.Get("when"), "none"))
 	if isLength != nil {
-		if at, err = readMoment(q.Get("when"), time.Now()); err != nil {
+		if at, err = readMoment(timetext.Future, q.Get("when"), time.Now()); err != nil {
 			return nil, err
 		}
 	}

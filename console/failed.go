@@ -12,6 +12,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/summary"
+	"github.com/leasemq/leasemq/internal/timetext"
 )
 
 type kindRow struct {
@@ -19,6 +20,8 @@ type kindRow struct {
 	Count  count     `json:"count"`
 	Newest time.Time `json:"newest"`
 	Error  string    `json:"error"`
+	Next   time.Time `json:"next,omitzero"` // the first next attempt of retrying jobs
+	Last   time.Time `json:"last,omitzero"` // the last one
 }
 
 const (
@@ -26,11 +29,34 @@ const (
 	lookTime = 5 * time.Second // for which a long list is gone through
 )
 
-// deadFields are those by which dead letters can be chosen.
-var deadFields = []string{"error", "key", "topic", "id", "died"}
+// failedJobs is a list of dead letters or of retrying jobs. Both have the same pages and filters.
+type failedJobs struct {
+	list   summary.List
+	total  func(*client.Backlog) uint64
+	fields []string // of the filter; the last one is the age of the last attempt
+}
 
-// deadQuery says which dead letters a request means. What a list shows by it is what Retry and Drop take.
-func deadQuery(q url.Values) (d client.DeadQuery, err error) {
+var (
+	deadJobs = &failedJobs{
+		list: summary.DeadJobs, total: func(b *client.Backlog) uint64 { return b.Dead },
+		fields: []string{"error", "key", "topic", "id", "died"},
+	}
+	retryingJobs = &failedJobs{
+		list: summary.RetryingJobs, total: summary.Retrying,
+		fields: []string{"error", "key", "topic", "id", "failed"},
+	}
+)
+
+// nextAt returns the time of a next attempt, or the zero time for a dead letter.
+func nextAt(in time.Duration) time.Time {
+	if in == 0 {
+		return time.Time{}
+	}
+	return time.Now().Add(in).UTC()
+}
+
+// query says which jobs a request means. The actions take exactly the jobs that a list shows for it.
+func (of *failedJobs) query(q url.Values) (d client.DeadQuery, err error) {
 	d.Kind = client.ErrorKind(q.Get("kind"))
 	var words []string // without a field they are text of the error
 	set := func(field *string, value string) {
@@ -40,7 +66,7 @@ func deadQuery(q url.Values) (d client.DeadQuery, err error) {
 		*field = value
 	}
 	id := q.Get("id")
-	splitFilter(q.Get("q"), func(name string) bool { return slices.Contains(deadFields, name) }, func(name, value string) {
+	splitFilter(q.Get("q"), func(name string) bool { return slices.Contains(of.fields, name) }, func(name, value string) {
 		switch name {
 		case "key":
 			set(&d.Key, value)
@@ -48,14 +74,14 @@ func deadQuery(q url.Values) (d client.DeadQuery, err error) {
 			set(&d.Topic, value)
 		case "id":
 			set(&id, value)
-		case "died":
+		case "died", "failed":
 			if len(value) < 2 {
 				return // somebody is writing it
 			}
-			ago, wrong := time.ParseDuration(value[1:])
+			ago, wrong := timetext.Duration(value[1:])
 			switch at := time.Now().Add(-ago); {
 			case wrong != nil || value[0] != '<' && value[0] != '>':
-				err = fmt.Errorf("died:%s: an age like <5m or >2h is needed", value)
+				err = fmt.Errorf("%s:%s: an age like <5m or >2h is needed", name, value)
 			case value[0] == '<':
 				d.DiedAfter = at
 			default:
@@ -75,28 +101,38 @@ func deadQuery(q url.Values) (d client.DeadQuery, err error) {
 	return d, nil
 }
 
-// failed is the dead letters of a group by error, those that are many first.
-func failed(ctx context.Context, broker *client.Client, group string, q url.Values) (map[string]any, error) {
-	query, err := deadQuery(q)
+// kinds lists the jobs of a group by error, the most frequent error first.
+func (of *failedJobs) kinds(
+	ctx context.Context, broker *client.Client, group string, q url.Values,
+) (map[string]any, error) {
+	query, err := of.query(q)
 	if err != nil {
 		return nil, err
 	}
-	total, err := broker.CountDead(ctx, group, "")
+	backlog, err := broker.Backlog(ctx, client.BacklogFilter{Group: group})
 	if err != nil {
 		return nil, err
 	}
+	sum := cmp.Or(summary.ByGroup(backlog)[group], &client.Backlog{})
 	began := time.Now()
-	found, looked, err := summary.Kinds(broker.DeadLetters(ctx, group, query), maxKinds, func() bool { return time.Since(began) > lookTime })
+	found, looked, err := summary.Kinds(of.list(broker, ctx, group, query), maxKinds,
+		func() bool { return time.Since(began) > lookTime })
 	if err != nil && !errors.Is(err, client.ErrTopicNotFound) {
 		return nil, err
 	}
 	rows := make([]kindRow, len(found))
 	for i, k := range found {
-		rows[i] = kindRow{string(k.Kind), count(k.Count), k.Newest.UTC(), cmp.Or(k.Error, string(k.End))}
+		rows[i] = kindRow{
+			string(k.Kind), count(k.Count), k.Newest.UTC(), cmp.Or(k.Error, string(k.End)),
+			nextAt(k.FirstIn), nextAt(k.LastIn),
+		}
 	}
 	kinds, err := choose(rows, url.Values{"sort": q["sort"], "down": q["down"]})
-	kinds.Fields = deadFields
-	return map[string]any{"total": count(total), "looked": count(looked), "whole": time.Since(began) <= lookTime, "list": kinds}, err
+	kinds.Fields = of.fields
+	return map[string]any{
+		"total": count(of.total(sum)), "paused": sum.Paused, "looked": count(looked),
+		"whole": time.Since(began) <= lookTime, "list": kinds,
+	}, err
 }
 
 type letterRow struct {
@@ -108,16 +144,21 @@ type letterRow struct {
 	Died     time.Time `json:"died"`
 	Attempts int       `json:"attempts"`
 	Consumer string    `json:"consumer"`
+	Queue    int       `json:"queue"`
+	Offset   uint64    `json:"offset,string"`
+	Next     time.Time `json:"next,omitzero"` // of a retrying job
 }
 
-// letters are single dead letters of a group: those of one kind of error, or all.
-func letters(ctx context.Context, broker *client.Client, group string, q url.Values) (map[string]any, error) {
-	query, err := deadQuery(q)
+// each lists single jobs of a group: those with one kind of error, or all.
+func (of *failedJobs) each(
+	ctx context.Context, broker *client.Client, group string, q url.Values,
+) (map[string]any, error) {
+	query, err := of.query(q)
 	if err != nil {
 		return nil, err
 	}
 	rows, more, began := []letterRow{}, false, time.Now()
-	for x, err := range broker.DeadLetters(ctx, group, query) {
+	for x, err := range of.list(broker, ctx, group, query) {
 		if errors.Is(err, client.ErrTopicNotFound) {
 			break
 		}
@@ -127,22 +168,51 @@ func letters(ctx context.Context, broker *client.Client, group string, q url.Val
 		if more = len(rows) == pageRows || time.Since(began) > lookTime; more {
 			break
 		}
-		rows = append(rows, letterRow{x.ID.String(), x.Topic, x.Key, x.Error, string(x.End), x.DiedAt.UTC(), x.Attempts, x.ConsumerID})
+		rows = append(rows, letterRow{
+			x.ID.String(), x.Topic, x.Key, x.Error, string(x.End), x.DiedAt.UTC(), x.Attempts, x.ConsumerID,
+			x.Queue, x.Offset, nextAt(x.NextIn),
+		})
 	}
 	chosen, err := choose(rows, url.Values{"sort": q["sort"], "down": q["down"]})
-	chosen.Fields = deadFields
+	chosen.Fields = of.fields
 	return map[string]any{"list": chosen, "more": more}, err
 }
 
-// matching counts the dead letters that Retry and Drop would take. There are more if it takes longer than lookTime.
-func matching(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
-	query, err := deadQuery(q)
-	if err != nil {
-		return nil, err
+// bulkCall changes the jobs that a request selects, or counts them in a dry run.
+type bulkCall func(context.Context, *client.Client, url.Values, client.BulkOptions) (client.BulkResult, error)
+
+// selected returns the call that applies change to the jobs that a request selects.
+func (of *failedJobs) selected(change summary.Change) bulkCall {
+	return func(ctx context.Context, broker *client.Client, q url.Values, o client.BulkOptions) (client.BulkResult, error) {
+		query, err := of.query(q)
+		if err != nil {
+			return client.BulkResult{}, err
+		}
+		if !o.DryRun && query == (client.DeadQuery{}) && strings.TrimSpace(q.Get("all")) == "" {
+			return client.BulkResult{}, badRequest{errors.New("neither a kind of error nor a message was named")}
+		}
+		// A request that continues an earlier one must not retry the jobs again that have failed since.
+		if began, err := time.Parse(time.RFC3339Nano, q.Get("began")); err == nil &&
+			(query.DiedBefore.IsZero() || began.Before(query.DiedBefore)) {
+			query.DiedBefore = began
+		}
+		return change(broker, ctx, q.Get("group"), query, o)
 	}
+}
+
+// cancelOpen cancels the open jobs of a group that have a tag or an order key.
+func cancelOpen(
+	ctx context.Context, broker *client.Client, q url.Values, o client.BulkOptions,
+) (client.BulkResult, error) {
+	query := client.CancelQuery{Tag: q.Get("tag"), OrderKey: q.Get("order_key")}
+	return broker.CancelMessages(ctx, q.Get("group"), query, o)
+}
+
+// matching counts the jobs that the call would change. There are more if counting takes longer than lookTime.
+func (call bulkCall) matching(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	within, cancel := context.WithTimeout(ctx, lookTime)
 	defer cancel()
-	result, err := broker.RetryDead(within, q.Get("group"), query, client.DeadOptions{DryRun: true})
+	result, err := call(within, broker, q, client.BulkOptions{DryRun: true})
 	more := err != nil && within.Err() != nil && ctx.Err() == nil
 	if more {
 		err = nil
@@ -150,25 +220,22 @@ func matching(ctx context.Context, broker *client.Client, q url.Values) (any, er
 	return map[string]any{"matched": count(result.Matched), "more": more}, err
 }
 
-// actOnDead retries or drops all dead letters that match, for actTime. The answer says how many matched and how many
-// are done, so that the page can go on with the rest.
-func actOnDead(call func(*client.Client, context.Context, string, client.DeadQuery, client.DeadOptions) (client.DeadResult, error)) answerer {
-	return func(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
-		query, err := deadQuery(q)
-		if err != nil {
-			return nil, err
+// act changes jobs for at most actTime. The answer says how many matched and how many are done, so that the page can
+// continue with the rest.
+func (call bulkCall) act(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+	within, cancel := context.WithTimeout(ctx, actTime)
+	defer cancel()
+	began := time.Now().UTC()
+	result, err := call(within, broker, q, client.BulkOptions{})
+	if err != nil && within.Err() != nil && ctx.Err() == nil { // the rest is for the next request
+		if err = nil; result.Done+result.Gone == 0 {
+			err = fmt.Errorf(
+				"nothing was done: finding the matches takes longer than %v. Choose one error, or "+
+					"narrow the filter",
+				actTime)
 		}
-		if query == (client.DeadQuery{}) && strings.TrimSpace(q.Get("all")) == "" {
-			return nil, badRequest{errors.New("neither a kind of error nor a message was named")}
-		}
-		within, cancel := context.WithTimeout(ctx, actTime)
-		defer cancel()
-		result, err := call(broker, within, q.Get("group"), query, client.DeadOptions{})
-		if err != nil && within.Err() != nil && ctx.Err() == nil { // the rest is for the next request
-			if err = nil; result.Done+result.Gone == 0 {
-				err = fmt.Errorf("nothing was done: it takes longer than %v to find what matches. Choose an error, or fewer by a filter", actTime)
-			}
-		}
-		return map[string]count{"matched": count(result.Matched), "done": count(result.Done), "gone": count(result.Gone)}, err
 	}
+	return map[string]any{
+		"matched": count(result.Matched), "done": count(result.Done), "gone": count(result.Gone), "began": began,
+	}, err
 }

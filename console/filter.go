@@ -14,6 +14,8 @@ import (
 
 	"golang.org/x/text/collate"
 	"golang.org/x/text/language"
+
+	"github.com/leasemq/leasemq/internal/timetext"
 )
 
 // column is a field of a row, as filters and orders name it: its JSON name without the unit.
@@ -22,6 +24,9 @@ type column struct {
 	index int
 	part  bool // a filter names a part of the text, and not all of it
 }
+
+// stateNames maps JSON fields to the names that the page shows for them. A filter accepts both.
+var stateNames = map[string]string{"held": "leased", "later": "retrying", "for_keys": "blocked", "failed": "dead"}
 
 // columnsOf are the fields of a row by which people can choose.
 func columnsOf(row reflect.Type) (columns []column) {
@@ -73,7 +78,9 @@ func splitFilter(text string, known func(string) bool, each func(name, value str
 func readFilter(text string, row reflect.Type) (f filter, err error) {
 	f.columns = columnsOf(row)
 	find := func(name string) int {
-		return slices.IndexFunc(f.columns, func(c column) bool { return c.name == name })
+		return slices.IndexFunc(f.columns, func(c column) bool {
+			return name == c.name || name == cmp.Or(stateNames[c.name], c.name)
+		})
 	}
 	splitFilter(text, func(name string) bool { return find(name) >= 0 }, func(name, value string) {
 		t := term{column: find(name), text: strings.ToLower(value)}
@@ -105,7 +112,7 @@ func (t *term) readNumber(kind reflect.Type) (err error) {
 	if t.number, err = strconv.ParseFloat(t.text, 64); err == nil && kind != reflect.TypeFor[time.Time]() {
 		return nil
 	}
-	length, err := time.ParseDuration(t.text)
+	length, err := timetext.Duration(t.text)
 	if t.number = length.Seconds(); err != nil || kind != reflect.TypeFor[time.Time]() && kind.Kind() != reflect.Float64 {
 		return fmt.Errorf("a number like >5, or for times a length like >5m, is needed")
 	}

@@ -39,6 +39,7 @@ func TestFilter(t *testing.T) {
 		"n:18446744073709551615":       "job-10", // all digits count
 		"n:>0":                         "job-10,job-9",
 		"held:>5m":                     "job-10",
+		"leased:>5m":                   "job-10",
 		"held:<1s":                     "job 10",
 		"held:>":                       "job-10,job-9,job 10", // somebody is writing it
 		"error:":                       "job-10,job-9,job 10",

@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"net/url"
+	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -46,7 +47,7 @@ func group(ctx context.Context, broker *client.Client, q url.Values) (any, error
 	topics := make([]readRow, len(backlog))
 	for i := range backlog {
 		x := &backlog[i]
-		topics[i] = readRow{x.Topic, count(x.Ready), count(x.Leased), count(summary.BackLater(x)), count(x.ForKeys), count(x.Delayed), count(x.Dead), x.Oldest.Seconds(), count(x.Sent), count(x.Settled)}
+		topics[i] = readRow{x.Topic, count(x.Ready), count(x.Leased), count(summary.Retrying(x)), count(x.ForKeys), count(x.Delayed), count(x.Dead), x.Oldest.Seconds(), count(x.Sent), count(x.Settled)}
 	}
 	read, err := choose(topics, q)
 	if err != nil {
@@ -71,18 +72,77 @@ func group(ctx context.Context, broker *client.Client, q url.Values) (any, error
 			return nil, err
 		}
 	}
+	rules, err := broker.GroupRules(ctx, name) // info.Rules includes limits that the group does not enforce
+	if err != nil {
+		return nil, err
+	}
 	settings := []settingRow{}
 	for i := range protocol.Rules {
 		x := &protocol.Rules[i]
-		if value := x.Get(&info.Rules); x.Flag != "" && x.Flag != "pause" {
-			settings = append(settings, settingRow{x.Name, x.Text(value), x.Meaning, x.Flag, value == x.Default})
+		if value := x.Get(&rules); x.Flag != "" && x.Flag != "pause" {
+			isDefault := x.Named && value == x.Unlimited || !x.Named && value == x.Default
+			settings = append(settings, settingRow{x.Name, x.Text(value), x.Meaning, x.Flag, isDefault})
 		}
 	}
+	row, err := rowOfGroup(ctx, broker, name, backlog, members)
+	if err != nil {
+		return nil, err
+	}
+	charts, err := chartsOf(ctx, broker, q, name)
+	if err != nil {
+		return nil, err
+	}
 	return map[string]any{
+		"summary": row, "findings": findingsOf([]groupRow{row}), "charts": charts, "job_times": jobTimes(&measures.Work),
 		"list": read, "queues": queues, "members": members[:min(found, pageRows)], "members_found": found, "settings": settings, "actions": done,
 		"redelivered": redelivered(&measures.Redelivered), "measured_s": measures.Since.Seconds(), "advice": adviceFor(info, measures, members),
 		"paused": info.Rules.PauseMs != 0, "pause_left_s": pauseLeft(info.Rules.PauseMs),
 	}, nil
+}
+
+// rowOfGroup returns what the overview shows of one group.
+func rowOfGroup(
+	ctx context.Context, broker *client.Client, name string, backlog []client.Backlog, members []sessionRow,
+) (groupRow, error) {
+	failed, err := failedAttempts(ctx, broker)
+	if err != nil {
+		return groupRow{}, err
+	}
+	rows := []groupRow{{Group: name, Consumers: len(members)}}
+	for i := range members {
+		if members[i].StalledS > 0 {
+			rows[0].Stalled++
+		}
+	}
+	rows[0].setWork(summary.ByGroup(backlog)[name], failed[name])
+	err = markFailing(ctx, broker, rows)
+	return rows[0], err
+}
+
+// jobTimeBounds are bounds of the broker's histogram, so the counts between them are exact.
+var jobTimeBounds = []time.Duration{
+	10 * time.Millisecond, 50 * time.Millisecond, 100 * time.Millisecond, 250 * time.Millisecond,
+	500 * time.Millisecond, time.Second, 5 * time.Second, 30 * time.Second, time.Minute, 10 * time.Minute, time.Hour,
+}
+
+// jobTimes returns a histogram of the times from delivery to ack, without the empty ranges at its ends.
+func jobTimes(t *client.Times) (bars []choice) {
+	counts := make([]count, len(jobTimeBounds)+1)
+	first, last := len(counts), -1
+	for _, class := range t.Classes {
+		i, _ := slices.BinarySearch(jobTimeBounds, class.Most)
+		counts[i] += count(class.Count)
+		first, last = min(first, i), max(last, i)
+	}
+	text := func(i int) string { return protocol.TextOfMs(uint64(jobTimeBounds[i].Milliseconds())) }
+	for i := first; i <= last; i++ {
+		if i < len(jobTimeBounds) {
+			bars = append(bars, choice{"up to " + text(i), counts[i]})
+		} else {
+			bars = append(bars, choice{"over " + text(i-1), counts[i]})
+		}
+	}
+	return bars
 }
 
 // pauseLeft is for how many seconds a group is still paused; 0: the pause has no end.
@@ -107,8 +167,17 @@ func redelivered(r *client.Redelivered) []causeRow {
 }
 
 type adviceAnswer struct {
-	Sentences []string `json:"sentences"`
+	Sentences []string     `json:"sentences"`
+	Findings  []adviceNote `json:"findings"`
 	*advice.Advice
+}
+
+// adviceNote is an advice.Note with the fields that its own JSON leaves out.
+type adviceNote struct {
+	Label   string `json:"label"`
+	Summary string `json:"summary"`
+	Text    string `json:"text"`
+	Command string `json:"command"`
 }
 
 // adviceFor is what "leasemq group advise" says; nil: the group has acked nothing since the start of the broker.
@@ -121,5 +190,9 @@ func adviceFor(info *client.GroupInfo, m *client.GroupMeasures, members []sessio
 		o.Held = max(o.Held, time.Duration(members[i].OldestS*float64(time.Second)))
 	}
 	a := advice.For(info, m, o)
-	return &adviceAnswer{a.Sentences(), a}
+	findings := make([]adviceNote, len(a.Notes))
+	for i, n := range a.Notes {
+		findings[i] = adviceNote(n)
+	}
+	return &adviceAnswer{a.Sentences(), findings, a}
 }

@@ -28,6 +28,8 @@ type leaseRow struct {
 	Error    string  `json:"error" filter:"part"`
 	Progress string  `json:"progress" filter:"part"` // newest note of the holder
 	NotedS   float64 `json:"noted_s"`                // age of that
+	Queue    int     `json:"queue"`
+	Offset   count   `json:"offset"`
 }
 
 // leases is who holds what in a group, what is held for longest first.
@@ -74,7 +76,7 @@ func longestHeld(all iter.Seq2[*client.Lease, error], f *filter, enough func() b
 		}
 		row := leaseRow{
 			x.ID.String(), x.Topic, x.Key, x.ConsumerID, x.ClientInfo, count(x.SessionID), count(x.Token), x.Held.Seconds(), x.Left.Seconds(),
-			x.Renewals, x.Attempt, x.LastError, x.Progress, x.ProgressAge.Seconds(),
+			x.Renewals, x.Attempt, x.LastError, x.Progress, x.ProgressAge.Seconds(), x.Queue, count(x.Offset),
 		}
 		if f.fits(reflect.ValueOf(&row).Elem()) {
 			if found, rows = found+1, append(rows, row); len(rows) >= 4*pageRows {

@@ -132,7 +132,8 @@ func (c *Console) logIn(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer end()
-	ctx, cancel := context.WithTimeout(r.Context(), askTime)
+	// The attempt runs to its end even if the browser hangs up, or a guesser could skip the delay of a wrong password.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), askTime)
 	defer cancel()
 	user, password := r.PostForm.Get("user"), r.PostForm.Get("password")
 	if user == "" || password == "" {
@@ -150,6 +151,10 @@ func (c *Console) logIn(w http.ResponseWriter, r *http.Request) {
 	}
 	if err != nil {
 		refuse(w, err)
+		return
+	}
+	if r.Context().Err() != nil { // nobody would receive the cookie
+		broker.Close()
 		return
 	}
 	x.broker = broker

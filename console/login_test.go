@@ -1,10 +1,12 @@
 package console
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/http/cookiejar"
+	"net/http/httptest"
 	"net/url"
 	"strings"
 	"testing"
@@ -209,5 +211,35 @@ func TestOverviewCountsWhatTheUserSees(t *testing.T) {
 				t.Errorf("%s sees %q %s", user, got.Figures[name], name)
 			}
 		}
+	}
+}
+
+func TestPasswordResetEndsConsoleLogIns(t *testing.T) {
+	w := startWork(t)
+	w.addUsers()
+	ada, guest := w.visitor(), w.visitor()
+	ada.logIn("ada", "s3cret", http.StatusOK)
+	guest.logIn("guest", "gu3st", http.StatusOK)
+	if err := w.client.SetPassword(t.Context(), "guest", "n3w"); err != nil {
+		t.Fatal(err)
+	}
+	guest.get("groups", http.StatusUnauthorized)
+	ada.get("groups", http.StatusOK)
+	guest.logIn("guest", "n3w", http.StatusOK)
+	guest.get("groups", http.StatusOK)
+}
+
+// The attempt must hold its place under the limit until the broker has refused the password.
+func TestHangingUpDoesNotCutALogInShort(t *testing.T) {
+	w := startWork(t)
+	w.addUsers()
+	ctx, hangUp := context.WithCancel(t.Context())
+	hangUp()
+	r := httptest.NewRequestWithContext(ctx, http.MethodPost, "/api/login", strings.NewReader("user=ada&password=guess"))
+	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	r.Header.Set("X-Leasemq-Console", "1")
+	answer := httptest.NewRecorder()
+	if w.console.ServeHTTP(answer, r); !strings.Contains(answer.Body.String(), "the password is wrong") {
+		t.Errorf("the attempt ended with %d %s", answer.Code, answer.Body)
 	}
 }

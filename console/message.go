@@ -2,11 +2,13 @@ package console
 
 import (
 	"context"
+	"encoding/hex"
+	"encoding/json"
 	"net/url"
 	"time"
-	"unicode/utf8"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/summary"
 )
 
 type attemptRow struct {
@@ -21,6 +23,8 @@ type attemptRow struct {
 type jobRow struct {
 	Group    string       `json:"group"`
 	State    string       `json:"state"`
+	Shown    string       `json:"state_name"` // State as people see it
+	Ending   string       `json:"ending,omitempty"`
 	Attempt  int          `json:"attempt"`
 	SinceS   float64      `json:"since_s"`
 	LeftS    float64      `json:"left_s"`
@@ -31,26 +35,35 @@ type jobRow struct {
 }
 
 type messageAnswer struct {
-	ID     string            `json:"id"`
-	State  string            `json:"state"`
-	Topic  string            `json:"topic"`
-	Queue  int               `json:"queue"`
-	Offset count             `json:"offset"`
-	Sent   time.Time         `json:"sent"`
-	Due    time.Time         `json:"due"`  // of a delayed one
-	Name   string            `json:"name"` // of a delayed one, for recall and reschedule
-	Key    string            `json:"key"`
-	Body   *string           `json:"body"`  // null: it is not there, or no text
-	Bytes  int               `json:"bytes"` // of the body
-	Cut    bool              `json:"cut"`   // Body is the beginning of it
-	Props  map[string]string `json:"properties"`
-	Groups []jobRow          `json:"groups"`
+	ID           string            `json:"id"`
+	State        string            `json:"state"`
+	Topic        string            `json:"topic"`
+	Queue        int               `json:"queue"`
+	Offset       count             `json:"offset"`
+	Sent         time.Time         `json:"sent"`
+	Due          time.Time         `json:"due"`  // of a delayed one
+	Name         string            `json:"name"` // of a delayed one, for recall and reschedule
+	Key          string            `json:"key"`
+	Tag          string            `json:"tag"`
+	OrderKey     string            `json:"order_key"`
+	UniqueKey    string            `json:"unique_key"`
+	Body         *string           `json:"body"`          // null: it is not there, or no text
+	Bytes        int               `json:"bytes"`         // of the body
+	Cut          bool              `json:"cut"`           // Body is the beginning of it
+	JSON         bool              `json:"json"`          // the whole body is valid JSON
+	Hex          string            `json:"hex,omitempty"` // a dump of the beginning of a binary body
+	Props        map[string]string `json:"properties"`
+	Groups       []jobRow          `json:"groups"`
+	HiddenGroups int               `json:"hidden_groups,omitempty"` // that read the topic, and that the user may not see
 	// Actions is what people did to it.
 	Actions []actionRow `json:"actions"`
 }
 
-// maxShownBody is how much of a body the page shows.
-const maxShownBody = 256 << 10
+// The page shows this many bytes of a body.
+const (
+	maxShownBody   = 256 << 10
+	maxShownBinary = 1 << 10
+)
 
 func findMessage(ctx context.Context, broker *client.Client, q url.Values) (*client.MessageStatus, error) {
 	id, err := client.ParseMessageID(q.Get("id"))
@@ -70,12 +83,19 @@ func message(ctx context.Context, broker *client.Client, q url.Values) (any, err
 		ID: m.ID.String(), State: string(m.State), Topic: m.Topic, Queue: m.Queue, Offset: count(m.Offset), Sent: m.BornAt.UTC(),
 		Props: map[string]string{}, Groups: []jobRow{},
 	}
+	hidden, err := broker.HiddenGroups(ctx)
+	if err != nil {
+		return nil, err
+	}
+	a.HiddenGroups = hidden[m.Topic]
 	if m.State == client.MessageDelayed {
 		a.Due, a.Name = m.Due.UTC(), m.Delayed.String()
 	}
+	stored := storedMessage(ctx, broker, m)
 	for _, g := range m.Groups {
 		x := jobRow{Group: g.Group, State: string(g.State), Attempt: g.Attempt, SinceS: g.Since.Seconds(), LeftS: g.Left.Seconds(), Consumer: g.ConsumerID, Attempts: []attemptRow{}}
 		x.Progress, x.NotedS = g.Progress, g.ProgressAge.Seconds()
+		x.Shown, x.Ending = summary.StateOf(ctx, broker, &g, stored), string(g.Ending)
 		history, err := broker.ShowAttempts(ctx, g.Group, m.Topic, m.Queue, m.Offset)
 		if err == nil {
 			for _, t := range history.Attempts {
@@ -84,7 +104,7 @@ func message(ctx context.Context, broker *client.Client, q url.Values) (any, err
 		}
 		a.Groups = append(a.Groups, x)
 	}
-	if stored := storedMessage(ctx, broker, m); stored != nil {
+	if stored != nil {
 		a.read(stored)
 	}
 	a.Actions, err = actionsOnMessage(ctx, broker, m)
@@ -99,6 +119,11 @@ func storedMessage(ctx context.Context, broker *client.Client, m *client.Message
 		}
 		if letter, _, err := broker.ShowDead(ctx, g.Group, m.ID); err == nil && letter.Message.Err() == nil {
 			return letter.Message
+		}
+	}
+	if m.State == client.MessageDelayed {
+		if stored, err := broker.PeekDelayed(ctx, m.Topic, m.Delayed); err == nil && stored.Err() == nil {
+			return stored
 		}
 	}
 	if m.State != client.MessageQueued {
@@ -132,15 +157,16 @@ func body(ctx context.Context, broker *client.Client, q url.Values) (any, error)
 
 // read takes what a stored message says.
 func (a *messageAnswer) read(stored *client.StoredMessage) {
-	a.Key = stored.Key()
+	a.Key, a.Tag, a.OrderKey, a.UniqueKey = stored.Key(), stored.Tag(), stored.OrderKey(), stored.UniqueKey()
 	for _, p := range stored.Properties() {
 		a.Props[p.Name] = p.Value
 	}
 	if body, err := stored.Body(); err == nil {
 		a.Bytes = len(body)
-		if shown := body[:min(len(body), maxShownBody)]; utf8.Valid(shown) || len(body) > maxShownBody {
-			text := string(shown)
-			a.Body, a.Cut = &text, len(shown) < len(body)
+		if text, isText := textPrefix(body, maxShownBody); isText {
+			a.Body, a.Cut, a.JSON = &text, len(text) < len(body), json.Valid(body)
+		} else {
+			a.Hex, a.Cut = hex.Dump(body[:min(len(body), maxShownBinary)]), len(body) > maxShownBinary
 		}
 	}
 }

@@ -62,7 +62,7 @@ func TestQueuesOfAnAssignedGroup(t *testing.T) {
 	b.shows("owners assigned")
 	b.run(chromedp.EmulateViewport(390, 800))
 	b.open("group?group=owners")
-	for _, text := range []string{"Queues", "first " + hostile, "goes to another consumer within", "Consumers that wait for a queue", "third " + hostile} {
+	for _, text := range []string{"Queues", "first " + hostile, "moves to another consumer within", "Consumers that wait for a queue", "third " + hostile} {
 		b.shows(text)
 	}
 	if eval[bool](b, `document.title === "run" || !!document.querySelector("main img")`) {

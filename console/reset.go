@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/timetext"
 )
 
 // reset has a group go on elsewhere on all topics that it reads. With dry it only tells what would happen.
@@ -26,7 +27,7 @@ func reset(ctx context.Context, broker *client.Client, q url.Values) (any, error
 	return map[string]any{"to": to.String(), "again": count(again), "passed": count(passed), "held": count(held)}, nil
 }
 
-// readPosition reads earliest, latest, or a time in UTC.
+// readPosition reads earliest, latest, a time in UTC, or how long ago.
 func readPosition(text string) (client.Position, error) {
 	switch text = strings.TrimSpace(text); text {
 	case "earliest":
@@ -34,6 +35,6 @@ func readPosition(text string) (client.Position, error) {
 	case "latest":
 		return client.Latest(), nil
 	}
-	at, err := readMoment(text, time.Now())
+	at, err := readMoment(timetext.Past, text, time.Now())
 	return client.At(at), err
 }

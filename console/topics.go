@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/summary"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -21,6 +22,12 @@ type topicRow struct {
 	Limits string `json:"limits"` // age and size; empty: none
 	// Dropped is what groups had not settled of the messages that the limits have removed.
 	Dropped count `json:"dropped"`
+	// Unread is set if the topic has messages and no group is bound to it.
+	Unread bool `json:"unread"`
+	// Unique says until when a unique key is taken. It is empty if only time frees a key.
+	Unique string `json:"unique"`
+	// Priorities is set if the topic has priorities. Queues counts all three levels.
+	Priorities bool `json:"priorities"`
 }
 
 func topics(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
@@ -32,10 +39,33 @@ func topics(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 	if err != nil && !errors.Is(err, client.ErrUnsupported) { // an older broker
 		return nil, err
 	}
+	rules, err := broker.TopicRules(ctx)
+	if err != nil && !errors.Is(err, client.ErrUnsupported) {
+		return nil, err
+	}
+	backlog, err := broker.Backlog(ctx, client.BacklogFilter{})
+	if err != nil {
+		return nil, err
+	}
+	list, err := summary.Unread(ctx, broker, backlog)
+	if err != nil {
+		return nil, err
+	}
+	unread := map[string]bool{}
+	for _, t := range list {
+		unread[t.Topic] = true
+	}
 	rows := make([]topicRow, len(topics))
 	for i, x := range topics {
 		l := limits[x.ID]
-		rows[i] = topicRow{x.Name, int(x.Queues), count(x.Messages), count(x.Sent), limitsText(l), count(l.Dropped)}
+		rows[i] = topicRow{
+			Topic: x.Name, Queues: int(x.Queues), Stored: count(x.Messages), Sent: count(x.Sent),
+			Limits: limitsText(l), Dropped: count(l.Dropped), Unread: unread[x.Name],
+			Priorities: rules[x.ID].LevelQueues != 0,
+		}
+		if until := rules[x.ID].UniqueUntil; until != protocol.UniqueUntilWindow {
+			rows[i].Unique = until.String() + ", at most " + protocol.TextOfMs(uint64(x.UniqueKeyMs))
+		}
 	}
 	chosen, err := choose(rows, q)
 	return map[string]any{"list": chosen}, err
@@ -54,12 +84,18 @@ func limitsText(l client.TopicLimits) string {
 
 type storedRow struct {
 	ID     string    `json:"id"`
+	Topic  string    `json:"topic" filter:"no"`
 	Queue  int       `json:"queue"`
 	Offset count     `json:"offset"`
 	Sent   time.Time `json:"sent"`
 	Key    string    `json:"key"`
 	Tag    string    `json:"tag"`
+
+	Priority string `json:"priority"`
 }
+
+// rank orders messages from the high to the low priority.
+func (r *storedRow) rank() int { return slices.Index([]string{"high", "normal", "low"}, r.Priority) }
 
 const (
 	maxLookedQueues = 64 // of a topic
@@ -99,7 +135,8 @@ func lookAt(ctx context.Context, broker *client.Client, topic string, queue int,
 		return nil, err
 	}
 	for _, m := range some.Messages {
-		row := storedRow{ID: m.ID.String(), Queue: queue, Offset: count(m.Offset), Sent: m.BornAt.UTC()}
+		row := storedRow{ID: m.ID.String(), Topic: topic, Queue: queue, Offset: count(m.Offset), Sent: m.BornAt.UTC()}
+		row.Priority = m.Priority().String()
 		if m.Err() == nil {
 			row.Key, row.Tag = m.Key(), m.Tag()
 		}
@@ -140,7 +177,7 @@ func ready(ctx context.Context, broker *client.Client, group string, q url.Value
 			}
 		}
 	}
-	slices.SortStableFunc(rows, func(a, b storedRow) int { return a.Sent.Compare(b.Sent) })
+	slices.SortStableFunc(rows, func(a, b storedRow) int { return cmp.Or(a.rank()-b.rank(), a.Sent.Compare(b.Sent)) })
 	rows, err = waitingOf(ctx, broker, group, rows[:min(len(rows), pageRows)])
 	if err != nil {
 		return nil, err

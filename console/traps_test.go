@@ -179,7 +179,7 @@ func TestDrainIsSeen(t *testing.T) {
 	answer := map[string]any{"list": list[groupRow]{Rows: []groupRow{}, Fields: []string{}}, "figures": figures, "oldest": oldestReady{}}
 	w := startWork(t)
 	_, b := openBetween(t, w, map[string]any{"groups": answer})
-	b.shows("No messages are given out, so that the broker can be stopped. It gives them out again in 4 min.")
+	b.shows("The broker is draining and delivers no messages. Deliveries resume in 4 min.")
 
 	var told struct{ Figures map[string]string }
 	w.ask("groups", nil, &told)
@@ -216,7 +216,7 @@ func TestDelayedMessageDoesNotMakeAGroupLate(t *testing.T) {
 		t.Fatal(err)
 	}
 	row := func() map[string]any { return w.rows("groups", url.Values{"q": {"group:mailer"}})[0] }
-	if r := row(); r["ready"] != "0" || r["oldest_s"] != 0.0 {
+	if r := row(); (r["ready"] != "0" || r["oldest_s"] != 0.0) && time.Since(before) < delay {
 		t.Errorf("nothing is ready: %v", r)
 	}
 	for r := row(); ; r = row() {
@@ -288,11 +288,10 @@ func TestPageUnderASubPath(t *testing.T) {
 	defer web.Close()
 	b := openTab(t, web.URL+"/tools/queue/")
 	b.open("group?group=cards")
-	b.press("#buttons", "gets messages")
+	b.press("#actions", "Pause")
 	b.shows("cards is paused")
-	b.until(`document.querySelector("[role=switch]").getAttribute("aria-checked") === "false"`)
-	b.press("#buttons", "gets messages")
-	b.shows("cards goes on")
+	b.press("#actions", "Resume")
+	b.shows("cards is resumed")
 }
 
 // A tab that is open for a week makes neither the page nor the server grow.
@@ -356,7 +355,7 @@ func TestOpenTabAndARestart(t *testing.T) {
 	b.shows(w.leased.ID.String())
 	b.press("td", "Release") // by a lease of before the restart
 	b.press("dialog", "Release")
-	b.shows("worker has lost the message")
+	b.shows("worker has lost the lease")
 	if eval[bool](b, "window.negative") || !eval[bool](b, "window.same") {
 		t.Error("the page shows a negative rate, or was loaded again")
 	}

@@ -154,8 +154,7 @@ func TestLogInOverTLS(t *testing.T) {
 		t.Errorf("scripts can read the cookie: %s", cookies)
 	}
 	b.open("group?group=cards")
-	b.until(`document.querySelector("button.switch")`)
-	b.do(`document.querySelector("button.switch").click()`)
+	b.press("#actions", "Pause")
 	b.shows("console, browser at " + elsewhere)
 	b.press("header", "log out ada")
 	b.until(`document.querySelector("#login [name=user]")`)

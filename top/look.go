@@ -4,6 +4,7 @@ package top
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -36,6 +37,10 @@ type Look struct {
 	Backlog []client.Backlog
 	Groups  []client.GroupSummary // all; nil if one group was asked for
 	Stalled map[string]int        // consumers, by group; likewise
+	Unread  []summary.UnreadTopic // likewise
+	Cluster *client.ClusterStatus // nil for a single broker
+	// FailedAttempts are those of all groups, by name. It is nil if the broker is too old to report them.
+	FailedAttempts map[string]client.FailedAttempts
 
 	// Of the group that was asked for.
 	Leases   []*client.Lease // the first ones in the order that was asked for, if there are very many
@@ -65,12 +70,23 @@ func Ask(ctx context.Context, c *client.Client, q Question) (*Look, error) {
 		l.Stats[s.Name] = s.Value
 	}
 	l.At = time.Now()
+	if _, isNode := l.Stats["cluster_term"]; isNode {
+		if l.Cluster, err = c.Cluster(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if l.FailedAttempts, err = c.FailedAttempts(ctx); err != nil && !errors.Is(err, client.ErrUnsupported) {
+		return nil, err
+	}
 	if l.Backlog, err = c.Backlog(ctx, client.BacklogFilter{Group: q.Group}); err != nil {
 		return nil, err
 	}
 	if q.Group == "" {
 		if l.Groups, err = c.ListGroups(ctx); err == nil {
 			l.Stalled, err = c.StalledConsumers(ctx)
+		}
+		if err == nil {
+			l.Unread, err = summary.Unread(ctx, c, l.Backlog)
 		}
 		return l, err
 	}
@@ -87,7 +103,7 @@ func Ask(ctx context.Context, c *client.Client, q Question) (*Look, error) {
 	}
 	if q.List == Failures || q.List == Everything {
 		began := time.Now()
-		l.Failures, l.Failed, err = summary.Kinds(c.DeadLetters(ctx, q.Group, client.DeadQuery{}), maxKinds, func() bool { return time.Since(began) > deadTime })
+		l.Failures, l.Failed, err = summary.Kinds(summary.DeadJobs(c, ctx, q.Group, client.DeadQuery{}), maxKinds, func() bool { return time.Since(began) > deadTime })
 	}
 	return l, err
 }

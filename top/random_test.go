@@ -11,11 +11,12 @@ import (
 	tea "charm.land/bubbletea/v2"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testsize"
 )
 
 // Whatever keys are pressed, in a terminal of whatever size, with a broker that comes and goes: the screen fits it.
 func TestAnyKeysInAnyTerminal(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
+	seed := testsize.Seed()
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
 	var mu sync.Mutex // looks go on beside the keys

@@ -20,6 +20,15 @@ type Group struct {
 	Stalled        int  // of them
 	In, Done       Rate // a second
 	Topics         []string
+	Failed         Rate // failed attempts per second
+
+	failures   uint64 // failed attempts since the broker started
+	lastMinute uint64 // those of them in the last minute
+}
+
+// failing reports whether jobs of the group are retrying, and a tenth or more of its recent attempts have failed.
+func (g *Group) failing() bool {
+	return summary.Retrying(&g.Backlog) > 0 && g.lastMinute > 0 && g.Done >= 0 && 9*Rate(g.lastMinute) >= 60*g.Done
 }
 
 type (
@@ -77,24 +86,32 @@ const behind = 10 * time.Second
 
 func groupTable() *table[*Group] {
 	oldest := func(g *Group) time.Duration { return g.Oldest.Truncate(time.Second) } // what changes below that moves no row
+	retrying := func(g *Group) uint64 { return summary.Retrying(&g.Backlog) }
+	blocked := func(g *Group) uint64 { return g.ForKeys }
 	return &table[*Group]{
 		empty: "there is no group yet",
 		name:  func(g *Group) string { return g.Group },
 		texts: func(g *Group) []string { return append([]string{g.Group}, g.Topics...) },
 		columns: []column[*Group]{
-			{title: "GROUP", text: func(g *Group) string { return g.Group }, words: true, grows: true, by: func(a, b *Group) int { return cmp.Compare(a.Group, b.Group) }},
+			{title: "GROUP", text: func(g *Group) string { return g.Group }, words: true, grows: true,
+				by: func(a, b *Group) int { return cmp.Compare(a.Group, b.Group) }, style: styled(bad, (*Group).failing)},
 			{title: "READY", text: func(g *Group) string { return bound(g.Ready, g.Filtered) }, by: most(func(g *Group) uint64 { return g.Ready })},
-			{title: "HELD", text: func(g *Group) string {
+			{title: "LEASED", text: func(g *Group) string {
 				if g.Assigned {
 					return "assigned"
 				}
 				return fmt.Sprint(g.Leased)
 			}, by: most(func(g *Group) uint64 { return g.Leased })},
-			{title: "LATER", text: number(func(g *Group) uint64 { return summary.BackLater(&g.Backlog) }), by: most(func(g *Group) uint64 { return summary.BackLater(&g.Backlog) }), late: 3},
-			{title: "FAILED", text: number(func(g *Group) uint64 { return g.Dead }), style: styled(bad, func(g *Group) bool { return g.Dead > 0 }), by: most(func(g *Group) uint64 { return g.Dead })},
+			{title: "RETRYING", text: number(retrying), by: most(retrying), late: 1,
+				style: styled(warning, func(g *Group) bool { return retrying(g) > 0 })},
+			{title: "BLOCKED", text: number(blocked), late: 1, silent: func(g *Group) bool { return g.ForKeys == 0 }},
+			{title: "DEAD", text: number(func(g *Group) uint64 { return g.Dead }), style: styled(bad, func(g *Group) bool { return g.Dead > 0 }), by: most(func(g *Group) uint64 { return g.Dead })},
 			{title: "OLDEST", text: func(g *Group) string { return span(g.Oldest) }, style: styled(warning, func(g *Group) bool { return g.Oldest >= behind }), by: most(oldest)},
-			{title: "IN/S", text: func(g *Group) string { return g.In.String() }, by: most(func(g *Group) Rate { return g.In }), late: 2},
+			{title: "IN/S", text: func(g *Group) string { return g.In.String() }, by: most(func(g *Group) Rate { return g.In }), late: 4},
 			{title: "DONE/S", text: func(g *Group) string { return g.Done.String() }, by: most(func(g *Group) Rate { return g.Done }), late: 1},
+			{title: "FAILED/S", text: func(g *Group) string { return g.Failed.String() }, late: 1,
+				by: most(func(g *Group) Rate { return g.Failed }), silent: func(g *Group) bool { return g.failures == 0 },
+				style: styled(bad, func(g *Group) bool { return g.Failed > 0 })},
 			{title: "CONS", text: func(g *Group) string {
 				if g.Paused {
 					return "paused"
@@ -103,10 +120,10 @@ func groupTable() *table[*Group] {
 					return "stalled"
 				}
 				return fmt.Sprint(g.Consumers)
-			}, style: styled(warning, func(g *Group) bool { return g.Paused || g.Stalled > 0 || g.Consumers == 0 && g.Ready > 0 }), by: most(func(g *Group) int { return g.Consumers }), late: 4},
+			}, style: styled(warning, func(g *Group) bool { return g.Paused || g.Stalled > 0 || g.Consumers == 0 && g.Ready > 0 }), by: most(func(g *Group) int { return g.Consumers }), late: 2},
 			{title: "TOPICS", text: func(g *Group) string { return strings.Join(g.Topics, " ") }, words: true, most: 40, late: 5},
 		},
-		sortBy: 5,
+		sortBy: 6,
 	}
 }
 
@@ -133,14 +150,15 @@ func leaseTable(group string, command func(words ...string) string) *table[lease
 		return plaintext.Error(x.LastError, x.LastEnd)
 	}
 	return &table[lease]{
-		empty: "nobody holds a message",
+		empty: "no message is leased",
 		name:  func(x lease) string { return x.ID.String() },
 		texts: func(x lease) []string {
 			return []string{x.ID.String(), x.Topic, x.Key, x.ConsumerID, x.ClientInfo, x.LastError}
 		},
 		columns: []column[lease]{
 			{title: "CONSUMER", text: func(x lease) string { return plaintext.Escape(x.ConsumerID) }, words: true, most: idCells},
-			{title: "HELD FOR", text: func(x lease) string { return span(max(x.Held, 1)) }, by: most(func(x lease) time.Duration { return x.Held })},
+			{title: "LEASED FOR", text: func(x lease) string { return span(max(x.Held, 1)) },
+				by: most(func(x lease) time.Duration { return x.Held })},
 			{title: "LEFT", text: func(x lease) string { return span(x.Left) }, by: func(a, b lease) int { return cmp.Compare(a.Left, b.Left) }},
 			{title: "ATTEMPT", text: func(x lease) string { return fmt.Sprint(x.Attempt) }, style: styled(warning, func(x lease) bool { return x.Attempt > 1 }), by: most(func(x lease) int { return x.Attempt })},
 			{title: "KEY", text: func(x lease) string { return plaintext.Escape(x.Key) }, words: true, most: 20, late: 3},
@@ -155,10 +173,12 @@ func leaseTable(group string, command func(words ...string) string) *table[lease
 			return [][2]string{
 				{"message", x.ID.String()}, {"topic", fmt.Sprintf("%s, queue %d, offset %d", x.Topic, x.Queue, x.Offset)}, {"key", plaintext.Escape(x.Key)},
 				{"consumer", plaintext.Escape(x.ConsumerID)}, {"client", plaintext.Escape(x.ClientInfo)}, {"session", fmt.Sprint(x.SessionID)},
-				{"held for", plaintext.Length(max(x.Held, 1))}, {"left", plaintext.Length(x.Left)}, {"renewals", fmt.Sprint(x.Renewals)},
+				{"leased for", plaintext.Length(max(x.Held, 1))}, {"left", plaintext.Length(x.Left)},
+				{"renewals", fmt.Sprint(x.Renewals)},
 				{"attempt", fmt.Sprintf("%d (before: %d failed, %d expired, %d lost with their session)", x.Attempt, x.Failures, x.Expiries, x.SessionLosses)},
 				{"progress", plaintext.Progress(x.Progress, x.ProgressAge)}, {"last error", last(x)},
-				{"", ""}, {"its story", command("message show", x.ID.String())}, {"release it", command("lease release --group", group, x.ID.String())},
+				{"", ""}, {"history", command("message show", x.ID.String())},
+				{"release it", command("lease release --group", group, x.ID.String())},
 			}
 		},
 	}
@@ -171,23 +191,29 @@ func consumerTable(group string, command func(words ...string) string) *table[se
 		texts: func(x session) []string { return []string{x.ConsumerID, x.ClientInfo, fmt.Sprint(x.ID)} },
 		columns: []column[session]{
 			{title: "CONSUMER", text: func(x session) string { return plaintext.Escape(x.ConsumerID) }, words: true, most: idCells, by: func(a, b session) int { return cmp.Compare(a.ConsumerID, b.ConsumerID) }},
-			{title: "HOLDS", text: func(x session) string { return fmt.Sprint(x.Leases) }, by: most(func(x session) int { return x.Leases })},
-			{title: "LONGEST", text: func(x session) string { return span(x.Oldest) }, by: most(func(x session) time.Duration { return x.Oldest })},
+			{title: "LEASES", text: func(x session) string { return fmt.Sprint(x.Leases) },
+				by: most(func(x session) int { return x.Leases })},
+			{title: "OLDEST", text: func(x session) string { return span(x.Oldest) },
+				by: most(func(x session) time.Duration { return x.Oldest })},
 			{title: "STALLED", text: func(x session) string { return span(x.Stalled) }, style: styled(warning, func(x session) bool { return x.Stalled > 0 }), silent: func(x session) bool { return x.Stalled == 0 }},
 			{title: "DONE", text: func(x session) string { return fmt.Sprint(x.Acked) }, by: most(func(x session) uint64 { return x.Acked }), late: 3},
-			{title: "HEARD OF", text: func(x session) string { return span(max(x.Silent, 1)) + " ago" }, by: most(func(x session) time.Duration { return x.Silent })},
-			{title: "THERE FOR", text: func(x session) string { return span(x.Age) }, by: most(func(x session) time.Duration { return x.Age }), late: 2},
+			{title: "LAST SEEN", text: func(x session) string { return span(max(x.Silent, 1)) + " ago" },
+				by: most(func(x session) time.Duration { return x.Silent })},
+			{title: "CONNECTED", text: func(x session) string { return span(x.Age) },
+				by: most(func(x session) time.Duration { return x.Age }), late: 2},
 			{title: "CLIENT", text: func(x session) string { return plaintext.Escape(x.ClientInfo) }, words: true, grows: true, late: 1},
 		},
 		sortBy: 2,
 		more: func(x session) [][2]string {
 			stalled := "no"
 			if x.Stalled > 0 {
-				stalled = "for " + plaintext.Length(x.Stalled) + ": it has finished nothing since, and told of no progress"
+				stalled = "for " + plaintext.Length(x.Stalled) + ": one or more of its handlers report no progress"
 			}
 			return [][2]string{
 				{"consumer", plaintext.Escape(x.ConsumerID)}, {"client", plaintext.Escape(x.ClientInfo)}, {"session", fmt.Sprint(x.ID)},
-				{"there for", plaintext.Length(x.Age)}, {"heard of", plaintext.Length(max(x.Silent, 1)) + " ago"}, {"holds", fmt.Sprint(x.Leases)}, {"longest", plaintext.Length(x.Oldest)}, {"stalled", stalled}, {"done", fmt.Sprint(x.Acked)},
+				{"connected", plaintext.Length(x.Age)}, {"last seen", plaintext.Length(max(x.Silent, 1)) + " ago"},
+				{"leases", fmt.Sprint(x.Leases)}, {"oldest", plaintext.Length(x.Oldest)},
+				{"stalled", stalled}, {"done", fmt.Sprint(x.Acked)},
 				{"", ""}, {"fence it", command("session fence --group", group, fmt.Sprint(x.ID))},
 			}
 		},
@@ -202,7 +228,7 @@ func failureTable(group string, command func(words ...string) string) *table[kin
 		return x.Newest.Local().Format(time.DateTime)
 	}
 	return &table[kind]{
-		empty: "nothing has failed for good",
+		empty: "there are no dead letters",
 		name:  func(x kind) string { return string(x.Kind) },
 		texts: func(x kind) []string { return []string{x.Error, string(x.End), string(x.Kind)} },
 		columns: []column[kind]{

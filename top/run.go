@@ -24,7 +24,7 @@ func Run(ctx context.Context, o Options, first *Look, in io.Reader, out io.Write
 		return context.Cause(ctx)
 	}
 	if errors.Is(err, tea.ErrProgramPanic) {
-		return fmt.Errorf("the screen failed, and the terminal was put in order: %w", err)
+		return fmt.Errorf("the screen failed, and the terminal was restored: %w", err)
 	}
 	return err
 }
@@ -34,10 +34,10 @@ func Print(w io.Writer, work *Work) error {
 	s := &screen{work: *work, width: 80, height: 24, group: work.Look.Group}
 	lines := s.figures()
 	for i := range lines {
-		lines[i] = lines[i][1:]
+		lines[i] = ansi.Strip(lines[i])[1:]
 	}
 	if work.drained() {
-		lines = append([]string{"DRAINING: no messages are given out, so that the broker can be stopped", ""}, lines...)
+		lines = append([]string{"DRAINING: no messages are delivered, so that the broker can be stopped", ""}, lines...)
 	}
 	table := func(t list) {
 		lines = append(lines, "")

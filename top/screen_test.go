@@ -56,15 +56,15 @@ func TestScreens(t *testing.T) {
 	})
 }
 
-// OPERATIONS shows the screen as it is.
+// The reference shows the screen as it is.
 func TestDocumentedScreen(t *testing.T) {
-	page, err := os.ReadFile("../docs/OPERATIONS.md")
+	page, err := os.ReadFile("../docs/reference/admin-tools.md")
 	screen, err2 := os.ReadFile("testdata/groups.txt")
 	if err != nil || err2 != nil {
 		t.Fatal(err, err2)
 	}
 	if lines := regexp.MustCompile("\n+").ReplaceAllString(string(screen), "\n"); !strings.Contains(string(page), "\n```\n"+lines+"```\n") {
-		t.Errorf("docs/OPERATIONS.md does not have this screen:\n%s", lines)
+		t.Errorf("docs/reference/admin-tools.md does not have this screen:\n%s", lines)
 	}
 }
 
@@ -114,7 +114,7 @@ func TestKeys(t *testing.T) {
 		v.press("down")
 		at("billing")
 		v.press("S") // by what failed
-		v.says("by FAILED")
+		v.says("by DEAD")
 		at("billing")
 		v.press("S", "S", "S")
 		v.says("by READY")
@@ -159,7 +159,7 @@ func TestKeys(t *testing.T) {
 		v.press("2")
 		v.says("[2 consumers 3]")
 		v.press("tab")
-		v.says("[3 failures 17]")
+		v.says("[3 dead letters 17]")
 		v.press("l")
 		v.says("[1 leases 3]")
 		v.press("h", "h")
@@ -232,7 +232,7 @@ func TestDetailsOfWhatIsOver(t *testing.T) {
 		v.press("enter")
 		over = true
 		v.pass(3 * time.Second)
-		if text := v.text(); !strings.Contains(text, "not in the list any more") || !strings.Contains(text, "order-4711") {
+		if text := v.text(); !strings.Contains(text, "no longer in the list") || !strings.Contains(text, "order-4711") {
 			t.Error(text)
 		}
 	})
@@ -263,7 +263,7 @@ func TestOutage(t *testing.T) {
 		v.pass(2 * time.Second)
 		v.shows("outage")
 		v.pass(time.Minute)
-		v.says("NO ANSWER for 1m06s, figures of 00:00:04. connection refused")
+		v.says("NO ANSWER for 1m06s, showing data from 00:00:04. connection refused")
 		v.press("down", "enter")
 		v.says("NO ANSWER")
 		v.press("esc")
@@ -286,8 +286,8 @@ func TestOutage(t *testing.T) {
 
 func TestReasons(t *testing.T) {
 	for want, err := range map[string]error{
-		"connection refused":    fmt.Errorf("dial tcp: %w", os.NewSyscallError("connect", syscall.ECONNREFUSED)),
-		"it is there, and slow": nil, "nothing answers there": fmt.Errorf("hello: %w", context.DeadlineExceeded), `what\x1b[2J`: errors.New("leasemq: what\x1b[2J"),
+		"connection refused": fmt.Errorf("dial tcp: %w", os.NewSyscallError("connect", syscall.ECONNREFUSED)),
+		"the broker is slow": nil, "the broker does not respond": fmt.Errorf("hello: %w", context.DeadlineExceeded), `what\x1b[2J`: errors.New("leasemq: what\x1b[2J"),
 	} {
 		if got := reason(err); got != want {
 			t.Errorf("%v is told as %q", err, got)
@@ -376,4 +376,23 @@ func TestFiguresCountWhatTheUserSees(t *testing.T) {
 			t.Error(v.text())
 		}
 	})
+}
+
+func TestFailingGroupIsNamed(t *testing.T) {
+	// billing finishes 4,800 jobs a minute, and has retrying jobs.
+	for lastMinute, want := range map[uint64]bool{0: false, 120: false, 600: true} {
+		watch(t, Options{}, func(ctx context.Context, q Question) (*Look, error) {
+			l, err := shop(ctx, q)
+			l.FailedAttempts["billing"] = client.FailedAttempts{Total: 900, LastMinute: lastMinute}
+			l.FailedAttempts["mail"] = client.FailedAttempts{Total: 9000, LastMinute: 9000} // it has recovered
+			return l, err
+		}, func(v *viewer) {
+			v.pass(5 * time.Second)
+			text := v.text()
+			if strings.Contains(text, "FAILING") != want ||
+				want && !strings.Contains(text, " FAILING: billing (4 retrying)  see: leasemq retry list\n") {
+				t.Errorf("%d failed attempts in the last minute:\n%s", lastMinute, text)
+			}
+		})
+	}
 }

@@ -21,6 +21,7 @@ func shop(_ context.Context, q Question) (*Look, error) {
 		"epoch": 7, "messages_sent": 5000 + 100*s, "messages_popped": 9000 + 200*s, "messages_acked": 8000 + 180*s, "dead_letters_made": 17, "dead_letters": 17, "leases": 3,
 		"delay_pending": 7, "sessions": 4, "disk_left": 48 << 30,
 	}}
+	look.FailedAttempts = map[string]client.FailedAttempts{"billing": {Total: 300 + 2*s}}
 	if q.Group == "" {
 		look.Backlog = rows
 		look.Stalled = map[string]int{"billing": 1}

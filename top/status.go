@@ -33,9 +33,10 @@ func (s *screen) status() string {
 		if why == "" && s.err != nil {
 			why = reason(s.err)
 		}
-		return bad.Render(fmt.Sprintf(" NO ANSWER for %s, figures of %s. %s", span(s.now.Sub(s.work.Look.At)), at, why))
+		return bad.Render(fmt.Sprintf(" NO ANSWER for %s, showing data from %s. %s",
+			span(s.now.Sub(s.work.Look.At)), at, why))
 	case s.stopped:
-		return warning.Render(fmt.Sprintf(" STOPPED at %s: Space goes on", at))
+		return warning.Render(fmt.Sprintf(" STOPPED at %s: Space resumes", at))
 	}
 	return " " + s.shows()
 }
@@ -47,9 +48,9 @@ func reason(err error) string {
 	}
 	switch {
 	case err == nil:
-		return "it is there, and slow"
+		return "the broker is slow"
 	case errors.Is(err, context.DeadlineExceeded):
-		return "nothing answers there"
+		return "the broker does not respond"
 	}
 	return plaintext.Escape(strings.TrimPrefix(err.Error(), "leasemq: "))
 }
@@ -62,17 +63,18 @@ func (s *screen) shows() string {
 		found = fmt.Sprintf(", %d with %q", shown, s.filter)
 	}
 	if s.group == "" && s.work.Look.Group != "" {
-		return "asking ..."
+		return "loading ..."
 	}
 	if s.group == "" {
 		return fmt.Sprintf("%s%s, by %s", counted(all, "group"), found, s.table().order())
 	}
 	g := s.work.Of(s.group)
 	if g == nil {
-		return "asking ..."
+		return "loading ..."
 	}
 	names := []string{
-		fmt.Sprintf("leases %d", g.Leased), fmt.Sprintf("consumers %d", g.Consumers), fmt.Sprintf("failures %d", g.Dead),
+		fmt.Sprintf("leases %d", g.Leased), fmt.Sprintf("consumers %d", g.Consumers), fmt.Sprintf("dead letters %d",
+			g.Dead),
 	}
 	for i := range names {
 		if names[i] = fmt.Sprintf("%d %s", i+1, names[i]); List(i) == s.list {
@@ -84,7 +86,7 @@ func (s *screen) shows() string {
 	text := strings.Join(names, " ") + "  by " + s.table().order() + found
 	switch look := s.work.Look; {
 	case look.Group != s.group || look.List != s.list:
-		text += ", asking ..."
+		text += ", loading ..."
 	case s.list == Leases && uint64(all) < g.Leased && all == firstLeases:
 		text += fmt.Sprintf(", the first %d", all)
 	case s.list == Failures && look.Failed < g.Dead:
@@ -101,4 +103,6 @@ func counted(n int, what string) string {
 }
 
 // leaseOrders are the orders in which a broker can tell leases, by the name of ours.
-var leaseOrders = map[string]client.LeaseOrder{"HELD FOR": client.LeasesByHeld, "LEFT": client.LeasesByRemaining, "ATTEMPT": client.LeasesByAttempt}
+var leaseOrders = map[string]client.LeaseOrder{
+	"LEASED FOR": client.LeasesByHeld, "LEFT": client.LeasesByRemaining, "ATTEMPT": client.LeasesByAttempt,
+}

@@ -44,7 +44,8 @@ func (s *screen) text() []string {
 	if s.open {
 		facts, listed := s.table().details()
 		if !listed {
-			lines = append(lines, warning.Render("  it is not in the list any more: this is what was told last"))
+			lines = append(lines, warning.Render(
+				"  this row is no longer in the list; these are its last known values"))
 		}
 		return s.fit(append(lines, s.facts(facts)...), "Esc back  Space stop  q quit")
 	}
@@ -112,7 +113,9 @@ func (s *screen) figures() (lines []string) {
 		}
 		lines[len(lines)-1] += " " + f.name + space + style.Render(f.value) + "  "
 	}
-	return lines[:min(len(lines), max(s.height/4, 1))]
+	lines = append(lines[:min(len(lines), max(s.height/4, 1))], s.work.clusterLine()...)
+	lines = append(lines, s.failingWarning()...)
+	return append(lines, s.work.unreadWarning()...)
 }
 
 func alarm(style lipgloss.Style, when bool) lipgloss.Style {
@@ -137,8 +140,9 @@ func (w *Work) figures() []figure {
 	return []figure{
 		{"sent/s", w.Sent.String(), plain}, {"delivered/s", w.Delivered.String(), plain}, {"done/s", w.Done.String(), plain},
 		{"failed/s", w.Failed.String(), alarm(bad, w.Failed > 0)},
-		{"ready", fmt.Sprint(w.Ready), plain}, {"held", fmt.Sprint(w.held), plain}, {"back later", fmt.Sprint(w.Later), plain},
-		{"failed", fmt.Sprint(w.dead), alarm(bad, w.dead > 0)},
+		{"ready", fmt.Sprint(w.Ready), plain}, {"leased", fmt.Sprint(w.held), plain},
+		{"retrying", fmt.Sprint(w.Later), alarm(warning, w.Later > 0)},
+		{"dead", fmt.Sprint(w.dead), alarm(bad, w.dead > 0)},
 		{"delayed", fmt.Sprint(w.delayed), plain}, {"oldest", span(w.Oldest), alarm(warning, w.Oldest >= behind)}, {"consumers", fmt.Sprint(w.consumers), plain},
 		{"disk left", disk, alarm(bad, full)},
 	}
@@ -154,16 +158,66 @@ func (g *Group) figures() []figure {
 			paused = span(g.PauseLeft)
 		}
 	}
-	held, later := figure{"held", fmt.Sprint(g.Leased), plain}, figure{"back later", fmt.Sprint(summary.BackLater(&g.Backlog)), plain}
+	retrying := summary.Retrying(&g.Backlog)
+	held := figure{"leased", fmt.Sprint(g.Leased), plain}
+	later := figure{"retrying", fmt.Sprint(retrying), alarm(warning, retrying > 0)}
 	if g.Assigned { // it has no leases
 		held, later = figure{"queues", "assigned", plain}, figure{"consumers", fmt.Sprint(g.Consumers), plain}
 	}
-	return []figure{
+	list := []figure{
 		{"in/s", g.In.String(), plain}, {"done/s", g.Done.String(), plain}, {"oldest", span(g.Oldest), alarm(warning, g.Oldest >= behind)},
 		{"paused", paused, alarm(warning, g.Paused)},
 		{"ready", bound(g.Ready, g.Filtered), plain}, held, later,
-		{"failed", fmt.Sprint(g.Dead), alarm(bad, g.Dead > 0)},
+		{"dead", fmt.Sprint(g.Dead), alarm(bad, g.Dead > 0)},
 	}
+	if g.ForKeys > 0 {
+		list = append(list, figure{"blocked", fmt.Sprint(g.ForKeys), plain})
+	}
+	if g.failures > 0 {
+		list = append(list, figure{"failed/s", g.Failed.String(), alarm(bad, g.Failed > 0)})
+	}
+	return list
+}
+
+// failingWarning returns a line about the failing group with the most retrying jobs, or nothing. The line needs no
+// colour, and does not depend on how the table is sorted.
+func (s *screen) failingWarning() []string {
+	var worst *Group
+	others := -1
+	for _, g := range s.work.Groups {
+		if g.failing() && (s.group == "" || s.group == g.Group) {
+			if others++; worst == nil || summary.Retrying(&g.Backlog) > summary.Retrying(&worst.Backlog) {
+				worst = g
+			}
+		}
+	}
+	if worst == nil {
+		return nil
+	}
+	text := fmt.Sprintf(" FAILING: %s (%d retrying)", worst.Group, summary.Retrying(&worst.Backlog))
+	if others > 0 {
+		text += fmt.Sprintf(" and %d more", others)
+	}
+	return []string{bad.Render(text) + "  see: " + s.command("retry list")}
+}
+
+// shownUnread is how many unread topics the warning names.
+const shownUnread = 3
+
+// unreadWarning returns a line about the topics that no group reads, or nothing.
+func (w *Work) unreadWarning() []string {
+	unread := w.Look.Unread
+	if len(unread) == 0 {
+		return nil
+	}
+	var names []string
+	for _, t := range unread[:min(len(unread), shownUnread)] {
+		names = append(names, fmt.Sprintf("%s (%d)", t.Topic, t.Messages))
+	}
+	if more := len(unread) - len(names); more > 0 {
+		names = append(names, fmt.Sprintf("and %d more", more))
+	}
+	return []string{warning.Render(" unread, no group is bound: " + strings.Join(names, ", "))}
 }
 
 // size is a number of bytes.

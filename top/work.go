@@ -15,6 +15,7 @@ type Work struct {
 	Groups []*Group
 
 	Sent, Delivered, Done, Failed Rate // a second, of the whole broker
+	Died                          Rate // new dead letters per second; Failed counts failed attempts
 	Ready, Later                  uint64
 	Oldest                        time.Duration
 
@@ -22,6 +23,7 @@ type Work struct {
 
 	counters rates[string]               // of the broker, by name
 	sent     rates[string]               // by topic
+	failed   rates[string]               // by group
 	settled  rates[client.BacklogFilter] // by topic and group
 }
 
@@ -29,6 +31,7 @@ type Work struct {
 func (w *Work) Take(l *Look) {
 	if w.Look != nil && w.Look.Stats["epoch"] != l.Stats["epoch"] { // the broker has started again, and counts from 0
 		w.counters, w.sent, w.settled = rates[string]{}, rates[string]{}, rates[client.BacklogFilter]{}
+		w.failed = rates[string]{}
 	}
 	w.Look = l
 	of := func(counter, ofAssigned string) Rate {
@@ -37,12 +40,26 @@ func (w *Work) Take(l *Look) {
 		}
 		return unknown
 	}
-	w.Sent, w.Failed = of("messages_sent", ""), of("dead_letters_made", "")
+	w.Sent, w.Died = of("messages_sent", ""), of("dead_letters_made", "")
+	if l.FailedAttempts == nil {
+		w.Failed = of("attempts_failed", "leases_expired")
+	} else {
+		var total uint64
+		for _, f := range l.FailedAttempts {
+			total += f.Total
+		}
+		w.Failed = w.counters.read("failed attempts of all groups", l.At, total)
+	}
 	w.Delivered, w.Done = of("messages_popped", "messages_pulled"), of("messages_acked", "messages_committed")
 
 	groups := make(map[string]*Group, len(l.Groups))
 	for name, sum := range summary.ByGroup(l.Backlog) {
-		groups[name] = &Group{Backlog: *sum, Consumers: len(l.Sessions), In: unknown, Done: unknown}
+		g := &Group{Backlog: *sum, Consumers: len(l.Sessions), In: unknown, Done: unknown, Failed: unknown}
+		if l.FailedAttempts != nil {
+			g.failures, g.lastMinute = l.FailedAttempts[name].Total, l.FailedAttempts[name].LastMinute
+			g.Failed = w.failed.read(name, l.At, g.failures)
+		}
+		groups[name] = g
 	}
 	for i := range l.Backlog {
 		x := &l.Backlog[i]
@@ -58,16 +75,17 @@ func (w *Work) Take(l *Look) {
 	}
 	w.sum(l)
 	w.sent.forget(l.At)
+	w.failed.forget(l.At)
 	w.settled.forget(l.At)
 	w.Groups, w.Ready, w.Later, w.Oldest = make([]*Group, 0, len(l.Groups)), 0, 0, 0
 	for _, x := range l.Groups {
 		g := groups[x.Name]
 		if g == nil { // it has read no topic yet
-			g = &Group{Backlog: client.Backlog{Group: x.Name}, In: unknown, Done: unknown}
+			g = &Group{Backlog: client.Backlog{Group: x.Name}, In: unknown, Done: unknown, Failed: unknown}
 		}
 		g.Consumers, g.Stalled = int(x.Sessions), l.Stalled[x.Name]
 		w.Groups = append(w.Groups, g)
-		w.Ready, w.Later, w.Oldest = w.Ready+g.Ready, w.Later+summary.BackLater(&g.Backlog), max(w.Oldest, g.Oldest)
+		w.Ready, w.Later, w.Oldest = w.Ready+g.Ready, w.Later+summary.Retrying(&g.Backlog), max(w.Oldest, g.Oldest)
 	}
 }
 
@@ -92,7 +110,7 @@ func (w *Work) sum(l *Look) {
 func (w *Work) replace(l *Look, g *Group) {
 	name := l.Group
 	if g == nil {
-		g = &Group{Backlog: client.Backlog{Group: name}, Consumers: len(l.Sessions), In: unknown, Done: unknown}
+		g = &Group{Backlog: client.Backlog{Group: name}, Consumers: len(l.Sessions), In: unknown, Done: unknown, Failed: unknown}
 	}
 	for _, x := range l.Sessions {
 		if x.Stalled > 0 {

@@ -75,7 +75,7 @@ func longTable(w io.Writer, r *bench.LongReport) {
 	t.row("unique keys recognised", "%d", r.KeysKnown)
 	t.zero("unique keys not recognised in their time", r.KeysMissed)
 	t.zero("delayed messages delivered early", r.Early)
-	t.zero("  at most by, us", uint64(r.EarlyMostUs))
+	t.zero("  at most early by (µs)", uint64(r.EarlyMostUs))
 	t.row("", "")
 	t.row("figure", "at a sixth of the time\tat the end\tmost\tbound")
 	for i := range r.Figures {

@@ -16,6 +16,10 @@
 //
 //	go run ./bench/crash long --for 1h
 //
+// With the argument cluster it kills and freezes the leader of three nodes:
+//
+//	go run ./bench/crash cluster --kills 50 --freezes 20
+//
 // The broker is a process of its own, by default one that is built from this module first.
 package main
 
@@ -83,7 +87,7 @@ func (a *app) command() *cobra.Command {
 	all.StringVarP(&a.output, "output", "o", "text", "text for people, json for machines")
 	all.BoolVar(&a.keep, "keep", false, "keep the data directory")
 	all.BoolVarP(&a.verbose, "verbose", "v", false, "say what happens on the way")
-	c.AddCommand(a.restartCommand(), a.delayCommand(), a.longCommand())
+	c.AddCommand(a.restartCommand(), a.delayCommand(), a.longCommand(), a.clusterCommand())
 	return c
 }
 

@@ -27,17 +27,17 @@ func (t table) zero(name string, n uint64) {
 func roundsTable(w io.Writer, r *bench.RoundsReport) {
 	t := table{w}
 	t.row("rounds", "%d in %.1f s, seed %d", r.Rounds, r.Seconds, r.Seed)
-	t.row("outage, kill to first answer", "median %.0f ms, max %.0f ms", r.OutageMedianMs, r.OutageMaxMs)
-	t.row("start of the process to listening", "median %.0f ms, max %.0f ms", r.StartMedianMs, r.StartMaxMs)
+	t.row("outage from kill to first response", "median %.0f ms, max %.0f ms", r.OutageMedianMs, r.OutageMaxMs)
+	t.row("time from process start to listening", "median %.0f ms, max %.0f ms", r.StartMedianMs, r.StartMaxMs)
 	t.row("sends acknowledged", "%d", r.Workers.Acknowledged)
-	t.row("sends without an answer", "%d, of which %d were stored", r.Workers.Unknown, r.Workers.UnknownKept)
+	t.row("sends without a response", "%d, of which %d were stored", r.Workers.Unknown, r.Workers.UnknownKept)
 	groupRows(t, "workers", &r.Workers, &r.WorkerLeases, &r.WorkerEndings)
 	groupRows(t, "keepers", &r.Keepers, &r.KeeperLeases, &r.KeeperEndings)
 	t.zero("sessions lost", r.SessionsLost)
 	t.zero("messages dropped, unreadable", r.Dropped+r.Unreadable)
-	t.zero("records that did not fit the state", r.Misfits)
+	t.zero("records inconsistent with the state", r.Misfits)
 	if r.LeftOver {
-		t.row("left over", "a group still had something in the end\tMUST NOT BE")
+		t.row("remaining messages", "a group still had messages at the end\tMUST BE EMPTY")
 	}
 	switch {
 	case r.LogVerifyFail:
@@ -47,33 +47,36 @@ func roundsTable(w io.Writer, r *bench.RoundsReport) {
 	}
 	mark := "ok"
 	if r.LogBytesMax > r.LogBytesLimit {
-		mark = "MUST NOT BE MORE THAN THE LIMIT"
+		mark = "MUST NOT EXCEED THE LIMIT"
 	}
-	t.row("log", "at most %d MiB, in the end %d MiB, limit %d MiB\t%s", r.LogBytesMax>>20, r.LogBytes[len(r.LogBytes)-1]>>20, r.LogBytesLimit>>20, mark)
+	t.row("log",
+		"at most %d MiB, %d MiB at the end, limit %d MiB\t%s", r.LogBytesMax>>20, r.LogBytes[len(r.LogBytes)-1]>>20, r.LogBytesLimit>>20, mark)
 	t.row("snapshots, segments removed, copies", "%d, %d, %d", r.Snapshots, r.SegmentsRemoved, r.CopiedForward)
 }
 
 func groupRows(t table, group string, v *bench.Verdict, again *bench.RegrantVerdict, ends *bench.EndingVerdict) {
 	t.row("group "+group, "")
-	t.row("  recovered: came, and were settled", "%d, %d", v.Delivered, v.Acked+v.UnknownTaken)
-	t.row("  acks without an answer", "%d messages, of which %d were settled by it", v.UnknownAcks, v.UnknownTaken)
+	t.row("  messages delivered, done", "%d, %d", v.Delivered, v.Acked+v.UnknownTaken)
+	t.row("  acks without a response", "%d messages, of which %d were acked", v.UnknownAcks, v.UnknownTaken)
 	t.row("  acks refused", "%d", v.RefusedAcks)
-	t.row("  again with a cause", "%d: lease expired %d, given back %d, holder left %d, first grant lost in a kill %d",
+	t.row("  redelivered with a cause",
+		"%d: lease expired %d, released %d, session ended %d, first delivery lost in a kill %d",
 		again.AfterExpiry+again.AfterRelease+again.AfterSession+again.AfterKill,
 		again.AfterExpiry, again.AfterRelease, again.AfterSession, again.AfterKill)
-	t.row("  became dead letters, and of these", "%d: %d retried, %d dropped, %d dead in the end", ends.Died, ends.Retried, ends.Dropped, ends.Left)
+	t.row("  dead letters",
+		"%d: %d retried, %d dropped, %d still dead at the end", ends.Died, ends.Retried, ends.Dropped, ends.Left)
 	t.row("  cancelled; checkpoints kept", "%d; %d", ends.Cancelled, ends.Checkpoints)
-	t.row("  retries, drops, cancels unanswered", "%d", ends.Unanswered)
-	t.zero("  back after they were dead or over", ends.Back)
-	t.zero("  in two places", ends.TwoPlaces)
+	t.row("  retries, drops, cancels without a response", "%d", ends.Unanswered)
+	t.zero("  redelivered after being dead or finished", ends.Back)
+	t.zero("  in two states at once", ends.TwoPlaces)
 	t.zero("  dead without a cause", ends.Unexplained)
 	t.zero("  checkpoints lost", ends.CheckpointsLost)
-	t.zero("  again without a cause", again.WithoutCause)
+	t.zero("  redelivered without a cause", again.WithoutCause)
 	t.zero("  lost", v.Lost)
-	t.zero("  back after their ack", v.AfterAck)
-	t.zero("  stale tokens, tokens twice", again.StaleTokens+v.TwiceGranted)
+	t.zero("  redelivered after an ack", v.AfterAck)
+	t.zero("  stale or duplicate tokens", again.StaleTokens+v.TwiceGranted)
 	t.zero("  stored twice", again.StoredTwice)
-	t.zero("  never sent, refused, or damaged", v.Phantoms+v.Damaged)
+	t.zero("  delivered but never sent, refused, or damaged", v.Phantoms+v.Damaged)
 	if examples := append(again.Examples, ends.Examples...); len(examples) > 0 {
 		t.row("  for example", "%s", strings.Join(examples, "\n\t"))
 	}
@@ -85,11 +88,12 @@ func restartTable(w io.Writer, r *bench.RestartReport) {
 	if r.Delayed > 0 {
 		t.row("delayed", "%d messages", r.Delayed)
 	} else {
-		t.row("unsettled", "%d in %d sessions, leased at %.0f messages/s", r.Unsettled, r.Sessions, r.LeasesPerS)
+		t.row("leased", "%d in %d sessions, leased at %.0f messages/s", r.Unsettled, r.Sessions, r.LeasesPerS)
 	}
 	for i := range r.Starts {
 		s := &r.Starts[i]
-		t.row("start, "+s.Cache, "listening after %.2f s, first answer after %.2f s, a pop and its ack after %.2f s", s.ListeningS, s.FirstAnswerS, s.PopAckS)
+		t.row("start, "+
+			""+s.Cache, "listening after %.2f s, first response after %.2f s, a pop and its ack after %.2f s", s.ListeningS, s.FirstAnswerS, s.PopAckS)
 		t.row("", "%d MiB of log since the newest snapshot", s.ReplayBytes>>20)
 		for _, line := range s.Log {
 			t.row("", "%s", line)
@@ -101,20 +105,20 @@ func delayTable(w io.Writer, r *bench.DelayCrashReport) {
 	t := table{w}
 	t.row("time", "%.1f s, seed %d", r.Seconds, r.Seed)
 	t.row("kills, freezes", "%d, %d", r.Kills, r.Freezes)
-	t.row("sends acknowledged", "%d, and %d without an answer", r.Sent, r.Unknown)
+	t.row("sends acknowledged", "%d, and %d without a response", r.Sent, r.Unknown)
 	t.row("delivered", "%d, at most %d ms late", r.Delivered, r.MaxLateMs)
 	t.row("recalled, too late, rescheduled", "%d, %d, %d", r.Recalled, r.TooLate, r.Reschedule)
 	t.zero("lost", uint64(r.Lost))
 	t.zero("delivered twice", uint64(r.Twice))
 	t.zero("delivered early", uint64(r.Early))
-	t.zero("  at most by, us", uint64(r.EarlyUs))
-	t.zero("recalls that were not true", uint64(r.Raised))
-	t.zero("left pending", r.Pending)
+	t.zero("  at most early by (µs)", uint64(r.EarlyUs))
+	t.zero("incorrect recall results", uint64(r.Raised))
+	t.zero("still delayed at the end", r.Pending)
 	mark := "ok"
 	if r.LoopsLive != 1 {
 		mark = "MUST BE ONE"
 	}
-	t.row("loops that deliver", "%d\t%s", r.LoopsLive, mark)
+	t.row("delivery loops", "%d\t%s", r.LoopsLive, mark)
 	if r.VerifyWrong {
 		t.row("log verify", "MUST NOT FAIL:\n%s", r.LogVerify)
 	} else {

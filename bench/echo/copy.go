@@ -44,7 +44,7 @@ func Copy(ctx context.Context, o bench.CopyLoop) (ended time.Time, err error) {
 	payload := make([]byte, o.RecordBytes-codec.HeaderBytes-codec.MessageAssignedBytes)
 	assigned := make([]byte, codec.MessageAssignedBytes)
 	until := o.Begin()
-	for now := time.Now(); now.Before(until); {
+	for now, first := time.Now(), true; first || now.Before(until); first = false { // every run has a result
 		if err := ctx.Err(); err != nil {
 			return now, err
 		}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -19,6 +20,12 @@ import (
 
 // insideEnv is set where the tests run in a user namespace of their own.
 const insideEnv = "LEASEMQ_TEST_IN_USER_NAMESPACE"
+
+// isolatedEnv is set in the process that isolated starts. That process exits with skippedCode to skip the test.
+const (
+	isolatedEnv = "LEASEMQ_TEST_ISOLATED"
+	skippedCode = 77
+)
 
 // asRoot has the test run where it may make network namespaces: here, or else in another process with a user namespace.
 // It is false when that process has done the work. Where neither may be the test is skipped.
@@ -49,6 +56,39 @@ func asRoot(t *testing.T) bool {
 		t.Skipf("in a user namespace:\n%s", out)
 	}
 	return false
+}
+
+// isolated runs the test again in a process that has a network and mounts of its own, which end with it. It returns
+// that network in the new process, and nil in the first one. Where that is not permitted, the test is skipped.
+func isolated(t *testing.T) *host {
+	t.Helper()
+	if os.Getenv(isolatedEnv) != "" {
+		namespace, err := os.Open("/proc/self/ns/net")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return &host{namespace}
+	}
+	only := []string{"-test.run=^" + t.Name() + "$", "-test.count=1", "-test.testlogfile="}
+	c := exec.CommandContext(t.Context(), os.Args[0], slices.Concat(os.Args[1:], only)...)
+	c.Env, c.Stdout, c.Stderr = append(os.Environ(), isolatedEnv+"=1"), os.Stdout, os.Stderr
+	c.SysProcAttr = &syscall.SysProcAttr{
+		Cloneflags: syscall.CLONE_NEWNET, Unshareflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL,
+	}
+	if _, err := newHost(); err != nil {
+		c.SysProcAttr.Cloneflags |= syscall.CLONE_NEWUSER
+		c.SysProcAttr.UidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getuid(), Size: 1}}
+		c.SysProcAttr.GidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getgid(), Size: 1}}
+	}
+	if err := c.Start(); err != nil {
+		t.Skipf("no network and mount namespaces here: %v", err)
+	}
+	if err := c.Wait(); c.ProcessState.ExitCode() == skippedCode {
+		t.Skip("the new namespaces do not permit what the test needs")
+	} else if err != nil {
+		t.Fatalf("in namespaces of its own: %v", err)
+	}
+	return nil
 }
 
 // host is a network namespace. It lives for as long as the file is open, or something runs in it.
@@ -165,6 +205,14 @@ type link struct {
 // link makes the host of a worker, number n, with a wire to the broker.
 func (h *host) link(t *testing.T, n int) *link {
 	t.Helper()
+	l := h.wire(t, n)
+	l.address(t)
+	return l
+}
+
+// wire is link without addresses.
+func (h *host) wire(t *testing.T, n int) *link {
+	t.Helper()
 	l := h.newLink(t, n)
 	const peer = "/proc/self/fd/0" // ip opens the namespace by a path
 	if err := h.do(func() error {
@@ -177,7 +225,6 @@ func (h *host) link(t *testing.T, n int) *link {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	l.address(t)
 	return l
 }
 

@@ -55,16 +55,19 @@ func (o ours) start(ctx context.Context, dir string, flushed bool) (broker, erro
 	if err != nil {
 		return nil, err
 	}
-	return &oursRunning{child}, nil
+	return &oursRunning{child, child.Addr}, nil
 }
 
-type oursRunning struct{ child *bench.Child }
+type oursRunning struct {
+	child *bench.Child
+	addr  string
+}
 
-func (r *oursRunning) pid() int    { return r.child.PID() }
+func (r *oursRunning) pids() []int { return []int{r.child.PID()} }
 func (r *oursRunning) stop() error { return r.child.Stop(stopPatience) }
 
 func (r *oursRunning) dial(ctx context.Context) (*client.Client, error) {
-	return client.Dial(ctx, r.child.Addr, client.Options{TLS: over.client, ClientInfo: "peers", Logger: slog.New(slog.DiscardHandler)})
+	return client.Dial(ctx, r.addr, client.Options{TLS: over.client, ClientInfo: "peers", Logger: slog.New(slog.DiscardHandler)})
 }
 
 // oursQueues is the number of queues of a topic, the broker's default.
@@ -293,19 +296,24 @@ type oursOwnClient struct {
 	client   *client.Client
 	producer *client.Producer
 	queue    string
+	reuses   bool
 }
 
+func (c *oursOwnClient) reuseMemory() { c.reuses = true }
+
 func (r *oursRunning) ownClient(ctx context.Context, queue string) (ownClient, error) {
-	c, err := client.Dial(ctx, r.child.Addr, client.Options{TLS: over.client})
+	c, err := client.Dial(ctx, r.addr, client.Options{TLS: over.client})
 	if err != nil {
 		return nil, err
 	}
-	return &oursOwnClient{c, c.Producer(client.ProducerOptions{}), queue}, nil
+	return &oursOwnClient{client: c, producer: c.Producer(client.ProducerOptions{}), queue: queue}, nil
 }
 
 // work is the worker of README.md.
 func (c *oursOwnClient) work(ctx context.Context, handlers int, handle func([]byte)) error {
-	worker := c.client.Consumer(oursGroup, c.queue, client.ConsumerOptions{Workers: handlers, Create: true})
+	worker := c.client.Consumer(oursGroup, c.queue, client.ConsumerOptions{
+		Workers: handlers, Create: true, ReuseMemory: c.reuses,
+	})
 	return worker.Run(ctx, func(_ context.Context, d *client.Delivery) error {
 		body, err := d.Body()
 		if err != nil {

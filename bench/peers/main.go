@@ -36,6 +36,10 @@ type options struct {
 	dir, output string
 	install     bool
 	tls         bool
+	cluster     bool
+	chart       string
+	gateway     bool
+	program     string
 }
 
 func main() {
@@ -47,6 +51,17 @@ func main() {
 		return
 	}
 	o := flags()
+	if o.chart != "" {
+		svg, err := chartOfFiles(strings.Split(o.chart, ","))
+		if err == nil {
+			_, err = os.Stdout.Write(svg)
+		}
+		if err != nil {
+			fmt.Fprintln(os.Stderr, "peers:", err)
+			os.Exit(1)
+		}
+		return
+	}
 	debug.SetGCPercent(400) // the load generator shares the processors with what it measures
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -71,8 +86,13 @@ func flags() *options {
 	flag.Int64Var(&o.lapMiB, "lap-mib", 200, "size of a lap in MiB; smaller ones are for trying things out")
 	flag.BoolVar(&o.install, "install", false, "on Debian, as root: install what is missing first, without starting it as a service")
 	flag.BoolVar(&o.tls, "tls", false, "connect with TLS; only NATS is measured beside leasemq then")
+	flag.BoolVar(&o.gateway, "gateway", false, "compare leasemq-gateway with RocketMQ, using the official Java client")
+	flag.BoolVar(&o.cluster, "cluster", false,
+		"measure three nodes, beside NATS with three replicas (--peers nats) and three single brokers (--peers single)")
+	flag.StringVar(&o.program, "program", "", "the leasemq binary to measure (default: one is built from this repository)")
 	flag.StringVar(&o.dir, "dir", "", "where the servers' directories are made (default: the system's place for temporary files)")
 	flag.StringVar(&o.output, "o", "text", "text, markdown or json")
+	flag.StringVar(&o.chart, "chart", "", "instead of measuring, print an SVG chart of these JSON reports: a.json,b.json")
 	flag.Parse()
 	if o.quick {
 		given := map[string]bool{}
@@ -89,6 +109,9 @@ func flags() *options {
 }
 
 func measure(ctx context.Context, o *options) (err error) {
+	if o.cluster && o.tls {
+		return errors.New("--cluster cannot be combined with --tls")
+	}
 	dir, err := os.MkdirTemp(o.dir, "leasemq-peers-")
 	if err != nil {
 		return err
@@ -104,18 +127,34 @@ func measure(ctx context.Context, o *options) (err error) {
 	if err != nil {
 		return err
 	}
-	me := ours{program: filepath.Join(dir, "leasemq")}
-	if err := build(root, me.program); err != nil {
-		return err
+	if o.gateway {
+		return compareGateway(ctx, o, root, dir)
+	}
+	single := ours{program: o.program}
+	if o.program == "" {
+		single.program = filepath.Join(dir, "leasemq")
+		if err := build(root, single.program); err != nil {
+			return err
+		}
+	}
+	me, others := peer(single), everyPeer()
+	if o.cluster {
+		me = oursCluster{single}
+		others = []peer{natsCluster{flushes: true}, natsCluster{}, sideBySide{ours: single}}
 	}
 	r := &report{
 		Machine: thisMachine(root, dir), Skipped: map[string]string{}, Flags: map[string]string{},
 		Versions: map[string]string{me.name(): me.version()},
 	}
 	flag.Visit(func(f *flag.Flag) { r.Flags[f.Name] = f.Value.String() })
-	peers := available(ctx, o, r)
+	peers := available(ctx, o, r, others)
 	for _, w := range workloads() {
-		if o.work == "" || slices.Contains(strings.Split(o.work, ","), w.id) {
+		applies := o.cluster && w.flushed || !o.cluster && !w.failsOver // a cluster always flushes
+		asked := slices.Contains(strings.Split(o.work, ","), w.id)
+		if asked && !applies {
+			r.Skipped[w.id] = "--cluster runs fail-over and the flushed workloads, and fail-over needs --cluster"
+		}
+		if applies && (asked || o.work == "") {
 			compare(ctx, o, r, w, me, peers, dir)
 		}
 	}
@@ -135,8 +174,8 @@ func everyPeer() []peer {
 }
 
 // available are the peers that are asked for and can be run, installed first if that is asked for; the report says what the others lack.
-func available(ctx context.Context, o *options, r *report) (peers []peer) {
-	for _, p := range everyPeer() {
+func available(ctx context.Context, o *options, r *report, all []peer) (peers []peer) {
+	for _, p := range all {
 		if !chosen(o.peers, p.name()) {
 			continue
 		}
@@ -165,7 +204,8 @@ func chosen(list, name string) bool {
 	})
 }
 
-// compare does a workload with every peer in every round, leasemq before each.
+// compare does a workload with every peer in every round, leasemq before each. A cluster takes long to start, so
+// it runs once in each round.
 func compare(ctx context.Context, o *options, r *report, w workload, me peer, peers []peer, dir string) {
 	mine := &result{Work: w.id, Peer: me.name(), Durability: me.durability(w.flushed)}
 	r.Results = append(r.Results, mine)
@@ -186,7 +226,7 @@ func compare(ctx context.Context, o *options, r *report, w workload, me peer, pe
 		}
 	}
 	for range o.rounds {
-		if len(theirs) == 0 { // leasemq alone, where nothing is to be compared with
+		if len(theirs) == 0 || o.cluster {
 			once(ctx, o, w, me, mine, dir)
 		}
 		for _, e := range theirs {
@@ -196,7 +236,9 @@ func compare(ctx context.Context, o *options, r *report, w workload, me peer, pe
 			if e.Skipped != "" {
 				continue
 			}
-			once(ctx, o, w, me, mine, dir)
+			if !o.cluster {
+				once(ctx, o, w, me, mine, dir)
+			}
 			once(ctx, o, w, e.peer, e.result, dir)
 		}
 	}
@@ -204,7 +246,11 @@ func compare(ctx context.Context, o *options, r *report, w workload, me peer, pe
 
 // once is one run. A peer that fails is not run again.
 func once(ctx context.Context, o *options, w workload, p peer, r *result, dir string) {
-	f, err := runOne(ctx, o, w, p, r.Way, dir)
+	do := runOne
+	if s, ok := p.(sideBySide); ok {
+		do = s.run
+	}
+	f, err := do(ctx, o, w, p, r.Way, dir)
 	switch {
 	case ctx.Err() != nil:
 		return
@@ -249,7 +295,7 @@ func runOne(ctx context.Context, o *options, w workload, p peer, way, dir string
 			return f, fmt.Errorf("warming up: %w", err)
 		}
 	}
-	if f, err = w.run(ctx, b); err != nil {
+	if f, err = w.run(ctx, b); err != nil || w.failsOver {
 		return f, err
 	}
 	return f, b.settled(ctx)

@@ -19,10 +19,11 @@ import (
 
 // natsEnv makes this program the NATS server: its value is the port, natsDir the directory, natsSync whether every write is synced.
 const (
-	natsEnv     = "PEERS_NATS_PORT"
-	natsDirEnv  = "PEERS_NATS_DIR"
-	natsSyncEnv = "PEERS_NATS_SYNC"
-	natsTLSEnv  = "PEERS_NATS_TLS" // the file with its certificate and key; empty: no TLS
+	natsEnv       = "PEERS_NATS_PORT"
+	natsDirEnv    = "PEERS_NATS_DIR"
+	natsSyncEnv   = "PEERS_NATS_SYNC"
+	natsTLSEnv    = "PEERS_NATS_TLS"    // the file with its certificate and key; empty: no TLS
+	natsRoutesEnv = "PEERS_NATS_ROUTES" // the URLs of a cluster's routes, its own first; empty: no cluster
 )
 
 // serveNATS runs a NATS server until SIGTERM.
@@ -40,6 +41,13 @@ func serveNATS(port string) error {
 			return err
 		}
 		o.TLS, o.TLSConfig = true, &tls.Config{Certificates: []tls.Certificate{pair}}
+	}
+	if routes := os.Getenv(natsRoutesEnv); routes != "" {
+		o.Routes = server.RoutesFromStr(routes)
+		o.ServerName, o.Cluster = "127.0.0.1:"+port, server.ClusterOpts{Name: "peers", Host: "127.0.0.1"}
+		if _, err := fmt.Sscan(o.Routes[0].Port(), &o.Cluster.Port); err != nil {
+			return err
+		}
 	}
 	s, err := server.NewServer(o)
 	if err != nil {
@@ -97,6 +105,14 @@ func (natsPeer) ways(w workload) []string {
 }
 
 func (natsPeer) start(ctx context.Context, dir string, flushed bool) (broker, error) {
+	r, err := startNATS(ctx, dir, flushed, "")
+	if err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+func startNATS(ctx context.Context, dir string, flushed bool, routes string) (*natsRunning, error) {
 	addr, port, err := freeAddr()
 	if err != nil {
 		return nil, err
@@ -105,7 +121,7 @@ func (natsPeer) start(ctx context.Context, dir string, flushed bool) (broker, er
 	if err != nil {
 		return nil, err
 	}
-	env := []string{fmt.Sprintf("%s=%d", natsEnv, port), natsDirEnv + "=" + dir}
+	env := []string{fmt.Sprintf("%s=%d", natsEnv, port), natsDirEnv + "=" + dir, natsRoutesEnv + "=" + routes}
 	if flushed {
 		env = append(env, natsSyncEnv+"=1")
 	}
@@ -114,7 +130,7 @@ func (natsPeer) start(ctx context.Context, dir string, flushed bool) (broker, er
 	if err != nil {
 		return nil, err
 	}
-	return &natsRunning{p, addr}, nil
+	return &natsRunning{p, addr, 1}, nil
 }
 
 func natsConnect(addr string, options ...nats.Option) (*nats.Conn, error) {
@@ -126,7 +142,8 @@ func natsConnect(addr string, options ...nats.Option) (*nats.Conn, error) {
 
 type natsRunning struct {
 	*process
-	addr string
+	addr     string
+	replicas int
 }
 
 func (r *natsRunning) dial() (*nats.Conn, jetstream.JetStream, error) {
@@ -146,6 +163,7 @@ func (r *natsRunning) prepare(ctx context.Context, queue string) error {
 	defer nc.Close()
 	stream, err := js.CreateStream(ctx, jetstream.StreamConfig{
 		Name: queue, Subjects: []string{queue}, Storage: jetstream.FileStorage, AllowBatchPublish: true,
+		Replicas: r.replicas,
 	})
 	if err != nil {
 		return err

@@ -14,7 +14,7 @@ type ownClientBroker interface {
 	broker
 	// ownClient connects a client with its default settings.
 	ownClient(ctx context.Context, queue string) (ownClient, error)
-	pid() int
+	pids() []int
 }
 
 // ownClient is used as the first examples of its documentation show it: what a new user writes. Its methods may be
@@ -27,6 +27,9 @@ type ownClient interface {
 	send(ctx context.Context, body []byte) error
 	close()
 }
+
+// memoryReuser is an ownClient with an option to reuse the memory of messages.
+type memoryReuser interface{ reuseMemory() }
 
 // usersGCPercent is Go's default, which the programs of new users run with; the rest of this program has a higher one.
 const usersGCPercent = 100
@@ -44,6 +47,9 @@ func (b *run) withOwnClient(ctx context.Context) (c ownClient, done func(), err 
 		debug.SetGCPercent(before)
 		return nil, nil, err
 	}
+	if r, ok := c.(memoryReuser); ok && b.w.reuses {
+		r.reuseMemory()
+	}
 	return c, func() {
 		c.close()
 		debug.SetGCPercent(before)
@@ -52,12 +58,12 @@ func (b *run) withOwnClient(ctx context.Context) (c ownClient, done func(), err 
 
 // measured does some work, which says how long it took, and adds the processor time of this process and of the server.
 func (b *run) measured(work func() (time.Duration, error)) (c cost, err error) {
-	server := b.broker.(ownClientBroker).pid()
+	server := b.broker.(ownClientBroker).pids()
 	clientBefore, err1 := processorTime(os.Getpid())
-	serverBefore, err2 := processorTime(server)
+	serverBefore, err2 := processorTimeOfAll(server)
 	c.took, err = work()
 	clientAfter, err3 := processorTime(os.Getpid())
-	serverAfter, err4 := processorTime(server)
+	serverAfter, err4 := processorTimeOfAll(server)
 	c.client, c.server = clientAfter-clientBefore, serverAfter-serverBefore
 	return c, errors.Join(err, err1, err2, err3, err4)
 }

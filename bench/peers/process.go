@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	readyPatience = 60 * time.Second
+	readyPatience = 5 * time.Minute // RocketMQ takes minutes to start on a busy machine
 	stopPatience  = 20 * time.Second
 )
 
@@ -78,7 +78,7 @@ func (p *process) failed(what string) error {
 	return fmt.Errorf("%s: %s:\n%s", p.cmd.Path, what, p.log.String())
 }
 
-func (p *process) pid() int { return p.cmd.Process.Pid }
+func (p *process) pids() []int { return []int{p.cmd.Process.Pid} }
 
 // stop ends the server, and by force if it takes too long.
 func (p *process) stop() error {
@@ -104,6 +104,17 @@ func processorTime(pid int) (time.Duration, error) {
 	return time.Duration(t.Nano()), nil
 }
 
+func processorTimeOfAll(pids []int) (sum time.Duration, err error) {
+	for _, pid := range pids {
+		used, err := processorTime(pid)
+		if err != nil {
+			return 0, err
+		}
+		sum += used
+	}
+	return sum, nil
+}
+
 // freeAddr is an address of the loopback interface at which nobody listens now.
 func freeAddr() (addr string, port int, err error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -127,4 +138,13 @@ func firstLine(name string, args ...string) string {
 	out, _ := exec.Command(name, args...).CombinedOutput()
 	line, _, _ := bytes.Cut(out, []byte("\n"))
 	return string(bytes.TrimSpace(line))
+}
+
+// kill ends the server with SIGKILL, and waits until it is gone.
+func (p *process) kill() error {
+	if err := p.cmd.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
+		return err
+	}
+	<-p.done
+	return nil
 }

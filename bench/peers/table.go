@@ -81,6 +81,8 @@ func columns(w workload) []column {
 	client := column{"client CPU a message", " us", func(f *figures) float64 { return f.Client }, true, true}
 	server := column{"server CPU a message", " us", func(f *figures) float64 { return f.Server }, true, true}
 	switch {
+	case w.failsOver:
+		return []column{{"fail-over", " ms", func(f *figures) float64 { return f.FailOver }, true, false}}
 	case w.callers > 0 && w.takes:
 		return []column{taken, client, server}
 	case w.callers > 0:
@@ -140,7 +142,9 @@ func rows(w workload, results []*result, ours string) [][]string {
 			}
 			middle, least, most := r.of(c.figure)
 			ratio := ""
-			if r.Peer != ours {
+			if r.Peer == (sideBySide{}).name() {
+				ratio = fmt.Sprintf("%.0f %%", 100*mine[i]/middle)
+			} else if r.Peer != ours {
 				ratio = c.ratio(mine[i], middle)
 			}
 			cells = append(cells, c.text(middle)+c.unit, c.text(least)+" - "+c.text(most), ratio)
@@ -173,8 +177,12 @@ func (r *report) text(w io.Writer, markdown bool) {
 	for _, name := range sortedKeys(r.Skipped) {
 		fmt.Fprintf(w, "skipped: %s: %s\n", name, r.Skipped[name])
 	}
+	me := ours{}.name()
+	if _, ok := r.Versions[oursCluster{}.name()]; ok {
+		me = oursCluster{}.name()
+	}
 	for _, work := range workloads() {
-		table := rows(work, r.Results, ours{}.name())
+		table := rows(work, r.Results, me)
 		if len(table) == 1 {
 			continue
 		}

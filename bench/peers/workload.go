@@ -19,9 +19,11 @@ type workload struct {
 	sends, takes bool
 	single       bool // one message at a time
 	callers      int  // with the peer's own Go client (ownclient.go): goroutines that send, or handlers at once; else 0
+	reuses       bool // the worker may reuse the memory of messages, if its client has such an option
 	size         int
 	rate         int // messages a second, where it is fixed
 	flushed      bool
+	failsOver    bool // it needs a cluster
 	run          func(ctx context.Context, b *run) (figures, error)
 }
 
@@ -33,6 +35,7 @@ type figures struct {
 	P99      float64 `json:"p99_us,omitempty"`
 	P999     float64 `json:"p999_us,omitempty"`
 	Max      float64 `json:"max_us,omitempty"`
+	FailOver float64 `json:"fail_over_ms,omitempty"`
 	Messages int64   `json:"messages"`
 	// Processor time for each message, where it is measured.
 	Client float64 `json:"client_cpu_us,omitempty"`
@@ -53,14 +56,20 @@ func workloads() []workload {
 		{id: "consume", title: "take and ack, 1 KiB, batches of 64", takes: true, size: 1024, run: consume},
 		{id: "consume-flushed", title: "take and ack, 1 KiB, batches of 64, flushed before the answer", takes: true, size: 1024, flushed: true, run: consume},
 		{id: "both", title: "send and take and ack at the same time, 1 KiB", sends: true, takes: true, size: 1024, run: both},
+		{id: "both-flushed", title: "send and take and ack at the same time, 1 KiB, flushed before the answer", sends: true, takes: true, size: 1024, flushed: true, run: both},
 		{id: "sync", title: "one at a time, 1 KiB, one connection", sends: true, single: true, size: 1024, run: oneAtATime},
 		{id: "sync-flushed", title: "one at a time, 1 KiB, one connection, flushed before the answer", sends: true, single: true, size: 1024, flushed: true, run: oneAtATime},
 		{id: "worker", title: "a worker, 8 handlers, 1 KiB", takes: true, callers: 8, size: 1024, run: work},
 		{id: "worker-1", title: "a worker, 1 handler, 1 KiB", takes: true, callers: 1, size: 1024, run: work},
 		{id: "worker-64", title: "a worker, 64 handlers, 1 KiB", takes: true, callers: 64, size: 1024, run: work},
 		{id: "worker-flushed", title: "a worker, 8 handlers, 1 KiB, flushed before the answer", takes: true, callers: 8, size: 1024, flushed: true, run: work},
+		{id: "worker-reuse", title: "a worker that reuses memory, 8 handlers, 1 KiB", takes: true, callers: 8,
+			reuses: true, size: 1024, run: work},
+		{id: "worker-reuse-flushed", title: "a worker that reuses memory, 8 handlers, 1 KiB, flushed before the answer",
+			takes: true, callers: 8, reuses: true, size: 1024, flushed: true, run: work},
 		{id: "single", title: "64 goroutines that send one at a time, 1 KiB, one client", sends: true, callers: 64, size: 1024, run: sendSingly},
 		{id: "single-flushed", title: "64 goroutines that send one at a time, 1 KiB, one client, flushed before the answer", sends: true, callers: 64, size: 1024, flushed: true, run: sendSingly},
+		{id: "fail-over", title: "from kill -9 of the leader until the next confirmed send", sends: true, single: true, size: 1024, flushed: true, failsOver: true, run: failOver},
 		{id: "e2e", title: "send to handler at 20,000 messages/s, 1 KiB", sends: true, takes: true, size: 1024, rate: 20_000, run: endToEnd},
 		{id: "e2e-slow", title: "send to handler at 2,000 messages/s, 1 KiB", sends: true, takes: true, size: 1024, rate: 2000, run: endToEnd},
 	}

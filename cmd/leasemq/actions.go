@@ -90,30 +90,45 @@ func (a *app) actionsCommand() *cobra.Command {
 	var f client.ActionFilter
 	c := &cobra.Command{
 		Use:   "actions",
-		Short: "List who did what to topics, groups, sessions and messages of others",
-		Long: `Lists who released and extended leases, fenced sessions, paused, changed and deleted groups and topics, retried and dropped dead
-letters, and cancelled, recalled and rescheduled messages: the newest first, and also what was refused. What consumers do with their
-own messages is not among it. Requests that are alike, and came soon after each other on one connection, are one line.
+		Short: "List administrative actions and who performed them",
+		Long: `Lists the administrative actions that the broker has recorded, newest first, including those that it
+refused. The list covers released and extended leases, fenced sessions, changes to groups and
+topics, retried and dropped dead letters, and cancelled, recalled and rescheduled messages. It does
+not cover what consumers do with their own messages. Similar requests that arrive in quick
+succession on one connection share a line.
 
-MESSAGES  how many were changed, or lost their holder
-BY        the user who was logged in, what the client says of itself, and its address. Only the user is proof of who it was: a client
-          may say anything
-ABOUT     how many requests it were, if not one; the consumer that had the messages, their names or places (queue/offset), and the
-          options of the command`,
+  MESSAGES  number of messages that were changed or lost their lease
+  BY        the logged-in user, the client's description of itself, and its address; only the
+            user is authenticated
+  ABOUT     the number of requests if there were several, the affected consumer, the message IDs
+            or positions (queue/offset), and the options of the command
+
+In a cluster, each node records only what it did as the leader, and the command lists the actions of
+the current leader. The other nodes keep theirs in the directory actions/ of their data directories.`,
 		Args: noArguments,
 		PreRunE: func(c *cobra.Command, _ []string) error {
 			if c.Flags().Changed("since") && f.Within == 0 {
-				return usageError{errors.New("--since is there without a value")}
+				return usageError{errors.New("--since needs a value")}
 			}
 			return atLeastOne(c, "max", f.Max)
 		},
 		RunE: a.connects(func(ctx context.Context, c *client.Client, _ []string) error { return a.listActions(ctx, c, f) }),
 	}
 	flags := c.Flags()
-	flags.StringVar(&f.Group, "group", "", "only what was done to this group")
-	flags.StringVar(&f.Topic, "topic", "", "only what was done to this topic")
-	durationVar(flags, &f.Within, "since", 0, "only what was done within this `TIME` before now, like 2h")
-	flags.IntVar(&f.Max, "max", 0, "actions at most (default: all)")
+	flags.StringVar(&f.Group, "group", "", "show only actions on this group")
+	flags.StringVar(&f.Topic, "topic", "", "show only actions on this topic")
+	flags.Func("since", "show only actions since this `TIME`: "+pastMomentHelp, func(s string) error {
+		now := time.Now()
+		since, err := parseTime(s, now)
+		if f.Within = 0; err != nil || since.IsZero() {
+			return err
+		}
+		if f.Within = now.Sub(since); f.Within < 0 {
+			return errors.New("that is in the future")
+		}
+		return nil
+	})
+	flags.IntVar(&f.Max, "max", 0, "maximum number of actions to show (default: all)")
 	return c
 }
 
@@ -153,7 +168,8 @@ func (a *app) listActions(ctx context.Context, c *client.Client, f client.Action
 		a.note("no actions")
 	}
 	if damaged > 0 {
-		a.note("%s of the broker's log of actions could not be read, as after a crash", countedAs(damaged, "entry", "entries"))
+		a.note("%s of the action log could not be read; this is normal after a crash",
+			countedAs(damaged, "entry", "entries"))
 	}
 	return out.Flush()
 }

@@ -116,7 +116,7 @@ func TestWhoDidWhat(t *testing.T) {
 // What an action is called is the command that does it.
 func TestActionsAreCommands(t *testing.T) {
 	names := regexp.MustCompile(`"((?:topic|group|lease|session|message|dlq|delay) [a-z]+)"`).FindAllStringSubmatch(
-		read(t, "../../broker/requests.go")+read(t, "../../broker/actions.go"), -1)
+		read(t, "../../protocol/opcode_table.go")+read(t, "../../broker/internal/front/actions.go"), -1)
 	if len(names) < 17 {
 		t.Errorf("%d actions", len(names))
 	}
@@ -158,7 +158,7 @@ func TestActionsOnAFullDisk(t *testing.T) {
 	others := filepath.Join(disk, "others")
 	free, _ := space(t, disk)
 	allocateFile(t, others, free)
-	eventually(t, healTime, "the broker has seen that the disk is full", func() error {
+	eventually(t, patience, "the broker has seen that the disk is full", func() error {
 		if err := f.send(); !errors.Is(err, client.ErrStoreFull) {
 			return fmt.Errorf("a send ended with %v", err)
 		}
@@ -167,7 +167,7 @@ func TestActionsOnAFullDisk(t *testing.T) {
 	at(t, b, "", "group", "pause", "g")
 	at(t, b, "", "group", "resume", "g")
 	settle(t, holder, held, got)
-	eventually(t, healTime, "the log says that it is not written", func() error {
+	eventually(t, patience, "the log says that it is not written", func() error {
 		if !strings.Contains(b.LastLines(), "the log of actions cannot be written") {
 			return errors.New("it does not")
 		}

@@ -34,10 +34,31 @@ func (h *hostPort) Set(s string) error {
 	return nil
 }
 
+// addrList is a flag that takes the addresses of a broker or of a cluster's nodes, separated by commas.
+type addrList string
+
+func (l *addrList) Type() string   { return "HOST:PORT" }
+func (l *addrList) String() string { return string(*l) }
+
+func (l *addrList) Set(s string) error {
+	addrs := strings.Split(s, ",")
+	for i := range addrs {
+		var err error
+		if addrs[i], err = parseAddr(addrs[i]); err != nil {
+			return err
+		}
+	}
+	*l = addrList(strings.Join(addrs, ","))
+	return nil
+}
+
 var errAddr = errors.New("an address like 127.0.0.1:7650, localhost, :7650 or [::1]:7650 is needed")
 
 // parseAddr reads HOST:PORT, HOST, :PORT or PORT. An IPv6 address that stands alone needs no brackets.
-func parseAddr(s string) (string, error) {
+func parseAddr(s string) (string, error) { return parseAddrOr(s, defaultPort) }
+
+// parseAddrOr is parseAddr with another default port.
+func parseAddrOr(s, defaultPort string) (string, error) {
 	s = strings.TrimSpace(s)
 	host, port, err := net.SplitHostPort(s)
 	if err != nil { // no port, or nothing but one
@@ -49,7 +70,7 @@ func parseAddr(s string) (string, error) {
 			host, port = defaultHost, s
 		}
 	}
-	isName := !strings.ContainsAny(host, ":/[]@ \t")
+	isName := !strings.ContainsAny(host, ":/[]@, \t")
 	literal, _, _ := strings.Cut(host, "%") // the zone of an IPv6 address
 	if s == "" || port == "" || !isName && net.ParseIP(literal) == nil {
 		return "", errAddr
@@ -69,14 +90,14 @@ func withoutPassword(addr string) string {
 }
 
 // brokerAddr is where the broker is: what --addr says, else the environment, else the default.
-func (a *app) brokerAddr(flags *pflag.FlagSet) (hostPort, error) {
+func (a *app) brokerAddr(flags *pflag.FlagSet) (addrList, error) {
 	env := os.Getenv(addrEnv)
 	if env == "" || flags.Changed("addr") {
 		return a.addr, nil
 	}
-	addr, err := parseAddr(env)
-	if err != nil {
+	var addrs addrList
+	if err := addrs.Set(env); err != nil {
 		return "", fmt.Errorf("%s=%s: %w", addrEnv, withoutPassword(env), err)
 	}
-	return hostPort(addr), nil
+	return addrs, nil
 }

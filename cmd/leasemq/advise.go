@@ -18,10 +18,12 @@ const mostBeside = time.Minute
 func (a *app) groupAdvise() *cobra.Command {
 	o := advice.Defaults
 	c := &cobra.Command{
-		Use: "advise NAME", Short: "Tell which settings suit the measured times of a group, and why", Args: oneName("group"),
-		Long: `Tells which settings suit the times that the broker has measured of a group since its start, and why: how long its leases should be, how
-often they are to be renewed, and after how much silence a session should end. It changes nothing: it ends with the command that does.
-The length of leases needs 1,000 acked messages, or 100 where they take minutes.`,
+		Use: "advise NAME", Short: "Recommend settings for a group from its measured times", Args: oneName("group"),
+		Long: `Recommends a lease length, a renewal limit and a session timeout for a group, and explains each
+recommendation. The advice is based on the times that the broker has measured since it started. The
+command changes nothing; it prints the command that applies the advice.
+
+Advice on the lease length needs 1,000 acked messages, or 100 if the jobs take minutes.`,
 		PreRunE: func(c *cobra.Command, _ []string) error {
 			for name, d := range map[string]time.Duration{"network": o.Network, "margin": o.Margin} {
 				if d > mostBeside { // 500m is not 500ms
@@ -36,14 +38,19 @@ The length of leases needs 1,000 acked messages, or 100 where they take minutes.
 				return err
 			}
 			if info.Rules.Assigned {
-				return fmt.Errorf("the queues of %s are assigned: it has no leases, and no advice on them; leasemq group offsets %s tells how far it is", args[0], args[0])
+				return fmt.Errorf(
+					"the queues of %s are assigned, so the group has no leases to advise on; leasemq group offsets "+
+						"%s shows its progress",
+					args[0], args[0])
 			}
 			m, err := c.MeasureGroup(ctx, args[0])
 			if err != nil {
 				return err
 			}
 			if m.Work.Count == 0 {
-				return fmt.Errorf("group %s has acked no message since the broker started %v ago, so nothing is known of its work", args[0], m.Since.Round(time.Second))
+				return fmt.Errorf(
+					"group %s has acked no message since the broker started %v ago, so there are no measurements",
+					args[0], m.Since.Round(time.Second))
 			}
 			for x, err := range c.Sessions(ctx, args[0]) {
 				if err != nil {
@@ -55,8 +62,9 @@ The length of leases needs 1,000 acked messages, or 100 where they take minutes.
 			return a.print(x, func(w io.Writer) { showAdvice(w, x) })
 		}),
 	}
-	durationVar(c.Flags(), &o.Network, "network", o.Network, "the longest that an ack may take to the broker")
-	durationVar(c.Flags(), &o.Margin, "margin", o.Margin, "what a lease is to have left after the slowest of 1,000 messages")
+	durationVar(c.Flags(), &o.Network, "network", o.Network, "longest time that an ack may need to reach the broker")
+	durationVar(c.Flags(), &o.Margin, "margin", o.Margin,
+		"time that should remain of the lease after the slowest of 1,000 jobs")
 	return c
 }
 
@@ -77,6 +85,6 @@ func showAdvice(w io.Writer, x *advice.Advice) {
 	case x.Command != "":
 		fmt.Fprintf(w, "\nTo change the settings:\n  %s\n", x.Command)
 	case x.Measured.Acks >= x.AcksNeeded:
-		fmt.Fprintln(w, "\nThe settings suit that.")
+		fmt.Fprintln(w, "\nThe current settings suit these times.")
 	}
 }

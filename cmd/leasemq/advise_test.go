@@ -39,7 +39,7 @@ func TestGroupAdvise(t *testing.T) {
 		t.Fatalf("%+v", x)
 	}
 	at(t, b, "", strings.Fields(command)...)
-	if got := at(t, b, "", "group", "advise", "billing").stdout; !strings.Contains(got, "The settings suit that.") {
+	if got := at(t, b, "", "group", "advise", "billing").stdout; !strings.Contains(got, "The current settings suit these times.") {
 		t.Error(got)
 	}
 
@@ -60,7 +60,7 @@ func TestGroupAdvise(t *testing.T) {
 	}
 	for ctx := within(t); ; {
 		got := at(t, b, "", "group", "advise", "billing").stdout
-		if strings.Contains(got, "A message has been held for ") && strings.Contains(got, "leasemq lease list --group billing --sort held") {
+		if strings.Contains(got, "A message has been leased for ") && strings.Contains(got, "leasemq lease list --group billing --sort held") {
 			break
 		}
 		if ctx.Err() != nil {

@@ -10,12 +10,12 @@ import (
 	"testing"
 )
 
-// TestPackagesImportWhatIsBelow: the table of packages in docs/ARCHITECTURE.md has them in the order in which they
+// TestPackagesImportWhatIsBelow: the table of packages in docs/architecture.md has them in the order in which they
 // import each other.
 func TestPackagesImportWhatIsBelow(t *testing.T) {
 	const module = "github.com/leasemq/leasemq/"
 	rows := map[string]int{}
-	for i, line := range strings.Split(section(t, read(t, "../../docs/ARCHITECTURE.md"), "## Packages"), "\n") {
+	for i, line := range strings.Split(section(t, read(t, "../../docs/architecture.md"), "## Packages"), "\n") {
 		if cells := strings.Split(line, "|"); len(cells) > 2 {
 			for _, name := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(cells[1], -1) {
 				rows[name[1]] = i
@@ -51,5 +51,17 @@ func TestPackagesImportWhatIsBelow(t *testing.T) {
 	}
 	if checked < 100 {
 		t.Errorf("%d imports were checked", checked)
+	}
+}
+
+// The commands at the top of docs/architecture.md print the records that the page announces.
+func TestArchitectureExampleShowsTheRecords(t *testing.T) {
+	b := startBroker(t, t.TempDir(), "")
+	var dump string
+	for line := range strings.Lines(codeBlocks(read(t, "../../docs/architecture.md"), "sh")[0]) {
+		dump = at(t, b, "", strings.Fields(strings.ReplaceAll(line, "leasemq-data", b.Dir))[1:]...).stdout
+	}
+	if !regexp.MustCompile(`(?s) MESSAGE .* GRANT .* SETTLE `).MatchString(dump) {
+		t.Errorf("the dump lacks MESSAGE, GRANT and SETTLE:\n%s", dump)
 	}
 }

@@ -11,27 +11,30 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/summary"
 )
 
 // backlogHelp explains the columns to people.
 const backlogHelp = `
-READY    messages that a pop gets now
-LEASED   messages that consumers hold
-WAITING  messages given back or expired, and not given out again; READY has those whose wait is over, too
-OPEN     everything that the group has not settled, each message once: 0 when it is done
-DELAYED  messages that become visible later
-FOR KEY  messages that wait until their order key has room, if there are any: see leasemq group keys
-DEAD     dead letters, if there are any: see leasemq dlq
-OLDEST   age of the oldest message that a pop gets now, if a group is more than 10 s behind
+  READY     messages that a consumer can pop now
+  LEASED    messages that consumers hold
+  RETRYING  messages that wait for their next attempt
+  OPEN      the sum of ready, leased, retrying and blocked messages
+  DELAYED   messages whose delivery time has not come
+  BLOCKED   messages that wait for their order key, if there are any; see 'leasemq group keys'
+  DEAD      dead letters, if there are any; see 'leasemq dlq'
+  OLDEST    age of the oldest ready message, if a group is more than 10 s behind
 
-A group that reads with a tag filter has <= before READY and OPEN: messages that the filter leaves out are counted
-until a pop has passed them. A group reads a topic from its first pop on.`
+For a group with a tag filter, READY and OPEN are upper bounds and start with <=, because the broker
+counts filtered messages until a pop has skipped them. A group reads a topic once it is bound to it,
+by --topic or by its first pop.`
 
 // openWork is what a group has still to do, of one topic or of all that it reads.
 type openWork struct {
 	Ready    uint64  `json:"ready"`
 	Open     uint64  `json:"open"`
 	Delayed  uint64  `json:"delayed"`
+	Retrying uint64  `json:"retrying,omitempty"`
 	ForKeys  uint64  `json:"for_keys,omitempty"`  // wait until their order key has room
 	HeldKeys uint64  `json:"held_keys,omitempty"` // keys that have such messages
 	Dead     uint64  `json:"dead,omitempty"`
@@ -70,14 +73,17 @@ func (a *app) listBacklog(ctx context.Context, c *client.Client, f client.Backlo
 	case errors.Is(err, client.ErrUnsupported):
 		return nil, false, nil
 	case errors.Is(err, context.DeadlineExceeded):
-		a.note("what is ready is left out: the broker did not tell it within %v (--timeout)", a.timeout)
+		a.note("the ready counts are left out: the broker did not report them within %v (--timeout)", a.timeout)
 		return nil, false, nil
 	}
 	return rows, err == nil, err
 }
 
 func workOf(x *client.Backlog) openWork {
-	return openWork{Ready: x.Ready, Open: x.Open, Delayed: x.Delayed, ForKeys: x.ForKeys, HeldKeys: x.HeldKeys, Dead: x.Dead, OldestS: x.Oldest.Seconds(), Filtered: x.Filtered}
+	return openWork{
+		Ready: x.Ready, Open: x.Open, Delayed: x.Delayed, Retrying: summary.Retrying(x), ForKeys: x.ForKeys,
+		HeldKeys: x.HeldKeys, Dead: x.Dead, OldestS: x.Oldest.Seconds(), Filtered: x.Filtered,
+	}
 }
 
 // behindS is from when on a group counts as behind, in seconds.
@@ -93,7 +99,7 @@ func (l *lateColumns) look(x *openWork) {
 
 func (l *lateColumns) head(w io.Writer) {
 	if l.forKeys {
-		fmt.Fprint(w, "\tFOR KEY")
+		fmt.Fprint(w, "\tBLOCKED")
 	}
 	if l.dead {
 		fmt.Fprint(w, "\tDEAD")
@@ -122,7 +128,11 @@ func (l *lateColumns) row(w io.Writer, x *openWork) {
 type topicBacklog struct {
 	Delayed uint64      `json:"delayed"`
 	Groups  []topicWork `json:"groups"` // that read it, those with most to do before the others
+
+	HiddenGroups int `json:"hidden_groups,omitempty"` // that read it too, and that the user may not see
 }
+
+func hiddenGroupsText(n int) string { return counted(n, "group") + " that you may not see" }
 
 func backlogByTopic(rows []client.Backlog) map[string]*topicBacklog {
 	topics := map[string]*topicBacklog{}
@@ -130,7 +140,7 @@ func backlogByTopic(rows []client.Backlog) map[string]*topicBacklog {
 		x := &rows[i]
 		t := topics[x.Topic]
 		if t == nil {
-			t = &topicBacklog{Delayed: x.Delayed, Groups: []topicWork{}}
+			t = &topicBacklog{Delayed: x.Delayed, HiddenGroups: x.HiddenGroups, Groups: []topicWork{}}
 			topics[x.Topic] = t
 		}
 		if x.Group != "" {
@@ -138,7 +148,7 @@ func backlogByTopic(rows []client.Backlog) map[string]*topicBacklog {
 		}
 	}
 	for _, t := range topics {
-		slices.SortStableFunc(t.Groups, func(a, b topicWork) int { return cmp.Compare(b.Open, a.Open) })
+		slices.SortStableFunc(t.Groups, func(a, b topicWork) int { return cmp.Compare(b.Open+b.Dead, a.Open+a.Dead) })
 	}
 	return topics
 }
@@ -148,7 +158,7 @@ const shownGroups = 3
 
 // text is the groups in a few words.
 func (t *topicBacklog) text() string {
-	if len(t.Groups) == 0 {
+	if len(t.Groups)+t.HiddenGroups == 0 {
 		return "no group reads it"
 	}
 	var parts []string
@@ -166,15 +176,21 @@ func (t *topicBacklog) text() string {
 		}
 		add(g.ready(), "ready")
 		add(fmt.Sprint(g.Leased), "leased")
-		add(fmt.Sprint(g.Open-g.Ready-g.Leased-g.ForKeys), "back later")
-		add(fmt.Sprint(g.ForKeys), "for their keys")
-		if len(figures) == 0 {
-			figures = []string{"done"}
+		add(fmt.Sprint(g.Retrying), "retrying")
+		add(fmt.Sprint(g.ForKeys), "blocked")
+		add(fmt.Sprint(g.Dead), "dead")
+		if len(figures) == 0 && t.Delayed > 0 {
+			figures = []string{"nothing due yet"}
+		} else if len(figures) == 0 {
+			figures = []string{"nothing open"}
 		}
 		if g.Pause != 0 {
 			figures = append(figures, "paused")
 		}
 		parts = append(parts, g.Group+": "+strings.Join(figures, ", "))
+	}
+	if t.HiddenGroups > 0 {
+		parts = append(parts, hiddenGroupsText(t.HiddenGroups))
 	}
 	return strings.Join(parts, "; ")
 }
@@ -185,18 +201,18 @@ func showTopics(w io.Writer, topics []topicWork) {
 	for i := range topics {
 		late.look(&topics[i].openWork)
 	}
-	fmt.Fprint(w, "\nTOPIC\tREADY\tLEASED\tWAITING\tOPEN\tDELAYED")
+	fmt.Fprint(w, "\nTOPIC\tREADY\tLEASED\tRETRYING\tOPEN\tDELAYED")
 	late.head(w)
 	fmt.Fprintln(w)
 	for i := range topics {
 		x := &topics[i]
-		fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%d", x.Topic, x.ready(), x.Leased, x.Waiting, x.open(), x.Delayed)
+		fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%d", x.Topic, x.ready(), x.Leased, x.Retrying, x.open(), x.Delayed)
 		late.row(w, &x.openWork)
 		fmt.Fprintln(w)
 	}
 	for i := range topics {
 		if x := &topics[i]; x.KeptLog > 0 {
-			fmt.Fprintf(w, "\n%d MiB of old log stay for %s: %s\n", (x.KeptLog+1<<20-1)>>20, x.Topic, x.KeptWhy)
+			fmt.Fprintf(w, "\n%d MiB of old log are kept for %s: %s\n", (x.KeptLog+1<<20-1)>>20, x.Topic, x.KeptWhy)
 		}
 	}
 }

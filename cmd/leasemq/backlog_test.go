@@ -36,7 +36,7 @@ func TestListsTellWhatGroupsHaveToDo(t *testing.T) {
 	at(t, b, "x\n", "send", "--topic", "orders", "--delay", "1h")
 	at(t, b, "", "pop", "--topic", "orders", "--group", "billing", "--max", "1")
 	wantLines(t, columns(at(t, b, "", "group", "list").stdout),
-		"GROUP SESSIONS LEASED WAITING READY OPEN DELAYED", "billing 0 0 0 999 999 1")
+		"GROUP SESSIONS LEASED RETRYING READY OPEN DELAYED", "billing 0 0 0 999 999 1")
 
 	ctx := within(t)
 	s, err := dial(t, b).Register(ctx, "billing", client.RegisterOptions{})
@@ -62,14 +62,14 @@ func TestListsTellWhatGroupsHaveToDo(t *testing.T) {
 	at(t, b, "x\n", "send", "--topic", "unread")
 
 	wantLines(t, columns(at(t, b, "", "group", "list").stdout),
-		"GROUP SESSIONS LEASED WAITING READY OPEN DELAYED", "audit 1 0 0 <=1 <=1 0", "billing 1 1 1 997 999 1")
+		"GROUP SESSIONS LEASED RETRYING READY OPEN DELAYED", "audit 1 0 0 <=1 <=1 0", "billing 1 1 1 997 999 1")
 	shown := strings.Join(columns(at(t, b, "", "group", "show", "billing").stdout), "\n")
-	if want := "\n\nTOPIC READY LEASED WAITING OPEN DELAYED\norders 997 1 1 999 1\n\nTOPIC QUEUE NEXT END LEASED"; !strings.Contains(shown, want) {
+	if want := "\n\nTOPIC READY LEASED RETRYING OPEN DELAYED\norders 997 1 1 999 1\n\nTOPIC QUEUE NEXT END LEASED"; !strings.Contains(shown, want) {
 		t.Errorf("got\n%s\nwant in it%s", shown, want)
 	}
 	wantLines(t, columns(at(t, b, "", "topic", "list").stdout),
 		"TOPIC QUEUES MESSAGES SENT UNIQUE FOR DELAYED GROUPS",
-		"orders 2 1000 1000 10m0s 1 billing: 997 ready, 1 leased, 1 back later",
+		"orders 2 1000 1000 10m0s 1 billing: 997 ready, 1 leased, 1 retrying",
 		"unread 1 1 1 10m0s 0 audit: <=1 ready")
 	for _, x := range []struct{ args, want string }{
 		{"group list", `"name":"billing","id":1,"sessions":1,"leased":1,"waiting":1,"ready":997,"open":999,"delayed":1`},
@@ -87,7 +87,7 @@ func TestListsTellWhatGroupsHaveToDo(t *testing.T) {
 func TestListsOfAnOlderBroker(t *testing.T) {
 	addr := serveOlderBroker(t)
 	for args, want := range map[string]string{
-		"group list":           "GROUP SESSIONS LEASED WAITING\nbilling 1 2 3",
+		"group list":           "GROUP SESSIONS LEASED RETRYING\nbilling 1 2 3",
 		"topic list":           "TOPIC QUEUES MESSAGES SENT UNIQUE FOR\norders 8 5 6 0s",
 		"group list -o json":   `[{"name":"billing","id":0,"sessions":1,"leased":2,"waiting":3}]`,
 		"topic list -o json":   `[{"name":"orders","id":0,"queues":8,"messages":5,"sent":6,"unique_key_ms":0}]`,
@@ -156,7 +156,7 @@ func TestALongListOfGroupsIsCutShort(t *testing.T) {
 		{Topic: "t", Group: "a"}, {Topic: "t", Group: "b", Ready: 1, Open: 1}, {Topic: "t", Group: "c", Leased: 7, Open: 7},
 		{Topic: "t", Group: "d"}, {Topic: "t", Group: "e", Waiting: 2, Open: 2},
 	})
-	if got, want := topics["t"].text(), "c: 7 leased; e: 2 back later; b: 1 ready; and 2 more"; got != want {
+	if got, want := topics["t"].text(), "c: 7 leased; e: 2 retrying; b: 1 ready; and 2 more"; got != want {
 		t.Errorf("got %s", got)
 	}
 }
@@ -166,7 +166,7 @@ func TestOldLogThatStaysIsShown(t *testing.T) {
 	var out strings.Builder
 	showTopics(&out, []topicWork{{Topic: "idle"}, {Topic: "jobs", KeptLog: 432 << 20, KeptWhy: "the group is at offset 3 of queue 5"}})
 	lines := strings.Split(strings.TrimSpace(out.String()), "\n")
-	if got, want := lines[len(lines)-1], "432 MiB of old log stay for jobs: the group is at offset 3 of queue 5"; got != want {
+	if got, want := lines[len(lines)-1], "432 MiB of old log are kept for jobs: the group is at offset 3 of queue 5"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 	if strings.Contains(out.String(), "for idle") {

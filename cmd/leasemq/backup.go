@@ -35,19 +35,24 @@ func (a *app) backupCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "backup DIR|-",
 		Short: "Copy all data of a running broker to a directory, or to standard output",
-		Long: `Copies the log, the snapshots and the receipt key of a running broker, also from another machine. Everything that the broker
-had answered when the command began is in the backup. The broker serves others meanwhile.
+		Long: `Copies the log, the snapshots and the receipt key of a running broker, which may be on another
+machine. The backup contains everything that the broker had confirmed when the command started. The
+broker keeps serving clients during the backup.
 
-The same directory again: only what is new is copied, and what the broker has deleted goes. Until the new backup is whole the
-old one counts. A backup that was interrupted goes on where it was. Files that were modified since they were copied are compared
-with their checksums, with --check all files, and damaged ones are copied again. A backup with log that the broker has not is
-not replaced.
+A backup to an existing backup directory is incremental: it copies new data and removes files that
+the broker has deleted. The previous backup stays valid until the new one is complete, and an
+interrupted backup resumes where it stopped. Files that were modified after they were copied are
+verified against their checksums, and copied again if they are damaged; --check verifies all files.
+The command refuses to overwrite a backup that holds newer data than the broker. After a cluster has
+changed its leader, the next backup copies everything again.
 
-With - a tar stream goes to standard output, for other places:
+With -, the command writes a tar stream to standard output:
+
   leasemq backup - | zstd | ssh desk-2 'cat > leasemq.tar.zst'
 
-'leasemq restore' makes a data directory of either. A backup has all messages and the key of all receipts: keep it as
-safe as the broker's own disk. With users it takes the right to manage everything.`,
+'leasemq restore' creates a data directory from either form. A backup contains all messages and the
+receipt key, so protect it like the broker's own disk. If the broker has users, the command needs
+the right "manage *".`,
 		Example: `  leasemq backup /backup/leasemq
   leasemq backup verify /backup/leasemq
   leasemq restore /backup/leasemq --data /var/lib/leasemq`,
@@ -59,13 +64,14 @@ safe as the broker's own disk. With users it takes the right to manage everythin
 		},
 		PreRunE: func(c *cobra.Command, args []string) error {
 			if args[0] == "-" && isTerminal(a.stdout) {
-				return usageError{errors.New("a tar stream is nothing for a terminal: send it to a file or a program")}
+				return usageError{errors.New(
+					"refusing to write a tar stream to a terminal: redirect it to a file or a program")}
 			}
 			if args[0] == "-" && check {
 				return usageError{errors.New("--check is for a directory: a stream is always copied whole")}
 			}
 			if c.Flags().Changed("rate") && rate < 64<<10 {
-				return usageError{errors.New("--rate: 64KiB a second is the least")}
+				return usageError{errors.New("--rate: the minimum is 64KiB per second")}
 			}
 			return nil
 		},
@@ -73,8 +79,8 @@ safe as the broker's own disk. With users it takes the right to manage everythin
 			return a.backUp(ctx, c, args[0], int64(rate), check)
 		}),
 	}
-	c.Flags().Var(&rate, "rate", "bytes a second that are read from the broker at most (default: no limit)")
-	c.Flags().BoolVar(&check, "check", false, "read all files that the directory has, and copy damaged ones again")
+	c.Flags().Var(&rate, "rate", "maximum bytes per second to read from the broker (default: no limit)")
+	c.Flags().BoolVar(&check, "check", false, "verify every file in the directory, and copy damaged files again")
 	c.AddCommand(a.backupVerify())
 	return c
 }
@@ -109,11 +115,12 @@ func (a *app) backUp(ctx context.Context, c *client.Client, to string, rate int6
 func (a *app) backupVerify() *cobra.Command {
 	return &cobra.Command{
 		Use:   "verify DIR",
-		Short: "Check a backup: its checksums, and every record in it",
-		Long: `Reads all files of a backup, compares them with their checksums, and then looks at each record as 'leasemq log verify' does: so
-it also finds what was damaged on the broker's disk before it was copied. It needs no broker.
+		Short: "Verify the checksums and records of a backup",
+		Long: `Verifies every file of a backup against its checksum, and then checks each record as 'leasemq log
+verify' does. It therefore also finds data that was already damaged on the broker's disk. The
+command needs no broker.
 
-Exit codes: 0 the backup is good, 1 it is not, 2 it could not look.`,
+The exit code is 0 if the backup is good, 1 if it is damaged, and 2 if it could not be checked.`,
 		Args: oneDirectory,
 		RunE: a.does(func(ctx context.Context, args []string) error {
 			began, dir := time.Now(), args[0]
@@ -156,7 +163,8 @@ func refuseBackup(dir string) error {
 	if !backup.IsIn(dir) {
 		return nil
 	}
-	return fmt.Errorf("this is a backup, and writing to it would ruin it. Make a data directory of it: leasemq restore %s --data DIR", dir)
+	return fmt.Errorf(
+		"this is a backup, and writing to it would ruin it. Restore it first: leasemq restore %s --data DIR", dir)
 }
 
 func oneDirectory(c *cobra.Command, args []string) error {
@@ -170,14 +178,17 @@ func (a *app) restoreCommand() *cobra.Command {
 	var data string
 	c := &cobra.Command{
 		Use:   "restore FROM|-",
-		Short: "Make a data directory of a backup",
-		Long: `Copies a backup to a new data directory, from a directory or with - from a tar stream on standard input. It needs no broker, and
-works on this machine. The data directory must be missing or empty. All checksums are compared before the files get their places;
-until then no broker starts on them.
+		Short: "Create a data directory from a backup",
+		Long: `Copies a backup into a new data directory on this machine. FROM is a backup directory, or - for a
+tar stream on standard input. The data directory must be empty or must not exist. The command needs
+no broker. It verifies all checksums before it moves the files into place, and a broker refuses to
+start on an unfinished restore.
 
-The broker that the backup is of must not run any more: both would give out the same work. What it has done since the backup is not
-known to the restored one: messages that were sent since are missing, and those that were settled since come again.`,
+Stop the original broker before you start the restored one, or both will deliver the same jobs.
+Changes made after the backup are lost: messages sent since then are missing, and jobs done since
+then are delivered again.`,
 		Example: `  leasemq restore /backup/leasemq --data /var/lib/leasemq
+  leasemq restore /backup/leasemq --config /etc/leasemq/leasemq.yaml
   zstd -dc leasemq.tar.zst | leasemq restore - --data /var/lib/leasemq`,
 		Args: func(c *cobra.Command, args []string) error {
 			if len(args) != 1 || args[0] == "" {
@@ -187,14 +198,15 @@ known to the restored one: messages that were sent since are missing, and those 
 		},
 		RunE: a.does(func(ctx context.Context, args []string) error { return a.restore(ctx, args[0], data) }),
 	}
-	c.Flags().StringVar(&data, "data", "", "`DIR` where the files of the broker will be")
-	c.MarkFlagRequired("data")
+	c.Flags().StringVar(&data, "data", "", "`DIR` to restore into")
+	a.dataFromConfig(c, &data)
+	c.MarkFlagsOneRequired("data", "config")
 	return c
 }
 
 func (a *app) restore(ctx context.Context, from, data string) error {
 	if data == "" {
-		return usageError{errors.New("--data is there without a value")}
+		return usageError{errors.New("--data needs a value")}
 	}
 	if from != "-" && isFile(from) {
 		return usageError{fmt.Errorf("%s is a file, and a stream is read from standard input: 'zstd -dc %[1]s | leasemq restore - --data %[2]s', "+

@@ -26,17 +26,34 @@ type benchOutput struct {
 }
 
 func (o *benchOutput) register(flags *pflag.FlagSet) {
-	flags.StringArrayVar(&o.goals, "goal", nil, "a bound for a figure, as in 'rate>=350000', 'send.p99<=1ms' or 'renewals>=1'; may be given more than once")
-	flags.BoolVar(&o.check, "check", false, "end with exit code 1 when a goal is missed; that nothing is lost, damaged or out of count always is one")
-	flags.BoolVar(&o.progress, "progress", false, "write a line a second to standard error, also when it is no terminal")
-	flags.StringVar(&o.html, "html", "", "`FILE` for the report as a page with plots")
+	flags.StringArrayVar(&o.goals, "goal", nil,
+		"bound for a result, such as 'rate>=350000', 'send.p99<=1ms' or 'renewals>=1'; can be repeated")
+	flags.BoolVar(&o.check, "check", false,
+		"exit with 1 if a goal is missed, or if a message is lost, damaged or miscounted")
+	flags.BoolVar(&o.progress, "progress", false,
+		"print progress to standard error every second, even if it is not a terminal")
+	flags.StringVar(&o.html, "html", "", "write the report to this `FILE` as an HTML page with plots")
 }
 
 func (a *app) benchCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "bench", Short: "Measure how fast a broker sends and consumes", Args: onlyCommands, RunE: needsSubcommand,
-		Long: `Makes load for the broker at --addr or, with --embedded, for one that is started for it, and reports what it took: as a table,
-as JSON (-o json), or as a page with plots (--html). docs/BENCHMARKS.md says what each figure means.`,
+		Long: `Generates load for the broker at --addr, or for a temporary broker with --embedded. The report is a
+table, JSON (-o json), or an HTML page with plots (--html). docs/benchmarks.md explains the method.
+
+A report has one row, called a lane, for each operation that it measures. A goal names a lane and
+one of rate, mb_per_s, p50, p90, p99, p99.9, max, messages and errors, as in 'send.p99<=1ms'. A goal
+without a lane applies to every main lane. A goal can also name a counter:
+
+  sent, settled       messages that were confirmed to the sender, and messages that are done
+  redelivered         deliveries other than the first of a message
+  duplicates_handled  handler calls for a message that another call had already started
+  hand_overs          those duplicates that ran in another consumer
+  renewals, leases_lost, sessions
+                      totals of all consumers
+  cut_off             messages that were unfinished when the run ended
+  lost, settled_twice, corrupt, send_errors, out_of_count
+                      failures, which must be 0`,
 	}
 	for _, w := range bench.Workloads() {
 		c.AddCommand(a.benchWorkload(w))
@@ -73,7 +90,7 @@ func (a *app) benchWorkload(w bench.Workload) *cobra.Command {
 		}
 		switch {
 		case about.Alone:
-			setup.Addr = ""
+			setup.Target.Addr = ""
 		case !flags.Settings.Embedded:
 			first, err := a.dial(ctx) // a broker that is just starting is waited for
 			if err != nil {

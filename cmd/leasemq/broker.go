@@ -24,6 +24,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/console"
 	"github.com/leasemq/leasemq/internal/backup"
+	"github.com/leasemq/leasemq/internal/cluster"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/netserver"
 	"github.com/leasemq/leasemq/protocol"
@@ -51,11 +52,13 @@ type brokerFlags struct {
 	listen          hostPort // "": no port without TLS
 	listenAnywhere  bool
 	tls             tlsFlags
+	cluster         clusterFlags
 	data            string
 	profiles        string
 	http            string
 	httpTLS         bool
 	httpAnywhere    bool
+	httpHosts       []string
 	metricsToken    string
 	fsync, io       choice
 	segment         byteSize
@@ -71,14 +74,17 @@ func (a *app) brokerCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "broker",
 		Short: "Run a broker",
-		Long: `Runs a broker until SIGTERM or SIGINT, which stop it in order: pops that wait are answered, the log is
-flushed and marked as stopped cleanly. A second signal ends it at once; so does kill -9, and nothing that
-was answered is lost by it.
+		Long: `Runs a broker until it receives SIGTERM or SIGINT. It then shuts down gracefully: it answers waiting
+pops, flushes the log and marks it as cleanly closed. A second signal, or kill -9, ends the broker
+at once without losing anything that it has confirmed.
 
-It logs to standard error. The line "listening on ADDR" says that clients can connect.
+The broker logs to standard error. Clients can connect once it has logged "listening on ADDR".
 
-Each setting can also stand in a configuration file, and in the environment as LEASEMQ_ and its name, as in
-LEASEMQ_LOG_LEVEL: see 'leasemq config'. SIGHUP reads the file again.`,
+With --node, --cluster and --cluster-secret-file, the broker is one node of a cluster. Clients can
+then use the address of any node. At SIGTERM, a leader first hands the lead over to another node.
+
+Every flag can also be set in a configuration file, or in an environment variable such as
+LEASEMQ_LOG_LEVEL; see 'leasemq config --help'. SIGHUP reloads the file.`,
 		Args: noArguments,
 	}
 	c.RunE = a.does(func(ctx context.Context, _ []string) error {
@@ -89,7 +95,7 @@ LEASEMQ_LOG_LEVEL: see 'leasemq config'. SIGHUP reads the file again.`,
 		if err := s.err(); err != nil {
 			return err
 		}
-		if c.Flags().Changed("addr") && s.listen != a.addr {
+		if c.Flags().Changed("addr") && string(s.listen) != string(a.addr) {
 			a.note("leasemq: listening on %s as --listen says; --addr %s is not used", s.listen, a.addr)
 		}
 		return a.runBroker(ctx, s, read)
@@ -107,27 +113,58 @@ func (f *brokerFlags) define(flags *pflag.FlagSet) {
 	f.io = oneOf("auto", "mapped", "staged")
 	f.level, f.logShape = oneOf("info", "debug", "warn", "error"), oneOf("text", "json")
 	f.listen = defaultAddr
-	flags.Var(portOrNone{&f.listen}, "listen", "where to listen; port 0 takes a free one; none: only with TLS. --addr means the same here")
-	flags.BoolVar(&f.listenAnywhere, "listen-anywhere", false, "let --listen be an address that other machines reach, and let them in while there are no users: for networks where everybody may do everything")
+	flags.Var(portOrNone{&f.listen}, "listen",
+		"address for connections without TLS; port 0 picks a free port, and none allows only TLS. --addr is an alias")
+	flags.BoolVar(&f.listenAnywhere, "listen-anywhere", false,
+		"allow ports without TLS on addresses that other machines can reach, and admit their clients "+
+			"even if there are no users; for trusted networks only")
 	f.tls.define(flags)
-	flags.StringVar(&f.data, "data", "leasemq-data", "`DIR` where its files are, made if it is missing")
-	flags.Var(&f.fsync, "fsync", "always: what is answered is on disk. interval: a power loss may take the last 100 ms, a kill -9 nothing. never: for tests")
-	flags.Var(&f.io, "io", "how the log is written: mapped stores, staged pwrites, or what a probe at the directory's first start finds faster")
-	flags.Var(&f.segment, "segment-size", "bytes of a log file of a new data directory (default 256MiB); an old one keeps its own")
-	durationVar(flags, &f.retention, "retention", 72*time.Hour, "how long messages stay that every group has settled; 0: for ever")
-	flags.Var(&f.retentionSize, "retention-size", "bytes of log above which they go earlier (default: no limit)")
-	flags.Var(&f.hardSize, "retention-hard-size", "bytes of log above which the oldest go though a group needs them; they are counted and logged (default: never)")
-	flags.Var(&f.snapshot, "snapshot-every", "bytes of log between two snapshots of the state, which a restart then replays at most; up to four times that while the state is large (default 256MiB)")
+	f.cluster.define(flags)
+	flags.StringVar(&f.data, "data", "leasemq-data",
+		"`DIR` where the broker stores its data; it is created if it does not exist")
+	flags.Var(&f.fsync, "fsync",
+		"flush policy. always: flush before each answer. interval: a power loss can lose about the last 100 ms, "+
+			"or 200 ms under heavy load, but kill -9 loses nothing. never: for tests only")
+	flags.Var(&f.io, "io",
+		"how the log is written: mapped uses mmap, staged uses pwrite, and auto picks the faster one at "+
+			"the first start")
+	flags.Var(&f.segment, "segment-size",
+		"size of each log file; an existing data directory keeps its size (default 32MiB)")
+	durationVar(flags, &f.retention, "retention", 72*time.Hour,
+		"how long to keep messages after every group is done with them; 0 keeps them forever")
+	flags.Var(&f.retentionSize, "retention-size",
+		"log size above which done messages are deleted before --retention ends (default: no limit)")
+	flags.Var(&f.hardSize, "retention-hard-size",
+		"log size above which the oldest messages are deleted even if a group still needs them; the broker counts "+
+			"and logs these (default: never)")
+	flags.Var(&f.snapshot, "snapshot-every",
+		"amount of log between two snapshots, which bounds what a restart replays; it grows up to fourfold while "+
+			"the state is large (default 256MiB)")
 	f.watermark = 90
-	flags.Var(&f.watermark, "watermark", "how full the disk may be, in percent, before sends are refused; 0: until only a reserve for acks and snapshots is left")
-	flags.Var(&f.limits, "limit", "how many there may be of something, as sequences=64M; again for another one. They are listed in docs/OPERATIONS.md, and by leasemq stats")
-	flags.StringVar(&f.http, "http", "", "`HOST:PORT` where the console, /metrics, /healthz and /readyz are served; port 0 takes a free one (default: nowhere)")
-	flags.BoolVar(&f.httpTLS, "http-tls", false, "have --http speak HTTPS, with --tls-cert and --tls-key. Other machines may reach it then; they need a user for the console, and a token for metrics")
-	flags.BoolVar(&f.httpAnywhere, "http-anywhere", false, "let other machines reach --http also without TLS, but for the console, and read metrics without a token")
-	flags.StringVar(&f.metricsToken, "metrics-token-file", "", "`FILE` whose first line has to be named by who asks --http for metrics, as a bearer token (default: this machine needs none)")
-	flags.StringVar(&f.profiles, "profile", "", "`HOST:PORT` where profiles of the broker are served to go tool pprof; keep it to the loopback (default: nowhere)")
-	flags.Var(&f.level, "log-level", "least severe lines that are logged")
-	flags.Var(&f.logShape, "log-format", "shape of the log lines")
+	flags.Var(&f.watermark, "watermark",
+		"disk usage in percent above which sends are refused; 0 accepts sends until only the reserve for acks and "+
+			"snapshots is left")
+	flags.Var(&f.limits, "limit",
+		"set a limit, such as sequences=64M; can be repeated. docs/reference/limits.md and 'leasemq stats' "+
+			"list the limits")
+	flags.StringVar(&f.http, "http", "",
+		"`HOST:PORT` where the console, /metrics, /healthz and /readyz are served; port 0 picks a free port "+
+			"(default: nowhere)")
+	flags.BoolVar(&f.httpTLS, "http-tls", false,
+		"serve --http over HTTPS with --tls-cert and --tls-key. Other machines can then connect; they need a user "+
+			"for the console and a token for metrics")
+	flags.BoolVar(&f.httpAnywhere, "http-anywhere", false,
+		"let other machines reach --http without TLS and read metrics without a token; without TLS, this "+
+			"disables the console")
+	flags.StringSliceVar(&f.httpHosts, "http-host", nil,
+		"host `NAMES` under which a reverse proxy serves --http, separated by commas (default: only localhost)")
+	flags.StringVar(&f.metricsToken, "metrics-token-file", "",
+		"`FILE` whose first line is the bearer token that requests for metrics must present (default: this "+
+			"machine needs none)")
+	flags.StringVar(&f.profiles, "profile", "",
+		"`HOST:PORT` where profiles for go tool pprof are served; use a loopback address (default: nowhere)")
+	flags.Var(&f.level, "log-level", "lowest severity that is logged")
+	flags.Var(&f.logShape, "log-format", "format of the log lines")
 }
 
 // checkDataDir finds what can't be a directory before anything is made. Parts of the path may be missing: they are
@@ -162,7 +199,7 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	lines := a.openLog(f)
 	logger, flushLog := lines.logger, lines.flush
 	defer flushLog()
-	for _, said := range s.StrangeVariables(otherVariables()...) {
+	for _, said := range s.warnings() {
 		logger.Warn(said)
 	}
 	if s.File != "" {
@@ -178,8 +215,8 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	if backup.Unfinished(f.data) {
 		return fmt.Errorf("a restore to %s has not finished: run it again, or remove what is in there", f.data)
 	}
-	old := madeBefore(f.data)
-	if err := f.checkReach(ctx, old, logger); err != nil {
+	old, admitsAsBefore := madeBefore(f.data), f.admitsAsBefore()
+	if err := f.checkReach(ctx, admitsAsBefore, logger); err != nil {
 		return err
 	}
 	certificates, err := f.openCertificates(logger)
@@ -189,7 +226,13 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	if certificates != nil {
 		defer watchCertificates(certificates)()
 	}
-	if err := awaitFreePorts(ctx, f.listen, f.tls.listen); err != nil {
+	var node cluster.Options
+	if f.cluster.enabled() {
+		if node, err = f.cluster.nodeOptions(logger); err != nil {
+			return err
+		}
+	}
+	if err := awaitFreePorts(ctx, f.listen, f.tls.listen, hostPort(f.cluster.peerAddr())); err != nil {
 		return err
 	}
 	own := new(ownClient)
@@ -205,6 +248,7 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(garbagePercent)
 	}
+	keepProcessorIdle()
 	ballast := make([]byte, ballastBytes)
 	defer runtime.KeepAlive(ballast)
 	if !old {
@@ -212,20 +256,43 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 			return fmt.Errorf("--data %s: %w", f.data, err)
 		}
 	}
-	var front atomic.Pointer[netserver.Server]
+	if warning := openDataWarning(f.data); warning != "" {
+		logger.Warn(warning)
+	}
 	adjustable := f.adjustable()
-	engine, err := broker.Open(broker.Options{
+	options := broker.Options{
 		Dir: f.data, IO: mmaplog.IOMode(f.io.value), Fsync: mmaplog.Policy(f.fsync.value),
 		SegmentBytes: int64(f.segment), Logger: logger, Verify: os.Getenv(verifyEnv) == "1",
 		LockWait: lockWait, Watermark: adjustable.Watermark, SnapshotBytes: adjustable.SnapshotBytes,
-		Limits: adjustable.Limits, Retention: adjustable.Retention, LocalWithoutUsers: !old && !f.listenAnywhere,
-		FrontStats: func() []protocol.Stat {
-			if s := front.Load(); s != nil {
-				return append(s.Stats().Named(), certificateStats(certificates)...)
-			}
-			return nil // it is just starting
-		},
-	})
+		Limits: adjustable.Limits, Retention: adjustable.Retention, LocalWithoutUsers: !admitsAsBefore && !f.listenAnywhere,
+	}
+	r := &running{
+		started: s, settings: s, read: read, hangups: hangups, lines: lines, certificates: certificates, http: http,
+	}
+	if f.cluster.enabled() {
+		node.Broker = options
+		err = r.runNode(ctx, node, own)
+	} else {
+		err = r.runAlone(ctx, options, own)
+	}
+	flushLog()
+	if err == nil {
+		logger.Info("stopped cleanly")
+	}
+	return err
+}
+
+// runAlone runs a single broker, and returns when it has ended.
+func (r *running) runAlone(ctx context.Context, options broker.Options, own *ownClient) error {
+	f, logger := &r.started.brokerFlags, r.lines.logger
+	var front atomic.Pointer[netserver.Server]
+	options.FrontStats = func() []protocol.Stat {
+		if s := front.Load(); s != nil {
+			return append(s.Stats().Named(), certificateStats(r.certificates)...)
+		}
+		return nil // it is just starting
+	}
+	engine, err := broker.Open(options)
 	if err != nil {
 		return err
 	}
@@ -234,26 +301,27 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 		NewHandler: func(wake func()) netserver.Handler { return engine.NewLoop(wake) },
 	}
 	if f.tls.listen != "" {
-		ports.TLSListen, ports.TLS = string(f.tls.listen), certificates.Config()
+		ports.TLSListen, ports.TLS = string(f.tls.listen), r.certificates.Config()
 	}
 	server, err := netserver.Listen(ports)
 	if err != nil {
 		return errors.Join(cannotListen(string(cmp.Or(f.listen, f.tls.listen)), err), engine.Close())
 	}
 	front.Store(server)
-	own.listens(server)
-	if http != nil {
-		http.Attach(engine)
+	own.connectBy(func(_ context.Context, browser string) (net.Conn, error) {
+		return server.Connect(cmp.Or(browser, "console"))
+	})
+	if r.http != nil {
+		r.http.Attach(engine)
 	}
-	logger.Info("listening on "+portsOf(server), "data", f.data, "fsync", f.fsync.value, "version", version())
+	logger.Info("listening on "+describePorts(server.Addr(), server.TLSAddr()), "data", f.data, "fsync", f.fsync.value,
+		"version", version())
 	notifySystemd(daemon.SdNotifyReady, logger)
-	stopReloading := reloadOnHangup(hangups, &running{started: s, settings: s, read: read, lines: lines, engine: engine, server: server, certificates: certificates, http: http})
-	err = serve(ctx, watchedEngine{engine, http, stopReloading}, server, logger)
-	flushLog()
-	if err == nil {
-		logger.Info("stopped cleanly")
+	r.adjust = func(a broker.Adjustable) {
+		engine.Adjust(a)
+		server.SetUnreadBytes(engine.Limits().UnreadBytes)
 	}
-	return err
+	return serve(ctx, watchedEngine{engine, r.http, reloadOnHangup(r)}, server, logger)
 }
 
 // notifySystemd tells systemd what the broker does, if it was started by it as a unit of type notify.
@@ -379,3 +447,12 @@ const ballastBytes = 32 << 20
 // garbagePercent is how much garbage there may be beside what lives before it is collected. What lives is mostly pages without pointers, which cost a
 // collection next to nothing; so 40 % instead of the usual 100 is as fast, and a broker with millions of messages needs a quarter less memory.
 const garbagePercent = 40
+
+// keepProcessorIdle lets a small machine run a third goroutine at once. The event loop and the log's writer mostly wait
+// in system calls. If they occupy all of Go's processors, the runtime keeps waking a thread to take one back. A value
+// that the operator has set, or that a CPU quota has lowered, stays in force.
+func keepProcessorIdle() {
+	if n := runtime.GOMAXPROCS(0); n < 3 && n == runtime.NumCPU() && os.Getenv("GOMAXPROCS") == "" {
+		runtime.GOMAXPROCS(3)
+	}
+}

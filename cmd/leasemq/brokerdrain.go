@@ -28,16 +28,20 @@ func (a *app) brokerDrain() *cobra.Command {
 	cancel := false
 	c := &cobra.Command{
 		Use:   "drain",
-		Short: "Have consumers finish what they hold, before the broker is stopped",
-		Long: `Has the running broker give out no messages, and waits until none is held any more. What is sent meanwhile is stored. Then stop
-the broker, as by 'systemctl restart leasemq': one that starts gives out messages.
+		Short: "Stop deliveries and wait for leased jobs to finish",
+		Long: `Tells the broker to stop delivering messages, and waits until no message is leased. The broker still
+accepts sends. Afterwards you can stop or restart the broker. A restarted broker delivers messages
+again.
 
-A restart needs no drain: running jobs go on meanwhile, and are acked afterwards. It is for when none may run, as when the workers
-are restarted, too, or when the broker will be away for long.
+An ordinary restart needs no drain, because workers continue their jobs and ack them afterwards.
+Drain the broker when no job may be in progress, for example when the workers restart too, or before
+a long outage.
 
-Exit code 0: nothing is held. The broker gives out no messages until it is stopped, or until 10 min after --wait would have been
-over; --cancel ends that. 1: something is still held after --wait, and who holds it is listed. The broker gives out messages
-again, as after an interrupt.`,
+Exit code 0 means that no message is leased. Deliveries then stay off until the broker restarts,
+until you run --cancel, or until 10 minutes after the end of --wait.
+
+Exit code 1 means that messages were still leased after --wait. The command lists their consumers,
+and the broker resumes deliveries. It also resumes them if you interrupt the command.`,
 		Example: `  leasemq broker drain --wait 10m && systemctl restart leasemq
   leasemq broker drain --cancel`,
 		Args: noArguments,
@@ -46,14 +50,14 @@ again, as after an interrupt.`,
 		if cancel {
 			err := a.prepareStop(ctx, b, 0)
 			if err == nil {
-				a.note("the broker gives out messages")
+				a.note("the broker delivers messages again")
 			}
 			return err
 		}
 		return whileRead(func(ctx context.Context, _ []string) error { return a.drainBroker(ctx, b, wait) })(ctx, nil)
 	})
-	durationVar(c.Flags(), &wait, "wait", 10*time.Minute, "how long consumers have to finish")
-	c.Flags().BoolVar(&cancel, "cancel", false, "have the broker give out messages again")
+	durationVar(c.Flags(), &wait, "wait", 10*time.Minute, "how long to wait for consumers to finish")
+	c.Flags().BoolVar(&cancel, "cancel", false, "end the drain and resume deliveries")
 	c.MarkFlagsMutuallyExclusive("wait", "cancel")
 	return c
 }
@@ -108,17 +112,21 @@ func (a *app) drainBroker(ctx context.Context, c *client.Client, wait time.Durat
 		case err != nil:
 			return err
 		case left == 0:
-			return errors.New("the broker gives out messages again: it was started anew, or somebody has ended the drain")
+			return errors.New(
+				"the broker delivers messages again: it was restarted, or another operator cancelled the drain")
 		case held == 0:
 			line := drainLine{Drained: true, TookS: time.Since(began).Seconds(), Holders: []holderLine{}}
 			return a.print(line, func(w io.Writer) {
-				fmt.Fprintf(w, "nothing is held: stop the broker now. Else it gives out no messages for %s; 'leasemq broker drain --cancel' ends that at once\n", shownTime(left))
+				fmt.Fprintf(w,
+					"no message is leased: you can stop the broker now. Deliveries resume in %s, or at once with "+
+						"'leasemq broker drain --cancel'\n",
+					shownTime(left))
 			})
 		case time.Since(began) >= wait:
 			return a.notDrained(ctx, c, held, began)
 		case time.Since(noted) >= drainNotes:
 			noted = time.Now()
-			a.note("%s held, %s left", messagesAre(held), shownTime(wait-time.Since(began)))
+			a.note("%s leased, %s left", messagesAre(held), shownTime(wait-time.Since(began)))
 		}
 		select {
 		case <-look.C:
@@ -165,7 +173,8 @@ func (a *app) notDrained(ctx context.Context, c *client.Client, held uint64, beg
 				shownTime(time.Duration(h.OldestS*float64(time.Second))))
 		}
 	})
-	return errors.Join(err, fmt.Errorf("%s still held after %s. The broker gives out messages again; 'leasemq lease list --group GROUP' lists what is held",
+	return errors.Join(err, fmt.Errorf(
+		"%s still leased after %s. The broker delivers messages again; 'leasemq lease list' lists the leases",
 		messagesAre(held), shownTime(time.Since(began))))
 }
 

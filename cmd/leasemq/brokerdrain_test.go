@@ -46,7 +46,7 @@ func TestDrainWaitsForWhatIsHeld(t *testing.T) {
 	}()
 	awaitDrain(t, c)
 	at(t, b, "sent\n", "send", "--topic", "t")
-	if r := at(t, b, "", "pop", "--group", "other", "--topic", "t"); r.stdout != "" || !strings.Contains(r.stderr, "the broker gives out none") {
+	if r := at(t, b, "", "pop", "--group", "other", "--topic", "t"); r.stdout != "" || !strings.Contains(r.stderr, "is draining and delivers no messages") {
 		t.Errorf("a broker that is drained gives out %q, %s", r.stdout, r.stderr)
 	}
 	select {
@@ -58,7 +58,7 @@ func TestDrainWaitsForWhatIsHeld(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := <-ended
-	if line := object(t, r.stdout); r.code != exitOK || line["drained"] != true || !strings.Contains(r.stderr, "1 message is held") {
+	if line := object(t, r.stdout); r.code != exitOK || line["drained"] != true || !strings.Contains(r.stderr, "1 message is leased") {
 		t.Errorf("%+v", r)
 	}
 	if got := popped(t, b, "g", "t"); got != "" {
@@ -89,7 +89,7 @@ func TestDrainThatFailsEnds(t *testing.T) {
 		t.Fatal(batch, err)
 	}
 	r := leasemq(t, nil, "broker", "drain", "--wait", "0s", "--addr", b.Addr)
-	if r.code != exitError || !strings.Contains(r.stderr, "still held after") {
+	if r.code != exitError || !strings.Contains(r.stderr, "still leased after") {
 		t.Errorf("%+v", r)
 	}
 	if fields := strings.Fields(r.stdout); !strings.Contains(strings.Join(fields, " "), "OLDEST g slow one worker 7 ") {
@@ -115,7 +115,7 @@ func TestDrainThatFailsEnds(t *testing.T) {
 	if err := c.PrepareStop(within(t), time.Hour); err != nil {
 		t.Fatal(err)
 	}
-	if r := at(t, b, "", "broker", "drain", "--cancel"); r.stderr != "the broker gives out messages\n" {
+	if r := at(t, b, "", "broker", "drain", "--cancel"); r.stderr != "the broker delivers messages again\n" {
 		t.Errorf("--cancel says %q", r.stderr)
 	}
 	if got := popped(t, b, "cancelled", "t"); got == "" {

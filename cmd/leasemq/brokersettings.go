@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/leasemq/leasemq/internal/settings"
@@ -37,7 +39,9 @@ func otherVariables() []string {
 
 // configFlag adds --config, which is no setting itself.
 func configFlag(flags *pflag.FlagSet) {
-	flags.String("config", "", "`FILE` with settings, in YAML; variables of the environment and flags count more. Without it "+configEnv+", else "+usualConfig+" if it is there")
+	flags.String("config", "",
+		"YAML `FILE` with settings, which variables and flags override; "+
+			"the default is "+configEnv+", else "+usualConfig+" if it exists")
 }
 
 // configFile is the file to read; "": none, as with --config= or --config /dev/null.
@@ -93,6 +97,34 @@ func (a *app) gatherSettings(given *pflag.FlagSet, file string) *brokerSettings 
 	return s
 }
 
+// warnings describes settings that are legal and probably not what the operator meant.
+func (s *brokerSettings) warnings() []string {
+	return append(s.RelativePaths(), s.StrangeVariables(otherVariables()...)...)
+}
+
+// dataFromConfig adds --config to a command that works on a data directory. If it is given and --data is not, data is
+// set to the directory that a broker would use with that file.
+func (a *app) dataFromConfig(c *cobra.Command, data *string) {
+	c.Flags().String("config", "", "the broker's configuration `FILE`, to take the data directory from; --data overrides it")
+	c.PreRunE = func(c *cobra.Command, _ []string) error {
+		if !c.Flags().Changed("config") || c.Flags().Changed("data") {
+			return nil
+		}
+		s := a.gatherSettings(pflag.NewFlagSet("none", pflag.ContinueOnError), configFile(c.Flags()))
+		if err := s.err(); err != nil {
+			return err
+		}
+		if s.OriginOf("data").At == "" {
+			return fmt.Errorf("%s does not set 'data': name the data directory with --data DIR", cmp.Or(s.File, "--config"))
+		}
+		for _, warning := range s.RelativePaths("data") {
+			a.note("leasemq: %s", warning)
+		}
+		*data = s.data
+		return nil
+	}
+}
+
 // mistakes are what is wrong with the settings of a broker.
 type mistakes []settings.Mistake
 
@@ -101,8 +133,12 @@ func (m mistakes) Error() string {
 		return m[0].String()
 	}
 	lines := []string{fmt.Sprintf("%d mistakes in the configuration:", len(m))}
-	for _, one := range m {
+	listed, more := settings.Listed(m)
+	for _, one := range listed {
 		lines = append(lines, "  "+one.String())
+	}
+	if more > 0 {
+		lines = append(lines, fmt.Sprintf("and %d more", more))
 	}
 	return strings.Join(lines, "\n")
 }
@@ -122,9 +158,9 @@ func (f *brokerFlags) check(ctx context.Context, refuse func(setting string, why
 		refuse("segment-size", err)
 	}
 	if f.hardSize > 0 && f.hardSize < smallestLog {
-		why := "no log is as short as so many bytes; 64KiB is the least"
+		why := "the size is too small; the minimum is 64KiB"
 		if f.hardSize < 1<<10 {
-			why = fmt.Sprintf("no log is as short as so many bytes; for gigabytes write %dGB", f.hardSize)
+			why = fmt.Sprintf("the size is too small; for gigabytes write %dGB", f.hardSize)
 		}
 		refuse("retention-hard-size", errors.New(why))
 	}
@@ -137,14 +173,19 @@ func (f *brokerFlags) check(ctx context.Context, refuse func(setting string, why
 	if f.httpAnywhere && f.http == "" {
 		refuse("http-anywhere", errors.New("--http-anywhere needs --http HOST:PORT"))
 	}
+	if err := checkHTTPHosts(f); err != nil {
+		refuse("http-host", err)
+	}
 	if f.httpTLS && f.http == "" {
 		refuse("http-tls", errors.New("--http-tls needs --http HOST:PORT"))
 	} else if f.httpTLS && (f.tls.cert == "" || f.tls.key == "") {
-		refuse("http-tls", errors.New("--http-tls needs --tls-cert FILE and --tls-key FILE; 'leasemq cert dev' makes some for trying"))
+		refuse("http-tls", errors.New(
+			"--http-tls needs --tls-cert FILE and --tls-key FILE; 'leasemq cert dev' creates test certificates"))
 	}
 	if err := f.checkTLS(); err != nil {
 		refuse("tls-listen", err)
 	}
+	f.checkCluster(ctx, refuse)
 	f.checkPorts(refuse)
 	if err := checkHTTP(ctx, f); err != nil {
 		refuse("http", err)

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/summary"
 )
 
 // cancelledLine is what became of a message in one group, as JSON.
@@ -16,63 +18,134 @@ type cancelledLine struct {
 	Group     string `json:"group"`
 	Was       string `json:"was"`
 	Cancelled bool   `json:"cancelled"`
+	Ending    string `json:"ending,omitempty"` // before the command
 }
 
 func (a *app) messageCancel() *cobra.Command {
-	var topic, key, group string
+	var f handleFlags
+	var key string
+	var many client.CancelQuery
+	action := cancelMany(&many)
+	one := a.asks(func(ctx context.Context, c *client.Client, args []string) error {
+		if len(args) == 0 {
+			return a.showCancelled(c.CancelMessageByKey(ctx, f.topic, key, f.group))
+		}
+		id, err := client.ParseMessageID(args[0])
+		if err != nil {
+			delayed, delayedErr := client.ParseDelayedID(args[0])
+			if delayedErr != nil {
+				return usageError{err}
+			}
+			return a.showCancelled(c.CancelDelayed(ctx, delayed, f.group))
+		}
+		return a.showCancelled(c.CancelMessage(ctx, id, f.group))
+	})
+	all := a.connects(func(ctx context.Context, c *client.Client, _ []string) error {
+		return a.handleDead(ctx, c, action, &f)
+	})
 	c := &cobra.Command{
-		Use:   "cancel {ID | --topic T --unique-key K}",
-		Short: "Have a message given to nobody any more",
-		Long: `Cancels a message, for one group or for all that read its topic: what waits never runs, and where it runs, its handler is told
-to stop. In an assigned group the consumer that is at it goes on behind it; one that a consumer has read ahead may still run. It prints
-what each group did with the message. One that is delayed is taken back.`,
+		Use:   "cancel {ID | --topic T --unique-key K | --group G --tag X | --group G --order-key K}",
+		Short: "Cancel a message, or all open jobs with a tag or an order key",
+		Long: `Cancels a message for one group, or for every group that reads its topic, and prints the state that
+it had in each group. A cancelled message is not delivered again. If it is leased, its handler is
+told to stop. If it is delayed, it is recalled.
+
+In an assigned group, the owner of the queue continues with the next message. A message that the
+owner has already prefetched may still run.
+
+With --tag or --order-key, the command cancels all matching jobs of one group that are ready,
+blocked, leased or retrying. It leaves dead letters, delayed messages, and messages that are sent
+later. At a terminal, it asks for confirmation. If it is interrupted, run it again.`,
 		Args: func(c *cobra.Command, args []string) error {
-			if byKey := topic != "" || key != ""; byKey == (len(args) > 0) || byKey && (topic == "" || key == "") || len(args) > 1 {
+			if c.Flags().Changed("tag") || c.Flags().Changed("order-key") {
+				return checkCancelMany(c, args, &f)
+			}
+			if slices.ContainsFunc([]string{"dry-run", "rate", "yes"}, c.Flags().Changed) {
+				return usageError{errors.New("--dry-run, --rate and --yes need --tag or --order-key")}
+			}
+			if byKey := f.topic != "" || key != ""; byKey == (len(args) > 0) || byKey && (f.topic == "" || key == "") ||
+				len(args) > 1 {
 				return usageError{errors.New("a message is found by its ID, or by --topic and --unique-key")}
 			}
 			return nil
 		},
-		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
-			if len(args) == 0 {
-				return a.showCancelled(c.CancelMessageByKey(ctx, topic, key, group))
+		RunE: func(c *cobra.Command, args []string) error {
+			if many.Tag != "" || many.OrderKey != "" {
+				return all(c, args)
 			}
-			id, err := client.ParseMessageID(args[0])
-			if err != nil {
-				delayed, delayedErr := client.ParseDelayedID(args[0])
-				if delayedErr != nil {
-					return usageError{err}
-				}
-				return a.showCancelled(c.CancelDelayed(ctx, delayed, group))
-			}
-			return a.showCancelled(c.CancelMessage(ctx, id, group))
-		}),
+			return one(c, args)
+		},
 	}
-	c.Flags().StringVar(&group, "group", "", "only for this group (default: all that read the topic)")
-	c.Flags().StringVar(&topic, "topic", "", "topic of the message with --unique-key")
-	c.Flags().StringVar(&key, "unique-key", "", "unique key with which the message was sent")
+	flags := c.Flags()
+	flags.StringVar(&f.group, "group", "", "cancel only for this group (default: all groups that read the topic)")
+	flags.StringVar(&f.topic, "topic", "", "topic of the message; use it with --unique-key, --tag or --order-key")
+	flags.StringVar(&key, "unique-key", "", "unique key with which the message was sent")
+	flags.StringVar(&many.Tag, "tag", "", "cancel all open jobs of the group with this tag")
+	flags.StringVar(&many.OrderKey, "order-key", "", "cancel all open jobs of the group with this order key")
+	f.addOptions(c, action)
 	return c
+}
+
+// cancelMany returns the action that cancels the open jobs with the tag and the order key in many.
+func cancelMany(many *client.CancelQuery) jobAction {
+	return jobAction{
+		of: &jobState{noun: "open job", gone: "no longer open"}, done: "cancelled",
+		question: "The group will not run them, and running handlers are stopped. Cancel them",
+		call: func(
+			c *client.Client, ctx context.Context, group string, q client.DeadQuery, o client.BulkOptions,
+		) (client.BulkResult, error) {
+			many.Topic, many.AnswerWithin = q.Topic, q.AnswerWithin
+			return c.CancelMessages(ctx, group, *many, o)
+		},
+		after: func(ctx context.Context, a *app, c *client.Client, f *handleFlags) {
+			if n := backlogOf(ctx, a, c, f.group, f.topic).Delayed; n > 0 {
+				a.note("the command does not cover delayed messages, of which there are %d: "+
+					"see leasemq delay list and leasemq delay recall", n)
+			}
+		},
+	}
+}
+
+// checkCancelMany checks a command line that has --tag or --order-key.
+func checkCancelMany(c *cobra.Command, args []string, f *handleFlags) error {
+	for _, name := range []string{"tag", "order-key", "topic"} { // an unset variable must not widen the selection
+		if flag := c.Flags().Lookup(name); flag.Changed && flag.Value.String() == "" {
+			return usageError{fmt.Errorf("--%s needs a value", name)}
+		}
+	}
+	switch {
+	case len(args) > 0 || c.Flags().Changed("unique-key"):
+		return usageError{errors.New("--tag and --order-key cannot be combined with an ID or --unique-key")}
+	case f.group == "":
+		return usageError{errors.New("--tag and --order-key need --group")}
+	}
+	return f.checkRate(c)
 }
 
 func (a *app) showCancelled(jobs []client.CancelledJob, err error) error {
 	if err != nil {
 		return err
 	}
+	if jobs != nil && len(jobs) == 0 { // nil means that a delayed message was taken back
+		return errors.New("nothing was cancelled: no group reads the message's topic yet; " +
+			"bind one with leasemq group update GROUP --topic TOPIC, then cancel again")
+	}
 	lines := make([]cancelledLine, 0, len(jobs))
 	for _, j := range jobs {
-		lines = append(lines, cancelledLine{j.Group, string(j.Was), j.Cancelled})
+		lines = append(lines, cancelledLine{j.Group, string(j.Was), j.Cancelled, string(j.Ending)})
 	}
 	return a.print(lines, func(w io.Writer) {
 		if len(jobs) == 0 {
-			fmt.Fprintln(w, "no group has it, and none that reads the topic by now will get it")
+			fmt.Fprintln(w, "the delayed message was recalled: no group will get it")
 			return
 		}
 		fmt.Fprintln(w, "GROUP\tWAS\tCANCELLED")
 		for _, j := range jobs {
 			done := "yes"
 			if !j.Cancelled {
-				done = "no, it was over"
+				done = "no, it had already ended"
 			}
-			fmt.Fprintf(w, "%s\t%s\t%s\n", j.Group, j.Was, done)
+			fmt.Fprintf(w, "%s\t%s\t%s\n", j.Group, summary.StateName(j.Was, j.Ending), done)
 		}
 	})
 }

@@ -9,7 +9,7 @@ func TestMessageCancel(t *testing.T) {
 	b := startBroker(t, t.TempDir(), "")
 	at(t, b, "", "send", "--topic", "jobs", "--unique-key", "order-1", "x")
 	at(t, b, "", "group", "create", "billing")
-	if text := at(t, b, "", "message", "cancel", "--topic", "jobs", "--unique-key", "order-1").stdout; !strings.Contains(text, "no group") {
+	if text := leasemq(t, nil, "message", "cancel", "--topic", "jobs", "--unique-key", "order-1", "--addr", b.Addr).stderr; !strings.Contains(text, "no group") {
 		t.Errorf("before any group reads it:\n%s", text)
 	}
 	at(t, b, "", "pop", "--topic", "jobs", "--group", "billing", "--no-ack")

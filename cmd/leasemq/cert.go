@@ -21,16 +21,18 @@ import (
 const devValid = 365 * 24 * time.Hour
 
 func (a *app) certCommand() *cobra.Command {
-	c := &cobra.Command{Use: "cert", Short: "Make certificates for trying TLS", Args: onlyCommands, RunE: needsSubcommand}
+	c := &cobra.Command{Use: "cert", Short: "Create certificates for testing TLS",
+		Args: onlyCommands, RunE: needsSubcommand}
 	var force bool
 	var hosts []string
 	dev := &cobra.Command{
-		Use: "dev [DIR]", Short: "Make an authority, and certificates for a broker and a client",
-		Long: `Makes an authority, a certificate for a broker on this machine, and one for a client, for trying; and prints the
-commands that use them. They are valid for a year. The authority's key is not kept, so nobody can make more of
-them: run it again for new ones. For production take certificates of your own authority, or of a public one.
+		Use: "dev [DIR]", Short: "Create a test CA and certificates for a broker and a client",
+		Long: `Creates a certificate authority (CA), a certificate for a broker on this machine and a client
+certificate, and prints the commands that use them. The certificates are valid for a year. The CA's
+private key is discarded, so run the command again if you need new certificates. In production, use
+certificates from your own CA or from a public one.
 
-The client's certificate logs in as the user that --user names, else as "client".`,
+The client certificate logs in as the user given by --user, or as "client" without that flag.`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: a.does(func(_ context.Context, args []string) error {
 			dir := "leasemq-cert"
@@ -40,8 +42,9 @@ The client's certificate logs in as the user that --user names, else as "client"
 			return a.makeDevCertificates(dir, hosts, force)
 		}),
 	}
-	dev.Flags().BoolVar(&force, "force", false, "replace the files that are there")
-	dev.Flags().StringSliceVar(&hosts, "host", nil, "another `NAME` or address by which clients reach the broker; may be given more than once")
+	dev.Flags().BoolVar(&force, "force", false, "overwrite existing files")
+	dev.Flags().StringSliceVar(&hosts, "host", nil,
+		"additional host `NAME` or address at which clients reach the broker; can be repeated")
 	c.AddCommand(dev)
 	return c
 }
@@ -93,7 +96,7 @@ func (a *app) makeDevCertificates(dir string, hosts []string, force bool) error 
 	}
 	for _, x := range files {
 		if _, err := os.Lstat(x.path); err == nil && !force {
-			return usageError{fmt.Errorf("%s is there already; --force replaces the files", x.path)}
+			return usageError{fmt.Errorf("%s already exists; --force replaces the files", x.path)}
 		}
 	}
 	for _, x := range files {
@@ -105,7 +108,8 @@ func (a *app) makeDevCertificates(dir string, hosts []string, force bool) error 
 		return err
 	}
 	return a.print(f, func(w io.Writer) {
-		fmt.Fprintf(w, "Made in %s, for %s, valid for a year. To go on:\n\n", dir, strings.Join(names, ", "))
+		fmt.Fprintf(w, "Created certificates in %s for %s, valid for a year. To use them:\n\n",
+			dir, strings.Join(names, ", "))
 		fmt.Fprintf(w, "leasemq broker --tls-listen 127.0.0.1:7651 --tls-cert %s --tls-key %s --tls-client-ca %s\n", f.BrokerCert, f.BrokerKey, f.CA)
 		fmt.Fprintf(w, "leasemq stats --addr 127.0.0.1:7651 --ca %s --cert %s --cert-key %s\n", f.CA, f.ClientCert, f.ClientKey)
 	})

@@ -15,11 +15,12 @@ func (a *app) configCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "config",
 		Short: "Check and show the settings of a broker on this machine",
-		Long: `Settings of 'leasemq broker' come from a file in YAML, then from the environment, then from its flags. What comes
-later counts more. The key of a setting in the file is the name of its flag, and its variable is LEASEMQ_ and that
-name: log-level, LEASEMQ_LOG_LEVEL, --log-level.
+		Long: `'leasemq broker' reads its settings from a YAML file, from environment variables and from flags.
+Variables override the file, and flags override both. A setting has the same name in all three:
+log-level in the file, LEASEMQ_LOG_LEVEL in the environment, and --log-level as a flag.
 
-The file is what --config names, else LEASEMQ_CONFIG, else ` + usualConfig + ` if it is there.`,
+The file is the one given by --config, else by LEASEMQ_CONFIG, else
+` + usualConfig + " if it exists.",
 		Args: onlyCommands, RunE: needsSubcommand,
 	}
 	c.AddCommand(a.configCheckCommand(), a.configShowCommand(), a.configExampleCommand())
@@ -29,9 +30,10 @@ The file is what --config names, else LEASEMQ_CONFIG, else ` + usualConfig + ` i
 func (a *app) configCheckCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "check [FILE]",
-		Short: "Find all mistakes in the configuration, as a start of the broker would",
-		Long:  "Exit code 0: there is none. 2: there are some; each is on a line of its own, with its file and line, or its variable.",
-		Args:  cobra.MaximumNArgs(1),
+		Short: "Check the configuration without starting a broker",
+		Long: `Runs the checks that the broker runs at startup, and prints each mistake with its file and line, or
+its variable. The exit code is 0 if the configuration is valid, and 2 if it is not.`,
+		Args: cobra.MaximumNArgs(1),
 		ValidArgsFunction: func(*cobra.Command, []string, string) ([]cobra.Completion, cobra.ShellCompDirective) {
 			return nil, cobra.ShellCompDirectiveDefault
 		},
@@ -46,14 +48,18 @@ func (a *app) configCheckCommand() *cobra.Command {
 		if len(s.Mistakes) == 0 {
 			s.checkStart(ctx)
 		}
-		for _, said := range s.StrangeVariables(otherVariables()...) {
+		warnings := s.warnings()
+		for _, said := range warnings {
 			a.note("leasemq: %s", said)
 		}
 		if a.json() {
+			listed, more := settings.Listed(s.Mistakes)
 			found := struct {
 				File     string             `json:"file"`
 				Mistakes []settings.Mistake `json:"mistakes"`
-			}{file, append([]settings.Mistake{}, s.Mistakes...)}
+				More     int                `json:"more_mistakes,omitempty"`
+				Warnings []string           `json:"warnings,omitempty"`
+			}{file, append([]settings.Mistake{}, listed...), more, warnings}
 			if err := jsonTo(a.stdout, found); err != nil {
 				return err
 			}
@@ -73,9 +79,10 @@ func (a *app) configCheckCommand() *cobra.Command {
 func (a *app) configShowCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "show",
-		Short: "Show each setting that a broker would have, and where it comes from",
-		Long:  "It takes the flags of 'leasemq broker', and shows what a broker would do that is started with them here. Secrets are not shown.",
-		Args:  noArguments,
+		Short: "Show the effective settings and where each comes from",
+		Long: `Shows the settings that 'leasemq broker' would use on this machine, and the source of each. The
+command accepts the same flags as 'leasemq broker'. It does not show secrets.`,
+		Args: noArguments,
 	}
 	new(brokerFlags).define(c.Flags())
 	configFlag(c.Flags())
@@ -102,7 +109,7 @@ func (a *app) configShowCommand() *cobra.Command {
 func (a *app) configExampleCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "example",
-		Short: "Print a configuration file with every setting, for you to edit",
+		Short: "Print an example configuration file with every setting",
 		Args:  noArguments,
 		RunE: a.does(func(context.Context, []string) error {
 			_, err := io.WriteString(a.stdout, exampleConfig())

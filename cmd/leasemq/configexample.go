@@ -13,6 +13,8 @@ import (
 
 // possible is what a setting can be, where its unit does not say it.
 var possible = map[string]string{
+	"node":                "up to 63 letters, digits, '.', '_' and '-'",
+	"cluster":             "a list of NAME=HOST:PORT",
 	"segment-size":        "64KiB to 4GiB, in steps of 64KiB",
 	"retention-hard-size": "64KiB or more",
 	"limit":               "see [Limits](#limits)",
@@ -33,7 +35,9 @@ func possibleOf(f *pflag.Flag) string {
 // samples are values for settings without a default that could be written.
 var samples = map[string]string{
 	"tls-listen": "127.0.0.1:7651", "tls-cert": "/etc/leasemq/broker.crt", "tls-key": "/etc/leasemq/broker.key", "tls-client-ca": "/etc/leasemq/ca.crt",
-	"data": "/var/lib/leasemq", "retention-size": "100GB", "retention-hard-size": "200GB", "http": "127.0.0.1:7652", "profile": "127.0.0.1:7653",
+	"node": "a", "cluster": "[a=10.0.0.1:7660, b=10.0.0.2:7660, c=10.0.0.3:7660]",
+	"cluster-secret-file": "/etc/leasemq/cluster-secret",
+	"data":                "/var/lib/leasemq", "retention-size": "100GB", "retention-hard-size": "200GB", "http": "127.0.0.1:7652", "profile": "127.0.0.1:7653",
 }
 
 // sampleOf is a value that a setting can have: its default, if that is one.
@@ -54,10 +58,10 @@ func eachSetting(visit func(*pflag.Flag)) {
 	})
 }
 
-const exampleHead = `# Settings of 'leasemq broker'. It reads this file as ` + usualConfig + `, or where --config or
-# LEASEMQ_CONFIG says; flags, and variables like LEASEMQ_LOG_LEVEL, count more. Lines that begin with # do nothing:
-# remove the # of a setting to change it. 'leasemq config check' finds mistakes, and 'leasemq config show' tells what
-# is in force. What has "SIGHUP" changes when a running broker gets that signal, the rest at its next start.
+const exampleHead = `# Settings of 'leasemq broker'. The broker reads ` + usualConfig + `, or the file given by --config
+# or LEASEMQ_CONFIG. Flags, and variables such as LEASEMQ_LOG_LEVEL, override the file. To change a setting, remove
+# the # in front of it. 'leasemq config check' finds mistakes, and 'leasemq config show' prints the effective settings.
+# Settings marked "SIGHUP" change when the running broker receives that signal. The others change at the next start.
 `
 
 // exampleConfig is a configuration file with every setting.
@@ -68,7 +72,7 @@ func exampleConfig() string {
 		b.WriteByte('\n')
 		about := settings.PurposeOf(f) + ". Possible: " + possibleOf(f)
 		if f.Name == "limit" {
-			about = "how many there may be of something: see Limits in docs/OPERATIONS.md"
+			about = "limits on the broker's resources; see docs/reference/limits.md"
 		} else if usual := settings.DefaultOf(f); usual != "" {
 			about += ". Default: " + usual
 		}

@@ -30,7 +30,8 @@ func isTerminal(w any) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-const askHelp = "At a terminal it asks while messages would be lost that somebody may need; --yes answers, and scripts are not asked."
+const askHelp = `At a terminal, the command asks for confirmation if messages would be lost. --yes skips the
+question, and scripts are never asked.`
 
 // afterQuestion is asks for a command that takes messages away. lost says which; nothing: there is no question.
 func (a *app) afterQuestion(
@@ -38,7 +39,7 @@ func (a *app) afterQuestion(
 	f func(ctx context.Context, c *client.Client, name string) error,
 ) func(*cobra.Command, []string) error {
 	var yes bool
-	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
+	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	verb := c.Name()
 	return a.connects(func(ctx context.Context, c *client.Client, args []string) error {
 		name := args[0]
@@ -100,21 +101,25 @@ func lostOfTopic(ctx context.Context, c *client.Client, topic string) (string, e
 		}
 	}
 	var needed []string
+	hidden := 0
 	for i := range rows {
-		delayed = rows[i].Delayed // of the topic: the same in each row
+		delayed, hidden = rows[i].Delayed, rows[i].HiddenGroups // of the topic: the same in each row
 		if rows[i].Open > 0 {
 			needed = append(needed, fmt.Sprintf("%s (%s)", rows[i].Group, openOf(rows[i])))
 		}
 	}
-	if messages+delayed == 0 {
+	if messages+delayed == 0 && len(needed)+hidden == 0 {
 		return "", nil
 	}
 	text := fmt.Sprintf("%s has %s", topic, counted(messages, "message"))
 	if delayed > 0 {
-		text += fmt.Sprintf(", and %d that are not visible yet", delayed)
+		text += fmt.Sprintf(", and %d delayed", delayed)
 	}
 	if len(needed) > 0 {
-		text += "; not settled yet by " + strings.Join(needed, ", ")
+		text += "; not done yet in " + strings.Join(needed, ", ")
+	}
+	if hidden > 0 {
+		text += "; it is read by " + hiddenGroupsText(hidden)
 	}
 	return text + ".", nil
 }
@@ -140,7 +145,7 @@ func lostOfGroup(ctx context.Context, c *client.Client, group string) (string, e
 	if sum.Open == 1 {
 		noun = "message"
 	}
-	return fmt.Sprintf("%s has not settled %s %s of %s.", group, openOf(sum), noun, counted(topics, "topic")), nil
+	return fmt.Sprintf("%s has not finished %s %s of %s.", group, openOf(sum), noun, counted(topics, "topic")), nil
 }
 
 // openOf is how many messages a group has not settled, in words.

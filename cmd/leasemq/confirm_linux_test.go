@@ -78,9 +78,9 @@ func TestDeletionAsksAtTheTerminal(t *testing.T) {
 		args  string
 		asked string
 	}{
-		{"topic purge t", "t has 3 messages, and 1 that are not visible yet; not settled yet by billing (2). purge topic t? [y/N]"},
-		{"topic delete t", "t has 3 messages, and 1 that are not visible yet; not settled yet by billing (2). delete topic t? [y/N]"},
-		{"group delete billing", "billing has not settled 2 messages of 1 topic. delete group billing? [y/N]"},
+		{"topic purge t", "t has 3 messages, and 1 delayed; not done yet in billing (2). purge topic t? [y/N]"},
+		{"topic delete t", "t has 3 messages, and 1 delayed; not done yet in billing (2). delete topic t? [y/N]"},
+		{"group delete billing", "billing has not finished 2 messages of 1 topic. delete group billing? [y/N]"},
 	} {
 		args := strings.Fields(x.args)
 		for _, answer := range []string{"\n", "n\n", "what\n"} {

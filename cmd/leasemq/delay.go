@@ -24,24 +24,28 @@ type delayFlags struct {
 	invisible   time.Duration
 }
 
-const atHelp = "`TIME` at which they become visible: " + momentHelp
+const atHelp = "`TIME` at which to deliver: " + momentHelp
 
 // longPast is how old a time must be for a word about it: a script may have taken it a moment ago.
 const longPast = time.Minute
 
 func (f *delayFlags) add(c *cobra.Command) {
 	flags := c.Flags()
-	f.addDelay(c, "time after which they become visible")
+	f.addDelay(c, "delay before the messages become ready")
 	f.addAt(c)
-	flags.Func("delay-level", "`LEVEL` of the time after which they become visible: 1 to 18 for 1s 5s 10s 30s 1m 2m ... 10m 20m 30m 1h 2h", func(s string) (err error) {
-		if f.level, err = strconv.Atoi(s); err != nil || f.level < 1 || f.level > client.DelayLevels {
-			err = fmt.Errorf("1 to %d are legal", client.DelayLevels)
-		}
-		return err
-	})
-	flags.Var((*duration)(&f.startWithin), "start-within", "`TIME` for which they are worth starting: a group that has not begun by then has a dead letter")
+	flags.Func("delay-level", "delay as a `LEVEL` from 1 to 18, for 1s 5s 10s 30s 1m 2m ... 10m 20m 30m 1h 2h",
+		func(s string) (err error) {
+			if f.level, err = strconv.Atoi(s); err != nil || f.level < 1 || f.level > client.DelayLevels {
+				err = fmt.Errorf("1 to %d are legal", client.DelayLevels)
+			}
+			return err
+		})
+	flags.Var((*duration)(&f.startWithin), "start-within",
+		"`TIME` within which a job must start; otherwise it becomes a dead letter of that group")
 	c.Flags().Lookup("start-within").DefValue = ""
-	flags.Var((*duration)(&f.invisible), "invisible", "`TIME` that their leases last, at most what each group allows: how long the job takes, with a margin (default: each group's)")
+	flags.Var((*duration)(&f.invisible), "invisible",
+		"lease `TIME` of these messages, up to each group's maximum; use the job's duration plus a margin (default: "+
+			"the group's)")
 	c.Flags().Lookup("invisible").DefValue = ""
 	c.MarkFlagsMutuallyExclusive("delay", "at", "delay-level")
 }
@@ -79,7 +83,8 @@ func (f *delayFlags) addAt(c *cobra.Command) {
 		}
 		understood := f.at.In(now.Location()).Format(time.RFC3339)
 		if now.Sub(f.at) > longPast {
-			fmt.Fprintf(c.ErrOrStderr(), "leasemq: --at %s is %s, which is past: visible at once\n", s, understood)
+			fmt.Fprintf(c.ErrOrStderr(), "leasemq: --at %s is %s, which is past: the message is ready at once\n",
+				s, understood)
 		} else if !strings.Contains(s, "-") && strings.Contains(s, ":") { // no day was named
 			fmt.Fprintf(c.ErrOrStderr(), "leasemq: --at %s is %s\n", s, understood)
 		}
@@ -101,7 +106,7 @@ func (f *delayFlags) of(m *client.Message) {
 func (a *app) delayCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "delay",
-		Short: "Look at, take back and move messages that are not visible yet",
+		Short: "List, recall and reschedule delayed messages",
 		Args:  onlyCommands, RunE: needsSubcommand,
 	}
 	c.AddCommand(a.delayStats(), a.delayList(), a.delayRecall(), a.delayReschedule())
@@ -111,11 +116,12 @@ func (a *app) delayCommand() *cobra.Command {
 func (a *app) delayStats() *cobra.Command {
 	return &cobra.Command{
 		Use:   "stats",
-		Short: "Print what the broker counts of delayed messages",
-		Long: `Prints the broker's figures of delayed messages, those of stats that begin with delay_.
+		Short: "Print the metrics of delayed messages",
+		Long: `Prints the metrics of 'leasemq stats' whose names start with delay_. These matter most:
 
-delay_overdue_ms is how late the oldest message is that should be visible and is not; delay_error_within_N_ms counts the delivered ones that
-became visible within so many milliseconds of their time; delay_loops_live is 1 while the loop that delivers is well.`,
+  delay_overdue_ms         how late the oldest message is that is due but still delayed
+  delay_error_within_N_ms  number of messages that became ready within N ms of their due time
+  delay_loops_live         1 while the loop that delivers delayed messages is healthy`,
 		Args: noArguments,
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
 			stats, err := c.Stats(ctx)
@@ -148,7 +154,7 @@ func (a *app) delayList() *cobra.Command {
 	c := &cobra.Command{
 		Use:     "list --topic T",
 		Aliases: []string{"ls"},
-		Short:   "List messages that are not visible yet, the first due first",
+		Short:   "List delayed messages, earliest due time first",
 		Args:    noArguments,
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
 			pages, rows := c.DelayedPages(topic, from), []delayedRow{}
@@ -168,23 +174,23 @@ func (a *app) delayList() *cobra.Command {
 			err := a.print(rows, func(w io.Writer) {
 				fmt.Fprintln(w, "ID\tDUE\tIN\tQUEUE\tBYTES\tKEY")
 				for _, r := range rows {
-					fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%s\n", r.ID, r.Due.Format(time.RFC3339Nano), time.Until(r.Due).Round(time.Second), r.Queue, r.Bytes, r.Key+string(r.KeyBase64))
+					fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%s\n", r.ID, r.Due.Format(time.RFC3339Nano), time.Until(r.Due).Round(time.Second), r.Queue, r.Bytes, escaped(r.Key+string(r.KeyBase64)))
 				}
 			})
 			if err == nil {
-				a.note("%d of %s of %s", len(rows), counted(pages.Pending, "pending message"), topic)
+				a.note("%d of %s of %s", len(rows), counted(pages.Pending, "delayed message"), topic)
 			}
 			return err
 		}),
 	}
 	c.Flags().StringVar(&topic, "topic", "", "topic of the messages")
-	c.Flags().Func("from", "due at that `TIME` or later: "+momentHelp, func(s string) (err error) {
+	c.Flags().Func("from", "show only messages due at or after this `TIME`: "+momentHelp, func(s string) (err error) {
 		if s != "" {
 			from, err = parseMoment(s, time.Now())
 		}
 		return err
 	})
-	c.Flags().IntVar(&most, "max", 100, "messages at most")
+	c.Flags().IntVar(&most, "max", 100, "maximum number of messages to show")
 	c.MarkFlagRequired("topic")
 	return c
 }
@@ -203,9 +209,10 @@ func (a *app) delayRecall() *cobra.Command {
 	var topic string
 	c := &cobra.Command{
 		Use:   "recall --topic T ID...",
-		Short: "Take back messages that are not visible yet",
-		Long: `Takes back the messages that send --delay and delay list have named. For each it prints what became of it: recalled; or delivered, with time, queue and
-offset, when it was too late. The exit code is 1 if one was not recalled.`,
+		Short: "Recall delayed messages, so that they are never delivered",
+		Long: `Recalls delayed messages by the IDs that 'leasemq send --delay' and 'leasemq delay list' print. For
+each message the command prints "recalled", or the time, queue and offset of its delivery if it was
+too late. The exit code is 1 if any message was not recalled.`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			return a.runRecall(ctx, c, topic, args)
@@ -273,9 +280,9 @@ func (a *app) delayReschedule() *cobra.Command {
 	var f delayFlags
 	c := &cobra.Command{
 		Use:   "reschedule --topic T ID (--delay D | --at TIME)",
-		Short: "Have a message become visible at another time",
-		Long:  "Has a message that is not visible yet become visible at another time, and prints its new name: the old one is void.",
-		Args:  oneArgument("the name of a message, as delay list shows it"),
+		Short: "Change the due time of a delayed message",
+		Long:  "Changes the due time of a delayed message and prints its new ID. The old ID is no longer valid.",
+		Args:  oneArgument("the ID of a delayed message, as delay list shows it"),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			id, err := client.ParseDelayedID(args[0])
 			if err != nil {
@@ -293,7 +300,7 @@ func (a *app) delayReschedule() *cobra.Command {
 		}),
 	}
 	c.Flags().StringVar(&topic, "topic", "", "topic of the message")
-	f.addDelay(c, "time from now after which it becomes visible")
+	f.addDelay(c, "new delay, counted from now")
 	f.addAt(c)
 	c.MarkFlagRequired("topic")
 	c.MarkFlagsMutuallyExclusive("delay", "at")

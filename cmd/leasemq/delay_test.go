@@ -51,7 +51,7 @@ func TestDelayedMessagesFromTheShell(t *testing.T) {
 		}
 	}
 	same(hour, level, day, week)
-	if r := at(t, b, "", "delay", "list", "--topic", "t", "--max", "1"); !strings.Contains(r.stdout, hour) || !strings.Contains(r.stderr, "1 of 4 pending messages of t") {
+	if r := at(t, b, "", "delay", "list", "--topic", "t", "--max", "1"); !strings.Contains(r.stdout, hour) || !strings.Contains(r.stderr, "1 of 4 delayed messages of t") {
 		t.Errorf("%s %s", r.stdout, r.stderr)
 	}
 
@@ -69,8 +69,8 @@ func TestDelayedMessagesFromTheShell(t *testing.T) {
 		code int
 		says string // on both outputs together
 	}{
-		{"delay recall --topic t " + level, exitError, "NOT_PENDING: The delayed message is not pending under this handle any more"},
-		{"delay recall --topic t " + hour, exitError, "it was recalled, rescheduled"},
+		{"delay recall --topic t " + level, exitError, "NOT_PENDING: The delayed message was recalled or rescheduled"},
+		{"delay recall --topic t " + hour, exitError, "was recalled or rescheduled"},
 		{"delay reschedule --delay 1s --topic t " + level, exitError, "leasemq: RESCHEDULE: NOT_PENDING: The delayed"},
 		{"delay recall --topic other " + week, exitError, "INVALID"},
 		{"delay recall --topic t " + week[:len(week)-1] + "f", exitError, "HANDLE_NOT_FOUND"},
@@ -172,7 +172,7 @@ func TestUnixSecondsFromTheShell(t *testing.T) {
 	}
 	for _, args := range [][]string{{"send", "--topic", "t"}, {"delay", "reschedule", "--topic", "t", id}} {
 		for typed, understood := range map[string]string{"2020-01-01T12:00:00Z": "2020-01-01T", "1600000000": "2020-09-13T"} {
-			if r := at(t, b, "x\n", append(args, "--at", typed)...); !strings.Contains(r.stderr, "--at "+typed+" is "+understood) || !strings.Contains(r.stderr, "visible at once") {
+			if r := at(t, b, "x\n", append(args, "--at", typed)...); !strings.Contains(r.stderr, "--at "+typed+" is "+understood) || !strings.Contains(r.stderr, "ready at once") {
 				t.Errorf("%v --at %s says %q", args, typed, r.stderr)
 			}
 			if args[0] == "delay" {
@@ -197,7 +197,7 @@ func TestNamesThatCannotBePrinted(t *testing.T) {
 	nobody.Close()
 	var stderr strings.Builder
 	code := run(context.Background(), []string{"send", "--topic", "t", "--delay", "1h", "--addr", b.Addr, "x"}, nil, stdout, &stderr)
-	if code != exitError || strings.Count(stderr.String(), "could not be printed; delay list has them") != 1 {
+	if code != exitError || strings.Count(stderr.String(), "could not be printed; delay list shows them") != 1 {
 		t.Errorf("exit code %d, %s", code, stderr.String())
 	}
 }

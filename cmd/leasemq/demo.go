@@ -18,44 +18,52 @@ import (
 
 func (a *app) demoCommand() *cobra.Command {
 	fsync, io := oneOf("always", "interval", "never"), oneOf("auto", "mapped", "staged")
-	act := oneOf("all", "crash", "workers")
+	act := oneOf("all", "crash", "workers", "cluster")
 	var traffic time.Duration
 	c := &cobra.Command{
 		Use:   "demo",
-		Short: "Watch a broker lose nothing when it is killed, and workers hand over when they die",
-		Long: `Two acts, each with a broker of its own in a temporary directory, over TCP.
+		Short: "Demonstrate recovery from a killed broker, dead workers and a lost leader",
+		Long: `Runs three demonstrations, called acts. Each starts its own brokers in a temporary directory.
 
-crash: sends, pops and acks, kills the broker with kill -9 in the middle, starts it again, and adds up what was promised
-and what came.
+The act "crash" sends, pops and acks messages. Halfway through, it kills the broker with kill -9 and
+restarts it. It then checks that every confirmed message was delivered.
 
-workers: three worker processes take jobs under leases of 6 hours. One has its connection reset, makes another one, and is
-then killed with kill -9 in the middle of its jobs. One is frozen with SIGSTOP and goes on when it is long lost, one leaves
-in order. Tells how long it took each time until their jobs ran elsewhere, and what became of the frozen one's late acks.
+The act "workers" starts three worker processes that take jobs under 6-hour leases. The first worker
+has its connection reset, reconnects, and is then killed with kill -9. The second is frozen with
+SIGSTOP, and resumes after its session has ended. The third shuts down gracefully. The act reports
+how soon other workers got the jobs, and what happened to the frozen worker's late acks.
 
-Exits with 1 if a figure is not as it must be.`,
+The act "cluster" starts a cluster of three brokers and kills its leader under load. It reports how
+soon another node answered, and checks that nothing was lost and that running jobs went on.
+
+The exit code is 1 if a result violates a guarantee.`,
 		Args: noArguments,
 		RunE: a.does(whileRead(func(ctx context.Context, _ []string) error {
 			brokerArgs := []string{"--fsync", fsync.value, "--io", io.value}
-			if act.value != "workers" {
-				if err := a.runCrashAct(ctx, traffic, brokerArgs); err != nil {
-					return err
-				}
+			var err error
+			plays := func(name string) bool { return err == nil && (act.value == "all" || act.value == name) }
+			if plays("crash") {
+				err = a.runCrashAct(ctx, traffic, brokerArgs)
 			}
-			if act.value != "crash" {
-				return a.runWorkersAct(ctx, brokerArgs)
+			if plays("workers") {
+				err = a.runWorkersAct(ctx, brokerArgs)
 			}
-			return nil
+			if plays("cluster") {
+				err = a.runClusterAct(ctx)
+			}
+			return err
 		})),
 	}
-	c.Flags().Var(&fsync, "fsync", "of the broker")
-	c.Flags().Var(&io, "io", "of the broker")
-	c.Flags().Var(&act, "act", "which to play")
-	durationVar(c.Flags(), &traffic, "duration", 8*time.Second, "of the traffic of the crash act, half of it before the kill")
+	c.Flags().Var(&fsync, "fsync", "flush policy of the broker; a cluster always flushes")
+	c.Flags().Var(&io, "io", "how the broker writes its log")
+	c.Flags().Var(&act, "act", "act to run")
+	durationVar(c.Flags(), &traffic, "duration", 8*time.Second,
+		"duration of the crash act's traffic; the broker is killed halfway through")
 	return c
 }
 
 // errBrokenPromise is the error of a demo whose figures are not as they must be.
-var errBrokenPromise = errors.New("the broker broke a promise: see the figures that are marked")
+var errBrokenPromise = errors.New("the broker violated a guarantee: see the marked results")
 
 // play runs an act in a directory of its own, with a voice for what happens on the way, and then shows the act's
 // report. What is measured does not wait for whoever listens.
@@ -142,14 +150,14 @@ func workersTable(w io.Writer, r *bench.HandoverReport) {
 	row("connection reset: jobs that went on", "%d of %d\t%s", r.Cut.Settled, r.Cut.Jobs, must(!r.Cut.Lost()))
 	handed("killed with -9: jobs elsewhere after", &r.Killed)
 	handed("frozen: jobs elsewhere after", &r.Frozen)
-	handed("left in order: jobs elsewhere after", &r.Left)
-	row("frozen, going on: handlers cancelled", "%d\t%s", r.Cancelled, must(r.Cancelled > 0))
+	handed("graceful shutdown: jobs elsewhere after", &r.Left)
+	row("frozen, then resumed: handlers cancelled", "%d\t%s", r.Cancelled, must(r.Cancelled > 0))
 	row("  because", "%s", strings.TrimPrefix(r.CancelWhy, "leasemq: "))
-	row("frozen, going on: late acks refused", "%d\t%s", r.Refused, must(r.Refused > 0))
+	row("frozen, then resumed: late acks refused", "%d\t%s", r.Refused, must(r.Refused > 0))
 	row("  because", "%s", strings.TrimPrefix(r.RefuseWhy, "leasemq: "))
-	row("frozen, going on: late acks taken", "%d\t%s", r.LateTaken, must(r.LateTaken == 0))
+	row("frozen, then resumed: late acks accepted", "%d\t%s", r.LateTaken, must(r.LateTaken == 0))
 	row("lost", "%d\t%s", r.Lost, must(r.Lost == 0))
-	row("settled twice", "%d\t%s", r.Twice, must(r.Twice == 0))
+	row("done twice", "%d\t%s", r.Twice, must(r.Twice == 0))
 }
 
 func crashTable(w io.Writer, r *bench.CrashReport) {
@@ -169,7 +177,7 @@ func crashTable(w io.Writer, r *bench.CrashReport) {
 	row("delivered again before an ack", "%d", r.Again)
 	zero("lost", r.Lost)
 	zero("delivered again although acked", r.AfterAck)
-	zero("one lease given out twice", r.TwiceGranted)
+	zero("one lease granted twice", r.TwiceGranted)
 	zero("never sent, or damaged", r.Phantoms+r.Damaged)
 	row("messages/s", "%.0f, over %.1f s with an outage of %.2f s", r.MessagesPerS, r.Seconds, r.OutageS)
 	row("end to end p50", "%.1f ms", r.P50/1000)

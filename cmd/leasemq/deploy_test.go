@@ -9,8 +9,10 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -129,6 +131,7 @@ func TestManualPages(t *testing.T) {
 func TestTimeToStop(t *testing.T) {
 	for path, setting := range map[string]string{
 		"package/leasemq.service": `(?m)^TimeoutStopSec=(\d+)$`, "kubernetes.yaml": `(?m)^ +terminationGracePeriodSeconds: (\d+)$`,
+		"kubernetes-cluster.yaml": `(?m)^ +terminationGracePeriodSeconds: (\d+)$`,
 	} {
 		text, err := os.ReadFile("../../deploy/" + path)
 		if err != nil {
@@ -181,5 +184,98 @@ func TestKubernetesSettings(t *testing.T) {
 	}
 	if r := leasemq(t, nil, "config", "check"); r.code != exitOK || r.stderr != "" {
 		t.Errorf("exit code %d, %s", r.code, r.stderr)
+	}
+}
+
+// A cluster IP refuses connections while no pod is ready, and clients take a refusal as proof that the broker is down.
+func TestKubernetesServiceIsHeadless(t *testing.T) {
+	services := 0
+	for document := range strings.SplitSeq(read(t, "../../deploy/kubernetes.yaml"), "\n---\n") {
+		var object struct {
+			Kind string
+			Spec struct {
+				ClusterIP string `yaml:"clusterIP"`
+				NotReady  bool   `yaml:"publishNotReadyAddresses"`
+			}
+		}
+		if err := yaml.Unmarshal([]byte(document), &object); err != nil {
+			t.Fatal(err)
+		}
+		if object.Kind != "Service" {
+			continue
+		}
+		if services++; object.Spec.ClusterIP != "None" || !object.Spec.NotReady {
+			t.Errorf("a Service has %+v", object.Spec)
+		}
+	}
+	if services == 0 {
+		t.Error("there is no Service")
+	}
+}
+
+// unitValues returns the values of a key in the systemd unit.
+func unitValues(t *testing.T, key string) (values []string) {
+	t.Helper()
+	for line := range strings.Lines(read(t, "../../deploy/package/leasemq.service")) {
+		if value, ok := strings.CutPrefix(strings.TrimSpace(line), key+"="); ok {
+			values = append(values, value)
+		}
+	}
+	return values
+}
+
+// runUnitCommand runs a leasemq command of the systemd unit with another configuration file.
+func runUnitCommand(t *testing.T, line, config string) result {
+	t.Helper()
+	args, ok := strings.CutPrefix(strings.ReplaceAll(line, usualConfig, writeConfig(t, config)), "/usr/bin/leasemq ")
+	if !ok {
+		t.Fatalf("%q does not run leasemq", line)
+	}
+	return leasemq(t, nil, strings.Fields(args)...)
+}
+
+func TestSystemdReloadFailsForARefusedConfiguration(t *testing.T) {
+	check := unitValues(t, "ExecReload")[0]
+	for config, want := range map[string]int{
+		"retention: 1h\n": exitOK,
+		"retention: 1\n":  exitUsage,
+		"tls-listen: 127.0.0.1:0\ntls-cert: /missing\ntls-key: /missing\n": exitUsage,
+	} {
+		if r := runUnitCommand(t, check, config); r.code != want {
+			t.Errorf("%q: %+v, want exit code %d", config, r, want)
+		}
+	}
+}
+
+func TestSystemdRestartsACrashButNotAConfigurationError(t *testing.T) {
+	final := unitValues(t, "RestartPreventExitStatus")
+	if r := runUnitCommand(t, unitValues(t, "ExecStart")[0], "retention: 1\n"); !slices.Contains(final, strconv.Itoa(r.code)) {
+		t.Errorf("a mistake gives exit code %d, and the unit is restarted unless it is one of %v", r.code, final)
+	}
+
+	number := func(key string) int {
+		n, err := strconv.Atoi(strings.Join(unitValues(t, key), ""))
+		if err != nil {
+			t.Fatalf("%s: %v", key, err)
+		}
+		return n
+	}
+	if number("StartLimitBurst")*number("RestartSec") >= number("StartLimitIntervalSec") {
+		t.Error("a start that keeps failing never reaches the start limit")
+	}
+
+	for _, pair := range unitValues(t, "Environment") {
+		name, value, _ := strings.Cut(pair, "=")
+		t.Setenv(name, value)
+	}
+	t.Chdir(t.TempDir()) // for a core dump
+	c, log, _, _ := loggingBroker(t)
+	if err := c.Process.Signal(syscall.SIGABRT); err != nil { // the runtime ends as it does after a panic
+		t.Fatal(err)
+	}
+	io.Copy(io.Discard, log)
+	c.Wait()
+	if code := c.ProcessState.ExitCode(); slices.Contains(final, strconv.Itoa(code)) {
+		t.Errorf("a crash gives exit code %d, after which the unit is not restarted", code)
 	}
 }

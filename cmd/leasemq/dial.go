@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 const (
@@ -53,8 +55,10 @@ func (a *app) dialOnce(ctx context.Context) (*client.Client, error) {
 		}
 		// A broker that starts tries for a moment whether it can listen: whoever meets that is reset. One that stops says
 		// so, or closes the connection if it is one of TLS.
+		// A node of a cluster says INTERNAL instead.
+		status, refused := errors.AsType[*client.StatusError](err)
 		mayStart := errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ECONNRESET) ||
-			errors.Is(err, client.ErrDraining) || errors.Is(err, io.EOF)
+			errors.Is(err, client.ErrDraining) || errors.Is(err, io.EOF) || refused && status.Status == protocol.Internal
 		if !mayStart || time.Since(began) > startPatience {
 			return nil, a.noBroker(err)
 		}
@@ -72,11 +76,17 @@ func (a *app) dialOnce(ctx context.Context) (*client.Client, error) {
 
 // clientOptions are those of each client of a command.
 func (a *app) clientOptions(secured *tls.Config, info string) client.Options {
-	return client.Options{Login: a.loginOver(secured), TLS: secured, ClientInfo: info, Logger: slog.New(slog.DiscardHandler)}
+	logger := cmp.Or(a.clientLog, slog.New(slog.DiscardHandler))
+	return client.Options{
+		Login: a.loginOver(secured), OnLoginRefused: a.onLoginRefused, TLS: secured, ClientInfo: info, Logger: logger,
+	}
 }
 
 // noBroker says why there is no connection, and how to start a broker that is missing.
 func (a *app) noBroker(err error) error {
+	if strings.Contains(string(a.addr), ",") && noNodeAnswered(err) {
+		return fmt.Errorf("no node at %s has answered: %w. %s", a.addr, err, needsMajority)
+	}
 	if errors.Is(err, syscall.ECONNREFUSED) {
 		listen := string(a.addr)
 		if strings.HasPrefix(listen, ":") { // which is this machine for a client, and all the world for a broker
@@ -96,7 +106,23 @@ func (a *app) noBroker(err error) error {
 		return fmt.Errorf("broker at %s: %w", a.addr, err)
 	}
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded) {
-		return fmt.Errorf("what listens at %s has not answered within %v (--timeout): a broker that hangs, or something else than a broker: %w", a.addr, a.timeout, err)
+		return fmt.Errorf(
+			"the server at %s has not answered within %v (--timeout); it may be a broker that hangs, or "+
+				"another program: %w",
+			a.addr, a.timeout, err)
 	}
-	return fmt.Errorf("what listens at %s does not answer as a leasemq broker: %w", a.addr, err)
+	err = fmt.Errorf("the server at %s does not answer as a leasemq broker: %w", a.addr, err)
+	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
+		return fmt.Errorf("%w. %s", err, needsMajority)
+	}
+	return err
+}
+
+const needsMajority = "A cluster answers only while most of its nodes run and reach each other; their logs say what is missing"
+
+// noNodeAnswered reports whether err is made of the errors of all addresses, and not of one broker's refusal.
+func noNodeAnswered(err error) bool {
+	_, refused := errors.AsType[*client.StatusError](err)
+	_, insecure := errors.AsType[*client.TLSError](err)
+	return !refused && !insecure
 }

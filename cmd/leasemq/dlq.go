@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"time"
 
@@ -9,21 +8,46 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/plaintext"
+	"github.com/leasemq/leasemq/internal/summary"
 )
 
 func (a *app) dlqCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "dlq",
-		Short: "List, show, retry and drop dead letters: messages that a group has given up",
-		Long: `A message that a group has tried too often, or whose consumer has rejected it, is a dead letter of that group: the group does not
-get it any more, until it is retried. Other groups notice nothing.`,
+		Short: "List, show, retry and drop dead letters",
+		Long: `A message becomes a dead letter of a group when it has used up its attempts, or when a consumer
+rejects it. The group does not receive the message again unless you retry it. Other groups are not
+affected.`,
 		Args: onlyCommands, RunE: needsSubcommand,
 	}
-	c.AddCommand(a.dlqList(), a.dlqShow(), a.dlqHandle(retryDead), a.dlqHandle(dropDead))
+	c.AddCommand(a.dlqList(deadJobs), a.dlqShow(), a.dlqHandle(retryDead), a.dlqHandle(dropDead))
 	return c
 }
 
-// deadFlags say which dead letters are meant.
+// jobState holds what differs between the commands for dead letters, for retrying jobs and for open jobs.
+type jobState struct {
+	noun    string // for one job
+	gone    string // what a job is that has left the state
+	command string // that has the subcommand list
+	list    summary.List
+	// aged is the help of the age filters. Its placeholder is older for --older-than, and "less" for --newer-than.
+	aged, older string
+}
+
+var deadJobs = &jobState{
+	noun: "dead letter", gone: "no longer dead letters", command: "dlq", list: summary.DeadJobs,
+	aged: "messages that have been dead for %s than this", older: "longer",
+}
+
+// matching says how many jobs of a group match a filter.
+func (s *jobState) matching(n uint64, group string) string {
+	if n == 1 {
+		return fmt.Sprintf("1 %s of %s matches", s.noun, group)
+	}
+	return fmt.Sprintf("%s of %s match", counted(n, s.noun), group)
+}
+
+// deadFlags say which dead letters or retrying jobs are meant.
 type deadFlags struct {
 	group        string
 	topic        string
@@ -39,17 +63,15 @@ type deadFlags struct {
 // deadFilters are the flags that leave dead letters out.
 var deadFilters = []string{"topic", "error", "kind", "key", "id", "older-than", "newer-than"}
 
-func (f *deadFlags) add(c *cobra.Command) {
-	flags := c.Flags()
-	flags.StringVar(&f.group, "group", "", "group whose dead letters are meant")
-	c.MarkFlagRequired("group")
-	flags.StringVar(&f.topic, "topic", "", "only those of this topic")
-	flags.StringVar(&f.text, "error", "", "only those with this `TEXT` in their last error")
-	flags.StringVar(&f.kind, "kind", "", "only those with this `KIND` of error, as list shows it")
-	flags.StringVar(&f.key, "key", "", "only those with this key")
-	flags.StringVar(&f.id, "id", "", "only the message with this `ID`")
-	durationVar(flags, &f.older, "older-than", 0, "only those that have been dead for longer")
-	durationVar(flags, &f.newer, "newer-than", 0, "only those that have been dead for less time")
+func (f *deadFlags) addFilters(c *cobra.Command, of *jobState) {
+	flags, selects := c.Flags(), "select "+of.noun+"s "
+	flags.StringVar(&f.topic, "topic", "", selects+"of this topic")
+	flags.StringVar(&f.text, "error", "", selects+"whose last error contains this `TEXT`")
+	flags.StringVar(&f.kind, "kind", "", selects+"with this `KIND` of error, as '"+of.command+" list' shows it")
+	flags.StringVar(&f.key, "key", "", selects+"with this key")
+	flags.StringVar(&f.id, "id", "", "select the message with this `ID`")
+	durationVar(flags, &f.older, "older-than", 0, "select "+fmt.Sprintf(of.aged, of.older))
+	durationVar(flags, &f.newer, "newer-than", 0, "select "+fmt.Sprintf(of.aged, "less"))
 }
 
 // check refuses filters without a value, as a script has them from a variable that it has not set: all would be meant.
@@ -60,7 +82,7 @@ func (f *deadFlags) check(c *cobra.Command) error {
 			continue
 		}
 		if value := flag.Value.String(); value == "" || value == "0s" {
-			return usageError{fmt.Errorf("--%s is there without a value", name)}
+			return usageError{fmt.Errorf("--%s needs a value", name)}
 		}
 		f.narrowed = true
 	}
@@ -105,5 +127,3 @@ func shownMoment(t time.Time) string {
 	}
 	return t.Format(time.DateTime)
 }
-
-var errAllMeant = errors.New("that means all dead letters of the group: name a filter, as in --error TEXT, or say --everything")

@@ -153,22 +153,22 @@ func TestWrongDeadLetterCommands(t *testing.T) {
 		code int
 		says string
 	}{
-		{"list", exitUsage, `"group" not set`},
+		{"drop --everything", exitUsage, `"group" not set`},
 		{"list billing", exitUsage, "did you mean --group billing?"},
 		{"list --group biling", exitError, "did you mean billing?"},
 		{"list --group billing --topic nowhere", exitError, "TOPIC_NOT_FOUND"},
-		{"list --group billing --kind 12", exitUsage, "not the kind of an error"},
+		{"list --group billing --kind 12", exitUsage, "invalid error kind"},
 		{"list --group billing --older-than 5", exitUsage, "a duration like"},
-		{"list --group billing --older-than 0s", exitUsage, "--older-than is there without a value"},
+		{"list --group billing --older-than 0s", exitUsage, "--older-than needs a value"},
 		{"list --group billing --id x", exitUsage, "x"},
 		{"retry --group billing", exitUsage, "--everything"},
-		{"retry --group billing --error=", exitUsage, "--error is there without a value"},
-		{"drop --group billing --topic orders --error=", exitUsage, "--error is there without a value"},
+		{"retry --group billing --error=", exitUsage, "--error needs a value"},
+		{"drop --group billing --topic orders --error=", exitUsage, "--error needs a value"},
 		{"drop --group billing", exitUsage, "--everything"},
 		{"drop --group billing --everything --to refunds", exitUsage, "unknown flag: --to"},
-		{"retry --group billing --everything --to=", exitUsage, "--to is there without a value"},
+		{"retry --group billing --everything --to=", exitUsage, "--to needs a value"},
 		{"retry --group billing --everything --to nowhere", exitError, "nowhere"},
-		{"retry --group billing --everything --rate 0", exitUsage, "at least 1 a second"},
+		{"retry --group billing --everything --rate 0", exitUsage, "at least 1 per second"},
 		{"retry --group billing --everything --rate fast", exitUsage, "a whole number"},
 		{"retry --group nobody --everything", exitError, "GROUP_NOT_FOUND"},
 		{"show --group billing", exitUsage, "arg"},
@@ -176,7 +176,7 @@ func TestWrongDeadLetterCommands(t *testing.T) {
 		{"show --group nobody " + id, exitError, "GROUP_NOT_FOUND"},
 	} {
 		r := leasemq(t, nil, append(strings.Fields("dlq "+x.args), "--addr", b.Addr)...)
-		if r.code != x.code || !strings.Contains(r.stderr, x.says) || strings.Contains(r.stderr, "does the rest") {
+		if r.code != x.code || !strings.Contains(r.stderr, x.says) || strings.Contains(r.stderr, "process the rest") {
 			t.Errorf("dlq %s: exit code %d, %s", x.args, r.code, r.stderr)
 		}
 	}
@@ -208,7 +208,7 @@ func TestInterruptedRetry(t *testing.T) {
 	if want := fmt.Sprintf("retried %d of 2000 dead letters of billing\n", 2000-left); code != exitError || stdout.String() != want || left == 0 {
 		t.Errorf("exit code %d, %q, want %q", code, stdout.String(), want)
 	}
-	if want := "2000 dead letters of billing match\nthe same command does the rest\nleasemq: interrupted\n"; stderr.String() != want {
+	if want := "2000 dead letters of billing match\nrun the same command again to process the rest\nleasemq: interrupted\n"; stderr.String() != want {
 		t.Errorf("%q", stderr.String())
 	}
 	if got := at(t, b, "", command...).stdout; got != fmt.Sprintf("retried %d of %d dead letters of billing\n", left, left) {

@@ -10,33 +10,43 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/summary"
 )
 
-// deadAction is what retry and drop have of their own.
-type deadAction struct {
+// jobAction describes a command that changes all jobs that match a filter.
+type jobAction struct {
+	of         *jobState
 	verb, done string
 	short      string
 	long       string
-	call       func(*client.Client, context.Context, string, client.DeadQuery, client.DeadOptions) (client.DeadResult, error)
+	question   string // is asked at a terminal before anything is changed, unless it is empty
+	call       summary.Change
+	after      func(context.Context, *app, *client.Client, *handleFlags) // prints remarks after a success; may be nil
 }
 
 var (
-	retryDead = deadAction{
-		verb: "retry", done: "retried", call: (*client.Client).RetryDead,
-		short: "Have the group try dead letters again",
-		long: `Gives dead letters out again: to this group only, at their old places, and with all counts at zero. --to sends a new message with
-the same contents to a topic instead, for all groups that read it, and drops the dead letter.`,
+	retryDead = jobAction{
+		of: deadJobs, verb: "retry", done: "retried", call: (*client.Client).RetryDead, after: notePause,
+		short: "Deliver dead letters to their group again",
+		long: `Delivers dead letters again, to this group only. Each message keeps its position in its queue, and
+its attempt counters restart at zero.
+
+With --to, the command instead sends a copy of each message to a topic and drops the dead letter.
+Every group that reads that topic receives the copy.`,
 	}
-	dropDead = deadAction{
-		verb: "drop", done: "dropped", call: (*client.Client).DropDead,
-		short: "Give dead letters up for good",
-		long:  "Ends dead letters: the group never gets them. At a terminal it asks; --yes answers, and scripts are not asked.",
+	dropDead = jobAction{
+		of: deadJobs, verb: "drop", done: "dropped", call: (*client.Client).DropDead,
+		question: "The group will never get them. Drop them",
+		short:    "Discard dead letters permanently",
+		long: `Discards dead letters, so that the group never receives them. At a terminal, the command asks for
+confirmation. --yes skips the question, and scripts are never asked.`,
 	}
 )
 
 const handleHelp = `
 
-It works on everything that matches, and says how many there are before it begins. When it is interrupted, the same command does the rest.`
+The command prints the number of matching %ss and then processes all of them. If it is
+interrupted, run it again to process the rest.`
 
 type handleFlags struct {
 	deadFlags
@@ -45,94 +55,128 @@ type handleFlags struct {
 	options    client.DeadOptions
 }
 
-func (a *app) dlqHandle(action deadAction) *cobra.Command {
+func (a *app) dlqHandle(action jobAction) *cobra.Command {
 	var f handleFlags
 	c := &cobra.Command{
-		Use: action.verb + " --group G {FILTER | --everything}", Short: action.short, Long: action.long + handleHelp, Args: noArguments,
+		Use: action.verb + " --group G {FILTER | --everything}", Short: action.short,
+		Long: action.long + fmt.Sprintf(handleHelp, action.of.noun), Args: noArguments,
 		PreRunE: func(c *cobra.Command, _ []string) error {
 			switch err := f.check(c); {
 			case err != nil:
 				return err
 			case !f.narrowed && !f.everything:
-				return usageError{errAllMeant}
-			case c.Flags().Changed("rate") && f.options.Rate < 1:
-				return usageError{errors.New("--rate: at least 1 a second; leave it out for no limit")}
+				return usageError{fmt.Errorf("that would select all %ss of the group: "+
+					"add a filter such as --error TEXT, or use --everything", action.of.noun)}
 			case c.Flags().Changed("to") && f.options.To == "":
-				return usageError{errors.New("--to is there without a value")}
+				return usageError{errors.New("--to needs a value")}
 			}
-			return nil
+			return f.checkRate(c)
 		},
 		RunE: a.connects(func(ctx context.Context, c *client.Client, _ []string) error { return a.handleDead(ctx, c, action, &f) }),
 	}
-	f.add(c)
 	flags := c.Flags()
-	flags.BoolVar(&f.everything, "everything", false, "all dead letters of the group")
-	flags.BoolVar(&f.options.DryRun, "dry-run", false, "only say how many match")
-	flags.IntVar(&f.options.Rate, "rate", 0, "`NUMBER` a second at most (default: no limit)")
+	flags.StringVar(&f.group, "group", "", "group that has the "+action.of.noun+"s")
+	c.MarkFlagRequired("group")
+	f.addFilters(c, action.of)
+	flags.BoolVar(&f.everything, "everything", false, "select all "+action.of.noun+"s of the group")
+	f.addOptions(c, action)
 	if action.verb == "retry" {
-		flags.StringVar(&f.options.To, "to", "", "send a new message to this `TOPIC`, which must exist")
+		flags.StringVar(&f.options.To, "to", "", "send copies to this `TOPIC`, which must exist")
 		c.RegisterFlagCompletionFunc("to", a.completeNames(topicNames))
-	} else {
-		flags.BoolVarP(&f.yes, "yes", "y", false, "do not ask")
 	}
 	return c
 }
 
-// handledLine is what became of the dead letters that matched.
+// addOptions adds the flags that say how an action proceeds.
+func (f *handleFlags) addOptions(c *cobra.Command, action jobAction) {
+	flags, jobs := c.Flags(), action.of.noun+"s"
+	flags.BoolVar(&f.options.DryRun, "dry-run", false, "only print how many "+jobs+" match")
+	flags.IntVar(&f.options.Rate, "rate", 0, "maximum `NUMBER` of "+jobs+" per second (default: no limit)")
+	if action.question != "" {
+		flags.BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation")
+	}
+}
+
+func (f *handleFlags) checkRate(c *cobra.Command) error {
+	if c.Flags().Changed("rate") && f.options.Rate < 1 {
+		return usageError{errors.New("--rate: at least 1 per second; leave it out for no limit")}
+	}
+	return nil
+}
+
+// handledLine is what became of the jobs that matched.
 type handledLine struct {
 	Matched uint64 `json:"matched"`
 	Done    uint64 `json:"done"`
-	Gone    uint64 `json:"gone"`   // somebody else has retried or dropped them meanwhile
+	Gone    uint64 `json:"gone"`   // had left their state when their turn came
 	Failed  uint64 `json:"failed"` // could not be sent to another topic
 }
 
-func (a *app) handleDead(ctx context.Context, c *client.Client, action deadAction, f *handleFlags) error {
+func (a *app) handleDead(ctx context.Context, c *client.Client, action jobAction, f *handleFlags) error {
 	q, err := a.deadQuery(&f.deadFlags)
 	if err != nil {
 		return err
 	}
 	o, begun := f.options, false
 	o.Found = func(found client.DeadResult) (err error) {
-		a.note("%s", matching(found.Matched, f.group))
-		if action.verb == "drop" && !f.yes && isTerminal(a.stdin) && isTerminal(a.stderr) {
-			err = a.confirm(ctx, "The group will never get them. Drop them")
+		a.note("%s", action.of.matching(found.Matched, f.group))
+		if action.question != "" && !f.yes && isTerminal(a.stdin) && isTerminal(a.stderr) {
+			err = a.confirm(ctx, action.question)
 		}
 		begun = err == nil
 		return err
 	}
 	o.Progress = a.tellDead(action)
 	r, err := action.call(c, ctx, f.group, q, o)
+	if err == nil && r.Matched == 0 && !o.DryRun {
+		err = a.checkBound(ctx, c, f.group, action.of)
+	}
 	if err != nil && !begun {
 		return err
 	}
 	printErr := a.print(handledLine(r), func(w io.Writer) {
 		if o.DryRun || r.Matched == 0 {
-			fmt.Fprintln(w, matching(r.Matched, f.group))
+			fmt.Fprintln(w, action.of.matching(r.Matched, f.group))
 			return
 		}
-		fmt.Fprintf(w, "%s %d of %s of %s", action.done, r.Done, deadLetters(r.Matched), f.group)
+		fmt.Fprintf(w, "%s %d of %s of %s", action.done, r.Done, counted(r.Matched, action.of.noun), f.group)
 		if r.Gone > 0 {
-			fmt.Fprintf(w, "; %d were none any more", r.Gone)
+			fmt.Fprintf(w, "; %d were %s", r.Gone, action.of.gone)
 		}
 		if r.Failed > 0 {
 			fmt.Fprintf(w, "; %d could not be sent", r.Failed)
 		}
 		fmt.Fprintln(w)
 	})
+	if err == nil && action.after != nil {
+		action.after(ctx, a, c, f)
+	}
 	missing := errors.Is(err, client.ErrGroupNotFound) || errors.Is(err, client.ErrTopicNotFound)
 	if err != nil && !missing && r.Done+r.Gone+r.Failed < r.Matched {
-		a.note("the same command does the rest")
+		a.note("run the same command again to process the rest")
 	} else if r.Failed > 0 {
 		err = errors.New(inWords(err)) // what a topic does not take is no fault of the command line
 	}
 	return errors.Join(err, printErr)
 }
 
+// checkBound returns an error if a group is bound to no topic, and so cannot have jobs yet.
+func (a *app) checkBound(ctx context.Context, c *client.Client, group string, of *jobState) error {
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	topics, err := c.Subscriptions(ctx, group)
+	if err != nil || len(topics) > 0 {
+		return err
+	}
+	return fmt.Errorf("the group %s reads no topic, or none that this user may look at, so it has no %ss",
+		group, of.noun)
+}
+
 // tellEvery is how often a person is told how far it is.
 const tellEvery = 10 * time.Second
 
-// tellDead tells a person from time to time how many dead letters are done.
-func (a *app) tellDead(action deadAction) func(client.DeadResult) {
+// tellDead tells a person from time to time how many jobs are done.
+func (a *app) tellDead(action jobAction) func(client.DeadResult) {
 	if !isTerminal(a.stderr) {
 		return nil
 	}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"iter"
 	"text/tabwriter"
 	"time"
 
@@ -16,8 +17,9 @@ import (
 	"github.com/leasemq/leasemq/internal/summary"
 )
 
-// deadLine is a dead letter as JSON.
+// deadLine is a dead letter or a retrying job as JSON.
 type deadLine struct {
+	Group         string     `json:"group,omitempty"` // only in dlq list
 	ID            string     `json:"id"`
 	Topic         string     `json:"topic"`
 	Queue         int        `json:"queue"`
@@ -26,6 +28,8 @@ type deadLine struct {
 	KeyBase64     []byte     `json:"key_base64,omitempty"` // of a key that is no UTF-8
 	BornAt        time.Time  `json:"born_at"`
 	DiedAt        *time.Time `json:"died_at,omitempty"`
+	FailedAt      *time.Time `json:"failed_at,omitempty"` // of a retrying job, like the next field
+	NextInS       float64    `json:"next_in_s,omitempty"`
 	Bytes         int        `json:"bytes"`
 	Attempts      int        `json:"attempts"`
 	Failures      int        `json:"failures"`
@@ -56,15 +60,20 @@ func utc(t time.Time) *time.Time {
 	return &t
 }
 
-func (a *app) dlqList() *cobra.Command {
+func (a *app) dlqList(of *jobState) *cobra.Command {
 	var f deadFlags
+	var scope groupScope
 	var all bool
 	c := &cobra.Command{
-		Use:     "list --group G",
+		Use:     "list [--group G]",
 		Aliases: []string{"ls"},
-		Short:   "List the errors of a group's dead letters, or the dead letters",
-		Long: `Lists what went wrong: one row for all errors that differ in numbers, ids and quoted parts only, with how many dead letters have it
-and an example. With --all, or with a filter, it lists the dead letters. --kind takes what KIND shows.`,
+		Short:   "List " + of.noun + "s, grouped by error",
+		Long: fmt.Sprintf(`Lists the errors of %ss, with a count and an example for each. Errors that differ only in
+numbers, IDs and quoted text share a row. To select the %[1]ss of a row, pass its KIND to
+--kind.
+
+With --all or a filter, the command lists individual %[1]ss. Without --group, it covers all
+groups.`, of.noun),
 		Args:    noArguments,
 		PreRunE: func(c *cobra.Command, _ []string) error { return f.check(c) },
 		RunE: a.connects(func(ctx context.Context, c *client.Client, _ []string) error {
@@ -72,40 +81,63 @@ and an example. With --all, or with a filter, it lists the dead letters. --kind 
 			if err != nil {
 				return err
 			}
-			if all || f.narrowed {
-				return a.listDead(ctx, c, &f, q)
+			groups, err := a.groupsIn(ctx, c, scope)
+			if err != nil {
+				return err
 			}
-			return a.listKinds(ctx, c, f.group, q)
+			letters := func(group string) iter.Seq2[*summary.Job, error] { return of.list(c, ctx, group, q) }
+			if all || f.narrowed {
+				return a.listDead(of, scope, rowsOfGroups(scope, groups, letters), f.narrowed)
+			}
+			return a.listKinds(of, scope, groups, letters)
 		}),
 	}
-	f.add(c)
-	c.Flags().BoolVar(&all, "all", false, "list the dead letters, not their errors")
+	scope.addTo(c)
+	f.addFilters(c, of)
+	c.Flags().BoolVar(&all, "all", false, "list individual "+of.noun+"s instead of grouping them by error")
 	return c
 }
 
 // mostRows is how many rows of a table are gathered, so that its columns are aligned, before they are written.
 const mostRows = 1000
 
-// listDead prints dead letters as they come.
-func (a *app) listDead(ctx context.Context, c *client.Client, f *deadFlags, q client.DeadQuery) error {
+// listDead prints jobs as they come.
+func (a *app) listDead(
+	of *jobState, scope groupScope, letters iter.Seq2[inGroup[summary.Job], error], narrowed bool,
+) error {
 	out := bufio.NewWriter(a.stdout)
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	n := 0
-	for x, err := range c.DeadLetters(ctx, f.group, q) {
+	times := "DIED"
+	if of == retryingJobs {
+		times = "FAILED\tNEXT ATTEMPT"
+	}
+	for letter, err := range letters {
 		if err != nil {
 			table.Flush()
 			out.Flush()
 			return err
 		}
+		x := &letter.row
 		switch {
 		case a.json():
 			io.WriteString(out, []string{"[", ","}[min(n, 1)])
-			err = jsonTo(out, deadLineOf(x))
+			line := deadLineOf(&x.DeadLetter)
+			line.Group = letter.group
+			if of == retryingJobs {
+				line.DiedAt, line.FailedAt, line.NextInS = nil, line.DiedAt, x.NextIn.Seconds()
+			}
+			err = jsonTo(out, line)
 		default:
 			if n == 0 {
-				fmt.Fprintln(table, "ID\tDIED\tTOPIC\tKEY\tATTEMPTS\tERROR")
+				fmt.Fprintln(table, scope.column("GROUP")+"ID\t"+times+"\tTOPIC\tKEY\tATTEMPTS\tERROR")
 			}
-			_, err = fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%d\t%s\n", x.ID, shownMoment(x.DiedAt), x.Topic, cmp.Or(escaped(x.Key), "-"), x.Attempts, errorOf(x.Error, x.End))
+			fmt.Fprintf(table, "%s%s\t%s\t", scope.column(letter.group), x.ID, shownMoment(x.DiedAt))
+			if of == retryingJobs {
+				io.WriteString(table, nextAttempts(x.NextIn, x.NextIn)+"\t")
+			}
+			_, err = fmt.Fprintf(table, "%s\t%s\t%d\t%s\n",
+				x.Topic, cmp.Or(escaped(x.Key), "-"), x.Attempts, errorOf(x.Error, x.End))
 		}
 		if n++; err == nil && n%mostRows == 0 {
 			err = table.Flush()
@@ -121,68 +153,80 @@ func (a *app) listDead(ctx context.Context, c *client.Client, f *deadFlags, q cl
 	if err := out.Flush(); err != nil {
 		return err
 	}
-	if f.narrowed {
-		a.note("%s", matching(uint64(n), f.group))
+	if narrowed {
+		a.note("%s", of.matching(uint64(n), scope.words()))
 	} else {
-		a.note("%s of %s", deadLetters(uint64(n)), f.group)
+		a.note("%s of %s", counted(n, of.noun), scope.words())
 	}
 	return nil
-}
-
-// matching says that n dead letters are as they were asked for.
-func matching(n uint64, group string) string {
-	if n == 1 {
-		return fmt.Sprintf("1 dead letter of %s matches", group)
-	}
-	return fmt.Sprintf("%d dead letters of %s match", n, group)
 }
 
 // errorOf is the error of an attempt, or how it ended where there was no text.
 func errorOf(text string, end client.AttemptEnd) string { return plaintext.Error(text, end) }
 
-func deadLetters(n uint64) string {
-	if n == 1 {
-		return "1 dead letter"
-	}
-	return fmt.Sprintf("%d dead letters", n)
-}
-
 // kindLine is one kind of error of a group.
 type kindLine struct {
+	Group  string     `json:"group,omitempty"` // only in dlq list
 	Kind   string     `json:"kind"`
 	Count  uint64     `json:"count"`
 	Newest *time.Time `json:"newest,omitempty"`
 	Error  string     `json:"error,omitempty"` // an example: the newest
 	End    string     `json:"end"`
+
+	// For retrying jobs, these are the times until the first and the last of their next attempts.
+	FirstInS float64 `json:"first_in_s,omitempty"`
+	LastInS  float64 `json:"last_in_s,omitempty"`
+	next     string  // the same for a table
 }
 
 func kindLineOf(k *summary.Kind) kindLine {
-	return kindLine{string(k.Kind), k.Count, utc(k.Newest), k.Error, string(k.End)}
+	return kindLine{
+		Kind: string(k.Kind), Count: k.Count, Newest: utc(k.Newest), Error: k.Error, End: string(k.End),
+		FirstInS: k.FirstIn.Seconds(), LastInS: k.LastIn.Seconds(), next: nextAttempts(k.FirstIn, k.LastIn),
+	}
 }
 
 // mostKinds is how many kinds of errors are told apart.
 const mostKinds = 10_000
 
-func (a *app) listKinds(ctx context.Context, c *client.Client, group string, q client.DeadQuery) error {
-	kinds, n, err := summary.Kinds(c.DeadLetters(ctx, group, q), mostKinds, nil)
-	if err != nil {
-		return err
+func (a *app) listKinds(
+	of *jobState, scope groupScope, groups []string, letters func(group string) iter.Seq2[*summary.Job, error],
+) error {
+	rows := []kindLine{}
+	var n, others uint64
+	for _, group := range groups {
+		kinds, count, err := summary.Kinds(letters(group), mostKinds, nil)
+		if scope.skips(err) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		n, others = n+count, others+count
+		for _, k := range kinds {
+			row := kindLineOf(k)
+			row.Group = group
+			rows, others = append(rows, row), others-k.Count
+		}
 	}
-	rows, others := make([]kindLine, len(kinds)), n
-	for i, k := range kinds {
-		rows[i], others = kindLineOf(k), others-k.Count
-	}
-	err = a.print(rows, func(w io.Writer) {
+	err := a.print(rows, func(w io.Writer) {
 		if len(rows) == 0 {
 			return
 		}
-		fmt.Fprintln(w, "KIND\tCOUNT\tNEWEST\tERROR")
+		title := "NEWEST"
+		if of == retryingJobs {
+			title = "NEXT ATTEMPT"
+		}
+		fmt.Fprintln(w, scope.column("GROUP")+"KIND\tCOUNT\t"+title+"\tERROR")
 		for _, r := range rows {
-			newest := "-"
-			if r.Newest != nil {
-				newest = shownMoment(r.Newest.Local())
+			when := "-"
+			if of == retryingJobs {
+				when = r.next
+			} else if r.Newest != nil {
+				when = shownMoment(r.Newest.Local())
 			}
-			fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", r.Kind, r.Count, newest, errorOf(r.Error, client.AttemptEnd(r.End)))
+			io.WriteString(w, scope.column(r.Group))
+			fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", r.Kind, r.Count, when, errorOf(r.Error, client.AttemptEnd(r.End)))
 		}
 	})
 	if err != nil {
@@ -191,6 +235,6 @@ func (a *app) listKinds(ctx context.Context, c *client.Client, group string, q c
 	if others > 0 {
 		a.note("%d more have errors of other kinds: --all lists them", others)
 	}
-	a.note("%s of %s", deadLetters(n), group)
+	a.note("%s of %s", counted(n, of.noun), scope.words())
 	return nil
 }

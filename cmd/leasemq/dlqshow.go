@@ -69,7 +69,7 @@ func (a *app) dlqShow() *cobra.Command {
 	var group string
 	c := &cobra.Command{
 		Use:   "show --group G ID",
-		Short: "Show a dead letter: its message, and how each attempt has ended",
+		Short: "Show a dead letter and the outcome of each attempt",
 		Args:  oneArgument("the ID of a message, as dlq list --all shows it"),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			id, err := parseMessageName(args[0])
@@ -89,7 +89,7 @@ func (a *app) dlqShow() *cobra.Command {
 			return a.print(line, func(w io.Writer) { deadTable(w, x, history, body) })
 		}),
 	}
-	c.Flags().StringVar(&group, "group", "", "group whose dead letter it is")
+	c.Flags().StringVar(&group, "group", "", "group that has the dead letter")
 	c.MarkFlagRequired("group")
 	return c
 }
@@ -107,7 +107,7 @@ func deadTable(w io.Writer, x *client.DeadLetter, h *client.AttemptHistory, body
 	attemptTable(w, h)
 	fmt.Fprintln(w)
 	if !utf8.Valid(body) {
-		fmt.Fprintf(w, "The body is no text; -o json has its %d bytes.\n", len(body))
+		fmt.Fprintf(w, "The body is binary; -o json prints its %d bytes.\n", len(body))
 		return
 	}
 	for line := range strings.Lines(string(body)) {

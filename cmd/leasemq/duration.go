@@ -1,13 +1,11 @@
 package main
 
 import (
-	"errors"
-	"regexp"
-	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
-	"github.com/xhit/go-str2duration/v2"
+
+	"github.com/leasemq/leasemq/internal/timetext"
 )
 
 // durationVar adds a flag that takes a duration as people write it.
@@ -35,46 +33,6 @@ func (d *duration) Set(s string) error {
 	return nil
 }
 
-var errDuration = errors.New("a duration like 500ms, 90s, 5min, 2h30m or 7d is needed")
+var errDuration = timetext.ErrDuration
 
-var (
-	quantities = regexp.MustCompile(`([0-9.]+)\s*([^0-9.\s]+)\s*`)
-
-	// shortUnits are the spellings of the units of a duration.
-	shortUnits = map[string]string{}
-)
-
-func init() {
-	for short, names := range map[string]string{
-		"ns": "ns nsec nanosecond nanoseconds",
-		"us": "us µs μs usec microsecond microseconds",
-		"ms": "ms msec msecs millisecond milliseconds",
-		"s":  "s sec secs second seconds",
-		"m":  "m min mins minute minutes",
-		"h":  "h hr hrs hour hours",
-		"d":  "d day days",
-		"w":  "w wk week weeks",
-	} {
-		for _, name := range strings.Fields(names) {
-			shortUnits[name] = short
-		}
-	}
-}
-
-// parseDuration reads a duration as time.ParseDuration does, and besides with days, weeks, names of units, and spaces:
-// 7d, 5sec, 90min, "1 day 6 hours". Capital letters are as good as small ones, but for an M alone: it may mean months.
-func parseDuration(s string) (time.Duration, error) {
-	short := quantities.ReplaceAllStringFunc(strings.TrimSpace(s), func(q string) string {
-		part := quantities.FindStringSubmatch(q)
-		unit := part[2]
-		if name, known := shortUnits[strings.ToLower(unit)]; known && unit != "M" {
-			unit = name
-		}
-		return part[1] + unit
-	})
-	d, err := str2duration.ParseDuration(short)
-	if err != nil {
-		return 0, errDuration
-	}
-	return d, nil
-}
+func parseDuration(s string) (time.Duration, error) { return timetext.Duration(s) }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/plaintext"
+	"github.com/leasemq/leasemq/internal/summary"
 )
 
 // foundLine is what became of a message, as JSON.
@@ -28,11 +29,14 @@ type foundLine struct {
 	DelayedID   string    `json:"delayed_id,omitempty"`
 	messageLine           // what was sent, as long as it is there
 	Groups      []jobLine `json:"groups"`
+
+	HiddenGroups int `json:"hidden_groups,omitempty"` // that read the topic, and that the user may not see
 }
 
 type jobLine struct {
 	Group         string  `json:"group"`
 	State         string  `json:"state"`
+	Ending        string  `json:"ending,omitempty"`
 	Attempt       int     `json:"attempt"`
 	Failures      int     `json:"failures"`
 	Expiries      int     `json:"expiries"`
@@ -49,7 +53,7 @@ type jobLine struct {
 }
 
 func (a *app) messageCommand() *cobra.Command {
-	c := &cobra.Command{Use: "message", Short: "Say what became of a message, or cancel it", Args: onlyCommands, RunE: needsSubcommand}
+	c := &cobra.Command{Use: "message", Short: "Show or cancel a message", Args: onlyCommands, RunE: needsSubcommand}
 	c.AddCommand(a.messageShow(), a.messageCancel())
 	return c
 }
@@ -60,15 +64,20 @@ func (a *app) messageShow() *cobra.Command {
 	var offset uint64
 	c := &cobra.Command{
 		Use:   "show {ID | --topic T --unique-key K | --topic T --queue Q --offset N}",
-		Short: "Show where a message is, and what each group does with it",
-		Long: `Shows where a message is, and what each group that reads its topic does with it: whether it waits, who runs it and since when, or
-that it is settled, or dead (see dlq). Where a group has not settled it, it shows how the last attempts have ended.
+		Short: "Show a message and its state in each group",
+		Long: `Shows a message and its state in each group that reads its topic. For an open or dead job, it also
+shows how the latest attempts ended.
 
-ID is what send and pop print; a delayed message has another one, which delay reschedule prints anew, and is found sooner by that.
-By its unique key a message is found for as long as the topic finds out repetitions.
+A finished job is done, cancelled, dead, dropped or skipped. If the broker does not know which, the
+state is "ended". docs/reference/state-names.md explains the states.
 
-SINCE  for how long it has been running, or waits since it was given back
-LEFT   until its lease ends, or until a pop gets it`,
+ID is the message ID that 'leasemq send' and 'leasemq pop' print. A delayed message also has a
+delayed ID, which is faster to look up and changes when you reschedule the message. A lookup by
+unique key works for as long as the topic remembers the key (--unique-for). To find the ID of a
+message by its key, use 'leasemq peek --key'.
+
+  SINCE  time since the message entered this state
+  LEFT   time until the lease ends, or until the next attempt`,
 		Args: func(c *cobra.Command, args []string) error {
 			byPlace := c.Flags().Changed("queue") && c.Flags().Changed("offset")
 			someOfPlace := c.Flags().Changed("queue") || c.Flags().Changed("offset")
@@ -97,9 +106,10 @@ LEFT   until its lease ends, or until a pop gets it`,
 			return show(c.FindMessage(ctx, id))
 		}),
 	}
-	c.Flags().StringVar(&topic, "topic", "", "topic of the message, with --unique-key or --queue and --offset")
-	c.Flags().IntVar(&queue, "queue", 0, "its queue, with --offset")
-	c.Flags().Uint64Var(&offset, "offset", 0, "its offset in the queue, as logs and peek have it")
+	c.Flags().StringVar(&topic, "topic", "",
+		"topic of the message; use it with --unique-key, or with --queue and --offset")
+	c.Flags().IntVar(&queue, "queue", 0, "queue of the message; use it with --offset")
+	c.Flags().Uint64Var(&offset, "offset", 0, "offset of the message in its queue, as logs and 'leasemq peek' show it")
 	c.Flags().StringVar(&key, "unique-key", "", "unique key with which the message was sent")
 	return c
 }
@@ -111,7 +121,9 @@ func findAt(ctx context.Context, c *client.Client, topic string, queue int, offs
 		return nil, err
 	}
 	if len(found.Messages) == 0 || found.Messages[0].Offset != offset {
-		return nil, fmt.Errorf("%w: queue %d of %s has none at offset %d; it has those from %d to below %d", client.ErrMessageNotFound, queue, topic, offset, found.Begin, found.End)
+		return nil, fmt.Errorf(
+			"%w: queue %d of %s has no message at offset %d; its offsets start at %d and end before %d",
+			client.ErrMessageNotFound, queue, topic, offset, found.Begin, found.End)
 	}
 	return c.FindMessage(ctx, found.Messages[0].ID)
 }
@@ -129,6 +141,11 @@ func (a *app) showFound(ctx context.Context, c *client.Client, m *client.Message
 	line := foundLine{
 		ID: m.ID.String(), State: string(m.State), Topic: m.Topic, Queue: m.Queue, BornAt: m.BornAt.UTC(), Groups: []jobLine{},
 	}
+	hidden, err := c.HiddenGroups(ctx)
+	if err != nil {
+		return err
+	}
+	line.HiddenGroups = hidden[m.Topic]
 	if m.State == client.MessageQueued {
 		line.Offset = &m.Offset
 	}
@@ -140,7 +157,7 @@ func (a *app) showFound(ctx context.Context, c *client.Client, m *client.Message
 		x := jobLine{
 			Group: g.Group, State: string(g.State), Attempt: g.Attempt, Failures: g.Failures, Expiries: g.Expiries, SessionLosses: g.SessionLosses,
 			SinceS: g.Since.Seconds(), LeftS: g.Left.Seconds(), Consumer: g.ConsumerID, Pause: pauseOf(g.Paused, g.PauseLeft),
-			progressLine: progressLine{g.Progress, g.ProgressAge.Seconds()},
+			progressLine: progressLine{g.Progress, g.ProgressAge.Seconds()}, Ending: string(g.Ending),
 		}
 		if g.SessionID != 0 {
 			x.Session = fmt.Sprint(g.SessionID)
@@ -158,7 +175,9 @@ func (a *app) showFound(ctx context.Context, c *client.Client, m *client.Message
 		}
 	}
 	return a.print(line, func(w io.Writer) {
-		foundTable(w, m, stored)
+		foundTable(w, m, stored, line.HiddenGroups, func(g *client.JobStatus) string {
+			return summary.StateOf(ctx, c, g, stored)
+		})
 		for i, h := range histories {
 			if h != nil && len(h.Attempts)+len(h.Checkpoint) > 0 {
 				fmt.Fprintf(w, "\nattempts of %s\n", m.Groups[i].Group)
@@ -199,16 +218,21 @@ func storedOf(ctx context.Context, c *client.Client, m *client.MessageStatus) *c
 	return nil
 }
 
-func foundTable(w io.Writer, m *client.MessageStatus, stored *client.StoredMessage) {
+func foundTable(
+	w io.Writer, m *client.MessageStatus, stored *client.StoredMessage, hiddenGroups int,
+	stateOf func(*client.JobStatus) string,
+) {
 	fmt.Fprintf(w, "message\t%s\ntopic\t%s, queue %d", m.ID, m.Topic, m.Queue)
 	if m.State == client.MessageQueued {
 		fmt.Fprintf(w, ", offset %d", m.Offset)
 	}
-	fmt.Fprintf(w, "\nstored\t%s\nstate\t%s", m.BornAt.Format(time.DateTime), m.State)
-	if m.State == client.MessageDelayed {
-		fmt.Fprintf(w, " until %s\ndelayed id\t%s", m.Due.Format(time.DateTime), m.Delayed)
+	fmt.Fprintf(w, "\nstored\t%s\n", m.BornAt.Format(time.DateTime))
+	switch m.State { // a message in its queue has a state in each group instead
+	case client.MessageDelayed:
+		fmt.Fprintf(w, "state\tdelayed until %s\ndelayed id\t%s\n", m.Due.Format(time.DateTime), m.Delayed)
+	case client.MessageTakenBack:
+		fmt.Fprintln(w, "state\trecalled or purged")
 	}
-	fmt.Fprintln(w)
 	if stored != nil {
 		showKeys(w, stored)
 		for _, p := range stored.Properties() {
@@ -221,8 +245,12 @@ func foundTable(w io.Writer, m *client.MessageStatus, stored *client.StoredMessa
 	if m.State != client.MessageQueued {
 		return
 	}
-	if len(m.Groups) == 0 {
+	if hiddenGroups > 0 {
+		fmt.Fprintf(w, "hidden\t%s\n", hiddenGroupsText(hiddenGroups))
+	} else if len(m.Groups) == 0 {
 		fmt.Fprintln(w, "groups\tnone has read the topic")
+	}
+	if len(m.Groups) == 0 {
 		return
 	}
 	fmt.Fprint(w, "\nGROUP\tSTATE\tATTEMPT\tFAILURES\tSINCE\tLEFT\tCONSUMER")
@@ -237,10 +265,11 @@ func foundTable(w io.Writer, m *client.MessageStatus, stored *client.StoredMessa
 	fmt.Fprintln(w)
 	for _, g := range m.Groups {
 		attempt, failures := fmt.Sprint(g.Attempt), fmt.Sprint(g.Failures)
-		if g.State == client.JobSettled && g.Attempt == 0 { // nothing more is kept of most
+		if g.Ending != "" && g.State != client.JobDead && g.Attempt == 0 { // nothing more is kept of most
 			attempt, failures = "-", "-"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s", g.Group, g.State, attempt, failures, shownTime(g.Since), shownTime(g.Left), cmp.Or(escaped(g.ConsumerID), "-"))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s", g.Group, stateOf(&g), attempt, failures,
+			shownTime(g.Since), shownTime(g.Left), cmp.Or(escaped(g.ConsumerID), "-"))
 		if paused {
 			fmt.Fprintf(w, "\t%s", pauseOf(g.Paused, g.PauseLeft).until())
 		}

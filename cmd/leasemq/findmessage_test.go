@@ -21,14 +21,14 @@ func TestMessageShow(t *testing.T) {
 	if found.State != "queued" || found.Offset == nil || len(found.Groups) != 1 || found.Groups[0].Group != "billing" || found.Groups[0].State != "settled" {
 		t.Errorf("by its key: %s", byKey.stdout)
 	}
-	if text := at(t, b, "", "message", "show", found.ID).stdout; !strings.Contains(text, "billing  settled") {
+	if text := at(t, b, "", "message", "show", found.ID).stdout; !strings.Contains(text, "billing  done") {
 		t.Errorf("by its id:\n%s", text)
 	}
 	place := []string{"message", "show", "--topic", "jobs", "--queue", fmt.Sprint(found.Queue), "--offset"}
 	if text := at(t, b, "", append(place, fmt.Sprint(*found.Offset))...).stdout; !strings.Contains(text, found.ID) || !strings.Contains(text, "\nbody        x\n") {
 		t.Errorf("by its place:\n%s", text)
 	}
-	if r := leasemq(t, nil, append(place, "17", "--addr", b.Addr)...); r.code != 1 || !strings.Contains(r.stderr, "has none at offset 17") {
+	if r := leasemq(t, nil, append(place, "17", "--addr", b.Addr)...); r.code != 1 || !strings.Contains(r.stderr, "has no message at offset 17") {
 		t.Errorf("a place without a message: exit code %d, %s", r.code, r.stderr)
 	}
 	if text := at(t, b, "", "message", "show", later).stdout; !strings.Contains(text, "delayed until") || !strings.Contains(text, later) {
@@ -81,10 +81,10 @@ func TestGroupPause(t *testing.T) {
 	at(t, b, "", "group", "create", "idle") // it has read no topic
 	at(t, b, "", "group", "pause", "idle")
 	for _, x := range []struct{ args, text, json string }{
-		{"group list", "idle    0         0       0        0      0     0        resumed", `"name":"idle","id":3,"sessions":0,"leased":0,"waiting":0,"ready":0,"open":0,"delayed":0,"pause_ms":-1}`},
-		{"group list", "g       0         0       0        1      1     0        2", `,"pause_ms":3`},
+		{"group list", "idle    0         0       0         0      0     0        resumed", `"name":"idle","id":3,"sessions":0,"leased":0,"waiting":0,"ready":0,"open":0,"delayed":0,"pause_ms":-1}`},
+		{"group list", "g       0         0       0         1      1     0        2", `,"pause_ms":3`},
 		{"topic list", "g: 1 ready, paused", `,"pause_ms":3`},
-		{"message show --topic jobs --unique-key k", "unread  waiting  0        0         -      -     -         resumed", `"session_losses":0,"pause_ms":3`},
+		{"message show --topic jobs --unique-key k", "unread  ready  0        0         -      -     -         resumed", `"session_losses":0,"pause_ms":3`},
 	} {
 		if got := at(t, b, "", strings.Fields(x.args)...).stdout; !strings.Contains(got, x.text) {
 			t.Errorf("%s:\n%swant in it %s", x.args, got, x.text)
@@ -106,8 +106,8 @@ func TestBeginningOfABody(t *testing.T) {
 		"a\tb\x1b[2J":                           `a\tb\x1b[2J`,
 		strings.Repeat("x", shownBody):          strings.Repeat("x", shownBody),
 		strings.Repeat("x", 199) + "äö":         strings.Repeat("x", 199) + " ... (203 bytes; -o json has all)",
-		"\xff\x00":                              "(2 bytes that are no text; -o json has them)",
-		strings.Repeat("ä", shownBody) + "\xff": "(401 bytes that are no text; -o json has them)",
+		"\xff\x00":                              "(2 bytes of binary data; -o json prints them)",
+		strings.Repeat("ä", shownBody) + "\xff": "(401 bytes of binary data; -o json prints them)",
 	} {
 		if got := beginningOf([]byte(body)); got != want {
 			t.Errorf("%q is shown as %q", body, got)

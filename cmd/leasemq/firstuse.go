@@ -16,9 +16,26 @@ import (
 // A topic or group that is missing is made on first use, so that workers may start before senders. Since the name may
 // as well be mistyped, people are told.
 
-// noteNewTopic says that topic will be made, and which one was meant perhaps. group is the one that is to read it, or
-// empty.
-func (a *app) noteNewTopic(ctx context.Context, c *client.Client, topic, group string) {
+// firstUse describes a missing topic or group that the next request asks the broker to create.
+type firstUse struct {
+	name    string // such as "topic orders"
+	created string // what the broker does if it agrees
+	guess   string // which name may have been meant, or ""
+}
+
+// noteFirstUse reports the outcome of the request that was to create u. u is nil if nothing was missing.
+func (a *app) noteFirstUse(u *firstUse, err error) {
+	switch {
+	case u == nil:
+	case err == nil:
+		a.note("leasemq: %s did not exist: %s%s", u.name, u.created, u.guess)
+	case u.guess != "":
+		a.note("leasemq: %s did not exist%s", u.name, u.guess)
+	}
+}
+
+// newTopic describes a missing topic. group is the group that is to read it, or empty.
+func newTopic(ctx context.Context, c *client.Client, topic, group string) *firstUse {
 	names, _ := topicNames(ctx, c) // without them the note is shorter
 	guess := didYouMean(topic, names)
 	if group != "" && slices.Contains(names, group) {
@@ -28,26 +45,27 @@ func (a *app) noteNewTopic(ctx context.Context, c *client.Client, topic, group s
 	if of, dead := strings.CutPrefix(topic, protocol.DeadLetterPrefix); dead {
 		made = "for the dead letters of group " + of
 	}
-	a.note("leasemq: topic %s did not exist: making it, %s%s", topic, made, guess)
+	return &firstUse{"topic " + topic, "created it " + made, guess}
 }
 
-// noteIfNew is noteNewTopic if there is no such topic.
-func (a *app) noteIfNew(ctx context.Context, c *client.Client, topic string) {
+// topicIfNew returns newTopic if the topic is known to be missing, and nil otherwise.
+func (a *app) topicIfNew(ctx context.Context, c *client.Client, topic string) *firstUse {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	if _, err := c.Peek(ctx, topic, 0, math.MaxUint64, 1); errors.Is(err, client.ErrTopicNotFound) {
-		a.noteNewTopic(ctx, c, topic, "")
+		return newTopic(ctx, c, topic, "")
 	}
+	return nil
 }
 
-// noteNewGroup is noteNewTopic for a group. from is where it begins; empty: nobody has said.
-func (a *app) noteNewGroup(ctx context.Context, c *client.Client, group, from string) {
+// newGroup describes a missing group. from is the value of --from, or empty.
+func newGroup(ctx context.Context, c *client.Client, group, from string) *firstUse {
 	names, _ := groupNames(ctx, c)
 	begins := "it begins with the oldest message"
 	if from != "" && from != earliest {
 		begins = "it begins at " + from
 	}
-	a.note("leasemq: group %s did not exist: making it; %s%s", group, begins, didYouMean(group, names))
+	return &firstUse{"group " + group, "created it; " + begins, didYouMean(group, names)}
 }
 
 func didYouMean(name string, known []string) string {

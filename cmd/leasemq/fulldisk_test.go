@@ -18,8 +18,6 @@ import (
 )
 
 const (
-	// healTime is how long a broker may take to go on by itself when there is room again.
-	healTime = 30 * time.Second
 	// fullBody is the body of a message that fills a disk.
 	fullBody  = 8 << 10
 	fullBatch = 32
@@ -90,7 +88,7 @@ func (f *filler) fill() error {
 func (f *filler) heal() {
 	f.t.Helper()
 	began := time.Now()
-	eventually(f.t, healTime, "sends went on by themselves", func() error { return f.send() })
+	eventually(f.t, patience, "sends went on by themselves", func() error { return f.send() })
 	f.t.Logf("sends went on after %v", time.Since(began).Round(time.Millisecond))
 }
 
@@ -181,8 +179,9 @@ func missing(acknowledged, got map[string]bool) (n int) {
 func saysWhatIsMissing(t *testing.T, err error) {
 	t.Helper()
 	var refusal *client.StatusError
-	if !errors.As(err, &refusal) || refusal.Detail == 0 || !strings.Contains(refusal.Message, "bytes are free") ||
-		!strings.Contains(refusal.Message, fmt.Sprintf("%d more are needed", refusal.Detail)) {
+	if !errors.As(err, &refusal) || refusal.Detail == 0 || !strings.Contains(refusal.Message, "MiB free") ||
+		!strings.Contains(refusal.Message, fmt.Sprintf("needs %d MiB more", (refusal.Detail+1<<20-1)>>20)) ||
+		!strings.HasSuffix(refusal.Error(), refusal.Message) {
 		t.Errorf("the refusal does not say what is free and what is needed: %v", err)
 	}
 }
@@ -236,7 +235,7 @@ func TestFullDiskHealsByConsuming(t *testing.T) {
 
 		f.heal()
 		for range smallDiskMiB << 20 / fullBody / fullBatch / 4 { // not only once: a quarter of the disk
-			eventually(t, healTime, "a send was taken", f.send)
+			eventually(t, patience, "a send was taken", f.send)
 		}
 		b = killedAndStarted(t, disk, b)
 		drain(t, holder, got)
@@ -264,7 +263,7 @@ func TestFullDiskHealsByDeletingTheTopic(t *testing.T) {
 		if err := c.DeleteTopic(within(t), "t"); err != nil {
 			t.Fatalf("the topic cannot be deleted: %v", err)
 		}
-		eventually(t, healTime, "a topic could be made", func() error { return c.CreateTopic(within(t), "t", 4) })
+		eventually(t, patience, "a topic could be made", func() error { return c.CreateTopic(within(t), "t", 4) })
 		f.heal()
 		lives(t, b, c)
 	})
@@ -401,8 +400,8 @@ func TestBtrfsIsNotWrittenThroughMappings(t *testing.T) {
 	disk := smallDisk(t, btrfs)
 	b := startOnSmallDisk(t, disk, "", "--io", "mapped")
 	log := b.LastLines()
-	const copies = "needs free space for what is overwritten"
-	for _, want := range []string{"written staged, not mapped", "io=staged", copies} {
+	const copies = "needs free space to overwrite data"
+	for _, want := range []string{"using staged I/O instead of mapped", "io=staged", copies} {
 		if !strings.Contains(log, want) {
 			t.Errorf("the broker does not say %q:\n%s", want, log)
 		}
@@ -472,7 +471,7 @@ func TestDiskFilledByOthersBeforeTheFirstSnapshotIsDrained(t *testing.T) {
 		}
 		// The reserve follows the state once a second, and all of this may have been sent in one.
 		const keyBytes, beside = 76, 768 << 10 // of a snapshot; for acks and copies
-		eventually(t, healTime, "room for two snapshots was held", func() error {
+		eventually(t, patience, "room for two snapshots was held", func() error {
 			stats, err := c.Stats(within(t))
 			for _, s := range stats {
 				if s.Name == "disk_reserve_bytes" && s.Value < 2*batches*perBatch*keyBytes+beside {

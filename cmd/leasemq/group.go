@@ -12,14 +12,16 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/summary"
+	"github.com/leasemq/leasemq/top"
 )
 
 type groupRow struct {
-	Name     string `json:"name"`
-	ID       uint32 `json:"id"`
-	Sessions uint32 `json:"sessions"`
-	Leased   uint64 `json:"leased"`
-	Waiting  uint64 `json:"waiting"`
+	Name     string  `json:"name"`
+	ID       uint32  `json:"id"`
+	Sessions uint32  `json:"sessions"`
+	Leased   uint64  `json:"leased"`
+	Waiting  uint64  `json:"waiting"`
+	FailedS  float64 `json:"failed_per_s,omitempty"` // failed attempts, averaged over the last minute
 	*openWork
 	groupWay
 }
@@ -33,8 +35,9 @@ type groupWay struct {
 func (a *app) groupCommand() *cobra.Command {
 	c := &cobra.Command{Use: "group", Short: "Create, change, show, list and delete consumer groups", Args: onlyCommands, RunE: needsSubcommand}
 	c.AddCommand(
-		a.groupChange("create", "created", "Make a group", (*client.Client).CreateGroup),
-		a.groupChange("update", "updated", "Change the rules of a group; what is not named stays", (*client.Client).UpdateGroup),
+		a.groupChange("create", "created", "Create a group", (*client.Client).CreateGroup),
+		a.groupChange("update", "updated", "Change the given rules of a group and keep the others",
+			(*client.Client).UpdateGroup),
 		a.groupPause(), a.groupResume(), a.groupReset(), a.groupFilter(), a.groupKey(), a.groupKeys(), a.groupList(), a.groupShow(), a.groupOffsets(), a.groupAdvise(), a.groupDelete(),
 	)
 	return c
@@ -43,18 +46,46 @@ func (a *app) groupCommand() *cobra.Command {
 // groupChange is create and update: both take the rules.
 func (a *app) groupChange(verb, done, short string, call func(*client.Client, context.Context, string, client.GroupRules) error) *cobra.Command {
 	c := &cobra.Command{Use: verb + " NAME", Short: short, Args: oneName("group")}
+	var existing ifNotExists
+	if verb == "create" {
+		existing.addTo(c, "group")
+	}
 	f := newRuleFlags(c.Flags())
 	heartbeats, profile := newHeartbeatsFlag(c.Flags()), newProfileFlag(c.Flags())
+	bindings := newBindFlags(c.Flags())
 	c.RunE = func(c *cobra.Command, args []string) error {
 		rules := profile.complete(heartbeats.complete(f.rules()))
-		if verb == "update" && rules == (client.GroupRules{}) {
-			return usageError{errors.New("nothing to change: name a rule, as in --invisible 1m")}
+		if err := bindings.check(c.Flags(), args[0]); err != nil {
+			return err
+		}
+		keepsRules := verb == "update" && rules == (client.GroupRules{})
+		if keepsRules && len(bindings.topics) == 0 {
+			return usageError{errors.New("nothing to change: name a rule, as in --invisible 1m, or a --topic")}
 		}
 		return a.asks(func(ctx context.Context, conn *client.Client, args []string) error {
-			if err := call(conn, ctx, args[0], rules); err != nil {
+			if err := bindings.checkTopicsExist(ctx, conn); err != nil {
 				return err
 			}
-			a.warnOfRules(ctx, conn, args[0], &rules, f, heartbeats.profile)
+			if !keepsRules {
+				var before *client.GroupInfo
+				if verb == "update" && rules != f.rules() {
+					before, _ = showEnforced(ctx, conn, args[0]) // the update reports what is wrong
+				}
+				switch err := call(conn, ctx, args[0], rules); {
+				case existing.accepts(err): // its topics are still bound, in case an earlier run was interrupted
+					done = "exists"
+				case err != nil:
+					return err
+				default:
+					a.warnOfRules(ctx, conn, args[0], &rules, f, heartbeats.profile)
+				}
+				if before != nil {
+					a.noteUnnamedRules(ctx, conn, before, f)
+				}
+			}
+			if err := a.bind(ctx, conn, args[0], bindings); err != nil {
+				return err
+			}
 			return a.done(done, "group", args[0])
 		})(c, args)
 	}
@@ -64,12 +95,14 @@ func (a *app) groupChange(verb, done, short string, call func(*client.Client, co
 func (a *app) groupPause() *cobra.Command {
 	var length time.Duration
 	c := &cobra.Command{
-		Use: "pause NAME", Short: "Give a group no more messages, until resume or for a time", Args: oneName("group"),
-		Long: `Has the consumers of a group get no more messages. What they hold they finish, and they wait for more. Messages gather, and keep
-their place. A restart of the broker changes nothing.`,
+		Use: "pause NAME", Short: "Pause deliveries to a group", Args: oneName("group"),
+		Long: `Stops delivering messages to a group until 'leasemq group resume', or for the time given by --for.
+Consumers finish their leased jobs and then wait. New messages accumulate in their order. The pause
+survives a restart of the broker.`,
 		PreRunE: func(c *cobra.Command, _ []string) error {
 			if c.Flags().Changed("for") && length <= 0 {
-				return usageError{errors.New("--for 0: a pause has a length; without --for it has no end")}
+				return usageError{errors.New(
+					"--for 0: the duration must be positive; without --for the pause has no end")}
 			}
 			return nil
 		},
@@ -80,14 +113,14 @@ their place. A restart of the broker changes nothing.`,
 			return a.done("paused", "group", args[0])
 		}),
 	}
-	c.Flags().Var((*duration)(&length), "for", "after which the pause ends by itself (default: it has no end)")
+	c.Flags().Var((*duration)(&length), "for", "resume automatically after this time (default: never)")
 	c.Flags().Lookup("for").DefValue = ""
 	return c
 }
 
 func (a *app) groupResume() *cobra.Command {
 	return &cobra.Command{
-		Use: "resume NAME", Short: "End the pause of a group", Args: oneName("group"),
+		Use: "resume NAME", Short: "Resume deliveries to a paused group", Args: oneName("group"),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			if err := c.ResumeGroup(ctx, args[0]); err != nil {
 				return err
@@ -101,9 +134,10 @@ func (a *app) groupList() *cobra.Command {
 	return &cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
-		Short:   "List the groups, and what each has still to do",
-		Long:    "Lists the groups, and what each has still to do of all topics that it reads.\n" + backlogHelp,
-		Args:    noArguments,
+		Short:   "List the groups and their backlogs",
+		Long: "Lists each group and its backlog, summed over all topics that it reads.\n" + backlogHelp +
+			"\n\nFAILED/S is the number of failed attempts per second during the last minute, if there were any.",
+		Args: noArguments,
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
 			groups, err := c.ListGroups(ctx)
 			if err != nil {
@@ -119,9 +153,14 @@ func (a *app) groupList() *cobra.Command {
 					return err
 				}
 			}
+			failed, err := c.FailedAttempts(ctx)
+			if err != nil && !errors.Is(err, client.ErrUnsupported) && !errors.Is(err, context.DeadlineExceeded) {
+				return err
+			}
 			rows := make([]groupRow, 0, len(groups))
 			for _, g := range groups {
 				row := groupRow{Name: g.Name, ID: g.ID, Sessions: g.Sessions, Leased: g.Leased, Waiting: g.Waiting, groupWay: ways[g.Name]}
+				row.FailedS = failed[g.Name].PerSecond()
 				if known {
 					row.openWork = new(openWork)
 					if x := work[g.Name]; x != nil {
@@ -131,7 +170,7 @@ func (a *app) groupList() *cobra.Command {
 				rows = append(rows, row)
 			}
 			return a.print(rows, func(w io.Writer) {
-				fmt.Fprint(w, "GROUP\tSESSIONS\tLEASED\tWAITING")
+				fmt.Fprint(w, "GROUP\tSESSIONS\tLEASED\tRETRYING")
 				if known {
 					fmt.Fprint(w, "\tREADY\tOPEN\tDELAYED")
 				}
@@ -142,6 +181,10 @@ func (a *app) groupList() *cobra.Command {
 					}
 				}
 				late.head(w)
+				failing := slices.ContainsFunc(rows, func(r groupRow) bool { return r.FailedS > 0 })
+				if failing {
+					fmt.Fprint(w, "\tFAILED/S")
+				}
 				paused := slices.ContainsFunc(rows, func(r groupRow) bool { return r.Pause != 0 })
 				if paused {
 					fmt.Fprint(w, "\tPAUSED UNTIL")
@@ -152,10 +195,17 @@ func (a *app) groupList() *cobra.Command {
 				}
 				fmt.Fprintln(w)
 				for _, r := range rows {
-					fmt.Fprintf(w, "%s\t%d\t%d\t%d", r.Name, r.Sessions, r.Leased, r.Waiting)
+					retrying := r.Waiting // without the backlog, this includes messages whose back-off has ended
+					if known {
+						retrying = r.Retrying
+					}
+					fmt.Fprintf(w, "%s\t%d\t%d\t%d", r.Name, r.Sessions, r.Leased, retrying)
 					if known {
 						fmt.Fprintf(w, "\t%s\t%s\t%d", r.ready(), r.open(), r.Delayed)
 						late.row(w, r.openWork)
+					}
+					if failing {
+						fmt.Fprintf(w, "\t%s", top.Rate(r.FailedS))
 					}
 					if paused {
 						fmt.Fprintf(w, "\t%s", r.Pause.until())
@@ -192,7 +242,8 @@ func (a *app) waysOf(ctx context.Context, c *client.Client, groups []client.Grou
 		switch {
 		case errors.Is(err, client.ErrGroupNotFound): // deleted a moment ago
 		case errors.Is(err, context.DeadlineExceeded):
-			a.note("some groups may be paused or assigned: the broker did not tell it within %v (--timeout)", a.timeout)
+			a.note("some groups may be paused or assigned: the broker did not report it within %v (--timeout)",
+				a.timeout)
 			return ways, nil
 		case err != nil:
 			return nil, err
@@ -206,9 +257,12 @@ func (a *app) groupDelete() *cobra.Command {
 	c := &cobra.Command{
 		Use:     "delete NAME",
 		Aliases: deleteAliases,
-		Short:   "Delete a group that nobody uses, and its positions",
-		Long:    "Deletes a group that nobody uses, and its positions: one that is made again gets all messages again. " + askHelp,
-		Args:    oneName("group"),
+		Short:   "Delete a group and its positions",
+		Long: `Deletes a group and its positions. The group must have no consumers. If you create it again, it
+receives all stored messages again.
+
+` + askHelp,
+		Args: oneName("group"),
 	}
 	c.RunE = a.afterQuestion(c, "group", lostOfGroup, func(ctx context.Context, c *client.Client, name string) error {
 		if err := c.DeleteGroup(ctx, name); err != nil {
@@ -216,6 +270,7 @@ func (a *app) groupDelete() *cobra.Command {
 		}
 		return a.done("deleted", "group", name)
 	})
+	a.addIfExists(c, "group", client.ErrGroupNotFound)
 	return c
 }
 
@@ -264,11 +319,13 @@ type groupShown struct {
 func (a *app) groupShow() *cobra.Command {
 	return &cobra.Command{
 		Use:   "show NAME",
-		Short: "Show a group: its rules, who consumes, what it has still to do, and how far it is",
-		Long:  "Shows the rules of a group, who consumes, what it has still to do of each topic, and how far it is on each queue.\n" + backlogHelp,
-		Args:  oneName("group"),
+		Short: "Show the rules, consumers, backlog and positions of a group",
+		Long: "Shows a group's rules and consumers, its backlog per topic, and its position " +
+			"per queue.\n" + backlogHelp +
+			"\n\nIn the table of queues, RETRYING includes messages whose back-off has ended and that are ready again.",
+		Args: oneName("group"),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
-			info, err := c.ShowGroup(ctx, args[0])
+			info, err := showEnforced(ctx, c, args[0])
 			if err != nil {
 				return err
 			}
@@ -291,6 +348,22 @@ func (a *app) groupShow() *cobra.Command {
 			return a.print(g, func(w io.Writer) { g.text(w) })
 		}),
 	}
+}
+
+// showEnforced is ShowGroup with the rules that the group enforces. ShowGroup itself reports default limits on attempts
+// even for a group that has none. An older broker cannot tell the difference, so its answer is returned unchanged.
+func showEnforced(ctx context.Context, c *client.Client, group string) (*client.GroupInfo, error) {
+	info, err := c.ShowGroup(ctx, group)
+	if err != nil {
+		return nil, err
+	}
+	switch rules, err := c.GroupRules(ctx, group); {
+	case err == nil:
+		info.Rules = rules
+	case !errors.Is(err, client.ErrUnsupported):
+		return nil, err
+	}
+	return info, nil
 }
 
 // stalledOf tells which consumers of a group are stalled, by session, and for how long.
@@ -331,7 +404,7 @@ func (g *groupShown) text(w io.Writer) {
 	g.Rules.text(w)
 	fmt.Fprintf(w, "idle, without a session\t%s\n", spelled(g.IdleMs))
 	if g.Rules.Assigned {
-		fmt.Fprintf(w, "who has which queue\tsee leasemq group offsets %s\n", g.Name)
+		fmt.Fprintf(w, "queue owners\tsee leasemq group offsets %s\n", g.Name)
 	}
 	if g.Dead > 0 {
 		fmt.Fprintf(w, "dead letters\t%d, see leasemq dlq list --group %s\n", g.Dead, g.Name)
@@ -354,7 +427,7 @@ func (g *groupShown) text(w io.Writer) {
 		showTopics(w, g.Topics)
 		g.adviseOnKeys(w)
 	}
-	fmt.Fprintf(w, "\nTOPIC\tQUEUE\tNEXT\tEND\tLEASED\tWAITING\tSETTLED\tSKIPPED\tDROPPED\tDEAD\n")
+	fmt.Fprintf(w, "\nTOPIC\tQUEUE\tNEXT\tEND\tLEASED\tRETRYING\tDONE\tSKIPPED\tDROPPED\tDEAD\n")
 	for _, c := range g.Cursors {
 		fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%d\n",
 			c.Topic, c.Queue, c.Next, c.End, c.Leased, c.Waiting, c.Settled, c.Skipped, c.Dropped, c.Dead)
@@ -369,7 +442,10 @@ const manyForOneKey = 100
 func (g *groupShown) adviseOnKeys(w io.Writer) {
 	for i := range g.Topics {
 		if x := &g.Topics[i]; x.HeldKeys == 1 && x.ForKeys >= manyForOneKey && x.Ready == 0 {
-			fmt.Fprintf(w, "\nAll %d messages of %s that wait have one order key, so more workers do not help: see leasemq group keys %s.\n", x.ForKeys, x.Topic, g.Name)
+			fmt.Fprintf(w,
+				"\nAll %d blocked messages of %s have one order key, so more workers do not help: see leasemq "+
+					"group keys %s.\n",
+				x.ForKeys, x.Topic, g.Name)
 		}
 	}
 }

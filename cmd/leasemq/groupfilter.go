@@ -28,19 +28,25 @@ func (a *app) groupFilter() *cobra.Command {
 	var all, show bool
 	var o client.FilterOptions
 	c := &cobra.Command{
-		Use: "filter NAME --topic T [--tag TAG ... | --all]", Short: "Show or change the tags with which a group reads a topic", Args: oneName("group"),
-		Long: `Changes the tag filter with which a group reads a topic. Consumers go on if they ask for all tags of the filter, or for none. So start
-consumers with the old tags and the new ones, change the filter, and take the old tags from the consumers afterwards.
+		Use: "filter NAME --topic T [--tag TAG ... | --all]", Short: "Show or change a group's tag filter for a topic",
+		Args: oneName("group"),
+		Long: `Shows or changes the tag filter with which a group reads a topic.
 
-Messages that the group has passed stay passed; leasemq group reset brings them back. What is held is finished. What comes back, or waits, and
-does not fit is passed.
+A consumer keeps working if it asks for all tags of the filter, or for no tags. To change the filter
+without an outage, start the consumers with both the old and the new tags, change the filter, and
+then remove the old tags from the consumers.
 
-Without --tag and --all it shows the filter. The broker keeps hashes of the tags. Their names are looked for in the log of actions and in
-the oldest and newest messages of the topic; tags that are in neither are counted.`,
+Leased jobs finish as usual. Other messages that do not match the new filter are skipped, including
+retrying ones. Messages that were skipped earlier stay skipped; use 'leasemq group reset' to deliver
+them.
+
+Without --tag and --all, the command shows the filter. The broker stores only hashes of the tags, so
+the command looks for their names in the action log and in the topic's oldest and newest messages.
+It reports how many tags it could not name.`,
 		PreRunE: func(c *cobra.Command, _ []string) error {
 			show = !c.Flags().Changed("tag") && !c.Flags().Changed("all")
 			if !show && all == (len(o.Tags) > 0) {
-				return usageError{errors.New("either --tag, which can be there more than once, or --all for every message")}
+				return usageError{errors.New("use either --tag, which can be repeated, or --all for every message")}
 			}
 			if err := checkTags(o.Tags); err != nil {
 				return usageError{fmt.Errorf("%w, or --all for every message", err)}
@@ -61,9 +67,9 @@ the oldest and newest messages of the topic; tags that are in neither are counte
 	}
 	flags := c.Flags()
 	flags.StringVar(&topic, "topic", "", "topic that the group reads")
-	flags.StringSliceVar(&o.Tags, "tag", nil, "only messages with one of these tags")
-	flags.BoolVar(&all, "all", false, "every message")
-	flags.BoolVar(&o.DryRun, "dry-run", false, "only say what would happen")
+	flags.StringSliceVar(&o.Tags, "tag", nil, "deliver only messages with one of these tags")
+	flags.BoolVar(&all, "all", false, "remove the filter and deliver every message")
+	flags.BoolVar(&o.DryRun, "dry-run", false, "print the effect without changing anything")
 	c.MarkFlagRequired("topic")
 	return c
 }
@@ -72,7 +78,10 @@ the oldest and newest messages of the topic; tags that are in neither are counte
 func checkTags(tags []string) error {
 	for _, tag := range tags {
 		if tag != strings.TrimSpace(tag) || strings.ContainsAny(tag, "*|") {
-			return fmt.Errorf("--tag: %q fits only messages with exactly that tag. Write tags with commas and no spaces, as in --tag paid,refund", tag)
+			return fmt.Errorf(
+				"--tag: %q matches only messages with exactly that tag. Write tags with commas and no spaces, as in "+
+					"--tag paid,refund",
+				tag)
 		}
 	}
 	return nil
@@ -93,9 +102,9 @@ func (l *filterLine) text(w io.Writer) {
 		fmt.Fprintf(w, "%s gets %s\n", l.Group, what)
 	}
 	if l.Skipped > 0 {
-		fmt.Fprintf(w, "what it has passed stays passed: %s\n", counted(l.Skipped, "message"))
+		fmt.Fprintf(w, "skipped messages stay skipped: %s\n", counted(l.Skipped, "message"))
 	}
 	if l.Waiting > 0 {
-		fmt.Fprintf(w, "of %d that came back and wait, those that do not fit are passed\n", l.Waiting)
+		fmt.Fprintf(w, "of %d retrying messages, those that do not match will be skipped\n", l.Waiting)
 	}
 }

@@ -31,20 +31,29 @@ type shownFilter struct {
 }
 
 func (a *app) showFilter(ctx context.Context, c *client.Client, group, topic string) error {
+	f, err := findFilter(ctx, c, group, topic)
+	if err != nil {
+		return err
+	}
+	return a.print(f, f.text)
+}
+
+// findFilter returns the filter of a group on a topic, with the names of as many tags as can be found.
+func findFilter(ctx context.Context, c *client.Client, group, topic string) (*shownFilter, error) {
 	f := &shownFilter{Group: group, Topic: topic, Tags: []string{}, tried: map[string]bool{"": true}}
 	if err := f.try(ctx, c, nil); err != nil {
-		return err
+		return nil, err
 	}
 	for _, search := range []func(context.Context, *client.Client) error{f.searchActions, f.searchMessages} {
 		if f.Unnamed == 0 {
 			break
 		}
 		if err := search(ctx, c); err != nil && !errors.Is(err, client.ErrNotAllowed) {
-			return err
+			return nil, err
 		}
 	}
 	slices.Sort(f.Tags)
-	return a.print(f, f.text)
+	return f, nil
 }
 
 // try adds those of some tags that the filter has.

@@ -40,14 +40,15 @@ func (a *app) groupOffsets() *cobra.Command {
 	var topic string
 	c := &cobra.Command{
 		Use:   "offsets NAME",
-		Short: "Show how far an assigned group is with each queue, and who has which",
-		Long: `Shows how far a group is whose queues are assigned to its consumers (group create --assigned), and who has which queue.
+		Short: "Show the offsets and queue owners of an assigned group",
+		Long: `Shows the committed offset and the owner of each queue of an assigned group (see --assigned in
+'leasemq group create').
 
-COMMITTED  offset of the first message that the group has not done
-END        offset that the next message will get
-LAG        messages between them
-MOVES      the queue is to go to another consumer: when its owner has finished with it, or after this time
-QUEUES     of a consumer; one that has none waits for a queue`,
+  COMMITTED  offset of the first message that is not done
+  END        offset that the next message will get
+  LAG        number of messages between the two
+  MOVES      the queue moves to another consumer when its owner releases it, or after this time
+  QUEUES     number of queues that a consumer owns; a consumer with none waits for one`,
 		Args: oneName("group"),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			list, err := offsetsOf(ctx, c, args[0], topic)
@@ -65,7 +66,7 @@ QUEUES     of a consumer; one that has none waits for a queue`,
 			return a.print(list, func(w io.Writer) { offsetTables(w, list) })
 		}),
 	}
-	c.Flags().StringVar(&topic, "topic", "", "only this topic (default: all that the group reads)")
+	c.Flags().StringVar(&topic, "topic", "", "show only this topic (default: all topics that the group reads)")
 	return c
 }
 
@@ -76,7 +77,10 @@ func offsetsOf(ctx context.Context, c *client.Client, group, topic string) ([]to
 		return nil, err
 	}
 	if !info.Rules.Assigned {
-		return nil, fmt.Errorf("the queues of %s are not assigned: its consumers share them, and settle each message by itself; leasemq group show %s tells how far it is", group, group)
+		return nil, fmt.Errorf(
+			"the queues of %s are not assigned: its consumers share them and ack each message; leasemq group show "+
+				"%s shows its progress",
+			group, group)
 	}
 	backlog, err := c.Backlog(ctx, client.BacklogFilter{Group: group, Topic: topic})
 	if err != nil {
@@ -129,7 +133,7 @@ func offsetTables(w io.Writer, list []topicOffsets) {
 		}
 	}
 	if !members {
-		fmt.Fprintln(w, "\nno consumer is there")
+		fmt.Fprintln(w, "\nno consumer is connected")
 		return
 	}
 	fmt.Fprintln(w, "\nTOPIC\tCONSUMER\tCLIENT\tSESSION\tQUEUES")

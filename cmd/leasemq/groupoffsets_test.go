@@ -117,7 +117,7 @@ func TestRefusalsOfAssignedGroups(t *testing.T) {
 			t.Errorf("leasemq %s: exit code %d, %s", args, r.code, r.stderr)
 		}
 	}
-	refused("pop --topic jobs --group g", "To pop, take another group", exitError)
+	refused("pop --topic jobs --group g", "choose another group", exitError)
 	refused("group update g --assigned=false", "the group has consumers (1)", exitError)
 	refused("group offsets plain", "leasemq group show plain", exitError)
 	refused("group advise g", "leasemq group offsets g", exitError)
@@ -172,7 +172,7 @@ func TestMessagesOfAnAssignedGroup(t *testing.T) {
 		id := object(t, at(t, b, "", "message", "show", "--topic", "jobs", "--queue", "0", "--offset", offset, "-o", "json").stdout)["id"].(string)
 		return at(t, b, "", "message", "cancel", id).stdout
 	}
-	if done, waits := cancel("0"), cancel("1"); !strings.Contains(done, "no, it was over") || !strings.Contains(waits, "yes") {
+	if done, waits := cancel("0"), cancel("1"); !strings.Contains(done, "no, it had already ended") || !strings.Contains(waits, "yes") {
 		t.Errorf("below the committed offset:\n%s\nbehind it:\n%s", done, waits)
 	}
 	share = shareOf(t, s) // the owner was at the message: it begins anew
@@ -189,7 +189,7 @@ func TestMessagesOfAnAssignedGroup(t *testing.T) {
 	if err := commitTo(t, s, share.Own[0], 3); err != nil {
 		t.Fatal(err)
 	}
-	if text := reset("--dry-run"); !strings.Contains(text, "3 messages come again, 0 are passed") || shareOf(t, s).Own[0] != (client.OwnedQueue{Topic: "jobs", Claim: share.Own[0].Claim, Offset: 3}) {
+	if text := reset("--dry-run"); !strings.Contains(text, "3 messages come again, 0 are skipped") || shareOf(t, s).Own[0] != (client.OwnedQueue{Topic: "jobs", Claim: share.Own[0].Claim, Offset: 3}) {
 		t.Errorf("a dry run:\n%s%+v", text, shareOf(t, s).Own)
 	}
 	reset()

@@ -24,7 +24,7 @@ func newProfileFlag(flags *pflag.FlagSet) *profileFlag {
 		p := &protocol.Profiles[i]
 		usage = append(usage, fmt.Sprintf("%s is for %s: %s", p.Name, p.Meaning, flagsOf(p)))
 	}
-	flags.Var(f, "profile", "rules by name; other flags replace single ones. "+strings.Join(usage, "; "))
+	flags.Var(f, "profile", "named set of rules; other flags override single rules. "+strings.Join(usage, "; "))
 	return f
 }
 
@@ -35,7 +35,8 @@ func newHeartbeatsFlag(flags *pflag.FlagSet) *profileFlag {
 		p := &protocol.Heartbeats[i]
 		usage = append(usage, fmt.Sprintf("%s (%s): %s", p.Name, p.Meaning, flagsOf(p)))
 	}
-	flags.Var(f, "heartbeats", "heartbeat interval and session timeout by name; their own flags go before it. "+strings.Join(usage, "; "))
+	flags.Var(f, "heartbeats",
+		"named heartbeat interval and session timeout; their own flags override it. "+strings.Join(usage, "; "))
 	return f
 }
 

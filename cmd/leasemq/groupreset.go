@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/timetext"
 )
 
 var errPosition = fmt.Errorf("%s, %s, an offset like 4711 or offset:4711, or %w", earliest, latest, errMoment)
@@ -39,7 +40,7 @@ func (p *position) Set(s string) error {
 		p.at, p.time = client.Earliest(), time.UnixMilli(1)
 	case s == latest:
 		p.at, p.start = client.Latest(), client.StartLatest
-	case err == nil && (offset || n < uint64(firstUnixTime.Unix())): // else it is a time
+	case err == nil && (offset || n < uint64(timetext.FirstUnixTime.Unix())): // else it is a time
 		p.at = client.AtOffset(n)
 	case offset:
 		return errPosition
@@ -58,21 +59,30 @@ type resetFlags struct {
 	to      position
 	options client.ResetOptions
 	yes     bool
+	binds   string // options.Topic, if the group is not bound to it yet
 }
 
 func (a *app) groupReset() *cobra.Command {
 	var f resetFlags
 	c := &cobra.Command{
-		Use: "reset NAME --to PLACE", Short: "Have a group go on elsewhere: get messages again, or pass some", Args: oneName("group"),
-		Long: `Has a group go on elsewhere on the topics that it reads: with the first message, behind the newest, with the first that was stored at a time, or
-at an offset. Times: ` + pastMomentHelp + `.
+		Use: "reset NAME --to PLACE", Short: "Move a group's position to replay or skip messages",
+		Args: oneName("group"),
+		Long: `Moves a group's position in the topics that it reads. PLACE is earliest (the oldest message), latest
+(after the newest message), an offset, or a time (the first message stored at or after it).
 
-Consumers may be at work. What they hold is taken from them, their late acks are refused, and they go on at the new place. In an assigned group
-the owners of the queues begin there, and what they commit of before is refused. Dead letters stay dead letters, and do not come again. --dry-run tells how many messages come again, and how many the group never gets. At a terminal it tells that and
-asks; --yes answers, and scripts are not asked.`,
+You can reset a group while its consumers run. Their leases are revoked, their late acks are
+refused, and they continue at the new position. In an assigned group, the queue owners continue
+there, and commits from before the reset are refused. Dead letters stay dead and are not delivered
+again.
+
+--dry-run prints how many messages would be delivered again and how many would be skipped. At a
+terminal, the command prints the same and asks for confirmation. --yes skips the question, and
+scripts are never asked.
+
+Times: ` + pastMomentHelp + ".",
 		PreRunE: func(c *cobra.Command, _ []string) error {
 			if f.to.offset() && (f.options.Topic == "" || len(f.options.Queues) != 1) {
-				return usageError{errors.New("--to an offset: it is one of a queue; name it by --topic and --queue")}
+				return usageError{errors.New("--to an offset applies to one queue: name it with --topic and --queue")}
 			}
 			return nil
 		},
@@ -81,12 +91,13 @@ asks; --yes answers, and scripts are not asked.`,
 		return a.resetGroup(ctx, conn, args[0], &f)
 	})
 	flags := c.Flags()
-	flags.Var(&f.to, "to", "where the group goes on")
-	flags.StringVar(&f.options.Topic, "topic", "", "only on this topic (default: all that the group reads)")
-	flags.IntSliceVar(&f.options.Queues, "queue", nil, "only on this queue; can be there more than once (default: all)")
-	flags.BoolVar(&f.options.DropDead, "drop-dead", false, "forget the dead letters, too")
-	flags.BoolVar(&f.options.DryRun, "dry-run", false, "only say what would happen")
-	flags.BoolVarP(&f.yes, "yes", "y", false, "do not ask")
+	flags.Var(&f.to, "to", "new position of the group")
+	flags.StringVar(&f.options.Topic, "topic", "",
+		"reset only this topic, and bind the group to it if needed (default: all topics that the group reads)")
+	flags.IntSliceVar(&f.options.Queues, "queue", nil, "reset only this queue; can be repeated (default: all queues)")
+	flags.BoolVar(&f.options.DropDead, "drop-dead", false, "also drop the group's dead letters")
+	flags.BoolVar(&f.options.DryRun, "dry-run", false, "print the effect without changing anything")
+	flags.BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation")
 	c.MarkFlagRequired("to")
 	return c
 }
@@ -96,10 +107,11 @@ type resetLine struct {
 	Group  string       `json:"group"`
 	To     string       `json:"to"`
 	DryRun bool         `json:"dry_run"`
-	Again  uint64       `json:"again"`  // messages that the group has settled, passed or holds, and comes to again
-	Passed uint64       `json:"passed"` // messages that it has not settled, and does not get
-	Leased uint64       `json:"leased"` // leases that are void
-	Dead   uint64       `json:"dead"`   // dead letters that are forgotten
+	Binds  string       `json:"binds,omitempty"` // the topic that the reset binds the group to
+	Again  uint64       `json:"again"`           // messages that the group has settled, passed or holds, and comes to again
+	Passed uint64       `json:"passed"`          // messages that it has not settled, and does not get
+	Leased uint64       `json:"leased"`          // leases that are void
+	Dead   uint64       `json:"dead"`            // dead letters that are forgotten
 	Queues []resetQueue `json:"queues"`
 }
 
@@ -115,7 +127,8 @@ type resetQueue struct {
 }
 
 func resetLineOf(group string, f *resetFlags, list []client.ResetQueue) *resetLine {
-	r := &resetLine{Group: group, To: f.to.at.String(), DryRun: f.options.DryRun, Queues: make([]resetQueue, 0, len(list))}
+	r := &resetLine{Group: group, To: f.to.at.String(), DryRun: f.options.DryRun, Binds: f.binds}
+	r.Queues = make([]resetQueue, 0, len(list))
 	for _, x := range list {
 		r.Again += x.Again
 		r.Passed += x.Passed
@@ -128,12 +141,16 @@ func resetLineOf(group string, f *resetFlags, list []client.ResetQueue) *resetLi
 
 // words is the sum in words.
 func (r *resetLine) words() string {
-	text := fmt.Sprintf("%s to %s: %s again, %s passed", r.Group, r.To, countedAs(r.Again, "message comes", "messages come"), countedAs(r.Passed, "is", "are"))
+	text := fmt.Sprintf("%s to %s: %s again, %s skipped",
+		r.Group, r.To, countedAs(r.Again, "message comes", "messages come"), countedAs(r.Passed, "is", "are"))
 	if r.Leased > 0 {
 		text += fmt.Sprintf(", %s taken from consumers", countedAs(r.Leased, "is", "are"))
 	}
 	if r.Dead > 0 {
-		text += fmt.Sprintf(", %s forgotten", countedAs(r.Dead, "dead letter is", "dead letters are"))
+		text += fmt.Sprintf(", %s dropped", countedAs(r.Dead, "dead letter is", "dead letters are"))
+	}
+	if r.Binds != "" {
+		text += "; this binds the group to topic " + r.Binds
 	}
 	return text
 }
@@ -149,6 +166,14 @@ func (a *app) resetGroup(ctx context.Context, c *client.Client, group string, f 
 			}
 		}
 		return list, err
+	}
+	if topic := f.options.Topic; topic != "" {
+		ctx, cancel := context.WithTimeout(ctx, a.timeout)
+		rows, err := c.Backlog(ctx, client.BacklogFilter{Group: group, Topic: topic})
+		cancel()
+		if err == nil && len(rows) == 0 { // the reset itself reports errors
+			f.binds = topic
+		}
 	}
 	if !f.options.DryRun && !f.yes && isTerminal(a.stdin) && isTerminal(a.stderr) {
 		o := f.options
@@ -171,7 +196,7 @@ func (a *app) resetGroup(ctx context.Context, c *client.Client, group string, f 
 		if r.DryRun {
 			fmt.Fprintln(w, "nothing was done: --dry-run")
 		}
-		fmt.Fprintf(w, "\nTOPIC\tQUEUE\tBEFORE\tNEXT\tAGAIN\tPASSED\tLEASED\n")
+		fmt.Fprintf(w, "\nTOPIC\tQUEUE\tBEFORE\tNEXT\tAGAIN\tSKIPPED\tLEASED\n")
 		for _, q := range r.Queues {
 			fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%d\n", q.Topic, q.Queue, q.Before, q.Next, q.Again, q.Passed, q.Leased)
 		}

@@ -57,10 +57,10 @@ func TestGroupsAreMoved(t *testing.T) {
 		args, want string
 		code       int
 	}{
-		{"group reset all --to 1", "name it by --topic and --queue", exitUsage},
+		{"group reset all --to 1", "name it with --topic and --queue", exitUsage},
 		{"group reset all --to yesterday", "earliest, latest, an offset", exitUsage},
-		{"group reset all --to 9 --topic jobs --queue 0", "offset 9 lies behind the end of queue 0, which is 3", exitUsage},
-		{"group reset all --to 2099-01-01", "the time has not come", exitUsage},
+		{"group reset all --to 9 --topic jobs --queue 0", "offset 9 is past the end of queue 0, which is 3", exitUsage},
+		{"group reset all --to 2099-01-01", "the time is in the future", exitUsage},
 		{"group reset nobody --to latest", "no group nobody", exitError},
 		{"group reset all --to latest --topic none", "no topic none", exitError},
 		{"group filter all --topic jobs --all --tag a", "either --tag", exitUsage},

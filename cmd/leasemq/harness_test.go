@@ -8,6 +8,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/leasemq/leasemq/bench"
@@ -122,4 +123,20 @@ func fails(t *testing.T, code int, says string, args ...string) {
 	if r := leasemq(t, strings.NewReader(""), args...); r.code != code || !strings.Contains(r.stderr, says) {
 		t.Fatalf("leasemq %s: %+v, want exit code %d and %q", strings.Join(args, " "), r, code, says)
 	}
+}
+
+// withoutWaiting runs a command and fails the test if the command waits for a broker to start. It runs on a simulated
+// clock, which moves only while the command sleeps, so the speed of the machine does not matter.
+func withoutWaiting(t *testing.T, args ...string) (r result) {
+	t.Helper()
+	now := time.Now()
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(now)) // certificates are not valid at the date where the simulated clock starts
+		began := time.Now()
+		r = leasemq(t, nil, args...)
+		if waited := time.Since(began); waited >= startPatience {
+			t.Errorf("%q waited for %v", args, waited)
+		}
+	})
+	return r
 }

@@ -17,19 +17,23 @@ func (a *app) healthCommand() *cobra.Command {
 	ready := false
 	c := &cobra.Command{
 		Use:   "health",
-		Short: "Ask the broker of this machine whether it works",
-		Long: `Asks /healthz at the address that the setting 'http' has, from the same file and variables as 'leasemq broker'.
-Exit code 0: the broker works, or is just starting. 1: it has failed, or does not answer.`,
+		Short: "Check the health of the broker on this machine",
+		Long: `Requests /healthz from the address in the broker's 'http' setting. The command reads that setting
+from the same file and variables as 'leasemq broker'.
+
+The exit code is 0 if the broker is healthy or still starting, and 1 if it has failed or does not
+answer.`,
 		Args: noArguments,
 	}
-	c.Flags().BoolVar(&ready, "ready", false, "ask /readyz: whether it takes all requests at the moment")
-	c.Flags().String("http", "", "`HOST:PORT` to ask (default: what the settings say)")
-	c.Flags().Bool("http-tls", false, "ask by HTTPS (default: what the settings say)")
+	c.Flags().BoolVar(&ready, "ready", false,
+		"request /readyz instead, which reports whether the broker accepts all requests")
+	c.Flags().String("http", "", "`HOST:PORT` to connect to (default: the broker's setting)")
+	c.Flags().Bool("http-tls", false, "use HTTPS (default: the broker's setting)")
 	configFlag(c.Flags())
 	c.RunE = a.does(func(ctx context.Context, _ []string) error {
 		s := a.gatherSettings(c.Flags(), configFile(c.Flags()))
 		if s.http == "" {
-			return usageError{errors.New("the broker has no port for this: it needs the setting 'http'")}
+			return usageError{errors.New("the broker has no HTTP port: it needs the setting 'http'")}
 		}
 		path := "/healthz"
 		if ready {
@@ -55,7 +59,7 @@ func (a *app) askHealth(ctx context.Context, url string) error {
 	direct := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
 	answer, err := direct.Do(request)
 	if errors.Is(err, http.ErrSchemeMismatch) {
-		return fmt.Errorf("%s speaks no HTTPS: ask with --http-tls=false", request.URL.Host)
+		return fmt.Errorf("%s does not use HTTPS: try --http-tls=false", request.URL.Host)
 	}
 	if err != nil {
 		return err
@@ -67,10 +71,10 @@ func (a *app) askHealth(ctx context.Context, url string) error {
 	}
 	said := strings.TrimSpace(string(text))
 	if answer.StatusCode == http.StatusBadRequest && answer.TLS == nil && strings.Contains(said, "HTTPS") {
-		return fmt.Errorf("%s speaks HTTPS: ask with --http-tls", request.URL.Host)
+		return fmt.Errorf("%s uses HTTPS: try --http-tls", request.URL.Host)
 	}
 	if answer.StatusCode != http.StatusOK {
-		return fmt.Errorf("the broker is not well: %s", said)
+		return fmt.Errorf("the broker is not healthy: %s", said)
 	}
 	return a.print(struct {
 		State string `json:"state"`

@@ -1,14 +1,15 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
+	"net/url"
 	"os"
+	"strings"
 	"sync/atomic"
 
 	"github.com/leasemq/leasemq/broker"
@@ -17,7 +18,6 @@ import (
 	"github.com/leasemq/leasemq/httpserver"
 	"github.com/leasemq/leasemq/internal/certificate"
 	"github.com/leasemq/leasemq/internal/secretfile"
-	"github.com/leasemq/leasemq/netserver"
 )
 
 // checkHTTP finds out what is wrong with --http before anything is made.
@@ -36,8 +36,28 @@ func checkHTTP(ctx context.Context, f *brokerFlags) error {
 		return nil
 	}
 	if err := httpserver.CheckAddr(ctx, f.http); err != nil {
-		return fmt.Errorf("%w. Without TLS others could read along, so it has to be on the loopback, as %s. "+
-			"For other machines use --http-tls; --http-anywhere allows it without, for all but the console", err, net.JoinHostPort(defaultHost, port))
+		return fmt.Errorf("%w. Without TLS others could read the traffic, so use a loopback address such as %s. "+
+			"For other machines use --http-tls; --http-anywhere allows plain HTTP, without the console",
+			err, net.JoinHostPort(defaultHost, port))
+	}
+	return nil
+}
+
+// proxiedHosts returns the names of --http-host. A value from the configuration file may be empty or contain commas.
+func (f *brokerFlags) proxiedHosts() []string {
+	return strings.FieldsFunc(strings.Join(f.httpHosts, ","), func(r rune) bool { return r == ',' || r == ' ' })
+}
+
+// checkHTTPHosts returns what is wrong with --http-host.
+func checkHTTPHosts(f *brokerFlags) error {
+	hosts := f.proxiedHosts()
+	if len(hosts) > 0 && f.http == "" {
+		return errors.New("--http-host needs --http HOST:PORT")
+	}
+	for _, host := range hosts {
+		if u, err := url.Parse("//" + host); err != nil || u.Host != host || u.Hostname() == "" || strings.Contains(host, "*") {
+			return fmt.Errorf("%q is not a host name like mq.example.com: leave out schemes, paths and wildcards", host)
+		}
 	}
 	return nil
 }
@@ -56,6 +76,7 @@ func startHTTP(ctx context.Context, f *brokerFlags, certificates *certificate.St
 		return nil, fmt.Errorf("--http: %w", err)
 	}
 	o := httpserver.Options{Listener: listener, Version: version(), Logger: logger, MetricsToken: token, Anywhere: f.httpAnywhere}
+	o.Hosts = strings.Join(f.proxiedHosts(), ",")
 	at := "http://" + listener.Addr().String()
 	if f.httpTLS {
 		at, o.TLS = "https://"+listener.Addr().String(), certificates.WebConfig()
@@ -78,27 +99,35 @@ func (f *brokerFlags) readMetricsToken(logger *slog.Logger) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("--metrics-token-file: %w", err)
 	}
-	if info, err := os.Stat(f.metricsToken); err == nil && info.Mode().Perm()&0o007 != 0 {
+	if readableByAll(f.metricsToken) {
 		logger.Warn("every user of the machine can read the file with the token for metrics: chmod 0600, or 0640 for a group", "file", f.metricsToken)
 	}
 	return token, nil
 }
 
-// ownClient connects the console to the broker that this process runs, whatever ports that has.
-type ownClient struct {
-	server atomic.Pointer[netserver.Server] // nil: it does not listen yet
+func readableByAll(file string) bool {
+	info, err := os.Stat(file)
+	return err == nil && info.Mode().Perm()&0o007 != 0
 }
 
-func (c *ownClient) listens(s *netserver.Server) { c.server.Store(s) }
+// ownClient connects the console to the broker that this process runs, whatever ports that has.
+type ownClient struct {
+	connect atomic.Pointer[connectFunc] // nil: it does not listen yet
+}
+
+// connectFunc connects on behalf of the browser at an address, or of the console itself if that is empty.
+type connectFunc func(ctx context.Context, browser string) (net.Conn, error)
+
+func (c *ownClient) connectBy(f connectFunc) { c.connect.Store(&f) }
 
 func (c *ownClient) dial(ctx context.Context, a console.Asker, login client.Login) (*client.Client, error) {
-	server := c.server.Load()
-	if server == nil {
+	connect := c.connect.Load()
+	if connect == nil {
 		return nil, errors.New("the broker is starting")
 	}
 	return client.Dial(ctx, "this process", client.Options{
 		ClientInfo: a.Who, Login: login, Logger: slog.New(slog.DiscardHandler),
-		Dialer: func(context.Context, string) (net.Conn, error) { return server.Connect(cmp.Or(a.Addr, "console")) },
+		Dialer: func(ctx context.Context, _ string) (net.Conn, error) { return (*connect)(ctx, a.Addr) },
 	})
 }
 

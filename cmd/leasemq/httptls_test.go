@@ -66,7 +66,7 @@ func TestHTTPS(t *testing.T) {
 	if r := leasemq(t, nil, "health", "--http-tls", "--http", strings.TrimPrefix(found[1], "https://")); r.code != exitOK || r.stdout != "ready\n" && r.stdout != "ok\n" {
 		t.Errorf("health: %+v", r)
 	}
-	fails(t, exitError, "ask with --http-tls", "health", "--http", strings.TrimPrefix(found[1], "https://"))
+	fails(t, exitError, "try --http-tls", "health", "--http", strings.TrimPrefix(found[1], "https://"))
 
 	if r := leasemq(t, nil, "cert", "dev", "--force", dir); r.code != exitOK {
 		t.Fatal(r.stderr)

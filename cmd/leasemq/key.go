@@ -20,9 +20,10 @@ func (a *app) groupKey() *cobra.Command {
 	var pause, clear bool
 	c := &cobra.Command{
 		Use:   "key GROUP KEY",
-		Short: "Give one order key limits of its own, pause it, or take its limits away",
-		Long: `Gives one order key of a group limits of its own, which count instead of --max-per-key and --max-key-rate of the group. They hold at
-once; what runs goes on. What is not named has no limit.
+		Short: "Set or clear the limits of one order key, or pause it",
+		Long: `Sets limits for one order key of a group. They override the group's --max-per-key and
+--max-key-rate, and apply at once; leased jobs continue. A limit that you omit keeps the key's
+current value, or is copied from the group. Setting a limit also ends a pause of the key.
 
   leasemq group key billing customer-7 --running 20 --rate 5
   leasemq group key billing customer-7 --pause
@@ -33,26 +34,35 @@ once; what runs goes on. What is not named has no limit.
 			}
 			return protocol.CheckName("group", args[0])
 		},
-		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
-			var err error
-			switch {
-			case clear:
-				err = c.ClearKeyLimit(ctx, args[0], args[1])
-			case pause:
-				err = c.SetKeyLimit(ctx, args[0], args[1], client.KeyLimit{PerSecond: client.NoKeyLimit})
-			default:
-				err = c.SetKeyLimit(ctx, args[0], args[1], client.KeyLimit{Running: running, PerSecond: rate})
-			}
-			if err != nil {
-				return err
-			}
-			return a.done("updated", "key", args[1])
-		}),
 	}
-	c.Flags().IntVar(&running, "running", client.NoKeyLimit, "most messages of the key that run at once; 0 pauses it, -1 is any number")
-	c.Flags().IntVar(&rate, "rate", client.NoKeyLimit, "most messages of the key that start in a second; -1 is any number")
-	c.Flags().BoolVar(&pause, "pause", false, "start none of its messages until it gets another limit")
-	c.Flags().BoolVar(&clear, "clear", false, "have the limits of the group count for it again")
+	flags := c.Flags()
+	c.RunE = a.asks(func(ctx context.Context, c *client.Client, args []string) error {
+		var change keyChange
+		if pause {
+			change.running = new(0)
+		}
+		if flags.Changed("running") {
+			change.running = &running
+		}
+		if flags.Changed("rate") {
+			change.rate = &rate
+		}
+		var err error
+		if clear {
+			err = c.ClearKeyLimit(ctx, args[0], args[1])
+		} else {
+			err = a.changeKeyLimit(ctx, c, args[0], args[1], change)
+		}
+		if err != nil {
+			return err
+		}
+		return a.done("updated", "key", args[1])
+	})
+	c.Flags().IntVar(&running, "running", 0,
+		"maximum number of leased messages of the key; 0 pauses the key, -1 is no limit")
+	c.Flags().IntVar(&rate, "rate", 0, "maximum number of deliveries of the key per second; -1 is no limit")
+	c.Flags().BoolVar(&pause, "pause", false, "deliver no messages of the key until it gets a new limit")
+	c.Flags().BoolVar(&clear, "clear", false, "remove the key's limits, so that the group's limits apply again")
 	c.MarkFlagsOneRequired("running", "rate", "pause", "clear")
 	for _, alone := range []string{"pause", "clear"} {
 		c.MarkFlagsMutuallyExclusive(alone, "running")
@@ -74,9 +84,9 @@ type keyLine struct {
 func (a *app) groupKeys() *cobra.Command {
 	return &cobra.Command{
 		Use:   "keys GROUP",
-		Short: "List the order keys that wait, or that have limits of their own",
-		Long: `Lists the order keys of a group that have limits of their own, and of the others the 100 for which most messages wait. -1 in JSON is
-no limit.`,
+		Short: "List order keys that have blocked messages or their own limits",
+		Long: `Lists every order key of a group that has its own limits, and the 100 other keys with the most
+blocked messages. In JSON, -1 means no limit.`,
 		Args: oneName("group"),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			keys, err := c.Keys(ctx, args[0])
@@ -88,14 +98,14 @@ no limit.`,
 				lines = append(lines, keyLine{k.Key, k.Running, k.Waiting, k.Limit.Running, k.Limit.PerSecond, k.Own})
 			}
 			if len(lines) == 0 && !a.json() {
-				a.note("no message of %s waits for its order key", args[0])
+				a.note("no message of %s is blocked by its order key", args[0])
 				return nil
 			}
 			if !a.json() && slices.ContainsFunc(lines, func(k keyLine) bool { return k.Running == 0 && k.Waiting > 0 }) {
 				defer a.noteHeldKeys(ctx, c, args[0])
 			}
 			return a.print(lines, func(w io.Writer) {
-				fmt.Fprintln(w, "KEY\tRUNNING\tWAITING\tMAX RUNNING\tMAX RATE\tLIMIT OF")
+				fmt.Fprintln(w, "KEY\tLEASED\tBLOCKED\tMAX LEASED\tMAX RATE\tLIMIT OF")
 				for _, k := range lines {
 					of := "the group"
 					if k.Own {
@@ -116,7 +126,10 @@ func (a *app) noteHeldKeys(ctx context.Context, c *client.Client, group string) 
 	}
 	rows, err := c.Backlog(ctx, client.BacklogFilter{Group: group})
 	if work := summary.ByGroup(rows)[group]; err == nil && work != nil && work.Dead > 0 {
-		a.note("the group has dead letters, which hold their keys until they are retried or dropped: leasemq dlq list --group %s", group)
+		a.note(
+			"the group has dead letters, which block their keys until they are retried or dropped: leasemq dlq "+
+				"list --group %s",
+			group)
 	}
 }
 

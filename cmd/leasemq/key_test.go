@@ -12,7 +12,7 @@ func TestOneKeyForAll(t *testing.T) {
 	at(t, b, strings.Repeat("x\n", 150), "send", "--topic", "jobs", "--order-key", "all")
 	at(t, b, "", "group", "key", "g", "all", "--pause")
 	at(t, b, "", "pop", "--topic", "jobs", "--group", "g")
-	if r := at(t, b, "", "group", "show", "g"); !strings.Contains(r.stdout, "All 150 messages of jobs that wait have one order key") {
+	if r := at(t, b, "", "group", "show", "g"); !strings.Contains(r.stdout, "All 150 blocked messages of jobs have one order key") {
 		t.Errorf("%s", r.stdout)
 	}
 	if keys := at(t, b, "", "group", "keys", "g").stdout; !strings.Contains(keys, "paused") || !strings.Contains(keys, "150") {

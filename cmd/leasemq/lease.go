@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
+	"slices"
 	"text/tabwriter"
 	"time"
 
@@ -19,7 +21,7 @@ import (
 func (a *app) leaseCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "lease",
-		Short: "See who holds which message, release it, or give its holder more time",
+		Short: "List, release and extend leases",
 		Args:  onlyCommands, RunE: needsSubcommand,
 	}
 	c.AddCommand(a.leaseList(), a.leaseRelease(), a.leaseExtend())
@@ -28,6 +30,7 @@ func (a *app) leaseCommand() *cobra.Command {
 
 // leaseLine is a lease as JSON.
 type leaseLine struct {
+	Group         string  `json:"group,omitempty"` // only in lease list
 	ID            string  `json:"id"`
 	Topic         string  `json:"topic"`
 	Queue         int     `json:"queue"`
@@ -45,6 +48,7 @@ type leaseLine struct {
 	Failures      int     `json:"failures"`
 	Expiries      int     `json:"expiries"`
 	SessionLosses int     `json:"session_losses"`
+	Suspect       bool    `json:"suspect,omitempty"`
 	LastEnd       string  `json:"last_end,omitempty"`
 	LastError     string  `json:"last_error,omitempty"`
 	progressLine
@@ -64,6 +68,7 @@ func leaseLineOf(x *client.Lease) leaseLine {
 		ID: x.ID.String(), Topic: x.Topic, Queue: x.Queue, Offset: x.Offset, Token: fmt.Sprint(x.Token),
 		Consumer: x.ConsumerID, Client: x.ClientInfo, Session: fmt.Sprint(x.SessionID), SinceS: x.Held.Seconds(), LeftS: x.Left.Seconds(),
 		Renewals: x.Renewals, Attempt: x.Attempt, Failures: x.Failures, Expiries: x.Expiries, SessionLosses: x.SessionLosses, LastError: x.LastError,
+		Suspect: x.Suspect,
 	}
 	if x.LastEnd != client.AttemptUnknown {
 		line.LastEnd = string(x.LastEnd)
@@ -74,26 +79,33 @@ func leaseLineOf(x *client.Lease) leaseLine {
 }
 
 func (a *app) leaseList() *cobra.Command {
-	var group string
+	var scope groupScope
 	var q client.LeaseQuery
 	order := oneOf("place", string(client.LeasesByRemaining), string(client.LeasesByHeld), string(client.LeasesByAttempt))
 	c := &cobra.Command{
-		Use:     "list --group G",
+		Use:     "list [--group G]",
 		Aliases: []string{"ls"},
-		Short:   "List the messages that consumers of a group hold",
-		Long: `Lists the messages that consumers of a group hold: who has them, since when, and how the attempt before has ended.
+		Short:   "List leased messages and their consumers",
+		Long: `Lists leased messages, the consumer that holds each, and how the previous attempt ended. Without
+--group, the command covers all groups.
 
-SINCE     for how long the consumer has had the message
-LEFT      until its lease ends, unless it is renewed
-PROGRESS  what its handler has said last of its work, with Delivery.Progress
+  SINCE       how long the message has been leased
+  LEFT        time until the lease ends, unless it is renewed
+  PROGRESS    the handler's latest progress report (Delivery.Progress)
+  LAST ERROR  starts with "suspect:" if the message has lost two or more sessions and therefore
+              runs alone
 
---sort remaining begins with the lease that ends next, held with the one that is held for longest, attempt with the message that was
-tried most often.`,
+--sort selects what comes first:
+
+  place      the lowest queue and offset
+  remaining  the lease that ends next
+  held       the oldest lease
+  attempt    the message with the most attempts`,
 		Args: noArguments,
 		PreRunE: func(c *cobra.Command, _ []string) error {
 			for _, name := range []string{"consumer", "older-than"} {
 				if f := c.Flags().Lookup(name); f.Changed && (f.Value.String() == "" || f.Value.String() == "0s") {
-					return usageError{fmt.Errorf("--%s is there without a value", name)}
+					return usageError{fmt.Errorf("--%s needs a value", name)}
 				}
 			}
 			return atLeastOne(c, "max", q.Max)
@@ -102,41 +114,85 @@ tried most often.`,
 			if q.AnswerWithin = a.timeout; order.value != "place" {
 				q.Sort = client.LeaseOrder(order.value)
 			}
-			return a.listLeases(ctx, c, group, q)
+			return a.listLeases(ctx, c, scope, q)
 		}),
 	}
 	flags := c.Flags()
-	flags.StringVar(&group, "group", "", "group whose leases are meant")
-	c.MarkFlagRequired("group")
-	flags.StringVar(&q.Topic, "topic", "", "only those of this topic")
-	flags.StringVar(&q.ConsumerID, "consumer", "", "only those of the consumer with this `ID`")
-	durationVar(flags, &q.HeldFor, "older-than", 0, "only those that have been held for longer")
-	flags.Var(&order, "sort", "what comes first")
-	flags.IntVar(&q.Max, "max", 0, fmt.Sprintf("leases at most (default: all, of a sorted list %d)", client.DefaultSortedLeases))
+	scope.addTo(c)
+	flags.StringVar(&q.Topic, "topic", "", "show only leases of this topic")
+	flags.StringVar(&q.ConsumerID, "consumer", "", "show only leases of the consumer with this `ID`")
+	durationVar(flags, &q.HeldFor, "older-than", 0, "show only leases that are older than this")
+	flags.Var(&order, "sort", "sort order")
+	flags.IntVar(&q.Max, "max", 0, fmt.Sprintf("maximum number of leases to show (default: all, or %d with --sort)",
+		client.DefaultSortedLeases))
 	return c
 }
 
-func (a *app) listLeases(ctx context.Context, c *client.Client, group string, q client.LeaseQuery) error {
+// leaseOrders compare leases of different groups, as the broker compares those of one.
+var leaseOrders = map[client.LeaseOrder]func(x, y *client.Lease) int{
+	client.LeasesByRemaining: func(x, y *client.Lease) int { return cmp.Compare(x.Left, y.Left) },
+	client.LeasesByHeld:      func(x, y *client.Lease) int { return cmp.Compare(y.Held, x.Held) },
+	client.LeasesByAttempt:   func(x, y *client.Lease) int { return cmp.Compare(y.Attempt, x.Attempt) },
+}
+
+type groupLeases = iter.Seq2[inGroup[client.Lease], error]
+
+// sortedLeases merges the sorted lists of several groups.
+func sortedLeases(leases groupLeases, q client.LeaseQuery) groupLeases {
+	return func(yield func(inGroup[client.Lease], error) bool) {
+		var list []inGroup[client.Lease]
+		for x, err := range leases {
+			if err != nil {
+				yield(x, err)
+				return
+			}
+			list = append(list, x)
+		}
+		slices.SortStableFunc(list, func(x, y inGroup[client.Lease]) int { return leaseOrders[q.Sort](&x.row, &y.row) })
+		for _, x := range list[:min(len(list), cmp.Or(q.Max, client.DefaultSortedLeases))] {
+			if !yield(x, nil) {
+				return
+			}
+		}
+	}
+}
+
+func (a *app) listLeases(ctx context.Context, c *client.Client, scope groupScope, q client.LeaseQuery) error {
+	groups, err := a.groupsIn(ctx, c, scope)
+	if err != nil {
+		return err
+	}
+	leases := rowsOfGroups(scope, groups, func(g string) iter.Seq2[*client.Lease, error] { return c.Leases(ctx, g, q) })
+	if scope.all() && leaseOrders[q.Sort] != nil {
+		leases = sortedLeases(leases, q)
+	}
 	out := bufio.NewWriter(a.stdout)
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	n := 0
-	for x, err := range c.Leases(ctx, group, q) {
+	for lease, err := range leases {
 		if err != nil {
 			table.Flush()
 			out.Flush()
 			return err
 		}
+		x := &lease.row
 		if a.json() {
 			io.WriteString(out, []string{"[", ","}[min(n, 1)])
-			err = jsonTo(out, leaseLineOf(x))
+			line := leaseLineOf(x)
+			line.Group = lease.group
+			err = jsonTo(out, line)
 		} else {
 			if n == 0 {
-				fmt.Fprintln(table, "ID\tTOPIC\tQUEUE\tOFFSET\tKEY\tCONSUMER\tCLIENT\tSINCE\tLEFT\tRENEWALS\tATTEMPT\tPROGRESS\tLAST ERROR")
+				fmt.Fprintln(table, scope.column("GROUP")+"ID\tTOPIC\tQUEUE\tOFFSET\tKEY\tCONSUMER\tCLIENT\tSINCE\tLEFT\tRENEWALS\tATTEMPT\tPROGRESS\tLAST ERROR")
 			}
 			last := "-"
 			if x.LastEnd != client.AttemptUnknown {
 				last = errorOf(x.LastError, x.LastEnd)
 			}
+			if x.Suspect {
+				last = "suspect: " + last
+			}
+			io.WriteString(table, scope.column(lease.group))
 			_, err = fmt.Fprintf(table, "%s\t%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s\t%d\t%d\t%s\t%s\n", x.ID, x.Topic, x.Queue, x.Offset, cmp.Or(escaped(x.Key), "-"),
 				escaped(x.ConsumerID), cmp.Or(escaped(x.ClientInfo), "-"), shownTime(x.Held), shownTime(x.Left), x.Renewals, x.Attempt,
 				shownProgress(x.Progress, x.ProgressAge), last)
@@ -147,6 +203,9 @@ func (a *app) listLeases(ctx context.Context, c *client.Client, group string, q 
 		if err != nil {
 			return err
 		}
+		if n == q.Max {
+			break
+		}
 	}
 	if a.json() {
 		io.WriteString(out, []string{"[]\n", "]\n"}[min(n, 1)])
@@ -155,11 +214,16 @@ func (a *app) listLeases(ctx context.Context, c *client.Client, group string, q 
 	if err := out.Flush(); err != nil {
 		return err
 	}
-	all, err := c.CountLeases(ctx, group, "")
-	if err == nil {
-		a.note("%d of %s of %s", n, counted(max(all, uint64(n)), "lease"), group)
+	var all uint64
+	for _, group := range groups {
+		count, err := c.CountLeases(ctx, group, "")
+		if err != nil && !scope.skips(err) {
+			return err
+		}
+		all += count
 	}
-	return err
+	a.note("%d of %s of %s", n, counted(max(all, uint64(n)), "lease"), scope.words())
+	return nil
 }
 
 // heldFlags say which lease of a message is meant.
@@ -169,18 +233,22 @@ type heldFlags struct {
 }
 
 func (f *heldFlags) add(c *cobra.Command) {
-	c.Flags().StringVar(&f.group, "group", "", "group whose leases are meant")
+	c.Flags().StringVar(&f.group, "group", "", "group that holds the leases")
 	c.MarkFlagRequired("group")
-	c.Flags().Uint64Var(&f.token, "token", 0, "only the lease with this fencing `TOKEN`, as list -o json shows it (default: whichever the message has)")
+	c.Flags().Uint64Var(&f.token, "token", 0,
+		"act only on the lease with this fencing `TOKEN`, as 'lease list -o json' shows it (default: the "+
+			"current lease)")
 }
 
 func (a *app) leaseRelease() *cobra.Command {
 	var f heldFlags
 	c := &cobra.Command{
 		Use:   "release --group G ID...",
-		Short: "Take messages from the consumers that hold them, and give them to others",
-		Long: `Ends leases: other consumers of the group get the messages at once. Who held them is told to stop, and a late ack is refused. The
-attempt counts, and not as a failure. The exit code is 1 if a message was held by nobody.`,
+		Short: "End leases, so that other consumers get the messages",
+		Long: `Ends leases, so that other consumers of the group get the messages at once. The previous holder is
+told to stop, and its late ack is refused. The attempt is counted, but not as a failure.
+
+The exit code is 1 if any of the messages was not leased.`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			return a.changeLeases(args, "released", func(id client.MessageID) (*client.ChangedLease, error) {
@@ -198,24 +266,24 @@ func (a *app) leaseExtend() *cobra.Command {
 	var beyond bool
 	c := &cobra.Command{
 		Use:   "extend --group G --by 10m ID...",
-		Short: "Give the consumers that hold messages more time",
-		Long: `Has leases end later. Their holders are told, and keep the renewals that they have. The rules of the group limit it: its longest lease
-from now on, and its longest time in all. --beyond-rules extends a lease all the same.`,
+		Short: "Extend leases, so that their consumers have more time",
+		Long: `Extends leases and notifies their holders. The extension does not use up a holder's renewals. The
+group's --max-invisible and --max-total limit the extension, unless you pass --beyond-rules.`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			return a.changeLeases(args, "extended", func(id client.MessageID) (*client.ChangedLease, error) {
 				x, err := c.ExtendLease(ctx, f.group, id, f.token, by, beyond)
 				if errors.Is(err, client.ErrRenewLimit) {
-					err = fmt.Errorf("%w; --beyond-rules extends it all the same", err)
+					err = fmt.Errorf("%w; --beyond-rules extends it anyway", err)
 				}
 				return x, err
 			})
 		}),
 	}
 	f.add(c)
-	durationVar(c.Flags(), &by, "by", 0, "how much later they end, up to 6h")
+	durationVar(c.Flags(), &by, "by", 0, "time to add to each lease, up to 6h")
 	c.MarkFlagRequired("by")
-	c.Flags().BoolVar(&beyond, "beyond-rules", false, "also beyond what the rules of the group allow")
+	c.Flags().BoolVar(&beyond, "beyond-rules", false, "extend even beyond the limits in the group's rules")
 	return c
 }
 

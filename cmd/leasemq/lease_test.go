@@ -56,11 +56,12 @@ func unchanging(s string) string {
 	return s
 }
 
-// TestStoryOfAStuckWorker does what OPERATIONS does about a worker that is connected and stuck, and gets what it shows.
+// TestStoryOfAStuckWorker runs the example in docs/monitoring.md and compares the output.
 func TestStoryOfAStuckWorker(t *testing.T) {
 	b := startBroker(t, t.TempDir(), "")
 	at(t, b, "", "topic", "create", "orders", "--queues", "1")
-	at(t, b, "", "group", "create", "billing", "--back-off", "none", "--heartbeat", "1s", "--stalled-after", "1s")
+	at(t, b, "", "group", "create", "billing", "--back-off", "none", "--heartbeat", "1s", "--stalled-after", "1s",
+		"--invisible", "2h") // no renewal changes the output, however slow the machine is
 	at(t, b, "", "send", "--topic", "orders", "--key", "order-4711", "{\"order\": 4711}")
 	failFirst(t, b, "no route to host")
 	held, stuck := holds(t, b, "worker-2")
@@ -80,7 +81,7 @@ func TestStoryOfAStuckWorker(t *testing.T) {
 	}
 
 	real := map[string]string{} // by what the page shows
-	blocks := codeBlocks(section(t, read(t, "../../docs/OPERATIONS.md"), "## A worker that is stuck"), "console")
+	blocks := codeBlocks(section(t, read(t, "../../docs/monitoring.md"), "## A worker is stuck"), "console")
 	if len(blocks) != 1 {
 		t.Fatalf("%d stories", len(blocks))
 	}
@@ -228,12 +229,12 @@ func TestLeasesFromTheShell(t *testing.T) {
 		says string
 	}{
 		{"lease", exitUsage, "needs a command"},
-		{"lease list", exitUsage, `"group" not set`},
+		{"lease list --group=", exitUsage, "a name is needed"},
 		{"lease list --group biling", exitError, "did you mean billing?"},
 		{"lease list --group billing --topic nowhere", exitError, "TOPIC_NOT_FOUND"},
 		{"lease list --group billing --sort size", exitUsage, "one of place, remaining, held, attempt"},
 		{"lease list --group billing --older-than 5", exitUsage, "a duration like"},
-		{"lease list --group billing --consumer=", exitUsage, "--consumer is there without a value"},
+		{"lease list --group billing --consumer=", exitUsage, "--consumer needs a value"},
 		{"lease list --group billing --max -1", exitUsage, "--max"},
 		{"lease release " + id, exitUsage, `"group" not set`},
 		{"lease release --group billing", exitUsage, "at least 1 arg"},
@@ -244,12 +245,12 @@ func TestLeasesFromTheShell(t *testing.T) {
 		{"lease release --group billing 6b2ce2d1-0000000000000130", exitError, "1 of 1 lease was not released"},
 		{"lease extend --group billing " + id, exitUsage, `"by" not set`},
 		{"lease extend --group billing --by 0s " + id, exitUsage, "0s"},
-		{"lease extend --group billing --by 7h " + id, exitUsage, "up to 6h"},
+		{"lease extend --group billing --by 7h " + id, exitUsage, "at most 6h"},
 		{"lease extend --group billing --by 6h " + id, exitError, "1 of 1 lease was not extended"},
 		{"session list --group nobody", exitError, "GROUP_NOT_FOUND"},
 		{"session fence w", exitUsage, "is not a session"},
 		{"session fence 12", exitError, "no such session"},
-		{"session fence --group other " + session, exitError, "not of the group other but of billing"},
+		{"session fence --group other " + session, exitError, "does not belong to the group other but to billing"},
 	} {
 		r := leasemq(t, nil, append(strings.Fields(x.args), "--addr", b.Addr)...)
 		if r.code != x.code || !strings.Contains(r.stderr, x.says) {
@@ -257,7 +258,7 @@ func TestLeasesFromTheShell(t *testing.T) {
 		}
 	}
 	r := leasemq(t, nil, "lease", "extend", "--group", "billing", "--by", "6h", id, "--addr", b.Addr)
-	if !strings.Contains(r.stdout, "--beyond-rules extends it all the same") {
+	if !strings.Contains(r.stdout, "--beyond-rules extends it anyway") {
 		t.Errorf("%s", r.stdout)
 	}
 	at(t, b, "", "lease", "extend", "--group", "billing", "--by", "6h", "--beyond-rules", id)
@@ -266,7 +267,7 @@ func TestLeasesFromTheShell(t *testing.T) {
 		t.Fatal(err)
 	}
 	r = leasemq(t, nil, "lease", "release", "--group", "billing", id, second, "--addr", b.Addr)
-	if rows := strings.Split(r.stdout, "\n"); r.code != exitError || len(rows) != 3 || !strings.Contains(rows[0], "it is settled") || !strings.Contains(rows[1], "released; ") {
+	if rows := strings.Split(r.stdout, "\n"); r.code != exitError || len(rows) != 3 || !strings.Contains(rows[0], "it has already ended") || !strings.Contains(rows[1], "released; ") {
 		t.Errorf("exit code %d, %s%s", r.code, r.stdout, r.stderr)
 	}
 }

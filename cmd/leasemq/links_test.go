@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -21,9 +22,15 @@ var (
 // prose is a document without its blocks of code.
 func prose(t *testing.T, path string) string { return codeBlock.ReplaceAllString(read(t, path), "") }
 
-// anchors are the names that the headlines of a document have in links.
+var anchorsByPath = map[string]map[string]bool{}
+
+// anchors returns the names by which links refer to the headings of a page.
 func anchors(t *testing.T, path string) map[string]bool {
+	if names, ok := anchorsByPath[path]; ok {
+		return names
+	}
 	names := map[string]bool{}
+	anchorsByPath[path] = names
 	for _, line := range headline.FindAllStringSubmatch(prose(t, path), -1) {
 		name := strings.ToLower(linkText.ReplaceAllString(line[1], "$1"))
 		names[strings.ReplaceAll(notInName.ReplaceAllString(name, ""), " ", "-")] = true
@@ -31,33 +38,77 @@ func anchors(t *testing.T, path string) map[string]bool {
 	return names
 }
 
-// Links from one document to another, and to a headline in it, lead somewhere.
-func TestLinksLeadSomewhere(t *testing.T) {
-	links := 0
-	err := filepath.WalkDir("../..", func(path string, entry fs.DirEntry, err error) error {
-		if err != nil || entry.IsDir() || filepath.Ext(path) != ".md" {
+// checkLink fails the test unless the file exists and has a heading for the anchor, which may be empty.
+func checkLink(t *testing.T, from, file, anchor string) {
+	t.Helper()
+	if _, err := os.Stat(file); err != nil {
+		t.Errorf("%s has a broken link: %v", from, err)
+	} else if anchor != "" && !anchors(t, file)[anchor] {
+		t.Errorf("%s links to #%s, but %s has no such heading", from, anchor, file)
+	}
+}
+
+// eachLink calls visit for every relative link in the Markdown files at or below root.
+func eachLink(t *testing.T, root string, visit func(page, file, anchor string)) {
+	t.Helper()
+	err := filepath.WalkDir(root, func(page string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() || filepath.Ext(page) != ".md" {
 			return err
 		}
-		for _, link := range linkTo.FindAllStringSubmatch(prose(t, path), -1) {
-			if strings.Contains(link[1], "://") {
-				continue
-			}
-			links++
-			file, name, _ := strings.Cut(link[1], "#")
-			target := path
-			if file != "" {
-				target = filepath.Join(filepath.Dir(path), file)
-			}
-			if _, err := os.Stat(target); err != nil {
-				t.Errorf("%s: %s: %v", path, link[1], err)
-			} else if name != "" && !anchors(t, target)[name] {
-				t.Errorf("%s: %s: there is no such headline", path, link[1])
+		for _, link := range linkTo.FindAllStringSubmatch(prose(t, page), -1) {
+			switch file, anchor, _ := strings.Cut(link[1], "#"); {
+			case strings.Contains(file, "://"):
+			case file == "":
+				visit(page, page, anchor)
+			default:
+				visit(page, filepath.Join(filepath.Dir(page), file), anchor)
 			}
 		}
 		return nil
 	})
-	if err != nil || links < 50 {
-		t.Errorf("%d links were found: %v", links, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestLinksLeadSomewhere(t *testing.T) {
+	links := map[string]int{} // by directory
+	eachLink(t, "../..", func(page, file, anchor string) {
+		links[filepath.Base(filepath.Dir(page))]++
+		checkLink(t, page, file, anchor)
+	})
+	if links["docs"] < 50 || links["reference"] < 50 {
+		t.Errorf("found too few links: %v", links)
+	}
+}
+
+// The archives and packages contain only the paths in deploy/documents, so their pages must not link to other files.
+func TestLinksWorkInARelease(t *testing.T) {
+	shipped := strings.Fields(read(t, "../../deploy/documents"))
+	for _, root := range shipped {
+		eachLink(t, "../../"+root, func(page, file, _ string) {
+			if !slices.ContainsFunc(shipped, func(path string) bool {
+				return strings.HasPrefix(filepath.ToSlash(file)+"/", "../../"+path+"/")
+			}) {
+				t.Errorf("%s links to %s, which releases lack; add it to deploy/documents", page, file)
+			}
+		})
+	}
+}
+
+// Alerts, the example configuration and help texts name pages by their path in the repository.
+func TestNamedPagesExist(t *testing.T) {
+	const alerts = "../../deploy/prometheus/alerts.yml"
+	named := regexp.MustCompile(`\b(docs/[\w/-]+\.md)(?:#([\w-]+))?`)
+	for _, path := range []string{alerts, "../../deploy/leasemq.yaml", "../../docs/reference/commands.md"} {
+		for _, link := range named.FindAllStringSubmatch(read(t, path), -1) {
+			checkLink(t, path, "../../"+link[1], link[2])
+		}
+	}
+	for _, alert := range strings.Split(read(t, alerts), "- alert: ")[1:] {
+		if !strings.Contains(alert, "runbook: docs/") {
+			t.Errorf("the alert %s has no runbook", strings.Fields(alert)[0])
+		}
 	}
 }
 
@@ -65,7 +116,7 @@ func TestLinksLeadSomewhere(t *testing.T) {
 // same line names.
 func TestNamedSourceFilesExist(t *testing.T) {
 	directory := regexp.MustCompile("`(\\w+)[/`.]")
-	for _, path := range []string{"../../docs/ARCHITECTURE.md", "../../CONTRIBUTING.md"} {
+	for _, path := range []string{"../../docs/architecture.md", "../../CONTRIBUTING.md"} {
 		found := 0
 		for _, part := range strings.Split(prose(t, path), "\n") {
 			for _, file := range goFile.FindAllStringSubmatch(part, -1) {

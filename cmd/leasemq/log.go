@@ -18,21 +18,22 @@ import (
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/inspect"
+	"github.com/leasemq/leasemq/internal/quorum"
+	"github.com/leasemq/leasemq/mmaplog"
 )
 
 func (a *app) logCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "log",
-		Short: "Look into the files of a broker, check them, cut off what is damaged",
-		Long: `These commands work on the files of a data directory. They need no broker, and do not talk to one.
+		Short: "Inspect, verify and repair the files of a broker",
+		Long: `These commands work directly on the files of a data directory. They do not connect to a broker.
 
-A broker does not start, or you want to know whether all is well:  leasemq log verify
-You want to see what is in the log, or what became of a message:   leasemq log dump
-verify found damage that keeps the broker from starting, and there
-is no backup of the file to restore:                               leasemq log repair
+  leasemq log verify  checks the files, for example when a broker does not start
+  leasemq log dump    prints the records of the log, or the history of one message
+  leasemq log repair  cuts off damage that keeps a broker from starting, if you have no backup
 
-dump and verify change nothing and may be used beside a running broker. repair moves files aside and deletes none; it
-refuses while a broker runs.`,
+dump and verify change nothing, and are safe while the broker runs. repair refuses to run beside a
+broker. It moves files aside and never deletes them.`,
 		Args: onlyCommands,
 		RunE: needsSubcommand,
 	}
@@ -40,8 +41,9 @@ refuses while a broker runs.`,
 	return c
 }
 
-func dataFlag(flags *pflag.FlagSet, data *string) {
-	flags.StringVar(data, "data", "leasemq-data", "`DIR` where the files of the broker are")
+func (a *app) dataFlag(c *cobra.Command, data *string) {
+	c.Flags().StringVar(data, "data", "leasemq-data", "`DIR` with the broker's data")
+	a.dataFromConfig(c, data)
 }
 
 // couldNotLook gives an error of looking at a directory the exit code of a wrong command line.
@@ -50,7 +52,7 @@ func couldNotLook(data string, err error) error {
 		return err
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		err = fmt.Errorf("%s is no data directory of a broker: %w", data, err)
+		err = fmt.Errorf("%s is not a data directory of a broker: %w", data, err)
 	}
 	return usageError{err}
 }
@@ -77,24 +79,28 @@ func (a *app) logDump() *cobra.Command {
 	var f dumpFlags
 	c := &cobra.Command{
 		Use:   "dump",
-		Short: "Print the records of the log, one a line",
-		Long: `Prints the records of the log in their order, one a line; with -o json one JSON object a line.
+		Short: "Print the records of the log",
+		Long: `Prints the records of the log in order, one per line. With -o json, each line is a JSON object.
 
-Filters can be combined; a record is printed when all of them say so. --topic, --queue and --offset also find the records
-that say what became of messages: who they were granted to, who settled them, when a lease ended. So these three together
-print the story of one message. --id, --key and --unique-key find messages, and copies of them.
+A record is printed if it matches all filters. --topic, --queue and --offset also match the records
+of a message's leases and acks, so together they print the history of one message. --id, --key and
+--unique-key match messages and their copies.
 
-STORED is when the record was written, by the clock of the broker. BORN is when a message was stored
-first: a copy, which is made when an old part of the log goes, is stored later than that.
-SIZE is the bytes that the record takes on the disk. Times inside DETAIL are milliseconds of the lease clock.
+  SIZE    bytes that the record takes on disk
+  BORN    when the message was first stored
+  STORED  when the record was written, by the broker's clock; this is later than BORN for a message
+          that was copied forward before an old log file was deleted
+  DETAIL  times in this column are milliseconds of the lease clock
 
-Topics and groups are shown by name where the log or the newest snapshot tells it, else as #id.
+Topics and groups are shown by name if the log or the newest snapshot contains the name, and
+otherwise as #id.
 
-The log is read up to its end, or to where it is damaged; standard error then says where and what lies behind. Beside a
-running broker the end is some position that the log had meanwhile.
+The command reads to the end of the log, or to the first damage. In that case, standard error says
+where the damage is and how many good records follow it. While a broker runs, the output ends at a
+position that the log reached during the command.
 
---aside goes on with the files that recovery or 'leasemq log repair' moved out of the log. Everything in them that is a
-good record is printed, wherever it lies; what the log has at the same place is left out.`,
+With --aside, the command also prints every intact record in the files that recovery or 'leasemq log
+repair' moved aside, except for records that are still in the log.`,
 		Example: `  leasemq log dump --topic orders --queue 3 --offset 17
   leasemq log dump --type TOPIC,GROUP -o json
   leasemq log dump --since 10m --type SESSION_START,SESSION_END
@@ -109,23 +115,25 @@ good record is printed, wherever it lies; what the log has at the same place is 
 		return a.does(func(ctx context.Context, _ []string) error { return a.dump(ctx, f.data, filter) })(c, args)
 	}
 	flags := c.Flags()
-	dataFlag(flags, &f.data)
-	flags.Uint64Var(&f.from, "from", 0, "records at log position `POS` and behind")
-	flags.Uint64Var(&f.to, "to", 0, "records before log position `POS`")
-	flags.StringSliceVar(&f.types, "type", nil, "records of these types: `NAME[,NAME]`")
-	flags.StringVar(&f.topic, "topic", "", "about the topic `NAME`, or #id")
-	flags.IntVar(&f.queue, "queue", 0, "about queue `N`")
-	flags.StringVar(&f.offset, "offset", "", "about offset `N`, or one of N-M")
-	flags.StringVar(&f.id, "id", "", "the message with this `MESSAGE-ID`")
-	flags.StringVar(&f.uniqueKey, "unique-key", "", "messages with this unique `KEY`")
-	flags.StringVar(&f.key, "key", "", "messages with this `KEY`")
-	flags.StringVar(&f.group, "group", "", "about the group `NAME`, or #id")
-	flags.Uint64Var(&f.session, "session", 0, "about the session `ID`")
-	flags.StringVar(&f.since, "since", "", "stored at `TIME` or later: 2026-01-31T15:04:05Z; 2026-01-31 15:04, or 15:04 (the last one) in local time; or how long ago: 90m")
-	flags.StringVar(&f.until, "until", "", "stored before `TIME`")
-	flags.IntVar(&f.limit, "limit", 0, "so many records at most")
+	a.dataFlag(c, &f.data)
+	flags.Uint64Var(&f.from, "from", 0, "show records at or after log position `POS`")
+	flags.Uint64Var(&f.to, "to", 0, "show records before log position `POS`")
+	flags.StringSliceVar(&f.types, "type", nil, "show records of these types: `NAME[,NAME]`")
+	flags.StringVar(&f.topic, "topic", "", "show records about the topic with this `NAME` or #id")
+	flags.IntVar(&f.queue, "queue", 0, "show records about queue `N`")
+	flags.StringVar(&f.offset, "offset", "", "show records about offset `N`, or about the range N-M")
+	flags.StringVar(&f.id, "id", "", "show the message with this `MESSAGE-ID`")
+	flags.StringVar(&f.uniqueKey, "unique-key", "", "show messages with this unique `KEY`")
+	flags.StringVar(&f.key, "key", "", "show messages with this `KEY`")
+	flags.StringVar(&f.group, "group", "", "show records about the group with this `NAME` or #id")
+	flags.Uint64Var(&f.session, "session", 0, "show records about the session with this `ID`")
+	flags.StringVar(&f.since, "since", "",
+		"show records stored at or after this `TIME`: 2026-01-31T15:04:05Z; 2026-01-31 15:04 or 15:04 (the last "+
+			"one) in local time; or 90m (ago)")
+	flags.StringVar(&f.until, "until", "", "show records stored before this `TIME`")
+	flags.IntVar(&f.limit, "limit", 0, "maximum number of records to show")
 	flags.BoolVar(&f.body, "body", false, "print the bodies of messages, as stored")
-	flags.BoolVar(&f.aside, "aside", false, "then the records in files that were moved aside")
+	flags.BoolVar(&f.aside, "aside", false, "also print the records in files that were moved aside")
 	return c
 }
 
@@ -190,7 +198,7 @@ func parseMessageID(s string) (*codec.MessageID, error) {
 	epoch, err := strconv.ParseUint(left, 16, 32)
 	position, err2 := strconv.ParseUint(right, 16, 64)
 	if !ok || err != nil || err2 != nil {
-		return nil, fmt.Errorf("%q is no message id; one looks like 6a1b2c3d-0000000000001040", s)
+		return nil, fmt.Errorf("%q is not a message ID; an ID looks like 6a1b2c3d-0000000000001040", s)
 	}
 	id := codec.NewMessageID(uint32(epoch), position)
 	return &id, nil
@@ -200,8 +208,8 @@ func parseTime(s string, now time.Time) (time.Time, error) {
 	if s == "" {
 		return time.Time{}, nil
 	}
-	if ago, err := parseDuration(s); err == nil {
-		return now.Add(-ago), nil
+	if s == "0" { // how long ago, not Unix time
+		return now, nil
 	}
 	t, err := parsePastMoment(s, now)
 	if err != nil {
@@ -299,21 +307,28 @@ func (a *app) logVerify() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "verify",
 		Short: "Check the files of a broker",
-		Long: `Reads everything in a data directory and checks it: each record of the log, the snapshots, the queue index, the receipt
-key; and whether they agree; that no delayed message was delivered twice, or before its time. Nothing is changed. It may run beside a broker; what is newer than its start is not judged then.
+		Long: `Checks every record of the log, the snapshots, the queue index and the receipt key, and verifies
+that they agree with each other. It also verifies that no delayed message was delivered twice or
+early. The command changes nothing. It can run beside a broker, and then ignores data written after
+it started.
 
-It prints one line for each finding, with file, byte and log position, then notes, then figures. A note is what a kill, a
-power loss or a running broker leaves and what the next start puts right by itself. A finding is what none of them
-leaves.
+The output lists findings, then notes, then totals. A finding is real damage, and names its file,
+byte and log position. A note describes a normal trace of a kill, a power loss or a running broker,
+which the next start fixes.
 
-What to do about a finding
-  the log is damaged       restore the file from a backup; without one: leasemq log repair, if the broker does not start
-  a snapshot is damaged    nothing: a start takes the one before. If there is none: restore it from a backup
-  the queue index          stop the broker and move the directory queues/ away: a start builds it anew from the log
-  the receipt key          restore it from a backup
-  records contradict       a fault of the broker: keep a copy of the directory, and report it
+What to do about a finding:
 
-Exit codes: 0 there is no finding, 1 there are some, 2 it could not look.`,
+  the log is damaged     Restore the file from a backup. If you have none and the broker does not
+                         start, run 'leasemq log repair'.
+  a snapshot is damaged  Nothing, because the broker uses the previous snapshot. If there is no
+                         previous one, restore the snapshot from a backup.
+  the queue index        Stop the broker and move the directory queues/ away. The next start
+                         rebuilds the index from the log.
+  the receipt key        Restore it from a backup.
+  records contradict     This is a bug in the broker. Keep a copy of the directory and report it.
+
+The exit code is 0 if there are no findings, 1 if there are findings, and 2 if the directory could
+not be checked.`,
 		Args: noArguments,
 		RunE: a.does(func(ctx context.Context, _ []string) error {
 			report, err := inspect.Verify(ctx, data)
@@ -329,7 +344,7 @@ Exit codes: 0 there is no finding, 1 there are some, 2 it could not look.`,
 			return nil
 		}),
 	}
-	dataFlag(c.Flags(), &data)
+	a.dataFlag(c, &data)
 	return c
 }
 
@@ -381,34 +396,40 @@ func (a *app) logRepair() *cobra.Command {
 	var yes bool
 	c := &cobra.Command{
 		Use:   "repair",
-		Short: "Mend or cut the log where it is damaged, so that a broker starts again",
-		Long: `For a broker that does not start because its log is damaged, when there is no backup of the damaged file.
+		Short: "Repair or cut a damaged log, so that the broker starts again",
+		Long: `Use this command when a broker does not start because its log is damaged, and you have no backup of
+the damaged file. Copy the data directory first. Also look for the cause, because a disk that
+damaged one file may damage others.
 
-Where nothing but the header of a file is damaged the header is written anew, and nothing is lost: run it again then.
+If only the header of a file is damaged, the command rewrites the header and nothing is lost. Run it
+again afterwards to check for further damage.
 
-Else the log is cut where it is damaged. What lies behind leaves the log, also what is good: messages, acks and all else that
-was answered since. Nothing is deleted: the files are moved aside within the directory, or copied where a part of them
-stays, and so are the snapshots that reach beyond the cut. 'leasemq log dump --aside' shows what is in them.
+Otherwise, the command cuts the log at the damage. Everything after the cut leaves the log,
+including intact messages and acks that the broker had confirmed. No data is deleted: the affected
+log files, and snapshots that are newer than the cut, are moved or copied aside within the data
+directory. 'leasemq log dump --aside' prints their records.
 
-Copy the data directory before, and look for the cause: a disk that has damaged one file may damage others.
+Without --yes, the command only prints its plan and exits with 1. Read the plan before you add
+--yes. If there is nothing to repair, the exit code is 0. A torn tail needs no repair, because the
+next start cuts it off. Neither does damage in an old part of the log that a start does not read.
 
-Without --yes nothing is done: it prints what would be, and ends with exit code 1. Read that first. With --yes it is
-done. When there is nothing to repair it says so, with exit code 0; a torn tail is nothing to repair, the next start cuts
-it by itself. Damage in an old part of the log, which a start does not read, is no reason to cut either.
-
---at cuts at another position than the one that is found: the beginning of a record, before the damage.`,
+--at cuts at an earlier position than the damage. The position must be the beginning of a record.`,
 		Args: noArguments,
 		RunE: a.does(func(ctx context.Context, _ []string) error { return a.repair(ctx, data, at, yes) }),
 	}
-	dataFlag(c.Flags(), &data)
+	a.dataFlag(c, &data)
 	c.Flags().Uint64Var(&at, "at", 0, "cut at log position `POS`, the beginning of a record")
-	c.Flags().BoolVar(&yes, "yes", false, "do it")
+	c.Flags().BoolVar(&yes, "yes", false, "carry out the repair instead of only printing the plan")
 	return c
 }
 
 func (a *app) repair(ctx context.Context, data string, at uint64, yes bool) error {
 	if err := refuseBackup(data); err != nil {
 		return usageError{fmt.Errorf("--data %s: %w", data, err)}
+	}
+	if quorum.RefuseMember(mmaplog.OS, data) != nil {
+		return fmt.Errorf("the data directory %s belongs to a cluster, and a node that has cut its log could lose "+
+			"messages by its vote: keep this node stopped while the others run, and make a backup from them", data)
 	}
 	plan, err := inspect.PlanRepair(ctx, data, at)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, inspect.ErrPosition) {
@@ -434,7 +455,7 @@ func (a *app) repair(ctx context.Context, data string, at uint64, yes bool) erro
 		if uncovered != nil {
 			return uncovered
 		}
-		return errors.New("nothing was done: with --yes it is")
+		return errors.New("nothing was done: add --yes to carry out the repair")
 	}
 	done, err := inspect.Repair(plan)
 	if err == nil || len(done.Moved) > 0 || len(done.Headings) == len(plan.Headings) && len(plan.Headings) > 0 {
@@ -447,9 +468,9 @@ func (a *app) repair(ctx context.Context, data string, at uint64, yes bool) erro
 func planText(w io.Writer, p *inspect.Plan) {
 	if len(p.Headings) > 0 {
 		for _, path := range p.Headings {
-			fmt.Fprintf(w, "%s: only its header is damaged, and would be written anew; no record is lost\n", path)
+			fmt.Fprintf(w, "%s: only its header is damaged, and would be rewritten; no record is lost\n", path)
 		}
-		fmt.Fprintln(w, "whether there is more to repair is seen when that is done")
+		fmt.Fprintln(w, "run the command again afterwards to check for further damage")
 		return
 	}
 	if d := p.Damage; d != nil {
@@ -465,13 +486,18 @@ func planText(w io.Writer, p *inspect.Plan) {
 	}
 	fmt.Fprintf(w, "%s of %d bytes would leave the log\n", counted(p.Records, "good record"), p.Bytes)
 	if p.Promise != 0 {
-		fmt.Fprintf(w, "broken promise: a record among them, or a snapshot beyond the cut, says that everything below position %d was durable, so it may have been acknowledged\n", p.Promise)
+		fmt.Fprintf(w,
+			"confirmed data may be lost: a record among them, or a snapshot beyond the cut, shows that everything "+
+				"below position %d was durable\n",
+			p.Promise)
 	}
 	for _, path := range p.Snapshots {
 		fmt.Fprintf(w, "the snapshot %s would be set aside: it reaches beyond the cut\n", path)
 	}
 	if p.Uncovered {
-		fmt.Fprintf(w, "NO SNAPSHOT THAT STAYS STANDS FOR THE BEGINNING OF THE LOG, WHICH IS GONE: a broker would not start on what is left\n")
+		fmt.Fprintf(w,
+			"THE BEGINNING OF THE LOG IS GONE, AND NO REMAINING SNAPSHOT COVERS IT: a broker would not start on "+
+				"what is left\n")
 		return
 	}
 	fmt.Fprintf(w, "a broker would then start by replaying the log from position %d on\n", p.Replay)
@@ -480,16 +506,16 @@ func planText(w io.Writer, p *inspect.Plan) {
 func doneText(w io.Writer, p *inspect.Plan, d *inspect.Done, data string) {
 	if len(p.Headings) > 0 {
 		for i, path := range p.Headings {
-			fmt.Fprintf(w, "%s: the header was written anew; what stood there is in %s\n", path, d.Headings[i])
+			fmt.Fprintf(w, "%s: the header was rewritten; the old header is saved in %s\n", path, d.Headings[i])
 		}
-		fmt.Fprintf(w, "whether there is more to repair: leasemq log repair --data %s\n", data)
+		fmt.Fprintf(w, "to check for further damage: leasemq log repair --data %s\n", data)
 		return
 	}
 	fmt.Fprintf(w, "the log was cut at position %d\n", p.At)
 	for _, m := range d.Moved {
 		how := "moved to"
 		if m.Copied {
-			how = fmt.Sprintf("cut at position %d, as it was before it is", m.From)
+			how = fmt.Sprintf("cut at position %d, and the original saved as", m.From)
 		}
 		fmt.Fprintf(w, "%s %s %s: %s of %d bytes\n", m.Segment, how, m.Aside, counted(m.Records, "good record"), m.Bytes)
 	}

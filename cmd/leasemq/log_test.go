@@ -11,7 +11,7 @@ import (
 	"github.com/leasemq/leasemq/bench"
 )
 
-// TestALogIsLookedIntoCheckedAndRepaired goes the way of docs/OPERATIONS.md when a broker does not start.
+// TestALogIsLookedIntoCheckedAndRepaired follows the steps in docs/storage.md for a broker that does not start.
 func TestALogIsLookedIntoCheckedAndRepaired(t *testing.T) {
 	// Given a running broker with some messages, two of which were popped,
 	b := startBroker(t, t.TempDir(), "")
@@ -66,7 +66,7 @@ func TestALogIsLookedIntoCheckedAndRepaired(t *testing.T) {
 	}
 	// a repair says first what it would do,
 	plan := log(exitError, "repair")
-	for _, words := range []string{fmt.Sprintf("would be cut at position %d", position), "would be copied aside", "broken promise", "would then start by replaying the log from position 64"} {
+	for _, words := range []string{fmt.Sprintf("would be cut at position %d", position), "would be copied aside", "confirmed data may be lost", "would then start by replaying the log from position 64"} {
 		if !strings.Contains(plan.stdout, words) {
 			t.Errorf("%q is not in\n%s", words, plan.stdout)
 		}
@@ -117,7 +117,7 @@ func TestLogCommandLines(t *testing.T) {
 		{"log dump --type LETTER", exitUsage, `no record type "LETTER"`},
 		{"log dump --offset 9-5", exitUsage, "neither an offset nor a range"},
 		{"log dump --queue 70000", exitUsage, "0 to 1023"},
-		{"log dump --id 17", exitUsage, "no message id"},
+		{"log dump --id 17", exitUsage, "not a message ID"},
 		{"log dump --since yesterday", exitUsage, "like 90m"},
 		{"log dump --limit -1", exitUsage, "negative"},
 		{"log dump --data " + empty, exitUsage, "no such file"},

@@ -24,7 +24,8 @@ const (
 	passwordFileEnv = "LEASEMQ_PASSWORD_FILE"
 )
 
-const passwordAdvice = "the password is asked for at a terminal; elsewhere set " + passwordFileEnv + " or " + passwordEnv
+const passwordAdvice = "the command asks for the password at a terminal; " +
+	"elsewhere set " + passwordFileEnv + " or " + passwordEnv
 
 var errNoPassword = errors.New("a password is needed, too")
 
@@ -45,7 +46,7 @@ func (a *app) login(context.Context) (user, password string, err error) {
 	other := a.user != "" && os.Getenv(userEnv) != "" && a.user != os.Getenv(userEnv)
 	switch password, path := os.Getenv(passwordEnv), os.Getenv(passwordFileEnv); {
 	case user == "":
-		return "", "", errors.New("name yours by --user NAME or " + userEnv + "; " + passwordAdvice)
+		return "", "", errors.New("choose a user with --user NAME or " + userEnv + "; " + passwordAdvice)
 	case a.typed != "":
 		return user, a.typed, nil
 	case password != "" && !other:
@@ -54,7 +55,8 @@ func (a *app) login(context.Context) (user, password string, err error) {
 		password, err := a.readPassword(path)
 		return user, password, err
 	case other:
-		return user, "", fmt.Errorf("%w; %s and %s count only for %s, which is %s: set %[4]s=%[6]s, or type the password at a terminal",
+		return user, "", fmt.Errorf(
+			"%w; %s and %s apply only to %s, which is %s: set %[4]s=%[6]s, or type the password at a terminal",
 			errNoPassword, passwordFileEnv, passwordEnv, userEnv, os.Getenv(userEnv), user)
 	}
 	return user, "", fmt.Errorf("%w; %s", errNoPassword, passwordAdvice)
@@ -72,7 +74,7 @@ func (a *app) readPassword(path string) (string, error) {
 	password, exposed, err := secretfile.Read(path)
 	if exposed && !a.warned {
 		a.warned = true
-		a.note("leasemq: others than the owner can read the password in %s: chmod 600 %s", path, path)
+		a.note("leasemq: other accounts can read the password in %s: chmod 600 %s", path, path)
 	}
 	return password, err
 }
@@ -127,8 +129,9 @@ func (a *app) loginRefused(err error) error {
 	case errors.Is(err, client.ErrLoginFailed) && a.userName() != "":
 		return fmt.Errorf("the broker at %s does not let %s in: %w", a.addr, a.userName(), refusal{refused})
 	case errors.Is(err, client.ErrLoginFailed):
-		return fmt.Errorf("the broker at %s does not let in whom %s names: its common name has to be that of a user, "+
-			"or name yours by --user NAME: %w", a.addr, a.secure.cert, refusal{refused})
+		return fmt.Errorf(
+			"the broker at %s does not accept the certificate %s: its common name must be the name of a user, "+
+				"or you must choose a user with --user NAME: %w", a.addr, a.secure.cert, refusal{refused})
 	case errors.Is(err, client.ErrLoginRequired):
 		return fmt.Errorf("the broker at %s has users: %w", a.addr, refusal{refused})
 	}
@@ -143,8 +146,8 @@ func (r refusal) Unwrap() error { return r.StatusError }
 
 // notAllowed adds what to do to the error of a user who lacks a right.
 func notAllowed(err error) string {
-	if refused, ok := errors.AsType[*client.StatusError](err); ok && errors.Is(err, client.ErrNotAllowed) && strings.Contains(refused.Message, "lacks the right") {
-		return ". Who manages the users can give it: leasemq user update --help"
+	if refused, ok := errors.AsType[*client.StatusError](err); ok && strings.Contains(refused.Message, "lacks the right") {
+		return ". An administrator can grant it: leasemq user update --help"
 	}
 	return ""
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Exit codes. Scripts rely on them; exitHelp and the README say the same.
+// Exit codes. Scripts rely on them; exitHelp documents them.
 const (
 	exitOK             = 0
 	exitError          = 1
@@ -32,18 +32,20 @@ const (
 const valuesHelp = `Values:
   durations  500ms, 90s, 5min, 2h30m, 7d
   sizes      1048576, 64KB, 256MiB, 1.5G; 1 KB is 1,024 bytes
-  times      2026-12-24T18:00:00Z; in local time 2026-12-24 18:00, 2026-12-24, or 18:00: the next one for a delay,
-             the last one for what has happened, as in group reset; Unix time in
-             seconds, or finer: from 100000000000 on it is milliseconds, from 1000 times that microseconds`
+  times      2026-12-24T18:00:00Z, 2026-12-24 18:00, 2026-12-24 or 18:00. Times are local unless a
+             zone follows, such as UTC, +01:00 or Europe/Berlin. Relative times are now, 2h ago and
+             in 2h. A bare 18:00 or 2h means the future for a delay, and the past elsewhere, as in
+             group reset. A number is Unix time: in seconds, in milliseconds from 100000000000 on,
+             and in microseconds from 1000 times that.`
 
 const exitHelp = `Exit codes:
   0  done
   1  an error; standard error says which
-  2  the command line is wrong, or the configuration of a broker; also a value that the broker refuses
-  3  the store failed. A broker ends so when what it has in memory may differ from what is on the disk: look
-     at the disk, then start it again. From other commands: the broker said so
-  4  outcome unknown: the connection was lost before the answer came, so what was asked for may have been
-     done or not (a message that was sent may be stored or not)`
+  2  the command line is wrong, the configuration is wrong, or the broker refuses a value
+  3  the store failed. A broker exits with 3 when its memory may differ from its disk: check the
+     disk, then restart the broker. Other commands exit with 3 when the broker reports this.
+  4  outcome unknown: the connection was lost before the answer came, so the request may or may not
+     have taken effect. For example, a message may or may not have been stored.`
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -98,7 +100,18 @@ func isUsage(command *cobra.Command, err error) bool {
 // inWords is err without the program's name, and with the protocol's advice where the broker named a status and said no more.
 func inWords(err error) string {
 	text := strings.TrimPrefix(err.Error(), "leasemq: ")
-	if refused, ok := errors.AsType[*client.StatusError](err); ok && refused.Message == "" && refused.Reason == protocol.ReasonNone {
+	refused, ok := errors.AsType[*client.StatusError](err)
+	if !ok {
+		return text
+	}
+	switch refused.Status {
+	case protocol.TopicNotFound, protocol.GroupNotFound, protocol.NotAllowed:
+		// Many commands look something up first. The name of that request means nothing to the user.
+		status := refused.Status.String()
+		op := refused.Op.String() + ": "
+		text = strings.NewReplacer("leasemq: "+op+status, status, op+status, status).Replace(text)
+	}
+	if refused.Message == "" && refused.Reason == protocol.ReasonNone {
 		text += ": " + strings.TrimSuffix(refused.Status.Advice(), ".")
 	}
 	return text + notAllowed(err)

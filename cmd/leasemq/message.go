@@ -72,7 +72,7 @@ func beginningOf(body []byte) string {
 	}
 	switch {
 	case !utf8.Valid(body):
-		return fmt.Sprintf("(%d bytes that are no text; -o json has them)", len(body))
+		return fmt.Sprintf("(%d bytes of binary data; -o json prints them)", len(body))
 	case rest:
 		return fmt.Sprintf("%s ... (%d bytes; -o json has all)", escaped(text), len(body))
 	}

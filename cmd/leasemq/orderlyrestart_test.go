@@ -58,7 +58,7 @@ func TestOrderlyRestartsFailNothing(t *testing.T) {
 	b := startBroker(t, t.TempDir(), "")
 	at(t, b, "", "topic", "create", "work", "--queues", "4")
 	at(t, b, "", "group", "create", "assigned", "--assigned")
-	at(t, b, "", "group", "create", "grace", "--session-timeout", "1500ms", "--heartbeat", "500ms")
+	at(t, b, "", "group", "create", "grace", "--session-timeout", "5s", "--heartbeat", "500ms")
 
 	groups := []*settledOnce{{name: "quick"}, {name: "slow"}, {name: "grace"}, {name: "assigned"}}
 	var consumers sync.WaitGroup
@@ -74,7 +74,7 @@ func TestOrderlyRestartsFailNothing(t *testing.T) {
 			o.Workers = 1000
 			length = func() time.Duration { return time.Duration(rand.IntN(int(4 * time.Second))) }
 		case "grace":
-			o.CloseGrace = 700 * time.Millisecond
+			o.CloseGrace = 2500 * time.Millisecond
 		case "assigned":
 			length = func() time.Duration { return time.Duration(rand.IntN(int(time.Millisecond))) }
 		}
@@ -146,7 +146,7 @@ func TestOrderlyRestartsFailNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		if i == 0 { // longer than the session timeout of a group
-			time.Sleep(2 * time.Second)
+			let(t, 7*time.Second)
 		}
 		b = startBroker(t, b.Dir, b.Addr)
 	}

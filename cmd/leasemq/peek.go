@@ -13,6 +13,7 @@ import (
 
 type peekFlags struct {
 	topic  string
+	key    string
 	queue  int
 	offset uint64
 	max    int
@@ -22,30 +23,47 @@ func (a *app) peekCommand() *cobra.Command {
 	var f peekFlags
 	c := &cobra.Command{
 		Use:   "peek --topic T",
-		Short: "Look at messages without taking them",
-		Long: `Prints the messages of a topic, the oldest first: queue, a colon, offset, a tab, and body. With --queue, and of a topic
-that has one queue, it is offset, a tab, and body. Nothing is leased, and no group's position changes. Standard error says
-how many messages there are besides.
--o json prints each message as a JSON object on a line of its own.`,
+		Short: "Print messages without consuming them",
+		Long: `Prints the messages of a topic, oldest first. The command takes no lease and changes no group's
+position.
+
+Each line has the form QUEUE:OFFSET, a tab, and the body. With --queue, or for a topic with one
+queue, the line starts with OFFSET alone. Standard error reports how many more messages there are.
+At a terminal, control characters are escaped, as in \x1b; a pipe or a file receives the bytes
+unchanged.
+
+--key prints only the messages with that key, and fails if there are none. Keys are not indexed, so
+the command reads the whole topic. In a large topic, narrow the search with --queue and --offset.
+
+With -o json, each line is a JSON object.`,
 		Args: noArguments,
-		PreRunE: func(*cobra.Command, []string) error {
+		PreRunE: func(c *cobra.Command, _ []string) error {
+			if c.Flags().Changed("key") && (f.key == "" || len(f.key) > protocol.MaxFieldBytes) {
+				return usageError{fmt.Errorf("--key must have 1 to %d bytes", protocol.MaxFieldBytes)}
+			}
 			if f.max < 1 || f.max > protocol.MaxPeekMessages {
-				return usageError{fmt.Errorf("--max %d: 1 to %d are possible; --offset shows what is behind them", f.max, protocol.MaxPeekMessages)}
+				return usageError{fmt.Errorf("--max %d: 1 to %d are possible; use --offset to see later messages",
+					f.max, protocol.MaxPeekMessages)}
 			}
 			return nil
 		},
-		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error { return a.runPeek(ctx, c, &f) }),
+		RunE: a.connects(func(ctx context.Context, c *client.Client, _ []string) error {
+			return a.runPeek(ctx, c, &f)
+		}),
 	}
 	flags := c.Flags()
-	flags.StringVar(&f.topic, "topic", "", "topic to look at")
-	flags.IntVar(&f.queue, "queue", -1, "queue to look at; -1 is all of them")
-	flags.Uint64Var(&f.offset, "offset", 0, "offset to begin with, in each queue")
-	flags.IntVar(&f.max, "max", 16, "messages at most in all, 1 to 256")
+	flags.StringVar(&f.topic, "topic", "", "topic to read")
+	flags.StringVar(&f.key, "key", "", "print only the messages with this key")
+	flags.IntVar(&f.queue, "queue", -1, "queue to read; -1 reads all queues")
+	flags.Uint64Var(&f.offset, "offset", 0, "offset to start at in each queue")
+	flags.IntVar(&f.max, "max", 16, "maximum number of messages to print, from 1 to 256")
 	c.MarkFlagRequired("topic")
 	return c
 }
 
-func (a *app) runPeek(ctx context.Context, c *client.Client, f *peekFlags) error {
+func (a *app) runPeek(unlimited context.Context, c *client.Client, f *peekFlags) error {
+	ctx, cancel := context.WithTimeout(unlimited, a.timeout)
+	defer cancel()
 	queue, queues := f.queue, 1
 	if queue < 0 {
 		topics, err := c.ListTopics(ctx)
@@ -58,6 +76,9 @@ func (a *app) runPeek(ctx context.Context, c *client.Client, f *peekFlags) error
 			}
 		}
 		queue = 0
+	}
+	if f.key != "" {
+		return (&keySearch{peekFlags: f, app: a, client: c}).run(unlimited, queue, queues)
 	}
 	var messages []*client.StoredMessage
 	var there uint64 // messages from the offset on
@@ -78,7 +99,8 @@ func (a *app) runPeek(ctx context.Context, c *client.Client, f *peekFlags) error
 	}
 	switch left := there - min(there, uint64(len(messages))); {
 	case queues > 1 && left > 0:
-		a.note("%d of %s in %s of %s; --max shows more, --queue and --offset those behind them", len(messages), counted(there, "message"), counted(queues, "queue"), f.topic)
+		a.note("%d of %s in %s of %s; --max shows more, and --queue with --offset shows later ones",
+			len(messages), counted(there, "message"), counted(queues, "queue"), f.topic)
 	case queues > 1:
 		a.note("%s in %s of %s", counted(there, "message"), counted(queues, "queue"), f.topic)
 	case last.End == last.Begin:
@@ -104,7 +126,7 @@ func merge(first, other []*client.StoredMessage, most int) []*client.StoredMessa
 }
 
 func (a *app) printPeeked(messages []*client.StoredMessage, withQueue bool) error {
-	out := bufio.NewWriter(a.stdout)
+	out, terminal := bufio.NewWriter(a.stdout), isTerminal(a.stdout)
 	for _, m := range messages {
 		place := fmt.Sprint(m.Offset)
 		if withQueue {
@@ -114,9 +136,12 @@ func (a *app) printPeeked(messages []*client.StoredMessage, withQueue bool) erro
 		if err != nil {
 			return fmt.Errorf("offset %s: %w", place, err)
 		}
-		if a.json() {
+		switch {
+		case a.json():
 			err = jsonTo(out, showMessage(m, body))
-		} else {
+		case terminal:
+			_, err = fmt.Fprintf(out, "%s\t%s\n", place, escaped(string(body)))
+		default:
 			_, err = fmt.Fprintf(out, "%s\t%s\n", place, body)
 		}
 		if err != nil {

@@ -35,34 +35,43 @@ func (a *app) popCommand() *cobra.Command {
 	var f popFlags
 	c := &cobra.Command{
 		Use:   "pop --topic T --group G",
-		Short: "Take messages, print and ack them",
-		Long: `Pops messages, up to --max or until nothing is ready, prints their bodies with a newline behind each, and acks them when
-the output has been written: if that fails, or the command is killed, they come again. peek looks at messages
-without taking them, and --no-ack gives them back when all are printed.
+		Short: "Pop messages, print them and ack them",
+		Long: `Pops up to --max messages, prints each body followed by a newline, and acks the messages once the
+output is written. If the write fails or the command is killed, the messages are delivered again.
+--no-ack releases the messages after printing them. To read messages without consuming them, use
+'leasemq peek'.
 
-In a pipe a message is acked when its reader has taken it, not when it has done its work. A reader may stop early, as
-head does: what it did not take comes again at once, and the command ends with 0. Of more than a thousand messages the
-last ones, up to one in a thousand, may come again though they were read.
+In a pipe, a message is acked when the reader has read it, not when the reader has processed it. If
+the reader stops early, as head does, the unread messages are released at once and the exit code is
+0. After the first thousand messages, up to one in a thousand may be delivered again even though the
+reader has read it.
 
-A body that holds newlines itself can't be told from several messages in this form. -o json prints each message
-as a JSON object on a line of its own, with everything that is known of it; a body that is no UTF-8 is in
-body_base64.
+In the text output, a body that contains newlines looks like several messages. With -o json, each
+line is a JSON object with all fields of one message; a body that is not UTF-8 is in body_base64. At
+a terminal, control characters other than newline and tab are escaped, as in \x1b; a pipe or a file
+receives the bytes unchanged.
 
-A group or topic that is missing is made, and standard error says so. A new group begins with the oldest message of the
-topic, unless --from says otherwise. Its positions and rules outlive the command.`,
+The command creates the group and the topic if they do not exist, and reports this on standard
+error. A new group starts at the oldest message unless you pass --from. The group keeps its
+positions and rules after the command exits.`,
 		Args: noArguments,
 		RunE: a.does(func(ctx context.Context, _ []string) error { return a.runPop(ctx, &f) }),
 	}
 	flags := c.Flags()
 	flags.StringVar(&f.topic, "topic", "", "topic to read")
-	flags.StringVar(&f.group, "group", "", "group to read as")
-	flags.IntVar(&f.max, "max", 0, "most messages to take in all (default 1, with --until-empty no limit)")
-	flags.BoolVar(&f.untilEmpty, "until-empty", false, "pop again and again until nothing is ready")
-	flags.BoolVar(&f.noAck, "no-ack", false, "give the messages back when all are printed; each counts as delivered once more")
+	flags.StringVar(&f.group, "group", "", "group to consume as")
+	flags.IntVar(&f.max, "max", 0, "maximum number of messages to pop (default 1, or no limit with --until-empty)")
+	flags.BoolVar(&f.untilEmpty, "until-empty", false, "keep popping until no message is ready")
+	flags.BoolVar(&f.noAck, "no-ack", false,
+		"release the messages after printing them; each delivery still counts as an attempt")
 	durationVar(flags, &f.invisible, "invisible", 0, "length of the lease (default: the group's)")
 	durationVar(flags, &f.await, "await", 0, "how long to wait for a message when none is ready")
-	flags.StringSliceVar(&f.tags, "tag", nil, "only messages with one of these tags, for the group's first pop of the topic; later ones name the same, or more")
-	flags.Var(&f.from, "from", "where the group begins if it has not read the topic: earliest, latest or a time (default: what its rules say)")
+	flags.StringSliceVar(&f.tags, "tag", nil,
+		"pop only messages with one of these tags; the group's first pop sets the filter, and later pops must "+
+			"include its tags")
+	flags.Var(&f.from, "from",
+		"where the group starts if it has not read the topic yet: earliest, latest or a time (default: the "+
+			"group's rule)")
 	flags.Lookup("from").DefValue = ""
 	c.MarkFlagRequired("topic")
 	c.MarkFlagRequired("group")
@@ -104,6 +113,8 @@ type popping struct {
 	text    bytes.Buffer   // what is printed next
 	create  bool           // the topic
 
+	terminal bool // out is a terminal, so control characters are escaped
+
 	printed    int
 	unreadable int
 	refused    int
@@ -113,6 +124,11 @@ type popping struct {
 func (a *app) runPop(ctx context.Context, f *popFlags) error {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP) // the terminal is gone: what is held is given back
 	defer stop()
+	// Without this, the client would repeat a refused log-in until --await is over.
+	loggedIn, refuse := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer refuse(nil)
+	defer context.AfterFunc(loggedIn, stop)()
+	a.onLoginRefused = refuse
 	c, err := a.dial(ctx)
 	if err != nil {
 		return err
@@ -124,7 +140,7 @@ func (a *app) runPop(ctx context.Context, f *popFlags) error {
 	}
 	// What is not acked by then is given back at once.
 	defer func() {
-		leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), a.timeout)
+		leaving, cancel := context.WithTimeout(loggedIn, a.timeout)
 		defer cancel()
 		s.Close(leaving)
 	}()
@@ -132,13 +148,16 @@ func (a *app) runPop(ctx context.Context, f *popFlags) error {
 	brokenPipes := make(chan os.Signal, 1)
 	signal.Notify(brokenPipes, syscall.SIGPIPE)
 	defer signal.Stop(brokenPipes)
-	p := &popping{app: a, flags: f, client: c, session: s, out: a.stdout}
+	p := &popping{app: a, flags: f, client: c, session: s, out: a.stdout, terminal: isTerminal(a.stdout)}
 	if fd, ok := pipeOf(a.stdout); ok && !f.noAck {
 		p.pipe = &pipePrinter{out: a.stdout, fd: fd}
 	}
 	err = p.run(ctx)
 	if errors.Is(err, syscall.EPIPE) {
 		return nil // the reader has all that it wants
+	}
+	if err != nil && loggedIn.Err() != nil {
+		return a.noBroker(context.Cause(loggedIn))
 	}
 	return err
 }
@@ -149,8 +168,9 @@ func (a *app) register(ctx context.Context, c *client.Client, f *popFlags) (*cli
 	defer cancel()
 	s, err := c.Register(ctx, f.group, client.RegisterOptions{})
 	if errors.Is(err, client.ErrGroupNotFound) {
-		a.noteNewGroup(ctx, c, f.group, f.from.typed)
+		group := newGroup(ctx, c, f.group, f.from.typed)
 		s, err = c.Register(ctx, f.group, client.RegisterOptions{Create: true})
+		a.noteFirstUse(group, err)
 	}
 	return s, err
 }
@@ -204,26 +224,42 @@ func (p *popping) noteEmpty(ctx context.Context, last *client.Batch) {
 	if rows, err := p.client.Backlog(ctx, client.BacklogFilter{Topic: p.flags.topic, Group: p.flags.group}); err == nil && len(rows) == 1 {
 		if pause := pauseOf(rows[0].Paused, rows[0].PauseLeft); pause != 0 {
 			ready = fmt.Sprintf("%s, %s ready", pause.note(p.flags.group), countedAs(rows[0].Ready, "is", "are"))
+		} else if rate := p.groupRate(ctx, rows[0].Ready); rate != "" {
+			ready = fmt.Sprintf("group %s starts at most %s, %s ready", p.flags.group, rate,
+				countedAs(rows[0].Ready, "is", "are"))
 		}
 		if rows[0].Filtered && len(p.flags.tags) == 0 {
 			ready += " of those that the group's tag filter lets through (leasemq group filter)"
 		}
 		if n := rows[0].ForKeys; n > 0 {
-			delayed = fmt.Sprintf("; %d wait for their order keys: leasemq group keys %s", n, p.flags.group)
+			delayed = fmt.Sprintf("; %d blocked by order keys: leasemq group keys %s", n, p.flags.group)
 		}
 		if n := rows[0].Delayed; n > 0 {
-			delayed += fmt.Sprintf("; %d were sent to become visible later: leasemq delay list --topic %s", n, p.flags.topic)
+			delayed += fmt.Sprintf("; %d delayed: leasemq delay list --topic %s", n, p.flags.topic)
 		}
 	}
 	if _, left, err := p.app.heldOf(ctx, p.client); err == nil && left > 0 {
-		ready = "the broker gives out none, so that it can be stopped (leasemq broker drain)"
+		ready = "the broker is draining and delivers no messages (leasemq broker drain)"
 	}
 	if p.flags.noAck {
-		p.app.note("%s given back; %s", countedAs(p.printed, "message, which is", "messages, which are"), ready)
+		p.app.note("%s released; %s", countedAs(p.printed, "message, which is", "messages, which are"), ready)
 		return
 	}
-	p.app.note("%s; %s, %s leased, %s visible again%s", counted(p.printed, "message"), ready,
-		countedAs(last.Leased, "is", "are"), countedAs(last.Waiting, "waits until it is", "wait until they are"), delayed)
+	p.app.note("%s; %s, %s leased, %s retrying%s", counted(p.printed, "message"), ready,
+		countedAs(last.Leased, "is", "are"), countedAs(last.Waiting, "is", "are"), delayed)
+}
+
+// groupRate describes the group's rate, which can hold back ready jobs. It returns "" if no job is ready, if the group
+// has no rate, or if the broker does not answer.
+func (p *popping) groupRate(ctx context.Context, ready uint64) string {
+	if ready == 0 {
+		return ""
+	}
+	g, err := p.client.ShowGroup(ctx, p.flags.group)
+	if err != nil || g.Rules.MaxRate == 0 {
+		return ""
+	}
+	return counted(g.Rules.MaxRate, "job") + " per " + spelled(uint64(g.Rules.RatePerMs))
 }
 
 // notePause says before a wait that it may be in vain.
@@ -291,9 +327,11 @@ func (p *popping) popOnce(ctx context.Context, most int, await time.Duration) (*
 	}
 	batch, err := p.session.Pop(ctx, options)
 	if errors.Is(err, client.ErrTopicNotFound) && !p.create {
-		p.app.noteNewTopic(ctx, p.client, p.flags.topic, p.flags.group)
+		topic := newTopic(ctx, p.client, p.flags.topic, p.flags.group)
 		p.create, options.Create = true, true
+		options.Await = 0 // the note comes at once, and the caller's next pop waits
 		batch, err = p.session.Pop(ctx, options)
+		p.app.noteFirstUse(topic, err)
 	}
 	return batch, err
 }

@@ -173,7 +173,7 @@ func TestPopWithoutAck(t *testing.T) {
 	at(t, b, numbered(600), "send", "--topic", "t")
 	for range 2 {
 		got := at(t, b, "", "pop", "--topic", "t", "--group", "g", "--until-empty", "--no-ack")
-		if n := strings.Count(got.stdout, "\n"); n != 600 || !strings.Contains(got.stderr, "600 messages, which are given back") {
+		if n := strings.Count(got.stdout, "\n"); n != 600 || !strings.Contains(got.stderr, "600 messages, which are released") {
 			t.Fatalf("%d lines, %q", n, got.stderr)
 		}
 	}

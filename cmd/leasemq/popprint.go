@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/plaintext"
 )
 
 // mostText is how many bytes are gathered before they are written, as long as no message ends behind them.
@@ -115,9 +116,12 @@ func (p *popping) add(d *client.Delivery) bool {
 		p.bad(err)
 		return false
 	}
-	if p.app.json() {
+	switch {
+	case p.app.json():
 		jsonTo(&p.text, showDelivery(d, body)) // a buffer takes everything
-	} else {
+	case p.terminal:
+		p.text.WriteString(plaintext.EscapeLines(string(body)) + "\n")
+	default:
 		p.text.Write(body)
 		p.text.WriteByte('\n')
 	}

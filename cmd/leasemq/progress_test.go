@@ -3,11 +3,13 @@ package main
 import (
 	"math/rand/v2"
 	"testing"
+
+	"github.com/leasemq/leasemq/internal/testsize"
 )
 
 // Answers in any order: the line to go on with is that of the first message that is not stored.
 func TestProgressOfASend(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testsize.Seed()
 	random := rand.New(rand.NewPCG(seed, 0))
 	var p progress
 	const messages = 500

@@ -30,6 +30,10 @@ func madeBefore(dir string) bool {
 	return errors.Is(err, fs.ErrNotExist) && len(logs) > 0
 }
 
+// admitsAsBefore reports whether other machines are admitted because the data directory is old. That never holds for a
+// node of a cluster, where it would depend on which node leads.
+func (f *brokerFlags) admitsAsBefore() bool { return madeBefore(f.data) && !f.cluster.enabled() }
+
 // noteMade leaves madeFile in a new data directory.
 func noteMade(dir string) error {
 	path := filepath.Join(dir, madeFile)
@@ -38,12 +42,23 @@ func noteMade(dir string) error {
 	}
 	text, err := json.Marshal(madeBy{version()})
 	if err == nil {
-		err = os.MkdirAll(dir, 0o755)
+		err = os.MkdirAll(dir, 0o700)
 	}
 	if err == nil {
-		err = os.WriteFile(path, append(text, '\n'), 0o644)
+		err = os.WriteFile(path, append(text, '\n'), 0o600)
 	}
 	return err
+}
+
+// openDataWarning returns a warning if every local account may enter or list a data directory, and otherwise "". Access
+// for the directory's group is the operator's choice: the packages and Kubernetes' fsGroup grant it.
+func openDataWarning(dir string) string {
+	info, err := os.Stat(dir)
+	if err != nil || info.Mode().Perm()&0o007 == 0 {
+		return ""
+	}
+	return fmt.Sprintf("the data directory %s is open to every local account (mode %#o); to make it private, run: "+
+		"chmod o-rwx %[1]s", dir, info.Mode().Perm())
 }
 
 // checkReach refuses a port without TLS that other machines reach. old: the directory was made before that was refused.
@@ -60,6 +75,8 @@ func (f *brokerFlags) checkReach(ctx context.Context, old bool, logger *slog.Log
 			"Use --tls-listen and 'leasemq user add', or say that it is meant by --listen-anywhere", "listen", f.listen)
 		return nil
 	}
-	return usageError{fmt.Errorf("--listen %s: %w. Without TLS others could read along, and without users do everything. "+
-		"For other machines use --tls-listen and 'leasemq user add'; --listen-anywhere allows it all the same", f.listen, err)}
+	return usageError{fmt.Errorf(
+		"--listen %s: %w. Without TLS others could read the traffic, and without users they could do anything. "+
+			"For other machines use --tls-listen and 'leasemq user add'; --listen-anywhere allows it anyway",
+		f.listen, err)}
 }

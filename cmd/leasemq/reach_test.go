@@ -43,6 +43,17 @@ func TestListenForOthersWithAnOldDirectory(t *testing.T) {
 	if !madeBefore(dir) {
 		t.Error("an old directory passes for a new one after a start")
 	}
+	// The settings are only checked, so nothing listens on these addresses.
+	config := "data: " + dir + "\nlisten: 0.0.0.0:7650\n"
+	if r := leasemq(t, nil, "config", "check", writeConfig(t, config)); r.code != exitOK {
+		t.Errorf("a single broker: %+v", r)
+	}
+	config += "node: a\ncluster: [a=127.0.0.1:1, b=127.0.0.1:2, c=127.0.0.1:3]\ncluster-secret-file: " +
+		writeSecret(t, "0123456789abcdef")
+	if r := leasemq(t, nil, "config", "check", writeConfig(t, config)); r.code == exitOK ||
+		!strings.Contains(r.stdout+r.stderr, "--listen-anywhere") {
+		t.Errorf("a node of a cluster: %+v", r)
+	}
 	var lines bytes.Buffer
 	f := brokerFlags{listen: "0.0.0.0:7650"}
 	if err := f.checkReach(t.Context(), true, slog.New(slog.NewTextHandler(&lines, nil))); err != nil || !strings.Contains(lines.String(), "--listen-anywhere") {

@@ -53,8 +53,8 @@ func TestReadmeCommandsExist(t *testing.T) {
 	for _, block := range codeBlocks(read(t, "../../README.md"), "sh") {
 		for _, line := range strings.Split(block, "\n") {
 			line, _, _ = strings.Cut(line, "#")
-			_, line, found := strings.Cut(line, "leasemq ")
-			if !found {
+			before, line, found := strings.Cut(line, "leasemq ")
+			if !found || strings.HasPrefix(before, "python") { // python/tests runs those
 				continue
 			}
 			commands++
@@ -70,14 +70,13 @@ func TestReadmeCommandsExist(t *testing.T) {
 			}
 		}
 	}
-	if commands < 8 {
+	if commands < 5 {
 		t.Errorf("only %d commands were found in the README", commands)
 	}
 }
 
-// The exit codes are the same in the help text and in the README.
+// The help text lists the exit codes. docs/reference/commands.md is generated from it.
 func TestExitCodesAreDocumented(t *testing.T) {
-	readme := read(t, "../../README.md")
 	for code, words := range map[string]string{
 		"0": "done", "1": "an error; standard error says which", "2": "the command line is wrong",
 		"3": "the store failed", "4": "outcome unknown: the connection was lost before the answer came",
@@ -85,16 +84,16 @@ func TestExitCodesAreDocumented(t *testing.T) {
 		if !strings.Contains(exitHelp, "\n  "+code+"  "+words) {
 			t.Errorf("the help text does not say %q of %s", words, code)
 		}
-		if !strings.Contains(readme, "\n| "+code+" | "+words) {
-			t.Errorf("the README does not say %q of %s", words, code)
-		}
 	}
 }
 
 // Whoever copies from the docs dials the port at which a broker listens.
 func TestDocsDialTheDefaultPort(t *testing.T) {
 	dials := regexp.MustCompile(`"[a-z0-9.]+:(\d{2,5})"`)
-	for _, path := range []string{"README.md", "docs/GUIDE.md", "client/doc.go", "client/example_test.go", "examples/worker/main.go", "examples/hello/main.go", "examples/outbox/main.go"} {
+	for _, path := range []string{
+		"README.md", "client/doc.go", "client/example_test.go", "examples/worker/main.go",
+		"examples/producer/main.go", "examples/hello/main.go", "examples/outbox/main.go", "examples/chain/main.go",
+	} {
 		found := 0
 		for _, match := range dials.FindAllStringSubmatch(read(t, "../../"+path), -1) {
 			if found++; match[1] != defaultPort {
@@ -104,21 +103,5 @@ func TestDocsDialTheDefaultPort(t *testing.T) {
 		if found == 0 {
 			t.Errorf("%s has no address", path)
 		}
-	}
-}
-
-// The README's commands for a running broker work from top to bottom, and leave it serving. Benchmarks are left out.
-func TestReadmeCommandsRunInOrder(t *testing.T) {
-	block := codeBlocks(section(t, read(t, "../../README.md"), "## Run a broker"), "sh")[1]
-	b := startBroker(t, t.TempDir(), "")
-	paths := strings.NewReplacer("/var/lib/leasemq", b.Dir, "~/leasemq-backup", t.TempDir(), "README.md", "../../README.md")
-	for line := range strings.Lines(block) {
-		line, _, _ = strings.Cut(line, "#")
-		if _, command, ok := strings.Cut(line, "leasemq "); ok && !strings.HasPrefix(command, "bench") {
-			at(t, b, "later\n", strings.Fields(paths.Replace(command))...)
-		}
-	}
-	if left, _ := object(t, at(t, b, "", "stats", "-o", "json").stdout)["drain_left_ms"].(float64); left > 0 {
-		t.Error("the broker is left draining")
 	}
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/leasemq/leasemq/httpserver"
 	"github.com/leasemq/leasemq/internal/certificate"
 	"github.com/leasemq/leasemq/internal/settings"
-	"github.com/leasemq/leasemq/netserver"
 )
 
 // running is a broker whose settings can be read again.
@@ -23,8 +22,8 @@ type running struct {
 	settings *brokerSettings // those that were read last
 	read     func(context.Context) *brokerSettings
 	lines    *brokerLog
-	engine   *broker.Engine
-	server   *netserver.Server
+	hangups  <-chan os.Signal
+	adjust   func(broker.Adjustable) // changes the engine and its network server
 
 	certificates *certificate.Store // nil: there is no port with TLS
 	http         *httpserver.Server // nil: there is none
@@ -44,8 +43,7 @@ var reloads = []struct {
 		return nil
 	}},
 	{[]string{"limit", "retention", "retention-size", "retention-hard-size", "snapshot-every", "watermark"}, func(r *running, f *brokerFlags) error {
-		r.engine.Adjust(f.adjustable())
-		r.server.SetUnreadBytes(r.engine.Limits().UnreadBytes)
+		r.adjust(f.adjustable())
 		return nil
 	}},
 	{[]string{"tls-cert", "tls-key", "tls-client-ca", "tls-client-cert"}, func(r *running, f *brokerFlags) error {
@@ -99,15 +97,15 @@ func (f *brokerFlags) adjustable() broker.Adjustable {
 // reloadTime is how long the checks of the settings may take: some look up names.
 const reloadTime = 10 * time.Second
 
-// reloadOnHangup reads the settings again at each SIGHUP, which hangups gets, until stop.
-func reloadOnHangup(hangups <-chan os.Signal, r *running) (stop func()) {
+// reloadOnHangup reads the settings again at each SIGHUP, until stop.
+func reloadOnHangup(r *running) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
 		for {
 			select {
-			case <-hangups:
+			case <-r.hangups:
 				r.reload(ctx)
 			case <-ctx.Done():
 				return
@@ -137,11 +135,15 @@ func (r *running) reload(ctx context.Context) {
 		return
 	}
 	if len(next.Mistakes) > 0 {
-		for _, m := range next.Mistakes {
+		listed, _ := settings.Listed(next.Mistakes)
+		for _, m := range listed {
 			log.Error("a mistake in the configuration: " + m.String()) // as the message, since of equal ones few are written
 		}
 		log.Error("the configuration is not changed", "file", next.File, "mistakes", len(next.Mistakes))
 		return
+	}
+	for _, warning := range next.RelativePaths() {
+		log.Warn(warning)
 	}
 	for _, x := range reloads {
 		if err := x.apply(r, &next.brokerFlags); err != nil {

@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os/signal"
+	"sync"
 	"syscall"
 	"text/tabwriter"
 	"time"
@@ -17,11 +19,14 @@ import (
 	"golang.org/x/term"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/plaintext"
 )
 
 // app is what all commands share: the global flags and the three streams.
 type app struct {
-	addr    hostPort
+	noteMu sync.Mutex // send writes notes from two goroutines
+
+	addr    addrList
 	output  choice
 	timeout time.Duration
 	secure  secureFlags
@@ -37,6 +42,10 @@ type app struct {
 
 	endLog func() // writes what waits for standard error; nil: nothing does
 
+	clientLog *slog.Logger // receives the log of connections; nil discards it
+
+	onLoginRefused func(error) // see client.Options
+
 	command string // that runs, like "leasemq lease release"
 
 	began bool // the command line was understood; an error is the command's own from here on
@@ -46,7 +55,8 @@ func (a *app) rootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "leasemq",
 		Short: "A message broker whose unit of consumption is a lease",
-		Long: "leasemq is a message broker: consumers pop messages under leases, and ack, extend or give them back.\n\n" +
+		Long: "leasemq is a message broker. Consumers pop messages under leases, and then ack, extend or " +
+			"release them.\n\n" +
 			valuesHelp + "\n\n" + exitHelp,
 		Version:       version(),
 		Args:          onlyCommands,
@@ -75,15 +85,16 @@ func (a *app) rootCommand() *cobra.Command {
 	a.output = oneOf("text", "json")
 	flags := root.PersistentFlags()
 	a.addr = defaultAddr
-	flags.Var(&a.addr, "addr", "where the broker is; without it what the environment has as "+addrEnv)
-	flags.StringVar(&a.user, "user", "", "`NAME` to log in as, where the broker has users; without it what the environment has as "+userEnv)
+	flags.Var(&a.addr, "addr", "address of the broker, or of a cluster's nodes separated by commas; overrides "+addrEnv)
+	flags.StringVar(&a.user, "user", "", "user `NAME` to log in as, if the broker has users; overrides "+userEnv)
 	a.secure.define(flags)
-	flags.VarP(&a.output, "output", "o", "text for people, json for machines")
-	durationVar(flags, &a.timeout, "timeout", 10*time.Second, "how long to wait for a connection and for an answer")
+	flags.VarP(&a.output, "output", "o", "output format")
+	durationVar(flags, &a.timeout, "timeout", 10*time.Second, "how long to wait for a connection and for each answer")
 	root.AddCommand(
-		a.brokerCommand(), a.configCommand(), a.topicCommand(), a.groupCommand(), a.sendCommand(), a.popCommand(), a.peekCommand(), a.messageCommand(), a.delayCommand(), a.dlqCommand(), a.leaseCommand(), a.sessionCommand(), a.userCommand(), a.actionsCommand(),
+		a.brokerCommand(), a.configCommand(), a.topicCommand(), a.groupCommand(), a.sendCommand(), a.popCommand(), a.peekCommand(), a.messageCommand(), a.delayCommand(), retryCommand(a), a.dlqCommand(), a.leaseCommand(), a.sessionCommand(), a.userCommand(), a.actionsCommand(),
 		a.certCommand(), a.statsCommand(), a.topCommand(), a.backupCommand(), a.restoreCommand(), a.logCommand(), a.benchCommand(), a.demoCommand(), a.demoWorkerCommand(), a.versionCommand(),
-		a.healthCommand(), a.manCommand(),
+		a.applyCommand(), a.exportCommand(), scheduleCommand(a),
+		a.healthCommand(), a.manCommand(), a.workCommand(), a.workGuardCommand(), a.clusterCommand(),
 	)
 	strictDefaults(root)
 	a.addCompletion(root)
@@ -120,7 +131,7 @@ func whileRead(f func(ctx context.Context, args []string) error) func(context.Co
 	}
 }
 
-var errUnread = errors.New("interrupted: nobody reads the output any more")
+var errUnread = errors.New("interrupted: the output was closed")
 
 // asks is does for a command that makes one call to the broker.
 func (a *app) asks(f func(ctx context.Context, c *client.Client, args []string) error) func(*cobra.Command, []string) error {
@@ -153,7 +164,7 @@ func (a *app) print(v any, text func(w io.Writer)) error {
 		return jsonTo(a.stdout, v)
 	}
 	w := tabwriter.NewWriter(a.stdout, 0, 0, 2, ' ', 0)
-	text(w)
+	text(plaintext.Writer{To: w}) // cells still need escaped(), which also covers tabs and newlines
 	return w.Flush()
 }
 
@@ -189,5 +200,7 @@ func escapeControls(line []byte) []byte {
 
 // note tells people something that is not the command's output.
 func (a *app) note(format string, args ...any) {
-	fmt.Fprintf(a.stderr, format+"\n", args...)
+	a.noteMu.Lock()
+	defer a.noteMu.Unlock()
+	fmt.Fprintf(plaintext.Writer{To: a.stderr}, format+"\n", args...) // errors quote files and other clients
 }

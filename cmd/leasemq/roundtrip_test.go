@@ -39,7 +39,7 @@ func TestTextComesBackInOrderAfterKill(t *testing.T) {
 		t.Fatalf("%d bytes came back of %d, or others", len(got.stdout), len(text)+1)
 	}
 	again := at(t, b, "", "pop", "--topic", "lines", "--group", "g", "--until-empty")
-	if again.stdout != "" || !strings.HasPrefix(again.stderr, "0 messages; nothing more is ready, 0 are leased, 0 wait") {
+	if again.stdout != "" || !strings.HasPrefix(again.stderr, "0 messages; nothing more is ready, 0 are leased, 0 are retrying") {
 		t.Errorf("a second pop gave %q, and says %q", again.stdout, again.stderr)
 	}
 	if other := at(t, b, "", "pop", "--topic", "lines", "--group", "other", "--until-empty"); other.stdout != text+"\n" {
@@ -52,11 +52,11 @@ func TestPopOfNothingSaysWhy(t *testing.T) {
 	b := startBroker(t, t.TempDir(), "")
 	at(t, b, "", "topic", "create", "t")
 	pop := []string{"pop", "--topic", "t", "--group", "g"}
-	if r := at(t, b, "", pop...); r.stdout != "" || !strings.HasSuffix(r.stderr, "0 messages; nothing more is ready, 0 are leased, 0 wait until they are visible again\n") {
+	if r := at(t, b, "", pop...); r.stdout != "" || !strings.HasSuffix(r.stderr, "0 messages; nothing more is ready, 0 are leased, 0 are retrying\n") {
 		t.Errorf("an empty topic: %q, %q", r.stdout, r.stderr)
 	}
 	at(t, b, "", "send", "--topic", "t", "--delay", "1h", "x")
-	if r := at(t, b, "", pop...); !strings.Contains(r.stderr, "; 1 were sent to become visible later: leasemq delay list --topic t") {
+	if r := at(t, b, "", pop...); !strings.Contains(r.stderr, "; 1 delayed: leasemq delay list --topic t") {
 		t.Errorf("a delayed message: %q", r.stderr)
 	}
 	at(t, b, "", "send", "--topic", "t", "x")
@@ -171,7 +171,7 @@ func TestUntilEmptyCountsWhatOthersHold(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := at(t, b, "", "pop", "--topic", "t", "--group", "g", "--until-empty")
-	if got.stdout != "3\n4\n" || !strings.HasPrefix(got.stderr, "2 messages; nothing more is ready, 1 is leased, 1 waits") {
+	if got.stdout != "3\n4\n" || !strings.HasPrefix(got.stderr, "2 messages; nothing more is ready, 1 is leased, 1 is retrying") {
 		t.Errorf("got %q, and %q", got.stdout, got.stderr)
 	}
 	if _, err := s.Ack(within(t), held.Delivery); err != nil {

@@ -134,6 +134,9 @@ func (f *ruleFlag) number(s string) (typed string, n uint64, err error) {
 		switch {
 		case err == nil && n == unlimited:
 			return s, most, nil
+		case err == nil && n == 0 && f.rule.Flag == "max-rate":
+			return "", 0, errors.New("a rate of 0 would start no jobs: -1 removes the limit, and leasemq group pause " +
+				"stops delivery")
 		case err == nil && (n < 0 || uint64(n) >= most):
 			return "", 0, fmt.Errorf("1 to %d, or -1 for any number, are needed", most-1)
 		}
@@ -156,8 +159,12 @@ func newRuleFlags(flags *pflag.FlagSet) (all ruleFlags) {
 		if x.Unit == protocol.Count && x.Unlimited != 0 {
 			usage += ", -1 for any number"
 		}
+		byDefault := x.Default
+		if x.Named { // the broker stores Default, but does not enforce it
+			byDefault = x.Unlimited
+		}
 		f := &ruleFlag{rule: x}
-		flags.Var(f, x.Flag, fmt.Sprintf("%s (default %s)", usage, x.Text(x.Default)))
+		flags.Var(f, x.Flag, fmt.Sprintf("%s (default %s)", usage, x.Text(byDefault)))
 		if x.Unit == protocol.Switch {
 			flags.Lookup(x.Flag).NoOptDefVal = "true"
 		}
@@ -235,12 +242,25 @@ func (s *rulesShown) text(w io.Writer) {
 		case "back-off":
 			label, text = "back-off", fmt.Sprintf("%s, %s to %s", text, spelled(uint64(r.BackOffMinMs)), spelled(uint64(r.BackOffMaxMs)))
 		case "max-failures":
-			label, text = "max failures, expiries, session losses", fmt.Sprintf("%d, %d, %d", r.MaxFailures, r.MaxExpiries, r.MaxSessionLosses)
+			label = "max failures, expiries, session losses"
+			text = attemptLimit(r.MaxFailures) + ", " + attemptLimit(r.MaxExpiries) + ", " + attemptLimit(r.MaxSessionLosses)
 		case "max-in-flight":
-			label = "max in flight a queue"
-		case "back-off-min", "back-off-max", "max-expiries", "max-session-losses":
+			label = "max in flight per queue"
+		case "max-rate":
+			if r.MaxRate != 0 {
+				text += " per " + spelled(uint64(r.RatePerMs))
+			}
+		case "back-off-min", "back-off-max", "max-expiries", "max-session-losses", "rate-per":
 			continue
 		}
 		fmt.Fprintf(w, "%s\t%s\n", label, text)
 	}
+}
+
+// attemptLimit formats a limit on failures, expiries or session losses.
+func attemptLimit(n uint8) string {
+	if n == math.MaxUint8 {
+		return "no limit"
+	}
+	return strconv.Itoa(int(n))
 }

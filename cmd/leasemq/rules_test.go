@@ -76,3 +76,19 @@ func TestRulesInJSON(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyEnforcedAttemptLimitsAreShown(t *testing.T) {
+	b := startBroker(t, t.TempDir(), "")
+	commandLine(t, b, "group create g")
+	for _, x := range []struct{ command, want string }{
+		{"group show g", "session losses  no limit, no limit, no limit\n"},
+		{"group show g -o json", `"max_failures":-1,"max_expiries":-1,"max_session_losses":-1,`},
+		{"group create --help", "failed attempts that makes a job dead, -1 for any number (default no limit)"},
+		{"group update g --max-failures 16 --max-expiries -1", ""},
+		{"group show g", "session losses  16, no limit, no limit\n"},
+	} {
+		if got := commandLine(t, b, x.command).stdout; !strings.Contains(got, x.want) {
+			t.Errorf("%s does not print %q:\n%s", x.command, x.want, got)
+		}
+	}
+}

@@ -22,7 +22,9 @@ func (a *app) warnOfRules(ctx context.Context, c *client.Client, group string, a
 		return
 	}
 	if (asked.HeartbeatMs > 0 || asked.SessionTimeoutMs > 0) && g.Rules.FewHeartbeats() {
-		a.note("leasemq: the session timeout of %v is shorter than three heartbeat intervals of %v: a late heartbeat can end the session of a consumer that is well",
+		a.note(
+			"leasemq: the session timeout of %v is shorter than three heartbeat intervals of %v: a late heartbeat "+
+				"can end the session of a healthy consumer",
 			spelled(uint64(g.Rules.SessionTimeoutMs)), spelled(uint64(g.Rules.HeartbeatMs)))
 	}
 	if named := flags.rules(); heartbeats != nil && (named.HeartbeatMs == 0 && g.Rules.HeartbeatMs != heartbeats.Rules.HeartbeatMs ||
@@ -35,8 +37,12 @@ func (a *app) warnOfRules(ctx context.Context, c *client.Client, group string, a
 		case f.typed == "":
 		case g.Rules.Assigned && slices.Contains(leaseRules, name):
 			a.note("leasemq: --%s has no effect while the group is assigned: it has no leases and no dead letters", name)
+		case name == "from" && len(g.Cursors) > 0:
+			a.note("leasemq: --from has no effect on the topics that the group already reads; use leasemq group reset")
 		case name == "move-within" && !g.Rules.Assigned:
 			a.note("leasemq: --move-within has no effect without --assigned")
+		case name == "rate-per" && g.Rules.MaxRate == 0:
+			a.note("leasemq: --rate-per has no effect without --max-rate")
 		case name == "on-dead" && g.Rules.OnDead == client.OnDeadHold && !g.Rules.Ordered:
 			a.note("leasemq: --on-dead hold has no effect without --ordered")
 		}

@@ -31,7 +31,7 @@ func TestCommandsLogInByCertificate(t *testing.T) {
 
 	b = brokerOfUser(t, "bill")
 	r := leasemq(t, nil, "topic", "list", "--addr", b.Addr)
-	if r.code != exitError || !strings.Contains(r.stderr, "its common name has to be that of a user") {
+	if r.code != exitError || !strings.Contains(r.stderr, "its common name must be the name of a user") {
 		t.Errorf("a certificate of nobody: %+v", r)
 	}
 }
@@ -44,7 +44,7 @@ func TestBenchWithUsersAndTLS(t *testing.T) {
 	for _, workload := range []string{
 		"send --leases 100 --rate 100 --duration 100ms",
 		"consume --messages 100",
-		"deaths --workers 10 --session-timeout 3s",
+		"deaths --workers 10 --session-timeout 5m --close-grace 100ms",
 		"unread --silent 2 --duration 100ms",
 	} {
 		at(t, b, "", strings.Fields("bench "+workload+" --user bill")...)

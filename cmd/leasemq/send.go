@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -23,6 +25,8 @@ type sendFlags struct {
 	key         string
 	orderKey    string
 	uniqueKey   string
+	properties  []client.Property
+	priority    client.Priority
 	compress    choice
 	when        delayFlags
 }
@@ -30,43 +34,52 @@ type sendFlags struct {
 var compressions = map[string]client.Compression{"zstd": client.CompressZstd, "s2": client.CompressS2, "none": client.CompressNone}
 
 func (a *app) sendCommand() *cobra.Command {
-	f := sendFlags{format: oneOf("lines", "jsonl", "csv"), compress: oneOf("zstd", "s2", "none")}
+	f := sendFlags{format: oneOf("lines", "whole", "jsonl", "csv"), compress: oneOf("zstd", "s2", "none")}
 	c := &cobra.Command{
 		Use:   "send --topic T [TEXT...]",
-		Short: "Send messages, one a line, or a text",
-		Long: `Sends each line of a file, or of standard input, as a message, without the newline. The last line need not end with one.
-An empty line is an empty message; those at the end of the input are skipped. Or sends the text on the command line as
-one message, with a space between its words.
+		Short: "Send a text, or each line of a file, as a message",
+		Long: `Sends each line of a file or of standard input as one message, without its newline. The last line
+does not need a newline. An empty line is an empty message, but empty lines at the end of the input
+are skipped. If you pass TEXT, the command instead sends those words, joined by spaces, as one
+message.
 
---format says what a line is:
-  lines  A body. Of a text file from Windows, in which every line ends in \r\n, the \r is taken off, and so is the mark at
-         the beginning of UTF-8 or UTF-16. --raw sends the bytes between newlines as they are.
-  jsonl  A JSON object with key, tag, order_key, unique_key, properties (an object of texts), body, invisible ("10m"), and
-         delay ("90s"), deliver_at (a time) or delay_level; all may be missing. A body that is no string is sent as its JSON text. Bytes
-         that are no text are in body_base64, key_base64 and so on. An array of objects, or objects over several lines,
-         are read as well. What pop and peek print with -o json can be sent again: topic, queue, offset, id, born_at,
-         attempt, token, failures, expiries and session_losses are passed over.
-  csv    A row of a spreadsheet, below a row that names the columns: the fields of jsonl, and properties.NAME for one
-         property. Commas, semicolons or tabs are between the cells.
+--format selects what counts as a message:
 
-A file is read through before anything of it is sent, so one with a fault sends nothing. From a pipe messages are sent
-as they come: the first line tells whether \r is taken off, and what stands before a fault is stored. When a send is
-broken off, standard error names the line to go on with by --from-line.
+  whole  The entire input, byte for byte, such as a JSON document, an image or an archive.
+  lines  One line. A UTF-8 or UTF-16 byte order mark is removed. If every line ends in \r\n, the \r
+         is removed too. --raw sends the bytes between newlines unchanged.
+  jsonl  One JSON object. All fields are optional: body, key, tag, order_key, unique_key, properties
+         (an object of strings), priority, invisible ("10m"), and one of delay ("90s"), deliver_at
+         (a time) and delay_level. A body that is not a string is sent as JSON text. Binary data
+         goes into body_base64, key_base64 and so on. An array of objects, or objects that span
+         lines, also work. So does the JSON output of pop and peek: topic, queue, offset, id,
+         born_at, attempt, token, failures, expiries and session_losses are ignored.
+  csv    One row of a table. The header row names the columns: the fields of jsonl, and
+         properties.NAME for a property. The separator can be a comma, a semicolon or a tab. A row
+         that has an empty body, or looks like totals or units, is sent with a warning.
 
---delay, --at and --delay-level make the messages visible later. Then the name of each is printed when it was
-acknowledged, one a line (with -o json as an object with delayed): delay recall takes it back by that.
+A file is validated before anything is sent, so a file with an error sends nothing. Input from a
+pipe is sent as it arrives: its first line decides whether \r is removed, and the messages before an
+error are stored. If a send is interrupted, standard error names the --from-line at which to resume.
 
---unique-key is for one message: an input of more is refused before anything is sent. While the broker knows the key
-(topic create --unique-for) another message with it is not stored, and the command ends as if it had been.
+--delay, --at and --delay-level delay the messages. The command then prints the ID of each stored
+message on its own line (with -o json, in the field "delayed"). 'leasemq delay recall' takes these
+IDs.
 
-If TRACEPARENT is in the environment, as otel-cli and CI systems set it, messages that have no trace context get that one,
-with TRACESTATE, as properties.
+--unique-key requires an input of exactly one message. While the key is taken (see --unique-for and
+--unique-until in 'leasemq topic create'), the broker stores no second message with it. Standard
+error then names the earlier message, and the exit code is 0.
 
-A message whose answer was lost is sent again for as long as --timeout says; the broker does not store it twice.
+If TRACEPARENT is set, as by otel-cli and CI systems, the command adds it and TRACESTATE as
+properties to messages that have no trace context.
 
-A topic that is missing is made, with 8 queues, and standard error says so. The messages of one topic keep their order if
-they go to one queue: one key, one order_key, or --queue. The command ends when every message was acknowledged; if one
-was not, it stops reading and says so by its exit code.`,
+If an answer is lost, the command resends the message until --timeout ends. The broker does not
+store it twice.
+
+The command creates a missing topic with 8 queues, and reports this on standard error. Messages keep
+their order only within a queue, so use one key, one order key or --queue if the order matters. The
+command exits when the broker has confirmed every message. If a message is not confirmed, the
+command stops reading and exits with an error.`,
 		PreRunE: func(c *cobra.Command, args []string) error {
 			f.formatGiven = c.Flags().Changed("format")
 			return f.check(args)
@@ -75,20 +88,48 @@ was not, it stops reading and says so by its exit code.`,
 	}
 	flags := c.Flags()
 	flags.StringVar(&f.topic, "topic", "", "topic to send to")
-	flags.StringVar(&f.file, "file", "", "file to read; standard input if it is missing or -")
-	flags.IntVar(&f.queue, "queue", -1, "queue to send to; -1 leaves the choice to the broker")
-	flags.Var(&f.format, "format", "what a line is: a body, a JSON object, or a row of a spreadsheet")
-	flags.StringVar(&f.encoding, "encoding", "", "`NAME` of what the text is in, such as windows-1252 (default: UTF-8, or UTF-16 if it begins with its mark)")
-	flags.BoolVar(&f.raw, "raw", false, "send the bytes of each line as they are, and empty lines at the end, too")
-	flags.IntVar(&f.fromLine, "from-line", 1, "`NUMBER` of the line to begin with; those before it are not sent")
-	flags.StringVar(&f.topicTag, "tag", "", "tag of the messages, where the input names none")
-	flags.StringVar(&f.key, "key", "", "key of the messages, where the input names none; one key goes to one queue")
-	flags.StringVar(&f.orderKey, "order-key", "", "order key of the messages, where the input names none; one order key goes to one queue, and groups may have order and limits by it")
-	flags.StringVar(&f.uniqueKey, "unique-key", "", "unique key of the message, where the input names none; the input is one message")
-	flags.Var(&f.compress, "compress", "how bodies above 4 KiB are compressed if that makes them smaller; none if consumers in other languages can't read it")
+	flags.StringVar(&f.file, "file", "", "file to read; - or no value reads standard input")
+	flags.IntVar(&f.queue, "queue", -1, "queue to send to; -1 lets the broker choose")
+	flags.Var(&f.format, "format", "what counts as a message: a line, the whole input, a JSON object, or a CSV row")
+	flags.StringVar(&f.encoding, "encoding", "",
+		"`NAME` of the input's encoding, such as windows-1252 (default: UTF-8, or UTF-16 after a byte order mark)")
+	flags.BoolVar(&f.raw, "raw", false, "send each line's bytes unchanged, including empty lines at the end")
+	flags.IntVar(&f.fromLine, "from-line", 1, "`NUMBER` of the first line to send")
+	flags.StringVar(&f.topicTag, "tag", "", "tag for messages that have none in the input")
+	flags.StringVar(&f.key, "key", "",
+		"key for messages that have none in the input; messages with the same key go to the same queue")
+	flags.StringVar(&f.orderKey, "order-key", "",
+		"order key for messages that have none in the input; it selects the queue, and groups can order and "+
+			"limit jobs by it")
+	flags.StringVar(&f.uniqueKey, "unique-key", "",
+		"unique key of the message, if it has none in the input; the input must be one message")
+	flags.Var((*priorityFlag)(&f.priority), "priority",
+		"priority of messages that have none in the input; high and low need a topic with --priorities")
+	flags.Func("property",
+		"add the property `NAME=VALUE` to messages that have no property of that name; can be repeated",
+		f.addProperty)
+	flags.Var(&f.compress, "compress",
+		"compression for bodies over 4 KiB, used if it makes them smaller; choose none if your consumers "+
+			"cannot decompress")
 	c.MarkFlagRequired("topic")
 	f.when.add(c)
 	return c
+}
+
+func (f *sendFlags) addProperty(s string) error {
+	name, value, ok := strings.Cut(s, "=")
+	switch {
+	case !ok || name == "":
+		return errors.New("NAME=VALUE is needed, as in --property colour=red")
+	case hasProperty(f.properties, name):
+		return fmt.Errorf("the property %q is given twice", name)
+	}
+	f.properties = append(f.properties, client.Property{Name: name, Value: value})
+	return nil
+}
+
+func hasProperty(list []client.Property, name string) bool {
+	return slices.ContainsFunc(list, func(p client.Property) bool { return p.Name == name })
 }
 
 // check finds flags that do not go together.
@@ -96,15 +137,17 @@ func (f *sendFlags) check(args []string) error {
 	var err error
 	switch {
 	case len(args) > 0 && f.file != "":
-		err = errors.New("a text and --file: only one of them can be sent")
+		err = errors.New("pass either a text or --file, not both")
 	case len(args) > 0 && f.fromLine > 1:
 		err = errors.New("--from-line is for a file or standard input: a text on the command line has one line")
 	case len(args) > 0 && f.format.value == "csv":
-		err = errors.New("a text on the command line is no table: --format csv needs --file or standard input")
-	case f.raw && f.format.value != "lines":
+		err = errors.New("a text on the command line is not a table: --format csv needs --file or standard input")
+	case f.raw && f.format.value != "lines" && f.format.value != "whole":
 		err = errors.New("--raw is for --format lines")
+	case f.format.value == "whole" && f.fromLine > 1:
+		err = errors.New("--from-line does not go with --format whole, which sends one message")
 	case f.raw && f.encoding != "":
-		err = errors.New("--raw and --encoding: bytes as they are, or a text")
+		err = errors.New("--raw and --encoding cannot be combined")
 	case f.fromLine < 1:
 		err = fmt.Errorf("--from-line %d: at least 1", f.fromLine)
 	default:

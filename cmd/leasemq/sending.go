@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/messagefile"
 )
 
@@ -19,6 +20,7 @@ import (
 type sendSummary struct {
 	Acknowledged uint64  `json:"acknowledged"`
 	ID           string  `json:"id,omitempty"` // if one message was sent
+	Duplicates   uint64  `json:"duplicates"`   // acknowledged and not stored, because their unique keys were known
 	Failed       uint64  `json:"failed"`       // not stored
 	Unknown      uint64  `json:"unknown"`      // stored or not
 	Bytes        uint64  `json:"bytes"`        // of the bodies of those that were acknowledged
@@ -42,12 +44,18 @@ type sending struct {
 	text     bool              // the message is on the command line
 	trace    []client.Property // of the environment
 
+	checkOrder func() // warns once about a key that gives no order
+
 	mu       sync.Mutex
 	summary  sendSummary
 	progress progress
-	first    error // why a message was not acknowledged
-	unnamed  error // why the name of a delayed message was not printed
+	newTopic *firstUse // reported with the first answer
+	first    error     // why a message was not acknowledged
+	unnamed  error     // why the name of a delayed message was not printed
 	stop     context.CancelCauseFunc
+
+	duplicateLine int              // of the first duplicate
+	duplicateOf   client.MessageID // the earlier message with its unique key
 }
 
 var errNotAcknowledged = errors.New("a message was not acknowledged")
@@ -66,6 +74,7 @@ func (a *app) runSend(ctx context.Context, f *sendFlags, args []string) error {
 	s := &sending{app: a, flags: f, trace: traceContext(), producer: c.Producer(client.ProducerOptions{
 		Create: true, RetryFor: a.timeout, Compression: compressions[f.compress.value],
 	})}
+	s.checkOrder = sync.OnceFunc(func() { a.warnIfOrdered(ctx, c, f.topic) })
 	if f.queue >= 0 {
 		s.queue = &f.queue
 	}
@@ -73,7 +82,7 @@ func (a *app) runSend(ctx context.Context, f *sendFlags, args []string) error {
 	if err != nil {
 		return in.located(err)
 	}
-	a.noteIfNew(ctx, c, f.topic)
+	s.newTopic = a.topicIfNew(ctx, c, f.topic)
 	began := time.Now()
 	reading, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -203,8 +212,19 @@ func (s *sending) complete(m *client.Message) {
 	if m.OrderKey == "" {
 		m.OrderKey = s.flags.orderKey
 	}
+	if m.Key != "" && m.OrderKey == "" {
+		s.checkOrder()
+	}
 	if m.UniqueKey == "" {
 		m.UniqueKey = s.flags.uniqueKey
+	}
+	for _, p := range s.flags.properties {
+		if !hasProperty(m.Properties, p.Name) {
+			m.Properties = append(m.Properties, p)
+		}
+	}
+	if !hasProperty(m.Properties, codec.PropertyPriority) {
+		m.Priority = s.flags.priority
 	}
 	s.flags.when.of(m)
 	addTrace(m, s.trace)
@@ -231,6 +251,8 @@ func (s *sending) send(ctx context.Context, m *client.Message, line int) error {
 func (s *sending) answered(number, line, size int, r client.SendResult, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.app.noteFirstUse(s.newTopic, err)
+	s.newTopic = nil
 	switch {
 	case err == nil:
 		s.summary.Acknowledged++
@@ -238,11 +260,17 @@ func (s *sending) answered(number, line, size int, r client.SendResult, err erro
 		if s.summary.Acknowledged == 1 {
 			s.summary.ID = r.ID.String()
 		}
+		if r.Duplicate {
+			if s.summary.Duplicates++; s.summary.Duplicates == 1 {
+				s.duplicateLine, s.duplicateOf = line, r.ID
+			}
+		}
 		s.progress.stored(number)
 		s.summary.Bytes += uint64(size)
 		if id, delayed := r.Delayed(); delayed {
 			if err := s.name(id); err != nil && s.unnamed == nil {
-				s.unnamed = fmt.Errorf("the names of delayed messages could not be printed; delay list has them: %w", err)
+				s.unnamed = fmt.Errorf("the IDs of delayed messages could not be printed; delay list shows them: %w",
+					err)
 				s.stop(s.unnamed)
 			}
 		}
@@ -253,7 +281,7 @@ func (s *sending) answered(number, line, size int, r client.SendResult, err erro
 		s.summary.Failed++
 	}
 	if s.first == nil {
-		if s.first = err; !s.text {
+		if s.first = err; !s.text && s.flags.format.value != "whole" {
 			s.first = fmt.Errorf("line %d: %w", line, err)
 		}
 		s.stop(errNotAcknowledged)
@@ -307,10 +335,18 @@ func (s *sending) report(took time.Duration, err error) error {
 	a, sum := s.app, &s.summary
 	sum.Seconds = took.Seconds()
 	sum.MessagesPerS = float64(sum.Acknowledged) / max(sum.Seconds, 1e-9)
-	if sum.ID != "" {
+	switch {
+	case sum.Acknowledged == 0 && (err != nil || s.first != nil): // the error says it all
+	case sum.ID != "" && sum.Duplicates == 1:
+		a.note("not stored: a duplicate of message %s, which has the same unique key", sum.ID)
+	case sum.ID != "":
 		a.note("sent 1 message: %s", sum.ID)
-	} else {
+	default:
 		a.note("sent %s, %.1f MB, in %.2f s: %.0f messages/s", counted(sum.Acknowledged, "message"), float64(sum.Bytes)/1e6, sum.Seconds, sum.MessagesPerS)
+		if sum.Duplicates > 0 {
+			a.note("%s not stored because of a known unique key; the first is line %d, a duplicate of message %s",
+				countedAs(sum.Duplicates, "of them was", "of them were"), s.duplicateLine, s.duplicateOf)
+		}
 	}
 	if (err != nil || s.first != nil) && sum.Acknowledged > 0 {
 		next, ahead := s.progress.next()
@@ -319,7 +355,7 @@ func (s *sending) report(took time.Duration, err error) error {
 		if ahead += int(sum.Unknown); ahead > 0 {
 			twice = fmt.Sprintf("; up to %s stored already, and would be stored twice", countedAs(ahead, "message from there on is", "messages from there on are"))
 		}
-		a.note("to go on: --from-line %d%s", next, twice)
+		a.note("to resume: --from-line %d%s", next, twice)
 	}
 	if a.json() {
 		if err := jsonTo(a.stdout, sum); err != nil {

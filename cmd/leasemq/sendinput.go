@@ -55,16 +55,26 @@ func (a *app) openInput(f *sendFlags, args []string) (*sendInput, error) {
 		}
 		in.file, in.size = file, max(info.Size()-in.from, 0)
 	case in.name == "" && isTerminal(file):
-		a.note("reading messages from the terminal, one a line; Ctrl-D ends them")
+		a.note("reading messages from the terminal, one per line; Ctrl-D ends the input")
 	}
 	return in, nil
 }
 
-// noteFormat warns who has left out --format: of a table or an array each line would be a body.
+const wholeAdvice = "--format whole sends it as one message"
+
+// formatAdvice names the format that suits a file, by its extension.
+var formatAdvice = map[string]string{
+	".csv": "--format csv reads its rows", ".tsv": "--format csv reads its rows",
+	".json": wholeAdvice + ", --format jsonl reads messages from it",
+	".xml":  wholeAdvice, ".yaml": wholeAdvice, ".yml": wholeAdvice, ".html": wholeAdvice,
+}
+
+func (f *sendFlags) adviceByName() string { return formatAdvice[strings.ToLower(filepath.Ext(f.file))] }
+
+// noteFormat warns if --format is missing and the name of the file suggests that its lines are not messages.
 func (a *app) noteFormat(f *sendFlags) {
-	format := map[string]string{".csv": "csv", ".tsv": "csv", ".json": "jsonl"}[strings.ToLower(filepath.Ext(f.file))]
-	if format != "" && !f.formatGiven {
-		a.note("leasemq: sending each line of %s as it is; --format %s reads what it holds, and --format lines ends this note", f.file, format)
+	if advice := f.adviceByName(); advice != "" && !f.formatGiven {
+		a.note("leasemq: sending each line of %s as a message; %s, and --format lines ends this note", f.file, advice)
 	}
 }
 
@@ -145,18 +155,37 @@ func (s *sending) noteSeen(seen *messagefile.Seen) {
 	if seen == nil {
 		return
 	}
+	if seen.NoBodyColumn {
+		s.app.note("leasemq: the table has no column named body, so all messages have an empty body")
+	}
+	for _, row := range seen.FirstOddRows {
+		s.app.note("leasemq: line %d %s; it counts as a message", row.Line, row.Why)
+	}
+	if more := seen.OddRows - len(seen.FirstOddRows); more > 0 {
+		s.app.note("leasemq: ... and %s", counted(more, "more such row"))
+	}
+	if seen.Document != "" && seen.Lines > 0 && !s.flags.formatGiven && s.flags.adviceByName() == "" {
+		s.app.note("leasemq: the input looks like one %s document, but each of its lines counts as a message; %s",
+			seen.Document, wholeAdvice)
+		if seen.Document == "binary" {
+			return // the notes below are about text
+		}
+	}
 	if seen.CRLF > 0 && seen.CRLF < seen.Lines {
 		what := "kept"
 		if seen.KeptCR == 0 {
-			what = "taken off"
+			what = "removed"
 		}
 		s.app.note("leasemq: %d of %d lines end in \\r\\n, the others in \\n alone: the \\r is %s", seen.CRLF, seen.Lines, what)
 	}
 	if seen.OnlyCR {
-		s.app.note("leasemq: no line ends in \\n, so that all is one message, with \\r inside")
+		s.app.note("leasemq: no line ends in \\n, so the input is one message that contains \\r")
 	}
 	if seen.NotUTF8 > 0 {
-		s.app.note("leasemq: %s no UTF-8, the first is line %d: they are sent as they are. --encoding windows-1252, or what it is, makes UTF-8 of a text",
+		s.app.note(
+			"leasemq: %s not UTF-8, the first is line %d: they are sent unchanged. To convert text to UTF-8, name "+
+				"its encoding, as in --encoding windows-1252; "+
+				"if it is a binary file, "+wholeAdvice,
 			countedAs(seen.NotUTF8, "line is", "lines are"), seen.FirstNotUTF8)
 	}
 }

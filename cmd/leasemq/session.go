@@ -16,7 +16,7 @@ import (
 func (a *app) sessionCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "session",
-		Short: "See which consumers are connected, and end the session of one",
+		Short: "List and fence the sessions of consumers",
 		Args:  onlyCommands, RunE: needsSubcommand,
 	}
 	c.AddCommand(a.sessionList(), a.sessionFence())
@@ -48,14 +48,16 @@ func (a *app) sessionList() *cobra.Command {
 	c := &cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
-		Short:   "List the consumers that are connected, and what they hold",
-		Long: `Lists the sessions of consumers, of one group or of all.
+		Short:   "List the connected consumers and their leases",
+		Long: `Lists the sessions of the consumers of one group, or of all groups.
 
-SINCE   for how long the session has lived; -: it is older than the start of the broker
-SILENT  since its last sign of life
-OLDEST  for how long it has had the message that it has had for longest: much longer than others, and it may be stuck
-STALLED it holds messages, and for so long it has finished none and told of no progress; shown if there is such a consumer
-ACKED   messages that it has finished since it began, or since the start of the broker`,
+  SINCE    age of the session; - if it began before the broker's last start
+  SILENT   time since the broker last heard from the consumer
+  OLDEST   age of the consumer's oldest lease; a consumer with a much older lease than the others
+           may be stuck
+  STALLED  how long one of the consumer's handlers has run without finishing or reporting progress;
+           shown only if a consumer is stalled
+  ACKED    messages acked since the session began, or since the broker started`,
 		Args: noArguments,
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
 			var list []*client.SessionStatus
@@ -89,7 +91,7 @@ ACKED   messages that it has finished since it began, or since the start of the 
 			})
 		}),
 	}
-	c.Flags().StringVar(&group, "group", "", "only those of this group")
+	c.Flags().StringVar(&group, "group", "", "show only sessions of this group")
 	return c
 }
 
@@ -105,9 +107,10 @@ func (a *app) sessionFence() *cobra.Command {
 	var group string
 	c := &cobra.Command{
 		Use:   "fence SESSION",
-		Short: "End the session of a consumer, and give its messages to others",
-		Long: `Ends a session as a newer consumer with the same id would: others get its messages, and its late acks are refused. The consumer is
-told, and stops for good: start its process again when it is well. For a single message use lease release.`,
+		Short: "End a consumer's session and release its messages",
+		Long: `Ends a session, as if a newer consumer with the same ID had connected. Other consumers get its
+messages, and its late acks are refused. The consumer is notified and stops permanently, so restart
+its process once you have fixed it. To release a single message, use 'leasemq lease release'.`,
 		Args: oneArgument("the number of a session, as session list shows it"),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			id, err := strconv.ParseUint(args[0], 10, 64)
@@ -123,6 +126,6 @@ told, and stops for good: start its process again when it is well. For a single 
 			})
 		}),
 	}
-	c.Flags().StringVar(&group, "group", "", "only if it is of this group")
+	c.Flags().StringVar(&group, "group", "", "fence the session only if it belongs to this group")
 	return c
 }

@@ -61,14 +61,14 @@ func TestADiskThatIsTooSmallForTheLog(t *testing.T) {
 	if runtime.GOOS != "linux" || os.Geteuid() != 0 {
 		t.Skip("only root on Linux can mount a small file system")
 	}
-	const advice = "too small for log files of 256 MiB each"
+	const advice = "too small for log files of 32 MiB each"
 	start := func(dir string) (*bench.Child, error) {
 		return bench.StartChild(within(t), bench.ChildOptions{Dir: dir, Args: []string{"--io", "staged"}})
 	}
-	if _, err := start(filepath.Join(mounted(t, "-t", "tmpfs", "-o", "size=64m", "tmpfs"), "data")); err == nil || !strings.Contains(err.Error(), advice) {
-		t.Errorf("on a disk of 64 MiB: %v", err)
+	if _, err := start(filepath.Join(mounted(t, "-t", "tmpfs", "-o", "size=8m", "tmpfs"), "data")); err == nil || !strings.Contains(err.Error(), advice) {
+		t.Errorf("on a disk of 8 MiB: %v", err)
 	}
-	disk := mounted(t, "-t", "tmpfs", "-o", "size=300m", "tmpfs")
+	disk := mounted(t, "-t", "tmpfs", "-o", "size=38m", "tmpfs")
 	b, err := start(filepath.Join(disk, "data"))
 	if err != nil {
 		t.Fatal(err)

@@ -16,9 +16,13 @@ import (
 func (s *brokerSettings) checkStart(ctx context.Context) {
 	for _, x := range []struct{ setting, file string }{
 		{"tls-cert", s.tls.cert}, {"tls-key", s.tls.key}, {"tls-client-ca", s.tls.clientCA}, {"metrics-token-file", s.metricsToken},
+		{"cluster-secret-file", s.cluster.secretFile},
 	} {
 		if user, group, hidden := hiddenFrom(s.data, x.file); hidden {
-			s.Refuse(x.setting, fmt.Errorf("%s cannot be read by the user %s, who has the data directory and runs the broker: chgrp %s %[1]s; chmod 0640 %[1]s", x.file, user, group))
+			s.Refuse(x.setting, fmt.Errorf(
+				"%s cannot be read by the user %s, who owns the data directory and runs the broker: chgrp %s %[1]s; "+
+					"chmod 0640 %[1]s",
+				x.file, user, group))
 			return // it can be read here, so the rest would say that all is well
 		}
 	}
@@ -34,9 +38,14 @@ func (s *brokerSettings) checkStart(ctx context.Context) {
 			s.Refuse("metrics-token-file", err)
 		}
 	}
+	if s.cluster.secretFile != "" {
+		if _, err := s.cluster.readSecret(); err != nil {
+			s.Refuse("cluster-secret-file", err)
+		}
+	}
 	// Who may not look into the directory does not know whether it is an old one.
 	if _, err := os.Stat(filepath.Join(s.data, madeFile)); err == nil || errors.Is(err, fs.ErrNotExist) {
-		if err := s.checkReach(ctx, madeBefore(s.data), slog.New(slog.DiscardHandler)); err != nil {
+		if err := s.checkReach(ctx, s.admitsAsBefore(), slog.New(slog.DiscardHandler)); err != nil {
 			s.Refuse("listen", err)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 func (a *app) statsCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "stats",
-		Short: "Print the broker's figures",
+		Short: "Print the broker's metrics",
 		Args:  noArguments,
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
 			stats, err := c.Stats(ctx)

@@ -25,11 +25,14 @@ var secureEnv = map[string]string{
 }
 
 func (f *secureFlags) define(flags *pflag.FlagSet) {
-	flags.BoolVar(&f.on, "tls", false, "connect with TLS, as the broker's --tls-listen wants it; --ca and --cert mean it, too. The environment can have all of these, as LEASEMQ_TLS, LEASEMQ_CA and so on")
-	flags.StringVar(&f.ca, "ca", "", "`FILE` with the authorities that may have signed the broker's certificate (default: those that this machine trusts)")
-	flags.StringVar(&f.cert, "cert", "", "`FILE` with a certificate that tells the broker who connects")
-	flags.StringVar(&f.key, "cert-key", "", "`FILE` with its private key, if --cert has it not")
-	flags.StringVar(&f.serverName, "server-name", "", "the broker's `NAME` in its certificate, if not that in --addr")
+	flags.BoolVar(&f.on, "tls", false,
+		"connect with TLS; --ca and --cert imply it. The TLS flags are also read from LEASEMQ_TLS, "+
+			"LEASEMQ_CA and so on")
+	flags.StringVar(&f.ca, "ca", "", "`FILE` with the CA certificates that verify the broker (default: the system's)")
+	flags.StringVar(&f.cert, "cert", "", "`FILE` with the client certificate")
+	flags.StringVar(&f.key, "cert-key", "", "`FILE` with the client's private key, unless --cert contains it")
+	flags.StringVar(&f.serverName, "server-name", "",
+		"host `NAME` to expect in the broker's certificate (default: the host of --addr)")
 }
 
 // secured makes what clients connect with; nil: no TLS.

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"strings"
 	"sync"
 
 	"github.com/spf13/pflag"
 
 	"github.com/leasemq/leasemq/internal/certificate"
-	"github.com/leasemq/leasemq/netserver"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -24,11 +24,16 @@ type tlsFlags struct {
 
 func (f *tlsFlags) define(flags *pflag.FlagSet) {
 	f.clientCert = oneOf("required", "optional")
-	flags.Var(&f.listen, "tls-listen", "where to listen with TLS, beside --listen; usual is port 7651 (default: nowhere)")
-	flags.StringVar(&f.cert, "tls-cert", "", "`FILE` with the broker's certificate, and behind it those that signed it, in PEM. For trying: leasemq cert dev")
-	flags.StringVar(&f.key, "tls-key", "", "`FILE` with its private key, which only the broker's user or group may read")
-	flags.StringVar(&f.clientCA, "tls-client-ca", "", "`FILE` with the authorities that sign the certificates of clients (default: clients need none)")
-	flags.Var(&f.clientCert, "tls-client-cert", "with --tls-client-ca: whether a client without a certificate is refused")
+	flags.Var(&f.listen, "tls-listen",
+		"address for TLS connections, in addition to --listen; the usual port is 7651 (default: nowhere)")
+	flags.StringVar(&f.cert, "tls-cert", "",
+		"`FILE` with the broker's certificate chain in PEM format; 'leasemq cert dev' creates one for testing")
+	flags.StringVar(&f.key, "tls-key", "",
+		"`FILE` with the certificate's private key; only the broker's user or group may have read access")
+	flags.StringVar(&f.clientCA, "tls-client-ca", "",
+		"`FILE` with the CA certificates that verify client certificates (default: clients need none)")
+	flags.Var(&f.clientCert, "tls-client-cert",
+		"whether clients must present a certificate when --tls-client-ca is set")
 }
 
 // checkTLS finds what does not go together.
@@ -40,9 +45,10 @@ func (f *brokerFlags) checkTLS() error {
 	case t.listen == "" && f.listen == "":
 		return errors.New("--listen none needs --tls-listen HOST:PORT: there would be no port at all")
 	case t.listen == "" && t.clientCA != "":
-		return errors.New("--tls-client-ca needs --tls-listen HOST:PORT: at --http nobody needs a certificate")
+		return errors.New("--tls-client-ca needs --tls-listen HOST:PORT: --http does not use client certificates")
 	case t.listen != "" && (t.cert == "" || t.key == ""):
-		return errors.New("--tls-listen needs --tls-cert FILE and --tls-key FILE; 'leasemq cert dev' makes some for trying")
+		return errors.New(
+			"--tls-listen needs --tls-cert FILE and --tls-key FILE; 'leasemq cert dev' creates test certificates")
 	}
 	return nil
 }
@@ -52,6 +58,7 @@ func (f *brokerFlags) checkPorts(refuse func(setting string, why error)) {
 	taken := map[string]string{}
 	for _, x := range []struct{ name, addr string }{
 		{"listen", string(f.listen)}, {"tls-listen", string(f.tls.listen)}, {"http", f.http}, {"profile", f.profiles},
+		{"cluster", f.cluster.peerAddr()},
 	} {
 		if x.addr == "" || strings.HasSuffix(x.addr, ":0") {
 			continue
@@ -95,9 +102,9 @@ func watchCertificates(s *certificate.Store) (stop func()) {
 	}
 }
 
-// portsOf tells people where a broker listens.
-func portsOf(s *netserver.Server) string {
-	switch plain, secured := s.Addr(), s.TLSAddr(); {
+// describePorts tells people where a broker listens. One of the addresses may be nil.
+func describePorts(plain, secured net.Addr) string {
+	switch {
 	case secured == nil:
 		return plain.String()
 	case plain == nil:

@@ -41,20 +41,16 @@ func TestCommandsOverTLS(t *testing.T) {
 		t.Fatal(r.stderr)
 	}
 	for want, args := range map[string][]string{
-		"this port speaks TLS, and the client does not":         {"--addr", addr},
-		"of an authority that is not trusted here":              {"--addr", addr, "--tls"},
-		"the broker wants a certificate from its clients":       {"--addr", addr, "--ca", dir + "/ca.crt"},
-		"is for other names":                                    append(slices.Clone(secure), "--server-name", "elsewhere"),
-		"has no certificate of an authority, but a private key": {"--addr", addr, "--ca", dir + "/client.key"},
-		"--cert-key needs --cert FILE":                          {"--addr", addr, "--cert-key", dir + "/client.key"},
+		"this port speaks TLS, and the client does not": {"--addr", addr},
+		"signed by an untrusted authority":              {"--addr", addr, "--tls"},
+		"the broker requires a client certificate":      {"--addr", addr, "--ca", dir + "/ca.crt"},
+		"is for other names":                            append(slices.Clone(secure), "--server-name", "elsewhere"),
+		"has no CA certificate, but a private key":      {"--addr", addr, "--ca", dir + "/client.key"},
+		"--cert-key needs --cert FILE":                  {"--addr", addr, "--cert-key", dir + "/client.key"},
 	} {
-		began := time.Now()
-		r := leasemq(t, nil, append([]string{"topic", "list"}, args...)...)
+		r := withoutWaiting(t, append([]string{"topic", "list"}, args...)...)
 		if r.code == exitOK || !strings.Contains(r.stderr, want) {
 			t.Errorf("%q: exit code %d, %s", args, r.code, r.stderr)
-		}
-		if took := time.Since(began); took > startPatience {
-			t.Errorf("%q: that took %v", args, took)
 		}
 	}
 	t.Setenv("LEASEMQ_ADDR", addr)
@@ -81,7 +77,7 @@ func TestNewCertificateAtSIGHUP(t *testing.T) {
 	if r := leasemq(t, nil, "stats", "--addr", b.Addr, "--ca", old); r.code != exitOK {
 		t.Fatal(r.stderr)
 	}
-	if r := leasemq(t, nil, "cert", "dev", dir); r.code != exitUsage || !strings.Contains(r.stderr, "is there already") {
+	if r := leasemq(t, nil, "cert", "dev", dir); r.code != exitUsage || !strings.Contains(r.stderr, "already exists") {
 		t.Errorf("certificates are replaced unasked: %+v", r)
 	}
 	if r := leasemq(t, nil, "cert", "dev", "--force", dir); r.code != exitOK {

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/summary"
 	"github.com/leasemq/leasemq/top"
 )
 
@@ -25,19 +26,26 @@ func (a *app) topCommand() *cobra.Command {
 	var once, named bool // named: --addr is there, and has to be in commands that people copy
 	c := &cobra.Command{
 		Use:   "top",
-		Short: "Watch the work in the terminal: rates, what waits, who holds what, what fails",
-		Long: `Shows what the groups have to do, and keeps it up to date. Enter opens a group: its leases, its consumers, and its dead letters by
-error. ? lists the keys. Looking changes nothing.
+		Short: "Watch rates, backlogs, leases and dead letters in the terminal",
+		Long: `Shows the backlog of each group and refreshes it continuously. Press Enter on a group to see its
+leases, consumers and dead letters, and ? to list the keys. The command changes nothing.
 
-READY   messages that a pop gets now
-HELD    messages that consumers have
-LATER   messages that have failed or expired, and come back later
-FAILED  dead letters
-OLDEST  for how long the oldest message has waited that a pop gets now
-IN/S    messages sent a second to the topics that the group reads; DONE/S those that it has settled
-CONS    consumers that are connected; or that the group is paused
+  READY     messages that a consumer can pop now
+  LEASED    messages that consumers hold
+  RETRYING  messages that wait for their next attempt
+  BLOCKED   messages that wait for their order key; shown if there are any
+  DEAD      dead letters
+  OLDEST    age of the oldest ready message
+  IN/S      messages sent per second to the topics that the group reads
+  DONE/S    messages done per second
+  FAILED/S  attempts per second that failed, expired or lost their consumer; shown once there were some
+  CONS      number of connected consumers, or "paused" or "stalled"
 
-Where nobody watches, in a pipe for example, it prints one look and ends, as with --once and with -o json.`,
+A line above the table names the unread topics: they have messages, and no group is bound to them.
+In a cluster, another line names the leader and the nodes that have a problem.
+
+With --once or -o json, or if the output is not a terminal, the command prints the table once and
+exits.`,
 		Args: noArguments,
 		PreRunE: func(c *cobra.Command, _ []string) error {
 			named = c.Flags().Changed("addr")
@@ -67,9 +75,9 @@ Where nobody watches, in a pipe for example, it prints one look and ends, as wit
 		}),
 	}
 	flags := c.Flags()
-	flags.StringVar(&group, "group", "", "begin with this group")
-	durationVar(flags, &every, "every", 2*time.Second, "time between two looks; it is longer where a look takes long")
-	flags.BoolVar(&once, "once", false, "print one look and end")
+	flags.StringVar(&group, "group", "", "start with this group open")
+	durationVar(flags, &every, "every", 2*time.Second, "refresh interval; it grows if the broker answers slowly")
+	flags.BoolVar(&once, "once", false, "print the table once and exit")
 	return c
 }
 
@@ -91,7 +99,7 @@ func firstLook(ctx context.Context, o top.Options, list top.List) (*top.Look, er
 	defer cancel()
 	look, err := o.Ask(ctx, top.Question{Group: o.Group, List: list, Order: client.LeasesByHeld})
 	if errors.Is(err, context.DeadlineExceeded) {
-		err = fmt.Errorf("the broker did not tell it within %v (--timeout): %w", o.Timeout, err)
+		err = fmt.Errorf("the broker did not answer within %v (--timeout): %w", o.Timeout, err)
 	}
 	return look, err
 }
@@ -125,12 +133,15 @@ type topLine struct {
 	SentS      *float64       `json:"sent_per_s"`
 	DeliveredS *float64       `json:"delivered_per_s"`
 	DoneS      *float64       `json:"done_per_s"`
-	FailedS    *float64       `json:"failed_per_s"`
+	FailedS    *float64       `json:"failed_per_s"`    // attempts
+	DeadS      *float64       `json:"dead_per_s"`      // new dead letters
 	DiskLeft   uint64         `json:"disk_left_bytes"` // before sends are refused
 	Groups     []topGroupLine `json:"groups"`
 	Leases     []leaseLine    `json:"leases,omitempty"` // of the group that was named, like those that follow
 	Consumers  []sessionLine  `json:"consumers,omitempty"`
 	Failures   []kindLine     `json:"failures,omitempty"`
+
+	Unread []summary.UnreadTopic `json:"unread_topics,omitempty"`
 }
 
 type topGroupLine struct {
@@ -140,21 +151,24 @@ type topGroupLine struct {
 	Leased   uint64 `json:"leased"`
 	Waiting  uint64 `json:"waiting"`
 	openWork
-	Pause  pauseMs  `json:"pause_ms,omitempty"`
-	InS    *float64 `json:"in_per_s"`
-	DoneS  *float64 `json:"done_per_s"`
-	Topics []string `json:"topics"`
+	Pause   pauseMs  `json:"pause_ms,omitempty"`
+	InS     *float64 `json:"in_per_s"`
+	DoneS   *float64 `json:"done_per_s"`
+	FailedS *float64 `json:"failed_per_s"` // attempts
+	Topics  []string `json:"topics"`
 }
 
 func topLineOf(w *top.Work) *topLine {
 	line := &topLine{
 		At: w.Look.At.UTC(), SentS: w.Sent.Known(), DeliveredS: w.Delivered.Known(), DoneS: w.Done.Known(), FailedS: w.Failed.Known(),
 		DiskLeft: w.Look.Stats["disk_left"], Groups: make([]topGroupLine, len(w.Groups)),
+		DeadS: w.Died.Known(), Unread: w.Look.Unread,
 	}
 	for i, g := range w.Groups {
 		line.Groups[i] = topGroupLine{
 			Name: g.Group, Sessions: g.Consumers, Stalled: g.Stalled, Leased: g.Leased, Waiting: g.Waiting, openWork: workOf(&g.Backlog),
 			Pause: pauseOf(g.Paused, g.PauseLeft), InS: g.In.Known(), DoneS: g.Done.Known(), Topics: append([]string{}, g.Topics...),
+			FailedS: g.Failed.Known(),
 		}
 	}
 	for _, x := range w.Look.Leases {

@@ -31,7 +31,7 @@ func TestTopWithoutATerminal(t *testing.T) {
 		return at(t, b, "", append([]string{"top", "--every", "100ms"}, args...)...)
 	}
 	all := strings.Join(columns(quick().stdout), "\n")
-	for _, want := range []string{"ready 1 held 1 back later 0 failed 1\n", "\nGROUP READY HELD LATER FAILED OLDEST IN/S DONE/S CONS TOPICS\nbilling 1 1 0 1 "} {
+	for _, want := range []string{"ready 1 leased 1 retrying 0 dead 1\n", "\nGROUP READY LEASED RETRYING DEAD OLDEST IN/S DONE/S FAILED/S CONS TOPICS\nbilling 1 1 0 1 "} {
 		if !strings.Contains(all, want) {
 			t.Errorf("%q is not in\n%s", want, all)
 		}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 const defaultQueues = 8
@@ -21,8 +23,12 @@ type topicRow struct {
 	Messages    uint64 `json:"messages"` // that are there
 	Sent        uint64 `json:"sent"`     // ever
 	UniqueKeyMs uint32 `json:"unique_key_ms"`
+	UniqueUntil string `json:"unique_until,omitempty"` // empty for window
+	Priorities  bool   `json:"priorities,omitempty"`
 	limitsShown
 	*topicBacklog
+
+	rules protocol.TopicRules
 }
 
 func (a *app) topicCommand() *cobra.Command {
@@ -34,22 +40,30 @@ func (a *app) topicCommand() *cobra.Command {
 func (a *app) topicCreate() *cobra.Command {
 	var o client.TopicOptions
 	var limits topicLimits
+	var existing ifNotExists
 	var cmd *cobra.Command
 	cmd = &cobra.Command{
 		Use:   "create NAME",
-		Short: "Make a topic",
+		Short: "Create a topic",
 		Args:  oneName("topic"),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			limits.setIn(&o, cmd, 0)
-			if err := c.CreateTopicWith(ctx, args[0], o); err != nil {
+			if err := c.CreateTopicWith(ctx, args[0], o); existing.accepts(err) {
+				return a.done("exists", "topic", args[0])
+			} else if err != nil {
 				return err
 			}
 			return a.done("created", "topic", args[0])
 		}),
 	}
-	cmd.Flags().IntVar(&o.Queues, "queues", defaultQueues, "number of queues; order is kept within a queue only")
-	durationVar(cmd.Flags(), &o.UniqueKeyFor, "unique-for", 0, "how long a unique key keeps a second message out (default 10m)")
+	cmd.Flags().IntVar(&o.Queues, "queues", defaultQueues,
+		"number of queues; messages keep their order only within a queue")
+	durationVar(cmd.Flags(), &o.UniqueKeyFor, "unique-for", 0,
+		"how long the topic remembers a unique key to discard duplicates (default 10m, or 24h with --unique-until)")
 	limits.addTo(cmd)
+	addUniqueUntil(cmd, &o.UniqueUntil)
+	addPriorities(cmd, &o.Priorities)
+	existing.addTo(cmd, "topic")
 	return cmd
 }
 
@@ -59,20 +73,30 @@ func (a *app) topicUpdate() *cobra.Command {
 	var cmd *cobra.Command
 	cmd = &cobra.Command{
 		Use:   "update NAME",
-		Short: "Change the settings of a topic; what is not named stays",
+		Short: "Change the given settings of a topic and keep the others",
 		Args:  oneName("topic"),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			limits.setIn(&o, cmd, -1)
+			if rule, ok := turnsPrioritiesOff(cmd, &o); ok {
+				if err := c.SetTopicRules(ctx, args[0], rule); err != nil {
+					return err
+				} else if o == (client.TopicOptions{}) {
+					return a.done("updated", "topic", args[0])
+				}
+			}
 			if err := c.UpdateTopicWith(ctx, args[0], o); err != nil {
 				return err
 			}
 			return a.done("updated", "topic", args[0])
 		}),
 	}
-	cmd.Flags().IntVar(&o.Queues, "queues", 0, "number of queues, never fewer than before")
-	durationVar(cmd.Flags(), &o.UniqueKeyFor, "unique-for", 0, "how long a unique key keeps a second message out; counts for what is sent from now on")
+	cmd.Flags().IntVar(&o.Queues, "queues", 0, "number of queues; it can only grow")
+	durationVar(cmd.Flags(), &o.UniqueKeyFor, "unique-for", 0,
+		"how long the topic remembers a unique key to discard duplicates; applies to new messages")
 	limits.addTo(cmd)
-	cmd.MarkFlagsOneRequired("queues", "unique-for", "max-age", "max-size")
+	addUniqueUntil(cmd, &o.UniqueUntil)
+	addPriorities(cmd, &o.Priorities)
+	cmd.MarkFlagsOneRequired("queues", "unique-for", "unique-until", "max-age", "max-size", "priorities")
 	return cmd
 }
 
@@ -80,11 +104,16 @@ func (a *app) topicList() *cobra.Command {
 	return &cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
-		Short:   "List the topics, and what their groups have still to do",
-		Long: `Lists the topics, the messages that each has and that were ever sent to it, those that become visible later (DELAYED), and what the groups
-that read it have still to do: messages that a pop gets now (ready), that consumers hold (leased), and that were given back
-or expired and come back later. <= is an upper bound, of a group that reads with a tag filter. -o json has all groups.
-LIMITS are age and size, where a topic has some; DROPPED is what groups had not settled of the messages that these have removed.`,
+		Short:   "List the topics and the backlogs of their groups",
+		Long: `Lists the topics and the backlog of each group that reads them.
+
+  MESSAGES  messages that the topic stores now
+  SENT      messages ever sent to the topic
+  LIMITS    the topic's maximum age and size, if any topic has limits
+  DROPPED   messages that those limits deleted before a group was done with them
+  DELAYED   messages whose delivery time has not come
+  GROUPS    the ready, leased, retrying, blocked and dead messages of up to three groups; -o json
+            lists all groups. <= marks an upper bound, for a group with a tag filter.`,
 		Args: noArguments,
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
 			rows, known, err := a.listTopics(ctx, c, client.BacklogFilter{})
@@ -102,7 +131,14 @@ LIMITS are age and size, where a topic has some; DROPPED is what groups had not 
 				}
 				fmt.Fprintln(w)
 				for _, r := range rows {
-					fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%s", r.Name, r.Queues, r.Messages, r.Sent, time.Duration(r.UniqueKeyMs)*time.Millisecond)
+					fmt.Fprintf(w, "%s\t%d", r.Name, r.Queues)
+					if r.Priorities {
+						fmt.Fprint(w, " (3 priorities)")
+					}
+					fmt.Fprintf(w, "\t%d\t%d\t%s", r.Messages, r.Sent, time.Duration(r.UniqueKeyMs)*time.Millisecond)
+					if r.UniqueUntil != "" {
+						fmt.Fprintf(w, " or until %s", r.UniqueUntil)
+					}
 					if limited {
 						fmt.Fprintf(w, "\t%s\t%d", r.limits(), r.Dropped)
 					}
@@ -127,6 +163,10 @@ func (a *app) listTopics(ctx context.Context, c *client.Client, f client.Backlog
 	if err != nil {
 		return nil, false, err
 	}
+	rules, err := c.TopicRules(ctx)
+	if err != nil && !errors.Is(err, client.ErrUnsupported) {
+		return nil, false, err
+	}
 	backlog, known, err := a.listBacklog(ctx, c, f)
 	if err != nil {
 		return nil, false, err
@@ -134,7 +174,15 @@ func (a *app) listTopics(ctx context.Context, c *client.Client, f client.Backlog
 	byTopic := backlogByTopic(backlog)
 	rows = make([]topicRow, 0, len(topics))
 	for _, t := range topics {
-		row := topicRow{t.Name, t.ID, int(t.Queues), t.Messages, t.Sent, t.UniqueKeyMs, shownLimits(limits[t.ID]), byTopic[t.Name]}
+		row := topicRow{
+			Name: t.Name, ID: t.ID, Queues: int(t.Queues), Messages: t.Messages, Sent: t.Sent,
+			UniqueKeyMs: t.UniqueKeyMs,
+			Priorities:  rules[t.ID].LevelQueues != 0,
+			limitsShown: shownLimits(limits[t.ID]), topicBacklog: byTopic[t.Name], rules: rules[t.ID],
+		}
+		if until := row.rules.UniqueUntil; until != protocol.UniqueUntilWindow {
+			row.UniqueUntil = until.String()
+		}
 		if known && row.topicBacklog == nil { // made since
 			row.topicBacklog = &topicBacklog{Groups: []topicWork{}}
 		}
@@ -144,19 +192,25 @@ func (a *app) listTopics(ctx context.Context, c *client.Client, f client.Backlog
 }
 
 func (a *app) topicPurge() *cobra.Command {
-	return a.topicLoss("purge", "purged", "Let go of every message that a topic has now", (*client.Client).PurgeTopic)
+	return a.topicLoss("purge", "purged", "Delete all messages of a topic and keep the topic",
+		(*client.Client).PurgeTopic)
 }
 
 func (a *app) topicDelete() *cobra.Command {
-	c := a.topicLoss("delete", "deleted", "Delete a topic and its messages", (*client.Client).DeleteTopic)
+	c := a.topicLoss("delete", "deleted", "Delete a topic, its messages and its schedules", (*client.Client).DeleteTopic)
 	c.Aliases = deleteAliases
+	a.addIfExists(c, "topic", client.ErrTopicNotFound)
 	return c
 }
 
 // topicLoss is purge and delete: both take messages from whoever still needs them.
 func (a *app) topicLoss(verb, done, short string, call func(*client.Client, context.Context, string) error) *cobra.Command {
-	c := &cobra.Command{Use: verb + " NAME", Short: short, Long: short + ". " + askHelp, Args: oneName("topic")}
-	c.RunE = a.afterQuestion(c, "topic", lostOfTopic, func(ctx context.Context, c *client.Client, name string) error {
+	c := &cobra.Command{Use: verb + " NAME", Short: short, Long: short + ".\n\n" + askHelp, Args: oneName("topic")}
+	lost := lostOfTopic
+	if verb == "delete" {
+		lost = lostWithTopic
+	}
+	c.RunE = a.afterQuestion(c, "topic", lost, func(ctx context.Context, c *client.Client, name string) error {
 		if err := call(c, ctx, name); err != nil {
 			return err
 		}

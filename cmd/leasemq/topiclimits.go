@@ -15,9 +15,13 @@ import (
 
 // topicLimitsHelp says what the limits of a topic do.
 const topicLimitsHelp = `
---max-age and --max-size limit what the topic keeps. Older messages, or the oldest ones beyond the size, are deleted WHETHER GROUPS HAVE
-HAD THEM OR NOT. A message that a consumer holds stays with it, dead letters stay as long as their group keeps them, and a delayed message
-counts from when it is due. The broker's own limits (--retention, --retention-size) hold as well: the shorter one counts. 0 takes a limit away.`
+--max-age and --max-size limit what the topic keeps. The broker deletes the oldest messages beyond
+these limits EVEN IF A GROUP HAS NOT PROCESSED THEM. A leased message stays with its consumer, and a
+dead letter stays for as long as its group keeps it. The age of a delayed message counts from its
+due time.
+
+The broker's own --retention and --retention-size also apply, and the stricter limit wins. A value
+of 0 removes a limit.`
 
 // topicLimits are the flags of the limits of a topic.
 type topicLimits struct {
@@ -27,8 +31,10 @@ type topicLimits struct {
 
 func (l *topicLimits) addTo(c *cobra.Command) {
 	c.Long = c.Short + ".\n" + topicLimitsHelp
-	durationVar(c.Flags(), &l.age, "max-age", 0, "delete messages that are older, also those that no group has had yet; 0: no limit")
-	c.Flags().Var(&l.size, "max-size", "delete the oldest messages beyond this size; 0: no limit")
+	durationVar(c.Flags(), &l.age, "max-age", 0,
+		"delete messages older than this, even unprocessed ones; 0 is no limit")
+	c.Flags().Var(&l.size, "max-size",
+		"delete the oldest messages beyond this size, even unprocessed ones; 0 is no limit")
 	c.Flags().Lookup("max-size").DefValue = ""
 }
 
@@ -80,7 +86,7 @@ func (l *limitsShown) limits() string {
 func (a *app) topicShow() *cobra.Command {
 	return &cobra.Command{
 		Use:   "show NAME",
-		Short: "Show a topic: its settings, its limits and what they have removed, and its groups",
+		Short: "Show the settings, limits and groups of a topic",
 		Args:  oneName("topic"),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			rows, _, err := a.listTopics(ctx, c, client.BacklogFilter{Topic: args[0]})
@@ -103,10 +109,13 @@ func (r *topicRow) show(w io.Writer) {
 	fmt.Fprintf(w, "unique for\t%s\n", protocol.TextOfMs(uint64(r.UniqueKeyMs)))
 	for i := range protocol.TopicRuleTable {
 		x := &protocol.TopicRuleTable[i]
-		fmt.Fprintf(w, "%s\t%s\n", x.Name, x.Text(x.Get(&protocol.TopicRules{MaxAgeMs: r.MaxAgeMs, MaxBytes: r.MaxBytes})))
+		fmt.Fprintf(w, "%s\t%s\n", x.Name, x.Text(x.Get(&r.rules)))
+	}
+	if r.Priorities {
+		fmt.Fprintf(w, "queues by priority\t%s\n", levelsText(r.rules.LevelQueues))
 	}
 	if r.Removed+r.Dropped > 0 {
-		fmt.Fprintf(w, "removed by the limits\t%d\nof these, not settled by groups\t%d\n", r.Removed, r.Dropped)
+		fmt.Fprintf(w, "removed by the limits\t%d\nof these, not done in a group\t%d\n", r.Removed, r.Dropped)
 	}
 	if r.topicBacklog != nil {
 		fmt.Fprintf(w, "delayed\t%d\ngroups\t%s\n", r.Delayed, r.topicBacklog.text())

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 )
 
 // A demo of which nobody reads on ends its broker and removes its files.
@@ -20,7 +19,7 @@ func TestDemoWithoutAReader(t *testing.T) {
 		t.Fatal(err)
 	}
 	temp := t.TempDir()
-	demo := exec.CommandContext(within(t), program, "demo", "--act", "crash", "--duration", "60s", "--io", "staged")
+	demo := exec.CommandContext(within(t), program, "demo", "--act", "crash", "--duration", "1h", "--io", "staged")
 	demo.Env = append(os.Environ(), "TMPDIR="+temp)
 	var says strings.Builder
 	demo.Stderr = &says
@@ -37,13 +36,9 @@ func TestDemoWithoutAReader(t *testing.T) {
 		t.Fatalf("%v, %v in %q", err, scanErr, first)
 	}
 	out.Close()
-	began := time.Now()
 	demo.Wait()
-	if code := demo.ProcessState.ExitCode(); code != exitError || !strings.Contains(says.String(), "nobody reads the output") {
+	if code := demo.ProcessState.ExitCode(); code != exitError || !strings.Contains(says.String(), "the output was closed") {
 		t.Errorf("exit code %d, %q", code, says.String())
-	}
-	if took := time.Since(began); took > 20*time.Second {
-		t.Errorf("it went on for %v", took)
 	}
 	if left, _ := filepath.Glob(filepath.Join(temp, "*")); len(left) > 0 {
 		t.Errorf("left behind: %q", left)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -73,13 +74,14 @@ func noArguments(c *cobra.Command, args []string) error {
 		return nil
 	}
 	hint, name := "", "topic"
-	if c.Flags().Lookup(name) == nil || isRequired(c, "group") && !isRequired(c, "topic") {
+	aboutGroup := isRequired(c, "group") || strings.Contains(c.Use, "[--group G]")
+	if c.Flags().Lookup(name) == nil || aboutGroup && !isRequired(c, "topic") {
 		name = "group"
 	}
 	if f := c.Flags().Lookup(name); f != nil && !f.Changed {
 		hint = orRather("--" + name + " " + args[0])
 	}
-	return fmt.Errorf("%q: '%s' takes nothing but flags%s", args[0], c.CommandPath(), hint)
+	return fmt.Errorf("%q: '%s' takes only flags%s", args[0], c.CommandPath(), hint)
 }
 
 func isRequired(c *cobra.Command, flag string) bool {
@@ -111,7 +113,11 @@ func checkFlags(c *cobra.Command) (err error) {
 		check, value := error(nil), f.Value.String()
 		switch f.Name {
 		case "topic", "group":
-			if !ofFiles(c) || !strings.HasPrefix(value, "#") { // there also by number
+			if list, several := f.Value.(pflag.SliceValue); several {
+				for _, name := range list.GetSlice() {
+					check = cmp.Or(check, protocol.CheckExistingName(f.Name, name))
+				}
+			} else if !ofFiles(c) || !strings.HasPrefix(value, "#") { // there also by number
 				check = protocol.CheckExistingName(f.Name, value)
 			}
 		case "key", "tag", "order-key", "unique-key":
@@ -152,12 +158,13 @@ func zeroSetting(c *cobra.Command, flag string) error {
 	case "queues":
 		return fmt.Errorf("1 to %d are possible, not 0", protocol.MaxQueuesPerTopic)
 	}
-	return errors.New("more than 0 is needed; leave the flag out for the default, or for what it was")
+	return errors.New("more than 0 is needed; leave the flag out to use the default or keep the current value")
 }
 
 // ofFiles tells whether c works on the files of a broker and not with the broker.
 func ofFiles(c *cobra.Command) bool {
-	return c.HasParent() && (c.Parent().Name() == "log" || c.Parent().Name() == "backup") || c.Name() == "restore"
+	return c.HasParent() && (c.Parent().Name() == "log" || c.Parent().Name() == "backup") || c.Name() == "restore" ||
+		c.CommandPath() == "leasemq cluster status"
 }
 
 // withNearest adds to an err that says that there is no such topic or group the one that was meant perhaps.
@@ -165,6 +172,8 @@ func (a *app) withNearest(ctx context.Context, conn *client.Client, c *cobra.Com
 	kind, list := "topic", topicNames
 	if errors.Is(err, client.ErrGroupNotFound) {
 		kind, list = "group", groupNames
+	} else if errors.Is(err, client.ErrScheduleNotFound) {
+		kind, list = "schedule", scheduleNames
 	} else if !errors.Is(err, client.ErrTopicNotFound) {
 		return err
 	}
@@ -199,7 +208,7 @@ func strictDefaults(root *cobra.Command) {
 				return nil
 			}
 		case "completion":
-			c.Short = "Print a script that lets your shell complete commands, flags, and names of topics and groups"
+			c.Short = "Print a shell completion script for commands, flags, topics and groups"
 			c.Args = onlyCommands
 			c.RunE = func(c *cobra.Command, _ []string) error { return c.Help() }
 		}
@@ -250,7 +259,7 @@ func whyInvalid(f *pflag.Flag, err error) error {
 	case f.Value.Type() == "bool":
 		return errors.New("true or false is needed")
 	case errors.Is(number, strconv.ErrRange):
-		return errors.New("that is beyond what is possible")
+		return errors.New("the number is out of range")
 	}
 	return errors.New("a whole number, like 8, is needed")
 }

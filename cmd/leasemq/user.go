@@ -14,21 +14,24 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-const rightsHelp = `A right is what may be done, a space, and with which names: * stands for any characters, ? for one.
+const rightsHelp = `A right is an action, a space, and a name pattern. In a pattern, * matches any characters and ?
+matches one character.
 
-  send topic:orders              send messages to the topic orders
-  consume topic:orders*          take messages of all topics whose names begin with orders
-  consume group:billing          do so in the group billing; a worker needs both
-  look *                         see all topics, groups and messages, and change nothing
-  manage topic:shop.*            make, change and delete these topics, and all of the above
-  manage *                       everything, users included`
+  send topic:orders      send messages to the topic orders
+  consume topic:orders*  consume from all topics whose names start with orders
+  consume group:billing  consume as the group billing; a worker needs both consume rights
+  look *                 view all topics, groups and messages, without changing anything
+  manage topic:shop.*    create, change and delete these topics, and all of the above
+  manage *               do everything, including managing users`
 
 func (a *app) userCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "user",
-		Short: "Make users who log in, and say what they may do",
-		Long: `Without users everybody who reaches the broker may do everything. With the first one everybody has to log in: commands by --user or
-` + userEnv + `, programs by what docs/GUIDE.md says.
+		Short: "Manage users, their rights and their limits",
+		Long: `A broker without users lets every client do everything. Once the first user exists, every client
+must log in. docs/security.md explains how programs log in.
+
+Commands log in with --user or ` + userEnv + `.
 
 ` + rightsHelp + "\n\n" + limitsHelp(),
 		Args: onlyCommands, RunE: needsSubcommand,
@@ -49,8 +52,8 @@ func parseRights(texts []string) (list []client.UserRight, err error) {
 	return list, nil
 }
 
-const firstUserWarning = `This is the first user. Once it is there everybody has to log in, also programs that are running: those that know no user
-get errors. docs/OPERATIONS.md, "Users", says how to prepare them.`
+const firstUserWarning = `This is the first user. Once it exists, every client must log in, and running
+programs that have no credentials get errors. docs/security.md explains how to prepare them.`
 
 func (a *app) userAdd() *cobra.Command {
 	var allow []string
@@ -59,9 +62,10 @@ func (a *app) userAdd() *cobra.Command {
 	var limits *userLimitsFlag
 	c := &cobra.Command{
 		Use:   "add NAME",
-		Short: "Make a user",
-		Long: `Makes a user. The first one may do everything and is made on the broker's own machine: from then on everybody has to log in.
-At a terminal it asks before it makes that one; --yes answers, and scripts are not asked.
+		Short: "Create a user",
+		Long: `Creates a user. The first user has all rights and must be created on the broker's own machine. From
+then on, every client must log in. At a terminal, the command asks for confirmation before it
+creates the first user. --yes skips the question, and scripts are never asked.
 
 ` + rightsHelp + "\n\n" + limitsHelp(),
 		Args: oneUser,
@@ -76,7 +80,8 @@ At a terminal it asks before it makes that one; --yes answers, and scripts are n
 			}
 			if len(users) == 0 {
 				if len(rights) > 0 {
-					return usageError{errors.New("--allow: the first user may do everything, since somebody has to manage the others: leave it out")}
+					return usageError{errors.New(
+						"--allow: the first user has all rights, so that it can manage the others: leave the flag out")}
 				}
 				if !yes && isTerminal(a.stdin) && isTerminal(a.stderr) {
 					a.note("%s", firstUserWarning)
@@ -95,14 +100,15 @@ At a terminal it asks before it makes that one; --yes answers, and scripts are n
 				return err
 			}
 			if len(users) == 0 {
-				a.note("leasemq: from now on everybody has to log in: --user %s, or %s=%s", args[0], userEnv, args[0])
+				a.note("leasemq: from now on every client has to log in: --user %s, or %s=%s",
+					args[0], userEnv, args[0])
 			}
 			return a.done("created", "user", args[0])
 		}),
 	}
-	c.Flags().StringArrayVar(&allow, "allow", nil, "a `RIGHT`, like \"send topic:orders\"; again for another one")
+	c.Flags().StringArrayVar(&allow, "allow", nil, "grant this `RIGHT`, such as \"send topic:orders\"; can be repeated")
 	limits = limitsFlag(c)
-	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
+	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	passwordFlag(c, &file)
 	return c
 }
@@ -186,9 +192,9 @@ func (a *app) userUpdate() *cobra.Command {
 	var limits *userLimitsFlag
 	c := &cobra.Command{
 		Use:   "update NAME",
-		Short: "Replace the rights of a user, or change his limits",
-		Long: `Replaces all rights of a user by those that are named, if any are, and changes the limits that are named. What is not named stays. They hold
-at once, also on connections that are open.
+		Short: "Change the rights or limits of a user",
+		Long: `Changes a user's rights or limits. --allow replaces all of the user's rights. --limit changes only
+the limits that it names. The changes apply at once, including on open connections.
 
 ` + rightsHelp + "\n\n" + limitsHelp(),
 		Args: oneUser,
@@ -198,7 +204,7 @@ at once, also on connections that are open.
 				return err
 			}
 			if len(rights) > 0 || nothing {
-				if err := c.SetRights(ctx, args[0], rights...); err != nil {
+				if err := a.replaceRights(ctx, c, args[0], rights); err != nil {
 					return err
 				}
 			}
@@ -210,8 +216,8 @@ at once, also on connections that are open.
 			return a.done("updated", "user", args[0])
 		}),
 	}
-	c.Flags().StringArrayVar(&allow, "allow", nil, "a `RIGHT`, like \"send topic:orders\"; again for another one")
-	c.Flags().BoolVar(&nothing, "allow-nothing", false, "take all rights away")
+	c.Flags().StringArrayVar(&allow, "allow", nil, "grant this `RIGHT`, such as \"send topic:orders\"; can be repeated")
+	c.Flags().BoolVar(&nothing, "allow-nothing", false, "remove all rights")
 	limits = limitsFlag(c)
 	c.MarkFlagsOneRequired("allow", "allow-nothing", "limit")
 	c.MarkFlagsMutuallyExclusive("allow", "allow-nothing")
@@ -222,8 +228,9 @@ func (a *app) userPassword() *cobra.Command {
 	var file string
 	c := &cobra.Command{
 		Use:   "passwd [NAME]",
-		Short: "Change a password: your own, or that of NAME",
-		Long: `Changes a password. Connections that are logged in stay so; each new one needs the new password.
+		Short: "Change your own password, or that of another user",
+		Long: `Changes a password. If you change your own, your open connections stay logged in. If you set another user's
+password, that user's connections and console log-ins end at once.
 A new password is asked for twice at the terminal, or read from --password-file.`,
 		Args: func(c *cobra.Command, args []string) error {
 			switch {
@@ -262,8 +269,8 @@ func (a *app) userDelete() *cobra.Command {
 		Use:     "delete NAME",
 		Aliases: deleteAliases,
 		Short:   "Delete a user",
-		Long: `Deletes a user. Its programs get errors at once, and others get the messages that they hold. When the last user is gone nobody has to
-log in.`,
+		Long: `Deletes a user. Programs that are logged in as that user get errors at once, and other consumers get
+their leased messages. After the last user is deleted, clients no longer need to log in.`,
 		Args: oneUser,
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			if err := c.DeleteUser(ctx, args[0]); err != nil {

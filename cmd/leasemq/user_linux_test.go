@@ -56,7 +56,7 @@ func TestPasswordsAtTheTerminal(t *testing.T) {
 		{[]string{sure, "n"}, add, exitError, "nothing was done"},
 		{[]string{sure, "y", first, "s3cret-1", again, "s3cret-2"}, add, exitError, "the two passwords differ"},
 		{[]string{sure, "y", first, "\x03"}, add, exitError, "nothing was done"},
-		{[]string{sure, "y", first, "s3cret-1", again, "s3cret-1"}, add, exitOK, "everybody has to log in"},
+		{[]string{sure, "y", first, "s3cret-1", again, "s3cret-1"}, add, exitOK, "every client has to log in"},
 		{nil, []string{"user", "list"}, exitError, "--user NAME"},
 		{[]string{"Password of ada: ", "s3cret-2"}, []string{"user", "list", "--user", "ada"}, exitError, "the password is wrong"},
 		{[]string{"Password of ada: ", "s3cret-1"}, []string{"user", "list", "--user", "ada"}, exitOK, ""},

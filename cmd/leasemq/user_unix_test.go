@@ -101,10 +101,10 @@ func (l *syncBuffer) String() string {
 	return l.b.String()
 }
 
-// TestStoryOfUsers switches log-in on and sets limits as OPERATIONS says, and gets what it shows. Meanwhile a program
+// TestStoryOfUsers switches log-in on and sets limits as security.md says, and gets what it shows. Meanwhile a program
 // sends and another one works, and neither notices. No password is in anything that was printed or logged.
 func TestStoryOfUsers(t *testing.T) {
-	blocks := codeBlocks(section(t, read(t, "../../docs/OPERATIONS.md"), "## Users"), "console")
+	blocks := codeBlocks(section(t, read(t, "../../docs/security.md"), "## Users"), "console")
 	if len(blocks) != 3 {
 		t.Fatalf("%d blocks", len(blocks))
 	}
@@ -124,7 +124,7 @@ func TestStoryOfUsers(t *testing.T) {
 			command, shown, _ := strings.Cut(step, "\n")
 			got := sh.run(command)
 			log.Write([]byte(got))
-			if strings.HasPrefix(got, "leasemq: from now on everybody has to log in") {
+			if strings.HasPrefix(got, "leasemq: from now on every client has to log in") {
 				_, got, _ = strings.Cut(got, "\n")
 			}
 			if strings.TrimSpace(got) != strings.TrimSpace(shown) {

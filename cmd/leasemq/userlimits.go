@@ -15,8 +15,8 @@ import (
 // limitsHelp explains limits of users.
 func limitsHelp() string {
 	var b strings.Builder
-	b.WriteString(`A limit counts what all connections of the user do together. What is above it waits and is done later; only log-ins and new topics are
-refused. Acks, and what keeps sessions and leases, never wait.
+	b.WriteString(`A limit applies to all connections of a user together. Requests over a limit are slowed down; only
+log-ins and new topics are refused. Acks, heartbeats and renewals are never slowed down.
 `)
 	for i := range protocol.UserLimitTypes {
 		x := &protocol.UserLimitTypes[i]
@@ -74,6 +74,6 @@ func parseUserLimit(s string) (x client.UserLimit, err error) {
 
 func limitsFlag(c *cobra.Command) *userLimitsFlag {
 	f := new(userLimitsFlag)
-	c.Flags().Var(f, "limit", "a limit, like requests=1000 or bytes=10MB, or requests=none; again for another one")
+	c.Flags().Var(f, "limit", "set a limit, such as requests=1000, bytes=10MB or requests=none; can be repeated")
 	return f
 }

@@ -105,7 +105,7 @@ func TestParseMoment(t *testing.T) {
 			t.Errorf("at %s %q is %v, %v; want %s", x.now, x.typed, got.UTC(), err, x.want)
 		}
 	}
-	for _, s := range []string{"", "tomorrow", "24.12.2026", "12/24/2026", "2026-13-01", "2026-02-30", "25:00", "5m", "2026-12-24T", "1798135200.5", "18", "1800", "20261224", "202612241800",
+	for _, s := range []string{"", "tomorrow", "24.12.2026", "12/24/2026", "2026-13-01", "2026-02-30", "25:00", "2026-12-24T", "1798135200.5", "18", "1800", "20261224", "202612241800",
 		"946684799"} {
 		if got, err := parseMoment(s, time.Now()); err == nil {
 			t.Errorf("%q is taken for %v", s, got)

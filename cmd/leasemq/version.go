@@ -56,7 +56,7 @@ func (v versionInfo) String() string {
 func (a *app) versionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "version",
-		Short: "Print the version of this binary, and those of the files and the protocol that it knows",
+		Short: "Print the versions of the binary, the protocol and the file formats",
 		Args:  noArguments,
 		RunE: a.does(func(context.Context, []string) error {
 			v := versionNow()

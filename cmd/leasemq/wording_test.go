@@ -24,13 +24,13 @@ func TestCommandsSayWhatIsSo(t *testing.T) {
 
 	name := strings.Fields(at(t, b, "", "send", "--topic", "t", "--delay", "1h", "x").stdout)[0]
 	at(t, b, "", "delay", "reschedule", "--topic", "t", "--delay", "2h", name)
-	says("delay recall --topic t "+name, "still comes, under its new name")
+	says("delay recall --topic t "+name, "A rescheduled message has a new handle")
 
 	at(t, b, "s3cret", "user", "add", "ada", "--password-file", "-")
 	t.Setenv(userEnv, "ada")
 	t.Setenv(passwordEnv, "s3cret")
 	at(t, b, "s3cret", "user", "add", "shop", "--password-file", "-", "--allow", "send *")
-	says("send --topic t --user shop x", "count only for LEASEMQ_USER, which is ada: set LEASEMQ_USER=shop")
+	says("send --topic t --user shop x", "apply only to LEASEMQ_USER, which is ada: set LEASEMQ_USER=shop")
 	t.Setenv(userEnv, "shop")
 	says("group reset g --to earliest --dry-run", "lacks the right")
 }

@@ -16,7 +16,7 @@ import (
 
 // sessionTimeout is short, and still long enough for a machine that is busy with other tests.
 const (
-	sessionTimeout = 2 * time.Second
+	sessionTimeout = 5 * time.Second
 	sessionLost    = sessionTimeout + sessionTimeout/3
 )
 
@@ -137,7 +137,7 @@ func TestBrokerStoppedForSomeSessionTimeouts(t *testing.T) {
 	// Given workers in the middle of jobs, under leases shorter than the stop that will come,
 	b := startBroker(t, t.TempDir(), "")
 	c := dial(t, b)
-	const lease = 4 * time.Second
+	const lease = 8 * time.Second
 	workersGroup(t, c, client.GroupRules{InvisibleMs: uint32(lease.Milliseconds()), MaxInvisibleMs: uint32(lease.Milliseconds())})
 	workers := startWorkers(t, b, "w", 2, bench.WorkerOptions{Workers: 3, CloseGrace: 700 * time.Millisecond})
 	const jobs = 6
@@ -147,12 +147,12 @@ func TestBrokerStoppedForSomeSessionTimeouts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// when the broker is stopped for three session timeouts, or ten,
+	// when the broker is stopped for longer than the leases and the sessions last,
 	if err := b.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
 	awaitWorkers(t, workers, "their own clocks stop the jobs", func() bool { return len(tally(workers, bench.EventCancelled)) == jobs })
-	let(t, time.Duration(testsize.Choose(3, 3, 10))*sessionTimeout)
+	let(t, time.Duration(testsize.Choose(1, 1, 6))*sessionTimeout)
 	if err := b.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}

@@ -7,8 +7,8 @@ export async function actions(query) {
   const { list, more } = await ask("actions", query);
   return {
     title: "Actions", filter: list,
-    top: note("What people and programs did to the work of others, the newest first. Only a user who logs in is known for sure: what clients say of themselves is no proof."),
-    content: [actionTable(list.rows, query.q ? "no action fits" : "nobody did anything yet"), more ? note("There are more: use the filter, or ", el("code", {}, "leasemq actions"), ".") : ""],
+    top: note("Administrative actions, newest first. Only user names are authenticated; clients describe themselves."),
+    content: [actionTable(list.rows, query.q ? "no action matches" : "there are no actions yet"), more ? note("There are more: use the filter, or ", el("code", {}, "leasemq actions"), ".") : ""],
   };
 }
 

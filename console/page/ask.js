@@ -57,7 +57,7 @@ export function asked(question, button, { danger, field, value } = {}) {
     const form = el("form", { method: "dialog", onsubmit: () => resolve(input ? input.value : true) },
       el("p", { id: "question" }, question), input && el("label", {}, field, " ", input),
       el("div", { class: "bar" },
-        el("button", { type: "button", autofocus: !input, onclick: () => dialog.close() }, "Leave it"),
+        el("button", { type: "button", autofocus: !input, onclick: () => dialog.close() }, "Back"),
         el("button", { class: danger ? "danger" : "main" }, button)));
     dialog.replaceChildren(form);
     dialog.onclose = () => resolve(undefined); // after an answer this does nothing

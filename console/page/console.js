@@ -1,15 +1,18 @@
 // Shows the page that the address names, and keeps it fresh.
 
 import { actions } from "./actions.js";
+import { blocked } from "./blocked.js";
+import { cluster } from "./cluster.js";
 import { consumers } from "./consumers.js";
 import { delayed } from "./delayed.js";
-import { failed } from "./failed.js";
+import { failed, retrying } from "./failed.js";
 import { suggest } from "./filter.js";
 import { group } from "./group.js";
 import { leases } from "./leases.js";
 import { message } from "./message.js";
 import { overview } from "./overview.js";
 import { ready } from "./ready.js";
+import { schedules } from "./schedules.js";
 import { topics } from "./topics.js";
 import { say } from "./ask.js";
 import { address, place, renew } from "./place.js";
@@ -18,6 +21,7 @@ import "./settings.js";
 
 // A page gets its query and returns what it shows:
 //   title    node or text
+//   actions  buttons beside the title
 //   top      above the filter
 //   filter   { fields, rows } to choose by; without it the page has no filter
 //   choice   fields beside the filter
@@ -26,13 +30,17 @@ import "./settings.js";
 //   soon     the page knows more in a moment
 const pages = {
   "": { name: "Overview", make: overview },
-  failed: { name: "Failed", make: failed },
+  retrying: { name: "Retrying", make: retrying },
+  failed: { name: "Dead letters", make: failed },
   leases: { name: "Leases", make: leases },
   consumers: { name: "Consumers", make: consumers },
   delayed: { name: "Delayed", make: delayed },
+  schedules: { name: "Schedules", make: schedules },
   topics: { name: "Topics", make: topics },
   actions: { name: "Actions", make: actions },
+  cluster: { make: cluster },
   ready: { make: ready },
+  blocked: { make: blocked },
   group: { make: group },
   message: { make: message },
 };
@@ -75,11 +83,12 @@ function navigate(page, query) {
 }
 
 // put shows what a page has made. What has the focus keeps it, also when its row has moved.
-function put({ title, top = [], filter: by, choice = [], buttons = [], content = [] }) {
+function put({ title, actions: beside = [], top = [], filter: by, choice = [], buttons = [], content = [] }) {
   const focused = document.activeElement, key = main.contains(focused) && keyOf(focused);
   const left = main.querySelector(".scroll")?.scrollLeft;
   const nodes = (some) => [some].flat(Infinity).filter((node) => node !== undefined && node !== "");
   part("title").replaceChildren(...nodes(title));
+  part("actions").replaceChildren(...nodes(beside));
   part("top").replaceChildren(...nodes(top));
   filter.hidden = !by;
   if (by) suggest(by);
@@ -89,7 +98,7 @@ function put({ title, top = [], filter: by, choice = [], buttons = [], content =
   document.title = `${part("title").textContent} - leasemq`;
   if (left) main.querySelector(".scroll")?.scrollTo(left, 0);
   if (key && !focused.isConnected) {
-    const same = [...main.querySelectorAll("a, button, input, select, [tabindex]")].find((node) => keyOf(node) === key);
+    const same = [...main.querySelectorAll("a, button, input, select, summary, [tabindex]")].find((node) => keyOf(node) === key);
     (same ?? main).focus({ preventScroll: true });
   }
 }

@@ -1,7 +1,7 @@
 import { act, ask, confirmed, run } from "./ask.js";
 import { chooser, noGroup } from "./choice.js";
 import { address, where } from "./place.js";
-import { button, count, el, messages, more, span, table } from "./show.js";
+import { button, consumerName, count, el, messages, more, number, span, table } from "./show.js";
 
 // consumers are those of a group that are connected.
 export async function consumers(query) {
@@ -9,28 +9,29 @@ export async function consumers(query) {
   if (!group) return noGroup("Consumers");
   return {
     title: `Consumers of ${group}`, filter: list, choice: chooser("group", choices, group),
-    content: [members(group, list.rows, query.q ? "no consumer fits" : "no consumer is connected"), more(list)],
+    content: [members(group, list.rows, query.q ? "no consumer matches" : "no consumer is connected"), more(list)],
   };
 }
 
 // members is a table of consumers. It can be sorted where it is the list of the page.
 export function members(group, rows, empty, sorts = true) {
   const columns = [
-    { title: "consumer", field: "consumer", class: "client", cell: (x) => [x.consumer, x.stalled_s ? el("span", { class: "warn" }, ` stalled for ${span(x.stalled_s)}`) : "", el("div", { class: "dim" }, x.client)] },
+    { title: "consumer", field: "consumer", class: "client", cell: (x) => [consumerName(x.consumer, x.client),
+      x.stalled_s ? el("div", { class: "warn" }, `stalled for ${span(x.stalled_s)}`) : ""] },
     { title: "connected for", field: "age", class: "number", cell: (x) => (x.age_s ? span(x.age_s) : "-") },
     { title: "last heartbeat", field: "silent", class: "number", cell: (x) => `${span(x.silent_s)} ago` },
-    { title: "holds", field: "holds", class: "number", cell: (x) => count(x.holds, address("leases", { group, q: where("consumer", x.consumer) })) },
-    { title: "longest", field: "oldest", class: "number", cell: (x) => (x.oldest_s ? span(x.oldest_s) : "-") },
-    { title: "done", field: "done", class: "number", cell: (x) => count(x.done) },
+    { title: "leases", field: "holds", class: "number", cell: (x) => count(x.holds, address("leases", { group, q: where("consumer", x.consumer) })) },
+    { title: "oldest lease", field: "oldest", class: "number", cell: (x) => (x.oldest_s ? span(x.oldest_s) : "-") },
+    { title: "done", field: "done", class: "number", cell: (x) => number(x.done) },
     { title: "", class: "actions", cell: (x) => button("Fence", () => fence(group, x), "danger") },
   ];
   return table(sorts ? columns : columns.map((c) => ({ ...c, field: undefined })), rows, empty);
 }
 
 async function fence(group, x) {
-  if (!await confirmed(`End the session of ${x.consumer}? Others get its ${messages(x.holds)} at once.`, "Fence", true)) return;
+  if (!await confirmed(`End the session of ${x.consumer}? Other consumers get its ${messages(x.holds)} at once.`, "Fence", true)) return;
   run(async () => {
     const r = await act("fence", { group, session: x.session });
-    return `${r.consumer} is out, and others get its ${messages(r.leases)}`;
+    return `${r.consumer} was fenced, and other consumers get its ${messages(r.leases)}`;
   });
 }

@@ -5,5 +5,5 @@ export function copied(node) {
   getSelection().selectAllChildren(node);
   const done = document.execCommand("copy");
   if (done) getSelection().removeAllRanges(); // the page is not refreshed while text is marked
-  say(done ? "copied" : "the text is marked: copy it with the keyboard");
+  say(done ? "copied" : "the text is selected: copy it with the keyboard");
 }

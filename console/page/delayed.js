@@ -1,5 +1,6 @@
 import { act, ask, asked, confirmed, run } from "./ask.js";
 import { chooser } from "./choice.js";
+import { payloadColumn } from "./payload.js";
 import { address } from "./place.js";
 import { ago, bytes, button, due, el, messageLink, messages, note, number, table } from "./show.js";
 
@@ -9,6 +10,7 @@ export async function delayed(query) {
   if (!topic) return { title: "Delayed", content: note("nothing is delayed") };
   const columns = [
     { title: "message", cell: (x) => messageLink(x.id) },
+    payloadColumn,
     { title: "due", cell: (x) => due(x.due) },
     { title: "key", cell: (x) => x.key },
     { title: "sent", cell: (x) => ago(x.sent) },
@@ -16,12 +18,12 @@ export async function delayed(query) {
     { title: "size", class: "number", cell: (x) => (x.bytes ? bytes(x.bytes) : "-") },
     { title: "", class: "actions", cell: (x) => delayedButtons(topic, x) },
   ];
-  const elsewhere = state && state !== "delayed" ? el("p", {}, messageLink(id), ` is not delayed: ${state}.`) : "";
+  const elsewhere = state && state !== "delayed" ? el("p", {}, messageLink(id), ` is not delayed: it ${state === "queued" ? "is in its queue" : "was recalled or purged"}.`) : "";
   return {
     title: `Delayed: ${messages(pending)} of ${topic}`, filter: list, choice: chooser("topic", choices, topic),
     content: [
-      elsewhere || table(columns, list.rows, query.q ? "no message fits" : "nothing is delayed"),
-      whole ? "" : note("There are so many that not all were looked at. The next page goes on."),
+      elsewhere || table(columns, list.rows, query.q ? "no message matches" : "nothing is delayed"),
+      whole ? "" : note("The search stopped early because there are so many messages. It continues on the next page."),
       el("p", { class: "bar" },
         query.behind ? el("a", { href: address("delayed", { topic, q: query.q }) }, "← first page") : "",
         next ? el("a", { href: address("delayed", { topic, q: query.q, behind: next }) }, "next page →") : ""),
@@ -33,14 +35,14 @@ export async function delayed(query) {
 export function delayedButtons(topic, { id, name }) {
   return [
     button("Reschedule", async () => {
-      const when = await asked(`When is message ${id} to become visible?`, "Reschedule", { field: "in 2h, or at 2026-12-24 15:00 (UTC):", value: "0s" });
+      const when = await asked(`When should message ${id} be delivered?`, "Reschedule", { field: "in 2h, or at 2026-12-24 15:00 (UTC):", value: "0s" });
       if (when !== undefined) {
-        run(async () => { const r = await act("reschedule", { topic, name, when }); return ["the message becomes visible ", due(r.due)]; });
+        run(async () => { const r = await act("reschedule", { topic, name, when }); return ["the message is due ", due(r.due)]; });
       }
     }), " ",
     button("Recall", async () => {
-      if (await confirmed(`Take message ${id} back? No group will ever get it.`, "Recall", true)) {
-        run(async () => { await act("recall", { topic, name }); return "the message was taken back"; });
+      if (await confirmed(`Recall message ${id}? No group will ever get it.`, "Recall", true)) {
+        run(async () => { await act("recall", { topic, name }); return "the message was recalled"; });
       }
     }, "danger"),
   ];

@@ -1,75 +1,148 @@
-import { act, ask, confirmed, run, say } from "./ask.js";
+// The pages of dead letters and of retrying jobs, and the actions on many jobs at once.
+
+import { act, ask, asked, confirmed, run, say } from "./ask.js";
 import { chooser, noGroup } from "./choice.js";
+import { messageColumn } from "./payload.js";
 import { address } from "./place.js";
-import { ago, button, el, messageLink, messages, more, note, number, table } from "./show.js";
+import { ago, button, consumerName, count, due, el, messages, more, note, number, table } from "./show.js";
 
-// failed is the dead letters of a group by error or, if the address asks for each or for those of one error, one by one.
-export async function failed(query) {
-  if (query.kind || query.each) return letters(query);
-  const { group, choices, total, looked, whole, list } = await ask("failed", query);
-  if (!group) return noGroup("Failed");
+// An action has a button, a path, a word for the result, and a sentence that explains it before it is confirmed.
+const deadLetters = {
+  page: "failed", each: "letters", matching: "matching", title: "Dead letters", noun: "dead letters", ended: "died",
+  about: "Messages that were rejected or have used up their attempts.",
+  actions: [
+    { verb: "Retry", path: "retry", done: "retried", effect: (group) => `${group} gets them again, and no other group does.` },
+    { verb: "Drop", path: "drop", done: "dropped", danger: true, effect: (group, them) => `${group} will never get ${them}.` },
+  ],
+};
+
+const retryingJobs = {
+  page: "retrying", each: "retrying-jobs", matching: "retrying-matching", title: "Retrying jobs", noun: "retrying jobs",
+  ended: "failed", waits: true, about: "Jobs that wait for their next attempt.",
+  actions: [
+    { verb: "Retry", when: " now", path: "retry-now", done: "retried",
+      effect: () => "They become ready at once and keep their attempt counts." },
+    { verb: "Cancel", path: "retry-cancel", done: "cancelled", danger: true,
+      effect: (group, them) => `${group} will not run ${them} again.` },
+  ],
+};
+
+const cancelOpen = {
+  verb: "Cancel", path: "cancel-open", done: "cancelled", danger: true,
+  effect: () => "Running handlers are stopped. Dead letters and delayed messages are not cancelled.",
+};
+
+// These pages list the jobs of a group by error or, if the address asks for each or for one error, one by one.
+export const failed = (query) => (query.kind || query.each ? each : kinds)(deadLetters, query);
+export const retrying = (query) => (query.kind || query.each ? each : kinds)(retryingJobs, query);
+
+async function kinds(of, query) {
+  const { group, choices, total, paused, looked, whole, list } = await ask(of.page, query);
+  if (!group) return noGroup(of.title);
   const columns = [
-    { title: "messages", field: "count", class: "number", cell: (k) => number(k.count) },
-    { title: "error", field: "error", class: "text", cell: (k) => el("a", { href: address("failed", { group, kind: k.kind, q: query.q }) }, k.error) },
+    { title: "messages", field: "count", class: "number",
+      cell: (k) => count(k.count, address(of.page, { group, kind: k.kind, q: query.q })) },
+    { title: "error", field: "error", class: "text",
+      cell: (k) => el("a", { href: address(of.page, { group, kind: k.kind, q: query.q }) }, k.error) },
     { title: "newest", field: "newest", cell: (k) => ago(k.newest) },
-    { title: "", class: "actions", cell: (k) => deadButtons(group, { kind: k.kind, q: query.q }) },
-  ];
+    of.waits && { title: "next attempt", field: "next", cell: (k) => between(due(k.next), due(k.last)) },
+    { title: "", class: "actions", cell: (k) => buttons(of, group, { kind: k.kind, q: query.q }) },
+  ].filter(Boolean);
   return {
-    title: `Failed: ${messages(total)} of ${group}`,
-    top: note("Messages that the group has given up. Errors that differ only in numbers, ids and quoted parts are counted together.",
-      whole ? "" : ` These are the first ${number(looked)}.`, " ", el("a", { href: address("failed", { group, each: 1, q: query.q }) }, "Show them one by one")),
+    title: `${of.title}: ${messages(total)} of ${group}`,
+    top: [
+      note(`${of.about} Errors that differ only in numbers, IDs and quoted text share a row.`,
+        whole ? "" : ` These are the first ${number(looked)}.`, " ",
+        el("a", { href: address(of.page, { group, each: 1, q: query.q }) }, "Show them one by one")),
+      paused ? el("p", { class: "warn" }, `${group} is paused. Retried jobs start when it is resumed.`) : "",
+    ],
     filter: list, choice: chooser("group", choices, group),
-    buttons: query.q && list.rows.length ? deadButtons(group, { q: query.q }, "all") : [],
-    content: [table(columns, list.rows, query.q ? "no message fits" : "nothing has failed for good"), more(list)],
+    buttons: query.q && list.rows.length ? buttons(of, group, { q: query.q }, " all") : [],
+    content: [table(columns, list.rows, query.q ? "no message matches" : `there are no ${of.noun}`), more(list)],
   };
 }
 
-async function letters(query) {
-  const { group, list, more: others } = await ask("letters", query);
+// between shows two moments as a range, or as one if they read the same.
+function between(first, last) {
+  return first.textContent === last.textContent ? first : [first, " to ", last.textContent.replace("in ", "")];
+}
+
+async function each(of, query) {
+  const { group, list, more: others } = await ask(of.each, query);
+  if (!group) return noGroup(of.title);
   const columns = [
-    { title: "message", cell: (x) => messageLink(x.id) },
-    { title: "topic", field: "topic", cell: (x) => x.topic },
-    { title: "key", field: "key", cell: (x) => x.key },
-    { title: "error", field: "error", class: "text", cell: (x) => x.error || x.end },
-    { title: "consumer", field: "consumer", cell: (x) => x.consumer },
-    { title: "failed", field: "died", cell: (x) => ago(x.died) },
-    { title: "", class: "actions", cell: (x) => deadButtons(group, { id: x.id }) },
-  ];
-  if (!group) return noGroup("Failed");
+    messageColumn,
+    list.rows.some((x) => x.topic !== list.rows[0].topic) && { title: "topic", field: "topic", cell: (x) => x.topic },
+    list.rows.some((x) => x.key) && { title: "key", field: "key", cell: (x) => x.key },
+    { title: "error", field: "error", class: "text",
+      cell: (x) => [x.error || x.end, el("div", { class: "dim" }, consumerName(x.consumer))] },
+    of.waits && { title: "attempts", field: "attempts", class: "number", cell: (x) => number(x.attempts) },
+    { title: of.ended, field: "died", cell: (x) => ago(x.died) },
+    of.waits && { title: "next attempt", field: "next", cell: (x) => due(x.next) },
+    { title: "", class: "actions", cell: (x) => buttons(of, group, { id: x.id }) },
+  ].filter(Boolean);
+  const [first] = list.rows;
+  const all = of.actions.map((action) => label(action, " all")).join(" and ");
   return {
-    title: query.each ? `Failed messages of ${group}` : list.rows.length ? list.rows[0].error || list.rows[0].end : "No message is left of this error",
-    top: el("p", {}, el("a", { href: address("failed", { group, q: query.q }) }, `← all errors of ${group}`)),
-    filter: list, buttons: list.rows.length ? deadButtons(group, { kind: query.kind, q: query.q, all: 1 }, "all") : [],
-    content: [table(columns, list.rows, "nothing"), others ? note("There are more. Retry all and Drop all take them, too.") : ""],
+    title: query.each ? `${of.title} of ${group}` : first ? first.error || first.end : `No ${of.noun} with this error are left`,
+    top: el("p", {}, el("a", { href: address(of.page, { group, q: query.q }) }, `← all errors of ${group}`)),
+    filter: list, buttons: first ? buttons(of, group, { kind: query.kind, q: query.q, all: 1 }, " all") : [],
+    content: [table(columns, list.rows, "nothing"), others ? note(`There are more. ${all} include them.`) : ""],
   };
 }
 
-// deadButtons retry or drop all dead letters that match, however many there are.
-export function deadButtons(group, which, all = "") {
+const label = (action, all = "") => action.verb + all + (action.when ?? "");
+
+// buttons act on all jobs that match, however many there are.
+function buttons(of, group, which, all) {
   const given = Object.fromEntries(Object.entries({ group, ...which }).filter(([, value]) => value));
-  const each = async (path, done) => {
-    let sum = 0n;
-    for (;;) { // the broker works on them for some seconds at a time
-      const result = await act(path, given);
-      sum += BigInt(result.done);
-      if (result.done === "0" || BigInt(result.done) + BigInt(result.gone) >= BigInt(result.matched)) return `${done} ${messages(sum)} of ${group}`;
-      say(`${done} ${number(sum)} so far ...`);
+  return of.actions.flatMap((action) => [
+    button(label(action, all), () => confirm(action, of.matching, given), action.danger && "danger"), " ",
+  ]);
+}
+
+// deadButtons retry or drop the dead letters that match.
+export const deadButtons = (group, which) => buttons(deadLetters, group, which);
+
+// retryNowButton ends the wait of one retrying job.
+export const retryNowButton = (group, id) => buttons(retryingJobs, group, { id })[0];
+
+// cancelManyButton asks for a tag or an order key, and cancels the open jobs of a group that have it.
+export function cancelManyButton(group) {
+  const by = (field, name) => button(`Cancel by ${field}`, async () => {
+    const value = await asked(`Cancel all open jobs of ${group} that have this ${field}.`, "Count them", { field });
+    if (value) confirm(cancelOpen, "open-matching", { group, [name]: value });
+  }, "danger");
+  return el("span", {}, by("tag", "tag"), " ", by("order key", "order_key"));
+}
+
+// confirm counts the jobs, asks, and applies an action. A harmless action on one job needs no question.
+async function confirm(action, matching, given) {
+  try {
+    if (!given.id || action.danger) {
+      const { matched, more: others } = given.id ? {} : await ask(matching, given);
+      if (matched === "0" && !others) return say(`no message of ${given.group} matches`);
+      const many = given.id ? "this message" : (others ? "more than " : "") + messages(matched);
+      const them = given.id ? "it" : "them";
+      const question = `${action.verb} ${many}${action.when ?? ""}? ${action.effect(given.group, them)}`;
+      const answer = label(action, action.verb === "Cancel" ? ` ${them}` : ""); // a bare Cancel would read as Back
+      if (!(await confirmed(question, answer, action.danger))) return;
     }
-  };
-  const many = async () => {
-    if (which.id) return "this message";
-    const { matched, more: others } = await ask("matching", given);
-    return (others ? "more than " : "") + messages(matched);
-  };
-  const question = async (verb, what, path, done, danger) => {
-    try {
-      if (await confirmed(`${verb} ${await many()}? ${what}`, verb, danger)) run(() => each(path, done));
-    } catch (error) {
-      say(error.message, true);
+    run(() => apply(action, given));
+  } catch (error) {
+    say(error.message, true);
+  }
+}
+
+// apply repeats the request of an action until all jobs are done, because the broker works for some seconds at a time.
+async function apply({ path, done, danger }, given) {
+  for (let sum = 0n, query = given; ;) {
+    const result = await act(path, query);
+    sum += BigInt(result.done);
+    if (result.done === "0" || BigInt(result.done) + BigInt(result.gone) >= BigInt(result.matched)) {
+      return `${done} ${messages(sum)} of ${given.group}`;
     }
-  };
-  return [
-    button(`Retry ${all}`.trim(), () => (which.id ? run(() => each("retry", "retried")) : question("Retry", `${group} gets them again, and no other group does.`, "retry", "retried"))), " ",
-    button(`Drop ${all}`.trim(), () => question("Drop", `${group} will never get ${which.id ? "it" : "them"}.`, "drop", "dropped", true), "danger"),
-  ];
+    if (!danger) query = { began: result.began, ...query }; // a job that fails again has had its retry
+    say(`${done} ${number(sum)} so far ...`);
+  }
 }

@@ -8,11 +8,13 @@ const input = document.getElementById("filter");
 const list = document.getElementById("suggested");
 const maxSuggested = 30;
 
+// The names under which fields are suggested, where they differ from the JSON names. See stateNames in filter.go.
+const stateNames = { held: "leased", later: "retrying", for_keys: "blocked", failed: "dead" };
 let known = { fields: [], rows: [] }, waits;
 
 // suggest offers the fields of the list, and the values that its rows have.
 export function suggest(by) {
-  known = by;
+  known = { ...by, fields: by.fields.map((name) => stateNames[name] ?? name) };
   offer();
 }
 

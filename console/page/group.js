@@ -1,12 +1,19 @@
 import { done } from "./actions.js";
 import { measured } from "./advice.js";
 import { act, ask, run } from "./ask.js";
+import { charts } from "./charts.js";
 import { members } from "./consumers.js";
+import { cancelManyButton } from "./failed.js";
+import { finding, findingList, groupFindings } from "./findings.js";
+import { sendButton } from "./forms.js";
+import { stateFigures } from "./overview.js";
 import { address } from "./place.js";
 import { queues } from "./queues.js";
 import { rates } from "./rates.js";
 import { resetButton } from "./reset.js";
-import { count, el, note, number, span, table } from "./show.js";
+import { button, count, el, figure, note, number, span, table } from "./show.js";
+
+const fewTopics = 10; // a list of this length needs no filter
 
 // group is all of one group: what it has to do, who works for it, and its settings.
 export async function group(query) {
@@ -16,14 +23,14 @@ export async function group(query) {
   const columns = [
     { title: "topic", field: "topic", cell: (t) => el("a", { href: address("topics", { topic: t.topic }) }, t.topic) },
     { title: "ready", field: "ready", class: "number", cell: (t) => count(t.ready, address("ready", { group: name, topic: t.topic })) },
-    { title: "oldest", field: "oldest", class: "number", cell: (t) => (t.oldest_s ? span(t.oldest_s) : "-") },
-    { title: "sent a second", class: "number", cell: (t) => rate(`in ${t.topic}`) },
-    { title: "done a second", class: "number", cell: (t) => rate(`out ${t.topic}`) },
-    { title: "held", field: "held", class: "number", cell: (t) => count(t.held, address("leases", { group: name, q: `topic:${t.topic}` })) },
-    { title: "back later", field: "later", class: "number", cell: (t) => number(t.later) },
-    { title: "for their key", field: "for_keys", class: "number", cell: (t) => number(t.for_keys) },
+    { title: "wait", field: "oldest", class: "number", cell: (t) => (t.oldest_s ? span(t.oldest_s) : "-") },
+    { title: "sent/s", class: "number", cell: (t) => rate(`in ${t.topic}`) },
+    { title: "done/s", class: "number", cell: (t) => rate(`out ${t.topic}`) },
+    { title: "leased", field: "held", class: "number", cell: (t) => count(t.held, address("leases", { group: name, q: `topic:${t.topic}` })) },
+    { title: "retrying", field: "later", class: "number", cell: (t) => count(t.later, address("retrying", { group: name, q: `topic:${t.topic}` }), "warn") },
+    { title: "blocked", field: "for_keys", class: "number", cell: (t) => count(t.for_keys, address("blocked", { group: name })) },
     { title: "delayed", field: "delayed", class: "number", cell: (t) => count(t.delayed, address("delayed", { topic: t.topic })) },
-    { title: "failed", field: "failed", class: "number", cell: (t) => count(t.failed, address("failed", { group: name, q: `topic:${t.topic}` }), "bad") },
+    { title: "dead", field: "failed", class: "number", cell: (t) => count(t.failed, address("failed", { group: name, q: `topic:${t.topic}` }), "bad") },
   ];
   const settings = [
     { title: "setting", cell: (s) => s.name },
@@ -31,23 +38,34 @@ export async function group(query) {
     { title: "meaning", class: "text", cell: (s) => s.meaning },
   ];
   return {
-    title: `Group ${name}`, buttons: [...pauseSwitch(name, g), resetButton(name)], filter: g.list,
+    title: `Group ${name}`, top: topOf(g, query), filter: (query.q || g.list.found > fewTopics) && g.list,
+    actions: [sendButton(g.list.rows[0]?.topic), pauseButton(name, g.paused), resetButton(name), cancelManyButton(name)],
     content: [
-      table(columns, g.list.rows, query.q ? "no topic fits" : "It has read no topic yet."),
-      queues(g.queues), el("h2", {}, "Consumers"), members(name, g.members, "no consumer is connected", false),
+      table(columns, g.list.rows, query.q ? "no topic matches" : "The group has not read any topic yet."),
+      queues(name, g.queues), el("h2", {}, "Consumers"), members(name, g.members, "no consumer is connected", false),
       g.members_found > g.members.length ? el("p", {}, el("a", { href: address("consumers", { group: name }) }, `all ${number(g.members_found)}`)) : "",
-      measured(g), done(g.actions), el("h2", {}, "Settings"), table(settings, g.settings), note("Bold: not the default. ", el("code", {}, `leasemq group update ${name} --help`), " tells how to change them."),
+      measured(g), done(g.actions), el("h2", {}, "Settings"), table(settings, g.settings), note("Bold values differ from the default. ", el("code", {}, `leasemq group update ${name} --help`), " shows how to change them."),
     ],
     soon: rate.unknown,
   };
 }
 
-function pauseSwitch(group, { paused, pause_left_s: left }) {
+function pauseButton(group, paused) {
+  return button(paused ? "Resume" : "Pause", () => run(async () => {
+    await act(paused ? "resume" : "pause", { group });
+    return paused ? `${group} is resumed` : `${group} is paused: its consumers finish their leased jobs and get no new ones`;
+  }), paused ? "main" : undefined);
+}
+
+function topOf(g, query) {
+  const s = g.summary;
+  const resumes = g.pause_left_s ? `for ${span(g.pause_left_s)} more` : "until it is resumed";
   return [
-    el("button", { type: "button", role: "switch", "aria-checked": String(!paused), class: "switch", onclick: () => run(async () => {
-      await act(paused ? "resume" : "pause", { group });
-      return paused ? `${group} goes on` : `${group} is paused: its consumers finish what they hold and get nothing new`;
-    }) }, "gets messages"),
-    paused ? el("span", { class: "warn" }, left ? `paused for ${span(left)} more` : "paused") : "",
+    findingList(groupFindings(g.findings.filter((x) => x.kind !== "paused"), false),
+      g.paused && finding("warn", "Paused", `The group gets no jobs ${resumes}.`)),
+    el("div", { class: "figures" },
+      stateFigures({ ready: s.ready, leases: s.held, retrying: s.retrying, blocked: s.blocked, dead_letters: s.failed }, s.group),
+      figure("consumers", number(s.consumers), address("consumers", { group: s.group }))),
+    charts(g.charts, query), el("h2", {}, "Topics"),
   ];
 }

@@ -1,16 +1,17 @@
 import { act, ask, confirmed, run } from "./ask.js";
 import { chooser, noGroup } from "./choice.js";
-import { button, el, messageLink, messages, note, number, span, table } from "./show.js";
+import { messageColumn } from "./payload.js";
+import { button, consumerName, el, messages, note, number, span, table } from "./show.js";
 
 // leases is who holds which message of a group.
 export async function leases(query) {
   const { group, choices, total, whole, list } = await ask("leases", query);
   if (!group) return noGroup("Leases");
   const columns = [
-    { title: "message", cell: (x) => messageLink(x.id) },
+    messageColumn,
     { title: "key", field: "key", cell: (x) => x.key },
-    { title: "consumer", field: "consumer", class: "client", cell: (x) => [x.consumer, el("div", { class: "dim" }, x.client)] },
-    { title: "held for", field: "held", class: "number", cell: (x) => span(x.held_s) },
+    { title: "consumer", field: "consumer", class: "client", cell: (x) => consumerName(x.consumer, x.client) },
+    { title: "leased for", field: "held", class: "number", cell: (x) => span(x.held_s) },
     { title: "ends in", field: "left", class: "number", cell: (x) => span(x.left_s) },
     { title: "attempt", field: "attempt", class: "number", cell: (x) => number(x.attempt) },
     { title: "progress", field: "progress", class: "text", cell: (x) => (x.progress ? [x.progress, el("div", { class: "dim" }, `${span(x.noted_s)} ago`)] : "") },
@@ -20,11 +21,16 @@ export async function leases(query) {
   return {
     title: `Leases: ${group} holds ${messages(total)}`, filter: list, choice: chooser("group", choices, group),
     content: [
-      table(columns, list.rows, query.q ? "no lease fits" : "nobody holds a message"),
-      list.found > list.rows.length ? note(`These are the ${number(list.rows.length)} of ${number(list.found)} that are held for longest.`) : "",
-      whole ? "" : note("There are so many leases that not all were looked at."),
+      table(withoutEmpty(columns, list.rows), list.rows, query.q ? "no lease matches" : "no message is leased"),
+      list.found > list.rows.length ? note(`These are the ${number(list.rows.length)} oldest of ${number(list.found)} leases.`) : "",
+      whole ? "" : note("The search stopped early because there are so many leases."),
     ],
   };
+}
+
+// withoutEmpty leaves out the text columns that no row has a value for, which makes room for the payload.
+function withoutEmpty(columns, rows) {
+  return columns.filter((c) => !["key", "progress", "error"].includes(c.field) || rows.some((row) => row[c.field]));
 }
 
 async function extend(group, x) {
@@ -33,10 +39,10 @@ async function extend(group, x) {
 }
 
 async function release(group, x) {
-  const question = `Take the message from ${x.consumer}? Others get it at once, and what ${x.consumer} does with it does not count any more.`;
+  const question = `Release the lease of ${x.consumer}? Another consumer gets the message at once, and a late ack is refused.`;
   if (!await confirmed(question, "Release", true)) return;
   run(async () => {
     await act("release", { group, id: x.id, token: x.token });
-    return `${x.consumer} has lost the message, and others get it`;
+    return `${x.consumer} has lost the lease, and another consumer gets the message`;
   });
 }

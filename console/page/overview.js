@@ -1,38 +1,93 @@
 import { ask } from "./ask.js";
+import { charts, outlookOf, sparkline } from "./charts.js";
+import { failuresOf, finding, findingList, groupFindings } from "./findings.js";
+import { createGroupButton, createTopicButton, sendButton } from "./forms.js";
 import { address } from "./place.js";
 import { rates } from "./rates.js";
-import { bytes, count, el, figure, more, number, span, table } from "./show.js";
+import { bytes, count, el, figure, more, number, perSecond, span, table } from "./show.js";
 
 // overview is what the broker and each group have to do.
 export async function overview(query) {
-  const { list, figures: f, oldest } = await ask("groups", query);
+  const answer = await ask("groups", query);
+  const { list, figures: f, oldest, findings = [] } = answer;
   const rate = rates("overview", {
     sent: f.messages_sent, done: f.messages_acked, ...Object.fromEntries(list.rows.map((g) => [`of ${g.group}`, g.done])),
   });
   const full = f.disk_reserve_short === "1";
+  const failing = findings.find((x) => x.kind === "failing");
   const figures = el("div", { class: "figures" },
-    figure("ready", number(f.ready ?? 0), address("ready")),
-    figure("held", number(f.leases), address("leases")),
-    figure("failed", number(f.dead_letters), address("failed"), f.dead_letters === "0" ? undefined : "bad"),
-    figure("delayed", number(f.delay_pending), address("delayed")),
-    figure("oldest ready", oldest.group ? span(oldest.age_s) : "-", oldest.group && address("ready", { group: oldest.group, topic: oldest.topic })),
-    figure("sent a second", rate("sent")), figure("done a second", rate("done")),
+    stateFigures(f),
+    figure("oldest ready", oldest.group ? span(oldest.age_s) : "-",
+      oldest.group ? address("ready", { group: oldest.group, topic: oldest.topic }) : undefined),
+    figure("sent/s", rate("sent"), address("topics")), figure("done/s", rate("done")),
+    figure("failed attempts/s", perSecond((f.failed_last_minute ?? 0) / 60),
+      failing ? failuresOf(failing.groups[0]) : address("retrying"), failing && "bad"),
+    f.cluster_voters ? clusterFigure(f) : "",
     full ? figure("disk left", "full", undefined, "bad") : figure("disk left", bytes(f.disk_left)));
-  const columns = [
-    { title: "group", field: "group", cell: (g) => [el("a", { href: address("group", { group: g.group }) }, g.group), g.paused ? el("span", { class: "warn" }, " paused") : "",
-      g.assigned ? el("span", { class: "dim" }, " assigned") : "",
-      el("div", { class: "dim" }, g.topic)] },
-    { title: "ready", field: "ready", class: "number", cell: (g) => count(g.ready, address("ready", { group: g.group })) },
-    { title: "oldest", field: "oldest", class: "number", cell: (g) => (g.oldest_s ? span(g.oldest_s) : "-") },
-    { title: "done a second", class: "number", cell: (g) => rate(`of ${g.group}`) },
-    { title: "held", field: "held", class: "number", cell: (g) => count(g.held, address("leases", { group: g.group })) },
-    { title: "failed", field: "failed", class: "number", cell: (g) => count(g.failed, address("failed", { group: g.group }), "bad") },
-    { title: "consumers", field: "consumers", class: "number", cell: (g) => [count(g.consumers, address("consumers", { group: g.group })),
-      g.stalled ? el("div", { class: "warn" }, `${g.stalled} stalled`) : ""] },
+  const said = findingList(
+    full && finding("bad", "Disk full", "The disk is full: messages are refused until there is room."),
+    groupFindings(findings),
+    +f.drain_left_ms > 0 && finding("warn", "Draining",
+      `The broker is draining and delivers no messages. Deliveries resume in ${span(f.drain_left_ms / 1000)}.`),
+    answer.unread_found > 0 && unreadFinding(answer.unread, answer.unread_found));
+  const empty = query.q ? "no group matches" : "There is no group yet. Start a consumer, or create a group.";
+  return {
+    title: "Overview", actions: [sendButton(), createTopicButton(), createGroupButton()],
+    top: [said, figures, charts(answer.charts, query)], filter: list, soon: rate.unknown,
+    content: [table(columns(list.rows, rate), list.rows, empty, (g) => g.failing && "failing"), more(list)],
+  };
+}
+
+// stateFigures counts the jobs in each state, of one group or of all.
+export function stateFigures(f, group) {
+  const state = (name, n = 0, page, kind) => figure(name, number(n), address(page, { group }), +n > 0 && kind);
+  return [
+    state("ready", f.ready, "ready"), state("leased", f.leases, "leases"), state("retrying", f.retrying, "retrying", "warn"),
+    +f.blocked > 0 ? state("blocked", f.blocked, "blocked") : "", state("dead", f.dead_letters, "failed", "bad"),
+    group ? "" : state("delayed", f.delay_pending, "delayed"),
   ];
-  const said = [
-    full && el("p", { class: "bad" }, "The disk is full: messages are refused until there is room."),
-    +f.drain_left_ms > 0 && el("p", { class: "warn" }, `No messages are given out, so that the broker can be stopped. It gives them out again in ${span(f.drain_left_ms / 1000)}.`),
+}
+
+function columns(rows, rate) {
+  const state = (title, field, page, kind) => (
+    { title, field, class: "number", cell: (g) => count(g[field], address(page, { group: g.group }), kind) });
+  return [
+    { title: "group", field: "group", class: "name", cell: nameOf },
+    { title: "backlog", class: "trend", cell: (g) => sparkline(g.trend) },
+    { title: "clears in", class: "number", cell: (g) => outlookOf(g.outlook) },
+    state("ready", "ready", "ready"),
+    { title: "wait", field: "oldest", class: "number", cell: (g) => (g.oldest_s ? span(g.oldest_s) : el("span", { class: "dim" }, "-")) },
+    state("leased", "held", "leases"),
+    state("retrying", "retrying", "retrying", "warn"),
+    rows.some((g) => g.blocked !== "0") && state("blocked", "blocked", "blocked"),
+    state("dead", "failed", "failed", "bad"),
+    { title: "done/s", class: "number", cell: (g) => rate(`of ${g.group}`) },
+    { title: "failed/s", class: "number", cell: (g) => (g.failed_last_minute === "0" ? el("span", { class: "dim" }, "0")
+      : el("a", { href: failuresOf(g), class: g.failing ? "bad" : "warn" }, perSecond(g.failed_last_minute / 60))) },
+    state("consumers", "consumers", "consumers"),
   ].filter(Boolean);
-  return { title: "Overview", top: [figures, ...said], filter: list, content: [table(columns, list.rows, query.q ? "no group fits" : "There is no group yet."), more(list)], soon: rate.unknown };
+}
+
+function nameOf(g) {
+  const badge = (text, kind) => [" ", el("span", { class: `badge ${kind}` }, text)];
+  return [
+    el("a", { href: address("group", { group: g.group }) }, g.group),
+    g.failing ? badge("failing", "bad") : "", g.paused ? badge("paused", "warn") : "",
+    g.stalled ? badge(`${g.stalled} stalled`, "warn") : "", g.assigned ? badge("assigned", "dim") : "",
+    el("div", { class: "dim" }, g.topic),
+  ];
+}
+
+// unreadFinding names the largest of the topics that have messages and no group.
+function unreadFinding(topics, found) {
+  return finding("warn", "Unread topics",
+    topics.map((t) => el("a", { href: address("topics", { topic: t.topic }) }, `${t.topic} (${number(t.messages)})`)),
+    found > topics.length ? el("a", { href: address("topics", { q: "unread:yes" }) }, `all ${number(found)} topics`) : "",
+    el("span", { class: "dim" }, "Retention will delete these messages unless a group is bound."));
+}
+
+// clusterFigure leads to the page of the cluster.
+function clusterFigure({ cluster_voters: voters, cluster_unreachable: unreachable }) {
+  if (unreachable !== "0") return figure("nodes unreachable", number(unreachable), address("cluster"), "bad");
+  return figure("cluster nodes", number(voters), address("cluster"));
 }

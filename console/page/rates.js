@@ -1,4 +1,4 @@
-import { number } from "./show.js";
+import { perSecond } from "./show.js";
 
 const span = 10_000; // ms over which rates are taken
 let of, samples = [];
@@ -12,12 +12,8 @@ export function rates(page, counters) {
   if (samples.length === 0 || now.at - samples.at(-1).at >= 900) samples.push(now);
   const rate = (name) => {
     const grown = before?.counters[name] === undefined ? -1n : BigInt(counters[name]) - BigInt(before.counters[name]);
-    return grown < 0n ? "-" : words(Number(grown) * 1000 / (now.at - before.at)); // below 0: the broker was restarted
+    return grown < 0n ? "-" : perSecond(Number(grown) * 1000 / (now.at - before.at)); // below 0: the broker was restarted
   };
   rate.unknown = !before;
   return rate;
-}
-
-function words(n) {
-  return n > 0 && n < 10 ? n.toFixed(1) : number(Math.round(n));
 }

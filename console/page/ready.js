@@ -9,10 +9,10 @@ export async function ready(query) {
   if (!r.group) return noGroup("Ready");
   return {
     title: r.topic ? `Ready: ${messages(r.ready)} of ${r.topic} for ${r.group}` : `${r.group} has read no topic yet`,
-    top: note("What consumers get next: the first 10 of each queue. Looking takes none.",
-      r.later === "0" ? "" : ` ${messages(r.later)} were given back, and come again beside these.`),
+    top: note("The first 10 messages that consumers get next from each queue. Viewing does not consume them.",
+      r.later === "0" ? "" : ` The list leaves out ${messages(r.later)} that will be retried.`),
     filter: r.list, choice: [chooser("group", r.choices, r.group), chooserOfTopic(r)],
-    content: storedMessages(r.list.rows, query.q ? "no message fits" : "no new message waits"),
+    content: storedMessages(r.list.rows, query.q ? "no message matches" : "no new message is ready"),
   };
 }
 

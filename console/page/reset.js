@@ -3,17 +3,17 @@ import { button, number } from "./show.js";
 
 // resetButton has a group go on elsewhere, once it was shown what that does.
 export function resetButton(group) {
-  return button("Reset", async () => {
-    const to = await asked(`Where is ${group} to go on?`, "See what it does", { field: "earliest, latest, or 2026-12-24 15:00 (UTC):", value: "latest" });
+  return button("Reset position", async () => {
+    const to = await asked(`Where should ${group} continue?`, "Preview", { field: "earliest, latest, or 2026-12-24 15:00 (UTC):", value: "latest" });
     if (to === undefined) return;
     run(async () => {
       const would = await act("reset", { group, to, dry: 1 });
       if (!(await confirmed(`${group} to ${told(would)}`, "Reset it", true))) return "";
-      return `${group} went to ${told(await act("reset", { group, to }))}`;
+      return `${group} was reset to ${told(await act("reset", { group, to }))}`;
     });
   });
 }
 
 function told({ to, again, passed, held }) {
-  return `${to}. Messages that come again: ${number(again)}; passed: ${number(passed)}; taken from consumers: ${number(held)}.`;
+  return `${to}. Messages that come again: ${number(again)}; skipped: ${number(passed)}; taken from consumers: ${number(held)}.`;
 }

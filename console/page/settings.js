@@ -27,8 +27,8 @@ function otherTheme() {
 function help() {
   const rows = [
     ["/", "filter"], ["r", "refresh"], ["t", "light or dark"], ["?", "this list"],
-    ["word", "the text of a row has it"], ["field:value", "the field has that value"], ['field:"two words"', "the same"],
-    ["held:>5m", "longer than 5 minutes; < is shorter"],
+    ["word", "the row contains the word"], ["field:value", "the field has that value"], ['field:"two words"', "a value with spaces"],
+    ["leased:>5m", "leased for more than 5 minutes; < means less"],
   ];
   dialog.replaceChildren(el("h2", { id: "question" }, "Keys and filters"),
     el("dl", {}, rows.map(([key, what]) => [el("dt", {}, el("code", {}, key)), el("dd", {}, what)])),

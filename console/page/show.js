@@ -15,13 +15,17 @@ export function el(name, attributes = {}, ...children) {
   return node;
 }
 
-// visible has characters written out that cannot be seen, or that turn the direction of what follows, as a terminal gets them.
+// invisible matches characters that cannot be seen, or that turn the direction of what follows.
+export const invisible = /(?![\t\n\r])[\p{Cc}\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]/gu;
+
+// escaped writes one such character as a terminal gets it.
+export function escaped(c) {
+  const code = c.charCodeAt(0).toString(16);
+  return code.length > 2 ? `\\u${code.padStart(4, "0")}` : `\\x${code.padStart(2, "0")}`;
+}
+
 function visible(child) {
-  if (typeof child !== "string") return child;
-  return child.replace(/(?![\t\n\r])[\p{Cc}\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]/gu, (c) => {
-    const code = c.charCodeAt(0).toString(16);
-    return code.length > 2 ? `\\u${code.padStart(4, "0")}` : `\\x${code.padStart(2, "0")}`;
-  });
+  return typeof child === "string" ? child.replace(invisible, escaped) : child;
 }
 
 // number is a count of any size, with spaces between thousands.
@@ -31,7 +35,18 @@ export function number(text) {
 
 // messages is a number of them in words.
 export function messages(text) {
-  return `${number(text)} ${BigInt(text) === 1n ? "message" : "messages"}`;
+  return plural(text, "message");
+}
+
+// plural is a count with a regular noun.
+export function plural(n, noun) {
+  return `${number(n)} ${noun}${BigInt(n) === 1n ? "" : "s"}`;
+}
+
+// perSecond is a rate, with a decimal if it is small.
+export function perSecond(n) {
+  if (n > 0 && n < 0.1) return "< 0.1";
+  return n > 0 && n < 10 ? n.toFixed(1) : number(Math.round(n));
 }
 
 // span is a length of time in words.
@@ -80,6 +95,17 @@ export function messageLink(id) {
   return el("a", { href: address("message", { id }) }, el("code", {}, id));
 }
 
+// consumerName names a consumer by its host and process, which the project's clients put into their description and into
+// the ids that they generate. An id that the user has chosen is shown, too.
+export function consumerName(id, info = "") {
+  const generated = /^(.+):(\d+):([A-Z2-7]{4})[A-Z2-7]{8}$/.exec(id);
+  const described = /^(.+) at (\S+), process (\d+)/.exec(info);
+  const [host, process] = described?.slice(2) ?? generated?.slice(1) ?? [];
+  const details = described ? `${described[1]}, ${generated ? `#${generated[3]}` : id}` : info;
+  return [el("span", { title: `${id}\n${info}`.trim() }, host ? `${host}, process\u00a0${process}` : id),
+    details ? el("div", { class: "dim" }, details) : ""];
+}
+
 // figure is a number with its name, and leads to what it counts.
 export function figure(what, value, href, kind) {
   return el(href ? "a" : "div", { class: "figure", href }, el("b", { class: kind }, value), el("span", {}, what));
@@ -101,8 +127,8 @@ export function note(...text) {
 }
 
 // table shows rows. A column has a title, a cell (row to node or text), and may have a class and the field by which the
-// broker sorts.
-export function table(columns, rows, empty = "nothing") {
+// broker sorts. classOf gives the class of a row.
+export function table(columns, rows, empty = "nothing", classOf) {
   if (rows.length === 0) return note(empty);
   const [, { sort, down }] = place();
   const head = columns.map((c) => {
@@ -111,7 +137,8 @@ export function table(columns, rows, empty = "nothing") {
       c.field ? button(c.title, () => change({ sort: c.field, down: (sorted ? !down : c.class === "number") ? "1" : "" })) : c.title || el("span", { class: "unseen" }, "actions"));
   });
   // Small screens show a row as a card, where each cell has its title. The roles say that it is still a table.
-  const body = rows.map((row) => el("tr", { role: "row" }, columns.map((c) => el("td", { role: "cell", class: c.class, "data-title": c.title }, c.cell(row)))));
+  const body = rows.map((row) => el("tr", { role: "row", class: classOf?.(row) },
+    columns.map((c) => el("td", { role: "cell", class: c.class, "data-title": c.title }, c.cell(row)))));
   return el("div", { class: "scroll" },
     el("table", { role: "table" }, el("thead", { role: "rowgroup" }, el("tr", { role: "row" }, head)), el("tbody", { role: "rowgroup" }, body)));
 }

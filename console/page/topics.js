@@ -1,30 +1,43 @@
 import { ask } from "./ask.js";
+import { createGroupButton, createTopicButton, sendButton } from "./forms.js";
+import { payloadColumn } from "./payload.js";
 import { address } from "./place.js";
-import { ago, el, messageLink, more, note, number, table } from "./show.js";
+import { ago, count, el, messageLink, more, note, number, table } from "./show.js";
 
 export async function topics(query) {
   if (query.topic) return stored(query);
   const { list } = await ask("topics", query);
   const columns = [
-    { title: "topic", field: "topic", cell: (t) => el("a", { href: address("topics", { topic: t.topic }) }, t.topic) },
+    { title: "topic", field: "topic", cell: (t) => [el("a", { href: address("topics", { topic: t.topic }) }, t.topic),
+      t.unread ? [" ", el("span", { class: "badge warn" }, "unread")] : ""] },
     { title: "queues", field: "queues", class: "number", cell: (t) => number(t.queues) },
-    { title: "stored", field: "stored", class: "number", cell: (t) => number(t.stored) },
+    { title: "stored", field: "stored", class: "number", cell: (t) => count(t.stored, address("topics", { topic: t.topic })) },
     { title: "ever sent", field: "sent", class: "number", cell: (t) => number(t.sent) },
   ];
+  if (list.rows.some((t) => t.unique)) {
+    columns.push({ title: "unique until", field: "unique", cell: (t) => t.unique || "-" });
+  }
+  if (list.rows.some((t) => t.priorities)) {
+    columns.push({ title: "priorities", field: "priorities", cell: (t) => (t.priorities ? "yes" : "-") });
+  }
   if (list.rows.some((t) => t.limits || t.dropped !== "0")) {
     columns.push({ title: "limits", field: "limits", cell: (t) => t.limits || "-" });
-    columns.push({ title: "dropped by them", field: "dropped", class: "number", cell: (t) => number(t.dropped) });
+    columns.push({ title: "dropped by limits", field: "dropped", class: "number", cell: (t) => number(t.dropped) });
   }
-  return { title: "Topics", filter: list, content: [table(columns, list.rows, query.q ? "no topic fits" : "There is no topic yet."), more(list)] };
+  return {
+    title: "Topics", actions: [sendButton(), createTopicButton()], filter: list,
+    content: [table(columns, list.rows, query.q ? "no topic matches" : "There is no topic yet."), more(list)],
+  };
 }
 
 async function stored(query) {
   const { list, queues, looked } = await ask("stored", query);
   return {
     title: `Newest messages of ${query.topic}`,
+    actions: query.topic.startsWith("%") ? [] : [sendButton(query.topic), createGroupButton(query.topic)],
     top: [el("p", {}, el("a", { href: address("topics") }, "← all topics")),
-      note(`Up to 10 of each ${looked < queues ? `of the first ${looked} queues` : "queue"}, also those that are done. Looking takes none.`)],
-    filter: list, content: [storedMessages(list.rows, query.q ? "no message fits" : "it has no messages"), more(list)],
+      note(`Up to 10 of each ${looked < queues ? `of the first ${looked} queues` : "queue"}, including done messages. Viewing does not consume them.`)],
+    filter: list, content: [storedMessages(list.rows, query.q ? "no message matches" : "the topic has no messages"), more(list)],
   };
 }
 
@@ -32,8 +45,10 @@ async function stored(query) {
 export function storedMessages(rows, empty) {
   return table([
     { title: "message", cell: (x) => messageLink(x.id) },
+    payloadColumn,
     { title: "sent", field: "sent", cell: (x) => ago(x.sent) },
     { title: "key", field: "key", cell: (x) => x.key }, { title: "tag", field: "tag", cell: (x) => x.tag },
+    ...(rows.some((x) => x.priority !== "normal") ? [{ title: "priority", field: "priority", cell: (x) => x.priority }] : []),
     { title: "queue", field: "queue", class: "number", cell: (x) => number(x.queue) },
     { title: "offset", field: "offset", class: "number", cell: (x) => number(x.offset) },
   ], rows, empty);

@@ -58,6 +58,9 @@ type Change struct {
 
 // Note is something to know, and the command that shows more of it; empty: there is none.
 type Note struct {
+	// Label and Summary are a few words each, for lists that show Text only on request.
+	Label   string `json:"-"`
+	Summary string `json:"-"`
 	Text    string `json:"text"`
 	Command string `json:"command,omitempty"`
 }
@@ -81,7 +84,11 @@ func For(info *client.GroupInfo, m *client.GroupMeasures, o Options) *Advice {
 	a.setHeartbeats(&now, m)
 	if o.Held > m.Work.Longest {
 		a.Notes = append(a.Notes, Note{
-			fmt.Sprintf("A message has been held for %v, longer than any that was acked: a long job, or a handler that hangs.", short(o.Held)),
+			"Long lease", fmt.Sprintf("one job has been leased for %v", short(o.Held)),
+			fmt.Sprintf(
+				"A message has been leased for %v, longer than any acked message. It is a long job, or its "+
+					"handler hangs.",
+				short(o.Held)),
 			"leasemq lease list --group " + a.Group + " --sort held",
 		})
 	}
@@ -124,7 +131,7 @@ func typed(x *protocol.Rule, value uint64) string {
 func (a *Advice) setLease(now *client.GroupRules, l Lease, seen time.Duration, m *client.GroupMeasures) {
 	a.change(now, "invisible", ms(l.Length), l.Why)
 	if now.MaxInvisibleMs < now.InvisibleMs {
-		a.change(now, "max-invisible", ms(l.Length), "No lease may be longer than that.")
+		a.change(now, "max-invisible", ms(l.Length), "The maximum must be at least as long as the lease.")
 	}
 	longest := 2 * seen
 	carries := reach(l.Length, time.Duration(now.MaxInvisibleMs)*time.Millisecond, int(now.MaxRenewals))
@@ -139,14 +146,16 @@ func (a *Advice) setLease(now *client.GroupRules, l Lease, seen time.Duration, m
 	total := time.Duration(min(now.MaxTotalMs, 1<<40)) * time.Millisecond
 	switch {
 	case l.Cap > 0 && (total == 0 || total < l.Cap):
-		a.change(now, "max-total", ms(l.Cap), "It ends a job that never ends, and no other: it is twice the longest time seen.")
+		a.change(now, "max-total", ms(l.Cap),
+			"This is twice the longest time seen, so it stops only jobs that would never end.")
 	case total > 0 && total < max(longest, l.Length):
 		a.change(now, "max-total", ms(roundUp(max(longest, l.Length))), fmt.Sprintf("Messages have taken up to %v, which is close to the cap.", short(seen)))
 	}
 }
 
 func usedUp(m *client.GroupMeasures, now *client.GroupRules) string {
-	return fmt.Sprintf("%s refused since the %d that the group allows were used up.", count(m.RenewalsUsedUp, "renewal was", "renewals were"), now.MaxRenewals)
+	return fmt.Sprintf("%s refused because the %d that the group allows were used up.",
+		count(m.RenewalsUsedUp, "renewal was", "renewals were"), now.MaxRenewals)
 }
 
 func ms(d time.Duration) uint64 { return uint64(d.Milliseconds()) }
@@ -155,10 +164,13 @@ func ms(d time.Duration) uint64 { return uint64(d.Milliseconds()) }
 func (a *Advice) Sentences() []string {
 	m := &a.Measured
 	of := func(ms int64) time.Duration { return short(time.Duration(max(ms, 1)) * time.Millisecond) } // below 1 ms nothing is measured
-	list := []string{fmt.Sprintf("Of %s in the last %v a half took up to %v from delivery to ack, 99 %% up to %v, and 99.9 %% up to %v. The longest took %v.",
+	list := []string{fmt.Sprintf(
+		"Of %s in the last %v, half took up to %v from delivery to ack, 99%% up to %v, and 99.9%% up to %v. The "+
+			"longest took %v.",
 		count(m.Acks, "message", "messages"), of(m.SinceMs), of(m.P50Ms), of(m.P99Ms), of(m.P999Ms), of(m.LongestMs))}
 	if m.Acks < a.AcksNeeded {
-		list = append(list, fmt.Sprintf("That is too few to say how long leases should be: %d messages are needed, there are %d.", a.AcksNeeded, m.Acks))
+		list = append(list, fmt.Sprintf(
+			"That is too few to recommend a lease length: %d messages are needed, there are %d.", a.AcksNeeded, m.Acks))
 	}
 	return list
 }

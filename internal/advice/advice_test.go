@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -25,13 +26,13 @@ func TestLeaseFor(t *testing.T) {
 		says string
 	}{
 		{"short tail", Times{P99: 1900 * msec, P999: 2310 * msec, Longest: 3 * sec, Pause: 412 * msec, Network: 700 * msec, Margin: 500 * msec},
-			Lease{4 * sec, false, 0, ""}, "that is 3.92s, rounded up 4s"},
+			Lease{4 * sec, false, 0, ""}, "that is 3.92s, rounded up to 4s"},
 		{"the guide's short tail", Times{P99: 6 * sec, P999: 8 * sec, Pause: 2 * sec, Margin: 5 * sec}, Lease{15 * sec, false, 0, ""}, ""},
 		{"P99.9 is twice P99", Times{P99: 2 * sec, P999: 4 * sec, Margin: sec}, Lease{5 * sec, false, 0, ""}, ""},
-		{"a tail of minutes", Times{P99: 6 * sec, P999: 4 * min1, Longest: 7 * min1, Pause: sec, Network: sec, Margin: sec}, Lease{30 * sec, true, 0, ""}, "5 times 6s, rounded up 30s,"},
+		{"a tail of minutes", Times{P99: 6 * sec, P999: 4 * min1, Longest: 7 * min1, Pause: sec, Network: sec, Margin: sec}, Lease{30 * sec, true, 0, ""}, "5 times 6s, rounded up to 30s,"},
 		{"the guide's long tail", Times{P99: 12 * sec, P999: 90 * sec}, Lease{min1, true, 0, ""}, ""},
 		{"a long tail up to 5 min", Times{P99: min1, P999: 10 * min1}, Lease{5 * min1, true, 0, ""}, ""},
-		{"no window fits", Times{P99: 18 * min1, P999: 42 * min1, Longest: 42 * min1}, Lease{min1, true, 90 * min1, ""}, "a cap of 1h30m"},
+		{"no window fits", Times{P99: 18 * min1, P999: 42 * min1, Longest: 42 * min1}, Lease{min1, true, 90 * min1, ""}, "A cap of 1h30m"},
 		{"no window fits a short tail", Times{P99: 30 * min1, P999: 42 * min1, Longest: 3 * time.Hour}, Lease{min1, true, 6 * time.Hour, ""}, ""},
 		{"a tail that costs nothing", Times{P99: 2 * msec, P999: 18 * msec, Network: 700 * msec, Margin: 500 * msec}, Lease{2 * sec, false, 0, ""}, "that is 1.22s"},
 		{"a long tail of short work", Times{P99: 100 * msec, P999: 20 * sec, Network: 700 * msec, Margin: 500 * msec}, Lease{2 * sec, true, 0, ""}, "100ms with the longest pause (0s)"},
@@ -57,7 +58,7 @@ func TestTimeoutFor(t *testing.T) {
 	}
 }
 
-// TestReach is the table of GUIDE.md, section 3.
+// TestReach checks the table of renewals in docs/reference/delivery.md.
 func TestReach(t *testing.T) {
 	for renewals, want := range []time.Duration{30 * sec, 4*min1 + 10*sec, 33*min1 + 30*sec, 4*time.Hour + 28*min1 + 10*sec} {
 		if got := reach(30*sec, 6*time.Hour, renewals); got != want {
@@ -87,33 +88,33 @@ func TestFor(t *testing.T) {
 		says    []string // in the reasons and notes, one after the other
 	}{
 		{"short tail", protocol.GroupRules{}, client.GroupMeasures{Work: times(5000, sec, 2*sec, 2310*msec), HeartbeatsLate: lates(50, 412*msec)}, nil,
-			"--invisible 4s", []string{"rounded up 4s", "Leases of 4s end before sessions do (10s)"}},
+			"--invisible 4s", []string{"rounded up to 4s", "leases of 4s end before sessions do (10s)"}},
 		{"as it should be", protocol.GroupRules{InvisibleMs: 15_000}, client.GroupMeasures{Work: times(5000, sec, 11*sec, 13*sec), HeartbeatsLate: lates(5000, 20*msec)}, nil,
 			"", nil},
 		{"long tail", protocol.GroupRules{InvisibleMs: 10_000}, client.GroupMeasures{Work: times(5000, sec, 6*sec, 5*min1)}, nil,
-			"--invisible 30s", []string{"5 times 6s, rounded up 30s,"}},
+			"--invisible 30s", []string{"5 times 6s, rounded up to 30s,"}},
 		{"one renewal is too few", protocol.GroupRules{MaxRenewals: 1}, client.GroupMeasures{Work: times(5000, sec, 6*sec, 5*min1)}, nil,
 			"--max-renewals -1", []string{"1 renewal carries a lease for 4m10s, and messages have taken up to 5m0s"}},
 		{"hours", protocol.GroupRules{}, client.GroupMeasures{Work: times(200, min1, 18*min1, 42*min1)}, nil,
-			"--invisible 1m --max-total 1h30m", []string{"a cap of 1h30m", "ends a job that never ends"}},
+			"--invisible 1m --max-total 1h30m", []string{"A cap of 1h30m", "only jobs that would never end"}},
 		{"minutes, and few of them", protocol.GroupRules{}, client.GroupMeasures{Work: times(200, sec, 2*min1, 130*sec)}, nil, "", nil},
 		{"few, and none used up", protocol.GroupRules{}, client.GroupMeasures{Work: times(999, sec, 2*sec, 3*sec)}, nil, "", nil},
 		{"renewals used up", protocol.GroupRules{}, client.GroupMeasures{Work: times(20, sec, 2*sec, 3*sec), RenewalsRefused: 7, RenewalsUsedUp: 7}, nil,
-			"--max-renewals -1", []string{"7 renewals were refused since the 3 that the group allows were used up"}},
+			"--max-renewals -1", []string{"7 renewals were refused because the 3 that the group allows were used up"}},
 		{"a cap below the lease", protocol.GroupRules{InvisibleMs: 2000, MaxInvisibleMs: 3000, MaxTotalMs: 3000}, client.GroupMeasures{Work: times(5000, sec, 6*sec, 7*sec)}, nil,
-			"--invisible 9s --max-invisible 9s --max-total 15s", []string{"", "No lease may be longer", "close to the cap", "Leases of 9s end before"}},
+			"--invisible 9s --max-invisible 9s --max-total 15s", []string{"", "The maximum must be at least", "close to the cap", "leases of 9s end before"}},
 		{"heartbeats too tight", protocol.GroupRules{}, client.GroupMeasures{Work: times(5, sec, sec, sec), HeartbeatsLate: lates(50, 6*sec)}, nil,
-			"--session-timeout 20s", []string{"Too tight: a worker that lived was silent for 9s, and after 10s"}},
+			"--session-timeout 20s", []string{"Too short: a live worker was silent for 9s, and after 10s"}},
 		{"no room for three heartbeats", protocol.GroupRules{HeartbeatMs: 5000, SessionTimeoutMs: 10_000}, client.GroupMeasures{Work: times(5, sec, sec, sec), HeartbeatsLate: lates(50, 0)}, nil,
-			"--session-timeout 15s", []string{"no room for three of them"}},
+			"--session-timeout 15s", []string{"no room for three heartbeats"}},
 		{"heartbeats too slack", protocol.GroupRules{SessionTimeoutMs: 60_000}, client.GroupMeasures{Work: times(5, sec, sec, sec), HeartbeatsLate: lates(5000, 100*msec)}, nil,
-			"--session-timeout 9s", []string{"Too slack: no worker was silent for more than 3.1s. The messages of a dead one wait for 1m0s"}},
+			"--session-timeout 9s", []string{"Too long: no worker was silent for more than 3.1s, and the jobs of a dead worker wait for 1m0s"}},
 		{"slack, and too few heartbeats to say so", protocol.GroupRules{SessionTimeoutMs: 60_000}, client.GroupMeasures{Work: times(5, sec, sec, sec), HeartbeatsLate: lates(500, 100*msec)}, nil, "", nil},
 		{"all notes", protocol.GroupRules{}, client.GroupMeasures{
 			Work: times(100, sec, sec, sec), ExpiredAlive: 1, AckedLate: 2, Renewals: 50, RenewalsRefused: 5, SessionsExpired: 3, Failures: 11, DeadMade: 4,
 		}, []client.CursorInfo{{Leased: uint64(defaults.MaxInFlight), Next: 5, End: 6}, {Leased: uint64(defaults.MaxInFlight), Next: 6, End: 6}, {Leased: 1, Next: 5, End: 6}},
-			"", []string{"1 lease has ended while", "2 of 100 messages were acked", "5 of 55 renewals were refused", "3 sessions have ended in silence", "11 attempts have failed and 100 messages",
-				"4 messages became dead letters", "Messages wait on 1 queue though"}},
+			"", []string{"1 lease has ended while", "2 of 100 messages were acked", "5 of 55 renewals were refused", "3 sessions have ended without heartbeats", "11 attempts have failed and 100 messages",
+				"4 messages became dead letters", "Deliveries from 1 queue have stopped"}},
 	} {
 		info := &client.GroupInfo{Name: "pay", Rules: x.rules.WithDefaults(), Cursors: x.cursors}
 		a := For(info, &x.m, Defaults)
@@ -146,7 +147,7 @@ func TestAdviceKnowsWhatIsHeld(t *testing.T) {
 	if !strings.HasSuffix(a.Command, " --max-total 6h") || a.Measured.LongestMs != (42*min1).Milliseconds() {
 		t.Errorf("%+v", a)
 	}
-	if len(a.Notes) != 1 || !strings.Contains(a.Notes[0].Text, "held for 3h0m0s, longer than any that was acked") || a.Notes[0].Command != "leasemq lease list --group pay --sort held" {
+	if len(a.Notes) != 1 || !strings.Contains(a.Notes[0].Text, "leased for 3h0m0s, longer than any acked message") || a.Notes[0].Command != "leasemq lease list --group pay --sort held" {
 		t.Errorf("%+v", a.Notes)
 	}
 	if o.Held = min1; len(For(info, m, o).Notes) != 0 {
@@ -157,7 +158,7 @@ func TestAdviceKnowsWhatIsHeld(t *testing.T) {
 // TestAdviceIsLegal: whatever was measured, the settings are such that a broker takes them, and advice that was
 // followed is not followed by other advice.
 func TestAdviceIsLegal(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
+	seed := testsize.Seed()
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	any := func(most time.Duration) time.Duration {
 		return time.Duration(rnd.Int64N(int64(most)>>rnd.IntN(20)+1)).Round(msec) + msec

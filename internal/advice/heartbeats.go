@@ -29,12 +29,16 @@ func (a *Advice) setHeartbeats(now *client.GroupRules, m *client.GroupMeasures) 
 	switch silent := interval + late; {
 	case m.HeartbeatsLate.Count == 0:
 	case timeout < safeBeats*interval:
-		a.change(now, "session-timeout", ms(right), fmt.Sprintf("Two late heartbeats end a session that is well: %v has no room for three of them, each %v.", timeout, interval))
+		a.change(now, "session-timeout", ms(right), fmt.Sprintf(
+			"Two late heartbeats would end a healthy session: %v has no room for three heartbeats of %v.",
+			timeout, interval))
 	case silent*5 > timeout*4:
 		a.change(now, "session-timeout", ms(max(right, timeout)), fmt.Sprintf(
-			"Too tight: a worker that lived was silent for %v, and after %v it would have lost its messages.", short(silent), timeout))
+			"Too short: a live worker was silent for %v, and after %v it would have lost its messages.",
+			short(silent), timeout))
 	case m.HeartbeatsLate.Count >= enoughBeats && timeout > 2*right && m.SessionsExpired == 0:
 		a.change(now, "session-timeout", ms(right), fmt.Sprintf(
-			"Too slack: no worker was silent for more than %v. The messages of a dead one wait for %v.", short(silent), timeout))
+			"Too long: no worker was silent for more than %v, and the jobs of a dead worker wait for %v.",
+			short(silent), timeout))
 	}
 }

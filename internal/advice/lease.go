@@ -48,21 +48,25 @@ func LeaseFor(t Times) Lease {
 			how = fmt.Sprintf("%v with the longest pause (%v), the network (%v) and a margin (%v)", short(t.P99), short(t.Pause), short(t.Network), short(t.Margin))
 		}
 		return Lease{roundUp(usual), true, 0, fmt.Sprintf(
-			"1 message in 1,000 takes %v, more than twice the %v that 99 %% stay within. Covering it would make all leases long: %s, rounded up %s, is enough, and renewals cover the rest.",
+			"1 message in 1,000 takes %v, more than twice the %v that 99%% stay within. Covering it would make all "+
+				"leases long: %s, rounded up to %s, is enough, and renewals cover the rest.",
 			short(t.P999), short(t.P99), how, spelled(roundUp(usual)))}
 	}
 	if longTail || whole > longestLease {
 		return renewedForHours(t)
 	}
 	return Lease{roundUp(whole), false, 0, fmt.Sprintf(
-		"999 of 1,000 messages take up to %v. With the longest pause (%v), the network (%v) and a margin (%v) that is %v, rounded up %s.",
+		"999 of 1,000 messages take up to %v. With the longest pause (%v), the network (%v) and a margin (%v), that "+
+			"is %v, rounded up to %s.",
 		short(t.P999), short(t.Pause), short(t.Network), short(t.Margin), short(whole), spelled(roundUp(whole)))}
 }
 
 func renewedForHours(t Times) Lease {
 	limit := roundUp(2 * max(t.Longest, t.P999))
 	return Lease{renewedLease, true, limit, fmt.Sprintf(
-		"99 %% of the messages take up to %v. No lease covers that without keeping the message of a handler that hangs for as long: %s and renewals do, and a cap of %v, twice the longest time seen, ends a job that never ends.",
+		"99%% of the messages take up to %v. A lease of that length would let a hung handler keep its message just "+
+			"as long. Use a lease of %s with renewals instead. A cap of %v, twice the longest time seen, stops "+
+			"a job that would never end.",
 		short(t.P99), spelled(renewedLease), spelled(limit))}
 }
 

@@ -41,21 +41,24 @@ func ByGroup(rows []client.Backlog) map[string]*client.Backlog {
 	return sums
 }
 
-// BackLater is how many messages a group was given that it gets again later, as they have failed or expired.
-func BackLater(x *client.Backlog) uint64 { return x.Open - min(x.Open, x.Ready+x.Leased+x.ForKeys) }
+// Retrying returns how many messages wait for their next attempt after a failure, an expiry or a postponement.
+func Retrying(x *client.Backlog) uint64 { return x.Open - min(x.Open, x.Ready+x.Leased+x.ForKeys) }
 
-// Kind is the dead letters that have the same error.
+// Kind is the dead letters or retrying jobs that have the same error.
 type Kind struct {
 	Kind   client.ErrorKind
 	Count  uint64
 	Newest time.Time // zero: it is not known
 	Error  string    // of the newest one; empty: it has no text
 	End    client.AttemptEnd
+
+	// FirstIn and LastIn are how long the first and the last retrying job still wait. They are 0 for dead letters.
+	FirstIn, LastIn time.Duration
 }
 
-// Kinds counts dead letters by error, those that are many first, until enough says so; nil: all. looked is how many
+// Kinds counts jobs by error, those that are many first, until enough says so; nil: all. looked is how many
 // letters there were. It tells most kinds apart: letters of others are in looked only.
-func Kinds(letters iter.Seq2[*client.DeadLetter, error], most int, enough func() bool) (kinds []*Kind, looked uint64, err error) {
+func Kinds(letters iter.Seq2[*Job, error], most int, enough func() bool) (kinds []*Kind, looked uint64, err error) {
 	found := map[client.ErrorKind]*Kind{}
 	for x, err := range letters {
 		if err != nil {
@@ -63,10 +66,11 @@ func Kinds(letters iter.Seq2[*client.DeadLetter, error], most int, enough func()
 		}
 		k := found[x.Kind]
 		if k == nil && len(kinds) < most {
-			k = &Kind{Kind: x.Kind}
+			k = &Kind{Kind: x.Kind, FirstIn: x.NextIn}
 			found[x.Kind], kinds = k, append(kinds, k)
 		}
 		if k != nil {
+			k.FirstIn, k.LastIn = min(k.FirstIn, x.NextIn), max(k.LastIn, x.NextIn)
 			if k.Count++; k.Count == 1 || x.DiedAt.After(k.Newest) {
 				k.Newest, k.Error, k.End = x.DiedAt, x.Error, x.End
 			}

@@ -22,18 +22,18 @@ func TestByGroup(t *testing.T) {
 	if len(sums) != 2 || *sums["g"] != want || sums["h"].Open != 1 {
 		t.Errorf("%+v, %+v", sums["g"], sums["h"])
 	}
-	if got := BackLater(sums["g"]); got != 11 {
+	if got := Retrying(sums["g"]); got != 11 {
 		t.Errorf("%d come back later", got)
 	}
-	if got := BackLater(&client.Backlog{Ready: 2, Open: 1}); got != 0 {
+	if got := Retrying(&client.Backlog{Ready: 2, Open: 1}); got != 0 {
 		t.Errorf("%d come back later", got)
 	}
 }
 
-func letters(err error, list ...client.DeadLetter) iter.Seq2[*client.DeadLetter, error] {
-	return func(yield func(*client.DeadLetter, error) bool) {
+func letters(err error, list ...client.DeadLetter) iter.Seq2[*Job, error] {
+	return func(yield func(*Job, error) bool) {
 		for i := range list {
-			if !yield(&list[i], nil) {
+			if !yield(&Job{DeadLetter: list[i]}, nil) {
 				return
 			}
 		}
@@ -61,5 +61,13 @@ func TestKinds(t *testing.T) {
 	lost := errors.New("lost")
 	if _, looked, err = Kinds(letters(lost, all...), 10, nil); err != lost || looked != 5 {
 		t.Errorf("%d, %v", looked, err)
+	}
+}
+
+func TestTopicWithHiddenGroupsIsNotUnread(t *testing.T) {
+	// Without an unread topic, Unread does not use the client.
+	unread, err := Unread(t.Context(), nil, []client.Backlog{{Topic: "rem", Delayed: 50, HiddenGroups: 1}})
+	if len(unread) != 0 || err != nil {
+		t.Errorf("got %v, %v", unread, err)
 	}
 }

@@ -1,0 +1,80 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+
+	"github.com/leasemq/leasemq/bench"
+)
+
+func (a *app) clusterCommand() *cobra.Command {
+	o := bench.FailOverOptions{RoundsOptions: bench.RoundsOptions{Producers: 2, Consumers: 2}}
+	var untimed bool
+	c := &cobra.Command{
+		Use:   "cluster",
+		Short: "Kill and freeze the leader of three nodes again and again, under all kinds of groups",
+		Args:  cobra.NoArgs,
+		RunE:  func(c *cobra.Command, _ []string) error { return a.cluster(c.Context(), o, untimed) },
+	}
+	flags := c.Flags()
+	flags.IntVar(&o.Rounds, "kills", 50, "number of leaders to kill")
+	flags.IntVar(&o.Freezes, "freezes", 20, "number of leaders to stop with SIGSTOP and resume")
+	flags.Uint64Var(&o.Seed, "seed", 0, "seed of the random times; 0 picks one")
+	flags.BoolVar(&untimed, "untimed", false, "do not fail because a fail-over was slow, as it may be on a busy machine")
+	return c
+}
+
+func (a *app) cluster(ctx context.Context, o bench.FailOverOptions, untimed bool) error {
+	if o.Rounds < 0 || o.Freezes < 0 || o.Rounds+o.Freezes == 0 {
+		return errors.New("--kills and --freezes must not be negative, or both 0")
+	}
+	if o.Seed == 0 {
+		o.Seed = rand.Uint64()
+	}
+	return a.withBroker(ctx, func(program, dir string, say func(string)) error {
+		log, err := os.Create(filepath.Join(filepath.Dir(dir), "broker.log"))
+		if err != nil {
+			return err
+		}
+		defer log.Close()
+		o.Program, o.Dir, o.Say, o.BrokerLog = program, dir, say, log
+		report, err := bench.FailOver(ctx, o)
+		if err != nil {
+			return fmt.Errorf("seed %d: %w", o.Seed, err)
+		}
+		if err := a.print(report, func(w io.Writer) { clusterTable(w, &report) }); err != nil {
+			return err
+		}
+		if report.Broken() || report.Slow() && !untimed {
+			return errBroken
+		}
+		return nil
+	})
+}
+
+func clusterTable(w io.Writer, r *bench.FailOverReport) {
+	roundsTable(w, &r.RoundsReport)
+	t := table{w}
+	t.row("freezes", "%d", r.Freezes)
+	t.zero("grants lost in a fail-over", r.WorkerLeases.AfterKill+r.KeeperLeases.AfterKill)
+	t.row("jobs of all kinds of groups", "%d, of which %d ran through a fault", r.Jobs.Jobs, r.Jobs.RanThrough)
+	t.zero("  interrupted", uint64(r.Jobs.Interrupted))
+	t.zero("  lost", uint64(r.Jobs.Lost))
+	t.zero("  acked twice, or back after their ack", uint64(r.Jobs.AckedTwice))
+	t.zero("  two holders", uint64(r.Jobs.TwoHolders))
+	t.zero("  out of order", uint64(r.Jobs.OutOfOrder))
+	t.row("ticks of a schedule of 1 s", "%d, of which %d were missed", r.Ticks.Ticks, r.Ticks.Missed)
+	t.zero("  sent twice", uint64(r.Ticks.Twice))
+	t.zero("  lost", uint64(r.Ticks.Lost))
+	t.zero("  missed while there was a leader", uint64(r.Ticks.Stalled))
+	if r.OutageMaxMs >= float64(bench.FailOverBound.Milliseconds()) {
+		t.row("slowest fail-over", "%.0f ms\tMUST BE BELOW %v", r.OutageMaxMs, bench.FailOverBound)
+	}
+}

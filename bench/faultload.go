@@ -1,0 +1,51 @@
+package bench
+
+import (
+	"context"
+	"time"
+)
+
+// faultSendsPerS is light, because the faults are the subject and three nodes share one machine.
+const faultSendsPerS = 400
+
+// FaultLoad is the load of FailOver on a cluster that the caller runs and disturbs.
+type FaultLoad struct{ f *failOver }
+
+// RunFaultLoad runs the clients and ledgers of FailOver against addr until disturb returns. It then drains all groups,
+// shuts the nodes down, and checks their logs. The nodes are sorted by name, and disturb replaces those that it
+// restarts. Refusals by full disks are expected. The report has no times of outages. An error is what kept the function
+// from getting a result.
+func RunFaultLoad(
+	ctx context.Context, o RoundsOptions, addr string, nodes []*Child, disturb func(FaultLoad) error,
+) (report FailOverReport, err error) {
+	f := newFailOver(FailOverOptions{RoundsOptions: o}, &report)
+	f.cluster, f.broker, f.addr = &childCluster{nodes: nodes}, nodes[0], addr
+	f.load.perS, f.load.mayFill = faultSendsPerS, true
+	f.load.disturb = func(context.Context) error {
+		f.epoch.Store(0) // the leader may change at any time
+		return disturb(FaultLoad{f})
+	}
+	err = f.runClients(ctx)
+	f.jobs.wait()
+	report.Jobs = f.jobs.verdict
+	return report, err
+}
+
+// AwaitWhole waits until all nodes have caught up and clients are at work, and returns the leader's index. It is called
+// before each fault. It fails after 30 s, or if a node has exited or a client has failed.
+func (l FaultLoad) AwaitWhole(ctx context.Context) (leader int, err error) {
+	if leader, err = l.f.cluster.awaitWhole(ctx, l.f.watcher); err != nil {
+		return 0, err
+	}
+	l.f.jobs.faults.Add(1)
+	l.f.broker = l.f.cluster.nodes[leader]
+	l.f.look(ctx)
+	return leader, l.Work(ctx, leader, 0)
+}
+
+// Work waits until a send and an ack are confirmed, and then lets the clients work for d. It fails if nothing is
+// confirmed for 30 s, if a client fails, or if the given node exits.
+func (l FaultLoad) Work(ctx context.Context, node int, d time.Duration) error {
+	l.f.broker = l.f.cluster.nodes[node]
+	return l.f.traffic(ctx, d)
+}

@@ -1,0 +1,150 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"html"
+	"math"
+	"os"
+	"slices"
+)
+
+// chartRows are the rows of the chart. Each shows one workload with and without a flush before the answer.
+var chartRows = []struct {
+	title string
+	works [2]string
+}{
+	{"Send in batches", [2]string{"send-flushed", "send-sustained"}},
+	{"Pop and ack in batches", [2]string{"consume-flushed", "consume"}},
+	{"One worker process with 8 handlers", [2]string{"worker-flushed", "worker"}},
+	{"Single sends from 64 goroutines", [2]string{"single-flushed", "single"}},
+}
+
+var chartColumns = [2]string{"Flush before each answer", "Flush in the background"}
+
+// The dimensions of the chart, in pixels.
+const (
+	chartMargin  = 20
+	labelWidth   = 120
+	longestBar   = 250
+	columnWidth  = 340
+	barHeight    = 16
+	barStep      = 22
+	headerHeight = 66
+)
+
+// The chart has its own background, because a page's theme can differ from the one that the browser prefers.
+const chartStyle = `<style>
+text { font: 13px system-ui, sans-serif; fill: #1f2328 }
+.title { font-weight: 600 } .page { fill: #fff; stroke: #d1d9e0 } .ours { fill: #1f7a5f } .peer { fill: #98a2ad }
+@media (prefers-color-scheme: dark) {
+text { fill: #e6edf3 } .page { fill: #0d1117; stroke: #3d444d } .ours { fill: #4cc39b } .peer { fill: #6e7885 }
+}
+</style>
+`
+
+// bar is the median rate of one system, in messages per second.
+type bar struct {
+	peer string
+	rate float64
+}
+
+// chartOfFiles returns an SVG chart of the reports that -o json wrote to paths. All must be of the same commit.
+func chartOfFiles(paths []string) ([]byte, error) {
+	var results []*result
+	var commit string
+	for _, path := range paths {
+		text, err := os.ReadFile(path)
+		if err != nil {
+			return nil, err
+		}
+		var r report
+		if err := json.Unmarshal(text, &r); err != nil {
+			return nil, fmt.Errorf("%s: %w", path, err)
+		}
+		if commit = cmp.Or(commit, r.Machine.Commit); commit != r.Machine.Commit {
+			return nil, fmt.Errorf("%s measures commit %s, but %s measures %s", path, r.Machine.Commit, paths[0], commit)
+		}
+		results = append(results, r.Results...)
+	}
+	return chart(results)
+}
+
+// barsOf returns one bar for each system that ran a workload. Of several ways to use a peer, the fastest counts.
+func barsOf(results []*result, work string) []bar {
+	var bars []bar
+	for _, r := range results {
+		rate, _, _ := r.of(func(f *figures) float64 { return max(f.Sent, f.Taken) })
+		if r.Work != work || r.Skipped != "" || rate == 0 {
+			continue
+		}
+		if i := slices.IndexFunc(bars, func(b bar) bool { return b.peer == r.Peer }); i >= 0 {
+			bars[i].rate = max(bars[i].rate, rate)
+		} else {
+			bars = append(bars, bar{r.Peer, rate})
+		}
+	}
+	return bars
+}
+
+func chart(results []*result) ([]byte, error) {
+	var body bytes.Buffer
+	text := func(x, y int, class, s string) {
+		fmt.Fprintf(&body, "<text x=\"%d\" y=\"%d\" class=%q>%s</text>\n", x, y, class, html.EscapeString(s))
+	}
+	left := func(column int) int { return chartMargin + labelWidth + column*columnWidth }
+	for column, title := range chartColumns {
+		text(left(column), chartMargin+13, "title", title)
+	}
+	y := headerHeight
+	for _, row := range chartRows {
+		columns := [2][]bar{barsOf(results, row.works[0]), barsOf(results, row.works[1])}
+		var peers []string
+		var fastest float64
+		for _, b := range slices.Concat(columns[:]...) {
+			if fastest = max(fastest, b.rate); !slices.Contains(peers, b.peer) {
+				peers = append(peers, b.peer)
+			}
+		}
+		if len(peers) == 0 {
+			continue
+		}
+		text(chartMargin, y, "title", row.title)
+		top := func(peer string) int { return y + 10 + slices.Index(peers, peer)*barStep }
+		for _, peer := range peers {
+			text(chartMargin, top(peer)+13, "label", peer)
+		}
+		for column, bars := range columns {
+			for _, b := range bars {
+				class, width := "peer", max(int(b.rate/fastest*longestBar), 1)
+				if b.peer == (ours{}).name() {
+					class = "ours"
+				}
+				fmt.Fprintf(&body, "<rect x=\"%d\" y=\"%d\" width=\"%d\" height=\"%d\" class=%q/>\n",
+					left(column), top(b.peer), width, barHeight, class)
+				text(left(column)+width+6, top(b.peer)+13, "label", grouped(roundRate(b.rate)))
+			}
+		}
+		y += len(peers)*barStep + 36
+	}
+	if y == headerHeight {
+		return nil, errors.New("the reports contain none of the workloads that the chart shows")
+	}
+	text(chartMargin, y-4, "label",
+		"Median messages of 1 KiB per second. The two columns were measured one after the other.")
+	width, height := left(len(chartColumns)), y+chartMargin-6
+	return fmt.Appendf(nil, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" viewBox="0 0 %[1]d %[2]d">
+<title>Messages per second of leasemq and its peers</title>
+%s<rect x="0.5" y="0.5" width="%d" height="%d" rx="6" class="page"/>
+%s</svg>
+`, width, height, chartStyle, width-1, height-1, &body), nil
+}
+
+// roundRate rounds a positive rate to three significant digits.
+func roundRate(rate float64) float64 {
+	unit := math.Pow(10, math.Floor(math.Log10(rate))-2)
+	return math.Round(rate/unit) * unit
+}

@@ -1,0 +1,199 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/goccy/go-yaml"
+	"github.com/spf13/cobra"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/configfile"
+	"github.com/leasemq/leasemq/internal/manifest"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// manifestExample is in the help and in docs/reference/admin-tools.md.
+const manifestExample = `topics:
+  orders:
+    queues: 16
+    max-age: 30d
+  refunds:
+groups:
+  billing:
+    profile: jobs
+    invisible: 5m
+    topics:
+      orders: {tags: [paid]}
+      refunds:
+  audit:
+    topics: [orders, refunds]
+users:
+  shop:
+    rights: ["send topic:orders", "send topic:refunds"]
+    limits: {requests: 1000}
+`
+
+var manifestSyntax = manifest.Syntax{
+	GroupRule: func(rule *protocol.Rule, text string) (uint64, error) {
+		f := ruleFlag{rule: rule}
+		err := f.Set(text)
+		return f.value, err
+	},
+	UserLimit: parseUserLimit, Duration: parseDuration, Size: parseSize, CheckTags: checkTags, DefaultQueues: defaultQueues,
+}
+
+func (a *app) applyCommand() *cobra.Command {
+	var dryRun bool
+	c := &cobra.Command{
+		Use:   "apply FILE|-",
+		Short: "Make topics, groups, bindings, schedules and users' rights match a YAML file",
+		Long: `Creates and updates topics, groups and their bindings, and updates the rights and limits of users, until they match the
+file. It deletes nothing: objects and settings that the file does not mention stay as they are. A list of rights or tags
+replaces the previous list. Users must exist already, because the file has no passwords.
+
+Keys and values are the flags of 'topic create', 'group create' and 'user add --limit'. 'leasemq export' writes such a file.
+An entry under "schedules" has the flags of 'schedule put' and a body, and replaces the whole schedule.
+
+The whole file is checked against the broker first; if it has a mistake, nothing is changed and the exit code is 2. If the
+broker refuses a change, the command stops there. It is safe to run it again.
+
+` + indentLines(manifestExample),
+		Example: `  leasemq apply queues.yaml --dry-run
+  leasemq export --addr staging:7650 | leasemq apply -`,
+		Args: func(c *cobra.Command, args []string) error {
+			if len(args) != 1 || args[0] == "" {
+				return fmt.Errorf("'%s' takes 1 arg, a file or - for standard input; it has %d", c.CommandPath(), len(args))
+			}
+			return nil
+		},
+		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),
+	}
+	c.Flags().BoolVar(&dryRun, "dry-run", false, "print the changes without making them")
+	c.RunE = func(c *cobra.Command, args []string) error {
+		m, err := a.readManifest(args[0])
+		if err != nil {
+			return usageError{err}
+		}
+		return a.connects(func(ctx context.Context, conn *client.Client, _ []string) error {
+			return a.apply(ctx, conn, m, dryRun)
+		})(c, nil)
+	}
+	return c
+}
+
+func indentLines(text string) string {
+	return "  " + strings.ReplaceAll(strings.TrimSuffix(text, "\n"), "\n", "\n  ")
+}
+
+func (a *app) readManifest(file string) (*manifest.Manifest, error) {
+	var text []byte
+	var err error
+	if file == "-" {
+		file = "standard input"
+		text, err = configfile.ReadFrom(a.stdin)
+	} else {
+		text, err = configfile.Read(file)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if len(text) == 0 { // as from an export that has failed
+		return nil, fmt.Errorf("%s is empty", file)
+	}
+	return manifest.Parse(file, text, manifestSyntax)
+}
+
+func (a *app) manifestBroker(c *client.Client) manifest.Broker {
+	return manifest.Broker{Client: c, User: a.userName(), Timeout: a.timeout}
+}
+
+func (a *app) apply(ctx context.Context, c *client.Client, m *manifest.Manifest, dryRun bool) error {
+	plan, err := manifest.NewPlan(ctx, a.manifestBroker(c), m)
+	if _, invalid := errors.AsType[*manifest.InvalidError](err); invalid {
+		return usageError{err}
+	} else if err != nil {
+		return err
+	}
+	for _, warning := range plan.Warnings {
+		a.note("leasemq: %s", warning)
+	}
+	if !dryRun {
+		err = plan.Apply(ctx)
+	}
+	result := applyResult{dryRun, append([]manifest.Change{}, plan.Changes...), plan.Warnings}
+	return errors.Join(err, a.print(result, result.text))
+}
+
+type applyResult struct {
+	DryRun   bool              `json:"dry_run"`
+	Changes  []manifest.Change `json:"changes"`
+	Warnings []string          `json:"warnings,omitempty"`
+}
+
+func (r applyResult) text(w io.Writer) {
+	for _, c := range r.Changes {
+		verb := c.Action + "d"
+		if r.DryRun {
+			verb = "would " + c.Action
+		} else if !c.Done {
+			return
+		}
+		fmt.Fprintf(w, "%s %s\n", verb, c.Object())
+		for _, f := range c.Fields {
+			if f.From == "" {
+				fmt.Fprintf(w, "  %s: %s\n", f.Key, f.To)
+			} else {
+				fmt.Fprintf(w, "  %s: %s -> %s\n", f.Key, f.From, f.To)
+			}
+		}
+	}
+	if len(r.Changes) == 0 {
+		fmt.Fprintln(w, "nothing to change")
+	} else if r.DryRun {
+		fmt.Fprintln(w, "nothing was changed: --dry-run")
+	}
+}
+
+func (a *app) exportCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "export",
+		Short: "Print topics, groups, bindings, schedules and users' rights as a file for 'leasemq apply'",
+		Long: `Prints every setting of the topics, groups, schedules and users as YAML, sorted by name; with -o json as JSON, which
+'leasemq apply' reads too. The file has no passwords, stored messages, positions, pauses or limits of single keys:
+'leasemq backup' copies those.
+
+The broker keeps only hashes of a filter's tags. If their names cannot be found (see 'leasemq group filter --help'), the
+binding is left out with a warning.`,
+		Example: "  leasemq export > queues.yaml",
+		Args:    noArguments,
+		RunE: a.connects(func(ctx context.Context, c *client.Client, _ []string) error {
+			findTags := func(ctx context.Context, group, topic string) ([]string, int, error) {
+				f, err := findFilter(ctx, c, group, topic)
+				if err != nil {
+					return nil, 0, err
+				}
+				return f.Tags, f.Unnamed, nil
+			}
+			text, warnings, err := manifest.Export(ctx, a.manifestBroker(c), findTags)
+			if err != nil {
+				return err
+			}
+			for _, warning := range warnings {
+				a.note("leasemq: %s", warning)
+			}
+			if !a.json() {
+				_, err = a.stdout.Write(text)
+				return err
+			}
+			var document any
+			if err := yaml.Unmarshal(text, &document); err != nil {
+				return err
+			}
+			return jsonTo(a.stdout, document)
+		}),
+	}
+}

@@ -1,0 +1,100 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestAddrTakesAList(t *testing.T) {
+	b := startBroker(t, t.TempDir(), "")
+	list := freeAddr(t) + "," + b.Addr
+	if r := leasemq(t, nil, "cluster", "list", "--addr", list, "-o", "json"); r.code != 0 || r.stdout != "[]\n" {
+		t.Errorf("exit code %d, %s%s", r.code, r.stdout, r.stderr)
+	}
+	t.Setenv(addrEnv, list)
+	if r := leasemq(t, nil, "cluster", "list"); r.code != 0 || !strings.Contains(r.stderr, "is a single broker") {
+		t.Errorf("exit code %d, %s%s", r.code, r.stdout, r.stderr)
+	}
+	fails(t, exitError, "no node at", "stats", "--addr", freeAddr(t)+","+freeAddr(t), "--timeout", "300ms")
+	fails(t, exitUsage, "an address like", "stats", "--addr", b.Addr+",")
+	fails(t, exitUsage, "an address like", "broker", "--addr", list, "--data", t.TempDir())
+}
+
+func writeSecret(t *testing.T, secret string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "secret")
+	if err := os.WriteFile(path, []byte(secret+"\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func TestNodesUseTLSBeyondTheLoopback(t *testing.T) {
+	for _, x := range []struct {
+		setting, third string
+		want           bool
+	}{
+		{"auto", "[::1]:3", false}, {"auto", "192.0.2.3", true}, {"auto", "node-c.example", true},
+		{"always", "127.0.0.1:3", true}, {"never", "192.0.2.3", false},
+	} {
+		f := clusterFlags{members: []string{"a=127.0.0.1:1", "b=localhost:2", "c=" + x.third}, tls: oneOf(x.setting)}
+		if got := f.usesTLS(); got != x.want {
+			t.Errorf("%+v: got %v", x, got)
+		}
+	}
+}
+
+// The settings are only checked, so nothing listens on these addresses or connects to them.
+func TestClusterSettingsAreChecked(t *testing.T) {
+	const three = "a=127.0.0.1:1,b=127.0.0.1:2,c=127.0.0.1:3"
+	secret, short := writeSecret(t, "0123456789abcdef"), writeSecret(t, "hunter2")
+	for _, x := range []struct{ node, members, secret, more, says string }{
+		{"a", three, secret, "", ""},
+		{"a", "a=192.0.2.1,b=192.0.2.2,c=192.0.2.3", secret, "", ""},
+		{"a", "a=192.0.2.1,b=192.0.2.2,c=192.0.2.3", secret, "CLUSTER_TLS=never LISTEN_ANYWHERE=true", ""},
+		{"a", three, secret, "CLUSTER_TLS=never", ""},
+		{"a", "a=192.0.2.1,b=192.0.2.2,c=192.0.2.3", secret, "CLUSTER_TLS=never", "confirm that with --listen-anywhere"},
+		{"a", "", "", "", "--node needs --cluster"},
+		{"", "", secret, "", "needs --cluster and --node"},
+		{"", three, secret, "", "needs --node"},
+		{"d", three, secret, "", "does not list this name"},
+		{"a", three, "", "", "needs --cluster-secret-file"},
+		{"a", three, short, "", "fewer than 16 characters"},
+		{"a", three, secret + ".missing", "", "no such file"},
+		{"a", three, secret, "FSYNC=interval", "needs --fsync always"},
+		{"a", three, secret, "LISTEN=127.0.0.1:1", "a port of its own"},
+		{"a", three + ",d=127.0.0.1:4", secret, "", "odd number"},
+		{"a", three + ",a=127.0.0.1:4", secret, "", "listed twice"},
+		{"a", three + ",d=127.0.0.1:3", secret, "", "both have the address"},
+		{"a", three + ",127.0.0.1:4", secret, "", "is not like"},
+		{"a", three + ",d=0.0.0.0:4", secret, "", "needs the host and the port"},
+		{"a", three + ",d=127.0.0.1:0", secret, "", "needs the host and the port"},
+	} {
+		t.Run(x.says, func(t *testing.T) {
+			pairs := []string{"NODE=" + x.node, "CLUSTER=" + x.members, "CLUSTER_SECRET_FILE=" + x.secret}
+			for _, pair := range append(pairs, strings.Fields(x.more)...) {
+				if name, value, _ := strings.Cut(pair, "="); value != "" {
+					t.Setenv("LEASEMQ_"+name, value)
+				}
+			}
+			r := leasemq(t, nil, "config", "check", writeConfig(t, "data: "+t.TempDir()+"\n"))
+			if said := r.stdout + r.stderr; (r.code == exitOK) != (x.says == "") || !strings.Contains(said, x.says) ||
+				strings.Contains(said, "hunter2") {
+				t.Errorf("%+v: exit code %d, %s", x, r.code, said)
+			}
+		})
+	}
+}
+
+func TestClusterCommandsRefuseBadInput(t *testing.T) {
+	b := startBroker(t, t.TempDir(), "")
+	t.Setenv(addrEnv, b.Addr)
+	fails(t, exitError, "is a single broker", "cluster", "transfer")
+	fails(t, exitError, "is a single broker", "cluster", "remove", "a")
+	fails(t, exitUsage, "not the name of a node", "cluster", "transfer", "a:7650")
+	fails(t, exitUsage, "not the name of a node", "cluster", "remove", "")
+	fails(t, exitUsage, "takes 1 arg", "cluster", "remove")
+	fails(t, exitError, "not the data directory of a cluster node", "cluster", "status", "--data", t.TempDir())
+}

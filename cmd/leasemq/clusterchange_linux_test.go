@@ -1,0 +1,150 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/leasemq/leasemq/internal/quorum"
+)
+
+// saysEventually repeats a command until its output contains a text, because the lead may move at any time.
+func saysEventually(t *testing.T, code int, text string, args ...string) (r result) {
+	t.Helper()
+	eventually(t, patience, strings.Join(args, " "), func() error {
+		if r = leasemq(t, nil, args...); r.code != code || !strings.Contains(r.stdout+r.stderr, text) {
+			return fmt.Errorf("%+v", r)
+		}
+		return nil
+	})
+	return r
+}
+
+func TestTransferAndRemove(t *testing.T) {
+	nodes := startCluster(t, devCertificates(t))
+	t.Setenv(addrEnv, nodes.addrs())
+	for _, name := range []string{"b", "c", "a"} {
+		r := succeeds(t, "", "cluster", "transfer", name, "-o", "json")
+		if got := object(t, r.stdout); got["to"] != name || got["took_s"] == nil {
+			t.Errorf("the transfer to %s printed %s", name, r.stdout)
+		}
+	}
+	saysEventually(t, exitOK, "node a is the leader already", "cluster", "transfer", "a")
+	saysEventually(t, exitOK, "passed the lead from node", "cluster", "transfer")
+	saysEventually(t, exitError, `node "d" is not a member`, "cluster", "transfer", "d")
+	saysEventually(t, exitError, `node "d" is not a member`, "cluster", "remove", "d")
+
+	// The node that gave the lead away has logged that, although its event loops ended at once.
+	eventually(t, patience, "the action log of node b", func() error {
+		succeeds(t, "", "cluster", "transfer", "b")
+		succeeds(t, "", "cluster", "transfer", "c")
+		succeeds(t, "", "cluster", "transfer", "b")
+		for line := range strings.Lines(succeeds(t, "", "actions").stdout) {
+			if words := strings.Fields(line); slices.Contains(words, "transfer") && slices.Contains(words, "c") {
+				return nil
+			}
+		}
+		return errors.New("it lacks the transfer to node c")
+	})
+
+	eventually(t, patience, "the leader's metrics of the members", func() error {
+		succeeds(t, "", "cluster", "transfer", "b")
+		for _, name := range []string{"a", "c"} {
+			if _, body := getHTTP(t, "http://"+nodes["b"].web+"/metrics"); !strings.Contains(body,
+				`leasemq_cluster_member_reachable{member="`+name+`"} 1`) {
+				return errors.New("node b does not report node " + name)
+			}
+		}
+		return nil
+	})
+	if err := nodes["c"].Kill(); err != nil {
+		t.Fatal(err)
+	}
+	saysEventually(t, exitError, "it is unreachable", "cluster", "transfer", "c")
+	saysEventually(t, exitOK, "cluster: ", "top", "--once")
+	nodes["a"].awaitHTTP(t, "/api/cluster", http.StatusOK, `"problems":["unreachable"`)
+	// Node a leads, or no majority would be left without it.
+	if r := leasemq(t, nil, "cluster", "remove", "a"); r.code != exitError {
+		t.Errorf("node a was removed: %+v", r)
+	}
+	eventually(t, patience, "cluster remove", func() error {
+		r := leasemq(t, nil, "cluster", "remove", "c")
+		if r.stdout != "removed node c\n" && !strings.Contains(r.stderr, "not a member") { // an earlier attempt did it
+			return fmt.Errorf("%+v", r)
+		}
+		return nil
+	})
+	eventually(t, patience, "cluster list", func() error {
+		if out := succeeds(t, "", "cluster", "list", "-o", "json").stdout; strings.Count(out, `"name"`) != 2 {
+			return errors.New(out)
+		}
+		return nil
+	})
+}
+
+func TestForceFoundsANewClusterFromOneSurvivor(t *testing.T) {
+	nodes := startCluster(t, devCertificates(t))
+	succeeds(t, "", "send", "--topic", "t", "precious", "--addr", nodes.addrs())
+	a := nodes["a"]
+	force := []string{"cluster", "force", "--data", a.dir, "--addr", nodes.addrs()}
+	fails(t, exitError, "the node is running", append(force, "--yes")...)
+	fails(t, exitError, "the node is running", "cluster", "status", "--data", a.dir)
+
+	var best *testNode
+	var newest []float64
+	for _, n := range nodes {
+		if err := n.Kill(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for name, n := range nodes {
+		s := object(t, succeeds(t, "", "cluster", "status", "--data", n.dir, "-o", "json").stdout)
+		if s["node"] != name || fmt.Sprint(s["voters"]) != "[a b c]" {
+			t.Errorf("the status of node %s is %v", name, s)
+		}
+		if last := []float64{s["last_term"].(float64), s["last_index"].(float64)}; slices.Compare(last, newest) > 0 {
+			best, newest = n, last
+		}
+	}
+	force[3] = best.dir
+
+	// Any answer stops the command: a greeting, a demand to log in, or a port that needs TLS.
+	certs, secured := devCertificates(t), reservedAddr(t)
+	other := startBroker(t, t.TempDir(), "", "--tls-listen", secured,
+		"--tls-cert", certs+"/broker.crt", "--tls-key", certs+"/broker.key")
+	refuses := func(addr string, more ...string) {
+		t.Helper()
+		fails(t, exitError, "answers at "+addr,
+			slices.Concat(force[:5], []string{nodes.addrs() + "," + addr, "--yes", "--timeout", "1m"}, more)...)
+	}
+	refuses(other.Addr)
+	refuses(secured)
+	refuses(secured, "--tls")
+	succeeds(t, "s3cret", "user", "add", "ada", "--password-file", "-", "--addr", other.Addr)
+	refuses(other.Addr)
+	fails(t, exitUsage, "--addr must list", append(force[:4:4], "--yes")...)
+	fails(t, exitError, "confirm with --yes", force...)
+	if _, err := os.Stat(filepath.Join(best.dir, quorum.StateFile)); err != nil {
+		t.Fatalf("a refused command has changed the directory: %v", err)
+	}
+
+	r := leasemq(t, nil, append(force, "--yes")...)
+	if want := fmt.Sprintf(" UTC (term %v, index %v)", newest[0], newest[1]); r.code != exitOK ||
+		!strings.Contains(r.stderr, want) {
+		t.Fatalf("want %q in %+v", want, r)
+	}
+	fails(t, exitError, "not the data directory of a cluster node", "cluster", "status", "--data", best.dir)
+	for _, n := range nodes {
+		if n != best {
+			n.dir = t.TempDir()
+		}
+		n.start(t)
+	}
+	nodes.leader(t, 0)
+	saysEventually(t, exitOK, "precious", "peek", "--topic", "t", "--addr", nodes.addrs())
+}

@@ -1,0 +1,278 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/timetable"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+func scheduleCommand(a *app) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "schedule",
+		Short: "Send messages by a cron expression or at an interval",
+		Args:  onlyCommands, RunE: needsSubcommand,
+	}
+	c.AddCommand(schedulePut(a), scheduleList(a), scheduleDelete(a))
+	return c
+}
+
+func schedulePut(a *app) *cobra.Command {
+	var s client.Schedule
+	var file string
+	var send sendFlags
+	c := &cobra.Command{
+		Use:   "put NAME --topic T (--cron EXPR [--zone Z] | --every D) [TEXT...]",
+		Short: "Create a schedule, or replace the one with this name",
+		Long: `Makes the broker send a message to a topic at each tick. The body is TEXT or the content of --file,
+and the whole message can have at most 4 KiB. A tick sends one message, even across crashes and
+changes of leader. After downtime, only the newest missed tick is sent.
+
+A cron expression has five fields: minute, hour, day of month, month and day of week. The shorthands
+@hourly, @daily, @weekly, @monthly and @yearly also work. A fixed local time runs once on the days
+when the clocks change. An interval counts from 1970, so --every 1h ticks on the hour.
+
+The command replaces all settings of an existing schedule, and changes nothing if they are the same.
+New times count from now. The command creates a missing topic with 8 queues.`,
+		Example: `  leasemq schedule put nightly --topic reports --cron '30 2 * * *' --zone Europe/Berlin daily
+  leasemq schedule put poll --topic imports --every 10m --skip-if-open`,
+		Args: func(c *cobra.Command, args []string) error { return oneName("schedule")(c, args[:min(len(args), 1)]) },
+		PreRunE: func(c *cobra.Command, args []string) (err error) {
+			s.Name, s.Message.Properties = args[0], send.properties
+			if c.Flags().Changed("every") && s.Every == 0 {
+				return usageError{errors.New("--every 0 is below the minimum of 1 second")}
+			}
+			if s.Message.Body, err = scheduleBody(a.stdin, file, args[1:]); err == nil {
+				err = checkSchedule(&s)
+			}
+			if err != nil {
+				return usageError{err}
+			}
+			return nil
+		},
+		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
+			missing := a.topicIfNew(ctx, c, s.Message.Topic)
+			r, err := c.PutSchedule(ctx, s, client.PutScheduleOptions{Create: true})
+			if a.noteFirstUse(missing, err); err != nil {
+				return err
+			}
+			done := "unchanged"
+			if r.Created {
+				done = "created"
+			} else if r.Changed {
+				done = "updated"
+			}
+			return a.print(map[string]any{"done": done, "schedule": s.Name, "next": r.Next}, func(w io.Writer) {
+				fmt.Fprintf(w, "schedule %s %s; the next tick is at %s, in %s\n", s.Name, done, tickText(r.Next, s.Zone),
+					untilTick(r.Next))
+			})
+		}),
+	}
+	flags, m := c.Flags(), &s.Message
+	flags.StringVar(&m.Topic, "topic", "", "topic to send to")
+	flags.StringVar(&s.Cron, "cron", "", "cron `EXPRESSION` in quotes, such as '30 2 * * mon-fri'")
+	flags.StringVar(&s.Zone, "zone", "", "time `ZONE` of --cron, such as Europe/Berlin (default: UTC)")
+	durationVar(flags, &s.Every, "every", 0, "interval between ticks, in whole seconds")
+	flags.BoolVar(&s.SkipIfOpen, "skip-if-open", false,
+		"skip a tick while the previous job is ready, blocked, leased or retrying")
+	flags.StringVar(&file, "file", "", "file whose content is the body; - reads standard input")
+	flags.StringVar(&m.Tag, "tag", "", "tag of the messages")
+	flags.StringVar(&m.Key, "key", "", "key of the messages; it selects the queue")
+	flags.StringVar(&m.OrderKey, "order-key", "", "order key of the messages")
+	flags.Var((*priorityFlag)(&m.Priority), "priority",
+		"priority of the messages; high and low need a topic with --priorities")
+	flags.Func("property", "add the property `NAME=VALUE` to the messages; can be repeated", send.addProperty)
+	durationVar(flags, &m.StartWithin, "start-within", 0,
+		"`TIME` within which a job must start; otherwise it becomes a dead letter")
+	durationVar(flags, &m.Invisible, "invisible", 0, "lease `TIME` of the messages (default: the group's)")
+	c.MarkFlagRequired("topic")
+	return c
+}
+
+// scheduleBody returns the words joined by spaces, or the content of a file. It reads at most one byte over the limit.
+func scheduleBody(stdin io.Reader, file string, words []string) ([]byte, error) {
+	switch {
+	case file == "":
+		return []byte(strings.Join(words, " ")), nil
+	case len(words) > 0:
+		return nil, errors.New("pass either a text or --file, not both")
+	case file != "-":
+		f, err := os.Open(file)
+		if err != nil {
+			return nil, err
+		}
+		defer f.Close()
+		stdin = f
+	}
+	return io.ReadAll(io.LimitReader(stdin, protocol.MaxScheduleMessageBytes+1))
+}
+
+func checkSchedule(s *client.Schedule) error {
+	switch {
+	case s.Message.Topic == "":
+		return errors.New("--topic is required")
+	case s.Cron == "" && s.Every == 0:
+		return errors.New("--cron or --every is required")
+	}
+	if refused, ok := errors.AsType[*client.StatusError](s.Validate()); ok {
+		return errors.New(refused.Message)
+	}
+	_, err := timetable.New(s.Cron, s.Zone, uint64(s.Every.Milliseconds()))
+	if err != nil && len(s.Message.Body) > 0 && !strings.ContainsAny(s.Cron, " @") {
+		return fmt.Errorf("%w. Put the expression in quotes", err)
+	}
+	return err
+}
+
+// tickText formats a tick in the time zone of its schedule.
+func tickText(tick time.Time, zone string) string {
+	if tick.IsZero() {
+		return "-"
+	}
+	if location, err := time.LoadLocation(zone); err == nil {
+		tick = tick.In(location)
+	}
+	return tick.Format(time.RFC3339)
+}
+
+func untilTick(tick time.Time) string {
+	if tick.IsZero() {
+		return "-"
+	}
+	return (max(time.Until(tick), 0) + time.Second - 1).Truncate(time.Second).String()
+}
+
+// scheduleRow is one schedule as "schedule list" prints it.
+type scheduleRow struct {
+	Name          string          `json:"name"`
+	Topic         string          `json:"topic"`
+	Cron          string          `json:"cron,omitempty"`
+	Zone          string          `json:"zone,omitempty"`
+	EveryMs       int64           `json:"every_ms,omitempty"`
+	SkipIfOpen    bool            `json:"skip_if_open"`
+	Next          time.Time       `json:"next,omitzero"`
+	Last          time.Time       `json:"last,omitzero"`
+	Sent          uint64          `json:"sent"`
+	Skipped       uint64          `json:"skipped"`
+	Missed        uint64          `json:"missed"`
+	Problem       string          `json:"problem,omitempty"`
+	StartWithinMs int64           `json:"start_within_ms,omitempty"`
+	InvisibleMs   int64           `json:"invisible_ms,omitempty"`
+	Priority      client.Priority `json:"priority,omitempty"`
+	messageLine
+}
+
+func newScheduleRow(s *client.ScheduleInfo) scheduleRow {
+	m := &s.Message
+	r := scheduleRow{
+		Name: s.Name, Topic: m.Topic, Cron: s.Cron, EveryMs: s.Every.Milliseconds(), SkipIfOpen: s.SkipIfOpen,
+		Next: s.Next, Last: s.Last, Sent: s.Sent, Skipped: s.Skipped, Missed: s.Missed, Problem: s.Problem,
+		StartWithinMs: m.StartWithin.Milliseconds(), InvisibleMs: m.Invisible.Milliseconds(), Priority: m.Priority,
+	}
+	if s.Cron != "" {
+		r.Zone = cmp.Or(s.Zone, "UTC")
+	}
+	r.Key, r.KeyBase64 = shownText(m.Key)
+	r.Tag, r.TagBase64 = shownText(m.Tag)
+	r.OrderKey, r.OrderKeyBase64 = shownText(m.OrderKey)
+	for _, p := range m.Properties {
+		r.addProperty(p)
+	}
+	r.setBody(m.Body)
+	return r
+}
+
+func (r *scheduleRow) when() string {
+	text := escaped(r.Cron) + " (" + escaped(r.Zone) + ")"
+	if r.Cron == "" {
+		text = "every " + protocol.TextOfMs(uint64(r.EveryMs))
+	}
+	if r.SkipIfOpen {
+		text += ", skip if open"
+	}
+	return text
+}
+
+func scheduleList(a *app) *cobra.Command {
+	var topic string
+	c := &cobra.Command{
+		Use:     "list",
+		Aliases: []string{"ls"},
+		Short:   "List the schedules and their next ticks",
+		Long: `Lists the schedules. Times are in each schedule's zone. -o json adds the messages.
+
+  LAST TICK  the newest tick that sent a message
+  SENT       ticks that sent a message
+  SKIPPED    ticks that --skip-if-open skipped
+  MISSED     ticks that were not sent because a later one was already due, as after downtime
+
+If a schedule is not sending on time, standard error gives the reason.`,
+		Args: noArguments,
+		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
+			list, err := c.Schedules(ctx, topic)
+			if err != nil {
+				return err
+			}
+			rows := make([]scheduleRow, len(list))
+			for i := range list {
+				if rows[i] = newScheduleRow(&list[i]); rows[i].Problem != "" {
+					a.note("leasemq: schedule %s: %s", rows[i].Name, rows[i].Problem)
+				}
+			}
+			return a.print(rows, func(w io.Writer) {
+				fmt.Fprintln(w, "SCHEDULE\tTOPIC\tWHEN\tNEXT TICK\tIN\tLAST TICK\tSENT\tSKIPPED\tMISSED")
+				for _, r := range rows {
+					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%d\t%d\t%d\n", r.Name, r.Topic, r.when(),
+						tickText(r.Next, r.Zone), untilTick(r.Next), tickText(r.Last, r.Zone), r.Sent, r.Skipped, r.Missed)
+				}
+			})
+		}),
+	}
+	c.Flags().StringVar(&topic, "topic", "", "list only the schedules of this topic")
+	return c
+}
+
+func scheduleDelete(a *app) *cobra.Command {
+	c := &cobra.Command{
+		Use:     "delete NAME",
+		Aliases: deleteAliases,
+		Short:   "Delete a schedule and keep the messages that it has sent",
+		Args:    oneName("schedule"),
+		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
+			if err := c.DeleteSchedule(ctx, args[0]); err != nil {
+				return err
+			}
+			return a.done("deleted", "schedule", args[0])
+		}),
+		ValidArgsFunction: a.completeName(scheduleNames),
+	}
+	a.addIfExists(c, "schedule", client.ErrScheduleNotFound)
+	return c
+}
+
+func scheduleNames(ctx context.Context, c *client.Client) (names []string, err error) {
+	list, err := c.Schedules(ctx, "")
+	for i := range list {
+		names = append(names, list[i].Name)
+	}
+	return names, err
+}
+
+// lostWithTopic is lostOfTopic for a deletion, which also takes the topic's schedules.
+func lostWithTopic(ctx context.Context, c *client.Client, topic string) (string, error) {
+	text, err := lostOfTopic(ctx, c, topic)
+	if list, _ := c.Schedules(ctx, topic); len(list) > 0 { // an old broker has none
+		text = strings.TrimSpace(fmt.Sprintf("%s This also deletes %s.", text, counted(len(list), "schedule")))
+	}
+	return text, err
+}

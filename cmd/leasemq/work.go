@@ -1,0 +1,151 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/logline"
+	"github.com/leasemq/leasemq/internal/work"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+const workHelp = `Runs a command for each message of a topic, and keeps the lease while the command runs.
+
+The command reads the body from standard input. The variables LEASEMQ_JOB_ID, LEASEMQ_JOB_ATTEMPT,
+LEASEMQ_JOB_TOKEN, LEASEMQ_JOB_KEY and LEASEMQ_JOB_CHECKPOINT describe the job. No part of a message is put into
+a command line. The command's exit code decides the outcome:
+
+  0      the job is done
+  65     the job is rejected, and is dead at once
+  75     the job is postponed by --postpone; no failure is counted
+  other  the attempt failed; the end of standard error is stored as its error
+
+With --persistent, each process handles many messages, so it can load a model once. It reads JSON lines from
+descriptor 3 and writes JSON lines to descriptor 4. docs/reference/work-protocol.md describes them.
+
+When a job is cancelled or loses its lease, its process group gets SIGTERM and then SIGKILL. SIGTERM or SIGINT
+shuts the worker down gracefully. A second signal ends it and its processes at once.`
+
+const guardCommandName = "work-guard"
+
+func (a *app) workCommand() *cobra.Command {
+	o := work.Options{Consumer: client.ConsumerOptions{Create: true}}
+	profile := oneOf(protocol.NamesOfProfiles(protocol.Profiles)...)
+	profile.value = "jobs"
+	c := &cobra.Command{
+		Use:               "work --topic T --group G [flags] -- COMMAND [ARGUMENT...]",
+		Short:             "Run a command for each message, as a worker in any language",
+		Long:              workHelp,
+		Example:           "  leasemq work --topic videos --group encode --workers 4 -- ./encode.sh",
+		Args:              cobra.ArbitraryArgs,
+		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),
+		PreRunE: func(_ *cobra.Command, args []string) error {
+			o.Command, o.Consumer.Profile = args, profile.value
+			return checkWork(&o)
+		},
+		RunE: a.does(func(ctx context.Context, _ []string) error { return a.runWork(ctx, o) }),
+	}
+	flags := c.Flags()
+	flags.SetInterspersed(false) // flags after the command's name are the command's
+	flags.StringVar(&o.Topic, "topic", "", "topic to consume; a persistent process may name its own")
+	flags.StringVar(&o.Group, "group", "", "group to consume as; a persistent process may name its own")
+	flags.IntVar(&o.Workers, "workers", 1, "number of processes that run at the same time")
+	flags.BoolVar(&o.Persistent, "persistent", false, "keep the processes running, and exchange JSON lines with them")
+	flags.BoolVar(&o.UntilEmpty, "until-empty", false, "exit when no job is ready, leased, blocked or retrying")
+	flags.Var(&profile, "profile", "rules of the group, if it has to be created")
+	flags.StringSliceVar(&o.Consumer.FilterTags, "tag", nil, "consume only messages with one of these tags")
+	durationVar(flags, &o.Postpone, "postpone", 30*time.Second, "delay of a job whose command exits with 75")
+	durationVar(flags, &o.Consumer.Invisible, "invisible", 0, "length of the first lease (default: the group's)")
+	durationVar(flags, &o.Consumer.ProgressTimeout, "progress-timeout", 0,
+		"fail an attempt that reports no progress for this long (default: no limit)")
+	durationVar(flags, &o.Consumer.FinishWithin, "finish-within", 20*time.Second,
+		"time that jobs get to finish during a graceful shutdown, before they are released")
+	durationVar(flags, &o.KillAfter, "kill-after", 5*time.Second,
+		"time between the steps that stop a job: the cancel line, SIGTERM and SIGKILL")
+	durationVar(flags, &o.Consumer.CloseGrace, "close-grace", 700*time.Millisecond,
+		"time from a closed connection until other workers get the jobs, at least 4s in a cluster; "+
+			"0 waits for the session timeout")
+	return c
+}
+
+// checkWork validates the command line of work.
+func checkWork(o *work.Options) error {
+	switch {
+	case len(o.Command) == 0:
+		return errors.New("a command is required, as in: leasemq work --topic T --group G -- ./handle.sh")
+	case !o.Persistent && (o.Topic == "" || o.Group == ""):
+		return errors.New("--topic and --group are required, and must come before the command")
+	case o.Workers < 1 || o.Workers > work.MaxConcurrency:
+		return fmt.Errorf("--workers %d: the number must be between 1 and %d", o.Workers, work.MaxConcurrency)
+	case o.KillAfter == 0:
+		return errors.New("--kill-after: the time must be greater than 0")
+	case o.Consumer.FinishWithin < time.Second: // the jobs of a process that has crashed need time to fail
+		return errors.New("--finish-within: the time must be at least 1s")
+	}
+	return work.CheckCommand(o.Command[0])
+}
+
+func (a *app) runWork(ctx context.Context, o work.Options) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	if !signal.Ignored(syscall.SIGHUP) { // a handler would undo nohup, also for the children
+		var stop context.CancelFunc
+		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
+		defer stop()
+	}
+	// A closed log must not end the worker. Unlike an ignored signal, a handled one is not inherited by the children.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+
+	var handler slog.Handler = slog.NewTextHandler(a.stderr, nil)
+	if a.json() {
+		handler = slog.NewJSONHandler(a.stderr, nil)
+	}
+	lines := logline.NewHandler(handler)
+	defer lines.Rest(lastLinesTime)
+	a.clientLog = slog.New(lines)
+	c, err := a.dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	o.Guard, o.Env = []string{self, guardCommandName}, a.connectionEnv()
+	o.Stdout, o.Stderr, o.Logger = a.stdout, a.stderr, a.clientLog
+	return work.Run(ctx, c, o)
+}
+
+// connectionEnv returns the connection flags as variables, so that a job can send to the broker that it came from.
+func (a *app) connectionEnv() []string {
+	env := []string{addrEnv + "=" + a.addr.String()}
+	if a.user != "" {
+		env = append(env, userEnv+"="+a.user)
+	}
+	for name, variable := range secureEnv {
+		if a.flags.Changed(name) {
+			env = append(env, variable+"="+a.flags.Lookup(name).Value.String())
+		}
+	}
+	return env
+}
+
+// workGuardCommand is the process that kills the children of a killed worker. Only work starts it.
+func (a *app) workGuardCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:              guardCommandName,
+		Short:            "Kill the processes of a worker when the worker dies",
+		Hidden:           true,
+		Args:             noArguments,
+		PersistentPreRun: func(*cobra.Command, []string) {}, // a wrong address in the environment must not end it
+		Run:              func(*cobra.Command, []string) { work.RunGuard(a.stdin) },
+	}
+}

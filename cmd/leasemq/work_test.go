@@ -1,0 +1,441 @@
+package main
+
+import (
+	"bytes"
+	"encoding/base64"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+func TestWorkExitCodes(t *testing.T) {
+	w := newWorkTest(t, "--max-failures", "2")
+	w.sendText("0")
+	failed, rejected, postponed := w.sendText("3"), w.sendText("65"), w.sendText("75")
+	p := w.start(`code=$(cat); echo "$code" >>runs; echo "reason $code" >&2; exit "$code"`, "--postpone", "1h")
+	w.await("all outcomes", func() bool { b := w.backlog(); return b.Dead == 2 && b.Open == 1 && b.Waiting == 1 })
+	p.cmd.Process.Signal(syscall.SIGTERM)
+	p.wantExit(exitOK)
+
+	if runs := slices.Sorted(slices.Values(w.awaitLines("runs", 5))); strings.Join(runs, " ") != "0 3 3 65 75" {
+		t.Errorf("the command ran for %v", runs)
+	}
+	w.wantDead(failed, client.AttemptFailed, "exit status 3: reason 3")
+	w.wantDead(rejected, client.AttemptRejected, "exit status 65: reason 65")
+	if attempts := w.attempts(postponed); len(attempts) > 0 {
+		t.Errorf("the postponed job was charged: %+v", attempts)
+	}
+	if !strings.Contains(p.stderr(), "\nreason 3\n") {
+		t.Error("the command's standard error is not forwarded")
+	}
+}
+
+func TestWorkPassesMessagesAsData(t *testing.T) {
+	w := newWorkTest(t)
+	const hostile = "$(touch injected) `touch injected`;\n'\"\xff"
+	sent := w.send(client.Message{
+		Key: "a\x00b", OrderKey: hostile, Tag: "two\nlines", Body: []byte(hostile),
+		Properties: []client.Property{{Name: "a", Value: "x\x00"}, {Name: "a", Value: "second"}, {Name: "b", Value: "\xff"}},
+	})
+	w.drain(`cat >body; echo $# >arguments
+		for name in ID TOPIC GROUP ATTEMPT TOKEN KEY KEY_BASE64 ORDER_KEY TAG PROPERTIES PROPERTIES_BASE64; do
+			printenv LEASEMQ_JOB_$name >$name || echo unset >$name
+		done`)
+	w.wantFile("body", hostile)
+	for name, want := range map[string]string{
+		"arguments": "0", "ID": sent.ID.String(), "TOPIC": "t", "GROUP": "g", "ATTEMPT": "1",
+		"KEY": "unset", "KEY_BASE64": "YQBi", "ORDER_KEY": hostile, "TAG": "two\nlines",
+		"PROPERTIES": `{"a":"x\u0000"}`, "PROPERTIES_BASE64": `{"Yg==":"/w=="}`,
+	} {
+		w.wantFile(name, want+"\n")
+	}
+	if token, err := strconv.ParseInt(strings.TrimSpace(w.file("TOKEN")), 10, 64); err != nil || token <= 0 {
+		t.Errorf("token %d: %v", token, err)
+	}
+	if _, err := os.Stat(filepath.Join(w.dir, "injected")); err == nil {
+		t.Error("a shell has read the message")
+	}
+}
+
+func largestBody() []byte {
+	body := make([]byte, 4<<20)
+	rand.NewChaCha8([32]byte{}).Read(body)
+	return body
+}
+
+func TestWorkLargeBinaryBody(t *testing.T) {
+	w, body := newWorkTest(t, "--max-failures", "1"), largestBody()
+	w.send(client.Message{Body: body})
+	w.drain("cat >body")
+	w.wantFile("body", string(body))
+
+	w.send(client.Message{Body: body})
+	w.drain("exit 0") // never reads its input
+
+	w.send(client.Message{Key: "a\x00\n", Tag: "\xff", Body: body})
+	w.drain(`ready; head -n 1 <&3 >line; job=1; say done; next`, "--persistent")
+	line := object(t, w.file("line"))
+	got, err := base64.StdEncoding.DecodeString(fmt.Sprint(line["body_base64"]))
+	if err != nil || !bytes.Equal(got, body) || line["key"] != "a\x00\n" || line["tag_base64"] != "/w==" {
+		t.Errorf("the job line has %d bytes of body, key %q and tag %v: %v", len(got), line["key"], line["tag_base64"], err)
+	}
+	if b := w.backlog(); b.Settled != 3 || b.Dead != 0 {
+		t.Errorf("backlog: %+v", b)
+	}
+}
+
+func TestWorkRefusesBadCommandLines(t *testing.T) {
+	w := newWorkTest(t)
+	w.sendText("x")
+	for says, args := range map[string][]string{
+		"executable file not found":    {"no-such-command"},
+		"no such file":                 {"./no-such-file"},
+		"permission denied":            {w.writeFile("plain", "#!/bin/sh\n", 0o644)},
+		"is a directory":               {w.dir},
+		`interpreter "/bin/sh\r"`:      {w.writeFile("crlf", "#!/bin/sh\r\n", 0o755)},
+		"a command is required":        {},
+		"between 1 and":                {"--workers", "0", "true"},
+		"must be greater than 0":       {"--kill-after", "0", "true"},
+		"the time must be at least 1s": {"--finish-within", "0", "true"},
+		"it is one of jobs, events":    {"--profile", "fast", "true"},
+		"write ./work_test.go":         {"work_test.go"},
+	} {
+		fails(t, exitUsage, says, append([]string{"work", "--addr", w.broker.Addr, "--topic", "t", "--group", "g"}, args...)...)
+	}
+	fails(t, exitUsage, "must come before the command", "work", "true", "--topic", "t", "--group", "g")
+	w.drain("echo $LEASEMQ_JOB_ATTEMPT >attempt")
+	w.wantFile("attempt", "1\n")
+}
+
+func TestWorkDoesNotChargeForACommandThatCannotStart(t *testing.T) {
+	w := newWorkTest(t)
+	sent := w.sendText("x")
+	p := w.startArgs("work", "--topic", "t", "--group", "g", w.writeFile("script", "exit 0\n", 0o755))
+	p.wantExit(exitError)
+	if attempts := w.attempts(sent); !strings.Contains(p.stderr(), "#!/bin/sh") || len(attempts) > 0 {
+		t.Errorf("attempts: %+v", attempts)
+	}
+}
+
+func TestWorkKeepsOnlyTheEndOfAFlood(t *testing.T) {
+	w := newWorkTest(t, "--max-failures", "1")
+	sent := w.sendText("x")
+	const flood = "dd if=/dev/zero bs=1048576 count=1024 2>/dev/null"
+	p := w.drain(fmt.Sprintf(`%s; { %[1]s; } >&2; printf '\nthe last words\n' >&2; exit 1`, flood))
+	w.wantDead(sent, client.AttemptFailed, "exit status 1: the last words")
+	peak := p.cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss // KiB on Linux, bytes on macOS
+	var own syscall.Rusage
+	syscall.Getrusage(syscall.RUSAGE_SELF, &own) // a child starts with the peak of its parent
+	if peak > 3*own.Maxrss {
+		t.Errorf("the worker's peak memory is %d, and the test's is %d", peak, own.Maxrss)
+	}
+}
+
+func TestWorkKillsWhatACommandLeavesBehind(t *testing.T) {
+	w := newWorkTest(t)
+	life := w.lifeline()
+	w.sendText("x")
+	w.start(holdLifeline + "sleep 600 & exit 0")
+	life.awaitStart()
+	life.awaitEnd()
+	w.await("the ack", func() bool { return w.backlog().Settled == 1 })
+}
+
+// The scripts ignore the cancel line and SIGTERM, and have a descendant that does the same.
+func TestWorkCancelStopsStubbornProcesses(t *testing.T) {
+	const stubborn = `trap '' TERM; sleep 600 & trap 'echo TERM >>steps' TERM;` + holdLifeline
+	for name, mode := range map[string]struct{ script, flag, steps string }{
+		"per message": {`exec 9>lifeline;` + stubborn + `while :; do wait; done`, "--workers=1", "TERM\n"},
+		"persistent": {
+			`ready; next; exec 9>lifeline;` + stubborn + `next; echo "$line" | cut -d, -f1,3 >>steps; while :; do wait; done`,
+			"--persistent", `{"type":"cancel","cause":"cancelled"` + "\nTERM\n",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorkTest(t)
+			life, sent := w.lifeline(), w.sendText("x")
+			w.start(mode.script, mode.flag, "--kill-after", "2s")
+			life.awaitStart()
+			at(t, w.broker, "", "message", "cancel", sent.ID.String())
+			life.awaitEnd()
+			w.wantFile("steps", mode.steps)
+		})
+	}
+}
+
+func TestWorkStopsAJobThatLosesItsLease(t *testing.T) {
+	w := newWorkTest(t)
+	life, sent := w.lifeline(), w.sendText("x")
+	w.start(`[ $LEASEMQ_JOB_ATTEMPT = 1 ] || exit 0;` + holdLifeline + "sleep 600")
+	life.awaitStart()
+	at(t, w.broker, "", "lease", "release", "--group", "g", sent.ID.String())
+	life.awaitEnd()
+	w.await("the second attempt", func() bool { return w.backlog().Settled == 1 })
+}
+
+func TestWorkShutsDownGracefully(t *testing.T) {
+	w := newWorkTest(t)
+	w.sendText("short")
+	long := w.sendText("long")
+	p := w.start(`trap 'exit 0' TERM; body=$(cat); echo $body >>started
+		until [ -e "finish-$body" ]; do sleep 0.02; done`, "--workers", "2", "--finish-within", "3s")
+	w.awaitLines("started", 2)
+	p.cmd.Process.Signal(syscall.SIGTERM)
+	w.writeFile("finish-short", "", 0o644)
+	p.wantExit(exitOK)
+	// The long job has exited with 0 after SIGTERM. It must be neither acked nor charged.
+	if b := w.backlog(); b.Settled != 1 || b.Ready != 1 || len(w.attempts(long)) > 0 {
+		t.Errorf("backlog %+v, attempts %+v", b, w.attempts(long))
+	}
+}
+
+func TestWorkUnderNohupSurvivesAHangup(t *testing.T) {
+	w := newWorkTest(t, "--max-failures", "1")
+	w.sendText("first")
+	w.sendText("second")
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.startCommand(exec.Command("nohup", self, "work", "--topic", "t", "--group", "g", "--until-empty",
+		"sh", "-c", "kill -HUP $PPID $$")).wantExit(exitOK)
+	if b := w.backlog(); b.Settled != 2 || b.Dead != 0 {
+		t.Errorf("backlog: %+v", b)
+	}
+}
+
+func TestWorkCheckpointReachesTheNextAttempt(t *testing.T) {
+	w := newWorkTest(t)
+	w.sendText("x")
+	w.drain(`echo "[$LEASEMQ_JOB_CHECKPOINT]" >>seen
+		echo "{\"type\":\"checkpoint\",\"data\":\"frame $LEASEMQ_JOB_ATTEMPT\"}" >&4; [ $LEASEMQ_JOB_FAILURES = 2 ]`)
+	w.wantFile("seen", "[]\n[frame 1]\n[frame 2]\n")
+}
+
+// The lease and the session outlast the test, so only the closed connection can explain the hand-over.
+func TestWorkKilledLeavesNoOrphanAndHandsOver(t *testing.T) {
+	const busy = `exec 9>lifeline; sleep 600 & ` + holdLifeline + "echo at work >&2; wait"
+	for flag, script := range map[string]string{"--workers=1": busy, "--persistent": "ready; next;" + busy} {
+		t.Run(flag, func(t *testing.T) {
+			w := newWorkTest(t)
+			life := w.lifeline()
+			w.sendText("x")
+			victim := w.start(script, flag)
+			life.awaitStart()
+			// The worker forwards the child's output only after it has told the guard about the child.
+			w.await("the child's output", func() bool { return strings.Contains(victim.stderr(), "at work") })
+			heir := w.start("echo $LEASEMQ_JOB_ATTEMPT >attempt", "--until-empty")
+			victim.kill()
+			life.awaitEnd()
+			heir.wantExit(exitOK)
+			w.wantFile("attempt", "2\n")
+		})
+	}
+}
+
+func TestWorkLosesNothingWhenEverythingIsKilled(t *testing.T) {
+	const jobs = 400
+	w := newWorkTest(t, "--max-session-losses", "-1", "--heartbeats", "realtime", "--session-timeout", "3s")
+	var bodies strings.Builder
+	for i := range jobs {
+		fmt.Fprintf(&bodies, "%d\n", i)
+	}
+	at(t, w.broker, bodies.String(), "send", "--topic", "t")
+	life := w.lifeline()
+	// The test raises the limit step by step, so that every kill happens while jobs are left.
+	const handle = `until [ -e limit$((n / 100)) ]; do sleep 0.02; done; echo $n >>done;`
+	persistent := holdLifeline + `ready; while next; do case $line in *'"body"'*) ;; *) continue;; esac
+		n=${line##*:\"}; n=${n%\"\}};` + handle + `say done; done`
+	perMessage := `exec 9>lifeline; n=$(cat);` + handle
+	workers := []*workProcess{w.start(persistent, "--persistent"), w.start(perMessage, "--workers", "2")}
+	child := life.awaitStart()
+	for step, kill := range []func(){
+		func() { syscall.Kill(child, syscall.SIGKILL) },
+		func() { workers[1].kill(); workers[1] = w.start(perMessage, "--workers", "2") },
+		func() { w.broker = restart(t, w.broker) },
+		func() { workers[0].kill(); workers[0] = w.start(persistent, "--persistent") },
+	} {
+		w.writeFile(fmt.Sprint("limit", step), "", 0o644)
+		w.awaitLines("done", 100*step+20)
+		kill()
+	}
+	w.client = dial(t, w.broker)
+	w.await("all jobs", func() bool { return w.backlog().Settled == jobs })
+	done := slices.Compact(slices.Sorted(slices.Values(w.awaitLines("done", jobs))))
+	if b := w.backlog(); len(done) != jobs || b.Dead > 0 {
+		t.Errorf("%d of %d jobs ran; backlog %+v", len(done), jobs, b)
+	}
+	for _, p := range workers {
+		p.kill()
+	}
+	life.awaitEnd()
+}
+
+// A child outlives a killed worker for a moment. The reader in this test leaves the process group to prolong that moment.
+func TestWorkNeverPassesPartOfABody(t *testing.T) {
+	if _, err := exec.LookPath("setsid"); err != nil {
+		t.Skip("needs setsid")
+	}
+	w := newWorkTest(t)
+	w.sendText(strings.Repeat("x", 1<<20))
+	p := w.start(`setsid sh -c 'echo >started; until [ -e killed ] || [ ! -e started ]; do sleep 0.02; done; wc -c >size'; exit`)
+	w.awaitLines("started", 1)
+	p.cmd.Process.Kill()
+	w.await("the end of the worker", func() bool { return p.cmd.Process.Signal(syscall.Signal(0)) != nil })
+	w.writeFile("killed", "", 0o644)
+	if size := strings.TrimSpace(w.awaitLines("size", 1)[0]); size != "1048576" {
+		t.Errorf("the child read %s of 1048576 bytes", size)
+	}
+}
+
+func TestWorkPersistentOutcomes(t *testing.T) {
+	w := newWorkTest(t, "--max-failures", "1", "--heartbeat", "100ms")
+	sent := map[string]client.SendResult{}
+	for _, body := range []string{"done", "duplicate", "fail", "reject", "postpone", "checkpoint", "progress"} {
+		sent[body] = w.sendText(body)
+	}
+	w.start(`echo $LEASEMQ_WORK_INDEX >>starts; echo "not JSON"; ready; while next; do case $line in
+		*'"checkpoint_base64":"/wA="'*) say done;;
+		*'"body":"checkpoint"'*) say checkpoint ',"data_base64":"/wA="'; next; echo "$line" >saved; say postpone;;
+		*'"body":"progress"'*) say progress ',"note":"page 7"'; until [ -e go ]; do sleep 0.02; done; say done;;
+		*) type=${line##*:\"}; say "${type%\"\}}" ',"error":"why","delay_ms":3600000';;
+		esac; done`, "--persistent")
+	w.await("the progress note", func() bool {
+		return strings.Contains(at(t, w.broker, "", "lease", "list", "--group", "g").stdout, "page 7")
+	})
+	w.writeFile("go", "", 0o644)
+	w.await("all outcomes", func() bool { b := w.backlog(); return b.Dead == 2 && b.Open == 1 && b.Waiting == 1 })
+	w.wantDead(sent["fail"], client.AttemptFailed, "why")
+	w.wantDead(sent["reject"], client.AttemptRejected, "why")
+	w.wantFile("saved", `{"type":"saved","job":6}`+"\n")
+	w.wantFile("starts", "0\n")
+}
+
+func TestWorkPersistentStartFailuresChargeNoMessage(t *testing.T) {
+	for name, script := range map[string]string{
+		"before ready": "",
+		"after ready":  "ready; sleep 0.2;",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorkTest(t, "--max-failures", "1")
+			w.sendText("x")
+			began := time.Now()
+			p := w.start("echo >>starts;"+script+"echo 'no such model' >&2; exit 7", "--persistent")
+			p.wantExit(exitError)
+			if !strings.Contains(p.stderr(), "failed to start 5 times in a row; the last time: exit status 7: no such model") {
+				t.Error("the error does not say why")
+			}
+			if took := time.Since(began); took < 3750*time.Millisecond {
+				t.Errorf("five starts within %v have not backed off", took)
+			}
+			w.wantFile("starts", "\n\n\n\n\n")
+			w.drain("echo $LEASEMQ_JOB_FAILURES >failures")
+			w.wantFile("failures", "0\n")
+		})
+	}
+}
+
+func TestWorkPersistentProcessThatMisbehavesIsReplaced(t *testing.T) {
+	for says, misdeed := range map[string]string{
+		`"{oops"`:                    `echo '{oops' >&4`,
+		`the type "ack" is unknown`:  `say ack`,
+		"there is no job 9":          `job=9; say done`,
+		"already ready":              `ready`,
+		"longer than 65536 bytes":    `cat /dev/zero >&4`,
+		"closed descriptor 4":        `exec 4>&-`,
+		"signal: killed: last words": `echo last words >&2; sleep 600 & kill -9 $$`,
+	} {
+		t.Run(says, func(t *testing.T) {
+			w := newWorkTest(t, "--max-failures", "1")
+			bad := w.sendText("bad")
+			w.sendText("good")
+			w.drain(`ready; while next; do case $line in *'"bad"'*) `+misdeed+`; sleep 600;; *) say done;; esac; done`,
+				"--persistent", "--kill-after", "1s")
+			w.wantDead(bad, client.AttemptFailed, says)
+			if b := w.backlog(); b.Dead != 1 {
+				t.Errorf("backlog: %+v", b)
+			}
+		})
+	}
+}
+
+func TestWorkPersistentProcessThatNeverReads(t *testing.T) {
+	w := newWorkTest(t, "--max-failures", "1")
+	sent := w.send(client.Message{Body: largestBody()})
+	w.drain("ready; sleep 600", "--persistent", "--progress-timeout", "200ms", "--kill-after", "200ms")
+	w.wantDead(sent, client.AttemptFailed, "no progress")
+}
+
+func TestWorkPersistentProcessThatNeverReadsItsReplies(t *testing.T) {
+	w := newWorkTest(t)
+	w.sendText("x")
+	p := w.start(`ready; next; say done; yes '{"type":"checkpoint","job":1}' | head -n 300000 >&4`, "--persistent")
+	w.await("the restart", func() bool { return strings.Contains(p.stderr(), "will be restarted") })
+	if !strings.Contains(p.stderr(), "has not read the replies") {
+		t.Error("the replies were queued without a limit")
+	}
+}
+
+func TestWorkPersistentBystanderIsNotCharged(t *testing.T) {
+	w := newWorkTest(t, "--max-failures", "1")
+	cancelled := w.sendText("cancelled")
+	w.sendText("bystander")
+	p := w.start(`ready ',"concurrency":2'; if [ -e both ]; then next; echo "$line" >again; say done; next; fi
+		next; next; echo >both; sleep 600`, "--persistent", "--kill-after", "200ms", "--until-empty")
+	w.awaitLines("both", 1)
+	at(t, w.broker, "", "message", "cancel", cancelled.ID.String())
+	p.wantExit(exitOK)
+	if again := object(t, w.file("again")); again["body"] != "bystander" || again["failures"] != 0.0 {
+		t.Errorf("the second process got %v", again)
+	}
+}
+
+func TestWorkPersistentSubscriptions(t *testing.T) {
+	w := newWorkTest(t)
+	w.sendText("first")
+	// The job of topic t sends one to topic u, which --until-empty must wait for.
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	script := persistentPrelude + `ready ',"subscriptions":[{"topic":"u","group":"h"},{"topic":"t","group":"g"}]'
+		while next; do echo "$line" | cut -d, -f4,5 >>seen
+		case $line in *first*) "$0" send --topic u second;; esac; say done; done`
+	w.startArgs("work", "--persistent", "--until-empty", "sh", "-c", script, self).wantExit(exitOK)
+	w.wantFile("seen", `"topic":"t","group":"g"`+"\n"+`"topic":"u","group":"h"`+"\n")
+}
+
+// The examples in the manual run as they are written.
+func TestWorkExamplesInTheManual(t *testing.T) {
+	for page, want := range map[string]string{
+		"other-languages.md":         "HELLO",
+		"reference/work-protocol.md": "handled job 1",
+	} {
+		self, err := os.Executable()
+		if err != nil {
+			t.Fatal(err)
+		}
+		w := newWorkTest(t)
+		if err := os.Symlink(self, filepath.Join(w.dir, "leasemq")); err != nil {
+			t.Fatal(err)
+		}
+		example := codeBlocks(read(t, "../../docs/"+page), "sh")[0]
+		w.sendText("x")
+		w.drain(`PATH=$PWD:$PATH sh -e ` + w.writeFile("example", example, 0o644) + ` >output </dev/null`)
+		if output := w.file("output"); !strings.Contains(output, want) {
+			t.Errorf("the example of %s printed %q, want %q", page, output, want)
+		}
+	}
+}

@@ -1,0 +1,53 @@
+// Findings are short labelled items about what needs attention.
+
+import { address } from "./place.js";
+import { el, number, plural } from "./show.js";
+
+// finding is one item. level is "bad", "warn" or "dim".
+export function finding(level, label, ...text) {
+  return el("li", { class: `is-${level}` }, el("b", { class: level }, label), el("div", {}, text));
+}
+
+export function findingList(...items) {
+  const shown = items.flat().filter(Boolean);
+  return shown.length ? el("ul", { class: "findings", "aria-label": "Findings" }, shown) : "";
+}
+
+// failuresOf is the page that shows why a group's attempts fail.
+export function failuresOf(g) {
+  return address(g.retrying === "0" && g.failed !== "0" ? "failed" : "retrying", { group: g.group });
+}
+
+// The kinds are those of findings.go. filter selects the affected groups in the overview.
+const kinds = {
+  failing: {
+    level: "bad", label: "Failing", filter: "failing:yes", page: failuresOf,
+    text: (g) => `${plural(g.failed_last_minute, "failed attempt")} in the last minute, ${number(g.retrying)} retrying`,
+  },
+  retrying: {
+    level: "warn", label: "Retrying", filter: "retrying:>9 failing:no", page: failuresOf,
+    text: (g) => `${plural(g.retrying, "job")} in back-off`,
+  },
+  stalled: {
+    level: "warn", label: "Stalled", filter: "stalled:>0", page: (g) => address("consumers", { group: g.group }),
+    text: (g) => `${plural(g.stalled, "consumer")} without progress`,
+  },
+  unattended: {
+    level: "warn", label: "No consumers", filter: "consumers:0 ready:>0 paused:no",
+    page: (g) => address("ready", { group: g.group }), text: (g) => `${plural(g.ready, "job")} ready`,
+  },
+  paused: {
+    level: "warn", label: "Paused", filter: "paused:yes",
+    page: (g) => address("ready", { group: g.group }), text: (g) => `${plural(g.ready, "job")} ready`,
+  },
+};
+
+// groupFindings returns one item for each kind of problem. On a group's own page, the items leave out its name.
+export function groupFindings(findings = [], named = true) {
+  return findings.map(({ kind, found, groups }) => {
+    const { level, label, filter, page, text } = kinds[kind];
+    const links = groups.map((g) => el("span", {}, named ? `${g.group}: ` : "", el("a", { href: page(g) }, text(g))));
+    const rest = found > groups.length && el("a", { href: address("", { q: filter }) }, `all ${number(found)} groups`);
+    return finding(level, label, links, rest || "");
+  });
+}

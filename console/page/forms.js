@@ -1,0 +1,107 @@
+// Forms that send a message, and create a topic or a group.
+
+import { act, ask, say } from "./ask.js";
+import { address, renew } from "./place.js";
+import { button, el, messageLink } from "./show.js";
+
+const dialog = document.getElementById("dialog");
+let lastMessage = { body: '{"hello": "world"}' }; // a test message is often sent again with a small change
+
+export function sendButton(topic) {
+  return formButton("Send message", ({ topics }) => ({
+    path: "send", submit: "Send", values: { ...lastMessage, ...(topic && { topic }) },
+    fields: [
+      { name: "topic", label: "topic", required: true, suggestions: topics },
+      { name: "body", label: "payload", lines: 7 },
+      { name: "key", label: "key", hint: "a business key, such as an order number" },
+      { name: "tag", label: "tag", hint: "groups can filter by it" },
+      { name: "delay", label: "delay", default: "none", hint: "such as 30s or 2h" },
+      { name: "priority", label: "priority", default: "normal", options: ["high", "normal", "low"],
+        hint: "high and low need a topic with priorities" },
+    ],
+    more: [
+      { name: "order-key", label: "order key", hint: "an ordered group runs the jobs of one key one at a time" },
+      { name: "unique-key", label: "unique key", hint: "a second message with this key is not stored" },
+      { name: "properties", label: "properties", lines: 2, hint: "one name=value per line" },
+    ],
+    done: ({ id, duplicate }, values) => {
+      lastMessage = values;
+      return [duplicate ? "Nothing was sent, because the unique key belongs to message " : "Sent message ", messageLink(id)];
+    },
+  }));
+}
+
+export function createTopicButton() {
+  return formButton("Create topic", ({ topic }) => ({
+    path: "create-topic", submit: "Create",
+    fields: [{ name: "name", label: "name", required: true }, ...topic],
+    done: ({ name }) => ["Created topic ", el("a", { href: address("topics", { topic: name }) }, name)],
+  }));
+}
+
+const commonRules = ["from", "invisible", "max-failures", "max-rate", "rate-per", "ordered"];
+
+export function createGroupButton(topic) {
+  return formButton("Create group", ({ topics, group }) => ({
+    path: "create-group", submit: "Create", values: { topic },
+    fields: [
+      { name: "name", label: "name", required: true },
+      { name: "topic", label: "topic", suggestions: topics, hint: "the broker keeps its messages for the group from now on" },
+      ...commonRules.flatMap((name) => group.filter((f) => f.name === name)),
+    ],
+    more: group.filter((f) => !commonRules.includes(f.name)),
+    done: ({ name }) => ["Created group ", el("a", { href: address("group", { group: name }) }, name)],
+  }));
+}
+
+export function formButton(title, describe) {
+  return button(title, async () => {
+    try {
+      showForm(title, describe(await ask("forms")));
+    } catch (error) {
+      say(error.message, true);
+    }
+  });
+}
+
+// showForm stays open if the broker refuses the values, so that the user can correct them.
+function showForm(title, { path, submit, fields, more = [], values = {}, done }) {
+  const problem = el("p", { class: "bad", role: "alert" }), main = el("button", { class: "main" }, submit);
+  const inputs = (list) => el("div", { class: "fields" }, list.map((f) => input(f, values[f.name])));
+  const form = el("form", { class: "wide" }, el("h2", { id: "question" }, title), inputs(fields),
+    more.length ? el("details", { open: more.some((f) => values[f.name]) }, el("summary", {}, "More options"), inputs(more)) : "",
+    el("div", { class: "foot" }, problem, el("div", { class: "bar" }, button("Back", () => dialog.close()), main)));
+  form.addEventListener("submit", async (event) => {
+    event.preventDefault();
+    main.disabled = true;
+    const given = Object.fromEntries([...form.querySelectorAll("[name]")].map((x) => [x.name, x.value]));
+    try {
+      say(done(await act(path, given), given));
+      dialog.close();
+      renew();
+    } catch (error) {
+      problem.textContent = error instanceof TypeError ? "The broker did not answer, so the outcome is unknown." : error.message;
+    }
+    main.disabled = false;
+  });
+  dialog.onclose = null;
+  dialog.replaceChildren(form);
+  dialog.showModal();
+}
+
+function input(f, value = "") {
+  const id = `field-${f.name}`, shared = { id, name: f.name, "aria-describedby": f.hint ? `${id}-hint` : undefined };
+  const text = { ...shared, placeholder: f.default, autocomplete: "off", autocapitalize: "none", spellcheck: "false" };
+  let control;
+  if (f.options) {
+    control = el("select", shared, f.options.map((word) => el("option", { value: word === f.default ? "" : word }, word)));
+  } else if (f.lines) {
+    control = el("textarea", { ...text, rows: f.lines });
+  } else {
+    control = el("input", { ...text, required: f.required, list: f.suggestions && `${id}-list` });
+  }
+  control.value = value;
+  return [el("label", { for: id }, f.label), el("div", {}, control,
+    f.suggestions ? el("datalist", { id: `${id}-list` }, f.suggestions.map((name) => el("option", { value: name }))) : "",
+    f.hint ? el("small", { id: `${id}-hint`, class: "dim" }, f.hint) : "")];
+}

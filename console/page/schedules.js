@@ -1,0 +1,58 @@
+import { act, ask, confirmed, run } from "./ask.js";
+import { formButton } from "./forms.js";
+import { address } from "./place.js";
+import { ago, button, due, el, more, note, number, table } from "./show.js";
+
+// schedules lists the schedules with their next ticks.
+export async function schedules(query) {
+  const { list } = await ask("schedules", query);
+  const detail = (text, kind = "dim") => (text ? el("div", { class: kind }, text) : "");
+  const columns = [
+    { title: "schedule", field: "name", class: "text", cell: (x) => [x.name, detail(x.problem, "bad")] },
+    { title: "topic", field: "topic", cell: (x) => el("a", { href: address("topics", { topic: x.topic }) }, x.topic) },
+    { title: "when", cell: (x) => [el("code", {}, x.when), detail(x.zone), detail(x.skip_if_open && "skips if open")] },
+    { title: "body", class: "text", cell: (x) => x.body },
+    { title: "next tick", field: "next", cell: (x) => due(x.next) },
+    { title: "last tick", field: "last", cell: (x) => ago(x.last) },
+    ...["sent", "skipped", "missed"].map((field) => ({ title: field, field, class: "number", cell: (x) => number(x[field]) })),
+    { title: "", class: "actions", cell: (x) => button("Delete", () => remove(x), "danger") },
+  ];
+  return {
+    title: "Schedules", filter: list, buttons: formButton("Create schedule", form),
+    content: [
+      table(columns, list.rows, query.q ? "no schedule matches" : "there are no schedules"), more(list),
+      note("A tick is skipped while the previous job is open, and missed if a later tick was already due. ",
+        el("code", {}, "leasemq schedule put"), " changes a schedule."),
+    ],
+  };
+}
+
+function form({ topics }) {
+  return {
+    path: "create-schedule", submit: "Create",
+    fields: [
+      { name: "name", label: "name", required: true },
+      { name: "topic", label: "topic", required: true, suggestions: topics },
+      { name: "cron", label: "cron expression", hint: "such as 30 2 * * mon-fri, or @daily" },
+      { name: "zone", label: "time zone", default: "UTC", hint: "of the cron expression, such as Europe/Berlin" },
+      { name: "every", label: "interval", hint: "instead of a cron expression, such as 10m" },
+      { name: "skip-if-open", label: "skip if open", default: "no", options: ["no", "yes"],
+        hint: "skip a tick while the previous job is unfinished" },
+      { name: "body", label: "payload", lines: 3 },
+    ],
+    more: [
+      { name: "key", label: "key" },
+      { name: "tag", label: "tag" },
+      { name: "order-key", label: "order key" },
+      { name: "priority", label: "priority", default: "normal", options: ["high", "normal", "low"] },
+      { name: "properties", label: "properties", lines: 2, hint: "one name=value per line" },
+    ],
+    done: ({ name, next }) => [`Created schedule ${name}. Its first tick is due `, due(next)],
+  };
+}
+
+async function remove({ name, topic }) {
+  if (await confirmed(`Delete schedule ${name}? It will send no more messages to ${topic}.`, "Delete", true)) {
+    run(async () => { await act("delete-schedule", { name }); return `schedule ${name} was deleted`; });
+  }
+}

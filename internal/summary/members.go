@@ -1,0 +1,34 @@
+package summary
+
+import (
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// These are the thresholds of the alerts in deploy/prometheus/alerts.yml.
+const (
+	largeLag  = 10 * time.Second
+	largeSkew = 500 * time.Millisecond
+)
+
+// MemberProblems names what is wrong with a node of a cluster. The result is never nil.
+func MemberProblems(m client.Member) []string {
+	problems := []string{}
+	for _, x := range []struct {
+		has  bool
+		name string
+	}{
+		{m.Role == protocol.RoleUnreachable, "unreachable"},
+		{m.Diverged, "state diverged"},
+		{m.DiskShort, "disk full"},
+		{m.Role == protocol.RoleFollower && m.Lag > largeLag, "lagging"},
+		{m.ClockSkew.Abs() > largeSkew, "clock differs"},
+	} {
+		if x.has {
+			problems = append(problems, x.name)
+		}
+	}
+	return problems
+}

@@ -1,0 +1,47 @@
+package summary
+
+import (
+	"context"
+	"slices"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+// StateName returns the name that people see for a state that the broker reports. The broker reports ready, retrying
+// and blocked jobs alike; StateOf tells them apart.
+func StateName(state client.JobState, ending client.Ending) string {
+	switch {
+	case ending != "":
+		return string(ending)
+	case state == client.JobWaiting:
+		return "ready, retrying or blocked"
+	case state == client.JobRunning:
+		return "leased"
+	}
+	return string(state)
+}
+
+// StateOf returns the name of a job's state. stored is the job's message, or nil if it could not be read. A job counts
+// as blocked if the broker lists its order key among the keys with blocked messages.
+func StateOf(ctx context.Context, c *client.Client, job *client.JobStatus, stored *client.StoredMessage) string {
+	switch {
+	case job.State != client.JobWaiting:
+		return StateName(job.State, job.Ending)
+	case job.Left > 0:
+		return "retrying"
+	case stored != nil && stored.OrderKey() != "" && blocksMessages(ctx, c, job.Group, stored):
+		return "blocked"
+	}
+	return "ready"
+}
+
+// blocksMessages reports whether the order key of m blocks messages of a group. Errors count as no: the broker may be
+// too old for order keys, or the group may just have been deleted.
+func blocksMessages(ctx context.Context, c *client.Client, group string, m *client.StoredMessage) bool {
+	rows, err := c.Backlog(ctx, client.BacklogFilter{Group: group, Topic: m.Topic})
+	if err != nil || len(rows) == 0 || rows[0].ForKeys == 0 {
+		return false
+	}
+	keys, _ := c.Keys(ctx, group)
+	return slices.ContainsFunc(keys, func(k client.Key) bool { return k.Key == m.OrderKey() && k.Waiting > 0 })
+}
