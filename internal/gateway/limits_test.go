@@ -1,0 +1,101 @@
+package gateway
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/gateway/wire"
+)
+
+const testPassword = "a long password"
+
+// rootKeys returns the access key name, whose secret is "secret", for the user root.
+func (w *world) rootKeys(name string) *Keys {
+	keys, err := ParseKeys(name + " secret root " + testPassword)
+	w.check(err)
+	return keys
+}
+
+func (w *world) startGatewayWithKey(name string) *testGateway {
+	right, err := client.ParseRight("send,consume,manage *")
+	w.check(err)
+	w.check(w.admin.AddUser(w.Context(), "root", testPassword, right))
+	return w.startGateway(func(o *Options) { o.Keys = w.rootKeys(name) })
+}
+
+func TestUnfinishedCallsWithoutAKeyAreLimited(t *testing.T) {
+	inWorld(t, func(w *world, _ *testGateway) {
+		g := w.startGatewayWithKey("K")
+		stranger := g.client("stranger")
+		ctx, cancel := context.WithCancel(stranger.context())
+		defer cancel()
+		for range maxUnsigned / 2 {
+			stranger.open(ctx, "ReceiveMessage")
+			stranger.open(ctx, "ChangeInvisibleDuration")
+		}
+		synctest.Wait()
+		err := g.client("other").try("SendMessage", new(wire.SendRequest), new(wire.SendReply))
+		if status.Code(err) != codes.Unauthenticated {
+			w.Errorf("a call above the limit ended with %v", err)
+		}
+		g.client("shop").sign("K", "secret").sendBodies("job")
+
+		cancel()
+		synctest.Wait()
+		for range 2 * maxUnsigned {
+			w.wantStatus(stranger.trySend(stranger.message("x")).Status, wire.Code_UNAUTHORIZED, "access key")
+			synctest.Wait()
+		}
+	})
+}
+
+func TestRemovedKeyCannotUseItsOpenTelemetryStream(t *testing.T) {
+	inWorld(t, func(w *world, _ *testGateway) {
+		g := w.startGatewayWithKey("OLD")
+		c := g.client("worker").sign("OLD", "secret")
+		stream := c.open(c.context(), "Telemetry")
+		synctest.Wait()
+		g.SetKeys(w.rootKeys("NEW"))
+		w.check(stream.SendMsg(&wire.Command{Command: &wire.Command_Settings{Settings: consumerSettings()}}))
+		if err := stream.RecvMsg(new(wire.Command)); status.Code(err) != codes.Unauthenticated {
+			w.Errorf("settings with a removed key got %v", err)
+		}
+	})
+}
+
+func TestRemovedKeyEndsItsLongPoll(t *testing.T) {
+	inWorld(t, func(w *world, _ *testGateway) {
+		g := w.startGatewayWithKey("OLD")
+		time.AfterFunc(time.Second, func() { g.SetKeys(w.rootKeys("NEW")) })
+		result, _ := g.client("worker").sign("OLD", "secret").tryReceive(receiveRequest(time.Hour, time.Minute))
+		w.wantStatus(result, wire.Code_UNAUTHORIZED, "access key")
+	})
+}
+
+func TestHeartbeatsDoNotPileUpWhileTheBrokerIsDown(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		w.createGroup(func(*client.GroupOptions) {})
+		synctest.Wait()
+		w.stopBroker()
+		synctest.Wait()
+		c := g.client("worker")
+		for range 20 {
+			w.wantOK(c.call("Heartbeat", &wire.GroupRequest{Group: named(testGroup)}))
+		}
+		waiting := 0
+		g.consumers.update(func() {
+			for _, x := range g.consumers.all {
+				waiting += x.users
+			}
+		})
+		if waiting != 1 {
+			w.Errorf("%d goroutines wait for the broker, want 1", waiting)
+		}
+	})
+}

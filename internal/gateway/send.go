@@ -1,0 +1,129 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/gateway/wire"
+)
+
+// send stores the messages of a request, or none of them if one is invalid. The client's message id is the unique key,
+// so a send that the client repeats is stored once.
+func (g *Gateway) send(ctx context.Context, c caller, r *wire.SendRequest) (reply, error) {
+	if n := len(r.Messages); n == 0 || n > maxEntries {
+		return nil, refuse(wire.Code_BAD_REQUEST, "the request has %d messages; it must have 1 to %d", n, maxEntries)
+	}
+	topic := r.Messages[0].Topic.GetName()
+	messages := make([]*client.Message, len(r.Messages))
+	for i, m := range r.Messages {
+		name, err := topicName(m.Topic)
+		if err != nil {
+			return nil, err
+		}
+		if name != topic {
+			return nil, refuse(wire.Code_BAD_REQUEST, "all messages of a request must have the same topic")
+		}
+		if messages[i], err = toBroker(m, c.id); err != nil {
+			return nil, err
+		}
+	}
+	conn, err := c.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if slices.ContainsFunc(r.Messages, func(m *wire.Message) bool { return m.Header.Kind == wire.Kind_TRANSACTIONAL }) {
+		if err := c.requireChecks(ctx, conn, topic); err != nil {
+			return nil, err
+		}
+	}
+	results, err := conn.producer.SendBatch(ctx, topic, messages)
+	if len(results) != len(messages) {
+		return nil, err
+	}
+	answer := new(wire.SendReply)
+	for i, result := range results {
+		h := r.Messages[i].Header
+		entry := &wire.SendReply_Entry{Status: statusOf(result.Err), Id: h.Id, Offset: int64(result.Offset)}
+		answer.Status, answer.Entries = combine(answer.Status, entry.Status), append(answer.Entries, entry)
+		if result.Err != nil {
+			continue
+		}
+		g.metrics.sent.Inc()
+		switch id, _ := result.Delayed(); {
+		case h.Kind == wire.Kind_TRANSACTIONAL:
+			entry.Transaction = id.String()
+			g.producers.addTopic(c, topic)
+		case h.DeliverAt != nil:
+			entry.RecallHandle = id.String() + "." + h.Id
+		}
+	}
+	return answer, nil
+}
+
+func (g *Gateway) recall(ctx context.Context, c caller, r *wire.RecallRequest) (reply, error) {
+	topic, err := topicName(r.Topic)
+	if err != nil {
+		return nil, err
+	}
+	var id client.DelayedID
+	delayed, messageID, ok := strings.Cut(r.RecallHandle, ".")
+	if !ok || len(r.RecallHandle) > maxHandleChars || id.UnmarshalText([]byte(delayed)) != nil {
+		return nil, refuse(wire.Code_BAD_REQUEST, "the recall handle is damaged or was not issued by a leasemq gateway")
+	}
+	if id.Handle == 0 {
+		return nil, refuse(wire.Code_NO_MESSAGE, "the message was ready as soon as it was sent")
+	}
+	conn, err := c.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	err = conn.resolve(ctx, topic, id, false)
+	if errors.Is(err, errReleased) || errors.Is(err, client.ErrHandleNotFound) {
+		return nil, refuse(wire.Code_NO_MESSAGE, "cannot recall the message: %v", err)
+	}
+	return &wire.RecallReply{Status: statusOK, Id: messageID}, err
+}
+
+var (
+	errReleased = errors.New("the message has already been released to consumers")
+	errRecalled = errors.New("the message has already been recalled or rolled back")
+)
+
+// resolve makes a delayed message ready now, or recalls it. Repeating a call succeeds. If the opposite has happened to
+// the message, the error is errReleased or errRecalled.
+func (c *connection) resolve(ctx context.Context, topic string, id client.DelayedID, release bool) error {
+	var err error
+	for range 3 {
+		if release {
+			_, err = c.Reschedule(ctx, topic, id, 0, time.Time{})
+		} else {
+			err = c.producer.Recall(ctx, topic, id)
+		}
+		if !errors.Is(err, client.ErrOutcomeUnknown) {
+			break
+		}
+	}
+	released := errors.Is(err, client.ErrAlreadyDelivered)
+	if errors.Is(err, client.ErrNotPending) { // recalled or rescheduled before
+		m, err := c.FindDelayed(ctx, id)
+		if errors.Is(err, client.ErrMessageNotFound) {
+			return client.ErrHandleNotFound
+		} else if err != nil {
+			return err
+		}
+		released = m.State != client.MessageTakenBack
+	} else if !released {
+		return err
+	}
+	switch {
+	case released == release:
+		return nil
+	case released:
+		return errReleased
+	}
+	return errRecalled
+}

@@ -1,0 +1,134 @@
+"""Runs the checks of the official RocketMQ clients against a broker and one gateway for each client. See .ci/gateway.
+
+Usage: run.py DIR [LANGUAGE...], where DIR has the programs and the installed clients.
+
+A program of checks gets the gateway's address, and exits with 0 if all checks pass. When it prints the line "restart",
+its gateway is killed and started again, and the program gets a line on its standard input.
+"""
+
+import contextlib
+import os
+import re
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+INSTALLED = Path(sys.argv[1]).resolve()
+PASSWORD = "only for this test"
+PATIENCE_S = 600
+
+# Groups that are not named here are created by the gateway.
+GROUPS = {
+    "fifo": ["--ordered"],
+    "push": ["--back-off", "fixed", "--back-off-min", "1s"],
+    "fifopush": ["--ordered", "--max-failures", "3", "--back-off", "none"],
+    "restart": [],
+    "dead": [],
+}
+
+
+class Server:
+    """A process that logs the address on which it listens."""
+
+    def __init__(self, log: Path, listening: str, *command: str | Path) -> None:
+        self.log, self.listening, self.command, self.address = log, listening, command, "127.0.0.1:0"
+        self.start()
+
+    def start(self) -> None:
+        with self.log.open("ab") as log:
+            begin = log.tell()
+            self.process = subprocess.Popen([*self.command, "--listen", self.address], stderr=log)
+        while self.process.poll() is None:
+            if found := re.search(self.listening + r"([\d.]+:\d+)\D", self.log.read_bytes()[begin:].decode()):
+                self.address = found[1]
+                return
+            time.sleep(0.05)
+        raise RuntimeError(f"{self.command[0]} did not start:\n{self.log.read_text()}")
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+
+def leasemq(*args: str | Path) -> None:
+    subprocess.run([INSTALLED / "leasemq", *args], check=True, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
+
+
+def check_language(language: str, work: Path) -> bool:
+    for name, flags in GROUPS.items():
+        # With this timeout, only the gateway can end a session in time.
+        leasemq("group", "create", f"{language}-{name}", "--max-renewals", "-1", "--session-timeout", "5m", *flags)
+    # Java uses TLS with the gateway's temporary certificate, Python verifies a real one, and Node.js uses plaintext.
+    flags: list[str | Path] = ["--keys", work / "keys", "--transaction-check", "5s"]
+    if language == "python":
+        flags += ["--tls-cert", work / "broker.crt", "--tls-key", work / "broker.key"]
+    jvm = ["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", f"-Duser.home={work}"]
+    command = {
+        "java": ["java", *jvm, "-cp", f"{INSTALLED}/java/*", HERE / "Checks.java"],
+        "python": [sys.executable, HERE / "checks.py"],
+        "node": ["node", HERE / "checks.js"],
+    }[language]
+    env = os.environ | {
+        "HOME": str(work),  # for the clients' logs
+        "PYTHONPATH": str(INSTALLED / "python"),
+        "NODE_PATH": str(INSTALLED / "node/node_modules"),
+        "GRPC_DEFAULT_SSL_ROOTS_FILE_PATH": str(work / "ca.crt"),
+        "no_proxy": "127.0.0.1",
+    }
+    with contextlib.ExitStack() as stack:
+        gateway = Server(work / f"gateway-{language}.log", "listen=", INSTALLED / "leasemq-gateway", *flags)
+        stack.callback(gateway.kill)
+        checks = subprocess.Popen(
+            [*command, gateway.address], env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        )
+        stack.callback(checks.kill)
+        watchdog = threading.Timer(PATIENCE_S, checks.kill)
+        watchdog.start()
+        stack.callback(watchdog.cancel)
+        assert checks.stdin and checks.stdout
+        for line in checks.stdout:
+            if line == "restart\n":
+                gateway.kill()
+                gateway.start()
+                print("restarted", file=checks.stdin, flush=True)
+            else:
+                print(f"{language}: {line}", end="", flush=True)
+        codes = [checks.wait()]
+        gateway.process.terminate()
+        codes.append(gateway.process.wait())
+    if any(codes):
+        print(f"FAIL {language}: the checks and the gateway exited with {codes}\n{gateway.log.read_text()}")
+    return not any(codes)
+
+
+def main() -> int:
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    for name in [name for name in os.environ if name.startswith("LEASEMQ_")]:
+        del os.environ[name]
+    with tempfile.TemporaryDirectory() as directory:
+        work = Path(directory)
+        for name, text in {"password": PASSWORD, "keys": f"KEY SECRET test {PASSWORD}"}.items():
+            (work / name).touch(0o600)
+            (work / name).write_text(text + "\n")
+        leasemq("cert", "dev", work)
+        storage = ["--data", work / "data", "--segment-size", "16MiB", "--io", "staged", "--watermark", "0"]
+        broker = Server(work / "broker.log", "listening on ", INSTALLED / "leasemq", "broker", *storage)
+        try:
+            os.environ["LEASEMQ_ADDR"] = broker.address
+            leasemq("user", "add", "test", "--password-file", work / "password")
+            os.environ.update(LEASEMQ_USER="test", LEASEMQ_PASSWORD=PASSWORD)
+            with ThreadPoolExecutor() as pool:
+                passed = list(pool.map(lambda language: check_language(language, work), sys.argv[2:]))
+        finally:
+            broker.kill()
+    return 0 if all(passed) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

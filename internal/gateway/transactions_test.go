@@ -1,0 +1,81 @@
+package gateway
+
+import (
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/leasemq/leasemq/internal/gateway/wire"
+)
+
+const (
+	commit   = wire.EndTransactionRequest_COMMIT
+	rollBack = wire.EndTransactionRequest_ROLL_BACK
+)
+
+func (c *testClient) half(body string) *wire.Message {
+	m := c.message(body)
+	m.Header.Kind, m.Properties = wire.Kind_TRANSACTIONAL, map[string]string{"order": body}
+	return m
+}
+
+func (c *testClient) end(transaction string, decision wire.EndTransactionRequest_Decision) *wire.Status {
+	c.w.Helper()
+	return c.call("EndTransaction",
+		&wire.EndTransactionRequest{Topic: named(testTopic), Transaction: transaction, Decision: decision})
+}
+
+func TestFirstDecisionOnATransactionStands(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		c := g.client("a")
+		committed, rolledBack := c.send(c.half("committed")).Transaction, c.send(c.half("rolled back")).Transaction
+		w.wantOK(c.end(committed, wire.EndTransactionRequest_UNDECIDED))
+		w.wantBodies(c.receive(time.Hour, 5*time.Second))
+		for range 3 { // at once, and after the commit has taken effect
+			w.wantOK(c.end(committed, commit))
+			w.wantOK(c.end(rolledBack, rollBack))
+			w.wantStatus(c.end(committed, rollBack), wire.Code_BAD_TRANSACTION, "released")
+			w.wantStatus(c.end(rolledBack, commit), wire.Code_BAD_TRANSACTION, "rolled back")
+			time.Sleep(2 * time.Second)
+		}
+		c.receiveOne(time.Hour, "committed")
+		w.wantBodies(c.receive(time.Hour, 5*time.Second))
+		w.wantStatus(c.end("nonsense", commit), wire.Code_BAD_TRANSACTION, "")
+	})
+}
+
+func TestOpenTransactionIsCheckedAfterItsProducerAndGatewayHaveDied(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		sender := g.client("sender")
+		half, delayed := sender.half("open"), sender.message("delayed")
+		delayed.Header.DeliverAt = timestamppb.New(time.Now().Add(transactionDelay - time.Minute))
+		sender.send(half)
+		sender.send(delayed)
+		began := time.Now()
+		g.kill()
+
+		heir := w.startGateway(nil).client("heir")
+		_, checks := heir.start(producerSettings())
+		var check *wire.Command_TransactionCheck
+		for i := range 2 { // the first check gets no answer
+			select {
+			case check = <-checks:
+			case <-time.After(2 * DefaultTransactionCheck):
+				w.Fatalf("check %d did not come", i+1)
+			}
+			m := check.Message
+			if m.Header.Id != half.Header.Id || string(m.Body) != "open" || m.Properties["order"] != "open" {
+				w.Fatalf("the producer was asked about %v", m)
+			}
+			if age := time.Since(began); age < time.Duration(i+1)*DefaultTransactionCheck {
+				w.Errorf("check %d came after only %v", i+1, age)
+			}
+		}
+		w.wantOK(heir.end(check.Transaction, commit))
+		heir.receiveOne(time.Hour, "open")
+		if time.Sleep(time.Minute); len(checks) > 0 {
+			w.Errorf("the producer was asked again: %v", <-checks)
+		}
+	})
+}
