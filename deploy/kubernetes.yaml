@@ -6,6 +6,11 @@ metadata:
   name: leasemq
   labels: {app.kubernetes.io/name: leasemq}
 spec:
+  # Keep the Service headless. Workers take a refused connection as proof that the broker is down, and continue their
+  # jobs. A cluster IP refuses connections whenever the pod is not ready, even while the broker runs and delivers those
+  # jobs to other workers. Without one, clients connect to the pod itself.
+  clusterIP: None
+  publishNotReadyAddresses: true # a failed probe must not cut clients off from a running broker
   selector: {app.kubernetes.io/name: leasemq}
   ports:
     - {name: leasemq, port: 7650, targetPort: leasemq}
@@ -25,7 +30,7 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: leasemq}
     spec:
-      # A broker that is stopped in order ends within 10 s, on a disk that keeps up.
+      # A graceful shutdown takes at most 10 s if the disk keeps up.
       terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false
       enableServiceLinks: false # they would set LEASEMQ_ variables, which are settings

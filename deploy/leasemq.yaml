@@ -1,72 +1,90 @@
-# Settings of 'leasemq broker'. It reads this file as /etc/leasemq/leasemq.yaml, or where --config or
-# LEASEMQ_CONFIG says; flags, and variables like LEASEMQ_LOG_LEVEL, count more. Lines that begin with # do nothing:
-# remove the # of a setting to change it. 'leasemq config check' finds mistakes, and 'leasemq config show' tells what
-# is in force. What has "SIGHUP" changes when a running broker gets that signal, the rest at its next start.
+# Settings of 'leasemq broker'. The broker reads /etc/leasemq/leasemq.yaml, or the file given by --config
+# or LEASEMQ_CONFIG. Flags, and variables such as LEASEMQ_LOG_LEVEL, override the file. To change a setting, remove
+# the # in front of it. 'leasemq config check' finds mistakes, and 'leasemq config show' prints the effective settings.
+# Settings marked "SIGHUP" change when the running broker receives that signal. The others change at the next start.
 
-# where to listen; port 0 takes a free one; none: only with TLS. --addr means the same here. Possible: HOST:PORT,
-# none. Default: 127.0.0.1:7650
+# address for connections without TLS; port 0 picks a free port, and none allows only TLS. --addr is an alias.
+# Possible: HOST:PORT, none. Default: 127.0.0.1:7650
 #listen: 127.0.0.1:7650
 
-# let --listen be an address that other machines reach, and let them in while there are no users: for networks where
-# everybody may do everything. Possible: true, false. Default: false
+# allow ports without TLS on addresses that other machines can reach, and admit their clients even if there are no
+# users; for trusted networks only. Possible: true, false. Default: false
 #listen-anywhere: false
 
-# where to listen with TLS, beside --listen; usual is port 7651. Possible: HOST:PORT. Default: nowhere
+# address for TLS connections, in addition to --listen; the usual port is 7651. Possible: HOST:PORT. Default: nowhere
 #tls-listen: 127.0.0.1:7651
 
-# file with the broker's certificate, and behind it those that signed it, in PEM. For trying: leasemq cert dev.
-# Possible: a file. SIGHUP
+# file with the broker's certificate chain in PEM format; 'leasemq cert dev' creates one for testing. Possible: a
+# file. SIGHUP
 #tls-cert: /etc/leasemq/broker.crt
 
-# file with its private key, which only the broker's user or group may read. Possible: a file. SIGHUP
+# file with the certificate's private key; only the broker's user or group may have read access. Possible: a file.
+# SIGHUP
 #tls-key: /etc/leasemq/broker.key
 
-# file with the authorities that sign the certificates of clients. Possible: a file. Default: clients need none.
-# SIGHUP
+# file with the CA certificates that verify client certificates. Possible: a file. Default: clients need none. SIGHUP
 #tls-client-ca: /etc/leasemq/ca.crt
 
-# with --tls-client-ca: whether a client without a certificate is refused. Possible: required, optional. Default:
+# whether clients must present a certificate when --tls-client-ca is set. Possible: required, optional. Default:
 # required. SIGHUP
 #tls-client-cert: required
 
-# where its files are, made if it is missing. Possible: a directory. Default: leasemq-data
+# name of this node in --cluster. Possible: up to 63 letters, digits, '.', '_' and '-'. Default: a single broker
+#node: a
+
+# every node of the cluster as NAME=HOST:PORT of its peer port, separated by commas; usually 3 or 5 nodes, and port
+# 7660. Possible: a list of NAME=HOST:PORT. Default: a single broker
+#cluster: [a=10.0.0.1:7660, b=10.0.0.2:7660, c=10.0.0.3:7660]
+
+# file whose first line is the secret that all nodes share; it needs at least 16 characters. Possible: a file.
+# Default: none
+#cluster-secret-file: /etc/leasemq/cluster-secret
+
+# whether traffic between nodes is encrypted, which needs no certificates; auto encrypts unless all addresses in
+# --cluster are on the loopback. All nodes must agree. Possible: auto, always, never. Default: auto
+#cluster-tls: auto
+
+# where the broker stores its data; it is created if it does not exist. Possible: a directory. Default: leasemq-data
 #data: /var/lib/leasemq
 
-# always: what is answered is on disk. interval: a power loss may take the last 100 ms, a kill -9 nothing. never: for
-# tests. Possible: always, interval, never. Default: always
+# flush policy. always: flush before each answer. interval: a power loss can lose about the last 100 ms, or 200 ms
+# under heavy load, but kill -9 loses nothing. never: for tests only. Possible: always, interval, never. Default:
+# always
 #fsync: always
 
-# how the log is written: mapped stores, staged pwrites, or what a probe at the directory's first start finds faster.
+# how the log is written: mapped uses mmap, staged uses pwrite, and auto picks the faster one at the first start.
 # Possible: auto, mapped, staged. Default: auto
 #io: auto
 
-# bytes of a log file of a new data directory; an old one keeps its own. Possible: 64KiB to 4GiB, in steps of 64KiB.
-# Default: 256MiB
-#segment-size: 256MiB
+# size of each log file; an existing data directory keeps its size. Possible: 64KiB to 4GiB, in steps of 64KiB.
+# Default: 32MiB
+#segment-size: 32MiB
 
-# how long messages stay that every group has settled; 0: for ever. Possible: 0 or more, as 90s, 2h30m or 7d. Default:
-# 72h. SIGHUP
+# how long to keep messages after every group is done with them; 0 keeps them forever. Possible: 0 or more, as 90s,
+# 2h30m or 7d. Default: 72h. SIGHUP
 #retention: 72h
 
-# bytes of log above which they go earlier. Possible: 0 or more, as 64MiB or 20GB. Default: no limit. SIGHUP
+# log size above which done messages are deleted before --retention ends. Possible: 0 or more, as 64MiB or 20GB.
+# Default: no limit. SIGHUP
 #retention-size: 100GB
 
-# bytes of log above which the oldest go though a group needs them; they are counted and logged. Possible: 64KiB or
-# more. Default: never. SIGHUP
+# log size above which the oldest messages are deleted even if a group still needs them; the broker counts and logs
+# these. Possible: 64KiB or more. Default: never. SIGHUP
 #retention-hard-size: 200GB
 
-# bytes of log between two snapshots of the state, which a restart then replays at most; up to four times that while
-# the state is large. Possible: 0 or more, as 64MiB or 20GB. Default: 256MiB. SIGHUP
+# amount of log between two snapshots, which bounds what a restart replays; it grows up to fourfold while the state is
+# large. Possible: 0 or more, as 64MiB or 20GB. Default: 256MiB. SIGHUP
 #snapshot-every: 256MiB
 
-# how full the disk may be, in percent, before sends are refused; 0: until only a reserve for acks and snapshots is
-# left. Possible: 0 to 100. Default: 90. SIGHUP
+# disk usage in percent above which sends are refused; 0 accepts sends until only the reserve for acks and snapshots
+# is left. Possible: 0 to 100. Default: 90. SIGHUP
 #watermark: 90
 
-# how many there may be of something: see Limits in docs/OPERATIONS.md. SIGHUP
+# limits on the broker's resources; see docs/reference/limits.md. SIGHUP
 limit:
 #  topics: 10000
 #  groups: 10000
+#  schedules: 10000
 #  queues: 65536
 #  cursors: 1M
 #  sessions: 200000
@@ -80,28 +98,30 @@ limit:
 #  sequences: 64M
 #  unread: 512M
 
-# where the console, /metrics, /healthz and /readyz are served; port 0 takes a free one. Possible: HOST:PORT. Default:
-# nowhere
+# where the console, /metrics, /healthz and /readyz are served; port 0 picks a free port. Possible: HOST:PORT.
+# Default: nowhere
 #http: 127.0.0.1:7652
 
-# have --http speak HTTPS, with --tls-cert and --tls-key. Other machines may reach it then; they need a user for the
-# console, and a token for metrics. Possible: true, false. Default: false
+# serve --http over HTTPS with --tls-cert and --tls-key. Other machines can then connect; they need a user for the
+# console and a token for metrics. Possible: true, false. Default: false
 #http-tls: false
 
-# let other machines reach --http also without TLS, but for the console, and read metrics without a token. Possible:
-# true, false. Default: false
+# let other machines reach --http without TLS and read metrics without a token; without TLS, this disables the
+# console. Possible: true, false. Default: false
 #http-anywhere: false
 
-# file whose first line has to be named by who asks --http for metrics, as a bearer token. Possible: a file. Default:
-# this machine needs none. SIGHUP
+# host NAMES under which a reverse proxy serves --http, separated by commas. Possible: NAMES. Default: only localhost
+#http-host: ""
+
+# file whose first line is the bearer token that requests for metrics must present. Possible: a file. Default: this
+# machine needs none. SIGHUP
 #metrics-token-file: /etc/leasemq/metrics-token-file
 
-# where profiles of the broker are served to go tool pprof; keep it to the loopback. Possible: HOST:PORT. Default:
-# nowhere
+# where profiles for go tool pprof are served; use a loopback address. Possible: HOST:PORT. Default: nowhere
 #profile: 127.0.0.1:7653
 
-# least severe lines that are logged. Possible: info, debug, warn, error. Default: info. SIGHUP
+# lowest severity that is logged. Possible: info, debug, warn, error. Default: info. SIGHUP
 #log-level: info
 
-# shape of the log lines. Possible: text, json. Default: text. SIGHUP
+# format of the log lines. Possible: text, json. Default: text. SIGHUP
 #log-format: text

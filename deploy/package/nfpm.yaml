@@ -25,6 +25,7 @@ rpm:
 contents:
   - {dst: /etc/leasemq, type: dir, file_info: {mode: 0755, group: leasemq}}
   - {src: leasemq, dst: /usr/bin/leasemq, file_info: {mode: 0755}}
+  - {src: leasemq-gateway, dst: /usr/bin/leasemq-gateway, file_info: {mode: 0755}}
   - {src: leasemq.yaml, dst: /etc/leasemq/leasemq.yaml, type: config|noreplace, file_info: {mode: 0640, group: leasemq}}
   - {dst: /var/lib/leasemq, type: dir, file_info: {mode: 0750, owner: leasemq, group: leasemq}}
   - {src: package/leasemq.service, dst: /usr/lib/systemd/system/leasemq.service, file_info: {mode: 0644}}
@@ -33,9 +34,7 @@ contents:
   - {src: completions/leasemq.zsh, dst: /usr/share/zsh/vendor-completions/_leasemq, packager: deb}
   - {src: completions/leasemq.zsh, dst: /usr/share/zsh/site-functions/_leasemq, packager: rpm}
   - {src: completions/leasemq.fish, dst: /usr/share/fish/vendor_completions.d/leasemq.fish}
-  - {src: README.md, dst: /usr/share/doc/leasemq/README.md}
-  - {src: docs/, dst: /usr/share/doc/leasemq/docs, type: tree}
-  - {src: deploy/, dst: /usr/share/doc/leasemq/deploy, type: tree}
+  - {src: documents/, dst: /usr/share/doc/leasemq, type: tree}
   - {src: LICENSES, dst: /usr/share/doc/leasemq/copyright, packager: deb}
   - {src: LICENSES, dst: /usr/share/licenses/leasemq/LICENSES, type: license, packager: rpm}
   - {src: LICENSE, dst: /usr/share/licenses/leasemq/LICENSE, type: license, packager: rpm}

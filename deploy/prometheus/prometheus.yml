@@ -14,7 +14,7 @@ scrape_configs:
     static_configs:
       - targets: ["desk-1:7652"]
 
-  # Single groups. Without it the dashboard has no figures for them.
+  # Metrics of single groups. Without this job, the dashboard's group panels are empty.
   - job_name: leasemq-groups
     metrics_path: /metrics/groups
     params: {group: [".*"]}

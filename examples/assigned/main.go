@@ -17,10 +17,17 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// sums are what was counted of one queue. Next is kept with them, so that a message that comes twice counts once.
+// sums are the counts of one queue. Next and Newest are saved with them, so that a redelivered message counts once.
 type sums struct {
-	Next uint64 // offset of the first message that is not in Keys
-	Keys map[string]int
+	Next   uint64 // the offset after the last message that was counted
+	Newest string // the greatest id of a message that was counted
+	Keys   map[string]int
+}
+
+// counted reports whether d is a redelivery. The offset alone cannot tell: offsets are used again after a restore, and
+// after a topic is deleted and created again. A message that was sent since then has a greater id.
+func (s *sums) counted(d *client.Delivery) bool {
+	return d.Offset < s.Next && d.ID.String() <= s.Newest
 }
 
 func main() {
@@ -42,11 +49,11 @@ func main() {
 func count(_ context.Context, d *client.Delivery) error {
 	file := fmt.Sprintf("clicks-%d.json", d.Queue)
 	s, err := load(file)
-	if err != nil || d.Offset < s.Next {
+	if err != nil || s.counted(d) {
 		return err
 	}
 	s.Keys[d.Key()]++
-	s.Next = d.Offset + 1
+	s.Next, s.Newest = d.Offset+1, max(s.Newest, d.ID.String())
 	log.Printf("queue %d: %q was there %d times", d.Queue, d.Key(), s.Keys[d.Key()])
 	return s.save(file)
 }
@@ -68,7 +75,7 @@ func (s *sums) save(file string) error {
 	if err != nil {
 		return err
 	}
-	if err := os.WriteFile(file+".new", b, 0o644); err != nil {
+	if err := os.WriteFile(file+".new", b, 0o600); err != nil {
 		return err
 	}
 	return os.Rename(file+".new", file)

@@ -29,7 +29,7 @@ func startBroker(t *testing.T) (addr string) {
 	return server.Addr().String()
 }
 
-// The program of docs/PROTOCOL.md gets the message that it sent, and nothing is left to do for its group.
+// The program of docs/writing-a-client.md gets the message that it sent, and nothing is left to do for its group.
 func TestHello(t *testing.T) {
 	if err := exec.CommandContext(t.Context(), "python3", "-c", "").Run(); err != nil {
 		t.Skipf("the example is not run, since python3 is missing or does not work: %v", err)

@@ -1,10 +1,12 @@
-// Command worker takes messages of a topic and works on them, until it is told to stop. It needs a broker (leasemq
-// broker) and something to do (leasemq send --topic orders).
+// Command worker handles the jobs of the topic "orders" until it gets SIGINT or SIGTERM. It needs a running broker.
+// examples/producer sends it a job.
 package main
 
 import (
+	"cmp"
 	"context"
 	"log"
+	"os"
 	"os/signal"
 	"syscall"
 	"time"
@@ -13,25 +15,25 @@ import (
 )
 
 func main() {
-	signal.Ignore(syscall.SIGPIPE) // a log that nobody reads does not end the worker
+	signal.Ignore(syscall.SIGPIPE) // survive a closed log pipe
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-	c, err := client.Dial(ctx, "127.0.0.1:7650", client.Options{})
+	c, err := client.Dial(ctx, cmp.Or(os.Getenv("LEASEMQ_ADDR"), "127.0.0.1:7650"), client.Options{})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer c.Close()
 	worker := c.Consumer("billing", "orders", client.ConsumerOptions{
-		Workers: 8, Create: true, Profile: "jobs", // 25 attempts in 18 hours, then it is a dead letter
-		CloseGrace: 700 * time.Millisecond, // others have its messages within a second when this process is killed
+		Workers: 8, Create: true, Profile: "jobs", // give up after 25 failures
+		CloseGrace: 700 * time.Millisecond, // hand over within a second of a crash
 	})
 	err = worker.Run(ctx, func(ctx context.Context, d *client.Delivery) error {
 		order, err := d.Body()
 		if err != nil {
-			return err // any error gives the message back for another attempt; client.ErrReject("why") gives it up
+			return err // an error retries the job
 		}
-		log.Printf("attempt %d at %s, fencing token %d: %s", d.Attempt, d.ID, d.Token, order)
-		return nil // acked. ctx ends when the message may be with somebody else by now
+		log.Printf("attempt %d: %s", d.Attempt, order)
+		return nil // nil acks the job
 	})
 	if err != nil {
 		log.Fatal(err)

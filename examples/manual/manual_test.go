@@ -1,0 +1,282 @@
+// Package manual runs the Go examples of the manual against a broker. TestUserGuideGoExamplesAreTested in cmd/leasemq
+// checks that the pages show exactly this code.
+package manual
+
+import (
+	"context"
+	"errors"
+	"log"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/netserver"
+)
+
+// connect starts a broker and returns a client for it. Calling stop ends ctx, and so ends a consumer's Run.
+func connect(t *testing.T) (ctx context.Context, stop func(), c *client.Client) {
+	quiet := slog.New(slog.DiscardHandler)
+	engine, err := broker.Open(broker.Options{
+		Dir: t.TempDir(), SegmentBytes: 4 << 20, Logger: quiet,
+		IO: mmaplog.IOStaged, // the default would first probe the disk
+	})
+	must(t, err)
+	server, err := netserver.Listen(netserver.Options{
+		Listen: "127.0.0.1:0", Logger: quiet,
+		NewHandler: func(wake func()) netserver.Handler { return engine.NewLoop(wake) },
+	})
+	must(t, err)
+	t.Cleanup(func() { must(t, errors.Join(server.Shutdown(context.Background()), engine.Close())) })
+
+	ctx, stop = context.WithTimeout(t.Context(), 2*time.Minute)
+	t.Cleanup(stop)
+	c, err = client.Dial(ctx, server.Addr().String(), client.Options{Logger: quiet})
+	must(t, err)
+	t.Cleanup(func() { c.Close() })
+	return ctx, stop, c
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// send stores messages with one key, so that they share a queue.
+func send(ctx context.Context, t *testing.T, c *client.Client, topic string, bodies ...string) {
+	t.Helper()
+	p := c.Producer(client.ProducerOptions{Create: true})
+	for _, body := range bodies {
+		_, err := p.Send(ctx, &client.Message{Topic: topic, Key: "k", Body: []byte(body)})
+		must(t, err)
+	}
+}
+
+func wantEqual(t *testing.T, got []string, want ...string) {
+	t.Helper()
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+// wantBacklog checks the number of ready and delayed jobs that a new group finds in a topic.
+func wantBacklog(ctx context.Context, t *testing.T, c *client.Client, topic string, ready, delayed uint64) {
+	t.Helper()
+	must(t, c.CreateGroupWith(ctx, "check", client.GroupOptions{}))
+	_, err := c.Subscribe(ctx, "check", topic, client.SubscribeOptions{})
+	must(t, err)
+	rows, err := c.Backlog(ctx, client.BacklogFilter{Group: "check"})
+	must(t, err)
+	if len(rows) != 1 || rows[0].Ready != ready || rows[0].Delayed != delayed {
+		t.Errorf("the backlog is %+v, want %d ready and %d delayed", rows, ready, delayed)
+	}
+}
+
+func TestWorker(t *testing.T) {
+	ctx, stop, c := connect(t)
+	send(ctx, t, c, "orders", "tea")
+	var charged []string
+	charge := func(_ context.Context, order []byte) error {
+		charged = append(charged, string(order))
+		stop()
+		return nil
+	}
+
+	worker := c.Consumer("billing", "orders", client.ConsumerOptions{
+		Workers: 16,     // handlers that run concurrently
+		Create:  true,   // create the group and the topic if they are missing
+		Profile: "jobs", // the rules of a new group
+	})
+	err := worker.Run(ctx, func(ctx context.Context, d *client.Delivery) error {
+		order, err := d.Body()
+		if err != nil {
+			return err
+		}
+		return charge(ctx, order)
+	})
+
+	must(t, err)
+	wantEqual(t, charged, "tea")
+}
+
+func TestLongJobResumesAtItsCheckpoint(t *testing.T) {
+	ctx, stop, c := connect(t)
+	send(ctx, t, c, "ledgers", "2026")
+	var cursors []string
+	reconcilePage := func(_ context.Context, cursor string) (next string, err error) {
+		switch cursors = append(cursors, cursor); len(cursors) {
+		case 1:
+			return "page 2", nil
+		case 2:
+			return "", errors.New("the database is down")
+		}
+		stop()
+		return "", nil
+	}
+
+	worker := c.Consumer("reconcile", "ledgers", client.ConsumerOptions{
+		Create: true, Profile: "jobs", ProgressTimeout: 5 * time.Minute,
+	})
+	err := worker.Run(ctx, func(ctx context.Context, d *client.Delivery) error {
+		cursor := string(d.Checkpoint) // empty in the first attempt
+		for {
+			next, err := reconcilePage(ctx, cursor)
+			if err != nil || next == "" {
+				return err
+			}
+			if err := d.SaveCheckpoint(ctx, []byte(next)); err != nil {
+				return err
+			}
+			d.Progress("at " + next)
+			cursor = next
+		}
+	})
+
+	must(t, err)
+	wantEqual(t, cursors, "", "page 2", "page 2")
+}
+
+func TestSendWithUniqueKey(t *testing.T) {
+	ctx, _, c := connect(t)
+	example := func() error {
+		p := c.Producer(client.ProducerOptions{Create: true}) // create missing topics
+		sent, err := p.Send(ctx, &client.Message{
+			Topic:     "orders",
+			UniqueKey: "order-4711",
+			Body:      []byte(`{"item": "coffee", "count": 2}`),
+		})
+		if err != nil {
+			return err
+		}
+		log.Println("stored as", sent.ID)
+		return nil
+	}
+	must(t, example())
+	must(t, example())
+	wantBacklog(ctx, t, c, "orders", 1, 0)
+}
+
+func TestSendAsync(t *testing.T) {
+	ctx, _, c := connect(t)
+	p := c.Producer(client.ProducerOptions{Create: true})
+	clicks := slices.Repeat([][]byte{[]byte("click")}, 100)
+	example := func() error {
+		for _, click := range clicks {
+			m := &client.Message{Topic: "clicks", Body: click}
+			err := p.SendAsync(ctx, m, func(_ client.SendResult, err error) {
+				if err != nil {
+					log.Println("send failed:", err)
+				}
+			})
+			if err != nil {
+				return err
+			}
+		}
+		return p.Flush(ctx) // wait for all results
+	}
+	must(t, example())
+	wantBacklog(ctx, t, c, "clicks", 100, 0)
+}
+
+func TestRecall(t *testing.T) {
+	ctx, _, c := connect(t)
+	p := c.Producer(client.ProducerOptions{Create: true})
+	order := []byte("4711")
+	example := func() error {
+		sent, err := p.Send(ctx, &client.Message{Topic: "timeouts", Body: order, Delay: 30 * time.Minute})
+		if err != nil {
+			return err
+		}
+		id, _ := sent.Delayed() // store id.String() with the order
+
+		// Later, when the order is paid, parse the stored text with client.ParseDelayedID to get id again:
+		err = p.Recall(ctx, "timeouts", id)
+		if errors.Is(err, client.ErrAlreadyDelivered) {
+			log.Println("too late: the timeout is already in its queue")
+		}
+		return err
+	}
+	must(t, example())
+	wantBacklog(ctx, t, c, "timeouts", 0, 0)
+}
+
+func TestRejectAndRetry(t *testing.T) {
+	ctx, _, c := connect(t)
+	must(t, c.CreateGroupWith(ctx, "billing", client.GroupOptions{BackOff: client.BackOffNone, MaxFailures: 5}))
+	send(ctx, t, c, "orders", "card expired", "connection refused")
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	outcomes := 0
+	worker := c.Consumer("billing", "orders", client.ConsumerOptions{OnSettled: func(*client.Delivery, error) {
+		if outcomes++; outcomes == 4+5 { // one job is rejected in its fourth attempt, and the other fails five times
+			stop()
+		}
+	}})
+	must(t, worker.Run(running, func(ctx context.Context, d *client.Delivery) error {
+		if d.Failures >= 3 {
+			attempts, err := d.Attempts(ctx) // newest first
+			if err == nil && len(attempts) > 0 && strings.Contains(attempts[0].Error, "card expired") {
+				return client.ErrReject("the customer did not renew the card")
+			}
+		}
+		body, _ := d.Body()
+		return errors.New(string(body))
+	}))
+
+	query := client.DeadQuery{Error: "connection refused"}
+	result, err := c.RetryDead(ctx, "billing", query, client.DeadOptions{Rate: 100})
+
+	must(t, err)
+	if result.Done != 1 {
+		t.Errorf("%d jobs were retried, want 1", result.Done)
+	}
+	var dead []string
+	for letter, err := range c.DeadLetters(ctx, "billing", client.DeadQuery{}) {
+		must(t, err)
+		dead = append(dead, letter.Error)
+	}
+	wantEqual(t, dead, "the customer did not renew the card")
+}
+
+func TestAssignedQueues(t *testing.T) {
+	ctx, stop, c := connect(t)
+	send(ctx, t, c, "changes", "created", "paid", "shipped")
+	var applied []string
+	index := struct{ Apply client.Handler }{func(_ context.Context, d *client.Delivery) error {
+		change, err := d.Body()
+		if applied = append(applied, string(change)); len(applied) == 3 {
+			stop()
+		}
+		return err
+	}}
+
+	search := c.Consumer("search", "changes", client.ConsumerOptions{Create: true})
+	err := search.RunAssigned(ctx, func(ctx context.Context, d *client.Delivery) error {
+		return index.Apply(ctx, d) // one call at a time for each queue
+	})
+
+	must(t, err)
+	wantEqual(t, applied, "created", "paid", "shipped")
+}
+
+func TestSchedule(t *testing.T) {
+	ctx, _, c := connect(t)
+
+	_, err := c.PutSchedule(ctx, client.Schedule{
+		Name: "nightly", Cron: "30 2 * * *", Zone: "Europe/Berlin", SkipIfOpen: true,
+		Message: client.Message{Topic: "reports", Body: []byte("daily")},
+	}, client.PutScheduleOptions{Create: true})
+
+	must(t, err)
+	list, err := c.Schedules(ctx, "reports")
+	must(t, err)
+	if len(list) != 1 || list[0].Next.Minute() != 30 {
+		t.Errorf("the broker has the schedules %+v", list)
+	}
+}
