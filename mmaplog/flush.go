@@ -105,6 +105,9 @@ func (l *Log) runFlusher() {
 // flushOwed flushes what has been written under SyncAlways, and releases flushing. False: the log has ended.
 func (l *Log) flushOwed() bool {
 	defer func() { <-l.flushing }()
+	if !l.owesFlush() { // the previous holder of flushing has done it
+		return true
+	}
 	if !l.flush(l.written.Load()) {
 		return false
 	}
