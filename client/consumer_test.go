@@ -267,6 +267,7 @@ func TestConsumerUnansweredPop(t *testing.T) {
 		}
 		s.expect(pops, nil)
 		s.expect(pops, nil)
+		s.p.answer(s.expect(pops, nil), protocol.Empty, &protocol.PopAnswer{}) // the second one, repeated
 		s.give("n")
 		s.acked()
 		if lines := l.of("cannot pop"); len(lines) != 1 {

@@ -49,7 +49,7 @@ type PopOptions struct {
 type popSlot struct {
 	number       uint8
 	sequence     uint64 // of the newest pop that was sent
-	previousLost bool   // as that pop said
+	previousLost bool   // that pop reported a lost answer, and may have to do so again
 	lost         bool   // its answer did not come
 
 	// The first of the pops in a row of which no answer came, the newest one included: which of them have reached
@@ -77,12 +77,16 @@ func (p *popSlot) sent(r *protocol.PopRequest, lost bool) {
 
 // ended notes how r ended after it went out. status is OK if there was no answer.
 func (p *popSlot) ended(r *protocol.PopRequest, status protocol.Status, err error) {
-	// A broker that fails may have stored a grant that it could not answer.
-	doubt := status == protocol.StoreFailed || status == protocol.Internal
+	doubt := isInDoubt(status)
 	if p.lost && (doubt || status == protocol.Draining) {
 		return // the next pop takes the number of r, because only that number releases the lost answer
 	}
 	p.sent(r, doubt || err != nil && status == protocol.OK)
+}
+
+// isInDoubt reports whether status comes from a failing broker, which may have stored a grant that it could not answer.
+func isInDoubt(status protocol.Status) bool {
+	return status == protocol.StoreFailed || status == protocol.Internal
 }
 
 // unseen tells whether err says that the newest of the lost pops before r never reached the broker, and puts the number
@@ -134,9 +138,44 @@ func (p *pendingPop) begin(ctx context.Context, s *Session, o PopOptions) {
 		return
 	}
 	if !s.joint { // each process would count pop ids from 1, and get the answers of the others
+		if p.err = p.repeatRelease(ctx); p.err != nil {
+			return
+		}
 		p.slot.next(&p.request)
 	}
 	p.err = p.send(ctx)
+}
+
+// repeatRelease sends the slot's last pop again if that pop reported a lost answer and got no answer either. Only its
+// number releases the lost leases, and a new leader accepts any higher number without releasing them.
+func (p *pendingPop) repeatRelease(ctx context.Context) error {
+	if !p.slot.lost || !p.slot.previousLost {
+		return nil
+	}
+	again := pendingPop{session: p.session, opts: p.opts, request: p.request}
+	again.opts.Await = 0
+	r := &again.request
+	r.Slot, r.Sequence, r.PreviousLost, r.Max = p.slot.number, p.slot.sequence, true, 1
+	err := again.send(ctx)
+	l, x := p.session.client.link, again.call
+	if x == nil {
+		return err
+	}
+	if err == nil {
+		var owned bool
+		if owned, err = l.wait(ctx, x); !owned {
+			return err
+		}
+	}
+	defer l.free(x)
+	switch {
+	case err == nil:
+		p.session.giveBack(x) // the answer to the first copy may still arrive, and release the same leases
+	case x.status == protocol.OK || x.status == protocol.Draining || isInDoubt(x.status):
+		return err
+	}
+	p.slot.previousLost = false
+	return nil
 }
 
 // wait returns the result of the pop. It sends the request again if the broker refuses its pop id.

@@ -280,6 +280,40 @@ func TestPopThatAFailingBrokerRefusedCountsAsLost(t *testing.T) {
 	})
 }
 
+// Only number 2 releases the leases of pop 1. A new leader would accept number 3, and they would stay leased.
+func TestPopThatReleasesALostAnswerIsRepeatedUntilAnswered(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		c, p := b.client(Options{})
+		pop := oneSlot(t, p.session(c))
+		expect := func(sequence uint64, lost bool) request {
+			t.Helper()
+			var m protocol.PopRequest
+			r := p.expect(protocol.OpPop, &m)
+			if m.Sequence != sequence || m.PreviousLost != lost {
+				t.Fatalf("got %+v, want sequence %d", m, sequence)
+			}
+			return r
+		}
+		for _, sequence := range []uint64{1, 2, 2, 2} {
+			ctx, cancel := context.WithCancel(t.Context())
+			wait := pop(ctx)
+			expect(sequence, sequence > 1)
+			cancel()
+			wantErr(t, wait(), context.Canceled)
+		}
+		wait := pop(t.Context())
+		p.refuse(expect(2, true), protocol.Draining, "")
+		wantErr(t, wait(), ErrDraining)
+
+		// The caller never sees what the repetition leases.
+		wait = pop(t.Context())
+		p.answer(expect(2, true), protocol.OK, popAnswer(messageRecord(t, 0, codec.Message{})))
+		p.expect(protocol.OpChangeInvisible, nil)
+		p.answer(expect(3, true), protocol.Empty, &protocol.PopAnswer{})
+		ok(t, wait())
+	})
+}
+
 // takeAllButOne leaves one pop slot of s.
 func takeAllButOne(t *testing.T, s *Session) {
 	t.Helper()
@@ -309,14 +343,21 @@ func TestPopsThatTheBrokerNeverSaw(t *testing.T) {
 			wait := pop(t.Context())
 			p.answer(p.expect(protocol.OpPop, &m), protocol.Empty, &protocol.PopAnswer{})
 			ok(t, wait())
-			for range 3 { // 2, 3 and 4
+			refuseRepetition := func() {
+				p.answer(p.expect(protocol.OpPop, &m), protocol.Invalid, &protocol.ErrorBody{Detail: expected})
+			}
+			for sequence := 2; sequence <= 4; sequence++ {
 				ctx, cancel := context.WithCancel(t.Context())
 				wait := pop(ctx)
+				if sequence == 4 {
+					refuseRepetition()
+				}
 				p.expect(protocol.OpPop, &m)
 				cancel()
 				wantErr(t, wait(), context.Canceled)
 			}
 			wait = pop(t.Context())
+			refuseRepetition()
 			r := p.expect(protocol.OpPop, &m)
 			if m.Sequence != 5 || !m.PreviousLost {
 				t.Errorf("got %+v", m)
@@ -357,6 +398,7 @@ func TestPopThatTheBrokerNeverSaw(t *testing.T) {
 			wantErr(t, wait(), context.Canceled)
 		}
 		wait := pop(t.Context())
+		p.answer(p.expect(protocol.OpPop, nil), protocol.Invalid, &protocol.ErrorBody{Detail: 1}) // the repetition of 2
 		var m protocol.PopRequest
 		r := p.expect(protocol.OpPop, &m)
 		if m.Sequence != 3 || !m.PreviousLost {
