@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -233,8 +234,9 @@ func TestWorkKilledLeavesNoOrphanAndHandsOver(t *testing.T) {
 			w.sendText("x")
 			victim := w.start(script, flag)
 			life.awaitStart()
-			// The worker forwards the child's output only after it has told the guard about the child.
-			w.await("the child's output", func() bool { return strings.Contains(victim.stderr(), "at work") })
+			if runtime.GOOS != "linux" { // the worker forwards output only after it has told the guard about the child
+				w.await("the child's output", func() bool { return strings.Contains(victim.stderr(), "at work") })
+			}
 			heir := w.start("echo $LEASEMQ_JOB_ATTEMPT >attempt", "--until-empty")
 			victim.kill()
 			life.awaitEnd()

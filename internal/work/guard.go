@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
 	"os/exec"
 	"os/signal"
 	"strconv"
@@ -16,6 +17,7 @@ import (
 // is not enough: it reaches a shell script, but not the encoder that the script has started.
 //
 // The guard reads lines from a pipe. "+N" adds process group N, "-N" removes it, and the end of the pipe kills the rest.
+// A child is added only after it has started, so every child also has guardEnv, by which the guard finds it on Linux.
 type guard struct {
 	cmd    *exec.Cmd
 	input  io.WriteCloser
@@ -35,6 +37,9 @@ func startGuard(command []string, logger *slog.Logger) (*guard, error) {
 	}
 	return g, nil
 }
+
+// guardEnv returns the environment entry that marks the processes that a guard must kill.
+func guardEnv(guardPid int) string { return workEnvPrefix + "GUARD=" + strconv.Itoa(guardPid) }
 
 func (g *guard) add(group int)    { g.send(group) }
 func (g *guard) remove(group int) { g.send(-group) }
@@ -65,6 +70,9 @@ func RunGuard(input io.Reader) {
 		}
 	}
 	for group := range groups {
+		syscall.Kill(-group, syscall.SIGKILL)
+	}
+	for _, group := range groupsWithEnv(guardEnv(os.Getpid())) {
 		syscall.Kill(-group, syscall.SIGKILL)
 	}
 }

@@ -9,6 +9,8 @@ import (
 
 func childAttributes() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 
+func groupsWithEnv(string) []int { return nil }
+
 func unnamedFile() (*os.File, error) {
 	f, err := os.CreateTemp("", "leasemq-body")
 	if err != nil {

@@ -84,6 +84,7 @@ func Run(ctx context.Context, c *client.Client, o Options) error {
 	r.env = slices.DeleteFunc(append(os.Environ(), o.Env...), func(v string) bool {
 		return strings.HasPrefix(v, jobEnvPrefix) || strings.HasPrefix(v, workEnvPrefix)
 	})
+	r.env = append(r.env, guardEnv(g.cmd.Process.Pid))
 	r.stopping, r.stop = context.WithCancel(ctx)
 	defer r.stop()
 
