@@ -222,6 +222,11 @@ func (n *instance) step(in received) error {
 	case pb.MsgAppResp, pb.MsgHeartbeatResp:
 		p.term = m.GetTerm()
 	}
+	// A peer acknowledges index 0 to tell the sender of an outdated message about its term. If the sender leads again in
+	// that term, it would conclude that the peer's log is empty, and make the peer start over.
+	if m.GetType() == pb.MsgAppResp && !m.GetReject() && m.GetIndex() == 0 && m.GetTerm() == n.raft.BasicStatus().GetTerm() {
+		return nil
+	}
 	_ = n.raft.Step(m) // it refuses only responses of former members
 	return nil
 }

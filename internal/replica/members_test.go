@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	pb "go.etcd.io/raft/v3/raftpb"
+
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
@@ -342,6 +344,26 @@ func TestLateNoteOfAFormerLeaderMakesNoNodeStartOver(t *testing.T) {
 		s.wantEqualNodes()
 		s.first.replica.links[x.name].sendNote(&note{Kind: noteStartOver, To: x.id, Term: term})
 		time.Sleep(time.Second)
+		x.checkID()
+	})
+}
+
+// A node answers a message of an earlier term with an acknowledgement of index 0 in its own term. That answer can reach
+// a sender that has been elected again.
+func TestAnswerToAMessageOfAnEarlierTermMakesNoNodeStartOver(t *testing.T) {
+	short := func(c *cluster) { c.options.Retention.Age, c.options.Verify = time.Second, false }
+	tell(t, short, func(t *testing.T, s *story) {
+		x, next := s.others(s.first)[0], s.others(s.first)[1]
+		s.fill(500)
+		s.eventually("old log is deleted", time.Minute, func() bool { e, _ := next.serving(); return e.Log().First() > 128<<10 })
+		s.net.isolate(x)
+		s.send("one")
+		s.leadWith(next)
+		next.replica.current.Load().inbox <- received{from: next.replica.links[x.name], message: &pb.Message{
+			Type: pb.MsgAppResp.Enum(), From: new(x.id), To: new(next.id), Term: new(next.replica.Status().Term),
+		}}
+		s.heal()
+		time.Sleep(5 * time.Second)
 		x.checkID()
 	})
 }
