@@ -233,9 +233,11 @@ func TestContextEndsAWait(t *testing.T) {
 		defer cancel()
 		_, err := c.Producer(ProducerOptions{}).Send(ctx, &Message{Topic: "t"})
 		wantErr(t, err, context.DeadlineExceeded, ErrOutcomeUnknown)
-		_, err = c.Producer(ProducerOptions{}).Send(ctx, &Message{Topic: "t"})
-		wantErr(t, err, context.DeadlineExceeded)
-		notErr(t, err, ErrOutcomeUnknown)
+		for i := 0; i < 1000 && !t.Failed(); i++ { // a send that was submitted would race with the writer
+			_, err = c.Producer(ProducerOptions{}).Send(ctx, &Message{Topic: "t"})
+			wantErr(t, err, context.DeadlineExceeded)
+			notErr(t, err, ErrOutcomeUnknown)
+		}
 		// The late answer finds nobody and harms nobody.
 		p.stored(p.expect(protocol.OpSend, nil), 0)
 		wait := going(func() error { _, err := c.Stats(t.Context()); return err })

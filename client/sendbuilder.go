@@ -103,7 +103,12 @@ func (b *sendBuilder) seal(ctx context.Context, to int) {
 	}
 	putSendCount(c.frame.b, b.countAt, b.entries)
 	b.p.waitsFor(ctx, c)
-	err := b.p.number(ctx, c, b.countAt+countBytes, b.entries)
+	err := ctx.Err()
+	if err != nil {
+		err = fmt.Errorf("leasemq: %s: %w", protocol.OpSend, err)
+	} else {
+		err = b.p.number(ctx, c, b.countAt+countBytes, b.entries)
+	}
 	if err == nil {
 		c.awaited = len(b.parts) == 0 && to == len(b.out)
 		err = b.p.link.submit(c)
