@@ -83,15 +83,13 @@ func (s *server) next(t *testing.T) served {
 }
 
 // to returns a Dial that reaches another relay.
-func to(t *testing.T, leader *Relay) Dial {
-	var running sync.WaitGroup
-	t.Cleanup(running.Wait)
+func to(leader *Relay) Dial {
 	return func(_ context.Context, client netip.AddrPort, overTLS bool) (Conn, error) {
 		l := listen()
 		defer l.Close()
 		near := must(net.Dial("tcp", l.Addr().String()))
 		far := must(l.Accept())
-		running.Go(func() { leader.Relayed(far.(*net.TCPConn), client, overTLS) })
+		leader.running.Go(func() { leader.Relayed(far.(*net.TCPConn), client, overTLS) })
 		return near.(*net.TCPConn), nil
 	}
 }
@@ -107,7 +105,7 @@ func wantClosed(t *testing.T, c net.Conn) {
 func twoNodes(t *testing.T) (*Relay, *server) {
 	leader, follower, s := start(t, Options{Wait: patience}), start(t, Options{Wait: patience}), newServer()
 	leader.SetLocal(s)
-	follower.SetRemote(to(t, leader))
+	follower.SetRemote(to(leader))
 	return follower, s
 }
 
@@ -188,7 +186,7 @@ func TestWithoutALeaderAConnectionIsClosed(t *testing.T) {
 
 func TestAConnectionIsNeverRelayedTwice(t *testing.T) {
 	first, second := start(t, Options{Wait: patience}), start(t, Options{Wait: 50 * time.Millisecond})
-	first.SetRemote(to(t, second))
+	first.SetRemote(to(second))
 	second.SetRemote(func(context.Context, netip.AddrPort, bool) (Conn, error) {
 		t.Error("the second node has dialed a third")
 		return nil, errors.New("no answer")
@@ -199,7 +197,7 @@ func TestAConnectionIsNeverRelayedTwice(t *testing.T) {
 func TestTheConnectionLimit(t *testing.T) {
 	leader, follower, s := start(t, Options{Wait: patience}), start(t, Options{Wait: patience, MaxConnections: 1}), newServer()
 	leader.SetLocal(s)
-	follower.SetRemote(to(t, leader))
+	follower.SetRemote(to(leader))
 	connect(t, follower.opts.Plain)
 	s.next(t)
 	wantClosed(t, connect(t, follower.opts.Plain))
