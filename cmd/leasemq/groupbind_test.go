@@ -62,8 +62,8 @@ func TestResetBindsAGroup(t *testing.T) {
 	b := startBroker(t, t.TempDir(), "")
 	commandLine(t, b, "topic create jobs --queues 1")
 	commandLine(t, b, "send --topic jobs old")
-	between := time.Now().Truncate(time.Millisecond).Add(time.Millisecond)
-	time.Sleep(time.Until(between.Add(5 * time.Millisecond))) // messages have times in whole milliseconds
+	commandLine(t, b, "group create marker --from latest")
+	between := startOfGroup(t, b, "marker")
 	commandLine(t, b, "send --topic jobs new")
 	c := dial(t, b)
 	for group, x := range map[string]struct{ to, want string }{

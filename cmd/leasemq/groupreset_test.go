@@ -4,7 +4,21 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/leasemq/leasemq/bench"
 )
+
+// startOfGroup returns the start time of a group that was created with --from latest. That time separates the messages
+// before the creation from those after it. The test's own clock cannot do that: the broker's stamps have whole
+// milliseconds and may be slightly ahead.
+func startOfGroup(t *testing.T, b *bench.Child, group string) time.Time {
+	t.Helper()
+	rules, err := dial(t, b).GroupRules(within(t), group)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return time.UnixMilli(int64(rules.From))
+}
 
 // A group that begins with what is new, is put back to a time and to an offset, and gets other tags.
 func TestGroupsAreMoved(t *testing.T) {
@@ -12,7 +26,7 @@ func TestGroupsAreMoved(t *testing.T) {
 	at(t, b, "", "topic", "create", "jobs", "--queues", "1")
 	at(t, b, "", "send", "--topic", "jobs", "--tag", "a", "old")
 	at(t, b, "", "group", "create", "new", "--from", "latest")
-	begin := time.Now()
+	begin := startOfGroup(t, b, "new")
 	at(t, b, "", "send", "--topic", "jobs", "--tag", "a", "one")
 	at(t, b, "", "send", "--topic", "jobs", "--tag", "b", "two")
 	pop := func(args ...string) string {
