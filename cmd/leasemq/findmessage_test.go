@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -65,9 +66,12 @@ func TestGroupPause(t *testing.T) {
 		t.Errorf("a pause of no length: exit code %d, %s", r.code, r.stderr)
 	}
 	at(t, b, "", "group", "pause", "g", "--for", "1h")
-	if text := at(t, b, "", "group", "show", "g").stdout; !strings.Contains(text, "pause") || !strings.Contains(text, "59m59") {
-		t.Errorf("a paused group is shown as\n%s", text)
-	}
+	eventually(t, patience, "the pause counts down", func() error {
+		if text := at(t, b, "", "group", "show", "g").stdout; !regexp.MustCompile(`pause.* 59m`).MatchString(text) {
+			return fmt.Errorf("a paused group is shown as\n%s", text)
+		}
+		return nil
+	})
 	r := at(t, b, "", "pop", "--topic", "jobs", "--group", "g")
 	if r.stdout != "" || !strings.Contains(r.stderr, "group g is paused until 2") || !strings.Contains(r.stderr, "1 is ready") {
 		t.Errorf("a paused group got %q and was told %q", r.stdout, r.stderr)

@@ -82,11 +82,16 @@ func TestFailedAcceptDoesNotEndTheBroker(t *testing.T) {
 	if got := at(t, b, "", "pop", "--topic", "t", "--group", "g").stdout; got != "x\n" {
 		t.Errorf("got %q", got)
 	}
-	stats := object(t, at(t, b, "", "stats", "-o", "json").stdout)
-	if failed, _ := stats["accepts_failed"].(float64); failed < 3 { // each thread of the broker fails three times
-		t.Errorf("%v failed accepts are counted", stats["accepts_failed"])
-	}
-	if log := b.LastLines(); !strings.Contains(log, "too many open files in system") {
-		t.Errorf("the log does not name the failure:\n%s", log)
-	}
+	// strace counts the calls of each thread, and lets its first one succeed. So it depends on the scheduler how many
+	// connections it takes until three accepts have failed. Each command makes one.
+	eventually(t, patience, "three failed accepts are counted and logged", func() error {
+		stats := object(t, at(t, b, "", "stats", "-o", "json").stdout)
+		if failed, _ := stats["accepts_failed"].(float64); failed < 3 {
+			return fmt.Errorf("%v failed accepts are counted", stats["accepts_failed"])
+		}
+		if log := b.LastLines(); !strings.Contains(log, "too many open files in system") {
+			return fmt.Errorf("the log does not name the failure:\n%s", log)
+		}
+		return nil
+	})
 }
