@@ -139,7 +139,13 @@ func (o *outage) phases(ctx context.Context) error {
 			}
 		})
 	}
-	during := o.phase(ctx, o.lanes[1], func() error { return o.until(ctx, o.scaled(o.outage), func() bool { return false }) })
+	during := o.phase(ctx, o.lanes[1], func() error {
+		// The outage counts from the first failed attempt, because the workers may need longer to start than it lasts.
+		if err := o.until(ctx, startPatience, func() bool { return o.attempts.Load() > 0 }); err != nil {
+			return err
+		}
+		return o.until(ctx, o.scaled(o.outage), func() bool { return false })
+	})
 	if during.err != nil {
 		return during.err
 	}
