@@ -33,7 +33,7 @@ func TestAddrFromEnvironment(t *testing.T) {
 	if r := leasemq(t, nil, "topic", "list"); !strings.Contains(r.stdout, "here") {
 		t.Errorf("exit code %d, %s%s", r.code, r.stdout, r.stderr)
 	}
-	t.Setenv(addrEnv, freeAddr(t))
+	t.Setenv(addrEnv, reservedAddr(t))
 	at(t, b, "", "topic", "list") // the flag counts more
 	t.Setenv(addrEnv, "a/b")
 	if r := leasemq(t, nil, "topic", "list"); r.code != exitUsage || !strings.Contains(r.stderr, addrEnv+"=a/b") {

@@ -9,7 +9,7 @@ import (
 
 func TestAddrTakesAList(t *testing.T) {
 	b := startBroker(t, t.TempDir(), "")
-	list := freeAddr(t) + "," + b.Addr
+	list := reservedAddr(t) + "," + b.Addr
 	if r := leasemq(t, nil, "cluster", "list", "--addr", list, "-o", "json"); r.code != 0 || r.stdout != "[]\n" {
 		t.Errorf("exit code %d, %s%s", r.code, r.stdout, r.stderr)
 	}
@@ -17,7 +17,7 @@ func TestAddrTakesAList(t *testing.T) {
 	if r := leasemq(t, nil, "cluster", "list"); r.code != 0 || !strings.Contains(r.stderr, "is a single broker") {
 		t.Errorf("exit code %d, %s%s", r.code, r.stdout, r.stderr)
 	}
-	fails(t, exitError, "no node at", "stats", "--addr", freeAddr(t)+","+freeAddr(t), "--timeout", "300ms")
+	fails(t, exitError, "no node at", "stats", "--addr", reservedAddr(t)+","+reservedAddr(t), "--timeout", "300ms")
 	fails(t, exitUsage, "an address like", "stats", "--addr", b.Addr+",")
 	fails(t, exitUsage, "an address like", "broker", "--addr", list, "--data", t.TempDir())
 }

@@ -33,7 +33,7 @@ func TestCompletion(t *testing.T) {
 			t.Errorf("leasemq %s is completed with %q, not %q", args, got, want)
 		}
 	}
-	t.Setenv(addrEnv, freeAddr(t))
+	t.Setenv(addrEnv, reservedAddr(t))
 	if r := withoutWaiting(t, "__complete", "pop", "--topic", ""); r.code != exitOK || strings.Contains(r.stderr, "refused") {
 		t.Errorf("without a broker: exit code %d, %s%s", r.code, r.stdout, r.stderr)
 	}

@@ -56,8 +56,8 @@ func TestExitCodes(t *testing.T) {
 }
 
 func TestNoBroker(t *testing.T) {
-	addr := freeAddr(t)
-	r := leasemq(t, nil, "topic", "list", "--addr", addr, "--timeout", "50ms")
+	addr := reservedAddr(t)
+	r := withoutWaiting(t, "topic", "list", "--addr", addr, "--timeout", "4050ms") // ends between two dials
 	if r.code != exitError || !strings.Contains(r.stderr, "refused") || !strings.Contains(r.stderr, "leasemq broker --listen "+addr+"\n") {
 		t.Errorf("exit code %d, %s", r.code, r.stderr)
 	}
@@ -85,13 +85,15 @@ func TestNoBrokerButAnother(t *testing.T) {
 
 // Whoever does not answer may be a broker that hangs.
 func TestBrokerThatDoesNotAnswer(t *testing.T) {
+	t.Parallel() // it mostly waits
+
 	l, err := net.Listen("tcp", "127.0.0.1:0") // nobody accepts
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	r := leasemq(t, nil, "topic", "list", "--timeout", "50ms", "--addr", l.Addr().String())
-	if r.code != exitError || !strings.Contains(r.stderr, "has not answered within 50ms") || !strings.Contains(r.stderr, "a broker that hangs") {
+	r := leasemq(t, nil, "topic", "list", "--timeout", "3s", "--addr", l.Addr().String())
+	if r.code != exitError || !strings.Contains(r.stderr, "has not answered within 3s") || !strings.Contains(r.stderr, "a broker that hangs") {
 		t.Errorf("exit code %d, %s", r.code, r.stderr)
 	}
 }

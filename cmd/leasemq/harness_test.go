@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"io"
 	"os"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -34,6 +35,9 @@ func TestMain(m *testing.M) {
 // startBroker starts a broker process that is gone when the test ends.
 func startBroker(t *testing.T, dir, listen string, args ...string) *bench.Child {
 	t.Helper()
+	if listen == "" && runtime.GOOS == "linux" {
+		listen = reservedAddr(t) // the port must stay free while the broker is down
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	// The io mode is given since a probe of the disk for each test would only take time.

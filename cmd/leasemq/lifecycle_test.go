@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -237,15 +236,4 @@ func TestEndOfTheNetworkIsNoFailureOfTheStore(t *testing.T) {
 	if exitCode(err) != exitError || !errors.Is(err, netserver.ErrEnded) || !closed {
 		t.Errorf("serve returned %v; the store was closed: %t", err, closed)
 	}
-}
-
-// freeAddr is an address of the loopback interface at which nobody listens.
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
 }

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"net"
 	"net/http"
 	"net/url"
 	"os"
@@ -47,12 +46,7 @@ func TestPrometheusScrapes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	free, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr := free.Addr().String()
-	free.Close()
+	addr := reservedAddr(t)
 	ctx, stop := context.WithCancel(t.Context())
 	c := exec.CommandContext(ctx, program, "--config.file="+work+"/prometheus.yml", "--storage.tsdb.path="+work+"/data", "--web.listen-address="+addr)
 	out, err := os.Create(work + "/log")
