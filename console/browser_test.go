@@ -228,6 +228,23 @@ func TestResetOfAGroup(t *testing.T) {
 	b.shows("no new message is ready")
 }
 
+// The browser reports the closing of a dialog later, so a fast broker can let the next question open first.
+func TestQuestionOutlastsTheClosingOfThePreviousOne(t *testing.T) {
+	b := openTab(t, startWork(t).url)
+	b.do(`void import("./ask.js").then(({ confirmed }) => {
+		dialog.addEventListener("close", () => { window.reported = true; });
+		confirmed("First?", "Yes");
+		dialog.close();
+		confirmed("Second?", "Yes").then((answer) => { window.answer = String(answer); });
+	})`)
+	b.until("window.reported")
+	b.press("dialog", "Yes")
+	b.until("window.answer")
+	if got := eval[string](b, "window.answer"); got != "true" {
+		t.Errorf("the answer is %s, want true", got)
+	}
+}
+
 // A message that was cancelled does not wait, and its page says who did it.
 func TestCancelledMessage(t *testing.T) {
 	w := startWork(t)

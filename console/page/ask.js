@@ -60,7 +60,8 @@ export function asked(question, button, { danger, field, value } = {}) {
         el("button", { type: "button", autofocus: !input, onclick: () => dialog.close() }, "Back"),
         el("button", { class: danger ? "danger" : "main" }, button)));
     dialog.replaceChildren(form);
-    dialog.onclose = () => resolve(undefined); // after an answer this does nothing
+    // The close event of the previous question can arrive after this one has opened. After an answer this does nothing.
+    dialog.onclose = () => { if (!dialog.open) resolve(undefined); };
     dialog.showModal();
   });
 }

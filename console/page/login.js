@@ -43,7 +43,7 @@ export function askLogin() {
     }
     button.disabled = false;
   });
-  dialog.onclose = () => form.remove();
+  dialog.onclose = () => { if (!dialog.open) form.remove(); }; // the event may belong to the previous question
   dialog.replaceChildren(form);
   if (!dialog.open) dialog.showModal();
 }
