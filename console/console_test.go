@@ -153,6 +153,20 @@ func startWork(t *testing.T) *work {
 	return w
 }
 
+// awaitDeadCopies waits until the broker has copied the dead letters to their topic, which it does in the background.
+func (w *work) awaitDeadCopies() {
+	w.t.Helper()
+	for end := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
+		rows := w.rows("topics", url.Values{"q": {protocol.DeadLetterPrefix}})
+		if len(rows) == 1 && rows[0]["stored"] == strconv.Itoa(len(w.failed)) {
+			return
+		}
+		if time.Now().After(end) {
+			w.t.Fatalf("the dead letters are not copied: %v", rows)
+		}
+	}
+}
+
 // ask asks the console a question and reads the answer into answer.
 func (w *work) ask(path string, q url.Values, answer any) {
 	w.t.Helper()
@@ -301,8 +315,9 @@ func TestStoryOfAMessage(t *testing.T) {
 
 func TestTopicsAndTheirMessages(t *testing.T) {
 	w := startWork(t)
-	topics := w.rows("topics", nil)
-	if len(topics) != 1 || topics[0]["topic"] != "payments" || topics[0]["stored"] != "5" {
+	w.awaitDeadCopies()
+	topics := w.rows("topics", url.Values{"sort": {"stored"}, "down": {"1"}})
+	if len(topics) != 2 || topics[0]["topic"] != "payments" || topics[0]["stored"] != "5" {
 		t.Errorf("%v", topics)
 	}
 	stored := w.rows("stored", url.Values{"topic": {"payments"}})

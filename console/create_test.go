@@ -75,6 +75,7 @@ func TestTopicGroupAndMessageAreCreatedInTheBrowser(t *testing.T) {
 
 func TestRefusedFormsChangeNothing(t *testing.T) {
 	w := startWork(t)
+	w.awaitDeadCopies()
 	before := w.engine.Stats()
 	for _, x := range []struct {
 		path, form string
