@@ -148,8 +148,10 @@ func isOrder(all, some []string) bool {
 // show goes to a page and waits until it is there.
 func (b *tab) show(address string) {
 	b.t.Helper()
-	b.do(`document.getElementById("refresh").value = "0"; document.getElementById("title").replaceChildren()`)
-	b.do(fmt.Sprintf(`if (location.hash === %q) dispatchEvent(new Event("renew")); else location.hash = %[1]q`, "#/"+address))
+	// This is one task of the browser, so that a refresh of the previous page cannot fill the title again.
+	b.do(fmt.Sprintf(`document.getElementById("refresh").value = "0"; document.getElementById("title").replaceChildren();
+		if (location.hash === %q) dispatchEvent(new Event("renew"));
+		else { history.pushState(null, "", %[1]q); dispatchEvent(new Event("hashchange")); }`, "#/"+address))
 	b.until(`document.getElementById("title").textContent`)
 	if notice := eval[string](b, `document.getElementById("notice").textContent`); notice != "" {
 		b.t.Errorf("%s: %s", address, strings.TrimSpace(notice))

@@ -123,7 +123,8 @@ func TestNamesWithSpecialCharactersInLinks(t *testing.T) {
 	b.do(`document.querySelector("td a").click()`)
 	b.shows("Leases: v1.2_x-y holds 1 message")
 	b.shows(batch.Deliveries[0].ID.String())
-	b.do("location.reload()") // the address says all
+	b.do("window.old = true; location.reload()") // the address says all
+	b.until("!window.old")
 	b.shows(batch.Deliveries[0].ID.String())
 	b.until(`document.title !== "run" && !document.querySelector("main img")`)
 
