@@ -4,7 +4,9 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"runtime"
 	"testing"
+	"time"
 
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
@@ -101,6 +103,10 @@ func TestMeasuresOfGroups(t *testing.T) {
 	}
 	if err := s.Fail(within(t), held[2], "no"); err != nil {
 		t.Fatal(err)
+	}
+	// Ages are whole milliseconds, and a fast machine gets here in less than one.
+	for end := time.Now().Add(patience); e.OldestLeases()["pay"] == 0 && time.Now().Before(end); {
+		runtime.Gosched()
 	}
 	got := scrape(t, url+"/metrics/groups?group=.*")
 	for name, want := range map[string]float64{
