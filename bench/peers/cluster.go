@@ -63,9 +63,7 @@ func freeAddrs(n int) (addrs []string, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if !slices.Contains(addrs, addr) {
-			addrs = append(addrs, addr)
-		}
+		addrs = append(addrs, addr)
 	}
 	return addrs, nil
 }

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -115,14 +116,21 @@ func processorTimeOfAll(pids []int) (sum time.Duration, err error) {
 	return sum, nil
 }
 
-// freeAddr is an address of the loopback interface at which nobody listens now.
+// Servers get ports below those that the system assigns, so that no other socket takes one before its server listens.
+const firstPort, portCount = 20_000, 12_000
+
+var portsTried atomic.Int64
+
+// freeAddr returns an unused address of the loopback interface. Each call returns a different one.
 func freeAddr() (addr string, port int, err error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", 0, err
+	for range 100 {
+		port = firstPort + (os.Getpid()*100+int(portsTried.Add(1)))%portCount // other processes begin elsewhere
+		var l net.Listener
+		if l, err = net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
+			return l.Addr().String(), port, l.Close()
+		}
 	}
-	defer l.Close()
-	return l.Addr().String(), l.Addr().(*net.TCPAddr).Port, nil
+	return "", 0, fmt.Errorf("no free port: %w", err)
 }
 
 // installed says how a program is got that is not on the PATH.
