@@ -101,7 +101,7 @@ func sendSingly(ctx context.Context, b *run) (figures, error) {
 	bodies := b.bodies(1)
 	send := func(d time.Duration) (time.Duration, error) {
 		began := time.Now()
-		more := until(began.Add(d))
+		more := onceThenUntil(began.Add(d))
 		err := together(make([]struct{}, b.w.callers), func(i int, _ struct{}) error {
 			for ; more(); i++ {
 				if err := client.send(ctx, bodies[i%len(bodies)]); err != nil {

@@ -183,6 +183,12 @@ func upTo(n int64) func() bool {
 
 func until(end time.Time) func() bool { return func() bool { return time.Now().Before(end) } }
 
+// onceThenUntil is like until, but its first call returns true, so that a short run on a busy machine does some work.
+func onceThenUntil(end time.Time) func() bool {
+	var called atomic.Bool
+	return func() bool { return !called.Load() && !called.Swap(true) || time.Now().Before(end) }
+}
+
 func perSecond(n int64, took time.Duration) float64 { return float64(n) / max(took.Seconds(), 1e-9) }
 
 // warmStretch is how many messages are sent in warming up before all of them have to be taken.
@@ -308,7 +314,7 @@ func (b *run) fill(ctx context.Context, n int64, atMost time.Duration) (sent int
 		return 0, err
 	}
 	defer closeAll(producers)
-	enough, late := upTo(n), until(time.Now().Add(atMost))
+	enough, late := upTo(n), onceThenUntil(time.Now().Add(atMost))
 	if sent, _, err = b.send(ctx, producers, func() bool { return late() && enough() }); err != nil {
 		return 0, err
 	}
