@@ -349,7 +349,7 @@ func (h *handover) heldAt(w *WorkerChild, at time.Time) map[string]bool {
 		switch {
 		case e.Event == EventStart && e.At.Before(at):
 			jobs[e.Job] = true
-		case e.Event == EventDone:
+		case e.Event == EventDone, e.Event == EventCancelled && e.At.Before(at):
 			delete(jobs, e.Job)
 		}
 	}
