@@ -52,6 +52,17 @@ func TestFiguresThatGrowAreBroken(t *testing.T) {
 	}
 }
 
+func TestPeriodsWithoutASampleExtendToTheNearestOne(t *testing.T) {
+	s := &figureSeries{}
+	for second := uint64(12); second <= 50; second++ {
+		s.add(time.Duration(second)*time.Second, map[string]uint64{"unique_keys": 1000 * second})
+	}
+	all, err := s.judge(time.Minute)
+	if err != nil || all[0].First != 12_000 || all[0].Last != 50_000 || !all[0].Broken() {
+		t.Fatalf("%+v, %v", all, err)
+	}
+}
+
 func TestRunWithoutFiguresIsNoVerdict(t *testing.T) {
 	if all, err := new(figureSeries).judge(time.Minute); err == nil {
 		t.Fatalf("%+v", all)

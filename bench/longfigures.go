@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 )
@@ -87,14 +88,22 @@ func (s *figureSeries) mean(name string, from, to time.Duration) (mean float64, 
 	return mean / float64(max(n, 1)), n > 0
 }
 
-// judge compares the second half of the first sixth of the time with the last twelfth.
+// judge compares the second half of the first sixth of the time with the last twelfth. In a short run, a slow
+// restart or a pause can leave either period without a sample. That period then extends to the nearest sample.
 func (s *figureSeries) judge(d time.Duration) (all []FigureVerdict, err error) {
+	earlyEnd, lateStart := d/6, d-d/12
+	if i := slices.IndexFunc(s.at, func(at time.Duration) bool { return at > d/12 }); i >= 0 && s.at[i] <= d/2 {
+		earlyEnd = max(earlyEnd, s.at[i])
+	}
+	if n := len(s.at); n > 0 && s.at[n-1] > d/2 {
+		lateStart = min(lateStart, s.at[n-1]-1)
+	}
 	s.rate("messages_copied_forward", "copies_per_s")
 	for _, f := range longFigures {
 		v := FigureVerdict{Name: f.name}
 		var early, late bool
-		v.First, early = s.mean(f.name, d/12, d/6)
-		v.Last, late = s.mean(f.name, d-d/12, d+startPatience)
+		v.First, early = s.mean(f.name, d/12, earlyEnd)
+		v.Last, late = s.mean(f.name, lateStart, d+startPatience)
 		if !early || !late {
 			continue // not a figure of this broker, or of this system
 		}
