@@ -77,6 +77,9 @@ func (p *popSlot) sent(r *protocol.PopRequest, lost bool) {
 
 // ended notes how r ended after it went out. status is OK if there was no answer.
 func (p *popSlot) ended(r *protocol.PopRequest, status protocol.Status, err error) {
+	if isRefusedUnread(status) {
+		return // the broker still expects the number of r
+	}
 	doubt := isInDoubt(status)
 	if p.lost && (doubt || status == protocol.Draining) {
 		return // the next pop takes the number of r, because only that number releases the lost answer
@@ -87,6 +90,11 @@ func (p *popSlot) ended(r *protocol.PopRequest, status protocol.Status, err erro
 // isInDoubt reports whether status comes from a failing broker, which may have stored a grant that it could not answer.
 func isInDoubt(status protocol.Status) bool {
 	return status == protocol.StoreFailed || status == protocol.Internal
+}
+
+// isRefusedUnread reports whether the broker can answer a pop with status before it has read the pop id.
+func isRefusedUnread(status protocol.Status) bool {
+	return status == protocol.NotAllowed || status == protocol.LoginRequired || status == protocol.Throttled
 }
 
 // unseen tells whether err says that the newest of the lost pops before r never reached the broker, and puts the number
@@ -171,7 +179,7 @@ func (p *pendingPop) repeatRelease(ctx context.Context) error {
 	switch {
 	case err == nil:
 		p.session.giveBack(x) // the answer to the first copy may still arrive, and release the same leases
-	case x.status == protocol.OK || x.status == protocol.Draining || isInDoubt(x.status):
+	case x.status == protocol.OK || x.status == protocol.Draining || isInDoubt(x.status) || isRefusedUnread(x.status):
 		return err
 	}
 	p.slot.previousLost = false
@@ -192,6 +200,7 @@ func (p *pendingPop) wait(ctx context.Context) (*Batch, error) {
 	b, err := p.receive(ctx, slot)
 	switch {
 	case before.unseen(err, &p.request):
+		*slot = before // if the corrected pop is not sent, the next pop has to correct the number
 		p.err = p.send(ctx)
 		b, err = p.receive(ctx, slot)
 	case slot.unknown(err):

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
@@ -580,5 +581,67 @@ func TestPeek(t *testing.T) {
 		wantErr(t, err, ErrInvalid)
 		_, err = c.Peek(t.Context(), "t", -1, 0, 1)
 		wantErr(t, err, ErrInvalid)
+	})
+}
+
+// The broker checks rights before it reads the pop id, so it still expects the number of the refused pop.
+func TestPopThatIsNotAllowedKeepsItsNumber(t *testing.T) {
+	for lost := range uint64(3) { // pops without an answer before the refusal
+		bubble(t, func(t *testing.T, b *fakeBroker) {
+			c, p := b.client(Options{})
+			pop := oneSlot(t, p.session(c))
+			for range lost {
+				ctx, cancel := context.WithCancel(t.Context())
+				wait := pop(ctx)
+				p.expect(protocol.OpPop, nil)
+				cancel()
+				wantErr(t, wait(), context.Canceled)
+			}
+			for range 2 {
+				var m protocol.PopRequest
+				wait := pop(t.Context())
+				r := p.expect(protocol.OpPop, &m)
+				if want := min(lost+1, 2); m.Sequence != want || m.PreviousLost != (lost > 0) {
+					t.Errorf("after %d lost pops: got %+v, want sequence %d", lost, m, want)
+				}
+				p.refuse(r, protocol.NotAllowed, "")
+				wantErr(t, wait(), ErrNotAllowed)
+			}
+		})
+	}
+}
+
+// The context ends after the broker has named the number that it expects, and before the client has sent that number.
+func TestPopNumberIsCorrectedAfterAnInterruptedCorrection(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		c, p := b.client(Options{})
+		s := p.session(c)
+		pop := oneSlot(t, s)
+		ctx, cancel := context.WithCancel(t.Context())
+		wait := pop(ctx)
+		p.expect(protocol.OpPop, nil) // as if it never reached the broker
+		cancel()
+		wantErr(t, wait(), context.Canceled)
+
+		var pending pendingPop
+		ctx, cancel = context.WithCancel(t.Context())
+		pending.begin(ctx, s, PopOptions{Topic: "t"})
+		p.answer(p.expect(protocol.OpPop, nil), protocol.Invalid, &protocol.ErrorBody{Detail: 1})
+		synctest.Wait()
+		cancel()
+		_, err := pending.wait(ctx)
+		wantErr(t, err, context.Canceled)
+
+		wait = pop(t.Context())
+		for {
+			var m protocol.PopRequest
+			r := p.expect(protocol.OpPop, &m)
+			if m.Sequence == 1 {
+				p.answer(r, protocol.Empty, &protocol.PopAnswer{})
+				break
+			}
+			p.answer(r, protocol.Invalid, &protocol.ErrorBody{Detail: 1})
+		}
+		ok(t, wait())
 	})
 }
