@@ -8,7 +8,9 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 )
@@ -18,6 +20,7 @@ import (
 //
 // The guard reads lines from a pipe. "+N" adds process group N, "-N" removes it, and the end of the pipe kills the rest.
 // A child is added only after it has started, so every child also has guardEnv, by which the guard finds it on Linux.
+// The line "0" turns that search off at a graceful shutdown, when every child has been added.
 type guard struct {
 	cmd    *exec.Cmd
 	input  io.WriteCloser
@@ -28,6 +31,8 @@ type guard struct {
 func startGuard(command []string, logger *slog.Logger) (*guard, error) {
 	g := &guard{cmd: exec.Command(command[0], command[1:]...), logger: logger}
 	g.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // signals to this process's group must not reach it
+	// The guard of an outer "leasemq work" must not kill this one before it has killed its own groups.
+	g.cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, workEnvPrefix) })
 	var err error
 	if g.input, err = g.cmd.StdinPipe(); err == nil {
 		err = g.cmd.Start()
@@ -53,6 +58,7 @@ func (g *guard) send(n int) {
 }
 
 func (g *guard) close() {
+	io.WriteString(g.input, "0\n")
 	g.input.Close()
 	g.cmd.Wait()
 }
@@ -60,9 +66,10 @@ func (g *guard) close() {
 // RunGuard is the main function of the guard process. It returns when input has ended and the groups are killed.
 func RunGuard(input io.Reader) {
 	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
-	groups := map[int]bool{}
+	groups, graceful := map[int]bool{}, false
 	for lines := bufio.NewScanner(input); lines.Scan(); {
 		n, _ := strconv.Atoi(lines.Text())
+		graceful = lines.Text() == "0"
 		if n > 1 { // kill(2) takes 0 and -1 to mean many groups
 			groups[n] = true
 		} else {
@@ -71,6 +78,9 @@ func RunGuard(input io.Reader) {
 	}
 	for group := range groups {
 		syscall.Kill(-group, syscall.SIGKILL)
+	}
+	if graceful {
+		return
 	}
 	for _, group := range groupsWithEnv(guardEnv(os.Getpid())) {
 		syscall.Kill(-group, syscall.SIGKILL)

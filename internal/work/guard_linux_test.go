@@ -3,8 +3,10 @@ package work
 import (
 	"bufio"
 	"io"
+	"log/slog"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -43,5 +45,45 @@ func TestGuardKillsAGroupThatWasNeverAdded(t *testing.T) {
 	}
 	if !echoes(otherInput, others) {
 		t.Error("the child of another worker was killed")
+	}
+}
+
+// recordingGuard starts and closes a guard that runs a shell command, and returns what the command has printed.
+func recordingGuard(t *testing.T, command string) string {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "output")
+	g, err := startGuard([]string{"sh", "-c", command + ` >"$0"`, file}, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	g.close()
+	output, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(output)
+}
+
+// If a job runs "leasemq work", the outer guard must not kill the inner one, which has its own groups to kill.
+func TestGuardDoesNotInheritTheMarkOfAnOuterGuard(t *testing.T) {
+	name, value, _ := strings.Cut(guardEnv(os.Getpid()), "=")
+	t.Setenv(name, value)
+	if strings.Contains(recordingGuard(t, "env"), name+"=") {
+		t.Errorf("the guard has %s in its environment", name)
+	}
+}
+
+func TestProcessThatLeftItsGroupSurvivesGracefulShutdown(t *testing.T) {
+	cmd := exec.Command("cat")
+	cmd.Env = append(os.Environ(), guardEnv(os.Getpid()))
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	input, _ := cmd.StdinPipe()
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	RunGuard(strings.NewReader(recordingGuard(t, "cat")))
+	input.Close()
+	if err := cmd.Wait(); err != nil {
+		t.Errorf("the process did not survive: %v", err)
 	}
 }
