@@ -315,6 +315,44 @@ func TestLostLeaseDoesNotComeBackToBusyKey(t *testing.T) {
 	}
 }
 
+// The state knows the key of a blocked message, so the leader must not record that key, and with it a start, again.
+func TestRestoredLeaseCountsOnceAgainstKeyRate(t *testing.T) {
+	// Each returns the consumer's session afterwards.
+	for name, comeBack := range map[string]func(c *conn, s uint64, receipt []byte) uint64{
+		"rejection": func(c *conn, s uint64, receipt []byte) uint64 { // the dead letter leaves its key at once
+			c.change(s, protocol.ChangeEntry{Receipt: receipt, Ordinal: 1, Cause: protocol.CauseReject})
+			return s
+		},
+		"reclaim": func(c *conn, s uint64, receipt []byte) uint64 {
+			var a protocol.RegisterAnswer
+			c.ok(protocol.OpRegister, 0, &protocol.RegisterRequest{
+				Group: "g", ConsumerID: "a", Nonce: [16]byte{0xff}, Previous: s, Receipts: [][]byte{receipt},
+			}, &a)
+			return a.Session
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, nil)
+			c, s := r.keyed(protocol.GroupRules{MaxKeyRate: 2})
+			c.sendKeys("a", "a", "a")
+			_, receipts := c.take(s, 10) // blocks a1 and a2
+			c.ack(s, receipts...)
+			r.advance(time.Second)
+			backup := r.e.Log().Appended()
+			_, receipts = c.take(s, 1)
+			c = r.restoreTo(backup)
+			r.advance(2 * time.Second) // earlier starts no longer count
+			s = comeBack(c, s, receipts[0])
+			r.advance(250 * time.Millisecond)
+			got, _ := c.take(s, 10)
+			r.want(got)
+			r.advance(500 * time.Millisecond)
+			got, _ = c.take(s, 10)
+			r.want(got, "a2")
+		})
+	}
+}
+
 func TestLateJobsUseNoRate(t *testing.T) {
 	r := newRig(t, nil)
 	c, s := r.keyed(protocol.GroupRules{MaxKeyRate: 1})
