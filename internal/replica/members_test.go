@@ -409,3 +409,53 @@ func TestDamagedLearnerOfASingleVoterStartsOver(t *testing.T) {
 		s.eventually("it has a new ID", time.Minute, func() bool { return x.replica.Identity().ID != id })
 	})
 }
+
+// abandonCopy leaves a learner that has stopped during its copy, and waits until the leader has deleted the entry that
+// added it.
+func (s *story) abandonCopy() *node {
+	s.fill(400)
+	x := s.others(s.first)[0]
+	x.wipe()
+	must(s.t, s.first.replica.Remove(s.ctx, x.name))
+	s.interruptCopy(x)
+	s.awaitDeletion()
+	return x
+}
+
+// interruptCopy starts a joining node, and kills it when it has begun to copy.
+func (s *story) interruptCopy(x *node) {
+	x.flush.Store(int64(100 * time.Millisecond))
+	x.start()
+	s.eventually("it copies", time.Minute, func() (copies bool) {
+		x.locked(func() { copies = x.leader != "" })
+		return copies
+	})
+	x.kill()
+}
+
+// awaitDeletion exceeds the hard limit, and waits until the leader has deleted all log that it had before.
+func (s *story) awaitDeletion() {
+	s.t.Helper()
+	e, _ := s.first.serving()
+	end := e.Log().Appended()
+	s.fill(600)
+	s.eventually("the leader has deleted old log", holdLogFor+time.Minute, func() bool { return e.Log().First() > end })
+}
+
+func TestLearnerThatReturnsLateKeepsItsNewCopy(t *testing.T) {
+	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
+	tell(t, small, func(t *testing.T, s *story) {
+		x := s.abandonCopy()
+		s.heal()
+		s.wantEqualNodes()
+		x.checkID()
+	})
+}
+
+func TestLogIsNotKeptForeverForASecondAbandonedCopy(t *testing.T) {
+	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
+	tell(t, small, func(t *testing.T, s *story) {
+		s.interruptCopy(s.abandonCopy())
+		s.awaitDeletion()
+	})
+}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/leasemq/leasemq/codec"
@@ -93,7 +94,8 @@ func (n *instance) keepsLogFor(id uint64, p *peerState, pr *tracker.Progress) bo
 	if pr.Match != p.match || pr.Match == n.entries.last.Index || p.advanced.IsZero() {
 		p.match, p.advanced = pr.Match, time.Now()
 	}
-	if pr.Match > 0 {
+	givenUp := time.Since(p.advanced) > holdLogFor && n.store.NeedsSpace()
+	if pr.Match > 0 || givenUp {
 		p.releaseCopy()
 	}
 	next, err := n.entries.get(min(pr.Next, n.entries.last.Index))
@@ -102,16 +104,17 @@ func (n *instance) keepsLogFor(id uint64, p *peerState, pr *tracker.Progress) bo
 	}
 	deleted := errors.Is(err, raft.ErrCompacted) || err == nil && next.Begin < n.entries.log.First()
 	if deleted && pr.Next <= n.entries.last.Index {
-		if p.reachable() {
+		switch {
+		case !p.reachable():
+		case pr.IsLearner && pr.Match == 0:
+			// The learner's copy may be newer than Next. It answers an append at index 0 with its commit index.
+			n.send(&pb.Message{Type: pb.MsgApp.Enum(), From: new(n.opens.ID), To: new(id), Term: new(n.lead.term)})
+		default:
 			p.sendNote(&note{Kind: noteStartOver, To: id, Term: n.lead.term})
 		}
 		return false
 	}
-	if time.Since(p.advanced) > holdLogFor && n.store.NeedsSpace() {
-		p.releaseCopy()
-		return false
-	}
-	return true
+	return !givenUp
 }
 
 func (p *peerState) releaseCopy() {
