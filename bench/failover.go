@@ -99,9 +99,9 @@ func (f *failOver) disturb(ctx context.Context) error {
 		if err := f.traffic(ctx, traffic); err != nil {
 			return err
 		}
-		leader, err := f.cluster.awaitWhole(ctx, f.watcher)
+		_, err := f.cluster.awaitWhole(ctx, f.watcher)
 		if err == nil {
-			err = f.replace(ctx, leader, random.IntN(left) < f.options.Freezes-f.freezes)
+			err = f.replace(ctx, random.IntN(left) < f.options.Freezes-f.freezes)
 		}
 		if err != nil {
 			return err
@@ -112,11 +112,17 @@ func (f *failOver) disturb(ctx context.Context) error {
 }
 
 // replace kills or freezes the leader, waits until clients work with its successor, and brings the node back.
-func (f *failOver) replace(ctx context.Context, leader int, freeze bool) (err error) {
-	f.broker = f.cluster.nodes[leader]
+func (f *failOver) replace(ctx context.Context, freeze bool) error {
+	// The epoch is read before the leader. If the lead moves after that, the fault may hit a follower, but the wait for
+	// a later epoch still ends.
 	if err := f.noteEpoch(ctx); err != nil {
 		return err
 	}
+	leader, err := f.cluster.awaitWhole(ctx, f.watcher)
+	if err != nil {
+		return err
+	}
+	f.broker = f.cluster.nodes[leader]
 	f.look(ctx)
 	node, epoch, fault := f.broker, f.epoch.Swap(0), "kill -9"
 	f.broker = f.cluster.nodes[(leader+1)%len(f.cluster.nodes)]
