@@ -114,12 +114,9 @@ func (c *conn) borrow(x *call) bool {
 }
 
 // exchange writes x on the borrowed connection and finishes it with its answer. If it cannot, it leaves x to the writer
-// and the reader. If ctx has already ended, it writes nothing, so that the caller can still withdraw x.
+// and the reader.
 func (c *conn) exchange(ctx context.Context, x *call) {
 	defer func() { c.loan.free <- struct{}{} }()
-	if ctx.Err() != nil {
-		return
-	}
 	if ctx.Done() != nil {
 		defer context.AfterFunc(ctx, c.loan.recall)()
 	}

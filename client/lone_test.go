@@ -83,8 +83,8 @@ func TestBorrowerSendsNothingIfItsContextHasEnded(t *testing.T) {
 		broker.quiet()
 		wantErr(t, err, context.Canceled)
 		notErr(t, err, ErrOutcomeUnknown)
-		if sendOne(t, p, broker, 8); borrowed() != 2 {
-			t.Errorf("%d sends borrowed the connection, want 2", borrowed())
+		if sendOne(t, p, broker, 8); borrowed() != 1 {
+			t.Errorf("%d sends borrowed the connection, want 1", borrowed())
 		}
 		nothingLeft(t, p)
 	})
