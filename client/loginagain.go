@@ -47,7 +47,8 @@ func (l *link) logInAgain(c *conn) {
 			l.endRefused(c)
 			return
 		}
-		if !loginRefused(err) {
+		// A GOODBYE may have the status of a refusal, but says nothing about the password that was tried.
+		if e, ok := errors.AsType[*StatusError](err); !loginRefused(err) || ok && e.Op == protocol.OpGoodbye {
 			c.fail(err)
 			return
 		}
