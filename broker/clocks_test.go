@@ -1,13 +1,13 @@
 package broker
 
 import (
-	"bytes"
 	"log/slog"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/logtest"
 	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -196,7 +196,7 @@ func TestPeopleSeeWallTime(t *testing.T) {
 func TestALargeJumpIsFollowedByCalm(t *testing.T) {
 	for _, how := range []string{"start", "sleep", "set"} {
 		t.Run(how, func(t *testing.T) {
-			var lines bytes.Buffer
+			var lines logtest.Buffer
 			r, m := machineRig(t, func(o *Options) {
 				o.SegmentBytes = 64 << 10
 				o.Logger = slog.New(slog.NewTextHandler(&lines, nil))

@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"bytes"
 	"fmt"
 	"log/slog"
 	"os"
@@ -10,13 +9,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/logtest"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // TestTopicsOfDeadLettersAtTheLimitOfTopics: a group for whose topic there is no room holds up no other group, the
 // operator is told, and its copies are made when there is room.
 func TestTopicsOfDeadLettersAtTheLimitOfTopics(t *testing.T) {
-	var log bytes.Buffer
+	var log logtest.Buffer
 	r := newRig(t, func(o *Options) {
 		o.Limits.Topics, o.Logger = 2, slog.New(slog.NewTextHandler(&log, nil))
 	})
@@ -52,7 +52,7 @@ func TestTopicsOfDeadLettersAtTheLimitOfTopics(t *testing.T) {
 // TestTheLimitOfDeadLetters: where there may be no more of them, what fails is given out again, and the operator is
 // told. A repeated REJECT is answered like the first one, whether there is room meanwhile or not.
 func TestTheLimitOfDeadLetters(t *testing.T) {
-	var log bytes.Buffer
+	var log logtest.Buffer
 	r := newRig(t, func(o *Options) {
 		o.Limits.DeadLetters, o.Logger = 1, slog.New(slog.NewTextHandler(&log, nil))
 	})
@@ -151,7 +151,7 @@ func TestRetriedDeadLettersWaitForTheirGroup(t *testing.T) {
 // TestDamagedAttemptsAreToldOnce: attempts that cannot be read any more are an error when their segment goes, and not
 // again with each that goes after it.
 func TestDamagedAttemptsAreToldOnce(t *testing.T) {
-	var log bytes.Buffer
+	var log logtest.Buffer
 	r := newRig(t, func(o *Options) {
 		o.SegmentBytes, o.RingBytes, o.Logger = 64<<10, 256<<10, slog.New(slog.NewTextHandler(&log, nil))
 	})

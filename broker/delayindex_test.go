@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -18,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/logtest"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -282,7 +282,7 @@ func (f *blindFile) ReadAt(b []byte, off int64) (int, error) {
 // the broker's own log is not flooded.
 func TestAnUnreadableIndexIsMendedFromTheLog(t *testing.T) {
 	disk, now := &blindFS{FS: mmaplog.OS}, &sharedClock{}
-	var lines bytes.Buffer
+	var lines logtest.Buffer
 	r := newRig(t, func(o *Options) {
 		o.FS, o.Clock, o.Verify = disk, now, false
 		o.Logger = slog.New(slog.NewTextHandler(&lines, &slog.HandlerOptions{Level: slog.LevelError}))

@@ -1,24 +1,23 @@
 package broker
 
 import (
-	"bytes"
 	"fmt"
 	"log/slog"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/logtest"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // logged are the lines of a rig that say something, since the last look.
-func logged(lines *bytes.Buffer, what string) (found []string) {
-	for line := range strings.Lines(lines.String()) {
+func logged(lines *logtest.Buffer, what string) (found []string) {
+	for line := range strings.Lines(lines.Take()) {
 		if strings.Contains(line, what) {
 			found = append(found, line)
 		}
 	}
-	lines.Reset()
 	return found
 }
 
@@ -26,7 +25,7 @@ func logged(lines *bytes.Buffer, what string) (found []string) {
 // want every line.
 func TestEndsOfSessionsAreLogged(t *testing.T) {
 	for _, level := range []slog.Level{slog.LevelInfo, slog.LevelDebug} {
-		var lines bytes.Buffer
+		var lines logtest.Buffer
 		r := newRig(t, func(o *Options) {
 			o.Logger = slog.New(slog.NewTextHandler(&lines, &slog.HandlerOptions{Level: level}))
 		})
@@ -54,7 +53,7 @@ func TestEndsOfSessionsAreLogged(t *testing.T) {
 
 // Who had queues of an assigned group held no lease: the line tells how many queues go to others.
 func TestEndOfASessionWithQueuesIsLogged(t *testing.T) {
-	var lines bytes.Buffer
+	var lines logtest.Buffer
 	r := newRig(t, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&lines, nil)) })
 	c := r.assigned(3, protocol.GroupRules{})
 	c.join(c.register("g", "worker-1").Session)
@@ -66,7 +65,7 @@ func TestEndOfASessionWithQueuesIsLogged(t *testing.T) {
 
 // Of many ends within ten seconds the first 20 are logged, and then the number of the others with their groups.
 func TestManyEndsOfSessionsTakeFewLines(t *testing.T) {
-	var lines bytes.Buffer
+	var lines logtest.Buffer
 	r := newRig(t, func(o *Options) {
 		o.Logger = slog.New(slog.NewTextHandler(&lines, &slog.HandlerOptions{Level: slog.LevelInfo}))
 	})

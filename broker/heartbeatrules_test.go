@@ -1,19 +1,19 @@
 package broker
 
 import (
-	"bytes"
 	"log/slog"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/logtest"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // TestHeartbeatsThatComeTooOften: they are answered and counted, and the log has one line for their session. A client
 // that repeats a heartbeat now and then is none of that kind.
 func TestHeartbeatsThatComeTooOften(t *testing.T) {
-	var lines bytes.Buffer
+	var lines logtest.Buffer
 	r := newRig(t, func(o *Options) {
 		o.Logger = slog.New(slog.NewTextHandler(&lines, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	})
@@ -31,7 +31,7 @@ func TestHeartbeatsThatComeTooOften(t *testing.T) {
 		beat(good, 0) // repeated over another connection
 		beat(hasty, 0)
 	}
-	if n := c.stat("heartbeats_too_early"); n != 20 || lines.Len() > 0 {
+	if n := c.stat("heartbeats_too_early"); n != 20 || lines.String() != "" {
 		t.Errorf("%d came too early: %s", n, lines.String())
 	}
 	for range 100 {
@@ -47,14 +47,14 @@ func TestHeartbeatsThatComeTooOften(t *testing.T) {
 
 // TestATightSessionTimeoutIsLoggedOnce: the broker takes it, and says once for each pair of values what it may lead to.
 func TestATightSessionTimeoutIsLoggedOnce(t *testing.T) {
-	var lines bytes.Buffer
+	var lines logtest.Buffer
 	r := newRig(t, func(o *Options) {
 		o.Logger = slog.New(slog.NewTextHandler(&lines, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	})
 	c := r.dial()
 	warned := func(op protocol.Opcode, rules protocol.GroupRules) int {
 		t.Helper()
-		lines.Reset()
+		lines.Take()
 		c.ok(op, 0, &protocol.GroupRequest{Name: "g", Rules: rules}, nil)
 		return strings.Count(lines.String(), "three heartbeat intervals")
 	}

@@ -1,12 +1,12 @@
 package broker
 
 import (
-	"bytes"
 	"log/slog"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/logtest"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/retention"
 )
@@ -14,7 +14,7 @@ import (
 // TestHeldLogIsWarnedOfSeldom: while groups are away that hold old messages, the log says so once of each, and then
 // seldom.
 func TestHeldLogIsWarnedOfSeldom(t *testing.T) {
-	var lines bytes.Buffer
+	var lines logtest.Buffer
 	r := newRig(t, func(o *Options) {
 		o.SegmentBytes = 64 << 10
 		o.Logger = slog.New(slog.NewTextHandler(&lines, nil))

@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"bytes"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -9,12 +8,13 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/logtest"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // limitedRig is a broker with limits, and what it logs.
-func limitedRig(t *testing.T, l Limits) (*rig, *bytes.Buffer) {
-	lines := new(bytes.Buffer)
+func limitedRig(t *testing.T, l Limits) (*rig, *logtest.Buffer) {
+	lines := new(logtest.Buffer)
 	return newRig(t, func(o *Options) {
 		o.Limits, o.Logger = l, slog.New(slog.NewTextHandler(lines, nil))
 	}), lines
@@ -45,7 +45,7 @@ func (c *conn) wantStored(what, topic string, m codec.Message) {
 }
 
 // wantSaid looks for words in the text of a refusal and in the log.
-func wantSaid(t *testing.T, lines *bytes.Buffer, refusal string, words ...string) {
+func wantSaid(t *testing.T, lines *logtest.Buffer, refusal string, words ...string) {
 	t.Helper()
 	for _, word := range words {
 		if !strings.Contains(refusal, word) {

@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"bytes"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/logtest"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -75,11 +75,11 @@ type scheduleRig struct {
 	*rig
 	s     *protocol.Schedule
 	began time.Time
-	log   *bytes.Buffer
+	log   *logtest.Buffer
 }
 
 func newScheduleRig(t *testing.T, change func(*Options)) *scheduleRig {
-	r := &scheduleRig{s: everySecond(t, "s", "jobs"), log: new(bytes.Buffer)}
+	r := &scheduleRig{s: everySecond(t, "s", "jobs"), log: new(logtest.Buffer)}
 	r.rig = newRig(t, func(o *Options) {
 		if o.Logger = slog.New(slog.NewTextHandler(r.log, nil)); change != nil {
 			change(o)
@@ -202,7 +202,7 @@ func TestScheduleFollowsAClockThatJumps(t *testing.T) {
 		t.Errorf("the problem stays: %s", x.Problem)
 	}
 
-	r.log.Reset()
+	r.log.Take()
 	r.jump(-time.Hour)
 	r.jump(time.Second)
 	c := r.dial()

@@ -1,13 +1,13 @@
 package broker
 
 import (
-	"bytes"
 	"log/slog"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/logtest"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -91,7 +91,7 @@ func longLeases(rules protocol.GroupRules) *protocol.GroupRequest {
 // A consumer that holds messages and gets nowhere is marked when the time of the rule is over, not before, and no
 // longer when it gets on, however the broker learns that.
 func TestStalledConsumerIsMarked(t *testing.T) {
-	var lines bytes.Buffer
+	var lines logtest.Buffer
 	r := newRig(t, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&lines, nil)) })
 	c := r.dial()
 	c.ok(protocol.OpCreateGroup, 0, longLeases(protocol.GroupRules{StalledMs: 120_000}), nil)
@@ -286,7 +286,7 @@ func TestStalledOnlyWhenItCouldSpeak(t *testing.T) {
 // The owner of queues has no leases: what his heartbeats say is that a handler hangs, and a commit says that he gets
 // on.
 func TestStalledOwnerOfQueues(t *testing.T) {
-	var lines bytes.Buffer
+	var lines logtest.Buffer
 	r := newRig(t, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&lines, nil)) })
 	c := r.assigned(1, protocol.GroupRules{StalledMs: 60_000, OnStalled: protocol.OnStalledRelease})
 	c.sendTo(0, "a", "b")

@@ -1,12 +1,12 @@
 package broker
 
 import (
-	"bytes"
 	"log/slog"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/logtest"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -36,7 +36,7 @@ func TestBoundGroupKeepsItsMessagesAfterBeingIdle(t *testing.T) {
 func TestMessagesDeletedUnreadAreCountedAndLogged(t *testing.T) {
 	for _, by := range []string{"retention", "the limits of the topic"} {
 		t.Run(by, func(t *testing.T) {
-			var log bytes.Buffer
+			var log logtest.Buffer
 			r := newRig(t, func(o *Options) {
 				o.SegmentBytes, o.Logger = 64<<10, slog.New(slog.NewTextHandler(&log, nil))
 				if by == "retention" {

@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"bytes"
 	"fmt"
 	"log/slog"
 	"os"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/logtest"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -91,7 +91,7 @@ func TestAFewUnreadMessagesOfAnAssignedGroupKeepLittleLog(t *testing.T) {
 func TestKeptLogIsBlamedOnTheLargestBacklog(t *testing.T) {
 	for _, assigned := range []bool{false, true} {
 		t.Run(fmt.Sprint("assigned ", assigned), func(t *testing.T) {
-			var log bytes.Buffer
+			var log logtest.Buffer
 			r := newRig(t, func(o *Options) {
 				o.SegmentBytes, o.Retention.Age, o.Logger = 64<<10, time.Second, slog.New(slog.NewTextHandler(&log, nil))
 			})

@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"bytes"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -10,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/logtest"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -308,7 +308,7 @@ func TestLimitsStay(t *testing.T) {
 
 // TestThrottledIsTold: each refusal is counted, and the log has one line until the user has kept within his limits.
 func TestThrottledIsTold(t *testing.T) {
-	var log bytes.Buffer
+	var log logtest.Buffer
 	r, root, shop := limited(t, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
 	root.limitUser("shop", protocol.UserLimit{Number: protocol.LimitRequests, Value: 1})
 	refused := 0

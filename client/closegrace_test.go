@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/logtest"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -93,7 +94,7 @@ func TestHeartbeatsGoFirstOverANewConnection(t *testing.T) {
 func TestCloseGraceWithABrokerOfBefore(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		b.hello.Features = protocol.FeatureInFlight
-		var log strings.Builder // the client's goroutines write into it while the test waits for them
+		var log logtest.Buffer
 		c, p := b.client(Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		p.graceful(c)
 		for range 3 {

@@ -16,6 +16,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/logtest"
 	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
@@ -26,7 +27,7 @@ type house struct {
 	t      *testing.T
 	engine *broker.Engine
 	server *brokertest.Server
-	lines  linesOf // of clients that log to it
+	lines  logtest.Buffer // of clients that log to it
 }
 
 func inHouse(t *testing.T, f func(t *testing.T, h *house)) {
@@ -281,7 +282,7 @@ func TestTwoConsumersOfOneID(t *testing.T) {
 // The log of a consumer that another process has replaced says so in one line, however many messages it had.
 func TestAReplacedConsumerLogsOneLine(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
-		var lines linesOf
+		var lines logtest.Buffer
 		older, err := h.dial("broker", client.Options{Logger: slog.New(slog.NewTextHandler(&lines, nil))})
 		if err != nil {
 			t.Fatal(err)

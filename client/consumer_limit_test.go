@@ -1,7 +1,6 @@
 package client_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"log/slog"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/logtest"
 )
 
 // A job that takes longer than its lease can last is a failure each time, is tried again after the group's back-off,
@@ -42,7 +42,7 @@ func TestJobThatOutlivesItsLease(t *testing.T) {
 					t.Fatal(err)
 				}
 				h.send(c, "jobs", 1)
-				var log bytes.Buffer
+				var log logtest.Buffer
 				x.o.Logger = slog.New(slog.NewTextHandler(&log, nil))
 				var last *client.Delivery
 				r := start(c, x.o, func(ctx context.Context, d *client.Delivery) error {
@@ -120,7 +120,7 @@ func TestDeafHandlerThatOutlivesItsLease(t *testing.T) {
 			t.Fatal(err)
 		}
 		h.send(c, "jobs", 1)
-		var log bytes.Buffer
+		var log logtest.Buffer
 		o := client.ConsumerOptions{Logger: slog.New(slog.NewTextHandler(&log, nil))}
 		r := start(c, o, func(context.Context, *client.Delivery) error {
 			time.Sleep(3 * time.Second)

@@ -1,7 +1,6 @@
 package client_test
 
 import (
-	"bytes"
 	"context"
 	"log/slog"
 	"slices"
@@ -12,12 +11,13 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/logtest"
 )
 
 // runKeyed has a consumer with 4 workers handle 8 copies of m, of which the earlier ones take longer. started runs
 // while the consumer waits for them. It returns the order in which they finished, and the consumer's warnings.
 func runKeyed(t *testing.T, c *client.Client, o client.ConsumerOptions, m client.Message, started func()) ([]int, string) {
-	var log bytes.Buffer
+	var log logtest.Buffer
 	var mu sync.Mutex
 	var finished []int
 	var run sync.WaitGroup

@@ -1,7 +1,6 @@
 package client_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"log/slog"
@@ -10,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/logtest"
 )
 
 // A consumer whose topic is new says so once, and names what may have been meant.
@@ -25,7 +25,7 @@ func TestConsumerOfANewTopic(t *testing.T) {
 			defer c.Close()
 			h.send(c, "orders", 1)
 			for run := range 2 {
-				var log bytes.Buffer
+				var log logtest.Buffer
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				k := c.Consumer(x.group, x.topic, client.ConsumerOptions{ConsumerID: "me", Create: true, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 				if err := k.Run(ctx, func(context.Context, *client.Delivery) error { return nil }); err != nil {

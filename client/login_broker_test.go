@@ -1,7 +1,6 @@
 package client_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -16,26 +15,9 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/logtest"
 	"github.com/leasemq/leasemq/protocol"
 )
-
-// linesOf are log lines, which several goroutines write.
-type linesOf struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (l *linesOf) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(b)
-}
-
-func (l *linesOf) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
-}
 
 func (h *house) dial(addr string, o client.Options) (*client.Client, error) {
 	if o.Dialer == nil {
@@ -177,7 +159,7 @@ func userWhileOthersWork(t *testing.T, user, password string, late time.Duration
 		defer stop()
 		stranger, _ := h.process()
 		defer stranger.Close()
-		var lines linesOf
+		var lines logtest.Buffer
 		c, err := h.dial("broker", client.Options{Login: client.LoginAs(user, password), Logger: slog.New(slog.NewTextHandler(&lines, nil))})
 		if err != nil {
 			t.Fatal(err)
@@ -271,7 +253,7 @@ func TestPasswordChangedWhileConnected(t *testing.T) {
 		ctx := t.Context()
 		h.addUser("root", rootPassword)
 		h.addUser("shop", shopPassword, "look *")
-		var lines linesOf
+		var lines logtest.Buffer
 		var password atomic.Value
 		password.Store(shopPassword)
 		l := &line{server: h.server}

@@ -1,18 +1,17 @@
 package client_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/logtest"
 )
 
 // A reset ends the work on what the group holds, and has it come again; its dry run tells how many messages, and does
@@ -152,7 +151,7 @@ func TestWorkerWithMoreTags(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
 		c, _ := h.process()
 		defer c.Close()
-		var lines lockedBuffer
+		var lines logtest.Buffer
 		handled := make(chan string, 9)
 		work := func(tags ...string) (stop func() error) {
 			ctx, cancel := context.WithCancel(t.Context())
@@ -202,21 +201,4 @@ func TestWorkerWithMoreTags(t *testing.T) {
 			t.Errorf("a worker of before: %v", err)
 		}
 	})
-}
-
-type lockedBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (b *lockedBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.b.Write(p)
-}
-
-func (b *lockedBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.b.String()
 }

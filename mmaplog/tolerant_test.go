@@ -1,13 +1,14 @@
 package mmaplog
 
 import (
-	"bytes"
 	"io/fs"
 	"log/slog"
 	"os"
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/leasemq/leasemq/internal/logtest"
 )
 
 // withoutMappings is a disk whose file system cannot map files.
@@ -64,7 +65,7 @@ func TestNoDirectorySync(t *testing.T) {
 			}
 			return nil
 		})
-		var lines bytes.Buffer
+		var lines logtest.Buffer
 		o := smallOptions(disk, IOStaged)
 		o.Logger = slog.New(slog.NewTextHandler(&lines, &slog.HandlerOptions{Level: slog.LevelWarn}))
 		r, _ := open(t, o)

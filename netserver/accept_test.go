@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/leasemq/leasemq/internal/logtest"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -44,7 +45,7 @@ func TestFailedAcceptsAreTriedAgain(t *testing.T) {
 	failures := []error{
 		syscall.ENFILE, syscall.EMFILE, syscall.ENOBUFS, syscall.ENOMEM, syscall.EPERM, syscall.ENETDOWN, syscall.EPROTO, syscall.EOPNOTSUPP,
 	}
-	var log logLines
+	var log logtest.Buffer
 	everyLine := &slog.HandlerOptions{Level: slog.LevelDebug}
 	fx := startFailing(t, Options{Logger: slog.New(slog.NewTextHandler(&log, everyLine))}, failures...)
 	fx.greeted()
@@ -69,7 +70,7 @@ func TestABrokenListenerEndsTheServer(t *testing.T) {
 
 // More connections than the cap are refused, and that takes few lines.
 func TestRefusalsAreCounted(t *testing.T) {
-	var log logLines
+	var log logtest.Buffer
 	fx := start(t, Options{MaxConnections: 1, Logger: slog.New(slog.NewTextHandler(&log, nil))}, &fake{})
 	fx.greeted()
 	for range 20 {
@@ -118,22 +119,4 @@ func (l zoneListener) Accept() (net.Conn, error) {
 		l.zoned <- addr
 	}
 	return c, err
-}
-
-// logLines is what was logged.
-type logLines struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (l *logLines) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(b)
-}
-
-func (l *logLines) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
 }

@@ -20,6 +20,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/logtest"
 	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -208,7 +209,7 @@ func TestWhyHandshakesFail(t *testing.T) {
 			return c
 		}},
 	} {
-		var log logLines
+		var log logtest.Buffer
 		o := Options{TLS: authority, Logger: slog.New(slog.NewTextHandler(&log, nil))}
 		if x.want == HandshakeTimeout {
 			o.HandshakeTimeout = 20 * time.Millisecond
@@ -287,7 +288,7 @@ func TestAPeerKnowsItsCertificate(t *testing.T) {
 // Who speaks TLS to the other port is told in the log, and the client sees that no TLS answers.
 func TestTLSAtThePortWithoutIt(t *testing.T) {
 	ofGnet(t)
-	var log logLines
+	var log logtest.Buffer
 	fx := start(t, Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}, &fake{})
 	c := dialTest(t, fx.Addr().String())
 	var header tls.RecordHeaderError

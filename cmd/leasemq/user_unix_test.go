@@ -4,7 +4,6 @@ package main
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -14,13 +13,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/logtest"
 )
 
 // typist runs commands one after the other, as a person does who types them. leasemq is this program.
@@ -83,24 +82,6 @@ func (s *typist) run(command string) string {
 	}
 }
 
-// syncBuffer is a log that several goroutines write.
-type syncBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (l *syncBuffer) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(b)
-}
-
-func (l *syncBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
-}
-
 // TestStoryOfUsers switches log-in on and sets limits as security.md says, and gets what it shows. Meanwhile a program
 // sends and another one works, and neither notices. No password is in anything that was printed or logged.
 func TestStoryOfUsers(t *testing.T) {
@@ -109,7 +90,7 @@ func TestStoryOfUsers(t *testing.T) {
 		t.Fatalf("%d blocks", len(blocks))
 	}
 	dir := t.TempDir()
-	var log syncBuffer
+	var log logtest.Buffer
 	b, err := bench.StartChild(within(t), bench.ChildOptions{Dir: filepath.Join(dir, "data"), Args: []string{"--io", "staged", "--segment-size", "32MiB"}, Log: &log})
 	if err != nil {
 		t.Fatal(err)

@@ -13,6 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 	"unicode/utf8"
+
+	"github.com/leasemq/leasemq/internal/logtest"
 )
 
 func open(t *testing.T, o Options) *Log {
@@ -268,7 +270,7 @@ func TestDamagedLinesArePassedOver(t *testing.T) {
 // counted, and one line says so.
 func TestFileThatCannotBeWritten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var out bytes.Buffer
+		var out logtest.Buffer
 		var room atomic.Bool
 		l := open(t, Options{Logger: slog.New(slog.NewTextHandler(&out, nil)), Room: room.Load})
 		const entries = mostWaiting + 100
