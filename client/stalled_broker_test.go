@@ -141,7 +141,7 @@ func TestStalledConsumerIsReleased(t *testing.T) {
 			t.Errorf("%d are stalled while the handler does not return", n)
 		}
 		close(free)
-		time.Sleep(time.Second)
+		time.Sleep(4 * time.Second) // the consumer reports its recovery with the next heartbeat
 		if n := stalled(); n != 0 {
 			t.Errorf("%d are stalled", n)
 		}
