@@ -286,3 +286,13 @@ func TestTopicSizeLimitDeletesTheOldestMessages(t *testing.T) {
 	r.limit(protocol.TopicRules{MaxBytes: 110 * uint64(codec.Padded(int(r.sent[0].Size)))})
 	r.expectLimited(0, uint64(len(r.sent))-110)
 }
+
+// A new leader holds its whole log until each follower has answered. If it then waited for the next regular review, a
+// cluster whose leader changes often would delete nothing.
+func TestSegmentGoesSoonAfterItsHoldEnds(t *testing.T) {
+	r := newCoveredRig(t, retention.Policy{Age: age})
+	hold, _ := r.Journal.Log().Hold()
+	r.expect(2*age, retention.Stays)
+	hold.Release()
+	r.expect(time.Second, retention.Removed)
+}

@@ -67,7 +67,8 @@ type liveMessage struct {
 func (s *segment) retire() (gone bool, err error) {
 	r := s.r
 	s.end = r.log.SegmentEnd(s.first)
-	if r.log.Held(s.end) { // a backup reads it
+	if r.log.Held(s.end) { // a backup reads it, or a follower may need it
+		s.busy = true
 		return false, nil
 	}
 	if s.end > r.logStart() { // else its messages were removed before, and its file is still there
