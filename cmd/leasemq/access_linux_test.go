@@ -7,16 +7,11 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
 )
-
-// actAs makes the following commands and clients log in as a user.
-func actAs(t *testing.T, user, password string) {
-	t.Setenv(userEnv, user)
-	t.Setenv(passwordEnv, password)
-}
 
 // brokerWithAdmin starts a broker whose first user is ada, and acts as her.
 func brokerWithAdmin(t *testing.T) *bench.Child {
@@ -90,25 +85,29 @@ func TestWaitingPopEndsWhenItsLoginIsRefused(t *testing.T) {
 		"has users":         {"", []string{"user", "add", "ada", "--yes", "--password-file", "-"}},
 	} {
 		t.Run(says, func(t *testing.T) {
-			w := newWorkTest(t)
-			if x.user != "" {
-				at(t, w.broker, "s3cret", "user", "add", "ada", "--yes", "--password-file", "-")
+			simulate(t, func(t *testing.T) {
+				b := newBroker(t)
+				commandLine(t, b, "topic create t")
+				commandLine(t, b, "group create g")
+				if x.user != "" {
+					at(t, b, "s3cret", "user", "add", "ada", "--yes", "--password-file", "-")
+					actAs(t, "ada", "s3cret")
+					at(t, b, "old", "user", "add", x.user, "--password-file", "-", "--allow", "consume *")
+					actAs(t, x.user, "old")
+				}
+				ended := make(chan result, 1)
+				go func() {
+					ended <- leasemq(t, nil, "pop", "--topic", "t", "--group", "g", "--await", "1h", "--timeout", "1h",
+						"--addr", b.Addr)
+				}()
+				synctest.Wait()
 				actAs(t, "ada", "s3cret")
-				at(t, w.broker, "old", "user", "add", x.user, "--password-file", "-", "--allow", "consume *")
-				actAs(t, x.user, "old")
-			}
-			pop := w.startArgs("pop", "--topic", "t", "--group", "g", "--await", "1h", "--timeout", "1h")
-			actAs(t, "ada", "s3cret")
-			admin := dial(t, w.broker)
-			w.await("the pop to bind the group", func() bool {
-				topics, err := admin.Subscriptions(within(t), "g")
-				return err == nil && len(topics) > 0
+				awaitStat(t, dial(t, b), "pops_parked", 1)
+				at(t, b, "new", x.change...)
+				if r := <-ended; r.code != exitError || !strings.Contains(r.stderr, says) {
+					t.Errorf("%+v, want exit code %d and %q", r, exitError, says)
+				}
 			})
-			at(t, w.broker, "new", x.change...)
-			pop.wantExit(exitError)
-			if !strings.Contains(pop.stderr(), says) {
-				t.Errorf("the error does not say %q", says)
-			}
 		})
 	}
 }

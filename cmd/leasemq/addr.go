@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -91,7 +90,7 @@ func withoutPassword(addr string) string {
 
 // brokerAddr is where the broker is: what --addr says, else the environment, else the default.
 func (a *app) brokerAddr(flags *pflag.FlagSet) (addrList, error) {
-	env := os.Getenv(addrEnv)
+	env := a.env.Get(addrEnv)
 	if env == "" || flags.Changed("addr") {
 		return a.addr, nil
 	}

@@ -69,7 +69,7 @@ func (a *app) benchWorkload(w bench.Workload) *cobra.Command {
 	flags := &bench.Flags{FlagSet: benchFlags{c.Flags()}, Settings: bench.DefaultSettings()}
 	w.Flags(flags)
 	o.register(c.Flags())
-	c.RunE = a.does(whileRead(func(ctx context.Context, _ []string) error {
+	c.RunE = a.does(a.whileRead(func(ctx context.Context, _ []string) error {
 		secured, err := a.tls()
 		if err != nil {
 			return err

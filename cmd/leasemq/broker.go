@@ -89,7 +89,7 @@ LEASEMQ_LOG_LEVEL; see 'leasemq config --help'. SIGHUP reloads the file.`,
 	}
 	c.RunE = a.does(func(ctx context.Context, _ []string) error {
 		read := func(ctx context.Context) *brokerSettings {
-			return a.readSettings(ctx, c.Flags(), configFile(c.Flags()))
+			return a.readSettings(ctx, c.Flags(), a.configFile(c.Flags()))
 		}
 		s := read(ctx)
 		if err := s.err(); err != nil {
@@ -199,7 +199,7 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	lines := a.openLog(f)
 	logger, flushLog := lines.logger, lines.flush
 	defer flushLog()
-	for _, said := range s.warnings() {
+	for _, said := range s.warnings(a.env) {
 		logger.Warn(said)
 	}
 	if s.File != "" {
@@ -259,13 +259,9 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	if warning := openDataWarning(f.data); warning != "" {
 		logger.Warn(warning)
 	}
-	adjustable := f.adjustable()
-	options := broker.Options{
-		Dir: f.data, IO: mmaplog.IOMode(f.io.value), Fsync: mmaplog.Policy(f.fsync.value),
-		SegmentBytes: int64(f.segment), Logger: logger, Verify: os.Getenv(verifyEnv) == "1",
-		LockWait: lockWait, Watermark: adjustable.Watermark, SnapshotBytes: adjustable.SnapshotBytes,
-		Limits: adjustable.Limits, Retention: adjustable.Retention, LocalWithoutUsers: !admitsAsBefore && !f.listenAnywhere,
-	}
+	options := f.engineOptions(logger)
+	options.Verify = a.env.Get(verifyEnv) == "1"
+	options.LocalWithoutUsers = !admitsAsBefore && !f.listenAnywhere
 	r := &running{
 		started: s, settings: s, read: read, hangups: hangups, lines: lines, certificates: certificates, http: http,
 	}
@@ -280,6 +276,16 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 		logger.Info("stopped cleanly")
 	}
 	return err
+}
+
+// engineOptions returns the options that follow from the settings alone.
+func (f *brokerFlags) engineOptions(logger *slog.Logger) broker.Options {
+	adjustable := f.adjustable()
+	return broker.Options{
+		Dir: f.data, IO: mmaplog.IOMode(f.io.value), Fsync: mmaplog.Policy(f.fsync.value),
+		SegmentBytes: int64(f.segment), Logger: logger, LockWait: lockWait, Watermark: adjustable.Watermark,
+		SnapshotBytes: adjustable.SnapshotBytes, Limits: adjustable.Limits, Retention: adjustable.Retention,
+	}
 }
 
 // runAlone runs a single broker, and returns when it has ended.

@@ -54,7 +54,7 @@ and the broker resumes deliveries. It also resumes them if you interrupt the com
 			}
 			return err
 		}
-		return whileRead(func(ctx context.Context, _ []string) error { return a.drainBroker(ctx, b, wait) })(ctx, nil)
+		return a.whileRead(func(ctx context.Context, _ []string) error { return a.drainBroker(ctx, b, wait) })(ctx, nil)
 	})
 	durationVar(c.Flags(), &wait, "wait", 10*time.Minute, "how long to wait for consumers to finish")
 	c.Flags().BoolVar(&cancel, "cancel", false, "end the drain and resume deliveries")

@@ -102,7 +102,7 @@ func TestDrainThatFailsEnds(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	var stdout, stderr bytes.Buffer
 	ended := make(chan int, 1)
-	go func() { ended <- run(ctx, []string{"broker", "drain", "--addr", b.Addr}, nil, &stdout, &stderr) }()
+	go func() { ended <- run(ctx, t, []string{"broker", "drain", "--addr", b.Addr}, nil, &stdout, &stderr) }()
 	awaitDrain(t, c)
 	interrupt()
 	if code := <-ended; code != exitError || !strings.Contains(stderr.String(), "interrupted") {

@@ -45,8 +45,8 @@ func configFlag(flags *pflag.FlagSet) {
 }
 
 // configFile is the file to read; "": none, as with --config= or --config /dev/null.
-func configFile(given *pflag.FlagSet) string {
-	path := os.Getenv(configEnv)
+func (a *app) configFile(given *pflag.FlagSet) string {
+	path := a.env.Get(configEnv)
 	f := given.Lookup("config")
 	if f.Changed {
 		path = f.Value.String()
@@ -89,7 +89,7 @@ func (a *app) gatherSettings(given *pflag.FlagSet, file string) *brokerSettings 
 	if file != "" {
 		s.ReadFile(file)
 	}
-	s.ReadEnvironment()
+	s.ReadEnvironment(a.env)
 	if given.Changed("addr") && !given.Changed("listen") {
 		s.SetFlag("listen", []string{string(a.addr)})
 	}
@@ -98,8 +98,8 @@ func (a *app) gatherSettings(given *pflag.FlagSet, file string) *brokerSettings 
 }
 
 // warnings describes settings that are legal and probably not what the operator meant.
-func (s *brokerSettings) warnings() []string {
-	return append(s.RelativePaths(), s.StrangeVariables(otherVariables()...)...)
+func (s *brokerSettings) warnings(env settings.Environment) []string {
+	return append(s.RelativePaths(), s.StrangeVariables(env, otherVariables()...)...)
 }
 
 // dataFromConfig adds --config to a command that works on a data directory. If it is given and --data is not, data is
@@ -110,7 +110,7 @@ func (a *app) dataFromConfig(c *cobra.Command, data *string) {
 		if !c.Flags().Changed("config") || c.Flags().Changed("data") {
 			return nil
 		}
-		s := a.gatherSettings(pflag.NewFlagSet("none", pflag.ContinueOnError), configFile(c.Flags()))
+		s := a.gatherSettings(pflag.NewFlagSet("none", pflag.ContinueOnError), a.configFile(c.Flags()))
 		if err := s.err(); err != nil {
 			return err
 		}

@@ -78,7 +78,7 @@ func (a *app) completeNames(list nameList) cobra.CompletionFunc {
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		secured, err := a.secure.secured(c.Flags())
+		secured, err := a.secure.secured(c.Flags(), a.env)
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}

@@ -40,7 +40,7 @@ its variable. The exit code is 0 if the configuration is valid, and 2 if it is n
 	}
 	configFlag(c.Flags())
 	c.RunE = a.does(func(ctx context.Context, args []string) error {
-		file := configFile(c.Flags())
+		file := a.configFile(c.Flags())
 		if len(args) > 0 {
 			file = args[0]
 		}
@@ -48,7 +48,7 @@ its variable. The exit code is 0 if the configuration is valid, and 2 if it is n
 		if len(s.Mistakes) == 0 {
 			s.checkStart(ctx)
 		}
-		warnings := s.warnings()
+		warnings := s.warnings(a.env)
 		for _, said := range warnings {
 			a.note("leasemq: %s", said)
 		}
@@ -87,7 +87,7 @@ command accepts the same flags as 'leasemq broker'. It does not show secrets.`,
 	new(brokerFlags).define(c.Flags())
 	configFlag(c.Flags())
 	c.RunE = a.does(func(ctx context.Context, _ []string) error {
-		s := a.readSettings(ctx, c.Flags(), configFile(c.Flags()))
+		s := a.readSettings(ctx, c.Flags(), a.configFile(c.Flags()))
 		if err := s.err(); err != nil {
 			return err
 		}

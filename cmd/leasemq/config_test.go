@@ -58,7 +58,7 @@ func TestEverySettingComesFromFileEnvironmentAndFlag(t *testing.T) {
 			new(brokerFlags).define(given)
 			is := func(value, from, at string) {
 				t.Helper()
-				s := new(app).gatherSettings(given, file)
+				s := newApp(t).gatherSettings(given, file)
 				probe := pflag.NewFlagSet("", pflag.ContinueOnError)
 				new(brokerFlags).define(probe)
 				if err := probe.Set(f.Name, value); err != nil {

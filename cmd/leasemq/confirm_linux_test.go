@@ -46,7 +46,7 @@ func atTerminal(t *testing.T, b *bench.Child, answer string, args ...string) (r 
 	var stdout bytes.Buffer
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	r.code = run(ctx, append(args, "--addr", b.Addr), program, &stdout, program)
+	r.code = run(ctx, t, append(args, "--addr", b.Addr), program, &stdout, program)
 	fmt.Fprintln(program, "the end")
 	shown := make([]byte, 0, 4096)
 	for !bytes.Contains(shown, []byte("the end")) {

@@ -121,7 +121,7 @@ func TestNamesOfDelayedMessagesComeWithTheirAnswers(t *testing.T) {
 		output, stdout := io.Pipe()
 		ended := make(chan int, 1)
 		go func() {
-			ended <- run(context.Background(), []string{"send", "--topic", "t", "--delay", "1h", "--addr", b.Addr, "-o", format}, input, stdout, io.Discard)
+			ended <- run(context.Background(), t, []string{"send", "--topic", "t", "--delay", "1h", "--addr", b.Addr, "-o", format}, input, stdout, io.Discard)
 			stdout.Close()
 		}()
 		if _, err := io.WriteString(feed, "x\n"); err != nil {
@@ -196,7 +196,7 @@ func TestNamesThatCannotBePrinted(t *testing.T) {
 	nobody, stdout := io.Pipe()
 	nobody.Close()
 	var stderr strings.Builder
-	code := run(context.Background(), []string{"send", "--topic", "t", "--delay", "1h", "--addr", b.Addr, "x"}, nil, stdout, &stderr)
+	code := run(context.Background(), t, []string{"send", "--topic", "t", "--delay", "1h", "--addr", b.Addr, "x"}, nil, stdout, &stderr)
 	if code != exitError || strings.Count(stderr.String(), "could not be printed; delay list shows them") != 1 {
 		t.Errorf("exit code %d, %s", code, stderr.String())
 	}

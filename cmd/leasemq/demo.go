@@ -38,7 +38,7 @@ soon another node answered, and checks that nothing was lost and that running jo
 
 The exit code is 1 if a result violates a guarantee.`,
 		Args: noArguments,
-		RunE: a.does(whileRead(func(ctx context.Context, _ []string) error {
+		RunE: a.does(a.whileRead(func(ctx context.Context, _ []string) error {
 			brokerArgs := []string{"--fsync", fsync.value, "--io", io.value}
 			var err error
 			plays := func(name string) bool { return err == nil && (act.value == "all" || act.value == name) }

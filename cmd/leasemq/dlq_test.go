@@ -200,7 +200,7 @@ func TestInterruptedRetry(t *testing.T) {
 			}
 		}
 	}()
-	code := run(ctx, append(command, "--rate", "200"), nil, &stdout, &stderr)
+	code := run(ctx, t, append(command, "--rate", "200"), nil, &stdout, &stderr)
 	left, err := watched.CountDead(within(t), "billing", "")
 	if err != nil {
 		t.Fatal(err)
@@ -259,7 +259,7 @@ func TestDeadLettersThatCannotBePrinted(t *testing.T) {
 	b := startWithDead(t, 3)
 	nobody, stdout := io.Pipe()
 	nobody.Close()
-	if code := run(within(t), []string{"dlq", "list", "--all", "--group", "billing", "--addr", b.Addr}, nil, stdout, io.Discard); code != exitError {
+	if code := run(within(t), t, []string{"dlq", "list", "--all", "--group", "billing", "--addr", b.Addr}, nil, stdout, io.Discard); code != exitError {
 		t.Errorf("exit code %d", code)
 	}
 }

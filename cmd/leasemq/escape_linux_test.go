@@ -16,7 +16,7 @@ func onScreen(t *testing.T, args ...string) string {
 		text, _ := io.ReadAll(person) // ends with EIO when the other end is closed
 		shown <- text
 	}()
-	code := run(within(t), args, strings.NewReader(""), program, program)
+	code := run(within(t), t, args, strings.NewReader(""), program, program)
 	program.Close()
 	text := strings.ReplaceAll(string(<-shown), "\r\n", "\n")
 	if code != exitOK {

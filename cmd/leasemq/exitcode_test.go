@@ -184,7 +184,7 @@ func TestInterruptedPop(t *testing.T) {
 	var stdout, stderr strings.Builder
 	code := make(chan int)
 	go func() {
-		code <- run(ctx, []string{"pop", "--topic", "t", "--group", "g", "--await", "1h", "--addr", b.Addr}, nil, &stdout, &stderr)
+		code <- run(ctx, t, []string{"pop", "--topic", "t", "--group", "g", "--await", "1h", "--addr", b.Addr}, nil, &stdout, &stderr)
 	}()
 	for { // until it has a session
 		r := at(t, b, "", "group", "show", "g", "-o", "json")
@@ -209,7 +209,7 @@ func TestInterruptedSend(t *testing.T) {
 		interrupt()
 	}()
 	var stdout, stderr strings.Builder
-	code := run(ctx, []string{"send", "--topic", "t", "--addr", b.Addr}, input, &stdout, &stderr)
+	code := run(ctx, t, []string{"send", "--topic", "t", "--addr", b.Addr}, input, &stdout, &stderr)
 	if code != exitError || !strings.Contains(stderr.String(), "interrupted") {
 		t.Errorf("exit code %d, %s", code, stderr.String())
 	}

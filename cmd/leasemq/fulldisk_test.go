@@ -92,24 +92,6 @@ func (f *filler) heal() {
 	f.t.Logf("sends went on after %v", time.Since(began).Round(time.Millisecond))
 }
 
-// eventually asks until there is no error.
-func eventually(t *testing.T, most time.Duration, what string, ask func() error) {
-	t.Helper()
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for late := time.After(most); ; {
-		err := ask()
-		if err == nil {
-			return
-		}
-		select {
-		case <-tick.C:
-		case <-late:
-			t.Fatalf("waited %v in vain until %s: %v", most, what, err)
-		}
-	}
-}
-
 // drain takes and settles everything that a group has to get. Pops may be refused for a while; acks may not.
 func drain(t *testing.T, s *client.Session, got map[string]bool) {
 	t.Helper()

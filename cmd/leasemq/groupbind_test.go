@@ -10,12 +10,6 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// commandLine runs a command line, split at spaces, which must succeed.
-func commandLine(t *testing.T, b *bench.Child, line string) result {
-	t.Helper()
-	return at(t, b, "", strings.Fields(line)...)
-}
-
 // popJobs returns the bodies of the messages that a group gets of the topic jobs, separated by spaces.
 func popJobs(t *testing.T, b *bench.Child, group string) string {
 	t.Helper()

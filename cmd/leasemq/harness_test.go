@@ -4,16 +4,22 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"flag"
 	"io"
 	"os"
+	"path"
 	"runtime"
+	"slices"
+	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/settings"
 )
 
 // asProgramEnv makes the test binary behave as leasemq itself, so that brokers are real processes.
@@ -29,10 +35,75 @@ func TestMain(m *testing.M) {
 	os.Setenv(asProgramEnv, "1")
 	os.Setenv(verifyEnv, "1")
 	os.Setenv(configEnv, os.DevNull) // this machine may have a configuration
+	prepareCompressors()
+	// Most tests with processes wait more than they compute. A -parallel on the command line overrides this.
+	flag.Set("test.parallel", strconv.Itoa(max(runtime.GOMAXPROCS(0), 8)))
 	os.Exit(m.Run())
 }
 
-// startBroker starts a broker process that is gone when the test ends.
+// testValues holds a value for each running test that has set one. Subtests inherit the values of their parents.
+type testValues[T any] struct{ byName sync.Map }
+
+func (v *testValues[T]) set(t *testing.T, value T) {
+	if _, replaced := v.byName.Swap(t.Name(), value); !replaced {
+		t.Cleanup(func() { v.byName.Delete(t.Name()) })
+	}
+}
+
+func (v *testValues[T]) get(t *testing.T) (value T) {
+	for name := t.Name(); name != "."; name = path.Dir(name) {
+		if found, ok := v.byName.Load(name); ok {
+			return found.(T)
+		}
+	}
+	return value
+}
+
+var variables testValues[settings.Environment]
+
+// setenv is t.Setenv for parallel tests. It affects the commands that the test runs in this process, and the log-in of
+// the clients from dial. It does not affect child processes.
+func setenv(t *testing.T, name, value string) {
+	variables.set(t, append(slices.Clone(variables.get(t)), name+"="+value))
+}
+
+// actAs makes the following commands and clients log in as a user.
+func actAs(t *testing.T, user, password string) {
+	setenv(t, userEnv, user)
+	setenv(t, passwordEnv, password)
+}
+
+// newApp returns a command that has the test's environment and network, and receives no signals.
+func newApp(t *testing.T) *app {
+	return &app{
+		env: append(os.Environ(), variables.get(t)...), dialer: dialerOf(t),
+		notifyContext: func(ctx context.Context, _ ...os.Signal) (context.Context, context.CancelFunc) {
+			return context.WithCancel(ctx)
+		},
+	}
+}
+
+// run runs a command in this process and returns its exit code. Cancelling ctx has the effect of SIGINT.
+func run(ctx context.Context, t *testing.T, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+	a := newApp(t)
+	a.stdin, a.stdout, a.stderr = stdin, stdout, stderr
+	return a.run(ctx, args)
+}
+
+// anyBroker is a broker in a process of its own or in a simulation.
+type anyBroker interface {
+	*bench.Child | *simulatedBroker
+}
+
+func addressOf[B anyBroker](b B) string {
+	if child, ok := any(b).(*bench.Child); ok {
+		return child.Addr
+	}
+	return any(b).(*simulatedBroker).Addr
+}
+
+// startBroker starts a broker process that is gone when the test ends. It is for tests that need signals,
+// sockets, pipes or a terminal. All others use simulate and newBroker.
 func startBroker(t *testing.T, dir, listen string, args ...string) *bench.Child {
 	t.Helper()
 	if listen == "" && runtime.GOOS == "linux" {
@@ -73,31 +144,45 @@ type result struct {
 	stdout, stderr string
 }
 
-// leasemq runs a command in this process; only brokers need one of their own.
+// leasemq runs a command in this process and collects its output.
 func leasemq(t *testing.T, input io.Reader, args ...string) result {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	var stdout, stderr bytes.Buffer
-	code := run(ctx, args, input, &stdout, &stderr)
+	code := run(ctx, t, args, input, &stdout, &stderr)
+	if isSimulated(t) {
+		time.Sleep(time.Millisecond) // so that successive commands have different time stamps
+	}
 	return result{code, stdout.String(), stderr.String()}
 }
 
 // at runs a command against b, which must succeed.
-func at(t *testing.T, b *bench.Child, input string, args ...string) result {
+func at[B anyBroker](t *testing.T, b B, input string, args ...string) result {
 	t.Helper()
-	r := leasemq(t, strings.NewReader(input), append(args, "--addr", b.Addr)...)
+	r := leasemq(t, strings.NewReader(input), append(args, "--addr", addressOf(b))...)
 	if r.code != exitOK {
 		t.Fatalf("leasemq %s: exit code %d\n%s", strings.Join(args, " "), r.code, r.stderr)
 	}
 	return r
 }
 
-func dial(t *testing.T, b *bench.Child) *client.Client {
+// commandLine is at for a command line that is split at spaces.
+func commandLine[B anyBroker](t *testing.T, b B, line string) result {
+	t.Helper()
+	return at(t, b, "", strings.Fields(line)...)
+}
+
+// dial returns a client that is closed when the test ends.
+func dial[B anyBroker](t *testing.T, b B) *client.Client {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	c, err := client.Dial(ctx, b.Addr, client.Options{})
+	o := client.Options{Dialer: dialerOf(t)}
+	if env := variables.get(t); env.Get(userEnv) != "" {
+		o.Login = client.LoginAs(env.Get(userEnv), env.Get(passwordEnv))
+	}
+	c, err := client.Dial(ctx, addressOf(b), o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,6 +204,16 @@ func object(t *testing.T, text string) map[string]any {
 		t.Fatalf("%v in %q", err, text)
 	}
 	return m
+}
+
+// list decodes a JSON array of objects.
+func list(t *testing.T, text string) []map[string]any {
+	t.Helper()
+	var rows []map[string]any
+	if err := json.Unmarshal([]byte(text), &rows); err != nil {
+		t.Fatalf("%v in %q", err, text)
+	}
+	return rows
 }
 
 // fails runs a command that must end with an exit code, and say something on standard error.

@@ -31,7 +31,7 @@ answer.`,
 	c.Flags().Bool("http-tls", false, "use HTTPS (default: the broker's setting)")
 	configFlag(c.Flags())
 	c.RunE = a.does(func(ctx context.Context, _ []string) error {
-		s := a.gatherSettings(c.Flags(), configFile(c.Flags()))
+		s := a.gatherSettings(c.Flags(), a.configFile(c.Flags()))
 		if s.http == "" {
 			return usageError{errors.New("the broker has no HTTP port: it needs the setting 'http'")}
 		}

@@ -51,7 +51,7 @@ func TestHTTPPort(t *testing.T) {
 	out, log := io.Pipe()
 	ended := make(chan int, 1)
 	go func() {
-		ended <- run(ctx, []string{"broker", "--data", b.Dir, "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0"}, nil, io.Discard, log)
+		ended <- run(ctx, t, []string{"broker", "--data", b.Dir, "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0"}, nil, io.Discard, log)
 		log.Close()
 	}()
 	line := make([]byte, 1000)

@@ -30,7 +30,7 @@ const passwordAdvice = "the command asks for the password at a terminal; " +
 var errNoPassword = errors.New("a password is needed, too")
 
 // userName is whom a command logs in as: what --user says, else the environment; empty: nobody.
-func (a *app) userName() string { return cmp.Or(a.user, os.Getenv(userEnv)) }
+func (a *app) userName() string { return cmp.Or(a.user, a.env.Get(userEnv)) }
 
 // loginOver is how a connection logs in; nil: as the user whom its certificate names.
 func (a *app) loginOver(secured *tls.Config) client.Login {
@@ -43,8 +43,8 @@ func (a *app) loginOver(secured *tls.Config) client.Login {
 // login tells who asks, once the broker wants to know. The password of the environment is that of the user there.
 func (a *app) login(context.Context) (user, password string, err error) {
 	user = a.userName()
-	other := a.user != "" && os.Getenv(userEnv) != "" && a.user != os.Getenv(userEnv)
-	switch password, path := os.Getenv(passwordEnv), os.Getenv(passwordFileEnv); {
+	other := a.user != "" && a.env.Get(userEnv) != "" && a.user != a.env.Get(userEnv)
+	switch password, path := a.env.Get(passwordEnv), a.env.Get(passwordFileEnv); {
 	case user == "":
 		return "", "", errors.New("choose a user with --user NAME or " + userEnv + "; " + passwordAdvice)
 	case a.typed != "":
@@ -57,7 +57,7 @@ func (a *app) login(context.Context) (user, password string, err error) {
 	case other:
 		return user, "", fmt.Errorf(
 			"%w; %s and %s apply only to %s, which is %s: set %[4]s=%[6]s, or type the password at a terminal",
-			errNoPassword, passwordFileEnv, passwordEnv, userEnv, os.Getenv(userEnv), user)
+			errNoPassword, passwordFileEnv, passwordEnv, userEnv, a.env.Get(userEnv), user)
 	}
 	return user, "", fmt.Errorf("%w; %s", errNoPassword, passwordAdvice)
 }

@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"os"
-	"os/signal"
 	"syscall"
 	"time"
 
@@ -122,7 +120,7 @@ type popping struct {
 }
 
 func (a *app) runPop(ctx context.Context, f *popFlags) error {
-	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP) // the terminal is gone: what is held is given back
+	ctx, stop := a.notifyContext(ctx, syscall.SIGHUP) // the terminal is gone: what is held is given back
 	defer stop()
 	// Without this, the client would repeat a refused log-in until --await is over.
 	loggedIn, refuse := context.WithCancelCause(context.WithoutCancel(ctx))
@@ -145,9 +143,8 @@ func (a *app) runPop(ctx context.Context, f *popFlags) error {
 		s.Close(leaving)
 	}()
 	// Else a reader that closes the pipe would end this process before it could give anything back.
-	brokenPipes := make(chan os.Signal, 1)
-	signal.Notify(brokenPipes, syscall.SIGPIPE)
-	defer signal.Stop(brokenPipes)
+	_, stopCatching := a.notifyContext(context.WithoutCancel(ctx), syscall.SIGPIPE)
+	defer stopCatching()
 	p := &popping{app: a, flags: f, client: c, session: s, out: a.stdout, terminal: isTerminal(a.stdout)}
 	if fd, ok := pipeOf(a.stdout); ok && !f.noAck {
 		p.pipe = &pipePrinter{out: a.stdout, fd: fd}

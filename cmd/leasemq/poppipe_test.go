@@ -108,7 +108,7 @@ func TestSlowReaderOfAPipe(t *testing.T) {
 	ended := make(chan int, 1)
 	go func() {
 		defer to.Close()
-		ended <- run(within(t), []string{"pop", "--topic", "t", "--group", "g", "--until-empty", "--addr", b.Addr}, nil, to, &strings.Builder{})
+		ended <- run(within(t), t, []string{"pop", "--topic", "t", "--group", "g", "--until-empty", "--addr", b.Addr}, nil, to, &strings.Builder{})
 	}()
 	lines := bufio.NewReaderSize(from, 16)
 	if first, err := lines.ReadString('\n'); err != nil || first != "a\n" {
@@ -147,7 +147,7 @@ func TestInterruptedPopIntoAPipe(t *testing.T) {
 		ended := make(chan int, 1)
 		go func() {
 			defer to.Close()
-			ended <- run(ctx, []string{"pop", "--topic", "t", "--group", group, "--until-empty", "--addr", b.Addr}, nil, to, &strings.Builder{})
+			ended <- run(ctx, t, []string{"pop", "--topic", "t", "--group", group, "--until-empty", "--addr", b.Addr}, nil, to, &strings.Builder{})
 		}()
 		read, lines := 0, bufio.NewScanner(from)
 		for lines.Scan() {

@@ -8,7 +8,8 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"os/signal"
+	"net"
+	"os"
 	"sync"
 	"syscall"
 	"text/tabwriter"
@@ -20,9 +21,10 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/plaintext"
+	"github.com/leasemq/leasemq/internal/settings"
 )
 
-// app is what all commands share: the global flags and the three streams.
+// app is what all commands share: the global flags, and what a command takes from its process.
 type app struct {
 	noteMu sync.Mutex // send writes notes from two goroutines
 
@@ -39,6 +41,11 @@ type app struct {
 
 	stdin          io.Reader
 	stdout, stderr io.Writer
+	env            settings.Environment
+	dialer         func(ctx context.Context, addr string) (net.Conn, error) // connects to brokers; nil means TCP
+
+	// notifyContext is signal.NotifyContext, unless the command shares its process with others.
+	notifyContext func(context.Context, ...os.Signal) (context.Context, context.CancelFunc)
 
 	endLog func() // writes what waits for standard error; nil: nothing does
 
@@ -119,9 +126,9 @@ func (a *app) does(f func(ctx context.Context, args []string) error) func(*cobra
 
 // whileRead is for commands that must clean up behind them: f's context ends, too, when the terminal or the reader of
 // the output is gone, which otherwise ends the process at its next line.
-func whileRead(f func(ctx context.Context, args []string) error) func(context.Context, []string) error {
+func (a *app) whileRead(f func(ctx context.Context, args []string) error) func(context.Context, []string) error {
 	return func(ctx context.Context, args []string) error {
-		read, stop := signal.NotifyContext(ctx, syscall.SIGPIPE, syscall.SIGHUP)
+		read, stop := a.notifyContext(ctx, syscall.SIGPIPE, syscall.SIGHUP)
 		defer stop()
 		err := f(read, args)
 		if err != nil && read.Err() != nil && ctx.Err() == nil {

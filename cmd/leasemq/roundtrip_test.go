@@ -152,7 +152,7 @@ func TestWhatCouldNotBePrintedIsNotAcked(t *testing.T) {
 		t.Fatalf("a pop without --max gave %q", one.stdout)
 	}
 	var stderr strings.Builder
-	code := run(context.Background(), append(pop, "--until-empty"), nil, &brokenPipe{left: 3}, &stderr)
+	code := run(context.Background(), t, append(pop, "--until-empty"), nil, &brokenPipe{left: 3}, &stderr)
 	if code != exitError || !strings.Contains(stderr.String(), "nobody reads any more") {
 		t.Fatalf("exit code %d, %s", code, stderr.String())
 	}

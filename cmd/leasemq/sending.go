@@ -71,7 +71,7 @@ func (a *app) runSend(ctx context.Context, f *sendFlags, args []string) error {
 		return err
 	}
 	defer c.Close()
-	s := &sending{app: a, flags: f, trace: traceContext(), producer: c.Producer(client.ProducerOptions{
+	s := &sending{app: a, flags: f, trace: a.traceContext(), producer: c.Producer(client.ProducerOptions{
 		Create: true, RetryFor: a.timeout, Compression: compressions[f.compress.value],
 	})}
 	s.checkOrder = sync.OnceFunc(func() { a.warnIfOrdered(ctx, c, f.topic) })

@@ -1,20 +1,9 @@
 package main
 
 import (
-	"encoding/json"
 	"strings"
 	"testing"
 )
-
-// list decodes a JSON array of objects.
-func list(t *testing.T, text string) []map[string]any {
-	t.Helper()
-	var rows []map[string]any
-	if err := json.Unmarshal([]byte(text), &rows); err != nil {
-		t.Fatalf("%v in %q", err, text)
-	}
-	return rows
-}
 
 func TestTopicSettings(t *testing.T) {
 	b := startBroker(t, t.TempDir(), "")

@@ -4,12 +4,12 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"os"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/leasemq/leasemq/internal/certificate"
+	"github.com/leasemq/leasemq/internal/settings"
 )
 
 // secureFlags say how commands connect with TLS. (--key is a message's in some commands, so a file with a key has
@@ -36,9 +36,9 @@ func (f *secureFlags) define(flags *pflag.FlagSet) {
 }
 
 // secured makes what clients connect with; nil: no TLS.
-func (f *secureFlags) secured(flags *pflag.FlagSet) (*tls.Config, error) {
+func (f *secureFlags) secured(flags *pflag.FlagSet, env settings.Environment) (*tls.Config, error) {
 	for name, variable := range secureEnv {
-		value := os.Getenv(variable)
+		value := env.Get(variable)
 		if value == "" || flags.Changed(name) || name == "cert-key" && flags.Changed("cert") { // the key of another one
 			continue
 		}
@@ -64,7 +64,7 @@ func (f *secureFlags) secured(flags *pflag.FlagSet) (*tls.Config, error) {
 
 // tls is what the command connects with; nil: no TLS. Only a command that connects reads the files.
 func (a *app) tls() (*tls.Config, error) {
-	config, err := a.secure.secured(a.flags)
+	config, err := a.secure.secured(a.flags, a.env)
 	if err != nil {
 		return nil, usageError{err}
 	}

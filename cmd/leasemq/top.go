@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -63,7 +62,7 @@ exits.`,
 			if named {
 				o.Flags = "--addr " + o.Addr
 			}
-			watched := isTerminal(a.stdin) && isTerminal(a.stdout) && os.Getenv("TERM") != "dumb"
+			watched := isTerminal(a.stdin) && isTerminal(a.stdout) && a.env.Get("TERM") != "dumb"
 			if once || a.json() || !watched {
 				return a.printTop(ctx, o)
 			}
@@ -71,7 +70,7 @@ exits.`,
 			if err != nil {
 				return err
 			}
-			return whileRead(func(ctx context.Context, _ []string) error { return top.Run(ctx, o, first, a.stdin, a.stdout) })(ctx, nil)
+			return a.whileRead(func(ctx context.Context, _ []string) error { return top.Run(ctx, o, first, a.stdin, a.stdout) })(ctx, nil)
 		}),
 	}
 	flags := c.Flags()

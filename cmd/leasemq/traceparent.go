@@ -1,7 +1,6 @@
 package main
 
 import (
-	"os"
 	"regexp"
 	"slices"
 
@@ -15,13 +14,13 @@ var traceparentForm = regexp.MustCompile(`^00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]
 
 // traceContext is the trace context of the environment, where otel-cli, CI systems and others leave it for the programs
 // that they start. What has another form is not passed on.
-func traceContext() []client.Property {
-	parent := os.Getenv("TRACEPARENT")
+func (a *app) traceContext() []client.Property {
+	parent := a.env.Get("TRACEPARENT")
 	if !traceparentForm.MatchString(parent) {
 		return nil
 	}
 	list := []client.Property{{Name: traceparent, Value: parent}}
-	if state := os.Getenv("TRACESTATE"); state != "" {
+	if state := a.env.Get("TRACESTATE"); state != "" {
 		list = append(list, client.Property{Name: tracestate, Value: state})
 	}
 	return list

@@ -19,7 +19,7 @@ func conversing(t *testing.T, b *bench.Child, dialogue []string, args ...string)
 	defer cancel()
 	go func() {
 		defer program.WriteString("the end\n")
-		r.code = run(ctx, append(args, "--addr", b.Addr), program, &stdout, program)
+		r.code = run(ctx, t, append(args, "--addr", b.Addr), program, &stdout, program)
 	}()
 	shown, from, buf := "", 0, make([]byte, 4096)
 	for !strings.Contains(shown, "the end") {

@@ -10,11 +10,11 @@ import (
 // whoAsks is what a command says of itself to the broker, which shows it to people: the command, the user, the host
 // and the process, as far as the system tells them.
 func (a *app) whoAsks() string {
-	name := cmp.Or(os.Getenv("USER"), os.Getenv("USERNAME"), "unknown user")
+	name := cmp.Or(a.env.Get("USER"), a.env.Get("USERNAME"), "unknown user")
 	if u, err := user.Current(); err == nil {
 		name = u.Username
 	}
-	if before := os.Getenv("SUDO_USER"); before != "" && before != name {
+	if before := a.env.Get("SUDO_USER"); before != "" && before != name {
 		name = before + " as " + name
 	}
 	host, err := os.Hostname()

@@ -2,7 +2,6 @@ package settings
 
 import (
 	"fmt"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -103,10 +102,10 @@ func (v *Values) meant(name string) string {
 
 // StrangeVariables are those of the environment that are nearly the variable of a setting, with what is meant. others
 // are variables that mean something else.
-func (v *Values) StrangeVariables(others ...string) (said []string) {
+func (v *Values) StrangeVariables(env Environment, others ...string) (said []string) {
 	var names []string
 	v.Flags.VisitAll(func(f *pflag.Flag) { names = append(names, strings.TrimPrefix(EnvOf(f.Name), EnvPrefix)) })
-	for _, pair := range os.Environ() {
+	for _, pair := range env {
 		variable, _, _ := strings.Cut(pair, "=")
 		name, ours := strings.CutPrefix(variable, EnvPrefix)
 		if !ours || slices.Contains(names, name) || slices.Contains(others, variable) {

@@ -32,8 +32,7 @@ func read(t *testing.T, text string) *Values {
 func TestSecretsAreNotShown(t *testing.T) {
 	v := read(t, "console-password: hunter2\nmetrics-token: hunter2\nmetrics-token-file: /shown\nx: hunter2\nmetrics:\n  token: hunter2\nbroken hunter2\nq: \"hunter2\n")
 	v.Refuse("metrics-token", errors.New("hunter2 is too short"))
-	t.Setenv(EnvOf("console-password"), "hunter2")
-	v.ReadEnvironment()
+	v.ReadEnvironment(Environment{EnvOf("console-password") + "=hunter2"})
 	if len(v.Mistakes) != 7 {
 		t.Errorf("there are %d mistakes: %v", len(v.Mistakes), v.Mistakes)
 	}
@@ -67,8 +66,7 @@ func TestListsAndSwitches(t *testing.T) {
 	if got := v.Flags.Lookup("fast").Value.String(); got != "true" {
 		t.Errorf("yes is %s", got)
 	}
-	t.Setenv(EnvOf("hosts"), "d,e")
-	v.ReadEnvironment()
+	v.ReadEnvironment(Environment{EnvOf("hosts") + "=overridden", EnvOf("hosts") + "=d,e"})
 	is("[d,e]")
 	given := pflag.NewFlagSet("", pflag.ContinueOnError)
 	given.StringSlice("hosts", nil, "")

@@ -4,7 +4,6 @@ package settings
 
 import (
 	"fmt"
-	"os"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -64,10 +63,10 @@ func (v *Values) OriginOf(name string) Origin {
 }
 
 // ReadEnvironment takes the variables of the settings. An empty one counts as none; a list has commas.
-func (v *Values) ReadEnvironment() {
+func (v *Values) ReadEnvironment(env Environment) {
 	v.Flags.VisitAll(func(f *pflag.Flag) {
 		name := EnvOf(f.Name)
-		text := os.Getenv(name)
+		text := env.Get(name)
 		if text == "" {
 			return
 		}
