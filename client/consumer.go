@@ -88,6 +88,9 @@ type ConsumerOptions struct {
 	FinishWithin time.Duration
 	// StopWithin is how long Run then waits for the cancelled handlers to return. Default: 5 s.
 	StopWithin time.Duration
+	// Drain, when it is closed, ends Run and RunBatch without cancelling handlers. No more handlers start, and the running
+	// ones have unlimited time, unless the context of Run ends too. Default: none.
+	Drain <-chan struct{}
 
 	// OnSettled is called once for each message that a handler received. err is nil if the broker recorded the outcome,
 	// even if that outcome is a failure; see Delivery.Outcome. Otherwise err gives the reason, such as a *StatusError
@@ -192,5 +195,5 @@ func (k *Consumer) run(ctx context.Context, batch int, call func(*work) error) e
 	defer k.running.Store(false)
 	r := newRun(ctx, k, batch, call)
 	r.start()
-	return r.stop(k.withHint(ctx, r.serve(ctx)))
+	return r.stop(k.withHint(ctx, r.serveUntilDrained(ctx)))
 }

@@ -82,6 +82,7 @@ type consumerRun struct {
 	labelled context.Context
 	silent   bool // no heartbeat was answered in time: nothing is handed out
 	stopping bool
+	crashed  bool  // a handler has returned ErrCrashed
 	fenced   error // the session was fenced: that is what Run ends with
 	jobs     jobList
 	buffer   []*job

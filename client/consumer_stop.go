@@ -44,7 +44,13 @@ func (r *consumerRun) stop(err error) error {
 	default:
 		ctx, cancel := context.WithTimeout(context.Background(), leaveWithin)
 		defer cancel()
-		errs = append(errs, s.Close(ctx))
+		r.mu.Lock()
+		end := s.Close
+		if r.crashed {
+			end = s.abandon
+		}
+		r.mu.Unlock()
+		errs = append(errs, end(ctx))
 	}
 	r.k.session.Store(nil)
 	r.notes.Wait()

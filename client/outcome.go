@@ -65,11 +65,12 @@ func OutcomesOf(ctx context.Context, err error, n int) []Outcome {
 
 // outcome is an Outcome with all that it needs.
 type outcome struct {
-	kind   Outcome
-	delay  time.Duration // of OutcomePostponed
-	reason string        // told to the log and to the broker
-	err    error         // what the handler returned
-	unseen bool          // no handler has had it
+	kind    Outcome
+	delay   time.Duration // of OutcomePostponed
+	reason  string        // told to the log and to the broker
+	err     error         // what the handler returned
+	crashed bool          // the lease is left to end with the session; see ErrCrashed
+	unseen  bool          // no handler has had it
 }
 
 // acks tells whether the message is settled by the outcome; else it is given back by a change of its lease.
@@ -100,6 +101,8 @@ func outcomeOf(err, cause error) (o outcome) {
 		return outcome{kind: OutcomePostponed, delay: max(time.Duration(postpone), 0), err: err}
 	case errors.As(err, &reject):
 		return outcome{kind: OutcomeRejected, reason: err.Error(), err: err}
+	case errors.Is(err, ErrCrashed):
+		return outcome{kind: OutcomeReturned, err: err, crashed: true}
 	case errors.As(cause, &limit):
 		return outcome{kind: OutcomeFailed, reason: limit.withReason(err), err: err}
 	case cause != nil && !errors.Is(cause, ErrStalled):

@@ -165,7 +165,7 @@ func (r *consumerRun) next(w *work) bool {
 	clear(w.outcomes)
 	w.ctx = nil
 	now := time.Now()
-	for ; !r.stopping && !r.anyToHandOut(now); now = time.Now() {
+	for ; !r.stopping && (r.draining() || !r.anyToHandOut(now)); now = time.Now() {
 		r.ready.Wait()
 	}
 	if r.stopping {
@@ -290,6 +290,9 @@ func (r *consumerRun) settle(j *job) {
 	case j.state != jobFinished || j.told || j.settling:
 	case j.wasCancelled():
 		r.tell(j, lostBecause(ErrLeaseLost, j.lost))
+	case j.outcome.crashed:
+		r.crashed = true
+		r.tell(j, ErrCrashed)
 	case j.gone != nil:
 		r.tell(j, j.unreclaimed())
 	case j.lost != nil && !j.outcome.acks():
