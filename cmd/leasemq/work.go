@@ -50,6 +50,7 @@ func (a *app) workCommand() *cobra.Command {
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),
 		PreRunE: func(_ *cobra.Command, args []string) error {
 			o.Command, o.Consumer.Profile = args, profile.value
+			o.ParseRules = workRulesParser(profile.value)
 			return checkWork(&o)
 		},
 		RunE: a.does(func(ctx context.Context, _ []string) error { return a.runWork(ctx, o) }),
@@ -60,6 +61,9 @@ func (a *app) workCommand() *cobra.Command {
 	flags.StringVar(&o.Group, "group", "", "group to consume as; a persistent process may name its own")
 	flags.IntVar(&o.Workers, "workers", 1, "number of processes that run at the same time")
 	flags.BoolVar(&o.Persistent, "persistent", false, "keep the processes running, and exchange JSON lines with them")
+	flags.IntVar(&o.MaxJobs, "max-jobs", 0, "replace a persistent process after this many jobs (default: no limit)")
+	flags.Var((*byteSize)(&o.MaxMemoryBytes), "max-memory",
+		"replace a persistent process that has more resident memory than this after a job (default: no limit)")
 	flags.BoolVar(&o.UntilEmpty, "until-empty", false, "exit when no job is ready, leased, blocked or retrying")
 	flags.Var(&profile, "profile", "rules of the group, if it has to be created")
 	flags.StringSliceVar(&o.Consumer.FilterTags, "tag", nil, "consume only messages with one of these tags")
@@ -86,6 +90,12 @@ func checkWork(o *work.Options) error {
 		return errors.New("--topic and --group are required, and must come before the command")
 	case o.Workers < 1 || o.Workers > work.MaxConcurrency:
 		return fmt.Errorf("--workers %d: the number must be between 1 and %d", o.Workers, work.MaxConcurrency)
+	case o.MaxJobs < 0:
+		return fmt.Errorf("--max-jobs %d: the number must not be negative", o.MaxJobs)
+	case o.MaxMemoryBytes > 0 && o.MaxMemoryBytes < 1<<20:
+		return fmt.Errorf("--max-memory %d: the size must be at least 1MiB; it needs a unit, as in 512MiB", o.MaxMemoryBytes)
+	case !o.Persistent && (o.MaxJobs > 0 || o.MaxMemoryBytes > 0):
+		return errors.New("--max-jobs and --max-memory need --persistent; without it, each job has a new process")
 	case o.KillAfter == 0:
 		return errors.New("--kill-after: the time must be greater than 0")
 	case o.Consumer.FinishWithin < time.Second: // the jobs of a process that has crashed need time to fail

@@ -123,15 +123,17 @@ func encodeLine(v any) []byte {
 
 // report is a line from the child.
 type report struct {
-	Type          string         `json:"type"`
-	Job           uint64         `json:"job"`
-	Error         string         `json:"error"`
-	DelayMs       float64        `json:"delay_ms"`
-	Note          string         `json:"note"`
-	Data          string         `json:"data"`
-	DataBase64    []byte         `json:"data_base64"`
-	Concurrency   int            `json:"concurrency"`
-	Subscriptions []subscription `json:"subscriptions"`
+	Type           string         `json:"type"`
+	Job            uint64         `json:"job"`
+	Error          string         `json:"error"`
+	DelayMs        float64        `json:"delay_ms"`
+	Note           string         `json:"note"`
+	Data           string         `json:"data"`
+	DataBase64     []byte         `json:"data_base64"`
+	Concurrency    int            `json:"concurrency"`
+	Subscriptions  []subscription `json:"subscriptions"`
+	Rules          statedRules    `json:"rules"`
+	CatchesSigterm bool           `json:"catches_sigterm"`
 }
 
 const maxReportBytes = 64 << 10

@@ -18,11 +18,15 @@ import (
 // outcome or is gone, so the consumer never starts more jobs than the process has asked for.
 type child struct {
 	*process
-	runner  *runner
-	retire  func()              // stops the consumers of the process
-	ready   chan []subscription // receives the ready line
-	queued  chan struct{}       // signals that the outbox has lines
-	stopped chan struct{}       // closed after the stop line is queued
+	runner        *runner
+	stopConsumers func()
+	ready         chan []subscription // receives the ready line
+	queued        chan struct{}       // signals that the outbox has lines
+	stopped       chan struct{}       // closed after the stop line is queued
+
+	retiring   chan struct{} // closed when the process is to get no more jobs
+	retireOnce sync.Once
+	memory     memoryGauge
 
 	isReady       bool        // used only by the reading goroutine
 	stoppedForJob atomic.Bool // the process was terminated to stop one of its jobs
@@ -36,22 +40,25 @@ type child struct {
 	worked    bool  // the process has reported an outcome
 
 	// gone is closed when the process has exited and all of its reports are handled. The fields below are final by then.
-	gone      chan struct{}
-	readBytes int64 // how much of sentBytes the process has read
-	end       error // why it exited
+	gone        chan struct{}
+	readBytes   int64 // how much of sentBytes the process has read
+	interrupted int   // the number of unfinished jobs that it has read
+	end         error // why it exited
 }
 
 // job is a message that a child works on.
 type job struct {
 	delivery *client.Delivery
+	offset   int64        // of its line in the stream to the process
 	reports  chan *report // checkpoints, and then the outcome
 }
 
-func newChild(r *runner, p *process, retire func()) *child {
+func newChild(r *runner, p *process, stopConsumers func()) *child {
 	c := &child{
-		process: p, runner: r, retire: retire, jobs: map[uint64]*job{},
+		process: p, runner: r, stopConsumers: stopConsumers, jobs: map[uint64]*job{},
 		ready: make(chan []subscription, 1), queued: make(chan struct{}, 1),
 		stopped: make(chan struct{}), gone: make(chan struct{}),
+		retiring: make(chan struct{}), memory: memoryGauge{group: p.pid()},
 	}
 	go c.converse()
 	return c
@@ -62,7 +69,7 @@ func (c *child) converse() {
 	written := make(chan int64)
 	go func() { written <- c.writeOutbox() }()
 	broken := readReports(c.reports, c.dispatch)
-	c.retire()
+	c.stopConsumers()
 	if broken != nil || !closedWithin(c.exited, c.killAfter) {
 		if broken == nil && !c.signalled.Load() {
 			broken = errors.New("the command closed descriptor 4 without exiting")
@@ -75,23 +82,27 @@ func (c *child) converse() {
 	c.readBytes = <-written
 	unread, _ := io.Copy(io.Discard, c.unread)
 	c.readBytes -= unread
+	c.interrupted = c.countInterrupted()
 	c.close()
 	close(c.gone)
 }
 
-// send queues a line, and returns its offset in the stream.
-func (c *child) send(v any) (offset int64) {
-	line := encodeLine(v)
+// send queues a control line.
+func (c *child) send(l *controlLine) {
+	line := encodeLine(l)
 	c.mu.Lock()
-	offset = c.sentBytes
+	defer c.mu.Unlock()
+	c.queue(line)
+}
+
+// queue adds a line to the outbox. The caller holds c.mu.
+func (c *child) queue(line []byte) {
 	c.sentBytes += int64(len(line))
 	c.outbox = append(c.outbox, line...)
-	c.mu.Unlock()
 	select {
 	case c.queued <- struct{}{}:
 	default:
 	}
-	return offset
 }
 
 // writeOutbox writes queued lines until the process exits or is stopped, and returns the number of bytes written.
@@ -125,6 +136,10 @@ const maxUnreadReplies = 1 << 16
 func (c *child) dispatch(line *report) error {
 	if line.Type == "ready" {
 		return c.becomeReady(line)
+	}
+	if line.Type == "retire" && c.isReady {
+		c.retire("it has asked for that")
+		return nil
 	}
 	ends, _ := line.outcome()
 	if !ends && line.Type != "progress" && line.Type != "checkpoint" {
@@ -166,6 +181,7 @@ func (c *child) becomeReady(line *report) error {
 	subscriptions, err := c.runner.subscriptionsOf(line)
 	if err == nil {
 		c.isReady = true
+		c.catchesSigterm.Store(line.CatchesSigterm)
 		c.ready <- subscriptions
 	}
 	return err
@@ -177,13 +193,22 @@ func (c *child) handle(ctx context.Context, d *client.Delivery) error {
 	if err != nil {
 		return err
 	}
-	j := &job{delivery: d, reports: make(chan *report, 4)}
 	c.mu.Lock()
 	c.lastJob++
 	number := c.lastJob
-	c.jobs[number] = j
 	c.mu.Unlock()
-	offset := c.send(newJobLine(number, d, body))
+	if limit := uint64(c.runner.MaxJobs); limit > 0 && number >= limit {
+		c.retire("it has reached --max-jobs")
+		if number > limit { // it started at the same moment as the last one
+			return errRelease
+		}
+	}
+	line := encodeLine(newJobLine(number, d, body))
+	c.mu.Lock()
+	j := &job{delivery: d, offset: c.sentBytes, reports: make(chan *report, 4)}
+	c.jobs[number] = j
+	c.queue(line)
+	c.mu.Unlock()
 
 	finished := make(chan struct{})
 	defer close(finished)
@@ -194,11 +219,12 @@ func (c *child) handle(ctx context.Context, d *client.Delivery) error {
 		case line = <-j.reports:
 		case <-c.gone:
 			if len(j.reports) == 0 {
-				return c.outcomeAfterExit(ctx, offset)
+				return c.outcomeAfterExit(ctx, j)
 			}
 			continue
 		}
 		if ends, outcome := line.outcome(); ends {
+			c.checkMemory()
 			return outcome
 		}
 		saved := &controlLine{Type: "saved", Job: number}
@@ -222,21 +248,28 @@ func (c *child) cancel(number uint64, d *client.Delivery, cause error, finished 
 		c.runner.Logger.Warn("a cancelled job has not stopped; terminating its process",
 			"message", d.ID, "pid", c.pid(), "cause", cause)
 		c.stoppedForJob.Store(true)
-		c.retire()
+		c.stopConsumers()
 		c.terminate()
 	}
 }
 
-// outcomeAfterExit returns the outcome of a job whose process has exited without reporting one. The job's line starts
-// at offset. The attempt counts as failed only if the job can have caused the exit.
-func (c *child) outcomeAfterExit(ctx context.Context, offset int64) error {
-	switch {
-	case ctx.Err() != nil:
-		return context.Cause(ctx)
-	case offset >= c.readBytes, c.stoppedForJob.Load(), c.runner.stopping.Err() != nil && c.diedOfShutdownSignal():
-		return errRelease
+// retire gives the process no more jobs, so that it is replaced when its running jobs have finished.
+func (c *child) retire(reason string) {
+	c.retireOnce.Do(func() {
+		close(c.retiring)
+		if c.runner.stopping.Err() == nil {
+			c.runner.Logger.Info("a process will be replaced when its jobs have finished", "pid", c.pid(), "reason", reason)
+		}
+	})
+}
+
+// checkMemory retires the process if it has exceeded the limit on memory.
+func (c *child) checkMemory() {
+	if limit := c.runner.MaxMemoryBytes; limit > 0 {
+		if used := c.memory.residentBytes(); used > limit {
+			c.retire(fmt.Sprintf("it uses %d MiB, which is more than --max-memory", used>>20))
+		}
 	}
-	return c.end
 }
 
 // stop ends the input of a process without jobs, and terminates the process if it does not exit.
@@ -244,6 +277,8 @@ func (c *child) stop() {
 	c.send(&controlLine{Type: "stop"})
 	close(c.stopped)
 	if !closedWithin(c.exited, c.killAfter) {
+		c.runner.Logger.Warn("a process has not exited in time after the stop line; terminating it", "pid", c.pid(),
+			"waited", c.killAfter, "hint", "if its shutdown hook needs more time, raise --kill-after")
 		c.terminate()
 	}
 }

@@ -56,8 +56,9 @@ type process struct {
 	unread  *os.File // the child's end, which still holds what the child has not read when it exits
 	reports *outputPipe
 
-	signalled atomic.Bool // terminate has sent a signal
-	terminate func()      // sends SIGTERM and later SIGKILL to the group, and returns when the child has exited
+	catchesSigterm atomic.Bool // SIGTERM would not stop the child
+	signalled      atomic.Bool // terminate has sent a signal
+	terminate      func()      // sends SIGTERM and later SIGKILL to the group, and returns when the child has exited
 
 	// exited is closed when the child has exited and its group is killed. The fields below it are final by then.
 	exited chan struct{}
@@ -164,10 +165,11 @@ func (p *process) close() {
 
 func (p *process) signalUntilExit() {
 	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
-		select {
-		case <-p.exited:
+		if isClosed(p.exited) {
 			return
-		default:
+		}
+		if signal == syscall.SIGTERM && p.catchesSigterm.Load() {
+			continue
 		}
 		p.signalled.Store(true)
 		syscall.Kill(-p.pid(), signal)

@@ -20,16 +20,11 @@ func childAttributes() *syscall.SysProcAttr {
 // entry. A daemon that has left the session is not among them.
 func groupsWithEnv(entry string) (groups []int) {
 	session, _ := unix.Getsid(0)
-	processes, _ := os.ReadDir("/proc")
-	for _, process := range processes {
-		pid, err := strconv.Atoi(process.Name())
-		if err != nil {
-			continue
-		}
+	for _, pid := range processIDs() {
 		if sid, err := unix.Getsid(pid); err != nil || sid != session {
 			continue
 		}
-		env, _ := os.ReadFile("/proc/" + process.Name() + "/environ")
+		env, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/environ")
 		if group, _ := unix.Getpgid(pid); group > 1 && slices.Contains(strings.Split(string(env), "\x00"), entry) {
 			groups = append(groups, group)
 		}
@@ -43,4 +38,34 @@ func unnamedFile() (*os.File, error) {
 		return nil, os.NewSyscallError("memfd_create", err)
 	}
 	return os.NewFile(uintptr(fd), "body"), nil
+}
+
+// processIDs lists all processes.
+func processIDs() (pids []int) {
+	entries, _ := os.ReadDir("/proc")
+	for _, entry := range entries {
+		if pid, err := strconv.Atoi(entry.Name()); err == nil {
+			pids = append(pids, pid)
+		}
+	}
+	return pids
+}
+
+func groupMembers(group int) []int {
+	return slices.DeleteFunc(processIDs(), func(pid int) bool {
+		pgid, err := unix.Getpgid(pid)
+		return err != nil || pgid != group
+	})
+}
+
+// residentBytes returns the sum of the resident memory of the processes.
+func residentBytes(pids []int) (total int64) {
+	for _, pid := range pids {
+		statm, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/statm")
+		if fields := strings.Fields(string(statm)); len(fields) > 1 {
+			pages, _ := strconv.ParseInt(fields[1], 10, 64)
+			total += pages * int64(os.Getpagesize())
+		}
+	}
+	return total
 }

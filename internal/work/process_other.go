@@ -3,7 +3,11 @@
 package work
 
 import (
+	"fmt"
 	"os"
+	"os/exec"
+	"strconv"
+	"strings"
 	"syscall"
 )
 
@@ -21,4 +25,29 @@ func unnamedFile() (*os.File, error) {
 		return nil, err
 	}
 	return f, nil
+}
+
+func groupMembers(group int) (pids []int) {
+	output, _ := exec.Command("ps", "-A", "-o", "pid=", "-o", "pgid=").Output()
+	for line := range strings.Lines(string(output)) {
+		var pid, pgid int
+		if _, err := fmt.Sscan(line, &pid, &pgid); err == nil && pgid == group {
+			pids = append(pids, pid)
+		}
+	}
+	return pids
+}
+
+// residentBytes returns the sum of the resident memory of the processes.
+func residentBytes(pids []int) (total int64) {
+	args := []string{"-o", "rss="}
+	for _, pid := range pids {
+		args = append(args, "-p", strconv.Itoa(pid))
+	}
+	output, _ := exec.Command("ps", args...).Output()
+	for field := range strings.FieldsSeq(string(output)) {
+		kib, _ := strconv.ParseInt(field, 10, 64)
+		total += kib << 10
+	}
+	return total
 }

@@ -30,6 +30,7 @@ const (
 type lifetime struct {
 	started bool  // it read a job, or was ready for stableAfter
 	worked  bool  // it finished a job, or was ready for stableAfter
+	retired bool  // it was asked to exit, to be replaced
 	end     error // why it exited
 }
 
@@ -51,38 +52,52 @@ func (r *runner) supervise(index int) {
 		if delay = min(max(2*delay, minRestartDelay), maxRestartDelay); life.worked {
 			delay = 0
 		}
-		r.Logger.Warn("a process has exited and will be restarted", "worker", index, "in", delay, "error", life.end)
+		if !life.retired {
+			r.Logger.Warn("a process has exited and will be restarted", "worker", index, "in", delay, "error", life.end)
+		}
 	}
 }
 
 // runPersistent runs one process from its start to its exit. The process has consumers of its own, which exist only
 // while it is ready, so no message waits for a process that is still loading.
 func (r *runner) runPersistent(index int) lifetime {
-	p, err := r.start([]string{workEnvPrefix + "PROTOCOL=1", workEnvPrefix + "INDEX=" + strconv.Itoa(index)}, nil)
+	p, err := r.start([]string{
+		workEnvPrefix + "PROTOCOL=1", workEnvPrefix + "FEATURES=rules,retire", workEnvPrefix + "INDEX=" + strconv.Itoa(index),
+	}, nil)
 	if err != nil {
 		return lifetime{end: err}
 	}
-	usable, retire := context.WithCancel(r.stopping)
-	defer retire()
-	c := newChild(r, p, retire)
+	usable, stopConsumers := context.WithCancel(r.stopping)
+	defer stopConsumers()
+	c := newChild(r, p, stopConsumers)
 
 	hint := time.AfterFunc(readyHintAfter, func() {
 		r.Logger.Info(`waiting for a process to write {"type":"ready"} to descriptor 4`, "worker", index, "pid", p.pid())
 	})
 	defer hint.Stop()
 	var readyFor time.Duration
+	var retired bool
 	select {
 	case subscriptions := <-c.ready:
 		hint.Stop()
 		r.Logger.Info("a process is ready", "worker", index, "pid", p.pid())
 		readyAt := time.Now()
+		if err := r.createGroups(usable, subscriptions); err != nil {
+			r.fail(err)
+		}
 		var consumers sync.WaitGroup
 		for _, s := range subscriptions {
-			consumers.Go(func() { r.consume(usable, s, c.handle) })
+			if usable.Err() == nil {
+				consumers.Go(func() { r.consume(usable, s, c.retiring, c.handle) })
+			}
 		}
-		<-usable.Done()
+		select {
+		case <-usable.Done():
+		case <-c.retiring:
+		}
 		readyFor = time.Since(readyAt)
 		consumers.Wait()
+		retired = usable.Err() == nil
 		c.stop()
 	case <-usable.Done():
 		if r.stopping.Err() != nil {
@@ -91,7 +106,7 @@ func (r *runner) runPersistent(index int) lifetime {
 	}
 	<-c.gone
 	stable := readyFor >= stableAfter
-	return lifetime{started: c.readBytes > 0 || stable, worked: c.worked || stable, end: c.end}
+	return lifetime{started: c.readBytes > 0 || stable, worked: c.worked || stable, retired: retired, end: c.end}
 }
 
 // subscriptionsOf returns what a ready line asks for, with the defaults of the command line.
@@ -105,12 +120,19 @@ func (r *runner) subscriptionsOf(ready *report) ([]subscription, error) {
 	}
 	for i := range list {
 		s := &list[i]
-		*s = subscription{cmp.Or(s.Topic, r.Topic), cmp.Or(s.Group, r.Group), cmp.Or(s.Concurrency, ready.Concurrency, 1)}
+		s.Topic, s.Group = cmp.Or(s.Topic, r.Topic), cmp.Or(s.Group, r.Group)
+		s.Concurrency = cmp.Or(s.Concurrency, ready.Concurrency, 1)
+		if s.Rules == nil {
+			s.Rules = ready.Rules
+		}
 		if s.Topic == "" || s.Group == "" {
 			return nil, errors.New("it names no topic and group, so --topic and --group are required")
 		}
 		if s.Concurrency < 1 || s.Concurrency > MaxConcurrency {
 			return nil, fmt.Errorf("the concurrency must be between 1 and %d", MaxConcurrency)
+		}
+		if r.MaxJobs > 0 {
+			s.Concurrency = min(s.Concurrency, r.MaxJobs)
 		}
 		err := cmp.Or(protocol.CheckExistingName("topic", s.Topic), protocol.CheckExistingName("group", s.Group))
 		if err != nil {

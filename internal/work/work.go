@@ -43,17 +43,24 @@ type Options struct {
 	Postpone time.Duration
 	// KillAfter is the time between the steps that stop a child: the cancel line, SIGTERM and SIGKILL.
 	KillAfter time.Duration
+	// MaxJobs is the number of jobs after which a persistent child is replaced. MaxMemoryBytes is the resident memory of
+	// its process group above which it is replaced. 0 means no limit.
+	MaxJobs        int
+	MaxMemoryBytes int64
+	// ParseRules reads the group rules that a persistent child states.
+	ParseRules ParseRules
 
-	// Consumer is the template for each consumer. Run sets its Workers, StopWithin and Logger.
+	// Consumer is the template for each consumer. Run sets its Workers, StopWithin, Drain and Logger.
 	Consumer client.ConsumerOptions
 	Logger   *slog.Logger
 }
 
 // subscription is a topic that a group consumes.
 type subscription struct {
-	Topic       string `json:"topic"`
-	Group       string `json:"group"`
-	Concurrency int    `json:"concurrency"`
+	Topic       string      `json:"topic"`
+	Group       string      `json:"group"`
+	Concurrency int         `json:"concurrency"`
+	Rules       statedRules `json:"rules"`
 }
 
 // runner is one call of Run.
@@ -65,6 +72,8 @@ type runner struct {
 
 	stopping context.Context // ends when no more messages are to be popped
 	stop     context.CancelFunc
+
+	ruleWarnings sync.Map // the group rules that the log has warned about
 
 	mu            sync.Mutex
 	err           error          // the first error that ended the run
@@ -97,7 +106,7 @@ func Run(ctx context.Context, c *client.Client, o Options) error {
 			running.Go(func() { r.supervise(index) })
 		}
 	} else {
-		r.consume(r.stopping, subscription{o.Topic, o.Group, o.Workers}, r.runOnce)
+		r.consume(r.stopping, subscription{Topic: o.Topic, Group: o.Group, Concurrency: o.Workers}, nil, r.runOnce)
 	}
 	running.Wait()
 	return r.err
@@ -113,15 +122,15 @@ func (r *runner) fail(err error) {
 	r.stop()
 }
 
-// consume runs one consumer until ctx ends.
-func (r *runner) consume(ctx context.Context, s subscription, h client.Handler) {
+// consume runs one consumer until ctx ends, or until drain is closed and its jobs have finished.
+func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struct{}, h client.Handler) {
 	r.mu.Lock()
-	if !slices.Contains(r.subscriptions, s) {
+	if !slices.ContainsFunc(r.subscriptions, func(o subscription) bool { return o.Topic == s.Topic && o.Group == s.Group }) {
 		r.subscriptions = append(r.subscriptions, s)
 	}
 	r.mu.Unlock()
 	o := r.Consumer
-	o.Workers, o.Logger = s.Concurrency, r.Logger
+	o.Workers, o.Drain, o.Logger = s.Concurrency, drain, r.Logger
 	// A cancelled handler returns after SIGKILL at the latest. The rest is a margin for the kernel.
 	o.StopWithin = 2*r.KillAfter + 10*time.Second
 	err := r.client.Consumer(s.Group, s.Topic, o).Run(ctx, h)
@@ -130,8 +139,8 @@ func (r *runner) consume(ctx context.Context, s subscription, h client.Handler) 
 	}
 	// A process that is replaced while the broker is down cannot unregister. That must not end the other processes.
 	_, refused := errors.AsType[*client.StatusError](err)
-	if ctx.Err() != nil && r.stopping.Err() == nil && !refused {
-		r.Logger.Warn("cannot end the session of a process that has exited", "error", err)
+	if (ctx.Err() != nil || isClosed(drain)) && r.stopping.Err() == nil && !refused {
+		r.Logger.Warn("cannot end the session of a process that is being replaced", "error", err)
 		return
 	}
 	r.fail(err)
@@ -178,6 +187,15 @@ func (r *runner) readBacklogs() (empty bool, sent uint64, err error) {
 // sleep waits for d, and reports false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	return !closedWithin(ctx.Done(), d)
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
 }
 
 // closedWithin reports whether c is closed within d.

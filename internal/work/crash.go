@@ -1,0 +1,55 @@
+package work
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+// When a persistent process dies, any job that it was running can be the cause. A job that ran alone fails. Several
+// jobs lose their session instead, like those of a Go worker that crashes, so that the broker runs them one at a time
+// if it happens again (docs/failed-jobs.md).
+
+// outcomeAfterExit returns the outcome of a job whose process has exited without reporting one.
+func (c *child) outcomeAfterExit(ctx context.Context, j *job) error {
+	switch {
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case j.offset >= c.readBytes, c.stoppedForJob.Load(), c.runner.stopping.Err() != nil && c.diedOfShutdownSignal():
+		return errRelease
+	case c.interrupted > 1:
+		return client.ErrCrashed
+	case c.runner.reachesLossLimit(ctx, j.delivery):
+		// Losing the session would make the job dead too, but without the error text.
+		return client.ErrReject(c.end.Error())
+	}
+	return c.end
+}
+
+// countInterrupted returns the number of unfinished jobs that the process had read when it exited.
+func (c *child) countInterrupted() (n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, j := range c.jobs {
+		if j.offset < c.readBytes {
+			n++
+		}
+	}
+	return n
+}
+
+// suspectLosses is the number of session losses after which the broker runs a job alone.
+const suspectLosses = 2
+
+// reachesLossLimit reports whether d is a suspect that one more session loss would make dead.
+func (r *runner) reachesLossLimit(ctx context.Context, d *client.Delivery) bool {
+	if d.SessionLosses < suspectLosses {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	rules, err := r.client.GroupRules(ctx, d.Group())
+	return err == nil && rules.MaxSessionLosses != math.MaxUint8 && d.SessionLosses+1 >= int(rules.MaxSessionLosses)
+}

@@ -1,0 +1,107 @@
+package work
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// statedRules are the group rules of a ready line. Each value is a string, number or boolean in the syntax of its flag.
+type statedRules map[string]json.RawMessage
+
+// ParseRules converts flags of "leasemq group create", given by name without dashes, to rules. stated has the rules that
+// the flags set one by one, and all also has those of the profile.
+type ParseRules func(flags map[string]string) (stated, all client.GroupRules, err error)
+
+// flagsByGroup merges the rules of the subscriptions of each group. It omits groups without rules.
+func flagsByGroup(subscriptions []subscription) (map[string]map[string]string, error) {
+	groups := map[string]map[string]string{}
+	for _, s := range subscriptions {
+		for name, raw := range s.Rules {
+			value := string(raw)
+			json.Unmarshal(raw, &value) // removes the quotes of a string, and leaves other values as they are
+			if groups[s.Group] == nil {
+				groups[s.Group] = map[string]string{}
+			}
+			flag := strings.ReplaceAll(name, "_", "-")
+			if other, ok := groups[s.Group][flag]; ok && other != value {
+				return nil, fmt.Errorf("group %s: the rule %.40s is stated as both %.40s and %.40s", s.Group, flag, other, value)
+			}
+			groups[s.Group][flag] = value
+		}
+	}
+	return groups, nil
+}
+
+// createGroups creates the missing groups for which a process has stated rules. It waits for a broker that is down until
+// ctx ends. An error means that a restart of the process would not help.
+func (r *runner) createGroups(ctx context.Context, subscriptions []subscription) error {
+	groups, err := flagsByGroup(subscriptions)
+	if err != nil {
+		return err
+	}
+	type rules struct{ stated, all client.GroupRules }
+	parsed := map[string]rules{}
+	for group, flags := range groups {
+		stated, all, err := r.ParseRules(flags)
+		if err != nil {
+			return fmt.Errorf("group %s: %w", group, err)
+		}
+		parsed[group] = rules{stated, all}
+	}
+	for group, rules := range parsed {
+		for {
+			err := r.createGroup(ctx, group, rules.stated, rules.all)
+			if err == nil || ctx.Err() != nil {
+				break
+			}
+			if isRefusal(err) {
+				return fmt.Errorf("cannot create group %s with the stated rules: %w", group, err)
+			}
+			r.Logger.Warn("cannot create a group; retrying", "group", group, "error", err)
+			sleep(ctx, time.Second)
+		}
+	}
+	return nil
+}
+
+// isRefusal reports whether repeating a request would lead to the same error.
+func isRefusal(err error) bool {
+	return errors.Is(err, client.ErrInvalid) || errors.Is(err, client.ErrNotAllowed) || errors.Is(err, client.ErrUnsupported)
+}
+
+// createGroup creates a group, or warns if it exists with other rules than the stated ones. It looks first, because a
+// user who may only consume is not allowed to send CREATE_GROUP.
+func (r *runner) createGroup(ctx context.Context, group string, stated, all client.GroupRules) error {
+	current, err := r.client.GroupRules(ctx, group)
+	if errors.Is(err, client.ErrGroupNotFound) {
+		err = r.client.CreateGroup(ctx, group, all)
+		if e, ok := errors.AsType[*client.StatusError](err); !ok || e.Status != protocol.GroupExists {
+			return err
+		}
+		current, err = r.client.GroupRules(ctx, group)
+	}
+	if err != nil {
+		return err
+	}
+	wanted := stated.Merge(current)
+	for i := range protocol.Rules {
+		x := &protocol.Rules[i]
+		has, wants := x.Text(x.Get(&current)), x.Text(x.Get(&wanted))
+		if has == wants || x.Flag == "" || x.Unit == protocol.Moment { // "latest" is stored as a time
+			continue
+		}
+		if _, warned := r.ruleWarnings.LoadOrStore(group+" "+x.Flag, true); !warned {
+			r.Logger.Warn("the group exists and keeps its rule, which differs from the stated one",
+				"group", group, "rule", x.Flag, "value", has, "stated", wants,
+				"hint", fmt.Sprintf("change it with leasemq group update %s --%s", group, x.Flag))
+		}
+	}
+	return nil
+}
