@@ -1,12 +1,6 @@
 package broker
 
 import (
-	"archive/tar"
-	"compress/gzip"
-	"errors"
-	"flag"
-	"os"
-	"path/filepath"
 	"testing"
 	"time"
 
@@ -15,73 +9,14 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-var writeVersion2 = flag.Bool("write-version2", false, "write testdata/version2.tar.gz")
-
-// pack writes dir to an archive of testdata.
-func pack(t *testing.T, archive, dir string) {
-	t.Helper()
-	f, err := os.Create(filepath.Join("testdata", archive))
-	if err != nil {
-		t.Fatal(err)
-	}
-	zipped, err := gzip.NewWriterLevel(f, gzip.BestCompression)
-	if err != nil {
-		t.Fatal(err)
-	}
-	files := tar.NewWriter(zipped)
-	if err := errors.Join(files.AddFS(os.DirFS(dir)), files.Close(), zipped.Close(), f.Close()); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // christmas is the wall time at which the directory of version 2 was written, by a clock that was two hours ahead of it
 // at first.
 var christmas = time.Date(2026, 12, 24, 12, 0, 0, 0, time.UTC)
 
-// putVersion2 writes what testdata/version2.tar.gz holds. It is never run again for a released format.
-func putVersion2(t *testing.T) {
-	r := newRig(t, func(o *Options) {
-		o.SegmentBytes = 64 << 10
-		o.Clock.(*testClock).wall = christmas.Add(2 * time.Hour)
-	})
-	c := r.dial()
-	c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "orders", Queues: 1, UniqueKeyMs: uint32(time.Hour.Milliseconds())}, nil)
-	c.send("orders", keyed("key", "order 0"))
-	c.sendBodies("orders", "order 1", "order 2", "order 3")
-	c.send("orders", after(time.Hour, "in an hour"), at(christmas.Add(12*time.Hour), "on the 25th"))
-	r.clock.wall = christmas
-	r.advance(time.Second)
-	c.ok(protocol.OpCreateGroup, 0, &protocol.GroupRequest{Name: "limits", Rules: protocol.GroupRules{MaxFailures: 25, PauseMs: protocol.PauseForever}}, nil)
-	s := c.register("billing", "first").Session
-	p := c.pop(popRequest(s, "orders", 4))
-	c.ack(s, p.Rows[0].Receipt)
-	c.change(s, protocol.ChangeEntry{Receipt: p.Rows[1].Receipt, Ordinal: 1, Cause: protocol.CauseFailed})
-	c.change(s, protocol.ChangeEntry{Receipt: p.Rows[3].Receipt, Ordinal: 1, Cause: protocol.CauseUnseen})
-	r.commit()
-	if err := r.e.Close(); err != nil { // with a snapshot
-		t.Fatal(err)
-	}
-	r.open()
-	c = r.dial()
-	c.sendBodies("orders", "late")
-	r.commit()
-	p = c.pop(popRequest(s, "orders", 4))
-	for i := range p.Rows {
-		c.change(s, protocol.ChangeEntry{Receipt: p.Rows[i].Receipt, Ordinal: 1, Cause: protocol.CauseUnseen})
-	}
-	r.commit()
-	r.e.Abort()
-	pack(t, "version2.tar.gz", r.o.Dir)
-	r.e = nil
-}
-
-// A data directory of format version 2 opens whole. putVersion2 wrote it: of four orders 0 was acked, 1 had failed, 2
+// A data directory of format version 2 opens whole. In it, of four orders, number 0 was acked, 1 had failed, 2
 // was leased, and 3 had been given back unseen, before the snapshot and behind it, like a late one. The clock was put
 // right by two hours after the sends. version2a is from before there were GROUP_RULES records.
 func TestDirectoryOfVersion2(t *testing.T) {
-	if *writeVersion2 {
-		putVersion2(t)
-	}
 	for _, archive := range []string{"version2.tar.gz", "version2a.tar.gz"} {
 		t.Run(archive, func(t *testing.T) { checkVersion2(t, archive) })
 	}

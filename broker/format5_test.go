@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"flag"
 	"slices"
 	"testing"
 	"time"
@@ -9,46 +8,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-var writeVersion5 = flag.Bool("write-version5", false, "write testdata/version5.tar.gz")
-
-// putVersion5 writes what testdata/version5.tar.gz holds. It is never run again for a released format.
-func putVersion5(t *testing.T) {
-	r := newRig(t, func(o *Options) {
-		o.SegmentBytes = 64 << 10
-		o.Clock.(*testClock).wall = christmas
-	})
-	c, s := r.keyed(protocol.GroupRules{Ordered: true, OnDead: protocol.OnDeadHold, MaxFailures: 1})
-	c.ok(protocol.OpPutTopic, 0, &protocol.PutTopicRequest{Name: "jobs", Rules: []protocol.TopicRuleValue{{Number: 1, Value: 3_600_000}}}, nil)
-	c.ok(protocol.OpCreateGroup, 0, &protocol.GroupRequest{Name: "calls", Rules: protocol.GroupRules{MaxPerKey: 2}}, nil)
-	c.sendKeys("a", "a", "b", "b", "c")
-	_, receipts := c.take(s, 10)
-	c.change(s, protocol.ChangeEntry{Receipt: receipts[1], Ordinal: 1, Cause: protocol.CauseFailed})
-	c.ok(protocol.OpSetKeyLimit, 0, &protocol.SetKeyLimitRequest{PerSecond: protocol.UnlimitedPerKey, Group: "calls", Key: "a"}, nil)
-	c.take(c.register("calls", "a").Session, 10)
-	r.commit()
-	if err := r.e.Close(); err != nil { // with a snapshot
-		t.Fatal(err)
-	}
-	r.open()
-	c = r.dial()
-	c.sendKeys("b", "a")
-	c.take(c.register("calls", "b").Session, 10)
-	c.ok(protocol.OpSetKeyLimit, 0, &protocol.SetKeyLimitRequest{Running: 7, PerSecond: 5, Group: "calls", Key: "b"}, nil)
-	c.ok(protocol.OpCreateGroup, 0, &protocol.GroupRequest{Name: "audit"}, nil)
-	c.take(c.register("audit", "a").Session, 1)
-	c.ok(protocol.OpResetGroup, 0, &protocol.ResetGroupRequest{Group: "audit", Topic: "jobs", To: protocol.ResetToLatest}, nil)
-	c.ok(protocol.OpSetFilter, 0, &protocol.SetFilterRequest{Group: "audit", Topic: "jobs", Tags: []string{"paid"}}, nil)
-	r.commit()
-	r.e.Abort()
-	pack(t, "version5.tar.gz", r.o.Dir)
-	r.e = nil
-}
-
 // A data directory of format version 5 opens whole, with what topics and groups do by its records.
 func TestDirectoryOfVersion5(t *testing.T) {
-	if *writeVersion5 {
-		putVersion5(t)
-	}
 	r := newRig(t, func(o *Options) {
 		unpack(t, "version5.tar.gz", o.Dir)
 		o.Clock.(*testClock).wall = christmas.Add(time.Second)

@@ -1,49 +1,14 @@
 package broker
 
 import (
-	"flag"
 	"testing"
 	"time"
 
 	"github.com/leasemq/leasemq/protocol"
 )
 
-var writeVersion6 = flag.Bool("write-version6", false, "write testdata/version6.tar.gz")
-
-// putVersion6 writes what testdata/version6.tar.gz holds. It is never run again for a released format.
-func putVersion6(t *testing.T) {
-	r := newRig(t, func(o *Options) {
-		o.SegmentBytes = 64 << 10
-		o.Clock.(*testClock).wall = christmas
-	})
-	c := r.assigned(3, protocol.GroupRules{MoveMs: 60_000, SessionTimeoutMs: 120_000, StalledMs: 5000, OnStalled: protocol.OnStalledRelease})
-	for q := range uint16(3) {
-		c.sendTo(q, "a", "b", "c")
-	}
-	a := c.register("g", "a").Session
-	own := c.join(a).Own
-	c.commitTo(a, protocol.QueueOffset{Queue: 1, Claim: own[1].Claim, Offset: 2})
-	r.commit()
-	if err := r.e.Close(); err != nil { // with a snapshot
-		t.Fatal(err)
-	}
-	r.open()
-	c = r.dial()
-	b := c.register("g", "b").Session
-	c.join(b)
-	c.ok(protocol.OpGiveUpQueues, 0, &protocol.GiveUpQueuesRequest{Session: a, Topic: "jobs", Queues: []protocol.ClaimedQueue{{Queue: 2, Claim: own[2].Claim}}}, nil)
-	c.commitTo(a, protocol.QueueOffset{Queue: 0, Claim: own[0].Claim, Offset: 1})
-	r.commit()
-	r.e.Abort()
-	pack(t, "version6.tar.gz", r.o.Dir)
-	r.e = nil
-}
-
 // A data directory of format version 6 opens whole, with the owners of queues and the offsets that they have committed.
 func TestDirectoryOfVersion6(t *testing.T) {
-	if *writeVersion6 {
-		putVersion6(t)
-	}
 	r := newRig(t, func(o *Options) {
 		unpack(t, "version6.tar.gz", o.Dir)
 		o.Clock.(*testClock).wall = christmas.Add(time.Second)

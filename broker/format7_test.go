@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"flag"
 	"testing"
 	"time"
 
@@ -10,12 +9,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-var writeVersion7 = flag.Bool("write-version7", false, "write testdata/version7.tar.gz; only until format 7 is released")
-
-// writeRecordsOfVersion7 makes the broker write the record types that format version 7 adds. When another type joins the
-// format, add requests for it here and run
-//
-//	go test ./broker -run TestDirectoryOfVersion7 -write-version7
+// writeRecordsOfVersion7 makes the broker write the record types that format version 7 adds.
 func (r *rig) writeRecordsOfVersion7(prefix string) {
 	c := r.dial()
 	// lease has a new group take the first of two messages with one order key, from a topic of the same name.
@@ -57,17 +51,14 @@ func (r *rig) writeRecordsOfVersion7(prefix string) {
 
 func TestDirectoryOfVersion7(t *testing.T) {
 	const archive = "version7.tar.gz"
-	if *writeVersion7 {
-		putMixed(t, archive, (*rig).writeRecordsOfVersion7)
-		wantAllRecordsOf(t, archive, 7)
-	}
+	dir := t.TempDir()
+	unpack(t, archive, dir)
+	wantAllRecordsOf(t, dir, 7)
 	checkMixed(t, archive, 7)
 }
 
-// wantAllRecordsOf fails if an archive lacks a record type that a format version has added.
-func wantAllRecordsOf(t *testing.T, archive string, version uint32) {
-	dir := t.TempDir()
-	unpack(t, archive, dir)
+// wantAllRecordsOf fails if a data directory lacks a record type that a format version has added.
+func wantAllRecordsOf(t *testing.T, dir string, version uint32) {
 	log, err := mmaplog.OpenReader(nil, dir)
 	if err != nil {
 		t.Fatal(err)
@@ -80,7 +71,7 @@ func wantAllRecordsOf(t *testing.T, archive string, version uint32) {
 	for kind := range codec.Type(256) {
 		if empty := codec.NewStateRecord(kind); empty != nil && !found[kind] &&
 			recordVersion(t, mmaplog.Record{Header: codec.Header{Type: kind}, Payload: empty.Append(nil)}) == version {
-			t.Errorf("%s has no record of type %d (%T)", archive, kind, empty)
+			t.Errorf("the directory has no record of type %d (%T)", kind, empty)
 		}
 	}
 }

@@ -1,6 +1,10 @@
 package broker
 
 import (
+	"archive/tar"
+	"compress/gzip"
+	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -53,8 +57,37 @@ func (r *rig) writeMixed(prefix string) {
 	r.commit()
 }
 
-// putMixed writes an archive of testdata. more adds what only its format has, before and after the snapshot.
-func putMixed(t *testing.T, archive string, more func(r *rig, prefix string)) {
+var newArchive = flag.String("new-archive", "", "store the directory of TestMixedDirectory in testdata under this name")
+
+// TestMixedDirectory writes a mixed directory in the current format, and checks that it has the newest record types.
+func TestMixedDirectory(t *testing.T) {
+	dir := putMixed(t, (*rig).writeRecordsOfVersion7)
+	wantAllRecordsOf(t, dir, 7)
+	if *newArchive != "" {
+		pack(t, *newArchive, dir)
+	}
+}
+
+// pack writes dir to a new archive of testdata. It never replaces one, because released archives must not change.
+func pack(t *testing.T, archive, dir string) {
+	t.Helper()
+	f, err := os.OpenFile(filepath.Join("testdata", archive), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	if err != nil {
+		t.Fatal(err)
+	}
+	zipped, err := gzip.NewWriterLevel(f, gzip.BestCompression)
+	if err != nil {
+		t.Fatal(err)
+	}
+	files := tar.NewWriter(zipped)
+	if err := errors.Join(files.AddFS(os.DirFS(dir)), files.Close(), zipped.Close(), f.Close()); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// putMixed writes a mixed directory and returns its path. more adds what only the newest formats have, before and after
+// the snapshot.
+func putMixed(t *testing.T, more func(r *rig, prefix string)) string {
 	r := newRig(t, mixedOptions)
 	r.writeMixed("old-")
 	more(r, "old-")
@@ -86,7 +119,7 @@ func putMixed(t *testing.T, archive string, more func(r *rig, prefix string)) {
 	if err := os.WriteFile(filepath.Join(r.o.Dir, descriptionFile), []byte(copied.describe()), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	pack(t, archive, r.o.Dir)
+	return r.o.Dir
 }
 
 // describe lists the backlog and the dead letters of each group, and the messages that a new worker gets.
@@ -124,7 +157,7 @@ func (r *rig) describe() string {
 	return strings.Join(lines, "\n") + "\n"
 }
 
-// checkMixed opens an archive that putMixed has written, and compares its contents with their description.
+// checkMixed opens an archive of a mixed directory, and compares its contents with their description.
 func checkMixed(t *testing.T, archive string, version uint32) {
 	var want []byte
 	r := newRig(t, func(o *Options) {

@@ -2,10 +2,7 @@ package replica
 
 import (
 	"archive/zip"
-	"flag"
 	"io"
-	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -14,48 +11,13 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker"
-	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/quorum"
 )
 
-// version8 has the directories of a cluster of three, without their queue indexes. All later versions must open it.
+// version8 has the directories of a cluster of three, without their queue indexes. Commit 486eae6 wrote it, and
+// all later versions must open it, so it must not change. It holds an acked message, a ready one, a delayed one, and one
+// that only the leader had stored when all nodes lost power.
 const version8 = "testdata/version8.zip"
-
-var writeVersion8 = flag.Bool("write-version8", false, "write "+version8)
-
-func TestWriteVersion8(t *testing.T) {
-	if !*writeVersion8 {
-		t.Skip("only with -write-version8")
-	}
-	tell(t, nil, func(t *testing.T, s *story) {
-		session := s.register(s.Client)
-		s.send("done" + strings.Repeat(" ", 40<<10))
-		s.ack(session, s.pop(session))
-		s.first.shutDown() // it leaves a snapshot
-		s.send("ready" + strings.Repeat(" ", 40<<10))
-		s.heal()
-		s.first = s.awaitLeader()
-		_, err := s.producer.Send(s.ctx, &client.Message{Topic: topic, Body: []byte("delayed"), Delay: time.Minute})
-		must(t, err)
-		s.sendAlone(1, 100)
-		s.losePower(s.nodes...)
-		must(t, os.MkdirAll(filepath.Dir(version8), 0o755))
-		file, err := os.Create(version8)
-		must(t, err)
-		defer file.Close()
-		archive := zip.NewWriter(file)
-		for _, x := range s.nodes {
-			files := x.disk.Files()
-			for _, path := range slices.Sorted(maps.Keys(files)) {
-				w, err := archive.Create(x.name + strings.TrimPrefix(path, x.dir))
-				must(t, err)
-				_, err = w.Write(files[path])
-				must(t, err)
-			}
-		}
-		must(t, archive.Close())
-	})
-}
 
 func unpackVersion8(c *cluster) {
 	archive, err := zip.OpenReader(version8)
