@@ -210,7 +210,7 @@ func TestMovingPendingMessagesComesToAnEnd(t *testing.T) {
 // TestMovingUnderASmallLimitComesToAnEnd: the limit is less than the segments that there are at least beside what is pending.
 func TestMovingUnderASmallLimitComesToAnEnd(t *testing.T) {
 	step := testsize.Choose(3, 3, 1) // of the cases one in so many is tried
-	n := rand.IntN(step)
+	n := testsize.Rand(t).IntN(step)
 	for _, limit := range []int64{2, 4} {
 		for quarters := uint64(3); quarters <= 9; quarters++ {
 			for name, policy := range map[string]Retention{

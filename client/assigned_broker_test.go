@@ -13,6 +13,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -25,14 +26,18 @@ type queueLedger struct {
 	next     map[int]uint64 // of that claim: the offset that is to come
 	most     map[int]uint64 // all below was done
 	busy     map[int]bool   // a handler works on it
-	slowest  time.Duration  // of the handlers
+	rnd      *rand.Rand
+	slowest  time.Duration // of the handlers
 	repeated int
 	handled  int
 	lost     int // queues that were not given up in order
 }
 
 func newQueueLedger(t *testing.T) *queueLedger {
-	return &queueLedger{t: t, claims: map[int]uint64{}, next: map[int]uint64{}, most: map[int]uint64{}, busy: map[int]bool{}, slowest: 100 * time.Millisecond}
+	return &queueLedger{
+		t: t, claims: map[int]uint64{}, next: map[int]uint64{}, most: map[int]uint64{}, busy: map[int]bool{},
+		rnd: testsize.Rand(t), slowest: 100 * time.Millisecond,
+	}
 }
 
 func (l *queueLedger) options() client.AssignedOptions {
@@ -67,6 +72,7 @@ func (l *queueLedger) handle(ctx context.Context, d *client.Delivery) error {
 		l.t.Errorf("queue %d: two handlers at once, one at offset %d by claim %d", d.Queue, d.Offset, d.Token)
 	}
 	l.busy[d.Queue] = true
+	takes, fails := time.Duration(l.rnd.Int64N(int64(l.slowest))), l.rnd.IntN(50) == 0
 	l.mu.Unlock()
 	defer func() {
 		l.mu.Lock()
@@ -74,11 +80,11 @@ func (l *queueLedger) handle(ctx context.Context, d *client.Delivery) error {
 		l.busy[d.Queue] = false
 	}()
 	select {
-	case <-time.After(rand.N(l.slowest)):
+	case <-time.After(takes):
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	if rand.IntN(50) == 0 {
+	if fails {
 		return fmt.Errorf("no luck")
 	}
 	l.mu.Lock()

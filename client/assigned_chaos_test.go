@@ -15,10 +15,10 @@ import (
 // Whatever happens to connections and frames, and while consumers come and go: no message is skipped, each queue keeps
 // its order, and no two handlers that obey their contexts work on one queue.
 func TestAssignedInTrouble(t *testing.T) {
-	for range testsize.Choose(1, 1, 2) {
+	for run := range uint64(testsize.Choose(1, 1, 2)) {
 		inHouse(t, func(t *testing.T, h *house) {
 			n := testsize.Choose(600, 3000, 3000)
-			seed := testsize.Seed()
+			seed := testsize.Seed() + run
 			chaos := &ledger{t: t, seed: seed, rnd: rand.New(rand.NewPCG(seed, 1))}
 			l := newQueueLedger(t)
 			l.slowest = 5 * time.Second

@@ -116,9 +116,9 @@ func (l *ledger) trouble(s *brokertest.Server, lines []*line, ops ...protocol.Op
 // Whatever happens to connections and frames: a handler that obeys its context never works on a message at the same
 // time as another one, each message is settled once, and OnSettled is told once of each hand-out.
 func TestConsumersInTrouble(t *testing.T) {
-	for range testsize.Choose(1, 1, 3) {
+	for run := range uint64(testsize.Choose(1, 1, 3)) {
 		inHouse(t, func(t *testing.T, h *house) {
-			seed := testsize.Seed()
+			seed := testsize.Seed() + run
 			l := &ledger{
 				t: t, seed: seed, rnd: rand.New(rand.NewPCG(seed, 1)), running: map[client.MessageID]int{},
 				said: map[*client.Delivery]bool{}, settled: map[client.MessageID]int{}, refused: map[client.MessageID][]error{},

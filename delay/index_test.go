@@ -507,17 +507,19 @@ func TestDamageIsFoundOut(t *testing.T) {
 			}
 		}
 	}
-	for name, good := range contents {
+	rnd := testsize.Rand(t)
+	for _, name := range slices.Sorted(maps.Keys(contents)) {
+		good := contents[name]
 		step := 1 + len(good)/testsize.Choose(200, 400, 2000)
-		for at := rand.IntN(step); at < len(good); at += step {
+		for at := rnd.IntN(step); at < len(good); at += step {
 			restore()
-			b, bit := slices.Clone(good), rand.IntN(8)
+			b, bit := slices.Clone(good), rnd.IntN(8)
 			b[at] ^= 1 << bit
 			if err := os.WriteFile(name, b, 0o644); err != nil {
 				t.Fatal(err)
 			}
 			check(fmt.Sprintf("bit %d of byte %d of %s", bit, at, filepath.Base(name)))
-			if rand.IntN(7) == 0 {
+			if rnd.IntN(7) == 0 {
 				restore()
 				if err := os.WriteFile(name, good[:at], 0o644); err != nil {
 					t.Fatal(err)

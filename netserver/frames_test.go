@@ -7,6 +7,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -15,7 +16,7 @@ import (
 // from several connections, cut anywhere, some of them refused once, then each body is at Flush what it was at
 // Frame: fake echoes it from the slice that Frame got.
 func TestBodiesStayValidUntilFlush(t *testing.T) {
-	seed := rand.Int63()
+	seed := int64(testsize.Seed())
 	f := &fake{}
 	refuse := rand.New(rand.NewSource(seed))
 	f.frame = func(_ conn.Peer, h protocol.Header, _ []byte) bool {

@@ -1,8 +1,9 @@
 // Package testsize says how much the slow tests do: little with -short and under the race detector, a sample by
-// default, and everything with LEASEMQ_LONG_TESTS=1 in the environment.
+// default, and everything with LEASEMQ_LONG_TESTS=1 in the environment. It also gives random tests their seed.
 package testsize
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"strconv"
@@ -42,10 +43,28 @@ func NeedTime(t testing.TB) {
 	}
 }
 
-// Seed returns the seed for a random test: the number in LEASEMQ_TEST_SEED, or a random one. The test must print it.
+// Seed returns the seed for a random test, which the test must print. The seed is fixed, so that every run meets the
+// same cases. LEASEMQ_TEST_SEED overrides it with a number, or with "random" for a new seed at each call. Seed panics if
+// the variable has any other value.
 func Seed() uint64 {
-	if seed, err := strconv.ParseUint(os.Getenv("LEASEMQ_TEST_SEED"), 0, 64); err == nil {
-		return seed
+	text := os.Getenv("LEASEMQ_TEST_SEED")
+	switch text {
+	case "":
+		return 1
+	case "random":
+		return rand.Uint64()
 	}
-	return rand.Uint64()
+	seed, err := strconv.ParseUint(text, 0, 64)
+	if err != nil {
+		panic(fmt.Sprintf(`LEASEMQ_TEST_SEED must be a number or "random", not %q`, text))
+	}
+	return seed
+}
+
+// Rand returns a generator that starts from Seed, and logs the seed. The generator is not safe for concurrent use.
+func Rand(t testing.TB) *rand.Rand {
+	t.Helper()
+	seed := Seed()
+	t.Logf("seed %d", seed)
+	return rand.New(rand.NewPCG(seed, 0))
 }
