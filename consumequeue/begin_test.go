@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// exists tells whether a queue has its file with that number.
-func (s *section) exists(k queueKey, number uint64) bool {
+// exists reports whether the queue's file with the given number exists.
+func (s *harness) exists(k queueKey, number uint64) bool {
 	s.t.Helper()
 	_, err := os.Lstat(file(s.o.Dir, k, number))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -20,8 +20,8 @@ func (s *section) exists(k queueKey, number uint64) bool {
 	return err == nil
 }
 
-// isOpen tells whether a file is open for stores or for reading, or waits for a flush.
-func (s *section) isOpen(k queueKey, number uint64) bool {
+// isOpen reports whether a file is open for writing or reading, or waits for a flush.
+func (s *harness) isOpen(k queueKey, number uint64) bool {
 	key := fileKey{k.topic, k.queue, number}
 	f := s.x.files
 	f.storeMu.Lock()
@@ -35,7 +35,7 @@ func (s *section) isOpen(k queueKey, number uint64) bool {
 }
 
 func TestBeginOnlyRises(t *testing.T) {
-	s := newSection(t, Options{})
+	s := newHarness(t, Options{})
 	s.start(fromStart)
 	s.append(queueA, 1000)
 	q := s.x.Queue(1, 0)
@@ -54,10 +54,10 @@ func TestBeginOnlyRises(t *testing.T) {
 	}
 }
 
-// Below the begin there is nothing: no block, whether it is in memory or not, and nothing is asked for. A reader is told where the
-// queue begins, and at the end it is told nothing.
+// Below Begin, Block returns nothing and requests no load, whether or not the block is in memory. Read returns an error
+// with the queue's Begin there, and no error at the end of the queue.
 func TestNothingIsBelowBegin(t *testing.T) {
-	s := newSection(t, Options{CacheBytes: 2 * BlockBytes})
+	s := newHarness(t, Options{CacheBytes: 2 * BlockBytes})
 	s.start(fromStart)
 	s.append(queueA, 20*BlockEntries+50)
 	s.settled()
@@ -92,25 +92,25 @@ func TestNothingIsBelowBegin(t *testing.T) {
 	s.checkAll()
 }
 
-// Given queues of several files, when the begin passes files, then those are removed and closed, the one with the begin in it
-// stays, and all this was one request of the queue.
+// When Begin passes several files, one request to the sweeper closes and deletes them. The file that contains Begin
+// stays.
 func TestFilesBelowBeginAreRemoved(t *testing.T) {
-	s := newSection(t, Options{CacheBytes: 4 * BlockBytes})
+	s := newHarness(t, Options{CacheBytes: 4 * BlockBytes})
 	s.start(fromStart)
 	other := queueKey{1, 1}
 	s.append(queueA, 4*FileEntries+200)
 	s.append(other, 2*FileEntries)
 	s.settled()
-	s.lookup(queueA, 10) // opens a reader of a file that will go
+	s.lookup(queueA, 10) // opens a reader for a file that will be deleted
 	s.do(func() {
 		for _, offset := range []uint64{100, FileEntries, FileEntries + 1, 2*FileEntries - 1, 2*FileEntries + 5} {
 			s.x.Queue(1, 0).SetBegin(offset)
 		}
-		if n := len(s.x.begins); n != 1 {
+		if n := len(s.x.toSweep); n != 1 {
 			t.Errorf("the sweeper is asked %d times for one queue", n)
 		}
 		s.x.Queue(1, 1).SetBegin(FileEntries - 1)
-		if n := len(s.x.begins); n != 1 {
+		if n := len(s.x.toSweep); n != 1 {
 			t.Errorf("the sweeper is asked for a queue whose begin has not left its file")
 		}
 	})
@@ -127,7 +127,7 @@ func TestFilesBelowBeginAreRemoved(t *testing.T) {
 	if n := s.x.Stats().FilesRemoved; n != 2 {
 		t.Errorf("%d files counted, want 2", n)
 	}
-	// A load or Read that was on its way to a removed file finds nothing, and nobody is alarmed.
+	// A load or Read that races with the deletion finds nothing, and reports no damage.
 	if found, err := s.x.files.readFile(s.x.Queue(1, 0), 5, make([]Entry, 1)); found || err != nil {
 		t.Errorf("found %v, %v", found, err)
 	}
@@ -146,10 +146,10 @@ func TestFilesBelowBeginAreRemoved(t *testing.T) {
 	s.checkAll()
 }
 
-// A queue that was purged goes on: with the begin inside of its tail, at a block's end and at a file's end.
+// A purged queue accepts appends when Begin is inside its tail, at the end of a block, or at the end of a file.
 func TestPurgedQueueGoesOn(t *testing.T) {
 	for _, end := range []int{1, 50, BlockEntries, BlockEntries + 1, FileEntries - 1, FileEntries, FileEntries + 3} {
-		s := newSection(t, Options{CacheBytes: 2 * BlockBytes})
+		s := newHarness(t, Options{CacheBytes: 2 * BlockBytes})
 		s.start(fromStart)
 		s.append(queueA, end)
 		s.setBegin(queueA, uint64(end))
@@ -158,7 +158,7 @@ func TestPurgedQueueGoesOn(t *testing.T) {
 		s.append(queueA, 10)
 		s.checkAll()
 		s.lookup(queueA, uint64(end)+9)
-		s.tick(5000) // idle: the tail is given back
+		s.tick(5000) // closes the idle tail
 		s.settled()
 		s.append(queueKey{1, 1}, 5*BlockEntries)
 		s.append(queueA, 3*BlockEntries)
@@ -175,11 +175,11 @@ func TestPurgedQueueGoesOn(t *testing.T) {
 	}
 }
 
-// Given blocks that the writer could not store, when their file has been removed, then they count as stored: nothing is made again,
-// nothing fails, and the budget is free again.
+// Blocks that the writer could not store count as stored once their file is obsolete. The file is not recreated,
+// nothing fails, and DirtyFree recovers.
 func TestHandOversBelowBeginAreDropped(t *testing.T) {
 	disk, clock := &faulty{}, newTimers()
-	s := newSection(t, Options{OpenFile: disk.open, after: clock.after})
+	s := newHarness(t, Options{OpenFile: disk.open, after: clock.after})
 	s.start(fromStart)
 	s.append(queueA, BlockEntries)
 	s.settled()
@@ -211,11 +211,11 @@ func TestHandOversBelowBeginAreDropped(t *testing.T) {
 	checkFiles(t, s)
 }
 
-// A flush has a list of files. Those that are removed while it goes through it are not made again, and the one that is just being
-// flushed stays open until then.
+// A flush does not recreate files that are deleted while it runs. The file that is being flushed stays open until its
+// flush ends.
 func TestRemovalDuringFlush(t *testing.T) {
 	disk := &faulty{}
-	s := newSection(t, Options{OpenFile: disk.open})
+	s := newHarness(t, Options{OpenFile: disk.open})
 	s.start(fromStart)
 	s.append(queueA, 6*FileEntries)
 	s.settled()
@@ -241,9 +241,9 @@ func TestRemovalDuringFlush(t *testing.T) {
 	checkFiles(t, s)
 }
 
-// A file that can't be removed does not keep the others, and is tried again when the begin has passed the next.
+// A file that cannot be deleted does not block the others, and is retried when Begin passes the next file.
 func TestRemovalFails(t *testing.T) {
-	s := newSection(t, Options{})
+	s := newHarness(t, Options{})
 	s.start(fromStart)
 	s.append(queueA, 5*FileEntries)
 	s.settled()
@@ -265,10 +265,10 @@ func TestRemovalFails(t *testing.T) {
 	s.checkAll()
 }
 
-// A load that was asked for before its file went brings nothing that anybody sees, also if it had failed until then.
+// A load that was requested before its file was deleted has no visible result, even if it had been failing.
 func TestLoadOfARemovedFile(t *testing.T) {
 	clock := newTimers()
-	s := newSection(t, Options{CacheBytes: 2 * BlockBytes, after: clock.after})
+	s := newHarness(t, Options{CacheBytes: 2 * BlockBytes, after: clock.after})
 	s.start(fromStart)
 	s.append(queueA, 2*FileEntries)
 	s.settled()
@@ -300,7 +300,7 @@ func TestLoadOfARemovedFile(t *testing.T) {
 }
 
 func TestDropOfAQueueThatIsBeingSwept(t *testing.T) {
-	s := newSection(t, Options{})
+	s := newHarness(t, Options{})
 	s.start(fromStart)
 	s.append(queueA, 2*FileEntries)
 	s.append(queueKey{2, 0}, 10)
@@ -322,13 +322,13 @@ func TestDropOfAQueueThatIsBeingSwept(t *testing.T) {
 
 // A crash between SetBegin and the removal leaves files that the next start removes.
 func TestCrashBeforeRemoval(t *testing.T) {
-	s := newSection(t, Options{})
+	s := newHarness(t, Options{})
 	s.start(fromStart)
 	s.append(queueA, 3*FileEntries+10)
 	must(t, s.x.Sync())
 	s.mu.Lock()
 	s.x.Queue(1, 0).SetBegin(2*FileEntries + 1)
-	s.mu.Unlock() // and no Kick: the sweeper does not learn of it
+	s.mu.Unlock() // without Kick, so the sweeper does not wake
 	s.x.Abort()
 	if !s.exists(queueA, 0) || !s.exists(queueA, 1) {
 		t.Fatal("the files are gone; the test wants them")
@@ -342,10 +342,10 @@ func TestCrashBeforeRemoval(t *testing.T) {
 	checkFiles(t, s)
 }
 
-// A queue that is far along costs the sweeper no more than the files that it had since the start.
+// The sweeper starts at the queue's first file at recovery, not at file 0.
 func TestSweepBeginsWhereRecoveryEnded(t *testing.T) {
 	const far = 1 << 45 // a billion files came before
-	s := newSection(t, Options{})
+	s := newHarness(t, Options{})
 	s.begins[queueA], s.ends[queueA] = far-5, far
 	s.start(func(queueKey) uint64 { return far - 5 })
 	s.append(queueA, FileEntries+10)

@@ -9,17 +9,17 @@ import (
 	"time"
 )
 
-// One operation is one entry, appended in sections of 64 to one queue, with the writer behind it.
+// One operation appends one entry to a single queue, 64 per hold of the lock, while the writer runs.
 func BenchmarkAppend(b *testing.B) { benchmarkAppend(b, 1, 0) }
 
-// The same with a thousand queues that take turns.
+// Like BenchmarkAppend, with a thousand queues in rotation.
 func BenchmarkAppend1000Queues(b *testing.B) { benchmarkAppend(b, 1000, 0) }
 
-// And with all their files open.
+// Like BenchmarkAppend1000Queues, with all files open.
 func BenchmarkAppend1000QueuesOpen(b *testing.B) { benchmarkAppend(b, 1000, 4096) }
 
 func benchmarkAppend(b *testing.B, queues, files int) {
-	s := newSection(b, Options{MaxOpenFiles: files})
+	s := newHarness(b, Options{MaxOpenFiles: files})
 	s.start(fromStart)
 	handles := make([]*Queue, queues)
 	for i := range handles {
@@ -28,7 +28,7 @@ func benchmarkAppend(b *testing.B, queues, files int) {
 	e := Entry{Position: 64, Size: 1000}
 	i, left := 0, 0
 	var q *Queue
-	var inside time.Duration // spent with the section's lock held
+	var inside time.Duration // time spent under the lock
 	entered := time.Now()
 	s.mu.Lock()
 	for b.Loop() {
@@ -51,11 +51,11 @@ func benchmarkAppend(b *testing.B, queues, files int) {
 		q.Append(e)
 	}
 	s.mu.Unlock()
-	b.ReportMetric(float64(inside.Nanoseconds())/float64(b.N), "section-ns/op")
+	b.ReportMetric(float64(inside.Nanoseconds())/float64(b.N), "locked-ns/op")
 }
 
 func BenchmarkBlockResident(b *testing.B) {
-	s := newSection(b, Options{})
+	s := newHarness(b, Options{})
 	s.start(fromStart)
 	const queues, entries = 100, 50 * BlockEntries
 	for i := range queues {
@@ -73,9 +73,9 @@ func BenchmarkBlockResident(b *testing.B) {
 	}
 }
 
-// One operation is one block that is not resident: asked for, loaded from the page cache, taken over; 32 at a time.
+// One operation requests a block, loads it from the page cache and collects it. 32 loads run at a time.
 func BenchmarkLoad(b *testing.B) {
-	s := newSection(b, Options{CacheBytes: 128 * BlockBytes})
+	s := newHarness(b, Options{CacheBytes: 128 * BlockBytes})
 	s.start(fromStart)
 	s.append(queueA, 2000*BlockEntries)
 	s.settled()
@@ -106,7 +106,7 @@ func BenchmarkLoad(b *testing.B) {
 // One operation is one message of a replay whose entry is in the file already.
 func BenchmarkRecoverIntact(b *testing.B) {
 	const entries = 1 << 20
-	s := newSection(b, Options{})
+	s := newHarness(b, Options{})
 	s.start(fromStart)
 	s.append(queueA, entries)
 	if err := s.x.Close(); err != nil {
@@ -129,14 +129,14 @@ func BenchmarkRecoverIntact(b *testing.B) {
 	}
 }
 
-// One operation is a start without anything to replay: Open and FinishRecovery. What a queue takes of the heap is measured after it.
+// One operation is Open and FinishRecovery with nothing to replay. The heap use per queue is measured afterwards.
 func BenchmarkStart10000Queues(b *testing.B)      { benchmarkStart(b, 10_000, 100) }
 func BenchmarkStart10000EmptyQueues(b *testing.B) { benchmarkStart(b, 10_000, 0) }
 func BenchmarkStart65536EmptyQueues(b *testing.B) { benchmarkStart(b, 65_536, 0) }
 
 // One queue with 2,000 full files, 65 million entries.
 func BenchmarkStartLongQueue(b *testing.B) {
-	s := newSection(b, Options{})
+	s := newHarness(b, Options{})
 	content := make([]byte, FileBytes)
 	const files = 2000
 	must(b, os.MkdirAll(queueDir(s.o.Dir, 1, 0), 0o755))
@@ -157,7 +157,7 @@ func BenchmarkStartLongQueue(b *testing.B) {
 }
 
 func benchmarkStart(b *testing.B, queues, entries int) {
-	s := newSection(b, Options{})
+	s := newHarness(b, Options{})
 	s.start(fromStart)
 	for i := range queues {
 		k := queueKey{uint32(1 + i/64), uint16(i % 64)}

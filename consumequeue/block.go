@@ -1,68 +1,68 @@
 package consumequeue
 
-// Block is a piece of a queue's index in memory: the entries of offsets First to First+BlockEntries-1, of which those
-// in [From, To) are valid; the others hold anything. There is one Block for a piece of a queue at most.
+// Block is a part of a queue's index in memory. It has room for the entries of offsets First to First+BlockEntries-1.
+// Those in [From, To) are valid, and the others are undefined. Entries below the queue's Begin are undefined even
+// within [From, To), and are never looked up. At most one Block exists for each part of a queue.
 //
-// # Who may touch what
+// # Ownership
 //
-// The section reads and writes the struct. Entries have several owners, told apart by their index, so that nobody
-// waits for anybody:
+// The journal lock guards the struct. Changes to From, First, queue and chain also need Index.mu, because Read uses
+// these fields under Index.mu alone. The entries form three ranges with different owners, so that no goroutine waits
+// for another:
 //
-//   - [First, From) belongs to the loader while loading is set, to nobody otherwise;
-//   - [From, To) is never written again while the block holds this piece, but by Poll for a repair (see below). The
-//     section, the index writer (the part that was handed to it), Read and Sync (under Index.mu) read it;
-//   - from To on it belongs to the section, which appends there if the block is the tail of its queue.
+//   - The loader writes [First, From) while loading is set. Otherwise that range is unused.
+//   - [From, To) is read-only, except for repairs. Its readers are the holder of the journal lock, the writer (for the
+//     ranges that were handed over to it), and Read and Sync (under Index.mu).
+//   - The holder of the journal lock appends at To, if the block is the tail of its queue.
 //
-// So a tail goes on being appended to while an earlier part of it is being written, and while what came before a
-// restart or an idle time is being loaded below it.
-//
-// What lies below the begin of the queue may be in [From, To), and holds anything even there: nobody asks for it.
-//
-// From, the queue, First and the links of the table change under Index.mu, because Read looks at them there; the section reads
-// them without.
+// A tail therefore accepts appends while the writer stores an earlier range, and while the loader reads the entries
+// from before a restart or an idle period.
 //
 // # Repair
 //
-// What a file has lost is loaded as zeroes, into [From, To). Repair stores the right entries to the file first, then leaves them in
-// a list for the section, whose next Poll copies them over those in the block, under Index.mu. Nobody reads them there
-// at that time:
+// Entries that a file has lost are loaded into [From, To) as zeros. Repair first stores the correct entries in the file
+// and then queues them in Index.repairs. The next Poll copies them into the block under Index.mu. No reader can see
+// that copy in progress:
 //
-//   - the section does it itself, and has no block in its hands when it calls Poll;
-//   - Read and Sync look under Index.mu;
-//   - the index writer reads parts that were handed to it. A repair has only entries below what had been handed over when it began
-//     (Queue.flushed), and begins when the writer is done with all that; what is handed over later lies behind.
+//   - The holder of the journal lock makes the copy itself, and must not use a block across a call of Poll.
+//   - Read and Sync hold Index.mu.
+//   - The writer reads only ranges that were handed over. A repair covers only entries that were handed over before it
+//     began (see Queue.flushed), and waits until the writer has stored those. Later handovers have higher offsets.
 //
-// A load can have read the file before the repair and be taken over after it. So a repair of a block that is loading waits in its
-// list for the Poll that takes over the load, which comes first there. A load that begins after the repair reads what it stored.
+// A load may read the file before a repair and be collected after it. The repair of a loading block therefore stays
+// queued until Poll has collected the load. A load that starts after the repair reads the repaired entries.
 //
-// # Life
+// # Lifetime
 //
-// A block is in the table from when it is taken from the free list to when it is given back. It may be given back
-// only when it is idle: not the tail, not loading, no hand-over outstanding. Then it is in the ring.
+// A block is in the table from the time it leaves the free list until it is freed again. It may be freed only while it
+// is idle, which means that it is not a tail, is not loading, and has no unfinished handover. Idle blocks are in the
+// ring.
 type Block struct {
 	First    uint64
 	From, To uint64
 	Entries  *[BlockEntries]Entry
 
-	queue   *Queue
-	writes  int32 // hand-overs that the section has not seen finished
-	loading bool  // asked for, and not yet taken over
-	inRing  bool
-	used    bool   // looked up since the hand of the ring passed
-	lent    uint64 // Index.visit when it was looked up last
+	queue         *Queue
+	pendingWrites int32 // handovers whose completion has not been collected yet
+	loading       bool  // a load was requested, and its result has not been collected yet
+	inRing        bool
+	used          bool   // looked up since the ring's hand last passed
+	lookupPoll    uint64 // Index.pollCount at the last lookup
 
-	chain      *Block // next in the table's bucket
-	prev, next *Block // in the ring
+	chain      *Block // next block in the same bucket of the table
+	prev, next *Block // neighbors in the ring
 }
 
 func (b *Block) contains(offset uint64) bool { return offset >= b.From && offset < b.To }
 
-func firstOf(offset uint64) uint64 { return offset &^ (BlockEntries - 1) }
+// blockStart returns the first offset of the block that contains offset.
+func blockStart(offset uint64) uint64 { return offset &^ (BlockEntries - 1) }
 
+// chunkBlocks is the number of blocks that are allocated together.
 const chunkBlocks = 256
 
-// newChunk makes blocks whose memory was touched, so that appending to them takes no page fault. The entries
-// have no pointers: the collector skips them.
+// newChunk allocates chunkBlocks blocks and touches their memory, so that appending to them causes no page fault. The
+// entries contain no pointers, so the garbage collector does not scan them.
 func newChunk() []Block {
 	entries := make([][BlockEntries]Entry, chunkBlocks)
 	clear(entries)

@@ -12,11 +12,11 @@ import (
 	"sync/atomic"
 )
 
-// mostProbes bounds how many directories are looked through at the same time.
-const mostProbes = 8
+// maxProbes limits how many queue directories recovery checks concurrently.
+const maxProbes = 8
 
-// reconcile brings the directory in line with the queues, see FinishRecovery. It goes through it once, and asks nothing
-// about queues that have no directory: most queues of most topics may be empty.
+// reconcile makes the index directory match the recovered queues, as FinishRecovery describes. It lists the directory
+// once and makes no system call for a queue that has no directory, because most queues may be empty.
 func (x *Index) reconcile() error {
 	found, err := x.files.list(x.log)
 	if err != nil {
@@ -44,16 +44,16 @@ func (x *Index) reconcile() error {
 	return nil
 }
 
-// reconcileFiles goes through the directories of queues, several at a time: it is nothing but system calls. Of several errors it
-// gives the one of the first queue.
+// reconcileFiles checks the directories of the queues in found, and removes those of unknown queues. The work consists
+// of system calls, so it runs in parallel. If several queues fail, it returns the error of the first one in found.
 func (x *Index) reconcileFiles(found []queueKey) error {
 	var next atomic.Int64
-	var failed atomic.Int64 // the first
+	var failed atomic.Int64 // lowest index in found that has failed
 	failed.Store(int64(len(found)))
 	var mu sync.Mutex
 	var failure error
 	var wg sync.WaitGroup
-	for range min(runtime.GOMAXPROCS(0), mostProbes, len(found)) {
+	for range min(runtime.GOMAXPROCS(0), maxProbes, len(found)) {
 		wg.Go(func() {
 			p := new(probe)
 			for {
@@ -88,7 +88,8 @@ func (q *Queue) incomplete(offset uint64) error {
 	return &IncompleteError{q.topic, q.queue, offset, q.recoveredFrom}
 }
 
-// list gives the queues that have a directory. What has another name than we give is left alone.
+// list returns the queues that have a directory, grouped by topic. It removes empty topic directories, and ignores
+// names that this package does not create.
 func (f *files) list(log *slog.Logger) (found []queueKey, err error) {
 	topics, err := os.ReadDir(f.dir)
 	if err != nil {
@@ -117,7 +118,7 @@ func (f *files) list(log *slog.Logger) (found []queueKey, err error) {
 	return found, nil
 }
 
-// removeEmpty removes the directories of the topics of found, which is in order, that are empty.
+// removeEmpty removes the empty directories of the topics in found, which must be grouped by topic.
 func (f *files) removeEmpty(found []queueKey) {
 	for i, key := range found {
 		if i == 0 || found[i-1].topic != key.topic {
@@ -126,8 +127,9 @@ func (f *files) removeEmpty(found []queueKey) {
 	}
 }
 
-// reconcile looks whether the files of a queue have the entries that were not replayed, removes what lies outside of its
-// bounds, and gives the files their size.
+// reconcile checks that the files of q contain the entries that recovery did not replay, and returns an
+// *IncompleteError if they do not. It also removes files and entries outside the queue's range, and restores the size
+// of each file.
 func (f *files) reconcile(q *Queue, p *probe, log *slog.Logger) error {
 	begin, end := q.begin.Load(), q.end.Load()
 	dir := queueDir(f.dir, q.topic, q.queue)
@@ -135,7 +137,7 @@ func (f *files) reconcile(q *Queue, p *probe, log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	due := begin // the first offset that no file was looked through for
+	unchecked := begin // first offset that no checked file covers
 	for _, name := range names {
 		first, ok := parseFile(name)
 		if !ok {
@@ -152,21 +154,22 @@ func (f *files) reconcile(q *Queue, p *probe, log *slog.Logger) error {
 			}
 			continue
 		}
-		if first > due && due < q.recoveredFrom {
-			return q.incomplete(due)
+		if first > unchecked && unchecked < q.recoveredFrom {
+			return q.incomplete(unchecked)
 		}
 		if err := f.reconcileFile(q, key, p, log); err != nil {
 			return err
 		}
-		due = first + FileEntries
+		unchecked = first + FileEntries
 	}
-	if due < q.recoveredFrom {
-		return q.incomplete(due)
+	if unchecked < q.recoveredFrom {
+		return q.incomplete(unchecked)
 	}
 	return nil
 }
 
-// reconcileFile does that for a file that has a part of [Begin, End).
+// reconcileFile checks one file that overlaps [Begin, End) for missing entries, erases any data past End, and sets the
+// file's size to FileBytes.
 func (f *files) reconcileFile(q *Queue, key fileKey, p *probe, log *slog.Logger) error {
 	path := key.path(f.dir)
 	if err := p.open(path); err != nil {
@@ -175,22 +178,22 @@ func (f *files) reconcileFile(q *Queue, key fileKey, p *probe, log *slog.Logger)
 	defer p.close()
 	first := key.number * FileEntries
 	if from, to := max(q.begin.Load(), first), min(q.recoveredFrom, first+FileEntries); from < to {
-		place, missing, err := p.firstMissing(int64(from-first), int64(to-first))
+		index, missing, err := p.firstMissing(int64(from-first), int64(to-first))
 		if err != nil {
 			log.Warn("index file can't be read; its entries count as missing", "path", path, "error", err)
 		}
 		if missing {
-			return q.incomplete(first + uint64(place))
+			return q.incomplete(first + uint64(index))
 		}
-		// The process before may have stored them, to mend the file, and died before it was flushed.
-		f.mustFlush(q, key)
+		// The previous process may have repaired these entries and crashed before it flushed them.
+		f.markUnsynced(q, key)
 	}
 	end := int64(min(q.end.Load()-first, FileEntries))
-	behind, err := p.dataFrom(end)
-	if err != nil || !behind && p.size == FileBytes {
+	pastEnd, err := p.hasDataFrom(end)
+	if err != nil || !pastEnd && p.size == FileBytes {
 		return err
 	}
-	if behind {
+	if pastEnd {
 		log.Info("truncated an index file that extends past the end of its queue",
 			"path", path, "bytes", end*EntryBytes)
 		if err := os.Truncate(path, end*EntryBytes); err != nil {
@@ -215,7 +218,7 @@ func (f *files) removeTopic(topic uint32) error {
 			err = errors.Join(err, f.removeQueue(topic, uint16(queue)))
 		}
 	}
-	os.Remove(dir) // if it is empty
+	os.Remove(dir) // fails if the directory is not empty
 	return err
 }
 

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// What a start finds without reading everything, and what it leaves to the lookups.
+// Recovery detects some damage without reading every entry, and leaves the rest to lookups.
 func TestStartNoticesDamage(t *testing.T) {
 	const end = FileEntries + 5000
 	punch := func(off, n int64) func(*testing.T, string) {
@@ -33,8 +33,8 @@ func TestStartNoticesDamage(t *testing.T) {
 	for name, c := range map[string]struct {
 		number  uint64
 		damage  func(*testing.T, string)
-		missing uint64 // end: nothing
-		later   bool   // found by a lookup
+		missing uint64 // first missing offset, or end if there is none
+		later   bool   // only a lookup finds the damage
 	}{
 		"the first file is removed":             {0, remove, 0, false},
 		"the second file is removed":            {1, remove, FileEntries, false},
@@ -52,7 +52,7 @@ func TestStartNoticesDamage(t *testing.T) {
 		}, end - 1, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, _ := damaged(t, func(s *section, dir string) { c.damage(t, file(dir, queueA, c.number)) })
+			s, _ := damaged(t, func(s *harness, dir string) { c.damage(t, file(dir, queueA, c.number)) })
 			s.open()
 			err := s.recover(func(k queueKey) uint64 { return s.ends[k] })
 			incomplete, is := errors.AsType[*IncompleteError](err)
@@ -65,7 +65,7 @@ func TestStartNoticesDamage(t *testing.T) {
 						t.Fatalf("%+v; the test wants it lost", e)
 					}
 					if holes := s.takeHoles(queueA); holes[0] != c.missing {
-						t.Fatalf("OnHole was told of %v", holes)
+						t.Fatalf("OnHole was called for %v", holes)
 					}
 					s.repair(queueA, c.missing, c.missing+BlockEntries)
 				}

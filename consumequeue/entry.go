@@ -2,20 +2,20 @@ package consumequeue
 
 import "encoding/binary"
 
-// Part of the on-disk format (docs/reference/file-formats.md); don't change.
+// These constants are part of the file format (docs/reference/file-formats.md) and must not change.
 const (
 	EntryBytes = 32
 	FileBytes  = 1 << 20
-	// FileEntries is how many entries a file has.
+	// FileEntries is the number of entries in a file.
 	FileEntries = FileBytes / EntryBytes
 )
 
-// A block is the unit that is held in memory. It is not part of the format.
+// A block is the unit of caching in memory. Its size is not part of the file format.
 const (
 	BlockEntries = 128
 	BlockBytes   = BlockEntries * EntryBytes
 
-	// storeBytes is how much is written to a file, or read from it, by one system call at most.
+	// storeBytes is the most that one system call writes to a file or reads from it.
 	storeBytes = 64 << 10
 )
 
@@ -25,19 +25,19 @@ const (
 	_ = uint(0 - BlockEntries&(BlockEntries-1))
 )
 
-// Entry says where a message of a queue lies in the log, and what a delivery must know before it reads it.
+// Entry locates a message in the log. It also holds what the broker needs to select the message without reading it.
 type Entry struct {
-	Position  uint64 // of the record in the log; the first record lies at 64, so 0 is none
-	Size      uint32 // of the record in bytes
-	Flags     uint32 // the broker's
+	Position  uint64 // log position of the record; 0 means none, because the first record is at 64
+	Size      uint32 // size of the record in bytes
+	Flags     uint32 // defined by the broker
 	TagHash   uint64
 	OrderHash uint64
 }
 
-// Written tells an entry from a place that nothing was stored to.
+// Written reports whether e is a real entry. The parts of a file that were never written, or were lost, read as zeros.
 func (e *Entry) Written() bool { return e.Position != 0 || e.Size != 0 }
 
-// encodeEntries stores entries to dst, which has EntryBytes for each.
+// encodeEntries encodes entries into dst, which must have EntryBytes bytes for each.
 func encodeEntries(dst []byte, entries []Entry) {
 	for i := range entries {
 		e := &entries[i]
@@ -50,7 +50,7 @@ func encodeEntries(dst []byte, entries []Entry) {
 	}
 }
 
-// decodeEntries reads as many entries as dst has room for from src.
+// decodeEntries fills dst with entries decoded from src.
 func decodeEntries(dst []Entry, src []byte) {
 	for i := range dst {
 		b := src[i*EntryBytes:][:EntryBytes]

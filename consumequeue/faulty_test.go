@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// faulty is a file system that can be full, and counts.
+// faulty is a file system that counts operations and can simulate a full disk.
 type faulty struct {
 	full    atomic.Bool // stores fail
 	noOpen  atomic.Bool
@@ -56,7 +56,7 @@ func (f *faultyFile) Flush() error {
 	return f.File.Flush()
 }
 
-// timers gives out timers that fire when the test says so.
+// timers creates timers that the test fires.
 type timers struct{ made chan chan time.Time }
 
 func newTimers() *timers { return &timers{make(chan chan time.Time, 100)} }
@@ -80,7 +80,7 @@ func (c *timers) await(t *testing.T) chan time.Time {
 
 func TestFullDisk(t *testing.T) {
 	disk, clock := &faulty{}, newTimers()
-	s := newSection(t, Options{DirtyBytes: 8 * BlockBytes, CacheBytes: 4 * BlockBytes, OpenFile: disk.open, after: clock.after})
+	s := newHarness(t, Options{DirtyBytes: 8 * BlockBytes, CacheBytes: 4 * BlockBytes, OpenFile: disk.open, after: clock.after})
 	s.start(fromStart)
 	s.append(queueA, 3*BlockEntries)
 	s.settled()
@@ -102,7 +102,7 @@ func TestFullDisk(t *testing.T) {
 	if err := s.x.Sync(); !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("Sync on a full disk: %v", err)
 	}
-	// What can't be written can be read, and other queues go on where the disk has room.
+	// Unwritten entries remain readable.
 	s.checkAll()
 	s.append(queueA, 10)
 	s.lookup(other, 0)
@@ -125,7 +125,7 @@ func TestFullDisk(t *testing.T) {
 	if free := s.x.DirtyFree(); free != s.o.DirtyBytes {
 		t.Fatalf("DirtyFree %d after all was written", free)
 	}
-	s.append(other, 20*BlockEntries) // the pressure is gone
+	s.append(other, 20*BlockEntries) // the disk has room again
 	s.checkAll()
 	if err := s.x.Close(); err != nil {
 		t.Fatal(err)
@@ -134,11 +134,11 @@ func TestFullDisk(t *testing.T) {
 	s.checkAll()
 }
 
-// Given entries in the log that the files lack, and no room for them, the index starts all the same. What is moved
-// meanwhile is as the log has it; and all is in the files when there is room.
+// The index starts even if the disk has no room for replayed entries that the files lack. Messages that were copied
+// forward get their new entries, and everything is stored once there is room.
 func TestRecoveryOnAFullDisk(t *testing.T) {
 	disk := &faulty{}
-	s := newSection(t, Options{OpenFile: disk.open})
+	s := newHarness(t, Options{OpenFile: disk.open})
 	s.start(fromStart)
 	s.append(queueA, 3*BlockEntries+10)
 	s.append(queueKey{1, 1}, 5)
@@ -169,10 +169,10 @@ func TestRecoveryOnAFullDisk(t *testing.T) {
 	s.checkAll()
 }
 
-// What a start may keep in memory is bounded by DirtyBytes.
+// DirtyBytes limits the unstored entries that recovery keeps in memory.
 func TestRecoveryOnAFullDiskIsBounded(t *testing.T) {
 	disk := &faulty{}
-	s := newSection(t, Options{OpenFile: disk.open, DirtyBytes: 2 * BlockBytes})
+	s := newHarness(t, Options{OpenFile: disk.open, DirtyBytes: 2 * BlockBytes})
 	s.open()
 	disk.full.Store(true)
 	var err error
@@ -186,7 +186,7 @@ func TestRecoveryOnAFullDiskIsBounded(t *testing.T) {
 }
 
 func TestBackPressureEnds(t *testing.T) {
-	s := newSection(t, Options{DirtyBytes: 2 * BlockBytes, CacheBytes: 2 * BlockBytes})
+	s := newHarness(t, Options{DirtyBytes: 2 * BlockBytes, CacheBytes: 2 * BlockBytes})
 	s.start(fromStart)
 	for i := range 20 {
 		s.append(queueKey{1, uint16(i % 3)}, 10*BlockEntries)
@@ -196,7 +196,7 @@ func TestBackPressureEnds(t *testing.T) {
 
 func TestOpenFails(t *testing.T) {
 	disk, clock := &faulty{}, newTimers()
-	s := newSection(t, Options{OpenFile: disk.open, after: clock.after})
+	s := newHarness(t, Options{OpenFile: disk.open, after: clock.after})
 	s.start(fromStart)
 	disk.noOpen.Store(true)
 	s.append(queueA, BlockEntries)
@@ -210,7 +210,7 @@ func TestOpenFails(t *testing.T) {
 // A file that can't be read is tried again, and the lookup waits.
 func TestLoadFails(t *testing.T) {
 	clock := newTimers()
-	s := newSection(t, Options{CacheBytes: 2 * BlockBytes, after: clock.after, MaxOpenFiles: 2})
+	s := newHarness(t, Options{CacheBytes: 2 * BlockBytes, after: clock.after, MaxOpenFiles: 2})
 	s.start(fromStart)
 	s.append(queueA, 5*BlockEntries)
 	s.append(queueKey{1, 1}, 5*BlockEntries)
@@ -244,7 +244,7 @@ func TestLoadFails(t *testing.T) {
 
 func TestFlushFailureIsLatched(t *testing.T) {
 	disk := &faulty{}
-	s := newSection(t, Options{OpenFile: disk.open})
+	s := newHarness(t, Options{OpenFile: disk.open})
 	s.start(fromStart)
 	s.append(queueA, 10)
 	disk.noFlush.Store(true)
@@ -257,15 +257,15 @@ func TestFlushFailureIsLatched(t *testing.T) {
 	}
 }
 
-// When a file cannot be opened to be flushed, because descriptors have run out, then nothing was lost by that: the next Sync does it.
+// A flush that cannot open a file for lack of descriptors loses nothing, and the next Sync succeeds.
 func TestAFlushWithoutDescriptorsIsTriedAgain(t *testing.T) {
 	disk := &faulty{}
-	s := newSection(t, Options{MaxOpenFiles: 2, OpenFile: disk.open})
+	s := newHarness(t, Options{MaxOpenFiles: 2, OpenFile: disk.open})
 	s.start(fromStart)
 	for q := range uint16(3) { // one file at a time is open
 		s.append(queueKey{1, q}, 10)
 	}
-	disk.onFlush = func() { disk.noOpen.Store(true) } // those behind the first have to be opened again
+	disk.onFlush = func() { disk.noOpen.Store(true) } // the files after the first must be reopened
 	if err := s.x.Sync(); !errors.Is(err, syscall.EMFILE) {
 		t.Fatalf("Sync without descriptors: %v", err)
 	}

@@ -14,17 +14,17 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// File is an index file that entries are stored to.
+// File is an index file that is open for writing.
 type File interface {
 	io.WriterAt
-	// Made reports whether the file was missing, or not whole, when it was opened.
+	// Made reports whether the file was missing or too short when it was opened.
 	Made() bool
-	// Flush makes what was written durable.
+	// Flush makes the written data durable.
 	Flush() error
 	Close() error
 }
 
-// OpenFile opens an index file, and gives it its size. One that is missing is made, if its directory is there.
+// OpenFile opens an index file and sets its size. It creates a missing file, but not a missing directory.
 func OpenFile(path string, size int64) (File, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -32,7 +32,7 @@ func OpenFile(path string, size int64) (File, error) {
 	}
 	info, err := f.Stat()
 	if err == nil && info.Size() != size {
-		err = f.Truncate(size) // nothing behind the end is ours
+		err = f.Truncate(size) // data past size is not part of the index
 	}
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
@@ -48,33 +48,32 @@ type storedFile struct {
 func (f *storedFile) Made() bool   { return f.made }
 func (f *storedFile) Flush() error { return f.Sync() }
 
-// files stores entries to index files and reads them, whichever are open. With thousands of queues most stores find
-// their file closed, so it takes few system calls to open one: no mapping, no question whether it is there.
+// files reads and writes index files, and keeps the most recently used ones open. With thousands of queues, most writes
+// find their file closed. Opening must therefore be cheap, so files are not mapped or checked for existence first.
 //
-// All methods may be called from any goroutine of this package but the section; they block.
+// Its methods may block. Any goroutine may call them, but not under the journal lock.
 type files struct {
 	dir       string
 	open      func(path string, size int64) (File, error)
 	readAt    func(f *os.File, b []byte, off int64) (int, error)
 	log       *slog.Logger
-	missing   atomic.Uint64 // see Stats
+	missing   atomic.Uint64 // Stats.MissingFiles
 	removed   atomic.Uint64
-	restoring fileKey // recovery only: the newest file that has been restored to
-	// renewals counts files that were replaced by new ones.
-	renewals atomic.Uint64
+	restoring fileKey // the file that recovery restored entries to most recently
+	// recreations counts the damaged files that were replaced by new ones.
+	recreations atomic.Uint64
 
-	// storeMu is held while storing, so there is one storer at a time, and a file is not closed under it.
-	storeMu  sync.Mutex
-	stores   *lru[fileKey, *openFile]
-	buffer   [storeBytes]byte    // of entries that are being stored
-	unsynced map[fileKey]*Queue  // stored to since they were flushed
-	newNames map[string]struct{} // directories with new entries since they were flushed
-	flushErr error               // latched: what a failed flush lost is not known
-	closed   bool                // nothing is opened any more
+	// storeMu is held during every write, so that writes are serialized and no file is closed during one.
+	storeMu      sync.Mutex
+	stores       *lru[fileKey, *openFile]
+	buffer       [storeBytes]byte    // encoding buffer for writes
+	unsynced     map[fileKey]*Queue  // files written since the last flush
+	unsyncedDirs map[string]struct{} // directories that have gained names since the last flush
+	flushErr     error               // permanent, because a failed flush may have lost any data
+	closed       bool                // no more files may be opened for writing
 
-	// replacing is held for reading while entries are read from a file, and for writing while entries are replaced
-	// that somebody may read: without it he would see half of the old one and half of the new. It is taken after
-	// storeMu.
+	// replacing keeps readers from seeing a half-written entry. It is read-locked while entries are read from a file,
+	// and write-locked while entries that may have readers are overwritten. It is locked after storeMu.
 	replacing sync.RWMutex
 
 	readMu     sync.Mutex
@@ -82,14 +81,14 @@ type files struct {
 	readClosed bool
 }
 
-// openFile is a file that is open for stores. storeMu guards it.
+// openFile is a file that is open for writing. files.storeMu guards it.
 type openFile struct {
 	File
 	flushing bool
-	evicted  bool // close it when it was flushed
+	evicted  bool // close the file when the running flush ends
 }
 
-var errRemoved = errors.New("consumequeue: the file is not needed any more")
+var errRemoved = errors.New("consumequeue: the file is no longer needed")
 
 func openFiles(o *Options) (*files, error) {
 	if err := os.MkdirAll(o.Dir, 0o700); err != nil {
@@ -97,26 +96,28 @@ func openFiles(o *Options) (*files, error) {
 	}
 	return &files{
 		dir: o.Dir, open: o.OpenFile, readAt: o.readAt, log: o.Logger,
-		stores:   newLRU[fileKey, *openFile](max(o.MaxOpenFiles/2, 1)),
-		readers:  newLRU[fileKey, *os.File](max(o.MaxOpenFiles/2, 1)),
-		unsynced: map[fileKey]*Queue{},
-		newNames: map[string]struct{}{},
+		stores:       newLRU[fileKey, *openFile](max(o.MaxOpenFiles/2, 1)),
+		readers:      newLRU[fileKey, *os.File](max(o.MaxOpenFiles/2, 1)),
+		unsynced:     map[fileKey]*Queue{},
+		unsyncedDirs: map[string]struct{}{},
 	}, nil
 }
 
-// piece is a sequence of entries and the offset of the first.
+// piece is a sequence of consecutive entries that starts at the offset from.
 type piece struct {
 	from    uint64
 	entries []Entry
 }
 
-// write stores pieces that nobody reads from the file yet. Each begins where the one before ends, and all are in one
-// file. If that is not needed any more they count as stored.
+// write stores entries that no reader looks for in the file yet. The pieces must be contiguous and belong to one file.
+// If that file is obsolete, write does nothing and succeeds.
 func (f *files) write(q *Queue, pieces ...piece) error { return f.store(q, false, pieces) }
 
-// replace stores a piece in the place of entries that somebody may be reading.
+// replace overwrites entries that other goroutines may be reading.
 func (f *files) replace(q *Queue, p piece) error { return f.store(q, true, []piece{p}) }
 
+// store writes pieces to their file. If the write fails and a part of the file is unreadable, store recreates the file
+// and tries once more.
 func (f *files) store(q *Queue, replaces bool, pieces []piece) error {
 	key := keyOf(q, pieces[0].from)
 	f.storeMu.Lock()
@@ -124,14 +125,14 @@ func (f *files) store(q *Queue, replaces bool, pieces []piece) error {
 		f.replacing.Lock()
 	}
 	err := f.writeLocked(q, key, pieces)
-	renewed := false
+	recreated := false
 	if err != nil && !mmaplog.IsShortage(err) {
 		if !replaces {
 			f.replacing.Lock()
 			replaces = true
 		}
-		var failed error
-		if renewed, failed = f.renewLocked(q, key, false); renewed && failed == nil {
+		var recreateErr error
+		if recreated, recreateErr = f.recreateLocked(q, key, false); recreated && recreateErr == nil {
 			err = f.writeLocked(q, key, pieces)
 		}
 	}
@@ -139,7 +140,7 @@ func (f *files) store(q *Queue, replaces bool, pieces []piece) error {
 		f.replacing.Unlock()
 	}
 	f.storeMu.Unlock()
-	if renewed {
+	if recreated {
 		f.closeReader(key)
 	}
 	if err != nil {
@@ -157,15 +158,14 @@ func (f *files) writeLocked(q *Queue, key fileKey, pieces []piece) error {
 	case err == errRemoved:
 		return nil
 	case err != nil:
-		f.closeLocked(key) // the next attempt begins with opening it
+		f.closeLocked(key) // the next attempt reopens the file
 		return err
 	}
 	f.unsynced[key] = q
 	return nil
 }
 
-// storeLocked writes pieces, each of which begins where the one before ends, with one system call for each part that
-// the buffer has room for. It needs storeMu.
+// storeLocked writes contiguous pieces to o, with one system call for each full buffer. The caller must hold storeMu.
 func (f *files) storeLocked(o *openFile, pieces []piece) error {
 	b, off := f.buffer[:0], int64(pieces[0].from%FileEntries)*EntryBytes
 	for _, p := range pieces {
@@ -183,9 +183,10 @@ func (f *files) storeLocked(o *openFile, pieces []piece) error {
 	return err
 }
 
-// openLocked gives the file of a key of q, open for stores, and made if it is missing. It needs storeMu.
+// openLocked returns a file of q that is open for writing, and creates the file if it is missing. It returns errRemoved
+// if the file is obsolete. The caller must hold storeMu.
 func (f *files) openLocked(q *Queue, key fileKey) (*openFile, error) {
-	if q.removed(key.number) {
+	if q.isFileObsolete(key.number) {
 		return nil, errRemoved
 	}
 	if o, ok := f.stores.get(key); ok {
@@ -206,26 +207,27 @@ func (f *files) openLocked(q *Queue, key fileKey) (*openFile, error) {
 		return nil, err
 	}
 	if file.Made() {
-		f.named(filepath.Dir(path), topicDir(f.dir, key.topic))
+		f.markDirsUnsynced(filepath.Dir(path), topicDir(f.dir, key.topic))
 	}
 	o := &openFile{File: file}
-	if gone, over := f.stores.put(key, o); over {
-		gone.evict()
+	if oldest, evicted := f.stores.put(key, o); evicted {
+		oldest.evict()
 	}
 	return o, nil
 }
 
-// mustFlush notes that a file, and its name, may not be durable.
-func (f *files) mustFlush(q *Queue, key fileKey) {
+// markUnsynced makes the next flush include the file and its directories.
+func (f *files) markUnsynced(q *Queue, key fileKey) {
 	f.storeMu.Lock()
 	defer f.storeMu.Unlock()
 	f.unsynced[key] = q
-	f.named(queueDir(f.dir, q.topic, q.queue), topicDir(f.dir, q.topic))
+	f.markDirsUnsynced(queueDir(f.dir, q.topic, q.queue), topicDir(f.dir, q.topic))
 }
 
-// named notes that directories have names in them that may not be durable. It needs storeMu.
-func (f *files) named(queue, topic string) {
-	f.newNames[queue], f.newNames[topic], f.newNames[f.dir] = struct{}{}, struct{}{}, struct{}{}
+// markDirsUnsynced makes the next flush include the directories of a queue, of its topic and of the index. The caller
+// must hold storeMu.
+func (f *files) markDirsUnsynced(queue, topic string) {
+	f.unsyncedDirs[queue], f.unsyncedDirs[topic], f.unsyncedDirs[f.dir] = struct{}{}, struct{}{}, struct{}{}
 }
 
 func (f *files) closeLocked(key fileKey) {
@@ -234,8 +236,8 @@ func (f *files) closeLocked(key fileKey) {
 	}
 }
 
-// evict closes a file that was taken out of the open ones, at once or after the flush that is under way. What was stored to it
-// stays with the system.
+// evict closes a file that has left the cache of open files, or defers that until the running flush ends. It does not
+// flush: the written data stays in the page cache.
 func (o *openFile) evict() {
 	if o.flushing {
 		o.evicted = true
@@ -244,7 +246,7 @@ func (o *openFile) evict() {
 	o.Close()
 }
 
-// drop closes what is open of a dropped topic.
+// drop closes the open files of a deleted topic, and cancels their pending flushes.
 func (f *files) drop(topic uint32) {
 	f.storeMu.Lock()
 	f.stores.removeIf(func(k fileKey) bool { return k.topic == topic }, (*openFile).evict)
@@ -257,7 +259,7 @@ func (f *files) drop(topic uint32) {
 	f.closeReaders(func(k fileKey) bool { return k.topic == topic })
 }
 
-// remove removes a file that is not needed any more (see Queue.removed), and closes it.
+// remove closes and deletes an obsolete file (see Queue.isFileObsolete).
 func (f *files) remove(q *Queue, number uint64) error {
 	key := fileKey{q.topic, q.queue, number}
 	f.storeMu.Lock()
@@ -265,11 +267,11 @@ func (f *files) remove(q *Queue, number uint64) error {
 	delete(f.unsynced, key)
 	f.storeMu.Unlock()
 	err := f.unlink(key)
-	f.closeReader(key) // the last: what is opened from now on is not this file, see reader
+	f.closeReader(key) // after unlink, so that no reader can reopen the file unnoticed (see reader)
 	return err
 }
 
-// reopen closes a file, so that whoever uses it next finds what is at its path now.
+// reopen closes a file's descriptors, so that the next read or write opens the file that is at its path then.
 func (f *files) reopen(key fileKey) {
 	f.closeStore(key)
 	f.closeReader(key)
@@ -281,7 +283,7 @@ func (f *files) closeStore(key fileKey) {
 	f.closeLocked(key)
 }
 
-// unlink removes a file from its directory. One that is not there is as good.
+// unlink deletes a file. A missing file is not an error.
 func (f *files) unlink(key fileKey) error {
 	err := os.Remove(key.path(f.dir))
 	if errors.Is(err, fs.ErrNotExist) {

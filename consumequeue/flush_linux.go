@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// flushFileSystem makes durable all that is stored in the file system of dir.
+// flushFileSystem flushes the whole file system that contains dir.
 func flushFileSystem(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {

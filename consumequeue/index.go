@@ -1,40 +1,45 @@
-// Package consumequeue is the index of each queue over the log: offset -> where the record lies, how long it is, and what
-// must be known of it before it is read.
+// Package consumequeue is the queue index. It maps a queue and an offset to an [Entry]: the position and size of the
+// message's record in the log, and the fields that the broker needs before it reads the record.
 //
-// The index is derived: the log is the truth, and recovery rebuilds what is missing. Its entries lie in sparse
-// files of 1 MiB (docs/reference/file-formats.md). What this package is about is that the broker's sequencing section
-// never waits for those files:
+// The entries are stored in sparse files of 1 MiB (docs/reference/file-formats.md). The main purpose of this package is
+// to ensure that code under the journal lock never waits for those files. Such code uses only blocks of 4 KiB in
+// memory. It exchanges work with three background goroutines through lists, and collects their results in [Index.Poll]:
 //
-//	section           Append, Block: memory only          | index lists, under mu
-//	index writer      full tails, and idle ones if there
-//	                  are many -> files                   | pending ->, -> done
-//	loader            files -> blocks that were asked for | requests ->, -> loaded
-//	sweeper           files that are not needed any more  | drops, begins ->
-//	Repair            lost entries -> files               | repairs ->
-//	any goroutine     Read, Search, Repair (may block), Kick, Sync, Stats
+//   - The writer stores blocks in files. Appends go to a queue's tail block. The tail is handed over to the writer when
+//     it is full, or when it has been idle for a second and the tails exceed [Options.TailBytes]. The stored block then
+//     stays in the cache while there is room.
+//   - The loader reads the blocks that were looked up and are not in memory.
+//   - The sweeper deletes obsolete files.
 //
-// The tail of each queue is a block of 4 KiB in memory. When it is full, or idle for a second while there are more
-// tails than there is room for, it is handed to the writer, which stores it into its file; then it is clean, and kept
-// as long as there is room. Sync stores what tails have. Blocks that are looked up and not resident are loaded.
-// Results reach the section through lists that it takes over in Poll.
+// Any goroutine may call Read, Search, Repair, Sync, Kick and Stats, but not under the journal lock. The first four may
+// block.
+//
+// # Invariants
+//
+//   - The index is derived from the log, so recovery can rebuild whatever is missing.
+//   - A queue's Begin and End never decrease.
+//   - An appended entry stays in memory until it is in its file. It is durable after the next [Index.Sync].
 //
 // # Errors
 //
-// A failed store (the disk is full) or load is logged, counted, and tried again with growing pauses, for ever: the
-// blocks stay in memory. DirtyFree falls meanwhile, so that sends are held back, and no entry is lost.
+// A failed write (for example, on a full disk) or load is logged, counted and retried indefinitely with a growing
+// back-off. Unwritten blocks stay in memory, so no entry is lost. [Index.DirtyFree] falls meanwhile, which makes the
+// broker hold back sends.
 //
-// A part of a file that the disk can't read counts as lost; a file that can't be stored to for that reason, or whose flush
-// failed, is made anew from what can be read of it.
+// Entries in an unreadable part of a file count as lost. If a write to such a file fails, or the flush of any file
+// fails, the file is recreated from its readable parts.
 //
-// A file that has lost entries is found at the start, as far as that is cheap (FinishRecovery), or when they are looked
-// at: then Options.OnHole is told, and the broker gives them to Repair, out of the log.
+// [Index.FinishRecovery] detects lost entries as far as it can do so cheaply. The others are detected when they are
+// read. The index then calls [Options.OnHole], and the broker rebuilds the entries from the log and passes them to
+// [Index.Repair].
 //
 // # Locks
 //
-// The section's lock comes before Index.mu. Index.mu, files.storeMu and files.readMu are never held together;
-// files.replacing comes between the last two. The background goroutines never take the section's lock. Index.mu is
-// never held during a system call, so the section can take it: it is held for the time of a copy of a block or some
-// list operations.
+// The journal lock is locked before Index.mu, and the background goroutines never take it. Index.mu is held only to
+// copy a block or to change lists, and never during a system call, so code under the journal lock can wait for it.
+//
+// Index.mu is never held together with a lock of files. files.replacing is locked after files.storeMu and before
+// files.readMu, and those two are never held together.
 package consumequeue
 
 import (
@@ -48,107 +53,109 @@ import (
 )
 
 const (
-	// idleMs is after how long without an append a tail may be given back.
+	// idleMs is the time without an append after which a tail may be closed.
 	idleMs = 1000
-	// clockStepMs is how exactly the time of the last append is known.
+	// clockStepMs is the resolution of Index.clockMs.
 	clockStepMs = 250
-	// mostIdle bounds how many tails a Tick hands over, mostDone how many finished hand-overs a Poll takes over. The rest
-	// waits for the next.
-	mostIdle = 2048
-	mostDone = 512
-	// freeWant is the number of free blocks below which the section looks for idle ones, freeLow that below which the writer
-	// makes more.
-	freeWant = chunkBlocks * 3 / 4
-	freeLow  = chunkBlocks / 2
+	// maxTailsPerTick limits the tails that one Tick closes. doneBatch is the number of finished handovers that one
+	// Poll collects, unless a quarter of the backlog is more. The remainder waits for the next call.
+	maxTailsPerTick = 2048
+	doneBatch       = 512
+	// When the free list shrinks to reclaimThreshold blocks, takeFree evicts idle blocks that exceed the cache. When it
+	// shrinks to growThreshold, the writer allocates more blocks.
+	reclaimThreshold = chunkBlocks * 3 / 4
+	growThreshold    = chunkBlocks / 2
 )
 
-// Options has the settings of an index. Zero values stand for the defaults named.
+// Options configure an index. A zero field selects its default.
 type Options struct {
-	Dir string // made if missing
+	Dir string // created if it is missing
 
-	CacheBytes   int // of clean blocks in memory: 24 MiB
-	DirtyBytes   int // of blocks that wait for the writer, see DirtyFree: 64 MiB
-	TailBytes    int // of tails of queues that are idle: 64 MiB. With more queues than that, more is faster
-	MaxOpenFiles int // a half of them for stores, a half for reading: 256
+	CacheBytes int // memory for cached blocks that are already stored (default 24 MiB)
+	DirtyBytes int // memory for blocks that wait for the writer; see DirtyFree (default 64 MiB)
+	// TailBytes is the memory for tail blocks above which idle tails are closed (default 64 MiB). Appends are fastest
+	// if it has room for one block per queue.
+	TailBytes    int
+	MaxOpenFiles int // half for writing and half for reading (default 256)
 
-	// OnLoad is called by the background goroutines when blocks that Block asked for can be taken over, or when
-	// DirtyFree has grown after it was low: then the section should call Poll, and whoever was refused may try
-	// again. It must not block and must not take the section's lock.
+	// OnLoad is called by a background goroutine when requested blocks have been loaded or DirtyFree has grown after it
+	// was low, and by Repair. The broker should then call Poll under the journal lock, and retry the operations that
+	// had to wait. OnLoad must not block or take the journal lock.
 	OnLoad func()
-	// OnFail is called if a background goroutine dies of a panic: the index can't go on. Stores and loads that fail are not
-	// reported here but logged, counted and tried again.
+	// OnFail is called if a background goroutine panics, after which the index is unusable. Failed writes and loads are
+	// not reported here; they are logged, counted and retried.
 	OnFail func(error)
-	// OnHole is called for each entry in [Begin, End) that turns out to be missing in its file, by the loader before the block
-	// can be taken over, and in Read and Search by their caller; each time one is met. See Repair. It must not
-	// block and must not take the section's lock.
+	// OnHole is called whenever an entry in [Begin, End) is found to be missing from its file (see Repair). The loader
+	// calls it before the block becomes visible, and Read and Search call it on their caller's goroutine. It must not
+	// block or take the journal lock.
 	OnHole func(topic uint32, queue uint16, offset uint64)
 
-	// Place is where in the log an entry has its place: for Search. nil: at the position of its record.
+	// Place returns the log position by which Search orders an entry. The default is Entry.Position.
 	Place func(Entry) uint64
 
-	Logger *slog.Logger // none: nothing is logged
+	Logger *slog.Logger // nil disables logging
 
-	// For tests.
-	OpenFile func(path string, size int64) (File, error) // nil: OpenFile
+	// The remaining fields are for tests.
+	OpenFile func(path string, size int64) (File, error) // the default is OpenFile
 	readAt   func(f *os.File, b []byte, off int64) (int, error)
 	after    func(time.Duration) <-chan time.Time
 }
 
-// Index is the index of all queues. The methods say who may call them; see the package comment.
+// Index is the index of all queues. The package comment explains which methods need the journal lock.
 type Index struct {
-	opt   Options
-	log   *slog.Logger
-	files *files
-	room  int // clean blocks that may stay
-	loads int // loads that may be outstanding
+	opt         Options
+	log         *slog.Logger
+	files       *files
+	cacheBlocks int // capacity of the cache, for idle and loading blocks
+	maxLoads    int // limit on the blocks that are loading
 
-	// Owned by the section.
-	clock   int64  // ms, as Tick said, in steps
-	visit   uint64 // counts Polls: a block looked up since may be in the section's hands
-	tails   queueList
-	ring    ring
-	loading int                 // blocks asked for and not taken over
-	topics  map[uint32][]*Queue // queues of each topic
-	nextID  uint64
+	// The journal lock guards these fields.
+	clockMs   int64  // the time passed to Tick, updated in steps of at least clockStepMs
+	pollCount uint64 // calls of Poll; a block that was looked up since the last one may still be in use
+	tails     queueList
+	ring      ring
+	loading   int                 // blocks whose load was requested and has not been collected
+	topics    map[uint32][]*Queue // the queues of each topic
+	nextID    uint64
 
-	lastRecovered *Queue // recovery only
+	lastRecovered *Queue // caches the queue of the last call of Recover
 
-	dirty  atomic.Int64  // bytes handed over and not in files
-	want   atomic.Bool   // DirtyFree was low: call OnLoad when it has grown
-	inbox  atomic.Int32  // len(done) + len(loaded)
-	wakes  atomic.Uint32 // who has work, for Kick: wakeWriter ...
-	signal [wakeCount]chan struct{}
-	stats  counters
+	dirty       atomic.Int64  // bytes of blocks that were handed over and are not stored yet
+	notifyDirty atomic.Bool   // DirtyFree was low, so the writer must call OnLoad when it grows
+	inbox       atomic.Int32  // len(done) + len(loaded) + len(repairs)
+	wakes       atomic.Uint32 // the goroutines that Kick must wake: bit wakeWriter and so on
+	signal      [wakeCount]chan struct{}
+	stats       counters
 
-	mu     sync.Mutex
-	queues map[queueKey]*Queue // changed by the section under mu, read by it without
-	all    []*Queue            // nil where a queue was dropped
-	holes  []int               // in all
-	table  table
-	free   []*Block
-	chunks int
-	// Lists between the section and the others.
-	pending  []handOver // section -> writer
-	done     []handOver // writer -> section
-	requests []*Block   // section -> loader
-	loaded   []*Block   // loader -> section
-	repairs  []repair   // Repair -> section
-	drops    []uint32   // section -> sweeper
-	begins   []*Queue   // section -> sweeper: the begin has left a file behind
-	sweeping bool       // the sweeper is at what it has taken
-	// What Sync waits for.
-	handed  uint64     // hand-overs so far
-	stored  uint64     // all hand-overs up to this one are in files
-	begun   uint64     // passes of the writer: each is one attempt at all that it has
-	passes  uint64     // of these, how many have ended
-	failure error      // of the writer's newest pass, nil if nothing failed
-	dead    error      // a background goroutine panicked
-	moved   *sync.Cond // those above have changed
-	// retryNow asks the writer not to wait with what has failed.
+	mu        sync.Mutex
+	queues    map[queueKey]*Queue // changed under both mu and the journal lock; read under either
+	all       []*Queue            // nil in the slots of dropped queues
+	freeSlots []int               // indexes of the nil slots in all
+	table     table
+	free      []*Block
+	chunks    int
+	// These lists pass work between goroutines.
+	pending  []handOver // waiting for the writer
+	done     []handOver // stored, waiting for Poll
+	requests []*Block   // waiting for the loader
+	loaded   []*Block   // loaded, waiting for Poll
+	repairs  []repair   // stored by Repair, waiting for Poll
+	drops    []uint32   // deleted topics, waiting for the sweeper
+	toSweep  []*Queue   // queues whose Begin has passed the end of a file, waiting for the sweeper
+	sweeping bool       // the sweeper is processing work that it took from the lists
+	// Sync waits on these fields for the writer.
+	lastHandOver uint64     // number of the latest handover
+	stored       uint64     // all handovers up to this number are in files
+	passesBegun  uint64     // passes that the writer has started; a pass tries every unstored handover once
+	passesEnded  uint64     // passes that have ended
+	failure      error      // error of the writer's latest pass, or nil
+	panicErr     error      // set when a background goroutine panics
+	progress     *sync.Cond // signals changes of the fields above
+	// retryNow tells the writer to retry failed writes without waiting for its back-off.
 	retryNow bool
 
 	stop    chan struct{} // closed by Close and Abort
-	stopped bool          // likewise, under mu
+	stopped bool          // set by Close and Abort, under mu
 	started bool
 	wg      sync.WaitGroup
 }
@@ -158,12 +165,12 @@ type queueKey struct {
 	queue uint16
 }
 
-// handOver gives the writer [from, to) of a block. Those entries are not written to any more.
+// handOver asks the writer to store the entries [from, to) of a block. Those entries no longer change.
 type handOver struct {
 	queue    *Queue
 	block    *Block
 	from, to uint64
-	number   uint64 // counts hand-overs from 1
+	number   uint64 // sequence number, starting at 1
 }
 
 const (
@@ -173,7 +180,8 @@ const (
 	wakeCount
 )
 
-// Open readies an index: next comes recovery (Recover, FinishRecovery), then Start.
+// Open creates an index for the files in o.Dir. The caller must then recover it with Recover and FinishRecovery, and
+// call Start.
 func Open(o Options) (*Index, error) {
 	if o.Dir == "" {
 		return nil, errors.New("consumequeue: no directory")
@@ -222,17 +230,17 @@ func Open(o Options) (*Index, error) {
 		return nil, err
 	}
 	x := &Index{
-		opt:    o,
-		log:    o.Logger,
-		files:  fs,
-		room:   max(o.CacheBytes/BlockBytes, 2),
-		topics: map[uint32][]*Queue{},
-		queues: map[queueKey]*Queue{},
-		table:  newTable((o.CacheBytes + o.DirtyBytes) / BlockBytes),
-		stop:   make(chan struct{}),
+		opt:         o,
+		log:         o.Logger,
+		files:       fs,
+		cacheBlocks: max(o.CacheBytes/BlockBytes, 2),
+		topics:      map[uint32][]*Queue{},
+		queues:      map[queueKey]*Queue{},
+		table:       newTable((o.CacheBytes + o.DirtyBytes) / BlockBytes),
+		stop:        make(chan struct{}),
 	}
-	x.loads = min(max(x.room/2, 1), 1024)
-	x.moved = sync.NewCond(&x.mu)
+	x.maxLoads = min(max(x.cacheBlocks/2, 1), 1024)
+	x.progress = sync.NewCond(&x.mu)
 	for i := range x.signal {
 		x.signal[i] = make(chan struct{}, 1)
 	}
@@ -240,7 +248,7 @@ func Open(o Options) (*Index, error) {
 	return x, nil
 }
 
-// Start ends recovery: the background goroutines begin.
+// Start starts the background goroutines. Call it after recovery.
 func (x *Index) Start() {
 	x.started = true
 	x.wg.Add(3)
@@ -249,8 +257,8 @@ func (x *Index) Start() {
 	go x.sweepLoop()
 }
 
-// Close writes everything to the files, flushes them and ends the goroutines. The section must not be
-// running any more. If something could not be written, the next recovery rebuilds it.
+// Close stores and flushes all entries, and stops the background goroutines. Code under the journal lock must have
+// stopped using the index. If Close fails, the next recovery rebuilds the entries that it could not store.
 func (x *Index) Close() error {
 	var err error
 	if x.started {
@@ -260,12 +268,12 @@ func (x *Index) Close() error {
 	return err
 }
 
-// Abort ends the goroutines and writes nothing more.
+// Abort stops the background goroutines and closes the files, without storing the remaining entries.
 func (x *Index) Abort() {
 	x.mu.Lock()
 	already := x.stopped
 	x.stopped = true
-	x.moved.Broadcast()
+	x.progress.Broadcast()
 	x.mu.Unlock()
 	if already {
 		return
@@ -275,7 +283,8 @@ func (x *Index) Abort() {
 	x.files.close()
 }
 
-// Kick wakes the goroutines for which the section has left work. Call it after every section, without its lock.
+// Kick wakes the background goroutines that were given work under the journal lock. Call it after every release of that
+// lock.
 func (x *Index) Kick() {
 	if x.wakes.Load() == 0 {
 		return
@@ -283,25 +292,26 @@ func (x *Index) Kick() {
 	bits := x.wakes.Swap(0)
 	for i := range x.signal {
 		if bits&(1<<i) != 0 {
-			x.rouse(i)
+			x.wake(i)
 		}
 	}
 }
 
-func (x *Index) rouse(who int) {
+func (x *Index) wake(goroutine int) {
 	select {
-	case x.signal[who] <- struct{}{}:
+	case x.signal[goroutine] <- struct{}{}:
 	default:
 	}
 }
 
-// DirtyFree is how many bytes of entries may still be appended before the writer must catch up. Some more is harmless: the
-// entries stay in memory. When it was less than half of DirtyBytes, OnLoad is called each time it has grown.
+// DirtyFree returns how many more bytes of entries may be appended before the writer must catch up. Exceeding the limit
+// slightly is harmless, because the entries stay in memory. If the result is less than half of Options.DirtyBytes, the
+// index calls OnLoad when it has grown.
 func (x *Index) DirtyFree() int {
 	free := x.opt.DirtyBytes - int(x.dirty.Load())
 	if free < x.opt.DirtyBytes/2 {
-		x.want.Store(true)
-		// Look again: had the writer caught up before it could see that we wait, nobody would call.
+		x.notifyDirty.Store(true)
+		// Check again. If the writer caught up before the flag was set, it will not call OnLoad.
 		free = x.opt.DirtyBytes - int(x.dirty.Load())
 	}
 	return free

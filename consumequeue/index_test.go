@@ -16,7 +16,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var queueA = queueKey{1, 0}
 
-// Random appends, lookups, idle times, reads from other goroutines, clean and unclean restarts, with room for a few blocks only.
+// Random appends, lookups, idle periods, concurrent reads, and clean and unclean restarts, with a cache of a few
+// blocks.
 func TestAgainstModel(t *testing.T) {
 	r := newRand(t)
 	rounds := 4
@@ -24,7 +25,7 @@ func TestAgainstModel(t *testing.T) {
 		rounds = 1
 	}
 	for range rounds {
-		s := newSection(t, Options{CacheBytes: (2 + r.IntN(10)) * BlockBytes, DirtyBytes: (1 + r.IntN(16)) * BlockBytes, TailBytes: 1 + r.IntN(4)*BlockBytes, MaxOpenFiles: 2 + r.IntN(6)})
+		s := newHarness(t, Options{CacheBytes: (2 + r.IntN(10)) * BlockBytes, DirtyBytes: (1 + r.IntN(16)) * BlockBytes, TailBytes: 1 + r.IntN(4)*BlockBytes, MaxOpenFiles: 2 + r.IntN(6)})
 		var keys []queueKey
 		for i := range 1 + r.IntN(8) {
 			k := queueKey{uint32(1 + i/3), uint16(i % 3)}
@@ -32,7 +33,7 @@ func TestAgainstModel(t *testing.T) {
 			s.ends[k] = 0
 		}
 		s.start(fromStart)
-		synced := map[queueKey]uint64{} // a snapshot: what may be missing from a replay
+		synced := map[queueKey]uint64{} // the ends at the last snapshot; a replay may omit earlier entries
 		stop := s.readBeside(keys, r.Uint64())
 		for range 1500 {
 			k := keys[r.IntN(len(keys))]
@@ -84,9 +85,9 @@ func TestAgainstModel(t *testing.T) {
 					s.start(func(k queueKey) uint64 { return synced[k] })
 				}
 				stop = s.readBeside(keys, r.Uint64())
-			case op < 202: // retention takes a little
+			case op < 202: // retention removes some entries
 				s.setBegin(k, begin+r.Uint64N(end-begin+1)/uint64(1+r.IntN(8)))
-			case op < 203: // or all
+			case op < 203: // retention removes all entries
 				s.setBegin(k, end)
 			case op < 210:
 				s.checkSearch(k, r.Uint64N(entryOf(k, end).Position+100))
@@ -106,8 +107,8 @@ func TestAgainstModel(t *testing.T) {
 	}
 }
 
-// readBeside reads without the section's lock until the function that it returns is called.
-func (s *section) readBeside(keys []queueKey, seed uint64) (stop func()) {
+// readBeside reads concurrently, without the journal lock, until stop is called.
+func (s *harness) readBeside(keys []queueKey, seed uint64) (stop func()) {
 	var done atomic.Bool
 	var wg sync.WaitGroup
 	x := s.x
@@ -152,14 +153,14 @@ func (s *section) readBeside(keys []queueKey, seed uint64) (stop func()) {
 }
 
 func TestIdleTailIsGivenBackAndMerged(t *testing.T) {
-	s := newSection(t, Options{CacheBytes: 2 * BlockBytes})
+	s := newHarness(t, Options{CacheBytes: 2 * BlockBytes})
 	s.start(fromStart)
 	s.tick(10_000)
 	s.append(queueA, 10)
 	q := s.x.Queue(queueA.topic, queueA.queue)
 	s.tick(900)
 	if q.tail == nil {
-		t.Fatal("the tail was given back before a second had passed")
+		t.Fatal("the tail was closed before a second had passed")
 	}
 	s.tick(400)
 	if q.tail != nil {
@@ -191,9 +192,9 @@ func TestIdleTailIsGivenBackAndMerged(t *testing.T) {
 	s.checkAll()
 }
 
-// A tail is appended to while a part of it is being written and while what lies before is being loaded.
+// A tail accepts appends while the writer stores a part of it and the loader reads its earlier entries.
 func TestAppendWhilePartIsWritten(t *testing.T) {
-	s := newSection(t, Options{CacheBytes: 2 * BlockBytes})
+	s := newHarness(t, Options{CacheBytes: 2 * BlockBytes})
 	s.start(fromStart)
 	for range 60 {
 		s.append(queueA, 3)
@@ -211,7 +212,7 @@ func TestAppendWhilePartIsWritten(t *testing.T) {
 
 func TestSyncReachesTheFiles(t *testing.T) {
 	for _, queues := range []int{3, 200} { // file by file, and the whole file system
-		s := newSection(t, Options{})
+		s := newHarness(t, Options{})
 		s.start(fromStart)
 		for i := range queues {
 			s.append(queueKey{1, uint16(i)}, 100+i)
@@ -230,7 +231,7 @@ func TestSyncReachesTheFiles(t *testing.T) {
 }
 
 func TestDropRemovesFiles(t *testing.T) {
-	s := newSection(t, Options{CacheBytes: 4 * BlockBytes})
+	s := newHarness(t, Options{CacheBytes: 4 * BlockBytes})
 	s.start(fromStart)
 	for i := range 4 {
 		s.append(queueKey{7, uint16(i)}, 1000)
@@ -243,10 +244,10 @@ func TestDropRemovesFiles(t *testing.T) {
 	if _, err := os.Stat(dir); err != nil {
 		t.Fatal(err)
 	}
-	s.append(queueKey{7, 1}, 1000) // for the writer to find that it is too late
+	s.append(queueKey{7, 1}, 1000) // the writer will find the topic dropped
 	q := s.x.Queue(7, 2)
 	s.do(func() {
-		q.Block(5) // and the loader
+		q.Block(5) // so will the loader
 		s.x.Drop(7)
 	})
 	for i := range 4 {
@@ -276,7 +277,7 @@ func TestDropRemovesFiles(t *testing.T) {
 	if n := s.x.DirtyFree(); n != s.x.opt.DirtyBytes {
 		t.Fatalf("DirtyFree %d", n)
 	}
-	// Nothing of the dropped queues is left in memory when the hand has been round.
+	// No block of the dropped queues remains after a full turn of the ring's hand.
 	s.append(queueA, 20*BlockEntries)
 	s.settled()
 	s.do(func() {})
@@ -292,13 +293,13 @@ func TestDropRemovesFiles(t *testing.T) {
 // Thousands of queues with little in them cost little: 64 KiB of disk each, and few descriptors.
 func TestThousandsOfQueues(t *testing.T) {
 	const queues = 1000
-	s := newSection(t, Options{MaxOpenFiles: 64})
+	s := newHarness(t, Options{MaxOpenFiles: 64})
 	s.start(fromStart)
 	for i := range queues {
 		s.append(queueKey{uint32(1 + i/100), uint16(i % 100)}, 1+i%200)
 	}
 	s.tick(5000)
-	for range queues / mostIdle {
+	for range queues / maxTailsPerTick {
 		s.tick(1)
 	}
 	if err := s.x.Sync(); err != nil {
@@ -322,12 +323,12 @@ func TestThousandsOfQueues(t *testing.T) {
 	s.checkAll()
 }
 
-// Given messages that come to many queues in turn, each after its queue was idle, no file is opened for each message:
-// the entries wait in memory, and a Sync opens each file once.
+// Messages that arrive at many idle queues in rotation do not open a file each. The entries wait in memory, and Sync
+// opens each file once.
 func TestQueuesInTurnOpenFewFiles(t *testing.T) {
 	const queues, rounds = 500, 20
 	disk := &faulty{}
-	s := newSection(t, Options{OpenFile: disk.open, TailBytes: queues * BlockBytes, MaxOpenFiles: 16})
+	s := newHarness(t, Options{OpenFile: disk.open, TailBytes: queues * BlockBytes, MaxOpenFiles: 16})
 	s.start(fromStart)
 	send := func() {
 		for i := range queues {
@@ -377,7 +378,7 @@ func TestSteadyStateDoesNotAllocate(t *testing.T) {
 	if raceDetector {
 		t.Skip("the race detector allocates")
 	}
-	s := newSection(t, Options{CacheBytes: 64 * BlockBytes, DirtyBytes: 1 << 20})
+	s := newHarness(t, Options{CacheBytes: 64 * BlockBytes, DirtyBytes: 1 << 20})
 	s.start(fromStart)
 	s.append(queueA, 200*BlockEntries)
 	q := s.x.Queue(queueA.topic, queueA.queue)
@@ -402,15 +403,15 @@ func TestSteadyStateDoesNotAllocate(t *testing.T) {
 	for range 2000 {
 		step()
 	}
-	// Each 65th step needs a new file: its opening is all that allocates.
+	// Every 65th step opens a new file, which is the only allocation.
 	if allocs := testing.AllocsPerRun(1000, step); allocs > 0 {
-		t.Fatalf("%v allocations per section of 500 appends", allocs)
+		t.Fatalf("%v allocations per batch of 500 appends", allocs)
 	}
 }
 
-// A section that appends for long without a Poll gets its memory back all the same, and what it looked up stays good.
+// A long series of appends without a Poll still reuses memory, and the blocks that were looked up stay valid.
 func TestLongSection(t *testing.T) {
-	s := newSection(t, Options{CacheBytes: 8 * BlockBytes, DirtyBytes: 64 << 20})
+	s := newHarness(t, Options{CacheBytes: 8 * BlockBytes, DirtyBytes: 64 << 20})
 	s.start(fromStart)
 	s.append(queueA, BlockEntries)
 	s.settled()
@@ -432,7 +433,7 @@ func TestLongSection(t *testing.T) {
 	}
 	for i, e := range held.Entries {
 		if held.queue != q || e != entryOf(queueA, uint64(i)) {
-			t.Fatalf("entry %d of the block that the section holds is %+v", i, e)
+			t.Fatalf("entry %d of the block in use is %+v", i, e)
 		}
 	}
 	if n := s.x.Stats().BlocksBytes; n > 3*chunkBlocks*BlockBytes {

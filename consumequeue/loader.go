@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// mostDelivery is how many blocks are loaded before they are passed on.
-const mostDelivery = 64
+// loadBatch is the most blocks that the loader reads before it publishes them.
+const loadBatch = 64
 
-// loader is the goroutine that loads blocks which were asked for. It is the only user of its fields.
+// loader is the private state of the goroutine that reads requested blocks from their files.
 type loader struct {
 	x            *Index
 	work, failed []*Block
 	ready        []*Block
-	pause        time.Duration
+	backOff      time.Duration
 	retry        <-chan time.Time
 }
 
@@ -41,7 +41,7 @@ func (x *Index) loadLoop() {
 				return
 			}
 		}
-		// In the order of the files, so that the disk is read forward.
+		// Sort by file and offset, so that the disk is read sequentially.
 		slices.SortFunc(l.work, func(a, b *Block) int {
 			if c := cmp.Compare(a.queue.id, b.queue.id); c != 0 {
 				return c
@@ -50,23 +50,23 @@ func (x *Index) loadLoop() {
 		})
 		for _, b := range l.work {
 			l.load(b)
-			if len(l.ready) == mostDelivery {
-				l.deliver()
+			if len(l.ready) == loadBatch {
+				l.publish()
 			}
 		}
-		l.deliver()
+		l.publish()
 	}
 }
 
 func (l *loader) load(b *Block) {
 	x := l.x
 	q := b.queue
-	// At a block of a dropped queue or below the begin nobody will look.
+	// Skip the read if the queue was dropped or the entries are below Begin, because nothing will look them up.
 	if !q.dropped.Load() && b.From > q.begin.Load() {
 		entries := b.Entries[:b.From-b.First]
 		if err := x.files.read(q, b.First, entries); err != nil {
 			l.failed = append(l.failed, b)
-			l.again(err)
+			l.scheduleRetry(err)
 			return
 		}
 		x.stats.blocksLoaded.Add(1)
@@ -75,28 +75,29 @@ func (l *loader) load(b *Block) {
 	l.ready = append(l.ready, b)
 }
 
-func (l *loader) again(err error) {
+func (l *loader) scheduleRetry(err error) {
 	if l.retry != nil {
 		return
 	}
 	x := l.x
-	l.pause = min(max(2*l.pause, leastPause), mostPause)
-	l.retry = x.opt.after(l.pause)
+	l.backOff = min(max(2*l.backOff, minBackOff), maxBackOff)
+	l.retry = x.opt.after(l.backOff)
 	x.stats.loadErrors.Add(1)
-	x.log.Warn("index entries could not be read", "retry_in", l.pause, "error", err)
+	x.log.Warn("index entries could not be read", "retry_in", l.backOff, "error", err)
 }
 
-func (l *loader) deliver() {
+// publish passes the loaded blocks on to the next Poll, and calls OnLoad.
+func (l *loader) publish() {
 	if len(l.ready) == 0 {
 		return
 	}
 	if l.retry == nil {
-		l.pause = 0
+		l.backOff = 0
 	}
 	x := l.x
 	x.mu.Lock()
 	x.loaded = append(x.loaded, l.ready...)
-	x.countInbox()
+	x.updateInbox()
 	x.mu.Unlock()
 	l.ready = l.ready[:0]
 	x.opt.OnLoad()

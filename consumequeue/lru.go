@@ -6,7 +6,7 @@ import "container/list"
 type lru[K comparable, V any] struct {
 	max   int
 	byKey map[K]*list.Element
-	order list.List // of lruItem, most recently used first
+	order list.List // holds *lruItem, most recently used first
 }
 
 type lruItem[K comparable, V any] struct {
@@ -27,11 +27,12 @@ func (l *lru[K, V]) get(k K) (v V, ok bool) {
 	return e.Value.(*lruItem[K, V]).value, true
 }
 
-// put adds a value that is not there, and gives the one that has to go for it, if any.
-func (l *lru[K, V]) put(k K, v V) (gone V, over bool) {
+// put adds a value under a key that is not in the cache. If the cache then exceeds its capacity, put removes and
+// returns the least recently used value.
+func (l *lru[K, V]) put(k K, v V) (oldest V, evicted bool) {
 	l.byKey[k] = l.order.PushFront(&lruItem[K, V]{k, v})
 	if l.order.Len() <= l.max {
-		return gone, false
+		return oldest, false
 	}
 	return l.remove(l.order.Back().Value.(*lruItem[K, V]).key)
 }
@@ -45,12 +46,12 @@ func (l *lru[K, V]) remove(k K) (v V, ok bool) {
 	return l.order.Remove(e).(*lruItem[K, V]).value, true
 }
 
-// removeIf removes what match says, and gives it to gone.
-func (l *lru[K, V]) removeIf(match func(K) bool, gone func(V)) {
+// removeIf removes the values whose keys match, and calls onRemove with each.
+func (l *lru[K, V]) removeIf(match func(K) bool, onRemove func(V)) {
 	for k := range l.byKey {
 		if match(k) {
 			v, _ := l.remove(k)
-			gone(v)
+			onRemove(v)
 		}
 	}
 }

@@ -5,15 +5,15 @@ import (
 	"runtime/debug"
 )
 
-// failOnPanic is deferred by the background goroutines: without one of them the index is dead, and the broker must
-// not go on.
-func (x *Index) failOnPanic(who string) {
+// failOnPanic turns a panic into a call of Options.OnFail. Every background goroutine defers it, because the index
+// cannot work without that goroutine and the broker must stop.
+func (x *Index) failOnPanic(goroutine string) {
 	if r := recover(); r != nil {
-		err := fmt.Errorf("consumequeue: panic in the %s: %v\n%s", who, r, debug.Stack())
-		x.log.Error("index goroutine died", "goroutine", who, "error", err)
+		err := fmt.Errorf("consumequeue: panic in the %s: %v\n%s", goroutine, r, debug.Stack())
+		x.log.Error("index goroutine died", "goroutine", goroutine, "error", err)
 		x.mu.Lock()
-		x.dead = err
-		x.moved.Broadcast()
+		x.panicErr = err
+		x.progress.Broadcast()
 		x.mu.Unlock()
 		x.opt.OnFail(err)
 	}

@@ -7,11 +7,13 @@ import (
 	"strings"
 )
 
-// The names are part of the on-disk format: <dir>/<topic id>/<queue>/<first offset, 20 digits>.cq
+// suffix ends the name of an index file. The paths are part of the file format:
+//
+//	<dir>/<topic id>/<queue>/<first offset, 20 digits>.cq
 
 const suffix = ".cq"
 
-// fileKey names one file.
+// fileKey identifies an index file.
 type fileKey struct {
 	topic  uint32
 	queue  uint16
@@ -34,13 +36,13 @@ func (k fileKey) path(dir string) string {
 	return filepath.Join(queueDir(dir, k.topic, k.queue), fmt.Sprintf("%020d%s", k.number*FileEntries, suffix))
 }
 
-// parseNumber reads a directory's name; ok is false for any other than the one we would give.
+// parseNumber parses the name of a topic or queue directory. It accepts only the canonical decimal form.
 func parseNumber(name string, bits int) (n uint64, ok bool) {
 	n, err := strconv.ParseUint(name, 10, bits)
 	return n, err == nil && strconv.FormatUint(n, 10) == name
 }
 
-// parseFile reads the first offset from a file's name.
+// parseFile returns the first offset of the index file with the given name. ok is false for any other kind of name.
 func parseFile(name string) (first uint64, ok bool) {
 	digits, found := strings.CutSuffix(name, suffix)
 	if !found || len(digits) != 20 {

@@ -11,18 +11,18 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// probe looks into index files, one after the other, without changing them. There may be tens of thousands, nearly
-// empty, so it asks where a file has data before it reads, reads a block once, and makes system calls without
-// the runtime's bookkeeping for files.
+// probe inspects index files during recovery, one at a time and read-only. There may be tens of thousands of nearly
+// empty files, so it asks the file system where the data is before it reads, caches the last block, and makes raw
+// system calls to avoid the overhead of os.File.
 type probe struct {
 	fd   int
 	path string
 	size int64
 
-	block int64 // the one in buf; -1: none
+	block int64 // number of the block in buf, or -1
 	buf   [BlockBytes]byte
 
-	wide [storeBytes]byte // scratch
+	scratch [storeBytes]byte // buffer for large reads and directory listings
 }
 
 func (p *probe) open(path string) error {
@@ -42,7 +42,7 @@ func (p *probe) open(path string) error {
 
 func (p *probe) close() { unix.Close(p.fd) }
 
-// read gives a block of the file, zeroes where the file has none.
+// read returns a block of the file. Bytes past the end of the file are zero.
 func (p *probe) read(block int64) ([]byte, error) {
 	if p.block == block {
 		return p.buf[:], nil
@@ -57,12 +57,12 @@ func (p *probe) read(block int64) ([]byte, error) {
 
 func (p *probe) readAt(b []byte, off int64) error {
 	for len(b) > 0 {
-		n, err := retry(func() (int, error) { return unix.Pread(p.fd, b, off) })
+		n, err := retryOnEINTR(func() (int, error) { return unix.Pread(p.fd, b, off) })
 		if err != nil {
 			return &os.PathError{Op: "read", Path: p.path, Err: err}
 		}
 		if n == 0 {
-			clear(b) // the end of the file
+			clear(b) // end of file
 			return nil
 		}
 		b, off = b[n:], off+int64(n)
@@ -70,66 +70,67 @@ func (p *probe) readAt(b []byte, off int64) error {
 	return nil
 }
 
-// written tells whether the entry at a place of the file was written.
-func (p *probe) written(place int64) (bool, error) {
-	b, err := p.read(place / BlockEntries)
+// written reports whether the file has an entry at the given index.
+func (p *probe) written(index int64) (bool, error) {
+	b, err := p.read(index / BlockEntries)
 	if err != nil {
 		return false, err
 	}
 	var e [1]Entry
-	decodeEntries(e[:], b[place%BlockEntries*EntryBytes:])
+	decodeEntries(e[:], b[index%BlockEntries*EntryBytes:])
 	return e[0].Written(), nil
 }
 
-// firstMissing finds an entry in [from, to), to > from, that can't be there: it lies behind the end of the file, or in a hole. What is in
-// one block with the last is looked at.
-func (p *probe) firstMissing(from, to int64) (place int64, missing bool, err error) {
+// firstMissing looks for a missing entry in the non-empty range [from, to) of indexes in the file. It finds entries
+// that are past the end of the file, in the first hole of the sparse file, or zero in the range's last block. It does
+// not read the other blocks.
+func (p *probe) firstMissing(from, to int64) (index int64, missing bool, err error) {
 	if end := p.size / EntryBytes; end < to {
 		return max(end, from), true, nil
 	}
 	last := (to - 1) / BlockEntries * BlockEntries
 	if from < last {
-		// Where the file system can't tell, it says that all is data.
+		// A file system that does not track holes reports the whole file as data.
 		if at, err := unix.Seek(p.fd, from*EntryBytes, unix.SEEK_HOLE); err == nil && at < last*EntryBytes {
-			// What it takes for a hole could be a page that it has not given a place yet.
+			// The reported hole may be a dirty page that has no disk block yet, so read it.
 			if ok, err := p.written(at / EntryBytes); err != nil || !ok {
 				return at / EntryBytes, true, err
 			}
 		}
 	}
-	for place := max(from, last); place < to; place++ {
-		if ok, err := p.written(place); err != nil || !ok {
-			return place, true, err
+	for index := max(from, last); index < to; index++ {
+		if ok, err := p.written(index); err != nil || !ok {
+			return index, true, err
 		}
 	}
 	return 0, false, nil
 }
 
-// dataFrom tells whether the file has anything but zeroes from a place on, within the size of an index file.
-func (p *probe) dataFrom(place int64) (bool, error) {
-	off := place * EntryBytes
+// hasDataFrom reports whether the file has a non-zero byte between the entry at index and FileBytes.
+func (p *probe) hasDataFrom(index int64) (bool, error) {
+	off := index * EntryBytes
 	if off%BlockBytes != 0 {
-		// The first bytes share their block with the last entries.
+		// The range starts in the middle of a block.
 		b, err := p.read(off / BlockBytes)
-		if err != nil || !zero(b[off%BlockBytes:]) {
+		if err != nil || !isZero(b[off%BlockBytes:]) {
 			return err == nil, err
 		}
 		off = (off/BlockBytes + 1) * BlockBytes
 	}
-	// What follows is mostly a hole.
+	// The rest of the file is usually a hole.
 	for off < FileBytes {
 		at, err := unix.Seek(p.fd, off, unix.SEEK_DATA)
 		if errors.Is(err, unix.ENXIO) {
 			return false, nil
 		}
 		if err == nil {
-			off = at // else this file system can't tell, and all is read
+			off = at // if the file system does not support SEEK_DATA, read everything
 		}
 		if off >= FileBytes {
 			return false, nil
 		}
-		b := p.wide[:min(storeBytes, FileBytes-off)]
-		if err := p.readAt(b, off); err != nil || !zero(b) {
+		b := p.scratch[:min(storeBytes, FileBytes-off)]
+		if err := p.readAt(b, off); err != nil || !isZero(b) {
 			return err == nil, err
 		}
 		off += int64(len(b))
@@ -137,12 +138,12 @@ func (p *probe) dataFrom(place int64) (bool, error) {
 	return false, nil
 }
 
-// zero tells whether all of b is zero, as fast as the processor compares memory.
-func zero(b []byte) bool {
+// isZero reports whether all bytes of b are zero. Comparing b with itself, shifted by one, is faster than a loop.
+func isZero(b []byte) bool {
 	return len(b) == 0 || b[0] == 0 && bytes.Equal(b[:len(b)-1], b[1:])
 }
 
-// names lists a directory, in order.
+// names returns the sorted names in a directory.
 func (p *probe) names(dir string) ([]string, error) {
 	fd, err := openDescriptor(dir, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC)
 	if err != nil {
@@ -151,7 +152,7 @@ func (p *probe) names(dir string) ([]string, error) {
 	defer unix.Close(fd)
 	var names []string
 	for {
-		n, err := retry(func() (int, error) { return unix.ReadDirent(fd, p.wide[:]) })
+		n, err := retryOnEINTR(func() (int, error) { return unix.ReadDirent(fd, p.scratch[:]) })
 		if err != nil {
 			return nil, &os.PathError{Op: "read", Path: dir, Err: err}
 		}
@@ -159,19 +160,19 @@ func (p *probe) names(dir string) ([]string, error) {
 			slices.Sort(names)
 			return names, nil
 		}
-		_, _, names = unix.ParseDirent(p.wide[:n], -1, names)
+		_, _, names = unix.ParseDirent(p.scratch[:n], -1, names)
 	}
 }
 
 func openDescriptor(path string, flags int) (fd int, err error) {
 	err = mmaplog.AwaitDescriptor(func() (err error) {
-		fd, err = retry(func() (int, error) { return unix.Open(path, flags, 0) })
+		fd, err = retryOnEINTR(func() (int, error) { return unix.Open(path, flags, 0) })
 		return err
 	})
 	return fd, err
 }
 
-func retry(call func() (int, error)) (int, error) {
+func retryOnEINTR(call func() (int, error)) (int, error) {
 	for {
 		if n, err := call(); err != unix.EINTR {
 			return n, err

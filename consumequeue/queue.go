@@ -2,56 +2,58 @@ package consumequeue
 
 import "sync/atomic"
 
-// Queue is the index of one queue. The handle is good until its topic is dropped; keep it.
+// Queue is the index of one queue. Callers may keep the pointer until the topic is dropped.
 //
-// The section owns it, with the exceptions that the fields name.
+// The journal lock guards its fields, unless their comments say otherwise.
 type Queue struct {
 	index *Index
-	id    uint64 // never used twice, unlike the place in Index.all
+	id    uint64 // never reused, unlike slot
 	topic uint32
 	queue uint16
-	place int // in Index.all
+	slot  int // index in Index.all
 
-	// begin is the offset below which nothing is kept, end the next offset. Both only rise, and anybody may read them.
+	// begin is the first retained offset, and end is the next offset to append. Neither decreases, and any goroutine
+	// may read them.
 	begin, end atomic.Uint64
-	// flushed is the offset below which entries lie in files or were handed to the writer. What is not is in tail.
-	// Changed under Index.mu.
+	// flushed is the offset below which all entries are in files or were handed over to the writer. Later entries are
+	// only in tail. Changes also need Index.mu.
 	flushed uint64
-	// dropped is set by the section and read by the background goroutines, which then leave the queue alone.
+	// dropped is set when the topic is deleted. The background goroutines read it, and then skip the queue.
 	dropped atomic.Bool
 
-	tail *Block // being appended to, nil if the next append opens one
-	last *Block // last one looked up
+	tail *Block // the block that receives appends; nil if the next append must open one
+	last *Block // the block of the last lookup
 
-	touched    int64 // Index.clock at the last append to tail
-	prev, next *Queue
+	lastAppendMs int64 // Index.clockMs at the last append
+	prev, next   *Queue
 
-	sweeping  bool   // in Index.begins; guarded by Index.mu
-	firstFile uint64 // files with lower numbers were removed; the sweeper's (before Start: recovery's)
+	sweepQueued bool   // the queue is in Index.toSweep; guarded by Index.mu
+	firstFile   uint64 // files with lower numbers have been deleted; owned by the sweeper after Start
 
-	// Recovery only.
-	known         bool   // FinishRecovery was told of it
-	recovered     bool   // an entry was recovered
-	recoveredFrom uint64 // the first such
+	// Only recovery uses these fields.
+	inState       bool   // the queue was passed to FinishRecovery
+	recovered     bool   // at least one entry was passed to Recover
+	recoveredFrom uint64 // first replayed offset, or End if there was none
 }
 
-// Topic is the id of the topic.
+// Topic returns the id of the queue's topic.
 func (q *Queue) Topic() uint32 { return q.topic }
 
-// Number is the number of the queue in its topic.
+// Number returns the number of the queue within its topic.
 func (q *Queue) Number() uint16 { return q.queue }
 
-// Begin is the first offset that has an entry, if that is below End. Any goroutine may ask.
+// Begin returns the first retained offset. It equals End if the queue is empty. Any goroutine may call it.
 func (q *Queue) Begin() uint64 { return q.begin.Load() }
 
-// End is the offset that the next entry gets. Any goroutine may ask.
+// End returns the offset that the next entry will get. Any goroutine may call it.
 func (q *Queue) End() uint64 { return q.end.Load() }
 
-// SetBegin gives up the entries below offset, or all of them if there are not as many. It never lowers Begin. From then on Block, Read
-// and Search know nothing below it, and the files that lie wholly below are removed in the background. Section only.
+// SetBegin discards the entries below offset, or all entries if offset is past End. It never lowers Begin. Block, Read
+// and Search no longer return those entries, and files that contain no others are deleted in the background. The caller
+// must hold the journal lock.
 //
-// Call it when the reason for it is durable: a begin that a crash takes back names entries that are gone, so that
-// the index has to be rebuilt (see IncompleteError).
+// Call it only after the record that raises Begin is durable. Otherwise a crash could restore a Begin whose entries are
+// gone, which forces a rebuild of the index (see IncompleteError).
 func (q *Queue) SetBegin(offset uint64) {
 	begin := q.begin.Load()
 	offset = min(offset, q.end.Load())
@@ -60,28 +62,28 @@ func (q *Queue) SetBegin(offset uint64) {
 	}
 	q.begin.Store(offset)
 	if offset/FileEntries == begin/FileEntries {
-		return // no file has come to lie below
+		return // no further file has become obsolete
 	}
-	// What of the queue is in memory stays there: nobody asks for it any more, so the ring gives it back.
+	// Cached blocks below Begin need no cleanup. They are never looked up again, so the ring evicts them.
 	x := q.index
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if q.sweeping || q.dropped.Load() {
+	if q.sweepQueued || q.dropped.Load() {
 		return
 	}
-	q.sweeping = true
-	x.begins = append(x.begins, q)
+	q.sweepQueued = true
+	x.toSweep = append(x.toSweep, q)
 	x.wakes.Or(1 << wakeSweeper)
 }
 
-// removed tells that a file is not needed any more: its topic was dropped, or it lies below the begin. That is for good,
-// and true before the sweeper removes the file; so whoever makes a file, and looks here first under files.storeMu,
-// does not make one again that was removed.
-func (q *Queue) removed(number uint64) bool {
+// isFileObsolete reports whether the queue's file with the given number is no longer needed, because the topic was
+// dropped or the file lies entirely below Begin. The result becomes true before the sweeper deletes the file, and stays
+// true. Code that checks it under files.storeMu before it creates a file therefore never recreates a deleted one.
+func (q *Queue) isFileObsolete(number uint64) bool {
 	return q.dropped.Load() || number < q.begin.Load()/FileEntries
 }
 
-// Append adds an entry in memory and gives its offset. Section only.
+// Append adds an entry in memory and returns its offset. The caller must hold the journal lock.
 func (q *Queue) Append(e Entry) (offset uint64) {
 	offset = q.end.Load()
 	b := q.tail
@@ -91,8 +93,8 @@ func (q *Queue) Append(e Entry) (offset uint64) {
 	b.Entries[offset%BlockEntries] = e
 	b.To = offset + 1
 	q.end.Store(offset + 1) // publishes the entry to Read
-	if q.touched != q.index.clock {
-		q.touched = q.index.clock
+	if q.lastAppendMs != q.index.clockMs {
+		q.lastAppendMs = q.index.clockMs
 		q.index.tails.remove(q)
 		q.index.tails.append(q)
 	}
@@ -102,53 +104,54 @@ func (q *Queue) Append(e Entry) (offset uint64) {
 	return offset
 }
 
-// Block is the resident block that holds offset. If it is not resident, ok is false and the block is asked for, unless offset
-// is outside [Begin, End): then nothing comes. Options.OnLoad tells when it is worth trying again.
+// Block returns the block in memory that contains offset. If there is none, ok is false and Block requests a load;
+// Options.OnLoad signals when to try again. For an offset outside [Begin, End), ok is false and nothing is loaded. The
+// caller must hold the journal lock.
 //
-// The block is good until the section calls Poll, Tick or Drop, or is left. An entry that is not Written is one that its
-// file has lost; Options.OnHole was told. What lies below Begin in it means nothing. Section only.
+// The block is valid until the caller releases that lock or calls Poll, Tick or Drop. An entry that is not Written was
+// lost from its file, and has been reported to Options.OnHole. Entries below Begin are undefined.
 func (q *Queue) Block(offset uint64) (b *Block, ok bool) {
 	if offset < q.begin.Load() {
 		return nil, false
 	}
 	if b := q.last; b != nil && b.contains(offset) {
-		b.used, b.lent = true, q.index.visit
+		b.used, b.lookupPoll = true, q.index.pollCount
 		return b, true
 	}
 	if offset >= q.end.Load() {
 		return nil, false
 	}
-	b = q.index.table.get(q, firstOf(offset))
+	b = q.index.table.get(q, blockStart(offset))
 	if b == nil || !b.contains(offset) {
-		q.index.request(q, b, offset)
+		q.index.requestLoad(q, b, offset)
 		return nil, false
 	}
-	b.used, b.lent = true, q.index.visit
+	b.used, b.lookupPoll = true, q.index.pollCount
 	q.last = b
 	return b, true
 }
 
-// openTail readies the block that offset goes to. It may be resident: given back as idle and not yet dropped, or
-// looked up.
+// openTail makes the block for offset the tail of q. That block may already be in memory, because it was closed as an
+// idle tail and not yet evicted, or because it was looked up.
 func (q *Queue) openTail(offset uint64) *Block {
 	x := q.index
-	first := firstOf(offset)
+	first := blockStart(offset)
 	b := x.table.get(q, first)
 	if b == nil {
 		x.mu.Lock()
 		b = x.takeFree()
-		x.enter(b, q, first, offset)
+		x.addToTable(b, q, first, offset)
 		x.mu.Unlock()
 	} else if b.inRing {
 		x.ring.remove(b)
 	}
 	q.tail = b
-	q.touched = x.clock
+	q.lastAppendMs = x.clockMs
 	x.tails.append(q)
 	return b
 }
 
-// closeTail hands what is new in the tail to the writer. The next append opens a tail.
+// closeTail hands the tail's new entries over to the writer. The next append opens a tail again.
 func (q *Queue) closeTail() {
 	x := q.index
 	b := q.tail
@@ -156,6 +159,6 @@ func (q *Queue) closeTail() {
 	x.tails.remove(q)
 	x.mu.Lock()
 	x.handOver(q, b)
-	x.settle(b)
+	x.releaseIfIdle(b)
 	x.mu.Unlock()
 }

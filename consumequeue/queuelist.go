@@ -1,7 +1,7 @@
 package consumequeue
 
-// queueList holds the queues with an open tail, those that were appended to longest ago first. The order is as exact as
-// Index.clock, so that a busy queue is moved a few times a second and not with every append. The section owns it.
+// queueList lists the queues that have an open tail, least recently appended first. The order has the resolution of
+// Index.clockMs, so a busy queue moves a few times per second instead of on every append. The journal lock guards it.
 type queueList struct {
 	first, last *Queue
 	length      int

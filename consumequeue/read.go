@@ -6,24 +6,23 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// RemovedError tells that an offset lies below the begin of its queue: its entry was given up.
+// RemovedError reports that an offset is below its queue's Begin, so its entry has been discarded.
 type RemovedError struct {
 	Topic uint32
 	Queue uint16
-	Begin uint64 // the first offset that is kept
+	Begin uint64 // first retained offset
 }
 
 func (e *RemovedError) Error() string {
-	return fmt.Sprintf("consumequeue: topic %d queue %d begins at offset %d; what came before was removed", e.Topic, e.Queue, e.Begin)
+	return fmt.Sprintf("consumequeue: topic %d queue %d begins at offset %d; earlier entries were removed", e.Topic, e.Queue, e.Begin)
 }
 
-// Read copies entries of a queue from offset on to dst, and tells how many there were: fewer than len(dst) at the end of the queue,
-// none for a queue that does not exist. It sees every entry that was appended. It may block, and must be called
-// without the section's lock: it is for looking (PEEK, tools), not for delivering.
+// Read copies the entries of a queue from offset onward into dst, and returns their number. The number is less than
+// len(dst) at the end of the queue, and 0 if the queue does not exist. Read sees every appended entry. It may block and
+// must not be called under the journal lock, so it suits PEEK and tools, but not deliveries.
 //
-// Below the begin of the queue there is nothing to read: the error is then a *RemovedError, behind the n entries that were
-// read before the begin overtook the call, mostly none. An entry that is not Written is one that its file has
-// lost; Options.OnHole was told.
+// If offset is below Begin, the error is a *RemovedError. If Begin overtakes a running call, that error comes with the
+// n entries read so far. An entry that is not Written was lost from its file, and has been reported to Options.OnHole.
 func (x *Index) Read(topic uint32, queue uint16, offset uint64, dst []Entry) (n int, err error) {
 	for n < len(dst) {
 		m, err := x.readPart(queueKey{topic, queue}, offset+uint64(n), dst[n:])
@@ -35,7 +34,7 @@ func (x *Index) Read(topic uint32, queue uint16, offset uint64, dst []Entry) (n 
 	return n, nil
 }
 
-// readPart reads up to the end of a block or less.
+// readPart is like Read, but returns entries of one block only, either from memory or from the file.
 func (x *Index) readPart(key queueKey, offset uint64, dst []Entry) (int, error) {
 	x.mu.Lock()
 	q := x.queues[key]
@@ -47,8 +46,8 @@ func (x *Index) readPart(key queueKey, offset uint64, dst []Entry) (int, error) 
 		x.mu.Unlock()
 		return 0, &RemovedError{q.topic, q.queue, begin}
 	}
-	first := firstOf(offset)
-	// What is below end was stored to its block before end was.
+	first := blockStart(offset)
+	// Append stores an entry in its block before it advances end, so all entries below limit are complete.
 	limit := min(first+BlockEntries, q.end.Load())
 	if offset >= limit {
 		x.mu.Unlock()
@@ -65,12 +64,12 @@ func (x *Index) readPart(key queueKey, offset uint64, dst []Entry) (int, error) 
 		limit = min(limit, b.From)
 	}
 	x.mu.Unlock()
-	// What is not resident was written.
+	// Entries that are not in memory are in the file.
 	n := min(uint64(len(dst)), limit-offset)
 	if err := mmaplog.AwaitDescriptor(func() error { return x.files.read(q, offset, dst[:n]) }); err != nil {
 		return 0, err
 	}
-	// The file may have been removed before it was read. Then the begin was raised before.
+	// The sweeper may have deleted the file before the read. In that case, Begin has already been raised.
 	if begin := q.begin.Load(); offset < begin {
 		return 0, &RemovedError{q.topic, q.queue, begin}
 	}

@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// A read that finds no free descriptor comes late, and has the entries.
+// A read waits for a free file descriptor, and then returns the entries.
 func TestReadWaitsForADescriptor(t *testing.T) {
-	s := newSection(t, Options{CacheBytes: 2 * BlockBytes})
+	s := newHarness(t, Options{CacheBytes: 2 * BlockBytes})
 	var refused atomic.Int64
 	s.o.readAt = func(f *os.File, b []byte, off int64) (int, error) {
 		if refused.Add(-1) >= 0 {
@@ -20,7 +20,7 @@ func TestReadWaitsForADescriptor(t *testing.T) {
 	s.start(fromStart)
 	s.append(queueA, 5000)
 	s.settled()
-	for _, offset := range []uint64{2000, 3000, 4000} { // pushes out what lies before
+	for _, offset := range []uint64{2000, 3000, 4000} { // evicts the earlier blocks
 		s.peek(queueA, offset)
 	}
 	refused.Store(3)

@@ -10,8 +10,8 @@ import (
 
 var readBuffers = sync.Pool{New: func() any { return new([BlockBytes]byte) }}
 
-// read loads the entries of q from offset on, at most a block, all in one file. Where the file has none, or the disk can't give
-// them back, they are zero.
+// read reads the entries of q from offset onward into dst. They must be in one file, and number at most BlockEntries.
+// Missing and unreadable entries are returned as zeros.
 func (f *files) read(q *Queue, offset uint64, dst []Entry) error {
 	found, err := f.readFile(q, offset, dst)
 	if unreadable(err) {
@@ -19,7 +19,7 @@ func (f *files) read(q *Queue, offset uint64, dst []Entry) error {
 		clear(dst)
 		return nil
 	}
-	if err == nil && !found && !q.removed(offset/FileEntries) {
+	if err == nil && !found && !q.isFileObsolete(offset/FileEntries) {
 		f.missing.Add(1)
 	}
 	return err
@@ -42,7 +42,7 @@ func (f *files) readFile(q *Queue, offset uint64, dst []Entry) (found bool, err 
 		}
 		n, err := f.readAt(file, b, int64(offset%FileEntries)*EntryBytes)
 		if errors.Is(err, os.ErrClosed) {
-			continue // it was closed to make room between the two calls
+			continue // another goroutine closed the file after reader returned it
 		}
 		if err != nil && err != io.EOF {
 			return false, err
@@ -53,10 +53,10 @@ func (f *files) readFile(q *Queue, offset uint64, dst []Entry) (found bool, err 
 	}
 }
 
-// reader opens a file for reading, or finds it open. Somebody else may close it at any time: a read under way then ends first,
-// and a later one fails with os.ErrClosed. A file that is not needed any more is as good as gone.
+// reader returns a cached or newly opened file for reading. Another goroutine may close the file at any time; a running
+// read then completes, and later reads fail with os.ErrClosed. Opening an obsolete file fails with fs.ErrNotExist.
 func (f *files) reader(q *Queue, key fileKey) (*os.File, error) {
-	renewals := f.renewals.Load()
+	recreations := f.recreations.Load()
 	f.readMu.Lock()
 	file, ok := f.readers.get(key)
 	closed := f.readClosed
@@ -73,24 +73,24 @@ func (f *files) reader(q *Queue, key fileKey) (*os.File, error) {
 	}
 	f.readMu.Lock()
 	other, raced := f.readers.get(key)
-	var gone *os.File
+	var evicted *os.File
 	if !raced {
-		gone, _ = f.readers.put(key, file)
+		evicted, _ = f.readers.put(key, file)
 	}
 	f.readMu.Unlock()
 	if raced {
 		file.Close()
 		return other, nil
 	}
-	if gone != nil {
-		gone.Close()
+	if evicted != nil {
+		evicted.Close()
 	}
-	// The sweeper closes readers after it has removed a file, and who renews a file does. If one came by between our two steps it has
-	// not seen this one, but then we see here why it came.
-	if f.renewals.Load() != renewals {
-		f.closeReader(key) // whoever looks next opens what is there now
+	// Code that deletes or recreates a file closes the cached reader afterwards. If that happened between the Open and
+	// the put above, it missed this descriptor, so check for both cases here.
+	if f.recreations.Load() != recreations {
+		f.closeReader(key) // the next read opens the new file
 	}
-	if q.removed(key.number) {
+	if q.isFileObsolete(key.number) {
 		f.closeReader(key)
 		return nil, fs.ErrNotExist
 	}

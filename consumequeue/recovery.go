@@ -8,33 +8,33 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// Recovery runs between Open and Start, in one goroutine. The log is read, whole or from a snapshot on, and every message in it is
-// given to Recover, which brings the files in line and leaves alone what is right already. FinishRecovery then cuts
-// off what the log does not know.
+// Recovery runs in one goroutine between Open and Start. The caller replays the log, from its start or from a snapshot,
+// and passes every message to Recover, which rewrites the entries that differ from the files. FinishRecovery then
+// removes everything that the log does not contain.
 
-// QueueEnd says where the entries of a queue begin and end, as the recovered state has it.
+// QueueEnd is the range of a queue's offsets according to the recovered state.
 type QueueEnd struct {
 	Topic uint32
 	Queue uint16
-	Begin uint64 // below it nothing is needed, whether it was replayed or not
+	Begin uint64 // entries below Begin are not needed, even if they were replayed
 	End   uint64
 }
 
-// IncompleteError tells that entries are missing which lie before the part of the log that was replayed. The index has to be
-// rebuilt from the whole log.
+// IncompleteError reports that the files lack entries from before the replayed part of the log. The caller must rebuild
+// the index from the whole log.
 type IncompleteError struct {
 	Topic    uint32
 	Queue    uint16
-	Offset   uint64 // the first that is known to be missing
-	Replayed uint64 // the first that was replayed; the end of the queue if none was
+	Offset   uint64 // first offset that is known to be missing
+	Replayed uint64 // first replayed offset, or the end of the queue if there was none
 }
 
 func (e *IncompleteError) Error() string {
-	return fmt.Sprintf("consumequeue: topic %d queue %d has no entry for offset %d, and the log was replayed from offset %d on", e.Topic, e.Queue, e.Offset, e.Replayed)
+	return fmt.Sprintf("consumequeue: topic %d queue %d has no entry for offset %d, and the replay of the log started at offset %d", e.Topic, e.Queue, e.Offset, e.Replayed)
 }
 
-// Recover takes the entry of a message. The offsets of a queue come without gaps, from wherever the replay begins;
-// one that has come already is replaced (the message was moved in the log).
+// Recover records the entry of a replayed message. A queue may start at any offset, but later offsets must not leave a
+// gap. A repeated offset replaces the earlier entry, because the message was copied forward in the log.
 func (x *Index) Recover(topic uint32, queue uint16, offset uint64, e Entry) error {
 	q := x.lastRecovered
 	if q == nil || q.topic != topic || q.queue != queue {
@@ -51,10 +51,10 @@ func (x *Index) Recover(topic uint32, queue uint16, offset uint64, e Entry) erro
 	case offset > end:
 		return fmt.Errorf("consumequeue: topic %d queue %d: offset %d follows %d in the log", topic, queue, offset, end)
 	case offset < end:
-		if b := x.table.get(q, firstOf(offset)); b != nil && b.contains(offset) {
+		if b := x.table.get(q, blockStart(offset)); b != nil && b.contains(offset) {
 			b.Entries[offset%BlockEntries] = e
 		}
-		if offset >= q.flushed || waits(x.table.get(q, firstOf(offset))) {
+		if offset >= q.flushed || hasPendingWrite(x.table.get(q, blockStart(offset))) {
 			return nil
 		}
 		return x.files.restore(q, offset, []Entry{e})
@@ -72,7 +72,7 @@ func (x *Index) Recover(topic uint32, queue uint16, offset uint64, e Entry) erro
 	return nil
 }
 
-// restoreTail brings the file in line with what was recovered since the last time.
+// restoreTail stores the entries that were recovered into q's tail, and closes the tail.
 func (x *Index) restoreTail(q *Queue) error {
 	b := q.tail
 	if b == nil {
@@ -82,9 +82,8 @@ func (x *Index) restoreTail(q *Queue) error {
 		if !mmaplog.IsShortage(err) || x.dirty.Load() >= int64(x.opt.DirtyBytes) {
 			return err
 		}
-		// A disk without room, or a process without descriptors, must not keep the broker from starting, since
-		// consumers may be what makes room: the entries wait in memory for the writer, as those that are appended
-		// later do.
+		// A lack of disk space or file descriptors must not prevent the broker from starting, because consumers may be
+		// needed to free space. Keep the entries in memory for the writer, like newly appended ones.
 		if x.dirty.Load() == 0 {
 			x.log.Warn("index entries of the replay could not be stored; they stay in memory", "error", err)
 		}
@@ -97,22 +96,23 @@ func (x *Index) restoreTail(q *Queue) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.ring.insert(b)
-	if x.ring.length > x.room {
-		x.giveBack(x.ring.take())
+	if x.ring.length > x.cacheBlocks {
+		x.freeBlock(x.ring.take())
 	}
 	return nil
 }
 
-// waits tells whether b is to be stored by the writer.
-func waits(b *Block) bool { return b != nil && b.writes > 0 }
+// hasPendingWrite reports whether b has a handover that the writer has yet to store. b may be nil.
+func hasPendingWrite(b *Block) bool { return b != nil && b.pendingWrites > 0 }
 
-// restore stores entries unless the file has them. Even then they may be in memory only, if just the process died: they are to be
-// flushed before anything says that they need no replay.
+// restore stores entries, unless the file already contains them. It marks the file for the next flush in both cases:
+// after a crash of the process, the entries may be in the page cache only, and they must be durable before a snapshot
+// makes their replay unnecessary.
 func (f *files) restore(q *Queue, offset uint64, entries []Entry) error {
-	var there [BlockEntries]Entry
-	old := there[:len(entries)]
+	var buf [BlockEntries]Entry
+	old := buf[:len(entries)]
 	if key := keyOf(q, offset); key != f.restoring {
-		f.mustFlush(q, key)
+		f.markUnsynced(q, key)
 		f.restoring = key
 	}
 	if found, err := f.readFile(q, offset, old); err == nil && found && slices.Equal(old, entries) {
@@ -121,34 +121,34 @@ func (f *files) restore(q *Queue, offset uint64, entries []Entry) error {
 	return f.write(q, piece{offset, entries})
 }
 
-// FinishRecovery takes the queues that there are. It removes everything else from the directory: entries at and beyond the end of
-// a queue, files below its begin, files and directories of other queues.
+// FinishRecovery completes recovery, given the range of every existing queue. It removes everything else from the
+// directory: entries at or past a queue's End, files below its Begin, and the files and directories of other queues.
 //
-// It gives an *IncompleteError if entries in [Begin, End) of a queue were not replayed and are not in the files, as far as that can be seen
-// without reading them all: for each file its size, where the file system knows of no data in it, and its last entries, or the last before
-// the replayed ones. (These are missing when a lost file was made anew by what came behind it.) Pages that
-// were overwritten with zeroes are found when they are looked up: see Options.OnHole.
+// It returns an *IncompleteError if it finds that an entry in [Begin, End) was neither replayed nor stored. It does not
+// read every entry. For each file, it checks the size, the holes that the file system reports, and the last block of
+// entries that were not replayed. (Those are missing if a lost file was recreated for later entries.) Pages that were
+// overwritten with zeros are detected only when they are read; see Options.OnHole.
 //
-// Then Abort, Open another index, Recover every message of the log, and FinishRecovery again. If that one, too, finds
-// something missing, it is in no log any more.
+// After an *IncompleteError, call Abort, open a new index, pass every message of the log to Recover, and call
+// FinishRecovery again. If entries are still missing then, the log no longer contains their messages.
 func (x *Index) FinishRecovery(ends iter.Seq[QueueEnd]) error {
 	for e := range ends {
-		if err := x.finish(x.Queue(e.Topic, e.Queue), e); err != nil {
+		if err := x.finishQueue(x.Queue(e.Topic, e.Queue), e); err != nil {
 			return err
 		}
 	}
 	for _, q := range x.queues {
-		if !q.known {
+		if !q.inState {
 			x.forget(q)
 		}
 	}
 	x.lastRecovered = nil
-	x.files.closeReaders(func(fileKey) bool { return true }) // files may be removed
+	x.files.closeReaders(func(fileKey) bool { return true }) // reconcile may delete files
 	return x.reconcile()
 }
 
-// finish completes what was recovered of a queue by what the state says of it.
-func (x *Index) finish(q *Queue, e QueueEnd) error {
+// finishQueue stores the last recovered entries of q, checks them against the range e, and sets q to that range.
+func (x *Index) finishQueue(q *Queue, e QueueEnd) error {
 	if err := x.restoreTail(q); err != nil {
 		return err
 	}
@@ -158,26 +158,26 @@ func (x *Index) finish(q *Queue, e QueueEnd) error {
 		q.flushed = e.End
 	}
 	if end := q.end.Load(); end != e.End || e.Begin > end {
-		return fmt.Errorf("consumequeue: topic %d queue %d: the log ends at offset %d, the state says %d to %d", q.topic, q.queue, end, e.Begin, e.End)
+		return fmt.Errorf("consumequeue: topic %d queue %d: the log ends at offset %d, but the state has offsets %d to %d", q.topic, q.queue, end, e.Begin, e.End)
 	}
-	q.known = true
+	q.inState = true
 	q.begin.Store(e.Begin)
 	q.firstFile = e.Begin / FileEntries
 	return nil
 }
 
-// forget drops a queue that was in the log and is not in the state: its topic was deleted.
+// forget removes a queue that appears in the replayed log but not in the state, because its topic was deleted.
 func (x *Index) forget(q *Queue) {
 	q.dropped.Store(true)
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	delete(x.queues, queueKey{q.topic, q.queue})
-	x.all[q.place] = nil
-	x.holes = append(x.holes, q.place)
+	x.all[q.slot] = nil
+	x.freeSlots = append(x.freeSlots, q.slot)
 	x.topics[q.topic] = slices.DeleteFunc(x.topics[q.topic], func(o *Queue) bool { return o == q })
 	if b := q.tail; b != nil {
 		q.tail = nil
 		x.tails.remove(q)
-		x.giveBack(b)
+		x.freeBlock(b)
 	}
 }

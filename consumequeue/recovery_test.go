@@ -11,11 +11,11 @@ import (
 	"testing"
 )
 
-// damaged makes an index with some queues, closes it, lets damage change the directory, and gives the section for another start.
-func damaged(t *testing.T, damage func(s *section, dir string)) (*section, *faulty) {
+// damaged fills and closes an index, calls damage on its directory, and returns the harness for the next start.
+func damaged(t *testing.T, damage func(s *harness, dir string)) (*harness, *faulty) {
 	t.Helper()
 	disk := &faulty{}
-	s := newSection(t, Options{OpenFile: disk.open})
+	s := newHarness(t, Options{OpenFile: disk.open})
 	s.start(fromStart)
 	s.append(queueA, FileEntries+5000) // two files
 	s.append(queueKey{1, 3}, 130)
@@ -52,32 +52,32 @@ func overwrite(t *testing.T, path string, off int64, b []byte) {
 func TestRecoveryRebuilds(t *testing.T) {
 	garbage := bytes.Repeat([]byte{0xA5, 0, 1}, 40000)
 	// cut takes entries from the log's end: the broker lost power, or the log was cut.
-	for name, damage := range map[string]func(s *section, dir string){
-		"nothing":           func(*section, string) {},
-		"all files missing": func(_ *section, dir string) { must(t, os.RemoveAll(dir)) },
-		"a file missing":    func(_ *section, dir string) { must(t, os.Remove(file(dir, queueA, 0))) },
-		"a short file":      func(_ *section, dir string) { must(t, os.Truncate(file(dir, queueA, 0), 100_001)) },
-		"an empty file":     func(_ *section, dir string) { must(t, os.Truncate(file(dir, queueA, 1), 0)) },
-		"a long file":       func(_ *section, dir string) { overwrite(t, file(dir, queueA, 0), FileBytes-10, garbage) },
-		"garbage inside":    func(_ *section, dir string) { overwrite(t, file(dir, queueA, 0), 3001, garbage) },
-		"garbage at the end": func(_ *section, dir string) {
+	for name, damage := range map[string]func(s *harness, dir string){
+		"nothing":           func(*harness, string) {},
+		"all files missing": func(_ *harness, dir string) { must(t, os.RemoveAll(dir)) },
+		"a file missing":    func(_ *harness, dir string) { must(t, os.Remove(file(dir, queueA, 0))) },
+		"a short file":      func(_ *harness, dir string) { must(t, os.Truncate(file(dir, queueA, 0), 100_001)) },
+		"an empty file":     func(_ *harness, dir string) { must(t, os.Truncate(file(dir, queueA, 1), 0)) },
+		"a long file":       func(_ *harness, dir string) { overwrite(t, file(dir, queueA, 0), FileBytes-10, garbage) },
+		"garbage inside":    func(_ *harness, dir string) { overwrite(t, file(dir, queueA, 0), 3001, garbage) },
+		"garbage at the end": func(_ *harness, dir string) {
 			overwrite(t, file(dir, queueA, 1), 5000*EntryBytes, []byte{1})
 			overwrite(t, file(dir, queueKey{5, 1}, 0), EntryBytes+5, []byte{9})
 		},
-		"garbage far behind": func(_ *section, dir string) {
+		"garbage far behind": func(_ *harness, dir string) {
 			overwrite(t, file(dir, queueA, 1), FileBytes-1, []byte{1})
 			overwrite(t, file(dir, queueKey{1, 3}, 0), storeBytes, garbage)
 		},
-		"a file too many": func(_ *section, dir string) {
+		"a file too many": func(_ *harness, dir string) {
 			overwriteNew(t, file(dir, queueA, 2), garbage)
 			overwriteNew(t, file(dir, queueKey{2, 0}, 1), garbage)
 		},
-		"unknown queues": func(_ *section, dir string) {
+		"unknown queues": func(_ *harness, dir string) {
 			must(t, os.MkdirAll(queueDir(dir, 1, 9), 0o755))
 			must(t, os.MkdirAll(queueDir(dir, 99, 0), 0o755))
 			overwriteNew(t, file(dir, queueKey{99, 0}, 0), garbage)
 		},
-		"the log was cut": func(s *section, _ string) {
+		"the log was cut": func(s *harness, _ string) {
 			s.ends[queueA] = FileEntries - 70
 			s.ends[queueKey{1, 3}] = 128
 			s.ends[queueKey{2, 0}] = 0
@@ -108,9 +108,9 @@ func overwriteNew(t *testing.T, path string, b []byte) {
 	must(t, os.WriteFile(path, b, 0o644))
 }
 
-// checkFiles holds the directory against what it should be: exactly the files of the queues, of the right size, with
-// the entries of the queues and zeroes behind them.
-func checkFiles(t *testing.T, s *section) {
+// checkFiles checks that the directory contains exactly the files of the queues, each with the right size, the queue's
+// entries, and zeros after them.
+func checkFiles(t *testing.T, s *harness) {
 	t.Helper()
 	want := map[string]bool{}
 	for k, end := range s.ends {
@@ -132,7 +132,7 @@ func checkFiles(t *testing.T, s *section) {
 			decodeEntries(entries, content)
 			for i, e := range entries {
 				if at+uint64(i) < begin {
-					continue // means nothing
+					continue // undefined below Begin
 				}
 				if e != entryOf(k, at+uint64(i)) {
 					t.Fatalf("%s: entry %d is %+v", path, i, e)
@@ -151,10 +151,10 @@ func checkFiles(t *testing.T, s *section) {
 	}))
 }
 
-// Names that are not ours are left alone, wherever they are.
+// Recovery ignores files and directories with unknown names, at every level.
 func TestRecoveryLeavesForeignFiles(t *testing.T) {
 	var foreign []string
-	s, _ := damaged(t, func(s *section, dir string) {
+	s, _ := damaged(t, func(s *harness, dir string) {
 		foreign = []string{
 			filepath.Join(dir, "README"), filepath.Join(dir, "007", "x"), filepath.Join(dir, "lost+found", "0", "00000000000000000000.cq"),
 			filepath.Join(dir, "1", "notes", "x"), filepath.Join(queueDir(dir, 1, 0), "00000000000000032768.cq.bak"),
@@ -178,16 +178,16 @@ func TestRecoveryLeavesForeignFiles(t *testing.T) {
 func TestPartialReplay(t *testing.T) {
 	behind := func(k queueKey) uint64 { return 0 }
 	for name, c := range map[string]struct {
-		damage func(s *section, dir string)
+		damage func(s *harness, dir string)
 		ok     bool
 	}{
-		"all there":          {func(*section, string) {}, true},
-		"tail lost":          {func(s *section, dir string) { must(t, os.Truncate(file(dir, queueA, 1), 4000*EntryBytes)) }, true},
-		"directory lost":     {func(s *section, dir string) { must(t, os.RemoveAll(dir)) }, false},
-		"first file lost":    {func(s *section, dir string) { must(t, os.Remove(file(dir, queueA, 0))) }, false},
-		"first file short":   {func(s *section, dir string) { must(t, os.Truncate(file(dir, queueA, 0), 4096)) }, false},
-		"last file lost":     {func(s *section, dir string) { must(t, os.Remove(file(dir, queueA, 1))) }, false},
-		"idle queue is gone": {func(s *section, dir string) { must(t, os.Remove(file(dir, queueKey{5, 1}, 0))) }, false},
+		"all there":          {func(*harness, string) {}, true},
+		"tail lost":          {func(s *harness, dir string) { must(t, os.Truncate(file(dir, queueA, 1), 4000*EntryBytes)) }, true},
+		"directory lost":     {func(s *harness, dir string) { must(t, os.RemoveAll(dir)) }, false},
+		"first file lost":    {func(s *harness, dir string) { must(t, os.Remove(file(dir, queueA, 0))) }, false},
+		"first file short":   {func(s *harness, dir string) { must(t, os.Truncate(file(dir, queueA, 0), 4096)) }, false},
+		"last file lost":     {func(s *harness, dir string) { must(t, os.Remove(file(dir, queueA, 1))) }, false},
+		"idle queue is gone": {func(s *harness, dir string) { must(t, os.Remove(file(dir, queueKey{5, 1}, 0))) }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, _ := damaged(t, c.damage)
@@ -215,7 +215,7 @@ func TestPartialReplay(t *testing.T) {
 }
 
 func TestRecoverMovedMessage(t *testing.T) {
-	s, _ := damaged(t, func(*section, string) {})
+	s, _ := damaged(t, func(*harness, string) {})
 	s.open()
 	end := s.ends[queueA]
 	for o := range end {
@@ -251,20 +251,20 @@ func TestRecoverMovedMessage(t *testing.T) {
 }
 
 func TestRecoveryRefusesGapsAndDisagreement(t *testing.T) {
-	s, _ := damaged(t, func(*section, string) {})
+	s, _ := damaged(t, func(*harness, string) {})
 	s.open()
 	must(t, s.x.Recover(1, 0, 5, entryOf(queueA, 5)))
 	if err := s.x.Recover(1, 0, 7, entryOf(queueA, 7)); err == nil {
 		t.Fatal("offset 7 after 5 was taken")
 	}
 	if err := s.x.FinishRecovery(s.queueEnds()); err == nil {
-		t.Fatal("the log ends at 6, the state later, and nobody minds")
+		t.Fatal("the log ends at 6, the state later, and recovery reported no error")
 	}
 }
 
-// A topic that was deleted while the log was written: its messages are in the replay, its queues are not in the state.
+// The replay contains messages of a deleted topic, whose queues are not in the state.
 func TestRecoveryOfADeletedTopic(t *testing.T) {
-	s, _ := damaged(t, func(*section, string) {})
+	s, _ := damaged(t, func(*harness, string) {})
 	s.open()
 	for o := range uint64(300) {
 		must(t, s.x.Recover(77, 0, o, entryOf(queueKey{77, 0}, o)))
@@ -277,7 +277,7 @@ func TestRecoveryOfADeletedTopic(t *testing.T) {
 
 // The example of docs/reference/file-formats.md.
 func TestFormat(t *testing.T) {
-	s := newSection(t, Options{})
+	s := newHarness(t, Options{})
 	s.start(fromStart)
 	s.do(func() {
 		q := s.x.Queue(3, 17)
@@ -295,8 +295,8 @@ func TestFormat(t *testing.T) {
 	}
 }
 
-// writeFiles makes the files of a queue as they would be after a clean stop.
-func (s *section) writeFiles(k queueKey, end uint64) {
+// writeFiles creates the files of a queue as a clean shutdown leaves them.
+func (s *harness) writeFiles(k queueKey, end uint64) {
 	s.t.Helper()
 	s.ends[k] = end
 	must(s.t, os.MkdirAll(queueDir(s.o.Dir, k.topic, k.queue), 0o755))
@@ -307,8 +307,7 @@ func (s *section) writeFiles(k queueKey, end uint64) {
 	}
 }
 
-// Recovery with begins: from what the log and the state say of a queue of two files, the files that have a part of
-// [Begin, End) are kept, and everything in it is there.
+// Recovery of a queue with two files keeps the files that overlap [Begin, End), and every entry in that range.
 func TestRecoveryWithABegin(t *testing.T) {
 	const end = FileEntries + 3000
 	for name, c := range map[string]struct{ begin, from uint64 }{
@@ -326,12 +325,12 @@ func TestRecoveryWithABegin(t *testing.T) {
 	} {
 		for _, damage := range []string{"none", "below", "all"} {
 			t.Run(name+", damage "+damage, func(t *testing.T) {
-				s := newSection(t, Options{CacheBytes: 4 * BlockBytes})
+				s := newHarness(t, Options{CacheBytes: 4 * BlockBytes})
 				s.writeFiles(queueA, end)
 				s.writeFiles(queueKey{1, 1}, 10)
 				s.begins[queueA] = c.begin
 				switch damage {
-				case "below": // what is not needed is not missed
+				case "below": // entries below Begin may be missing
 					for number := range c.begin / FileEntries {
 						must(t, os.Remove(file(s.o.Dir, queueA, number)))
 					}
@@ -379,17 +378,17 @@ func TestRecoveryWithABegin(t *testing.T) {
 				must(t, s.x.Close())
 				checkFiles(t, s)
 				if len(s.holes) > 0 {
-					t.Errorf("OnHole was told of %v", s.holes)
+					t.Errorf("OnHole was called for %v", s.holes)
 				}
 			})
 		}
 	}
 }
 
-// Given a log that does not reach back to the begin of a queue, and a file that is lost, then the replay of the whole log does
-// not help, and the error says what the operator has to know.
+// If a file is lost and the log does not reach back to the queue's Begin, a full replay fails too, and the error tells
+// the operator what is missing.
 func TestRebuildFromALogThatStartsTooLate(t *testing.T) {
-	s, _ := damaged(t, func(s *section, dir string) { must(t, os.RemoveAll(queueDir(dir, 1, 0))) })
+	s, _ := damaged(t, func(s *harness, dir string) { must(t, os.RemoveAll(queueDir(dir, 1, 0))) })
 	s.begins[queueA] = 100
 	for range 2 {
 		s.open()
@@ -399,7 +398,7 @@ func TestRebuildFromALogThatStartsTooLate(t *testing.T) {
 			}
 			return 0
 		})
-		want := "consumequeue: topic 1 queue 0 has no entry for offset 100, and the log was replayed from offset 5000 on"
+		want := "consumequeue: topic 1 queue 0 has no entry for offset 100, and the replay of the log started at offset 5000"
 		if err == nil || err.Error() != want {
 			t.Fatalf("%v, want: %s", err, want)
 		}
@@ -408,14 +407,14 @@ func TestRebuildFromALogThatStartsTooLate(t *testing.T) {
 	}
 }
 
-// What was abandoned before Start leaves nothing behind: no goroutine, no descriptor, and a directory that the next one recovers from.
+// Abort before Start leaks no goroutine or descriptor, and leaves a directory that can be recovered.
 func TestAbortBeforeStart(t *testing.T) {
-	s, _ := damaged(t, func(*section, string) {})
+	s, _ := damaged(t, func(*harness, string) {})
 	before := openDescriptors(t)
 	for i := range uint64(5) {
 		s.open()
 		for o := range 1000 * i {
-			must(t, s.x.Recover(1, 0, o, Entry{Position: 1 << 50, Size: 1})) // of another history
+			must(t, s.x.Recover(1, 0, o, Entry{Position: 1 << 50, Size: 1})) // differs from the real log
 		}
 		s.x.Abort()
 	}
@@ -428,9 +427,9 @@ func TestAbortBeforeStart(t *testing.T) {
 	checkFiles(t, s)
 }
 
-// A deleted topic that the replay has made files for is not made again by the first Sync.
+// The first Sync does not recreate the files that the replay wrote for a deleted topic.
 func TestSyncAfterRecoveryOfADeletedTopic(t *testing.T) {
-	s, _ := damaged(t, func(*section, string) {})
+	s, _ := damaged(t, func(*harness, string) {})
 	s.open()
 	for o := range uint64(300) {
 		must(t, s.x.Recover(77, 0, o, entryOf(queueKey{77, 0}, o)))
@@ -447,7 +446,7 @@ func TestIdleQueuesCostLittle(t *testing.T) {
 		t.Skip("the race detector needs memory of its own")
 	}
 	const queues = 10_000
-	s := newSection(t, Options{})
+	s := newHarness(t, Options{})
 	for i := range queues {
 		s.ends[queueKey{uint32(i / 100), uint16(i % 100)}] = 0
 	}
@@ -473,11 +472,10 @@ func TestIdleQueuesCostLittle(t *testing.T) {
 	runtime.KeepAlive(s)
 }
 
-// What a process stored to mend the files, and did not flush before it died, is flushed before the next snapshot says
-// that it is there.
+// Repairs that a crashed process did not flush are flushed before the next snapshot relies on them.
 func TestMendedFilesAreFlushedByTheNextProcess(t *testing.T) {
-	// Given files that were built anew from the whole log by a process that died then,
-	s := newSection(t, Options{})
+	// Given files that a process rebuilt from the whole log just before it crashed,
+	s := newHarness(t, Options{})
 	s.ends[queueA], s.ends[queueKey{1, 1}] = FileEntries+100, 50
 	s.start(fromStart)
 	s.x.Abort()
@@ -489,7 +487,7 @@ func TestMendedFilesAreFlushedByTheNextProcess(t *testing.T) {
 	}
 	s.start(func(k queueKey) uint64 { return s.ends[k] })
 	must(t, s.x.Sync())
-	// then its first snapshot has every file flushed.
+	// then every file is flushed for its first snapshot.
 	for _, path := range []string{file(s.o.Dir, queueA, 0), file(s.o.Dir, queueA, 1), file(s.o.Dir, queueKey{1, 1}, 0)} {
 		if !flushed[path] {
 			t.Errorf("%s was not flushed", path)
@@ -497,7 +495,7 @@ func TestMendedFilesAreFlushedByTheNextProcess(t *testing.T) {
 	}
 }
 
-// flushNoted is a file that tells of its flushes.
+// flushNoted is a file that reports its flushes.
 type flushNoted struct {
 	File
 	note func()

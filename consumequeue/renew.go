@@ -9,50 +9,50 @@ import (
 	"syscall"
 )
 
-// What the disk can't give back. An index file says nothing that the log doesn't, so a part that can't be read is not waited for: its
-// entries are lost, as if the file had never had them, and the broker mends them from the log. What is stored into such a page
-// fails, too. Then the file is made anew, from what can be read of it.
+// This file handles disk errors in index files. The log contains everything that the index does, so an unreadable part
+// of a file is not retried. Its entries count as lost, and the broker repairs them from the log. Writes to an
+// unreadable page fail too, in which case the file is recreated from its readable parts.
 
-// unreadable tells whether an error says that the disk can't give back what it was given, as opposed to one that may pass.
+// unreadable reports whether err means that the disk has lost data, as opposed to a temporary failure.
 func unreadable(err error) bool {
 	return slices.ContainsFunc(mediumErrors, func(e syscall.Errno) bool { return errors.Is(err, e) })
 }
 
-// renewLocked makes a file anew if a part of it can't be read, or if it must be for another reason. What can't be
-// read is missing in the new one. It tells whether it did. It needs storeMu and replacing; the caller has the readers
-// of the file closed when storeMu is free.
+// recreateLocked replaces a file with a new one that has the same readable entries. It does so if a part of the file is
+// unreadable or force is set, and reports whether it did. The caller must hold storeMu and replacing, and must close
+// the file's reader after it releases storeMu.
 //
-// If the process dies on the way the file, or some of it, is missing, which the next start finds and mends.
-func (f *files) renewLocked(q *Queue, key fileKey, must bool) (renewed bool, err error) {
-	if f.closed || q.removed(key.number) {
+// A crash during the call leaves the file missing or incomplete, which the next start detects and repairs.
+func (f *files) recreateLocked(q *Queue, key fileKey, force bool) (recreated bool, err error) {
+	if f.closed || q.isFileObsolete(key.number) {
 		return false, nil
 	}
 	path := key.path(f.dir)
 	entries, lost, err := f.salvage(path)
-	if err != nil || lost == 0 && !must {
+	if err != nil || lost == 0 && !force {
 		return false, err
 	}
 	f.closeLocked(key)
 	if err := os.Remove(path); err != nil {
 		return false, err
 	}
-	f.renewals.Add(1)
+	f.recreations.Add(1)
 	f.log.Warn("recreated a damaged index file", "path", path, "lost entries", lost)
 	o, err := f.openLocked(q, key)
 	if err != nil {
 		return true, err
 	}
-	f.unsynced[key], f.newNames[queueDir(f.dir, q.topic, q.queue)] = q, struct{}{}
+	f.unsynced[key], f.unsyncedDirs[queueDir(f.dir, q.topic, q.queue)] = q, struct{}{}
 	const step = storeBytes / EntryBytes
-	for i, some := range slices.Collect(slices.Chunk(entries, step)) {
-		if slices.ContainsFunc(some, func(e Entry) bool { return e.Written() }) {
-			err = errors.Join(err, f.storeLocked(o, []piece{{uint64(i * step), some}}))
+	for i, chunk := range slices.Collect(slices.Chunk(entries, step)) {
+		if slices.ContainsFunc(chunk, func(e Entry) bool { return e.Written() }) {
+			err = errors.Join(err, f.storeLocked(o, []piece{{uint64(i * step), chunk}}))
 		}
 	}
 	return true, err
 }
 
-// salvage reads what can be read of a file, and tells how many entries can't.
+// salvage returns all entries of a file, with zeros for the unreadable ones, and the number of unreadable entries.
 func (f *files) salvage(path string) (entries []Entry, lost int, err error) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -77,26 +77,26 @@ func (f *files) salvage(path string) (entries []Entry, lost int, err error) {
 	return entries, lost, nil
 }
 
-// flushAnew stores the entries of a file whose flush has failed to another one, and flushes that: what the system
-// still has of them it takes for stored, and would not try again.
-func (f *files) flushAnew(q *Queue, key fileKey, failure error) error {
-	if q.removed(key.number) {
+// recreateAndFlush copies the entries of a file whose flush has failed to a new file, and flushes that. Flushing the
+// old file again would not help, because the kernel marks its pages as clean even after a failure.
+func (f *files) recreateAndFlush(q *Queue, key fileKey, failure error) error {
+	if q.isFileObsolete(key.number) {
 		return nil
 	}
 	f.storeMu.Lock()
 	f.replacing.Lock()
-	renewed, err := f.renewLocked(q, key, true)
+	recreated, err := f.recreateLocked(q, key, true)
 	f.replacing.Unlock()
 	f.storeMu.Unlock()
-	if !renewed {
+	if !recreated {
 		return errors.Join(failure, err)
 	}
 	f.closeReader(key)
 	if err == nil {
-		err = f.flushOpen(q, key)
+		err = f.flushFile(q, key)
 	}
 	if err != nil {
-		return fmt.Errorf("%w; and of the file that was made instead: %w", failure, err)
+		return fmt.Errorf("%w; the replacement file failed too: %w", failure, err)
 	}
 	return nil
 }

@@ -11,12 +11,12 @@ import (
 	"time"
 )
 
-// badPages is a medium that cannot give back a page of one file, nor take a store into it: what is at the same path later is another file.
+// badPages simulates a disk on which one page of one file fails reads and writes. A new file at the same path works.
 type badPages struct {
-	info    fs.FileInfo // of the file; nil: the medium is sound
+	info    fs.FileInfo // the damaged file, or nil
 	from    int64
 	to      int64
-	flushes atomic.Int64 // of other files, too
+	flushes atomic.Int64 // flushes of all files
 }
 
 func (b *badPages) hit(info fs.FileInfo, off, n int64) bool {
@@ -64,10 +64,10 @@ func (f *badFile) Flush() error {
 	return f.File.Flush()
 }
 
-// spoil makes block of a file of a queue bad.
-func (b *badPages) spoil(t *testing.T, s *section, k queueKey, block int64) {
+// spoil damages one block of the queue's first file.
+func (b *badPages) spoil(t *testing.T, s *harness, k queueKey, block int64) {
 	t.Helper()
-	f, err := os.Open(file(s.o.Dir, k, 0)) // while it is open its inode is not another file's
+	f, err := os.Open(file(s.o.Dir, k, 0)) // keeping it open prevents the reuse of its inode
 	must(t, err)
 	t.Cleanup(func() { f.Close() })
 	info, err := f.Stat()
@@ -75,10 +75,10 @@ func (b *badPages) spoil(t *testing.T, s *section, k queueKey, block int64) {
 	b.info, b.from, b.to = info, block*BlockBytes, (block+1)*BlockBytes
 }
 
-// grown starts an index with two queues on a medium, fills them, and starts it again so that nothing is in memory.
-func (b *badPages) grown(t *testing.T, n int) *section {
+// grown fills two queues on the simulated disk, and restarts the index so that no block is in memory.
+func (b *badPages) grown(t *testing.T, n int) *harness {
 	t.Helper()
-	s := newSection(t, Options{OpenFile: b.open, readAt: b.readAt, CacheBytes: 2 * BlockBytes, after: func(time.Duration) <-chan time.Time {
+	s := newHarness(t, Options{OpenFile: b.open, readAt: b.readAt, CacheBytes: 2 * BlockBytes, after: func(time.Duration) <-chan time.Time {
 		c := make(chan time.Time, 1)
 		c <- time.Time{}
 		return c
@@ -91,7 +91,7 @@ func (b *badPages) grown(t *testing.T, n int) *section {
 	return s
 }
 
-// What can't be read is lost and not waited for, is found lost by everybody who looks, and is stored again to a file that can be read.
+// Unreadable entries are not retried. Every reader sees them as holes, and Repair stores them in a readable file.
 func TestUnreadableEntriesAreHoles(t *testing.T) {
 	b := &badPages{}
 	s := b.grown(t, 5*BlockEntries)
@@ -110,7 +110,7 @@ func TestUnreadableEntriesAreHoles(t *testing.T) {
 	}
 	s.lookup(queueA, 0)
 	s.lookup(queueKey{1, 1}, want[0])
-	// A piece of it is repaired: what can be read is kept, and what can't stays a hole.
+	// A partial repair keeps the readable entries, and the other unreadable ones remain holes.
 	s.repair(queueA, want[0], want[0]+3)
 	s.takeHoles(queueA)
 	for _, offset := range []uint64{0, want[0] - 1, want[0], want[2], want[len(want)-1] + 1} {
@@ -119,7 +119,7 @@ func TestUnreadableEntriesAreHoles(t *testing.T) {
 		}
 	}
 	s.repair(queueA, want[3], want[len(want)-1]+1)
-	s.do(func() {}) // what is in memory is mended by a Poll
+	s.do(func() {}) // Poll repairs the blocks in memory
 	s.checkAll()
 	s.checkSearch(queueA, entryOf(queueA, want[5]).Position)
 	must(t, s.x.Sync())
@@ -128,7 +128,7 @@ func TestUnreadableEntriesAreHoles(t *testing.T) {
 	checkFiles(t, s)
 }
 
-// The block that a queue goes on in after a start can't be read. The entries that come are stored all the same.
+// New entries are stored even if the queue's last block is unreadable after a restart.
 func TestAppendingToAnUnreadableBlock(t *testing.T) {
 	b := &badPages{}
 	s := b.grown(t, BlockEntries+10)
@@ -145,7 +145,7 @@ func TestAppendingToAnUnreadableBlock(t *testing.T) {
 	checkFiles(t, s)
 }
 
-// A start that has to build the index anew, because a file can't be read, can store it.
+// Recovery can store the rebuilt index over an unreadable file.
 func TestRecoveryOverAnUnreadableFile(t *testing.T) {
 	b := &badPages{}
 	s := b.grown(t, 5*BlockEntries)
@@ -157,13 +157,13 @@ func TestRecoveryOverAnUnreadableFile(t *testing.T) {
 	checkFiles(t, s)
 }
 
-// The system takes what a failed flush should have stored for stored. So it is stored once more, to another file.
+// The kernel marks pages as clean after a failed flush, so their entries are written again to a new file.
 func TestAFileWhoseFlushFailsIsMadeAnew(t *testing.T) {
 	b := &badPages{}
 	s := b.grown(t, BlockEntries)
 	s.append(queueA, 2*BlockEntries)
 	s.settled()
-	b.spoil(t, s, queueA, 100) // a page that is not used: all can be read
+	b.spoil(t, s, queueA, 100) // an unused page, so every entry is readable
 	must(t, s.x.Sync())
 	if info, err := os.Stat(file(s.o.Dir, queueA, 0)); err != nil || os.SameFile(info, b.info) {
 		t.Fatalf("the file is the same one (%v)", err)
@@ -173,8 +173,8 @@ func TestAFileWhoseFlushFailsIsMadeAnew(t *testing.T) {
 	checkFiles(t, s)
 }
 
-// Entries that the files have when they are replayed may be there only because the system was not restarted. The next Sync flushes
-// them, and their names.
+// Replayed entries that the files already contain may be in the page cache only. The next Sync flushes those files and
+// their directories.
 func TestReplayedEntriesAreFlushed(t *testing.T) {
 	b := &badPages{}
 	s := b.grown(t, 2*BlockEntries)
@@ -182,7 +182,7 @@ func TestReplayedEntriesAreFlushed(t *testing.T) {
 	s.start(fromStart)
 	b.flushes.Store(0)
 	s.x.files.storeMu.Lock()
-	names := len(s.x.files.newNames)
+	names := len(s.x.files.unsyncedDirs)
 	s.x.files.storeMu.Unlock()
 	must(t, s.x.Sync())
 	if n := b.flushes.Load(); n != 2 || names != 4 { // the index, a topic, two queues

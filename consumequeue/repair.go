@@ -5,17 +5,17 @@ import (
 	"slices"
 )
 
-// mostRepairs bounds how many blocks a Poll mends in memory. The rest waits for the next.
-const mostRepairs = 256
+// maxRepairsPerPoll limits the repairs that one Poll applies to blocks in memory. The rest wait for the next call.
+const maxRepairsPerPoll = 256
 
-// repair is a piece of a block that was stored again while the block was in memory.
+// repair holds entries that Repair has stored in the file, and that Poll must still copy into their block in memory.
 type repair struct {
 	queue *Queue
 	piece
 }
 
-// reportHoles tells OnHole of entries that were lost. The begin is looked at after they were read: if the file was removed meanwhile
-// they all lie below it.
+// reportHoles calls OnHole for each lost entry in entries, which start at the offset first. It checks Begin after the
+// entries were read, so it reports nothing for a file that the sweeper deleted in the meantime.
 func (x *Index) reportHoles(q *Queue, first uint64, entries []Entry) {
 	for i := range entries {
 		if offset := first + uint64(i); !entries[i].Written() && offset >= q.begin.Load() && !q.dropped.Load() {
@@ -25,39 +25,41 @@ func (x *Index) reportHoles(q *Queue, first uint64, entries []Entry) {
 	}
 }
 
-// Repair stores entries again, from an offset on, that their file has lost or has wrong, and replaces them where they are in memory:
-// the section, and Read, see them from its next Poll on (a block that is being loaded: from the Poll that brings it), and OnLoad is
-// called. They are durable after the next Sync. All of them must lie below the end of the queue; what lies below its begin
-// is passed over. Entries that were appended since the start and not given to the writer yet can't be lost, and
-// are left alone.
+// Repair overwrites lost or wrong entries of a queue, starting at the offset from. It stores them in the file, where
+// they are durable after the next Sync. If their block is in memory, Repair calls OnLoad, and Block and Read return the
+// new entries after the next Poll (for a loading block, after the Poll that collects the load).
 //
-// It waits for the writer, stores, and may block: any goroutine but the section, from Start on. After an error it may have
-// stored a part; repeating it is harmless. The file is opened anew for it, and made if it is gone: its other entries
-// are then holes, that are reported when somebody looks.
+// All entries must be below the queue's End. Repair skips those below Begin. It also skips those that have not been
+// handed over to the writer yet, because they exist only in memory and cannot have been lost.
+//
+// Repair waits for the writer and the disk. Any goroutine may call it after Start, but not under the journal lock.
+// After an error, some entries may have been stored, and it is safe to call it again. Repair reopens the file, and
+// creates it if it is missing; the other entries of such a file are reported as holes when they are read.
 func (x *Index) Repair(topic uint32, queue uint16, from uint64, entries []Entry) error {
 	x.mu.Lock()
 	q := x.queues[queueKey{topic, queue}]
 	if q == nil {
 		x.mu.Unlock()
-		return fmt.Errorf("consumequeue: repair: topic %d queue %d is not known", topic, queue)
+		return fmt.Errorf("consumequeue: repair: topic %d queue %d does not exist", topic, queue)
 	}
-	given := q.flushed
+	flushed := q.flushed
 	end := q.end.Load()
 	x.mu.Unlock()
 	if from > end || uint64(len(entries)) > end-from {
-		return fmt.Errorf("consumequeue: repair: topic %d queue %d: %d entries from offset %d reach over the end %d", topic, queue, len(entries), from, end)
+		return fmt.Errorf("consumequeue: repair: topic %d queue %d: %d entries from offset %d extend past the queue's end, %d", topic, queue, len(entries), from, end)
 	}
 	for i := range entries {
 		if !entries[i].Written() {
-			return fmt.Errorf("consumequeue: repair: topic %d queue %d: the entry given for offset %d is none", topic, queue, from+uint64(i))
+			return fmt.Errorf("consumequeue: repair: topic %d queue %d: the entry for offset %d is empty", topic, queue, from+uint64(i))
 		}
 	}
-	// The writer is done with everything below given when this returns, and nothing below it is given to the writer again. So
-	// below it nobody else stores, and nobody but us and the loader looks into blocks without mu.
+	// After this wait, the writer has stored every entry below flushed, and it never gets those entries again. Nothing
+	// else writes that range of the file then, and only the loader accesses it in a block without mu or the journal
+	// lock.
 	if err := x.awaitWriter(); err != nil {
 		return err
 	}
-	entries = entries[:min(uint64(len(entries)), max(given, from)-from)]
+	entries = entries[:min(uint64(len(entries)), max(flushed, from)-from)]
 	resident := false
 	for i := 0; len(entries) > 0; i++ {
 		if i == 0 || from%FileEntries == 0 {
@@ -78,8 +80,8 @@ func (x *Index) Repair(topic uint32, queue uint16, from uint64, entries []Entry)
 	return nil
 }
 
-// repairBlock stores a piece of one block, then asks the section to take it over if the block is in memory. In this order: a block that
-// comes later is loaded from what was stored.
+// repairBlock stores a piece of one block in the file. If the block is in memory, it then queues the piece for Poll.
+// This order ensures that a block that is loaded later gets the repaired entries.
 func (x *Index) repairBlock(q *Queue, p piece) (resident bool, err error) {
 	end := p.from + uint64(len(p.entries))
 	if end <= q.begin.Load() {
@@ -91,27 +93,28 @@ func (x *Index) repairBlock(q *Queue, p piece) (resident bool, err error) {
 	x.stats.repaired.Add(uint64(len(p.entries)))
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.table.get(q, firstOf(p.from)) == nil {
+	if x.table.get(q, blockStart(p.from)) == nil {
 		return false, nil
 	}
 	x.repairs = append(x.repairs, repair{q, piece{p.from, slices.Clone(p.entries)}})
-	x.countInbox()
+	x.updateInbox()
 	return true, nil
 }
 
-// takeRepairs puts what was repaired into blocks that are in memory. It needs mu, and no block may be in the caller's hands.
-func (x *Index) takeRepairs() {
+// applyRepairs copies queued repairs into the blocks that are in memory. The caller must hold the journal lock and mu,
+// and must not be using any block.
+func (x *Index) applyRepairs() {
 	if len(x.repairs) == 0 {
 		return
 	}
-	n := min(len(x.repairs), mostRepairs)
+	n := min(len(x.repairs), maxRepairsPerPoll)
 	later := x.repairs[:0]
 	for _, r := range x.repairs[:n] {
-		b := x.table.get(r.queue, firstOf(r.from))
+		b := x.table.get(r.queue, blockStart(r.from))
 		if b == nil {
 			continue
 		}
-		if b.loading { // perhaps from before the repair
+		if b.loading { // the load may have read the file before the repair
 			later = append(later, r)
 			continue
 		}
@@ -122,5 +125,5 @@ func (x *Index) takeRepairs() {
 		}
 	}
 	x.repairs = slices.Delete(x.repairs, len(later), n)
-	x.countInbox()
+	x.updateInbox()
 }

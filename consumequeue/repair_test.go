@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// entriesOf is what the log has of a queue in [from, to).
+// entriesOf returns the correct entries of a queue in [from, to).
 func entriesOf(k queueKey, from, to uint64) []Entry {
 	entries := make([]Entry, 0, to-from)
 	for o := from; o < to; o++ {
@@ -20,13 +20,13 @@ func entriesOf(k queueKey, from, to uint64) []Entry {
 	return entries
 }
 
-func (s *section) repair(k queueKey, from, to uint64) {
+func (s *harness) repair(k queueKey, from, to uint64) {
 	s.t.Helper()
 	must(s.t, s.x.Repair(k.topic, k.queue, from, entriesOf(k, from, to)))
 }
 
-// peek looks an entry up, whatever it is.
-func (s *section) peek(k queueKey, offset uint64) Entry {
+// peek looks up an entry without checking it.
+func (s *harness) peek(k queueKey, offset uint64) Entry {
 	s.t.Helper()
 	for {
 		var e Entry
@@ -43,7 +43,7 @@ func (s *section) peek(k queueKey, offset uint64) Entry {
 	}
 }
 
-func (s *section) takeHoles(k queueKey) []uint64 {
+func (s *harness) takeHoles(k queueKey) []uint64 {
 	s.holesMu.Lock()
 	defer s.holesMu.Unlock()
 	holes := s.holes[k]
@@ -59,10 +59,10 @@ func offsets(from, to uint64) (all []uint64) {
 	return all
 }
 
-// zeroed is an index of which the entries [from, to) of queueA were overwritten with zeroes, which a start does not see.
-func zeroed(t *testing.T, from, to uint64) *section {
+// zeroed returns an index in which the entries [from, to) of queueA were overwritten with zeros, unnoticed by recovery.
+func zeroed(t *testing.T, from, to uint64) *harness {
 	t.Helper()
-	s, _ := damaged(t, func(s *section, dir string) {
+	s, _ := damaged(t, func(s *harness, dir string) {
 		overwrite(t, file(dir, queueA, from/FileEntries), int64(from%FileEntries)*EntryBytes, make([]byte, (to-from)*EntryBytes))
 	})
 	s.o.CacheBytes = 8 * BlockBytes
@@ -70,8 +70,8 @@ func zeroed(t *testing.T, from, to uint64) *section {
 	return s
 }
 
-// Given a file that was zeroed in the middle, when its entries are looked up, then OnHole is told of each, once a load; when they
-// are repaired, then the block in memory has them at the next Poll, and the file for good.
+// Each load reports every zeroed entry to OnHole once. After Repair, the file has the entries, and the block in memory
+// has them after the next Poll.
 func TestRepairOfAResidentBlock(t *testing.T) {
 	from, to := uint64(10*BlockEntries+100), uint64(11*BlockEntries+5)
 	s := zeroed(t, from, to)
@@ -80,11 +80,11 @@ func TestRepairOfAResidentBlock(t *testing.T) {
 	}
 	s.peek(queueA, from+1)
 	if got, want := s.takeHoles(queueA), offsets(from, 11*BlockEntries); !slices.Equal(got, want) {
-		t.Fatalf("OnHole was told of %v, want %v", got, want)
+		t.Fatalf("OnHole was called for %v, want %v", got, want)
 	}
 	s.peek(queueA, to)
 	if got, want := s.takeHoles(queueA), offsets(11*BlockEntries, to); !slices.Equal(got, want) {
-		t.Fatalf("OnHole was told of %v, want %v", got, want)
+		t.Fatalf("OnHole was called for %v, want %v", got, want)
 	}
 	if n := s.x.Stats().Holes; n != to-from {
 		t.Errorf("%d holes counted, want %d", n, to-from)
@@ -104,31 +104,31 @@ func TestRepairOfAResidentBlock(t *testing.T) {
 	checkFiles(t, s)
 }
 
-// Not in memory: the file is repaired, and the next load brings it.
+// If the block is not in memory, Repair changes only the file, and the next load reads the repaired entries.
 func TestRepairOfWhatIsNotResident(t *testing.T) {
 	s := zeroed(t, 5000, 9000)
 	s.repair(queueA, 4990, 9010) // some that were not lost as well
 	if n := len(s.x.repairs); n != 0 {
-		t.Errorf("%d blocks that are not in memory wait for the section", n)
+		t.Errorf("%d blocks that are not in memory wait for Poll", n)
 	}
 	s.checkAll()
 	if e := s.lookup(queueA, 7000); e != entryOf(queueA, 7000) {
 		t.Fatalf("%+v", e)
 	}
 	if got := s.takeHoles(queueA); got != nil {
-		t.Fatalf("OnHole was told of %v", got)
+		t.Fatalf("OnHole was called for %v", got)
 	}
 	must(t, s.x.Close())
 	checkFiles(t, s)
 }
 
-// Entries that are there, but are not what the log says, are replaced as well.
+// Repair also replaces entries that are present but wrong.
 func TestRepairReplaces(t *testing.T) {
 	wrong := make([]byte, 3*EntryBytes)
 	for i := range wrong {
 		wrong[i] = 0xA5
 	}
-	s, _ := damaged(t, func(s *section, dir string) { overwrite(t, file(dir, queueA, 0), 700*EntryBytes, wrong) })
+	s, _ := damaged(t, func(s *harness, dir string) { overwrite(t, file(dir, queueA, 0), 700*EntryBytes, wrong) })
 	s.start(func(k queueKey) uint64 { return s.ends[k] })
 	if e := s.peek(queueA, 701); e == entryOf(queueA, 701) {
 		t.Fatal("the entry is right; the test wants it wrong")
@@ -141,7 +141,7 @@ func TestRepairReplaces(t *testing.T) {
 	s.checkAll()
 }
 
-// Read and Search report what they meet.
+// Read and Search report the holes that they find.
 func TestReadReportsHoles(t *testing.T) {
 	s := zeroed(t, 1000, 1003)
 	dst := make([]Entry, 500)
@@ -149,7 +149,7 @@ func TestReadReportsHoles(t *testing.T) {
 		t.Fatalf("%d, %v", n, err)
 	}
 	if got := s.takeHoles(queueA); !slices.Equal(got, []uint64{1000, 1001, 1002}) {
-		t.Fatalf("OnHole was told of %v", got)
+		t.Fatalf("OnHole was called for %v", got)
 	}
 	s.setBegin(queueA, 1002)
 	if n, err := s.x.Read(1, 0, 1002, dst); n != 500 || err != nil {
@@ -157,16 +157,16 @@ func TestReadReportsHoles(t *testing.T) {
 	}
 	s.peek(queueA, 1003)
 	if got := s.takeHoles(queueA); !slices.Equal(got, []uint64{1002}) {
-		t.Fatalf("OnHole was told of %v, below the begin as well", got)
+		t.Fatalf("OnHole was called for %v, below the begin as well", got)
 	}
 }
 
-// Given a load that has read the file before the repair and is delivered after it, then the section gets the repaired entries.
+// A load that reads the file before a repair and is collected after it still yields the repaired entries.
 func TestRepairBesideALoad(t *testing.T) {
 	s := zeroed(t, 1000, 1003)
 	must(t, s.x.Close())
 	s.open()
-	must(t, s.recover(func(k queueKey) uint64 { return s.ends[k] })) // and no goroutines: the test is the loader
+	must(t, s.recover(func(k queueKey) uint64 { return s.ends[k] })) // without Start: the test acts as the loader
 	q := s.x.Queue(1, 0)
 	l := &loader{x: s.x}
 	s.do(func() { q.Block(1001) })
@@ -179,7 +179,7 @@ func TestRepairBesideALoad(t *testing.T) {
 			t.Error("the block is there before it was delivered")
 		}
 	})
-	l.deliver()
+	l.publish()
 	s.do(func() {
 		b, ok := q.Block(1001)
 		if !ok || b.Entries[1001-b.First] != entryOf(queueA, 1001) {
@@ -191,10 +191,10 @@ func TestRepairBesideALoad(t *testing.T) {
 	}
 }
 
-// The block of the hole is the tail, which is appended to and given to the writer meanwhile.
+// The hole is in the tail block, which receives appends and is handed over during the repair.
 func TestRepairInTheTail(t *testing.T) {
 	first := uint64(FileEntries + 4992) // of the last block
-	s, _ := damaged(t, func(*section, string) {})
+	s, _ := damaged(t, func(*harness, string) {})
 	s.start(func(k queueKey) uint64 { return s.ends[k] })
 	overwrite(t, file(s.o.Dir, queueA, 1), int64(first%FileEntries)*EntryBytes, make([]byte, 3*EntryBytes))
 	s.append(queueA, 20)
@@ -213,9 +213,9 @@ func TestRepairInTheTail(t *testing.T) {
 	checkFiles(t, s)
 }
 
-// What was not given to the writer yet can't be lost: it stays as it was appended.
+// Repair skips entries that have not been handed over, because they cannot have been lost.
 func TestRepairLeavesTheTailAlone(t *testing.T) {
-	s := newSection(t, Options{})
+	s := newHarness(t, Options{})
 	s.start(fromStart)
 	s.append(queueA, 50)
 	must(t, s.x.Repair(1, 0, 10, []Entry{{Position: 1, Size: 1}, {Position: 2, Size: 2}}))
@@ -224,7 +224,7 @@ func TestRepairLeavesTheTailAlone(t *testing.T) {
 	checkFiles(t, s)
 }
 
-// A file that was removed under a running index is made again; what else was in it is missed when somebody looks.
+// Repair recreates a file that was deleted under a running index. Its other entries are reported as holes when read.
 func TestRepairOfARemovedFile(t *testing.T) {
 	s := zeroed(t, 1000, 1003)
 	s.peek(queueA, 1001)
@@ -236,7 +236,7 @@ func TestRepairOfARemovedFile(t *testing.T) {
 	}
 	s.peek(queueA, 1024)
 	if got, want := s.takeHoles(queueA), offsets(1024, 1152); !slices.Equal(got, want) {
-		t.Fatalf("OnHole was told of %v, want %v", got, want)
+		t.Fatalf("OnHole was called for %v, want %v", got, want)
 	}
 	s.repair(queueA, 0, FileEntries)
 	s.do(func() {}) // Read sees what is in memory, too
@@ -247,7 +247,7 @@ func TestRepairOfARemovedFile(t *testing.T) {
 
 func TestRepairRefuses(t *testing.T) {
 	disk, clock := &faulty{}, newTimers()
-	s := newSection(t, Options{OpenFile: disk.open, after: clock.after})
+	s := newHarness(t, Options{OpenFile: disk.open, after: clock.after})
 	s.start(fromStart)
 	s.append(queueA, 2*FileEntries)
 	s.settled()
@@ -264,21 +264,21 @@ func TestRepairRefuses(t *testing.T) {
 		}
 	}
 	must(t, s.x.Repair(1, 0, 5, nil))
-	// Below the begin there is nothing to do, and its files are not made again.
+	// Repair skips entries below Begin, and does not recreate their files.
 	s.setBegin(queueA, FileEntries+10)
 	s.swept()
 	s.repair(queueA, FileEntries-500, FileEntries+500)
 	if s.exists(queueA, 0) {
 		t.Error("the file below the begin is there again")
 	}
-	// A full disk is an error of the call, and it can be repeated.
+	// Repair fails on a full disk, and can be repeated.
 	disk.noOpen.Store(true)
 	if err := s.x.Repair(1, 0, FileEntries+700, entriesOf(queueA, FileEntries+700, FileEntries+701)); !errors.Is(err, syscall.EMFILE) {
 		t.Errorf("without files: %v", err)
 	}
 	disk.noOpen.Store(false)
 	s.repair(queueA, FileEntries+700, FileEntries+701)
-	// While the writer can't store, nothing can be repaired. When it can, the repair has it try again, and waits for it.
+	// Repair fails while the writer cannot store. Afterwards, it makes the writer retry and waits for it.
 	disk.full.Store(true)
 	s.append(queueKey{1, 1}, BlockEntries)
 	clock.await(t)
@@ -297,8 +297,8 @@ func TestRepairRefuses(t *testing.T) {
 	}
 }
 
-// Holes are made and repaired at random places while entries are appended, looked up, read, searched, synced and given up, with room for
-// few blocks. Nobody sees anything but the entry or nothing, and when all is repaired everything is there.
+// Random holes are made and repaired while entries are appended, looked up, read, searched, synced and discarded, with
+// a small cache. Readers see either the right entry or a hole, and no hole remains at the end.
 func TestRepairBesideEverything(t *testing.T) {
 	s := zeroed(t, 100, 20_000)
 	q := s.x.Queue(1, 0)
@@ -326,7 +326,7 @@ func TestRepairBesideEverything(t *testing.T) {
 	repaired := uint64(100)
 	beside(1, func(r *rand.Rand) error {
 		n := min(r.Uint64N(300), 20_000-repaired)
-		if n == 0 { // done with all: again, and some that were appended since
+		if n == 0 { // all holes are repaired: start over, including newer entries
 			from := q.Begin() + r.Uint64N(q.End()-q.Begin())
 			return s.x.Repair(1, 0, from, entriesOf(queueA, from, min(from+500, q.End())))
 		}
@@ -380,9 +380,9 @@ func TestRepairBesideEverything(t *testing.T) {
 	checkFiles(t, s)
 }
 
-// A read that is under way while an entry is repaired sees the old entry or the new one, and never a half of each.
+// A read that races with a repair sees the old entry or the new one, never a mixture.
 func TestReadBesideRepair(t *testing.T) {
-	s := newSection(t, Options{CacheBytes: 2 * BlockBytes})
+	s := newHarness(t, Options{CacheBytes: 2 * BlockBytes})
 	reading, rest := make(chan struct{}), make(chan struct{})
 	var halved atomic.Bool
 	s.o.readAt = func(f *os.File, b []byte, off int64) (int, error) {
@@ -390,7 +390,7 @@ func TestReadBesideRepair(t *testing.T) {
 			return f.ReadAt(b, off)
 		}
 		const half = EntryBytes / 2
-		same, err := os.Open(f.Name()) // a repair closes f, which one read of the system would not notice
+		same, err := os.Open(f.Name()) // Repair closes f, which would not interrupt a single real read
 		must(t, err)
 		defer same.Close()
 		n, err := same.ReadAt(b[:half], off)
@@ -406,7 +406,7 @@ func TestReadBesideRepair(t *testing.T) {
 	must(t, err)
 	_, err = f.WriteAt(make([]byte, EntryBytes), 10*EntryBytes)
 	must(t, errors.Join(err, f.Close()))
-	s.peek(queueA, 500) // what is asked for later pushes out offset 10
+	s.peek(queueA, 500) // later lookups evict offset 10
 	s.peek(queueA, 700)
 	s.peek(queueA, 900)
 

@@ -1,16 +1,16 @@
 package consumequeue
 
-// ring holds the idle blocks and chooses which of them to give back, by CLOCK: a hand goes round, passes once over
-// those looked up since it came by last, and takes the first other. The section owns it.
+// ring holds the idle blocks, and chooses which one to evict with the CLOCK algorithm: a hand moves around the ring,
+// spares each block that was looked up since its last visit, and takes the first other one. The journal lock guards it.
 type ring struct {
 	hand   *Block
 	length int
 }
 
-// mostPasses bounds the work of one choice. A hand that met only blocks in use for so long takes the next.
-const mostPasses = 16
+// maxRingSteps limits the work of one eviction. After sparing this many blocks, the hand takes the next one anyway.
+const maxRingSteps = 16
 
-// insert puts b where the hand comes last.
+// insert adds b just behind the hand, so that the hand reaches it last.
 func (r *ring) insert(b *Block) {
 	if r.hand == nil {
 		b.prev, b.next = b, b
@@ -37,9 +37,9 @@ func (r *ring) remove(b *Block) {
 	r.length--
 }
 
-// take removes the block that is missed least.
+// take removes and returns the next block to evict. The ring must not be empty.
 func (r *ring) take() *Block {
-	for range mostPasses {
+	for range maxRingSteps {
 		if !r.hand.used || r.hand.queue.dropped.Load() {
 			break
 		}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// HoleError tells that the file of a queue has lost the entry of an offset. Repair mends it.
+// HoleError reports that the entry of an offset is missing from its file. Repair can restore it.
 type HoleError struct {
 	Topic  uint32
 	Queue  uint16
@@ -16,16 +16,16 @@ func (e *HoleError) Error() string {
 	return fmt.Sprintf("consumequeue: topic %d queue %d has lost the entry of offset %d", e.Topic, e.Queue, e.Offset)
 }
 
-// Search finds the first offset in [Begin, End) whose entry has its place in the log (Options.Place) at position or behind it; End if there is
-// none, 0 for a queue that does not exist. (The places of a queue rise with the offsets.) It may block, and must be called without the
-// section's lock.
+// Search returns the first offset in [Begin, End) whose log position, according to Options.Place, is at least position.
+// Those positions must increase with the offsets. It returns End if there is no such offset, 0 if the queue does not
+// exist, and a *HoleError if it reads a lost entry. It may block, and must not be called under the journal lock.
 //
-// Begin and End are those of some moment during the call: what is appended meanwhile lies behind, and a begin that is
-// raised meanwhile can have passed the answer. A lost entry on the way is a *HoleError.
+// Search uses the Begin and End of one moment during the call. It ignores later appends, and Begin may have passed the
+// result by the time it returns.
 func (x *Index) Search(topic uint32, queue uint16, position uint64) (offset uint64, err error) {
 	for {
 		offset, err := x.search(queueKey{topic, queue}, position)
-		// A begin that has overtaken the search only takes away from it.
+		// If Begin overtook the search, repeat it on the smaller range.
 		if _, removed := errors.AsType[*RemovedError](err); !removed {
 			return offset, err
 		}
@@ -40,22 +40,22 @@ func (x *Index) search(key queueKey, position uint64) (uint64, error) {
 		return 0, nil
 	}
 	lo := q.begin.Load()
-	hi := q.end.Load() // after begin, so that it is not below
+	hi := q.end.Load() // loaded after begin, so that hi >= lo
 	if lo == hi {
 		return hi, nil
 	}
-	// Mostly position is where the kept part of the log begins, and nothing of the queue lies below it.
-	if below, err := x.liesBelow(key, lo, position); err != nil || !below {
+	// Usually position is the start of the retained log, and no entry of the queue is below it.
+	if below, err := x.isBelow(key, lo, position); err != nil || !below {
 		return lo, err
 	}
-	// The entry at lo lies below position; the one at hi does not, or was none when the search began. The halves are cut at
-	// blocks, so that the last steps are one read.
-	for firstOf(lo) != firstOf(hi-1) {
-		middle := firstOf(lo + (hi-lo)/2)
+	// The entry at lo is below position. The entry at hi is not, or did not exist when the search began. Bisect at
+	// block boundaries, so that the last steps need only one read.
+	for blockStart(lo) != blockStart(hi-1) {
+		middle := blockStart(lo + (hi-lo)/2)
 		if middle <= lo {
-			middle = firstOf(hi - 1)
+			middle = blockStart(hi - 1)
 		}
-		below, err := x.liesBelow(key, middle, position)
+		below, err := x.isBelow(key, middle, position)
 		if err != nil {
 			return 0, err
 		}
@@ -82,11 +82,11 @@ func (x *Index) search(key queueKey, position uint64) (uint64, error) {
 	return hi, nil
 }
 
-// liesBelow tells whether the entry of an offset has its place below position.
-func (x *Index) liesBelow(key queueKey, offset, position uint64) (bool, error) {
+// isBelow reports whether the log position (Options.Place) of the entry at offset is below position.
+func (x *Index) isBelow(key queueKey, offset, position uint64) (bool, error) {
 	var e [1]Entry
 	n, err := x.Read(key.topic, key.queue, offset, e[:])
-	if err != nil || n == 0 { // none: the queue was dropped meanwhile
+	if err != nil || n == 0 { // n is 0 if the queue was dropped during the search
 		return false, err
 	}
 	if !e[0].Written() {

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// checkSearch holds Search against what the entries of the tests say.
-func (s *section) checkSearch(k queueKey, position uint64) {
+// checkSearch compares the result of Search with the expected offset.
+func (s *harness) checkSearch(k queueKey, position uint64) {
 	s.t.Helper()
 	want := s.begins[k]
 	for want < s.ends[k] && entryOf(k, want).Position < position {
@@ -20,11 +20,11 @@ func (s *section) checkSearch(k queueKey, position uint64) {
 	}
 }
 
-// Given a queue in files, resident blocks and a tail, then for every position, and every begin and end around the edges of
-// blocks and files, the first entry that does not lie below it is found.
+// Search finds the first entry at or after every position, in files, cached blocks and the tail, with Begin and End
+// near the boundaries of blocks and files.
 func TestSearchFindsTheFirst(t *testing.T) {
 	r := newRand(t)
-	s := newSection(t, Options{CacheBytes: 4 * BlockBytes})
+	s := newHarness(t, Options{CacheBytes: 4 * BlockBytes})
 	s.start(fromStart)
 	for _, end := range []uint64{0, 1, 2, 127, 128, 129, 256, 300, FileEntries - 1, FileEntries, FileEntries + 1, 2*FileEntries + 700} {
 		s.append(queueA, int(end-s.ends[queueA]))
@@ -46,10 +46,11 @@ func TestSearchFindsTheFirst(t *testing.T) {
 	}
 }
 
-// Mostly nothing of a queue lies below the position: then one entry is looked at.
+// In the usual case, where no entry is below the position, Search reads only one entry.
 func TestSearchLooksAtTheFirstEntryFirst(t *testing.T) {
-	s, _ := damaged(t, func(s *section, dir string) {
-		overwrite(t, file(dir, queueA, 0), EntryBytes, make([]byte, FileBytes-BlockBytes-EntryBytes)) // a search would fall into it
+	s, _ := damaged(t, func(s *harness, dir string) {
+		// A bisection would hit this hole.
+		overwrite(t, file(dir, queueA, 0), EntryBytes, make([]byte, FileBytes-BlockBytes-EntryBytes))
 	})
 	s.start(func(k queueKey) uint64 { return s.ends[k] })
 	s.checkSearch(queueA, 64)
@@ -60,7 +61,7 @@ func TestSearchLooksAtTheFirstEntryFirst(t *testing.T) {
 
 func TestSearchMeetsAHole(t *testing.T) {
 	lost := uint64(5*BlockEntries + 9)
-	s, _ := damaged(t, func(s *section, dir string) {
+	s, _ := damaged(t, func(s *harness, dir string) {
 		overwrite(t, file(dir, queueA, 0), int64(lost)*EntryBytes, make([]byte, 2*EntryBytes))
 	})
 	s.start(func(k queueKey) uint64 { return s.ends[k] })
@@ -69,15 +70,15 @@ func TestSearchMeetsAHole(t *testing.T) {
 	if !ok || *hole != (HoleError{1, 0, lost}) {
 		t.Fatalf("%v, want the hole at %d", err, lost)
 	}
-	s.checkSearch(queueA, entryOf(queueA, lost-3).Position) // before the hole nobody minds
+	s.checkSearch(queueA, entryOf(queueA, lost-3).Position) // a search that ends before the hole succeeds
 	if got := s.holes[queueA]; len(got) == 0 || got[0] != lost {
-		t.Fatalf("OnHole was told of %v", got)
+		t.Fatalf("OnHole was called for %v", got)
 	}
 }
 
 // Searches go on while entries are appended, the writer and the loader work, and retention takes entries away.
 func TestSearchBesideAppendsAndRetention(t *testing.T) {
-	s := newSection(t, Options{CacheBytes: 4 * BlockBytes, MaxOpenFiles: 4})
+	s := newHarness(t, Options{CacheBytes: 4 * BlockBytes, MaxOpenFiles: 4})
 	s.start(fromStart)
 	s.append(queueA, 1000)
 	q := s.x.Queue(1, 0)

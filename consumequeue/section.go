@@ -1,8 +1,9 @@
 package consumequeue
 
-// This file has what the section does besides Append and Block.
+// This file contains the operations that run under the journal lock, except for the methods of Queue.
 
-// Queue is the handle of a queue, made if there is none yet; that one is empty. Section only (before Start: recovery).
+// Queue returns the index of a queue, and creates an empty one if there is none. After Start, the caller must hold the
+// journal lock.
 func (x *Index) Queue(topic uint32, queue uint16) *Queue {
 	key := queueKey{topic, queue}
 	if q := x.queues[key]; q != nil {
@@ -12,12 +13,12 @@ func (x *Index) Queue(topic uint32, queue uint16) *Queue {
 	q := &Queue{index: x, id: x.nextID, topic: topic, queue: queue}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if n := len(x.holes); n > 0 {
-		q.place = x.holes[n-1]
-		x.holes = x.holes[:n-1]
-		x.all[q.place] = q
+	if n := len(x.freeSlots); n > 0 {
+		q.slot = x.freeSlots[n-1]
+		x.freeSlots = x.freeSlots[:n-1]
+		x.all[q.slot] = q
 	} else {
-		q.place = len(x.all)
+		q.slot = len(x.all)
 		x.all = append(x.all, q)
 	}
 	x.queues[key] = q
@@ -25,76 +26,77 @@ func (x *Index) Queue(topic uint32, queue uint16) *Queue {
 	return q
 }
 
-// Poll takes over what the background goroutines have done, and gives back blocks for which there is no room any more. It
-// costs next to nothing if there is nothing. Call it at the start of every section.
+// Poll collects finished loads, writes and repairs, and evicts the blocks that exceed the cache. It is very cheap if
+// there is nothing to collect. Call it each time the journal lock has been acquired.
 func (x *Index) Poll() {
-	x.visit++
+	x.pollCount++
 	if x.inbox.Load() == 0 {
 		return
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.takeOver()
-	x.takeRepairs()
-	for x.ring.length > 0 && x.ring.length+x.loading > x.room {
-		x.giveBack(x.ring.take())
+	x.collectResults()
+	x.applyRepairs()
+	for x.ring.length > 0 && x.ring.length+x.loading > x.cacheBlocks {
+		x.freeBlock(x.ring.take())
 		x.stats.evictions.Add(1)
 	}
 }
 
-// Tick tells the time, in ms of any clock that does not go back, about once a second. If there are more tails than
-// TailBytes has room for, those of queues that were idle for a second are handed to the writer, and their blocks can
-// then be given back. Section only.
+// Tick calls Poll and closes idle tails. While the tails exceed Options.TailBytes, it hands over those that have been
+// idle for a second, after which their blocks can be evicted. nowMs may come from any clock that never goes backward.
+// Call it about once per second, under the journal lock.
 func (x *Index) Tick(nowMs int64) {
 	x.Poll()
-	if nowMs-x.clock >= clockStepMs {
-		x.clock = nowMs
+	if nowMs-x.clockMs >= clockStepMs {
+		x.clockMs = nowMs
 	}
-	for range min(mostIdle, x.tails.length-x.opt.TailBytes/BlockBytes) {
+	for range min(maxTailsPerTick, x.tails.length-x.opt.TailBytes/BlockBytes) {
 		q := x.tails.first
-		if x.clock-q.touched < idleMs {
+		if x.clockMs-q.lastAppendMs < idleMs {
 			return
 		}
 		q.closeTail()
 	}
 }
 
-// Drop forgets a deleted topic. Its handles and blocks are void; its files are removed in the background. The id must
-// not be used again. Section only.
+// Drop removes a deleted topic from the index, and deletes its files in the background. The topic's queues and blocks
+// become invalid, and its id must never be reused. The caller must hold the journal lock.
 func (x *Index) Drop(topic uint32) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for _, q := range x.topics[topic] {
 		q.dropped.Store(true)
 		delete(x.queues, queueKey{q.topic, q.queue})
-		x.all[q.place] = nil
-		x.holes = append(x.holes, q.place)
+		x.all[q.slot] = nil
+		x.freeSlots = append(x.freeSlots, q.slot)
 		q.last = nil
 		if b := q.tail; b != nil {
 			q.tail = nil
 			x.tails.remove(q)
-			x.settle(b)
+			x.releaseIfIdle(b)
 		}
-		// Other blocks of the queue can't be found any more. They go when the hand of the ring comes by, or when the writer
-		// or the loader is done with them.
+		// The queue's other blocks can no longer be looked up. They are freed when the ring evicts them, or when their
+		// write or load is collected.
 	}
 	delete(x.topics, topic)
 	x.drops = append(x.drops, topic)
 	x.wakes.Or(1 << wakeSweeper)
 }
 
-// request asks the loader for what b lacks, or for a block of which nothing is resident if b is nil.
-func (x *Index) request(q *Queue, b *Block, offset uint64) {
-	if b != nil && b.loading || x.loading >= x.loads {
-		// Those that are being loaded end with a call of OnLoad; try again then.
+// requestLoad asks the loader for the entries of b below b.From. If b is nil, it first adds an empty block for offset.
+// It does nothing if b is already loading or too many loads are running.
+func (x *Index) requestLoad(q *Queue, b *Block, offset uint64) {
+	if b != nil && b.loading || x.loading >= x.maxLoads {
+		// A running load will call OnLoad, and the caller then tries again.
 		return
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if b == nil {
-		first := firstOf(offset)
+		first := blockStart(offset)
 		b = x.takeFree()
-		x.enter(b, q, first, min(first+BlockEntries, q.end.Load()))
+		x.addToTable(b, q, first, min(first+BlockEntries, q.end.Load()))
 	} else if b.inRing {
 		x.ring.remove(b)
 	}
@@ -104,68 +106,71 @@ func (x *Index) request(q *Queue, b *Block, offset uint64) {
 	x.wakes.Or(1 << wakeLoader)
 }
 
-// The functions below need mu.
+// The functions below require both the journal lock and mu.
 
-// takeOver empties the inbox. It gives nothing back, so it can be called where a block may be in the caller's hands.
-func (x *Index) takeOver() {
+// collectResults processes finished loads and writes. It frees only blocks of dropped queues, so it is safe to call
+// while other blocks are in use.
+func (x *Index) collectResults() {
 	for _, b := range x.loaded {
 		b.loading = false
 		b.From = b.First
-		b.used = true // whoever asked for it comes back for it
+		b.used = true // the requester will look it up soon
 		x.loading--
-		x.settle(b)
+		x.releaseIfIdle(b)
 	}
 	clear(x.loaded)
 	x.loaded = x.loaded[:0]
-	// Loaded blocks are waited for and bounded in number. Of the others a part can be left for the next time.
-	n := min(len(x.done), max(mostDone, len(x.done)/4))
+	// All loads were collected above, because pops wait for them and their number is limited. Finished writes are not
+	// urgent, so some may wait for the next call.
+	n := min(len(x.done), max(doneBatch, len(x.done)/4))
 	for _, h := range x.done[len(x.done)-n:] {
-		h.block.writes--
-		x.settle(h.block)
+		h.block.pendingWrites--
+		x.releaseIfIdle(h.block)
 	}
 	clear(x.done[len(x.done)-n:])
 	x.done = x.done[:len(x.done)-n]
-	x.countInbox()
+	x.updateInbox()
 }
 
-// countInbox tells the section without a lock whether there is anything for it.
-func (x *Index) countInbox() {
+// updateInbox publishes the number of uncollected results, which Poll reads without mu. It requires only mu.
+func (x *Index) updateInbox() {
 	x.inbox.Store(int32(len(x.done) + len(x.loaded) + len(x.repairs)))
 }
 
-// handOver gives the writer what is new in b, the block that ends at the end of q.
+// handOver passes the new entries of b, which must be the last block of q, to the writer.
 func (x *Index) handOver(q *Queue, b *Block) {
 	if q.flushed == b.To {
 		return
 	}
-	x.handed++
-	x.pending = append(x.pending, handOver{queue: q, block: b, from: q.flushed, to: b.To, number: x.handed})
+	x.lastHandOver++
+	x.pending = append(x.pending, handOver{queue: q, block: b, from: q.flushed, to: b.To, number: x.lastHandOver})
 	q.flushed = b.To
-	b.writes++
+	b.pendingWrites++
 	x.dirty.Add(BlockBytes)
 	x.wakes.Or(1 << wakeWriter)
 }
 
-// settle puts b into the ring if nobody needs it.
-func (x *Index) settle(b *Block) {
-	if b.writes > 0 || b.loading || b.inRing || b.queue.tail == b {
+// releaseIfIdle puts b into the ring if it is idle. If b's queue was dropped, it frees b instead.
+func (x *Index) releaseIfIdle(b *Block) {
+	if b.pendingWrites > 0 || b.loading || b.inRing || b.queue.tail == b {
 		return
 	}
 	if b.queue.dropped.Load() {
-		x.giveBack(b)
+		x.freeBlock(b)
 		return
 	}
 	x.ring.insert(b)
 }
 
-// enter puts a free block into the table. Nothing of it is valid yet; appending will begin at end.
-func (x *Index) enter(b *Block, q *Queue, first, end uint64) {
+// addToTable assigns the free block b to the offsets of q that start at first. The block has no valid entries yet, and
+// appending will start at end.
+func (x *Index) addToTable(b *Block, q *Queue, first, end uint64) {
 	b.queue, b.First, b.From, b.To = q, first, end, end
 	x.table.put(b)
 }
 
-// giveBack takes a block that is not in the ring out of the table.
-func (x *Index) giveBack(b *Block) {
+// freeBlock moves b from the table to the free list. b must not be in the ring.
+func (x *Index) freeBlock(b *Block) {
 	x.table.remove(b)
 	if b.queue.last == b {
 		b.queue.last = nil
@@ -175,16 +180,16 @@ func (x *Index) giveBack(b *Block) {
 	x.free = append(x.free, b)
 }
 
-// takeFree takes a block that nobody holds.
+// takeFree removes a block from the free list, and allocates more blocks if the list is empty.
 func (x *Index) takeFree() *Block {
-	if len(x.free) <= freeWant {
+	if len(x.free) <= reclaimThreshold {
 		x.reclaim()
 	}
-	if len(x.free) <= freeLow {
+	if len(x.free) <= growThreshold {
 		x.wakes.Or(1 << wakeWriter)
 	}
 	if len(x.free) == 0 {
-		// The writer did not keep up. Page faults here are better than a refusal.
+		// The writer has not refilled the list in time. Page faults under the lock are better than refusing an append.
 		x.addFree(newChunk())
 	}
 	n := len(x.free)
@@ -193,19 +198,20 @@ func (x *Index) takeFree() *Block {
 	return b
 }
 
-// reclaim does what a Poll would do, where sections are long or Polls few. It leaves alone what was looked up since the last.
+// reclaim collects results and evicts blocks as Poll does, for callers that need many blocks between two calls of Poll.
+// It keeps the blocks that were looked up since the last Poll, because they may be in use.
 func (x *Index) reclaim() {
 	if len(x.done)+len(x.loaded) > 0 {
-		x.takeOver()
+		x.collectResults()
 	}
-	for range mostPasses {
-		if x.ring.length == 0 || x.ring.length+x.loading <= x.room {
+	for range maxRingSteps {
+		if x.ring.length == 0 || x.ring.length+x.loading <= x.cacheBlocks {
 			return
 		}
-		if b := x.ring.take(); b.lent == x.visit {
+		if b := x.ring.take(); b.lookupPoll == x.pollCount {
 			x.ring.insert(b)
 		} else {
-			x.giveBack(b)
+			x.freeBlock(b)
 			x.stats.evictions.Add(1)
 		}
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/leasemq/leasemq/internal/testsize"
 )
 
-// section plays the broker: it owns the lock, the ends of the queues, and what should be in them.
-type section struct {
+// harness stands in for the broker. It owns the journal lock, the ends of the queues, and their expected contents.
+type harness struct {
 	t     testing.TB
 	o     Options
 	x     *Index
@@ -29,8 +29,8 @@ type section struct {
 	patience *time.Timer
 }
 
-func newSection(t testing.TB, o Options) *section {
-	s := &section{t: t, o: o, woken: make(chan struct{}, 1), ends: map[queueKey]uint64{}, begins: map[queueKey]uint64{}, holes: map[queueKey][]uint64{}, patience: time.NewTimer(time.Hour)}
+func newHarness(t testing.TB, o Options) *harness {
+	s := &harness{t: t, o: o, woken: make(chan struct{}, 1), ends: map[queueKey]uint64{}, begins: map[queueKey]uint64{}, holes: map[queueKey][]uint64{}, patience: time.NewTimer(time.Hour)}
 	if s.o.Dir == "" {
 		s.o.Dir = t.TempDir()
 	}
@@ -54,7 +54,7 @@ func newSection(t testing.TB, o Options) *section {
 	return s
 }
 
-func (s *section) open() {
+func (s *harness) open() {
 	s.t.Helper()
 	x, err := Open(s.o)
 	if err != nil {
@@ -63,8 +63,8 @@ func (s *section) open() {
 	s.x = x
 }
 
-// start opens the index and recovers it from the entries below the ends, as a log would give them, from those on that from says.
-func (s *section) start(from func(queueKey) uint64) {
+// start opens the index, and replays the entries of each queue from the offset that from returns up to the queue's end.
+func (s *harness) start(from func(queueKey) uint64) {
 	s.t.Helper()
 	s.open()
 	if err := s.recover(from); err != nil {
@@ -73,7 +73,7 @@ func (s *section) start(from func(queueKey) uint64) {
 	s.x.Start()
 }
 
-func (s *section) recover(from func(queueKey) uint64) error {
+func (s *harness) recover(from func(queueKey) uint64) error {
 	next := map[queueKey]uint64{}
 	for {
 		progress := false
@@ -101,7 +101,7 @@ func (s *section) recover(from func(queueKey) uint64) error {
 	}
 }
 
-func (s *section) keys() []queueKey {
+func (s *harness) keys() []queueKey {
 	keys := make([]queueKey, 0, len(s.ends))
 	for k := range s.ends {
 		keys = append(keys, k)
@@ -112,7 +112,7 @@ func (s *section) keys() []queueKey {
 	return keys
 }
 
-func (s *section) queueEnds() iter.Seq[QueueEnd] {
+func (s *harness) queueEnds() iter.Seq[QueueEnd] {
 	return func(yield func(QueueEnd) bool) {
 		for _, k := range s.keys() {
 			if !yield(QueueEnd{Topic: k.topic, Queue: k.queue, Begin: s.begins[k], End: s.ends[k]}) {
@@ -124,8 +124,8 @@ func (s *section) queueEnds() iter.Seq[QueueEnd] {
 
 func fromStart(queueKey) uint64 { return 0 }
 
-// do runs a section.
-func (s *section) do(f func()) {
+// do runs f under the journal lock.
+func (s *harness) do(f func()) {
 	s.mu.Lock()
 	s.x.Poll()
 	f()
@@ -133,7 +133,7 @@ func (s *section) do(f func()) {
 	s.x.Kick()
 }
 
-func (s *section) wait() {
+func (s *harness) wait() {
 	s.t.Helper()
 	s.patience.Reset(time.Minute)
 	select {
@@ -144,7 +144,7 @@ func (s *section) wait() {
 }
 
 // append adds n entries, as fast as the writer allows.
-func (s *section) append(k queueKey, n int) {
+func (s *harness) append(k queueKey, n int) {
 	s.t.Helper()
 	for n > 0 {
 		s.do(func() {
@@ -167,7 +167,7 @@ func (s *section) append(k queueKey, n int) {
 }
 
 // lookup finds an entry the way a pop does.
-func (s *section) lookup(k queueKey, offset uint64) Entry {
+func (s *harness) lookup(k queueKey, offset uint64) Entry {
 	s.t.Helper()
 	var e Entry
 	found := false
@@ -195,20 +195,20 @@ func (s *section) lookup(k queueKey, offset uint64) Entry {
 	return e
 }
 
-// setBegin raises the begin of a queue.
-func (s *section) setBegin(k queueKey, offset uint64) {
+// setBegin raises the Begin of a queue.
+func (s *harness) setBegin(k queueKey, offset uint64) {
 	s.do(func() { s.x.Queue(k.topic, k.queue).SetBegin(offset) })
 	s.begins[k] = max(s.begins[k], min(offset, s.ends[k]))
 }
 
-// until waits for what a background goroutine does without telling.
-func (s *section) until(what string, done func() bool) {
+// until polls for work that a background goroutine finishes without a notification.
+func (s *harness) until(what string, done func() bool) {
 	s.t.Helper()
 	s.patience.Reset(time.Minute)
 	for !done() {
 		select {
 		case <-s.patience.C:
-			s.t.Fatalf("waited in vain: %s", what)
+			s.t.Fatalf("timed out waiting for: %s", what)
 		default:
 			runtime.Gosched()
 		}
@@ -216,22 +216,22 @@ func (s *section) until(what string, done func() bool) {
 }
 
 // swept waits until the sweeper has done all it was asked for.
-func (s *section) swept() {
+func (s *harness) swept() {
 	s.t.Helper()
 	s.until("the sweeper has nothing to do", func() bool {
 		s.x.mu.Lock()
 		defer s.x.mu.Unlock()
-		return len(s.x.begins)+len(s.x.drops) == 0 && !s.x.sweeping
+		return len(s.x.toSweep)+len(s.x.drops) == 0 && !s.x.sweeping
 	})
 }
 
-func (s *section) tick(ms int64) {
+func (s *harness) tick(ms int64) {
 	s.now += ms
 	s.do(func() { s.x.Tick(s.now) })
 }
 
 // settled waits until the writer has stored everything that was handed to it.
-func (s *section) settled() {
+func (s *harness) settled() {
 	s.t.Helper()
 	if err := s.x.awaitWriter(); err != nil {
 		s.t.Fatal(err)
@@ -239,7 +239,7 @@ func (s *section) settled() {
 }
 
 // checkAll reads every entry of every queue.
-func (s *section) checkAll() {
+func (s *harness) checkAll() {
 	s.t.Helper()
 	for _, k := range s.keys() {
 		s.checkRead(k, s.begins[k], int(s.ends[k]-s.begins[k]), true)
@@ -249,7 +249,7 @@ func (s *section) checkAll() {
 	}
 }
 
-func (s *section) checkRead(k queueKey, offset uint64, n int, all bool) {
+func (s *harness) checkRead(k queueKey, offset uint64, n int, all bool) {
 	s.t.Helper()
 	dst := make([]Entry, n+1)
 	got, err := s.x.Read(k.topic, k.queue, offset, dst)
@@ -266,7 +266,7 @@ func (s *section) checkRead(k queueKey, offset uint64, n int, all bool) {
 	}
 }
 
-// entryOf is what stands at an offset in all tests.
+// entryOf returns the entry that all tests store at an offset.
 func entryOf(k queueKey, offset uint64) Entry {
 	h := (uint64(k.topic)<<48 ^ uint64(k.queue)<<32 ^ offset + 1) * 0x9E3779B97F4A7C15
 	return Entry{Position: 64 + offset*8, Size: uint32(h>>40) + 1, Flags: uint32(h), TagHash: h, OrderHash: ^h}

@@ -2,19 +2,19 @@ package consumequeue
 
 import "sync/atomic"
 
-// Stats are figures for metrics. The totals count from Open.
+// Stats holds the metrics of an index. The counters start at Open.
 type Stats struct {
 	Queues       int
-	BlocksBytes  int // memory taken for blocks, used or free
-	DirtyBytes   int // waiting for the writer
+	BlocksBytes  int // memory allocated for blocks, whether used or free
+	DirtyBytes   int // bytes of blocks that wait for the writer
 	Evictions    uint64
 	BlocksStored uint64
 	BlocksLoaded uint64
 	StoreErrors  uint64
 	LoadErrors   uint64
-	MissingFiles uint64 // loads that found no file where there should be one
-	FilesRemoved uint64 // below the begin of a queue, of dropped topics, and by recovery
-	Holes        uint64 // entries that loads, Read and Search found missing, each time
+	MissingFiles uint64 // reads that found a needed file missing
+	FilesRemoved uint64 // files deleted below a queue's Begin, with their topic, or by recovery
+	Holes        uint64 // lost entries that loads, Read and Search have found, including repeats
 	Repaired     uint64 // entries that Repair has stored
 }
 
@@ -22,7 +22,7 @@ type counters struct {
 	evictions, blocksStored, blocksLoaded, storeErrors, loadErrors, holes, repaired atomic.Uint64
 }
 
-// Stats may be called from any goroutine.
+// Stats returns the current metrics. Any goroutine may call it.
 func (x *Index) Stats() Stats {
 	x.mu.Lock()
 	queues, chunks := len(x.queues), x.chunks

@@ -1,17 +1,17 @@
 package consumequeue
 
-// sweepLoop is the goroutine that removes files which are not needed any more: those of dropped topics, and those below the
-// begin of a queue. If a crash comes first, recovery removes them.
+// sweepLoop is the goroutine that deletes obsolete files: those of dropped topics and those below a queue's Begin. If
+// the broker crashes first, recovery deletes them.
 func (x *Index) sweepLoop() {
 	defer x.wg.Done()
 	defer x.failOnPanic("index sweeper")
 	for {
 		x.mu.Lock()
-		drops, begins := x.drops, x.begins
-		x.drops, x.begins = nil, nil
+		drops, begins := x.drops, x.toSweep
+		x.drops, x.toSweep = nil, nil
 		x.sweeping = len(drops)+len(begins) > 0
 		for _, q := range begins {
-			q.sweeping = false
+			q.sweepQueued = false
 		}
 		stopped := x.stopped
 		x.mu.Unlock()
@@ -38,7 +38,8 @@ func (x *Index) sweepLoop() {
 	}
 }
 
-// sweep removes the files below the begin of a queue. What fails is tried again the next time that a file comes to lie below.
+// sweep deletes the files below the Begin of q. A failed deletion is retried when the queue's next file becomes
+// obsolete.
 func (x *Index) sweep(q *Queue) {
 	var failure error
 	first := q.firstFile
@@ -49,7 +50,7 @@ func (x *Index) sweep(q *Queue) {
 		default:
 		}
 		if q.dropped.Load() {
-			return // the whole topic goes
+			return // all files of the topic will be deleted
 		}
 		if err := x.files.remove(q, n); err != nil {
 			failure = err

@@ -9,15 +9,15 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// ErrClosed is what Sync and Read give after Close or Abort.
+// ErrClosed is the error of Sync and Read after Close or Abort.
 var ErrClosed = errors.New("consumequeue: closed")
 
-// Sync returns when every entry that was appended before the call is in its file, and the files are durable. It may take long,
-// and must be called without the section's lock (before a snapshot is published). After an error nothing is
-// lost in memory; but if the error came from a flush, every later Sync fails too.
+// Sync stores every entry that was appended before the call, and flushes the files. The broker calls it before it
+// publishes a snapshot. It may take a long time, and must not be called under the journal lock. An error loses no
+// entries in memory, but after a failed flush every later Sync fails too.
 func (x *Index) Sync() error {
-	// Tails are stored as they are now, without the section, which will hand them over again when they are full: the
-	// same bytes are then stored twice. What left its tail before we came by was handed over before we look at handed.
+	// Store copies of the tails, without the journal lock. The writer stores the same bytes again when a tail is
+	// closed. A tail that was closed before storeTails reached it has been handed over, so awaitWriter covers it.
 	if err := x.storeTails(); err != nil {
 		return err
 	}
@@ -45,7 +45,7 @@ func (x *Index) storeTails() error {
 			continue
 		}
 		from, to := q.flushed, q.end.Load()
-		first := firstOf(from)
+		first := blockStart(from)
 		n := copy(copied[:], x.table.get(q, first).Entries[from-first:to-first])
 		x.mu.Unlock()
 		if err := x.files.write(q, piece{from, copied[:n]}); err != nil {
@@ -54,39 +54,40 @@ func (x *Index) storeTails() error {
 	}
 }
 
-// awaitWriter waits until what was handed over is stored, or the writer failed to in a pass that began after the call.
+// awaitWriter waits until the writer has stored all handovers made so far. It returns the writer's error if a pass that
+// started after the call fails.
 func (x *Index) awaitWriter() error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	target, begun := x.handed, x.begun
+	target, begun := x.lastHandOver, x.passesBegun
 	for x.stored < target {
 		switch {
-		case x.dead != nil:
-			return x.dead
+		case x.panicErr != nil:
+			return x.panicErr
 		case x.stopped:
 			return ErrClosed
-		case x.passes > begun && x.failure != nil:
+		case x.passesEnded > begun && x.failure != nil:
 			return x.failure
 		}
-		if x.passes <= begun {
+		if x.passesEnded <= begun {
 			x.retryNow = true
-			x.rouse(wakeWriter)
+			x.wake(wakeWriter)
 		}
-		x.moved.Wait()
+		x.progress.Wait()
 	}
 	return nil
 }
 
-// mostFlushes is how many files are flushed one by one. For more the whole file system is flushed at once, which the log does
-// to most of it anyway.
-const mostFlushes = 128
+// maxSingleFlushes is the most files and directories that are flushed one by one. Above that, the whole file system is
+// flushed in one call; most of its data is the log, which is flushed anyway.
+const maxSingleFlushes = 128
 
-// flush makes everything stored durable.
+// flush makes all stored entries durable.
 func (f *files) flush() error {
 	for {
-		renewals := f.renewals.Load()
-		// A file that was made anew beside the flush may have what was stored to the old one.
-		if err := f.flushStored(); err != nil || f.renewals.Load() == renewals {
+		recreations := f.recreations.Load()
+		// If a file was recreated during the flush, its entries are now in an unflushed file, so flush again.
+		if err := f.flushStored(); err != nil || f.recreations.Load() == recreations {
 			return err
 		}
 	}
@@ -94,13 +95,13 @@ func (f *files) flush() error {
 
 func (f *files) flushStored() error {
 	f.storeMu.Lock()
-	keys, names, failed := f.unsynced, f.newNames, f.flushErr
-	f.unsynced, f.newNames = map[fileKey]*Queue{}, map[string]struct{}{}
+	keys, dirs, failed := f.unsynced, f.unsyncedDirs, f.flushErr
+	f.unsynced, f.unsyncedDirs = map[fileKey]*Queue{}, map[string]struct{}{}
 	f.storeMu.Unlock()
 	if failed != nil {
 		return failed
 	}
-	err := f.flushNames(keys, names)
+	err := f.flushFilesAndDirs(keys, dirs)
 	if err == nil {
 		return nil
 	}
@@ -108,12 +109,12 @@ func (f *files) flushStored() error {
 	f.storeMu.Lock()
 	defer f.storeMu.Unlock()
 	if _, unopened := errors.AsType[*openError](err); unopened && mmaplog.IsShortage(err) {
-		// Nothing was flushed that failed: all of it is for the next try.
+		// Only an open failed, not a flush, so nothing is lost. Leave everything to the next attempt.
 		for key, q := range keys {
 			f.unsynced[key] = q
 		}
-		for name := range names {
-			f.newNames[name] = struct{}{}
+		for name := range dirs {
+			f.unsyncedDirs[name] = struct{}{}
 		}
 		return err
 	}
@@ -121,32 +122,32 @@ func (f *files) flushStored() error {
 	return err
 }
 
-// openError is why a file or directory could not be opened in order to be flushed.
+// openError wraps the failure to open a file or directory for flushing. Unlike a failed flush, it loses no data.
 type openError struct{ err error }
 
 func (e *openError) Error() string { return e.err.Error() }
 func (e *openError) Unwrap() error { return e.err }
 
-func (f *files) flushNames(keys map[fileKey]*Queue, names map[string]struct{}) error {
-	if len(keys)+len(names) > mostFlushes {
+func (f *files) flushFilesAndDirs(keys map[fileKey]*Queue, dirs map[string]struct{}) error {
+	if len(keys)+len(dirs) > maxSingleFlushes {
 		if err := flushFileSystem(f.dir); !errors.Is(err, errors.ErrUnsupported) {
 			return err
 		}
 	}
 	for key, q := range keys {
-		err := f.flushOpen(q, key)
+		err := f.flushFile(q, key)
 		if _, unopened := errors.AsType[*openError](err); err != nil && !unopened {
-			err = f.flushAnew(q, key, err)
+			err = f.recreateAndFlush(q, key, err)
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", key.path(f.dir), err)
 		}
 	}
-	for dir := range names {
+	for dir := range dirs {
 		err := mmaplog.SyncDir(dir)
 		switch {
-		case err == nil, mmaplog.NoDirSync(err), errors.Is(err, fs.ErrNotExist): // one that is gone was dropped
-		case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE): // fsync has no such error
+		case err == nil, mmaplog.NoDirSync(err), errors.Is(err, fs.ErrNotExist): // its topic was dropped
+		case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE): // these come from open, never from fsync
 			return &openError{err}
 		default:
 			return err
@@ -155,8 +156,9 @@ func (f *files) flushNames(keys map[fileKey]*Queue, names map[string]struct{}) e
 	return nil
 }
 
-// flushOpen flushes a file without storeMu, so that the writer goes on meanwhile, and the sweeper, which may remove the file.
-func (f *files) flushOpen(q *Queue, key fileKey) error {
+// flushFile flushes one file. It releases storeMu during the flush, so that the writer and the sweeper can continue.
+// The sweeper may even delete this file.
+func (f *files) flushFile(q *Queue, key fileKey) error {
 	f.storeMu.Lock()
 	o, err := f.openLocked(q, key)
 	if err != nil {

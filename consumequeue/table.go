@@ -2,10 +2,10 @@ package consumequeue
 
 import "math/bits"
 
-// table finds the resident block of an offset. It is a fixed array of chains: it never grows, so that no insertion stalls
-// (chains get longer if more tails are open than the budgets of blocks foresee).
+// table is a hash table of the blocks in memory, keyed by queue and first offset. It never grows, so no insertion
+// stalls. Its chains get longer if open tails push the number of blocks above the initial estimate.
 //
-// The section changes it under Index.mu and reads it without; everybody else reads it under Index.mu.
+// Changes need both the journal lock and Index.mu. Reads need either one.
 type table struct {
 	buckets []*Block
 	shift   uint
@@ -21,7 +21,7 @@ func (t *table) bucket(q *Queue, first uint64) **Block {
 	return &t.buckets[h>>t.shift]
 }
 
-// get is the block of q that begins at first, or nil.
+// get returns the block of q that starts at the offset first, or nil.
 func (t *table) get(q *Queue, first uint64) *Block {
 	b := *t.bucket(q, first)
 	for b != nil && (b.queue != q || b.First != first) {

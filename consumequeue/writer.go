@@ -7,28 +7,29 @@ import (
 )
 
 const (
-	// mostUnreported is how many blocks the writer stores before it tells the section, which may wait for room.
-	mostUnreported = 256
-	// mostRun is how many it stores with one populate.
-	mostRun = storeBytes / BlockBytes
+	// publishBatch is the number of stored blocks after which the writer publishes them without finishing its pass,
+	// because appends may be waiting for room.
+	publishBatch = 256
+	// maxWriteBlocks is the most blocks that the writer stores in one system call.
+	maxWriteBlocks = storeBytes / BlockBytes
 
-	leastPause = 50 * time.Millisecond
-	mostPause  = 2 * time.Second
+	minBackOff = 50 * time.Millisecond
+	maxBackOff = 2 * time.Second
 )
 
-// writer is the goroutine that stores what was handed over. It is the only user of its fields.
+// writer is the private state of the goroutine that stores handovers in their files.
 type writer struct {
 	x *Index
 
 	work, spare []handOver
-	failed      []handOver // to be tried again
-	err         error      // why, the newest
-	through     uint64     // all hand-overs up to this number were tried
+	failed      []handOver // handovers to retry
+	err         error      // the latest write error
+	lastTried   uint64     // all handovers up to this number have been tried
 
-	ok     []handOver // scratch
-	pieces []piece    // scratch
-	pause  time.Duration
-	retry  <-chan time.Time
+	stored  []handOver // stored, but not yet published
+	pieces  []piece    // buffer that store reuses
+	backOff time.Duration
+	retry   <-chan time.Time
 }
 
 func (x *Index) writeLoop() {
@@ -36,58 +37,58 @@ func (x *Index) writeLoop() {
 	defer x.failOnPanic("index writer")
 	w := &writer{x: x}
 	for {
-		x.makeFree()
+		x.refillFreeList()
 		x.mu.Lock()
 		w.work, x.pending = x.pending, w.spare[:0]
-		stopped, again := x.stopped, x.retryNow
+		stopped, retryNow := x.stopped, x.retryNow
 		x.retryNow = false
 		x.mu.Unlock()
 		if stopped {
 			return
 		}
-		if again && len(w.failed) > 0 {
-			w.again()
+		if retryNow && len(w.failed) > 0 {
+			w.retryFailed()
 		}
 		if len(w.work) == 0 {
 			w.spare = w.work
 			select {
 			case <-x.signal[wakeWriter]:
 			case <-w.retry:
-				w.again()
+				w.retryFailed()
 			case <-x.stop:
 				return
 			}
 			continue
 		}
-		w.through = w.work[len(w.work)-1].number
+		w.lastTried = w.work[len(w.work)-1].number
 		if len(w.failed) == 0 {
-			w.begin()
+			w.beginPass()
 		}
 		w.store(w.work)
-		w.report()
+		w.endPass()
 		w.spare = w.work
 	}
 }
 
-// again tries what has failed once more.
-func (w *writer) again() {
+// retryFailed runs a pass over the handovers that have failed.
+func (w *writer) retryFailed() {
 	w.retry = nil
-	w.begin()
+	w.beginPass()
 	items := slices.Clone(w.failed)
 	w.failed = w.failed[:0]
 	w.store(items)
-	w.report()
+	w.endPass()
 }
 
-// begin begins a pass, which tries all that is not stored.
-func (w *writer) begin() {
+// beginPass counts the start of a pass, which is one attempt at every unstored handover.
+func (w *writer) beginPass() {
 	w.x.mu.Lock()
-	w.x.begun++
+	w.x.passesBegun++
 	w.x.mu.Unlock()
 }
 
-// store stores items, file by file: whatever has gathered since the last time is sorted as a whole, because finding a file
-// not open any more costs more than a few blocks do. What fails goes to failed.
+// store writes items to their files, and adds those that fail to w.failed. It first sorts them by queue and offset,
+// because reopening a file costs more than writing a few blocks.
 func (w *writer) store(items []handOver) {
 	slices.SortFunc(items, func(a, b handOver) int {
 		if c := cmp.Compare(a.queue.id, b.queue.id); c != 0 {
@@ -96,21 +97,21 @@ func (w *writer) store(items []handOver) {
 		return cmp.Compare(a.from, b.from)
 	})
 	for len(items) > 0 {
-		run := items[:runLength(items)]
+		run := items[:contiguousPrefix(items)]
 		items = items[len(run):]
 		w.pieces = w.pieces[:0]
 		for _, h := range run {
-			first := firstOf(h.from)
+			first := blockStart(h.from)
 			w.pieces = append(w.pieces, piece{h.from, h.block.Entries[h.from-first : h.to-first]})
 		}
 		if err := w.x.files.write(run[0].queue, w.pieces...); err != nil {
 			w.err = err
 			w.failed = append(w.failed, run...)
 		} else {
-			w.ok = append(w.ok, run...)
+			w.stored = append(w.stored, run...)
 		}
-		if len(w.ok) >= mostUnreported {
-			w.release()
+		if len(w.stored) >= publishBatch {
+			w.publish()
 			select {
 			case <-w.x.stop:
 				return
@@ -120,39 +121,39 @@ func (w *writer) store(items []handOver) {
 	}
 }
 
-// runLength is how many of the first items can be stored together.
-func runLength(items []handOver) int {
+// contiguousPrefix returns how many of the first items can be stored in one write.
+func contiguousPrefix(items []handOver) int {
 	n := 1
-	for n < len(items) && n < mostRun && items[n].queue == items[0].queue &&
+	for n < len(items) && n < maxWriteBlocks && items[n].queue == items[0].queue &&
 		items[n].from == items[n-1].to && items[n].from/FileEntries == items[0].from/FileEntries {
 		n++
 	}
 	return n
 }
 
-// release passes on to the section what was stored.
-func (w *writer) release() {
-	if len(w.ok) == 0 {
+// publish passes the stored handovers on to the next Poll, and credits their bytes to DirtyFree.
+func (w *writer) publish() {
+	if len(w.stored) == 0 {
 		return
 	}
 	x := w.x
 	x.mu.Lock()
-	x.done = append(x.done, w.ok...)
-	x.countInbox()
+	x.done = append(x.done, w.stored...)
+	x.updateInbox()
 	x.mu.Unlock()
-	x.dirty.Add(-int64(len(w.ok)) * BlockBytes)
-	x.stats.blocksStored.Add(uint64(len(w.ok)))
-	w.ok = w.ok[:0]
-	if x.want.Load() && x.want.Swap(false) {
+	x.dirty.Add(-int64(len(w.stored)) * BlockBytes)
+	x.stats.blocksStored.Add(uint64(len(w.stored)))
+	w.stored = w.stored[:0]
+	if x.notifyDirty.Load() && x.notifyDirty.Swap(false) {
 		x.opt.OnLoad()
 	}
 }
 
-// report ends a pass: it tells Sync how far it came, and plans another attempt at what has failed.
-func (w *writer) report() {
-	w.release()
+// endPass publishes the result of a pass to awaitWriter, and schedules a retry if any write has failed.
+func (w *writer) endPass() {
+	w.publish()
 	x := w.x
-	stored := w.through
+	stored := w.lastTried
 	for _, h := range w.failed {
 		stored = min(stored, h.number-1)
 	}
@@ -163,29 +164,29 @@ func (w *writer) report() {
 	x.mu.Lock()
 	if x.stopped {
 		x.mu.Unlock()
-		return // the pass may have been left early
+		return // store may have returned before it tried every item
 	}
 	x.stored = stored
 	x.failure = failure
-	x.passes = x.begun
-	x.moved.Broadcast()
+	x.passesEnded = x.passesBegun
+	x.progress.Broadcast()
 	x.mu.Unlock()
 
 	switch {
 	case failure == nil:
-		w.pause = 0
+		w.backOff = 0
 	case w.retry == nil:
-		w.pause = min(max(2*w.pause, leastPause), mostPause)
-		w.retry = x.opt.after(w.pause)
+		w.backOff = min(max(2*w.backOff, minBackOff), maxBackOff)
+		w.retry = x.opt.after(w.backOff)
 		x.stats.storeErrors.Add(1)
-		x.log.Warn("index entries could not be stored; they stay in memory", "blocks", len(w.failed), "retry_in", w.pause, "error", failure)
+		x.log.Warn("index entries could not be stored; they stay in memory", "blocks", len(w.failed), "retry_in", w.backOff, "error", failure)
 	}
 }
 
-// makeFree keeps some free blocks ready for the section.
-func (x *Index) makeFree() {
+// refillFreeList allocates blocks in advance, so that code under the journal lock does not have to.
+func (x *Index) refillFreeList() {
 	x.mu.Lock()
-	enough := len(x.free) > freeLow
+	enough := len(x.free) > growThreshold
 	x.mu.Unlock()
 	if enough {
 		return
