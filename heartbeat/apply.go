@@ -5,7 +5,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Group applies a GROUP record; newest is the newest fencing token. It is false when the record does not fit the state.
+// Group applies a GROUP record. wallMs is the record's wall clock, and newest is the newest fencing token. It returns
+// false, and changes nothing, if the record's precondition does not hold.
 func (r *Registry) Group(rec *codec.Group, wallMs int64, newest uint64) bool {
 	if rec.Op != codec.OpDelete {
 		return r.setGroup(rec.Op, rec.ID, rec.Name, oldRules(&rec.Rules), 0, wallMs, newest)
@@ -18,12 +19,13 @@ func (r *Registry) Group(rec *codec.Group, wallMs int64, newest uint64) bool {
 	r.forgetEndedOf(slot)
 	delete(r.groupNames, r.groups.At(slot).name.String())
 	delete(r.groupIDs, rec.ID)
-	delete(r.words, rec.ID)
+	delete(r.shared, rec.ID)
 	r.groups.Free(slot)
 	return true
 }
 
-// GroupRules applies a GROUP_RULES record; newest is the newest fencing token.
+// GroupRules applies a GROUP_RULES record. wallMs is the record's wall clock, and newest is the newest fencing token.
+// It returns an error if the record has an unknown rule or a value that is out of range.
 func (r *Registry) GroupRules(rec *codec.GroupRules, wallMs int64, newest uint64) error {
 	rules, inForce, err := readRules(rec.Rules)
 	if err == nil {
@@ -32,13 +34,13 @@ func (r *Registry) GroupRules(rec *codec.GroupRules, wallMs int64, newest uint64
 	return err
 }
 
-// setGroup makes a group or changes its rules.
+// setGroup creates a group or changes its rules. It returns false if the record's precondition does not hold.
 func (r *Registry) setGroup(op codec.Op, id uint32, name []byte, rules protocol.GroupRules, inForce protocol.RuleSet, wallMs int64, newest uint64) bool {
 	slot, known := r.groupIDs[id]
 	switch op {
 	case codec.OpCreate:
 		if _, taken := r.groupNames[string(name)]; taken || id != r.nextGroup {
-			r.violate("group %d %q made again", id, name)
+			r.violate("group %d %q was created twice, or has an unexpected id", id, name)
 			return false
 		}
 		r.nextGroup++
@@ -55,8 +57,8 @@ func (r *Registry) setGroup(op codec.Op, id uint32, name []byte, rules protocol.
 		g := r.groups.Mut(slot)
 		total := g.rules.MaxTotalMs
 		g.rules.set(rules, inForce)
-		g.rules.replaceTotal(total, newest)
-		r.words[id].stalledMs.Store(g.rules.StalledMs)
+		g.rules.rememberTotal(total, newest)
+		r.shared[id].stalledMs.Store(g.rules.StalledMs)
 	default:
 		r.violate("group operation %d", op)
 		return false
@@ -64,30 +66,30 @@ func (r *Registry) setGroup(op codec.Op, id uint32, name []byte, rules protocol.
 	return true
 }
 
-// linkGroup makes the derived parts of a group.
+// linkGroup adds the group in slot to the lookup maps, and creates its sharedGroup.
 func (r *Registry) linkGroup(slot uint32) {
 	g := r.groups.At(slot)
 	r.groupNames[g.name.String()] = slot
 	r.groupIDs[g.id] = slot
-	r.words[g.id] = &groupWords{name: g.name.String()}
-	r.words[g.id].version.Store(g.version)
-	r.words[g.id].stalledMs.Store(g.rules.StalledMs)
+	r.shared[g.id] = &sharedGroup{name: g.name.String()}
+	r.shared[g.id].version.Store(g.version)
+	r.shared[g.id].stalledMs.Store(g.rules.StalledMs)
 }
 
 func (r *Registry) bumpVersion(slot uint32) {
 	g := r.groups.Mut(slot)
 	g.version++
-	r.words[g.id].version.Store(g.version)
+	r.shared[g.id].version.Store(g.version)
 }
 
-// Assigned notes that queues of a group were shared out anew.
+// Assigned increases the version of a group whose queues were reassigned.
 func (r *Registry) Assigned(group uint32) {
 	if slot, ok := r.groupIDs[group]; ok {
 		r.bumpVersion(slot)
 	}
 }
 
-// StartSession applies a SESSION_START record.
+// StartSession applies a SESSION_START record. stampMs is the record's lease clock.
 func (r *Registry) StartSession(rec *codec.SessionStart, stampMs int64) {
 	slot, known := r.groupIDs[rec.Group]
 	key := consumerKey{rec.Group, string(rec.ConsumerID)}
@@ -107,8 +109,8 @@ func (r *Registry) StartSession(rec *codec.SessionStart, stampMs int64) {
 	g.live++
 	g.idleMs = 0
 	r.bumpVersion(slot)
-	r.link(i, stampMs)
-	r.lives[i].SinceMs = stampMs
+	r.linkSession(i, stampMs)
+	r.liveBySlot[i].SinceMs = stampMs
 }
 
 // Owner applies a SESSION_OWNER record.
@@ -119,35 +121,38 @@ func (r *Registry) Owner(rec *codec.SessionOwner) {
 		return
 	}
 	r.sessions.Mut(i).owner = rec.User
-	if int(i) < len(r.lives) && r.lives[i] != nil { // else a snapshot tells of a session that has ended
-		r.lives[i].owner.Store(rec.User)
+	if int(i) < len(r.liveBySlot) && r.liveBySlot[i] != nil { // a snapshot also has owners of ended sessions
+		r.liveBySlot[i].owner.Store(rec.User)
 	}
 }
 
-// link makes the derived parts of a live session.
-func (r *Registry) link(i uint32, seenMs int64) {
+// linkSession creates the Live of the session in slot i, adds it to the lookup tables, and starts its timer. seenMs is
+// the session's last sign of life.
+func (r *Registry) linkSession(i uint32, seenMs int64) {
 	s := r.sessions.At(i)
 	group := r.groups.At(s.group).id
 	r.consumers[consumerKey{group, s.consumer.String()}] = i
-	l := &Live{ID: s.id, Group: group, Slot: i, group: r.words[group], intervalMs: int64(s.heartbeatMs), timeoutMs: int64(s.timeoutMs)}
+	l := &Live{ID: s.id, Group: group, Slot: i, group: r.shared[group], intervalMs: int64(s.heartbeatMs), timeoutMs: int64(s.timeoutMs)}
 	l.owner.Store(s.owner)
-	l.word.Store(seenMs)
+	l.lastSeenMs.Store(seenMs)
 	r.live.add(l)
-	for len(r.lives) <= int(i) {
-		r.lives = append(r.lives, nil)
+	for len(r.liveBySlot) <= int(i) {
+		r.liveBySlot = append(r.liveBySlot, nil)
 	}
-	r.lives[i] = l
-	r.watch(l, seenMs)
+	r.liveBySlot[i] = l
+	r.startTimer(l, seenMs)
 }
 
-// HoldAnew has a group without a session hold its data as if its last one had ended at wallMs.
+// HoldAnew restarts the hold period, during which retention keeps the messages of a group without sessions, at the wall
+// clock wallMs. It does nothing if the group has a live session.
 func (r *Registry) HoldAnew(id uint32, wallMs int64) {
 	if slot, ok := r.groupIDs[id]; ok && r.groups.At(slot).live == 0 {
 		r.groups.Mut(slot).idleMs = wallMs
 	}
 }
 
-// EndSession applies a SESSION_END record to the session itself; its leases are the lease table's.
+// EndSession applies a SESSION_END record, given its lease clock and wall clock. It returns the session's slot, so that
+// the caller can end the session's leases in the lease table. ok is false if the session is unknown or has ended.
 func (r *Registry) EndSession(rec *codec.SessionEnd, stampMs, wallMs int64) (slot uint32, ok bool) {
 	i, known := r.slotOf(rec.Session)
 	if !known || r.sessions.At(i).ended {
@@ -162,44 +167,45 @@ func (r *Registry) EndSession(rec *codec.SessionEnd, stampMs, wallMs int64) (slo
 	}
 	delete(r.consumers, consumerKey{g.id, s.consumer.String()})
 	r.bumpVersion(s.group)
-	if l := r.lives[i]; l != nil {
+	if l := r.liveBySlot[i]; l != nil {
 		l.close()
 		r.live.remove(l)
-		r.lives[i] = nil
-		r.release(l)
+		r.liveBySlot[i] = nil
+		r.unbind(l)
 	}
 	r.wheel.Cancel(i)
 	r.rememberEnded(i)
 	return i, true
 }
 
+// rememberEnded appends the session in slot i to the list of ended sessions, and drops the oldest if the list is full.
 func (r *Registry) rememberEnded(i uint32) {
 	if r.endedTail != 0 {
-		r.sessions.Mut(r.endedTail).next = i
+		r.sessions.Mut(r.endedTail).nextEnded = i
 	} else {
 		r.endedHead = i
 	}
 	s := r.sessions.Mut(i)
-	s.previous = r.endedTail
+	s.prevEnded = r.endedTail
 	r.ended[s.id] = i
 	r.endedTail = i
-	if r.endedCount++; r.endedCount > endedMemory {
-		r.forget(r.endedHead)
+	if r.endedCount++; r.endedCount > maxEnded {
+		r.forgetEnded(r.endedHead)
 	}
 }
 
-// forget takes an ended session out of the memory.
-func (r *Registry) forget(i uint32) {
+// forgetEnded removes the ended session in slot i from the registry.
+func (r *Registry) forgetEnded(i uint32) {
 	s := r.sessions.At(i)
-	if s.previous != 0 {
-		r.sessions.Mut(s.previous).next = s.next
+	if s.prevEnded != 0 {
+		r.sessions.Mut(s.prevEnded).nextEnded = s.nextEnded
 	} else {
-		r.endedHead = s.next
+		r.endedHead = s.nextEnded
 	}
-	if s.next != 0 {
-		r.sessions.Mut(s.next).previous = s.previous
+	if s.nextEnded != 0 {
+		r.sessions.Mut(s.nextEnded).prevEnded = s.prevEnded
 	} else {
-		r.endedTail = s.previous
+		r.endedTail = s.prevEnded
 	}
 	r.endedCount--
 	r.leaveGroup(i)
@@ -207,19 +213,19 @@ func (r *Registry) forget(i uint32) {
 	r.sessions.Free(i)
 }
 
-// forgetEndedOf takes the ended sessions of a group that goes out of the memory.
+// forgetEndedOf removes the ended sessions of a group that is being deleted. The group must have no live session.
 func (r *Registry) forgetEndedOf(groupSlot uint32) {
 	for r.groups.At(groupSlot).first != 0 {
-		r.forget(r.groups.At(groupSlot).first)
+		r.forgetEnded(r.groups.At(groupSlot).first)
 	}
 }
 
-// joinGroup lists a new session with its group.
+// joinGroup appends the session in slot i to its group's list of sessions.
 func (r *Registry) joinGroup(i uint32) {
 	s := r.sessions.Mut(i)
 	g := r.groups.Mut(s.group)
-	if s.before = g.last; s.before != 0 {
-		r.sessions.Mut(s.before).after = i
+	if s.prevInGroup = g.last; s.prevInGroup != 0 {
+		r.sessions.Mut(s.prevInGroup).nextInGroup = i
 	} else {
 		g.first = i
 	}
@@ -231,14 +237,14 @@ func (r *Registry) leaveGroup(i uint32) {
 	s := r.sessions.At(i)
 	r.nameBytes -= s.nameBytes()
 	g := r.groups.Mut(s.group)
-	if s.before != 0 {
-		r.sessions.Mut(s.before).after = s.after
+	if s.prevInGroup != 0 {
+		r.sessions.Mut(s.prevInGroup).nextInGroup = s.nextInGroup
 	} else {
-		g.first = s.after
+		g.first = s.nextInGroup
 	}
-	if s.after != 0 {
-		r.sessions.Mut(s.after).before = s.before
+	if s.nextInGroup != 0 {
+		r.sessions.Mut(s.nextInGroup).prevInGroup = s.prevInGroup
 	} else {
-		g.last = s.before
+		g.last = s.prevInGroup
 	}
 }

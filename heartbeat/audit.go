@@ -9,7 +9,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// slots has the slot of each session that can be found, by id.
+// slots maps the id of every live or remembered session to its slot.
 func (r *Registry) slots() map[uint64]uint32 {
 	slots := maps.Clone(r.ended)
 	for l := range r.live.all() {
@@ -18,7 +18,7 @@ func (r *Registry) slots() map[uint64]uint32 {
 	return slots
 }
 
-// Hash is the same for equal states. Signs of life are not part of it. It walks everything.
+// Hash returns a hash of the recorded state, which excludes signs of life. It visits every group and session.
 func (r *Registry) Hash() uint64 {
 	h := xxhash.New()
 	put := func(vs ...uint64) {
@@ -44,24 +44,24 @@ func (r *Registry) Hash() uint64 {
 		put(s.id, uint64(r.groups.At(s.group).id)<<32|uint64(s.owner), uint64(s.heartbeatMs)<<32|uint64(s.timeoutMs), ended, uint64(s.cause), uint64(s.endedMs))
 		_, _ = h.Write(s.nonce[:])
 		for _, text := range [...]*text{&s.consumer, &s.info} {
-			put(uint64(text.n)) // so that no two pairs look the same in a row
+			put(uint64(text.n)) // the length keeps adjacent strings apart
 			_, _ = h.Write(text.b[:text.n])
 		}
 	}
-	for i := r.endedHead; i != 0; i = r.sessions.At(i).next {
+	for i := r.endedHead; i != 0; i = r.sessions.At(i).nextEnded {
 		put(r.sessions.At(i).id)
 	}
 	return h.Sum64()
 }
 
-// Audit recomputes counters and links and returns the first thing that does not hold.
+// Audit recomputes the registry's counters and links, and returns the first inconsistency.
 func (r *Registry) Audit() error {
 	live, listed := map[uint32]uint32{}, map[uint32]int{}
 	ended, slots := uint32(0), r.slots()
 	for id, i := range slots {
 		s := r.sessions.At(i)
 		if s.id != id {
-			return fmt.Errorf("session %d lies under id %d", s.id, id)
+			return fmt.Errorf("session %d is indexed under id %d", s.id, id)
 		}
 		listed[s.group]++
 		if s.ended {
@@ -70,14 +70,14 @@ func (r *Registry) Audit() error {
 		}
 		live[s.group]++
 		if c, ok := r.consumers[consumerKey{r.groups.At(s.group).id, s.consumer.String()}]; !ok || c != i {
-			return fmt.Errorf("session %d is not the one of its consumer", id)
+			return fmt.Errorf("session %d is not its consumer's current session", id)
 		}
 		l, ok := r.Live(id)
-		if !ok || r.lives[i] != l {
-			return fmt.Errorf("session %d lives and has no word", id)
+		if !ok || r.liveBySlot[i] != l {
+			return fmt.Errorf("session %d is live but is missing from the live table", id)
 		}
 		if _, ok := r.wheel.Scheduled(i); !ok && !l.suspect {
-			return fmt.Errorf("session %d lives and has no timer", id)
+			return fmt.Errorf("session %d is live but has no timer", id)
 		}
 	}
 	for id, slot := range r.groupIDs {
@@ -85,8 +85,8 @@ func (r *Registry) Audit() error {
 			return fmt.Errorf("group %d counts %d sessions, has %d", id, g.live, live[slot])
 		}
 		n := 0
-		for i, before := r.groups.At(slot).first, uint32(0); i != 0 && n <= listed[slot]; before, i = i, r.sessions.At(i).after {
-			if s := r.sessions.At(i); s.group != slot || s.before != before {
+		for i, before := r.groups.At(slot).first, uint32(0); i != 0 && n <= listed[slot]; before, i = i, r.sessions.At(i).nextInGroup {
+			if s := r.sessions.At(i); s.group != slot || s.prevInGroup != before {
 				return fmt.Errorf("session %d is out of place among those of group %d", s.id, id)
 			}
 			n++
@@ -96,17 +96,17 @@ func (r *Registry) Audit() error {
 		}
 	}
 	if ended != r.endedCount || len(slots) != r.sessions.Len() {
-		return fmt.Errorf("%d ended sessions are kept, %d counted; %d sessions are named, %d in memory",
+		return fmt.Errorf("%d ended sessions are kept, %d counted; %d sessions are indexed, %d in memory",
 			ended, r.endedCount, len(slots), r.sessions.Len())
 	}
 	return r.auditEnded()
 }
 
-// auditEnded walks the memory of ended sessions, and counts the words of the live ones.
+// auditEnded checks the list of ended sessions, and the sizes of the lookup tables.
 func (r *Registry) auditEnded() error {
 	n, last := uint32(0), uint32(0)
-	for i := r.endedHead; i != 0 && n <= r.endedCount; i = r.sessions.At(i).next {
-		if s := r.sessions.At(i); !s.ended || (last != 0 && s.endedMs < r.sessions.At(last).endedMs) || s.previous != last {
+	for i := r.endedHead; i != 0 && n <= r.endedCount; i = r.sessions.At(i).nextEnded {
+		if s := r.sessions.At(i); !s.ended || (last != 0 && s.endedMs < r.sessions.At(last).endedMs) || s.prevEnded != last {
 			return fmt.Errorf("session %d is out of place among the ended ones", s.id)
 		}
 		if _, timed := r.wheel.Scheduled(i); timed {
@@ -117,12 +117,12 @@ func (r *Registry) auditEnded() error {
 	if n != r.endedCount || last != r.endedTail {
 		return fmt.Errorf("%d ended sessions are listed, %d counted; the last is %d, not %d", n, r.endedCount, last, r.endedTail)
 	}
-	words := 0
+	live := 0
 	for range r.live.all() {
-		words++
+		live++
 	}
-	if words != len(r.consumers) || int(r.endedCount) != len(r.ended) {
-		return fmt.Errorf("%d words, %d consumers; %d ended sessions are named, %d counted", words, len(r.consumers), len(r.ended), r.endedCount)
+	if live != len(r.consumers) || int(r.endedCount) != len(r.ended) {
+		return fmt.Errorf("%d live sessions, %d consumers; %d ended sessions are indexed, %d counted", live, len(r.consumers), len(r.ended), r.endedCount)
 	}
 	return nil
 }

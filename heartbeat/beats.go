@@ -7,24 +7,24 @@ import (
 	"github.com/leasemq/leasemq/internal/histogram"
 )
 
-// Beats are the heartbeats of sessions since the broker started. Safe for concurrent use.
+// Beats measures how punctual heartbeats have been since the broker started. It is safe for concurrent use.
 type Beats struct {
-	mu   sync.Mutex
-	late histogram.Histogram
-	near uint64
+	mu          sync.Mutex
+	late        histogram.Histogram
+	nearTimeout uint64
 }
 
-// LateMs are the bounds of BeatFigures.Late.
+// LateMs holds the bucket bounds of BeatFigures.Late, in milliseconds.
 var LateMs = histogram.NewScale(10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000, 30_000, 60_000, 300_000)
 
-// BeatFigures are what Beats have measured. The first heartbeat of a session is not in them.
+// BeatFigures holds the heartbeat metrics that Beats has collected. They exclude each session's first heartbeat.
 type BeatFigures struct {
-	// Late has by how many milliseconds heartbeats have come later than their interval: a pause of the process, or of
-	// the network.
+	// Late is a histogram of the milliseconds by which the gap between two heartbeats exceeded the session's interval.
+	// A large value indicates a pause of the client or the network.
 	Late             []histogram.Class
 	Count            uint64
 	LateSum, LateMax int64
-	// NearTimeout counts those that came when more than 0.8 of the session's timeout was over.
+	// NearTimeout counts the heartbeats that followed a gap of more than 80% of the session timeout.
 	NearTimeout uint64
 }
 
@@ -34,58 +34,59 @@ func (b *Beats) add(lateMs int64, near bool) {
 	b.late.Scale = LateMs
 	b.late.Add(lateMs)
 	if near {
-		b.near++
+		b.nearTimeout++
 	}
 }
 
-// Figures reads them.
+// Figures returns the current metrics.
 func (b *Beats) Figures() BeatFigures {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return BeatFigures{b.late.Classes(), b.late.Count, b.late.Sum, b.late.Max, b.near}
+	return BeatFigures{b.late.Classes(), b.late.Count, b.late.Sum, b.late.Max, b.nearTimeout}
 }
 
-// groupWords are what calls read and write of a group without the section's lock.
-type groupWords struct {
+// sharedGroup holds the data of a group that requests access without the journal lock.
+type sharedGroup struct {
 	name      string
 	version   atomic.Uint64
-	stalledMs atomic.Uint64 // the group's rule
+	stalledMs atomic.Uint64 // copy of the group's rule StalledMs
 	beats     Beats
 }
 
-// Beat measures a heartbeat of a live session. tooFast is true once for a session that does not keep to its interval.
+// Beat records a heartbeat of a live session at the lease clock nowMs, for the metrics and the detection of stalls.
+// tooFast is true at most once per session, when its client is found to send heartbeats far more often than it should.
 func (r *Registry) Beat(l *Live, nowMs int64) (tooFast bool) {
 	last := l.beatMs.Swap(nowMs + 1)
 	if last == 0 {
 		if l.recovered {
-			l.backMs.Store(nowMs)
+			l.resumedMs.Store(nowMs)
 		}
 		return false
 	}
 	gap := nowMs + 1 - last
 	if gap > 2*l.intervalMs {
-		l.backMs.Store(nowMs)
+		l.resumedMs.Store(nowMs)
 	}
 	late, near := gap-l.intervalMs, gap*5 > l.timeoutMs*4
 	l.group.beats.add(late, near)
 	r.beats.add(late, near)
 	early, tooFast := l.pace.beat(gap, l.intervalMs)
 	if early {
-		r.early.Add(1)
+		r.earlyBeats.Add(1)
 	}
 	return tooFast
 }
 
-// EarlyBeats counts the heartbeats that came much earlier than they were due: see toofast.go.
-func (r *Registry) EarlyBeats() uint64 { return r.early.Load() }
+// EarlyBeats returns the number of heartbeats that arrived less than a fifth of their interval after the previous one.
+func (r *Registry) EarlyBeats() uint64 { return r.earlyBeats.Load() }
 
-// Beats are the heartbeats of all sessions, those of groups that are gone included.
+// Beats returns the heartbeat metrics of all groups, including deleted ones.
 func (r *Registry) Beats() BeatFigures { return r.beats.Figures() }
 
-// BeatsOf are the heartbeats of a group.
+// BeatsOf returns the heartbeat metrics of one group, or zeros if the group does not exist.
 func (r *Registry) BeatsOf(group uint32) BeatFigures {
-	if w := r.words[group]; w != nil {
-		return w.beats.Figures()
+	if g := r.shared[group]; g != nil {
+		return g.beats.Figures()
 	}
 	return BeatFigures{}
 }

@@ -1,23 +1,23 @@
 package heartbeat
 
-// A session may end with its connection. Its heartbeats name a close grace, and bind it to the connection that they
-// come over. When that is closed, and not by the broker, the session's timer is set to the end of the grace; any sign
-// of life takes that back. The end itself is judged like that of a silent session, by the lease clock, and has the
-// same record.
+// A session can be tied to a connection, so that it ends soon after its client dies. A heartbeat that specifies a close
+// grace binds the session to the connection that carried it. If that connection closes, and the broker did not close
+// it, the session's timer is set to the end of the grace. Any sign of life cancels that deadline. Otherwise the session
+// expires like any silent one: by the lease clock, and with the same record.
 //
-// The binding is not in the log: a broker that was started again learns it from the next heartbeat.
+// Bindings are not in the log. After a restart, the next heartbeat restores them.
 
-// Conn is a connection as far as sessions end with it: those whose newest heartbeat came over it and named a close
-// grace. The zero value is one without sessions. Its fields are guarded by Registry.binding.
+// Conn holds the sessions that are bound to a connection: those whose latest heartbeat arrived on it with a close
+// grace. The zero value has no sessions. Registry.bindMu guards the set.
 type Conn struct {
-	// Opened is greater for a connection that was opened later. It is set before the first Bind.
+	// Opened orders connections: a later one has a greater value. It must be set before the first Bind.
 	Opened   uint64
 	sessions map[*Live]struct{}
 }
 
-// Bind notes that the newest heartbeat of l came over c and named a close grace; 0: none, so that l ends with no
-// connection. If l ends with a connection that was opened after c it changes nothing: the client has left c, whose last
-// heartbeat was read late. Safe anywhere. It takes a lock only where that changes something.
+// Bind records that the latest heartbeat of l arrived on c with a close grace of graceMs. A grace of 0 unbinds l. If l
+// is bound to a newer connection than c, Bind does nothing, because the heartbeat is a late one from a connection that
+// the client has left. Any goroutine may call Bind. It takes a lock only if the binding changes.
 func (r *Registry) Bind(l *Live, c *Conn, graceMs uint32) {
 	opened := c.Opened
 	if graceMs == 0 {
@@ -25,19 +25,19 @@ func (r *Registry) Bind(l *Live, c *Conn, graceMs uint32) {
 	}
 	switch bound := l.conn.Load(); {
 	case bound != nil && (bound.Opened > opened || bound == c && l.graceMs.Load() == graceMs),
-		bound == nil && c == nil && l.endsMs.Load() == 0:
+		bound == nil && c == nil && l.graceEndMs.Load() == 0:
 		return
 	}
-	r.binding.Lock()
-	defer r.binding.Unlock()
+	r.bindMu.Lock()
+	defer r.bindMu.Unlock()
 	if bound := l.conn.Load(); bound != nil && bound.Opened > opened {
 		return
 	}
 	if _, alive := l.Seen(); !alive {
 		return
 	}
-	r.unbind(l)
-	l.endsMs.Store(0) // should the connection before have been closed since the heartbeat was counted
+	r.unbindLocked(l)
+	l.graceEndMs.Store(0) // the previous connection may have closed since this heartbeat's Refresh
 	if c == nil {
 		return
 	}
@@ -49,58 +49,59 @@ func (r *Registry) Bind(l *Live, c *Conn, graceMs uint32) {
 	l.graceMs.Store(graceMs)
 }
 
-// unbind has l end with no connection. The caller holds binding.
-func (r *Registry) unbind(l *Live) {
+// unbindLocked removes l from its connection, if it has one. The caller must hold bindMu.
+func (r *Registry) unbindLocked(l *Live) {
 	if c := l.conn.Load(); c != nil {
 		delete(c.sessions, l)
 		l.conn.Store(nil)
 	}
 }
 
-// Bound tells whether sessions end with c.
+// Bound reports whether any session is bound to c.
 func (r *Registry) Bound(c *Conn) bool {
-	r.binding.Lock()
-	defer r.binding.Unlock()
+	r.bindMu.Lock()
+	defer r.bindMu.Unlock()
 	return len(c.sessions) > 0
 }
 
-// release is unbind for who does not hold binding.
-func (r *Registry) release(l *Live) {
-	r.binding.Lock()
-	defer r.binding.Unlock()
-	r.unbind(l)
+// unbind locks bindMu and removes l from its connection.
+func (r *Registry) unbind(l *Live) {
+	r.bindMu.Lock()
+	defer r.bindMu.Unlock()
+	r.unbindLocked(l)
 }
 
-// Forget ends the bonds of a connection that does not count: the broker has closed it itself.
+// Forget unbinds the sessions of c without starting their close grace. Call it when the broker itself has closed c.
 func (r *Registry) Forget(c *Conn) {
-	r.binding.Lock()
-	defer r.binding.Unlock()
+	r.bindMu.Lock()
+	defer r.bindMu.Unlock()
 	for l := range c.sessions {
-		r.unbind(l)
+		r.unbindLocked(l)
 	}
 }
 
-// Closed notes that c was closed at the lease clock nowMs: its sessions end with their close grace, unless they are
-// heard of until then. It handles up to limit of them, and unbinds these.
+// Closed records that c was closed at the lease clock nowMs. Each session that is bound to c will expire after its
+// close grace, unless it gives a sign of life first. One call unbinds at most limit sessions, so repeat it while Bound
+// is true. The caller must hold the journal lock.
 func (r *Registry) Closed(c *Conn, nowMs int64, limit int) {
-	r.binding.Lock()
-	defer r.binding.Unlock()
+	r.bindMu.Lock()
+	defer r.bindMu.Unlock()
 	for l := range c.sessions {
 		if limit--; limit < 0 {
 			return
 		}
-		l.endsMs.Store(nowMs + int64(l.graceMs.Load())) // before unbind: see Bind
-		r.unbind(l)
+		l.graceEndMs.Store(nowMs + int64(l.graceMs.Load())) // before unbinding, because Bind reads both without bindMu
+		r.unbindLocked(l)
 		if seen, alive := l.Seen(); alive {
-			r.wheel.Schedule(l.Slot, l.endsAt(seen))
+			r.wheel.Schedule(l.Slot, l.deadlineMs(seen))
 		}
 	}
 }
 
-// endsAt is the lease clock at which a session ends that was heard of last at seenMs.
-func (l *Live) endsAt(seenMs int64) int64 {
+// deadlineMs returns the lease clock at which the session expires if its last sign of life was at seenMs.
+func (l *Live) deadlineMs(seenMs int64) int64 {
 	at := seenMs + l.timeoutMs
-	if ends := l.endsMs.Load(); ends != 0 {
+	if ends := l.graceEndMs.Load(); ends != 0 {
 		return min(at, ends)
 	}
 	return at

@@ -9,8 +9,8 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// TestClosedAgainstBind: connections come and go while sessions are heard of over any of them, and end. A session is
-// bound to one connection at most, and ends soon only if it is bound to none.
+// Connections open and close while sessions send heartbeats over any of them, and end. A session is bound to at most
+// one connection, and its close grace runs only while it is bound to none.
 func TestClosedAgainstBind(t *testing.T) {
 	rnd := newRand(t)
 	s := newStory(t)
@@ -20,22 +20,22 @@ func TestClosedAgainstBind(t *testing.T) {
 		lives = append(lives, s.start(1, fmt.Sprint(i)))
 	}
 	r := s.registry
-	var section sync.Mutex
+	var journalMu sync.Mutex
 	var done sync.WaitGroup
 	open := make([]*Conn, conns)
 	for i := range open {
 		open[i] = &Conn{}
 		rnd := rand.New(rand.NewPCG(rnd.Uint64(), 0))
-		done.Go(func() { // the event loop of one connection after the other
+		done.Go(func() { // an event loop that serves one connection after another
 			for now := range int64(rounds) {
 				l := lives[rnd.IntN(sessions)]
 				switch {
 				case rnd.IntN(10) == 0:
-					section.Lock()
+					journalMu.Lock()
 					for r.Bound(open[i]) {
 						r.Closed(open[i], now, 1+rnd.IntN(3))
 					}
-					section.Unlock()
+					journalMu.Unlock()
 					open[i] = &Conn{}
 				case l.Refresh(now):
 					r.Bind(l, open[i], uint32(rnd.IntN(3))*100)
@@ -48,8 +48,8 @@ func TestClosedAgainstBind(t *testing.T) {
 	bound := 0
 	for _, c := range open {
 		for l := range c.sessions {
-			if bound++; l.conn.Load() != c || l.endsMs.Load() != 0 {
-				t.Errorf("session %d is among those of a connection that it does not end with, or ends at %d", l.ID, l.endsMs.Load())
+			if bound++; l.conn.Load() != c || l.graceEndMs.Load() != 0 {
+				t.Errorf("session %d is among those of a connection that it does not end with, or ends at %d", l.ID, l.graceEndMs.Load())
 			}
 		}
 	}
@@ -63,8 +63,8 @@ func TestClosedAgainstBind(t *testing.T) {
 	}
 }
 
-// TestClosedBeforeBind: a heartbeat without a grace is counted, then the connection before is closed, then the
-// heartbeat ends the rule.
+// A heartbeat without a grace refreshes the session, and then the previous connection closes. The heartbeat's Bind
+// still cancels the close grace.
 func TestClosedBeforeBind(t *testing.T) {
 	s := newStory(t)
 	l, before, c := s.start(1, "me"), &Conn{Opened: 1}, &Conn{Opened: 2}

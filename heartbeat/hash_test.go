@@ -9,7 +9,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// plot is a story with two groups, live sessions and ended ones.
+// plot returns a story with two groups, and both live and ended sessions.
 func plot(t *testing.T) *story {
 	s := newStory(t)
 	other := s.group("audit")
@@ -23,7 +23,7 @@ func plot(t *testing.T) *story {
 	return s
 }
 
-// TestSignsOfLifeAreNoState: neither heartbeats nor ticks show.
+// Heartbeats and ticks do not change the hash.
 func TestSignsOfLifeAreNoState(t *testing.T) {
 	s := plot(t)
 	hash := s.registry.Hash()
@@ -71,9 +71,9 @@ func TestHashOfDifferentStates(t *testing.T) {
 		},
 		"the order of the ended": func(r *Registry) {
 			a := r.endedHead
-			b := r.sessions.At(a).next
-			c := r.sessions.At(b).next
-			r.endedHead, r.sessions.Mut(b).next, r.sessions.Mut(a).next = b, a, c
+			b := r.sessions.At(a).nextEnded
+			c := r.sessions.At(b).nextEnded
+			r.endedHead, r.sessions.Mut(b).nextEnded, r.sessions.Mut(a).nextEnded = b, a, c
 		},
 	} {
 		r := plot(t).registry
@@ -86,28 +86,28 @@ func TestHashOfDifferentStates(t *testing.T) {
 	}
 }
 
-// TestAuditFinds: whatever is out of order.
+// Audit detects every kind of inconsistency.
 func TestAuditFinds(t *testing.T) {
 	live := func(r *Registry) uint64 { return r.LiveOf(1)[0] }
 	for name, spoil := range map[string]func(*Registry){
-		"a count of a group":        func(r *Registry) { r.groups.Mut(1).live++ },
-		"a count of the ended":      func(r *Registry) { r.endedCount-- },
-		"an id":                     func(r *Registry) { r.sessions.Mut(r.slots()[live(r)]).id++ },
-		"a consumer":                func(r *Registry) { delete(r.consumers, consumerKey{1, "a"}) },
-		"a consumer's newest":       func(r *Registry) { r.consumers[consumerKey{1, "a"}] = 99 },
-		"a consumer that is none":   func(r *Registry) { r.consumers[consumerKey{1, "z"}] = 1 },
-		"a word":                    func(r *Registry) { r.live.remove(r.live.find(live(r))) },
-		"a session of a group":      func(r *Registry) { r.leaveGroup(r.slots()[live(r)]) },
-		"a word by slot":            func(r *Registry) { r.lives[r.slots()[live(r)]] = nil },
-		"a word of nobody":          func(r *Registry) { r.live.add(&Live{ID: 99}) },
-		"a timer":                   func(r *Registry) { r.wheel.Cancel(r.slots()[live(r)]) },
-		"a timer of an ended one":   func(r *Registry) { r.wheel.Schedule(r.endedHead, 1<<40) },
-		"a session without a name":  func(r *Registry) { r.sessions.Alloc() },
-		"a live one that has ended": func(r *Registry) { r.sessions.Mut(r.slots()[live(r)]).ended = true },
-		"an ended one that lives":   func(r *Registry) { r.sessions.Mut(r.endedHead).ended = false },
-		"the last of the ended":     func(r *Registry) { r.endedTail = r.endedHead },
-		"the first of the ended":    func(r *Registry) { r.endedHead = r.sessions.At(r.endedHead).next },
-		"the order of the ended":    func(r *Registry) { r.sessions.Mut(r.endedHead).endedMs = 1 << 40 },
+		"a count of a group":         func(r *Registry) { r.groups.Mut(1).live++ },
+		"a count of the ended":       func(r *Registry) { r.endedCount-- },
+		"an id":                      func(r *Registry) { r.sessions.Mut(r.slots()[live(r)]).id++ },
+		"a consumer":                 func(r *Registry) { delete(r.consumers, consumerKey{1, "a"}) },
+		"a consumer's newest":        func(r *Registry) { r.consumers[consumerKey{1, "a"}] = 99 },
+		"a consumer that is none":    func(r *Registry) { r.consumers[consumerKey{1, "z"}] = 1 },
+		"an entry of the live table": func(r *Registry) { r.live.remove(r.live.find(live(r))) },
+		"a session of a group":       func(r *Registry) { r.leaveGroup(r.slots()[live(r)]) },
+		"a Live by slot":             func(r *Registry) { r.liveBySlot[r.slots()[live(r)]] = nil },
+		"a Live without a session":   func(r *Registry) { r.live.add(&Live{ID: 99}) },
+		"a timer":                    func(r *Registry) { r.wheel.Cancel(r.slots()[live(r)]) },
+		"a timer of an ended one":    func(r *Registry) { r.wheel.Schedule(r.endedHead, 1<<40) },
+		"a session without a name":   func(r *Registry) { r.sessions.Alloc() },
+		"a live one that has ended":  func(r *Registry) { r.sessions.Mut(r.slots()[live(r)]).ended = true },
+		"an ended one that lives":    func(r *Registry) { r.sessions.Mut(r.endedHead).ended = false },
+		"the last of the ended":      func(r *Registry) { r.endedTail = r.endedHead },
+		"the first of the ended":     func(r *Registry) { r.endedHead = r.sessions.At(r.endedHead).nextEnded },
+		"the order of the ended":     func(r *Registry) { r.sessions.Mut(r.endedHead).endedMs = 1 << 40 },
 	} {
 		r := plot(t).registry
 		if err := r.Audit(); err != nil {
@@ -120,7 +120,7 @@ func TestAuditFinds(t *testing.T) {
 	}
 }
 
-// TestLockstep: random records, legal ones and others, to a registry that runs and to one that recovers.
+// A running registry and a recovering one agree on random records, both valid and invalid.
 func TestLockstep(t *testing.T) {
 	r := newRand(t)
 	for round := range 6 {

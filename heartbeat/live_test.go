@@ -9,7 +9,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// TestRefreshIsAMaximum: a call that comes late never takes time back.
+// A late Refresh never moves the time backward.
 func TestRefreshIsAMaximum(t *testing.T) {
 	var l Live
 	for _, now := range []int64{5, 3, 9, 9, 1, 8} {
@@ -22,7 +22,7 @@ func TestRefreshIsAMaximum(t *testing.T) {
 	}
 }
 
-// TestExpireOnlyWhatWasJudged: a sign of life that came after the judgement wins.
+// A sign of life that arrives between Seen and Expire saves the session.
 func TestExpireOnlyWhatWasJudged(t *testing.T) {
 	var l Live
 	l.Refresh(5)
@@ -42,8 +42,8 @@ func TestExpireOnlyWhatWasJudged(t *testing.T) {
 	}
 }
 
-// TestRefreshAgainstExpire: heartbeats from many sides and one judge. Of a heartbeat with a newer time and the end exactly
-// one is told that it won: no heartbeat that was answered OK lies between the judgement and the end.
+// Many goroutines call Refresh while one calls Expire. Of a newer Refresh and the Expire, exactly one succeeds, so no
+// successful heartbeat falls between the check and the expiry.
 func TestRefreshAgainstExpire(t *testing.T) {
 	const rounds, beaters = 2000, 3
 	won := 0
@@ -84,8 +84,8 @@ func TestRefreshAgainstExpire(t *testing.T) {
 	t.Logf("the end won %d of %d times", won, rounds)
 }
 
-// TestRefreshAgainstEndSession: calls that name a session while its group's section ends it, begins others and looks
-// at them. After the end every call is refused.
+// Requests refresh a session while the holder of the journal lock ends it, and starts and reads others. After the end,
+// every Refresh fails.
 func TestRefreshAgainstEndSession(t *testing.T) {
 	s := newStory(t)
 	for range 20 {
@@ -149,8 +149,7 @@ func TestRefreshDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// TestSilence: a session is given out when it has been silent for its timeout, not before; and once, until it is
-// watched again.
+// Advance returns a session when it has been silent for its timeout, not earlier, and only once until Resume.
 func TestSilence(t *testing.T) {
 	s := newStory(t)
 	quiet, busy := s.start(1, "quiet"), s.start(1, "busy")
@@ -174,9 +173,9 @@ func TestSilence(t *testing.T) {
 		if ids := s.silent(1); len(ids) != 0 {
 			t.Errorf("%x twice", ids)
 		}
-		s.registry.Resume(quiet, s.nowMs) // as if it had been heard of: it was not
+		s.registry.Resume(quiet, s.nowMs) // without a sign of life
 	}
-	// A sign of life counts, however late: the whole timeout begins again.
+	// Even a late sign of life restarts the whole timeout.
 	quiet.Refresh(s.nowMs)
 	busy.Refresh(s.nowMs)
 	if ids := s.silent(timeoutMs - 1); len(ids) != 0 {
@@ -186,7 +185,7 @@ func TestSilence(t *testing.T) {
 	if ids := s.silent(1); !slices.Equal(ids, []uint64{quiet.ID}) {
 		t.Fatalf("%x", ids)
 	}
-	// Its end is judged by what was seen, and nothing is proposed of it afterwards.
+	// Expire uses the value that Silent returned, and Advance never returns the session again.
 	seen, _ := s.registry.Silent(quiet, s.nowMs)
 	if !quiet.Expire(seen) {
 		t.Fatal("not expired")
@@ -200,7 +199,7 @@ func TestSilence(t *testing.T) {
 	}
 }
 
-// TestLateSignOfLifeWins: what comes between the judgement and the end.
+// A sign of life between Silent and Expire saves the session.
 func TestLateSignOfLifeWins(t *testing.T) {
 	s := newStory(t)
 	l := s.start(1, "c")
@@ -214,7 +213,7 @@ func TestLateSignOfLifeWins(t *testing.T) {
 	}
 }
 
-// TestServeGivesAWholeTimeout: nobody could give a sign of life to a broker that did not run.
+// Sessions get a full timeout after recovery, because they could not reach the broker while it was down.
 func TestServeGivesAWholeTimeout(t *testing.T) {
 	s := newStory(t)
 	a := s.start(1, "a")
@@ -247,7 +246,7 @@ func TestServeGivesAWholeTimeout(t *testing.T) {
 	}
 }
 
-// TestAdvanceInSlices: the work of a call is bounded, and what is left over comes next.
+// Each call of Advance does limited work, and the next call continues it.
 func TestAdvanceInSlices(t *testing.T) {
 	s := newStory(t)
 	want := map[uint64]bool{}
@@ -274,7 +273,7 @@ func TestAdvanceInSlices(t *testing.T) {
 	}
 }
 
-// TestTimeoutIsTheOneThatWasTold: a change of the group's rules is for sessions that start later.
+// A change of the group's rules affects only later sessions.
 func TestTimeoutIsTheOneThatWasTold(t *testing.T) {
 	s := newStory(t)
 	l := s.start(1, "c")

@@ -5,14 +5,13 @@ import (
 	"sync/atomic"
 )
 
-// liveTable finds live sessions by id. One goroutine at a time changes it, and any may read it meanwhile without a
-// lock.
+// liveTable finds live sessions by id. One goroutine at a time may change it, while any others read it without a lock.
 //
-// Every request of a session looks here, and so does its end, and with many sessions each line of memory that they
-// touch is a miss of the processor's cache. So it is a plain table of chains, with more chains than a broker has
-// sessions: it is never made anew, and since ids count up, nearly every chain has one session or none.
+// Every request of a session needs a lookup, and with many sessions each memory access is a CPU cache miss. The table
+// is therefore a simple chained hash table with more chains than a broker can have sessions. It is never resized, and
+// because ids are sequential, nearly every chain has at most one session.
 type liveTable struct {
-	pages [chainCount / pageChains]atomic.Pointer[chainPage] // each is made when it is needed
+	pages [chainCount / pageChains]atomic.Pointer[chainPage] // allocated on first use
 }
 
 const (
@@ -22,13 +21,14 @@ const (
 
 type chainPage [pageChains]atomic.Pointer[Live]
 
-// chainOf is the chain of a session. Ids begin anew in each epoch, and so at another chain.
+// chainOf returns the index of the chain for a session id. The counter in an id restarts in each epoch, so each epoch
+// starts at a different chain.
 func chainOf(id uint64) uint32 {
 	epoch, counter := uint32(id>>32), uint32(id)
 	return (epoch*0x9e3779b1 + counter) % chainCount
 }
 
-// find is the session with an id; nil: there is none.
+// find returns the session with the given id, or nil.
 func (t *liveTable) find(id uint64) *Live {
 	chain := chainOf(id)
 	page := t.pages[chain/pageChains].Load()
@@ -42,7 +42,7 @@ func (t *liveTable) find(id uint64) *Live {
 	return l
 }
 
-// head is the beginning of the chain of a session.
+// head returns the head of the chain for id, and allocates its page if necessary.
 func (t *liveTable) head(id uint64) *atomic.Pointer[Live] {
 	chain := chainOf(id)
 	page := &t.pages[chain/pageChains]
@@ -52,14 +52,14 @@ func (t *liveTable) head(id uint64) *atomic.Pointer[Live] {
 	return &page.Load()[chain%pageChains]
 }
 
-// add puts in a session that is not there.
+// add inserts l, which must not be in the table.
 func (t *liveTable) add(l *Live) {
 	head := t.head(l.ID)
 	l.next.Store(head.Load())
 	head.Store(l)
 }
 
-// remove takes out a session that is there. Its link stays, for a reader that has come as far as it.
+// remove unlinks l, which must be in the table. It leaves l.next intact, because a reader may be at l.
 func (t *liveTable) remove(l *Live) {
 	link := t.head(l.ID)
 	for link.Load() != l {
@@ -68,7 +68,7 @@ func (t *liveTable) remove(l *Live) {
 	link.Store(l.next.Load())
 }
 
-// all gives out the sessions, in no order.
+// all iterates over the sessions in no particular order.
 func (t *liveTable) all() iter.Seq[*Live] {
 	return func(yield func(*Live) bool) {
 		for i := range t.pages {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestLiveTableIsAMap: sessions of several epochs, most of which share their chain with others.
+// The table behaves like a map for sessions of several epochs, most of which share a chain.
 func TestLiveTableIsAMap(t *testing.T) {
 	rnd := newRand(t)
 	var table liveTable
@@ -32,7 +32,7 @@ func TestLiveTableIsAMap(t *testing.T) {
 	}
 }
 
-// TestASessionIsFoundWhileOthersOfItsChainComeAndGo: a heartbeat that missed it would be a sign of life lost.
+// A lookup finds its session while others in the chain are added and removed. A miss would lose a heartbeat.
 func TestASessionIsFoundWhileOthersOfItsChainComeAndGo(t *testing.T) {
 	var table liveTable
 	stays := &Live{ID: 1}

@@ -1,19 +1,22 @@
-// Package heartbeat knows consumer groups and their sessions.
+// Package heartbeat tracks consumer groups and their sessions, and detects sessions whose clients have gone silent.
 //
-// A session is one generation of one consumer id in one group. Groups and sessions are a fold over the
-// log: they change by GROUP, SESSION_START and SESSION_END records only (apply.go). The one thing that
-// is not recorded is when a session last gave a sign of life, and with which connection it ends (Live): that is
-// refreshed without a lock by every call that names the session, and judged by a timer that only proposes the end.
+// A session is one generation of a consumer id in a group. Groups and sessions change only when log records are applied
+// (apply.go). A session's last sign of life and its connection are not recorded. They are kept in [Live], which every
+// request of the session refreshes without a lock. A timer reports sessions that appear silent, and the broker checks
+// them again before it appends SESSION_END.
 //
-// Invariants:
+// # Invariants
 //
-//  1. A consumer id of a group has at most one live session, its newest.
-//  2. Session ids grow; they are never reused. An id is epoch << 32 | counter.
-//  3. A group's version grows with every session that comes or goes.
-//  4. Live and not ended is the same set, except between Live.Expire and the SESSION_END record that the
-//     same hold of the section appends.
+//  1. A consumer id has at most one live session in its group, which is its newest.
+//  2. Session ids increase and are never reused. An id is epoch << 32 | counter.
+//  3. A group's version increases whenever one of its sessions starts or ends.
+//  4. A session has an unexpired Live if and only if it has not ended. The one exception is the time between
+//     [Live.Expire] and the SESSION_END record, which the broker appends before it releases the journal lock.
 //
-// The registry belongs to the broker's sequencing section; its method Live is safe anywhere.
+// # Locks
+//
+// The journal lock guards the [Registry]. The methods Live, Beat, Beats, EarlyBeats, Bind, Bound and Forget do not need
+// it. Registry.bindMu and Beats.mu are locked after the journal lock, and no other lock is taken while they are held.
 package heartbeat
 
 import (
@@ -27,11 +30,11 @@ import (
 	"github.com/leasemq/leasemq/timingwheel"
 )
 
-// endedMemory is how many ended sessions are remembered, so that a caller that names one learns why it
-// ended instead of that it is unknown.
-const endedMemory = 16 << 10
+// maxEnded is the number of ended sessions that the registry remembers, so that a client that uses one can learn why it
+// ended.
+const maxEnded = 16 << 10
 
-// text is a short string inside a value without pointers.
+// text stores a string of up to 255 bytes inline, so that the structs in a slab contain no pointers.
 type text struct {
 	n uint8
 	b [255]byte
@@ -46,57 +49,59 @@ func (t *text) String() string { return string(t.b[:t.n]) }
 
 type group struct {
 	id      uint32
-	live    uint32 // sessions
+	live    uint32 // number of live sessions
 	rules   Rules
 	version uint64
-	idleMs  int64 // wall clock at which its last session ended, it was made, or dead letters were retried; means nothing while it has one
-	// Its sessions, ended ones included. Derived.
+	// idleMs is the wall clock at which the group's hold period began: when it was created, when its last session
+	// ended, or at HoldAnew. It is meaningless while the group has a session.
+	idleMs int64
+	// The ends of the list of its sessions, including ended ones. Snapshots do not store them.
 	first, last uint32
 	name        text
 }
 
 type session struct {
 	id      uint64
-	group   uint32 // slot
+	group   uint32 // slot of its group
 	ended   bool
 	cause   codec.EndCause
 	endedMs int64
-	// Ended sessions, oldest first. previous is derived.
-	next, previous uint32
-	// The sessions of its group. Derived.
-	before, after uint32
-	nonce         [16]byte
-	// The timings that REGISTER told it. A change of the group's rules is for sessions that start later.
+	// Links in the list of ended sessions, oldest first. Snapshots store only the order.
+	nextEnded, prevEnded uint32
+	// Links in the list of its group's sessions. Snapshots do not store them.
+	prevInGroup, nextInGroup uint32
+	nonce                    [16]byte
+	// The timings that REGISTER returned. A change of the group's rules affects only later sessions.
 	heartbeatMs, timeoutMs uint32
-	owner                  uint32 // user; 0: there were none when it began
+	owner                  uint32 // user id; 0 if the broker had no users when the session started
 	consumer               text
 	info                   text
 }
 
-// Registry holds groups and sessions.
+// Registry holds all groups, their live sessions, and the most recently ended sessions.
 type Registry struct {
 	groups    *slab.Slab[group]
 	sessions  *slab.Slab[session]
 	nextGroup uint32
 	lastID    uint64
-	// Ended sessions, oldest first.
+	// The list of ended sessions, oldest first.
 	endedHead, endedTail, endedCount uint32
 
-	// Derived.
+	// The following fields are not stored in snapshots.
 	wheel      *timingwheel.Wheel
 	groupNames map[string]uint32
 	groupIDs   map[uint32]uint32
-	words      map[uint32]*groupWords // by group id
-	ended      map[uint64]uint32      // session id to slot, of the ended ones
-	consumers  map[consumerKey]uint32 // newest session of a consumer, while it lives
-	live       liveTable              // by session id
-	lives      []*Live                // the same by slot, for whoever has the lock
-	nameBytes  int64                  // of all sessions' names, as in their rows
-	binding    sync.Mutex             // guards which sessions end with which connection
-	beats      Beats                  // of all groups
-	early      atomic.Uint64          // heartbeats that came too early
+	shared     map[uint32]*sharedGroup // by group id
+	ended      map[uint64]uint32       // slots of ended sessions, by session id
+	consumers  map[consumerKey]uint32  // slot of each consumer's live session
+	live       liveTable               // live sessions by id; readable without a lock
+	liveBySlot []*Live                 // live sessions by slot; needs the journal lock
+	nameBytes  int64                   // total size of all sessions' consumer ids and client infos
+	bindMu     sync.Mutex              // guards the bindings between sessions and connections
+	beats      Beats                   // heartbeat metrics of all groups
+	earlyBeats atomic.Uint64           // number of heartbeats that arrived too early
 
-	// OnViolation is told of a record whose precondition did not hold; the record then does nothing.
+	// OnViolation, if set, is called for a record whose precondition does not hold. Such a record has no effect.
 	OnViolation func(what string)
 	violations  uint64
 }
@@ -106,7 +111,7 @@ type consumerKey struct {
 	consumer string
 }
 
-// New makes an empty registry.
+// New returns an empty registry.
 func New() *Registry {
 	return &Registry{
 		groups:     slab.New[group](),
@@ -115,19 +120,19 @@ func New() *Registry {
 		wheel:      timingwheel.New(0),
 		groupNames: map[string]uint32{},
 		groupIDs:   map[uint32]uint32{},
-		words:      map[uint32]*groupWords{},
+		shared:     map[uint32]*sharedGroup{},
 		ended:      map[uint64]uint32{},
 		consumers:  map[consumerKey]uint32{},
 	}
 }
 
-// Group is one group as the broker sees it. Rules points into the registry: read only, good until the
-// section is left.
+// Group describes a consumer group. Live is its number of live sessions. Rules points into the registry, so it is
+// read-only and valid only until the journal lock is released.
 type Group struct {
 	ID      uint32
 	Live    uint32
 	Version uint64
-	IdleMs  int64 // wall clock since when it has no session, 0 while it has one
+	IdleMs  int64 // wall clock since which the group has had no session; 0 while it has one
 	Rules   *Rules
 }
 
@@ -154,7 +159,7 @@ func (r *Registry) GroupByID(id uint32) (Group, bool) {
 	return r.viewGroup(slot), true
 }
 
-// GroupName is the name of a group.
+// GroupName returns the name of a group, or "" if the group does not exist.
 func (r *Registry) GroupName(id uint32) string {
 	if slot, ok := r.groupIDs[id]; ok {
 		return r.groups.At(slot).name.String()
@@ -162,7 +167,7 @@ func (r *Registry) GroupName(id uint32) string {
 	return ""
 }
 
-// Groups lists the ids of all groups, by name.
+// Groups returns the ids of all groups, sorted by name.
 func (r *Registry) Groups() []uint32 {
 	names := make([]string, 0, len(r.groupNames))
 	for name := range r.groupNames {
@@ -176,7 +181,7 @@ func (r *Registry) Groups() []uint32 {
 	return ids
 }
 
-// GroupNames lists the names of all groups, in no order.
+// GroupNames returns the names of all groups, in no particular order.
 func (r *Registry) GroupNames() []string {
 	names := make([]string, 0, len(r.groupNames))
 	for name := range r.groupNames {
@@ -185,27 +190,27 @@ func (r *Registry) GroupNames() []string {
 	return names
 }
 
-// GroupCount is how many groups there are.
+// GroupCount returns the number of groups.
 func (r *Registry) GroupCount() int { return len(r.groupNames) }
 
-// NextGroupID is the id that the next GROUP record that creates must carry.
+// NextGroupID returns the id that the record for the next new group must have.
 func (r *Registry) NextGroupID() uint32 { return r.nextGroup }
 
-// NextSessionID is the id that the next session of the running epoch gets.
+// NextSessionID returns the id for the next session in the given epoch, which must be the current one.
 func (r *Registry) NextSessionID(epoch uint32) uint64 {
 	return max(r.lastID, uint64(epoch)<<32) + 1
 }
 
-// Session is one session as the broker sees it.
+// Session describes a live or ended session.
 type Session struct {
 	ID      uint64
 	Slot    uint32
-	Group   uint32 // id
+	Group   uint32 // id of its group
 	Ended   bool
 	Cause   codec.EndCause
 	EndedMs int64
 	Nonce   [16]byte
-	// HeartbeatMs and TimeoutMs are the timings that the session was told.
+	// HeartbeatMs and TimeoutMs are the timings that REGISTER returned to the client.
 	HeartbeatMs, TimeoutMs uint32
 }
 
@@ -214,7 +219,7 @@ func (r *Registry) viewSession(slot uint32) Session {
 	return Session{s.id, slot, r.groups.At(s.group).id, s.ended, s.cause, s.endedMs, s.nonce, s.heartbeatMs, s.timeoutMs}
 }
 
-// slotOf finds a session that lives, or has ended and is remembered.
+// slotOf returns the slot of a live session, or of an ended one that is still remembered.
 func (r *Registry) slotOf(id uint64) (slot uint32, ok bool) {
 	if l := r.live.find(id); l != nil {
 		return l.Slot, true
@@ -223,7 +228,7 @@ func (r *Registry) slotOf(id uint64) (slot uint32, ok bool) {
 	return slot, ok
 }
 
-// Session finds a session by id, also one that ended not too long ago.
+// Session finds a live or recently ended session by id.
 func (r *Registry) Session(id uint64) (Session, bool) {
 	slot, ok := r.slotOf(id)
 	if !ok {
@@ -232,16 +237,16 @@ func (r *Registry) Session(id uint64) (Session, bool) {
 	return r.viewSession(slot), true
 }
 
-// SessionAt is the session in a slot that is in use.
+// SessionAt returns the session in slot, which must be in use.
 func (r *Registry) SessionAt(slot uint32) Session { return r.viewSession(slot) }
 
-// Names are the consumer id and client info of a session.
+// Names returns the consumer id and client info of the session in slot.
 func (r *Registry) Names(slot uint32) (consumer, info string) {
 	s := r.sessions.At(slot)
 	return s.consumer.String(), s.info.String()
 }
 
-// OfConsumer is the live session of a consumer id.
+// OfConsumer returns the live session of a consumer id in a group.
 func (r *Registry) OfConsumer(group uint32, consumer string) (Session, bool) {
 	slot, ok := r.consumers[consumerKey{group, consumer}]
 	if !ok {
@@ -250,11 +255,11 @@ func (r *Registry) OfConsumer(group uint32, consumer string) (Session, bool) {
 	return r.viewSession(slot), true
 }
 
-// LiveOf lists the live sessions of a group (0: of all), by id.
+// LiveOf returns the sorted ids of a group's live sessions. Group 0 stands for all groups.
 func (r *Registry) LiveOf(group uint32) []uint64 {
 	var ids []uint64
 	if slot, ok := r.groupIDs[group]; ok {
-		for i := r.groups.At(slot).first; i != 0; i = r.sessions.At(i).after {
+		for i := r.groups.At(slot).first; i != 0; i = r.sessions.At(i).nextInGroup {
 			if s := r.sessions.At(i); !s.ended {
 				ids = append(ids, s.id)
 			}
@@ -268,9 +273,9 @@ func (r *Registry) LiveOf(group uint32) []uint64 {
 	return ids
 }
 
-// LiveFrom lists the live sessions of a group, by id, from one on, most of them at most. next is where the list goes
-// on; 0: there are no more.
-func (r *Registry) LiveFrom(group uint32, from uint64, most int) (ids []uint64, next uint64) {
+// LiveFrom returns up to limit ids of a group's live sessions in ascending order, starting at the id from. next is the
+// value of from for the following page, or 0 if there is none.
+func (r *Registry) LiveFrom(group uint32, from uint64, limit int) (ids []uint64, next uint64) {
 	slot, ok := r.groupIDs[group]
 	if !ok {
 		return nil, 0
@@ -279,12 +284,12 @@ func (r *Registry) LiveFrom(group uint32, from uint64, most int) (ids []uint64, 
 	if at, ok := r.slotOf(from); ok && r.sessions.At(at).group == slot {
 		i = at
 	}
-	for ; i != 0; i = r.sessions.At(i).after { // the ids of live ones ascend
+	for ; i != 0; i = r.sessions.At(i).nextInGroup { // live sessions are listed in order of id
 		s := r.sessions.At(i)
 		if s.ended || s.id < from {
 			continue
 		}
-		if len(ids) == most {
+		if len(ids) == limit {
 			return ids, s.id
 		}
 		ids = append(ids, s.id)
@@ -292,35 +297,36 @@ func (r *Registry) LiveFrom(group uint32, from uint64, most int) (ids []uint64, 
 	return ids, 0
 }
 
-// EachLive calls visit with the live sessions in limit slots from a slot on. next is where to go on, if there are more.
+// EachLive calls visit for each live session in the slots [from, from+limit). If more is true, next is the value of
+// from for the following call.
 func (r *Registry) EachLive(from uint32, limit int, visit func(*Live)) (next uint32, more bool) {
-	end := min(int(from)+limit, len(r.lives))
-	for _, l := range r.lives[min(int(from), end):end] {
+	end := min(int(from)+limit, len(r.liveBySlot))
+	for _, l := range r.liveBySlot[min(int(from), end):end] {
 		if l != nil {
 			visit(l)
 		}
 	}
-	return uint32(end), end < len(r.lives)
+	return uint32(end), end < len(r.liveBySlot)
 }
 
-// LiveAt is the live session in a slot; nil: there is none.
+// LiveAt returns the live session in slot, or nil.
 func (r *Registry) LiveAt(slot uint32) *Live {
-	if int(slot) >= len(r.lives) {
+	if int(slot) >= len(r.liveBySlot) {
 		return nil
 	}
-	return r.lives[slot]
+	return r.liveBySlot[slot]
 }
 
-// Live finds a live session. Safe anywhere, without a lock.
+// Live finds a live session by id. Any goroutine may call it, without a lock.
 func (r *Registry) Live(id uint64) (*Live, bool) {
 	l := r.live.find(id)
 	return l, l != nil
 }
 
-// Sessions is the number of live sessions.
+// Sessions returns the number of live sessions.
 func (r *Registry) Sessions() int { return len(r.consumers) }
 
-// Violations counts records whose precondition did not hold.
+// Violations returns the number of records whose precondition did not hold.
 func (r *Registry) Violations() uint64 { return r.violations }
 
 func (r *Registry) violate(format string, args ...any) {
@@ -330,35 +336,36 @@ func (r *Registry) violate(format string, args ...any) {
 	}
 }
 
-// Serve begins the watch over sessions at the lease clock nowMs: what was live when the log ended gets a
-// whole timeout from now.
+// Serve gives every recovered live session a full timeout from the lease clock nowMs. Call it when serving starts.
 func (r *Registry) Serve(nowMs int64) {
 	for _, id := range r.LiveOf(0) {
 		if l, ok := r.Live(id); ok {
 			l.Refresh(nowMs)
 			l.recovered = true
-			r.watch(l, nowMs)
+			r.startTimer(l, nowMs)
 		}
 	}
 }
 
-func (r *Registry) watch(l *Live, seenMs int64) {
+func (r *Registry) startTimer(l *Live, seenMs int64) {
 	r.wheel.Schedule(l.Slot, seenMs+l.timeoutMs)
 }
 
-// NextTimer is a lower bound of the earliest time at which a session may be found silent.
+// NextTimer returns a lower bound for the lease clock at which Advance will next find a silent session. ok is false if
+// no timer is set.
 func (r *Registry) NextTimer() (atMs int64, ok bool) { return r.wheel.Next() }
 
-// Advance moves the timers to now and appends the sessions that have been silent for too long. Each is given out once:
-// the caller ends it, or has Resume watch it again.
+// Advance moves the session timers to the lease clock nowMs, and appends the sessions that are past their deadline to
+// silent. It does at most limit steps of work, and more reports whether any is left. It returns a session only once, so
+// the caller must either end the session or pass it to Resume.
 func (r *Registry) Advance(nowMs int64, limit int, silent []*Live) (_ []*Live, more bool) {
 	more = r.wheel.Advance(nowMs, limit, func(slot uint32) {
-		l := r.lives[slot]
+		l := r.liveBySlot[slot]
 		if l == nil || l.suspect {
 			return
 		}
 		if seen, alive := l.Seen(); alive {
-			if at := l.endsAt(seen); at > nowMs {
+			if at := l.deadlineMs(seen); at > nowMs {
 				r.wheel.Schedule(slot, at)
 				return
 			}
@@ -369,16 +376,16 @@ func (r *Registry) Advance(nowMs int64, limit int, silent []*Live) (_ []*Live, m
 	return silent, more
 }
 
-// Resume watches a session again that Advance has given out, and that has been heard of since.
+// Resume restarts the timer of a session that Advance returned, but that has given a sign of life since.
 func (r *Registry) Resume(l *Live, nowMs int64) {
 	l.suspect = false
 	seen, _ := l.Seen()
-	r.wheel.Schedule(l.Slot, max(l.endsAt(seen), nowMs+1))
+	r.wheel.Schedule(l.Slot, max(l.deadlineMs(seen), nowMs+1))
 }
 
-// Silent tells whether a session has been silent for its timeout, or for its close grace after its connection was
-// closed, and when it was heard of last.
+// Silent reports whether the session's timeout or close grace has run out at the lease clock nowMs. It also returns the
+// last sign of life, to be passed to Live.Expire. silent is false if the session has already expired.
 func (r *Registry) Silent(l *Live, nowMs int64) (seenMs int64, silent bool) {
 	seen, ok := l.Seen()
-	return seen, ok && l.endsAt(seen) <= nowMs
+	return seen, ok && l.deadlineMs(seen) <= nowMs
 }

@@ -120,7 +120,7 @@ func TestSessionBegins(t *testing.T) {
 	}
 }
 
-// TestSessionIDsGrow: over epochs too, and also when an epoch's number has not.
+// Session ids increase across epochs, and also when the epoch number does not increase.
 func TestSessionIDsGrow(t *testing.T) {
 	s := newStory(t)
 	last := uint64(0)
@@ -137,7 +137,7 @@ func TestSessionIDsGrow(t *testing.T) {
 	}
 }
 
-// TestFencing: a newer generation begins only after the older one has ended, as fenced; then the older is no more.
+// A consumer's new session starts only after the old one has ended as fenced, and the old one is then not live.
 func TestFencing(t *testing.T) {
 	s := newStory(t)
 	old := s.start(1, "host-1")
@@ -192,7 +192,7 @@ func TestSessionPreconditions(t *testing.T) {
 	}
 }
 
-// TestEndSessionTellsTheSlot: where the lease table finds what it held.
+// EndSession returns the slot by which the lease table finds the session's leases.
 func TestEndSessionTellsTheSlot(t *testing.T) {
 	r := New()
 	r.Group(&codec.Group{Op: codec.OpCreate, ID: 1, Name: []byte("g")}, 0, 0)
@@ -208,7 +208,7 @@ func TestEndSessionTellsTheSlot(t *testing.T) {
 	}
 }
 
-// TestGroupVersionGrows with every session that comes or goes, and every session of the group sees it without a lock.
+// A group's version increases whenever a session starts or ends, and its sessions see that without a lock.
 func TestGroupVersionGrows(t *testing.T) {
 	s := newStory(t)
 	other := s.group("audit")
@@ -233,13 +233,13 @@ func TestGroupVersionGrows(t *testing.T) {
 	}
 }
 
-// TestEndedSessionsAreRemembered: the newest of them, so that a caller learns why; the oldest go, in order.
+// The registry remembers the most recently ended sessions and their causes, and forgets the oldest first.
 func TestEndedSessionsAreRemembered(t *testing.T) {
 	r := New()
 	r.OnViolation = func(what string) { t.Fatal(what) }
 	r.Group(&codec.Group{Op: codec.OpCreate, ID: 1, Name: []byte("g")}, 0, 0)
 	const more = 100
-	for id := uint64(1); id <= endedMemory+more; id++ {
+	for id := uint64(1); id <= maxEnded+more; id++ {
 		r.StartSession(&codec.SessionStart{Session: id, Group: 1, ConsumerID: []byte("c")}, int64(id))
 		r.EndSession(&codec.SessionEnd{Session: id, Cause: codec.EndFenced}, int64(id), int64(id))
 		if id%4096 == 0 {
@@ -248,16 +248,16 @@ func TestEndedSessionsAreRemembered(t *testing.T) {
 			}
 		}
 	}
-	for id := uint64(1); id <= endedMemory+more; id++ {
+	for id := uint64(1); id <= maxEnded+more; id++ {
 		s, ok := r.Session(id)
 		if ok != (id > more) {
-			t.Fatalf("session %d of %d: remembered %t", id, endedMemory+more, ok)
+			t.Fatalf("session %d of %d: remembered %t", id, maxEnded+more, ok)
 		}
 		if ok && (!s.Ended || s.Cause != codec.EndFenced || s.EndedMs != int64(id)) {
 			t.Fatalf("%+v", s)
 		}
 	}
-	if n := r.sessions.Len(); n != endedMemory {
+	if n := r.sessions.Len(); n != maxEnded {
 		t.Errorf("%d sessions in memory", n)
 	}
 	if err := r.Audit(); err != nil {
@@ -265,7 +265,7 @@ func TestEndedSessionsAreRemembered(t *testing.T) {
 	}
 }
 
-// TestDeletedGroupTakesItsEndedSessions with it: they name its slot. Those of other groups stay, in order.
+// Deleting a group removes its ended sessions, which refer to its slot. Those of other groups keep their order.
 func TestDeletedGroupTakesItsEndedSessions(t *testing.T) {
 	s := newStory(t)
 	other := s.group("audit")
@@ -288,7 +288,7 @@ func TestDeletedGroupTakesItsEndedSessions(t *testing.T) {
 			t.Errorf("%+v %t", e, ok)
 		}
 	}
-	// The memory goes on: what ends next is behind what was there.
+	// The list still works: the next session to end is appended to it.
 	l := s.start(other, "last")
 	s.nowMs++
 	s.end(l.ID, codec.EndLeft)
@@ -296,6 +296,6 @@ func TestDeletedGroupTakesItsEndedSessions(t *testing.T) {
 	if s.registry.sessions.Len() != 0 || s.registry.endedCount != 0 {
 		t.Errorf("%d sessions, %d ended", s.registry.sessions.Len(), s.registry.endedCount)
 	}
-	g := s.group("anew")
+	g := s.group("again")
 	s.end(s.start(g, "x").ID, codec.EndLeft)
 }

@@ -5,7 +5,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// What a group and a session take in a snapshot at most, the names of a session left out.
+// The maximum snapshot bytes for one group, and for one session without its consumer id and client info.
 var (
 	groupRowBytes = codec.RowBytes(&codec.GroupRulesRow{
 		Rules: make([]codec.Rule, len(protocol.Rules)), Totals: make([]codec.EarlierTotal, maxTotals), Name: make([]byte, protocol.MaxWireNameBytes),
@@ -13,10 +13,10 @@ var (
 	sessionRowBytes = codec.RowBytes(&codec.SessionRow{}) + codec.RowBytes(&codec.SessionOwner{})
 )
 
-// RowBytes is how many bytes the rows of the registry come to at most. It costs nothing.
+// RowBytes returns an upper bound for the size of the registry's snapshot rows, in constant time.
 func (r *Registry) RowBytes() int64 {
 	return int64(r.groups.Len())*groupRowBytes + int64(r.sessions.Len())*sessionRowBytes + r.nameBytes
 }
 
-// nameBytes is what a session's names take in its row.
+// nameBytes returns the total length of the session's consumer id and client info.
 func (s *session) nameBytes() int64 { return int64(s.consumer.n) + int64(s.info.n) }

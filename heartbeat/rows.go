@@ -9,17 +9,17 @@ import (
 	"github.com/leasemq/leasemq/slab"
 )
 
-// View is the registry as it was when it was frozen, for another goroutine to write.
+// View is a frozen copy of the registry, from which another goroutine can write a snapshot.
 type View struct {
 	groups    *slab.Slab[group]
 	sessions  *slab.Slab[session]
 	endedHead uint32
-	// NextGroup and LastSession are counters of the registry.
+	// NextGroup is the id of the next group, and LastSession is the id of the newest session.
 	NextGroup   uint32
 	LastSession uint64
 }
 
-// Freeze gives a view that stays as it is while the registry goes on, until Thaw.
+// Freeze returns a copy-on-write view of the registry. The view stays valid and unchanged until Thaw.
 func (r *Registry) Freeze() *View {
 	return &View{
 		groups: r.groups.Freeze(), sessions: r.sessions.Freeze(), endedHead: r.endedHead,
@@ -27,32 +27,32 @@ func (r *Registry) Freeze() *View {
 	}
 }
 
-// Thaw ends the view.
+// Thaw releases the view that Freeze returned.
 func (r *Registry) Thaw() {
 	r.groups.Thaw()
 	r.sessions.Thaw()
 }
 
-// SessionID is the id of the session in a slot.
+// SessionID returns the id of the session in slot.
 func (v *View) SessionID(slot uint32) uint64 { return v.sessions.At(slot).id }
 
-// Rows gives out a row for each group, by id, then one for each session: ended ones in the order in which they ended, then
-// live ones by id.
+// Rows calls emit with each snapshot row: first the groups by id, then the ended sessions in the order in which they
+// ended, then the live sessions by id, and finally the sessions' owners. It stops at emit's first error.
 func (v *View) Rows(emit func(kind codec.RowKind, row []byte) error) error {
 	var b []byte
-	for _, i := range sorted(v.groups, func(g *group) uint64 { return uint64(g.id) }) {
+	for _, i := range sortedSlots(v.groups, func(g *group) uint64 { return uint64(g.id) }) {
 		b = v.groups.At(i).row(b[:0])
 		if err := emit(codec.RowGroupRules, b); err != nil {
 			return err
 		}
 	}
-	for i := v.endedHead; i != 0; i = v.sessions.At(i).next {
+	for i := v.endedHead; i != 0; i = v.sessions.At(i).nextEnded {
 		b = v.session(b[:0], i)
 		if err := emit(codec.RowSession, b); err != nil {
 			return err
 		}
 	}
-	for _, i := range sorted(v.sessions, func(s *session) uint64 { return s.id }) {
+	for _, i := range sortedSlots(v.sessions, func(s *session) uint64 { return s.id }) {
 		if v.sessions.At(i).ended {
 			continue
 		}
@@ -64,7 +64,7 @@ func (v *View) Rows(emit func(kind codec.RowKind, row []byte) error) error {
 	return v.ownerRows(emit)
 }
 
-// ownerRows gives out a row for each session that a user has registered, by id.
+// ownerRows emits a row for each session that has an owner, in order of session id.
 func (v *View) ownerRows(emit func(kind codec.RowKind, row []byte) error) error {
 	var owned []codec.SessionOwner
 	for i := uint32(1); i < v.sessions.End(); i++ {
@@ -101,8 +101,8 @@ func (v *View) session(b []byte, i uint32) []byte {
 	return row.Append(b)
 }
 
-// sorted lists the indexes in use by a key.
-func sorted[T any](s *slab.Slab[T], key func(*T) uint64) []uint32 {
+// sortedSlots returns the used slots of s, sorted by key.
+func sortedSlots[T any](s *slab.Slab[T], key func(*T) uint64) []uint32 {
 	list := make([]uint32, 0, s.Len())
 	for i := uint32(1); i < s.End(); i++ {
 		if s.Used(i) {
@@ -113,12 +113,12 @@ func sorted[T any](s *slab.Slab[T], key func(*T) uint64) []uint32 {
 	return list
 }
 
-// LoadCounters begins the loading of a snapshot into an empty registry.
+// LoadCounters is the first step in loading a snapshot into an empty registry.
 func (r *Registry) LoadCounters(nextGroup uint32, lastSession uint64) {
 	r.nextGroup, r.lastID = nextGroup, lastSession
 }
 
-// LoadGroup takes the row of a group that a broker before GROUP_RULES has written.
+// LoadGroup loads a group from a snapshot row of the old format, which predates GROUP_RULES records.
 func (r *Registry) LoadGroup(row *codec.GroupRow) error {
 	rules := oldRules(&row.Rules)
 	return r.LoadGroupRules(&codec.GroupRulesRow{
@@ -126,7 +126,7 @@ func (r *Registry) LoadGroup(row *codec.GroupRow) error {
 	})
 }
 
-// LoadGroupRules takes the row of a group.
+// LoadGroupRules loads a group from its snapshot row. It returns an error if the row is invalid or a duplicate.
 func (r *Registry) LoadGroupRules(row *codec.GroupRulesRow) error {
 	rules, inForce, err := readRules(row.Rules)
 	if err != nil {
@@ -146,7 +146,8 @@ func (r *Registry) LoadGroupRules(row *codec.GroupRulesRow) error {
 	return nil
 }
 
-// LoadSession takes the row of a session. Live ones have shown their last sign of life at the lease clock leaseMs.
+// LoadSession loads a session from its snapshot row. If the session is live, its last sign of life is set to the lease
+// clock leaseMs. It returns an error if the row is invalid or a duplicate.
 func (r *Registry) LoadSession(row *codec.SessionRow, leaseMs int64) error {
 	group, known := r.groupIDs[row.Group]
 	_, twice := r.slotOf(row.ID)
@@ -154,7 +155,7 @@ func (r *Registry) LoadSession(row *codec.SessionRow, leaseMs int64) error {
 		return fmt.Errorf("session %d of group %d", row.ID, row.Group)
 	}
 	if _, alive := r.consumers[consumerKey{row.Group, string(row.ConsumerID)}]; alive && !row.Ended {
-		return fmt.Errorf("consumer %q of group %d lives twice", row.ConsumerID, row.Group)
+		return fmt.Errorf("consumer %q of group %d has two live sessions", row.ConsumerID, row.Group)
 	}
 	i := r.sessions.Alloc()
 	*r.sessions.Mut(i) = session{
@@ -168,12 +169,12 @@ func (r *Registry) LoadSession(row *codec.SessionRow, leaseMs int64) error {
 		return nil
 	}
 	r.groups.Mut(group).live++
-	r.link(i, leaseMs)
-	r.lives[i].SinceMs = -1
+	r.linkSession(i, leaseMs)
+	r.liveBySlot[i].SinceMs = -1
 	return nil
 }
 
-// LoadOwner takes the row of the owner of a session.
+// LoadOwner loads the owner of a session from its snapshot row. The session must have been loaded.
 func (r *Registry) LoadOwner(row *codec.SessionOwner) error {
 	if _, known := r.slotOf(row.Session); !known || row.User == 0 {
 		return fmt.Errorf("user %d owns session %d", row.User, row.Session)

@@ -8,25 +8,26 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Rules are the rules of a group. The fields of GroupRules are those for new leases.
+// Rules holds the rules of a group. The embedded GroupRules apply to new leases; use Of for an existing lease.
 type Rules struct {
 	protocol.GroupRules
-	// InForce has those rules that count only where a request has named them, if one has (protocol.Rule.Named).
+	// InForce is the set of opt-in rules (see protocol.Rule.Named) that a request has set explicitly.
 	InForce protocol.RuleSet
-	Limits  Limits // derived
+	Limits  Limits // derived from GroupRules and InForce
 
-	totals  [maxTotals]codec.EarlierTotal // replaced values of MaxTotalMs, oldest first
+	totals  [maxTotals]codec.EarlierTotal // earlier values of MaxTotalMs, oldest first
 	nTotals uint8
 }
 
-// Limits are how often a message may fail before it is a dead letter. 0: no limit is in force.
+// Limits holds the numbers of failed attempts, by cause, at which a message becomes a dead letter. 0 means no limit.
 type Limits struct{ Failures, Expiries, SessionLosses uint8 }
 
-// maxTotals is how many replaced values of MaxTotalMs a group remembers. When there are more, the two oldest count as
-// one, with the longer time: so no lease gets less than it was granted with.
+// maxTotals is the number of earlier values of MaxTotalMs that a group remembers. Beyond that, the two oldest are
+// merged into the longer one, so that no lease gets less time than it was granted.
 const maxTotals = 8
 
-// Of is the rules for the lease with a token: it keeps the MaxTotalMs under which it was granted.
+// Of returns the rules for the lease with the given fencing token. They are the current rules, except that the lease
+// keeps the MaxTotalMs under which it was granted.
 func (r *Rules) Of(token uint64) *protocol.GroupRules {
 	i := r.nTotals
 	for i > 0 && token <= r.totals[i-1].Token {
@@ -40,7 +41,7 @@ func (r *Rules) Of(token uint64) *protocol.GroupRules {
 	return &own
 }
 
-// set sets all rules.
+// set replaces the rules and recomputes Limits.
 func (r *Rules) set(rules protocol.GroupRules, inForce protocol.RuleSet) {
 	r.GroupRules, r.InForce = rules, inForce
 	for i := range protocol.Rules {
@@ -51,9 +52,10 @@ func (r *Rules) set(rules protocol.GroupRules, inForce protocol.RuleSet) {
 	r.Limits = Limits{Failures: rules.MaxFailures, Expiries: rules.MaxExpiries, SessionLosses: rules.MaxSessionLosses}
 }
 
-// replaceTotal notes that MaxTotalMs has changed from ms. newest is the newest token.
-func (r *Rules) replaceTotal(ms, newest uint64) {
-	if ms == r.MaxTotalMs || r.nTotals > 0 && r.totals[r.nTotals-1].Token == newest { // no lease was granted under it
+// rememberTotal keeps ms, the previous value of MaxTotalMs, for the leases whose tokens are at most newest.
+func (r *Rules) rememberTotal(ms, newest uint64) {
+	// There is nothing to keep if the value is unchanged, or no lease was granted under it.
+	if ms == r.MaxTotalMs || r.nTotals > 0 && r.totals[r.nTotals-1].Token == newest {
 		return
 	}
 	if r.nTotals == maxTotals {
@@ -69,16 +71,16 @@ func (r *Rules) replaceTotal(ms, newest uint64) {
 	r.nTotals++
 }
 
-// readRules reads the rules of a record or a row. One that this program does not know is an error: it could neither
-// follow the rule nor keep it.
+// readRules decodes the rules of a record or snapshot row. An unknown rule is an error, because this version could
+// neither enforce nor preserve it.
 func readRules(list []codec.Rule) (r protocol.GroupRules, inForce protocol.RuleSet, err error) {
 	for _, stored := range list {
 		x := protocol.RuleNumbered(stored.Number)
 		switch {
 		case x == nil:
-			return r, 0, fmt.Errorf("group rule %d is not known: a newer version of leasemq has written it", stored.Number)
+			return r, 0, fmt.Errorf("group rule %d is unknown: a newer version of leasemq wrote it", stored.Number)
 		case !x.Set(&r, stored.Value):
-			return r, 0, fmt.Errorf("group rule %d (%s) is %d, which is too much", x.Number, x.Name, stored.Value)
+			return r, 0, fmt.Errorf("group rule %d (%s) is %d, which is too large", x.Number, x.Name, stored.Value)
 		case x.Named && stored.InForce:
 			inForce |= 1 << x.Number
 		}
@@ -86,11 +88,11 @@ func readRules(list []codec.Rule) (r protocol.GroupRules, inForce protocol.RuleS
 	return r.WithLaterDefaults(), inForce, nil
 }
 
-// lastOfVersion5 is the last rule that programs of format version 5 know.
+// lastOfVersion5 is the highest rule number in format version 5.
 const lastOfVersion5 = 23
 
-// storedRules is the reverse of readRules. Of the rules since format version 6 it leaves out those with their defaults,
-// so that older segments can hold the rest: their defaults never change.
+// storedRules is the inverse of readRules. It omits rules that are 0. It also omits rules that were added after format
+// version 5 if they have their default, so that older segments can store the result. Those defaults must never change.
 func storedRules(r *protocol.GroupRules, inForce protocol.RuleSet) (list []codec.Rule) {
 	for i := range protocol.Rules {
 		if x := &protocol.Rules[i]; x.Get(r) != 0 && (x.Number <= lastOfVersion5 || x.Get(r) != x.Default) {
@@ -100,8 +102,8 @@ func storedRules(r *protocol.GroupRules, inForce protocol.RuleSet) (list []codec
 	return list
 }
 
-// countNamed is the set of the rules that count only where a request has named them.
-func countNamed() (s protocol.RuleSet) {
+// optInRules returns the set of rules that apply only if a request has set them explicitly.
+func optInRules() (s protocol.RuleSet) {
 	for i := range protocol.Rules {
 		if x := &protocol.Rules[i]; x.Named {
 			s |= 1 << x.Number
@@ -110,21 +112,20 @@ func countNamed() (s protocol.RuleSet) {
 	return s
 }
 
-// errOldLog says that a log segment of an old format can't hold the rules.
-var errOldLog = errors.New("the log goes on in a segment of an old format, which has no room for such rules, until there is space for a new one")
+// errOldLog reports that the format of the current log segment cannot store a group's rules.
+var errOldLog = errors.New("the log is still in a segment of an old format, which cannot store these rules, until there is disk space for a new segment")
 
-// assignedVersion is the first format version whose segments can hold that queues are assigned, and what becomes of
-// stalled sessions.
+// assignedVersion is the first format version that can store the rules for assigned queues and stalled sessions.
 const assignedVersion = 6
 
-// rateVersion is the first format version whose segments can hold the rate of a group.
+// rateVersion is the first format version that can store a group's rate limit.
 const rateVersion = 7
 
-// startVersion is the first format version whose segments can hold where a group begins, and what it does by key.
+// startVersion is the first format version that can store a group's start position and its per-key rules.
 const startVersion = 5
 
-// GroupRecord is the record that makes a group or changes its rules, for a log of a format version. Old ones can't
-// hold all rules.
+// GroupRecord returns the record that creates a group or changes its rules, in the given format version. It returns an
+// error if that version cannot store the rules.
 func GroupRecord(version uint32, op codec.Op, id uint32, name string, rules *protocol.GroupRules, inForce protocol.RuleSet) (codec.StateRecord, error) {
 	if byKey := (protocol.GroupRules{Ordered: rules.Ordered, OnDead: rules.OnDead, MaxPerKey: rules.MaxPerKey, MaxKeyRate: rules.MaxKeyRate}); version < startVersion && (rules.From != 0 || byKey != (protocol.GroupRules{})) {
 		return nil, errOldLog
@@ -146,13 +147,13 @@ func GroupRecord(version uint32, op codec.Op, id uint32, name string, rules *pro
 		MaxFailures: rules.MaxFailures, MaxExpiries: rules.MaxExpiries, MaxSessionLosses: rules.MaxSessionLosses,
 		MaxInFlight: rules.MaxInFlight, HoldMs: rules.HoldMs,
 	}
-	if inForce&countNamed() != 0 || oldRules(&old) != *rules {
+	if inForce&optInRules() != 0 || oldRules(&old) != *rules {
 		return nil, errOldLog
 	}
 	return &codec.Group{Op: op, ID: id, Rules: old, Name: []byte(name)}, nil
 }
 
-// oldRules are the rules of a GROUP record or row. It never says that a request has named a limit.
+// oldRules converts the rules of a GROUP record or row. That format cannot mark an opt-in limit as set.
 func oldRules(r *codec.Rules) protocol.GroupRules {
 	return protocol.GroupRules{
 		InvisibleMs: r.InvisibleMs, MaxInvisibleMs: r.MaxInvisibleMs, MaxRenewals: r.MaxRenewals, MaxTotalMs: r.MaxTotalMs,

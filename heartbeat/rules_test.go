@@ -9,7 +9,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// record is a GROUP_RULES record.
+// record returns a GROUP_RULES record.
 func record(t testing.TB, op codec.Op, id uint32, rules protocol.GroupRules, inForce protocol.RuleSet) *codec.GroupRules {
 	t.Helper()
 	rec, err := GroupRecord(rateVersion, op, id, "g", &rules, inForce)
@@ -36,7 +36,7 @@ func TestEveryRuleIsStored(t *testing.T) {
 	}
 }
 
-// A limit is in force where a request has named it, and never by an old record, which has the defaults filled in.
+// A limit applies only if a request has set it. An old record never sets one, because it stores the defaults too.
 func TestLimitsInForce(t *testing.T) {
 	s := newStory(t)
 	filled := protocol.GroupRules{}.WithDefaults()
@@ -61,7 +61,7 @@ func TestLimitsInForce(t *testing.T) {
 	want("one is taken away", Limits{SessionLosses: 3})
 }
 
-// A log of format version 1 gets old records, and nothing that they can't say.
+// A log of format version 1 gets GROUP records, and rules that those cannot store are refused.
 func TestRulesOfAnOldLog(t *testing.T) {
 	filled := protocol.GroupRules{}.WithDefaults()
 	if rec, err := GroupRecord(1, codec.OpUpdate, 1, "g", &filled, 0); err != nil || rec.Type() != codec.TypeGroup {
@@ -77,10 +77,10 @@ func TestRulesOfAnOldLog(t *testing.T) {
 	}
 }
 
-// What a newer version has written is refused, and changes nothing.
+// Rules that a newer version wrote are refused, and change nothing.
 func TestUnknownRules(t *testing.T) {
 	for what, rule := range map[string]codec.Rule{
-		"not known": {Number: uint8(len(protocol.Rules) + 1), Value: 1}, "too much": {Number: 10, Value: 256},
+		"unknown": {Number: uint8(len(protocol.Rules) + 1), Value: 1}, "too large": {Number: 10, Value: 256},
 	} {
 		r := New()
 		err := r.GroupRules(&codec.GroupRules{Op: codec.OpCreate, ID: 1, Rules: []codec.Rule{rule}, Name: []byte("g")}, 0, 0)
@@ -94,8 +94,8 @@ func TestUnknownRules(t *testing.T) {
 	}
 }
 
-// A lease keeps the cap on its total time. When it changes more often than the group remembers, the oldest leases get
-// more rather than less.
+// A lease keeps the MaxTotalMs under which it was granted. If the rule changes more often than the group can remember,
+// the oldest leases get more time rather than less.
 func TestTotalsOfLeases(t *testing.T) {
 	r := newRand(t)
 	for range 500 {
@@ -109,7 +109,7 @@ func TestTotalsOfLeases(t *testing.T) {
 			}
 			old := rules.MaxTotalMs
 			rules.set(protocol.GroupRules{MaxTotalMs: r.Uint64N(4) * 1000}, 0)
-			rules.replaceTotal(old, token)
+			rules.rememberTotal(old, token)
 		}
 		exact := int(rules.nTotals) < maxTotals
 		for token, want := range granted {

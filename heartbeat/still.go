@@ -2,37 +2,39 @@ package heartbeat
 
 import "math"
 
-// A session may live and get nowhere: its heartbeats say so, with since when nothing has moved at the messages that it
-// holds. They leave it in Live, which costs them a store. Who looks, from time to time, is the broker.
+// A session is stalled if it sends heartbeats but makes no progress on its messages. Each heartbeat reports the time
+// since the last progress, which is stored in Live at the cost of one atomic write. The broker checks it periodically.
 
-// Tell notes what the heartbeat says that Beat was called for: how many messages the session holds, and how long ago
-// the work on any of them last got on.
+// Tell records the progress report of a heartbeat: the number of messages that the session holds, and the milliseconds
+// since it last made progress on any of them. Call it after Registry.Beat for the same heartbeat.
 func (l *Live) Tell(held, progressMs uint32) {
-	still := uint32(0)
+	encoded := uint32(0)
 	if held > 0 {
-		still = min(progressMs, math.MaxUint32-1) + 1
+		encoded = min(progressMs, math.MaxUint32-1) + 1
 	}
-	if l.stillMs.Load() != still {
-		l.stillMs.Store(still)
+	if l.noProgressMs.Load() != encoded {
+		l.noProgressMs.Store(encoded)
 	}
 }
 
-// StillSince is the lease clock since when the work has not got on, by the newest heartbeat, and never before that. ok
-// is false when the session holds nothing, or does not say.
+// StillSince returns the lease clock of the session's last progress, according to its latest heartbeat. If it races
+// with a heartbeat, the result may be too late, but never too early. ok is false if the session holds no messages or
+// does not report progress.
 func (l *Live) StillSince() (ms int64, ok bool) {
-	still := l.stillMs.Load() // before beatMs, which is stored first
-	return l.beatMs.Load() - int64(still), still > 0
+	encoded := l.noProgressMs.Load() // load this first, because a heartbeat stores beatMs first
+	return l.beatMs.Load() - int64(encoded), encoded > 0
 }
 
-// SteadyAt is from when on the session can be judged by its heartbeats, if they go on coming: they have for its timeout
-// then. One that was silent, or that the broker has not heard since its start, may have finished work, and first has to
-// say so.
+// SteadyAt returns the earliest lease clock at which the session may be judged stalled, which is when its heartbeats
+// will have arrived regularly for a full session timeout. After a gap in its heartbeats or a restart of the broker, a
+// session needs that time to report the work that it finished meanwhile. The result is 0 if there was no such
+// interruption.
 func (l *Live) SteadyAt(nowMs int64) int64 {
 	if last := l.beatMs.Load(); last == 0 || nowMs+1-last > 2*l.intervalMs {
 		return nowMs + l.timeoutMs
 	}
-	if back := l.backMs.Load(); back != 0 {
-		return back + l.timeoutMs
+	if resumed := l.resumedMs.Load(); resumed != 0 {
+		return resumed + l.timeoutMs
 	}
 	return 0
 }

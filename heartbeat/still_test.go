@@ -7,8 +7,8 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// What a heartbeat says of the work counts from when it came, and can be judged when heartbeats have come in time for a
-// whole timeout.
+// A heartbeat's progress report is relative to its arrival. A session can be judged stalled only after its heartbeats
+// have been punctual for a full timeout.
 func TestWorkThatStandsStill(t *testing.T) {
 	s := newStory(t)
 	id := s.registry.NextGroupID()
@@ -31,7 +31,7 @@ func TestWorkThatStandsStill(t *testing.T) {
 			t.Errorf("steady at %d, want %d", got, want)
 		}
 	}
-	steady(s.nowMs + timeoutMs) // not heard of yet
+	steady(s.nowMs + timeoutMs) // no heartbeat yet
 	beat(3000, 2, 1500)
 	still(s.nowMs - 1500)
 	steady(0)
@@ -51,7 +51,7 @@ func TestWorkThatStandsStill(t *testing.T) {
 	beat(3000, 1, 12_000)
 	steady(back + timeoutMs)
 
-	s.registry.Serve(s.nowMs) // as after a restart, for one that was not heard of
+	s.registry.Serve(s.nowMs) // as after a restart, before the first heartbeat
 	other := s.start(id, "b")
 	s.registry.Serve(s.nowMs)
 	s.registry.Beat(other, s.nowMs+100)

@@ -28,8 +28,9 @@ const (
 	epoch     = 5
 )
 
-// story drives a registry by records, on a clock that the test moves. A shadow gets every record through its bytes and
-// never a tick or a heartbeat: after each record both must have the same hash, no violation and a clean audit.
+// story drives a registry with records, on a clock that the test moves. A shadow registry gets each record after
+// encoding and decoding, but no ticks or heartbeats. After each record, both must have the same hash, no violation and
+// a clean audit.
 type story struct {
 	t        testing.TB
 	registry *Registry
@@ -78,7 +79,7 @@ func apply(t testing.TB, r *Registry, rec any, stampMs int64) {
 	}
 }
 
-// decoded is rec as it is read from a log.
+// decoded returns rec after encoding and decoding it.
 func decoded(t testing.TB, rec any) any {
 	t.Helper()
 	var again any
@@ -152,7 +153,7 @@ func (s *story) end(id uint64, cause codec.EndCause) {
 	s.append(&codec.SessionEnd{Session: id, Cause: cause})
 }
 
-// silent moves the clock and gives the sessions whose timeout is over.
+// silent advances the clock and returns the sessions whose timeout has passed.
 func (s *story) silent(ms int64) []uint64 {
 	s.t.Helper()
 	s.nowMs += ms
@@ -171,7 +172,7 @@ func idsOf(lives []*Live) (ids []uint64) {
 	return ids
 }
 
-// refuse appends a record that does not fit: it must be counted, and change nothing.
+// refuse appends an invalid record, and checks that it counts as a violation and changes nothing.
 func (s *story) refuse(what string, rec any) {
 	s.t.Helper()
 	told := 0

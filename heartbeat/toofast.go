@@ -3,25 +3,27 @@ package heartbeat
 import "sync/atomic"
 
 const (
-	// A heartbeat is too early when the one before came less than interval/earlyShare ago. One may be: a client repeats
-	// what was lost with its connection. manyEarly in a row come from a client that does not keep to its interval.
-	earlyShare = 5
-	manyEarly  = 10
+	// A heartbeat is early if it arrives less than interval/earlyDivisor after the previous one. A single early
+	// heartbeat is normal, because a client repeats one that was lost with its connection. maxEarlyStreak early
+	// heartbeats in a row mean that the client ignores its interval.
+	earlyDivisor   = 5
+	maxEarlyStreak = 10
 )
 
-// pace is how a session keeps to its interval. Safe for concurrent use.
+// pace detects a session that sends heartbeats too often. It is safe for concurrent use.
 type pace struct {
-	early atomic.Uint32 // heartbeats in a row that came too early
-	told  atomic.Bool
+	earlyStreak atomic.Uint32 // consecutive early heartbeats
+	reported    atomic.Bool
 }
 
-// beat notes a heartbeat that came so long after the one before. tooFast is true once, for manyEarly in a row.
+// beat records a heartbeat that arrived gapMs after the previous one. tooFast is true only the first time that
+// maxEarlyStreak heartbeats in a row have been early.
 func (p *pace) beat(gapMs, intervalMs int64) (early, tooFast bool) {
-	if gapMs*earlyShare >= intervalMs {
-		if p.early.Load() > 0 {
-			p.early.Store(0)
+	if gapMs*earlyDivisor >= intervalMs {
+		if p.earlyStreak.Load() > 0 {
+			p.earlyStreak.Store(0)
 		}
 		return false, false
 	}
-	return true, p.early.Add(1) == manyEarly && !p.told.Swap(true)
+	return true, p.earlyStreak.Add(1) == maxEarlyStreak && !p.reported.Swap(true)
 }
