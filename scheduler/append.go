@@ -9,8 +9,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Check tells by which clock a message is due, and whether it can become visible then: deliverAt is a delay in ms, or
-// ms since 1970 (calendar). Nothing is ever delayed for more than protocol.MaxDelayMs.
+// Check returns the kind of a delay, and whether the delay is at most protocol.MaxDelayMs. deliverAt is a Unix time in
+// milliseconds if calendar is set, and a duration in milliseconds otherwise.
 func (s *Scheduler) Check(calendar bool, deliverAt uint64) (kind codec.DelayKind, valid bool) {
 	if calendar {
 		return codec.DelayCalendar, deliverAt <= protocol.MaxDelayMs+uint64(s.o.Clock.Wall().UnixMilli())
@@ -18,11 +18,11 @@ func (s *Scheduler) Check(calendar bool, deliverAt uint64) (kind codec.DelayKind
 	return codec.DelayDuration, deliverAt <= protocol.MaxDelayMs
 }
 
-// Due is when a message becomes visible, by the clock of its kind: at is a delay in ms, or ms since 1970
-// (DelayCalendar). later is false if that is now.
+// Due returns the time at which a message is due, on the clock of its kind. at is a Unix time in milliseconds for
+// DelayCalendar, and a duration in milliseconds otherwise. later is false if the message is due already.
 //
-// The delay clock is cut off to whole milliseconds where it is asked what is due, so it is rounded up here: a message
-// is never early by the rest of a millisecond.
+// The scheduler rounds the delay clock down to whole milliseconds when it looks for due messages. Due rounds it up, so
+// that no message is early by a fraction of a millisecond.
 func (s *Scheduler) Due(kind codec.DelayKind, at int64) (dueMs int64, later bool) {
 	if kind == codec.DelayCalendar {
 		return at, at > s.o.Clock.Wall().UnixMilli()
@@ -30,15 +30,15 @@ func (s *Scheduler) Due(kind codec.DelayKind, at int64) (dueMs int64, later bool
 	return s.j.WallMs(s.o.Clock.Mono()+time.Millisecond-1) + at, at > 0
 }
 
-// shownMs is when a message is due, by the wall clock as it is at this moment.
-func (s *Scheduler) shownMs(kind codec.DelayKind, dueMs int64) int64 {
+// toWallMs converts a due time on the clock of kind to the wall clock as it is now.
+func (s *Scheduler) toWallMs(kind codec.DelayKind, dueMs int64) int64 {
 	if kind == codec.DelayCalendar {
 		return dueMs
 	}
 	return s.j.Delay.ShownMs(dueMs)
 }
 
-// nowMs is the clock by which messages of a kind are due.
+// nowMs returns the current time on the clock of kind: the wall clock for calendar times, otherwise the delay clock.
 func (s *Scheduler) nowMs(kind codec.DelayKind) int64 {
 	if kind == codec.DelayCalendar {
 		return s.o.Clock.Wall().UnixMilli()
@@ -46,22 +46,23 @@ func (s *Scheduler) nowMs(kind codec.DelayKind) int64 {
 	return s.j.WallMs(s.o.Clock.Mono())
 }
 
-// Append appends a message that becomes visible later, and applies it. It fills in the number and the id of place,
-// which has the rest. order is state.OrderHash of the message.
+// Append appends and applies a DELAYED record, and adds it to the index. It sets the number and id in place, whose
+// other fields the caller must have set. order is the message's state.OrderHash.
 func (s *Scheduler) Append(tx *journal.Tx, topicSlot uint32, place *codec.DelayedPlace, m *journal.Message, order uint64) codec.Header {
 	h := tx.AppendDelayed(topicSlot, place, m)
-	s.add(tx, place, &h, order)
+	s.addToIndex(tx, place, &h, order)
 	s.sent.Add(1)
 	return h
 }
 
-// AppendAgain appends a copy of a pending message, whose record lies at from: the one that counts from then on.
+// AppendAgain appends a copy of the pending message whose record is at the position from. The copy replaces that
+// record.
 func (s *Scheduler) AppendAgain(tx *journal.Tx, place *codec.DelayedPlace, from uint64, born int64, payload []byte, crc uint32, order uint64) {
 	h := tx.AppendAgain(place, from, born, payload, crc)
-	s.add(tx, place, &h, order)
+	s.addToIndex(tx, place, &h, order)
 }
 
-// Drop ends a pending message that nobody will be given.
+// Drop ends a pending message without delivering it.
 func (s *Scheduler) Drop(tx *journal.Tx, kind delay.Kind, x *delay.Entry) {
 	rec := &s.record
 	rec.Previous = tx.State.Delayed.LastFire()
@@ -70,18 +71,18 @@ func (s *Scheduler) Drop(tx *journal.Tx, kind delay.Kind, x *delay.Entry) {
 	s.appendFire(tx, rec, s.nowMs(codec.DelayKind(kind)))
 }
 
-// add gives the index what was appended.
-func (s *Scheduler) add(tx *journal.Tx, place *codec.DelayedPlace, h *codec.Header, order uint64) {
-	sooner, much := s.Index.Add(delay.Kind(place.Kind), EntryOf(place, h, order))
-	if sooner {
-		s.visibleSoon.after(tx)
+// addToIndex adds a DELAYED record to the index, and wakes the loops if that gives them work.
+func (s *Scheduler) addToIndex(tx *journal.Tx, place *codec.DelayedPlace, h *codec.Header, order uint64) {
+	dueSooner, needsWrite := s.Index.Add(delay.Kind(place.Kind), EntryOf(place, h, order))
+	if dueSooner {
+		s.wakeDelivery.request(tx)
 	}
-	if much {
-		s.filesSoon.after(tx)
+	if needsWrite {
+		s.wakeFiles.request(tx)
 	}
 }
 
-// EntryOf is the index entry of a DELAYED record.
+// EntryOf returns the index entry for a DELAYED record.
 func EntryOf(place *codec.DelayedPlace, h *codec.Header, order uint64) delay.Entry {
 	return delay.Entry{
 		Due: place.DueMs, Number: place.Number, Position: h.Position, TagHash: place.TagHash, OrderHash: order,

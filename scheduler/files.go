@@ -13,37 +13,38 @@ import (
 )
 
 const (
-	// filesRetry is the pause after a file of the index could not be written, or was mended.
+	// filesRetry is the pause after a failed write of the index, and the minimum time between two repairs.
 	filesRetry = time.Second
 	filesIdle  = 250 * time.Millisecond
-	// claimPause is how long is waited before it is tried again to get room that others have.
-	claimPause = 2 * time.Millisecond
+	// roomPause is the wait between attempts to get room in the log buffer or in the index's memory.
+	roomPause = 2 * time.Millisecond
 )
 
-// filesStep writes the files of the index, mends what cannot be read of them, and ends what was forgotten.
+// filesStep is one step of the files loop. It repairs the index if necessary, drops the messages of deleted and purged
+// topics, and writes the index's files. It returns the pause until the next step.
 func (s *Scheduler) filesStep(run background.Run) time.Duration {
-	s.mend(run)
-	ended := s.endForgotten(run)
+	s.repairIndex(run)
+	dropped := s.dropForgotten(run)
 	pause := s.storeStep(run)
-	if pause == filesIdle && !ended {
+	if pause == filesIdle && !dropped {
 		return filesRetry
 	}
 	return pause
 }
 
-// mend rebuilds the index from the log if a part of it cannot be read.
-func (s *Scheduler) mend(run background.Run) {
-	if why := s.Index.Missing(); why != nil && s.o.Clock.Mono() >= s.mendAt {
+// repairIndex rebuilds the index from the log if a part of it is unreadable, at most once per filesRetry.
+func (s *Scheduler) repairIndex(run background.Run) {
+	if why := s.Index.Missing(); why != nil && s.o.Clock.Mono() >= s.nextRepair {
 		s.o.Logger.Error("the index of delayed messages is damaged: repairing it from the log", "error", why)
 		err := s.Index.Mend(func() error { return s.rebuild(run.Context(), s.MakeRoom) })
 		if err != nil && run.Current() {
 			s.o.Logger.Error("cannot repair the index of delayed messages from the log; trying again", "error", err)
 		}
-		s.mendAt = s.o.Clock.Mono() + filesRetry
+		s.nextRepair = s.o.Clock.Mono() + filesRetry
 	}
 }
 
-// storeStep writes and merges the files of the index.
+// storeStep writes and merges the index's files if that is due, and returns the pause until the next step.
 func (s *Scheduler) storeStep(run background.Run) time.Duration {
 	if !s.Index.WorkDue() {
 		return filesIdle
@@ -55,7 +56,8 @@ func (s *Scheduler) storeStep(run background.Run) time.Duration {
 	return 0
 }
 
-// MakeRoom writes files until the index has room in memory. It waits for the disk, so no lock may be held.
+// MakeRoom writes index entries to files until the index has room in memory. It waits for the disk, so the caller must
+// hold no lock.
 func (s *Scheduler) MakeRoom(ctx context.Context) error {
 	for !s.Index.Room() {
 		if err := s.Index.MakeRoom(ctx); err != nil {
@@ -64,16 +66,16 @@ func (s *Scheduler) MakeRoom(ctx context.Context) error {
 		if s.Index.Room() {
 			break
 		}
-		select { // somebody else is writing, which may take long
+		select { // another goroutine is writing, which may take a long time
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(claimPause):
+		case <-time.After(roomPause):
 		}
 	}
 	return nil
 }
 
-// anchor is the end of the log.
+// anchor returns the current end of the log, with the position and checksum of the last record.
 func (s *Scheduler) anchor() (a delay.Anchor) {
 	s.o.Hold(func(*journal.Tx) {
 		l := s.j.Log()
@@ -83,9 +85,10 @@ func (s *Scheduler) anchor() (a delay.Anchor) {
 	return a
 }
 
-// pending tells the index which of its entries are still needed.
-func (s *Scheduler) pending(numbers []uint64, keep []bool) {
-	if !s.serving.Load() { // the log is being replayed
+// markPending sets keep[i] to whether the message with numbers[i] is still pending. The index uses it to discard
+// entries.
+func (s *Scheduler) markPending(numbers []uint64, keep []bool) {
+	if !s.serving.Load() { // the state is incomplete during the replay
 		for i := range keep {
 			keep[i] = true
 		}
@@ -98,12 +101,11 @@ func (s *Scheduler) pending(numbers []uint64, keep []bool) {
 	})
 }
 
-// rebuild adds every pending message of the log to the index. What the index has already comes twice, which does no
-// harm.
+// rebuild scans the log and adds every pending message to the index. This may duplicate entries, which is harmless.
 func (s *Scheduler) rebuild(ctx context.Context, makeRoom func(context.Context) error) error {
 	l := s.j.Log()
 	scan := journal.Scan{Log: l, To: l.Appended()}
-	if err := l.SyncTo(ctx, scan.To); err != nil { // so that it can be read
+	if err := l.SyncTo(ctx, scan.To); err != nil { // the scan cannot read records that are still in the buffer
 		return err
 	}
 	scan.Damaged = func(position uint64, why error) {
@@ -124,12 +126,12 @@ func (s *Scheduler) rebuild(ctx context.Context, makeRoom func(context.Context) 
 	return scan.Run(ctx)
 }
 
-// addPending adds a message of a scan, if it is pending.
+// addPending adds the scanned record r to the index if its message is still pending.
 func (s *Scheduler) addPending(p *codec.DelayedPlace, r *mmaplog.Record) {
 	order := state.OrderHash(r.Payload)
 	s.o.Hold(func(tx *journal.Tx) {
 		if tx.State.Delayed.Pending(p.Number) {
-			s.add(tx, p, &r.Header, order)
+			s.addToIndex(tx, p, &r.Header, order)
 		}
 	})
 }

@@ -15,10 +15,10 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// patience is how long a test waits for what must come.
+// patience is how long a test waits for an expected event.
 const patience = time.Minute
 
-// stuckFS is the machine's file system, on which files of the delay index cannot be made until it is let go.
+// stuckFS is the real file system, except that creating a file of the delay index blocks until the test releases it.
 type stuckFS struct {
 	mmaplog.FS
 	once        sync.Once
@@ -33,7 +33,7 @@ func (f *stuckFS) OpenFile(name string, flag int, perm fs.FileMode) (mmaplog.Fil
 	return f.FS.OpenFile(name, flag, perm)
 }
 
-// TestWhoWaitsForRoomInTheIndexCanBeStopped: somebody else is writing, and the disk does not answer.
+// MakeRoom can be cancelled while another goroutine is writing to a disk that hangs.
 func TestWhoWaitsForRoomInTheIndexCanBeStopped(t *testing.T) {
 	f := &stuckFS{FS: mmaplog.OS, stuck: make(chan struct{}), free: make(chan struct{})}
 	index, err := delay.Open(delay.Options{Dir: t.TempDir(), FS: f, MemoryEntries: 8})
@@ -65,7 +65,7 @@ func TestWhoWaitsForRoomInTheIndexCanBeStopped(t *testing.T) {
 	}
 }
 
-// fullFS is the machine's file system, which has no room for files of the delay index.
+// fullFS is the real file system, except that it has no room for files of the delay index.
 type fullFS struct {
 	mmaplog.FS
 	tried int
@@ -79,8 +79,8 @@ func (f *fullFS) OpenFile(name string, flag int, perm fs.FileMode) (mmaplog.File
 	return f.FS.OpenFile(name, flag, perm)
 }
 
-// TestAFullDiskKeepsNoBrokerFromStarting: more delayed messages are replayed than the index keeps in memory, and the
-// disk has no room for its files.
+// Recovery succeeds if it replays more delayed messages than the index keeps in memory, and the disk has no room for
+// the index's files.
 func TestAFullDiskKeepsNoBrokerFromStarting(t *testing.T) {
 	f := &fullFS{FS: mmaplog.OS}
 	index, err := delay.Open(delay.Options{Dir: t.TempDir(), FS: f, MemoryEntries: 8})
@@ -104,6 +104,6 @@ func TestAFullDiskKeepsNoBrokerFromStarting(t *testing.T) {
 		t.Errorf("%d of %d messages are there", len(got), n)
 	}
 	if err := s.MakeRoom(t.Context()); !mmaplog.IsShortage(err) {
-		t.Errorf("later somebody who waits for room is told %v", err)
+		t.Errorf("a later wait for room returned %v", err)
 	}
 }

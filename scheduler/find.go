@@ -13,41 +13,42 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// finder finds the messages of one RECALL or RESCHEDULE, and has each decided. A message is found by its id, which
-// says where its record was stored first, or, if it lies elsewhere by now, by the second in which it is due, which
-// its handle says. Both may wait for the disk. Then decide looks under the journal's lock whether the message is
-// pending, and that is what counts.
+// finder locates the delayed messages that one request names, and calls decide for each. It first tries the position in
+// the message's id, where the message was originally stored. If the message has moved, it searches the index for the
+// second in the message's handle. Both steps may wait for the disk and run without the journal lock, so their result is
+// only a hint: decide must check the state under the lock.
 type finder struct {
 	s       *Scheduler
 	ctx     context.Context
 	topic   uint32
 	refs    []protocol.DelayRef
 	results []protocol.DelayResult
-	born    []bool // that there was such a message is known
+	existed []bool // the message's original record was found, so the message has existed
 
-	// decide tries entry i with the record that was found of it. It is false when that is not pending any more: the
-	// message is over, or was moved.
+	// decide handles refs[i], whose record is at, and sets res. It returns false if that record is no longer pending,
+	// because the message has ended or moved.
 	decide func(i int, at *located, res *protocol.DelayResult) bool
 }
 
+// find runs a finder, and returns one result for each of refs.
 func (s *Scheduler) find(ctx context.Context, topic uint32, refs []protocol.DelayRef,
 	decide func(i int, at *located, res *protocol.DelayResult) bool) []protocol.DelayResult {
-	f := finder{s: s, ctx: ctx, topic: topic, refs: refs, results: make([]protocol.DelayResult, len(refs)), born: make([]bool, len(refs)), decide: decide}
+	f := finder{s: s, ctx: ctx, topic: topic, refs: refs, results: make([]protocol.DelayResult, len(refs)), existed: make([]bool, len(refs)), decide: decide}
 	f.run()
 	return f.results
 }
 
 func (f *finder) handle(i int) codec.DelayHandle { return codec.DelayHandle(f.refs[i].Handle) }
 
-// run decides all entries, unless its context ends. Most messages lie where they were stored. The others are looked
-// for together if they are due in the same second: what has to be read for one of them is read for all.
+// run sets all results, unless the context ends first. Most messages are still at their original position. The others
+// are grouped by the second in which they are due, so that one read of the index serves a whole group.
 func (f *finder) run() {
 	var rest []int
 	for i := range f.refs {
 		if f.ctx.Err() != nil {
 			return
 		}
-		if !f.whereStored(i) {
+		if !f.tryOriginal(i) {
 			rest = append(rest, i)
 		}
 	}
@@ -58,16 +59,16 @@ func (f *finder) run() {
 		if n < 0 {
 			n = len(rest)
 		}
-		f.ofSecond(rest[:n:n])
+		f.searchSecond(rest[:n:n])
 		rest = rest[n:]
 	}
 }
 
-// whereStored decides an entry by the record that was stored first, if that can be done.
-func (f *finder) whereStored(i int) (decided bool) {
+// tryOriginal tries to decide refs[i] from the message's original record.
+func (f *finder) tryOriginal(i int) (decided bool) {
 	s, res := f.s, &f.results[i]
-	at, readable := s.recordOf(codec.MessageID(f.refs[i].MessageID))
-	f.born[i] = at.ok
+	at, readable := s.originalRecord(codec.MessageID(f.refs[i].MessageID))
+	f.existed[i] = at.ok
 	switch {
 	case readable && !at.ok:
 		res.Status = protocol.HandleNotFound
@@ -78,30 +79,30 @@ func (f *finder) whereStored(i int) (decided bool) {
 	case !at.ok || at.place.Handle() != f.handle(i) || !s.isPending(at.place.Number):
 		return false
 	}
-	known, whole := s.confirmed(&at)
-	if !known && !whole {
+	known, complete := s.confirmInIndex(&at)
+	if !known && !complete {
 		res.Status = protocol.Unreadable
 		return true
 	}
 	return known && f.decide(i, &at, res)
 }
 
-// locateRounds is how often messages are looked for that are not pending where they were found: they may have been
-// moved meanwhile.
+// locateRounds limits how often a search is repeated because the message moved while it ran.
 const locateRounds = 3
 
-// ofSecond decides entries whose handles are of one second and in order.
-func (f *finder) ofSecond(open []int) {
+// searchSecond decides the refs whose indexes are in open. Their handles must be sorted, and have the same kind and
+// second.
+func (f *finder) searchSecond(open []int) {
 	moved := true
 	for round := 0; moved && round < locateRounds; round++ {
-		open, moved = f.elsewhere(open)
+		open, moved = f.searchIndex(open)
 	}
-	f.tellEnded(open)
+	f.reportEnded(open)
 }
 
-// elsewhere looks in the index where messages lie now. It returns the entries that are not decided; moved tells
-// whether to look again.
-func (f *finder) elsewhere(open []int) (left []int, moved bool) {
+// searchIndex decides those refs in open whose messages it finds in the index, and returns the others. moved is true if
+// a message was no longer pending when it was decided, so that another search may find its new record.
+func (f *finder) searchIndex(open []int) (left []int, moved bool) {
 	s, first := f.s, f.handle(open[0])
 	from := first.Second() * 1000
 	err := s.Index.Each(delay.Kind(first.Kind()), from, from+1000, func(x delay.Entry) bool {
@@ -130,10 +131,10 @@ func (f *finder) elsewhere(open []int) (left []int, moved bool) {
 	return open, moved && len(open) > 0
 }
 
-// whilePending calls do under the journal's lock if the message is still pending there; otherwise the request is not
-// decided. do appends at most worst bytes, and message says that it stores a message. If the log's buffer is full,
-// whilePending waits for room.
-func (s *Scheduler) whilePending(ctx context.Context, at *located, worst int, message bool, res *protocol.DelayResult, do func(tx *journal.Tx)) (decided bool) {
+// whilePending calls do under the journal lock if the record at is still pending, and returns false if it is not or ctx
+// ends. do may append at most maxBytes, and storesMessage says whether it appends a message. whilePending waits while
+// the log buffer is full. It reports other refusals, and a deleted or purged topic, in res.
+func (s *Scheduler) whilePending(ctx context.Context, at *located, maxBytes int, storesMessage bool, res *protocol.DelayResult, do func(tx *journal.Tx)) (decided bool) {
 	for {
 		var err error
 		decided = true
@@ -146,7 +147,7 @@ func (s *Scheduler) whilePending(ctx context.Context, at *located, worst int, me
 			case !tx.State.Delayed.Kept(at.place.Topic, at.position):
 				res.Status = protocol.NotPending
 			default:
-				err = s.write(tx, worst, message, do)
+				err = s.write(tx, maxBytes, storesMessage, do)
 			}
 		})
 		if !errors.Is(err, journal.ErrBufferFull) {
@@ -158,18 +159,19 @@ func (s *Scheduler) whilePending(ctx context.Context, at *located, worst int, me
 		select {
 		case <-ctx.Done():
 			return false
-		case <-time.After(claimPause):
+		case <-time.After(roomPause):
 		}
 	}
 }
 
-// write calls do, which appends at most bytes, or returns why it may not. message says that do stores a message.
-func (s *Scheduler) write(tx *journal.Tx, bytes int, message bool, do func(tx *journal.Tx)) error {
-	if s.o.DiskFor != nil && !s.o.DiskFor(bytes, message) {
+// write calls do, which may append at most bytes, or returns the reason why the write is refused. storesMessage says
+// whether do appends a message, which needs more free disk space than other records.
+func (s *Scheduler) write(tx *journal.Tx, bytes int, storesMessage bool, do func(tx *journal.Tx)) error {
+	if s.o.DiskFor != nil && !s.o.DiskFor(bytes, storesMessage) {
 		return &protocol.RequestError{Status: protocol.StoreFull}
 	}
 	need := journal.Need{Bytes: bytes, Disk: journal.ForState, What: "delayed messages"}
-	if message {
+	if storesMessage {
 		need.Disk = journal.ForMessages
 	}
 	_, err := tx.Write(need, do)

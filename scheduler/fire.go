@@ -7,46 +7,46 @@ import (
 	"github.com/leasemq/leasemq/journal"
 )
 
-// outcome is how it went to make messages visible.
-type outcome uint8
+// fireResult is the result of an attempt to append a FIRE record.
+type fireResult uint8
 
 const (
-	fired  outcome = iota
-	noRoom         // they stay pending
-	fenced         // the run is stale, or the broker has failed: nothing was done
+	fired  fireResult = iota
+	noRoom            // the log has no room, so the messages stay pending
+	fenced            // nothing was done, because the loop's run is stale or the broker has failed
 )
 
 const (
-	// fireSlice is how many messages one FIRE has at most.
-	fireSlice = 512
-	worstFire = codec.HeaderBytes + 16 + fireSlice*(codec.FireEntryBytes+codec.FireRunBytes)
+	// maxFireEntries is the most messages in one FIRE record.
+	maxFireEntries = 512
+	maxFireBytes   = codec.HeaderBytes + 16 + maxFireEntries*(codec.FireEntryBytes+codec.FireRunBytes)
 )
 
-// scope is which messages of a batch a FIRE is for.
-type scope bool
+// fireScope selects the messages of a batch that a FIRE record includes.
+type fireScope bool
 
 const (
-	everything    scope = false // they are due
-	onlyForgotten scope = true  // those whose topic was deleted or emptied, due or not
+	allPending    fireScope = false // all pending messages; the batch is due
+	onlyForgotten fireScope = true  // only messages of deleted or purged topics, whether due or not
 )
 
-// fire makes messages visible, which are in the order of byQueue, and ends those whose topic was deleted or emptied.
-// What is not pending any more is passed over. end is up to where the log must be durable before the index may forget
-// them.
-func (s *Scheduler) fire(run background.Run, kind codec.DelayKind, batch []delay.Entry, which scope) (result outcome, end uint64) {
+// fire appends one FIRE record for batch, which must be sorted with byQueue. The record makes the messages visible, or
+// drops them if their topic was deleted or purged. Messages that are no longer pending are skipped. The index must keep
+// the batch until the log is durable up to end.
+func (s *Scheduler) fire(run background.Run, kind codec.DelayKind, batch []delay.Entry, scope fireScope) (result fireResult, end uint64) {
 	s.o.Hold(func(tx *journal.Tx) {
 		if s.o.Failed() || !run.Current() {
 			result = fenced
 			return
 		}
 		result = noRoom
-		_ = s.write(tx, worstFire, false, func(tx *journal.Tx) {
+		_ = s.write(tx, maxFireBytes, false, func(tx *journal.Tx) {
 			rec := &s.record
 			rec.Previous, rec.Runs, rec.Entries = tx.State.Delayed.LastFire(), rec.Runs[:0], rec.Entries[:0]
 			nowMs := s.nowMs(kind)
 			for i := range batch {
-				if x := &batch[i]; which == everything || !tx.State.Delayed.Kept(x.Topic, x.Position) {
-					plan(tx, rec, kind, x)
+				if x := &batch[i]; scope == allPending || !tx.State.Delayed.Kept(x.Topic, x.Position) {
+					addToFire(tx, rec, kind, x)
 				}
 			}
 			if len(rec.Entries) > 0 {
@@ -58,12 +58,12 @@ func (s *Scheduler) fire(run background.Run, kind codec.DelayKind, batch []delay
 	return result, end
 }
 
-// plan adds a message to a FIRE, if it is pending.
-func plan(tx *journal.Tx, rec *codec.Fire, kind codec.DelayKind, x *delay.Entry) {
-	if !tx.State.Delayed.Pending(x.Number) { // over, or moved: then there is another entry
+// addToFire adds the message x to rec, if it is pending.
+func addToFire(tx *journal.Tx, rec *codec.Fire, kind codec.DelayKind, x *delay.Entry) {
+	if !tx.State.Delayed.Pending(x.Number) { // ended, or moved and indexed again
 		return
 	}
-	if n := len(rec.Entries); n > 0 && rec.Entries[n-1].Number == x.Number { // the index has it twice
+	if n := len(rec.Entries); n > 0 && rec.Entries[n-1].Number == x.Number { // duplicate index entry
 		return
 	}
 	dropped := !tx.State.Delayed.Kept(x.Topic, x.Position)
@@ -80,8 +80,8 @@ func plan(tx *journal.Tx, rec *codec.Fire, kind codec.DelayKind, x *delay.Entry)
 	rec.Entries = append(rec.Entries, fireEntry(x))
 }
 
-// nextOffset is the offset that the next message of a FIRE gets in its queue, of which the FIRE may have some
-// already: two runs, if something between them was dropped.
+// nextOffset returns the queue offset for x, the next message in rec. rec may already deliver messages to that queue in
+// an earlier run, followed by a run of dropped ones.
 func nextOffset(tx *journal.Tx, rec *codec.Fire, x *delay.Entry) uint64 {
 	for i := len(rec.Runs) - 1; i >= 0 && rec.Runs[i].Topic == x.Topic && rec.Runs[i].Queue == x.Queue; i-- {
 		if r := &rec.Runs[i]; !r.Dropped {
@@ -92,12 +92,13 @@ func nextOffset(tx *journal.Tx, rec *codec.Fire, x *delay.Entry) uint64 {
 	return tx.State.Topics.Queue(slot).Next
 }
 
-// appendFire appends and applies a FIRE. The broker gives its messages their entries in the queue index
-// (state.State.Delivered).
+// appendFire appends and applies a FIRE record, and updates the metrics. The broker adds the messages to the queue
+// index through state.State.Delivered.
 func (s *Scheduler) appendFire(tx *journal.Tx, rec *codec.Fire, nowMs int64) {
-	tx.StampWall() // the record says that they were due
+	tx.StampWall() // the record's time must not be before the due times
 	tx.Append(rec)
-	_ = rec.Each(func(run *codec.FireRun, entries []codec.FireEntry) bool { // it was applied
+	// Each cannot fail, because the record was just applied.
+	_ = rec.Each(func(run *codec.FireRun, entries []codec.FireEntry) bool {
 		if run.Dropped {
 			s.dropped.Add(uint64(run.Count))
 			return true

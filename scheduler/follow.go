@@ -13,16 +13,16 @@ import (
 
 // A follower in a cluster keeps its own index, so that it can deliver delayed messages as soon as it leads.
 
-// followPause is the time between two looks of a follower for index entries that it no longer needs.
+// followPause is the time between a follower's checks for index entries that it no longer needs.
 const followPause = time.Second
 
 // StartFollowing starts the loops of a follower, which append nothing. Start replaces them.
 func (s *Scheduler) StartFollowing() {
-	s.files.Start(nil, s.storeStep)
-	s.visible.Start(nil, func(run background.Run) time.Duration {
+	s.filesLoop.Start(nil, s.storeStep)
+	s.deliveryLoop.Start(nil, func(run background.Run) time.Duration {
 		pause := followPause
 		for kind := range delay.Kind(delay.Kinds) {
-			if s.dropEnded(run, kind) == fireSlice {
+			if s.dropEnded(run, kind) == maxFireEntries {
 				pause = 0
 			}
 		}
@@ -33,24 +33,24 @@ func (s *Scheduler) StartFollowing() {
 // Follow adds a DELAYED record that a follower has just applied to the index.
 func (s *Scheduler) Follow(tx *journal.Tx, r *mmaplog.Record) {
 	p := codec.ParseDelayedPlace(r.Assigned)
-	if _, much := s.Index.Add(delay.Kind(p.Kind), EntryOf(&p, &r.Header, state.OrderHash(r.Payload))); much {
-		s.filesSoon.after(tx)
+	if _, needsWrite := s.Index.Add(delay.Kind(p.Kind), EntryOf(&p, &r.Header, state.OrderHash(r.Payload))); needsWrite {
+		s.wakeFiles.request(tx)
 	}
 }
 
-// Followed must be called under the journal lock before a follower calls Start. It has the pending messages of deleted
-// topics ended, which the former leader may not have finished.
+// Followed must be called under the journal lock before a follower calls Start. It schedules the dropping of the
+// pending messages of deleted and purged topics, which the former leader may not have finished.
 func (s *Scheduler) Followed(tx *journal.Tx) { s.forgotten.all = tx.State.Delayed.Forgotten() > 0 }
 
-// dropEnded removes up to fireSlice of the earliest entries from the index, as far as the leader has ended their
-// messages, and returns how many it removed.
+// dropEnded removes up to maxFireEntries due entries from the start of the index, and returns how many it removed. It
+// stops at the first message that the leader has not ended yet.
 func (s *Scheduler) dropEnded(run background.Run, kind delay.Kind) (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !run.Current() {
 		return 0
 	}
-	batch := s.Index.Take(kind, s.nowMs(codec.DelayKind(kind)), fireSlice, nil)
+	batch := s.Index.Take(kind, s.nowMs(codec.DelayKind(kind)), maxFireEntries, nil)
 	if len(batch) == 0 {
 		return 0
 	}

@@ -11,40 +11,41 @@ import (
 	"github.com/leasemq/leasemq/journal"
 )
 
-// What was pending of a topic that was deleted or emptied is forgotten: it is no longer listed or delivered. The
-// files loop ends it soon after, and not when it would have been due: until then it counts against the limit of
-// delayed messages, and keeps its part of the log.
+// When a topic is deleted or purged, its pending messages are "forgotten": they are no longer listed or delivered. They
+// still count toward the limit on delayed messages and keep their log segments, so the files loop drops them soon
+// instead of waiting until they are due.
 
-// forgotten is what is to be ended. Guarded by the journal's lock.
+// forgotten lists the topics whose forgotten messages have yet to be dropped. The journal lock guards it.
 type forgotten struct {
 	topics []uint32
-	all    bool // of any topic: a start does not know which
+	all    bool // check every topic, because the list is unknown after a restart or fail-over
 }
 
-// dropPause is the pause between two records, each of up to fireSlice messages, so that others have the log, too.
+// dropPause is the pause between two records that drop messages, which leaves the log to other writers.
 const dropPause = time.Millisecond
 
-// ForgetTopic has what is pending of a topic ended soon. It is called before the topic is deleted or emptied.
+// ForgetTopic schedules the dropping of a topic's pending messages. Call it before the topic is deleted or purged.
 func (s *Scheduler) ForgetTopic(tx *journal.Tx, topic uint32) {
 	if tx.State.Delayed.OfTopic(topic) > 0 {
 		s.forgotten.topics = append(s.forgotten.topics, topic)
-		s.filesSoon.after(tx)
+		s.wakeFiles.request(tx)
 	}
 }
 
-// EndForgotten does by hand what the files loop does for topics that were deleted or emptied. It is false if there
-// was no room. For tests.
-func (s *Scheduler) EndForgotten() (done bool) { return s.endForgotten(background.ByHand()) }
+// EndForgotten drops the pending messages of deleted and purged topics now, instead of in the files loop. It returns
+// false if there was no room. It is for tests.
+func (s *Scheduler) EndForgotten() (done bool) { return s.dropForgotten(background.ByHand()) }
 
-// endForgotten ends what was forgotten. done is false if there was no room, and the next step tries again.
-func (s *Scheduler) endForgotten(run background.Run) (done bool) {
+// dropForgotten drops the pending messages of deleted and purged topics. It returns false if there was no room, and
+// then leaves the work for the next call.
+func (s *Scheduler) dropForgotten(run background.Run) (done bool) {
 	var list forgotten
 	s.o.Hold(func(*journal.Tx) { list, s.forgotten = s.forgotten, forgotten{} })
 	if !list.all && len(list.topics) == 0 {
 		return true
 	}
 	for kind := range delay.Kind(delay.Kinds) {
-		if !s.endOfKind(run, kind, &list) {
+		if !s.dropForgottenOfKind(run, kind, &list) {
 			s.o.Hold(func(*journal.Tx) {
 				s.forgotten.topics = append(s.forgotten.topics, list.topics...)
 				s.forgotten.all = s.forgotten.all || list.all
@@ -55,14 +56,14 @@ func (s *Scheduler) endForgotten(run background.Run) (done bool) {
 	return true
 }
 
-// endOfKind ends what was forgotten of a kind. It is false if there was no room. What the index lacks at the moment
-// comes when it was mended, and ends when it is due.
-func (s *Scheduler) endOfKind(run background.Run, kind delay.Kind, list *forgotten) (ok bool) {
-	batch := make([]delay.Entry, 0, fireSlice)
+// dropForgottenOfKind drops the forgotten messages of one kind, and returns false if there was no room. It misses those
+// in a damaged part of the index, which are dropped when they are due, after the index was repaired.
+func (s *Scheduler) dropForgottenOfKind(run background.Run, kind delay.Kind, list *forgotten) (ok bool) {
+	batch := make([]delay.Entry, 0, maxFireEntries)
 	ok = true
 	collect := func(x delay.Entry) bool {
-		if batch = append(batch, x); len(batch) == fireSlice {
-			ok = s.endBatch(run, kind, batch)
+		if batch = append(batch, x); len(batch) == maxFireEntries {
+			ok = s.dropBatch(run, kind, batch)
 			batch = batch[:0]
 		}
 		return ok && run.Context().Err() == nil
@@ -74,16 +75,16 @@ func (s *Scheduler) endOfKind(run background.Run, kind delay.Kind, list *forgott
 			_ = s.Index.EachOfTopic(kind, list.topics[i], math.MinInt64, 0, collect)
 		}
 	}
-	return ok && (len(batch) == 0 || s.endBatch(run, kind, batch))
+	return ok && (len(batch) == 0 || s.dropBatch(run, kind, batch))
 }
 
-// endBatch ends those of some messages that were forgotten. It is false if there was no room.
-func (s *Scheduler) endBatch(run background.Run, kind delay.Kind, batch []delay.Entry) (ok bool) {
+// dropBatch drops the forgotten messages in batch, and then pauses. It returns false if there was no room.
+func (s *Scheduler) dropBatch(run background.Run, kind delay.Kind, batch []delay.Entry) (ok bool) {
 	slices.SortFunc(batch, byQueue)
 	result, _ := s.fire(run, codec.DelayKind(kind), batch, onlyForgotten)
 	ok = result == fired
-	if s.Index.WorkDue() { // this loop's other task does not wait for long
-		ok = ok && s.Index.MakeRoom(run.Context()) == nil // else the next step tries again and says why
+	if s.Index.WorkDue() { // do not starve the loop's other task, writing the index
+		ok = ok && s.Index.MakeRoom(run.Context()) == nil // the next step retries and logs the error
 	}
 	select {
 	case <-run.Context().Done():

@@ -10,55 +10,56 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// listSlice is how many entries of the index are looked at between two questions to the state.
-const listSlice = 1024
+// listBatch is the most index entries that List checks against the state in one hold of the journal lock.
+const listBatch = 1024
 
-// ListPlace is where a list begins: with what is due at a time, or, if Behind is not 0, behind the row of which List
-// said that.
+// ListPlace is the position at which List starts. If Behind is 0, the list starts with the messages that are due at
+// DueMs. Otherwise it continues a previous page: DueMs is from that page's last row, and Behind is its result next.
 type ListPlace struct {
 	DueMs  int64
 	Behind uint64
 }
 
-// placeKind is the bit of ListPlace.Behind that says the kind. The rest is the number of the message.
-const placeKind = 63
+// placeKindBit is the bit of ListPlace.Behind that holds the delay's kind. The lower bits hold the message's number.
+const placeKindBit = 63
 
-// of is where the entries of one kind begin. Of what is due in the same millisecond the kinds follow each other.
-func (p ListPlace) of(kind delay.Kind) (dueMs int64, behind uint64) {
-	last := delay.Kind(p.Behind >> placeKind)
+// startOf returns the due time at which the entries of one kind start, and the message number after which they start
+// within that millisecond. Messages that are due in the same millisecond are listed in order of kind.
+func (p ListPlace) startOf(kind delay.Kind) (dueMs int64, afterNumber uint64) {
+	last := delay.Kind(p.Behind >> placeKindBit)
 	switch {
 	case p.Behind == 0 || kind > last:
 		return p.DueMs, 0
 	case kind < last:
 		return p.DueMs + 1, 0
 	}
-	return p.DueMs, p.Behind &^ (1 << placeKind)
+	return p.DueMs, p.Behind &^ (1 << placeKindBit)
 }
 
-// listedRow is a row, and the ListPlace.Behind of it.
+// listedRow is a row with the value of ListPlace.Behind that continues the list after it.
 type listedRow struct {
 	protocol.DelayedRow
 	behind uint64
 }
 
-// List gives the first pending messages of a topic from a place on, most of them at most, by when they are due. next
-// is the ListPlace.Behind for those that follow; 0: there are none. It reads the disk, and ends early with ctx.
-func (s *Scheduler) List(ctx context.Context, topic uint32, from ListPlace, most int) (rows []protocol.DelayedRow, next uint64, err error) {
-	if most == 0 {
+// List returns up to limit pending messages of a topic in order of due time, starting at from. next is the value of
+// ListPlace.Behind for the following page, or 0 if there is none. List reads the disk, and stops early if ctx ends.
+func (s *Scheduler) List(ctx context.Context, topic uint32, from ListPlace, limit int) (rows []protocol.DelayedRow, next uint64, err error) {
+	if limit == 0 {
 		return nil, 0, nil
 	}
 	var list []listedRow
 	for kind := range delay.Kind(delay.Kinds) {
-		some, err := s.listKind(ctx, kind, topic, from, most)
+		ofKind, err := s.listKind(ctx, kind, topic, from, limit)
 		if err != nil {
 			return nil, 0, err
 		}
-		list = append(list, some...)
+		list = append(list, ofKind...)
 	}
 	slices.SortStableFunc(list, func(x, y listedRow) int { return cmp.Compare(x.DueMs, y.DueMs) })
-	if len(list) >= most { // there may be more
-		list = list[:most]
-		next = list[most-1].behind
+	if len(list) >= limit { // there may be more
+		list = list[:limit]
+		next = list[limit-1].behind
 	}
 	for i := range list {
 		rows = append(rows, list[i].DelayedRow)
@@ -66,36 +67,35 @@ func (s *Scheduler) List(ctx context.Context, topic uint32, from ListPlace, most
 	return rows, next, nil
 }
 
-func (s *Scheduler) listKind(ctx context.Context, kind delay.Kind, topic uint32, from ListPlace, most int) (rows []listedRow, err error) {
-	fromMs, behind := from.of(kind)
+func (s *Scheduler) listKind(ctx context.Context, kind delay.Kind, topic uint32, from ListPlace, limit int) (rows []listedRow, err error) {
+	fromMs, afterNumber := from.startOf(kind)
 	if kind == delay.Duration {
 		fromMs = max(fromMs-s.j.Delay.AheadMs(), 0)
 	}
-	var some []delay.Entry
-	take := func() {
-		keep := s.kept(some)
-		for i := range some {
-			if keep[i] && len(rows) < most {
-				if row, ok := s.row(kind, &some[i]); ok {
-					rows = append(rows, listedRow{row, uint64(kind)<<placeKind | some[i].Number})
+	var batch []delay.Entry
+	addRows := func() {
+		keep := s.deliverable(batch)
+		for i := range batch {
+			if keep[i] && len(rows) < limit {
+				if row, ok := s.readRow(kind, &batch[i]); ok {
+					rows = append(rows, listedRow{row, uint64(kind)<<placeKindBit | batch[i].Number})
 				}
 			}
 		}
-		some = some[:0]
+		batch = batch[:0]
 	}
-	err = s.Index.EachOfTopic(kind, topic, fromMs, behind, func(x delay.Entry) bool {
-		if some = append(some, x); len(some) >= min(listSlice, most) {
-			take()
+	err = s.Index.EachOfTopic(kind, topic, fromMs, afterNumber, func(x delay.Entry) bool {
+		if batch = append(batch, x); len(batch) >= min(listBatch, limit) {
+			addRows()
 		}
-		return len(rows) < most && ctx.Err() == nil
+		return len(rows) < limit && ctx.Err() == nil
 	})
-	take()
+	addRows()
 	return rows, err
 }
 
-// kept tells which entries of the index are of messages that will become visible: not recalled, and not dropped with
-// the contents of their topic.
-func (s *Scheduler) kept(entries []delay.Entry) []bool {
+// deliverable reports for each entry whether its message is still pending in a topic that was not deleted or purged.
+func (s *Scheduler) deliverable(entries []delay.Entry) []bool {
 	keep := make([]bool, len(entries))
 	s.o.Hold(func(tx *journal.Tx) {
 		for i := range entries {
@@ -106,8 +106,8 @@ func (s *Scheduler) kept(entries []delay.Entry) []bool {
 	return keep
 }
 
-// row reads what a list says of a message.
-func (s *Scheduler) row(kind delay.Kind, x *delay.Entry) (row protocol.DelayedRow, ok bool) {
+// readRow reads the list row for x from the log. ok is false if the record cannot be read.
+func (s *Scheduler) readRow(kind delay.Kind, x *delay.Entry) (row protocol.DelayedRow, ok bool) {
 	at, _ := s.recordAt(x.Position)
 	if !at.ok || at.place.Number != x.Number {
 		return row, false
@@ -115,7 +115,7 @@ func (s *Scheduler) row(kind delay.Kind, x *delay.Entry) (row protocol.DelayedRo
 	p := &at.place
 	key, _ := s.readKeys(&at)
 	return protocol.DelayedRow{
-		Handle: uint64(p.Handle()), MessageID: p.ID, Calendar: kind == delay.Calendar, DueMs: uint64(s.shownMs(p.Kind, p.DueMs)),
+		Handle: uint64(p.Handle()), MessageID: p.ID, Calendar: kind == delay.Calendar, DueMs: uint64(s.toWallMs(p.Kind, p.DueMs)),
 		BornMs: uint64(s.j.Delay.ShownMs(at.bornMs)), Queue: p.Queue, Bytes: at.size, Key: string(key),
 	}, true
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/leasemq/leasemq/journal"
 )
 
-// located is the newest record of a delayed message.
+// located describes a DELAYED record that was read from the log. The other fields are valid only if ok is set.
 type located struct {
 	ok       bool
 	place    codec.DelayedPlace
@@ -15,9 +15,9 @@ type located struct {
 	bornMs   int64
 }
 
-// recordOf reads the record with which a message was born. readable is false if that place of the log was deleted, or
-// cannot be read.
-func (s *Scheduler) recordOf(id codec.MessageID) (at located, readable bool) {
+// originalRecord reads the record at the position in id, where the message was first stored. at.ok is set if the record
+// is that message. readable is false if that part of the log was deleted or cannot be read.
+func (s *Scheduler) originalRecord(id codec.MessageID) (at located, readable bool) {
 	_, position := id.Birth()
 	if position < s.j.Log().First() {
 		return at, false
@@ -27,8 +27,8 @@ func (s *Scheduler) recordOf(id codec.MessageID) (at located, readable bool) {
 	return at, readable
 }
 
-// recordAt reads what is at a position of the log. at is ok if it is a DELAYED record, or looks like one: see
-// confirmed.
+// recordAt reads the start of the record at position. at.ok is set if it looks like a DELAYED record, which is no proof
+// for a position that a client supplied (see confirmInIndex). readable is false if the read fails.
 func (s *Scheduler) recordAt(position uint64) (at located, readable bool) {
 	l := s.j.Log()
 	var raw [codec.HeaderBytes + codec.DelayedAssignedBytes]byte
@@ -45,8 +45,8 @@ func (s *Scheduler) recordAt(position uint64) (at located, readable bool) {
 	return at, true
 }
 
-// readKeys reads the keys of a message, and nothing that may be long. Without its whole record there is no checksum:
-// the caller must bear that they are damaged, or missing.
+// readKeys reads the key and the unique key of a message, without its body. It cannot verify the record's checksum, so
+// the caller must tolerate damaged or missing keys.
 func (s *Scheduler) readKeys(at *located) (key, unique []byte) {
 	const before = codec.HeaderBytes + codec.DelayedAssignedBytes
 	payload := make([]byte, min(max(int64(at.size)-before, 0), codec.MaxKeysBytes))
@@ -56,10 +56,12 @@ func (s *Scheduler) readKeys(at *located) (key, unique []byte) {
 	return codec.Keys(payload)
 }
 
-// confirmed tells whether the index has a pending message at its place; whole, whether nothing is missing there. What
-// lies at a position that a caller names may be the inside of a body, and there a sender can put a record with the
-// number of somebody else's message: the index has what the broker itself stored.
-func (s *Scheduler) confirmed(at *located) (known, whole bool) {
+// confirmInIndex reports whether the index has an entry for the record at. complete is false if a part of the index is
+// missing, in which case a negative answer proves nothing.
+//
+// A position that a client supplies may point into a message body, where a sender can forge a record with the number of
+// another user's message. The index contains only records that the broker itself appended.
+func (s *Scheduler) confirmInIndex(at *located) (known, complete bool) {
 	p := &at.place
 	x, ok, err := s.Index.Find(delay.Kind(p.Kind), p.DueMs, p.Number)
 	if err != nil {

@@ -11,44 +11,45 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// What became of messages that are not pending any more. State does not keep that: the log has it. Each FIRE names
-// the one before, and the state keeps, for each second, between which two FIREs all lie that had messages which were
-// due in it (delay.Table.Mark). So those that can have a message are found without a scan, whatever the clocks did
-// meanwhile. A FIRE is read once for all messages of a second that a request asks about.
+// This file finds out what happened to messages that are no longer pending, which only the log records. Each FIRE
+// record points to the previous one. For each second, the state keeps the range of FIRE records that contain messages
+// due in it (delay.Table.Mark). The search therefore needs no scan and is unaffected by clock changes. It reads each
+// FIRE record once for all of a request's messages that were due in the same second.
 
-// mostFires bounds how many FIRE records a search reads.
-const mostFires = 8192
+// maxFiresPerSecond limits the FIRE records that are read in a search for the messages of one second.
+const maxFiresPerSecond = 8192
 
-// tellEnded says what became of the messages of some entries, whose handles are of one second and in order.
-func (f *finder) tellEnded(open []int) {
+// reportEnded sets the results of the refs in open, whose messages are not pending. Their handles must be sorted, and
+// have the same kind and second.
+func (f *finder) reportEnded(open []int) {
 	if len(open) == 0 {
 		return
 	}
-	open, whole := f.inFires(open)
+	open, complete := f.searchFires(open)
 	for _, i := range open {
 		f.results[i].Status = protocol.HandleNotFound
-		if f.born[i] && whole {
+		if f.existed[i] && complete {
 			f.results[i].Status = protocol.NotPending
 		}
 	}
 }
 
-// inFires looks for messages in the FIREs of their second, back from the newest. left is what was not found; whole,
-// whether every FIRE was looked at that can have it.
-func (f *finder) inFires(open []int) (left []int, whole bool) {
+// searchFires looks for the refs in open in the FIRE records of their second, newest first, and sets the results of
+// those that it finds. It returns the others, and whether it read every record that could contain them.
+func (f *finder) searchFires(open []int) (left []int, complete bool) {
 	s, first := f.s, f.handle(open[0])
-	oldest, position, whole := s.firesOf(delay.Kind(first.Kind()), first.Second())
+	oldest, position, complete := s.firesOf(delay.Kind(first.Kind()), first.Second())
 	var r fireReader
-	for range mostFires {
+	for range maxFiresPerSecond {
 		if len(open) == 0 || position < max(oldest, s.j.Log().First()) {
-			return open, whole
+			return open, complete
 		}
 		if f.ctx.Err() != nil || !r.read(s.j.Log(), position) {
 			return open, false
 		}
 		_ = r.fire.Each(func(run *codec.FireRun, entries []codec.FireEntry) bool {
 			if run.Kind == first.Kind() && run.Topic == f.topic {
-				open = f.inRun(open, run, entries, r.wallMs)
+				open = f.searchFireRun(open, run, entries, r.wallMs)
 			}
 			return len(open) > 0
 		})
@@ -57,8 +58,9 @@ func (f *finder) inFires(open []int) (left []int, whole bool) {
 	return open, false
 }
 
-// inRun looks for messages in a run of a FIRE of that time.
-func (f *finder) inRun(open []int, run *codec.FireRun, entries []codec.FireEntry, wallMs int64) (left []int) {
+// searchFireRun sets the results of the refs in open that appear in one run of a FIRE record, and returns the others.
+// wallMs is the time of the record.
+func (f *finder) searchFireRun(open []int, run *codec.FireRun, entries []codec.FireEntry, wallMs int64) (left []int) {
 	second := f.handle(open[0]).Second()
 	for n := range entries {
 		if entries[n].DueMs/1000 != second {
@@ -80,13 +82,14 @@ func (f *finder) inRun(open []int, run *codec.FireRun, entries []codec.FireEntry
 	return open
 }
 
-// firesOf is between which positions the FIREs of a second lie.
-func (s *Scheduler) firesOf(kind delay.Kind, second int64) (oldest, newest uint64, whole bool) {
-	s.o.Hold(func(tx *journal.Tx) { oldest, newest, whole = tx.State.Delayed.Mark(kind, second) })
-	return oldest, newest, whole
+// firesOf returns the positions of the oldest and newest FIRE records with messages that were due in a second. complete
+// is false if the state may have forgotten others.
+func (s *Scheduler) firesOf(kind delay.Kind, second int64) (oldest, newest uint64, complete bool) {
+	s.o.Hold(func(tx *journal.Tx) { oldest, newest, complete = tx.State.Delayed.Mark(kind, second) })
+	return oldest, newest, complete
 }
 
-// fireReader reads FIRE records, one after the other.
+// fireReader reads FIRE records from the log, and reuses its buffer.
 type fireReader struct {
 	raw    []byte
 	fire   codec.Fire

@@ -10,7 +10,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Read returns the checked DELAYED record of a pending message of a topic, or nil if there is no such message. It may
+// Read returns the verified DELAYED record of a pending message of a topic, or nil if there is no such message. It may
 // wait for the disk, and fails if the message cannot be read or ctx ends.
 func (s *Scheduler) Read(ctx context.Context, topic uint32, ref protocol.DelayRef) (record []byte, err error) {
 	results := s.find(ctx, topic, []protocol.DelayRef{ref}, func(_ int, at *located, _ *protocol.DelayResult) bool {

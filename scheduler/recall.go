@@ -12,25 +12,25 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
-// worstSmall is the most log that a RECALL record takes, or what a DELAYED record has beside its old self.
-const worstSmall = 4 << 10
+// maxSmallBytes is an upper bound for the size of a RECALL record, and for the growth of a rescheduled DELAYED record.
+const maxSmallBytes = 4 << 10
 
-// Recall takes back messages of a topic that are not visible yet. It may wait for the disk, and ends early with ctx:
-// then some results say nothing.
+// Recall cancels delayed messages of a topic that are not visible yet, and returns one result for each of refs. It may
+// wait for the disk. If ctx ends first, the results are incomplete and must not be used.
 func (s *Scheduler) Recall(ctx context.Context, topic uint32, refs []protocol.DelayRef) []protocol.DelayResult {
 	return s.find(ctx, topic, refs, func(_ int, at *located, res *protocol.DelayResult) bool { return s.recallOne(ctx, at, res) })
 }
 
-// recallOne takes back a message, if it is pending. Its unique key is free then: whoever sends the message anew wants
-// it to come.
+// recallOne recalls the message at, and returns false if it is no longer pending. It also frees the message's unique
+// key, so that the client can send the message again.
 func (s *Scheduler) recallOne(ctx context.Context, at *located, res *protocol.DelayResult) (decided bool) {
 	p := &at.place
 	_, unique := s.readKeys(at)
 	key := dedup.Hash(unique)
-	return s.whilePending(ctx, at, worstSmall, false, res, func(tx *journal.Tx) {
+	return s.whilePending(ctx, at, maxSmallBytes, false, res, func(tx *journal.Tx) {
 		rec := codec.Recall{Number: p.Number, Position: at.position, Size: at.size, Topic: p.Topic}
 		if len(unique) > 0 {
-			// It may have expired, and be another message's by now.
+			// The key may have expired and belong to another message by now.
 			if verdict, stored := tx.State.Stored.CheckKey(p.Topic, key, tx.StampMs()); verdict == dedup.Duplicate && stored.ID == p.ID {
 				rec.UniqueKey = key
 			}
@@ -41,8 +41,8 @@ func (s *Scheduler) recallOne(ctx context.Context, at *located, res *protocol.De
 	})
 }
 
-// Reschedule has messages of a topic become visible at another time. It may wait for the disk, and ends early with
-// ctx: then some results say nothing.
+// Reschedule changes the due times of delayed messages of a topic, and returns one result for each of entries. It may
+// wait for the disk. If ctx ends first, the results are incomplete and must not be used.
 func (s *Scheduler) Reschedule(ctx context.Context, topic uint32, entries []protocol.RescheduleEntry) []protocol.DelayResult {
 	refs := make([]protocol.DelayRef, len(entries))
 	for i := range entries {
@@ -53,7 +53,8 @@ func (s *Scheduler) Reschedule(ctx context.Context, topic uint32, entries []prot
 	})
 }
 
-// rescheduleOne stores a message again that is pending, to become visible at another time.
+// rescheduleOne appends a copy of the message at with the due time in r. It returns false if the record is no longer
+// pending.
 func (s *Scheduler) rescheduleOne(ctx context.Context, r *protocol.RescheduleEntry, at *located, res *protocol.DelayResult) (decided bool) {
 	raw := make([]byte, at.size)
 	err := s.j.Log().ReadAt(raw, at.position)
@@ -69,8 +70,8 @@ func (s *Scheduler) rescheduleOne(ctx context.Context, r *protocol.RescheduleEnt
 		return true
 	}
 	kind, valid := s.Check(r.Calendar, r.DeliverAt)
-	crc, order, worst := codec.Checksum(0, payload), state.OrderHash(payload), len(raw)+worstSmall
-	return s.whilePending(ctx, at, worst, true, res, func(tx *journal.Tx) {
+	crc, order, maxBytes := codec.Checksum(0, payload), state.OrderHash(payload), len(raw)+maxSmallBytes
+	return s.whilePending(ctx, at, maxBytes, true, res, func(tx *journal.Tx) {
 		if !valid {
 			res.Status = protocol.Invalid
 			return
@@ -78,9 +79,9 @@ func (s *Scheduler) rescheduleOne(ctx context.Context, r *protocol.RescheduleEnt
 		place := at.place
 		place.Kind = kind
 		place.DueMs, _ = s.Due(kind, int64(r.DeliverAt))
-		place.DueMs = max(place.DueMs, s.nowMs(kind)) // what is over is now, and not late
+		place.DueMs = max(place.DueMs, s.nowMs(kind)) // a time in the past means now, and must not count as late
 		s.AppendAgain(tx, &place, at.position, at.bornMs, payload, crc, order)
 		s.rescheduled.Add(1)
-		*res = protocol.DelayResult{Status: protocol.OK, Queue: place.Queue, AtMs: uint64(s.shownMs(place.Kind, place.DueMs)), Handle: uint64(place.Handle())}
+		*res = protocol.DelayResult{Status: protocol.OK, Queue: place.Queue, AtMs: uint64(s.toWallMs(place.Kind, place.DueMs)), Handle: uint64(place.Handle())}
 	})
 }

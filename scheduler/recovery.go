@@ -12,48 +12,50 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
-// fits tells whether an index that is right for a place in the log will do: what was added behind it is replayed, and
-// the record that ends there is in this log. So are those below it, then, that ended what the index has no more.
-func fits(found *mmaplog.Found, from mmaplog.From, a delay.Anchor) error {
-	crc := from.LastCRC // that record may be gone with its segment
+// checkAnchor returns an error unless a stored index that is complete up to the anchor a can be used with this log. The
+// replay must start at or before the anchor, so that it adds all later messages. The anchor's last record must also be
+// in this log, which proves that the log has the records that ended the messages that the index has discarded.
+func checkAnchor(found *mmaplog.Found, from mmaplog.From, a delay.Anchor) error {
+	crc := from.LastCRC // the record's segment may have been deleted
 	switch {
 	case a.Position < from.Position:
-		return fmt.Errorf("it is right for position %d, and the log is replayed from position %d on", a.Position, from.Position)
+		return fmt.Errorf("the index is complete up to position %d, but the replay of the log starts at position %d", a.Position, from.Position)
 	case a.Position > from.Position:
 		h, err := found.ReadHeader(a.Last)
 		if err != nil {
-			return fmt.Errorf("it is right for position %d, which the log does not have: %w", a.Position, err)
+			return fmt.Errorf("the index is complete up to position %d, which the log does not contain: %w", a.Position, err)
 		}
 		crc = h.CRC
 	}
 	if a.CRC != crc {
-		return fmt.Errorf("it is of another log: the record at position %d is another one", a.Last)
+		return fmt.Errorf("the index belongs to another log: the record at position %d differs", a.Last)
 	}
 	return nil
 }
 
-// Replay takes a DELAYED record of the replay. What fires later in it is passed over when it is due.
+// Replay adds a DELAYED record to the index during recovery. If a later record ends the message, the entry is skipped
+// when it is due.
 func (s *Scheduler) Replay(ctx context.Context, r *mmaplog.Record) error {
 	p := codec.ParseDelayedPlace(r.Assigned)
 	s.Index.Add(delay.Kind(p.Kind), EntryOf(&p, &r.Header, state.OrderHash(r.Payload)))
 	return s.makeRoomAtStart(ctx)
 }
 
-// makeRoomAtStart is MakeRoom before anything is served. A full disk keeps no broker from starting: acks are what
-// makes room.
+// makeRoomAtStart is MakeRoom for recovery, except that it ignores a full disk. The broker must start anyway, because
+// only acks can free space.
 func (s *Scheduler) makeRoomAtStart(ctx context.Context) error {
-	if s.crowded {
+	if s.noRoomAtStart {
 		return nil
 	}
 	err := s.MakeRoom(ctx)
-	if s.crowded = mmaplog.IsShortage(err); s.crowded {
+	if s.noRoomAtStart = mmaplog.IsShortage(err); s.noRoomAtStart {
 		return nil
 	}
 	return err
 }
 
-// FinishReplay is called when the log was replayed from from on. What was replayed is in the index; if it lacks what
-// lies before, the whole log is read for that.
+// FinishReplay ends recovery, after the log was replayed from the position from. If the index lacks messages from
+// before that position, FinishReplay reads the whole log to rebuild it.
 func (s *Scheduler) FinishReplay(ctx context.Context, from uint64) error {
 	s.serving.Store(true)
 	var pending uint64

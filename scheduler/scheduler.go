@@ -1,24 +1,31 @@
-// Package scheduler looks after delayed messages between their SEND and the moment at which they become visible. It
-// makes them visible when they are due, takes them back (RECALL), moves them to another time (RESCHEDULE), and lists
-// them.
+// Package scheduler handles delayed messages from their SEND until they become visible to consumers. It makes them
+// visible when they are due, and it recalls, reschedules and lists them.
 //
-// A delayed message is a DELAYED record of the log. It knows its queue, and has no offset yet. A FIRE record gives it
-// its offset when it is due: small, for many messages at once, without a second copy of their bodies. A RECALL record
-// takes it back. Package delay keeps which messages are pending: a bit for each in the state (delay.Table), and
-// beside the log an index of when they are due (delay.Index). Whichever of FIRE and RECALL is appended first wins,
-// since both look at that bit under the journal's lock. Why messages are kept by number is in docs/decisions/011.
+// A delayed message is a DELAYED record in the log, which has a queue but no offset. The message is pending until a
+// FIRE or RECALL record ends it. A FIRE record assigns offsets to many due messages at once, without copying their
+// bodies. Package delay tracks the pending messages: [delay.Table] in the state has one bit for each, and [delay.Index]
+// orders them by due time in files beside the log. docs/decisions/011 explains why messages are identified by number.
 //
-// This is not a part of package delay, because the journal needs that package for its state, and the scheduler needs
-// the journal. Options has all that is needed of the broker: four functions.
+// The scheduler is separate from package delay because it imports the journal, which imports delay for its state. It
+// depends on the broker only through the four functions in [Options].
+//
+// # Invariants
+//
+//   - A message ends only once. FIRE and RECALL both check its pending bit under the journal lock, so the first one
+//     wins.
+//   - A message never becomes visible before its due time on the clock of its kind.
+//   - The index keeps an entry until the record that ends its message is durable. It may also have stale and duplicate
+//     entries, so every entry is checked against the state.
 //
 // # Loops
 //
-// One loop makes messages visible (visible.go). Another one does what may take longer: it writes and merges the files
-// of the index, mends them from the log (files.go), and ends the messages of topics that are gone (forgotten.go).
+// The delivery loop makes due messages visible (visible.go). The files loop does the slower work: it writes, merges and
+// repairs the index's files (files.go), and drops the messages of deleted and purged topics (forgotten.go).
 //
 // # Locks
 //
-// Scheduler.mu comes before the locks of the index, and these come before the journal's.
+// The lock order is Scheduler.mu, then the index's file locks, then the journal lock. See [delay.Index] for the methods
+// that may be called under the journal lock.
 package scheduler
 
 import (
@@ -34,71 +41,74 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// Options configure a scheduler. All but DiskFor must be set.
+// Options configure a scheduler. All fields except MaxRuns and DiskFor must be set.
 type Options struct {
-	Dir     string // of the index; made if missing
-	MaxRuns int    // delay.Options.MaxRuns
+	Dir     string // directory of the index; created if it is missing
+	MaxRuns int    // see delay.Options.MaxRuns
 	FS      mmaplog.FS
 	Logger  *slog.Logger
 	Clock   journal.Clock
 	Journal *journal.Journal
 
-	// What the broker does for the scheduler.
+	// The broker provides the following functions.
 
-	// Hold runs do while the journal's lock is held. If it appends something, waiting pops are served before the lock
-	// is released.
+	// Hold calls do under the journal lock. If do appends a record, Hold serves waiting pops before it unlocks.
 	Hold func(do func(tx *journal.Tx))
-	// DiskFor tells whether the disk has room to append so many bytes. It is called in a Hold. A message that is stored
-	// again must leave more room free than what lets consumers go on. It may be nil; prefer
-	// journal.Options.CheckDisk, which applies to every write.
+	// DiskFor reports whether the disk has room to append the given bytes. It is called under the journal lock. message
+	// is set for a copy of a message, which must leave more space free than the records that consumers depend on.
+	// DiskFor may be nil. Prefer journal.Options.CheckDisk, which applies to every write.
 	DiskFor func(bytes int, message bool) bool
-	// Failed tells whether the broker has failed: then nothing is appended any more.
+	// Failed reports whether the broker has failed, after which the scheduler appends nothing.
 	Failed func() bool
-	// OnRoom is told when there is room for more delayed messages that there was not (see Room). It must not block.
+	// OnRoom is called when Room changes from false to true. It must not block.
 	OnRoom func()
 }
 
-// Scheduler makes delayed messages visible. Its methods may be called from any goroutine; those with a journal.Tx
-// need the journal's lock.
+// Scheduler makes delayed messages visible when they are due. Any goroutine may call its methods. Those that take a
+// *journal.Tx need the journal lock.
 type Scheduler struct {
 	o Options
 	j *journal.Journal
 
-	// Index is when messages are due.
+	// Index orders the pending messages by due time.
 	Index *delay.Index
-	// BeforeFire is called between the moment at which due messages are taken out of the index and the FIRE record
-	// for them. Tests hold deliveries up there. It is set before Start. nil: nothing is.
+	// BeforeFire, if set before Start, is called after due messages were taken from the index and before their FIRE
+	// record is appended. Tests use it to pause deliveries.
 	BeforeFire func()
-	// MostFires is how many FIRE records a Search by an id alone reads. Open sets 65,536; tests set less before Start.
+	// MostFires is the maximum number of FIRE records that Search reads when it does not know the message's due time.
+	// Open sets it to 65,536. Tests may lower it before Start.
 	MostFires int
 
-	visible background.Loop
-	files   background.Loop
-	// What is added to the index may ask for these loops to look.
-	visibleSoon, filesSoon wakeup
+	deliveryLoop background.Loop
+	filesLoop    background.Loop
+	// These wake the two loops after the journal lock is released.
+	wakeDelivery, wakeFiles wakeup
 
-	serving atomic.Bool   // the recovery has ended
-	crowded bool          // the start found no room for a file: what it adds stays in memory until the files loop finds some
-	mendAt  time.Duration // when the log may be read for the index again, on the monotonic clock; the files loop's own
+	serving atomic.Bool // recovery has ended
+	// noRoomAtStart is set if recovery could not write an index file for lack of resources. Replayed entries then stay
+	// in memory until the files loop can store them.
+	noRoomAtStart bool
+	nextRepair    time.Duration // earliest monotonic time of the next repair; used only by the files loop
 
-	// mu makes a step of a run's bookkeeping one with the question whether the run is current.
+	// mu guards fired and the entries taken from the index. A run of the delivery loop checks under mu that it is still
+	// current, so a stale run cannot change them.
 	mu    sync.Mutex
-	fired [delay.Kinds][]firedBatch // taken, and not yet durable; in order
+	fired [delay.Kinds][]firedBatch // batches whose FIRE record is not durable yet, oldest first
 
 	forgotten forgotten
-	record    codec.Fire // used again for each FIRE; guarded by the journal's lock
+	record    codec.Fire // reused for every FIRE record; guarded by the journal lock
 	counters
 }
 
-// Open opens the index, before the log is replayed from from on. Nobody else has the data directory then.
+// Open opens the index in o.Dir. Call it with the data directory locked, before the log is replayed starting at from.
 func Open(o Options, found *mmaplog.Found, from mmaplog.From) (*Scheduler, error) {
 	s := &Scheduler{o: o, j: o.Journal, MostFires: 64 << 10}
-	s.visibleSoon.init(&s.visible)
-	s.filesSoon.init(&s.files)
+	s.wakeDelivery.init(&s.deliveryLoop)
+	s.wakeFiles.init(&s.filesLoop)
 	var err error
 	s.Index, err = delay.Open(delay.Options{
-		Dir: o.Dir, MaxRuns: o.MaxRuns, FS: o.FS, Logger: o.Logger, Pending: s.pending, OnRoom: o.OnRoom,
-		Fits:   func(a delay.Anchor) error { return fits(found, from, a) },
+		Dir: o.Dir, MaxRuns: o.MaxRuns, FS: o.FS, Logger: o.Logger, Pending: s.markPending, OnRoom: o.OnRoom,
+		Fits:   func(a delay.Anchor) error { return checkAnchor(found, from, a) },
 		Anchor: s.anchor, Durable: s.j.Await,
 	})
 	if err != nil {
@@ -107,54 +117,53 @@ func Open(o Options, found *mmaplog.Found, from mmaplog.From) (*Scheduler, error
 	return s, nil
 }
 
-// Start begins to make messages visible.
+// Start starts the delivery loop and the files loop.
 func (s *Scheduler) Start() {
 	s.Restart()
-	s.files.Start(nil, s.filesStep)
+	s.filesLoop.Start(nil, s.filesStep)
 }
 
-// Restart begins a new run of the loop that makes messages visible, and ends the one before. Start does it once;
-// tests do it more often.
+// Restart replaces the current run of the delivery loop with a new one. Start calls it once, and tests call it again.
 func (s *Scheduler) Restart() {
 	var batch []delay.Entry
-	s.visible.Start(s.begin, func(run background.Run) time.Duration { return s.step(run, &batch) })
+	s.deliveryLoop.Start(s.beginRun, func(run background.Run) time.Duration { return s.step(run, &batch) })
 }
 
-// Pause ends the run of the loop that makes messages visible, and does not wait for it. For tests.
-func (s *Scheduler) Pause() { s.visible.Stop() }
+// Pause stops the delivery loop without waiting for it. It is for tests.
+func (s *Scheduler) Pause() { s.deliveryLoop.Stop() }
 
-// Kick has the loop look at once what is due.
-func (s *Scheduler) Kick() { s.visible.Kick() }
+// Kick makes the delivery loop check for due messages now.
+func (s *Scheduler) Kick() { s.deliveryLoop.Kick() }
 
-// Live is how many goroutines the loop that makes messages visible has: see background.Loop.Live.
-func (s *Scheduler) Live() int { return s.visible.Live() }
+// Live returns the number of goroutines of the delivery loop (see background.Loop.Live).
+func (s *Scheduler) Live() int { return s.deliveryLoop.Live() }
 
-// Stop ends both loops and waits for them. The index can still be used.
+// Stop stops both loops and waits for them. The index remains usable.
 func (s *Scheduler) Stop() {
-	s.visible.Stop()
-	s.files.Stop()
-	s.visible.Wait()
-	s.files.Wait()
+	s.deliveryLoop.Stop()
+	s.filesLoop.Stop()
+	s.deliveryLoop.Wait()
+	s.filesLoop.Wait()
 }
 
-// Room tells whether there is room for more delayed messages. If there is none, the files loop makes some.
+// Room reports whether the index has room in memory for more delayed messages. If not, the files loop will make room.
 func (s *Scheduler) Room() bool { return s.Index.Room() }
 
-// wakeup wakes a loop when the journal's lock was released, once however often it is asked for meanwhile.
+// wakeup wakes a loop after the journal lock is released. Requests that arrive before then are merged into one.
 type wakeup struct {
-	asked atomic.Bool
-	wake  func()
+	requested atomic.Bool
+	wake      func()
 }
 
 func (w *wakeup) init(loop *background.Loop) {
 	w.wake = func() {
-		w.asked.Store(false) // before the loop looks
+		w.requested.Store(false) // before Kick, so that no request is lost
 		loop.Kick()
 	}
 }
 
-func (w *wakeup) after(tx *journal.Tx) {
-	if !w.asked.Swap(true) {
+func (w *wakeup) request(tx *journal.Tx) {
+	if !w.requested.Swap(true) {
 		tx.Later(w.wake)
 	}
 }

@@ -27,7 +27,7 @@ type rig struct {
 	*Scheduler
 	t       *testing.T
 	clock   testClock
-	full    bool // the disk
+	full    bool // the disk is full
 	visible []string
 }
 
@@ -99,7 +99,7 @@ func (r *rig) send(tagHash uint64, d time.Duration) protocol.DelayRef {
 	return protocol.DelayRef{Handle: uint64(place.Handle()), MessageID: place.ID}
 }
 
-// want fires what is due after d, and looks what became visible: OFFSET:TAGHASH.
+// want advances the clock by d, fires the due messages, and compares the visible ones, written as OFFSET:TAGHASH.
 func (r *rig) want(d time.Duration, visible ...string) {
 	r.t.Helper()
 	r.clock.mono += d
@@ -110,14 +110,13 @@ func (r *rig) want(d time.Duration, visible ...string) {
 	r.visible = nil
 }
 
-// TestMessagesBecomeVisibleWithoutABroker: in the order in which they are due, but for one that is taken back and one
-// that is moved.
+// Messages become visible in order of due time, except for one that is recalled and one that is rescheduled.
 func TestMessagesBecomeVisibleWithoutABroker(t *testing.T) {
 	r := newRig(t)
 	r.send(1, 3*time.Second)
 	r.send(2, time.Second)
 	back, moved := r.send(3, 2*time.Second), r.send(4, 2*time.Second)
-	if err := r.j.Log().SyncTo(t.Context(), r.j.Log().Appended()); err != nil { // so that it can be read
+	if err := r.j.Log().SyncTo(t.Context(), r.j.Log().Appended()); err != nil { // Recall reads the record from the log
 		t.Fatal(err)
 	}
 	if rows, _, err := r.List(t.Context(), topicID, ListPlace{}, 10); err != nil || len(rows) != 4 || rows[0].DueMs >= rows[1].DueMs || rows[1].DueMs > rows[3].DueMs {
@@ -136,7 +135,7 @@ func TestMessagesBecomeVisibleWithoutABroker(t *testing.T) {
 	r.want(5*time.Second, "2:4")
 }
 
-// TestNothingBecomesVisibleOnAFullDisk: it stays pending, and comes when there is room.
+// On a full disk, a due message stays pending until there is room.
 func TestNothingBecomesVisibleOnAFullDisk(t *testing.T) {
 	r := newRig(t)
 	r.send(1, time.Second)

@@ -11,19 +11,19 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Whereabouts is what became of a delayed message.
+// Whereabouts is the result of Search: the state and location of a message that was sent with a delay.
 type Whereabouts struct {
-	// Status is OK: it is pending; ALREADY_DELIVERED: it has its place in its queue; NOT_PENDING: it was recalled, or
-	// dropped with the contents of its topic; HANDLE_NOT_FOUND: nothing is known of it.
+	// Status is OK if the message is pending, ALREADY_DELIVERED if it is in its queue, NOT_PENDING if it was recalled
+	// or its topic was deleted or purged, and HANDLE_NOT_FOUND if the message is unknown.
 	Status   protocol.Status
-	Place    codec.DelayedPlace // of its newest record; with NOT_PENDING of some record
-	Position uint64             // of that record
-	Offset   uint64             // ALREADY_DELIVERED
+	Place    codec.DelayedPlace // from the newest record; with NOT_PENDING, possibly from an older one
+	Position uint64             // log position of that record
+	Offset   uint64             // queue offset, with ALREADY_DELIVERED
 	BornMs   int64
-	DueMs    int64 // OK: when it becomes visible, by the wall clock
+	DueMs    int64 // due time on the wall clock, with OK
 }
 
-// ErrSearchLimit says that a message may have become visible before the deliveries that were looked through.
+// ErrSearchLimit reports that Search gave up after MostFires records. The message may have been delivered earlier.
 var ErrSearchLimit = errors.New("not found")
 
 func searchLimit(fires int) error {
@@ -31,71 +31,71 @@ func searchLimit(fires int) error {
 		ErrSearchLimit, fires)
 }
 
-// Search finds a delayed message by its id. It lies where it was stored, or retention or a RESCHEDULE has stored it
-// again elsewhere. The second in which it is due says where to look; a handle has that (0: it is not known). Else
-// everything is looked through that is pending, and then what became visible since the message was born. It may wait
-// for the disk.
+// Search finds a delayed message by id, even if retention or a RESCHEDULE has moved it. handle may be 0 if it is
+// unknown. Search tries the message's original record first, and then the second in which the message is due according
+// to handle or that record. As a last resort, it searches all pending messages and the deliveries since the message was
+// sent. It may wait for the disk.
 func (s *Scheduler) Search(ctx context.Context, id codec.MessageID, handle codec.DelayHandle) (Whereabouts, error) {
-	born, _ := s.recordOf(id)
-	if born.ok && s.isPending(born.place.Number) {
-		if known, _ := s.confirmed(&born); known {
-			if w, pending := s.ifPending(&born); pending {
+	original, _ := s.originalRecord(id)
+	if original.ok && s.isPending(original.place.Number) {
+		if known, _ := s.confirmInIndex(&original); known {
+			if w, pending := s.ifPending(&original); pending {
 				return w, nil
 			}
 		}
 	}
 	q := search{s: s, ctx: ctx, id: id}
 	hints := []codec.DelayHandle{handle}
-	if born.ok {
-		hints = append(hints, born.place.Handle())
+	if original.ok {
+		hints = append(hints, original.place.Handle())
 	}
 	for _, hint := range hints {
 		if hint != 0 {
-			if w, err := q.ofSecond(delay.Kind(hint.Kind()), hint.Second()); err == nil && w.Status != protocol.HandleNotFound {
+			if w, err := q.inSecond(delay.Kind(hint.Kind()), hint.Second()); err == nil && w.Status != protocol.HandleNotFound {
 				return w, nil
 			}
 		}
 	}
 	w, err := q.everywhere()
-	if err == nil && w.Status == protocol.HandleNotFound && born.ok {
-		w = Whereabouts{Status: protocol.NotPending, Place: born.place, Position: born.position, BornMs: born.bornMs}
+	if err == nil && w.Status == protocol.HandleNotFound && original.ok {
+		w = Whereabouts{Status: protocol.NotPending, Place: original.place, Position: original.position, BornMs: original.bornMs}
 	}
 	return w, err
 }
 
-// ifPending says when a message becomes visible whose newest record is at. pending is false if it is over, or was
-// stored again meanwhile.
+// ifPending returns the whereabouts of the message whose record is at. pending is false if the message has ended or has
+// moved to another record.
 func (s *Scheduler) ifPending(at *located) (w Whereabouts, pending bool) {
 	w = Whereabouts{Status: protocol.NotPending, Place: at.place, Position: at.position, BornMs: at.bornMs}
 	s.o.Hold(func(tx *journal.Tx) {
 		pending = tx.State.Delayed.Pending(at.place.Number)
 		if pending && tx.State.Delayed.Kept(at.place.Topic, at.position) {
-			w.Status, w.DueMs = protocol.OK, s.shownMs(at.place.Kind, at.place.DueMs)
+			w.Status, w.DueMs = protocol.OK, s.toWallMs(at.place.Kind, at.place.DueMs)
 		}
 	})
 	return w, pending
 }
 
-// search is a search for one message.
+// search holds the arguments of one Search.
 type search struct {
 	s   *Scheduler
 	ctx context.Context
 	id  codec.MessageID
 }
 
-// ofSecond looks among the messages that are, or were, due in a second.
-func (q *search) ofSecond(kind delay.Kind, second int64) (Whereabouts, error) {
-	return q.rounds(func(do func(delay.Entry) bool) error {
+// inSecond searches the pending and delivered messages with a due time in the given second.
+func (q *search) inSecond(kind delay.Kind, second int64) (Whereabouts, error) {
+	return q.findWithRetry(func(do func(delay.Entry) bool) error {
 		return q.s.Index.Each(kind, second*1000, second*1000+1000, do)
 	}, func() (w Whereabouts, err error) {
 		oldest, newest, _ := q.s.firesOf(kind, second)
-		return q.amongFired(oldest, newest, mostFires)
+		return q.amongFired(oldest, newest, maxFiresPerSecond)
 	})
 }
 
-// everywhere looks among all that are pending, and among those that became visible since the message was born.
+// everywhere searches all pending messages, and those that were delivered since the message was sent.
 func (q *search) everywhere() (Whereabouts, error) {
-	return q.rounds(func(do func(delay.Entry) bool) (missing error) {
+	return q.findWithRetry(func(do func(delay.Entry) bool) (missing error) {
 		for kind := range delay.Kind(delay.Kinds) {
 			missing = errors.Join(missing, q.s.Index.Scan(kind, do))
 		}
@@ -108,9 +108,9 @@ func (q *search) everywhere() (Whereabouts, error) {
 	})
 }
 
-// rounds looks among what is pending, which entries gives, and then among what became visible. An entry of the message
-// that is not pending may be the one from before it was stored again, a moment ago: then it looks once more.
-func (q *search) rounds(entries func(do func(delay.Entry) bool) error, fired func() (Whereabouts, error)) (w Whereabouts, err error) {
+// findWithRetry searches the index entries that entries yields, and then calls fired to search the deliveries. If it
+// finds only an entry that is no longer pending, the message may just have moved, so it repeats the search.
+func (q *search) findWithRetry(entries func(do func(delay.Entry) bool) error, fired func() (Whereabouts, error)) (w Whereabouts, err error) {
 	for range locateRounds {
 		found, moved := false, false
 		missing := entries(func(x delay.Entry) bool {
@@ -136,8 +136,9 @@ func (q *search) rounds(entries func(do func(delay.Entry) bool) error, fired fun
 	return w, nil
 }
 
-// amongFired looks through the FIREs between two positions, from the newest back, at most of them.
-func (q *search) amongFired(oldest, newest uint64, most int) (w Whereabouts, err error) {
+// amongFired searches the FIRE records from the position newest back to oldest. It fails with ErrSearchLimit if there
+// are more than limit.
+func (q *search) amongFired(oldest, newest uint64, limit int) (w Whereabouts, err error) {
 	w.Status = protocol.HandleNotFound
 	var r fireReader
 	log := q.s.j.Log()
@@ -145,10 +146,10 @@ func (q *search) amongFired(oldest, newest uint64, most int) (w Whereabouts, err
 		switch {
 		case q.ctx.Err() != nil:
 			return w, q.ctx.Err()
-		case n == most:
-			return w, searchLimit(most)
+		case n == limit:
+			return w, searchLimit(limit)
 		case !r.read(log, newest):
-			if newest < log.First() { // deleted a moment ago
+			if newest < log.First() { // retention has just deleted the segment
 				return w, nil
 			}
 			return w, fmt.Errorf("the delivery of delayed messages at position %d cannot be read", newest)

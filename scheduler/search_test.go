@@ -9,7 +9,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// TestSearchWhileAMessageIsRescheduled: whenever that happens, the message is found where it is.
+// Search finds a message no matter at which point of the search it is rescheduled.
 func TestSearchWhileAMessageIsRescheduled(t *testing.T) {
 	for at := 1; ; at++ {
 		r := newRig(t)

@@ -9,20 +9,21 @@ import (
 	"github.com/leasemq/leasemq/journal"
 )
 
-// counters count messages since the start of the broker; refused counts FIREs for which there was no room.
+// counters counts messages since the broker started, except that refused counts FIRE records that found no room.
 type counters struct {
 	sent, delivered, recalled, rescheduled, dropped, refused atomic.Uint64
 	late                                                     lateness
 }
 
-// lateness counts delivered messages by how late they became visible. Who holds the journal's lock adds; anybody reads.
+// lateness is a histogram of how long after their due time messages became visible. Updates need the journal lock, and
+// any goroutine may read it.
 type lateness struct {
 	within [len(latenessMs) + 1]atomic.Uint64
 	maxMs  atomic.Int64
 	sumMs  atomic.Int64
 }
 
-// latenessMs are the bounds of lateness, in ms.
+// latenessMs holds the upper bounds of the buckets of lateness.
 var latenessMs = [...]int64{1, 2, 5, 10, 20, 50, 100, 1000, 10_000}
 
 func (d *lateness) add(ms int64) {
@@ -37,8 +38,8 @@ func (d *lateness) add(ms int64) {
 	}
 }
 
-// Lateness tells how many messages became visible how late: counts has those up to each bound and above the one before,
-// and last those above all of them. sumMs is the time of all.
+// Lateness returns a histogram of how long after their due time messages became visible. counts[i] is the number above
+// boundsMs[i-1] and up to boundsMs[i], and the extra last count is the number above all bounds. sumMs is the total.
 func (s *Scheduler) Lateness() (boundsMs []int64, counts []uint64, sumMs int64) {
 	sumMs = s.late.sumMs.Load()
 	for i := range s.late.within {
@@ -47,7 +48,7 @@ func (s *Scheduler) Lateness() (boundsMs []int64, counts []uint64, sumMs int64) 
 	return latenessMs[:], counts, sumMs
 }
 
-// Stats gives add the figures of delayed messages that STATS has.
+// Stats calls add with each metric of delayed messages for the answer to STATS.
 func (s *Scheduler) Stats(tx *journal.Tx, add func(name string, value uint64)) {
 	t, x := tx.State.Delayed, s.Index.Glance()
 	add("delay_sent", s.sent.Load())
@@ -72,7 +73,7 @@ func (s *Scheduler) Stats(tx *journal.Tx, add func(name string, value uint64)) {
 	add("delay_error_max_ms", uint64(max(s.late.maxMs.Load(), 0)))
 }
 
-// overdueMs is by how much the oldest message is overdue that is due and not visible yet.
+// overdueMs returns how long the earliest entry of the index has been due, or 0 if none is due.
 func (s *Scheduler) overdueMs() (ms int64) {
 	for kind := range delay.Kind(delay.Kinds) {
 		if dueMs, ok := s.Index.NextDue(kind); ok {

@@ -10,62 +10,65 @@ import (
 	"github.com/leasemq/leasemq/delay"
 )
 
-// The loop that makes messages visible when they are due. What it takes out of the index counts as taken until the
-// FIRE for it is durable, and comes again whenever a run begins: so nothing depends on a run that is stuck, or was
-// stopped, between the two. What comes again and is not pending any more is passed over.
+// This file contains the delivery loop, which makes due messages visible. Entries that the loop takes from the index
+// stay there, marked as taken, until their FIRE record is durable. Every new run of the loop takes them again, so no
+// message is lost if a run hangs or stops in between. Entries that are no longer pending are skipped.
 
 const (
-	// leastPause is the least time between two steps: what is due within it goes into one record.
-	leastPause = time.Millisecond
-	// noRoomPause is the pause when there is no room for a FIRE.
+	// minPause is the minimum pause between steps, so that messages due within that time share one record.
+	minPause = time.Millisecond
+	// noRoomPause is the pause after a FIRE record found no room in the log.
 	noRoomPause = 20 * time.Millisecond
-	// wallPause is how often the wall clock is looked at while it is what a message waits for: it may be set.
+	// wallPause is the longest pause while a message waits for the wall clock, which may be changed at any time.
 	wallPause = 50 * time.Millisecond
-	// durablePause is how often the loop looks at all while something is on its way to the disk.
+	// durablePause is the longest pause while a FIRE record is not durable yet.
 	durablePause = 250 * time.Millisecond
 )
 
-// firedBatch is n messages taken out of the index, which it may forget when the log is durable up to end.
+// firedBatch stands for n entries that were taken from the index. They can be removed once the log is durable up to
+// end.
 type firedBatch struct {
 	n   int
 	end uint64
 }
 
-// begin has the index give out again what an earlier run had taken.
-func (s *Scheduler) begin(run background.Run) {
+// beginRun returns the entries that earlier runs have taken to the index, so that this run takes them again.
+func (s *Scheduler) beginRun(run background.Run) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if run.Current() {
 		for kind := range delay.Kind(delay.Kinds) {
-			s.giveBack(kind)
+			s.untake(kind)
 		}
 	}
 }
 
-func (s *Scheduler) giveBack(kind delay.Kind) {
+// untake returns all taken entries of one kind to the index. The caller must hold mu.
+func (s *Scheduler) untake(kind delay.Kind) {
 	s.Index.GiveBack(kind)
 	s.fired[kind] = s.fired[kind][:0]
 }
 
-// take takes what is due, in the order of byQueue. ok is false when the run is stale.
-func (s *Scheduler) take(run background.Run, kind delay.Kind, nowMs int64, dst []delay.Entry) (batch []delay.Entry, ok bool) {
+// takeDue takes up to maxFireEntries due entries from the index, sorted with byQueue. ok is false if the run is stale.
+func (s *Scheduler) takeDue(run background.Run, kind delay.Kind, nowMs int64, dst []delay.Entry) (batch []delay.Entry, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !run.Current() {
 		return dst[:0], false
 	}
-	batch = s.Index.Take(kind, nowMs, fireSlice, dst[:0])
+	batch = s.Index.Take(kind, nowMs, maxFireEntries, dst[:0])
 	slices.SortFunc(batch, byQueue)
 	return batch, true
 }
 
-// byQueue orders entries by their queues, and those of a queue by when they are due.
+// byQueue orders entries by topic and queue, and then by due time and number.
 func byQueue(a, b delay.Entry) int {
 	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.Due, b.Due), cmp.Compare(a.Number, b.Number))
 }
 
-// note says what became of n messages that were taken.
-func (s *Scheduler) note(run background.Run, kind delay.Kind, n int, result outcome, end uint64) {
+// recordResult records the result of firing n taken entries. After a failure, it returns all taken entries of that kind
+// to the index.
+func (s *Scheduler) recordResult(run background.Run, kind delay.Kind, n int, result fireResult, end uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -73,12 +76,13 @@ func (s *Scheduler) note(run background.Run, kind delay.Kind, n int, result outc
 	case result == fired:
 		s.fired[kind] = append(s.fired[kind], firedBatch{n, end})
 	default:
-		s.giveBack(kind)
+		s.untake(kind)
 	}
 }
 
-// forget has the index forget what is durable. It tells whether something is left that is not.
-func (s *Scheduler) forget(run background.Run, durable uint64) (left bool) {
+// removeDurable removes the entries whose FIRE records end at or below durable from the index. It reports whether other
+// fired entries remain.
+func (s *Scheduler) removeDurable(run background.Run, durable uint64) (left bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !run.Current() {
@@ -99,16 +103,16 @@ func (s *Scheduler) forget(run background.Run, durable uint64) (left bool) {
 	return left
 }
 
-// step makes visible what is due, and tells when to come back. batch is the run's own.
+// step makes due messages visible, and returns the pause until the next step. batch is a buffer that the run reuses.
 func (s *Scheduler) step(run background.Run, batch *[]delay.Entry) time.Duration {
 	pause, more := background.Never, false
 	sooner := func(p time.Duration) {
-		if p = max(p, leastPause); pause == background.Never || p < pause {
+		if p = max(p, minPause); pause == background.Never || p < pause {
 			pause = p
 		}
 	}
 	for kind := range delay.Kind(delay.Kinds) {
-		due, ok := s.take(run, kind, s.nowMs(codec.DelayKind(kind)), *batch)
+		due, ok := s.takeDue(run, kind, s.nowMs(codec.DelayKind(kind)), *batch)
 		if !ok {
 			return background.Never
 		}
@@ -117,20 +121,20 @@ func (s *Scheduler) step(run background.Run, batch *[]delay.Entry) time.Duration
 			if s.BeforeFire != nil {
 				s.BeforeFire()
 			}
-			result, end := s.fire(run, codec.DelayKind(kind), due, everything)
-			s.note(run, kind, len(due), result, end)
+			result, end := s.fire(run, codec.DelayKind(kind), due, allPending)
+			s.recordResult(run, kind, len(due), result, end)
 			if result == noRoom {
 				s.refused.Add(1)
 				sooner(noRoomPause)
 				continue
 			}
-			more = more || len(due) == fireSlice
+			more = more || len(due) == maxFireEntries
 		}
 		if dueMs, ok := s.Index.NextDue(kind); ok {
 			sooner(s.untilDue(codec.DelayKind(kind), dueMs))
 		}
 	}
-	if s.forget(run, s.j.Durable()) {
+	if s.removeDurable(run, s.j.Durable()) {
 		sooner(durablePause)
 	}
 	if more {
@@ -139,8 +143,8 @@ func (s *Scheduler) step(run background.Run, batch *[]delay.Entry) time.Duration
 	return pause
 }
 
-// untilDue is how long the loop may sleep for a message. The wall clock may be set meanwhile, so it is looked at from
-// time to time.
+// untilDue returns how long the loop may sleep before a message is due. For a calendar time it returns at most
+// wallPause, because the wall clock may be changed.
 func (s *Scheduler) untilDue(kind codec.DelayKind, dueMs int64) time.Duration {
 	if kind == codec.DelayCalendar {
 		return min(time.UnixMilli(dueMs).Sub(s.o.Clock.Wall()), wallPause)
@@ -148,7 +152,7 @@ func (s *Scheduler) untilDue(kind codec.DelayKind, dueMs int64) time.Duration {
 	return time.Duration(dueMs)*time.Millisecond - s.j.Delay.At(s.o.Clock.Mono())
 }
 
-// FireDue does the loop's work by hand, until nothing more is due. For tests.
+// FireDue makes all due messages visible on the calling goroutine. It is for tests.
 func (s *Scheduler) FireDue() {
 	var batch []delay.Entry
 	for s.step(background.ByHand(), &batch) == 0 {
