@@ -2,7 +2,7 @@ package timingwheel
 
 import "testing"
 
-// check recomputes what the wheel keeps incrementally and holds its invariants against it.
+// check recomputes the wheel's counters and bitmaps, and verifies its invariants.
 func (w *Wheel) check(t *testing.T) {
 	t.Helper()
 	length := 0
@@ -30,15 +30,15 @@ func (w *Wheel) check(t *testing.T) {
 	bound := func(least int64) func(n *node) {
 		return func(n *node) {
 			if n.deadline() < least {
-				t.Fatalf("parked deadline %d below its bound %d", n.deadline(), least)
+				t.Fatalf("overflow deadline %d below its bound %d", n.deadline(), least)
 			}
 			if n.deadline()>>spanShift <= w.pos>>spanShift {
-				t.Fatalf("parked deadline %d within reach of %d", n.deadline(), w.pos)
+				t.Fatalf("overflow deadline %d within reach of %d", n.deadline(), w.pos)
 			}
 		}
 	}
 	walk(scan, bound(w.scanMin))
-	walk(parked, bound(w.parkedMin))
+	walk(overflow, bound(w.overflowMin))
 	for l := range levels {
 		from := w.pos>>(l*slotBits) + 1
 		for d := range int64(slots) {

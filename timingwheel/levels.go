@@ -2,14 +2,15 @@ package timingwheel
 
 import "math/bits"
 
-// occupancy has a bit for each slot of a level that is not empty.
+// occupancy is a bitmap of the non-empty slots of a level.
 type occupancy [slots / 64]uint64
 
 func (o *occupancy) set(slot uint32) { o[slot/64] |= 1 << (slot % 64) }
 
 func (o *occupancy) clear(slot uint32) { o[slot/64] &^= 1 << (slot % 64) }
 
-// first is the distance from slot number from to the first occupied slot, going round.
+// first returns the distance from the slot number from to the next occupied slot, wrapping around. ok is false if all
+// slots are empty.
 func (o *occupancy) first(from int64) (distance int64, ok bool) {
 	const words = slots / 64
 	i := uint32(from) & slotMask
@@ -26,28 +27,29 @@ func (o *occupancy) first(from int64) (distance int64, ok bool) {
 	return 0, false
 }
 
-// head is the list of a slot, whose number counts from the beginning of time.
+// head returns the index of the list head for a slot of a level. slot is absolute: the time divided by the slot width.
 func head(level int, slot int64) uint32 {
 	return firstSlot + uint32(level)*slots + uint32(slot)&slotMask
 }
 
-// place puts node i into the list where deadline belongs at pos.
+// place links node i into the list that is right for deadline at the wheel's current position.
 func (w *Wheel) place(i uint32, n *node, deadline int64) {
 	if deadline <= w.pos {
 		w.link(i, n, late, deadline)
 		return
 	}
-	// With a distance of 6l+1 to 6l+6 bits the slots of level l+1 differ by one at most, those of level l by one at least,
-	// and those of level l-1 by 64 at least: so the level is l, or l-1 if the slots of level l differ by one.
+	// If the distance has 6l+1 to 6l+6 bits, the slot numbers of deadline and pos differ by at most one at level l+1,
+	// by at least one at level l, and by at least 64 at level l-1. The level is therefore l, or l-1 if they differ by
+	// exactly one at level l.
 	level := (bits.Len64(uint64(deadline-w.pos)) - 1) / slotBits
 	if level > 0 && deadline>>(level*slotBits)-w.pos>>(level*slotBits) <= 1 {
 		level--
 	}
 	if level >= levels {
-		if w.empty(parked) || deadline < w.parkedMin {
-			w.parkedMin = deadline
+		if w.empty(overflow) || deadline < w.overflowMin {
+			w.overflowMin = deadline
 		}
-		w.link(i, n, parked, deadline)
+		w.link(i, n, overflow, deadline)
 		return
 	}
 	h := head(level, deadline>>(level*slotBits))
@@ -55,8 +57,8 @@ func (w *Wheel) place(i uint32, n *node, deadline int64) {
 	w.occupied[level].set((h - firstSlot) % slots)
 }
 
-// earliest finds the slot that begins first, of the highest level among those that begin at the same time. Level
-// levels stands for what is parked. ok is false if there is nothing.
+// earliest returns the occupied slot that starts first, and its start time. In a tie, the highest level wins. The level
+// number levels stands for the overflow lists. ok is false if all slots and the overflow lists are empty.
 func (w *Wheel) earliest() (level int, slot, at int64, ok bool) {
 	for l := range levels {
 		from := w.pos>>(l*slotBits) + 1
@@ -66,8 +68,8 @@ func (w *Wheel) earliest() (level int, slot, at int64, ok bool) {
 			}
 		}
 	}
-	if least, found := w.parkedLeast(); found {
-		// A bound that is past is the bound of an entry moved later or cancelled: look through the list now.
+	if least, found := w.earliestOverflow(); found {
+		// The bound can be in the past if its entry was postponed or cancelled. Scan the list at the next opportunity.
 		s := max(least>>spanShift, w.pos>>spanShift+1)
 		if t := s << spanShift; !ok || t <= at {
 			level, slot, at, ok = levels, s, t, true
@@ -76,23 +78,23 @@ func (w *Wheel) earliest() (level int, slot, at int64, ok bool) {
 	return level, slot, at, ok
 }
 
-// parkedLeast is a lower bound of the parked deadlines.
-func (w *Wheel) parkedLeast() (least int64, ok bool) {
+// earliestOverflow returns a lower bound for the deadlines in the overflow lists. ok is false if they are empty.
+func (w *Wheel) earliestOverflow() (least int64, ok bool) {
 	least = maxDeadline
 	if !w.empty(scan) {
 		least, ok = w.scanMin, true
 	}
-	if !w.empty(parked) {
-		least, ok = min(least, w.parkedMin), true
+	if !w.empty(overflow) {
+		least, ok = min(least, w.overflowMin), true
 	}
 	return least, ok
 }
 
-// breakUp places the entries of a slot in the levels below, at most limit of them. It gives what is left of limit, or -1 if
-// the slot is not empty yet. REQUIRES: pos is in the slot before it, so that none of them goes back to the same list.
-func (w *Wheel) breakUp(level int, slot int64, limit int) int {
+// cascade moves up to limit entries of a slot to the lists where they now belong. It returns the unused part of limit,
+// or -1 if the slot is not empty yet. pos must be in the preceding slot, so that no entry returns to the same list.
+func (w *Wheel) cascade(level int, slot int64, limit int) int {
 	if level == levels {
-		return w.breakUpParked(limit)
+		return w.cascadeOverflow(limit)
 	}
 	h := head(level, slot)
 	hd := w.node(h)
@@ -109,12 +111,12 @@ func (w *Wheel) breakUp(level int, slot int64, limit int) int {
 	return limit
 }
 
-// breakUpParked looks through the parked entries and places those in reach. The others are parked again.
-func (w *Wheel) breakUpParked(limit int) int {
+// cascadeOverflow is cascade for the overflow list. Entries that are still too far away return to that list.
+func (w *Wheel) cascadeOverflow(limit int) int {
 	hd := w.node(scan)
 	if hd.next == scan {
-		w.splice(parked, scan)
-		w.scanMin = w.parkedMin
+		w.splice(overflow, scan)
+		w.scanMin = w.overflowMin
 	}
 	for hd.next != scan {
 		if limit <= 0 {
@@ -129,8 +131,8 @@ func (w *Wheel) breakUpParked(limit int) int {
 	return limit
 }
 
-// prepare breaks up the slots whose turn is next, ahead of time and evenly: each at twice the pace at which it would
-// just be empty in time. It reports whether limit kept it from holding that pace with a crowded slot.
+// prepare cascades the next slot of each level ahead of time, at twice the pace that would just empty it before it
+// starts. It reports whether limit made a crowded slot fall behind that pace.
 func (w *Wheel) prepare(limit int) (behind bool) {
 	for l := 1; l < levels; l++ {
 		slot := w.pos>>(l*slotBits) + 1
@@ -140,25 +142,26 @@ func (w *Wheel) prepare(limit int) (behind bool) {
 		if count == 0 {
 			continue
 		}
-		// The slot is still ahead, so left >= 1. The product stays below 2^63: count < 2^32, elapsed < left <= 2^31.
+		// The slot is in the future, so left >= 1. The product fits: count < 2^32, and elapsed < left <= 2^31.
 		left := slot<<(l*slotBits) - w.pos
 		quota := count
 		if elapsed < left {
-			quota = min(count, count*elapsed/left*2+prepareLeast)
+			quota = min(count, count*elapsed/left*2+prepareMin)
 		}
-		if done := int64(max(limit, 0)); quota > done {
-			if count >= prepareCrowded && quota > prepareLeast {
+		if allowed := int64(max(limit, 0)); quota > allowed {
+			if count >= prepareCrowded && quota > prepareMin {
 				behind = true
-				w.paced[l] -= elapsed - int64(float64(elapsed)*float64(done)/float64(quota)) // still owed
+				// Leave the unfinished share of the work to the next call.
+				w.paced[l] -= elapsed - int64(float64(elapsed)*float64(allowed)/float64(quota))
 			}
-			quota = done
+			quota = allowed
 		}
-		w.breakUp(l, slot, int(quota))
+		w.cascade(l, slot, int(quota))
 		limit -= int(quota)
 	}
 	if limit > 0 {
-		if least, ok := w.parkedLeast(); ok && least>>spanShift <= w.pos>>spanShift+1 {
-			w.breakUpParked(limit)
+		if least, ok := w.earliestOverflow(); ok && least>>spanShift <= w.pos>>spanShift+1 {
+			w.cascadeOverflow(limit)
 		}
 	}
 	return behind

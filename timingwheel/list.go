@@ -2,40 +2,40 @@ package timingwheel
 
 import "fmt"
 
-// Lists are circular and doubly linked through node indexes. Each list has a head, which is itself a node; the heads
-// have the first indexes, and id n of the caller has index n + listSpace.
+// The lists are circular and doubly linked by node index. Each has a head node. The heads have the lowest indexes, and
+// the node of the caller's id n has the index n + listSpace.
 const (
-	due       uint32 = 1 // deadline at or before pos, to be fired by the running Advance
-	late      uint32 = 2 // deadline was past when scheduled, to be fired by the next Advance
-	scan      uint32 = 3 // parked entries that are being looked through
-	parked    uint32 = 4 // deadlines beyond the levels
+	due       uint32 = 1 // deadlines at or before pos, which the running Advance fires
+	late      uint32 = 2 // deadlines that were past when scheduled, which the next Advance fires
+	scan      uint32 = 3 // overflow entries that are being cascaded
+	overflow  uint32 = 4 // deadlines that are too far away for the highest level
 	firstSlot uint32 = 8 // slot s of level l is list firstSlot + l*slots + s
 
 	listCount = firstSlot + levels*slots
 	listBits  = 10
 	listSpace = 1 << listBits
 
-	// counted is the first list whose length is kept. A list is counted only if its entries never change lists
-	// by splice, which leaves the list's name in the entries stale.
-	counted = firstSlot + slots
+	// firstCounted is the first list whose length is tracked in Wheel.counts. Such lists must never be spliced, because
+	// splice does not update the list index that each node stores.
+	firstCounted = firstSlot + slots
 
 	maxID = 1<<32 - 1 - listSpace
 )
 
-const _ = uint(listSpace - listCount) // the names of all lists fit into listBits
+const _ = uint(listSpace - listCount) // compile-time check that every list index fits in listBits
 
 const (
 	chunkShift = 12
 	chunkMask  = 1<<chunkShift - 1
 )
 
-// chunk is 64 KiB of nodes.
+// chunk holds 64 KiB of nodes.
 type chunk [1 << chunkShift]node
 
-// node is the link of one id. It is scheduled if next is not 0.
+// node holds the links and the deadline of one id. The id is scheduled if next is not 0.
 type node struct {
 	next, prev uint32
-	when       int64 // deadline << listBits | the list that it was put in
+	when       int64 // deadline << listBits | index of the list that the node was linked into
 }
 
 func (n *node) deadline() int64 { return n.when >> listBits }
@@ -46,7 +46,7 @@ func (n *node) list() uint32 { return uint32(n.when & (listSpace - 1)) }
 
 func (w *Wheel) node(i uint32) *node { return &w.nodes[i>>chunkShift][i&chunkMask] }
 
-// index is where the node of id lies, made if need be.
+// index returns the node index for id, and allocates the node's chunk if necessary. It panics if id is out of range.
 func (w *Wheel) index(id uint32) uint32 {
 	if id == 0 || id > maxID {
 		panic(fmt.Sprintf("timingwheel: id %d", id))
@@ -62,7 +62,7 @@ func (w *Wheel) index(id uint32) uint32 {
 	return i
 }
 
-// find is the node of id, nil if there never was one.
+// find returns the node for id, or nil if it was never allocated.
 func (w *Wheel) find(id uint32) *node {
 	if id == 0 || id > maxID {
 		return nil
@@ -84,26 +84,26 @@ func (w *Wheel) link(i uint32, n *node, h uint32, deadline int64) {
 	n.next, n.prev = h, hd.prev
 	w.node(hd.prev).next = i
 	hd.prev = i
-	if h >= counted {
+	if h >= firstCounted {
 		w.counts[(h-firstSlot)/slots][(h-firstSlot)%slots]++
 	}
 }
 
-// unlink takes n out of whichever list it is in.
+// unlink removes n from its list.
 func (w *Wheel) unlink(n *node) {
 	w.node(n.prev).next = n.next
 	w.node(n.next).prev = n.prev
 	if h := n.next; h == n.prev && h >= firstSlot {
-		// Only the head is left.
+		// Only the head is left, so the slot is empty.
 		w.occupied[(h-firstSlot)/slots].clear((h - firstSlot) % slots)
 	}
-	if h := n.list(); h >= counted {
+	if h := n.list(); h >= firstCounted {
 		w.counts[(h-firstSlot)/slots][(h-firstSlot)%slots]--
 	}
 	n.next = 0
 }
 
-// splice moves all of list from to the end of list to. REQUIRES: from is not a counted list.
+// splice moves all nodes of the list from to the end of the list to. Both must be below firstCounted.
 func (w *Wheel) splice(from, to uint32) {
 	f, t := w.node(from), w.node(to)
 	if f.next == from {

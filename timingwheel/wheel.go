@@ -1,85 +1,85 @@
-// Package timingwheel keeps deadlines: leases, back-offs, sessions, waiting pops.
+// Package timingwheel tracks large numbers of deadlines, such as those of leases, back-offs, sessions and waiting pops.
 //
-// It is a hierarchical wheel (Varghese and Lauck, 1987) over int64 milliseconds: six levels of slots, 1 ms wide
-// at level 0 and 64 times wider at each next level. Insert, move and cancel are O(1) whatever the number of
-// timers. A timer fires never before its deadline, and late only by as much as Advance is called late.
+// It implements a hierarchical timing wheel (Varghese and Lauck, 1987) over int64 milliseconds. There are six levels of
+// slots. A slot is 1 ms wide at level 0, and 64 times wider at each higher level. Scheduling, moving and cancelling a
+// timer take constant time. A timer never fires early, and fires late only if Advance is called late.
 //
-// # What a level holds
+// # Levels
 //
-// In a textbook wheel a level has 64 slots and a slot of level 3 (262 s wide) is broken up at the moment when its
-// time begins. With ten million leases of five minutes that is ten million moves at once, and the first of them
-// waits for all the others. So every level has 128 slots here: the 64 of the slot above that time is in, and the
-// 64 of the one after it. A slot can then be broken up during the whole time of the slot before it, a few
-// entries per Advance, and is normally empty when its time comes.
+// To cascade a slot is to move its entries to lower levels. A textbook wheel has 64 slots per level, and cascades a
+// slot at the moment it starts. A slot of level 3 is 262 s wide, so ten million five-minute leases would all move at
+// once, and delay the first one that is due. Here each level has 128 slots, which cover the current slot of the level
+// above and the next one. A slot can therefore be cascaded during the whole preceding slot, a few entries per Advance,
+// and is normally empty when it starts.
 //
-// A deadline d at time pos lies in the lowest level l at which
+// At time pos, a deadline d belongs to slot (d >> 6l) mod 128 of the lowest level l for which
 //
 //	(d >> 6(l+1)) - (pos >> 6(l+1)) <= 1
 //
-// in slot (d >> 6l) mod 128. Deadlines beyond level 5 (2.2 to 4.4 years) are parked beside it and placed when
-// their time comes within reach.
+// Deadlines beyond level 5 (2.2 to 4.4 years away) wait in an overflow list until they come within range.
 //
 // # Invariants
 //
-//  1. Occupied slots lie ahead: at level l every occupied slot k has pos < k << 6l, and k is less than 128 slots
-//     behind pos >> 6l. (So slot numbers modulo 128 are unambiguous.)
-//  2. No entry of a slot is due before the slot begins. An entry may be due after its slot ends: moving a deadline
-//     later only writes the deadline, and the entry is placed again when its slot is broken up.
-//  3. Everything due at or before pos is in the lists due and late.
-//  4. pos enters a slot of level 1 and up only when that slot is empty.
+//  1. Occupied slots are in the future. For each occupied slot k of level l, pos < k << 6l and k - (pos >> 6l) < 128,
+//     so slot numbers modulo 128 are unambiguous.
+//  2. No entry is due before its slot starts. An entry may be due after its slot ends, because postponing a deadline
+//     only overwrites it. The entry moves when its slot is cascaded.
+//  3. Every deadline at or before pos is in the list due or the list late.
+//  4. pos enters a slot above level 0 only when that slot is empty.
 //
-// # Memory
+// # Memory and locks
 //
-// The wheel owns links only: 16 bytes for each id, without pointers, in chunks of 64 KiB that are never copied. The
-// id is the index of the caller's own entry (lease, session, waiter), so nothing is allocated per timer.
+// The wheel stores 16 bytes per id, without pointers, in chunks of 64 KiB that are never copied. An id is the index of
+// the caller's own entry (a lease, session or waiting pop), so scheduling a timer needs no allocation of its own. The
+// package has no locks.
 package timingwheel
 
 import "math"
 
 const (
 	levels    = 6
-	slotBits  = 6   // a slot is 64 times as wide as one of the level below
-	slots     = 128 // of a level: two turns of 64
+	slotBits  = 6   // a slot is 64 times as wide as a slot of the level below
+	slots     = 128 // slots per level: two rounds of 64
 	slotMask  = slots - 1
-	spanShift = levels * slotBits // a deadline this many bits away may not fit into the levels
+	spanShift = levels * slotBits // a deadline 1 << spanShift ms away may be beyond the highest level
 )
 
-// Deadlines are kept beside ten bits that name a list, so they are clamped to 53 bits: 285,000 years.
+// A node stores its deadline with a ten-bit list index, so deadlines are clamped to 53 bits and a sign (285,000 years).
 const (
 	maxDeadline = math.MaxInt64 >> listBits
 	minDeadline = math.MinInt64 >> listBits
 )
 
 const (
-	// prepareLeast is how many entries of a slot whose turn is next are placed per Advance, if there is room
-	// under the limit, whatever the pace asks for.
-	prepareLeast = 64
-	// prepareCrowded is the size from which a slot that is prepared too slowly makes Advance ask to be called again.
+	// prepareMin is the number of entries that prepare cascades from a slot in addition to those that its pace
+	// requires, if the limit of Advance allows.
+	prepareMin = 64
+	// prepareCrowded is the slot size from which Advance asks to be called again if prepare falls behind.
 	prepareCrowded = 4096
 )
 
-// Wheel is a hierarchical timing wheel. It is not safe for concurrent use: whoever owns the entries owns it
-// (in the broker the sequencing section). Its zero value is not ready, see New.
+// Wheel is a hierarchical timing wheel. Create it with New. It is not safe for concurrent use, so the lock that guards
+// the caller's entries must guard the wheel too. In the broker, that is the journal lock.
 type Wheel struct {
-	pos    int64 // all that is due at or before pos was fired or waits in due or late
-	target int64 // newest time given to Advance; pos < target only when a limit cut the call short
+	pos    int64 // every deadline at or before pos has fired, or is in the list due or late
+	target int64 // latest time passed to Advance; ahead of pos only if the limit ended that call early
 
-	// paced is for each level the time up to which the preparation of its next slot has held its pace.
+	// paced is, for each level, the time up to which prepare has kept its pace in cascading the next slot.
 	paced [levels]int64
 
-	length   int // ids scheduled
+	length   int // number of scheduled ids
 	occupied [levels]occupancy
-	counts   [levels][slots]uint32 // entries of each slot; level 0 is not counted
+	counts   [levels][slots]uint32 // entries per slot, except at level 0
 	nodes    []*chunk
 
-	// Lower bounds of the deadlines in the lists scan and parked; meaningless while those are empty.
-	scanMin, parkedMin int64
+	// Lower bounds for the deadlines in the lists scan and overflow. Each is meaningless while its list is empty.
+	scanMin, overflowMin int64
 }
 
-// New makes an empty wheel that stands at now.
+// New returns an empty wheel whose current time is now.
 func New(now int64) *Wheel {
 	now = clamp(now)
-	w := &Wheel{pos: now, target: now, scanMin: maxDeadline, parkedMin: maxDeadline}
+	w := &Wheel{pos: now, target: now, scanMin: maxDeadline, overflowMin: maxDeadline}
 	for l := range w.paced {
 		w.paced[l] = now
 	}
@@ -91,9 +91,9 @@ func New(now int64) *Wheel {
 	return w
 }
 
-// Schedule sets the deadline of id: it will be given to fire once, by the first Advance that reaches the deadline. If
-// id was scheduled already, it is moved. A deadline at or before the wheel's time is due at the next Advance, not
-// at one that is running.
+// Schedule sets the deadline of id, and replaces any previous one. The first Advance that reaches the deadline fires id
+// once. A deadline that has already passed fires in the next call of Advance, never in a running one. Schedule panics
+// if id is 0 or one of the 1,024 highest values.
 func (w *Wheel) Schedule(id uint32, deadline int64) {
 	deadline = clamp(deadline)
 	i := w.index(id)
@@ -104,8 +104,8 @@ func (w *Wheel) Schedule(id uint32, deadline int64) {
 		return
 	}
 	if deadline >= n.deadline() {
-		// Where it lies it is looked at no later than its old deadline: early enough to be placed again. This is
-		// what makes a renewal cheap, which comes more often than any other move.
+		// The node can stay in its list, which is visited no later than the old deadline, and be moved then. This makes
+		// renewals, the most common change, cheap.
 		n.setDeadline(deadline)
 		return
 	}
@@ -113,7 +113,7 @@ func (w *Wheel) Schedule(id uint32, deadline int64) {
 	w.place(i, n, deadline)
 }
 
-// Cancel takes the deadline of id away, if it has one.
+// Cancel removes the deadline of id, if it has one.
 func (w *Wheel) Cancel(id uint32) {
 	n := w.find(id)
 	if n == nil || n.next == 0 {
@@ -123,7 +123,7 @@ func (w *Wheel) Cancel(id uint32) {
 	w.length--
 }
 
-// Scheduled tells the deadline of id; ok is false if it has none.
+// Scheduled returns the deadline of id. ok is false if it has none.
 func (w *Wheel) Scheduled(id uint32) (deadline int64, ok bool) {
 	n := w.find(id)
 	if n == nil || n.next == 0 {
@@ -132,14 +132,15 @@ func (w *Wheel) Scheduled(id uint32) (deadline int64, ok bool) {
 	return n.deadline(), true
 }
 
-// Len is the number of ids that are scheduled.
+// Len returns the number of scheduled ids.
 func (w *Wheel) Len() int { return w.length }
 
-// Now is the newest time that Advance (or New) was given.
+// Now returns the latest time that was passed to Advance or New.
 func (w *Wheel) Now() int64 { return w.target }
 
-// Next is a lower bound of the earliest deadline; ok is false if nothing is scheduled. What is due already counts as due
-// at Now. It is exact for deadlines less than 64 ms away that were not moved, and an Advance to it brings the next one closer.
+// Next returns a lower bound for the earliest deadline, or Now if that is later. ok is false if nothing is scheduled.
+// The bound is exact for a deadline that is less than 64 ms away and was not moved. Otherwise, advancing to the bound
+// makes the next result more precise.
 func (w *Wheel) Next() (at int64, ok bool) {
 	if !w.empty(due) || !w.empty(late) {
 		return w.target, true
@@ -148,14 +149,14 @@ func (w *Wheel) Next() (at int64, ok bool) {
 	return max(at, w.target), ok
 }
 
-// Advance moves the time of the wheel to now and calls fire for ids whose deadline has come: first those that were past
-// when they were scheduled, then the others in the order of their deadlines, those of equal deadlines in an order that
-// depends only on the calls made before. An id is no longer scheduled when it is given to fire; fire may schedule
-// and cancel any id, that one included, but must not call Advance.
+// Advance moves the wheel's time to now, and calls fire for each id that is due. It first fires the ids whose deadlines
+// had passed when they were scheduled, and then the others by deadline. The order among equal deadlines is
+// deterministic. An id is no longer scheduled when it fires. fire may schedule or cancel any id, including its own, but
+// must not call Advance. If now is before Now, the time stays unchanged.
 //
-// limit bounds the work: ids fired plus entries moved between levels. More is true if due ids are left: call again
-// with the same now, after letting others have their turn. (It is also true, rarely, when a slot with thousands of
-// entries must be prepared faster than the limit allows.) A time before the newest one given counts as that one.
+// limit bounds the number of ids fired plus entries moved between levels. If more is true, work is left: let other
+// goroutines run, and call Advance again with the same now. That means that due ids remain or, rarely, that a slot with
+// thousands of entries must be cascaded faster than limit allows.
 func (w *Wheel) Advance(now int64, limit int, fire func(id uint32)) (more bool) {
 	w.target = max(w.target, clamp(now))
 	w.splice(late, due)
@@ -169,7 +170,7 @@ func (w *Wheel) Advance(now int64, limit int, fire func(id uint32)) (more bool) 
 			n := w.node(i)
 			w.unlink(n)
 			if d := n.deadline(); d > w.pos {
-				w.place(i, n, d) // it was moved later while it lay here
+				w.place(i, n, d) // its deadline was postponed
 				continue
 			}
 			w.length--
@@ -186,9 +187,9 @@ func (w *Wheel) Advance(now int64, limit int, fire func(id uint32)) (more bool) 
 			w.occupied[0].clear(h - firstSlot)
 			continue
 		}
-		// Invariant 4: stop short of the slot, and go on when it is empty. Nothing is due before it.
+		// To keep invariant 4, stop just before the slot until it is empty. Nothing is due earlier.
 		w.pos = at - 1
-		if limit = w.breakUp(level, slot, limit); limit < 0 {
+		if limit = w.cascade(level, slot, limit); limit < 0 {
 			return true
 		}
 	}

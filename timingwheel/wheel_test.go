@@ -10,7 +10,7 @@ import (
 	"github.com/leasemq/leasemq/internal/testsize"
 )
 
-// model is the wheel that anybody believes: a map.
+// model is the reference implementation: a map of deadlines.
 type model struct {
 	deadlines map[uint32]int64
 	now       int64
@@ -40,7 +40,7 @@ func newRand(t testing.TB) *rand.Rand {
 	return rand.New(rand.NewPCG(seed, 1))
 }
 
-// span is a distance in time of random magnitude.
+// span returns a duration of random magnitude.
 func span(r *rand.Rand, bits int) int64 { return r.Int64N(1 << (1 + r.IntN(bits))) }
 
 func TestAgainstModel(t *testing.T) {
@@ -48,7 +48,7 @@ func TestAgainstModel(t *testing.T) {
 	for round := range 60 {
 		start := r.Int64N(1<<50) - 1<<49
 		if round%3 == 0 {
-			start = 1<<spanShift*int64(r.IntN(5)-2) - int64(r.IntN(200)) // just before a turn of everything
+			start = 1<<spanShift*int64(r.IntN(5)-2) - int64(r.IntN(200)) // just before all levels wrap
 		}
 		w := New(start)
 		m := &model{deadlines: map[uint32]int64{}, now: start}
@@ -107,8 +107,8 @@ func TestAgainstModel(t *testing.T) {
 	}
 }
 
-// advanceBoth advances to now, slice by slice, and holds every id fired against the model. Some of the ids are scheduled
-// anew, moved or cancelled inside fire, unless pick gives 0.
+// advanceBoth advances to now in limited steps, and checks every fired id against the model. Unless pick returns 0, it
+// also schedules, moves or cancels some ids from within fire.
 func advanceBoth(t *testing.T, r *rand.Rand, w *Wheel, m *model, now int64, limit int, pick func() uint32) {
 	t.Helper()
 	m.now = now
@@ -243,7 +243,7 @@ func TestPastDeadlineFiresAtTheNextAdvance(t *testing.T) {
 	}
 }
 
-// An empty stretch costs the same whether it is a second or a century long, and what is there is found.
+// Advancing over an empty century costs no more than over a second, and still finds the timers after it.
 func TestLongEmptyTime(t *testing.T) {
 	const year = 365 * 24 * 3600 * 1000
 	for _, d := range []int64{1, 63, 64, 4095, 4096, year / 52, year, 5 * year, 1000 * year, math.MaxInt64} {
@@ -262,7 +262,7 @@ func TestLongEmptyTime(t *testing.T) {
 	}
 }
 
-// A million timers in one slot, far away, cost a near one nothing: it fires at its time, in the first slice.
+// A million distant timers in one slot do not delay a near one, which fires on time in the first call of Advance.
 func TestFarTimersDoNotDelayNearOnes(t *testing.T) {
 	const far = 1 << 20
 	const wide = 1 << (3 * slotBits) // a slot of level 3: 262 s
@@ -273,13 +273,13 @@ func TestFarTimersDoNotDelayNearOnes(t *testing.T) {
 	}
 	const near, second = far + 1, far + 2
 	w.Schedule(near, 5)
-	w.Schedule(second, 3*wide+1) // in the very slot of the million
+	w.Schedule(second, 3*wide+1) // in the same slot as the million
 	var fired []uint32
 	fire := func(id uint32) { fired = append(fired, id) }
 	if more := w.Advance(5, limit, fire); more || !slices.Equal(fired, []uint32{near}) {
 		t.Fatalf("fired %v, more %v", fired, more)
 	}
-	// Ticks of 250 ms up to the slot: the million is moved on the way, never more than some slices a tick.
+	// Tick every 250 ms up to the slot. The million are cascaded along the way, in only a few calls per tick.
 	calls, most := 0, 0
 	for now := int64(250); now < 3*wide; now += 250 {
 		n := 1
@@ -300,7 +300,7 @@ func TestFarTimersDoNotDelayNearOnes(t *testing.T) {
 	w.check(t)
 }
 
-// After a long pause a crowded slot is broken up slice by slice.
+// After a long pause, a crowded slot is cascaded over several calls.
 func TestWorkOfACallIsBounded(t *testing.T) {
 	const n = 100000
 	w := New(0)
@@ -429,7 +429,7 @@ func BenchmarkMoveEarlier1M(b *testing.B) {
 	}
 }
 
-// One operation is one timer fired and set again 30 s later, with ticks of 10 ms: all the moves between levels included.
+// One operation fires a timer and schedules it 30 s later, with ticks of 10 ms. It includes all cascading.
 func BenchmarkFire1M(b *testing.B) {
 	w := New(0)
 	r := rand.New(rand.NewPCG(1, 1))
