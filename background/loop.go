@@ -1,18 +1,25 @@
-// Package background has the one type of loop that does work beside requests: it moves clocks, delivers what is due, keeps the log short.
+// Package background provides the loop that runs the broker's background work, such as advancing clocks, delivering
+// delayed messages and deleting old segments.
 //
-// # The failure that it is built against
+// # The problem
 //
-// A loop is stopped while one of its steps is stuck, in a write to a disk that stalls. It is started again, and a second goroutine begins
-// to do its work. Then the write comes back. If the first goroutine goes on as if nothing had happened, and arms its timer again,
-// there are two loops for ever, and everything is done twice.
+// Suppose that a loop is stopped while a step hangs in a disk write, and is then started again on a new goroutine. When
+// the write returns, the old goroutine must not continue. Otherwise two loops would run from then on, and do all work
+// twice.
 //
-// Here each start is a run with a number. Stop makes the number stale, and returns without waiting for a step that is stuck. Whoever
-// is part of a run asks Run.Current before each effect (inside the broker's sequencing section, where nothing can come between the
-// question and the effect), and the loop asks before it sleeps. A step that comes back late finds its run stale: it does nothing, and
-// its goroutine ends. Timers belong to goroutines, so none of an old run is left.
+// Each start of a [Loop] is therefore a numbered [Run]. Stop, or the next Start, makes the run stale without waiting
+// for its step. A step that returns late finds its run stale and does nothing, and its goroutine ends. Each goroutine
+// owns its timer, so a stale run leaves no timer behind.
 //
-// A run must not keep anything that its successor needs: what it took out of a shared place to work on is given back by the next
-// run (see the delay loop), and what it wrote without being current is not used.
+// # Invariants
+//
+//   - At most one run of a loop is current. The loop checks [Run.Current] before each step and before it sleeps.
+//   - A step must check Run.Current before each effect, under the lock that guards the effect (in the broker, the
+//     journal lock). No step of a newer run can then come between the check and the effect.
+//   - A run must not keep anything that its successor needs. The next run reclaims the work that a stale run took from
+//     a shared place (see the delivery loop in package scheduler), and a stale run's results are not used.
+//
+// Loop.mu only serializes Start and Stop. No other lock is taken under it, and steps run without it.
 package background
 
 import (
@@ -22,39 +29,40 @@ import (
 	"time"
 )
 
-// Never is returned by a step that need not be repeated until somebody calls Kick.
+// Never is the pause that a step returns if it does not need to run again until Kick is called.
 const Never time.Duration = -1
 
-// Loop is one kind of background work. Its methods may be called from any goroutine, but not from its own steps. The zero value is stopped.
+// Loop runs one kind of background work. Any goroutine except the loop's own may call its methods. The zero value is a
+// stopped loop.
 type Loop struct {
-	run  atomic.Uint64 // the current one; grows with each Start and Stop
-	live atomic.Int32  // goroutines, those of stale runs included
+	run  atomic.Uint64 // number of the current run; increased by every Start and Stop
+	live atomic.Int32  // running goroutines, including those of stale runs
 
-	mu     sync.Mutex // of Start and Stop
+	mu     sync.Mutex // serializes Start and Stop
 	cancel context.CancelFunc
 	kick   atomic.Pointer[chan struct{}]
 	done   sync.WaitGroup
 }
 
-// Run is one start of a loop, as its steps see it.
+// Run identifies one start of a loop. It is passed to each step.
 type Run struct {
 	loop   *Loop
 	number uint64
 	ctx    context.Context
 }
 
-// Current tells whether the loop was neither stopped nor started again since this run began.
+// Current reports whether the loop has been neither stopped nor restarted since this run began.
 func (r Run) Current() bool { return r.loop == nil || r.loop.run.Load() == r.number }
 
-// Context ends when the run is over.
+// Context returns a context that is cancelled when the run becomes stale.
 func (r Run) Context() context.Context { return r.ctx }
 
-// ByHand is a run that is always current: of a caller that does a step itself, while the loop is stopped. For tests, and for the one pass of
-// an orderly stop.
+// ByHand returns a run that is always current, for a caller such as a test that executes a step itself while the loop
+// is stopped.
 func ByHand() Run { return Run{ctx: context.Background()} }
 
-// Start begins a run: begin is called once, then step again and again, with the pause in between that it returned, or until Kick; both on a new
-// goroutine. A loop that runs is stopped first. begin may be nil.
+// Start starts a new run on a new goroutine, and makes any previous run stale. The goroutine calls begin once, unless
+// it is nil, and then calls step repeatedly. After each step, it sleeps for the returned pause or until Kick is called.
 func (l *Loop) Start(begin func(Run), step func(Run) (pause time.Duration)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -72,12 +80,12 @@ func (l *Loop) Start(begin func(Run), step func(Run) (pause time.Duration)) {
 		if begin != nil {
 			begin(r)
 		}
-		r.steps(kick, step)
+		r.repeat(kick, step)
 	})
 }
 
-// steps does the steps of a run until it is stale.
-func (r Run) steps(kick chan struct{}, step func(Run) time.Duration) {
+// repeat calls step until the run is stale.
+func (r Run) repeat(kick chan struct{}, step func(Run) time.Duration) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for r.Current() {
@@ -98,7 +106,7 @@ func (r Run) steps(kick chan struct{}, step func(Run) time.Duration) {
 	}
 }
 
-// Stop ends the current run. It does not wait: a step that is under way finds out by Run.Current.
+// Stop makes the current run stale. It does not wait for a running step, which must check Run.Current.
 func (l *Loop) Stop() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -109,10 +117,12 @@ func (l *Loop) Stop() {
 	}
 }
 
-// Wait returns when the goroutines of all runs have ended. The loop must have been stopped, and must not be started meanwhile.
+// Wait waits until the goroutines of all runs have ended. The loop must be stopped, and must not be started during the
+// call.
 func (l *Loop) Wait() { l.done.Wait() }
 
-// Kick has the next step come at once. It does not block, and may wake a goroutine.
+// Kick ends the current pause, or the next one if a step is running. It does not block, but it may wake a goroutine, so
+// do not call it under the journal lock.
 func (l *Loop) Kick() {
 	kick := l.kick.Load()
 	if kick == nil {
@@ -124,5 +134,6 @@ func (l *Loop) Kick() {
 	}
 }
 
-// Live is the number of goroutines that the loop has: one while it runs, and one for each stale run that is stuck.
+// Live returns the number of the loop's goroutines: one for the current run, and one for each stale run that has not
+// ended yet.
 func (l *Loop) Live() int { return int(l.live.Load()) }

@@ -40,8 +40,8 @@ func TestStepsFollowTheirPauses(t *testing.T) {
 	})
 }
 
-// TestAStuckStepOfAStoppedRunDoesNothingMore: the loop is stopped and started many times around a step that is stuck; when that comes
-// back its run is stale, it is not repeated, and one goroutine is left.
+// The loop is stopped and started many times while a step hangs. When that step returns, its run is stale, it is not
+// repeated, and only one goroutine is left.
 func TestAStuckStepOfAStoppedRunDoesNothingMore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var l Loop
@@ -55,7 +55,7 @@ func TestAStuckStepOfAStoppedRunDoesNothingMore(t *testing.T) {
 			}
 			if !r.Current() {
 				stale.Add(1)
-				return 0 // a step that wants to be repeated at once
+				return 0 // asks to be repeated immediately
 			}
 			effects.Add(1)
 			return time.Second
@@ -106,18 +106,18 @@ func TestAStartStopsTheRunBefore(t *testing.T) {
 	})
 }
 
-// TestRandomStartsAndStops: whatever the interleaving, effects under a lock that checks Current come from one run at a time, and each run's
-// number is greater than the one before.
+// In any interleaving of Start and Stop, effects that check Current under a lock come from one run at a time, in
+// increasing order of run number.
 func TestRandomStartsAndStops(t *testing.T) {
 	seed := testsize.Seed()
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	var l Loop
-	var section sync.Mutex
+	var journalMu sync.Mutex
 	var newest uint64
 	step := func(r Run) time.Duration {
-		section.Lock()
-		defer section.Unlock()
+		journalMu.Lock()
+		defer journalMu.Unlock()
 		if r.Current() {
 			if r.number < newest {
 				t.Errorf("run %d had an effect after run %d", r.number, newest)
