@@ -1,5 +1,16 @@
-// Package reindex brings the queue index in line with the log: it builds an index anew whose files are missing, and
-// mends one that was found wrong while the broker runs.
+// Package reindex restores the queue index (package consumequeue) from the log. [Build] rebuilds the whole index at
+// startup if its files are missing or incomplete. [Mender] repairs the queues whose entries are found to be missing or
+// wrong while the broker runs.
+//
+// # Invariants
+//
+//   - The log is the source of truth. A bad index entry alone never causes a message to be skipped.
+//   - A message counts as lost only if a scan of the whole log did not find it, and found damage where it should be.
+//   - A replacement entry keeps the log positions of its queue in order, which consumequeue.Index.Search relies on.
+//
+// # Locks
+//
+// The journal lock is locked before Mender.mu. Scans run without either lock.
 package reindex
 
 import (
@@ -16,44 +27,47 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
-// Lost is a flag of index entries: see lostEntry.
+// Lost is the flag of an index entry that stands in for a message whose record and original entry are both damaged.
 const Lost = 1 << 0
 
-// lostEntry is an index entry of a message whose record is damaged, and whose true entry is lost as well. It names
-// the place of the damage: in the order of the others, in the right segment. So a pop grants it, finds no record
-// there, and passes it as unreadable.
+// lostEntry returns the index entry for a message whose record is damaged and whose original entry is lost. It points
+// at the damage, so it is in order with its neighbors and in the right segment. A pop then grants the message, finds no
+// record there, and skips it as unreadable.
 func lostEntry(damage uint64) consumequeue.Entry {
 	return consumequeue.Entry{Position: damage, Size: journal.LeastMessageBytes, Flags: Lost}
 }
 
-// reindexing is how far the index of a queue is, that is built anew.
-type reindexing struct {
-	next  uint64 // offset
-	last  uint64 // position of the record before; 0: none yet
-	place uint64 // of the newest entry (delay.PlaceOf)
+// queueProgress tracks the rebuilding of one queue's index.
+type queueProgress struct {
+	next  uint64 // next offset to add
+	last  uint64 // position of the record that assigned the last replayed offset, or 0
+	place uint64 // delay.PlaceOf of the last replayed entry
 }
 
-// movedEntry is the index entry of a message of which the log has only a copy: it names a place where no record is
-// any more, and that is not before that of the entry before.
+// movedEntry returns the index entry for a message that retention has copied forward, and whose original record is
+// deleted. The entry takes place, the position of the preceding entry, so that it stays in order and points into the
+// deleted part of the log.
 func movedEntry(copied consumequeue.Entry, place uint64) consumequeue.Entry {
 	copied.Position = max(place, mmaplog.FirstPosition)
 	return copied
 }
 
-// Build gives the index every message of the log. Those whose records are damaged get an entry by which they are
-// passed; what is missing without damage is left to FinishRecovery, which says so.
+// Build passes every message in the log to index.Recover, and returns the number of messages whose records are damaged.
+// Those get an entry with the flag Lost, so that pops skip them. If messages are missing where the log shows no damage,
+// Build leaves a gap, which index.Recover or index.FinishRecovery reports as an error.
 func Build(ctx context.Context, j *journal.Journal, st *state.State, index *consumequeue.Index, logger *slog.Logger) (lost int, err error) {
-	queues := map[uint32]*reindexing{} // by slot
+	queues := map[uint32]*queueProgress{} // by queue slot
 	damage := uint64(0)
-	at := func(slot uint32) *reindexing {
+	progressOf := func(slot uint32) *queueProgress {
 		q := queues[slot]
 		if q == nil {
-			q = &reindexing{next: st.Topics.Queue(slot).Begin}
+			q = &queueProgress{next: st.Topics.Queue(slot).Begin}
 			queues[slot] = q
 		}
 		return q
 	}
-	fill := func(topic uint32, queue uint16, q *reindexing, to uint64) error {
+	// fill adds entries for the offsets of q below to that the scan did not find: copied and damaged messages.
+	fill := func(topic uint32, queue uint16, q *queueProgress, to uint64) error {
 		slot, _ := st.Topics.QueueSlot(topic, queue)
 		for ; q.next < to; q.next++ {
 			entry, copied := st.Topics.CopyAt(slot, q.next)
@@ -81,12 +95,12 @@ func Build(ctx context.Context, j *journal.Journal, st *state.State, index *cons
 		}
 	}
 	scan.Each = func(r mmaplog.Record) error {
-		return eachPlaced(&r, j.SegmentBytes(), func(name state.QueueName, offset uint64, entry consumequeue.Entry) error {
+		return forEachEntry(&r, j.SegmentBytes(), func(name state.QueueName, offset uint64, entry consumequeue.Entry) error {
 			slot, ok := st.Topics.QueueSlot(name.Topic, name.Queue)
 			if !ok || offset < st.Topics.Queue(slot).Begin {
 				return nil
 			}
-			q := at(slot)
+			q := progressOf(slot)
 			if err := fill(name.Topic, name.Queue, q, offset); err != nil {
 				return err
 			}
@@ -99,16 +113,16 @@ func Build(ctx context.Context, j *journal.Journal, st *state.State, index *cons
 	}
 	for end := range st.Topics.Ends() {
 		slot, _ := st.Topics.QueueSlot(end.Topic, end.Queue)
-		if err := fill(end.Topic, end.Queue, at(slot), end.End); err != nil {
+		if err := fill(end.Topic, end.Queue, progressOf(slot), end.End); err != nil {
 			return lost, err
 		}
 	}
 	return lost, nil
 }
 
-// eachPlaced gives the index entries that a record stands for: that of a MESSAGE, those of the messages that a FIRE
-// has given offsets.
-func eachPlaced(r *mmaplog.Record, segmentBytes uint64, do func(name state.QueueName, offset uint64, entry consumequeue.Entry) error) error {
+// forEachEntry calls do for each index entry that the record r creates: one for a MESSAGE record, and one for each
+// message that a FIRE record delivers.
+func forEachEntry(r *mmaplog.Record, segmentBytes uint64, do func(name state.QueueName, offset uint64, entry consumequeue.Entry) error) error {
 	switch r.Header.Type {
 	case codec.TypeMessage:
 		p := codec.ParseMessagePlace(r.Assigned)

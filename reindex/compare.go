@@ -14,39 +14,39 @@ import (
 )
 
 const (
-	// mendBatch is how many entries of a queue are compared at once.
-	mendBatch = 1024
-	// mostMendBuffered bounds the entries of all queues that are gathered for that.
-	mostMendBuffered = 64 << 10
+	// compareBatch is the most entries of one queue that are compared at a time.
+	compareBatch = 1024
+	// maxBuffered limits the entries of all queues together that wait to be compared.
+	maxBuffered = 64 << 10
 )
 
-// comparison is a scan of the log for some queues. Its index entries are stored again where they differ. One goroutine
-// uses it.
+// comparison is one scan of the log that rewrites the wrong index entries of some queues. Only one goroutine uses it.
 type comparison struct {
 	o        *Options
 	queues   map[state.QueueName]*queueComparison
-	damage   uint64 // the last place at which the log was damaged; 0: none
+	damage   uint64 // position of the last damage that the scan found, or 0
 	buffered int
-	have     [mendBatch]consumequeue.Entry
+	have     [compareBatch]consumequeue.Entry
 }
 
-// queueComparison is how far it is in one queue.
+// queueComparison is the progress of a comparison in one queue.
 type queueComparison struct {
-	name    state.QueueName
-	end     uint64 // offsets below it were committed when the scan began
-	next    uint64 // offset of the message that should come next
-	last    uint64 // position of the record that the offset before is from; 0: none yet
-	place   uint64 // of the newest entry (delay.PlaceOf)
-	from    uint64 // offset of the first of entries
-	entries []consumequeue.Entry
-	stored  int // entries that differed
-	lost    []offsetRange
-	err     error
-	gone    bool // its topic was deleted
+	name      state.QueueName
+	end       uint64 // offsets below end were stable when the scan began
+	next      uint64 // next offset that the scan expects
+	last      uint64 // position of the record that assigned the last scanned offset, or 0
+	place     uint64 // delay.PlaceOf of the last scanned entry
+	from      uint64 // offset of entries[0]
+	entries   []consumequeue.Entry
+	rewritten int // number of entries that were rewritten
+	lost      []offsetRange
+	err       error
+	deleted   bool // the topic was deleted
 }
 
-// compareWithLog stores the index entries of queues again that differ from what the log says. Queues that there are no more are
-// not among what it gives. An error is one of the scan, and concerns all; each queue has its own.
+// compareWithLog scans the log, and rewrites the index entries of the named queues that differ from it. The result
+// omits queues that did not exist when the scan began. A returned error is a failure of the scan and affects all
+// queues. The error of a single queue is in its queueComparison.
 func (m *Mender) compareWithLog(ctx context.Context, names []state.QueueName) (map[state.QueueName]*queueComparison, error) {
 	c := &comparison{o: &m.o, queues: map[state.QueueName]*queueComparison{}}
 	for _, name := range names {
@@ -54,8 +54,8 @@ func (m *Mender) compareWithLog(ctx context.Context, names []state.QueueName) (m
 			c.queues[name] = &queueComparison{name: name, next: begin, end: end}
 		}
 	}
-	// What was visible is committed.
-	scan := journal.Scan{Log: m.o.Journal.Log(), To: m.o.Journal.Stable(), Each: c.record}
+	// Every visible message is below the stable position.
+	scan := journal.Scan{Log: m.o.Journal.Log(), To: m.o.Journal.Stable(), Each: c.addRecord}
 	scan.Damaged = func(position uint64, why error) {
 		c.damage = position
 		if scan.Places <= journal.MostDamageLines {
@@ -67,53 +67,54 @@ func (m *Mender) compareWithLog(ctx context.Context, names []state.QueueName) (m
 		return c.queues, err
 	}
 	for _, q := range c.queues {
-		c.note(q, c.finish(q))
+		c.failIfError(q, c.finish(q))
 	}
 	return c.queues, nil
 }
 
-// beginOf is where a queue begins now. ok is false when its topic was deleted.
+// beginOf returns the current first offset of a queue. ok is false if its topic was deleted.
 func (c *comparison) beginOf(name state.QueueName) (begin uint64, ok bool) {
 	begin, _, ok = c.o.Visible(name)
 	return begin, ok
 }
 
-// note ends the comparison of a queue for which something failed.
-func (c *comparison) note(q *queueComparison, err error) {
+// failIfError ends the comparison of q if err is not nil.
+func (c *comparison) failIfError(q *queueComparison, err error) {
 	if err == nil {
 		return
 	}
 	c.drop(q)
 	q.err = err
 	if _, ok := c.beginOf(q.name); !ok {
-		q.gone = true
+		q.deleted = true
 	}
 }
 
-// record takes a record of the log.
-func (c *comparison) record(r mmaplog.Record) error {
-	err := eachPlaced(&r, c.o.Journal.SegmentBytes(), func(name state.QueueName, offset uint64, entry consumequeue.Entry) error {
+// addRecord processes the next record of the scan.
+func (c *comparison) addRecord(r mmaplog.Record) error {
+	err := forEachEntry(&r, c.o.Journal.SegmentBytes(), func(name state.QueueName, offset uint64, entry consumequeue.Entry) error {
 		if q := c.queues[name]; q != nil && q.err == nil && offset >= q.next {
-			c.note(q, c.message(q, offset, entry, r.Header.Position))
+			c.failIfError(q, c.addMessage(q, offset, entry, r.Header.Position))
 		}
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	if c.buffered >= mostMendBuffered {
+	if c.buffered >= maxBuffered {
 		for _, q := range c.queues {
-			c.note(q, c.flush(q))
+			c.failIfError(q, c.flush(q))
 			q.entries = nil
 		}
 	}
 	return nil
 }
 
-// message takes the message of an offset, which got it by the record at position at.
-func (c *comparison) message(q *queueComparison, offset uint64, entry consumequeue.Entry, at uint64) error {
+// addMessage adds the correct entry for an offset, after filling any gap before it. at is the position of the record
+// that assigned the offset.
+func (c *comparison) addMessage(q *queueComparison, offset uint64, entry consumequeue.Entry, at uint64) error {
 	if offset > q.next {
-		if err := c.missing(q, offset); err != nil {
+		if err := c.fillGap(q, offset); err != nil {
 			return err
 		}
 	}
@@ -124,9 +125,10 @@ func (c *comparison) message(q *queueComparison, offset uint64, entry consumeque
 	return nil
 }
 
-// missing takes the messages up to an offset that the log does not have. Retention has removed them, or they are
-// damaged.
-func (c *comparison) missing(q *queueComparison, to uint64) error {
+// fillGap handles the offsets from q.next up to to, which the scan did not find. It skips those that retention has
+// deleted, and adds entries for those that were copied forward. The rest must be explained by damage, and are marked as
+// lost. Otherwise fillGap returns an error.
+func (c *comparison) fillGap(q *queueComparison, to uint64) error {
 	begin, ok := c.beginOf(q.name)
 	if !ok {
 		return errors.New("broker: the topic was deleted while its index was being repaired")
@@ -145,7 +147,7 @@ func (c *comparison) missing(q *queueComparison, to uint64) error {
 		return nil
 	}
 	if c.damage <= q.last {
-		return fmt.Errorf("broker: topic %d queue %d: the log has no messages of the offsets %d to %d, and no damage where they should be",
+		return fmt.Errorf("broker: topic %d queue %d: the log has no messages at offsets %d to %d, and no damage where they should be",
 			q.name.Topic, q.name.Queue, q.next, to-1)
 	}
 	q.lost = append(q.lost, offsetRange{q.next, to})
@@ -157,22 +159,22 @@ func (c *comparison) missing(q *queueComparison, to uint64) error {
 	return nil
 }
 
-// finish takes the end of a queue.
+// finish handles the offsets of q after the last one that the scan found, and compares the remaining entries.
 func (c *comparison) finish(q *queueComparison) error {
 	if q.err != nil {
 		return nil
 	}
 	if q.next < q.end {
-		if err := c.missing(q, q.end); err != nil {
+		if err := c.fillGap(q, q.end); err != nil {
 			return err
 		}
 	}
 	return c.flush(q)
 }
 
-// add gathers neighbouring entries.
+// add buffers an entry for comparison. It first flushes the buffer if that is full or the offset is not the next one.
 func (c *comparison) add(q *queueComparison, offset uint64, entry consumequeue.Entry) error {
-	if n := len(q.entries); n > 0 && (offset != q.from+uint64(n) || n == mendBatch) {
+	if n := len(q.entries); n > 0 && (offset != q.from+uint64(n) || n == compareBatch) {
 		if err := c.flush(q); err != nil {
 			return err
 		}
@@ -185,13 +187,13 @@ func (c *comparison) add(q *queueComparison, offset uint64, entry consumequeue.E
 	return nil
 }
 
-// drop forgets what was gathered.
+// drop discards the buffered entries of q.
 func (c *comparison) drop(q *queueComparison) {
 	c.buffered -= len(q.entries)
 	q.entries = q.entries[:0]
 }
 
-// flush stores what was gathered, as far as the index has it otherwise.
+// flush compares the buffered entries of q with the index, and repairs those that differ.
 func (c *comparison) flush(q *queueComparison) error {
 	defer c.drop(q)
 	from, entries := q.from, q.entries
@@ -208,15 +210,15 @@ func (c *comparison) flush(q *queueComparison) error {
 		from, have = removed.Begin, have[:len(entries)]
 		n, _ = c.o.Index.Read(q.name.Topic, q.name.Queue, from, have)
 	}
-	clear(have[n:]) // what cannot be read is stored anew
+	clear(have[n:]) // unreadable entries will differ, and be rewritten
 	first, end, differ := 0, 0, 0
 	for i := range entries {
 		if entries[i].Flags&Lost != 0 && Sound(c.o.Journal.Log(), have[i]) {
-			entries[i] = have[i] // it is as good, and perhaps the true one
+			entries[i] = have[i] // keep a plausible entry, which may be the original
 		}
 		if first := c.o.Journal.Log().First(); entries[i].Flags == 0 && entries[i].Position < first && have[i].Written() && have[i].Position < first {
 			if moved := entries[i]; moved == (consumequeue.Entry{Position: moved.Position, Size: have[i].Size, Flags: have[i].Flags, TagHash: have[i].TagHash, OrderHash: have[i].OrderHash}) {
-				entries[i] = have[i] // both name places where no record is any more: there is a copy
+				entries[i] = have[i] // the message was copied forward, and both point into deleted segments
 			}
 		}
 		if entries[i] == have[i] {
@@ -234,12 +236,13 @@ func (c *comparison) flush(q *queueComparison) error {
 	if err := c.o.Index.Repair(q.name.Topic, q.name.Queue, from+uint64(first), entries[first:end]); err != nil {
 		return err
 	}
-	q.stored += differ
+	q.rewritten += differ
 	c.o.Sync()
 	return nil
 }
 
-// Sound tells whether an index entry can be true.
+// Sound reports whether an index entry is plausible: it has a valid size and lies within one segment, below the end of
+// the log.
 func Sound(log *mmaplog.Log, entry consumequeue.Entry) bool {
 	size := uint64(entry.Size)
 	return entry.Written() && size >= codec.HeaderBytes+codec.MessageAssignedBytes && size <= uint64(log.MaxRecord()) &&

@@ -15,103 +15,106 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
-// Mending the index. An index entry that is missing, or that names another record than its message's, says nothing
-// about the message: the log has it. So the message waits (misplacedWaitMs), and the log is read for where the
-// messages of its queue really lie. What a scan of the whole log has not found is damaged, and only that is passed.
+// This file repairs the index while the broker runs. An entry that is missing or points at the wrong record does not
+// mean that its message is lost. The broker therefore postpones the message, and the Mender scans the log for the true
+// positions of the queue's messages. Only a message that a scan of the whole log does not find is skipped as damaged.
 //
-// What can be seen at a start (files that are missing, short, or have holes) is built anew before anything is served:
-// Build.
+// Damage that recovery detects (missing or short files, and holes) is repaired by Build before the broker serves.
 
 const (
-	// EveryMs is how often the log is read for the same queue at most. What is asked for meanwhile waits.
+	// EveryMs is the minimum time between two scans for the same queue, unless a scan fails. Requests in between wait.
 	EveryMs = 60_000
-	// mendPauseMs is the pause after a scan that failed; it doubles up to EveryMs.
-	mendPauseMs = 5_000
-	// mendSlice is how many queues are looked at in one section.
-	mendSlice = 64
+	// retryPauseMs is the pause after a failed scan. It doubles with each further failure, up to EveryMs.
+	retryPauseMs = 5_000
+	// notifyBatch is the most queues in one call of Options.Mended, which takes the journal lock.
+	notifyBatch = 64
 )
 
-// offsetRange is the offsets from from up to to, to not among them.
+// offsetRange is the half-open range of offsets [from, to).
 type offsetRange struct{ from, to uint64 }
 
-// Options say what a Mender works on.
+// Options configure a Mender. All fields must be set.
 type Options struct {
 	Journal *journal.Journal
 	Index   *consumequeue.Index
 	Logger  *slog.Logger
-	// Visible is how many messages of a queue can be given out: their records are stable. ok is false if there is no
-	// such queue. It takes the journal's lock.
+	// Visible returns the range [begin, end) of a queue's offsets whose records are stable, so that they can be
+	// delivered. ok is false if the queue does not exist. It takes the journal lock.
 	Visible func(q state.QueueName) (begin, end uint64, ok bool)
-	// Copied is where the copy of a message lies that was copied forward. It takes the journal's lock.
+	// Copied returns the entry for the copy of a message, if retention has copied it forward. It takes the journal
+	// lock.
 	Copied func(m state.MessageName) (consumequeue.Entry, bool)
-	// Sync has the index take over what was stored. It takes the journal's lock.
+	// Sync makes the index apply the repaired entries to its blocks in memory. It takes the journal lock.
 	Sync func()
-	// Mended is called with queues whose index was compared with the log: pops are to look at them again.
+	// Mended is called with the queues that a scan has covered, even if their repair failed. The broker should retry
+	// the waiting pops of those queues.
 	Mended func([]state.QueueName)
 	// Fail is called when the index can no longer be trusted.
 	Fail func(error)
 }
 
-// Mender knows the queues whose index was wrong. Safe for concurrent use. Wrong and Lost may be called with the
-// journal's lock, which is never taken with the Mender's own.
+// Mender repairs the index of queues that were reported as wrong, on a background goroutine. It is safe for concurrent
+// use. Wrong and Lost may be called under the journal lock, because the Mender never takes that lock while it holds its
+// own.
 type Mender struct {
 	o      Options
 	ctx    context.Context
 	stored atomic.Uint64
 
-	busy    atomic.Bool // as running; read without mu
+	busy    atomic.Bool // copy of running, for reads without mu
 	mu      sync.Mutex
-	queues  map[state.QueueName]*mending
+	queues  map[state.QueueName]*queueRepair
 	running bool
 	stopped bool
-	cancel  context.CancelFunc // of the running one
+	cancel  context.CancelFunc // cancels the running goroutine
 	done    sync.WaitGroup
 }
 
-// mending is what is known of one such queue. Guarded by Mender.mu.
-type mending struct {
-	wanted   bool
-	reading  bool  // the log is being read for it
-	dueMs    int64 // lease clock: not before then
-	failures int   // in a row
-	// lost has the messages, in order, that the newest scan of the log that succeeded has not found. They are no more
-	// than there is damage in the log.
+// queueRepair is the repair state of one queue. Mender.mu guards it.
+type queueRepair struct {
+	wanted   bool  // a scan was requested
+	scanning bool  // a scan for this queue is running
+	dueMs    int64 // lease clock before which no scan may start
+	failures int   // consecutive failed scans
+	// lost holds the sorted offsets that the last successful scan did not find. It has at most one range for each
+	// damaged place in the log.
 	lost []offsetRange
 }
 
-// NewMender makes a Mender that works until the context ends.
+// NewMender returns a Mender that runs repairs until ctx ends.
 func NewMender(ctx context.Context, o Options) *Mender {
-	return &Mender{o: o, ctx: ctx, queues: map[state.QueueName]*mending{}}
+	return &Mender{o: o, ctx: ctx, queues: map[state.QueueName]*queueRepair{}}
 }
 
-// Busy tells whether the log is being read for a queue.
+// Busy reports whether a repair is running.
 func (m *Mender) Busy() bool { return m.busy.Load() }
 
-// Wait waits until no log is read.
+// Wait waits until no repair is running.
 func (m *Mender) Wait() { m.done.Wait() }
 
-// Queues is how many queues were wrong lately, or have lost messages.
+// Queues returns the number of queues that were recently reported as wrong, or that have lost messages.
 func (m *Mender) Queues() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return len(m.queues)
 }
 
-// Stored is how many index entries were wrong and have been stored again.
+// Stored returns the number of wrong index entries that have been rewritten.
 func (m *Mender) Stored() uint64 { return m.stored.Load() }
 
-// Wrong has the index of a queue compared with the log, in the background: at once, or when it is due. While that is
-// being done already it does nothing, because everybody looks again afterwards. Any goroutine may call it.
+// Wrong requests a background repair of a queue's index. The repair starts now, or when EveryMs has passed since the
+// queue's last one. During a scan for that queue, Wrong does nothing, because pops check their entries again
+// afterwards. Any goroutine may call it.
 func (m *Mender) Wrong(topic uint32, q uint16) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	name := state.QueueName{Topic: topic, Queue: q}
 	x := m.queues[name]
 	if x == nil {
-		x = &mending{dueMs: m.o.Journal.Lease.Now()}
+		x = &queueRepair{dueMs: m.o.Journal.Lease.Now()}
 		m.queues[name] = x
 	}
-	if x.reading {
+	if x.scanning {
 		return
 	}
 	x.wanted = true
@@ -120,7 +123,7 @@ func (m *Mender) Wrong(topic uint32, q uint16) {
 	}
 }
 
-// MendDue begins what has become due. Any goroutine may call it, about once a second.
+// MendDue starts the requested repairs whose time has come. Call it about once per second, from any goroutine.
 func (m *Mender) MendDue() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -133,7 +136,7 @@ func (m *Mender) MendDue() {
 	}
 }
 
-// start starts the goroutine that mends, if none runs. It needs m.mu.
+// start starts the repair goroutine, unless it is running. The caller must hold m.mu.
 func (m *Mender) start() {
 	if m.running || m.stopped || m.ctx.Err() != nil {
 		return
@@ -149,16 +152,16 @@ func (m *Mender) start() {
 			}
 		}()
 		for {
-			names := m.take(ctx, m.o.Journal.Lease.Now())
+			names := m.takeDue(ctx, m.o.Journal.Lease.Now())
 			if len(names) == 0 {
 				return
 			}
-			m.mend(ctx, names)
+			m.repair(ctx, names)
 		}
 	})
 }
 
-// Stop ends the mending for good, and waits for it.
+// Stop permanently stops the Mender, and waits for a running repair to end.
 func (m *Mender) Stop() {
 	m.mu.Lock()
 	m.stopped = true
@@ -169,18 +172,19 @@ func (m *Mender) Stop() {
 	m.done.Wait()
 }
 
-// take gives the queues that are due. When there are none the goroutine has to end.
-func (m *Mender) take(ctx context.Context, nowMs int64) (names []state.QueueName) {
+// takeDue returns the queues whose repair is due, and marks them as being scanned. If there are none, it marks the
+// goroutine as stopped, and the goroutine must return.
+func (m *Mender) takeDue(ctx context.Context, nowMs int64) (names []state.QueueName) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for name, x := range m.queues {
 		switch {
 		case x.dueMs > nowMs || ctx.Err() != nil:
 		case x.wanted:
-			x.wanted, x.reading, x.dueMs = false, true, nowMs+EveryMs
+			x.wanted, x.scanning, x.dueMs = false, true, nowMs+EveryMs
 			names = append(names, name)
 		case len(x.lost) == 0:
-			delete(m.queues, name) // nothing was wrong for long enough
+			delete(m.queues, name) // no problem was reported since the last scan
 		}
 	}
 	if len(names) == 0 {
@@ -190,8 +194,8 @@ func (m *Mender) take(ctx context.Context, nowMs int64) (names []state.QueueName
 	return names
 }
 
-// mend reads the log for queues.
-func (m *Mender) mend(ctx context.Context, names []state.QueueName) {
+// repair runs one scan for the named queues, records the results, and schedules retries for those that failed.
+func (m *Mender) repair(ctx context.Context, names []state.QueueName) {
 	nowMs := m.o.Journal.Lease.Now()
 	queues, scanErr := m.compareWithLog(ctx, names)
 	entries, lost := 0, uint64(0)
@@ -199,16 +203,16 @@ func (m *Mender) mend(ctx context.Context, names []state.QueueName) {
 	m.mu.Lock()
 	for _, name := range names {
 		x, q := m.queues[name], queues[name]
-		x.reading = false
-		if q == nil || q.gone {
+		x.scanning = false
+		if q == nil || q.deleted {
 			delete(m.queues, name)
 			continue
 		}
-		entries += q.stored
+		entries += q.rewritten
 		if err := errors.Join(scanErr, q.err); err != nil {
 			failed = append(failed, err)
 			x.wanted = true
-			x.dueMs = nowMs + min(int64(mendPauseMs)<<min(x.failures, 8), EveryMs)
+			x.dueMs = nowMs + min(int64(retryPauseMs)<<min(x.failures, 8), EveryMs)
 			x.failures++
 			continue
 		}
@@ -228,12 +232,12 @@ func (m *Mender) mend(ctx context.Context, names []state.QueueName) {
 		m.o.Logger.Error("cannot repair the queue index from the log; trying again",
 			"queues", len(failed), "error", failed[0])
 	}
-	for some := range slices.Chunk(names, mendSlice) {
-		m.o.Mended(some)
+	for batch := range slices.Chunk(names, notifyBatch) {
+		m.o.Mended(batch)
 	}
 }
 
-// Lost tells whether the log was read for a message and has it no more.
+// Lost reports whether the last successful scan found that the log no longer has a readable record of the message.
 func (m *Mender) Lost(topic uint32, q uint16, offset uint64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -30,7 +30,7 @@ func newRig(t *testing.T) *rig {
 		r.sent[jobs] = append(r.sent[jobs], r.Send(jobs, 1100, 300)...) // more than one batch of the comparison
 		r.sent[mails] = append(r.sent[mails], r.Send(mails, 20, 10_000)...)
 	}
-	r.Snapshot() // so that a start does not replay records that a test has damaged
+	r.Snapshot() // so that recovery does not replay records that a test has damaged
 	r.Restart()
 	return r
 }
@@ -43,7 +43,7 @@ func (r *rig) entries(topic uint32) []consumequeue.Entry {
 	return entries[:n]
 }
 
-// expectWrong checks at which offsets the index of a topic differs from what was sent.
+// expectWrong checks that the index of a topic differs from the sent messages at exactly the offsets in want.
 func (r *rig) expectWrong(topic uint32, want ...int) {
 	r.t.Helper()
 	entries := r.entries(topic)
