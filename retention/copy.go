@@ -12,21 +12,21 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
-// Before a segment is deleted its unsettled messages are copied to the end of the log.
+// This file copies the unfinished messages of a segment to the end of the log before the segment is deleted.
 
-// copyNeeded copies what groups have unsettled in the segment, some messages at a time. It is false when that cannot be
-// done, or not now.
+// copyNeeded copies the segment's messages that must outlive it, in rounds of about maxCopies. It returns false if the
+// segment must stay for now.
 func (s *segment) copyNeeded() (bool, error) {
 	for allowed := false; ; {
 		if ok, err := s.gather(); !ok {
 			return false, err
 		}
-		bytes, ok, err := s.placeLive()
+		bytes, ok, err := s.locateLive()
 		if !ok {
 			return false, err
 		}
-		few := s.r.log.Recovery().SegmentBytes / CopyShare
-		if !allowed && !s.sparse && (s.more || bytes > few) {
+		smallBytes := s.r.log.Recovery().SegmentBytes / CopyShare
+		if !allowed && !s.sparse && (s.more || bytes > smallBytes) {
 			if allowed, err = s.worthCopying(); err != nil {
 				return false, err
 			}
@@ -35,14 +35,14 @@ func (s *segment) copyNeeded() (bool, error) {
 			case s.force && s.giveUpInPlace():
 				continue
 			case s.force:
-				s.keepFirst(few)
+				s.keepFirst(smallBytes)
 			default:
-				s.held = fmt.Sprintf("unsettled and delayed messages of %d bytes, which are more than half of the log", s.r.needed())
+				s.held = fmt.Sprintf("unfinished and delayed messages of %d bytes, which are more than half of the log", s.r.neededBytes())
 				s.kept = &KeptLog{From: s.first, Why: s.held}
 				return false, nil
 			}
 		}
-		if !s.hasRoom(bytes, few) {
+		if !s.hasRoom(bytes, smallBytes) {
 			return false, nil
 		}
 		for i := range s.live {
@@ -53,35 +53,37 @@ func (s *segment) copyNeeded() (bool, error) {
 		if !s.more {
 			return true, nil
 		}
-		if !s.removePart() {
+		if !s.removeGathered() {
 			return false, nil
 		}
 	}
 }
 
-// hasRoom reports whether the disk has room for copies of that many bytes. What acks need is not taken for them;
-// there is room for few bytes beside it.
-func (s *segment) hasRoom(bytes, few int64) bool {
+// hasRoom reports whether the disk has room for bytes of copies without using the space reserved for acks. Up to
+// smallBytes always fit, unless the log cannot allocate another segment.
+func (s *segment) hasRoom(bytes, smallBytes int64) bool {
 	log := s.r.log
-	if s.more { // the rest of the segment
+	if s.more { // more rounds follow, so assume a whole segment
 		bytes = log.Recovery().SegmentBytes
 	}
-	// Where no further segment can be had, what is appended here must fit into what there is: nothing would free it.
-	free, retains := log.DiskFree(), int64(len(s.begins)/retainSlice+2)*worstSmall
-	if bytes > few {
+	// If no new segment can be allocated, the copies and the RETAIN records must fit in the existing ones. Otherwise
+	// the log would fill up before any space was freed.
+	free, retains := log.DiskFree(), int64(len(s.begins)/retainBatch+2)*maxSmallBytes
+	if bytes > smallBytes {
 		free += s.r.DiskRoom()
 	}
-	if (log.DiskFull() || bytes > few) && free < bytes+retains {
-		s.held = "a disk that has no room for the copies of what is unsettled"
+	if (log.DiskFull() || bytes > smallBytes) && free < bytes+retains {
+		s.held = "a disk that has no room for copies of the unfinished messages"
 		return false
 	}
 	return true
 }
 
-// placeLive finds where the messages lie that must be copied, and adds up their records.
-func (s *segment) placeLive() (bytes int64, ok bool, err error) {
+// locateLive finds the records of the messages in s.live, and returns their total size. ok is false if the pass must
+// end.
+func (s *segment) locateLive() (bytes int64, ok bool, err error) {
 	for i := range s.live {
-		if ok, err := s.place(&s.live[i]); !ok {
+		if ok, err := s.locate(&s.live[i]); !ok {
 			return 0, false, err
 		}
 		bytes += int64(codec.Padded(int(s.live[i].entry.Size)))
@@ -89,7 +91,7 @@ func (s *segment) placeLive() (bytes int64, ok bool, err error) {
 	return bytes, true, nil
 }
 
-// keepFirst leaves the first messages, up to that many bytes, of those that must be copied. The others will be dropped.
+// keepFirst shortens s.live to its first messages, up to a total of bytes. The others will be dropped.
 func (s *segment) keepFirst(bytes int64) {
 	s.more = false
 	for i := range s.live {
@@ -100,40 +102,43 @@ func (s *segment) keepFirst(bytes int64) {
 	}
 }
 
-// place finds where a message lies.
-func (s *segment) place(m *liveMessage) (bool, error) {
+// locate sets m.entry from the index, unless it is set already, or marks m as damaged. It returns false if the pass
+// must end.
+func (s *segment) locate(m *liveMessage) (bool, error) {
 	r := s.r
-	if m.entry.Written() { // a copy
+	if m.entry.Written() { // already known, for example from a copy
 		return true, nil
 	}
 	var entry [1]consumequeue.Entry
 	n, err := r.Index.Read(m.Topic, m.Queue, m.Offset, entry[:])
 	switch removed, gone := errors.AsType[*consumequeue.RemovedError](err); {
-	case gone && m.Offset < removed.Begin: // emptied or deleted meanwhile
-		s.busy = true
+	case gone && m.Offset < removed.Begin: // the topic was purged or deleted
+		s.retrySoon = true
 		return false, nil
 	case err != nil:
 		return false, err
 	case n == 0 || !reindex.Sound(r.log, entry[0]):
-		return s.doubt(m), nil
+		return s.handleBadRecord(m), nil
 	case entry[0].Position < s.first && state.WasDelayed(entry[0], m.MessageName):
-		s.damaged[m.MessageName] = true // it went with an earlier segment, when nobody held it who could have it now
+		// The record was deleted with an earlier segment, when no group that held data needed it.
+		s.damaged[m.MessageName] = true
 		return true, nil
 	}
 	m.entry = entry[0]
 	return true, nil
 }
 
-// doubt is for a message that is not where it should be. The index may be wrong, and is compared with the log; when
-// that was done, the message itself is damaged. A copy is where the state says, or damaged. It is true when it is.
-func (s *segment) doubt(m *liveMessage) (damaged bool) {
+// handleBadRecord handles a message whose record is not where its entry points. If the index may be wrong, it requests
+// a repair and returns false. If the entry is that of a copy, or a repair has failed to find the message, it marks the
+// message as damaged and returns true.
+func (s *segment) handleBadRecord(m *liveMessage) (damaged bool) {
 	r := s.r
 	if !m.copied && m.entry.Flags&reindex.Lost == 0 && !r.Mender.Lost(m.Topic, m.Queue, m.Offset) {
 		r.Mender.Wrong(m.Topic, m.Queue)
-		s.held, s.busy = "a queue index that is being repaired", true
+		s.held, s.retrySoon = "a queue index that is being repaired", true
 		return false
 	}
-	// Nobody can be given it. It goes with its segment, and counts as dropped.
+	// The message can never be delivered. It is deleted with its segment, and counts as dropped.
 	s.damaged[m.MessageName] = true
 	r.Logger.Error("an unfinished message is damaged and cannot be kept",
 		"topic", m.Topic, "queue", m.Queue, "offset", m.Offset,
@@ -141,8 +146,8 @@ func (s *segment) doubt(m *liveMessage) (damaged bool) {
 	return true
 }
 
-// copyOne copies one message to the end of the log, unless it is settled by now. It is false when there is no room, or
-// the message has to be looked for first.
+// copyOne copies m to the end of the log, unless it is damaged or no longer needed. It returns false if the pass must
+// end, because there is no room or the index must be repaired first.
 func (s *segment) copyOne(m *liveMessage) (bool, error) {
 	r := s.r
 	if s.damaged[m.MessageName] {
@@ -159,7 +164,7 @@ func (s *segment) copyOne(m *liveMessage) (bool, error) {
 		h, _, payload, err = codec.ReadRecord(raw)
 	}
 	if err != nil || h.Position != m.entry.Position || !state.IsRecordOf(raw, h.Type, m.MessageName, m.entry.Flags) {
-		return s.doubt(m), nil
+		return s.handleBadRecord(m), nil
 	}
 	place := placeIn(raw, h.Type, m.Offset)
 	if h.Type == codec.TypeDelayed {
@@ -167,8 +172,8 @@ func (s *segment) copyOne(m *liveMessage) (bool, error) {
 		codec.NoteDue(payload, &due, h.Born())
 	}
 	crc := codec.Checksum(0, payload)
-	ok := s.change(func(tx *journal.Tx) bool {
-		return !s.keeps(tx, m) || s.write(tx, len(raw)+worstSmall, func(tx *journal.Tx) {
+	ok := s.ifCurrent(func(tx *journal.Tx) bool {
+		return !s.mustKeep(tx, m) || s.write(tx, len(raw)+maxSmallBytes, func(tx *journal.Tx) {
 			tx.AppendCopy(&place, h.Born(), payload, crc)
 			r.copied.Add(1)
 			s.copied++
@@ -177,7 +182,8 @@ func (s *segment) copyOne(m *liveMessage) (bool, error) {
 	return ok, nil
 }
 
-// placeIn is the place of the message in a record, of which a DELAYED one does not know the offset.
+// placeIn returns the codec.MessagePlace of the message in record. A DELAYED record has no offset, so offset supplies
+// it.
 func placeIn(record []byte, t codec.Type, offset uint64) codec.MessagePlace {
 	if t != codec.TypeDelayed {
 		return codec.ParseMessagePlace(record[codec.HeaderBytes:])

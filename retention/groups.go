@@ -8,16 +8,18 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// IdleGraceMs is the least time between the warning that an idle group will hold no data any more and that end: a
-// seventh of its hold if that is less.
+// IdleGraceMs is the minimum time between the warning about an idle group and the end of its hold on data. If a seventh
+// of the group's hold is shorter, that applies instead.
 const IdleGraceMs = 60 * 60 * 1000
 
-// warning is when, on the lease clock, a group was warned that has had no session since idleMs.
-type warning struct{ idleMs, atMs int64 }
+// idleWarning records that a warning was logged at the lease clock atMs for a group that has been idle since the wall
+// clock idleMs.
+type idleWarning struct{ idleMs, atMs int64 }
 
-// holds reports whether a group holds data: it has a session, or had one not too long ago, or was not warned in time
-// that it will not any more.
-func (r *Retention) holds(tx *journal.Tx, group uint32) bool {
+// holdsData reports whether retention must keep a group's unfinished and unread messages. That is so while the group
+// has a session, during its hold after the last session, and until the grace after its warning has passed. It is also
+// so while deletion by age is paused after a jump of the clock.
+func (r *Retention) holdsData(tx *journal.Tx, group uint32) bool {
 	g, ok := tx.State.Sessions.GroupByID(group)
 	if !ok {
 		return false
@@ -31,17 +33,18 @@ func (r *Retention) holds(tx *journal.Tx, group uint32) bool {
 	return !warned || w.idleMs != g.IdleMs || r.Journal.Lease.Now()-w.atMs < min(hold/7, IdleGraceMs)
 }
 
-// eachKept calls visit with the offsets of a queue, from from up to end, that are kept for a group: all that it has
-// unsettled while it holds data, and always its dead letters. In order, until visit returns false.
+// eachKept calls visit with each offset in [from, end) of a queue that must be kept for the subscription in slot, in
+// order, until visit returns false. These are all unfinished messages if the group holds data, and otherwise only its
+// dead letters.
 func (r *Retention) eachKept(tx *journal.Tx, slot uint32, queue uint16, from, end uint64, visit func(offset uint64) bool) {
-	if r.holds(tx, tx.State.Leases.At(slot).Group) {
+	if r.holdsData(tx, tx.State.Leases.At(slot).Group) {
 		tx.State.Leases.UnsettledBetween(slot, queue, from, end, visit)
 		return
 	}
 	tx.State.Leases.EachDead(slot, queue, from, func(d lease.DeadLetter) bool { return d.Offset < end && visit(d.Offset) })
 }
 
-// WarnIdle warns of groups that will soon stop holding data.
+// WarnIdle logs a warning for each idle group that has at most a seventh of its hold left, once per idle period.
 func (r *Retention) WarnIdle() {
 	type idle struct {
 		name string
@@ -51,7 +54,7 @@ func (r *Retention) WarnIdle() {
 	nowMs := r.Journal.Lease.Now()
 	r.Hold(func(tx *journal.Tx) {
 		wall := r.Journal.WallMs(r.Clock.Mono())
-		warned := map[uint32]warning{}
+		warned := map[uint32]idleWarning{}
 		for id := range tx.State.Leases.ReadingGroups() {
 			g, ok := tx.State.Sessions.GroupByID(id)
 			if !ok || g.Live > 0 || g.Rules.HoldMs == protocol.HoldForever {
@@ -65,7 +68,7 @@ func (r *Retention) WarnIdle() {
 			if w, ok := r.warned[id]; ok && w.idleMs == g.IdleMs {
 				warned[id] = w
 			} else {
-				warned[id] = warning{g.IdleMs, nowMs}
+				warned[id] = idleWarning{g.IdleMs, nowMs}
 				list = append(list, idle{tx.State.Sessions.GroupName(id), time.Duration(left) * time.Millisecond})
 			}
 		}

@@ -11,22 +11,21 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// Before a segment is deleted, what is kept in it of the attempts at a message, and its checkpoint, are written anew:
-// all that is kept of one message in one record at the end of the log.
+// This file preserves the attempt histories and checkpoints of messages whose records lie in a segment that is being
+// deleted. Each message gets one new HISTORY record at the end of the log, with all of that data.
 
-// longestHistory is the longest HISTORY record.
-const longestHistory = codec.HeaderBytes + 64 + codec.MaxCheckpointBytes + codec.MaxAttempts*(64+2*255)
+// maxHistoryBytes is the maximum size of a HISTORY record.
+const maxHistoryBytes = codec.HeaderBytes + 64 + codec.MaxCheckpointBytes + codec.MaxAttempts*(64+2*255)
 
-// moveHistories writes the histories anew of which something lies in the segment. It is false when that cannot be done
-// now.
+// moveHistories rewrites every history that has a record in the segment. It returns false if the pass must end.
 func (s *segment) moveHistories() (bool, error) {
 	r := s.r
 	reader := history.Reader{Log: r.log}
 	for from, more := uint32(0), true; more; {
 		var list []lease.NotedMessage
-		r.Hold(func(tx *journal.Tx) { list, from = tx.State.Leases.NotesBetween(s.first, s.end, from, measureSlice) })
+		r.Hold(func(tx *journal.Tx) { list, from = tx.State.Leases.NotesBetween(s.first, s.end, from, measureBatch) })
 		more = from != 0
-		slices.SortFunc(list, func(a, b lease.NotedMessage) int { // neighbours have attempts in one record
+		slices.SortFunc(list, func(a, b lease.NotedMessage) int { // messages that share a record become adjacent
 			return int(int64(a.Newest) - int64(b.Newest))
 		})
 		for i := range list {
@@ -42,8 +41,8 @@ func (s *segment) moveHistories() (bool, error) {
 	return true, nil
 }
 
-// moveHistory writes the history of one message anew. moved is false when there is more to tell since it was read: then
-// m has what is newest.
+// moveHistory rewrites the history of one message. If the history changed while it was being read, moved is false and m
+// is updated, so that the caller can try again. ok is false if the pass must end.
 func (s *segment) moveHistory(reader *history.Reader, m *lease.NotedMessage) (moved, ok bool, err error) {
 	r := s.r
 	record, err := readHistory(reader, m)
@@ -55,30 +54,30 @@ func (s *segment) moveHistory(reader *history.Reader, m *lease.NotedMessage) (mo
 			"queue", m.Queue, "offset", m.Offset, "error", err)
 	}
 	if len(record.Attempts) == 0 && len(record.Checkpoint) == 0 {
-		return true, true, nil // its notes name what is gone
+		return true, true, nil // nothing readable is left to move
 	}
-	if r.log.DiskFull() && r.log.DiskFree() < longestHistory+worstSmall {
+	if r.log.DiskFull() && r.log.DiskFree() < maxHistoryBytes+maxSmallBytes {
 		s.held = "a disk that has no room to copy the attempt history of messages"
 		return false, false, nil
 	}
-	ok = s.change(func(tx *journal.Tx) bool {
-		slot, there := tx.State.Leases.SlotOf(m.Sub)
-		if !there {
+	ok = s.ifCurrent(func(tx *journal.Tx) bool {
+		slot, exists := tx.State.Leases.SlotOf(m.Sub)
+		if !exists {
 			moved = true
 			return true
 		}
 		if now := tx.State.Leases.NoteAt(slot, m.Queue, m.Offset); now != m.Note {
 			m.Note = now
-			moved = now == lease.Note{} // it is settled
+			moved = now == lease.Note{} // the message has finished, so it has no history
 			return true
 		}
-		moved = s.write(tx, longestHistory, func(tx *journal.Tx) { tx.Append(record) })
+		moved = s.write(tx, maxHistoryBytes, func(tx *journal.Tx) { tx.Append(record) })
 		return moved
 	})
 	return moved, ok, nil
 }
 
-// readHistory reads what is kept of a message. The error is why some of it is missing.
+// readHistory reads the attempts and the checkpoint of a message. With an error, it still returns the readable part.
 func readHistory(reader *history.Reader, m *lease.NotedMessage) (*codec.History, error) {
 	h := &codec.History{Sub: m.Sub, Queue: m.Queue, Offset: m.Offset, Newest: m.Newest, CheckpointAt: m.Checkpoint}
 	var missing, noCheckpoint error

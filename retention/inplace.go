@@ -9,17 +9,17 @@ import (
 )
 
 // An assigned group has only an offset per queue, so KEEP records cannot set its unread messages aside (unread.go).
-// Instead the queue keeps beginning at the group's offset, and all its messages in the segment from that offset on are
-// copied forward. They stay at their place in the queue, like the messages of a sparse segment (sparse.go).
+// Instead, the queue's begin stays at the group's offset, and all of the queue's messages in the segment from that
+// offset on are copied forward. They stay in the queue, like the messages of a sparse segment (sparse.go).
 
-// inPlace is the part of a segment that stays in its queues for assigned groups.
+// inPlace describes the messages of a segment that stay in their queues for assigned groups.
 type inPlace struct {
-	runs   []lateRun                  // the offsets to copy
-	from   map[state.QueueName]uint64 // where each of these queues begins afterwards
-	begins []codec.QueueBegin         // what segment.begins would be if nothing stayed
+	runs   []queueRange               // the offsets to copy
+	from   map[state.QueueName]uint64 // the new begin of each of these queues
+	begins []codec.QueueBegin         // the value of segment.begins if no message stayed
 }
 
-// keepInPlace makes the queues of the runs begin no later than the slowest of their groups.
+// keepInPlace limits the new begin of each queue in runs to the offset of its slowest group.
 func (s *segment) keepInPlace(runs []unreadRun) {
 	if len(runs) == 0 {
 		return
@@ -34,7 +34,7 @@ func (s *segment) keepInPlace(runs []unreadRun) {
 		q := &s.begins[i]
 		name := state.QueueName{Topic: q.Topic, Queue: q.Queue}
 		if from, ok := p.from[name]; ok {
-			p.runs = append(p.runs, lateRun{name, from, q.Begin, true})
+			p.runs = append(p.runs, queueRange{name, from, q.Begin, true})
 			q.Begin = from
 		}
 	}

@@ -11,40 +11,43 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
-// Messages that became visible late: after the end of the segment that has their records. They lie in their queues
-// among messages of newer segments, which stay.
+// A late message is a delayed message that became visible after the end of the segment that contains its record. In its
+// queue, it lies between messages of newer segments, so advancing the queue's begin cannot remove it alone.
 //
-// When the segment is deleted for its age, they are copied if the last of them has not been visible for that long.
-// Otherwise all that lies before the last one is as old, so the queue begins behind it. A message is copied once for
-// this, since the segment with its copy goes later than the retention ends.
+// If the segment is deleted for its age, a queue's late messages are copied forward if the last of them has been
+// visible for less than Policy.Age. Otherwise all earlier messages of the queue are old enough too, and the begin moves
+// past the last late one. A message is copied at most once for this reason, because the copy's segment expires after
+// the message.
 //
-// When the segment is deleted to make room, only they are removed, and leave gaps: their index entries point below
-// the log's start, and a pop that meets one passes it as dropped. What a group needs of them is copied like any
-// unsettled message, also what its cursor has not reached: it may have been visible for a millisecond.
+// If the segment is deleted to free space, the late messages are removed and leave gaps. Their index entries point
+// below the start of the log, and pops skip them as dropped. Those that a group needs are copied like other unfinished
+// messages. That includes messages that its cursor has not reached, because they may have been visible only for a
+// moment.
 //
-// The copy is looked up when an entry points below the log's start (EntryOf in broker/internal/node).
+// For an entry that points below the start of the log, readers look up the copy (EntryOf in broker/internal/node).
 
-// lateRun is offsets of a queue, from from up to end, of which some are of messages that became visible late from the
-// segment.
-type lateRun struct {
+// queueRange is the offsets [from, end) of a queue, some of whose messages have their records in the segment.
+type queueRange struct {
 	state.QueueName
 	from, end uint64
-	young     bool // the segment goes for its age, and some of them have not been visible for that long
+	keepAll   bool // keep those messages even if no group needs them
 }
 
-// mostLate is how many offsets of a queue are looked at for what a group needs of them.
-const mostLate = 64 << 10
+// maxLateOffsets limits the offsets per queue that are checked for late messages that a group needs.
+const maxLateOffsets = 64 << 10
 
-// findLates finds the queues that got messages late, and raises their beginnings over what is not needed. Begins must
-// have been found.
-func (s *segment) findLates(aged bool) error {
+// findLateRanges sets s.lateRanges to the ranges that contain late messages, and raises s.begins past the late messages
+// that can simply be removed. aged means that the segment is deleted for its age. Call it after findBegins.
+func (s *segment) findLateRanges(aged bool) error {
 	at := map[state.QueueName]int{}
 	for i, q := range s.begins {
 		at[state.QueueName{Topic: q.Topic, Queue: q.Queue}] = i
 	}
-	var runs []lateRun
-	var free []uint64                                                                 // of each run: up to where every group has come
-	visibleMs := s.r.Journal.WallMs(s.r.Clock.Mono()) - s.r.Policy.Age.Milliseconds() // what is visible since then is young
+	var runs []queueRange
+	// reached holds, for each range, the offset that every group has reached.
+	var reached []uint64
+	// Messages that became visible at or after this time have not expired.
+	visibleMs := s.r.Journal.WallMs(s.r.Clock.Mono()) - s.r.Policy.Age.Milliseconds()
 	s.r.Hold(func(tx *journal.Tx) {
 		s.moves = tx.State.Leases.Moves()
 		tx.State.Delayed.Late(s.first, func(topic uint32, queue uint16, end uint64, firedMs int64) {
@@ -59,19 +62,19 @@ func (s *segment) findLates(aged bool) error {
 				from = max(from, s.begins[i].Begin)
 			}
 			if from < end {
-				runs = append(runs, lateRun{name, from, end, s.sparse || aged && firedMs >= visibleMs})
-				free = append(free, s.comeTo(tx, &runs[len(runs)-1]))
+				runs = append(runs, queueRange{name, from, end, s.sparse || aged && firedMs >= visibleMs})
+				reached = append(reached, s.slowestCursor(tx, &runs[len(runs)-1]))
 			}
 		})
 	})
 	for i, r := range runs {
 		begin := r.end
 		switch {
-		case r.young:
+		case r.keepAll:
 			begin = r.from
 		case !aged:
 			var err error
-			if begin, err = s.firstKept(&r, free[i]); err != nil {
+			if begin, err = s.firstKept(&r, reached[i]); err != nil {
 				return err
 			}
 		}
@@ -84,35 +87,36 @@ func (s *segment) findLates(aged bool) error {
 			r.from = begin
 		}
 		if r.from < r.end {
-			s.lates = append(s.lates, r)
+			s.lateRanges = append(s.lateRanges, r)
 		}
 	}
 	return nil
 }
 
-// comeTo is the offset of a run up to which all groups that hold data have come.
-func (s *segment) comeTo(tx *journal.Tx, r *lateRun) uint64 {
+// slowestCursor returns the lowest cursor of the groups that hold data in r's queue, clamped to r.
+func (s *segment) slowestCursor(tx *journal.Tx, r *queueRange) uint64 {
 	next := r.end
 	for _, slot := range tx.State.Leases.SubsOf(r.Topic) {
-		if s.r.holds(tx, tx.State.Leases.At(slot).Group) {
+		if s.r.holdsData(tx, tx.State.Leases.At(slot).Group) {
 			next = min(next, tx.State.Leases.Position(slot, r.Queue).Next)
 		}
 	}
 	return max(next, r.from)
 }
 
-// firstKept is the first offset of a run, up to to, whose message does not lie in the segment or before it.
-func (s *segment) firstKept(r *lateRun, to uint64) (uint64, error) {
-	var some [consumequeue.BlockEntries]consumequeue.Entry
+// firstKept returns the first offset in [r.from, to) that is not a late message of this segment or an earlier one. It
+// returns to if there is none.
+func (s *segment) firstKept(r *queueRange, to uint64) (uint64, error) {
+	var entries [consumequeue.BlockEntries]consumequeue.Entry
 	for from := r.from; from < to; {
-		n, err := s.r.Index.Read(r.Topic, r.Queue, from, some[:min(uint64(len(some)), to-from)])
+		n, err := s.r.Index.Read(r.Topic, r.Queue, from, entries[:min(uint64(len(entries)), to-from)])
 		if _, emptied := errors.AsType[*consumequeue.RemovedError](err); emptied || n == 0 && err == nil {
 			return from, nil
 		}
 		if err != nil {
 			return from, err
 		}
-		for _, entry := range some[:n] {
+		for _, entry := range entries[:n] {
 			if !state.WasDelayed(entry, state.MessageName{Topic: r.Topic, Queue: r.Queue, Offset: from}) || entry.Position >= s.end {
 				return from, nil
 			}
@@ -122,25 +126,25 @@ func (s *segment) firstKept(r *lateRun, to uint64) (uint64, error) {
 	return to, nil
 }
 
-// checkLates gathers what groups need of the messages that became visible late. It is false when that is too much, or
-// cannot be told now.
-func (s *segment) checkLates() (bool, error) {
-	for i := range s.lates {
-		if s.sparse { // all of it stays
-			if ok, err := s.gatherYoung(&s.lates[i], true); !ok {
+// gatherLateRanges adds the messages in s.lateRanges that must be copied to s.live. It returns false if the pass must
+// end, for example because a group needs too many of them.
+func (s *segment) gatherLateRanges() (bool, error) {
+	for i := range s.lateRanges {
+		if s.sparse { // every remaining message is kept
+			if ok, err := s.gatherRange(&s.lateRanges[i], true); !ok {
 				return false, err
 			}
 			continue
 		}
-		offsets, ok := s.neededOf(&s.lates[i])
+		offsets, ok := s.neededOffsets(&s.lateRanges[i])
 		if !ok {
 			return false, nil
 		}
-		if ok, err := s.gatherLate(s.lates[i].QueueName, offsets); !ok {
+		if ok, err := s.gatherOffsets(s.lateRanges[i].QueueName, offsets); !ok {
 			return false, err
 		}
-		if s.lates[i].young {
-			if ok, err := s.gatherYoung(&s.lates[i], false); !ok {
+		if s.lateRanges[i].keepAll {
+			if ok, err := s.gatherRange(&s.lateRanges[i], false); !ok {
 				return false, err
 			}
 		}
@@ -148,19 +152,20 @@ func (s *segment) checkLates() (bool, error) {
 	return true, nil
 }
 
-// neededOf lists the offsets of a run that groups have unsettled or have still to come to, in order.
-func (s *segment) neededOf(r *lateRun) (offsets []uint64, ok bool) {
+// neededOffsets returns the sorted offsets in r that a group has not finished or not reached. If there are more than
+// maxLateOffsets, ok is false, unless the hard limit forces the deletion.
+func (s *segment) neededOffsets(r *queueRange) (offsets []uint64, ok bool) {
 	next := r.end
-	ok = s.change(func(tx *journal.Tx) bool {
-		next = s.comeTo(tx, r)
+	ok = s.ifCurrent(func(tx *journal.Tx) bool {
+		next = s.slowestCursor(tx, r)
 		for _, slot := range tx.State.Leases.SubsOf(r.Topic) {
 			sub := tx.State.Leases.At(slot)
-			if s.r.holds(tx, sub.Group) {
-				s.asked[sub.ID] = true
+			if s.r.holdsData(tx, sub.Group) {
+				s.checkedSubs[sub.ID] = true
 			}
 			s.r.eachKept(tx, slot, r.Queue, r.from, r.end, func(offset uint64) bool {
 				offsets = append(offsets, offset)
-				return len(offsets) <= mostLate
+				return len(offsets) <= maxLateOffsets
 			})
 		}
 		return true
@@ -168,12 +173,12 @@ func (s *segment) neededOf(r *lateRun) (offsets []uint64, ok bool) {
 	if !ok {
 		return nil, false
 	}
-	if len(offsets) > mostLate || r.end-next > mostLate {
+	if len(offsets) > maxLateOffsets || r.end-next > maxLateOffsets {
 		if !s.force {
-			s.held = fmt.Sprintf("a group that has more than %d messages of a queue before it, delayed ones among them", mostLate)
+			s.held = fmt.Sprintf("a group that is more than %d messages behind in a queue with delayed messages", maxLateOffsets)
 			return nil, false
 		}
-		next = max(next, r.end-min(r.end, mostLate)) // the newest
+		next = max(next, r.end-min(r.end, maxLateOffsets)) // keep only the newest
 	}
 	for ; next < r.end; next++ {
 		offsets = append(offsets, next)
@@ -182,75 +187,77 @@ func (s *segment) neededOf(r *lateRun) (offsets []uint64, ok bool) {
 	return slices.Compact(offsets), true
 }
 
-// gatherLate has those of the offsets copied whose messages lie in the segment. It is false when the index is wrong,
-// or the queue was emptied.
-func (s *segment) gatherLate(q state.QueueName, offsets []uint64) (bool, error) {
+// gatherOffsets adds those of the sorted offsets whose records are in the segment to s.live. It returns false if the
+// pass must end, because the index is wrong or the queue was purged.
+func (s *segment) gatherOffsets(q state.QueueName, offsets []uint64) (bool, error) {
 	r := s.r
 	var found []liveMessage
-	var some [consumequeue.BlockEntries]consumequeue.Entry
+	var entries [consumequeue.BlockEntries]consumequeue.Entry
 	for len(offsets) > 0 {
 		first := offsets[0]
-		n, err := r.Index.Read(q.Topic, q.Queue, first, some[:min(uint64(len(some)), offsets[len(offsets)-1]-first+1)])
+		n, err := r.Index.Read(q.Topic, q.Queue, first, entries[:min(uint64(len(entries)), offsets[len(offsets)-1]-first+1)])
 		if _, emptied := errors.AsType[*consumequeue.RemovedError](err); emptied || n == 0 && err == nil {
-			s.busy = true
+			s.retrySoon = true
 			return false, nil
 		}
 		if err != nil {
 			return false, err
 		}
 		for ; len(offsets) > 0 && offsets[0] < first+uint64(n); offsets = offsets[1:] {
-			m := liveMessage{MessageName: state.MessageName{Topic: q.Topic, Queue: q.Queue, Offset: offsets[0]}, entry: some[offsets[0]-first]}
+			m := liveMessage{MessageName: state.MessageName{Topic: q.Topic, Queue: q.Queue, Offset: offsets[0]}, entry: entries[offsets[0]-first]}
 			switch {
-			case !s.trusted(m.MessageName, m.entry):
+			case !s.verifyEntry(m.MessageName, m.entry):
 				return false, nil
 			case m.entry.Position >= s.first && m.entry.Position < s.end:
 				found = append(found, m)
 			}
 		}
 	}
-	return s.addLate(found), nil
+	return s.addToLive(found), nil
 }
 
-// gatherYoung has the messages of a run copied that lie in the segment: all of them, or only those that were delayed.
-func (s *segment) gatherYoung(r *lateRun, all bool) (bool, error) {
+// gatherRange adds the messages of r whose records are in the segment to s.live, whether or not a group needs them.
+// Unless all is set, it adds only messages that were delayed. It returns false if the pass must end.
+func (s *segment) gatherRange(r *queueRange, all bool) (bool, error) {
 	var found []liveMessage
-	var some [consumequeue.BlockEntries]consumequeue.Entry
+	var entries [consumequeue.BlockEntries]consumequeue.Entry
 	for from := r.from; from < r.end; {
-		n, err := s.r.Index.Read(r.Topic, r.Queue, from, some[:min(uint64(len(some)), r.end-from)])
+		n, err := s.r.Index.Read(r.Topic, r.Queue, from, entries[:min(uint64(len(entries)), r.end-from)])
 		if _, emptied := errors.AsType[*consumequeue.RemovedError](err); emptied || n == 0 && err == nil {
-			s.busy = true
+			s.retrySoon = true
 			return false, nil
 		}
 		if err != nil {
 			return false, err
 		}
-		for _, entry := range some[:n] {
+		for _, entry := range entries[:n] {
 			name := state.MessageName{Topic: r.Topic, Queue: r.Queue, Offset: from}
-			is := entry.Position >= s.first && entry.Position < s.end && state.WasDelayed(entry, name)
+			keep := entry.Position >= s.first && entry.Position < s.end && state.WasDelayed(entry, name)
 			if all {
 				var known bool
-				if is, known = s.isRest(name, entry); !known {
+				if keep, known = s.isInSegment(name, entry); !known {
 					return false, nil
 				}
 			}
-			if is {
-				found = append(found, liveMessage{MessageName: name, entry: entry, young: true})
+			if keep {
+				found = append(found, liveMessage{MessageName: name, entry: entry, keepInQueue: true})
 			}
 			from++
 		}
 	}
-	return s.addLate(found), nil
+	return s.addToLive(found), nil
 }
 
-// addLate notes those messages that must be copied and have no copy that stays. It is false when the pass has to end.
-func (s *segment) addLate(found []liveMessage) bool {
-	for part := range slices.Chunk(found, retainSlice) {
-		ok := s.change(func(tx *journal.Tx) bool {
+// addToLive adds to s.live those of found that must be kept and have no copy in a later segment. It returns false if
+// the pass must end.
+func (s *segment) addToLive(found []liveMessage) bool {
+	for part := range slices.Chunk(found, retainBatch) {
+		ok := s.ifCurrent(func(tx *journal.Tx) bool {
 			for _, m := range part {
 				queueSlot, known := tx.State.Topics.QueueSlot(m.Topic, m.Queue)
 				at, copied := tx.State.Topics.CopyAt(queueSlot, m.Offset)
-				if known && (!copied || at.Position < s.end) && s.keeps(tx, &m) {
-					s.mustCopy(m)
+				if known && (!copied || at.Position < s.end) && s.mustKeep(tx, &m) {
+					s.addLive(m)
 				}
 			}
 			return true
@@ -262,32 +269,32 @@ func (s *segment) addLate(found []liveMessage) bool {
 	return true
 }
 
-// keeps reports whether a message outlasts the segment: a group needs it, or it is young.
-func (s *segment) keeps(tx *journal.Tx, m *liveMessage) bool {
-	if m.young {
+// mustKeep reports whether m must outlive the segment, because a group needs it or it is to stay in its queue.
+func (s *segment) mustKeep(tx *journal.Tx, m *liveMessage) bool {
+	if m.keepInQueue {
 		slot, ok := tx.State.Topics.QueueSlot(m.Topic, m.Queue)
-		return ok && m.Offset >= tx.State.Topics.Queue(slot).Begin // else it was emptied or deleted meanwhile
+		return ok && m.Offset >= tx.State.Topics.Queue(slot).Begin // false if the topic was purged or deleted
 	}
-	return s.r.wanted(tx, m.MessageName, m.entry.TagHash)
+	return s.r.isWanted(tx, m.MessageName, m.entry.TagHash)
 }
 
-// lateNews tells whether more has become visible from the segment, or a group has come, or come back, or was moved, since
-// it was looked what is needed.
-func (s *segment) lateNews(tx *journal.Tx) (news bool) {
-	news = len(s.lates) > 0 && tx.State.Leases.Moves() != s.moves
+// lateChanged reports whether the checks of late messages are out of date: more messages of the segment have become
+// visible, or a group has appeared, holds data again, was reset, or has changed its filter.
+func (s *segment) lateChanged(tx *journal.Tx) (changed bool) {
+	changed = len(s.lateRanges) > 0 && tx.State.Leases.Moves() != s.moves
 	tx.State.Delayed.Late(s.first, func(topic uint32, queue uint16, end uint64, _ int64) {
-		news = news || end != s.lateEnds[state.QueueName{Topic: topic, Queue: queue}]
+		changed = changed || end != s.lateEnds[state.QueueName{Topic: topic, Queue: queue}]
 	})
 	topic := uint32(0)
-	for i := 0; i < len(s.lates) && !news && !s.sparse; i++ {
-		if s.lates[i].Topic == topic {
+	for i := 0; i < len(s.lateRanges) && !changed && !s.sparse; i++ {
+		if s.lateRanges[i].Topic == topic {
 			continue
 		}
-		topic = s.lates[i].Topic
+		topic = s.lateRanges[i].Topic
 		for _, slot := range tx.State.Leases.SubsOf(topic) {
 			sub := tx.State.Leases.At(slot)
-			news = news || !s.asked[sub.ID] && s.r.holds(tx, sub.Group)
+			changed = changed || !s.checkedSubs[sub.ID] && s.r.holdsData(tx, sub.Group)
 		}
 	}
-	return news
+	return changed
 }

@@ -10,60 +10,60 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
-// What is still needed of old log is copied to its end, so that the rest can be deleted. That is worth it as long as
-// the needed messages are at most half of the log: one round through the whole log then copies no more bytes than it
-// frees, however many of them lie together. So the log is at most twice as long as what is needed, and some segments.
+// This file decides whether copying is worthwhile. It is, as long as the needed messages make up at most half of the
+// log. One round through the whole log then copies no more bytes than it frees, however the needed messages are
+// distributed. The log is therefore at most twice the size of the needed messages, plus a few segments.
 //
-// How many bytes are unsettled is measured, which reads their index entries: only when a segment has more of them than
-// copyShare allows, and not again before the log or their number has changed by an eighth.
+// Measuring the unfinished messages means reading their index entries. It is done only when a segment has more of them
+// than CopyShare allows, and is repeated only after their number or the log has changed by an eighth.
 
-// unsettled is what groups that hold data have not settled, as it was measured last.
-type unsettled struct {
-	bytes int64  // in the log
-	at    uint64 // end of the log then
-	count int    // of all unsettled messages then
+// unfinishedSize is the last measurement of the messages that groups have received and not finished.
+type unfinishedSize struct {
+	bytes int64  // total size of the records that must be kept
+	at    uint64 // end of the log at the measurement
+	count int    // number of unfinished messages of all groups, including dead letters
 }
 
-// measureSlice is how many offsets of a group are listed in one hold of the lock.
-const measureSlice = 4096
+// measureBatch is the most offsets of one group that are listed in one hold of the journal lock.
+const measureBatch = 4096
 
-// worthCopying reports whether the needed messages are few enough to be copied out of old segments.
+// worthCopying reports whether the needed messages are a small enough part of the log to be copied out of old segments.
 func (s *segment) worthCopying() (bool, error) {
-	if err := s.measureAgain(); err != nil {
+	if err := s.measureIfStale(); err != nil {
 		return false, err
 	}
-	return s.r.needed() <= s.mostNeeded(), nil
+	return s.r.neededBytes() <= s.maxNeededBytes(), nil
 }
 
-// mostNeeded is how many bytes may be needed of the log for that.
-func (s *segment) mostNeeded() int64 {
+// maxNeededBytes returns the largest total size of needed messages for which copying is worthwhile.
+func (s *segment) maxNeededBytes() int64 {
 	r := s.r
-	// The log has the segment that is written to and the next one beside what is needed. It must become shorter all the
-	// same, or copying would never end.
+	// Besides the needed messages, the log always has the active segment and the next one. Copying must shrink the log
+	// even so, or it would never end.
 	size := r.log.Recovery().SegmentBytes
 	total := int64(r.log.Stats().Segments) * size
-	most := min(total/2, total-total/CopyShare-3*size)
-	if s.force { // more, if that brings the log below its limit
+	limit := min(total/2, total-total/CopyShare-3*size)
+	if s.force { // allow more, as long as the log ends up below the hard limit
 		hard := r.Policy.HardBytes
-		most = max(most, hard-hard/CopyShare-2*size)
+		limit = max(limit, hard-hard/CopyShare-2*size)
 	}
-	return most
+	return limit
 }
 
-// needed is how many bytes of the log are of messages that are unsettled, as it was measured last, or delayed.
-func (r *Retention) needed() (bytes int64) {
-	r.Hold(func(tx *journal.Tx) { bytes = r.unsettled.bytes + int64(tx.State.Delayed.Bytes()) })
+// neededBytes returns the size of the unfinished messages, as last measured, plus that of the delayed messages.
+func (r *Retention) neededBytes() (bytes int64) {
+	r.Hold(func(tx *journal.Tx) { bytes = r.unfinished.bytes + int64(tx.State.Delayed.Bytes()) })
 	return bytes
 }
 
-// measureAgain measures what is unsettled, if that may have changed by much.
-func (s *segment) measureAgain() error {
+// measureIfStale measures the unfinished messages again if their number or the log has changed by more than an eighth.
+func (s *segment) measureIfStale() error {
 	r := s.r
 	var count int
 	r.Hold(func(tx *journal.Tx) {
 		count = tx.State.Leases.Unsettled() + tx.State.Leases.Dead() + tx.State.Leases.Parked()
 	})
-	u := &r.unsettled
+	u := &r.unfinished
 	grown := r.log.Appended() - u.at
 	if changed := max(count-u.count, u.count-count); changed > u.count/8 || grown > uint64(r.log.Stats().Segments)*r.Journal.SegmentBytes()/8 {
 		end := r.log.Appended()
@@ -71,24 +71,24 @@ func (s *segment) measureAgain() error {
 		if err != nil {
 			return err
 		}
-		*u = unsettled{bytes, end, count}
+		*u = unfinishedSize{bytes, end, count}
 	}
 	return nil
 }
 
-// measure adds up the records of all messages that groups which hold data have unsettled.
+// measure returns the total size of the records of all unfinished messages that must be kept.
 func (s *segment) measure() (bytes int64, err error) {
-	for _, q := range s.r.unsettledQueues() {
+	for _, q := range s.r.unfinishedQueues() {
 		for from, more := uint64(0), true; more; {
 			var sum int64
 			var offsets []uint64
-			ok := s.change(func(tx *journal.Tx) bool {
-				offsets, from, more = s.r.unsettledFrom(tx, q, from)
+			ok := s.ifCurrent(func(tx *journal.Tx) bool {
+				offsets, from, more = s.r.unfinishedFrom(tx, q, from)
 				sum, offsets = copiedBytes(tx, q, offsets)
 				return true
 			})
 			if !ok {
-				return bytes, errStopMoving
+				return bytes, errPassEnded
 			}
 			inLog, err := s.r.recordBytes(q, offsets)
 			if err != nil {
@@ -100,13 +100,13 @@ func (s *segment) measure() (bytes int64, err error) {
 	return bytes, nil
 }
 
-// unsettledQueues lists the queues of which some group has not settled a message that it was given.
-func (r *Retention) unsettledQueues() (queues []state.QueueName) {
+// unfinishedQueues returns the queues in which any group has an unfinished message.
+func (r *Retention) unfinishedQueues() (queues []state.QueueName) {
 	var topics []uint32
 	r.Hold(func(tx *journal.Tx) { topics = tx.State.Topics.Sorted() })
 	for len(topics) > 0 {
 		r.Hold(func(tx *journal.Tx) {
-			for cursors := 0; len(topics) > 0 && cursors < measureSlice; topics = topics[1:] {
+			for cursors := 0; len(topics) > 0 && cursors < measureBatch; topics = topics[1:] {
 				if !tx.State.Topics.Used(topics[0]) {
 					continue
 				}
@@ -127,14 +127,14 @@ func (r *Retention) unsettledQueues() (queues []state.QueueName) {
 	return queues
 }
 
-// unsettledFrom lists what groups that hold data have unsettled of a queue from an offset on, in order, up to next.
-// more tells whether there is anything behind that.
-func (r *Retention) unsettledFrom(tx *journal.Tx, q state.QueueName, from uint64) (offsets []uint64, next uint64, more bool) {
+// unfinishedFrom returns the sorted offsets in [from, next) of a queue's unfinished messages that must be kept. It
+// chooses next to limit the work. If more is true, the caller continues from next.
+func (r *Retention) unfinishedFrom(tx *journal.Tx, q state.QueueName, from uint64) (offsets []uint64, next uint64, more bool) {
 	next = ^uint64(0)
 	for _, slot := range tx.State.Leases.SubsOf(q.Topic) {
 		n := 0
 		r.eachKept(tx, slot, q.Queue, from, next, func(offset uint64) bool {
-			if n++; n > measureSlice {
+			if n++; n > measureBatch {
 				next, more = offset, true
 				return false
 			}
@@ -148,7 +148,8 @@ func (r *Retention) unsettledFrom(tx *journal.Tx, q state.QueueName, from uint64
 	return offsets[:end], next, more
 }
 
-// copiedBytes adds up the copies of messages, and leaves the offsets of those that have none.
+// copiedBytes returns the total size of the copies of the messages at offsets, and the offsets that have no copy. It
+// reuses the memory of offsets.
 func copiedBytes(tx *journal.Tx, q state.QueueName, offsets []uint64) (bytes int64, rest []uint64) {
 	slot, ok := tx.State.Topics.QueueSlot(q.Topic, q.Queue)
 	if !ok {
@@ -165,20 +166,20 @@ func copiedBytes(tx *journal.Tx, q state.QueueName, offsets []uint64) (bytes int
 	return bytes, rest
 }
 
-// recordBytes adds up the records of messages by their index entries. offsets are in order.
+// recordBytes returns the total size of the records at the sorted offsets of a queue, according to the index.
 func (r *Retention) recordBytes(q state.QueueName, offsets []uint64) (bytes int64, err error) {
-	var some [consumequeue.BlockEntries]consumequeue.Entry
+	var entries [consumequeue.BlockEntries]consumequeue.Entry
 	for len(offsets) > 0 {
 		first := offsets[0]
-		n, err := r.Index.Read(q.Topic, q.Queue, first, some[:min(uint64(len(some)), offsets[len(offsets)-1]-first+1)])
+		n, err := r.Index.Read(q.Topic, q.Queue, first, entries[:min(uint64(len(entries)), offsets[len(offsets)-1]-first+1)])
 		if _, gone := errors.AsType[*consumequeue.RemovedError](err); gone || n == 0 && err == nil {
-			return bytes, nil // the queue was emptied or deleted meanwhile
+			return bytes, nil // the topic was purged or deleted
 		}
 		if err != nil {
 			return bytes, err
 		}
 		for ; len(offsets) > 0 && offsets[0] < first+uint64(n); offsets = offsets[1:] {
-			bytes += int64(codec.Padded(int(some[offsets[0]-first].Size)))
+			bytes += int64(codec.Padded(int(entries[offsets[0]-first].Size)))
 		}
 	}
 	return bytes, nil

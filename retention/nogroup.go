@@ -11,8 +11,8 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
-// IsUnread reports whether no group is bound to the topic in a slot, so that nothing keeps its messages. Dead-letter
-// topics do not count: they hold copies, and it is normal that nobody reads them.
+// IsUnread reports whether no group is bound to the topic in a slot, so that nothing keeps its messages. It is false
+// for dead-letter topics, which hold only copies and often have no reader.
 func IsUnread(st *state.State, topicSlot uint32) bool {
 	return len(st.Leases.SubsOf(st.Topics.At(topicSlot).ID)) == 0 &&
 		!strings.HasPrefix(st.Topics.Name(topicSlot), protocol.DeadLetterPrefix)
@@ -22,8 +22,8 @@ func IsUnread(st *state.State, topicSlot uint32) bool {
 // goroutine may call it.
 func (r *Retention) DeletedUnread() uint64 { return r.deletedUnread.Load() }
 
-// countUnread counts and logs the messages of unread topics that moving the beginnings of queues will delete. It must
-// be called before the record that moves them is appended.
+// countUnread counts and logs the messages of unread topics that advancing the queues to begins will delete. It must be
+// called before the record that advances them is appended.
 func (r *Retention) countUnread(tx *journal.Tx, begins []codec.QueueBegin, by string) {
 	t, deleted := tx.State.Topics, map[string]uint64{}
 	for _, q := range begins {

@@ -12,24 +12,26 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
-// Delayed messages and a segment that is to go.
+// This file moves the pending delayed messages out of a segment that is being deleted. They are appended again
+// unchanged, even if they fill the segment, because no consumer can finish them and the log would otherwise keep
+// growing.
 //
-//   - What is pending in it is appended again, as it is, however much of the segment that is: nobody will settle it, so the log would
-//     grow behind it. Only when pending messages are more than half of the log does it stay: then moving them would cost more than
-//     it frees. So the log is at most twice as long as what is pending, or as long as it is without. Above the hard limit more is moved, as
-//     long as that can bring the log below it; what is pending is never dropped to make room.
-//   - What became visible after the segment's end is copied, if it has not been visible for the retention: see late.go.
+// The segment stays only if the needed messages exceed half of the log, when moving them would cost more than it frees
+// (needed.go). Delayed messages therefore grow the log to at most twice their own size. Above the hard limit, more are
+// moved if that can bring the log below the limit. Pending messages are never dropped to free space.
+//
+// late.go handles the delayed messages that have already become visible.
 
-// pendingIn is how many delayed messages are pending in the segment.
-func (s *segment) pendingIn() (n uint64) {
+// pendingCount returns the number of pending delayed messages in the segment.
+func (s *segment) pendingCount() (n uint64) {
 	s.r.Hold(func(tx *journal.Tx) { n, _ = tx.State.Delayed.InSegment(s.first) })
 	return n
 }
 
-// movePending appends what is pending in the segment again. It is false when that cannot be done, or not now.
+// movePending appends the segment's pending delayed messages again. It returns false if the segment must stay for now.
 func (s *segment) movePending() (bool, error) {
 	r := s.r
-	if s.pendingIn() == 0 {
+	if s.pendingCount() == 0 {
 		return true, nil
 	}
 	if ok, err := s.mayMove(); !ok {
@@ -47,49 +49,50 @@ func (s *segment) movePending() (bool, error) {
 		return s.moveOne(&rec)
 	}
 	switch err := scan.Run(r.Context); {
-	case errors.Is(err, errStopMoving):
+	case errors.Is(err, errPassEnded):
 		return false, nil
 	case err != nil:
 		return false, err
-	case s.pendingIn() == 0:
+	case s.pendingCount() == 0:
 		return true, nil
 	}
-	return s.giveUpPending()
+	return s.dropDamagedPending()
 }
 
-// mayMove reports whether what is pending in the segment can be appended again: there is room for it, and it is
-// little or worth it.
+// mayMove reports whether the segment's pending messages may be moved: the disk has room for them, and they are either
+// small or worth copying.
 func (s *segment) mayMove() (bool, error) {
 	r := s.r
 	var n, bytes uint64
 	r.Hold(func(tx *journal.Tx) { n, bytes = tx.State.Delayed.InSegment(s.first) })
 	if bytes > r.Journal.SegmentBytes()/CopyShare {
 		if worth, err := s.worthCopying(); !worth {
-			s.held = fmt.Sprintf("%d delayed messages of %d bytes; with all that is delayed or unsettled they are %d bytes, too much of the log to be moved",
-				n, bytes, r.needed())
+			s.held = fmt.Sprintf("%d delayed messages of %d bytes; all delayed and unfinished messages have %d bytes, which is too much to move",
+				n, bytes, r.neededBytes())
 			return false, err
 		}
 	}
-	if r.log.DiskFull() && r.log.DiskFree() < int64(bytes)+worstSmall {
-		s.held = "a disk that has no room for delayed messages that are to be moved"
+	if r.log.DiskFull() && r.log.DiskFree() < int64(bytes)+maxSmallBytes {
+		s.held = "a disk that has no room to move the delayed messages"
 		return false, nil
 	}
 	return true, nil
 }
 
-// errStopMoving ends a scan when the pass is stale, or there is no room in the ring.
-var errStopMoving = errors.New("broker: delayed messages are moved another time")
+// errPassEnded ends a scan or measurement when the run is stale, the broker has failed, or a write was refused.
+var errPassEnded = errors.New("broker: the retention pass was interrupted, and will be repeated")
 
-// moveOne appends a message again, if it is pending; one whose topic was deleted or emptied is over by now.
+// moveOne appends the DELAYED record rec again if its message is pending. If the message's topic was deleted or purged,
+// it drops the message instead.
 func (s *segment) moveOne(rec *mmaplog.Record) error {
 	r := s.r
 	place := codec.ParseDelayedPlace(rec.Assigned)
 	crc, order := codec.Checksum(0, rec.Payload), state.OrderHash(rec.Payload)
-	ok := s.change(func(tx *journal.Tx) bool {
+	ok := s.ifCurrent(func(tx *journal.Tx) bool {
 		if !tx.State.Delayed.Pending(place.Number) {
 			return true
 		}
-		return s.write(tx, int(rec.Header.Length)+worstSmall, func(tx *journal.Tx) {
+		return s.write(tx, int(rec.Header.Length)+maxSmallBytes, func(tx *journal.Tx) {
 			if !tx.State.Delayed.Kept(place.Topic, rec.Header.Position) {
 				x := scheduler.EntryOf(&place, &rec.Header, order)
 				r.Delayed.Drop(tx, delay.Kind(place.Kind), &x)
@@ -100,14 +103,14 @@ func (s *segment) moveOne(rec *mmaplog.Record) error {
 		})
 	})
 	if !ok {
-		return errStopMoving
+		return errPassEnded
 	}
 	return r.Delayed.MakeRoom(r.Context)
 }
 
-// giveUpPending drops what is pending in the segment and was not found there: its records are damaged. Only the index
-// knows of it.
-func (s *segment) giveUpPending() (bool, error) {
+// dropDamagedPending drops the segment's pending messages that the scan did not find, because their records are
+// damaged. It finds them in the delay index. It returns false if any pending message remains.
+func (s *segment) dropDamagedPending() (bool, error) {
 	r := s.r
 	for kind := range delay.Kind(delay.Kinds) {
 		var stopped bool
@@ -115,11 +118,11 @@ func (s *segment) giveUpPending() (bool, error) {
 			if x.Position < s.first || x.Position >= s.end {
 				return true
 			}
-			stopped = !s.change(func(tx *journal.Tx) bool {
+			stopped = !s.ifCurrent(func(tx *journal.Tx) bool {
 				if !tx.State.Delayed.Pending(x.Number) {
 					return true
 				}
-				if !s.write(tx, worstSmall, func(tx *journal.Tx) { r.Delayed.Drop(tx, kind, &x) }) {
+				if !s.write(tx, maxSmallBytes, func(tx *journal.Tx) { r.Delayed.Drop(tx, kind, &x) }) {
 					return false
 				}
 				tx.Later(func() {
@@ -130,16 +133,17 @@ func (s *segment) giveUpPending() (bool, error) {
 			return !stopped
 		})
 		if err != nil || stopped {
-			s.busy = true
+			s.retrySoon = true
 			return false, err
 		}
 	}
-	if n := s.pendingIn(); n > 0 {
-		if r.missedEnd < s.end { // once: what the log does not give then it never will
+	if n := s.pendingCount(); n > 0 {
+		// Request only one rebuild of the index per segment, because a second one would find nothing more.
+		if r.missedEnd < s.end {
 			r.missedEnd = s.end
 			r.Delayed.Index.Miss(fmt.Errorf("%d pending messages of the segment at position %d", n, s.first))
 		}
-		s.held, s.busy = fmt.Sprintf("%d delayed messages that cannot be found", n), true
+		s.held, s.retrySoon = fmt.Sprintf("%d delayed messages that cannot be found", n), true
 		return false, nil
 	}
 	return true, nil

@@ -7,15 +7,16 @@ import (
 	"github.com/leasemq/leasemq/journal"
 )
 
-// The last step before a segment is deleted: RETAIN records move the beginnings of the queues behind it.
+// This file contains the last step before a segment is deleted: RETAIN records advance each queue's begin past it.
 
-// removePart moves the beginnings of the queues behind what was gathered, when that was copied.
-func (s *segment) removePart() bool {
-	rest := s.begins[s.whole:]
-	s.begins = s.begins[:s.whole]
+// removeGathered advances the begins past the messages that the last round has gathered and copied, and leaves the
+// remaining queues in s.begins. It returns false if the pass must end.
+func (s *segment) removeGathered() bool {
+	rest := s.begins[s.queuesDone:]
+	s.begins = s.begins[:s.queuesDone]
 	if len(rest) > 0 {
 		q := rest[0]
-		q.Begin = s.part
+		q.Begin = s.nextOffset
 		s.begins = append(slices.Clone(s.begins), q)
 	}
 	ok := s.removeUpTo(0)
@@ -23,16 +24,17 @@ func (s *segment) removePart() bool {
 	return ok
 }
 
-// remove appends the RETAIN records, each after a last look whether a group needs the messages. It is false when one
-// does.
+// remove appends the RETAIN records that remove all of the segment's messages. It returns false if the pass must end,
+// for example because a final check finds that a group needs one of them.
 func (s *segment) remove() bool { return s.removeUpTo(s.end) }
 
-// removeUpTo is remove. logStart is where the log begins afterwards; 0: that does not change.
+// removeUpTo advances the queues to s.begins, and then the start of the log to logStart, unless that is 0. It returns
+// false if the pass must end.
 func (s *segment) removeUpTo(logStart uint64) bool {
-	for i := range s.begins { // those that drop much do so in steps
+	for i := range s.begins { // queues with many unfinished messages advance in steps
 		for more := true; more; {
-			ok := s.change(func(tx *journal.Tx) bool {
-				step, all := s.step(tx, &s.begins[i])
+			ok := s.ifCurrent(func(tx *journal.Tx) bool {
+				step, all := s.nextStep(tx, &s.begins[i])
 				if more = !all; all {
 					return true
 				}
@@ -43,12 +45,12 @@ func (s *segment) removeUpTo(logStart uint64) bool {
 			}
 		}
 	}
-	if !s.inSlices(func(tx *journal.Tx, queues []codec.QueueBegin, _ bool) bool { return s.retain(tx, queues, 0) }) {
+	if !s.inBatches(func(tx *journal.Tx, queues []codec.QueueBegin, _ bool) bool { return s.retain(tx, queues, 0) }) {
 		return false
 	}
-	for start := uint64(0); start < logStart; { // copies that lie there are forgotten, some at a time
-		if !s.change(func(tx *journal.Tx) bool {
-			start = tx.State.Topics.CopiesEnd(dropSlice, logStart)
+	for start := uint64(0); start < logStart; { // discard the copies below logStart in batches
+		if !s.ifCurrent(func(tx *journal.Tx) bool {
+			start = tx.State.Topics.CopiesEnd(dropBatch, logStart)
 			return s.retain(tx, nil, start)
 		}) {
 			return false
@@ -57,8 +59,9 @@ func (s *segment) removeUpTo(logStart uint64) bool {
 	return true
 }
 
-// step is how far one record may move the beginning of a queue, and whether that is as far as it is to go.
-func (s *segment) step(tx *journal.Tx, q *codec.QueueBegin) (step codec.QueueBegin, all bool) {
+// nextStep returns how far one record may advance a queue's begin without touching too many unfinished messages. all is
+// true if that reaches the target q.Begin.
+func (s *segment) nextStep(tx *journal.Tx, q *codec.QueueBegin) (step codec.QueueBegin, all bool) {
 	queueSlot, ok := tx.State.Topics.QueueSlot(q.Topic, q.Queue)
 	if !ok {
 		return *q, true
@@ -72,7 +75,7 @@ func (s *segment) step(tx *journal.Tx, q *codec.QueueBegin) (step codec.QueueBeg
 				dropped++
 			}
 			n++
-			if n > maxCopies || dropped > dropSlice {
+			if n > maxCopies || dropped > dropBatch {
 				step.Begin = offset
 				return false
 			}
@@ -82,8 +85,8 @@ func (s *segment) step(tx *journal.Tx, q *codec.QueueBegin) (step codec.QueueBeg
 	return step, step.Begin == q.Begin
 }
 
-// missesMessage reports whether a group needs a message of a queue in the segment that was not copied.
-func (s *segment) missesMessage(tx *journal.Tx, q *codec.QueueBegin) (missed bool) {
+// hasUncopiedMessage reports whether a group needs an undamaged message below q.Begin that has not been copied forward.
+func (s *segment) hasUncopiedMessage(tx *journal.Tx, q *codec.QueueBegin) (missed bool) {
 	for _, slot := range tx.State.Leases.SubsOf(q.Topic) {
 		s.eachLive(tx, slot, q, func(m liveMessage) bool {
 			missed = missed || !s.damaged[m.MessageName]
@@ -93,19 +96,21 @@ func (s *segment) missesMessage(tx *journal.Tx, q *codec.QueueBegin) (missed boo
 	return missed
 }
 
-// retain appends one RETAIN record, if nobody needs the messages that it removes.
+// retain appends a RETAIN record that advances the begins of queues, and the log's start if start is not 0. It returns
+// false if the write is refused or the record would remove something that is needed. Above the hard limit, it does not
+// protect the groups' unread and unfinished messages.
 func (s *segment) retain(tx *journal.Tx, queues []codec.QueueBegin, start uint64) bool {
 	for i := range queues {
-		if !s.force && (!s.queueIsRead(tx, &queues[i]) || s.missesMessage(tx, &queues[i])) {
+		if !s.force && (!s.queueIsRead(tx, &queues[i]) || s.hasUncopiedMessage(tx, &queues[i])) {
 			return false
 		}
 	}
-	if start > 0 && !s.force && s.missesCopy(tx, start) {
-		s.busy = true
+	if start > 0 && !s.force && s.hasNeededCopy(tx, start) {
+		s.retrySoon = true
 		return false
 	}
-	if n, _ := tx.State.Delayed.InSegment(s.first); start > 0 && (n > 0 || s.lateNews(tx)) {
-		s.busy = true
+	if n, _ := tx.State.Delayed.InSegment(s.first); start > 0 && (n > 0 || s.lateChanged(tx)) {
+		s.retrySoon = true
 		return false
 	}
 	rec := codec.Retain{LogStart: start}
@@ -116,7 +121,7 @@ func (s *segment) retain(tx *journal.Tx, queues []codec.QueueBegin, start uint64
 	}
 	if len(rec.Queues) > 0 || start > 0 {
 		before := tx.State.Leases.Dropped()
-		if !s.write(tx, worstSmall, func(tx *journal.Tx) {
+		if !s.write(tx, maxSmallBytes, func(tx *journal.Tx) {
 			s.r.countUnread(tx, rec.Queues, "retention")
 			tx.Append(&rec)
 		}) {

@@ -1,27 +1,40 @@
-// Package retention deletes old log. The oldest segment goes when nothing in it is needed any more:
+// Package retention deletes old segments of the log without losing messages that a group still needs. It also enforces
+// the age and size limits of topics (topics.go).
 //
-//   - two snapshots stand for its records (journal.Journal.Covered);
-//   - its messages are older than Policy.Age, or the log is longer than Policy.Bytes, or than the disk has room for; or
-//     none of them can be read any more, because their topics were deleted or emptied;
-//   - every group that holds data has been given them, or lacks only a few, which wait for it from then on (unread.go,
+// # When a segment is deleted
+//
+// Segments are deleted oldest first. The oldest one is deleted when all of these conditions are met:
+//
+//   - Two snapshots cover its records (journal.Journal.Covered).
+//   - Its messages are older than [Policy.Age], or the log exceeds [Policy.Bytes] or the space on the disk, or purges,
+//     deletions and limits of topics have left few or none of its messages (sparse.go).
+//   - Every group that holds data has received its messages, except for a few that can be set aside (unread.go,
 //     inplace.go).
-//     What is not settled is copied to the end of the log, as it is (COPY records), and keeps its offset, its id and its
-//     state (docs/decisions/006). needed.go says how much is copied.
 //
-// A group holds data while it has a session, and for Rules.HoldMs after its last one; the operator is warned before
-// that ends. Above Policy.HardBytes the oldest segment is deleted whoever needs it; what is dropped is counted and
-// logged.
+// A group holds data while it has a session, and for its rule HoldMs after the last session has ended. The operator is
+// warned before that period ends (groups.go). Above [Policy.HardBytes], the oldest segment is deleted even if a group
+// needs it, and the dropped messages are counted and logged.
 //
-// Which messages of a queue lie in the segment is found by a binary search of its index, whose positions rise with
-// the offsets. RETAIN records say at which offset each queue begins from then on, for some queues at a time. Whether
-// a group needs what a record removes is asked again in the hold of the lock that appends it, because groups may have
-// come meanwhile. When the records are durable the file is deleted. A crash in between leaves a file that the next
-// pass deletes.
+// # How a segment is deleted
 //
-// So everything that is unsettled lies at or behind the beginning of its queue, or has a copy (state.State.Audit).
+//  1. A binary search of each queue's index finds the queue's messages in the segment (segment.go).
+//  2. Unfinished messages, which a group has received but not acked, are copied forward: COPY records repeat them at
+//     the end of the log (copy.go). They keep their offset, id and state (docs/decisions/006). needed.go limits how
+//     much is copied. Delayed messages (pending.go, late.go) and attempt histories (history.go) are moved too.
+//  3. RETAIN records advance the first offset, or begin, of each queue, for a batch of queues at a time (remove.go).
+//  4. When those records are durable, the file is deleted. After a crash in between, the next pass deletes it.
 //
-// segment.go decides about one segment, copy.go copies what is unsettled, remove.go deletes; late.go and pending.go do
-// what delayed messages need; groups.go says who holds data.
+// # Invariants
+//
+//   - Every unfinished message is at or after the begin of its queue, or has a copy (checked by state.State.Audit).
+//   - Groups can appear or move during a pass. Whether a group needs the messages that a RETAIN record removes is
+//     therefore checked again in the same hold of the journal lock that appends the record.
+//   - The index alone never decides what is deleted. The entries at the segment's end are verified against the log.
+//
+// # Locks
+//
+// The package has no lock of its own. A pass runs on one goroutine, and takes the journal lock for short batches of
+// work. It reads the index and the log without that lock.
 package retention
 
 import (
@@ -39,41 +52,47 @@ import (
 	"github.com/leasemq/leasemq/scheduler"
 )
 
-// Policy says how long the log is kept. The zero value: 72 h, whatever size that comes to.
+// Policy determines how long the log is kept. The zero value keeps it for 72 hours, whatever its size.
 type Policy struct {
-	Age       time.Duration // older messages go when every group has settled them; 0: 72 h, negative: never by age
-	Bytes     int64         // above this much log, and on a disk that is nearly full, the oldest go earlier; 0: never
-	HardBytes int64         // above this much the oldest go though a group needs them; 0: never
+	// Age is the age after which messages are deleted, if every group has finished them. 0 selects DefaultAge, and a
+	// negative value turns deletion by age off.
+	Age time.Duration
+	// Bytes is the size of the log above which segments are deleted before they reach Age. If it is set, they are also
+	// deleted early when the disk is nearly full. 0 means no limit.
+	Bytes int64
+	// HardBytes is the size of the log above which segments are deleted even if a group needs them. 0 means no limit.
+	HardBytes int64
 }
 
-// DefaultAge is the Policy.Age that 0 stands for.
+// DefaultAge is the Policy.Age that 0 selects.
 const DefaultAge = 72 * time.Hour
 
 const (
-	// CopyShare: the unsettled messages of a segment are copied forward without a look at the rest of the log if they
-	// come to at most this part of it. A full disk has room for that.
+	// CopyShare is the divisor for a small share of a segment. Unfinished messages that fill at most 1/CopyShare of a
+	// segment are copied forward without measuring the rest of the log. Even a full disk has room for that much.
 	CopyShare = 8
-	// maxCopies is how many messages are copied forward at a time.
+	// maxCopies is the most messages that are gathered for one round of copying.
 	maxCopies = 16 << 10
-	// retainSlice is for how many queues one hold of the lock removes messages, dropSlice how many unsettled messages
-	// of groups that hold no data any more it drops.
-	retainSlice = 200
-	dropSlice   = 4096
-	// worstSmall is more than a record takes that has no messages.
-	worstSmall = 4 << 10
-	// ReviewEveryMs is how often a segment that could not go is looked at again, while the disk has room, and how often
-	// idle groups are; reviewSoonMs while something is in the way that will not be for long.
+	// retainBatch is the most queues that one hold of the journal lock processes. dropBatch is the most unfinished
+	// messages that it drops from a group that no longer holds data.
+	retainBatch = 200
+	dropBatch   = 4096
+	// maxSmallBytes is an upper bound for the size of a record that contains no message.
+	maxSmallBytes = 4 << 10
+	// ReviewEveryMs is the time between two checks of idle groups, and of a segment that had to stay. reviewSoonMs
+	// replaces it for the segment if the obstacle is temporary or the disk is nearly full.
 	ReviewEveryMs = 10_000
 	reviewSoonMs  = 1000
 )
 
-// Options are what a Retention works with. All must be set but BeforeRemove.
+// Options configure a Retention. All fields except Policy, MayAppend and BeforeRemove must be set.
 type Options struct {
 	Policy Policy
-	// MostKept is how many copied messages there may be for those to be copied, too, that a group was not given yet.
+	// MostKept limits the total number of copies, each of which takes memory. Messages that no group has received are
+	// not copied if that would exceed it.
 	MostKept int
 
-	Context context.Context // ends with the broker
+	Context context.Context // cancelled when the broker stops
 	Journal *journal.Journal
 	Clock   journal.Clock
 	Index   *consumequeue.Index
@@ -81,130 +100,131 @@ type Options struct {
 	Delayed *scheduler.Scheduler
 	Logger  *slog.Logger
 
-	// What the broker does for the retention.
+	// The broker provides the following functions.
 
-	// Hold runs do while the journal's lock is held. If it appends something, waiting pops are served before the lock
-	// is released.
+	// Hold calls do under the journal lock. If do appends a record, Hold serves waiting pops before it unlocks.
 	Hold func(do func(tx *journal.Tx))
-	// Failed tells whether the broker has failed: then nothing is appended any more.
+	// Failed reports whether the broker has failed, after which retention appends nothing.
 	Failed func() bool
-	// DiskRoom is how many bytes the log may take of the disk, beside the segments that there are, without taking
-	// what acks need.
+	// DiskRoom returns how many bytes the log may grow beyond its existing segments without using the disk space that
+	// is reserved for acks.
 	DiskRoom func() int64
-	// MayAppend tells, with the lock held, whether so many bytes leave what acks need on a full disk. It may be nil;
-	// prefer journal.Options.CheckDisk, which applies to every write.
+	// MayAppend reports whether appending bytes leaves enough disk space for acks. It is called under the journal lock,
+	// and may be nil. Prefer journal.Options.CheckDisk, which applies to every write.
 	MayAppend func(bytes int) bool
-	// Retained is called in a Hold, after a RETAIN or TOPIC_RULES record that moved the beginnings of these queues, and
-	// took lost unsettled messages from groups.
+	// Retained is called under the journal lock after a RETAIN or TOPIC_RULES record has advanced the begins of queues.
+	// lost is the number of unfinished messages that groups lost by it.
 	Retained func(queues []codec.QueueBegin, lost uint64)
 
-	// BeforeRemove is called when a segment was looked at and what is unsettled in it was copied. For tests.
+	// BeforeRemove, if set, is called after a segment's messages were copied and before they are removed. It is for
+	// tests.
 	BeforeRemove func()
 }
 
-// Retention deletes old segments. One goroutine at a time calls its methods, but for Vacate and Counts.
+// Retention deletes old segments. Its methods must not be called concurrently, except where they say otherwise.
 type Retention struct {
 	Options
 	log *mmaplog.Log
 
-	vacated         atomic.Bool   // see Vacate
-	vacatedAt       atomic.Uint64 // end of the log then
+	vacated         atomic.Bool   // Vacate was called, and the oldest segment has not been examined since
+	vacatedAt       atomic.Uint64 // end of the log at the last call of Vacate
 	removed, copied atomic.Uint64
-	waiting         atomic.Uint64 // see KeptUnread
+	keptUnread      atomic.Uint64 // see KeptUnread
 	deletedUnread   atomic.Uint64
 	kept            atomic.Pointer[KeptLog]
 
-	topics    topicLimits
-	visible   visibleSize
-	unsettled unsettled
-	unread    unreadSize
-	examined  uint64 // the oldest segment when it was last looked at in vain
-	againMs   int64  // when it is looked at again
-	held      string // why it could not go
-	idleMs    int64  // when idle groups are looked at again
-	retainEnd uint64 // end of the records with which the newest segment was given up
-	missedEnd uint64 // end of the newest segment for whose pending messages the whole log was read
-	// warned has the groups that were warned, by id. The journal's lock guards it.
-	warned     map[uint32]warning
-	warnedHeld map[string]int64 // when, on the lease clock, there was a warning of a cause: see warnHeld
+	topics          topicLimits
+	visible         visibleSize
+	unfinished      unfinishedSize
+	unread          unreadSize
+	examined        uint64 // start of the last segment that was examined and had to stay
+	nextReviewMs    int64  // lease clock of the next review of the oldest segment
+	held            string // see Held
+	nextIdleCheckMs int64  // lease clock of the next check for idle groups
+	retainEnd       uint64 // end of the RETAIN records of the last retired segment
+	missedEnd       uint64 // end of the last segment whose missing delayed messages caused an index rebuild
+	// warned holds the warnings about idle groups, by group id. The journal lock guards it.
+	warned     map[uint32]idleWarning
+	warnedHeld map[string]int64 // lease clock of the last warning for each cause; see warnHeld
 }
 
-// New makes a Retention for a journal that is open.
+// New returns a Retention for an open journal.
 func New(o Options) *Retention {
 	r := &Retention{Options: o, log: o.Journal.Log()}
 	r.SetPolicy(o.Policy)
 	return r
 }
 
-// SetPolicy replaces the policy. The next Review goes by it.
+// SetPolicy replaces the policy. It takes effect in the next Review.
 func (r *Retention) SetPolicy(p Policy) {
 	if p.Age == 0 {
 		p.Age = DefaultAge
 	}
 	if p != r.Policy {
-		r.Policy, r.againMs = p, 0
+		r.Policy, r.nextReviewMs = p, 0
 	}
 }
 
-// Vacate has old segments looked at, whatever their age: a topic was deleted or emptied. Any goroutine may call it.
+// Vacate makes the next Review examine the oldest segment whatever its age. Call it after a topic was deleted, purged
+// or trimmed. Any goroutine may call it.
 func (r *Retention) Vacate() {
 	r.vacatedAt.Store(r.log.Appended())
 	r.vacated.Store(true)
 }
 
-// Held says why the oldest segment could not go when it was looked at last; "" when nobody needs it.
+// Held returns what prevented the deletion of the oldest segment in the last review, or "" if nothing did.
 func (r *Retention) Held() string { return r.held }
 
-// Counts are how many segments were deleted and how many messages copied forward. Any goroutine may call it.
+// Counts returns the numbers of deleted segments and of messages copied forward. Any goroutine may call it.
 func (r *Retention) Counts() (segmentsRemoved, copied uint64) {
 	return r.removed.Load(), r.copied.Load()
 }
 
-// KeptUnread is how many messages wait, or waited, apart from their queues because a group was not given them before
-// their segment went. Any goroutine may call it.
-func (r *Retention) KeptUnread() uint64 { return r.waiting.Load() }
+// KeptUnread returns how many messages were set aside since the broker started, because a group had not received them
+// when their segment was deleted. Any goroutine may call it.
+func (r *Retention) KeptUnread() uint64 { return r.keptUnread.Load() }
 
-// Outcome is what became of the oldest segment.
+// Outcome is the result of a Review.
 type Outcome uint8
 
 const (
-	Stays     Outcome = iota // it is needed, or young
-	Removed                  // it is gone; the next may go, too
-	Uncovered                // it can go when there are newer snapshots
+	Stays     Outcome = iota // the segment is needed or has not expired
+	Removed                  // the segment was deleted, and the next one may be ready too
+	Uncovered                // the segment can be deleted only after newer snapshots
 )
 
-// Review deletes the oldest segment, if it may go. short says that the disk is nearly full: then a segment that could
-// not go is looked at more often, and Policy.Bytes has no lower bound.
+// Review deletes the oldest segment if that is allowed. short means that the disk is nearly full. A segment that must
+// stay is then reviewed more often, and if Policy.Bytes is set, segments are deleted even below that size.
 func (r *Retention) Review(run background.Run, short bool) (Outcome, error) {
 	nowMs := r.Journal.Lease.Now()
-	if nowMs >= r.idleMs {
-		r.idleMs = nowMs + ReviewEveryMs
+	if nowMs >= r.nextIdleCheckMs {
+		r.nextIdleCheckMs = nowMs + ReviewEveryMs
 		r.WarnIdle()
 	}
-	if nowMs < r.againMs && !r.vacated.Load() {
+	if nowMs < r.nextReviewMs && !r.vacated.Load() {
 		return Stays, nil
 	}
 	s := r.oldest(run)
 	vacated := r.vacated.Swap(false)
-	s.look = vacated || s.first != r.examined
-	s.short = short
-	gone, err := s.retire()
-	if vacated && (!s.looked || s.uncovered) {
-		r.vacated.Store(true) // nobody has looked yet, or has to again behind the next snapshot
+	s.examine = vacated || s.first != r.examined
+	s.diskLow = short
+	deleted, err := s.retire()
+	if vacated && (!s.examined || s.uncovered) {
+		r.vacated.Store(true) // keep the request until the segment has been examined and is covered
 	}
 	if err != nil {
 		return Stays, err
 	}
-	if gone {
-		r.againMs = 0 // the next may go, too
+	if deleted {
+		r.nextReviewMs = 0 // review the next segment at once
 		return Removed, nil
 	}
-	if s.looked && !s.uncovered {
+	if s.examined && !s.uncovered {
 		r.examined = s.first
 	}
-	r.againMs = nowMs + ReviewEveryMs
-	if s.busy || short {
-		r.againMs = nowMs + reviewSoonMs
+	r.nextReviewMs = nowMs + ReviewEveryMs
+	if s.retrySoon || short {
+		r.nextReviewMs = nowMs + reviewSoonMs
 	}
 	if s.held != "" && s.held != r.held {
 		r.warnHeld(s.first, s.held)

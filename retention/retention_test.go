@@ -113,7 +113,7 @@ func (r *rig) expect(d time.Duration, want retention.Outcome) {
 	}
 }
 
-// expectCopies checks that exactly the offsets from from up to end have a copy, with an intact body.
+// expectCopies checks that exactly the offsets in [from, end) have a copy, with an intact body.
 func (r *rig) expectCopies(from, end uint64) {
 	r.t.Helper()
 	r.Must(r.Journal.Log().Sync())
@@ -232,7 +232,7 @@ func TestIdleGroupKeepsTheSegmentUntilItWasWarned(t *testing.T) {
 	const hold = 7 * time.Hour
 	r := newCoveredRig(t, retention.Policy{Age: age})
 	r.subscribe(0, protocol.GroupRules{HoldMs: uint64(hold.Milliseconds())})
-	r.expect(2*hold, retention.Stays) // a session holds data for any time
+	r.expect(2*hold, retention.Stays) // a group with a session holds data indefinitely
 	r.Write(func(tx *journal.Tx) { tx.Append(&codec.SessionEnd{Session: r.session, Cause: codec.EndLeft}) })
 	r.expect(hold/2, retention.Stays)
 	r.expect(hold, retention.Stays) // the hold is over, but the warning comes only now

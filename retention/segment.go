@@ -15,65 +15,66 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
-// segment is the oldest segment of the log, while it is decided whether it can be deleted.
+// segment holds the state of one pass, which is one attempt to delete the oldest segment of the log.
 type segment struct {
-	r          *Retention
-	run        background.Run
-	first, end uint64
-	look       bool // look whether anything in it can be read, even if it is young
-	looked     bool // that was done
-	force      bool // the log is over its hard limit
-	short      bool // sends are refused, because the disk is nearly full
-	early      bool // it goes because of that: it is neither old, nor is the log too long
-	sparse     bool // it goes because little is left of it: see sparse.go
-	rest       []lateRun
-	begins     []codec.QueueBegin
-	live       []liveMessage // what must be copied
-	known      map[state.MessageName]bool
-	more       bool // there is more to be copied than live has: see gather
-	whole      int
-	part       uint64
-	damaged    map[state.MessageName]bool // what cannot be copied
-	lates      []lateRun
-	lateEnds   map[state.QueueName]uint64 // of all queues that got messages late, when that was looked at
-	asked      map[uint32]bool            // subscriptions whose needs in lates are known
-	moves      uint64                     // lease.Table.Moves when they were asked first
-	inPlace    inPlace                    // what stays in its queues for assigned groups
-	held       string                     // who needs it
-	kept       *KeptLog                   // that again, if it is a group
-	busy       bool                       // something is in the way that will not be for long: try again soon
-	uncovered  bool                       // it could go, were there newer snapshots
-	copied     int
-	dropped    uint64
+	r           *Retention
+	run         background.Run
+	first, end  uint64
+	examine     bool                       // examine it even if it has not expired, in case it is empty or sparse
+	examined    bool                       // the search for its messages has completed
+	force       bool                       // the log exceeds its hard limit, so it is deleted even if needed
+	diskLow     bool                       // the disk is nearly full, so sends are refused
+	early       bool                       // it is deleted only because the disk is nearly full
+	sparse      bool                       // it is deleted because few of its messages are left (see sparse.go)
+	remaining   []queueRange               // the messages that are left in a sparse segment
+	begins      []codec.QueueBegin         // the new begin of each queue with messages in it
+	live        []liveMessage              // the messages to copy in this round
+	inLive      map[state.MessageName]bool // the messages in live
+	more        bool                       // another round of copying must follow (see gather)
+	queuesDone  int                        // number of queues in begins that this round has completed
+	nextOffset  uint64                     // offset that this round has reached in the next queue
+	damaged     map[state.MessageName]bool // messages that cannot be copied
+	lateRanges  []queueRange               // ranges that contain late messages (see late.go)
+	lateEnds    map[state.QueueName]uint64 // end of each queue's late messages, at findLateRanges
+	checkedSubs map[uint32]bool            // subscriptions whose needs in lateRanges were checked
+	moves       uint64                     // lease.Table.Moves at findLateRanges
+	inPlace     inPlace                    // messages that stay in their queues for assigned groups
+	held        string                     // what prevents the deletion, for the log
+	kept        *KeptLog                   // set if groups prevent the deletion
+	retrySoon   bool                       // the obstacle is temporary, so try again soon
+	uncovered   bool                       // it can be deleted only after newer snapshots
+	copied      int
+	dropped     uint64
 }
 
-// oldest is the oldest segment that there is.
+// oldest starts a pass for the oldest segment.
 func (r *Retention) oldest(run background.Run) *segment {
 	return &segment{
-		r: r, run: run, first: r.log.First(), known: map[state.MessageName]bool{}, damaged: map[state.MessageName]bool{},
-		lateEnds: map[state.QueueName]uint64{}, asked: map[uint32]bool{},
+		r: r, run: run, first: r.log.First(), inLive: map[state.MessageName]bool{}, damaged: map[state.MessageName]bool{},
+		lateEnds: map[state.QueueName]uint64{}, checkedSubs: map[uint32]bool{},
 	}
 }
 
-// liveMessage is an unsettled message of the segment.
+// liveMessage is a message that may have to be copied out of the segment.
 type liveMessage struct {
 	state.MessageName
-	entry  consumequeue.Entry
-	copied bool // entry is that of a copy
-	young  bool // it stays although no group needs it
+	entry       consumequeue.Entry
+	copied      bool // entry points at an earlier copy
+	keepInQueue bool // keep it in its queue even if no group needs it
 }
 
-// retire deletes the segment, if nothing in it is needed. It is false when it is kept.
-func (s *segment) retire() (gone bool, err error) {
+// retire deletes the segment if that is allowed, after copying everything that must outlive it. It returns false if the
+// segment stays.
+func (s *segment) retire() (deleted bool, err error) {
 	r := s.r
 	s.end = r.log.SegmentEnd(s.first)
-	if r.log.Held(s.end) { // a backup reads it, or a follower may need it
-		s.busy = true
+	if r.log.Held(s.end) { // a backup is reading it, or a follower may need it
+		s.retrySoon = true
 		return false, nil
 	}
-	if s.end > r.logStart() { // else its messages were removed before, and its file is still there
-		why := s.expired()
-		if why == "" && !s.look || s.end >= r.log.Synced() {
+	if s.end > r.logStart() { // otherwise an earlier pass removed its messages, and only the file is left
+		why := s.expiryReason()
+		if why == "" && !s.examine || s.end >= r.log.Synced() {
 			return false, nil
 		}
 		if ok, err := s.findBegins(); !ok {
@@ -84,14 +85,14 @@ func (s *segment) retire() (gone bool, err error) {
 				return false, err
 			}
 			if s.sparse {
-				why, s.begins, s.lates = "limits, purges or deletions of topics have left little of it", nil, s.rest
+				why, s.begins, s.lateRanges = "limits, purges or deletions of topics have left little of it", nil, s.remaining
 			}
 		}
-		if err := s.findLates(why == ageOver); err != nil {
+		if err := s.findLateRanges(why == reasonAge); err != nil {
 			return false, err
 		}
-		s.looked = true
-		if why == "" && (len(s.begins) > 0 || len(s.lates) > 0 || s.pendingIn() > 0) {
+		s.examined = true
+		if why == "" && (len(s.begins) > 0 || len(s.lateRanges) > 0 || s.pendingCount() > 0) {
 			return false, nil
 		}
 		if s.uncovered = !r.Journal.Covered(s.end); s.uncovered {
@@ -125,7 +126,8 @@ func (s *segment) retire() (gone bool, err error) {
 		r.Logger.Info("old log removed", "from", s.first, "to", s.end, "why", cmp.Or(why, "nothing in it can be read"), "queues", len(s.begins), "copied", s.copied, "dropped", s.dropped)
 	} else if !r.Journal.Covered(s.end) {
 		return false, nil
-	} else if err := r.Journal.Await(r.Context, r.retainEnd); err != nil { // an earlier pass may have failed to wait
+		// The earlier pass may have ended before its RETAIN records were durable.
+	} else if err := r.Journal.Await(r.Context, r.retainEnd); err != nil {
 		return false, err
 	}
 	n, _, err := r.log.RemoveBefore(s.end)
@@ -138,11 +140,12 @@ func (r *Retention) logStart() (position uint64) {
 	return position
 }
 
-// ageOver is why most segments go.
-const ageOver = "age"
+// reasonAge is the result of expiryReason for a segment that is older than Policy.Age.
+const reasonAge = "age"
 
-// expired says why the segment should go, "" if it should not.
-func (s *segment) expired() (why string) {
+// expiryReason returns why the policy wants the segment deleted, or "" if it does not. It also sets s.force and
+// s.early.
+func (s *segment) expiryReason() (why string) {
 	r, p := s.r, &s.r.Policy
 	bytes := int64(r.log.Stats().Segments) * r.log.Recovery().SegmentBytes
 	if p.HardBytes > 0 && bytes > p.HardBytes {
@@ -150,25 +153,25 @@ func (s *segment) expired() (why string) {
 		return "the log is over its hard limit"
 	}
 	if p.Bytes > 0 && bytes > p.Bytes {
-		return "the log is over its size"
+		return "the log is over its size limit"
 	}
-	if s.aged() {
-		return ageOver
+	if s.isAged() {
+		return reasonAge
 	}
-	if s.early = s.short && p.Bytes > 0; s.early {
+	if s.early = s.diskLow && p.Bytes > 0; s.early {
 		return "the disk is nearly full"
 	}
 	return ""
 }
 
-// aged tells whether all messages of the segment are older than the policy says.
-func (s *segment) aged() bool {
+// isAged reports whether all messages in the segment are older than Policy.Age.
+func (s *segment) isAged() bool {
 	r, p := s.r, &s.r.Policy
 	if p.Age < 0 {
 		return false
 	}
-	// The newest record of the segment is as old as the first of the next, or older. One that cannot be read says
-	// nothing, and the next one is younger.
+	// The first record of a later segment is at least as new as every record of this one. If it is unreadable, try the
+	// segment after that.
 	for at := s.end; at < r.log.Synced(); at = r.log.SegmentEnd(at) {
 		if h, err := r.log.ReadHeader(at + mmaplog.FirstPosition); err == nil {
 			mono := r.Clock.Mono()
@@ -178,8 +181,8 @@ func (s *segment) aged() bool {
 	return false
 }
 
-// findBegins finds the queues that have messages in the segment, and where they begin behind it. It is false when
-// that cannot be told.
+// findBegins sets s.begins to the queues that have messages in the segment, each with its first offset after the
+// segment. It returns false if the index must be repaired first.
 func (s *segment) findBegins() (bool, error) {
 	r := s.r
 	var queues []codec.QueueBegin
@@ -199,7 +202,7 @@ func (s *segment) findBegins() (bool, error) {
 		begin, err := r.Index.Search(q.Topic, q.Queue, s.end)
 		if _, hole := errors.AsType[*consumequeue.HoleError](err); hole {
 			r.Mender.Wrong(q.Topic, q.Queue)
-			s.held, s.busy = "a queue index that is being repaired", true
+			s.held, s.retrySoon = "a queue index that is being repaired", true
 			return false, nil
 		}
 		if err != nil {
@@ -208,7 +211,7 @@ func (s *segment) findBegins() (bool, error) {
 		if begin <= q.Begin {
 			continue
 		}
-		if !s.believed(q.Topic, q.Queue, begin) {
+		if !s.verifyBegin(q.Topic, q.Queue, begin) {
 			return false, nil
 		}
 		q.Begin = begin
@@ -217,46 +220,47 @@ func (s *segment) findBegins() (bool, error) {
 	return true, nil
 }
 
-// believed looks whether the log agrees that a queue's last message in the segment is the one before begin. What is
-// deleted is not left to the index alone.
-func (s *segment) believed(topic uint32, q uint16, begin uint64) bool {
+// verifyBegin checks against the log that the message before begin is the queue's last one in the segment, so that a
+// wrong index cannot cause a deletion. If the check fails, it requests a repair of the index and returns false.
+func (s *segment) verifyBegin(topic uint32, q uint16, begin uint64) bool {
 	r := s.r
 	for _, offset := range [...]uint64{begin - 1, begin} {
 		var entry [1]consumequeue.Entry
 		n, err := r.Index.Read(topic, q, offset, entry[:])
 		if removed, ok := errors.AsType[*consumequeue.RemovedError](err); ok && offset < removed.Begin || err == nil && n == 0 {
-			continue // the topic was emptied or deleted meanwhile, or the queue ends there
+			continue // the topic was purged or deleted, or the queue ends here
 		}
 		if err != nil || entry[0].Flags&reindex.Lost == 0 && (delay.PlaceOf(entry[0], r.Journal.SegmentBytes()) < s.end) != (offset < begin) {
-			entry[0] = consumequeue.Entry{} // as good as none
+			entry[0] = consumequeue.Entry{} // treat it as missing
 		}
-		if !s.trusted(state.MessageName{Topic: topic, Queue: q, Offset: offset}, entry[0]) {
+		if !s.verifyEntry(state.MessageName{Topic: topic, Queue: q, Offset: offset}, entry[0]) {
 			return false
 		}
 	}
 	return true
 }
 
-// trusted tells whether the log agrees with an index entry, or has been read for it and has the message no more. Else
-// the index is mended.
-func (s *segment) trusted(m state.MessageName, entry consumequeue.Entry) bool {
+// verifyEntry reports whether an index entry can be relied on: it matches the log, points into a deleted segment for a
+// known reason, or belongs to a message that is known to be lost. Otherwise it requests a repair of the index.
+func (s *segment) verifyEntry(m state.MessageName, entry consumequeue.Entry) bool {
 	r := s.r
 	if reindex.Sound(r.log, entry) && (s.isAt(m, entry) || entry.Position < s.first && (state.WasDelayed(entry, m) || r.hasCopy(m))) ||
 		entry.Flags&reindex.Lost != 0 || r.Mender.Lost(m.Topic, m.Queue, m.Offset) {
 		return true
 	}
 	r.Mender.Wrong(m.Topic, m.Queue)
-	s.held, s.busy = "a queue index that is being repaired", true
+	s.held, s.retrySoon = "a queue index that is being repaired", true
 	return false
 }
 
-// isAt reports whether the log has the message where an index entry says.
+// isAt reports whether the record of m is at the position in entry.
 func (s *segment) isAt(m state.MessageName, entry consumequeue.Entry) bool {
 	raw, err := s.r.readPlace(m, entry)
 	return err == nil && raw != nil
 }
 
-// readPlace reads the beginning of a message's record, up to its place; nil: another record lies there.
+// readPlace reads the header and the assigned fields of m's record at the position in entry. It returns nil if a
+// different record is there.
 func (r *Retention) readPlace(m state.MessageName, entry consumequeue.Entry) ([]byte, error) {
 	raw := make([]byte, codec.HeaderBytes+codec.MessageAssignedBytes)
 	if entry.Flags&delay.QueueEntryFlag != 0 {
@@ -272,20 +276,21 @@ func (r *Retention) readPlace(m state.MessageName, entry consumequeue.Entry) ([]
 	return raw, nil
 }
 
-// inSlices calls do with slices of the queues, each in a hold of the section, until it returns false.
-func (s *segment) inSlices(do func(tx *journal.Tx, queues []codec.QueueBegin, last bool) bool) bool {
+// inBatches calls do under the journal lock with each batch of s.begins, and once even if s.begins is empty. It stops
+// and returns false if do does, or if the pass is no longer current.
+func (s *segment) inBatches(do func(tx *journal.Tx, queues []codec.QueueBegin, last bool) bool) bool {
 	for rest := s.begins; ; {
-		n := min(len(rest), retainSlice)
-		ok := s.change(func(tx *journal.Tx) bool { return do(tx, rest[:n], n == len(rest)) })
+		n := min(len(rest), retainBatch)
+		ok := s.ifCurrent(func(tx *journal.Tx) bool { return do(tx, rest[:n], n == len(rest)) })
 		if rest = rest[n:]; !ok || len(rest) == 0 {
 			return ok
 		}
 	}
 }
 
-// change runs do with the lock held, and serves waiting pops afterwards. It is false when the engine has failed, or the
-// pass is an old one.
-func (s *segment) change(do func(tx *journal.Tx) bool) (ok bool) {
+// ifCurrent calls do under the journal lock, and returns its result. If the broker has failed or the run is stale, it
+// returns false without calling do.
+func (s *segment) ifCurrent(do func(tx *journal.Tx) bool) (ok bool) {
 	s.r.Hold(func(tx *journal.Tx) { ok = !s.r.Failed() && s.run.Current() && do(tx) })
 	return ok
 }
@@ -293,14 +298,14 @@ func (s *segment) change(do func(tx *journal.Tx) bool) (ok bool) {
 // write appends up to bytes to the log. If the write is refused, it marks the segment as busy and returns false.
 func (s *segment) write(tx *journal.Tx, bytes int, do func(*journal.Tx)) bool {
 	_, err := tx.Write(journal.Need{Bytes: bytes}, do)
-	s.busy = s.busy || err != nil
+	s.retrySoon = s.retrySoon || err != nil
 	return err == nil
 }
 
-// isRead reports whether every group that holds data has come behind what the segment has of the queues. If not, held
-// names one that has not.
+// isRead reports whether every group that holds data has moved its cursors past the segment's messages. If not, it sets
+// s.held. It is always true above the hard limit.
 func (s *segment) isRead() bool {
-	return s.force || s.inSlices(func(tx *journal.Tx, queues []codec.QueueBegin, _ bool) bool {
+	return s.force || s.inBatches(func(tx *journal.Tx, queues []codec.QueueBegin, _ bool) bool {
 		for i := range queues {
 			if !s.queueIsRead(tx, &queues[i]) {
 				return false
@@ -315,12 +320,12 @@ func (s *segment) queueIsRead(tx *journal.Tx, q *codec.QueueBegin) bool {
 		return true
 	}
 	subs := tx.State.Leases.SubsOf(q.Topic)
-	if s.early && len(subs) == 0 { // its consumers are still to come
+	if s.early && len(subs) == 0 { // its consumers may not have started yet
 		s.held = fmt.Sprintf("topic %s, which no group has read", tx.State.Topics.Name(tx.State.Topics.SlotOf(q.Topic)))
 		return false
 	}
 	for _, slot := range subs {
-		if tx.State.Leases.Position(slot, q.Queue).Next < q.Begin && s.r.holds(tx, tx.State.Leases.At(slot).Group) {
+		if tx.State.Leases.Position(slot, q.Queue).Next < q.Begin && s.r.holdsData(tx, tx.State.Leases.At(slot).Group) {
 			s.heldBy(tx, slot, q.Queue)
 			return false
 		}
@@ -337,19 +342,19 @@ func (s *segment) heldBy(tx *journal.Tx, slot uint32, queue uint16) {
 	s.kept = &KeptLog{From: s.first, Why: why, group: sub.Group, topic: sub.Topic}
 }
 
-// gather lists unsettled messages of the segment that have no copy behind it: about maxCopies of them. more tells
-// that there are others; whole is then how many of the queues were looked at to their end, and the next one up to
-// part.
+// gather fills s.live with up to about maxCopies messages that must be copied and have no copy in a later segment. If
+// there are more, it sets s.more, and s.queuesDone and s.nextOffset tell where it stopped. ok is false if the pass must
+// end.
 func (s *segment) gather() (ok bool, err error) {
-	s.live, s.more, s.whole, s.part = s.live[:0], false, 0, 0
-	clear(s.known)
-	ok = s.inSlices(func(tx *journal.Tx, queues []codec.QueueBegin, last bool) bool {
+	s.live, s.more, s.queuesDone, s.nextOffset = s.live[:0], false, 0, 0
+	clear(s.inLive)
+	ok = s.inBatches(func(tx *journal.Tx, queues []codec.QueueBegin, last bool) bool {
 		for i := range queues {
-			if s.part = s.gatherQueue(tx, queues[i]); s.part < queues[i].Begin {
+			if s.nextOffset = s.gatherQueue(tx, queues[i]); s.nextOffset < queues[i].Begin {
 				s.more = true
 				return false
 			}
-			s.whole++
+			s.queuesDone++
 		}
 		if last {
 			s.addCopies(tx)
@@ -360,16 +365,17 @@ func (s *segment) gather() (ok bool, err error) {
 		return s.more, nil
 	}
 	for i := range s.inPlace.runs {
-		if ok, err := s.gatherYoung(&s.inPlace.runs[i], true); !ok {
+		if ok, err := s.gatherRange(&s.inPlace.runs[i], true); !ok {
 			return false, err
 		}
 	}
-	ok, err = s.checkLates()
+	ok, err = s.gatherLateRanges()
 	s.more = len(s.live) > maxCopies
 	return ok, err
 }
 
-// gatherQueue gathers from one queue, and returns up to which offset it came.
+// gatherQueue adds the unfinished messages of one queue below q.Begin to s.live. It returns q.Begin, or the offset at
+// which it stopped because s.live is full.
 func (s *segment) gatherQueue(tx *journal.Tx, q codec.QueueBegin) (end uint64) {
 	room := max(1, maxCopies-len(s.live))
 	for _, slot := range tx.State.Leases.SubsOf(q.Topic) {
@@ -379,8 +385,8 @@ func (s *segment) gatherQueue(tx *journal.Tx, q codec.QueueBegin) (end uint64) {
 				q.Begin = m.Offset
 				return false
 			}
-			if !s.known[m.MessageName] && !s.damaged[m.MessageName] {
-				s.known[m.MessageName] = true
+			if !s.inLive[m.MessageName] && !s.damaged[m.MessageName] {
+				s.inLive[m.MessageName] = true
 				s.live = append(s.live, m)
 			}
 			return true
@@ -389,8 +395,9 @@ func (s *segment) gatherQueue(tx *journal.Tx, q codec.QueueBegin) (end uint64) {
 	return q.Begin
 }
 
-// eachLive gives live what a group that holds data has unsettled of a queue in the segment, if it has no copy that
-// stays, until live returns false. Below the beginning of the queue there are only copies: see addCopies.
+// eachLive calls live with each message below q.Begin that must be kept for the subscription in slot and has no copy in
+// a later segment, until live returns false. It starts at the queue's current begin. Earlier messages exist only as
+// copies, which addCopies handles.
 func (s *segment) eachLive(tx *journal.Tx, slot uint32, q *codec.QueueBegin, live func(m liveMessage) bool) {
 	queueSlot, ok := tx.State.Topics.QueueSlot(q.Topic, q.Queue)
 	if !ok {
@@ -409,40 +416,42 @@ func (s *segment) eachLive(tx *journal.Tx, slot uint32, q *codec.QueueBegin, liv
 	})
 }
 
-// mustCopy notes a message, which several groups may have unsettled. It is false when there are too many.
-func (s *segment) mustCopy(m liveMessage) bool {
-	if !s.known[m.MessageName] && !s.damaged[m.MessageName] && len(s.live) <= maxCopies {
-		s.known[m.MessageName] = true
+// addLive adds m to s.live, unless it is damaged or was already added for another group. It returns false if s.live is
+// full.
+func (s *segment) addLive(m liveMessage) bool {
+	if !s.inLive[m.MessageName] && !s.damaged[m.MessageName] && len(s.live) <= maxCopies {
+		s.inLive[m.MessageName] = true
 		s.live = append(s.live, m)
 	}
 	return len(s.live) <= maxCopies
 }
 
-// addCopies gathers the messages whose copies lie in the segment and that are still unsettled.
+// addCopies adds the messages whose earlier copies are in the segment and are still needed to s.live.
 func (s *segment) addCopies(tx *journal.Tx) {
 	tx.State.Topics.CopiesBelow(s.end, func(m state.CopiedMessage) bool {
-		return !s.outlasts(tx, m) || s.mustCopy(liveMessage{MessageName: m.MessageName, entry: m.Entry, copied: true, young: s.staysInQueue(tx, m.MessageName)})
+		return !s.isCopyNeeded(tx, m) || s.addLive(liveMessage{MessageName: m.MessageName, entry: m.Entry, copied: true, keepInQueue: s.staysInQueue(tx, m.MessageName)})
 	})
 }
 
-// missesCopy tells whether a group needs a copy below start that was not copied again: one that was idle, and came back
-// since.
-func (s *segment) missesCopy(tx *journal.Tx, start uint64) (missed bool) {
+// hasNeededCopy reports whether a copy below the position start is still needed. That happens if an idle group has
+// started to hold data again since the copying.
+func (s *segment) hasNeededCopy(tx *journal.Tx, start uint64) (missed bool) {
 	tx.State.Topics.CopiesBelow(start, func(m state.CopiedMessage) bool {
-		missed = !s.damaged[m.MessageName] && s.outlasts(tx, m)
+		missed = !s.damaged[m.MessageName] && s.isCopyNeeded(tx, m)
 		return !missed
 	})
 	return missed
 }
 
-// wanted reports whether a group that holds data has a message unsettled, or has still to come to it.
-func (r *Retention) wanted(tx *journal.Tx, m state.MessageName, tagHash uint64) bool {
+// isWanted reports whether any group needs m: it is a dead letter, or a group that holds data has not finished it or
+// has yet to receive it.
+func (r *Retention) isWanted(tx *journal.Tx, m state.MessageName, tagHash uint64) bool {
 	table := tx.State.Leases
 	for _, slot := range table.SubsOf(m.Topic) {
 		if _, dead := table.DeadAt(slot, m.Queue, m.Offset); dead {
 			return true
 		}
-		if !r.holds(tx, table.At(slot).Group) {
+		if !r.holdsData(tx, table.At(slot).Group) {
 			continue
 		}
 		if table.IsUnsettled(slot, m.Queue, m.Offset) || m.Offset >= table.Position(slot, m.Queue).Next &&

@@ -11,24 +11,24 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
-// Segments of which limits, purges or deletions of topics have left little. They go before their time, so that the
-// space comes free although other topics have messages between it. What is left is copied to the end of the log,
-// whether a group needs it or not, and stays where it is in its queue: the queue does not begin later, and its index
-// names records that are gone. Whoever reads such an entry finds the copy in the state, as with messages that became
-// visible late.
+// A segment is sparse if limits, purges or deletions of topics have removed most of its messages. It is deleted before
+// it expires, to free the space between the remaining messages. Those are copied forward whether or not a group needs
+// them, and they stay in their queues. The begins do not advance, so the index keeps entries that point at deleted
+// records. A reader of such an entry finds the copy in the state, as for late messages (late.go).
 //
-// That is done where little is left of the segment, or where all that is left of the log is at most half of it: as
-// with what groups need (needed.go), a round through the whole log then copies no more than it frees, and the log is
-// at most twice as long as what is left, and some segments. Each copy takes memory, so there may not be too many.
+// A segment counts as sparse if little of it remains, or if all remaining messages make up at most half of the log. As
+// in needed.go, one round through the whole log then copies no more than it frees, and the log is at most twice the
+// size of the remaining messages, plus a few segments. Each copy takes memory, so Options.MostKept limits their number.
 
-// visibleSize is what was left of the log when it was estimated last.
+// visibleSize caches the result of visibleBytes.
 type visibleSize struct {
 	bytes  int64
-	at     uint64 // end of the log then
-	nextMs int64  // not before then it is estimated again
+	at     uint64 // end of the log at the estimate
+	nextMs int64  // lease clock at which the estimate expires
 }
 
-// isSparse reports whether little is left of the segment or of the log. Begins must have been found.
+// isSparse reports whether the segment is sparse. If so, s.remaining holds its remaining messages. Call it after
+// findBegins.
 func (s *segment) isSparse() (bool, error) {
 	r := s.r
 	limited, copies, left := false, 0, uint64(0)
@@ -50,13 +50,13 @@ func (s *segment) isSparse() (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	most := r.Journal.SegmentBytes() / CopyShare
-	if visible <= s.mostNeeded() {
-		most = r.Journal.SegmentBytes()
-	} else if r.visible.at < vacatedAt { // the estimate is of before
+	limit := r.Journal.SegmentBytes() / CopyShare
+	if visible <= s.maxNeededBytes() {
+		limit = r.Journal.SegmentBytes()
+	} else if r.visible.at < vacatedAt { // the estimate predates the last Vacate, so try again later
 		r.vacated.Store(true)
 	}
-	s.rest = s.rest[:0]
+	s.remaining = s.remaining[:0]
 	for _, q := range s.begins {
 		from, err := r.Index.Search(q.Topic, q.Queue, s.first)
 		if _, hole := errors.AsType[*consumequeue.HoleError](err); hole {
@@ -66,26 +66,26 @@ func (s *segment) isSparse() (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		run := lateRun{state.QueueName{Topic: q.Topic, Queue: q.Queue}, from, q.Begin, true}
+		run := queueRange{state.QueueName{Topic: q.Topic, Queue: q.Queue}, from, q.Begin, true}
 		for from < q.Begin {
 			bytes, n, err := r.bytesOf(run.QueueName, from, min(q.Begin, from+consumequeue.BlockEntries))
 			if err != nil || n == 0 {
 				return false, err
 			}
 			left, copies, from = left+bytes, copies+int(n), from+n
-			if left > most || copies > r.MostKept {
+			if left > limit || copies > r.MostKept {
 				return false, nil
 			}
 		}
 		if run.from < run.end {
-			s.rest = append(s.rest, run)
+			s.remaining = append(s.remaining, run)
 		}
 	}
-	return left <= most, nil
+	return left <= limit, nil
 }
 
-// visibleBytes is roughly how many bytes of the log are of messages that are there for a new group, are delayed, or
-// were copied for a group that needs them.
+// visibleBytes estimates the size of all messages that the log must keep: those in queues, delayed ones, and copies
+// that a group needs. It samples each queue, and caches the result.
 func (r *Retention) visibleBytes() (int64, error) {
 	x, nowMs, began := &r.visible, r.Journal.Lease.Now(), r.Clock.Mono()
 	if nowMs < x.nextMs && r.log.Appended()-x.at < r.Journal.SegmentBytes() {
@@ -95,7 +95,7 @@ func (r *Retention) visibleBytes() (int64, error) {
 	var topics []uint32
 	var bytes int64
 	r.Hold(func(tx *journal.Tx) { topics, bytes = tx.State.Topics.Sorted(), int64(tx.State.Delayed.Bytes()) })
-	for slots := range slices.Chunk(topics, retainSlice) {
+	for slots := range slices.Chunk(topics, retainBatch) {
 		r.Hold(func(tx *journal.Tx) {
 			for _, slot := range slots {
 				if !tx.State.Topics.Used(slot) {
@@ -112,67 +112,67 @@ func (r *Retention) visibleBytes() (int64, error) {
 	for i := range queues {
 		q := &queues[i]
 		span, looked, sum := q.next-q.begin, uint64(0), uint64(0)
-		for k := range uint64(samples) {
-			from, end := q.begin+span*k/samples, q.begin+span*(k+1)/samples
+		for k := range uint64(samplesPerQueue) {
+			from, end := q.begin+span*k/samplesPerQueue, q.begin+span*(k+1)/samplesPerQueue
 			if end = min(end, from+consumequeue.BlockEntries); from == end {
 				continue
 			}
-			some, n, err := r.bytesOf(q.QueueName, from, end)
+			sampleBytes, n, err := r.bytesOf(q.QueueName, from, end)
 			if err != nil {
 				return 0, err
 			}
-			sum, looked = sum+some, looked+n
+			sum, looked = sum+sampleBytes, looked+n
 		}
 		bytes += int64(float64(sum) * float64(span) / float64(max(looked, 1)))
 	}
-	bytes += r.neededCopies()
+	bytes += r.neededCopyBytes()
 	*x = visibleSize{bytes: bytes, at: r.log.Appended(), nextMs: nowMs + max(100*(r.Clock.Mono()-began).Milliseconds(), reviewSoonMs)}
 	return bytes, nil
 }
 
-// neededCopies is how many bytes the copies take that groups need below the beginnings of their queues.
-func (r *Retention) neededCopies() (bytes int64) {
+// neededCopyBytes returns the total size of the copies that groups need below the begins of their queues.
+func (r *Retention) neededCopyBytes() (bytes int64) {
 	for from, more := uint64(0), true; more; {
 		r.Hold(func(tx *journal.Tx) {
-			list := tx.State.Topics.CopiesFrom(from, measureSlice)
+			list := tx.State.Topics.CopiesFrom(from, measureBatch)
 			for _, m := range list {
-				if !isVisible(tx, m.MessageName) && r.wanted(tx, m.MessageName, m.Entry.TagHash) {
+				if !isVisible(tx, m.MessageName) && r.isWanted(tx, m.MessageName, m.Entry.TagHash) {
 					bytes += int64(codec.Padded(int(m.Entry.Size)))
 				}
 				from = m.Entry.Position + 1
 			}
-			more = len(list) == measureSlice
+			more = len(list) == measureBatch
 		})
 	}
 	return bytes
 }
 
-// isVisible reports whether a message lies at or behind the beginning of its queue.
+// isVisible reports whether m is at or after the begin of an existing queue.
 func isVisible(tx *journal.Tx, m state.MessageName) bool {
 	slot, ok := tx.State.Topics.QueueSlot(m.Topic, m.Queue)
 	return ok && m.Offset >= tx.State.Topics.Queue(slot).Begin
 }
 
-// outlasts reports whether a copied message is still needed when the segment with its copy goes.
-func (s *segment) outlasts(tx *journal.Tx, m state.CopiedMessage) bool {
-	return s.staysInQueue(tx, m.MessageName) || s.r.wanted(tx, m.MessageName, m.Entry.TagHash)
+// isCopyNeeded reports whether a copied message must outlive the segment that contains the copy.
+func (s *segment) isCopyNeeded(tx *journal.Tx, m state.CopiedMessage) bool {
+	return s.staysInQueue(tx, m.MessageName) || s.r.isWanted(tx, m.MessageName, m.Entry.TagHash)
 }
 
-// isRest reports whether an index entry is that of a message that lies in the segment. It is false, too, where the
-// index is wrong: then known is false.
-func (s *segment) isRest(m state.MessageName, entry consumequeue.Entry) (is, known bool) {
+// isInSegment reports whether the record of an index entry is in the segment. If the entry is implausible, it requests
+// a repair of the index and returns false for known.
+func (s *segment) isInSegment(m state.MessageName, entry consumequeue.Entry) (is, known bool) {
 	if entry.Flags&reindex.Lost != 0 {
 		return false, true
 	}
 	if !reindex.Sound(s.r.log, entry) {
 		s.r.Mender.Wrong(m.Topic, m.Queue)
-		s.held, s.busy = "a queue index that is being repaired", true
+		s.held, s.retrySoon = "a queue index that is being repaired", true
 		return false, false
 	}
 	return entry.Position >= s.first && entry.Position < s.end, true
 }
 
-// hasCopy reports whether a message was copied.
+// hasCopy reports whether m has been copied forward.
 func (r *Retention) hasCopy(m state.MessageName) (copied bool) {
 	r.Hold(func(tx *journal.Tx) {
 		if slot, ok := tx.State.Topics.QueueSlot(m.Topic, m.Queue); ok {

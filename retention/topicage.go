@@ -12,15 +12,16 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
-// visibleMessage is when a message became visible, by the delay clock.
+// visibleMessage is the offset of a message and the time at which it became visible, on the delay clock.
 type visibleMessage struct {
 	offset uint64
 	ms     int64
 }
 
-// cutByAge finds the messages that are too old. Those that were sent without a delay became visible in the order of
-// their offsets, so all before an old one are old. Delayed ones count from when they were due, which is not in order
-// when the broker was down: each is looked at for itself.
+// cutByAge marks the messages that exceed the topic's age limit, by setting cut or copiesCut in each queue. Messages
+// without a delay became visible in offset order, so everything before an expired one has expired too. A delayed
+// message's age counts from its due time, which is out of order if the broker was down then, so it is checked by
+// itself.
 func (r *Retention) cutByAge(t *limitedTopic) error {
 	mono := r.Clock.Mono()
 	if t.rules.MaxAgeMs == 0 || !r.Journal.Delay.Calm(mono) {
@@ -30,7 +31,7 @@ func (r *Retention) cutByAge(t *limitedTopic) error {
 	for i := range t.queues {
 		q := &t.queues[i]
 		if first, ok := r.topics.oldest[q.QueueName]; !ok || first.offset != q.begin || first.ms < oldMs {
-			cut, first, err := r.oldUpTo(q, oldMs)
+			cut, first, err := r.findExpired(q, oldMs)
 			if err != nil {
 				return err
 			}
@@ -43,20 +44,20 @@ func (r *Retention) cutByAge(t *limitedTopic) error {
 	return nil
 }
 
-// oldUpTo is the offset behind the messages of a queue that became visible before oldMs, and the first one that did
-// not.
-func (r *Retention) oldUpTo(q *topicQueue, oldMs int64) (cut uint64, first visibleMessage, err error) {
-	var some [consumequeue.BlockEntries]consumequeue.Entry
+// findExpired returns the offset after the queue's leading messages that became visible before oldMs. It also returns
+// the first message that has not expired, if there is one.
+func (r *Retention) findExpired(q *topicQueue, oldMs int64) (cut uint64, first visibleMessage, err error) {
+	var entries [consumequeue.BlockEntries]consumequeue.Entry
 	cut = q.begin
 	for cut < q.next && r.Context.Err() == nil {
-		n, err := r.Index.Read(q.Topic, q.Queue, cut, some[:min(uint64(len(some)), q.next-cut)])
+		n, err := r.Index.Read(q.Topic, q.Queue, cut, entries[:min(uint64(len(entries)), q.next-cut)])
 		if _, gone := errors.AsType[*consumequeue.RemovedError](err); gone || n == 0 && err == nil {
-			return q.begin, first, nil // emptied or deleted meanwhile
+			return q.begin, first, nil // the topic was purged or deleted
 		}
 		if err != nil {
 			return q.begin, first, err
 		}
-		old, young := r.oldIn(q.QueueName, cut, some[:n], oldMs)
+		old, young := r.countExpired(q.QueueName, cut, entries[:n], oldMs)
 		if cut += uint64(old); old < n {
 			return cut, young, nil
 		}
@@ -64,9 +65,9 @@ func (r *Retention) oldUpTo(q *topicQueue, oldMs int64) (cut uint64, first visib
 	return cut, visibleMessage{}, nil
 }
 
-// oldIn is how many of the messages from offset from on, which have these index entries, became visible before oldMs,
-// and the first one that did not.
-func (r *Retention) oldIn(q state.QueueName, from uint64, entries []consumequeue.Entry, oldMs int64) (old int, young visibleMessage) {
+// countExpired returns how many of the leading entries, which start at the offset from, became visible before oldMs. It
+// also returns the first message that has not expired.
+func (r *Retention) countExpired(q state.QueueName, from uint64, entries []consumequeue.Entry, oldMs int64) (old int, young visibleMessage) {
 	var inOrder []int
 	for i := range entries {
 		if entries[i].Flags&(delay.QueueEntryFlag|reindex.Lost) == 0 && entries[i].Position >= r.log.First() {
@@ -79,7 +80,7 @@ func (r *Retention) oldIn(q state.QueueName, from uint64, entries []consumequeue
 			return true
 		}
 		if young = (visibleMessage{from + uint64(i), ms}); !ok {
-			young.ms = oldMs - 1 // it is looked at again
+			young.ms = oldMs - 1 // the time is unknown, so make the next pass check again
 		}
 		return false
 	}
@@ -96,7 +97,8 @@ func (r *Retention) oldIn(q state.QueueName, from uint64, entries []consumequeue
 	return old, young
 }
 
-// visibleMs is when a message became visible. ok is false when that cannot be told now.
+// visibleMs returns the time at which a message became visible, on the delay clock. ok is false if its record cannot be
+// read now.
 func (r *Retention) visibleMs(m state.MessageName, entry consumequeue.Entry) (ms int64, ok bool) {
 	if entry.Flags&reindex.Lost != 0 || entry.Position < r.log.First() {
 		var copied bool
@@ -106,7 +108,7 @@ func (r *Retention) visibleMs(m state.MessageName, entry consumequeue.Entry) (ms
 			}
 		})
 		if !copied {
-			return 0, true // nothing is there
+			return 0, true // the message is gone, so it counts as expired
 		}
 		ms, err := r.copyVisibleMs(&liveMessage{MessageName: m, entry: entry, copied: true})
 		return ms, err == nil
@@ -126,21 +128,21 @@ func (r *Retention) visibleMs(m state.MessageName, entry consumequeue.Entry) (ms
 	return state.VisibleMs(raw, entry.Flags, r.Journal.Delay.AheadMs()), true
 }
 
-// cutOldCopies finds the copies below the beginning of a queue that became visible before oldMs.
+// cutOldCopies sets q.copiesCut past the leading copies below the queue's begin that became visible before oldMs.
 func (r *Retention) cutOldCopies(q *topicQueue, oldMs int64) {
-	r.eachWaiting(q.QueueName, q.begin, func(list []liveMessage) bool {
+	r.eachBelowBegin(q.QueueName, q.begin, func(list []liveMessage) bool {
 		for i := range list {
 			ms, err := r.copyVisibleMs(&list[i])
 			if err != nil || ms >= oldMs {
 				return false
 			}
-			q.copies = list[i].Offset + 1
+			q.copiesCut = list[i].Offset + 1
 		}
 		return true
 	})
 }
 
-// copyVisibleMs is when a message became visible that was copied.
+// copyVisibleMs returns the time at which a copied message became visible, on the delay clock.
 func (r *Retention) copyVisibleMs(m *liveMessage) (int64, error) {
 	if !m.copied {
 		return 0, errNoCopy

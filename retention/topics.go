@@ -11,18 +11,17 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
-// Limits of topics (protocol.TopicRules). A pass finds for each queue of a topic with limits how far its messages are
-// too old, or beyond the size, and removes them with TOPIC_RULES records, whether groups have settled them or not.
+// This file enforces the limits of topics (protocol.TopicRules). For each queue of a topic with limits, a pass finds
+// the messages that exceed the age limit (topicage.go) or the size limit (topicsize.go). It removes them with
+// TOPIC_RULES records (topictrim.go), whether or not the groups have finished them.
 //
-//   - What a consumer holds at that moment is copied to the end of the log before, and stays with its holder. Dead
-//     letters are kept the same way: their group says for how long.
-//   - Messages that wait for a group and were copied out of old segments lie below the beginning of their queue. They
-//     are older than the rest of it, and go first.
-//   - The space of removed messages is free when their segments go: see sparse.go.
-//
-// topicage.go finds what is too old, topicsize.go what is beyond the size, topictrim.go removes it.
+//   - Leased messages are first copied forward, and stay with their consumers. So do dead letters, whose lifetime is a
+//     rule of their group.
+//   - Ready, blocked and retrying messages that were copied out of old segments lie below the begin of their queue.
+//     They are older than the rest of the queue, so they are removed first.
+//   - The space of removed messages is freed only when their segments are deleted (see sparse.go).
 
-// limitedTopic is a topic with limits, as it was when a pass began.
+// limitedTopic is a copy of the state of a topic with limits, taken when its pass began.
 type limitedTopic struct {
 	id     uint32
 	name   string
@@ -30,71 +29,72 @@ type limitedTopic struct {
 	queues []topicQueue
 }
 
-// topicQueue is one queue of it, from begin up to next, and what is to be removed: the messages below cut, or, where
-// that is begin, the waiting copies below copies.
+// topicQueue is a queue with the offsets [begin, next), and the part of it to remove. If cut is above begin, all
+// messages below cut are removed. Otherwise the copies below copiesCut are.
 type topicQueue struct {
 	state.QueueName
 	begin, next, cut uint64
-	copies           uint64
+	copiesCut        uint64
 }
 
-// trim is what is to be removed of a queue; ok is false when nothing is.
-func (r *Retention) trim(q *topicQueue) (x codec.QueueTrim, ok bool) {
-	end := q.copies
-	if q.cut > q.begin { // all copies are older
+// trimOf returns the range of offsets to remove from q. ok is false if it is empty.
+func (r *Retention) trimOf(q *topicQueue) (x codec.QueueTrim, ok bool) {
+	end := q.copiesCut
+	if q.cut > q.begin { // this includes all copies, which are older
 		end = q.cut
 	}
 	if end == 0 {
 		return x, false
 	}
-	from, waits := r.firstWaiting(q.QueueName, q.begin)
-	if !waits {
+	from, found := r.firstBelowBegin(q.QueueName, q.begin)
+	if !found {
 		from = q.begin
 	}
 	return codec.QueueTrim{Queue: q.Queue, From: from, Begin: end}, end > from
 }
 
-// topicLimits is what the passes remember.
+// topicLimits is the state that LimitTopics keeps between passes.
 type topicLimits struct {
-	oldest  map[state.QueueName]visibleMessage // of each queue, when it was too young
-	sizes   map[state.QueueName]*queueSize
-	losses  map[uint32]topicLoss // by topic
-	copyMs  int64                // when copies are looked at again
-	trimmed bool                 // messages were removed since old segments were looked at
-	lookMs  int64                // when these are looked at again for that
+	oldest       map[state.QueueName]visibleMessage // each queue's first message, if it had not expired
+	sizes        map[state.QueueName]*queueSize
+	losses       map[uint32]topicLoss // by topic id
+	nextCopiesMs int64                // lease clock at which copies next count toward sizes
+	trimmed      bool                 // messages were removed since the last call of Vacate
+	nextVacateMs int64                // earliest lease clock for the next call of Vacate
 }
 
-// LimitTopics removes the messages that are beyond the limits of their topics. What fails of one topic does not keep
-// the others; the error is the first.
+// LimitTopics removes the messages that exceed the limits of their topics. A failure in one topic does not stop the
+// others, and the first error is returned.
 func (r *Retention) LimitTopics(run background.Run) (failed error) {
 	var ids []uint32
 	r.Hold(func(tx *journal.Tx) { ids = tx.State.Topics.Limited() })
-	if r.topics.forget(ids); len(ids) == 0 || !r.Journal.Supports(journal.FormatRules) {
+	if r.topics.keepOnly(ids); len(ids) == 0 || !r.Journal.Supports(journal.FormatRules) {
 		return nil
 	}
 	slices.Sort(ids)
 	nowMs := r.Journal.Lease.Now()
-	copies := nowMs >= r.topics.copyMs
-	if copies {
-		r.topics.copyMs = nowMs + ReviewEveryMs
+	countCopies := nowMs >= r.topics.nextCopiesMs
+	if countCopies {
+		r.topics.nextCopiesMs = nowMs + ReviewEveryMs
 	}
 	for _, id := range ids {
 		if !run.Current() || r.Context.Err() != nil {
 			return failed
 		}
-		if err := r.limitTopic(run, id, copies); err != nil && failed == nil {
+		if err := r.limitTopic(run, id, countCopies); err != nil && failed == nil {
 			failed = fmt.Errorf("limits of topic %d: %w", id, err)
 		}
 	}
-	if r.topics.trimmed && nowMs >= r.topics.lookMs {
-		r.topics.trimmed, r.topics.lookMs = false, nowMs+ReviewEveryMs
+	if r.topics.trimmed && nowMs >= r.topics.nextVacateMs {
+		r.topics.trimmed, r.topics.nextVacateMs = false, nowMs+ReviewEveryMs
 		r.Vacate()
 	}
 	return failed
 }
 
-// limitTopic removes what is beyond the limits of one topic. copies: those that wait count for its size.
-func (r *Retention) limitTopic(run background.Run, id uint32, copies bool) error {
+// limitTopic removes the messages that exceed the limits of one topic. If countCopies is set, the copies below the
+// begins of its queues count toward its size.
+func (r *Retention) limitTopic(run background.Run, id uint32, countCopies bool) error {
 	t, ok := r.limitedTopic(id)
 	if !ok {
 		return nil
@@ -102,12 +102,12 @@ func (r *Retention) limitTopic(run background.Run, id uint32, copies bool) error
 	if err := r.cutByAge(t); err != nil {
 		return err
 	}
-	if err := r.cutBySize(t, copies); err != nil {
+	if err := r.cutBySize(t, countCopies); err != nil {
 		return err
 	}
 	var trims []codec.QueueTrim
 	for i := range t.queues {
-		if x, ok := r.trim(&t.queues[i]); ok {
+		if x, ok := r.trimOf(&t.queues[i]); ok {
 			trims = append(trims, x)
 		}
 	}
@@ -135,8 +135,8 @@ func (r *Retention) limitedTopic(id uint32) (t *limitedTopic, ok bool) {
 	return t, ok
 }
 
-// forget drops what is remembered of topics that have no limits any more.
-func (l *topicLimits) forget(ids []uint32) {
+// keepOnly discards the state of all topics except those in ids.
+func (l *topicLimits) keepOnly(ids []uint32) {
 	if l.oldest == nil {
 		l.oldest, l.sizes, l.losses = map[state.QueueName]visibleMessage{}, map[state.QueueName]*queueSize{}, map[uint32]topicLoss{}
 	}
@@ -164,9 +164,10 @@ func (l *topicLimits) forget(ids []uint32) {
 	}
 }
 
-// eachWaiting gives the messages below begin that wait for a group, in order, some for each hold of the lock, until do
-// returns false. It lists at most measureSlice at a time.
-func (r *Retention) eachWaiting(q state.QueueName, begin uint64, do func(list []liveMessage) bool) {
+// eachBelowBegin calls do with batches of the queue's unfinished messages below begin, in order, until do returns
+// false. It omits messages that a topic's limits never remove, such as leased ones (see lease.Table.Outlasts). Each
+// batch takes one hold of the journal lock, and has at most measureBatch messages per group.
+func (r *Retention) eachBelowBegin(q state.QueueName, begin uint64, do func(list []liveMessage) bool) {
 	for from := uint64(0); from < begin; {
 		var list []liveMessage
 		next := begin
@@ -182,7 +183,7 @@ func (r *Retention) eachWaiting(q state.QueueName, begin uint64, do func(list []
 				}
 				n := 0
 				tx.State.Leases.UnsettledBetween(sub, q.Queue, from, next, func(offset uint64) bool {
-					if n++; n > measureSlice {
+					if n++; n > measureBatch {
 						next = offset
 						return false
 					}
@@ -208,9 +209,9 @@ func (r *Retention) eachWaiting(q state.QueueName, begin uint64, do func(list []
 	}
 }
 
-// firstWaiting is the first message below begin that waits for a group.
-func (r *Retention) firstWaiting(q state.QueueName, begin uint64) (offset uint64, ok bool) {
-	r.eachWaiting(q, begin, func(list []liveMessage) bool {
+// firstBelowBegin returns the offset of the first message that eachBelowBegin would list.
+func (r *Retention) firstBelowBegin(q state.QueueName, begin uint64) (offset uint64, ok bool) {
+	r.eachBelowBegin(q, begin, func(list []liveMessage) bool {
 		offset, ok = list[0].Offset, true
 		return false
 	})

@@ -10,19 +10,19 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
-// queueSize adds up the records of a queue's messages by its index: each entry is read once, and those of one block
-// again when the queue begins in it.
+// queueSize is the running total of the record sizes in a queue. It keeps a sum for each index block, so that each
+// entry is read only once, except in the block that contains the queue's begin.
 type queueSize struct {
-	begin, next uint64   // what was added up
-	blocks      []uint64 // bytes of each block of offsets, from that of begin on
-	bytes       uint64   // of all
+	begin, next uint64   // the offsets that have been counted
+	blocks      []uint64 // bytes per index block, starting with the block of begin
+	bytes       uint64   // sum of blocks
 }
 
-// cutBySize finds the messages that are beyond the size of their topic: the oldest go first, in whichever queue they
-// are.
-func (r *Retention) cutBySize(t *limitedTopic, copies bool) error {
-	most := t.rules.MaxBytes
-	if most == 0 || r.log.Appended()-r.log.First() <= most {
+// cutBySize marks the oldest messages of a topic, across all its queues, until the rest fit in its size limit. If
+// countCopies is set, the copies below the begins of the queues count too.
+func (r *Retention) cutBySize(t *limitedTopic, countCopies bool) error {
+	limit := t.rules.MaxBytes
+	if limit == 0 || r.log.Appended()-r.log.First() <= limit {
 		return nil
 	}
 	var total, messages uint64
@@ -33,25 +33,25 @@ func (r *Retention) cutBySize(t *limitedTopic, copies bool) error {
 			size = &queueSize{}
 			r.topics.sizes[q.QueueName] = size
 		}
-		if err := r.addUp(q, size); err != nil {
+		if err := r.updateSize(q, size); err != nil {
 			return err
 		}
 		total += size.bytes
 		messages += size.next - size.begin
 	}
-	if copies {
+	if countCopies {
 		for i := range t.queues {
-			total += r.cutCopies(&t.queues[i], total, most, messages > 0)
+			total += r.cutCopies(&t.queues[i], total, limit, messages > 0)
 		}
 	}
-	if total <= most {
+	if total <= limit {
 		return nil
 	}
-	return r.cutOldest(t, total-most, messages)
+	return r.cutOldest(t, total-limit, messages)
 }
 
-// addUp brings the size of a queue up to date, as it is without what is too old.
-func (r *Retention) addUp(q *topicQueue, size *queueSize) error {
+// updateSize brings size up to date with the offsets [q.cut, q.next), which exclude the expired messages.
+func (r *Retention) updateSize(q *topicQueue, size *queueSize) error {
 	begin := q.cut
 	const per = consumequeue.BlockEntries
 	switch {
@@ -86,29 +86,31 @@ func (r *Retention) addUp(q *topicQueue, size *queueSize) error {
 	return nil
 }
 
-// bytesOf adds up the records of n messages from an offset on. Without any the queue was emptied or deleted meanwhile.
+// bytesOf returns the total record size and the number of the messages in [from, end), a range of at most one index
+// block. n is 0 if the topic was purged or deleted.
 func (r *Retention) bytesOf(q state.QueueName, from, end uint64) (bytes, n uint64, err error) {
-	var some [consumequeue.BlockEntries]consumequeue.Entry
-	read, err := r.Index.Read(q.Topic, q.Queue, from, some[:end-from])
+	var entries [consumequeue.BlockEntries]consumequeue.Entry
+	read, err := r.Index.Read(q.Topic, q.Queue, from, entries[:end-from])
 	if _, gone := errors.AsType[*consumequeue.RemovedError](err); gone {
 		return 0, 0, nil
 	}
-	for i := range some[:read] {
-		bytes += uint64(codec.Padded(int(some[i].Size)))
+	for i := range entries[:read] {
+		bytes += uint64(codec.Padded(int(entries[i].Size)))
 	}
 	return bytes, uint64(read), err
 }
 
-// cutCopies finds the copies below the beginning of a queue that are beyond the size, and tells how many bytes the
-// others have. total is what the topic has without them. The last message of a topic stays.
-func (r *Retention) cutCopies(q *topicQueue, total, most uint64, more bool) (bytes uint64) {
+// cutCopies marks the oldest copies below the begin of q until the topic fits in limit, and returns the size of the
+// remaining copies. total is the topic's size without q's copies. Unless hasOthers is set, the last copy stays, because
+// a topic always keeps its last message.
+func (r *Retention) cutCopies(q *topicQueue, total, limit uint64, hasOthers bool) (bytes uint64) {
 	if q.cut > q.begin {
-		return 0 // all of them go
+		return 0 // all copies are removed anyway
 	}
 	var list []liveMessage
-	r.eachWaiting(q.QueueName, q.begin, func(some []liveMessage) bool {
-		for _, m := range some {
-			if m.Offset >= q.copies {
+	r.eachBelowBegin(q.QueueName, q.begin, func(batch []liveMessage) bool {
+		for _, m := range batch {
+			if m.Offset >= q.copiesCut {
 				list = append(list, m)
 				bytes += uint64(codec.Padded(int(m.entry.Size)))
 			}
@@ -116,16 +118,17 @@ func (r *Retention) cutCopies(q *topicQueue, total, most uint64, more bool) (byt
 		return true
 	})
 	for i, m := range list {
-		if total+bytes <= most || i == len(list)-1 && !more {
+		if total+bytes <= limit || i == len(list)-1 && !hasOthers {
 			break
 		}
-		q.copies = m.Offset + 1
+		q.copiesCut = m.Offset + 1
 		bytes -= uint64(codec.Padded(int(m.entry.Size)))
 	}
 	return bytes
 }
 
-// cutOldest finds the oldest messages of a topic that come to that many bytes, but for its last message.
+// cutOldest marks the oldest messages of a topic until they add up to excess bytes. messages is the topic's number of
+// messages, and the last one always stays.
 func (r *Retention) cutOldest(t *limitedTopic, excess, messages uint64) error {
 	var heads heads
 	for i := range t.queues {
@@ -157,15 +160,15 @@ func (r *Retention) cutOldest(t *limitedTopic, excess, messages uint64) error {
 	return nil
 }
 
-// head is the oldest message of a queue that is still to stay.
+// head is the oldest message of a queue that is not marked for removal.
 type head struct {
 	queue   *topicQueue
 	offset  uint64
 	place   uint64
-	entries []consumequeue.Entry // from offset on
+	entries []consumequeue.Entry // the index entries from offset onward
 }
 
-// load reads the next entries. It is false when there are none.
+// load reads the index entries from h.offset to the end of their block. It returns false if there are none.
 func (h *head) load(r *Retention) (bool, error) {
 	if h.offset >= h.queue.next {
 		return false, nil
@@ -181,7 +184,7 @@ func (h *head) load(r *Retention) (bool, error) {
 	return true, err
 }
 
-// heads is a heap of queues, of which the first has the oldest message.
+// heads is a min-heap of the queues' oldest messages, ordered by log position.
 type heads []*head
 
 func (h heads) Len() int           { return len(h) }

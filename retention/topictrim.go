@@ -11,24 +11,24 @@ import (
 )
 
 const (
-	// trimSlice is for how many queues one record removes messages.
-	trimSlice = (worstSmall - 512) / codec.QueueTrimBytes
-	// heldSlice is about how many held messages are copied before the next record.
-	heldSlice = 1000
-	// tellLossMs is how long the log is silent about what a topic loses, after a line about it.
-	tellLossMs = int64(time.Hour / time.Millisecond)
+	// trimBatch is the most queues that one record trims.
+	trimBatch = (maxSmallBytes - 512) / codec.QueueTrimBytes
+	// copyBatch is roughly the most messages that are copied between two trim records.
+	copyBatch = 1000
+	// lossLogEveryMs is the minimum time between two warnings about the same topic's lost messages.
+	lossLogEveryMs = int64(time.Hour / time.Millisecond)
 )
 
-// trimTopic removes messages of a topic, some with each hold of the lock.
+// trimTopic removes the ranges in trims from a topic, one record per hold of the journal lock.
 func (r *Retention) trimTopic(run background.Run, t *limitedTopic, trims []codec.QueueTrim) error {
 	s := r.oldest(run)
 	removed, dropped := r.removals(t.id)
 	for len(trims) > 0 {
-		var held []liveMessage
-		if !s.change(func(tx *journal.Tx) bool { return s.trimSome(tx, t, &trims, &held) }) {
+		var toCopy []liveMessage
+		if !s.ifCurrent(func(tx *journal.Tx) bool { return s.trimSome(tx, t, &trims, &toCopy) }) {
 			break
 		}
-		if ok, err := s.keepHeld(held); !ok {
+		if ok, err := s.copySurvivors(toCopy); !ok {
 			if err != nil {
 				return err
 			}
@@ -37,11 +37,12 @@ func (r *Retention) trimTopic(run background.Run, t *limitedTopic, trims []codec
 	}
 	removedNow, droppedNow := r.removals(t.id)
 	r.topics.trimmed = r.topics.trimmed || removedNow != removed || droppedNow != dropped
-	r.tellLoss(t, removedNow-removed, droppedNow-dropped)
+	r.logLoss(t, removedNow-removed, droppedNow-dropped)
 	return nil
 }
 
-// removals is what the limits of a topic have removed so far.
+// removals returns how many messages the limits of a topic have removed so far, and how many unfinished messages groups
+// have lost by that.
 func (r *Retention) removals(id uint32) (removed, dropped uint64) {
 	r.Hold(func(tx *journal.Tx) {
 		if slot, ok := tx.State.Topics.WithID(id); ok {
@@ -52,32 +53,32 @@ func (r *Retention) removals(id uint32) (removed, dropped uint64) {
 	return removed, dropped
 }
 
-// trimSome appends one record that removes messages, and takes from trims what it has done. held gets messages that
-// must be copied before the rest can go.
-func (s *segment) trimSome(tx *journal.Tx, t *limitedTopic, trims *[]codec.QueueTrim, held *[]liveMessage) bool {
+// trimSome appends one trim record, and removes the completed work from trims. It adds the messages that must be copied
+// before trimming can continue to toCopy. It returns false if the pass must end.
+func (s *segment) trimSome(tx *journal.Tx, t *limitedTopic, trims *[]codec.QueueTrim, toCopy *[]liveMessage) bool {
 	slot, ok := tx.State.Topics.WithID(t.id)
-	if !ok || tx.State.Topics.At(slot).Rules != t.rules { // it was deleted, or has other limits
+	if !ok || tx.State.Topics.At(slot).Rules != t.rules { // the topic was deleted, or its limits changed
 		return false
 	}
-	if !s.r.mayDrop(tx, worstSmall) {
+	if !s.r.mayDrop(tx, maxSmallBytes) {
 		return false
 	}
-	_, err := tx.Write(journal.Need{Bytes: worstSmall}, func(tx *journal.Tx) { s.writeTrims(tx, t, trims, held) })
+	_, err := tx.Write(journal.Need{Bytes: maxSmallBytes}, func(tx *journal.Tx) { s.writeTrims(tx, t, trims, toCopy) })
 	return err == nil
 }
 
-// mayDrop reports whether so many bytes can be appended without taking the disk space that acks need.
+// mayDrop reports whether bytes can be appended without using the disk space that is reserved for acks.
 func (r *Retention) mayDrop(tx *journal.Tx, bytes int) bool {
 	return tx.Admit(journal.Need{Bytes: bytes, Disk: journal.ForDrops}) == nil && (r.MayAppend == nil || r.MayAppend(bytes))
 }
 
-// writeTrims appends the record for the first of trims, and removes those from the list.
-func (s *segment) writeTrims(tx *journal.Tx, t *limitedTopic, trims *[]codec.QueueTrim, held *[]liveMessage) {
+// writeTrims appends a record for as many of the first trims as fit in one, and removes the completed work from trims.
+func (s *segment) writeTrims(tx *journal.Tx, t *limitedTopic, trims *[]codec.QueueTrim, toCopy *[]liveMessage) {
 	rec := codec.TopicRules{Op: codec.OpPurge, ID: t.id}
 	var begins []codec.QueueBegin
-	for left := dropSlice; len(*trims) > 0 && len(rec.Trims) < trimSlice && left > 0 && len(*held) == 0; {
+	for left := dropBatch; len(*trims) > 0 && len(rec.Trims) < trimBatch && left > 0 && len(*toCopy) == 0; {
 		x := &(*trims)[0]
-		end := s.trimTo(tx, t.id, x, &left, held)
+		end := s.trimTo(tx, t.id, x, &left, toCopy)
 		if end > x.From {
 			rec.Trims = append(rec.Trims, codec.QueueTrim{Queue: x.Queue, From: x.From, Begin: end})
 			queue := tx.State.Topics.Queue(tx.State.Topics.SlotOfQueue(t.id, x.Queue))
@@ -95,20 +96,21 @@ func (s *segment) writeTrims(tx *journal.Tx, t *limitedTopic, trims *[]codec.Que
 	}
 }
 
-// trimTo is how far one record may remove messages of a queue, and takes from left how many unsettled ones it had to
-// look at. held gets those that outlast it and have no copy; it ends before the first of them.
-func (s *segment) trimTo(tx *journal.Tx, topic uint32, x *codec.QueueTrim, left *int, held *[]liveMessage) (end uint64) {
+// trimTo returns the offset up to which one record may trim a queue, and subtracts the unfinished messages that it
+// visits from left. It adds messages that must survive the trim and have no copy to toCopy, and stops before the first
+// of them.
+func (s *segment) trimTo(tx *journal.Tx, topic uint32, x *codec.QueueTrim, left *int, toCopy *[]liveMessage) (end uint64) {
 	end = x.Begin
 	queueSlot, ok := tx.State.Topics.QueueSlot(topic, x.Queue)
 	if !ok {
 		return end
 	}
 	subs := tx.State.Leases.SubsOf(topic)
-	for _, slot := range subs { // each goes up to where those before it went
-		seen, most := 0, max(dropSlice/len(subs), 64)
-		first := end // that must be copied
+	for _, slot := range subs { // each subscription can only lower end
+		seen, limit := 0, max(dropBatch/len(subs), 64)
+		first := end // first offset that must be copied
 		tx.State.Leases.UnsettledBetween(slot, x.Queue, x.From, end, func(offset uint64) bool {
-			if seen++; seen > most {
+			if seen++; seen > limit {
 				end = offset
 				return false
 			}
@@ -116,9 +118,9 @@ func (s *segment) trimTo(tx *journal.Tx, topic uint32, x *codec.QueueTrim, left 
 			if _, copied := tx.State.Topics.CopyAt(queueSlot, offset); copied || s.damaged[m.MessageName] || !tx.State.Leases.Outlasts(slot, x.Queue, offset) {
 				return true
 			}
-			*held = append(*held, m)
+			*toCopy = append(*toCopy, m)
 			first = min(first, offset)
-			return len(*held) < heldSlice
+			return len(*toCopy) < copyBatch
 		})
 		end = min(end, first)
 		*left -= seen
@@ -126,14 +128,15 @@ func (s *segment) trimTo(tx *journal.Tx, topic uint32, x *codec.QueueTrim, left 
 	return end
 }
 
-// keepHeld copies messages that outlast their removal to the end of the log. It is false when that cannot be done now.
-func (s *segment) keepHeld(held []liveMessage) (ok bool, err error) {
-	for i := range held {
-		m := &held[i]
-		if ok, err := s.place(m); !ok {
+// copySurvivors copies the messages that must survive a trim to the end of the log. It returns false if the pass must
+// end.
+func (s *segment) copySurvivors(toCopy []liveMessage) (ok bool, err error) {
+	for i := range toCopy {
+		m := &toCopy[i]
+		if ok, err := s.locate(m); !ok {
 			return false, err
 		}
-		if !s.change(func(tx *journal.Tx) bool { return s.r.mayDrop(tx, int(m.entry.Size)+2*worstSmall) }) {
+		if !s.ifCurrent(func(tx *journal.Tx) bool { return s.r.mayDrop(tx, int(m.entry.Size)+2*maxSmallBytes) }) {
 			return false, nil
 		}
 		if ok, err := s.copyOne(m); !ok {
@@ -143,14 +146,15 @@ func (s *segment) keepHeld(held []liveMessage) (ok bool, err error) {
 	return true, nil
 }
 
-// topicLoss is what was removed of a topic since the last line about it.
+// topicLoss counts the messages that a topic's limits have removed since the last warning about it.
 type topicLoss struct {
 	removed, dropped uint64
-	nextMs           int64 // when there may be another line
+	nextMs           int64 // earliest lease clock for the next warning
 }
 
-// tellLoss logs that messages were removed which groups had not settled: at once, then summed up.
-func (r *Retention) tellLoss(t *limitedTopic, removed, dropped uint64) {
+// logLoss warns that a topic's limits have removed unfinished messages. It logs the first loss at once, and after that
+// a sum at most every lossLogEveryMs.
+func (r *Retention) logLoss(t *limitedTopic, removed, dropped uint64) {
 	loss, nowMs := r.topics.losses[t.id], r.Journal.Lease.Now()
 	loss.removed += removed
 	loss.dropped += dropped
@@ -158,7 +162,7 @@ func (r *Retention) tellLoss(t *limitedTopic, removed, dropped uint64) {
 		r.Logger.Warn("the limits of a topic have removed messages that groups had not finished",
 			"topic", t.name, "messages", loss.removed, "unsettled", loss.dropped,
 			"max_age", protocol.TopicRuleTable[0].Text(t.rules.MaxAgeMs), "max_size", protocol.TopicRuleTable[1].Text(t.rules.MaxBytes))
-		loss = topicLoss{nextMs: nowMs + tellLossMs}
+		loss = topicLoss{nextMs: nowMs + lossLogEveryMs}
 	}
 	r.topics.losses[t.id] = loss
 }

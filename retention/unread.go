@@ -11,40 +11,40 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
-// Messages of the segment that a group was not given yet. Where they are few the segment does not stay for them: KEEP
-// records move the group's cursors over them, and they wait as if they had been given back unseen, each in its place.
-// From then on they are unsettled like others, and are copied to the end of the log (copy.go).
+// This file handles the segment's unread messages, which a group has not received yet. If they are few, the segment
+// does not stay for them. KEEP records move the group's cursors past them and make each one ready, as if it had been
+// released unseen. They then count as unfinished messages, and are copied forward like the others (copy.go).
 //
-// They are few if they come to a small part of the segment, or if all that is needed comes to at most a quarter of
-// the log: a group that only lags behind is not to cost copies. And there may not be too many for the memory, since
-// each takes about 200 bytes of it.
+// They are few if they fill at most 1/CopyShare of the segment, or if all needed and unread messages make up at most a
+// quarter of the log. A group that merely lags therefore causes no copying. Options.MostKept also limits their number,
+// because each takes about 200 bytes of memory.
 
-// keepSlice is how many offsets one KEEP record moves a cursor over.
-const keepSlice = 1024
+// keepBatch is the most offsets that one KEEP record covers.
+const keepBatch = 1024
 
-// unreadRun is messages of a queue that a subscription was not given yet, from from up to end.
+// unreadRun is the offsets [from, end) of a queue that a subscription has not received yet.
 type unreadRun struct {
 	state.QueueName
-	sub       uint32 // id
+	sub       uint32 // id of the subscription
 	from, end uint64
-	filter    []uint64 // of the subscription; none for an assigned group, for which every message is copied
-	assigned  bool     // the group has nothing but offsets: see inplace.go
+	filter    []uint64 // its tag hashes; empty for an assigned group, for which every message is copied
+	assigned  bool     // the group stores only offsets (see inplace.go)
 }
 
-// accepts reports whether the group wants a message. Of one that is lost nobody knows the tag.
+// accepts reports whether the subscription's filter accepts a message. It accepts a lost message, whose tag is unknown.
 func (u *unreadRun) accepts(entry *consumequeue.Entry) bool {
 	return len(u.filter) == 0 || entry.Flags&reindex.Lost != 0 || slices.Contains(u.filter, entry.TagHash)
 }
 
-// unreadSize is what was found unread when it was looked at last.
+// unreadSize caches the result of isFew, and the conditions under which it was computed.
 type unreadSize struct {
-	first uint64 // of the segment
-	span  uint64 // offsets
+	first uint64 // start of the segment
+	span  uint64 // total number of offsets in the runs
 	few   bool
-	at    uint64 // end of the log then
+	at    uint64 // end of the log
 }
 
-// keepUnread has what groups were not given of the segment wait, if it is little. It is false when the pass has to end.
+// keepUnread sets the segment's unread messages aside if they are few. It returns false if the pass must end.
 func (s *segment) keepUnread() (bool, error) {
 	if !s.r.Journal.Supports(journal.FormatAttempts) {
 		return true, nil
@@ -59,13 +59,15 @@ func (s *segment) keepUnread() (bool, error) {
 	}
 	shared := slices.DeleteFunc(slices.Clone(runs), func(u unreadRun) bool { return u.assigned })
 	assigned := slices.DeleteFunc(runs, func(u unreadRun) bool { return !u.assigned })
-	if len(assigned) > 0 && !s.r.Journal.Supports(journal.FormatRules) { // older formats cannot keep copies in their queues
+	// Older formats cannot keep copies in their queues.
+	if len(assigned) > 0 && !s.r.Journal.Supports(journal.FormatRules) {
 		few = false
 	}
 	if !few && !s.force {
 		return false, s.blameLargest(append(shared, assigned...))
 	}
-	if !few && len(assigned) > 0 && len(shared) > 0 { // the segment goes anyway, and shared groups need not lose by that
+	// The segment is deleted anyway, so try to save at least the messages of the shared groups.
+	if !few && len(assigned) > 0 && len(shared) > 0 {
 		assigned, s.r.unread = nil, unreadSize{}
 		few, err = s.isFew(shared)
 	}
@@ -81,10 +83,11 @@ func (s *segment) keepUnread() (bool, error) {
 	return true, nil
 }
 
-// blameLargest reports that the segment stays for the subscription that has the most unread bytes in it. Other groups
-// may be behind, too, but their few messages alone would not keep it. The bytes are estimated from the start of each run.
+// blameLargest records that the segment stays for the subscription that has the most unread bytes in it. Other groups
+// may be behind too, but their few messages alone would not keep it. The bytes are estimated from the start of each
+// run.
 func (s *segment) blameLargest(runs []unreadRun) error {
-	bytesOf := map[uint32]float64{} // by subscription
+	bytesOf := map[uint32]float64{} // by subscription id
 	largest := runs[0]
 	for _, u := range runs {
 		sample := u
@@ -100,35 +103,35 @@ func (s *segment) blameLargest(runs []unreadRun) error {
 	}
 	s.r.Hold(func(tx *journal.Tx) {
 		slot, ok := tx.State.Leases.SlotOf(largest.sub)
-		if !ok { // the group or the topic was deleted meanwhile
-			s.busy = true
+		if !ok { // the group or the topic was deleted
+			s.retrySoon = true
 			return
 		}
 		s.heldBy(tx, slot, largest.Queue)
-		s.kept.Why += ", and what it has before it is too much to be copied"
+		s.kept.Why += ", and its backlog is too much to be copied"
 	})
 	return nil
 }
 
-// unreadRuns lists what groups that hold data were not given of the segment.
+// unreadRuns returns the segment's unread ranges of all groups that hold data. ok is false if the pass must end.
 func (s *segment) unreadRuns() (runs []unreadRun, ok bool) {
-	ok = s.inSlices(func(tx *journal.Tx, queues []codec.QueueBegin, _ bool) bool {
+	ok = s.inBatches(func(tx *journal.Tx, queues []codec.QueueBegin, _ bool) bool {
 		for _, q := range queues {
-			runs = s.r.unreadOf(tx, runs, state.QueueName{Topic: q.Topic, Queue: q.Queue}, q.Begin)
+			runs = s.r.appendUnread(tx, runs, state.QueueName{Topic: q.Topic, Queue: q.Queue}, q.Begin)
 		}
 		return true
 	})
 	return runs, ok
 }
 
-// unreadOf adds what groups that hold data were not given of a queue up to an offset.
-func (r *Retention) unreadOf(tx *journal.Tx, runs []unreadRun, q state.QueueName, end uint64) []unreadRun {
+// appendUnread appends to runs the unread range below end of each group that holds data in the queue q.
+func (r *Retention) appendUnread(tx *journal.Tx, runs []unreadRun, q state.QueueName, end uint64) []unreadRun {
 	if _, ok := tx.State.Topics.QueueSlot(q.Topic, q.Queue); !ok {
 		return runs
 	}
 	for _, slot := range tx.State.Leases.SubsOf(q.Topic) {
 		sub := tx.State.Leases.At(slot)
-		if next := tx.State.Leases.Position(slot, q.Queue).Next; next < end && r.holds(tx, sub.Group) {
+		if next := tx.State.Leases.Position(slot, q.Queue).Next; next < end && r.holdsData(tx, sub.Group) {
 			g, _ := tx.State.Sessions.GroupByID(sub.Group)
 			u := unreadRun{QueueName: q, sub: sub.ID, from: next, end: end, assigned: g.Rules.Assigned}
 			if !u.assigned {
@@ -140,8 +143,8 @@ func (r *Retention) unreadOf(tx *journal.Tx, runs []unreadRun, q state.QueueName
 	return runs
 }
 
-// byQueue calls do with the runs of each queue. They are sorted by queue.
-func byQueue(runs []unreadRun, do func(some []unreadRun) error) error {
+// forEachQueue calls do with the runs of each queue in turn. The runs of a queue must be adjacent.
+func forEachQueue(runs []unreadRun, do func(ofQueue []unreadRun) error) error {
 	for len(runs) > 0 {
 		n := 1
 		for n < len(runs) && runs[n].QueueName == runs[0].QueueName {
@@ -155,8 +158,9 @@ func byQueue(runs []unreadRun, do func(some []unreadRun) error) error {
 	return nil
 }
 
-// isFew reports whether the runs are worth to be kept, as the comment above says. What costs time is found out again
-// only when an eighth has changed.
+// isFew reports whether the unread messages in runs are few enough to be copied, by the rules at the top of this file.
+// Measuring is expensive, so it reuses its last result until the runs have grown, or they or the log have changed by an
+// eighth.
 func (s *segment) isFew(runs []unreadRun) (bool, error) {
 	r := s.r
 	x := &r.unread
@@ -173,8 +177,8 @@ func (s *segment) isFew(runs []unreadRun) (bool, error) {
 	var copies int
 	r.Hold(func(tx *journal.Tx) { copies = tx.State.Topics.Copies() })
 	var bytes int64
-	err := byQueue(runs, func(some []unreadRun) error {
-		n, b, err := r.sizeOf(some, r.MostKept-copies)
+	err := forEachQueue(runs, func(ofQueue []unreadRun) error {
+		n, b, err := r.sizeOf(ofQueue, r.MostKept-copies)
 		copies, bytes = copies+n, bytes+b
 		return err
 	})
@@ -184,36 +188,36 @@ func (s *segment) isFew(runs []unreadRun) (bool, error) {
 	if x.few = bytes <= int64(size)/CopyShare; x.few {
 		return true, nil
 	}
-	total, err := r.allUnread()
+	total, err := r.unreadBytes()
 	if err != nil {
 		return false, err
 	}
-	if err := s.measureAgain(); err != nil {
+	if err := s.measureIfStale(); err != nil {
 		return false, err
 	}
-	x.few = 2*(r.needed()+total) <= s.mostNeeded()
+	x.few = 2*(r.neededBytes()+total) <= s.maxNeededBytes()
 	return x.few, nil
 }
 
-// sizeOf adds up the messages of one queue that one of the runs needs, and their records, until there are more than
-// most.
-func (r *Retention) sizeOf(runs []unreadRun, most int) (n int, bytes int64, err error) {
-	var some [keepSlice]consumequeue.Entry
+// sizeOf returns the number and total size of the messages that at least one of runs needs. The runs must belong to one
+// queue. It stops early once the number exceeds limit.
+func (r *Retention) sizeOf(runs []unreadRun, limit int) (n int, bytes int64, err error) {
+	var entries [keepBatch]consumequeue.Entry
 	from, end := runs[0].from, runs[0].end
 	for i := range runs {
 		from, end = min(from, runs[i].from), max(end, runs[i].end)
 	}
-	for from < end && n <= most {
-		got, err := r.Index.Read(runs[0].Topic, runs[0].Queue, from, some[:min(keepSlice, end-from)])
+	for from < end && n <= limit {
+		got, err := r.Index.Read(runs[0].Topic, runs[0].Queue, from, entries[:min(keepBatch, end-from)])
 		if _, gone := errors.AsType[*consumequeue.RemovedError](err); gone || got == 0 && err == nil {
-			return n, bytes, nil // the queue was emptied or deleted meanwhile
+			return n, bytes, nil // the topic was purged or deleted
 		}
 		if err != nil {
 			return n, bytes, err
 		}
-		for i := range some[:got] {
-			if slices.ContainsFunc(runs, func(u unreadRun) bool { return from >= u.from && u.accepts(&some[i]) }) {
-				n, bytes = n+1, bytes+int64(codec.Padded(int(some[i].Size)))
+		for i := range entries[:got] {
+			if slices.ContainsFunc(runs, func(u unreadRun) bool { return from >= u.from && u.accepts(&entries[i]) }) {
+				n, bytes = n+1, bytes+int64(codec.Padded(int(entries[i].Size)))
 			}
 			from++
 		}
@@ -221,15 +225,15 @@ func (r *Retention) sizeOf(runs []unreadRun, most int) (n int, bytes int64, err 
 	return n, bytes, nil
 }
 
-// samples is in how many places of a queue it is looked how long the messages are.
-const samples = 8
+// samplesPerQueue is the number of places at which a queue is sampled to estimate its size.
+const samplesPerQueue = 8
 
-// allUnread is roughly how many bytes of the log are of messages that a group was not given yet.
-func (r *Retention) allUnread() (bytes int64, err error) {
+// unreadBytes estimates the total size of the messages in the whole log that a group that holds data has not received.
+func (r *Retention) unreadBytes() (bytes int64, err error) {
 	var runs []unreadRun
 	var topics []uint32
 	r.Hold(func(tx *journal.Tx) { topics = tx.State.Topics.Sorted() })
-	for slots := range slices.Chunk(topics, retainSlice) {
+	for slots := range slices.Chunk(topics, retainBatch) {
 		r.Hold(func(tx *journal.Tx) {
 			for _, slot := range slots {
 				if !tx.State.Topics.Used(slot) {
@@ -237,23 +241,23 @@ func (r *Retention) allUnread() (bytes int64, err error) {
 				}
 				for i, q := range tx.State.Topics.QueuesOf(slot) {
 					name := state.QueueName{Topic: tx.State.Topics.At(slot).ID, Queue: uint16(i)}
-					runs = r.unreadOf(tx, runs, name, tx.State.Topics.Queue(q).Next)
+					runs = r.appendUnread(tx, runs, name, tx.State.Topics.Queue(q).Next)
 				}
 			}
 		})
 	}
-	err = byQueue(runs, func(some []unreadRun) error {
-		from := some[0].from
-		for i := range some {
-			from = min(from, some[i].from)
+	err = forEachQueue(runs, func(ofQueue []unreadRun) error {
+		from := ofQueue[0].from
+		for i := range ofQueue {
+			from = min(from, ofQueue[i].from)
 		}
-		span := some[0].end - from
+		span := ofQueue[0].end - from
 		var looked uint64
 		var sum int64
-		for i := range uint64(samples) {
-			part := slices.Clone(some)
-			at := from + span*i/samples
-			end := min(at+consumequeue.BlockEntries, from+span*(i+1)/samples)
+		for i := range uint64(samplesPerQueue) {
+			part := slices.Clone(ofQueue)
+			at := from + span*i/samplesPerQueue
+			end := min(at+consumequeue.BlockEntries, from+span*(i+1)/samplesPerQueue)
 			for k := range part {
 				part[k].from, part[k].end = max(part[k].from, at), end
 			}
@@ -261,7 +265,7 @@ func (r *Retention) allUnread() (bytes int64, err error) {
 			if looked += end - at; len(part) == 0 {
 				continue
 			}
-			_, b, err := r.sizeOf(part, keepSlice)
+			_, b, err := r.sizeOf(part, keepBatch)
 			if err != nil {
 				return err
 			}
@@ -273,28 +277,28 @@ func (r *Retention) allUnread() (bytes int64, err error) {
 	return bytes, err
 }
 
-// keepRun appends the KEEP records of a run. It is false when the pass has to end.
+// keepRun appends the KEEP records for one run. It returns false if the pass must end.
 func (s *segment) keepRun(u *unreadRun) (bool, error) {
 	r := s.r
-	var some [keepSlice]consumequeue.Entry
+	var entries [keepBatch]consumequeue.Entry
 	rec := codec.Keep{Sub: u.sub}
 	for u.from < u.end {
-		n, err := r.Index.Read(u.Topic, u.Queue, u.from, some[:min(keepSlice, u.end-u.from)])
+		n, err := r.Index.Read(u.Topic, u.Queue, u.from, entries[:min(keepBatch, u.end-u.from)])
 		if _, emptied := errors.AsType[*consumequeue.RemovedError](err); emptied || n == 0 && err == nil {
-			s.busy = true
+			s.retrySoon = true
 			return false, nil
 		}
 		if err != nil {
 			return false, err
 		}
-		for i := range some[:n] {
-			if !reindex.Sound(r.log, some[i]) {
+		for i := range entries[:n] {
+			if !reindex.Sound(r.log, entries[i]) {
 				r.Mender.Wrong(u.Topic, u.Queue)
-				s.held, s.busy = "a queue index that is being repaired", true
+				s.held, s.retrySoon = "a queue index that is being repaired", true
 				return false, nil
 			}
 		}
-		ok := s.change(func(tx *journal.Tx) bool {
+		ok := s.ifCurrent(func(tx *journal.Tx) bool {
 			slot, ok := tx.State.Leases.SlotOf(u.sub)
 			if !ok { // the group or the topic was deleted
 				u.from = u.end
@@ -302,21 +306,21 @@ func (s *segment) keepRun(u *unreadRun) (bool, error) {
 			}
 			g, _ := tx.State.Sessions.GroupByID(tx.State.Leases.At(slot).Group)
 			first, end, next := u.from, u.from+uint64(n), tx.State.Leases.Position(slot, u.Queue).Next
-			if next < first || g.Rules.Assigned { // somebody has put the group back, or has its queues assigned since
-				s.busy = true
+			if next < first || g.Rules.Assigned { // the group was reset, or has become an assigned group
+				s.retrySoon = true
 				return false
 			}
 			if u.from = next; u.from >= end {
 				return true
 			}
 			u.filter = append(u.filter[:0], tx.State.Leases.Filter(slot)...)
-			rec.Runs = keptRuns(tx, slot, u, some[u.from-first:n], rec.Runs[:0])
-			if !s.write(tx, worstSmall+len(rec.Runs)*codec.GrantRunBytes, func(tx *journal.Tx) { tx.Append(&rec) }) {
+			rec.Runs = keptRuns(tx, slot, u, entries[u.from-first:n], rec.Runs[:0])
+			if !s.write(tx, maxSmallBytes+len(rec.Runs)*codec.GrantRunBytes, func(tx *journal.Tx) { tx.Append(&rec) }) {
 				return false
 			}
 			for _, run := range rec.Runs {
 				if run.Kind == codec.RunNew {
-					r.waiting.Add(uint64(run.Count))
+					r.keptUnread.Add(uint64(run.Count))
 				}
 			}
 			u.from = end
@@ -329,7 +333,8 @@ func (s *segment) keepRun(u *unreadRun) (bool, error) {
 	return true, nil
 }
 
-// keptRuns says what becomes of the messages from u.from on, which have these index entries.
+// keptRuns appends the runs for a KEEP record to runs. It classifies entries, which start at u.from, as already known
+// to the subscription, skipped by its filter, or new.
 func keptRuns(tx *journal.Tx, slot uint32, u *unreadRun, entries []consumequeue.Entry, runs []codec.GrantRun) []codec.GrantRun {
 	ahead := tx.State.Leases.Position(slot, u.Queue).Ahead > 0
 	for i := range entries {

@@ -7,10 +7,10 @@ import (
 	"unicode"
 )
 
-// warnEvery is how long the log is silent about what keeps old segments, after a warning of it.
+// warnEvery is the minimum time between two warnings about the same cause of a kept segment.
 const warnEvery = 6 * time.Hour
 
-// warnHeld warns that the segment at position is kept, unless there was a warning of the same cause lately.
+// warnHeld warns that held keeps the segment at position, unless the same cause was reported within warnEvery.
 func (r *Retention) warnHeld(position uint64, held string) {
 	nowMs := r.Journal.Lease.Now()
 	maps.DeleteFunc(r.warnedHeld, func(_ string, atMs int64) bool { return nowMs-atMs >= warnEvery.Milliseconds() })
@@ -25,7 +25,8 @@ func (r *Retention) warnHeld(position uint64, held string) {
 	r.Logger.Warn("old log is kept because it is needed", "position", position, "by", held)
 }
 
-// causeOf is what does not change in a text that says who needs a segment: the group, or the text without its figures.
+// causeOf returns the constant part of a reason for keeping a segment: the group's name, or the text without its
+// digits.
 func causeOf(held string) string {
 	if group, _, ok := strings.Cut(held, ", which is at offset "); ok {
 		return group
