@@ -12,6 +12,9 @@ import (
 // of the group's hold is shorter, that applies instead.
 const IdleGraceMs = 60 * 60 * 1000
 
+// graceMs returns the minimum time between the warning about an idle group and the end of its hold.
+func graceMs(holdMs int64) int64 { return min(holdMs/7, IdleGraceMs) }
+
 // idleWarning records that a warning was logged at the lease clock atMs for a group that has been idle since the wall
 // clock idleMs.
 type idleWarning struct{ idleMs, atMs int64 }
@@ -30,7 +33,7 @@ func (r *Retention) holdsData(tx *journal.Tx, group uint32) bool {
 		return true
 	}
 	w, warned := r.warned[group]
-	return !warned || w.idleMs != g.IdleMs || r.Journal.Lease.Now()-w.atMs < min(hold/7, IdleGraceMs)
+	return !warned || w.idleMs != g.IdleMs || r.Journal.Lease.Now()-w.atMs < graceMs(hold)
 }
 
 // eachKept calls visit with each offset in [from, end) of a queue that must be kept for the subscription in slot, in
@@ -69,6 +72,7 @@ func (r *Retention) WarnIdle() {
 				warned[id] = w
 			} else {
 				warned[id] = idleWarning{g.IdleMs, nowMs}
+				left = max(left, graceMs(hold))
 				list = append(list, idle{tx.State.Sessions.GroupName(id), time.Duration(left) * time.Millisecond})
 			}
 		}
@@ -76,6 +80,6 @@ func (r *Retention) WarnIdle() {
 	})
 	for _, g := range list {
 		r.Logger.Warn("an idle group will soon stop holding data: retention may then delete its unfinished messages",
-			"group", g.name, "in", max(g.left, time.Duration(IdleGraceMs)*time.Millisecond).Round(time.Second))
+			"group", g.name, "in", g.left.Round(time.Second))
 	}
 }

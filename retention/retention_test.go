@@ -2,6 +2,8 @@ package retention_test
 
 import (
 	"bytes"
+	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -12,6 +14,7 @@ import (
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/heartbeat"
 	"github.com/leasemq/leasemq/internal/journaltest"
+	"github.com/leasemq/leasemq/internal/logtest"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/retention"
@@ -295,4 +298,25 @@ func TestSegmentGoesSoonAfterItsHoldEnds(t *testing.T) {
 	r.expect(2*age, retention.Stays)
 	hold.Release()
 	r.expect(time.Second, retention.Removed)
+}
+
+// The operator relies on the time in the warning, so the group's data must not be deleted any earlier.
+func TestIdleWarningStatesTheTimeThatIsLeft(t *testing.T) {
+	const hold = 70 * time.Minute
+	for name, idle := range map[string]time.Duration{"in time": hold - hold/7, "late": 2 * hold} {
+		t.Run(name, func(t *testing.T) {
+			r := newCoveredRig(t, retention.Policy{Age: age})
+			var log logtest.Buffer
+			r.ret.Logger = slog.New(slog.NewTextHandler(&log, nil))
+			r.subscribe(0, protocol.GroupRules{HoldMs: uint64(hold.Milliseconds())})
+			r.expect(2*age, retention.Stays)
+			r.Write(func(tx *journal.Tx) { tx.Append(&codec.SessionEnd{Session: r.session, Cause: codec.EndLeft}) })
+			r.expect(idle, retention.Stays)
+			if want := fmt.Sprintf(" in=%v\n", hold/7); !strings.Contains(log.String(), want) {
+				t.Errorf("the log lacks %q:\n%s", want, log.String())
+			}
+			r.expect(hold/7-review, retention.Stays)
+			r.expect(review, retention.Removed)
+		})
+	}
 }
