@@ -12,7 +12,7 @@ func TestAckSettles(t *testing.T) {
 	s.send(0, 2)
 	worker := s.session()
 	r := s.pop1(worker, 30*second)
-	// When the holder acks, then the message is settled, and nothing is left of it.
+	// After the holder acks, the message is done and the table keeps nothing about it.
 	v := s.ack(r)
 	s.expectOK("ack", v)
 	if !v.Apply || v.Late || v.Lost || v.Token != r.Token {
@@ -48,8 +48,8 @@ func TestAckOfSeveralAtOnce(t *testing.T) {
 	}
 }
 
-// TestLateAck: the lease has ended by time, and nobody else was given the message: its holder still settles it,
-// before and after the message is ready again.
+// TestLateAck checks that the holder of an expired lease can still ack while the message has not been granted again,
+// both before and after the message is ready.
 func TestLateAck(t *testing.T) {
 	for _, late := range []int64{0, 500, 999, 1000, hour} {
 		s := newStory(t, 1)
@@ -69,7 +69,7 @@ func TestLateAck(t *testing.T) {
 		if got, want := s.at(0), (Position{Next: 1, Settled: 1}); got != want {
 			t.Errorf("after %d ms: %+v, want %+v", late, got, want)
 		}
-		// It was granted once, so one receipt speaks of it, and that one is OK for ever.
+		// The message had only one grant, so its only receipt stays OK forever.
 		if s.table.entries.Len() != 0 {
 			t.Error("it is remembered")
 		}
@@ -81,7 +81,7 @@ func TestLateAck(t *testing.T) {
 	}
 }
 
-// TestTheNewestGrantWins: the receipt of an older one is told of the newer token, and settles nothing.
+// TestTheNewestGrantWins checks that an ack with an older receipt is refused and reports the newer token.
 func TestTheNewestGrantWins(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 1)
@@ -121,7 +121,7 @@ func TestTheNewestGrantWins(t *testing.T) {
 	}
 }
 
-// TestReleaseVoidsTheReceipt: of every kind.
+// TestReleaseVoidsTheReceipt checks that every kind of release invalidates the receipt.
 func TestReleaseVoidsTheReceipt(t *testing.T) {
 	for name, x := range map[string]Change{
 		"released":  {Ordinal: 1},
@@ -134,7 +134,7 @@ func TestReleaseVoidsTheReceipt(t *testing.T) {
 		r := s.pop1(worker, 30*second)
 		s.expectOK(name, s.change(worker, r, x).Verdict)
 		releasedMs := s.nowMs
-		for _, wait := range []int64{0, 10 * second} { // while it waits, and when it is ready
+		for _, wait := range []int64{0, 10 * second} { // while it is retrying, and when it is ready
 			s.advance(wait)
 			v := s.ack(r)
 			s.expect(name, v, protocol.Stale, protocol.ReasonReleased)
@@ -147,7 +147,8 @@ func TestReleaseVoidsTheReceipt(t *testing.T) {
 	}
 }
 
-// TestLossOfTheSessionVoidsTheReceipt: the broker asks for the session first; the table says the same.
+// TestLossOfTheSessionVoidsTheReceipt checks that the table refuses the receipt of an ended session, although the
+// broker checks the session first.
 func TestLossOfTheSessionVoidsTheReceipt(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 1)
@@ -158,8 +159,8 @@ func TestLossOfTheSessionVoidsTheReceipt(t *testing.T) {
 	s.expect("change", s.change(worker, r, Change{Ordinal: 1, InvisibleMs: second}).Verdict, protocol.Stale, protocol.ReasonSessionExpired)
 }
 
-// TestReceiptsOfElsewhere: an authentic receipt of a subscription that is gone, of a queue that is not, of a message
-// that a crash took away.
+// TestReceiptsOfElsewhere presents signed receipts for a dropped subscription, an unknown queue, and a message that a
+// crash lost.
 func TestReceiptsOfElsewhere(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 3)
@@ -182,7 +183,7 @@ func TestReceiptsOfElsewhere(t *testing.T) {
 	}
 }
 
-// TestSettlePreconditions: a SETTLE that does not fit does nothing.
+// TestSettlePreconditions checks that an invalid SETTLE record has no effect.
 func TestSettlePreconditions(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 9)
@@ -194,7 +195,7 @@ func TestSettlePreconditions(t *testing.T) {
 	s.release(worker, released, 1)
 	s.ack(done)
 	other := s.session()
-	again := s.pop1(other, hour) // of released
+	again := s.pop1(other, hour) // redelivers the released message
 	s.ack(again)
 	s.end(worker, codec.EndFenced, hour)
 	settle := func(run codec.SettleRun) *codec.Settle {

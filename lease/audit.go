@@ -10,8 +10,9 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Hash is the same for equal states, however they came about. Derived parts are left out, and so are slots: sessionID
-// names the session in one. It walks everything: for tests and audits.
+// Hash returns a hash of the state, which is equal for equal states whether they were built live, by replay or from a
+// snapshot. It ignores derived state and slot numbers; sessionID must return the id of the session in a slot. Hash
+// walks the whole table, so it is meant for tests and audits.
 func (t *Table) Hash(sessionID func(slot uint32) uint64) uint64 {
 	h := xxhash.New()
 	put := func(vs ...uint64) {
@@ -27,13 +28,15 @@ func (t *Table) Hash(sessionID func(slot uint32) uint64) uint64 {
 	}
 	for _, slot := range t.Subs() {
 		s := t.subs.At(slot)
-		put(uint64(s.id), uint64(s.group), uint64(s.topic), uint64(s.horizonMs), s.leased, s.waiting, uint64(s.dead.count))
-		put(uint64(s.nTags), uint64(len(t.queues[slot])), uint64(s.memory.count))
+		put(uint64(s.id), uint64(s.group), uint64(s.topic), uint64(s.horizonMs), s.leased, s.requeued,
+			uint64(s.dead.count))
+		put(uint64(s.nTags), uint64(len(t.queues[slot])), uint64(s.tombstones.count))
 		put(s.filter[:s.nTags]...)
 		for _, ci := range t.queues[slot] {
 			c := t.cursors.At(ci)
-			put(c.start, c.next, uint64(c.leased), uint64(c.waiting), uint64(c.ahead), c.settled, c.skipped, c.unreadable, c.dropped, c.voidToken, c.kept)
-			t.index.walk(&c.tree, func(offset uint64, i uint32) bool {
+			put(c.start, c.next, uint64(c.leased), uint64(c.requeued), uint64(c.ahead), c.finished, c.skipped,
+				c.unreadable, c.dropped, c.voidToken, c.keptByReset)
+			t.index.walk(&c.entries, func(offset uint64, i uint32) bool {
 				e := t.entries.At(i)
 				holder := uint64(0)
 				if e.state == leased {
@@ -48,33 +51,33 @@ func (t *Table) Hash(sessionID func(slot uint32) uint64) uint64 {
 				if e.state == leased && e.ready {
 					put(2)
 				}
-				if e.noted {
+				if e.hasNote {
 					n := t.notes.rows.At(t.notes.find(e.cursor, e.offset))
-					put(n.newest, n.oldest, n.checkpoint, n.print)
+					put(n.newest, n.oldest, n.checkpoint, n.fingerprint)
 				}
 				return true
 			})
-			put(^uint64(0)) // no offset: the queue ends here
+			put(^uint64(0)) // marks the end of the queue; no offset has this value
 		}
-		for i := s.memory.head; i != 0; {
-			m := t.settled.rows.At(i)
+		for i := s.tombstones.head; i != 0; {
+			m := t.tombstones.rows.At(i)
 			lost := uint64(0)
-			if m.lost() {
+			if m.notAcked() {
 				lost = 1
 			}
-			put(uint64(t.cursors.At(m.cursorAt()).queue)<<1|lost, m.offset, m.token, uint64(m.sinceMs))
+			put(uint64(t.cursors.At(m.cursorIndex()).queue)<<1|lost, m.offset, m.token, uint64(m.sinceMs))
 			i = m.next
 		}
 	}
-	marks := map[uint64]uint32{} // first one, by session id
-	for holder, i := range t.marked {
+	marks := map[uint64]uint32{} // first pop mark, by session id
+	for holder, i := range t.firstPopMark {
 		if i != 0 {
 			marks[sessionID(uint32(holder))] = i
 		}
 	}
 	for _, session := range slices.Sorted(maps.Keys(marks)) {
-		for i := marks[session]; i != 0; i = t.marks.At(i).next {
-			m := t.marks.At(i)
+		for i := marks[session]; i != 0; i = t.popMarks.At(i).next {
+			m := t.popMarks.At(i)
 			put(session, uint64(m.slot), m.Sequence, m.Token, uint64(m.Sub))
 		}
 	}
@@ -82,13 +85,13 @@ func (t *Table) Hash(sessionID func(slot uint32) uint64) uint64 {
 	return h.Sum64()
 }
 
-// Audit recomputes every counter and link and returns the first thing that does not hold.
+// Audit recomputes every counter and link of the table, and returns an error for the first inconsistency.
 func (t *Table) Audit() error {
 	held := map[uint32]uint32{}
 	total, done, deadTotal, leasedTotal := 0, 0, 0, 0
 	for _, slot := range t.Subs() {
 		s := t.subs.At(slot)
-		var leasedN, waitingN, deadN uint64
+		var leasedN, requeuedN, deadN uint64
 		for q, ci := range t.queues[slot] {
 			n, err := t.auditCursor(ci, held)
 			if err != nil {
@@ -96,17 +99,17 @@ func (t *Table) Audit() error {
 			}
 			c := t.cursors.At(ci)
 			leasedN += uint64(c.leased)
-			waitingN += uint64(c.waiting)
+			requeuedN += uint64(c.requeued)
 			deadN += uint64(c.nDead)
-			done += n - int(c.leased) - int(c.waiting) - int(c.nDead)
+			done += n - int(c.leased) - int(c.requeued) - int(c.nDead)
 			total += n
 		}
-		if leasedN != s.leased || waitingN != s.waiting || deadN != uint64(s.dead.count) {
-			return fmt.Errorf("subscription %d: leased %d of %d, waiting %d of %d, dead %d of %d",
-				s.id, s.leased, leasedN, s.waiting, waitingN, s.dead.count, deadN)
+		if leasedN != s.leased || requeuedN != s.requeued || deadN != uint64(s.dead.count) {
+			return fmt.Errorf("subscription %d: counters differ (stored/found): leased %d/%d, requeued %d/%d, dead %d/%d",
+				s.id, s.leased, leasedN, s.requeued, requeuedN, s.dead.count, deadN)
 		}
 		if !t.auditSuspects(slot) {
-			return fmt.Errorf("subscription %d: its index of %d ready suspects is wrong", s.id, s.suspects)
+			return fmt.Errorf("subscription %d: its index of %d ready suspects is wrong", s.id, s.nSuspects)
 		}
 		deadTotal += int(deadN)
 		leasedTotal += int(leasedN)
@@ -118,7 +121,7 @@ func (t *Table) Audit() error {
 	for topic, list := range t.ofTopic {
 		for k, slot := range list {
 			if s := t.subs.At(slot); s.topic != topic || k > 0 && t.subs.At(list[k-1]).id >= s.id {
-				return fmt.Errorf("subscription %d is listed for topic %d", s.id, topic)
+				return fmt.Errorf("subscription %d is misplaced in the list of topic %d", s.id, topic)
 			}
 			ofTopic++
 		}
@@ -127,15 +130,16 @@ func (t *Table) Audit() error {
 	for group, list := range t.ofGroup {
 		for k, slot := range list {
 			if s := t.subs.At(slot); s.group != group || k > 0 && t.subs.At(list[k-1]).id >= s.id {
-				return fmt.Errorf("subscription %d is listed for group %d", s.id, group)
+				return fmt.Errorf("subscription %d is misplaced in the list of group %d", s.id, group)
 			}
 			ofGroup++
 		}
 	}
 	if ofTopic != t.subs.Len() || ofGroup != t.subs.Len() || len(t.byID) != t.subs.Len() || len(t.byPair) != t.subs.Len() {
-		return fmt.Errorf("%d subscriptions, %d of topics, %d of groups, %d by id, %d by pair", t.subs.Len(), ofTopic, ofGroup, len(t.byID), len(t.byPair))
+		return fmt.Errorf("there are %d subscriptions, but %d are indexed by topic, %d by group, %d by id and %d by pair",
+			t.subs.Len(), ofTopic, ofGroup, len(t.byID), len(t.byPair))
 	}
-	if err := t.auditSettled(); err != nil {
+	if err := t.auditTombstones(); err != nil {
 		return err
 	}
 	unpublished := 0
@@ -145,10 +149,11 @@ func (t *Table) Audit() error {
 		}
 	}
 	if unpublished != t.unpublished {
-		return fmt.Errorf("%d dead letters are not published, counted %d", unpublished, t.unpublished)
+		return fmt.Errorf("found %d unpublished dead letters, but the counter is %d", unpublished, t.unpublished)
 	}
 	if deadTotal != t.dead || leasedTotal != t.leased {
-		return fmt.Errorf("%d dead letters, counted %d; %d leases, counted %d", deadTotal, t.dead, leasedTotal, t.leased)
+		return fmt.Errorf("counters differ (found/stored): dead letters %d/%d, leases %d/%d",
+			deadTotal, t.dead, leasedTotal, t.leased)
 	}
 	if err := t.auditNotes(); err != nil {
 		return err
@@ -156,10 +161,11 @@ func (t *Table) Audit() error {
 	if err := t.auditKeys(); err != nil {
 		return err
 	}
-	goneTotal, goneDone := t.countGone()
-	total, done = total+goneTotal, done+goneDone
-	if total != t.entries.Len() || done != t.done || goneTotal-goneDone != t.gone.unsettled {
-		return fmt.Errorf("%d entries are indexed, %d live; %d settled, %d counted", total, t.entries.Len(), done, t.done)
+	garbageTotal, garbageDone := t.countGarbage()
+	total, done = total+garbageTotal, done+garbageDone
+	if total != t.entries.Len() || done != t.finishedEntries || garbageTotal-garbageDone != t.garbage.unfinished {
+		return fmt.Errorf("counters differ (found/stored): entries %d/%d, finished entries %d/%d",
+			total, t.entries.Len(), done, t.finishedEntries)
 	}
 	if err := t.auditMarks(); err != nil {
 		return err
@@ -169,77 +175,81 @@ func (t *Table) Audit() error {
 
 func (t *Table) auditMarks() error {
 	n := 0
-	for holder, i := range t.marked {
-		for last := -1; i != 0; i = t.marks.At(i).next {
-			m := t.marks.At(i)
+	for holder, i := range t.firstPopMark {
+		for last := -1; i != 0; i = t.popMarks.At(i).next {
+			m := t.popMarks.At(i)
 			if int(m.slot) <= last || m.Sequence == 0 || m.Token == 0 {
-				return fmt.Errorf("pop slot %d of session slot %d, behind %d: sequence %d, token %d", m.slot, holder, last, m.Sequence, m.Token)
+				return fmt.Errorf("invalid mark for pop slot %d of session slot %d, after pop slot %d: sequence %d, token %d",
+					m.slot, holder, last, m.Sequence, m.Token)
 			}
 			last = int(m.slot)
 			n++
 		}
 	}
-	if n != t.marks.Len() {
-		return fmt.Errorf("%d pop slots are listed, %d live", n, t.marks.Len())
+	if n != t.popMarks.Len() {
+		return fmt.Errorf("%d pop marks are listed, but %d are allocated", n, t.popMarks.Len())
 	}
 	return nil
 }
 
-// auditCursor counts the entries of a cursor.
+// auditCursor checks the entries and counters of cursor ci, and returns the number of its entries. It adds the cursor's
+// leases to held, by session slot.
 func (t *Table) auditCursor(ci uint32, held map[uint32]uint32) (n int, err error) {
 	c := t.cursors.At(ci)
-	var leasedN, waitingN, aheadN, readyN, returnedN, unseenN, deadN uint32
-	var unsettledBelow uint64
-	t.index.walk(&c.tree, func(offset uint64, i uint32) bool {
+	var leasedN, requeuedN, aheadN, readyN, keyReadyN, unseenN, deadN uint32
+	var unfinishedBelow uint64
+	t.index.walk(&c.entries, func(offset uint64, i uint32) bool {
 		n++
 		e := t.entries.At(i)
 		if e.offset != offset || e.cursor != ci {
-			err = fmt.Errorf("entry of offset %d says %d", offset, e.offset)
+			err = fmt.Errorf("the entry indexed at offset %d has offset %d or another cursor", offset, e.offset)
 			return false
 		}
 		if offset >= c.next {
 			aheadN++
-		} else if e.state != settled {
-			unsettledBelow++
+		} else if e.state != finished {
+			unfinishedBelow++
 		}
 		at, timed := t.wheel.Scheduled(i)
 		switch e.state {
 		case leased:
 			leasedN++
 			held[e.holder]++
-			// A lease that is over may have been proposed: it is looked at again in the next millisecond.
+			// If the expiry of a lease was proposed but not recorded, its timer is set to the next millisecond.
 			if !timed || at > max(e.atMs, t.wheel.Now()+1) {
-				err = fmt.Errorf("lease of offset %d ends at %d, its timer at %d (%t)", offset, e.atMs, at, timed)
+				err = fmt.Errorf("the lease of offset %d ends at %d, but its timer is at %d (set: %t)",
+					offset, e.atMs, at, timed)
 			}
-		case waiting:
-			waitingN++
+		case requeued:
+			requeuedN++
 			switch {
-			case t.lineOf(i) != 0:
+			case t.keyQueueOf(i) != 0:
 				if e.ready {
-					returnedN++
+					keyReadyN++
 				}
 			case e.inPlace():
 				unseenN++
 				if t.index.get(unseenTree(ci), &c.unseen, offset) != i {
-					err = fmt.Errorf("offset %d kept its place and is not there", offset)
+					err = fmt.Errorf("offset %d keeps its place, but is missing from the tree of unseen messages",
+						offset)
 				}
 			case e.ready:
 				readyN++
 			}
 			if e.ready == timed {
-				err = fmt.Errorf("offset %d waits: ready %t, timer %t", offset, e.ready, timed)
+				err = fmt.Errorf("offset %d is requeued: ready %t, timer %t", offset, e.ready, timed)
 			}
 		case dead:
 			deadN++
 			if timed || e.ready || t.index.get(deadTree(ci), &c.dead, offset) != i {
 				err = fmt.Errorf("offset %d is a dead letter: ready %t, timer %t", offset, e.ready, timed)
 			}
-		case settled:
-			if timed || e.ready || e.noted || offset < c.next {
-				err = fmt.Errorf("offset %d is settled: ready %t, timer %t", offset, e.ready, timed)
+		case finished:
+			if timed || e.ready || e.hasNote || offset < c.next {
+				err = fmt.Errorf("offset %d is finished: ready %t, timer %t", offset, e.ready, timed)
 			}
 		default:
-			err = fmt.Errorf("offset %d is in state %d", offset, e.state)
+			err = fmt.Errorf("offset %d has the unknown state %d", offset, e.state)
 		}
 		return err == nil
 	})
@@ -249,35 +259,39 @@ func (t *Table) auditCursor(ci uint32, held map[uint32]uint32) (n int, err error
 	if err != nil {
 		return n, err
 	}
-	if leasedN != c.leased || waitingN != c.waiting || aheadN != c.ahead || readyN != c.ready.count || unseenN != c.nUnseen || deadN != c.nDead {
-		return n, fmt.Errorf("leased %d of %d, waiting %d of %d, ahead %d of %d, ready %d of %d, unseen %d of %d, dead %d of %d",
-			c.leased, leasedN, c.waiting, waitingN, c.ahead, aheadN, c.ready.count, readyN, c.nUnseen, unseenN, c.nDead, deadN)
+	if leasedN != c.leased || requeuedN != c.requeued || aheadN != c.ahead || readyN != c.ready.count ||
+		unseenN != c.nUnseen || deadN != c.nDead {
+		return n, fmt.Errorf("stored/found: leased %d/%d, requeued %d/%d, ahead %d/%d, ready %d/%d, unseen %d/%d, dead %d/%d",
+			c.leased, leasedN, c.requeued, requeuedN, c.ahead, aheadN, c.ready.count, readyN, c.nUnseen, unseenN,
+			c.nDead, deadN)
 	}
-	if c.lane != 0 {
-		lane := t.lanes.At(c.lane)
-		if unsettledBelow += uint64(lane.nParked); returnedN != lane.returned {
-			return n, fmt.Errorf("%d messages wait for their keys again, counted %d", returnedN, lane.returned)
+	if c.keys != 0 {
+		keys := t.cursorKeys.At(c.keys)
+		if unfinishedBelow += uint64(keys.nBlocked); keyReadyN != keys.nReady {
+			return n, fmt.Errorf("found %d ready messages with a key, but the counter is %d", keyReadyN, keys.nReady)
 		}
 	}
-	if c.next-c.start+c.kept != c.settled+c.skipped+c.unreadable+c.dropped+unsettledBelow {
-		return n, fmt.Errorf("passed %d, settled %d, skipped %d, unreadable %d, dropped %d, unsettled %d",
-			c.next-c.start+c.kept, c.settled, c.skipped, c.unreadable, c.dropped, unsettledBelow)
+	if c.next-c.start+c.keptByReset != c.finished+c.skipped+c.unreadable+c.dropped+unfinishedBelow {
+		return n, fmt.Errorf("passed %d, not %d finished + %d skipped + %d unreadable + %d dropped + %d unfinished",
+			c.next-c.start+c.keptByReset, c.finished, c.skipped, c.unreadable, c.dropped, unfinishedBelow)
 	}
 	return n, nil
 }
 
-// auditList walks a list both ways and asks whether its entries belong there.
+// auditList checks the links, count and tail of l, and that belongs is true for each of its entries.
 func (t *Table) auditList(l *list, belongs func(e *entry) bool) error {
 	n, last := uint32(0), uint32(0)
 	for i := l.head; i != 0 && n <= l.count; i = t.entries.At(i).next {
 		e := t.entries.At(i)
 		if e.prev != last || !belongs(e) {
-			return fmt.Errorf("offset %d, behind entry %d, is on a list that it does not belong to", e.offset, e.prev)
+			return fmt.Errorf("offset %d, linked after entry %d, is on the wrong list or has a wrong link",
+				e.offset, e.prev)
 		}
 		n, last = n+1, i
 	}
 	if n != l.count || last != l.tail {
-		return fmt.Errorf("a list of %d entries counts %d; its last is %d, not %d", n, l.count, last, l.tail)
+		return fmt.Errorf("a list has %d entries, with counter %d; it ends at entry %d, with tail %d",
+			n, l.count, last, l.tail)
 	}
 	return nil
 }
@@ -295,73 +309,76 @@ func (t *Table) auditHolders(held map[uint32]uint32) error {
 			return fmt.Errorf("leases of session slot %d: %w", slot, err)
 		}
 		if n := t.holders[slot].count; n != held[uint32(slot)] {
-			return fmt.Errorf("session slot %d counts %d leases, holds %d", slot, n, held[uint32(slot)])
+			return fmt.Errorf("session slot %d lists %d leases, but holds %d", slot, n, held[uint32(slot)])
 		}
 	}
 	return nil
 }
 
-// auditSettled looks whether every settled message that is kept can be found, and is on the list of its subscription.
-func (t *Table) auditSettled() error {
-	s := &t.settled
+// auditTombstones checks that every tombstone can be found by its offset and is on the list of its subscription.
+func (t *Table) auditTombstones() error {
+	s := &t.tombstones
 	listed := 0
 	for _, slot := range t.Subs() {
-		l := &t.subs.At(slot).memory
+		l := &t.subs.At(slot).tombstones
 		n, last := uint32(0), uint32(0)
 		for i := l.head; i != 0 && n <= l.count; i = s.rows.At(i).next {
 			m := s.rows.At(i)
-			c := t.cursors.At(m.cursorAt())
-			if c.sub != slot || m.offset >= c.next || s.find(m.cursorAt(), m.offset) != i || t.index.get(m.cursorAt(), &c.tree, m.offset) != 0 {
-				return fmt.Errorf("offset %d of queue %d is not settled as subscription %d has it", m.offset, c.queue, t.subs.At(slot).id)
+			c := t.cursors.At(m.cursorIndex())
+			if c.sub != slot || m.offset >= c.next || s.find(m.cursorIndex(), m.offset) != i ||
+				t.index.get(m.cursorIndex(), &c.entries, m.offset) != 0 {
+				return fmt.Errorf("the tombstone of offset %d of queue %d does not match the cursor of subscription %d",
+					m.offset, c.queue, t.subs.At(slot).id)
 			}
 			n, last = n+1, i
 		}
 		if n != l.count || last != l.tail || s.bySize.size[slot] != n {
-			return fmt.Errorf("subscription %d counts %d settled messages, has %d", t.subs.At(slot).id, l.count, n)
+			return fmt.Errorf("subscription %d counts %d tombstones, but lists %d", t.subs.At(slot).id, l.count, n)
 		}
 		listed += int(n)
-		if n > 0 && s.bySize.Less(s.bySize.place[slot], 0) {
-			return fmt.Errorf("subscription %d has more settled messages than the one that is thought to have the most", t.subs.At(slot).id)
+		if n > 0 && s.bySize.Less(s.bySize.heapIndex[slot], 0) {
+			return fmt.Errorf("subscription %d has more tombstones than the top of the heap", t.subs.At(slot).id)
 		}
 	}
 	kept := listed
-	for _, g := range t.gone.subs {
-		for i := g.settled; i != 0; i = s.rows.At(i).next {
+	for _, g := range t.garbage.subs {
+		for i := g.firstTombstone; i != 0; i = s.rows.At(i).next {
 			kept++
 		}
 	}
 	if listed != s.live || kept != s.rows.Len() || s.live > s.max {
-		return fmt.Errorf("%d settled messages are listed, %d counted; %d kept of %d", listed, s.live, kept, s.rows.Len())
+		return fmt.Errorf("tombstone counters differ (found/stored): live %d/%d, allocated %d/%d",
+			listed, s.live, kept, s.rows.Len())
 	}
 	return nil
 }
 
-// auditNotes looks whether each note is that of a message that says so, and each such message has one.
+// auditNotes checks that exactly the entries with hasNote set have a note, and that no note is empty.
 func (t *Table) auditNotes() error {
 	noted := 0
 	for i := uint32(1); i < t.entries.End(); i++ {
-		if !t.entries.Used(i) || !t.entries.At(i).noted {
+		if !t.entries.Used(i) || !t.entries.At(i).hasNote {
 			continue
 		}
 		noted++
 		e := t.entries.At(i)
 		if n := t.notes.find(e.cursor, e.offset); n == 0 || t.notes.rows.At(n).newest == 0 && t.notes.rows.At(n).checkpoint == 0 {
-			return fmt.Errorf("offset %d has a note that says nothing", e.offset)
+			return fmt.Errorf("the note of offset %d is missing or empty", e.offset)
 		}
 	}
 	if noted != t.notes.rows.Len() {
-		return fmt.Errorf("%d notes of %d messages", t.notes.rows.Len(), noted)
+		return fmt.Errorf("there are %d notes, but %d entries claim one", t.notes.rows.Len(), noted)
 	}
 	return nil
 }
 
-// countGone counts the entries of subscriptions that are gone, and those among them of settled messages.
-func (t *Table) countGone() (total, done int) {
-	for _, g := range t.gone.subs {
+// countGarbage returns the number of entries in dropped cursors, and how many of them are finished.
+func (t *Table) countGarbage() (total, done int) {
+	for _, g := range t.garbage.subs {
 		for _, ci := range g.cursors {
-			t.index.walk(&t.cursors.At(ci).tree, func(_ uint64, i uint32) bool {
+			t.index.walk(&t.cursors.At(ci).entries, func(_ uint64, i uint32) bool {
 				total++
-				if t.entries.At(i).state == settled {
+				if t.entries.At(i).state == finished {
 					done++
 				}
 				return true

@@ -26,7 +26,7 @@ func TestBackOffFixed(t *testing.T) {
 	}
 }
 
-// TestBackOffLevels: 10 s, 30 s, 1 m, 2 m ... 10 m, 20 m, 30 m, 1 h, 2 h, and 2 h for ever.
+// TestBackOffLevels checks the delays 10 s, 30 s, 1 min, 2 min ... 10 min, 20 min, 30 min, 1 h, and then always 2 h.
 func TestBackOffLevels(t *testing.T) {
 	seconds := []int64{10, 30, 60, 120, 180, 240, 300, 360, 420, 480, 540, 600, 1200, 1800, 3600, 7200, 7200, 7200}
 	for i, want := range seconds {
@@ -44,7 +44,8 @@ func TestBackOffLevels(t *testing.T) {
 	}
 }
 
-// TestBackOffExponential: doubles from the least to the most, and is drawn from the upper half of that, all of it.
+// TestBackOffExponential checks that the interval doubles from the minimum to the maximum, and that delays cover its
+// whole upper half.
 func TestBackOffExponential(t *testing.T) {
 	r := newRand(t)
 	for _, rule := range []protocol.BackOff{protocol.BackOffExponential, protocol.BackOffExponentialAgain} {
@@ -69,7 +70,7 @@ func TestBackOffExponential(t *testing.T) {
 	}
 }
 
-// TestBackOffAtTheEdges: the least and the largest settings that a group can have, and none at all.
+// TestBackOffAtTheEdges tests the smallest and largest settings that a group can have, and no back-off.
 func TestBackOffAtTheEdges(t *testing.T) {
 	r := newRand(t)
 	for _, test := range []struct{ min, max uint32 }{

@@ -1,20 +1,21 @@
 package lease
 
-// Cause is why a message is given out again: how its lease before ended.
+// Cause says how the previous lease of a redelivered message ended.
 type Cause uint8
 
-// The causes. Their names are part of the names of figures.
+// The causes of a redelivery. Their String values appear in metrics, so they must not change.
 const (
-	CauseOther     Cause = iota // there was no lease before, or the broker does not know
-	CauseExpired                // by time, or since its holder was stalled
-	CauseLost                   // with its session
-	CauseFailed                 // its holder said that it has failed
-	CausePostponed              // its holder wants it later
-	CauseReleased               // its holder gave it back
-	CauseUnseen                 // before its holder had begun with it
-	Causes                      // how many there are
+	CauseOther     Cause = iota // there was no previous lease, or the cause is unknown
+	CauseExpired                // the lease expired, or its holder was stalled
+	CauseLost                   // the holder's session was lost
+	CauseFailed                 // the holder reported a failure
+	CausePostponed              // the holder postponed the message
+	CauseReleased               // the holder released the message
+	CauseUnseen                 // the lease ended before a handler started the message
+	Causes                      // the number of causes
 )
 
+// String returns the name of the cause as it appears in metrics.
 func (c Cause) String() string {
 	return [Causes]string{"other", "expired", "session_lost", "failed", "postponed", "released", "unseen"}[c]
 }
@@ -29,9 +30,9 @@ func (x ending) cause() Cause {
 		return CauseFailed
 	case endedPostponed:
 		return CausePostponed
-	case endedReleased, endedGivenBack:
+	case endedReleased, endedRenewZero:
 		return CauseReleased
-	case endedTaken, endedUnseen, endedTooLate:
+	case endedRevoked, endedUnseen, endedTooLate:
 		return CauseUnseen
 	}
 	return CauseOther

@@ -7,7 +7,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// loaded is the table as it is after a start from a snapshot.
+// loaded returns the table as it would be after a restart from a snapshot.
 func (s *story) loaded() *Table {
 	s.t.Helper()
 	view := s.table.Freeze()
@@ -26,9 +26,8 @@ func (s *story) loaded() *Table {
 	return table
 }
 
-// TestOrdinalOfAnotherCause: an ordinal that was used up is that of a repetition only if the change is of the same
-// cause. Whoever gives up on a renewal and then fails the message under the same ordinal must not be told that it was
-// done.
+// TestOrdinalOfAnotherCause checks that a change with a used ordinal counts as a repetition only if it has the same
+// cause. A client that abandons a renewal and then fails the message with the same ordinal must not get OK.
 func TestOrdinalOfAnotherCause(t *testing.T) {
 	changes := map[string]Change{
 		"renewed":   {InvisibleMs: 60 * second},
@@ -38,14 +37,14 @@ func TestOrdinalOfAnotherCause(t *testing.T) {
 		"postponed": {Cause: protocol.CausePostponed, InvisibleMs: 40 * second},
 		"unseen":    {Cause: protocol.CauseUnseen},
 	}
-	lengths := map[string]bool{"renewed": true, "shortened": true} // which of the two it is depends on when it comes
+	lengths := map[string]bool{"renewed": true, "shortened": true} // which of the two applies depends on the time
 	for first, done := range changes {
 		for then, x := range changes {
 			s, worker, r := leaseOfOne(t)
 			done.Ordinal, x.Ordinal = 1, 1
 			s.expectOK(first, s.change(worker, r, done).Verdict)
 			status, reason := protocol.Stale, protocol.ReasonOrdinal
-			// A log of format version 1 has a release where it was given back unseen.
+			// Format version 1 records an unseen release as a plain release.
 			if first == then || lengths[first] && lengths[then] || first == "released" && then == "unseen" {
 				status, reason = protocol.OK, protocol.ReasonNone
 			}
@@ -56,7 +55,7 @@ func TestOrdinalOfAnotherCause(t *testing.T) {
 					t.Errorf("%s, then %s%s: %+v", first, then, name, c)
 				}
 			}
-			if lengths[first] && !lengths[then] { // the lease runs: under the next ordinal it is done
+			if lengths[first] && !lengths[then] { // the lease is still current, so the next ordinal succeeds
 				x.Ordinal = 2
 				if c := s.change(worker, r, x); !c.Apply || c.Status != protocol.OK {
 					t.Errorf("%s, then %s under the next ordinal: %+v", first, then, c)
@@ -66,7 +65,7 @@ func TestOrdinalOfAnotherCause(t *testing.T) {
 	}
 }
 
-// TestOrdinalBeforeTheLast: all changes before the one that gave the message back have changed its end.
+// TestOrdinalBeforeTheLast checks that every change before the one that released the message is treated as a renewal.
 func TestOrdinalBeforeTheLast(t *testing.T) {
 	s, worker, r := leaseOfOne(t)
 	s.expectOK("renewed", s.change(worker, r, Change{Ordinal: 1, InvisibleMs: 60 * second}).Verdict)
@@ -76,8 +75,8 @@ func TestOrdinalBeforeTheLast(t *testing.T) {
 		protocol.Stale, protocol.ReasonOrdinal)
 }
 
-// TestReleaseOfAnOlderSnapshot: one that says of a message only that its holder gave it back takes any such change for
-// the repetition.
+// TestReleaseOfAnOlderSnapshot checks that any release counts as a repetition if the snapshot omits the cause of the
+// original release.
 func TestReleaseOfAnOlderSnapshot(t *testing.T) {
 	s, worker, r := leaseOfOne(t)
 	s.expectOK("failed", s.change(worker, r, Change{Ordinal: 1, Cause: protocol.CauseFailed}).Verdict)
@@ -92,8 +91,8 @@ func TestReleaseOfAnOlderSnapshot(t *testing.T) {
 	s.expect("ack", s.ack(r), protocol.Stale, protocol.ReasonReleased)
 }
 
-// TestVisibleAtOnce: without a wait a message is visible from the record on that gives it back, whatever the cause,
-// although the clock that changes are decided by is ahead of the one that stamps records.
+// TestVisibleAtOnce checks that a message released without delay is ready from the time stamp of its record, whatever
+// the cause, although changes are decided on a clock that runs ahead of the time stamps.
 func TestVisibleAtOnce(t *testing.T) {
 	for _, cause := range []protocol.Cause{protocol.CauseRenew, protocol.CauseFailed, protocol.CausePostponed, protocol.CauseUnseen} {
 		s, worker, r := leaseOfOne(t)

@@ -7,7 +7,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// leaseOfOne is a story with one message, leased for 30 s.
+// leaseOfOne returns a story with one message, leased for 30 s.
 func leaseOfOne(t *testing.T) (*story, holder, Receipt) {
 	s := newStory(t, 1)
 	s.send(0, 1)
@@ -43,7 +43,7 @@ func TestRenewal(t *testing.T) {
 	s.expectOK("ack", s.ack(r))
 }
 
-// TestRepeatedChange: the answer was lost, and the same request comes again. Nothing is spent twice.
+// TestRepeatedChange checks that a request that is repeated after a lost answer uses up no second renewal.
 func TestRepeatedChange(t *testing.T) {
 	for name, x := range map[string]Change{
 		"renewed":   {InvisibleMs: 60 * second},
@@ -71,7 +71,7 @@ func TestRepeatedChange(t *testing.T) {
 	}
 }
 
-// TestOrdinals: the next one is applied, one that was done is answered again, any other is refused and named.
+// TestOrdinals checks that the next ordinal is applied, a used one is answered again, and any other is refused.
 func TestOrdinals(t *testing.T) {
 	s, worker, r := leaseOfOne(t)
 	s.rules.MaxRenewals = 10
@@ -96,7 +96,7 @@ func TestOrdinals(t *testing.T) {
 	for _, n := range []uint32{0, 5, 1<<16 + 3, 1<<16 + 4} {
 		s.expect("after the third", ordinal(n).Verdict, protocol.Stale, protocol.ReasonOrdinal)
 	}
-	// The next grant begins to count again.
+	// Ordinals start again with the next grant.
 	s.change(worker, r, Change{Ordinal: 4})
 	r = s.pop1(worker, 30*second)
 	s.expect("of the grant before", ordinal(4).Verdict, protocol.Stale, protocol.ReasonOrdinal)
@@ -105,7 +105,7 @@ func TestOrdinals(t *testing.T) {
 	}
 }
 
-// TestLastOrdinal: the entry keeps 16 bits; no change is ever taken for an older one.
+// TestLastOrdinal checks that the 16-bit ordinal does not wrap, which would make a new change look like an old one.
 func TestLastOrdinal(t *testing.T) {
 	s, worker, r := leaseOfOne(t)
 	for _, table := range []*Table{s.table, s.shadow} {
@@ -123,7 +123,7 @@ func TestLastOrdinal(t *testing.T) {
 	}}, worker)
 }
 
-// TestRenewLimit: what is refused spends nothing, and the lease goes on to the end it had.
+// TestRenewLimit checks that a refused renewal uses up nothing and leaves the end of the lease unchanged.
 func TestRenewLimit(t *testing.T) {
 	s, worker, r := leaseOfOne(t)
 	for n := uint32(1); n <= 3; n++ {
@@ -140,7 +140,7 @@ func TestRenewLimit(t *testing.T) {
 			t.Errorf("%+v", c)
 		}
 	}
-	// Making it shorter, or giving it back, is not a renewal; the refused one used up no ordinal.
+	// Shortening and releasing are not renewals, and the refused renewal did not use up its ordinal.
 	s.expectOK("shorter", s.change(worker, r, Change{Ordinal: 4, InvisibleMs: second}).Verdict)
 	s.expectOK("released", s.change(worker, r, Change{Ordinal: 5}).Verdict)
 }
@@ -161,7 +161,7 @@ func TestUnlimitedRenewals(t *testing.T) {
 	}
 }
 
-// TestTotalCap: a lease may be renewed for ever under a cap on the time from its grant to its end.
+// TestTotalCap checks that unlimited renewals are still bound by the limit on the total length of a lease.
 func TestTotalCap(t *testing.T) {
 	s, worker, r := leaseOfOne(t)
 	s.rules.MaxRenewals, s.rules.MaxTotalMs = protocol.UnlimitedRenewals, uint64(100*second)
@@ -208,9 +208,9 @@ func TestBudget(t *testing.T) {
 	}
 }
 
-// TestShorter: only moving the end later is a renewal. The lease then ends at its new, earlier end.
+// TestShorter checks that only a later end counts as a renewal, and that a shortened lease expires at its new end.
 func TestShorter(t *testing.T) {
-	for _, ms := range []int64{second, 30 * second} { // shorter; and just as long
+	for _, ms := range []int64{second, 30 * second} { // shorter, and unchanged
 		s, worker, r := leaseOfOne(t)
 		c := s.change(worker, r, Change{Ordinal: 1, InvisibleMs: ms})
 		s.expectOK("shorter", c.Verdict)
@@ -226,7 +226,7 @@ func TestShorter(t *testing.T) {
 	}
 }
 
-// TestGivenBack: by each cause, when it is visible again and what is counted.
+// TestGivenBack checks, for each cause of a release, when the message is ready again and which counter increases.
 func TestGivenBack(t *testing.T) {
 	for _, test := range []struct {
 		name     string
@@ -268,7 +268,7 @@ func TestGivenBack(t *testing.T) {
 	}
 }
 
-// TestFailuresAddUp: over grants, and each waits as the rule says for its number.
+// TestFailuresAddUp checks that failures accumulate across grants and determine the back-off.
 func TestFailuresAddUp(t *testing.T) {
 	s, worker, r := leaseOfOne(t)
 	s.rules.BackOff = protocol.BackOffLevels
@@ -285,20 +285,21 @@ func TestFailuresAddUp(t *testing.T) {
 	}
 }
 
-// TestChangeAfterTheEnd: an expired lease is not renewed: the message may be on its way to somebody else.
+// TestChangeAfterTheEnd checks that an expired lease cannot be renewed, because another worker may be receiving the
+// message.
 func TestChangeAfterTheEnd(t *testing.T) {
 	s, worker, r := leaseOfOne(t)
 	s.expectOK("renewal", s.change(worker, r, Change{Ordinal: 1, InvisibleMs: 40 * second}).Verdict)
 	s.advance(40 * second)
 	expiredMs := s.nowMs
-	for _, n := range []uint32{1, 2} { // also the repetition of one that was done: it would tell of a lease that is none
+	for _, n := range []uint32{1, 2} { // a repeated renewal is refused too, because OK would imply a current lease
 		c := s.change(worker, r, Change{Ordinal: n, InvisibleMs: 40 * second})
 		s.expect("renewal", c.Verdict, protocol.Stale, protocol.ReasonExpired)
 		if c.AtMs != expiredMs || c.Apply {
 			t.Errorf("%+v", c)
 		}
 	}
-	// Up to the record that ends it, a lease runs: also when its time is over and the tick is late.
+	// A lease is current until a record ends it, even if its time has run out and the tick is late.
 	s, worker, r = leaseOfOne(t)
 	s.nowMs += 31 * second
 	s.expectOK("renewal before the tick", s.change(worker, r, Change{Ordinal: 1, InvisibleMs: 40 * second}).Verdict)
@@ -308,7 +309,7 @@ func TestChangeAfterTheEnd(t *testing.T) {
 }
 
 func TestChangeOfASettledMessage(t *testing.T) {
-	// Granted once: nothing is remembered of it,
+	// A message that was granted once has no tombstone.
 	s, worker, r := leaseOfOne(t)
 	s.ack(r)
 	c := s.change(worker, r, Change{Ordinal: 1, InvisibleMs: second})
@@ -316,7 +317,7 @@ func TestChangeOfASettledMessage(t *testing.T) {
 	if c.Apply || c.Token != r.Token {
 		t.Errorf("%+v", c)
 	}
-	// or granted twice.
+	// A message that was granted twice has one.
 	s, worker, r = leaseOfOne(t)
 	s.release(worker, r, 1)
 	newer := s.pop1(worker, 30*second)
@@ -330,7 +331,7 @@ func TestChangeOfASettledMessage(t *testing.T) {
 	}
 }
 
-// TestChangePreconditions: a CHANGE that does not fit does nothing.
+// TestChangePreconditions checks that an invalid CHANGE record has no effect.
 func TestChangePreconditions(t *testing.T) {
 	s, worker, r := leaseOfOne(t)
 	other := s.session()

@@ -7,19 +7,20 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Verdict is what the table says of a receipt: what to answer, and, when Apply is set, that a record must
-// make it so. AtMs is the lease-clock time of what Reason names.
+// Verdict is the table's decision about a request that presents a receipt. Status and Reason are the answer. If Apply
+// is set, the caller must append a record that carries out the request. AtMs is the lease-clock time of the event that
+// Reason names.
 type Verdict struct {
 	Status protocol.Status
 	Reason protocol.Reason
 	Apply  bool
-	Lost   bool // the grant behind the receipt was lost in a crash; the record stands for it too
-	Late   bool // an ack after the lease had ended by time
+	Lost   bool // a crash lost the receipt's grant, so the record also stands for that grant
+	Late   bool // the ack arrived after the lease had expired
 	Token  uint64
 	AtMs   int64
-	// Renewals is how often the lease was renewed that an ack ends.
+	// Renewals is the number of renewals of the lease that an ack ends.
 	Renewals uint16
-	// EndMs is when that lease ends; 0: it has ended.
+	// EndMs is when that lease would have expired, or 0 if it has already ended.
 	EndMs int64
 }
 
@@ -27,8 +28,9 @@ func refuse(s protocol.Status, why protocol.Reason, token uint64, atMs int64) Ve
 	return Verdict{Status: s, Reason: why, Token: token, AtMs: atMs}
 }
 
-// slotOf finds the subscription that r names, unless it was reset since. An id that a crash took back may have gone to
-// another one.
+// slotOf returns the slot of the subscription that r names. ok is false if the subscription no longer exists or the
+// queue was reset after r was issued. It also compares the group and topic, because the id of a subscription that a
+// crash lost may have been reused.
 func (t *Table) slotOf(r *Receipt) (slot uint32, ok bool) {
 	slot, ok = t.byID[r.Sub]
 	if !ok || int(r.Queue) >= len(t.queues[slot]) {
@@ -38,29 +40,30 @@ func (t *Table) slotOf(r *Receipt) (slot uint32, ok bool) {
 	return slot, s.group == r.Group && s.topic == r.Topic && (void == 0 || r.Token > void)
 }
 
-// CheckAck decides an ack by the receipt r, whose session the caller has found live and the caller's.
+// CheckAck decides an ack with the receipt r. The caller must have checked that r's session is live and belongs to the
+// client.
 func (t *Table) CheckAck(r *Receipt) Verdict {
 	slot, ok := t.slotOf(r)
 	if !ok {
 		return refuse(protocol.Stale, protocol.ReasonReset, 0, 0)
 	}
-	if !t.alive(r) {
+	if !t.messageExists(r) {
 		return refuse(protocol.Stale, protocol.ReasonReset, 0, 0)
 	}
-	e := t.known(slot, r.Queue, r.Offset)
+	e := t.entryOrTombstone(slot, r.Queue, r.Offset)
 	if e == nil {
-		return t.checkAckWithout(slot, r)
+		return t.checkAckWithoutEntry(slot, r)
 	}
 	switch {
-	case e.state == settled && e.token == r.Token && !e.passed():
+	case e.state == finished && e.token == r.Token && !e.finishedWithoutAck():
 		return Verdict{Status: protocol.OK, Token: e.token}
-	case e.cancelled() && r.Token == e.token: // the answer of its holder ends it
+	case e.cancelled() && r.Token == e.token: // the holder's ack ends the lease of a cancelled message
 		v := refuse(protocol.AlreadySettled, protocol.ReasonSettled, e.token, e.sinceMs)
 		v.Apply = true
 		return v
-	case e.state == settled:
+	case e.state == finished:
 		return refuse(protocol.AlreadySettled, protocol.ReasonSettled, e.token, e.sinceMs)
-	case r.Token > e.token && t.lostToken(r.Token): // and not granted since, or the table knew a newer token
+	case r.Token > e.token && t.lostToken(r.Token): // a later grant would have raised e.token
 		return Verdict{Status: protocol.OK, Apply: true, Lost: true, Token: r.Token}
 	case r.Token != e.token:
 		return refuse(protocol.Stale, protocol.ReasonRegranted, e.token, e.sinceMs)
@@ -68,15 +71,16 @@ func (t *Table) CheckAck(r *Receipt) Verdict {
 		return Verdict{Status: protocol.OK, Apply: true, Token: e.token, Renewals: e.renewals, EndMs: e.atMs}
 	case e.ending.byTime():
 		return Verdict{Status: protocol.OK, Apply: true, Late: true, Token: e.token, Renewals: e.renewals}
-	case e.ending.byHolder(), e.ending.byOthers():
+	case e.ending.byHolder(), e.ending.revoked():
 		return refuse(protocol.Stale, protocol.ReasonReleased, e.token, e.sinceMs)
 	default:
 		return refuse(protocol.Stale, protocol.ReasonSessionExpired, e.token, e.sinceMs)
 	}
 }
 
-// CheckHeld decides whether the holder by the receipt r, whose session the caller has found live and the caller's, may
-// leave something with the message: it holds the lease still, or a crash lost its grant and nobody got the message since.
+// CheckHeld decides whether the holder of r may store data, such as a checkpoint, with the message. It may if it still
+// holds the lease, or if a crash lost the grant and the message has not been granted since. The caller must have
+// checked that r's session is live and belongs to the client.
 func (t *Table) CheckHeld(r *Receipt) Verdict {
 	v := t.CheckAck(r)
 	switch {
@@ -85,24 +89,25 @@ func (t *Table) CheckHeld(r *Receipt) Verdict {
 		return v
 	case v.Late:
 		slot, _ := t.slotOf(r)
-		return refuse(protocol.Stale, protocol.ReasonExpired, v.Token, t.known(slot, r.Queue, r.Offset).sinceMs)
+		return refuse(protocol.Stale, protocol.ReasonExpired, v.Token,
+			t.entryOrTombstone(slot, r.Queue, r.Offset).sinceMs)
 	case !v.Apply:
 		return refuse(protocol.AlreadySettled, protocol.ReasonSettled, v.Token, 0)
 	}
 	return v
 }
 
-// checkAckWithout decides an ack of a message that the table has no entry of, and that lies in the log.
-func (t *Table) checkAckWithout(slot uint32, r *Receipt) Verdict {
+// checkAckWithoutEntry decides an ack of a message that exists in the log but has neither an entry nor a tombstone.
+func (t *Table) checkAckWithoutEntry(slot uint32, r *Receipt) Verdict {
 	lost := t.lostToken(r.Token)
 	c := t.cursors.At(t.queues[slot][r.Queue])
-	fresh := r.Offset >= c.next || t.isParked(t.queues[slot][r.Queue], r.Offset)
+	fresh := r.Offset >= c.next || t.isBlocked(t.queues[slot][r.Queue], r.Offset)
 	switch {
 	case t.beforeStart(c, r):
 		return refuse(protocol.Stale, protocol.ReasonReset, 0, 0)
 	case fresh && lost:
 		return Verdict{Status: protocol.OK, Apply: true, Lost: true, Token: r.Token}
-	case fresh: // the position was set back
+	case fresh: // the cursor was moved back
 		return refuse(protocol.Stale, protocol.ReasonReset, 0, 0)
 	case lost || r.GrantMs <= t.subs.At(slot).horizonMs:
 		return refuse(protocol.AlreadySettled, protocol.ReasonSettled, 0, 0)
@@ -110,76 +115,77 @@ func (t *Table) checkAckWithout(slot uint32, r *Receipt) Verdict {
 	return Verdict{Status: protocol.OK, Token: r.Token}
 }
 
-// beforeStart tells whether a crash took the position from which r was granted. Otherwise a cursor grants before its
-// start only what a reset has kept.
+// beforeStart reports whether r names a message below the start of c that c cannot have granted, which happens when a
+// crash lost the cursor that issued r. Below its start, a cursor grants only the messages that a reset kept.
 func (t *Table) beforeStart(c *cursor, r *Receipt) bool {
-	return r.Offset < c.start && (c.kept == 0 || t.lostToken(r.Token))
+	return r.Offset < c.start && (c.keptByReset == 0 || t.lostToken(r.Token))
 }
 
-// CheckReclaim decides whether the session in the slot holder may have the message of r again, whose session has
-// ended: if nobody was granted it since. Lost: it is granted although the table knows less of it than r does. With OK
-// and no Apply the session has it already.
+// CheckReclaim decides whether the session in the slot holder may take over the lease of r, whose own session has
+// ended. That is allowed if the message has not been granted since, was not released, and its key permits it. Lost in
+// the result means that a crash lost r's grant. OK without Apply means that the session already holds the message.
 func (t *Table) CheckReclaim(r *Receipt, holder uint32) Verdict {
 	slot, ok := t.slotOf(r)
 	if !ok {
 		return refuse(protocol.Stale, protocol.ReasonReset, 0, 0)
 	}
-	if !t.alive(r) {
+	if !t.messageExists(r) {
 		return refuse(protocol.Stale, protocol.ReasonReset, 0, 0)
 	}
-	e := t.known(slot, r.Queue, r.Offset)
+	e := t.entryOrTombstone(slot, r.Queue, r.Offset)
 	if e == nil {
-		v := t.checkAckWithout(slot, r)
-		if v.Status == protocol.OK && !v.Lost { // settled by this very receipt
+		v := t.checkAckWithoutEntry(slot, r)
+		if v.Status == protocol.OK && !v.Lost { // this same receipt acked the message
 			v = refuse(protocol.AlreadySettled, protocol.ReasonSettled, r.Token, 0)
 		}
-		if l := t.parkedIn(t.queues[slot][r.Queue], r.Offset); v.Apply && l != 0 && !t.mayRun(l) {
+		if l := t.blockedIn(t.queues[slot][r.Queue], r.Offset); v.Apply && l != 0 && !t.keyAllowsLease(l) {
 			v = refuse(protocol.Stale, protocol.ReasonSessionExpired, 0, 0)
 		}
 		return v
 	}
 	lost := r.Token > e.token && t.lostToken(r.Token)
 	switch {
-	case e.state == settled:
+	case e.state == finished:
 		return refuse(protocol.AlreadySettled, protocol.ReasonSettled, e.token, e.sinceMs)
 	case e.state == leased && e.holder == holder:
 		return Verdict{Status: protocol.OK, Token: e.token}
 	case e.state == leased, !lost && r.Token != e.token:
 		return refuse(protocol.Stale, protocol.ReasonRegranted, e.token, e.sinceMs)
-	case !lost && (e.ending.byHolder() || e.ending.byOthers()):
+	case !lost && (e.ending.byHolder() || e.ending.revoked()):
 		return refuse(protocol.Stale, protocol.ReasonReleased, e.token, e.sinceMs)
-	case !t.mayGoOn(slot, r.Queue, e):
+	case !t.keyAllowsReclaim(slot, r.Queue, e):
 		return refuse(protocol.Stale, protocol.ReasonSessionExpired, e.token, e.sinceMs)
 	}
 	return Verdict{Status: protocol.OK, Apply: true, Lost: lost}
 }
 
-// Newest is what is known of the message of r, whose session has ended: whether it is settled, and the newest token.
+// Newest describes the message of r, whose session has ended: whether it was acked, its latest token, and when it
+// entered its current state. token and sinceMs are 0 if the table no longer knows them.
 func (t *Table) Newest(r *Receipt) (isSettled bool, token uint64, sinceMs int64) {
 	slot, ok := t.slotOf(r)
-	if !ok || !t.alive(r) {
+	if !ok || !t.messageExists(r) {
 		return false, 0, 0
 	}
-	if e := t.known(slot, r.Queue, r.Offset); e != nil {
-		return e.state == settled && !e.passed(), e.token, e.sinceMs
+	if e := t.entryOrTombstone(slot, r.Queue, r.Offset); e != nil {
+		return e.state == finished && !e.finishedWithoutAck(), e.token, e.sinceMs
 	}
 	c := t.cursors.At(t.queues[slot][r.Queue])
-	return !t.beforeStart(c, r) && r.Offset < c.next && !t.isParked(t.queues[slot][r.Queue], r.Offset), 0, 0
+	return !t.beforeStart(c, r) && r.Offset < c.next && !t.isBlocked(t.queues[slot][r.Queue], r.Offset), 0, 0
 }
 
-// Change is what a CHANGE_INVISIBLE asks of one lease, its values checked.
+// Change is a validated CHANGE_INVISIBLE request for one lease.
 type Change struct {
 	Ordinal     uint32
 	Cause       protocol.Cause
 	InvisibleMs int64
-	// MaxFailures is after how many failures the message is a dead letter; 0: never.
+	// MaxFailures is the number of failures that makes the message a dead letter, or 0 for no limit.
 	MaxFailures uint8
-	// Full: there may be no more dead letters. A REJECT counts as a failure.
+	// Full says that the limit on dead letters has been reached. A rejection then counts as an ordinary failure.
 	Full bool
 }
 
-// Changed is the outcome of a change: the verdict, the entry of the CHANGE record when Apply is set, and
-// what is left afterwards.
+// Changed is the decision about a Change. If Apply is set, Entry belongs in the CHANGE record. The other fields
+// describe what remains of the lease after the change.
 type Changed struct {
 	Verdict
 	Entry        codec.ChangeEntry
@@ -188,23 +194,25 @@ type Changed struct {
 	BudgetMs     int64
 }
 
-// MaxOrdinal is the most changes of one grant; the entry keeps 16 bits.
+// MaxOrdinal is the maximum number of changes to one lease. An entry stores the ordinal in 16 bits.
 const MaxOrdinal = 1<<16 - 1
 
-// CheckChange decides a change by the receipt r, whose session the caller has found live and the caller's. rules are
-// those of the lease: it may have an older cap on its total time than the group has. nowMs is the lease clock read as
-// finely as it can be, so that no lease is cut short by the age of the last tick.
+// CheckChange decides a change to the lease of r. The caller must have checked that r's session is live and belongs to
+// the client.
+//
+// rules are the rules of this lease, whose limit on total time may be older than the group's. nowMs must be the fine
+// reading of the lease clock, so that the time since the last tick does not shorten the lease.
 func (t *Table) CheckChange(r *Receipt, x Change, rules *protocol.GroupRules, nowMs int64, rnd *rand.Rand) Changed {
 	slot, ok := t.slotOf(r)
 	if !ok {
 		return Changed{Verdict: refuse(protocol.Stale, protocol.ReasonReset, 0, 0)}
 	}
-	if !t.alive(r) {
+	if !t.messageExists(r) {
 		return Changed{Verdict: refuse(protocol.Stale, protocol.ReasonReset, 0, 0)}
 	}
-	e := t.known(slot, r.Queue, r.Offset)
+	e := t.entryOrTombstone(slot, r.Queue, r.Offset)
 	if e == nil {
-		v := t.checkAckWithout(slot, r)
+		v := t.checkAckWithoutEntry(slot, r)
 		if v.Lost {
 			return decideLostChange(r, 0, x, rules, nowMs, rnd)
 		}
@@ -214,7 +222,7 @@ func (t *Table) CheckChange(r *Receipt, x Change, rules *protocol.GroupRules, no
 		return Changed{Verdict: v}
 	}
 	switch {
-	case e.state == settled:
+	case e.state == finished:
 		return Changed{Verdict: refuse(protocol.AlreadySettled, protocol.ReasonSettled, e.token, e.sinceMs)}
 	case r.Token > e.token && t.lostToken(r.Token):
 		return decideLostChange(r, e.failures, x, rules, nowMs, rnd)
@@ -226,21 +234,22 @@ func (t *Table) CheckChange(r *Receipt, x Change, rules *protocol.GroupRules, no
 		return decideChange(r, e, x, rules, nowMs, rnd, Verdict{Status: protocol.OK, Token: e.token})
 	case e.ending.byTime():
 		return Changed{Verdict: refuse(protocol.Stale, protocol.ReasonExpired, e.token, e.sinceMs)}
-	case e.ending.byHolder() && x.Ordinal <= uint32(e.ordinal) && x.Ordinal > 0: // done already
-		if !e.did(x) {
+	case e.ending.byHolder() && x.Ordinal <= uint32(e.ordinal) && x.Ordinal > 0: // the ordinal was already used
+		if !e.mayRepeat(x) {
 			return Changed{Verdict: refuse(protocol.Stale, protocol.ReasonOrdinal, e.token, 0)}
 		}
 		c := Changed{Verdict: Verdict{Status: protocol.OK, Token: e.token}}
 		c.RemainingMs = max(e.atMs-nowMs, 0)
 		return c
-	case e.ending.byHolder(), e.ending.byOthers():
+	case e.ending.byHolder(), e.ending.revoked():
 		return Changed{Verdict: refuse(protocol.Stale, protocol.ReasonReleased, e.token, e.sinceMs)}
 	default:
 		return Changed{Verdict: refuse(protocol.Stale, protocol.ReasonSessionExpired, e.token, e.sinceMs)}
 	}
 }
 
-// endCancelled decides a change of a lease whose message was cancelled. To give it back is its end; no other one counts.
+// endCancelled decides a change to a lease whose message was cancelled. The answer is always AlreadySettled. A change
+// that releases the message also ends the lease, and any other change has no effect.
 func endCancelled(r *Receipt, e *entry, x Change) Changed {
 	c := Changed{Verdict: refuse(protocol.AlreadySettled, protocol.ReasonSettled, e.token, e.sinceMs)}
 	if (x.Cause != protocol.CauseRenew || x.InvisibleMs == 0) && x.Ordinal == uint32(e.ordinal)+1 && x.Ordinal <= MaxOrdinal {
@@ -250,13 +259,13 @@ func endCancelled(r *Receipt, e *entry, x Change) Changed {
 	return c
 }
 
-// decideChange decides a change of the lease e.
+// decideChange decides a change to the current lease e. It returns v as the verdict unless it refuses the change.
 func decideChange(r *Receipt, e *entry, x Change, rules *protocol.GroupRules, nowMs int64, rnd *rand.Rand, v Verdict) Changed {
 	c := Changed{Verdict: v}
 	renewals := e.renewals
 	endMs := e.atMs
 	switch {
-	case x.Ordinal > 0 && x.Ordinal <= uint32(e.ordinal) && e.did(x): // the repetition of one already done
+	case x.Ordinal > 0 && x.Ordinal <= uint32(e.ordinal) && e.mayRepeat(x): // a repeated request
 	case x.Ordinal != uint32(e.ordinal)+1 || x.Ordinal > MaxOrdinal:
 		return Changed{Verdict: refuse(protocol.Stale, protocol.ReasonOrdinal, e.token, 0)}
 	default:
@@ -276,20 +285,21 @@ func decideChange(r *Receipt, e *entry, x Change, rules *protocol.GroupRules, no
 	c.RemainingMs = max(endMs-nowMs, 0)
 	if !c.Apply || c.Entry.Kind == codec.ChangeRenewed || c.Entry.Kind == codec.ChangeShortened {
 		c.RenewalsLeft, c.BudgetMs = Budget(rules, renewals, endMs, e.sinceMs)
-	} // else there is no lease left that could be extended
+	} // otherwise the change ends the lease, so no budget remains
 	return c
 }
 
-// did tells whether x may be the repetition of the change of e that was done under its ordinal: one of another cause is
-// not. The newest change is the one that ended the lease, if one did; all before it left a lease.
-func (e *entry) did(x Change) bool {
+// mayRepeat reports whether x, whose ordinal was already used, can be a repetition of the change that used it. That
+// requires the same cause. If a change ended the lease, it was the last one, and all earlier changes moved the end of
+// the lease.
+func (e *entry) mayRepeat(x Change) bool {
 	extends := x.Cause == protocol.CauseRenew && x.InvisibleMs > 0
 	unseen := x.Cause == protocol.CauseUnseen
 	if e.state == leased || x.Ordinal < uint32(e.ordinal) {
 		return extends
 	}
 	switch e.ending {
-	case endedGivenBack:
+	case endedRenewZero:
 		return x.Cause == protocol.CauseRenew && !extends || unseen
 	case endedUnseen:
 		return unseen
@@ -300,11 +310,12 @@ func (e *entry) did(x Change) bool {
 	case endedPostponed:
 		return x.Cause == protocol.CausePostponed
 	}
-	return !extends // it is not known which of the three it was
+	return !extends // an old snapshot does not say which change ended the lease
 }
 
-// kindOf is what a change does to the lease e, and the end that it gives it. A message that is not to wait is visible
-// from the stamp of the record on, which lies before nowMs: its time is 0.
+// kindOf returns the kind of CHANGE entry for x and its time: the new end of the lease e, or when the message becomes
+// ready. The time is 0 for a release without delay. The message is then ready from the record's time stamp, which can
+// be earlier than nowMs.
 func kindOf(e *entry, x Change, rules *protocol.GroupRules, nowMs int64, rnd *rand.Rand) (kind codec.ChangeKind, atMs int64) {
 	waitMs := x.InvisibleMs
 	switch {
@@ -335,8 +346,8 @@ func kindOf(e *entry, x Change, rules *protocol.GroupRules, nowMs int64, rnd *ra
 	return kind, nowMs + waitMs
 }
 
-// Budget is what a lease may still be extended by: renewals, and milliseconds beyond endMs under the cap
-// on the total.
+// Budget returns how far a lease can still be extended under rules: the number of renewals left, and the milliseconds
+// that they can add beyond endMs. sinceMs is when the lease was granted.
 func Budget(rules *protocol.GroupRules, renewals uint16, endMs, sinceMs int64) (left uint16, ms int64) {
 	switch {
 	case rules.MaxRenewals == protocol.UnlimitedRenewals:

@@ -2,15 +2,15 @@ package lease
 
 import "github.com/leasemq/leasemq/codec"
 
-// Dead letters: messages that a subscription gives to nobody, because they have failed too often or because their
-// holder said that it is in vain to try again. The record that ends the lease makes a message one, so it is never in
-// both places and never in none. It stays where it is in its queue until somebody retries or drops it, or its group
-// has kept it for long enough. An ack of a lease that ended by time settles a dead letter, too: the work was done.
+// A dead letter is a message that a subscription no longer delivers, because it has reached a limit on attempts or its
+// holder has rejected it. The record that ends the lease also makes the message a dead letter, so a crash cannot leave
+// it in both states or in neither. It stays at its offset until it is retried or dropped, or reaches its group's age
+// limit. A late ack of an expired lease also finishes a dead letter, because the work was done.
 
-// deadTree names the tree of dead letters of a cursor to the index.
+// deadTree returns the id under which the index caches a cursor's tree of dead letters.
 func deadTree(cursor uint32) uint32 { return cursor | 1<<30 }
 
-// makeDead makes entry i, which is on no list and has no timer, a dead letter.
+// makeDead turns entry i into an unpublished dead letter. The entry must be on no list and have no timer.
 func (t *Table) makeDead(c *cursor, i uint32) {
 	e := t.entries.Mut(i)
 	e.state, e.atMs, e.published = dead, 0, false
@@ -18,30 +18,30 @@ func (t *Table) makeDead(c *cursor, i uint32) {
 	c.nDead++
 	s := t.subs.Mut(c.sub)
 	s.nUnpublished++
-	t.push(&s.dead, i)
-	if s.unpublished == 0 {
-		s.unpublished = i
+	t.pushEntry(&s.dead, i)
+	if s.firstUnpublished == 0 {
+		s.firstUnpublished = i
 	}
 	t.dead++
 	t.unpublished++
 }
 
-// leaveDead takes entry i out of the dead letters.
+// leaveDead removes entry i from all indexes and counters of dead letters.
 func (t *Table) leaveDead(c *cursor, i uint32) {
-	t.publish(c, i)
+	t.markPublished(c, i)
 	e := t.entries.Mut(i)
 	e.published = false
-	if l := t.lineOf(i); l != 0 {
-		t.lines.Mut(l).dead--
+	if l := t.keyQueueOf(i); l != 0 {
+		t.keyQueues.Mut(l).dead--
 	}
 	t.index.remove(deadTree(e.cursor), &c.dead, e.offset)
 	c.nDead--
-	t.unlink(&t.subs.Mut(c.sub).dead, i)
+	t.unlinkEntry(&t.subs.Mut(c.sub).dead, i)
 	t.dead--
 }
 
-// publish notes that a copy of the dead letter i needs no more to be made.
-func (t *Table) publish(c *cursor, i uint32) {
+// markPublished records that the dead letter i no longer needs to be copied to the dead-letter topic.
+func (t *Table) markPublished(c *cursor, i uint32) {
 	if t.entries.At(i).published {
 		return
 	}
@@ -49,107 +49,112 @@ func (t *Table) publish(c *cursor, i uint32) {
 	t.unpublished--
 	s := t.subs.Mut(c.sub)
 	s.nUnpublished--
-	for s.unpublished != 0 && t.entries.At(s.unpublished).published {
-		s.unpublished = t.entries.At(s.unpublished).next
+	for s.firstUnpublished != 0 && t.entries.At(s.firstUnpublished).published {
+		s.firstUnpublished = t.entries.At(s.firstUnpublished).next
 	}
 }
 
-// leaveUnheld takes entry i, which nobody holds, off its lists and its timer.
-func (t *Table) leaveUnheld(c *cursor, i uint32) {
+// leaveUnleased removes entry i, which is requeued or dead, from its lists, counters and timer.
+func (t *Table) leaveUnleased(c *cursor, i uint32) {
 	if t.entries.At(i).state == dead {
 		t.leaveDead(c, i)
 	} else {
-		t.leaveWaiting(c, i)
+		t.leaveRequeued(c, i)
 	}
 }
 
-// Retry applies a RETRY record: the messages are given out again at their old places, as if nobody had begun with them.
+// Retry applies a RETRY record. Each listed dead letter becomes ready at its original place in the queue, and its
+// counts of attempts, failures, expiries and losses start again from zero.
 func (t *Table) Retry(r *codec.Retry, stampMs int64) {
 	for k := range r.Messages {
 		m := &r.Messages[k]
 		c, i := t.messageOf(r.Sub, m)
 		if i == 0 || t.entries.At(i).state != dead {
-			t.violate("retry of offset %d by token %d, which is no dead letter", m.Offset, m.Token)
+			t.violate("retry of offset %d with token %d, which is not a dead letter", m.Offset, m.Token)
 			continue
 		}
 		t.leaveDead(c, i)
 		e := t.entries.Mut(i)
-		e.state, e.ending, e.sinceMs = waiting, endedUnseen, stampMs
+		e.state, e.ending, e.sinceMs = requeued, endedUnseen, stampMs
 		e.failures, e.expiries, e.losses, e.ordinal, e.renewals, e.unseen = 0, 0, 0, 0, 0, e.attempts
-		c.waiting++
-		t.subs.Mut(c.sub).waiting++
+		c.requeued++
+		t.subs.Mut(c.sub).requeued++
 		t.makeReady(i)
-		t.waits(i)
+		t.keyMessageRequeued(i)
 	}
 }
 
-// Discard applies a DISCARD record. The messages are remembered, so that no receipt is told that it has settled one.
-// A cancelled message that has a key stays with its holder, whose next call or end is its end, too: until then it runs,
-// and its key is busy.
+// Discard applies a DISCARD record, which cancels messages or drops dead letters. Each message gets a tombstone, so
+// that a later ack is not answered with OK.
+//
+// A cancelled message that is leased and has a key stays leased until its holder acks or releases it, or the lease ends
+// otherwise. Its handler may still be running, so it must keep counting against its key.
 func (t *Table) Discard(r *codec.Discard, stampMs int64) {
 	slot, ok := t.byID[r.Sub]
 	for k := range r.Messages {
 		m := &r.Messages[k]
 		c, i := t.messageOf(r.Sub, m)
 		switch {
-		case i != 0 && t.entries.At(i).state == settled:
+		case i != 0 && t.entries.At(i).state == finished:
 			i = 0
-		case i != 0 && t.entries.At(i).state == leased && r.Cause == codec.DiscardCancelled && t.lineOf(i) != 0:
+		case i != 0 && t.entries.At(i).state == leased && r.Cause == codec.DiscardCancelled && t.keyQueueOf(i) != 0:
 			t.entries.Mut(i).ending = endedCancelled
 			continue
 		case i != 0 && t.entries.At(i).state == leased:
 			t.leaveLeased(c, i)
 		case i != 0:
-			t.leaveUnheld(c, i)
-		case ok && m.Token == 0 && int(m.Queue) < len(t.queues[slot]): // one that no pop has come to
+			t.leaveUnleased(c, i)
+		case ok && m.Token == 0 && int(m.Queue) < len(t.queues[slot]): // the message has never been delivered
 			ci := t.queues[slot][m.Queue]
 			c = t.cursors.Mut(ci)
-			if i = t.takeParked(ci, c, m.Offset); i != 0 || m.Offset < c.next || t.index.get(ci, &c.tree, m.Offset) != 0 {
+			if i = t.takeBlocked(ci, c, m.Offset); i != 0 || m.Offset < c.next ||
+				t.index.get(ci, &c.entries, m.Offset) != 0 {
 				break
 			}
 			i = t.entries.Alloc()
 			*t.entries.Mut(i) = entry{offset: m.Offset, cursor: ci}
-			t.index.set(ci, &c.tree, m.Offset, i)
+			t.index.set(ci, &c.entries, m.Offset, i)
 			c.ahead++
 		}
 		if i == 0 {
-			t.violate("offset %d by token %d is discarded, which is settled", m.Offset, m.Token)
+			t.violate("discard of offset %d with token %d, which is finished or has another token", m.Offset, m.Token)
 			continue
 		}
 		t.entries.Mut(i).ending = discardEnding(r.Cause == codec.DiscardCancelled)
-		t.remember(t.entries.At(i).cursor, c, i, stampMs)
+		t.finish(t.entries.At(i).cursor, c, i, stampMs)
 	}
 	if ok {
-		t.evict(slot, stampMs)
+		t.expireTombstones(slot, stampMs)
 	}
 }
 
-// Published applies a PUBLISHED record.
+// Published applies a PUBLISHED record, which says that dead letters were copied to their group's dead-letter topic.
 func (t *Table) Published(r *codec.Published) {
 	for k := range r.Messages {
 		if c, i := t.messageOf(r.Sub, &r.Messages[k]); i != 0 && t.entries.At(i).state == dead {
-			t.publish(c, i)
+			t.markPublished(c, i)
 		}
 	}
 }
 
-// Unpublished is the number of dead letters that were not copied to the topic of dead letters of their group yet.
+// Unpublished returns the number of dead letters that have not been copied to their group's dead-letter topic.
 func (t *Table) Unpublished() int { return t.unpublished }
 
-// UnpublishedOf is that number for one subscription.
+// UnpublishedOf returns the number of a subscription's dead letters that have not been copied to the dead-letter topic.
 func (t *Table) UnpublishedOf(slot uint32) uint32 { return t.subs.At(slot).nUnpublished }
 
-// EachUnpublished calls visit with those of a subscription, the one that died first at the beginning, until it returns
-// false.
+// EachUnpublished calls visit, oldest first, for each dead letter of a subscription that has not been copied to the
+// dead-letter topic, until visit returns false.
 func (t *Table) EachUnpublished(slot uint32, visit func(queue uint16, d DeadLetter) bool) {
-	for i := t.subs.At(slot).unpublished; i != 0; i = t.entries.At(i).next {
+	for i := t.subs.At(slot).firstUnpublished; i != 0; i = t.entries.At(i).next {
 		if e := t.entries.At(i); !e.published && !visit(t.cursors.At(e.cursor).queue, t.deadLetter(i)) {
 			return
 		}
 	}
 }
 
-// messageOf finds the entry of a message by its newest token, or zero.
+// messageOf returns the cursor and entry index of the message m of subscription id sub. It returns nil and 0 if there
+// is no entry, or if m.Token is not the entry's latest token.
 func (t *Table) messageOf(sub uint32, m *codec.HeldMessage) (*cursor, uint32) {
 	slot, ok := t.byID[sub]
 	if !ok {
@@ -162,15 +167,17 @@ func (t *Table) messageOf(sub uint32, m *codec.HeldMessage) (*cursor, uint32) {
 	return t.cursors.Mut(e.cursor), i
 }
 
-// Dead is the number of dead letters of all subscriptions; DeadOf that of one.
-func (t *Table) Dead() int                 { return t.dead }
+// Dead returns the number of dead letters of all subscriptions.
+func (t *Table) Dead() int { return t.dead }
+
+// DeadOf returns the number of dead letters of one subscription.
 func (t *Table) DeadOf(slot uint32) uint32 { return t.subs.At(slot).dead.count }
 
-// DeadLetter is a dead letter as the table knows it.
+// DeadLetter describes a dead letter.
 type DeadLetter struct {
 	Offset                     uint64
 	Token                      uint64
-	SinceMs                    int64 // lease clock
+	SinceMs                    int64 // when it became a dead letter, on the lease clock
 	Attempts                   uint16
 	Failures, Expiries, Losses uint8
 	Note                       Note
@@ -178,10 +185,11 @@ type DeadLetter struct {
 
 func (t *Table) deadLetter(i uint32) DeadLetter {
 	e := t.entries.At(i)
-	return DeadLetter{e.offset, e.token, e.sinceMs, e.begun(), e.failures, e.expiries, e.losses, t.noteOf(e)}
+	return DeadLetter{e.offset, e.token, e.sinceMs, e.countedAttempts(), e.failures, e.expiries, e.losses, t.noteOf(e)}
 }
 
-// EachDead calls visit with the dead letters of a queue from an offset on, in order, until it returns false.
+// EachDead calls visit for the dead letters of a queue at or above the offset from, in offset order, until visit
+// returns false.
 func (t *Table) EachDead(slot uint32, queue uint16, from uint64, visit func(DeadLetter) bool) {
 	c := t.cursors.At(t.queues[slot][queue])
 	if c.nDead == 0 {
@@ -190,7 +198,7 @@ func (t *Table) EachDead(slot uint32, queue uint16, from uint64, visit func(Dead
 	t.index.walkFrom(&c.dead, from, func(_ uint64, i uint32) bool { return visit(t.deadLetter(i)) })
 }
 
-// DeadAt is the dead letter at an offset; ok is false when there is none.
+// DeadAt returns the dead letter at an offset. ok is false if the message is not a dead letter.
 func (t *Table) DeadAt(slot uint32, queue uint16, offset uint64) (d DeadLetter, ok bool) {
 	i, e := t.lookup(slot, queue, offset)
 	if e == nil || e.state != dead {
@@ -199,8 +207,8 @@ func (t *Table) DeadAt(slot uint32, queue uint16, offset uint64) (d DeadLetter, 
 	return t.deadLetter(i), true
 }
 
-// OldestDead calls visit with the dead letters of a subscription, the one that died first at the beginning, until it
-// returns false.
+// OldestDead calls visit for the dead letters of a subscription, in the order in which they died, until visit returns
+// false.
 func (t *Table) OldestDead(slot uint32, visit func(queue uint16, offset, token uint64, sinceMs int64) bool) {
 	for i := t.subs.At(slot).dead.head; i != 0; {
 		e := t.entries.At(i)

@@ -5,57 +5,58 @@ import (
 	"slices"
 )
 
-// A subscription that is dropped is gone at once: for records, answers, figures and snapshots. The memory of its
-// messages, which may be millions, is freed afterwards: some by each record that makes new leases, the rest by
-// Advance. In between its cursors have no subscription.
+// A dropped subscription disappears at once from records, answers, metrics and snapshots. It may have millions of
+// entries, so their memory is freed in small steps afterwards: by Advance, and by each grant or ack record. Until then,
+// its cursors remain with a subscription slot of 0.
 
-// gone is what has to be freed.
-type gone struct {
-	subs      []goneSub
-	cursors   int
-	unsettled int    // entries of messages that were not settled
-	drops     uint32 // subscriptions dropped so far
+// garbage tracks the cursors that were dropped or replaced by a reset, and whose memory has not been freed yet.
+type garbage struct {
+	subs       []droppedSub
+	cursors    int
+	unfinished int    // unfinished entries in those cursors
+	drops      uint32 // number of drops and resets so far
 }
 
-type goneSub struct {
-	settled uint32   // its oldest settled message
-	cursors []uint32 // never empty
+type droppedSub struct {
+	firstTombstone uint32   // head of the list of its tombstones
+	cursors        []uint32 // never empty
 }
 
-// holding is the list of a session's leases. Those of subscriptions that are gone are on it until it is looked at.
-type holding struct {
+// sessionLeases lists the leases of one session. Leases of dropped cursors stay on the list until leasesOf or
+// freeGarbage removes them.
+type sessionLeases struct {
 	list
-	drops uint32 // gone.drops when it was looked at
+	drops uint32 // value of garbage.drops when leasesOf last cleaned the list
 }
 
-// Drop forgets the subscriptions of a topic (group 0) or of a group (topic 0), entries and all.
+// Drop removes all subscriptions of a group (if topic is 0) or of a topic (if group is 0), with all their messages.
 func (t *Table) Drop(group, topic uint32) {
 	for _, slot := range slices.Concat(t.ofGroup[group], t.ofTopic[topic]) {
 		t.dropSub(slot)
 	}
 }
 
-// dropSub forgets one subscription.
+// dropSub removes one subscription, and hands its cursors and tombstones to freeGarbage.
 func (t *Table) dropSub(slot uint32) {
 	s := t.subs.At(slot)
 	for _, ci := range t.queues[slot] {
 		c := t.cursors.Mut(ci)
-		if c.sub = 0; c.lane != 0 {
-			t.leaveLane(c.lane)
+		if c.sub = 0; c.keys != 0 {
+			t.detachCursorKeys(c.keys)
 		}
 	}
 	if len(t.queues[slot]) > 0 {
-		t.gone.subs = append(t.gone.subs, goneSub{s.memory.head, t.queues[slot]})
+		t.garbage.subs = append(t.garbage.subs, droppedSub{s.tombstones.head, t.queues[slot]})
 	}
-	t.gone.cursors += len(t.queues[slot])
-	t.gone.unsettled += int(s.leased+s.waiting) + int(s.dead.count)
+	t.garbage.cursors += len(t.queues[slot])
+	t.garbage.unfinished += int(s.leased+s.requeued) + int(s.dead.count)
 	t.dead -= int(s.dead.count)
 	t.unpublished -= int(s.nUnpublished)
 	t.leased -= int(s.leased)
-	t.gone.drops++
+	t.garbage.drops++
 	t.queues[slot] = nil
-	t.settled.live -= int(s.memory.count)
-	t.settled.bySize.resize(slot, 0)
+	t.tombstones.live -= int(s.tombstones.count)
+	t.tombstones.bySize.resize(slot, 0)
 	delete(t.byID, s.id)
 	delete(t.byPair, pair(s.group, s.topic))
 	unlist(t.ofTopic, s.topic, slot)
@@ -63,7 +64,7 @@ func (t *Table) dropSub(slot uint32) {
 	t.subs.Free(slot)
 }
 
-// unlist takes a subscription out of the list of its topic or group.
+// unlist removes a subscription slot from lists[id], and deletes that list if it becomes empty.
 func unlist(lists map[uint32][]uint32, id, slot uint32) {
 	list := lists[id]
 	if i := slices.Index(list, slot); i >= 0 {
@@ -74,8 +75,8 @@ func unlist(lists map[uint32][]uint32, id, slot uint32) {
 	}
 }
 
-// Renew makes the subscriptions of a topic anew, at the ends of its queues: what their receipts speak of is gone. It
-// applies the purge of the topic.
+// Renew applies the purge of a topic. It replaces each subscription of the topic with one that has a new id and starts
+// at the offsets in ends, one per queue. All earlier receipts become invalid.
 func (t *Table) Renew(topic uint32, ends []uint64) {
 	for _, slot := range slices.Clone(t.ofTopic[topic]) {
 		s := *t.subs.At(slot)
@@ -88,108 +89,110 @@ func (t *Table) Renew(topic uint32, ends []uint64) {
 	}
 }
 
-// freeGone frees about limit messages of subscriptions that are gone, and tells whether there are more.
-func (t *Table) freeGone(limit int) (more bool) {
-	for limit > 0 && len(t.gone.subs) > 0 {
-		last := len(t.gone.subs) - 1
-		g := &t.gone.subs[last]
-		if g.settled != 0 {
-			next := t.settled.rows.At(g.settled).next
-			t.settled.remove(g.settled)
-			g.settled = next
+// freeGarbage frees about limit messages of dropped cursors, and reports whether more remain.
+func (t *Table) freeGarbage(limit int) (more bool) {
+	for limit > 0 && len(t.garbage.subs) > 0 {
+		last := len(t.garbage.subs) - 1
+		g := &t.garbage.subs[last]
+		if g.firstTombstone != 0 {
+			next := t.tombstones.rows.At(g.firstTombstone).next
+			t.tombstones.remove(g.firstTombstone)
+			g.firstTombstone = next
 			limit--
 			continue
 		}
 		ci := g.cursors[len(g.cursors)-1]
 		c := t.cursors.Mut(ci)
 		switch {
-		case c.tree.height > 0:
-			t.index.takeLeaf(&c.tree, t.freeEntry)
+		case c.entries.height > 0:
+			t.index.takeLeaf(&c.entries, t.freeEntry)
 		case c.unseen.height > 0:
 			t.index.takeLeaf(&c.unseen, func(uint32) {})
 		case c.dead.height > 0:
 			t.index.takeLeaf(&c.dead, func(uint32) {})
 		case c.suspects.height > 0:
 			t.index.takeLeaf(&c.suspects, func(uint32) {})
-		case c.lane != 0:
-			t.freeLane(ci, c)
+		case c.keys != 0:
+			t.freeCursorKeys(ci, c)
 		default:
 			t.cursors.Free(ci)
-			t.gone.cursors--
+			t.garbage.cursors--
 			if g.cursors = g.cursors[:len(g.cursors)-1]; len(g.cursors) == 0 {
-				t.gone.subs[last] = goneSub{}
-				t.gone.subs = t.gone.subs[:last]
+				t.garbage.subs[last] = droppedSub{}
+				t.garbage.subs = t.garbage.subs[:last]
 			}
 		}
-		limit -= 64 // a leaf has as many at most
+		limit -= 64 // a leaf holds at most 64 messages
 	}
-	return len(t.gone.subs) > 0
+	return len(t.garbage.subs) > 0
 }
 
 func (t *Table) freeEntry(i uint32) {
 	switch e := t.entries.At(i); e.state {
-	case settled:
-		t.done--
+	case finished:
+		t.finishedEntries--
 	case leased:
-		t.unlink(&t.holders[e.holder].list, i)
+		t.unlinkEntry(&t.holders[e.holder].list, i)
 		fallthrough
 	default:
-		t.gone.unsettled--
+		t.garbage.unfinished--
 	}
 	t.wheel.Cancel(i)
 	t.forgetNote(i)
-	if e := t.entries.At(i); t.cursors.At(e.cursor).lane != 0 {
-		if m := t.members.find(e.cursor, e.offset); m != 0 {
-			t.members.remove(m) // its line goes with the others
+	if e := t.entries.At(i); t.cursors.At(e.cursor).keys != 0 {
+		if m := t.keyMembers.find(e.cursor, e.offset); m != 0 {
+			t.keyMembers.remove(m) // freeCursorKeys frees the keyQueue later
 		}
 	}
 	t.entries.Free(i)
 }
 
-// leaveLane notes that the cursor of a lane is gone. Its keys may have room in other queues.
-func (t *Table) leaveLane(lane uint32) {
-	x := t.lanes.At(lane)
-	if t.parked -= int(x.nParked); x.lines != 0 {
-		t.lookAtKeys()
+// detachCursorKeys removes the blocked messages of a dropped cursor from the total. It also schedules a recheck of all
+// keys, because the cursor's keys may now be able to start messages in other queues.
+func (t *Table) detachCursorKeys(keys uint32) {
+	x := t.cursorKeys.At(keys)
+	if t.blocked -= int(x.nBlocked); x.firstQueue != 0 {
+		t.recheckAllKeys()
 	}
 }
 
-// freeLane frees a part of what a cursor knows of keys: a leaf of 64 parked messages, or a line. The other lines of its
-// key may then go on.
-func (t *Table) freeLane(ci uint32, c *cursor) {
-	switch x := t.lanes.Mut(c.lane); {
-	case x.of.height > 0:
-		t.index.takeLeaf(&x.of, func(uint32) {})
-	case x.next.height > 0:
-		t.index.takeLeaf(&x.next, func(uint32) {})
-	case x.lines != 0:
-		l := t.lines.Mut(x.lines)
-		l.leased, l.waiting, l.dead, l.parked = 0, 0, 0, 0
-		t.tidy(x.lines)
+// freeCursorKeys frees one piece of the key state of a dropped cursor: a leaf of up to 64 blocked messages, one
+// keyQueue, or finally the cursorKeys itself. Freeing a keyQueue refreshes the other keyQueues of its key.
+func (t *Table) freeCursorKeys(ci uint32, c *cursor) {
+	switch x := t.cursorKeys.Mut(c.keys); {
+	case x.blocked.height > 0:
+		t.index.takeLeaf(&x.blocked, func(uint32) {})
+	case x.links.height > 0:
+		t.index.takeLeaf(&x.links, func(uint32) {})
+	case x.firstQueue != 0:
+		l := t.keyQueues.Mut(x.firstQueue)
+		l.leased, l.requeued, l.dead, l.blocked = 0, 0, 0, 0
+		t.tidyKeyQueue(x.firstQueue)
 	default:
-		maps.DeleteFunc(t.far, func(at messagePlace, _ uint64) bool { return at.cursor == ci })
-		t.lanes.Free(c.lane)
-		c.lane = 0
+		maps.DeleteFunc(t.farLinks, func(at messagePlace, _ uint64) bool { return at.cursor == ci })
+		t.cursorKeys.Free(c.keys)
+		c.keys = 0
 	}
 }
 
-// leasesOf is the list of the leases of the session in a slot.
+// leasesOf returns the list of leases of the session in the slot holder, after removing the leases of dropped cursors
+// from it.
 func (t *Table) leasesOf(holder uint32) *list {
 	if int(holder) >= len(t.holders) {
 		return new(list)
 	}
 	h := &t.holders[holder]
-	if h.drops != t.gone.drops && len(t.gone.subs) > 0 {
+	if h.drops != t.garbage.drops && len(t.garbage.subs) > 0 {
 		for i := h.head; i != 0; {
 			e := t.entries.At(i)
 			next := e.next
 			if t.cursors.At(e.cursor).sub == 0 {
-				t.unlink(&h.list, i)
-				t.entries.Mut(i).state = 0 // on no list
+				t.unlinkEntry(&h.list, i)
+				t.entries.Mut(i).state = 0 // so that freeEntry does not unlink it again
 			}
 			i = next
 		}
 	}
-	h.drops = t.gone.drops
+	h.drops = t.garbage.drops
 	return &h.list
 }

@@ -7,28 +7,28 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// The table keeps nothing of a message that was acked at its first attempt, so it infers that ending: a message that
-// the cursor has passed, and of which nothing is remembered (settled.go), is done. Every event that invalidates this
-// inference raises cursor.knownFrom, below which such a message has an unknown ending. These events are:
+// The table keeps nothing about a message that was acked at its first attempt, so it infers that ending: a message that
+// the cursor has passed and that has no tombstone (settled.go) is done. Every event that invalidates this inference
+// raises cursor.knownFrom, below which such a message has an unknown ending. These events are:
 //
-//   - A message that was not acked is forgotten, or is passed without being remembered.
+//   - The tombstone of a message that was not acked is discarded, or such a message is passed without getting one.
 //   - The filter changes, or the group is reset.
 //   - An assigned group commits an offset. A commit does not say which messages its handler rejected.
 //   - A snapshot of an older format is loaded.
 //
-// Endings decide nothing, and older snapshots lack them. They are therefore not part of Hash.
+// No decision depends on endings, and older snapshots lack them. They are therefore not part of Hash.
 
-// The bits of settledMessage.cursor that hold the codec.MarkKind of a lost message, or 0 if that is unknown.
+// These bits of tombstone.cursor hold the codec.MarkKind of a message that was not acked, or 0 if that is unknown.
 const (
 	markShift = 29
 	markBits  = 3 << markShift
 )
 
-func (m *settledMessage) mark() codec.MarkKind {
+func (m *tombstone) mark() codec.MarkKind {
 	return codec.MarkKind(m.cursor & markBits >> markShift)
 }
 
-// mark returns how a message ended that was not acked, or 0 if that is unknown.
+// mark returns the kind of ending of a message that finished without an ack, or 0 if that is unknown.
 func (x ending) mark() codec.MarkKind {
 	switch x {
 	case endedCancelled:
@@ -49,14 +49,14 @@ var markedEndings = [...]protocol.Ending{
 	codec.MarkSkipped:   protocol.EndingSkipped,
 }
 
-// doubtBelow notes that the endings of forgotten messages below an offset are unknown.
-func (c *cursor) doubtBelow(offset uint64) { c.knownFrom = max(c.knownFrom, offset) }
+// forgetEndingsBelow records that messages below an offset have an unknown ending, unless they have a tombstone.
+func (c *cursor) forgetEndingsBelow(offset uint64) { c.knownFrom = max(c.knownFrom, offset) }
 
-// inferEnding returns the ending of a message that c has passed, and of which nothing is remembered. A message that the
-// subscription's filter excludes is reported as done, because the table does not know its tag.
+// inferEnding returns the ending of a message that c has passed and that has neither an entry nor a tombstone. A
+// message that the subscription's filter excludes is reported as done, because the table does not know its tag.
 func (c *cursor) inferEnding(offset uint64) protocol.Ending {
 	switch {
-	case offset < c.start && c.voidToken == 0: // the group was never reset, so it began behind the message
+	case offset < c.start && c.voidToken == 0: // the group was never reset, so it started after the message
 		return protocol.EndingSkipped
 	case offset < c.knownFrom:
 		return protocol.EndingUnknown
@@ -78,7 +78,7 @@ func (c *cursor) knownAfterReset(start uint64) uint64 {
 	return min(c.knownFrom, start)
 }
 
-// endingMark adds a mark of the current subscription to the snapshot.
+// endingMark adds one ending mark of the current subscription to the snapshot.
 func (w *rowWriter) endingMark(queue uint16, kind codec.MarkKind, offset uint64) {
 	w.marks.Marks = append(w.marks.Marks, codec.EndingMark{Queue: queue, Kind: kind, Offset: offset})
 	if len(w.marks.Marks) == codec.MaxEndingsRow {
@@ -93,7 +93,7 @@ func (w *rowWriter) flushEndings() {
 	}
 }
 
-// endings writes the marks of a subscription, after the rows of all its messages.
+// endings writes the ending marks of a subscription. It must follow the rows of all the subscription's messages.
 func (w *rowWriter) endings(s *sub, cursors []uint32) {
 	for _, ci := range cursors {
 		c := w.v.cursors.At(ci)
@@ -103,22 +103,22 @@ func (w *rowWriter) endings(s *sub, cursors []uint32) {
 		if c.ahead == 0 {
 			continue
 		}
-		w.v.index.walkFrom(&c.tree, c.next, func(offset uint64, i uint32) bool {
-			if e := w.v.entries.At(i); e.state == settled && e.ending != e.ending.stored() {
+		w.v.index.walkFrom(&c.entries, c.next, func(offset uint64, i uint32) bool {
+			if e := w.v.entries.At(i); e.state == finished && e.ending != e.ending.stored() {
 				w.endingMark(c.queue, e.ending.mark(), offset)
 			}
 			return w.err == nil
 		})
 	}
-	for i := s.memory.head; i != 0 && w.err == nil; i = w.v.settled.At(i).next {
-		if m := w.v.settled.At(i); m.mark() != 0 {
-			w.endingMark(w.v.cursors.At(m.cursorAt()).queue, m.mark(), m.offset)
+	for i := s.tombstones.head; i != 0 && w.err == nil; i = w.v.tombstones.At(i).next {
+		if m := w.v.tombstones.At(i); m.mark() != 0 {
+			w.endingMark(w.v.cursors.At(m.cursorIndex()).queue, m.mark(), m.offset)
 		}
 	}
 	w.flushEndings()
 }
 
-// endings loads marks of the newest subscription.
+// endings loads a row of ending marks for the current subscription.
 func (l *Loader) endings(b []byte) error {
 	var r codec.EndingsRow
 	if err := r.Decode(b); err != nil {
@@ -126,13 +126,14 @@ func (l *Loader) endings(b []byte) error {
 	}
 	for _, x := range r.Marks {
 		if l.sub == 0 || int(x.Queue) >= len(l.t.queues[l.sub]) || !l.endingMark(l.t.queues[l.sub][x.Queue], x) {
-			return fmt.Errorf("an ending of kind %d at offset %d of queue %d", x.Kind, x.Offset, x.Queue)
+			return fmt.Errorf("ending of kind %d does not match the message at offset %d of queue %d",
+				x.Kind, x.Offset, x.Queue)
 		}
 	}
 	return nil
 }
 
-// endingMark applies a mark to a cursor, and reports whether it fits.
+// endingMark applies an ending mark to cursor ci, and reports whether the mark is consistent with the loaded state.
 func (l *Loader) endingMark(ci uint32, x codec.EndingMark) bool {
 	t, c := l.t, l.t.cursors.Mut(ci)
 	if x.Kind == codec.MarkKnownFrom {
@@ -142,13 +143,13 @@ func (l *Loader) endingMark(ci uint32, x codec.EndingMark) bool {
 	if x.Kind < codec.MarkCancelled || x.Kind > codec.MarkSkipped {
 		return false
 	}
-	if i := t.settled.find(ci, x.Offset); i != 0 {
-		m := t.settled.rows.Mut(i)
-		fits := m.lost() && m.mark() == 0
+	if i := t.tombstones.find(ci, x.Offset); i != 0 {
+		m := t.tombstones.rows.Mut(i)
+		fits := m.notAcked() && m.mark() == 0
 		m.cursor |= uint32(x.Kind) << markShift
 		return fits
 	}
-	i := t.index.get(ci, &c.tree, x.Offset)
+	i := t.index.get(ci, &c.entries, x.Offset)
 	if i == 0 || t.entries.At(i).ending != endedDiscarded || x.Kind == codec.MarkSkipped {
 		return false
 	}

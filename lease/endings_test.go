@@ -38,7 +38,8 @@ func (s *story) discardFor(cause codec.DiscardCause, offset, token uint64) {
 	s.append(&codec.Discard{Sub: 1, Cause: cause, Messages: []codec.HeldMessage{{Offset: offset, Token: token}}}, holder{})
 }
 
-// storyOfEndings has, in this order: done, cancelled, dropped, done, ready, and cancelled ahead of the cursor.
+// storyOfEndings returns a story whose messages are, in order: done, cancelled, dropped, done, ready, and cancelled
+// ahead of the cursor.
 func storyOfEndings(t *testing.T) *story {
 	s := newStory(t, 2)
 	s.send(0, 6)
@@ -56,8 +57,8 @@ func storyOfEndings(t *testing.T) *story {
 
 func TestForgottenEndingsAreNotCalledDone(t *testing.T) {
 	s := storyOfEndings(t)
-	s.advance(keepSettledMs + second)
-	s.tickle(1)
+	s.advance(tombstoneLifeMs + second)
+	s.ackOnce(1)
 	s.wantEndings("a day later", isUnknown, isUnknown, isUnknown, isDone, isOpen, isCancelled)
 }
 
@@ -83,7 +84,7 @@ func TestEndingsAfterAReset(t *testing.T) {
 	s.wantEndings("back", isUnknown, isDone, isOpen, isOpen)
 }
 
-// A commit and retention both move the cursor past messages that nobody has acked.
+// A commit and retention both move the cursor past messages that were not acked.
 func TestPassedMessagesAreNotCalledDone(t *testing.T) {
 	s := newStory(t, 1)
 	s.table.Commit(&codec.Commit{Sub: 1, Queues: []codec.NewStart{{Next: 1}}}, 0)

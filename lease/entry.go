@@ -1,47 +1,49 @@
 package lease
 
-// state of a message that the table keeps. Ready is not a state of its own: a waiting message is ready once the lease
-// clock has reached its time. No record says so: the stamp of the record that grants it again shows that it had.
+// state is the state of an entry. There is no state for ready: a requeued message is ready once the lease clock reaches
+// its atMs. No record marks that moment, but the time stamp of the next grant proves that it has passed.
 type state uint8
 
 const (
-	leased  state = 1
-	waiting state = 2
-	settled state = 3 // ahead of the cursor: see settledMessage for those that it has passed
-	dead    state = 4 // see dead.go
-	// published is dead in a snapshot, of a dead letter with this mark.
+	leased   state = 1
+	requeued state = 2 // retrying, or ready for another delivery
+	finished state = 3 // only until the cursor passes the message, which then gets a tombstone
+	dead     state = 4 // a dead letter (dead.go)
+	// published appears only in snapshots. It stands for a dead letter that was copied to the dead-letter topic.
 	published state = 5
 )
 
-// ending says how the newest lease of a message ended that has none; it decides what its receipt may still do.
+// ending records how the previous lease of a message ended, or why the message finished without an ack. It determines
+// what the receipt of that lease may still do.
 type ending uint8
 
 const (
-	endedExpired    ending = 1 // by time: a late ack of its holder still settles
-	endedReleased   ending = 2 // by its holder, in a snapshot that does not say by which change: the receipt is void
-	endedSession    ending = 3 // with its session: the receipt is void
-	endedTaken      ending = 5 // by the broker, before its holder had heard of it, or by somebody: the receipt is void
-	endedUnreadable ending = 4 // its bytes are damaged: the message was passed, and no receipt settled it
-	endedDropped    ending = 6 // retention removed the message before anybody settled it
+	endedExpired    ending = 1 // the lease expired; a late ack by its holder is still accepted
+	endedReleased   ending = 2 // the holder released it, and an old snapshot omits the cause; the receipt is invalid
+	endedSession    ending = 3 // the holder's session ended; the receipt is invalid
+	endedRevoked    ending = 5 // an operator released it, or the broker did before delivery; the receipt is invalid
+	endedUnreadable ending = 4 // the message is damaged on disk and was skipped without an ack
+	endedDropped    ending = 6 // retention removed the message before it was finished
 
-	// By its holder, with a change of this cause.
-	endedGivenBack ending = 7 // RENEW with no time
+	// The holder ended the lease with a change of one of these three causes.
+	endedRenewZero ending = 7 // a renewal by zero milliseconds, which is a plain release
 	endedFailed    ending = 8
 	endedPostponed ending = 9
-	// The grant does not count: nobody had begun with the message, which keeps its place. The receipt is void.
+	// No handler had started the message, so the attempt does not count and the message keeps its place in the queue.
+	// The receipt is invalid.
 	endedUnseen    ending = 10
-	endedRejected  ending = 11 // by its holder: it is in vain to try again
-	endedDiscarded ending = 12 // somebody dropped or cancelled the message
-	endedTooLate   ending = 13 // by the broker: the message was not worth it any more; the grant does not count
-	endedFiltered  ending = 14 // it did not fit a filter that was changed meanwhile, and was passed
-	endedStalled   ending = 15 // by the broker, since its holder got nowhere: the receipt is void
+	endedRejected  ending = 11 // the holder rejected the message as not worth retrying
+	endedDiscarded ending = 12 // the message was cancelled, or dropped as a dead letter
+	endedTooLate   ending = 13 // the broker found the message too old to start; the attempt does not count
+	endedFiltered  ending = 14 // the message was skipped because it does not match a changed filter
+	endedStalled   ending = 15 // the broker revoked the lease of a stalled holder; the receipt is invalid
 
-	// Like endedExpired, but its holder was absent. Since format version 7.
+	// Like endedExpired, but the holder was absent when the lease expired. It needs format version 7.
 	endedAbandoned ending = 20
 
-	// The two causes of endedDiscarded. They exist only in memory; see stored.
+	// These two values refine endedDiscarded. They exist only in memory; see stored.
 	endedCancelled ending = 21
-	endedRemoved   ending = 22 // a dead letter that was dropped, or kept for as long as its group says
+	endedRemoved   ending = 22 // a dead letter that was dropped, or that reached its group's age limit
 )
 
 // stored returns the value that stands for x in a snapshot's MESSAGE row and in the hash.
@@ -52,71 +54,79 @@ func (x ending) stored() ending {
 	return x
 }
 
-// byHolder tells whether the holder gave the message back.
+// byHolder reports whether the holder ended the lease with a change request. It is also true for most endings that
+// finish a message, so callers test for those first.
 func (x ending) byHolder() bool {
-	return x == endedReleased || x >= endedGivenBack && x != endedStalled && x != endedAbandoned
+	return x == endedReleased || x >= endedRenewZero && x != endedStalled && x != endedAbandoned
 }
 
 // byTime reports whether the lease ran out, so that a late ack of its holder is still accepted.
 func (x ending) byTime() bool { return x == endedExpired || x == endedAbandoned }
 
-// byOthers tells whether somebody else has taken it, and it is not given back to its holder.
-func (x ending) byOthers() bool { return x == endedTaken || x == endedStalled }
+// revoked reports whether the broker or an operator took the lease away. The former holder cannot reclaim it.
+func (x ending) revoked() bool { return x == endedRevoked || x == endedStalled }
 
-// entry is one message between first grant and settling, for one cursor. 64 bytes, no pointers.
+// entry is the state of one message in one cursor, from its first grant until it is finished. It takes 64 bytes and
+// contains no pointers.
 type entry struct {
 	offset uint64
-	token  uint64 // of the newest grant
-	// atMs is the end of the lease (leased) or when the message is visible again (waiting).
+	token  uint64 // fencing token of the latest grant
+	// atMs is when the lease ends if the message is leased, and when the message becomes ready if it is requeued.
 	atMs int64
-	// sinceMs is when the newest grant was made (leased), ended (waiting), or when it was settled.
+	// sinceMs is when the message entered its state: when it was granted, when its lease ended, or when it finished.
 	sinceMs int64
 	cursor  uint32
-	// holder is the slot of the session that holds it; meaningful while leased.
+	// holder is the slot of the session that holds the lease. It is valid only while the message is leased.
 	holder uint32
-	// next and prev link the list that the entry is on: its holder's (leased), its cursor's ready list
-	// (waiting and ready).
+	// next and prev link the entry into one list: its holder's leases, the ready list of its cursor or key, or its
+	// subscription's dead letters.
 	next, prev uint32
-	attempts   uint16 // grants, saturating
-	ordinal    uint16 // of the newest change of the newest grant
-	renewals   uint16 // of the newest grant
-	unseen     uint16 // grants that do not count, saturating
-	failures   uint8  // saturating, like the next two
+	attempts   uint16 // number of grants; saturates
+	ordinal    uint16 // ordinal of the latest change to the latest lease
+	renewals   uint16 // renewals of the latest lease
+	unseen     uint16 // grants that do not count as attempts; saturates
+	failures   uint8  // saturates, as do expiries and losses
 	expiries   uint8
 	losses     uint8
 	state      state
 	ending     ending
-	published  bool // a dead letter that was copied to the topic of dead letters
-	noted      bool // there is a note of it; derived
-	// ready: a waiting message is on the ready list of its cursor, or among its unseen, which is derived. A leased one will
-	// be as soon as its lease is over, since its holder has shortened that.
+	published  bool // the dead letter was copied to the dead-letter topic
+	hasNote    bool // Table.notes has a row for the message; derived
+	// ready has two meanings. For a requeued message, it is derived and says that the message is indexed as
+	// deliverable. For a leased message, it says that the holder has shortened the lease, so the message becomes ready
+	// without delay when the lease expires.
 	ready bool
 }
 
-// passed tells whether a settled entry is one that no receipt has settled.
-func (e *entry) passed() bool {
+// finishedWithoutAck reports whether a finished entry was cancelled, dropped, filtered out or unreadable.
+func (e *entry) finishedWithoutAck() bool {
 	return e.ending == endedDiscarded || e.ending.mark() != 0
 }
 
-// cancelled tells whether a lease is of a message that was cancelled, and whose holder has not answered yet.
+// cancelled reports whether the message was cancelled while leased, and its holder has not ended the lease yet.
 func (e *entry) cancelled() bool { return e.state == leased && e.ending == endedCancelled }
 
-// inPlace tells whether a waiting message has kept its place: it goes before those that come behind it in the queue.
-func (e *entry) inPlace() bool { return e.state == waiting && e.ending == endedUnseen }
+// inPlace reports whether a requeued message keeps its place in the queue, so that it is delivered before messages with
+// higher offsets.
+func (e *entry) inPlace() bool { return e.state == requeued && e.ending == endedUnseen }
 
-// retried tells whether a waiting message was a dead letter, and nobody has begun with it since: attempts were noted of
-// it, and none counts.
-func (e *entry) retried() bool { return e.inPlace() && e.noted && e.begun() == 0 }
+// retried reports whether a requeued message is a retried dead letter that no handler has started since. Such a message
+// has a note about earlier attempts, but none of its attempts counts.
+func (e *entry) retried() bool { return e.inPlace() && e.hasNote && e.countedAttempts() == 0 }
 
-// atOnce tells whether a waiting message was given back without a wait, behind those that came back before.
-func (e *entry) atOnce() bool { return e.state == waiting && !e.inPlace() && e.atMs <= e.sinceMs }
+// releasedWithoutDelay reports whether a requeued message was ready as soon as its lease ended, and joined the end of a
+// ready list.
+func (e *entry) releasedWithoutDelay() bool {
+	return e.state == requeued && !e.inPlace() && e.atMs <= e.sinceMs
+}
 
-// isShortenedBy tells whether the lease is much shorter if it ends at atMs: by a fifth. A client that asks for what is left, to
-// keep a lease as it is, asks for a little less, since it counts from before the grant.
+// isShortenedBy reports whether moving the end of the lease to atMs cuts at least a fifth of its length. The margin is
+// needed because a client that wants to keep a lease unchanged asks for slightly less than remains: it measures from
+// before the grant.
 func (e *entry) isShortenedBy(atMs int64) bool { return 5*(e.atMs-atMs) >= max(e.atMs-e.sinceMs, 1) }
 
-// begun is how often somebody may have begun with the message.
-func (e *entry) begun() uint16 { return e.attempts - min(e.attempts, e.unseen) }
+// countedAttempts returns the number of grants in which a handler may have started the message.
+func (e *entry) countedAttempts() uint16 { return e.attempts - min(e.attempts, e.unseen) }
 
 func bump8(v *uint8) {
 	if *v < 255 {
@@ -130,12 +140,12 @@ func bump16(v *uint16) {
 	}
 }
 
-// list is a doubly linked list of entries by index.
+// list is a doubly linked list of entries. Links are slab indexes, and 0 means none.
 type list struct {
 	head, tail, count uint32
 }
 
-func (t *Table) push(l *list, i uint32) {
+func (t *Table) pushEntry(l *list, i uint32) {
 	e := t.entries.Mut(i)
 	e.prev, e.next = l.tail, 0
 	if l.tail != 0 {
@@ -147,7 +157,7 @@ func (t *Table) push(l *list, i uint32) {
 	l.count++
 }
 
-func (t *Table) unlink(l *list, i uint32) {
+func (t *Table) unlinkEntry(l *list, i uint32) {
 	e := t.entries.Mut(i)
 	if e.prev != 0 {
 		t.entries.Mut(e.prev).next = e.next

@@ -17,7 +17,7 @@ func TestExpiry(t *testing.T) {
 	if got := s.advance(30*second - 1); len(got) != 0 {
 		t.Fatalf("%+v", got)
 	}
-	// When it is over, then its end is proposed, with a second until the message is visible again.
+	// When it has run out, then its expiry is proposed, with a delay of one second before redelivery.
 	got := s.advance(1)
 	want := []codec.ReleaseEntry{{Sub: 1, Offset: 0, Token: r.Token, AtMs: end + second}}
 	if !slices.Equal(got, want) {
@@ -40,7 +40,8 @@ func TestExpiry(t *testing.T) {
 	}
 }
 
-// TestRenewedLeaseOutlivesItsFirstEnd: its timer is not moved by a renewal, and must not end it.
+// TestRenewedLeaseOutlivesItsFirstEnd checks that the original timer, which a renewal does not move, does not end the
+// lease.
 func TestRenewedLeaseOutlivesItsFirstEnd(t *testing.T) {
 	s, worker, r := leaseOfOne(t)
 	s.change(worker, r, Change{Ordinal: 1, InvisibleMs: 50 * second})
@@ -57,8 +58,7 @@ func TestRenewedLeaseOutlivesItsFirstEnd(t *testing.T) {
 	}
 }
 
-// TestLateTick: a tick that comes long after the end does not make the message wait once more; it has been invisible
-// for long enough.
+// TestLateTick checks that a tick long after the end of a lease adds no further delay before redelivery.
 func TestLateTick(t *testing.T) {
 	s, _, _ := leaseOfOne(t)
 	got := s.advance(30*second + 700)
@@ -76,8 +76,8 @@ func TestLateTick(t *testing.T) {
 	s.pop1(worker, second)
 }
 
-// TestProposedAgainUntilRecorded: a proposal that came to nothing is made again by the next tick, and in between
-// everything holds.
+// TestProposedAgainUntilRecorded checks that the next tick repeats a proposal that was not recorded, and that the table
+// stays consistent meanwhile.
 func TestProposedAgainUntilRecorded(t *testing.T) {
 	s, _, r := leaseOfOne(t)
 	s.nowMs += 30 * second
@@ -92,7 +92,7 @@ func TestProposedAgainUntilRecorded(t *testing.T) {
 		}
 		s.nowMs++
 	}
-	// Until then the lease runs: its holder settles it, and not late.
+	// Until the record is applied, the lease is current, so the holder's ack is not late.
 	v := s.ack(r)
 	s.expectOK("ack", v)
 	if v.Late {
@@ -103,7 +103,7 @@ func TestProposedAgainUntilRecorded(t *testing.T) {
 	}
 }
 
-// TestAdvanceInSlices: the work of a call is bounded, and what is left over comes next, in order.
+// TestAdvanceInSlices checks that each call does bounded work, and that the next call continues in order.
 func TestAdvanceInSlices(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 100)
@@ -135,7 +135,7 @@ func TestAdvanceInSlices(t *testing.T) {
 	}
 }
 
-// TestExpirePreconditions: a lease ends by time only when its time is over, on the clock of the record.
+// TestExpirePreconditions checks that a lease can expire only if it has run out by the record's time stamp.
 func TestExpirePreconditions(t *testing.T) {
 	s := newStory(t, 2)
 	s.send(0, 2)
@@ -161,7 +161,7 @@ func TestExpirePreconditions(t *testing.T) {
 	s.refuse("the same twice", expire(codec.ReleaseEntry{Sub: 1, Token: r.Token}), holder{})
 }
 
-// TestCountersDoNotWrap: they stay at the most that they hold.
+// TestCountersDoNotWrap checks that the counters of an entry saturate.
 func TestCountersDoNotWrap(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 1)

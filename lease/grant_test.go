@@ -58,7 +58,7 @@ func TestFirstGrant(t *testing.T) {
 	}
 }
 
-// TestTokensGrow: with every grant of a message, from one record to the next and over epochs.
+// TestTokensGrow checks that the token increases with every grant, within an epoch and across epochs.
 func TestTokensGrow(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 1)
@@ -86,7 +86,7 @@ func TestTokensGrow(t *testing.T) {
 	}
 }
 
-// TestAttemptsCountGrants: and nothing else.
+// TestAttemptsCountGrants checks that only grants increase the number of attempts.
 func TestAttemptsCountGrants(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 1)
@@ -106,7 +106,7 @@ func TestAttemptsCountGrants(t *testing.T) {
 	}
 }
 
-// TestCursorPassesEveryOffsetOnce: granted, skipped, or known from before.
+// TestCursorPassesEveryOffsetOnce checks that each passed offset is granted, skipped or already has an entry.
 func TestCursorPassesEveryOffsetOnce(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 20)
@@ -121,7 +121,7 @@ func TestCursorPassesEveryOffsetOnce(t *testing.T) {
 	if s.table.Known(s.slot(), 0, 1) || !s.table.Known(s.slot(), 0, 2) || s.table.Known(s.slot(), 0, 10) {
 		t.Error("a skipped message has an entry, or a leased one has none")
 	}
-	// What is not where the cursor is changes nothing but the number of the record.
+	// A run that does not begin at the cursor changes only the grant number.
 	for name, bad := range map[string]codec.GrantRun{
 		"new, behind the cursor":     run(codec.RunNew, 9, 1),
 		"new, ahead of the cursor":   run(codec.RunNew, 11, 1),
@@ -143,7 +143,8 @@ func TestCursorPassesEveryOffsetOnce(t *testing.T) {
 	}
 }
 
-// TestDroppedOnTheWay: what a pop finds gone, the cursor passes; what came back of it is over, and its receipt is told so.
+// TestDroppedOnTheWay checks that the cursor passes messages that a pop finds deleted, and that a requeued one is
+// finished and its receipt refused.
 func TestDroppedOnTheWay(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 9)
@@ -153,7 +154,7 @@ func TestDroppedOnTheWay(t *testing.T) {
 	}
 	r := s.grant(worker, second, codec.GrantRun{Kind: codec.RunNew, Count: 2})
 	s.release(worker, r[1], 1)
-	s.grant(worker, second, drop(1, 4)) // one that waits, three that nobody had
+	s.grant(worker, second, drop(1, 4)) // one requeued message, and three that were never delivered
 	if got, want := s.at(0), (Position{Next: 5, Leased: 1, Dropped: 4}); got != want {
 		t.Fatalf("%+v, want %+v", got, want)
 	}
@@ -170,7 +171,8 @@ func TestDroppedOnTheWay(t *testing.T) {
 	}
 }
 
-// TestGrantNumbers: one after the other in the newest epoch. A gap would be a grant that the log has lost.
+// TestGrantNumbers checks that grant numbers are consecutive in the current epoch. A gap would mean that the log has
+// lost a grant.
 func TestGrantNumbers(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 9)
@@ -230,7 +232,7 @@ func TestGrantAgainOnlyWhenItsTimeHasCome(t *testing.T) {
 	if p := s.at(0); p.Waiting != 1 || p.Ready != 0 {
 		t.Fatalf("%+v", p)
 	}
-	// when its time has come, then it is, whether the timers have been told the time or not.
+	// when it is due, then the grant succeeds, even if the timers have not been advanced.
 	s.nowMs++
 	s.append(again(), worker)
 	if p := s.at(0); p.Leased != 1 || p.Waiting != 0 {
@@ -238,7 +240,8 @@ func TestGrantAgainOnlyWhenItsTimeHasCome(t *testing.T) {
 	}
 }
 
-// TestReadyOnes come in the order in which they came back, and the broker is told of each.
+// TestReadyOnes checks that requeued messages are delivered in the order in which they became ready, and that OnReady
+// is called for each.
 func TestReadyOnes(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 4)
@@ -290,7 +293,7 @@ func TestSubscriptions(t *testing.T) {
 	tooMany := sub(2, 1, 1)
 	tooMany.Filter = make([]uint64, codec.MaxFilterTags+1)
 	before := s.table.Hash(bySlot)
-	for _, table := range []*Table{s.table, s.shadow} { // not through bytes: those are refused before
+	for _, table := range []*Table{s.table, s.shadow} { // applied directly, because decoding would reject these records
 		table.OnViolation = nil
 		table.Subscribe(tooMany)
 		s.watch(table)
@@ -331,7 +334,7 @@ func TestSubscriptions(t *testing.T) {
 	}
 }
 
-// TestNothingIsHeldByNobody: what is asked of sessions and messages that are not there.
+// TestNothingIsHeldByNobody queries sessions and messages that do not exist.
 func TestNothingIsHeldByNobody(t *testing.T) {
 	s := newStory(t, 1)
 	s.table.HeldBy(99, func(uint32, uint16, uint64, uint64, uint8, uint8) { t.Error("a lease of nobody") })

@@ -6,46 +6,48 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// GrantByKey applies a GRANT_BY_KEY record of the session in the slot holder.
+// GrantByKey applies a GRANT_BY_KEY record, which leases messages to the session in the slot holder, blocks others, and
+// records the keys of both.
 func (t *Table) GrantByKey(r *codec.GrantByKey, epoch uint32, stampMs int64, holder uint32) {
 	keys := r.Keys
 	t.grantedMs = max(t.grantedMs, stampMs)
-	t.grant(&r.Grant, epoch, stampMs, holder, r.AtMs, func(g *granting, ci uint32, run *codec.GrantRun) {
+	t.grant(&r.Grant, epoch, stampMs, holder, r.AtMs, func(g *grantBatch, ci uint32, run *codec.GrantRun) {
 		g.refundable = g.token
 		if !run.Kind.HasKeys() {
 			t.grantRun(g, ci, run)
 			return
 		}
 		if len(keys) < int(run.Count) {
-			t.violate("%d keys for %d messages from offset %d on", len(keys), run.Count, run.Offset)
+			t.violate("the grant has only %d keys left for %d messages at offset %d", len(keys), run.Count, run.Offset)
 			return
 		}
 		t.grantKeyed(g, ci, run, keys[:run.Count])
 		keys = keys[run.Count:]
 	})
-	t.forgetIdle()
+	t.forgetIdleKeys()
 }
 
-// grantKeyed applies a run of messages with their keys.
-func (t *Table) grantKeyed(g *granting, ci uint32, run *codec.GrantRun, keys []uint64) {
+// grantKeyed applies one run of a GRANT_BY_KEY record. keys has the key hash of each message in the run.
+func (t *Table) grantKeyed(g *grantBatch, ci uint32, run *codec.GrantRun, keys []uint64) {
 	c := t.cursors.Mut(ci)
 	switch run.Kind {
 	case codec.RunParked:
 		if run.Offset != c.next || c.ahead > 0 && t.anyKnown(ci, c, run) {
-			t.violate("messages are parked from offset %d on, the cursor is at %d", run.Offset, c.next)
+			t.violate("blocked run at offset %d overlaps an entry or does not begin at the cursor, which is at %d",
+				run.Offset, c.next)
 			return
 		}
 		for k, key := range keys {
 			c.next++
-			t.park(ci, run.Offset+uint64(k), key)
+			t.block(ci, run.Offset+uint64(k), key)
 		}
 		return
 	case codec.RunUnparked:
 		for k := range keys {
-			if i := t.takeParked(ci, c, run.Offset+uint64(k)); i != 0 {
-				t.lend(g, c, i)
+			if i := t.takeBlocked(ci, c, run.Offset+uint64(k)); i != 0 {
+				t.startLease(g, c, i)
 			} else {
-				t.violate("grant of offset %d, which is not parked", run.Offset+uint64(k))
+				t.violate("grant of offset %d, which is not blocked", run.Offset+uint64(k))
 			}
 		}
 		return
@@ -53,57 +55,59 @@ func (t *Table) grantKeyed(g *granting, ci uint32, run *codec.GrantRun, keys []u
 		t.grantRun(g, ci, run)
 	}
 	for k, key := range keys {
-		i := t.index.get(ci, &c.tree, run.Offset+uint64(k))
-		if key == 0 || i == 0 || t.lineOf(i) != 0 {
+		i := t.index.get(ci, &c.entries, run.Offset+uint64(k))
+		if key == 0 || i == 0 || t.keyQueueOf(i) != 0 {
 			continue
 		}
-		t.join(i, key)
-		if l := t.lineOf(i); t.entries.At(i).state == leased {
-			t.noteStart(t.lines.At(l).key, g.startMs, g.refundable)
-			t.reopen(t.lines.At(l).key)
+		t.joinKey(i, key)
+		if l := t.keyQueueOf(i); t.entries.At(i).state == leased {
+			t.countKeyStart(t.keyQueues.At(l).key, g.startMs, g.refundable)
+			t.refreshKey(t.keyQueues.At(l).key)
 		}
 	}
 }
 
-// OpenQueues calls visit with the queues of a subscription that have open keys.
+// OpenQueues calls visit for each queue of a subscription in which some key can deliver a message.
 func (t *Table) OpenQueues(slot uint32, visit func(queue uint16)) {
 	for q, ci := range t.queues[slot] {
-		if lane := t.cursors.At(ci).lane; lane != 0 && t.lanes.At(lane).open != 0 {
+		if keys := t.cursors.At(ci).keys; keys != 0 && t.cursorKeys.At(keys).firstOpen != 0 {
 			visit(uint16(q))
 		}
 	}
 }
 
-// OpenKey is a key of a queue that has messages to give, and room for them.
+// OpenKey is a key that has messages to deliver in one queue and may start at least one of them.
 type OpenKey struct {
-	Key  uint64 // its hash
-	Room int    // how many more of its messages may start now
-	line uint32
+	Key      uint64 // hash of the key
+	Room     int    // how many of its messages may start now
+	keyQueue uint32
 }
 
-// EachOpen calls visit with those of a queue, the one that has waited for longest at the beginning, until it returns
-// false. nowMs is the lease clock, read finely.
+// EachOpen calls visit for each open key of a queue, beginning with the key that has been open longest, until visit
+// returns false. nowMs is the fine reading of the lease clock.
 func (t *Table) EachOpen(slot uint32, queue uint16, nowMs int64, visit func(OpenKey) bool) {
 	c := t.cursors.At(t.queues[slot][queue])
-	if c.lane == 0 {
+	if c.keys == 0 {
 		return
 	}
-	for l := t.lanes.At(c.lane).open; l != 0; l = t.lines.At(l).openAfter {
-		k := t.lines.At(l).key
-		if room, _ := t.room(k, nowMs); room > 0 && !visit(OpenKey{t.keys.rows.At(k).hash, int(min(room, 1<<30)), l}) {
+	for l := t.cursorKeys.At(c.keys).firstOpen; l != 0; l = t.keyQueues.At(l).nextOpen {
+		k := t.keyQueues.At(l).key
+		if room, _ := t.roomOfKey(k, nowMs); room > 0 &&
+			!visit(OpenKey{t.keys.rows.At(k).hash, int(min(room, 1<<30)), l}) {
 			return
 		}
 	}
 }
 
-// EachOfKey calls visit with the messages of an open key in its queue, in the order in which they are given out, until it
-// returns false. onlyReturned: parked ones are left out, and in an ordered group what comes behind one.
-func (t *Table) EachOfKey(k OpenKey, onlyReturned bool, visit func(offset uint64, parked bool) bool) {
-	x := t.lines.At(k.line)
-	g := t.keyed[t.keys.rows.At(x.key).group]
+// EachOfKey calls visit for the messages that an open key has in its queue, in delivery order, until visit returns
+// false. blocked is true for a message that has never been delivered. If onlyReady is set, EachOfKey omits those
+// messages, and in an ordered group it stops at the first of them.
+func (t *Table) EachOfKey(k OpenKey, onlyReady bool, visit func(offset uint64, blocked bool) bool) {
+	x := t.keyQueues.At(k.keyQueue)
+	g := t.keyedGroups[t.keys.rows.At(x.key).group]
 	ordered := g != nil && g.Ordered
-	i := x.returned.head
-	returnedBelow := func(end uint64) bool {
+	i := x.ready.head
+	visitReadyBelow := func(end uint64) bool {
 		for ; i != 0 && t.entries.At(i).offset < end; i = t.entries.At(i).next {
 			if !visit(t.entries.At(i).offset, false) {
 				return false
@@ -111,22 +115,24 @@ func (t *Table) EachOfKey(k OpenKey, onlyReturned bool, visit func(offset uint64
 		}
 		return true
 	}
-	if !ordered && (onlyReturned || !x.parkedFirst) && (!returnedBelow(math.MaxUint64) || onlyReturned) {
+	if !ordered && (onlyReady || !x.blockedFirst) && (!visitReadyBelow(math.MaxUint64) || onlyReady) {
 		return
 	}
-	lane := t.lanes.At(t.cursors.At(x.cursor).lane)
-	for offset, more := x.head, x.parked > 0; more; offset, more = following(&t.index, t.far, x.cursor, lane, offset) {
-		if !t.isParked(x.cursor, offset) {
+	keys := t.cursorKeys.At(t.cursors.At(x.cursor).keys)
+	for offset, more := x.head, x.blocked > 0; more; offset,
+		more = nextInChain(&t.index, t.farLinks, x.cursor, keys, offset) {
+		if !t.isBlocked(x.cursor, offset) {
 			continue
 		}
-		if ordered && !returnedBelow(offset) || onlyReturned || !visit(offset, true) {
+		if ordered && !visitReadyBelow(offset) || onlyReady || !visit(offset, true) {
 			return
 		}
 	}
-	returnedBelow(math.MaxUint64)
+	visitReadyBelow(math.MaxUint64)
 }
 
-// FirstOfOpen is the next message of the open key of a queue that has waited for longest.
+// FirstOfOpen returns the offset of the next message of the key that has been open longest in a queue. ok is false if
+// no key is open.
 func (t *Table) FirstOfOpen(slot uint32, queue uint16) (first uint64, ok bool) {
 	t.EachOpen(slot, queue, t.wheel.Now(), func(k OpenKey) bool {
 		t.EachOfKey(k, false, func(offset uint64, _ bool) bool {
@@ -138,28 +144,29 @@ func (t *Table) FirstOfOpen(slot uint32, queue uint16) (first uint64, ok bool) {
 	return first, ok
 }
 
-// EachForKey calls visit with messages that wait for their keys, until it returns false: those that came back, by key,
-// then those that were never given out, by offset.
+// EachForKey calls visit for the messages of a queue that wait for their keys, until visit returns false. It first
+// visits the requeued messages that are due, key by key, and then those never delivered, in offset order.
 func (t *Table) EachForKey(slot uint32, queue uint16, visit func(offset uint64) bool) {
 	c := t.cursors.At(t.queues[slot][queue])
-	if c.lane == 0 {
+	if c.keys == 0 {
 		return
 	}
-	for l := t.lanes.At(c.lane).lines; l != 0; l = t.lines.At(l).after {
-		for i := t.lines.At(l).returned.head; i != 0; i = t.entries.At(i).next {
+	for l := t.cursorKeys.At(c.keys).firstQueue; l != 0; l = t.keyQueues.At(l).next {
+		for i := t.keyQueues.At(l).ready.head; i != 0; i = t.entries.At(i).next {
 			if !visit(t.entries.At(i).offset) {
 				return
 			}
 		}
 	}
-	t.index.walk(&t.lanes.At(c.lane).of, func(offset uint64, _ uint32) bool { return visit(offset) })
+	t.index.walk(&t.cursorKeys.At(c.keys).blocked, func(offset uint64, _ uint32) bool { return visit(offset) })
 }
 
-// KeyRoom is how many new messages of a key may be given out from the position of a queue on; 0: the next one has to be
-// parked, also because others of the key are there before it. A message without a key has room.
+// KeyRoom returns how many new messages of a key may be delivered from the cursor of a queue at nowMs. A result of 0
+// means that the next one must be blocked, either by a limit or because earlier messages of the key are waiting. A
+// message without a key (hash 0) is never limited.
 func (t *Table) KeyRoom(slot uint32, queue uint16, hash uint64, nowMs int64) int {
 	group := t.subs.At(slot).group
-	g := t.keyed[group]
+	g := t.keyedGroups[group]
 	if g == nil || hash == 0 {
 		return 1 << 30
 	}
@@ -173,24 +180,24 @@ func (t *Table) KeyRoom(slot uint32, queue uint16, hash uint64, nowMs int64) int
 		return int(min(limit.Running, startsAt(0, nowMs, limit.PerSecond), 1<<30))
 	}
 	ci := t.queues[slot][queue]
-	for l := t.keys.rows.At(k).lines; l != 0; l = t.lines.At(l).ofKey {
-		if t.lines.At(l).cursor == ci && t.lines.At(l).hasMore() {
+	for l := t.keys.rows.At(k).firstQueue; l != 0; l = t.keyQueues.At(l).nextOfKey {
+		if t.keyQueues.At(l).cursor == ci && t.keyQueues.At(l).hasMessages() {
 			return 0
 		}
 	}
-	room, _ := t.room(k, nowMs)
+	room, _ := t.roomOfKey(k, nowMs)
 	return int(min(room, 1<<30))
 }
 
-// HasKey tells whether a message that came back is known with its key.
+// HasKey reports whether a message has an entry whose key the table knows.
 func (t *Table) HasKey(slot uint32, queue uint16, offset uint64) bool {
 	i, e := t.lookup(slot, queue, offset)
-	return e != nil && t.lineOf(i) != 0
+	return e != nil && t.keyQueueOf(i) != 0
 }
 
-// mayGoOn tells whether the message e may be given back to who held it, whatever its key may start.
-func (t *Table) mayGoOn(slot uint32, queue uint16, e *entry) bool {
-	g := t.keyed[t.subs.At(slot).group]
+// keyAllowsReclaim reports whether the key of e lets the former holder reclaim the message. It ignores the key's rate.
+func (t *Table) keyAllowsReclaim(slot uint32, queue uint16, e *entry) bool {
+	g := t.keyedGroups[t.subs.At(slot).group]
 	if g == nil {
 		return true
 	}
@@ -198,15 +205,16 @@ func (t *Table) mayGoOn(slot uint32, queue uint16, e *entry) bool {
 	if i == 0 {
 		return true
 	}
-	l := t.lineOf(i)
+	l := t.keyQueueOf(i)
 	if l == 0 {
-		return e.state != dead // its key may have gone on without it
+		return e.state != dead // later messages of its key may have run since it died
 	}
-	return t.mayRun(l)
+	return t.keyAllowsLease(l)
 }
 
-// mayRun tells whether another message may run for the key of a line, whatever waits for it.
-func (t *Table) mayRun(l uint32) bool {
-	key := t.keys.rows.At(t.lines.At(l).key)
+// keyAllowsLease reports whether the key of keyQueue l is below its limit on leased messages. It ignores the key's rate
+// and its waiting messages.
+func (t *Table) keyAllowsLease(l uint32) bool {
+	key := t.keys.rows.At(t.keyQueues.At(l).key)
 	return t.KeyMayRun(key.group, key.hash)
 }

@@ -6,9 +6,9 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// The rate of a whole group works like the rate of a key. The group's next start is kept in the busyKey with the hash
-// wholeGroup, which no message has. It thereby shares the timers, the KEY_START record and the snapshot row of keys.
-// That busyKey has no lines, and exists from the group's first start until its rate is removed.
+// The rate of a whole group works like the rate of a key. The group's next start is stored in an activeKey with the
+// hash wholeGroup, which no real key has. Group rates thereby share the timers, the KEY_START record and the snapshot
+// row of keys. That activeKey has no keyQueues, and exists from the group's first start until its rate is removed.
 
 // wholeGroup is the key hash that stands for all messages of a group.
 const wholeGroup = 0
@@ -24,7 +24,7 @@ func (r GroupRate) spacingUs() int64 {
 
 // StartRoom returns how many messages a group may start at nowMs on the lease clock, and whether the group has a rate.
 func (t *Table) StartRoom(group uint32, nowMs int64) (room int, limited bool) {
-	g := t.keyed[group]
+	g := t.keyedGroups[group]
 	if g == nil || g.Rate.Starts == 0 {
 		return 1 << 30, false
 	}
@@ -45,24 +45,24 @@ func (t *Table) RateTurns(group uint32, nowMs int64) []uint32 {
 		return nil
 	}
 	subs := t.ofGroup[group]
-	next := slices.Index(subs, t.keyed[group].startedSub) + 1
+	next := slices.Index(subs, t.keyedGroups[group].startedSub) + 1
 	return slices.Concat(subs[next:], subs[:next])
 }
 
-// countStarts charges the leases of a GRANT_BY_KEY to the rate of the group of the subscription in a slot.
-func (t *Table) countStarts(slot uint32, grant *granting) {
+// countStarts charges the leases of a GRANT_BY_KEY record to the rate of the subscription's group.
+func (t *Table) countStarts(slot uint32, grant *grantBatch) {
 	group := t.subs.At(slot).group
-	g := t.keyed[group]
-	if g == nil || g.Rate.Starts == 0 || grant.lent == 0 {
+	g := t.keyedGroups[group]
+	if g == nil || g.Rate.Starts == 0 || grant.leases == 0 {
 		return
 	}
 	k := t.keys.find(group, wholeGroup)
 	if k == 0 {
-		k = t.keys.add(busyKey{hash: wholeGroup, group: group})
+		k = t.keys.add(activeKey{hash: wholeGroup, group: group})
 	}
 	key := t.keys.rows.Mut(k)
-	key.nextUs = max(key.nextUs, grant.startMs*1000-slackUs) + int64(grant.lent)*g.Rate.spacingUs()
-	key.newest, g.startedSub = grant.token, slot
+	key.nextUs = max(key.nextUs, grant.startMs*1000-slackUs) + int64(grant.leases)*g.Rate.spacingUs()
+	key.refundToken, g.startedSub = grant.token, slot
 	t.awaitStart(k)
 }
 
@@ -81,7 +81,8 @@ func (t *Table) awaitStart(k uint32) {
 	}
 }
 
-// changeRate moves the next start of a group, so that it follows the newest start by the spacing of the new rate.
+// changeRate adjusts a group's next start to a new rate, so that it follows the latest start by the new spacing. If the
+// rate is removed, so is the next start.
 func (t *Table) changeRate(group uint32, from, to GroupRate) {
 	k := t.keys.find(group, wholeGroup)
 	switch {
@@ -92,7 +93,7 @@ func (t *Table) changeRate(group uint32, from, to GroupRate) {
 	default:
 		key := t.keys.rows.Mut(k)
 		key.nextUs += to.spacingUs() - from.spacingUs()
-		key.newest = 0 // a refund would return the new spacing for a start that has used the old one
+		key.refundToken = 0 // a refund would return the new spacing for a start that has used the old one
 		t.awaitStart(k)
 	}
 }
@@ -102,9 +103,10 @@ func (t *Table) RefundedGroupStart(slot uint32, queue uint16, offset uint64) (r 
 	group := t.subs.At(slot).group
 	k := t.keys.find(group, wholeGroup)
 	_, e := t.lookup(slot, queue, offset)
-	if epoch, _ := t.Number(); k == 0 || e == nil || t.keys.rows.At(k).newest != e.token || uint32(e.token>>32) != epoch {
+	if epoch, _ := t.Number(); k == 0 || e == nil || t.keys.rows.At(k).refundToken != e.token ||
+		uint32(e.token>>32) != epoch {
 		return r, false
 	}
-	nextUs := t.keys.rows.At(k).nextUs - t.keyed[group].Rate.spacingUs()
+	nextUs := t.keys.rows.At(k).nextUs - t.keyedGroups[group].Rate.spacingUs()
 	return codec.KeyStartRow{Group: group, Key: wholeGroup, NextUs: nextUs}, true
 }

@@ -8,15 +8,15 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// plot is a story with messages in every state.
-func plot(t *testing.T) *story {
+// storyWithAllStates returns a story with messages in every state.
+func storyWithAllStates(t *testing.T) *story {
 	s := newStory(t, 2)
 	s.send(0, 8)
 	s.send(1, 4)
 	mark := s.mark()
 	lost := s.pop1(s.session(), 30*second)
 	s.crash(mark)
-	s.ack(lost) // remembered
+	s.ack(lost) // leaves a tombstone
 	a, b := s.session(), s.session()
 	got := s.pop(a, 0, 5, 30*second)
 	s.pop(b, 1, 2, 20*second) // leased, and expired later
@@ -28,10 +28,10 @@ func plot(t *testing.T) *story {
 	return s
 }
 
-// TestHashOfTheSameRecords: each record of a story is applied to a shadow, which must have the same hash; here it is
-// said again for two stories, and that looking at a table does not change it.
+// TestHashOfTheSameRecords checks that two stories with the same records have the same hash, and that reading a table
+// does not change its hash.
 func TestHashOfTheSameRecords(t *testing.T) {
-	a, b := plot(t), plot(t)
+	a, b := storyWithAllStates(t), storyWithAllStates(t)
 	before := a.table.Hash(bySlot)
 	a.table.EachReady(a.slot(), 0, func(uint64) bool { return true })
 	a.table.CheckAck(&Receipt{Sub: 1, Token: 5})
@@ -42,9 +42,9 @@ func TestHashOfTheSameRecords(t *testing.T) {
 	}
 }
 
-// TestTimersAreNoState: what is ready by its time and what is ready by a tick is the same.
+// TestTimersAreNoState checks that the hash does not depend on whether the timer of a due message has fired.
 func TestTimersAreNoState(t *testing.T) {
-	s := plot(t)
+	s := storyWithAllStates(t)
 	before := s.table.Hash(bySlot)
 	s.nowMs += 100 * hour
 	s.table.Advance(s.nowMs, 1000, nil)
@@ -53,7 +53,7 @@ func TestTimersAreNoState(t *testing.T) {
 	}
 }
 
-// TestHashOfDifferentStates: any one thing that is different shows.
+// TestHashOfDifferentStates checks that every single difference changes the hash.
 func TestHashOfDifferentStates(t *testing.T) {
 	entryOf := func(table *Table, q uint16, offset uint64) *entry {
 		slot, _ := table.SlotOf(1)
@@ -61,7 +61,7 @@ func TestHashOfDifferentStates(t *testing.T) {
 		return table.entries.Mut(i)
 	}
 	cursorOf := func(table *Table) *cursor { return table.cursors.Mut(table.queues[1][0]) }
-	settledOf := func(table *Table) *settledMessage { return table.settled.rows.Mut(table.subs.At(1).memory.head) }
+	settledOf := func(table *Table) *tombstone { return table.tombstones.rows.Mut(table.subs.At(1).tombstones.head) }
 	changes := map[string]func(*Table){
 		"nothing":                func(*Table) {},
 		"the next subscription":  func(x *Table) { x.nextSub++ },
@@ -77,7 +77,7 @@ func TestHashOfDifferentStates(t *testing.T) {
 		"a queue more":           func(x *Table) { x.GrowTopic(someTopic, 3) },
 		"a start":                func(x *Table) { cursorOf(x).start++ },
 		"a cursor":               func(x *Table) { cursorOf(x).next++ },
-		"settled":                func(x *Table) { cursorOf(x).settled++ },
+		"settled":                func(x *Table) { cursorOf(x).finished++ },
 		"skipped":                func(x *Table) { cursorOf(x).skipped++ },
 		"unreadable":             func(x *Table) { cursorOf(x).unreadable++ },
 		"ahead":                  func(x *Table) { cursorOf(x).ahead++ },
@@ -92,16 +92,16 @@ func TestHashOfDifferentStates(t *testing.T) {
 		"expiries":               func(x *Table) { entryOf(x, 1, 0).expiries++ },
 		"losses":                 func(x *Table) { entryOf(x, 1, 0).losses++ },
 		"an ending":              func(x *Table) { entryOf(x, 1, 0).ending = endedSession },
-		"memory":                 func(x *Table) { x.evict(1, 1<<50) },
+		"memory":                 func(x *Table) { x.expireTombstones(1, 1<<50) },
 		"a settled offset":       func(x *Table) { settledOf(x).offset++ },
 		"who settled it":         func(x *Table) { settledOf(x).token++ },
 		"when it was settled":    func(x *Table) { settledOf(x).sinceMs++ },
-		"that nobody settled it": func(x *Table) { settledOf(x).cursor |= lostMessage },
+		"that nobody settled it": func(x *Table) { settledOf(x).cursor |= notAckedBit },
 		"everything":             func(x *Table) { x.Drop(someGroup, 0) },
 	}
 	hashes := map[uint64]string{}
 	for name, change := range changes {
-		s := plot(t)
+		s := storyWithAllStates(t)
 		change(s.table)
 		h := s.table.Hash(bySlot)
 		if other, ok := hashes[h]; ok {
@@ -109,15 +109,16 @@ func TestHashOfDifferentStates(t *testing.T) {
 		}
 		hashes[h] = name
 	}
-	// Whose slot it was is nothing that a message which is not leased remembers.
-	a, b := plot(t), plot(t)
+	// The slot of the former holder is not part of the state of a message that is not leased.
+	a, b := storyWithAllStates(t), storyWithAllStates(t)
 	entryOf(a.table, 0, 2).holder++
 	if a.table.Hash(bySlot) != b.table.Hash(bySlot) {
 		t.Error("the slot of a former holder shows")
 	}
 }
 
-// TestHashKnowsTheQueueOfAMemory: two queues, the same offset, settled in another order.
+// TestHashKnowsTheQueueOfAMemory acks the same offset of two queues in different orders, which must give different
+// hashes.
 func TestHashKnowsTheQueueOfAMemory(t *testing.T) {
 	var hashes []uint64
 	for _, order := range [][]uint16{{0, 1}, {1, 0}} {
@@ -142,7 +143,7 @@ func TestHashKnowsTheQueueOfAMemory(t *testing.T) {
 	}
 }
 
-// TestAuditFinds: whatever is out of order.
+// TestAuditFinds checks that Audit detects each kind of corruption.
 func TestAuditFinds(t *testing.T) {
 	find := func(x *Table, q uint16, offset uint64) uint32 {
 		slot, _ := x.SlotOf(1)
@@ -155,11 +156,11 @@ func TestAuditFinds(t *testing.T) {
 	cursorOf := func(x *Table) *cursor { return x.cursors.Mut(x.queues[1][0]) }
 	for name, spoil := range map[string]func(*Table){
 		"leases of a subscription":           func(x *Table) { x.subs.Mut(1).leased++ },
-		"waiting ones of a subscription":     func(x *Table) { x.subs.Mut(1).waiting-- },
+		"waiting ones of a subscription":     func(x *Table) { x.subs.Mut(1).requeued-- },
 		"leases of a cursor":                 func(x *Table) { cursorOf(x).leased-- },
-		"waiting ones of a cursor":           func(x *Table) { cursorOf(x).waiting++ },
+		"waiting ones of a cursor":           func(x *Table) { cursorOf(x).requeued++ },
 		"ones ahead":                         func(x *Table) { cursorOf(x).ahead++ },
-		"what was settled":                   func(x *Table) { cursorOf(x).settled++ },
+		"what was settled":                   func(x *Table) { cursorOf(x).finished++ },
 		"what was skipped":                   func(x *Table) { cursorOf(x).skipped-- },
 		"what was unreadable":                func(x *Table) { cursorOf(x).unreadable++ },
 		"where the cursor is":                func(x *Table) { cursorOf(x).next-- },
@@ -171,22 +172,22 @@ func TestAuditFinds(t *testing.T) {
 		"an entry that lies elsewhere":       func(x *Table) { x.entries.Mut(find(x, 0, 2)).offset++ },
 		"an entry of another cursor":         func(x *Table) { x.entries.Mut(find(x, 0, 2)).cursor++ },
 		"an entry in no queue":               func(x *Table) { x.entries.Alloc() },
-		"a lease that nobody lists":          func(x *Table) { x.unlink(&x.holders[x.entries.At(find(x, 0, 5)).holder].list, find(x, 0, 5)) },
+		"a lease that nobody lists":          func(x *Table) { x.unlinkEntry(&x.holders[x.entries.At(find(x, 0, 5)).holder].list, find(x, 0, 5)) },
 		"a lease that somebody else holds":   func(x *Table) { x.entries.Mut(find(x, 0, 5)).holder++ },
-		"a ready one on no list":             func(x *Table) { x.unlink(&cursorOf(x).ready, find(x, 0, 2)) },
+		"a ready one on no list":             func(x *Table) { x.unlinkEntry(&cursorOf(x).ready, find(x, 0, 2)) },
 		"a ready one that does not know it":  func(x *Table) { x.entries.Mut(find(x, 0, 2)).ready = false },
-		"a settled one on no list":           func(x *Table) { x.subs.Mut(1).memory = list{} },
-		"a settled one that is not found":    func(x *Table) { x.settled.heads.set(0, 0) },
-		"a settled one that lies elsewhere":  func(x *Table) { x.settled.rows.Mut(x.subs.At(1).memory.head).cursor++ },
-		"a settled one ahead of its cursor":  func(x *Table) { x.settled.rows.Mut(x.subs.At(1).memory.head).offset = 1 << 40 },
-		"a count of those that are kept":     func(x *Table) { x.settled.live++ },
-		"a size of a subscription":           func(x *Table) { x.settled.bySize.size[1]++ },
-		"a count of a list":                  func(x *Table) { x.subs.Mut(1).memory.count++ },
+		"a settled one on no list":           func(x *Table) { x.subs.Mut(1).tombstones = list{} },
+		"a settled one that is not found":    func(x *Table) { x.tombstones.heads.set(0, 0) },
+		"a settled one that lies elsewhere":  func(x *Table) { x.tombstones.rows.Mut(x.subs.At(1).tombstones.head).cursor++ },
+		"a settled one ahead of its cursor":  func(x *Table) { x.tombstones.rows.Mut(x.subs.At(1).tombstones.head).offset = 1 << 40 },
+		"a count of those that are kept":     func(x *Table) { x.tombstones.live++ },
+		"a size of a subscription":           func(x *Table) { x.tombstones.bySize.size[1]++ },
+		"a count of a list":                  func(x *Table) { x.subs.Mut(1).tombstones.count++ },
 		"a list that ends elsewhere":         func(x *Table) { cursorOf(x).ready.tail = 0 },
 		"a link back that goes wrong":        func(x *Table) { x.entries.Mut(find(x, 0, 5)).prev = find(x, 0, 3) },
-		"a count of settled ones":            func(x *Table) { x.done++ },
+		"a count of settled ones":            func(x *Table) { x.finishedEntries++ },
 	} {
-		s := plot(t)
+		s := storyWithAllStates(t)
 		if err := s.table.Audit(); err != nil {
 			t.Fatal(err)
 		}

@@ -2,31 +2,32 @@ package lease
 
 import "github.com/leasemq/leasemq/protocol"
 
-// Who looks at leases, and changes them, without being their holder.
+// This file lets operators and the broker inspect leases without a receipt.
 
-// Held is a lease as people see it.
+// Held describes a current lease.
 type Held struct {
 	Offset uint64
-	Holder uint32 // slot of the session
+	Holder uint32 // slot of the holder's session
 	Granted
 	Note Note
 }
 
 func (t *Table) held(e *entry) Held { return Held{e.offset, e.holder, e.granted(), t.noteOf(e)} }
 
-// EachHeld calls visit with the leases of a queue from an offset on, in order, until it returns false or most messages
-// were looked at. more: there may be others, from next on. It returns how many messages may still be looked at.
-func (t *Table) EachHeld(slot uint32, queue uint16, from uint64, most int, visit func(*Held) bool) (left int, next uint64, more bool) {
+// EachHeld calls visit for the leases of a queue at or above the offset from, in offset order. It stops when visit
+// returns false or after it has examined limit entries, and returns the unused part of limit. If more is true, the
+// caller can continue at the offset next; a lease for which visit returned false is then visited again.
+func (t *Table) EachHeld(slot uint32, queue uint16, from uint64, limit int, visit func(*Held) bool) (left int, next uint64, more bool) {
 	c := t.cursors.At(t.queues[slot][queue])
 	if c.leased == 0 {
-		return most, 0, false
+		return limit, 0, false
 	}
-	t.index.walkFrom(&c.tree, from, func(offset uint64, i uint32) bool {
-		if most == 0 {
+	t.index.walkFrom(&c.entries, from, func(offset uint64, i uint32) bool {
+		if limit == 0 {
 			next, more = offset, true
 			return false
 		}
-		most--
+		limit--
 		e := t.entries.At(i)
 		if e.state != leased {
 			return true
@@ -36,19 +37,20 @@ func (t *Table) EachHeld(slot uint32, queue uint16, from uint64, most int, visit
 		}
 		return !more
 	})
-	return most, next, more
+	return limit, next, more
 }
 
-// HeldAt is the lease of a message. token says which one is meant; 0: any. ok is false when there is none, or another
-// one: then reason says what became of it, at the time sinceMs of the lease clock (0: not known).
+// HeldAt returns the current lease of a message. If token is not 0, the lease must have that token. If there is no such
+// lease, ok is false, reason says what happened to it, and sinceMs is when that happened on the lease clock, or 0 if
+// unknown.
 func (t *Table) HeldAt(slot uint32, queue uint16, offset, token uint64) (h Held, reason protocol.Reason, sinceMs int64, ok bool) {
 	e := t.find(slot, queue, offset)
 	switch {
-	case e == nil && offset < t.Position(slot, queue).Next && !t.isParked(t.queues[slot][queue], offset):
+	case e == nil && offset < t.Position(slot, queue).Next && !t.isBlocked(t.queues[slot][queue], offset):
 		return h, protocol.ReasonSettled, 0, false
 	case e == nil:
 		return h, protocol.ReasonNone, 0, false
-	case e.state == settled:
+	case e.state == finished:
 		return h, protocol.ReasonSettled, e.sinceMs, false
 	case token != 0 && token != e.token:
 		return h, protocol.ReasonRegranted, e.sinceMs, false
@@ -62,8 +64,8 @@ func (t *Table) HeldAt(slot uint32, queue uint16, offset, token uint64) (h Held,
 	return h, protocol.ReasonReleased, e.sinceMs, false
 }
 
-// OldestOf is when the session in a slot was given the message that it has held for longest; ok is false when it holds
-// none.
+// OldestOf returns the grant time of the oldest lease of the session in the slot holder. ok is false if the session
+// holds no lease.
 func (t *Table) OldestOf(holder uint32) (sinceMs int64, ok bool) {
 	l := t.leasesOf(holder)
 	if l.head == 0 {

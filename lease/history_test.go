@@ -9,22 +9,22 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// history is a random story with crashes in it, held against what the users were told. It knows how answers are
-// gated: every answer but that of a pop of first grants leaves only when its record is on disk, and a crash takes any
-// number of records that are not.
+// history is a random story with crashes, which is checked against the answers that clients received. It models gating:
+// except for a pop of first deliveries, an answer is sent only when its record is on disk. A crash loses any number of
+// the records that are not on disk.
 type history struct {
 	*story
 	r       *rand.Rand
-	durable int // records that no crash takes
+	durable int // number of records that are on disk
 	live    []holder
 	of      map[uint64]holder // by session id
 	handed  []Receipt
 
-	// What the users know, by message.
-	settledBy map[message]Receipt // whose ack was answered OK
+	// These maps record, by message, what clients have learned.
+	settledBy map[message]Receipt // the receipt whose ack was answered with OK
 	settledMs map[message]int64
-	damaged   map[message]bool   // passed as unreadable, answered
-	newest    map[message]uint64 // highest token handed out
+	damaged   map[message]bool   // skipped as unreadable, and the answer was sent
+	newest    map[message]uint64 // highest token that was delivered
 }
 
 type message struct {
@@ -53,18 +53,18 @@ func (h *history) join() {
 	h.of[by.id] = by
 }
 
-// answered tells whether an answer that waits for all records so far leaves before the next crash.
+// answered reports whether an answer that waits for all records so far is sent before the next crash.
 func (h *history) answered() bool {
 	if h.r.IntN(12) == 0 {
-		h.fall()
+		h.crashRandomly()
 		return false
 	}
 	h.durable = h.mark()
 	return true
 }
 
-// fall crashes: what is not durable is lost from some record on.
-func (h *history) fall() {
+// crashRandomly simulates a crash that loses a random suffix of the records that are not on disk.
+func (h *history) crashRandomly() {
 	h.crash(h.durable + h.r.IntN(h.mark()-h.durable+1))
 	h.durable = h.mark() // the new epoch is on disk before anything else
 }
@@ -93,7 +93,7 @@ func (h *history) popSome() {
 	h.handed = append(h.handed, got...)
 }
 
-// receiptOf is some receipt whose session lives, a new one more often than not.
+// receiptOf returns a random receipt of a live session, and prefers recent ones.
 func (h *history) receiptOf() (Receipt, holder, bool) {
 	for range 20 {
 		n := len(h.handed)
@@ -120,12 +120,12 @@ func (h *history) ackSome() {
 	}
 	v := h.ack(r)
 	if h.answered() {
-		h.told(r, v)
+		h.checkAckAnswer(r, v)
 	}
 }
 
-// told holds the answer of an ack against what was answered before.
-func (h *history) told(r Receipt, v Verdict) {
+// checkAckAnswer checks the answer to an ack against all earlier answers.
+func (h *history) checkAckAnswer(r Receipt, v Verdict) {
 	m := messageOf(r)
 	by, settled := h.settledBy[m]
 	switch {
@@ -136,8 +136,8 @@ func (h *history) told(r Receipt, v Verdict) {
 	case v.Status == protocol.OK && !settled:
 		h.settledBy[m], h.settledMs[m] = r, h.nowMs
 	case v.Status == protocol.OK:
-	case settled && v.Status == protocol.AlreadySettled && h.nowMs-min(r.GrantMs, h.settledMs[m]) >= keepSettledMs:
-		// Whether it was this token is not known for ever: but never that it was not settled.
+	case settled && v.Status == protocol.AlreadySettled && h.nowMs-min(r.GrantMs, h.settledMs[m]) >= tombstoneLifeMs:
+		// The table may forget which token acked the message, but never that the message is finished.
 	case settled && by.Token == r.Token:
 		h.t.Fatalf("%+v: token %x settled it, and is told %s %s", m, r.Token, v.Status, v.Reason)
 	case v.Status == protocol.Stale && v.Reason == protocol.ReasonRegranted && v.Token <= r.Token:
@@ -213,11 +213,11 @@ func (h *history) step() {
 	case op < 980:
 		h.advance(20 * hour)
 	case op < 990:
-		h.fall()
+		h.crashRandomly()
 	}
 }
 
-// drain settles everything, as a group does that has all the time it needs.
+// drain pops and acks until every message is finished.
 func (h *history) drain() {
 	for len(h.live) > 0 {
 		h.end(h.live[0], codec.EndLeft, 0)
@@ -239,7 +239,7 @@ func (h *history) drain() {
 				}
 				v := h.ack(r)
 				h.expectOK(fmt.Sprintf("ack of %+v", m), v)
-				h.told(r, v)
+				h.checkAckAnswer(r, v)
 			}
 		}
 		p, n := h.at(uint16(q)), uint64(len(h.messages[q]))
@@ -252,8 +252,8 @@ func (h *history) drain() {
 	}
 }
 
-// TestHistories: through crashes at any record, an OK to an ack means that this token settled the message, for ever;
-// what is settled is never granted again; tokens grow; and nothing is stuck.
+// TestHistories checks four properties under crashes at any record. An OK to an ack means, permanently, that this token
+// finished the message. A finished message is never granted again. Tokens increase. No message gets stuck.
 func TestHistories(t *testing.T) {
 	r := newRand(t)
 	rounds := 60

@@ -11,8 +11,8 @@ func (s *story) keep(runs ...codec.GrantRun) {
 	s.append(&codec.Keep{Sub: s.table.At(s.slot()).ID, Runs: runs}, holder{})
 }
 
-// TestKeptMessagesWaitInTheirPlace: what nobody was given waits behind the cursor, comes in the order of the offsets,
-// and as a first attempt.
+// TestKeptMessagesWaitInTheirPlace checks that the messages of a KEEP record are delivered in offset order, each as a
+// first attempt.
 func TestKeptMessagesWaitInTheirPlace(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 9)
@@ -39,8 +39,8 @@ func TestKeptMessagesWaitInTheirPlace(t *testing.T) {
 	}
 }
 
-// TestAKeptMessageWhoseGrantWasLost: somebody had been given it, and a crash took the record. Its ack settles it, and
-// nobody else gets it.
+// TestAKeptMessageWhoseGrantWasLost checks that the holder of a kept message can ack it after a crash lost the grant,
+// and that no other worker then receives it.
 func TestAKeptMessageWhoseGrantWasLost(t *testing.T) {
 	for name, keepFirst := range map[string]bool{"kept before the ack": true, "kept after the ack": false} {
 		t.Run(name, func(t *testing.T) {

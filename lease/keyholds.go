@@ -9,11 +9,12 @@ import (
 	"github.com/leasemq/leasemq/timingwheel"
 )
 
-// keyHolds are the holds on keys. A lease that is revoked (by a reset, a purge, a release and so on) ends in the table
-// at once, but its handler needs time to stop. Until then a hold counts against the key as the lease did.
+// keyHolds holds keys on behalf of revoked leases. A lease that is revoked, for example by a reset, a purge or a
+// release, ends in the table at once, but its handler needs time to stop. Until then, a hold counts against the key as
+// the lease did.
 //
 // A hold belongs to no subscription, so it outlives the message and its topic. Only KEY_HOLDS records begin and end
-// holds. The broker decides when: see broker/internal/leader/keyhold.
+// holds. Package broker/internal/leader/keyhold decides when to append them.
 type keyHolds struct {
 	rows *slab.Slab[codec.KeyHold]
 
@@ -41,7 +42,7 @@ func newKeyHolds() keyHolds {
 	}
 }
 
-// ApplyKeyHolds applies a KEY_HOLDS record.
+// ApplyKeyHolds applies a KEY_HOLDS record. It adds or replaces each listed hold, or removes it if its UntilMs is 0.
 func (t *Table) ApplyKeyHolds(r *codec.KeyHolds) {
 	for _, h := range r.Holds {
 		i := t.holds.bySession[h.Session][heldLease{h.Token, h.Offset, h.Queue}]
@@ -56,7 +57,7 @@ func (t *Table) ApplyKeyHolds(r *codec.KeyHolds) {
 			t.holds.add(h)
 		}
 		if k := t.keys.find(h.Group, h.Key); k != 0 {
-			t.reopen(k)
+			t.refreshKey(k)
 		}
 	}
 }
@@ -127,11 +128,11 @@ func (t *Table) KeyHoldFor(slot uint32, queue uint16, offset uint64) (h codec.Ke
 }
 
 func (t *Table) keyHoldFor(i uint32) (h codec.KeyHold, ok bool) {
-	l := t.lineOf(i)
+	l := t.keyQueueOf(i)
 	if l == 0 {
 		return h, false
 	}
-	e, key := t.entries.At(i), t.keys.rows.At(t.lines.At(l).key)
+	e, key := t.entries.At(i), t.keys.rows.At(t.keyQueues.At(l).key)
 	return codec.KeyHold{
 		Token: e.token, Queue: t.cursors.At(e.cursor).queue, Offset: e.offset,
 		Group: key.group, Key: key.hash, UntilMs: e.atMs,

@@ -10,42 +10,43 @@ import (
 	"github.com/leasemq/leasemq/slab"
 )
 
-// What snapshots have of order and limits by key.
+// This file writes, loads, hashes and audits the state of ordering and limits by key.
 
-// keysView is what the table knows of keys, as it was when it was frozen.
+// keysView is the part of a View that holds the frozen key state.
 type keysView struct {
-	lanes     *slab.Slab[lane]
-	lines     *slab.Slab[line]
-	keys      *slab.Slab[busyKey]
-	members   *slab.Slab[member]
-	holds     *slab.Slab[codec.KeyHold]
-	limits    []codec.KeyLimit // of single keys, by group and name
-	grantedMs int64
+	cursorKeys *slab.Slab[cursorKeys]
+	keyQueues  *slab.Slab[keyQueue]
+	keys       *slab.Slab[activeKey]
+	keyMembers *slab.Slab[keyMember]
+	holds      *slab.Slab[codec.KeyHold]
+	limits     []codec.KeyLimit // limits of individual keys, sorted by group and key
+	grantedMs  int64
 
-	ofCursor map[uint32][]uint32 // members by cursor; made when it is needed
+	membersByCursor map[uint32][]uint32 // indexes into keyMembers; built on first use
 }
 
 func (t *Table) freezeKeys() keysView {
 	return keysView{
-		lanes: t.lanes.Freeze(), lines: t.lines.Freeze(), keys: t.keys.rows.Freeze(), members: t.members.rows.Freeze(),
-		holds: t.holds.rows.Freeze(), limits: t.keyLimitRecords(), grantedMs: t.grantedMs,
+		cursorKeys: t.cursorKeys.Freeze(), keyQueues: t.keyQueues.Freeze(), keys: t.keys.rows.Freeze(),
+		keyMembers: t.keyMembers.rows.Freeze(),
+		holds:      t.holds.rows.Freeze(), limits: t.keyLimitRecords(), grantedMs: t.grantedMs,
 	}
 }
 
 func (t *Table) thawKeys() {
-	t.lanes.Thaw()
-	t.lines.Thaw()
+	t.cursorKeys.Thaw()
+	t.keyQueues.Thaw()
 	t.keys.rows.Thaw()
-	t.members.rows.Thaw()
+	t.keyMembers.rows.Thaw()
 	t.holds.rows.Thaw()
 }
 
-// keyLimitRecords are the limits of single keys, by group and name.
+// keyLimitRecords returns the limits of individual keys as records, sorted by group and key.
 func (t *Table) keyLimitRecords() []codec.KeyLimit {
 	list := make([]codec.KeyLimit, 0, t.keyLimits)
-	for _, group := range slices.Sorted(maps.Keys(t.keyed)) {
+	for _, group := range slices.Sorted(maps.Keys(t.keyedGroups)) {
 		from := len(list)
-		for _, own := range t.keyed[group].own {
+		for _, own := range t.keyedGroups[group].own {
 			list = append(list, codec.KeyLimit{Op: codec.OpUpdate, Group: group, Running: own.Running, PerSecond: own.PerSecond, Key: []byte(own.name)})
 		}
 		slices.SortFunc(list[from:], func(a, b codec.KeyLimit) int { return slices.Compare(a.Key, b.Key) })
@@ -53,9 +54,9 @@ func (t *Table) keyLimitRecords() []codec.KeyLimit {
 	return list
 }
 
-// matteringStarts are the keys whose next start can still put off a message, by group and hash. The start of a whole
-// group always can, because its rate may be lowered.
-func matteringStarts(keys *slab.Slab[busyKey], grantedMs int64) (list []codec.KeyStartRow) {
+// pendingStarts returns the next start of each key whose rate can still delay a message, sorted by group and key hash.
+// It always includes the next start of a whole group, because the group's rate may be lowered.
+func pendingStarts(keys *slab.Slab[activeKey], grantedMs int64) (list []codec.KeyStartRow) {
 	for i := uint32(1); i < keys.End(); i++ {
 		if k := keys.At(i); keys.Used(i) && (k.hash == wholeGroup || k.nextUs > max(grantedMs*1000-slackUs, 0)) {
 			list = append(list, codec.KeyStartRow{Group: k.group, Key: k.hash, NextUs: k.nextUs})
@@ -67,63 +68,64 @@ func matteringStarts(keys *slab.Slab[busyKey], grantedMs int64) (list []codec.Ke
 	return list
 }
 
-// keyLimits gives out the limits of single keys.
+// keyLimits writes the limits of individual keys.
 func (w *rowWriter) keyLimits() {
 	for i := range w.v.limits {
 		w.row(codec.RowKeyLimit, w.v.limits[i].Append(w.buf))
 	}
 }
 
-// keyStarts gives out when keys may start again.
+// keyStarts writes the earliest next start of each rate-limited key.
 func (w *rowWriter) keyStarts() {
-	for _, row := range matteringStarts(w.v.keys, w.v.grantedMs) {
+	for _, row := range pendingStarts(w.v.keys, w.v.grantedMs) {
 		w.row(codec.RowKeyStart, row.Append(w.buf))
 	}
 }
 
-// keys gives out the messages of a cursor that have keys: those that came back in their order, the others that it knows,
-// then those that are parked.
+// keys writes the key of each message of cursor ci that has one: first the ready messages in list order, then the other
+// entries, and then the blocked messages.
 func (w *rowWriter) keys(ci uint32) {
 	c := w.v.cursors.At(ci)
-	if c.lane == 0 {
+	if c.keys == 0 {
 		return
 	}
-	if w.v.ofCursor == nil {
-		w.v.ofCursor = map[uint32][]uint32{}
-		for i := uint32(1); i < w.v.members.End(); i++ {
-			if w.v.members.Used(i) {
-				w.v.ofCursor[w.v.members.At(i).cursor] = append(w.v.ofCursor[w.v.members.At(i).cursor], i)
+	if w.v.membersByCursor == nil {
+		w.v.membersByCursor = map[uint32][]uint32{}
+		for i := uint32(1); i < w.v.keyMembers.End(); i++ {
+			if w.v.keyMembers.Used(i) {
+				w.v.membersByCursor[w.v.keyMembers.At(i).cursor] = append(w.v.membersByCursor[w.v.keyMembers.At(i).cursor], i)
 			}
 		}
 	}
 	var row codec.KeysRow
 	add := func(offset uint64, l uint32) bool {
-		row.Messages = append(row.Messages, codec.KeyedMessage{Offset: offset, Key: w.v.keys.At(w.v.lines.At(l).key).hash})
+		row.Messages = append(row.Messages,
+			codec.KeyedMessage{Offset: offset, Key: w.v.keys.At(w.v.keyQueues.At(l).key).hash})
 		if len(row.Messages) == codec.MaxKeysRow {
 			w.row(codec.RowKeys, row.Append(w.buf))
 			row.Messages = row.Messages[:0]
 		}
 		return w.err == nil
 	}
-	lane := w.v.lanes.At(c.lane)
-	for l := lane.lines; l != 0; l = w.v.lines.At(l).after {
-		for i := w.v.lines.At(l).returned.head; i != 0; i = w.v.entries.At(i).next {
+	keys := w.v.cursorKeys.At(c.keys)
+	for l := keys.firstQueue; l != 0; l = w.v.keyQueues.At(l).next {
+		for i := w.v.keyQueues.At(l).ready.head; i != 0; i = w.v.entries.At(i).next {
 			add(w.v.entries.At(i).offset, l)
 		}
 	}
-	for _, i := range w.v.ofCursor[ci] {
-		m := w.v.members.At(i)
-		if e := w.v.entries.At(w.v.index.get(ci, &c.tree, m.offset)); e.state != waiting || !e.ready {
-			add(m.offset, m.line)
+	for _, i := range w.v.membersByCursor[ci] {
+		m := w.v.keyMembers.At(i)
+		if e := w.v.entries.At(w.v.index.get(ci, &c.entries, m.offset)); e.state != requeued || !e.ready {
+			add(m.offset, m.keyQueue)
 		}
 	}
-	w.v.index.walk(&lane.of, add)
+	w.v.index.walk(&keys.blocked, add)
 	if len(row.Messages) > 0 {
 		w.row(codec.RowKeys, row.Append(w.buf))
 	}
 }
 
-// keyRow takes a row about keys.
+// keyRow loads a row of kind RowKeys, RowKeyLimit, RowKeyStart or RowKeyHolds.
 func (l *Loader) keyRow(kind codec.RowKind, b []byte) error {
 	t := l.t
 	switch kind {
@@ -134,7 +136,7 @@ func (l *Loader) keyRow(kind codec.RowKind, b []byte) error {
 		}
 		before := t.violations
 		if t.ApplyKeyLimit(&r); t.violations != before {
-			return fmt.Errorf("the limit of key %q of group %d", r.Key, r.Group)
+			return fmt.Errorf("invalid limit row for key %q of group %d", r.Key, r.Group)
 		}
 		return nil
 	case codec.RowKeyStart:
@@ -150,7 +152,7 @@ func (l *Loader) keyRow(kind codec.RowKind, b []byte) error {
 			return err
 		}
 		if slices.ContainsFunc(r.Holds, func(h codec.KeyHold) bool { return h.UntilMs == 0 }) {
-			return fmt.Errorf("a hold on a key has no end")
+			return fmt.Errorf("a key hold has no end time")
 		}
 		t.ApplyKeyHolds(&r)
 		return nil
@@ -161,46 +163,46 @@ func (l *Loader) keyRow(kind codec.RowKind, b []byte) error {
 	}
 	for _, m := range r.Messages {
 		if l.cursor == 0 || m.Key == 0 {
-			return fmt.Errorf("offset %d has the key %d", m.Offset, m.Key)
+			return fmt.Errorf("offset %d has key hash %d, which is zero or precedes every cursor", m.Offset, m.Key)
 		}
 		c := t.cursors.At(l.cursor)
-		i := t.index.get(l.cursor, &c.tree, m.Offset)
+		i := t.index.get(l.cursor, &c.entries, m.Offset)
 		switch {
-		case i != 0 && t.entries.At(i).state != settled && t.lineOf(i) == 0:
-			t.join(i, m.Key)
-		case i == 0 && m.Offset >= c.start && m.Offset < c.next && !t.isParked(l.cursor, m.Offset):
-			t.park(l.cursor, m.Offset, m.Key)
-			l.below++
+		case i != 0 && t.entries.At(i).state != finished && t.keyQueueOf(i) == 0:
+			t.joinKey(i, m.Key)
+		case i == 0 && m.Offset >= c.start && m.Offset < c.next && !t.isBlocked(l.cursor, m.Offset):
+			t.block(l.cursor, m.Offset, m.Key)
+			l.unfinishedBelow++
 		default:
-			return fmt.Errorf("offset %d has a key, and is settled or stands there twice", m.Offset)
+			return fmt.Errorf("offset %d has a key, but is finished, out of range or listed twice", m.Offset)
 		}
 	}
 	return nil
 }
 
-// hashKeys gives put all that is not derived.
+// hashKeys passes all key state that is not derived to put, in a deterministic order.
 func (t *Table) hashKeys(put func(...uint64)) {
 	for _, slot := range t.Subs() {
 		for _, ci := range t.queues[slot] {
 			c := t.cursors.At(ci)
-			if c.lane == 0 || t.lanes.At(c.lane).lines == 0 {
+			if c.keys == 0 || t.cursorKeys.At(c.keys).firstQueue == 0 {
 				continue
 			}
 			put(uint64(t.subs.At(slot).id), uint64(c.queue))
-			keyOf := func(l uint32) uint64 { return t.keys.rows.At(t.lines.At(l).key).hash }
-			t.index.walk(&c.tree, func(offset uint64, i uint32) bool {
-				if l := t.lineOf(i); l != 0 {
+			keyOf := func(l uint32) uint64 { return t.keys.rows.At(t.keyQueues.At(l).key).hash }
+			t.index.walk(&c.entries, func(offset uint64, i uint32) bool {
+				if l := t.keyQueueOf(i); l != 0 {
 					put(offset, keyOf(l))
 				}
 				return true
 			})
-			t.index.walk(&t.lanes.At(c.lane).of, func(offset uint64, l uint32) bool {
+			t.index.walk(&t.cursorKeys.At(c.keys).blocked, func(offset uint64, l uint32) bool {
 				put(offset, keyOf(l))
 				return true
 			})
 		}
 	}
-	for _, start := range matteringStarts(t.keys.rows, t.grantedMs) {
+	for _, start := range pendingStarts(t.keys.rows, t.grantedMs) {
 		put(uint64(start.Group), start.Key, uint64(start.NextUs))
 	}
 	for _, h := range sortedHolds(t.holds.rows) {
@@ -211,34 +213,34 @@ func (t *Table) hashKeys(put func(...uint64)) {
 	}
 }
 
-// auditKeys recomputes what the lines count and link, and whether the right ones are open.
+// auditKeys recomputes the counters and links of all keyQueues, and checks that the right ones are open.
 func (t *Table) auditKeys() error {
-	members, parked := 0, 0
+	members, blocked := 0, 0
 	for _, slot := range t.Subs() {
 		for q, ci := range t.queues[slot] {
-			n, p, err := t.auditLane(ci)
+			n, p, err := t.auditCursorKeys(ci)
 			if err != nil {
 				return fmt.Errorf("subscription %d queue %d: %w", t.subs.At(slot).id, q, err)
 			}
-			members, parked = members+n, parked+p
+			members, blocked = members+n, blocked+p
 		}
 	}
-	if parked != t.parked {
-		return fmt.Errorf("%d messages are parked, counted %d", parked, t.parked)
+	if blocked != t.blocked {
+		return fmt.Errorf("found %d blocked messages, but the counter is %d", blocked, t.blocked)
 	}
-	if len(t.gone.subs) == 0 && members != t.members.rows.Len() {
-		return fmt.Errorf("%d messages have lines, counted %d", members, t.members.rows.Len())
+	if len(t.garbage.subs) == 0 && members != t.keyMembers.rows.Len() {
+		return fmt.Errorf("found %d entries with a key, but there are %d key members", members, t.keyMembers.rows.Len())
 	}
 	return nil
 }
 
-func (t *Table) auditLane(ci uint32) (members, parked int, err error) {
+func (t *Table) auditCursorKeys(ci uint32) (members, blocked int, err error) {
 	c := t.cursors.At(ci)
-	if c.lane == 0 {
+	if c.keys == 0 {
 		return 0, 0, nil
 	}
-	lane := t.lanes.At(c.lane)
-	type counts struct{ leased, waiting, returned, dead, parked uint32 }
+	keys := t.cursorKeys.At(c.keys)
+	type counts struct{ leased, requeued, ready, dead, blocked uint32 }
 	found := map[uint32]*counts{}
 	of := func(l uint32) *counts {
 		if found[l] == nil {
@@ -246,8 +248,8 @@ func (t *Table) auditLane(ci uint32) (members, parked int, err error) {
 		}
 		return found[l]
 	}
-	t.index.walk(&c.tree, func(_ uint64, i uint32) bool {
-		l := t.lineOf(i)
+	t.index.walk(&c.entries, func(_ uint64, i uint32) bool {
+		l := t.keyQueueOf(i)
 		if l == 0 {
 			return true
 		}
@@ -255,69 +257,76 @@ func (t *Table) auditLane(ci uint32) (members, parked int, err error) {
 		switch e := t.entries.At(i); {
 		case e.state == leased:
 			of(l).leased++
-		case e.state == waiting:
-			of(l).waiting++
+		case e.state == requeued:
+			of(l).requeued++
 			if e.ready {
-				of(l).returned++
+				of(l).ready++
 			}
 		case e.state == dead:
 			of(l).dead++
 		default:
-			err = fmt.Errorf("offset %d, in state %d, has a key", e.offset, e.state)
+			err = fmt.Errorf("offset %d has a key, but is in state %d", e.offset, e.state)
 		}
 		return err == nil
 	})
-	t.index.walk(&lane.of, func(_ uint64, l uint32) bool {
-		of(l).parked++
-		parked++
+	t.index.walk(&keys.blocked, func(_ uint64, l uint32) bool {
+		of(l).blocked++
+		blocked++
 		return true
 	})
 	if err != nil {
-		return members, parked, err
+		return members, blocked, err
 	}
-	var returned, held, lines uint32
-	for l := lane.lines; l != 0; l = t.lines.At(l).after {
-		x := t.lines.At(l)
-		if got := (counts{x.leased, x.waiting, x.returned.count, x.dead, x.parked}); x.cursor != ci || found[l] == nil || got != *found[l] {
-			return members, parked, fmt.Errorf("key %x counts %+v, has %+v", t.keys.rows.At(x.key).hash, got, found[l])
+	var ready, stopped, queues uint32
+	for l := keys.firstQueue; l != 0; l = t.keyQueues.At(l).next {
+		x := t.keyQueues.At(l)
+		if got := (counts{x.leased, x.requeued, x.ready.count, x.dead, x.blocked}); x.cursor != ci || found[l] == nil ||
+			got != *found[l] {
+			return members, blocked, fmt.Errorf("key %x has the counters %+v, but its messages add up to %+v",
+				t.keys.rows.At(x.key).hash, got, found[l])
 		}
-		if err := t.auditList(&x.returned, func(e *entry) bool { return e.ready && e.cursor == ci }); err != nil {
-			return members, parked, err
+		if err := t.auditList(&x.ready, func(e *entry) bool { return e.ready && e.cursor == ci }); err != nil {
+			return members, blocked, err
 		}
 		chain, last := uint32(0), uint64(0)
-		for offset, more := x.head, x.chain > 0; more; {
-			if last = offset; !t.isParked(ci, offset) && chain == 0 {
-				return members, parked, fmt.Errorf("offset %d is the first that is parked, and is not", offset)
+		for offset, more := x.head, x.chainLen > 0; more; {
+			if last = offset; !t.isBlocked(ci, offset) && chain == 0 {
+				return members, blocked, fmt.Errorf("offset %d is first in a chain of blocked messages, but is not blocked",
+					offset)
 			}
 			chain++
-			offset, more = following(&t.index, t.far, ci, lane, offset)
+			offset, more = nextInChain(&t.index, t.farLinks, ci, keys, offset)
 		}
-		if chain != x.chain || chain > 0 && last != x.tail {
-			return members, parked, fmt.Errorf("key %x links %d messages, counts %d; the last is %d, not %d", t.keys.rows.At(x.key).hash, chain, x.chain, last, x.tail)
+		if chain != x.chainLen || chain > 0 && last != x.tail {
+			return members, blocked, fmt.Errorf("key %x has a chain of %d messages, with counter %d; it ends at offset %d, with tail %d",
+				t.keys.rows.At(x.key).hash, chain, x.chainLen, last, x.tail)
 		}
-		room, _ := t.room(x.key, t.wheel.Now())
-		// A start that the clock has come to since the last tick opens the line at the next one.
-		if x.open && !x.hasMore() || t.unseenKeys <= 1 && x.hasMore() && room > 0 && !x.open && t.keys.rows.At(x.key).nextUs == 0 || x.held != (x.hasMore() && !x.open) {
-			return members, parked, fmt.Errorf("key %x: open %t, held %t, room %d, more %t", t.keys.rows.At(x.key).hash, x.open, x.held, room, x.hasMore())
+		room, _ := t.roomOfKey(x.key, t.wheel.Now())
+		// If a key's next start became due after the last tick, its keyQueue opens only at the next tick.
+		if x.open && !x.hasMessages() ||
+			t.recheckKeysBelow <= 1 && x.hasMessages() && room > 0 && !x.open && t.keys.rows.At(x.key).nextUs == 0 ||
+			x.stopped != (x.hasMessages() && !x.open) {
+			return members, blocked, fmt.Errorf("key %x has inconsistent flags: open %t, stopped %t, room %d, has messages %t",
+				t.keys.rows.At(x.key).hash, x.open, x.stopped, room, x.hasMessages())
 		}
-		if x.held {
-			held++
+		if x.stopped {
+			stopped++
 		}
-		returned += x.returned.count
-		lines++
+		ready += x.ready.count
+		queues++
 	}
 	open := uint32(0)
-	for l := lane.open; l != 0; l = t.lines.At(l).openAfter {
-		if open++; !t.lines.At(l).open || open > lines {
-			return members, parked, fmt.Errorf("a line is on the list of open ones, and is not")
+	for l := keys.firstOpen; l != 0; l = t.keyQueues.At(l).nextOpen {
+		if open++; !t.keyQueues.At(l).open || open > queues {
+			return members, blocked, fmt.Errorf("the list of open keys has a cycle or a key that is not open")
 		}
 	}
-	if open != lane.nOpen {
-		return members, parked, fmt.Errorf("%d keys are open, counted %d", open, lane.nOpen)
+	if open != keys.nOpen {
+		return members, blocked, fmt.Errorf("found %d open keys, but the counter is %d", open, keys.nOpen)
 	}
-	if returned != lane.returned || held != lane.held || parked != int(lane.nParked) || int(lines) != len(found) {
-		return members, parked, fmt.Errorf("%d came back, counted %d; %d keys are held, counted %d; %d parked, counted %d; %d lines, linked %d",
-			returned, lane.returned, held, lane.held, parked, lane.nParked, len(found), lines)
+	if ready != keys.nReady || stopped != keys.nStopped || blocked != int(keys.nBlocked) || int(queues) != len(found) {
+		return members, blocked, fmt.Errorf("found/stored: ready %d/%d, stopped %d/%d, blocked %d/%d, queues %d/%d",
+			ready, keys.nReady, stopped, keys.nStopped, blocked, keys.nBlocked, len(found), queues)
 	}
-	return members, parked, nil
+	return members, blocked, nil
 }

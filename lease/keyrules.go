@@ -6,40 +6,41 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// NoLimit in a KeyLimit limits nothing.
+// NoLimit disables the limit in a field of KeyLimit.
 const NoLimit = math.MaxUint32
 
-// KeyLimit is how many messages of one key run at once, and how many start in a second. Running 0: the key is paused.
+// KeyLimit limits how many messages of one key are leased at once (Running) and how many start per second. A Running of
+// 0 pauses the key.
 type KeyLimit struct{ Running, PerSecond uint32 }
 
-// KeyRules are what a group does by key.
+// KeyRules are a group's rules for ordering and limits by key, together with its overall rate.
 type KeyRules struct {
-	Ordered  bool // the messages of a key run one at a time, in their order
-	HoldDead bool // in an ordered group a dead letter holds its key until it is retried or dropped
-	KeyLimit      // of each key that has none of its own
+	Ordered  bool // the messages of a key are leased one at a time, in queue order
+	HoldDead bool // in an ordered group, a dead letter blocks its key until it is retried or dropped
+	KeyLimit      // the default for keys that have no limit of their own
 
-	Rate GroupRate // of all messages together, with or without a key
+	Rate GroupRate // limits all messages of the group together, with or without a key
 }
 
 func (r KeyRules) none() bool {
 	return !r.Ordered && r.KeyLimit == KeyLimit{NoLimit, NoLimit} && r.Rate.Starts == 0
 }
 
-// keyedGroup is a group that does something by key.
+// keyedGroup holds the rules of a group that has ordering, key limits or a rate.
 type keyedGroup struct {
 	KeyRules
-	own map[uint64]ownLimit // by hash of the key
+	own map[uint64]ownLimit // limits of individual keys, by key hash
 
 	startedSub uint32 // slot of the subscription that got the newest start under Rate; derived
 }
 
-// ownLimit is the limit of a single key.
+// ownLimit is a limit that overrides the group's default for one key.
 type ownLimit struct {
 	KeyLimit
 	name string
 }
 
-// limitOf is the limit of a key.
+// limitOf returns the key's own limit, or else the group's default. It ignores Ordered.
 func (g *keyedGroup) limitOf(hash uint64) KeyLimit {
 	if own, ok := g.own[hash]; ok {
 		return own.KeyLimit
@@ -47,12 +48,12 @@ func (g *keyedGroup) limitOf(hash uint64) KeyLimit {
 	return g.KeyLimit
 }
 
-// HasKeyRules tells whether a group has order or limits by key, or a rate.
-func (t *Table) HasKeyRules(group uint32) bool { return t.keyed[group] != nil }
+// HasKeyRules reports whether a group has ordering, key limits or a rate.
+func (t *Table) HasKeyRules(group uint32) bool { return t.keyedGroups[group] != nil }
 
-// SetKeyRules says what a group does by key. It is told of each change of the group's rules.
+// SetKeyRules replaces the key rules of a group. It must be called whenever the group's rules change.
 func (t *Table) SetKeyRules(group uint32, rules KeyRules) {
-	g := t.keyed[group]
+	g := t.keyedGroups[group]
 	switch {
 	case g == nil && rules.none(), g != nil && g.KeyRules == rules:
 		return
@@ -61,13 +62,13 @@ func (t *Table) SetKeyRules(group uint32, rules KeyRules) {
 	}
 	t.changeRate(group, g.Rate, rules.Rate)
 	g.KeyRules = rules
-	t.dropKeyedGroup(group)
-	t.lookAtKeys()
+	t.dropKeyedGroupIfUnused(group)
+	t.recheckAllKeys()
 }
 
-// ApplyKeyLimit applies a KEY_LIMIT record.
+// ApplyKeyLimit applies a KEY_LIMIT record, which sets or deletes the limit of one key.
 func (t *Table) ApplyKeyLimit(r *codec.KeyLimit) {
-	g, hash := t.keyed[r.Group], codec.TagHash(string(r.Key))
+	g, hash := t.keyedGroups[r.Group], codec.TagHash(string(r.Key))
 	_, known := ownLimit{}, false
 	if g != nil {
 		_, known = g.own[hash]
@@ -87,49 +88,50 @@ func (t *Table) ApplyKeyLimit(r *codec.KeyLimit) {
 		}
 		g.own[hash] = ownLimit{KeyLimit{r.Running, r.PerSecond}, string(r.Key)}
 	default:
-		t.violate("limit of key %q of group %d, operation %d", r.Key, r.Group, r.Op)
+		t.violate("limit of key %q of group %d: operation %d is unknown or deletes a limit that does not exist",
+			r.Key, r.Group, r.Op)
 		return
 	}
-	t.dropKeyedGroup(r.Group)
+	t.dropKeyedGroupIfUnused(r.Group)
 	if k := t.keys.find(r.Group, hash); k != 0 {
-		t.reopen(k)
+		t.refreshKey(k)
 	}
 }
 
-// addKeyedGroup has the queues of a group know keys.
+// addKeyedGroup registers a group with empty key rules, and makes all its cursors track keys.
 func (t *Table) addKeyedGroup(group uint32) *keyedGroup {
 	g := &keyedGroup{KeyRules: KeyRules{KeyLimit: KeyLimit{NoLimit, NoLimit}}, own: map[uint64]ownLimit{}}
-	t.keyed[group] = g
+	t.keyedGroups[group] = g
 	for _, slot := range t.ofGroup[group] {
 		for _, ci := range t.queues[slot] {
-			t.laneOf(ci)
+			t.ensureCursorKeys(ci)
 		}
 	}
 	return g
 }
 
-// dropKeyedGroup forgets the rules of a group that does nothing by key any more.
-func (t *Table) dropKeyedGroup(group uint32) {
-	if g := t.keyed[group]; g != nil && g.none() && len(g.own) == 0 {
-		delete(t.keyed, group)
+// dropKeyedGroupIfUnused removes a group from keyedGroups if it has no key rules and no limits of individual keys.
+func (t *Table) dropKeyedGroupIfUnused(group uint32) {
+	if g := t.keyedGroups[group]; g != nil && g.none() && len(g.own) == 0 {
+		delete(t.keyedGroups, group)
 	}
 }
 
-// DropKeyRules forgets what a group that is deleted did by key.
+// DropKeyRules removes the key rules and key limits of a deleted group.
 func (t *Table) DropKeyRules(group uint32) {
-	if g := t.keyed[group]; g != nil {
+	if g := t.keyedGroups[group]; g != nil {
 		t.changeRate(group, g.Rate, GroupRate{})
 		t.keyLimits -= len(g.own)
 		for _, own := range g.own {
 			t.keyLimitBytes -= int64(len(own.name))
 		}
-		delete(t.keyed, group)
+		delete(t.keyedGroups, group)
 	}
 }
 
-// HasOwnLimit tells whether a key of a group has a limit of its own.
+// HasOwnLimit reports whether a key has a limit that overrides the default of its group.
 func (t *Table) HasOwnLimit(group uint32, key string) bool {
-	g := t.keyed[group]
+	g := t.keyedGroups[group]
 	if g == nil {
 		return false
 	}
@@ -137,15 +139,15 @@ func (t *Table) HasOwnLimit(group uint32, key string) bool {
 	return ok
 }
 
-// OwnLimit is the limit of a single key.
+// OwnLimit is a limit that overrides the group's default for one key.
 type OwnLimit struct {
 	Key string
 	KeyLimit
 }
 
-// OwnLimits lists the keys of a group that have limits of their own, in no order.
+// OwnLimits returns the limits of a group's individual keys, in no particular order.
 func (t *Table) OwnLimits(group uint32) (list []OwnLimit) {
-	if g := t.keyed[group]; g != nil {
+	if g := t.keyedGroups[group]; g != nil {
 		for _, own := range g.own {
 			list = append(list, OwnLimit{own.name, own.KeyLimit})
 		}
@@ -153,12 +155,12 @@ func (t *Table) OwnLimits(group uint32) (list []OwnLimit) {
 	return list
 }
 
-// KeyLimits is how many keys of all groups have limits of their own.
+// KeyLimits returns the number of keys, in all groups, that have a limit of their own.
 func (t *Table) KeyLimits() int { return t.keyLimits }
 
-// Starts of a key are spread over the second. Timers fire some milliseconds late, and what was not started meanwhile
-// may be made up for within slackUs. A period is longer by as much of a second, so that no second ever has more starts
-// than the limit says.
+// The starts of a rate-limited key are spaced evenly. Timers fire a few milliseconds late, so a key may catch up on the
+// starts that it missed in the last slackUs. To compensate, the spacing spreads one second's starts over a second plus
+// slackUs. No second therefore contains more starts than the limit.
 const (
 	slackUs  = 10_000
 	spreadUs = 1_000_000 + slackUs
@@ -168,7 +170,8 @@ func periodUs(perSecond uint32) int64 {
 	return (spreadUs + int64(perSecond) - 1) / int64(perSecond)
 }
 
-// startsAt is how many messages of a key may start now, of which the next one may do so at nextUs.
+// startsAt returns how many messages of a key may start at nowMs, given its rate and the time nextUs of its next
+// permitted start.
 func startsAt(nextUs, nowMs int64, perSecond uint32) uint32 {
 	if perSecond == NoLimit {
 		return NoLimit
@@ -181,16 +184,18 @@ func startsAt(nextUs, nowMs int64, perSecond uint32) uint32 {
 	return uint32((nowUs-from)/periodUs(perSecond)) + 1
 }
 
-// nextStart is when the one after a start at atMs may follow.
+// nextStart returns the new value of a key's nextUs after one message has started at atMs.
 func nextStart(nextUs, atMs int64, perSecond uint32) int64 {
 	atUs := atMs * 1000
-	// One that started against the limit, as a lease that was given back to its holder, does not put off others for long.
+	// A reclaimed lease starts even if the rate forbids it. The cap keeps such starts from delaying other messages by
+	// more than about a second.
 	return min(max(nextUs, atUs-slackUs)+periodUs(perSecond), atUs+spreadUs)
 }
 
-// LimitOf is the limit of a key of a group: its own, or that of all.
+// LimitOf returns the effective limit of a key: its own or the group's default, with Running at most 1 in an ordered
+// group.
 func (t *Table) LimitOf(group uint32, hash uint64) KeyLimit {
-	g := t.keyed[group]
+	g := t.keyedGroups[group]
 	if g == nil {
 		return KeyLimit{NoLimit, NoLimit}
 	}
@@ -201,24 +206,25 @@ func (t *Table) LimitOf(group uint32, hash uint64) KeyLimit {
 	return limit
 }
 
-// KeyInfo is a key of a group of which something runs or waits.
+// KeyInfo describes an active key of a group.
 type KeyInfo struct {
 	Hash    uint64
-	Running uint32
-	Waiting uint64 // messages that wait for it
+	Running uint32 // leased messages, plus holds on the key
+	Waiting uint64 // messages that are due and wait for the key
 	Limit   KeyLimit
-	// One of those that wait, if there are any.
-	Sub    uint32 // id
+	// Sub, Queue and Offset identify one of the waiting messages, if there are any.
+	Sub    uint32 // subscription id
 	Queue  uint16
 	Offset uint64
 }
 
-// EachKey calls visit with the keys of a group. It looks at so many keys, of all groups, from a number on that it
-// returns: 0 when there are no more. The numbers begin at 1.
-func (t *Table) EachKey(group, from uint32, most int, visit func(*KeyInfo)) (next uint32) {
+// EachKey calls visit for the active keys of a group, one page at a time. It examines at most limit keys of any group,
+// beginning at the index from, which is 1 for the first page. It returns the index of the next page, or 0 after the
+// last page.
+func (t *Table) EachKey(group, from uint32, limit int, visit func(*KeyInfo)) (next uint32) {
 	rows := t.keys.rows
 	for k := from; k < rows.End(); k++ {
-		if most--; most < 0 {
+		if limit--; limit < 0 {
 			return k
 		}
 		if !rows.Used(k) || rows.At(k).group != group || rows.At(k).hash == wholeGroup {
@@ -226,19 +232,19 @@ func (t *Table) EachKey(group, from uint32, most int, visit func(*KeyInfo)) (nex
 		}
 		info := KeyInfo{Hash: rows.At(k).hash, Limit: t.LimitOf(group, rows.At(k).hash)}
 		info.Running = t.holds.perKey[groupKey{group, info.Hash}]
-		for l := rows.At(k).lines; l != 0; l = t.lines.At(l).ofKey {
-			x := t.lines.At(l)
+		for l := rows.At(k).firstQueue; l != 0; l = t.keyQueues.At(l).nextOfKey {
+			x := t.keyQueues.At(l)
 			c := t.cursors.At(x.cursor)
-			if c.sub == 0 { // gone
+			if c.sub == 0 { // the cursor was dropped
 				continue
 			}
 			info.Running += x.leased
-			info.Waiting += uint64(x.returned.count) + uint64(x.parked)
-			if x.hasMore() {
+			info.Waiting += uint64(x.ready.count) + uint64(x.blocked)
+			if x.hasMessages() {
 				info.Sub, info.Queue, info.Offset = t.subs.At(c.sub).id, c.queue, x.head
 			}
-			if x.returned.count > 0 {
-				info.Offset = t.entries.At(x.returned.head).offset
+			if x.ready.count > 0 {
+				info.Offset = t.entries.At(x.ready.head).offset
 			}
 		}
 		visit(&info)

@@ -1,271 +1,280 @@
 package lease
 
-// Order and limits by key. A group may give out the messages of one key one at a time, in their order, or only so many
-// at once or in a second. What has to wait for its key is parked: the cursor passes it, so that nobody else waits behind
-// it, and it costs 9 bytes (parked.go).
+// This file implements ordering and limits by key. A group can deliver the messages of a key one at a time and in
+// order, or limit how many are leased at once or start per second. A message that must wait for its key is blocked. The
+// cursor passes it, so it does not hold up other keys, and it takes 9 bytes (parked.go).
 //
-// A key is known here while something of it runs or waits. It has a line in each queue where that is so: messages that
-// came back, and behind them those that are parked. A line is open while it has something to give and its key has room;
-// pops take from open lines (broker/internal/leader/planbykey.go). Which lines are open is derived, like the lists of messages that came back.
+// A key is active while it has leased, requeued or blocked messages. It has one keyQueue for each cursor in which it
+// has such messages. A keyQueue is open while it has a message to deliver and its key may start one. Pops take messages
+// from open keyQueues (broker/internal/leader/planbykey.go). The set of open keyQueues and their ready lists are
+// derived state.
 //
-// Messages that a group has known since before it did anything by key, and those that it was given again from dead
-// letters, have no line until a pop comes to them and tells their key.
+// The table does not know the key of a message that was granted before its group had key rules, or that was retried as
+// a dead letter. Such a message joins a keyQueue when a pop reaches it and records its key.
 
-// busyKey is a key of a group of which something runs or waits, or ran a moment ago.
-type busyKey struct {
-	hash   uint64
-	nextUs int64  // when the next message may start, on the lease clock; 0: no limit has ever said
-	newest uint64 // token of the grant that moved nextUs last, if its start can be refunded; derived
-	group  uint32
-	lines  uint32 // the first one
+// activeKey is a key of one group that has unfinished messages, or whose latest start still counts against its rate.
+type activeKey struct {
+	hash        uint64
+	nextUs      int64  // earliest start of the next message, on the lease clock; 0 if no rate has applied
+	refundToken uint64 // token of the grant that last moved nextUs, if that start can be refunded; derived
+	group       uint32
+	firstQueue  uint32 // head of the list of the key's keyQueues
 }
 
-func (k *busyKey) place() (group uint32, hash uint64) { return k.group, k.hash }
+func (k *activeKey) mapKey() (group uint32, hash uint64) { return k.group, k.hash }
 
-// line is what a key has in one queue of a subscription.
-type line struct {
-	key, cursor   uint32
-	ofKey         uint32 // the next line of the key
-	before, after uint32 // lines of the queue
-	openBefore    uint32 // open ones of the queue
-	openAfter     uint32
-	returned      list // messages that came back and can be given out again; by offset if the group is ordered
-	leased        uint32
-	waiting       uint32 // those that came back, returned included
-	dead          uint32 // dead letters that hold the key
-	chain         uint32 // offsets that parked.go has linked for it
-	parked        uint32
-	head, tail    uint64 // the first and the last of the chain
-	open          bool
-	held          bool // it has something to give, and its key has no room
-	parkedFirst   bool // the next message is a parked one, if the group is not ordered
+// keyQueue holds the unfinished messages that one key has in one cursor.
+type keyQueue struct {
+	key, cursor  uint32
+	nextOfKey    uint32 // next keyQueue of the same key
+	prev, next   uint32 // links in the list of all keyQueues of the cursor
+	prevOpen     uint32 // links in the cursor's list of open keyQueues
+	nextOpen     uint32
+	ready        list // requeued messages that are due; sorted by offset in an ordered group
+	leased       uint32
+	requeued     uint32 // requeued messages, including those in ready
+	dead         uint32 // dead letters that block the key
+	chainLen     uint32 // offsets in the chain of blocked messages, including removed ones (parked.go)
+	blocked      uint32
+	head, tail   uint64 // first and last offset of that chain
+	open         bool
+	stopped      bool // it has messages to deliver, but its key may not start one
+	blockedFirst bool // in an unordered group, deliver a blocked message before the ready ones
 }
 
-func (l *line) hasMore() bool { return l.returned.count > 0 || l.parked > 0 }
+func (l *keyQueue) hasMessages() bool { return l.ready.count > 0 || l.blocked > 0 }
 
-// lane is what a cursor knows of keys.
-type lane struct {
-	lines      uint32 // the first one
-	open, last uint32 // the first and the last open one
-	returned   uint32 // messages on the lists of its lines
-	held       uint32 // lines that have something to give, and whose key has no room
-	nOpen      uint32
-	nParked    uint32
-	of         tree // parked messages: offset to line
-	next       tree // offset to the next one of its line: parked.go
+// cursorKeys holds the key state of one cursor: its keyQueues, totals over them, and the index of its blocked messages.
+type cursorKeys struct {
+	firstQueue          uint32 // head of the list of all keyQueues
+	firstOpen, lastOpen uint32 // head and tail of the list of open keyQueues
+	nReady              uint32 // messages on the ready lists of all keyQueues
+	nStopped            uint32 // keyQueues that have messages to deliver, but whose key may not start one
+	nOpen               uint32
+	nBlocked            uint32
+	blocked             tree // maps the offset of each blocked message to its keyQueue
+	links               tree // maps each offset in a chain of blocked messages to the next one (parked.go)
 }
 
-// member is a message that is not settled, and its line.
-type member struct {
-	offset uint64
-	cursor uint32
-	line   uint32
+// keyMember assigns an unfinished entry to the keyQueue of its key.
+type keyMember struct {
+	offset   uint64
+	cursor   uint32
+	keyQueue uint32
 }
 
-func (m *member) place() (cursor uint32, offset uint64) { return m.cursor, m.offset }
+func (m *keyMember) mapKey() (cursor uint32, offset uint64) { return m.cursor, m.offset }
 
-// idleKey is a key that ran a moment ago, and that is kept until its next start would be allowed.
+// idleKey names a key that has no messages left. Its activeKey is kept until its rate no longer delays the next start.
 type idleKey struct {
 	nextUs int64
 	hash   uint64
 	group  uint32
 }
 
-// laneOf is the lane of a cursor, which gets one if it has none.
-func (t *Table) laneOf(ci uint32) *lane {
+// ensureCursorKeys returns the key state of cursor ci for modification, and creates it if necessary.
+func (t *Table) ensureCursorKeys(ci uint32) *cursorKeys {
 	c := t.cursors.At(ci)
-	if c.lane == 0 {
-		t.cursors.Mut(ci).lane = t.lanes.Alloc()
+	if c.keys == 0 {
+		t.cursors.Mut(ci).keys = t.cursorKeys.Alloc()
 	}
-	return t.lanes.Mut(t.cursors.At(ci).lane)
+	return t.cursorKeys.Mut(t.cursors.At(ci).keys)
 }
 
-// lineFor is the line of a key in a queue, which is made if there is none.
-func (t *Table) lineFor(ci uint32, hash uint64) uint32 {
+// ensureKeyQueue returns the index of a key's keyQueue in cursor ci. It creates the keyQueue and the activeKey if
+// necessary.
+func (t *Table) ensureKeyQueue(ci uint32, hash uint64) uint32 {
 	c := t.cursors.At(ci)
 	group := t.subs.At(c.sub).group
 	k := t.keys.find(group, hash)
 	if k == 0 {
-		k = t.keys.add(busyKey{hash: hash, group: group})
+		k = t.keys.add(activeKey{hash: hash, group: group})
 	}
-	for l := t.keys.rows.At(k).lines; l != 0; l = t.lines.At(l).ofKey {
-		if t.lines.At(l).cursor == ci {
+	for l := t.keys.rows.At(k).firstQueue; l != 0; l = t.keyQueues.At(l).nextOfKey {
+		if t.keyQueues.At(l).cursor == ci {
 			return l
 		}
 	}
-	l, key, x := t.lines.Alloc(), t.keys.rows.Mut(k), t.laneOf(ci)
-	*t.lines.Mut(l) = line{key: k, cursor: ci, ofKey: key.lines, after: x.lines}
-	if x.lines != 0 {
-		t.lines.Mut(x.lines).before = l
+	l, key, x := t.keyQueues.Alloc(), t.keys.rows.Mut(k), t.ensureCursorKeys(ci)
+	*t.keyQueues.Mut(l) = keyQueue{key: k, cursor: ci, nextOfKey: key.firstQueue, next: x.firstQueue}
+	if x.firstQueue != 0 {
+		t.keyQueues.Mut(x.firstQueue).prev = l
 	}
-	key.lines, x.lines = l, l
+	key.firstQueue, x.firstQueue = l, l
 	return l
 }
 
-// lineOf is the line of entry i; 0: it has none.
-func (t *Table) lineOf(i uint32) uint32 {
+// keyQueueOf returns the index of the keyQueue to which entry i belongs, or 0 if there is none.
+func (t *Table) keyQueueOf(i uint32) uint32 {
 	e := t.entries.At(i)
-	if t.cursors.At(e.cursor).lane == 0 {
+	if t.cursors.At(e.cursor).keys == 0 {
 		return 0
 	}
-	if m := t.members.find(e.cursor, e.offset); m != 0 {
-		return t.members.rows.At(m).line
+	if m := t.keyMembers.find(e.cursor, e.offset); m != 0 {
+		return t.keyMembers.rows.At(m).keyQueue
 	}
 	return 0
 }
 
-// join gives entry i, leased or waiting, a line, if it has none.
-func (t *Table) join(i uint32, hash uint64) {
+// joinKey adds the unfinished entry i to the keyQueue of the key with this hash, unless the entry already belongs to
+// one.
+func (t *Table) joinKey(i uint32, hash uint64) {
 	e := t.entries.At(i)
-	if t.lineOf(i) != 0 {
+	if t.keyQueueOf(i) != 0 {
 		return
 	}
 	c := t.cursors.Mut(e.cursor)
-	wasReady := e.state == waiting && e.ready
+	wasReady := e.state == requeued && e.ready
 	if wasReady {
 		t.leaveReady(c, i)
 	}
-	l := t.lineFor(e.cursor, hash)
-	t.members.add(member{e.offset, e.cursor, l})
-	switch x := t.lines.Mut(l); {
+	l := t.ensureKeyQueue(e.cursor, hash)
+	t.keyMembers.add(keyMember{e.offset, e.cursor, l})
+	switch x := t.keyQueues.Mut(l); {
 	case e.state == leased:
 		x.leased++
-	case e.state == waiting:
-		x.waiting++
-	case e.state == dead || e.state == published: // the latter while a snapshot is loaded
+	case e.state == requeued:
+		x.requeued++
+	case e.state == dead || e.state == published: // published occurs only while a snapshot is loaded
 		x.dead++
 	}
 	if wasReady {
 		t.makeReady(i)
 		return
 	}
-	t.reopen(t.lines.At(l).key)
+	t.refreshKey(t.keyQueues.At(l).key)
 }
 
-// started counts a lease of entry i for its key. refundable is as in noteStart.
-func (t *Table) started(i uint32, atMs int64, refundable uint64) {
-	l := t.lineOf(i)
+// keyLeaseStarted counts the new lease of entry i against the limits of its key, if it has one. countKeyStart explains
+// refundable.
+func (t *Table) keyLeaseStarted(i uint32, atMs int64, refundable uint64) {
+	l := t.keyQueueOf(i)
 	if l == 0 {
 		return
 	}
-	x := t.lines.Mut(l)
+	x := t.keyQueues.Mut(l)
 	x.leased++
-	x.parkedFirst = t.entries.At(i).attempts > 1
-	t.noteStart(x.key, atMs, refundable)
-	if x.open { // others come first
+	x.blockedFirst = t.entries.At(i).attempts > 1
+	t.countKeyStart(x.key, atMs, refundable)
+	if x.open { // close and reopen the keyQueue, which moves it behind the other open ones
 		t.setOpen(l, false, false)
 	}
-	t.reopen(x.key)
+	t.refreshKey(x.key)
 }
 
-// noteStart has the limit of starts of a key count one more. refundable is the token of the grant, or 0 for a lease that
-// comes back to a handler that has already started.
-func (t *Table) noteStart(k uint32, atMs int64, refundable uint64) {
+// countKeyStart charges one start at atMs to the rate of key k. refundable is the token of the grant, or 0 if the start
+// cannot be refunded because the lease returns to a handler that is already running.
+func (t *Table) countKeyStart(k uint32, atMs int64, refundable uint64) {
 	key := t.keys.rows.At(k)
-	g := t.keyed[key.group]
+	g := t.keyedGroups[key.group]
 	if g == nil {
 		return
 	}
 	if perSecond := g.limitOf(key.hash).PerSecond; perSecond != NoLimit {
 		x := t.keys.rows.Mut(k)
-		x.nextUs, x.newest = nextStart(key.nextUs, atMs, perSecond), refundable
+		x.nextUs, x.refundToken = nextStart(key.nextUs, atMs, perSecond), refundable
 	}
 }
 
-// ended counts the end of that lease.
-func (t *Table) ended(i uint32) {
-	if l := t.lineOf(i); l != 0 {
-		t.lines.Mut(l).leased--
+// keyLeaseEnded removes the lease of entry i from the count of its key, if it has one.
+func (t *Table) keyLeaseEnded(i uint32) {
+	if l := t.keyQueueOf(i); l != 0 {
+		t.keyQueues.Mut(l).leased--
 	}
 }
 
-// waits counts entry i, which came back, for its key.
-func (t *Table) waits(i uint32) {
-	if l := t.lineOf(i); l != 0 {
-		t.lines.Mut(l).waiting++
-		t.reopen(t.lines.At(l).key)
+// keyMessageRequeued counts entry i as requeued in its keyQueue, if it has one, and refreshes the key.
+func (t *Table) keyMessageRequeued(i uint32) {
+	if l := t.keyQueueOf(i); l != 0 {
+		t.keyQueues.Mut(l).requeued++
+		t.refreshKey(t.keyQueues.At(l).key)
 	}
 }
 
-// dies has the dead letter i hold its key, or leave it.
-func (t *Table) dies(i uint32) {
-	l := t.lineOf(i)
+// keyMessageDied updates the key of entry i, which has become a dead letter. In an ordered group with HoldDead, the
+// dead letter blocks its key. Otherwise it leaves its keyQueue.
+func (t *Table) keyMessageDied(i uint32) {
+	l := t.keyQueueOf(i)
 	if l == 0 {
 		return
 	}
-	if g := t.keyed[t.keys.rows.At(t.lines.At(l).key).group]; g == nil || !g.Ordered || !g.HoldDead {
+	if g := t.keyedGroups[t.keys.rows.At(t.keyQueues.At(l).key).group]; g == nil || !g.Ordered || !g.HoldDead {
 		t.leaveKey(i)
 		return
 	}
-	t.lines.Mut(l).dead++
-	t.reopen(t.lines.At(l).key)
+	t.keyQueues.Mut(l).dead++
+	t.refreshKey(t.keyQueues.At(l).key)
 }
 
-// leaveKey takes entry i, which counts nowhere any more, from its line.
+// leaveKey removes entry i from its keyQueue, if it has one. The caller must already have removed the entry from the
+// keyQueue's counters.
 func (t *Table) leaveKey(i uint32) {
 	e := t.entries.At(i)
-	if t.cursors.At(e.cursor).lane == 0 {
+	if t.cursors.At(e.cursor).keys == 0 {
 		return
 	}
-	if m := t.members.find(e.cursor, e.offset); m != 0 {
-		l := t.members.rows.At(m).line
-		t.members.remove(m)
-		t.tidy(l)
+	if m := t.keyMembers.find(e.cursor, e.offset); m != 0 {
+		l := t.keyMembers.rows.At(m).keyQueue
+		t.keyMembers.remove(m)
+		t.tidyKeyQueue(l)
 	}
 }
 
-// tidy looks at a line of which something has gone: it may have nothing left, and its key may have room.
-func (t *Table) tidy(l uint32) {
-	x := t.lines.At(l)
+// tidyKeyQueue must be called after a message has left keyQueue l. It frees the keyQueue if it is empty. It then
+// refreshes the key, or retires the key if it has no keyQueues left.
+func (t *Table) tidyKeyQueue(l uint32) {
+	x := t.keyQueues.At(l)
 	k := x.key
-	if x.leased+x.waiting+x.dead+x.parked == 0 {
-		t.freeLine(l)
+	if x.leased+x.requeued+x.dead+x.blocked == 0 {
+		t.freeKeyQueue(l)
 	}
-	if t.keys.rows.At(k).lines != 0 {
-		t.reopen(k)
+	if t.keys.rows.At(k).firstQueue != 0 {
+		t.refreshKey(k)
 		return
 	}
 	t.keyWheel.Cancel(k)
-	if key := t.keys.rows.At(k); t.matters(key.nextUs) {
+	if key := t.keys.rows.At(k); t.delaysStarts(key.nextUs) {
 		t.idleKeys = append(t.idleKeys, idleKey{key.nextUs, key.hash, key.group})
 	} else {
 		t.keys.remove(k)
 	}
 }
 
-// freeLine takes a line off its lists.
-func (t *Table) freeLine(l uint32) {
+// freeKeyQueue unlinks keyQueue l from the lists of its cursor and its key, and frees it.
+func (t *Table) freeKeyQueue(l uint32) {
 	t.setOpen(l, false, false)
-	x := t.lines.At(l)
-	if lane := t.laneOf(x.cursor); lane.lines == l {
-		lane.lines = x.after
+	x := t.keyQueues.At(l)
+	if keys := t.ensureCursorKeys(x.cursor); keys.firstQueue == l {
+		keys.firstQueue = x.next
 	} else {
-		t.lines.Mut(x.before).after = x.after
+		t.keyQueues.Mut(x.prev).next = x.next
 	}
-	if x.after != 0 {
-		t.lines.Mut(x.after).before = x.before
+	if x.next != 0 {
+		t.keyQueues.Mut(x.next).prev = x.prev
 	}
-	if key := t.keys.rows.Mut(x.key); key.lines == l {
-		key.lines = x.ofKey
+	if key := t.keys.rows.Mut(x.key); key.firstQueue == l {
+		key.firstQueue = x.nextOfKey
 	} else {
-		at := key.lines
-		for t.lines.At(at).ofKey != l {
-			at = t.lines.At(at).ofKey
+		at := key.firstQueue
+		for t.keyQueues.At(at).nextOfKey != l {
+			at = t.keyQueues.At(at).nextOfKey
 		}
-		t.lines.Mut(at).ofKey = x.ofKey
+		t.keyQueues.Mut(at).nextOfKey = x.nextOfKey
 	}
-	t.lines.Free(l)
+	t.keyQueues.Free(l)
 }
 
-// matters tells whether a next start can still put off a message that comes later than all records so far.
-func (t *Table) matters(nextUs int64) bool { return nextUs > max(t.grantedMs*1000-slackUs, 0) }
+// delaysStarts reports whether a key whose next start is at nextUs can still delay a grant that follows the latest
+// GRANT_BY_KEY record.
+func (t *Table) delaysStarts(nextUs int64) bool { return nextUs > max(t.grantedMs*1000-slackUs, 0) }
 
-// forgetIdle forgets keys that are idle and whose next start was allowed before the newest grant.
-func (t *Table) forgetIdle() {
+// forgetIdleKeys removes the keys that have no messages and whose rate can no longer delay a grant.
+func (t *Table) forgetIdleKeys() {
 	n := 0
-	for ; n < len(t.idleKeys) && !t.matters(t.idleKeys[n].nextUs); n++ {
+	for ; n < len(t.idleKeys) && !t.delaysStarts(t.idleKeys[n].nextUs); n++ {
 		idle := &t.idleKeys[n]
-		if k := t.keys.find(idle.group, idle.hash); k != 0 && t.keys.rows.At(k).lines == 0 && !t.matters(t.keys.rows.At(k).nextUs) {
+		if k := t.keys.find(idle.group, idle.hash); k != 0 && t.keys.rows.At(k).firstQueue == 0 &&
+			!t.delaysStarts(t.keys.rows.At(k).nextUs) {
 			t.keys.remove(k)
 		}
 	}
@@ -274,26 +283,26 @@ func (t *Table) forgetIdle() {
 	}
 }
 
-// room is how many more messages of a key may start now. putOffMs: when there may be more, if only the limit of a second
-// holds it back; else 0.
-func (t *Table) room(k uint32, nowMs int64) (n uint32, putOffMs int64) {
+// roomOfKey returns how many more messages of key k may start at nowMs. If only the key's rate prevents a start,
+// retryAtMs is when the rate allows the next one. Otherwise retryAtMs is 0.
+func (t *Table) roomOfKey(k uint32, nowMs int64) (n uint32, retryAtMs int64) {
 	key := t.keys.rows.At(k)
-	g := t.keyed[key.group]
+	g := t.keyedGroups[key.group]
 	if g == nil {
 		return NoLimit, 0
 	}
-	var waiting, returned, dead uint32
+	var nRequeued, nReady, dead uint32
 	leased := t.holds.perKey[groupKey{key.group, key.hash}]
-	for l := key.lines; l != 0; l = t.lines.At(l).ofKey {
-		x := t.lines.At(l)
-		if t.cursors.At(x.cursor).sub == 0 { // gone
+	for l := key.firstQueue; l != 0; l = t.keyQueues.At(l).nextOfKey {
+		x := t.keyQueues.At(l)
+		if t.cursors.At(x.cursor).sub == 0 { // the cursor was dropped
 			continue
 		}
-		leased, waiting, returned, dead = leased+x.leased, waiting+x.waiting, returned+x.returned.count, dead+x.dead
+		leased, nRequeued, nReady, dead = leased+x.leased, nRequeued+x.requeued, nReady+x.ready.count, dead+x.dead
 	}
 	limit := g.limitOf(key.hash)
 	if g.Ordered {
-		if waiting > returned || g.HoldDead && dead > 0 {
+		if nRequeued > nReady || g.HoldDead && dead > 0 {
 			return 0, 0
 		}
 		limit.Running = min(limit.Running, 1)
@@ -303,127 +312,133 @@ func (t *Table) room(k uint32, nowMs int64) (n uint32, putOffMs int64) {
 	}
 	n = startsAt(key.nextUs, nowMs, limit.PerSecond)
 	if n == 0 {
-		putOffMs = (key.nextUs + 999) / 1000
+		retryAtMs = (key.nextUs + 999) / 1000
 	}
-	return min(n, limit.Running-leased), putOffMs
+	return min(n, limit.Running-leased), retryAtMs
 }
 
-// reopen opens the lines of a key that have something to give, if it has room, and closes the others.
-func (t *Table) reopen(k uint32) {
+// refreshKey opens each keyQueue of key k that has messages to deliver if the key may start one, and closes the others.
+// If the key's rate prevents a start, it sets a timer for the next one.
+func (t *Table) refreshKey(k uint32) {
 	if t.keys.rows.At(k).hash == wholeGroup {
 		t.awaitStart(k)
 		return
 	}
-	room, putOffMs := t.room(k, t.wheel.Now())
-	for l := t.keys.rows.At(k).lines; l != 0; l = t.lines.At(l).ofKey {
-		x := t.lines.At(l)
-		more := x.hasMore() && t.cursors.At(x.cursor).sub != 0
-		if more && putOffMs > 0 {
-			t.keyWheel.Schedule(k, putOffMs)
+	room, retryAtMs := t.roomOfKey(k, t.wheel.Now())
+	for l := t.keys.rows.At(k).firstQueue; l != 0; l = t.keyQueues.At(l).nextOfKey {
+		x := t.keyQueues.At(l)
+		more := x.hasMessages() && t.cursors.At(x.cursor).sub != 0
+		if more && retryAtMs > 0 {
+			t.keyWheel.Schedule(k, retryAtMs)
 		}
-		if open, held := more && room > 0, more && room == 0; open != x.open || held != x.held {
-			t.setOpen(l, open, held)
-		} else if open && t.unseenKeys > 1 && t.OnReady != nil { // a pop may have found no room when the rules had just changed
+		if open, stopped := more && room > 0, more && room == 0; open != x.open || stopped != x.stopped {
+			t.setOpen(l, open, stopped)
+			// If the rules have just changed, a pop may have found this open keyQueue without room, so wake it.
+		} else if open && t.recheckKeysBelow > 1 && t.OnReady != nil {
 			c := t.cursors.At(x.cursor)
 			t.OnReady(c.sub, c.queue)
 		}
 	}
 }
 
-func (t *Table) setOpen(l uint32, open, held bool) {
-	x := t.lines.Mut(l)
+// setOpen sets the flags of keyQueue l, and updates its cursor's counters and list of open keyQueues. It calls OnReady
+// if the keyQueue opens.
+func (t *Table) setOpen(l uint32, open, stopped bool) {
+	x := t.keyQueues.Mut(l)
 	c := t.cursors.At(x.cursor)
-	lane := t.lanes.Mut(c.lane)
-	if held != x.held {
-		if x.held = held; held {
-			lane.held++
+	keys := t.cursorKeys.Mut(c.keys)
+	if stopped != x.stopped {
+		if x.stopped = stopped; stopped {
+			keys.nStopped++
 		} else {
-			lane.held--
+			keys.nStopped--
 		}
 	}
 	if open == x.open {
 		return
 	}
 	x.open = open
-	if open { // behind those that have waited for longer
-		lane.nOpen++
-		x.openBefore, x.openAfter = lane.last, 0
-		if lane.last != 0 {
-			t.lines.Mut(lane.last).openAfter = l
+	if open { // append it, so that keys that have been open longer are served first
+		keys.nOpen++
+		x.prevOpen, x.nextOpen = keys.lastOpen, 0
+		if keys.lastOpen != 0 {
+			t.keyQueues.Mut(keys.lastOpen).nextOpen = l
 		} else {
-			lane.open = l
+			keys.firstOpen = l
 		}
-		lane.last = l
+		keys.lastOpen = l
 		if t.OnReady != nil {
 			t.OnReady(c.sub, c.queue)
 		}
 		return
 	}
-	lane.nOpen--
-	if x.openBefore != 0 {
-		t.lines.Mut(x.openBefore).openAfter = x.openAfter
+	keys.nOpen--
+	if x.prevOpen != 0 {
+		t.keyQueues.Mut(x.prevOpen).nextOpen = x.nextOpen
 	} else {
-		lane.open = x.openAfter
+		keys.firstOpen = x.nextOpen
 	}
-	if x.openAfter != 0 {
-		t.lines.Mut(x.openAfter).openBefore = x.openBefore
+	if x.nextOpen != 0 {
+		t.keyQueues.Mut(x.nextOpen).prevOpen = x.prevOpen
 	} else {
-		lane.last = x.openBefore
+		keys.lastOpen = x.prevOpen
 	}
-	x.openBefore, x.openAfter = 0, 0
+	x.prevOpen, x.nextOpen = 0, 0
 }
 
-// lookAtKeys has Advance look at all keys again, since the rules of a group have changed.
-func (t *Table) lookAtKeys() { t.unseenKeys = t.keys.rows.End() }
+// recheckAllKeys makes Advance refresh every key, for example because the rules of a group have changed.
+func (t *Table) recheckAllKeys() { t.recheckKeysBelow = t.keys.rows.End() }
 
-// advanceKeys opens the keys whose next message may start, and those that lookAtKeys has named.
+// advanceKeys refreshes up to limit keys whose rate timer has fired, and up to limit keys on behalf of recheckAllKeys.
+// It reports whether work remains.
 func (t *Table) advanceKeys(nowMs int64, limit int) (more bool) {
-	more = t.keyWheel.Advance(nowMs, limit, t.reopen)
-	for ; limit > 0 && t.unseenKeys > 1; limit-- {
-		if t.unseenKeys--; t.keys.rows.Used(t.unseenKeys) {
-			t.reopen(t.unseenKeys)
+	more = t.keyWheel.Advance(nowMs, limit, t.refreshKey)
+	for ; limit > 0 && t.recheckKeysBelow > 1; limit-- {
+		if t.recheckKeysBelow--; t.keys.rows.Used(t.recheckKeysBelow) {
+			t.refreshKey(t.recheckKeysBelow)
 		}
 	}
-	return more || t.unseenKeys > 1
+	return more || t.recheckKeysBelow > 1
 }
 
-// pushReturned puts the ready entry i on the list of its line.
-func (t *Table) pushReturned(l, i uint32) {
-	x := t.lines.Mut(l)
-	t.lanes.Mut(t.cursors.At(x.cursor).lane).returned++
-	g := t.keyed[t.keys.rows.At(x.key).group]
-	behind := x.returned.tail
-	for g != nil && g.Ordered && behind != 0 && t.entries.At(behind).offset > t.entries.At(i).offset {
-		behind = t.entries.At(behind).prev
+// pushKeyReady adds entry i to the ready list of keyQueue l: in offset order in an ordered group, and otherwise at the
+// end.
+func (t *Table) pushKeyReady(l, i uint32) {
+	x := t.keyQueues.Mut(l)
+	t.cursorKeys.Mut(t.cursors.At(x.cursor).keys).nReady++
+	g := t.keyedGroups[t.keys.rows.At(x.key).group]
+	prev := x.ready.tail
+	for g != nil && g.Ordered && prev != 0 && t.entries.At(prev).offset > t.entries.At(i).offset {
+		prev = t.entries.At(prev).prev
 	}
-	if behind == x.returned.tail {
-		t.push(&x.returned, i)
+	if prev == x.ready.tail {
+		t.pushEntry(&x.ready, i)
 		return
 	}
 	e := t.entries.Mut(i)
-	if e.prev = behind; behind != 0 {
-		e.next = t.entries.At(behind).next
-		t.entries.Mut(behind).next = i
+	if e.prev = prev; prev != 0 {
+		e.next = t.entries.At(prev).next
+		t.entries.Mut(prev).next = i
 	} else {
-		e.next = x.returned.head
-		x.returned.head = i
+		e.next = x.ready.head
+		x.ready.head = i
 	}
 	t.entries.Mut(e.next).prev = i
-	x.returned.count++
+	x.ready.count++
 }
 
-// leaveReady takes the ready entry i off the list that it is on.
+// leaveReady removes the ready entry i from the list or tree that indexes it as deliverable.
 func (t *Table) leaveReady(c *cursor, i uint32) {
 	t.removeSuspect(c, i)
 	e := t.entries.Mut(i)
-	if l := t.lineOf(i); l != 0 {
-		t.unlink(&t.lines.Mut(l).returned, i)
-		t.lanes.Mut(c.lane).returned--
+	if l := t.keyQueueOf(i); l != 0 {
+		t.unlinkEntry(&t.keyQueues.Mut(l).ready, i)
+		t.cursorKeys.Mut(c.keys).nReady--
 	} else if e.inPlace() {
 		t.index.remove(unseenTree(e.cursor), &c.unseen, e.offset)
 		c.nUnseen--
 	} else {
-		t.unlink(&c.ready, i)
+		t.unlinkEntry(&c.ready, i)
 	}
 	e.ready = false
 }

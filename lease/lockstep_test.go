@@ -10,8 +10,8 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// lockstep gives two tables the same records, legal ones and others: one directly, with ticks in between, as a broker
-// that runs; the other through their bytes, without ticks, as a broker that recovers.
+// lockstep applies the same valid and invalid records to two tables. One receives them directly, with ticks in between,
+// like a running broker. The other decodes them from bytes and gets no ticks, like a recovering broker.
 type lockstep struct {
 	r        *rand.Rand
 	live     *Table
@@ -19,8 +19,8 @@ type lockstep struct {
 	nowMs    int64
 	epoch    uint32
 	position uint64
-	last     string // violation of live
-	lastToo  string // of replay
+	last     string // latest violation of the live table
+	lastToo  string // latest violation of the replayed table
 }
 
 func newLockstep(r *rand.Rand) *lockstep {
@@ -37,7 +37,7 @@ const (
 
 func (l *lockstep) one(n int) bool { return l.r.IntN(n) == 0 }
 
-// sub is the id of a subscription, mostly of one that is there.
+// sub returns a random subscription id, usually one that exists.
 func (l *lockstep) sub() uint32 {
 	if slots := l.live.Subs(); len(slots) > 0 && !l.one(30) {
 		return l.live.At(slots[l.r.IntN(len(slots))]).ID
@@ -45,8 +45,8 @@ func (l *lockstep) sub() uint32 {
 	return l.r.Uint32N(l.live.NextID() + 2)
 }
 
-// entry is a message of a subscription, mostly one that the table knows to be in a state, and its token, mostly the
-// newest.
+// entry returns a random message of a subscription and a token. Usually the message is in the given state and the token
+// is its latest.
 func (l *lockstep) entry(sub uint32, in state) (queue uint16, offset, token uint64) {
 	queue, offset = uint16(l.r.IntN(3)), uint64(l.r.IntN(40))
 	slot, ok := l.live.SlotOf(sub)
@@ -54,17 +54,17 @@ func (l *lockstep) entry(sub uint32, in state) (queue uint16, offset, token uint
 		queue = uint16(l.r.IntN(l.live.Queues(slot)))
 		c := l.live.cursors.At(l.live.queues[slot][queue])
 		skip := l.r.IntN(12)
-		l.live.index.walk(&c.tree, func(at uint64, i uint32) bool {
+		l.live.index.walk(&c.entries, func(at uint64, i uint32) bool {
 			if e := l.live.entries.At(i); e.state == in {
 				offset, token = at, e.token
 				skip--
 			}
 			return skip >= 0
 		})
-		if in == settled && !l.one(3) {
-			for i := l.live.subs.At(slot).memory.head; i != 0 && skip >= 0; skip-- {
-				m := l.live.settled.rows.At(i)
-				queue, offset, token, i = l.live.cursors.At(m.cursorAt()).queue, m.offset, m.token, m.next
+		if in == finished && !l.one(3) {
+			for i := l.live.subs.At(slot).tombstones.head; i != 0 && skip >= 0; skip-- {
+				m := l.live.tombstones.rows.At(i)
+				queue, offset, token, i = l.live.cursors.At(m.cursorIndex()).queue, m.offset, m.token, m.next
 			}
 		}
 	}
@@ -74,21 +74,21 @@ func (l *lockstep) entry(sub uint32, in state) (queue uint16, offset, token uint
 	return queue, offset, token
 }
 
-// unknown is a message that the cursor has not passed, for a receipt of a lost grant.
+// unknown returns a message that the cursor has not passed, for the receipt of a lost grant.
 func (l *lockstep) unknown(sub uint32) (queue uint16, offset, token uint64) {
-	queue, offset, _ = l.entry(sub, waiting)
+	queue, offset, _ = l.entry(sub, requeued)
 	if slot, ok := l.live.SlotOf(sub); ok && int(queue) < l.live.Queues(slot) && !l.one(4) {
 		offset = l.live.Position(slot, queue).Next + uint64(l.r.IntN(4))
 	}
 	return queue, offset, l.token()
 }
 
-// anyState is one, leased more often than not.
+// anyState returns a random state, most often leased.
 func (l *lockstep) anyState() state {
-	return []state{leased, leased, leased, leased, leased, leased, waiting, settled, dead}[l.r.IntN(9)]
+	return []state{leased, leased, leased, leased, leased, leased, requeued, finished, dead}[l.r.IntN(9)]
 }
 
-// token is one that was given out, or could have been, before a crash.
+// token returns a token that was issued, or could have been issued, before a crash.
 func (l *lockstep) token() uint64 {
 	epoch, number := l.r.Uint32N(l.epoch+2), l.r.Uint32N(20)
 	if n := len(l.live.epochs); n > 0 && !l.one(10) {
@@ -98,7 +98,7 @@ func (l *lockstep) token() uint64 {
 	return uint64(epoch)<<32 | uint64(number)
 }
 
-// atMs is when a message is visible again. Some are dead letters.
+// atMs returns a random time at which a message is ready again, or sometimes the value for a dead letter.
 func (l *lockstep) atMs() int64 {
 	if l.one(8) {
 		return codec.DeadAtMs
@@ -131,7 +131,7 @@ func (l *lockstep) grant() *codec.Grant {
 	return g
 }
 
-// aim makes run, of a queue that is there, one that mostly fits behind the runs before it.
+// aim adjusts run, whose queue exists, so that it is usually valid after the preceding runs.
 func (l *lockstep) aim(run *codec.GrantRun, slot uint32, passed map[uint16]uint64) {
 	next := l.live.Position(slot, run.Queue).Next + passed[run.Queue]
 	if run.Kind == codec.RunAgain {
@@ -237,7 +237,7 @@ func (l *lockstep) end() (*codec.SessionEnd, uint32) {
 	return end, by
 }
 
-// held are messages of a subscription, mostly in one of these states.
+// held returns random messages of a subscription, usually in one of the given states.
 func (l *lockstep) held(sub uint32, in ...state) (list []codec.HeldMessage) {
 	for range 1 + l.r.IntN(3) {
 		var m codec.HeldMessage
@@ -250,10 +250,10 @@ func (l *lockstep) held(sub uint32, in ...state) (list []codec.HeldMessage) {
 	return list
 }
 
-// note is a record that says something of messages.
+// note returns a random record that refers to existing messages.
 func (l *lockstep) note() encoder {
 	sub := l.sub()
-	m := l.held(sub, leased, waiting, dead)[0]
+	m := l.held(sub, leased, requeued, dead)[0]
 	before := Note{}
 	if slot, ok := l.live.SlotOf(sub); ok {
 		before = l.live.NoteAt(slot, m.Queue, m.Offset)
@@ -275,7 +275,7 @@ func (l *lockstep) note() encoder {
 	}}
 }
 
-// reset is one of some queues, to somewhere near.
+// reset returns a reset of some queues to offsets near their cursors.
 func (l *lockstep) reset() *codec.Reset {
 	r := &codec.Reset{Sub: l.sub(), DropDead: l.one(3)}
 	slot, ok := l.live.SlotOf(r.Sub)
@@ -292,7 +292,7 @@ func (l *lockstep) reset() *codec.Reset {
 	return r
 }
 
-// next is a record, and the slot of the session that it names.
+// next returns a random record and the slot of the session that it names.
 func (l *lockstep) next() (encoder, uint32) {
 	by := uint32(1 + l.r.IntN(lockstepHolders))
 	switch op := l.r.IntN(1000); {
@@ -342,7 +342,7 @@ func (l *lockstep) next() (encoder, uint32) {
 		return &codec.Published{Sub: sub, Messages: l.held(sub, dead)}, 0
 	case op < 985:
 		sub := l.sub()
-		return &codec.Discard{Sub: sub, Messages: l.held(sub, leased, waiting, dead, dead)}, 0
+		return &codec.Discard{Sub: sub, Messages: l.held(sub, leased, requeued, dead, dead)}, 0
 	default:
 		u := &codec.Unreadable{Sub: l.sub()}
 		u.Queue, u.Offset, u.Token = l.entry(u.Sub, leased)
@@ -360,11 +360,11 @@ func (l *lockstep) apply(body encoder, by uint32) {
 	r.apply(l.replay, r.decoded())
 }
 
-// tick moves the clock and, of the live table only, the timers.
+// tick advances the clock, and the timers of the live table only.
 func (l *lockstep) tick() {
 	l.nowMs += l.r.Int64N(1 << l.r.IntN(11))
 	if l.one(400) {
-		l.nowMs += keepSettledMs
+		l.nowMs += tombstoneLifeMs
 	}
 	if l.one(3) {
 		return
@@ -391,7 +391,7 @@ func (l *lockstep) compare() error {
 	return l.compareSnapshot()
 }
 
-// compareSnapshot looks whether a snapshot gives back what there is.
+// compareSnapshot checks that loading a snapshot reproduces the state.
 func (l *lockstep) compareSnapshot() error {
 	if !l.one(10) {
 		return nil
@@ -399,7 +399,7 @@ func (l *lockstep) compareSnapshot() error {
 	v := l.live.Freeze()
 	defer l.live.Thaw()
 	loaded := New()
-	loaded.settled.max = l.live.settled.max
+	loaded.tombstones.max = l.live.tombstones.max
 	load := loaded.Load(v.NextSub, func(session uint64) (uint32, bool) { return uint32(session), true })
 	if err := errors.Join(v.EpochRows(load.Row), v.Rows(bySlot, load.Row), load.Finish()); err != nil {
 		return fmt.Errorf("snapshot: %w", err)
@@ -413,11 +413,11 @@ func (l *lockstep) compareSnapshot() error {
 	return nil
 }
 
-// every is how many records lie between two comparisons; 1 finds the record that did it.
+// every is the number of records between two comparisons. Set it to 1 to find the record that causes a failure.
 var every = flag.Int("every", 8, "records between two comparisons of the lockstep test")
 
-// TestLockstep: whatever the records say, both tables are the same and in order. What does not fit is counted by both
-// and leaves nothing behind.
+// TestLockstep checks that both tables stay equal and consistent under any records. Both must count an invalid record,
+// and it must leave no trace.
 func TestLockstep(t *testing.T) {
 	r := newRand(t)
 	rounds := 10
@@ -427,9 +427,9 @@ func TestLockstep(t *testing.T) {
 	var records, violations uint64
 	for round := range rounds {
 		l := newLockstep(r)
-		if round%2 == 0 { // else nothing is forgotten for want of room
-			l.live.settled.max = 1 + r.IntN(20)
-			l.replay.settled.max = l.live.settled.max
+		if round%2 == 0 { // otherwise the tombstones never reach their limit
+			l.live.tombstones.max = 1 + r.IntN(20)
+			l.replay.tombstones.max = l.live.tombstones.max
 		}
 		for step := range 1500 {
 			l.tick()

@@ -7,13 +7,16 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Grants that a crash took from the log while their receipts were out. A pop of first grants may be answered before
-// its GRANT record is on disk, and with a lazy fsync policy a power loss may take more than that. Such a receipt is
-// authentic, and its token tells: it is above the newest number that was recovered of its epoch. While nobody else
-// was granted the message since, its holder may settle or change it, and that record stands for the grant too.
+// This file handles lost grants: grants whose record a crash removed from the log after their receipts were delivered.
+// A pop of first deliveries may be answered before its GRANT record is on disk, and without fsync a power loss can
+// remove other records too.
+//
+// The receipt of a lost grant has a valid signature, and its token is above the highest number that was recovered for
+// its epoch. As long as the message has not been granted again, the holder may still ack it or change the lease. The
+// record of that ack or change then also stands for the grant.
 
-// lostToken tells whether a token, which was given out, is of a GRANT that the log does not have: its number
-// is above the highest one recovered of its epoch. The running epoch has lost nothing.
+// lostToken reports whether an issued token belongs to a GRANT record that a crash lost, which means that its number is
+// above the highest one recovered for its epoch. The current epoch has lost no grants.
 func (t *Table) lostToken(token uint64) bool {
 	epoch, number := uint32(token>>32), uint32(token)
 	for i := len(t.epochs) - 2; i >= 0 && t.epochs[i].epoch >= epoch; i-- {
@@ -24,9 +27,9 @@ func (t *Table) lostToken(token uint64) bool {
 	return false
 }
 
-// alive tells whether the message that r names lies in the log: a log cut short by a crash goes on in a
-// newer epoch, which begins at the cut.
-func (t *Table) alive(r *Receipt) bool {
+// messageExists reports whether the message that r names survived all crashes. After a crash truncates the log, a new
+// epoch begins at the cut, so a message survived if its position lies within the epoch in which it was sent.
+func (t *Table) messageExists(r *Receipt) bool {
 	birth, position := r.ID.Birth()
 	for i := len(t.epochs) - 1; i >= 0 && t.epochs[i].epoch >= birth; i-- {
 		if span := t.epochs[i]; span.epoch == birth {
@@ -36,74 +39,77 @@ func (t *Table) alive(r *Receipt) bool {
 	return false
 }
 
-// decideLostChange decides a change of a lease whose grant was lost in a crash, and with it how many changes
-// it had: the one at hand is the next.
+// decideLostChange decides a change to a lease whose grant was lost in a crash. The count of earlier changes was lost
+// too, so x is accepted as the next one whatever its ordinal.
 func decideLostChange(r *Receipt, failures uint8, x Change, rules *protocol.GroupRules, nowMs int64, rnd *rand.Rand) Changed {
-	if x.Cause == protocol.CauseUnseen { // it is already as if the grant had never been
+	if x.Cause == protocol.CauseUnseen { // the crash has already undone the grant
 		return Changed{Verdict: Verdict{Status: protocol.OK, Token: r.Token}}
 	}
 	e := entry{token: r.Token, state: leased, atMs: nowMs, sinceMs: nowMs, failures: failures, ordinal: uint16(x.Ordinal - 1)}
 	return decideChange(r, &e, x, rules, nowMs, rnd, Verdict{Status: protocol.OK, Lost: true, Token: r.Token})
 }
 
-// settleLost settles a message by a grant that was lost in a crash.
+// settleLost acks a message with the token of a grant that was lost in a crash.
 func (t *Table) settleLost(ci uint32, offset, token uint64, stampMs int64) {
 	c := t.cursors.Mut(ci)
 	if i := t.takeLost(ci, c, offset, token); i != 0 {
 		e := t.entries.Mut(i)
 		e.token = token
 		bump16(&e.attempts)
-		t.remember(ci, c, i, stampMs)
+		t.finish(ci, c, i, stampMs)
 	}
 }
 
-// takeLost gives the entry, on no list and without a timer, of a message whose newest grant, by token, was
-// lost in a crash. Either the table knows nothing of the message, which the cursor has not passed, or it
-// knows an older grant of it. It is zero when the record does not fit.
+// takeLost returns the entry of a message whose latest grant, identified by token, was lost in a crash. It creates the
+// entry if the message is blocked or the cursor has not reached it. Otherwise the entry must be from an older grant.
+// The returned entry is on no list and has no timer. If the record contradicts the state, takeLost counts a violation
+// and returns 0.
 func (t *Table) takeLost(ci uint32, c *cursor, offset, token uint64) (i uint32) {
-	i = t.index.get(ci, &c.tree, offset)
+	i = t.index.get(ci, &c.entries, offset)
 	switch {
 	case !t.lostToken(token):
 		t.violate("token %d of offset %d was not lost", token, offset)
 		return 0
 	case i == 0 && offset < c.next:
-		if i = t.takeParked(ci, c, offset); i == 0 {
-			t.violate("lost grant of offset %d, which is settled", offset)
+		if i = t.takeBlocked(ci, c, offset); i == 0 {
+			t.violate("lost grant of offset %d, which is finished", offset)
 		}
 		return i
 	case i == 0:
 		i = t.entries.Alloc()
 		*t.entries.Mut(i) = entry{offset: offset, cursor: ci}
-		t.index.set(ci, &c.tree, offset, i)
+		t.index.set(ci, &c.entries, offset, i)
 		c.ahead++
 		return i
 	}
 	switch e := t.entries.At(i); {
-	case e.state == settled || e.token >= token:
-		t.violate("lost grant %d of offset %d: state %d, token %d", token, offset, e.state, e.token)
+	case e.state == finished || e.token >= token:
+		t.violate("lost grant with token %d of offset %d, but the message has state %d and token %d",
+			token, offset, e.state, e.token)
 		return 0
 	case e.state == leased:
 		t.leaveLeased(c, i)
 	default:
-		t.leaveUnheld(c, i)
+		t.leaveUnleased(c, i)
 	}
 	return i
 }
 
-// lendLost makes the lease that a change speaks of when its grant was lost in a crash. How many changes it
-// had is lost with it: the one at hand counts as the next.
-func (t *Table) lendLost(ci uint32, c *cursor, x *codec.ChangeEntry, stampMs int64, holder uint32) bool {
+// restoreLostLease recreates the lease that the change x refers to, whose grant was lost in a crash, and reports
+// whether it succeeded. The count of earlier changes was lost too, so x becomes the next one.
+func (t *Table) restoreLostLease(ci uint32, c *cursor, x *codec.ChangeEntry, stampMs int64, holder uint32) bool {
 	ordinal := uint16(x.Ordinal - 1)
-	if probe := (entry{ordinal: ordinal, atMs: stampMs}); !probe.fits(x) {
-		t.violate("change %d of kind %d of offset %d, a lost grant, to %d", x.Ordinal, x.Kind, x.Offset, x.AtMs)
+	if probe := (entry{ordinal: ordinal, atMs: stampMs}); !probe.acceptsChange(x) {
+		t.violate("change %d of kind %d to offset %d with time %d is invalid for a lost grant",
+			x.Ordinal, x.Kind, x.Offset, x.AtMs)
 		return false
 	}
 	i := t.takeLost(ci, c, x.Offset, x.Token)
 	if i == 0 {
 		return false
 	}
-	t.fitHolders(holder)
-	t.lend(&granting{x.Token, stampMs, stampMs, stampMs, holder, 0, 0}, c, i)
+	t.growHolders(holder)
+	t.startLease(&grantBatch{x.Token, stampMs, stampMs, stampMs, holder, 0, 0}, c, i)
 	t.entries.Mut(i).ordinal = ordinal
 	return true
 }
@@ -127,11 +133,11 @@ func (t *Table) entryOfLost(r *codec.Checkpoint) uint32 {
 	i := t.takeLost(ci, c, r.Offset, r.Token)
 	if i != 0 {
 		e := t.entries.Mut(i)
-		e.state, e.ending = waiting, endedUnseen
-		c.waiting++
-		t.subs.Mut(c.sub).waiting++
+		e.state, e.ending = requeued, endedUnseen
+		c.requeued++
+		t.subs.Mut(c.sub).requeued++
 		t.makeReady(i)
-		t.waits(i)
+		t.keyMessageRequeued(i)
 	}
 	return i
 }

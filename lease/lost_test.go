@@ -7,15 +7,15 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// A pop of first grants may be answered before its GRANT record is on disk. When the broker then crashes, the record
-// is gone, and the receipts it gave out speak of grants that the log does not know. They are authentic, and their
-// token says so: it is above the newest number that was recovered of its epoch.
+// A pop of first deliveries may be answered before its GRANT record is on disk. If the broker then crashes, clients
+// hold receipts for grants that are not in the log. Such a receipt has a valid signature, and its token is above the
+// highest number that was recovered for its epoch.
 
-// lostGrants is a story in which n messages were granted to one session each, and the records lost in a crash.
+// lostGrants returns a story in which n messages were granted to one session each, and a crash lost the records.
 func lostGrants(t *testing.T, n int) (s *story, workers []holder, receipts []Receipt) {
 	s = newStory(t, 1)
 	s.send(0, n+1)
-	kept := s.tickle2()
+	kept := s.ackAtCursor()
 	mark := s.mark()
 	for range n {
 		workers = append(workers, s.session())
@@ -29,14 +29,15 @@ func lostGrants(t *testing.T, n int) (s *story, workers []holder, receipts []Rec
 	return s, workers, receipts
 }
 
-// tickle2 settles the message at the cursor.
-func (s *story) tickle2() Receipt {
+// ackAtCursor grants and acks the message at the cursor.
+func (s *story) ackAtCursor() Receipt {
 	r := s.pop1(s.session(), 30*second)
 	s.expectOK("ack", s.ack(r))
 	return r
 }
 
-// TestAckOfALostGrant settles ahead of the cursor, and the cursor passes it without granting it again.
+// TestAckOfALostGrant checks that the ack finishes a message ahead of the cursor, which later passes it without
+// granting it again.
 func TestAckOfALostGrant(t *testing.T) {
 	s, _, rs := lostGrants(t, 3)
 	// When the holder of the second one acks,
@@ -54,7 +55,7 @@ func TestAckOfALostGrant(t *testing.T) {
 	if v.Apply {
 		t.Errorf("%+v", v)
 	}
-	// then the next pop gives out the others only,
+	// then the next pop delivers only the others,
 	worker := s.session()
 	got := s.pop(worker, 0, 10, 30*second)
 	if len(got) != 2 || got[0].Offset != 1 || got[1].Offset != 3 {
@@ -63,9 +64,9 @@ func TestAckOfALostGrant(t *testing.T) {
 	if p := s.at(0); p != (Position{Next: 4, Settled: 2, Leased: 2}) {
 		t.Errorf("%+v", p)
 	}
-	// and the receipt that settled it is OK still.
+	// and the receipt that acked it is still OK.
 	s.expectOK("ack, passed", s.ack(r))
-	// Of the others the lost receipts are void: they were granted since.
+	// The lost receipts of the others are invalid, because those messages were granted again.
 	for _, r := range []Receipt{rs[0], rs[2]} {
 		v := s.ack(r)
 		s.expect("granted since", v, protocol.Stale, protocol.ReasonRegranted)
@@ -73,13 +74,13 @@ func TestAckOfALostGrant(t *testing.T) {
 			t.Errorf("%+v", v)
 		}
 	}
-	// Settled since, by the only grant that the log knows: they did not settle it.
+	// The only grant in the log has since acked them, so the lost receipts must not get OK.
 	s.expectOK("ack", s.ack(got[0]))
 	s.expect("settled since", s.ack(rs[0]), protocol.AlreadySettled, protocol.ReasonSettled)
 	s.expectOK("ack again", s.ack(got[0]))
 }
 
-// TestRunOverAKnownMessage: the cursor cannot grant or skip what a lost receipt has spoken of.
+// TestRunOverAKnownMessage checks that a run cannot grant or skip a message that has an entry from a lost receipt.
 func TestRunOverAKnownMessage(t *testing.T) {
 	s, _, rs := lostGrants(t, 3)
 	s.ack(rs[1])
@@ -98,16 +99,16 @@ func TestRunOverAKnownMessage(t *testing.T) {
 	}
 }
 
-// TestMemoryOfALostGrant: settled ahead of the cursor, it is what keeps the message from being granted, and is not
-// forgotten before the cursor has passed; what was settled after it is.
+// TestMemoryOfALostGrant checks that a message acked ahead of the cursor is remembered until the cursor has passed it,
+// because only its entry prevents another grant. Messages that were acked later may be forgotten first.
 func TestMemoryOfALostGrant(t *testing.T) {
 	s, _, rs := lostGrants(t, 3)
 	s.ack(rs[2]) // offset 3; the cursor is at 1
 	s.append(grown{someTopic, 2}, holder{})
 	s.messages = append(s.messages, nil)
 	_, newer := s.settleTwice(1)
-	s.nowMs += keepSettledMs
-	s.tickle(1)
+	s.nowMs += tombstoneLifeMs
+	s.ackOnce(1)
 	s.expect("settled after it", s.ack(newer), protocol.AlreadySettled, protocol.ReasonSettled)
 	if s.table.entries.Len() != 1 {
 		t.Errorf("%d entries", s.table.entries.Len())
@@ -117,25 +118,25 @@ func TestMemoryOfALostGrant(t *testing.T) {
 	if got := s.pop(worker, 0, 10, 30*second); len(got) != 2 {
 		t.Errorf("%+v", got)
 	}
-	s.tickle(1)
+	s.ackOnce(1)
 	s.expect("passed, and forgotten", s.ack(rs[2]), protocol.AlreadySettled, protocol.ReasonSettled)
 }
 
-// TestHorizonBehindALostGrant: it joins the memory when the cursor passes it, behind what was settled later. The horizon
-// does not go back when it is forgotten.
+// TestHorizonBehindALostGrant checks that the horizon does not move back when the tombstone of a lost grant is
+// discarded. That tombstone is created when the cursor passes the message, so it follows newer ones in the list.
 func TestHorizonBehindALostGrant(t *testing.T) {
 	s, _, rs := lostGrants(t, 3)
 	s.append(grown{someTopic, 2}, holder{})
 	s.messages = append(s.messages, nil)
 	s.ack(rs[2])
 	s.nowMs += hour
-	between := s.tickle(1)
+	between := s.ackOnce(1)
 	s.nowMs += hour
 	s.settleTwice(1)
-	after := s.tickle(1)
+	after := s.ackOnce(1)
 	s.pop(s.session(), 0, 10, 30*second)
-	s.nowMs += keepSettledMs
-	s.tickle(1)
+	s.nowMs += tombstoneLifeMs
+	s.ackOnce(1)
 	if s.table.Unsettled() != 2 || s.table.entries.Len() != 2 {
 		t.Errorf("%d entries, %d unsettled", s.table.entries.Len(), s.table.Unsettled())
 	}
@@ -144,7 +145,8 @@ func TestHorizonBehindALostGrant(t *testing.T) {
 	}
 }
 
-// TestChangeOfALostGrant: its record stands for grant and change. The lease is what it asks for.
+// TestChangeOfALostGrant checks that the record stands for both the grant and the change, and creates the requested
+// lease.
 func TestChangeOfALostGrant(t *testing.T) {
 	s, workers, rs := lostGrants(t, 3)
 	worker, r := workers[0], rs[0] // offset 1, at the cursor
@@ -160,7 +162,7 @@ func TestChangeOfALostGrant(t *testing.T) {
 	if p := s.at(0); p != (Position{Next: 1, Settled: 1, Leased: 1, Ahead: 1}) || s.table.Held(worker.slot) != 1 {
 		t.Errorf("%+v", p)
 	}
-	// The cursor passes it, leased.
+	// The cursor passes the message while it is leased.
 	got := s.pop(s.session(), 0, 10, 30*second)
 	if len(got) != 2 || got[0].Offset != 2 {
 		t.Fatalf("%+v", got)
@@ -168,15 +170,15 @@ func TestChangeOfALostGrant(t *testing.T) {
 	if p := s.at(0); p != (Position{Next: 4, Settled: 1, Leased: 3}) {
 		t.Errorf("%+v", p)
 	}
-	// Its ack settles it, now and for ever: it must not be taken for a lost grant that somebody else has settled.
+	// The ack stays OK forever. It must not be mistaken for a lost grant whose message another worker has acked.
 	s.expectOK("ack", s.ack(r))
 	s.expectOK("ack again", s.ack(r))
 	s.nowMs += second
-	s.tickle(0)
+	s.ackOnce(0)
 	s.expectOK("ack again, later", s.ack(r))
 }
 
-// TestReleaseOfALostGrant: of every kind, before the cursor comes there.
+// TestReleaseOfALostGrant tests every kind of release before the cursor has reached the message.
 func TestReleaseOfALostGrant(t *testing.T) {
 	for _, test := range []struct {
 		name     string
@@ -224,7 +226,7 @@ func TestReleaseOfALostGrant(t *testing.T) {
 	}
 }
 
-// TestChangeOfALostGrantThatWasGrantedSince is refused, as any old one.
+// TestChangeOfALostGrantThatWasGrantedSince checks that the change is refused, as with any outdated receipt.
 func TestChangeOfALostGrantThatWasGrantedSince(t *testing.T) {
 	s, workers, rs := lostGrants(t, 1)
 	got := s.pop1(s.session(), 30*second)
@@ -235,8 +237,9 @@ func TestChangeOfALostGrantThatWasGrantedSince(t *testing.T) {
 	s.expect("settled since", c.Verdict, protocol.AlreadySettled, protocol.ReasonSettled)
 }
 
-// TestLostChangesOfALostGrant: how many changes the lease had is lost with it, so the one at hand counts as the next.
-// (Only after a loss of what had been written: an answered change is on disk, and its grant before it.)
+// TestLostChangesOfALostGrant checks that any ordinal is accepted as the next one, because the count of earlier changes
+// was lost with the grant. This happens only if written records are lost: normally an answered change is on disk, and
+// so is its grant.
 func TestLostChangesOfALostGrant(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 1)
@@ -262,8 +265,8 @@ func TestLostChangesOfALostGrant(t *testing.T) {
 	s.expectOK("ack", s.ack(r))
 }
 
-// TestLostGrantAboveAKnownOne: the table knows an older grant of the message, whose end was lost with the newer one.
-// An authentic token above the newest known is the newest: its holder may settle and change, and the older holder is told.
+// TestLostGrantAboveAKnownOne covers a message whose older grant is in the log, while the end of that lease and the
+// newer grant were lost. The holder of the newer token may ack and change the lease, and the older holder is refused.
 func TestLostGrantAboveAKnownOne(t *testing.T) {
 	for name, waiting := range map[string]bool{"the older one runs": false, "the older one has ended": true} {
 		t.Run(name, func(t *testing.T) {
@@ -318,13 +321,13 @@ func TestLostGrantAboveAKnownOne(t *testing.T) {
 			}
 			s.expectOK("ack of the newer", s.ack(newer))
 
-			// The older one was first: then it has settled the message, and the newer one learns it.
+			// If the older holder acks first, it finishes the message, and the newer holder is refused.
 			s, _, b, old, newer = setup()
 			s.expectOK("ack of the older", s.ack(old))
 			s.expect("ack of the newer", s.ack(newer), protocol.AlreadySettled, protocol.ReasonSettled)
 			s.expect("renewal by the newer", s.change(b, newer, Change{Ordinal: 1, InvisibleMs: hour}).Verdict, protocol.AlreadySettled, protocol.ReasonSettled)
 
-			// It was granted since: the lost one is an old one.
+			// If the message was granted again, the lost receipt is outdated.
 			s, _, _, _, newer = setup()
 			s.advance(hour)
 			s.pop1(s.session(), 30*second)
@@ -333,7 +336,7 @@ func TestLostGrantAboveAKnownOne(t *testing.T) {
 	}
 }
 
-// TestFailureOfALostGrant: the failures of the grants before it are known, and count.
+// TestFailureOfALostGrant checks that the failures of earlier grants still count.
 func TestFailureOfALostGrant(t *testing.T) {
 	s, worker, r := leaseOfOne(t)
 	s.rules.BackOff = protocol.BackOffLevels
@@ -354,7 +357,8 @@ func TestFailureOfALostGrant(t *testing.T) {
 	}
 }
 
-// TestLostSettlePreconditions: a record that stands for a lost grant fits only what that grant was newer than.
+// TestLostSettlePreconditions checks that a record for a lost grant is valid only if that grant is newer than the
+// message's state.
 func TestLostSettlePreconditions(t *testing.T) {
 	s, workers, rs := lostGrants(t, 3)
 	got := s.pop1(s.session(), 30*second) // offset 1, granted since
@@ -380,8 +384,8 @@ func TestLostSettlePreconditions(t *testing.T) {
 	}
 }
 
-// TestMessageLostWithItsGrant: the log was cut before the message, so the receipt names bytes that are gone; another
-// message may stand at its offset by now.
+// TestMessageLostWithItsGrant truncates the log before the message. The receipt then names a message that no longer
+// exists, and another message may have its offset.
 func TestMessageLostWithItsGrant(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 1)
@@ -389,7 +393,7 @@ func TestMessageLostWithItsGrant(t *testing.T) {
 	mark := s.mark()
 	worker := s.session()
 	r := s.pop1(worker, 30*second)
-	// The next epoch begins where the message lay.
+	// The next epoch begins at the position of the lost message.
 	_, s.position = gone.Birth()
 	s.crash(mark)
 	s.messages[0] = nil
@@ -404,8 +408,8 @@ func TestMessageLostWithItsGrant(t *testing.T) {
 	s.expectOK("ack of what is there now, again", s.ack(other))
 }
 
-// TestSubscriptionLostWithItsGrant: its id is given to the next one, which may be of another group or topic. The old
-// receipts mean nothing to it, though their numbers fit.
+// TestSubscriptionLostWithItsGrant checks that old receipts are refused when the id of a lost subscription is reused
+// for another group or topic.
 func TestSubscriptionLostWithItsGrant(t *testing.T) {
 	for name, other := range map[string]codec.Subscribe{
 		"another group": {Sub: 1, Group: someGroup + 1, Topic: someTopic},
@@ -424,7 +428,7 @@ func TestSubscriptionLostWithItsGrant(t *testing.T) {
 			t.Errorf("%s: %+v", name, p)
 		}
 	}
-	// The same pair subscribes again: the message, which is alive, is settled by its lost grant.
+	// The same group subscribes to the same topic again. The message still exists, so its lost grant can ack it.
 	s := newStory(t, 1)
 	s.send(0, 1)
 	r := s.pop1(s.session(), 30*second)
@@ -437,7 +441,7 @@ func TestSubscriptionLostWithItsGrant(t *testing.T) {
 	}
 }
 
-// TestAlive: a message lies in the log if its position belongs to the epoch of its birth.
+// TestAlive checks that a message exists if its position lies within the epoch in which it was sent.
 func TestAlive(t *testing.T) {
 	table := New()
 	table.StartEpoch(1, 100)
@@ -454,19 +458,19 @@ func TestAlive(t *testing.T) {
 		{0, 100, false}, {2, 1000, false}, {7, 2000, false},
 	} {
 		r := Receipt{ID: codec.NewMessageID(test.epoch, test.position)}
-		if table.alive(&r) != test.alive {
+		if table.messageExists(&r) != test.alive {
 			t.Errorf("born in epoch %d at %d: alive %t", test.epoch, test.position, !test.alive)
 		}
 	}
 }
 
-// TestSeveralCrashes: each epoch has a highest number of its own, for ever.
+// TestSeveralCrashes checks that each epoch permanently keeps its own highest grant number.
 func TestSeveralCrashes(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 6)
 	var lost, known []Receipt
 	for range 3 {
-		known = append(known, s.tickle2())
+		known = append(known, s.ackAtCursor())
 		mark := s.mark()
 		lost = append(lost, s.pop1(s.session(), 30*second))
 		s.crash(mark)
@@ -474,7 +478,7 @@ func TestSeveralCrashes(t *testing.T) {
 	for i, r := range known {
 		s.expectOK("settled", s.ack(r))
 		switch v := s.ack(lost[i]); {
-		case i < 2: // granted and settled after the crash
+		case i < 2: // granted and acked after the crash
 			s.expect("lost", v, protocol.AlreadySettled, protocol.ReasonSettled)
 		default:
 			s.expectOK("lost, and not granted since", v)

@@ -8,8 +8,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// settleTwice has a message granted to one session, given back, granted to another and acked by that one. It gives
-// both receipts.
+// settleTwice grants a message to one session, releases it, and lets another session ack it. It returns both receipts.
 func (s *story) settleTwice(queue uint16) (old, newer Receipt) {
 	s.t.Helper()
 	s.send(queue, 1)
@@ -21,8 +20,8 @@ func (s *story) settleTwice(queue uint16) (old, newer Receipt) {
 	return old, newer
 }
 
-// tickle has a message settled by its only grant: nothing to remember, but a record by whose time memory goes.
-func (s *story) tickle(queue uint16) Receipt {
+// ackOnce grants and acks one message. That leaves no tombstone, but its record lets old tombstones expire.
+func (s *story) ackOnce(queue uint16) Receipt {
 	s.t.Helper()
 	s.send(queue, 1)
 	r := s.pop(s.session(), queue, 1, 30*second)[0]
@@ -30,7 +29,7 @@ func (s *story) tickle(queue uint16) Receipt {
 	return r
 }
 
-// TestMemory: a message that was granted more than once is remembered with the token that settled it, for 24 hours.
+// TestMemory checks that a message with several grants is remembered for 24 hours, with the token that acked it.
 func TestMemory(t *testing.T) {
 	s := newStory(t, 1)
 	old, newer := s.settleTwice(0)
@@ -50,36 +49,36 @@ func TestMemory(t *testing.T) {
 		s.expectOK("the one that settled it", s.ack(newer))
 		s.nowMs += 7 * hour
 	}
-	// A millisecond before the 24 hours are over it is there,
-	s.nowMs = settledMs + keepSettledMs - 1
-	s.tickle(0)
+	// One millisecond before the 24 hours are over, the tombstone exists.
+	s.nowMs = settledMs + tombstoneLifeMs - 1
+	s.ackOnce(0)
 	s.expectOK("within 24 h", s.ack(newer))
-	// and then it goes, by the time of a record; without one it stays.
+	// After that, the next record discards it. Without a record it stays.
 	s.nowMs++
 	s.expectOK("after 24 h, without a record", s.ack(newer))
-	s.tickle(0)
+	s.ackOnce(0)
 	if s.table.Settled() != 0 {
 		t.Errorf("%d settled", s.table.Settled())
 	}
 }
 
-// TestHorizon: without memory, what was granted at or before the newest settle time that was forgotten is told that
-// the message is settled: whether by itself is not known any more. What was granted later is OK: it must have been
-// the only grant.
+// TestHorizon checks acks of messages without a tombstone. A receipt issued at or before the horizon gets
+// AlreadySettled, because the table no longer knows which token acked the message. A later receipt gets OK, because it
+// must have been the only one.
 func TestHorizon(t *testing.T) {
 	s := newStory(t, 1)
-	before := s.tickle(0)
+	before := s.ackOnce(0)
 	s.nowMs += second
 	old, newer := s.settleTwice(0)
-	atHorizon := s.tickle(0)
+	atHorizon := s.ackOnce(0)
 	s.nowMs++
-	after := s.tickle(0)
+	after := s.ackOnce(0)
 	rs := map[string]Receipt{"before": before, "at the horizon": atHorizon, "after": after}
 	for name, r := range rs {
 		s.expectOK(name+", before anything is forgotten", s.ack(r))
 	}
-	s.nowMs += keepSettledMs
-	late := s.tickle(0)
+	s.nowMs += tombstoneLifeMs
+	late := s.ackOnce(0)
 	for name, r := range map[string]Receipt{"old": old, "newer": newer, "before": before, "at the horizon": atHorizon} {
 		v := s.ack(r)
 		s.expect(name, v, protocol.AlreadySettled, protocol.ReasonSettled)
@@ -95,12 +94,12 @@ func TestHorizon(t *testing.T) {
 	s.expectOK("late", s.ack(late))
 }
 
-// TestMemoryIsOfASubscription: what one forgets, and its horizon, is nothing to another.
+// TestMemoryIsOfASubscription checks that each subscription has its own tombstones and horizon.
 func TestMemoryIsOfASubscription(t *testing.T) {
 	s := newStory(t, 1)
 	old, newer := s.settleTwice(0)
 	s.append(&codec.Subscribe{Sub: 2, Group: 1, Topic: someTopic, Starts: []uint64{0}}, holder{})
-	s.nowMs += 2 * keepSettledMs
+	s.nowMs += 2 * tombstoneLifeMs
 	worker := s.session()
 	_, number := s.table.Number()
 	s.append(&codec.Grant{Sub: 2, Number: number + 1, DeadlineMs: s.nowMs + second, Runs: []codec.GrantRun{{Kind: codec.RunNew, Count: 1}}}, worker)
@@ -109,7 +108,7 @@ func TestMemoryIsOfASubscription(t *testing.T) {
 	s.expectOK("newer", s.ack(newer))
 }
 
-// TestMemoryOfAllQueues is one list, in the order of settling.
+// TestMemoryOfAllQueues checks that the tombstones of all queues form one list, in the order of their acks.
 func TestMemoryOfAllQueues(t *testing.T) {
 	s := newStory(t, 3)
 	var settled []Receipt
@@ -118,8 +117,8 @@ func TestMemoryOfAllQueues(t *testing.T) {
 		settled = append(settled, newer)
 		s.nowMs += second
 	}
-	s.nowMs = settled[4].GrantMs + keepSettledMs
-	s.tickle(0)
+	s.nowMs = settled[4].GrantMs + tombstoneLifeMs
+	s.ackOnce(0)
 	if n := s.table.Settled(); n != 4 {
 		t.Errorf("%d are remembered", n)
 	}
@@ -133,14 +132,15 @@ func TestMemoryOfAllQueues(t *testing.T) {
 	}
 }
 
-// TestMemoryHasABound: when it is reached the oldest message goes of the subscription that has the most. What is told
-// of it afterwards is less, and stays true.
+// TestMemoryHasABound checks that, at the limit, the subscription with the most tombstones loses its oldest one. Later
+// answers about that message are less precise, but still correct.
 func TestMemoryHasABound(t *testing.T) {
 	s := newStory(t, 2)
-	s.table.settled.max, s.shadow.settled.max = 10, 10
+	s.table.tombstones.max, s.shadow.tombstones.max = 10, 10
 	s.append(&codec.Subscribe{Sub: 2, Group: 1, Topic: someTopic, Starts: []uint64{0, 0}}, holder{})
 	quiet := s.session()
-	for _, kind := range []codec.RunKind{codec.RunNew, codec.RunAgain} { // the oldest of all, of a quiet group
+	// The oldest tombstone of all belongs to a quiet group.
+	for _, kind := range []codec.RunKind{codec.RunNew, codec.RunAgain} {
 		_, number := s.table.Number()
 		token := uint64(s.epoch)<<32 | uint64(number+1)
 		s.append(&codec.Grant{Sub: 2, Number: number + 1, DeadlineMs: s.nowMs + second, Runs: []codec.GrantRun{{Kind: kind, Count: 1}}}, quiet)
@@ -159,7 +159,7 @@ func TestMemoryHasABound(t *testing.T) {
 			t.Fatalf("%d are kept after %d", n, i+1)
 		}
 	}
-	after := s.tickle(0)
+	after := s.ackOnce(0)
 	for i := range old {
 		s.expect("a receipt that did not settle it", s.ack(old[i]), protocol.AlreadySettled, protocol.ReasonSettled)
 		if i >= 21 {
@@ -169,7 +169,8 @@ func TestMemoryHasABound(t *testing.T) {
 		}
 	}
 	s.expectOK("a single grant", s.ack(after))
-	if slot, _ := s.table.SlotOf(2); s.table.subs.At(slot).memory.count != 1 || s.table.subs.At(slot).horizonMs != -1 {
+	if slot, _ := s.table.SlotOf(2); s.table.subs.At(slot).tombstones.count != 1 ||
+		s.table.subs.At(slot).horizonMs != -1 {
 		t.Error("a quiet group has paid for a busy one")
 	}
 }
@@ -177,8 +178,8 @@ func TestMemoryHasABound(t *testing.T) {
 // redeliverBatch is how many redelivered messages redeliver has in flight.
 const redeliverBatch = 128
 
-// redeliver grants n messages of an empty queue twice each, of which one in spread is settled by its second grant and
-// all others by their first.
+// redeliver acks n messages of an empty queue at their second grant. Only one message in spread is redelivered, and all
+// others are acked at their first grant.
 func redeliver(table *Table, n, spread int) {
 	table.StartEpoch(1, 0)
 	table.Subscribe(&codec.Subscribe{Sub: 1, Group: 1, Topic: 1, Starts: []uint64{0}})
@@ -216,7 +217,7 @@ func heapBytes() int64 {
 	return int64(m.HeapAlloc)
 }
 
-// TestBytesOfASettledMessage: a message that was redelivered takes no more than is stated, however far it is from
+// TestBytesOfASettledMessage checks that a tombstone takes no more than SettledBytes, however far it is from the
 // others.
 func TestBytesOfASettledMessage(t *testing.T) {
 	const n = 64 << 10
@@ -229,7 +230,7 @@ func TestBytesOfASettledMessage(t *testing.T) {
 		if table.Settled() != n || table.Unsettled() != 0 {
 			t.Fatalf("%d settled, %d unsettled", table.Settled(), table.Unsettled())
 		}
-		// What a batch takes while it is in flight stays with the table for the next one.
+		// The table keeps the memory of a batch in flight for the next batch.
 		inFlight := int64(redeliverBatch*spread*100 + 256<<10)
 		if took > n*SettledBytes+inFlight {
 			t.Errorf("one in %d redelivered: %d bytes each, stated are %d", spread, took/n, SettledBytes)
@@ -239,8 +240,8 @@ func TestBytesOfASettledMessage(t *testing.T) {
 	}
 }
 
-// TestBytesOfAFailingMessage: that a message has failed costs at most 64 bytes beyond what one costs that waits. What
-// has never failed costs nothing.
+// TestBytesOfAFailingMessage checks that a failure adds at most 64 bytes to the cost of a requeued message. A message
+// that has never failed pays nothing for this.
 func TestBytesOfAFailingMessage(t *testing.T) {
 	const n = 256 << 10
 	table := New()
@@ -275,13 +276,13 @@ func TestBytesOfAFailingMessage(t *testing.T) {
 	runtime.KeepAlive(table)
 }
 
-// TestForgettingIsBounded: a record forgets no more than its share of what has become too old.
+// TestForgettingIsBounded checks that one record discards only a bounded number of expired tombstones.
 func TestForgettingIsBounded(t *testing.T) {
 	table := New()
 	table.OnViolation = func(what string) { t.Fatal(what) }
 	redeliver(table, 8*evictPerRecord, 1)
 	for before := table.Settled(); before > 0; before = table.Settled() {
-		table.Settle(&codec.Settle{Sub: 1}, keepSettledMs)
+		table.Settle(&codec.Settle{Sub: 1}, tombstoneLifeMs)
 		if n := before - table.Settled(); n != evictPerRecord {
 			t.Fatalf("%d were forgotten by one record", n)
 		}
@@ -289,7 +290,7 @@ func TestForgettingIsBounded(t *testing.T) {
 	if err := auditAll(table); err != nil {
 		t.Fatal(err)
 	}
-	if table.index.nodes.Len() != 0 || table.settled.chains != 1 || table.settled.rows.Len() != 0 {
-		t.Errorf("%d nodes and %d chains hold nothing", table.index.nodes.Len(), table.settled.chains)
+	if table.index.nodes.Len() != 0 || table.tombstones.chains != 1 || table.tombstones.rows.Len() != 0 {
+		t.Errorf("%d nodes and %d chains hold nothing", table.index.nodes.Len(), table.tombstones.chains)
 	}
 }

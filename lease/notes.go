@@ -2,35 +2,36 @@ package lease
 
 import "github.com/leasemq/leasemq/codec"
 
-// note is where the log has what is kept of a message that was tried: its attempts, each of which names the record of
-// the one before, and its checkpoint. 48 bytes, and only messages that have something of it have one. It goes when the
-// message is settled.
+// note holds the log positions of a message's attempt history and checkpoint. The attempts form a chain of records, in
+// which each points to the previous one. A note takes 48 bytes. It exists only while the message is unfinished and has
+// a history or a checkpoint.
 type note struct {
-	offset     uint64
-	newest     uint64 // position of the record of the newest attempt; 0: there is none
-	oldest     uint64 // position of the first record that newest leads to
-	checkpoint uint64 // position; 0: there is none
-	print      uint64 // of the newest attempt
-	cursor     uint32
+	offset      uint64
+	newest      uint64 // position of the record of the latest attempt, or 0
+	oldest      uint64 // position of the oldest record in the chain
+	checkpoint  uint64 // position of the record that holds the checkpoint, or 0
+	fingerprint uint64 // fingerprint of the latest attempt's error
+	cursor      uint32
 }
 
-func (n *note) place() (cursor uint32, offset uint64) { return n.cursor, n.offset }
+func (n *note) mapKey() (cursor uint32, offset uint64) { return n.cursor, n.offset }
 
-// Note is where the log has what is kept of a message: positions of records, 0: there is none.
+// Note holds the log positions of the records with a message's latest attempt (Newest) and its checkpoint. A position
+// is 0 if there is no such record.
 type Note struct {
 	Newest, Checkpoint uint64
-	Print              uint64 // fingerprint of the newest error; 0: it had none
+	Print              uint64 // fingerprint of the latest attempt's error, or 0 if it had none
 }
 
 func (t *Table) noteOf(e *entry) Note {
-	if !e.noted {
+	if !e.hasNote {
 		return Note{}
 	}
 	n := t.notes.rows.At(t.notes.find(e.cursor, e.offset))
-	return Note{n.newest, n.checkpoint, n.print}
+	return Note{n.newest, n.checkpoint, n.fingerprint}
 }
 
-// NoteAt is the note of a message that is not settled.
+// NoteAt returns the note of an unfinished message, or the zero Note if it has none.
 func (t *Table) NoteAt(slot uint32, queue uint16, offset uint64) Note {
 	e := t.find(slot, queue, offset)
 	if e == nil {
@@ -39,52 +40,55 @@ func (t *Table) NoteAt(slot uint32, queue uint16, offset uint64) Note {
 	return t.noteOf(e)
 }
 
-// noted is the note of entry i, which gets one if it has none.
-func (t *Table) noted(i uint32) *note {
+// ensureNote returns the note of entry i for modification, and creates it if necessary.
+func (t *Table) ensureNote(i uint32) *note {
 	e := t.entries.Mut(i)
-	if !e.noted {
-		e.noted = true
+	if !e.hasNote {
+		e.hasNote = true
 		return t.notes.rows.Mut(t.notes.add(note{offset: e.offset, cursor: e.cursor}))
 	}
 	return t.notes.rows.Mut(t.notes.find(e.cursor, e.offset))
 }
 
-// forgetNote takes the note of entry i away, if it has one.
+// forgetNote removes the note of entry i, if it has one.
 func (t *Table) forgetNote(i uint32) {
-	if e := t.entries.At(i); e.noted {
+	if e := t.entries.At(i); e.hasNote {
 		t.notes.remove(t.notes.find(e.cursor, e.offset))
-		t.entries.Mut(i).noted = false
+		t.entries.Mut(i).hasNote = false
 	}
 }
 
-// Attempted applies an ATTEMPTS record that lies at position.
+// Attempted applies the ATTEMPTS record at a log position, which becomes the head of the attempt history of each listed
+// message.
 func (t *Table) Attempted(r *codec.Attempts, position uint64) {
 	for k := range r.Messages {
 		m := &r.Messages[k]
 		_, i := t.messageOf(m.Sub, &codec.HeldMessage{Queue: m.Queue, Offset: m.Offset, Token: m.Token})
-		if i == 0 || t.entries.At(i).state == settled || t.noteOf(t.entries.At(i)).Newest != m.Before {
-			t.violate("attempt %d at offset %d by token %d, behind that at %d", m.Number, m.Offset, m.Token, m.Before)
+		if i == 0 || t.entries.At(i).state == finished || t.noteOf(t.entries.At(i)).Newest != m.Before {
+			t.violate("attempt %d of offset %d with token %d has no unfinished entry whose latest attempt is at position %d",
+				m.Number, m.Offset, m.Token, m.Before)
 			continue
 		}
-		n := t.noted(i)
-		if n.newest, n.print = position, r.Print; n.oldest == 0 {
+		n := t.ensureNote(i)
+		if n.newest, n.fingerprint = position, r.Print; n.oldest == 0 {
 			n.oldest = position
 		}
 	}
 }
 
-// History applies a HISTORY record that lies at position. It does nothing if there was another attempt or checkpoint
-// since it was put together.
+// History applies the HISTORY record at a log position. The record is a copy of a message's attempts and checkpoint,
+// and replaces the originals. Each of the two parts is ignored if the message got a newer attempt or checkpoint after
+// the copy was made.
 func (t *Table) History(r *codec.History, position uint64) {
 	slot, ok := t.byID[r.Sub]
 	if !ok {
 		return
 	}
 	i, e := t.lookup(slot, r.Queue, r.Offset)
-	if e == nil || !e.noted {
+	if e == nil || !e.hasNote {
 		return
 	}
-	n := t.noted(i)
+	n := t.ensureNote(i)
 	if len(r.Attempts) > 0 && n.newest == r.Newest {
 		n.newest, n.oldest = position, position
 	}
@@ -93,34 +97,34 @@ func (t *Table) History(r *codec.History, position uint64) {
 	}
 }
 
-// Checkpoint applies a CHECKPOINT record that lies at position.
+// Checkpoint applies the CHECKPOINT record at a log position. A record without data deletes the message's checkpoint.
 func (t *Table) Checkpoint(r *codec.Checkpoint, position uint64) {
 	_, i := t.messageOf(r.Sub, &codec.HeldMessage{Queue: r.Queue, Offset: r.Offset, Token: r.Token})
 	if i == 0 && t.lostToken(r.Token) {
 		i = t.entryOfLost(r)
 	}
-	if i == 0 || t.entries.At(i).state == settled {
-		t.violate("checkpoint of offset %d by token %d, which is settled", r.Offset, r.Token)
+	if i == 0 || t.entries.At(i).state == finished {
+		t.violate("checkpoint of offset %d with token %d, which is finished or has another token", r.Offset, r.Token)
 		return
 	}
 	if len(r.Data) > 0 {
-		t.noted(i).checkpoint = position
+		t.ensureNote(i).checkpoint = position
 		return
 	}
-	if !t.entries.At(i).noted {
+	if !t.entries.At(i).hasNote {
 		return
 	}
-	if n := t.noted(i); n.newest != 0 {
+	if n := t.ensureNote(i); n.newest != 0 {
 		n.checkpoint = 0
 	} else {
 		t.forgetNote(i)
 	}
 }
 
-// Notes is how many messages have notes.
+// Notes returns the number of messages that have an attempt history or a checkpoint.
 func (t *Table) Notes() int { return t.notes.rows.Len() }
 
-// NotedMessage is a message whose notes lie in old log.
+// NotedMessage identifies a message that NotesBetween found, and holds its note.
 type NotedMessage struct {
 	Sub    uint32
 	Queue  uint16
@@ -128,12 +132,15 @@ type NotedMessage struct {
 	Note
 }
 
-// NotesBetween lists messages of which something is kept between two positions of the log. What is kept below first
-// only is lost. It looks at so many notes, from a number on that it returns: 0 when there are no more.
-func (t *Table) NotesBetween(first, end uint64, from uint32, most int) (list []NotedMessage, next uint32) {
+// NotesBetween returns the messages whose checkpoint lies in the log range [first, end), or whose attempt history
+// overlaps that range. A history or checkpoint that lies entirely below first is already lost, and is ignored.
+//
+// It examines at most limit notes, beginning at the index from. next is the index at which to continue, or 0 after the
+// last note.
+func (t *Table) NotesBetween(first, end uint64, from uint32, limit int) (list []NotedMessage, next uint32) {
 	rows := t.notes.rows
 	for i := max(from, 1); i < rows.End(); i++ {
-		if most--; most < 0 {
+		if limit--; limit < 0 {
 			return list, i
 		}
 		if !rows.Used(i) {
@@ -144,7 +151,8 @@ func (t *Table) NotesBetween(first, end uint64, from uint32, most int) (list []N
 			continue
 		}
 		if c := t.cursors.At(n.cursor); c.sub != 0 {
-			list = append(list, NotedMessage{t.subs.At(c.sub).id, c.queue, n.offset, Note{n.newest, n.checkpoint, n.print}})
+			list = append(list, NotedMessage{t.subs.At(c.sub).id, c.queue, n.offset,
+				Note{n.newest, n.checkpoint, n.fingerprint}})
 		}
 	}
 	return list, 0

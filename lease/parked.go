@@ -1,125 +1,129 @@
 package lease
 
-// Parked messages: the cursor has passed them, nobody was ever given them, and they wait for their key. Two trees of the
-// queue know them by offset: one has the line of each, the other one links those of a line: the distance to the next
-// one. A message that goes from the middle of a line keeps its link until those before it are gone.
+// A blocked message has never been delivered and waits for its key, although the cursor has passed it. It has no entry.
+// Instead, two trees of its cursor index it by offset. One tree maps the offset to the keyQueue. The other chains the
+// blocked messages of each keyQueue by storing the distance to the next one. A message that is removed from the middle
+// of a chain keeps its link until all earlier messages are gone.
 
 const (
-	lastParked = 1         // there is no next one
-	farParked  = 1<<32 - 1 // it is farther away than a distance can say: Table.far has it
-	mostApart  = farParked - 2
+	linkEnd         = 1         // link value of the last message in a chain
+	linkFar         = 1<<32 - 1 // link value if the distance is too large; see Table.farLinks
+	maxLinkDistance = linkFar - 2
 )
 
-func ofTree(cursor uint32) uint32   { return cursor | 1<<29 }
-func nextTree(cursor uint32) uint32 { return cursor | 1<<28 }
+func blockedTree(cursor uint32) uint32 { return cursor | 1<<29 }
+func linkTree(cursor uint32) uint32    { return cursor | 1<<28 }
 
-// messagePlace is a message of a cursor.
+// messagePlace identifies a message by its cursor and offset.
 type messagePlace struct {
 	offset uint64
 	cursor uint32
 }
 
-// park has the message at an offset, which is behind all that are parked there, wait for its key.
-func (t *Table) park(ci uint32, offset, hash uint64) {
-	l := t.lineFor(ci, hash)
-	x, lane := t.lines.Mut(l), t.laneOf(ci)
-	t.index.set(ofTree(ci), &lane.of, offset, l)
-	t.index.set(nextTree(ci), &lane.next, offset, lastParked)
-	if x.chain == 0 {
+// block adds the message at an offset to the blocked messages of its key. The offset must be higher than that of every
+// message that is already blocked in the keyQueue.
+func (t *Table) block(ci uint32, offset, hash uint64) {
+	l := t.ensureKeyQueue(ci, hash)
+	x, keys := t.keyQueues.Mut(l), t.ensureCursorKeys(ci)
+	t.index.set(blockedTree(ci), &keys.blocked, offset, l)
+	t.index.set(linkTree(ci), &keys.links, offset, linkEnd)
+	if x.chainLen == 0 {
 		x.head = offset
 	} else {
-		t.link(ci, lane, x.tail, offset)
+		t.linkBlocked(ci, keys, x.tail, offset)
 	}
 	x.tail = offset
-	x.chain++
-	x.parked++
-	lane.nParked++
-	t.parked++
-	t.reopen(x.key)
+	x.chainLen++
+	x.blocked++
+	keys.nBlocked++
+	t.blocked++
+	t.refreshKey(x.key)
 }
 
-// link notes which message of a line follows one.
-func (t *Table) link(ci uint32, lane *lane, offset, next uint64) {
+// linkBlocked records that next follows offset in a chain of blocked messages.
+func (t *Table) linkBlocked(ci uint32, keys *cursorKeys, offset, next uint64) {
 	distance := next - offset
-	if distance > t.mostApart {
-		t.far[messagePlace{offset, ci}] = next
-		distance = farParked - lastParked
+	if distance > t.maxLinkDistance {
+		t.farLinks[messagePlace{offset, ci}] = next
+		distance = linkFar - linkEnd
 	}
-	t.index.replace(nextTree(ci), &lane.next, offset, uint32(distance)+lastParked)
+	t.index.replace(linkTree(ci), &keys.links, offset, uint32(distance)+linkEnd)
 }
 
-// following is the next one of a line; ok is false behind the last one.
-func following(index *radix, far map[messagePlace]uint64, ci uint32, lane *lane, offset uint64) (next uint64, ok bool) {
-	switch distance := index.get(nextTree(ci), &lane.next, offset); distance {
-	case lastParked:
+// nextInChain returns the offset that follows offset in a chain of blocked messages. ok is false at the end of the
+// chain.
+func nextInChain(index *radix, far map[messagePlace]uint64, ci uint32, keys *cursorKeys, offset uint64) (next uint64, ok bool) {
+	switch distance := index.get(linkTree(ci), &keys.links, offset); distance {
+	case linkEnd:
 		return 0, false
-	case farParked:
+	case linkFar:
 		return far[messagePlace{offset, ci}], true
 	default:
-		return offset + uint64(distance-lastParked), true
+		return offset + uint64(distance-linkEnd), true
 	}
 }
 
-// isParked tells whether a message waits for its key, and was never given out.
-func (t *Table) isParked(ci uint32, offset uint64) bool { return t.parkedIn(ci, offset) != 0 }
+// isBlocked reports whether a message waits for its key and has never been delivered.
+func (t *Table) isBlocked(ci uint32, offset uint64) bool { return t.blockedIn(ci, offset) != 0 }
 
-// parkedIn is the line of a parked message; 0: it is none.
-func (t *Table) parkedIn(ci uint32, offset uint64) uint32 {
-	lane := t.cursors.At(ci).lane
-	if lane == 0 {
+// blockedIn returns the index of the keyQueue of a blocked message, or 0 if the message is not blocked.
+func (t *Table) blockedIn(ci uint32, offset uint64) uint32 {
+	keys := t.cursors.At(ci).keys
+	if keys == 0 {
 		return 0
 	}
-	return t.index.get(ofTree(ci), &t.lanes.At(lane).of, offset)
+	return t.index.get(blockedTree(ci), &t.cursorKeys.At(keys).blocked, offset)
 }
 
-// unpark takes a message from those that are parked, and returns its line, which the caller tidies; 0: it is none.
-func (t *Table) unpark(ci uint32, offset uint64) uint32 {
-	l := t.parkedIn(ci, offset)
+// unblock removes a message from the blocked messages and returns the index of its keyQueue, or 0 if it was not
+// blocked. The caller must give the message an entry in that keyQueue or call tidyKeyQueue.
+func (t *Table) unblock(ci uint32, offset uint64) uint32 {
+	l := t.blockedIn(ci, offset)
 	if l == 0 {
 		return 0
 	}
-	x, lane := t.lines.Mut(l), t.laneOf(ci)
-	t.index.remove(ofTree(ci), &lane.of, offset)
-	x.parked--
-	lane.nParked--
-	t.parked--
-	for x.chain > 0 && t.index.get(ofTree(ci), &lane.of, x.head) == 0 {
-		next, _ := following(&t.index, t.far, ci, lane, x.head)
-		t.index.remove(nextTree(ci), &lane.next, x.head)
-		delete(t.far, messagePlace{x.head, ci})
+	x, keys := t.keyQueues.Mut(l), t.ensureCursorKeys(ci)
+	t.index.remove(blockedTree(ci), &keys.blocked, offset)
+	x.blocked--
+	keys.nBlocked--
+	t.blocked--
+	for x.chainLen > 0 && t.index.get(blockedTree(ci), &keys.blocked, x.head) == 0 {
+		next, _ := nextInChain(&t.index, t.farLinks, ci, keys, x.head)
+		t.index.remove(linkTree(ci), &keys.links, x.head)
+		delete(t.farLinks, messagePlace{x.head, ci})
 		x.head = next
-		x.chain--
+		x.chainLen--
 	}
 	return l
 }
 
-// dropParked ends a parked message without anybody having had it. It is false if there is none at the offset.
-func (t *Table) dropParked(ci uint32, offset uint64) bool {
-	l := t.unpark(ci, offset)
+// dropBlocked removes a blocked message without delivering it. It returns false if the message is not blocked.
+func (t *Table) dropBlocked(ci uint32, offset uint64) bool {
+	l := t.unblock(ci, offset)
 	if l != 0 {
-		t.tidy(l)
+		t.tidyKeyQueue(l)
 	}
 	return l != 0
 }
 
-// takeParked makes a parked message an entry, on no list and without a timer, which has its line. It is zero if there is
-// no such message.
-func (t *Table) takeParked(ci uint32, c *cursor, offset uint64) (i uint32) {
-	l := t.unpark(ci, offset)
+// takeBlocked turns a blocked message into an entry of the same keyQueue and returns the entry's index, or 0 if the
+// message is not blocked. The entry is on no list and has no timer.
+func (t *Table) takeBlocked(ci uint32, c *cursor, offset uint64) (i uint32) {
+	l := t.unblock(ci, offset)
 	if l == 0 {
 		return 0
 	}
 	i = t.entries.Alloc()
 	*t.entries.Mut(i) = entry{offset: offset, cursor: ci}
-	t.index.set(ci, &c.tree, offset, i)
-	t.members.add(member{offset, ci, l})
+	t.index.set(ci, &c.entries, offset, i)
+	t.keyMembers.add(keyMember{offset, ci, l})
 	return i
 }
 
-// nextParked is the first parked message of a queue from an offset on.
-func (t *Table) nextParked(c *cursor, from uint64) (offset uint64, ok bool) {
-	if c.lane != 0 && t.lanes.At(c.lane).nParked > 0 {
-		t.index.walkFrom(&t.lanes.At(c.lane).of, from, func(at uint64, _ uint32) bool {
+// nextBlocked returns the lowest offset at or above from at which c has a blocked message.
+func (t *Table) nextBlocked(c *cursor, from uint64) (offset uint64, ok bool) {
+	if c.keys != 0 && t.cursorKeys.At(c.keys).nBlocked > 0 {
+		t.index.walkFrom(&t.cursorKeys.At(c.keys).blocked, from, func(at uint64, _ uint32) bool {
 			offset, ok = at, true
 			return false
 		})
@@ -127,5 +131,5 @@ func (t *Table) nextParked(c *cursor, from uint64) (offset uint64, ok bool) {
 	return offset, ok
 }
 
-// Parked is how many messages of all subscriptions wait for their key and were never given out.
-func (t *Table) Parked() int { return t.parked }
+// Parked returns the number of blocked messages of all subscriptions that have never been delivered.
+func (t *Table) Parked() int { return t.blocked }

@@ -6,27 +6,27 @@ import (
 	"github.com/leasemq/leasemq/slab"
 )
 
-// placed keeps values that each belong to a message, and finds them by cursor and offset. The table of chains grows and
-// shrinks by one chain at a time, so no record waits until all of it is made anew (linear hashing, Litwin 1980). Only
+// rowMap is a hash table of slab rows. Its key is a pair of integers, usually a cursor and an offset. It grows and
+// shrinks by one chain at a time (linear hashing, Litwin 1980), so no operation has to rehash the whole table. Only
 // rows is part of a snapshot.
-type placed[T any, P place[T]] struct {
+type rowMap[T any, P mapRow[T]] struct {
 	rows   *slab.Slab[T]
-	chain  column // by row: the next one of its chain
-	heads  column // by chain: its first row
-	chains uint32 // in use
+	chain  column // next row in the same chain, by row
+	heads  column // first row, by chain
+	chains uint32 // number of chains in use
 }
 
-// place says to which message a value belongs.
-type place[T any] interface {
+// mapRow is the constraint for the rows of a rowMap: a pointer to a row returns the row's key.
+type mapRow[T any] interface {
 	*T
-	place() (cursor uint32, offset uint64)
+	mapKey() (cursor uint32, offset uint64)
 }
 
-func newPlaced[T any, P place[T]]() placed[T, P] {
-	return placed[T, P]{rows: slab.New[T](), chains: 1}
+func newRowMap[T any, P mapRow[T]]() rowMap[T, P] {
+	return rowMap[T, P]{rows: slab.New[T](), chains: 1}
 }
 
-// column is an array of numbers that grows without being copied.
+// column is an array of uint32 that grows in fixed-size chunks, so growing never copies elements. Unset elements are 0.
 type column [][]uint32
 
 const columnBits = 12
@@ -45,7 +45,7 @@ func (c *column) set(i, v uint32) {
 	(*c)[i>>columnBits][i&(1<<columnBits-1)] = v
 }
 
-// chainOf is the chain of a message when there are that many.
+// chainOf returns the chain of a key in a table with the given number of chains.
 func chainOf(cursor uint32, offset uint64, chains uint32) uint32 {
 	h := (offset ^ uint64(cursor)<<40) * 0x9e3779b97f4a7c15
 	h ^= h >> 32
@@ -57,11 +57,11 @@ func chainOf(cursor uint32, offset uint64, chains uint32) uint32 {
 	return uint32(h>>32) & (mask >> 1)
 }
 
-// find is the row of a cursor at offset, or zero.
-func (s *placed[T, P]) find(cursor uint32, offset uint64) uint32 {
+// find returns the index of the row with the given key, or 0 if there is none.
+func (s *rowMap[T, P]) find(cursor uint32, offset uint64) uint32 {
 	i := s.heads.at(chainOf(cursor, offset, s.chains))
 	for i != 0 {
-		if c, o := P(s.rows.At(i)).place(); o == offset && c == cursor {
+		if c, o := P(s.rows.At(i)).mapKey(); o == offset && c == cursor {
 			break
 		}
 		i = s.chain.at(i)
@@ -69,32 +69,32 @@ func (s *placed[T, P]) find(cursor uint32, offset uint64) uint32 {
 	return i
 }
 
-// add puts a value into the table, which has none of that message.
-func (s *placed[T, P]) add(v T) uint32 {
+// add inserts v and returns the index of its row. The map must not contain the key of v.
+func (s *rowMap[T, P]) add(v T) uint32 {
 	i := s.rows.Alloc()
 	*s.rows.Mut(i) = v
 	s.link(i)
-	if s.rows.Len() > 2*int(s.chains) { // the new chain takes its share of the one that had it
+	if s.rows.Len() > 2*int(s.chains) { // add a chain, and split the chain that held its rows
 		s.chains++
-		s.spread(chainOfLast(s.chains))
+		s.rehash(chainOfLast(s.chains))
 	}
 	return i
 }
 
-func (s *placed[T, P]) link(i uint32) {
-	cursor, offset := P(s.rows.At(i)).place()
+func (s *rowMap[T, P]) link(i uint32) {
+	cursor, offset := P(s.rows.At(i)).mapKey()
 	k := chainOf(cursor, offset, s.chains)
 	s.chain.set(i, s.heads.at(k))
 	s.heads.set(k, i)
 }
 
-// chainOfLast is the chain that has the rows of the last one while there is one less.
+// chainOfLast returns the chain that holds the rows of the last chain when the table has one chain fewer.
 func chainOfLast(chains uint32) uint32 {
 	return chains - 1 - 1<<(bits.Len32(chains-1)-1)
 }
 
-// spread links the rows of a chain anew.
-func (s *placed[T, P]) spread(k uint32) {
+// rehash moves each row of chain k to the chain in which it belongs at the table's current size.
+func (s *rowMap[T, P]) rehash(k uint32) {
 	i := s.heads.at(k)
 	s.heads.set(k, 0)
 	for i != 0 {
@@ -104,9 +104,9 @@ func (s *placed[T, P]) spread(k uint32) {
 	}
 }
 
-// remove takes a row out of the table.
-func (s *placed[T, P]) remove(i uint32) {
-	cursor, offset := P(s.rows.At(i)).place()
+// remove deletes and frees row i.
+func (s *rowMap[T, P]) remove(i uint32) {
+	cursor, offset := P(s.rows.At(i)).mapKey()
 	k := chainOf(cursor, offset, s.chains)
 	if at := s.heads.at(k); at == i {
 		s.heads.set(k, s.chain.at(i))
@@ -119,6 +119,6 @@ func (s *placed[T, P]) remove(i uint32) {
 	s.rows.Free(i)
 	if s.chains > 1 && s.rows.Len() < int(s.chains) {
 		s.chains--
-		s.spread(s.chains) // to the chain that it came from
+		s.rehash(s.chains) // merge the last chain into the one from which it was split
 	}
 }

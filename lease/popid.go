@@ -1,29 +1,28 @@
 package lease
 
-// A pop names itself by a slot and a sequence in it, and its GRANT record carries both, so that its repetition, after
-// the answer was lost, can be given the same leases. What has to be known for that is kept for each slot that a live
-// session has used: which sequence was granted something last, and under which token. The leases themselves
-// are on their holder's list.
+// A pop is identified by a pop slot of its session and a sequence number within that slot, and its GRANT record carries
+// both. If the answer is lost, the client repeats the pop and receives the same leases. For this purpose the table
+// keeps a mark for each pop slot that a live session has used. The leases themselves are on their holder's list.
 
-// PopMark is the newest pop of a slot that was granted something. The zero value: none was.
+// PopMark identifies the latest pop in a pop slot that was granted messages. The zero value means that there was none.
 type PopMark struct {
 	Sequence uint64
 	Token    uint64
-	Sub      uint32 // id of the subscription
+	Sub      uint32 // subscription id
 }
 
-// popMark is a PopMark on its session's list, lowest slot first.
+// popMark is an element of a session's list of marks, which is sorted by pop slot.
 type popMark struct {
 	PopMark
 	next uint32
 	slot uint8
 }
 
-// PopMark tells the newest pop in a slot of the session in the slot holder.
+// PopMark returns the mark of one pop slot of the session in the slot holder.
 func (t *Table) PopMark(holder uint32, slot uint8) PopMark {
-	if int(holder) < len(t.marked) {
-		for i := t.marked[holder]; i != 0; i = t.marks.At(i).next {
-			if m := t.marks.At(i); m.slot == slot {
+	if int(holder) < len(t.firstPopMark) {
+		for i := t.firstPopMark[holder]; i != 0; i = t.popMarks.At(i).next {
+			if m := t.popMarks.At(i); m.slot == slot {
 				return m.PopMark
 			}
 		}
@@ -31,43 +30,44 @@ func (t *Table) PopMark(holder uint32, slot uint8) PopMark {
 	return PopMark{}
 }
 
-// mark notes that a pop was granted something.
-func (t *Table) mark(holder uint32, slot uint8, m PopMark) {
-	for int(holder) >= len(t.marked) {
-		t.marked = append(t.marked, 0)
+// setPopMark records m as the latest successful pop in one pop slot of a session.
+func (t *Table) setPopMark(holder uint32, slot uint8, m PopMark) {
+	for int(holder) >= len(t.firstPopMark) {
+		t.firstPopMark = append(t.firstPopMark, 0)
 	}
 	last := uint32(0)
-	i := t.marked[holder]
-	for i != 0 && t.marks.At(i).slot < slot {
-		last, i = i, t.marks.At(i).next
+	i := t.firstPopMark[holder]
+	for i != 0 && t.popMarks.At(i).slot < slot {
+		last, i = i, t.popMarks.At(i).next
 	}
-	if i != 0 && t.marks.At(i).slot == slot {
-		t.marks.Mut(i).PopMark = m
+	if i != 0 && t.popMarks.At(i).slot == slot {
+		t.popMarks.Mut(i).PopMark = m
 		return
 	}
-	fresh := t.marks.Alloc()
-	*t.marks.Mut(fresh) = popMark{PopMark: m, next: i, slot: slot}
+	fresh := t.popMarks.Alloc()
+	*t.popMarks.Mut(fresh) = popMark{PopMark: m, next: i, slot: slot}
 	if last != 0 {
-		t.marks.Mut(last).next = fresh
+		t.popMarks.Mut(last).next = fresh
 	} else {
-		t.marked[holder] = fresh
+		t.firstPopMark[holder] = fresh
 	}
 }
 
-// unmark forgets the pops of a session that has ended.
-func (t *Table) unmark(holder uint32) {
-	if int(holder) >= len(t.marked) {
+// clearPopMarks frees the pop marks of a session that has ended.
+func (t *Table) clearPopMarks(holder uint32) {
+	if int(holder) >= len(t.firstPopMark) {
 		return
 	}
-	for i := t.marked[holder]; i != 0; {
-		next := t.marks.At(i).next
-		t.marks.Free(i)
+	for i := t.firstPopMark[holder]; i != 0; {
+		next := t.popMarks.At(i).next
+		t.popMarks.Free(i)
 		i = next
 	}
-	t.marked[holder] = 0
+	t.firstPopMark[holder] = 0
 }
 
-// EachOf calls visit with every lease under a token that the session in the slot holder has, oldest first.
+// EachOf calls visit, oldest first, for each lease with the given token that the session in the slot holder still
+// holds.
 func (t *Table) EachOf(holder uint32, token uint64, visit func(queue uint16, offset uint64, g Granted)) {
 	for i := t.leasesOf(holder).head; i != 0; {
 		e := t.entries.At(i)
@@ -80,5 +80,5 @@ func (t *Table) EachOf(holder uint32, token uint64, visit func(queue uint16, off
 	}
 }
 
-// Marks is the number of pop slots in use, of all sessions.
-func (t *Table) Marks() int { return t.marks.Len() }
+// Marks returns the number of pop marks of all sessions.
+func (t *Table) Marks() int { return t.popMarks.Len() }

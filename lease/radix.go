@@ -2,26 +2,29 @@ package lease
 
 import "github.com/leasemq/leasemq/slab"
 
-// radix maps queue offsets to entries: a tree of 64-way nodes from one slab, one tree a cursor.
+// radix is a set of radix trees that map queue offsets to nonzero values, usually entry indexes. All trees take their
+// 64-way nodes from one slab.
 //
-// A dense run of offsets costs 4.2 bytes each, a single entry far from others one node a level; nothing is ever
-// rehashed, so no insert stalls. A tree of height h covers offsets below 64^h. Entry 0 means absent, so
-// a zero slot is an empty one at every level.
+// A dense range of offsets costs 4.2 bytes per offset, and an isolated offset costs one node per level. Nothing is ever
+// rehashed, so no insertion stalls. A tree of height h covers the offsets below 64^h. A slot value of 0 means empty at
+// every level.
 type radix struct {
 	nodes *slab.Slab[node]
-	// The leaf touched last, because callers walk runs of neighbours. Zero leaf: none.
+	// These fields cache the leaf that was used last, because callers tend to visit consecutive offsets. lastLeaf is 0
+	// if the cache is empty.
 	lastTree uint32
 	lastKey  uint64
 	lastLeaf uint32
 }
 
 type node struct {
-	slot [64]uint32 // children, or entries in a leaf
+	slot [64]uint32 // child nodes, or values in a leaf
 	used uint32
 }
 
-// tree is where a cursor keeps its radix. id tells trees apart in the cache of radix; it is the index of
-// the cursor.
+// tree is the root of one radix tree. The zero value is an empty tree. The methods of radix also take an id, which must
+// be unique to the tree because it keys the leaf cache. The id is the cursor's index, plus a flag bit for each of the
+// cursor's additional trees.
 type tree struct {
 	root   uint32
 	height uint32
@@ -30,17 +33,17 @@ type tree struct {
 const (
 	fanBits   = 6
 	fanMask   = 1<<fanBits - 1
-	maxHeight = 11 // 66 bits
+	maxHeight = 11 // 11 levels of 6 bits cover all 64-bit offsets
 )
 
 func newRadix() radix { return radix{nodes: slab.New[node]()} }
 
-// covers tells whether offset lies below 64^height.
+// covers reports whether a tree of the given height can hold offset, that is, whether offset < 64^height.
 func covers(height uint32, offset uint64) bool {
 	return height == maxHeight || offset>>(fanBits*height) == 0
 }
 
-// get is the entry at offset, or zero.
+// get returns the value at offset, or 0 if there is none.
 func (x *radix) get(id uint32, t *tree, offset uint64) uint32 {
 	key := offset >> fanBits
 	if x.lastLeaf != 0 && x.lastTree == id && x.lastKey == key {
@@ -59,7 +62,7 @@ func (x *radix) get(id uint32, t *tree, offset uint64) uint32 {
 	return x.nodes.At(n).slot[offset&fanMask]
 }
 
-// set puts entry (not zero) at offset, which must be empty.
+// set stores the nonzero value entry at offset. It panics if the offset already has a value.
 func (x *radix) set(id uint32, t *tree, offset uint64, entry uint32) {
 	key := offset >> fanBits
 	leaf := x.lastLeaf
@@ -75,15 +78,15 @@ func (x *radix) set(id uint32, t *tree, offset uint64, entry uint32) {
 	n.used++
 }
 
-// replace puts another entry at offset, which must hold one.
+// replace overwrites the value at offset, which must have one.
 func (x *radix) replace(id uint32, t *tree, offset uint64, entry uint32) {
-	x.get(id, t, offset) // now its leaf is the one touched last
+	x.get(id, t, offset) // loads the offset's leaf into the cache
 	x.nodes.Mut(x.lastLeaf).slot[offset&fanMask] = entry
 }
 
-// grow makes the path to the leaf of offset and returns the leaf.
+// grow creates any missing nodes on the path to the leaf for offset, and returns that leaf.
 func (x *radix) grow(t *tree, offset uint64) uint32 {
-	if t.height == 0 { // at once as high as it must be: no node is ever left empty
+	if t.height == 0 { // start at the required height, so that no empty node is left on the path to offset 0
 		for t.height = 1; !covers(t.height, offset); {
 			t.height++
 		}
@@ -111,7 +114,7 @@ func (x *radix) grow(t *tree, offset uint64) uint32 {
 	return at
 }
 
-// remove empties offset, which must hold an entry, and gives back the nodes that are left empty.
+// remove deletes the value at offset, which must have one, and frees the nodes that become empty.
 func (x *radix) remove(id uint32, t *tree, offset uint64) {
 	if x.lastLeaf != 0 && x.lastTree == id && x.lastKey == offset>>fanBits {
 		if n := x.nodes.Mut(x.lastLeaf); n.used > 1 {
@@ -143,17 +146,18 @@ func (x *radix) remove(id uint32, t *tree, offset uint64) {
 	*t = tree{}
 }
 
-// walk calls visit for every entry, in order of offset, until it returns false.
+// walk calls visit for each value of t in offset order, until visit returns false.
 func (x *radix) walk(t *tree, visit func(offset uint64, entry uint32) bool) { x.walkFrom(t, 0, visit) }
 
-// walkFrom is walk from an offset on.
+// walkFrom is like walk, but skips the offsets below from.
 func (x *radix) walkFrom(t *tree, from uint64, visit func(offset uint64, entry uint32) bool) {
 	if t.height > 0 {
 		x.walkNode(t.root, t.height-1, 0, from, visit)
 	}
 }
 
-// walkNode is walk below one node. Its depth is at most maxHeight.
+// walkNode walks the subtree of node at, whose lowest offset is base. It returns false if visit stopped the walk. The
+// recursion is at most maxHeight deep.
 func (x *radix) walkNode(at, level uint32, base, from uint64, visit func(uint64, uint32) bool) bool {
 	n := x.nodes.At(at)
 	for i, child := range n.slot {
@@ -172,8 +176,8 @@ func (x *radix) walkNode(at, level uint32, base, from uint64, visit func(uint64,
 	return true
 }
 
-// takeLeaf removes the entries of the leaf with the lowest offsets, 64 at most, and gives them to visit. t must not
-// be empty.
+// takeLeaf removes the leaf with the lowest offsets, and calls visit for each of its at most 64 values. t must not be
+// empty.
 func (x *radix) takeLeaf(t *tree, visit func(entry uint32)) {
 	var path, taken [maxHeight]uint32
 	at := t.root

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// countNodes counts the nodes of a tree and holds each against its own count.
+// countNodes counts the nodes of a tree, and checks each node's count of used slots.
 func countNodes(x *radix, t *tree) (int, error) {
 	if (t.root == 0) != (t.height == 0) {
 		return 0, fmt.Errorf("root %d, height %d", t.root, t.height)
@@ -41,7 +41,7 @@ func countNodes(x *radix, t *tree) (int, error) {
 	return total, err
 }
 
-// forest is a radix with several trees and what they must hold.
+// forest is a radix with several trees, together with their expected contents.
 type forest struct {
 	t     testing.TB
 	x     radix
@@ -74,7 +74,7 @@ func (f *forest) get(i int, offset uint64) {
 	}
 }
 
-// check walks everything.
+// check compares every tree with its expected contents.
 func (f *forest) check() {
 	f.t.Helper()
 	nodes := 0
@@ -101,7 +101,7 @@ func (f *forest) check() {
 	}
 }
 
-// oddOffset is one of any magnitude, near an edge of a node more often than not.
+// oddOffset returns a random offset of any magnitude, usually near the boundary of a node.
 func oddOffset(r *rand.Rand) uint64 {
 	switch r.IntN(5) {
 	case 0:
@@ -146,10 +146,10 @@ func TestRadixAgainstMap(t *testing.T) {
 			case op == 97:
 				f.takeLeaf(i)
 				present[i] = slices.Collect(maps.Keys(f.model[i]))
-				slices.Sort(present[i]) // the same for a seed
+				slices.Sort(present[i]) // makes the test repeatable for a seed
 			}
 		}
-		// When everything is taken out again, every node comes back.
+		// Removing every value frees every node.
 		for i := range present {
 			for _, offset := range present[i] {
 				f.remove(i, offset)
@@ -181,7 +181,7 @@ func (f *forest) takeLeaf(i int) {
 	}
 }
 
-// TestRadixDenseRun is the common life of a queue: offsets come at the end and go near the beginning.
+// TestRadixDenseRun models a typical queue: offsets are added at the end and removed near the beginning.
 func TestRadixDenseRun(t *testing.T) {
 	r := newRand(t)
 	for _, start := range []uint64{0, 4000, 1<<36 - 5000, 1 << 40} {
@@ -201,7 +201,7 @@ func TestRadixDenseRun(t *testing.T) {
 			}
 		}
 		f.check()
-		// A dense run costs little more than a 64th of a node for each.
+		// A dense range costs little more than 1/64 of a node per offset.
 		if most := int(end-begin)/64 + 2 + maxHeight; f.x.nodes.Len() > most {
 			t.Fatalf("%d nodes for %d offsets from %d", f.x.nodes.Len(), end-begin, begin)
 		}
@@ -215,7 +215,8 @@ func TestRadixDenseRun(t *testing.T) {
 	}
 }
 
-// TestRadixStragglers: one that stays for days costs a node a level, not what lies between.
+// TestRadixStragglers checks that an isolated old offset costs one node per level, whatever its distance from the
+// others.
 func TestRadixStragglers(t *testing.T) {
 	f := newForest(t, 1)
 	f.set(0, 5, 1)
@@ -234,8 +235,8 @@ func TestRadixStragglers(t *testing.T) {
 	}
 }
 
-// TestRadixFirstOffsetIsHuge: an empty tree is made as high as it must be, without a path to offset 0 that
-// nothing would ever give back.
+// TestRadixFirstOffsetIsHuge checks that an empty tree starts at the required height, without a path to offset 0 that
+// would never be freed.
 func TestRadixFirstOffsetIsHuge(t *testing.T) {
 	for _, offset := range []uint64{1 << 40, ^uint64(0), 64, 63} {
 		f := newForest(t, 1)
@@ -268,7 +269,7 @@ func TestRadixWalkStops(t *testing.T) {
 	}
 }
 
-// TestRadixRefusesTwoAtOneOffset: the caller has lost count, and going on would lose a message.
+// TestRadixRefusesTwoAtOneOffset checks that set panics on an occupied offset, because continuing would lose a message.
 func TestRadixRefusesTwoAtOneOffset(t *testing.T) {
 	f := newForest(t, 1)
 	f.set(0, 3, 1)

@@ -11,15 +11,15 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Receipt names one grant of one message. It does not change with renewals, so it can be stored and
-// compared by its holder. On the wire it is opaque: 64 bytes of fields and a siphash-128 over them under
-// a key that only the broker's data directory has.
+// Receipt identifies one grant of one message. Renewals do not change it, so its holder can store and compare it.
+// Clients treat it as opaque. It is encoded as 64 bytes of fields followed by their SipHash-128, whose key exists only
+// in the broker's data directory:
 //
-//	 0 u32 topic id      4 u32 group id      8 u32 subscription (incarnation)
-//	12 u16 queue        14 u16 version (1)  16 u64 session
-//	24 u64 offset       32 16 bytes message id (u32 epoch, u32 zero, u64 position)
-//	48 u64 token        56 i64 grant time, lease-clock ms
-//	64 16 bytes siphash-128
+//	 0  u32 topic id       4  u32 group id        8  u32 subscription id
+//	12  u16 queue         14  u16 version (1)    16  u64 session
+//	24  u64 offset        32  16 bytes message id (u32 epoch, u32 zero, u64 position)
+//	48  u64 token         56  i64 grant time, in ms on the lease clock
+//	64  16 bytes SipHash-128
 type Receipt struct {
 	Topic   uint32
 	Group   uint32
@@ -35,21 +35,23 @@ type Receipt struct {
 const (
 	receiptVersion = 1
 	receiptFields  = 64
-	_              = uint(protocol.ReceiptBytes-receiptFields-16) + uint(receiptFields+16-protocol.ReceiptBytes) // sizes agree
+	// This fails to compile unless the fields and the signature add up to protocol.ReceiptBytes.
+	_ = uint(protocol.ReceiptBytes-receiptFields-16) + uint(receiptFields+16-protocol.ReceiptBytes)
 )
 
-// Key makes and checks receipts. It is safe for concurrent use.
+// Key signs and verifies receipts. It is safe for concurrent use.
 type Key struct{ k0, k1 uint64 }
 
 // KeyBytes is the length of a receipt key.
 const KeyBytes = 16
 
-// NewKey makes a key of KeyBytes random bytes.
+// NewKey returns the key for a secret, which must be random.
 func NewKey(secret [KeyBytes]byte) Key {
 	return Key{binary.LittleEndian.Uint64(secret[:]), binary.LittleEndian.Uint64(secret[8:])}
 }
 
-// Derive makes 32 bytes of a text that only who has the key can make. They are no receipt, and say nothing of the key.
+// Derive returns the 32-byte HMAC-SHA256 of text under the key. The result is not a valid receipt and reveals nothing
+// about the key.
 func (k Key) Derive(text string) []byte {
 	secret := binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, k.k0), k.k1)
 	mac := hmac.New(sha256.New, secret)
@@ -57,7 +59,7 @@ func (k Key) Derive(text string) []byte {
 	return mac.Sum(nil)
 }
 
-// Append encodes r behind dst.
+// Append appends the encoded and signed receipt r to dst.
 func (k Key) Append(dst []byte, r *Receipt) []byte {
 	start := len(dst)
 	dst = binary.LittleEndian.AppendUint32(dst, r.Topic)
@@ -75,7 +77,8 @@ func (k Key) Append(dst []byte, r *Receipt) []byte {
 	return binary.LittleEndian.AppendUint64(dst, hi)
 }
 
-// Parse checks b and sets r. It is false for anything that this key did not make.
+// Parse verifies the signature of b and decodes it into r. It returns false unless b is a receipt of the current
+// version that this key signed.
 func (k Key) Parse(b []byte, r *Receipt) bool {
 	if len(b) != protocol.ReceiptBytes {
 		return false

@@ -20,7 +20,7 @@ func fullReceipt() Receipt {
 	}
 }
 
-// hash is what an authentic receipt ends with.
+// hash returns the signature with which a valid receipt ends.
 func (k Key) hash(fields []byte) (sum [16]byte) {
 	lo, hi := siphash.Hash128(k.k0, k.k1, fields)
 	binary.LittleEndian.PutUint64(sum[:], lo)
@@ -36,7 +36,7 @@ func countingKey() Key {
 	return NewKey(secret)
 }
 
-// TestReceiptGolden: receipts are stored by clients, and outlive an upgrade of the broker.
+// TestReceiptGolden pins the encoding, because clients store receipts across upgrades of the broker.
 func TestReceiptGolden(t *testing.T) {
 	const fields = "04030201" + "14131211" + "24232221" + "3231" + "0100" + "4847464544434241" +
 		"5857565554535251" + "64636261" + "00000000" + "7877767574737271" + "8887868584838201" + "9897969594939211"
@@ -51,7 +51,7 @@ func TestReceiptGolden(t *testing.T) {
 	}
 }
 
-// TestSipHash: the first of the reference vectors of siphash-128, so that the hash above is the one of the book.
+// TestSipHash checks the hash function against the first reference vector of SipHash-128.
 func TestSipHash(t *testing.T) {
 	sum := countingKey().hash(nil)
 	if got := hex.EncodeToString(sum[:]); got != "a3817f04ba25a8e66df67214c7550293" {
@@ -127,7 +127,7 @@ func TestForgedReceiptsAreRefused(t *testing.T) {
 	}
 }
 
-// TestReceiptOfAnotherVersion: authentic, of a layout to come.
+// TestReceiptOfAnotherVersion checks that a correctly signed receipt of a future version is rejected.
 func TestReceiptOfAnotherVersion(t *testing.T) {
 	key := countingKey()
 	r := fullReceipt()

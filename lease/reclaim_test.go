@@ -6,9 +6,9 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// TestReclaimThatDoesNotFit: only what waits, or what the table never knew, can be given back to who held it.
+// TestReclaimThatDoesNotFit checks that a leased or finished message cannot be reclaimed.
 func TestReclaimThatDoesNotFit(t *testing.T) {
-	// Given offset 0 settled by its only grant, 1 by a grant that was lost, 2 leased, 3 not known,
+	// Given offset 0 acked by its only grant, 1 acked by a lost grant, 2 leased, and 3 without an entry,
 	s, _, rs := lostGrants(t, 4)
 	s.ack(rs[1])
 	worker := s.session()
@@ -38,14 +38,14 @@ func TestReclaimThatDoesNotFit(t *testing.T) {
 	}
 }
 
-// TestPopMarks: the newest number of each slot that was granted something, until the session ends.
+// TestPopMarks checks that each pop slot keeps its latest successful pop until the session ends.
 func TestPopMarks(t *testing.T) {
 	table := New()
 	for _, m := range []struct {
 		slot uint8
 		PopMark
 	}{{5, PopMark{1, 11, 1}}, {0, PopMark{7, 12, 2}}, {15, PopMark{2, 13, 1}}, {5, PopMark{2, 14, 1}}} {
-		table.mark(3, m.slot, m.PopMark)
+		table.setPopMark(3, m.slot, m.PopMark)
 	}
 	for slot, want := range map[uint8]PopMark{0: {7, 12, 2}, 5: {2, 14, 1}, 15: {2, 13, 1}, 1: {}} {
 		if got := table.PopMark(3, slot); got != want {
@@ -59,13 +59,13 @@ func TestPopMarks(t *testing.T) {
 		t.Error(err)
 	}
 	before := table.Hash(bySlot)
-	table.mark(3, 5, PopMark{3, 15, 1})
+	table.setPopMark(3, 5, PopMark{3, 15, 1})
 	if table.Hash(bySlot) == before {
 		t.Error("the hash does not see a mark")
 	}
-	table.unmark(3)
-	table.unmark(3)
-	table.unmark(900)
+	table.clearPopMarks(3)
+	table.clearPopMarks(3)
+	table.clearPopMarks(900)
 	if table.Marks() != 0 || table.PopMark(3, 5) != (PopMark{}) {
 		t.Errorf("%d marks are left", table.Marks())
 	}

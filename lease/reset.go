@@ -7,28 +7,30 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// A reset has a subscription go on elsewhere on some of its queues. Each of them gets a new cursor, and the old one goes as
-// that of a subscription does that is dropped (drop.go). The subscription keeps its id, by which records name its dead
-// letters; so what tells the receipts of before is their token: it is not above the newest of the moment of the reset.
-// Nobody is told OK by such a receipt.
+// A reset moves a subscription to new offsets on some of its queues. Each of those queues gets a new cursor, and the
+// old cursor is freed like that of a dropped subscription (drop.go). The subscription keeps its id, because records
+// refer to its dead letters by that id. Earlier receipts are therefore recognized by their token, which is not above
+// the latest token at the time of the reset. Such a receipt never gets the answer OK.
 //
-// A dead letter stays one, unless it is dropped, and the cursor passes it when it comes to it.
+// Dead letters remain dead letters unless the reset drops them, and the new cursor passes them without delivering them.
 //
-// Below the beginning of a queue only copies are left of what is not settled. A reset to an offset down there has the
-// cursor start at the beginning, and those copies wait from the offset on: going back takes no work away.
+// Below the beginning of a queue, only retention's copies of unfinished messages remain. A reset to an offset in that
+// range starts the cursor at the beginning of the queue, and makes the copies at or above that offset ready. Moving
+// back therefore never loses work.
 
-// Moves counts resets and changes of filters since the start.
+// Moves returns the number of resets and filter changes since New.
 func (t *Table) Moves() uint64 { return t.moves }
 
-// Reset applies a RESET record, and tells the slot of the subscription. begin tells where a queue begins.
+// Reset applies a RESET record and returns the subscription's slot. ok is false if the record is invalid. begin must
+// return the first retained offset of a queue.
 func (t *Table) Reset(r *codec.Reset, stampMs int64, begin func(topic uint32, queue uint16) uint64) (slot uint32, ok bool) {
 	if slot, ok = t.byID[r.Sub]; !ok {
-		t.violate("reset of subscription %d", r.Sub)
+		t.violate("reset of unknown subscription %d", r.Sub)
 		return 0, false
 	}
 	for i, q := range r.Queues {
 		if int(q.Queue) >= len(t.queues[slot]) || i > 0 && q.Queue <= r.Queues[i-1].Queue {
-			t.violate("reset of queue %d of subscription %d", q.Queue, r.Sub)
+			t.violate("reset of queue %d of subscription %d, which is unknown or listed out of order", q.Queue, r.Sub)
 			return slot, false
 		}
 	}
@@ -43,20 +45,21 @@ func (t *Table) Reset(r *codec.Reset, stampMs int64, begin func(topic uint32, qu
 			return true
 		})
 	}
-	t.beginAnew(slot, starts, r.DropDead)
+	t.restartQueues(slot, starts, r.DropDead)
 	for i, q := range starts {
 		ci := t.queues[slot][q.Queue]
 		for _, offset := range copies[i] {
 			c := t.cursors.Mut(ci)
-			c.kept++
+			c.keptByReset++
 			t.addUnseen(ci, c, offset, stampMs)
 		}
 	}
 	return slot, true
 }
 
-// beginAnew has a subscription begin anew on some of its queues. Whatever else is kept of their messages is dropped here.
-func (t *Table) beginAnew(slot uint32, queues []codec.NewStart, dropDead bool) {
+// restartQueues replaces the cursors of the listed queues of a subscription. It discards their entries and tombstones,
+// but keeps the dead letters unless dropDead is set.
+func (t *Table) restartQueues(slot uint32, queues []codec.NewStart, dropDead bool) {
 	old := make([]uint32, len(queues))
 	for i, q := range queues {
 		old[i] = t.queues[slot][q.Queue]
@@ -65,12 +68,13 @@ func (t *Table) beginAnew(slot uint32, queues []codec.NewStart, dropDead bool) {
 	if len(old) == 0 {
 		return
 	}
-	t.gone.subs = append(t.gone.subs, goneSub{t.takeSettled(slot), old})
-	t.gone.cursors += len(old)
-	t.gone.drops++
+	t.garbage.subs = append(t.garbage.subs, droppedSub{t.detachTombstones(slot), old})
+	t.garbage.cursors += len(old)
+	t.garbage.drops++
 }
 
-// replaceCursor gives a queue a new cursor. The caller has the old one freed.
+// replaceCursor gives a queue a new cursor at q.Next, and moves the dead letters to it unless dropDead is set. The
+// caller must add the old cursor to Table.garbage.
 func (t *Table) replaceCursor(slot uint32, q codec.NewStart, dropDead bool) {
 	from := t.queues[slot][q.Queue]
 	to := t.cursors.Alloc()
@@ -78,11 +82,11 @@ func (t *Table) replaceCursor(slot uint32, q codec.NewStart, dropDead bool) {
 	t.queues[slot][q.Queue] = to
 	old := t.cursors.Mut(from)
 	t.cursors.Mut(to).knownFrom = old.knownAfterReset(q.Next)
-	if t.keyed[t.subs.At(slot).group] != nil {
-		t.laneOf(to)
+	if t.keyedGroups[t.subs.At(slot).group] != nil {
+		t.ensureCursorKeys(to)
 	}
-	if old.lane != 0 {
-		t.leaveLane(old.lane)
+	if old.keys != 0 {
+		t.detachCursorKeys(old.keys)
 	}
 	var dead []uint32
 	t.index.walk(&old.dead, func(_ uint64, i uint32) bool {
@@ -92,30 +96,31 @@ func (t *Table) replaceCursor(slot uint32, q codec.NewStart, dropDead bool) {
 	for _, i := range dead {
 		if dropDead {
 			t.leaveDead(old, i)
-			t.gone.unsettled++
+			t.garbage.unfinished++
 		} else {
 			t.moveDead(from, to, i)
 		}
 	}
 	s := t.subs.Mut(slot)
 	s.leased -= uint64(old.leased)
-	s.waiting -= uint64(old.waiting)
-	s.suspects -= old.nSuspects
+	s.requeued -= uint64(old.requeued)
+	s.nSuspects -= old.nSuspects
 	t.leased -= int(old.leased)
-	t.gone.unsettled += int(old.leased) + int(old.waiting)
+	t.garbage.unfinished += int(old.leased) + int(old.requeued)
 	old.sub = 0
 }
 
-// moveDead gives the dead letter i to another cursor of its queue. It keeps its place among those of the subscription.
+// moveDead moves the dead letter i between two cursors of the same queue. It keeps its place in the subscription's list
+// of dead letters.
 func (t *Table) moveDead(from, to, i uint32) {
 	old, c, e := t.cursors.Mut(from), t.cursors.Mut(to), t.entries.Mut(i)
-	var key uint64 // that it holds back
-	if l := t.lineOf(i); l != 0 {
-		key = t.keys.rows.At(t.lines.At(l).key).hash
-		t.lines.Mut(l).dead--
+	var key uint64 // hash of the key that the dead letter blocks, if any
+	if l := t.keyQueueOf(i); l != 0 {
+		key = t.keys.rows.At(t.keyQueues.At(l).key).hash
+		t.keyQueues.Mut(l).dead--
 		t.leaveKey(i)
 	}
-	if e.noted {
+	if e.hasNote {
 		at := t.notes.find(from, e.offset)
 		n := *t.notes.rows.At(at)
 		t.notes.remove(at)
@@ -123,37 +128,37 @@ func (t *Table) moveDead(from, to, i uint32) {
 		t.notes.add(n)
 	}
 	t.index.remove(deadTree(from), &old.dead, e.offset)
-	t.index.remove(from, &old.tree, e.offset)
+	t.index.remove(from, &old.entries, e.offset)
 	old.nDead--
 	e.cursor = to
-	t.index.set(to, &c.tree, e.offset, i)
+	t.index.set(to, &c.entries, e.offset, i)
 	t.index.set(deadTree(to), &c.dead, e.offset, i)
 	c.nDead++
 	if e.offset < c.next {
-		c.kept++
+		c.keptByReset++
 	} else {
 		c.ahead++
 	}
 	if key != 0 {
-		t.join(i, key)
+		t.joinKey(i, key)
 	}
 }
 
-// takeSettled takes what is kept of settled messages of cursors that are gone out of a subscription, and gives the first
-// one of their list.
-func (t *Table) takeSettled(slot uint32) (first uint32) {
+// detachTombstones removes the tombstones of replaced cursors from a subscription's list. It links them into a list of
+// their own and returns its head.
+func (t *Table) detachTombstones(slot uint32) (first uint32) {
 	s := t.subs.Mut(slot)
 	var kept, gone list
-	for i := s.memory.head; i != 0; {
-		m := t.settled.rows.Mut(i)
+	for i := s.tombstones.head; i != 0; {
+		m := t.tombstones.rows.Mut(i)
 		next := m.next
 		m.next = 0
 		l := &kept
-		if t.cursors.At(m.cursorAt()).sub == 0 {
+		if t.cursors.At(m.cursorIndex()).sub == 0 {
 			l = &gone
 		}
 		if l.tail != 0 {
-			t.settled.rows.Mut(l.tail).next = i
+			t.tombstones.rows.Mut(l.tail).next = i
 		} else {
 			l.head = i
 		}
@@ -161,37 +166,38 @@ func (t *Table) takeSettled(slot uint32) (first uint32) {
 		l.count++
 		i = next
 	}
-	s.memory = kept
-	t.settled.live -= int(gone.count)
-	t.settled.bySize.resize(slot, kept.count)
+	s.tombstones = kept
+	t.tombstones.live -= int(gone.count)
+	t.tombstones.bySize.resize(slot, kept.count)
 	return gone.head
 }
 
-// ResetRange is what a reset of a queue to an offset changes.
+// ResetRange counts the effects of resetting one queue to an offset.
 type ResetRange struct {
-	Again  uint64 // messages that the subscription has settled, passed or leased, and comes to again
-	Passed uint64 // messages that it has not settled, and does not get
-	Leased uint64 // leases that are void
+	Again  uint64 // finished, skipped or leased messages that the subscription will read again
+	Passed uint64 // unfinished messages that the subscription will skip
+	Leased uint64 // leases that become invalid
 	Dead   uint64 // dead letters that are dropped
-	Copies uint64 // messages below the beginning of the queue that wait afterwards
+	Copies uint64 // copied messages below the beginning of the queue that will be ready
 }
 
-// CheckReset tells what a reset of a queue to an offset would change. The queue begins at begin.
+// CheckReset returns the effects that a reset of a queue to an offset would have. begin is the first retained offset of
+// the queue.
 func (t *Table) CheckReset(slot uint32, queue uint16, offset, begin uint64, dropDead bool) (r ResetRange) {
 	c, to := t.cursors.At(t.queues[slot][queue]), max(offset, begin)
-	behind, before := t.countFrom(c, to)
+	from, before := t.countFrom(c, to)
 	r.Leased = uint64(c.leased)
-	r.Again = max(c.next, to) - to + behind.ahead - behind.waiting
+	r.Again = max(c.next, to) - to + from.ahead - from.unleased
 	if dropDead {
 		r.Dead = uint64(c.nDead)
 	} else {
-		r.Again -= behind.dead
+		r.Again -= from.dead
 	}
-	r.Passed = max(c.next, to) - c.next - before.ahead + before.leased + before.waiting
-	if offset < to && before.leased+before.waiting+before.dead > 0 {
+	r.Passed = max(c.next, to) - c.next - before.ahead + before.leased + before.unleased
+	if offset < to && before.leased+before.unleased+before.dead > 0 {
 		_, passed := t.countFrom(c, offset)
 		r.Again += before.leased - passed.leased
-		r.Copies = before.leased - passed.leased + before.waiting - passed.waiting
+		r.Copies = before.leased - passed.leased + before.unleased - passed.unleased
 		r.Passed -= r.Copies
 		if dropDead {
 			r.Again += before.dead - passed.dead
@@ -201,71 +207,73 @@ func (t *Table) CheckReset(slot uint32, queue uint16, offset, begin uint64, drop
 	return r
 }
 
-// known counts what a cursor knows of messages.
-type known struct {
-	leased, waiting, dead uint64
-	ahead                 uint64 // those that the cursor has not passed, settled ones included
+// messageCounts counts the entries and blocked messages of a cursor in a range of offsets. unleased includes both
+// requeued and blocked messages.
+type messageCounts struct {
+	leased, unleased, dead uint64
+	ahead                  uint64 // entries that the cursor has not passed, including finished ones
 }
 
-// countFrom counts what a cursor knows of messages at an offset and behind, and before it.
-func (t *Table) countFrom(c *cursor, offset uint64) (behind, before known) {
-	all := known{uint64(c.leased), uint64(c.waiting), uint64(c.nDead), uint64(c.ahead)}
-	if c.lane != 0 { // those that wait for their keys
-		all.waiting += uint64(t.lanes.At(c.lane).nParked)
-		t.index.walkFrom(&t.lanes.At(c.lane).of, offset, func(uint64, uint32) bool {
-			behind.waiting++
+// countFrom counts the messages of c at or above an offset, and those below it.
+func (t *Table) countFrom(c *cursor, offset uint64) (from, before messageCounts) {
+	all := messageCounts{uint64(c.leased), uint64(c.requeued), uint64(c.nDead), uint64(c.ahead)}
+	if c.keys != 0 {
+		all.unleased += uint64(t.cursorKeys.At(c.keys).nBlocked)
+		t.index.walkFrom(&t.cursorKeys.At(c.keys).blocked, offset, func(uint64, uint32) bool {
+			from.unleased++
 			return true
 		})
 	}
-	first := behind.waiting == all.waiting-uint64(c.waiting)
-	t.index.walk(&c.tree, func(least uint64, _ uint32) bool {
+	first := from.unleased == all.unleased-uint64(c.requeued)
+	t.index.walk(&c.entries, func(least uint64, _ uint32) bool {
 		first = first && least >= offset
 		return false
 	})
 	if first {
 		return all, before
 	}
-	t.index.walkFrom(&c.tree, offset, func(at uint64, i uint32) bool {
+	t.index.walkFrom(&c.entries, offset, func(at uint64, i uint32) bool {
 		switch t.entries.At(i).state {
 		case leased:
-			behind.leased++
-		case waiting:
-			behind.waiting++
+			from.leased++
+		case requeued:
+			from.unleased++
 		case dead:
-			behind.dead++
+			from.dead++
 		}
 		if at >= c.next {
-			behind.ahead++
+			from.ahead++
 		}
 		return true
 	})
-	return behind, known{all.leased - behind.leased, all.waiting - behind.waiting, all.dead - behind.dead, all.ahead - behind.ahead}
+	return from, messageCounts{all.leased - from.leased, all.unleased - from.unleased, all.dead - from.dead,
+		all.ahead - from.ahead}
 }
 
-// filterRun passes messages that came back and do not fit the filter any more.
-func (t *Table) filterRun(g *granting, ci uint32, run *codec.GrantRun) {
+// filterRun skips the requeued or blocked messages of a run, which no longer match the subscription's filter.
+func (t *Table) filterRun(g *grantBatch, ci uint32, run *codec.GrantRun) {
 	for offset := run.Offset; offset < run.Offset+uint64(run.Count); offset++ {
 		c := t.cursors.Mut(ci)
-		if t.dropParked(ci, offset) {
+		if t.dropBlocked(ci, offset) {
 			c.skipped++
 			continue
 		}
-		i := t.index.get(ci, &c.tree, offset)
-		if i == 0 || t.entries.At(i).state != waiting {
-			t.violate("offset %d is filtered, which does not wait", offset)
+		i := t.index.get(ci, &c.entries, offset)
+		if i == 0 || t.entries.At(i).state != requeued {
+			t.violate("offset %d is filtered out, but is neither requeued nor blocked", offset)
 			continue
 		}
-		t.leaveWaiting(c, i)
+		t.leaveRequeued(c, i)
 		t.entries.Mut(i).ending = endedFiltered
-		t.remember(ci, c, i, g.stampMs)
+		t.finish(ci, c, i, g.stampMs)
 	}
 }
 
-// SetFilter applies a FILTER record.
+// SetFilter applies a FILTER record, which replaces the tag filter of a subscription.
 func (t *Table) SetFilter(r *codec.Filter) {
 	slot, ok := t.byID[r.Sub]
 	if !ok || len(r.Filter) > codec.MaxFilterTags {
-		t.violate("filter of subscription %d", r.Sub)
+		t.violate("filter for subscription %d, which is unknown or gets too many tags", r.Sub)
 		return
 	}
 	t.moves++
@@ -274,28 +282,28 @@ func (t *Table) SetFilter(r *codec.Filter) {
 	clear(s.filter[s.nTags:])
 	for _, ci := range t.queues[slot] {
 		c := t.cursors.Mut(ci)
-		c.doubtBelow(c.next)
+		c.forgetEndingsBelow(c.next)
 	}
 }
 
-// reset gives out what a cursor keeps of its newest reset.
+// reset writes the snapshot row that describes the latest reset of c, if it was ever reset.
 func (w *rowWriter) reset(c *cursor) {
 	if c.voidToken != 0 {
-		row := codec.ResetRow{Token: c.voidToken, Kept: c.kept}
+		row := codec.ResetRow{Token: c.voidToken, Kept: c.keptByReset}
 		w.row(codec.RowReset, row.Append(w.buf))
 	}
 }
 
-// reset takes what the newest cursor keeps of its newest reset.
+// reset loads the row that describes the latest reset of the current cursor.
 func (l *Loader) reset(b []byte) error {
 	var r codec.ResetRow
 	if err := r.Decode(b); err != nil {
 		return err
 	}
 	if l.cursor == 0 || r.Token == 0 || l.t.cursors.At(l.cursor).voidToken != 0 || r.Kept > l.t.cursors.At(l.cursor).start {
-		return fmt.Errorf("a reset at token %d", r.Token)
+		return fmt.Errorf("reset row with token %d does not match a cursor", r.Token)
 	}
 	c := l.t.cursors.Mut(l.cursor)
-	c.voidToken, c.kept = r.Token, r.Kept
+	c.voidToken, c.keptByReset = r.Token, r.Kept
 	return nil
 }

@@ -12,8 +12,8 @@ func (s *story) reset(dropDead bool, queues ...codec.NewStart) {
 	s.append(&codec.Reset{Sub: 1, DropDead: dropDead, Queues: queues}, holder{})
 }
 
-// No receipt of before a reset says OK: not of a lease, not of a message that was settled, and not of one that is given
-// out again. Other queues go on.
+// No receipt from before a reset gets OK, whether its message was leased, acked or delivered again. Other queues are
+// not affected.
 func TestResetVoidsReceipts(t *testing.T) {
 	s := newStory(t, 2)
 	s.send(0, 6)
@@ -40,8 +40,8 @@ func TestResetVoidsReceipts(t *testing.T) {
 	s.expect("the other queue", s.ack(other), protocol.OK, protocol.ReasonNone)
 }
 
-// A dead letter stays one at its place, with what is known of it, and the cursor passes it; dropped, it is a message like
-// the others.
+// A dead letter keeps its offset and its note, and the cursor passes it. If the reset drops it, it is delivered like
+// any other message.
 func TestResetAndDeadLetters(t *testing.T) {
 	for _, drop := range []bool{false, true} {
 		s := newStory(t, 1)
@@ -55,7 +55,7 @@ func TestResetAndDeadLetters(t *testing.T) {
 		}}, worker)
 		s.append(&codec.Attempts{Messages: []codec.Attempted{{Sub: 1, Offset: dead.Offset, Token: dead.Token}}}, holder{})
 		note := s.table.NoteAt(s.slot(), 0, dead.Offset)
-		s.reset(drop, codec.NewStart{Next: 3}) // behind it
+		s.reset(drop, codec.NewStart{Next: 3}) // past the dead letter
 		d, is := s.table.DeadAt(s.slot(), 0, dead.Offset)
 		if is == drop || is && (d.Token != dead.Token || d.Note != note || note.Newest == 0) {
 			t.Fatalf("drop %t: %+v, %t; its note was %+v", drop, d, is, note)
@@ -81,7 +81,7 @@ func TestResetAndDeadLetters(t *testing.T) {
 	}
 }
 
-// What CheckReset tells is what a group gets twice, and what it never gets.
+// CheckReset correctly predicts which messages a group receives twice, and which it never receives.
 func TestCheckResetTellsWhatComes(t *testing.T) {
 	r := newRand(t)
 	for range 200 {
@@ -105,7 +105,7 @@ func TestCheckResetTellsWhatComes(t *testing.T) {
 				done[m.Offset] = heldOnce
 			}
 		}
-		for range r.IntN(4) { // cancelled before a pop has come to them
+		for range r.IntN(4) { // cancelled before a pop has reached them
 			if at := s.at(0).Next + r.Uint64N(5); at < 30 && !s.table.Known(s.slot(), 0, at) {
 				s.append(&codec.Discard{Sub: 1, Messages: []codec.HeldMessage{{Offset: at}}}, holder{})
 				done[at] = settledOnce
@@ -146,7 +146,7 @@ func TestCheckResetTellsWhatComes(t *testing.T) {
 	}
 }
 
-// A filter that is changed passes what came back and does not fit.
+// After a filter change, requeued messages that no longer match are skipped.
 func TestFilteredOnItsWayBack(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 2)

@@ -1,32 +1,32 @@
 package lease
 
-// UnsettledBetween calls visit with the offsets from from up to end, end not among them, that a subscription knows on a
-// queue and has not settled; in order, until it returns false.
+// UnsettledBetween calls visit, in offset order, for each leased, requeued, blocked or dead message of a queue in the
+// range [from, end), until visit returns false.
 func (t *Table) UnsettledBetween(slot uint32, queue uint16, from, end uint64, visit func(offset uint64) bool) {
 	c := t.cursors.At(t.queues[slot][queue])
-	parked, any := t.nextParked(c, from)
-	if c.leased+c.waiting+c.nDead == 0 && !any {
+	blocked, any := t.nextBlocked(c, from)
+	if c.leased+c.requeued+c.nDead == 0 && !any {
 		return
 	}
-	visitParked := func(below uint64) bool {
-		for any && parked < min(below, end) {
-			if !visit(parked) {
+	visitBlocked := func(below uint64) bool {
+		for any && blocked < min(below, end) {
+			if !visit(blocked) {
 				return false
 			}
-			parked, any = t.nextParked(c, parked+1)
+			blocked, any = t.nextBlocked(c, blocked+1)
 		}
 		return true
 	}
 	stopped := false
-	t.index.walkFrom(&c.tree, from, func(offset uint64, i uint32) bool {
+	t.index.walkFrom(&c.entries, from, func(offset uint64, i uint32) bool {
 		if offset >= end {
 			return false
 		}
-		stopped = !visitParked(offset) || t.entries.At(i).state != settled && !visit(offset)
+		stopped = !visitBlocked(offset) || t.entries.At(i).state != finished && !visit(offset)
 		return !stopped
 	})
 	if !stopped {
-		visitParked(end)
+		visitBlocked(end)
 	}
 }
 
@@ -37,21 +37,23 @@ func (t *Table) UnsettledBelow(slot uint32, queue uint16, end uint64, visit func
 	t.UnsettledBetween(slot, queue, 0, end, visit)
 }
 
-// IsUnsettled tells whether a subscription knows a message and has not settled it.
+// IsUnsettled reports whether a message is leased, requeued, blocked or dead in a subscription. It is false for a
+// message that the subscription has not reached.
 func (t *Table) IsUnsettled(slot uint32, queue uint16, offset uint64) bool {
 	if e := t.find(slot, queue, offset); e != nil {
-		return e.state != settled
+		return e.state != finished
 	}
-	return int(queue) < len(t.queues[slot]) && t.isParked(t.queues[slot][queue], offset)
+	return int(queue) < len(t.queues[slot]) && t.isBlocked(t.queues[slot][queue], offset)
 }
 
-// Retain applies what a RETAIN record says of one queue: the messages below begin are gone, but for those that kept
-// tells of. What a subscription has not settled of the others is dropped, and its cursor goes on at begin. Before,
-// the queue began at before: kept would tell of all that is unsettled below that.
+// Retain applies the part of a RETAIN record that moves the beginning of one queue from before to begin. In every
+// subscription, it drops the unfinished messages in that range, except those for which kept reports that a copy exists.
+// It then moves the cursors up to begin. Unfinished messages below before need no check, because they all have copies.
 func (t *Table) Retain(topic uint32, queue uint16, before, begin uint64, stampMs int64, kept func(offset uint64) bool) {
 	for _, slot := range t.ofTopic[topic] {
 		if int(queue) >= len(t.queues[slot]) {
-			t.violate("queue %d of subscription %d begins at %d", queue, t.subs.At(slot).id, begin)
+			t.violate("retention moves unknown queue %d of subscription %d to offset %d",
+				queue, t.subs.At(slot).id, begin)
 			continue
 		}
 		ci := t.queues[slot][queue]
@@ -65,69 +67,72 @@ func (t *Table) Retain(topic uint32, queue uint16, before, begin uint64, stampMs
 		for _, offset := range gone {
 			t.drop(ci, offset, stampMs)
 		}
-		t.passTo(ci, begin)
-		t.evict(slot, stampMs)
+		t.dropUpTo(ci, begin)
+		t.expireTombstones(slot, stampMs)
 	}
 }
 
-// DropMessage applies the loss of one message below the beginning of its queue: nothing of it is left.
+// DropMessage drops one message from every subscription that has not finished it. The message lies below the beginning
+// of its queue, and its last copy is gone.
 func (t *Table) DropMessage(topic uint32, queue uint16, offset uint64, stampMs int64) {
 	for _, slot := range t.ofTopic[topic] {
 		if int(queue) < len(t.queues[slot]) && t.IsUnsettled(slot, queue, offset) {
 			t.drop(t.queues[slot][queue], offset, stampMs)
-			t.evict(slot, stampMs)
+			t.expireTombstones(slot, stampMs)
 		}
 	}
 }
 
-// dropAt applies that a message is gone which a pop came upon: one that waits to be granted again, or the next one of the cursor.
-func (t *Table) dropAt(g *granting, ci uint32, c *cursor, offset uint64) {
-	switch i := t.index.get(ci, &c.tree, offset); {
-	case i != 0 && t.entries.At(i).state == waiting, i == 0 && t.isParked(ci, offset):
+// dropAt drops a message that a pop found to be deleted. The message must be requeued, blocked, or the next one of the
+// cursor.
+func (t *Table) dropAt(g *grantBatch, ci uint32, c *cursor, offset uint64) {
+	switch i := t.index.get(ci, &c.entries, offset); {
+	case i != 0 && t.entries.At(i).state == requeued, i == 0 && t.isBlocked(ci, offset):
 		t.drop(ci, offset, g.stampMs)
 	case i == 0 && offset == c.next:
 		c.next++
-		c.doubtBelow(c.next)
+		c.forgetEndingsBelow(c.next)
 		c.dropped++
 		t.dropped++
 	default:
-		t.violate("offset %d is dropped, the cursor is at %d", offset, c.next)
+		t.violate("offset %d is dropped, but is not requeued, blocked or at the cursor, which is at %d", offset, c.next)
 	}
 }
 
-// drop ends a message that a cursor knows and that is gone: remembered, so that no receipt of it is told that it was settled.
+// drop finishes an unfinished message that was deleted from the log. Unless the message was blocked, it gets a
+// tombstone, so that a later ack is not answered with OK.
 func (t *Table) drop(ci uint32, offset uint64, stampMs int64) {
 	c := t.cursors.Mut(ci)
-	if t.dropParked(ci, offset) { // it never had a receipt
-		c.doubtBelow(offset + 1)
+	if t.dropBlocked(ci, offset) { // a blocked message has no receipt, so it needs no tombstone
+		c.forgetEndingsBelow(offset + 1)
 		c.dropped++
 		t.dropped++
 		return
 	}
-	i := t.index.get(ci, &c.tree, offset)
+	i := t.index.get(ci, &c.entries, offset)
 	if e := t.entries.At(i); e.state == leased {
 		if h, ok := t.keyHoldFor(i); ok && t.OnLeaseDropped != nil {
 			t.OnLeaseDropped(e.holder, h)
 		}
 		t.leaveLeased(c, i)
 	} else {
-		t.leaveUnheld(c, i)
+		t.leaveUnleased(c, i)
 	}
 	t.entries.Mut(i).ending = endedDropped
 	t.dropped++
-	t.remember(ci, c, i, stampMs)
+	t.finish(ci, c, i, stampMs)
 }
 
-// passTo moves a cursor over offsets that are gone.
-func (t *Table) passTo(ci uint32, begin uint64) {
-	n := t.pass(ci, begin)
+// dropUpTo moves cursor ci up to begin, and counts the messages without an entry that it passes as dropped.
+func (t *Table) dropUpTo(ci uint32, begin uint64) {
+	n := t.advanceCursor(ci, begin)
 	t.cursors.Mut(ci).dropped += n
 	t.dropped += n
 }
 
-// pass moves a cursor up to an offset, and tells how many messages it has passed of which the table knew nothing ahead
-// of the cursor. The others count as what they are.
-func (t *Table) pass(ci uint32, begin uint64) (n uint64) {
+// advanceCursor moves cursor ci up to begin, and returns how many of the passed messages have no entry. The caller must
+// add that number to one of the cursor's totals. Finished entries that are passed become tombstones.
+func (t *Table) advanceCursor(ci uint32, begin uint64) (n uint64) {
 	c := t.cursors.Mut(ci)
 	if c.next >= begin {
 		return 0
@@ -135,12 +140,12 @@ func (t *Table) pass(ci uint32, begin uint64) (n uint64) {
 	from := c.next
 	n = begin - from
 	c.next = begin
-	c.doubtBelow(begin)
+	c.forgetEndingsBelow(begin)
 	if c.ahead == 0 {
 		return n
 	}
 	var done []uint32
-	t.index.walk(&c.tree, func(offset uint64, i uint32) bool {
+	t.index.walk(&c.entries, func(offset uint64, i uint32) bool {
 		switch {
 		case offset < from:
 		case offset >= begin:
@@ -148,14 +153,14 @@ func (t *Table) pass(ci uint32, begin uint64) (n uint64) {
 		default:
 			c.ahead--
 			n--
-			if t.entries.At(i).state == settled {
+			if t.entries.At(i).state == finished {
 				done = append(done, i)
 			}
 		}
 		return true
 	})
 	for _, i := range done {
-		t.keep(ci, c, i)
+		t.makeTombstone(ci, c, i)
 	}
 	return n
 }

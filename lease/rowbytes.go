@@ -2,38 +2,39 @@ package lease
 
 import "github.com/leasemq/leasemq/codec"
 
-// What each part of the table takes in a snapshot at most.
+// These are upper bounds of the snapshot bytes that each kind of item takes.
 var (
-	epochRowBytes   = codec.RowBytes(&codec.EpochRow{})
-	subRowBytes     = codec.RowBytes(&codec.SubscriptionRow{Filter: make([]uint64, codec.MaxFilterTags)})
-	cursorRowBytes  = codec.RowBytes(&codec.CursorRow{})
-	messageRowBytes = codec.RowBytes(&codec.MessageRow{})
-	popMarkRowBytes = codec.RowBytes(&codec.PopMarkRow{})
-	listRowBytes    = codec.RowBytes(&codec.MemoryRow{})
-	readyBytes      = codec.RowBytes(&codec.MemoryRow{Messages: make([]codec.QueueOffset, 1)}) - listRowBytes
-	unseenBytes     = codec.RowBytes(&codec.UnseenRow{Messages: make([]codec.UnseenGrants, 1)}) - listRowBytes
-	notesRowBytes   = codec.RowBytes(&codec.NotesRow{})
-	noteBytes       = codec.RowBytes(&codec.NotesRow{Notes: make([]codec.Note, 1)}) - notesRowBytes
-	keysRowBytes    = codec.RowBytes(&codec.KeysRow{})
-	keyedBytes      = codec.RowBytes(&codec.KeysRow{Messages: make([]codec.KeyedMessage, 1)}) - keysRowBytes
-	keyLimitBytes   = codec.RowBytes(&codec.KeyLimit{})
-	keyHoldBytes    = codec.RowBytes(&codec.KeyHolds{Holds: make([]codec.KeyHold, 1)})
-	keyStartBytes   = codec.RowBytes(&codec.KeyStartRow{})
-	endingBytes     = codec.RowBytes(&codec.EndingsRow{Marks: make([]codec.EndingMark, 1)}) - listRowBytes
-	settledBytes    = codec.RowBytes(&codec.SettledRow{Messages: make([]codec.SettledMessage, 1)}) - listRowBytes
+	epochRowBytes     = codec.RowBytes(&codec.EpochRow{})
+	subRowBytes       = codec.RowBytes(&codec.SubscriptionRow{Filter: make([]uint64, codec.MaxFilterTags)})
+	cursorRowBytes    = codec.RowBytes(&codec.CursorRow{})
+	messageRowBytes   = codec.RowBytes(&codec.MessageRow{})
+	popMarkRowBytes   = codec.RowBytes(&codec.PopMarkRow{})
+	listRowBytes      = codec.RowBytes(&codec.MemoryRow{})
+	readyBytes        = codec.RowBytes(&codec.MemoryRow{Messages: make([]codec.QueueOffset, 1)}) - listRowBytes
+	unseenBytes       = codec.RowBytes(&codec.UnseenRow{Messages: make([]codec.UnseenGrants, 1)}) - listRowBytes
+	notesRowBytes     = codec.RowBytes(&codec.NotesRow{})
+	noteBytes         = codec.RowBytes(&codec.NotesRow{Notes: make([]codec.Note, 1)}) - notesRowBytes
+	keysRowBytes      = codec.RowBytes(&codec.KeysRow{})
+	keyedBytes        = codec.RowBytes(&codec.KeysRow{Messages: make([]codec.KeyedMessage, 1)}) - keysRowBytes
+	keyLimitBytes     = codec.RowBytes(&codec.KeyLimit{})
+	keyHoldBytes      = codec.RowBytes(&codec.KeyHolds{Holds: make([]codec.KeyHold, 1)})
+	keyStartBytes     = codec.RowBytes(&codec.KeyStartRow{})
+	endingBytes       = codec.RowBytes(&codec.EndingsRow{Marks: make([]codec.EndingMark, 1)}) - listRowBytes
+	tombstoneRowBytes = codec.RowBytes(&codec.SettledRow{Messages: make([]codec.SettledMessage, 1)}) - listRowBytes
 )
 
-// RowBytes is how many bytes the rows of the table come to at most. It costs nothing.
+// RowBytes returns an upper bound of the size of the table's snapshot rows. It takes constant time.
 func (t *Table) RowBytes() int64 {
 	return int64(len(t.epochs))*epochRowBytes +
 		int64(t.subs.Len())*(subRowBytes+listRowBytes+2*codec.RowBlockBytes) +
 		int64(t.cursors.Len())*(cursorRowBytes+3*listRowBytes+5*codec.RowBlockBytes) +
 		int64(t.entries.Len())*(messageRowBytes+readyBytes+unseenBytes) +
-		int64(t.settled.rows.Len())*settledBytes +
-		int64(t.settled.rows.Len()+t.done+t.cursors.Len())*(endingBytes+1) +
+		int64(t.tombstones.rows.Len())*tombstoneRowBytes +
+		int64(t.tombstones.rows.Len()+t.finishedEntries+t.cursors.Len())*(endingBytes+1) +
 		int64(t.subs.Len())*(listRowBytes+codec.RowBlockBytes) +
 		int64(t.notes.rows.Len())*noteBytes + int64(t.cursors.Len())*(notesRowBytes+codec.RowBlockBytes) +
-		int64(t.marks.Len())*popMarkRowBytes + int64(t.holds.rows.Len())*keyHoldBytes +
-		int64(t.lanes.Len())*(keysRowBytes+codec.RowBlockBytes) + int64(t.members.rows.Len()+t.parked)*keyedBytes +
+		int64(t.popMarks.Len())*popMarkRowBytes + int64(t.holds.rows.Len())*keyHoldBytes +
+		int64(t.cursorKeys.Len())*(keysRowBytes+codec.RowBlockBytes) +
+		int64(t.keyMembers.rows.Len()+t.blocked)*keyedBytes +
 		int64(t.keyLimits)*keyLimitBytes + t.keyLimitBytes + int64(t.keys.rows.Len())*keyStartBytes
 }

@@ -9,45 +9,46 @@ import (
 	"github.com/leasemq/leasemq/slab"
 )
 
-// View is the table as it was when it was frozen, for another goroutine to write.
+// View is a frozen copy of a Table, from which another goroutine can write a snapshot without the journal lock.
 type View struct {
-	subs    *slab.Slab[sub]
-	cursors *slab.Slab[cursor]
-	entries *slab.Slab[entry]
-	marks   *slab.Slab[popMark]
-	settled *slab.Slab[settledMessage]
-	notes   *slab.Slab[note]
-	index   radix
-	epochs  []epochSpan
-	marked  []uint32
+	subs         *slab.Slab[sub]
+	cursors      *slab.Slab[cursor]
+	entries      *slab.Slab[entry]
+	popMarks     *slab.Slab[popMark]
+	tombstones   *slab.Slab[tombstone]
+	notes        *slab.Slab[note]
+	index        radix
+	epochs       []epochSpan
+	firstPopMark []uint32
 	keysView
-	// NextSub is the counter of subscriptions.
+	// NextSub is the id of the next subscription.
 	NextSub uint32
 }
 
-// Freeze gives a view that stays as it is while the table goes on, until Thaw.
+// Freeze returns a view of the current state, which later changes to the table do not affect. The view is valid until
+// Thaw, and only one can exist at a time.
 func (t *Table) Freeze() *View {
 	return &View{
-		subs: t.subs.Freeze(), cursors: t.cursors.Freeze(), entries: t.entries.Freeze(), marks: t.marks.Freeze(),
-		settled: t.settled.rows.Freeze(), notes: t.notes.rows.Freeze(),
+		subs: t.subs.Freeze(), cursors: t.cursors.Freeze(), entries: t.entries.Freeze(), popMarks: t.popMarks.Freeze(),
+		tombstones: t.tombstones.rows.Freeze(), notes: t.notes.rows.Freeze(),
 		index: radix{nodes: t.index.nodes.Freeze()}, NextSub: t.nextSub,
-		epochs: slices.Clone(t.epochs), marked: slices.Clone(t.marked), keysView: t.freezeKeys(),
+		epochs: slices.Clone(t.epochs), firstPopMark: slices.Clone(t.firstPopMark), keysView: t.freezeKeys(),
 	}
 }
 
-// Thaw ends the view.
+// Thaw releases the view that Freeze returned. The view must no longer be in use.
 func (t *Table) Thaw() {
 	t.subs.Thaw()
 	t.cursors.Thaw()
 	t.entries.Thaw()
-	t.marks.Thaw()
-	t.settled.rows.Thaw()
+	t.popMarks.Thaw()
+	t.tombstones.rows.Thaw()
 	t.notes.rows.Thaw()
 	t.thawKeys()
 	t.index.nodes.Thaw()
 }
 
-// EpochRows gives out a row for each epoch, oldest first.
+// EpochRows calls emit with one snapshot row per epoch, oldest first. It returns the first error from emit.
 func (v *View) EpochRows(emit func(kind codec.RowKind, row []byte) error) error {
 	var b []byte
 	for _, s := range v.epochs {
@@ -60,15 +61,16 @@ func (v *View) EpochRows(emit func(kind codec.RowKind, row []byte) error) error 
 	return nil
 }
 
-// Rows gives out all subscriptions, by id, each with its cursors and messages, then the notes and the pop marks.
-// sessionID names the session in a slot.
+// Rows calls emit with all snapshot rows except the epochs: the key limits, each subscription in id order with its
+// cursors and messages, and then the notes, pop marks, key starts and key holds. sessionID must return the id of the
+// session in a slot. Rows returns the first error from emit.
 func (v *View) Rows(sessionID func(slot uint32) uint64, emit func(kind codec.RowKind, row []byte) error) error {
-	cursors := map[uint32][]uint32{} // by slot of the subscription
+	cursors := map[uint32][]uint32{} // cursor indexes by subscription slot
 	for i := uint32(1); i < v.cursors.End(); i++ {
 		if !v.cursors.Used(i) {
 			continue
 		}
-		if slot := v.cursors.At(i).sub; slot != 0 { // else its subscription is gone
+		if slot := v.cursors.At(i).sub; slot != 0 { // skip dropped cursors
 			cursors[slot] = append(cursors[slot], i)
 		}
 	}
@@ -93,15 +95,15 @@ func (v *View) Rows(sessionID func(slot uint32) uint64, emit func(kind codec.Row
 	return w.err
 }
 
-// rowWriter gives out rows until one is refused.
+// rowWriter passes the snapshot rows of a view to emit. After the first error, it emits nothing more.
 type rowWriter struct {
 	v         *View
 	sessionID func(uint32) uint64
 	emit      func(codec.RowKind, []byte) error
 	buf       []byte
-	unseen    codec.UnseenRow  // of the cursor at hand
-	shortened codec.MemoryRow  // the same
-	marks     codec.EndingsRow // of the current subscription
+	unseen    codec.UnseenRow  // collected for the current cursor
+	shortened codec.MemoryRow  // collected for the current cursor
+	marks     codec.EndingsRow // collected for the current subscription
 	err       error
 }
 
@@ -120,23 +122,24 @@ func (w *rowWriter) subscription(s *sub, cursors []uint32) {
 		c := w.v.cursors.At(i)
 		row := codec.CursorRow{
 			Queue: c.queue, Start: c.start, Next: c.next,
-			Settled: c.settled, Skipped: c.skipped, Unreadable: c.unreadable, Dropped: c.dropped,
+			Settled: c.finished, Skipped: c.skipped, Unreadable: c.unreadable, Dropped: c.dropped,
 		}
 		w.row(codec.RowCursor, row.Append(w.buf))
 		w.reset(c)
-		w.v.index.walk(&c.tree, func(_ uint64, i uint32) bool { return w.message(w.v.entries.At(i)) })
-		// What waited has a timer again when it is loaded, as it has after a replay; what did not keeps its place.
+		w.v.index.walk(&c.entries, func(_ uint64, i uint32) bool { return w.message(w.v.entries.At(i)) })
+		// Only messages that were released without delay keep their order in the ready lists. The others get a timer
+		// again when the snapshot is loaded, as they do in a replay.
 		w.ready(c.ready.head)
-		if c.lane != 0 {
-			for l := w.v.lanes.At(c.lane).lines; l != 0; l = w.v.lines.At(l).after {
-				w.ready(w.v.lines.At(l).returned.head)
+		if c.keys != 0 {
+			for l := w.v.cursorKeys.At(c.keys).firstQueue; l != 0; l = w.v.keyQueues.At(l).next {
+				w.ready(w.v.keyQueues.At(l).ready.head)
 			}
 		}
 		w.flushUnseen()
 		w.flushShortened()
 		w.keys(i)
 	}
-	w.settled(s.memory.head)
+	w.tombstones(s.tombstones.head)
 	w.endings(s, cursors)
 }
 
@@ -165,7 +168,7 @@ func (w *rowWriter) message(e *entry) bool {
 	return true
 }
 
-// flushUnseen gives out the grants that do not count of the cursor at hand.
+// flushUnseen writes, for the messages of the current cursor, how many of their grants do not count as attempts.
 func (w *rowWriter) flushUnseen() {
 	for part := range slices.Chunk(w.unseen.Messages, codec.MaxMemoryRow) {
 		row := codec.UnseenRow{Messages: part}
@@ -174,7 +177,7 @@ func (w *rowWriter) flushUnseen() {
 	w.unseen.Messages = w.unseen.Messages[:0]
 }
 
-// flushShortened gives out the leases of the cursor at hand that their holders have shortened.
+// flushShortened writes which leases of the current cursor were shortened by their holders.
 func (w *rowWriter) flushShortened() {
 	for part := range slices.Chunk(w.shortened.Messages, codec.MaxMemoryRow) {
 		row := codec.MemoryRow{Messages: part}
@@ -183,12 +186,12 @@ func (w *rowWriter) flushShortened() {
 	w.shortened.Messages = w.shortened.Messages[:0]
 }
 
-// ready gives out the order of the messages that were given back without a wait.
+// ready writes, in list order, the messages of a ready list that were released without delay.
 func (w *rowWriter) ready(head uint32) {
 	var row codec.MemoryRow
 	for i := head; i != 0; i = w.v.entries.At(i).next {
 		e := w.v.entries.At(i)
-		if !e.atOnce() {
+		if !e.releasedWithoutDelay() {
 			continue
 		}
 		row.Messages = append(row.Messages, codec.QueueOffset{Queue: w.v.cursors.At(e.cursor).queue, Offset: e.offset})
@@ -202,13 +205,14 @@ func (w *rowWriter) ready(head uint32) {
 	}
 }
 
-// settled gives out the settled messages of a subscription, oldest first.
-func (w *rowWriter) settled(head uint32) {
+// tombstones writes the list of tombstones that begins at head, oldest first.
+func (w *rowWriter) tombstones(head uint32) {
 	var row codec.SettledRow
 	for i := head; i != 0 && w.err == nil; {
-		m := w.v.settled.At(i)
+		m := w.v.tombstones.At(i)
 		row.Messages = append(row.Messages, codec.SettledMessage{
-			Queue: w.v.cursors.At(m.cursorAt()).queue, Offset: m.offset, Token: m.token, SinceMs: m.sinceMs, Lost: m.lost(),
+			Queue: w.v.cursors.At(m.cursorIndex()).queue, Offset: m.offset, Token: m.token, SinceMs: m.sinceMs,
+			Lost: m.notAcked(),
 		})
 		if i = m.next; i == 0 || len(row.Messages) == codec.MaxSettledRow {
 			w.row(codec.RowSettled, row.Append(w.buf))
@@ -217,7 +221,7 @@ func (w *rowWriter) settled(head uint32) {
 	}
 }
 
-// notes gives out all notes, in no order.
+// notes writes the notes of all subscriptions, in no particular order.
 func (w *rowWriter) notes() {
 	byCursor := map[uint32]*codec.NotesRow{}
 	flush := func(row *codec.NotesRow) {
@@ -230,7 +234,7 @@ func (w *rowWriter) notes() {
 		}
 		n := w.v.notes.At(i)
 		c := w.v.cursors.At(n.cursor)
-		if c.sub == 0 { // gone
+		if c.sub == 0 { // the cursor was dropped
 			continue
 		}
 		row := byCursor[n.cursor]
@@ -238,7 +242,8 @@ func (w *rowWriter) notes() {
 			row = &codec.NotesRow{Sub: w.v.subs.At(c.sub).id, Queue: c.queue}
 			byCursor[n.cursor] = row
 		}
-		row.Notes = append(row.Notes, codec.Note{Offset: n.offset, Newest: n.newest, Oldest: n.oldest, Checkpoint: n.checkpoint, Print: n.print})
+		row.Notes = append(row.Notes, codec.Note{Offset: n.offset, Newest: n.newest, Oldest: n.oldest,
+			Checkpoint: n.checkpoint, Print: n.fingerprint})
 		if len(row.Notes) == codec.MaxNotesRow {
 			flush(row)
 		}
@@ -251,9 +256,9 @@ func (w *rowWriter) notes() {
 }
 
 func (w *rowWriter) popMarks() {
-	for holder, i := range w.v.marked {
-		for ; i != 0; i = w.v.marks.At(i).next {
-			m := w.v.marks.At(i)
+	for holder, i := range w.v.firstPopMark {
+		for ; i != 0; i = w.v.popMarks.At(i).next {
+			m := w.v.popMarks.At(i)
 			row := codec.PopMarkRow{Session: w.sessionID(uint32(holder)), Slot: m.slot, Sequence: m.Sequence, Token: m.Token, Sub: m.Sub}
 			if !w.row(codec.RowPopMark, row.Append(w.buf)) {
 				return

@@ -13,7 +13,7 @@ type row struct {
 	b    []byte
 }
 
-// rows are those of a snapshot of the table.
+// rows returns the rows of a snapshot of the table.
 func (s *story) rows() (rows []row) {
 	s.t.Helper()
 	emit := func(kind codec.RowKind, b []byte) error {
@@ -31,7 +31,8 @@ func (s *story) rows() (rows []row) {
 	return rows
 }
 
-// inVersion1 gives the rows that format version 1 has for settled messages: one with each cursor, and their order.
+// inVersion1 converts rows to format version 1, which stores each tombstone as a message row of its cursor and lists
+// their order separately.
 func inVersion1(t *testing.T, rows []row) (old []row) {
 	t.Helper()
 	of := map[uint16][]codec.SettledMessage{}
@@ -55,7 +56,8 @@ func inVersion1(t *testing.T, rows []row) (old []row) {
 				t.Fatal(err)
 			}
 			for _, m := range of[c.Queue] {
-				x := codec.MessageRow{Offset: m.Offset, Token: m.Token, SinceMs: m.SinceMs, Attempts: 2, State: uint8(settled)}
+				x := codec.MessageRow{Offset: m.Offset, Token: m.Token, SinceMs: m.SinceMs, Attempts: 2,
+					State: uint8(finished)}
 				if m.Lost {
 					x.Ending = uint8(endedDropped)
 				}
@@ -78,8 +80,7 @@ func inVersion1(t *testing.T, rows []row) (old []row) {
 	return old
 }
 
-// TestSettledMessagesOfBothVersions: a snapshot of either format version gives back what was known of settled
-// messages, in their order.
+// TestSettledMessagesOfBothVersions checks that snapshots of both format versions restore the tombstones in order.
 func TestSettledMessagesOfBothVersions(t *testing.T) {
 	s := newStory(t, 3)
 	var old, newer []Receipt
@@ -117,7 +118,8 @@ func TestSettledMessagesOfBothVersions(t *testing.T) {
 	}
 }
 
-// BenchmarkDropTopic deletes a topic with a million leases of 250 sessions: the time that others wait.
+// BenchmarkDropTopic measures how long the journal lock is held to delete a topic with a million leases of 250
+// sessions.
 func BenchmarkDropTopic(b *testing.B) {
 	const leases, holders = 1 << 20, 250
 	for b.Loop() {

@@ -8,7 +8,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// TestSessionEndReleasesEverything: one record, whichever queues its leases are of, and nobody else's.
+// TestSessionEndReleasesEverything checks that one record releases the session's leases in all queues, and no others.
 func TestSessionEndReleasesEverything(t *testing.T) {
 	for _, test := range []struct {
 		cause  codec.EndCause
@@ -36,7 +36,7 @@ func TestSessionEndReleasesEverything(t *testing.T) {
 	}
 }
 
-// TestSessionEndWithBackOff: the record says when each message is visible again.
+// TestSessionEndWithBackOff checks that each message becomes ready at the time that the record states.
 func TestSessionEndWithBackOff(t *testing.T) {
 	s, worker, _ := leaseOfOne(t)
 	s.end(worker, codec.EndExpired, 5*second)
@@ -49,7 +49,7 @@ func TestSessionEndWithBackOff(t *testing.T) {
 	}
 }
 
-// TestHeldBy lists what a session holds, oldest first.
+// TestHeldBy checks that a session's leases are listed oldest first.
 func TestHeldBy(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 5)
@@ -76,7 +76,7 @@ func TestHeldBy(t *testing.T) {
 	}
 }
 
-// TestSessionEndPreconditions: the record lists what the session holds, all of it and nothing else.
+// TestSessionEndPreconditions checks that the record must list exactly the leases of the session.
 func TestSessionEndPreconditions(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 3)
@@ -103,7 +103,7 @@ func TestSessionEndPreconditions(t *testing.T) {
 	s.append(end(), worker) // a session that holds nothing
 }
 
-// TestUnreadable: the message is passed, uncounted, and nobody is given it again.
+// TestUnreadable checks that a damaged message is skipped without counting a failure, and is never delivered again.
 func TestUnreadable(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 2)
@@ -122,14 +122,15 @@ func TestUnreadable(t *testing.T) {
 	}
 }
 
-// TestNoReceiptSettlesAnUnreadableMessage: OK to an ack means that this token settled it. A receipt of an earlier
-// grant, when its bytes were good, and one of the same grant, handed out by an answer before, are told that it is over.
+// TestNoReceiptSettlesAnUnreadableMessage checks that no ack of a damaged message gets OK, which would mean that its
+// token finished the message. That applies to receipts of earlier grants, and to a receipt of the same grant that was
+// already delivered.
 func TestNoReceiptSettlesAnUnreadableMessage(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 1)
 	worker := s.session()
 	old := s.pop1(worker, 30*second)
-	s.advance(40 * second) // expired: a late ack would be good
+	s.advance(40 * second) // the lease expires, so a late ack would be accepted
 	r := s.pop1(worker, 30*second)
 	s.append(&codec.Unreadable{Sub: 1, Offset: r.Offset, Token: r.Token}, holder{})
 	for _, r := range []Receipt{old, r} {
@@ -141,7 +142,7 @@ func TestNoReceiptSettlesAnUnreadableMessage(t *testing.T) {
 		c := s.change(worker, r, Change{Ordinal: 1, InvisibleMs: hour})
 		s.expect("change", c.Verdict, protocol.AlreadySettled, protocol.ReasonSettled)
 	}
-	// Its memory goes like that of a settled one, and the horizon goes with it.
+	// Its tombstone expires like any other, and moves the horizon.
 	s.send(0, 2)
 	s.ack(s.pop1(worker, second))
 	s.nowMs += 25 * hour
@@ -169,7 +170,7 @@ func TestUnreadablePreconditions(t *testing.T) {
 	s.refuse("given back", &codec.Unreadable{Sub: 1, Token: r.Token}, holder{})
 }
 
-// TestGrowTopic: queues that are added to a topic get cursors in every subscription of it, from offset 0 on.
+// TestGrowTopic checks that every subscription gets a cursor at offset 0 for each new queue of its topic.
 func TestGrowTopic(t *testing.T) {
 	s := newStory(t, 1)
 	s.append(&codec.Subscribe{Sub: 2, Group: 1, Topic: someTopic, Starts: []uint64{50}}, holder{})
@@ -190,13 +191,13 @@ func TestGrowTopic(t *testing.T) {
 	if got := s.pop(s.session(), 2, 1, second); len(got) != 1 {
 		t.Error("nothing from the new queue")
 	}
-	s.append(grown{someTopic, 2}, holder{}) // never fewer
+	s.append(grown{someTopic, 2}, holder{}) // the number of queues never shrinks
 	if n := s.table.Queues(s.slot()); n != 3 {
 		t.Errorf("%d queues", n)
 	}
 }
 
-// TestDrop: everything of a topic, or of a group, is forgotten, in whatever state it is; nothing else.
+// TestDrop checks that dropping a topic or group removes all its messages, in any state, and nothing else.
 func TestDrop(t *testing.T) {
 	for name, drop := range map[string]dropped{"topic": {topic: someTopic}, "group": {group: someGroup}} {
 		t.Run(name, func(t *testing.T) {
@@ -206,11 +207,12 @@ func TestDrop(t *testing.T) {
 			s.send(0, 6)
 			worker := s.session()
 			got := s.pop(worker, 0, 6, 30*second)
-			s.release(worker, got[0], 1)                                                                          // ready
-			s.change(worker, got[1], Change{Ordinal: 1, Cause: protocol.CausePostponed, InvisibleMs: 2 * second}) // waiting
+			s.release(worker, got[0], 1) // ready
+			// This message is retrying.
+			s.change(worker, got[1], Change{Ordinal: 1, Cause: protocol.CausePostponed, InvisibleMs: 2 * second})
 			s.ack(got[2])
 			s.release(worker, got[3], 1)
-			s.ack(s.pop1(worker, 30*second)) // offset 0, remembered
+			s.ack(s.pop1(worker, 30*second)) // offset 0 gets a tombstone
 			_, number := s.table.Number()
 			s.append(&codec.Grant{Sub: 2, Number: number + 1, DeadlineMs: s.nowMs + second, Runs: []codec.GrantRun{{Kind: codec.RunNew, Count: 1}}}, worker)
 
@@ -222,11 +224,12 @@ func TestDrop(t *testing.T) {
 				t.Errorf("%d held, %d unsettled, %d settled, %d cursors", n, s.table.Unsettled(), s.table.Settled(), s.table.Cursors())
 			}
 			s.advance(1) // frees their memory
-			if s.table.entries.Len() != 1 || s.table.wheel.Len() != 1 || s.table.cursors.Len() != 1 || s.table.settled.rows.Len() != 0 {
+			if s.table.entries.Len() != 1 || s.table.wheel.Len() != 1 || s.table.cursors.Len() != 1 ||
+				s.table.tombstones.rows.Len() != 0 {
 				t.Errorf("%d entries, %d timers, %d cursors", s.table.entries.Len(), s.table.wheel.Len(), s.table.cursors.Len())
 			}
 			s.expect("ack", s.ack(got[4]), protocol.Stale, protocol.ReasonReset)
-			// The pair can be read anew, as another incarnation; the old receipts mean nothing to it.
+			// The group can subscribe again under a new subscription id, for which the old receipts are invalid.
 			again := &codec.Subscribe{Sub: s.table.NextID(), Group: someGroup, Topic: someTopic, Starts: make([]uint64, 2)}
 			s.append(again, holder{})
 			sub, ok := s.table.Find(someGroup, someTopic)
@@ -239,8 +242,8 @@ func TestDrop(t *testing.T) {
 	}
 }
 
-// TestDropInSlices: a topic with many leases is gone at once, and its memory is freed a slice at a time. In between its
-// leases are nobody's, and their holders can end.
+// TestDropInSlices checks that a topic with many leases disappears at once while its memory is freed in steps.
+// Meanwhile its leases belong to no session, and their former holders can end.
 func TestDropInSlices(t *testing.T) {
 	const leases, slice = 50_000, 1000
 	s := newStory(t, 1)
@@ -256,7 +259,7 @@ func TestDropInSlices(t *testing.T) {
 	if s.table.Unsettled() != 0 || s.table.Cursors() != 0 || s.table.Held(a.slot) != 0 {
 		t.Errorf("%d unsettled, %d cursors, %d held", s.table.Unsettled(), s.table.Cursors(), s.table.Held(a.slot))
 	}
-	s.end(b, codec.EndExpired, 0) // its slot can be another's
+	s.end(b, codec.EndExpired, 0) // another session can reuse its slot
 	s.append(&codec.Subscribe{Sub: 2, Group: someGroup, Topic: someTopic, Starts: []uint64{leases}}, holder{})
 	s.append(&codec.Grant{Sub: 2, Number: 3, DeadlineMs: s.nowMs + hour, Runs: []codec.GrantRun{{Kind: codec.RunNew, Count: 1, Offset: leases}}}, b)
 	s.nowMs += 2 * second // the leases of a would have ended
@@ -278,7 +281,7 @@ func TestDropInSlices(t *testing.T) {
 	if s.table.entries.Len() != 1 || s.table.cursors.Len() != 1 {
 		t.Errorf("%d entries, %d cursors", s.table.entries.Len(), s.table.cursors.Len())
 	}
-	// A replay, which never ticks, frees them as it makes new leases.
+	// A replay has no ticks, so it frees the entries as it applies new grants.
 	for n := s.shadow.entries.Len(); n > 1; n = s.shadow.entries.Len() {
 		slot, _ := s.table.SlotOf(2)
 		next := s.table.Position(slot, 0).Next

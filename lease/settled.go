@@ -4,217 +4,225 @@ import (
 	"container/heap"
 )
 
-// What is kept of settled messages, so that late and repeated acks are told the truth. A message with a single grant
-// needs nothing: its only receipt is the one that settled it. Of any other message that the cursor has passed a
-// settledMessage is kept for 24 hours, or until all of them together would take more than MaxSettledBytes. Then the
-// oldest one goes of the subscription that has the most, so that a busy group costs a quiet one nothing. Which one
-// that is follows from the records alone.
+// A tombstone remembers a finished message, so that late and repeated acks get a correct answer. A message that was
+// acked after a single grant needs none, because its only receipt is the one that acked it. Every other finished entry
+// becomes a tombstone when the cursor has passed it.
 //
-// When one is forgotten, the subscription's horizon moves to the time at which it was settled. A receipt that is older
-// than the horizon is told that its message is settled, and no longer by which token.
+// A tombstone is kept for 24 hours, or until all tombstones together exceed MaxSettledBytes. The subscription with the
+// most tombstones then loses its oldest one, so that a busy group does not displace those of a quiet group. The choice
+// depends only on the records.
+//
+// Discarding a tombstone moves the subscription's horizon to the time at which that message finished. A receipt issued
+// at or before the horizon gets the answer AlreadySettled, which does not say which token finished the message.
 
 const (
-	keepSettledMs = 24 * 60 * 60 * 1000
-	// SettledBytes is what a settled message takes: 32 bytes, 4 of its chain and 2 to 4 of the table of chains.
+	tombstoneLifeMs = 24 * 60 * 60 * 1000
+	// SettledBytes is the memory that the tombstone of one finished message takes: 32 bytes for the row, 4 for its hash
+	// chain link and 2 to 4 for chain heads.
 	SettledBytes = 40
-	// MaxSettledBytes is the most memory that settled messages take. It is the same in every broker: a replay must
-	// forget the same messages.
+	// MaxSettledBytes limits the memory of all tombstones. It is not configurable, because a replay must discard the
+	// same tombstones.
 	MaxSettledBytes = 256 << 20
-	// evictPerRecord bounds the work of one record; settling adds at most as many.
+	// evictPerRecord is the maximum number of tombstones that expire per record. A SETTLE record adds no more than
+	// this.
 	evictPerRecord = 2 * 1024
 )
 
-// settledMessage is a message that was granted more than once, or that was passed and not settled. 32 bytes.
-type settledMessage struct {
+// tombstone remembers a finished message that had several grants or a lost grant, or that finished without an ack. It
+// takes 32 bytes.
+type tombstone struct {
 	offset  uint64
-	token   uint64 // of the newest grant
-	sinceMs int64  // when it was settled
-	cursor  uint32 // with the bits lostMessage and markBits
-	next    uint32 // the one of the same subscription that was settled after it
+	token   uint64 // fencing token of the latest grant
+	sinceMs int64  // when the message finished
+	cursor  uint32 // cursor index, combined with notAckedBit and markBits
+	next    uint32 // next newer tombstone of the same subscription
 }
 
-// lostMessage marks a message that no receipt has settled. markBits say how it ended instead.
-const lostMessage = 1 << 31
+// notAckedBit is set in tombstone.cursor if the message finished without an ack. markBits then say how it ended.
+const notAckedBit = 1 << 31
 
-func (m *settledMessage) cursorAt() uint32 { return m.cursor &^ (lostMessage | markBits) }
+func (m *tombstone) cursorIndex() uint32 { return m.cursor &^ (notAckedBit | markBits) }
 
-func (m *settledMessage) place() (cursor uint32, offset uint64) { return m.cursorAt(), m.offset }
+func (m *tombstone) mapKey() (cursor uint32, offset uint64) { return m.cursorIndex(), m.offset }
 
-func (m *settledMessage) lost() bool { return m.cursor&lostMessage != 0 }
+func (m *tombstone) notAcked() bool { return m.cursor&notAckedBit != 0 }
 
-// entry is what the table would know of m if it still had its entry.
-func (m *settledMessage) entry() *entry {
-	e := &entry{offset: m.offset, token: m.token, sinceMs: m.sinceMs, cursor: m.cursorAt(), state: settled}
-	if m.lost() {
+// entry returns a temporary finished entry with the contents of m.
+func (m *tombstone) entry() *entry {
+	e := &entry{offset: m.offset, token: m.token, sinceMs: m.sinceMs, cursor: m.cursorIndex(), state: finished}
+	if m.notAcked() {
 		e.ending = endedUnreadable
 	}
 	return e
 }
 
-// settledMessages finds them by cursor and offset.
-type settledMessages struct {
-	placed[settledMessage, *settledMessage]
+// tombstoneSet holds the tombstones of all subscriptions, and finds them by cursor and offset.
+type tombstoneSet struct {
+	rowMap[tombstone, *tombstone]
 	max    int
-	live   int // without those of subscriptions that are gone
-	bySize largest
+	live   int // number of tombstones, excluding those of dropped cursors
+	bySize sizeHeap
 }
 
-func newSettledMessages() settledMessages {
-	return settledMessages{placed: newPlaced[settledMessage](), max: MaxSettledBytes / SettledBytes}
+func newTombstoneSet() tombstoneSet {
+	return tombstoneSet{rowMap: newRowMap[tombstone](), max: MaxSettledBytes / SettledBytes}
 }
 
-// remembered is the settled message at an offset that the cursor has passed; nil: nothing is kept of it.
-func (t *Table) remembered(cursor uint32, offset uint64) *settledMessage {
-	if i := t.settled.find(cursor, offset); i != 0 {
-		return t.settled.rows.At(i)
+// tombstoneAt returns the tombstone of a message, or nil if it has none.
+func (t *Table) tombstoneAt(cursor uint32, offset uint64) *tombstone {
+	if i := t.tombstones.find(cursor, offset); i != 0 {
+		return t.tombstones.rows.At(i)
 	}
 	return nil
 }
 
-// known is what the table knows of a message, settled or not; nil: nothing.
-func (t *Table) known(slot uint32, queue uint16, offset uint64) *entry {
+// entryOrTombstone returns the entry of a message, or a temporary entry built from its tombstone, or nil.
+func (t *Table) entryOrTombstone(slot uint32, queue uint16, offset uint64) *entry {
 	if e := t.find(slot, queue, offset); e != nil {
 		return e
 	}
-	if m := t.remembered(t.queues[slot][queue], offset); m != nil {
+	if m := t.tombstoneAt(t.queues[slot][queue], offset); m != nil {
 		return m.entry()
 	}
 	return nil
 }
 
-// keep makes entry i, of a settled message that the cursor has passed, a settledMessage.
-func (t *Table) keep(ci uint32, c *cursor, i uint32) {
+// makeTombstone replaces the finished entry i, which the cursor has passed, with a tombstone, and counts the message in
+// the cursor's totals.
+func (t *Table) makeTombstone(ci uint32, c *cursor, i uint32) {
 	e := t.entries.At(i)
-	m := settledMessage{offset: e.offset, token: e.token, sinceMs: e.sinceMs, cursor: ci}
+	m := tombstone{offset: e.offset, token: e.token, sinceMs: e.sinceMs, cursor: ci}
 	m.cursor |= uint32(e.ending.mark()) << markShift
 	switch e.ending.stored() {
 	case endedUnreadable:
 		c.unreadable++
-		m.cursor |= lostMessage
+		m.cursor |= notAckedBit
 	case endedDropped:
 		c.dropped++
-		m.cursor |= lostMessage
+		m.cursor |= notAckedBit
 	case endedFiltered:
 		c.skipped++
-		m.cursor |= lostMessage
+		m.cursor |= notAckedBit
 	case endedDiscarded:
-		c.settled++
-		m.cursor |= lostMessage
+		c.finished++
+		m.cursor |= notAckedBit
 	default:
-		c.settled++
+		c.finished++
 	}
-	t.index.remove(ci, &c.tree, m.offset)
+	t.index.remove(ci, &c.entries, m.offset)
 	t.entries.Free(i)
-	t.done--
-	t.listSettled(c.sub, t.settled.add(m))
-	t.trimSettled()
+	t.finishedEntries--
+	t.appendTombstone(c.sub, t.tombstones.add(m))
+	t.trimTombstones()
 }
 
-// trimSettled forgets what there is no room for.
-func (t *Table) trimSettled() {
-	for t.settled.live > t.settled.max {
-		t.forget(t.settled.bySize.slots[0])
+// trimTombstones discards tombstones until they fit their memory limit. It always takes the oldest tombstone of the
+// subscription that has the most.
+func (t *Table) trimTombstones() {
+	for t.tombstones.live > t.tombstones.max {
+		t.dropOldestTombstone(t.tombstones.bySize.slots[0])
 	}
 }
 
-// listSettled puts a settled message behind the others of its subscription.
-func (t *Table) listSettled(slot, i uint32) {
-	l := &t.subs.Mut(slot).memory
+// appendTombstone adds tombstone i to the end of its subscription's list.
+func (t *Table) appendTombstone(slot, i uint32) {
+	l := &t.subs.Mut(slot).tombstones
 	if l.tail != 0 {
-		t.settled.rows.Mut(l.tail).next = i
+		t.tombstones.rows.Mut(l.tail).next = i
 	} else {
 		l.head = i
 	}
 	l.tail = i
 	l.count++
-	t.settled.live++
-	t.settled.bySize.resize(slot, l.count)
+	t.tombstones.live++
+	t.tombstones.bySize.resize(slot, l.count)
 }
 
-// forget drops the oldest settled message of a subscription.
-func (t *Table) forget(slot uint32) {
+// dropOldestTombstone discards the oldest tombstone of a subscription and advances the subscription's horizon.
+func (t *Table) dropOldestTombstone(slot uint32) {
 	s := t.subs.Mut(slot)
-	l := &s.memory
+	l := &s.tombstones
 	i := l.head
-	m := t.settled.rows.At(i)
+	m := t.tombstones.rows.At(i)
 	s.horizonMs = max(s.horizonMs, m.sinceMs)
-	if m.lost() {
-		t.cursors.Mut(m.cursorAt()).doubtBelow(m.offset + 1)
+	if m.notAcked() {
+		t.cursors.Mut(m.cursorIndex()).forgetEndingsBelow(m.offset + 1)
 	}
 	if l.head = m.next; l.head == 0 {
 		l.tail = 0
 	}
 	l.count--
-	t.settled.live--
-	t.settled.bySize.resize(slot, l.count)
-	t.settled.remove(i)
+	t.tombstones.live--
+	t.tombstones.bySize.resize(slot, l.count)
+	t.tombstones.remove(i)
 }
 
-// evict forgets what a subscription has settled too long ago, by the time of the record.
-func (t *Table) evict(slot uint32, stampMs int64) {
+// expireTombstones discards up to evictPerRecord tombstones of a subscription that are at least 24 hours old at
+// stampMs.
+func (t *Table) expireTombstones(slot uint32, stampMs int64) {
 	for range evictPerRecord {
-		i := t.subs.At(slot).memory.head
-		if i == 0 || t.settled.rows.At(i).sinceMs+keepSettledMs > stampMs {
+		i := t.subs.At(slot).tombstones.head
+		if i == 0 || t.tombstones.rows.At(i).sinceMs+tombstoneLifeMs > stampMs {
 			return
 		}
-		t.forget(slot)
+		t.dropOldestTombstone(slot)
 	}
 }
 
-// Settled is the number of settled messages that are kept, of all subscriptions.
-func (t *Table) Settled() int { return t.settled.live }
+// Settled returns the number of finished messages of all subscriptions that the table still remembers in tombstones.
+func (t *Table) Settled() int { return t.tombstones.live }
 
-// largest has the subscriptions, by slot, of which settled messages are kept: a heap with the one that has the most on
-// top. Of equals it is the one with the lower id, so that it is the same after a replay.
-type largest struct {
-	slots []uint32
-	size  []uint32 // by slot
-	id    []uint32 // by slot
-	place []int    // by slot
+// sizeHeap is a max-heap of the subscriptions that have tombstones, ordered by their number of tombstones. Ties go to
+// the lower subscription id, so that a replay makes the same choice.
+type sizeHeap struct {
+	slots     []uint32
+	size      []uint32 // number of tombstones, by slot
+	id        []uint32 // subscription id, by slot
+	heapIndex []int    // index into slots, by slot
 }
 
-func (l *largest) Len() int { return len(l.slots) }
+func (l *sizeHeap) Len() int { return len(l.slots) }
 
-func (l *largest) Less(i, j int) bool {
+func (l *sizeHeap) Less(i, j int) bool {
 	a, b := l.slots[i], l.slots[j]
 	return l.size[a] > l.size[b] || l.size[a] == l.size[b] && l.id[a] < l.id[b]
 }
 
-func (l *largest) Swap(i, j int) {
+func (l *sizeHeap) Swap(i, j int) {
 	l.slots[i], l.slots[j] = l.slots[j], l.slots[i]
-	l.place[l.slots[i]], l.place[l.slots[j]] = i, j
+	l.heapIndex[l.slots[i]], l.heapIndex[l.slots[j]] = i, j
 }
 
-func (l *largest) Push(x any) {
+func (l *sizeHeap) Push(x any) {
 	slot := x.(uint32)
-	l.place[slot] = len(l.slots)
+	l.heapIndex[slot] = len(l.slots)
 	l.slots = append(l.slots, slot)
 }
 
-func (l *largest) Pop() any {
+func (l *sizeHeap) Pop() any {
 	slot := l.slots[len(l.slots)-1]
 	l.slots = l.slots[:len(l.slots)-1]
 	return slot
 }
 
-// enter tells of a subscription without settled messages.
-func (l *largest) enter(slot, id uint32) {
+// register prepares the slot of a new subscription, which has no tombstones yet.
+func (l *sizeHeap) register(slot, id uint32) {
 	for int(slot) >= len(l.size) {
-		l.size, l.id, l.place = append(l.size, 0), append(l.id, 0), append(l.place, 0)
+		l.size, l.id, l.heapIndex = append(l.size, 0), append(l.id, 0), append(l.heapIndex, 0)
 	}
 	l.size[slot], l.id[slot] = 0, id
 }
 
-// resize tells how many settled messages a subscription has.
-func (l *largest) resize(slot, n uint32) {
+// resize sets a subscription's number of tombstones to n and restores the heap order.
+func (l *sizeHeap) resize(slot, n uint32) {
 	had := l.size[slot]
 	l.size[slot] = n
 	switch {
 	case had == 0 && n > 0:
 		heap.Push(l, slot)
 	case had > 0 && n == 0:
-		heap.Remove(l, l.place[slot])
+		heap.Remove(l, l.heapIndex[slot])
 	case had != n:
-		heap.Fix(l, l.place[slot])
+		heap.Fix(l, l.heapIndex[slot])
 	}
 }

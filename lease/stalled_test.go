@@ -7,7 +7,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// What is taken from a stalled holder can be had at once, counts as an expiry, and no receipt of the holder settles it.
+// A message that is taken from a stalled holder is ready at once and counts an expiry. The holder can no longer ack it.
 func TestTakenFromAStalledHolder(t *testing.T) {
 	s, worker, r := leaseOfOne(t)
 	s.expectOK("renewal", s.change(worker, r, Change{Ordinal: 1, InvisibleMs: 40 * second}).Verdict)

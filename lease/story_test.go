@@ -31,12 +31,12 @@ const (
 	hour      = 3600 * second
 )
 
-// encoder is what every record of state can do.
+// encoder is implemented by every state record.
 type encoder interface{ Append(dst []byte) []byte }
 
-// record is one record of the log of a story, with what a broker knows when it applies it.
+// record is one record of a story's log, with the context that the broker has when it applies the record.
 type record struct {
-	body     encoder // nil: EPOCH
+	body     encoder // nil for an EPOCH record
 	bytes    []byte
 	epoch    uint32
 	position uint64
@@ -44,7 +44,7 @@ type record struct {
 	holder   uint32 // slot of the session that a GRANT, CHANGE or SESSION_END names
 }
 
-// apply gives r to a table as the broker does.
+// apply applies r to a table as the broker does.
 func (r *record) apply(t *Table, body encoder) {
 	switch b := body.(type) {
 	case nil:
@@ -90,7 +90,7 @@ func (r *record) apply(t *Table, body encoder) {
 	}
 }
 
-// decoded is the body of r as it is read from a log.
+// decoded returns the body of r after encoding and decoding it.
 func (r *record) decoded() encoder {
 	var err error
 	var body encoder
@@ -124,9 +124,9 @@ type holder struct {
 	slot uint32
 }
 
-// story drives a table by records, as the broker does, on a clock that the test moves. A shadow gets every record
-// through its bytes and never a tick: after each record both must have the same hash, no violation and a clean
-// audit. So every test of the table is one of replay too.
+// story applies records to a table as the broker does, on a clock that the test controls. A shadow table decodes every
+// record from bytes and gets no ticks. After each record, both tables must have the same hash, no violations and a
+// clean audit. Every test of the table is therefore also a test of replay.
 type story struct {
 	t       testing.TB
 	table   *Table
@@ -137,7 +137,7 @@ type story struct {
 	nowMs   int64
 	epoch   uint32
 	records []record
-	// messages of each queue of someTopic: their ids, by offset.
+	// The message ids of someTopic, by queue and offset.
 	messages [][]codec.MessageID
 	position uint64
 	sessions uint32
@@ -145,8 +145,8 @@ type story struct {
 	unaudited bool
 }
 
-// newStory begins in an epoch, with a group that reads a topic of some queues. Its clock is not at zero, so that a
-// time that was forgotten shows.
+// newStory returns a story with one epoch and a group that reads a topic with the given number of queues. Its clock
+// does not start at zero, so that tests notice a time that was never set.
 func newStory(t testing.TB, queues int) *story {
 	s := &story{
 		t: t, table: New(), shadow: New(), key: NewKey([KeyBytes]byte{1, 2, 3}), rnd: rand.New(rand.NewPCG(1, 2)),
@@ -175,7 +175,7 @@ func (s *story) newEpoch() {
 	s.append(nil, holder{})
 }
 
-// append appends a record, applies it, and holds the table against its shadow.
+// append appends a record, applies it, and compares the table with its shadow.
 func (s *story) append(body encoder, by holder) {
 	s.t.Helper()
 	r := record{body: body, epoch: s.epoch, position: s.position, stampMs: s.nowMs, holder: by.slot}
@@ -204,20 +204,20 @@ func (s *story) check() {
 	}
 }
 
-// auditAll is Audit, and that no node of the index is lost.
+// auditAll runs Audit, and also checks that the index has leaked no node.
 func auditAll(t *Table) error {
 	if err := t.Audit(); err != nil {
 		return err
 	}
 	all := slices.Clone(t.queues)
-	for _, g := range t.gone.subs {
+	for _, g := range t.garbage.subs {
 		all = append(all, g.cursors)
 	}
 	nodes := 0
 	for _, cursors := range all {
 		for _, ci := range cursors {
 			c := t.cursors.At(ci)
-			for _, tree := range []*tree{&c.tree, &c.unseen, &c.dead, &c.suspects} {
+			for _, tree := range []*tree{&c.entries, &c.unseen, &c.dead, &c.suspects} {
 				n, err := countNodes(&t.index, tree)
 				if err != nil {
 					return err
@@ -237,7 +237,7 @@ func (s *story) session() holder {
 	return holder{id: uint64(s.epoch)<<32 | uint64(s.sessions), slot: s.sessions}
 }
 
-// send makes n messages of a queue.
+// send adds n messages to a queue.
 func (s *story) send(queue uint16, n int) {
 	for range n {
 		s.messages[queue] = append(s.messages[queue], codec.NewMessageID(s.epoch, s.position))
@@ -255,7 +255,7 @@ func (s *story) slot() uint32 {
 
 func (s *story) at(queue uint16) Position { return s.table.Position(s.slot(), queue) }
 
-// receipt is the one that a grant of the newest GRANT record gives out.
+// receipt returns the receipt for one message of the latest GRANT record.
 func (s *story) receipt(queue uint16, offset uint64, by holder) Receipt {
 	epoch, number := s.table.Number()
 	r := Receipt{
@@ -269,7 +269,7 @@ func (s *story) receipt(queue uint16, offset uint64, by holder) Receipt {
 	return r
 }
 
-// grant appends a GRANT for invisibleMs and gives the receipts of its messages.
+// grant appends a GRANT record with leases of invisibleMs, and returns their receipts.
 func (s *story) grant(by holder, invisibleMs int64, runs ...codec.GrantRun) (receipts []Receipt) {
 	s.t.Helper()
 	_, number := s.table.Number()
@@ -286,7 +286,8 @@ func (s *story) grant(by holder, invisibleMs int64, runs ...codec.GrantRun) (rec
 	return receipts
 }
 
-// pop grants up to n messages of a queue: what came back first, then new ones. Known offsets are passed.
+// pop grants up to n messages of a queue, requeued ones before new ones. The cursor passes offsets that already have an
+// entry.
 func (s *story) pop(by holder, queue uint16, n int, invisibleMs int64) []Receipt {
 	s.t.Helper()
 	var runs []codec.GrantRun
@@ -320,7 +321,7 @@ func (s *story) pop(by holder, queue uint16, n int, invisibleMs int64) []Receipt
 	return s.grant(by, invisibleMs, runs...)
 }
 
-// pop1 grants the next message of queue 0, which there must be.
+// pop1 grants the next message of queue 0, which must exist.
 func (s *story) pop1(by holder, invisibleMs int64) Receipt {
 	s.t.Helper()
 	got := s.pop(by, 0, 1, invisibleMs)
@@ -330,7 +331,7 @@ func (s *story) pop1(by holder, invisibleMs int64) Receipt {
 	return got[0]
 }
 
-// ack decides an ack and makes it so.
+// ack decides an ack and appends the resulting record, if any.
 func (s *story) ack(r Receipt) Verdict {
 	s.t.Helper()
 	v := s.table.CheckAck(&r)
@@ -342,7 +343,7 @@ func (s *story) ack(r Receipt) Verdict {
 	return v
 }
 
-// change decides a change and makes it so.
+// change decides a change and appends the resulting record, if any.
 func (s *story) change(by holder, r Receipt, x Change) Changed {
 	s.t.Helper()
 	c := s.table.CheckChange(&r, x, &s.rules, s.nowMs, s.rnd)
@@ -359,7 +360,7 @@ func (s *story) release(by holder, r Receipt, ordinal uint32) {
 	}
 }
 
-// advance moves the clock and records what it ends. It gives what was proposed.
+// advance moves the clock, records the expiries that the table proposes, and returns them.
 func (s *story) advance(ms int64) []codec.ReleaseEntry {
 	s.t.Helper()
 	s.nowMs += ms
@@ -374,7 +375,7 @@ func (s *story) advance(ms int64) []codec.ReleaseEntry {
 	return proposals
 }
 
-// end ends a session: everything it holds is visible again after waitMs.
+// end ends a session. All its messages are ready again after waitMs.
 func (s *story) end(by holder, cause codec.EndCause, waitMs int64) {
 	s.t.Helper()
 	rec := &codec.SessionEnd{Session: by.id, Cause: cause}
@@ -384,11 +385,11 @@ func (s *story) end(by holder, cause codec.EndCause, waitMs int64) {
 	s.append(rec, by)
 }
 
-// mark names the end of the log, for a crash to fall back to.
+// mark returns the current end of the log, to which crash can truncate it.
 func (s *story) mark() int { return len(s.records) }
 
-// crash loses the records behind mark and opens a new epoch at the cut. Messages are not lost: they were on disk
-// before anybody was given them.
+// crash discards the records after mark and begins a new epoch at the cut. Messages survive, because they were on disk
+// before they were delivered.
 func (s *story) crash(mark int) {
 	s.t.Helper()
 	kept := s.records[:mark]
@@ -406,7 +407,7 @@ func (s *story) crash(mark int) {
 	s.newEpoch()
 }
 
-// expect holds a verdict against what was expected of it.
+// expect compares a verdict with the expected one.
 func (s *story) expect(what string, got Verdict, status protocol.Status, reason protocol.Reason) {
 	s.t.Helper()
 	if got.Status != status || got.Reason != reason {
@@ -419,7 +420,7 @@ func (s *story) expectOK(what string, got Verdict) {
 	s.expect(what, got, protocol.OK, protocol.ReasonNone)
 }
 
-// violate appends a record that does not fit. It must be counted, in the table and in its shadow.
+// violate appends an invalid record, which both the table and its shadow must count.
 func (s *story) violate(what string, body encoder, by holder) {
 	s.t.Helper()
 	var told int
@@ -435,7 +436,7 @@ func (s *story) violate(what string, body encoder, by holder) {
 	s.watch(s.shadow)
 }
 
-// refuse is violate by a record that, besides, must change nothing.
+// refuse is like violate, but the record must also leave the state unchanged.
 func (s *story) refuse(what string, body encoder, by holder) {
 	s.t.Helper()
 	before := s.table.Hash(bySlot)
@@ -445,5 +446,5 @@ func (s *story) refuse(what string, body encoder, by holder) {
 	}
 }
 
-// bySlot names sessions by their slots, which stay the same where nothing is loaded.
+// bySlot uses the slot of a session as its id, which is stable as long as no snapshot is loaded.
 func bySlot(slot uint32) uint64 { return uint64(slot) }

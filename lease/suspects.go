@@ -11,10 +11,10 @@ import "github.com/leasemq/leasemq/codec"
 // SuspectLosses is the number of session losses from which a message is a suspect.
 const SuspectLosses = 2
 
-// suspectTree names the tree of ready suspects of a cursor to the index.
+// suspectTree returns the id under which the index caches a cursor's tree of ready suspects.
 func suspectTree(cursor uint32) uint32 { return cursor | 1<<27 }
 
-// suspect reports whether a leased or waiting message is a suspect. A grant keeps the ending of the previous lease.
+// suspect reports whether a leased or requeued message is a suspect. A grant keeps the ending of the previous lease.
 func (e *entry) suspect() bool { return e.losses >= SuspectLosses && e.ending.cause() == CauseLost }
 
 // addSuspect adds entry i, which has become ready, to the tree of its cursor if it is a suspect.
@@ -23,9 +23,9 @@ func (t *Table) addSuspect(i uint32) {
 		c := t.cursors.Mut(e.cursor)
 		t.index.set(suspectTree(e.cursor), &c.suspects, e.offset, i)
 		c.nSuspects++
-		t.subs.Mut(c.sub).suspects++
-		if l := t.lineOf(i); l != 0 {
-			t.lines.Mut(l).parkedFirst = false // blocked messages would take all the room of its key
+		t.subs.Mut(c.sub).nSuspects++
+		if l := t.keyQueueOf(i); l != 0 {
+			t.keyQueues.Mut(l).blockedFirst = false // otherwise blocked messages could use up the key's limit
 		}
 	}
 }
@@ -35,7 +35,7 @@ func (t *Table) removeSuspect(c *cursor, i uint32) {
 	if e := t.entries.At(i); e.suspect() {
 		t.index.remove(suspectTree(e.cursor), &c.suspects, e.offset)
 		c.nSuspects--
-		t.subs.Mut(c.sub).suspects--
+		t.subs.Mut(c.sub).nSuspects--
 	}
 }
 
@@ -45,15 +45,15 @@ func (t *Table) Abandon(r *codec.Abandon, stampMs int64) {
 		x := &r.Entries[k]
 		if c, i := t.dueLease(x, stampMs); i != 0 {
 			bump8(&t.entries.Mut(i).losses)
-			t.giveBack(c, i, x.AtMs, stampMs, endedAbandoned)
+			t.endLease(c, i, x.AtMs, stampMs, endedAbandoned)
 		}
 	}
 }
 
-// HasSuspects reports whether a subscription has ready suspects, including those whose key has no room.
-func (t *Table) HasSuspects(slot uint32) bool { return t.subs.At(slot).suspects > 0 }
+// HasSuspects reports whether a subscription has ready suspects, including those whose key may not start a message.
+func (t *Table) HasSuspects(slot uint32) bool { return t.subs.At(slot).nSuspects > 0 }
 
-// IsSuspect reports whether a leased or waiting message is a suspect.
+// IsSuspect reports whether a leased, retrying or ready message is a suspect.
 func (t *Table) IsSuspect(slot uint32, queue uint16, offset uint64) bool {
 	e := t.find(slot, queue, offset)
 	return e != nil && e.suspect()
@@ -75,18 +75,19 @@ func (t *Table) NextSuspect(slot uint32, queue uint16, nowMs int64) (offset uint
 
 // keyAllowsStart reports whether the order and the limits of its key allow the ready entry i to start.
 func (t *Table) keyAllowsStart(i uint32, nowMs int64) bool {
-	l := t.lineOf(i)
+	l := t.keyQueueOf(i)
 	if l == 0 {
 		return true
 	}
-	k := t.lines.At(l).key
-	room, _ := t.room(k, nowMs)
+	k := t.keyQueues.At(l).key
+	room, _ := t.roomOfKey(k, nowMs)
 	allowed := room > 0
-	if g := t.keyed[t.keys.rows.At(k).group]; allowed && g != nil && g.Ordered {
-		if e := t.entries.At(i); e.offset >= t.cursors.At(e.cursor).next { // the cursor may yet find earlier messages
+	if g := t.keyedGroups[t.keys.rows.At(k).group]; allowed && g != nil && g.Ordered {
+		// The cursor may still find earlier messages of the key.
+		if e := t.entries.At(i); e.offset >= t.cursors.At(e.cursor).next {
 			return false
 		}
-		t.EachOfKey(OpenKey{line: l}, false, func(first uint64, _ bool) bool {
+		t.EachOfKey(OpenKey{keyQueue: l}, false, func(first uint64, _ bool) bool {
 			allowed = first == t.entries.At(i).offset
 			return false
 		})
@@ -105,8 +106,8 @@ func (t *Table) auditSuspects(slot uint32) bool {
 	total, ok := uint32(0), true
 	for _, ci := range t.queues[slot] {
 		c, n := t.cursors.At(ci), uint32(0)
-		t.index.walk(&c.tree, func(offset uint64, i uint32) bool {
-			if e := t.entries.At(i); e.state == waiting && e.ready && e.suspect() {
+		t.index.walk(&c.entries, func(offset uint64, i uint32) bool {
+			if e := t.entries.At(i); e.state == requeued && e.ready && e.suspect() {
 				n++
 				ok = ok && t.index.get(suspectTree(ci), &c.suspects, offset) == i
 			}
@@ -114,5 +115,5 @@ func (t *Table) auditSuspects(slot uint32) bool {
 		})
 		total, ok = total+n, ok && n == c.nSuspects
 	}
-	return ok && total == t.subs.At(slot).suspects
+	return ok && total == t.subs.At(slot).nSuspects
 }

@@ -1,25 +1,34 @@
-// Package lease is what a consumer group knows about messages: how far its cursors have come, and the
-// state of every message between its first grant and its settling.
+// Package lease tracks the progress of consumer groups: the cursor of each group on each queue, and the state of every
+// message from its first delivery until it is finished.
 //
-// The Table is a fold: its Apply methods (apply.go) change it by records and by nothing else, the same
-// way when the broker runs and when it recovers. Its Check methods (check.go) read it to decide what a
-// record should say. Invariants, per cursor:
+// A subscription is one group reading one topic. A grant leases messages to a session, which is then their holder. A
+// message is finished when it was acked, cancelled, dropped or skipped after a delivery; exported names call this
+// settled. A requeued message (exported as Waiting) is not leased and waits for its next delivery: it is retrying, or
+// ready. A blocked message (exported as Parked) waits for its key and has never been delivered.
 //
-//  1. next - start + kept = settled + skipped + unreadable + dropped + parked + unsettled entries below next.
-//  2. An entry exists for every offset below next that is not settled, and for offsets at or above next that a
-//     receipt of a grant lost in a crash has spoken of (ahead). Settled ones below next that more than one receipt
-//     may speak of are kept in fewer bytes, and not for ever (settled.go).
-//  3. A leased entry is on its holder's list exactly once and has a timer no later than its end; a waiting
-//     one has a timer, or is on the cursor's ready list once its time has come.
-//  4. The token of an entry only grows.
-//  5. Only live sessions have pop marks (popid.go), one a slot.
+// Only log records change the state of a Table, through the methods in apply.go and related files. The same code runs
+// during normal operation and during recovery. The Check methods (check.go) read the table to decide what a record
+// should contain. These invariants hold:
 //
-// Memory follows the number of messages in flight, not the distance between oldest and newest: 64 bytes
-// an entry, 24 its timer, 4 to 5 its index.
+//   - For each cursor, next - start + keptByReset equals the sum of its finished, skipped, unreadable, dropped and
+//     blocked messages and its unfinished entries below next.
+//   - Every unfinished message below next is blocked or has an entry. A message at or above next has an entry only if a
+//     record named it early, for example through the receipt of a grant that a crash lost.
+//   - No finished message below next has an entry. The entry is replaced by a small tombstone that expires later,
+//     unless the message was acked with the only receipt that it ever had (settled.go).
+//   - A leased entry is on its holder's list exactly once, and has a timer that fires no later than the lease ends. A
+//     requeued entry has a timer until it is due, and is then indexed as ready.
+//   - The fencing token of an entry only increases.
+//   - Only live sessions have pop marks (popid.go), at most one per pop slot.
 //
-// Timers, ready lists and the holders' lists are derived: recovery makes them by the same calls, in
-// another order perhaps, and Hash leaves them out. Nothing here is safe for concurrent use; the broker's
-// sequencing section owns it.
+// Memory use depends on the number of messages in flight, not on the distance between the oldest and the newest. A
+// message takes 64 bytes for its entry, 24 for its timer and 4 to 5 in the index.
+//
+// Timers, ready lists and the lists of holders are derived state. Recovery rebuilds them, possibly in another order,
+// and Hash ignores them.
+//
+// The package has no locks. The caller must hold the journal lock for every use of a Table. Another goroutine may read
+// a View without it.
 package lease
 
 import (
@@ -33,151 +42,158 @@ import (
 	"github.com/leasemq/leasemq/timingwheel"
 )
 
-// sub is one subscription: one group reading one topic since its first pop.
+// sub is a subscription: one group reading one topic. The group's first pop of the topic creates it.
 type sub struct {
 	id     uint32
 	group  uint32
 	topic  uint32
 	nTags  uint32
 	filter [codec.MaxFilterTags]uint64
-	memory list // of its settled messages, oldest first; prev is not used
-	// horizonMs is the newest time at which a message was settled that is forgotten.
+	// tombstones lists the tombstones of finished messages, oldest first. The list is singly linked.
+	tombstones list
+	// horizonMs is the latest finish time of any tombstone that has been discarded, or -1 if none has.
 	horizonMs int64
 	leased    uint64
-	waiting   uint64
-	dead      list // dead letters, the one that died first at the beginning; the order is derived
-	// unpublished is the first of them that was not copied to the topic of dead letters; 0: there is none. Derived.
-	unpublished  uint32
-	nUnpublished uint32
-	suspects     uint32 // ready suspects of its cursors; derived
+	requeued  uint64
+	dead      list // dead letters, oldest first; the order is derived
+	// firstUnpublished is the oldest dead letter not yet copied to the dead-letter topic, or 0. It is derived.
+	firstUnpublished uint32
+	nUnpublished     uint32
+	nSuspects        uint32 // ready suspects in all its cursors; derived
 }
 
 // cursor is one subscription's position on one queue.
 type cursor struct {
-	start uint64
-	next  uint64 // first offset never passed
-	tree  tree
-	sub   uint32 // slot; 0: its subscription is gone
-	queue uint16
-	ready list
-	// unseen has the waiting messages that kept their place. Derived, like ready.
+	start   uint64
+	next    uint64 // first offset that the cursor has not passed
+	entries tree
+	sub     uint32 // slot of the subscription, or 0 if the cursor was dropped and is waiting to be freed
+	queue   uint16
+	ready   list
+	// unseen indexes the ready messages that keep their place in the queue. Like ready, it is derived.
 	unseen  tree
 	nUnseen uint32
-	// dead has the dead letters; derived.
+	// dead indexes the dead letters. It is derived.
 	dead  tree
 	nDead uint32
-	// suspects has the ready suspects; derived.
+	// suspects indexes the ready suspects. It is derived.
 	suspects  tree
 	nSuspects uint32
-	// lane has what it knows of keys; 0: its group does nothing by key.
-	lane uint32
+	// keys is an index into Table.cursorKeys, or 0 if the cursor tracks no keys.
+	keys uint32
 
 	leased     uint32
-	waiting    uint32
+	requeued   uint32
 	ahead      uint32 // entries at or above next
-	settled    uint64 // passed and settled
+	finished   uint64 // messages below next that were acked, committed or discarded
 	skipped    uint64
 	unreadable uint64
-	dropped    uint64 // removed by retention before anybody settled them
+	dropped    uint64 // messages that retention removed before they were finished
 
-	knownFrom uint64 // see endings.go
+	knownFrom uint64 // the endings of forgotten messages below this offset are unknown (endings.go)
 
-	// Of the newest reset: see reset.go.
-	voidToken uint64 // receipts with this token or an older one are void
-	kept      uint64 // dead letters and copies before start that it has left
+	// The latest reset sets these two fields (reset.go).
+	voidToken   uint64 // receipts with this token or an older one are invalid
+	keptByReset uint64 // dead letters and copied messages below start that the reset kept
 }
 
-// epochSpan is what is known of one broker start.
+// epochSpan describes one epoch. Every start of the broker begins a new epoch.
 type epochSpan struct {
 	epoch  uint32
 	number uint32 // highest GRANT number
 	start  uint64 // log position of its EPOCH record
 }
 
-// Table holds all subscriptions.
+// Table holds the cursors, leases and dead letters of all subscriptions. It is not safe for concurrent use.
 type Table struct {
-	subs    *slab.Slab[sub]
-	cursors *slab.Slab[cursor]
-	entries *slab.Slab[entry]
-	index   radix
-	epochs  []epochSpan
-	nextSub uint32
-	marks   *slab.Slab[popMark]
-	marked  []uint32 // by session slot: its first mark
-	settled settledMessages
-	notes   placed[note, *note]
+	subs         *slab.Slab[sub]
+	cursors      *slab.Slab[cursor]
+	entries      *slab.Slab[entry]
+	index        radix
+	epochs       []epochSpan
+	nextSub      uint32
+	popMarks     *slab.Slab[popMark]
+	firstPopMark []uint32 // head of each session's list of pop marks, by session slot
+	tombstones   tombstoneSet
+	notes        rowMap[note, *note]
 
-	// Order and limits by key: see keys.go.
-	keyed         map[uint32]*keyedGroup // by group id
-	keys          placed[busyKey, *busyKey]
-	lanes         *slab.Slab[lane]
-	lines         *slab.Slab[line]
-	members       placed[member, *member]
-	far           map[messagePlace]uint64 // see parked.go
-	mostApart     uint64
-	parked        int
-	grantedMs     int64 // stamp of the newest GRANT_BY_KEY: after a restart the lease clock is no earlier
-	keyLimits     int
-	keyLimitBytes int64 // of their names
-	idleKeys      []idleKey
-	keyWheel      *timingwheel.Wheel // by key: when it may start again
-	unseenKeys    uint32             // see lookAtKeys
-	holds         keyHolds
+	// The following fields implement ordering and limits by key (keys.go).
+	keyedGroups     map[uint32]*keyedGroup // by group id
+	keys            rowMap[activeKey, *activeKey]
+	cursorKeys      *slab.Slab[cursorKeys]
+	keyQueues       *slab.Slab[keyQueue]
+	keyMembers      rowMap[keyMember, *keyMember]
+	farLinks        map[messagePlace]uint64 // links between blocked messages that are far apart (parked.go)
+	maxLinkDistance uint64
+	blocked         int
+	// grantedMs is the lease clock at the latest GRANT_BY_KEY. After a restart, the clock is at least this value.
+	grantedMs        int64
+	keyLimits        int
+	keyLimitBytes    int64 // total length of the keys that have their own limit
+	idleKeys         []idleKey
+	keyWheel         *timingwheel.Wheel // fires when the rate of a key allows its next start
+	recheckKeysBelow uint32             // Advance must still refresh the keys below this index
+	holds            keyHolds
 
-	// Derived.
-	wheel       *timingwheel.Wheel
-	holders     []holding           // by session slot
-	byID        map[uint32]uint32   // subscription id to slot
-	byPair      map[uint64]uint32   // group << 32 | topic to slot
-	queues      [][]uint32          // by slot of the subscription: cursor of each queue
-	ofTopic     map[uint32][]uint32 // slots of a topic's subscriptions, by id
-	ofGroup     map[uint32][]uint32 // the same of a group's
-	done        int                 // entries of settled messages
-	dead        int                 // entries of dead letters
-	leased      int                 // leases
-	unpublished int                 // of them, those without that mark
-	gone        gone
-	dropped     uint64 // messages that retention took from subscriptions, since the start
-	moves       uint64 // resets and changes of filters since the start
+	// The remaining fields are derived.
+	wheel           *timingwheel.Wheel
+	holders         []sessionLeases     // by session slot
+	byID            map[uint32]uint32   // slot by subscription id
+	byPair          map[uint64]uint32   // slot by pair(group, topic)
+	queues          [][]uint32          // cursor indexes by subscription slot and queue
+	ofTopic         map[uint32][]uint32 // subscription slots by topic, sorted by subscription id
+	ofGroup         map[uint32][]uint32 // subscription slots by group, sorted by subscription id
+	finishedEntries int                 // entries of finished messages that their cursor has not passed
+	dead            int
+	leased          int
+	unpublished     int // dead letters that have not been copied to a dead-letter topic
+	garbage         garbage
+	dropped         uint64 // unfinished messages that retention has removed since New
+	moves           uint64 // resets and filter changes since New
 
-	// OnReady is told when a message of a subscription (slot) and queue can be granted again. May be nil.
+	// OnReady, if not nil, is called with a subscription's slot and a queue when a requeued or blocked message of that
+	// queue may have become deliverable.
 	OnReady func(sub uint32, queue uint16)
-	// OnStartRoom is called for each subscription (slot) of a group when its rate allows another start. May be nil.
+	// OnStartRoom, if not nil, is called with the slot of each subscription of a group when the group's rate allows
+	// another message to start.
 	OnStartRoom func(sub uint32)
-	// OnLeaseDropped is called when retention removes a leased message that counts against a key. It gets the slot of
-	// the holder and the result of KeyHoldFor. May be nil.
+	// OnLeaseDropped, if not nil, is called when retention removes a leased message that counts against a key. It
+	// receives the holder's session slot and the result of KeyHoldFor.
 	OnLeaseDropped func(holder uint32, h codec.KeyHold)
-	// OnViolation is told of a record whose precondition did not hold; the record then does nothing. It is
-	// counted in any case. May be nil.
+	// OnViolation, if not nil, is called when a precondition of a record does not hold. The offending part of the
+	// record is ignored and counted in Violations.
 	OnViolation func(what string)
 	violations  uint64
 }
 
-// New makes an empty table. Its clock starts at zero.
+// New returns an empty table whose clock is at zero.
 func New() *Table {
 	return &Table{
-		subs:    slab.New[sub](),
-		cursors: slab.New[cursor](),
-		entries: slab.New[entry](),
-		marks:   slab.New[popMark](),
-		index:   newRadix(),
-		nextSub: 1,
-		settled: newSettledMessages(),
-		notes:   newPlaced[note](),
-		keyed:   map[uint32]*keyedGroup{}, keys: newPlaced[busyKey](), lanes: slab.New[lane](), lines: slab.New[line](),
-		members: newPlaced[member](), far: map[messagePlace]uint64{}, mostApart: mostApart, keyWheel: timingwheel.New(0),
-		holds:   newKeyHolds(),
-		wheel:   timingwheel.New(0),
-		byID:    map[uint32]uint32{},
-		byPair:  map[uint64]uint32{},
-		ofTopic: map[uint32][]uint32{},
-		ofGroup: map[uint32][]uint32{},
+		subs:        slab.New[sub](),
+		cursors:     slab.New[cursor](),
+		entries:     slab.New[entry](),
+		popMarks:    slab.New[popMark](),
+		index:       newRadix(),
+		nextSub:     1,
+		tombstones:  newTombstoneSet(),
+		notes:       newRowMap[note](),
+		keyedGroups: map[uint32]*keyedGroup{}, keys: newRowMap[activeKey](), cursorKeys: slab.New[cursorKeys](),
+		keyQueues:  slab.New[keyQueue](),
+		keyMembers: newRowMap[keyMember](), farLinks: map[messagePlace]uint64{}, maxLinkDistance: maxLinkDistance,
+		keyWheel: timingwheel.New(0),
+		holds:    newKeyHolds(),
+		wheel:    timingwheel.New(0),
+		byID:     map[uint32]uint32{},
+		byPair:   map[uint64]uint32{},
+		ofTopic:  map[uint32][]uint32{},
+		ofGroup:  map[uint32][]uint32{},
 	}
 }
 
 func pair(group, topic uint32) uint64 { return uint64(group)<<32 | uint64(topic) }
 
-// Sub is a subscription as the broker sees it. Slot is its place in memory, ID its incarnation.
+// Sub summarizes a subscription. Slot is its index in memory, which may be reused. ID identifies it in records and
+// receipts. Waiting counts the requeued messages: those that are retrying or ready again.
 type Sub struct {
 	Slot             uint32
 	ID, Group, Topic uint32
@@ -185,30 +201,31 @@ type Sub struct {
 	Dead             uint32
 }
 
-func (t *Table) view(slot uint32) Sub {
+func (t *Table) subAt(slot uint32) Sub {
 	s := t.subs.At(slot)
-	return Sub{Slot: slot, ID: s.id, Group: s.group, Topic: s.topic, Leased: s.leased, Waiting: s.waiting, Dead: s.dead.count}
+	return Sub{Slot: slot, ID: s.id, Group: s.group, Topic: s.topic, Leased: s.leased, Waiting: s.requeued,
+		Dead: s.dead.count}
 }
 
-// Find is the subscription of a group to a topic.
+// Find returns the subscription of a group to a topic, if there is one.
 func (t *Table) Find(group, topic uint32) (Sub, bool) {
 	slot, ok := t.byPair[pair(group, topic)]
 	if !ok {
 		return Sub{}, false
 	}
-	return t.view(slot), true
+	return t.subAt(slot), true
 }
 
-// At is the subscription in a slot that is in use.
-func (t *Table) At(slot uint32) Sub { return t.view(slot) }
+// At returns the subscription in a slot. The slot must be in use.
+func (t *Table) At(slot uint32) Sub { return t.subAt(slot) }
 
-// End is greater than every slot that is in use. A free slot below it has no messages.
+// End returns an upper bound, exclusive, of the subscription slots in use. A free slot below it has no messages.
 func (t *Table) End() uint32 { return t.subs.End() }
 
-// NextID is the id that the next SUBSCRIBE record must carry.
+// NextID returns the subscription id that the next SUBSCRIBE record must carry.
 func (t *Table) NextID() uint32 { return t.nextSub }
 
-// Subs lists the slots in use, by id.
+// Subs returns the slots of all subscriptions, sorted by subscription id.
 func (t *Table) Subs() []uint32 {
 	slots := make([]uint32, 0, len(t.byID))
 	for _, slot := range t.byID {
@@ -218,16 +235,17 @@ func (t *Table) Subs() []uint32 {
 	return slots
 }
 
-// SubsOf lists the slots of a topic's subscriptions, by id. The list is the table's own.
+// SubsOf returns the slots of a topic's subscriptions, sorted by subscription id. The caller must not modify the slice.
 func (t *Table) SubsOf(topic uint32) []uint32 { return t.ofTopic[topic] }
 
-// SubsOfGroup lists the slots of a group's subscriptions, by id. The list is the table's own.
+// SubsOfGroup returns the slots of a group's subscriptions, sorted by subscription id. The caller must not modify the
+// slice.
 func (t *Table) SubsOfGroup(group uint32) []uint32 { return t.ofGroup[group] }
 
-// ReadingGroups gives out the groups that have a subscription, in no order.
+// ReadingGroups yields the ids of the groups that have a subscription, in no particular order.
 func (t *Table) ReadingGroups() iter.Seq[uint32] { return maps.Keys(t.ofGroup) }
 
-// Accepts tells whether the filter of a subscription lets a tag hash pass.
+// Accepts reports whether the tag filter of a subscription accepts a tag hash. An empty filter accepts every tag.
 func (t *Table) Accepts(slot uint32, tag uint64) bool {
 	s := t.subs.At(slot)
 	if s.nTags == 0 {
@@ -241,61 +259,66 @@ func (t *Table) Accepts(slot uint32, tag uint64) bool {
 	return false
 }
 
-// Filter is the sorted tag hashes of a subscription.
+// Filter returns the sorted tag hashes of a subscription's filter. The caller must not modify the slice.
 func (t *Table) Filter(slot uint32) []uint64 {
 	s := t.subs.At(slot)
 	return s.filter[:s.nTags]
 }
 
-// Queues is the number of queues of a subscription.
+// Queues returns the number of queues of a subscription.
 func (t *Table) Queues(slot uint32) int { return len(t.queues[slot]) }
 
-// Position is the state of one cursor.
+// Position describes the cursor of one subscription on one queue. The cursor began at the offset Start, and Next is the
+// first offset that it has not passed. Waiting counts the requeued messages (retrying or ready again), Ahead the
+// entries at or above Next, and Settled the messages below Next that were acked, committed or discarded.
 type Position struct {
 	Start, Next                  uint64
 	Leased, Waiting, Ahead       uint32
 	Settled, Skipped, Unreadable uint64
 	Dropped                      uint64
-	Ready                        uint32 // that can be granted again
-	Unseen                       uint32 // those of them that kept their place
+	Ready                        uint32 // requeued messages that are ready and have no known key
+	Unseen                       uint32 // those among Ready that keep their place in the queue
 	Dead                         uint32
-	Kept                         uint64 // dead letters and copies before Start that a reset has left
+	Kept                         uint64 // dead letters and copied messages below Start that a reset kept
 
-	ByKey    bool   // the group does something by key, or has messages that wait for theirs
-	Parked   uint32 // wait for their key, and were never given out
-	Returned uint32 // came back, and are given out when their key has room: not among Ready
-	HeldKeys uint32 // keys that have messages and no room
-	OpenKeys uint32 // keys that have messages, and room for one of them at least
+	ByKey    bool   // the cursor tracks keys, because the group has or had key rules
+	Parked   uint32 // blocked messages that have never been delivered
+	Returned uint32 // requeued messages that are due and are delivered when their key allows it; not in Ready
+	HeldKeys uint32 // keys that have messages to deliver but may not start one
+	OpenKeys uint32 // keys that have messages to deliver and may start at least one
 }
 
-// Position reads the cursor of a queue.
+// Position returns the state of a subscription's cursor on a queue.
 func (t *Table) Position(slot uint32, queue uint16) Position {
 	c := t.cursors.At(t.queues[slot][queue])
 	p := Position{
-		Start: c.start, Next: c.next, Leased: c.leased, Waiting: c.waiting, Ahead: c.ahead,
-		Settled: c.settled, Skipped: c.skipped, Unreadable: c.unreadable, Dropped: c.dropped,
-		Ready: c.ready.count + c.nUnseen, Unseen: c.nUnseen, Dead: c.nDead, Kept: c.kept,
+		Start: c.start, Next: c.next, Leased: c.leased, Waiting: c.requeued, Ahead: c.ahead,
+		Settled: c.finished, Skipped: c.skipped, Unreadable: c.unreadable, Dropped: c.dropped,
+		Ready: c.ready.count + c.nUnseen, Unseen: c.nUnseen, Dead: c.nDead, Kept: c.keptByReset,
 	}
-	if c.lane != 0 {
-		lane := t.lanes.At(c.lane)
-		p.ByKey, p.Parked, p.Returned, p.HeldKeys = true, lane.nParked, lane.returned, lane.held
-		p.OpenKeys = lane.nOpen
+	if c.keys != 0 {
+		keys := t.cursorKeys.At(c.keys)
+		p.ByKey, p.Parked, p.Returned, p.HeldKeys = true, keys.nBlocked, keys.nReady, keys.nStopped
+		p.OpenKeys = keys.nOpen
 	}
 	return p
 }
 
-// EachUnseen calls visit with the offsets that can be granted again and kept their place, in their order, until it
-// returns false. first: the next grant may be told before it is on the disk, like a first one. Nobody has begun with
-// the message; and should a crash take the record by which it was given back, its holder, who asked for that, repeats
-// it.
+// EachUnseen calls visit, in offset order, for each ready message that keeps its place in the queue, until visit
+// returns false.
+//
+// first reports that the next grant may be answered before its record is on disk, like a first delivery. That is safe
+// if no handler has started the message and its holder asked for the release: should a crash lose the release record,
+// the holder repeats its request.
 func (t *Table) EachUnseen(slot uint32, queue uint16, visit func(offset uint64, first bool) bool) {
 	t.index.walk(&t.cursors.At(t.queues[slot][queue]).unseen, func(offset uint64, i uint32) bool {
 		e := t.entries.At(i)
-		return visit(offset, e.begun() == 0 && e.ordinal > 0)
+		return visit(offset, e.countedAttempts() == 0 && e.ordinal > 0)
 	})
 }
 
-// EachReady calls visit with the other offsets that can be granted again, oldest return first, until it returns false.
+// EachReady calls visit for each ready requeued message that has no known key and does not keep its place in the queue.
+// It visits them in the order in which they became ready, until visit returns false.
 func (t *Table) EachReady(slot uint32, queue uint16, visit func(offset uint64) bool) {
 	c := t.cursors.At(t.queues[slot][queue])
 	for i := c.ready.head; i != 0; {
@@ -307,24 +330,24 @@ func (t *Table) EachReady(slot uint32, queue uint16, visit func(offset uint64) b
 	}
 }
 
-// Known tells whether the table has an entry at offset.
+// Known reports whether a subscription has an entry for the message at an offset.
 func (t *Table) Known(slot uint32, queue uint16, offset uint64) bool {
 	i := t.queues[slot][queue]
-	return t.index.get(i, &t.cursors.At(i).tree, offset) != 0
+	return t.index.get(i, &t.cursors.At(i).entries, offset) != 0
 }
 
-// Granted is what a POP answer tells of a leased message.
+// Granted holds the facts about a lease that the answer to a POP reports.
 type Granted struct {
 	Token                      uint64
 	Attempts                   uint16
 	Renewals, Ordinal          uint16
 	Failures, Expiries, Losses uint8
-	EndMs, SinceMs             int64  // end of the lease, and when it was given
-	Checkpoint                 uint64 // position of the record that has it; 0: there is none
-	After                      Cause  // how the lease before ended, if there was one
+	EndMs, SinceMs             int64  // when the lease ends and when it was granted, on the lease clock
+	Checkpoint                 uint64 // log position of the record that holds the checkpoint, or 0
+	After                      Cause  // how the previous lease ended, if there was one
 }
 
-// Granted reads a leased entry.
+// Granted returns the current lease of a message. ok is false if the message is not leased.
 func (t *Table) Granted(slot uint32, queue uint16, offset uint64) (g Granted, ok bool) {
 	e := t.find(slot, queue, offset)
 	if e == nil || e.state != leased {
@@ -336,7 +359,8 @@ func (t *Table) Granted(slot uint32, queue uint16, offset uint64) (g Granted, ok
 }
 
 func (e *entry) granted() Granted {
-	return Granted{e.token, e.begun(), e.renewals, e.ordinal, e.failures, e.expiries, e.losses, e.atMs, e.sinceMs, 0, e.ending.cause()}
+	return Granted{e.token, e.countedAttempts(), e.renewals, e.ordinal, e.failures, e.expiries, e.losses, e.atMs,
+		e.sinceMs, 0, e.ending.cause()}
 }
 
 func (t *Table) find(slot uint32, queue uint16, offset uint64) *entry {
@@ -349,19 +373,19 @@ func (t *Table) lookup(slot uint32, queue uint16, offset uint64) (uint32, *entry
 		return 0, nil
 	}
 	c := t.queues[slot][queue]
-	i := t.index.get(c, &t.cursors.At(c).tree, offset)
+	i := t.index.get(c, &t.cursors.At(c).entries, offset)
 	if i == 0 {
 		return 0, nil
 	}
 	return i, t.entries.At(i)
 }
 
-// Held is the number of leases of the session in a slot.
+// Held returns the number of leases of the session in the slot holder.
 func (t *Table) Held(holder uint32) uint32 {
 	return t.leasesOf(holder).count
 }
 
-// Number is the newest GRANT number of the newest epoch, and that epoch.
+// Number returns the current epoch and the number of its latest GRANT record.
 func (t *Table) Number() (epoch, number uint32) {
 	if len(t.epochs) == 0 {
 		return 0, 0
@@ -370,13 +394,13 @@ func (t *Table) Number() (epoch, number uint32) {
 	return last.epoch, last.number
 }
 
-// NewestToken is the newest fencing token.
+// NewestToken returns the latest fencing token.
 func (t *Table) NewestToken() uint64 {
 	epoch, number := t.Number()
 	return uint64(epoch)<<32 | uint64(number)
 }
 
-// EpochStart is the position at which the newest epoch begins; false: there was none.
+// EpochStart returns the log position at which the current epoch begins. ok is false if no epoch has begun.
 func (t *Table) EpochStart() (position uint64, ok bool) {
 	if len(t.epochs) == 0 {
 		return 0, false
@@ -384,16 +408,19 @@ func (t *Table) EpochStart() (position uint64, ok bool) {
 	return t.epochs[len(t.epochs)-1].start, true
 }
 
-// Unsettled is the number of messages of all cursors between first grant and settling, without dead letters.
-func (t *Table) Unsettled() int { return t.entries.Len() - t.done - t.dead - t.gone.unsettled }
+// Unsettled returns the number of leased and requeued messages of all subscriptions. It excludes dead letters and the
+// blocked messages that have never been delivered.
+func (t *Table) Unsettled() int {
+	return t.entries.Len() - t.finishedEntries - t.dead - t.garbage.unfinished
+}
 
-// Leased is the number of leases of all subscriptions.
+// Leased returns the number of leases of all subscriptions.
 func (t *Table) Leased() int { return t.leased }
 
-// Dropped is how many messages retention has taken from subscriptions that had not settled them, since the start.
+// Dropped returns the number of unfinished messages that retention has removed from subscriptions since New.
 func (t *Table) Dropped() uint64 { return t.dropped }
 
-// Violations counts records whose precondition did not hold.
+// Violations returns how often a precondition of a record did not hold.
 func (t *Table) Violations() uint64 { return t.violations }
 
 func (t *Table) violate(format string, args ...any) {
@@ -403,10 +430,11 @@ func (t *Table) violate(format string, args ...any) {
 	}
 }
 
-// NextTimer is a lower bound of the earliest deadline.
+// NextTimer returns a lower bound of the lease-clock time at which Advance or DueKeyHolds has work. ok is false if no
+// timer is set.
 func (t *Table) NextTimer() (atMs int64, ok bool) {
 	atMs, ok = t.wheel.Next()
-	if t.unseenKeys > 1 {
+	if t.recheckKeysBelow > 1 {
 		return t.wheel.Now(), true
 	}
 	if holdMs, any := t.holds.wheel.Next(); any && (!ok || holdMs < atMs) {
@@ -418,18 +446,19 @@ func (t *Table) NextTimer() (atMs int64, ok bool) {
 	return atMs, ok
 }
 
-// Advance moves the timers to now. Messages whose wait is over become ready; leases that are over are
-// appended to proposals, for an EXPIRE record that the caller must apply before anything else happens.
-// It handles at most limit timers, frees about as many messages of subscriptions that are gone, and tells whether there
-// are more.
+// Advance moves the timers to nowMs on the lease clock. Retrying messages that are due become ready. Expired leases are
+// appended to proposals; the caller must apply them as an EXPIRE record before it makes any other change.
+//
+// Advance handles at most limit timers of each kind and frees about limit messages of dropped subscriptions. more
+// reports whether work remains.
 func (t *Table) Advance(nowMs int64, limit int, proposals []codec.ReleaseEntry) (_ []codec.ReleaseEntry, more bool) {
 	more = t.wheel.Advance(nowMs, limit, func(i uint32) {
 		e := t.entries.At(i)
 		switch {
-		case e.atMs > nowMs: // renewed since the timer was set
+		case e.atMs > nowMs: // the lease was renewed after the timer was set
 			t.wheel.Schedule(i, e.atMs)
-		case t.cursors.At(e.cursor).sub == 0: // gone
-		case e.state == waiting:
+		case t.cursors.At(e.cursor).sub == 0: // the cursor was dropped
+		case e.state == requeued:
 			t.makeReady(i)
 		case e.state == leased:
 			c := t.cursors.At(e.cursor)
@@ -441,24 +470,26 @@ func (t *Table) Advance(nowMs int64, limit int, proposals []codec.ReleaseEntry) 
 				Sub: t.subs.At(c.sub).id, Queue: c.queue, Offset: e.offset, Token: e.token,
 				AtMs: max(e.atMs+waitMs, nowMs),
 			})
-			// Should the record not come to be, the timer is there again.
+			// If the caller cannot append the record, this timer proposes the expiry again.
 			t.wheel.Schedule(i, nowMs+1)
 		}
 	})
 	more = t.advanceKeys(nowMs, limit) || more
-	return proposals, t.freeGone(limit) || more
+	return proposals, t.freeGarbage(limit) || more
 }
 
-// unseenTree names the tree of unseen messages of a cursor to the index.
+// unseenTree returns the id under which the index caches a cursor's tree of unseen messages.
 func unseenTree(cursor uint32) uint32 { return cursor | 1<<31 }
 
+// makeReady indexes the requeued entry i as deliverable: in the queue of its key if it has one, and otherwise in its
+// cursor.
 func (t *Table) makeReady(i uint32) {
 	e := t.entries.Mut(i)
 	e.ready = true
 	t.addSuspect(i)
-	if l := t.lineOf(i); l != 0 {
-		t.pushReturned(l, i)
-		t.reopen(t.lines.At(l).key)
+	if l := t.keyQueueOf(i); l != 0 {
+		t.pushKeyReady(l, i)
+		t.refreshKey(t.keyQueues.At(l).key)
 		return
 	}
 	c := t.cursors.Mut(e.cursor)
@@ -466,14 +497,14 @@ func (t *Table) makeReady(i uint32) {
 		t.index.set(unseenTree(e.cursor), &c.unseen, e.offset, i)
 		c.nUnseen++
 	} else {
-		t.push(&c.ready, i)
+		t.pushEntry(&c.ready, i)
 	}
 	if t.OnReady != nil {
 		t.OnReady(c.sub, c.queue)
 	}
 }
 
-// HeldBy calls visit with every lease of the session in a slot, oldest first.
+// HeldBy calls visit for each lease of the session in the slot holder, oldest first. sub is a subscription id.
 func (t *Table) HeldBy(holder uint32, visit func(sub uint32, queue uint16, offset, token uint64, losses uint8, failures uint8)) {
 	for i := t.leasesOf(holder).head; i != 0; {
 		e := t.entries.At(i)
@@ -483,13 +514,14 @@ func (t *Table) HeldBy(holder uint32, visit func(sub uint32, queue uint16, offse
 	}
 }
 
-// SlotOf is the slot of a subscription id.
+// SlotOf returns the slot of the subscription with an id.
 func (t *Table) SlotOf(id uint32) (slot uint32, ok bool) {
 	slot, ok = t.byID[id]
 	return slot, ok
 }
 
-// Holder is the session slot that holds a lease, and how often leases of the message have expired.
+// Holder returns the slot of the session that holds a message of subscription id, and how many leases of the message
+// have expired. ok is false if the message is not leased.
 func (t *Table) Holder(id uint32, queue uint16, offset uint64) (holder uint32, expiries uint8, ok bool) {
 	slot, ok := t.byID[id]
 	if !ok {
@@ -501,5 +533,5 @@ func (t *Table) Holder(id uint32, queue uint16, offset uint64) (holder uint32, e
 	return 0, 0, false
 }
 
-// Cursors is the number of cursors of all subscriptions.
-func (t *Table) Cursors() int { return t.cursors.Len() - t.gone.cursors }
+// Cursors returns the number of cursors of all subscriptions.
+func (t *Table) Cursors() int { return t.cursors.Len() - t.garbage.cursors }

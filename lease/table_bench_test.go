@@ -7,7 +7,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// benchTable has one subscription with one queue.
+// benchTable returns a table with one subscription and one queue.
 func benchTable(b *testing.B) *Table {
 	t := New()
 	t.OnViolation = func(what string) { b.Fatal(what) }
@@ -16,7 +16,7 @@ func benchTable(b *testing.B) *Table {
 	return t
 }
 
-// BenchmarkGrantAck is the common life of a message, in batches of 32, with 10,000 others in flight: a row is a batch.
+// BenchmarkGrantAck32 grants and acks one batch of 32 messages per operation, with 10,000 other messages in flight.
 func BenchmarkGrantAck32(b *testing.B) {
 	const batch, inFlight = 32, 10_000 / 32 * 32
 	t := benchTable(b)
@@ -43,7 +43,7 @@ func BenchmarkGrantAck32(b *testing.B) {
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/batch, "ns/message")
 }
 
-// BenchmarkCheckAck among 100,000 leases, at random.
+// BenchmarkCheckAck checks random receipts among 100,000 leases.
 func BenchmarkCheckAck(b *testing.B) {
 	const leases = 100_000
 	t := benchTable(b)

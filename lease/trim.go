@@ -1,18 +1,19 @@
 package lease
 
-// Outlasts tells whether a message stays with a subscription when the limits of its topic remove it: it is leased, a
-// dead letter, or one that was retried and has not had its attempt.
+// Outlasts reports whether a subscription keeps a message that its topic's limits remove from the queue. It keeps
+// leased messages, dead letters, and retried dead letters that have not had their next attempt.
 func (t *Table) Outlasts(slot uint32, queue uint16, offset uint64) bool {
 	e := t.find(slot, queue, offset)
 	return e != nil && (e.state == leased || e.state == dead || e.retried())
 }
 
-// Trim applies that the limits of a topic have removed the messages of a queue below begin. What waits of those from
-// from on is dropped, and what outlasts that but has no copy, as kept tells. Cursors go on at begin.
+// Trim applies the removal of a queue's messages below begin by its topic's limits. In every subscription, it drops the
+// unfinished messages in [from, begin), except those for which Outlasts is true and kept reports that a copy exists. It
+// then moves the cursors up to begin.
 func (t *Table) Trim(topic uint32, queue uint16, from, begin uint64, stampMs int64, kept func(offset uint64) bool) {
 	for _, slot := range t.ofTopic[topic] {
 		if int(queue) >= len(t.queues[slot]) {
-			t.violate("queue %d of subscription %d begins at %d", queue, t.subs.At(slot).id, begin)
+			t.violate("unknown queue %d of subscription %d is trimmed to offset %d", queue, t.subs.At(slot).id, begin)
 			continue
 		}
 		ci := t.queues[slot][queue]
@@ -26,7 +27,7 @@ func (t *Table) Trim(topic uint32, queue uint16, from, begin uint64, stampMs int
 		for _, offset := range gone {
 			t.drop(ci, offset, stampMs)
 		}
-		t.passTo(ci, begin)
-		t.evict(slot, stampMs)
+		t.dropUpTo(ci, begin)
+		t.expireTombstones(slot, stampMs)
 	}
 }

@@ -10,8 +10,8 @@ import (
 
 var unseen = Change{Ordinal: 1, Cause: protocol.CauseUnseen}
 
-// unseenOf are the messages of a queue that were given back unseen, and whether their next grant is the first one that
-// counts.
+// unseenOf returns the messages of a queue that were released unseen, and for each whether its next grant counts as a
+// first delivery.
 func unseenOf(table *Table, slot uint32) (offsets []uint64, first []bool) {
 	table.EachUnseen(slot, 0, func(offset uint64, isFirst bool) bool {
 		offsets, first = append(offsets, offset), append(first, isFirst)
@@ -20,8 +20,8 @@ func unseenOf(table *Table, slot uint32) (offsets []uint64, first []bool) {
 	return offsets, first
 }
 
-// TestUnseenKeepsItsPlace: a message that was given back unseen is in its place among the others, in whatever order
-// they came back, and its next grant is its first attempt.
+// TestUnseenKeepsItsPlace checks that messages released unseen are delivered in offset order, whatever the order of
+// their release, and as first attempts.
 func TestUnseenKeepsItsPlace(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 5)
@@ -57,7 +57,7 @@ func TestUnseenKeepsItsPlace(t *testing.T) {
 	s.expectOK("the new one again", s.ack(again[0]))
 }
 
-// TestUnseenKeepsWhatWasCounted: attempts before the one that was given back still count.
+// TestUnseenKeepsWhatWasCounted checks that the attempts before an unseen release still count.
 func TestUnseenKeepsWhatWasCounted(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 2)
@@ -81,8 +81,8 @@ func TestUnseenKeepsWhatWasCounted(t *testing.T) {
 	}
 }
 
-// TestUnseenAfterACrash: where a crash took the grant there is nothing to take back; where it took only that the
-// message was given back, the holder's repetition does it.
+// TestUnseenAfterACrash checks two cases. If a crash lost the grant, an unseen release has nothing to undo. If it lost
+// only the release, the holder's repeated request applies it.
 func TestUnseenAfterACrash(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 1)
@@ -104,8 +104,8 @@ func TestUnseenAfterACrash(t *testing.T) {
 	}
 }
 
-// TestUnseenByTheBroker: what the broker took back by itself, of a holder that had changed the lease before, is
-// released to that holder, whatever ordinal it names.
+// TestUnseenByTheBroker checks that after the broker has revoked a lease as unseen, every change by the holder is
+// refused as released, even with an ordinal that the holder used before.
 func TestUnseenByTheBroker(t *testing.T) {
 	s := newStory(t, 1)
 	s.send(0, 1)
