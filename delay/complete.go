@@ -5,20 +5,23 @@ import (
 	"slices"
 )
 
-// What the index lacks. A block that cannot be read is left out, whatever the reason, and the rest goes on: the log has its entries. Until they were
-// added again from there (Mend) the index is incomplete, and no manifest says otherwise.
+// This file tracks whether the index is complete. A block that cannot be read, for any reason, is skipped so that the
+// other entries are still delivered. Its entries are also in the log. Until a repair has added them again, the index is
+// incomplete, and every manifest that is written says so.
 
-// Anchor is a place in the log: a position, and the record that ends there.
+// Anchor identifies a point in a particular log by a position and the record that ends there.
 type Anchor struct {
 	Position uint64
-	Last     uint64 // position of that record
-	CRC      uint32 // of that record
+	Last     uint64 // position of the record that ends at Position
+	CRC      uint32 // checksum of that record
 }
 
-// gap says that something is missing. Each time more is there is another one.
+// gap records why entries may be missing. Every new loss allocates a new gap, so a repair can detect a further loss by
+// comparing pointers.
 type gap struct{ why error }
 
-// Missing says why something may be missing that was added and is not done; nil: nothing is. It takes no lock.
+// Missing returns the reason why the index may lack entries that were added and are not done, or nil if it is complete.
+// It takes no lock.
 func (x *Index) Missing() error {
 	if g := x.gap.Load(); g != nil {
 		return g.why
@@ -26,29 +29,31 @@ func (x *Index) Missing() error {
 	return nil
 }
 
-// Miss says that something is missing.
+// Miss marks the index as incomplete for the reason why.
 func (x *Index) Miss(why error) { x.gap.Store(&gap{why}) }
 
-// Mend has again add everything that is pending. Nothing is missing then, unless more turned out to be meanwhile.
-func (x *Index) Mend(again func() error) error {
+// Mend repairs the index by calling addAll, which must add the entries of all pending messages again. If addAll
+// succeeds, the index is complete, unless another loss was found in the meantime.
+func (x *Index) Mend(addAll func() error) error {
 	before := x.gap.Load()
-	if err := again(); err != nil {
+	if err := addAll(); err != nil {
 		return err
 	}
 	x.gap.CompareAndSwap(before, nil)
 	return nil
 }
 
-// skip leaves out the block of the run's entry at, which could not be read, and gives the first entry behind it. missing is nil if what the block had was
-// mended since. It needs mu.
-func (x *Index) skip(r *run, at uint64, why error) (next uint64, missing error) {
+// skipBadBlock handles a failed read of the block that holds entry at of run r, and returns the index of the first
+// entry after that block. The first failure of a block marks the index as incomplete. missing is the result of Missing,
+// so it is nil if the index was repaired after that first failure. The caller must hold mu.
+func (x *Index) skipBadBlock(r *run, at uint64, why error) (next uint64, missing error) {
 	block := at / blockEntries
-	if !slices.Contains(r.bad, block) {
-		r.bad = append(r.bad, block)
+	if !slices.Contains(r.badBlocks, block) {
+		r.badBlocks = append(r.badBlocks, block)
 		x.stats.damaged.Add(1)
 		x.Miss(why)
 	}
 	return (block + 1) * blockEntries, x.Missing()
 }
 
-var errUnanchored = errors.New("it was stored while something was missing")
+var errUnanchored = errors.New("the index was incomplete when its manifest was written")

@@ -16,10 +16,10 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// blindDisk does not give back the block at some offset of some file, or has no room.
+// blindDisk is a file system that can fail the reads of one block of one file, or act as if it were full.
 type blindDisk struct {
 	mmaplog.FS
-	file atomic.Pointer[string] // its name; nil: everything can be read
+	file atomic.Pointer[string] // name of the unreadable file, or nil if all can be read
 	at   int64
 	full atomic.Bool
 }
@@ -53,8 +53,9 @@ func (f *blindFile) WriteAt(b []byte, off int64) (int, error) {
 	return f.File.WriteAt(b, off)
 }
 
-// far makes an index of one run of 400 entries, and two in memory: one due among them, one long after.
-func far(t *testing.T, d *blindDisk) (*Index, *indexModel) {
+// farIndex returns an index with one run of 400 entries and two entries in memory. One of those is due among the 400,
+// and the other much later.
+func farIndex(t *testing.T, d *blindDisk) (*Index, *indexModel) {
 	t.Helper()
 	x := openIndex(t, Options{Dir: t.TempDir(), MemoryEntries: 10, FS: d})
 	t.Cleanup(x.Close)
@@ -76,20 +77,20 @@ func far(t *testing.T, d *blindDisk) (*Index, *indexModel) {
 	return x, m
 }
 
-// TestAnUnreadableBlockHoldsNobodyUp: the disk does not give back a block of a run. Everything else comes when it is due; what the block had comes once it was
-// mended, and the disk is not asked for that block for ever.
+// TestAnUnreadableBlockHoldsNobodyUp checks that all other entries are taken on time when one block of a run cannot be
+// read. The block's entries follow after a repair, and the index stops trying to read the block.
 func TestAnUnreadableBlockHoldsNobodyUp(t *testing.T) {
 	for block := range int64(6) {
 		// Given a run with a block that cannot be read,
 		d := &blindDisk{FS: mmaplog.OS, at: blockBytes * (1 + block)}
-		x, m := far(t, d)
+		x, m := farIndex(t, d)
 		name := fileName(1)
 		d.file.Store(&name)
 
-		// when its time has come
+		// when its entries are due,
 		got := x.Take(0, 200_000, 1000, nil)
 
-		// then all others come, and the index says that something is missing;
+		// then all other entries are taken, and the index reports that it is incomplete;
 		lost := min(blockEntries, 400-int(block)*blockEntries)
 		if len(got) != 401-lost || x.Missing() == nil {
 			t.Fatalf("block %d: %d entries came, missing: %v", block, len(got), x.Missing())
@@ -101,8 +102,8 @@ func TestAnUnreadableBlockHoldsNobodyUp(t *testing.T) {
 			t.Error("a look through the index does not say that something is missing")
 		}
 
-		// and when it was mended all are there, also for the next who takes them, and the file is given up.
-		m.mend(t, x)
+		// and after a repair every entry can be taken, also a second time, and the damaged file is removed.
+		m.repair(t, x)
 		x.GiveBack(0)
 		if err := x.Work(t.Context()); err != nil {
 			t.Fatal(err)
@@ -115,11 +116,11 @@ func TestAnUnreadableBlockHoldsNobodyUp(t *testing.T) {
 	}
 }
 
-// TestAnIndexThatLacksSomethingIsNotOpenedAgain: damage was found, and the broker stopped before the log was read for it. The next start is told, though the files
-// that count are whole.
+// TestAnIndexThatLacksSomethingIsNotOpenedAgain covers a broker that stops after finding damage but before repairing
+// it. The next Open must report the index as incomplete, although the listed files are intact.
 func TestAnIndexThatLacksSomethingIsNotOpenedAgain(t *testing.T) {
 	d := &blindDisk{FS: mmaplog.OS, at: blockBytes}
-	x, m := far(t, d)
+	x, m := farIndex(t, d)
 	name := fileName(1)
 	d.file.Store(&name)
 	x.Done(0, len(x.Take(0, 200_000, 1000, nil)))
@@ -132,9 +133,9 @@ func TestAnIndexThatLacksSomethingIsNotOpenedAgain(t *testing.T) {
 		t.Fatal("nothing is said to be missing")
 	}
 
-	// Once it was mended it can be relied on.
+	// After a repair, the index opens as complete.
 	d.file.Store(nil)
-	m.mend(t, x)
+	m.repair(t, x)
 	if err := x.Sync(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -148,7 +149,7 @@ func TestAnIndexThatLacksSomethingIsNotOpenedAgain(t *testing.T) {
 	m.lose(t, x, nil)
 }
 
-// TestDamageWhileTheIndexIsMended: what is found missing after the log was read for it is not taken for mended.
+// TestDamageWhileTheIndexIsMended checks that a loss found during a repair leaves the index incomplete.
 func TestDamageWhileTheIndexIsMended(t *testing.T) {
 	x := openIndex(t, Options{Dir: t.TempDir()})
 	defer x.Close()
@@ -166,10 +167,11 @@ func TestDamageWhileTheIndexIsMended(t *testing.T) {
 	}
 }
 
-// TestFilesForgetOnlyWhatIsOverForGood: a merge leaves out what is not pending any more. The manifest that says so is stored when the log is durable up to where it
-// ended, so a power cut does not bring a message back that no file has.
+// TestFilesForgetOnlyWhatIsOverForGood checks that a manifest whose merged file omits a message is stored only after
+// the record that ended the message is durable. Otherwise a power loss could bring back a message that no file
+// contains.
 func TestFilesForgetOnlyWhatIsOverForGood(t *testing.T) {
-	var end, durable atomic.Uint64 // of the log
+	var end, durable atomic.Uint64 // log positions
 	over := map[uint64]bool{}
 	o := Options{
 		Dir: t.TempDir(), MemoryEntries: 10, MaxRuns: 2,
@@ -213,14 +215,14 @@ func TestFilesForgetOnlyWhatIsOverForGood(t *testing.T) {
 	}
 	x.Add(0, Entry{Due: 2_000_000, Number: 1000})
 
-	// when the index is synced and the power goes, with the record,
+	// when the index is synced and a power loss removes that record,
 	if err := x.Sync(t.Context()); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("the index was synced before the log: %v", err)
 	}
 	x.Close()
 	delete(over, 5)
 
-	// then what was there before is there again, the recalled one with it.
+	// then the index has its earlier contents, including the recalled message.
 	x = openIndex(t, o)
 	defer x.Close()
 	got := x.Take(0, math.MaxInt64-1, 1000, nil)
@@ -231,7 +233,8 @@ func TestFilesForgetOnlyWhatIsOverForGood(t *testing.T) {
 	}
 }
 
-// TestWhatIsDueIsNeverHidden: while entries move from the list of what was added into the heap, NextDue does not miss them.
+// TestWhatIsDueIsNeverHidden checks that NextDue sees entries while they move from the queue of added entries to the
+// heap.
 func TestWhatIsDueIsNeverHidden(t *testing.T) {
 	x := openIndex(t, Options{Dir: t.TempDir(), MemoryEntries: 1 << 20})
 	defer x.Close()
@@ -257,7 +260,8 @@ func TestWhatIsDueIsNeverHidden(t *testing.T) {
 	<-done
 }
 
-// TestWhoWaitsForRoomIsToldWhenMessagesAreOver: memory becomes free when what was taken from there is done.
+// TestWhoWaitsForRoomIsToldWhenMessagesAreOver checks that OnRoom is called when Done frees entries that were taken
+// from the heap.
 func TestWhoWaitsForRoomIsToldWhenMessagesAreOver(t *testing.T) {
 	told := 0
 	x := openIndex(t, Options{Dir: t.TempDir(), MemoryEntries: 1, OnRoom: func() { told++ }})
@@ -279,11 +283,12 @@ func TestWhoWaitsForRoomIsToldWhenMessagesAreOver(t *testing.T) {
 	}
 }
 
-// TestAFullDiskGetsBackWhatIsOver: the files of messages that are over go though nothing can be written any more, and nothing else is lost.
+// TestAFullDiskGetsBackWhatIsOver checks that the files of finished entries are deleted even when nothing can be
+// written, and that no other entry is lost.
 func TestAFullDiskGetsBackWhatIsOver(t *testing.T) {
-	// Given a file that the manifest lists, of messages that are over, on a disk that is full,
+	// Given a full disk, and a file in the manifest whose entries are all done,
 	d := &blindDisk{FS: mmaplog.OS}
-	x, m := far(t, d)
+	x, m := farIndex(t, d)
 	if err := x.Sync(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -302,7 +307,7 @@ func TestAFullDiskGetsBackWhatIsOver(t *testing.T) {
 		t.Fatalf("work on a full disk: %v", err)
 	}
 
-	// then it is gone, and what is pending is there when there is room again, also for the next start.
+	// then the file is deleted, and once there is space again, all pending entries are present, also after a restart.
 	if _, err := os.Stat(filepath.Join(x.o.Dir, fileName(1))); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the file is still there: %v", err)
 	}

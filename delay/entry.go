@@ -8,9 +8,10 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// Kind is the clock by which entries are due.
+// Kind identifies the clock by which an entry is due.
 type Kind uint8
 
+// The kinds of delay, and their number.
 const (
 	Duration Kind = Kind(codec.DelayDuration) // the delay clock
 	Calendar Kind = Kind(codec.DelayCalendar) // the wall clock
@@ -18,23 +19,23 @@ const (
 	Kinds = 2
 )
 
-// Entry is one message that is to become visible.
+// Entry describes one delayed message in the Index.
 type Entry struct {
-	Due       int64  // ms since 1970, by the clock of its kind
-	Number    uint64 // its identity: grows in log order; never 0
-	Position  uint64 // of its record in the log
+	Due       int64  // milliseconds since 1970, on the clock of its kind
+	Number    uint64 // identifies the message; increases in log order and is never 0
+	Position  uint64 // log position of its record
 	TagHash   uint64
 	OrderHash uint64
-	Size      uint32 // of its record
-	Topic     uint32 // id
-	Mark      uint32 // of its id: codec.MessageID.Mark
+	Size      uint32 // size of its record in bytes
+	Topic     uint32 // topic id
+	Mark      uint32 // short form of its message id; see codec.MessageID.Mark
 	Queue     uint16
 }
 
-// byDue is the order of entries.
+// byDue orders entries by due time, and then by number.
 func byDue(a, b Entry) int { return cmp.Or(cmp.Compare(a.Due, b.Due), cmp.Compare(a.Number, b.Number)) }
 
-// entryBytes is the length of an entry in a file: its fields in their order, then two zero bytes.
+// entryBytes is the size of an encoded entry: its fields in order, followed by two zero bytes.
 const entryBytes = 56
 
 func (x *Entry) put(b []byte) {
@@ -65,13 +66,15 @@ func parseEntry(b []byte) (x Entry) {
 	return x
 }
 
+// growFrom is the length from which a full heap grows by half instead of doubling.
 const growFrom = 4 << 10
 
-// heap is entries of which the first is due first: a tree of four branches, element i above 4i+1 to 4i+4. A sorted slice is one.
+// heap is a 4-ary min-heap ordered by byDue. The children of element i are 4i+1 to 4i+4. A sorted slice is a valid
+// heap.
 type heap []Entry
 
 func (h *heap) push(x Entry) {
-	if len(*h) == cap(*h) && len(*h) >= growFrom { // by halves, not to twice as much: it is a large part of what the index has in memory
+	if len(*h) == cap(*h) && len(*h) >= growFrom { // the heap is a large part of the index's memory
 		*h = slices.Grow(*h, len(*h)/2)
 	}
 	*h = append(*h, x)

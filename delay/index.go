@@ -1,34 +1,45 @@
-// Package delay knows the messages that become visible later: which are pending (Table, a part of the broker's state), and by when they are due
-// (Index, which is derived and lies mostly on the disk).
+// Package delay tracks delayed messages, which enter their queues at a later time. A Table, which is part of the
+// broker's state, knows which messages are pending: neither delivered to their queue nor recalled yet. An Index orders
+// them by due time. The Index is derived from the log, and most of it is on disk.
 //
 // # The index
 //
-// It is a priority queue. What was added lately is in memory, in a heap; when that becomes too much, what is far away is written as a *run*: a
-// file of entries sorted by when they are due. What is due next is the least of the heap's first and each run's next. When there are many
-// runs some are merged into one. So 10 million entries are some 40 files, of each of which a few KiB are in memory.
+// The Index is a priority queue. New entries go into a heap in memory. When the heap grows too large, the entries that
+// are not due soon are written to a run, which is a file sorted by due time. The next entry is the earliest among the
+// top of the heap and the next entry of each run. When there are too many runs, some are merged. Ten million entries
+// thus take about 40 files, and a few KiB of memory per file.
 //
-// Nothing is found by a search, and nothing is ever changed in place: a message that was recalled stays in the index until its time comes, or
-// until its run is merged. Whoever takes an entry asks the Table whether it is pending. Therefore duplicates do no harm either. Only an entry
-// that is missing would, so:
+// Entries are never changed or deleted in place. The entry of a recalled message stays until it is due or its run is
+// merged, so the caller must ask the Table whether each entry that it takes is still pending. Duplicates are therefore
+// harmless, and only a missing entry loses a message. These invariants prevent that:
 //
-//  1. An entry is in the heap, in a run, or taken. What is taken stays in the index until it is Done, and comes again after GiveBack.
-//  2. The broker calls Done when the record that ends the message is durable, not before: a file may then forget it.
-//  3. After Sync everything that was added before it and is not Done is in files that are durable, and that the manifest lists. A
-//     snapshot of the state is published behind a Sync; what came after it is replayed from the log.
-//  4. What is being written is still read from memory until the file is whole. It is flushed by the next Sync, and in the manifest then.
-//  5. The manifest has the place in the log for which it is right (Anchor): what was added by records below it is there, and what is not there
-//     any more was ended by records below it, which are durable. Where the log does not have that place, or is replayed from behind
-//     it, the files say nothing.
+//   - Every entry is in the heap, in a run, or taken. A taken entry stays in the index until Done, and can be taken
+//     again after GiveBack.
+//   - The broker calls Done only when the record that ends the message is durable, because the files may omit the entry
+//     from then on.
+//   - When Sync returns, every entry that was added before the call and is not done is in a durable file that the
+//     manifest lists. A snapshot of the state is published only after a Sync. Later entries are replayed from the log.
+//   - A run is read from memory until its file is completely written. The next Sync flushes the file and lists it in
+//     the manifest.
+//   - The manifest names the point in the log for which it is valid (Anchor). The files contain every entry that was
+//     added below that point, unless a durable record below that point ended it. The files are unusable if the log does
+//     not contain that point, or if the replay starts after it.
 //
-// If files are missing, damaged, or of another log, the log has it all: Missing says so, and the broker has everything added again that is
-// pending (Mend).
+// If files are missing, are damaged or belong to another log, Missing reports it. The broker then repairs the index by
+// adding all pending messages again from the log.
 //
 // # Locks
 //
-// Add takes Index.inbox, which is held for some instructions: the broker's section may call it. Index.mu is held
-// while entries are taken, which may read a block from the disk; never during writes. Index.filesMu is held by who
-// writes files, before mu, but not while runs are merged: see merge.go. Options.Anchor is called under both, and
-// takes the section: so the section may call only what takes neither.
+// Locks are acquired in this order:
+//
+//   - Index.mergeMu is held for the whole of a merge.
+//   - Index.filesMu is held while files are written or removed, except while a merge writes its output (merge.go).
+//   - Index.mu guards the heaps and runs. It may be held while a block is read from disk, but never during a write.
+//   - The journal lock. Options.Anchor acquires it while Sync holds filesMu and mu.
+//   - Index.inboxMu guards newly added entries, and is held only for a few instructions.
+//
+// Code that holds the journal lock may therefore call only Add and the methods that take no lock. The Table has no lock
+// of its own and is guarded by the journal lock.
 package delay
 
 import (
@@ -46,84 +57,91 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// Options configure an index. Only Dir must be set.
+// Options configure an Index. Only Dir is required.
 type Options struct {
-	Dir string // made if missing; everything in it belongs to this package
-	// MemoryEntries is how many entries of a kind stay in memory before the far ones are written: 32 Ki (1.8 MiB).
+	Dir string // created if it does not exist; the index owns everything in it
+	// MemoryEntries is the number of entries of one kind above which the heap is written to a run. The default is 32 Ki
+	// entries (1.8 MiB).
 	MemoryEntries int
-	// MaxRuns is how many runs of a kind there are before some are merged: 96.
+	// MaxRuns is the number of runs of one kind above which some are merged. The default is 96.
 	MaxRuns int
-	FS      mmaplog.FS // nil: the real one
+	FS      mmaplog.FS // nil means the operating system's file system
 	Logger  *slog.Logger
-	// Pending tells which numbers are still pending, in keep, which has a place for each; merging leaves out the others. nil: all are. No lock
-	// of this package is held when it is called.
+	// Pending sets keep[i] to whether the message numbers[i] is still pending. A merge omits the other entries. It
+	// calls Pending with no lock of the index but mergeMu, so Pending may take the journal lock. If Pending is nil, all
+	// entries are kept.
 	Pending func(numbers []uint64, keep []bool)
-	// OnRoom is told when there is room in memory that there was not (see Room). It must not block, and must not call the index.
+	// OnRoom is called when Room changes from false to true. It must not block or call the index.
 	OnRoom func()
-	// Fits tells whether an index will do that is right for a place in the log; the error says why not. nil: it will.
+	// Fits returns an error if files that are valid for the given point in the log cannot be used. If Fits is nil, any
+	// point is accepted.
 	Fits func(Anchor) error
-	// Anchor is the end of the log: everything that it has below was added. nil: there is no log.
+	// Anchor returns the current end of the log. The entries of all earlier records must have been added. Anchor may be
+	// nil if there is no log.
 	Anchor func() Anchor
-	// Durable returns when the log is durable up to a position.
+	// Durable blocks until the log is durable up to a position.
 	Durable func(ctx context.Context, position uint64) error
 }
 
-// Index is the index. Its methods may be called from any goroutine.
+// Index orders the entries of delayed messages by due time, with one priority queue per Kind. Any goroutine may call
+// its methods.
 type Index struct {
 	o Options
 
-	inbox  sync.Mutex
-	queued [Kinds][]Entry // added, and not yet in a lane
-	room   atomic.Int64   // entries in memory, in all
+	inboxMu  sync.Mutex
+	queued   [Kinds][]Entry // added, but not yet moved to a heap; guarded by inboxMu
+	inMemory atomic.Int64   // entries of all kinds that are in memory
 
 	mu    sync.Mutex
-	lanes [Kinds]lane
-	raw   []byte // a buffer for blocks
-	dirty bool   // the heaps have something that the tails lack
+	kinds [Kinds]kindQueue
+	raw   []byte // buffer for reading blocks
+	dirty bool   // memory holds entries that the tail files lack
 
-	gap atomic.Pointer[gap] // what is missing; nil: nothing
+	gap atomic.Pointer[gap] // why entries may be missing, or nil if the index is complete
 
-	writing, merging atomic.Bool           // somebody is at it
-	seen             atomic.Pointer[Stats] // see Glance
+	writing, merging atomic.Bool           // whether MakeRoom, or a merge, is running
+	lastStats        atomic.Pointer[Stats] // the result for Glance
 
-	mergeMu sync.Mutex // held by a merge
-	filesMu sync.Mutex // of who writes files; it guards the rest
-	nextID  uint64
-	tails   [Kinds]*tail
-	doomed  []uint64 // files to be removed when the manifest does not list them
-	// unlisted is the id from which on no file is in a manifest.
-	unlisted uint64
+	mergeMu  sync.Mutex // held for the whole of a merge
+	filesMu  sync.Mutex // held while files are written or removed; guards the fields below
+	nextID   uint64
+	tails    [Kinds]*tail
+	obsolete []uint64 // ids of files to delete once the manifest no longer lists them
+	// No manifest lists a file whose id is firstUnlistedID or higher.
+	firstUnlistedID uint64
 
-	manifest []byte         // as it was written last
-	memory   [Kinds][]Entry // used again by Sync
+	manifest    []byte         // contents of the manifest as last written
+	tailEntries [Kinds][]Entry // Sync's copy of the entries in memory; the buffers are reused
 
 	stats struct{ written, merged, damaged atomic.Uint64 }
 }
 
-// lane is the entries of one kind. Guarded by Index.mu, but for next.
-type lane struct {
+// kindQueue is the priority queue for the entries of one Kind. Index.mu guards all fields except the atomic ones.
+type kindQueue struct {
 	heap  heap
 	runs  []*run
 	taken []takenEntry
-	nowMs int64 // when entries were taken last
-	// next is when the first entry is due that is not taken, as of the last look; sooner the same of what was queued since.
-	next, sooner atomic.Int64
+	nowMs int64 // the time passed to the latest Take
+	// nextDue is the earliest due time in the heap and the runs, as of the last updateNextDue. queuedDue is the
+	// earliest due time in Index.queued.
+	nextDue, queuedDue atomic.Int64
 
-	// Memory that is used again, so that a stream of entries leaves no garbage.
-	queue []Entry // for Index.queued
-	spare heap    // for the heap
+	// These buffers are reused, so that a steady stream of entries creates no garbage.
+	spareQueued []Entry // the next Index.queued
+	spareHeap   heap    // the next heap
 }
 
-// takenEntry is an entry that was taken, and from which run: nil if from the heap.
+// takenEntry is an entry that Take has returned and that is not done yet. run is nil if the entry came from the heap.
 type takenEntry struct {
 	Entry
 	run   *run
-	after uint64 // the run's cursor behind it
+	after uint64 // value of run.next just after the entry was taken
 }
 
 const never = math.MaxInt64
 
-// Open opens an index. If the files are not all there, or are not what is needed, it is empty, without files, and Missing says why.
+// Open opens the index in o.Dir. If files are missing, are damaged or do not fit the log, Open deletes them and returns
+// an empty index whose Missing method gives the reason.
 func Open(o Options) (*Index, error) {
 	if o.MemoryEntries <= 0 {
 		o.MemoryEntries = 32 << 10
@@ -151,13 +169,13 @@ func Open(o Options) (*Index, error) {
 		o.Fits = func(Anchor) error { return nil }
 	}
 	if o.Anchor == nil {
-		o.Anchor = func() Anchor { return Anchor{Position: 1} } // any but 0, which says that something is missing
+		o.Anchor = func() Anchor { return Anchor{Position: 1} } // a zero Anchor would mark the index as incomplete
 	}
 	if o.Durable == nil {
 		o.Durable = func(context.Context, uint64) error { return nil }
 	}
 	x := &Index{o: o, nextID: 1}
-	x.forget()
+	x.clearMemory()
 	if err := o.FS.MkdirAll(o.Dir); err != nil {
 		return nil, err
 	}
@@ -173,24 +191,24 @@ func Open(o Options) (*Index, error) {
 	return x, nil
 }
 
-// forget empties what is in memory.
-func (x *Index) forget() {
-	for kind := range x.lanes {
-		for _, r := range x.lanes[kind].runs {
-			x.drop(r)
+// clearMemory discards all entries in memory and closes all files.
+func (x *Index) clearMemory() {
+	for kind := range x.kinds {
+		for _, r := range x.kinds[kind].runs {
+			x.closeRun(r)
 		}
-		x.lanes[kind].heap, x.lanes[kind].runs, x.lanes[kind].taken = nil, nil, nil
-		x.lanes[kind].next.Store(never)
-		x.lanes[kind].sooner.Store(never)
+		x.kinds[kind].heap, x.kinds[kind].runs, x.kinds[kind].taken = nil, nil, nil
+		x.kinds[kind].nextDue.Store(never)
+		x.kinds[kind].queuedDue.Store(never)
 		x.queued[kind] = nil
 		x.dropTail(x.tails[kind])
 		x.tails[kind] = nil
 	}
-	x.doomed, x.manifest, x.unlisted = nil, nil, 0
-	x.room.Store(0)
+	x.obsolete, x.manifest, x.firstUnlistedID = nil, nil, 0
+	x.inMemory.Store(0)
 }
 
-// load reads the manifest and opens what it lists. Other files are removed.
+// load reads the manifest, opens the files that it lists, and deletes all other index files.
 func (x *Index) load() error {
 	names, err := x.o.FS.ReadDir(x.o.Dir)
 	if err != nil {
@@ -214,23 +232,23 @@ func (x *Index) load() error {
 		if err != nil {
 			return err
 		}
-		x.lanes[l.kind].runs = append(x.lanes[l.kind].runs, r)
+		x.kinds[l.kind].runs = append(x.kinds[l.kind].runs, r)
 	}
 	for _, name := range names {
-		if isOurs(name) && !keep[name] {
+		if isIndexFile(name) && !keep[name] {
 			if err := x.o.FS.Remove(filepath.Join(x.o.Dir, name)); err != nil {
 				return err
 			}
 		}
 	}
-	for kind := range x.lanes {
-		x.look(Kind(kind))
+	for kind := range x.kinds {
+		x.updateNextDue(Kind(kind))
 	}
-	x.unlisted = x.nextID
+	x.firstUnlistedID = x.nextID
 	return nil
 }
 
-func (x *Index) readManifest() (a Anchor, files []listed, err error) {
+func (x *Index) readManifest() (a Anchor, files []manifestFile, err error) {
 	f, err := x.o.FS.OpenFile(filepath.Join(x.o.Dir, manifestName), os.O_RDONLY, 0)
 	if err != nil {
 		return a, nil, err
@@ -241,7 +259,7 @@ func (x *Index) readManifest() (a Anchor, files []listed, err error) {
 		return a, nil, err
 	}
 	if size > 1<<20 {
-		return a, nil, fmt.Errorf("the manifest has %d bytes", size)
+		return a, nil, fmt.Errorf("the manifest is too large: %d bytes", size)
 	}
 	b := make([]byte, size)
 	if _, err := f.ReadAt(b, 0); err != nil && !errors.Is(err, io.EOF) {
@@ -250,15 +268,15 @@ func (x *Index) readManifest() (a Anchor, files []listed, err error) {
 	return parseManifest(b)
 }
 
-// reset forgets everything and removes its files.
+// reset discards all entries and deletes all index files.
 func (x *Index) reset() error {
-	x.forget()
+	x.clearMemory()
 	names, err := x.o.FS.ReadDir(x.o.Dir)
 	if err != nil {
 		return err
 	}
 	for _, name := range names {
-		if isOurs(name) {
+		if isIndexFile(name) {
 			if err := x.o.FS.Remove(filepath.Join(x.o.Dir, name)); err != nil {
 				return err
 			}
@@ -267,76 +285,81 @@ func (x *Index) reset() error {
 	return x.o.FS.SyncDir(x.o.Dir)
 }
 
-// Add adds entries. first tells that one is due earlier than NextDue said before: whoever sleeps until then should be woken. It never blocks for
-// long, makes no system call and wakes nobody. much tells that so much was added that whoever works should be woken: what is added is kept in a
-// list until somebody does.
-func (x *Index) Add(kind Kind, entries ...Entry) (first, much bool) {
-	l := &x.lanes[kind]
-	x.inbox.Lock()
-	defer x.inbox.Unlock()
+// Add adds entries of one kind. It never blocks for long, makes no system call and wakes no goroutine, so it may be
+// called under the journal lock.
+//
+// earlier reports that an entry is due before the previous result of NextDue, so the caller should wake any goroutine
+// that sleeps until that time. wakeWorker reports that many entries are waiting to be moved to the heap, so the caller
+// should wake the goroutine that calls Work.
+func (x *Index) Add(kind Kind, entries ...Entry) (earlier, wakeWorker bool) {
+	l := &x.kinds[kind]
+	x.inboxMu.Lock()
+	defer x.inboxMu.Unlock()
 	x.queued[kind] = append(x.queued[kind], entries...)
-	x.room.Add(int64(len(entries)))
+	x.inMemory.Add(int64(len(entries)))
 	for i := range entries {
-		if due := entries[i].Due; due < l.sooner.Load() {
-			first = first || due < l.next.Load()
-			l.sooner.Store(due)
+		if due := entries[i].Due; due < l.queuedDue.Load() {
+			earlier = earlier || due < l.nextDue.Load()
+			l.queuedDue.Store(due)
 		}
 	}
-	return first, len(x.queued[kind]) >= muchQueued
+	return earlier, len(x.queued[kind]) >= wakeAtQueued
 }
 
-// muchQueued is how much is added, about, before it is moved.
-const muchQueued = 8 << 10
+// wakeAtQueued is the number of queued entries at which Add asks the caller to wake the worker.
+const wakeAtQueued = 8 << 10
 
-// Room tells whether there is room in memory for more entries. When there is none Work makes some.
-func (x *Index) Room() bool { return x.room.Load() < x.most() }
+// Room reports whether the number of entries in memory is below its limit. If it is not, Work frees memory by writing
+// runs. Room takes no lock.
+func (x *Index) Room() bool { return x.inMemory.Load() < x.memoryLimit() }
 
-// most is how many entries there are in memory when there is no room for more.
-func (x *Index) most() int64 { return 8 * int64(x.o.MemoryEntries) }
+// memoryLimit returns the number of entries in memory at which Room becomes false.
+func (x *Index) memoryLimit() int64 { return 8 * int64(x.o.MemoryEntries) }
 
-// makeRoom notes that n entries have left the memory.
-func (x *Index) makeRoom(n int) {
-	if left := x.room.Add(-int64(n)); left < x.most() && left+int64(n) >= x.most() {
+// releaseMemory records that n entries have left memory, and calls OnRoom if that brings the total below the limit.
+func (x *Index) releaseMemory(n int) {
+	if left := x.inMemory.Add(-int64(n)); left < x.memoryLimit() && left+int64(n) >= x.memoryLimit() {
 		x.o.OnRoom()
 	}
 }
 
-// NextDue is when the earliest entry is due that is not taken; ok is false if there is none. It takes no lock.
+// NextDue returns the due time of the earliest entry that is not taken. ok is false if there is none. It takes no lock.
 func (x *Index) NextDue(kind Kind) (dueMs int64, ok bool) {
-	l := &x.lanes[kind]
-	dueMs = l.sooner.Load() // before next: absorb moves it there
-	dueMs = min(dueMs, l.next.Load())
+	l := &x.kinds[kind]
+	dueMs = l.queuedDue.Load() // must be read before nextDue, because absorb moves the value there
+	dueMs = min(dueMs, l.nextDue.Load())
 	return dueMs, dueMs != never
 }
 
-// absorb moves what was added into the heap. It needs mu.
+// absorb moves the queued entries of a kind into the heap. The caller must hold mu.
 func (x *Index) absorb(kind Kind) {
-	l := &x.lanes[kind]
-	x.inbox.Lock()
+	l := &x.kinds[kind]
+	x.inboxMu.Lock()
 	queued := x.queued[kind]
-	x.queued[kind] = l.queue[:0]
+	x.queued[kind] = l.spareQueued[:0]
 	if len(queued) > 0 {
-		l.next.Store(min(l.next.Load(), l.sooner.Load()))
-		l.sooner.Store(never)
+		l.nextDue.Store(min(l.nextDue.Load(), l.queuedDue.Load()))
+		l.queuedDue.Store(never)
 	}
-	x.inbox.Unlock()
+	x.inboxMu.Unlock()
 	for i := range queued {
 		l.heap.push(queued[i])
 	}
 	if len(queued) > 0 {
 		x.dirty = true
 	}
-	if l.queue = queued[:0]; cap(queued) > mostQueue {
-		l.queue = nil
+	if l.spareQueued = queued[:0]; cap(queued) > maxSpareQueued {
+		l.spareQueued = nil
 	}
 }
 
-// mostQueue is the capacity up to which a list of what was added is used again.
-const mostQueue = 4 * muchQueued
+// maxSpareQueued is the largest capacity of a buffer of queued entries that is kept for reuse.
+const maxSpareQueued = 4 * wakeAtQueued
 
-// first is where the earliest entry is: in a run, or in the heap if that is nil. It needs mu.
-func (x *Index) first(kind Kind) (e Entry, from *run, ok bool) {
-	l := &x.lanes[kind]
+// earliest returns the earliest entry that is not taken, and the run that holds it. from is nil if the entry is in the
+// heap. The caller must hold mu.
+func (x *Index) earliest(kind Kind) (e Entry, from *run, ok bool) {
+	l := &x.kinds[kind]
 	if len(l.heap) > 0 {
 		e, ok = l.heap[0], true
 	}
@@ -348,29 +371,29 @@ func (x *Index) first(kind Kind) (e Entry, from *run, ok bool) {
 	return e, from, ok
 }
 
-// look notes when the first entry is due. It needs mu.
-func (x *Index) look(kind Kind) {
+// updateNextDue recomputes the earliest due time of a kind for NextDue. The caller must hold mu.
+func (x *Index) updateNextDue(kind Kind) {
 	next := int64(never)
-	if e, _, ok := x.first(kind); ok {
+	if e, _, ok := x.earliest(kind); ok {
 		next = e.Due
 	}
-	x.lanes[kind].next.Store(next)
+	x.kinds[kind].nextDue.Store(next)
 }
 
-// Take adds up to most entries that are due at nowMs to dst, in the order in which they are due. They count as taken until Done or GiveBack. It may
-// read the disk; what cannot be read is left out, and missing then.
-func (x *Index) Take(kind Kind, nowMs int64, most int, dst []Entry) []Entry {
+// Take appends to dst up to limit entries that are due at nowMs, in order of due time. They remain taken until Done or
+// GiveBack. Take may read from disk. It skips blocks that cannot be read, which Missing then reports.
+func (x *Index) Take(kind Kind, nowMs int64, limit int, dst []Entry) []Entry {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.absorb(kind)
-	l := &x.lanes[kind]
+	l := &x.kinds[kind]
 	l.nowMs = nowMs
-	if l.next.Load() > nowMs {
+	if l.nextDue.Load() > nowMs {
 		return dst
 	}
-	defer x.look(kind)
-	for n := 0; n < most; n++ {
-		e, from, ok := x.first(kind)
+	defer x.updateNextDue(kind)
+	for n := 0; n < limit; n++ {
+		e, from, ok := x.earliest(kind)
 		if !ok || e.Due > nowMs {
 			break
 		}
@@ -379,7 +402,7 @@ func (x *Index) Take(kind Kind, nowMs int64, most int, dst []Entry) []Entry {
 			l.heap.pop()
 		} else {
 			from.next++
-			from.out++
+			from.taken++
 			t.run, t.after = from, from.next
 		}
 		l.taken = append(l.taken, t)
@@ -388,69 +411,69 @@ func (x *Index) Take(kind Kind, nowMs int64, most int, dst []Entry) []Entry {
 	return dst
 }
 
-// Done forgets the n entries that were taken first: the records that end them are durable.
+// Done removes the n entries that were taken first. The records that end their messages must be durable.
 func (x *Index) Done(kind Kind, n int) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	l, left := &x.lanes[kind], 0
+	l, left := &x.kinds[kind], 0
 	for i := range l.taken[:n] {
 		if t := &l.taken[i]; t.run != nil {
-			t.run.over = max(t.run.over, t.after)
-			t.run.out--
+			t.run.done = max(t.run.done, t.after)
+			t.run.taken--
 		} else {
 			left++
 		}
 	}
-	x.makeRoom(left)
+	x.releaseMemory(left)
 	l.taken = append(l.taken[:0], l.taken[n:]...)
 }
 
-// GiveBack has everything come again that was taken and is not done.
+// GiveBack returns all taken entries that are not done to the queue, so that Take returns them again.
 func (x *Index) GiveBack(kind Kind) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	l := &x.lanes[kind]
+	l := &x.kinds[kind]
 	for i := range l.taken {
 		if t := &l.taken[i]; t.run != nil {
-			t.run.next, t.run.out = t.run.over, 0
+			t.run.next, t.run.taken = t.run.done, 0
 		} else {
 			l.heap.push(t.Entry)
 		}
 	}
 	l.taken = l.taken[:0]
-	x.look(kind)
+	x.updateNextDue(kind)
 }
 
-// Stats is what there is of an index.
+// Stats describes the size and activity of an Index.
 type Stats struct {
-	Memory                   int // entries in memory, those that are taken from there included
+	Memory                   int // entries in memory, including those taken from the heap
 	Runs                     int
-	RunEntries               uint64 // in runs, and not over
-	RunBytes                 uint64 // of files
-	Written, Merged, Damaged uint64 // runs written, runs merged, blocks found damaged
+	RunEntries               uint64 // entries in runs that are not done
+	RunBytes                 uint64 // total size of the run files
+	Written, Merged, Damaged uint64 // runs written, runs merged, and damaged blocks found
 }
 
-// Glance is Stats as of the last WorkDue, but for the memory: it takes no lock.
+// Glance returns the Stats as of the last call to WorkDue, except that Memory is current. It takes no lock.
 func (x *Index) Glance() (s Stats) {
-	if last := x.seen.Load(); last != nil {
+	if last := x.lastStats.Load(); last != nil {
 		s = *last
 	}
-	s.Memory = int(x.room.Load())
+	s.Memory = int(x.inMemory.Load())
 	return s
 }
 
-// Stats counts what there is.
+// Stats returns the current statistics.
 func (x *Index) Stats() Stats {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return x.count()
+	return x.statsLocked()
 }
 
-// count needs mu.
-func (x *Index) count() (s Stats) {
-	s.Memory = int(x.room.Load())
-	for kind := range x.lanes {
-		for _, r := range x.lanes[kind].runs {
+// statsLocked computes the current statistics. The caller must hold mu.
+func (x *Index) statsLocked() (s Stats) {
+	s.Memory = int(x.inMemory.Load())
+	for kind := range x.kinds {
+		for _, r := range x.kinds[kind].runs {
 			s.Runs++
 			s.RunEntries += r.entries - r.consumed()
 			if r.file != nil {
@@ -462,28 +485,30 @@ func (x *Index) count() (s Stats) {
 	return s
 }
 
-// Close closes the files. It stores nothing more: what was added since the last Sync is in the log.
+// Close waits for a running merge and closes the files. It writes nothing: entries that were added since the last Sync
+// are replayed from the log.
 func (x *Index) Close() {
-	x.mergeMu.Lock() // who merges would add a run
+	x.mergeMu.Lock() // a running merge would add a run after Close
 	defer x.mergeMu.Unlock()
 	x.filesMu.Lock()
 	defer x.filesMu.Unlock()
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	for kind := range x.lanes {
-		for _, r := range x.lanes[kind].runs {
-			x.drop(r)
+	for kind := range x.kinds {
+		for _, r := range x.kinds[kind].runs {
+			x.closeRun(r)
 		}
-		x.lanes[kind].runs = nil
+		x.kinds[kind].runs = nil
 		x.dropTail(x.tails[kind])
 		x.tails[kind] = nil
 	}
 }
 
-// drop closes the file of a run that is gone, when nobody reads it any more. It needs mu.
-func (x *Index) drop(r *run) {
-	r.gone = true
-	if r.users == 0 && r.file != nil {
+// closeRun marks r as removed and closes its file. If the run still has readers, releaseSources closes the file after
+// the last one. The caller must hold mu.
+func (x *Index) closeRun(r *run) {
+	r.removed = true
+	if r.readers == 0 && r.file != nil {
 		if err := r.file.Close(); err != nil {
 			x.o.Logger.Warn("cannot close an index file of delayed messages", "error", err)
 		}

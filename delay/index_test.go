@@ -19,10 +19,10 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// indexModel is what an Index has to hold: of each kind the entries that were added and are not done, by number.
+// indexModel holds the expected contents of an Index: the entries that were added and are not done, by kind and number.
 type indexModel struct {
 	held   [Kinds]map[uint64]Entry
-	synced [Kinds]map[uint64]Entry // as of the last Sync, less what was done since
+	synced [Kinds]map[uint64]Entry // contents at the last Sync, minus the entries done since
 	taken  [Kinds][]Entry
 	next   uint64
 	nowMs  int64
@@ -44,7 +44,7 @@ func (m *indexModel) entry(r *rand.Rand) Entry {
 	}
 }
 
-// openIndex opens an index. In a directory that is new nothing is missing.
+// openIndex opens an index. It treats the index of a new directory as complete.
 func openIndex(t *testing.T, o Options) *Index {
 	t.Helper()
 	_, err := os.Stat(filepath.Join(o.Dir, manifestName))
@@ -65,9 +65,10 @@ func nothingToAdd(t *testing.T, x *Index) {
 	}
 }
 
-// TestIndexAgreesWithItsModel: entries are added, taken, done and given back, files are written and merged, the index is closed, and torn down as by a kill, at
-// random. What is taken is what is due, in order, as it was added; what was added before the last Sync and is not done comes after a kill; nothing
-// else but duplicates of what is done.
+// TestIndexAgreesWithItsModel randomly adds, takes, finishes and gives back entries, writes and merges files, and
+// closes or kills the index. Take must return exactly the due entries, in order and unchanged. Every entry that was
+// added before the last Sync and is not done must survive a kill. The only other entries allowed are duplicates of
+// finished ones.
 func TestIndexAgreesWithItsModel(t *testing.T) {
 	seed := testsize.Seed()
 	t.Logf("seed %d", seed)
@@ -158,8 +159,8 @@ func TestIndexAgreesWithItsModel(t *testing.T) {
 	x.Close()
 }
 
-// mend adds everything again, as the broker does from the log.
-func (m *indexModel) mend(t *testing.T, x *Index) {
+// repair adds all entries again, as the broker does from the log.
+func (m *indexModel) repair(t *testing.T, x *Index) {
 	t.Helper()
 	err := x.Mend(func() error {
 		for kind := range m.held {
@@ -174,7 +175,7 @@ func (m *indexModel) mend(t *testing.T, x *Index) {
 	}
 }
 
-// take takes what is due and compares it.
+// take takes the due entries and compares them with the model.
 func (m *indexModel) take(t *testing.T, x *Index, kind Kind, most int, over map[uint64]bool) {
 	t.Helper()
 	got := x.Take(kind, m.nowMs, most, nil)
@@ -194,7 +195,8 @@ func (m *indexModel) take(t *testing.T, x *Index, kind Kind, most int, over map[
 	slices.SortFunc(want, byDue)
 	m.taken[kind] = append(m.taken[kind], got...)
 	full := len(got) == most
-	fresh := slices.DeleteFunc(slices.Clone(got), func(e Entry) bool { return over[e.Number] || taken[e.Number] }) // duplicates are legal
+	// Duplicates are allowed.
+	fresh := slices.DeleteFunc(slices.Clone(got), func(e Entry) bool { return over[e.Number] || taken[e.Number] })
 	fresh = slices.CompactFunc(fresh, func(a, b Entry) bool { return a == b })
 	if full {
 		want = want[:min(len(want), len(fresh))]
@@ -207,7 +209,7 @@ func (m *indexModel) take(t *testing.T, x *Index, kind Kind, most int, over map[
 	}
 }
 
-// each compares a range, in which each entry comes once, and looks for some of it.
+// each compares a range of the index with the model, expecting no duplicates, and looks up some of its entries.
 func (m *indexModel) each(t *testing.T, x *Index, kind Kind, r *rand.Rand, over map[uint64]bool) {
 	t.Helper()
 	from := m.nowMs - 5000 + r.Int64N(60_000)
@@ -240,10 +242,10 @@ func (m *indexModel) each(t *testing.T, x *Index, kind Kind, r *rand.Rand, over 
 			t.Fatalf("a scan gives %+v, want %+v", scanned[number], e)
 		}
 	}
-	topic := r.Uint32N(6) // of one there is none
+	topic := r.Uint32N(6) // one of these topics has no entries
 	got, want = nil, slices.DeleteFunc(want, func(e Entry) bool { return e.Topic != topic })
 	behind := uint64(0)
-	if len(want) > 0 && r.IntN(2) == 0 { // from the middle
+	if len(want) > 0 && r.IntN(2) == 0 { // start in the middle
 		e := want[r.IntN(len(want))]
 		from, behind = e.Due, e.Number
 		want = slices.DeleteFunc(want, func(x Entry) bool { return byDue(x, e) <= 0 })
@@ -270,7 +272,8 @@ func (m *indexModel) each(t *testing.T, x *Index, kind Kind, r *rand.Rand, over 
 	}
 }
 
-// lose takes what a kill may leave: everything of the last Sync, and perhaps more.
+// lose adjusts the model to the index after a kill, which must contain everything from the last Sync and may contain
+// more.
 func (m *indexModel) lose(t *testing.T, x *Index, over map[uint64]bool) {
 	t.Helper()
 	for kind := range Kind(Kinds) {
@@ -295,13 +298,13 @@ func (m *indexModel) lose(t *testing.T, x *Index, over map[uint64]bool) {
 	}
 }
 
-// brokenDisk is a file system that fails at the nth operation that changes something.
+// brokenDisk is a file system that fails the nth operation that modifies it.
 type brokenDisk struct {
 	mmaplog.FS
-	left atomic.Int64 // operations until one fails; 0: none does
+	left atomic.Int64 // operations until one fails, or 0 if none does
 	err  error
-	hold atomic.Pointer[chan struct{}] // a write waits for it
-	in   chan struct{}                 // told of a write that waits
+	hold atomic.Pointer[chan struct{}] // if set, writes wait for this channel
+	in   chan struct{}                 // receives a value when a write waits
 }
 
 func (d *brokenDisk) hit() error {
@@ -362,7 +365,8 @@ func (f *brokenFile) Sync() error {
 	return f.File.Sync()
 }
 
-// TestNothingIsLostWhenTheDiskFails: whichever operation fails, everything is still there, also after a kill, and the next try succeeds.
+// TestNothingIsLostWhenTheDiskFails checks that no entry is lost whichever operation fails, even after a kill, and that
+// the next attempt succeeds.
 func TestNothingIsLostWhenTheDiskFails(t *testing.T) {
 	for _, why := range []error{syscall.ENOSPC, syscall.EIO} {
 		for n := int64(1); ; n++ {
@@ -395,8 +399,8 @@ func TestNothingIsLostWhenTheDiskFails(t *testing.T) {
 			done := disk.left.Load() > 0
 			disk.left.Store(0)
 			m.each(t, x, 0, r, nil)
-			if x.Missing() != nil { // what a failed flush may have lost is added again
-				m.mend(t, x)
+			if x.Missing() != nil { // repair what a failed flush may have lost
+				m.repair(t, x)
 			}
 			if err := errors.Join(x.Work(t.Context()), x.Sync(t.Context())); err != nil {
 				t.Fatalf("operation %d failed, and so did the next try: %v", n, err)
@@ -413,7 +417,8 @@ func TestNothingIsLostWhenTheDiskFails(t *testing.T) {
 	}
 }
 
-// TestAKillAtAnyOperationLosesNothing: the disk fails for good at some operation, and the process is gone; what was stored before is there.
+// TestAKillAtAnyOperationLosesNothing makes the disk fail permanently at each operation in turn and then kills the
+// index. Everything that was synced before must survive.
 func TestAKillAtAnyOperationLosesNothing(t *testing.T) {
 	for n := int64(1); ; n++ {
 		disk := &brokenDisk{FS: mmaplog.OS, err: syscall.EIO}
@@ -448,8 +453,8 @@ func TestAKillAtAnyOperationLosesNothing(t *testing.T) {
 	}
 }
 
-// TestDamageIsFoundOut: whichever byte of a file is changed, or wherever it is cut off, no wrong entry is given out: the index says that something is
-// missing, or the byte meant nothing.
+// TestDamageIsFoundOut changes or truncates a file at any byte. The index must never return a wrong entry: either it
+// reports that it is incomplete, or the byte was unused.
 func TestDamageIsFoundOut(t *testing.T) {
 	dir := t.TempDir()
 	x := openIndex(t, Options{Dir: dir})
@@ -481,7 +486,7 @@ func TestDamageIsFoundOut(t *testing.T) {
 			}
 		}
 		listed := 0
-		for topic := range uint32(5) { // the list of topics may be what is damaged
+		for topic := range uint32(5) { // the damage may be in the topic list
 			_ = x.EachOfTopic(0, topic, 0, 0, func(e Entry) bool {
 				listed++
 				return true
@@ -535,8 +540,8 @@ func TestDamageIsFoundOut(t *testing.T) {
 	}
 }
 
-// TestAStuckWriteHoldsNobodyUp: while a file is being written, for as long as that takes, entries are added, taken, given back and looked through, and another
-// Work does nothing.
+// TestAStuckWriteHoldsNobodyUp checks that entries can be added, taken, given back and listed while a file write hangs,
+// and that a second Work returns at once.
 func TestAStuckWriteHoldsNobodyUp(t *testing.T) {
 	disk := &brokenDisk{FS: mmaplog.OS, in: make(chan struct{})}
 	x := openIndex(t, Options{Dir: t.TempDir(), MemoryEntries: 100, FS: disk})
@@ -582,7 +587,8 @@ func TestAStuckWriteHoldsNobodyUp(t *testing.T) {
 	x.Close()
 }
 
-// TestManyAtOnce: goroutines add, take, work and look at the same time; in the end everything came.
+// TestManyAtOnce adds, takes, works and lists from concurrent goroutines, and checks that every entry is eventually
+// taken.
 func TestManyAtOnce(t *testing.T) {
 	const adders, each = 4, 5000
 	x := openIndex(t, Options{Dir: t.TempDir(), MemoryEntries: 500, MaxRuns: 3})

@@ -10,21 +10,21 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// A merge writes one file of several runs. That takes seconds when there are millions of entries, so no lock is held
-// for it: entries are added and taken meanwhile, and Sync lists the runs that are being merged. They stay in the
-// index until the new file is whole and durable, and take its place in one step. After a crash before the next Sync
-// the manifest lists the old files, and Open removes the new one.
+// A merge writes the entries of several runs to one new file. That takes seconds for millions of entries, so the merge
+// holds only mergeMu while it writes. Meanwhile entries can be added and taken, and Sync lists the old runs. When the
+// new file is complete and durable, it replaces them in one step. After a crash before the next Sync, the manifest
+// still lists the old files, and Open deletes the new one.
 
 var errNothing = errors.New("delay: nothing to write")
 
 const (
-	// mergeBatch is how many numbers are asked for at once.
+	// mergeBatch is the number of entries that a merge passes to Options.Pending at once.
 	mergeBatch = 1024
-	// relieveEvery is after how many batches a merge looks whether there is too much in memory.
-	relieveEvery = 16
+	// spillEveryBatches is the number of batches after which a merge writes out any heap that has grown too large.
+	spillEveryBatches = 16
 )
 
-// mergeAll merges runs of each kind, if there are too many. While one call is at it another returns at once.
+// mergeAll performs one merge for each kind that needs one. It returns at once if another call is running.
 func (x *Index) mergeAll(ctx context.Context) error {
 	if x.merging.Swap(true) {
 		return nil
@@ -44,40 +44,41 @@ func (x *Index) mergeAll(ctx context.Context) error {
 	return nil
 }
 
-// merge makes one run of the smaller half, if there are too many, or of those that have blocks that cannot be read.
-// Entries that are taken meanwhile come again from the new run.
+// merge replaces the runs that pickMergeSources selects with a single run, and omits the entries that are no longer
+// pending. An entry that is taken during the merge can be taken again from the new run.
 func (x *Index) merge(ctx context.Context, kind Kind) error {
-	sources := x.mergeable(kind)
+	sources := x.pickMergeSources(kind)
 	if len(sources) == 0 {
 		return nil
 	}
-	defer x.letGo(sources)
-	from, most := make([]*run, len(sources)), uint64(0)
+	defer x.releaseSources(sources)
+	from, maxEntries := make([]*run, len(sources)), uint64(0)
 	for i := range sources {
 		from[i] = sources[i].run
-		most += from[i].entries - sources[i].at
+		maxEntries += from[i].entries - sources[i].at
 	}
-	m := merging{x: x, sources: sources}
-	f, h, err := x.create(kind, x.newID(), most, func(w *runWriter) error {
+	m := merger{x: x, sources: sources}
+	f, h, err := x.create(kind, x.newID(), maxEntries, func(w *runWriter) error {
 		err := m.each(ctx, w.add)
-		if err == nil && w.head.entries == 0 {
+		if err == nil && w.header.entries == 0 {
 			err = errNothing
 		}
 		return err
 	})
 	var merged *run
 	if err == nil {
-		merged = &run{head: h, file: f, flushed: true}
-		err = errors.Join(f.Sync(), x.o.FS.SyncDir(x.o.Dir)) // here, so that Sync does not wait for so large a file
+		merged = &run{fileHeader: h, file: f, flushed: true}
+		// Flush the file now, so that Sync does not have to wait for so large a file.
+		err = errors.Join(f.Sync(), x.o.FS.SyncDir(x.o.Dir))
 		if err != nil {
-			return errors.Join(err, f.Close(), ignoreGone(x.o.FS.Remove(filepath.Join(x.o.Dir, fileName(h.id)))))
+			return errors.Join(err, f.Close(), ignoreNotExist(x.o.FS.Remove(filepath.Join(x.o.Dir, fileName(h.id)))))
 		}
 	} else if !errors.Is(err, errNothing) {
 		return err
 	}
 	x.filesMu.Lock()
 	defer x.filesMu.Unlock()
-	x.replace(from, merged) // without a file if nothing of them is pending
+	x.replace(from, merged) // merged is nil if no entry was still pending
 	if merged != nil {
 		x.stats.merged.Add(uint64(len(from)))
 	}
@@ -91,16 +92,17 @@ func (x *Index) newID() uint64 {
 	return x.nextID - 1
 }
 
-// mergeable is what is to be merged. Its files stay open until letGo.
-func (x *Index) mergeable(kind Kind) (sources []source) {
+// pickMergeSources returns the runs of a kind to merge: those with unreadable blocks if there are any, or else the
+// smaller half if there are more than MaxRuns. Their files stay open until releaseSources.
+func (x *Index) pickMergeSources(kind Kind) (sources []source) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	var files, bad []*run
-	for _, r := range x.lanes[kind].runs {
+	for _, r := range x.kinds[kind].runs {
 		if r.file != nil {
 			files = append(files, r)
 		}
-		if len(r.bad) > 0 {
+		if len(r.badBlocks) > 0 {
 			bad = append(bad, r)
 		}
 	}
@@ -110,24 +112,24 @@ func (x *Index) mergeable(kind Kind) (sources []source) {
 	case len(files) <= x.o.MaxRuns:
 		return nil
 	default:
-		left := func(r *run) uint64 { return r.entries - r.over }
+		left := func(r *run) uint64 { return r.entries - r.done }
 		slices.SortFunc(files, func(a, b *run) int { return cmp.Compare(left(a), left(b)) })
 		files = files[:len(files)/2+1]
 	}
 	for _, r := range files {
-		r.users++
-		sources = append(sources, source{run: r, at: r.over, lent: r})
+		r.readers++
+		sources = append(sources, source{run: r, at: r.done, pinned: r})
 	}
 	return sources
 }
 
-// merging is the entries of several runs in order, each once, without those that are not pending any more.
-type merging struct {
+// merger yields the entries of several runs in order, without duplicates and without those that are no longer pending.
+type merger struct {
 	x       *Index
 	sources []source
 }
 
-func (m *merging) each(ctx context.Context, do func(*Entry) error) error {
+func (m *merger) each(ctx context.Context, do func(*Entry) error) error {
 	batch := make([]Entry, 0, mergeBatch)
 	numbers, keep := make([]uint64, 0, mergeBatch), make([]bool, mergeBatch)
 	batches := 0
@@ -146,14 +148,14 @@ func (m *merging) each(ctx context.Context, do func(*Entry) error) error {
 			}
 		}
 		batch = batch[:0]
-		if batches++; batches%relieveEvery == 0 {
-			return m.relieve(ctx)
+		if batches++; batches%spillEveryBatches == 0 {
+			return m.spillAndWrite(ctx)
 		}
 		return ctx.Err()
 	}
 	last := uint64(0)
 	for {
-		e := least(m.sources, m.skip)
+		e := takeEarliest(m.sources, m.skipBadBlock)
 		if e == nil {
 			break
 		}
@@ -170,15 +172,15 @@ func (m *merging) each(ctx context.Context, do func(*Entry) error) error {
 	return flush()
 }
 
-func (m *merging) relieve(ctx context.Context) error {
+func (m *merger) spillAndWrite(ctx context.Context) error {
 	m.x.filesMu.Lock()
 	defer m.x.filesMu.Unlock()
-	return m.x.relieve(ctx)
+	return m.x.spillAndWrite(ctx)
 }
 
-func (m *merging) skip(r *run, at uint64, why error) uint64 {
+func (m *merger) skipBadBlock(r *run, at uint64, why error) uint64 {
 	m.x.mu.Lock()
 	defer m.x.mu.Unlock()
-	next, _ := m.x.skip(r, at, why)
+	next, _ := m.x.skipBadBlock(r, at, why)
 	return next
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/leasemq/leasemq/mmaplog/crashfs"
 )
 
-// TestASyncDoesNotWaitForAMerge: a merge that takes long holds no snapshot up, since a start replays what came after
-// the newest one.
+// TestASyncDoesNotWaitForAMerge checks that a long merge does not delay snapshots, because a restart must replay
+// everything after the latest snapshot.
 func TestASyncDoesNotWaitForAMerge(t *testing.T) {
 	merging, goOn := make(chan struct{}), make(chan struct{})
 	x := openIndex(t, Options{Dir: t.TempDir(), MemoryEntries: 10, MaxRuns: 2, Pending: func(_ []uint64, keep []bool) {
@@ -45,14 +45,14 @@ func TestASyncDoesNotWaitForAMerge(t *testing.T) {
 	go func() { worked <- x.Work(t.Context()) }()
 	<-merging
 
-	// when the index is synced, and more comes than there is room for,
+	// when the index is synced, and more entries are added than fit in memory,
 	for range 5 {
 		add()
 	}
 	go func() { synced <- x.Sync(t.Context()) }()
 	go func() { made <- x.MakeRoom(t.Context()) }()
 
-	// then both are done before the merge is.
+	// then both finish before the merge does.
 	patience := time.After(time.Minute)
 	for range 2 {
 		select {
@@ -70,7 +70,7 @@ func TestASyncDoesNotWaitForAMerge(t *testing.T) {
 	}
 	close(goOn)
 	go func() {
-		for range merging { // of a further merge
+		for range merging { // signals from a further merge
 		}
 	}()
 	if err := <-worked; err != nil {
@@ -82,8 +82,8 @@ func TestASyncDoesNotWaitForAMerge(t *testing.T) {
 	}
 }
 
-// TestACrashDuringAMerge: while runs are merged, entries are added, taken, recalled and synced, and the power goes,
-// at random. The index that the crash leaves fits the log, and has everything that was synced and is not over.
+// TestACrashDuringAMerge randomly adds, takes, recalls and syncs entries during merges, and cuts the power. The index
+// that remains must fit the log and contain every entry that was synced and has not ended.
 func TestACrashDuringAMerge(t *testing.T) {
 	seed := testsize.Seed()
 	t.Logf("seed %d", seed)

@@ -2,7 +2,7 @@ package delay
 
 import "github.com/leasemq/leasemq/codec"
 
-// What each part of the table takes in a snapshot.
+// These are the snapshot bytes that each kind of item takes.
 var (
 	delayRowBytes   = codec.RowBytes(&codec.DelayRow{})
 	pendingRowBytes = codec.RowBytes(&codec.PendingRow{})
@@ -13,13 +13,13 @@ var (
 	topicRowBytes   = codec.RowBytes(&codec.DelayedTopicRow{})
 )
 
-// RowBytes is how many bytes the rows of the table come to. It costs nothing.
+// RowBytes returns the size of the table's snapshot rows. It takes constant time.
 func (t *Table) RowBytes() int64 {
 	return delayRowBytes +
 		int64(t.dense.Len()+t.sparse.Len())*pendingRowBytes +
 		int64(t.pending)*pendingBytes +
 		int64(t.segments.Len())*segmentRowBytes +
-		int64(t.lates.Len())*lateRowBytes +
+		int64(t.lateDeliveries.Len())*lateRowBytes +
 		int64(t.marks.Len())*markRowBytes +
 		int64(t.topics.Len())*topicRowBytes
 }

@@ -12,38 +12,42 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// run is a sorted sequence of entries that does not change: in memory until it is in a file, then there. Its cursor only moves forward, but for
-// a giving back. Guarded by Index.mu, but for what never changes: mem, and head and file once the file is there.
+// run is an immutable sorted sequence of entries with a read cursor. The entries are in memory until they have been
+// written to a file. The cursor only moves forward, except in GiveBack.
+//
+// Index.mu guards the fields. Readers may use the entries of mem without it, and also the header and file once the file
+// exists, because those do not change.
 type run struct {
-	head
-	mem   []Entry      // all of it; nil when it is in the file
-	whole heap         // the memory that mem is a part of
-	file  mmaplog.File // nil while it is in memory only
+	fileHeader
+	mem     []Entry      // all entries, or nil once they are in the file
+	backing heap         // the array that contains mem; reused as a heap afterwards
+	file    mmaplog.File // nil while the run is only in memory
 
-	next    uint64 // the entry to be taken next
-	over    uint64 // those below it are done
-	out     int    // entries that are taken and neither done nor given back
-	users   int    // who read the file now: it is closed when the last of them is done with a run that is gone
-	gone    bool
-	flushed bool     // the file is durable
-	bad     []uint64 // blocks that could not be read
+	next      uint64 // index of the next entry to take
+	done      uint64 // the entries below this index are done
+	taken     int    // number of entries that are taken, and neither done nor given back
+	readers   int    // number of current readers; the file of a removed run is closed after the last one
+	removed   bool
+	flushed   bool     // the file is durable
+	badBlocks []uint64 // numbers of the blocks that could not be read
 
-	window   []Entry // entries from windowAt on, as read from the file
+	window   []Entry // cache of the file's entries, beginning at the index windowAt
 	windowAt uint64
 }
 
-// windowBlocks is how much of a file is read at once.
+// windowBlocks is the number of blocks that are read from a file at once.
 const windowBlocks = 4
 
-// consumed is how many entries of the front need not be read again.
+// consumed returns how many leading entries of r never need to be read again.
 func (r *run) consumed() uint64 {
-	if r.out == 0 {
+	if r.taken == 0 {
 		return r.next
 	}
-	return r.over
+	return r.done
 }
 
-// peek is the next entry of a run; ok is false at the end. It reads the file where it has to. It needs mu.
+// peek returns the next entry of r without taking it. ok is false at the end of the run. It reads from the file if
+// necessary, and skips unreadable blocks. The caller must hold mu.
 func (x *Index) peek(r *run) (e Entry, ok bool) {
 	for r.next < r.entries {
 		if r.mem != nil {
@@ -54,7 +58,7 @@ func (x *Index) peek(r *run) (e Entry, ok bool) {
 		}
 		var err error
 		if r.window, err = r.read(r.window[:0], r.next, windowBlocks, &x.raw); err != nil {
-			r.next, _ = x.skip(r, r.next, err) // the next block may be good
+			r.next, _ = x.skipBadBlock(r, r.next, err) // the next block may be readable
 		} else {
 			r.windowAt = r.next
 		}
@@ -62,15 +66,15 @@ func (x *Index) peek(r *run) (e Entry, ok bool) {
 	return e, false
 }
 
-// read adds the entries from at on to dst, up to the end of so many blocks. It ends before a block that cannot be read, and fails if that is the
-// first one. raw is a buffer that is used again.
+// read appends to dst the entries of up to the given number of blocks, beginning with the entry at index at. It stops
+// before a block that cannot be read, and returns an error only if that is the first block. raw is a reusable buffer.
 func (r *run) read(dst []Entry, at uint64, blocks int, raw *[]byte) ([]Entry, error) {
 	first := at / blockEntries
 	last := min(first+uint64(blocks), r.blocks())
 	buffer := slices.Grow((*raw)[:0], windowBlocks*blockBytes)[:(last-first)*blockBytes]
 	*raw = buffer
 	n, err := r.file.ReadAt(buffer, blockBytes*int64(1+first))
-	if n < blockBytes && blocks > 1 { // it may be another one that the disk does not give back
+	if n < blockBytes && blocks > 1 { // a later block may have made the whole read fail
 		return r.read(dst, at, 1, raw)
 	}
 	for block := first; block < last; block++ {
@@ -80,7 +84,7 @@ func (r *run) read(dst []Entry, at uint64, blocks int, raw *[]byte) ([]Entry, er
 		}
 		switch {
 		case len(dst) > begin:
-			if skip := at - min(at, block*blockEntries); skip > 0 { // of the first block
+			if skip := at - min(at, block*blockEntries); skip > 0 { // only in the first block
 				dst = append(dst[:begin], dst[begin+int(skip):]...)
 			}
 		case block == first:
@@ -92,8 +96,8 @@ func (r *run) read(dst []Entry, at uint64, blocks int, raw *[]byte) ([]Entry, er
 	return dst, nil
 }
 
-// search is the first entry that does not come before from, or one before it. A block that cannot be read counts as late: then it begins further
-// ahead, and leaves nothing out.
+// search returns an index at or before the first entry of r that is not less than from. It treats an unreadable block
+// as not less than from, which can only lower the result, so no entry is missed.
 func (r *run) search(from Entry) (at uint64) {
 	if r.mem != nil {
 		return uint64(sort.Search(len(r.mem), func(i int) bool { return byDue(r.mem[i], from) >= 0 }))
@@ -109,69 +113,70 @@ func (r *run) search(from Entry) (at uint64) {
 	return uint64(max(found-1, 0)) * blockEntries
 }
 
-// openRun opens the file of a run and checks its head.
-func openRun(fs mmaplog.FS, dir string, l listed) (*run, error) {
+// openRun opens the run file that l describes, and checks its header and size.
+func openRun(fs mmaplog.FS, dir string, l manifestFile) (*run, error) {
 	f, err := fs.OpenFile(filepath.Join(dir, fileName(l.id)), os.O_RDONLY, 0)
 	if err != nil {
 		return nil, err
 	}
 	var b [blockBytes]byte
-	var h head
+	var h fileHeader
 	if _, err = f.ReadAt(b[:], 0); err == nil || errors.Is(err, io.EOF) {
-		h, err = parseHead(b[:])
+		h, err = parseFileHeader(b[:])
 	}
 	size, sizeErr := f.Size()
 	switch {
 	case err != nil || sizeErr != nil:
 	case h.id != l.id || h.kind != l.kind || h.entries != l.entries:
-		err = errors.New("the file is another one than the manifest says")
+		err = errors.New("the file header does not match the manifest")
 	case size != h.bytes():
 		err = fmt.Errorf("the file has %d bytes, not %d", size, h.bytes())
 	}
 	if err = errors.Join(err, sizeErr); err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w", fileName(l.id), err), f.Close())
 	}
-	return &run{head: h, file: f, next: l.over, over: l.over, flushed: true}, nil
+	return &run{fileHeader: h, file: f, next: l.done, done: l.done, flushed: true}, nil
 }
 
-// runWriter writes a file of entries that come in order.
+// runWriter writes a run file. Entries must be added in sorted order.
 type runWriter struct {
-	file   mmaplog.File
-	head   head
-	block  []Entry
-	blocks uint64
-	raw    []byte
-	most   uint64       // entries that there may be
-	topics []topicBlock // of blocks that were written, and not yet in the list of topics
+	file       mmaplog.File
+	header     fileHeader
+	block      []Entry
+	blocks     uint64
+	raw        []byte
+	maxEntries uint64       // upper bound of the number of entries
+	topics     []topicBlock // pairs for finished blocks that are not yet written to the topic list
 }
 
-// writeBlocks is how many blocks are written at once.
+// writeBlocks is the number of blocks that are written to a file at once.
 const writeBlocks = 16
 
-func newRunWriter(f mmaplog.File, kind Kind, id, most uint64) *runWriter {
-	return &runWriter{file: f, most: most, head: head{kind: kind, id: id}, block: make([]Entry, 0, blockEntries)}
+func newRunWriter(f mmaplog.File, kind Kind, id, maxEntries uint64) *runWriter {
+	return &runWriter{file: f, maxEntries: maxEntries, header: fileHeader{kind: kind, id: id},
+		block: make([]Entry, 0, blockEntries)}
 }
 
 func (w *runWriter) add(x *Entry) error {
-	if w.head.entries == 0 {
-		w.head.first = x.Due
+	if w.header.entries == 0 {
+		w.header.first = x.Due
 	}
-	w.head.last = x.Due
-	w.head.entries++
+	w.header.last = x.Due
+	w.header.entries++
 	if w.block = append(w.block, *x); len(w.block) == blockEntries {
-		return w.cut()
+		return w.endBlock()
 	}
 	return nil
 }
 
-// cut ends a block.
-func (w *runWriter) cut() error {
+// endBlock encodes the current block into the write buffer, and writes the buffer if it is full.
+func (w *runWriter) endBlock() error {
 	if err := w.noteTopics(); err != nil {
 		return err
 	}
 	n := len(w.raw)
 	w.raw = slices.Grow(w.raw, writeBlocks*blockBytes-n)[:n+blockBytes]
-	putBlock(w.raw[n:], w.block, w.head.id, w.blocks)
+	putBlock(w.raw[n:], w.block, w.header.id, w.blocks)
 	w.block = w.block[:0]
 	w.blocks++
 	if len(w.raw) < writeBlocks*blockBytes {
@@ -187,10 +192,10 @@ func (w *runWriter) flush() error {
 	return err
 }
 
-// finish writes the rest and the head.
+// finish writes the remaining entries, the topic list and the header. It does not sync the file.
 func (w *runWriter) finish() error {
 	if len(w.block) > 0 {
-		if err := w.cut(); err != nil {
+		if err := w.endBlock(); err != nil {
 			return err
 		}
 	}
@@ -199,13 +204,13 @@ func (w *runWriter) finish() error {
 			return err
 		}
 	}
-	if w.head.topicsAt == 0 {
-		w.head.topicsAt = w.blocks
+	if w.header.topicsAt == 0 {
+		w.header.topicsAt = w.blocks
 	}
-	if err := w.cutTopics(); err != nil {
+	if err := w.writeTopicPart(); err != nil {
 		return err
 	}
 	var b [blockBytes]byte
-	w.head.put(b[:])
+	w.header.put(b[:])
 	return writeAt(w.file, b[:], 0)
 }

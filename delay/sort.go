@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// sortByDue sorts entries. It sorts numbers made of each due time and place, and then moves each entry once: comparing
-// and swapping whole entries takes longer, and a start waits for it.
+// sortByDue sorts entries in the order of byDue. It sorts integer keys that combine the due time with the index, and
+// then moves each entry once. That is faster than comparing and swapping whole entries, which matters because startup
+// waits for the sort.
 func sortByDue(entries []Entry) {
 	if len(entries) == 0 {
 		return
@@ -37,7 +38,7 @@ func sortByDue(entries []Entry) {
 	}
 }
 
-// permute moves the entry at keys[i]&mask to i, for each i. It uses up keys.
+// permute moves the entry at index keys[i]&mask to index i, for every i. It overwrites keys.
 func permute(entries []Entry, keys []uint64, mask uint64) {
 	for start := range uint64(len(entries)) {
 		moved, to := entries[start], start

@@ -5,23 +5,24 @@ import (
 	"math"
 )
 
-// source is entries in order: of a slice, or of a run.
+// source reads entries in order, either from a slice or from the file of a run.
 type source struct {
 	run     *run
-	at      uint64  // in run: of the next read
-	entries []Entry // read, and not yet given
-	window  []Entry // what entries are the rest of
+	at      uint64  // index in run of the next entry to read
+	entries []Entry // entries that were read but not yet returned
+	window  []Entry // reusable buffer of which entries is the unread part
 	raw     []byte
-	lent    *run // of Each: whose users it is one of
+	pinned  *run // the run whose reader count includes this source, if any
 
-	topic *topicReader // only entries of its topic; nil: all
+	topic *topicReader // if not nil, restricts the source to one topic
 }
 
-// skipping leaves out a block that cannot be read: see Index.skip.
-type skipping func(r *run, at uint64, why error) (next uint64)
+// skipFunc handles the unreadable block that holds entry at of r, and returns the index at which to continue. See
+// Index.skipBadBlock.
+type skipFunc func(r *run, at uint64, why error) (next uint64)
 
-// peek is the next entry; nil at the end.
-func (s *source) peek(skip skipping) *Entry {
+// peek returns the next entry without consuming it, or nil at the end.
+func (s *source) peek(skip skipFunc) *Entry {
 	for {
 		for len(s.entries) > 0 {
 			if s.topic == nil || s.entries[0].Topic == s.topic.topic {
@@ -50,8 +51,8 @@ func (s *source) peek(skip skipping) *Entry {
 	}
 }
 
-// least takes the first entry of all sources; nil when there are no more.
-func least(sources []source, skip skipping) *Entry {
+// takeEarliest consumes and returns the earliest next entry of all sources, or nil if they are exhausted.
+func takeEarliest(sources []source, skip skipFunc) *Entry {
 	var best *source
 	for i := range sources {
 		if e := sources[i].peek(skip); e != nil && (best == nil || byDue(*e, best.entries[0]) < 0) {
@@ -66,19 +67,24 @@ func least(sources []source, skip skipping) *Entry {
 	return e
 }
 
-// Each gives the entries that are due from fromMs until before toMs, in order, each once, those that are taken included, until do returns false. No lock is
-// held while do runs. It sees at least what was added before the call and not done before its end; an error says what it lacks of that.
+// Each calls do for each entry that is due in [fromMs, toMs), in order and without duplicates, until do returns false.
+// It includes taken entries, and holds no lock while do runs.
+//
+// Each visits at least the entries that were added before the call and are not done when it returns. If it had to skip
+// an unreadable block whose entries have not been added again, it returns the reason.
 func (x *Index) Each(kind Kind, fromMs, toMs int64, do func(Entry) bool) (missing error) {
 	return x.between(kind, nil, Entry{Due: fromMs}, Entry{Due: toMs}, do)
 }
 
-// EachOfTopic is Each for the entries of one topic, without an end. Of those that are due at fromMs it has the ones
-// with numbers above behind. However many others there are, it reads little more than those that it gives.
-func (x *Index) EachOfTopic(kind Kind, topic uint32, fromMs int64, behind uint64, do func(Entry) bool) (missing error) {
-	return x.between(kind, &topic, Entry{Due: fromMs, Number: behind + 1}, Entry{Due: math.MaxInt64}, do)
+// EachOfTopic is like Each, but visits only one topic and has no upper bound. Of the entries that are due exactly at
+// fromMs, it visits those whose number is greater than after. It reads little more than the entries that it visits,
+// however many other topics have.
+func (x *Index) EachOfTopic(kind Kind, topic uint32, fromMs int64, after uint64, do func(Entry) bool) (missing error) {
+	return x.between(kind, &topic, Entry{Due: fromMs, Number: after + 1}, Entry{Due: math.MaxInt64}, do)
 }
 
-// Find gives the entry with a number that is due at dueMs, if there is one, as Each would. However many are due at that moment, it reads a few blocks.
+// Find returns the entry with the given due time and number, if Each would visit it. It reads only a few blocks,
+// however many entries have that due time. If the entry is not found, missing is as for Each.
 func (x *Index) Find(kind Kind, dueMs int64, number uint64) (e Entry, ok bool, missing error) {
 	missing = x.between(kind, nil, Entry{Due: dueMs, Number: number}, Entry{Due: dueMs, Number: number + 1}, func(found Entry) bool {
 		e, ok = found, true
@@ -90,11 +96,12 @@ func (x *Index) Find(kind Kind, dueMs int64, number uint64) (e Entry, ok bool, m
 	return e, false, missing
 }
 
-// Scan gives all entries, in no order and some of them twice: that is quicker than Each, which it is like otherwise.
+// Scan is like Each for all entries of a kind, but faster, because it visits them in no particular order and may visit
+// an entry twice.
 func (x *Index) Scan(kind Kind, do func(Entry) bool) (missing error) {
 	sources := x.sources(kind, nil, Entry{Due: math.MinInt64}, Entry{Due: math.MaxInt64})
-	defer x.letGo(sources)
-	skip := x.skipping(&missing)
+	defer x.releaseSources(sources)
+	skip := x.skipAndRecord(&missing)
 	for i := range sources {
 		s := &sources[i]
 		for e := s.peek(skip); e != nil; e = s.peek(skip) {
@@ -107,21 +114,22 @@ func (x *Index) Scan(kind Kind, do func(Entry) bool) (missing error) {
 	return missing
 }
 
-// skipping leaves out what cannot be read, and notes the first error in missing.
-func (x *Index) skipping(missing *error) skipping {
+// skipAndRecord returns a skipFunc that skips unreadable blocks and stores the first error in *missing.
+func (x *Index) skipAndRecord(missing *error) skipFunc {
 	return func(r *run, at uint64, why error) uint64 {
 		x.mu.Lock()
 		defer x.mu.Unlock()
-		next, err := x.skip(r, at, why)
+		next, err := x.skipBadBlock(r, at, why)
 		*missing = cmp.Or(*missing, err)
 		return next
 	}
 }
 
-// between gives the entries that do not come before from, and come before to; with a topic only its entries.
+// between calls do, in order and without duplicates, for the entries in [from, to) as ordered by byDue. If topic is not
+// nil, it visits only that topic.
 func (x *Index) between(kind Kind, topic *uint32, from, to Entry, do func(Entry) bool) (missing error) {
 	sources := x.sources(kind, topic, from, to)
-	defer x.letGo(sources)
+	defer x.releaseSources(sources)
 	sortByDue(sources[0].entries)
 	for i := range sources {
 		s := &sources[i]
@@ -132,14 +140,14 @@ func (x *Index) between(kind Kind, topic *uint32, from, to Entry, do func(Entry)
 			s.at = max(s.at, s.run.search(from))
 		}
 	}
-	skip := x.skipping(&missing)
+	skip := x.skipAndRecord(&missing)
 	last := uint64(0)
 	for {
-		e := least(sources, skip)
+		e := takeEarliest(sources, skip)
 		if e == nil || byDue(*e, to) >= 0 {
 			return missing
 		}
-		if byDue(*e, from) < 0 || e.Number == last { // it may stand in two files
+		if byDue(*e, from) < 0 || e.Number == last { // an entry may be in two files
 			continue
 		}
 		last = e.Number
@@ -149,12 +157,14 @@ func (x *Index) between(kind Kind, topic *uint32, from, to Entry, do func(Entry)
 	}
 }
 
-// sources is what between goes through: what is in memory, which is to be sorted without the lock, and the runs.
+// sources returns the sources for the entries between from and to. The first is an unsorted copy of the matching
+// entries in memory, which the caller can sort without the lock. The others are the runs that overlap the range. The
+// caller must call releaseSources.
 func (x *Index) sources(kind Kind, topic *uint32, from, to Entry) []source {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.absorb(kind)
-	l := &x.lanes[kind]
+	l := &x.kinds[kind]
 	var memory []Entry
 	within := func(e *Entry) bool {
 		return byDue(*e, from) >= 0 && byDue(*e, to) < 0 && (topic == nil || e.Topic == *topic)
@@ -174,24 +184,24 @@ func (x *Index) sources(kind Kind, topic *uint32, from, to Entry) []source {
 		switch {
 		case r.last < from.Due || r.first > to.Due:
 		case r.mem != nil:
-			r.users++
-			sources = append(sources, source{entries: r.mem[max(r.search(from), r.over):], lent: r})
+			r.readers++
+			sources = append(sources, source{entries: r.mem[max(r.search(from), r.done):], pinned: r})
 		default:
-			r.users++
-			sources = append(sources, source{run: r, at: r.over, lent: r})
+			r.readers++
+			sources = append(sources, source{run: r, at: r.done, pinned: r})
 		}
 	}
 	return sources
 }
 
-// letGo ends the reading of runs.
-func (x *Index) letGo(sources []source) {
+// releaseSources ends the reading of sources, and closes the files of runs that were removed in the meantime.
+func (x *Index) releaseSources(sources []source) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for i := range sources {
-		if r := sources[i].lent; r != nil {
-			if r.users--; r.gone {
-				x.drop(r)
+		if r := sources[i].pinned; r != nil {
+			if r.readers--; r.removed {
+				x.closeRun(r)
 			}
 		}
 	}

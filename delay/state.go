@@ -8,49 +8,52 @@ import (
 	"github.com/leasemq/leasemq/slab"
 )
 
-// Table is the part of the broker's state that knows delayed messages: which are pending, by their numbers, and what retention and
-// RECALL must know of them. It is a fold: the Apply methods change it by records and by nothing else. When a message is due and
-// where its record lies is the Index's to know, which is derived.
+// Table is the part of the broker's state that tracks delayed messages. It knows which are pending, and holds the facts
+// about them that retention and RECALL need. Only log records change it. The due time and log position of each message
+// are in the Index, which is derived.
 //
-// Numbers are an epoch times 2^32 plus a count from 1: they grow in log order. A number is pending from its DELAYED record until the FIRE or RECALL that is accepted, or the DELAYED record that takes its place: the
-// first one. Whoever comes later finds it over (Pending), so that no message is delivered twice, or delivered and taken back.
+// A message is identified by its number, which is the epoch times 2^32 plus a counter that starts at 1. Numbers
+// therefore increase in log order. A number is pending from its DELAYED record until the first record that ends it: a
+// FIRE, a RECALL, or a DELAYED record that replaces it. Any later attempt finds that it is not pending, so no message
+// is delivered twice, or both delivered and recalled.
 //
-// Memory: one bit for each message of a range of 2,048 numbers of which some are pending, 2 to 4 bytes each where they are
-// few. It does not depend on when they are due.
+// Each range of 2,048 numbers with pending messages takes one bit per number, or 2 to 4 bytes per message if only a few
+// are pending. Memory use does not depend on the due times.
 //
-// The sequencing section owns it. Another goroutine may write out a View while the table goes on.
+// The caller must hold the journal lock. Another goroutine may read a View without it.
 type Table struct {
 	segmentBytes uint64
 
-	next      uint64       // number
-	lastFire  uint64       // position
-	marksFrom [Kinds]int64 // second
-	dense     *slab.Slab[denseChunk]
-	sparse    *slab.Slab[sparseChunk]
-	segments  *slab.Slab[segmentCount]
-	lates     *slab.Slab[late]
-	marks     *slab.Slab[mark]
-	topics    *slab.Slab[topicCount]
+	next           uint64       // number of the next message
+	lastFire       uint64       // position of the latest FIRE record
+	marksFrom      [Kinds]int64 // first due second, by kind, from which no fire mark has been discarded
+	dense          *slab.Slab[denseChunk]
+	sparse         *slab.Slab[sparseChunk]
+	segments       *slab.Slab[segmentCount]
+	lateDeliveries *slab.Slab[lateDelivery]
+	marks          *slab.Slab[fireMark]
+	topics         *slab.Slab[topicCount]
 
-	// Derived.
+	// The following fields are derived.
 	pending   uint64
-	forgotten uint64 // of pending: of topics that were deleted or emptied
-	bytes     uint64 // of the records of all pending ones
+	forgotten uint64 // pending messages whose topic was deleted or purged
+	bytes     uint64 // total record size of all pending messages
 	chunkOf   map[uint64]chunkRef
-	lastKey   uint64 // looked up last
+	lastKey   uint64 // key of the chunk that lastRef caches
 	lastRef   chunkRef
-	segmentOf map[uint64]uint32               // by number of the segment
-	lateOf    map[uint64]map[lateQueue]uint32 // by number of the segment
+	segmentOf map[uint64]uint32               // slot in segments, by segment number
+	lateOf    map[uint64]map[lateQueue]uint32 // slot in lateDeliveries, by segment number and queue
 	markOf    map[markKey]uint32
-	markOrder []markPlace       // by position; those of marks that have moved on are not true any more
-	topicOf   map[uint32]uint32 // by id
+	markOrder []markRef         // sorted by position; includes outdated elements (isCurrent)
+	topicOf   map[uint32]uint32 // slot in topics, by topic id
 
-	// OnViolation is told of a record that does not fit the state; it then does nothing, or only what fits. May be nil.
+	// OnViolation, if not nil, is called when a record contradicts the state. The contradictory part of the record is
+	// ignored.
 	OnViolation func(what string)
 	violations  uint64
 }
 
-// segmentCount is how many pending messages have their records in one segment.
+// segmentCount counts the pending messages whose records lie in one segment.
 type segmentCount struct {
 	segment  uint64
 	messages uint64
@@ -62,18 +65,19 @@ type lateQueue struct {
 	queue uint16
 }
 
-// late is what codec.LateRow says.
-type late struct {
+// lateDelivery records that a queue received delayed messages whose records lie in an older segment than their FIRE
+// record. Their offsets are below end, and the latest was delivered at firedMs on the wall clock.
+type lateDelivery struct {
 	lateQueue
 	segment uint64
 	end     uint64
 	firedMs int64
 }
 
-// mark is what codec.FireMarkRow says.
-type mark struct {
+// fireMark locates the FIRE records that delivered the messages of one kind that were due in one second.
+type fireMark struct {
 	markKey
-	first, last uint64 // positions
+	first, last uint64 // positions of the oldest and the newest of those records
 }
 
 type markKey struct {
@@ -81,28 +85,30 @@ type markKey struct {
 	kind   Kind
 }
 
-// markPlace is true as long as the mark in that slot is of that position.
-type markPlace struct {
+// markRef is an element of Table.markOrder. It is current as long as the mark in slot has position as its last
+// position.
+type markRef struct {
 	position uint64
 	slot     uint32
 }
 
-// mostMarks bounds marks: 36 hours of a broker that delivers something of one kind in every second.
-const mostMarks = 1 << 17
+// maxFireMarks limits the number of fire marks. It covers 36 hours if messages of one kind are due every second.
+const maxFireMarks = 1 << 17
 
-// topicCount is a topic's part.
+// topicCount counts the pending messages of one topic. Messages whose records lie below the position emptiedAt were
+// purged and are not counted.
 type topicCount struct {
-	id      uint32
-	pending uint64
-	emptied uint64
+	id        uint32
+	pending   uint64
+	emptiedAt uint64
 }
 
-// NewTable makes an empty table for a log with segments of that many bytes.
+// NewTable returns an empty table for a log whose segments have segmentBytes bytes.
 func NewTable(segmentBytes uint64) *Table {
 	return &Table{
 		segmentBytes: segmentBytes, next: 1,
 		dense: slab.New[denseChunk](), sparse: slab.New[sparseChunk](), segments: slab.New[segmentCount](),
-		lates: slab.New[late](), marks: slab.New[mark](), topics: slab.New[topicCount](),
+		lateDeliveries: slab.New[lateDelivery](), marks: slab.New[fireMark](), topics: slab.New[topicCount](),
 		chunkOf: map[uint64]chunkRef{}, lastKey: noChunk, segmentOf: map[uint64]uint32{}, lateOf: map[uint64]map[lateQueue]uint32{}, markOf: map[markKey]uint32{}, topicOf: map[uint32]uint32{},
 	}
 }
@@ -114,27 +120,29 @@ func (t *Table) violate(format string, args ...any) {
 	}
 }
 
-// Violations is how many records did not fit.
+// Violations returns how often a record contradicted the state.
 func (t *Table) Violations() uint64 { return t.violations }
 
-// Next is the number that the next message gets.
+// Next returns the number that the next delayed message must get.
 func (t *Table) Next() uint64 { return t.next }
 
-// StartEpoch begins the numbers of an epoch, above all others: a number is not given again when the record that had it was lost in a crash, since
-// files of the index may still know of it.
+// StartEpoch moves the next number to the start of a new epoch. The numbers of records that a crash lost are thereby
+// never reused, which matters because index files may still contain them.
 func (t *Table) StartEpoch(epoch uint32) { t.next = max(t.next, uint64(epoch)<<32|1) }
 
-// LastFire is the position of the newest FIRE record; 0: none.
+// LastFire returns the position of the latest FIRE record, or 0 if there is none.
 func (t *Table) LastFire() uint64 { return t.lastFire }
 
-// Len is how many messages are pending, those of topics that were deleted or emptied included; Forgotten is how many those are.
-func (t *Table) Len() uint64       { return t.pending }
+// Len returns the number of pending messages, including those whose topic was deleted or purged.
+func (t *Table) Len() uint64 { return t.pending }
+
+// Forgotten returns the number of pending messages whose topic was deleted or purged.
 func (t *Table) Forgotten() uint64 { return t.forgotten }
 
-// Bytes is what the records of all pending messages come to.
+// Bytes returns the total record size of all pending messages.
 func (t *Table) Bytes() uint64 { return t.bytes }
 
-// OfTopic is how many messages of a topic are pending.
+// OfTopic returns the number of pending messages of a topic, excluding purged ones.
 func (t *Table) OfTopic(id uint32) uint64 {
 	if slot, ok := t.topicOf[id]; ok {
 		return t.topics.At(slot).pending
@@ -142,27 +150,28 @@ func (t *Table) OfTopic(id uint32) uint64 {
 	return 0
 }
 
-// Kept tells whether a pending message of a topic, whose record lies at position, was not dropped with the topic or
-// its contents.
+// Kept reports whether a pending message of a topic, whose record lies at position, is still to be delivered. It is
+// false if the topic was deleted, or was purged after that record.
 func (t *Table) Kept(topic uint32, position uint64) bool {
 	slot, ok := t.topicOf[topic]
-	return ok && position >= t.topics.At(slot).emptied
+	return ok && position >= t.topics.At(slot).emptiedAt
 }
 
-// ApplyDelayed applies a DELAYED record of size bytes that lies at position.
+// ApplyDelayed applies the DELAYED record of size bytes at a log position. It makes the new number pending, and ends
+// the number that the record replaces, if any.
 func (t *Table) ApplyDelayed(p *codec.DelayedPlace, position uint64, size uint32) {
 	switch {
 	case p.Number != t.next:
-		t.violate("delayed message %d, the next one is %d", p.Number, t.next)
+		t.violate("delayed message has number %d, but the next number is %d", p.Number, t.next)
 		return
 	case p.Replaces != 0 && !t.Over(p.Replaces, p.Topic, p.From, size):
-		t.violate("delayed message %d takes the place of %d, which is not pending", p.Number, p.Replaces)
+		t.violate("delayed message %d replaces %d, which is not pending", p.Number, p.Replaces)
 		return
 	}
 	t.next++
-	t.set(p.Number)
+	t.setPending(p.Number)
 	t.pending++
-	t.count(position, 1, size)
+	t.addToSegment(position, 1, size)
 	slot, ok := t.topicOf[p.Topic]
 	if !ok {
 		slot = t.topics.Alloc()
@@ -172,13 +181,14 @@ func (t *Table) ApplyDelayed(p *codec.DelayedPlace, position uint64, size uint32
 	t.topics.Mut(slot).pending++
 }
 
-// Over ends the message with a number, whose record lies at position. It is false if it is not pending.
+// Over ends a pending message, whose record has the given topic, position and size. It returns false and changes
+// nothing if the number is not pending.
 func (t *Table) Over(number uint64, topic uint32, position uint64, size uint32) bool {
-	if !t.clear(number) {
+	if !t.clearPending(number) {
 		return false
 	}
 	t.pending--
-	t.count(position, -1, size)
+	t.addToSegment(position, -1, size)
 	if t.Kept(topic, position) {
 		t.topics.Mut(t.topicOf[topic]).pending--
 	} else {
@@ -194,32 +204,35 @@ func (t *Table) ApplyRecall(r *codec.Recall) {
 	}
 }
 
-// Fired notes a FIRE record at position, of the wall clock wallMs, when its messages are over.
+// Fired records the FIRE record at a log position, whose time stamp on the wall clock is wallMs. It updates the fire
+// marks and late deliveries. The caller ends the record's messages with Over.
 func (t *Table) Fired(r *codec.Fire, position uint64, wallMs int64) {
 	if r.Previous != t.lastFire {
-		t.violate("the FIRE at %d names the one at %d as the one before, which is at %d", position, r.Previous, t.lastFire)
+		t.violate("the FIRE record at %d names %d as its predecessor, but the previous FIRE record is at %d",
+			position, r.Previous, t.lastFire)
 	}
 	t.lastFire = position
 	segment := position / t.segmentBytes
 	_ = r.Each(func(run *codec.FireRun, entries []codec.FireEntry) bool {
-		if run.Dropped { // perhaps long before they were due; marks are of what has passed
+		if run.Dropped { // these may be due far in the future, and marks must cover only past seconds
 			return true
 		}
 		second := int64(-1)
 		for i := range entries {
 			if s := entries[i].DueMs / 1000; s != second {
 				second = s
-				t.mark(markKey{second, Kind(run.Kind)}, position)
+				t.noteFire(markKey{second, Kind(run.Kind)}, position)
 			}
 			if at := entries[i].Position / t.segmentBytes; at != segment {
-				t.late(at, lateQueue{run.Topic, run.Queue}, run.Offset+uint64(i)+1, wallMs)
+				t.noteLateDelivery(at, lateQueue{run.Topic, run.Queue}, run.Offset+uint64(i)+1, wallMs)
 			}
 		}
 		return true
 	})
 }
 
-func (t *Table) late(segment uint64, q lateQueue, end uint64, wallMs int64) {
+// noteLateDelivery records that queue q received a message from an older segment at wallMs, with an offset below end.
+func (t *Table) noteLateDelivery(segment uint64, q lateQueue, end uint64, wallMs int64) {
 	queues := t.lateOf[segment]
 	if queues == nil {
 		queues = map[lateQueue]uint32{}
@@ -227,18 +240,20 @@ func (t *Table) late(segment uint64, q lateQueue, end uint64, wallMs int64) {
 	}
 	slot, ok := queues[q]
 	if !ok {
-		slot = t.lates.Alloc()
-		*t.lates.Mut(slot) = late{lateQueue: q, segment: segment}
+		slot = t.lateDeliveries.Alloc()
+		*t.lateDeliveries.Mut(slot) = lateDelivery{lateQueue: q, segment: segment}
 		queues[q] = slot
 	}
-	x := t.lates.Mut(slot)
+	x := t.lateDeliveries.Mut(slot)
 	x.end, x.firedMs = max(x.end, end), max(x.firedMs, wallMs)
 }
 
-func (t *Table) mark(key markKey, position uint64) {
+// noteFire extends the fire mark for key to the FIRE record at position. If that needs a new mark and there are already
+// maxFireMarks, it discards the oldest.
+func (t *Table) noteFire(key markKey, position uint64) {
 	slot, ok := t.markOf[key]
 	if !ok {
-		if t.marks.Len() >= mostMarks {
+		if t.marks.Len() >= maxFireMarks {
 			t.dropMarks(func(n int, _ uint64) bool { return n == 0 })
 		}
 		slot = t.marks.Alloc()
@@ -251,21 +266,23 @@ func (t *Table) mark(key markKey, position uint64) {
 	}
 	t.marks.Mut(slot).last = position
 	if len(t.markOrder) > 2*t.marks.Len()+1024 {
-		t.markOrder = slices.DeleteFunc(t.markOrder, func(p markPlace) bool { return !t.isAt(p) })
+		t.markOrder = slices.DeleteFunc(t.markOrder, func(p markRef) bool { return !t.isCurrent(p) })
 	}
-	t.markOrder = append(t.markOrder, markPlace{position, slot})
+	t.markOrder = append(t.markOrder, markRef{position, slot})
 }
 
-func (t *Table) isAt(p markPlace) bool {
+// isCurrent reports whether p still describes the last position of a mark.
+func (t *Table) isCurrent(p markRef) bool {
 	return t.marks.Used(p.slot) && t.marks.At(p.slot).last == p.position
 }
 
-// dropMarks forgets the oldest, as long as more is true of how many were forgotten, and of the next one's position.
+// dropMarks discards fire marks, oldest first, while more returns true. more receives the number of marks discarded so
+// far and the last position of the next one.
 func (t *Table) dropMarks(more func(n int, position uint64) bool) {
 	n := 0
 	for len(t.markOrder) > 0 {
 		p := t.markOrder[0]
-		if t.isAt(p) {
+		if t.isCurrent(p) {
 			if !more(n, p.position) {
 				return
 			}
@@ -279,9 +296,10 @@ func (t *Table) dropMarks(more func(n int, position uint64) bool) {
 	}
 }
 
-// Mark is between which positions, both included, the FIREs lie that delivered messages of a kind which were due in a second; last is 0 if there was
-// none. whole is false if there may have been others, which are forgotten.
-func (t *Table) Mark(kind Kind, second int64) (first, last uint64, whole bool) {
+// Mark returns the positions of the first and the last FIRE record that delivered messages of a kind that were due in
+// the given second. last is 0 if no such record is known. complete is false if marks for that second may have been
+// discarded.
+func (t *Table) Mark(kind Kind, second int64) (first, last uint64, complete bool) {
 	if slot, ok := t.markOf[markKey{second, kind}]; ok {
 		x := t.marks.At(slot)
 		first, last = x.first, x.last
@@ -289,13 +307,14 @@ func (t *Table) Mark(kind Kind, second int64) (first, last uint64, whole bool) {
 	return first, last, second >= t.marksFrom[kind]
 }
 
-// count adds a message to, or takes it from, the segment of position.
-func (t *Table) count(position uint64, by int64, size uint32) {
+// addToSegment adds (by = 1) or subtracts (by = -1) one pending message of size bytes in the segment that contains
+// position.
+func (t *Table) addToSegment(position uint64, by int64, size uint32) {
 	segment := position / t.segmentBytes
 	slot, ok := t.segmentOf[segment]
 	if !ok {
 		if by < 0 {
-			t.violate("a delayed message at %d is over, in a segment that has none", position)
+			t.violate("the delayed message at %d has ended, but its segment has no pending messages", position)
 			return
 		}
 		slot = t.segments.Alloc()
@@ -312,7 +331,7 @@ func (t *Table) count(position uint64, by int64, size uint32) {
 	}
 }
 
-// InSegment is how many pending messages have their records in the segment of position, and what those come to.
+// InSegment returns the number and total record size of the pending messages in the segment that contains position.
 func (t *Table) InSegment(position uint64) (messages, bytes uint64) {
 	if slot, ok := t.segmentOf[position/t.segmentBytes]; ok {
 		x := t.segments.At(slot)
@@ -321,21 +340,23 @@ func (t *Table) InSegment(position uint64) (messages, bytes uint64) {
 	return 0, 0
 }
 
-// Late gives the queues that got messages from the segment of position after its end: offsets below end, the last one at firedMs of the wall
-// clock. In no order.
+// Late calls do, in no particular order, for each queue that received delayed messages from the segment that contains
+// position through a FIRE record in a later segment. The offsets of those messages are below end, and the latest was
+// delivered at firedMs on the wall clock.
 func (t *Table) Late(position uint64, do func(topic uint32, queue uint16, end uint64, firedMs int64)) {
 	for q, slot := range t.lateOf[position/t.segmentBytes] {
-		x := t.lates.At(slot)
+		x := t.lateDeliveries.At(slot)
 		do(q.topic, q.queue, x.end, x.firedMs)
 	}
 }
 
-// StartAt notes that the log begins at a position now.
+// StartAt records that retention has moved the start of the log to position. It discards the late deliveries and fire
+// marks that refer to earlier parts of the log.
 func (t *Table) StartAt(position uint64) {
 	for segment, queues := range t.lateOf {
 		if (segment+1)*t.segmentBytes <= position {
 			for _, slot := range queues {
-				t.lates.Free(slot)
+				t.lateDeliveries.Free(slot)
 			}
 			delete(t.lateOf, segment)
 		}
@@ -348,16 +369,18 @@ func (t *Table) StartAt(position uint64) {
 	}
 }
 
-// EmptyTopic drops what is pending of a topic, by a record at position.
+// EmptyTopic applies the purge of a topic by the record at position. The topic's messages stay pending until a record
+// ends them, but count as forgotten, and Kept is false for them.
 func (t *Table) EmptyTopic(id uint32, position uint64) {
 	if slot, ok := t.topicOf[id]; ok {
 		x := t.topics.Mut(slot)
 		t.forgotten += x.pending
-		x.pending, x.emptied = 0, position
+		x.pending, x.emptiedAt = 0, position
 	}
 }
 
-// DropTopic forgets a topic that was deleted.
+// DropTopic applies the deletion of a topic. Its messages stay pending until a record ends them, but count as
+// forgotten, and Kept is false for them.
 func (t *Table) DropTopic(id uint32) {
 	slot, ok := t.topicOf[id]
 	if !ok {
@@ -370,7 +393,7 @@ func (t *Table) DropTopic(id uint32) {
 		for q, slot := range queues {
 			if q.topic == id {
 				delete(queues, q)
-				t.lates.Free(slot)
+				t.lateDeliveries.Free(slot)
 			}
 		}
 	}

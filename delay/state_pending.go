@@ -7,30 +7,31 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// Which numbers are pending. They are kept in chunks of chunkNumbers neighbours: a bit each, or, once all of a chunk were given out and few
-// are left, a list. A chunk without any is not kept.
+// The set of pending numbers is stored in chunks of chunkNumbers consecutive numbers. A chunk starts as a bitmap
+// (dense). It becomes a short list (sparse) once all its numbers have been assigned and only a few are still pending. A
+// chunk with no pending number is freed.
 
 const (
 	chunkNumbers = codec.PendingNumbers
-	// sparseMost is how many numbers a list has at most.
-	sparseMost = 11
-	// noChunk is no chunk's key.
+	// maxSparse is the capacity of a sparse chunk.
+	maxSparse = 11
+	// noChunk is a key that no chunk has.
 	noChunk = 1<<64 - 1
 )
 
 type denseChunk struct {
-	key  uint64 // number of the first, less the rest of the division by chunkNumbers, over chunkNumbers
-	left uint32
-	bits [chunkNumbers / 64]uint64
+	key   uint64 // any number in the chunk, divided by chunkNumbers
+	count uint32
+	bits  [chunkNumbers / 64]uint64
 }
 
 type sparseChunk struct {
 	key uint64
 	n   uint16
-	at  [sparseMost]uint16 // rising
+	at  [maxSparse]uint16 // pending numbers modulo chunkNumbers, in ascending order
 }
 
-// chunkRef is the slot of a chunk, and in which slab it is. The zero value is none.
+// chunkRef locates a chunk by its slab and slot. The zero value refers to no chunk.
 type chunkRef struct {
 	slot   uint32
 	sparse bool
@@ -57,7 +58,7 @@ func (t *Table) dropChunk(key uint64) {
 	t.lastKey = noChunk
 }
 
-// Pending tells whether the message with a number is pending.
+// Pending reports whether the message with a number is still delayed: not yet delivered, recalled or replaced.
 func (t *Table) Pending(number uint64) bool {
 	ref, ok := t.chunk(number / chunkNumbers)
 	if !ok {
@@ -71,9 +72,9 @@ func (t *Table) Pending(number uint64) bool {
 	return t.dense.At(ref.slot).bits[at/64]&(1<<(at%64)) != 0
 }
 
-// set makes a number pending that is not. It is the newest one, or comes from a snapshot: in order in any case, so a chunk that numbers are
-// added to is never a sparse one.
-func (t *Table) set(number uint64) {
+// setPending adds a number that is not pending to the set. Numbers must be added in ascending order, as both records
+// and snapshots do, which ensures that their chunk is not sparse.
+func (t *Table) setPending(number uint64) {
 	key, at := number/chunkNumbers, number%chunkNumbers
 	ref, ok := t.chunk(key)
 	if !ok {
@@ -82,12 +83,12 @@ func (t *Table) set(number uint64) {
 		t.setChunk(key, ref)
 	}
 	c := t.dense.Mut(ref.slot)
-	c.left++
+	c.count++
 	c.bits[at/64] |= 1 << (at % 64)
 }
 
-// clear ends a number. It is false if it is not pending.
-func (t *Table) clear(number uint64) bool {
+// clearPending removes a number from the set. It returns false if the number was not pending.
+func (t *Table) clearPending(number uint64) bool {
 	key, at := number/chunkNumbers, number%chunkNumbers
 	ref, ok := t.chunk(key)
 	if !ok {
@@ -113,19 +114,19 @@ func (t *Table) clear(number uint64) bool {
 		return false
 	}
 	c.bits[at/64] &^= 1 << (at % 64)
-	c.left--
+	c.count--
 	switch {
-	case c.left == 0:
+	case c.count == 0:
 		t.dense.Free(ref.slot)
 		t.dropChunk(key)
-	case c.left <= sparseMost && t.next >= (key+1)*chunkNumbers:
-		t.thin(key, ref.slot)
+	case c.count <= maxSparse && t.next >= (key+1)*chunkNumbers:
+		t.makeSparse(key, ref.slot)
 	}
 	return true
 }
 
-// thin makes a list of a dense chunk.
-func (t *Table) thin(key uint64, slot uint32) {
+// makeSparse converts the dense chunk in a slot to a sparse one.
+func (t *Table) makeSparse(key uint64, slot uint32) {
 	s := t.sparse.Alloc()
 	x := t.sparse.Mut(s)
 	x.key = key
@@ -137,7 +138,7 @@ func (t *Table) thin(key uint64, slot uint32) {
 	t.setChunk(key, chunkRef{s, true})
 }
 
-// each gives what of the chunk is pending, in order.
+// each calls do for each pending number of the chunk, modulo chunkNumbers, in ascending order.
 func (c *denseChunk) each(do func(at uint16)) {
 	for i, word := range c.bits {
 		for ; word != 0; word &= word - 1 {

@@ -12,7 +12,7 @@ import (
 	"github.com/leasemq/leasemq/slab"
 )
 
-// View is the table as it was when it was frozen. One goroutine may read it while the table goes on.
+// View is a frozen copy of a Table. One goroutine may read it without the journal lock while the table changes.
 type View struct {
 	segmentBytes   uint64
 	next, lastFire uint64
@@ -20,70 +20,81 @@ type View struct {
 	dense          *slab.Slab[denseChunk]
 	sparse         *slab.Slab[sparseChunk]
 	segments       *slab.Slab[segmentCount]
-	lates          *slab.Slab[late]
-	marks          *slab.Slab[mark]
+	lateDeliveries *slab.Slab[lateDelivery]
+	marks          *slab.Slab[fireMark]
 	topics         *slab.Slab[topicCount]
 }
 
-// Freeze gives a view of the table as it is now, good until Thaw. There is one at a time.
+// Freeze returns a view of the current state. The view is valid until Thaw, and only one can exist at a time.
 func (t *Table) Freeze() *View {
 	return &View{
-		t.segmentBytes, t.next, t.lastFire, t.marksFrom, t.dense.Freeze(), t.sparse.Freeze(), t.segments.Freeze(), t.lates.Freeze(), t.marks.Freeze(), t.topics.Freeze(),
+		t.segmentBytes, t.next, t.lastFire, t.marksFrom, t.dense.Freeze(), t.sparse.Freeze(), t.segments.Freeze(),
+		t.lateDeliveries.Freeze(), t.marks.Freeze(), t.topics.Freeze(),
 	}
 }
 
-// Thaw ends the view, which nobody reads any more. Without one it does nothing.
+// Thaw releases the view, which must no longer be in use. It does nothing if there is no view.
 func (t *Table) Thaw() {
 	t.dense.Thaw()
 	t.sparse.Thaw()
 	t.segments.Thaw()
-	t.lates.Thaw()
+	t.lateDeliveries.Thaw()
 	t.marks.Thaw()
 	t.topics.Thaw()
 }
 
-// Rows calls emit with the rows of the view, until it fails. A row is good during the call only.
+// Rows calls emit for each snapshot row of the view, and returns the first error from emit. A row is valid only during
+// the call.
 func (v *View) Rows(emit func(kind codec.RowKind, row []byte) error) error {
 	var b []byte
-	give := func(kind codec.RowKind, row interface{ Append([]byte) []byte }) error {
+	write := func(kind codec.RowKind, row interface{ Append([]byte) []byte }) error {
 		b = row.Append(b[:0])
 		return emit(kind, b)
 	}
-	if err := give(codec.RowDelay, &codec.DelayRow{Next: v.next, LastFire: v.lastFire, DurationFrom: v.marksFrom[Duration], CalendarFrom: v.marksFrom[Calendar]}); err != nil {
+	if err := write(codec.RowDelay,
+		&codec.DelayRow{Next: v.next, LastFire: v.lastFire, DurationFrom: v.marksFrom[Duration],
+			CalendarFrom: v.marksFrom[Calendar]}); err != nil {
 		return err
 	}
-	if err := v.pendingRows(give); err != nil {
+	if err := v.pendingRows(write); err != nil {
 		return err
 	}
 	for _, slot := range sorted(v.segments, func(x *segmentCount) []uint64 { return []uint64{x.segment} }) {
 		x := v.segments.At(slot)
-		if err := give(codec.RowDelayedSegment, &codec.DelayedSegmentRow{Segment: x.segment * v.segmentBytes, Messages: x.messages, Bytes: x.bytes}); err != nil {
+		if err := write(codec.RowDelayedSegment,
+			&codec.DelayedSegmentRow{Segment: x.segment * v.segmentBytes, Messages: x.messages,
+				Bytes: x.bytes}); err != nil {
 			return err
 		}
 	}
-	for _, slot := range sorted(v.lates, func(x *late) []uint64 { return []uint64{x.segment, uint64(x.topic), uint64(x.queue)} }) {
-		x := v.lates.At(slot)
+	for _, slot := range sorted(v.lateDeliveries,
+		func(x *lateDelivery) []uint64 { return []uint64{x.segment, uint64(x.topic), uint64(x.queue)} }) {
+		x := v.lateDeliveries.At(slot)
 		row := codec.LateRow{Segment: x.segment * v.segmentBytes, Topic: x.topic, Queue: x.queue, End: x.end, FiredMs: x.firedMs}
-		if err := give(codec.RowLate, &row); err != nil {
+		if err := write(codec.RowLate, &row); err != nil {
 			return err
 		}
 	}
-	for _, slot := range sorted(v.marks, func(x *mark) []uint64 { return []uint64{x.last, uint64(x.kind), uint64(x.second)} }) {
+	for _, slot := range sorted(v.marks,
+		func(x *fireMark) []uint64 { return []uint64{x.last, uint64(x.kind), uint64(x.second)} }) {
 		x := v.marks.At(slot)
-		if err := give(codec.RowFireMark, &codec.FireMarkRow{Kind: codec.DelayKind(x.kind), Second: x.second, First: x.first, Last: x.last}); err != nil {
+		if err := write(codec.RowFireMark,
+			&codec.FireMarkRow{Kind: codec.DelayKind(x.kind), Second: x.second, First: x.first,
+				Last: x.last}); err != nil {
 			return err
 		}
 	}
 	for _, slot := range sorted(v.topics, func(x *topicCount) []uint64 { return []uint64{uint64(x.id)} }) {
 		x := v.topics.At(slot)
-		if err := give(codec.RowDelayedTopic, &codec.DelayedTopicRow{Topic: x.id, Pending: x.pending, Emptied: x.emptied}); err != nil {
+		if err := write(codec.RowDelayedTopic,
+			&codec.DelayedTopicRow{Topic: x.id, Pending: x.pending, Emptied: x.emptiedAt}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// sorted is the slots of a slab in use, by a key.
+// sorted returns the used slots of s, sorted by key.
 func sorted[T any](s *slab.Slab[T], key func(*T) []uint64) []uint32 {
 	slots := make([]uint32, 0, s.Len())
 	for slot := uint32(1); slot < s.End(); slot++ {
@@ -95,8 +106,8 @@ func sorted[T any](s *slab.Slab[T], key func(*T) []uint64) []uint32 {
 	return slots
 }
 
-// pendingRows gives out the chunks, by number, whichever slab they are in.
-func (v *View) pendingRows(give func(codec.RowKind, interface{ Append([]byte) []byte }) error) error {
+// pendingRows writes one row for each dense or sparse chunk, in order of their numbers.
+func (v *View) pendingRows(write func(codec.RowKind, interface{ Append([]byte) []byte }) error) error {
 	type chunk struct {
 		key uint64
 		ref chunkRef
@@ -122,14 +133,15 @@ func (v *View) pendingRows(give func(codec.RowKind, interface{ Append([]byte) []
 		} else {
 			v.dense.At(c.ref.slot).each(func(at uint16) { row.At = append(row.At, at) })
 		}
-		if err := give(codec.RowPending, &row); err != nil {
+		if err := write(codec.RowPending, &row); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// Load adds a row of a view to a table that was empty before the first; Loaded follows the last. A table that has refused a row is of no use.
+// Load adds one snapshot row to a table that started empty. The caller must call Loaded after the last row. After an
+// error, the table is unusable.
 func (t *Table) Load(kind codec.RowKind, b []byte) (err error) {
 	switch kind {
 	case codec.RowDelay:
@@ -153,16 +165,16 @@ func (t *Table) Load(kind codec.RowKind, b []byte) (err error) {
 	case codec.RowLate:
 		var r codec.LateRow
 		if err = r.Decode(b); err == nil {
-			t.late(r.Segment/t.segmentBytes, lateQueue{r.Topic, r.Queue}, r.End, r.FiredMs)
+			t.noteLateDelivery(r.Segment/t.segmentBytes, lateQueue{r.Topic, r.Queue}, r.End, r.FiredMs)
 		}
 	case codec.RowFireMark:
 		var r codec.FireMarkRow
 		if err = r.Decode(b); err == nil && Kind(r.Kind) >= Kinds {
-			err = fmt.Errorf("delay: a mark of kind %d", r.Kind)
+			err = fmt.Errorf("delay: fire mark of unknown kind %d", r.Kind)
 		}
 		if err == nil {
 			key := markKey{r.Second, Kind(r.Kind)}
-			t.mark(key, r.Last)
+			t.noteFire(key, r.Last)
 			t.marks.Mut(t.markOf[key]).first = r.First
 		}
 	case codec.RowDelayedTopic:
@@ -173,49 +185,52 @@ func (t *Table) Load(kind codec.RowKind, b []byte) (err error) {
 			t.topicOf[r.Topic] = slot
 		}
 	default:
-		err = fmt.Errorf("delay: a row of kind %d", kind)
+		err = fmt.Errorf("delay: row of unknown kind %d", kind)
 	}
 	return err
 }
 
 func (t *Table) loadPending(r *codec.PendingRow) error {
 	if r.First%chunkNumbers != 0 || len(r.At) == 0 || r.First+uint64(r.At[len(r.At)-1]) >= t.next {
-		return fmt.Errorf("delay: pending numbers from %d on, %d of them, the next one is %d", r.First, len(r.At), t.next)
+		return fmt.Errorf("delay: invalid row of pending numbers: it begins at %d and has %d numbers, and the next number is %d",
+			r.First, len(r.At), t.next)
 	}
 	if _, known := t.chunkOf[r.First/chunkNumbers]; known {
-		return fmt.Errorf("delay: pending numbers from %d on stand there twice", r.First)
+		return fmt.Errorf("delay: the row of pending numbers that begins at %d appears twice", r.First)
 	}
 	for i, at := range r.At {
 		if at >= chunkNumbers || i > 0 && at <= r.At[i-1] {
-			return fmt.Errorf("delay: pending number %d behind %d", r.First+uint64(at), r.First)
+			return fmt.Errorf("delay: pending number %d is out of range or order in the row that begins at %d",
+				r.First+uint64(at), r.First)
 		}
-		t.set(r.First + uint64(at))
+		t.setPending(r.First + uint64(at))
 	}
 	t.pending += uint64(len(r.At))
 	key := r.First / chunkNumbers
-	if len(r.At) <= sparseMost && t.next >= r.First+chunkNumbers {
-		t.thin(key, t.chunkOf[key].slot)
+	if len(r.At) <= maxSparse && t.next >= r.First+chunkNumbers {
+		t.makeSparse(key, t.chunkOf[key].slot)
 	}
 	return nil
 }
 
-// Loaded ends the loading. An error says that the rows contradict each other.
+// Loaded completes the loading of a snapshot. It returns an error if the rows contradict each other.
 func (t *Table) Loaded() error {
 	kept := uint64(0)
 	for _, slot := range t.topicOf {
 		kept += t.topics.At(slot).pending
 	}
 	if kept > t.pending {
-		return fmt.Errorf("delay: %d messages are pending, of topics %d", t.pending, kept)
+		return fmt.Errorf("delay: %d messages are pending, but the topics count %d", t.pending, kept)
 	}
 	t.forgotten = t.pending - kept
 	return t.Audit()
 }
 
-// Hash is the same for equal states. It walks everything.
+// Hash returns a hash that is equal for equal states. It walks the whole table.
 func (t *Table) Hash() uint64 {
 	h := xxhash.New()
-	v := View{t.segmentBytes, t.next, t.lastFire, t.marksFrom, t.dense, t.sparse, t.segments, t.lates, t.marks, t.topics}
+	v := View{t.segmentBytes, t.next, t.lastFire, t.marksFrom, t.dense, t.sparse, t.segments, t.lateDeliveries, t.marks,
+		t.topics}
 	_ = v.Rows(func(kind codec.RowKind, row []byte) error {
 		_, _ = h.Write(binary.LittleEndian.AppendUint16(nil, uint16(kind)))
 		_, _ = h.Write(row) // never fails
@@ -224,7 +239,7 @@ func (t *Table) Hash() uint64 {
 	return h.Sum64()
 }
 
-// Audit recomputes what is counted and linked.
+// Audit recomputes the table's counters and indexes, and returns an error for the first inconsistency.
 func (t *Table) Audit() error {
 	var pending, messages, bytes, kept uint64
 	for key, ref := range t.chunkOf {
@@ -233,13 +248,14 @@ func (t *Table) Audit() error {
 			x := t.sparse.At(ref.slot)
 			n = uint64(x.n)
 			if x.key != key || x.n == 0 || !slices.IsSorted(x.at[:x.n]) {
-				return fmt.Errorf("delay: the list of chunk %d is of %d, has %v", key, x.key, x.at[:x.n])
+				return fmt.Errorf("delay: sparse chunk %d is invalid: key %d, numbers %v", key, x.key, x.at[:x.n])
 			}
 		} else {
 			x := t.dense.At(ref.slot)
 			x.each(func(uint16) { n++ })
-			if x.key != key || uint64(x.left) != n || n == 0 {
-				return fmt.Errorf("delay: chunk %d is of %d, has %d, counted %d", key, x.key, n, x.left)
+			if x.key != key || uint64(x.count) != n || n == 0 {
+				return fmt.Errorf("delay: dense chunk %d is invalid: key %d, %d bits set, counter %d",
+					key, x.key, n, x.count)
 			}
 		}
 		pending += n
@@ -247,38 +263,41 @@ func (t *Table) Audit() error {
 	for segment, slot := range t.segmentOf {
 		x := t.segments.At(slot)
 		if x.segment != segment || x.messages == 0 {
-			return fmt.Errorf("delay: segment %d is %d and has %d messages", segment, x.segment, x.messages)
+			return fmt.Errorf("delay: the count of segment %d is invalid: segment %d, %d messages",
+				segment, x.segment, x.messages)
 		}
 		messages, bytes = messages+x.messages, bytes+x.bytes
 	}
 	for id, slot := range t.topicOf {
 		if t.topics.At(slot).id != id {
-			return fmt.Errorf("delay: topic %d is %d", id, t.topics.At(slot).id)
+			return fmt.Errorf("delay: topic %d is indexed to the count of topic %d", id, t.topics.At(slot).id)
 		}
 		kept += t.topics.At(slot).pending
 	}
 	if pending != t.pending || messages != pending || bytes != t.bytes || kept+t.forgotten != pending {
-		return fmt.Errorf("delay: %d numbers are pending, counted %d; in segments %d of %d bytes, counted %d bytes; of topics %d, forgotten %d",
+		return fmt.Errorf("delay: %d pending, counter %d; segments: %d with %d bytes, counter %d; topics: %d, forgotten %d",
 			pending, t.pending, messages, bytes, t.bytes, kept, t.forgotten)
 	}
-	if len(t.chunkOf) != t.dense.Len()+t.sparse.Len() || len(t.segmentOf) != t.segments.Len() || t.latesLinked() != t.lates.Len() ||
-		len(t.markOf) != t.marks.Len() || t.marksPlaced() != t.marks.Len() || len(t.topicOf) != t.topics.Len() {
-		return fmt.Errorf("delay: something is linked twice, or not at all")
+	if len(t.chunkOf) != t.dense.Len()+t.sparse.Len() || len(t.segmentOf) != t.segments.Len() ||
+		t.countLateDeliveries() != t.lateDeliveries.Len() ||
+		len(t.markOf) != t.marks.Len() || t.countCurrentMarkRefs() != t.marks.Len() ||
+		len(t.topicOf) != t.topics.Len() {
+		return fmt.Errorf("delay: an index does not have exactly one element per row")
 	}
 	return nil
 }
 
-func (t *Table) latesLinked() (n int) {
+func (t *Table) countLateDeliveries() (n int) {
 	for _, queues := range t.lateOf {
 		n += len(queues)
 	}
 	return n
 }
 
-// marksPlaced is how many marks have a true place.
-func (t *Table) marksPlaced() (n int) {
+// countCurrentMarkRefs returns the number of elements of markOrder that are current.
+func (t *Table) countCurrentMarkRefs() (n int) {
 	for _, p := range t.markOrder {
-		if t.isAt(p) {
+		if t.isCurrent(p) {
 			n++
 		}
 	}

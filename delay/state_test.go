@@ -11,16 +11,16 @@ import (
 
 const testSegment = 64 << 10
 
-// modelMessage is a delayed message as the model has it.
+// modelMessage is a delayed message in the model.
 type modelMessage struct {
 	topic    uint32
 	queue    uint16
 	position uint64
 	size     uint32
-	gone     bool // its topic was deleted or emptied
+	gone     bool // its topic was deleted or purged
 }
 
-// stateModel is what a Table has to say, kept the simple way.
+// stateModel is a simple reference implementation of Table.
 type stateModel struct {
 	pending map[uint64]modelMessage
 	next    uint64
@@ -70,8 +70,8 @@ func (m *stateModel) check(t *testing.T, table *Table, r *rand.Rand) {
 	}
 }
 
-// TestTableAgreesWithItsModel: messages come, move, are rescheduled, fire, are recalled, and their topics are emptied and deleted, at random; the
-// table says what a simple model says, and a table loaded from its rows says the same.
+// TestTableAgreesWithItsModel randomly adds, moves, reschedules, fires and recalls messages, and purges and deletes
+// their topics. The table, and a table loaded from its rows, must agree with the model.
 func TestTableAgreesWithItsModel(t *testing.T) {
 	seed := testsize.Seed()
 	t.Logf("seed %d", seed)
@@ -136,7 +136,7 @@ func TestTableAgreesWithItsModel(t *testing.T) {
 	}
 }
 
-// reload makes a table of a frozen view of another.
+// reload returns a new table that is loaded from a frozen view of table.
 func reload(t *testing.T, table *Table) *Table {
 	t.Helper()
 	loaded := NewTable(testSegment)
@@ -151,14 +151,15 @@ func reload(t *testing.T, table *Table) *Table {
 	return loaded
 }
 
-// TestWhatDoesNotFitDoesNothing: the first record that ends a message wins, and later ones are counted.
+// TestWhatDoesNotFitDoesNothing checks that the first record that ends a message wins, and that invalid records are
+// only counted.
 func TestWhatDoesNotFitDoesNothing(t *testing.T) {
 	table := NewTable(testSegment)
 	table.ApplyDelayed(&codec.DelayedPlace{Topic: 1, Number: 1}, 64, 200)
 	before := table.Hash()
-	table.ApplyDelayed(&codec.DelayedPlace{Topic: 1, Number: 1}, 264, 200)                         // a number twice
-	table.ApplyDelayed(&codec.DelayedPlace{Topic: 1, Number: 3}, 264, 200)                         // one left out
-	table.ApplyDelayed(&codec.DelayedPlace{Topic: 1, Number: 2, Replaces: 77, From: 64}, 264, 200) // in place of one that is not there
+	table.ApplyDelayed(&codec.DelayedPlace{Topic: 1, Number: 1}, 264, 200)                         // a repeated number
+	table.ApplyDelayed(&codec.DelayedPlace{Topic: 1, Number: 3}, 264, 200)                         // a skipped number
+	table.ApplyDelayed(&codec.DelayedPlace{Topic: 1, Number: 2, Replaces: 77, From: 64}, 264, 200) // nothing to replace
 	table.ApplyRecall(&codec.Recall{Number: 5, Topic: 1, Position: 64, Size: 200})
 	if table.Hash() != before || table.Violations() != 4 {
 		t.Fatalf("%d violations; the state changed: %t", table.Violations(), table.Hash() != before)
@@ -169,8 +170,8 @@ func TestWhatDoesNotFitDoesNothing(t *testing.T) {
 	}
 }
 
-// TestLateMessagesOfASegment: what retention asks is up to which offset a queue has messages from a segment that came after its end, and when
-// the last one came.
+// TestLateMessagesOfASegment checks the two facts that retention needs: up to which offset a queue has messages that
+// were fired from an older segment, and when the last one was fired.
 func TestLateMessagesOfASegment(t *testing.T) {
 	table := NewTable(testSegment)
 	for n := range uint64(4) {
@@ -218,8 +219,8 @@ func TestLateMessagesOfASegment(t *testing.T) {
 	}
 }
 
-// TestWhatWasDroppedAheadOfItsTimeHidesNothing: a topic was deleted with a message in it that was due years later. When the log of that time is gone, what
-// was due in the meantime is known as before.
+// TestWhatWasDroppedAheadOfItsTimeHidesNothing deletes a topic whose message is due years later. After retention has
+// removed that part of the log, the marks of the seconds in between must still be complete.
 func TestWhatWasDroppedAheadOfItsTimeHidesNothing(t *testing.T) {
 	table := NewTable(testSegment)
 	table.Fired(&codec.Fire{
@@ -231,7 +232,8 @@ func TestWhatWasDroppedAheadOfItsTimeHidesNothing(t *testing.T) {
 	}
 }
 
-// TestStateIsSmall: a million pending messages of neighbouring numbers are a bit each, and single ones left over a few bytes.
+// TestStateIsSmall checks that a million pending messages with consecutive numbers take about a bit each, and isolated
+// ones a few bytes each.
 func TestStateIsSmall(t *testing.T) {
 	table := NewTable(1 << 28)
 	const n = 1 << 20
@@ -267,12 +269,12 @@ func BenchmarkDelayedAndOver(b *testing.B) {
 	}
 }
 
-// lateTable has late messages of ten queues in each of its segments.
+// lateTable returns a table in which every segment has late deliveries to ten queues.
 func lateTable(segments uint64) *Table {
 	x := NewTable(testSegment)
 	for segment := range segments {
 		for queue := range uint16(10) {
-			x.late(segment, lateQueue{1, queue}, 1, 1)
+			x.noteLateDelivery(segment, lateQueue{1, queue}, 1, 1)
 		}
 	}
 	return x

@@ -11,21 +11,22 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// tail is a file of what was in memory at a Sync. The next one that finds something new there replaces it; after Open it is a run like others.
+// tail is a file that holds the entries that were in memory at a Sync. The next Sync that finds new entries in memory
+// replaces it. Open treats it as an ordinary run.
 type tail struct {
-	listed
-	file mmaplog.File // until it is durable
+	manifestFile
+	file mmaplog.File // open until the file is durable, then nil
 }
 
-// Sync returns when everything that was added before the call, and is not done, is in files that are durable and that the manifest lists. What is in
-// memory is written as a file of its own, the tail.
+// Sync makes the index durable. When it returns nil, every entry that was added before the call and is not done is in a
+// durable file that the manifest lists. The entries in memory are written to one tail file per kind.
 func (x *Index) Sync(ctx context.Context) error {
 	x.filesMu.Lock()
 	defer x.filesMu.Unlock()
 	if err := x.writeRuns(ctx); err != nil {
 		return err
 	}
-	anchor, runs, changed := x.freeze()
+	anchor, runs, changed := x.captureForSync()
 	if changed {
 		if err := x.writeTails(); err != nil {
 			return err
@@ -34,32 +35,33 @@ func (x *Index) Sync(ctx context.Context) error {
 	if err := x.flushFiles(); err != nil {
 		return err
 	}
-	// A merge leaves out what is not pending any more, and what was done is over: the records that ended it must outlive a power cut if these files do.
+	// The files omit entries that are done or that a merge found to be no longer pending. The records that ended those
+	// messages must be durable before the manifest is, or a power loss could bring back a message without an entry.
 	if err := x.o.Durable(ctx, anchor.Position); err != nil {
 		return err
 	}
 	if err := x.storeManifest(appendManifest(nil, anchor, append(x.listTails(), runs...))); err != nil {
 		return err
 	}
-	x.sweep(0)
+	x.deleteObsolete(0)
 	return nil
 }
 
-// sweep removes the files that are not needed any more, from an id on.
-func (x *Index) sweep(from uint64) {
-	x.doomed = slices.DeleteFunc(x.doomed, func(id uint64) bool {
+// deleteObsolete deletes the obsolete files whose id is at least from. The caller must hold filesMu.
+func (x *Index) deleteObsolete(from uint64) {
+	x.obsolete = slices.DeleteFunc(x.obsolete, func(id uint64) bool {
 		if id < from {
 			return false
 		}
-		if err := ignoreGone(x.o.FS.Remove(filepath.Join(x.o.Dir, fileName(id)))); err != nil {
+		if err := ignoreNotExist(x.o.FS.Remove(filepath.Join(x.o.Dir, fileName(id)))); err != nil {
 			x.o.Logger.Warn("cannot remove an obsolete index file of delayed messages", "error", err)
 		}
 		return true
 	})
 }
 
-// Yield gives a full disk the room of all files that are not needed any more. The manifest may list them, so it goes first: a start before the
-// next Sync has the log read.
+// Yield frees space on a full disk by deleting all obsolete files. The manifest may list them, so Yield deletes it
+// first. If the broker restarts before the next Sync, it must rebuild the index from the log.
 func (x *Index) Yield() error {
 	x.filesMu.Lock()
 	defer x.filesMu.Unlock()
@@ -67,24 +69,25 @@ func (x *Index) Yield() error {
 }
 
 func (x *Index) yield() error {
-	if len(x.doomed) == 0 {
+	if len(x.obsolete) == 0 {
 		return nil
 	}
 	x.manifest = nil
-	if err := ignoreGone(x.o.FS.Remove(filepath.Join(x.o.Dir, manifestName))); err != nil {
+	if err := ignoreNotExist(x.o.FS.Remove(filepath.Join(x.o.Dir, manifestName))); err != nil {
 		return err
 	}
 	if err := x.o.FS.SyncDir(x.o.Dir); err != nil {
 		return err
 	}
-	x.unlisted = 0
-	x.sweep(0)
+	x.firstUnlistedID = 0
+	x.deleteObsolete(0)
 	return nil
 }
 
-// freeze takes down what there is at one moment, which is a place in the log: what is in memory, if the tails lack some of it, and the runs with
-// what of them is over. All runs are in files.
-func (x *Index) freeze() (anchor Anchor, runs []listed, changed bool) {
+// captureForSync records the index at one point in the log. It returns that point, or a zero Anchor if the index is
+// incomplete, and the manifest entries of all runs. If the tail files are outdated, it also copies the entries in
+// memory to tailEntries and reports changed. The caller must hold filesMu and must have written all runs to files.
+func (x *Index) captureForSync() (anchor Anchor, runs []manifestFile, changed bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if a := x.o.Anchor(); x.Missing() == nil {
@@ -92,27 +95,27 @@ func (x *Index) freeze() (anchor Anchor, runs []listed, changed bool) {
 	}
 	for kind := range Kind(Kinds) {
 		x.absorb(kind)
-		for _, r := range x.lanes[kind].runs {
-			runs = append(runs, listed{r.id, r.entries, r.consumed(), r.kind})
+		for _, r := range x.kinds[kind].runs {
+			runs = append(runs, manifestFile{r.id, r.entries, r.consumed(), r.kind})
 		}
 	}
 	if !x.dirty {
 		return anchor, runs, false
 	}
 	x.dirty = false
-	for kind := range x.lanes {
-		l := &x.lanes[kind]
-		x.memory[kind] = append(x.memory[kind][:0], l.heap...)
+	for kind := range x.kinds {
+		l := &x.kinds[kind]
+		x.tailEntries[kind] = append(x.tailEntries[kind][:0], l.heap...)
 		for i := range l.taken {
 			if l.taken[i].run == nil {
-				x.memory[kind] = append(x.memory[kind], l.taken[i].Entry)
+				x.tailEntries[kind] = append(x.tailEntries[kind], l.taken[i].Entry)
 			}
 		}
 	}
 	return anchor, runs, true
 }
 
-// writeTails writes what was in memory.
+// writeTails writes tailEntries to new tail files, which replace the old ones. After an error, the old ones remain.
 func (x *Index) writeTails() error {
 	var tails [Kinds]*tail
 	for kind := range Kind(Kinds) {
@@ -134,20 +137,20 @@ func (x *Index) writeTails() error {
 	return nil
 }
 
-// dropTail gives up a tail. Its file goes when the manifest does not list it any more.
+// dropTail closes a tail, which may be nil, and marks its file as obsolete.
 func (x *Index) dropTail(t *tail) {
 	if t == nil {
 		return
 	}
 	if t.file != nil {
-		_ = t.file.Close() // nobody reads it
+		_ = t.file.Close() // the file is never read again
 	}
-	x.doomed = append(x.doomed, t.id)
+	x.obsolete = append(x.obsolete, t.id)
 }
 
-// writeTail writes what was in memory of a kind; nil if there was nothing.
+// writeTail writes the tailEntries of one kind to a new file. It returns nil if there are none.
 func (x *Index) writeTail(kind Kind) (*tail, error) {
-	memory := x.memory[kind]
+	memory := x.tailEntries[kind]
 	if len(memory) == 0 {
 		return nil, nil
 	}
@@ -165,10 +168,11 @@ func (x *Index) writeTail(kind Kind) (*tail, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &tail{listed{id: id, entries: h.entries, kind: kind}, f}, nil
+	return &tail{manifestFile{id: id, entries: h.entries, kind: kind}, f}, nil
 }
 
-// flushFiles makes durable what is not. What could not be flushed may be lost, though it can still be read: the log has to be read for it.
+// flushFiles syncs all tail and run files that are not durable yet. The data of a file whose sync fails may be lost
+// even though it can still be read. For a run, flushFiles therefore marks the index as incomplete.
 func (x *Index) flushFiles() error {
 	var errs []error
 	flushed := false
@@ -176,8 +180,8 @@ func (x *Index) flushFiles() error {
 		if t := x.tails[kind]; t != nil && t.file != nil {
 			err := errors.Join(t.file.Sync(), t.file.Close())
 			t.file, flushed = nil, true
-			if err != nil { // it is written anew by the next Sync
-				x.doomed = append(x.doomed, t.id)
+			if err != nil { // the next Sync writes a new tail
+				x.obsolete = append(x.obsolete, t.id)
 				x.tails[kind] = nil
 				x.mu.Lock()
 				x.dirty = true
@@ -202,12 +206,12 @@ func (x *Index) flushFiles() error {
 	return errors.Join(errs...)
 }
 
-// unflushed are the runs that have files which are not durable.
+// unflushed returns the runs whose files are not durable yet.
 func (x *Index) unflushed() (list []*run) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	for kind := range x.lanes {
-		for _, r := range x.lanes[kind].runs {
+	for kind := range x.kinds {
+		for _, r := range x.kinds[kind].runs {
 			if r.file != nil && !r.flushed {
 				list = append(list, r)
 			}
@@ -216,22 +220,22 @@ func (x *Index) unflushed() (list []*run) {
 	return list
 }
 
-func (x *Index) listTails() (files []listed) {
+func (x *Index) listTails() (files []manifestFile) {
 	for _, t := range x.tails {
 		if t != nil {
-			files = append(files, t.listed)
+			files = append(files, t.manifestFile)
 		}
 	}
 	return files
 }
 
-// storeManifest stores a manifest, if it is another one than the last.
+// storeManifest durably writes b as the manifest, unless it equals the manifest that was last written.
 func (x *Index) storeManifest(b []byte) error {
 	if bytes.Equal(b, x.manifest) {
 		return nil
 	}
-	x.unlisted = x.nextID // whether that succeeds or not
-	err := store(x.o.FS, x.o.Dir, manifestName, func(f mmaplog.File) error { return writeAt(f, b, 0) })
+	x.firstUnlistedID = x.nextID // even a failed write may leave the new manifest on disk
+	err := writeAtomically(x.o.FS, x.o.Dir, manifestName, func(f mmaplog.File) error { return writeAt(f, b, 0) })
 	if x.manifest = nil; err == nil {
 		x.manifest = b
 	}

@@ -8,11 +8,12 @@ import (
 	"sort"
 )
 
-// Which blocks of a file have entries of a topic, so that a list of one topic does not read what other topics have
-// between. It stands behind the entries, in parts: each is of some successive blocks, and sorted by topic. So a file
-// of any size is written with little memory. If it cannot be read, all blocks are.
+// The topic list of a run file says which blocks contain entries of each topic, so that listing one topic need not read
+// the blocks of others. It follows the entries and is divided into parts. Each part covers a range of consecutive entry
+// blocks and is sorted by topic, so a file of any size can be written with little memory. If the list cannot be read, a
+// reader falls back to reading all blocks.
 
-// topicBlock says that a block of a file has entries of a topic.
+// topicBlock is an element of the topic list. It says that an entry block contains entries of a topic.
 type topicBlock struct{ topic, block uint32 }
 
 func byTopic(a, b topicBlock) int {
@@ -21,14 +22,15 @@ func byTopic(a, b topicBlock) int {
 
 const (
 	topicBlockBytes = 8
-	// listedPerBlock is how many of them a block has, partBlocks how many blocks a part, but for the last one.
-	listedPerBlock = 510
+	// A block of the topic list holds topicsPerBlock elements, and a part has partBlocks blocks. The last block of a
+	// part, and the last part, may hold fewer.
+	topicsPerBlock = 510
 	partBlocks     = 128
 )
 
-const _ = uint(blockBytes - 16 - listedPerBlock*topicBlockBytes)
+const _ = uint(blockBytes - 16 - topicsPerBlock*topicBlockBytes)
 
-// putTopics makes a block of the list. The part is of the entries' blocks from first to last.
+// putTopics encodes one block of the topic list into b. The block's part covers the entry blocks from first to last.
 func putTopics(b []byte, list []topicBlock, first, last uint32, id, block uint64) {
 	clear(b[:blockBytes])
 	for i, x := range list {
@@ -41,11 +43,12 @@ func putTopics(b []byte, list []topicBlock, first, last uint32, id, block uint64
 	binary.LittleEndian.PutUint32(b[blockBytes-4:], blockSum(b, id, block))
 }
 
-// parseTopics reads a block of the list, and up to which of the entries' blocks its part goes.
+// parseTopics verifies one block of the topic list and appends its elements to dst. last is the last entry block that
+// the block's part covers.
 func parseTopics(dst []topicBlock, b []byte, id, block uint64) (list []topicBlock, last uint32, err error) {
 	n := int(binary.LittleEndian.Uint32(b[blockBytes-8:]))
-	if binary.LittleEndian.Uint32(b[blockBytes-4:]) != blockSum(b, id, block) || n == 0 || n > listedPerBlock {
-		return dst, 0, errors.New("the list of topics is damaged")
+	if binary.LittleEndian.Uint32(b[blockBytes-4:]) != blockSum(b, id, block) || n == 0 || n > topicsPerBlock {
+		return dst, 0, errors.New("the topic list is damaged")
 	}
 	for i := range n {
 		x := b[i*topicBlockBytes:]
@@ -54,13 +57,14 @@ func parseTopics(dst []topicBlock, b []byte, id, block uint64) (list []topicBloc
 	return dst, binary.LittleEndian.Uint32(b[blockBytes-12:]), nil
 }
 
-// noteTopics notes the topics of a block that is being written.
+// noteTopics adds the topics of the current entry block to the pending part of the topic list. It first writes that
+// part if it is full.
 func (w *runWriter) noteTopics() error {
-	if len(w.topics)+blockEntries > listedPerBlock*partBlocks {
-		if w.head.topicsAt == 0 { // entries will follow: it begins where they end at the latest
-			w.head.topicsAt = max((w.most+blockEntries-1)/blockEntries, w.blocks+1)
+	if len(w.topics)+blockEntries > topicsPerBlock*partBlocks {
+		if w.header.topicsAt == 0 { // more entries will follow, so start the list after the most that there can be
+			w.header.topicsAt = max((w.maxEntries+blockEntries-1)/blockEntries, w.blocks+1)
 		}
-		if err := w.cutTopics(); err != nil {
+		if err := w.writeTopicPart(); err != nil {
 			return err
 		}
 	}
@@ -73,46 +77,46 @@ func (w *runWriter) noteTopics() error {
 	return nil
 }
 
-// cutTopics writes a part of the list.
-func (w *runWriter) cutTopics() error {
+// writeTopicPart sorts and writes the pending part of the topic list.
+func (w *runWriter) writeTopicPart() error {
 	if len(w.topics) == 0 {
 		return nil
 	}
 	first, last := w.topics[0].block, w.topics[len(w.topics)-1].block
 	slices.SortFunc(w.topics, byTopic)
-	raw := make([]byte, 0, (len(w.topics)/listedPerBlock+1)*blockBytes)
-	at := w.head.topicsAt + w.head.topicBlocks
-	for list := range slices.Chunk(w.topics, listedPerBlock) {
+	raw := make([]byte, 0, (len(w.topics)/topicsPerBlock+1)*blockBytes)
+	at := w.header.topicsAt + w.header.topicBlocks
+	for list := range slices.Chunk(w.topics, topicsPerBlock) {
 		n := len(raw)
 		raw = raw[:n+blockBytes]
-		putTopics(raw[n:], list, first, last, w.head.id, w.head.topicsAt+w.head.topicBlocks)
-		w.head.topicBlocks++
+		putTopics(raw[n:], list, first, last, w.header.id, w.header.topicsAt+w.header.topicBlocks)
+		w.header.topicBlocks++
 	}
 	w.topics = w.topics[:0]
 	return writeAt(w.file, raw, blockBytes*int64(1+at))
 }
 
-// topicReader finds the blocks of a run that have entries of a topic, in their order.
+// topicReader uses the topic list of a run to find, in order, the blocks that contain entries of one topic.
 type topicReader struct {
-	topic  uint32
-	found  []topicBlock // the next ones
-	next   uint64       // the block of the list behind them, if there are more in this part; else the first one of the next part
-	begun  bool
-	all    bool // the list cannot be read, or there is none
-	raw    [blockBytes]byte
-	buffer []topicBlock
+	topic   uint32
+	found   []topicBlock // the next matching entry blocks
+	next    uint64       // the block of the topic list to read when found is exhausted
+	begun   bool
+	readAll bool // the topic list cannot be read, so every block must be read
+	raw     [blockBytes]byte
+	buffer  []topicBlock
 }
 
-// seek gives the first block from from on that has some, and how many up to most follow each other. ok is false if
-// there is none.
-func (t *topicReader) seek(r *run, from uint64, most int) (block uint64, n int, ok bool) {
-	for !t.all && r.topicBlocks > 0 {
+// seek returns the first entry block at or after from that may contain the topic, and the number n, at most limit, of
+// consecutive such blocks. ok is false if there is none.
+func (t *topicReader) seek(r *run, from uint64, limit int) (block uint64, n int, ok bool) {
+	for !t.readAll && r.topicBlocks > 0 {
 		for len(t.found) > 0 && uint64(t.found[0].block) < from {
 			t.found = t.found[1:]
 		}
 		if len(t.found) > 0 {
 			block = uint64(t.found[0].block)
-			for n < len(t.found) && n < most && uint64(t.found[n].block) == block+uint64(n) {
+			for n < len(t.found) && n < limit && uint64(t.found[n].block) == block+uint64(n) {
 				n++
 			}
 			return block, n, true
@@ -120,15 +124,16 @@ func (t *topicReader) seek(r *run, from uint64, most int) (block uint64, n int, 
 		if t.begun && t.next >= r.topicBlocks {
 			return 0, 0, false
 		}
-		if err := t.look(r, from); err != nil {
-			t.all = true
+		if err := t.readMore(r, from); err != nil {
+			t.readAll = true
 		}
 	}
-	return from, most, true
+	return from, limit, true
 }
 
-// look reads on in the list.
-func (t *topicReader) look(r *run, from uint64) (err error) {
+// readMore reads the next relevant block of the topic list, and sets found to the topic's entry blocks at or after from
+// that it names.
+func (t *topicReader) readMore(r *run, from uint64) (err error) {
 	read := func(at uint64) (list []topicBlock, last uint32) {
 		if err == nil {
 			if _, err = r.file.ReadAt(t.raw[:], blockBytes*int64(1+r.topicsAt+at)); err == nil {
@@ -150,7 +155,7 @@ func (t *topicReader) look(r *run, from uint64) (err error) {
 	}
 	end := min((t.next/partBlocks+1)*partBlocks, r.topicBlocks)
 	want := topicBlock{t.topic, uint32(from)}
-	if t.next%partBlocks == 0 { // the last block of the part that does not begin behind what is wanted
+	if t.next%partBlocks == 0 { // in a new part, find the last block that does not begin after want
 		begin := t.next
 		behind := sort.Search(int(end-begin), func(i int) bool {
 			list, _ := read(begin + uint64(i))

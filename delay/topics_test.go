@@ -38,11 +38,11 @@ func (f *countingFile) ReadAt(b []byte, off int64) (int, error) {
 	return f.File.ReadAt(b, off)
 }
 
-// TestAPageOfAListCostsWhatIsOnIt: lists of one topic are read page by page to their ends. No page reads what lies
-// before it, and none what other topics have between, also after files were merged.
+// TestAPageOfAListCostsWhatIsOnIt lists one topic page by page. No page may read the entries before it or the blocks of
+// other topics, even after a merge.
 func TestAPageOfAListCostsWhatIsOnIt(t *testing.T) {
 	const entries = 400_000
-	every := map[uint32]int{1: 200, 2: 20_000} // one entry in so many is of the topic; all others are of topic 3
+	every := map[uint32]int{1: 200, 2: 20_000} // one in this many entries belongs to the topic; the rest to topic 3
 	d := &countingDisk{FS: mmaplog.OS}
 	x := openIndex(t, Options{Dir: t.TempDir(), MemoryEntries: 5000, MaxRuns: 4, FS: d})
 	defer x.Close()
@@ -68,8 +68,8 @@ func TestAPageOfAListCostsWhatIsOnIt(t *testing.T) {
 	if s.Merged == 0 {
 		t.Fatal("nothing was merged")
 	}
-	// Of each file: the searches for where to begin and for the topic, and a block ahead; and a block for each entry
-	// that is on the page.
+	// Each file may cost the searches for the start and for the topic, plus one block of read-ahead. Each entry on the
+	// page may cost one block.
 	most := func(page int) int64 { return blockBytes * int64(s.Runs*(16+10+1)+page) }
 	for topic, page := range map[uint32]int{1: 2, 2: 10} {
 		from, pages, seen := int64(0), 0, 0
@@ -98,8 +98,8 @@ func TestAPageOfAListCostsWhatIsOnIt(t *testing.T) {
 	}
 }
 
-// TestTopicsOfALargeFile: the list of topics has several parts, and a gap before it, since not everything is pending
-// that was merged.
+// TestTopicsOfALargeFile tests a topic list that has several parts. A gap precedes the list, because the merge omitted
+// entries that were no longer pending.
 func TestTopicsOfALargeFile(t *testing.T) {
 	const entries, topics = 200_000, 5000
 	x := openIndex(t, Options{Dir: t.TempDir(), MemoryEntries: 20_000, MaxRuns: 1, Pending: func(numbers []uint64, keep []bool) {
@@ -122,7 +122,7 @@ func TestTopicsOfALargeFile(t *testing.T) {
 		}
 	}
 	parts := uint64(0)
-	for _, r := range x.lanes[0].runs {
+	for _, r := range x.kinds[0].runs {
 		parts = max(parts, (r.topicBlocks+partBlocks-1)/partBlocks)
 	}
 	if parts < 3 {
@@ -148,7 +148,8 @@ func TestTopicsOfALargeFile(t *testing.T) {
 	}
 }
 
-// TestAFileWithoutAListOfTopics: one of format version 1 is read, and lists of a topic have what is in it.
+// TestAFileWithoutAListOfTopics checks that a file of format version 1 can be read, and that listing a topic includes
+// its entries.
 func TestAFileWithoutAListOfTopics(t *testing.T) {
 	dir := t.TempDir()
 	x := openIndex(t, Options{Dir: dir})

@@ -11,26 +11,28 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// nearMs is how far ahead entries stay in memory when others are written: what is due within it would be written in vain.
+// nearMs defines which entries are due soon. They stay in memory when the heap is written to a run, because they would
+// be read back almost at once.
 const nearMs = 10_000
 
-// WorkDue tells whether there is something for Work to do.
+// WorkDue reports whether Work has anything to do and is not already running. It also moves queued entries to the heaps
+// and refreshes the result of Glance.
 func (x *Index) WorkDue() bool {
 	if x.writing.Load() || x.merging.Load() {
 		return false
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	now := x.count()
-	x.seen.Store(&now)
+	now := x.statsLocked()
+	x.lastStats.Store(&now)
 	for kind := range Kind(Kinds) {
 		x.absorb(kind)
-		l := &x.lanes[kind]
+		l := &x.kinds[kind]
 		if len(l.heap) > x.o.MemoryEntries || len(l.runs) > x.o.MaxRuns {
 			return true
 		}
 		for _, r := range l.runs {
-			if r.consumed() == r.entries || r.file == nil || len(r.bad) > 0 {
+			if r.consumed() == r.entries || r.file == nil || len(r.badBlocks) > 0 {
 				return true
 			}
 		}
@@ -38,9 +40,9 @@ func (x *Index) WorkDue() bool {
 	return false
 }
 
-// Work makes room in memory, merges runs when there are too many, and removes those that are over. It may wait for
-// the disk for long. While one call is at it another returns at once. After an error everything is in memory still,
-// and tried again by the next call.
+// Work deletes finished runs, writes oversized heaps to new runs, and merges runs if there are too many. It may wait
+// for the disk for a long time. A step that another call is already performing is skipped. After an error no entry is
+// lost, and the next call tries again.
 func (x *Index) Work(ctx context.Context) error {
 	if err := x.MakeRoom(ctx); err != nil {
 		return err
@@ -48,60 +50,61 @@ func (x *Index) Work(ctx context.Context) error {
 	return x.mergeAll(ctx)
 }
 
-// MakeRoom writes runs while there is too much in memory. It merges some only if there are twice as many as there
-// should be: a merge takes seconds, for which a start should not wait. While one call is at it another returns at
-// once.
+// MakeRoom deletes finished runs and writes oversized heaps to new runs. Unlike Work, it merges only if there are more
+// than twice MaxRuns runs, because a merge takes seconds and startup should not wait for it. It returns at once if
+// another call is running.
 func (x *Index) MakeRoom(ctx context.Context) error {
 	if x.writing.Swap(true) {
 		return nil
 	}
 	defer x.writing.Store(false)
-	if err := x.tidy(ctx); err != nil {
+	if err := x.cleanAndSpill(ctx); err != nil {
 		return err
 	}
-	if x.mostFiles() > 2*x.o.MaxRuns {
+	if x.maxRunCount() > 2*x.o.MaxRuns {
 		return x.mergeAll(ctx)
 	}
 	return nil
 }
 
-// tidy removes what is over and writes what is too much in memory.
-func (x *Index) tidy(ctx context.Context) error {
+// cleanAndSpill removes the runs whose entries are all done, and writes oversized heaps to new runs.
+func (x *Index) cleanAndSpill(ctx context.Context) error {
 	x.filesMu.Lock()
 	defer x.filesMu.Unlock()
-	x.removeOver() // first: on a full disk it is what makes room for the rest
-	x.sweep(x.unlisted)
-	err := x.relieve(ctx)
+	x.removeDoneRuns() // first, because on a full disk this frees the space for the new runs
+	x.deleteObsolete(x.firstUnlistedID)
+	err := x.spillAndWrite(ctx)
 	if mmaplog.IsShortage(err) {
 		err = errors.Join(err, x.yield())
 	}
 	return err
 }
 
-// mostFiles is how many runs there are of the kind that has the most.
-func (x *Index) mostFiles() (most int) {
+// maxRunCount returns the number of runs of the kind that has the most.
+func (x *Index) maxRunCount() (most int) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	for kind := range x.lanes {
-		most = max(most, len(x.lanes[kind].runs))
+	for kind := range x.kinds {
+		most = max(most, len(x.kinds[kind].runs))
 	}
 	return most
 }
 
-// relieve writes what is too much in memory. It needs filesMu.
-func (x *Index) relieve(ctx context.Context) error {
+// spillAndWrite turns oversized heaps into runs and writes those to files. The caller must hold filesMu.
+func (x *Index) spillAndWrite(ctx context.Context) error {
 	for kind := range Kind(Kinds) {
 		x.spill(kind)
 	}
 	return x.writeRuns(ctx)
 }
 
-// spill makes a run of what is far away, if there is too much in memory.
+// spill moves entries from the heap to a new run in memory if the heap has more than MemoryEntries. Entries that are
+// due within nearMs stay in the heap, unless they are more than half of it. The caller must hold filesMu.
 func (x *Index) spill(kind Kind) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.absorb(kind)
-	l := &x.lanes[kind]
+	l := &x.kinds[kind]
 	if len(l.heap) <= x.o.MemoryEntries {
 		return
 	}
@@ -116,16 +119,17 @@ func (x *Index) spill(kind Kind) {
 		near = 0
 	}
 	whole, far := l.heap, l.heap[near:]
-	if l.spare == nil { // there will be as much again
-		l.spare = make(heap, 0, cap(whole))
+	if l.spareHeap == nil { // the heap is likely to reach the same size again
+		l.spareHeap = make(heap, 0, cap(whole))
 	}
-	l.heap, l.spare = append(l.spare[:0], l.heap[:near]...), nil
-	h := head{kind: kind, id: x.nextID, entries: uint64(len(far)), first: far[0].Due, last: far[len(far)-1].Due}
+	l.heap, l.spareHeap = append(l.spareHeap[:0], l.heap[:near]...), nil
+	h := fileHeader{kind: kind, id: x.nextID, entries: uint64(len(far)), first: far[0].Due, last: far[len(far)-1].Due}
 	x.nextID++
-	l.runs = append(l.runs, &run{head: h, mem: far, whole: whole[:0]})
+	l.runs = append(l.runs, &run{fileHeader: h, mem: far, backing: whole[:0]})
 }
 
-// writeRuns writes the runs that are in memory only. They are not durable before the next Sync.
+// writeRuns writes each run that is only in memory to a file. The files are not durable until the next Sync. The caller
+// must hold filesMu.
 func (x *Index) writeRuns(ctx context.Context) error {
 	for {
 		r := x.unwritten()
@@ -148,21 +152,21 @@ func (x *Index) writeRuns(ctx context.Context) error {
 		}
 		x.mu.Lock()
 		n := len(r.mem)
-		if r.users == 0 {
-			x.lanes[r.kind].spare = r.whole
+		if r.readers == 0 {
+			x.kinds[r.kind].spareHeap = r.backing
 		}
-		r.head, r.file, r.mem, r.whole = h, f, nil, nil
+		r.fileHeader, r.file, r.mem, r.backing = h, f, nil, nil
 		x.mu.Unlock()
 		x.stats.written.Add(1)
-		x.makeRoom(n)
+		x.releaseMemory(n)
 	}
 }
 
 func (x *Index) unwritten() *run {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	for kind := range x.lanes {
-		for _, r := range x.lanes[kind].runs {
+	for kind := range x.kinds {
+		for _, r := range x.kinds[kind].runs {
 			if r.file == nil && r.mem != nil {
 				return r
 			}
@@ -171,65 +175,68 @@ func (x *Index) unwritten() *run {
 	return nil
 }
 
-// create writes a file of entries, which is good for reading then. Nothing of it is durable, and nothing refers to it yet: Open would remove it.
-// most is how many entries there may be.
-func (x *Index) create(kind Kind, id, most uint64, fill func(*runWriter) error) (f mmaplog.File, h head, err error) {
+// create writes a run file with the entries that fill adds, at most maxEntries, and returns it open for reading. The
+// file is neither durable nor in the manifest yet, so Open would delete it.
+func (x *Index) create(kind Kind, id, maxEntries uint64, fill func(*runWriter) error) (f mmaplog.File, h fileHeader, err error) {
 	path := filepath.Join(x.o.Dir, fileName(id))
 	f, err = x.o.FS.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return nil, h, err
 	}
-	w := newRunWriter(f, kind, id, most)
+	w := newRunWriter(f, kind, id, maxEntries)
 	if err = fill(w); err == nil {
 		err = w.finish()
 	}
 	if err != nil {
-		return nil, w.head, fmt.Errorf("delay: %s: %w", path, errors.Join(err, f.Close(), ignoreGone(x.o.FS.Remove(path))))
+		return nil, w.header, fmt.Errorf("delay: %s: %w",
+			path, errors.Join(err, f.Close(), ignoreNotExist(x.o.FS.Remove(path))))
 	}
-	return f, w.head, nil
+	return f, w.header, nil
 }
 
-// removeOver removes the runs of which everything is over.
-func (x *Index) removeOver() {
-	var over []*run
+// removeDoneRuns removes the runs whose entries are all done. The caller must hold filesMu.
+func (x *Index) removeDoneRuns() {
+	var done []*run
 	x.mu.Lock()
-	for kind := range x.lanes {
-		for _, r := range x.lanes[kind].runs {
+	for kind := range x.kinds {
+		for _, r := range x.kinds[kind].runs {
 			if r.file != nil && r.consumed() == r.entries {
-				over = append(over, r)
+				done = append(done, r)
 			}
 		}
 	}
 	x.mu.Unlock()
-	if len(over) > 0 {
-		x.replace(over, nil)
+	if len(done) > 0 {
+		x.replace(done, nil)
 	}
 }
 
-// replace takes runs out of the index, and puts merged in their place, if there is one. The files go with the next Sync: until then the manifest
-// may list them. It needs filesMu.
-func (x *Index) replace(over []*run, merged *run) {
+// replace removes the runs in old from the index and adds merged, if it is not nil. It marks the old files as obsolete
+// but does not delete them, because the manifest may list them until the next Sync. The caller must hold filesMu.
+func (x *Index) replace(old []*run, merged *run) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if merged != nil {
-		x.lanes[merged.kind].runs = append(x.lanes[merged.kind].runs, merged)
+		x.kinds[merged.kind].runs = append(x.kinds[merged.kind].runs, merged)
 	}
-	for kind := range x.lanes {
-		l := &x.lanes[kind]
-		l.runs = slices.DeleteFunc(l.runs, func(r *run) bool { return slices.Contains(over, r) })
-		for i := range l.taken { // of a run that was merged: they come twice, which does no harm
-			if slices.Contains(over, l.taken[i].run) {
+	for kind := range x.kinds {
+		l := &x.kinds[kind]
+		l.runs = slices.DeleteFunc(l.runs, func(r *run) bool { return slices.Contains(old, r) })
+		// Entries that were taken from an old run now count as taken from the heap. The merged run may repeat them,
+		// which is harmless.
+		for i := range l.taken {
+			if slices.Contains(old, l.taken[i].run) {
 				l.taken[i].run = nil
-				x.room.Add(1)
+				x.inMemory.Add(1)
 				x.dirty = true
 			}
 		}
 	}
-	for _, r := range over {
-		if !r.gone { // else it was over before its merge ended
-			x.doomed = append(x.doomed, r.id)
-			x.drop(r)
+	for _, r := range old {
+		if !r.removed { // removeDoneRuns may have removed it during the merge
+			x.obsolete = append(x.obsolete, r.id)
+			x.closeRun(r)
 		}
-		x.look(r.kind)
+		x.updateNextDue(r.kind)
 	}
 }
