@@ -5,9 +5,7 @@ package dedup
 // Deprecated: No check returns it.
 const Full Verdict = 3
 
-// Limits was how much a table remembers.
-//
-// Deprecated: A table has no limits of its own, and New takes none. Set them in broker.Limits.
+// Limits held the limits on the size of a table.
 type Limits struct {
 	Sequences int // of all producers
 	Producers int

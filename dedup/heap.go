@@ -1,66 +1,66 @@
 package dedup
 
-// oldest is a topic in the heap of topics that have keys, by when the first key on the list of each expires. Ties go
-// by topic id, so that the order says nothing of how the heap came about.
-type oldest struct {
+// topicExpiry is an element of Table.expiry, the min-heap of topics that have keys. Topics are ordered by the expiry of
+// their oldest key. Ties go to the lower topic id, so the top of the heap does not depend on the order of insertion.
+type topicExpiry struct {
 	expiresMs int64
 	topic     uint32
 	slot      uint32
 }
 
-func (o oldest) before(p oldest) bool {
+func (o topicExpiry) before(p topicExpiry) bool {
 	return o.expiresMs < p.expiresMs || o.expiresMs == p.expiresMs && o.topic < p.topic
 }
 
-// enter puts the topic in slot, which has keys now, into the heap.
-func (t *Table) enter(slot uint32) {
+// heapAdd adds the topic in slot, which has just received its first key, to the expiry heap.
+func (t *Table) heapAdd(slot uint32) {
 	k := t.topics.At(slot)
-	t.expiry = append(t.expiry, oldest{t.keys.At(k.list.head).expiresMs, k.id, slot})
-	t.rise(len(t.expiry) - 1)
+	t.expiry = append(t.expiry, topicExpiry{t.keys.At(k.list.head).expiresMs, k.id, slot})
+	t.heapUp(len(t.expiry) - 1)
 }
 
-// moved tells the heap that the first key of a topic is another one now.
-func (t *Table) moved(slot uint32) {
+// heapUpdate restores the order of the expiry heap after the oldest key of the topic in slot has changed.
+func (t *Table) heapUpdate(slot uint32) {
 	k := t.topics.At(slot)
-	i := int(k.heapPlace)
+	i := int(k.heapIndex)
 	t.expiry[i].expiresMs = t.keys.At(k.list.head).expiresMs
-	t.settle(i)
+	t.heapFix(i)
 }
 
-// leave takes a topic out of the heap.
-func (t *Table) leave(slot uint32) {
-	i, last := int(t.topics.At(slot).heapPlace), len(t.expiry)-1
+// heapRemove removes the topic in slot from the expiry heap.
+func (t *Table) heapRemove(slot uint32) {
+	i, last := int(t.topics.At(slot).heapIndex), len(t.expiry)-1
 	moved := t.expiry[last]
 	t.expiry = t.expiry[:last]
 	if i != last {
 		t.expiry[i] = moved
-		t.settle(i)
+		t.heapFix(i)
 	}
 }
 
-// settle finds the place of the topic at i, which may be too high or too low.
-func (t *Table) settle(i int) {
+// heapFix moves element i of the expiry heap up or down to its correct position.
+func (t *Table) heapFix(i int) {
 	if i > 0 && t.expiry[i].before(t.expiry[(i-1)/2]) {
-		t.rise(i)
+		t.heapUp(i)
 	} else {
-		t.sink(i)
+		t.heapDown(i)
 	}
 }
 
-func (t *Table) rise(i int) {
+func (t *Table) heapUp(i int) {
 	o := t.expiry[i]
 	for i > 0 {
 		parent := (i - 1) / 2
 		if !o.before(t.expiry[parent]) {
 			break
 		}
-		t.put(i, t.expiry[parent])
+		t.heapSet(i, t.expiry[parent])
 		i = parent
 	}
-	t.put(i, o)
+	t.heapSet(i, o)
 }
 
-func (t *Table) sink(i int) {
+func (t *Table) heapDown(i int) {
 	o := t.expiry[i]
 	for {
 		child := 2*i + 1
@@ -73,15 +73,15 @@ func (t *Table) sink(i int) {
 		if !t.expiry[child].before(o) {
 			break
 		}
-		t.put(i, t.expiry[child])
+		t.heapSet(i, t.expiry[child])
 		i = child
 	}
-	t.put(i, o)
+	t.heapSet(i, o)
 }
 
-func (t *Table) put(i int, o oldest) {
+func (t *Table) heapSet(i int, o topicExpiry) {
 	t.expiry[i] = o
-	if t.topics.At(o.slot).heapPlace != uint32(i) {
-		t.topics.Mut(o.slot).heapPlace = uint32(i)
+	if t.topics.At(o.slot).heapIndex != uint32(i) {
+		t.topics.Mut(o.slot).heapIndex = uint32(i)
 	}
 }

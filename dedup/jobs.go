@@ -6,17 +6,17 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// On a topic whose keys are taken only while their jobs are open, nothing releases a key. The broker looks up the job at
-// the key's place instead, and replaces the key if the job is no longer open. This file keeps what that lookup needs
-// besides the place.
+// On some topics, a unique key is taken only while its job is open. No record releases such a key. Instead, the broker
+// looks up the job at the key's place, and replaces the key if the job is no longer open. This file stores the other
+// facts that the lookup needs.
 
 // Job describes the message that holds a key. The zero value, a message without a tag or a delay, takes no memory.
 type Job struct {
 	TagHash uint64
-	Number  uint64 // of the message while it is delayed; otherwise 0
+	Number  uint64 // the message's delay number while it is delayed, and otherwise 0
 }
 
-// lookUpKey returns the index of a key of a topic, which may have expired, or zero.
+// lookUpKey returns the index of a topic's key, even if it has expired, or 0 if the key is not stored.
 func (t *Table) lookUpKey(topic uint32, h KeyHash) uint32 {
 	slot := t.topicOf(topic)
 	if slot == 0 {
@@ -32,7 +32,7 @@ func (t *Table) ForgetKey(topic uint32, h KeyHash) {
 	}
 }
 
-// ApplyJob describes the message for which ApplyKey has just stored a key.
+// ApplyJob attaches job to a key that ApplyKey has just stored.
 func (t *Table) ApplyJob(topic uint32, h KeyHash, job Job) {
 	if i := t.lookUpKey(topic, h); i != 0 {
 		t.setJob(i, job)
@@ -47,8 +47,8 @@ func (t *Table) JobOf(topic uint32, h KeyHash) Job {
 	return Job{}
 }
 
-// MoveDelayed applies a record that gives a delayed message a new place, and a new number or, once it is ready, 0. It
-// does nothing unless ApplyJob has stored the old number.
+// MoveDelayed updates the key of the delayed message with the given number to a new queue and offset. newNumber is the
+// message's new number, or 0 once it is ready. MoveDelayed does nothing unless ApplyJob has stored the old number.
 func (t *Table) MoveDelayed(number, newNumber uint64, queue uint16, offset uint64) {
 	i := t.delayed[number]
 	if i == 0 {
@@ -89,7 +89,7 @@ func (v *View) jobRows(emit func(kind codec.RowKind, row []byte) error) error {
 		return nil
 	}
 	var buffer []byte
-	for _, slot := range v.slots() {
+	for _, slot := range v.topicSlots() {
 		topic := v.topics.At(slot)
 		for i := topic.list.head; i != 0; i = v.keys.At(i).next {
 			k := v.keys.At(i)

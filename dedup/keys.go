@@ -9,59 +9,61 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// KeyHash stands for a unique key.
+// KeyHash identifies a unique key by its 128-bit hash.
 type KeyHash [2]uint64
 
-// Hash is the siphash-128 of a unique key under a key of zeroes: no secret, because it is stored and must be the same
-// for ever.
+// Hash returns the SipHash-128 of a unique key. The hash key is all zeros instead of a secret, because hashes are
+// stored and must never change.
 func Hash(uniqueKey []byte) KeyHash {
 	low, high := siphash.Hash128(0, 0, uniqueKey)
 	return KeyHash{low, high}
 }
 
-// topicKeys is the keys of one topic. It stays when the last key has gone: more are likely to come.
+// topicKeys holds the unique keys of one topic. It is kept when its last key is removed, because more keys are likely
+// to follow.
 type topicKeys struct {
-	id        uint32
-	list      list // keys, oldest first
-	count     uint32
-	heapPlace uint32 // while it has keys and was not dropped; derived
-	dropped   bool
-	next      uint32 // the next topic that was dropped
+	id          uint32
+	list        list // its keys, oldest first
+	count       uint32
+	heapIndex   uint32 // index in Table.expiry, while it has keys and is not dropped; derived
+	dropped     bool
+	nextDropped uint32 // next topic in the list at Table.firstDropped
 }
 
-// key is one unique key.
+// key is one unique key, with the place of the message that holds it.
 type key struct {
 	hash      KeyHash
 	offset    uint64
 	position  uint64
-	expiresMs int64  // first stamp at which it is free again
-	topic     uint32 // slot
+	expiresMs int64  // first time stamp at which the key is free again
+	topic     uint32 // slot in Table.topics
 	epoch     uint32
-	links     // the list of its topic
+	links     // links in its topic's list
 	queue     uint16
-	job       uint32 // slot in Table.jobs; 0: the zero Job
+	job       uint32 // slot in Table.jobs, or 0 for the zero Job
 }
 
-// What the memory of a full table is made of.
+// This declaration fails to compile if the size behind the documented memory use changes.
 var _ [64]byte = [unsafe.Sizeof(key{})]byte{}
 
 func (k *key) place() Place {
 	return Place{Queue: k.queue, Offset: k.offset, ID: codec.NewMessageID(k.epoch, k.position)}
 }
 
-// topicOf is the slot of a topic, or zero.
+// topicOf returns the slot of the topic with an id, or 0 if the table does not know it.
 func (t *Table) topicOf(id uint32) uint32 {
-	if t.topicSlot != 0 && id == t.lastTopic {
-		return t.topicSlot
+	if t.lastTopicSlot != 0 && id == t.lastTopic {
+		return t.lastTopicSlot
 	}
 	slot, ok := t.byTopic[id]
 	if ok {
-		t.lastTopic, t.topicSlot = id, slot
+		t.lastTopic, t.lastTopicSlot = id, slot
 	}
 	return slot
 }
 
-// findKey is a key of the topic in slot, or zero.
+// findKey returns the index of the key with hash h in the topic in slot, or 0. tag must be the result of index.tag for
+// them.
 func (t *Table) findKey(slot uint32, h KeyHash, tag uint32) uint32 {
 	for i := *t.index.bucket(tag); i != 0; {
 		l := t.index.link(i)
@@ -75,15 +77,17 @@ func (t *Table) findKey(slot uint32, h KeyHash, tag uint32) uint32 {
 	return 0
 }
 
-// KeyRoom tells whether a topic may have another unique key when all topics together may have most: a topic may have as
-// many as are still free. So one alone can take half of them, and there is room for others however many it wants. held
-// is how many it has. A waitMs above zero says that there is no room, and when there will be, if none is freed before.
-func (t *Table) KeyRoom(topic uint32, wallMs int64, most int) (held int, waitMs int64) {
+// KeyRoom decides whether a topic may store another unique key, given a limit for all topics together. A topic may hold
+// only as many keys as remain free. One topic alone can therefore use half of the limit, and always leaves room for
+// others.
+//
+// held is the topic's number of keys. waitMs is 0 if there is room, and otherwise the time until a key expires.
+func (t *Table) KeyRoom(topic uint32, wallMs int64, limit int) (held int, waitMs int64) {
 	slot := t.topicOf(topic)
 	if slot != 0 {
 		held = int(t.topics.At(slot).count)
 	}
-	if held < most-t.live {
+	if held < limit-t.liveKeys {
 		return held, 0
 	}
 	oldest := int64(math.MaxInt64)
@@ -92,10 +96,11 @@ func (t *Table) KeyRoom(topic uint32, wallMs int64, most int) (held int, waitMs 
 	} else if len(t.expiry) > 0 {
 		oldest = t.expiry[0].expiresMs
 	}
-	return held, max(0, oldest-wallMs) // with zero the record that comes frees the room of an expired one
+	return held, max(0, oldest-wallMs) // if a key has expired, the new record evicts it
 }
 
-// CheckKey tells whether a message of the topic with this unique key was stored within its window, and where.
+// CheckKey reports whether a message with this unique key was stored in the topic and the key has not expired at
+// wallMs. For a Duplicate, it also returns where.
 func (t *Table) CheckKey(topic uint32, h KeyHash, wallMs int64) (Verdict, Place) {
 	if slot := t.topicOf(topic); slot != 0 {
 		if i := t.findKey(slot, h, t.index.tag(slot, h)); i != 0 {
@@ -108,8 +113,8 @@ func (t *Table) CheckKey(topic uint32, h KeyHash, wallMs int64) (Verdict, Place)
 	return Fresh, Place{}
 }
 
-// ApplyKey applies the record of a message that CheckKey finds Fresh. The key expires windowMs after the record; a
-// window that is not above zero remembers nothing.
+// ApplyKey records that a message with a unique key was stored at a place. CheckKey must have found the key Fresh. The
+// key expires at wallMs + windowMs. If windowMs is not positive, nothing is recorded.
 func (t *Table) ApplyKey(topic uint32, h KeyHash, at Place, windowMs int64, wallMs int64) {
 	if windowMs <= 0 {
 		return
@@ -122,12 +127,12 @@ func (t *Table) ApplyKey(topic uint32, h KeyHash, at Place, windowMs int64, wall
 	}
 	switch {
 	case i != 0 && wallMs < t.keys.At(i).expiresMs:
-		t.violate("key %016x%016x of topic %d, which is known", h[1], h[0], topic)
+		t.violate("key %016x%016x of topic %d is stored again before it has expired", h[1], h[0], topic)
 		return
 	case i != 0:
 		t.removeKey(i)
 	}
-	t.sweep()
+	t.freeDroppedKeys()
 	t.evictKeys(wallMs)
 	if slot == 0 {
 		slot = t.addTopic(topic)
@@ -143,11 +148,11 @@ func (t *Table) ApplyKey(topic uint32, h KeyHash, at Place, windowMs int64, wall
 	})
 }
 
-// FreeKey applies a record that frees a key before its time: the message that it stood for was taken back before anybody was given it.
+// FreeKey applies a record that frees a key before it expires, because its message was recalled before any delivery.
 func (t *Table) FreeKey(topic uint32, h KeyHash) {
 	i := t.lookUpKey(topic, h)
 	if i == 0 {
-		t.violate("key %016x%016x of topic %d is freed, which is not known", h[1], h[0], topic)
+		t.violate("key %016x%016x of topic %d is freed, but is not known", h[1], h[0], topic)
 		return
 	}
 	t.removeKey(i)
@@ -160,21 +165,21 @@ func (t *Table) addTopic(id uint32) uint32 {
 	return slot
 }
 
-// addKey puts a key at the end of the list of its topic.
+// addKey adds k to the index under tag, and to the end of its topic's list.
 func (t *Table) addKey(tag uint32, k key) {
 	i := t.keys.Alloc()
 	*t.keys.Mut(i) = k
 	t.index.add(i, tag)
-	t.live++
+	t.liveKeys++
 	topic := t.topics.Mut(k.topic)
 	topic.count++
 	pushBack(t.keys, &topic.list, i)
 	if topic.list.head == i {
-		t.enter(k.topic)
+		t.heapAdd(k.topic)
 	}
 }
 
-// removeKey frees a key.
+// removeKey removes key i from the index, its topic and the expiry heap, and frees it.
 func (t *Table) removeKey(i uint32) {
 	if t.keys.At(i).job != 0 {
 		t.setJob(i, Job{})
@@ -189,17 +194,17 @@ func (t *Table) removeKey(i uint32) {
 	if topic.dropped {
 		return
 	}
-	t.live--
+	t.liveKeys--
 	switch {
 	case topic.list.head == 0:
-		t.leave(slot)
+		t.heapRemove(slot)
 	case first:
-		t.moved(slot)
+		t.heapUpdate(slot)
 	}
 }
 
-// evictKeys frees keys that have expired. One behind a key of its topic that has not must wait: it is free to be used
-// again all the same, and only its room is not.
+// evictKeys frees up to evictPerRecord expired keys. It looks only at the oldest key of each topic, so an expired key
+// that follows an unexpired one keeps its memory for now. CheckKey still treats it as free.
 func (t *Table) evictKeys(wallMs int64) {
 	for range evictPerRecord {
 		if len(t.expiry) == 0 || t.expiry[0].expiresMs > wallMs {
@@ -209,36 +214,36 @@ func (t *Table) evictKeys(wallMs int64) {
 	}
 }
 
-// DropTopic forgets the keys of a topic. They cannot be seen from now on; their memory is freed by the records that
-// follow.
+// DropTopic forgets the keys of a topic. They are invisible at once, and later records free their memory in small
+// steps.
 func (t *Table) DropTopic(topic uint32) {
 	slot := t.topicOf(topic)
 	if slot == 0 {
 		return
 	}
 	delete(t.byTopic, topic)
-	t.topicSlot = 0
+	t.lastTopicSlot = 0
 	k := t.topics.Mut(slot)
 	if k.count == 0 {
 		t.topics.Free(slot)
 		return
 	}
-	t.leave(slot)
-	t.live -= int(k.count)
-	k.dropped, k.next = true, t.dropped
-	t.dropped = slot
+	t.heapRemove(slot)
+	t.liveKeys -= int(k.count)
+	k.dropped, k.nextDropped = true, t.firstDropped
+	t.firstDropped = slot
 }
 
-// sweep frees some keys of topics that were dropped, more than a record adds.
-func (t *Table) sweep() {
+// freeDroppedKeys frees up to evictPerRecord keys of dropped topics, which is more than a record adds.
+func (t *Table) freeDroppedKeys() {
 	for range evictPerRecord {
-		slot := t.dropped
+		slot := t.firstDropped
 		if slot == 0 {
 			return
 		}
 		k := t.topics.At(slot)
 		if t.removeKey(k.list.head); t.topics.At(slot).count == 0 {
-			t.dropped = t.topics.At(slot).next
+			t.firstDropped = t.topics.At(slot).nextDropped
 			t.topics.Free(slot)
 		}
 	}

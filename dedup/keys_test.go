@@ -15,7 +15,7 @@ func (t *Table) store(topic uint32, key string, n uint64, windowMs, nowMs int64)
 	t.ApplyKey(topic, Hash([]byte(key)), placeOf(n), windowMs, nowMs)
 }
 
-// TestHashOfAKey: what is stored must be found by every later version.
+// TestHashOfAKey pins the hash function, because later versions must find the stored hashes.
 func TestHashOfAKey(t *testing.T) {
 	if h := Hash([]byte("order-9")); h != (KeyHash{0xb5f679199f3a97d5, 0x1c0904819ff89f58}) {
 		t.Fatalf("%#x", h)
@@ -41,7 +41,7 @@ func TestAKeyIsKnownForItsWindow(t *testing.T) {
 	if _, at := table.CheckKey(1, Hash([]byte("a")), 2000); at != placeOf(100) {
 		t.Errorf("the first is at %+v", at)
 	}
-	// Stored again when it is free, it is another message.
+	// Once the key is free, it can be stored for another message.
 	table.store(1, "a", 200, 5000, 6000)
 	if v, at := table.CheckKey(1, Hash([]byte("a")), 10_999); v != Duplicate || at != placeOf(200) || table.Keys() != 1 {
 		t.Errorf("%s at %+v, %d keys", v, at, table.Keys())
@@ -49,7 +49,7 @@ func TestAKeyIsKnownForItsWindow(t *testing.T) {
 	audit(t, table)
 }
 
-// TestAKeyBehindOneThatIsKnownForLonger is free when its time has come, though its memory is not.
+// TestAKeyBehindOneThatIsKnownForLonger checks that a key is free when it expires, even if it cannot be evicted yet.
 func TestAKeyBehindOneThatIsKnownForLonger(t *testing.T) {
 	table := strict(t)
 	table.store(1, "long", 1, hourMs, 0)
@@ -68,8 +68,8 @@ func TestAKeyBehindOneThatIsKnownForLonger(t *testing.T) {
 	audit(t, table)
 }
 
-// TestATopicMayHaveAsManyKeysAsAreFree: one alone gets half of all, and the next one half of the rest, however many
-// the first one wants.
+// TestATopicMayHaveAsManyKeysAsAreFree checks that one topic gets at most half of the limit, and a second topic half of
+// the rest.
 func TestATopicMayHaveAsManyKeysAsAreFree(t *testing.T) {
 	const most = 1000
 	table := strict(t)
@@ -89,7 +89,7 @@ func TestATopicMayHaveAsManyKeysAsAreFree(t *testing.T) {
 	if held, waitMs := table.KeyRoom(500, 1000, most); held != 500 || waitMs != minuteMs-1000 {
 		t.Errorf("with %d keys there is room in %d ms", held, waitMs)
 	}
-	// When the oldest has expired there is room, though no record came since; the record frees it.
+	// Once the oldest key has expired there is room, even before a record has evicted it.
 	before := table.Keys()
 	if _, waitMs := table.KeyRoom(500, minuteMs, most); waitMs != 0 {
 		t.Errorf("there is room in %d ms, although keys have expired", waitMs)
@@ -112,7 +112,7 @@ func TestKeysThatDoNotFitOrNeedNotBeKept(t *testing.T) {
 	if table.Violations() != 1 || table.Hash() != before {
 		t.Fatal("a window of zero was taken for one")
 	}
-	// A window beyond the end of time is as long as can be.
+	// An expiry that would overflow is capped.
 	table.store(1, "c", 2, math.MaxInt64, 100)
 	if v := table.keyVerdict(1, "c", math.MaxInt64-1); v != Duplicate {
 		t.Fatal(v)
@@ -120,8 +120,8 @@ func TestKeysThatDoNotFitOrNeedNotBeKept(t *testing.T) {
 	audit(t, table)
 }
 
-// TestADroppedTopic: its keys cannot be seen from then on, also when the topic comes back; their memory is freed by
-// the records that follow, a few at a time, and never takes more than before together with what is stored anew.
+// TestADroppedTopic checks that the keys of a dropped topic are invisible at once, even if the topic is recreated.
+// Later records free them a few at a time, so memory does not grow while new keys are stored.
 func TestADroppedTopic(t *testing.T) {
 	const many = 1000
 	table := strict(t)
@@ -129,7 +129,7 @@ func TestADroppedTopic(t *testing.T) {
 		table.store(1+uint32(n%2), fmt.Sprint(n), uint64(n), hourMs, 0)
 	}
 	table.DropTopic(1)
-	table.DropTopic(7) // of which nothing is known
+	table.DropTopic(7) // an unknown topic
 	if v := table.keyVerdict(1, "0", 0); v != Fresh || table.Keys() != many/2 {
 		t.Fatalf("a key of a dropped topic is %s, %d keys", v, table.Keys())
 	}
@@ -161,7 +161,7 @@ func TestADroppedTopic(t *testing.T) {
 	audit(t, table)
 }
 
-// TestTheOldestOfManyTopics: whichever topic a key is of, it is evicted when its time has come.
+// TestTheOldestOfManyTopics checks that keys are evicted when they expire, whichever topic they belong to.
 func TestTheOldestOfManyTopics(t *testing.T) {
 	r := newRand(t)
 	table := strict(t)
@@ -174,7 +174,7 @@ func TestTheOldestOfManyTopics(t *testing.T) {
 		table.DropTopic(uint32(r.IntN(topics)))
 		audit(t, table)
 	}
-	// What is due is no more than what lies behind a key that is not: the heads of all lists are young.
+	// The oldest key of each topic must not have expired. Only keys that follow it may have.
 	for nowMs := int64(0); nowMs < 2*minuteMs; nowMs += 500 {
 		for before := -1; before != table.Keys(); {
 			before = table.Keys()

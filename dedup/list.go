@@ -2,19 +2,19 @@ package dedup
 
 import "github.com/leasemq/leasemq/slab"
 
-// list is a doubly linked list of values of one slab, by index.
+// list is a doubly linked list of values in one slab. Links are slab indexes, and 0 means none.
 type list struct {
 	head, tail uint32
 }
 
-// links is what a value holds that may be on a list. A value is on one list at most.
+// links is embedded in a value that can be on a list. A value is on at most one list.
 type links struct {
 	prev, next uint32
 }
 
 func (l *links) linked() *links { return l }
 
-// linked is a value that has links.
+// linked is the constraint for pointers to values that embed links.
 type linked[T any] interface {
 	*T
 	linked() *links

@@ -28,21 +28,22 @@ const (
 	hourMs   = 60 * minuteMs
 )
 
-// placeOf is a place that tells n places apart in every field.
+// placeOf returns a place that differs in every field for different n.
 func placeOf(n uint64) Place {
 	return Place{Queue: uint16(n * 7), Offset: n * 31, ID: codec.NewMessageID(uint32(n*3+1), n*1024)}
 }
 
-// model is the rules of the package in plain maps and slices, without regard to cost.
+// model is a simple, inefficient reference implementation of Table.
 type model struct {
 	mostIdle  int
 	producers map[uint64]*modelProducer
-	sent      []uint64      // that have sent one message, oldest first
+	sent      []uint64      // producers that have sent one message, oldest first
 	queue     []*modelChunk // all chunks
 	idle      []uint64
 	topics    map[uint32][]modelKey // oldest first
 
-	evictedFull, evictedOld, singlesOld, grown, requeued, leapt, forgotten, expired int // what happened, to know that the test saw it
+	// These count the events that occurred, so that the test can check its own coverage.
+	evictedFull, evictedOld, singlesOld, grown, requeued, leapt, forgotten, expired int
 }
 
 type modelProducer struct {
@@ -96,7 +97,7 @@ func (m *model) checkSequence(id, sequence uint64) (Verdict, Place) {
 	return Fresh, Place{}
 }
 
-// in is the sequences of a chunk that are known, lowest first.
+// in returns the known sequences of a chunk in ascending order.
 func (m *model) in(c *modelChunk) (known []uint64) {
 	for k := range uint64(16) {
 		if _, ok := m.producers[c.producer].known[c.number*16+k]; ok {
@@ -225,7 +226,7 @@ func (m *model) age(nowMs int64) {
 	}
 }
 
-// forgetSequences drops the lowest chunk of whose chunk is the first in the queue, n times.
+// forgetSequences evicts, n times, the lowest chunk of the producer that is first in the queue.
 func (m *model) forgetSequences(n int) {
 	for ; n > 0 && len(m.queue) > 0; n-- {
 		m.drop(m.lowest(m.queue[0].producer))
@@ -233,7 +234,7 @@ func (m *model) forgetSequences(n int) {
 	}
 }
 
-// keyRoom tells whether a topic may have another key.
+// keyRoom reports whether a topic may store another key.
 func (m *model) keyRoom(topic uint32, nowMs int64, most int) bool {
 	if list := m.topics[topic]; len(list) > 0 {
 		return len(list) < most-m.keys() || list[0].expiresMs <= nowMs
@@ -242,7 +243,7 @@ func (m *model) keyRoom(topic uint32, nowMs int64, most int) bool {
 	return m.keys() < most || expired
 }
 
-// due is the topic whose oldest key expires first, if that has expired.
+// due returns the topic whose oldest key expires first, if that key has expired.
 func (m *model) due(nowMs int64) (topic uint32, ok bool) {
 	for id, list := range m.topics {
 		if len(list) == 0 || list[0].expiresMs > nowMs {
@@ -300,7 +301,7 @@ func (m *model) ageKeys(nowMs int64) {
 	}
 }
 
-// twins is a table, the model that it is held against, and at times a table that was loaded from a snapshot of the first.
+// twins holds a table, its model, and sometimes a twin table that was loaded from a snapshot of the first.
 type twins struct {
 	t      *testing.T
 	r      *rand.Rand
@@ -310,7 +311,7 @@ type twins struct {
 	nowMs  int64
 	places uint64
 
-	// While the table is frozen: what was done to it since, and what its hash was after each.
+	// While the table is frozen, these record each change and the hash after it.
 	view   *View
 	frozen uint64
 	since  []func(*Table)
@@ -319,7 +320,7 @@ type twins struct {
 	tooOlds, duplicates, snapshots int
 }
 
-// do changes the table, and its twin, which must stay equal.
+// do applies a change to the table and to its twin, which must stay equal.
 func (w *twins) do(change func(*Table)) {
 	change(w.table)
 	if w.view != nil {
@@ -337,10 +338,10 @@ func (w *twins) freeze() {
 	w.view = w.table.Freeze()
 }
 
-// snapshot writes the view out and loads it, lets the new table catch up, and has it go on as the twin.
+// snapshot loads the view into a new table, applies the changes since the freeze, and makes that table the twin.
 func (w *twins) snapshot() {
 	w.loaded = load(w.t, w.view)
-	w.loaded.mostIdle = w.table.mostIdle
+	w.loaded.maxIdle = w.table.maxIdle
 	w.table.Thaw()
 	w.view = nil
 	if w.loaded.Hash() != w.frozen {
@@ -388,7 +389,7 @@ func load(t testing.TB, v *View) *Table {
 	return loaded
 }
 
-// sequence is one of a producer that a test may want to send next.
+// sequence returns a random sequence for the next send of a producer.
 func (w *twins) sequence(id uint64) uint64 {
 	p := w.model.producers[id]
 	if p == nil {
@@ -443,7 +444,7 @@ func (w *twins) step() {
 	case op < 987:
 		w.nowMs += 25 * hourMs
 	case op < 988:
-		w.nowMs -= w.r.Int64N(minuteMs) // not that it should
+		w.nowMs -= w.r.Int64N(minuteMs) // the clock should never go back, but test that too
 	case op < 994:
 		if w.view == nil {
 			w.freeze()
@@ -492,7 +493,7 @@ func (w *twins) sendKey(topic uint32, h KeyHash) {
 	w.apply(w.model.applyKey(topic, h, place, windowMs, nowMs), func(t *Table) { t.ApplyKey(topic, h, place, windowMs, nowMs) })
 }
 
-// apply applies a record; one that does not fit must do nothing and be counted.
+// apply applies a record. An invalid record must be counted and have no effect.
 func (w *twins) apply(fits bool, change func(*Table)) {
 	before, hash := w.table.Violations(), uint64(0)
 	if !fits {
@@ -523,7 +524,7 @@ func (w *twins) counts() {
 	}
 }
 
-// compare asks the table and its twin about everything that the model knows, and of what lies beside it.
+// compare queries the table and its twin for every item of the model, and for neighbouring values.
 func (w *twins) compare() {
 	w.t.Helper()
 	for _, table := range []*Table{w.table, w.loaded} {
@@ -557,15 +558,15 @@ func (w *twins) compare() {
 	}
 }
 
-// TestHistories: by any history of records the table does what the rules say; and a table that was
-// loaded from a snapshot, taken at any time and written while the table went on, does the same for ever after.
+// TestHistories checks that the table agrees with the model for any sequence of records. So must a table that is loaded
+// from a snapshot, which is taken at any time and written while the original changes.
 func TestHistories(t *testing.T) {
 	r := newRand(t)
 	rounds := testsize.Choose(8, 16, 40)
 	var seen [11]int
 	for round := range rounds {
 		w := &twins{t: t, r: r, table: New(), model: newModel(r.IntN(8)), nowMs: r.Int64N(1e12)}
-		w.table.mostIdle = w.model.mostIdle
+		w.table.maxIdle = w.model.mostIdle
 		for step := range 2000 {
 			w.step()
 			w.counts()

@@ -6,7 +6,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// What each part of the table takes in a snapshot at most.
+// These are upper bounds of the snapshot bytes that each kind of item takes.
 var (
 	producerRowBytes  = codec.RowBytes(&codec.ProducerRow{})
 	singleRowBytes    = max(codec.RowBytes(&codec.SingleSendRow{}), producerRowBytes)
@@ -16,7 +16,7 @@ var (
 	jobRowBytes       = codec.RowBytes(&codec.UniqueJobRow{})
 )
 
-// RowBytes is how many bytes the rows of the table come to at most. It costs nothing.
+// RowBytes returns an upper bound of the size of the table's snapshot rows. It takes constant time.
 func (t *Table) RowBytes() int64 {
 	return int64(t.producers.Len())*producerRowBytes +
 		int64(t.singles.Len())*singleRowBytes +

@@ -8,16 +8,16 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// producer is what is known of one sender that has chunks. The others are singles (single.go).
+// producer is the state of a producer that has chunks. A producer without chunks is a single (single.go).
 type producer struct {
-	id      uint64
-	floor   uint64 // it and all below are too old
-	highest uint64 // ever stored
-	lastMs  int64  // newest stamp
-	chunks  tree
-	lowest  uint64 // number of its lowest chunk; derived
-	touched uint32 // the chunk that was touched last, or zero; derived
-	number  uint64 // of that chunk; derived
+	id         uint64
+	floor      uint64 // sequences up to and including this one are TooOld
+	highest    uint64 // highest sequence ever stored
+	lastMs     int64  // time stamp of its latest message
+	chunks     tree
+	lowest     uint64 // number of its lowest chunk; derived
+	lastChunk  uint32 // slot of the chunk that was last written, or 0; derived
+	lastNumber uint64 // number of that chunk; derived
 }
 
 const (
@@ -25,22 +25,22 @@ const (
 	perChunk  = 1 << chunkBits
 )
 
-// chunk is 16 neighbouring sequences of a producer, those that have number << 4 in common. Chunks without sequences
-// do not exist.
+// chunk holds up to 16 consecutive sequences of one producer, beginning at number << 4. Its arrays hold the Place of
+// each message. A chunk is never empty.
 type chunk struct {
 	number   uint64
-	newestMs int64 // stamp of the newest message
-	queuedMs int64 // when it was put at the end of the queue
+	newestMs int64 // time stamp of its latest message
+	queuedMs int64 // when it was last moved to the back of the eviction queue
 	producer uint32
-	links           // the queue
-	known    uint16 // a bit for each sequence that was stored
-	at       [perChunk]uint16
+	links           // links in the eviction queue
+	known    uint16 // one bit for each stored sequence
+	queue    [perChunk]uint16
 	epoch    [perChunk]uint32
 	offset   [perChunk]uint64
 	position [perChunk]uint64
 }
 
-// What the memory of a full table is made of.
+// These declarations fail to compile if the sizes behind the documented memory use change.
 var (
 	_ [392]byte = [unsafe.Sizeof(chunk{})]byte{}
 	_ [72]byte  = [unsafe.Sizeof(producer{})]byte{}
@@ -50,39 +50,41 @@ func (c *chunk) has(sequence uint64) bool { return c.known>>(sequence%perChunk)&
 
 func (c *chunk) place(sequence uint64) Place {
 	k := sequence % perChunk
-	return Place{Queue: c.at[k], Offset: c.offset[k], ID: codec.NewMessageID(c.epoch[k], c.position[k])}
+	return Place{Queue: c.queue[k], Offset: c.offset[k], ID: codec.NewMessageID(c.epoch[k], c.position[k])}
 }
 
-// top is the highest sequence of the chunk.
+// top returns the highest stored sequence of the chunk.
 func (c *chunk) top() uint64 { return c.number<<chunkBits + uint64(bits.Len16(c.known)) - 1 }
 
-// find is where a producer is: a slot of producers, or one of singles. Both are zero when it is unknown.
-func (t *Table) find(id uint64) (slot, alone uint32) {
+// findProducer returns the slot of a producer in Table.producers or in Table.singles. At most one result is nonzero,
+// and both are 0 if the producer is unknown.
+func (t *Table) findProducer(id uint64) (slot, singleSlot uint32) {
 	if id == t.lastID {
 		return t.lastSlot, t.lastSingle
 	}
 	if slot = t.byID[id]; slot == 0 {
-		alone = t.findSingle(id)
+		singleSlot = t.findSingle(id)
 	}
-	t.lookedUp(id, slot, alone)
-	return slot, alone
+	t.cacheProducer(id, slot, singleSlot)
+	return slot, singleSlot
 }
 
-// lookedUp notes where a producer is: messages of one come in a row. An id of zero forgets what was noted.
-func (t *Table) lookedUp(id uint64, slot, alone uint32) {
-	t.lastID, t.lastSlot, t.lastSingle = id, slot, alone
+// cacheProducer caches the slots of a producer, because its messages tend to arrive together. An id of 0 clears the
+// cache.
+func (t *Table) cacheProducer(id uint64, slot, singleSlot uint32) {
+	t.lastID, t.lastSlot, t.lastSingle = id, slot, singleSlot
 }
 
-// CheckSequence tells whether a message was stored, and where. There is no producer 0 and no sequence 0: both are
-// TooOld.
+// CheckSequence reports whether the message with this producer id and sequence was stored before, and for a Duplicate
+// where. Producer 0 and sequence 0 are invalid, and are reported as TooOld.
 func (t *Table) CheckSequence(producer, sequence uint64) (Verdict, Place) {
 	if producer == 0 || sequence == 0 {
 		return TooOld, Place{}
 	}
-	slot, alone := t.find(producer)
+	slot, singleSlot := t.findProducer(producer)
 	switch {
-	case alone != 0:
-		return t.singles.At(alone).check(sequence)
+	case singleSlot != 0:
+		return t.singles.At(singleSlot).check(sequence)
 	case slot == 0:
 		return Fresh, Place{}
 	}
@@ -101,38 +103,38 @@ func (t *Table) CheckSequence(producer, sequence uint64) (Verdict, Place) {
 	return Fresh, Place{}
 }
 
-// ApplySequence applies the record of a message that CheckSequence finds Fresh.
+// ApplySequence records that a message was stored at a place. CheckSequence must have found its sequence Fresh.
 func (t *Table) ApplySequence(producer, sequence uint64, at Place, wallMs int64) {
-	slot, alone := uint32(0), uint32(0)
+	slot, singleSlot := uint32(0), uint32(0)
 	if producer != 0 {
-		slot, alone = t.find(producer)
+		slot, singleSlot = t.findProducer(producer)
 	}
 	if slot == 0 {
 		if v, _ := t.CheckSequence(producer, sequence); v != Fresh {
-			t.violate("sequence %d of producer %d, which is %s", sequence, producer, v)
+			t.violate("sequence %d of producer %d is stored, but its verdict is %q", sequence, producer, v)
 			return
 		}
-		if alone == 0 && fitsSingle(sequence, wallMs) {
+		if singleSlot == 0 && fitsSingle(sequence, wallMs) {
 			t.addSingle(producer, sequence, at, wallMs)
 			t.evictSequences(wallMs)
 			return
 		}
-		slot = t.admit(producer, alone, wallMs)
+		slot = t.addProducer(producer, singleSlot, wallMs)
 	}
 	p := t.producers.Mut(slot)
 	if sequence <= p.floor {
-		t.violate("sequence %d of producer %d, whose floor is %d", sequence, producer, p.floor)
+		t.violate("sequence %d of producer %d is stored, but is not above the floor %d", sequence, producer, p.floor)
 		return
 	}
-	i, number := p.touched, sequence>>chunkBits
-	if i == 0 || p.number != number {
+	i, number := p.lastChunk, sequence>>chunkBits
+	if i == 0 || p.lastNumber != number {
 		if i = t.forest.get(&p.chunks, number); i == 0 {
 			i = t.addChunk(slot, number, wallMs)
 		}
 	}
 	c := t.chunks.Mut(i)
 	if c.has(sequence) {
-		t.violate("sequence %d of producer %d, which is known", sequence, producer)
+		t.violate("sequence %d of producer %d is stored twice", sequence, producer)
 		return
 	}
 	c.put(sequence, at, wallMs)
@@ -140,7 +142,7 @@ func (t *Table) ApplySequence(producer, sequence uint64, at Place, wallMs int64)
 		t.requeue(i, wallMs)
 	}
 	t.sequences++
-	p.touched, p.number = i, number
+	p.lastChunk, p.lastNumber = i, number
 	p.lastMs = max(p.lastMs, wallMs)
 	if sequence > p.highest {
 		p.highest = sequence
@@ -149,28 +151,29 @@ func (t *Table) ApplySequence(producer, sequence uint64, at Place, wallMs int64)
 		}
 	}
 	for n := 0; p.lowest<<chunkBits|(perChunk-1) <= p.floor && n < evictPerRecord; n++ {
-		t.dropLowest(slot) // never the last one, which has the highest sequence
+		t.dropLowest(slot) // never the last chunk, which holds the highest sequence
 	}
 	t.evictSequences(wallMs)
 }
 
 func (c *chunk) put(sequence uint64, at Place, wallMs int64) {
 	k := sequence % perChunk
-	c.at[k], c.offset[k] = at.Queue, at.Offset
+	c.queue[k], c.offset[k] = at.Queue, at.Offset
 	c.epoch[k], c.position[k] = at.ID.Birth()
 	c.known |= 1 << k
 	c.newestMs = max(c.newestMs, wallMs)
 }
 
-// admit makes a producer that is about to get a chunk. alone: it was that single.
-func (t *Table) admit(id uint64, alone uint32, wallMs int64) uint32 {
+// addProducer allocates a producer that is about to get a chunk, and returns its slot. If singleSlot is not 0, the
+// producer takes over the contents of that single, which is freed.
+func (t *Table) addProducer(id uint64, singleSlot uint32, wallMs int64) uint32 {
 	slot := t.producers.Alloc()
 	p := t.producers.Mut(slot)
 	p.id, p.lastMs = id, wallMs
 	t.byID[id] = slot
-	if alone != 0 {
-		s := *t.singles.At(alone)
-		t.removeSingle(alone)
+	if singleSlot != 0 {
+		s := *t.singles.At(singleSlot)
+		t.removeSingle(singleSlot)
 		p.lastMs = max(wallMs, s.wallMs())
 		if s.idle() {
 			p.floor, p.highest = s.offset, s.offset
@@ -183,17 +186,17 @@ func (t *Table) admit(id uint64, alone uint32, wallMs int64) uint32 {
 			t.sequences++
 		}
 	}
-	t.lookedUp(id, slot, 0)
+	t.cacheProducer(id, slot, 0)
 	return slot
 }
 
-// addChunk makes an empty chunk, which must not stay so.
+// addChunk adds an empty chunk to the producer in slot, and returns its index. The caller must store a sequence in it.
 func (t *Table) addChunk(slot uint32, number uint64, wallMs int64) uint32 {
 	i := t.chunks.Alloc()
 	c := t.chunks.Mut(i)
 	c.number, c.producer, c.newestMs, c.queuedMs = number, slot, wallMs, wallMs
 	pushBack(t.chunks, &t.queue, i)
-	t.queueMoved()
+	t.updateQueueHead()
 	p := t.producers.Mut(slot)
 	if p.chunks.root == 0 {
 		p.lowest = number
@@ -203,18 +206,18 @@ func (t *Table) addChunk(slot uint32, number uint64, wallMs int64) uint32 {
 	return i
 }
 
-// requeue puts a chunk at the end of the queue.
+// requeue moves chunk i to the back of the eviction queue.
 func (t *Table) requeue(i uint32, wallMs int64) {
 	t.chunks.Mut(i).queuedMs = wallMs
 	if t.queue.tail != i {
 		unlink(t.chunks, &t.queue, i)
 		pushBack(t.chunks, &t.queue, i)
 	}
-	t.queueMoved()
+	t.updateQueueHead()
 }
 
-// dropLowest frees the lowest chunk of a producer; the floor rises to what was known there. A producer without chunks
-// is idle.
+// dropLowest frees the lowest chunk of a producer, and raises the floor to the chunk's highest sequence. If that was
+// its last chunk, the producer becomes idle.
 func (t *Table) dropLowest(slot uint32) {
 	p := t.producers.Mut(slot)
 	i, next := t.forest.removeLowest(&p.chunks)
@@ -223,10 +226,10 @@ func (t *Table) dropLowest(slot uint32) {
 	t.sequences -= bits.OnesCount16(c.known)
 	p.lowest = next
 	unlink(t.chunks, &t.queue, i)
-	t.queueMoved()
+	t.updateQueueHead()
 	t.chunks.Free(i)
-	if p.touched == i {
-		p.touched = 0
+	if p.lastChunk == i {
+		p.lastChunk = 0
 	}
 	if p.chunks.root == 0 {
 		id, highest, lastMs := p.id, p.highest, p.lastMs
@@ -236,17 +239,17 @@ func (t *Table) dropLowest(slot uint32) {
 	}
 }
 
-// queueMoved notes when the first chunk of the queue, which may be another one now, was put there.
-func (t *Table) queueMoved() {
-	t.firstMs = math.MaxInt64
+// updateQueueHead refreshes queueHeadMs. It must be called after every change to the eviction queue.
+func (t *Table) updateQueueHead() {
+	t.queueHeadMs = math.MaxInt64
 	if t.queue.head != 0 {
-		t.firstMs = t.chunks.At(t.queue.head).queuedMs
+		t.queueHeadMs = t.chunks.At(t.queue.head).queuedMs
 	}
 }
 
-// evictSequences forgets what is too old.
+// evictSequences evicts a bounded number of the chunks, singles and idle producers that have expired at wallMs.
 func (t *Table) evictSequences(wallMs int64) {
-	if t.firstMs <= wallMs-keepMs {
+	if t.queueHeadMs <= wallMs-keepMs {
 		t.evictChunks(wallMs)
 	}
 	if t.sent.head != 0 {
@@ -257,12 +260,12 @@ func (t *Table) evictSequences(wallMs int64) {
 	}
 }
 
-// evictChunks forgets chunks that are too old. The lowest chunk of a producer goes first, because the floor rises with
-// it: a younger one below would be lost together with an older one above.
+// evictChunks evicts up to evictPerRecord expired chunks. It always evicts a producer's lowest chunk first, because
+// eviction raises the floor: evicting an old chunk would also hide any younger chunk below it.
 func (t *Table) evictChunks(wallMs int64) {
 	for range evictPerRecord {
 		i := t.queue.head
-		if i == 0 || t.firstMs > wallMs-keepMs {
+		if i == 0 || t.queueHeadMs > wallMs-keepMs {
 			return
 		}
 		c := t.chunks.At(i)
@@ -276,8 +279,8 @@ func (t *Table) evictChunks(wallMs int64) {
 	}
 }
 
-// ForgetSequences applies a record that makes room: the oldest chunks go, n at most, however young they are. What was
-// known in them is TooOld from then on.
+// ForgetSequences applies a record that frees memory by evicting up to n chunks, whatever their age. Each step evicts
+// the lowest chunk of the producer that is first in the eviction queue. The evicted sequences are TooOld from then on.
 func (t *Table) ForgetSequences(n int) {
 	for ; n > 0 && t.queue.head != 0; n-- {
 		t.dropLowest(t.chunks.At(t.queue.head).producer)

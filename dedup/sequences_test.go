@@ -8,7 +8,7 @@ import (
 	"github.com/leasemq/leasemq/internal/testsize"
 )
 
-// strict is a table that takes every violation for a failure.
+// strict returns a table that fails the test on any violation.
 func strict(t testing.TB) *Table {
 	table := New()
 	table.OnViolation = func(what string) { t.Helper(); t.Fatal(what) }
@@ -28,14 +28,14 @@ func audit(t testing.TB, table *Table) {
 }
 
 func TestARepeatedSequenceGetsThePlaceOfTheFirst(t *testing.T) {
-	// Given a message of producer 7 with sequence 3, before 1 and 2 have come.
+	// Given sequence 3 of producer 7, which arrives before 1 and 2.
 	table := strict(t)
 	table.ApplySequence(7, 3, placeOf(100), 1000)
 	// When it is sent again, it is a duplicate, and gets the first place.
 	if v, at := table.CheckSequence(7, 3); v != Duplicate || at != placeOf(100) {
 		t.Fatalf("%s at %+v", v, at)
 	}
-	// Then those before it are no duplicates because they are smaller, nor are those of others because they are equal.
+	// Then lower sequences of that producer are still fresh, and so is the same sequence of another producer.
 	for _, m := range [][2]uint64{{7, 1}, {7, 2}, {7, 4}, {8, 3}} {
 		if v := table.verdict(m[0], m[1]); v != Fresh {
 			t.Errorf("sequence %d of producer %d is %s", m[1], m[0], v)
@@ -49,7 +49,7 @@ func TestBelowTheWindowASequenceIsTooOld(t *testing.T) {
 	table.ApplySequence(7, 5, placeOf(2), 0)
 	// When the highest sequence is 65,536 above 4.
 	table.ApplySequence(7, 4+window, placeOf(3), 0)
-	// Then 4 is too old although it was stored, and so is 3, which was not; 5 is known still, and 6 can come still.
+	// Then 4 is too old although it was stored, and so is 3, which was not. 5 is still known, and 6 is still fresh.
 	for sequence, want := range map[uint64]Verdict{0: TooOld, 3: TooOld, 4: TooOld, 5: Duplicate, 6: Fresh, 4 + window: Duplicate, 5 + window: Fresh} {
 		if v := table.verdict(7, sequence); v != want {
 			t.Errorf("sequence %d is %s, want %s", sequence, v, want)
@@ -58,7 +58,8 @@ func TestBelowTheWindowASequenceIsTooOld(t *testing.T) {
 	audit(t, table)
 }
 
-// TestAWholeWindowIsKnown: 65,536 sequences that come in any order are all known for 15 minutes, and none beside them.
+// TestAWholeWindowIsKnown checks that exactly the 65,536 sequences that were stored, in any order, are known for 15
+// minutes.
 func TestAWholeWindowIsKnown(t *testing.T) {
 	r := newRand(t)
 	table := strict(t)
@@ -77,11 +78,11 @@ func TestAWholeWindowIsKnown(t *testing.T) {
 	if v := table.verdict(7, first+window); v != Fresh || table.Sequences() != window {
 		t.Fatalf("the next is %s, %d are known", v, table.Sequences())
 	}
-	// When twice that time has passed, with messages of another producer.
+	// When twice that time has passed, with messages from another producer.
 	for n := range int64(2 * window / perChunk) {
 		table.ApplySequence(8, uint64(n+1), placeOf(1), 31*minuteMs+n/100)
 	}
-	// Then they are too old, every one, and their memory is free.
+	// Then all of them are too old, and their memory is free.
 	for _, k := range []uint64{0, 1, window / 2, window - 1} {
 		if v := table.verdict(7, first+k); v != TooOld {
 			t.Errorf("sequence %d is %s", k, v)
@@ -93,8 +94,8 @@ func TestAWholeWindowIsKnown(t *testing.T) {
 	audit(t, table)
 }
 
-// TestNoAnswerIsWrong: whatever is evicted, a sequence that was stored is never Fresh, and one that was not is never a
-// Duplicate; and while the limits hold, one that is young and in the window is always known.
+// TestNoAnswerIsWrong checks that, whatever is evicted, a stored sequence is never Fresh and an unstored one is never a
+// Duplicate. Within the limits, a recent sequence in the window is always known.
 func TestNoAnswerIsWrong(t *testing.T) {
 	r := newRand(t)
 	for round, limit := range []int{0, 200, 5000} {
@@ -143,7 +144,8 @@ func TestNoAnswerIsWrong(t *testing.T) {
 	}
 }
 
-// TestAYoungChunkBelowAnOldOne: eviction raises the floor, so an old chunk waits for a younger one below it.
+// TestAYoungChunkBelowAnOldOne checks that an old chunk is not evicted before a younger chunk below it, because
+// eviction raises the floor.
 func TestAYoungChunkBelowAnOldOne(t *testing.T) {
 	table := strict(t)
 	table.ApplySequence(7, 100, placeOf(1), 0)
@@ -163,7 +165,8 @@ func TestAYoungChunkBelowAnOldOne(t *testing.T) {
 	audit(t, table)
 }
 
-// TestForgetSequences: the oldest go, however young, and are too old from then on.
+// TestForgetSequences checks that the oldest chunks are evicted whatever their age, and that their sequences become
+// TooOld.
 func TestForgetSequences(t *testing.T) {
 	table := strict(t)
 	for n := range uint64(4) {
@@ -176,9 +179,8 @@ func TestForgetSequences(t *testing.T) {
 		t.Fatalf("%d sequences; the oldest is %s, the next %s", n, v, kept)
 	}
 	audit(t, table)
-	// Of producers without sequences one is remembered for long, and the others for as long as a message may come
-	// again.
-	table.mostIdle = 1
+	// One idle producer is remembered for a day, and the others only for as long as their messages could be repeated.
+	table.maxIdle = 1
 	table.ForgetSequences(100)
 	table.Age(15*minuteMs - 1)
 	if v := table.verdict(2, 20); table.Sequences()+table.Chunks() != 0 || table.Busy() != 3 || v != TooOld {
@@ -192,7 +194,7 @@ func TestForgetSequences(t *testing.T) {
 	audit(t, table)
 }
 
-// TestAProducerWithASingleMessage: it is a producer like any other, whatever comes next.
+// TestAProducerWithASingleMessage checks that a single behaves like any other producer, whatever it sends next.
 func TestAProducerWithASingleMessage(t *testing.T) {
 	for _, next := range []uint64{1, 4, 6, 17, 5 + window, 100_000} {
 		table := strict(t)
@@ -215,7 +217,7 @@ func TestAProducerWithASingleMessage(t *testing.T) {
 	}
 }
 
-// TestMemoryOfSingleMessages: 8 million producers with one message each, within 15 minutes, take 64 bytes each.
+// TestMemoryOfSingleMessages checks that 8 million producers with one recent message each take 64 bytes each.
 func TestMemoryOfSingleMessages(t *testing.T) {
 	const most = 64
 	producers := uint64(testsize.Choose(1_000_000, 1_000_000, 8_000_000))
@@ -234,7 +236,7 @@ func TestMemoryOfSingleMessages(t *testing.T) {
 	}
 }
 
-// heap is how many bytes live.
+// heap returns the number of live heap bytes.
 func heap() uint64 {
 	runtime.GC()
 	runtime.GC()
@@ -263,11 +265,12 @@ func TestProducerRoom(t *testing.T) {
 	table.ApplySequence(1, 10, placeOf(1), 0)
 	table.ApplySequence(2, 10, placeOf(2), minuteMs)
 	room := func(id uint64, nowMs int64) int64 { return table.ProducerRoom(id, nowMs, 2) }
-	// Given two that have sequences, there is no room for a third, and for these there is.
+	// Given two producers with sequences, there is room for their messages but not for a third producer.
 	if third, first := room(3, 2*minuteMs), room(1, 2*minuteMs); third != 13*minuteMs || first != 0 {
 		t.Errorf("room for a third producer in %d ms, for the first in %d ms", third, first)
 	}
-	// When the message of the first is old, it makes room, though no record came since; and wants room then itself.
+	// When the first producer's message has expired, there is room even before a record evicts it. That producer then
+	// needs room itself.
 	if third := room(3, 15*minuteMs); third != 0 {
 		t.Errorf("room for a third producer in %d ms, although one is idle", third)
 	}
@@ -292,7 +295,8 @@ func TestRecordsThatDoNotFit(t *testing.T) {
 	}
 }
 
-// TestALeapIsFreedInSteps: what a leap leaves behind is out of sight at once, and no record frees more than its share.
+// TestALeapIsFreedInSteps checks that the chunks below a jump in the sequences are invisible at once, and that each
+// record frees a bounded number.
 func TestALeapIsFreedInSteps(t *testing.T) {
 	table := strict(t)
 	for sequence := uint64(1); sequence <= window; sequence++ {
@@ -307,7 +311,7 @@ func TestALeapIsFreedInSteps(t *testing.T) {
 		}
 		freed := before - table.chunks.Len()
 		if sent%perChunk == 0 {
-			freed++ // a chunk was made
+			freed++ // the record also added a chunk
 		}
 		if freed != min(evictPerRecord, behind) {
 			t.Fatalf("%d of %d chunks were freed by one record", freed, behind)
@@ -320,7 +324,7 @@ func TestALeapIsFreedInSteps(t *testing.T) {
 	audit(t, table)
 }
 
-// TestTree holds trees against maps, for numbers near and far.
+// TestTree compares trees with maps, for both close and distant numbers.
 func TestTree(t *testing.T) {
 	r := newRand(t)
 	for range 300 {
@@ -366,7 +370,7 @@ func removeLowest(t *testing.T, f *forest, x *tree, known map[uint64]uint32) {
 	}
 }
 
-// TestNothingIsAllocated while messages come and go at the limits.
+// TestNothingIsAllocated checks that a table at its limits stores and evicts without allocating.
 func TestNothingIsAllocated(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	table := New()
@@ -400,7 +404,7 @@ func TestNothingIsAllocated(t *testing.T) {
 	audit(t, table)
 }
 
-// TestBusyProducersDoNotPushEachOtherOut: each is known with a whole window, however many there are.
+// TestBusyProducersDoNotPushEachOtherOut checks that each of many producers keeps a whole window.
 func TestBusyProducersDoNotPushEachOtherOut(t *testing.T) {
 	producers := uint64(testsize.Choose(8, 80, 80))
 	table := strict(t)

@@ -7,29 +7,30 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// single is a producer that has no chunks. Most producers send one message and never another one, so this is small.
+// single is the compact state of a producer that has no chunks. It saves memory because most producers send only one
+// message.
 //
-// It holds the one message that its producer has sent, which is known for 15 minutes. Then it is idle: what remains is
-// the highest sequence, which is the producer's floor. What was a producer with chunks becomes idle, too, when the last
-// of them goes.
+// A single holds that one message for 15 minutes. It then becomes idle and keeps only the producer's highest sequence,
+// which is also its floor. A producer with chunks becomes an idle single when its last chunk is evicted.
 type single struct {
 	id       uint64
-	offset   uint64 // of the message; idle: the highest sequence
-	position uint64 // of the message; idle: the stamp of the newest message
-	stamp    uint64 // of the message: the upper 48 bits; the lower 16 are its queue
+	offset   uint64 // offset of the message; if idle, the highest sequence
+	position uint64 // log position of the message; if idle, the time stamp of the latest message
+	stamp    uint64 // time stamp of the message in the upper 48 bits, and its queue in the lower 16
 	epoch    uint32
-	sequence uint32 // of the message; 0: idle
-	links           // singles, or idle
+	sequence uint32 // sequence of the message, or 0 if idle
+	links           // links in Table.sent or Table.idle
 }
 
-// What a producer with a single message costs: this, 12 bytes in the index, and less than one in the slab.
+// A single takes 48 bytes, plus 12 in the index and less than one of slab overhead.
 var _ [48]byte = [unsafe.Sizeof(single{})]byte{}
 
-const mostStamp = 1<<48 - 1
+const maxStamp = 1<<48 - 1
 
-// fitsSingle tells whether the first message of a producer can be kept as a single. Its floor is zero then.
+// fitsSingle reports whether a producer's first message can be stored as a single. Its floor must still be 0, and its
+// time stamp must fit in 48 bits.
 func fitsSingle(sequence uint64, wallMs int64) bool {
-	return sequence <= window && wallMs >= 0 && wallMs <= mostStamp
+	return sequence <= window && wallMs >= 0 && wallMs <= maxStamp
 }
 
 func (s *single) idle() bool { return s.sequence == 0 }
@@ -55,12 +56,12 @@ func (s *single) check(sequence uint64) (Verdict, Place) {
 	return Fresh, Place{}
 }
 
-// producerTag stands for a producer in the index of singles.
+// producerTag returns the hash of a producer id for singleIndex.
 func (t *Table) producerTag(id uint64) uint32 {
 	return t.singleIndex.tag(0, KeyHash{id, bits.ReverseBytes64(id)})
 }
 
-// findSingle is the slot of a producer among the singles, or zero.
+// findSingle returns the slot of a producer in Table.singles, or 0.
 func (t *Table) findSingle(id uint64) uint32 {
 	if t.singles.Len() == 0 {
 		return 0
@@ -81,11 +82,11 @@ func (t *Table) newSingle(id uint64) (uint32, *single) {
 	s := t.singles.Mut(i)
 	s.id = id
 	t.singleIndex.add(i, t.producerTag(id))
-	t.lookedUp(id, 0, i)
+	t.cacheProducer(id, 0, i)
 	return i, s
 }
 
-// addSingle adds the first message of a producer.
+// addSingle stores the first message of a new producer as a single.
 func (t *Table) addSingle(id, sequence uint64, at Place, wallMs int64) {
 	i, s := t.newSingle(id)
 	s.sequence, s.offset, s.stamp = uint32(sequence), at.Offset, uint64(wallMs)<<16|uint64(at.Queue)
@@ -94,30 +95,30 @@ func (t *Table) addSingle(id, sequence uint64, at Place, wallMs int64) {
 	t.sequences++
 }
 
-// addIdle adds a producer whose sequences are all forgotten.
+// addIdle adds an idle single for a producer whose sequences have all been evicted.
 func (t *Table) addIdle(id, highest uint64, lastMs int64) {
 	i, s := t.newSingle(id)
 	s.offset, s.position = highest, uint64(lastMs)
 	pushBack(t.singles, &t.idle, i)
-	t.idles++
+	t.nIdle++
 }
 
-// removeSingle takes a producer from the singles, because it is forgotten or gets chunks.
+// removeSingle frees single i, whose producer is being forgotten or is getting chunks.
 func (t *Table) removeSingle(i uint32) {
 	s := t.singles.At(i)
 	if s.idle() {
 		unlink(t.singles, &t.idle, i)
-		t.idles--
+		t.nIdle--
 	} else {
 		unlink(t.singles, &t.sent, i)
 		t.sequences--
 	}
-	t.lookedUp(0, 0, 0)
+	t.cacheProducer(0, 0, 0)
 	t.singleIndex.remove(i)
 	t.singles.Free(i)
 }
 
-// evictSingles forgets the messages of producers that have sent one, 15 minutes ago.
+// evictSingles makes up to evictPerRecord singles idle whose message is at least 15 minutes old.
 func (t *Table) evictSingles(wallMs int64) {
 	for range evictPerRecord {
 		i := t.sent.head
@@ -129,20 +130,20 @@ func (t *Table) evictSingles(wallMs int64) {
 		highest, lastMs := uint64(s.sequence), s.wallMs()
 		s.offset, s.position, s.stamp, s.epoch, s.sequence = highest, uint64(lastMs), 0, 0, 0
 		pushBack(t.singles, &t.idle, i)
-		t.idles++
+		t.nIdle++
 		t.sequences--
 	}
 }
 
-// evictIdle forgets producers that are idle for a day; or too many, if their last message is 15 minutes old: before, it
-// could come again.
+// evictIdle forgets up to evictPerRecord producers whose last message is a day old. While more than maxIdle are idle,
+// 15 minutes suffice. It never forgets one sooner, because its last message could still be repeated.
 func (t *Table) evictIdle(wallMs int64) {
 	for range evictPerRecord {
 		i := t.idle.head
 		if i == 0 {
 			return
 		}
-		if age := wallMs - t.singles.At(i).wallMs(); age < keepMs || age < idleMs && t.idles <= t.mostIdle {
+		if age := wallMs - t.singles.At(i).wallMs(); age < keepMs || age < idleMs && t.nIdle <= t.maxIdle {
 			return
 		}
 		t.removeSingle(i)

@@ -9,14 +9,18 @@ import (
 	"github.com/leasemq/leasemq/slab"
 )
 
-// A snapshot of the table is its rows: the producers, those without sequences in the order in which they will be
-// forgotten; the chunks in the order of their queue; the keys, topic by topic, oldest first; the producers with a
-// single message, oldest first. So what a table that was loaded evicts, it evicts as the table would that was
-// written.
+// A snapshot lists the table's items in the following order. Each list keeps its eviction order, so a loaded table
+// evicts the same items as the original.
 //
-// Snapshots of format version 1 know nothing of producers with a single message: those have a chunk there like others.
+//   - The idle producers, and then the producers with chunks.
+//   - The chunks, in the order of the eviction queue.
+//   - The keys, topic by topic, oldest first.
+//   - The producers with a single message, oldest first.
+//   - The jobs of keys.
+//
+// Snapshots of format version 1 have no rows for single messages. They store such a message as a chunk.
 
-// View is the table as it was when it was frozen. One goroutine may read it while the table goes on.
+// View is a frozen copy of a Table. One goroutine may read it without the journal lock while the table changes.
 type View struct {
 	producers *slab.Slab[producer]
 	chunks    *slab.Slab[chunk]
@@ -24,12 +28,12 @@ type View struct {
 	keys      *slab.Slab[key]
 	singles   *slab.Slab[single]
 	jobs      *slab.Slab[Job]
-	queue     uint32 // first chunk
-	idle      uint32 // first single without a message
-	sent      uint32 // first single with one
+	queue     uint32 // first chunk of the eviction queue
+	idle      uint32 // first idle single
+	sent      uint32 // first single that holds a message
 }
 
-// Freeze gives a view of the table as it is now, good until Thaw. There is one at a time.
+// Freeze returns a view of the current state. The view is valid until Thaw, and only one can exist at a time.
 func (t *Table) Freeze() *View {
 	return &View{
 		producers: t.producers.Freeze(), chunks: t.chunks.Freeze(), topics: t.topics.Freeze(), keys: t.keys.Freeze(),
@@ -37,7 +41,7 @@ func (t *Table) Freeze() *View {
 	}
 }
 
-// Thaw ends the view, which nobody reads any more. Without one it does nothing.
+// Thaw releases the view, which must no longer be in use. It does nothing if there is no view.
 func (t *Table) Thaw() {
 	t.producers.Thaw()
 	t.chunks.Thaw()
@@ -47,7 +51,8 @@ func (t *Table) Thaw() {
 	t.jobs.Thaw()
 }
 
-// Rows calls emit with the rows of the view, until it fails. A row is good during the call only.
+// Rows calls emit for each snapshot row of the view, and returns the first error from emit. A row is valid only during
+// the call.
 func (v *View) Rows(emit func(kind codec.RowKind, row []byte) error) error {
 	var buffer []byte
 	for i := v.idle; i != 0; i = v.singles.At(i).next {
@@ -75,7 +80,7 @@ func (v *View) Rows(emit func(kind codec.RowKind, row []byte) error) error {
 			return err
 		}
 	}
-	for _, slot := range v.slots() {
+	for _, slot := range v.topicSlots() {
 		k := v.topics.At(slot)
 		for i := k.list.head; i != 0; i = v.keys.At(i).next {
 			e := v.keys.At(i)
@@ -101,8 +106,8 @@ func (v *View) Rows(emit func(kind codec.RowKind, row []byte) error) error {
 	return v.jobRows(emit)
 }
 
-// slots is the topics that have keys and were not dropped, by id.
-func (v *View) slots() []uint32 {
+// topicSlots returns the slots of the topics that have keys and are not dropped, sorted by topic id.
+func (v *View) topicSlots() []uint32 {
 	var slots []uint32
 	for slot := range v.topics.End() {
 		if v.topics.Used(slot) && !v.topics.At(slot).dropped && v.topics.At(slot).count > 0 {
@@ -124,18 +129,19 @@ func (c *chunk) row(r *codec.SequencesRow, producers *slab.Slab[producer]) {
 	}
 	for left := c.known; left != 0; left &= left - 1 {
 		k := bits.TrailingZeros16(left)
-		r.Places[k] = codec.StoredPlace{Queue: c.at[k], Epoch: c.epoch[k], Offset: c.offset[k], Position: c.position[k]}
+		r.Places[k] = codec.StoredPlace{Queue: c.queue[k], Epoch: c.epoch[k], Offset: c.offset[k],
+			Position: c.position[k]}
 	}
 }
 
-// Load adds a row of a view to a table that was empty before the first. Rows come in the order in which Rows gave
-// them; Loaded follows the last. A table that has refused a row is of no use.
+// Load adds one snapshot row to a table that started empty. Rows must arrive in the order in which Rows emitted them,
+// and the caller must call Loaded after the last one. After an error, the table is unusable.
 func (t *Table) Load(kind codec.RowKind, row []byte) error {
 	if t.loading == 0 && t.Producers()+t.topics.Len() != 0 {
-		return fmt.Errorf("dedup: a row of kind %d for a table that is not empty", kind)
+		return fmt.Errorf("dedup: cannot load a row of kind %d into a table that is not empty", kind)
 	}
 	if kind < t.loading {
-		return fmt.Errorf("dedup: a row of kind %d behind one of kind %d", kind, t.loading)
+		return fmt.Errorf("dedup: a row of kind %d must not follow one of kind %d", kind, t.loading)
 	}
 	t.loading = kind
 	switch kind {
@@ -150,7 +156,7 @@ func (t *Table) Load(kind codec.RowKind, row []byte) error {
 	case codec.RowUniqueJob:
 		return t.loadJob(row)
 	}
-	return fmt.Errorf("dedup: a row of kind %d", kind)
+	return fmt.Errorf("dedup: row of unknown kind %d", kind)
 }
 
 func (t *Table) loadProducer(row []byte) error {
@@ -158,11 +164,12 @@ func (t *Table) loadProducer(row []byte) error {
 	if err := r.Decode(row); err != nil {
 		return fmt.Errorf("dedup: row of a producer: %w", err)
 	}
-	if r.ID == 0 || t.knows(r.ID) {
-		return fmt.Errorf("dedup: row of producer %d, which is zero or known", r.ID)
+	if r.ID == 0 || t.knowsProducer(r.ID) {
+		return fmt.Errorf("dedup: producer id %d is zero or appears twice", r.ID)
 	}
 	if r.Highest == 0 || r.Floor > r.Highest || r.Highest-r.Floor > window {
-		return fmt.Errorf("dedup: producer %d: floor %d, highest sequence %d", r.ID, r.Floor, r.Highest)
+		return fmt.Errorf("dedup: producer %d has floor %d, which does not match its highest sequence %d",
+			r.ID, r.Floor, r.Highest)
 	}
 	if r.Floor == r.Highest {
 		t.addIdle(r.ID, r.Highest, r.LastMs)
@@ -172,13 +179,13 @@ func (t *Table) loadProducer(row []byte) error {
 	p := t.producers.Mut(slot)
 	p.id, p.floor, p.highest, p.lastMs = r.ID, r.Floor, r.Highest, r.LastMs
 	t.byID[r.ID] = slot
-	t.lookedUp(r.ID, slot, 0)
+	t.cacheProducer(r.ID, slot, 0)
 	return nil
 }
 
-func (t *Table) knows(id uint64) bool {
-	slot, alone := t.find(id)
-	return slot+alone != 0
+func (t *Table) knowsProducer(id uint64) bool {
+	slot, singleSlot := t.findProducer(id)
+	return slot+singleSlot != 0
 }
 
 func (t *Table) loadSingle(row []byte) error {
@@ -186,8 +193,9 @@ func (t *Table) loadSingle(row []byte) error {
 	if err := r.Decode(row); err != nil {
 		return fmt.Errorf("dedup: row of a single message: %w", err)
 	}
-	if r.Producer == 0 || r.Sequence == 0 || !fitsSingle(r.Sequence, r.StampMs) || t.knows(r.Producer) {
-		return fmt.Errorf("dedup: sequence %d of producer %d at %d ms, which cannot be its only one", r.Sequence, r.Producer, r.StampMs)
+	if r.Producer == 0 || r.Sequence == 0 || !fitsSingle(r.Sequence, r.StampMs) || t.knowsProducer(r.Producer) {
+		return fmt.Errorf("dedup: the single message with sequence %d of producer %d at %d ms is invalid or a duplicate",
+			r.Sequence, r.Producer, r.StampMs)
 	}
 	at := Place{Queue: r.Place.Queue, Offset: r.Place.Offset, ID: codec.NewMessageID(r.Place.Epoch, r.Place.Position)}
 	t.addSingle(r.Producer, r.Sequence, at, r.StampMs)
@@ -205,17 +213,19 @@ func (t *Table) loadSequences(row []byte) error {
 	}
 	p := t.producers.Mut(slot)
 	if r.First%perChunk != 0 || r.Known == 0 || r.First == 0 && r.Known&1 != 0 || t.forest.get(&p.chunks, number) != 0 {
-		return fmt.Errorf("dedup: producer %d: sequences from %d on, bits %#04x, which cannot be or are known", r.Producer, r.First, r.Known)
+		return fmt.Errorf("dedup: producer %d: the chunk at sequence %d with bits %#04x is invalid or a duplicate",
+			r.Producer, r.First, r.Known)
 	}
 	if top := r.First + uint64(bits.Len16(r.Known)) - 1; top > p.highest || r.NewestMs > p.lastMs {
-		return fmt.Errorf("dedup: producer %d: sequence %d at %d ms, its highest is %d at %d ms", r.Producer, top, r.NewestMs, p.highest, p.lastMs)
+		return fmt.Errorf("dedup: producer %d: sequence %d at %d ms is beyond its highest sequence %d at %d ms",
+			r.Producer, top, r.NewestMs, p.highest, p.lastMs)
 	}
 	i := t.addChunk(slot, number, r.QueuedMs)
 	c := t.chunks.Mut(i)
 	c.newestMs, c.known = r.NewestMs, r.Known
 	for k := range r.Places {
 		at := &r.Places[k]
-		c.at[k], c.epoch[k], c.offset[k], c.position[k] = at.Queue, at.Epoch, at.Offset, at.Position
+		c.queue[k], c.epoch[k], c.offset[k], c.position[k] = at.Queue, at.Epoch, at.Offset, at.Position
 	}
 	t.sequences += bits.OnesCount16(r.Known)
 	return nil
@@ -232,7 +242,7 @@ func (t *Table) loadKey(row []byte) error {
 	}
 	tag := t.index.tag(slot, r.Hash)
 	if t.findKey(slot, r.Hash, tag) != 0 {
-		return fmt.Errorf("dedup: key %016x%016x of topic %d twice", r.Hash[1], r.Hash[0], r.Topic)
+		return fmt.Errorf("dedup: key %016x%016x of topic %d appears twice", r.Hash[1], r.Hash[0], r.Topic)
 	}
 	t.addKey(tag, key{
 		hash: r.Hash, topic: slot, expiresMs: r.ExpiresMs,
@@ -241,7 +251,7 @@ func (t *Table) loadKey(row []byte) error {
 	return nil
 }
 
-// Loaded ends the loading of rows: it tells whether those of producers and of sequences agree.
+// Loaded completes the loading of a snapshot. It returns an error if the row of a producer contradicts its chunks.
 func (t *Table) Loaded() error {
 	t.loading = 0
 	for slot := range t.producers.End() {
@@ -254,14 +264,15 @@ func (t *Table) Loaded() error {
 	return nil
 }
 
-// auditWindow holds the highest sequence and the floor of a producer against its chunks.
+// auditWindow checks that the floor and the highest sequence of p agree with each other and with its chunks.
 func (t *Table) auditWindow(p *producer) error {
 	highest := p.floor
 	if p.chunks.root != 0 {
 		highest = t.chunks.At(t.forest.highest(&p.chunks)).top()
 	}
 	if highest != p.highest || p.floor > p.highest || p.highest-p.floor > window {
-		return fmt.Errorf("producer %d: floor %d, highest sequence %d, known up to %d", p.id, p.floor, p.highest, highest)
+		return fmt.Errorf("producer %d has floor %d and highest sequence %d, and its chunks end at %d",
+			p.id, p.floor, p.highest, highest)
 	}
 	return nil
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// busy is a table with something of everything: young and old chunks, gaps, idle producers, keys of several topics and
-// of one that was dropped.
+// busy returns a table with young and old chunks, gaps, idle producers, and keys of several topics, including a dropped
+// one.
 func busy(t testing.TB, r *rand.Rand) (table *Table, nowMs int64) {
 	table = strict(t)
 	send := func(producer, sequence uint64) {
@@ -36,12 +36,14 @@ func busy(t testing.TB, r *rand.Rand) (table *Table, nowMs int64) {
 	return table, nowMs
 }
 
-// TestAViewIsWrittenWhileTheTableGoesOn by another goroutine; what is loaded is the table as it was frozen.
+// TestAViewIsWrittenWhileTheTableGoesOn writes a view in another goroutine while the table changes. Loading it must
+// give the state at the freeze.
 func TestAViewIsWrittenWhileTheTableGoesOn(t *testing.T) {
 	r := newRand(t)
 	table, nowMs := busy(t, r)
-	if table.idle.head == 0 || table.dropped == 0 || table.Sequences() == 0 || table.Keys() == 0 {
-		t.Fatalf("the table lacks something: %d idle, %d dropped, %d sequences, %d keys", table.idle.head, table.dropped, table.Sequences(), table.Keys())
+	if table.idle.head == 0 || table.firstDropped == 0 || table.Sequences() == 0 || table.Keys() == 0 {
+		t.Fatalf("the table lacks something: %d idle, %d dropped, %d sequences, %d keys",
+			table.idle.head, table.firstDropped, table.Sequences(), table.Keys())
 	}
 	for range 3 {
 		want := table.Hash()
@@ -69,11 +71,11 @@ func TestAViewIsWrittenWhileTheTableGoesOn(t *testing.T) {
 	}
 }
 
-// TestNoChangeReachesAView: whichever change is the first after a freeze, the rows are what they were.
+// TestNoChangeReachesAView checks that the rows of a view stay the same, whichever change comes first after the freeze.
 func TestNoChangeReachesAView(t *testing.T) {
 	r := newRand(t)
 	table, nowMs := busy(t, r)
-	table.OnViolation = nil // some records do not fit
+	table.OnViolation = nil // some records are invalid
 	rounds := 300
 	if testing.Short() {
 		rounds = 60
@@ -87,7 +89,7 @@ func TestNoChangeReachesAView(t *testing.T) {
 			case op < 4:
 				producer := 1 + r.Uint64N(120)
 				highest := uint64(5000)
-				if slot, _ := table.find(producer); slot != 0 {
+				if slot, _ := table.findProducer(producer); slot != 0 {
 					highest = table.producers.At(slot).highest
 				}
 				table.ApplySequence(producer, highest+r.Uint64N(40)-20, placeOf(1), nowMs)
@@ -107,8 +109,8 @@ func TestNoChangeReachesAView(t *testing.T) {
 	audit(t, table)
 }
 
-// TestNoMoveReachesAView: a chunk that goes to the end of the queue, because it is full or too young, leaves the view
-// as it is, on whichever page its neighbours are.
+// TestNoMoveReachesAView checks that moving a chunk to the back of the queue does not change a view, whichever pages
+// its neighbours are on.
 func TestNoMoveReachesAView(t *testing.T) {
 	const producers = 160 // chunks on three pages
 	for _, move := range []string{"full", "too young"} {
@@ -157,14 +159,14 @@ func TestAnEmptyTableHasNoRows(t *testing.T) {
 	}
 }
 
-// TestRowsEndWithTheFirstError of the one who writes them.
+// TestRowsEndWithTheFirstError checks that Rows stops at the first error from emit.
 func TestRowsEndWithTheFirstError(t *testing.T) {
 	table, _ := busy(t, newRand(t))
 	all := len(rowsOf(t, table.Freeze()))
 	full := errors.New("disk full")
 	for _, stop := range []int{1, all / 3, all - 1, all} {
 		n := 0
-		err := table.freezeAnew().Rows(func(_ codec.RowKind, row []byte) error {
+		err := table.refreeze().Rows(func(_ codec.RowKind, row []byte) error {
 			if n++; n == stop {
 				return full
 			}
@@ -176,12 +178,12 @@ func TestRowsEndWithTheFirstError(t *testing.T) {
 	}
 }
 
-func (t *Table) freezeAnew() *View {
+func (t *Table) refreeze() *View {
 	t.Thaw()
 	return t.Freeze()
 }
 
-// TestHashSeesEverything: any field of any row that is different makes another hash, or is refused.
+// TestHashSeesEverything checks that changing any field of any row either changes the hash or makes loading fail.
 func TestHashSeesEverything(t *testing.T) {
 	table := strict(t)
 	table.ApplySequence(7, 100, placeOf(1), 1000)
@@ -215,7 +217,7 @@ func TestHashSeesEverything(t *testing.T) {
 			}
 		}
 		for k := range i {
-			// The order of two busy producers says nothing; every other order does.
+			// The order of two producers with chunks does not matter, but every other order does.
 			swapped := slices.Clone(rows)
 			swapped[i], swapped[k] = swapped[k], swapped[i]
 			if h, ok := hash(swapped); h == want && ok && rows[i].kind != codec.RowProducer {
@@ -225,7 +227,7 @@ func TestHashSeesEverything(t *testing.T) {
 	}
 }
 
-// TestRowsThatContradictEachOther are refused, by the row or at the end.
+// TestRowsThatContradictEachOther checks that Load or Loaded rejects inconsistent rows.
 func TestRowsThatContradictEachOther(t *testing.T) {
 	producer := func(id, floor, highest uint64) row {
 		r := codec.ProducerRow{ID: id, Floor: floor, Highest: highest, LastMs: 1000}
@@ -291,7 +293,7 @@ func TestRowsThatContradictEachOther(t *testing.T) {
 	}
 }
 
-// FuzzLoad: whatever the rows say, they are refused or make a table that holds together and goes on.
+// FuzzLoad checks that any rows are either rejected or give a consistent, usable table.
 func FuzzLoad(f *testing.F) {
 	table := strict(f)
 	table.ApplySequence(7, 100, placeOf(1), 1000)

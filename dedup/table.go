@@ -1,38 +1,48 @@
-// Package dedup knows which sends were stored already, so that a send that is repeated gets the answer of the first.
+// Package dedup remembers which sends were stored, so that a repeated send gets the answer of the first one instead of
+// creating a second message.
 //
-// The Table is a fold: its Apply methods, ForgetSequences, FreeKey, DropTopic and Age change it by records and by
-// nothing else, the same way when the broker runs and when it recovers. Its Check methods read it to decide whether a
-// message becomes a record. There is no clock: wallMs is the wall time of the record that is applied, or would be.
-// And there are no limits: whoever writes records asks ProducerRoom and KeyRoom before, and writes one that makes
-// room for sequences.
+// Only log records change a Table, through the Apply methods, ForgetSequences, FreeKey, ForgetKey, MoveDelayed,
+// DropTopic and Age. The same code runs during normal operation and during recovery. The Check methods read the table
+// to decide whether a message is appended. The package has no clock: wallMs is the wall-clock time stamp of the record
+// that is being applied or considered. It also enforces no limits. The caller checks ProducerRoom and KeyRoom before it
+// appends a message, and frees memory for sequences by appending a record that calls ForgetSequences.
 //
-// Sequences (sequences.go). A message may carry a producer id and a sequence, which grows by one from message to
-// message and may arrive out of order. A duplicate is a sequence that is known, never one that is "smaller than the
-// last". What is known of a producer lies above its floor:
+// # Sequences
 //
-//  1. A sequence above the floor is known, or was not stored since the producer is remembered.
-//  2. The floor only rises, and a sequence at or below it is TooOld, never Fresh and never Duplicate.
-//  3. The floor is at most 65,536 below the highest sequence, and rises to what is evicted.
-//  4. Sequences are kept and evicted in chunks of 16 neighbours: when the newest of a chunk is 15 minutes old, or by
-//     ForgetSequences. All chunks are in one queue, by when they were begun, became full, or were found too young; where
-//     a chunk is due, its producer gives up its lowest one. So nothing is forgotten by itself that is younger than 15
-//     minutes, and a chunk with gaps may stay for twice that.
-//  5. A producer that has sent one message has no chunk (single.go). It is forgotten after 15 minutes as well.
-//  6. A producer without sequences is idle. It keeps its floor, which is its highest sequence, for 24 hours after its
-//     last message. When more than a million are idle, the one that is for longest is forgotten after 15 minutes.
+// A message may carry a producer id and a sequence number (sequences.go). Sequences increase by one per message, but
+// may arrive out of order. A message is therefore a duplicate only if its exact sequence is known, and not merely
+// because it is below the latest one. Each producer has a floor, above which the table is exact. These invariants hold:
 //
-// Keys (keys.go). A message may carry a unique key; for how long it is known its topic says. A key is found by topic
-// and siphash-128; it expires at the stamp of its record plus the window, and is not forgotten before, unless
-// FreeKey or ForgetKey (jobs.go) says so.
+//   - A sequence above the floor is either known, or has not been stored while the table has known the producer.
+//   - The floor only rises. A sequence at or below it is TooOld, never Fresh or Duplicate.
+//   - The floor is at most 65,536 below the highest sequence. Evicting a sequence raises the floor to it.
+//   - Sequences are stored and evicted in chunks of 16 consecutive numbers. A chunk is evicted when its newest sequence
+//     is 15 minutes old, or by ForgetSequences. All chunks are in one eviction queue. A chunk goes to the back when it
+//     is created, becomes full, or is found too young to evict. When a chunk is due, its producer's lowest chunk is the
+//     one evicted. A sequence thus never expires in less than 15 minutes, and a chunk with gaps may stay for twice as
+//     long.
+//   - A producer that has sent only one message needs no chunk (single.go). That message also expires after 15 minutes.
+//   - A producer with no known sequences is idle. Its floor, which equals its highest sequence, is kept for 24 hours
+//     after its last message. While more than a million producers are idle, those idle longest are forgotten after 15
+//     minutes.
 //
-// The work of one record is bounded: it adds one chunk or two and evicts up to four of each kind. What a leap of the
-// sequences or DropTopic leaves behind is out of sight at once and freed in such steps.
+// # Unique keys
 //
-// Memory: 25 bytes a sequence in a full chunk, 392 bytes a chunk however full it is, 80 bytes a key, 61 bytes a
-// producer without chunks and 110 bytes one with chunks.
+// A message may carry a unique key (keys.go), which is identified by its topic and its SipHash-128. The key expires at
+// the time stamp of its record plus the topic's deduplication window. Before that, only FreeKey, ForgetKey and
+// DropTopic remove it.
 //
-// Nothing here is safe for concurrent use; the broker's sequencing section owns it. Another goroutine may write out a
-// View while the table goes on (snapshot.go).
+// # Costs and locking
+//
+// The work per record is bounded. A record adds at most two chunks, and evicts at most four items of each kind. After a
+// large jump in a producer's sequences, or after DropTopic, the obsolete items are invisible at once and are freed in
+// such steps.
+//
+// A chunk takes 392 bytes, which is 25 bytes per sequence if it is full. A key takes 80 bytes. A producer takes 61
+// bytes without chunks, and 110 bytes with chunks.
+//
+// The package has no locks. The caller must hold the journal lock for every use of a Table. Another goroutine may read
+// a View without it (snapshot.go).
 package dedup
 
 import (
@@ -43,18 +53,20 @@ import (
 	"github.com/leasemq/leasemq/slab"
 )
 
-// Verdict is what a Check says of a message.
+// Verdict is the result of checking whether a message is a duplicate.
 type Verdict uint8
 
 const (
-	// Fresh: not stored as far as is known; its record may be applied.
+	// Fresh means that the message is not known to be stored, so its record may be applied.
 	Fresh Verdict = 0
-	// Duplicate: stored before, at the place that comes with the verdict.
+	// Duplicate means that the message was stored before, at the Place that accompanies the verdict.
 	Duplicate Verdict = 1
-	// TooOld: below what is known of its producer. Whether it was stored is unknown.
+	// TooOld means that the sequence is at or below its producer's floor, so the table cannot tell whether the message
+	// was stored.
 	TooOld Verdict = 2
 )
 
+// String returns the name of the verdict.
 func (v Verdict) String() string {
 	switch v {
 	case Fresh:
@@ -67,7 +79,7 @@ func (v Verdict) String() string {
 	return fmt.Sprintf("verdict %d", uint8(v))
 }
 
-// Place is where a message was stored, and its id.
+// Place holds the queue, offset and id of a stored message.
 type Place struct {
 	Queue  uint16
 	Offset uint64
@@ -75,72 +87,76 @@ type Place struct {
 }
 
 const (
-	// mostIdle is how many producers without sequences are remembered.
-	mostIdle = 1 << 20
+	// maxIdle is the number of idle producers above which they are forgotten after keepMs instead of idleMs.
+	maxIdle = 1 << 20
 
-	// window is how many sequences of a producer are known at most: the highest and those just below it.
+	// window is the maximum distance between a producer's floor and its highest sequence.
 	window = 1 << 16
-	// keepMs is for how long a sequence is known, idleMs for how long a producer is after its last message.
+	// keepMs is how long a sequence is remembered. idleMs is how long a producer is remembered after its last message.
 	keepMs = 15 * 60 * 1000
 	idleMs = 24 * 60 * 60 * 1000
 
-	// evictPerRecord bounds the work of one record, for each kind of thing. A record adds one of a kind at most.
+	// evictPerRecord is the maximum number of items of each kind that one record evicts. It exceeds the number that a
+	// record can add.
 	evictPerRecord = 4
 )
 
-// Table is what is known of all sends.
+// Table holds the recent sequences of all producers and the unique keys of all topics. It is not safe for concurrent
+// use.
 type Table struct {
-	// Sequences.
+	// The following fields track sequences.
 	producers *slab.Slab[producer]
 	chunks    *slab.Slab[chunk]
-	queue     list // all chunks, by queuedMs
+	queue     list // eviction queue of all chunks, sorted by queuedMs
 	singles   *slab.Slab[single]
-	sent      list // singles with a message, oldest first
-	idle      list // those without, in the order in which they are forgotten
-	idles     int
-	sequences int // that are known
-	mostIdle  int // as the constant, but in tests
-	// Derived.
-	firstMs int64 // queuedMs of the first chunk of the queue, which every record asks for; without one the end of time
-	forest  forest
-	byID    map[uint64]uint32 // producer id to slot of producers
-	// singleIndex finds the singles.
+	sent      list // singles that hold a message, oldest first
+	idle      list // idle singles, in the order in which they are forgotten
+	nIdle     int
+	sequences int // number of sequences in memory
+	maxIdle   int // the constant maxIdle, except in tests
+	// The following fields are derived.
+	// queueHeadMs caches queuedMs of the first chunk in queue, because every record needs it. It is math.MaxInt64 if
+	// the queue is empty.
+	queueHeadMs int64
+	forest      forest
+	byID        map[uint64]uint32 // slot in producers, by producer id
+	// singleIndex finds the slot in singles for a producer id.
 	singleIndex index
-	// The producer that was looked up last. 0: none.
+	// These fields cache the latest result of findProducer. lastID is 0 if the cache is empty.
 	lastID               uint64
 	lastSlot, lastSingle uint32
 
-	// Keys.
-	topics *slab.Slab[topicKeys]
-	keys   *slab.Slab[key]
-	jobs   *slab.Slab[Job]
-	live   int // keys of topics that were not dropped
-	// Derived.
-	delayed map[uint64]uint32 // Job.Number to key
+	// The following fields track unique keys.
+	topics   *slab.Slab[topicKeys]
+	keys     *slab.Slab[key]
+	jobs     *slab.Slab[Job]
+	liveKeys int // number of keys, excluding those of dropped topics
+	// The following fields are derived.
+	delayed map[uint64]uint32 // slot in keys, by Job.Number
 	index   index
-	expiry  []oldest          // heap.go
-	byTopic map[uint32]uint32 // topic id to slot
-	// dropped is the first topic whose keys are still to be freed. Nothing of those can be seen from outside.
-	dropped   uint32
-	lastTopic uint32 // looked up last
-	topicSlot uint32 // of lastTopic; 0: none
+	expiry  []topicExpiry     // min-heap of the topics that have keys (heap.go)
+	byTopic map[uint32]uint32 // slot in topics, by topic id
+	// firstDropped heads the list of dropped topics whose keys have not been freed yet. No lookup finds those keys.
+	firstDropped  uint32
+	lastTopic     uint32 // topic id of the latest lookup
+	lastTopicSlot uint32 // slot of lastTopic, or 0 if the cache is empty
 
-	loading codec.RowKind // of the newest row; 0: nothing is being loaded
+	loading codec.RowKind // kind of the latest snapshot row, or 0 if no snapshot is being loaded
 
-	// OnViolation is told of a record whose precondition did not hold; the record then does nothing. It is
-	// counted in any case. May be nil.
+	// OnViolation, if not nil, is called when the precondition of a record does not hold. The record is ignored and
+	// counted in Violations.
 	OnViolation func(what string)
 	violations  uint64
 }
 
-// New makes an empty table.
+// New returns an empty table.
 func New() *Table {
 	return &Table{
 		producers:   slab.New[producer](),
 		chunks:      slab.New[chunk](),
 		singles:     slab.New[single](),
-		mostIdle:    mostIdle,
-		firstMs:     math.MaxInt64,
+		maxIdle:     maxIdle,
+		queueHeadMs: math.MaxInt64,
 		forest:      newForest(),
 		byID:        map[uint64]uint32{},
 		topics:      slab.New[topicKeys](),
@@ -153,52 +169,51 @@ func New() *Table {
 	}
 }
 
-// Age applies a record that has neither sequence nor key: time has passed all the same. Without it nothing grows old
-// while all that comes is refused for want of room.
+// Age evicts expired items on behalf of a record that has neither a sequence nor a key. Without it, nothing would
+// expire while all sends are refused for lack of room.
 func (t *Table) Age(wallMs int64) {
 	t.evictSequences(wallMs)
 	t.evictKeys(wallMs)
-	t.sweep()
+	t.freeDroppedKeys()
 }
 
-// Sequences is the number of sequences in memory. Those at or below the floor of their producer count until their
+// Sequences returns the number of sequences in memory. A sequence at or below its producer's floor counts until its
 // chunk is freed.
 func (t *Table) Sequences() int { return t.sequences }
 
-// Chunks is how many pieces of memory the sequences take: of 16 neighbours each, some of which may be missing.
+// Chunks returns the number of allocated chunks. Each holds up to 16 consecutive sequences of one producer.
 func (t *Table) Chunks() int { return t.chunks.Len() }
 
-// Producers is the number of producers that are remembered, with sequences or without.
+// Producers returns the number of remembered producers, including idle ones.
 func (t *Table) Producers() int { return t.producers.Len() + t.singles.Len() }
 
-// Busy is the number of producers that must be remembered: those of which sequences are known, and what there is of
-// others above a million.
-func (t *Table) Busy() int { return t.Producers() - min(t.idles, t.mostIdle) }
+// Busy returns the number of producers that count against the limit of ProducerRoom: those with known sequences, plus
+// the idle ones in excess of a million.
+func (t *Table) Busy() int { return t.Producers() - min(t.nIdle, t.maxIdle) }
 
-// ProducerRoom tells whether a message of a producer can be stored when most producers may be busy. A waitMs above zero
-// says that there is no room, and when there will be.
-func (t *Table) ProducerRoom(id uint64, wallMs int64, most int) (waitMs int64) {
-	if t.Busy() < most {
+// ProducerRoom returns 0 if a message of producer id can be stored at wallMs while at most limit producers may be busy.
+// Otherwise it returns how many milliseconds to wait until there may be room.
+func (t *Table) ProducerRoom(id uint64, wallMs int64, limit int) (waitMs int64) {
+	if t.Busy() < limit {
 		return 0
 	}
-	if slot, alone := t.find(id); slot != 0 || alone != 0 && !t.singles.At(alone).idle() {
+	if slot, singleSlot := t.findProducer(id); slot != 0 || singleSlot != 0 && !t.singles.At(singleSlot).idle() {
 		return 0
 	}
 	first := t.sent.head
-	if t.idles > t.mostIdle {
+	if t.nIdle > t.maxIdle {
 		first = t.idle.head
 	}
-	if first != 0 { // if that is old enough, the record that comes frees its room
+	if first != 0 { // if it has expired, the new record evicts it
 		return max(0, t.singles.At(first).wallMs()+keepMs-wallMs)
 	}
-	return max(1, min(t.firstMs, wallMs)+keepMs-wallMs)
+	return max(1, min(t.queueHeadMs, wallMs)+keepMs-wallMs)
 }
 
-// Keys is the number of unique keys of all topics that were not dropped, those included that have expired and are yet
-// to be evicted.
-func (t *Table) Keys() int { return t.live }
+// Keys returns the number of unique keys of all existing topics, including expired keys that have not been evicted yet.
+func (t *Table) Keys() int { return t.liveKeys }
 
-// Violations counts records whose precondition did not hold.
+// Violations returns the number of records whose precondition did not hold.
 func (t *Table) Violations() uint64 { return t.violations }
 
 func (t *Table) violate(format string, args ...any) {

@@ -12,8 +12,7 @@ func benchTable(b testing.TB) *Table {
 	return t
 }
 
-// BenchmarkSequenceInOrder is a message of the one producer that sends, its window full: check and apply. The goal is
-// 15 ns.
+// BenchmarkSequenceInOrder checks and applies the messages of one producer whose window is full.
 func BenchmarkSequenceInOrder(b *testing.B) {
 	t := benchTable(b)
 	at := placeOf(7)
@@ -34,7 +33,7 @@ func BenchmarkSequenceInOrder(b *testing.B) {
 	}
 }
 
-// BenchmarkSequenceManyProducers is the same by 1,000 producers in turn, the table full.
+// BenchmarkSequenceManyProducers does the same for 1,000 producers in turn, with a full table.
 func BenchmarkSequenceManyProducers(b *testing.B) {
 	t := benchTable(b)
 	at := placeOf(7)
@@ -56,7 +55,7 @@ func BenchmarkSequenceManyProducers(b *testing.B) {
 	}
 }
 
-// BenchmarkSingleMessages is a message of a producer that sends no other one, while 8 million others are known.
+// BenchmarkSingleMessages stores the only message of a new producer while 8 million others are known.
 func BenchmarkSingleMessages(b *testing.B) {
 	t := benchTable(b)
 	at := placeOf(7)
@@ -78,8 +77,8 @@ func BenchmarkSingleMessages(b *testing.B) {
 	}
 }
 
-// BenchmarkSequenceLeap is a full window and a leap that leaves it behind. leap-ns is the leap alone, a record that does
-// as much as one can.
+// BenchmarkSequenceLeap fills a window and then jumps past it. The metric leap-ns measures only the jump, which is the
+// most expensive kind of record.
 func BenchmarkSequenceLeap(b *testing.B) {
 	t := benchTable(b)
 	sequence, leaps := uint64(0), time.Duration(0)
@@ -96,8 +95,8 @@ func BenchmarkSequenceLeap(b *testing.B) {
 	b.ReportMetric(float64(leaps.Nanoseconds())/float64(b.N), "leap-ns")
 }
 
-// BenchmarkUniqueKey is a message with a key of its own, while as many others are known: check and apply, and the
-// eviction of one. The goal is 150 ns. The hash is computed before the section.
+// BenchmarkUniqueKey checks and applies a new key in a full table, which also evicts one key. It excludes hashing,
+// which the broker does before it takes the journal lock.
 func BenchmarkUniqueKey(b *testing.B) {
 	for _, known := range []struct {
 		name string
@@ -126,7 +125,7 @@ func BenchmarkUniqueKey(b *testing.B) {
 	}
 }
 
-// BenchmarkHash is the hash of a key of 36 bytes.
+// BenchmarkHash hashes a key of 36 bytes.
 func BenchmarkHash(b *testing.B) {
 	key := make([]byte, 36)
 	b.ReportAllocs()

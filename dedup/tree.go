@@ -6,30 +6,31 @@ import (
 	"github.com/leasemq/leasemq/slab"
 )
 
-// tree is the chunks of one producer by their number: a tree of 64-way nodes that is never higher than its chunks are
-// apart. It holds the numbers n with n >> (6 * height) == prefix, so a producer with a single chunk has no node
-// at all, wherever its sequences are; and a root node has two children at least.
+// tree is a radix tree with 64-way nodes that maps chunk numbers to the chunks of one producer. It is only as high as
+// the spread of its numbers requires: it covers the numbers n with n >> (6 * height) == prefix. A tree with one chunk
+// therefore has no node, and a root node always has at least two children. The shape depends only on the numbers in the
+// tree.
 //
-// Its shape is derived from the numbers in it. A ring would be smaller for a full window, but would have to grow with
-// each producer, and could not hold for a while what a leap of the sequences has left behind.
+// A ring buffer would be smaller for a full window. But it would have to be resized for each producer, and could not
+// hold the old chunks that remain for a while after a jump in the sequences.
 type tree struct {
 	prefix uint64
-	root   uint32 // a chunk at height 0, else a node; 0: the tree is empty
+	root   uint32 // a chunk if height is 0, otherwise a node; 0 if the tree is empty
 	height uint32
 }
 
 const (
 	fanBits   = 6
 	fanMask   = 1<<fanBits - 1
-	maxHeight = 10 // 60 bits: the number of a chunk is a sequence without its lowest four
+	maxHeight = 10 // covers 60 bits, because a chunk number is a sequence without its lowest 4 bits
 )
 
 type node struct {
 	slot [1 << fanBits]uint32
-	used uint64 // a bit for each slot that is not zero
+	used uint64 // one bit for each nonzero slot
 }
 
-// forest is the nodes of all trees.
+// forest allocates the nodes of all trees.
 type forest struct {
 	nodes *slab.Slab[node]
 }
@@ -41,7 +42,7 @@ func (n *node) put(i uint64, v uint32) {
 	n.used |= 1 << i
 }
 
-// get is the chunk of a number, or zero.
+// get returns the index of the chunk with a number, or 0 if t has none.
 func (f *forest) get(t *tree, number uint64) uint32 {
 	if t.root == 0 || number>>(fanBits*t.height) != t.prefix {
 		return 0
@@ -56,7 +57,7 @@ func (f *forest) get(t *tree, number uint64) uint32 {
 	return i
 }
 
-// set adds the chunk of a number that the tree does not hold.
+// set adds a chunk under a number that t must not contain yet.
 func (f *forest) set(t *tree, number uint64, chunk uint32) {
 	if t.root == 0 {
 		*t = tree{prefix: number, root: chunk}
@@ -80,14 +81,14 @@ func (f *forest) set(t *tree, number uint64, chunk uint32) {
 	f.nodes.Mut(i).put(number&fanMask, chunk)
 }
 
-// removeLowest takes the chunk with the lowest number out of a tree that is not empty. next is the lowest number then,
-// if there is one.
+// removeLowest removes and returns the chunk with the lowest number. t must not be empty. next is the lowest remaining
+// number, or 0 if t is now empty.
 func (f *forest) removeLowest(t *tree) (chunk uint32, next uint64) {
 	if t.height == 0 {
 		chunk, *t = t.root, tree{}
 		return chunk, 0
 	}
-	var path [maxHeight]uint32 // by level
+	var path [maxHeight]uint32 // the node at each level
 	i := t.root
 	for level := t.height; level > 0; {
 		level--
@@ -103,7 +104,7 @@ func (f *forest) removeLowest(t *tree) (chunk uint32, next uint64) {
 		if n.used != 0 {
 			break
 		}
-		f.nodes.Free(path[level]) // never the root: it has another child
+		f.nodes.Free(path[level]) // never the root, which has another child
 	}
 	for t.height > 0 {
 		n := f.nodes.At(t.root)
@@ -118,7 +119,7 @@ func (f *forest) removeLowest(t *tree) (chunk uint32, next uint64) {
 	return chunk, f.lowestNumber(t)
 }
 
-// lowestNumber is the lowest number of a tree that is not empty.
+// lowestNumber returns the lowest chunk number in t, which must not be empty.
 func (f *forest) lowestNumber(t *tree) uint64 {
 	number, i := t.prefix, t.root
 	for range t.height {
@@ -129,7 +130,7 @@ func (f *forest) lowestNumber(t *tree) uint64 {
 	return number
 }
 
-// lowest is the chunk with the lowest number, or zero.
+// lowest returns the index of the chunk with the lowest number, or 0 if t is empty.
 func (f *forest) lowest(t *tree) uint32 {
 	i := t.root
 	for range t.height {
@@ -139,7 +140,7 @@ func (f *forest) lowest(t *tree) uint32 {
 	return i
 }
 
-// highest is the chunk with the highest number, or zero.
+// highest returns the index of the chunk with the highest number, or 0 if t is empty.
 func (f *forest) highest(t *tree) uint32 {
 	i := t.root
 	for range t.height {
@@ -149,7 +150,7 @@ func (f *forest) highest(t *tree) uint32 {
 	return i
 }
 
-// walk calls visit with the chunks by number, and tells how many nodes the tree has.
+// walk calls visit for each chunk of t in ascending order, and returns the number of nodes in t.
 func (f *forest) walk(t *tree, visit func(number uint64, chunk uint32)) (nodes int) {
 	if t.root == 0 {
 		return 0
