@@ -1,5 +1,15 @@
-// Package assign is which session of an assigned group owns which queue. Like the rest of the state the Table changes
-// by records and by nothing else. Balance (balance.go) reads it to decide what the next record should say.
+// Package assign tracks which session of an assigned group owns each queue of a topic. A share is the set of a topic's
+// queues together with the sessions of one group that divide them among themselves.
+//
+// Only log records change a Table. Balance (balance.go) reads it to decide what the next ASSIGN record should contain.
+// These invariants hold:
+//
+//   - A share exists only while it has members, and its members are live sessions of its group.
+//   - A queue has at most one owner in a share, and that owner is a member.
+//   - While a share exists, the claim of each of its queues increases with every assignment.
+//
+// The package has no locks. The caller must hold the journal lock for every use of a Table. Another goroutine may read
+// a View without it.
 package assign
 
 import (
@@ -14,30 +24,31 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// Name names a share: a group that reads a topic. Both are ids.
+// Name identifies a share by the ids of its group and its topic.
 type Name struct {
 	Group, Topic uint32
 }
 
-// Compare orders shares by topic and group.
+// Compare orders names by topic, and then by group.
 func (n Name) Compare(other Name) int {
 	return cmp.Or(cmp.Compare(n.Topic, other.Topic), cmp.Compare(n.Group, other.Group))
 }
 
-// Owner is to whom a queue belongs.
+// Owner identifies the session that owns a queue.
 type Owner struct {
-	Session uint64 // 0: nobody
-	Claim   uint64 // greater than that of every owner before
+	Session uint64 // 0 if the queue has no owner
+	Claim   uint64 // fencing number, greater than that of every earlier assignment of the queue
 }
 
-// Share is the queues of a topic among the sessions of a group.
+// Share holds the sessions of a group that read a topic, and which of them owns each queue.
 type Share struct {
 	Members Members
-	// Owners are by queue; those behind the end have none. A snapshot may read the list: who changes it makes a new one.
+	// Owners is indexed by queue. Queues beyond its end have no owner. A View may share the slice, so it is copied
+	// before every change.
 	Owners []Owner
 }
 
-// Owner is to whom a queue belongs.
+// Owner returns the owner of a queue, or the zero Owner if it has never had one. s may be nil.
 func (s *Share) Owner(queue uint16) Owner {
 	if s == nil || int(queue) >= len(s.Owners) {
 		return Owner{}
@@ -45,37 +56,37 @@ func (s *Share) Owner(queue uint16) Owner {
 	return s.Owners[queue]
 }
 
-// Table holds all shares.
+// Table holds the shares of all assigned groups. It is not safe for concurrent use.
 type Table struct {
-	shares    map[uint32]map[uint32]*Share // by topic and group
-	ofSession map[uint64][]Name            // derived
-	owned     map[uint64]int               // queues of each session, in all topics; derived
+	shares    map[uint32]map[uint32]*Share // by topic id and group id
+	ofSession map[uint64][]Name            // the shares of which each session is a member; derived
+	owned     map[uint64]int               // number of queues that each session owns in all topics; derived
 
-	// OnViolation is told of a record whose precondition did not hold; the record then does nothing. May be nil.
+	// OnViolation, if not nil, is called when the precondition of a record does not hold. The record is ignored.
 	OnViolation func(what string)
 	violations  uint64
 	rowBytes    int64
 }
 
-// What a share and its parts take in a snapshot.
+// These are the snapshot bytes that an empty share and one member take.
 var (
 	shareRowBytes  = codec.RowBytes(&codec.Assign{})
 	memberRowBytes = codec.RowBytes(&codec.MemberRow{})
 )
 
-// RowBytes is how many bytes the rows of the table come to at most. It costs nothing.
+// RowBytes returns an upper bound of the size of the table's snapshot rows. It takes constant time.
 func (t *Table) RowBytes() int64 { return t.rowBytes }
 
 func (s *Share) rowBytes() int64 {
 	return shareRowBytes + int64(len(s.Owners))*codec.QueueOwnerBytes + int64(s.Members.Len())*memberRowBytes
 }
 
-// New makes an empty table.
+// New returns an empty table.
 func New() *Table {
 	return &Table{shares: map[uint32]map[uint32]*Share{}, ofSession: map[uint64][]Name{}, owned: map[uint64]int{}}
 }
 
-// Violations is how many records did not fit.
+// Violations returns the number of records whose precondition did not hold.
 func (t *Table) Violations() uint64 { return t.violations }
 
 func (t *Table) violate(format string, args ...any) {
@@ -85,18 +96,18 @@ func (t *Table) violate(format string, args ...any) {
 	}
 }
 
-// Find is a share; nil: no session takes part.
+// Find returns the share with a name, or nil if it has no members.
 func (t *Table) Find(n Name) *Share { return t.shares[n.Topic][n.Group] }
 
-// OfSession lists the shares that a session takes part in. The list is the table's own.
+// OfSession returns the shares of which a session is a member. The caller must not modify the slice.
 func (t *Table) OfSession(session uint64) []Name { return t.ofSession[session] }
 
-// TakesPart tells whether a session is one of a share's members, however many those are.
+// TakesPart reports whether a session is a member of a share. Its cost does not depend on the number of members.
 func (t *Table) TakesPart(session uint64, n Name) bool {
 	return slices.Contains(t.ofSession[session], n)
 }
 
-// OfTopic lists the shares of a topic, by group.
+// OfTopic returns the names of a topic's shares, sorted by group.
 func (t *Table) OfTopic(topic uint32) []Name {
 	var names []Name
 	for _, group := range slices.Sorted(maps.Keys(t.shares[topic])) {
@@ -105,7 +116,7 @@ func (t *Table) OfTopic(topic uint32) []Name {
 	return names
 }
 
-// Names lists all shares, by topic and group.
+// Names returns the names of all shares, sorted by topic and then by group.
 func (t *Table) Names() (names []Name) {
 	for _, topic := range slices.Sorted(maps.Keys(t.shares)) {
 		names = append(names, t.OfTopic(topic)...)
@@ -113,10 +124,10 @@ func (t *Table) Names() (names []Name) {
 	return names
 }
 
-// Owned is how many queues a session has, in all topics.
+// Owned returns the number of queues that a session owns in all topics.
 func (t *Table) Owned(session uint64) int { return t.owned[session] }
 
-// addShare makes a share for its first member.
+// addShare creates an empty share. The caller must add its first member.
 func (t *Table) addShare(n Name) *Share {
 	if t.shares[n.Topic] == nil {
 		t.shares[n.Topic] = map[uint32]*Share{}
@@ -127,7 +138,7 @@ func (t *Table) addShare(n Name) *Share {
 	return s
 }
 
-// removeShare forgets a share whose last member has gone.
+// removeShare deletes a share whose last member has left.
 func (t *Table) removeShare(n Name) {
 	t.rowBytes -= t.Find(n).rowBytes()
 	if delete(t.shares[n.Topic], n.Group); len(t.shares[n.Topic]) == 0 {
@@ -135,7 +146,7 @@ func (t *Table) removeShare(n Name) {
 	}
 }
 
-// Join applies a JOIN record.
+// Join applies a JOIN record, which makes a session a member of a share. It creates the share if necessary.
 func (t *Table) Join(n Name, session uint64) {
 	if t.TakesPart(session, n) {
 		t.violate("session %d joins topic %d again", session, n.Topic)
@@ -150,17 +161,19 @@ func (t *Table) Join(n Name, session uint64) {
 	t.ofSession[session] = append(t.ofSession[session], n)
 }
 
-// Assign applies an ASSIGN record.
+// Assign applies an ASSIGN record, which sets the owners of queues. If any new owner is not a member, or any claim does
+// not increase, the whole record is ignored.
 func (t *Table) Assign(r *codec.Assign) {
 	n := Name{r.Group, r.Topic}
 	s := t.Find(n)
 	if s == nil {
-		t.violate("queues of topic %d are given to sessions of group %d, which has none", r.Topic, r.Group)
+		t.violate("queues of topic %d are assigned in group %d, which has no members for that topic", r.Topic, r.Group)
 		return
 	}
 	for _, q := range r.Queues {
 		if q.Session != 0 && !t.TakesPart(q.Session, n) || q.Claim <= s.Owner(q.Queue).Claim {
-			t.violate("queue %d of topic %d is given to session %d by claim %d", q.Queue, r.Topic, q.Session, q.Claim)
+			t.violate("queue %d of topic %d is assigned to session %d with claim %d: not a member, or a stale claim",
+				q.Queue, r.Topic, q.Session, q.Claim)
 			return
 		}
 	}
@@ -171,13 +184,13 @@ func (t *Table) Assign(r *codec.Assign) {
 			t.rowBytes += codec.QueueOwnerBytes
 		}
 		x := &s.Owners[q.Queue]
-		t.count(x.Session, -1)
+		t.addOwned(x.Session, -1)
 		*x = Owner{q.Session, q.Claim}
-		t.count(x.Session, 1)
+		t.addOwned(x.Session, 1)
 	}
 }
 
-func (t *Table) count(session uint64, n int) {
+func (t *Table) addOwned(session uint64, n int) {
 	if session == 0 {
 		return
 	}
@@ -186,7 +199,7 @@ func (t *Table) count(session uint64, n int) {
 	}
 }
 
-// EndSession takes a session out of all shares. Its queues belong to nobody then.
+// EndSession removes a session from all its shares, and leaves its queues without an owner.
 func (t *Table) EndSession(session uint64) {
 	for _, n := range t.ofSession[session] {
 		s := t.Find(n)
@@ -208,12 +221,12 @@ func (t *Table) EndSession(session uint64) {
 	delete(t.owned, session)
 }
 
-// DropTopic forgets the shares of a topic that goes.
+// DropTopic removes the shares of a deleted topic.
 func (t *Table) DropTopic(topic uint32) {
 	for group, s := range t.shares[topic] {
 		t.rowBytes -= s.rowBytes()
 		for _, o := range s.Owners {
-			t.count(o.Session, -1)
+			t.addOwned(o.Session, -1)
 		}
 		for session := range s.Members.All() {
 			names := slices.DeleteFunc(t.ofSession[session], func(n Name) bool { return n == Name{group, topic} })
@@ -225,7 +238,7 @@ func (t *Table) DropTopic(topic uint32) {
 	delete(t.shares, topic)
 }
 
-// Hash is the same for equal states.
+// Hash returns a hash that is equal for equal states.
 func (t *Table) Hash() uint64 {
 	h := xxhash.New()
 	put := func(vs ...uint64) {
@@ -246,7 +259,8 @@ func (t *Table) Hash() uint64 {
 	return h.Sum64()
 }
 
-// Audit recomputes what the table counts. live tells whether a session is one that lives, of a group.
+// Audit recomputes the table's counters and indexes, and returns an error for the first inconsistency. live must report
+// whether a session is live and belongs to a group.
 func (t *Table) Audit(live func(session uint64, group uint32) bool) error {
 	owned, members, rowBytes := map[uint64]int{}, 0, int64(0)
 	for _, n := range t.Names() {
@@ -255,7 +269,8 @@ func (t *Table) Audit(live func(session uint64, group uint32) bool) error {
 		members += s.Members.Len()
 		for m := range s.Members.All() {
 			if !live(m, n.Group) || !slices.Contains(t.ofSession[m], n) {
-				return fmt.Errorf("session %d shares topic %d in group %d", m, n.Topic, n.Group)
+				return fmt.Errorf("session %d is a member for topic %d in group %d, but is not live or not indexed",
+					m, n.Topic, n.Group)
 			}
 		}
 		for q, o := range s.Owners {
@@ -263,7 +278,8 @@ func (t *Table) Audit(live func(session uint64, group uint32) bool) error {
 				continue
 			}
 			if !t.TakesPart(o.Session, n) {
-				return fmt.Errorf("queue %d of topic %d belongs to session %d, which takes no part", q, n.Topic, o.Session)
+				return fmt.Errorf("queue %d of topic %d is owned by session %d, which is not a member",
+					q, n.Topic, o.Session)
 			}
 			owned[o.Session]++
 		}
@@ -272,21 +288,22 @@ func (t *Table) Audit(live func(session uint64, group uint32) bool) error {
 		members -= len(names)
 	}
 	if members != 0 || !maps.Equal(owned, t.owned) {
-		return fmt.Errorf("%d sessions are listed for shares that they have no part in, or not; or own %v, not %v", -members, owned, t.owned)
+		return fmt.Errorf("the index of sessions has %d surplus memberships; sessions own %v queues, with counters %v",
+			-members, owned, t.owned)
 	}
 	if rowBytes != t.rowBytes {
-		return fmt.Errorf("the rows of the shares have %d bytes, %d are counted", rowBytes, t.rowBytes)
+		return fmt.Errorf("the rows of the shares take %d bytes, but the counter is %d", rowBytes, t.rowBytes)
 	}
 	return nil
 }
 
-// View is the table as it was when it was frozen.
+// View is a frozen copy of a Table, from which another goroutine can write a snapshot.
 type View struct {
 	names  []Name
 	shares []Share
 }
 
-// Freeze takes a view. It costs the same for each share, however many members it has.
+// Freeze returns a view of the current state. It takes constant time per share, however many members the share has.
 func (t *Table) Freeze() *View {
 	v := &View{names: t.Names()}
 	for _, n := range v.names {
@@ -296,7 +313,8 @@ func (t *Table) Freeze() *View {
 	return v
 }
 
-// Rows gives out the view for a snapshot.
+// Rows calls emit with the snapshot rows of the view: each share, followed by its members. It returns the first error
+// from emit.
 func (v *View) Rows(emit func(codec.RowKind, []byte) error) error {
 	for i, s := range v.shares {
 		row := codec.Assign{Group: v.names[i].Group, Topic: v.names[i].Topic}
@@ -317,16 +335,16 @@ func (v *View) Rows(emit func(codec.RowKind, []byte) error) error {
 	return nil
 }
 
-// Loader takes the rows of a snapshot.
+// Loader fills an empty table from the rows of a snapshot.
 type Loader struct {
 	t     *Table
-	share *codec.Assign // whose members come
+	share *codec.Assign // the current share; its owners are applied after its members are loaded
 }
 
-// Load begins to load a snapshot into an empty table.
+// Load returns a Loader for the empty table t.
 func (t *Table) Load() *Loader { return &Loader{t: t} }
 
-// Row takes a row.
+// Row loads one RowShare or RowMember. Rows must arrive in the order in which they were written.
 func (l *Loader) Row(kind codec.RowKind, b []byte) error {
 	if kind == codec.RowShare {
 		r := new(codec.Assign)
@@ -342,13 +360,14 @@ func (l *Loader) Row(kind codec.RowKind, b []byte) error {
 		return err
 	}
 	if l.share == nil {
-		return fmt.Errorf("session %d takes part in nothing", r.Session)
+		return fmt.Errorf("the member row of session %d does not follow a share row", r.Session)
 	}
 	l.t.Join(Name{l.share.Group, l.share.Topic}, r.Session)
 	return nil
 }
 
-// Finish ends the newest share.
+// Finish completes the current share, and must be called after the last row. It returns an error if the share's owners
+// contradict its members.
 func (l *Loader) Finish() error {
 	if l.share == nil {
 		return nil
@@ -356,7 +375,8 @@ func (l *Loader) Finish() error {
 	before := l.t.violations
 	slices.SortFunc(l.share.Queues, func(a, b codec.QueueOwner) int { return cmp.Compare(a.Queue, b.Queue) })
 	if l.t.Assign(l.share); l.t.violations != before {
-		return fmt.Errorf("the queues of topic %d do not fit the sessions of group %d", l.share.Topic, l.share.Group)
+		return fmt.Errorf("the queue owners of topic %d do not match the members of group %d",
+			l.share.Topic, l.share.Group)
 	}
 	l.share = nil
 	return nil

@@ -10,8 +10,8 @@ import (
 	"github.com/leasemq/leasemq/internal/testsize"
 )
 
-// shareOut does what Balance says until it says nothing more, and tells how many queues have moved.
-func shareOut(t *testing.T, table *Table, n Name, queues int, claim *uint64) (moved int) {
+// rebalance carries out the proposals of Balance until there are none, and returns how many queues have moved.
+func rebalance(t *testing.T, table *Table, n Name, queues int, claim *uint64) (moved int) {
 	t.Helper()
 	for range 3 {
 		give, move := table.Balance(n, queues)
@@ -34,8 +34,8 @@ func shareOut(t *testing.T, table *Table, n Name, queues int, claim *uint64) (mo
 	return 0
 }
 
-// Members of two topics come and go. Afterwards nobody has two queues more than another, and no queue has moved without
-// need.
+// Members of two topics join and leave. After each rebalance, their queue counts differ by at most one, and no queue
+// has moved unnecessarily.
 func TestBalance(t *testing.T) {
 	seed := testsize.Seed()
 	rnd := rand.New(rand.NewPCG(seed, 1))
@@ -64,7 +64,7 @@ func TestBalance(t *testing.T) {
 			for _, o := range table.Find(n).Owners {
 				before[o.Session]++
 			}
-			needed := 0 // what somebody has beyond the most that anybody may have
+			needed := 0 // queues that members own in excess of their quotas
 			each, more := queues/len(members), queues%len(members)
 			for session, have := range before {
 				if session == 0 {
@@ -76,7 +76,7 @@ func TestBalance(t *testing.T) {
 				}
 				needed += max(have-each, 0)
 			}
-			if moved := shareOut(t, table, n, queues, &claim); moved != needed {
+			if moved := rebalance(t, table, n, queues, &claim); moved != needed {
 				t.Fatalf("seed %d: %d queues have moved, %d had to; %d members of %v had %v", seed, moved, needed, len(members), n, before)
 			}
 			after := map[uint64]int{}
@@ -97,7 +97,7 @@ func TestBalance(t *testing.T) {
 	}
 }
 
-// Members that wait for a queue cost little, however many they are, also when queues move.
+// Members without a queue add little cost, however many there are, even when queues move.
 func TestBalanceOfManyMembers(t *testing.T) {
 	const members, queues = 50_000, 16
 	table, n, claim := New(), Name{1, 1}, uint64(0)
@@ -111,7 +111,7 @@ func TestBalanceOfManyMembers(t *testing.T) {
 		if session%100 == 99 {
 			table.EndSession(table.Find(n).Owner(0).Session)
 		}
-		shareOut(t, table, n, queues, &claim)
+		rebalance(t, table, n, queues, &claim)
 	}
 	runtime.ReadMemStats(&after)
 	if each := (after.TotalAlloc - before.TotalAlloc) / members; each > 2_000 {

@@ -8,7 +8,8 @@ import (
 	"github.com/leasemq/leasemq/internal/testsize"
 )
 
-// Members are those that came and did not go, by id; and a frozen copy is not changed by what comes.
+// Members holds exactly the sessions that were added and not removed, sorted by id. Later changes do not affect a
+// frozen copy.
 func TestMembers(t *testing.T) {
 	seed := testsize.Seed()
 	rnd := rand.New(rand.NewPCG(seed, 1))
@@ -19,7 +20,7 @@ func TestMembers(t *testing.T) {
 	now := version{m: newMembers()}
 	var before []version
 	for step := range 20_000 {
-		more := 9 // times of ten one comes
+		more := 9 // in how many of ten steps a session is added
 		if step/5000%2 == 1 {
 			more = 1
 		}
@@ -28,7 +29,7 @@ func TestMembers(t *testing.T) {
 			now.m.remove(now.want[at])
 			now.want = slices.Delete(now.want, at, at+1)
 		} else {
-			session := uint64(100*step + 1) // mostly they come in order
+			session := uint64(100*step + 1) // ids usually arrive in ascending order
 			if rnd.IntN(4) == 0 {
 				session = rnd.Uint64N(session/8 + 1)
 			}
