@@ -1,16 +1,16 @@
 package slab
 
-// sparePages is how many pages of a slab are kept from one freeze to the next, for the copies: memory that was
-// touched before is copied to several times as fast as memory that the system has to find first.
+// sparePages is the maximum number of pages that a slab keeps between freezes for future copies. Copying into memory
+// that was used before is several times faster than copying into memory that the operating system must first provide.
 const sparePages = 1024
 
-// Freeze gives a view of the slab as it is now: another goroutine may read it (At, Used, Len, End) while the owner goes on
-// changing the slab, until Thaw. There is one view at a time. The view cannot be changed.
+// Freeze returns a read-only view of the slab's current contents. Until Thaw, another goroutine may call At, Used, Len
+// and End on the view while the owner keeps changing the slab. Freeze panics if a view already exists.
 //
-// It costs a copy of the page table and of a bit for each value; each page is copied once, when it is first changed.
+// Freeze copies the page table and one bit per value. After that, each page is copied once, on its first change.
 func (s *Slab[T]) Freeze() *Slab[T] {
 	if s.frozen {
-		panic("slab: frozen twice")
+		panic("slab: Freeze was called twice without Thaw")
 	}
 	v := &Slab[T]{
 		shift: s.shift, mask: s.mask, next: s.next, live: s.live, frozen: true,
@@ -27,7 +27,7 @@ func (s *Slab[T]) Freeze() *Slab[T] {
 	return v
 }
 
-// Thaw ends the view, which nobody reads any more. Without one it does nothing.
+// Thaw releases the view, which must no longer be in use. It does nothing if there is no view.
 func (s *Slab[T]) Thaw() {
 	v := s.view
 	if v == nil {
@@ -40,16 +40,16 @@ func (s *Slab[T]) Thaw() {
 		}
 	}
 	s.shared = s.shared[:0]
-	v.pages = nil // whoever reads it still finds out
+	v.pages = nil // makes any further read of the view panic
 }
 
-// Copied is how many pages were copied since the newest Freeze.
+// Copied returns the number of pages that were copied since the latest Freeze.
 func (s *Slab[T]) Copied() int { return s.copied }
 
-// unshare gives the slab a page of its own in place of one that the view reads, if that is so.
+// unshare replaces a page with a private copy if the view also uses it. It panics if s is itself a view.
 func (s *Slab[T]) unshare(page uint32) {
 	if s.view == nil {
-		panic("slab: change of a view")
+		panic("slab: cannot modify a frozen view")
 	}
 	if int(page) >= len(s.shared) || !s.shared[page] {
 		return

@@ -2,8 +2,8 @@ package slab
 
 import "testing"
 
-// TestAViewStaysAsItWas: whatever is done to a slab that was frozen, its view shows what it held then, and the slab
-// what it holds now.
+// TestAViewStaysAsItWas checks that a view keeps the contents at the freeze, whatever happens to the slab, and that the
+// slab shows the changes.
 func TestAViewStaysAsItWas(t *testing.T) {
 	r := newRand(t)
 	s := New[value]()
@@ -103,8 +103,8 @@ func TestAViewCannotBeChanged(t *testing.T) {
 	}
 }
 
-// BenchmarkMut is what a change costs: of a slab that is not frozen, of one that is, and of pages that must be copied; and
-// what it costs to freeze a million values.
+// BenchmarkMut measures a write to an unfrozen slab, to a frozen one, and to pages that must be copied. It also
+// measures freezing a million values.
 func BenchmarkMut(b *testing.B) {
 	fill := func() *Slab[value] {
 		s := New[value]()

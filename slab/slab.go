@@ -1,11 +1,15 @@
-// Package slab holds the broker's state: values without pointers, in pages of 4 KiB, named by index.
+// Package slab provides the memory for the broker's state. A Slab stores pointer-free values in pages of 4 KiB, and
+// identifies each value by an index.
 //
-// Nothing in a page is a pointer, so the garbage collector has nothing to scan however many leases
-// there are, and growing never copies what is there. Every store goes through Mut, which copies a page
-// before its first change after the slab was frozen (freeze.go): so a snapshot can be written from a
-// view of the state while the state goes on.
+// Pages contain no pointers, so the garbage collector need not scan them, however many leases there are. Growing adds
+// pages and never moves a value. Indexes are deterministic: the same sequence of calls returns the same indexes, and
+// index 0 is never used.
 //
-// A Slab is not safe for concurrent use: the broker's sequencing section owns it.
+// Every write must go through Mut. After Freeze, Mut copies each page before its first change (freeze.go), so a
+// snapshot can be written from the frozen view while the state keeps changing.
+//
+// A Slab has no lock and is not safe for concurrent use. In the broker, the journal lock guards it. Another goroutine
+// may read a frozen view without that lock.
 package slab
 
 import (
@@ -15,11 +19,11 @@ import (
 	"unsafe"
 )
 
-// pageBytes is the most that a page holds. It is what a change may have to copy while there is a view, so it is small: a hold
-// of the section that touches a thousand values in as many pages copies them in 2 to 3 ms.
+// pageBytes is the maximum size of a page. It is small because a write may have to copy a whole page while a view
+// exists. Changing a thousand values on different pages then holds the journal lock for 2 to 3 ms.
 const pageBytes = 4 << 10
 
-// None is the index of nothing: slabs never hand it out.
+// None is the index that refers to no value. Alloc never returns it.
 const None uint32 = 0
 
 // Slab is a growing array of T with a free list. T must not contain pointers.
@@ -27,25 +31,25 @@ type Slab[T any] struct {
 	pages [][]T
 	shift uint32
 	mask  uint32
-	next  uint32   // first index never handed out
-	freed []uint32 // handed back, last in first out
-	used  []uint64 // a bit for each index that is handed out
+	next  uint32   // lowest index that has never been allocated
+	freed []uint32 // stack of freed indexes
+	used  []uint64 // one bit per index, set if it is allocated
 	live  uint32
 
-	// See freeze.go.
-	frozen bool     // Mut has to look: there is a view, or this is one
-	view   *Slab[T] // nil: there is none
-	shared []bool   // by page: the view reads it, so it is copied before it is changed
-	spare  [][]T    // pages for copies
+	// The following fields implement copy-on-write (freeze.go).
+	frozen bool     // this slab has a view or is one, so Mut must check before writing
+	view   *Slab[T] // the current view, or nil
+	shared []bool   // by page: the view also uses the page, so it must be copied before a change
+	spare  [][]T    // unused pages, kept for future copies
 	copied int
 }
 
-// New makes an empty slab. Index 0 is reserved.
+// New returns an empty slab. It panics if T contains pointers, is empty, or is larger than a page.
 func New[T any]() *Slab[T] {
 	var t T
 	size := unsafe.Sizeof(t)
 	if size == 0 || size > pageBytes {
-		panic(fmt.Sprintf("slab: values of %d bytes", size))
+		panic(fmt.Sprintf("slab: a value of %d bytes is empty or larger than a page", size))
 	}
 	if hasPointers(reflect.TypeFor[T]()) {
 		panic(fmt.Sprintf("slab: %T contains pointers", t))
@@ -55,13 +59,14 @@ func New[T any]() *Slab[T] {
 	return &Slab[T]{shift: shift, mask: 1<<shift - 1, next: 1, used: make([]uint64, 1)}
 }
 
-// At is the value at i, to be read only.
+// At returns a pointer to the value at i, which must only be read.
 func (s *Slab[T]) At(i uint32) *T {
 	return &s.pages[i>>s.shift][i&s.mask]
 }
 
-// Mut is the value at i, to be changed. The pointer is good until the section is left; a pointer from At may
-// no longer be the value afterwards.
+// Mut returns a pointer through which the value at i may be changed. The pointer is valid until the next Freeze, so
+// callers must not keep it after they release the journal lock. A pointer that At returned earlier for a value on the
+// same page may be stale after the call.
 func (s *Slab[T]) Mut(i uint32) *T {
 	page := i >> s.shift
 	if s.frozen {
@@ -70,11 +75,11 @@ func (s *Slab[T]) Mut(i uint32) *T {
 	return &s.pages[page][i&s.mask]
 }
 
-// Alloc hands out a zeroed value. Indexes are reused, the one that came back last first: the same calls
-// give the same indexes, so that a replay numbers its state as the live run did.
+// Alloc allocates a zeroed value and returns its index. It reuses the most recently freed index first. The same calls
+// therefore return the same indexes, so a replay numbers its state as the original run did.
 func (s *Slab[T]) Alloc() uint32 {
 	if s.frozen && s.view == nil {
-		panic("slab: change of a view")
+		panic("slab: cannot modify a frozen view")
 	}
 	s.live++
 	if n := len(s.freed); n > 0 {
@@ -85,7 +90,7 @@ func (s *Slab[T]) Alloc() uint32 {
 	}
 	i := s.next
 	s.next++
-	for int(i>>s.shift) >= len(s.pages) { // the first value of a slab may lie on its second page
+	for int(i>>s.shift) >= len(s.pages) { // with one value per page, index 1 needs two pages
 		s.pages = append(s.pages, make([]T, s.mask+1))
 	}
 	if int(i/64) == len(s.used) {
@@ -95,11 +100,11 @@ func (s *Slab[T]) Alloc() uint32 {
 	return i
 }
 
-// Free takes the value at i back and zeroes it. It panics when i is not handed out: two owners of one
-// value would be state that no record can explain.
+// Free zeroes the value at i and makes its index available again. It panics if i is not allocated, because a double
+// free would later give one value two owners and corrupt the state.
 func (s *Slab[T]) Free(i uint32) {
 	if !s.Used(i) {
-		panic(fmt.Sprintf("slab: free of %d, which is not handed out", i))
+		panic(fmt.Sprintf("slab: cannot free index %d, which is not allocated", i))
 	}
 	s.used[i/64] &^= 1 << (i % 64)
 	var zero T
@@ -108,18 +113,18 @@ func (s *Slab[T]) Free(i uint32) {
 	s.live--
 }
 
-// Used tells whether i is handed out.
+// Used reports whether index i is allocated.
 func (s *Slab[T]) Used(i uint32) bool {
 	return i < s.next && s.used[i/64]&(1<<(i%64)) != 0
 }
 
-// Len is the number of values handed out and not taken back.
+// Len returns the number of allocated values.
 func (s *Slab[T]) Len() int { return int(s.live) }
 
-// End is one more than the highest index ever handed out.
+// End returns one more than the highest index that was ever allocated.
 func (s *Slab[T]) End() uint32 { return s.next }
 
-// hasPointers tells whether values of type t hold anything that the garbage collector would have to look at.
+// hasPointers reports whether values of type t contain anything that the garbage collector must scan.
 func hasPointers(t reflect.Type) bool {
 	switch t.Kind() {
 	case reflect.Array:

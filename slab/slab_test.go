@@ -20,7 +20,7 @@ func newRand(t testing.TB) *rand.Rand {
 	return rand.New(rand.NewPCG(seed, 1))
 }
 
-// value is of a size that does not divide a page.
+// value has a size that does not divide the page size.
 type value struct {
 	a, b, c uint64
 	d       uint32
@@ -41,7 +41,7 @@ func TestIndexZeroIsNeverHandedOut(t *testing.T) {
 	}
 }
 
-// TestAgainstModel: any run of calls gives what a map would give, and every value handed out is zero.
+// TestAgainstModel checks that any sequence of calls behaves like a map, and that every allocated value is zero.
 func TestAgainstModel(t *testing.T) {
 	r := newRand(t)
 	s := New[value]()
@@ -84,8 +84,8 @@ func TestAgainstModel(t *testing.T) {
 	}
 }
 
-// TestIndexesComeBack: the one that came back last goes first, and nothing grows while there is one. The same calls
-// give the same indexes: a replay must number its state as the live run did.
+// TestIndexesComeBack checks that the most recently freed index is reused first, and that the slab does not grow while
+// an index is free. Replay depends on the same calls returning the same indexes.
 func TestIndexesComeBack(t *testing.T) {
 	run := func() (got []uint32) {
 		s := New[value]()
@@ -130,7 +130,7 @@ func TestFreedValuesAreZero(t *testing.T) {
 	}
 }
 
-// TestPointersStayGoodWhileItGrows: growing adds pages and never copies one.
+// TestPointersStayGoodWhileItGrows checks that growing adds pages and never moves one.
 func TestPointersStayGoodWhileItGrows(t *testing.T) {
 	s := New[value]()
 	perPage := int(s.mask) + 1
@@ -148,7 +148,7 @@ func TestPointersStayGoodWhileItGrows(t *testing.T) {
 	}
 }
 
-// TestPagesHoldPowersOfTwo: an index is split by shift and mask, and a page is never over its size.
+// TestPagesHoldPowersOfTwo checks that an index can be split by shift and mask, and that no page exceeds its size.
 func TestPagesHoldPowersOfTwo(t *testing.T) {
 	check(t, New[[1]byte](), 1<<12)
 	check(t, New[uint64](), 1<<9)
@@ -164,7 +164,7 @@ func check[T any](t *testing.T, s *Slab[T], perPage int) {
 	if int(s.mask)+1 != perPage || 1<<s.shift != perPage || perPage*int(unsafe.Sizeof(v)) > pageBytes {
 		t.Errorf("%T: %d a page, want %d", v, s.mask+1, perPage)
 	}
-	// Values on both sides of a page's end are different ones.
+	// The values on both sides of a page boundary are distinct.
 	for range 2*perPage + 1 {
 		s.Alloc()
 	}
@@ -213,7 +213,7 @@ func TestMisusePanics(t *testing.T) {
 	}
 }
 
-// TestFreeInSteadyStateDoesNotAllocate: what is in use changes all the time, its number does not.
+// TestFreeInSteadyStateDoesNotAllocate frees and allocates values while their number stays constant.
 func TestFreeInSteadyStateDoesNotAllocate(t *testing.T) {
 	s := New[value]()
 	var ring [1000]uint32
