@@ -1,5 +1,9 @@
-// Package history reads how attempts at messages have ended. The log has that in records of its own, of which each
-// names the one before; the state has only where the newest one is (lease.Note).
+// Package history reads the attempt history and the checkpoint of a message from the log. Each ATTEMPTS record points
+// to the record of the message's previous attempt, and the state stores only the position of the latest one
+// (lease.Note). A chain may end in a HISTORY record, which holds a copy of earlier attempts and of the checkpoint.
+//
+// The package changes no state and has no locks. Its reads may wait for the disk, so the caller must not hold the
+// journal lock.
 package history
 
 import (
@@ -12,31 +16,34 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// MaxAlike is the most messages of one ATTEMPTS record.
+// MaxAlike is the maximum number of messages in one ATTEMPTS record. The messages of a record share their session,
+// ending and error.
 const MaxAlike = 1024
 
-// Reader reads from the log what is kept of messages that were tried. Neighbours often have their newest attempts in
-// one record, so it keeps the last one. It waits for the disk.
+// Reader reads attempts and checkpoints from Log. It caches the last record that it read, because consecutive messages
+// often have their latest attempts in the same record. Its methods may wait for the disk, and are not safe for
+// concurrent use.
 type Reader struct {
 	Log *mmaplog.Log
 
-	position uint64 // of the record that is kept; 0: none
+	position uint64 // position of the cached record, or 0
 	header   codec.Header
 	raw      []byte
 	attempts codec.Attempts
 	history  codec.History
 }
 
-// Message names a message of a subscription.
+// Message identifies a message of a subscription.
 type Message struct {
-	Sub    uint32 // id of the subscription
+	Sub    uint32 // subscription id
 	Queue  uint16
 	Offset uint64
 }
 
-// record reads a record of attempts or of a checkpoint. The error wraps mmaplog.ErrRemoved where there is none any
-// more.
-func (r *Reader) record(position uint64) error {
+// load makes the ATTEMPTS, HISTORY or CHECKPOINT record at position the cached record. If the record cannot be read,
+// load tries to restore it from another node of the cluster. The error wraps mmaplog.ErrRemoved if retention has
+// deleted the record.
+func (r *Reader) load(position uint64) error {
 	if r.position == position && position != 0 {
 		return nil
 	}
@@ -59,8 +66,8 @@ func (r *Reader) read(position uint64) error {
 		return err
 	}
 	size := binary.LittleEndian.Uint32(head)
-	if size < codec.HeaderBytes || size > maxNoteRecord {
-		return fmt.Errorf("position %d has a record of %d bytes", position, size)
+	if size < codec.HeaderBytes || size > maxRecordBytes {
+		return fmt.Errorf("the record at position %d has the invalid size of %d bytes", position, size)
 	}
 	r.raw = append(r.raw[:0], make([]byte, size)...)
 	if err := r.Log.ReadAt(r.raw, position); err != nil {
@@ -78,7 +85,8 @@ func (r *Reader) read(position uint64) error {
 		err = r.history.Decode(payload)
 	case codec.TypeCheckpoint:
 	default:
-		return fmt.Errorf("position %d has a record of type %d", position, h.Type)
+		return fmt.Errorf("the record at position %d has type %d, which holds no attempts or checkpoint",
+			position, h.Type)
 	}
 	if err == nil {
 		r.header, r.position = h, position
@@ -86,21 +94,22 @@ func (r *Reader) read(position uint64) error {
 	return err
 }
 
-// maxNoteRecord is the longest record of attempts.
-const maxNoteRecord = codec.HeaderBytes + 1024 + MaxAlike*codec.AttemptedBytes
+// maxRecordBytes is an upper bound of the size of the records that a Reader reads.
+const maxRecordBytes = codec.HeaderBytes + 1024 + MaxAlike*codec.AttemptedBytes
 
-// Newest reads how the attempts at a message have ended of which the newest is at a position: newest first, most at
-// most. What of it went with old log is left out; an error says that the newest one cannot be read.
-func (r *Reader) Newest(m Message, position uint64, most int) (list []codec.Attempt, err error) {
-	for position != 0 && len(list) < most {
-		if err := r.record(position); err != nil {
+// Newest returns up to limit attempts of message m, newest first. position is the log position of the record of its
+// latest attempt. Older attempts that retention has deleted are omitted without an error. If the latest attempt was
+// deleted, or a record cannot be read, Newest returns the attempts read so far and an error.
+func (r *Reader) Newest(m Message, position uint64, limit int) (list []codec.Attempt, err error) {
+	for position != 0 && len(list) < limit {
+		if err := r.load(position); err != nil {
 			if len(list) > 0 && errors.Is(err, mmaplog.ErrRemoved) {
 				return list, nil
 			}
 			return list, err
 		}
 		if r.header.Type == codec.TypeHistory {
-			for i := range r.history.Attempts[:min(len(r.history.Attempts), most-len(list))] {
+			for i := range r.history.Attempts[:min(len(r.history.Attempts), limit-len(list))] {
 				a := r.history.Attempts[i]
 				a.Consumer, a.Error = slices.Clone(a.Consumer), slices.Clone(a.Error)
 				list = append(list, a)
@@ -109,14 +118,16 @@ func (r *Reader) Newest(m Message, position uint64, most int) (list []codec.Atte
 		}
 		a, before, ok := r.attemptAt(m)
 		if !ok {
-			return list, fmt.Errorf("position %d says nothing of offset %d of queue %d", position, m.Offset, m.Queue)
+			return list, fmt.Errorf("the record at position %d has no attempt for offset %d of queue %d",
+				position, m.Offset, m.Queue)
 		}
 		list, position = append(list, a), before
 	}
 	return list, nil
 }
 
-// attemptAt finds a message in the ATTEMPTS record that was read last.
+// attemptAt returns the attempt of m in the cached ATTEMPTS record, and the position of the record of its previous
+// attempt. ok is false if the record does not list m.
 func (r *Reader) attemptAt(m Message) (a codec.Attempt, before uint64, ok bool) {
 	x := &r.attempts
 	for i := range x.Messages {
@@ -130,12 +141,13 @@ func (r *Reader) attemptAt(m Message) (a codec.Attempt, before uint64, ok bool) 
 	return a, 0, false
 }
 
-// Checkpoint reads what a holder has left with a message; nil: nothing.
+// Checkpoint returns the checkpoint data in the CHECKPOINT or HISTORY record at position. It returns nil if position is
+// 0.
 func (r *Reader) Checkpoint(position uint64) ([]byte, error) {
 	if position == 0 {
 		return nil, nil
 	}
-	if err := r.record(position); err != nil {
+	if err := r.load(position); err != nil {
 		return nil, err
 	}
 	if r.header.Type == codec.TypeHistory {
