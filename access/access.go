@@ -1,7 +1,10 @@
-// Package access is the state of users: who may log in, and what each may do with which topics and groups.
+// Package access holds the broker's users: who may log in, what each user may do with which topics and groups, and each
+// user's limits.
 //
-// Users change by USER records only. The table belongs to who has the lock of the state. Rules are never changed but
-// replaced, so that requests can be checked without the lock.
+// Only USER records change the users. User names are unique, and user ids are never reused.
+//
+// The caller must hold the journal lock to change a Table. Rules and Users are immutable: each change publishes a new
+// Rules value, so requests can be authorized without any lock.
 package access
 
 import (
@@ -18,7 +21,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// allows tells whether a right is enough for one action.
+// allows reports whether the right r permits an action on the topic or group with this name. The right to manage
+// implies sending and consuming, and the right to consume implies looking.
 func allows(r *protocol.UserRight, action uint8, of protocol.NamesOf, name string) bool {
 	actions := r.Actions
 	if actions&protocol.MayManage != 0 {
@@ -33,11 +37,11 @@ func allows(r *protocol.UserRight, action uint8, of protocol.NamesOf, name strin
 	if r.Pattern == "*" {
 		return true
 	}
-	matches, _ := path.Match(r.Pattern, name) // patterns were checked
+	matches, _ := path.Match(r.Pattern, name) // patterns are validated before they are stored
 	return matches && name != ""
 }
 
-// User is one user. It is never changed, but replaced.
+// User is one user account. It is immutable; an update replaces it.
 type User struct {
 	ID     uint32
 	Name   string
@@ -46,7 +50,8 @@ type User struct {
 	Rights []protocol.UserRight
 }
 
-// May tells whether u may do something with a topic or a group. An empty name stands for all of the kind.
+// May reports whether u may perform an action on the topic or group with this name. An empty name asks for all topics
+// or all groups, which only the pattern "*" permits.
 func (u *User) May(action uint8, of protocol.NamesOf, name string) bool {
 	for i := range u.Rights {
 		if allows(&u.Rights[i], action, of, name) {
@@ -56,7 +61,7 @@ func (u *User) May(action uint8, of protocol.NamesOf, name string) bool {
 	return false
 }
 
-// Limit is the value of a limit; 0: there is none.
+// Limit returns the value of u's limit with this number, or 0 if u has no such limit.
 func (u *User) Limit(number uint8) uint64 {
 	for i := range u.Limits {
 		if x := &u.Limits[i]; x.Number == number && x.InForce {
@@ -66,12 +71,12 @@ func (u *User) Limit(number uint8) uint64 {
 	return 0
 }
 
-// LimitText is a limit as the command line takes it, like "requests=1000".
+// LimitText formats one of u's limits as the command line accepts it, for example "requests=1000".
 func (u *User) LimitText(number uint8) string {
 	return protocol.UserLimit{Number: number, Value: u.Limit(number)}.String()
 }
 
-// WithLimits are the limits of u after a change, of which a value of 0 takes a limit away.
+// WithLimits returns the limits that u would have after change, without modifying u. A value of 0 removes a limit.
 func (u *User) WithLimits(change []protocol.UserLimit) []codec.Rule {
 	limits := slices.Clone(u.Limits)
 	for _, x := range change {
@@ -86,62 +91,62 @@ func (u *User) WithLimits(change []protocol.UserLimit) []codec.Rule {
 	return limits
 }
 
-// Administers tells whether u may do everything, which includes the administration of users.
+// Administers reports whether u may do everything, including the administration of users.
 func (u *User) Administers() bool {
 	return u.May(protocol.MayManage, protocol.NamesOfAll, "")
 }
 
-// Rules are the users of one moment. Whoever has them may read them without a lock.
+// Rules is an immutable set of all users at one moment. It may be read without a lock.
 type Rules struct {
-	byName map[string]*User
-	byID   map[uint32]*User
-	nextID uint32
-	bytes  int64 // of the rows of all users
+	byName   map[string]*User
+	byID     map[uint32]*User
+	nextID   uint32
+	rowBytes int64 // size of the snapshot rows of all users
 }
 
-// Named finds a user by name.
+// Named returns the user with a name, if there is one.
 func (r *Rules) Named(name string) (*User, bool) {
 	u, ok := r.byName[name]
 	return u, ok
 }
 
-// WithID finds a user by id.
+// WithID returns the user with an id, if there is one.
 func (r *Rules) WithID(id uint32) (*User, bool) {
 	u, ok := r.byID[id]
 	return u, ok
 }
 
-// Users lists them by name.
+// Users returns all users, sorted by name.
 func (r *Rules) Users() []*User {
 	return slices.SortedFunc(maps.Values(r.byID), func(a, b *User) int { return cmp.Compare(a.Name, b.Name) })
 }
 
-// Len is how many users there are. 0: nobody needs to log in.
+// Len returns the number of users. If it is 0, clients do not need to log in.
 func (r *Rules) Len() int { return len(r.byID) }
 
-// Table holds the users.
+// Table holds the current Rules, and replaces them when it applies a USER record.
 type Table struct {
 	rules atomic.Pointer[Rules]
 
-	// OnViolation is told of a record whose precondition did not hold; the record then does nothing.
+	// OnViolation, if not nil, is called when the precondition of a record does not hold. The record is ignored.
 	OnViolation func(what string)
 	violations  uint64
 }
 
-// New makes a table without users.
+// New returns a table without users.
 func New() *Table {
 	t := new(Table)
 	t.rules.Store(&Rules{nextID: 1})
 	return t
 }
 
-// Rules are those in force. It may be called without the lock of the state.
+// Rules returns the current users. It may be called without the journal lock.
 func (t *Table) Rules() *Rules { return t.rules.Load() }
 
-// NextID is the id that the next USER record that creates must carry.
+// NextID returns the id that the next new user must get.
 func (t *Table) NextID() uint32 { return t.Rules().nextID }
 
-// Violations counts records whose precondition did not hold.
+// Violations returns the number of records whose precondition did not hold.
 func (t *Table) Violations() uint64 { return t.violations }
 
 func (t *Table) violate(format string, args ...any) {
@@ -151,18 +156,18 @@ func (t *Table) violate(format string, args ...any) {
 	}
 }
 
-// Apply applies a USER record.
+// Apply applies a USER record, which creates, updates or deletes one user.
 func (t *Table) Apply(r *codec.User) {
-	now := t.Rules()
-	old, known := now.WithID(r.ID)
-	_, taken := now.Named(string(r.Name))
-	next := &Rules{maps.Clone(now.byName), maps.Clone(now.byID), now.nextID, now.bytes}
+	current := t.Rules()
+	old, known := current.WithID(r.ID)
+	_, taken := current.Named(string(r.Name))
+	next := &Rules{maps.Clone(current.byName), maps.Clone(current.byID), current.nextID, current.rowBytes}
 	switch {
-	case r.Op == codec.OpCreate && !known && !taken && r.ID == now.nextID:
+	case r.Op == codec.OpCreate && !known && !taken && r.ID == current.nextID:
 		next.nextID++
 	case (r.Op == codec.OpUpdate || r.Op == codec.OpDelete) && known && old.Name == string(r.Name):
 	default:
-		t.violate("operation %d of user %d %q", r.Op, r.ID, r.Name)
+		t.violate("operation %d on user %d (%q) does not match the existing users", r.Op, r.ID, r.Name)
 		return
 	}
 	if r.Op != codec.OpCreate {
@@ -179,19 +184,19 @@ func (r *Rules) add(u *User) {
 		r.byName, r.byID = map[string]*User{}, map[uint32]*User{}
 	}
 	r.byName[u.Name], r.byID[u.ID] = u, u
-	r.bytes += u.rowBytes()
+	r.rowBytes += u.rowBytes()
 }
 
 func (r *Rules) remove(u *User) {
 	delete(r.byName, u.Name)
 	delete(r.byID, u.ID)
-	r.bytes -= u.rowBytes()
+	r.rowBytes -= u.rowBytes()
 }
 
 func (u *User) rowBytes() int64 { return codec.RowBytes(u.Record(codec.OpCreate)) }
 
-// RowBytes is how many bytes the rows of the users come to at most.
-func (t *Table) RowBytes() int64 { return codec.RowBytes(&codec.UsersRow{}) + t.Rules().bytes }
+// RowBytes returns an upper bound of the size of the table's snapshot rows.
+func (t *Table) RowBytes() int64 { return codec.RowBytes(&codec.UsersRow{}) + t.Rules().rowBytes }
 
 func userOf(r *codec.User) *User {
 	u := &User{
@@ -206,7 +211,7 @@ func userOf(r *codec.User) *User {
 	return u
 }
 
-// Record is the record that makes u what it is, or deletes it.
+// Record returns the USER record with the operation op and the contents of u.
 func (u *User) Record(op codec.Op) *codec.User {
 	r := &codec.User{
 		Op: op, ID: u.ID, Name: []byte(u.Name), Limits: u.Limits,
@@ -218,7 +223,8 @@ func (u *User) Record(op codec.Op) *codec.User {
 	return r
 }
 
-// Rows gives out what there is as rows of a snapshot, users by id. There are none before the first user.
+// Rows calls emit with the snapshot rows of r: the next user id, and then each user in id order. It emits nothing if no
+// user was ever created, and returns the first error from emit.
 func (r *Rules) Rows(emit func(kind codec.RowKind, row []byte) error) error {
 	if r.nextID == 1 {
 		return nil
@@ -234,9 +240,10 @@ func (r *Rules) Rows(emit func(kind codec.RowKind, row []byte) error) error {
 	return nil
 }
 
-// Load takes a row.
+// Load adds one snapshot row to the table. It changes the current Rules in place, so it must be called before any other
+// goroutine uses the table.
 func (t *Table) Load(kind codec.RowKind, b []byte) error {
-	rules := t.Rules() // nobody else reads them yet
+	rules := t.Rules()
 	if kind == codec.RowUsers {
 		var r codec.UsersRow
 		err := r.Decode(b)
@@ -249,13 +256,13 @@ func (t *Table) Load(kind codec.RowKind, b []byte) error {
 	}
 	_, known := rules.WithID(r.ID)
 	if _, taken := rules.Named(string(r.Name)); known || taken || r.ID == 0 || r.ID >= rules.nextID {
-		return fmt.Errorf("user %d %q", r.ID, r.Name)
+		return fmt.Errorf("user %d (%q) is a duplicate or has an invalid id", r.ID, r.Name)
 	}
 	rules.add(userOf(&r))
 	return nil
 }
 
-// Hash is the same for equal tables.
+// Hash returns a hash that is equal for equal tables.
 func (t *Table) Hash() uint64 {
 	h := xxhash.New()
 	_ = t.Rules().Rows(func(_ codec.RowKind, row []byte) error {

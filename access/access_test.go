@@ -7,7 +7,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// TestMay: a right covers the names that its pattern matches, and the lesser rights.
+// TestMay checks that a right covers the names that match its pattern, and implies the lesser rights.
 func TestMay(t *testing.T) {
 	const (
 		topics, groups, both = protocol.NamesOfTopics, protocol.NamesOfGroups, protocol.NamesOfAll
@@ -56,7 +56,7 @@ func TestMay(t *testing.T) {
 	}
 }
 
-// TestTable: records that do not fit change nothing, and rows give the same table.
+// TestTable checks that invalid records change nothing, and that loading the rows reproduces the table.
 func TestTable(t *testing.T) {
 	table := New()
 	put := func(op codec.Op, id uint32, name string, fits bool) {
@@ -77,7 +77,7 @@ func TestTable(t *testing.T) {
 	put(codec.OpUpdate, 2, "a", false)
 	put(codec.OpUpdate, 2, "b", true)
 	put(codec.OpDelete, 1, "a", true)
-	put(codec.OpCreate, 1, "a", false) // ids are not used again
+	put(codec.OpCreate, 1, "a", false) // ids are not reused
 	if old.Len() != 1 {
 		t.Errorf("rules that somebody reads have changed: %d users", old.Len())
 	}
