@@ -2,7 +2,9 @@
 // run inside one testing/synctest bubble, where time is fake:
 //
 //	synctest.Test(t, func(t *testing.T) {
-//		e, err := broker.Open(broker.Options{Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever})
+//		e, err := broker.Open(broker.Options{
+//			Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, Clock: brokertest.NewClock(),
+//		})
 //		s := brokertest.New(e)
 //		defer e.Close()
 //		defer s.Close()

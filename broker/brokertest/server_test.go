@@ -20,6 +20,7 @@ func serve(t *testing.T, f func(t *testing.T, s *Server, c *client.Client)) {
 	synctest.Test(t, func(t *testing.T) {
 		e, err := broker.Open(broker.Options{
 			Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 1 << 20, RingBytes: 1 << 20, Verify: true,
+			Clock: NewClock(),
 		})
 		if err != nil {
 			t.Fatal(err)
