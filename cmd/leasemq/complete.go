@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,6 +17,12 @@ const completionPatience = 500 * time.Millisecond
 
 // nameList asks the broker for names.
 type nameList func(context.Context, *client.Client) ([]string, error)
+
+// asksForCompletion reports whether a shell has run the command to complete a word. Other commands skip addCompletion,
+// which takes milliseconds and makes cobra keep the flags for the life of the process.
+func asksForCompletion(args []string) bool {
+	return slices.Contains(args, cobra.ShellCompRequestCmd) || slices.Contains(args, cobra.ShellCompNoDescRequestCmd)
+}
 
 // addCompletion lets shells complete the values of all flags and arguments below c.
 func (a *app) addCompletion(c *cobra.Command) {

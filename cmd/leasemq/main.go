@@ -60,6 +60,9 @@ func main() {
 // run carries out one command line and returns the exit code.
 func (a *app) run(ctx context.Context, args []string) int {
 	root := a.rootCommand()
+	if asksForCompletion(args) {
+		a.addCompletion(root)
+	}
 	root.SetArgs(args)
 	command, err := root.ExecuteContextC(ctx)
 	code := a.explain(ctx, command, err)

@@ -104,7 +104,6 @@ func (a *app) rootCommand() *cobra.Command {
 		a.healthCommand(), a.manCommand(), a.workCommand(), a.workGuardCommand(), a.clusterCommand(),
 	)
 	strictDefaults(root)
-	a.addCompletion(root)
 	return root
 }
 
