@@ -9,74 +9,78 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
 )
 
 // brokerWithAdmin starts a broker whose first user is ada, and acts as her.
-func brokerWithAdmin(t *testing.T) *bench.Child {
-	b := startBroker(t, t.TempDir(), "")
+func brokerWithAdmin(t *testing.T) *simulatedBroker {
+	b := newBroker(t)
 	at(t, b, "s3cret", "user", "add", "ada", "--password-file", "-")
 	actAs(t, "ada", "s3cret")
 	return b
 }
 
 func TestHiddenGroupsAreMentioned(t *testing.T) {
-	b := brokerWithAdmin(t)
-	at(t, b, "pw", "user", "add", "owner", "--password-file", "-", "--allow", "manage topic:rem")
-	at(t, b, "now\n", "send", "--topic", "rem", "--unique-key", "k")
-	at(t, b, "", "pop", "--topic", "rem", "--group", "mailer")
-	actAs(t, "owner", "pw")
-	const mention = "1 group that you may not see"
-	if out := at(t, b, "", "message", "show", "--topic", "rem", "--unique-key", "k").stdout; !strings.Contains(out, mention) {
-		t.Errorf("message show:\n%s", out)
-	}
-	at(t, b, "", "topic", "purge", "rem")
-	at(t, b, "1\n2\n3\n", "send", "--topic", "rem", "--delay", "1h")
-	if out := at(t, b, "", "topic", "list").stdout; !strings.Contains(out, mention) || strings.Contains(out, "mailer") {
-		t.Errorf("topic list:\n%s", out)
-	}
-	r := atTerminal(t, b, "n\n", "topic", "delete", "rem")
-	if r.code == exitOK || !strings.Contains(r.stderr, " 3 ") || !strings.Contains(r.stderr, mention) {
-		t.Errorf("topic delete: exit code %d, %s", r.code, r.stderr)
-	}
-	shown := object(t, at(t, b, "", "topic", "show", "rem", "-o", "json").stdout)
-	if shown["delayed"] != 3.0 || shown["hidden_groups"] != 1.0 {
-		t.Errorf("topic show: %v", shown)
-	}
+	simulate(t, func(t *testing.T) {
+		b := brokerWithAdmin(t)
+		at(t, b, "pw", "user", "add", "owner", "--password-file", "-", "--allow", "manage topic:rem")
+		at(t, b, "now\n", "send", "--topic", "rem", "--unique-key", "k")
+		at(t, b, "", "pop", "--topic", "rem", "--group", "mailer")
+		actAs(t, "owner", "pw")
+		const mention = "1 group that you may not see"
+		if out := at(t, b, "", "message", "show", "--topic", "rem", "--unique-key", "k").stdout; !strings.Contains(out, mention) {
+			t.Errorf("message show:\n%s", out)
+		}
+		at(t, b, "", "topic", "purge", "rem")
+		at(t, b, "1\n2\n3\n", "send", "--topic", "rem", "--delay", "1h")
+		if out := at(t, b, "", "topic", "list").stdout; !strings.Contains(out, mention) || strings.Contains(out, "mailer") {
+			t.Errorf("topic list:\n%s", out)
+		}
+		r := atTerminal(t, b, "n\n", "topic", "delete", "rem")
+		if r.code == exitOK || !strings.Contains(r.stderr, " 3 ") || !strings.Contains(r.stderr, mention) {
+			t.Errorf("topic delete: exit code %d, %s", r.code, r.stderr)
+		}
+		shown := object(t, at(t, b, "", "topic", "show", "rem", "-o", "json").stdout)
+		if shown["delayed"] != 3.0 || shown["hidden_groups"] != 1.0 {
+			t.Errorf("topic show: %v", shown)
+		}
+	})
 }
 
 func TestDeadLetterOfAHiddenTopicNamesTheMissingRight(t *testing.T) {
-	b := brokerWithAdmin(t)
-	at(t, b, "pw", "user", "add", "u", "--password-file", "-", "--allow", "consume topic:a", "--allow", "consume group:both")
-	at(t, b, "pw", "user", "add", "manager", "--password-file", "-",
-		"--allow", "manage topic:a", "--allow", "manage group:both")
-	at(t, b, "", "topic", "create", "a")
-	at(t, b, "secret\n", "send", "--topic", "b")
-	at(t, b, "", "group", "create", "both")
-	ctx := within(t)
-	session, err := dial(t, b).Register(ctx, "both", client.RegisterOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	batch, err := session.Pop(ctx, client.PopOptions{Topic: "b"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	id := batch.Deliveries[0].ID.String()
-	if err := session.Reject(ctx, batch.Deliveries[0], "secret"); err != nil {
-		t.Fatal(err)
-	}
-	actAs(t, "u", "pw")
-	fails(t, exitError, `"look topic:b"`, "dlq", "show", "--group", "both", id, "--addr", b.Addr)
-	if out := at(t, b, "", "dlq", "list", "--group", "both", "--all").stdout; !strings.Contains(out, id) || strings.Contains(out, "secret") {
-		t.Errorf("dlq list:\n%s", out)
-	}
-	actAs(t, "manager", "pw")
-	fails(t, exitError, `"look topic:b"`, "dlq", "retry", "--group", "both", "--everything", "--to", "a", "--addr", b.Addr)
+	simulate(t, func(t *testing.T) {
+		b := brokerWithAdmin(t)
+		at(t, b, "pw", "user", "add", "u", "--password-file", "-", "--allow", "consume topic:a", "--allow", "consume group:both")
+		at(t, b, "pw", "user", "add", "manager", "--password-file", "-",
+			"--allow", "manage topic:a", "--allow", "manage group:both")
+		at(t, b, "", "topic", "create", "a")
+		at(t, b, "secret\n", "send", "--topic", "b")
+		at(t, b, "", "group", "create", "both")
+		ctx := within(t)
+		session, err := dial(t, b).Register(ctx, "both", client.RegisterOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		batch, err := session.Pop(ctx, client.PopOptions{Topic: "b"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		id := batch.Deliveries[0].ID.String()
+		if err := session.Reject(ctx, batch.Deliveries[0], "secret"); err != nil {
+			t.Fatal(err)
+		}
+		actAs(t, "u", "pw")
+		fails(t, exitError, `"look topic:b"`, "dlq", "show", "--group", "both", id, "--addr", b.Addr)
+		if out := at(t, b, "", "dlq", "list", "--group", "both", "--all").stdout; !strings.Contains(out, id) || strings.Contains(out, "secret") {
+			t.Errorf("dlq list:\n%s", out)
+		}
+		actAs(t, "manager", "pw")
+		fails(t, exitError, `"look topic:b"`, "dlq", "retry", "--group", "both", "--everything", "--to", "a", "--addr", b.Addr)
+	})
 }
 
 func TestWaitingPopEndsWhenItsLoginIsRefused(t *testing.T) {
+	t.Parallel()
 	for says, x := range map[string]struct {
 		user   string
 		change []string
@@ -113,20 +117,23 @@ func TestWaitingPopEndsWhenItsLoginIsRefused(t *testing.T) {
 }
 
 func TestPasswordsOfAnyScript(t *testing.T) {
-	b := brokerWithAdmin(t)
-	for user, password := range map[string]string{"emoji": "key🔑key", "hebrew": "סיסמה123", "mixed": "abcשלום"} {
-		actAs(t, "ada", "s3cret")
-		at(t, b, password, "user", "add", user, "--password-file", "-")
-		actAs(t, user, password)
-		at(t, b, "", "topic", "list")
-	}
-	actAs(t, "emoji", "key🔒key")
-	fails(t, exitError, "the password is wrong", "topic", "list", "--addr", b.Addr)
-	actAs(t, "emoji", "key\xffkey")
-	fails(t, exitError, "the password is not valid UTF-8", "topic", "list", "--addr", b.Addr)
+	simulate(t, func(t *testing.T) {
+		b := brokerWithAdmin(t)
+		for user, password := range map[string]string{"emoji": "key🔑key", "hebrew": "סיסמה123", "mixed": "abcשלום"} {
+			actAs(t, "ada", "s3cret")
+			at(t, b, password, "user", "add", user, "--password-file", "-")
+			actAs(t, user, password)
+			at(t, b, "", "topic", "list")
+		}
+		actAs(t, "emoji", "key🔒key")
+		fails(t, exitError, "the password is wrong", "topic", "list", "--addr", b.Addr)
+		actAs(t, "emoji", "key\xffkey")
+		fails(t, exitError, "the password is not valid UTF-8", "topic", "list", "--addr", b.Addr)
+	})
 }
 
 func TestConsoleBehindAReverseProxy(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "", "--http", "127.0.0.1:0", "--http-host", "mq.example.com")
 	at(t, b, "", "group", "create", "g")
 	target, err := url.Parse(metricsAt.FindStringSubmatch(b.LastLines())[1])

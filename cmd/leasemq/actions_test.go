@@ -29,7 +29,8 @@ func listedActions(t *testing.T, b *bench.Child, args ...string) (list []actionL
 // TestWhoDidWhat: commands name themselves, what they did is known after a kill, and what the kill has left of a line
 // is passed over.
 func TestWhoDidWhat(t *testing.T) {
-	t.Setenv("SUDO_USER", "ada")
+	t.Parallel()
+	setenv(t, "SUDO_USER", "ada")
 	b := startBroker(t, t.TempDir(), "")
 	if r := at(t, b, "", "actions"); r.stdout != "" || r.stderr != "no actions\n" {
 		t.Errorf("nothing was done: %s%s", r.stdout, r.stderr)
@@ -115,6 +116,7 @@ func TestWhoDidWhat(t *testing.T) {
 
 // What an action is called is the command that does it.
 func TestActionsAreCommands(t *testing.T) {
+	t.Parallel()
 	names := regexp.MustCompile(`"((?:topic|group|lease|session|message|dlq|delay) [a-z]+)"`).FindAllStringSubmatch(
 		read(t, "../../protocol/opcode_table.go")+read(t, "../../broker/internal/front/actions.go"), -1)
 	if len(names) < 17 {
@@ -131,6 +133,7 @@ func TestActionsAreCommands(t *testing.T) {
 // TestActionsOnAFullDisk: the log of actions takes no byte of a disk that others have filled. Actions and acks go on,
 // who asks sees what was done, and it is written when there is room.
 func TestActionsOnAFullDisk(t *testing.T) {
+	t.Parallel()
 	if runtime.GOOS != "linux" || os.Geteuid() != 0 {
 		t.Skip("only root on Linux can mount a small file system")
 	}
@@ -167,12 +170,7 @@ func TestActionsOnAFullDisk(t *testing.T) {
 	at(t, b, "", "group", "pause", "g")
 	at(t, b, "", "group", "resume", "g")
 	settle(t, holder, held, got)
-	eventually(t, patience, "the log says that it is not written", func() error {
-		if !strings.Contains(b.LastLines(), "the log of actions cannot be written") {
-			return errors.New("it does not")
-		}
-		return nil
-	})
+	awaitText(t, "the log of actions cannot be written", b.LastLines)
 	if list, _ := listedActions(t, b); len(list) != 4 || list[0].Action != "group resume" || list[1].Action != "group pause" || written() != before {
 		t.Errorf("on a full disk: %+v, %d bytes written", list, written()-before)
 	}
@@ -190,6 +188,7 @@ func TestActionsOnAFullDisk(t *testing.T) {
 // Who did it stands before what is as long as the options of a command, and requests that are one line are counted
 // there.
 func TestTableOfActions(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "")
 	c, err := client.Dial(within(t), b.Addr, client.Options{ClientInfo: "cleaner"})
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 )
 
 func TestParseAddr(t *testing.T) {
+	t.Parallel()
 	for typed, want := range map[string]string{
 		"127.0.0.1:7650": "127.0.0.1:7650", "localhost:80": "localhost:80", "broker.example.org": "broker.example.org:7650",
 		"localhost": "localhost:7650", " localhost ": "localhost:7650", "10.0.0.5": "10.0.0.5:7650", ":7651": ":7651", "7651": "127.0.0.1:7651",
@@ -27,22 +28,25 @@ func TestParseAddr(t *testing.T) {
 }
 
 func TestAddrFromEnvironment(t *testing.T) {
-	b := startBroker(t, t.TempDir(), "")
-	at(t, b, "", "topic", "create", "here")
-	t.Setenv(addrEnv, b.Addr)
-	if r := leasemq(t, nil, "topic", "list"); !strings.Contains(r.stdout, "here") {
-		t.Errorf("exit code %d, %s%s", r.code, r.stdout, r.stderr)
-	}
-	t.Setenv(addrEnv, reservedAddr(t))
-	at(t, b, "", "topic", "list") // the flag counts more
-	t.Setenv(addrEnv, "a/b")
-	if r := leasemq(t, nil, "topic", "list"); r.code != exitUsage || !strings.Contains(r.stderr, addrEnv+"=a/b") {
-		t.Errorf("exit code %d, %s", r.code, r.stderr)
-	}
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "", "topic", "create", "here")
+		setenv(t, addrEnv, b.Addr)
+		if r := leasemq(t, nil, "topic", "list"); !strings.Contains(r.stdout, "here") {
+			t.Errorf("exit code %d, %s%s", r.code, r.stdout, r.stderr)
+		}
+		setenv(t, addrEnv, networks.get(t).newAddr())
+		at(t, b, "", "topic", "list") // the flag counts more
+		setenv(t, addrEnv, "a/b")
+		if r := leasemq(t, nil, "topic", "list"); r.code != exitUsage || !strings.Contains(r.stderr, addrEnv+"=a/b") {
+			t.Errorf("exit code %d, %s", r.code, r.stderr)
+		}
+	})
 }
 
 // --addr of a broker is where it listens, and a broker that cannot listen makes nothing on the disk.
 func TestAddrOfBroker(t *testing.T) {
+	t.Parallel()
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

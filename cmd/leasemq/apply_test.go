@@ -7,66 +7,67 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
 )
 
-func applied(t *testing.T, b *bench.Child, file string, flags ...string) result {
+func applied(t *testing.T, b *simulatedBroker, file string, flags ...string) result {
 	t.Helper()
 	return at(t, b, file, append([]string{"apply", "-"}, flags...)...)
 }
 
-func exported(t *testing.T, b *bench.Child) string {
+func exported(t *testing.T, b *simulatedBroker) string {
 	t.Helper()
 	return at(t, b, "", "export").stdout
 }
 
 // addUsers creates users with the password "secret", and logs in as the first one.
-func addUsers(t *testing.T, b *bench.Child, names ...string) {
+func addUsers(t *testing.T, b *simulatedBroker, names ...string) {
 	t.Helper()
-	t.Setenv(userEnv, "")
+	setenv(t, userEnv, "")
 	for _, name := range names {
 		at(t, b, "secret\n", "user", "add", name, "--password-file", "-")
-		t.Setenv(userEnv, names[0])
-		t.Setenv(passwordEnv, "secret")
+		setenv(t, userEnv, names[0])
+		setenv(t, passwordEnv, "secret")
 	}
 }
 
 func TestApplyTheDocumentedExample(t *testing.T) {
-	if !strings.Contains(read(t, "../../docs/reference/admin-tools.md"), manifestExample) {
-		t.Error("docs/reference/admin-tools.md has another example than the help")
-	}
-	b := startBroker(t, t.TempDir(), "")
-	addUsers(t, b, "ada", "shop")
-	before := exported(t, b)
-	dry := applied(t, b, manifestExample, "--dry-run").stdout
-	if after := exported(t, b); after != before {
-		t.Errorf("--dry-run has changed the broker:\n%s", after)
-	}
-	done := applied(t, b, manifestExample).stdout
-	wouldBe := strings.NewReplacer("would create", "created", "would update", "updated", "nothing was changed: --dry-run\n", "")
-	if wouldBe.Replace(dry) != done {
-		t.Errorf("--dry-run printed\n%s\nand the run\n%s", dry, done)
-	}
-	for _, want := range []string{
-		"created topic orders\n  queues: 16\n  max-age: 720h\n", "created binding of group billing to topic orders\n  tags: [paid]\n",
-		"  max-expiries: 5\n", "updated user shop\n  requests: none -> 1000\n",
-	} {
-		if !strings.Contains(done, want) {
-			t.Errorf("the output lacks %q:\n%s", want, done)
+	simulate(t, func(t *testing.T) {
+		if !strings.Contains(read(t, "../../docs/reference/admin-tools.md"), manifestExample) {
+			t.Error("docs/reference/admin-tools.md has another example than the help")
 		}
-	}
-	if again := applied(t, b, manifestExample).stdout; again != "nothing to change\n" {
-		t.Errorf("a second run printed\n%s", again)
-	}
-	t.Setenv(userEnv, "shop")
-	at(t, b, "new\n", "send", "--topic", "orders", "--tag", "new")
-	at(t, b, "paid\n", "send", "--topic", "orders", "--tag", "paid")
-	t.Setenv(userEnv, "ada")
-	if got := at(t, b, "", "pop", "--topic", "orders", "--group", "billing", "--until-empty").stdout; got != "paid\n" {
-		t.Errorf("group billing got %q", got)
-	}
+		b := newBroker(t)
+		addUsers(t, b, "ada", "shop")
+		before := exported(t, b)
+		dry := applied(t, b, manifestExample, "--dry-run").stdout
+		if after := exported(t, b); after != before {
+			t.Errorf("--dry-run has changed the broker:\n%s", after)
+		}
+		done := applied(t, b, manifestExample).stdout
+		wouldBe := strings.NewReplacer("would create", "created", "would update", "updated", "nothing was changed: --dry-run\n", "")
+		if wouldBe.Replace(dry) != done {
+			t.Errorf("--dry-run printed\n%s\nand the run\n%s", dry, done)
+		}
+		for _, want := range []string{
+			"created topic orders\n  queues: 16\n  max-age: 720h\n", "created binding of group billing to topic orders\n  tags: [paid]\n",
+			"  max-expiries: 5\n", "updated user shop\n  requests: none -> 1000\n",
+		} {
+			if !strings.Contains(done, want) {
+				t.Errorf("the output lacks %q:\n%s", want, done)
+			}
+		}
+		if again := applied(t, b, manifestExample).stdout; again != "nothing to change\n" {
+			t.Errorf("a second run printed\n%s", again)
+		}
+		setenv(t, userEnv, "shop")
+		at(t, b, "new\n", "send", "--topic", "orders", "--tag", "new")
+		at(t, b, "paid\n", "send", "--topic", "orders", "--tag", "paid")
+		setenv(t, userEnv, "ada")
+		if got := at(t, b, "", "pop", "--topic", "orders", "--group", "billing", "--until-empty").stdout; got != "paid\n" {
+			t.Errorf("group billing got %q", got)
+		}
+	})
 }
 
 // groupRuleSamples returns legal values of a rule as flags take them, including its special ones.
@@ -99,204 +100,218 @@ func groupRuleSamples(x *protocol.Rule) []string {
 
 // The cases come from the tables of rules, so a new rule is covered as well.
 func TestExportAndApplyCarryEveryRule(t *testing.T) {
-	source, target := startBroker(t, t.TempDir(), ""), startBroker(t, t.TempDir(), "")
-	var groups []string
-	for i := range protocol.Rules {
-		x := &protocol.Rules[i]
-		if x.Flag == "" || x.Flag == "pause" {
-			continue
+	simulate(t, func(t *testing.T) {
+		source, target := newBroker(t), newBroker(t)
+		var groups []string
+		for i := range protocol.Rules {
+			x := &protocol.Rules[i]
+			if x.Flag == "" || x.Flag == "pause" {
+				continue
+			}
+			for j, value := range groupRuleSamples(x) {
+				groups = append(groups, fmt.Sprint(x.Flag, j))
+				at(t, source, "", "group", "create", groups[len(groups)-1], "--"+x.Flag+"="+value)
+			}
 		}
-		for j, value := range groupRuleSamples(x) {
-			groups = append(groups, fmt.Sprint(x.Flag, j))
-			at(t, source, "", "group", "create", groups[len(groups)-1], "--"+x.Flag+"="+value)
+		for _, x := range protocol.TopicRuleTable {
+			value := x.Text(x.Least)
+			if x.Unit == protocol.Switch {
+				value = "true"
+			}
+			at(t, source, "", "topic", "create", x.Flag, "--"+x.Flag+"="+value, "--unique-for", "1500ms")
 		}
-	}
-	for _, x := range protocol.TopicRuleTable {
-		value := x.Text(x.Least)
-		if x.Unit == protocol.Switch {
-			value = "true"
+		c := dial(t, source)
+		for _, name := range []string{"null", "true", "010", "1e3", "-", "---", "a.b"} { // which YAML would misread
+			if err := c.CreateTopic(within(t), name, 2); err != nil {
+				t.Fatal(err)
+			}
+			tags := []string{name, "a: b #c", "\x1b\"\\\n\u2028é😀'"}
+			if _, err := c.Subscribe(within(t), groups[0], name, client.SubscribeOptions{Tags: tags}); err != nil {
+				t.Fatal(err)
+			}
 		}
-		at(t, source, "", "topic", "create", x.Flag, "--"+x.Flag+"="+value, "--unique-for", "1500ms")
-	}
-	c := dial(t, source)
-	for _, name := range []string{"null", "true", "010", "1e3", "-", "---", "a.b"} { // which YAML would misread
-		if err := c.CreateTopic(within(t), name, 2); err != nil {
-			t.Fatal(err)
-		}
-		tags := []string{name, "a: b #c", "\x1b\"\\\n\u2028é😀'"}
-		if _, err := c.Subscribe(within(t), groups[0], name, client.SubscribeOptions{Tags: tags}); err != nil {
-			t.Fatal(err)
-		}
-	}
 
-	r := at(t, source, "", "export")
-	if r.stderr != "" {
-		t.Errorf("export warned: %s", r.stderr)
-	}
-	applied(t, target, r.stdout)
-	if got := exported(t, target); got != r.stdout {
-		t.Errorf("the copy differs:\n%s", applied(t, source, got, "--dry-run").stdout)
-	}
-	copied := dial(t, target)
-	for _, name := range groups {
-		want, err := c.GroupRules(within(t), name)
-		if got, err2 := copied.GroupRules(within(t), name); err != nil || err2 != nil || got != want {
-			t.Errorf("group %s has %+v, want %+v (%v, %v)", name, got, want, err, err2)
+		r := at(t, source, "", "export")
+		if r.stderr != "" {
+			t.Errorf("export warned: %s", r.stderr)
 		}
-	}
-	if got := applied(t, target, at(t, source, "", "export", "-o", "json").stdout).stdout; got != "nothing to change\n" {
-		t.Errorf("the JSON export differs:\n%s", got)
-	}
+		applied(t, target, r.stdout)
+		if got := exported(t, target); got != r.stdout {
+			t.Errorf("the copy differs:\n%s", applied(t, source, got, "--dry-run").stdout)
+		}
+		copied := dial(t, target)
+		for _, name := range groups {
+			want, err := c.GroupRules(within(t), name)
+			if got, err2 := copied.GroupRules(within(t), name); err != nil || err2 != nil || got != want {
+				t.Errorf("group %s has %+v, want %+v (%v, %v)", name, got, want, err, err2)
+			}
+		}
+		if got := applied(t, target, at(t, source, "", "export", "-o", "json").stdout).stdout; got != "nothing to change\n" {
+			t.Errorf("the JSON export differs:\n%s", got)
+		}
 
-	// Every rule can also be set back: give all groups the rules of a default one.
-	at(t, source, "", "group", "create", "zz")
-	_, defaults, _ := strings.Cut(exported(t, source), "\n  zz:")
-	file := "groups:\n"
-	for _, name := range groups {
-		file += "  " + name + ":" + defaults
-	}
-	applied(t, target, file)
-	want, _ := c.GroupRules(within(t), "zz")
-	for _, name := range groups {
-		if got, err := copied.GroupRules(within(t), name); err != nil || got != want {
-			t.Errorf("group %s was set back to %+v, want %+v (%v)", name, got, want, err)
+		// Every rule can also be set back: give all groups the rules of a default one.
+		at(t, source, "", "group", "create", "zz")
+		_, defaults, _ := strings.Cut(exported(t, source), "\n  zz:")
+		file := "groups:\n"
+		for _, name := range groups {
+			file += "  " + name + ":" + defaults
 		}
-	}
+		applied(t, target, file)
+		want, _ := c.GroupRules(within(t), "zz")
+		for _, name := range groups {
+			if got, err := copied.GroupRules(within(t), name); err != nil || got != want {
+				t.Errorf("group %s was set back to %+v, want %+v (%v)", name, got, want, err)
+			}
+		}
+	})
 }
 
 // ShowGroup reports 16 as its max-failures whether or not that limit is enforced.
 func TestExportTellsAnEnforcedLimitFromItsDefault(t *testing.T) {
-	b := startBroker(t, t.TempDir(), "")
-	at(t, b, "", "group", "create", "g")
-	if text := exported(t, b); !strings.Contains(text, "max-failures: -1\n") {
-		t.Errorf("without the limit:\n%s", text)
-	}
-	if got := applied(t, b, "groups: {g: {max-failures: 16}}").stdout; got != "updated group g\n  max-failures: -1 -> 16\n" {
-		t.Errorf("apply printed %q", got)
-	}
-	if text := exported(t, b); !strings.Contains(text, "max-failures: 16\n") {
-		t.Errorf("with the limit:\n%s", text)
-	}
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "", "group", "create", "g")
+		if text := exported(t, b); !strings.Contains(text, "max-failures: -1\n") {
+			t.Errorf("without the limit:\n%s", text)
+		}
+		if got := applied(t, b, "groups: {g: {max-failures: 16}}").stdout; got != "updated group g\n  max-failures: -1 -> 16\n" {
+			t.Errorf("apply printed %q", got)
+		}
+		if text := exported(t, b); !strings.Contains(text, "max-failures: 16\n") {
+			t.Errorf("with the limit:\n%s", text)
+		}
+	})
 }
 
 func TestApplyLeavesWhatTheFileDoesNotMention(t *testing.T) {
-	b := startBroker(t, t.TempDir(), "")
-	const first = `
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		const first = `
 topics: {t: {queues: 2, max-age: 1h}, u: {}}
 groups:
   g: {ordered: true, from: latest, topics: {t: {tags: [a]}, u: {}}}
   h:
 `
-	applied(t, b, first)
-	at(t, b, "x\n", "send", "--topic", "t", "--tag", "a")
-	at(t, b, "", "group", "pause", "g")
-	before := exported(t, b)
-	for _, file := range []string{first, before, "topics: {t: }\ngroups: {g: {topics: [t]}}", "# nothing"} {
-		if got := applied(t, b, file).stdout; got != "nothing to change\n" {
-			t.Errorf("%s\nprinted\n%s", file, got)
+		applied(t, b, first)
+		at(t, b, "x\n", "send", "--topic", "t", "--tag", "a")
+		at(t, b, "", "group", "pause", "g")
+		before := exported(t, b)
+		for _, file := range []string{first, before, "topics: {t: }\ngroups: {g: {topics: [t]}}", "# nothing"} {
+			if got := applied(t, b, file).stdout; got != "nothing to change\n" {
+				t.Errorf("%s\nprinted\n%s", file, got)
+			}
 		}
-	}
-	r := applied(t, b, "topics: {t: {max-age: 30m}}\ngroups: {g: {invisible: 1m, topics: {t: {tags: [b]}}}}")
-	want := strings.NewReplacer("max-age: 1h", "max-age: 30m", "[a]", "[b]").Replace(before)
-	if got := exported(t, b); got != strings.Replace(want, " invisible: 30s", " invisible: 1m", 1) {
-		t.Errorf("before:\n%s\nafter:\n%s", before, got)
-	}
-	if !strings.Contains(r.stderr, "stricter max-age") || !strings.Contains(r.stderr, "gets narrower") {
-		t.Errorf("the warnings are %q", r.stderr)
-	}
-	if rules, err := dial(t, b).GroupRules(within(t), "g"); err != nil || rules.PauseMs != protocol.PauseForever {
-		t.Errorf("the pause has ended: %+v, %v", rules, err)
-	}
+		r := applied(t, b, "topics: {t: {max-age: 30m}}\ngroups: {g: {invisible: 1m, topics: {t: {tags: [b]}}}}")
+		want := strings.NewReplacer("max-age: 1h", "max-age: 30m", "[a]", "[b]").Replace(before)
+		if got := exported(t, b); got != strings.Replace(want, " invisible: 30s", " invisible: 1m", 1) {
+			t.Errorf("before:\n%s\nafter:\n%s", before, got)
+		}
+		if !strings.Contains(r.stderr, "stricter max-age") || !strings.Contains(r.stderr, "gets narrower") {
+			t.Errorf("the warnings are %q", r.stderr)
+		}
+		if rules, err := dial(t, b).GroupRules(within(t), "g"); err != nil || rules.PauseMs != protocol.PauseForever {
+			t.Errorf("the pause has ended: %+v, %v", rules, err)
+		}
+	})
 }
 
 func TestApplyChangesNothingIfTheFileHasAMistake(t *testing.T) {
-	b := startBroker(t, t.TempDir(), "")
-	addUsers(t, b, "ada")
-	at(t, b, "", "topic", "create", "t", "--queues", "4")
-	at(t, b, "", "group", "create", "g", "--max-invisible", "1m")
-	before := exported(t, b)
-	many := ""
-	for i := range 50 {
-		many += fmt.Sprintf("key%d: 1\n", i)
-	}
-	for text, want := range map[string]string{
-		"  t: {queues: 2}":                          ":3: topic t has 4 queues",
-		"  t: {queues: 0}":                          `:3: invalid value "0" for queues`,
-		"  t: {max-size: 5}":                        "the least is 64KB",
-		"  t: {unique-until: done}":                 "one of window, started, ended",
-		"  t: {max-age: -1h}":                       "a positive duration",
-		"  t: {queus: 4}":                           "did you mean queues?",
-		"  a/b:":                                    ":3: topic name",
-		"  new:":                                    "stands in line 2, too",
-		"  t: 4":                                    "t needs indented",
-		"  t: *other":                               "aliases and tags are not supported",
-		"  t: " + strings.Repeat("[", 30_000):       "nested more than 10 levels",
-		"#" + strings.Repeat("x", 1<<20):            "longer than 1048576 bytes",
-		many:                                        "and 30 more",
-		"groups: {g: {invisible: 2m}}":              "longer than the max invisible time",
-		"groups: {g: {invisible: 0}}":               "cannot be 0",
-		"groups: {g: {invisible: }}":                "needs one value",
-		"groups: {g: {pause: 1h}}":                  `unknown key "pause"`,
-		"groups: {g: {from: '18:00'}}":              "a time like",
-		"groups: {g: {topics: [missing]}}":          "neither in the file nor on the broker",
-		"groups: {g: {topics: {t: {tags: ['*']}}}}": "exactly that tag",
-		"groups: {g: {topics: {t: {tags: }}}}":      "needs a list",
-		"users: {bob: }":                            "leasemq user add bob",
-		"users: {ada: {rights: [fly *]}}":           "is none of send",
-		"users: {ada: {rights: []}}":                "no user would be left",
-		"users: {ada: {limits: {bytes: 1}}}":        "1KB to 10GB",
-	} {
-		r := leasemq(t, strings.NewReader("topics:\n  new:\n"+text+"\n"), "apply", "-", "--addr", b.Addr)
-		if r.code != exitUsage || !strings.Contains(r.stderr, want) {
-			t.Errorf("%.60q: exit code %d, %.500s; want %q", text, r.code, r.stderr, want)
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		addUsers(t, b, "ada")
+		at(t, b, "", "topic", "create", "t", "--queues", "4")
+		at(t, b, "", "group", "create", "g", "--max-invisible", "1m")
+		before := exported(t, b)
+		many := ""
+		for i := range 50 {
+			many += fmt.Sprintf("key%d: 1\n", i)
 		}
-	}
-	if after := exported(t, b); after != before {
-		t.Errorf("the broker has changed:\n%s", after)
-	}
+		for text, want := range map[string]string{
+			"  t: {queues: 2}":                          ":3: topic t has 4 queues",
+			"  t: {queues: 0}":                          `:3: invalid value "0" for queues`,
+			"  t: {max-size: 5}":                        "the least is 64KB",
+			"  t: {unique-until: done}":                 "one of window, started, ended",
+			"  t: {max-age: -1h}":                       "a positive duration",
+			"  t: {queus: 4}":                           "did you mean queues?",
+			"  a/b:":                                    ":3: topic name",
+			"  new:":                                    "stands in line 2, too",
+			"  t: 4":                                    "t needs indented",
+			"  t: *other":                               "aliases and tags are not supported",
+			"  t: " + strings.Repeat("[", 30_000):       "nested more than 10 levels",
+			"#" + strings.Repeat("x", 1<<20):            "longer than 1048576 bytes",
+			many:                                        "and 30 more",
+			"groups: {g: {invisible: 2m}}":              "longer than the max invisible time",
+			"groups: {g: {invisible: 0}}":               "cannot be 0",
+			"groups: {g: {invisible: }}":                "needs one value",
+			"groups: {g: {pause: 1h}}":                  `unknown key "pause"`,
+			"groups: {g: {from: '18:00'}}":              "a time like",
+			"groups: {g: {topics: [missing]}}":          "neither in the file nor on the broker",
+			"groups: {g: {topics: {t: {tags: ['*']}}}}": "exactly that tag",
+			"groups: {g: {topics: {t: {tags: }}}}":      "needs a list",
+			"users: {bob: }":                            "leasemq user add bob",
+			"users: {ada: {rights: [fly *]}}":           "is none of send",
+			"users: {ada: {rights: []}}":                "no user would be left",
+			"users: {ada: {limits: {bytes: 1}}}":        "1KB to 10GB",
+		} {
+			r := leasemq(t, strings.NewReader("topics:\n  new:\n"+text+"\n"), "apply", "-", "--addr", b.Addr)
+			if r.code != exitUsage || !strings.Contains(r.stderr, want) {
+				t.Errorf("%.60q: exit code %d, %.500s; want %q", text, r.code, r.stderr, want)
+			}
+		}
+		if after := exported(t, b); after != before {
+			t.Errorf("the broker has changed:\n%s", after)
+		}
+	})
 }
 
 func TestApplyReportsWhatItDidBeforeARefusal(t *testing.T) {
-	b := startBroker(t, t.TempDir(), "", "--limit", "topics=1")
-	r := leasemq(t, strings.NewReader("topics: {a: , b: }\ngroups: {g: }"), "apply", "-", "--addr", b.Addr, "-o", "json")
-	var out applyResult
-	if err := json.Unmarshal([]byte(r.stdout), &out); err != nil {
-		t.Fatal(err, r)
-	}
-	var done []bool
-	for _, c := range out.Changes {
-		done = append(done, c.Done)
-	}
-	if r.code != exitError || !slices.Equal(done, []bool{true, false, false}) ||
-		!strings.Contains(r.stderr, "stopped after 1 of 3 changes: cannot create topic b") {
-		t.Errorf("got %+v", r)
-	}
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t, "--limit", "topics=1")
+		r := leasemq(t, strings.NewReader("topics: {a: , b: }\ngroups: {g: }"), "apply", "-", "--addr", b.Addr, "-o", "json")
+		var out applyResult
+		if err := json.Unmarshal([]byte(r.stdout), &out); err != nil {
+			t.Fatal(err, r)
+		}
+		var done []bool
+		for _, c := range out.Changes {
+			done = append(done, c.Done)
+		}
+		if r.code != exitError || !slices.Equal(done, []bool{true, false, false}) ||
+			!strings.Contains(r.stderr, "stopped after 1 of 3 changes: cannot create topic b") {
+			t.Errorf("got %+v", r)
+		}
+	})
 }
 
 func TestApplyHandsOverTheAdministration(t *testing.T) {
-	b := startBroker(t, t.TempDir(), "")
-	addUsers(t, b, "ada", "bob", "eve")
-	applied(t, b, `users: {ada: {rights: ["look *"]}, eve: {rights: ["send topic:t"]}, bob: {rights: ["manage *"]}}`)
-	if r := at(t, b, "", "export"); strings.Contains(r.stdout, "users:") || !strings.Contains(r.stderr, "has no users") {
-		t.Errorf("an export without the right to list users: %+v", r)
-	}
-	t.Setenv(userEnv, "bob")
-	if text := exported(t, b); !strings.Contains(text, `rights: ["send topic:t"]`) {
-		t.Errorf("got\n%s", text)
-	}
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		addUsers(t, b, "ada", "bob", "eve")
+		applied(t, b, `users: {ada: {rights: ["look *"]}, eve: {rights: ["send topic:t"]}, bob: {rights: ["manage *"]}}`)
+		if r := at(t, b, "", "export"); strings.Contains(r.stdout, "users:") || !strings.Contains(r.stderr, "has no users") {
+			t.Errorf("an export without the right to list users: %+v", r)
+		}
+		setenv(t, userEnv, "bob")
+		if text := exported(t, b); !strings.Contains(text, `rights: ["send topic:t"]`) {
+			t.Errorf("got\n%s", text)
+		}
+	})
 }
 
 func TestExportLeavesOutAFilterWhoseTagsAreUnknown(t *testing.T) {
-	b := startBroker(t, t.TempDir(), "")
-	at(t, b, "x\n", "send", "--topic", "t", "--tag", "seen")
-	at(t, b, "", "pop", "--topic", "t", "--group", "known", "--tag", "seen", "--until-empty")
-	at(t, b, "", "pop", "--topic", "t", "--group", "unknown", "--tag", "seen,unseen", "--until-empty")
-	r := at(t, b, "", "export")
-	if strings.Count(r.stdout, "{tags: ") != 1 || !strings.Contains(r.stdout, "t: {tags: [seen]}") ||
-		!strings.Contains(r.stderr, "group unknown to topic t is left out") {
-		t.Errorf("got %+v", r)
-	}
-	if got := applied(t, b, r.stdout).stdout; got != "nothing to change\n" {
-		t.Errorf("applying the export printed\n%s", got)
-	}
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "x\n", "send", "--topic", "t", "--tag", "seen")
+		at(t, b, "", "pop", "--topic", "t", "--group", "known", "--tag", "seen", "--until-empty")
+		at(t, b, "", "pop", "--topic", "t", "--group", "unknown", "--tag", "seen,unseen", "--until-empty")
+		r := at(t, b, "", "export")
+		if strings.Count(r.stdout, "{tags: ") != 1 || !strings.Contains(r.stdout, "t: {tags: [seen]}") ||
+			!strings.Contains(r.stderr, "group unknown to topic t is left out") {
+			t.Errorf("got %+v", r)
+		}
+		if got := applied(t, b, r.stdout).stdout; got != "nothing to change\n" {
+			t.Errorf("applying the export printed\n%s", got)
+		}
+	})
 }

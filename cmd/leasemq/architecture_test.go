@@ -13,6 +13,7 @@ import (
 // TestPackagesImportWhatIsBelow: the table of packages in docs/architecture.md has them in the order in which they
 // import each other.
 func TestPackagesImportWhatIsBelow(t *testing.T) {
+	t.Parallel()
 	const module = "github.com/leasemq/leasemq/"
 	rows := map[string]int{}
 	for i, line := range strings.Split(section(t, read(t, "../../docs/architecture.md"), "## Packages"), "\n") {
@@ -56,12 +57,14 @@ func TestPackagesImportWhatIsBelow(t *testing.T) {
 
 // The commands at the top of docs/architecture.md print the records that the page announces.
 func TestArchitectureExampleShowsTheRecords(t *testing.T) {
-	b := startBroker(t, t.TempDir(), "")
-	var dump string
-	for line := range strings.Lines(codeBlocks(read(t, "../../docs/architecture.md"), "sh")[0]) {
-		dump = at(t, b, "", strings.Fields(strings.ReplaceAll(line, "leasemq-data", b.Dir))[1:]...).stdout
-	}
-	if !regexp.MustCompile(`(?s) MESSAGE .* GRANT .* SETTLE `).MatchString(dump) {
-		t.Errorf("the dump lacks MESSAGE, GRANT and SETTLE:\n%s", dump)
-	}
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		var dump string
+		for line := range strings.Lines(codeBlocks(read(t, "../../docs/architecture.md"), "sh")[0]) {
+			dump = at(t, b, "", strings.Fields(strings.ReplaceAll(line, "leasemq-data", b.Dir))[1:]...).stdout
+		}
+		if !regexp.MustCompile(`(?s) MESSAGE .* GRANT .* SETTLE `).MatchString(dump) {
+			t.Errorf("the dump lacks MESSAGE, GRANT and SETTLE:\n%s", dump)
+		}
+	})
 }

@@ -11,6 +11,7 @@ import (
 
 // --await is kept though one pop waits no longer than the protocol allows.
 func TestLongAwait(t *testing.T) {
+	t.Parallel()
 	for _, x := range []struct{ await, comes, takes time.Duration }{
 		{0, time.Hour, 0}, {time.Minute, time.Hour, time.Minute}, {11 * time.Minute, time.Hour, 11 * time.Minute},
 		{11 * time.Minute, 7 * time.Minute, 7 * time.Minute}, {time.Hour, 0, 0},

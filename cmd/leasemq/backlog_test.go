@@ -29,75 +29,79 @@ func wantLines(t *testing.T, got []string, want ...string) {
 // TestListsTellWhatGroupsHaveToDo: 1,000 messages are sent, one is settled, one is held, and one given back for an
 // hour.
 func TestListsTellWhatGroupsHaveToDo(t *testing.T) {
-	b := startBroker(t, t.TempDir(), "127.0.0.1:0")
-	at(t, b, "", "topic", "create", "orders", "--queues", "2")
-	at(t, b, "", "topic", "create", "unread", "--queues", "1")
-	at(t, b, strings.Repeat("x\n", 1000), "send", "--topic", "orders")
-	at(t, b, "x\n", "send", "--topic", "orders", "--delay", "1h")
-	at(t, b, "", "pop", "--topic", "orders", "--group", "billing", "--max", "1")
-	wantLines(t, columns(at(t, b, "", "group", "list").stdout),
-		"GROUP SESSIONS LEASED RETRYING READY OPEN DELAYED", "billing 0 0 0 999 999 1")
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "", "topic", "create", "orders", "--queues", "2")
+		at(t, b, "", "topic", "create", "unread", "--queues", "1")
+		at(t, b, strings.Repeat("x\n", 1000), "send", "--topic", "orders")
+		at(t, b, "x\n", "send", "--topic", "orders", "--delay", "1h")
+		at(t, b, "", "pop", "--topic", "orders", "--group", "billing", "--max", "1")
+		wantLines(t, columns(at(t, b, "", "group", "list").stdout),
+			"GROUP SESSIONS LEASED RETRYING READY OPEN DELAYED", "billing 0 0 0 999 999 1")
 
-	ctx := within(t)
-	s, err := dial(t, b).Register(ctx, "billing", client.RegisterOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer s.Close(ctx)
-	batch, err := s.Pop(ctx, client.PopOptions{Topic: "orders", Max: 2})
-	if err != nil || len(batch.Deliveries) != 2 {
-		t.Fatalf("%d messages, %v", len(batch.Deliveries), err)
-	}
-	if err := s.Release(ctx, batch.Deliveries[0], time.Hour); err != nil {
-		t.Fatal(err)
-	}
-	filtered, err := dial(t, b).Register(ctx, "audit", client.RegisterOptions{Create: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer filtered.Close(ctx)
-	if _, err := filtered.Pop(ctx, client.PopOptions{Topic: "unread", FilterTags: []string{"red"}}); err != nil {
-		t.Fatal(err)
-	}
-	at(t, b, "x\n", "send", "--topic", "unread")
-
-	wantLines(t, columns(at(t, b, "", "group", "list").stdout),
-		"GROUP SESSIONS LEASED RETRYING READY OPEN DELAYED", "audit 1 0 0 <=1 <=1 0", "billing 1 1 1 997 999 1")
-	shown := strings.Join(columns(at(t, b, "", "group", "show", "billing").stdout), "\n")
-	if want := "\n\nTOPIC READY LEASED RETRYING OPEN DELAYED\norders 997 1 1 999 1\n\nTOPIC QUEUE NEXT END LEASED"; !strings.Contains(shown, want) {
-		t.Errorf("got\n%s\nwant in it%s", shown, want)
-	}
-	wantLines(t, columns(at(t, b, "", "topic", "list").stdout),
-		"TOPIC QUEUES MESSAGES SENT UNIQUE FOR DELAYED GROUPS",
-		"orders 2 1000 1000 10m0s 1 billing: 997 ready, 1 leased, 1 retrying",
-		"unread 1 1 1 10m0s 0 audit: <=1 ready")
-	for _, x := range []struct{ args, want string }{
-		{"group list", `"name":"billing","id":1,"sessions":1,"leased":1,"waiting":1,"ready":997,"open":999,"delayed":1`},
-		{"group list", `"leased":0,"waiting":0,"ready":1,"open":1,"delayed":0`},
-		{"group show billing", `"topics":[{"topic":"orders","leased":1,"waiting":1,"ready":997,"open":999,"delayed":1`},
-		{"topic list", `"unique_key_ms":600000,"delayed":1,"groups":[{"group":"billing","leased":1,"waiting":1,"ready":997,"open":999,"delayed":1`},
-	} {
-		if got := at(t, b, "", append(strings.Fields(x.args), "-o", "json")...).stdout; !strings.Contains(got, x.want) {
-			t.Errorf("%s: got %s\nwant in it %s", x.args, got, x.want)
+		ctx := within(t)
+		s, err := dial(t, b).Register(ctx, "billing", client.RegisterOptions{})
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		defer s.Close(ctx)
+		batch, err := s.Pop(ctx, client.PopOptions{Topic: "orders", Max: 2})
+		if err != nil || len(batch.Deliveries) != 2 {
+			t.Fatalf("%d messages, %v", len(batch.Deliveries), err)
+		}
+		if err := s.Release(ctx, batch.Deliveries[0], time.Hour); err != nil {
+			t.Fatal(err)
+		}
+		filtered, err := dial(t, b).Register(ctx, "audit", client.RegisterOptions{Create: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer filtered.Close(ctx)
+		if _, err := filtered.Pop(ctx, client.PopOptions{Topic: "unread", FilterTags: []string{"red"}}); err != nil {
+			t.Fatal(err)
+		}
+		at(t, b, "x\n", "send", "--topic", "unread")
+
+		wantLines(t, columns(at(t, b, "", "group", "list").stdout),
+			"GROUP SESSIONS LEASED RETRYING READY OPEN DELAYED", "audit 1 0 0 <=1 <=1 0", "billing 1 1 1 997 999 1")
+		shown := strings.Join(columns(at(t, b, "", "group", "show", "billing").stdout), "\n")
+		if want := "\n\nTOPIC READY LEASED RETRYING OPEN DELAYED\norders 997 1 1 999 1\n\nTOPIC QUEUE NEXT END LEASED"; !strings.Contains(shown, want) {
+			t.Errorf("got\n%s\nwant in it%s", shown, want)
+		}
+		wantLines(t, columns(at(t, b, "", "topic", "list").stdout),
+			"TOPIC QUEUES MESSAGES SENT UNIQUE FOR DELAYED GROUPS",
+			"orders 2 1000 1000 10m0s 1 billing: 997 ready, 1 leased, 1 retrying",
+			"unread 1 1 1 10m0s 0 audit: <=1 ready")
+		for _, x := range []struct{ args, want string }{
+			{"group list", `"name":"billing","id":1,"sessions":1,"leased":1,"waiting":1,"ready":997,"open":999,"delayed":1`},
+			{"group list", `"leased":0,"waiting":0,"ready":1,"open":1,"delayed":0`},
+			{"group show billing", `"topics":[{"topic":"orders","leased":1,"waiting":1,"ready":997,"open":999,"delayed":1`},
+			{"topic list", `"unique_key_ms":600000,"delayed":1,"groups":[{"group":"billing","leased":1,"waiting":1,"ready":997,"open":999,"delayed":1`},
+		} {
+			if got := at(t, b, "", append(strings.Fields(x.args), "-o", "json")...).stdout; !strings.Contains(got, x.want) {
+				t.Errorf("%s: got %s\nwant in it %s", x.args, got, x.want)
+			}
+		}
+	})
 }
 
 // TestListsOfAnOlderBroker: it does not know LIST_BACKLOG. The lists come without those figures, not with zeros.
 func TestListsOfAnOlderBroker(t *testing.T) {
-	addr := serveOlderBroker(t)
-	for args, want := range map[string]string{
-		"group list":           "GROUP SESSIONS LEASED RETRYING\nbilling 1 2 3",
-		"topic list":           "TOPIC QUEUES MESSAGES SENT UNIQUE FOR\norders 8 5 6 0s",
-		"group list -o json":   `[{"name":"billing","id":0,"sessions":1,"leased":2,"waiting":3}]`,
-		"topic list -o json":   `[{"name":"orders","id":0,"queues":8,"messages":5,"sent":6,"unique_key_ms":0}]`,
-		"group show g -o json": `{"name":"g",`,
-	} {
-		r := leasemq(t, nil, append(strings.Fields(args), "--addr", addr)...)
-		if got := strings.Join(columns(r.stdout), "\n"); r.code != exitOK || !strings.HasPrefix(got, want) || strings.Contains(got, "ready") {
-			t.Errorf("%s: exit code %d\n%s%s\nwant\n%s", args, r.code, got, r.stderr, want)
+	simulate(t, func(t *testing.T) {
+		addr := serveOlderBroker(t)
+		for args, want := range map[string]string{
+			"group list":           "GROUP SESSIONS LEASED RETRYING\nbilling 1 2 3",
+			"topic list":           "TOPIC QUEUES MESSAGES SENT UNIQUE FOR\norders 8 5 6 0s",
+			"group list -o json":   `[{"name":"billing","id":0,"sessions":1,"leased":2,"waiting":3}]`,
+			"topic list -o json":   `[{"name":"orders","id":0,"queues":8,"messages":5,"sent":6,"unique_key_ms":0}]`,
+			"group show g -o json": `{"name":"g",`,
+		} {
+			r := leasemq(t, nil, append(strings.Fields(args), "--addr", addr)...)
+			if got := strings.Join(columns(r.stdout), "\n"); r.code != exitOK || !strings.HasPrefix(got, want) || strings.Contains(got, "ready") {
+				t.Errorf("%s: exit code %d\n%s%s\nwant\n%s", args, r.code, got, r.stderr, want)
+			}
 		}
-	}
+	})
 }
 
 // serveOlderBroker answers a few calls, and all others as a broker that does not know them.
@@ -111,13 +115,7 @@ func serveOlderBroker(t *testing.T) (addr string) {
 		protocol.OpListTopics: &protocol.ListTopicsAnswer{Topics: []protocol.TopicInfo{{Name: "orders", Queues: 8, Messages: 5, Sent: 6}}},
 		protocol.OpShowGroup:  &protocol.ShowGroupAnswer{Name: "g"},
 	}
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { listener.Close() })
-	serve := func(c net.Conn) {
-		defer c.Close()
+	return fakeServer(t, func(c net.Conn) {
 		for head := make([]byte, protocol.HeaderBytes); ; {
 			if _, err := io.ReadFull(c, head); err != nil {
 				return
@@ -137,21 +135,12 @@ func serveOlderBroker(t *testing.T) (addr string) {
 				return
 			}
 		}
-	}
-	go func() {
-		for {
-			c, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			go serve(c)
-		}
-	}()
-	return listener.Addr().String()
+	})
 }
 
 // TestALongListOfGroupsIsCutShort: a line names the groups that have most to do.
 func TestALongListOfGroupsIsCutShort(t *testing.T) {
+	t.Parallel()
 	topics := backlogByTopic([]client.Backlog{
 		{Topic: "t", Group: "a"}, {Topic: "t", Group: "b", Ready: 1, Open: 1}, {Topic: "t", Group: "c", Leased: 7, Open: 7},
 		{Topic: "t", Group: "d"}, {Topic: "t", Group: "e", Waiting: 2, Open: 2},
@@ -163,6 +152,7 @@ func TestALongListOfGroupsIsCutShort(t *testing.T) {
 
 // TestOldLogThatStaysIsShown: group show names the topic for which old log stays, and why.
 func TestOldLogThatStaysIsShown(t *testing.T) {
+	t.Parallel()
 	var out strings.Builder
 	showTopics(&out, []topicWork{{Topic: "idle"}, {Topic: "jobs", KeptLog: 432 << 20, KeptWhy: "the group is at offset 3 of queue 5"}})
 	lines := strings.Split(strings.TrimSpace(out.String()), "\n")

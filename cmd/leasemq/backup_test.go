@@ -16,6 +16,7 @@ import (
 // then is theirs still, fencing tokens are greater than all that were given out, and a receipt of a message that is
 // lost does not settle the one that has its place.
 func TestWorkersAfterARestore(t *testing.T) {
+	t.Parallel()
 	const lease = 10 * time.Minute
 	b, dir := startBroker(t, t.TempDir(), ""), t.TempDir()
 	at(t, b, "", "topic", "create", "t", "--queues", "1")
@@ -70,39 +71,36 @@ func TestWorkersAfterARestore(t *testing.T) {
 
 // TestBackupOfABrokerThatIsKilled ends with an error, and the next one goes on from there.
 func TestBackupOfABrokerThatIsKilled(t *testing.T) {
-	b, dir := startBroker(t, t.TempDir(), "", "--segment-size", "1MiB"), t.TempDir()
-	at(t, b, strings.Repeat(strings.Repeat("x", 1000)+"\n", 4000), "send", "--topic", "t")
-	ended := make(chan result, 1)
-	go func() { ended <- leasemq(t, nil, "backup", dir, "--rate", "1MiB", "--timeout", "1s", "--addr", b.Addr) }()
-	for deadline := time.Now().Add(patience); ; time.Sleep(time.Millisecond) {
-		if _, err := os.Stat(filepath.Join(dir, "log", "00000000000000000000.log")); err == nil {
-			break
+	simulate(t, func(t *testing.T) {
+		b, dir := newBroker(t, "--segment-size", "1MiB"), t.TempDir()
+		at(t, b, strings.Repeat(strings.Repeat("x", 1000)+"\n", 4000), "send", "--topic", "t")
+		ended := make(chan result, 1)
+		go func() { ended <- leasemq(t, nil, "backup", dir, "--rate", "1MiB", "--timeout", "1s", "--addr", b.Addr) }()
+		await(t, "the first segment is copied", func() bool {
+			_, err := os.Stat(filepath.Join(dir, "log", "00000000000000000000.log"))
+			return err == nil
+		})
+		b.crash()
+		if r := <-ended; r.code != exitError || !strings.Contains(r.stderr, "the next backup goes on from there") {
+			t.Fatalf("exit code %d: %s", r.code, r.stderr)
 		}
-		if time.Now().After(deadline) {
-			t.Fatal("nothing is copied")
+		if r := leasemq(t, nil, "restore", dir, "--data", t.TempDir()); r.code != exitError || !strings.Contains(r.stderr, "is not complete") {
+			t.Errorf("a part of a backup is restored: exit code %d, %s", r.code, r.stderr)
 		}
-	}
-	if err := b.Kill(); err != nil {
-		t.Fatal(err)
-	}
-	if r := <-ended; r.code != exitError || !strings.Contains(r.stderr, "the next backup goes on from there") {
-		t.Fatalf("exit code %d: %s", r.code, r.stderr)
-	}
-	if r := leasemq(t, nil, "restore", dir, "--data", t.TempDir()); r.code != exitError || !strings.Contains(r.stderr, "is not complete") {
-		t.Errorf("a part of a backup is restored: exit code %d, %s", r.code, r.stderr)
-	}
-	b = startBroker(t, b.Dir, b.Addr)
-	shown := object(t, at(t, b, "", "backup", dir, "-o", "json").stdout)
-	if copied, all := shown["copied_bytes"].(float64), shown["bytes"].(float64); copied > all-1<<20 {
-		t.Errorf("%v of %v bytes were copied, though a segment was there", copied, all)
-	}
-	if r := leasemq(t, nil, "backup", "verify", dir); r.code != exitOK {
-		t.Errorf("exit code %d: %s", r.code, r.stderr)
-	}
+		b.start()
+		shown := object(t, at(t, b, "", "backup", dir, "-o", "json").stdout)
+		if copied, all := shown["copied_bytes"].(float64), shown["bytes"].(float64); copied > all-1<<20 {
+			t.Errorf("%v of %v bytes were copied, though a segment was there", copied, all)
+		}
+		if r := leasemq(t, nil, "backup", "verify", dir); r.code != exitOK {
+			t.Errorf("exit code %d: %s", r.code, r.stderr)
+		}
+	})
 }
 
 // TestBrokerOnAHalfRestore does not begin an empty log beside it.
 func TestBrokerOnAHalfRestore(t *testing.T) {
+	t.Parallel()
 	data := t.TempDir()
 	if err := os.MkdirAll(filepath.Join(data, "restoring", "log"), 0o755); err != nil {
 		t.Fatal(err)
@@ -114,30 +112,33 @@ func TestBrokerOnAHalfRestore(t *testing.T) {
 
 // TestBackupToAFullDisk names the disk, and goes on when there is room.
 func TestBackupToAFullDisk(t *testing.T) {
-	if runtime.GOOS != "linux" || os.Geteuid() != 0 {
-		t.Skip("only root on Linux can mount a small file system")
-	}
-	disk := mounted(t, "-t", "tmpfs", "-o", "size=3m", "tmpfs")
-	dir, filler := filepath.Join(disk, "backup"), filepath.Join(disk, "filler")
-	if err := os.WriteFile(filler, make([]byte, 1<<20), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	b := startBroker(t, t.TempDir(), "", "--segment-size", "1MiB")
-	at(t, b, strings.Repeat(strings.Repeat("x", 1000)+"\n", 2000), "send", "--topic", "t")
-	r := leasemq(t, nil, "backup", dir, "--addr", b.Addr)
-	if r.code != exitError || !strings.Contains(r.stderr, "no space left on device") {
-		t.Fatalf("exit code %d: %s", r.code, r.stderr)
-	}
-	if err := os.Remove(filler); err != nil {
-		t.Fatal(err)
-	}
-	at(t, b, "", "backup", dir)
-	if r := leasemq(t, nil, "backup", "verify", dir); r.code != exitOK {
-		t.Errorf("exit code %d: %s", r.code, r.stderr)
-	}
+	simulate(t, func(t *testing.T) {
+		if runtime.GOOS != "linux" || os.Geteuid() != 0 {
+			t.Skip("only root on Linux can mount a small file system")
+		}
+		disk := mounted(t, "-t", "tmpfs", "-o", "size=3m", "tmpfs")
+		dir, filler := filepath.Join(disk, "backup"), filepath.Join(disk, "filler")
+		if err := os.WriteFile(filler, make([]byte, 1<<20), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		b := newBroker(t, "--segment-size", "1MiB")
+		at(t, b, strings.Repeat(strings.Repeat("x", 1000)+"\n", 2000), "send", "--topic", "t")
+		r := leasemq(t, nil, "backup", dir, "--addr", b.Addr)
+		if r.code != exitError || !strings.Contains(r.stderr, "no space left on device") {
+			t.Fatalf("exit code %d: %s", r.code, r.stderr)
+		}
+		if err := os.Remove(filler); err != nil {
+			t.Fatal(err)
+		}
+		at(t, b, "", "backup", dir)
+		if r := leasemq(t, nil, "backup", "verify", dir); r.code != exitOK {
+			t.Errorf("exit code %d: %s", r.code, r.stderr)
+		}
+	})
 }
 
 func TestNothingElseWritesToABackup(t *testing.T) {
+	t.Parallel()
 	for _, name := range []string{"backup.json", "backup.next", "backup.part"} {
 		dir := t.TempDir()
 		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
@@ -153,17 +154,20 @@ func TestNothingElseWritesToABackup(t *testing.T) {
 
 // Files that an interrupted backup has left are no part of the complete one.
 func TestVerifyReadsTheCompleteBackupOnly(t *testing.T) {
-	b, dir := startBroker(t, t.TempDir(), "", "--segment-size", "1MiB"), t.TempDir()
-	at(t, b, "", "backup", dir)
-	for _, name := range []string{"snapshots/00000000000002100000.snap", "log/00000000000002097152.log"} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte("of a later backup"), 0o600); err != nil {
-			t.Fatal(err)
+	simulate(t, func(t *testing.T) {
+		b, dir := newBroker(t, "--segment-size", "1MiB"), t.TempDir()
+		at(t, b, "", "backup", dir)
+		for _, name := range []string{"snapshots/00000000000002100000.snap", "log/00000000000002097152.log"} {
+			if err := os.WriteFile(filepath.Join(dir, name), []byte("of a later backup"), 0o600); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	at(t, b, "", "backup", "verify", dir)
+		at(t, b, "", "backup", "verify", dir)
+	})
 }
 
 func TestStreamInPlaceOfADirectory(t *testing.T) {
+	t.Parallel()
 	file := writeConfig(t, "")
 	fails(t, exitUsage, "| leasemq restore -", "restore", file, "--data", t.TempDir())
 	fails(t, exitUsage, "| leasemq restore -", "backup", "verify", file)

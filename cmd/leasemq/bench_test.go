@@ -94,6 +94,7 @@ func checkHeartbeats(t *testing.T, report map[string]any) {
 
 // Every workload says what it is, has flags that are there, and only those against a broker can be embedded.
 func TestBenchWorkloads(t *testing.T) {
+	t.Parallel()
 	names := map[string]bool{}
 	for _, w := range bench.Workloads() {
 		about := w.About()
@@ -110,6 +111,7 @@ func TestBenchWorkloads(t *testing.T) {
 }
 
 func TestBenchSend(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	r := measure(t, 500*time.Millisecond,
 		"bench send --embedded --io staged --size 256 --batch 16 --producers 2 --window 2 --fsync interval --dir "+dir)
@@ -135,6 +137,7 @@ func TestBenchSend(t *testing.T) {
 
 // At a rate as many are sent as are due, whatever the batch and the topics are; the page is written.
 func TestBenchSendAtARate(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "")
 	page := filepath.Join(t.TempDir(), "report.html")
 	r := at(t, b, "", strings.Fields("bench send --rate 2000 --batch 7 --topics 3 --producers 2 --window 2 --size 128 --compression zstd --duration 350ms --check --progress -o json --html "+page)...)
@@ -161,6 +164,7 @@ func TestBenchSendAtARate(t *testing.T) {
 }
 
 func TestBenchConsume(t *testing.T) {
+	t.Parallel()
 	// 5,003 is no multiple of the batch.
 	r := leasemq(t, nil, strings.Fields("bench consume --embedded --io staged --size 100 --batch 16 --consumers 2 --messages 5003 --fsync interval -o json --dir "+t.TempDir())...)
 	report := checkRate(t, r, 5003)
@@ -171,6 +175,7 @@ func TestBenchConsume(t *testing.T) {
 
 // Against a broker that runs already, a bench counts only its own messages and leaves no group behind.
 func TestBenchBesideOtherMessages(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "")
 	at(t, b, "not for the bench\n", "send", "--topic", "bench")
 	for range 2 {
@@ -186,6 +191,7 @@ func TestBenchBesideOtherMessages(t *testing.T) {
 
 // TestBenchEndsWithItsBroker rather than wait, as clients do, for one that is started again.
 func TestBenchEndsWithItsBroker(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "", "--fsync", "interval")
 	killAbove(t, b, "messages_acked", 0)
 	r := leasemq(t, nil, "bench", "work", "--messages", "50000", "--size", "10", "--workers", "1", "--prefetch", "-1", "--addr", b.Addr)
@@ -196,7 +202,7 @@ func TestBenchEndsWithItsBroker(t *testing.T) {
 
 // Jobs that are at work when a run is aborted are not called lost.
 func TestBenchThatIsAborted(t *testing.T) {
-	t.Parallel() // it mostly waits
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "", "--fsync", "interval")
 	killAbove(t, b, "leases", 20)
 	r := leasemq(t, nil, strings.Fields("bench mixed --scenario infer --rate 100 --duration 1m --warm-up 0s -o json --addr "+b.Addr)...)
@@ -208,6 +214,7 @@ func TestBenchThatIsAborted(t *testing.T) {
 
 // Of 4,000 messages one of six stays: the log keeps these and a few files.
 func TestBenchKept(t *testing.T) {
+	t.Parallel()
 	r := leasemq(t, nil, strings.Fields("bench kept --io staged --size 1000 --messages 4000 --rate 8000 --delayed 100 --delay 200ms --still 1s --segment-size 1MiB --check -o json --dir "+t.TempDir())...)
 	report := checkRate(t, r, 4000)
 	needed, _ := report["unsettled_bytes"].(float64)
@@ -219,6 +226,7 @@ func TestBenchKept(t *testing.T) {
 
 // The time may be over before the messages are. (Under always there may be nothing until then: even REGISTER waits for a flush.)
 func TestBenchEndsByTime(t *testing.T) {
+	t.Parallel()
 	for _, load := range []string{"consume --batch 1 --window 1", "work --workers 4 --prefetch 8"} {
 		r := measure(t, 200*time.Millisecond, "bench "+load+" --embedded --io staged --fsync interval --size 100 "+
 			"--consumers 2 --messages 200000 --check --dir "+t.TempDir())
@@ -230,6 +238,7 @@ func TestBenchEndsByTime(t *testing.T) {
 
 // Sent at a rate: all of it comes, once, and a second run beside the first one's messages counts its own.
 func TestBenchEndToEnd(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "")
 	for range 2 {
 		r := at(t, b, "", strings.Fields("bench e2e --rate 2000 --duration 300ms --warm-up 50ms --size 100 --check -o json")...)
@@ -247,6 +256,7 @@ func TestBenchEndToEnd(t *testing.T) {
 }
 
 func TestBenchMixed(t *testing.T) {
+	t.Parallel()
 	r := measure(t, time.Second, "bench mixed --embedded --io staged --size 256 --batch 16 --producers 2 --consumers 2 "+
 		"--warm-up 50ms --fsync interval --check --dir "+t.TempDir())
 	report := object(t, r.stdout)
@@ -268,6 +278,7 @@ func TestBenchMixed(t *testing.T) {
 // Jobs of a scenario outlast their leases by far, are renewed, and run again only where a lease was lost: one of 60 ms is, when
 // the flush that its renewal waits for takes longer.
 func TestBenchScenario(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "")
 	r := at(t, b, "", strings.Fields("bench mixed --scenario recon --scale 0.002 --duration 2s --warm-up 0s --check -o json")...)
 	report := checkRate(t, r, 4)
@@ -289,6 +300,7 @@ func TestBenchScenario(t *testing.T) {
 
 // The backlog is read while others send.
 func TestBenchCold(t *testing.T) {
+	t.Parallel()
 	args := "bench cold --io staged --size 256 --batch 16 --producers 2 --consumers 2 --backlog 4MiB --check --dir "
 	report := checkRate(t, measure(t, 200*time.Millisecond, args+t.TempDir()), 0)
 	checkHeartbeats(t, report)
@@ -307,10 +319,11 @@ func TestBenchCold(t *testing.T) {
 
 // The messages of workers that die come to others, whether their connections are closed or not.
 func TestBenchDeaths(t *testing.T) {
+	t.Parallel()
 	counters := []string{"not_handed_over", "early", "delivered_twice", "given_to_the_dead"}
 	for _, how := range []string{"", "--frozen --waiting", "--assigned"} {
 		t.Run("deaths"+how, func(t *testing.T) {
-			t.Parallel() // it mostly waits
+			t.Parallel()
 			args := "bench deaths --embedded --io staged --workers 1500 --queues 4 --session-timeout 6s -o json " + how
 			report := checkRate(t, leasemq(t, nil, append(strings.Fields(args), "--dir", t.TempDir())...), 1500)
 			checkHeartbeats(t, report)
@@ -343,7 +356,7 @@ func TestBenchDeaths(t *testing.T) {
 
 // Many sessions are kept alive over few connections, alone and beside pops that wait and messages that are sent.
 func TestBenchHeartbeat(t *testing.T) {
-	t.Parallel() // it mostly waits
+	t.Parallel()
 	args := "bench heartbeat --embedded --io staged --sessions 3001 --connections 90 --interval 2s --pops 3001 --rate 1 --dir "
 	r := measure(t, 8*time.Second, args+t.TempDir()) // longer than the session timeout
 	report := object(t, r.stdout)
@@ -387,6 +400,7 @@ func TestBenchHeartbeat(t *testing.T) {
 
 // Jobs that fail for a while are all done in the end, and another group's messages are measured meanwhile.
 func TestBenchOutage(t *testing.T) {
+	t.Parallel()
 	args := "bench outage --embedded --io staged --messages 3000 --rate 500 --calm 300ms --outage 1m --scale 0.01 --check -o json --dir " + t.TempDir()
 	r := leasemq(t, nil, strings.Fields(args)...)
 	if r.code != exitOK {
@@ -412,6 +426,7 @@ func TestBenchOutage(t *testing.T) {
 
 // Leases that a run is to be beside are held by sessions that are live.
 func TestBenchBesideLeases(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "")
 	report := checkRate(t, at(t, b, "", strings.Fields("bench send --leases 5000 --size 100 --messages 1000 --check -o json")...), 1000)
 	if report["leases_held"] != 5000.0 {
@@ -421,6 +436,7 @@ func TestBenchBesideLeases(t *testing.T) {
 
 // The echo in the ceiling is a process of its own; every part has its rounds.
 func TestBenchCeiling(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	r := measure(t, 300*time.Millisecond,
 		"bench ceiling --io staged --size 256 --batch 16 --producers 2 --window 2 --rounds 2 --check --dir "+dir)
@@ -444,14 +460,15 @@ func TestBenchCeiling(t *testing.T) {
 }
 
 func TestBenchDisk(t *testing.T) {
+	t.Parallel()
 	checkRate(t, measure(t, 300*time.Millisecond, "bench disk --dir "+t.TempDir()), 0)
 }
 
 func TestDemo(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes some seconds")
 	}
-	t.Parallel() // it mostly waits
 	r := leasemq(t, nil, "demo", "--act", "crash", "--duration", "2s", "--io", "staged", "-o", "json")
 	if r.code != exitOK {
 		t.Fatalf("exit code %d: %s", r.code, r.stderr)
@@ -473,10 +490,10 @@ func TestDemo(t *testing.T) {
 }
 
 func TestDemoWorkers(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes some seconds")
 	}
-	t.Parallel() // it mostly waits
 	// The exit code also tells of times, which on a busy machine are the machine's.
 	r := leasemq(t, nil, "demo", "--act", "workers", "--io", "staged", "-o", "json")
 	if r.code != exitOK && !strings.Contains(r.stderr, errBrokenPromise.Error()) {
@@ -504,6 +521,7 @@ func TestDemoWorkers(t *testing.T) {
 
 // The table of the workers says in words what the exit code says.
 func TestWorkersTableMarksWhatMustNotBe(t *testing.T) {
+	t.Parallel()
 	good := bench.HandoverReport{
 		Cut:    bench.Kept{Jobs: 1, Settled: 1},
 		Killed: bench.Handed{Jobs: 1, LastMs: 10, BoundMs: 10}, Frozen: bench.Handed{Jobs: 1, LastMs: 10, BoundMs: 10},
@@ -537,6 +555,7 @@ func TestWorkersTableMarksWhatMustNotBe(t *testing.T) {
 
 // The table says in words what the exit code says.
 func TestDemoTableMarksWhatMustBeZero(t *testing.T) {
+	t.Parallel()
 	var b strings.Builder
 	report := brokenReport()
 	crashTable(&b, &report)
@@ -551,6 +570,7 @@ func brokenReport() bench.CrashReport {
 
 // The client that works is measured while the others connect, which can take longer than the run.
 func TestBenchUnread(t *testing.T) {
+	t.Parallel()
 	for _, more := range []string{"", " --waiting --size 1MiB"} {
 		args := "bench unread --embedded --io staged --fsync interval --silent 20 --duration 1ms -o json --dir " + t.TempDir() + more
 		r := leasemq(t, nil, strings.Fields(args)...)

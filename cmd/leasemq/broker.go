@@ -245,7 +245,7 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	if http != nil {
 		defer http.Close()
 	}
-	if os.Getenv("GOGC") == "" {
+	if a.env.Get("GOGC") == "" {
 		debug.SetGCPercent(garbagePercent)
 	}
 	keepProcessorIdle()

@@ -61,6 +61,7 @@ func connectWrongly(t *testing.T, addr string, n int) {
 }
 
 func TestBrokerOutlivesTheReaderOfItsLog(t *testing.T) {
+	t.Parallel()
 	c, _, log, addr := loggingBroker(t)
 	log.Close()
 	if err := c.Process.Signal(syscall.SIGHUP); err != nil {
@@ -79,6 +80,7 @@ func TestBrokerOutlivesTheReaderOfItsLog(t *testing.T) {
 
 // A pipe that nobody reads holds 64 KiB.
 func TestBrokerDoesNotWaitForTheReaderOfItsLog(t *testing.T) {
+	t.Parallel()
 	c, log, _, addr := loggingBroker(t, "--log-level", "debug")
 	const connections = 1000
 	connectWrongly(t, addr, connections)
@@ -100,6 +102,7 @@ func TestBrokerDoesNotWaitForTheReaderOfItsLog(t *testing.T) {
 }
 
 func TestBurstOfBrokenConnectionsTakesFewLines(t *testing.T) {
+	t.Parallel()
 	c, log, _, addr := loggingBroker(t)
 	connectWrongly(t, addr, 100)
 	if err := c.Process.Signal(syscall.SIGTERM); err != nil {

@@ -46,6 +46,7 @@ func threeOf(t *testing.T, f *pflag.Flag) [3]string {
 
 // TestEverySettingComesFromFileEnvironmentAndFlag: and what comes later counts more.
 func TestEverySettingComesFromFileEnvironmentAndFlag(t *testing.T) {
+	t.Parallel()
 	eachSetting(func(f *pflag.Flag) {
 		t.Run(f.Name, func(t *testing.T) {
 			values := threeOf(t, f)
@@ -73,7 +74,7 @@ func TestEverySettingComesFromFileEnvironmentAndFlag(t *testing.T) {
 				}
 			}
 			is(values[0], "file", file+":")
-			t.Setenv(settings.EnvOf(f.Name), values[1])
+			setenv(t, settings.EnvOf(f.Name), values[1])
 			is(values[1], "environment", settings.EnvOf(f.Name))
 			if err := given.Parse([]string{"--" + f.Name + "=" + values[2]}); err != nil {
 				t.Fatal(err)
@@ -86,6 +87,7 @@ func TestEverySettingComesFromFileEnvironmentAndFlag(t *testing.T) {
 // TestVariablesMeanNothingElse: clients have LEASEMQ_ADDR, and Kubernetes gives every container variables like
 // LEASEMQ_PORT when there is a service leasemq.
 func TestVariablesMeanNothingElse(t *testing.T) {
+	t.Parallel()
 	taken := regexp.MustCompile(`^LEASEMQ_(ADDR|CONFIG|VERIFY|USER|PASSWORD|PORT|PORT_.*|SERVICE_.*|TEST_.*)$`)
 	eachSetting(func(f *pflag.Flag) {
 		if name := settings.EnvOf(f.Name); taken.MatchString(name) {
@@ -96,6 +98,7 @@ func TestVariablesMeanNothingElse(t *testing.T) {
 
 // TestAllMistakesAreToldAtOnce, each with its place and what is right.
 func TestAllMistakesAreToldAtOnce(t *testing.T) {
+	t.Parallel()
 	file := writeConfig(t, `listne: 127.0.0.1:7650
 retention: 72
 retention-size: 50
@@ -124,8 +127,8 @@ segment-size: 65KiB
 http: here
 tls-key: /x
 `)
-	t.Setenv("LEASEMQ_LOG_LEVEL", "loud")
-	t.Setenv("LEASEMQ_RETENTON", "5h")
+	setenv(t, "LEASEMQ_LOG_LEVEL", "loud")
+	setenv(t, "LEASEMQ_RETENTON", "5h")
 	r := leasemq(t, nil, "config", "check", file)
 	want := `leasemq: LEASEMQ_RETENTON is not used; did you mean LEASEMQ_RETENTION?
 leasemq: 23 mistakes in the configuration:
@@ -172,9 +175,10 @@ See 'leasemq config check --help'.
 }
 
 func TestConfigShow(t *testing.T) {
+	t.Parallel()
 	file := writeConfig(t, "retention: 5h\nlimit:\n  topics: 50\n  groups: 60\nwatermark: 80\n")
-	t.Setenv("LEASEMQ_LIMIT", "groups=70,queues=80")
-	t.Setenv(configEnv, file)
+	setenv(t, "LEASEMQ_LIMIT", "groups=70,queues=80")
+	setenv(t, configEnv, file)
 	r := leasemq(t, nil, "config", "show", "-o", "json", "--watermark", "70")
 	if r.code != exitOK {
 		t.Fatalf("exit code %d, %s", r.code, r.stderr)
@@ -200,6 +204,7 @@ func TestConfigShow(t *testing.T) {
 
 // TestFilesThatAreNone: a file that is named must be there; an empty one is as good as none.
 func TestFilesThatAreNone(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	for _, c := range []struct {
 		file string
@@ -226,6 +231,7 @@ func TestFilesThatAreNone(t *testing.T) {
 
 // TestExampleConfig: every line of the example is right when its # is removed, and so is what is said to be possible.
 func TestExampleConfig(t *testing.T) {
+	t.Parallel()
 	text := exampleConfig()
 	whole := regexp.MustCompile(`(?m)^#([a-z]|  [a-z])`).ReplaceAllString(text, "$1")
 	for _, config := range []string{text, whole} {

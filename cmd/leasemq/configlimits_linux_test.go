@@ -28,6 +28,7 @@ func capMemory(t *testing.T, pid int, moreBytes uint64) {
 }
 
 func TestReloadOfAHugeConfigurationStaysWithinAMemoryCap(t *testing.T) {
+	t.Parallel()
 	file := writeConfig(t, "")
 	c, log, _, addr := loggingBroker(t, "--config", file)
 	late := time.AfterFunc(patience, func() { c.Process.Kill() }) // which ends the log

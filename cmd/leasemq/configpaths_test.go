@@ -11,6 +11,7 @@ import (
 )
 
 func TestAtMostTwentyMistakesAreListed(t *testing.T) {
+	t.Parallel()
 	text := "retention: " + strings.Repeat("x", 100_000) + "\n"
 	for i := range 499 {
 		text += fmt.Sprintf("key%d: 1\n", i)
@@ -47,22 +48,24 @@ func TestRelativePathsInTheConfigurationAreWarnedOf(t *testing.T) {
 }
 
 func TestOfflineCommandsTakeTheDataDirectoryFromTheConfiguration(t *testing.T) {
-	b := startBroker(t, t.TempDir(), "")
-	at(t, b, "x", "send", "--topic", "t")
-	backup, data := filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "data")
-	at(t, b, "", "backup", backup)
-	fails(t, exitUsage, "data", "restore", backup)
-	fails(t, exitUsage, "does not set 'data'", "restore", backup, "--config", writeConfig(t, "retention: 1h\n"))
-	fails(t, exitUsage, "unknown key", "restore", backup, "--config", writeConfig(t, "dta: /x\n"))
-	file := writeConfig(t, "data: "+data+"\n")
-	for _, args := range [][]string{{"restore", backup}, {"log", "verify"}, {"log", "dump", "--limit", "1"}} {
-		if r := leasemq(t, nil, append(args, "--config", file)...); r.code != exitOK {
-			t.Fatalf("%v: %+v", args, r)
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "x", "send", "--topic", "t")
+		backup, data := filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "data")
+		at(t, b, "", "backup", backup)
+		fails(t, exitUsage, "data", "restore", backup)
+		fails(t, exitUsage, "does not set 'data'", "restore", backup, "--config", writeConfig(t, "retention: 1h\n"))
+		fails(t, exitUsage, "unknown key", "restore", backup, "--config", writeConfig(t, "dta: /x\n"))
+		file := writeConfig(t, "data: "+data+"\n")
+		for _, args := range [][]string{{"restore", backup}, {"log", "verify"}, {"log", "dump", "--limit", "1"}} {
+			if r := leasemq(t, nil, append(args, "--config", file)...); r.code != exitOK {
+				t.Fatalf("%v: %+v", args, r)
+			}
 		}
-	}
-	if got := at(t, startBroker(t, data, ""), "", "pop", "--topic", "t", "--group", "g", "--max", "1").stdout; got != "x\n" {
-		t.Errorf("the restored broker delivered %q", got)
-	}
+		if got := at(t, newBroker(t, "--data", data), "", "pop", "--topic", "t", "--group", "g", "--max", "1").stdout; got != "x\n" {
+			t.Errorf("the restored broker delivered %q", got)
+		}
+	})
 }
 
 func TestTLSFromEnvAgreesWithTheCommand(t *testing.T) {

@@ -9,8 +9,6 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/leasemq/leasemq/bench"
 )
 
 // openTerminal returns both ends of a new terminal: where a person types and reads, and what a program has.
@@ -37,7 +35,7 @@ func openTerminal(t *testing.T) (person, program *os.File) {
 }
 
 // atTerminal runs a command against b at a terminal, where somebody types answer. What the terminal shows is in stderr.
-func atTerminal(t *testing.T, b *bench.Child, answer string, args ...string) (r result) {
+func atTerminal(t *testing.T, b *simulatedBroker, answer string, args ...string) (r result) {
 	t.Helper()
 	person, program := openTerminal(t)
 	if _, err := person.WriteString(answer); err != nil {
@@ -62,48 +60,50 @@ func atTerminal(t *testing.T, b *bench.Child, answer string, args ...string) (r 
 
 // At a terminal whoever deletes messages that somebody needs is asked; in scripts, where at does the same, nobody is.
 func TestDeletionAsksAtTheTerminal(t *testing.T) {
-	b := startBroker(t, t.TempDir(), "")
-	fill := func() {
-		t.Helper()
-		at(t, b, "1\n2\n3\n", "send", "--topic", "t")
-		at(t, b, "later\n", "send", "--topic", "t", "--delay", "1h")
-		at(t, b, "", "pop", "--topic", "t", "--group", "billing")
-	}
-	fill()
-	typed := func(answer string, args ...string) result {
-		t.Helper()
-		return atTerminal(t, b, answer, args...)
-	}
-	for _, x := range []struct {
-		args  string
-		asked string
-	}{
-		{"topic purge t", "t has 3 messages, and 1 delayed; not done yet in billing (2). purge topic t? [y/N]"},
-		{"topic delete t", "t has 3 messages, and 1 delayed; not done yet in billing (2). delete topic t? [y/N]"},
-		{"group delete billing", "billing has not finished 2 messages of 1 topic. delete group billing? [y/N]"},
-	} {
-		args := strings.Fields(x.args)
-		for _, answer := range []string{"\n", "n\n", "what\n"} {
-			if r := typed(answer, args...); r.code != exitError || r.stdout != "" || !strings.Contains(r.stderr, x.asked) || !strings.Contains(r.stderr, "nothing was done") {
-				t.Errorf("%s, answered with %q: exit code %d, %s%s", x.args, answer, r.code, r.stdout, r.stderr)
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		fill := func() {
+			t.Helper()
+			at(t, b, "1\n2\n3\n", "send", "--topic", "t")
+			at(t, b, "later\n", "send", "--topic", "t", "--delay", "1h")
+			at(t, b, "", "pop", "--topic", "t", "--group", "billing")
+		}
+		fill()
+		typed := func(answer string, args ...string) result {
+			t.Helper()
+			return atTerminal(t, b, answer, args...)
+		}
+		for _, x := range []struct {
+			args  string
+			asked string
+		}{
+			{"topic purge t", "t has 3 messages, and 1 delayed; not done yet in billing (2). purge topic t? [y/N]"},
+			{"topic delete t", "t has 3 messages, and 1 delayed; not done yet in billing (2). delete topic t? [y/N]"},
+			{"group delete billing", "billing has not finished 2 messages of 1 topic. delete group billing? [y/N]"},
+		} {
+			args := strings.Fields(x.args)
+			for _, answer := range []string{"\n", "n\n", "what\n"} {
+				if r := typed(answer, args...); r.code != exitError || r.stdout != "" || !strings.Contains(r.stderr, x.asked) || !strings.Contains(r.stderr, "nothing was done") {
+					t.Errorf("%s, answered with %q: exit code %d, %s%s", x.args, answer, r.code, r.stdout, r.stderr)
+				}
 			}
 		}
-	}
-	if got := list(t, at(t, b, "", "topic", "list", "-o", "json").stdout); len(got) != 1 || got[0]["messages"] != 3.0 {
-		t.Fatalf("there is %v", got)
-	}
-	if r := typed("y\n", "group", "delete", "billing"); r.code != exitOK || r.stdout != "group billing deleted\n" {
-		t.Errorf("answered with y: exit code %d, %s%s", r.code, r.stdout, r.stderr)
-	}
-	if r := typed("", "topic", "delete", "t", "--yes"); r.code != exitOK || strings.Contains(r.stderr, "y/N") {
-		t.Errorf("--yes: exit code %d, %s%s", r.code, r.stdout, r.stderr)
-	}
-	at(t, b, "", "topic", "create", "empty")
-	if r := typed("", "topic", "delete", "empty"); r.code != exitOK || strings.Contains(r.stderr, "y/N") {
-		t.Errorf("an empty topic: exit code %d, %s%s", r.code, r.stdout, r.stderr)
-	}
-	fill()
-	at(t, b, "", "topic", "purge", "t")
-	at(t, b, "", "topic", "delete", "t")
-	at(t, b, "", "group", "delete", "billing")
+		if got := list(t, at(t, b, "", "topic", "list", "-o", "json").stdout); len(got) != 1 || got[0]["messages"] != 3.0 {
+			t.Fatalf("there is %v", got)
+		}
+		if r := typed("y\n", "group", "delete", "billing"); r.code != exitOK || r.stdout != "group billing deleted\n" {
+			t.Errorf("answered with y: exit code %d, %s%s", r.code, r.stdout, r.stderr)
+		}
+		if r := typed("", "topic", "delete", "t", "--yes"); r.code != exitOK || strings.Contains(r.stderr, "y/N") {
+			t.Errorf("--yes: exit code %d, %s%s", r.code, r.stdout, r.stderr)
+		}
+		at(t, b, "", "topic", "create", "empty")
+		if r := typed("", "topic", "delete", "empty"); r.code != exitOK || strings.Contains(r.stderr, "y/N") {
+			t.Errorf("an empty topic: exit code %d, %s%s", r.code, r.stdout, r.stderr)
+		}
+		fill()
+		at(t, b, "", "topic", "purge", "t")
+		at(t, b, "", "topic", "delete", "t")
+		at(t, b, "", "group", "delete", "billing")
+	})
 }

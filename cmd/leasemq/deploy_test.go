@@ -20,40 +20,41 @@ import (
 )
 
 func TestVersionSaysWhatItReadsAndWrites(t *testing.T) {
-	v := object(t, leasemq(t, nil, "version", "-o", "json").stdout)
-	for _, name := range []string{"version", "protocol", "go", "platform"} {
-		if v[name] == nil {
-			t.Errorf("there is no %s in %v", name, v)
+	simulate(t, func(t *testing.T) {
+		v := object(t, leasemq(t, nil, "version", "-o", "json").stdout)
+		for _, name := range []string{"version", "protocol", "go", "platform"} {
+			if v[name] == nil {
+				t.Errorf("there is no %s in %v", name, v)
+			}
 		}
-	}
-	b := startBroker(t, t.TempDir(), "")
-	at(t, b, "x", "send", "--topic", "t")
-	if err := b.Stop(patience); err != nil {
-		t.Fatal(err)
-	}
-	for name, pattern := range map[string]string{"log_format": "log/*.log", "snapshot_format": "snapshots/*.snap"} {
-		files, _ := filepath.Glob(filepath.Join(b.Dir, pattern))
-		if len(files) == 0 {
-			t.Fatalf("there is no %s", pattern)
+		b := newBroker(t)
+		at(t, b, "x", "send", "--topic", "t")
+		b.stop()
+		for name, pattern := range map[string]string{"log_format": "log/*.log", "snapshot_format": "snapshots/*.snap"} {
+			files, _ := filepath.Glob(filepath.Join(b.Dir, pattern))
+			if len(files) == 0 {
+				t.Fatalf("there is no %s", pattern)
+			}
+			head := make([]byte, 12)
+			f, err := os.Open(files[0])
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, err = io.ReadFull(f, head)
+			f.Close()
+			if err != nil {
+				t.Fatal(err)
+			}
+			format, _ := v[name].(map[string]any)
+			if written := float64(binary.LittleEndian.Uint32(head[8:])); format["writes"] != written || format["reads_from"] != 1.0 {
+				t.Errorf("%s has version %v; said is %v", files[0], written, v[name])
+			}
 		}
-		head := make([]byte, 12)
-		f, err := os.Open(files[0])
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, err = io.ReadFull(f, head)
-		f.Close()
-		if err != nil {
-			t.Fatal(err)
-		}
-		format, _ := v[name].(map[string]any)
-		if written := float64(binary.LittleEndian.Uint32(head[8:])); format["writes"] != written || format["reads_from"] != 1.0 {
-			t.Errorf("%s has version %v; said is %v", files[0], written, v[name])
-		}
-	}
+	})
 }
 
 func TestHealth(t *testing.T) {
+	t.Parallel()
 	if r := leasemq(t, nil, "health"); r.code != exitUsage || !strings.Contains(r.stderr, "needs the setting 'http'") {
 		t.Errorf("without a port: exit code %d, %s", r.code, r.stderr)
 	}
@@ -62,7 +63,7 @@ func TestHealth(t *testing.T) {
 	if found == nil {
 		t.Fatalf("the log does not say where the metrics are:\n%s", b.LastLines())
 	}
-	t.Setenv("LEASEMQ_HTTP", strings.TrimPrefix(found[1], "http://"))
+	setenv(t, "LEASEMQ_HTTP", strings.TrimPrefix(found[1], "http://"))
 	for _, args := range [][]string{{"health"}, {"health", "--ready"}} {
 		if r := leasemq(t, nil, args...); r.code != exitOK || r.stdout != "ready\n" {
 			t.Errorf("%v: exit code %d, %s%s", args, r.code, r.stdout, r.stderr)
@@ -111,6 +112,7 @@ func TestSystemdIsTold(t *testing.T) {
 }
 
 func TestManualPages(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	if r := leasemq(t, nil, "man", dir); r.code != exitOK {
 		t.Fatal(r.stderr)
@@ -129,6 +131,7 @@ func TestManualPages(t *testing.T) {
 
 // TestTimeToStop: whoever ends a broker waits until it has stopped in order.
 func TestTimeToStop(t *testing.T) {
+	t.Parallel()
 	for path, setting := range map[string]string{
 		"package/leasemq.service": `(?m)^TimeoutStopSec=(\d+)$`, "kubernetes.yaml": `(?m)^ +terminationGracePeriodSeconds: (\d+)$`,
 		"kubernetes-cluster.yaml": `(?m)^ +terminationGracePeriodSeconds: (\d+)$`,
@@ -150,6 +153,7 @@ func TestTimeToStop(t *testing.T) {
 
 // TestKubernetesSettings: the variables in the file are settings, with values that a broker starts with.
 func TestKubernetesSettings(t *testing.T) {
+	t.Parallel()
 	text, err := os.ReadFile("../../deploy/kubernetes.yaml")
 	if err != nil {
 		t.Fatal(err)
@@ -174,7 +178,7 @@ func TestKubernetesSettings(t *testing.T) {
 		}
 		for _, c := range object.Spec.Template.Spec.Containers {
 			for _, v := range c.Env {
-				t.Setenv(v.Name, v.Value)
+				setenv(t, v.Name, v.Value)
 				set++
 			}
 		}
@@ -189,6 +193,7 @@ func TestKubernetesSettings(t *testing.T) {
 
 // A cluster IP refuses connections while no pod is ready, and clients take a refusal as proof that the broker is down.
 func TestKubernetesServiceIsHeadless(t *testing.T) {
+	t.Parallel()
 	services := 0
 	for document := range strings.SplitSeq(read(t, "../../deploy/kubernetes.yaml"), "\n---\n") {
 		var object struct {
@@ -235,6 +240,7 @@ func runUnitCommand(t *testing.T, line, config string) result {
 }
 
 func TestSystemdReloadFailsForARefusedConfiguration(t *testing.T) {
+	t.Parallel()
 	check := unitValues(t, "ExecReload")[0]
 	for config, want := range map[string]int{
 		"retention: 1h\n": exitOK,

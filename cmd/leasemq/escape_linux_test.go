@@ -26,8 +26,10 @@ func onScreen(t *testing.T, args ...string) string {
 }
 
 func TestEscapeCodesDoNotReachTheTerminal(t *testing.T) {
+	t.Parallel()
 	const codes, shown = "\x1b[2J\a\r\u009b", `\x1b[2J\a\r\u009b`
-	b := oneQueue(t)
+	b := startBroker(t, t.TempDir(), "")
+	commandLine(t, b, "topic create t --queues 1")
 	line, _ := json.Marshal(map[string]any{
 		"body": codes, "key": codes, "tag": codes, "order_key": codes, "properties": map[string]string{codes: codes},
 	})

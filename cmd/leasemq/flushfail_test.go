@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -24,13 +23,11 @@ func brokerWithFaults(t *testing.T, dir, inject string) *bench.Child {
 		t.Fatal(err)
 	}
 	// -D leaves the broker the direct child, so that it is the broker that is killed at the end of the test.
-	script := filepath.Join(t.TempDir(), "faulty-broker")
 	call, _, _ := strings.Cut(inject, ":")
-	body := fmt.Sprintf("#!/bin/sh\nexec %s -D -f -o /dev/null -e trace=%s -e inject=%s %s \"$@\"\n", strace, call, inject, self)
-	if err := os.WriteFile(script, []byte(body), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	b, err := bench.StartChild(within(t), bench.ChildOptions{Program: script, Dir: dir, Args: []string{"--io", "staged"}})
+	b, err := bench.StartChild(within(t), bench.ChildOptions{
+		Program: strace, Dir: dir, Args: []string{"--io", "staged"},
+		Command: []string{"-D", "-f", "-o", os.DevNull, "-e", "trace=" + call, "-e", "inject=" + inject, self, "broker"},
+	})
 	if err != nil {
 		t.Skipf("processes cannot be traced here: %v", err)
 	}
@@ -41,6 +38,7 @@ func brokerWithFaults(t *testing.T, dir, inject string) *bench.Child {
 // A flush of the disk that fails ends the broker with code 3, after the clients were told; and what was
 // acknowledged before is there at the next start. strace stands in for a broken disk.
 func TestFlushFailureEndsTheBroker(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	b := brokerWithFaults(t, dir, "fdatasync:error=EIO:when=12+")
 
@@ -77,6 +75,7 @@ func TestFlushFailureEndsTheBroker(t *testing.T) {
 
 // Connections that the system cannot accept for a while do not end the broker.
 func TestFailedAcceptDoesNotEndTheBroker(t *testing.T) {
+	t.Parallel()
 	b := brokerWithFaults(t, t.TempDir(), "accept4:error=ENFILE:when=2..4")
 	at(t, b, "x\n", "send", "--topic", "t")
 	if got := at(t, b, "", "pop", "--topic", "t", "--group", "g").stdout; got != "x\n" {

@@ -184,6 +184,7 @@ func lives(t *testing.T, b *bench.Child, c *client.Client) {
 // Given a disk that senders have filled, the broker refuses sends and serves everybody else; when what is on it was consumed
 // it frees space and takes sends again, without a restart. A kill on the full disk and one afterwards lose nothing.
 func TestFullDiskHealsByConsuming(t *testing.T) {
+	t.Parallel()
 	onSmallDisks(t, func(t *testing.T, disk string) {
 		b := startOnSmallDisk(t, disk, "")
 		c := dial(t, b)
@@ -230,6 +231,7 @@ func TestFullDiskHealsByConsuming(t *testing.T) {
 
 // Given a full disk, deleting the topic that fills it frees the space, though nobody has consumed it.
 func TestFullDiskHealsByDeletingTheTopic(t *testing.T) {
+	t.Parallel()
 	onSmallDisks(t, func(t *testing.T, disk string) {
 		b := startOnSmallDisk(t, disk, "")
 		c := dial(t, b)
@@ -254,6 +256,7 @@ func TestFullDiskHealsByDeletingTheTopic(t *testing.T) {
 // Given a disk that something else has filled up to the last byte, the broker refuses sends and serves acks and leaving
 // sessions; it can be killed and started; and it goes on by itself when there is room.
 func TestDiskFilledByOthersHeals(t *testing.T) {
+	t.Parallel()
 	onSmallDisks(t, func(t *testing.T, disk string) {
 		b := startOnSmallDisk(t, disk, "")
 		c := dial(t, b)
@@ -302,6 +305,7 @@ func TestDiskFilledByOthersHeals(t *testing.T) {
 // be acked; the broker stops in order and starts; new consumers take all that is there; and when the others leave,
 // sends go on.
 func TestFullDiskIsDrained(t *testing.T) {
+	t.Parallel()
 	const leased = 50
 	onSmallDisks(t, func(t *testing.T, disk string) {
 		b := startOnSmallDisk(t, disk, "")
@@ -346,11 +350,13 @@ func TestFullDiskIsDrained(t *testing.T) {
 // Given a copy of the data directory that shares its blocks, as backups are made, an ack on a full disk finds room
 // for the block that it changes.
 func TestAcksBesideACopyThatSharesBlocks(t *testing.T) {
+	t.Parallel()
 	if runtime.GOOS != "linux" || os.Geteuid() != 0 {
 		t.Skip("only root on Linux can mount a small file system")
 	}
 	for _, mode := range []string{"staged", "mapped"} {
 		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
 			disk := smallDisk(t, xfs)
 			b := startOnSmallDisk(t, disk, "", "--io", mode)
 			c := dial(t, b)
@@ -376,6 +382,7 @@ func TestAcksBesideACopyThatSharesBlocks(t *testing.T) {
 // TestBtrfsIsNotWrittenThroughMappings, even where that was asked for: a store can hang there. The broker says what
 // the file system lacks.
 func TestBtrfsIsNotWrittenThroughMappings(t *testing.T) {
+	t.Parallel()
 	if runtime.GOOS != "linux" || os.Geteuid() != 0 {
 		t.Skip("only root on Linux can mount a small file system")
 	}
@@ -431,6 +438,7 @@ func fillWithBallast(t *testing.T, b *bench.Child, path string) {
 // Given a broker without a snapshot that knows much of what was sent, and a disk that others have filled up to the
 // last byte and that stays so, sends go on by themselves when all that is there was consumed.
 func TestDiskFilledByOthersBeforeTheFirstSnapshotIsDrained(t *testing.T) {
+	t.Parallel()
 	const batches, perBatch = 40, 1000
 	onSmallDisks(t, func(t *testing.T, disk string) {
 		b := startOnSmallDisk(t, disk, "", "--snapshot-every", "256MiB")

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"flag"
 	"io"
+	"log/slog"
 	"os"
 	"path"
 	"runtime"
@@ -36,6 +37,7 @@ func TestMain(m *testing.M) {
 	os.Setenv(verifyEnv, "1")
 	os.Setenv(configEnv, os.DevNull) // this machine may have a configuration
 	prepareCompressors()
+	slog.SetDefault(slog.New(slog.DiscardHandler)) // clients log there
 	// Most tests with processes wait more than they compute. A -parallel on the command line overrides this.
 	flag.Set("test.parallel", strconv.Itoa(max(runtime.GOMAXPROCS(0), 8)))
 	os.Exit(m.Run())
@@ -228,14 +230,21 @@ func fails(t *testing.T, code int, says string, args ...string) {
 // clock, which moves only while the command sleeps, so the speed of the machine does not matter.
 func withoutWaiting(t *testing.T, args ...string) (r result) {
 	t.Helper()
-	now := time.Now()
-	synctest.Test(t, func(t *testing.T) {
-		time.Sleep(time.Until(now)) // certificates are not valid at the date where the simulated clock starts
+	timed := func(t *testing.T) {
 		began := time.Now()
 		r = leasemq(t, nil, args...)
 		if waited := time.Since(began); waited >= startPatience {
 			t.Errorf("%q waited for %v", args, waited)
 		}
+	}
+	if isSimulated(t) {
+		timed(t)
+		return r
+	}
+	now := time.Now()
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(now)) // certificates are not valid at the date where the simulated clock starts
+		timed(t)
 	})
 	return r
 }

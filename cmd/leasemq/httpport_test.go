@@ -1,12 +1,13 @@
 package main
 
 import (
-	"context"
 	"io"
 	"net/http"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/leasemq/leasemq/internal/logtest"
 )
 
 // metricsAt finds where a broker says that its metrics are.
@@ -14,21 +15,27 @@ var metricsAt = regexp.MustCompile(`metrics at (https?://127\.0\.0\.1:\d+)/metri
 
 func getHTTP(t *testing.T, url string) (code int, body string) {
 	t.Helper()
-	r, err := (&http.Client{Timeout: patience}).Get(url)
+	code, body, err := tryHTTP(url)
 	if err != nil {
 		t.Fatal(err)
+	}
+	return code, body
+}
+
+func tryHTTP(url string) (code int, body string, err error) {
+	r, err := (&http.Client{Timeout: patience}).Get(url)
+	if err != nil {
+		return 0, "", err
 	}
 	defer r.Body.Close()
 	b, err := io.ReadAll(r.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return r.StatusCode, string(b)
+	return r.StatusCode, string(b), err
 }
 
 // TestHTTPPort: a broker answers there, and one that cannot begin yet says so. It waits for the directory, which
 // another one has; a long log takes as long.
 func TestHTTPPort(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "", "--http", "127.0.0.1:0")
 	found := metricsAt.FindStringSubmatch(b.LastLines())
 	if found == nil {
@@ -46,36 +53,43 @@ func TestHTTPPort(t *testing.T) {
 		t.Errorf("the console: %d %s", code, text)
 	}
 
-	ctx, cancel := context.WithCancel(within(t))
-	defer cancel()
-	out, log := io.Pipe()
-	ended := make(chan int, 1)
-	go func() {
-		ended <- run(ctx, t, []string{"broker", "--data", b.Dir, "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0"}, nil, io.Discard, log)
-		log.Close()
-	}()
-	line := make([]byte, 1000)
-	n, err := out.Read(line)
-	if err != nil {
-		t.Fatal(err)
-	}
-	go io.Copy(io.Discard, out)
-	if found = metricsAt.FindStringSubmatch(string(line[:n])); found == nil {
-		t.Fatalf("the first line is %s", line[:n])
-	}
-	if code, text := getHTTP(t, found[1]+"/readyz"); code != http.StatusServiceUnavailable || !strings.HasPrefix(text, "recovering: ") {
-		t.Errorf("%d %s", code, text)
-	}
-	if code, text := getHTTP(t, found[1]+"/metrics"); code != http.StatusOK || !strings.Contains(text, `leasemq_state{state="recovering"} 1`) {
-		t.Errorf("%d %s", code, text)
-	}
-	if code := <-ended; code == exitOK {
-		t.Error("two brokers had one directory")
-	}
+	// The second broker gives up after lockWait. A busy machine may not get both answers in that time.
+	setenv(t, "GOGC", "100") // so that the broker leaves the collector of this process alone
+	eventually(t, patience, "the answers of a broker that waits", func() error {
+		var log logtest.Buffer
+		ended := make(chan int, 1)
+		go func() {
+			args := []string{"broker", "--data", b.Dir, "--listen", "127.0.0.1:0", "--http", reservedAddr(t)}
+			ended <- run(within(t), t, args, nil, io.Discard, &log)
+		}()
+		defer func() {
+			if code := <-ended; code == exitOK {
+				t.Error("two brokers had one directory")
+			}
+		}()
+		awaitText(t, "\n", log.String)
+		first, _, _ := strings.Cut(log.String(), "\n")
+		if found = metricsAt.FindStringSubmatch(first); found == nil {
+			t.Fatalf("the first line is %s", first)
+		}
+		code, text, err := tryHTTP(found[1] + "/readyz")
+		if err != nil {
+			return err
+		}
+		if code != http.StatusServiceUnavailable || !strings.HasPrefix(text, "recovering: ") {
+			t.Errorf("%d %s", code, text)
+		}
+		code, text, err = tryHTTP(found[1] + "/metrics")
+		if err == nil && (code != http.StatusOK || !strings.Contains(text, `leasemq_state{state="recovering"} 1`)) {
+			t.Errorf("%d %s", code, text)
+		}
+		return err
+	})
 }
 
 // TestNoConsoleForOtherMachines: nobody logs in to the console.
 func TestNoConsoleForOtherMachines(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "", "--http", "127.0.0.1:0", "--http-anywhere")
 	found := metricsAt.FindStringSubmatch(b.LastLines())
 	if found == nil {
@@ -87,6 +101,7 @@ func TestNoConsoleForOtherMachines(t *testing.T) {
 }
 
 func TestHTTPPortRefused(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	for _, x := range []struct{ flags, says string }{
 		{"--http 0.0.0.0:0", "0.0.0.0 is not an address of the loopback"},
@@ -119,6 +134,7 @@ func TestHTTPPortRefused(t *testing.T) {
 
 // TestAlertsNameCommands: each alert has a command that shows more, and that exists.
 func TestAlertsNameCommands(t *testing.T) {
+	t.Parallel()
 	text := regexp.MustCompile(`\{\{.*?\}\}`).ReplaceAllString(read(t, "../../deploy/prometheus/alerts.yml"), "x")
 	alerts := strings.Split(text, "- alert: ")[1:]
 	if len(alerts) < 10 {

@@ -3,6 +3,7 @@ package main
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"io"
 	"net/http"
 	"os"
@@ -10,7 +11,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 )
 
 // trusting is a client that trusts one authority.
@@ -26,6 +26,7 @@ func trusting(t *testing.T, ca string) *http.Client {
 // TestHTTPS: with --http-tls the port has the broker's certificate, also a new one, and needs no port of the broker with
 // TLS. Visitors need no certificate.
 func TestHTTPS(t *testing.T) {
+	t.Parallel()
 	dir := devCertificates(t)
 	token := filepath.Join(dir, "token")
 	if err := os.WriteFile(token, []byte("t0ken\n"), 0o600); err != nil {
@@ -75,15 +76,12 @@ func TestHTTPS(t *testing.T) {
 		t.Fatal(err)
 	}
 	renewed := trusting(t, dir+"/ca.crt")
-	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
-		code, text := get(renewed, found[1]+"/healthz", "")
-		if code == http.StatusOK {
-			break
+	eventually(t, patience, "the new certificate is used", func() error {
+		if code, text := get(renewed, found[1]+"/healthz", ""); code != http.StatusOK {
+			return errors.New(text)
 		}
-		if time.Now().After(end) {
-			t.Fatal(text)
-		}
-	}
+		return nil
+	})
 	if code, _ := get(visitor, found[1]+"/healthz", ""); code != 0 {
 		t.Error("the old certificate is still shown")
 	}

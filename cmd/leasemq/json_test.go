@@ -8,6 +8,7 @@ import (
 
 // TestJSONDoesNotSteerTerminals: control characters are escaped, also those that JSON lets stand, and no text changes.
 func TestJSONDoesNotSteerTerminals(t *testing.T) {
+	t.Parallel()
 	const text = "a\x1b[2J \u009b2J \u0080\u009f é\u00a0<b> 世"
 	var out bytes.Buffer
 	if err := jsonTo(&out, []string{text}); err != nil {

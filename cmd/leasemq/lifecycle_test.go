@@ -44,6 +44,7 @@ func popAgain(t *testing.T, s *client.Session, topic string, invisible time.Dura
 }
 
 func TestLeasesSurviveKill(t *testing.T) {
+	t.Parallel()
 	const lease = 10 * time.Minute
 	b := startBroker(t, t.TempDir(), "")
 	at(t, b, "", "topic", "create", "t", "--queues", "1")
@@ -86,6 +87,7 @@ func TestLeasesSurviveKill(t *testing.T) {
 }
 
 func TestSecondBrokerOnADirectory(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "")
 	_, err := bench.StartChild(within(t), bench.ChildOptions{Dir: b.Dir})
 	if err == nil || !strings.Contains(err.Error(), "exit status 1") ||
@@ -96,6 +98,7 @@ func TestSecondBrokerOnADirectory(t *testing.T) {
 }
 
 func TestDataDirThatCannotBeMade(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	file, link := filepath.Join(dir, "file"), filepath.Join(dir, "link")
 	if err := errors.Join(os.WriteFile(file, nil, 0o600), os.Symlink(filepath.Join(dir, "disk", "leasemq"), link)); err != nil {
@@ -115,6 +118,7 @@ func TestDataDirThatCannotBeMade(t *testing.T) {
 }
 
 func TestPortInUse(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "")
 	dir := t.TempDir()
 	_, err := bench.StartChild(within(t), bench.ChildOptions{Dir: dir, Listen: b.Addr})
@@ -125,6 +129,7 @@ func TestPortInUse(t *testing.T) {
 }
 
 func TestOrderlyStop(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "")
 	at(t, b, "x\n", "send", "--topic", "t")
 	c := dial(t, b)
@@ -164,7 +169,7 @@ func TestOrderlyStop(t *testing.T) {
 	}
 }
 
-// brokenStore is an engine that has failed, idleFront a network with a loop that hangs.
+// brokenStore is an engine that has failed, hungFront a network with a loop that hangs.
 type brokenStore struct{ failed chan struct{} }
 
 func (s brokenStore) Failed() <-chan struct{} { return s.failed }
@@ -173,28 +178,33 @@ func (s brokenStore) Err() error {
 	return fmt.Errorf("%w: fdatasync: input/output error", broker.ErrStoreFailed)
 }
 
-type hungFront struct{ done chan struct{} }
+type hungFront struct{ done, release chan struct{} }
 
-func (f hungFront) Shutdown(context.Context) error { select {} }
+func (f hungFront) Shutdown(context.Context) error { <-f.release; return nil }
 func (f hungFront) Done() <-chan struct{}          { return f.done }
 func (f hungFront) Err() error                     { return netserver.ErrEnded }
 
 func TestFailedStoreEndsTheBroker(t *testing.T) {
-	logger := slog.New(slog.NewTextHandler(io.Discard, nil))
-	s := brokenStore{make(chan struct{})}
-	close(s.failed)
-	if err := serve(context.Background(), s, hungFront{}, logger); exitCode(err) != exitStoreFailed {
-		t.Errorf("serve returned %v", err)
-	}
-	stopping, stop := context.WithCancel(context.Background())
-	stop()
-	if err := serve(stopping, s, hungFront{}, logger); exitCode(err) != exitStoreFailed {
-		t.Errorf("while stopping, serve returned %v", err)
-	}
+	simulate(t, func(t *testing.T) {
+		logger := slog.New(slog.NewTextHandler(io.Discard, nil))
+		s := brokenStore{make(chan struct{})}
+		close(s.failed)
+		f := hungFront{release: make(chan struct{})}
+		defer close(f.release)
+		if err := serve(context.Background(), s, f, logger); exitCode(err) != exitStoreFailed {
+			t.Errorf("serve returned %v", err)
+		}
+		stopping, stop := context.WithCancel(context.Background())
+		stop()
+		if err := serve(stopping, s, f, logger); exitCode(err) != exitStoreFailed {
+			t.Errorf("while stopping, serve returned %v", err)
+		}
+	})
 }
 
 func TestNetworkThatEndsByItselfEndsTheBroker(t *testing.T) {
-	f := hungFront{make(chan struct{})}
+	t.Parallel()
+	f := hungFront{done: make(chan struct{})}
 	close(f.done)
 	if err := serve(context.Background(), brokenStore{}, f, slog.Default()); exitCode(err) != exitStoreFailed {
 		t.Errorf("serve returned %v", err)
@@ -214,7 +224,8 @@ func (deadFront) Shutdown(context.Context) error { return nil }
 
 // A broker that ends because of the network does not say that the store failed, and stops its store in order.
 func TestEndOfTheNetworkIsNoFailureOfTheStore(t *testing.T) {
-	f := deadFront{hungFront{make(chan struct{})}}
+	t.Parallel()
+	f := deadFront{hungFront{done: make(chan struct{})}}
 	close(f.done)
 	closed := false
 	err := serve(context.Background(), wellStore{&closed}, f, slog.New(slog.DiscardHandler))

@@ -84,6 +84,7 @@ func TestLinksLeadSomewhere(t *testing.T) {
 
 // The archives and packages contain only the paths in deploy/documents, so their pages must not link to other files.
 func TestLinksWorkInARelease(t *testing.T) {
+	t.Parallel()
 	shipped := strings.Fields(read(t, "../../deploy/documents"))
 	for _, root := range shipped {
 		eachLink(t, "../../"+root, func(page, file, _ string) {
@@ -115,6 +116,7 @@ func TestNamedPagesExist(t *testing.T) {
 // The source files that the pages for developers name exist. A name without a directory belongs to a package that the
 // same line names.
 func TestNamedSourceFilesExist(t *testing.T) {
+	t.Parallel()
 	directory := regexp.MustCompile("`(\\w+)[/`.]")
 	for _, path := range []string{"../../docs/architecture.md", "../../CONTRIBUTING.md"} {
 		found := 0

@@ -13,6 +13,7 @@ import (
 
 // TestALogIsLookedIntoCheckedAndRepaired follows the steps in docs/storage.md for a broker that does not start.
 func TestALogIsLookedIntoCheckedAndRepaired(t *testing.T) {
+	t.Parallel()
 	// Given a running broker with some messages, two of which were popped,
 	b := startBroker(t, t.TempDir(), "")
 	at(t, b, "", "topic", "create", "lines", "--queues", "1")
@@ -107,6 +108,7 @@ func damage(t *testing.T, path string, offset int64) {
 }
 
 func TestLogCommandLines(t *testing.T) {
+	t.Parallel()
 	empty := t.TempDir()
 	for _, c := range []struct {
 		args string

@@ -38,6 +38,8 @@ func withoutIPv6() error {
 }
 
 // An address without a host is that of IPv4 where there is no IPv6.
+//
+// The test is not parallel: it ends a thread, which kills the brokers that other tests have started from that thread.
 func TestListenWithoutIPv6(t *testing.T) {
 	type started struct {
 		b            *bench.Child

@@ -33,6 +33,7 @@ func (s *typist) runAll(example string) {
 }
 
 func TestOperatorPagesUseRealCommands(t *testing.T) {
+	t.Parallel()
 	invocation := regexp.MustCompile(`(?m)(?:^|\| )leasemq ([^#|>&\n]*)`)
 	for _, page := range []string{"install.md", "security.md", "storage.md", "monitoring.md",
 		"reference/limits.md", "reference/storage-rules.md"} {
@@ -57,6 +58,7 @@ func TestOperatorPagesUseRealCommands(t *testing.T) {
 }
 
 func TestInstallPageExamplesRun(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "")
 	at(t, b, "", "group", "create", "billing")
 	sh := startTypist(t, t.TempDir(), addrEnv+"="+b.Addr)
@@ -72,6 +74,7 @@ func TestInstallPageExamplesRun(t *testing.T) {
 }
 
 func TestStoragePageRestoresABackup(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "", "--segment-size", "1MiB")
 	at(t, b, "", "send", "--topic", "orders", "hello")
 	dir := t.TempDir()
@@ -87,6 +90,7 @@ func TestStoragePageRestoresABackup(t *testing.T) {
 }
 
 func TestMonitoringPageExamplesRun(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "")
 	at(t, b, "", "send", "--topic", "orders", "hello")
 	at(t, b, "", "group", "create", "billing", "--topic", "orders")

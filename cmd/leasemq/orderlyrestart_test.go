@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
@@ -54,6 +55,7 @@ func (g *settledOnce) count() int {
 // Given producers and consumers that work, when the broker is stopped in order and started again several times, then
 // nobody notices: no send fails, no handler is cancelled, nothing is lost and nothing is handled twice.
 func TestOrderlyRestartsFailNothing(t *testing.T) {
+	t.Parallel()
 	restarts := testsize.Choose(2, 4, 6)
 	b := startBroker(t, t.TempDir(), "")
 	at(t, b, "", "topic", "create", "work", "--queues", "4")
@@ -61,6 +63,11 @@ func TestOrderlyRestartsFailNothing(t *testing.T) {
 	at(t, b, "", "group", "create", "grace", "--session-timeout", "5s", "--heartbeat", "500ms")
 
 	groups := []*settledOnce{{name: "quick"}, {name: "slow"}, {name: "grace"}, {name: "assigned"}}
+	seed := testsize.Seed()
+	t.Logf("seed %d", seed)
+	length := func(body []byte, longest time.Duration) time.Duration {
+		return time.Duration(rand.New(rand.NewPCG(seed, uint64(crc32.ChecksumIEEE(body)))).Int64N(int64(longest)))
+	}
 	var consumers sync.WaitGroup
 	consuming, stopConsuming := context.WithCancel(t.Context())
 	defer consumers.Wait()
@@ -68,15 +75,15 @@ func TestOrderlyRestartsFailNothing(t *testing.T) {
 	for _, g := range groups {
 		g.handled = map[string]int{}
 		o := client.ConsumerOptions{Create: true, Workers: 8, OnSettled: g.onSettled}
-		length := func() time.Duration { return time.Duration(rand.IntN(int(20 * time.Millisecond))) }
+		longest := 20 * time.Millisecond
 		switch g.name {
 		case "slow": // longer than a restart
 			o.Workers = 1000
-			length = func() time.Duration { return time.Duration(rand.IntN(int(4 * time.Second))) }
+			longest = 4 * time.Second
 		case "grace":
 			o.CloseGrace = 2500 * time.Millisecond
 		case "assigned":
-			length = func() time.Duration { return time.Duration(rand.IntN(int(time.Millisecond))) }
+			longest = time.Millisecond
 		}
 		for range 2 {
 			consumer := dial(t, b).Consumer(g.name, "work", o)
@@ -92,7 +99,7 @@ func TestOrderlyRestartsFailNothing(t *testing.T) {
 					}
 					g.noteHandled(string(body))
 					select {
-					case <-time.After(length()):
+					case <-time.After(length(body, longest)):
 						return nil
 					case <-ctx.Done():
 						g.noteCancelled(context.Cause(ctx))
@@ -136,17 +143,13 @@ func TestOrderlyRestartsFailNothing(t *testing.T) {
 
 	quick := groups[0]
 	for i := range restarts {
-		for before := quick.count(); quick.count() < before+100; { // they work
-			if within(t).Err() != nil || t.Failed() {
-				t.Fatal("nothing is handled")
-			}
-			time.Sleep(time.Millisecond)
-		}
+		before := quick.count()
+		await(t, "messages are handled", func() bool { return quick.count() >= before+100 })
 		if err := b.Stop(patience); err != nil {
 			t.Fatal(err)
 		}
 		if i == 0 { // longer than the session timeout of a group
-			let(t, 7*time.Second)
+			time.Sleep(7 * time.Second)
 		}
 		b = startBroker(t, b.Dir, b.Addr)
 	}
@@ -154,9 +157,7 @@ func TestOrderlyRestartsFailNothing(t *testing.T) {
 	producers.Wait()
 	all := int(sent.Load())
 	for _, g := range groups {
-		for end := time.Now().Add(patience); g.count() < all && time.Now().Before(end); {
-			time.Sleep(time.Millisecond)
-		}
+		await(t, "group "+g.name+" has acked all messages", func() bool { return g.count() >= all })
 	}
 	stopConsuming()
 	consumers.Wait()
@@ -176,6 +177,7 @@ func TestOrderlyRestartsFailNothing(t *testing.T) {
 
 // A pop that waits for a message waits on while the broker is restarted.
 func TestPopWaitsOverARestart(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "")
 	at(t, b, "", "topic", "create", "t")
 	at(t, b, "", "group", "create", "g")

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/leasemq/leasemq/bench"
 )
@@ -41,6 +40,7 @@ func shell(t *testing.T, b *bench.Child, line string) (stdout, stderr string) {
 
 // A reader of a pipe that stops early has used what it has read, and the rest comes again.
 func TestReaderOfAPipeThatStopsEarly(t *testing.T) {
+	t.Parallel()
 	if !hasUnread {
 		t.Skip("this system does not tell how much of a pipe was read")
 	}
@@ -69,14 +69,19 @@ func TestReaderOfAPipeThatStopsEarly(t *testing.T) {
 
 // Where many messages are written at a time some may come twice, and none is lost.
 func TestReaderOfAPipeThatStopsLate(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "", "--fsync", "interval")
 	const all, uses = 30_000, 20_000
 	at(t, b, "", "topic", "create", "t", "--queues", "1")
 	at(t, b, numbered(all), "send", "--topic", "t")
 	shell(t, b, fmt.Sprintf(`"$0" pop --addr $1 --topic t --group g --until-empty | head -%d >/dev/null`, uses))
 	left := at(t, b, "", "pop", "--topic", "t", "--group", "g", "--until-empty").stdout
+	came := map[string]bool{}
+	for line := range strings.Lines(left) {
+		came[line] = true
+	}
 	for i := uses; i < all; i++ {
-		if !strings.Contains(left, fmt.Sprintf("line %d\n", i+1)) {
+		if !came[fmt.Sprintf("line %d\n", i+1)] {
 			t.Fatalf("line %d is lost", i+1)
 		}
 	}
@@ -94,6 +99,7 @@ func TestReaderOfAPipeThatStopsLate(t *testing.T) {
 
 // What a slow reader has read is acked while it works on it, not when it comes back.
 func TestSlowReaderOfAPipe(t *testing.T) {
+	t.Parallel()
 	if !hasUnread {
 		t.Skip("this system does not tell how much of a pipe was read")
 	}
@@ -115,14 +121,10 @@ func TestSlowReaderOfAPipe(t *testing.T) {
 		t.Fatalf("%q, %v", first, err)
 	}
 	c := dial(t, b)
-	for begun := time.Now(); ; time.Sleep(time.Millisecond) {
-		if g, err := c.ShowGroup(within(t), "g"); err == nil && len(g.Cursors) == 1 && g.Cursors[0].Settled == 1 {
-			break
-		}
-		if time.Since(begun) > patience {
-			t.Fatal("the message that was read is not acked")
-		}
-	}
+	await(t, "the message that was read is acked", func() bool {
+		g, err := c.ShowGroup(within(t), "g")
+		return err == nil && len(g.Cursors) == 1 && g.Cursors[0].Settled == 1
+	})
 	from.Close()
 	if code := <-ended; code != exitOK {
 		t.Errorf("exit code %d", code)
@@ -134,6 +136,7 @@ func TestSlowReaderOfAPipe(t *testing.T) {
 
 // A signal ends the command when the reader has what was written; that does not come again.
 func TestInterruptedPopIntoAPipe(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "", "--fsync", "interval")
 	at(t, b, "", "topic", "create", "t", "--queues", "1")
 	at(t, b, numbered(5000), "send", "--topic", "t")
@@ -168,48 +171,52 @@ func TestInterruptedPopIntoAPipe(t *testing.T) {
 }
 
 func TestPopWithoutAck(t *testing.T) {
-	b := startBroker(t, t.TempDir(), "")
-	at(t, b, "", "topic", "create", "t", "--queues", "1")
-	at(t, b, numbered(600), "send", "--topic", "t")
-	for range 2 {
-		got := at(t, b, "", "pop", "--topic", "t", "--group", "g", "--until-empty", "--no-ack")
-		if n := strings.Count(got.stdout, "\n"); n != 600 || !strings.Contains(got.stderr, "600 messages, which are released") {
-			t.Fatalf("%d lines, %q", n, got.stderr)
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "", "topic", "create", "t", "--queues", "1")
+		at(t, b, numbered(600), "send", "--topic", "t")
+		for range 2 {
+			got := at(t, b, "", "pop", "--topic", "t", "--group", "g", "--until-empty", "--no-ack")
+			if n := strings.Count(got.stdout, "\n"); n != 600 || !strings.Contains(got.stderr, "600 messages, which are released") {
+				t.Fatalf("%d lines, %q", n, got.stderr)
+			}
 		}
-	}
-	got := object(t, at(t, b, "", "pop", "--topic", "t", "--group", "g", "-o", "json").stdout)
-	if got["attempt"] != 3.0 || got["failures"] != nil || got["session_losses"] != nil {
-		t.Errorf("after two looks: %v", got)
-	}
-	if r := leasemq(t, nil, "pop", "--topic", "t", "--group", "g", "--no-ack", "--max", "5000"); r.code != exitUsage || !strings.Contains(r.stderr, "4096") {
-		t.Errorf("exit code %d, %s", r.code, r.stderr)
-	}
+		got := object(t, at(t, b, "", "pop", "--topic", "t", "--group", "g", "-o", "json").stdout)
+		if got["attempt"] != 3.0 || got["failures"] != nil || got["session_losses"] != nil {
+			t.Errorf("after two looks: %v", got)
+		}
+		if r := leasemq(t, nil, "pop", "--topic", "t", "--group", "g", "--no-ack", "--max", "5000"); r.code != exitUsage || !strings.Contains(r.stderr, "4096") {
+			t.Errorf("exit code %d, %s", r.code, r.stderr)
+		}
+	})
 }
 
 // What is made on first use is named, with what was meant perhaps.
 func TestFirstUseIsNoted(t *testing.T) {
-	b := startBroker(t, t.TempDir(), "")
-	at(t, b, "", "topic", "create", "orders")
-	at(t, b, "", "group", "create", "billing")
-	for _, c := range []struct {
-		args string
-		says []string
-	}{
-		{"pop --topic ordres --group biling", []string{"topic ordres did not exist", "did you mean orders?", "group biling did not exist", "did you mean billing?"}},
-		{"pop --topic ordres --group biling", nil},
-		{"pop --topic billing --group orders", []string{"orders is a topic: are --topic and --group swapped?"}},
-		{"pop --topic orders --group billing", nil},
-		{"send --topic oders", []string{"topic oders did not exist", "did you mean orders?"}},
-		{"send --topic orders", nil},
-	} {
-		got := at(t, b, "x\n", strings.Fields(c.args)...)
-		for _, want := range c.says {
-			if !strings.Contains(got.stderr, want) {
-				t.Errorf("%s says %q, not %q", c.args, got.stderr, want)
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "", "topic", "create", "orders")
+		at(t, b, "", "group", "create", "billing")
+		for _, c := range []struct {
+			args string
+			says []string
+		}{
+			{"pop --topic ordres --group biling", []string{"topic ordres did not exist", "did you mean orders?", "group biling did not exist", "did you mean billing?"}},
+			{"pop --topic ordres --group biling", nil},
+			{"pop --topic billing --group orders", []string{"orders is a topic: are --topic and --group swapped?"}},
+			{"pop --topic orders --group billing", nil},
+			{"send --topic oders", []string{"topic oders did not exist", "did you mean orders?"}},
+			{"send --topic orders", nil},
+		} {
+			got := at(t, b, "x\n", strings.Fields(c.args)...)
+			for _, want := range c.says {
+				if !strings.Contains(got.stderr, want) {
+					t.Errorf("%s says %q, not %q", c.args, got.stderr, want)
+				}
+			}
+			if c.says == nil && strings.Contains(got.stderr, "exist") {
+				t.Errorf("%s says %q", c.args, got.stderr)
 			}
 		}
-		if c.says == nil && strings.Contains(got.stderr, "exist") {
-			t.Errorf("%s says %q", c.args, got.stderr)
-		}
-	}
+	})
 }

@@ -6,51 +6,55 @@ import (
 )
 
 func TestPrioritiesAndGroupRate(t *testing.T) {
-	b := startBroker(t, t.TempDir(), "")
-	run := func(input, line string) string { return at(t, b, input, strings.Fields(line)...).stdout }
-	refused := func(code int, says, line string) {
-		t.Helper()
-		fails(t, code, says, append(strings.Fields(line), "--addr", b.Addr)...)
-	}
-	want := func(got, part string) {
-		t.Helper()
-		if !strings.Contains(strings.Join(columns(got), "\n"), part) {
-			t.Errorf("%q is missing from:\n%s", part, got)
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		run := func(input, line string) string { return at(t, b, input, strings.Fields(line)...).stdout }
+		refused := func(code int, says, line string) {
+			t.Helper()
+			fails(t, code, says, append(strings.Fields(line), "--addr", b.Addr)...)
 		}
-	}
-	applied(t, b, "topics:\n  t: {queues: 2, priorities: true}\n  copy: {priorities: true}\n  plain: {}\n"+
-		"groups:\n  slow: {max-rate: 30, rate-per: 1m}\nschedules:\n  s: {topic: t, cron: 0 0 29 2 *, priority: low}\n")
-	want(run("", "topic show t"), "queues by priority high 2-3, normal 0-1, low 4-5")
-	want(run("", "group show slow"), "max rate 30 per 1m0s")
-	file := exported(t, b)
-	want(file, "t:\nqueues: 2\n")
-	want(file, "priority: low")
-	run(`{"body":"1"}`+"\n"+`{"body":"2","priority":"normal"}`+"\n"+`{"body":"3","priority":"high","properties":{"a":"b"}}`,
-		"send --topic t --format jsonl --priority low --start-within 1h")
-	run(run("", "pop --topic t --group g --until-empty -o json"), "send --topic copy --format jsonl --invisible 1m")
-	want(run("", "pop --topic copy --group g --until-empty"), "3\n2\n1")
+		want := func(got, part string) {
+			t.Helper()
+			if !strings.Contains(strings.Join(columns(got), "\n"), part) {
+				t.Errorf("%q is missing from:\n%s", part, got)
+			}
+		}
+		applied(t, b, "topics:\n  t: {queues: 2, priorities: true}\n  copy: {priorities: true}\n  plain: {}\n"+
+			"groups:\n  slow: {max-rate: 30, rate-per: 1m}\nschedules:\n  s: {topic: t, cron: 0 0 29 2 *, priority: low}\n")
+		want(run("", "topic show t"), "queues by priority high 2-3, normal 0-1, low 4-5")
+		want(run("", "group show slow"), "max rate 30 per 1m0s")
+		file := exported(t, b)
+		want(file, "t:\nqueues: 2\n")
+		want(file, "priority: low")
+		run(`{"body":"1"}`+"\n"+`{"body":"2","priority":"normal"}`+"\n"+`{"body":"3","priority":"high","properties":{"a":"b"}}`,
+			"send --topic t --format jsonl --priority low --start-within 1h")
+		run(run("", "pop --topic t --group g --until-empty -o json"), "send --topic copy --format jsonl --invisible 1m")
+		want(run("", "pop --topic copy --group g --until-empty"), "3\n2\n1")
 
-	refused(exitError, "the topic has no priorities", "send --topic plain --priority high x")
-	refused(exitUsage, "must be high, normal or low", "send --topic t --priority urgent x")
-	refused(exitUsage, "topic update --priorities\n", "schedule put p --topic plain --every 1h --priority high x")
-	refused(exitUsage, "topic create --priorities\n", "schedule put p --topic missing --every 1h --priority high x")
-	refused(exitUsage, "cannot be turned off", "topic update t --priorities=false")
-	refused(exitUsage, "a rate of 0 would start no jobs", "group update slow --max-rate 0")
-	r := leasemq(t, strings.NewReader("topics:\n  t: {priorities: false}\n  copy: {queues: 9}\n"+
-		"groups:\n  a: {assigned: true, topics: [copy]}\n"), "apply", "-", "--addr", b.Addr)
-	for _, part := range []string{"cannot be turned off", "8 queues per level cannot change", "cannot read topic copy"} {
-		want(r.stderr, part)
-	}
+		refused(exitError, "the topic has no priorities", "send --topic plain --priority high x")
+		refused(exitUsage, "must be high, normal or low", "send --topic t --priority urgent x")
+		refused(exitUsage, "topic update --priorities\n", "schedule put p --topic plain --every 1h --priority high x")
+		refused(exitUsage, "topic create --priorities\n", "schedule put p --topic missing --every 1h --priority high x")
+		refused(exitUsage, "cannot be turned off", "topic update t --priorities=false")
+		refused(exitUsage, "a rate of 0 would start no jobs", "group update slow --max-rate 0")
+		r := leasemq(t, strings.NewReader("topics:\n  t: {priorities: false}\n  copy: {queues: 9}\n"+
+			"groups:\n  a: {assigned: true, topics: [copy]}\n"), "apply", "-", "--addr", b.Addr)
+		for _, part := range []string{"cannot be turned off", "8 queues per level cannot change", "cannot read topic copy"} {
+			want(r.stderr, part)
+		}
+	})
 }
 
 func TestPopNamesTheRateThatHoldsBackReadyJobs(t *testing.T) {
-	b := startBroker(t, t.TempDir(), "")
-	at(t, b, "a\nb\nc\n", "send", "--topic", "t")
-	at(t, b, "", "group", "create", "g", "--max-rate", "1", "--rate-per", "1h")
-	for _, want := range []string{"starts at most 1 job per 1h0m0s, 2 are ready", "2 messages; nothing more is ready"} {
-		if r := at(t, b, "", "pop", "--topic", "t", "--group", "g", "--until-empty"); !strings.Contains(r.stderr, want) {
-			t.Errorf("pop notes %q, want %q", r.stderr, want)
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "a\nb\nc\n", "send", "--topic", "t")
+		at(t, b, "", "group", "create", "g", "--max-rate", "1", "--rate-per", "1h")
+		for _, want := range []string{"starts at most 1 job per 1h0m0s, 2 are ready", "2 messages; nothing more is ready"} {
+			if r := at(t, b, "", "pop", "--topic", "t", "--group", "g", "--until-empty"); !strings.Contains(r.stderr, want) {
+				t.Errorf("pop notes %q, want %q", r.stderr, want)
+			}
+			at(t, b, "", "group", "update", "g", "--max-rate", "-1")
 		}
-		at(t, b, "", "group", "update", "g", "--max-rate", "-1")
-	}
+	})
 }

@@ -25,6 +25,7 @@ func wantPrivate(t *testing.T, dir string) {
 }
 
 func TestDataIsPrivateAndRestoreVerifies(t *testing.T) {
+	t.Parallel()
 	root := t.TempDir()
 	data, saved, restored := filepath.Join(root, "data"), filepath.Join(root, "saved"), filepath.Join(root, "restored")
 	b := startBroker(t, data, "127.0.0.1:0", "--segment-size", "1MiB")
@@ -50,6 +51,7 @@ func TestDataIsPrivateAndRestoreVerifies(t *testing.T) {
 }
 
 func TestBrokerWarnsOfOpenDataDirectory(t *testing.T) {
+	t.Parallel()
 	for mode, want := range map[fs.FileMode]bool{0o755: true, 0o711: true, 0o750: false} {
 		dir := t.TempDir()
 		if err := os.Chmod(dir, mode); err != nil {

@@ -9,6 +9,7 @@ import (
 
 // Answers in any order: the line to go on with is that of the first message that is not stored.
 func TestProgressOfASend(t *testing.T) {
+	t.Parallel()
 	seed := testsize.Seed()
 	random := rand.New(rand.NewPCG(seed, 0))
 	var p progress

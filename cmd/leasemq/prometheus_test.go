@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"net/url"
 	"os"
@@ -10,11 +11,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
 
 // TestPrometheusScrapes runs Prometheus with the file of deploy/, with only names of machines and files replaced.
 func TestPrometheusScrapes(t *testing.T) {
+	t.Parallel()
 	program, err := exec.LookPath("prometheus")
 	if err != nil {
 		t.Skip("there is no Prometheus")
@@ -62,14 +63,12 @@ func TestPrometheusScrapes(t *testing.T) {
 		_ = c.Wait() // it was killed
 	}()
 	for _, query := range []string{`leasemq_messages_sent_total{job="leasemq"}==1`, `leasemq_group_messages_settled_total{job="leasemq-groups",group="g"}==1`} {
-		for end := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
-			if len(askPrometheus(t, addr, query)) == 1 {
-				break
+		eventually(t, patience, query, func() error {
+			if len(askPrometheus(t, addr, query)) != 1 {
+				return fmt.Errorf("it finds nothing\n%s", read(t, work+"/log"))
 			}
-			if time.Now().After(end) {
-				t.Fatalf("%s finds nothing\n%s", query, read(t, work+"/log"))
-			}
-		}
+			return nil
+		})
 	}
 }
 

@@ -40,6 +40,7 @@ func section(t *testing.T, page, title string) string {
 
 // The first Go example of the README is from the program that is compiled.
 func TestReadmeExampleIsTheProgram(t *testing.T) {
+	t.Parallel()
 	program := read(t, "../../examples/worker/main.go")
 	blocks := codeBlocks(read(t, "../../README.md"), "go")
 	if len(blocks) == 0 || !strings.HasSuffix(program, blocks[0]) || !strings.HasPrefix(blocks[0], "func main() {\n") {
@@ -49,6 +50,7 @@ func TestReadmeExampleIsTheProgram(t *testing.T) {
 
 // Every leasemq command in the README exists and knows its flags.
 func TestReadmeCommandsExist(t *testing.T) {
+	t.Parallel()
 	commands := 0
 	for _, block := range codeBlocks(read(t, "../../README.md"), "sh") {
 		for _, line := range strings.Split(block, "\n") {
@@ -77,6 +79,7 @@ func TestReadmeCommandsExist(t *testing.T) {
 
 // The help text lists the exit codes. docs/reference/commands.md is generated from it.
 func TestExitCodesAreDocumented(t *testing.T) {
+	t.Parallel()
 	for code, words := range map[string]string{
 		"0": "done", "1": "an error; standard error says which", "2": "the command line is wrong",
 		"3": "the store failed", "4": "outcome unknown: the connection was lost before the answer came",
@@ -89,6 +92,7 @@ func TestExitCodesAreDocumented(t *testing.T) {
 
 // Whoever copies from the docs dials the port at which a broker listens.
 func TestDocsDialTheDefaultPort(t *testing.T) {
+	t.Parallel()
 	dials := regexp.MustCompile(`"[a-z0-9.]+:(\d{2,5})"`)
 	for _, path := range []string{
 		"README.md", "client/doc.go", "client/example_test.go", "examples/worker/main.go",

@@ -102,6 +102,7 @@ func TestReferenceLogMessages(t *testing.T) {
 
 // An operator searches the page for the text in the log, so each explained message must occur in the source code.
 func TestReferenceExplainsRealLogMessages(t *testing.T) {
+	t.Parallel()
 	var texts strings.Builder
 	inspectBrokerSource(t, func(node ast.Node) {
 		if text := literalText(node); text != ellipsis {

@@ -37,6 +37,7 @@ func awaitLine(t *testing.T, log *bufio.Reader, words ...string) string {
 // TestHangupReadsTheConfigurationAgain: what can change does at once, the rest is named, and a file with a mistake or
 // without a file changes nothing. The broker never ends by it.
 func TestHangupReadsTheConfigurationAgain(t *testing.T) {
+	t.Parallel()
 	file := writeConfig(t, "limit:\n  topics: 5\n")
 	c, log, _, addr := loggingBroker(t, "--config", file)
 	late := time.AfterFunc(patience, func() { c.Process.Kill() }) // which ends the log
@@ -96,6 +97,7 @@ func TestHangupReadsTheConfigurationAgain(t *testing.T) {
 // TestReloadUnderLoad: nothing that clients do fails meanwhile. With -race the broker is built with it, too, and ends
 // with an error if it found something.
 func TestReloadUnderLoad(t *testing.T) {
+	t.Parallel()
 	file := writeConfig(t, "")
 	c, log, _, addr := loggingBroker(t, "--config", file)
 	late := time.AfterFunc(patience, func() { c.Process.Kill() }) // which ends the log
@@ -167,6 +169,7 @@ func TestBrokersOfToolsHaveNoSettingsOfTheMachine(t *testing.T) {
 }
 
 func TestHangupReadsTheMetricsTokenAgain(t *testing.T) {
+	t.Parallel()
 	token := writeConfig(t, "old\n")
 	log, into, err := os.Pipe()
 	if err != nil {

@@ -17,14 +17,15 @@ func brokerOfUser(t *testing.T, user string) *bench.Child {
 		t.Fatal(r.stderr)
 	}
 	b := securedBroker(t, dir, "--tls-client-ca", dir+"/ca.crt", "--fsync", "interval")
-	t.Setenv("LEASEMQ_CA", dir+"/ca.crt")
-	t.Setenv("LEASEMQ_CERT", dir+"/client.crt")
-	t.Setenv("LEASEMQ_CERT_KEY", dir+"/client.key")
+	setenv(t, "LEASEMQ_CA", dir+"/ca.crt")
+	setenv(t, "LEASEMQ_CERT", dir+"/client.crt")
+	setenv(t, "LEASEMQ_CERT_KEY", dir+"/client.key")
 	at(t, b, "s3cret", "user", "add", user, "--password-file", "-")
 	return b
 }
 
 func TestCommandsLogInByCertificate(t *testing.T) {
+	t.Parallel()
 	b := brokerOfUser(t, "ada")
 	at(t, b, "", "topic", "create", "orders")
 	at(t, b, "", strings.Fields("bench send --rate 100 --duration 100ms")...)
@@ -38,9 +39,10 @@ func TestCommandsLogInByCertificate(t *testing.T) {
 
 // Each connection of a workload logs in: those of clients, those that fill topics, and those without a client.
 func TestBenchWithUsersAndTLS(t *testing.T) {
+	t.Parallel()
 	testsize.NeedTime(t)
 	b := brokerOfUser(t, "bill")
-	t.Setenv(passwordEnv, "s3cret")
+	setenv(t, passwordEnv, "s3cret")
 	for _, workload := range []string{
 		"send --leases 100 --rate 100 --duration 100ms",
 		"consume --messages 100",

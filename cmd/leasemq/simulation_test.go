@@ -55,7 +55,7 @@ type dialFunc = func(ctx context.Context, addr string) (net.Conn, error)
 type network struct {
 	mu       sync.Mutex
 	servers  map[string]dialFunc
-	lastPort int
+	lastHost int
 }
 
 var networks testValues[*network]
@@ -84,8 +84,8 @@ func (n *network) dial(ctx context.Context, addr string) (net.Conn, error) {
 func (n *network) newAddr() string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.lastPort++
-	return fmt.Sprintf("127.0.0.1:%d", n.lastPort)
+	n.lastHost++
+	return fmt.Sprintf("127.0.0.%d:0", n.lastHost) // port 0 reaches nothing on the real network
 }
 
 // listen makes connect handle the connections to addr. With nil, they are refused again.
@@ -139,7 +139,7 @@ func newBroker(t *testing.T, args ...string) *simulatedBroker {
 	}
 	b := &simulatedBroker{Addr: networks.get(t).newAddr(), Dir: f.data, t: t}
 	b.options = f.engineOptions(slog.New(slog.NewTextHandler(&b.log, nil)))
-	b.options.Verify = true
+	b.options.Verify, b.options.Clock, b.options.RingBytes = true, brokertest.NewClock(), 16<<20
 	t.Cleanup(func() {
 		b.stop()
 		if t.Failed() {
@@ -161,16 +161,26 @@ func (b *simulatedBroker) start() {
 	networks.get(b.t).listen(b.Addr, b.server.Dial)
 }
 
-// stop cuts all connections and closes the log cleanly. A test of kill -9 needs startBroker.
+// stop cuts all connections and closes the log cleanly.
 func (b *simulatedBroker) stop() {
 	b.t.Helper()
-	if b.engine == nil {
-		return
+	if engine := b.detach(); engine != nil {
+		if err := engine.Close(); err != nil {
+			b.t.Error(err)
+		}
 	}
-	networks.get(b.t).listen(b.Addr, nil)
-	b.server.Close()
-	if err := b.engine.Close(); err != nil {
-		b.t.Error(err)
+}
+
+// crash cuts all connections and writes nothing more to the log, as kill -9 does.
+func (b *simulatedBroker) crash() { b.detach().Abort() }
+
+// detach takes the broker off the network. It returns the engine, or nil if the broker is stopped.
+func (b *simulatedBroker) detach() *broker.Engine {
+	engine := b.engine
+	if engine != nil {
+		networks.get(b.t).listen(b.Addr, nil)
+		b.server.Close()
+		b.engine = nil
 	}
-	b.engine = nil
+	return engine
 }

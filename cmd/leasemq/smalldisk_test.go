@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -34,7 +33,7 @@ var xfs = diskKind{"xfs", 300, []string{"mkfs.xfs", "-q"}} // the least that mkf
 var btrfs = diskKind{"btrfs", 192, []string{"mkfs.btrfs", "-q", "-m", "single"}}
 
 // sampleDisk is the file system, beside the one in memory, that is tested when not all of them are.
-var sampleDisk = smallDisks[1+rand.IntN(len(smallDisks)-1)].name
+var sampleDisk = smallDisks[1+testsize.Seed()%uint64(len(smallDisks)-1)].name
 
 type diskKind struct {
 	name     string
@@ -58,6 +57,7 @@ func onSmallDisks(t *testing.T, test func(t *testing.T, disk string)) {
 // TestADiskThatIsTooSmallForTheLog: the message of the broker, or of a send, says which setting helps, and with that
 // it works.
 func TestADiskThatIsTooSmallForTheLog(t *testing.T) {
+	t.Parallel()
 	if runtime.GOOS != "linux" || os.Geteuid() != 0 {
 		t.Skip("only root on Linux can mount a small file system")
 	}
@@ -74,10 +74,17 @@ func TestADiskThatIsTooSmallForTheLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { b.Kill() })
-	r := leasemq(t, nil, "send", "--topic", "jobs", "--addr", b.Addr, "--timeout", "2s", "x")
-	if r.code == exitOK || !strings.Contains(r.stderr, advice) {
-		t.Fatalf("exit code %d: %s", r.code, r.stderr)
-	}
+	var r result
+	eventually(t, patience, "a send is refused with the advice", func() error { // it may time out before the first answer
+		r = leasemq(t, nil, "send", "--topic", "jobs", "--addr", b.Addr, "--timeout", "1s", "x")
+		if r.code == exitOK {
+			t.Fatal("the send succeeded")
+		}
+		if !strings.Contains(r.stderr, advice) {
+			return errors.New(r.stderr)
+		}
+		return nil
+	})
 	_, size, _ := strings.Cut(r.stderr, "--segment-size ")
 	b.Kill()
 	if err := os.RemoveAll(b.Dir); err != nil {

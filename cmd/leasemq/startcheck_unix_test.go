@@ -12,6 +12,7 @@ import (
 // TestConfigCheckLooksBehindTheSettings: what would keep a broker from starting is found before, also by root for the user
 // who runs it.
 func TestConfigCheckLooksBehindTheSettings(t *testing.T) {
+	t.Parallel()
 	dir := devCertificates(t)
 	data := filepath.Join(dir, "data")
 	if err := os.Mkdir(data, 0o750); err != nil {

@@ -15,56 +15,59 @@ import (
 
 // The text output uses the state names, and JSON keeps the values that docs/reference/state-names.md maps to them.
 func TestJobStatesHaveOneName(t *testing.T) {
-	b := startBroker(t, t.TempDir(), "")
-	commandLine(t, b, "topic create jobs --queues 1")
-	commandLine(t, b, "group create g --topic jobs --ordered --invisible 1h --session-timeout 5m")
-	for _, keys := range []string{"done a", "retrying b", "leased c", "blocked c"} {
-		state, orderKey, _ := strings.Cut(keys, " ")
-		commandLine(t, b, fmt.Sprintf("send --topic jobs --unique-key %s --order-key %s %[1]s", state, orderKey))
-	}
-	commandLine(t, b, "pop --topic jobs --group g")
-	s, err := dial(t, b).Register(within(t), "g", client.RegisterOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	batch, err := s.Pop(within(t), client.PopOptions{Topic: "jobs", Max: 10})
-	if err != nil || len(batch.Deliveries) != 2 {
-		t.Fatalf("pop: %+v, %v", batch, err)
-	}
-	if err := s.Release(within(t), batch.Deliveries[0], time.Hour); err != nil {
-		t.Fatal(err)
-	}
-	commandLine(t, b, "send --topic jobs --unique-key ready --order-key d ready")
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		commandLine(t, b, "topic create jobs --queues 1")
+		commandLine(t, b, "group create g --topic jobs --ordered --invisible 1h --session-timeout 5m")
+		for _, keys := range []string{"done a", "retrying b", "leased c", "blocked c"} {
+			state, orderKey, _ := strings.Cut(keys, " ")
+			commandLine(t, b, fmt.Sprintf("send --topic jobs --unique-key %s --order-key %s %[1]s", state, orderKey))
+		}
+		commandLine(t, b, "pop --topic jobs --group g")
+		s, err := dial(t, b).Register(within(t), "g", client.RegisterOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		batch, err := s.Pop(within(t), client.PopOptions{Topic: "jobs", Max: 10})
+		if err != nil || len(batch.Deliveries) != 2 {
+			t.Fatalf("pop: %+v, %v", batch, err)
+		}
+		if err := s.Release(within(t), batch.Deliveries[0], time.Hour); err != nil {
+			t.Fatal(err)
+		}
+		commandLine(t, b, "send --topic jobs --unique-key ready --order-key d ready")
 
-	page := read(t, "../../docs/reference/state-names.md")
-	for state, value := range map[string]string{
-		"done": "settled", "retrying": "waiting", "leased": "running", "blocked": "waiting", "ready": "waiting",
-	} {
-		show := "message show --topic jobs --unique-key " + state
-		if text := commandLine(t, b, show).stdout; !regexp.MustCompile(`\ng +` + state + ` `).MatchString(text) {
-			t.Errorf("the job is not shown as %s:\n%s", state, text)
+		page := read(t, "../../docs/reference/state-names.md")
+		for state, value := range map[string]string{
+			"done": "settled", "retrying": "waiting", "leased": "running", "blocked": "waiting", "ready": "waiting",
+		} {
+			show := "message show --topic jobs --unique-key " + state
+			if text := commandLine(t, b, show).stdout; !regexp.MustCompile(`\ng +` + state + ` `).MatchString(text) {
+				t.Errorf("the job is not shown as %s:\n%s", state, text)
+			}
+			if text := commandLine(t, b, show+" -o json").stdout; !strings.Contains(text, `"g","state":"`+value+`"`) {
+				t.Errorf("the JSON state of a job that is %s is not %q: %s", state, value, text)
+			}
+			if !regexp.MustCompile(`\n\| ` + state + ` \|[^|]+\| ` + "`" + value + "`").MatchString(page) {
+				t.Errorf("the reference does not map %s to %q", state, value)
+			}
 		}
-		if text := commandLine(t, b, show+" -o json").stdout; !strings.Contains(text, `"g","state":"`+value+`"`) {
-			t.Errorf("the JSON state of a job that is %s is not %q: %s", state, value, text)
+		for command, want := range map[string]string{
+			"group list":        "LEASED RETRYING READY OPEN DELAYED BLOCKED",
+			"group keys g":      "KEY LEASED BLOCKED",
+			"topic list":        "g: 1 ready, 1 leased, 1 retrying, 1 blocked",
+			"top --every 100ms": "GROUP READY LEASED RETRYING BLOCKED DEAD",
+			"group show g":      "LEASED RETRYING DONE",
+		} {
+			if got := commandLine(t, b, command).stdout; !strings.Contains(strings.Join(strings.Fields(got), " "), want) {
+				t.Errorf("%s does not print %q:\n%s", command, want, got)
+			}
 		}
-		if !regexp.MustCompile(`\n\| ` + state + ` \|[^|]+\| ` + "`" + value + "`").MatchString(page) {
-			t.Errorf("the reference does not map %s to %q", state, value)
-		}
-	}
-	for command, want := range map[string]string{
-		"group list":        "LEASED RETRYING READY OPEN DELAYED BLOCKED",
-		"group keys g":      "KEY LEASED BLOCKED",
-		"topic list":        "g: 1 ready, 1 leased, 1 retrying, 1 blocked",
-		"top --every 100ms": "GROUP READY LEASED RETRYING BLOCKED DEAD",
-		"group show g":      "LEASED RETRYING DONE",
-	} {
-		if got := commandLine(t, b, command).stdout; !strings.Contains(strings.Join(strings.Fields(got), " "), want) {
-			t.Errorf("%s does not print %q:\n%s", command, want, got)
-		}
-	}
+	})
 }
 
 func TestHelpUsesTheStandardTerms(t *testing.T) {
+	t.Parallel()
 	unusual := regexp.MustCompile(`(?i)\b(settle[sd]?|parked|backing off|(given?|gives) (out|back)|figures?|anew|mend|` +
 		`flat out|processor time|somebody|(goes|go) before)\b`)
 	identifiers := strings.NewReplacer("sent, settled", "") // the names of counters in JSON

@@ -67,6 +67,7 @@ func unreadClient(t *testing.T, b *bench.Child) {
 
 // Given clients that do all they can to keep it, when a broker gets SIGTERM, then it shuts down gracefully.
 func TestStopDoesNotWaitForClients(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "")
 	silent, err := net.Dial("tcp", b.Addr) // says no HELLO
 	if err != nil {
@@ -106,15 +107,14 @@ func TestStopDoesNotWaitForClients(t *testing.T) {
 
 // Given a broker that waits for a client, when it gets a second signal, then it ends at once.
 func TestSecondSignalEndsTheBroker(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "")
 	unreadClient(t, b)
 	for range 2 {
 		if err := b.Signal(syscall.SIGTERM); err != nil {
 			t.Fatal(err)
 		}
-		for !strings.Contains(b.LastLines(), "stopping") {
-			time.Sleep(time.Millisecond)
-		}
+		awaitText(t, "stopping", b.LastLines)
 	}
 	if code := b.ExitCode(); code != -1 {
 		t.Errorf("it ended with exit code %d, and not by the signal", code)

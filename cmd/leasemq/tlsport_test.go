@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -34,6 +35,7 @@ func securedBroker(t *testing.T, dir string, args ...string) *bench.Child {
 // What `cert dev` prints works, and so do the variables of the environment; and a client that is not let in is told
 // what to do.
 func TestCommandsOverTLS(t *testing.T) {
+	t.Parallel()
 	dir := devCertificates(t)
 	addr := securedBroker(t, dir, "--tls-client-ca", dir+"/ca.crt").Addr
 	secure := []string{"--addr", addr, "--ca", dir + "/ca.crt", "--cert", dir + "/client.crt", "--cert-key", dir + "/client.key"}
@@ -53,10 +55,10 @@ func TestCommandsOverTLS(t *testing.T) {
 			t.Errorf("%q: exit code %d, %s", args, r.code, r.stderr)
 		}
 	}
-	t.Setenv("LEASEMQ_ADDR", addr)
-	t.Setenv("LEASEMQ_CA", dir+"/ca.crt")
-	t.Setenv("LEASEMQ_CERT", dir+"/client.crt")
-	t.Setenv("LEASEMQ_CERT_KEY", dir+"/client.key")
+	setenv(t, "LEASEMQ_ADDR", addr)
+	setenv(t, "LEASEMQ_CA", dir+"/ca.crt")
+	setenv(t, "LEASEMQ_CERT", dir+"/client.crt")
+	setenv(t, "LEASEMQ_CERT_KEY", dir+"/client.key")
 	if r := leasemq(t, nil, "pop", "--topic", "t", "--group", "g", "--until-empty"); r.stdout != "hello\n" {
 		t.Errorf("with the environment: %+v", r)
 	}
@@ -64,6 +66,7 @@ func TestCommandsOverTLS(t *testing.T) {
 
 // SIGHUP puts a new certificate into force, and the console needs no port without TLS.
 func TestNewCertificateAtSIGHUP(t *testing.T) {
+	t.Parallel()
 	dir := devCertificates(t)
 	b := securedBroker(t, dir, "--http", "127.0.0.1:0")
 	old := dir + "/old.crt"
@@ -86,15 +89,12 @@ func TestNewCertificateAtSIGHUP(t *testing.T) {
 	if err := syscall.Kill(b.PID(), syscall.SIGHUP); err != nil {
 		t.Fatal(err)
 	}
-	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
-		r := leasemq(t, nil, "stats", "--addr", b.Addr, "--ca", dir+"/ca.crt")
-		if r.code == exitOK {
-			break
+	eventually(t, patience, "the new certificate is used", func() error {
+		if r := leasemq(t, nil, "stats", "--addr", b.Addr, "--ca", dir+"/ca.crt"); r.code != exitOK {
+			return errors.New(r.stderr)
 		}
-		if time.Now().After(end) {
-			t.Fatal(r.stderr)
-		}
-	}
+		return nil
+	})
 	if r := leasemq(t, nil, "stats", "--addr", b.Addr, "--ca", old); r.code == exitOK {
 		t.Error("the old certificate is still shown")
 	}
@@ -109,6 +109,7 @@ func TestNewCertificateAtSIGHUP(t *testing.T) {
 
 // Settings that do not go together are refused before anything is made.
 func TestTLSSettingsThatCannotBe(t *testing.T) {
+	t.Parallel()
 	dir := devCertificates(t)
 	data := filepath.Join(t.TempDir(), "data")
 	for want, args := range map[string][]string{
@@ -127,13 +128,14 @@ func TestTLSSettingsThatCannotBe(t *testing.T) {
 	if _, err := os.Stat(data); err == nil {
 		t.Error("a data directory was made")
 	}
-	t.Setenv("LEASEMQ_CA", dir+"/missing")
+	setenv(t, "LEASEMQ_CA", dir+"/missing")
 	if r := leasemq(t, nil, "version"); r.code != exitOK {
 		t.Errorf("a command that does not connect needs the files: %s", r.stderr)
 	}
 }
 
 func TestCheckFindsAnExpiredCertificate(t *testing.T) {
+	t.Parallel()
 	authority, err := certificate.NewAuthority("test", time.Hour)
 	if err != nil {
 		t.Fatal(err)

@@ -82,11 +82,7 @@ func (s *screen) text() string {
 
 func (s *screen) await(text string) {
 	s.t.Helper()
-	for end := time.Now().Add(patience); !strings.Contains(s.text(), text); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			s.t.Fatalf("%q is not in %q", text, s.text())
-		}
-	}
+	awaitText(s.t, text, s.text)
 }
 
 // wantEnd waits until the command has ended, with the terminal as it was.
@@ -112,6 +108,7 @@ func (s *screen) wantEnd(code int) {
 
 // TestTopLeavesTheTerminalAsItWas, whatever ends it.
 func TestTopLeavesTheTerminalAsItWas(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "")
 	at(t, b, "", "topic", "create", "orders")
 	at(t, b, "", "pop", "--topic", "orders", "--group", "billing")

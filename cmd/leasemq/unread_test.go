@@ -14,6 +14,7 @@ import (
 
 // A demo of which nobody reads on ends its broker and removes its files.
 func TestDemoWithoutAReader(t *testing.T) {
+	t.Parallel()
 	program, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

@@ -44,6 +44,7 @@ func conversing(t *testing.T, b *bench.Child, dialogue []string, args ...string)
 
 // TestPasswordsAtTheTerminal are asked for, and not shown. The first user needs a yes.
 func TestPasswordsAtTheTerminal(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "")
 	add := []string{"user", "add", "ada"}
 	const sure, first, again = "add user ada? [y/N]", "New password of ada: ", "The same again: "

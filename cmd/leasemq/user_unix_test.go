@@ -15,7 +15,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
@@ -85,6 +84,7 @@ func (s *typist) run(command string) string {
 // TestStoryOfUsers switches log-in on and sets limits as security.md says, and gets what it shows. Meanwhile a program
 // sends and another one works, and neither notices. No password is in anything that was printed or logged.
 func TestStoryOfUsers(t *testing.T) {
+	t.Parallel()
 	blocks := codeBlocks(section(t, read(t, "../../docs/security.md"), "## Users"), "console")
 	if len(blocks) != 3 {
 		t.Fatalf("%d blocks", len(blocks))
@@ -155,11 +155,8 @@ func TestStoryOfUsers(t *testing.T) {
 	}()
 	more := func(n *atomic.Int64) {
 		t.Helper()
-		for from := n.Load(); n.Load() < from+10; time.Sleep(time.Millisecond) {
-			if ctx.Err() != nil {
-				t.Fatal("the programs stand still")
-			}
-		}
+		from := n.Load()
+		await(t, "the programs make progress", func() bool { return n.Load() >= from+10 })
 	}
 	more(&handled)
 	does(blocks[1])
@@ -170,9 +167,7 @@ func TestStoryOfUsers(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Errorf("a send fails: %v", err)
 	}
-	for handled.Load() < sent.Load() && ctx.Err() == nil {
-		time.Sleep(time.Millisecond)
-	}
+	await(t, "all messages are handled", func() bool { return handled.Load() >= sent.Load() })
 	if s := worker.Stats(); handled.Load() != sent.Load() || s.Sessions != 1 || s.Cancelled+s.Failed+s.Refused != 0 {
 		t.Errorf("%d are sent, %d handled: %+v", sent.Load(), handled.Load(), s)
 	}

@@ -29,6 +29,7 @@ var (
 
 // The shell examples of each page run from top to bottom, and print what the page's text blocks show.
 func TestUserGuideShellExamplesRun(t *testing.T) {
+	t.Parallel()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -38,6 +39,7 @@ func TestUserGuideShellExamplesRun(t *testing.T) {
 	}
 	for path, want := range userGuide {
 		t.Run(filepath.Base(path), func(t *testing.T) {
+			t.Parallel()
 			page, dir := read(t, "../../"+path), t.TempDir()
 			script := setupLine.ReplaceAllString(strings.Join(codeBlocks(page, "sh"), ""), "")
 			if !strings.Contains(script, "leasemq ") {
@@ -65,6 +67,7 @@ func TestUserGuideShellExamplesRun(t *testing.T) {
 
 // Each Go example is an excerpt of code that a test runs.
 func TestUserGuideGoExamplesAreTested(t *testing.T) {
+	t.Parallel()
 	unindent := func(code string) string { return "\n" + strings.ReplaceAll(code, "\t", "") }
 	var tested string
 	for _, file := range []string{"manual/manual_test.go", "worker/main.go", "producer/main.go"} {
@@ -85,6 +88,7 @@ func TestUserGuideGoExamplesAreTested(t *testing.T) {
 
 // The README's worker receives the message of the README's producer, and shuts down gracefully.
 func TestReadmeProgramsRun(t *testing.T) {
+	t.Parallel()
 	w := newWorkTest(t)
 	build := exec.Command("go", "build", "-buildvcs=false", "-o", w.dir, "../../examples/producer", "../../examples/worker")
 	if out, err := build.CombinedOutput(); err != nil {

@@ -11,6 +11,7 @@ import (
 )
 
 func TestParseDuration(t *testing.T) {
+	t.Parallel()
 	const day = 24 * time.Hour
 	for s, want := range map[string]time.Duration{
 		"0": 0, "5m": 5 * time.Minute, "500ms": 500 * time.Millisecond, "1h30m": 90 * time.Minute, "1.5h": 90 * time.Minute, "-1s": -time.Second,
@@ -31,6 +32,7 @@ func TestParseDuration(t *testing.T) {
 }
 
 func TestParseSize(t *testing.T) {
+	t.Parallel()
 	for s, want := range map[string]int64{
 		"0": 0, "1048576": 1 << 20, "64KiB": 64 << 10, "64K": 64 << 10, "256MiB": 256 << 20, "1G": 1 << 30, "7B": 7,
 		"10MB": 10 << 20, "1GB": 1 << 30, "64Mi": 64 << 20, "64m": 64 << 20, "10mb": 10 << 20, "64 MB": 64 << 20, "2tb": 2 << 40, "1.5G": 3 << 29, "0.1K": 102,
@@ -54,6 +56,7 @@ func TestParseSize(t *testing.T) {
 
 // In Berlin clocks go from 02:00 to 03:00 on 2026-03-29, and from 03:00 back to 02:00 on 2026-10-25.
 func TestParseMoment(t *testing.T) {
+	t.Parallel()
 	berlin, err := time.LoadLocation("Europe/Berlin")
 	if err != nil {
 		t.Fatal(err)
@@ -122,6 +125,7 @@ func TestParseMoment(t *testing.T) {
 }
 
 func TestPercentage(t *testing.T) {
+	t.Parallel()
 	for typed, want := range map[string]percentage{"90": 90, "90%": 90, " 5 % ": 5, "0": 0, "100%": 100} {
 		var p percentage
 		if err := p.Set(typed); err != nil || p != want {
@@ -137,6 +141,7 @@ func TestPercentage(t *testing.T) {
 
 // Every flag of every command that takes a duration, a size or an address takes what people type.
 func TestFlagsTakeWhatPeopleType(t *testing.T) {
+	t.Parallel()
 	typed := map[string]string{"duration": "2 days", "duration|forever": "2 days", "SIZE": "64kb", "HOST:PORT": "localhost"}
 	met := map[string]int{}
 	var walk func(*cobra.Command)

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -94,14 +93,6 @@ func signalAll(t *testing.T, workers []*bench.WorkerChild, s syscall.Signal) {
 	}
 }
 
-// let passes time that something must last.
-func let(t *testing.T, d time.Duration) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(within(t), d)
-	defer cancel()
-	<-ctx.Done()
-}
-
 // wantSettled wants n messages settled, once each, and nothing left.
 func wantSettled(t *testing.T, c *client.Client, workers []*bench.WorkerChild, n int) {
 	t.Helper()
@@ -130,10 +121,10 @@ func wantSettled(t *testing.T, c *client.Client, workers []*bench.WorkerChild, n
 
 // A broker that stands still is nobody's fault but its own.
 func TestBrokerStoppedForSomeSessionTimeouts(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("stops a broker for seconds")
 	}
-	t.Parallel() // it mostly waits
 	// Given workers in the middle of jobs, under leases shorter than the stop that will come,
 	b := startBroker(t, t.TempDir(), "")
 	c := dial(t, b)
@@ -152,7 +143,7 @@ func TestBrokerStoppedForSomeSessionTimeouts(t *testing.T) {
 		t.Fatal(err)
 	}
 	awaitWorkers(t, workers, "their own clocks stop the jobs", func() bool { return len(tally(workers, bench.EventCancelled)) == jobs })
-	let(t, time.Duration(testsize.Choose(1, 1, 6))*sessionTimeout)
+	time.Sleep(time.Duration(testsize.Choose(1, 1, 6)) * sessionTimeout)
 	if err := b.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
@@ -185,12 +176,13 @@ func TestBrokerStoppedForSomeSessionTimeouts(t *testing.T) {
 // Workers that stand still lose their jobs to others, are told so when they go on, and settle nothing twice; also when the broker
 // restarts meanwhile.
 func TestFrozenWorkers(t *testing.T) {
-	t.Parallel() // it mostly waits
+	t.Parallel()
 	for _, x := range []struct {
 		workers int
 		restart bool
 	}{{1, false}, {50, true}} {
 		t.Run(fmt.Sprintf("%d, restart %t", x.workers, x.restart), func(t *testing.T) {
+			t.Parallel()
 			n := min(x.workers, testsize.Choose(6, 12, 50))
 			// Given workers in the middle of two jobs each, under leases of an hour,
 			b := startBroker(t, t.TempDir(), "")
@@ -208,7 +200,7 @@ func TestFrozenWorkers(t *testing.T) {
 				c = dial(t, b)
 			}
 			others := startWorkers(t, b, "other", 1+n/10, bench.WorkerOptions{Workers: 30, Lease: time.Hour})
-			let(t, sessionLost+time.Second)
+			time.Sleep(sessionLost + time.Second)
 			working := map[string]bool{} // what the frozen ones have in their hands
 			for _, w := range frozen {
 				for job := range w.Working() {
