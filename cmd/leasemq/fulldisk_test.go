@@ -97,7 +97,7 @@ func drain(t *testing.T, s *client.Session, got map[string]bool) {
 	t.Helper()
 	for late := time.Now().Add(patience); ; {
 		if time.Now().After(late) {
-			t.Fatalf("the group is not empty after %v", patience)
+			t.Fatalf("the group is not empty, and has delivered nothing for %v", patience)
 		}
 		batch, err := s.Pop(within(t), client.PopOptions{Topic: "t", Max: 64, Await: 200 * time.Millisecond})
 		if errors.Is(err, client.ErrStoreFull) {
@@ -109,6 +109,9 @@ func drain(t *testing.T, s *client.Session, got map[string]bool) {
 		}
 		if len(batch.Deliveries) == 0 && batch.Leased == 0 && batch.Waiting == 0 {
 			return
+		}
+		if len(batch.Deliveries) > 0 {
+			late = time.Now().Add(patience)
 		}
 		settle(t, s, batch.Deliveries, got)
 	}

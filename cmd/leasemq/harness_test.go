@@ -39,7 +39,7 @@ func TestMain(m *testing.M) {
 	prepareCompressors()
 	slog.SetDefault(slog.New(slog.DiscardHandler)) // clients log there
 	// Most tests with processes wait more than they compute. A -parallel on the command line overrides this.
-	flag.Set("test.parallel", strconv.Itoa(max(runtime.GOMAXPROCS(0), 8)))
+	flag.Set("test.parallel", strconv.Itoa(max(runtime.GOMAXPROCS(0), 6)))
 	os.Exit(m.Run())
 }
 
