@@ -48,6 +48,9 @@ func (sb *subscriptions) fitsFilter(sessSlot uint32, sub *lease.Sub, asked []uin
 }
 
 func (sb *subscriptions) setFilter(o *request.Request, r *protocol.SetFilterRequest) {
+	if r.DryRun {
+		o.Action = nil
+	}
 	sub, ok := sb.Subscription(o, r.Group, r.Topic)
 	if !ok {
 		return
@@ -70,10 +73,7 @@ func (sb *subscriptions) setFilter(o *request.Request, r *protocol.SetFilterRequ
 	}
 	o.Reply(&a)
 	switch {
-	case r.DryRun:
-		o.Action = nil
-		return
-	case !a.Changed:
+	case r.DryRun, !a.Changed:
 		return
 	case o.Refused(sb.Tx.Admit(journal.Need{
 		Bytes: node.SmallRecordBytes, Disk: journal.ForState, Format: journal.FormatRules, What: "a filter",
