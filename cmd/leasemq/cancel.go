@@ -27,9 +27,6 @@ func (a *app) messageCancel() *cobra.Command {
 	var many client.CancelQuery
 	action := cancelMany(&many)
 	one := a.asks(func(ctx context.Context, c *client.Client, args []string) error {
-		if len(args) == 0 {
-			return a.showCancelled(c.CancelMessageByKey(ctx, f.topic, key, f.group))
-		}
 		id, err := client.ParseMessageID(args[0])
 		if err != nil {
 			delayed, delayedErr := client.ParseDelayedID(args[0])
@@ -39,6 +36,9 @@ func (a *app) messageCancel() *cobra.Command {
 			return a.showCancelled(c.CancelDelayed(ctx, delayed, f.group))
 		}
 		return a.showCancelled(c.CancelMessage(ctx, id, f.group))
+	})
+	byKey := a.connects(func(ctx context.Context, c *client.Client, _ []string) error {
+		return a.cancelByUniqueKey(ctx, c, f.topic, key, f.group)
 	})
 	all := a.connects(func(ctx context.Context, c *client.Client, _ []string) error {
 		return a.handleDead(ctx, c, action, &f)
@@ -72,6 +72,9 @@ later. At a terminal, it asks for confirmation. If it is interrupted, run it aga
 		RunE: func(c *cobra.Command, args []string) error {
 			if many.Tag != "" || many.OrderKey != "" {
 				return all(c, args)
+			}
+			if key != "" {
+				return byKey(c, args)
 			}
 			return one(c, args)
 		},

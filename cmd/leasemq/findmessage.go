@@ -62,6 +62,33 @@ func (a *app) messageShow() *cobra.Command {
 	var topic, key string
 	var queue int
 	var offset uint64
+	byKey := a.connects(func(ctx context.Context, c *client.Client, _ []string) error {
+		found, err := a.findByUniqueKey(ctx, c, topic, key)
+		for i := 0; err == nil && i < len(found); i++ {
+			if i > 0 && !a.json() {
+				fmt.Fprintln(a.stdout)
+			}
+			ctx, cancel := context.WithTimeout(ctx, a.timeout)
+			err = a.showFound(ctx, c, found[i], nil)
+			cancel()
+		}
+		return err
+	})
+	byIDOrPlace := a.asks(func(ctx context.Context, c *client.Client, args []string) error {
+		show := func(m *client.MessageStatus, err error) error { return a.showFound(ctx, c, m, err) }
+		if len(args) == 0 {
+			return show(findAt(ctx, c, topic, queue, offset))
+		}
+		id, err := client.ParseMessageID(args[0])
+		if err != nil {
+			delayed, delayedErr := client.ParseDelayedID(args[0])
+			if delayedErr != nil {
+				return usageError{err}
+			}
+			return show(c.FindDelayed(ctx, delayed))
+		}
+		return show(c.FindMessage(ctx, id))
+	})
 	c := &cobra.Command{
 		Use:   "show {ID | --topic T --unique-key K | --topic T --queue Q --offset N}",
 		Short: "Show a message and its state in each group",
@@ -76,6 +103,9 @@ delayed ID, which is faster to look up and changes when you reschedule the messa
 unique key works for as long as the topic remembers the key (--unique-for). To find the ID of a
 message by its key, use 'leasemq peek --key'.
 
+--unique-key also takes the message id of a RocketMQ client. The command then reads the whole topic,
+and shows every message with that id.
+
   SINCE  time since the message entered this state
   LEFT   time until the lease ends, or until the next attempt`,
 		Args: func(c *cobra.Command, args []string) error {
@@ -87,24 +117,12 @@ message by its key, use 'leasemq peek --key'.
 			}
 			return nil
 		},
-		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
-			show := func(m *client.MessageStatus, err error) error { return a.showFound(ctx, c, m, err) }
-			if len(args) == 0 && key != "" {
-				return show(c.FindMessageByKey(ctx, topic, key))
+		RunE: func(c *cobra.Command, args []string) error {
+			if key != "" {
+				return byKey(c, args)
 			}
-			if len(args) == 0 {
-				return show(findAt(ctx, c, topic, queue, offset))
-			}
-			id, err := client.ParseMessageID(args[0])
-			if err != nil {
-				delayed, delayedErr := client.ParseDelayedID(args[0])
-				if delayedErr != nil {
-					return usageError{err}
-				}
-				return show(c.FindDelayed(ctx, delayed))
-			}
-			return show(c.FindMessage(ctx, id))
-		}),
+			return byIDOrPlace(c, args)
+		},
 	}
 	c.Flags().StringVar(&topic, "topic", "",
 		"topic of the message; use it with --unique-key, or with --queue and --offset")

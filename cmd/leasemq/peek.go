@@ -78,7 +78,8 @@ func (a *app) runPeek(unlimited context.Context, c *client.Client, f *peekFlags)
 		queue = 0
 	}
 	if f.key != "" {
-		return (&keySearch{peekFlags: f, app: a, client: c}).run(unlimited, queue, queues)
+		match := func(m *client.StoredMessage) bool { return m.Key() == f.key }
+		return (&keySearch{peekFlags: f, app: a, client: c, match: match}).run(unlimited, queue, queues)
 	}
 	var messages []*client.StoredMessage
 	var there uint64 // messages from the offset on

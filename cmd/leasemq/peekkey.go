@@ -14,6 +14,7 @@ type keySearch struct {
 	*peekFlags
 	app    *app
 	client *client.Client
+	match  func(*client.StoredMessage) bool
 
 	found            []*client.StoredMessage // the oldest matches, at most max
 	read, unreadable uint64
@@ -92,7 +93,7 @@ func (s *keySearch) searchQueue(ctx context.Context, queue int) (matches []*clie
 				offset++
 				continue
 			}
-			if offset = m.Offset + 1; m.Key() == s.key {
+			if offset = m.Offset + 1; s.match(m) {
 				matches = append(matches, m)
 			}
 		}
