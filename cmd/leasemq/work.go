@@ -27,10 +27,11 @@ a command line. The command's exit code decides the outcome:
   0      the job is done
   65     the job is rejected, and is dead at once
   75     the job is postponed by --postpone; no failure is counted
-  other  the attempt failed; the end of standard error is stored as its error
+  other  the attempt failed; the error message on standard error is stored
 
 With --persistent, each process handles many messages, so it can load a model once. It reads JSON lines from
-descriptor 3 and writes JSON lines to descriptor 4. docs/reference/work-protocol.md describes them.
+descriptor 3 and writes JSON lines to descriptor 4. Behind a launcher such as npm, it uses the Unix socket in
+LEASEMQ_WORK_SOCKET instead. docs/reference/work-protocol.md describes the lines.
 
 When a job is cancelled or loses its lease, its process group gets SIGTERM and then SIGKILL. SIGTERM or SIGINT
 shuts the worker down gracefully. A second signal ends it and its processes at once.`
@@ -114,6 +115,7 @@ func (a *app) runWork(ctx context.Context, o work.Options) error {
 		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
 		defer stop()
 	}
+	ignoreRepeatedSignal(ctx)
 	// A closed log must not end the worker. Unlike an ignored signal, a handled one is not inherited by the children.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 
@@ -132,6 +134,20 @@ func (a *app) runWork(ctx context.Context, o work.Options) error {
 	o.Guard, o.Env = []string{self, guardCommandName}, a.connectionEnv()
 	o.Stdout, o.Stderr, o.Logger = a.stdout, a.stderr, a.clientLog
 	return work.Run(ctx, c, o)
+}
+
+// repeatedSignalTime is how long after the first signal another one counts as a copy of it.
+const repeatedSignalTime = 500 * time.Millisecond
+
+// ignoreRepeatedSignal keeps a copy of the signal that ends ctx from ending the process. If a terminal or a service
+// manager signals all processes, a parent such as npm or tini forwards its own signal too.
+func ignoreRepeatedSignal(ctx context.Context) {
+	ignored := make(chan os.Signal, 1)
+	signal.Notify(ignored, os.Interrupt, syscall.SIGTERM)
+	context.AfterFunc(ctx, func() {
+		time.Sleep(repeatedSignalTime)
+		signal.Stop(ignored)
+	})
 }
 
 // connectionEnv returns the connection flags as variables, so that a job can send to the broker that it came from.

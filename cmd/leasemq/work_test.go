@@ -20,6 +20,7 @@ import (
 )
 
 func TestWorkExitCodes(t *testing.T) {
+	t.Parallel()
 	w := newWorkTest(t, "--max-failures", "2")
 	w.sendText("0")
 	failed, rejected, postponed := w.sendText("3"), w.sendText("65"), w.sendText("75")
@@ -42,6 +43,7 @@ func TestWorkExitCodes(t *testing.T) {
 }
 
 func TestWorkPassesMessagesAsData(t *testing.T) {
+	t.Parallel()
 	w := newWorkTest(t)
 	const hostile = "$(touch injected) `touch injected`;\n'\"\xff"
 	sent := w.send(client.Message{
@@ -75,6 +77,7 @@ func largestBody() []byte {
 }
 
 func TestWorkLargeBinaryBody(t *testing.T) {
+	t.Parallel()
 	w, body := newWorkTest(t, "--max-failures", "1"), largestBody()
 	w.send(client.Message{Body: body})
 	w.drain("cat >body")
@@ -96,6 +99,7 @@ func TestWorkLargeBinaryBody(t *testing.T) {
 }
 
 func TestWorkRefusesBadCommandLines(t *testing.T) {
+	t.Parallel()
 	w := newWorkTest(t)
 	w.sendText("x")
 	for says, args := range map[string][]string{
@@ -104,6 +108,9 @@ func TestWorkRefusesBadCommandLines(t *testing.T) {
 		"permission denied":            {w.writeFile("plain", "#!/bin/sh\n", 0o644)},
 		"is a directory":               {w.dir},
 		`interpreter "/bin/sh\r"`:      {w.writeFile("crlf", "#!/bin/sh\r\n", 0o755)},
+		`"no-such-node", which is not`: {w.writeFile("env", "#!/usr/bin/env no-such-node\n", 0o755)},
+		`"no-such-deno", which is not`: {w.writeFile("split", "#!/usr/bin/env -S A=b no-such-deno run\n", 0o755)},
+		"the first line of " + w.dir:   {w.writeFile("nested", "#!"+w.dir+"/env\n", 0o755)},
 		"a command is required":        {},
 		"between 1 and":                {"--workers", "0", "true"},
 		"must be greater than 0":       {"--kill-after", "0", "true"},
@@ -119,6 +126,7 @@ func TestWorkRefusesBadCommandLines(t *testing.T) {
 }
 
 func TestWorkDoesNotChargeForACommandThatCannotStart(t *testing.T) {
+	t.Parallel()
 	w := newWorkTest(t)
 	sent := w.sendText("x")
 	p := w.startArgs("work", "--topic", "t", "--group", "g", w.writeFile("script", "exit 0\n", 0o755))
@@ -129,20 +137,21 @@ func TestWorkDoesNotChargeForACommandThatCannotStart(t *testing.T) {
 }
 
 func TestWorkKeepsOnlyTheEndOfAFlood(t *testing.T) {
+	t.Parallel()
+	needProgram(t, "ps")
 	w := newWorkTest(t, "--max-failures", "1")
 	sent := w.sendText("x")
-	const flood = "dd if=/dev/zero bs=1048576 count=1024 2>/dev/null"
-	p := w.drain(fmt.Sprintf(`%s; { %[1]s; } >&2; printf '\nthe last words\n' >&2; exit 1`, flood))
+	w.drain(`ps -o rss= -p $PPID >rss; dd if=/dev/zero bs=1048576 count=100 >&2 2>/dev/null; ps -o rss= -p $PPID >>rss
+		printf '\nthe last words\n' >&2; exit 1`)
 	w.wantDead(sent, client.AttemptFailed, "exit status 1: the last words")
-	peak := p.cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss // KiB on Linux, bytes on macOS
-	var own syscall.Rusage
-	syscall.Getrusage(syscall.RUSAGE_SELF, &own) // a child starts with the peak of its parent
-	if peak > 3*own.Maxrss {
-		t.Errorf("the worker's peak memory is %d, and the test's is %d", peak, own.Maxrss)
+	var beforeKiB, afterKiB int
+	if _, err := fmt.Sscan(w.file("rss"), &beforeKiB, &afterKiB); err != nil || afterKiB-beforeKiB > 50<<10 {
+		t.Errorf("100 MiB of output took the worker from %d KiB to %d KiB: %v", beforeKiB, afterKiB, err)
 	}
 }
 
 func TestWorkKillsWhatACommandLeavesBehind(t *testing.T) {
+	t.Parallel()
 	w := newWorkTest(t)
 	life := w.lifeline()
 	w.sendText("x")
@@ -154,6 +163,7 @@ func TestWorkKillsWhatACommandLeavesBehind(t *testing.T) {
 
 // The scripts ignore the cancel line and SIGTERM, and have a descendant that does the same.
 func TestWorkCancelStopsStubbornProcesses(t *testing.T) {
+	t.Parallel()
 	const stubborn = `trap '' TERM; sleep 600 & trap 'echo TERM >>steps' TERM;` + holdLifeline
 	for name, mode := range map[string]struct{ script, flag, steps string }{
 		"per message": {`exec 9>lifeline;` + stubborn + `while :; do wait; done`, "--workers=1", "TERM\n"},
@@ -176,6 +186,7 @@ func TestWorkCancelStopsStubbornProcesses(t *testing.T) {
 }
 
 func TestWorkStopsAJobThatLosesItsLease(t *testing.T) {
+	t.Parallel()
 	w := newWorkTest(t)
 	life, sent := w.lifeline(), w.sendText("x")
 	w.start(`[ $LEASEMQ_JOB_ATTEMPT = 1 ] || exit 0;` + holdLifeline + "sleep 600")
@@ -186,6 +197,7 @@ func TestWorkStopsAJobThatLosesItsLease(t *testing.T) {
 }
 
 func TestWorkShutsDownGracefully(t *testing.T) {
+	t.Parallel()
 	w := newWorkTest(t)
 	w.sendText("short")
 	long := w.sendText("long")
@@ -202,6 +214,7 @@ func TestWorkShutsDownGracefully(t *testing.T) {
 }
 
 func TestWorkUnderNohupSurvivesAHangup(t *testing.T) {
+	t.Parallel()
 	w := newWorkTest(t, "--max-failures", "1")
 	w.sendText("first")
 	w.sendText("second")
@@ -217,6 +230,7 @@ func TestWorkUnderNohupSurvivesAHangup(t *testing.T) {
 }
 
 func TestWorkCheckpointReachesTheNextAttempt(t *testing.T) {
+	t.Parallel()
 	w := newWorkTest(t)
 	w.sendText("x")
 	w.drain(`echo "[$LEASEMQ_JOB_CHECKPOINT]" >>seen
@@ -226,9 +240,11 @@ func TestWorkCheckpointReachesTheNextAttempt(t *testing.T) {
 
 // The lease and the session outlast the test, so only the closed connection can explain the hand-over.
 func TestWorkKilledLeavesNoOrphanAndHandsOver(t *testing.T) {
+	t.Parallel()
 	const busy = `exec 9>lifeline; sleep 600 & ` + holdLifeline + "echo at work >&2; wait"
 	for flag, script := range map[string]string{"--workers=1": busy, "--persistent": "ready; next;" + busy} {
 		t.Run(flag, func(t *testing.T) {
+			t.Parallel()
 			w := newWorkTest(t)
 			life := w.lifeline()
 			w.sendText("x")
@@ -247,6 +263,7 @@ func TestWorkKilledLeavesNoOrphanAndHandsOver(t *testing.T) {
 }
 
 func TestWorkLosesNothingWhenEverythingIsKilled(t *testing.T) {
+	t.Parallel()
 	const jobs = 400
 	w := newWorkTest(t, "--max-session-losses", "-1", "--heartbeats", "realtime", "--session-timeout", "3s")
 	var bodies strings.Builder
@@ -286,6 +303,7 @@ func TestWorkLosesNothingWhenEverythingIsKilled(t *testing.T) {
 
 // A child outlives a killed worker for a moment. The reader in this test leaves the process group to prolong that moment.
 func TestWorkNeverPassesPartOfABody(t *testing.T) {
+	t.Parallel()
 	if _, err := exec.LookPath("setsid"); err != nil {
 		t.Skip("needs setsid")
 	}
@@ -302,6 +320,7 @@ func TestWorkNeverPassesPartOfABody(t *testing.T) {
 }
 
 func TestWorkPersistentOutcomes(t *testing.T) {
+	t.Parallel()
 	w := newWorkTest(t, "--max-failures", "1", "--heartbeat", "100ms")
 	sent := map[string]client.SendResult{}
 	for _, body := range []string{"done", "duplicate", "fail", "reject", "postpone", "checkpoint", "progress"} {
@@ -325,6 +344,7 @@ func TestWorkPersistentOutcomes(t *testing.T) {
 }
 
 func TestWorkPersistentStartFailuresChargeNoMessage(t *testing.T) {
+	t.Parallel()
 	for name, script := range map[string]string{
 		"before ready": "",
 		"after ready":  "ready; sleep 0.2;",
@@ -350,6 +370,7 @@ func TestWorkPersistentStartFailuresChargeNoMessage(t *testing.T) {
 }
 
 func TestWorkPersistentProcessThatMisbehavesIsReplaced(t *testing.T) {
+	t.Parallel()
 	for says, misdeed := range map[string]string{
 		`"{oops"`:                    `echo '{oops' >&4`,
 		`the type "ack" is unknown`:  `say ack`,
@@ -360,6 +381,7 @@ func TestWorkPersistentProcessThatMisbehavesIsReplaced(t *testing.T) {
 		"signal: killed: last words": `echo last words >&2; sleep 600 & kill -9 $$`,
 	} {
 		t.Run(says, func(t *testing.T) {
+			t.Parallel()
 			w := newWorkTest(t, "--max-failures", "1")
 			bad := w.sendText("bad")
 			w.sendText("good")
@@ -374,6 +396,7 @@ func TestWorkPersistentProcessThatMisbehavesIsReplaced(t *testing.T) {
 }
 
 func TestWorkPersistentProcessThatNeverReads(t *testing.T) {
+	t.Parallel()
 	w := newWorkTest(t, "--max-failures", "1")
 	sent := w.send(client.Message{Body: largestBody()})
 	w.drain("ready; sleep 600", "--persistent", "--progress-timeout", "200ms", "--kill-after", "200ms")
@@ -381,6 +404,7 @@ func TestWorkPersistentProcessThatNeverReads(t *testing.T) {
 }
 
 func TestWorkPersistentProcessThatNeverReadsItsReplies(t *testing.T) {
+	t.Parallel()
 	w := newWorkTest(t)
 	w.sendText("x")
 	p := w.start(`ready; next; say done; yes '{"type":"checkpoint","job":1}' | head -n 300000 >&4`, "--persistent")
@@ -391,6 +415,7 @@ func TestWorkPersistentProcessThatNeverReadsItsReplies(t *testing.T) {
 }
 
 func TestWorkPersistentBystanderIsNotCharged(t *testing.T) {
+	t.Parallel()
 	w := newWorkTest(t, "--max-failures", "1")
 	cancelled := w.sendText("cancelled")
 	w.sendText("bystander")
@@ -405,6 +430,7 @@ func TestWorkPersistentBystanderIsNotCharged(t *testing.T) {
 }
 
 func TestWorkPersistentSubscriptions(t *testing.T) {
+	t.Parallel()
 	w := newWorkTest(t)
 	w.sendText("first")
 	// The job of topic t sends one to topic u, which --until-empty must wait for.
@@ -421,6 +447,7 @@ func TestWorkPersistentSubscriptions(t *testing.T) {
 
 // The examples in the manual run as they are written.
 func TestWorkExamplesInTheManual(t *testing.T) {
+	t.Parallel()
 	for page, want := range map[string]string{
 		"other-languages.md":         "HELLO",
 		"reference/work-protocol.md": "handled job 1",

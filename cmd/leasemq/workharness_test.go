@@ -89,17 +89,27 @@ func (p *workProcess) stderr() string {
 
 // start runs a script as a worker of group g.
 func (w *workTest) start(script string, flags ...string) *workProcess {
-	args := append([]string{"work", "--topic", "t", "--group", "g"}, flags...)
-	return w.startArgs(append(args, "--", "sh", "-c", persistentPrelude+script)...)
+	w.Helper()
+	return w.startCommand(w.command(script, flags...))
 }
 
-func (w *workTest) startArgs(args ...string) *workProcess {
+func (w *workTest) command(script string, flags ...string) *exec.Cmd {
+	args := append([]string{"work", "--topic", "t", "--group", "g"}, flags...)
+	return exec.Command(w.self(), append(args, "--", "sh", "-c", persistentPrelude+script)...)
+}
+
+func (w *workTest) self() string {
 	w.Helper()
 	self, err := os.Executable()
 	if err != nil {
 		w.Fatal(err)
 	}
-	return w.startCommand(exec.Command(self, args...))
+	return self
+}
+
+func (w *workTest) startArgs(args ...string) *workProcess {
+	w.Helper()
+	return w.startCommand(exec.Command(w.self(), args...))
 }
 
 func (w *workTest) startCommand(cmd *exec.Cmd) *workProcess {
@@ -160,6 +170,9 @@ func (w *workTest) wantFile(name, want string) {
 func (w *workTest) writeFile(name, content string, mode os.FileMode) string {
 	w.Helper()
 	path := filepath.Join(w.dir, name)
+	// A process that another test forks would inherit the open file for a moment, and executing the file would fail.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
 	if err := os.WriteFile(path, []byte(content), mode); err != nil {
 		w.Fatal(err)
 	}

@@ -87,8 +87,12 @@ func TestWorkMaxMemory(t *testing.T) {
 	for _, body := range []string{"small", "leak", "small"} {
 		w.sendText(body)
 	}
-	w.drain(`(n=0; trap 'echo $n >>counts' EXIT; ready; while next; do n=$((n + 1))
-		case $line in *leak*) leak=$(printf '%040000000d' 0);; esac; say done; done); exit`,
+	w.drain(`{ until [ -e leak ]; do sleep 0.02; done; exec dd if=/dev/zero bs=41943040 count=1; } |
+			{ head -c 1 >leaked; sleep 600; } &
+		n=0; trap 'echo $n >>counts' EXIT; ready
+		while next; do n=$((n + 1))
+			case $line in *leak*) echo >leak; until [ -s leaked ]; do sleep 0.02; done; rm leak;; esac; say done
+		done`,
 		"--persistent", "--max-memory", "30MiB")
 	w.wantFile("counts", "2\n1\n")
 }

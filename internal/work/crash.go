@@ -17,27 +17,30 @@ func (c *child) outcomeAfterExit(ctx context.Context, j *job) error {
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
-	case j.offset >= c.readBytes, c.stoppedForJob.Load(), c.runner.stopping.Err() != nil && c.diedOfShutdownSignal():
+	case j.offset >= c.readBytes, c.stoppedForJob.Load(), c.blameless:
 		return errRelease
-	case c.interrupted > 1:
+	case c.runner.stopping.Err() != nil && !c.signalled.Load() && c.cmd.ProcessState.Success():
+		return errRelease // many programs answer the signal of a service manager by exiting with 0
+	case c.severalJobs:
 		return client.ErrCrashed
-	case c.runner.reachesLossLimit(ctx, j.delivery):
+	case c.runner.reachesLossLimit(ctx, j.lease.Delivery):
 		// Losing the session would make the job dead too, but without the error text.
 		return client.ErrReject(c.end.Error())
 	}
 	return c.end
 }
 
-// countInterrupted returns the number of unfinished jobs that the process had read when it exited.
-func (c *child) countInterrupted() (n int) {
+// hadSeveralJobs reports whether more than one job can have caused the exit. exact says whether c.readBytes is exact.
+func (c *child) hadSeveralJobs(exact bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	n := 0
 	for _, j := range c.jobs {
-		if j.offset < c.readBytes {
+		if j.offset < c.readBytes || !exact {
 			n++
 		}
 	}
-	return n
+	return n > 1
 }
 
 // suspectLosses is the number of session losses after which the broker runs a job alone.

@@ -2,9 +2,13 @@ package work
 
 import (
 	"bufio"
+	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -13,19 +17,29 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 )
+
+const socketDirPrefix = "leasemq-work-"
 
 // guard is a process that kills the process groups of all children when this process dies. Linux's parent-death signal
 // is not enough: it reaches a shell script, but not the encoder that the script has started.
 //
-// The guard reads lines from a pipe. "+N" adds process group N, "-N" removes it, and the end of the pipe kills the rest.
+// The guard reads these lines from a pipe, whose end kills the remaining groups:
+//
+//	add GROUP            the process group exists
+//	remove GROUP         the process group is gone
+//	deadline GROUP NANOS kill the group after this time, unless a later line replaces the time; 0 means never
+//	sockets PREFIX       remove the sockets with this prefix in the end
+//	graceful             every child has been added and removed
+//
 // A child is added only after it has started, so every child also has guardEnv, by which the guard finds it on Linux.
-// The line "0" turns that search off at a graceful shutdown, when every child has been added.
 type guard struct {
-	cmd    *exec.Cmd
-	input  io.WriteCloser
-	logger *slog.Logger
-	warned sync.Once
+	cmd          *exec.Cmd
+	input        io.WriteCloser
+	socketPrefix string
+	logger       *slog.Logger
+	warned       sync.Once
 }
 
 func startGuard(command []string, logger *slog.Logger) (*guard, error) {
@@ -40,17 +54,22 @@ func startGuard(command []string, logger *slog.Logger) (*guard, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot start the guard process: %w", err)
 	}
+	g.socketPrefix = fmt.Sprintf("%s%08x-", socketDirPrefix, rand.Uint32())
+	g.send("sockets", g.socketPrefix)
 	return g, nil
 }
 
 // guardEnv returns the environment entry that marks the processes that a guard must kill.
 func guardEnv(guardPid int) string { return workEnvPrefix + "GUARD=" + strconv.Itoa(guardPid) }
 
-func (g *guard) add(group int)    { g.send(group) }
-func (g *guard) remove(group int) { g.send(-group) }
+func (g *guard) add(group int)    { g.send("add", group) }
+func (g *guard) remove(group int) { g.send("remove", group) }
 
-func (g *guard) send(n int) {
-	if _, err := fmt.Fprintf(g.input, "%+d\n", n); err != nil {
+// killAfter replaces the time after which the guard kills a group. 0 means never.
+func (g *guard) killAfter(group int, d time.Duration) { g.send("deadline", group, int64(d)) }
+
+func (g *guard) send(words ...any) {
+	if _, err := fmt.Fprintln(g.input, words...); err != nil && !errors.Is(err, os.ErrClosed) {
 		g.warned.Do(func() {
 			g.logger.Warn("the guard process has exited: if this process is killed, its children may survive", "error", err)
 		})
@@ -58,7 +77,7 @@ func (g *guard) send(n int) {
 }
 
 func (g *guard) close() {
-	io.WriteString(g.input, "0\n")
+	io.WriteString(g.input, "graceful\n")
 	g.input.Close()
 	g.cmd.Wait()
 }
@@ -66,14 +85,25 @@ func (g *guard) close() {
 // RunGuard is the main function of the guard process. It returns when input has ended and the groups are killed.
 func RunGuard(input io.Reader) {
 	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
-	groups, graceful := map[int]bool{}, false
+	groups := map[int]*time.Timer{} // each timer kills its group
+	graceful, socketPrefix := false, ""
 	for lines := bufio.NewScanner(input); lines.Scan(); {
-		n, _ := strconv.Atoi(lines.Text())
-		graceful = lines.Text() == "0"
-		if n > 1 { // kill(2) takes 0 and -1 to mean many groups
-			groups[n] = true
-		} else {
-			delete(groups, -n)
+		var verb, object string
+		var delay time.Duration
+		fmt.Sscan(lines.Text(), &verb, &object, &delay)
+		group, _ := strconv.Atoi(object)
+		switch timer := groups[group]; {
+		case verb == "add" && group > 1: // kill(2) takes 0 and -1 to mean many groups
+			groups[group] = time.AfterFunc(math.MaxInt64, func() { syscall.Kill(-group, syscall.SIGKILL) })
+		case verb == "remove" && timer != nil:
+			timer.Stop()
+			delete(groups, group)
+		case verb == "deadline" && timer != nil:
+			timer.Reset(cmp.Or(delay, math.MaxInt64))
+		case verb == "sockets":
+			socketPrefix = object
+		case verb == "graceful":
+			graceful = true
 		}
 	}
 	for group := range groups {
@@ -84,5 +114,8 @@ func RunGuard(input io.Reader) {
 	}
 	for _, group := range groupsWithEnv(guardEnv(os.Getpid())) {
 		syscall.Kill(-group, syscall.SIGKILL)
+	}
+	if strings.HasPrefix(socketPrefix, socketDirPrefix) {
+		removeSockets(socketPrefix)
 	}
 }

@@ -157,7 +157,7 @@ func readReports(input io.Reader, handle func(*report) error) error {
 			}
 		}
 		if err != nil {
-			return fmt.Errorf("bad line on descriptor 4: %w: %.60q", err, bytes.TrimSpace(line))
+			return fmt.Errorf("bad line from the process: %w: %.60q", err, bytes.TrimSpace(line))
 		}
 	}
 }

@@ -28,7 +28,7 @@ func TestTailKeepsWholeLinesAndCharacters(t *testing.T) {
 		for _, w := range c.writes {
 			kept.add([]byte(w))
 		}
-		if got := kept.last(10); got != c.want || len(kept.kept) > tailBytes {
+		if got := kept.errorText(10); got != c.want {
 			t.Errorf("%.20q: got %q from %d bytes, want %q", c.writes, got, len(kept.kept), c.want)
 		}
 	}

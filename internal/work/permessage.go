@@ -2,9 +2,11 @@ package work
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"strconv"
 	"strings"
 	"syscall"
@@ -22,36 +24,36 @@ const (
 const (
 	jobEnvPrefix  = "LEASEMQ_JOB_"
 	workEnvPrefix = "LEASEMQ_WORK_"
+	socketEnv     = workEnvPrefix + "SOCKET"
+)
+
+// Exit codes by which env and shells report a program that they cannot run.
+const (
+	exitNotExecutable = 126
+	exitNotFound      = 127
 )
 
 // runOnce is the handler that starts one process for a message.
-func (r *runner) runOnce(ctx context.Context, d *client.Delivery) error {
-	body, err := d.Body()
+func (r *runner) runOnce(ctx context.Context, l *lease) error {
+	body, err := l.Body()
 	if err != nil {
 		return err
 	}
-	p, err := r.start(jobEnv(d), body)
+	p, err := r.start(jobEnv(l.Delivery), body)
 	if err != nil {
 		return r.startFailed(err)
 	}
 	defer p.close()
-	defer context.AfterFunc(ctx, p.terminate)()
-
-	broken := readReports(p.reports, func(line *report) error {
-		switch line.Type {
-		case "progress":
-			d.Progress(line.Note)
-		case "checkpoint":
-			if err := saveCheckpoint(ctx, r.KillAfter, d, line); err != nil {
-				r.Logger.Warn("cannot save a checkpoint", "message", d.ID, "error", err)
-			}
-		default:
-			return errors.New(`without --persistent, the type must be "progress" or "checkpoint"`)
+	defer p.leases.add(l)()
+	defer context.AfterFunc(ctx, func() {
+		go p.terminate()
+		if cause := context.Cause(ctx); l.endsBefore(p.exited, cause) {
+			r.Logger.Warn(leaseEndsText, "message", l.ID, "pid", p.pid(), "cause", cause)
+			p.kill()
 		}
-		return nil
-	})
-	if broken != nil {
-		p.terminate()
+	})()
+
+	if broken := r.serveReports(ctx, p, l.Delivery); broken != nil {
 		return broken
 	}
 	<-p.exited
@@ -65,10 +67,49 @@ func (r *runner) runOnce(ctx context.Context, d *client.Delivery) error {
 		return client.ErrReject(p.exitText())
 	case code == ExitPostpone:
 		return client.ErrPostpone(r.Postpone)
-	case r.stopping.Err() != nil && p.diedOfShutdownSignal():
+	case p.blameless:
 		return errRelease
+	case code == exitNotExecutable || code == exitNotFound:
+		if err := CheckCommand(r.Command[0]); err != nil {
+			return r.startFailed(err)
+		}
 	}
 	return errors.New(p.exitText())
+}
+
+// serveReports handles the lines of a per-message process until both transports have ended. After a bad line, it
+// terminates the process and returns the error. It reads connections one at a time, to keep checkpoints in order.
+func (r *runner) serveReports(ctx context.Context, p *process, d *client.Delivery) error {
+	read := func(input io.Reader) error {
+		broken := readReports(input, func(line *report) error {
+			switch line.Type {
+			case "progress":
+				d.Progress(line.Note)
+			case "checkpoint":
+				if err := saveCheckpoint(ctx, r.KillAfter, d, line); err != nil {
+					r.Logger.Warn("cannot save a checkpoint", "message", d.ID, "error", err)
+				}
+			default:
+				return errors.New(`without --persistent, the type must be "progress" or "checkpoint"`)
+			}
+			return nil
+		})
+		if broken != nil {
+			p.terminate()
+		}
+		return broken
+	}
+	fromSocket := make(chan error, 1)
+	go func() {
+		var broken error
+		for c := p.socket.accept(); c != nil; c = p.socket.accept() {
+			broken = cmp.Or(broken, read(c))
+			c.close()
+		}
+		p.socket.close()
+		fromSocket <- broken
+	}()
+	return cmp.Or(read(p.reports), <-fromSocket)
 }
 
 // startFailed returns the outcome of a message whose process did not start, which is never the message's failure.

@@ -1,14 +1,13 @@
 package work
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
+	"regexp"
 	"sync"
 	"sync/atomic"
-
-	"github.com/leasemq/leasemq/client"
 )
 
 // child is the conversation with one persistent process.
@@ -42,15 +41,15 @@ type child struct {
 	// gone is closed when the process has exited and all of its reports are handled. The fields below are final by then.
 	gone        chan struct{}
 	readBytes   int64 // how much of sentBytes the process has read
-	interrupted int   // the number of unfinished jobs that it has read
+	severalJobs bool  // more than one job can have caused its exit
 	end         error // why it exited
 }
 
 // job is a message that a child works on.
 type job struct {
-	delivery *client.Delivery
-	offset   int64        // of its line in the stream to the process
-	reports  chan *report // checkpoints, and then the outcome
+	lease   *lease
+	offset  int64        // of its line in the stream to the process
+	reports chan *report // checkpoints, and then the outcome
 }
 
 func newChild(r *runner, p *process, stopConsumers func()) *child {
@@ -66,26 +65,40 @@ func newChild(r *runner, p *process, stopConsumers func()) *child {
 
 // converse runs the conversation until the process has exited.
 func (c *child) converse() {
-	written := make(chan int64)
-	go func() { written <- c.writeOutbox() }()
-	broken := readReports(c.reports, c.dispatch)
+	t := c.awaitTransport()
+	var written, lastLine int64
+	var writer sync.WaitGroup
+	writer.Go(func() { written, lastLine = c.writeOutbox(t) })
+	broken := readReports(t, c.dispatch)
 	c.stopConsumers()
-	if broken != nil || !closedWithin(c.exited, c.killAfter) {
-		if broken == nil && !c.signalled.Load() {
-			broken = errors.New("the command closed descriptor 4 without exiting")
-		}
+	// After the stop line, the process may close its end early, and stop watches the time.
+	if broken == nil && !closedWithin(c.exited, c.killAfter) && !c.signalled.Load() && !isClosed(c.stopped) {
+		broken = errors.New("the command closed descriptor 4 or its socket without exiting")
+	}
+	if broken != nil {
 		c.terminate()
 	}
+	<-c.exited
 	if c.end = broken; broken == nil {
 		c.end = errors.New(c.exitText())
 	}
-	c.readBytes = <-written
-	unread, _ := io.Copy(io.Discard, c.unread)
-	c.readBytes -= unread
-	c.interrupted = c.countInterrupted()
+	if !c.isReady && lacksDescriptorsPattern.Match(c.stderr.kept) {
+		c.end = fmt.Errorf("%w; %s", c.end, launcherHint)
+	}
+	writer.Wait()
+	var exact bool
+	c.readBytes, exact = t.bytesRead(written, lastLine)
+	c.severalJobs = c.hadSeveralJobs(exact)
+	t.close()
 	c.close()
 	close(c.gone)
 }
+
+// lacksDescriptorsPattern matches the errors of a program that uses descriptors which it has not inherited.
+var lacksDescriptorsPattern = regexp.MustCompile(`EBADF|EINVAL|ERR_INVALID_FD_TYPE|Bad file descriptor`)
+
+const launcherHint = "launchers such as npm do not pass descriptors 3 and 4 on, so a program behind one must connect " +
+	"to the socket in " + socketEnv
 
 // send queues a control line.
 func (c *child) send(l *controlLine) {
@@ -105,9 +118,10 @@ func (c *child) queue(line []byte) {
 	}
 }
 
-// writeOutbox writes queued lines until the process exits or is stopped, and returns the number of bytes written.
-func (c *child) writeOutbox() (written int64) {
-	defer c.input.Close()
+// writeOutbox writes queued lines until the process exits or is stopped. It returns the number of bytes written, and
+// the offset of the last line among them.
+func (c *child) writeOutbox(t transport) (written, lastLine int64) {
+	defer t.closeInput()
 	var lines []byte
 	for last := false; !last; {
 		select {
@@ -115,7 +129,7 @@ func (c *child) writeOutbox() (written int64) {
 		case <-c.stopped:
 			last = true
 		case <-c.exited:
-			return written
+			return written, lastLine
 		}
 		if cap(lines) > maxPipeBytes {
 			lines = nil
@@ -123,10 +137,12 @@ func (c *child) writeOutbox() (written int64) {
 		c.mu.Lock()
 		lines, c.outbox, c.replies = c.outbox, lines[:0], 0
 		c.mu.Unlock()
-		n, _ := c.input.Write(lines) // fails only after the exit
-		written += int64(n)
+		if n, _ := t.Write(lines); n > 0 { // fails only if the process has stopped reading for good
+			lastLine = written + int64(bytes.LastIndexByte(lines[:n-1], '\n')+1)
+			written += int64(n)
+		}
 	}
-	return written
+	return written, lastLine
 }
 
 // maxUnreadReplies limits the outbox of a process that writes checkpoints and does not read its input.
@@ -167,7 +183,7 @@ func (c *child) dispatch(line *report) error {
 		c.send(&controlLine{Type: "saved", Job: line.Job, Error: "the job already has an outcome"})
 	case j == nil: // a thread may report progress a moment too late
 	case line.Type == "progress":
-		j.delivery.Progress(line.Note)
+		j.lease.Progress(line.Note)
 	default:
 		j.reports <- line
 	}
@@ -188,7 +204,8 @@ func (c *child) becomeReady(line *report) error {
 }
 
 // handle is the handler of the process's consumers.
-func (c *child) handle(ctx context.Context, d *client.Delivery) error {
+func (c *child) handle(ctx context.Context, l *lease) error {
+	d := l.Delivery
 	body, err := d.Body()
 	if err != nil {
 		return err
@@ -203,16 +220,17 @@ func (c *child) handle(ctx context.Context, d *client.Delivery) error {
 			return errRelease
 		}
 	}
+	defer c.leases.add(l)()
 	line := encodeLine(newJobLine(number, d, body))
 	c.mu.Lock()
-	j := &job{delivery: d, offset: c.sentBytes, reports: make(chan *report, 4)}
+	j := &job{lease: l, offset: c.sentBytes, reports: make(chan *report, 4)}
 	c.jobs[number] = j
 	c.queue(line)
 	c.mu.Unlock()
 
 	finished := make(chan struct{})
 	defer close(finished)
-	defer context.AfterFunc(ctx, func() { c.cancel(number, d, context.Cause(ctx), finished) })()
+	defer context.AfterFunc(ctx, func() { c.cancel(number, l, context.Cause(ctx), finished) })()
 	for {
 		var line *report
 		select {
@@ -236,20 +254,26 @@ func (c *child) handle(ctx context.Context, d *client.Delivery) error {
 }
 
 // cancel asks the process to stop a job, and terminates the process if the job is not finished in time.
-func (c *child) cancel(number uint64, d *client.Delivery, cause error, finished <-chan struct{}) {
+func (c *child) cancel(number uint64, l *lease, cause error, finished <-chan struct{}) {
 	c.send(cancelLine(number, cause))
-	if closedWithin(finished, c.killAfter) {
-		return
+	stopProcess := func(why string, stop func()) {
+		c.mu.Lock()
+		running := c.jobs[number] != nil
+		c.mu.Unlock()
+		if running {
+			c.runner.Logger.Warn(why, "message", l.ID, "pid", c.pid(), "cause", cause)
+			c.stoppedForJob.Store(true)
+			c.stopConsumers()
+			stop()
+		}
 	}
-	c.mu.Lock()
-	running := c.jobs[number] != nil
-	c.mu.Unlock()
-	if running {
-		c.runner.Logger.Warn("a cancelled job has not stopped; terminating its process",
-			"message", d.ID, "pid", c.pid(), "cause", cause)
-		c.stoppedForJob.Store(true)
-		c.stopConsumers()
-		c.terminate()
+	go func() {
+		if l.endsBefore(finished, cause) {
+			stopProcess(leaseEndsText, c.kill)
+		}
+	}()
+	if !closedWithin(finished, c.killAfter) {
+		stopProcess("a cancelled job has not stopped; terminating its process", c.terminate)
 	}
 }
 

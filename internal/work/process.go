@@ -1,68 +1,42 @@
 package work
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
-	"io"
+	"log/slog"
 	"os"
 	"os/exec"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
-	"unicode/utf8"
 
 	"github.com/leasemq/leasemq/protocol"
 )
-
-// CheckCommand returns an error if the program does not exist, is not executable, or is a script whose interpreter
-// does not exist.
-func CheckCommand(name string) error {
-	path, err := exec.LookPath(name)
-	if err != nil {
-		if e, ok := errors.AsType[*exec.Error](err); ok {
-			err = e.Err
-		}
-		if info, missing := os.Stat(name); missing == nil && info.Mode().IsRegular() && !strings.Contains(name, "/") {
-			return fmt.Errorf("cannot run %q: %w; to run the file in this directory, write ./%s", name, err, name)
-		}
-		return fmt.Errorf("cannot run %q: %w", name, err)
-	}
-	f, err := os.Open(path)
-	if err != nil {
-		return nil // a program can be executable without being readable
-	}
-	defer f.Close()
-	head, _ := io.ReadAll(io.LimitReader(f, 256))
-	line, _, complete := strings.Cut(string(head), "\n")
-	if line, isScript := strings.CutPrefix(line, "#!"); isScript && complete {
-		interpreter, _, _ := strings.Cut(strings.TrimLeft(strings.ReplaceAll(line, "\t", " "), " "), " ")
-		if _, err := os.Stat(interpreter); err != nil {
-			return fmt.Errorf("cannot run %q: its first line names the interpreter %q, which does not exist", name, interpreter)
-		}
-	}
-	return nil
-}
 
 // process is a running child and its process group.
 type process struct {
 	cmd       *exec.Cmd
 	killAfter time.Duration
+	logger    *slog.Logger
+	leases    leaseWatch
 
 	input   *os.File // the parent's end of the pipe to a persistent child; nil for any other
 	unread  *os.File // the child's end, which still holds what the child has not read when it exits
 	reports *outputPipe
+	socket  *socket
 
-	catchesSigterm atomic.Bool // SIGTERM would not stop the child
-	signalled      atomic.Bool // terminate has sent a signal
-	terminate      func()      // sends SIGTERM and later SIGKILL to the group, and returns when the child has exited
+	catchesSigterm atomic.Bool   // SIGTERM would not stop the child
+	signalled      atomic.Bool   // terminate or kill has sent a signal
+	terminate      func()        // sends SIGTERM and later SIGKILL to the group, and returns when the child has exited
+	kill           func()        // sends SIGKILL to the group
+	killed         chan struct{} // closed by kill
 
 	// exited is closed when the child has exited and its group is killed. The fields below it are final by then.
 	exited chan struct{}
 	stderr tail
+	// blameless reports that the child was ended from outside, by the shutdown of the whole service or by the guard.
+	blameless bool
 }
 
 // lingerTime is how long processes that a child leaves behind may keep its standard error, so that a tee can finish.
@@ -82,6 +56,10 @@ func (r *runner) start(env []string, body []byte) (*process, error) {
 		}
 	}
 	cmd := exec.Command(r.Command[0], r.Command[1:]...)
+	socket := r.openSocket()
+	if socket != nil {
+		env = append(env, socketEnv+"="+socket.path())
+	}
 	if err == nil {
 		cmd.Env = slices.Concat(r.env, env)
 		cmd.Stdout, cmd.Stderr = r.Stdout, stderr.write
@@ -93,25 +71,40 @@ func (r *runner) start(env []string, body []byte) (*process, error) {
 		}
 		cmd.SysProcAttr = childAttributes()
 		cmd.WaitDelay = time.Second // for a Stdout that is not a file
-		err = cmd.Start()
+		err = r.children.start(cmd)
 	}
 	if err != nil {
 		for _, end := range ends {
 			end.read.Close()
 			end.write.Close()
 		}
+		socket.childExited()
+		socket.close()
 		return nil, fmt.Errorf("cannot start %q: %w", r.Command[0], err)
 	}
 	r.guard.add(cmd.Process.Pid)
 	reports.write.Close()
 	stderr.write.Close()
 	p := &process{
-		cmd: cmd, killAfter: r.KillAfter, input: input.write, unread: input.read,
-		reports: &outputPipe{file: reports.read}, exited: make(chan struct{}),
+		cmd: cmd, killAfter: r.KillAfter, logger: r.Logger,
+		leases: leaseWatch{guard: r.guard, group: cmd.Process.Pid, leases: map[*lease]bool{}},
+		input:  input.write, unread: input.read, reports: &outputPipe{file: reports.read}, socket: socket,
+		killed: make(chan struct{}), exited: make(chan struct{}),
 	}
-	p.terminate = sync.OnceFunc(p.signalUntilExit)
+	p.terminate, p.kill = sync.OnceFunc(p.terminateGroup), sync.OnceFunc(p.killGroup)
 	go r.reap(p, &outputPipe{file: stderr.read})
 	return p, nil
+}
+
+// openSocket returns the socket for a new child, or nil if there is no place for one.
+func (r *runner) openSocket() *socket {
+	s, err := listen(r.guard.socketPrefix)
+	if err != nil {
+		r.socketWarning.Do(func() {
+			r.Logger.Warn("cannot create a socket, so "+socketEnv+" is not set; descriptors 3 and 4 still work", "error", err)
+		})
+	}
+	return s
 }
 
 // bodyFile returns a file without a name that holds body. A pipe would not do: if this process were killed while it
@@ -144,12 +137,21 @@ func (r *runner) reap(p *process, stderr *outputPipe) {
 			r.Stderr.Write(buffer[:n]) // a closed log must not fail the job
 		}
 	}()
-	p.cmd.Wait()
+	r.children.wait(p.cmd)
+	p.blameless = r.endedByShutdown(p) || p.diedOf(syscall.SIGKILL) && p.leases.guardHasActed()
+	if p.signalled.Load() || r.Persistent && p.blameless && r.stopping.Err() != nil {
+		// A launcher can die of a signal that the program behind it handles. That program keeps its time to finish.
+		select {
+		case <-forwarded:
+		case <-p.killed:
+		}
+	}
 	closedWithin(forwarded, lingerTime)
 	syscall.Kill(-p.pid(), syscall.SIGKILL)
 	r.guard.remove(p.pid())
 	p.input.Close()
 	p.reports.finish()
+	p.socket.childExited()
 	stderr.finish()
 	<-forwarded
 	stderr.file.Close()
@@ -161,90 +163,53 @@ func (p *process) pid() int { return p.cmd.Process.Pid }
 func (p *process) close() {
 	p.unread.Close()
 	p.reports.file.Close()
+	p.socket.close()
 }
 
-func (p *process) signalUntilExit() {
-	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
-		if isClosed(p.exited) {
-			return
-		}
-		if signal == syscall.SIGTERM && p.catchesSigterm.Load() {
-			continue
-		}
+func (p *process) terminateGroup() {
+	if !isClosed(p.exited) && !p.catchesSigterm.Load() {
 		p.signalled.Store(true)
-		syscall.Kill(-p.pid(), signal)
-		if signal == syscall.SIGKILL {
-			p.cmd.Process.Kill() // it may have left its group
+		syscall.Kill(-p.pid(), syscall.SIGTERM)
+		if !closedWithin(p.exited, p.killAfter) {
+			p.logger.Warn("a process has not exited in time after SIGTERM; killing it", "pid", p.pid(), "waited", p.killAfter)
 		}
-		closedWithin(p.exited, p.killAfter)
 	}
+	p.kill()
 	<-p.exited
 }
 
-// diedOfShutdownSignal reports whether the child was ended by SIGTERM or SIGINT. Service managers send these to all
-// processes of a service at once.
-func (p *process) diedOfShutdownSignal() bool {
-	status, _ := p.cmd.ProcessState.Sys().(syscall.WaitStatus)
-	return status.Signaled() && (status.Signal() == syscall.SIGTERM || status.Signal() == syscall.SIGINT)
+func (p *process) killGroup() {
+	if !isClosed(p.exited) {
+		p.signalled.Store(true)
+		syscall.Kill(-p.pid(), syscall.SIGKILL)
+		p.cmd.Process.Kill() // it may have left its group
+	}
+	close(p.killed)
 }
 
-// exitText says how the child ended, followed by as much of the end of its standard error as the broker stores.
+// diedOf reports whether one of the signals has ended the child. Shells and some runtimes report that by an exit code.
+func (p *process) diedOf(signals ...syscall.Signal) bool {
+	status, _ := p.cmd.ProcessState.Sys().(syscall.WaitStatus)
+	if status.Signaled() {
+		return slices.Contains(signals, status.Signal())
+	}
+	return slices.Contains(signals, syscall.Signal(status.ExitStatus()-128))
+}
+
+// shutdownSkew is how much later than a child this process may notice a signal that was sent to both.
+const shutdownSkew = 500 * time.Millisecond
+
+// endedByShutdown reports whether the child was ended by a signal that a service manager has sent to all processes.
+func (r *runner) endedByShutdown(p *process) bool {
+	return !p.signalled.Load() && p.diedOf(syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP) &&
+		closedWithin(r.stopping.Done(), shutdownSkew)
+}
+
+// exitText says how the child ended, followed by as much of its standard error as the broker stores.
 func (p *process) exitText() string {
 	text := p.cmd.ProcessState.String()
-	if last := p.stderr.last(protocol.MaxFieldBytes - len(text) - len(": ")); last != "" {
-		text += ": " + last
+	if cause := p.stderr.errorText(protocol.MaxFieldBytes - len(text) - len(": ")); cause != "" {
+		text += ": " + cause
 	}
 	return text
-}
-
-// outputPipe is the parent's end of a pipe that a child writes to.
-type outputPipe struct {
-	file    *os.File
-	drained int // bytes read after finish
-}
-
-// maxPipeBytes is the capacity of the largest pipe that an unprivileged process can make.
-const maxPipeBytes = 1 << 20
-
-// finish makes Read return io.EOF after the bytes that are in the pipe, even if another process still holds it open.
-func (o *outputPipe) finish() { o.file.SetReadDeadline(time.Unix(1, 0)) }
-
-func (o *outputPipe) Read(b []byte) (int, error) {
-	n, err := o.file.Read(b)
-	if !errors.Is(err, os.ErrDeadlineExceeded) {
-		return n, err
-	}
-	if raw, err := o.file.SyscallConn(); err == nil && o.drained < maxPipeBytes {
-		raw.Control(func(fd uintptr) { n, _ = syscall.Read(int(fd), b) }) // does not block
-	}
-	if n <= 0 {
-		return 0, io.EOF
-	}
-	o.drained += n
-	return n, nil
-}
-
-// tail keeps the last tailBytes of a stream.
-type tail struct{ kept []byte }
-
-const tailBytes = 1 << 10
-
-func (t *tail) add(b []byte) {
-	t.kept = append(t.kept, b[max(len(b)-tailBytes, 0):]...)
-	t.kept = t.kept[:copy(t.kept, t.kept[max(len(t.kept)-tailBytes, 0):])]
-}
-
-// last returns at most n bytes of text from the end. It starts at a line if a whole line fits.
-func (t *tail) last(n int) string {
-	text := bytes.TrimSpace(bytes.ToValidUTF8(t.kept, []byte("?")))
-	if len(text) <= n {
-		return string(text)
-	}
-	if _, lines, found := bytes.Cut(text[len(text)-n-1:], []byte("\n")); found {
-		return string(bytes.TrimSpace(lines))
-	}
-	for text = text[len(text)-n:]; len(text) > 0 && !utf8.RuneStart(text[0]); {
-		text = text[1:]
-	}
-	return string(text)
 }

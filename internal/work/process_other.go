@@ -3,6 +3,7 @@
 package work
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"os/exec"
@@ -12,6 +13,8 @@ import (
 )
 
 func childAttributes() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
+
+func (*children) reapOrphans(context.Context) {}
 
 func groupsWithEnv(string) []int { return nil }
 

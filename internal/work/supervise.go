@@ -72,7 +72,8 @@ func (r *runner) runPersistent(index int) lifetime {
 	c := newChild(r, p, stopConsumers)
 
 	hint := time.AfterFunc(readyHintAfter, func() {
-		r.Logger.Info(`waiting for a process to write {"type":"ready"} to descriptor 4`, "worker", index, "pid", p.pid())
+		r.Logger.Info(`waiting for a process to write {"type":"ready"} to descriptor 4`, "worker", index, "pid", p.pid(),
+			"hint", launcherHint)
 	})
 	defer hint.Stop()
 	var readyFor time.Duration

@@ -5,7 +5,7 @@
 // (persistent.go). docs/reference/work-protocol.md specifies both.
 //
 // Every child leads a process group of its own. The group is killed when the child exits, and a guard process
-// (guard.go) kills all groups when the calling process dies.
+// (guard.go) kills the groups when the calling process dies, or is suspended beyond the end of their leases.
 package work
 
 import (
@@ -70,10 +70,13 @@ type runner struct {
 	guard  *guard
 	env    []string
 
+	children children
+
 	stopping context.Context // ends when no more messages are to be popped
 	stop     context.CancelFunc
 
-	ruleWarnings sync.Map // the group rules that the log has warned about
+	ruleWarnings  sync.Map // the group rules that the log has warned about
+	socketWarning sync.Once
 
 	mu            sync.Mutex
 	err           error          // the first error that ended the run
@@ -96,6 +99,13 @@ func Run(ctx context.Context, c *client.Client, o Options) error {
 	r.env = append(r.env, guardEnv(g.cmd.Process.Pid))
 	r.stopping, r.stop = context.WithCancel(ctx)
 	defer r.stop()
+
+	whileRunning, finished := context.WithCancel(context.Background())
+	defer finished()
+	r.children.followSuspension(whileRunning)
+	if os.Getpid() == 1 {
+		go r.children.reapOrphans(whileRunning)
+	}
 
 	var running sync.WaitGroup
 	if o.UntilEmpty {
@@ -122,8 +132,11 @@ func (r *runner) fail(err error) {
 	r.stop()
 }
 
+// handler is a client.Handler that also knows the session of its message.
+type handler func(context.Context, *lease) error
+
 // consume runs one consumer until ctx ends, or until drain is closed and its jobs have finished.
-func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struct{}, h client.Handler) {
+func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struct{}, h handler) {
 	r.mu.Lock()
 	if !slices.ContainsFunc(r.subscriptions, func(o subscription) bool { return o.Topic == s.Topic && o.Group == s.Group }) {
 		r.subscriptions = append(r.subscriptions, s)
@@ -133,7 +146,10 @@ func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struc
 	o.Workers, o.Drain, o.Logger = s.Concurrency, drain, r.Logger
 	// A cancelled handler returns after SIGKILL at the latest. The rest is a margin for the kernel.
 	o.StopWithin = 2*r.KillAfter + 10*time.Second
-	err := r.client.Consumer(s.Group, s.Topic, o).Run(ctx, h)
+	consumer := r.client.Consumer(s.Group, s.Topic, o)
+	err := consumer.Run(ctx, func(ctx context.Context, d *client.Delivery) error {
+		return h(ctx, &lease{d, consumer.Session()})
+	})
 	if err == nil {
 		return
 	}

@@ -1,0 +1,159 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// startWith is start with attributes for the worker's process.
+func (w *workTest) startWith(attributes *syscall.SysProcAttr, script string, flags ...string) *workProcess {
+	w.Helper()
+	cmd := w.command(script, flags...)
+	cmd.SysProcAttr = attributes
+	return w.startCommand(cmd)
+}
+
+// awaitStopped waits until a process is stopped by a signal, or until it is not.
+func (w *workTest) awaitStopped(pid int, want bool) {
+	w.Helper()
+	w.await(fmt.Sprintf("stopped=%v for process %d", want, pid), func() bool {
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+		return strings.Contains(string(status), "(stopped)") == want
+	})
+}
+
+func TestWorkAsProcessOneReapsOrphans(t *testing.T) {
+	t.Parallel()
+	container := &syscall.SysProcAttr{
+		Cloneflags:  syscall.CLONE_NEWUSER | syscall.CLONE_NEWPID,
+		UidMappings: []syscall.SysProcIDMap{{HostID: os.Getuid(), Size: 1}},
+		GidMappings: []syscall.SysProcIDMap{{HostID: os.Getgid(), Size: 1}},
+	}
+	probe := exec.Command("true")
+	if probe.SysProcAttr = container; probe.Run() != nil {
+		t.Skip("needs user namespaces")
+	}
+	w := newWorkTest(t, "--max-failures", "1")
+	at(t, w.broker, strings.Repeat("0\n3\n", 10), "send", "--topic", "t")
+	// A zombie accepts signals, so each job ends only when its orphan has been reaped.
+	w.startWith(container, `[ $PPID = 1 ] || exit 1; orphan=$(true & echo $!)
+		while kill -0 $orphan 2>/dev/null; do sleep 0.02; done; exit $(cat)`, "--workers", "4", "--until-empty").wantExit(exitOK)
+	if b := w.backlog(); b.Dead != 10 {
+		t.Errorf("some exit codes were lost: %+v", b)
+	}
+}
+
+func TestWorkCtrlZSuspendsTheJobs(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t, "--max-failures", "1")
+	life := w.lifeline()
+	w.sendText("x")
+	p := w.startWith(&syscall.SysProcAttr{Setpgid: true}, "sleep 600 &"+holdLifeline+"wait")
+	job := life.awaitStart()
+	for range 2 {
+		p.cmd.Process.Signal(syscall.SIGTSTP)
+		w.awaitStopped(job, true)
+		w.awaitStopped(p.cmd.Process.Pid, true)
+		p.cmd.Process.Signal(syscall.SIGCONT)
+		w.awaitStopped(job, false)
+	}
+	if b := w.backlog(); b.Leased != 1 {
+		t.Errorf("the job has not survived: %+v", b)
+	}
+}
+
+func TestWorkSuspendedBeyondItsSessionLeavesNoJobRunning(t *testing.T) {
+	t.Parallel()
+	const busy = `[ ! -e again ] || { echo "$LEASEMQ_JOB_FAILURES" >>failures; exit 0; };` + holdLifeline + "sleep 600"
+	for _, signal := range []syscall.Signal{syscall.SIGTSTP, syscall.SIGSTOP} {
+		t.Run(signal.String(), func(t *testing.T) {
+			t.Parallel()
+			w := newWorkTest(t, "--heartbeat", "200ms", "--session-timeout", "2s", "--max-session-losses", "-1")
+			life := w.lifeline()
+			w.sendText("x")
+			p := w.startWith(&syscall.SysProcAttr{Setpgid: true}, busy, "--until-empty")
+			life.awaitStart()
+			w.writeFile("again", "", 0o644)
+			p.cmd.Process.Signal(signal)
+			life.awaitEnd()
+			p.cmd.Process.Signal(syscall.SIGCONT)
+			p.wantExit(exitOK)
+			if failures := w.awaitLines("failures", 1); failures[0] != "0" {
+				t.Errorf("the retry saw %s failures", failures[0])
+			}
+		})
+	}
+}
+
+// A service manager signals all processes, and the worker's parent then forwards its own signal.
+func TestWorkSurvivesACopyOfItsSignal(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t)
+	w.sendText("x")
+	p := w.start(`echo >started; until [ -e go ]; do sleep 0.02; done`)
+	w.awaitLines("started", 1)
+	began := time.Now()
+	for time.Since(began) < repeatedSignalTime/5 {
+		p.cmd.Process.Signal(syscall.SIGTERM)
+		time.Sleep(time.Millisecond)
+	}
+	if time.Since(began) >= repeatedSignalTime {
+		t.Skip("the machine was too slow to send the signals at the same time")
+	}
+	w.writeFile("go", "", 0o644)
+	p.wantExit(exitOK)
+	if b := w.backlog(); b.Settled != 1 {
+		t.Errorf("backlog: %+v", b)
+	}
+}
+
+func TestWorkSignalToAllProcessesChargesNoJob(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ script, flag string }{
+		"exit code 143": {`kill $PPID; exit 143`, "--workers=1"},
+		"persistent":    {`ready; next; kill $PPID; exit 143`, "--persistent"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorkTest(t, "--max-failures", "1")
+			w.sendText("x")
+			w.start(c.script, c.flag).wantExit(exitOK)
+			if b := w.backlog(); b.Ready != 1 {
+				t.Errorf("backlog: %+v", b)
+			}
+		})
+	}
+}
+
+// --kill-after outlasts the test, so only the end of the lease can explain the kill.
+func TestWorkStuckJobEndsWithItsLease(t *testing.T) {
+	t.Parallel()
+	const stuck = `[ ! -e ran ] || exit 0; trap '' TERM;` + holdLifeline + "echo >ran; sleep 600"
+	for flag, script := range map[string]string{"--workers=1": stuck, "--persistent": "ready; next;" + stuck} {
+		t.Run("max total "+flag, func(t *testing.T) {
+			t.Parallel()
+			w := newWorkTest(t, "--invisible", "2s", "--max-total", "2s")
+			life := w.lifeline()
+			w.sendText("x")
+			w.start(script, flag, "--kill-after", "1h")
+			life.awaitStart()
+			life.awaitEnd()
+		})
+		t.Run("silent broker "+flag, func(t *testing.T) {
+			t.Parallel()
+			w := newWorkTest(t, "--heartbeat", "200ms", "--session-timeout", "2s")
+			life := w.lifeline()
+			w.sendText("x")
+			w.start(script, flag, "--kill-after", "1h")
+			life.awaitStart()
+			w.broker.Signal(syscall.SIGSTOP)
+			defer w.broker.Signal(syscall.SIGCONT)
+			life.awaitEnd()
+		})
+	}
+}

@@ -1,0 +1,115 @@
+package work
+
+import (
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+// A job must not run after its lease has ended, because another worker may have it by then. This process kills a
+// cancelled job in time. In case this process is suspended, it also keeps the guard informed of when each lease ends.
+
+// lease is a delivery and the session that holds it.
+type lease struct {
+	*client.Delivery
+	session *client.Session
+}
+
+// end returns the time from which the broker may deliver the job again. Renewals and heartbeats move it.
+func (l *lease) end() time.Time {
+	deadline := l.Deadline()
+	// AliveUntil leaves this margin for handlers to stop.
+	sessionEnd := l.session.AliveUntil().Add(max(200*time.Millisecond, l.session.Timeout()/10))
+	if sessionEnd.Before(deadline) {
+		return sessionEnd
+	}
+	return deadline
+}
+
+const (
+	// killMargin is how long before the end of its lease a job is killed, so that its outcome still reaches the broker.
+	killMargin = 100 * time.Millisecond
+	// leasePollInterval is how soon a change to the end of a lease is noticed.
+	leasePollInterval = 250 * time.Millisecond
+	// minGuardDelay keeps the guard from acting while this process is merely slow.
+	minGuardDelay = time.Second
+)
+
+const leaseEndsText = "a cancelled job is still running at the end of its lease; killing its process"
+
+// endsBefore waits for a job that was cancelled because of cause, and reports whether its lease is about to end before
+// finished is closed.
+func (l *lease) endsBefore(finished <-chan struct{}, cause error) bool {
+	if errors.Is(cause, client.ErrCancelled) { // no other worker gets the job
+		return false
+	}
+	margin := min(max(time.Until(l.end())/4, 0), killMargin)
+	for !isClosed(finished) {
+		left := time.Until(l.end()) - margin
+		if left <= 0 {
+			return true
+		}
+		closedWithin(finished, min(left, leasePollInterval))
+	}
+	return false
+}
+
+// leaseWatch tells the guard when to kill a process group, for as long as the group runs jobs. It keeps moving that time,
+// so the guard acts only if this process stops running.
+type leaseWatch struct {
+	guard *guard
+	group int
+
+	mu      sync.Mutex
+	leases  map[*lease]bool
+	killAt  time.Time // what the guard was told last; zero: never
+	overdue bool      // an update came after killAt
+}
+
+// add watches l until remove is called.
+func (w *leaseWatch) add(l *lease) (remove func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.leases[l] = true; w.killAt.IsZero() {
+		w.update()
+	}
+	return func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		delete(w.leases, l)
+	}
+}
+
+// update tells the guard the earliest end of a lease, and schedules the next update. The caller holds w.mu.
+func (w *leaseWatch) update() {
+	w.overdue = w.isOverdue()
+	if len(w.leases) == 0 {
+		w.killAt = time.Time{}
+		w.guard.killAfter(w.group, 0)
+		return
+	}
+	delay := client.UnlimitedBudget
+	for l := range w.leases {
+		delay = min(delay, max(time.Until(l.end()), minGuardDelay))
+	}
+	w.killAt = time.Now().Add(delay)
+	w.guard.killAfter(w.group, delay)
+	time.AfterFunc(leasePollInterval, func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.update()
+	})
+}
+
+func (w *leaseWatch) isOverdue() bool {
+	return w.overdue || !w.killAt.IsZero() && time.Now().After(w.killAt)
+}
+
+// guardHasActed reports whether the time that the guard was told has ever passed.
+func (w *leaseWatch) guardHasActed() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.isOverdue()
+}

@@ -1,0 +1,40 @@
+package work
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"os/signal"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestChildThatDiesJustBeforeTheShutdownIsNotBlamed(t *testing.T) {
+	// The tests of the guard ignore SIGTERM, and a child would inherit that.
+	handled := make(chan os.Signal, 1)
+	signal.Notify(handled, syscall.SIGTERM)
+	defer signal.Stop(handled)
+	for _, c := range []struct {
+		script        string
+		shutdownAfter time.Duration
+		want          bool
+	}{
+		{"kill $$", shutdownSkew / 2, true},
+		{"exit 143", shutdownSkew / 2, true},
+		{"kill $$", 2 * shutdownSkew, false},
+		{"kill -9 $$", 0, false},
+		{"exit 1", 0, false},
+	} {
+		p := &process{cmd: exec.Command("sh", "-c", c.script)}
+		p.cmd.Run()
+		synctest.Test(t, func(t *testing.T) {
+			stopping, cancel := context.WithTimeout(t.Context(), c.shutdownAfter)
+			defer cancel()
+			if got := (&runner{stopping: stopping}).endedByShutdown(p); got != c.want {
+				t.Errorf("%+v: got %v", c, got)
+			}
+		})
+	}
+}
