@@ -18,7 +18,9 @@ func (s *Session) abandon(ctx context.Context) error {
 	s.Detach()
 	next, err := s.client.Register(ctx, s.group, RegisterOptions{After: s})
 	if err != nil {
-		return err
+		s.client.link.opts.Logger.Warn("cannot end the session of a crashed process, so its jobs wait for the session timeout",
+			"group", s.group, "session", s.id, "error", err)
+		return nil
 	}
 	return next.Close(ctx)
 }
