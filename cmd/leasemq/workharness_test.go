@@ -2,7 +2,6 @@ package main
 
 import (
 	"bufio"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -181,12 +180,7 @@ func (w *workTest) writeFile(name, content string, mode os.FileMode) string {
 
 func (w *workTest) await(what string, holds func() bool) {
 	w.Helper()
-	eventually(w.T, patience, what, func() error {
-		if !holds() {
-			return errors.New("not yet")
-		}
-		return nil
-	})
+	await(w.T, what, holds)
 }
 
 // awaitLines waits until a file has at least n lines, and returns them.
