@@ -35,8 +35,10 @@ type conn struct {
 	link     *link
 	addr     string
 	net      net.Conn
+	socket   net.Conn // what net runs over; the same without TLS
 	limits   limits
 	hasUsers bool   // the broker: the connection has to log in
+	numbered bool   // the broker has FeatureSupersede
 	epoch    uint32 // of the broker
 	born     time.Time
 	moved    atomic.Int64 // ns after born at which the peer last gave a sign of life
@@ -84,7 +86,7 @@ func (l *link) openAt(ctx context.Context, addr string) (*conn, error) {
 		}
 	}
 	c := &conn{
-		link: l, addr: addr, net: nc, born: time.Now(),
+		link: l, addr: addr, net: nc, socket: raw, born: time.Now(),
 		wake: make(chan struct{}, 1), dead: make(chan struct{}),
 		small: make([]byte, 0, writeBufferBytes),
 	}
@@ -93,7 +95,7 @@ func (l *link) openAt(ctx context.Context, addr string) (*conn, error) {
 	c.watchdog = time.AfterFunc(time.Hour, c.look)
 	c.watchdog.Stop()
 	release := context.AfterFunc(ctx, func() { nc.SetDeadline(time.Unix(1, 0)) })
-	err = c.greet()
+	err = c.greet(l.helloRequest())
 	if !release() && err == nil {
 		err = ctx.Err()
 	}
@@ -116,8 +118,7 @@ func (l *link) helloRequest() *protocol.HelloRequest {
 }
 
 // greet exchanges HELLO.
-func (c *conn) greet() error {
-	request := c.link.helloRequest()
+func (c *conn) greet(request *protocol.HelloRequest) error {
 	const id = 1<<64 - 1 // of no call
 	hello := protocol.BeginFrame(nil, protocol.Header{Opcode: protocol.OpHello, RequestID: id})
 	hello = request.Append(hello)
@@ -145,6 +146,7 @@ func (c *conn) greet() error {
 			return fmt.Errorf("the broker chose protocol version %d, this side speaks %d", answer.Version, protocol.Version)
 		}
 		c.epoch, c.hasUsers = answer.Epoch, answer.Features&protocol.FeatureLogin != 0
+		c.numbered = answer.Features&protocol.FeatureSupersede != 0
 		if answer.Features&protocol.FeatureCluster != 0 {
 			c.link.cluster.Store(true)
 		}
@@ -204,11 +206,13 @@ func (c *conn) look() {
 	patience := time.Duration(c.link.patience.Load())
 	silent := time.Since(c.born) - time.Duration(c.moved.Load())
 	if silent >= patience && c.link.stalled(time.Now().Add(-patience)) {
+		c.discardUnsent()
 		c.fail(fmt.Errorf("leasemq: the broker has sent nothing for %v", silent.Round(time.Millisecond)))
 		return
 	}
 	if c.link.cluster.Load() {
 		if err := c.probe(silent); err != nil {
+			c.discardUnsent()
 			c.fail(err)
 			return
 		}

@@ -122,7 +122,8 @@ func (b *fakeBroker) dial(ctx context.Context, addr string) (net.Conn, error) {
 	ours, theirs := net.Pipe()
 	p := &peer{b: b, t: b.t, conn: ours, frames: make(chan request, 10_000), gone: make(chan struct{})}
 	hello, mute, bye := b.hello, b.mute, b.bye
-	hello.Features &^= protocol.FeatureLogin // it has no users
+	hello.Features &^= protocol.FeatureLogin     // it has no users
+	hello.Features &^= protocol.FeatureSupersede // it answers only the first HELLO
 	if !b.cluster {
 		hello.Features &^= protocol.FeatureCluster
 	}

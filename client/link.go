@@ -75,6 +75,9 @@ type link struct {
 
 	firstAddr int // index of the address that is tried first
 
+	id          uint64 // see supersede.go
+	connections uint64 // the number of the newest connection
+
 	ctx      context.Context // ends with close
 	cancel   context.CancelFunc
 	stopped  chan struct{} // closed when the supervisor has ended
@@ -124,6 +127,7 @@ func newLink(ctx context.Context, addrs []string, opts Options, owner *Client) (
 		pushed:  owner.sessionEnded, cancelled: owner.messageCancelled, changed: owner.leaseChanged, filtered: owner.filterDiffers, byKey: owner.groupByKey, shared: owner.queuesChanged, began: owner.brokerBegan, outage: owner.brokerDown,
 		lost: owner.connectionLost, greeted: owner.greeted, lookups: make(chan struct{}, protocol.MaxLookups),
 	}
+	l.id = newClientID()
 	l.login.login = opts.Login
 	l.login.certificate = opts.TLS != nil && (len(opts.TLS.Certificates) > 0 || opts.TLS.GetClientCertificate != nil)
 	l.log, l.lines = withoutWaiting(opts.Logger)
@@ -426,6 +430,9 @@ func (l *link) close() {
 	l.mu.Unlock()
 	l.cancel()
 	if c != nil {
+		if l.hasAbandonedChange() {
+			c.discardUnsent()
+		}
 		c.fail(ErrClosed)
 	}
 	<-l.stopped

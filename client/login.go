@@ -222,8 +222,14 @@ func checkIterations(text string) error {
 // connect makes a connection over which calls can go: greeted, and logged in where the broker has users.
 func (l *link) connect(ctx context.Context) (*conn, error) {
 	c, err := l.open(ctx)
-	if err != nil || !c.hasUsers {
-		return c, err
+	if err == nil && c.numbered {
+		err = c.supersede(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if !c.hasUsers {
+		return c, nil
 	}
 	// The broker takes a second to refuse a log-in, and has proved that it is there: a short limit is none of these.
 	ctx, cancel := context.WithTimeout(ctx, l.opts.ConnectTimeout)

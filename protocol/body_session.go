@@ -25,7 +25,11 @@ func (m *HelloRequest) Append(dst []byte) []byte {
 	dst = append(dst, m.MinVersion, m.MaxVersion)
 	dst = appendU64(dst, m.Features)
 	dst = appendMedium(dst, m.Auth)
-	return appendText(dst, m.ClientInfo)
+	dst = appendText(dst, m.ClientInfo)
+	if m.Connection != 0 {
+		dst = appendU64(appendU64(dst, m.ClientID), m.Connection)
+	}
+	return dst
 }
 
 func (m *HelloRequest) Decode(b []byte) error {
@@ -35,6 +39,12 @@ func (m *HelloRequest) Decode(b []byte) error {
 	m.Features = r.u64("features")
 	m.Auth = r.medium("auth", 1<<16-1)
 	r.text("client info", MaxFieldBytes, &m.ClientInfo)
+	if m.ClientID, m.Connection = 0, 0; len(r.b) > 0 {
+		m.ClientID = r.u64("client id")
+		if m.Connection = r.u64("connection"); m.Connection == 0 {
+			r.fail(Invalid, "connection", 0, "is there and zero")
+		}
+	}
 	return r.done()
 }
 

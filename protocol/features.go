@@ -92,11 +92,15 @@ const (
 	// FeaturePriorities: the broker reads the priority of a message, and refuses a message whose priority cannot apply.
 	FeaturePriorities uint64 = 1 << 44
 
+	// FeatureSupersede: a HELLO may end with HelloRequest.ClientID and HelloRequest.Connection.
+	FeatureSupersede uint64 = 1 << 47
+
 	// Features are all that this version knows.
 	Features = FeatureDuplicates |
 		FeatureSuspects |
 		FeatureStalledHandlers | FeatureEndings |
 		FeaturePriorities |
+		FeatureSupersede |
 		FeatureCluster |
 		FeatureSessionCredit | FeatureInFlight | FeatureCloseGrace | FeatureUnseen | FeatureRefusal | FeatureListPages | FeatureRuleList | FeatureReject |
 		FeatureCancel | FeatureLeaseChanged | FeatureProgress | FeatureLogin | FeatureFilterDiffers | FeatureOwnLengths | FeatureResume | FeatureByKey | FeatureAssigned |

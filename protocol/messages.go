@@ -15,6 +15,11 @@ type HelloRequest struct {
 	Features               uint64 // that the client knows
 	Auth                   []byte // empty: none; anything else answers UNSUPPORTED
 	ClientInfo             string
+
+	// ClientID is a random value that all connections of one client share, and Connection numbers them from 1. The
+	// broker closes the client's older connection, and answers when no request of that connection can take effect any
+	// more. Both need FeatureSupersede, so a client sends them in a second HELLO. If Connection is 0, neither is sent.
+	ClientID, Connection uint64
 }
 
 // HelloAnswer tells what the connection may do.

@@ -54,7 +54,7 @@ var statusTexts = [...]statusText{
 	HelloRequired:      {"HELLO_REQUIRED", "The first frame was not HELLO, and the connection is closed. Fix the client."},
 	FlowViolation:      {"FLOW_VIOLATION", "The unanswered requests exceeded the credit from HELLO, and the connection is closed. Stay within the credit."},
 	SlowConsumer:       {"SLOW_CONSUMER", "The client did not read its answers, and the connection is closed. Reconnect, and read faster or request less at a time."},
-	Timeout:            {"TIMEOUT", "HELLO or the rest of a frame did not arrive in time, and the connection is closed. Reconnect."},
+	Timeout:            {"TIMEOUT", "HELLO or the rest of a frame did not arrive in time, or a newer connection has superseded this one, and the connection is closed. Reconnect."},
 	TooManyConnections: {"TOO_MANY_CONNECTIONS", "The broker is at its connection limit. Reconnect later."},
 	Internal:           {"INTERNAL", "The broker had an internal error. The outcome is unknown, and the connection is closed. Reconnect, and retry with the same sequence number if the request has one."},
 

@@ -98,6 +98,10 @@ func randomiseRecords(rng *rand.Rand, m any) {
 		return offset, uint32(rng.IntN(len(records) - int(offset) + 1))
 	}
 	switch m := m.(type) {
+	case *HelloRequest:
+		if m.Connection == 0 {
+			m.ClientID = 0
+		}
 	case *LeaseRow:
 		m.Receipt = countingBytes(byte(rng.Uint32()), ReceiptBytes)
 	case *PopAnswer:

@@ -67,6 +67,7 @@ var featureNames = map[uint64]string{
 	FeatureStalledHandlers: "STALLED_HANDLERS",
 	FeatureEndings:         "ENDINGS",
 	FeatureSuspects:        "SUSPECTS",
+	FeatureSupersede:       "SUPERSEDE",
 	FeatureCluster:         "CLUSTER",
 	FeatureStalled:         "STALLED",
 	FeatureGroupByKey:      "GROUP_BY_KEY",

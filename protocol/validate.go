@@ -44,6 +44,8 @@ func (m *HelloRequest) Validate() error {
 		return &RequestError{Unsupported, fmt.Sprintf("protocol versions %d to %d, this broker speaks %d", m.MinVersion, m.MaxVersion, Version), uint64(Version)}
 	case len(m.Auth) != 0:
 		return unsupported("authentication")
+	case m.Connection != 0 && m.ClientID == 0:
+		return invalid(0, "the client id is zero, and must be random")
 	}
 	return nil
 }

@@ -24,6 +24,7 @@ type conn struct {
 	lookups    atomic.Int32 // lookups that workers have not finished
 	greeted    bool
 	clientInfo string        // from HELLO
+	claim      *claim        // nil unless a HELLO has named the client
 	refusedAt  time.Duration // when the frame that waits for room was first read; 0 if there is none
 	unanswered int           // request bytes not answered yet
 	ofSessions int           // the same for session requests, if they have their own credit
@@ -88,7 +89,13 @@ func (c *conn) Defer(o *request.Request, job request.Job) {
 	l, fr, call, login, needs := c.loop, c.loop.front, o.Call, c.Login(), o.Needs
 	o.Deferred = true
 	c.keep(job.Bytes)
+	var claim *claim
+	if call.Code.Writes() {
+		claim = c.claim
+	}
+	fr.clients.hold(claim)
 	job.Workers.Add(c, func() {
+		defer fr.clients.release(claim)
 		frame := c.run(&call, &job, login, needs)
 		if job.LogAtOnce {
 			fr.noteAction(&call, frame)

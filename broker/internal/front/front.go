@@ -33,6 +33,7 @@ type Front struct {
 	loopList atomic.Pointer[[]*Loop]                  // replaced under the journal lock, never changed
 
 	connected    connectedSessions
+	clients      clients
 	usages       usages
 	MaxStrangers int // the most connections that may be waiting to log in
 

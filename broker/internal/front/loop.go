@@ -126,6 +126,7 @@ func (l *Loop) Close(p Peer) {
 	l.front.connClosed(c)
 	l.withLeader(func(ld *leader.Leader) { ld.DropPops(&c.pops) })
 	l.dropReady(c)
+	l.front.clients.release(c.claim)
 }
 
 // withLeader runs do under the journal lock, if the node leads.
@@ -272,6 +273,8 @@ func (l *Loop) hello(c *conn, h protocol.Header, call request.Call, b []byte) {
 		o.Refuse(protocol.LoginRequired, 0, noUsersYet)
 	case users && r.Features&protocol.FeatureLogin == 0:
 		o.Refuse(protocol.LoginRequired, 0, "the broker has users, and this client is too old to log in")
+	case r.Connection != 0 && c.claim != nil:
+		o.Refuse(protocol.Invalid, 0, "the connection already has a client id")
 	default:
 		if !c.greeted {
 			c.greeted, c.pops.Features, c.clientInfo = true, r.Features&protocol.Features, r.ClientInfo
@@ -289,6 +292,10 @@ func (l *Loop) hello(c *conn, h protocol.Header, call request.Call, b []byte) {
 			MaxBodyBytes: uint32(l.front.Limits.MaxBodyBytes),
 		}
 		o.Reply(&a)
+		if r.Connection != 0 {
+			l.supersede(c, o, &r)
+			return
+		}
 	}
 	l.answerNow(c, o)
 }
