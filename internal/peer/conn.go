@@ -19,6 +19,7 @@ const (
 type Stream interface {
 	net.Conn
 	CloseWrite() error
+	SetLinger(seconds int) error
 }
 
 // Conn is a connection that has passed the handshake. It has no deadlines until its owner sets some. A frame is a u32

@@ -64,3 +64,5 @@ type encrypted struct {
 
 func (c encrypted) Close() error      { return c.socket.Close() }
 func (c encrypted) CloseWrite() error { return c.socket.CloseWrite() }
+
+func (c encrypted) SetLinger(seconds int) error { return c.socket.SetLinger(seconds) }

@@ -2,6 +2,7 @@ package relay
 
 import (
 	"context"
+	"errors"
 	"net/netip"
 	"sync"
 	"syscall"
@@ -34,55 +35,71 @@ func handOver(route *route, c Conn, client netip.AddrPort, overTLS bool) error {
 	}
 	defer own.Close()
 	if err = route.server.Serve(other, client, overTLS); err == nil {
-		join(route.ctx, c, own)
+		join(route.ctx, c, own, never)
 	}
 	return err
 }
 
-// join copies bytes both ways until either side or ctx ends, and then closes both connections.
-func join(ctx context.Context, a, b Conn) {
-	closeBoth := func() {
-		a.Close()
-		b.Close()
+func never() bool { return false }
+
+// join copies bytes both ways until either side or ctx ends, and then closes both connections. It also ends if isStale
+// reports true after a read from the client.
+//
+// join discards the bytes that the leader has not received by then. After a partition, the operating system would
+// otherwise deliver them at any later time.
+func join(ctx context.Context, client, leader Conn, isStale func() bool) {
+	abort := func() {
+		if socket, ok := leader.(interface{ SetLinger(seconds int) error }); ok {
+			_ = socket.SetLinger(0)
+		}
+		leader.Close()
+		client.Close()
 	}
-	defer closeBoth()
-	defer context.AfterFunc(ctx, closeBoth)()
-	lingering := sync.OnceValue(func() *time.Timer { return time.AfterFunc(lingerTime, closeBoth) })
-	oneWay := func(dst, src Conn) {
-		copyBytes(dst, src)
+	defer abort()
+	defer context.AfterFunc(ctx, abort)()
+	lingering := sync.OnceValue(func() *time.Timer { return time.AfterFunc(lingerTime, abort) })
+	oneWay := func(dst, src Conn, isStale func() bool) {
+		if copyBytes(dst, src, isStale) == errStale {
+			abort()
+		}
 		_ = dst.CloseWrite()
 		lingering()
 	}
 	var other sync.WaitGroup
-	other.Go(func() { oneWay(a, b) })
-	oneWay(b, a)
+	other.Go(func() { oneWay(client, leader, never) })
+	oneWay(leader, client, isStale)
 	other.Wait()
 	lingering().Stop()
 }
 
-// copyBytes returns at the first error. It borrows a large buffer while reads fill the buffer that it has.
-func copyBytes(dst, src Conn) {
+var errStale = errors.New("the client may have given up")
+
+// copyBytes returns the first error. It borrows a large buffer while reads fill the buffer that it has.
+func copyBytes(dst, src Conn, isStale func() bool) error {
 	small := make([]byte, smallBytes)
 	for {
-		full, err := copyOnce(dst, src, small)
+		full, err := copyOnce(dst, src, small, isStale)
 		if full && err == nil {
 			large := largeBuffers.Get().(*[largeBytes]byte)
 			for full && err == nil {
-				full, err = copyOnce(dst, src, large[:])
+				full, err = copyOnce(dst, src, large[:], isStale)
 			}
 			largeBuffers.Put(large)
 		}
 		if err != nil {
-			return
+			return err
 		}
 	}
 }
 
 // copyOnce copies one read, and reports whether it has filled buf.
-func copyOnce(dst, src Conn, buf []byte) (full bool, err error) {
+func copyOnce(dst, src Conn, buf []byte, isStale func() bool) (full bool, err error) {
 	n, err := src.Read(buf)
 	if n > 0 {
 		_ = dst.SetWriteDeadline(time.Now().Add(writeTimeout))
+		if isStale() {
+			return false, errStale
+		}
 		_, err = dst.Write(buf[:n])
 	}
 	return n == len(buf), err

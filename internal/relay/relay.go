@@ -4,6 +4,9 @@
 // On the leader, a connection is handed to the network server, and the relay is no longer involved. A follower copies
 // its bytes to and from the leader without reading them, so TLS ends at the leader. Without a leader, a connection
 // waits and is then closed without an answer. A connection never outlives its route, and is never relayed twice.
+//
+// A request must not reach the leader long after its client has given up. A follower therefore drops its connections
+// when it loses its leader or has been frozen, together with the bytes that it has not delivered.
 package relay
 
 import (
@@ -61,6 +64,8 @@ type Options struct {
 	// files requires it. A Server has its own limit.
 	MaxConnections int
 	Logger         *slog.Logger // nil means slog.Default()
+
+	now func() time.Duration // replaces the monotonic clock in tests
 }
 
 // Relay routes client connections. It is safe for concurrent use.
@@ -72,6 +77,7 @@ type Relay struct {
 	running sync.WaitGroup
 	open    atomic.Int64
 	dials   chan struct{}
+	freezes freezeDetector
 
 	changing sync.Mutex
 	route    atomic.Pointer[route]
@@ -92,6 +98,11 @@ func Start(o Options) *Relay {
 	r.log = slog.New(logline.NewLimiter(cmp.Or(o.Logger, slog.Default()).Handler()))
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	r.SetNone()
+	if r.freezes.now = o.now; o.now == nil {
+		began := time.Now()
+		r.freezes.now = func() time.Duration { return time.Since(began) }
+	}
+	r.running.Go(func() { r.freezes.run(r.ctx, r.dropRelayed) })
 	r.listen(o.Plain, false)
 	r.listen(o.TLS, true)
 	return r
@@ -113,9 +124,14 @@ func (r *Relay) listen(l net.Listener, overTLS bool) {
 	}
 	r.running.Go(func() {
 		acceptloop.Run(r.ctx, l, r.log, func(c *net.TCPConn) {
+			accepted := r.freezes.now()
+			if r.route.Load().server == nil && r.freezes.frozenSince(accepted-refuseFor) {
+				c.Close()
+				return
+			}
 			addr, _ := c.RemoteAddr().(*net.TCPAddr)
 			client := netip.AddrPortFrom(addr.AddrPort().Addr().Unmap(), addr.AddrPort().Port())
-			r.running.Go(func() { r.serve(c, client, overTLS, true) })
+			r.running.Go(func() { r.serve(c, client, overTLS, true, accepted) })
 		})
 	})
 }
@@ -133,11 +149,25 @@ func (r *Relay) SetNone() { r.set(&route{}) }
 func (r *Relay) set(next *route) {
 	r.changing.Lock()
 	defer r.changing.Unlock()
+	r.setLocked(next)
+}
+
+func (r *Relay) setLocked(next *route) {
 	next.ctx, next.cancel = context.WithCancel(r.ctx)
 	if old := r.route.Swap(next); old != nil {
 		if old.cancel(); old.server != nil {
 			_ = old.server.Close()
 		}
+	}
+}
+
+// dropRelayed closes the connections that are relayed to another node, after the process was frozen.
+func (r *Relay) dropRelayed(frozen time.Duration) {
+	r.changing.Lock()
+	defer r.changing.Unlock()
+	if dial := r.route.Load().dial; dial != nil {
+		r.log.Warn("this node was frozen, and closes the connections that it relays", "frozen", frozen.Round(time.Millisecond))
+		r.setLocked(&route{dial: dial})
 	}
 }
 
@@ -151,10 +181,10 @@ func (r *Relay) Close() {
 // Relayed takes over a connection that another node relays for a client. It is served only if this node leads within
 // Options.Wait. Relayed blocks until that is decided, or until the end if c is not a plain socket.
 func (r *Relay) Relayed(c Conn, client netip.AddrPort, overTLS bool) {
-	r.serve(c, client, overTLS, false)
+	r.serve(c, client, overTLS, false, r.freezes.now())
 }
 
-func (r *Relay) serve(c Conn, client netip.AddrPort, overTLS, mayRelay bool) {
+func (r *Relay) serve(c Conn, client netip.AddrPort, overTLS, mayRelay bool, accepted time.Duration) {
 	defer r.open.Add(-1)
 	if r.open.Add(1) > int64(r.opts.MaxConnections) {
 		r.log.Warn("closing a connection: too many are relayed or wait for a leader", "limit", r.opts.MaxConnections)
@@ -175,7 +205,7 @@ func (r *Relay) serve(c Conn, client netip.AddrPort, overTLS, mayRelay bool) {
 		case route.dial != nil && mayRelay:
 			// Nothing was read from the client yet, so after a failure the connection can wait for the next leader.
 			if leader, err := r.dial(waiting, route, client, overTLS); err == nil {
-				join(route.ctx, c, leader)
+				join(route.ctx, c, leader, func() bool { return r.freezes.frozenSince(accepted) })
 				return
 			}
 			again = time.After(redialAfter)

@@ -33,6 +33,9 @@ func listen() net.Listener { return must(net.Listen("tcp", "127.0.0.1:0")) }
 
 func start(t *testing.T, o Options) *Relay {
 	o.Plain, o.TLS, o.Logger = listen(), listen(), slog.New(slog.DiscardHandler)
+	if o.now == nil { // a loaded machine must not count as a freeze
+		o.now = func() time.Duration { return 0 }
+	}
 	r := Start(o)
 	t.Cleanup(r.Close)
 	return r
