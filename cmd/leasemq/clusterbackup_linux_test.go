@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Nodes store the same records with different checksums, so a backup must not mix the files of two leaders.
+// Nodes store the same records with different checksums, and a backup must accept those of the next leader.
 func TestABackupAfterAChangeOfLeader(t *testing.T) {
 	nodes, dir := startCluster(t, devCertificates(t)), t.TempDir()
 	t.Setenv(addrEnv, nodes.addrs())

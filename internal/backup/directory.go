@@ -16,6 +16,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // A directory that has a backup is brought up to date in steps that can each be the last:
@@ -129,7 +130,7 @@ func (t *target) open(ctx context.Context, c *client.Client, o Options) (s *sour
 }
 
 // beginAtAnotherLeader finds out whether s comes from a later leader of the cluster that the old backup came from.
-// Nodes have the same records with different checksums, so s then replaces the old backup but uses none of its files.
+// Nodes have the same records with different checksums, so s then continues the old backup, but with its own snapshots.
 func (t *target) beginAtAnotherLeader(ctx context.Context, c *client.Client, s *source) (*source, error) {
 	same, err := s.hasLastRecordOf(ctx, t.old, t.dir)
 	if err == nil && !same {
@@ -270,17 +271,12 @@ func (t *target) begin(ctx context.Context, s *source, known *Manifest, parts []
 	if t.old != nil && !ok && !s.Continues {
 		return fmt.Errorf("%s in %s is damaged, so the backup there may be of another broker: choose another directory", keyName, t.dir)
 	}
-	kept := map[string]entry{}
+	kept := t.reusable(s, parts)
 	for i := range parts {
-		p := &parts[i]
-		there, ok := t.have[p.Name]
-		same := ok && known != nil && s.Continues && there.Bytes == p.Bytes && (!segmentName.MatchString(p.Name) || p.complete) || ok && i == 0
-		if same {
-			kept[p.Name] = there
-			continue
+		if _, ok := kept[parts[i].Name]; !ok {
+			s.done.AllFiles++
+			s.done.AllBytes += parts[i].Bytes
 		}
-		s.done.AllFiles++
-		s.done.AllBytes += p.Bytes
 	}
 	t.have = kept
 	if err := t.clear(); err != nil {
@@ -303,6 +299,34 @@ func (t *target) begin(ctx context.Context, s *source, known *Manifest, parts []
 	stepped()
 	t.part, err = os.OpenFile(at(t.dir, partName), os.O_WRONLY|os.O_APPEND, 0)
 	return err
+}
+
+// reusable returns the files that need not be copied again.
+//
+// A segment of one node can stand beside those of another. A snapshot, however, names the checksum of the last record
+// before it, so the segment with that record must come from the same node as the snapshot.
+func (t *target) reusable(s *source, parts []part) map[string]entry {
+	kept := map[string]entry{}
+	var newSnapshots []uint64
+	for _, p := range parts { // snapshots come before segments
+		there, ok := t.have[p.Name]
+		switch p.of {
+		case protocol.BackupSnapshot:
+			if ok = ok && there.Bytes == p.Bytes && s.Continues; !ok {
+				newSnapshots = append(newSnapshots, p.position)
+			}
+		case protocol.BackupLog:
+			endsHere := func(snapshot uint64) bool {
+				return p.position < snapshot && snapshot <= p.position+s.SegmentBytes+mmaplog.FirstPosition
+			}
+			ok = ok && there.Bytes == p.Bytes && p.complete && (s.Continues || s.otherLeader) &&
+				!slices.ContainsFunc(newSnapshots, endsHere)
+		}
+		if ok {
+			kept[p.Name] = there
+		}
+	}
+	return kept
 }
 
 func (x entry) line() []byte {
