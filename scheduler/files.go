@@ -2,11 +2,13 @@ package scheduler
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/leasemq/leasemq/background"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/delay"
+	"github.com/leasemq/leasemq/internal/quorum"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/state"
@@ -50,7 +52,9 @@ func (s *Scheduler) storeStep(run background.Run) time.Duration {
 		return filesIdle
 	}
 	if err := s.Index.Work(run.Context()); err != nil && run.Current() {
-		s.o.Logger.Error("cannot store the index of delayed messages; trying again", "error", err)
+		if !errors.Is(err, quorum.ErrClosing) {
+			s.o.Logger.Error("cannot store the index of delayed messages; trying again", "error", err)
+		}
 		return filesRetry
 	}
 	return 0

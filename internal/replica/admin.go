@@ -62,3 +62,6 @@ func IsRefusal(err error) bool {
 	return !errors.Is(err, ErrNotLeader) && !errors.Is(err, errClosing) &&
 		!errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded)
 }
+
+// IsRemoval reports whether an error of Run means that the cluster has removed this node.
+func IsRemoval(err error) bool { return errors.Is(err, errRemoved) }

@@ -96,7 +96,7 @@ func TestWrongDirectoriesAndSettingsAreRefused(t *testing.T) {
 	found(t, d)
 	for want, change := range map[string]func(*Options){
 		`belongs to node "a"`:     func(o *Options) { o.Name = "b" },
-		"odd number":              func(o *Options) { o.Members = []string{"a", "b"} },
+		"at least 3 nodes":        func(o *Options) { o.Members = []string{"a", "b"} },
 		"does not list this node": func(o *Options) { o.Name = "d" },
 		"--fsync always":          func(o *Options) { o.Broker.Fsync = mmaplog.SyncInterval },
 	} {

@@ -79,14 +79,14 @@ type peerState struct {
 	sentEmpty bool // a message without entries went to it in this tick
 
 	// Only the leader uses these.
-	report         report
-	reported       time.Time
-	match          uint64
-	advanced       time.Time     // when match last grew or was complete
-	copyHold       *mmaplog.Hold // keeps the segments that it copies
-	skew, lastSkew time.Duration
-	diverged       bool
-	warned         time.Time
+	report   report
+	reported time.Time
+	match    uint64
+	advanced time.Time     // when match last grew or was complete
+	copyHold *mmaplog.Hold // keeps the segments that it copies
+	skew     skewEstimate
+	diverged bool
+	warned   time.Time
 }
 
 func (n *instance) newPeer(name string) *peerState {

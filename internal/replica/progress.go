@@ -2,14 +2,13 @@ package replica
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"sync/atomic"
 
 	"github.com/leasemq/leasemq/internal/quorum"
 )
 
-var errClosing = errors.New("the node is closing its log")
+var errClosing = quorum.ErrClosing
 
 // progress is most of quorum.Quorum: what the Raft loop shares with the engine's goroutines. Nothing in it moves
 // after the loop has ended, so an engine that has lost the lead confirms nothing more.

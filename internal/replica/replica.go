@@ -68,8 +68,8 @@ type Replica struct {
 func New(o Options) (*Replica, error) {
 	b := &o.Broker
 	switch {
-	case len(o.Members) < 3 || len(o.Members)%2 == 0:
-		return nil, fmt.Errorf("a cluster needs an odd number of at least 3 nodes, and --cluster lists %d", len(o.Members))
+	case len(o.Members) < 3:
+		return nil, fmt.Errorf("a cluster needs at least 3 nodes, and --cluster lists %d", len(o.Members))
 	case !slices.Contains(o.Members, o.Name):
 		return nil, fmt.Errorf("--cluster does not list this node, %q", o.Name)
 	case cmp.Or(b.Fsync, mmaplog.SyncAlways) != mmaplog.SyncAlways:

@@ -38,12 +38,11 @@ func (n *instance) noteReport(p *peerState, r *report) {
 	if n.lead == nil {
 		return
 	}
-	// The time in transit makes a clock seem behind, so a skew counts only if two reports show it.
-	skew := time.Duration(r.WallMs-n.r.clock.Wall().UnixMilli()) * time.Millisecond
-	if p.skew, p.lastSkew = max(skew, p.lastSkew), skew; p.skew.Abs() > largeSkew && time.Since(p.warned) > warnEvery {
+	p.skew.add(time.Duration(r.WallMs-n.r.clock.Wall().UnixMilli())*time.Millisecond, p.reported)
+	if p.skew.ahead.Abs() > largeSkew && time.Since(p.warned) > warnEvery {
 		p.warned = time.Now()
 		n.r.logger.Warn("the wall clocks of two nodes differ, so messages with a calendar time may come early or late",
-			"node", p.name, "ahead", p.skew)
+			"node", p.name, "ahead", p.skew.ahead)
 	}
 	if own := n.store.StateCheck(); own.Position != 0 && own.Position == r.Check.Position && own.Term == r.Check.Term {
 		if own.Hash != r.Check.Hash && !p.diverged {
@@ -75,7 +74,7 @@ func (n *instance) watchMembers() (members []Member) {
 		if p := n.peers[x.ID]; p != nil {
 			m.Silent, m.Term = n.silence(p), p.term
 			m.Reachable = p.reachable() || x.Learner && time.Since(p.reported) < 3*reportEvery
-			m.DiskIsShort, m.ClockSkew, m.Diverged = p.report.DiskIsShort, p.skew, p.diverged
+			m.DiskIsShort, m.ClockSkew, m.Diverged = p.report.DiskIsShort, p.skew.ahead, p.diverged
 			if n.keepsLogFor(x.ID, p, &pr) {
 				keepFrom = min(keepFrom, matched.position) // 0, and thus everything, until the follower has answered
 			}

@@ -245,7 +245,8 @@ func (f *follower) pass(run background.Run) time.Duration {
 		return roomPause
 	}
 	f.CheckDisk()
-	if err := f.snapshotAndRemove(run.Context(), logStart, end); err != nil && run.Current() {
+	err := f.snapshotAndRemove(run.Context(), logStart, end)
+	if err != nil && run.Current() && f.Ctx.Err() == nil && !errors.Is(err, quorum.ErrClosing) {
 		f.Logger.Error("a follower cannot take a snapshot or delete old segments, and will try again", "error", err)
 		return 10 * followerPause
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/leader/backups"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/quorum"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/retention"
 )
@@ -80,7 +81,7 @@ func (cl *Cleaner) Pass(run background.Run) {
 		return
 	}
 	cl.Mender.MendDue()
-	if err := cl.snapshotAndRetain(run); err != nil && cl.Ctx.Err() == nil {
+	if err := cl.snapshotAndRetain(run); err != nil && cl.Ctx.Err() == nil && !errors.Is(err, quorum.ErrClosing) {
 		cl.pauseMs = min(max(2*cl.pauseMs, cleanEveryMs), maxCleanPauseMs)
 		cl.retryMs.Store(nowMs + cl.pauseMs)
 		cl.Logger.Error("cannot take a snapshot or delete old segments", "error", err,
