@@ -17,6 +17,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -36,8 +37,10 @@ type Console struct {
 	logins   logins
 	attempts attempts
 
-	mu     sync.Mutex
-	client *client.Client // nil: nobody has asked yet
+	leaderCheck atomic.Pointer[func() error] // nil for a single broker
+
+	mu     sync.Mutex                    // held while client is being connected
+	client atomic.Pointer[client.Client] // nil until a request needs it
 }
 
 const (
@@ -70,6 +73,7 @@ func New(dial Dial) *Console {
 	c.logins.byHash, c.logins.idle = map[[sha256.Size]byte]*login{}, loginIdle
 	c.mux.HandleFunc("POST /api/login", c.logIn)
 	c.mux.HandleFunc("POST /api/logout", c.logOut)
+	c.mux.HandleFunc("GET /api/leader", c.leader)
 	c.mux.Handle("GET /", http.FileServerFS(page))
 	c.mux.HandleFunc("GET /uplot.js", serveText("text/javascript", "/*\n"+uplot.License+"*/\n"+uplot.JS))
 	c.mux.HandleFunc("GET /uplot.css", serveText("text/css", uplot.CSS))
@@ -148,10 +152,10 @@ func (c *Console) Close() error {
 	c.logins.close()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.client == nil {
-		return nil
+	if broker := c.client.Load(); broker != nil {
+		return broker.Close()
 	}
-	return c.client.Close()
+	return nil
 }
 
 // policy lets the page load what comes from here and nothing else, and nobody show it in a frame.
@@ -164,6 +168,9 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.Set("Referrer-Policy", "no-referrer")
 	h.Set("Cache-Control", "no-store")
 	h.Set("X-Leasemq-Page", c.version) // a tab that is open while the broker is updated loads the new page
+	if c.leaderCheck.Load() != nil {
+		h.Set(clusterHeader, "1")
+	}
 	// Another site can't set the header, and browsers say where a request comes from.
 	if r.Method == http.MethodPost && (r.Header.Get("X-Leasemq-Console") == "" || c.origins.Check(r) != nil) {
 		tell(w, http.StatusForbidden, map[string]string{"error": "the request comes from another site"})
@@ -198,8 +205,14 @@ func (c *Console) answer(ask answerer) http.HandlerFunc {
 			tell(w, http.StatusBadRequest, map[string]string{"error": err.Error()})
 			return
 		}
+		if err := c.checkLeader(); err != nil {
+			refuse(w, err)
+			return
+		}
 		ctx, cancel := context.WithTimeout(r.Context(), askTime+actTime)
 		defer cancel()
+		ctx, stop := c.whileLeader(ctx)
+		defer stop()
 		var broker *client.Client
 		var err error
 		known := c.logins.of(r)
@@ -231,7 +244,11 @@ func (c *Console) answer(ask answerer) http.HandlerFunc {
 			tell(w, http.StatusOK, result)
 			return
 		}
-		if known != nil && errors.Is(err, client.ErrClosed) { // it has ended meanwhile
+		if lost, ok := errors.AsType[noLeader](errors.Join(c.checkLeader(), context.Cause(ctx))); ok {
+			if err = lost; r.Method == http.MethodPost {
+				err = fmt.Errorf("%w. The action may or may not have taken effect", lost)
+			}
+		} else if known != nil && errors.Is(err, client.ErrClosed) { // it has ended meanwhile
 			err = client.ErrLoginRequired
 		}
 		refuse(w, err)
@@ -243,6 +260,8 @@ func refuse(w http.ResponseWriter, err error) {
 	code, text := http.StatusBadGateway, shown(err)
 	var bad badRequest
 	switch {
+	case errors.As(err, new(noLeader)):
+		code = http.StatusServiceUnavailable
 	case errors.Is(err, client.ErrLoginFailed):
 		code = http.StatusUnauthorized
 	case errors.Is(err, client.ErrLoginRequired):
@@ -275,14 +294,14 @@ func shown(err error) string {
 func (c *Console) connected(ctx context.Context) (*client.Client, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.client == nil {
-		broker, err := c.dial(ctx, Asker{Who: "console"}, client.NoLogin)
-		if err != nil {
-			return nil, err
-		}
-		c.client = broker
+	if broker := c.client.Load(); broker != nil {
+		return broker, nil
 	}
-	return c.client, nil
+	broker, err := c.dial(ctx, Asker{Who: "console"}, client.NoLogin)
+	if err == nil {
+		c.client.Store(broker)
+	}
+	return broker, err
 }
 
 func tell(w http.ResponseWriter, code int, what any) {

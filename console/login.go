@@ -108,6 +108,12 @@ func (l *logins) end(x *login) {
 func (l *logins) close() {
 	l.mu.Lock()
 	l.closed = true
+	l.mu.Unlock()
+	l.endAll()
+}
+
+func (l *logins) endAll() {
+	l.mu.Lock()
 	var all []*login
 	for _, x := range l.byHash {
 		all = append(all, x)
@@ -123,6 +129,10 @@ func (c *Console) logIn(w http.ResponseWriter, r *http.Request) {
 	r.Body = http.MaxBytesReader(w, r.Body, maxBody)
 	if err := r.ParseForm(); err != nil {
 		tell(w, http.StatusBadRequest, map[string]string{"error": err.Error()})
+		return
+	}
+	if err := c.checkLeader(); err != nil {
+		refuse(w, err)
 		return
 	}
 	end, ok := c.attempts.begin(r)

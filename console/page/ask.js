@@ -2,6 +2,7 @@
 
 import { el, setClock } from "./show.js";
 import { renew } from "./place.js";
+import { watchLeader } from "./leader.js";
 import { askLogin, showUser } from "./login.js";
 
 const notice = document.getElementById("notice");
@@ -19,6 +20,7 @@ let version; // of the page
 
 async function answer(response) {
   if (!response.headers.get("Content-Type")?.startsWith("application/json")) throw new TypeError("it is not the broker that answers");
+  watchLeader(response);
   setClock(response.headers.get("Date"));
   const served = response.headers.get("X-Leasemq-Page") ?? version;
   version ??= served;

@@ -49,6 +49,15 @@ const part = (id) => document.getElementById(id);
 const main = part("main"), notice = part("notice"), dialog = part("dialog"), filter = part("filter");
 
 let showing = 0, timer;
+let shownAt; // when the page last got its data; undefined if it shows none
+
+// warn says why the page has no current data, and marks what it still shows.
+function warn(reason) {
+  const text = shownAt ? `${reason}; what you see may be old (as of ${shownAt.toLocaleTimeString()})` : reason;
+  if (notice.textContent !== text) say(text, true); // a screen reader announces every change
+  notice.dataset.lost = "1";
+  main.classList.toggle("old", !!shownAt);
+}
 
 async function show(fresh) {
   const number = ++showing, began = performance.now();
@@ -56,23 +65,28 @@ async function show(fresh) {
   const [name, query] = place();
   const page = pages[name] ?? pages[""];
   if (fresh) navigate(page, query);
-  let soon = false;
+  let soon = false, took = 0;
   try {
     const made = await page.make(query);
     if (number !== showing) return; // another one was asked for meanwhile
     if (notice.dataset.lost) { say(""); delete notice.dataset.lost; }
     put(made);
+    main.classList.remove("old");
+    shownAt = new Date();
     soon = made.soon;
+    took = performance.now() - began;
   } catch (error) {
     if (number !== showing) return;
-    if (fresh) put({ title: page.name ?? "Not found" });
-    say(error instanceof TypeError ? "the broker does not answer; what you see may be old" : error.message, true);
-    notice.dataset.lost = "1";
+    if (fresh) {
+      put({ title: page.name ?? "Not found" });
+      shownAt = undefined;
+    }
+    warn(error instanceof TypeError ? "the broker does not answer" : error.message);
   }
   const seconds = Number(part("refresh").value);
   if (!seconds || document.hidden) return;
   // What takes the broker long is not asked for all the time.
-  timer = setTimeout(refresh, Math.max(soon ? 1000 : seconds * 1000, 5 * (performance.now() - began)));
+  timer = setTimeout(refresh, Math.max(soon ? 1000 : seconds * 1000, 5 * took));
 }
 
 // navigate begins a page.
@@ -116,6 +130,7 @@ function refresh() {
 }
 
 addEventListener("renew", () => show(false));
+addEventListener("noleader", (event) => warn(event.detail));
 addEventListener("hashchange", () => { say(""); show(true).then(() => main.focus({ preventScroll: true })); });
 document.addEventListener("visibilitychange", () => { clearTimeout(timer); refresh(); });
 show(true);

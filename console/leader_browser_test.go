@@ -1,0 +1,30 @@
+package console
+
+import "testing"
+
+// The page's own refresh is off, so only the poll for a leader can change it.
+func TestPageMarksOldDataWithoutALeader(t *testing.T) {
+	s := serve(t, t.TempDir(), "")
+	t.Cleanup(s.stop)
+	missing := watchLeader(s.console)
+	b := openTab(t, s.web.URL)
+	b.do(`document.getElementById("refresh").value = "0"`)
+	b.open("topics")
+	b.until(`document.title.startsWith("Topics")`)
+
+	missing.Store(true)
+	b.shows("the cluster has no leader; what you see may be old (as of ")
+	b.until(`getComputedStyle(document.getElementById("content")).opacity < 1`)
+
+	c, err := s.dial(t.Context(), Asker{Who: "test"}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if err := c.CreateTopic(t.Context(), "invoices", 1); err != nil {
+		t.Fatal(err)
+	}
+	missing.Store(false)
+	b.shows("invoices")
+	b.until(`!document.getElementById("notice").textContent && !document.querySelector("main.old")`)
+}

@@ -1,0 +1,81 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+// watchLeader makes c the console of a cluster, which has no leader while the result is true.
+func watchLeader(c *Console) *atomic.Bool {
+	missing := new(atomic.Bool)
+	c.WatchLeader(func() error {
+		if missing.Load() {
+			return errors.New("the cluster has no leader")
+		}
+		return nil
+	})
+	return missing
+}
+
+func wantResponse(t *testing.T, method, url string, code int, says string) {
+	t.Helper()
+	request, err := http.NewRequestWithContext(t.Context(), method, url, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	request.Header.Set("X-Leasemq-Console", "1")
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+	if body, _ := io.ReadAll(response.Body); response.StatusCode != code || !strings.Contains(string(body), says) {
+		t.Errorf("%s %s: %d %s, want %d and %q", method, url, response.StatusCode, body, code, says)
+	}
+}
+
+func TestRequestsFailWithoutALeader(t *testing.T) {
+	s := serve(t, t.TempDir(), "")
+	t.Cleanup(s.stop)
+	missing := watchLeader(s.console)
+	wantResponse(t, "GET", s.web.URL+"/api/topics", http.StatusOK, "")
+	before := s.console.client.Load()
+
+	missing.Store(true)
+	for _, request := range []string{"GET topics", "GET leader", "POST login", "POST pause"} {
+		method, path, _ := strings.Cut(request, " ")
+		wantResponse(t, method, s.web.URL+"/api/"+path, http.StatusServiceUnavailable, "no leader")
+	}
+	missing.Store(false)
+	wantResponse(t, "GET", s.web.URL+"/api/leader", http.StatusOK, "")
+	wantResponse(t, "GET", s.web.URL+"/api/topics", http.StatusOK, "")
+	if s.console.client.Load() == before {
+		t.Error("the console has kept the client of the former leader, which backs off")
+	}
+}
+
+func TestARequestEndsWhenTheLeaderIsLost(t *testing.T) {
+	var missing *atomic.Bool
+	c := New(func(ctx context.Context, _ Asker, _ client.Login) (*client.Client, error) {
+		missing.Store(true)
+		<-ctx.Done()
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			t.Error("the request has waited for its timeout")
+		}
+		return nil, ctx.Err()
+	})
+	missing = watchLeader(c)
+	web := httptest.NewServer(c)
+	defer web.Close()
+	wantResponse(t, "GET", web.URL+"/api/topics", http.StatusServiceUnavailable, "no leader")
+	missing.Store(false)
+	wantResponse(t, "POST", web.URL+"/api/pause", http.StatusServiceUnavailable, "may or may not have taken effect")
+}
