@@ -1,6 +1,7 @@
 # A cluster of three nodes, each with a volume. Replace the image by yours (deploy/Containerfile), then:
 #   kubectl create secret generic leasemq-cluster --from-literal=secret="$(openssl rand -hex 32)"
 #   kubectl apply -f kubernetes-cluster.yaml
+# After a later change, restart the pods with deploy/kubernetes-restart.
 # Programs in the namespace reach it as leasemq:7650. They need no password, so the policy at the end keeps others out.
 apiVersion: v1
 kind: Service
@@ -35,6 +36,8 @@ spec:
   serviceName: leasemq-peers
   replicas: 3 # LEASEMQ_CLUSTER must list them all
   podManagementPolicy: Parallel # the first node is not ready until the others run
+  # A RollingUpdate would stop a pod while another one is down. kubernetes-restart obeys the disruption budget.
+  updateStrategy: {type: OnDelete}
   selector:
     matchLabels: {app.kubernetes.io/name: leasemq}
   template:
@@ -83,7 +86,7 @@ spec:
             - {name: leasemq, containerPort: 7650}
             - {name: http, containerPort: 7652}
             - {name: peer, containerPort: 7660}
-          # A node is ready when it has a vote, knows a leader and has caught up. A rolling update waits for that.
+          # A node is ready when it has a vote, knows a leader and has caught up. The disruption budget counts ready pods.
           livenessProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 10

@@ -11,11 +11,12 @@ import (
 // kubernetesSpec has the fields of a StatefulSet, a Service and a PodDisruptionBudget that a cluster depends on.
 type kubernetesSpec struct {
 	Replicas       int
-	ServiceName    string `yaml:"serviceName"`
-	Policy         string `yaml:"podManagementPolicy"`
-	ClusterIP      string `yaml:"clusterIP"`
-	NotReady       bool   `yaml:"publishNotReadyAddresses"`
-	MaxUnavailable int    `yaml:"maxUnavailable"`
+	ServiceName    string                `yaml:"serviceName"`
+	Policy         string                `yaml:"podManagementPolicy"`
+	ClusterIP      string                `yaml:"clusterIP"`
+	NotReady       bool                  `yaml:"publishNotReadyAddresses"`
+	MaxUnavailable int                   `yaml:"maxUnavailable"`
+	UpdateStrategy struct{ Type string } `yaml:"updateStrategy"`
 	Template       struct {
 		Spec struct {
 			Containers []struct {
@@ -44,6 +45,10 @@ func TestKubernetesCluster(t *testing.T) {
 	}
 	if n := specs["PodDisruptionBudget leasemq"].MaxUnavailable; n != (set.Replicas-1)/2 {
 		t.Errorf("%d of %d nodes may be disrupted", n, set.Replicas)
+	}
+	// With the policy Parallel, a RollingUpdate deletes a pod while another one is down, whatever the budget says.
+	if set.UpdateStrategy.Type != "OnDelete" {
+		t.Errorf("the update strategy is %q, which can stop a majority", set.UpdateStrategy.Type)
 	}
 	env := map[string]string{}
 	for _, v := range set.Template.Spec.Containers[0].Env {
