@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/protocol"
@@ -119,7 +120,30 @@ func (c *Client) TransferLead(ctx context.Context, node string) (from, to string
 // under way; ErrUnsupported from a single broker; ErrNotAllowed without the right to manage everything; and
 // ErrOutcomeUnknown, after which Members shows whether the node was removed.
 func (c *Client) RemoveMember(ctx context.Context, node string) error {
-	return c.changeCluster(ctx, protocol.RemoveMember, node)
+	err := c.changeCluster(ctx, protocol.RemoveMember, node)
+	// A connection through the node itself may end before the answer.
+	if errors.Is(err, ErrOutcomeUnknown) && c.awaitRemoval(ctx, node) {
+		return nil
+	}
+	return err
+}
+
+// removalPatience is how long RemoveMember tries to find out the outcome after its answer was lost.
+const removalPatience = 5 * time.Second
+
+// awaitRemoval reports whether the leader has listed the members without a node.
+func (c *Client) awaitRemoval(ctx context.Context, node string) bool {
+	ctx, cancel := context.WithTimeout(ctx, removalPatience)
+	defer cancel()
+	for {
+		members, err := c.Members(ctx)
+		if len(members) > 0 && !slices.ContainsFunc(members, func(m Member) bool { return m.Name == node }) {
+			return true
+		}
+		if err != nil || !pause(ctx, leaderPollEvery) {
+			return false
+		}
+	}
 }
 
 func (c *Client) changeCluster(ctx context.Context, change protocol.ClusterChange, node string) error {

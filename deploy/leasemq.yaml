@@ -33,12 +33,20 @@
 #node: a
 
 # every node of the cluster as NAME=HOST:PORT of its peer port, separated by commas; usually 3 or 5 nodes, and port
-# 7660. Possible: a list of NAME=HOST:PORT. Default: a single broker
+# 7660. Possible: a list of NAME=HOST:PORT. Default: a single broker. SIGHUP
 #cluster: [a=10.0.0.1:7660, b=10.0.0.2:7660, c=10.0.0.3:7660]
 
+# where this node listens for the other nodes, if they reach it through NAT or a container's port mapping. Possible:
+# HOST:PORT. Default: its address in --cluster
+#cluster-listen: 0.0.0.0:7660
+
 # file whose first line is the secret that all nodes share; it needs at least 16 characters. Possible: a file.
-# Default: none
+# Default: none. SIGHUP
 #cluster-secret-file: /etc/leasemq/cluster-secret
+
+# file with a second secret that this node accepts from other nodes while the secret is being changed; the file may be
+# empty. Possible: a file. Default: none. SIGHUP
+#cluster-extra-secret-file: /etc/leasemq/cluster-extra-secret
 
 # whether traffic between nodes is encrypted, which needs no certificates; auto encrypts unless all addresses in
 # --cluster are on the loopback. All nodes must agree. Possible: auto, always, never. Default: auto

@@ -228,7 +228,7 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	}
 	var node cluster.Options
 	if f.cluster.enabled() {
-		if node, err = f.cluster.nodeOptions(logger); err != nil {
+		if node, err = f.cluster.nodeOptions(ctx, logger); err != nil {
 			return err
 		}
 	}
@@ -267,7 +267,7 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	}
 	if f.cluster.enabled() {
 		node.Broker = options
-		err = r.runNode(ctx, node, own)
+		err = r.runNode(ctx, node, own, page)
 	} else {
 		err = r.runAlone(ctx, options, own)
 	}

@@ -128,6 +128,9 @@ func TestForceFoundsANewClusterFromOneSurvivor(t *testing.T) {
 	succeeds(t, "s3cret", "user", "add", "ada", "--password-file", "-", "--addr", other.Addr)
 	refuses(other.Addr)
 	fails(t, exitUsage, "--addr must list", append(force[:4:4], "--yes")...)
+	for _, addrs := range []string{best.plain, best.plain + "," + best.plain + "," + best.plain} {
+		fails(t, exitUsage, "names 1 of the cluster's 3 nodes", append(force[:5:5], addrs, "--yes")...)
+	}
 	fails(t, exitError, "confirm with --yes", force...)
 	if _, err := os.Stat(filepath.Join(best.dir, quorum.StateFile)); err != nil {
 		t.Fatalf("a refused command has changed the directory: %v", err)

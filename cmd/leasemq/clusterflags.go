@@ -17,6 +17,7 @@ import (
 
 const (
 	defaultPeerPort = "7660"
+	minMembers      = 3
 	maxMembers      = 9
 	// minSecretBytes resists guessing by somebody who has recorded a handshake.
 	minSecretBytes = 16
@@ -26,10 +27,12 @@ var nodeName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`)
 
 // clusterFlags are the settings that make a broker a node of a cluster.
 type clusterFlags struct {
-	node       string
-	members    []string
-	secretFile string
-	tls        choice
+	node            string
+	members         []string
+	listen          string
+	secretFile      string
+	extraSecretFile string
+	tls             choice
 }
 
 func (f *clusterFlags) define(flags *pflag.FlagSet) {
@@ -37,8 +40,14 @@ func (f *clusterFlags) define(flags *pflag.FlagSet) {
 	flags.StringSliceVar(&f.members, "cluster", nil,
 		"every node of the cluster as `NAME=HOST:PORT` of its peer port, separated by commas; usually 3 or 5 nodes, "+
 			"and port 7660 (default: a single broker)")
+	flags.StringVar(&f.listen, "cluster-listen", "",
+		"`HOST:PORT` where this node listens for the other nodes, if they reach it through NAT or a container's port "+
+			"mapping (default: its address in --cluster)")
 	flags.StringVar(&f.secretFile, "cluster-secret-file", "",
 		"`FILE` whose first line is the secret that all nodes share; it needs at least 16 characters (default: none)")
+	flags.StringVar(&f.extraSecretFile, "cluster-extra-secret-file", "",
+		"`FILE` with a second secret that this node accepts from other nodes while the secret is being changed; "+
+			"the file may be empty (default: none)")
 	f.tls = oneOf("auto", "always", "never")
 	flags.Var(&f.tls, "cluster-tls",
 		"whether traffic between nodes is encrypted, which needs no certificates; auto encrypts unless all addresses "+
@@ -72,16 +81,31 @@ func (f *clusterFlags) peerAddrs() (map[string]string, error) {
 		}
 		addrs[name], nodeAt[addr] = addr, name
 	}
-	if n := len(addrs); n < 3 || n > maxMembers || n%2 == 0 {
-		return nil, fmt.Errorf("a cluster needs an odd number of nodes from 3 to %d, not %d", maxMembers, n)
+	if n := len(addrs); n < minMembers {
+		return nil, fmt.Errorf("a cluster needs at least %d nodes, not %d; after 'leasemq cluster remove', keep the "+
+			"removed node in the list until another node replaces it", minMembers, n)
+	} else if n > maxMembers {
+		return nil, fmt.Errorf("a cluster can have at most %d nodes, not %d", maxMembers, n)
 	}
 	return addrs, nil
 }
 
 // peerAddr returns where this node listens for the others, or "" if the settings do not say.
 func (f *clusterFlags) peerAddr() string {
+	if f.listen != "" {
+		addr, _ := parseAddrOr(f.listen, defaultPeerPort)
+		return addr
+	}
 	addrs, _ := f.peerAddrs()
 	return addrs[f.node]
+}
+
+// listenSetting returns the name of the setting that peerAddr comes from.
+func (f *clusterFlags) listenSetting() string {
+	if f.listen != "" {
+		return "cluster-listen"
+	}
+	return "cluster"
 }
 
 // usesTLS reports whether traffic between nodes is encrypted. It resolves no names, so that all nodes decide alike.
@@ -103,10 +127,15 @@ func (f *clusterFlags) usesTLS() bool {
 func (f *brokerFlags) checkCluster(ctx context.Context, refuse func(setting string, why error)) {
 	c := &f.cluster
 	if !c.enabled() {
-		if c.node != "" {
+		switch {
+		case c.node != "":
 			refuse("node", errors.New("--node needs --cluster, which lists all nodes"))
-		} else if c.secretFile != "" {
+		case c.secretFile != "":
 			refuse("cluster-secret-file", errors.New("--cluster-secret-file needs --cluster and --node"))
+		case c.extraSecretFile != "":
+			refuse("cluster-extra-secret-file", errors.New("--cluster-extra-secret-file needs --cluster and --node"))
+		case c.listen != "":
+			refuse("cluster-listen", errors.New("--cluster-listen needs --cluster and --node"))
 		}
 		return
 	}
@@ -123,19 +152,46 @@ func (f *brokerFlags) checkCluster(ctx context.Context, refuse func(setting stri
 	case c.secretFile == "":
 		refuse("cluster", errors.New("--cluster needs --cluster-secret-file FILE, with the same secret on all nodes; "+
 			"to make one: (umask 077; openssl rand -hex 32 > FILE)"))
-	case c.tls.value == "never" && !f.listenAnywhere:
-		if err := httpserver.CheckAddr(ctx, addrs[c.node]); err != nil {
-			refuse("cluster-tls", fmt.Errorf("%w, and traffic between nodes would not be encrypted: leave --cluster-tls "+
-				"out, or use a private network and confirm that with --listen-anywhere", err))
+	case c.listen != "":
+		if err := c.checkListen(ctx); err != nil {
+			refuse("cluster-listen", err)
 		}
 	}
 }
 
-// readSecret reads --cluster-secret-file.
-func (f *clusterFlags) readSecret() (secret string, err error) {
-	if secret, _, err = secretfile.Read(f.secretFile); err == nil && len(secret) < minSecretBytes {
+// checkListen returns what is wrong with --cluster-listen.
+func (f *clusterFlags) checkListen(ctx context.Context) error {
+	addr, err := parseAddrOr(f.listen, defaultPeerPort)
+	if _, port, _ := net.SplitHostPort(addr); err != nil || strings.Trim(port, "0") == "" {
+		return errors.New("an address like 0.0.0.0:7660 is needed, with a port that the other nodes can know")
+	}
+	if f.tls.value == "auto" && !f.usesTLS() {
+		if err := httpserver.CheckAddr(ctx, addr); err != nil {
+			return fmt.Errorf("%w, but all addresses in --cluster are on the loopback, so traffic between nodes would "+
+				"not be encrypted: set --cluster-tls to always or never on all nodes", err)
+		}
+	}
+	return nil
+}
+
+// readSecret reads a file with a secret of the cluster.
+func readSecret(file string) ([]byte, error) {
+	secret, _, err := secretfile.Read(file)
+	if err == nil && len(secret) < minSecretBytes {
 		err = fmt.Errorf("the secret in %s has fewer than %d characters; to make one: openssl rand -hex 32",
-			f.secretFile, minSecretBytes)
+			file, minSecretBytes)
+	}
+	return []byte(secret), err
+}
+
+// readExtraSecret is readSecret for --cluster-extra-secret-file. It returns nil if no file is named or the file is empty.
+func readExtraSecret(file string) ([]byte, error) {
+	if file == "" {
+		return nil, nil
+	}
+	secret, err := readSecret(file)
+	if errors.Is(err, secretfile.ErrEmpty) {
+		return nil, nil
 	}
 	return secret, err
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -86,8 +87,9 @@ entry is lost: messages may be missing, and acked jobs may run again.
 3. Empty the data directories of all other nodes.
 4. Start all nodes with their usual settings. They found a new cluster with this node's data.
 
---addr must list the client addresses of all nodes. The command refuses if a leader answers at any
-of them. It asks for confirmation, and needs --yes if there is no terminal.`,
+--addr must list the client address of each node, including the lost ones. The command refuses if
+it has fewer addresses than the cluster has voters, or if a leader answers at any of them. It asks
+for confirmation, and needs --yes if there is no terminal.`,
 		Example: "  leasemq cluster force --data /var/lib/leasemq --addr a:7650,b:7650,c:7650",
 		Args:    noArguments,
 	}
@@ -107,6 +109,9 @@ of them. It asks for confirmation, and needs --yes if there is no terminal.`,
 func (a *app) force(ctx context.Context, dir string, yes bool) error {
 	s, err := inspectNode(dir)
 	if err != nil {
+		return err
+	}
+	if err := checkAllListed(string(a.addr), s.Voters); err != nil {
 		return err
 	}
 	if err := a.checkNoLeader(ctx); err != nil {
@@ -147,6 +152,17 @@ func lostByForce(s replica.DirectoryStatus) string {
 		text += "\nIts log is damaged: " + escaped(s.Damage)
 	}
 	return text
+}
+
+// checkAllListed refuses a list of addresses that is too short to include every voter. Silence at some addresses does
+// not show that no node leads. voters is empty if the directory does not name them.
+func checkAllListed(addrs string, voters []string) error {
+	listed := len(slices.Compact(slices.Sorted(strings.SplitSeq(addrs, ","))))
+	if needed := cmp.Or(len(voters), minMembers); listed < needed {
+		return usageError{fmt.Errorf("--addr names %d of the cluster's %d nodes, and a leader may run on another one: "+
+			"list the client address of each node, including the lost ones", listed, needed)}
+	}
+	return nil
 }
 
 // checkNoLeader fails unless every address of --addr stays without an answer. A node passes connections on to the

@@ -210,6 +210,7 @@ func TestANodeWithoutAMajority(t *testing.T) {
 		}
 	}
 	last.awaitHTTP(t, "/readyz", http.StatusServiceUnavailable, "majority")
+	last.awaitHTTP(t, "/api/topics", http.StatusServiceUnavailable, "no leader")
 	last.awaitHTTP(t, "/healthz", http.StatusOK, "")
 	fails(t, exitError, "most of its nodes", "stats", "--addr", nodes.addrs(), "--timeout", "300ms")
 

@@ -36,6 +36,7 @@ func possibleOf(f *pflag.Flag) string {
 var samples = map[string]string{
 	"tls-listen": "127.0.0.1:7651", "tls-cert": "/etc/leasemq/broker.crt", "tls-key": "/etc/leasemq/broker.key", "tls-client-ca": "/etc/leasemq/ca.crt",
 	"node": "a", "cluster": "[a=10.0.0.1:7660, b=10.0.0.2:7660, c=10.0.0.3:7660]",
+	"cluster-listen": "0.0.0.0:7660", "cluster-extra-secret-file": "/etc/leasemq/cluster-extra-secret",
 	"cluster-secret-file": "/etc/leasemq/cluster-secret",
 	"data":                "/var/lib/leasemq", "retention-size": "100GB", "retention-hard-size": "200GB", "http": "127.0.0.1:7652", "profile": "127.0.0.1:7653",
 }

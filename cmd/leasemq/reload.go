@@ -13,6 +13,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/httpserver"
 	"github.com/leasemq/leasemq/internal/certificate"
+	"github.com/leasemq/leasemq/internal/cluster"
 	"github.com/leasemq/leasemq/internal/settings"
 )
 
@@ -27,6 +28,7 @@ type running struct {
 
 	certificates *certificate.Store // nil: there is no port with TLS
 	http         *httpserver.Server // nil: there is none
+	node         *cluster.Node      // nil for a single broker
 }
 
 // reloads are what SIGHUP puts into force, by the settings that each is about. apply runs at each SIGHUP whose settings
@@ -53,6 +55,7 @@ var reloads = []struct {
 		return r.certificates.Use(f.tls.files())
 	}},
 	{[]string{"metrics-token-file"}, (*running).reloadMetricsToken},
+	{[]string{"cluster", "cluster-secret-file", "cluster-extra-secret-file"}, (*running).reloadCluster},
 }
 
 func (r *running) reloadMetricsToken(f *brokerFlags) error {

@@ -16,7 +16,7 @@ import (
 func (s *brokerSettings) checkStart(ctx context.Context) {
 	for _, x := range []struct{ setting, file string }{
 		{"tls-cert", s.tls.cert}, {"tls-key", s.tls.key}, {"tls-client-ca", s.tls.clientCA}, {"metrics-token-file", s.metricsToken},
-		{"cluster-secret-file", s.cluster.secretFile},
+		{"cluster-secret-file", s.cluster.secretFile}, {"cluster-extra-secret-file", s.cluster.extraSecretFile},
 	} {
 		if user, group, hidden := hiddenFrom(s.data, x.file); hidden {
 			s.Refuse(x.setting, fmt.Errorf(
@@ -39,9 +39,12 @@ func (s *brokerSettings) checkStart(ctx context.Context) {
 		}
 	}
 	if s.cluster.secretFile != "" {
-		if _, err := s.cluster.readSecret(); err != nil {
+		if _, err := readSecret(s.cluster.secretFile); err != nil {
 			s.Refuse("cluster-secret-file", err)
 		}
+	}
+	if _, err := readExtraSecret(s.cluster.extraSecretFile); err != nil {
+		s.Refuse("cluster-extra-secret-file", err)
 	}
 	// Who may not look into the directory does not know whether it is an old one.
 	if _, err := os.Stat(filepath.Join(s.data, madeFile)); err == nil || errors.Is(err, fs.ErrNotExist) {

@@ -185,7 +185,7 @@ func (n *Node) meet(h peer.Hello) error {
 		ofOtherCluster := id.Cluster != "" && id.Cluster != n.replica.Identity().Cluster // Meet explains that better
 		if running.Process != id.Process && !ofOtherCluster {
 			return fmt.Errorf("node %s already runs at %s: stop the second process, and never start a copy of a "+
-				"node's data directory", h.Node, n.opts.Members[h.Node])
+				"node's data directory", h.Node, n.endpoint.Addr(h.Node))
 		}
 	}
 	return n.replica.Meet(id.Identity)
@@ -197,6 +197,7 @@ func (n *Node) awaitFounding(ctx context.Context) {
 	for report := time.Now().Add(time.Second); ; {
 		select {
 		case <-n.replica.Founded():
+			n.applyAccess()
 			return
 		case <-ctx.Done():
 			return

@@ -31,7 +31,9 @@ type Options struct {
 	Name    string
 	Members map[string]string // the peer address of each node by name, this one included
 	Secret  []byte
-	PeerTLS bool // encrypts the connections between nodes; all nodes must agree on it
+	// ExtraSecret, if set, is also accepted from other nodes. Node.Reload changes it, Secret and the addresses.
+	ExtraSecret []byte
+	PeerTLS     bool // encrypts the connections between nodes; all nodes must agree on it
 	// Broker configures each engine. The node adds its own metrics to those of Broker.FrontStats.
 	Broker broker.Options
 
@@ -58,8 +60,12 @@ type Node struct {
 	failure  atomic.Pointer[error] // of a network server
 	watching sync.WaitGroup        // for such a failure
 
-	mu      sync.Mutex              // orders changes of the route and of leading
-	leading atomic.Pointer[leading] // nil while this node serves no clients itself
+	accessMu sync.Mutex
+	access   peer.Access
+
+	mu       sync.Mutex              // orders changes of the route and of leading
+	toLeader relay.Dial              // to the last other node that was known to lead; nil if there was none
+	leading  atomic.Pointer[leading] // nil while this node serves no clients itself
 }
 
 // leading is an engine that leads, with its network server.
@@ -71,7 +77,7 @@ type leading struct {
 // New locks the data directory and checks that it can belong to this node. Unless it fails, the caller must call Run.
 func New(o Options) (n *Node, err error) {
 	if len(o.Secret) == 0 {
-		return nil, errors.New("the cluster's secret is empty")
+		return nil, errEmptySecret
 	}
 	n = &Node{opts: o, log: cmp.Or(o.Broker.Logger, slog.Default()), process: rand.Text(), links: newLinks(&o)}
 	if o.OnEngine == nil {
@@ -94,6 +100,8 @@ func New(o Options) (n *Node, err error) {
 		n.replica.Abort()
 		return nil, errors.Join(err, n.replica.Run(context.Background())) // which only unlocks the directory
 	}
+	n.access = peer.Access{Members: o.Members, Secret: o.Secret, ExtraSecret: o.ExtraSecret}
+	n.applyAccess()
 	return n, nil
 }
 
@@ -111,6 +119,9 @@ func (n *Node) Run(ctx context.Context) error {
 	defer context.AfterFunc(ctx, func() { n.stopping.Store(true) })()
 
 	err := n.replica.Run(ctx)
+	if replica.IsRemoval(err) {
+		n.relayAfterRemoval(ctx)
+	}
 	n.relay.Close()
 	closeNetwork()
 	running.Wait()
@@ -163,9 +174,10 @@ func (n *Node) follow(leader string, _ uint64) {
 	case leader == "" || leader == n.opts.Name:
 		n.relay.SetNone()
 	default:
-		n.relay.SetRemote(func(ctx context.Context, client netip.AddrPort, overTLS bool) (relay.Conn, error) {
+		n.toLeader = func(ctx context.Context, client netip.AddrPort, overTLS bool) (relay.Conn, error) {
 			return n.endpoint.DialRelay(ctx, leader, client, overTLS)
-		})
+		}
+		n.relay.SetRemote(n.toLeader)
 	}
 }
 

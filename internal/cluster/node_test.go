@@ -56,6 +56,10 @@ func nodeOptions(name, dir string, members map[string]string) Options {
 
 // startCluster runs three nodes until the test ends, and returns when all are ready.
 func startCluster(t *testing.T, localWithoutUsers bool) map[string]*Node {
+	return startClusterWith(t, func(o *Options) { o.Broker.LocalWithoutUsers = localWithoutUsers })
+}
+
+func startClusterWith(t *testing.T, change func(*Options)) map[string]*Node {
 	ports, members, nodes := map[string]net.Listener{}, map[string]string{}, map[string]*Node{}
 	for _, name := range []string{"a", "b", "c"} {
 		ports[name] = listen()
@@ -63,7 +67,8 @@ func startCluster(t *testing.T, localWithoutUsers bool) map[string]*Node {
 	}
 	for name, port := range ports {
 		o := nodeOptions(name, t.TempDir(), members)
-		o.PeerPort, o.PlainPort, o.Broker.LocalWithoutUsers = port, listen(), localWithoutUsers
+		o.PeerPort, o.PlainPort = port, listen()
+		change(&o)
 		nodes[name] = run(t, o)
 	}
 	awaitReady(t, nodes)

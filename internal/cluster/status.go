@@ -34,7 +34,7 @@ func (n *Node) Members() protocol.ListMembersAnswer {
 			role = protocol.RoleLearner
 		}
 		a.Members = append(a.Members, protocol.Member{
-			Name: m.Name, Addr: n.opts.Members[m.Name], Role: role, Term: m.Term, Position: m.Position,
+			Name: m.Name, Addr: n.endpoint.Addr(m.Name), Role: role, Term: m.Term, Position: m.Position,
 			LagBytes: m.LagBytes, ContactMs: uint64(m.Silent.Milliseconds()),
 			LagMs: uint64(max(m.Lag.Milliseconds(), 0)), SkewMs: m.ClockSkew.Milliseconds(),
 			Voter: !m.Learner, DiskShort: m.DiskIsShort, Diverged: m.Diverged,

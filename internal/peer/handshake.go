@@ -27,7 +27,8 @@ import (
 //
 // A message is a u32 length, JSON, and an HMAC-SHA256 of the message's number, both nonces and the JSON. A recorded
 // message is therefore useless on another connection, and cannot be reflected. If message 1 has a wrong HMAC, message 2
-// is empty and its HMAC is zero: a stranger gets nothing against which to test guesses of the secret.
+// is empty and its HMAC is zero: a stranger gets nothing against which to test guesses of the secret. A listener that
+// accepts two secrets continues with the one that message 1 has proved.
 //
 // Each side reads exactly the bytes of the handshake, so what follows stays in the socket.
 
@@ -51,6 +52,7 @@ type handshake struct {
 	tls       *tls.Config // nil without TLS
 	remoteTLS bool
 	secret    []byte
+	extra     []byte // replaces secret if the first message was signed with it
 	nonces    []byte // the dialer's, then the listener's, then the value that is exported from TLS
 	number    byte   // of the last message
 }
@@ -59,7 +61,7 @@ var errSecret = refuse("secret", "the nodes have different secrets: give all nod
 
 // greet is the dialer's side of the handshake.
 func (e *Endpoint) greet(c Stream, hello Hello) (*Conn, error) {
-	h := handshake{conn: c, tls: e.tls, secret: e.config.Secret}
+	h := handshake{conn: c, tls: e.tls, secret: e.access.Load().Secret}
 	if err := h.sendNonce(); err != nil {
 		return nil, err
 	}
@@ -88,7 +90,8 @@ func (e *Endpoint) greet(c Stream, hello Hello) (*Conn, error) {
 
 // answer is the listener's side of the handshake.
 func (e *Endpoint) answer(c Stream) (*Conn, error) {
-	h := handshake{conn: c, tls: e.tls, secret: e.config.Secret}
+	access := e.access.Load()
+	h := handshake{conn: c, tls: e.tls, secret: access.Secret, extra: access.ExtraSecret}
 	if start, err := h.receiveNonce(); err != nil {
 		if bytes.HasPrefix(start, []byte(clientMagic)) || bytes.HasPrefix(start, []byte(tlsMagic)) {
 			err = refuse("client", "this is the peer port of a cluster node: "+
@@ -153,7 +156,11 @@ func (h *handshake) receiveNonce() ([]byte, error) {
 // nextMAC returns the HMAC of the next message.
 func (h *handshake) nextMAC(body []byte) []byte {
 	h.number++
-	mac := hmac.New(sha256.New, h.secret)
+	return h.mac(h.secret, body)
+}
+
+func (h *handshake) mac(secret, body []byte) []byte {
+	mac := hmac.New(sha256.New, secret)
 	mac.Write(slices.Concat([]byte(magic), []byte{h.number}, h.nonces, body))
 	return mac.Sum(nil)
 }
@@ -183,7 +190,10 @@ func (h *handshake) receive() (m message, err error) {
 		return m, err
 	}
 	if !hmac.Equal(b[n:], h.nextMAC(b[:n])) {
-		return m, errSecret
+		if h.number > 1 || len(h.extra) == 0 || !hmac.Equal(b[n:], h.mac(h.extra, b[:n])) {
+			return m, errSecret
+		}
+		h.secret = h.extra
 	}
 	if err := json.Unmarshal(b[:n], &m); err != nil {
 		return m, refuse("malformed", "a handshake message is malformed (%v): run the same release on all nodes", err)

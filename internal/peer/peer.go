@@ -18,6 +18,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leasemq/leasemq/internal/acceptloop"
@@ -38,7 +39,7 @@ const (
 type Config struct {
 	Node         string            // this node's name
 	Members      map[string]string // the peer address of each member by name, this node included
-	Secret       []byte
+	Secret       []byte            // Endpoint.Update changes it, and the addresses
 	SegmentBytes int64
 	// TLS encrypts every connection. It needs no certificates, and all nodes must agree on it.
 	TLS bool
@@ -60,9 +61,18 @@ type Endpoint struct {
 	members []string // sorted
 	log     *slog.Logger
 	tls     *tls.Config // nil without Config.TLS
+	access  atomic.Pointer[Access]
 
 	mu         sync.Mutex
 	handshakes list.List // of *net.TCPConn, oldest first
+}
+
+// Access says where the members are and how they prove that they belong to the cluster.
+type Access struct {
+	Members map[string]string // the peer address of each member by name
+	Secret  []byte
+	// ExtraSecret, if set, is also accepted from a node that dials. The secret can thus change one node at a time.
+	ExtraSecret []byte
 }
 
 // New returns an endpoint. It opens no connection.
@@ -77,6 +87,7 @@ func New(c Config) (e *Endpoint, err error) {
 	c.MaxFrameBytes = cmp.Or(c.MaxFrameBytes, DefaultMaxFrameBytes)
 	log := slog.New(logline.NewLimiter(cmp.Or(c.Logger, slog.Default()).Handler()))
 	e = &Endpoint{config: c, members: slices.Sorted(maps.Keys(c.Members)), log: log}
+	e.Update(Access{Members: c.Members, Secret: c.Secret})
 	if c.TLS {
 		if e.tls, err = newTLSConfig(); err != nil {
 			return nil, err
@@ -84,6 +95,13 @@ func New(c Config) (e *Endpoint, err error) {
 	}
 	return e, nil
 }
+
+// Update applies to all later handshakes, and leaves open connections alone. a must have a secret, and the names of
+// Config.Members. The caller must not change a afterwards.
+func (e *Endpoint) Update(a Access) { e.access.Store(&a) }
+
+// Addr returns the current peer address of a member, or "" if there is no such member.
+func (e *Endpoint) Addr(node string) string { return e.access.Load().Members[node] }
 
 // Dial connects to a member. ctx limits only the connecting. If either side refuses, the error is a *Refusal and has
 // been logged.
@@ -114,7 +132,7 @@ func (e *Endpoint) dialRaw(ctx context.Context, hello Hello) (Stream, error) {
 }
 
 func (e *Endpoint) dial(ctx context.Context, hello Hello) (*Conn, error) {
-	addr, ok := e.config.Members[hello.To]
+	addr, ok := e.access.Load().Members[hello.To]
 	if !ok {
 		return nil, fmt.Errorf("peer: node %q is not among the members", hello.To)
 	}

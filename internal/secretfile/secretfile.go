@@ -13,7 +13,8 @@ import (
 // maxBytes is more than any password has, so that a wrong file is found out.
 const maxBytes = 1 << 10
 
-var errEmpty = errors.New("it is empty")
+// ErrEmpty means that the first line of a file is empty.
+var ErrEmpty = errors.New("it is empty")
 
 // Read returns the first line of a file. exposed: others than its owner may read the file, which is what somebody
 // should be told. Errors name the file, and have nothing of what is in it.
@@ -43,7 +44,7 @@ func FirstLine(r io.Reader) (string, error) {
 	line = strings.TrimSuffix(line, "\r")
 	switch {
 	case line == "":
-		return "", errEmpty
+		return "", ErrEmpty
 	case len(line) > maxBytes:
 		return "", fmt.Errorf("its first line has more than %d bytes, which is no password", maxBytes)
 	}
