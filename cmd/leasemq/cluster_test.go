@@ -8,12 +8,13 @@ import (
 )
 
 func TestAddrTakesAList(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "")
 	list := reservedAddr(t) + "," + b.Addr
 	if r := leasemq(t, nil, "cluster", "list", "--addr", list, "-o", "json"); r.code != 0 || r.stdout != "[]\n" {
 		t.Errorf("exit code %d, %s%s", r.code, r.stdout, r.stderr)
 	}
-	t.Setenv(addrEnv, list)
+	setenv(t, addrEnv, list)
 	if r := leasemq(t, nil, "cluster", "list"); r.code != 0 || !strings.Contains(r.stderr, "is a single broker") {
 		t.Errorf("exit code %d, %s%s", r.code, r.stdout, r.stderr)
 	}
@@ -32,6 +33,7 @@ func writeSecret(t *testing.T, secret string) string {
 }
 
 func TestNodesUseTLSBeyondTheLoopback(t *testing.T) {
+	t.Parallel()
 	for _, x := range []struct {
 		setting, third string
 		want           bool
@@ -48,6 +50,7 @@ func TestNodesUseTLSBeyondTheLoopback(t *testing.T) {
 
 // The settings are only checked, so nothing listens on these addresses or connects to them.
 func TestClusterSettingsAreChecked(t *testing.T) {
+	t.Parallel()
 	const three = "a=127.0.0.1:1,b=127.0.0.1:2,c=127.0.0.1:3"
 	secret, short := writeSecret(t, "0123456789abcdef"), writeSecret(t, "hunter2")
 	for _, x := range []struct{ node, members, secret, more, says string }{
@@ -85,7 +88,7 @@ func TestClusterSettingsAreChecked(t *testing.T) {
 			pairs := []string{"NODE=" + x.node, "CLUSTER=" + x.members, "CLUSTER_SECRET_FILE=" + x.secret}
 			for _, pair := range append(pairs, strings.Fields(x.more)...) {
 				if name, value, _ := strings.Cut(pair, "="); value != "" {
-					t.Setenv("LEASEMQ_"+name, value)
+					setenv(t, "LEASEMQ_"+name, value)
 				}
 			}
 			r := leasemq(t, nil, "config", "check", writeConfig(t, "data: "+t.TempDir()+"\n"))
@@ -98,8 +101,9 @@ func TestClusterSettingsAreChecked(t *testing.T) {
 }
 
 func TestClusterCommandsRefuseBadInput(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, t.TempDir(), "")
-	t.Setenv(addrEnv, b.Addr)
+	setenv(t, addrEnv, b.Addr)
 	fails(t, exitError, "is a single broker", "cluster", "transfer")
 	fails(t, exitError, "is a single broker", "cluster", "remove", "a")
 	fails(t, exitUsage, "not the name of a node", "cluster", "transfer", "a:7650")

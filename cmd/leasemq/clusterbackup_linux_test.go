@@ -9,8 +9,9 @@ import (
 
 // Nodes store the same records with different checksums, and a backup must accept those of the next leader.
 func TestABackupAfterAChangeOfLeader(t *testing.T) {
+	t.Parallel()
 	nodes, dir := startCluster(t, devCertificates(t)), t.TempDir()
-	t.Setenv(addrEnv, nodes.addrs())
+	setenv(t, addrEnv, nodes.addrs())
 	succeeds(t, "", "send", "--topic", "t", "--key", "k", "first")
 	succeeds(t, "", "backup", dir)
 	old := nodes.leader(t, 0)

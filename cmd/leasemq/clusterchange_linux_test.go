@@ -26,8 +26,9 @@ func saysEventually(t *testing.T, code int, text string, args ...string) (r resu
 }
 
 func TestTransferAndRemove(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, devCertificates(t))
-	t.Setenv(addrEnv, nodes.addrs())
+	setenv(t, addrEnv, nodes.addrs())
 	for _, name := range []string{"b", "c", "a"} {
 		r := succeeds(t, "", "cluster", "transfer", name, "-o", "json")
 		if got := object(t, r.stdout); got["to"] != name || got["took_s"] == nil {
@@ -88,6 +89,7 @@ func TestTransferAndRemove(t *testing.T) {
 }
 
 func TestForceFoundsANewClusterFromOneSurvivor(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, devCertificates(t))
 	succeeds(t, "", "send", "--topic", "t", "precious", "--addr", nodes.addrs())
 	a := nodes["a"]

@@ -95,6 +95,7 @@ func (c testCluster) leader(t *testing.T, unreachable int) (leader *testNode) {
 }
 
 func TestEveryNodeServesTLSAndUsers(t *testing.T) {
+	t.Parallel()
 	certs := t.TempDir()
 	succeeds(t, "", "cert", "dev", certs, "--user", "ada")
 	nodes := startCluster(t, certs, "cluster-tls: always")
@@ -120,7 +121,7 @@ func TestEveryNodeServesTLSAndUsers(t *testing.T) {
 		})
 		n.awaitHTTP(t, "/api/topics", http.StatusUnauthorized, "log in")
 	}
-	t.Setenv(passwordEnv, "s3cret")
+	setenv(t, passwordEnv, "s3cret")
 	for _, n := range nodes {
 		if r := succeeds(t, "", "topic", "list", "--addr", n.plain, "--user", "ada"); !strings.Contains(r.stdout, "\nt ") {
 			t.Errorf("the topics are\n%s", r.stdout)
@@ -130,8 +131,9 @@ func TestEveryNodeServesTLSAndUsers(t *testing.T) {
 
 // One job runs while the leader is killed, frozen and shut down in turn, and is then acked at its first attempt.
 func TestAJobOutlastsThreeFailovers(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, devCertificates(t))
-	t.Setenv(addrEnv, nodes.addrs())
+	setenv(t, addrEnv, nodes.addrs())
 	ctx, cancel := context.WithTimeout(t.Context(), 4*patience)
 	var working sync.WaitGroup
 	defer working.Wait()
@@ -199,6 +201,7 @@ func TestAJobOutlastsThreeFailovers(t *testing.T) {
 }
 
 func TestANodeWithoutAMajority(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, devCertificates(t))
 	last := nodes.leader(t, 0)
 	var stopped *testNode

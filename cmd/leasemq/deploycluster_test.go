@@ -27,6 +27,7 @@ type kubernetesSpec struct {
 }
 
 func TestKubernetesCluster(t *testing.T) {
+	t.Parallel()
 	specs := map[string]kubernetesSpec{}
 	for document := range strings.SplitSeq(read(t, "../../deploy/kubernetes-cluster.yaml"), "\n---\n") {
 		var object struct {
@@ -53,7 +54,7 @@ func TestKubernetesCluster(t *testing.T) {
 	env := map[string]string{}
 	for _, v := range set.Template.Spec.Containers[0].Env {
 		env[v.Name] = strings.ReplaceAll(v.Value, "$(NAMESPACE)", "shop")
-		t.Setenv(v.Name, env[v.Name])
+		setenv(t, v.Name, env[v.Name])
 	}
 	addrs, err := (&clusterFlags{members: []string{env["LEASEMQ_CLUSTER"]}}).peerAddrs()
 	if err != nil || len(addrs) != set.Replicas {
@@ -66,9 +67,9 @@ func TestKubernetesCluster(t *testing.T) {
 		}
 	}
 	// Loopback addresses keep the check from looking these names up.
-	t.Setenv("LEASEMQ_CLUSTER", "leasemq-0=127.0.0.1:1,leasemq-1=127.0.0.1:2,leasemq-2=127.0.0.1:3")
-	t.Setenv("LEASEMQ_NODE", "leasemq-0")
-	t.Setenv("LEASEMQ_CLUSTER_SECRET_FILE", writeSecret(t, "0123456789abcdef"))
+	setenv(t, "LEASEMQ_CLUSTER", "leasemq-0=127.0.0.1:1,leasemq-1=127.0.0.1:2,leasemq-2=127.0.0.1:3")
+	setenv(t, "LEASEMQ_NODE", "leasemq-0")
+	setenv(t, "LEASEMQ_CLUSTER_SECRET_FILE", writeSecret(t, "0123456789abcdef"))
 	if r := leasemq(t, nil, "config", "check"); r.code != exitOK || r.stderr != "" {
 		t.Errorf("exit code %d, %s", r.code, r.stderr)
 	}

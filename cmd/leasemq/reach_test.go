@@ -12,6 +12,7 @@ import (
 // A port without TLS is for this machine, unless it is said that others are meant. Nothing is made before that is
 // clear.
 func TestListenForOthers(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "new")
 	for _, addr := range []string{"0.0.0.0:0", ":0", "[::]:0", "192.0.2.7:0"} {
 		r := leasemq(t, nil, "broker", "--data", dir, "--listen", addr)
@@ -26,6 +27,7 @@ func TestListenForOthers(t *testing.T) {
 
 // A data directory from before that rule goes on, with a warning, also when it has been started since.
 func TestListenForOthersWithAnOldDirectory(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	b := startBroker(t, dir, "")
 	if err := b.Stop(patience); err != nil {
