@@ -5,22 +5,15 @@ import threading
 
 import pytest
 from conftest import PATIENCE, stored
-from test_sender import server
+from test_sender import read_frame, server
 
 import leasemq
 from leasemq import _wire
 
 
-def read_frame(connection):
-    header = connection.recv(24, socket.MSG_WAITALL)
-    if len(header) < 24:
-        raise ConnectionError
-    return bytearray(header + connection.recv(_wire.parse_header(header).body_bytes, socket.MSG_WAITALL))
-
-
 def exchange(upstream, request):
     upstream.sendall(request)
-    answer = read_frame(upstream)
+    answer = bytearray(read_frame(upstream))
     if answer[3] == _wire.HELLO:
         answer[25 + 3] |= _wire.FEATURE_CLUSTER >> 24
     return answer

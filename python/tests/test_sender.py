@@ -7,7 +7,7 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime
+from datetime import datetime, timedelta
 
 import pytest
 from conftest import PATIENCE, stored, wait_for
@@ -87,7 +87,15 @@ def test_threads_and_tasks_share_a_sender(broker, sender):
         ("t", Message("", delay=-1), "between 0 and 365 days"),
         ("t", Message("", delay=float("nan")), "between 0 and 365 days"),
         ("t", Message("", delay=datetime(2030, 1, 1)), "time zone"),
-        ("t", Message(object()), "not JSON serializable"),
+        ("t", Message(object()), "body must be .* not JSON serializable"),
+        ("t", Message(float("nan")), "body cannot be encoded"),
+        ("t", Message("", delay="10"), "delay must be seconds, a timedelta or a text"),
+        ("t", Message("", delay="10M"), "delay must be .*, not '10M'"),
+        ("t", Message("", delay="-1s"), "delay must be .*, not '-1s'"),
+        ("t", Message("", delay=[1]), "delay must be .*, not list"),
+        ("t", Message("", start_within=datetime(2030, 1, 1)), "start_within must be .*, not datetime"),
+        ("t", Message("", properties="a=b"), "properties must be a dict"),
+        (b"t", Message(""), "topic must be a str"),
     ],
 )
 def test_invalid_messages_are_refused_before_anything_is_sent(topic, message, says):
@@ -105,6 +113,33 @@ def test_invalid_arguments():
     assert "secret" not in str(error.value)
     with pytest.raises(TypeError, match="list of messages"):
         leasemq.Sender().send_batch("t", "text")
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("addr", 7650),
+        ("addr", ("host", 7650)),
+        ("addr", []),
+        ("timeout", None),
+        ("timeout", "soon"),
+        ("password", 1234),
+        ("ca", True),
+        ("tls", "no"),
+    ],
+)
+def test_a_wrong_setting_is_named(name, value):
+    with pytest.raises((TypeError, ValueError), match=f"^{name} "):
+        leasemq.Sender(**{name: value})
+
+
+def test_other_argument_types_work(broker):
+    with leasemq.Sender([broker.addr, broker.addr], timeout=timedelta(minutes=2), tls="false") as sender:
+        sender.send("t", "later", delay="10m")
+        sender.send("t", "now", delay="0s", start_within="1h30m")
+    (message,) = stored(broker, "t")
+    assert message["body"] == "now" and "5400000" in str(message)
+    assert [leasemq.Postpone(delay).delay_ms for delay in ("1.5s", "1d 1ms", "1w")] == [1500, 86_400_001, 604_800_000]
 
 
 def test_a_batch_reports_each_result(broker, sender):
@@ -131,14 +166,15 @@ def server(handle):
         yield f"127.0.0.1:{listener.getsockname()[1]}"
 
 
+def read_frame(connection):
+    header = connection.recv(24, socket.MSG_WAITALL)
+    if len(header) < 24:
+        raise ConnectionError
+    return header + connection.recv(_wire.parse_header(header).body_bytes, socket.MSG_WAITALL)
+
+
 def lossy_proxy(broker, loses_answer):
     """Passes every request to the broker, but drops the connection instead of some answers to SEND."""
-
-    def read_frame(connection):
-        header = connection.recv(24, socket.MSG_WAITALL)
-        if len(header) < 24:
-            raise ConnectionError
-        return header + connection.recv(_wire.parse_header(header).body_bytes, socket.MSG_WAITALL)
 
     def handle(client):
         with socket.create_connection(broker.addr.split(":")) as upstream:
@@ -172,6 +208,48 @@ def test_unavailable_if_nothing_was_sent():
         addr = f"127.0.0.1:{closed.getsockname()[1]}"
         with pytest.raises(leasemq.Unavailable, match=addr):
             leasemq.Sender(addr, timeout=0.2).send("t", "x")
+
+
+@pytest.mark.parametrize(
+    "send",
+    [leasemq.Sender.send, lambda *arguments: asyncio.run(leasemq.Sender.asend(*arguments))],
+    ids=["send", "asend"],
+)
+def test_a_stuck_name_lookup_does_not_outlast_the_timeout(monkeypatch, send):
+    released, returned = threading.Event(), threading.Event()
+
+    def look_up(*_):
+        released.wait(PATIENCE)
+        returned.set()
+        raise socket.gaierror
+
+    monkeypatch.setattr(socket, "getaddrinfo", look_up)
+    with leasemq.Sender("localhost", timeout=0.2) as sender:
+        for _ in range(2):
+            with pytest.raises(leasemq.Unavailable, match="timed out"):
+                send(sender, "t", "x")
+    assert not returned.is_set()
+    released.set()
+
+
+def test_an_answer_that_never_ends_does_not_outlast_the_timeout(broker):
+    stop, gave_up = threading.Event(), threading.Event()
+
+    def trickle(client):
+        with socket.create_connection(broker.addr.split(":")) as upstream:
+            upstream.sendall(read_frame(client))
+            client.sendall(read_frame(upstream))
+        request_id = _wire.parse_header(read_frame(client)[:24]).request_id
+        for byte in _wire.frame(_wire.SEND, 0, request_id, bytes(20 * PATIENCE))[:-1]:
+            client.sendall(bytes([byte]))
+            if stop.wait(0.05):
+                return
+        gave_up.set()
+
+    with server(trickle) as addr, pytest.raises(leasemq.OutcomeUnknown):
+        leasemq.Sender(addr, timeout=5).send("t", "x")
+    assert not gave_up.is_set()
+    stop.set()
 
 
 def test_another_kind_of_server_is_reported():
@@ -218,19 +296,37 @@ def test_a_cancelled_send_does_not_disturb_others(broker, sender):
     assert bodies(broker) == ["other"]
 
 
-def test_fork(broker):
+@pytest.mark.parametrize("fork", ["os.fork", "ctypes.PyDLL(None).fork"], ids=["with hooks", "in C"])
+def test_fork(broker, fork):
     program = f"""
-import os, leasemq
+import ctypes, os, signal, sys, leasemq
+sys.setswitchinterval(1000)  # a thread's request for the GIL would survive a fork in C
 sender = leasemq.Sender(timeout={PATIENCE})
 sender.send("t", "before")
-child = os.fork()
+child = {fork}()
+signal.alarm({PATIENCE})
 sender.send_batch("t", ["parent" if child else "child"] * 2)
 if child:
     assert os.wait()[1] == 0
     sender.send("t", "after")
+else:
+    sender.close()
+    os._exit(0)
 """
     subprocess.run([sys.executable, "-c", program], env=broker.env, check=True, timeout=PATIENCE)
     assert sorted(bodies(broker)) == ["after", "before", "child", "child", "parent", "parent"]
+
+
+def test_greenlets_share_a_sender_that_is_older_than_the_patch(broker):
+    program = f"""
+import leasemq
+sender = leasemq.Sender(timeout={PATIENCE})
+import gevent.monkey
+gevent.monkey.patch_all()
+gevent.joinall([gevent.spawn(sender.send, "t", i) for i in range(3)], raise_error=True)
+"""
+    subprocess.run([sys.executable, "-c", program], env=broker.env, check=True, timeout=PATIENCE)
+    assert sorted(bodies(broker)) == ["0", "1", "2"]
 
 
 @pytest.mark.parametrize("password", ["plain", "I\u00adX\u00a0\u2168", "key \U0001f511\u00a0", "\u05d0\u05d1\u00a01"])

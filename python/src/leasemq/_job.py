@@ -86,7 +86,7 @@ class Job:
         In a ``def`` handler, the call returns when the checkpoint is durable. In an ``async def`` handler, await the
         result. Raises CheckpointError if it was not saved, or Cancelled, after trying to save, if the job has to stop.
         """
-        data = to_bytes(state)
+        data = to_bytes("state", state)
         if len(data) > MAX_CHECKPOINT_BYTES:
             raise ValueError(f"the checkpoint has {len(data)} bytes; the limit is {MAX_CHECKPOINT_BYTES}")
         saving = _Saving(self, data)

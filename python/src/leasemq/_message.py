@@ -10,8 +10,8 @@ from dataclasses import KW_ONLY, dataclass
 from datetime import datetime, timedelta
 from typing import Literal, TypeAlias
 
-Duration: TypeAlias = float | timedelta
-"""Seconds, or a timedelta."""
+Duration: TypeAlias = float | timedelta | str
+"""Seconds, a timedelta, or a text with units, such as "10m" or "1h30m"."""
 
 Priority: TypeAlias = Literal["high", "normal", "low"]
 
@@ -52,26 +52,51 @@ class Sent:
     """The message was dropped because of its unique key. The other fields describe the earlier message."""
 
 
-def to_bytes(value: object) -> bytes:
+def to_bytes(name: str, value: object) -> bytes:
     if isinstance(value, bytes | bytearray | memoryview):
         return bytes(value)
     if not isinstance(value, str):
-        value = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+        try:
+            value = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+        except TypeError as error:
+            raise TypeError(f"{name} must be bytes, a str or a JSON value: {error}") from None
+        except ValueError as error:
+            raise ValueError(f"{name} cannot be encoded as JSON: {error}") from None
     return value.encode(errors="surrogateescape")
+
+
+_UNIT_SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400, "w": 7 * 86400}
+_DURATION_FORMS = 'seconds, a timedelta or a text like "1h30m" with the units ms, s, m, h, d and w'
+_QUANTITY = re.compile(r"([0-9]{1,15}(?:\.[0-9]{1,15})?)(ms|[smhdw]) ?")
+
+
+def seconds(name: str, duration: Duration) -> float:
+    """Converts the duration in the argument with the given name."""
+    if isinstance(duration, timedelta):
+        return duration.total_seconds()
+    if isinstance(duration, str):
+        if not duration or _QUANTITY.sub("", duration):
+            raise ValueError(f"{name} must be {_DURATION_FORMS}, not {duration!r}")
+        return sum(float(number) * _UNIT_SECONDS[unit] for number, unit in _QUANTITY.findall(duration))
+    if not hasattr(duration, "__float__"):
+        raise TypeError(f"{name} must be {_DURATION_FORMS}, not {type(duration).__name__}")
+    return float(duration)
 
 
 def milliseconds(name: str, duration: Duration) -> int:
     """Converts a duration, rounding up."""
-    seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
-    if not 0 <= seconds <= MAX_DELAY_MS / 1000:
+    length = seconds(name, duration)
+    if not 0 <= length <= MAX_DELAY_MS / 1000:
         raise ValueError(f"{name} must be between 0 and 365 days, not {duration!r}")
-    return math.ceil(round(seconds * 1000, 6))
+    return math.ceil(round(length * 1000, 6))
 
 
 _NAME = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,126}")
 
 
 def check_name(kind: str, name: str) -> None:
+    if not isinstance(name, str):
+        raise TypeError(f"{kind} must be a str, not {type(name).__name__}")
     if not _NAME.fullmatch(name):
         raise ValueError(
             f"the {kind} name {name!r} is invalid: use 1 to 127 letters, digits, '.', '_' and '-', and no leading '.'"

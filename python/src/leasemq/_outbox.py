@@ -3,10 +3,13 @@
 It has one SEND under way at a time. Messages that arrive meanwhile share the next request, and so share a flush of the
 broker's log. A message keeps its sequence number until it has a result, so the broker stores it once however often it
 is sent.
+
+Each caller watches its own deadline, because the thread can be stuck where no timeout applies, as in a DNS lookup.
 """
 
 from __future__ import annotations
 
+import asyncio
 import random
 import secrets
 import ssl
@@ -26,8 +29,9 @@ Results = list[Sent | Error]
 
 _TARGET_FRAME_BYTES = 1 << 20
 _IDLE_SECONDS = 60.0
+_THREAD_EXIT_SECONDS = 2.0
 _MIN_PAUSE_SECONDS, _MAX_PAUSE_SECONDS = 0.05, 1.0
-_NO_TROUBLE = "the messages before it took too long"
+_NO_TROUBLE = "timed out while connecting or waiting for earlier messages"
 _OUTCOME_UNKNOWN = (Status.STORE_FAILED, Status.INTERNAL)
 _TEMPORARY = (*_OUTCOME_UNKNOWN, Status.DRAINING, Status.TOO_MANY_CONNECTIONS, Status.TIMEOUT, Status.THROTTLED)
 
@@ -44,6 +48,8 @@ class _Call:
     sequences: list[int] = field(default_factory=list)
     doubtful_end: int = 0
     """The unfinished messages before this index were sent without an answer, and may be stored."""
+    in_flight_end: int = 0
+    """The unfinished messages before this index are in the request that is under way."""
 
 
 class Outbox:
@@ -51,19 +57,62 @@ class Outbox:
         self._settings = settings
         self._timeout = timeout
 
-        self._changed = threading.Condition()  # guards the next three fields
+        self._changed = threading.Condition()  # guards the next three fields and the results of all calls
         self._arrived: list[_Call] = []
         self._thread: threading.Thread | None = None
         self._closing = False
 
-        # Only the thread uses the rest.
+        # Only the thread changes the rest.
         self._calls: list[_Call] = []
         self._connection = Connection()
         self._producer = secrets.randbits(64) or 1
         self._sequence = 0
         self._trouble = _NO_TROUBLE
 
-    def submit(self, topic: str, messages: list[Encoded]) -> Future[Results]:
+    def send(self, topic: str, messages: list[Encoded]) -> Results:
+        call = self._submit(topic, messages)
+        try:
+            self._wait(call)
+        except BaseException:  # KeyboardInterrupt
+            call.future.cancel()
+            raise
+        return call.results
+
+    async def asend(self, topic: str, messages: list[Encoded]) -> Results:
+        timer: asyncio.TimerHandle
+
+        def check_deadline() -> None:
+            nonlocal timer
+            if seconds := self._expire_if_due(call):
+                timer = loop.call_later(seconds, check_deadline)
+
+        loop = asyncio.get_running_loop()
+        call = self._submit(topic, messages)
+        timer = loop.call_later(self._timeout, check_deadline)
+        try:
+            return await asyncio.wrap_future(call.future)
+        finally:
+            timer.cancel()
+
+    def _wait(self, call: _Call) -> None:
+        """Future.result would raise TimeoutError, which cannot be told from that of the application's alarm handler."""
+        unfinished = threading.Lock()
+        unfinished.acquire()
+        call.future.add_done_callback(lambda _: unfinished.release())
+        while (seconds := self._expire_if_due(call)) and not unfinished.acquire(timeout=seconds):
+            pass
+
+    def _expire_if_due(self, call: _Call) -> float:
+        """Returns the seconds until the call's deadline. After the deadline, it fails the call and returns 0."""
+        if (seconds := call.deadline - time.monotonic()) > 0:
+            return seconds
+        with self._changed:
+            self._fail(call, self._unavailable())
+            if call in self._arrived:  # a stuck thread must not let them pile up
+                self._arrived.remove(call)
+        return 0
+
+    def _submit(self, topic: str, messages: list[Encoded]) -> _Call:
         call = _Call(topic, messages, time.monotonic() + self._timeout)
         with self._changed:
             if not self._thread:
@@ -72,15 +121,18 @@ class Outbox:
                 self._thread = thread
             self._arrived.append(call)
             self._changed.notify()
-        return call.future
+        return call
 
     def close(self) -> None:
-        """Waits for the submitted calls, and closes the connection."""
+        """Waits until the submitted calls have finished or timed out, and closes the connection."""
         with self._changed:
             self._closing, thread = True, self._thread
+            calls = self._calls + self._arrived
             self._changed.notify()
+        for call in calls:
+            self._wait(call)
         if thread:
-            thread.join()
+            thread.join(min(self._timeout, _THREAD_EXIT_SECONDS))
 
     def abandon(self) -> None:
         """Closes a forked child's copy of the connection. It takes no lock, since the lock's owner may be gone."""
@@ -119,8 +171,8 @@ class Outbox:
                 self._connection.close()
                 self._thread = None
                 return False
-            arrived, self._arrived = self._arrived, []
-        self._calls += arrived
+            self._calls += self._arrived
+            self._arrived = []
         return True
 
     def _pause(self, seconds: float) -> None:
@@ -140,9 +192,17 @@ class Outbox:
         timeout = min(self._timeout / 2, min(call.deadline for call in self._calls) - now)
         if not self._connection.is_usable():
             self._connection.open(self._settings, timeout)
-        batch = self._take_batch()
+        with self._changed:
+            batch = self._take_batch()
         if not batch:
             return
+        try:
+            self._send(batch, timeout)
+        finally:
+            for call, _ in batch:
+                call.in_flight_end = 0
+
+    def _send(self, batch: list[tuple[_Call, int]], timeout: float) -> None:
         messages = [call.messages[i].numbered(self._producer, call.sequences[i]) for call, i in batch]
         request = _wire.send_request(batch[0][0].topic, messages)
         try:
@@ -158,10 +218,13 @@ class Outbox:
                 raise ConnectionError(str(error)) from None
             if error.status in _TEMPORARY:
                 raise
-            for call, _ in batch:
-                self._fail(call, error.refused())
+            with self._changed:
+                for call, _ in batch:
+                    call.in_flight_end = 0
+                    self._fail(call, error.refused())
             return
-        self._record(batch, results)
+        with self._changed:
+            self._record(batch, results)
 
     def _take_batch(self) -> list[tuple[_Call, int]]:
         """Chooses and numbers the messages of the next request."""
@@ -187,6 +250,7 @@ class Outbox:
                     self._finish_one(call, Refused("UNSUPPORTED", "the broker is too old for priorities"))
                     continue
                 batch.append((call, i))
+                call.in_flight_end = i + 1
                 room -= size + _wire.RECORD_OVERHEAD_BYTES
         return batch
 
@@ -208,16 +272,21 @@ class Outbox:
         self._forget_finished()
 
     def _finish_one(self, call: _Call, result: Sent | Error) -> None:
+        if len(call.results) == len(call.messages):  # the caller's deadline has passed
+            return
         call.results.append(result)
         if len(call.results) == len(call.messages):
             call.future.set_result(call.results)
 
     def _fail(self, call: _Call, error: Error) -> None:
-        if not _claim(call):
-            return
         unknown = OutcomeUnknown(f"the message may be stored, since an attempt got no answer; after that: {error}")
-        for i in range(len(call.results), len(call.messages)):
-            self._finish_one(call, unknown if i < call.doubtful_end else error)
+        with self._changed:
+            if not _claim(call):
+                return
+            # The order matters: the thread sets doubtful_end before it clears in_flight_end.
+            sent_end = max(call.in_flight_end, call.doubtful_end)
+            for i in range(len(call.results), len(call.messages)):
+                self._finish_one(call, unknown if i < sent_end else error)
 
     def _fail_all(self, error: Error) -> None:
         for call in self._calls:

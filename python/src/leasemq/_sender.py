@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
-import threading
+import sys
 import weakref
-from collections.abc import Iterable, Mapping
-from concurrent.futures import Future
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import TypeAlias, TypeVar
 
 from . import _settings, _wire
 from ._errors import BatchError, Error
-from ._message import Duration, Message, Priority, Sent, check_name
+from ._message import Duration, Message, Priority, Sent, check_name, seconds
 from ._outbox import Outbox, Results
 
 _Path: TypeAlias = str | os.PathLike[str]
@@ -27,12 +25,13 @@ class Sender:
 
     It connects at the first send, and again whenever the connection is lost. An argument that is None is taken from the
     variable LEASEMQ_ plus its name in capitals. ``ca`` or ``cert`` implies ``tls``. ``timeout`` is the number of
-    seconds for which a send keeps trying without progress. For a cluster, ``addr`` lists the nodes: ``"a,b,c"``.
+    seconds for which a send keeps trying without progress. For a cluster, ``addr`` lists the nodes, as in
+    ``["a", "b", "c"]`` or ``"a,b,c"``.
     """
 
     def __init__(
         self,
-        addr: str | None = None,
+        addr: str | Sequence[str] | None = None,
         *,
         user: str | None = None,
         password: str | None = None,
@@ -42,27 +41,28 @@ class Sender:
         cert: _Path | None = None,
         cert_key: _Path | None = None,
         server_name: str | None = None,
-        timeout: float = 10,
+        timeout: Duration = 10,
     ) -> None:
         if addr is not None:
-            _settings.parse_addresses(addr)
-        if not 0 < timeout <= _MAX_TIMEOUT_SECONDS:
+            addr = _settings.join_addresses(addr)
+        self._timeout = seconds("timeout", timeout)
+        if not 0 < self._timeout <= _MAX_TIMEOUT_SECONDS:
             raise ValueError(f"timeout must be above 0 and at most {_MAX_TIMEOUT_SECONDS} seconds, not {timeout!r}")
         given = {
             _settings.ADDR: addr,
             _settings.USER: user,
             _settings.PASSWORD: password,
             _settings.PASSWORD_FILE: password_file,
-            _settings.TLS: None if tls is None else str(bool(tls)).lower(),
+            _settings.TLS: None if tls is None else str(_settings.parse_switch("tls", tls)).lower(),
             _settings.CA: ca,
             _settings.CERT: cert,
             _settings.CERT_KEY: cert_key,
             _settings.SERVER_NAME: server_name,
         }
-        self._given = {name: os.fspath(value) for name, value in given.items() if value is not None}
-        self._timeout = timeout
-        self._lock = threading.Lock()
-        self._outbox: Outbox | None = None
+        self._given = {name: _settings.to_text(name, value) for name, value in given.items() if value is not None}
+        # The key is the process id, because a server that forks in C, such as uWSGI, runs none of Python's fork hooks.
+        # A lock here could be inherited while it is held.
+        self._outboxes: dict[int, Outbox] = {}
         _senders.add(self)
 
     def send(
@@ -84,7 +84,7 @@ class Sender:
         A missing topic is created. Raises Refused, Unavailable or OutcomeUnknown.
         """
         message = _message(body, key, order_key, unique_key, tag, properties, delay, start_within, priority)
-        return _only(_wait(self._submit(topic, [message])))
+        return _only(self._send(topic, [message]))
 
     async def asend(
         self,
@@ -102,7 +102,7 @@ class Sender:
     ) -> Sent:
         """Like send, without blocking the event loop. If the task is cancelled, the message may still be stored."""
         message = _message(body, key, order_key, unique_key, tag, properties, delay, start_within, priority)
-        return _only(await asyncio.wrap_future(self._submit(topic, [message])))
+        return _only(await self._asend(topic, [message]))
 
     def send_batch(self, topic: str, messages: Iterable[object]) -> list[Sent]:
         """Sends any number of Message objects or bodies, in order.
@@ -110,17 +110,15 @@ class Sender:
         A batch is not atomic. If some messages fail, BatchError has the result of each. If a message is invalid,
         ValueError or TypeError is raised, and none is sent.
         """
-        return _all(_wait(self._submit(topic, messages)))
+        return _all(self._send(topic, messages))
 
     async def asend_batch(self, topic: str, messages: Iterable[object]) -> list[Sent]:
         """Like send_batch, without blocking the event loop."""
-        return _all(await asyncio.wrap_future(self._submit(topic, messages)))
+        return _all(await self._asend(topic, messages))
 
     def close(self) -> None:
         """Waits for the sends that are under way, and closes the connection. A later send connects again."""
-        with self._lock:
-            outbox, self._outbox = self._outbox, None
-        if outbox:
+        if outbox := self._outboxes.pop(os.getpid(), None):
             outbox.close()
 
     def __enter__(self: _Self) -> _Self:
@@ -129,18 +127,28 @@ class Sender:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _submit(self, topic: str, messages: Iterable[object]) -> Future[Results]:
-        check_name("topic", topic)
-        if isinstance(messages, str | bytes | bytearray | Mapping):
-            raise TypeError(f"a batch must be a list of messages, not one {type(messages).__name__}")
-        encoded = [_wire.encode_message(m if isinstance(m, Message) else Message(m)) for m in messages]
-        if not encoded:
-            nothing: Future[Results] = Future()
-            nothing.set_result([])
-            return nothing
-        with self._lock:
-            self._outbox = self._outbox or Outbox(_settings.merge(self._given), self._timeout)
-            return self._outbox.submit(topic, encoded)
+    def _send(self, topic: str, messages: Iterable[object]) -> Results:
+        encoded = _encode(topic, messages)
+        try:
+            return self._outbox().send(topic, encoded) if encoded else []
+        finally:
+            if _in_uwsgi_master():
+                self.close()
+
+    async def _asend(self, topic: str, messages: Iterable[object]) -> Results:
+        encoded = _encode(topic, messages)
+        try:
+            return await self._outbox().asend(topic, encoded) if encoded else []
+        finally:
+            if _in_uwsgi_master():
+                self.close()
+
+    def _outbox(self) -> Outbox:
+        """Returns this process's outbox. With its parent's producer id, its messages would count as duplicates."""
+        pid = os.getpid()
+        if outbox := self._outboxes.get(pid):
+            return outbox
+        return self._outboxes.setdefault(pid, Outbox(_settings.merge(self._given), self._timeout))
 
     def _reconfigure(self, given: dict[str, str]) -> None:
         self._given = given
@@ -171,12 +179,24 @@ def _message(
     )
 
 
-def _wait(future: Future[Results]) -> Results:
+def _encode(topic: str, messages: Iterable[object]) -> list[_wire.Encoded]:
+    check_name("topic", topic)
     try:
-        return future.result()
-    except BaseException:  # KeyboardInterrupt
-        future.cancel()
-        raise
+        if isinstance(messages, str | bytes | bytearray | Mapping):
+            raise TypeError
+        each = iter(messages)
+    except TypeError:
+        raise TypeError(f"messages must be a list of messages, not one {type(messages).__name__}") from None
+    return [_wire.encode_message(m if isinstance(m, Message) else Message(m)) for m in each]
+
+
+def _in_uwsgi_master() -> bool:
+    """Reports whether uWSGI may fork this process. No thread may be left here then.
+
+    uWSGI does not reinitialize the GIL after a fork. If a thread was waiting for the GIL, the child hangs.
+    """
+    uwsgi = sys.modules.get("uwsgi")
+    return uwsgi is not None and hasattr(uwsgi, "mule_id") and uwsgi.worker_id() == uwsgi.mule_id() == 0
 
 
 def _only(results: Results) -> Sent:
@@ -196,11 +216,10 @@ _senders: weakref.WeakSet[Sender] = weakref.WeakSet()
 
 
 def _reset_after_fork() -> None:
-    """Gives the child connections and producer ids of its own. With its parent's, its messages would be duplicates."""
+    """Closes the child's copies of its parent's connections, which would otherwise outlive the parent."""
     for sender in _senders:
-        if sender._outbox:
-            sender._outbox.abandon()
-        sender._lock, sender._outbox = threading.Lock(), None
+        while sender._outboxes:
+            sender._outboxes.popitem()[1].abandon()
 
 
 if hasattr(os, "register_at_fork"):

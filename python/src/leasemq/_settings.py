@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import ssl
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 ADDR = "LEASEMQ_ADDR"
 USER = "LEASEMQ_USER"
@@ -34,6 +34,34 @@ def merge(given: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in os.environ.items() if name not in dropped} | dict(given)
 
 
+def to_text(variable: str, value: str | os.PathLike[str]) -> str:
+    """Converts the argument that overrides a variable."""
+    if not isinstance(value, str | bytes | os.PathLike):
+        raise TypeError(f"{variable.removeprefix('LEASEMQ_').lower()} must be a str, not {type(value).__name__}")
+    return os.fsdecode(value)
+
+
+def parse_switch(name: str, value: object) -> bool:
+    """Converts a bool, or its text in an environment variable."""
+    if not isinstance(value, str):
+        return bool(value)
+    if value.lower() not in ("", "0", "f", "false", "1", "t", "true"):
+        raise ValueError(f"{name} must be true or false, not {value!r}")
+    return value.lower() in ("1", "t", "true")
+
+
+def join_addresses(addr: str | Sequence[str]) -> str:
+    """Validates the argument addr, and returns it in the form of LEASEMQ_ADDR."""
+    if not isinstance(addr, str):
+        if not isinstance(addr, Sequence | set | frozenset) or not all(isinstance(part, str) for part in addr):
+            raise TypeError('addr must be a str like "host:7650", or a list of such strings')
+        if not addr or not all(addr):
+            raise ValueError("addr is an empty list, or has an empty entry")
+        addr = ",".join(addr)
+    parse_addresses(addr)
+    return addr
+
+
 def parse_addresses(addresses: str) -> list[tuple[str, int]]:
     """Parses addresses that are separated by commas. The empty string is the default address."""
     if "@" in addresses or "," not in addresses:  # no part of a password may reach an error message
@@ -56,10 +84,8 @@ def _parse_address(address: str) -> tuple[str, int]:
 
 def tls_context(settings: Mapping[str, str]) -> ssl.SSLContext | None:
     """Returns None if the settings do not ask for TLS."""
-    switch, ca, cert = settings.get(TLS, "").lower(), settings.get(CA), settings.get(CERT)
-    if switch not in ("", "0", "f", "false", "1", "t", "true"):
-        raise ValueError(f"{TLS} must be true or false, not {switch!r}")
-    if not (switch in ("1", "t", "true") or ca or cert):
+    ca, cert = settings.get(CA), settings.get(CERT)
+    if not (parse_switch(TLS, settings.get(TLS, "")) or ca or cert):
         return None
     try:
         context = ssl.create_default_context(cafile=ca or None)

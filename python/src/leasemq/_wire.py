@@ -169,7 +169,7 @@ def parse_login(body: bytes) -> tuple[bool, bytes]:
 
 def encode_message(message: Message) -> Encoded:
     """Raises ValueError or TypeError for a message that no broker would accept."""
-    body = to_bytes(message.body)
+    body = to_bytes("body", message.body)
     if len(body) > MAX_BODY_BYTES:
         raise ValueError(f"the body has {len(body)} bytes; the limit is {MAX_BODY_BYTES}")
     fields = (
@@ -188,16 +188,19 @@ def encode_message(message: Message) -> Encoded:
             raise ValueError("a datetime as delay must have a time zone")
         at_ms = max(math.ceil(round(message.delay.timestamp() * 1000, 3)), 1)
         flags, deliver_at = _DELAYED | _CALENDAR, struct.pack("<Q", at_ms)
-    elif message.delay:
-        flags, deliver_at = _DELAYED, struct.pack("<Q", milliseconds("delay", message.delay))
+    elif message.delay and (delay_ms := milliseconds("delay", message.delay)):
+        flags, deliver_at = _DELAYED, struct.pack("<Q", delay_ms)
     head = _MESSAGE_HEAD.pack(0, flags, *map(len, fields), len(properties), len(body), len(body))
     return Encoded(head + deliver_at, b"".join((*fields, properties, body)), prioritized)
 
 
 def _encode_properties(message: Message) -> bytes:
-    properties = dict(message.properties or {})
-    if message.start_within:
-        properties["leasemq-start-within-ms"] = str(milliseconds("start_within", message.start_within))
+    try:
+        properties = dict(message.properties or {})
+    except (TypeError, ValueError):
+        raise TypeError(f"properties must be a dict, not {type(message.properties).__name__}") from None
+    if message.start_within and (within_ms := milliseconds("start_within", message.start_within)):
+        properties["leasemq-start-within-ms"] = str(within_ms)
     if message.priority != "normal":
         properties["leasemq-priority"] = message.priority
     pairs = [(name, properties.pop(name)) for name in _OWN_PROPERTIES if name in properties]
