@@ -15,6 +15,9 @@ ROOT = Path(__file__).parents[2]
 PATIENCE = 120
 """Seconds to wait for what normally takes milliseconds."""
 
+long = pytest.mark.skipif(os.environ.get("LEASEMQ_LONG_TESTS") != "1", reason="needs LEASEMQ_LONG_TESTS=1")
+both_kinds = pytest.mark.parametrize(("kind", "wait"), [("def", ""), ("async def", "await ")])
+
 
 def wait_for(condition, what):
     deadline = time.monotonic() + PATIENCE
@@ -68,7 +71,7 @@ class Project:
         (self.directory / "worker.py").write_text(textwrap.dedent(prelude) + textwrap.dedent(source))
 
     def start(self, *flags):
-        command = [sys.executable, "-m", "leasemq", "worker:app", *flags]
+        command = [sys.executable, "-m", "leasemq", "worker:app", "--kill-after", f"{PATIENCE}s", *flags]
         self.workers.append(subprocess.Popen(command, cwd=self.directory, env=self.broker.env))
         return self.workers[-1]
 
@@ -84,6 +87,12 @@ class Project:
 
     def dead(self):
         return self.broker.run("dlq", "list", "--group", "g", "-o", "json")
+
+    def dead_bodies(self):
+        return [message["body"] for message in stored(self.broker, "%DLQ%g")]
+
+    def rules(self, group):
+        return json.loads(self.broker.run("group", "show", group, "-o", "json"))["rules"]
 
 
 @pytest.fixture

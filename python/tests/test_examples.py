@@ -9,17 +9,17 @@ import venv
 from pathlib import Path
 
 import pytest
-from conftest import PATIENCE, ROOT, code_blocks, stored
+from conftest import PATIENCE, ROOT, code_blocks, long, stored
 
 
 def run(command, **options):
     done = subprocess.run(command, capture_output=True, text=True, timeout=4 * PATIENCE, **options)
-    assert done.returncode == 0, done.stderr
+    assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
 
 def test_the_manual(broker, tmp_path):
-    worker, sending, test = code_blocks("docs/python.md", "python")
+    worker, _batch, _django, sending, test = code_blocks("docs/python.md", "python")
     (tmp_path / "worker.py").write_text(worker)
     (tmp_path / "test_billing.py").write_text(test)
     env = broker.env | {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.defpath}"}
@@ -34,6 +34,16 @@ def test_the_inference_example_resumes_after_a_kill():
     assert int(re.search(r"second worker: attempt 2 starts at word (\d+)", output)[1]) >= 4
     assert output.count("has loaded the model") == 2
     assert output.endswith("answer: " + " ".join(["LEASES KEEP LONG JOBS SAFE"] * 3) + "\n")
+
+
+@long
+def test_the_released_package_works_with_this_binary(tmp_path):
+    run(["git", "-C", ROOT, "archive", "--output", tmp_path / "release.tar", "486eae6"])
+    run(["tar", "-xf", "release.tar"], cwd=tmp_path)
+    env = os.environ | {"PYTHONPATH": str(tmp_path / "python/src")}
+    assert run([sys.executable, "-c", "import leasemq; print(leasemq.__file__)"], env=env).startswith(str(tmp_path))
+    tests = [sys.executable, "-m", "pytest", "-q", "-n", "2", "-k", "not readme", "--basetemp", "temp", "python/tests"]
+    run(tests, cwd=tmp_path, env=env)
 
 
 def install(directory, requirement):

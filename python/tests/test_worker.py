@@ -6,12 +6,10 @@ import subprocess
 import sys
 
 import pytest
-from conftest import PATIENCE, Project, stored, wait_for
+from conftest import PATIENCE, Project, both_kinds, stored, wait_for
 
 import leasemq
 from leasemq.testing import Broker
-
-both_kinds = pytest.mark.parametrize(("kind", "wait"), [("def", ""), ("async def", "await ")])
 
 
 def test_a_handler_that_holds_the_gil_keeps_its_lease(project, sender):

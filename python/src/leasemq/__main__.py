@@ -4,57 +4,60 @@ usage: python -m leasemq MODULE:APP [flags]
 
 The flags are those of "leasemq work". The most common ones are:
 
-  --workers N       run N processes (default 1)
-  --addr HOST:PORT  the broker; overrides the App's address and LEASEMQ_ADDR
-  --until-empty     exit when no job is left
+  --workers N        run N processes (default 1)
+  --addr HOST:PORT   the broker; overrides the App's address and LEASEMQ_ADDR
+  --until-empty      exit when no job is left
+  --max-jobs N       replace a process after N jobs
+  --max-memory SIZE  replace a process that uses more than SIZE, such as 8G
 """
 
 from __future__ import annotations
 
+import faulthandler
 import importlib
 import io
 import os
 import sys
 
-from . import _settings
+from . import _settings, _worker
 from ._app import App
 from ._binary import find_binary
+from ._channel import hide_descriptors
 from ._errors import BinaryNotFound
-from ._worker import Worker, hide_descriptors
-
-
-class _UsageError(Exception):
-    pass
+from ._worker import UsageError
 
 
 def _load(target: str) -> App:
     module_name, _, attribute = target.partition(":")
     attribute = attribute or "app"
     if module_name.endswith(".py") or not all(part.isidentifier() for part in module_name.split(".")):
-        raise _UsageError(f"{target!r} is not like module:app; for the file jobs/worker.py, write jobs.worker:app")
+        raise UsageError(f"{target!r} is not like module:app; for the file jobs/worker.py, write jobs.worker:app")
     try:
         module = importlib.import_module(module_name)
     except ModuleNotFoundError as error:
         if not f"{module_name}.".startswith(f"{error.name}."):
             raise  # an import of the application has failed, and the traceback says where
-        raise _UsageError(f"there is no module {module_name} in {os.getcwd()} or in Python's path") from None
+        raise UsageError(f"there is no module {module_name} in {os.getcwd()} or in Python's path") from None
     app = getattr(module, attribute, None)
     if not isinstance(app, App):
-        raise _UsageError(f"the module {module_name} has no leasemq.App named {attribute}")
+        raise UsageError(f"the module {module_name} has no leasemq.App named {attribute}")
     if not app._registry.subscriptions:
-        raise _UsageError(f"{target} has no handlers; register one with @{attribute}.handler")
+        raise UsageError(f"{target} has no handlers; register one with @{attribute}.handler")
+    _worker.check_green_threads(app._registry)
     return app
 
 
 def _work(target: str) -> None:
     """Runs as a child of leasemq work."""
     hide_descriptors()
+    features = os.environ.pop("LEASEMQ_WORK_FEATURES", "").split(",")
+    faulthandler.enable()
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)  # a killed process would lose buffered output
     app = _load(target)
     # Handlers send to the broker that their jobs come from, even if a flag has overridden the App's address.
     app._reconfigure({name: value for name, value in app._given.items() if name not in os.environ})
-    Worker(app._registry).run()
+    _worker.run(app._registry, features)
 
 
 def _launch(target: str, flags: list[str]) -> None:
@@ -73,14 +76,14 @@ def main(arguments: list[str]) -> int:
         return 0
     try:
         if not arguments or arguments[0].startswith("-"):
-            raise _UsageError("the first argument must name the App, as in: python -m leasemq worker:app --workers 2")
+            raise UsageError("the first argument must name the App, as in: python -m leasemq worker:app --workers 2")
         if os.environ.pop("LEASEMQ_WORK_PROTOCOL", None):
             _work(arguments[0])
         else:
             _launch(arguments[0], arguments[1:])
-    except (_UsageError, BinaryNotFound) as error:
+    except (UsageError, BinaryNotFound) as error:
         print(f"leasemq: {error}", file=sys.stderr)
-        return 2 if isinstance(error, _UsageError) else 1
+        return 2 if isinstance(error, UsageError) else 1
     return 0
 
 

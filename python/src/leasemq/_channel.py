@@ -1,0 +1,123 @@
+"""The lines that a worker process exchanges with ``leasemq work``, as docs/reference/work-protocol.md defines them."""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import select
+import threading
+from collections import deque
+from collections.abc import Iterator
+from concurrent.futures import Future
+from datetime import datetime
+from typing import Any
+
+from ._errors import CheckpointError
+from ._job import Job, Link
+
+_INPUT, _OUTPUT = 3, 4
+_READ_BYTES = 1 << 16
+
+
+def hide_descriptors() -> None:
+    """Keeps the protocol's descriptors from programs that the application starts."""
+    os.set_inheritable(_INPUT, False)
+    os.set_inheritable(_OUTPUT, False)
+
+
+class Channel:
+    """Any thread may write, and one thread reads. With ``green``, the threads are greenlets."""
+
+    def __init__(self, green: bool) -> None:
+        self._green = green
+        self._pid = os.getpid()
+        self._write_lock = threading.RLock()
+        self._replies_lock = threading.Lock()
+        self._replies: dict[int, deque[Future[None]]] = {}  # the unanswered checkpoints of each job
+
+    def write(self, line: dict[str, object]) -> None:
+        self.write_bytes(json.dumps(line).encode() + b"\n")
+
+    def write_bytes(self, data: bytes) -> None:
+        if os.getpid() != self._pid:
+            raise RuntimeError("a job cannot be used in a process that its handler has forked")
+        with self._write_lock:
+            while data:
+                data = data[os.write(_OUTPUT, data) :]
+
+    def request_checkpoint(self, number: int, data: bytes) -> Future[None]:
+        reply: Future[None] = Future()
+        reply.set_running_or_notify_cancel()  # cancelling a task that awaits it must not cancel it
+        with self._write_lock:  # the replies come in the order of the lines
+            with self._replies_lock:
+                self._replies.setdefault(number, deque()).append(reply)
+            self.write({"type": "checkpoint", "job": number, "data_base64": base64.b64encode(data).decode()})
+        return reply
+
+    def lines(self) -> Iterator[dict[str, Any]]:
+        """Yields all lines but the replies to checkpoints. It ends when ``leasemq work`` closes the pipe."""
+        unfinished: list[bytes] = []
+        while data := self._read():
+            *texts, rest = data.split(b"\n")
+            if texts:
+                texts[0] = b"".join((*unfinished, texts[0]))
+                unfinished.clear()
+            for text in texts:
+                line = json.loads(text.decode())
+                if line["type"] == "saved":
+                    self._resolve_checkpoint(line)
+                else:
+                    yield line
+            unfinished.append(rest)
+
+    def _read(self) -> bytes:
+        if self._green:
+            select.select([_INPUT], [], [])  # it is patched to run the other greenlets, which a read would block
+        return os.read(_INPUT, _READ_BYTES)
+
+    def _resolve_checkpoint(self, line: dict[str, Any]) -> None:
+        with self._replies_lock:
+            reply = self._replies[line["job"]].popleft()
+            if not self._replies[line["job"]]:
+                del self._replies[line["job"]]
+        if "error" in line:
+            reply.set_exception(CheckpointError(line["error"]))
+        else:
+            reply.set_result(None)
+
+
+def decode_job(line: dict[str, Any], link: Link) -> Job:
+    properties: dict[str, str] = line.get("properties", {})
+    for name, value in line.get("properties_base64", {}).items():
+        properties[_text_from_base64(name)] = _text_from_base64(value)
+    return Job(
+        _bytes_field(line, "body", "body_base64"),
+        id=line["id"],
+        topic=line["topic"],
+        group=line["group"],
+        attempt=line["attempt"],
+        failures=line["failures"],
+        token=int(line["token"]),
+        key=_text_field(line, "key", "key_base64"),
+        order_key=_text_field(line, "order_key", "order_key_base64"),
+        unique_key=_text_field(line, "unique_key", "unique_key_base64"),
+        tag=_text_field(line, "tag", "tag_base64"),
+        properties=properties,
+        # Before Python 3.11, fromisoformat does not accept "Z".
+        tick=datetime.fromisoformat(line["tick"].replace("Z", "+00:00")) if "tick" in line else None,
+        saved=_bytes_field(line, "checkpoint", "checkpoint_base64"),
+        _link=link,
+    )
+
+
+def _bytes_field(line: dict[str, str], name: str, encoded_name: str) -> bytes:
+    return base64.b64decode(line[encoded_name]) if encoded_name in line else line.get(name, "").encode()
+
+
+def _text_field(line: dict[str, str], name: str, encoded_name: str) -> str:
+    return _text_from_base64(line[encoded_name]) if encoded_name in line else line.get(name, "")
+
+
+def _text_from_base64(encoded: str) -> str:
+    return base64.b64decode(encoded).decode(errors="surrogateescape")

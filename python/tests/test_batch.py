@@ -1,0 +1,170 @@
+"""Batch handlers. A wait of an hour makes a test independent of when its jobs arrive."""
+
+import pytest
+from conftest import PATIENCE, both_kinds, code_blocks, wait_for
+
+import leasemq
+
+
+@both_kinds
+def test_each_job_has_its_own_outcome(project, sender, kind, wait):
+    project.group("--max-failures", "1")
+    project.write(f"""
+        OUTCOMES = {{
+            "done": None,
+            "value": 0.5,
+            "duplicate": leasemq.Duplicate(),
+            "reject": leasemq.Reject("no such account"),
+            "fail": KeyError("missing"),
+            "class": leasemq.Reject,
+        }}
+
+        @app.around_job
+        {kind} count(jobs):
+            note(len(jobs))
+            yield
+
+        @app.batch_handler("t", group="g", size=6, wait="1h")
+        {kind} handle(jobs):
+            {wait}jobs[0].checkpoint("half")
+            return [OUTCOMES[job.text()] for job in jobs]
+    """)
+    sender.send_batch("t", ["done", "value", "duplicate", "reject", "fail", "class"])
+    assert project.drain() == ["6"]
+    assert sorted(project.dead_bodies()) == ["class", "fail", "reject"]
+    assert all(error in project.dead() for error in ("no such account", "KeyError", "the class Reject"))
+
+
+def test_a_batch_that_is_not_full_runs_after_its_wait(project, sender):
+    project.write("""
+        @app.batch_handler("t", group="g", size=100, wait=0.05)
+        def handle(jobs):
+            for job in jobs:
+                note(job.text())
+    """)
+    sender.send_batch("t", range(3))
+    assert sorted(project.drain()) == ["0", "1", "2"]
+
+
+def test_full_batches_run_side_by_side(project, sender):
+    project.write("""
+        import threading
+        both = threading.Barrier(2)
+
+        @app.batch_handler("t", group="g", size=5, wait="1h", concurrency=2)
+        def handle(jobs):
+            both.wait()
+            note(len(jobs))
+    """)
+    sender.send_batch("t", range(40))
+    assert project.drain() == ["5"] * 8
+
+
+@both_kinds
+@pytest.mark.parametrize("error", ["ValueError", "leasemq.Reject"])
+def test_an_exception_charges_only_the_job_that_causes_it(project, sender, kind, wait, error):
+    project.group("--max-failures", "1")
+    project.write(f"""
+        @app.batch_handler("t", group="g", size=3, wait="1h")
+        {kind} handle(jobs):
+            if any(job.text() == "bad" for job in jobs):
+                raise {error}("bad input")
+            note(*(job.text() for job in jobs), jobs[0].attempt)
+    """)
+    sender.send_batch("t", ["a", "bad", "b"])
+    assert sorted(project.drain()) == ["a 1", "b 1"]
+    assert project.dead_bodies() == ["bad"]
+
+
+@pytest.mark.parametrize("result", ["[None]", "{}", "(job for job in jobs)", "[asyncio.sleep(0) for _ in jobs]"])
+def test_a_result_that_does_not_cover_the_jobs_acks_none(project, sender, result):
+    project.group("--max-failures", "1")
+    project.write(f"""
+        @app.batch_handler("t", group="g", size=2, wait="1h")
+        def handle(jobs):
+            note(*(job.attempt for job in jobs))
+            if jobs[0].attempt == 1:
+                raise leasemq.Postpone(0)
+            return {result}
+    """)
+    sender.send_batch("t", ["a", "b"])
+    assert project.drain() == ["1 1", "2 2"]
+    assert sorted(project.dead_bodies()) == ["a", "b"]
+
+
+@pytest.mark.parametrize(
+    "handler",
+    [
+        """def handle(jobs):
+            report(jobs)
+            while any(job.text() == "cancelled" for job in jobs):
+                for job in jobs:
+                    job.progress()
+                time.sleep(0.01)""",
+        """async def handle(jobs):
+            report(jobs)
+            if any(job.text() == "cancelled" for job in jobs):
+                with contextlib.suppress(asyncio.CancelledError):
+                    await asyncio.sleep(3600)""",
+    ],
+    ids=["def", "async def"],
+)
+def test_cancelling_one_job_releases_the_others_of_its_batch(project, sender, handler):
+    project.write(f"""
+        import contextlib
+
+        def report(jobs):
+            note(*sorted(job.text() for job in jobs), sum(job.failures for job in jobs))
+
+        @app.batch_handler("t", group="g", size=2, wait="1h")
+        {handler}
+    """)
+    cancelled, _ = sender.send_batch("t", ["cancelled", "other"])
+    worker = project.start("--until-empty")
+    project.notes(1)
+    project.broker.run("message", "cancel", cancelled.id)
+    sender.send("t", "next")
+    assert worker.wait(PATIENCE) == 0
+    assert project.notes() == ["cancelled other 0", "next other 0"]
+
+
+def test_a_shutdown_releases_the_jobs_that_wait_for_a_batch(project, sender):
+    project.group()
+    project.write("""
+        app.on_shutdown(lambda: note("stop"))
+
+        @app.batch_handler("t", group="g", size=2, wait="1h")
+        def handle(jobs):
+            note(*(job.failures for job in jobs))
+    """)
+    sent = sender.send("t", "a")
+    worker = project.start("--finish-within", "1s")
+    wait_for(lambda: sent.id in project.broker.run("lease", "list", "--group", "g", "-o", "json"), "the lease")
+    worker.terminate()
+    assert worker.wait(PATIENCE) == 0
+    sender.send("t", "b")
+    assert project.drain() == ["stop", "0 0", "stop"]
+
+
+def test_the_example_of_the_manual():
+    def store(_, vector):
+        if not vector:
+            raise leasemq.Reject
+
+    class Model:
+        def encode(self, texts):
+            return map(len, texts)
+
+    names = {"leasemq": leasemq, "app": leasemq.App(), "model": Model(), "store": store}
+    exec(next(block for block in code_blocks("docs/python.md", "python") if "batch_handler" in block), names)
+    done, rejected = names["embed"]([leasemq.Job(b"text"), leasemq.Job(b"")])
+    assert (done, type(rejected)) == (None, leasemq.Reject)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "says"),
+    [({"size": 0}, "size"), ({"size": 2, "wait": "soon"}, "wait"), ({"size": 4096, "concurrency": 2}, "size times")],
+)
+def test_wrong_arguments(arguments, says):
+    with pytest.raises(ValueError, match=f"^{says} "):
+        leasemq.App().batch_handler("t", group="g", **arguments)

@@ -1,0 +1,59 @@
+"""The group rules that a handler states."""
+
+import re
+import subprocess
+import sys
+
+import pytest
+from conftest import PATIENCE
+
+import leasemq
+from leasemq import _rules
+
+
+def test_a_handler_creates_its_group_with_its_rules(project, sender):
+    project.write("""
+        from datetime import datetime, timedelta, timezone
+
+        @app.handler(
+            "t", group="g", max_failures=2, back_off="none", ordered=True, max_total=timedelta(minutes=7),
+            invisible=90, hold="forever", max_rate=None, from_=datetime(2020, 1, 1, tzinfo=timezone.utc),
+        )
+        def handle(job):
+            note(job.failures)
+            raise ValueError
+    """)
+    sender.send("t", "x")
+    assert project.drain() == ["0", "1"]
+    flags = "--max-failures 2 --back-off none --ordered --max-total 7m --invisible 90s --hold forever"
+    project.broker.run("group", "create", "h", "--profile", "jobs", "--from", "2020-01-01T00:00:00Z", *flags.split())
+    assert project.rules("g") == project.rules("h")
+
+
+@pytest.mark.parametrize(("rule", "says"), [("max_failure=3", "max.failure"), ("max_failures='many'", "max.failures")])
+def test_a_wrong_rule_ends_the_worker(project, capfd, rule, says):
+    project.write(f'app.handler("t", group="g", {rule})(print)')
+    assert project.start().wait(PATIENCE) == 1
+    assert re.search(says, capfd.readouterr().err)
+
+
+def test_a_rule_of_the_wrong_type_is_named():
+    with pytest.raises(TypeError, match=r"^max_failures must be"):
+        leasemq.App().handler("t", group="g", max_failures=[3])
+
+
+def test_a_binary_without_rules_is_refused(project):
+    project.write('app.handler("t", group="g", max_failures=3)(print)')
+    command = ["env", "-u", "LEASEMQ_WORK_FEATURES", sys.executable, "-m", "leasemq", "worker:app"]
+    work = [project.broker.env["LEASEMQ_BINARY"], "work", "--persistent", "--", *command]
+    with subprocess.Popen(work, cwd=project.directory, env=project.broker.env, stderr=subprocess.PIPE) as worker:
+        project.workers.append(worker)
+        assert any(b"too old for the group rules" in line for line in worker.stderr)
+        worker.terminate()
+
+
+def test_the_durations_are_those_of_the_binary(broker):
+    assert set(re.findall(r"(?m)^ +--([a-z-]+) duration", broker.run("group", "create", "--help"))) == {
+        *_rules.DURATIONS,
+        "timeout",
+    }
