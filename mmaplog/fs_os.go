@@ -100,7 +100,16 @@ func (osFS) Lock(name string) (io.Closer, error) {
 		f.Close()
 		return nil, err
 	}
-	return f, nil
+	return fileLock{f}, nil
+}
+
+// fileLock is a file with an flock.
+type fileLock struct{ f *os.File }
+
+// Close unlocks explicitly, because a child process shares the lock between its fork and its exec.
+func (l fileLock) Close() error {
+	_ = unix.Flock(int(l.f.Fd()), unix.LOCK_UN) // closing unlocks too
+	return l.f.Close()
 }
 
 // osFile is a file of the machine. It keeps the *os.File and never the bare descriptor: with the
