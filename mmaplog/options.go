@@ -44,6 +44,9 @@ type Options struct {
 	// End, unless it is 0, makes recovery discard everything from this position on, whatever the records there promise.
 	// It must be a record boundary. The caller must pass it again after a crash, until Open has succeeded.
 	End uint64
+	// OnDoubt, if set, is called when recovery is about to cut the log at a position although no interrupted write explains
+	// what follows: those records may have been flushed and then damaged. An error makes Open fail before it cuts anything.
+	OnDoubt func(position uint64) error
 
 	// Begin says where replay may begin. Open calls it once, when it has the lock and has looked at names, sizes and
 	// headers of the files, before any record is read. nil: from the first record.

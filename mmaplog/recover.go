@@ -88,6 +88,7 @@ func (l *Log) recover(replay func(Record) error) error {
 		v.begin,
 		func() error { return v.findEnd(replay) },
 		v.lookBehind,
+		v.reportDoubt,
 		v.syncNames,
 		v.rewrite,
 		v.clear,

@@ -1,0 +1,118 @@
+package mmaplog
+
+import (
+	"bytes"
+	"errors"
+	"hash/crc32"
+	"slices"
+
+	"github.com/leasemq/leasemq/codec"
+)
+
+// No promise covers the last flush before a crash. A bad record there is either part of a write that the crash
+// interrupted, or it was flushed and has been damaged since. A node of a cluster must know which, because it may have
+// confirmed the record to the leader. Segments start as zeros, so an interrupted write leaves zeros where bytes are
+// missing. Anything else is treated as possible damage.
+
+const (
+	sectorBytes = 512
+	// entryPrefixBytes is the part of an ENTRY record before its commit index. A whole record has data beyond that.
+	entryPrefixBytes = codec.HeaderBytes + 24
+	// layoutBytes is the start of a header: the length, the checksum and the type, which decide what the checksum covers.
+	layoutBytes = 10
+)
+
+// reportDoubt calls Options.OnDoubt unless the log ends cleanly or with an interrupted write.
+func (v *recoverer) reportDoubt() error {
+	if v.l.o.OnDoubt == nil || v.discards() || len(v.files) == 0 {
+		return nil
+	}
+	if v.index < v.end() { // otherwise the file that should have the end of the log is missing
+		if torn, err := v.tailIsTorn(); torn || err != nil {
+			return err
+		}
+	}
+	return v.l.o.OnDoubt(v.r.End)
+}
+
+// tailIsTorn reports whether an interrupted write explains the bytes that follow the last good record.
+func (v *recoverer) tailIsTorn() (bool, error) {
+	off, end := v.stop.off, v.rest[0].used
+	if end == noOffset {
+		return true, nil
+	}
+	s := v.scanOf(v.index, nil)
+	followed := slices.ContainsFunc(v.rest[1:], func(b behind) bool { return b.used != noOffset })
+	if v.rest[0].records > 0 {
+		errFound := errors.New("found")
+		if _, err := s.look(off, func(r Record) error {
+			end, followed = v.l.geo.offset(r.Header.Position), true
+			return errFound
+		}); err != nil && !errors.Is(err, errFound) {
+			return false, err
+		}
+	}
+	// The bad record may end with zeros, so more is read than its last byte that is not zero.
+	raw := make([]byte, min(s.size-off, MaxRecordBytes+sectorBytes))
+	if err := readFull(s.file, s.path, raw, off); err != nil {
+		return false, err
+	}
+	bad := min(int(end-off), len(raw))
+	if len(raw) < codec.HeaderBytes || isOneBitFromRecord(raw) {
+		return false, nil
+	}
+	if followed {
+		return hasZeroSector(raw, bad, off), nil
+	}
+	return endsEarly(raw[:bad], v.r.End) || hasZeroSector(raw, min(max(bad, codec.EntryBytes), len(raw)), off), nil
+}
+
+// endsEarly reports whether the last bytes of a log are too few to have been an ENTRY record, or belong to one record
+// of another type. A node confirms nothing that no ENTRY record closes.
+func endsEarly(last []byte, position uint64) bool {
+	if len(last) <= entryPrefixBytes {
+		return true
+	}
+	h := codec.ParseHeader(last)
+	return h.Position == position && h.Type != codec.TypeEntry && len(last) <= int(h.Length)
+}
+
+// hasZeroSector reports whether one of the first n bytes of raw lies in a sector whose part of raw is all zeros. raw
+// begins at the offset off of its file.
+func hasZeroSector(raw []byte, n int, off int64) bool {
+	for from := 0; from < n; {
+		to := min(from+sectorBytes-int((off+int64(from))%sectorBytes), len(raw))
+		if bytes.Equal(raw[from:to], zeroes[:to-from]) {
+			return true
+		}
+		from = to
+	}
+	return false
+}
+
+// isOneBitFromRecord reports whether flipping one bit makes raw begin with a good record. It tells a flipped bit from a
+// missing sector even in a record that has sectors of zeros.
+func isOneBitFromRecord(raw []byte) bool {
+	for bit := range 8 * layoutBytes {
+		raw[bit/8] ^= 1 << (bit % 8)
+		_, _, _, err := codec.ReadRecord(raw)
+		if raw[bit/8] ^= 1 << (bit % 8); err == nil {
+			return true
+		}
+	}
+	h := codec.ParseHeader(raw)
+	stored, payloadAt := h.CRC, codec.HeaderBytes+h.Type.AssignedBytes()
+	if int64(h.Length) < int64(payloadAt) || int64(h.Length) > int64(len(raw)) {
+		return false
+	}
+	record := bytes.Clone(raw[:h.Length])
+	codec.Seal(record, &h, h.Type.AssignedBytes(), codec.Checksum(0, record[payloadAt:]))
+	// A CRC is linear: a flipped bit changes it by a value that depends only on the bit's distance from the end.
+	change := uint32(1)
+	for range 8 * len(record) {
+		if change = change>>1 ^ change&1*crc32.Castagnoli; change == stored^h.CRC {
+			return true
+		}
+	}
+	return false
+}
