@@ -54,6 +54,7 @@ var documented = []struct {
 	{name: "RECALL, type 81", value: Recall{}},
 	{name: "SCHEDULE, type 82", value: Schedule{}},
 	{name: "TICK, type 83", value: Tick{}},
+	{name: "FORMAT, type 7; row 66, FORMAT", value: Format{}},
 	{name: "KEY_HOLDS, type 86; row 86, KEY_HOLDS", value: KeyHolds{}},
 	{name: "KEY_START, type 87; row 25, KEY_START", value: KeyStartRow{}},
 	{name: "LEASE_KEYS, type 88", value: LeaseKeys{}},

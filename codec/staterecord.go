@@ -47,6 +47,8 @@ func (*Commit) Type() Type       { return TypeCommit }
 // NewStateRecord is an empty record of a type; nil: it is none of state.
 func NewStateRecord(t Type) StateRecord {
 	switch t {
+	case TypeFormat:
+		return new(Format)
 	case TypeTopic:
 		return new(Topic)
 	case TypeGroup:

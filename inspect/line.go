@@ -390,6 +390,8 @@ func (d *describer) others(l *Line, rec *decoded) {
 		fmt.Fprintf(&t, "consumer %q, client %q", r.ConsumerID, r.ClientInfo)
 	case rec.schedule != nil:
 		d.schedule(l, &t, rec.schedule)
+	case rec.format != nil:
+		fmt.Fprintf(&t, "version %d", rec.format.Version)
 	case rec.tick != nil:
 		describeTick(&t, rec.tick)
 	case rec.user != nil: // what log-ins are checked with stays out of it

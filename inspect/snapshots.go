@@ -41,6 +41,7 @@ type rowValue struct {
 	key          codec.UniqueKeyRow
 	single       codec.SingleSendRow
 	uniqueJob    codec.UniqueJobRow
+	format       codec.Format
 	clocks       codec.WallClock
 	topicRules   codec.TopicRulesRow
 	keys         codec.KeysRow
@@ -57,6 +58,8 @@ func (r *rowValue) decode(kind codec.RowKind, b []byte) error {
 	switch kind {
 	case codec.RowState:
 		return r.state.Decode(b)
+	case codec.RowFormat:
+		return r.format.Decode(b)
 	case codec.RowWallClock:
 		return r.clocks.Decode(b)
 	case codec.RowEpoch:

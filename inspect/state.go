@@ -11,7 +11,7 @@ import (
 
 var typeNames = map[codec.Type]string{
 	codec.TypeEpoch: "EPOCH", codec.TypeSegmentEnd: "SEGMENT_END", codec.TypeCleanStop: "CLEAN_STOP", codec.TypeClock: "CLOCK",
-	codec.TypeEntry: "ENTRY", codec.TypeMembers: "MEMBERS",
+	codec.TypeEntry: "ENTRY", codec.TypeMembers: "MEMBERS", codec.TypeFormat: "FORMAT",
 	codec.TypeMessage: "MESSAGE", codec.TypeCopy: "COPY", codec.TypeDelayed: "DELAYED", codec.TypeFire: "FIRE", codec.TypeRecall: "RECALL",
 	codec.TypeTopic: "TOPIC", codec.TypeGroup: "GROUP", codec.TypeSubscribe: "SUBSCRIBE", codec.TypeRetain: "RETAIN", codec.TypeKeep: "KEEP", codec.TypeReset: "RESET", codec.TypeFilter: "FILTER",
 	codec.TypeGrant: "GRANT", codec.TypeSettle: "SETTLE", codec.TypeChange: "CHANGE", codec.TypeExpire: "EXPIRE",
@@ -84,6 +84,7 @@ type decoded struct {
 	user         *codec.User
 	schedule     *codec.Schedule
 	tick         *codec.Tick
+	format       *codec.Format
 	sessionOwner *codec.SessionOwner
 	keyLimit     *codec.KeyLimit
 	keyHolds     *codec.KeyHolds
@@ -126,6 +127,7 @@ type stateDecoder struct {
 	user         codec.User
 	schedule     codec.Schedule
 	tick         codec.Tick
+	format       codec.Format
 	sessionOwner codec.SessionOwner
 	keyLimit     codec.KeyLimit
 	keyHolds     codec.KeyHolds
@@ -192,6 +194,8 @@ func (s *stateDecoder) decode(t codec.Type, payload []byte) (decoded, error) {
 		return decoded{published: &s.published}, s.published.Decode(payload)
 	case codec.TypeSchedule:
 		return decoded{schedule: &s.schedule}, s.schedule.Decode(payload)
+	case codec.TypeFormat:
+		return decoded{format: &s.format}, s.format.Decode(payload)
 	case codec.TypeTick:
 		return decoded{tick: &s.tick}, s.tick.Decode(payload)
 	case codec.TypeUser:

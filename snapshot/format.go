@@ -46,7 +46,7 @@ import (
 
 const (
 	magic         = "leasemqS"
-	formatVersion = 7 // each has kinds of rows that the one before has not; older ones are read, too
+	formatVersion = 9 // each adds kinds of rows, and older ones are read too; there is no version 8
 	headBytes     = 64
 	blockHead     = codec.RowBlockBytes
 	endRowBytes   = 16
@@ -56,8 +56,9 @@ const (
 	maxBlock   = 1 << 20
 )
 
-// Formats returns the oldest format version of snapshots that is read, and the one that is written.
-func Formats() (reads, writes int) { return 1, formatVersion }
+// Formats returns the oldest format version of snapshots that is read, and the one that a single broker writes. A
+// cluster writes the version that its members have agreed on, if that is newer.
+func Formats() (reads, writes int) { return 1, 7 }
 
 // MostBytes is the length of a snapshot whose rows come to that many bytes, at most.
 func MostBytes(rows int64) int64 {

@@ -213,7 +213,7 @@ func TestSettingAsideNeverOverwrites(t *testing.T) {
 // goldenFiles has a snapshot of each format version, by its number.
 var goldenFiles = [...]string{
 	1: "testdata/snapshot.hex", 2: "testdata/snapshot2.hex", 3: "testdata/snapshot3.hex", 4: "testdata/snapshot4.hex",
-	5: "testdata/snapshot5.hex", 6: "testdata/snapshot6.hex", 7: "testdata/snapshot7.hex",
+	5: "testdata/snapshot5.hex", 6: "testdata/snapshot6.hex", 7: "testdata/snapshot7.hex", "", "testdata/snapshot9.hex",
 }
 
 // TestGolden: a file that was written once is read for ever, and written the same.
