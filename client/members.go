@@ -25,6 +25,11 @@ type Member struct {
 	Voter     bool          // it counts towards the majority, even while it is unreachable
 	DiskShort bool          // its disk has no room for new messages
 	Diverged  bool          // its state differed from the leader's at the newest comparison
+
+	// The leader of an older release reports none of these.
+	Format        uint32 // the newest format version that it reads; 0 if that is unknown
+	Problem       string // a few words on why it cannot vote although it runs, such as "copying"; may be empty
+	OtherSettings string // the retention flags and limits whose values differ from the leader's, separated by commas
 }
 
 // ClusterStatus is a cluster as its leader sees it. The totals begin with the start of the leader's process.
@@ -60,6 +65,10 @@ func (c *Client) Cluster(ctx context.Context) (*ClusterStatus, error) {
 			Silent: time.Duration(m.ContactMs) * time.Millisecond, Lag: time.Duration(m.LagMs) * time.Millisecond,
 			ClockSkew: time.Duration(m.SkewMs) * time.Millisecond,
 			Voter:     m.Voter, DiskShort: m.DiskShort, Diverged: m.Diverged,
+		}
+		if i < len(a.Details) {
+			x, d := &s.Members[i], a.Details[i]
+			x.Format, x.Problem, x.OtherSettings = d.Format, d.Problem, d.OtherSettings
 		}
 	}
 	return s, nil

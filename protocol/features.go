@@ -92,6 +92,9 @@ const (
 	// FeaturePriorities: the broker reads the priority of a message, and refuses a message whose priority cannot apply.
 	FeaturePriorities uint64 = 1 << 44
 
+	// FeatureMemberDetails: the answer to LIST_MEMBERS may end with details of each member.
+	FeatureMemberDetails uint64 = 1 << 45
+
 	// FeatureSupersede: a HELLO may end with HelloRequest.ClientID and HelloRequest.Connection.
 	FeatureSupersede uint64 = 1 << 47
 
@@ -102,6 +105,7 @@ const (
 		FeaturePriorities |
 		FeatureSupersede |
 		FeatureCluster |
+		FeatureMemberDetails |
 		FeatureSessionCredit | FeatureInFlight | FeatureCloseGrace | FeatureUnseen | FeatureRefusal | FeatureListPages | FeatureRuleList | FeatureReject |
 		FeatureCancel | FeatureLeaseChanged | FeatureProgress | FeatureLogin | FeatureFilterDiffers | FeatureOwnLengths | FeatureResume | FeatureByKey | FeatureAssigned |
 		FeatureAnswersRevoked |

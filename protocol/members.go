@@ -51,6 +51,15 @@ type ListMembersAnswer struct {
 	LeaderChanges uint64 // that the leader's process has seen, including its own election
 	CommitUs      uint64 // mean time from proposing an entry to its commit, since the leader's process started
 	Members       []Member
+	// Details has an element for each of Members, in the same order; only with FeatureMemberDetails.
+	Details []MemberDetails
+}
+
+// MemberDetails is what a member has reported to the leader about itself.
+type MemberDetails struct {
+	Format        uint32 // the newest format version that it reads; 0 if it has not reported to this leader
+	Problem       string // a few words on why it cannot vote although it runs, or ""
+	OtherSettings string // the flags whose values differ from the leader's, separated by commas
 }
 
 func (m *ListMembersAnswer) Append(dst []byte) []byte {
@@ -61,6 +70,12 @@ func (m *ListMembersAnswer) Append(dst []byte) []byte {
 		dst = append(appendU64(appendU64(dst, x.LagMs), uint64(x.SkewMs)), byte(x.Role))
 		dst = appendBool(appendBool(appendBool(dst, x.Voter), x.DiskShort), x.Diverged)
 		dst = appendText(appendText(dst, x.Name), x.Addr)
+	}
+	if len(m.Details) > 0 {
+		dst = appendCount(dst, len(m.Details))
+		for _, x := range m.Details {
+			dst = appendText(appendText(appendU32(dst, x.Format), x.Problem), x.OtherSettings)
+		}
 	}
 	return dst
 }
@@ -79,7 +94,29 @@ func (m *ListMembersAnswer) Decode(b []byte) error {
 		r.text("name", MaxFieldBytes, &x.Name)
 		r.text("addr", MaxFieldBytes, &x.Addr)
 	}
+	r.memberDetails(&m.Details)
 	return r.done()
+}
+
+// memberDetails reads the optional list at the end of a LIST_MEMBERS answer.
+func (r *reader) memberDetails(to *[]MemberDetails) {
+	r.list = ""
+	if *to = (*to)[:0]; len(r.b) == 0 {
+		return
+	}
+	const list = "details"
+	n := r.count(list, 6, 0)
+	if n == 0 {
+		r.fail(Invalid, list, 0, "is present but empty")
+	}
+	*to = resize(*to, n)
+	for i := range *to {
+		r.entry(list, i)
+		x := &(*to)[i]
+		x.Format = r.u32("format")
+		r.text("problem", MaxFieldBytes, &x.Problem)
+		r.text("other settings", MaxFieldBytes, &x.OtherSettings)
+	}
 }
 
 // ClusterChange is what CHANGE_CLUSTER asks for.

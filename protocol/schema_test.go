@@ -67,6 +67,7 @@ var featureNames = map[uint64]string{
 	FeatureStalledHandlers: "STALLED_HANDLERS",
 	FeatureEndings:         "ENDINGS",
 	FeatureSuspects:        "SUSPECTS",
+	FeatureMemberDetails:   "MEMBER_DETAILS",
 	FeatureSupersede:       "SUPERSEDE",
 	FeatureCluster:         "CLUSTER",
 	FeatureStalled:         "STALLED",

@@ -119,7 +119,7 @@ func describe(b *strings.Builder, name string, v reflect.Value) {
 			describe(b, strings.TrimSpace(name+" "+field), v.Field(i))
 		}
 	case reflect.Slice:
-		if v.Len() == 0 && (name == "suspects" || name == "endings" || name == "stalled" || name == "duplicates") { // without any there is no list
+		if v.Len() == 0 && (name == "suspects" || name == "endings" || name == "stalled" || name == "duplicates" || name == "details") { // without any there is no list
 			return
 		}
 		fmt.Fprintf(b, "# %s: %d\n", name, v.Len())
@@ -414,6 +414,10 @@ func vectors() []vector {
 				LagMs: 7, SkewMs: 12, Voter: true, DiskShort: true,
 			},
 		}}),
+		answer("LIST_MEMBERS", OpListMembers, &ListMembersAnswer{
+			Members: []Member{{Name: "b", Addr: "b:7660", Role: RoleFollower, Term: 3, Voter: true}},
+			Details: []MemberDetails{{Format: 9, Problem: "copying", OtherSettings: "--retention"}},
+		}).of("MEMBER_DETAILS"),
 		request("CHANGE_CLUSTER", OpChangeCluster, &ChangeClusterRequest{Change: RemoveMember, Node: "b"}),
 		answer("CHANGE_CLUSTER", OpChangeCluster, nil),
 		request("LIST_STALLED", OpListStalled, nil),

@@ -12,9 +12,13 @@ import (
 func (qs *Queries) readMembers(o *request.Request, b []byte) error {
 	a := new(protocol.ListMembersAnswer)
 	if qs.Members != nil {
-		byName := func(a, b protocol.Member) int { return cmp.Compare(a.Name, b.Name) }
-		*a = qs.Members()
-		a.Members = slices.SortedFunc(slices.Values(a.Members), byName)
+		if *a = qs.Members(); o.Features&protocol.FeatureMemberDetails == 0 {
+			a.Details = nil
+		}
+		if len(a.Details) == 0 { // members with details are sorted already
+			byName := func(a, b protocol.Member) int { return cmp.Compare(a.Name, b.Name) }
+			a.Members = slices.SortedFunc(slices.Values(a.Members), byName)
+		}
 	}
 	o.Args = a
 	return request.HandleEmpty(nil).Read(o, b)
