@@ -61,6 +61,8 @@ var figures = []figure{
 	{stat: "cluster_term", metric: "leasemq_cluster_term", help: "The election term of this node of a cluster."},
 	{stat: "cluster_unreachable", metric: "leasemq_cluster_nodes_unreachable",
 		help: "Nodes of a cluster that do not answer the leader. It is 0 on followers."},
+	{stat: "cluster_other_settings", metric: "leasemq_cluster_nodes_with_other_settings",
+		help: "Nodes of a cluster whose retention or limits differ from the leader's. It is 0 on followers."},
 	{stat: "cluster_lag_bytes", metric: "leasemq_cluster_lag_bytes",
 		help: "How far the slowest node of a cluster is behind the leader's log. It is 0 on followers."},
 	{stat: "cluster_voters", metric: "leasemq_cluster_voters",

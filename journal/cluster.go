@@ -3,11 +3,13 @@ package journal
 import (
 	"context"
 	"math/bits"
+	"strings"
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/quorum"
 	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // In a cluster, every node applies a record when it appends it, so the state is always that of the whole local log.
@@ -25,6 +27,18 @@ func (j *Journal) Await(ctx context.Context, position uint64) error {
 // LastEntry returns the position of the last ENTRY record that the log of a cluster node had when it was opened. If
 // the cluster has written none yet, the position is 0 or lies before the cluster's founding.
 func (j *Journal) LastEntry() uint64 { return j.lastEntry }
+
+// needsUpgrade returns the refusal of a write whose format the members of the cluster have not agreed on.
+func (j *Journal) needsUpgrade(what string) error {
+	advice := "try again in a few seconds"
+	if names := j.o.Quorum.OldMembers(); len(names) > 0 {
+		advice = "upgrade, start or remove these nodes first: " + strings.Join(names, ", ")
+	}
+	return &protocol.RequestError{
+		Status:  protocol.Unsupported,
+		Message: "the cluster cannot store " + what + " until all of its nodes run this release: " + advice,
+	}
+}
 
 // bufferFree returns how many bytes may still be appended. A leader counts everything that is not stable, so that it
 // stops appending when it has no majority.

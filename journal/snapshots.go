@@ -171,9 +171,9 @@ func (j *Journal) freeze(r *SnapshotReport) (head snapshot.Head, view *state.Vie
 	began := time.Now()
 	tx.dropView()
 	last, crc := j.log.Last()
-	_, newest := snapshot.Formats() // the format of a cluster's log adds no rows
+	_, single := snapshot.Formats() // the segments of a cluster have a later version, which adds no rows
 	head = snapshot.Head{
-		Version:  min(max(j.log.Version(), leastSnapshotVersion), uint32(newest)),
+		Version:  max(min(j.log.Version(), uint32(single)), leastSnapshotVersion, tx.State.Format()),
 		Position: j.log.Appended(), LastPosition: last, LastCRC: crc,
 		Epoch: tx.State.Epoch, LeaseMs: tx.State.LeaseMs, WallMs: tx.State.WallMs,
 	}
@@ -308,6 +308,8 @@ func (j *Journal) begin(found *mmaplog.Found) (mmaplog.From, error) {
 			j.logger.Error("a snapshot cannot be used: trying the previous one", "position", position, "error", err)
 			why = append(why, err.Error())
 			s.unfit = append(s.unfit, position) // it stays where it is until it is sure that nobody needs it
+		case j.o.Quorum != nil: // a node must not conclude from a failed read that its data is lost
+			return from, err
 		default: // it cannot be read now; it may be read another time
 			j.logger.Error("a snapshot cannot be read: trying the previous one", "position", position, "error", err)
 			why = append(why, err.Error())
@@ -316,7 +318,9 @@ func (j *Journal) begin(found *mmaplog.Found) (mmaplog.From, error) {
 	if from.Position == 0 && found.First > mmaplog.FirstPosition {
 		return from, &UncoveredError{First: found.First, Snapshots: why}
 	}
-	from.Durable = s.durable
+	if from.Durable = s.durable; j.o.Quorum != nil {
+		from.Durable = max(s.durable, j.o.Quorum.Flushed())
+	}
 	// A cluster node publishes a snapshot only when an entry covers it. Unless the replay finds one, it ends here.
 	j.lastEntry = from.LastPosition
 	if err := j.o.Found(found, from); err != nil {

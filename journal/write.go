@@ -108,6 +108,8 @@ func (tx *Tx) Admit(need Need) error {
 		return ErrNotLeading
 	case j.o.Failed != nil && j.o.Failed():
 		return ErrFailed
+	case !j.Supports(need.Format) && j.o.Quorum != nil:
+		return j.needsUpgrade(need.What)
 	case !j.Supports(need.Format):
 		return &protocol.RequestError{
 			Status: protocol.StoreFull,
@@ -121,7 +123,9 @@ func (tx *Tx) Admit(need Need) error {
 }
 
 // Supports reports whether records of a format version can be appended. It needs no lock.
-func (j *Journal) Supports(format uint32) bool { return format == 0 || j.log.Version() >= format }
+func (j *Journal) Supports(format uint32) bool {
+	return format == 0 || j.log.Version() >= format || j.tx.State.Format() >= format
+}
 
 // Promise sets bytes of the log's buffer aside for a request that is decided later. It is false when more than most
 // bytes would then be in use. It needs no lock.

@@ -21,6 +21,7 @@ type View struct {
 	stored   *dedup.View
 	delayed  *delay.View
 	state    codec.StateRow
+	format   codec.Format
 	clocks   *codec.WallClock
 	users    *access.Rules
 	assigned *assign.View
@@ -35,7 +36,7 @@ func (st *State) Freeze() *View {
 		LogStart: st.Topics.logStart, NextTopic: st.Topics.nextID, NextGroup: v.sessions.NextGroup,
 		NextSub: v.leases.NextSub, LastSession: v.sessions.LastSession,
 	}
-	v.clocks, v.users = st.Clocks, st.Users.Rules()
+	v.format.Version, v.clocks, v.users = st.Format(), st.Clocks, st.Users.Rules()
 	v.assigned = st.Assigned.Freeze()
 	v.schedules = st.Schedules.Copy()
 	return v
@@ -54,6 +55,11 @@ func (st *State) Thaw() {
 func (v *View) Rows(emit Emit) error {
 	if err := emit(codec.RowState, v.state.Append(nil)); err != nil {
 		return err
+	}
+	if v.format.Version != 0 {
+		if err := emit(codec.RowFormat, v.format.Append(nil)); err != nil {
+			return err
+		}
 	}
 	if v.clocks != nil {
 		if err := emit(codec.RowWallClock, v.clocks.Append(nil)); err != nil {
@@ -121,6 +127,12 @@ func (l *Loader) take(kind codec.RowKind, b []byte) error {
 		}
 		l.begin(&r)
 		return nil
+	case codec.RowFormat:
+		var r codec.Format
+		if err := r.Decode(b); err != nil {
+			return err
+		}
+		return l.st.setFormat(&r)
 	case codec.RowWallClock:
 		l.st.Clocks = new(codec.WallClock)
 		return l.st.Clocks.Decode(b)

@@ -6,6 +6,7 @@ package state
 import (
 	"errors"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -48,6 +49,7 @@ type State struct {
 	// Delivered is told of each run of delayed messages that got their offsets. nil: nobody is.
 	Delivered func(h *codec.Header, run *codec.FireRun, entries []codec.FireEntry) error
 
+	format      atomic.Uint32                    // see Format
 	records     map[codec.Type]codec.StateRecord // memory to decode into
 	violations  uint64
 	OnViolation func(string)
@@ -134,6 +136,8 @@ func (st *State) applyState(h *codec.Header, payload []byte) error {
 // Change applies a record of state.
 func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 	switch r := record.(type) {
+	case *codec.Format:
+		return st.setFormat(r)
 	case *codec.Topic:
 		st.topic(h, r)
 	case *codec.TopicRules:
@@ -513,6 +517,7 @@ func (st *State) Hash() Hash {
 		h[5] = xxhash.Sum64(st.Clocks.Append(nil))
 	}
 	h[0] ^= st.Schedules.hash()
+	h[5] ^= uint64(st.Format())
 	h[6], h[7] = st.Users.Hash(), st.Assigned.Hash()
 	return h
 }

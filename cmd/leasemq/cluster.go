@@ -27,18 +27,20 @@ func (a *app) clusterCommand() *cobra.Command {
 
 // memberLine is a member of a cluster as JSON.
 type memberLine struct {
-	Name       string  `json:"name"`
-	PeerAddr   string  `json:"peer_addr"`
-	Role       string  `json:"role"`
-	Voter      bool    `json:"voter"`
-	Term       uint64  `json:"term"`
-	Position   uint64  `json:"position"`
-	LagBytes   uint64  `json:"lag_bytes"`
-	LagS       float64 `json:"lag_s"`
-	SilentS    float64 `json:"silent_s"`
-	ClockSkewS float64 `json:"clock_skew_s"`
-	DiskShort  bool    `json:"disk_short"`
-	Diverged   bool    `json:"diverged"`
+	Name       string   `json:"name"`
+	PeerAddr   string   `json:"peer_addr"`
+	Role       string   `json:"role"`
+	Voter      bool     `json:"voter"`
+	Term       uint64   `json:"term"`
+	Position   uint64   `json:"position"`
+	LagBytes   uint64   `json:"lag_bytes"`
+	LagS       float64  `json:"lag_s"`
+	SilentS    float64  `json:"silent_s"`
+	ClockSkewS float64  `json:"clock_skew_s"`
+	DiskShort  bool     `json:"disk_short"`
+	Diverged   bool     `json:"diverged"`
+	Format     uint32   `json:"format"`
+	Problems   []string `json:"problems"`
 	// Only the leader has these.
 	LeaderChanges uint64  `json:"leader_changes,omitempty"`
 	CommitTimeS   float64 `json:"commit_time_s,omitempty"`
@@ -58,7 +60,8 @@ LAG       how far that is behind the leader
 BEHIND    the time between the oldest entry that the node lacks and the newest
 SILENT    the time since the leader last heard from the node
 CLOCK     by how much the node's wall clock is ahead of the leader's
-PROBLEMS  unreachable, state diverged, disk full, lagging or clock differs
+PROBLEMS  unreachable, copying, log damaged, end of log damaged, state diverged, disk full, lagging,
+          clock differs, settings differ (from the leader's), or older release
 
 The last line counts from the start of the leader's process.`,
 		Example: "  leasemq cluster list --addr a:7650,b:7650,c:7650",
@@ -74,6 +77,7 @@ The last line counts from the start of the leader's process.`,
 					Name: m.Name, PeerAddr: m.Addr, Role: m.Role.String(), Voter: m.Voter, Term: m.Term,
 					Position: m.Position, LagBytes: m.LagBytes, LagS: m.Lag.Seconds(), SilentS: m.Silent.Seconds(),
 					ClockSkewS: m.ClockSkew.Seconds(), DiskShort: m.DiskShort, Diverged: m.Diverged,
+					Format: m.Format, Problems: summary.MemberProblems(m),
 				}
 				if m.Role == protocol.RoleLeader {
 					lines[i].LeaderChanges, lines[i].CommitTimeS = s.LeaderChanges, s.CommitTime.Seconds()
@@ -100,7 +104,7 @@ func (a *app) printMembers(w io.Writer, s *client.ClusterStatus) {
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\n", escaped(m.Name), escaped(m.Addr), m.Role, m.Term,
 			position, lag, shownTime(m.Lag), shownTime(m.Silent), clock,
-			cmp.Or(strings.Join(summary.MemberProblems(m), ", "), "-"))
+			cmp.Or(escaped(strings.Join(summary.MemberProblems(m), ", ")), "-"))
 	}
 	fmt.Fprintf(w, "\nleader changes: %d, mean commit time: %v\n", s.LeaderChanges,
 		s.CommitTime.Round(10*time.Microsecond))

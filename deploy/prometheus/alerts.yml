@@ -318,6 +318,14 @@ groups:
           summary: The state of node {{ $labels.member }} differs from the leader's, which is a bug or a hardware failure.
           command: leasemq cluster list
           runbook: docs/clusters.md#watch-a-cluster
+      - alert: LeasemqClusterSettingsDiffer
+        expr: leasemq_cluster_nodes_with_other_settings > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A node has another retention or other limits than the leader, which will apply if that node is elected.
+          command: leasemq cluster list
+          runbook: docs/clusters.md#watch-a-cluster
       - alert: LeasemqClusterFrequentElections
         expr: increase(leasemq_cluster_leader_changes_total[15m]) > 5
         labels: {severity: warning}

@@ -695,6 +695,22 @@ tests:
               command: leasemq cluster list
               runbook: docs/clusters.md#watch-a-cluster
 
+  - name: LeasemqClusterSettingsDiffer
+    interval: 1m
+    input_series:
+      - {series: 'leasemq_cluster_nodes_with_other_settings{instance="bad"}', values: 1x30}
+      - {series: 'leasemq_cluster_nodes_with_other_settings{instance="rolling"}', values: 0x9 2x5 1x5 0x10}
+    alert_rule_test:
+      - {alertname: LeasemqClusterSettingsDiffer, eval_time: 10m, exp_alerts: []}
+      - alertname: LeasemqClusterSettingsDiffer
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad}
+            exp_annotations:
+              summary: A node has another retention or other limits than the leader, which will apply if that node is elected.
+              command: leasemq cluster list
+              runbook: docs/clusters.md#watch-a-cluster
+
   - name: LeasemqClusterFrequentElections
     interval: 1m
     input_series:

@@ -1,20 +1,27 @@
 package cluster
 
-import "github.com/leasemq/leasemq/protocol"
+import (
+	"fmt"
+	"strings"
+
+	"github.com/leasemq/leasemq/protocol"
+)
 
 // Unready returns why a load balancer should avoid this node and a rolling restart should wait for it, or "".
 func (n *Node) Unready() string {
 	switch s := n.replica.Status(); {
 	case n.stopping.Load():
 		return "the node is shutting down"
-	case s.Leader == "":
-		return ErrNoLeader.Error()
-	case !s.CaughtUp:
-		return "the node is catching up with the leader"
-	case s.Leader == n.opts.Name && n.leading.Load() == nil:
-		return "the node is taking over as the leader"
+	case s.CaughtUp:
+		return ""
+	case s.Leader != "":
+		return s.Problem
+	case n.replica.Advice() != "":
+		return ErrNoLeader.Error() + "; " + n.replica.Advice()
+	case s.Problem != "":
+		return ErrNoLeader.Error() + "; " + s.Problem
 	}
-	return ""
+	return ErrNoLeader.Error()
 }
 
 // Members returns the answer to LIST_MEMBERS. It lists no members unless this node leads. It takes no lock.
@@ -39,6 +46,11 @@ func (n *Node) Members() protocol.ListMembersAnswer {
 			LagMs: uint64(max(m.Lag.Milliseconds(), 0)), SkewMs: m.ClockSkew.Milliseconds(),
 			Voter: !m.Learner, DiskShort: m.DiskIsShort, Diverged: m.Diverged,
 		})
+		other := strings.Join(m.OtherSettings, ", ")
+		if len(other) > protocol.MaxFieldBytes {
+			other = fmt.Sprintf("%s and %d more", m.OtherSettings[0], len(m.OtherSettings)-1)
+		}
+		a.Details = append(a.Details, protocol.MemberDetails{Format: m.Format, Problem: m.Problem, OtherSettings: other})
 	}
 	return a
 }
@@ -46,10 +58,10 @@ func (n *Node) Members() protocol.ListMembersAnswer {
 // stats returns the metrics of the cluster and of the network. Event loops call it.
 func (n *Node) stats() []protocol.Stat {
 	s, c := n.replica.Status(), n.replica.Counts()
-	var voters, unreachable, lagBytes uint64
+	var voters, unreachable, lagBytes, otherSettings uint64
 	for _, m := range s.Members {
 		voters, unreachable = voters+oneIf(!m.Learner), unreachable+oneIf(!m.Reachable)
-		lagBytes = max(lagBytes, m.LagBytes)
+		lagBytes, otherSettings = max(lagBytes, m.LagBytes), otherSettings+oneIf(len(m.OtherSettings) > 0)
 	}
 	list := []protocol.Stat{
 		{Name: "cluster_has_leader", Value: oneIf(s.Leader != "")},
@@ -57,6 +69,7 @@ func (n *Node) stats() []protocol.Stat {
 		{Name: "cluster_term", Value: s.Term},
 		{Name: "cluster_voters", Value: voters},
 		{Name: "cluster_unreachable", Value: unreachable},
+		{Name: "cluster_other_settings", Value: otherSettings},
 		{Name: "cluster_lag_bytes", Value: lagBytes},
 		{Name: "cluster_leader_changes", Value: c.LeaderChanges},
 		{Name: "cluster_reopens", Value: c.Reopens},

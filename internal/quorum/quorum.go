@@ -14,6 +14,9 @@ import (
 // StateFile names the file, relative to a data directory, that makes the directory a member of a cluster.
 const StateFile = "raft/state"
 
+// NewestFormat is the newest format version that this release can read. A cluster uses it once all members can.
+const NewestFormat = 9
+
 // RefuseMember returns an error if a data directory belongs to a cluster. Anything that changed its log alone could
 // make the cluster lose confirmed records.
 func RefuseMember(fs mmaplog.FS, dir string) error {
@@ -46,11 +49,17 @@ type Quorum interface {
 
 	// MajorityIsFull reports whether too many nodes lack disk space for the cluster to accept more messages.
 	MajorityIsFull() bool
+	// OldMembers returns the names of the members that are not known to read NewestFormat. It takes no lock.
+	OldMembers() []string
 	// Fetch is mmaplog.Options.Fetch.
 	Fetch(position uint64) ([]byte, error)
 
 	// End returns the position at which the engine must cut its log when it opens, or 0.
 	End() uint64
+	// Flushed returns a position up to which the log is known to have been flushed before the engine opened, or 0.
+	Flushed() uint64
+	// Doubt is mmaplog.Options.OnDoubt.
+	Doubt(position uint64) error
 	// WallAheadMs returns a recent result of Store.WallAheadMs from before the engine opened, if there was one.
 	WallAheadMs() (ms int64, ok bool)
 	// ReceiptKey returns the secret with which all nodes sign receipts, or nil if the engine must use its own.
@@ -83,8 +92,14 @@ type Store interface {
 	Advanced()
 	// DiskIsShort reports whether the disk is too full for more messages.
 	DiskIsShort() bool
-	// NeedsSpace reports whether the disk is short or the log is over its hard limit.
-	NeedsSpace() bool
+	// SpareBytes returns how much more of the disk can be used before it is short.
+	SpareBytes() int64
+	// LogIsTooLong reports whether the log exceeds one of its size limits.
+	LogIsTooLong() bool
+	// Format returns the version of the newest FORMAT record, or 0. It takes no lock.
+	Format() uint32
+	// RaiseFormat appends a FORMAT record for NewestFormat. It returns the refusal of journal.Tx.Write.
+	RaiseFormat() error
 	// StateCheck returns the newest check of the state, or the zero value.
 	StateCheck() StateCheck
 }

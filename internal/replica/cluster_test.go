@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -54,6 +55,8 @@ type cluster struct {
 	options broker.Options
 	cuts    atomic.Int64 // how often a node has discarded the end of its log
 	terms   atomic.Int64 // how often a node has begun to lead
+	// gaveUpData has the names of the nodes that have asked for a copy because of their own data.
+	gaveUpData sync.Map
 
 	mu  sync.Mutex
 	log bytes.Buffer
@@ -61,17 +64,23 @@ type cluster struct {
 
 // node is one machine.
 type node struct {
-	c     *cluster
-	name  string
-	dir   string
-	disk  *disk
-	skew  time.Duration // of its wall clock
-	flush atomic.Int64  // the longest time that a flush takes, in ns
+	c    *cluster
+	name string
+	dir  string
+	disk *disk
+	skew time.Duration // of its wall clock
+	// A flush takes leastFlush and a random part of flush, in ns.
+	flush, leastFlush atomic.Int64
 
 	id      uint64 // that it must have; 0 while it may get a new one
 	mayFail atomic.Bool
 	closing atomic.Int64 // how long it takes to close its clients' connections, in ns
 	stalled atomic.Bool  // its log is not flushed until heal
+
+	damaged  bool         // the test has damaged its data, so it may replace that
+	failRead atomic.Int64 // the read of its next start that fails, from 1; 0 if none does or it has failed
+	mustHave uint64       // the position up to which the log was committed when the node started
+	adjust   func(*broker.Options)
 
 	stop context.CancelFunc
 	thaw chan struct{} // while its Raft loop is frozen
@@ -150,6 +159,9 @@ func (c *cluster) Write(line []byte) (int, error) {
 	if bytes.Contains(line, []byte("are discarded")) {
 		c.cuts.Add(1)
 	}
+	if _, rest, found := bytes.Cut(line, []byte(`asks the cluster for a new copy" node=`)); found {
+		c.gaveUpData.Store(string(rest[:1]), true)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.log.Write(line)
@@ -175,7 +187,13 @@ func (x *node) options() Options {
 	}
 	o.Broker.Dir, o.Broker.FS, o.Broker.Clock = x.dir, x.disk, skewedClock{time.Now(), x.skew}
 	o.Broker.Logger = slog.New(slog.NewTextHandler(x.c, nil)).With("node", x.name)
-	o.OnOpen = func(e *broker.Engine) { x.locked(func() { x.engine = e }) }
+	if x.adjust != nil {
+		x.adjust(&o.Broker)
+	}
+	o.OnOpen = func(e *broker.Engine) {
+		x.failRead.Store(0)
+		x.locked(func() { x.engine = e })
+	}
 	o.OnLeader = func(leader string, _ uint64) { x.locked(func() { x.leader = leader }) }
 	o.OnLead = func(e *broker.Engine) error {
 		x.c.terms.Add(1)
@@ -202,28 +220,56 @@ func (x *node) locked(do func()) {
 
 // start starts a node that is down.
 func (x *node) start() {
-	if x.done != nil {
-		return
+	if x.done == nil {
+		must(x.c.t, x.tryStart())
 	}
+}
+
+// fault returns the fault function of a node's disk. If slow is set, flushes take time, and a power loss during that
+// time interrupts them.
+func (x *node) fault(d *disk, slow bool) func(op, name string) error {
+	return func(op, name string) error {
+		if (op == "read" || op == "openread") && x.failRead.Load() > 0 && x.failRead.Add(-1) == 0 {
+			x.c.note("a read of %s fails on %s", name, x.name)
+			return map[string]error{"read": syscall.EIO, "openread": syscall.EMFILE}[op]
+		}
+		if !slow || op != "flush" {
+			return nil
+		}
+		for strings.Contains(name, ".log") && x.stalled.Load() {
+			time.Sleep(100 * time.Millisecond)
+		}
+		if strings.Contains(name, ".log") || strings.HasPrefix(name, "state") {
+			time.Sleep(time.Duration(x.leastFlush.Load()) + x.c.rnd.upTo(time.Duration(x.flush.Load())))
+		}
+		if d.Frozen() {
+			return crashfs.ErrFrozen
+		}
+		return nil
+	}
+}
+
+// tryStart starts a node that is down, or returns why its directory cannot be opened.
+func (x *node) tryStart() error {
 	x.c.note("start %s", x.name)
-	x.disk.SetFault(nil)
+	x.disk.SetFault(x.fault(x.disk, false))
 	r, err := New(x.options())
-	must(x.c.t, err)
+	if err != nil {
+		return err
+	}
 	x.locked(func() {
 		s := r.dir.load()
 		if s.ID == x.told.ID && (s.Term < x.told.Term || s.Term == x.told.Term && x.told.Vote != 0 && s.Vote != x.told.Vote) {
 			x.c.t.Errorf("node %s has forgotten term %d or its vote in it, and remembers term %d", x.name, x.told.Term, s.Term)
 		}
 	})
-	x.disk.SetFault(func(op, name string) error {
-		for op == "flush" && strings.Contains(name, ".log") && x.stalled.Load() {
-			time.Sleep(100 * time.Millisecond)
+	x.disk.SetFault(x.fault(x.disk, true))
+	x.mustHave = 0
+	if leader := x.c.leader(); leader != nil {
+		if n := leader.replica.current.Load(); n != nil {
+			x.mustHave = n.Stable()
 		}
-		if op == "flush" && (strings.Contains(name, ".log") || strings.HasPrefix(name, "state")) {
-			time.Sleep(x.c.rnd.upTo(time.Duration(x.flush.Load())))
-		}
-		return nil
-	})
+	}
 	ctx, stop := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	x.stop, x.done = stop, done
@@ -248,10 +294,14 @@ func (x *node) start() {
 			}
 		}
 	}
+	return nil
 }
 
-// checkID fails if a node has started over although nothing was done to its data.
+// checkID fails if a node has given up its ID or its data although nothing was done to them.
 func (x *node) checkID() {
+	if _, gaveUp := x.c.gaveUpData.LoadAndDelete(x.name); gaveUp && !x.damaged {
+		x.c.t.Errorf("node %s has given up data that was not damaged", x.name)
+	}
 	if x.id != 0 && x.id != x.replica.Identity().ID {
 		reasons := regexp.MustCompile(`.*level=ERROR.*node=`+x.name+`.*`).FindAllString(x.c.logged(), 3)
 		x.c.t.Errorf("node %s has started over: %s", x.name, reasons)
@@ -314,7 +364,7 @@ func (x *node) freeze() {
 		ignored := &pb.Message{Type: pb.MsgPreVoteResp.Enum()}
 		thaw := make(chan struct{})
 		select {
-		case n.appends <- received{nil, ignored, thaw}:
+		case n.appends <- received{message: ignored, done: thaw}:
 			x.thaw = thaw
 		case <-n.ctx.Done():
 		}
@@ -442,9 +492,15 @@ func (c *cluster) dial(connect func(context.Context, string) (net.Conn, error)) 
 
 // heal ends all faults and starts all nodes.
 func (c *cluster) heal() {
+	c.healOnly(c.nodes...)
+}
+
+// healOnly heals the network, ends the faults of some nodes, and starts those.
+func (c *cluster) healOnly(nodes ...*node) {
 	c.note("heal")
 	c.net.heal()
-	for _, x := range c.nodes {
+	for _, x := range nodes {
+		x.leastFlush.Store(0)
 		x.disk.FreezeAt(0)
 		if x.wake(); x.disk.Frozen() {
 			c.losePower(x)
@@ -460,7 +516,20 @@ func (c *cluster) isWhole() (whole bool) {
 		members := x.replica.Status().Members
 		whole = len(members) == len(c.nodes) && !slices.ContainsFunc(members, func(m Member) bool { return m.Learner || !m.Reachable })
 	}
-	return whole && !slices.ContainsFunc(c.nodes, func(x *node) bool { return x.done == nil || !x.replica.Status().CaughtUp })
+	return whole && !slices.ContainsFunc(c.nodes, func(x *node) bool { return !x.isReady() })
+}
+
+// isReady reports whether a node says that it has caught up, and fails the test if that is not true.
+func (x *node) isReady() bool {
+	if x.done == nil {
+		return false
+	}
+	n := x.replica.current.Load()
+	ready := x.replica.Status().CaughtUp
+	if ready && n != nil && n == x.replica.current.Load() && n.entries.log.Synced() < x.mustHave {
+		x.c.t.Errorf("node %s is ready at position %d, but %d was committed before it started", x.name, n.entries.log.Synced(), x.mustHave)
+	}
+	return ready
 }
 
 // handOver asks a node to pass the lead on, if it has it.

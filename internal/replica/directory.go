@@ -11,7 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -28,7 +28,9 @@ type directory struct {
 	founded chan struct{}
 	stored  atomic.Pointer[state]
 
-	mu    sync.Mutex
+	// busy has an element while the fields below are in use. It is held during flushes, and testing/synctest cannot
+	// advance its clock while a goroutine waits for a sync.Mutex.
+	busy  chan struct{}
 	file  mmaplog.File // nil until there is something to remember
 	state state
 	met   map[string]Identity // until the founding: this node and the peers that it has met
@@ -37,7 +39,10 @@ type directory struct {
 // openDirectory locks raft/ and loads or creates its state.
 func openDirectory(o *Options) (_ *directory, err error) {
 	b := &o.Broker
-	d := &directory{fs: b.FS, path: filepath.Join(b.Dir, quorum.StateFile), secret: o.Secret, founded: make(chan struct{})}
+	d := &directory{
+		fs: b.FS, path: filepath.Join(b.Dir, quorum.StateFile), secret: o.Secret,
+		founded: make(chan struct{}), busy: make(chan struct{}, 1),
+	}
 	defer func() {
 		if err != nil {
 			d.close()
@@ -70,20 +75,16 @@ func openDirectory(o *Options) (_ *directory, err error) {
 			"give each node its own directory, and never a copy of another's", b.Dir, s.Name, o.Name)
 	}
 	s.Listed = slices.Sorted(slices.Values(o.Members))
-	switch {
-	case s.Cluster == "":
-		s.SegmentBytes, s.HasData = cmp.Or(segmentBytes, b.SegmentBytes), segmentBytes != 0 && s.Phase == ""
-		d.met = map[string]Identity{s.Name: s.Identity}
-		if s.HasData { // the directory stays a single broker's unless the founding succeeds
-			return d, nil
-		}
-		return d, d.update(func(*state) {})
-	case s.Term > 0 && segmentBytes == 0:
-		b.Logger.Error("the log of this node is missing, and it joins its cluster as a new member")
-		err = d.startOver()
+	if s.Cluster != "" {
+		close(d.founded)
+		return d, nil
 	}
-	close(d.founded)
-	return d, err
+	s.SegmentBytes, s.HasData = cmp.Or(segmentBytes, b.SegmentBytes), segmentBytes != 0 && s.Phase == ""
+	d.met = map[string]Identity{s.Name: s.Identity}
+	if s.HasData { // the directory stays a single broker's unless the founding succeeds
+		return d, nil
+	}
+	return d, d.update(func(*state) {})
 }
 
 // lockDirectory locks raft/, and fails if a single broker uses the data directory.
@@ -126,6 +127,18 @@ func segmentBytesIn(disk mmaplog.FS, dir string) (int64, error) {
 	return log.SegmentBytes(), nil
 }
 
+// checkLogExists returns errLogMissing if a data directory has no segment file.
+func checkLogExists(disk mmaplog.FS, dir string) error {
+	names, err := disk.ReadDir(filepath.Join(dir, "log"))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if !slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, ".log") }) {
+		return errLogMissing
+	}
+	return nil
+}
+
 // newNodeID avoids 0 and the highest numbers, which the Raft library reserves.
 func newNodeID() uint64 {
 	var b [8]byte
@@ -147,8 +160,8 @@ func (d *directory) load() state { return *d.stored.Load() }
 
 // update changes the state and returns when the change is on the disk.
 func (d *directory) update(change func(*state)) error {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+	d.busy <- struct{}{}
+	defer func() { <-d.busy }()
 	return d.updateLocked(change)
 }
 
@@ -173,5 +186,6 @@ func (d *directory) updateLocked(change func(*state)) (err error) {
 func (d *directory) startOver() error {
 	return d.update(func(s *state) {
 		s.Former, s.ID, s.Phase, s.Term, s.Vote = s.ID, newNodeID(), phaseJoining, 0, 0
+		s.Floor, s.Doubt = 0, 0
 	})
 }

@@ -3,6 +3,7 @@ package replica
 import (
 	"errors"
 	"fmt"
+	"sort"
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 	"go.etcd.io/raft/v3"
@@ -19,7 +20,7 @@ const (
 	messageBytes   = 1 << 20
 )
 
-// errDamagedEntry is the error of an ENTRY record that is still in the log but cannot be read.
+// errDamagedEntry is wrapped by the error of an ENTRY record that was read but is not valid.
 var errDamagedEntry = errors.New("a Raft entry is damaged")
 
 // entry is an ENTRY record. Index 0 stands for the log before the cluster's first entry.
@@ -74,12 +75,17 @@ type entryLog struct {
 	cache    *simplelru.LRU[uint64, entry]
 
 	hardState *pb.HardState
-	confState *pb.ConfState
+	members   *membership // as of the last applied entry
+
+	first   uint64 // no earlier entry is whole
+	firstAt uint64 // where the log began when first was last exact
+	// unreadable is the highest entry that the library could not read since the loop last looked, or 0.
+	unreadable uint64
 }
 
 // openEntryLog starts from the ENTRY record at lastEntry. There is no entry if that position lies before base.
 func openEntryLog(log *mmaplog.Log, base, lastEntry uint64, onDamage func(uint64)) (l *entryLog, err error) {
-	l = &entryLog{log: log, base: base, onDamage: onDamage, last: entry{Entry: codec.Entry{Begin: base}}}
+	l = &entryLog{log: log, base: base, onDamage: onDamage, first: 1, last: entry{Entry: codec.Entry{Begin: base}}}
 	if l.cache, err = simplelru.NewLRU[uint64, entry](cachedEntries, nil); err == nil && lastEntry >= base {
 		l.last, err = l.read(lastEntry)
 	}
@@ -88,15 +94,17 @@ func openEntryLog(log *mmaplog.Log, base, lastEntry uint64, onDamage func(uint64
 
 // knownCommit returns an index that is certainly committed: the last entry names one, and a snapshot is published only
 // when the records before it are committed.
-func (l *entryLog) knownCommit(snapshot uint64) uint64 {
+func (l *entryLog) knownCommit(snapshot uint64) (uint64, error) {
 	commit := l.last.Commit
-	for commit < l.last.Index {
-		if next, err := l.get(commit + 1); err == nil && next.Begin >= snapshot {
+	for ; commit < l.last.Index; commit++ {
+		next, err := l.get(commit + 1)
+		if err != nil && err != raft.ErrCompacted {
+			return 0, err
+		} else if err == nil && next.Begin >= snapshot {
 			break
 		}
-		commit++
 	}
-	return commit
+	return commit, nil
 }
 
 func (l *entryLog) read(position uint64) (entry, error) {
@@ -107,10 +115,15 @@ func (l *entryLog) read(position uint64) (entry, error) {
 	if err := l.log.ReadAt(raw[:], position); err != nil {
 		return entry{}, err
 	}
-	return parseEntry(raw[:])
+	e, err := parseEntry(raw[:])
+	if err != nil {
+		return entry{}, fmt.Errorf("%w at position %d: %w", errDamagedEntry, position, err)
+	}
+	return e, nil
 }
 
-// get returns an entry up to the last one. The error is raft.ErrCompacted if it was deleted, or errDamagedEntry.
+// get returns an entry up to the last one. The error is raft.ErrCompacted if the entry was deleted. Otherwise it wraps
+// errDamagedEntry, or is that of the disk.
 func (l *entryLog) get(index uint64) (entry, error) {
 	switch {
 	case index == 0:
@@ -141,11 +154,14 @@ func (l *entryLog) get(index uint64) (entry, error) {
 		position = later.Begin - codec.EntryBytes
 	}
 	e, err := l.read(position)
+	if err == nil && e.Index != index {
+		err = fmt.Errorf("%w: position %d has entry %d instead of %d", errDamagedEntry, position, e.Index, index)
+	}
 	if errors.Is(err, mmaplog.ErrRemoved) {
 		return entry{}, raft.ErrCompacted
-	} else if err != nil || e.Index != index {
+	} else if err != nil {
 		l.onDamage(position)
-		return entry{}, errDamagedEntry
+		return entry{}, err
 	}
 	l.cache.Add(index, e)
 	return e, nil
@@ -168,7 +184,7 @@ func (l *entryLog) add(e entry) {
 
 // InitialState implements raft.Storage.
 func (l *entryLog) InitialState() (*pb.HardState, *pb.ConfState, error) {
-	return l.hardState, l.confState, nil
+	return l.hardState, l.members.confState(), nil
 }
 
 // Entries implements raft.Storage.
@@ -178,10 +194,12 @@ func (l *entryLog) Entries(lo, hi, _ uint64) ([]*pb.Entry, error) {
 	for index := lo; index < min(hi, lo+messageEntries); index++ {
 		e, err := l.get(index)
 		if err != nil {
-			return nil, forLibrary(err)
+			return nil, l.forLibrary(index, err)
 		}
 		if index == lo {
-			begin = e.Begin
+			if begin = e.Begin; begin < l.log.First() {
+				return nil, raft.ErrCompacted
+			}
 		} else if e.end()-begin > messageBytes {
 			break
 		}
@@ -193,24 +211,50 @@ func (l *entryLog) Entries(lo, hi, _ uint64) ([]*pb.Entry, error) {
 // Term implements raft.Storage.
 func (l *entryLog) Term(index uint64) (uint64, error) {
 	e, err := l.get(index)
-	return e.term, forLibrary(err)
+	return e.term, l.forLibrary(index, err)
 }
 
-// forLibrary hides damage from the library, which panics on errors that it does not know.
-func forLibrary(err error) error {
-	if err == errDamagedEntry {
-		return raft.ErrCompacted
+// forLibrary reports an entry that cannot be read as deleted, because the library panics on errors that it does not
+// know. Snapshot and the Raft loop make sure that nothing follows from that.
+func (l *entryLog) forLibrary(index uint64, err error) error {
+	if err == nil || err == raft.ErrCompacted || err == raft.ErrUnavailable {
+		return err
 	}
-	return err
+	l.unreadable = max(l.unreadable, index)
+	return raft.ErrCompacted
 }
 
 // LastIndex implements raft.Storage.
 func (l *entryLog) LastIndex() (uint64, error) { return l.last.Index, nil }
 
-// FirstIndex implements raft.Storage. Entries and Term report which entries were deleted.
-func (l *entryLog) FirstIndex() (uint64, error) { return 1, nil }
+// FirstIndex implements raft.Storage. Retention deletes segments beside the Raft loop, so later entries may be gone too,
+// which Entries and Term report. Only Snapshot needs the exact index, and pays for finding it.
+func (l *entryLog) FirstIndex() (uint64, error) { return l.first, nil }
 
-// Snapshot implements raft.Storage. A follower that is too far behind joins again with a copy instead.
+// Snapshot implements raft.Storage. It returns only metadata: the follower asks for the files itself. It names the oldest
+// entry that it can, so that a follower whose copy already has that entry does not copy again.
 func (l *entryLog) Snapshot() (*pb.Snapshot, error) {
-	return nil, raft.ErrSnapshotTemporarilyUnavailable
+	if l.unreadable != 0 { // the entry is being restored, and the follower needs no copy
+		return nil, raft.ErrSnapshotTemporarilyUnavailable
+	}
+	l.findFirst()
+	e, err := l.get(max(l.first-1, l.members.Index))
+	if err != nil || e.Index == 0 {
+		l.firstAt = 0
+		return nil, raft.ErrSnapshotTemporarilyUnavailable
+	}
+	return &pb.Snapshot{Metadata: &pb.SnapshotMetadata{Index: &e.Index, Term: &e.term, ConfState: l.members.confState()}}, nil
+}
+
+// findFirst sets first to the entry after the oldest ENTRY record in the log, if any entry was deleted.
+func (l *entryLog) findFirst() {
+	start := l.log.First()
+	if start == l.firstAt || start <= l.base {
+		return
+	}
+	oldest := sort.Search(int(l.last.Index), func(index int) bool {
+		e, err := l.get(uint64(index))
+		return err != raft.ErrCompacted && (err != nil || e.position >= start)
+	})
+	l.first, l.firstAt = max(l.first, uint64(oldest)+1), start
 }

@@ -95,14 +95,14 @@ func frameOf(t testing.TB, log *mmaplog.Log, entries []entry) []byte {
 func TestFrameSpansSegmentsAndDamageIsRefused(t *testing.T) {
 	log, all := writeEntries(t, 600)
 	frame := frameOf(t, log, all)
-	m, err := parseFrame(frame)
+	m, _, err := parseFrame(frame)
 	if err != nil || len(m.Entries) != 600 || log.Appended() < 2*64<<10 {
 		t.Fatalf("a frame with %d bytes of log has the error %v", log.Appended(), err)
 	}
 	frame = frameOf(t, log, all[:2])
 	for i := len(frame) - int(all[1].end()-all[0].end()); i < len(frame); i++ {
 		frame[i] ^= 1
-		if _, err := parseFrame(frame); err == nil {
+		if _, _, err := parseFrame(frame); err == nil {
 			t.Errorf("a flipped bit in byte %d was accepted", i)
 		}
 		frame[i] ^= 1
@@ -114,12 +114,12 @@ func FuzzParseFrame(f *testing.F) {
 	f.Add(frameOf(f, log, all))
 	f.Add(frameOf(f, log, all[2:3]))
 	f.Fuzz(func(t *testing.T, frame []byte) {
-		m, err := parseFrame(frame)
+		m, records, err := parseFrame(frame)
 		if err != nil {
 			return
 		}
-		for _, e := range m.Entries {
-			if got, err := parseEntry(e.Data[len(e.Data)-codec.EntryBytes:]); err != nil || got.Index != e.GetIndex() {
+		for i, e := range m.Entries {
+			if got, err := parseEntry(records[i][len(records[i])-codec.EntryBytes:]); err != nil || got.Index != e.GetIndex() {
 				t.Fatalf("entry %d ends with %+v: %v", e.GetIndex(), got, err)
 			}
 		}

@@ -42,8 +42,8 @@ const (
 func (d *directory) meet(peer Identity) error {
 	own := d.load().Identity
 	if own.Cluster == "" {
-		d.mu.Lock()
-		defer d.mu.Unlock()
+		d.busy <- struct{}{}
+		defer func() { <-d.busy }()
 		own = d.state.Identity
 	}
 	if err := errors.Join(checkPair(own, peer), checkData(own, peer), checkData(peer, own)); err != nil {
@@ -54,7 +54,7 @@ func (d *directory) meet(peer Identity) error {
 		return nil
 	case peer.Founders[own.Name] == own.ID:
 		return d.found(peer.Founders)
-	case peer.Cluster != "":
+	case peer.Cluster != "" && peer.Phase == "": // nodes without data must not keep a dead cluster's ID alive
 		return d.know(func(s *state) { s.Cluster, s.Founders, s.Phase = peer.Cluster, peer.Founders, phaseJoining })
 	}
 	if d.met[peer.Name] = peer; len(d.met) < len(own.Listed) {
@@ -98,11 +98,18 @@ func checkPair(own, peer Identity) error {
 }
 
 func checkData(node, other Identity) error {
-	if node.HasData && other.Cluster != "" && other.Founders[node.Name] != node.ID {
-		return fmt.Errorf("node %q has the data of a single broker, and node %q already belongs to cluster %s: "+
-			"give an empty directory to the one whose data is not needed", node.Name, other.Name, other.Cluster)
+	if !node.HasData || other.Cluster == "" || other.Founders[node.Name] == node.ID {
+		return nil
 	}
-	return nil
+	advice := fmt.Sprintf("If that cluster is lost and node %q is to found a new one, keep its directory, stop all other "+
+		"nodes, empty all of their directories, and only then start them. Empty the directory of node %q only if that "+
+		"cluster still has a leader", node.Name, node.Name)
+	if other.Phase != "" {
+		return fmt.Errorf("node %q has the data of a single broker or of `leasemq cluster force`, and node %q is waiting "+
+			"for the data of cluster %s. %s", node.Name, other.Name, other.Cluster, advice)
+	}
+	return fmt.Errorf("node %q has the data of a single broker or of `leasemq cluster force`, and node %q belongs to "+
+		"cluster %s. %s", node.Name, other.Name, other.Cluster, advice)
 }
 
 // found makes the node a founder of a cluster.

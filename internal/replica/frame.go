@@ -48,37 +48,38 @@ func splitFrame(frame []byte) (head, data []byte, err error) {
 	return rest[:n], rest[n:], nil
 }
 
-// parseFrame decodes a Raft frame and verifies every record. The data of the message's entries points into frame.
-func parseFrame(frame []byte) (*pb.Message, error) {
-	head, records, err := splitFrame(frame)
+// parseFrame decodes a Raft frame and verifies every record. It returns the records of each of the message's entries,
+// which point into frame.
+func parseFrame(frame []byte) (m *pb.Message, records [][]byte, err error) {
+	head, data, err := splitFrame(frame)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	m := &pb.Message{}
+	m = &pb.Message{}
 	if err := proto.Unmarshal(head, m); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	switch m.GetType() {
-	case pb.MsgApp, pb.MsgAppResp, pb.MsgHeartbeat, pb.MsgHeartbeatResp, pb.MsgTimeoutNow,
+	case pb.MsgApp, pb.MsgAppResp, pb.MsgHeartbeat, pb.MsgHeartbeatResp, pb.MsgSnap, pb.MsgTimeoutNow,
 		pb.MsgVote, pb.MsgVoteResp, pb.MsgPreVote, pb.MsgPreVoteResp:
 	default:
-		return nil, fmt.Errorf("nodes do not exchange messages of type %s", m.GetType())
+		return nil, nil, fmt.Errorf("nodes do not exchange messages of type %s", m.GetType())
 	}
 	for i, want := range m.Entries {
-		e, size, err := firstEntry(records)
+		e, size, err := firstEntry(data)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		if e.Index != want.GetIndex() || e.Index != m.GetIndex()+1+uint64(i) || e.term != want.GetTerm() {
-			return nil, fmt.Errorf("the records are those of entry %d of term %d, not of entry %d of term %d",
+			return nil, nil, fmt.Errorf("the records are those of entry %d of term %d, not of entry %d of term %d",
 				e.Index, e.term, want.GetIndex(), want.GetTerm())
 		}
-		want.Type, want.Data, records = e.raftType(), records[:size], records[size:]
+		want.Type, records, data = e.raftType(), append(records, data[:size]), data[size:]
 	}
-	if len(records) > 0 {
-		return nil, fmt.Errorf("%d bytes follow the last entry", len(records))
+	if len(data) > 0 {
+		return nil, nil, fmt.Errorf("%d bytes follow the last entry", len(data))
 	}
-	return m, nil
+	return m, records, nil
 }
 
 // firstEntry verifies the records up to the first ENTRY record, and returns that entry and its size in bytes.

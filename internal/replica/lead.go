@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -25,8 +26,11 @@ type leadership struct {
 
 	change     *change   // of members, from its beginning until it is applied; its Index is 0 until it is in the log
 	handedOver time.Time // when the leader last tried to pass the lead on because of its disk
+	warned     time.Time // when it last logged that an entry is not committed
+	refusedOld time.Time // when it last logged that a node is too old to join
 
 	takingOver bool
+	serves     atomic.Bool // the take-over has succeeded
 	takeOver   sync.WaitGroup
 	failed     chan error
 
@@ -96,6 +100,8 @@ func (n *instance) takeOver() {
 		n.lead.failed <- fmt.Errorf("take over as the leader: %w", err)
 	} else if err := n.r.o.OnLead(n.engine); err != nil {
 		n.lead.failed <- err
+	} else {
+		n.lead.serves.Store(true)
 	}
 }
 

@@ -46,6 +46,8 @@ type link struct {
 	lanes   [2]chan outgoing
 	failed  atomic.Bool   // a message was lost since the Raft loop last looked
 	serving chan struct{} // has an element for each request of the peer that is being served
+	// lastReport is the peer's newest report, or nil. It outlives the engine, unlike peerState.
+	lastReport atomic.Pointer[receivedReport]
 }
 
 func newLink(name string) *link {

@@ -13,13 +13,14 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/leasemq/leasemq/broker"
-	"github.com/leasemq/leasemq/mmaplog"
 )
 
 const (
 	tickEvery      = 50 * time.Millisecond
 	heartbeatTicks = 2
 	electionTicks  = 10 // an election begins after 0.5 to 1 s without a leader
+	// maxTickShift bounds the slowing of the clock after failed elections: it ticks at least at 1/16 of its rate.
+	maxTickShift = 4
 	// messagesInFlight is how many messages with entries a follower may have left to acknowledge.
 	messagesInFlight = 32
 )
@@ -48,26 +49,34 @@ type instance struct {
 	stableIndex uint64
 	members     membership
 	cut         uint64      // where the log must end when it is reopened; 0 means after its last entry
+	appending   *received   // the message with entries that is being handled
 	flushing    []responses // in log order
+	heldAcks    []*pb.Message
 	peers       map[uint64]*peerState
 	lead        *leadership // nil until this node wins an election
 	following   following
-	wallAheadMs *int64 // as it is on the disk
+	doubt       uint64 // state.Doubt
+	ticks       uint64
+
+	wallAheadMs *int64     // as it is on the disk, or about to be
+	clockStored chan error // gets the result of storing wallAheadMs; nil unless that is under way
 }
 
-// received is a message of a peer. If it has entries, they point into a frame, and the loop signals done when it no
-// longer needs that.
+// received is a message of a peer. If it has entries, their records point into a frame, and the loop signals done when
+// it no longer needs that.
 type received struct {
 	from    *link
 	message *pb.Message
+	records [][]byte
 	done    chan<- struct{}
 }
 
 // responses are messages that the library holds back until the log is flushed up to end.
 type responses struct {
-	end      uint64
-	since    time.Time
-	messages []*pb.Message
+	end            uint64
+	since          time.Time
+	messages       []*pb.Message
+	changesMembers bool // one of the entries that they confirm does
 }
 
 // peerState is what a node knows of a peer besides the library's progress.
@@ -76,17 +85,17 @@ type peerState struct {
 	added     time.Time
 	heard     time.Time // of its newest Raft message
 	term      uint64
-	sentEmpty bool // a message without entries went to it in this tick
+	sentEmpty bool     // a message without entries went to it in this tick
+	lastEntry *entryID // as a node in doubt has heard it; nil until then
 
 	// Only the leader uses these.
-	report   report
-	reported time.Time
-	match    uint64
-	advanced time.Time     // when match last grew or was complete
-	copyHold *mmaplog.Hold // keeps the segments that it copies
-	skew     skewEstimate
-	diverged bool
-	warned   time.Time
+	report        report
+	reported      time.Time
+	offered       uint64 // the index of the newest snapshot that was offered to it
+	skew          skewEstimate
+	diverged      bool
+	otherSettings []string // the names of its settings that differ from the leader's
+	warned        time.Time
 }
 
 func (n *instance) newPeer(name string) *peerState {
@@ -101,11 +110,17 @@ func (n *instance) newPeer(name string) *peerState {
 // startRaft creates the Raft node for the log as it was opened.
 func (n *instance) startRaft(snapshot uint64) error {
 	s := &n.opens
-	n.vote, n.wallAheadMs, n.members = [2]uint64{s.Term, s.Vote}, s.WallAheadMs, s.Members
-	n.commit = max(n.entries.knownCommit(snapshot), s.Members.Index)
+	n.vote, n.wallAheadMs, n.members, n.doubt = [2]uint64{s.Term, s.Vote}, s.WallAheadMs, s.Members, s.Doubt
+	known, err := n.entries.knownCommit(snapshot)
+	if err != nil {
+		return fmt.Errorf("read the last Raft entries: %w", err)
+	}
+	if n.commit = max(known, s.Members.Index); n.commit > n.entries.last.Index {
+		return fmt.Errorf("%w: the log ends before the committed entry %d", errDamagedEntry, n.commit)
+	}
 	committed, err := n.entries.get(n.commit)
 	if err != nil {
-		return fmt.Errorf("the committed Raft entry %d cannot be read: %w", n.commit, errStartOver)
+		return fmt.Errorf("read the committed Raft entry %d: %w", n.commit, err)
 	}
 	members := s.Members
 	if committed.Members != 0 && committed.Members >= snapshot { // the node may have stopped before it applied that
@@ -121,7 +136,7 @@ func (n *instance) startRaft(snapshot uint64) error {
 	n.applied, n.stableIndex = n.commit, n.commit
 	n.setStable(committed.end())
 	n.entries.hardState = &pb.HardState{Term: new(s.Term), Vote: new(s.Vote), Commit: new(n.commit)}
-	n.entries.confState = n.members.confState()
+	n.entries.members = &n.members
 	n.raft, err = raft.NewRawNode(&raft.Config{
 		ID: s.ID, Storage: n.entries, Applied: n.commit, ElectionTick: electionTicks, HeartbeatTick: heartbeatTicks,
 		AsyncStorageWrites: true, PreVote: true, CheckQuorum: true, DisableProposalForwarding: true, StepDownOnRemoval: true,
@@ -139,6 +154,11 @@ func (n *instance) run(stop <-chan struct{}) error {
 	}
 	ticker := time.NewTicker(tickEvery)
 	defer ticker.Stop()
+	defer func() {
+		if n.clockStored != nil {
+			<-n.clockStored
+		}
+	}()
 	var giveUp <-chan time.Time
 	for {
 		var err error
@@ -147,10 +167,16 @@ func (n *instance) run(stop <-chan struct{}) error {
 		case m := <-n.inbox:
 			err = n.step(m)
 		case in := <-n.appends:
+			n.appending = &in
 			if err = n.step(in); err == nil {
 				err = n.advance()
 			}
+			n.appending = nil
 			in.done <- struct{}{}
+		case err = <-n.clockStored:
+			if n.clockStored = nil; err == nil {
+				n.entries.log.WantSync(n.entries.last.end())
+			}
 		case <-ticker.C:
 			n.tick()
 		case call := <-n.calls:
@@ -181,7 +207,11 @@ func (n *instance) run(stop <-chan struct{}) error {
 }
 
 func (n *instance) tick() {
-	n.raft.Tick()
+	// Storing a vote takes two flushes, which on slow disks outlast an election. Each failed election therefore doubles the
+	// time for the next. Failed pre-votes begin no term, so a partition slows nothing.
+	if n.ticks++; n.ticks%(1<<min(max(n.following.leaderlessTerms-1, 0), maxTickShift)) == 0 {
+		n.raft.Tick()
+	}
 	for id, p := range n.peers {
 		if p.sentEmpty = false; p.failed.Swap(false) {
 			n.raft.ReportUnreachable(id)
@@ -189,6 +219,7 @@ func (n *instance) tick() {
 	}
 	if n.leads() {
 		n.watchDisks()
+		n.agreeOnFormat()
 	}
 	n.publishStatus()
 }
@@ -210,35 +241,81 @@ func (n *instance) step(in received) error {
 		return nil
 	}
 	p.heard = time.Now()
+	if n.doubt != 0 && !n.passesDoubt(p, m) {
+		return nil
+	}
+	if m.GetTerm() >= n.vote[0] {
+		if err := n.checkAgainstLeader(m); err != nil {
+			return err
+		}
+		n.noteLeaderMessage(m)
+	}
+	if t := m.GetType(); t == pb.MsgAppResp || t == pb.MsgHeartbeatResp {
+		p.term = m.GetTerm()
+	}
+	if m.GetType() == pb.MsgAppResp && m.GetReject() {
+		n.restartOldFollower(p, m)
+	}
+	_ = n.raft.Step(m) // it refuses only responses of former members
+	return nil
+}
+
+// checkAgainstLeader returns an error if a message of the current leader proves that a node has lost entries, which the
+// library assumes to be impossible.
+func (n *instance) checkAgainstLeader(m *pb.Message) error {
 	switch m.GetType() {
 	case pb.MsgHeartbeat:
 		// A heartbeat commits only what this node has acknowledged.
-		if m.GetCommit() > n.entries.last.Index && m.GetTerm() >= n.vote[0] {
+		if m.GetCommit() > n.entries.last.Index {
 			return fmt.Errorf("this node has confirmed Raft entry %d, but its log ends with entry %d: its disk has lost "+
 				"flushed data, or its directory was replaced by an old copy: %w", m.GetCommit(), n.entries.last.Index, errStartOver)
 		}
+	case pb.MsgSnap:
+		offer := m.GetSnapshot().GetMetadata()
+		return n.checkCommitted(offer.GetIndex(), offer.GetTerm())
 	case pb.MsgApp:
-		n.following.leaderCommit = m.GetCommit()
-	case pb.MsgAppResp, pb.MsgHeartbeatResp:
-		p.term = m.GetTerm()
+		// Logs that agree in an entry agree in all before it, so the last one that is committed here decides.
+		if m.GetIndex() >= n.commit || len(m.Entries) == 0 {
+			return n.checkCommitted(m.GetIndex(), m.GetLogTerm())
+		}
+		e := m.Entries[min(n.commit-m.GetIndex(), uint64(len(m.Entries)))-1]
+		return n.checkCommitted(e.GetIndex(), e.GetTerm())
 	}
-	// A peer acknowledges index 0 to tell the sender of an outdated message about its term. If the sender leads again in
-	// that term, it would conclude that the peer's log is empty, and make the peer start over.
-	if m.GetType() == pb.MsgAppResp && !m.GetReject() && m.GetIndex() == 0 && m.GetTerm() == n.raft.BasicStatus().GetTerm() {
+	return nil
+}
+
+// checkCommitted returns an error if this node has committed another entry at an index than the leader has there. The
+// node then changes nothing, because it may have the only good copy.
+func (n *instance) checkCommitted(index, term uint64) error {
+	if index > n.commit {
 		return nil
 	}
-	_ = n.raft.Step(m) // it refuses only responses of former members
+	if own, err := n.entries.get(index); err == nil && own.term != term {
+		return fmt.Errorf("this node has committed Raft entry %d in term %d, but the leader has it in term %d: the other "+
+			"nodes have lost confirmed data, and this directory may have the only copy. Keep it, and start this node "+
+			"with an empty one to let it join again", index, own.term, term)
+	}
 	return nil
 }
 
 // advance does all the work that is possible without waiting.
 func (n *instance) advance() error {
 	for {
-		n.deliverFlushed()
+		if err := n.deliverFlushed(); err != nil {
+			return err
+		}
 		if n.lead != nil {
 			n.beginRounds()
 		}
-		if !n.raft.HasReady() {
+		// The library takes an entry that it cannot read for a conflict, and would have it cut off.
+		if index := n.entries.unreadable; index > n.applied {
+			return fmt.Errorf("the Raft entry %d cannot be read: check this node's disk", index)
+		}
+		if n.entries.unreadable = 0; !n.raft.HasReady() {
+			for _, m := range n.heldAcks {
+				n.send(m)
+			}
+			n.heldAcks = nil
 			return nil
 		}
 		if err := n.handleReady(n.raft.Ready()); err != nil {

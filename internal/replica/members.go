@@ -26,7 +26,7 @@ var (
 
 	errRemoved = errors.New("this node was removed from its cluster, and its data is out of date: " +
 		"start it with an empty data directory to have it join again")
-	// errStartOver is wrapped by the reason why a node cannot go on with its data, and must get a new copy.
+	// errStartOver is wrapped by the reason why a node cannot go on with its data, and must get a new ID.
 	errStartOver = errors.New("this node joins its cluster again as a new member")
 )
 
@@ -69,6 +69,16 @@ func (m *membership) hasVoterBesides(id uint64) bool {
 	return slices.ContainsFunc(m.Nodes, func(x member) bool { return x.ID != id && !x.Learner })
 }
 
+// voters returns the names of the voters.
+func (m *membership) voters() (names []string) {
+	for _, x := range m.Nodes {
+		if !x.Learner {
+			names = append(names, x.Name)
+		}
+	}
+	return names
+}
+
 func (m *membership) confState() *pb.ConfState {
 	cs := &pb.ConfState{AutoLeave: new(false)}
 	for _, x := range m.Nodes {
@@ -93,10 +103,10 @@ func (n *instance) readChange(e entry) (c change, err error) {
 		return c, err
 	}
 	_, _, payload, err := codec.ReadRecord(raw)
-	if err == nil {
-		err = json.Unmarshal(payload, &c)
+	if err != nil {
+		return c, fmt.Errorf("%w: %w", errDamagedEntry, err)
 	}
-	return c, err
+	return c, json.Unmarshal(payload, &c)
 }
 
 // applyChange applies a committed change of members.
@@ -130,9 +140,8 @@ func (n *instance) setMembers(m membership) error {
 		n.r.logger.Info("the members of the cluster have changed", "members", fmt.Sprint(m.Nodes))
 	}
 	n.members = m
-	for id, p := range n.peers {
+	for id := range n.peers {
 		if _, stays := m.withID(id); !stays {
-			p.releaseCopy()
 			delete(n.peers, id)
 		}
 	}
@@ -170,7 +179,9 @@ func (n *instance) handleNote(k *link, m *note) error {
 	case known && p != nil:
 		n.noteReport(p, m.Report)
 	case m.Report.Joining:
-		n.admit(member{Name: k.name, ID: m.From, Learner: true}, m.Report.Former)
+		if n.readsFormat(k, m.Report) {
+			n.admit(member{Name: k.name, ID: m.From, Learner: true}, m.Report.Former)
+		}
 	case !known && m.Report.MembersIndex < n.members.Index: // it was a member then, and no ID comes back
 		k.sendNote(&note{Kind: noteRemoved, To: m.From})
 	}

@@ -76,6 +76,7 @@ func TestEmptiedNodeDoesNotVoteUntilItHasTheData(t *testing.T) {
 }
 
 func TestDamagedNodeGetsANewCopy(t *testing.T) {
+	forgetsVotes := map[string]bool{"an old copy": true, "no Raft state": true}
 	for name, damage := range map[string]func(x *node, old *disk){
 		"an old copy": func(x *node, old *disk) { x.disk, x.told = old, state{} },
 		"no log": func(x *node, _ *disk) {
@@ -102,11 +103,13 @@ func TestDamagedNodeGetsANewCopy(t *testing.T) {
 				time.Sleep(5 * time.Second)
 				x.kill()
 				damage(x, old)
-				x.id = 0
+				x.id, x.damaged = 0, true
 				x.start()
 				x.id = 0
-				s.eventually("it has a new ID", time.Minute, func() bool { return x.replica.Identity().ID != id })
 				s.wantEqualNodes()
+				if hasNewID := x.replica.Identity().ID != id; hasNewID != forgetsVotes[name] {
+					t.Errorf("it has a new ID: %t", hasNewID)
+				}
 				s.leadWith(x)
 				s.wantStored("confirmed")
 			})
@@ -114,7 +117,7 @@ func TestDamagedNodeGetsANewCopy(t *testing.T) {
 	}
 }
 
-func TestNodeKeepsItsDataUntilItsRemovalIsCommitted(t *testing.T) {
+func TestDamagedNodeKeepsItsDataWhileThereIsNoLeader(t *testing.T) {
 	tell(t, nil, func(t *testing.T, s *story) {
 		damaged, down := s.others(s.first)[0], s.others(s.first)[1]
 		s.send("confirmed")
@@ -123,32 +126,12 @@ func TestNodeKeepsItsDataUntilItsRemovalIsCommitted(t *testing.T) {
 		down.kill()
 		segment := mmaplog.SegmentPath(damaged.dir, 0)
 		damaged.disk.Poke(segment, func(b []byte) { b[700]++ })
+		damaged.damaged = true
 		damaged.start()
-		damaged.id = 0
 		time.Sleep(time.Minute)
 		if !damaged.disk.Has(segment) || !damaged.replica.Status().Joining {
 			t.Errorf("it has the status %+v, and its log: %t", damaged.replica.Status(), damaged.disk.Has(segment))
 		}
-	})
-}
-
-func TestNodeThatIsTooFarBehindGetsANewCopy(t *testing.T) {
-	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
-	tell(t, small, func(t *testing.T, s *story) {
-		x := s.others(s.first)[0]
-		x.kill()
-		end := func() uint64 { e, _ := s.first.serving(); return e.Log().First() }
-		s.fill(800)
-		if time.Sleep(time.Minute); end() > mmaplog.FirstPosition {
-			t.Fatal("the leader has not kept the log for its follower")
-		}
-		s.eventually("the leader has deleted old log", 15*time.Minute, func() bool { return end() > 128<<10 })
-		s.send("later")
-		x.start()
-		x.id = 0
-		s.wantEqualNodes()
-		s.leadWith(x)
-		s.wantStored("later")
 	})
 }
 
@@ -392,7 +375,7 @@ func TestLastVoterGoesOnAfterARemovalDuringARead(t *testing.T) {
 	})
 }
 
-func TestDamagedLearnerOfASingleVoterStartsOver(t *testing.T) {
+func TestDamagedLearnerOfASingleVoterAsksForACopy(t *testing.T) {
 	tell(t, nil, func(t *testing.T, s *story) {
 		x := s.others(s.first)[0]
 		s.send("confirmed")
@@ -402,11 +385,9 @@ func TestDamagedLearnerOfASingleVoterStartsOver(t *testing.T) {
 		}))
 		x.kill()
 		x.disk.Poke(mmaplog.SegmentPath(x.dir, 0), func(b []byte) { b[700]++ })
-		id := x.id
-		x.id = 0
+		x.damaged = true
 		x.start()
-		x.id = 0
-		s.eventually("it has a new ID", time.Minute, func() bool { return x.replica.Identity().ID != id })
+		s.wantEqualNodes()
 	})
 }
 
@@ -418,7 +399,7 @@ func (s *story) abandonCopy() *node {
 	x.wipe()
 	must(s.t, s.first.replica.Remove(s.ctx, x.name))
 	s.interruptCopy(x)
-	s.awaitDeletion()
+	s.overfill()
 	return x
 }
 
@@ -433,13 +414,13 @@ func (s *story) interruptCopy(x *node) {
 	x.kill()
 }
 
-// awaitDeletion exceeds the hard limit, and waits until the leader has deleted all log that it had before.
-func (s *story) awaitDeletion() {
+// overfill exceeds the hard limit, and waits until the leader has deleted all log that it had before.
+func (s *story) overfill() {
 	s.t.Helper()
 	e, _ := s.first.serving()
 	end := e.Log().Appended()
 	s.fill(600)
-	s.eventually("the leader has deleted old log", holdLogFor+time.Minute, func() bool { return e.Log().First() > end })
+	s.eventually("the leader has deleted old log", time.Minute, func() bool { return e.Log().First() > end })
 }
 
 func TestLearnerThatReturnsLateKeepsItsNewCopy(t *testing.T) {
@@ -456,6 +437,6 @@ func TestLogIsNotKeptForeverForASecondAbandonedCopy(t *testing.T) {
 	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
 	tell(t, small, func(t *testing.T, s *story) {
 		s.interruptCopy(s.abandonCopy())
-		s.awaitDeletion()
+		s.overfill()
 	})
 }

@@ -18,11 +18,13 @@ type network struct {
 	running sync.WaitGroup
 	closed  chan struct{}
 
-	mu      sync.Mutex
-	wires   map[wire]chan packet
-	cut     map[[2]*node]bool
-	stalled map[[2]*node]chan struct{} // frames wait until the channel is closed
-	percent int                        // of the frames are lost, and as many are overtaken or repeated
+	mu       sync.Mutex
+	wires    map[wire]chan packet
+	cut      map[[2]*node]bool
+	stalled  map[[2]*node]chan struct{}            // frames wait until the channel is closed
+	maxBytes int                                   // longer frames with entries are lost, unless it is 0
+	rewrite  func(from *node, frame []byte) []byte // changes each frame, unless it is nil
+	percent  int                                   // of the frames are lost, and as many are overtaken or repeated
 }
 
 type wire struct {
@@ -52,7 +54,15 @@ func (n *network) heal() {
 	for _, resume := range n.stalled {
 		close(resume)
 	}
-	n.cut, n.stalled, n.percent = map[[2]*node]bool{}, map[[2]*node]chan struct{}{}, 0
+	n.cut, n.stalled, n.percent, n.maxBytes = map[[2]*node]bool{}, map[[2]*node]chan struct{}{}, 0, 0
+}
+
+// loseLargeFrames imitates a path that drops packets above 1,400 bytes.
+func (n *network) loseLargeFrames() {
+	n.c.note("large frames are lost")
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.maxBytes = 1400
 }
 
 func (n *network) disturb(percent int) {
@@ -105,8 +115,12 @@ func (e endpoint) Send(ctx context.Context, to string, lane Lane, frame []byte) 
 	e.from.noteVote(frame)
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if ctx.Err() != nil || e.cut[[2]*node{w.from, w.to}] || rnd.intN(100) < e.percent {
+	tooLarge := e.maxBytes != 0 && lane == Entries && len(frame) > e.maxBytes
+	if ctx.Err() != nil || tooLarge || e.cut[[2]*node{w.from, w.to}] || rnd.intN(100) < e.percent {
 		return ctx.Err()
+	}
+	if e.rewrite != nil {
+		p.frame = e.rewrite(e.from, p.frame)
 	}
 	if rnd.intN(100) < e.percent {
 		late := packet{p.frame, p.due.Add(rnd.upTo(700 * time.Millisecond))}

@@ -17,9 +17,9 @@ import (
 const (
 	noteReport    = "report"     // every node but the leader sends one regularly
 	noteRemoved   = "removed"    // the receiver is no longer a member
-	noteStartOver = "start over" // the receiver needs records that the leader has deleted
+	noteStartOver = "start over" // the receiver needs deleted records, and one of the two runs an old release
 	// Requests, and their answer.
-	noteManifest = "manifest" // what a joining node has to copy
+	noteManifest = "manifest" // what the sender has to copy
 	noteSegment  = "segment"  // Bytes of the log's files at Position
 	noteSnapshot = "snapshot" // Bytes at Offset of the snapshot at Position
 	noteRecord   = "record"   // the committed record at Position
@@ -27,11 +27,8 @@ const (
 	noteAnswer   = "answer"
 )
 
-const (
-	reportEvery = 500 * time.Millisecond
-	// answerTime is how long a request waits for its answer.
-	answerTime = 2 * time.Second
-)
+// answerTime is how long a request waits for its answer.
+const answerTime = 2 * time.Second
 
 type note struct {
 	Kind     string    `json:"kind"`
@@ -44,20 +41,12 @@ type note struct {
 	Bytes    int       `json:"bytes,omitempty"`
 	Report   *report   `json:"report,omitempty"`
 	Manifest *manifest `json:"manifest,omitempty"`
+	// Format is the newest format that the sender of a request or an answer reads, or 0 if it runs an old release.
+	Format uint32 `json:"format,omitempty"`
 	// Damaged, in an answer without data, says that the node has the position but no good record there.
 	Damaged bool `json:"damaged,omitempty"`
 
 	data []byte
-}
-
-// report is what a node tells the leader, or all peers while it knows no leader.
-type report struct {
-	Joining      bool              `json:"joining,omitempty"`
-	Former       uint64            `json:"former,omitempty"`
-	MembersIndex uint64            `json:"members_index"`
-	DiskIsShort  bool              `json:"disk_is_short,omitempty"`
-	WallMs       int64             `json:"wall_ms"`
-	Check        quorum.StateCheck `json:"check"`
 }
 
 func (k *link) sendNote(m *note) {
@@ -84,7 +73,7 @@ func (r *Replica) ask(ctx context.Context, k *link, request note) (*note, error)
 	q, answer := &r.requests, make(chan *note, 1)
 	q.mu.Lock()
 	q.last++
-	request.Request, q.waiting[q.last] = q.last, answer
+	request.Request, request.Format, q.waiting[q.last] = q.last, quorum.NewestFormat, answer
 	q.mu.Unlock()
 	defer func() {
 		q.mu.Lock()
@@ -122,6 +111,11 @@ func (r *Replica) receiveNote(k *link, frame []byte) error {
 		default:
 		}
 	case noteReport, noteRemoved, noteStartOver:
+		if m.Report != nil {
+			k.lastReport.Store(&receivedReport{m.Report, time.Now()})
+		} else if m.Kind == noteRemoved && m.To == r.dir.load().ID {
+			r.removed.Store(m.To)
+		}
 		if n != nil {
 			select {
 			case n.calls <- func() error { return n.handleNote(k, m) }:
@@ -132,9 +126,9 @@ func (r *Replica) receiveNote(k *link, frame []byte) error {
 		select {
 		case k.serving <- struct{}{}:
 			go func() {
-				answer := note{Kind: noteAnswer, Request: m.Request}
+				answer := note{Kind: noteAnswer, Request: m.Request, Format: quorum.NewestFormat}
 				if n != nil {
-					n.serve(k, m, &answer)
+					n.serve(m, &answer)
 				}
 				<-k.serving
 				k.sendNote(&answer)
@@ -146,10 +140,10 @@ func (r *Replica) receiveNote(k *link, frame []byte) error {
 }
 
 // serve answers a request, beside the Raft loop. An empty answer says that this node cannot serve it.
-func (n *instance) serve(k *link, request, answer *note) {
+func (n *instance) serve(request, answer *note) {
 	switch request.Kind {
 	case noteManifest:
-		_ = n.inLoop(n.ctx, func() error { answer.Manifest = n.manifestFor(request.From); return nil })
+		_ = n.inLoop(n.ctx, func() error { answer.Manifest = n.manifestFor(request); return nil })
 	case noteSegment, noteSnapshot:
 		answer.data = n.readForCopy(request)
 	case noteRecord:
@@ -175,23 +169,6 @@ func (n *instance) inLoop(ctx context.Context, do func() error) error {
 	case <-n.ctx.Done():
 		n.ended.Wait() // do may be running
 		return errClosing
-	}
-}
-
-// sendReports runs until ctx ends.
-func (r *Replica) sendReports(ctx context.Context) {
-	for ; ctx.Err() == nil; sleep(ctx, reportEvery) {
-		s, n, leader := r.dir.load(), r.current.Load(), r.Status().Leader
-		rep := &report{Joining: s.Phase != "", Former: s.Former, MembersIndex: s.Members.Index}
-		if n != nil {
-			rep.DiskIsShort, rep.Check = n.store.DiskIsShort(), n.store.StateCheck()
-		}
-		rep.WallMs = r.clock.Wall().UnixMilli()
-		for name, k := range r.links {
-			if leader == "" || leader == name {
-				k.sendNote(&note{Kind: noteReport, From: s.ID, Report: rep})
-			}
-		}
 	}
 }
 

@@ -31,12 +31,8 @@ type DirectoryStatus struct {
 // Inspect reads the data directory of a node that is not running.
 func Inspect(disk mmaplog.FS, dir string) (status DirectoryStatus, err error) {
 	err = withStoppedNode(disk, dir, func(s *state) error {
-		status = DirectoryStatus{Node: s.Name, Cluster: s.Cluster, Joining: s.Phase != "", Term: s.Term, Voters: []string{}}
-		for _, m := range s.Members.Nodes {
-			if !m.Learner {
-				status.Voters = append(status.Voters, m.Name)
-			}
-		}
+		status = DirectoryStatus{Node: s.Name, Cluster: s.Cluster, Joining: s.Phase != "", Term: s.Term}
+		status.Voters = append([]string{}, s.Members.voters()...)
 		return status.findLastEntry(disk, dir, s)
 	})
 	return status, err

@@ -27,6 +27,22 @@ func TestSimulationFindsPlantedBugs(t *testing.T) {
 		"the timers of a deposed leader go on", "ready.go",
 		"n.lead == nil || status.RaftState == raft.StateLeader && status.GetTerm() == n.lead.term", "status != nil",
 		"has failed",
+	}, {
+		"the log is kept for an absent node", "watch.go",
+		"max(matched.position, last.end()-min(held, last.end()))", "matched.position+0*held",
+		"not true that the leader has deleted old log",
+	}, {
+		"a node in doubt votes as usual", "loop.go",
+		"n.doubt != 0 && !n.passesDoubt(p, m)", "false",
+		"has committed Raft entry|never handled|stored twice|came back|acked message|two holders|after token",
+	}, {
+		"a node that is behind gives up its ID", "replica.go",
+		"r.catchUp(ctx, behind.floor)", "return r.startOver(behind)",
+		"has started over",
+	}, {
+		"a failed read counts as damage", "statefile.go",
+		"n < len(b) && err != io.EOF", "n < 0 && err != io.EOF",
+		"has started over",
 	}} {
 		t.Run(bug.name, func(t *testing.T) {
 			path, err := filepath.Abs(bug.file)

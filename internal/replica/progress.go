@@ -24,6 +24,7 @@ type progress struct {
 	// The newest rounds that any answer, and that an urgent one, waits for.
 	wanted, urgent atomic.Uint64
 	majorityFull   atomic.Bool
+	oldMembers     atomic.Pointer[[]string]
 
 	mu    sync.Mutex
 	moved chan struct{} // closed when stable moves; nil while nothing waits
@@ -33,6 +34,7 @@ func (p *progress) Stable() uint64            { return p.stable.Load() }
 func (p *progress) NextRound() uint64         { return p.begun.Load() + 1 }
 func (p *progress) Confirmed() uint64         { return p.confirmed.Load() }
 func (p *progress) End() uint64               { return p.opens.Cut }
+func (p *progress) Flushed() uint64           { return p.opens.Flushed }
 func (p *progress) Attach(store quorum.Store) { p.store = store }
 
 func (p *progress) WallAheadMs() (ms int64, ok bool) {
@@ -44,6 +46,13 @@ func (p *progress) WallAheadMs() (ms int64, ok bool) {
 
 func (p *progress) ReceiptKey() []byte   { return p.opens.ReceiptKey }
 func (p *progress) MajorityIsFull() bool { return p.majorityFull.Load() }
+
+func (p *progress) OldMembers() []string {
+	if names := p.oldMembers.Load(); names != nil {
+		return *names
+	}
+	return nil
+}
 
 func (p *progress) Kick() {
 	select {

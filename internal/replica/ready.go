@@ -27,26 +27,28 @@ func (n *instance) handleReady(rd raft.Ready) error {
 		}
 		n.vote = vote
 	}
+	if !raft.IsEmptySnap(rd.Snapshot) {
+		return behindError{floor: min(rd.Snapshot.GetMetadata().GetIndex(), n.entries.last.Index)}
+	}
 	if err := n.checkReopen(&rd, &status); err != nil {
 		return err
 	}
 	n.commit = status.GetCommit()
+	membersBefore := n.entries.last.Members
 	for _, e := range rd.Entries {
 		if err := n.storeEntry(e); err != nil {
 			return err
 		}
 	}
 	if len(rd.Entries) > 0 {
-		if err := n.rememberClock(); err != nil {
-			return err
-		}
-		n.entries.log.WantSync(n.entries.last.end())
+		n.requestFlush()
 	}
 	for _, m := range rd.Messages {
 		switch m.GetTo() {
 		case raft.LocalAppendThread:
 			if len(m.Responses) > 0 {
-				n.flushing = append(n.flushing, responses{n.entries.last.end(), time.Now(), m.Responses})
+				last := n.entries.last
+				n.flushing = append(n.flushing, responses{last.end(), time.Now(), m.Responses, last.Members != membersBefore})
 			}
 		case raft.LocalApplyThread:
 			if err := n.apply(m); err != nil {
@@ -76,7 +78,7 @@ func (n *instance) apply(m *pb.Message) error {
 		}
 		n.applied = e.GetIndex()
 	}
-	n.deliver(m.Responses)
+	n.deliver(m.Responses, false)
 	return nil
 }
 
@@ -85,7 +87,7 @@ func (n *instance) checkReopen(rd *raft.Ready, status *raft.BasicStatus) error {
 	if len(rd.Entries) > 0 && rd.Entries[0].GetIndex() <= n.entries.last.Index {
 		replaced, err := n.entries.get(rd.Entries[0].GetIndex())
 		if err != nil {
-			return fmt.Errorf("the Raft entry %d, which the leader replaces, cannot be read", rd.Entries[0].GetIndex())
+			return fmt.Errorf("the Raft entry %d, which the leader replaces, cannot be read: %w", rd.Entries[0].GetIndex(), err)
 		}
 		n.cut = replaced.Begin
 	} else if n.lead == nil || status.RaftState == raft.StateLeader && status.GetTerm() == n.lead.term {
@@ -106,17 +108,28 @@ func (n *instance) checkReopen(rd *raft.Ready, status *raft.BasicStatus) error {
 // engine has appended since the last entry.
 func (n *instance) storeEntry(e *pb.Entry) (err error) {
 	var stored entry
-	if len(e.Data) < codec.EntryBytes {
+	if records := n.appending.recordsOf(e); records == nil {
 		stored, err = n.closeEntry(e)
-	} else if stored, err = parseEntry(e.Data[len(e.Data)-codec.EntryBytes:]); err == nil {
-		err = n.store.Follow(n.ctx, e.Data)
-		e.Data = nil // the frame is about to be reused
+	} else if stored, err = parseEntry(records[len(records)-codec.EntryBytes:]); err == nil {
+		err = n.store.Follow(n.ctx, records)
 	}
 	if err != nil {
 		return fmt.Errorf("store Raft entry %d: %w", e.GetIndex(), err)
 	}
 	n.entries.add(stored)
 	return nil
+}
+
+// recordsOf returns the records of an entry, or nil if the message does not have that entry. in may be nil.
+func (in *received) recordsOf(e *pb.Entry) []byte {
+	if in == nil {
+		return nil
+	}
+	i := e.GetIndex() - in.message.GetIndex() - 1
+	if i >= uint64(len(in.records)) || in.message.Entries[i].GetTerm() != e.GetTerm() {
+		return nil
+	}
+	return in.records[i]
 }
 
 func (n *instance) closeEntry(e *pb.Entry) (entry, error) {
@@ -133,46 +146,58 @@ func (n *instance) closeEntry(e *pb.Entry) (entry, error) {
 	return n.entries.read(position)
 }
 
-// rememberClock stores how the wall clock stands to the cluster's clock. Without that, a node whose wall clock is ahead
-// would deliver delayed messages early if it were elected right after a restart.
-func (n *instance) rememberClock() error {
+// requestFlush has the new entries flushed. If the wall clock has moved against the cluster's clock, it first stores the
+// difference. Without that, a node whose wall clock is ahead would deliver delayed messages early if it were elected
+// right after a restart. The loop goes on meanwhile, because a slow disk must not delay heartbeats.
+func (n *instance) requestFlush() {
+	if n.clockStored != nil {
+		return
+	}
 	ms, ok := n.store.WallAheadMs()
 	if stored := n.wallAheadMs; !ok || stored != nil && ms <= *stored && *stored <= ms+4*clockMarginMs {
-		return nil
+		n.entries.log.WantSync(n.entries.last.end())
+		return
 	}
-	ms += clockMarginMs
-	n.wallAheadMs = &ms
-	return n.r.dir.update(func(s *state) { s.WallAheadMs = &ms })
+	bound, result := new(ms+clockMarginMs), make(chan error, 1)
+	n.wallAheadMs, n.clockStored = bound, result
+	go func() { result <- n.r.dir.update(func(s *state) { s.WallAheadMs = bound }) }()
 }
 
 // deliverFlushed releases the responses that waited for the disk, and moves Stable.
-func (n *instance) deliverFlushed() {
+func (n *instance) deliverFlushed() error {
 	synced := n.entries.log.Synced()
 	done := 0
 	for ; done < len(n.flushing) && n.flushing[done].end <= synced; done++ {
-		n.deliver(n.flushing[done].messages)
+		// A node in doubt relies on the members that it has stored, so it stores committed changes before it confirms more.
+		n.deliver(n.flushing[done].messages, n.flushing[done].changesMembers || len(n.heldAcks) > 0)
 	}
 	n.flushing = slices.Delete(n.flushing, 0, done)
 
-	var stable uint64
+	var stable entry
 	for n.stableIndex < n.applied {
 		e, err := n.entries.get(n.stableIndex + 1)
 		if err != nil || e.end() > synced {
 			break
 		}
-		n.stableIndex, stable = e.Index, e.end()
+		n.stableIndex, stable = e.Index, e
 	}
-	if stable != 0 {
-		n.setStable(stable)
-		n.store.Advanced()
+	if stable.Index == 0 {
+		return nil
 	}
+	n.setStable(stable.end())
+	n.store.Advanced()
+	return n.endDoubt(stable.term)
 }
 
-func (n *instance) deliver(messages []*pb.Message) {
+// deliver passes messages to the library or sends them. With hold, it leaves the sending to the end of advance.
+func (n *instance) deliver(messages []*pb.Message, hold bool) {
 	for _, m := range messages {
-		if m.GetTo() == n.opens.ID {
+		switch {
+		case m.GetTo() == n.opens.ID:
 			_ = n.raft.Step(m) // it refuses only messages from unknown nodes
-		} else {
+		case hold:
+			n.heldAcks = append(n.heldAcks, m)
+		default:
 			n.send(m)
 		}
 	}
@@ -184,7 +209,15 @@ func (n *instance) send(m *pb.Message) {
 	if p == nil {
 		return
 	}
-	if m.GetType() == pb.MsgApp {
+	switch m.GetType() {
+	case pb.MsgSnap:
+		// The offer has no data. If it is lost, the follower rejects the next probe, and the library repeats the offer.
+		p.offered = m.GetSnapshot().GetMetadata().GetIndex()
+		n.raft.ReportSnapshot(m.GetTo(), raft.SnapshotFinish)
+		if p.report.Format == 0 { // an old release would close the connection
+			return
+		}
+	case pb.MsgApp:
 		lane = Entries
 		if len(m.Entries) == 0 {
 			// The library announces every commit, which followers need only for their snapshots.

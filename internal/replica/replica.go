@@ -7,6 +7,10 @@
 //
 // Nothing is undone in memory. A node that loses the lead, or whose log conflicts with the leader's, closes its engine
 // and its Raft node, cuts the log, and opens both again. That is the same code as the recovery after a crash.
+//
+// Recovery follows three rules. A node that is only behind keeps its ID, term and vote (join.go). A node that may have
+// forgotten an entry does not help to elect a leader that may lack it (doubt.go). A node deletes its data only when
+// another node offers a copy that has everything that it has confirmed.
 package replica
 
 import (
@@ -58,6 +62,10 @@ type Replica struct {
 	links    map[string]*link
 	current  atomic.Pointer[instance] // nil while the engine is not open
 	status   atomic.Pointer[Status]
+	settings atomic.Pointer[settings]
+	advice   atomic.Pointer[string] // see Advice; nil while there is none
+	damaged  atomic.Bool            // the node cannot open its log
+	removed  atomic.Uint64          // an ID of this node that is no longer a member's
 	counts   counts
 	requests requests
 
@@ -97,6 +105,7 @@ func New(o Options) (*Replica, error) {
 	r.o.Broker.SegmentBytes = dir.load().SegmentBytes
 	r.ctx, r.abort = context.WithCancel(context.Background())
 	r.status.Store(&Status{})
+	r.settings.Store(settingsOf(b))
 	for _, name := range o.Members {
 		if name != o.Name {
 			r.links[name] = newLink(name)
@@ -125,6 +134,7 @@ func (r *Replica) Adjust(a broker.Adjustable) {
 	defer r.mu.Unlock()
 	b := &r.o.Broker
 	b.Limits, b.Retention, b.Watermark, b.SnapshotBytes = a.Limits, a.Retention, a.Watermark, a.SnapshotBytes
+	r.settings.Store(settingsOf(b))
 	if n := r.current.Load(); n != nil {
 		n.engine.Adjust(a)
 	}
@@ -143,7 +153,7 @@ func (r *Replica) Receive(from string, frame []byte) error {
 	if len(frame) > 0 && frame[0] == noteFrame {
 		return r.receiveNote(k, frame)
 	}
-	m, err := parseFrame(frame)
+	m, records, err := parseFrame(frame)
 	if err != nil {
 		return fmt.Errorf("a message from node %q is invalid: %w", from, err)
 	}
@@ -163,7 +173,7 @@ func (r *Replica) Receive(from string, frame []byte) error {
 	}
 	done := make(chan struct{}, 1)
 	select {
-	case n.appends <- received{k, m, done}:
+	case n.appends <- received{k, m, records, done}:
 		<-done
 	case <-n.ctx.Done():
 	}
@@ -201,21 +211,15 @@ func (r *Replica) Run(ctx context.Context) error {
 	case <-ctx.Done():
 	}
 	for ctx.Err() == nil && r.ctx.Err() == nil {
-		if r.dir.load().Phase != "" {
-			r.status.Store(&Status{Joining: true})
+		s := r.dir.load()
+		switch {
+		case r.removed.Load() == s.ID:
+			return errRemoved
+		case s.Phase != "":
 			r.join(ctx)
 			continue
 		}
-		err := r.runEngine(ctx)
-		if s := r.dir.load(); needsNewCopy(err) && s.Members.hasVoterBesides(s.ID) {
-			r.logger.Error("this node cannot go on with its data, and asks the cluster for a new copy", "reason", err)
-			if err := r.dir.startOver(); err != nil {
-				return err
-			}
-		} else if errors.Is(err, mmaplog.ErrRestorePending) {
-			r.logger.Error("this node cannot open its log yet", "error", err)
-			sleep(ctx, answerTime)
-		} else if err != errReopen {
+		if err := r.recover(ctx, r.runEngine(ctx)); err != nil {
 			return err
 		}
 		r.counts.reopens.Add(1)
@@ -226,12 +230,26 @@ func (r *Replica) Run(ctx context.Context) error {
 	return nil
 }
 
-// needsNewCopy reports whether an error means that the node's data is damaged or out of date.
-func needsNewCopy(err error) bool {
-	_, damaged := errors.AsType[*mmaplog.DamageError](err)
-	_, unanchored := errors.AsType[*mmaplog.AnchorError](err)
-	_, uncovered := errors.AsType[*journal.UncoveredError](err)
-	return damaged || unanchored || uncovered || errors.Is(err, errStartOver)
+// recover prepares the next attempt after runEngine has ended with cause. It returns an error if the node must exit, as
+// it must after any failure of the disk that is not proven damage.
+func (r *Replica) recover(ctx context.Context, cause error) error {
+	s := r.dir.load()
+	behind, isBehind := errors.AsType[behindError](cause)
+	switch alone := !s.Members.hasVoterBesides(s.ID); {
+	case cause == errReopen:
+	case isBehind:
+		r.catchUp(ctx, behind.floor)
+	case errors.Is(cause, errStartOver) && !alone:
+		return r.startOver(cause)
+	case isDamage(cause) && !alone:
+		return r.repair(ctx, cause)
+	case errors.Is(cause, mmaplog.ErrRestorePending):
+		r.logger.Error("this node cannot open its log yet", "error", cause)
+		sleep(ctx, answerTime)
+	default:
+		return cause
+	}
+	return nil
 }
 
 // runEngine opens the engine, runs the Raft loop, and closes the engine.
@@ -243,6 +261,7 @@ func (r *Replica) runEngine(stop context.Context) (err error) {
 		return err
 	}
 	if err == nil {
+		r.damaged.Store(false)
 		r.o.OnOpen(n.engine)
 		err = n.run(stop.Done())
 		cancel()
@@ -260,13 +279,15 @@ func (r *Replica) runEngine(stop context.Context) (err error) {
 		n.engine.Abort()
 		return nil
 	}
-	if err != nil {
-		n.engine.Abort()
-	} else {
-		err = n.engine.Close()
+	if err == nil {
+		if err := n.engine.Close(); err != nil {
+			return err
+		}
+		return n.storeEnd(n.entries.log.Synced())
 	}
-	if err == nil || err == errReopen {
-		err = cmp.Or(n.storeCut(), err)
+	n.engine.Abort()
+	if err == errReopen {
+		err = cmp.Or(n.storeEnd(0), err)
 	}
 	return err
 }
@@ -289,6 +310,11 @@ func (r *Replica) open(ctx context.Context) (n *instance, err error) {
 		peers: map[uint64]*peerState{},
 	}
 	n.ended.Add(1)
+	if n.opens.Term > 0 { // opening would create an empty log, for example on a volume that is not mounted yet
+		if err := checkLogExists(r.dir.fs, r.dataDir); err != nil {
+			return n, err
+		}
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	o := r.o.Broker
@@ -306,7 +332,7 @@ func (r *Replica) open(ctx context.Context) (n *instance, err error) {
 	lastEntry, snapshot := n.store.Opened()
 	onDamage := func(position uint64) { go n.restoreFrom(position, position+1) }
 	if n.entries, err = openEntryLog(log, base, lastEntry, onDamage); err != nil {
-		return n, fmt.Errorf("the last Raft entry cannot be read: %w: %w", err, errStartOver)
+		return n, fmt.Errorf("read the last Raft entry: %w", err)
 	}
 	if n.entries.log.Appended() > n.entries.last.end() {
 		return n, errReopen
@@ -318,12 +344,16 @@ func (r *Replica) open(ctx context.Context) (n *instance, err error) {
 	return n, nil
 }
 
-// storeCut has the next open discard the conflicting entries, or the records that no entry has closed.
-func (n *instance) storeCut() error {
-	cut := cmp.Or(n.cut, n.entries.last.end())
-	if cut >= n.entries.log.Appended() {
-		return nil
+// storeEnd has the next open discard the conflicting entries, or the records that no entry has closed. It also stores up
+// to which position the log was flushed, unless flushed is 0.
+func (n *instance) storeEnd(flushed uint64) error {
+	cut, end := cmp.Or(n.cut, n.entries.last.end()), n.entries.log.Appended()
+	switch {
+	case cut < end:
+		n.r.logger.Info("records that were never committed are discarded", "from", cut, "to", end)
+		return n.r.dir.update(func(s *state) { s.Cut, s.Flushed = cut, min(max(flushed, s.Flushed), cut) })
+	case flushed != 0:
+		return n.r.dir.update(func(s *state) { s.Flushed = flushed })
 	}
-	n.r.logger.Info("records that were never committed are discarded", "from", cut, "to", n.entries.log.Appended())
-	return n.r.dir.update(func(s *state) { s.Cut = cut })
+	return nil
 }

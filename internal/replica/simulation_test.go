@@ -1,14 +1,17 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
+	"slices"
 	"testing"
 	"testing/cryptotest"
 	"testing/synctest"
 	"time"
 
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/testsize"
 )
 
@@ -49,7 +52,9 @@ func simulate(t *testing.T, seed uint64) *cluster {
 		nodes = 5
 	}
 	c := newCluster(t, seed, nodes, func(c *cluster) {
-		c.options.Retention.Age = 3 * time.Second
+		if c.options.Retention.Age = 3 * time.Second; seed/2%2 == 0 {
+			c.options.Retention.Bytes = 384 << 10
+		}
 		for _, x := range c.nodes {
 			if x.skew = c.rnd.upTo(time.Hour); seed%3 == 0 {
 				x.skew /= 1000 // with clocks that far apart, only the latest one sends ticks
@@ -72,6 +77,8 @@ func simulate(t *testing.T, seed uint64) *cluster {
 		time.Sleep(c.rnd.upTo(1500 * time.Millisecond))
 		if seed%2 == 1 && c.rnd.intN(3) == 0 && c.isWhole() {
 			c.replaceMember()
+		} else if c.rnd.intN(3) == 0 && c.isWhole() {
+			c.recoveryFault()
 		}
 		for range 1 + c.rnd.intN(3) {
 			c.randomFault()
@@ -79,6 +86,9 @@ func simulate(t *testing.T, seed uint64) *cluster {
 		}
 		if c.rnd.intN(6) == 0 { // longer than a session's timeout
 			time.Sleep(7 * time.Second)
+		}
+		if c.rnd.intN(6) == 0 {
+			c.healMajority(c.randomMinority()...)
 		}
 		c.heal()
 	}
@@ -98,7 +108,7 @@ func (c *cluster) randomFault() {
 	if x.disk.Frozen() {
 		c.losePower(x)
 	}
-	switch c.rnd.intN(16) {
+	switch c.rnd.intN(18) {
 	case 0:
 		x.kill()
 	case 1:
@@ -130,10 +140,134 @@ func (c *cluster) randomFault() {
 		c.net.heal()
 	case 12, 13:
 		x.freeze()
+	case 14:
+		c.net.loseLargeFrames()
+	case 15:
+		x.kill()
+		x.startWithFailedRead(1 + c.rnd.intN(40))
 	default:
 		c.losePower(x)
 		x.start()
 	}
+}
+
+// recoveryFault runs one of the longer faults, which need a cluster whose nodes have all caught up.
+func (c *cluster) recoveryFault() {
+	leader := c.awaitLeader()
+	others := c.others(leader)
+	first := c.rnd.intN(len(others))
+	others = slices.Concat(others[first:], others[:first])
+	lagging := others[:len(others)/2]
+	switch c.rnd.intN(8) {
+	case 0:
+		c.note("all disks are slow")
+		for _, x := range c.nodes {
+			x.leastFlush.Store(int64(600 * time.Millisecond))
+		}
+		leader.kill()
+		c.awaitSuccessor(leader)
+	case 1, 2: // the leader dies when an absent node can no longer catch up from the log
+		for _, x := range lagging {
+			x.kill()
+		}
+		c.awaitDeletion()
+		if leader = c.awaitLeader(); c.rnd.intN(2) == 0 {
+			c.healMajority(append(others[len(lagging)+1:], leader)...)
+		} else { // either side of the copy loses power at a random step
+			lagging[0].start()
+			[]*node{lagging[0], lagging[0], leader}[c.rnd.intN(3)].disk.FreezeAt(1 + c.rnd.intN(150))
+		}
+	default: // the lagging nodes and a damaged one are a majority
+		for _, x := range lagging {
+			x.kill()
+		}
+		time.Sleep(c.rnd.upTo(500 * time.Millisecond))
+		damaged := others[len(lagging)]
+		switch c.rnd.intN(4) {
+		case 0:
+			damaged.shutDown()
+		case 1:
+			c.losePower(damaged)
+		}
+		for _, x := range c.nodes {
+			x.kill()
+		}
+		damaged.flipNearEnd(c.rnd.intN(400), c.rnd.intN(8))
+		c.healOnly(append(slices.Clip(lagging), damaged)...)
+		time.Sleep(4 * time.Second)
+	}
+}
+
+// awaitDeletion waits until the leader has deleted all the log that it has now. No absent node may prevent that.
+func (c *cluster) awaitDeletion() {
+	c.t.Helper()
+	var end uint64
+	c.eventually("the leader has deleted old log", 3*time.Minute, func() (deleted bool) {
+		if x := c.leader(); x != nil {
+			if e, _ := x.serving(); e != nil {
+				end = cmp.Or(end, e.Log().Appended())
+				deleted = e.Log().First() > end
+			}
+		}
+		return deleted
+	})
+}
+
+func (c *cluster) randomMinority() []*node {
+	first := c.rnd.intN(len(c.nodes))
+	return slices.Concat(c.nodes[first:], c.nodes[:first])[:len(c.nodes)/2]
+}
+
+// healMajority kills some nodes, heals the others, and demands that those confirm a request. Their majority is
+// excused only by the limits that the manual states.
+func (c *cluster) healMajority(down ...*node) {
+	for _, x := range down {
+		x.kill()
+	}
+	up := slices.DeleteFunc(slices.Clone(c.nodes), func(x *node) bool { return slices.Contains(down, x) })
+	c.healOnly(up...)
+	for began := time.Now(); ; time.Sleep(100 * time.Millisecond) {
+		if x := c.leader(); x != nil && x.replica.Status().CaughtUp {
+			if n := x.replica.current.Load(); n != nil {
+				ctx, cancel := context.WithTimeout(c.t.Context(), 2*time.Second)
+				err := n.Await(ctx, n.Stable()+1)
+				if cancel(); err == nil {
+					return
+				}
+			}
+		}
+		if why := c.excuse(up); why != "" && time.Since(began) > 3*time.Second {
+			c.note("the majority cannot go on: %s", why)
+			return
+		} else if time.Since(began) > 30*time.Second {
+			c.t.Fatal("a healed majority makes no progress")
+		}
+	}
+}
+
+// excuse returns why running nodes may be unable to elect a leader, or "".
+func (c *cluster) excuse(up []*node) string {
+	var known uint64 // the latest entry that a node could offer in a copy
+	for _, x := range up {
+		if n := x.replica.current.Load(); n != nil {
+			if m, _ := n.entries.read(n.Stable() - codec.EntryBytes); m.Index > known {
+				known = m.Index
+			}
+		}
+	}
+	for _, x := range up {
+		switch s := x.replica.dir.load(); {
+		case s.Doubt != 0 || x.replica.damaged.Load():
+			return x.name + " has lost data"
+		case s.awaitsAdmission() || len(s.Members.voters()) < len(c.nodes):
+			return "a member is being replaced"
+		case slices.ContainsFunc(up, func(y *node) bool { _, is := s.Members.withID(y.replica.Identity().ID); return !is }):
+			return "a member is being replaced"
+		case s.Phase != "" && s.Floor > known:
+			return "the copy of " + x.name + " has no source"
+		}
+	}
+	return ""
 }
 
 // replaceMember gives a node an empty disk, with or without removing it first. The faults that follow fall into its

@@ -18,7 +18,7 @@ type skewEstimate struct {
 
 // add takes the difference between the time in a report and the leader's wall clock at the arrival of that report.
 func (e *skewEstimate) add(sample time.Duration, now time.Time) {
-	if now.Sub(e.lastSample) > 3*reportEvery {
+	if now.Sub(e.lastSample) > reportLifetime {
 		e.windowBegan, e.windowMax = now, sample
 	}
 	e.lastSample, e.windowMax, e.ahead = now, max(e.windowMax, sample), max(e.ahead, sample)

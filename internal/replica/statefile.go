@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 
@@ -34,8 +35,21 @@ type state struct {
 	// Cut is the position at which the log must be cut when it is next opened, or 0. Without it, a crash in the middle
 	// of a cut would look like damage.
 	Cut uint64 `json:"cut"`
+	// Flushed is where the log ended at a graceful shutdown, or 0. A log that ends earlier is damaged, not torn.
+	Flushed uint64 `json:"flushed,omitempty"`
+	// Floor is the entry that the node's copy must reach while Phase is set. The copy then contains or supersedes every
+	// entry that the node has ever confirmed.
+	Floor uint64 `json:"floor,omitempty"`
+	// Doubt is 0 unless the node may have forgotten entries that it has confirmed. Their terms are all below Doubt.
+	Doubt uint64 `json:"doubt,omitempty"`
 	// WallAheadMs is an upper bound of how far this machine's wall clock was ahead of the cluster's delay clock.
 	WallAheadMs *int64 `json:"wall_ahead_ms,omitempty"`
+}
+
+// awaitsAdmission reports whether the node has an ID that is not known to be a member's yet.
+func (s *state) awaitsAdmission() bool {
+	_, admitted := s.Members.withID(s.ID)
+	return s.Phase != "" && !admitted
 }
 
 func (s *state) encode() ([]byte, error) {
@@ -84,7 +98,9 @@ func syncNames(fs mmaplog.FS, path string) error {
 func loadState(fs mmaplog.FS, f mmaplog.File, path string) (s state, err error) {
 	b := make([]byte, stateCopyBytes)
 	for _, at := range []int64{0, stateCopyBytes} {
-		if n, _ := f.ReadAt(b, at); n < len(b) || binary.LittleEndian.Uint32(b) != codec.Checksum(0, b[4:]) {
+		if n, err := f.ReadAt(b, at); n < len(b) && err != io.EOF {
+			return s, fmt.Errorf("read %s: %w", path, err)
+		} else if n < len(b) || binary.LittleEndian.Uint32(b) != codec.Checksum(0, b[4:]) {
 			continue
 		}
 		if err := json.Unmarshal(b[4:], &s); err != nil {

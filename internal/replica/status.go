@@ -11,8 +11,11 @@ type Status struct {
 	Leader string // "" while the node knows no leader
 	// Joining says that the node is getting its copy of the data, or is a learner.
 	Joining bool
-	// CaughtUp says that the node is a voter, knows a leader, and has flushed nearly all that is committed.
+	// CaughtUp says that the cluster can do without another node as far as this one is concerned: the node is a voter
+	// that knows a leader and keeps up with it, or a leader that commits its entries.
 	CaughtUp bool
+	// Problem says why CaughtUp is false, unless the only reason is that the node knows no leader.
+	Problem string
 	// Members is sorted by name. It is empty unless this node leads.
 	Members []Member
 }
@@ -31,6 +34,10 @@ type Member struct {
 	ClockSkew   time.Duration // by how much its wall clock is ahead of the leader's
 	DiskIsShort bool
 	Diverged    bool // its state differed from the leader's at the newest comparison
+
+	Format        uint32   // the newest format that it reads; 0 if it has not reported to this leader
+	OtherSettings []string // the names of its retention settings and limits that differ from the leader's
+	Problem       string   // why it cannot vote although it runs, or ""
 }
 
 // Counts are totals since the process started.
@@ -49,24 +56,25 @@ func (r *Replica) Counts() Counts {
 	return Counts{c.leaderChanges.Load(), c.reopens.Load(), c.commits.Load(), time.Duration(c.commitUs.Load()) * time.Microsecond}
 }
 
-// following is what a node knows of its leader.
-type following struct {
-	leader, term uint64
-	leaderCommit uint64 // from the leader's newest message with entries
-}
-
 // noteLeader reports a change of the leader or of the term.
 func (n *instance) noteLeader(leader, term uint64) {
-	if f := &n.following; leader != f.leader || term != f.term {
-		f.leader, f.term = leader, term
-		n.publishStatus()
-		name := n.nameOf(leader)
-		if name != "" {
-			n.r.counts.leaderChanges.Add(1)
-			n.r.logger.Info("the cluster has a leader", "leader", name, "term", term)
-		}
-		n.r.o.OnLeader(name, term)
+	f := &n.following
+	if leader == f.leader && term == f.term {
+		return
 	}
+	if leader != 0 {
+		f.leaderlessTerms = 0
+	} else if term != f.term && f.term != 0 {
+		f.leaderlessTerms++
+	}
+	f.leader, f.term = leader, term
+	n.publishStatus()
+	name := n.nameOf(leader)
+	if name != "" {
+		n.r.counts.leaderChanges.Add(1)
+		n.r.logger.Info("the cluster has a leader", "leader", name, "term", term)
+	}
+	n.r.o.OnLeader(name, term)
 }
 
 func (n *instance) nameOf(id uint64) string {
@@ -83,9 +91,11 @@ func (n *instance) publishStatus() {
 	f := &n.following
 	self, _ := n.members.withID(n.opens.ID)
 	s := &Status{Term: f.term, Leader: n.nameOf(f.leader), Joining: self.Learner}
-	s.CaughtUp = s.Leader != "" && !s.Joining && n.stableIndex > 0 && n.stableIndex+messagesInFlight >= f.leaderCommit
 	if n.leads() {
-		s.Members = n.watchMembers()
+		s.Members, s.Problem = n.watchMembers(), n.leaderProblem()
+	} else {
+		s.Problem = n.followerProblem(self)
 	}
+	s.CaughtUp = s.Leader != "" && s.Problem == ""
 	n.r.status.Store(s)
 }

@@ -2,22 +2,23 @@ package replica
 
 import (
 	"cmp"
-	"errors"
 	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3"
-	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/quorum"
 )
 
 // With each tick the leader looks at its followers and at its own disk.
 
 const (
-	// holdLogFor is how long the leader keeps the log for a follower that makes no progress, if it needs the space.
-	holdLogFor = 10 * time.Minute
+	// heldSegments is how much log the leader keeps for a follower, which saves it a copy after a short absence.
+	heldSegments = 8
+	// heldSegmentsOverLimit applies while the log exceeds a size limit, and only to followers that run.
+	heldSegmentsOverLimit = 2
 	// slowFlush is how long the leader's flush may take before it passes the lead to a follower with a faster disk.
 	slowFlush = 2 * time.Second
 	// largeSkew is the difference between two wall clocks that is logged.
@@ -38,6 +39,7 @@ func (n *instance) noteReport(p *peerState, r *report) {
 	if n.lead == nil {
 		return
 	}
+	n.compareSettings(p)
 	p.skew.add(time.Duration(r.WallMs-n.r.clock.Wall().UnixMilli())*time.Millisecond, p.reported)
 	if p.skew.ahead.Abs() > largeSkew && time.Since(p.warned) > warnEvery {
 		p.warned = time.Now()
@@ -58,11 +60,13 @@ func (n *instance) watchMembers() (members []Member) {
 	last := n.entries.last
 	// The library probes a new learner with the entry before the last one.
 	keepFrom := last.Begin - min(last.Begin, codec.EntryBytes)
+	forAbsent, forRunning := n.heldBytes()
 	progress := map[uint64]tracker.Progress{}
 	n.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) { progress[id] = pr })
 	for _, x := range n.members.Nodes {
 		pr := progress[x.ID]
 		m := Member{Name: x.Name, Learner: x.Learner, Reachable: true, Term: n.lead.term, DiskIsShort: n.store.DiskIsShort()}
+		m.Format = quorum.NewestFormat
 		matched, err := n.entries.get(pr.Match)
 		if err == nil && pr.Match > 0 {
 			m.Position = matched.end()
@@ -73,11 +77,15 @@ func (n *instance) watchMembers() (members []Member) {
 		}
 		if p := n.peers[x.ID]; p != nil {
 			m.Silent, m.Term = n.silence(p), p.term
-			m.Reachable = p.reachable() || x.Learner && time.Since(p.reported) < 3*reportEvery
+			m.Reachable = p.reachable() || p.reportsNow() && (x.Learner || p.report.Copying)
 			m.DiskIsShort, m.ClockSkew, m.Diverged = p.report.DiskIsShort, p.skew.ahead, p.diverged
-			if n.keepsLogFor(x.ID, p, &pr) {
-				keepFrom = min(keepFrom, matched.position) // 0, and thus everything, until the follower has answered
+			m.Format, m.OtherSettings, m.Problem = p.report.format(), p.otherSettings, p.report.problem()
+			held := forAbsent
+			if p.reachable() || p.reportsNow() {
+				held = forRunning
 			}
+			// matched.position is 0 until the follower has answered.
+			keepFrom = min(keepFrom, max(matched.position, last.end()-min(held, last.end())))
 			n.promote(x, p, &pr)
 		}
 		members = append(members, m)
@@ -87,52 +95,28 @@ func (n *instance) watchMembers() (members []Member) {
 	return members
 }
 
-// keepsLogFor reports whether the leader keeps its log for a follower. It tells one that is too far behind to start
-// over.
-func (n *instance) keepsLogFor(id uint64, p *peerState, pr *tracker.Progress) bool {
-	if pr.Match != p.match || pr.Match == n.entries.last.Index || p.advanced.IsZero() {
-		p.match, p.advanced = pr.Match, time.Now()
+// heldBytes returns how much of the end of the log the leader keeps for followers. No timer is involved, so the bounds
+// hold across changes of leader. The held log takes at most half of the disk space that sends could still use.
+func (n *instance) heldBytes() (forAbsent, forRunning uint64) {
+	segment := n.opens.SegmentBytes
+	spare := max(n.store.SpareBytes()-2*segment, 0) / 2
+	if n.store.LogIsTooLong() {
+		return 0, uint64(min(heldSegmentsOverLimit*segment, spare))
 	}
-	givenUp := time.Since(p.advanced) > holdLogFor && n.store.NeedsSpace()
-	if pr.Match > 0 || givenUp {
-		p.releaseCopy()
-	}
-	next, err := n.entries.get(min(pr.Next, n.entries.last.Index))
-	if err == nil {
-		_, err = n.entries.get(next.Index - 1)
-	}
-	deleted := errors.Is(err, raft.ErrCompacted) || err == nil && next.Begin < n.entries.log.First()
-	if deleted && pr.Next <= n.entries.last.Index {
-		switch {
-		case !p.reachable():
-		case pr.IsLearner && pr.Match == 0:
-			// The learner's copy may be newer than Next. It answers an append at index 0 with its commit index.
-			n.send(&pb.Message{Type: pb.MsgApp.Enum(), From: new(n.opens.ID), To: new(id), Term: new(n.lead.term)})
-		default:
-			p.sendNote(&note{Kind: noteStartOver, To: id, Term: n.lead.term})
-		}
-		return false
-	}
-	return !givenUp
-}
-
-func (p *peerState) releaseCopy() {
-	if p.copyHold != nil {
-		p.copyHold.Release()
-		p.copyHold = nil
-	}
+	held := uint64(min(heldSegments*segment, spare))
+	return held, held
 }
 
 // watchDisks refuses messages that a majority has no room for, and passes the lead on if the leader's disk is in the way.
 func (n *instance) watchDisks() {
 	short := n.store.DiskIsShort()
 	voters, withRoom := n.countVoters(func(_ uint64, p *peerState) bool {
-		if p == nil {
-			return !short
-		}
-		return !p.report.DiskIsShort
+		return p == nil && !short || p != nil && p.reachable() && !p.report.DiskIsShort
 	})
-	n.majorityFull.Store(withRoom <= voters/2)
+	_, withoutRoom := n.countVoters(func(_ uint64, p *peerState) bool {
+		return p == nil && short || p != nil && p.reachable() && p.report.DiskIsShort
+	})
+	n.majorityFull.Store(withRoom <= voters/2 && withoutRoom > 0) // a partition is not a lack of space
 	if time.Since(n.lead.handedOver) < slowFlush {
 		return
 	}

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/quorum"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -21,10 +22,13 @@ func MemberProblems(m client.Member) []string {
 		name string
 	}{
 		{m.Role == protocol.RoleUnreachable, "unreachable"},
+		{m.Problem != "", m.Problem},
 		{m.Diverged, "state diverged"},
 		{m.DiskShort, "disk full"},
 		{m.Role == protocol.RoleFollower && m.Lag > largeLag, "lagging"},
 		{m.ClockSkew.Abs() > largeSkew, "clock differs"},
+		{m.OtherSettings != "", "settings differ (" + m.OtherSettings + ")"},
+		{m.Format != 0 && m.Format < quorum.NewestFormat, "older release"},
 	} {
 		if x.has {
 			problems = append(problems, x.name)

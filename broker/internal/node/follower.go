@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -104,10 +105,37 @@ func (f *follower) WallAheadMs() (ms int64, ok bool) {
 // Advanced implements quorum.Store.
 func (f *follower) Advanced() { f.front.Committed() }
 
-// NeedsSpace implements quorum.Store.
-func (f *follower) NeedsSpace() bool {
-	hard := f.Policy.Load().HardBytes
-	return f.DiskIsShort() || hard > 0 && int64(f.Log.Appended()-f.Log.First()) > hard
+// SpareBytes implements quorum.Store.
+func (f *follower) SpareBytes() int64 {
+	if f.disk.total.Load() == 0 || f.watermark.Load() <= 0 {
+		return math.MaxInt64
+	}
+	f.Lock()
+	defer f.Unlock()
+	return max(f.reserveLeft(journal.ForMessages), 0)
+}
+
+// LogIsTooLong implements quorum.Store. Like retention, it counts whole segment files.
+func (f *follower) LogIsTooLong() bool {
+	p := f.Policy.Load()
+	if p.Bytes <= 0 && p.HardBytes <= 0 {
+		return false
+	}
+	bytes := int64(f.Log.Stats().Segments) * int64(f.Journal.SegmentBytes())
+	return p.Bytes > 0 && bytes > p.Bytes || p.HardBytes > 0 && bytes > p.HardBytes
+}
+
+// Format implements quorum.Store.
+func (f *follower) Format() uint32 { return f.State.Format() }
+
+// RaiseFormat implements quorum.Store.
+func (f *follower) RaiseFormat() (err error) {
+	f.Hold(func(tx *journal.Tx) {
+		_, err = tx.Write(journal.Need{Bytes: SmallRecordBytes}, func(tx *journal.Tx) {
+			tx.Append(&codec.Format{Version: quorum.NewestFormat})
+		})
+	})
+	return err
 }
 
 // AwaitRoom implements quorum.Store.

@@ -1,0 +1,209 @@
+package replica
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/internal/quorum"
+)
+
+func (s *story) member(x *node) Member {
+	members := s.awaitLeader().replica.Status().Members
+	return members[slices.IndexFunc(members, func(m Member) bool { return m.Name == x.name })]
+}
+
+func TestOtherSettingsAreReported(t *testing.T) {
+	tell(t, nil, func(t *testing.T, s *story) {
+		x, y := s.others(s.first)[0], s.others(s.first)[1]
+		x.kill()
+		x.adjust = func(o *broker.Options) {
+			o.Retention.Age, o.Retention.HardBytes, o.Limits.Topics = time.Second, 1<<20, 50
+			o.Limits.Groups = 10_000 // the default
+		}
+		x.start()
+		time.Sleep(3 * time.Second)
+		want := []string{"--limit topics", "--retention", "--retention-hard-size"}
+		if got := s.member(x).OtherSettings; !slices.Equal(got, want) || len(s.member(y).OtherSettings) > 0 {
+			t.Errorf("the settings %q differ, want %q", got, want)
+		}
+		if n := strings.Count(s.logged(), "setting=--retention value=1s on_leader=72h0m0s"); n != 1 {
+			t.Errorf("the leader has logged the difference %d times", n)
+		}
+		x.replica.Adjust(broker.Adjustable{SnapshotBytes: s.options.SnapshotBytes})
+		s.eventually("no setting differs", 3*time.Second, func() bool { return len(s.member(x).OtherSettings) == 0 })
+	})
+}
+
+func TestEachNodeNamesTheVotersThatHaveLostTheirData(t *testing.T) {
+	tell(t, nil, func(t *testing.T, s *story) {
+		s.send("confirmed")
+		a, b, c := s.nodes[0], s.nodes[1], s.nodes[2]
+		s.wantEqualNodes()
+		b.wipe()
+		c.kill()
+		b.start()
+		time.Sleep(15 * time.Second)
+		for _, x := range []*node{a, b} {
+			if advice := x.replica.Advice(); !strings.Contains(advice, "cannot vote: b. Start these voters: c.") {
+				t.Errorf("node %s advises %q", x.name, advice)
+			}
+		}
+		c.wipe()
+		c.start()
+		time.Sleep(15 * time.Second)
+		for _, x := range s.nodes {
+			if advice := x.replica.Advice(); !strings.Contains(advice, "lost their data: b, c.") || !strings.Contains(advice, "cluster force") {
+				t.Errorf("node %s advises %q", x.name, advice)
+			}
+		}
+		for _, x := range s.nodes {
+			x.kill()
+		}
+		must(t, Force(a.disk, a.dir))
+		a.id = 0
+		b.wipe()
+		c.wipe()
+		s.heal()
+		s.wantStored("confirmed")
+	})
+}
+
+func TestReplacementOfOneNodeRaisesNoAlarm(t *testing.T) {
+	tell(t, nil, func(t *testing.T, s *story) {
+		x := s.others(s.first)[0]
+		x.wipe()
+		x.start()
+		s.wantEqualNodes()
+		if strings.Contains(s.logged(), "level=ERROR") {
+			t.Error("a node has logged an error")
+		}
+	})
+}
+
+func TestEmptyNodesDoNotKeepADeadClusterAlive(t *testing.T) {
+	a, _, _ := found(t, newDisk())
+	b := open(t, optionsOn(newDisk(), "b"))
+	must(t, b.Meet(a.Identity()))
+	c := open(t, optionsOn(newDisk(), "c"))
+	must(t, c.Meet(b.Identity()))
+	if c.Identity().Cluster != "" {
+		t.Error("a node has joined a cluster of which it knows only an empty node")
+	}
+	survivor := open(t, optionsOn(newDisk(), "a")).Identity()
+	survivor.HasData = true
+	wantError(t, b.Meet(survivor), `node "a" is to found a new one, keep its directory`)
+}
+
+// pretendOld makes the notes of some nodes look like those of a release that names no format.
+func (n *network) pretendOld(old ...*node) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.rewrite = func(from *node, frame []byte) []byte {
+		var m note
+		head, data, _ := splitFrame(frame)
+		if frame[0] != noteFrame || !slices.Contains(old, from) || json.Unmarshal(head, &m) != nil {
+			return frame
+		}
+		if m.Format = 0; m.Report != nil {
+			m.Report.Format = 0
+		}
+		head, _ = json.Marshal(m)
+		return slices.Concat(binary.LittleEndian.AppendUint32([]byte{noteFrame}, uint32(len(head))), head, data)
+	}
+}
+
+func (x *node) format() uint32 {
+	if n := x.replica.current.Load(); n != nil {
+		return n.store.Format()
+	}
+	return 0
+}
+
+// snapshotVersions returns the format versions of a stopped node's snapshots.
+func (x *node) snapshotVersions() (versions []uint32) {
+	for path, b := range x.disk.Files() {
+		if strings.HasSuffix(path, ".snap") {
+			versions = append(versions, binary.LittleEndian.Uint32(b[8:]))
+		}
+	}
+	return versions
+}
+
+func TestFormatRisesWhenAllMembersReadIt(t *testing.T) {
+	tell(t, func(c *cluster) { c.net.pretendOld(c.nodes[1], c.nodes[2]) }, func(t *testing.T, s *story) {
+		a, b, c := s.nodes[0], s.nodes[1], s.nodes[2]
+		s.wantEqualNodes()
+		s.leadWith(a)
+		s.fill(300)
+		s.net.pretendOld(c)
+		c.kill() // an absent member may run any release
+		time.Sleep(10 * time.Second)
+		if old := a.replica.current.Load().OldMembers(); a.format() != 0 || !slices.Equal(old, []string{"c"}) {
+			t.Fatalf("the cluster has format %d, and waits for %q", a.format(), old)
+		}
+		b.kill()
+		if versions := b.snapshotVersions(); len(versions) == 0 || slices.Max(versions) != 7 {
+			t.Errorf("a node that can still be rolled back has snapshots of the versions %v", versions)
+		}
+		s.net.pretendOld()
+		s.heal()
+		s.wantEqualNodes()
+		s.fill(300)
+		s.losePower(s.nodes...)
+		if versions := b.snapshotVersions(); len(versions) == 0 || slices.Max(versions) != quorum.NewestFormat {
+			t.Errorf("the snapshots have the versions %v", versions)
+		}
+		s.heal()
+		s.wantEqualNodes()
+		for _, x := range s.nodes {
+			if x.format() != quorum.NewestFormat {
+				t.Errorf("node %s has format %d", x.name, x.format())
+			}
+		}
+
+		c.wipe()
+		s.net.pretendOld(c)
+		c.start()
+		time.Sleep(30 * time.Second)
+		if s := c.replica.dir.load(); !s.awaitsAdmission() {
+			t.Error("a node that cannot read the log was admitted")
+		}
+		if !strings.Contains(s.logged(), "too old for the cluster's format") {
+			t.Error("the leader has not logged its refusal")
+		}
+		s.net.pretendOld()
+	})
+}
+
+func TestOldFollowerStartsOverOnlyWhileTheOthersAreAMajority(t *testing.T) {
+	old := func(c *cluster) {
+		c.options.Retention.HardBytes, c.options.Verify = 256<<10, false
+		c.net.pretendOld(c.nodes[1], c.nodes[2])
+	}
+	tell(t, old, func(t *testing.T, s *story) {
+		a, b, c := s.nodes[0], s.nodes[1], s.nodes[2]
+		s.wantEqualNodes()
+		s.leadWith(a)
+		s.first = a
+		c.kill()
+		s.overfill()
+		b.kill()
+		time.Sleep(time.Second)
+		c.start()
+		time.Sleep(30 * time.Second)
+		c.checkID()
+		id := c.id
+		c.id = 0
+		b.start()
+		s.eventually("it has a new ID", time.Minute, func() bool { return c.replica.Identity().ID != id })
+		s.wantEqualNodes()
+		if strings.Contains(s.logged(), "catches up with a copy") {
+			t.Error("an old follower was offered a snapshot")
+		}
+	})
+}

@@ -1,0 +1,78 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/leasemq/leasemq/internal/quorum"
+)
+
+// A cluster is upgraded one node at a time. An old release is one that names no format in its notes: it reads format 8,
+// knows no Raft snapshots, and offers a copy only to a learner, and only while it leads.
+
+// oldFormat is the newest format that an old release reads.
+const oldFormat = 8
+
+// agreeOnFormat appends a FORMAT record when all members, learners included, report that they can read it. Until then
+// every node can go back to the old release.
+func (n *instance) agreeOnFormat() {
+	if n.store.Format() >= quorum.NewestFormat {
+		return
+	}
+	var old []string
+	for _, x := range n.members.Nodes {
+		if p := n.peers[x.ID]; p != nil && (!p.reportsNow() || p.report.format() < quorum.NewestFormat) {
+			old = append(old, x.Name)
+		}
+	}
+	slices.Sort(old)
+	n.oldMembers.Store(&old)
+	// A refusal is temporary, and the next tick tries again.
+	if len(old) == 0 && n.mayChange() && n.lead.serves.Load() && n.store.RaiseFormat() == nil {
+		n.r.logger.Info("all nodes can read the newest format, and the cluster uses it from now on", "format", quorum.NewestFormat)
+	}
+}
+
+// readsFormat reports whether a node that wants to join can read the cluster's log. The leader logs if it cannot.
+func (n *instance) readsFormat(k *link, r *report) bool {
+	format := n.store.Format()
+	if r.format() >= format {
+		return true
+	}
+	if l := n.lead; l != nil && time.Since(l.refusedOld) > warnEvery {
+		l.refusedOld = time.Now()
+		n.r.logger.Error("a node cannot join, because its release is too old for the cluster's format: upgrade it",
+			"node", k.name, "format", format)
+	}
+	return false
+}
+
+// restartOldFollower handles a rejected append. A follower of an old release that rejects the probe after a snapshot
+// offer can catch up only with a new ID. That costs its vote, so the other voters must form a majority without it.
+func (n *instance) restartOldFollower(p *peerState, m *pb.Message) {
+	isOld := p.report.format() == oldFormat
+	if !isOld || n.lead == nil || m.GetTerm() != n.lead.term || p.offered == 0 || m.GetIndex() != p.offered {
+		return
+	}
+	if hint, err := n.entries.get(m.GetRejectHint()); err == nil && hint.term == m.GetLogTerm() && hint.Index+1 >= n.entries.first {
+		return // the log still has what the follower lacks
+	}
+	voters, others := n.countVoters(func(_ uint64, q *peerState) bool { return q == nil || q != p && q.reachable() })
+	if others > voters/2 {
+		p.sendNote(&note{Kind: noteStartOver, To: m.GetFrom(), Term: n.lead.term})
+	}
+}
+
+// mayHaveOldLeader reports whether a damaged node must give up its ID to get a copy: a node of an old release may lead,
+// and all other voters are there to replace the ID.
+func (r *Replica) mayHaveOldLeader(answers []source) bool {
+	s := r.dir.load()
+	for _, name := range s.Members.voters() {
+		if name != s.Name && !slices.ContainsFunc(answers, func(a source) bool { return a.from.name == name }) {
+			return false
+		}
+	}
+	return slices.ContainsFunc(answers, func(a source) bool { return a.isOld })
+}
