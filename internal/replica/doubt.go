@@ -10,7 +10,7 @@ import (
 // A node is in doubt if it has cut off records that it may have flushed and confirmed. It follows a leader as usual, but
 // its own log no longer proves that a candidate has all committed entries. It therefore supports a candidate, itself
 // included, only if the candidate's log is at least as new as that of every other voter. Some voter still has each
-// committed entry, unless a majority is damaged. testdata/doubt.pml is a model of this rule.
+// committed entry, unless a majority is damaged while the doubt lasts. testdata/doubt.pml is a model of this rule.
 //
 // Every request for a vote names the sender's last entry. Such a request counts only if its sender has left the terms in
 // which the node may have confirmed entries, because until then the sender could still receive one of them.

@@ -1,8 +1,10 @@
 /*
  * A model of the voting rule in doubt.go, for the model checker Spin. TestDoubtModel runs it.
  *
- * It checks that every leader has all entries that were committed in earlier terms, although up to a minority of the
- * nodes at a time have lost any part of the end of their logs. The members do not change.
+ * It checks that every leader has all entries that were committed in earlier terms, although a minority of the nodes
+ * lose any part of the end of their logs, any number of times. The members do not change. The bound is on all nodes
+ * that are damaged while a doubt lasts: with five nodes, the rule does not cover a third one even if the first has been
+ * repaired by then, because the second may still rely on what it has heard from the first.
  *
  * The model allows more than the code does. An entry counts as committed once a majority has ever flushed it in its
  * term, so acknowledgements may arrive at any later time. Appends and requests for votes may arrive at any later time
@@ -24,6 +26,7 @@ typedef Node {
 	byte term = 1;
 	byte log;
 	byte doubt;
+	byte damaged;
 	byte acked; /* the terms whose entry the node has acknowledged */
 	byte voted; /* the terms in which it has voted for that term's candidate */
 	/* told[f] is the oldest last entry that the node can have named in a request since it reached term f. */
@@ -43,6 +46,7 @@ hidden int keys[NODES], key;
 inline sortNodes() {
 	for (j : 0 .. NODES - 1) {
 		keys[j] = (((node[j].term * 16 + node[j].log / 2) * 5 + node[j].doubt) * 16 + node[j].acked / 2) * 8 + node[j].voted / 4;
+		keys[j] = keys[j] * 2 + node[j].damaged;
 		for (k : 2 .. TERMS) {
 			keys[j] = keys[j] * 8 + node[j].told[k]
 		}
@@ -52,7 +56,7 @@ inline sortNodes() {
 		do
 		:: k > 0 && keys[k] < keys[k - 1] ->
 			key = keys[k]; keys[k] = keys[k - 1]; keys[k - 1] = key;
-			SWAP(term); SWAP(log); SWAP(doubt); SWAP(acked); SWAP(voted);
+			SWAP(term); SWAP(log); SWAP(doubt); SWAP(damaged); SWAP(acked); SWAP(voted);
 			for (count : 2 .. TERMS) {
 				SWAP(told[count])
 			}
@@ -127,11 +131,12 @@ inline vote() {
 inline damage() {
 	count = 0;
 	for (j : 0 .. NODES - 1) {
-		count = count + (j != i && node[j].doubt != 0)
+		count = count + (j != i && node[j].damaged)
 	}
 	if
 	:: count < NODES / 2 ->
 		node[i].log = PREFIX(node[i].log, p - 1);
+		node[i].damaged = true;
 		node[i].term++;
 		node[i].doubt = node[i].term
 	:: else
