@@ -108,6 +108,12 @@ func addressOf[B anyBroker](b B) string {
 // sockets, pipes or a terminal. All others use simulate and newBroker.
 func startBroker(t *testing.T, dir, listen string, args ...string) *bench.Child {
 	t.Helper()
+	return startProgram(t, "", dir, listen, args...)
+}
+
+// startProgram is startBroker for another build of leasemq. If program is "", it is this one.
+func startProgram(t *testing.T, program, dir, listen string, args ...string) *bench.Child {
+	t.Helper()
 	if listen == "" && runtime.GOOS == "linux" {
 		listen = reservedAddr(t) // the port must stay free while the broker is down
 	}
@@ -115,7 +121,8 @@ func startBroker(t *testing.T, dir, listen string, args ...string) *bench.Child 
 	defer cancel()
 	// The io mode is given since a probe of the disk for each test would only take time.
 	b, err := bench.StartChild(ctx, bench.ChildOptions{
-		Dir: dir, Listen: listen, Args: append([]string{"--io", "staged", "--segment-size", "32MiB"}, args...),
+		Program: program, Dir: dir, Listen: listen,
+		Args: append([]string{"--io", "staged", "--segment-size", "32MiB"}, args...),
 	})
 	if err != nil {
 		t.Fatal(err)

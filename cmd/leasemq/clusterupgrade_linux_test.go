@@ -1,0 +1,236 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/quorum"
+	"github.com/leasemq/leasemq/internal/testsize"
+)
+
+// previousRelease is the commit from which a cluster must be upgradable one node at a time.
+const previousRelease = "486eae6"
+
+// buildPreviousRelease returns the path of that release's binary.
+func buildPreviousRelease(t *testing.T) string {
+	testsize.NeedLong(t, "it compiles another release")
+	if exec.Command("git", "cat-file", "-e", previousRelease+"^{commit}").Run() != nil {
+		t.Skipf("this clone does not have commit %s", previousRelease)
+	}
+	dir := t.TempDir()
+	script := `git -C ../.. archive "$1" | tar -x -C "$2" && go -C "$2" build -trimpath -buildvcs=false -o leasemq ./cmd/leasemq`
+	if out, err := exec.Command("sh", "-c", script, "sh", previousRelease, dir).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	return filepath.Join(dir, "leasemq")
+}
+
+// upgrade is a cluster under load whose nodes run either release.
+type upgrade struct {
+	t     *testing.T
+	old   string
+	nodes testCluster
+
+	sent    atomic.Int64
+	handled sync.Map // the keys of messages
+	stop    func()   // ends the sender
+}
+
+func startUpgrade(t *testing.T, old string) *upgrade {
+	u := &upgrade{t: t, old: old, nodes: testCluster{}}
+	secret := writeSecret(t, "0123456789abcdef")
+	members := fmt.Sprintf("[a=%s, b=%s, c=%s]", reservedAddr(t), reservedAddr(t), reservedAddr(t))
+	for _, name := range []string{"a", "b", "c"} {
+		n := &testNode{dir: t.TempDir(), plain: reservedAddr(t), web: reservedAddr(t)}
+		n.config = writeConfig(t, fmt.Sprintf("node: %s\ncluster: %s\ncluster-secret-file: %s\nhttp: %s\nretention: 1s\n",
+			name, members, secret, n.web))
+		u.nodes[name] = n
+		u.start(name, old)
+	}
+	u.awaitWhole()
+	u.startLoad()
+	return u
+}
+
+func (u *upgrade) start(name, program string) {
+	n := u.nodes[name]
+	n.Child = startProgram(u.t, program, n.dir, n.plain, "--config", n.config, "--segment-size", "1MiB")
+}
+
+func (u *upgrade) shutDown(name string) {
+	u.t.Helper()
+	if err := u.nodes[name].Stop(patience); err != nil {
+		u.t.Fatal(err)
+	}
+}
+
+// awaitWhole waits until all nodes are ready voters.
+func (u *upgrade) awaitWhole() {
+	u.t.Helper()
+	for _, n := range u.nodes {
+		n.awaitHTTP(u.t, "/readyz", http.StatusOK, "ready")
+	}
+	u.nodes.leader(u.t, 0)
+}
+
+// restart starts a node with a program, which is "" for this release, and waits until more messages have been sent.
+func (u *upgrade) restart(name, program string, empty bool) {
+	u.t.Helper()
+	if u.shutDown(name); empty {
+		u.nodes[name].dir = u.t.TempDir()
+	}
+	u.start(name, program)
+	u.awaitWhole()
+	u.awaitSends(20)
+}
+
+func (u *upgrade) leadWith(name string) {
+	u.t.Helper()
+	succeeds(u.t, "", "cluster", "transfer", name, "--addr", u.nodes.addrs())
+}
+
+func (u *upgrade) awaitSends(count int64) {
+	u.t.Helper()
+	for range count {
+		before := u.sent.Load()
+		await(u.t, "another send", func() bool { return u.sent.Load() > before })
+	}
+}
+
+func (u *upgrade) startLoad() {
+	t := u.t
+	succeeds(t, "", "group", "create", "g", "--if-not-exists", "--addr", u.nodes.addrs())
+	c, err := client.Dial(t.Context(), u.nodes.addrs(), client.Options{DialFor: patience})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var working, sending sync.WaitGroup
+	var stopped atomic.Bool
+	u.stop = func() { stopped.Store(true); sending.Wait() }
+	t.Cleanup(func() { u.stop(); working.Wait(); c.Close() })
+	p, body := c.Producer(client.ProducerOptions{Create: true}), make([]byte, 16<<10)
+	rand.Read(body)
+	send := func() {
+		_, err := p.Send(t.Context(), &client.Message{Topic: "jobs", Key: fmt.Sprint(u.sent.Load()), Body: body})
+		if err == nil {
+			u.sent.Add(1)
+		} else if t.Context().Err() == nil {
+			t.Errorf("a send has failed: %v", err)
+		}
+	}
+	send()
+	sending.Go(func() {
+		for pace := time.Tick(10 * time.Millisecond); !stopped.Load(); <-pace {
+			send()
+		}
+	})
+	working.Go(func() {
+		_ = c.Consumer("g", "jobs", client.ConsumerOptions{}).Run(t.Context(), func(_ context.Context, d *client.Delivery) error {
+			u.handled.Store(d.Key(), true)
+			return nil
+		})
+	})
+}
+
+// finish checks that the cluster uses the new format, and that every confirmed message was delivered.
+func (u *upgrade) finish() {
+	t := u.t
+	await(t, "a snapshot of the new format", func() bool {
+		paths, _ := filepath.Glob(filepath.Join(u.nodes["c"].dir, "snapshots", "*.snap"))
+		return slices.ContainsFunc(paths, func(path string) bool {
+			b, _ := os.ReadFile(path)
+			return len(b) > 12 && binary.LittleEndian.Uint32(b[8:]) == quorum.NewestFormat
+		})
+	})
+	u.awaitSends(20)
+	u.stop()
+	for i := range u.sent.Load() {
+		await(t, fmt.Sprint("message ", i), func() bool { _, ok := u.handled.Load(fmt.Sprint(i)); return ok })
+	}
+	for _, m := range u.members() {
+		if m.Format != quorum.NewestFormat || m.Diverged {
+			t.Errorf("the cluster has the member %+v", m)
+		}
+	}
+
+	// The old release stops at the data of the new one.
+	u.shutDown("c")
+	n := u.nodes["c"]
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	old, err := bench.StartChild(ctx, bench.ChildOptions{Program: u.old, Dir: n.dir, Listen: n.plain, Args: []string{"--config", n.config}})
+	if err == nil {
+		defer old.Kill()
+		select {
+		case <-old.Done():
+		case <-ctx.Done():
+			t.Fatal("the old release runs on data that it cannot read")
+		}
+	}
+	u.start("c", "")
+	u.awaitWhole()
+}
+
+func (u *upgrade) members() (members []memberLine) {
+	out := succeeds(u.t, "", "cluster", "list", "--addr", u.nodes.addrs(), "-o", "json").stdout
+	if err := json.Unmarshal([]byte(out), &members); err != nil {
+		u.t.Fatal(err)
+	}
+	return members
+}
+
+func TestRollingUpgrade(t *testing.T) {
+	t.Parallel()
+	old := buildPreviousRelease(t)
+	t.Run("under an old leader", func(t *testing.T) {
+		u := startUpgrade(t, old)
+		u.leadWith("a")
+		u.restart("b", "", false)
+		u.restart("c", "", true)
+		u.restart("b", old, false) // a rollback
+		u.restart("b", "", false)
+		u.restart("a", "", false)
+		u.finish()
+	})
+	t.Run("with old followers", func(t *testing.T) {
+		u := startUpgrade(t, old)
+		u.restart("a", "", false)
+		u.leadWith("a")
+		eventually(t, patience, "cluster list names the old nodes", func() error {
+			if m := u.members(); fmt.Sprint(m[0].Problems, m[2].Problems) != "[] [older release]" {
+				return fmt.Errorf("%+v", m)
+			}
+			return nil
+		})
+		u.restart("b", old, true)
+
+		// An old follower stays away until the leader has deleted what it lacks.
+		u.shutDown("c")
+		segments := func(name string) []string {
+			paths, _ := filepath.Glob(filepath.Join(u.nodes[name].dir, "log", "*.log"))
+			return paths
+		}
+		has := segments("c")
+		u.awaitSends(700)
+		await(t, "the deletion of old log", func() bool { return filepath.Base(segments("a")[0]) > filepath.Base(has[len(has)-1]) })
+		u.start("c", old)
+		u.awaitWhole()
+		u.restart("b", "", false)
+		u.restart("c", "", false)
+		u.finish()
+	})
+}
