@@ -54,6 +54,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/leasemq/leasemq/internal/longlock"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -102,8 +103,8 @@ type Index struct {
 	writing, merging atomic.Bool           // whether MakeRoom, or a merge, is running
 	lastStats        atomic.Pointer[Stats] // the result for Glance
 
-	mergeMu  sync.Mutex // held for the whole of a merge
-	filesMu  sync.Mutex // held while files are written or removed; guards the fields below
+	mergeMu  longlock.Mutex // held for the whole of a merge
+	filesMu  longlock.Mutex // held while files are written or removed; guards the fields below
 	nextID   uint64
 	tails    [Kinds]*tail
 	obsolete []uint64 // ids of files to delete once the manifest no longer lists them

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/longlock"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/snapshot"
 	"github.com/leasemq/leasemq/state"
@@ -46,7 +46,7 @@ type keptSnapshot struct {
 // snapshots is the engine's part in them. mu is held while one is taken; kept is changed under it.
 type snapshots struct {
 	store *snapshot.Store
-	mu    sync.Mutex
+	mu    longlock.Mutex
 	kept  []keptSnapshot // newest first
 	unfit []uint64       // found at the start and no good: set aside when the start has gone well
 	// durable is the newest position up to which the log was durable once, as one of those says.

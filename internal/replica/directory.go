@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/longlock"
 	"github.com/leasemq/leasemq/internal/quorum"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -28,9 +29,7 @@ type directory struct {
 	founded chan struct{}
 	stored  atomic.Pointer[state]
 
-	// busy has an element while the fields below are in use. It is held during flushes, and testing/synctest cannot
-	// advance its clock while a goroutine waits for a sync.Mutex.
-	busy  chan struct{}
+	mu    longlock.Mutex
 	file  mmaplog.File // nil until there is something to remember
 	state state
 	met   map[string]Identity // until the founding: this node and the peers that it has met
@@ -39,10 +38,7 @@ type directory struct {
 // openDirectory locks raft/ and loads or creates its state.
 func openDirectory(o *Options) (_ *directory, err error) {
 	b := &o.Broker
-	d := &directory{
-		fs: b.FS, path: filepath.Join(b.Dir, quorum.StateFile), secret: o.Secret,
-		founded: make(chan struct{}), busy: make(chan struct{}, 1),
-	}
+	d := &directory{fs: b.FS, path: filepath.Join(b.Dir, quorum.StateFile), secret: o.Secret, founded: make(chan struct{})}
 	defer func() {
 		if err != nil {
 			d.close()
@@ -160,8 +156,8 @@ func (d *directory) load() state { return *d.stored.Load() }
 
 // update changes the state and returns when the change is on the disk.
 func (d *directory) update(change func(*state)) error {
-	d.busy <- struct{}{}
-	defer func() { <-d.busy }()
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	return d.updateLocked(change)
 }
 

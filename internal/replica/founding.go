@@ -42,8 +42,8 @@ const (
 func (d *directory) meet(peer Identity) error {
 	own := d.load().Identity
 	if own.Cluster == "" {
-		d.busy <- struct{}{}
-		defer func() { <-d.busy }()
+		d.mu.Lock()
+		defer d.mu.Unlock()
 		own = d.state.Identity
 	}
 	if err := errors.Join(checkPair(own, peer), checkData(own, peer), checkData(peer, own)); err != nil {

@@ -26,6 +26,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/internal/longlock"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -69,7 +70,7 @@ type Replica struct {
 	counts   counts
 	requests requests
 
-	mu sync.Mutex // guards o.Broker, and orders Adjust with opening and closing
+	mu longlock.Mutex // guards o.Broker, and orders Adjust with opening and closing
 }
 
 // New locks the data directory and checks that it can belong to this node. The caller must call Run, which unlocks it.
