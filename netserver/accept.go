@@ -12,14 +12,15 @@ import (
 )
 
 const (
-	// mostArriving is how many accepted connections are on their way to event loops at a time. Each has two descriptors
-	// until it is there.
-	mostArriving = 64
-	// After a failed accept there is a pause, twice as long each time.
-	shortestPause, longestPause = 5 * time.Millisecond, time.Second
+	// maxArriving limits the accepted connections that have not reached their event loop yet. Each of them has two
+	// descriptors until then.
+	maxArriving = 64
+	// The pause after a failed accept doubles with each consecutive failure, within these bounds.
+	minAcceptPause, maxAcceptPause = 5 * time.Millisecond, time.Second
 )
 
-// listen binds the port. Where the kernel has no IPv6, an address without a host is that of IPv4.
+// listen binds a TCP port, with keep-alive for its connections. On a kernel without IPv6, an address without a host
+// binds IPv4.
 func listen(addr string) (net.Listener, error) {
 	c := net.ListenConfig{KeepAliveConfig: net.KeepAliveConfig{
 		Enable: true, Idle: keepAliveIdle, Interval: keepAliveInterval, Count: keepAliveCount,
@@ -27,12 +28,12 @@ func listen(addr string) (net.Listener, error) {
 	return c.Listen(context.Background(), "tcp", addr)
 }
 
-// port is a listener and who serves its connections.
+// port is a listener and the function that serves its connections.
 type port struct {
 	server   *Server
 	listener net.Listener
-	serve    func(c *net.TCPConn, addr string) error // which closes c after an error
-	failed   atomic.Bool                             // an accept, since the last one
+	serve    func(c *net.TCPConn, addr string) error // must close c if it fails
+	failed   atomic.Bool                             // a connection has failed since the last accept
 	ended    chan struct{}
 }
 
@@ -51,37 +52,37 @@ func (s *Server) closePorts() {
 	}
 }
 
-// accept has connections served until the listener is closed. What the system lacks for one of them, descriptors or
-// memory for example, it will have again: the others wait in its queue meanwhile.
+// accept accepts and serves connections until the listener is closed. It treats a lack of descriptors, memory or other
+// resources as temporary, and tries again after a pause. New connections wait in the kernel's backlog meanwhile.
 func (p *port) accept() {
 	defer close(p.ended)
 	var arriving sync.WaitGroup
 	defer arriving.Wait()
 	s := p.server
-	places := make(chan struct{}, mostArriving)
-	for pause := shortestPause; ; {
+	slots := make(chan struct{}, maxArriving)
+	for pause := minAcceptPause; ; {
 		if p.failed.Swap(false) {
 			select {
 			case <-time.After(pause):
 			case <-s.stopAccept:
 			}
-			pause = min(2*pause, longestPause)
+			pause = min(2*pause, maxAcceptPause)
 		} else {
-			pause = shortestPause
+			pause = minAcceptPause
 		}
 		c, err := p.listener.Accept()
 		switch {
 		case err == nil:
-		case s.stopping.Load() || s.void.Load():
+		case s.stopping.Load() || s.fatal.Load():
 			return
 		case isBroken(err):
-			s.finish(fmt.Errorf("%w: no connection can be accepted any more: %w", ErrEnded, err))
+			s.finish(fmt.Errorf("%w: the listener can no longer accept connections: %w", ErrEnded, err))
 			return
 		default:
 			p.noteFailure(err)
 			continue
 		}
-		places <- struct{}{}
+		slots <- struct{}{}
 		s.open.Add(1)
 		arriving.Go(func() {
 			if err := p.serveAccepted(c); err != nil {
@@ -89,7 +90,7 @@ func (p *port) accept() {
 				s.open.Add(-1)
 				s.poke()
 			}
-			<-places
+			<-slots
 		})
 	}
 }
@@ -103,13 +104,13 @@ func (p *port) serveAccepted(c net.Conn) error {
 	return p.serve(c.(*net.TCPConn), addr.String())
 }
 
-// enroll gives a connection to one event loop after the other.
+// enroll passes a connection to the next event loop in rotation.
 func (s *Server) enroll(c *net.TCPConn, addr string) error {
 	turn := s.enrolled.Add(1) - 1
 	return s.engines[turn%uint64(len(s.engines))].enroll(c, addr)
 }
 
-// isBroken tells whether no accept will succeed any more.
+// isBroken reports whether err means that the listener will never accept a connection again.
 func isBroken(err error) bool {
 	for _, broken := range []error{net.ErrClosed, syscall.EBADF, syscall.EINVAL, syscall.ENOTSOCK} {
 		if errors.Is(err, broken) {

@@ -40,7 +40,7 @@ func startFailing(t *testing.T, o Options, failures ...error) *fixture {
 	return start(t, o, &fake{})
 }
 
-// What accept lacks for one connection does not end the server, and the next one is served.
+// An accept that fails for lack of resources does not end the server, and the next connection is served.
 func TestFailedAcceptsAreTriedAgain(t *testing.T) {
 	failures := []error{
 		syscall.ENFILE, syscall.EMFILE, syscall.ENOBUFS, syscall.ENOMEM, syscall.EPERM, syscall.ENETDOWN, syscall.EPROTO, syscall.EOPNOTSUPP,
@@ -68,7 +68,7 @@ func TestABrokenListenerEndsTheServer(t *testing.T) {
 	}
 }
 
-// More connections than the cap are refused, and that takes few lines.
+// Connections over the limit are refused and counted, with only a few log lines.
 func TestRefusalsAreCounted(t *testing.T) {
 	var log logtest.Buffer
 	fx := start(t, Options{MaxConnections: 1, Logger: slog.New(slog.NewTextHandler(&log, nil))}, &fake{})
@@ -85,7 +85,7 @@ func TestRefusalsAreCounted(t *testing.T) {
 	}
 }
 
-// gnet takes the memory of a zone's name for a buffer of its own when the connection ends.
+// gnet reuses the memory of a zone name as a buffer when the connection ends.
 func TestNamesOfZonesStayOutOfGnet(t *testing.T) {
 	ofGnet(t)
 	zoned := make(chan *net.TCPAddr, 1)
@@ -105,7 +105,7 @@ func TestNamesOfZonesStayOutOfGnet(t *testing.T) {
 	})
 }
 
-// zoneListener gives connections that seem to come over eth0.
+// zoneListener returns connections that appear to arrive on eth0.
 type zoneListener struct {
 	net.Listener
 	zoned chan *net.TCPAddr

@@ -35,8 +35,8 @@ func (a *answerer) Flush(p conn.Peer) {
 	a.ids = a.ids[:0]
 }
 
-// BenchmarkFrames: 4 connections send frames, 16 of them (or 1 MiB) unanswered at most, and get answers of a header
-// each. The clients run in the same process, on the same processors.
+// Four connections send frames, with at most 16 (or 1 MiB) unanswered, and get answers without a body. The clients run
+// in the same process, on the same CPUs.
 func BenchmarkFrames(b *testing.B) {
 	for _, size := range []int{100, 4 << 10, 64 << 10} {
 		for _, loops := range []int{1, 2} {
@@ -137,7 +137,7 @@ func BenchmarkRoundTrip(b *testing.B) {
 	}
 }
 
-// BenchmarkWake: a wake from another goroutine and its run.
+// One operation is a wake from another goroutine, and its run.
 func BenchmarkWake(b *testing.B) {
 	ran := make(chan struct{}, 1)
 	var wake func()

@@ -11,81 +11,84 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// budget is the memory that all connections together may take for what is unread or half received: output that the
-// client has not taken, answers that the Handler keeps (conn.Peer.Keep), half frames, and frames that wait. When more
-// is needed the slowest connections are closed.
+// budget limits the memory that all connections together use for unread output, answers that the Handler holds
+// (conn.Peer.Keep), partial frames, and frames that wait to be parsed. When more is needed, the slowest connections are
+// closed.
 //
-// Each loop counts its own peers, when their memory changes and at ticks: nobody tells when output drains. Ticks are
-// frequent while more than half of the budget is used, so that counts are never much too high when they matter.
+// Each loop counts its own peers whenever their memory changes. It also counts them on ticks, because there is no
+// notification when output drains. Ticks are frequent while more than half of the budget is used, so the counts are
+// accurate when they matter.
 type budget struct {
-	limit atomic.Int64
-	used  atomic.Int64
-	cut   atomic.Uint64 // connections closed for it
+	limit   atomic.Int64
+	used    atomic.Int64
+	evicted atomic.Uint64 // connections that were closed to free memory
 
 	mu      sync.Mutex
-	holders map[*peer]struct{} // whose count was above zero; some may hold nothing any more
+	holders map[*peer]struct{} // peers that have held memory at some time
 }
 
 const (
-	// countStep is the least change that is counted, so that small answers on their way cost nothing.
+	// countStep is the smallest change that is counted, so that small answers do not touch the shared counter.
 	countStep = 4 << 10
-	// leastQuiet is for how long a connection counts as quiet at least: among those that move the largest goes first.
-	leastQuiet = 10 * time.Millisecond
-	// A slow network delivers in bursts. So for each trustBytes that a client has read it may be quiet as long again as one
-	// that has read nothing, up to mostTrust times.
+	// minIdle is the minimum idle time in ranking connections, so that active ones are ranked by their size alone.
+	minIdle = 10 * time.Millisecond
+	// A slow network delivers data in bursts, so clients that have proved that they read may be idle for longer. A
+	// connection's idle time is divided by 1, plus 1 for each trustBytes that it has read, up to maxTrust.
 	trustBytes = 256 << 10
-	mostTrust  = 16
-	// spareShare of the budget is freed beyond what is needed, so that connections are not compared for each read.
+	maxTrust   = 16
+	// An extra 1/spareShare of the budget is freed, so that connections are not ranked again for every read.
 	spareShare = 16
-	// congestedBytes is from how much on answers are made in small steps: more than two connections may hold.
+	// congestedBytes is the use above which large answers are produced in small steps. It is more than two connections
+	// may hold.
 	congestedBytes = 16 << 20
 )
 
-// holding is what the budget knows of a peer. Its loop writes it, except that slowest empties it.
-type holding struct {
-	bytes  atomic.Int64
-	since  atomic.Int64 // when the client last took or sent something, in ns; 0: nothing waits for it
-	taken  atomic.Int64 // bytes of output that the client had got at the last tick that found it behind
-	doomed atomic.Bool  // it is being closed, and counts no more
-	listed bool         // in budget.holders; the loop's
+// usage is a peer's share of the budget. Only the peer's loop changes it, except that selectVictims takes it out of the
+// budget.
+type usage struct {
+	bytes   atomic.Int64
+	since   atomic.Int64 // Unix ns of the client's last progress; 0 if nothing waits for the client
+	taken   atomic.Int64 // output bytes that the client had received at the last tick with a backlog
+	closing atomic.Bool  // the connection is being closed, and no longer counts
+	listed  bool         // the peer is in budget.holders; used only on its loop
 }
 
 func (b *budget) lacks(need int) bool { return b.used.Load()+int64(need) > b.limit.Load() }
-func (b *budget) crowded() bool       { return b.used.Load() > b.limit.Load()/2 }
+func (b *budget) overHalf() bool      { return b.used.Load() > b.limit.Load()/2 }
 
 func (b *budget) congested(more int) bool {
 	return b.used.Load()+int64(more) > min(congestedBytes, b.limit.Load()/2)
 }
 
-// set counts bytes for p.
+// set records that p now uses bytes of the budget.
 func (b *budget) set(p *peer, bytes int64) {
-	if p.holding.doomed.Load() {
+	if p.usage.closing.Load() {
 		bytes = 0
 	}
-	b.used.Add(bytes - p.holding.bytes.Swap(bytes))
-	if bytes > 0 && !p.holding.listed {
-		p.holding.listed = true
+	b.used.Add(bytes - p.usage.bytes.Swap(bytes))
+	if bytes > 0 && !p.usage.listed {
+		p.usage.listed = true
 		b.mu.Lock()
 		b.holders[p] = struct{}{}
 		b.mu.Unlock()
 	}
 }
 
-// forget ends the counting of a peer that is gone.
+// forget removes a closed peer from the budget.
 func (b *budget) forget(p *peer) {
-	p.holding.doomed.Store(true)
+	p.usage.closing.Store(true)
 	b.set(p, 0)
-	if p.holding.listed {
+	if p.usage.listed {
 		b.mu.Lock()
 		delete(b.holders, p)
 		b.mu.Unlock()
 	}
 }
 
-// slowest takes connections out of the budget until need bytes fit in, and returns them: they are to be closed. Those
-// that hold much and have taken nothing for long come first: what counts is bytes times time. Connections for which
-// nothing waits but the broker itself come last, or not at all if waiting is enough: patient.
-func (b *budget) slowest(need int, now time.Time, patient bool) []*peer {
+// selectVictims removes connections from the budget until need more bytes fit, and returns them for the caller to
+// close. It ranks them by the bytes that they hold times the time since their client's last progress. Connections that
+// wait only for the broker rank last. If canWait is set, they are never selected.
+func (b *budget) selectVictims(need int, now time.Time, canWait bool) []*peer {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	excess := b.used.Load() + int64(need) - b.limit.Load()
@@ -99,61 +102,61 @@ func (b *budget) slowest(need int, now time.Time, patient bool) []*peer {
 	}
 	list := make([]candidate, 0, len(b.holders))
 	for p := range b.holders {
-		quiet := time.Nanosecond
-		if since := p.holding.since.Load(); since != 0 {
-			quiet = max(leastQuiet, now.Sub(time.Unix(0, since)))
-		} else if patient {
+		idle := time.Nanosecond
+		if since := p.usage.since.Load(); since != 0 {
+			idle = max(minIdle, now.Sub(time.Unix(0, since)))
+		} else if canWait {
 			continue
 		}
-		if bytes := p.holding.bytes.Load(); bytes > 0 {
-			trust := float64(min(1+p.holding.taken.Load()/trustBytes, mostTrust))
-			list = append(list, candidate{p, float64(bytes) * quiet.Seconds() / trust})
+		if bytes := p.usage.bytes.Load(); bytes > 0 {
+			trust := float64(min(1+p.usage.taken.Load()/trustBytes, maxTrust))
+			list = append(list, candidate{p, float64(bytes) * idle.Seconds() / trust})
 		}
 	}
 	slices.SortFunc(list, func(a, b candidate) int { return cmp.Compare(b.weight, a.weight) })
-	var cut []*peer
+	var victims []*peer
 	for _, c := range list {
 		if excess <= 0 {
 			break
 		}
-		c.peer.holding.doomed.Store(true)
-		bytes := c.peer.holding.bytes.Swap(0)
+		c.peer.usage.closing.Store(true)
+		bytes := c.peer.usage.bytes.Swap(0)
 		b.used.Add(-bytes)
 		excess -= bytes
-		cut = append(cut, c.peer)
+		victims = append(victims, c.peer)
 	}
-	b.cut.Add(uint64(len(cut)))
-	return cut
+	b.evicted.Add(uint64(len(victims)))
+	return victims
 }
 
-// count brings what p holds into the budget.
+// count updates the budget with the memory that p currently uses.
 func (l *loop) count(p *peer) {
 	held := p.wire.buffered()
-	since, inSystem := int64(0), 0
+	since, inKernel := int64(0), 0
 	switch {
 	case held > 0 && p.backedUp:
 		since = p.takenAt.UnixNano()
-		inSystem = p.unacked
-	case held > 0: // until the next tick
-		if since = p.holding.since.Load(); since == 0 {
+		inKernel = p.unacked
+	case held > 0: // no tick has examined this output yet
+		if since = p.usage.since.Load(); since == 0 {
 			since = l.now().UnixNano()
 		}
 	case !p.partialAt.IsZero():
 		since = p.receivedAt.UnixNano()
 	}
-	if since != p.holding.since.Load() {
-		p.holding.since.Store(since)
+	if since != p.usage.since.Load() {
+		p.usage.since.Store(since)
 	}
-	bytes := int64(cap(p.in.buf) + held + inSystem + p.kept)
-	if change := bytes - p.holding.bytes.Load(); change == 0 || bytes > 0 && -countStep < change && change < countStep {
+	bytes := int64(cap(p.in.buf) + held + inKernel + p.kept)
+	if change := bytes - p.usage.bytes.Load(); change == 0 || bytes > 0 && -countStep < change && change < countStep {
 		return
 	}
 	l.server.budget.set(p, bytes)
 }
 
-// makeRoom closes the slowest connections if need bytes do not fit into the budget. No method of a Handler may be on
-// the stack.
-func (l *loop) makeRoom(need int, patient bool) {
+// makeRoom closes the slowest connections if need more bytes do not fit in the budget. canWait is as for selectVictims.
+// No Handler method may be running on the loop.
+func (l *loop) makeRoom(need int, canWait bool) {
 	b := &l.server.budget
 	if !b.lacks(need) {
 		return
@@ -163,22 +166,23 @@ func (l *loop) makeRoom(need int, patient bool) {
 			l.count(p)
 		}
 	}
-	for _, p := range b.slowest(need, l.now(), patient) {
+	for _, p := range b.selectVictims(need, l.now(), canWait) {
 		if p.loop == l {
-			l.cut(p)
+			l.evict(p)
 			continue
 		}
 		p.loop.execute(func() {
 			p.loop.enter()
 			defer p.loop.leave()
-			p.loop.cut(p)
+			p.loop.evict(p)
 		})
 	}
 }
 
-// settleBudget makes room when an entry ends: for what it has kept, and for a request that waits. Where only the
-// broker's own work is waited for, that request is looked at again with the next tick.
-func (l *loop) settleBudget() {
+// enforceBudget runs at the end of a loop entry. It makes room for the memory that the entry has added, and for any
+// request that waits for room. If connections that wait for the broker hold that room, the next tick retries the
+// request.
+func (l *loop) enforceBudget() {
 	l.makeRoom(0, false)
 	if l.needed == 0 {
 		return
@@ -192,12 +196,12 @@ func (l *loop) settleBudget() {
 	l.needed = 0
 }
 
-// cut closes a connection for want of room.
-func (l *loop) cut(p *peer) {
-	why := fmt.Sprintf("%d bytes of answers are not read or not ready, and %d of requests not complete or not taken; "+
-		"the broker needs the memory for others (--limit unread=%d)", p.wire.buffered()+p.kept, p.in.len(), l.server.budget.limit.Load())
+// evict closes a connection to free memory.
+func (l *loop) evict(p *peer) {
+	why := fmt.Sprintf("the connection holds %d bytes of unread or unfinished answers and %d bytes of unprocessed requests; "+
+		"the broker needs the memory for other clients (--limit unread=%d)", p.wire.buffered()+p.kept, p.in.len(), l.server.budget.limit.Load())
 	l.fail(p, protocol.SlowConsumer, why)
 	if p.wire.buffered() > 0 {
-		p.wire.abort() // a GOODBYE would wait behind what the client does not read
+		p.wire.abort() // a GOODBYE would only queue behind the unread output
 	}
 }

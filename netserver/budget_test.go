@@ -13,8 +13,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// smallListener gives connections for which the system keeps little of what is not read, so that tests need little
-// memory.
+// smallListener returns connections with small kernel buffers, so that tests need little memory.
 type smallListener struct{ net.Listener }
 
 func listenSmall(addr string) (net.Listener, error) {
@@ -30,7 +29,7 @@ func (l smallListener) Accept() (net.Conn, error) {
 	return c, err
 }
 
-// unread is what the budget counts between two entries of the loop: each makes room when it ends.
+// unread returns the budget's use between two loop entries, each of which makes room when it ends.
 func (fx *fixture) unread() (n int) {
 	fx.onLoop(func(*loop) { n = fx.Stats().Unread })
 	return n
@@ -69,7 +68,7 @@ func TestUnreadAnswersShareABudget(t *testing.T) {
 	other.expect(1000, pattern(1000, answer))
 }
 
-// The same for frames that do not end. Those who are cut are told why.
+// Incomplete frames share the budget too. Evicted clients get a GOODBYE with the reason.
 func TestHalfFramesShareTheBudget(t *testing.T) {
 	const clients, frame, budget = 100, 1 << 20, 16 << 20
 	fx := start(t, Options{UnreadBytes: budget}, &fake{})
@@ -94,29 +93,29 @@ func TestHalfFramesShareTheBudget(t *testing.T) {
 	last.expect(2, make([]byte, frame))
 }
 
-// Who has taken nothing for longest goes first, weighted by what it holds; nobody goes while there is room, and no
-// more than are needed.
+// Connections are evicted by idle time weighted by the bytes that they hold, only when the budget is exceeded, and no
+// more of them than necessary.
 func TestTheSlowestGoFirst(t *testing.T) {
 	now := time.Unix(1000, 0)
 	b := budget{holders: map[*peer]struct{}{}}
 	b.limit.Store(1600)
 	add := func(bytes int64, quiet time.Duration) *peer {
 		p := &peer{}
-		p.holding.since.Store(now.Add(-quiet).UnixNano())
+		p.usage.since.Store(now.Add(-quiet).UnixNano())
 		b.set(p, bytes)
 		return p
 	}
 	moving, slow, slowest, small := add(700, 0), add(300, 2*time.Second), add(300, 5*time.Second), add(10, 6*time.Second)
-	if cut := b.slowest(290, now, false); len(cut) != 0 {
+	if cut := b.selectVictims(290, now, false); len(cut) != 0 {
 		t.Errorf("%d are cut though there is room", len(cut))
 	}
-	if cut := b.slowest(300, now, false); len(cut) != 1 || cut[0] != slowest {
+	if cut := b.selectVictims(300, now, false); len(cut) != 1 || cut[0] != slowest {
 		t.Errorf("%d are cut, want the slowest", len(cut))
 	}
-	if cut := b.slowest(780, now, false); len(cut) != 1 || cut[0] != slow {
+	if cut := b.selectVictims(780, now, false); len(cut) != 1 || cut[0] != slow {
 		t.Errorf("%d are cut, want the slow one", len(cut))
 	}
-	if cut := b.slowest(1600, now, false); len(cut) != 2 || cut[0] != small && cut[0] != moving {
+	if cut := b.selectVictims(1600, now, false); len(cut) != 2 || cut[0] != small && cut[0] != moving {
 		t.Errorf("%d are cut, want the rest", len(cut))
 	}
 	if n := b.used.Load(); n != 0 {
@@ -124,7 +123,7 @@ func TestTheSlowestGoFirst(t *testing.T) {
 	}
 	working := &peer{} // nothing waits for its client
 	b.set(working, 1600)
-	if cut := b.slowest(100, now, true); len(cut) != 0 {
+	if cut := b.selectVictims(100, now, true); len(cut) != 0 {
 		t.Error("who waits for the broker is cut though that is no use")
 	}
 	b.forget(working)
@@ -153,13 +152,13 @@ func TestAReaderBetweenTwoBurstsGoesAfterThoseThatNeverRead(t *testing.T) {
 		fallBehind(reader, pause)
 		fallBehind(h.connect(false, 1<<20), 100*time.Millisecond)
 		h.server.budget.limit.Store(2 << 20)
-		if cut := h.server.budget.slowest(0, h.now(), false); len(cut) != 1 || (cut[0] == reader) != readerGoes {
+		if cut := h.server.budget.selectVictims(0, h.now(), false); len(cut) != 1 || (cut[0] == reader) != readerGoes {
 			t.Errorf("after a pause of %v: %d are cut, or the wrong one", pause, len(cut))
 		}
 	}
 }
 
-// What is counted is what is held, whatever clients do.
+// The budget's count matches the memory in use, whatever the clients do.
 func TestTheBudgetCountsWhatIsHeld(t *testing.T) {
 	seed := testsize.Seed()
 	t.Logf("seed %d", seed)

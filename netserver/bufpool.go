@@ -2,12 +2,12 @@ package netserver
 
 import "math/bits"
 
-// bufpool keeps byte slices for the connections of one loop, so that an idle connection holds none and a
-// busy one does not allocate. Loop-only.
+// bufpool is a pool of byte slices for the connections of one loop, so that an idle connection holds no buffer and a
+// busy one does not allocate. It may be used only on that loop.
 //
-// Slices lie in classes by the power of two below their capacity, 4 KiB to 4 MiB; larger ones are left to
-// the garbage collector. A class keeps 2 MiB counted by that power of two (or one slice), so that a pool
-// that has seen every size keeps less than 48 MiB.
+// Slices are grouped by capacity, rounded down to a power of two from 4 KiB to 4 MiB. Larger ones are left to the
+// garbage collector. Each class keeps 2 MiB by its nominal size, or at least one slice, so the whole pool stays below
+// 48 MiB.
 type bufpool struct {
 	classes [poolMaxBits - poolMinBits + 1][][]byte
 }
@@ -34,7 +34,7 @@ func (b *bufpool) get(n int) []byte {
 	return make([]byte, 0, 1<<class)
 }
 
-// put takes s back; nobody may use it after that.
+// put returns s to the pool. The caller must not use s afterwards.
 func (b *bufpool) put(s []byte) {
 	class := bits.Len(uint(cap(s))) - 1
 	if class < poolMinBits || class > poolMaxBits {

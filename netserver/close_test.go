@@ -11,9 +11,9 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// gnet's close drops what the socket does not take at once, and a socket closed with unread input resets the
-// connection, so that the client loses even what had arrived. Given a large answer, then a Fail, and a client that
-// had sent more than was read, then it gets all of the answer, the GOODBYE and a clean end.
+// gnet's Close drops output that the socket does not accept at once, and closing with unread input resets the
+// connection, so that the client even loses data that has arrived. After a large answer and a Fail, a client with
+// unread input must still get the whole answer, the GOODBYE and a clean end.
 func TestTheFinalAnswersAreDeliveredBeforeTheClose(t *testing.T) {
 	const n = 24 << 20
 	f := &fake{}
@@ -41,7 +41,7 @@ func TestTheFinalAnswersAreDeliveredBeforeTheClose(t *testing.T) {
 	c.expectGoodbye(protocol.Internal)
 }
 
-// The same with input that lies in the socket when the GOODBYE is written.
+// The GOODBYE also arrives if input is waiting in the socket when it is written.
 func TestUnreadInputDoesNotCostTheGoodbye(t *testing.T) {
 	inFrame, proceed := make(chan struct{}), make(chan struct{})
 	f := &fake{}
@@ -80,7 +80,7 @@ func (fx *fixture) keepTicking() (stop func()) {
 	return func() { close(quit); <-ended }
 }
 
-// The answers of one loop entry go before the GOODBYE, whatever the order of the calls; nothing goes behind it.
+// All answers of a loop entry precede the GOODBYE, whatever the order of the calls, and nothing follows it.
 func TestNothingFollowsTheGoodbye(t *testing.T) {
 	f := &fake{}
 	var peer conn.Peer
@@ -168,9 +168,9 @@ func TestAClientThatDoesNotReadItsLastAnswersIsClosed(t *testing.T) {
 	fx.tickUntil("the connection is closed", func() bool { return fx.Stats().Connections == 0 })
 }
 
-// After a failed write gnet has closed the descriptor, and a second write goes to the file that has reused its
-// number, without an error. Given a client that resets the connection while its request is handled, then what is
-// written after the failure reaches nothing: not by the socket, not by the peer.
+// After a failed write, gnet has closed the descriptor, and a second write silently goes to the file that has reused
+// its number. If a client resets the connection during its request, no later write through the socket or the peer may
+// reach any file.
 func TestNoWriteAfterAFailedOneReachesAReusedDescriptor(t *testing.T) {
 	ofGnet(t)
 	dir := t.TempDir()
@@ -220,7 +220,7 @@ func TestNoWriteAfterAFailedOneReachesAReusedDescriptor(t *testing.T) {
 			reuse(fd)
 			s.write([]byte("REPLY000"))
 			s.closeWrite()
-			if s.buffered() != 0 || s.unacked() != 0 || s.waiting() {
+			if s.buffered() != 0 || s.unacked() != 0 || s.hasInput() {
 				t.Error("a dead socket answers")
 			}
 			p.SetOut(append(p.Out(), "REPLY000"...))
@@ -254,7 +254,7 @@ func TestNoWriteAfterAFailedOneReachesAReusedDescriptor(t *testing.T) {
 	}
 }
 
-// The same in the way of production: the answers of a batch are written, and fail, in the middle of a loop entry.
+// As in production, the write of a batch's answers fails in the middle of a loop entry.
 func TestAConnectionThatDiesInItsWriteIsClosedOnce(t *testing.T) {
 	inFrame, proceed := make(chan struct{}), make(chan struct{})
 	f := &fake{}
@@ -279,14 +279,14 @@ func TestAConnectionThatDiesInItsWriteIsClosedOnce(t *testing.T) {
 	waitFor(t, "the connection is gone", func() bool { return fx.Stats().Connections == 0 })
 	fx.settle()
 	if n := f.closes.Load(); n != 1 {
-		t.Errorf("the handler was told %d times", n)
+		t.Errorf("the handler was called %d times", n)
 	}
 	next := fx.connect()
 	next.send(request(protocol.OpHello, 1, nil))
 	next.expect(1, nil)
 }
 
-// A peer may be written to in the loop entry of another one: one write each, at the end.
+// One peer's loop entry may produce output for other peers. Each gets one write, at the end of the entry.
 func TestAnswersForOthersAreWrittenInTheSameEntry(t *testing.T) {
 	f := &fake{}
 	var peers []conn.Peer
@@ -309,7 +309,8 @@ func TestAnswersForOthersAreWrittenInTheSameEntry(t *testing.T) {
 	a.expect(2, nil)
 }
 
-// A Handler can tell a connection that the client, its kernel or the network has ended from one that this side did.
+// A Handler can distinguish a connection that the broker ended from one that the client, its kernel or the network
+// ended.
 func TestWhoClosedTheConnection(t *testing.T) {
 	for name, x := range map[string]struct {
 		end  func(fx *fixture, c *client)

@@ -12,7 +12,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// pollers are the descriptors of epoll instances.
+// pollers returns the descriptors of the process's epoll instances.
 func pollers(t *testing.T) map[int]bool {
 	t.Helper()
 	found := make(map[int]bool)
@@ -27,7 +27,7 @@ func pollers(t *testing.T) map[int]bool {
 	return found
 }
 
-// An event loop that ends by itself takes its connections with it, and gnet tells nobody but its logger.
+// An event loop that fails loses its connections, and gnet reports that only to its logger.
 func TestADeadEventLoopEndsTheServer(t *testing.T) {
 	ofGnet(t)
 	before := pollers(t)
@@ -50,7 +50,7 @@ func TestADeadEventLoopEndsTheServer(t *testing.T) {
 	if broken != 1 {
 		t.Fatalf("%d event loops", broken)
 	}
-	c.send(request(protocol.OpAck, 2, nil)) // the loop wakes up, and waits anew
+	c.send(request(protocol.OpAck, 2, nil)) // the loop wakes up and polls again
 	<-fx.Done()
 	if err := fx.Err(); !errors.Is(err, ErrEnded) || !strings.Contains(err.Error(), "event-loop") {
 		t.Errorf("Err is %v", err)

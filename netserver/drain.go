@@ -6,9 +6,9 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Shutdown stops in order: connections that come are refused with DRAINING, every Handler is told to drain, and
-// when no answer is owed and all output has been sent (or ctx has ended) each connection gets a GOODBYE DRAINING.
-// When the clients have closed, or did not in time, the engine stops. The error is ctx's if it ended first.
+// Shutdown stops the server gracefully. It refuses new connections with DRAINING, and calls Drain on every Handler.
+// When no answer is owed and all output is sent, or ctx ends, each connection gets a GOODBYE with DRAINING. The server
+// stops when the clients have closed their connections or timed out. Shutdown returns ctx's error if ctx ends first.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.draining.Store(true)
 	for _, l := range s.allLoops() {
@@ -22,7 +22,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 		}
 		return true
 	})
-	s.streams.closeUngreeted()
+	s.streams.closeUnopened()
 	s.sayGoodbye(protocol.Draining, "the broker is stopping")
 	if err == nil {
 		err = s.await(ctx, func() bool { return s.open.Load() == 0 })
@@ -31,7 +31,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return err
 }
 
-// await returns nil when ok holds or nothing is served any more. ok is looked at after each poke.
+// await waits until ok returns true, and checks it after each poke. It also returns nil if the server has ended.
 func (s *Server) await(ctx context.Context, ok func() bool) error {
 	for !ok() {
 		select {
@@ -45,7 +45,7 @@ func (s *Server) await(ctx context.Context, ok func() bool) error {
 	return nil
 }
 
-// poke makes Shutdown look again. Something to see must have been stored before.
+// poke makes a running Shutdown check its condition again. The caller must have made its change before.
 func (s *Server) poke() {
 	if s.draining.Load() {
 		select {
@@ -55,7 +55,7 @@ func (s *Server) poke() {
 	}
 }
 
-// onDrain begins the drain on a loop.
+// onDrain starts the graceful shutdown of a loop.
 func (l *loop) onDrain() {
 	if l.draining {
 		return
@@ -69,8 +69,8 @@ func (l *loop) onDrain() {
 	l.raisePace(paceFast)
 }
 
-// checkDrained runs at the end of each entry of a draining loop. What it finds may change back while
-// clients go on asking; Shutdown goes by what all loops found last.
+// checkDrained records whether the loop owes no answers and has no unsent output. It runs at the end of each entry
+// during a shutdown. New requests can make the result false again, and Shutdown uses each loop's latest result.
 func (l *loop) checkDrained() {
 	pending := 0
 	if l.handler != nil {
@@ -86,7 +86,7 @@ func (l *loop) checkDrained() {
 	}
 }
 
-// sayGoodbye ends every connection with status.
+// sayGoodbye ends every connection with a GOODBYE that has the given status and reason.
 func (s *Server) sayGoodbye(status protocol.Status, why string) {
 	for _, l := range s.allLoops() {
 		l.execute(func() {

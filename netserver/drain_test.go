@@ -32,19 +32,19 @@ func stillRuns(t *testing.T, ended <-chan error) {
 func TestShutdownWaitsForOwedAnswers(t *testing.T) {
 	var owed atomic.Int64
 	owed.Store(1)
-	var parked conn.Peer
+	var waiter conn.Peer
 	f := &fake{}
 	f.owed = func() int { return int(owed.Load()) }
 	f.answer = func(p conn.Peer, s staged) []byte {
 		if s.h.Opcode == protocol.OpPop {
-			parked = p
-			return nil // parked
+			waiter = p
+			return nil // a waiting pop
 		}
 		return []byte{}
 	}
 	f.onWake = func() {
 		head := protocol.Header{Opcode: protocol.OpPop, Flags: protocol.FlagAnswer, RequestID: 2}
-		parked.SetOut(appendFrame(parked.Out(), head, nil))
+		waiter.SetOut(appendFrame(waiter.Out(), head, nil))
 		owed.Store(0)
 	}
 	fx := start(t, Options{}, f)
@@ -52,7 +52,7 @@ func TestShutdownWaitsForOwedAnswers(t *testing.T) {
 	c.send(request(protocol.OpPop, 2, nil))
 	fx.hasRead(24 + 24)
 	ended := fx.shutdown(within(t, patience))
-	waitFor(t, "the handler was told", func() bool { return f.drains.Load() == 1 })
+	waitFor(t, "the handler was called", func() bool { return f.drains.Load() == 1 })
 
 	// New connections are refused, old ones still served.
 	late := fx.connect()
@@ -72,7 +72,7 @@ func TestShutdownWaitsForOwedAnswers(t *testing.T) {
 		t.Error(err)
 	}
 	if n := f.drains.Load(); n != 1 {
-		t.Errorf("the handler was told %d times", n)
+		t.Errorf("the handler was called %d times", n)
 	}
 	if err := fx.Err(); err != nil {
 		t.Errorf("Err is %v after a wanted stop", err)
@@ -94,7 +94,7 @@ func TestShutdownWaitsForOutput(t *testing.T) {
 		return held > 0
 	})
 	ended := fx.shutdown(within(t, patience))
-	waitFor(t, "the handler was told", func() bool { return fx.fake.drains.Load() == 1 })
+	waitFor(t, "the handler was called", func() bool { return fx.fake.drains.Load() == 1 })
 	fx.settle()
 	stillRuns(t, ended)
 	stop := fx.keepTicking()
@@ -137,7 +137,7 @@ func TestShutdownOfAServerThatNobodyUsed(t *testing.T) {
 	}
 }
 
-// A client that does not close after the GOODBYE holds a shutdown up for the linger time only.
+// A client that does not close after the GOODBYE delays a shutdown only by the linger timeout.
 func TestShutdownDoesNotWaitForAClientThatStays(t *testing.T) {
 	fx := start(t, Options{}, &fake{})
 	c := fx.greeted()
@@ -172,7 +172,7 @@ func TestCloseDropsEverythingAtOnce(t *testing.T) {
 	}
 }
 
-// newFake is another fake with the hooks of f, for a second loop.
+// newFake returns another fake with the hooks of f, for a second loop.
 func newFake(f *fake) *fake {
 	return &fake{batch: make(map[conn.Peer][]staged), answer: f.answer, frame: f.frame, owed: f.owed}
 }

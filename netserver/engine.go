@@ -9,35 +9,35 @@ import (
 	"github.com/panjf2000/gnet/v2"
 )
 
-// engine is the glue between gnet and one loop: gnet's callbacks, translated. Each engine has one event loop, and is a
-// gnet.Client since that is how gnet serves connections that others have accepted. Level-triggered only: with
-// edge-triggered events gnet reads on after a write has failed, from whatever has reused the descriptor.
+// engine translates the callbacks of one gnet event loop into calls of a loop. It uses a gnet.Client, because that is
+// how gnet serves connections that were accepted elsewhere. Polling must be level-triggered: in edge-triggered mode,
+// gnet continues to read after a failed write, from whichever file has reused the descriptor.
 type engine struct {
 	gnet.BuiltinEventEngine
 	server *Server
 	client *gnet.Client
-	loop   *loop // made with the first connection; the event loop's own
-	// self is a socket whose other end the event loop watches, with the engine as its context. signalled: a byte is in it.
+	loop   *loop // created for the first connection; used only on the event loop
+	// self is one end of a socket pair. The event loop polls the other end, whose context is the engine, if watchesSelf
+	// is set. signalled means that a byte is in the pair.
 	self                   net.Conn
 	watchesSelf, signalled bool
 
-	// Execute writes 8 bytes to the loop's event descriptor, whose number belongs to somebody else once a
-	// stopping engine has closed it. So nothing is executed after shut, which OnShutdown sets before gnet
-	// closes anything.
+	// Execute writes 8 bytes to the event loop's descriptor, whose number may be reused once a stopping engine has
+	// closed it. Nothing is therefore executed after shut is set, which OnShutdown does before gnet closes anything.
 	gate sync.RWMutex
 	shut bool
 }
 
 var _ gnet.EventHandler = (*engine)(nil)
 
-// startEngine starts an event loop.
+// startEngine starts a gnet event loop for s.
 func startEngine(s *Server) (*engine, error) {
 	e := &engine{server: s}
 	var err error
 	e.client, err = gnet.NewClient(e,
 		gnet.WithNumEventLoop(1),
 		gnet.WithReadBufferCap(readBufferBytes),
-		gnet.WithTCPNoDelay(gnet.TCPDelay), // as the listener has set it, which is without a delay
+		gnet.WithTCPNoDelay(gnet.TCPDelay), // leaves the socket as accepted, with TCP_NODELAY set
 		gnet.WithLogger(&gnetLog{log: s.log, died: s.engineDied}),
 	)
 	if err != nil {
@@ -47,13 +47,13 @@ func startEngine(s *Server) (*engine, error) {
 	if e.self, watched, err = socketPair(); err != nil {
 		return nil, err
 	}
-	defer watched.Close() // the event loop has a descriptor of its own
+	defer watched.Close() // the event loop has its own copy of the descriptor
 	if err := e.client.Start(); err != nil {
 		_ = e.self.Close()
 		return nil, err
 	}
 	if watched.LocalAddr() == nil || watched.RemoteAddr() == nil {
-		return e, nil // gnet takes no such socket: wakes are handed on
+		return e, nil // gnet rejects a socket without addresses, so wakes use the ticker
 	}
 	if _, err := e.client.EnrollContext(watched, e); err != nil {
 		e.stop()
@@ -62,37 +62,37 @@ func startEngine(s *Server) (*engine, error) {
 	return e, nil
 }
 
-// wakeLater has the loop's wake run as traffic, so after the next poll. A task could run before that, also one that
-// another goroutine is asked to add: that goroutine may get the processor at once.
+// wakeLater delivers the loop's wake through the socket pair, so that it runs after the next poll. A task could run
+// before the poll, even if another goroutine queued it, because that goroutine may be scheduled immediately.
 func (e *engine) wakeLater() {
 	if e.watchesSelf && !e.signalled {
 		e.signalled = signal(e.self)
 	}
 	if !e.signalled {
-		e.loop.handWakeOn()
+		e.loop.wakeViaTicker()
 	}
 }
 
-// stop closes all connections, and returns when the event loop has ended.
+// stop closes all connections, and waits until the event loop has ended.
 func (e *engine) stop() {
 	_ = e.client.Stop()
 	_ = e.self.Close()
 }
 
-// arrival is a connection on its way from the listener to an event loop.
+// arrival is the gnet context of a connection that is on its way to an event loop.
 type arrival struct {
 	addr   string
 	opened bool
 }
 
-// Why a connection was closed before it was opened.
+// These errors explain why a connection was closed before it was served.
 var (
-	errNoAddress  = errors.New("the system does not tell the address of a connection")
-	errNotWatched = errors.New("the system does not watch another connection")
+	errNoAddress  = errors.New("the connection has no address")
+	errNotWatched = errors.New("the event loop could not register the connection")
 )
 
-// enroll gives a connection to the event loop and returns when it has been opened there. c is closed in any case: the
-// event loop has a descriptor of its own.
+// enroll passes a connection to the event loop, and waits until it is open there. It always closes c, because the event
+// loop has its own copy of the descriptor.
 func (e *engine) enroll(c *net.TCPConn, addr string) error {
 	local, hasLocal := c.LocalAddr().(*net.TCPAddr)
 	remote, hasRemote := c.RemoteAddr().(*net.TCPAddr)
@@ -101,7 +101,7 @@ func (e *engine) enroll(c *net.TCPConn, addr string) error {
 		return errNoAddress
 	}
 	a := &arrival{addr: addr}
-	// gnet puts the memory of these names into a pool of buffers when the connection ends, and they are shared.
+	// When the connection ends, gnet puts the memory of the zone names into its buffer pool, although it is shared.
 	local.Zone, remote.Zone = "", ""
 	if _, err := e.client.EnrollContext(c, a); err != nil {
 		return err
@@ -112,7 +112,7 @@ func (e *engine) enroll(c *net.TCPConn, addr string) error {
 	return nil
 }
 
-// OnShutdown runs when the engine is about to stop; connections still stand.
+// OnShutdown implements gnet.EventHandler. gnet calls it just before it stops, while the connections are still open.
 func (e *engine) OnShutdown(gnet.Engine) {
 	e.gate.Lock()
 	e.shut = true
@@ -152,7 +152,7 @@ func (e *engine) OnTraffic(c gnet.Conn) gnet.Action {
 	if !ok {
 		return gnet.Close
 	}
-	// All is taken, so gnet's inbound buffer is always empty and this is its read buffer, good until return.
+	// Taking everything keeps gnet's inbound buffer empty, so data is its read buffer and is valid until we return.
 	data, _ := c.Next(-1)
 	p.loop.traffic(p, data)
 	return actionAfter(p.wire.(*socket))
@@ -166,7 +166,7 @@ func (e *engine) OnClose(c gnet.Conn, _ error) gnet.Action {
 	return gnet.None
 }
 
-// actionAfter is Close for a connection that died in the callback, so that gnet touches it no more.
+// actionAfter returns gnet.Close if the connection died during the callback, so that gnet does not use it again.
 func actionAfter(s *socket) gnet.Action {
 	if s.dead {
 		return gnet.Close
@@ -182,7 +182,7 @@ func (e *engine) execute(el gnet.EventLoop, f func()) {
 	}
 }
 
-// task is a function as gnet's Runnable.
+// task adapts a function to gnet's Runnable.
 type task func()
 
 func (t task) Run(context.Context) error {

@@ -7,14 +7,14 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// A batch is flushed in the middle when it has this many frames or bytes, or when its answers may pass the
-// high-water mark (Opcode.LargeAnswerBytes): so neither the work nor the output of one read is unbounded.
+// A batch is flushed early when it reaches this many frames or bytes, or when its answers could exceed the high-water
+// mark (see Opcode.LargeAnswerBytes). This bounds both the work and the output of one read.
 const (
 	batchFrames = 1024
 	batchBytes  = 1 << 20
 )
 
-// receive takes what one read brought for p: parses it, or keeps it when p may not be parsed now.
+// receive handles the data of one read. It parses the data, or buffers it if p is stalled or choked.
 func (l *loop) receive(p *peer, data []byte) {
 	if p.state != serving {
 		return
@@ -31,10 +31,10 @@ func (l *loop) receive(p *peer, data []byte) {
 	l.parse(p, data)
 }
 
-// parse hands over the complete frames in p.in and data, in that order, and keeps the rest.
+// parse passes the complete frames in p.in and then in data to the Handler, and buffers the rest in p.in.
 func (l *loop) parse(p *peer, data []byte) {
 	p.parsing = true
-	frames, rest := l.handOver(p, data)
+	frames, rest := l.dispatchFrames(p, data)
 	p.parsing = false
 	l.counters.frames.Add(uint64(frames))
 	defer l.count(p)
@@ -48,7 +48,7 @@ func (l *loop) parse(p *peer, data []byte) {
 	}
 	switch {
 	case p.stalled || p.choked:
-		// Time that we take is not the client's.
+		// The frame timeout does not run while the broker is the one that delays parsing.
 		p.partialAt = noTime
 		l.checkCredit(p)
 	case p.in.len() == 0:
@@ -62,19 +62,19 @@ func (l *loop) parse(p *peer, data []byte) {
 	}
 }
 
-// handOver is the batch loop of parse. It returns the number of frames taken and the part of data that is
-// not. On a panic of the Handler the peer has failed and nothing it returns matters.
-func (l *loop) handOver(p *peer, data []byte) (frames int, rest []byte) {
-	if l.handler == nil || l.server.void.Load() {
+// dispatchFrames passes frames to the Handler until none is complete or p must wait. It returns the number of accepted
+// frames and the unconsumed part of data. If the Handler panics, p has failed and the results are meaningless.
+func (l *loop) dispatchFrames(p *peer, data []byte) (frames int, rest []byte) {
+	if l.handler == nil || l.server.fatal.Load() {
 		return 0, nil
 	}
-	defer l.caught(p, "Frame or Flush")
-	var batch, bytes, weight, large int // since the last Flush
+	defer l.recoverHandler(p, "Frame or Flush")
+	var batch, bytes, weight, large int // totals since the last Flush
 	waits := false
 	l.chokeIfOver(p)
 	for p.state == serving && !p.stalled && !p.choked {
 		fromIn := p.in.len() > 0
-		h, body, left, err := l.next(p, data)
+		h, body, left, err := l.nextFrame(p, data)
 		data = left
 		if errors.Is(err, protocol.ErrShort) {
 			break
@@ -84,12 +84,12 @@ func (l *loop) handOver(p *peer, data []byte) (frames int, rest []byte) {
 			l.fail(p, status, why.Message)
 			break
 		}
-		heavy := h.Opcode.LargeAnswerBytes()
-		if heavy > 0 && l.mustReadFirst(p, h.Opcode) {
+		answerBytes := h.Opcode.LargeAnswerBytes()
+		if answerBytes > 0 && l.mustReadFirst(p, h.Opcode) {
 			l.choke(p)
 			break
 		}
-		if heavy > 0 && !l.mayAnswer(weight+heavy) {
+		if answerBytes > 0 && !l.mayAnswer(weight+answerBytes) {
 			waits = true
 			break
 		}
@@ -109,10 +109,10 @@ func (l *loop) handOver(p *peer, data []byte) (frames int, rest []byte) {
 		frames++
 		batch++
 		bytes += size
-		if weight += heavy; heavy > 0 {
+		if weight += answerBytes; answerBytes > 0 {
 			large++
 		}
-		if batch >= batchFrames || bytes >= batchBytes || len(p.out)+weight > l.opts.HighWater || l.enoughLarge(p, large) {
+		if batch >= batchFrames || bytes >= batchBytes || len(p.out)+weight > l.opts.HighWater || l.mustMeasureLarge(p, large) {
 			l.flush(p, large)
 			batch, bytes, weight, large = 0, 0, 0, 0
 			if len(p.out) >= min(batchBytes, l.opts.HighWater) {
@@ -130,9 +130,9 @@ func (l *loop) handOver(p *peer, data []byte) (frames int, rest []byte) {
 	return frames, data
 }
 
-// next finds the next frame: in p.in, which it completes from data, else in data. ErrShort: there is no
-// complete one. left is data without what went into p.in; a frame found in data is still part of it.
-func (l *loop) next(p *peer, data []byte) (h protocol.Header, body, left []byte, err error) {
+// nextFrame returns the next frame without consuming it, or protocol.ErrShort if it is incomplete. If p.in is not
+// empty, the frame starts there and is completed from data. left is data without the bytes that were moved to p.in.
+func (l *loop) nextFrame(p *peer, data []byte) (h protocol.Header, body, left []byte, err error) {
 	view := data
 	fromIn := p.in.len() > 0
 	if fromIn {
@@ -149,7 +149,7 @@ func (l *loop) next(p *peer, data []byte) (h protocol.Header, body, left []byte,
 		return h, nil, data, err
 	}
 	size := protocol.HeaderBytes + int(h.BodyLen)
-	switch { // before the body is waited for
+	switch { // reject these without waiting for the body
 	case !p.greeted && h.Opcode != protocol.OpHello:
 		return h, nil, data, &protocol.FrameError{
 			Status: protocol.HelloRequired,
@@ -171,11 +171,11 @@ func (l *loop) next(p *peer, data []byte) (h protocol.Header, body, left []byte,
 	return h, view[protocol.HeaderBytes:size:size], data, nil
 }
 
-// checkCredit ends a connection that goes on sending though nothing of it is parsed.
+// checkCredit fails a connection whose unparsed input exceeds the credit plus one frame.
 func (l *loop) checkCredit(p *peer) {
 	if limit := l.opts.CreditBytes + l.opts.MaxFrameBytes; p.in.len() > limit {
 		l.fail(p, protocol.FlowViolation,
-			fmt.Sprintf("%d bytes of requests wait, the credit and one frame are %d", p.in.len(), limit))
+			fmt.Sprintf("%d bytes of requests are waiting, but the limit (the credit plus one frame) is %d", p.in.len(), limit))
 	}
 }
 
@@ -184,7 +184,7 @@ func (l *loop) stall(p *peer) {
 	l.stalled = append(l.stalled, p)
 }
 
-// retryStalled parses the peers whose frames were refused, in the order in which they were.
+// retryStalled resumes parsing for the peers whose frames the Handler refused, in the order of the refusals.
 func (l *loop) retryStalled() {
 	list := l.stalled
 	l.stalled = l.spare.stalled[:0]

@@ -12,9 +12,9 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// gnet's slices die when OnTraffic returns, at the next Discard, or when its ring grows. Given frames of all sizes
-// from several connections, cut anywhere, some of them refused once, then each body is at Flush what it was at
-// Frame: fake echoes it from the slice that Frame got.
+// gnet invalidates its slices when OnTraffic returns, at the next Discard, and when its ring buffer grows. Frames of
+// all sizes arrive on several connections, split at any point, and some are refused once. Each body must be unchanged
+// at Flush, where fake echoes the slice that Frame received.
 func TestBodiesStayValidUntilFlush(t *testing.T) {
 	seed := int64(testsize.Seed())
 	f := &fake{}
@@ -132,7 +132,7 @@ func TestOneFlushAndOneWriteForABatch(t *testing.T) {
 	}
 }
 
-// A large batch is flushed in the middle, so that neither the work of one section nor its answers are unbounded.
+// A large batch is flushed early, which bounds its answers and the work in one hold of the journal lock.
 func TestALargeBatchIsFlushedInTheMiddle(t *testing.T) {
 	most := 0
 	batch := 0

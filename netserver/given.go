@@ -7,14 +7,14 @@ import (
 	"sync"
 )
 
-// given tracks the calls of Serve that are under way, because gnet must get no connection after it has stopped.
-type given struct {
+// serveCalls tracks the running calls of Serve, because gnet must not get a connection after it has stopped.
+type serveCalls struct {
 	mu      sync.Mutex
 	closed  bool
 	running sync.WaitGroup
 }
 
-func (g *given) begin() bool {
+func (g *serveCalls) begin() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if !g.closed {
@@ -24,7 +24,7 @@ func (g *given) begin() bool {
 }
 
 // close refuses further calls, and returns a channel that is closed when the running ones have ended.
-func (g *given) close() <-chan struct{} {
+func (g *serveCalls) close() <-chan struct{} {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.closed = true
@@ -51,18 +51,18 @@ func (s *Server) Serve(c net.Conn, client netip.AddrPort, overTLS bool) (err err
 	switch {
 	case !s.opts.portless:
 		err = errors.New("netserver: Serve needs a server from Start")
-	case !client.IsValid(): // a Handler takes a name that is no address for a client within the process
+	case !client.IsValid(): // a Handler would treat a name that is not an address as an in-process client
 		err = errNoAddress
 	case overTLS && s.opts.TLS == nil:
 		err = errors.New("the client uses TLS, but this node has no certificate: give all nodes the same TLS settings")
-	case !s.given.begin():
+	case !s.serveCalls.begin():
 		err = errStopping
 	}
 	if err != nil {
 		_ = c.Close()
 		return err
 	}
-	defer s.given.running.Done()
+	defer s.serveCalls.running.Done()
 	s.open.Add(1)
 	if tcp, ok := c.(*net.TCPConn); ok && !overTLS {
 		err = s.enroll(tcp, client.String())

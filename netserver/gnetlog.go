@@ -5,33 +5,34 @@ import (
 	"log/slog"
 )
 
-// gnetLog passes gnet's log lines on to slog. Any goroutine may use it.
+// gnetLog forwards gnet's log lines to slog. It is safe for concurrent use.
 type gnetLog struct {
 	log  *slog.Logger
-	died func(why string) // an event loop has ended by itself
+	died func(why string) // called when an event loop has failed
 }
 
-// loopDied is what gnet says when an event loop ends by itself. It tells it nowhere else.
+// loopDied is the format of the line that gnet logs when an event loop fails. gnet reports that in no other way.
 const loopDied = "event-loop(%d) is exiting due to error: %v"
 
 func (g *gnetLog) Debugf(format string, args ...any) { g.log.Debug(gnetLine(format, args)) }
 func (g *gnetLog) Infof(format string, args ...any)  { g.log.Debug(gnetLine(format, args)) }
 func (g *gnetLog) Warnf(format string, args ...any) {
-	g.log.Warn(gnetSays, "what", gnetLine(format, args))
+	g.log.Warn(gnetMessage, "what", gnetLine(format, args))
 }
 
 func (g *gnetLog) Errorf(format string, args ...any) {
 	line := gnetLine(format, args)
-	g.log.Error(gnetSays, "what", line)
+	g.log.Error(gnetMessage, "what", line)
 	if format == loopDied {
 		g.died(line)
 	}
 }
 
-// Fatalf does not end the process: that is for the broker to decide.
+// Fatalf logs an error. It does not exit, because only the broker may decide that.
 func (g *gnetLog) Fatalf(format string, args ...any) { g.Errorf(format, args...) }
 
-// gnetSays is the message of all its complaints, which have numbers of descriptors in them.
-const gnetSays = "the event loops complain"
+// gnetMessage is the log message for all of gnet's warnings and errors. Their texts contain descriptor numbers, so they
+// go into an attribute.
+const gnetMessage = "the network library reported a problem"
 
 func gnetLine(format string, args []any) string { return "gnet: " + fmt.Sprintf(format, args...) }

@@ -5,12 +5,12 @@ import (
 	"sync"
 )
 
-// handshakes lists the connections of the TLS port that count against the cap and have not finished their handshake.
-// Anybody can open such connections, so at the cap the oldest one gives its place to a new connection. Otherwise
-// silent connections would lock everybody out until they time out.
+// handshakes lists the TLS connections that count toward the connection limit and have not finished their handshake.
+// Opening one needs no credentials, so at the limit the oldest gives its place to a new connection. Otherwise silent
+// connections would lock out all clients until they time out.
 type handshakes struct {
 	mu      sync.Mutex
-	pending list.List // of *stream, oldest first; the value is nil after an eviction
+	pending list.List // holds *stream, oldest first; an evicted element's value is nil
 }
 
 func (h *handshakes) add(st *stream) *list.Element {
@@ -19,7 +19,7 @@ func (h *handshakes) add(st *stream) *list.Element {
 	return h.pending.PushBack(st)
 }
 
-// remove takes a connection off the list, and reports whether it still has its place under the cap.
+// remove takes a connection off the list. It returns false if the connection was evicted, and so has lost its place.
 func (h *handshakes) remove(e *list.Element) (hasPlace bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -28,7 +28,7 @@ func (h *handshakes) remove(e *list.Element) (hasPlace bool) {
 }
 
 // evictOldest closes the oldest connection if there are more than keep, and reports whether it did. The caller then
-// owns that connection's place under the cap.
+// owns that connection's place within the connection limit.
 func (h *handshakes) evictOldest(keep int) bool {
 	h.mu.Lock()
 	if h.pending.Len() <= keep {

@@ -21,7 +21,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// patience bounds every wait of a test; nothing waits for so long unless it fails.
+// patience limits every wait in a test. Only a failing test waits that long.
 const patience = time.Minute
 
 // staged is a frame that fake has accepted and not flushed yet.
@@ -30,8 +30,8 @@ type staged struct {
 	body []byte // the very slice that Frame got
 }
 
-// fake is a Handler that answers every frame at Flush with its own body, so that the answer is wrong if
-// the body has not stayed as it was. The hooks, set before the server starts, replace parts of it.
+// fake is a Handler that answers each frame at Flush with the frame's own body, so a body that has changed produces a
+// wrong answer. Its hooks, which must be set before the server starts, replace parts of its behavior.
 type fake struct {
 	wakeUp atomic.Pointer[func()]
 	batch  map[conn.Peer][]staged
@@ -46,7 +46,7 @@ type fake struct {
 
 	flushes, wakes, opens, closes, drains atomic.Int64
 
-	// calls is 1 while a method runs: none may run inside another, or beside it.
+	// calls is 1 while a method runs. Methods must not be nested or concurrent.
 	calls   atomic.Int32
 	nested  atomic.Bool
 	nesting bool // allowed: the test writes from within a method
@@ -59,7 +59,7 @@ func (f *fake) enter() func() {
 	return func() { f.calls.Add(-1) }
 }
 
-// wake calls the wake function that the loop gave.
+// wake calls the loop's wake function.
 func (f *fake) wake() { (*f.wakeUp.Load())() }
 
 func (f *fake) Open(p conn.Peer) {
@@ -141,7 +141,7 @@ type fixture struct {
 	ticks chan time.Time
 }
 
-// start runs a server for the test. Everything must have ended when the test does.
+// start runs a server for the test, and checks that everything has stopped when the test ends.
 func start(t *testing.T, o Options, f *fake) *fixture {
 	t.Helper()
 	leaks := goleak.IgnoreCurrent()
@@ -155,7 +155,7 @@ func start(t *testing.T, o Options, f *fake) *fixture {
 	}
 	if o.NewHandler == nil {
 		o.NewHandler = func(wake func()) Handler {
-			if !f.wakeUp.CompareAndSwap(nil, &wake) { // loops run beside each other, and share no Handler
+			if !f.wakeUp.CompareAndSwap(nil, &wake) { // loops run concurrently, so each needs its own Handler
 				return newFake(f)
 			}
 			return f
@@ -185,7 +185,7 @@ func start(t *testing.T, o Options, f *fake) *fixture {
 	return fx
 }
 
-// tick makes every loop that watches something look at it, once.
+// tick makes each loop examine its watched peers once.
 func (fx *fixture) tick() {
 	select {
 	case fx.ticks <- time.Time{}:
@@ -257,7 +257,7 @@ func waitFor(t *testing.T, what string, cond func() bool) {
 	t.Helper()
 	for end := time.Now().Add(patience); !cond(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("waited in vain until %s", what)
+			t.Fatalf("timed out waiting until %s", what)
 		}
 	}
 }
@@ -271,7 +271,7 @@ type client struct {
 
 func (c *client) CloseWrite() error { return c.Conn.(interface{ CloseWrite() error }).CloseWrite() }
 
-// connect opens a connection. One with a small receive buffer makes the server keep what is not read.
+// connect opens a connection. A small receive buffer forces the server to buffer unread output.
 func (fx *fixture) connect(receiveBuffer ...int) *client {
 	fx.t.Helper()
 	return dialTest(fx.t, fx.port().String(), receiveBuffer...)
@@ -395,7 +395,7 @@ func request(op protocol.Opcode, id uint64, body []byte) []byte {
 	return appendFrame(nil, protocol.Header{Opcode: op, RequestID: id}, body)
 }
 
-// pattern is a body of n bytes that differs everywhere from that of another id.
+// pattern returns a body of n bytes that differs in every byte from that of another id.
 func pattern(id uint64, n int) []byte {
 	b := make([]byte, n)
 	for i := range b {

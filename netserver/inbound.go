@@ -1,17 +1,17 @@
 package netserver
 
-// inbound holds bytes that a connection has sent and that are not parsed yet: half a frame, or frames that
-// had to wait. Loop-only; the zero value is empty and holds no memory.
+// inbound buffers a connection's unparsed input: a partial frame, or frames that had to wait. It may be used only on
+// the connection's loop. The zero value is empty and holds no memory.
 //
 // Invariants:
 //
-//  1. Bytes handed out by bytes stay as they are until compact or release, whatever is added: adding
-//     appends behind them or moves to a new array and leaves the old one to the garbage collector. (The
-//     frames of a batch point into it until their Flush.)
-//  2. Room is taken for bytes that have arrived, never for a length that a header merely claims.
+//  1. A slice that bytes has returned stays unchanged until compact or release, because the frames of a batch point
+//     into it until their Flush. add either appends after it, or moves to a new array and leaves the old one to the
+//     garbage collector.
+//  2. Memory is allocated only for bytes that have arrived, never for the length that a header announces.
 type inbound struct {
 	buf   []byte
-	start int // of the first unparsed byte in buf
+	start int // index of the first unparsed byte in buf
 }
 
 func (in *inbound) len() int      { return len(in.buf) - in.start }
@@ -20,7 +20,7 @@ func (in *inbound) bytes() []byte { return in.buf[in.start:] }
 // skip marks the first n bytes as parsed.
 func (in *inbound) skip(n int) { in.start += n }
 
-// add appends b.
+// add appends b to the buffer.
 func (in *inbound) add(b []byte, pool *bufpool) {
 	if need := len(in.buf) + len(b); need > cap(in.buf) {
 		grown := pool.get(max(in.len()+len(b), 2*in.len()))
@@ -30,7 +30,7 @@ func (in *inbound) add(b []byte, pool *bufpool) {
 	in.buf = append(in.buf, b...)
 }
 
-// fill moves bytes from the front of b until n bytes are held or b is empty, and returns what is left of b.
+// fill moves bytes from the front of b into the buffer until it holds n bytes or b is empty. It returns the rest of b.
 func (in *inbound) fill(n int, b []byte, pool *bufpool) []byte {
 	if k := min(n-in.len(), len(b)); k > 0 {
 		in.add(b[:k], pool)
@@ -39,8 +39,8 @@ func (in *inbound) fill(n int, b []byte, pool *bufpool) []byte {
 	return b
 }
 
-// compact gives back what is parsed: the whole buffer when nothing else is held, else the room for it, but
-// only when that is at least half (so that a frame at a time out of many does not move the others each time).
+// compact frees the space of parsed bytes. It releases an empty buffer. Otherwise it moves the unparsed bytes to the
+// front, but only if at least half is parsed, so that parsing one frame at a time does not copy the rest each time.
 func (in *inbound) compact(pool *bufpool) {
 	switch {
 	case in.len() == 0:
@@ -51,7 +51,7 @@ func (in *inbound) compact(pool *bufpool) {
 	}
 }
 
-// release drops everything.
+// release discards the contents and returns the buffer to the pool.
 func (in *inbound) release(pool *bufpool) {
 	if in.buf != nil {
 		pool.put(in.buf)

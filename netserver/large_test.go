@@ -31,7 +31,7 @@ func (w *countingWire) buffered() int     { return w.held }
 func (w *countingWire) unacked() int      { w.looks++; return 0 }
 func (w *countingWire) limitUnsent(n int) { w.unsent = n }
 
-// byHand is a loop without sockets, which the test runs.
+// byHand is a loop without sockets, which the test drives.
 type byHand struct {
 	*loop
 	fx       *fixture
@@ -62,7 +62,7 @@ func (h *byHand) connect(reads bool, answerBytes int) *peer {
 	return p
 }
 
-// runWakes runs the loop until nobody wakes it any more.
+// runWakes runs the loop until no wake is pending.
 func (h *byHand) runWakes() {
 	for h.wake.state.Load() != wakeIdle {
 		h.onWake()
@@ -164,12 +164,12 @@ func TestTicksLookSeldomAtACrowdThatTakesNothing(t *testing.T) {
 		t.Errorf("%d looks in 500 ticks", wireOf(p).looks)
 	}
 	wireOf(p).held = 0
-	if pass(paceInterval[paceSlow]); p.holding.bytes.Load() != 0 {
+	if pass(paceInterval[paceSlow]); p.usage.bytes.Load() != 0 {
 		t.Error("what the client has read counts still after a slow tick")
 	}
 }
 
-// Each run of Wake leaves a task behind that lasts until the ticker has nothing more to do, as a long tick does.
+// Each run of Wake queues a task that lasts until the ticker is idle, as a long tick would.
 func TestSocketsArePolledBetweenPasses(t *testing.T) {
 	ofGnet(t)
 	f := &fake{}
@@ -184,14 +184,14 @@ func TestSocketsArePolledBetweenPasses(t *testing.T) {
 			}
 			if runs == 1 {
 				_, _ = c.Write(request(protocol.OpAck, 2, nil))
-				for end := time.Now().Add(patience); !l.peers[0].wire.waiting() && time.Now().Before(end); {
+				for end := time.Now().Add(patience); !l.peers[0].wire.hasInput() && time.Now().Before(end); {
 					fx.tick()
 				}
 			}
-			l.made += passBytes
+			l.produced += passBytes
 			l.wakeUp()
 			l.execute(func() {
-				for l.wake.handOn.Load() {
+				for l.wake.viaTicker.Load() {
 					fx.tick()
 				}
 				fx.tick()

@@ -113,11 +113,11 @@ func TestAPortInUseIsAClearError(t *testing.T) {
 func TestOptionsThatCannotBe(t *testing.T) {
 	newHandler := func(func()) Handler { return &fake{} }
 	for name, o := range map[string]Options{
-		"no handler":      {Listen: "127.0.0.1:0"},
-		"no port":         {Listen: "127.0.0.1", NewHandler: newHandler},
-		"unknown host":    {Listen: "no.such.host.invalid:0", NewHandler: newHandler},
-		"somebody else's": {Listen: "192.0.2.1:0", NewHandler: newHandler},
-		"hard cap":        {Listen: "127.0.0.1:0", NewHandler: newHandler, HighWater: 2, HardCap: 1},
+		"no handler":        {Listen: "127.0.0.1:0"},
+		"no port":           {Listen: "127.0.0.1", NewHandler: newHandler},
+		"unknown host":      {Listen: "no.such.host.invalid:0", NewHandler: newHandler},
+		"a foreign address": {Listen: "192.0.2.1:0", NewHandler: newHandler},
+		"hard cap":          {Listen: "127.0.0.1:0", NewHandler: newHandler, HighWater: 2, HardCap: 1},
 	} {
 		if s, err := Listen(o); err == nil {
 			_ = s.Close()
@@ -128,8 +128,8 @@ func TestOptionsThatCannotBe(t *testing.T) {
 	}
 }
 
-// More connections than there are descriptors wait until others have ended. The limit on files is the process's, so
-// this runs in a child.
+// When descriptors run out, new connections wait until others have ended. The limit applies to the whole process, so
+// the test runs in a child process.
 func TestAShortageOfDescriptorsPasses(t *testing.T) {
 	if os.Getenv("NETSERVER_TEST_EMFILE") == "" {
 		cmd := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v")
@@ -142,7 +142,7 @@ func TestAShortageOfDescriptorsPasses(t *testing.T) {
 	}
 	fx := start(t, Options{MaxConnections: 1000}, &fake{})
 	first := fx.greeted()
-	// The clients' ends are made before the limit falls, so that what runs out is the server's side.
+	// The clients' sockets are created before the limit is lowered, so that only the server runs out of descriptors.
 	var ends []int
 	for range 60 {
 		fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM, 0)

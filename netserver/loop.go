@@ -10,53 +10,52 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// noTime is the zero time.
 var noTime time.Time
 
-// loop is the dispatcher of one event loop. It knows nothing of gnet: whatever feeds it calls opened,
-// traffic and closed on the loop's goroutine and gives it execute.
+// loop is the dispatcher of one event loop, and is independent of gnet. Its driver, an engine or a streamLoop, provides
+// execute, and calls opened, traffic and closed on the loop.
 //
-// Every entry begins with enter and ends with leave. Entries nest in one way only: a write, or close, that
-// ends a connection runs closed inside. leave of the outermost entry writes the dirty peers. So no Handler method
-// is ever on the stack when a connection dies, except that of a Handler which panicked.
+// Each entry into the loop starts with enter and ends with leave. Entries nest in only one way: a write or close that
+// ends a connection calls closed. The outermost leave writes the output of the dirty peers. A connection therefore
+// never dies while a Handler method is on the stack, unless that method has panicked.
 //
-// Fields are the loop's own unless they are atomic.
+// Fields that are not atomic may be used only on the loop.
 type loop struct {
 	opts    *Options
 	server  *Server
 	log     *slog.Logger
-	execute func(func()) // runs a function on the loop later; from any goroutine; drops it after the stop
-	// wakeLater has onWake run when connections that have sent something have had their chance.
+	execute func(func()) // queues a function on the loop, from any goroutine; does nothing after the stop
+	// wakeLater schedules onWake to run after the connections with pending input have been served.
 	wakeLater func()
 
-	handler Handler // nil until the first connection that is served
+	handler Handler // nil until the first connection is served
 	depth   int
 	peers   []*peer
 	dirty   []*peer
 	stalled []*peer
 	watched []*peer
-	spare   struct{ stalled, watched []*peer } // the arrays used before, to be used again
+	spare   struct{ stalled, watched []*peer } // arrays for reuse
 	pool    bufpool
 
-	// Requests for large answers take turns: see large.go.
-	made     int // bytes of answers since the sockets were last looked at
+	// These fields make requests with large answers take turns (see large.go).
+	produced int // bytes of output since the sockets were last polled
 	waiting  fairqueue.Queue[*peer]
-	turnsEnd int // while giveTurns runs: up to what made it goes on
-	needed   int // bytes of the budget that one of them waits for
+	turnsEnd int // the value of produced at which the running giveTurns stops
+	needed   int // bytes of the budget that a waiting request needs
 
 	wake    wake
 	entries entries
 
-	level      pace         // the fastest that any of watched needs
-	wanted     atomic.Int32 // the same, for the ticker
+	level      pace         // the fastest pace that a watched peer needs
+	wanted     atomic.Int32 // copy of level for the ticker
 	tickQueued atomic.Bool
 	draining   bool
-	drained    atomic.Bool // draining: nothing is owed and nothing waits to be sent
+	drained    atomic.Bool // during a shutdown: no answer is owed and no output is unsent
 
 	counters counters
 }
 
-// entries are the functions that others put onto the loop, bound once.
+// entries holds the method values that are passed to execute, so that they are allocated only once.
 type entries struct {
 	wake, tick func()
 }
@@ -64,7 +63,7 @@ type entries struct {
 func newLoop(s *Server, execute func(func())) *loop {
 	l := &loop{opts: &s.opts, server: s, log: s.log, execute: execute}
 	l.entries = entries{wake: l.onWake, tick: l.onTick}
-	l.wakeLater = l.handWakeOn
+	l.wakeLater = l.wakeViaTicker
 	return l
 }
 
@@ -74,7 +73,7 @@ func (l *loop) leave() {
 	if l.depth == 1 {
 		l.flushDirty()
 		if l.needed > 0 || l.server.budget.lacks(0) {
-			l.settleBudget()
+			l.enforceBudget()
 			l.flushDirty()
 		}
 		if l.draining {
@@ -94,8 +93,8 @@ func (l *loop) markDirty(p *peer) {
 	}
 }
 
-// flushDirty writes what grew. A write may end a connection, whose Close may make others dirty: the list
-// grows while it is walked.
+// flushDirty writes the output of all dirty peers. A write can end a connection, whose Handler.Close can make other
+// peers dirty, so the list may grow during the iteration.
 func (l *loop) flushDirty() {
 	for i := 0; i < len(l.dirty); i++ {
 		p := l.dirty[i]
@@ -106,7 +105,7 @@ func (l *loop) flushDirty() {
 	l.dirty = l.dirty[:0]
 }
 
-// opened takes a new connection in. refused, if not zero, is why it is not served.
+// opened adds a new connection to the loop. If refused is not 0, the connection only gets a GOODBYE with that status.
 func (l *loop) opened(p *peer, refused protocol.Status, why string) {
 	l.enter()
 	defer l.leave()
@@ -119,8 +118,8 @@ func (l *loop) opened(p *peer, refused protocol.Status, why string) {
 	}
 	p.admitted = true
 	l.server.accepted.Add(1)
-	if !l.call(p, "NewHandler", l.needHandler) || l.handler == nil {
-		l.fail(p, protocol.Internal, internalFault)
+	if !l.call(p, "NewHandler", l.ensureHandler) || l.handler == nil {
+		l.fail(p, protocol.Internal, internalError)
 		return
 	}
 	p.served = true
@@ -128,7 +127,7 @@ func (l *loop) opened(p *peer, refused protocol.Status, why string) {
 	l.watch(p, paceSlow)
 }
 
-func (l *loop) needHandler() {
+func (l *loop) ensureHandler() {
 	if l.handler == nil {
 		l.handler = l.opts.NewHandler(l.wakeUp)
 		if l.handler != nil && l.draining {
@@ -137,19 +136,19 @@ func (l *loop) needHandler() {
 	}
 }
 
-// traffic takes what one read brought. data is the caller's again on return.
+// traffic handles the data of one read. The caller may reuse data afterwards.
 func (l *loop) traffic(p *peer, data []byte) {
 	l.enter()
 	defer l.leave()
 	l.counters.bytesIn.Add(uint64(len(data)))
 	if p.stalled || p.choked || p.in.len() > 0 {
-		l.makeRoom(len(data), false) // before it is kept
+		l.makeRoom(len(data), false) // before the data is buffered
 	}
 	l.receive(p, data)
 	l.wakeIfDeferred()
 }
 
-// closed takes the end of a connection, whoever caused it.
+// closed removes a connection from the loop, no matter which side ended it.
 func (l *loop) closed(p *peer) {
 	if p.state == dead {
 		return
@@ -171,24 +170,25 @@ func (l *loop) closed(p *peer) {
 	if p.served {
 		l.call(nil, "Close", func() { l.handler.Close(p) })
 	}
-	l.server.gone(p, before)
+	l.server.countClosed(p, before)
 }
 
-const internalFault = "a fault of the broker"
+const internalError = "internal error in the broker"
 
-// call runs f, which calls the Handler, and reports whether it came back. A panic fails p, if there is one.
-// After a fatal panic, of whatever loop, nothing is called any more.
+// call runs f, which calls the Handler, and reports whether f returned normally. A panic fails p, unless p is nil.
+// After a fatal panic on any loop, call does not run f.
 func (l *loop) call(p *peer, what string, f func()) (ok bool) {
-	if l.server.void.Load() {
+	if l.server.fatal.Load() {
 		return false
 	}
-	defer l.caught(p, what)
+	defer l.recoverHandler(p, what)
 	f()
 	return true
 }
 
-// caught is deferred around every call of the Handler.
-func (l *loop) caught(p *peer, what string) {
+// recoverHandler must be deferred around every call of the Handler. It logs a panic, and then fails p or, if
+// Options.Fatal says so, the whole server.
+func (l *loop) recoverHandler(p *peer, what string) {
 	v := recover()
 	if v == nil {
 		return
@@ -200,11 +200,11 @@ func (l *loop) caught(p *peer, what string) {
 	}
 	l.log.Error("panic in the engine", "in", what, "peer", addr, "panic", v, "stack", string(debug.Stack()))
 	if l.opts.Fatal != nil && l.opts.Fatal(v) {
-		l.server.becomeVoid(v)
+		l.server.failFatally(v)
 		return
 	}
 	if p != nil {
-		l.fail(p, protocol.Internal, internalFault)
+		l.fail(p, protocol.Internal, internalError)
 	}
 }
 

@@ -12,11 +12,11 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Defaults of Options.
+// Default values for Options.
 const (
 	DefaultMaxConnections = 10_000
 	DefaultHelloTimeout   = 10 * time.Second
-	// DefaultHandshakeTimeout is by the clock of the system, whatever Options.Clock says.
+	// DefaultHandshakeTimeout is measured on the system clock, not on Options.Clock.
 	DefaultHandshakeTimeout = 10 * time.Second
 	DefaultFrameTimeout     = 10 * time.Second
 	DefaultSlowTimeout      = 10 * time.Second
@@ -27,83 +27,87 @@ const (
 )
 
 const (
-	// readBufferBytes is the most that one read takes from a socket; there is one such buffer a loop.
-	// Measured with 64 KiB frames: 64 KiB 0.79 M sends/s, 256 KiB 1.15 M, 1 MiB 1.51 M.
+	// readBufferBytes is the most that one read takes from a socket. Each loop has one such buffer. With frames of 64
+	// KiB, it handles about twice as many sends as a buffer of 64 KiB.
 	readBufferBytes = 1 << 20
 	maxLoops        = 256
-	// reservedFiles is what stays of RLIMIT_NOFILE for segments, index files, connections that are accepted only to be
-	// refused, and those that arrive.
+	// reservedFiles is the part of RLIMIT_NOFILE that is kept for segments, index files, and connections that are
+	// arriving or being refused.
 	reservedFiles = 1024
-	// unsentBytes is how much output a socket accepts beyond what it can send.
+	// unsentBytes limits the output that the kernel accepts for a socket beyond what it can send at once.
 	unsentBytes = 256 << 10
-	// narrowBytes is that for a client which may not read: see fitUnsent.
+	// narrowBytes replaces unsentBytes for a client that may not be reading (see adjustUnsentLimit).
 	narrowBytes = 16 << 10
-	// lingerTimeout is how long a connection whose last byte is out waits for the client to close.
+	// lingerTimeout is how long a closing connection waits for the client to close, after its last byte was sent.
 	lingerTimeout = 2 * time.Second
-	// maxLingeringRefusals bounds the connections over the cap that wait like that.
+	// maxLingeringRefusals limits how many refused connections may linger at a time.
 	maxLingeringRefusals = 64
-	// leastUnreadBytes has room for what a few connections at their limits hold.
-	leastUnreadBytes = 16 << 20
-	// Keep-alive only clears dead sockets; silence of a client is judged by heartbeats.
+	// minUnreadBytes is the smallest budget. It has room for a few connections at their own limits.
+	minUnreadBytes = 16 << 20
+	// TCP keep-alive only removes dead sockets. Heartbeats decide whether a client is alive.
 	keepAliveIdle     = 30 * time.Second
 	keepAliveInterval = 10 * time.Second
 	keepAliveCount    = 3
 )
 
-// Options says what to listen on, whom to serve, and within which limits. Zero fields take the default.
+// Options configure a Server. A zero field selects its default.
 type Options struct {
-	Listen string // host:port; port 0 takes a free one; empty: only the port with TLS is served
-	Loops  int    // event loops; 0: max(1, GOMAXPROCS/2)
-	// NewHandler makes the engine's half of a loop. It runs on that loop, before its first connection. wake
-	// may be called from any goroutine, is cheap when a wake is already due, and does nothing after the stop.
+	Listen string // host:port without TLS; port 0 picks a free port; empty if only TLS is served
+	Loops  int    // number of event loops (default max(1, GOMAXPROCS/2))
+	// NewHandler creates the Handler of a loop, and is required. It runs on that loop, before its first connection is
+	// served. wake requests a call of Handler.Wake. Any goroutine may call wake. It is cheap if a wake is already
+	// pending, and does nothing after the server has stopped.
 	NewHandler func(wake func()) Handler
 
-	// TLSListen is a second port, on which connections begin with a handshake of TLS. Empty: there is none.
+	// TLSListen is the address of an optional second port, on which connections use TLS.
 	TLSListen string
-	// TLS configures it: certificates, who may connect. Its GetConfigForClient can replace them at any time.
+	// TLS configures that port's certificates and client authentication. Use GetConfigForClient to change them while
+	// the server runs.
 	TLS *tls.Config
 
-	// Cluster makes the server say GOODBYE with INTERNAL in place of DRAINING and STORE_FAILED. Clients take those two as
-	// proof that their leases stand still, which is false when another node takes over.
+	// Cluster makes the server send GOODBYE with INTERNAL instead of DRAINING or STORE_FAILED. Clients take those two
+	// as proof that their leases are paused, which is false when another node takes over.
 	Cluster bool
 
-	// MaxConnections; 0: min(10,000, RLIMIT_NOFILE - 1,024). One more is told TOO_MANY_CONNECTIONS.
+	// MaxConnections is the connection limit, beyond which clients get TOO_MANY_CONNECTIONS. The default is min(10,000,
+	// RLIMIT_NOFILE - 1,024).
 	MaxConnections int
 
-	HandshakeTimeout time.Duration // of TLS
+	HandshakeTimeout time.Duration // limit for a TLS handshake
 
-	HelloTimeout time.Duration // from the opening of a connection, or the end of its handshake, to its HELLO
-	FrameTimeout time.Duration // from the first byte of a frame to its last
-	SlowTimeout  time.Duration // output waits and the client takes no byte of it; also: time for the last output
+	HelloTimeout time.Duration // limit from the opening, or the end of the TLS handshake, to HELLO
+	FrameTimeout time.Duration // limit from the first byte of a frame to its last
+	SlowTimeout  time.Duration // limit for a client to read any pending output, and to read the final output
 
-	HighWater int // output bytes that wait; above, the connection's requests are not parsed
-	HardCap   int // above, the connection is closed
+	HighWater int // unsent bytes above which a connection's requests are not parsed
+	HardCap   int // unsent bytes above which a connection is closed
 
-	// UnreadBytes is the memory that all connections together may take for output that is not read, and for requests
-	// that are not complete or have to wait. When more is needed the slowest ones are closed. At least 16 MiB.
+	// UnreadBytes limits the memory that all connections together use for unread output and for incomplete or waiting
+	// requests. When more is needed, the slowest connections are closed. The minimum is 16 MiB.
 	UnreadBytes int
 
-	// CreditBytes is what a connection may have unanswered. More than that and one frame, received but not
-	// yet parsed, is a FLOW_VIOLATION.
+	// CreditBytes is the most bytes of unanswered requests that a client may have sent. If its unparsed input exceeds
+	// that by more than one frame, it gets FLOW_VIOLATION.
 	CreditBytes   int
-	MaxFrameBytes int // 0: protocol.MaxFrameBytes; never more
+	MaxFrameBytes int // the default and the maximum are protocol.MaxFrameBytes
 
-	// Clock is read for timeouts; nil: time.Now. Ticks replaces the ticker: the timeouts of all loops are
-	// looked at once for each value received. Both are for tests.
+	// Clock and Ticks are for tests. Clock is the time source for timeouts, by default time.Now. Ticks replaces the
+	// ticker: each received value makes all loops check their timeouts once.
 	Clock  func() time.Time
 	Ticks  <-chan time.Time
-	listen func(addr string) (net.Listener, error) // nil: listen; for tests, too
+	listen func(addr string) (net.Listener, error) // replaces the function listen in tests
 
-	// Logger gets the first lines of each kind, and then how many there were. It must not block. nil: slog.Default()
+	// Logger receives the first few lines of each kind, and then a count of the others. It must not block. The default
+	// is slog.Default().
 	Logger *slog.Logger
-	// Fatal is called with the value of a panic of a Handler. true means that the engine's state is void
-	// and the process must end: no Handler is called again, and Done is closed. It may itself end the process.
+	// Fatal is called with the value of a Handler's panic. If it returns true, the broker's state is unusable and the
+	// process must end: no Handler is called again, and Done is closed. Fatal may end the process itself.
 	Fatal func(any) bool
 
 	portless bool // set by Start
 }
 
-// withDefaults fills in what is zero and says what is impossible.
+// withDefaults returns o with its zero fields set to their defaults, or an error if o is invalid.
 func (o Options) withDefaults() (Options, error) {
 	if o.NewHandler == nil {
 		return o, errors.New("netserver: Options.NewHandler is missing")
@@ -117,7 +121,7 @@ func (o Options) withDefaults() (Options, error) {
 	if o.MaxFrameBytes <= 0 || o.MaxFrameBytes > protocol.MaxFrameBytes {
 		o.MaxFrameBytes = protocol.MaxFrameBytes
 	}
-	// On two processors a second loop makes sends no faster, and takes more processor time.
+	// On two CPUs, a second loop uses more CPU time without making sends faster.
 	if o.Loops <= 0 {
 		o.Loops = max(1, runtime.GOMAXPROCS(0)/2)
 	}
@@ -130,7 +134,7 @@ func (o Options) withDefaults() (Options, error) {
 	setDefault(&o.HardCap, DefaultHardCap)
 	setDefault(&o.CreditBytes, DefaultCreditBytes)
 	setDefault(&o.UnreadBytes, DefaultUnreadBytes)
-	o.UnreadBytes = max(o.UnreadBytes, leastUnreadBytes)
+	o.UnreadBytes = max(o.UnreadBytes, minUnreadBytes)
 	if o.HardCap < o.HighWater {
 		return o, fmt.Errorf("netserver: hard cap %d is below the high-water mark %d", o.HardCap, o.HighWater)
 	}
@@ -146,13 +150,13 @@ func (o Options) withDefaults() (Options, error) {
 	return o, nil
 }
 
-// checkPorts says what is wrong with the addresses.
+// checkPorts validates the listen addresses.
 func (o *Options) checkPorts() error {
 	if o.portless {
 		return nil
 	}
 	if (o.TLSListen == "") != (o.TLS == nil) {
-		return errors.New("netserver: Options.TLSListen and Options.TLS need each other")
+		return errors.New("netserver: Options.TLSListen and Options.TLS must be set together")
 	}
 	addrs := []string{o.Listen}
 	if o.TLS != nil {

@@ -6,8 +6,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// writeOut writes what p has, its GOODBYE too if one is owed, with one write. It is called when no Handler
-// method is on the stack, or, within a batch, after its Flush.
+// writeOut writes the output of p in one call, followed by its GOODBYE if one is owed. No Handler method may be
+// running. Within a batch, it may be called only after Flush.
 func (l *loop) writeOut(p *peer) {
 	if p.state == dead {
 		l.recycle(p)
@@ -16,7 +16,7 @@ func (l *loop) writeOut(p *peer) {
 	if p.state == failing {
 		p.out = appendGoodbye(p.Out(), p.goodbye, p.goodbyeWhy)
 		p.state = leaving
-		p.endBy = l.now().Add(l.opts.SlowTimeout)
+		p.closeAt = l.now().Add(l.opts.SlowTimeout)
 		p.in.release(&l.pool)
 		l.watch(p, paceFast)
 	}
@@ -27,7 +27,7 @@ func (l *loop) writeOut(p *peer) {
 		}
 		l.counters.bytesOut.Add(uint64(len(p.out)))
 		l.counters.writes.Add(1)
-		l.fitUnsent(p)
+		l.adjustUnsentLimit(p)
 		ok := p.wire.write(p.out)
 		l.recycle(p)
 		if !ok {
@@ -46,9 +46,9 @@ func (l *loop) writeOut(p *peer) {
 	l.finishLeaving(p, held)
 }
 
-// fitUnsent has the system accept less from p while much is unread and its client is not known to read. So it shows
-// sooner that the client does not.
-func (l *loop) fitUnsent(p *peer) {
+// adjustUnsentLimit lowers the kernel's limit on unsent output for p while the budget is congested and the client is
+// not known to read. A client that does not read is then detected sooner.
+func (l *loop) adjustUnsentLimit(p *peer) {
 	narrow := l.server.budget.congested(0) && p.wire.written() < readerBytes
 	if narrow == p.narrow {
 		return
@@ -60,7 +60,7 @@ func (l *loop) fitUnsent(p *peer) {
 	}
 }
 
-// recycle gives p's output buffer back and remembers roughly how large it grew.
+// recycle returns p's output buffer to the pool, and remembers its approximate size for the next one.
 func (l *loop) recycle(p *peer) {
 	if p.out == nil {
 		return
@@ -72,8 +72,8 @@ func (l *loop) recycle(p *peer) {
 
 func (l *loop) overHighWater(p *peer) bool { return p.wire.buffered() > l.opts.HighWater }
 
-// chokeIfOver stops the parsing of a peer whose client does not read. A tick looks at it again: nobody
-// tells when the output drains.
+// chokeIfOver suspends the parsing of p if its unsent output exceeds the high-water mark. Ticks check it again, because
+// there is no notification when output drains.
 func (l *loop) chokeIfOver(p *peer) {
 	if p.state == serving && l.overHighWater(p) {
 		l.choke(p)
@@ -85,8 +85,8 @@ func (l *loop) choke(p *peer) {
 	l.watch(p, paceFast)
 }
 
-// fail makes a GOODBYE owed. It is written when the loop entry ends, behind all that the Handler still
-// appends in it.
+// fail starts to close a connection with a GOODBYE. The GOODBYE is written at the end of the loop entry, after any
+// output that the Handler appends until then.
 func (l *loop) fail(p *peer, status protocol.Status, why string) {
 	if p.state != serving {
 		return
@@ -96,29 +96,30 @@ func (l *loop) fail(p *peer, status protocol.Status, why string) {
 	if l.opts.Cluster && (status == protocol.Draining || status == protocol.StoreFailed) {
 		p.goodbye = protocol.Internal
 	}
-	l.server.said(p.goodbye)
-	if status == protocol.TooManyConnections && p.admitted { // it makes room for others, so it lingers as a refused one
+	l.server.countGoodbye(p.goodbye)
+	// A connection that is closed to make room gives up its place at once, and lingers like a refused one.
+	if status == protocol.TooManyConnections && p.admitted {
 		p.admitted = false
 		l.server.served.Add(-1)
 		l.server.closedByBroker.Add(1)
 	}
 	switch status {
 	case protocol.Draining, protocol.TooManyConnections, protocol.StoreFailed:
-		// These come in crowds, and the broker says once itself what is the matter.
+		// These affect many connections at once, and the broker logs their cause itself.
 	default:
 		l.log.Info("closing a connection", "peer", p.addr, "status", status, "reason", why)
 	}
 	l.markDirty(p)
 }
 
-// slowConsumer closes p at once: a GOODBYE would wait behind what the client does not read.
+// slowConsumer closes p immediately, because a GOODBYE would only queue behind the unread output.
 func (l *loop) slowConsumer(p *peer, waiting int) {
-	l.fail(p, protocol.SlowConsumer, fmt.Sprintf("%d bytes of answers are not read", waiting))
+	l.fail(p, protocol.SlowConsumer, fmt.Sprintf("the client has not read %d bytes of answers", waiting))
 	p.wire.abort()
 }
 
-// finishLeaving sends FIN once the last byte is out. Closing at once would, where input is still unread, reset the
-// connection and destroy what the client has not read yet.
+// finishLeaving sends FIN once a leaving peer has no unsent output (held is 0). Closing the socket instead would reset
+// the connection if there is unread input, and destroy data that the client has not read yet.
 func (l *loop) finishLeaving(p *peer, held int) {
 	if p.state != leaving || held > 0 {
 		return
@@ -129,11 +130,11 @@ func (l *loop) finishLeaving(p *peer, held int) {
 	}
 	p.wire.closeWrite()
 	p.state = lingering
-	p.endBy = l.now().Add(lingerTimeout)
+	p.closeAt = l.now().Add(lingerTimeout)
 	l.watch(p, paceSlow)
 }
 
-// appendGoodbye encodes the last frame of a connection.
+// appendGoodbye appends a GOODBYE frame to dst.
 func appendGoodbye(dst []byte, status protocol.Status, why string) []byte {
 	start := len(dst)
 	dst = protocol.BeginFrame(dst, protocol.Header{

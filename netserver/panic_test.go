@@ -8,8 +8,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// gnet recovers nothing. Given a panic in a method of the Handler, then the connection it was called for ends
-// with INTERNAL and the others are served.
+// gnet does not recover from panics. A panic in a Handler method ends the affected connection with INTERNAL, and the
+// others are still served.
 func TestAPanicClosesOneConnection(t *testing.T) {
 	boom := func(p conn.Peer, h protocol.Header, _ []byte) bool {
 		if h.Opcode == protocol.OpPop {
@@ -36,7 +36,7 @@ func TestAPanicClosesOneConnection(t *testing.T) {
 			bad.send(append(request(protocol.OpPop, 2, pattern(2, 10)), request(protocol.OpAck, 3, nil)[:10]...))
 			bad.expectGoodbye(protocol.Internal)
 			_ = bad.Close()
-			waitFor(t, "the handler was told", func() bool { return f.closes.Load() == 1 })
+			waitFor(t, "the handler was called", func() bool { return f.closes.Load() == 1 })
 			other.send(request(protocol.OpAck, 2, nil)[10:])
 			other.expect(2, nil)
 			fx.onLoop(func(*loop) {
@@ -102,18 +102,18 @@ func TestAPanicInWakeDrainAndPendingIsSurvived(t *testing.T) {
 	}
 }
 
-// When the engine's state is void nothing of it is called any more, and the broker hears of it at once.
+// After a fatal panic, no Handler is called again, and Done is closed at once.
 func TestAFatalPanicEndsTheServer(t *testing.T) {
 	for _, where := range []string{"Frame", "Wake"} {
 		t.Run(where, func(t *testing.T) {
 			f := &fake{}
 			f.frame = func(_ conn.Peer, h protocol.Header, _ []byte) bool {
 				if h.Opcode == protocol.OpPop {
-					panic("test: the section")
+					panic("test: under the journal lock")
 				}
 				return true
 			}
-			f.onWake = func() { panic("test: the section") }
+			f.onWake = func() { panic("test: under the journal lock") }
 			fx := start(t, Options{Fatal: func(any) bool { return true }}, f)
 			c, other := fx.greeted(), fx.greeted()
 			if where == "Frame" {

@@ -8,68 +8,69 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// peer is one connection. Loop-only.
+// peer is the state of one connection. It may be used only on its loop.
 //
-// Its life is one way through the states:
+// A peer moves through these states in order, and may skip some:
 //
-//	serving    frames are parsed and handed over
-//	failing    a GOODBYE is owed; what Out holds goes before it. Input is ignored from here on
-//	leaving    the GOODBYE is handed to the wire, which may still hold output
-//	lingering  all is sent, FIN too; the client is to close
-//	dead       the connection is gone
+//	serving    frames are parsed and passed to the Handler
+//	failing    a GOODBYE is owed, which will follow the output so far; input is ignored from now on
+//	leaving    the GOODBYE was passed to the wire, which may still have unsent output
+//	lingering  all output and FIN were sent, and the client is expected to close
+//	dead       the connection is closed
 //
 // Invariants:
 //
-//  1. A peer that is not parsed though it is serving is stalled (a frame was refused, or has to wait for its
-//     turn: it is in loop.stalled or loop.waiting, and a Wake looks at it) or choked (output above the high-water mark,
-//     or see mustReadFirst: it is in loop.watched and a tick looks at it). Otherwise in holds less than a frame.
-//  2. out is not empty only while the peer is in loop.dirty, so every loop entry writes it out.
-//  3. Whatever waits for time (HELLO, half a frame, buffered output, leaving, lingering) keeps the peer in
-//     loop.watched.
+//  1. A serving peer has a complete unparsed frame in its buffer only if it is stalled or choked. It is stalled if a
+//     frame was refused or waits for its turn; it is then in loop.stalled or loop.waiting, and a wake retries it. It is
+//     choked if its client must read first (see chokeIfOver and mustReadFirst); it is then in loop.watched, and a tick
+//     retries it.
+//  2. out is non-empty only while the peer is in loop.dirty, so every loop entry ends by writing it.
+//  3. The peer is in loop.watched whenever a timeout applies to it: while it waits for HELLO or the rest of a frame,
+//     has unsent output, or is leaving or lingering.
 type peer struct {
-	loop *loop
-	wire wire
-	addr string
-	own  bool // made by Server.Connect
-	tls  *tls.ConnectionState
-	slot int // in loop.peers
-	ctx  any
+	loop      *loop
+	wire      wire
+	addr      string
+	inProcess bool // created by Server.Connect
+	tls       *tls.ConnectionState
+	slot      int // index in loop.peers
+	ctx       any
 
 	state    state
-	admitted bool // not refused at once: it counts against the cap
-	served   bool // the Handler knows it: Open was called, Close is owed
+	admitted bool // it counts toward the connection limit
+	served   bool // Handler.Open was called, so Handler.Close must be too
 	greeted  bool // its HELLO was accepted
 	stalled  bool
 	choked   bool
-	parsing  bool // a batch is under way, frames may point into in
+	parsing  bool // a batch is running, so frames may point into the buffer in
 	dirty    bool // in loop.dirty
 	watched  bool // in loop.watched
-	refusal  bool // counted by Server.mayLinger
+	refusal  bool // it counts toward Server.lingeringRefusals
 
 	in      inbound
 	out     []byte
-	outHint int // size of the buffer to begin with, from the last ones
+	outHint int // initial size for the next output buffer
 
-	askedLarge bool // a request that may get a large answer was taken
-	narrow     bool // the system accepts only narrowBytes that it cannot send
-	lastBytes  int  // of the last such answers
-	largeBytes int  // of such an answer, by the largest of late
+	askedLarge bool // it has sent a request that may have a large answer
+	narrow     bool // its socket's limit on unsent output is narrowBytes
+	lastBytes  int  // average answer size in the last batch of large requests
+	largeBytes int  // slowly decaying maximum of lastBytes
 
 	openedAt   time.Time
-	partialAt  time.Time // first byte of the half frame in in; zero: none, or not parsed for now
-	receivedAt time.Time // its newest byte; valid while partialAt is
+	partialAt  time.Time // arrival of the partial frame's first byte; zero if none, or if parsing is suspended
+	receivedAt time.Time // arrival of the latest byte; valid only if partialAt is set
 
-	kept    int // bytes that the Handler keeps for the peer
-	unacked int // bytes of output that the system keeps, at the last tick; valid while backedUp
-	holding holding
+	kept    int // bytes that the Handler holds for the peer (see Keep)
+	unacked int // output bytes in the kernel at the last tick; valid only if backedUp is set
+	usage   usage
 
-	taken      uint64    // bytes of output that the client has got, at the last tick; valid while backedUp
+	taken      uint64    // output bytes that the client had received at the last tick; valid if backedUp
 	takenAt    time.Time // when taken last grew
-	backedUp   bool      // the wire held bytes at the last tick
-	still      bool      // and the client had taken none since the tick before
-	restUntil  time.Time // ticks may pass it over until then
-	pace       pace      // that it needed when it was last looked at
-	endBy      time.Time // leaving, lingering: close then
+	backedUp   bool      // the wire had unsent output at the last tick
+	notReading bool      // backedUp, and the client received nothing between the last two ticks
+	skipUntil  time.Time // ticks may skip the peer until then
+	pace       pace      // the pace that it needed when it was last examined
+	closeAt    time.Time // when a leaving or lingering peer is closed
 	goodbye    protocol.Status
 	goodbyeWhy string
 }
@@ -86,7 +87,7 @@ const (
 
 var _ conn.Peer = (*peer)(nil)
 
-// Out is the output buffer; nil once the GOODBYE is written.
+// Out implements conn.Peer. It returns nil once the GOODBYE has been written.
 func (p *peer) Out() []byte {
 	if p.out == nil && p.state < leaving {
 		p.out = p.loop.pool.get(p.outHint)
@@ -94,7 +95,7 @@ func (p *peer) Out() []byte {
 	return p.out
 }
 
-// Room is Out with room for n bytes more.
+// Room implements conn.Peer.
 func (p *peer) Room(n int) []byte {
 	out := p.Out()
 	if p.out == nil || cap(out)-len(out) >= n {
@@ -105,52 +106,52 @@ func (p *peer) Room(n int) []byte {
 	return p.out
 }
 
-// SetOut replaces the output buffer, which is the front's from here on: ask Out again before appending more.
+// SetOut implements conn.Peer.
 func (p *peer) SetOut(b []byte) {
 	if p.state >= leaving {
 		return
 	}
-	p.loop.made += len(b) - len(p.out)
+	p.loop.produced += len(b) - len(p.out)
 	p.out = b
 	if len(b) > 0 {
 		p.loop.markDirty(p)
 	}
 }
 
-// Unsent is what Out holds and what the wire has kept.
+// Unsent implements conn.Peer.
 func (p *peer) Unsent() int { return len(p.out) + p.wire.buffered() }
 
-// Keep counts n bytes more, or fewer if it is negative, as kept for the connection.
+// Keep implements conn.Peer.
 func (p *peer) Keep(n int) {
 	p.kept += n
 	if n >= countStep {
-		p.loop.made += n
-		p.loop.markDirty(p) // so that it is counted when the entry ends
+		p.loop.produced += n
+		p.loop.markDirty(p) // so that the budget counts it when the entry ends
 	}
 }
 
-// Congested tells whether all connections together hold much, with more bytes added.
+// Congested implements conn.Peer.
 func (p *peer) Congested(more int) bool { return p.loop.server.budget.congested(more) }
 
-// Fail ends the connection with a GOODBYE behind what Out holds.
+// Fail implements conn.Peer.
 func (p *peer) Fail(status protocol.Status, reason string) { p.loop.fail(p, status, reason) }
 
-// Backlogged asks the socket, not only the last read: a full last read says nothing once the socket has
-// been emptied, and bytes may have come since a read that was not full.
+// Backlogged implements conn.Peer. It checks the socket itself, because the size of the last read proves nothing: a
+// full read may have emptied the socket, and bytes may have arrived after a short one.
 func (p *peer) Backlogged() bool {
 	if p.state != serving {
 		return false
 	}
-	return p.stalled || p.choked || p.wire.waiting()
+	return p.stalled || p.choked || p.wire.hasInput()
 }
 
-// ClosedByBroker is true also where the client has closed while a GOODBYE was on its way.
+// ClosedByBroker implements conn.Peer. It is also true if the client closed while a GOODBYE was on its way.
 func (p *peer) ClosedByBroker() bool { return p.goodbye != 0 || p.loop.server.stopping.Load() }
 
 func (p *peer) Context() any     { return p.ctx }
 func (p *peer) SetContext(v any) { p.ctx = v }
 func (p *peer) Addr() string     { return p.addr }
-func (p *peer) InProcess() bool  { return p.own }
+func (p *peer) InProcess() bool  { return p.inProcess }
 
-// TLS is what the handshake has established; nil: the connection is not encrypted.
+// TLS implements conn.Peer.
 func (p *peer) TLS() *tls.ConnectionState { return p.tls }

@@ -12,40 +12,41 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// rawSocket is the socket of a stream, below TLS if there is any. It is used as any net.Conn, but
+// rawSocket is the socket of a stream, underneath TLS if that is used. It differs from a normal net.Conn in two ways:
 //
-//   - a write never waits: what the system does not take is kept, and a goroutine sends it;
-//   - a read waits only if patient is set. Else it ends with errNothingYet, after which TLS can go on reading. So all
-//     that has arrived is taken at once, and an idle connection holds no buffer.
+//   - Write never blocks. Output that the kernel does not accept is queued, and a goroutine sends it.
+//   - Read blocks only if blocking is set. Otherwise it fails with errNothingYet, after which TLS can resume reading.
+//     The reader can therefore take everything that has arrived, and an idle connection needs no large buffer.
 type rawSocket struct {
 	net.Conn
 	raw syscall.RawConn
 
-	// The reader's.
-	patient bool
-	drained bool // the last read did not fill its buffer
-	in      []byte
-	got     int
-	gotErr  error
-	tryRead func(fd uintptr) bool
+	// Only the reading goroutine uses these fields.
+	blocking bool
+	drained  bool // the last read did not fill its buffer
+	in       []byte
+	got      int
+	gotErr   error
+	tryRead  func(fd uintptr) bool
 
-	taking atomic.Bool   // bytes have left the system, or are about to, that the loop has not got yet
-	kept   atomic.Int64  // bytes in queue
-	total  atomic.Uint64 // bytes that put was given
+	reading atomic.Bool   // input is being read, or was read and has not reached the loop yet
+	queued  atomic.Int64  // bytes in queue
+	total   atomic.Uint64 // all bytes passed to put
 
-	mu       sync.Mutex
-	batch    *[]byte  // of several writes, which the system gets at once; nil: it gets each
-	queue    [][]byte // what the system has not taken
-	finish   bool     // FIN follows the queue
-	writeErr error    // of the first write that failed
-	out      []byte
-	took     int
-	tookErr  error
-	tryWrite func(fd uintptr) bool
-	sender   sync.WaitGroup
+	mu         sync.Mutex
+	batch      *[]byte  // collects several writes for one system call; nil outside of a batch
+	queue      [][]byte // output that the kernel has not accepted yet
+	finPending bool     // send FIN when the queue is empty
+	writeErr   error    // the first write error
+	out        []byte
+	wrote      int
+	wroteErr   error
+	tryWrite   func(fd uintptr) bool
+	sender     sync.WaitGroup
 }
 
-// errNothingYet is what a read finds that does not wait. It counts as temporary, so crypto/tls keeps what it has.
+// errNothingYet is the error of a non-blocking read without data. It counts as temporary, so crypto/tls keeps its
+// state.
 var errNothingYet = os.ErrDeadlineExceeded
 
 func newRawSocket(c net.Conn) (*rawSocket, error) {
@@ -55,23 +56,23 @@ func newRawSocket(c net.Conn) (*rawSocket, error) {
 	}
 	s := &rawSocket{Conn: c, raw: raw}
 	s.tryRead = func(fd uintptr) bool {
-		s.taking.Store(true) // before the bytes leave the system: see waiting
-		s.got, s.gotErr = retry(unix.Read, fd, s.in)
+		s.reading.Store(true) // before the read, for hasInput
+		s.got, s.gotErr = retryOnEINTR(unix.Read, fd, s.in)
 		if s.gotErr == unix.EAGAIN {
-			s.taking.Store(false)
-			return !s.patient
+			s.reading.Store(false)
+			return !s.blocking
 		}
 		return true
 	}
 	s.tryWrite = func(fd uintptr) bool {
-		s.took, s.tookErr = retry(unix.Write, fd, s.out)
+		s.wrote, s.wroteErr = retryOnEINTR(unix.Write, fd, s.out)
 		return true
 	}
 	return s, nil
 }
 
-// retry makes a call that a signal may interrupt.
-func retry(call func(int, []byte) (int, error), fd uintptr, b []byte) (int, error) {
+// retryOnEINTR repeats a read or write until no signal interrupts it. The count that it returns is never negative.
+func retryOnEINTR(call func(int, []byte) (int, error), fd uintptr, b []byte) (int, error) {
 	for {
 		n, err := call(int(fd), b)
 		if err != unix.EINTR {
@@ -81,7 +82,7 @@ func retry(call func(int, []byte) (int, error), fd uintptr, b []byte) (int, erro
 }
 
 func (s *rawSocket) Read(b []byte) (int, error) {
-	if s.drained && !s.patient {
+	if s.drained && !s.blocking {
 		return 0, errNothingYet
 	}
 	s.in = b
@@ -101,7 +102,7 @@ func (s *rawSocket) Read(b []byte) (int, error) {
 	return s.got, nil
 }
 
-// Write takes all of b, or fails.
+// Write accepts all of b without blocking, or fails.
 func (s *rawSocket) Write(b []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -114,17 +115,17 @@ func (s *rawSocket) Write(b []byte) (int, error) {
 	return len(b), s.put(b)
 }
 
-// batchedBytes is from how much on the system gets what several writes have brought. TLS writes records of 16 KiB.
+// batchedBytes is the size at which a batch of writes is passed to the kernel. TLS writes records of 16 KiB.
 const batchedBytes = 256 << 10
 
-// begin gathers what is written until end, in a buffer that nobody else uses meanwhile.
-func (s *rawSocket) begin(buffer *[]byte) {
+// beginBatch collects all writes in buffer until endBatch. No other code may use buffer meanwhile.
+func (s *rawSocket) beginBatch(buffer *[]byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.batch = buffer
 }
 
-func (s *rawSocket) end() error {
+func (s *rawSocket) endBatch() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	err := s.put(s.takeBatch())
@@ -138,7 +139,7 @@ func (s *rawSocket) takeBatch() []byte {
 	return b
 }
 
-// put hands b to the system, and keeps what it does not take.
+// put writes as much of b as the kernel accepts, and queues the rest. The caller must hold mu.
 func (s *rawSocket) put(b []byte) error {
 	if s.writeErr != nil || len(b) == 0 {
 		return s.writeErr
@@ -149,18 +150,18 @@ func (s *rawSocket) put(b []byte) error {
 		s.out = b
 		err := s.raw.Write(s.tryWrite)
 		s.out = nil
-		if err == nil && s.tookErr != unix.EAGAIN {
-			err = s.tookErr
+		if err == nil && s.wroteErr != unix.EAGAIN {
+			err = s.wroteErr
 		}
 		if err != nil {
 			s.writeErr = err
 			return err
 		}
-		rest = b[s.took:]
+		rest = b[s.wrote:]
 	}
-	for len(rest) > 0 { // in pieces, which are free again when they are sent
-		n := min(len(rest), keptPiece)
-		s.kept.Add(int64(n))
+	for len(rest) > 0 { // queue it in pieces, so that memory is freed as they are sent
+		n := min(len(rest), pieceBytes)
+		s.queued.Add(int64(n))
 		s.queue = append(s.queue, append([]byte(nil), rest[:n]...))
 		rest = rest[n:]
 		if len(s.queue) == 1 {
@@ -170,7 +171,7 @@ func (s *rawSocket) put(b []byte) error {
 	return nil
 }
 
-// send writes the queue until it is empty or the connection has ended.
+// send is the goroutine that writes the queue until it is empty or the connection ends.
 func (s *rawSocket) send() {
 	for {
 		piece := s.firstPiece()
@@ -178,26 +179,26 @@ func (s *rawSocket) send() {
 			var n int
 			var failed error
 			err := s.raw.Write(func(fd uintptr) bool {
-				n, failed = retry(unix.Write, fd, piece)
+				n, failed = retryOnEINTR(unix.Write, fd, piece)
 				return failed != unix.EAGAIN
 			})
 			if err == nil {
 				err = failed
 			}
 			if err != nil {
-				s.Close() // which the reader notices
+				s.Close() // the reader will notice
 				return
 			}
 			piece = piece[n:]
-			s.kept.Add(-int64(n))
+			s.queued.Add(-int64(n))
 		}
-		if s.sentPiece() {
+		if s.popPiece() {
 			return
 		}
 	}
 }
 
-// firstPiece is nil when the socket was closed.
+// firstPiece returns the first piece of the queue, or nil if the socket was closed.
 func (s *rawSocket) firstPiece() []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -207,8 +208,9 @@ func (s *rawSocket) firstPiece() []byte {
 	return s.queue[0]
 }
 
-// sentPiece takes the first piece out of the queue, and reports whether that was the last one.
-func (s *rawSocket) sentPiece() bool {
+// popPiece removes the first piece from the queue, and reports whether the queue is now empty. It then also sends a
+// pending FIN.
+func (s *rawSocket) popPiece() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.queue) > 1 {
@@ -217,44 +219,44 @@ func (s *rawSocket) sentPiece() bool {
 		return false
 	}
 	s.queue = nil
-	if s.finish {
+	if s.finPending {
 		s.sendFIN()
 	}
 	return true
 }
 
-// closeWrite sends FIN behind what was written.
+// closeWrite sends FIN after all queued output.
 func (s *rawSocket) closeWrite() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.finish = true
+	s.finPending = true
 	if len(s.queue) == 0 {
 		s.sendFIN()
 	}
 }
 
 func (s *rawSocket) sendFIN() {
-	// An error means that the client is gone; the reader notices.
+	// An error means that the client is gone, which the reader will notice.
 	_ = s.Conn.(interface{ CloseWrite() error }).CloseWrite()
 }
 
-// unacked is what the system has of the output.
+// unacked returns the bytes of output that the kernel holds.
 func (s *rawSocket) unacked() (n int) {
 	_ = s.raw.Control(func(fd uintptr) { n = unackedBytes(int(fd)) })
 	return n
 }
 
-// waiting tells whether the client has sent something that the loop has not got.
-func (s *rawSocket) waiting() (is bool) {
+// hasInput reports whether the client has sent bytes that have not reached the loop yet.
+func (s *rawSocket) hasInput() (inSocket bool) {
 	_ = s.raw.Control(func(fd uintptr) {
 		var b [1]byte
 		n, _, err := unix.Recvfrom(int(fd), b[:], unix.MSG_PEEK|unix.MSG_DONTWAIT)
-		is = err == nil && n > 0
+		inSocket = err == nil && n > 0
 	})
-	return is || s.taking.Load() // in this order: what leaves the system is announced before
+	return inSocket || s.reading.Load() // checked last, because reading is set before bytes leave the socket
 }
 
-// Close drops what is kept, too.
+// Close closes the socket and drops the queued output.
 func (s *rawSocket) Close() error {
 	s.mu.Lock()
 	s.queue, s.writeErr = nil, net.ErrClosed
@@ -262,12 +264,13 @@ func (s *rawSocket) Close() error {
 	return s.Conn.Close()
 }
 
-// forget has the system drop its part of the output when the socket is closed.
-func (s *rawSocket) forget() {
+// discardOnClose makes the kernel drop its unsent output when the socket is closed.
+func (s *rawSocket) discardOnClose() {
 	if tcp, ok := s.Conn.(*net.TCPConn); ok {
-		_ = tcp.SetLinger(0) // an error means that the client is gone, and the output with it
+		_ = tcp.SetLinger(0) // an error means that the client is gone, and the output too
 	}
 }
 
-// SetWriteDeadline does nothing: no write waits. crypto/tls sets one with its last alert, which would end send.
+// SetWriteDeadline does nothing, because writes never block. crypto/tls sets a deadline for its final alert, which
+// would otherwise abort send.
 func (s *rawSocket) SetWriteDeadline(time.Time) error { return nil }

@@ -2,8 +2,8 @@ package netserver
 
 import "golang.org/x/sys/unix"
 
-// raiseFileLimit raises the number of files that the process may open to what the system allows it, and
-// returns the limit that is then in force. (Go does so at start, unless the limit was set through it.)
+// raiseFileLimit raises the process's soft limit on open files to the hard limit, and returns the resulting limit. The
+// Go runtime does this at startup too, but the limit may have been changed since.
 func raiseFileLimit() uint64 {
 	var l unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &l); err != nil {
@@ -12,7 +12,7 @@ func raiseFileLimit() uint64 {
 	if l.Cur < l.Max {
 		raised := l
 		raised.Cur = l.Max
-		// Some systems name a maximum that they do not grant; then the former limit stands.
+		// Some systems report a maximum that they do not grant. The old limit then stays.
 		if unix.Setrlimit(unix.RLIMIT_NOFILE, &raised) == nil {
 			return uint64(raised.Cur)
 		}
@@ -20,8 +20,8 @@ func raiseFileLimit() uint64 {
 	return uint64(l.Cur)
 }
 
-// connectionCap is the default of Options.MaxConnections under a limit on files. Where the limit leaves
-// little beside the reserve, connections get half of it.
+// connectionCap returns the default for Options.MaxConnections, given the limit on open files. If that limit is less
+// than twice reservedFiles, connections get half of it.
 func connectionCap(fileLimit uint64) int {
 	n := fileLimit / 2
 	if fileLimit >= 2*reservedFiles {

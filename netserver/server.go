@@ -12,49 +12,50 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// ErrEnded is in the error of a server that ended by itself: its port or an event loop failed for good.
+// ErrEnded is wrapped by Server.Err if a port or an event loop has failed permanently.
 var ErrEnded = errors.New("netserver: the network front has failed")
 
-// ErrVoid is in the error of a server whose Options.Fatal said that the process must end.
+// ErrVoid is wrapped by Server.Err if a Handler panicked and Options.Fatal returned true.
 var ErrVoid = errors.New("netserver: the engine's state is void")
 
-// Server listens on one port, or on one without TLS and one with it. All its methods may be called from any goroutine
-// but an event loop's.
+// Server serves connections on a plain port, a TLS port, or both. Its methods may be called from any goroutine, except
+// from an event loop.
 type Server struct {
-	opts     Options
-	log      *slog.Logger
-	lines    *logline.Limiter // of log: connections come and fail in crowds
-	ports    []*port          // with the one without TLS first, if there is one
-	engines  []*engine
-	enrolled atomic.Uint64 // connections given to engines
-	streams  streams
-	given    given
-	tls      tlsCounters
+	opts       Options
+	log        *slog.Logger
+	lines      *logline.Limiter // rate-limits log, because connections tend to fail in large numbers
+	ports      []*port          // the plain port, if there is one, comes first
+	engines    []*engine
+	enrolled   atomic.Uint64 // connections passed to engines so far
+	streams    streams
+	serveCalls serveCalls
+	tls        tlsCounters
 
 	handshakes handshakes
 
-	open, served                                 atomic.Int64 // connections now; those within the cap
+	// open counts all current connections, and served those that count toward the connection limit.
+	open, served                                 atomic.Int64
 	lingeringRefusals                            atomic.Int64
 	accepted, refused, failedAccepts             atomic.Uint64
 	closedByClient, closedByBroker, closedByStop atomic.Uint64
 
 	draining atomic.Bool
 	stopping atomic.Bool
-	void     atomic.Bool
+	fatal    atomic.Bool
 
-	kicked      chan struct{} // to the ticker
+	kicked      chan struct{} // wakes the ticker
 	stopTicker  chan struct{}
 	tickerEnded chan struct{}
 	stopAccept  chan struct{}
 	stopOnce    sync.Once
 	loopDied    chan struct{}
 	diedOnce    sync.Once
-	poked       chan struct{} // to Shutdown: something may have drained
-	ended       chan struct{} // the engines have stopped
-	done        chan struct{} // ended, broken or void
+	poked       chan struct{} // makes Shutdown check its condition again
+	ended       chan struct{} // closed when everything has stopped
+	done        chan struct{} // see Done
 	doneOnce    sync.Once
 
-	loops atomic.Pointer[[]*loop] // replaced under mu, read without
+	loops atomic.Pointer[[]*loop] // replaced under mu; read without it
 
 	mu       sync.Mutex
 	goodbyes map[protocol.Status]uint64
@@ -63,8 +64,8 @@ type Server struct {
 	budget budget
 }
 
-// Listen binds the port and serves. It returns when clients can connect. A port that is taken is an error
-// that wraps syscall.EADDRINUSE.
+// Listen binds the ports and starts to serve. Clients can connect when it returns. If a port is in use, the error wraps
+// syscall.EADDRINUSE.
 func Listen(o Options) (*Server, error) {
 	o, err := o.withDefaults()
 	if err != nil {
@@ -79,7 +80,7 @@ func Listen(o Options) (*Server, error) {
 		goodbyes: make(map[protocol.Status]uint64),
 		budget:   budget{holders: make(map[*peer]struct{})},
 	}
-	s.streams = streams{server: s, open: make(map[*stream]struct{}), greeted: make(map[*stream]struct{})}
+	s.streams = streams{server: s, open: make(map[*stream]struct{}), opened: make(map[*stream]struct{})}
 	s.tls.failed = make(map[HandshakeFailure]uint64)
 	s.SetUnreadBytes(o.UnreadBytes)
 	s.loops.Store(new([]*loop))
@@ -98,7 +99,7 @@ func Listen(o Options) (*Server, error) {
 	return s, nil
 }
 
-// bind opens the ports, and starts the event loops of the one without TLS.
+// bind opens the ports, and starts the event loops for connections without TLS.
 func (s *Server) bind() error {
 	if s.opts.Listen != "" {
 		if err := s.addPort(s.opts.Listen, s.enroll); err != nil {
@@ -120,18 +121,18 @@ func (s *Server) bind() error {
 	return nil
 }
 
-// SetUnreadBytes replaces Options.UnreadBytes. Any goroutine may call it. If more is held, connections are closed when
-// the next one needs memory.
+// SetUnreadBytes replaces Options.UnreadBytes. Any goroutine may call it. If connections hold more than the new limit,
+// the slowest are closed when memory is next needed.
 func (s *Server) SetUnreadBytes(n int) { s.budget.limit.Store(int64(n)) }
 
-// engineDied ends the server: a part of the connections is not served any more.
+// engineDied fails the whole server when one event loop has failed, because its connections are no longer served.
 func (s *Server) engineDied(why string) {
-	s.stopping.Store(true) // its connections are closed by this side
+	s.stopping.Store(true) // its connections count as closed by the broker
 	s.finish(fmt.Errorf("%w: %s", ErrEnded, why))
 	s.diedOnce.Do(func() { close(s.loopDied) })
 }
 
-// finish closes Done, once, with the first reason.
+// finish closes Done and sets Err. Only the first call has an effect.
 func (s *Server) finish(err error) {
 	s.doneOnce.Do(func() {
 		s.mu.Lock()
@@ -141,7 +142,7 @@ func (s *Server) finish(err error) {
 	})
 }
 
-// Addr is the address that is listened on without TLS, with the port in use. nil: there is none.
+// Addr returns the bound address of the plain port, or nil if there is none.
 func (s *Server) Addr() net.Addr {
 	if s.opts.Listen == "" {
 		return nil
@@ -149,7 +150,7 @@ func (s *Server) Addr() net.Addr {
 	return s.ports[0].listener.Addr()
 }
 
-// TLSAddr is the address that is listened on with TLS, with the port in use. nil: there is none.
+// TLSAddr returns the bound address of the TLS port, or nil if there is none.
 func (s *Server) TLSAddr() net.Addr {
 	if s.opts.TLSListen == "" {
 		return nil
@@ -157,36 +158,36 @@ func (s *Server) TLSAddr() net.Addr {
 	return s.ports[len(s.ports)-1].listener.Addr()
 }
 
-// Done is closed when nothing is served any more, wanted or not.
+// Done returns a channel that is closed when the server has stopped or failed.
 func (s *Server) Done() <-chan struct{} { return s.done }
 
-// Err says why Done was closed: nil before that and after Shutdown or Close, ErrEnded when the network cannot be served
-// any more, ErrVoid after a fatal panic. The last two end the broker.
+// Err returns the reason why Done was closed. It is nil before that, and after Shutdown or Close. Otherwise it wraps
+// ErrEnded or ErrVoid, and the broker must stop.
 func (s *Server) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.err
 }
 
-// Close drops all connections and stops. It returns when everything has ended.
+// Close drops all connections, and waits until the server has stopped.
 func (s *Server) Close() error {
 	s.stop()
 	return nil
 }
 
-// stop ends the engines and waits for them: every Handler has seen the Close of all its peers then. A
-// void server is not waited for, its loops may hang in the engine.
+// stop stops the server and waits until every Handler has seen Close for all its peers. After a fatal panic it does not
+// wait, because the loops may be stuck in a Handler.
 func (s *Server) stop() {
 	s.stopping.Store(true)
 	s.beginStop()
-	if s.void.Load() {
+	if s.fatal.Load() {
 		return
 	}
 	<-s.ended
 }
 
-// beginStop stops everything in the background. Connections that were accepted reach their event loops first, since
-// gnet does not bear one that comes when its loop has ended.
+// beginStop stops the server in the background. It first lets accepted connections reach their event loops, because
+// gnet cannot handle a connection for a loop that has ended.
 func (s *Server) beginStop() {
 	s.stopOnce.Do(func() {
 		go func() {
@@ -195,11 +196,11 @@ func (s *Server) beginStop() {
 			for _, p := range s.ports {
 				select {
 				case <-p.ended:
-				case <-s.loopDied: // connections to that one never arrive
+				case <-s.loopDied: // connections for a failed loop never arrive
 				}
 			}
 			select {
-			case <-s.given.close():
+			case <-s.serveCalls.close():
 			case <-s.loopDied:
 			}
 			s.streams.stop()
@@ -221,9 +222,9 @@ func (s *Server) stopEngines() {
 	stopping.Wait()
 }
 
-// becomeVoid latches the server after a fatal panic. It runs on a loop.
-func (s *Server) becomeVoid(v any) {
-	if s.void.Swap(true) {
+// failFatally stops the server after a fatal panic, and prevents further calls of Handlers. It runs on a loop.
+func (s *Server) failFatally(v any) {
+	if s.fatal.Swap(true) {
 		return
 	}
 	s.finish(fmt.Errorf("%w: panic: %v", ErrVoid, v))
@@ -239,12 +240,13 @@ func (s *Server) addLoop(l *loop) {
 	list = append(list, l)
 	s.loops.Store(&list)
 	s.mu.Unlock()
-	if s.draining.Load() { // Shutdown may have looked at the list before
+	if s.draining.Load() { // Shutdown may have read the list before this loop was added
 		l.execute(l.onDrain)
 	}
 }
 
-// admit counts a new connection in, and says why it is refused, if it is.
+// admit counts a new connection toward the connection limit. If the connection must be refused, it returns the status
+// and reason for the GOODBYE. Otherwise the status is 0.
 func (s *Server) admit() (protocol.Status, string) {
 	switch {
 	case s.draining.Load():
@@ -253,7 +255,7 @@ func (s *Server) admit() (protocol.Status, string) {
 	case s.served.Add(1) > int64(s.opts.MaxConnections):
 		s.served.Add(-1)
 		s.refused.Add(1)
-		// A tenth may stay, so that real clients that arrive together at a full broker do not evict each other.
+		// Keep a tenth of the limit, so that real clients that reach a full broker together do not evict each other.
 		if s.handshakes.evictOldest(s.opts.MaxConnections / 10) {
 			s.log.Warn("at the connection limit: closing the oldest connection that has not finished its TLS handshake",
 				"limit", s.opts.MaxConnections)
@@ -266,15 +268,14 @@ func (s *Server) admit() (protocol.Status, string) {
 	return 0, ""
 }
 
-// said counts a GOODBYE.
-func (s *Server) said(status protocol.Status) {
+func (s *Server) countGoodbye(status protocol.Status) {
 	s.mu.Lock()
 	s.goodbyes[status]++
 	s.mu.Unlock()
 }
 
-// mayLinger grants a refused connection the time to read why, to a few at a time: each holds a descriptor
-// that the cap does not count.
+// mayLinger reports whether a refused connection may stay open until its client has read the GOODBYE, and counts it if
+// so. Only a few may, because each holds a descriptor beyond the connection limit.
 func (s *Server) mayLinger(p *peer) bool {
 	if s.lingeringRefusals.Add(1) > maxLingeringRefusals {
 		s.lingeringRefusals.Add(-1)
@@ -284,7 +285,7 @@ func (s *Server) mayLinger(p *peer) bool {
 	return true
 }
 
-// neverOpened counts the end of a connection for which admit has returned refused, and which no loop has seen.
+// neverOpened counts the end of a connection that never reached a loop. refused is the status that admit returned.
 func (s *Server) neverOpened(p *peer, refused protocol.Status) {
 	if p.refusal {
 		s.lingeringRefusals.Add(-1)
@@ -296,8 +297,8 @@ func (s *Server) neverOpened(p *peer, refused protocol.Status) {
 	s.poke()
 }
 
-// gone counts the end of a connection that was in state before.
-func (s *Server) gone(p *peer, before state) {
+// countClosed counts the end of a connection. before is the peer's last state.
+func (s *Server) countClosed(p *peer, before state) {
 	if p.refusal {
 		s.lingeringRefusals.Add(-1)
 	}

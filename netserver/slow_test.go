@@ -44,9 +44,9 @@ func heapBytes() uint64 {
 	return m.HeapAlloc
 }
 
-// gnet's outbound buffer has no bound and tells nobody when it drains. Given a client that asks and does not
-// read, then its requests wait above the high-water mark, memory stays bounded, others are served; and when it
-// reads it gets everything.
+// gnet's outbound buffer is unbounded, and does not report when it drains. If a client sends requests without reading,
+// its requests wait above the high-water mark, memory stays bounded, and other clients are served. When it reads again,
+// it gets every answer.
 func TestASlowReaderIsNotServedAboveHighWater(t *testing.T) {
 	const highWater, answer, n = 1 << 20, 256 << 10, 160 // 40 MiB of answers in all
 	fx := start(t, Options{HighWater: highWater}, big(answer))
@@ -84,7 +84,7 @@ func TestASlowReaderIsNotServedAboveHighWater(t *testing.T) {
 	}
 }
 
-// A batch of requests with large answers must not pass the mark by much, though it came in one read.
+// A batch of requests with large answers must not exceed the mark by much, even if it arrived in one read.
 func TestPopsOfOneBatchDoNotOverrunTheHighWaterMark(t *testing.T) {
 	fx := start(t, Options{}, big(protocol.MaxPopBytes))
 	c := fx.greeted(smallReceiveBuffer)
@@ -121,13 +121,13 @@ func TestASlowReaderIsClosedWhenItTakesNothing(t *testing.T) {
 		t.Errorf("counted %d", n)
 	}
 	if n := fx.fake.closes.Load(); n != 1 {
-		t.Errorf("the handler was told %d times", n)
+		t.Errorf("the handler was called %d times", n)
 	}
 	other.send(request(protocol.OpAck, 2, nil))
 	other.expect(2, nil)
 }
 
-// Answers that join those that wait are not taken by the client, whatever TLS adds to them.
+// Newly buffered answers do not count as progress of the client, whatever overhead TLS adds to them.
 func TestASlowReaderIsClosedThoughItGoesOnAsking(t *testing.T) {
 	fx := start(t, Options{listen: listenSmall}, big(1<<20))
 	slow := fx.greeted(smallReceiveBuffer)
@@ -145,8 +145,8 @@ func TestASlowReaderIsClosedThoughItGoesOnAsking(t *testing.T) {
 	}
 }
 
-// Given a client that has read for a while and then stops, little of its answers lies in the system, where no budget
-// counts it; and nothing when the connection was closed for that.
+// If a client reads for a while and then stops, the kernel holds little of its output, which no budget would count. It
+// holds none once the connection has been closed for that reason.
 func TestTheSystemHoldsLittleThatIsNotRead(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux has the option")
@@ -177,8 +177,8 @@ func TestTheSystemHoldsLittleThatIsNotRead(t *testing.T) {
 	}
 }
 
-// passSlowTimeout lets time pass until the first connection is closed for not reading. The client's kernel may take or
-// acknowledge bytes at any moment, from which the time runs anew; nothing else may put off the end.
+// passSlowTimeout advances the clock until the first connection is closed for not reading. The client's kernel may
+// accept or acknowledge bytes at any moment, which restarts the timeout. Nothing else may delay the close.
 func passSlowTimeout(fx *fixture) {
 	fx.t.Helper()
 	var p *peer
@@ -197,7 +197,7 @@ func passSlowTimeout(fx *fixture) {
 	})
 }
 
-// waitForStillOutput returns when the kernels take no more of the first connection's output.
+// waitForStillOutput waits until the kernels accept no more of the first connection's output.
 func waitForStillOutput(fx *fixture) {
 	fx.t.Helper()
 	last, same := -1, 0
@@ -227,7 +227,7 @@ func TestASlowReaderThatReadsIsKept(t *testing.T) {
 	}
 }
 
-// Pushes are not asked for, so the high-water mark does not stop them: the hard cap does.
+// Pushes do not depend on requests, so the high-water mark does not stop them. The hard cap does.
 func TestAboveTheHardCapTheConnectionIsClosed(t *testing.T) {
 	const hardCap = 8 << 20
 	f := &fake{}

@@ -5,36 +5,36 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// socket is the wire of a gnet connection and the only code that writes to one. Loop-only.
+// socket is the wire of a gnet connection, and the only code that writes to one. It may be used only on its loop.
 //
-// Invariant: once dead is set no method touches the connection any more. It is set in OnClose and on the first
-// error of a write, whichever comes first. gnet has closed the descriptor then, its number may belong to a
-// segment file already, and gnet itself would write there without an error.
+// Invariant: once dead is set, no method touches the connection. It is set in OnClose or on the first write error. gnet
+// has closed the descriptor by then, and its number may already belong to a segment file, to which gnet would write
+// without an error.
 type socket struct {
 	conn  gnet.Conn
-	total uint64 // bytes that write was given
+	total uint64 // all bytes passed to write
 	dead  bool
 }
 
 var _ wire = (*socket)(nil)
 
-// keptPiece is how much gnet is given at once of what the system does not take: gnet keeps it in buffers of the next
-// power of two, of which a larger piece could waste a half.
-const keptPiece = 64 << 10
+// pieceBytes is the size of the pieces in which unsent output is buffered. gnet rounds its buffers up to a power of
+// two, so a larger piece could waste up to half of one.
+const pieceBytes = 64 << 10
 
 func (s *socket) write(b []byte) bool {
 	if s.dead {
 		return false
 	}
 	s.total += uint64(len(b))
-	if len(b) > keptPiece && s.conn.OutboundBuffered() == 0 {
-		// An error comes again below, where gnet closes the connection for it.
+	if len(b) > pieceBytes && s.conn.OutboundBuffered() == 0 {
+		// Ignore an error here. It recurs in gnet's Write below, which closes the connection.
 		if n, err := unix.Write(s.conn.Fd(), b); err == nil {
 			b = b[n:]
 		}
 	}
 	for len(b) > 0 && !s.dead {
-		n := min(len(b), keptPiece)
+		n := min(len(b), pieceBytes)
 		if _, err := s.conn.Write(b[:n]); err != nil {
 			s.dead = true
 		}
@@ -65,7 +65,7 @@ func (s *socket) limitUnsent(bytes int) {
 	}
 }
 
-func (s *socket) waiting() bool {
+func (s *socket) hasInput() bool {
 	if s.dead {
 		return false
 	}
@@ -76,14 +76,14 @@ func (s *socket) waiting() bool {
 
 func (s *socket) closeWrite() {
 	if !s.dead {
-		// An error means that the client is gone; the poller will say so.
+		// An error means that the client is gone, which the poller will report.
 		_ = unix.Shutdown(s.conn.Fd(), unix.SHUT_WR)
 	}
 }
 
 func (s *socket) abort() {
 	if !s.dead {
-		// An error means that the client is gone, and the output with it.
+		// An error means that the client is gone, and the output too.
 		_ = unix.SetsockoptLinger(s.conn.Fd(), unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
 	}
 	s.close()
@@ -91,7 +91,7 @@ func (s *socket) abort() {
 
 func (s *socket) close() {
 	if !s.dead {
-		// gnet runs OnClose inside, which sets dead. What it can't send at once is dropped.
+		// gnet calls OnClose before it returns, and drops any output that it cannot send at once.
 		_ = s.conn.EventLoop().Close(s.conn)
 		s.dead = true
 	}

@@ -7,14 +7,14 @@ import (
 	"syscall"
 )
 
-// socketPair makes two connected sockets. An event loop watches one, and writes a byte to the other when it wants to
-// go on with something after it has polled its sockets. gnet has no task for that.
+// socketPair returns two connected sockets. An event loop polls one, and writes a byte to the other to schedule work
+// for after its next poll, which gnet's tasks cannot do.
 func socketPair() (a, b net.Conn, err error) {
-	syscall.ForkLock.RLock() // no child process may inherit them
+	syscall.ForkLock.RLock() // no child process may inherit the descriptors
 	defer syscall.ForkLock.RUnlock()
 	fds, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
 	if err != nil {
-		return nil, nil, fmt.Errorf("a pair of sockets for an event loop: %w", err)
+		return nil, nil, fmt.Errorf("cannot create a socket pair for an event loop: %w", err)
 	}
 	fileA, fileB := os.NewFile(uintptr(fds[0]), "event loop"), os.NewFile(uintptr(fds[1]), "event loop")
 	defer fileA.Close()
@@ -31,7 +31,7 @@ func socketPair() (a, b net.Conn, err error) {
 
 var oneByte = []byte{0}
 
-// signal writes a byte to one of the pair, and tells whether it could.
+// signal writes one byte to c, and reports whether that succeeded.
 func signal(c net.Conn) bool {
 	_, err := c.Write(oneByte)
 	return err == nil

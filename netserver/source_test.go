@@ -30,8 +30,8 @@ func sources(t *testing.T) map[string]*ast.File {
 	return files
 }
 
-// There is one way to write to a connection, the one with the latch. A vector of more than 1,024 slices closes a
-// connection, ReadFrom stalls it, and AsyncWrite passes by the latch: none of them is used.
+// Only the code that checks the dead flag may write to a connection. gnet's other methods are unsafe: a vector of more
+// than 1,024 slices closes the connection, ReadFrom stalls it, and AsyncWrite bypasses the flag.
 func TestOnlyTheSocketWrites(t *testing.T) {
 	banned := []string{"Write", "Writev", "AsyncWrite", "AsyncWritev", "ReadFrom", "SendTo", "Flush", "WriteTo", "Wake"}
 	var found []string
@@ -64,7 +64,7 @@ func TestOnlyTheSocketWrites(t *testing.T) {
 	}
 }
 
-// The dispatcher knows no gnet type, so that another front can feed it.
+// The dispatcher uses no gnet type, so that other drivers can run it.
 func TestOnlyTheGlueKnowsGnet(t *testing.T) {
 	var found []string
 	for name, file := range sources(t) {

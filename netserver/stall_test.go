@@ -34,8 +34,8 @@ func (g *gated) openGate() {
 	g.wake()
 }
 
-// Level-triggered means that complete frames left unhandled cause no further event. Given refused frames and
-// nothing more from the client, then a wake brings them again, in order, and the half frame behind them stays.
+// Frames that were read but not handled cause no further event. A wake must therefore present refused frames again, in
+// order and without new input, and keep the partial frame after them.
 func TestLeftoverFramesAreHandledWithoutMoreBytes(t *testing.T) {
 	g := newGated()
 	fx := start(t, Options{}, g.fake)
@@ -48,7 +48,7 @@ func TestLeftoverFramesAreHandledWithoutMoreBytes(t *testing.T) {
 	c.send(append(stream, half[:500]...))
 	fx.hasRead(24 + len(stream) + 500)
 
-	g.wake() // in vain
+	g.wake() // the gate is still closed
 	waitFor(t, "the frame was refused again", func() bool { return g.refusals.Load() >= 2 })
 	if n := fx.Stats().Frames; n != 1 {
 		t.Fatalf("%d frames were accepted, want HELLO only", n)
@@ -61,7 +61,7 @@ func TestLeftoverFramesAreHandledWithoutMoreBytes(t *testing.T) {
 	c.expect(7, pattern(7, 1000))
 }
 
-// Frames that were accepted before the refusal are flushed and answered, those behind wait.
+// Frames that were accepted before a refusal are flushed and answered, and the later ones wait.
 func TestARefusalEndsTheBatchNotTheAnswers(t *testing.T) {
 	g := newGated()
 	fx := start(t, Options{}, g.fake)
@@ -112,7 +112,7 @@ func TestMoreThanTheCreditIsAFlowViolation(t *testing.T) {
 	c.expectGoodbye(protocol.FlowViolation)
 }
 
-// The time for which the broker does not parse is not the client's silence.
+// Timeouts do not run while the broker delays parsing.
 func TestAStalledConnectionHasNoTimeouts(t *testing.T) {
 	g := newGated()
 	hello := false
@@ -138,7 +138,7 @@ func TestAStalledConnectionHasNoTimeouts(t *testing.T) {
 	})
 }
 
-// Heartbeats that wait, here or in the socket, are not silence.
+// Backlogged reports heartbeats that wait in the peer or in the socket, so that they do not count as silence.
 func TestBackloggedTellsOfUnparsedBytes(t *testing.T) {
 	g := newGated()
 	inFrame, proceed := make(chan bool), make(chan struct{})

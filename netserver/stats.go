@@ -7,7 +7,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// counters are one loop's; it adds to them once a batch or less.
+// counters holds the metrics of one loop, which updates each at most once per batch.
 type counters struct {
 	bytesIn, bytesOut atomic.Uint64
 	frames            atomic.Uint64
@@ -16,36 +16,38 @@ type counters struct {
 	panics            atomic.Uint64
 }
 
-// Stats are the figures of a Server since its start.
+// Stats holds the metrics of a Server. The counters start when the server does.
 type Stats struct {
-	Connections int    // open now, those that are being closed or refused included
+	Connections int    // open now, including those that are being closed or refused
 	Accepted    uint64 // connections that were served
-	Refused     uint64 // told TOO_MANY_CONNECTIONS or DRAINING at once
-	// FailedAccepts counts attempts to accept a connection for which the system lacked something.
+	Refused     uint64 // refused on arrival with TOO_MANY_CONNECTIONS or DRAINING
+	// FailedAccepts counts connections that could not be accepted, usually for lack of system resources.
 	FailedAccepts uint64
 
-	// Served connections that ended: the client closed or vanished; the broker said a GOODBYE; the server stopped.
+	// These count served connections by how they ended: the client closed or vanished, the broker sent a GOODBYE, or
+	// the server stopped.
 	ClosedByClient, ClosedByBroker, ClosedByStop uint64
-	// Goodbyes counts connections that the broker ended, by the status told; SLOW_CONSUMER may go unsaid.
+	// Goodbyes counts the connections that the broker ended, by status. A SLOW_CONSUMER may not have received its
+	// GOODBYE.
 	Goodbyes map[protocol.Status]uint64
 
-	// Of the port with TLS: connections open now, handshakes that succeeded, and those that failed. Without such a port
-	// HandshakesFailed is nil.
+	// These are the open TLS connections, and the successful and failed handshakes. HandshakesFailed is nil if the
+	// server does not use TLS.
 	TLSConnections   int
 	Handshakes       uint64
 	HandshakesFailed map[HandshakeFailure]uint64
 
-	Unread    int    // bytes that connections hold of Options.UnreadBytes
-	CutUnread uint64 // connections closed because all held too much
+	Unread    int    // bytes in use of Options.UnreadBytes
+	CutUnread uint64 // connections closed to stay within Options.UnreadBytes
 
 	BytesIn, BytesOut uint64
-	Frames            uint64 // accepted by a Handler
-	Writes            uint64 // calls; a batch or a wake makes one for each connection that gets answers
-	Wakes             uint64 // runs of Handler.Wake
-	Panics            uint64 // of a Handler
+	Frames            uint64 // frames that a Handler accepted
+	Writes            uint64 // write calls; a batch or wake makes one for each connection that gets answers
+	Wakes             uint64 // calls of Handler.Wake
+	Panics            uint64 // panics in a Handler
 }
 
-// Stats reads the figures; any goroutine may.
+// Stats returns the current metrics. Any goroutine may call it.
 func (s *Server) Stats() Stats {
 	st := Stats{
 		Connections:    int(s.open.Load()),
@@ -56,13 +58,13 @@ func (s *Server) Stats() Stats {
 		ClosedByBroker: s.closedByBroker.Load(),
 		ClosedByStop:   s.closedByStop.Load(),
 		Unread:         int(s.budget.used.Load()),
-		CutUnread:      s.budget.cut.Load(),
+		CutUnread:      s.budget.evicted.Load(),
 	}
 	s.mu.Lock()
 	st.Goodbyes = maps.Clone(s.goodbyes)
 	s.mu.Unlock()
 	if s.opts.TLS != nil {
-		st.TLSConnections, st.Handshakes = int(s.tls.open.Load()), s.tls.shaken.Load()
+		st.TLSConnections, st.Handshakes = int(s.tls.open.Load()), s.tls.succeeded.Load()
 		s.tls.mu.Lock()
 		st.HandshakesFailed = maps.Clone(s.tls.failed)
 		s.tls.mu.Unlock()
@@ -79,7 +81,7 @@ func (s *Server) Stats() Stats {
 	return st
 }
 
-// Named are the figures of connections as the broker's answer to STATS has them.
+// Named returns the connection metrics under the names that they have in the answer to STATS.
 func (st Stats) Named() []protocol.Stat {
 	list := []protocol.Stat{
 		{Name: "connections", Value: uint64(st.Connections)},

@@ -7,59 +7,59 @@ import (
 	"net"
 )
 
-// stream is a connection with a goroutine of its own, which reads. It is the wire of its peer.
+// stream is a connection that has its own reading goroutine instead of a gnet event loop. It is the wire of its peer.
 type stream struct {
-	turns  *turns
+	driver *streamLoop
 	peer   *peer
 	socket *rawSocket
 	data   net.Conn // TLS over socket, or socket itself
-	dead   bool     // the loop's; no method touches the connection any more
+	dead   bool     // closed, so no method may touch the connection; used only on the loop
 	first  [smallReadBytes]byte
 }
 
-// smallReadBytes is what each connection can read without a buffer of turns: some requests of those that come one by
-// one.
+// smallReadBytes is the size of each stream's own read buffer. It is enough for a few small requests. Larger reads
+// borrow a buffer from the streamLoop.
 const smallReadBytes = 1 << 10
 
-// recordBytes is the most that one record of TLS carries.
+// recordBytes is the maximum payload of a TLS record.
 const recordBytes = 16 << 10
 
 var _ wire = (*stream)(nil)
 
-// serve hands what the client sends to the loop until the connection has ended, and returns when nothing runs for it
-// any more. The loop knows the peer.
+// serve passes the client's input to the loop until the connection ends, and then waits for the sending goroutine. The
+// peer must have been opened on the loop.
 func (s *stream) serve() {
 	for over := false; !over; {
 		data, buffer, err := s.read()
-		s.turns.mu.Lock()
-		s.socket.taking.Store(false)
+		s.driver.mu.Lock()
+		s.socket.reading.Store(false)
 		if len(data) > 0 && !s.dead {
-			s.turns.loop.traffic(s.peer, data)
+			s.driver.loop.traffic(s.peer, data)
 		}
 		if err != nil {
 			s.close()
 		}
 		over = s.dead
-		s.turns.mu.Unlock()
+		s.driver.mu.Unlock()
 		if buffer != nil {
-			s.turns.buffers <- buffer
+			s.driver.buffers <- buffer
 		}
 	}
 	s.socket.sender.Wait()
 }
 
-// read waits until something has arrived and takes what there is, up to the size of a buffer. A buffer that is not nil
-// goes back to turns.
+// read waits for input, and returns all that has arrived, up to largeReadBytes. If buffer is not nil, data points into
+// it, and the caller must return it to streamLoop.buffers.
 func (s *stream) read() (data, buffer []byte, err error) {
-	s.socket.patient = true
+	s.socket.blocking = true
 	n, err := s.data.Read(s.first[:])
-	s.socket.patient = false
+	s.socket.blocking = false
 	for data = s.first[:n]; err == nil; data = data[:len(data)+n] {
 		if len(data) == cap(data) {
 			if buffer != nil {
 				return data, buffer, nil
 			}
-			if buffer = <-s.turns.buffers; buffer == nil {
+			if buffer = <-s.driver.buffers; buffer == nil {
 				buffer = make([]byte, largeReadBytes)
 			}
 			data = buffer[:copy(buffer, data)]
@@ -76,13 +76,13 @@ func (s *stream) write(b []byte) bool {
 	if s.dead {
 		return false
 	}
-	several := len(b) > recordBytes && s.peer.tls != nil
-	if several {
-		s.socket.begin(&s.turns.records)
+	batched := len(b) > recordBytes && s.peer.tls != nil
+	if batched {
+		s.socket.beginBatch(&s.driver.records)
 	}
 	_, err := s.data.Write(b)
-	if several {
-		err = cmp.Or(err, s.socket.end())
+	if batched {
+		err = cmp.Or(err, s.socket.endBatch())
 	}
 	if err != nil {
 		s.close()
@@ -96,7 +96,7 @@ func (s *stream) buffered() int {
 	if s.dead {
 		return 0
 	}
-	return int(s.socket.kept.Load())
+	return int(s.socket.queued.Load())
 }
 
 func (s *stream) unacked() int {
@@ -107,24 +107,25 @@ func (s *stream) unacked() int {
 }
 
 func (s *stream) limitUnsent(bytes int) {
-	_ = s.socket.raw.Control(func(fd uintptr) { limitUnsent(int(fd), bytes) }) // an error means that it is closed
+	// An error means that the socket is closed.
+	_ = s.socket.raw.Control(func(fd uintptr) { limitUnsent(int(fd), bytes) })
 }
 
-func (s *stream) waiting() bool { return !s.dead && s.socket.waiting() }
+func (s *stream) hasInput() bool { return !s.dead && s.socket.hasInput() }
 
 func (s *stream) closeWrite() {
 	if s.dead {
 		return
 	}
 	if t, ok := s.data.(*tls.Conn); ok {
-		_ = t.CloseWrite() // an error means that the client is gone; the reader notices
+		_ = t.CloseWrite() // an error means that the client is gone, which the reader will notice
 	}
 	s.socket.closeWrite()
 }
 
 func (s *stream) abort() {
 	if !s.dead {
-		s.socket.forget()
+		s.socket.discardOnClose()
 	}
 	s.close()
 }
@@ -133,6 +134,6 @@ func (s *stream) close() {
 	if !s.dead {
 		s.dead = true
 		_ = s.socket.Close()
-		s.turns.loop.closed(s.peer)
+		s.driver.loop.closed(s.peer)
 	}
 }

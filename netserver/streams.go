@@ -9,23 +9,23 @@ import (
 	"github.com/leasemq/leasemq/internal/socketpair"
 )
 
-// streams are the connections of a Server that have goroutines of their own: those of the TLS port, and those that
-// Connect makes.
+// streams is the set of a Server's connections that have their own goroutines: TLS connections, Unix sockets passed to
+// Serve, and connections from Connect.
 type streams struct {
 	server *Server
 
 	mu      sync.Mutex
-	turns   []*turns // nil until the first connection
-	next    int      // of turns
+	drivers []*streamLoop // nil until the first connection
+	next    int           // selects the loop for the next connection
 	open    map[*stream]struct{}
-	greeted map[*stream]struct{} // of open: those that their loop knows
-	closed  bool                 // no more are taken
+	opened  map[*stream]struct{} // the streams in open that were opened on their loop
+	closed  bool                 // no more connections are accepted
 	running sync.WaitGroup
 }
 
-var errStopping = errors.New("the server stops")
+var errStopping = errors.New("the server is stopping")
 
-// add takes a connection for the next loop, which does not know it yet. After an error c is closed.
+// add creates a stream for c and assigns it to the next loop, without opening it there yet. It closes c if it fails.
 func (a *streams) add(c net.Conn, addr string) (*stream, error) {
 	socket, err := newRawSocket(c)
 	if err != nil {
@@ -38,74 +38,74 @@ func (a *streams) add(c net.Conn, addr string) (*stream, error) {
 		_ = c.Close()
 		return nil, errStopping
 	}
-	if a.turns == nil {
+	if a.drivers == nil {
 		for range a.server.opts.Loops {
-			t := startTurns(a.server)
-			a.turns = append(a.turns, t)
+			t := startStreamLoop(a.server)
+			a.drivers = append(a.drivers, t)
 			a.server.addLoop(t.loop)
 		}
 	}
-	t := a.turns[a.next%len(a.turns)]
+	t := a.drivers[a.next%len(a.drivers)]
 	a.next++
-	st := &stream{turns: t, socket: socket, data: socket}
+	st := &stream{driver: t, socket: socket, data: socket}
 	st.peer = &peer{loop: t.loop, wire: st, addr: addr}
 	a.open[st] = struct{}{}
 	a.running.Add(1)
 	return st, nil
 }
 
-// serve has the loop of a stream know it, and returns when the connection has ended.
+// serve calls opened on the stream's loop, and then serves the stream until the connection ends.
 func (a *streams) serve(st *stream, opened func()) {
-	st.turns.mu.Lock()
+	st.driver.mu.Lock()
 	opened()
 	a.mu.Lock()
-	a.greeted[st] = struct{}{}
+	a.opened[st] = struct{}{}
 	a.mu.Unlock()
-	st.turns.mu.Unlock()
+	st.driver.mu.Unlock()
 	st.serve()
 }
 
-// remove ends what add began.
+// remove closes a stream and undoes add.
 func (a *streams) remove(st *stream) {
 	_ = st.socket.Close()
 	a.mu.Lock()
 	delete(a.open, st)
-	delete(a.greeted, st)
+	delete(a.opened, st)
 	a.mu.Unlock()
 	a.running.Done()
 }
 
-// closeUngreeted ends the connections whose loop does not know them yet, and lets no more come.
-func (a *streams) closeUngreeted() {
+// closeUnopened closes the streams that have not been opened on their loop, and makes add refuse new ones.
+func (a *streams) closeUnopened() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.closed = true
 	for st := range a.open {
-		if _, known := a.greeted[st]; !known {
+		if _, known := a.opened[st]; !known {
 			_ = st.socket.Close()
 		}
 	}
 }
 
-// stop closes all connections, and returns when their loops have ended.
+// stop closes all streams, and waits until their loops have ended.
 func (a *streams) stop() {
-	a.closeUngreeted()
-	for _, t := range a.turns {
-		t.execute(func() { // behind the last words of the loop
+	a.closeUnopened()
+	for _, t := range a.drivers {
+		t.execute(func() { // runs after any queued GOODBYEs
 			for _, p := range slices.Clone(t.loop.peers) {
 				p.wire.close()
 			}
 		})
 	}
 	a.running.Wait()
-	for _, t := range a.turns {
+	for _, t := range a.drivers {
 		t.stop()
 	}
 }
 
-// Connect returns a connection to the Handlers from within the process, which needs no port. It does not count against
-// the cap on connections. name stands where others have their address. It is an address where the connection is for
-// somebody who has one: who is at another machine must log in.
+// Connect returns an in-process connection to the Handlers. It needs no port, and is not refused at the connection
+// limit. name is what Peer.Addr returns. If the connection acts for a network client, name must be that client's
+// address, so that clients on other machines are required to log in.
 func (s *Server) Connect(name string) (net.Conn, error) {
 	own, other, err := socketpair.New()
 	if err != nil {
@@ -116,12 +116,12 @@ func (s *Server) Connect(name string) (net.Conn, error) {
 		_ = other.Close()
 		return nil, err
 	}
-	st.peer.own = true
+	st.peer.inProcess = true
 	s.open.Add(1)
 	s.served.Add(1)
 	go func() {
 		defer s.streams.remove(st)
-		s.streams.serve(st, func() { st.turns.loop.opened(st.peer, 0, "") })
+		s.streams.serve(st, func() { st.driver.loop.opened(st.peer, 0, "") })
 	}()
 	return other, nil
 }

@@ -2,8 +2,8 @@ package netserver
 
 import "time"
 
-// runTicker is the goroutine of a Server that puts work onto loops when nothing else would: ticks onto those that
-// watch peers, and wakes that were deferred. It sleeps while there is neither.
+// runTicker is the goroutine that queues ticks on the loops that watch peers, and queues deferred wakes. It sleeps
+// while no loop needs either.
 func (s *Server) runTicker() {
 	timer := time.NewTimer(time.Hour)
 	timer.Stop()
@@ -19,7 +19,7 @@ func (s *Server) runTicker() {
 		case <-s.stopTicker:
 			return
 		case <-s.kicked:
-			s.handWakesOn()
+			s.queueDeferredWakes()
 		case <-timer.C:
 			armed = paceNone
 			s.tick()
@@ -29,11 +29,11 @@ func (s *Server) runTicker() {
 	}
 }
 
-// kick makes the ticker look at what the loops want.
+// kick makes the ticker check the loops' paces and deferred wakes.
 func (s *Server) kick() {
 	select {
 	case s.kicked <- struct{}{}:
-	default: // it is going to look anyway
+	default: // a kick is already pending
 	}
 }
 
@@ -45,7 +45,7 @@ func (s *Server) fastestPace() pace {
 	return fastest
 }
 
-// tick puts one tick onto every loop that watches something and has not got one that it did not run yet.
+// tick queues a tick on each loop that needs ticks, unless it already has one queued.
 func (s *Server) tick() {
 	for _, l := range s.allLoops() {
 		if l.wanted.Load() != int32(paceNone) && l.tickQueued.CompareAndSwap(false, true) {
@@ -54,9 +54,9 @@ func (s *Server) tick() {
 	}
 }
 
-func (s *Server) handWakesOn() {
+func (s *Server) queueDeferredWakes() {
 	for _, l := range s.allLoops() {
-		if l.wake.handOn.Swap(false) {
+		if l.wake.viaTicker.Swap(false) {
 			l.execute(l.entries.wake)
 		}
 	}

@@ -44,7 +44,7 @@ func TestHalfAFrameAndSilenceEndTheConnection(t *testing.T) {
 	c.expectGoodbye(protocol.Timeout)
 }
 
-// One byte now and then is not silence, but each frame has its time from its first byte.
+// A client may send bytes slowly, but each frame must be complete within the timeout from its first byte.
 func TestATrickleMustFinishEachFrameInTime(t *testing.T) {
 	fx := start(t, Options{}, &fake{})
 	c := fx.greeted()
@@ -86,7 +86,7 @@ func TestALoopWithNothingToWatchGetsNoTicks(t *testing.T) {
 	}
 }
 
-// The ticker of production, with the real clock.
+// The production ticker works with the real clock.
 func TestTheTickerTicksByItself(t *testing.T) {
 	ofGnet(t)
 	s, err := Listen(Options{

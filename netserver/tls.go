@@ -17,42 +17,43 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// tlsCounters are the figures of the TLS port.
+// tlsCounters holds the metrics of TLS connections.
 type tlsCounters struct {
-	open   atomic.Int64
-	shaken atomic.Uint64 // handshakes that succeeded
+	open      atomic.Int64
+	succeeded atomic.Uint64 // successful handshakes
 
 	mu     sync.Mutex
 	failed map[HandshakeFailure]uint64
 }
 
-// HandshakeFailure says why a client of the TLS port was not served.
+// HandshakeFailure is the reason why a TLS handshake failed.
 type HandshakeFailure string
 
-// Why handshakes fail.
+// The reasons for failed handshakes. Their values are part of metric names.
 const (
 	HandshakeTimeout     HandshakeFailure = "timeout"            // it took too long
 	HandshakeNotTLS      HandshakeFailure = "not_tls"            // the client does not speak TLS
 	HandshakeVersion     HandshakeFailure = "version"            // no common version or cipher
-	HandshakeCertificate HandshakeFailure = "client_certificate" // the client has none, or not one that is accepted
-	HandshakeRefused     HandshakeFailure = "refused_by_client"  // the client does not trust the broker's certificate, for example
-	HandshakeClosed      HandshakeFailure = "closed"             // the connection ended before
+	HandshakeCertificate HandshakeFailure = "client_certificate" // the client's is missing or invalid
+	HandshakeRefused     HandshakeFailure = "refused_by_client"  // for example, it distrusts the broker
+	HandshakeClosed      HandshakeFailure = "closed"             // the connection ended first
 	HandshakeOther       HandshakeFailure = "other"
 )
 
-// HandshakeFailures are all of them.
+// HandshakeFailures lists all values of HandshakeFailure.
 var HandshakeFailures = []HandshakeFailure{
 	HandshakeTimeout, HandshakeNotTLS, HandshakeVersion, HandshakeCertificate, HandshakeRefused, HandshakeClosed, HandshakeOther,
 }
 
-// isClientHello tells whether a connection begins as TLS does: with a record of a handshake.
+// isClientHello reports whether b starts with a TLS handshake record.
 func isClientHello(b []byte) bool { return len(b) > 2 && b[0] == 22 && b[1] == 3 }
 
-// serveTLS serves a connection of the TLS port; it does not wait for that. A connection counts against the cap from the
-// beginning. One that is over it is told so, which takes a handshake: that is done for a few at a time.
+// serveTLS starts to serve a connection of the TLS port, without blocking. The connection counts toward the connection
+// limit even before its handshake. Telling a client that it is over the limit needs a handshake too, so only a few such
+// clients at a time get a GOODBYE.
 func (s *Server) serveTLS(c *net.TCPConn, addr string) error { return s.serveStream(c, addr, true) }
 
-// serveStream serves a connection outside the event loops, with or without TLS.
+// serveStream starts to serve a connection as a stream, with or without TLS.
 func (s *Server) serveStream(c net.Conn, addr string, overTLS bool) error {
 	st, err := s.streams.add(c, addr)
 	if errors.Is(err, errStopping) {
@@ -73,7 +74,7 @@ func (s *Server) serveStream(c net.Conn, addr string, overTLS bool) error {
 	if !overTLS {
 		go func() {
 			defer s.streams.remove(st)
-			s.streams.serve(st, func() { st.turns.loop.opened(st.peer, refused, why) })
+			s.streams.serve(st, func() { st.driver.loop.opened(st.peer, refused, why) })
 		}()
 		return nil
 	}
@@ -82,9 +83,9 @@ func (s *Server) serveStream(c net.Conn, addr string, overTLS bool) error {
 		pending = s.handshakes.add(st)
 	}
 	go func() {
-		err := s.shakeHands(st)
+		err := s.handshake(st)
 		if err != nil {
-			s.tellWhyNot(st, err)
+			s.handleFailedHandshake(st, err)
 		}
 		if pending != nil && !s.handshakes.remove(pending) {
 			refused, err = protocol.TooManyConnections, net.ErrClosed
@@ -94,35 +95,36 @@ func (s *Server) serveStream(c net.Conn, addr string, overTLS bool) error {
 			s.neverOpened(st.peer, refused)
 			return
 		}
-		go func() { // one that has not got the large stack of a handshake
+		go func() { // a new goroutine, to free the large stack of the handshake
 			defer s.streams.remove(st)
 			s.tls.open.Add(1)
 			defer s.tls.open.Add(-1)
-			s.streams.serve(st, func() { st.turns.loop.opened(st.peer, refused, why) })
+			s.streams.serve(st, func() { st.driver.loop.opened(st.peer, refused, why) })
 		}()
 	}()
 	return nil
 }
 
-// shakeHands puts TLS over the socket of st.
-func (s *Server) shakeHands(st *stream) error {
-	st.socket.patient = true
+// handshake runs the TLS handshake, after which st reads and writes through TLS.
+func (s *Server) handshake(st *stream) error {
+	st.socket.blocking = true
 	_ = st.socket.SetReadDeadline(time.Now().Add(s.opts.HandshakeTimeout))
 	t := tls.Server(st.socket, s.opts.TLS)
 	if err := t.HandshakeContext(context.Background()); err != nil {
 		return err
 	}
 	_ = st.socket.SetReadDeadline(noTime)
-	s.tls.shaken.Add(1)
+	s.tls.succeeded.Add(1)
 	state := t.ConnectionState()
 	st.data, st.peer.tls = t, &state
 	return nil
 }
 
-// tellWhyNot counts and logs a handshake that failed, and has a client that speaks no TLS know what is wrong.
-func (s *Server) tellWhyNot(st *stream, err error) {
+// handleFailedHandshake counts and logs a failed handshake. If the client speaks the protocol without TLS, it sends a
+// GOODBYE that explains the problem.
+func (s *Server) handleFailedHandshake(st *stream, err error) {
 	why := handshakeFailure(err)
-	if why != HandshakeClosed && !s.stopping.Load() { // which is how others look whether the port is open
+	if why != HandshakeClosed && !s.stopping.Load() { // port checks connect and close
 		s.log.Info("a TLS handshake failed", "peer", st.peer.addr, "status", string(why), "error", err)
 	}
 	s.tls.mu.Lock()
@@ -134,11 +136,12 @@ func (s *Server) tellWhyNot(st *stream, err error) {
 	var header tls.RecordHeaderError
 	goodbye := appendGoodbye(nil, protocol.Unsupported, "this port speaks TLS, and the client does not: "+
 		"connect with TLS (--tls, or Options.TLS of the Go client), or to the broker's port without TLS")
-	if errors.As(err, &header) && bytes.HasPrefix(header.RecordHeader[:], goodbye[:2]) { // a frame of the protocol
+	// A client without TLS starts with the same magic bytes as the GOODBYE.
+	if errors.As(err, &header) && bytes.HasPrefix(header.RecordHeader[:], goodbye[:2]) {
 		_, _ = st.socket.Write(goodbye)
 	}
 	st.socket.closeWrite()
-	// Closing with unread input would reset the connection, and destroy what the client has not read.
+	// Closing with unread input would reset the connection, and destroy data that the client has not read.
 	_ = st.socket.SetReadDeadline(time.Now().Add(lingerTimeout))
 	_, _ = io.CopyN(io.Discard, st.socket, int64(s.opts.CreditBytes))
 }

@@ -25,13 +25,14 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// overTLS has the harness serve and connect with TLS.
+// overTLS makes the harness serve and connect with TLS.
 var overTLS = os.Getenv(overTLSEnv) == "1"
 
 const overTLSEnv = "NETSERVER_TEST_TLS"
 
-// What holds for a connection without TLS holds for one with it: the tests of this package run again, over TLS. One of
-// them: NETSERVER_TEST_TLS=1 go test -run NAME ./netserver
+// This test runs the package's other tests again, over TLS. To run only one of them that way:
+//
+//	NETSERVER_TEST_TLS=1 go test -run NAME ./netserver
 func TestAllOfThisOverTLS(t *testing.T) {
 	if overTLS {
 		t.Skip("it is what runs")
@@ -55,7 +56,7 @@ func ofGnet(t *testing.T) {
 	}
 }
 
-// tlsFiles are an authority, and configurations with certificates of it.
+// tlsFiles holds a certificate authority, and configurations with certificates that it has issued.
 type tlsFiles struct {
 	authority      *x509.Certificate
 	key            *ecdsa.PrivateKey
@@ -134,7 +135,7 @@ func (fx *fixture) dialTLS(config *tls.Config) (*client, error) {
 	return &client{secured, tcp.(*net.TCPConn), fx.t}, secured.Handshake()
 }
 
-// Each client that is not served is counted and logged by the reason, and both ports go on.
+// Each failed handshake is counted and logged with its reason, and both ports continue to serve.
 func TestWhyHandshakesFail(t *testing.T) {
 	files := testTLS(t)
 	authority := files.server.Clone()
@@ -151,7 +152,7 @@ func TestWhyHandshakesFail(t *testing.T) {
 			c := dialTest(t, fx.TLSAddr().String())
 			c.send(request(protocol.OpHello, 1, nil))
 			if why := c.expectGoodbye(protocol.Unsupported); !strings.Contains(why, "this port speaks TLS") {
-				t.Errorf("a client without TLS is told %q", why)
+				t.Errorf("a client without TLS got %q", why)
 			}
 			return c
 		}},
@@ -229,7 +230,7 @@ func TestWhyHandshakesFail(t *testing.T) {
 	}
 }
 
-// strangerPEM is a certificate that nobody has signed, and its key.
+// strangerPEM returns a certificate that no trusted authority has signed, and its key.
 func strangerPEM(t *testing.T) (certificate, key []byte) {
 	t.Helper()
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -248,7 +249,7 @@ func strangerPEM(t *testing.T) (certificate, key []byte) {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})
 }
 
-// A Handler knows who has connected how.
+// A Handler can see whether a connection uses TLS, and the client's certificate.
 func TestAPeerKnowsItsCertificate(t *testing.T) {
 	files := testTLS(t)
 	config := files.server.Clone()
@@ -285,7 +286,7 @@ func TestAPeerKnowsItsCertificate(t *testing.T) {
 	}
 }
 
-// Who speaks TLS to the other port is told in the log, and the client sees that no TLS answers.
+// A TLS client on the plain port is reported in the log, and sees that the answer is not TLS.
 func TestTLSAtThePortWithoutIt(t *testing.T) {
 	ofGnet(t)
 	var log logtest.Buffer
@@ -300,7 +301,7 @@ func TestTLSAtThePortWithoutIt(t *testing.T) {
 	}
 }
 
-// Silent clients that are in their handshake do not hold up an orderly stop.
+// Silent clients in their handshake do not delay a graceful shutdown.
 func TestShutdownDoesNotWaitForHandshakes(t *testing.T) {
 	fx := startTLS(t, Options{HandshakeTimeout: time.Hour}, &fake{})
 	silent := dialTest(t, fx.TLSAddr().String())
@@ -313,7 +314,7 @@ func TestShutdownDoesNotWaitForHandshakes(t *testing.T) {
 	}
 }
 
-// A few of those over the cap are told so, which takes a handshake; the others are closed.
+// A few clients over the limit get a GOODBYE, which needs a handshake. The others are just closed.
 func TestAFloodOverTheCapWithTLS(t *testing.T) {
 	fx := startTLS(t, Options{MaxConnections: 1, HandshakeTimeout: time.Hour}, &fake{})
 	fx.greeted()

@@ -2,31 +2,31 @@ package netserver
 
 import "sync"
 
-// turns runs a loop without an event loop of gnet's. Its connections have goroutines of their own, and whoever holds mu
-// is on the loop: a goroutine that has read something handles it itself, without handing it to another one. sync.Mutex
-// gives it to who has waited for a millisecond, so each connection gets its turn.
-type turns struct {
+// streamLoop drives a loop without gnet. Each of its connections has its own goroutine, and the holder of mu is on the
+// loop, so a goroutine handles the input that it has read without waking another. sync.Mutex hands the lock to a
+// goroutine that has waited for a millisecond, so no connection starves.
+type streamLoop struct {
 	mu      sync.Mutex
 	loop    *loop
-	buffers chan []byte // for large reads; nil ones are made when they are taken
-	records []byte      // for large writes; who holds mu uses it
+	buffers chan []byte // buffers for large reads; a nil one is allocated by its receiver
+	records []byte      // buffer for large TLS writes; guarded by mu
 
-	queue   sync.Mutex // guards what follows
+	queueMu sync.Mutex // guards tasks and stopped
 	tasks   []func()
 	stopped bool
-	ready   chan struct{} // there are tasks
+	ready   chan struct{} // signals that there are tasks
 	ended   chan struct{}
 }
 
 const (
-	// largeReadBytes is the most that is read from a connection before its loop handles it, and largeReads is how many
-	// connections of a loop may read so much at a time: the others wait for a buffer. So a crowd takes no more memory.
+	// largeReadBytes is the most that is read from a connection before its loop handles it. largeReads is the number of
+	// such buffers per loop. Further connections wait for one, so the memory does not grow with their number.
 	largeReadBytes = 256 << 10
 	largeReads     = 8
 )
 
-func startTurns(s *Server) *turns {
-	t := &turns{buffers: make(chan []byte, largeReads), ready: make(chan struct{}, 1), ended: make(chan struct{})}
+func startStreamLoop(s *Server) *streamLoop {
+	t := &streamLoop{buffers: make(chan []byte, largeReads), ready: make(chan struct{}, 1), ended: make(chan struct{})}
 	for range largeReads {
 		t.buffers <- nil
 	}
@@ -35,10 +35,10 @@ func startTurns(s *Server) *turns {
 	return t
 }
 
-// execute has f run on the loop later. After the stop it drops f.
-func (t *turns) execute(f func()) {
-	t.queue.Lock()
-	defer t.queue.Unlock()
+// execute queues f to run on the loop. After stop, it does nothing.
+func (t *streamLoop) execute(f func()) {
+	t.queueMu.Lock()
+	defer t.queueMu.Unlock()
 	if t.stopped {
 		return
 	}
@@ -49,14 +49,14 @@ func (t *turns) execute(f func()) {
 	}
 }
 
-func (t *turns) run() {
+func (t *streamLoop) run() {
 	defer close(t.ended)
 	var spare []func()
 	for range t.ready {
-		t.queue.Lock()
+		t.queueMu.Lock()
 		tasks := t.tasks
 		t.tasks = spare[:0]
-		t.queue.Unlock()
+		t.queueMu.Unlock()
 		t.mu.Lock()
 		for i, f := range tasks {
 			f()
@@ -67,11 +67,11 @@ func (t *turns) run() {
 	}
 }
 
-// stop returns when nothing is executed any more.
-func (t *turns) stop() {
-	t.queue.Lock()
+// stop refuses further tasks, and waits for the queued ones.
+func (t *streamLoop) stop() {
+	t.queueMu.Lock()
 	t.stopped = true
 	close(t.ready)
-	t.queue.Unlock()
+	t.queueMu.Unlock()
 	<-t.ended
 }

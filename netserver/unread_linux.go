@@ -2,7 +2,8 @@ package netserver
 
 import "golang.org/x/sys/unix"
 
-// unackedBytes is what the socket has accepted and the other side has not acknowledged.
+// unackedBytes returns the bytes that the socket has accepted and the other side has not acknowledged, or 0 on an
+// error.
 func unackedBytes(fd int) int {
 	n, err := unix.IoctlGetInt(fd, unix.TIOCOUTQ)
 	if err != nil {
@@ -11,10 +12,10 @@ func unackedBytes(fd int) int {
 	return n
 }
 
-// limitUnsent bounds what a socket accepts beyond what it can send, since nobody else sees that memory: all sockets
-// of the machine share a limit of the system, and drop what they receive when clients that do not read have filled
-// it. What is on its way to a client that reads is not limited.
+// limitUnsent limits the bytes that a socket accepts beyond what it can send at once. That memory is outside the
+// budget, and counts toward a limit that all sockets of the machine share. If clients that do not read exhaust that
+// limit, the kernel drops incoming data. Data in flight to a client that reads is not limited.
 func limitUnsent(fd, bytes int) {
-	// Without it the socket accepts what it likes, as it does on a system that has no such option.
+	// On an error, the socket keeps the kernel's own limits, as on systems without this option.
 	_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, bytes)
 }

@@ -2,8 +2,8 @@
 
 package netserver
 
-// unackedBytes is known on Linux only. Elsewhere a client counts as reading when the socket accepts bytes.
+// unackedBytes is implemented only on Linux. Elsewhere, a client counts as reading as long as its socket accepts bytes.
 func unackedBytes(int) int { return 0 }
 
-// limitUnsent is for Linux only. Elsewhere the system's limits for one socket are the only ones.
+// limitUnsent is implemented only on Linux. Elsewhere, only the kernel's own limits for a socket apply.
 func limitUnsent(int, int) {}

@@ -2,30 +2,29 @@ package netserver
 
 import "sync/atomic"
 
-// wake is the state behind a loop's wake function.
+// wake is the state of a loop's wake function.
 //
 //	idle --wakeUp--> queued --the loop runs it--> running --done--> idle
 //	                                                 |
 //	                                                 wakeUp--> again --done--> queued, chained or deferred
 //
-// One execute is made on the way from idle to queued, so any number of calls before the run cost one. A run is done
-// when the loop has written what came of it.
+// Only the step from idle to queued calls execute, so any number of calls before a run cost one task. A run is done
+// when the loop has written its output.
 //
-// A wake that comes during the run must lead to another run, but not always at once: the event loop runs its tasks
-// until the queue is empty, sockets come after that, and with wakes that keep coming it would not look at a socket
-// again. So only a few runs follow each other, and only while they make little output. The next one is deferred, to
-// whichever comes first: the end of the next traffic of the loop (there are sockets to serve, and one was served), or
-// loop.wakeLater. Either way the sockets were polled before it.
+// A wake during a run must cause another run, but not always immediately. The event loop polls its sockets only when
+// its task queue is empty, so continuous wakes would starve them. Only a few runs are therefore chained, and only while
+// they produce little output. The next run is then deferred until the end of the loop's next traffic or until
+// loop.wakeLater delivers it, whichever comes first. Either way, the sockets are polled before it.
 type wake struct {
-	state    atomic.Int32
-	ran      bool        // loop-only: in this entry; it is not done yet
-	chained  int         // loop-only: runs that followed each other at once
-	deferred bool        // loop-only: the next traffic is to run it
-	handOn   atomic.Bool // the ticker is to put it onto the loop
+	state     atomic.Int32
+	ran       bool        // a run began in this entry and is not done yet; used only on the loop
+	chained   int         // consecutive chained runs; used only on the loop
+	deferred  bool        // the next traffic must run the wake; used only on the loop
+	viaTicker atomic.Bool // the ticker must queue the wake
 }
 
-// mostChained bounds the runs between two looks at the sockets.
-const mostChained = 8
+// maxChained limits the chained runs between two polls of the sockets.
+const maxChained = 8
 
 const (
 	wakeIdle int32 = iota
@@ -34,7 +33,7 @@ const (
 	wakeAgain
 )
 
-// wakeUp asks for a run of Handler.Wake. Any goroutine may call it.
+// wakeUp requests a call of Handler.Wake. Any goroutine may call it.
 func (l *loop) wakeUp() {
 	for {
 		switch l.wake.state.Load() {
@@ -47,27 +46,27 @@ func (l *loop) wakeUp() {
 			if l.wake.state.CompareAndSwap(wakeRunning, wakeAgain) {
 				return
 			}
-		default: // queued or again: a run is to come that will see what the caller did
+		default: // a run is already due, and will see the caller's changes
 			return
 		}
 	}
 }
 
-// onWake is what execute runs. The traffic of the loop may have run the wake already.
+// onWake is the loop entry for a wake. It does nothing if traffic has already run the wake.
 func (l *loop) onWake() {
 	l.enter()
 	defer l.leave()
 	if l.wake.chained == 0 {
-		l.made = 0
+		l.produced = 0
 	}
 	if l.wake.state.Load() == wakeQueued {
 		l.runWake()
 	}
 }
 
-// wakeIfDeferred runs a deferred wake at the end of a traffic, unless others have to come first: then wakeLater does.
+// wakeIfDeferred runs a deferred wake at the end of traffic. If the pass is used up, it leaves the wake to wakeLater.
 func (l *loop) wakeIfDeferred() {
-	if l.wake.deferred && l.made < l.pass() {
+	if l.wake.deferred && l.produced < l.passLimit() {
 		l.runWake()
 	}
 }
@@ -83,7 +82,7 @@ func (l *loop) runWake() {
 	}
 }
 
-// endWake ends a run when its output is written.
+// endWake completes a run after its output was written. If another wake arrived meanwhile, it chains or defers that.
 func (l *loop) endWake() {
 	l.wake.ran = false
 	if l.wake.state.CompareAndSwap(wakeRunning, wakeIdle) {
@@ -91,7 +90,7 @@ func (l *loop) endWake() {
 		return
 	}
 	l.wake.state.Store(wakeQueued)
-	if l.made < l.pass() && l.wake.chained < mostChained {
+	if l.produced < l.passLimit() && l.wake.chained < maxChained {
 		l.wake.chained++
 		l.execute(l.entries.wake)
 		return
@@ -100,8 +99,9 @@ func (l *loop) endWake() {
 	l.wakeLater()
 }
 
-// handWakeOn is wakeLater for a loop of streams: those that wait for it take the loop meanwhile.
-func (l *loop) handWakeOn() {
-	l.wake.handOn.Store(true)
+// wakeViaTicker asks the ticker to queue the wake. It is the wakeLater of a streamLoop, whose waiting connections get
+// the lock in the meantime.
+func (l *loop) wakeViaTicker() {
+	l.wake.viaTicker.Store(true)
 	l.server.kick()
 }

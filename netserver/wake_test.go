@@ -46,7 +46,7 @@ func TestWakesBeforeTheRunAreOne(t *testing.T) {
 	}
 }
 
-// What was stored before a wake is seen by a run after it, also if the call came while Wake ran.
+// A change that precedes a wake is seen by a later run, even if the wake was requested while Wake was running.
 func TestNoWakeIsLost(t *testing.T) {
 	var stored, seen atomic.Int64
 	f := &fake{}
@@ -85,7 +85,7 @@ func TestAWakeDuringAWakeRunsOnceMore(t *testing.T) {
 	}
 }
 
-// storm calls wake without end from one goroutine.
+// storm calls wake continuously from one goroutine.
 type storm struct {
 	stop  atomic.Bool
 	ended sync.WaitGroup
@@ -96,7 +96,7 @@ func newStorm(f *fake) *storm {
 	s.ended.Go(func() {
 		for !s.stop.Load() {
 			f.wake()
-			runtime.Gosched() // the loop is to be kept busy, not off the processor
+			runtime.Gosched() // keep the loop busy without starving it of CPU
 		}
 	})
 	return s
@@ -107,8 +107,8 @@ func (s *storm) end() {
 	s.ended.Wait()
 }
 
-// gnet runs its tasks until there are none, and only then looks at sockets. Given wakes without end, and a Wake that
-// always finds that another came, then requests are served all the same.
+// gnet polls its sockets only when its task queue is empty. Requests must still be served if every run of Wake finds
+// that another wake has arrived.
 func TestWakesDoNotStarveIO(t *testing.T) {
 	f := &fake{}
 	f.onWake = func() { f.wake() } // the worst case: every run finds another wake
@@ -127,7 +127,7 @@ func TestWakesDoNotStarveIO(t *testing.T) {
 	fx.onLoop(func(*loop) { f.onWake = nil })
 }
 
-// wokenWire is a wire during whose writes others wake the loop.
+// wokenWire is a wire that wakes the loop during each write.
 type wokenWire struct {
 	wire
 	loop *loop
@@ -136,10 +136,10 @@ type wokenWire struct {
 func (w wokenWire) write([]byte) bool { w.loop.wakeUp(); return true }
 func (wokenWire) buffered() int       { return 0 }
 
-// Nor when the wakes come while the output of a run is written. What the loop does without a look at its sockets ends:
-// after one run if that makes much output, and after a few in any case.
+// Wakes that arrive while a run's output is written must not starve the sockets either. The chain of runs ends after
+// one run with much output, and after a few in any case.
 func TestWakesDuringWritesAreNotEndless(t *testing.T) {
-	for _, c := range []struct{ output, most int }{{passBytes, 1}, {100, 1 + mostChained}} {
+	for _, c := range []struct{ output, most int }{{passBytes, 1}, {100, 1 + maxChained}} {
 		fx := start(t, Options{}, &fake{})
 		f := &fake{}
 		var tasks []func()
@@ -160,7 +160,7 @@ func TestWakesDuringWritesAreNotEndless(t *testing.T) {
 	}
 }
 
-// The wake that is put off must not wait for the ticker while there is traffic.
+// A deferred wake runs with the next traffic, without waiting for the ticker.
 func TestAWakePutOffRunsWithTheNextTraffic(t *testing.T) {
 	f := &fake{}
 	again := false
@@ -182,8 +182,8 @@ func TestAWakePutOffRunsWithTheNextTraffic(t *testing.T) {
 	})
 }
 
-// gnet's Execute writes 8 bytes to the loop's event descriptor, also after the engine has closed it. Given wakes
-// from several goroutines before, while and after the server stops, then no file that reuses a number gets them.
+// gnet's Execute writes 8 bytes to the loop's event descriptor, even after the engine has closed it. Wakes from several
+// goroutines before, during and after the stop must never reach a file that reuses the descriptor number.
 func TestAWakeAfterTheStopIsHarmless(t *testing.T) {
 	f := &fake{}
 	fx := start(t, Options{}, f)
@@ -202,7 +202,7 @@ func TestAWakeAfterTheStopIsHarmless(t *testing.T) {
 		_, _ = file.Write(content)
 		_, _ = file.Seek(0, 0)
 	}
-	// As if the latest wake had been taken: this one goes all the way down.
+	// Reset the state, so that this wake reaches execute.
 	fx.allLoops()[0].wake.state.Store(wakeIdle)
 	ran := f.wakes.Load()
 	f.wake()
@@ -218,7 +218,7 @@ func TestAWakeAfterTheStopIsHarmless(t *testing.T) {
 	}
 }
 
-// OnShutdown comes before gnet closes anything: from there on nothing is put into a queue of its.
+// OnShutdown runs before gnet closes anything. From then on, no task is queued in gnet.
 func TestNothingIsExecutedOnceTheStopBegan(t *testing.T) {
 	ofGnet(t)
 	fx := start(t, Options{}, &fake{})

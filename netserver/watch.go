@@ -7,25 +7,25 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// pace is how often a loop must look at its watched peers.
+// pace is how often a loop must examine its watched peers.
 type pace int32
 
 const (
 	paceNone pace = iota
-	paceSlow      // timeouts of seconds
-	paceFast      // output that drains without a word, a drain
+	paceSlow      // for timeouts of seconds
+	paceFast      // for polling unsent output, and during a shutdown
 )
 
 var paceInterval = [...]time.Duration{paceSlow: 250 * time.Millisecond, paceFast: 10 * time.Millisecond}
 
-// Up to fewWatched peers are looked at with each tick. Of more, one whose client takes nothing is passed over for a
-// share of the time that it has been so, up to a slow tick: each look takes a call of the system.
+// Examining a peer costs a system call. If a loop watches more than fewWatched peers, ticks therefore skip a peer whose
+// client is not reading. The pause is 1/skipDivisor of the time since its last progress, and at most one slow tick.
 const (
-	fewWatched = 64
-	restShare  = 2
+	fewWatched  = 64
+	skipDivisor = 2
 )
 
-// watch makes ticks look at p, at least as often as need says.
+// watch makes ticks examine p, at least at the pace need.
 func (l *loop) watch(p *peer, need pace) {
 	if !p.watched {
 		p.watched = true
@@ -43,12 +43,12 @@ func (l *loop) raisePace(need pace) {
 	}
 }
 
-// onTick looks at every watched peer once and keeps those that still wait for something.
+// onTick examines the watched peers, and continues to watch those that still wait for something.
 func (l *loop) onTick() {
 	l.tickQueued.Store(false)
 	l.enter()
 	defer l.leave()
-	l.made = 0
+	l.produced = 0
 	now := l.now()
 	list := l.watched
 	l.watched = l.spare.watched[:0]
@@ -56,7 +56,7 @@ func (l *loop) onTick() {
 	for i, p := range list {
 		list[i] = nil
 		p.watched = false
-		if len(list) > fewWatched && p.state == serving && now.Before(p.restUntil) {
+		if len(list) > fewWatched && p.state == serving && now.Before(p.skipUntil) {
 			l.watch(p, p.pace)
 			continue
 		}
@@ -74,7 +74,7 @@ func (l *loop) onTick() {
 	l.wanted.Store(int32(l.level))
 }
 
-// examine applies the timeouts to p and says how soon it must be looked at again.
+// examine applies the timeouts to p, and returns the pace at which p must be examined from now on.
 func (l *loop) examine(p *peer, now time.Time) pace {
 	switch p.state {
 	case serving:
@@ -84,17 +84,17 @@ func (l *loop) examine(p *peer, now time.Time) pace {
 		if p.state == lingering {
 			return paceSlow
 		}
-		if !now.Before(p.endBy) {
+		if !now.Before(p.closeAt) {
 			p.wire.abort()
 		}
 		return paceFast
 	case lingering:
-		if !now.Before(p.endBy) {
+		if !now.Before(p.closeAt) {
 			p.wire.close()
 		}
 		return paceSlow
 	}
-	return paceNone // failing: its GOODBYE is written when this entry ends; dead
+	return paceNone // dead, or failing, in which case the GOODBYE is written when this entry ends
 }
 
 func (l *loop) examineServing(p *peer, now time.Time) pace {
@@ -102,21 +102,21 @@ func (l *loop) examineServing(p *peer, now time.Time) pace {
 	held := p.wire.buffered()
 	defer l.count(p)
 	if held == 0 {
-		p.backedUp, p.still, p.restUntil = false, false, noTime
+		p.backedUp, p.notReading, p.skipUntil = false, false, noTime
 	} else {
-		if need = paceSlow; l.server.budget.crowded() {
+		if need = paceSlow; l.server.budget.overHalf() {
 			need = paceFast
 		}
 		p.unacked = p.wire.unacked()
 		taken := p.wire.written() - uint64(held) - uint64(p.unacked)
-		if p.still = p.backedUp && taken == p.taken; !p.still {
+		if p.notReading = p.backedUp && taken == p.taken; !p.notReading {
 			p.backedUp, p.taken, p.takenAt = true, taken, now
-			p.holding.taken.Store(int64(taken))
+			p.usage.taken.Store(int64(taken))
 		} else if now.Sub(p.takenAt) >= l.opts.SlowTimeout {
 			l.slowConsumer(p, held)
 			return paceNone
 		}
-		p.restUntil = now.Add(min(now.Sub(p.takenAt)/restShare, paceInterval[paceSlow]))
+		p.skipUntil = now.Add(min(now.Sub(p.takenAt)/skipDivisor, paceInterval[paceSlow]))
 	}
 	if p.choked && !l.overHighWater(p) {
 		p.choked = false

@@ -1,4 +1,5 @@
-// Package conn is what a network server and whoever answers its requests know of each other.
+// Package conn defines the interfaces between the network server and the code that answers requests, so that neither
+// depends on the other.
 package conn
 
 import (
@@ -7,67 +8,66 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Peer is a connection as a Handler sees it; the network server implements it. Every method but Congested may be
+// Peer is a connection as a Handler sees it. The network server implements it. All methods except Congested may be
 // called only on the event loop that owns the connection.
 type Peer interface {
-	// Out is the connection's output buffer: append whole frames to it and hand the grown slice back with
-	// SetOut before anything else runs on the loop. The server writes it out at the end of the network
-	// batch, or of the wake-up, in which it grew: one write a connection.
+	// Out returns the connection's output buffer. Append whole frames to it, and pass the result to SetOut before
+	// anything else runs on the loop. The server writes the buffer at the end of the batch or wake in which it grew,
+	// with one write per connection.
 	Out() []byte
-	// Room is Out with room for at least n bytes more, taken from where the server keeps memory for that.
+	// Room is like Out, but ensures capacity for at least n more bytes, using the server's buffer pool.
 	Room(n int) []byte
-	// SetOut replaces the output buffer. The slice belongs to the server afterwards: ask Out again.
+	// SetOut replaces the output buffer. The server then owns the slice, so call Out again before appending more.
 	SetOut([]byte)
-	// Unsent is how many bytes of output the system has not taken yet, Out included.
+	// Unsent returns the bytes of output that the kernel has not accepted yet, including those in Out.
 	Unsent() int
-	// Keep tells that the Handler holds n bytes more for the connection, outside of its output buffer: answers that
-	// are not ready to be sent. Negative: fewer. They are part of the memory that all connections share.
+	// Keep reports that the Handler holds n more bytes for the connection outside its output buffer, such as answers
+	// that cannot be sent yet. A negative n releases bytes. They count toward the memory that all connections share.
 	Keep(n int)
-	// Congested tells whether much of that memory is in use, or would be with more bytes. Large answers should then be
-	// made only for clients that read. Any goroutine may call it.
+	// Congested reports whether much of the shared memory is in use, or would be with more bytes. Large answers should
+	// then be produced only for clients that read. Any goroutine may call it.
 	Congested(more int) bool
-	// Fail sends what Out holds and a GOODBYE frame with status and reason, and closes the connection.
+	// Fail sends the buffered output and a GOODBYE frame with status and reason, and then closes the connection.
 	Fail(status protocol.Status, reason string)
-	// Backlogged tells whether bytes of the connection wait to be parsed: a frame was refused for now, its
-	// answers are not read, or bytes lie in the socket.
+	// Backlogged reports whether the connection has unparsed input, because a frame was refused for now, the client is
+	// not reading its answers, or bytes are waiting in the socket.
 	Backlogged() bool
-	// ClosedByBroker tells, once the connection is gone, whether this side has ended it: with a GOODBYE, or because the
-	// front stops.
+	// ClosedByBroker reports, after the connection has ended, whether the broker ended it, with a GOODBYE or by
+	// stopping the server.
 	ClosedByBroker() bool
-	// Context is what SetContext stored; the Handler keeps its state of the connection there.
+	// Context returns the value that SetContext stored.
 	Context() any
-	// SetContext stores the state of the connection.
+	// SetContext stores the Handler's state for the connection.
 	SetContext(any)
-	// Addr is the remote address, for logs.
+	// Addr returns the client's address, or the name of an in-process connection.
 	Addr() string
-	// InProcess tells whether the connection was made within this process, for whoever has Addr.
+	// InProcess reports whether the connection was made within this process. It may still act for the client at Addr.
 	InProcess() bool
-	// TLS is what the handshake has established; nil: the connection is not encrypted. The client has proved who it is
-	// where VerifiedChains is not empty: PeerCertificates[0] is its certificate then.
+	// TLS returns the result of the handshake, or nil if the connection is not encrypted. If VerifiedChains is not
+	// empty, the client has proved its identity, and PeerCertificates[0] is its certificate.
 	TLS() *tls.ConnectionState
 }
 
-// Handler answers the requests of one event loop. All its methods run on that loop, one at a time, never
-// one inside another.
+// Handler answers the requests of one event loop. Its methods run on that loop, one at a time and never nested.
 type Handler interface {
-	// Open tells of a new connection.
+	// Open is called for a new connection.
 	Open(p Peer)
-	// Frame hands over one complete frame: the first of a connection is HELLO, and the header is that of a
-	// request. body stays as it is until Flush(p) has returned. false means: not now. The frame, and all
-	// behind it, stay unparsed, and after the next Wake of the loop the same frame is handed over again.
+	// Frame is called with each complete frame. The header is a valid request header, and a connection's first frame is
+	// HELLO. body stays valid until Flush(p) returns. If Frame returns false, the server stops parsing the connection,
+	// and presents the same frame again after the loop's next Wake.
 	Frame(p Peer, h protocol.Header, body []byte) bool
-	// Flush ends a batch: all frames of p since the last Flush came from one network read (or from what
-	// earlier reads left), in order. It is called once for every run of accepted frames, in the middle of a
-	// read when the batch is large, and not at all when Frame panicked.
+	// Flush ends a batch: the frames of p that Frame has accepted since the last Flush. They come from one network
+	// read, or were left over from earlier ones. A large read is split into several batches. Flush is not called if
+	// Frame panicked.
 	Flush(p Peer)
-	// Wake runs after the loop's wake function was called, once for any number of calls before it. A call
-	// that comes while Wake runs leads to one more run.
+	// Wake runs after the loop's wake function was called, once for any number of calls. A call during Wake causes one
+	// more run.
 	Wake()
-	// Close tells that p is gone. From then on p.Out is nil, and SetOut and Fail do nothing.
+	// Close is called when p has ended. From then on, p.Out returns nil, and p.SetOut and p.Fail do nothing.
 	Close(p Peer)
-	// Drain tells that an orderly stop began.
+	// Drain is called when a graceful shutdown begins.
 	Drain()
-	// Pending is the number of answers that the handler still owes to connections of this loop: gated
-	// answers and parked pops.
+	// Pending returns the number of answers that the Handler still owes to this loop's connections: those that wait for
+	// the log, and waiting pops.
 	Pending() int
 }
