@@ -95,7 +95,8 @@ func (l *Live) LastSeen() int64 {
 func (l *Live) Missed(nowMs int64) bool { return 2*(nowMs-l.LastSeen()) >= l.timeoutMs }
 
 // Absent reports whether the session is probably dead at the lease clock nowMs, although it has not ended: it has
-// missed two heartbeats, or has given no sign of life since a connection that it used was closed.
+// missed two heartbeats, or has given no sign of life since a connection that it used was closed. The caller must hold
+// the journal lock.
 func (l *Live) Absent(nowMs int64) bool {
 	return l.graceEndMs.Load() != 0 || nowMs-l.LastSeen() >= 2*l.intervalMs
 }

@@ -295,7 +295,7 @@ func (s *segment) ifCurrent(do func(tx *journal.Tx) bool) (ok bool) {
 	return ok
 }
 
-// write appends up to bytes to the log. If the write is refused, it marks the segment as busy and returns false.
+// write appends up to bytes to the log. If the write is refused, it sets s.retrySoon and returns false.
 func (s *segment) write(tx *journal.Tx, bytes int, do func(*journal.Tx)) bool {
 	_, err := tx.Write(journal.Need{Bytes: bytes}, do)
 	s.retrySoon = s.retrySoon || err != nil

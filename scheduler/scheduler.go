@@ -24,8 +24,8 @@
 //
 // # Locks
 //
-// The lock order is Scheduler.mu, then the index's file locks, then the journal lock. See [delay.Index] for the methods
-// that may be called under the journal lock.
+// The lock order is Scheduler.mu, then the locks for the index's files and entries, then the journal lock. Code that
+// holds the journal lock may therefore call only index methods that take neither, such as Add (see package delay).
 package scheduler
 
 import (
