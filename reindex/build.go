@@ -52,6 +52,14 @@ func movedEntry(copied consumequeue.Entry, place uint64) consumequeue.Entry {
 	return copied
 }
 
+// removedEntry returns the index entry for a delayed message that retention has removed from the middle of its queue. The
+// FIRE record that gave it its offset can be deleted too, while later messages are copied forward. Pops skip the entry.
+func removedEntry(name state.QueueName, offset uint64) consumequeue.Entry {
+	run := codec.FireRun{Topic: name.Topic, Queue: name.Queue, Offset: offset}
+	record := codec.FireEntry{Position: mmaplog.FirstPosition, Size: journal.LeastMessageBytes}
+	return delay.QueueEntry(&run, 0, &record, record.Position, 1)
+}
+
 // Build passes every message in the log to index.Recover, and returns the number of messages whose records are damaged.
 // Those get an entry with the flag Lost, so that pops skip them. If messages are missing where the log shows no damage,
 // Build leaves a gap, which index.Recover or index.FinishRecovery reports as an error.
@@ -66,7 +74,7 @@ func Build(ctx context.Context, j *journal.Journal, st *state.State, index *cons
 		}
 		return q
 	}
-	// fill adds entries for the offsets of q below to that the scan did not find: copied and damaged messages.
+	// fill adds entries for the offsets of q below to that the scan did not find: copied, removed and damaged ones.
 	fill := func(topic uint32, queue uint16, q *queueProgress, to uint64) error {
 		slot, _ := st.Topics.QueueSlot(topic, queue)
 		for ; q.next < to; q.next++ {
@@ -74,6 +82,8 @@ func Build(ctx context.Context, j *journal.Journal, st *state.State, index *cons
 			switch {
 			case copied:
 				entry = movedEntry(entry, q.place)
+			case damage == 0 && q.last == 0 && j.Log().First() > mmaplog.FirstPosition:
+				entry = removedEntry(state.QueueName{Topic: topic, Queue: queue}, q.next)
 			case damage <= q.last:
 				return nil
 			default:

@@ -126,8 +126,8 @@ func (c *comparison) addMessage(q *queueComparison, offset uint64, entry consume
 }
 
 // fillGap handles the offsets from q.next up to to, which the scan did not find. It skips those that retention has
-// deleted, and adds entries for those that were copied forward. The rest must be explained by damage, and are marked as
-// lost. Otherwise fillGap returns an error.
+// deleted, and adds entries for those that were copied forward or removed. The rest must be explained by damage, and
+// are marked as lost. Otherwise fillGap returns an error.
 func (c *comparison) fillGap(q *queueComparison, to uint64) error {
 	begin, ok := c.beginOf(q.name)
 	if !ok {
@@ -136,10 +136,14 @@ func (c *comparison) fillGap(q *queueComparison, to uint64) error {
 	q.next = max(q.next, min(begin, to))
 	for ; q.next < to; q.next++ {
 		entry, copied := c.o.Copied(state.MessageName{Topic: q.name.Topic, Queue: q.name.Queue, Offset: q.next})
-		if !copied {
+		if copied {
+			entry = movedEntry(entry, q.place)
+		} else if c.damage == 0 && q.last == 0 && c.o.Journal.Log().First() > mmaplog.FirstPosition {
+			entry = removedEntry(q.name, q.next)
+		} else {
 			break
 		}
-		if err := c.add(q, q.next, movedEntry(entry, q.place)); err != nil {
+		if err := c.add(q, q.next, entry); err != nil {
 			return err
 		}
 	}

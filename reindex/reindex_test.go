@@ -11,6 +11,7 @@ import (
 	"github.com/leasemq/leasemq/internal/journaltest"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/reindex"
+	"github.com/leasemq/leasemq/state"
 )
 
 const jobs, mails = 1, 2 // topics
@@ -184,5 +185,32 @@ func TestSoundRejectsImpossibleEntries(t *testing.T) {
 		if reindex.Sound(log, entry) {
 			t.Errorf("%s: %+v is sound", name, entry)
 		}
+	}
+}
+
+// Retention can delete a delayed message's record, and later the FIRE record that gave it its offset, without moving the
+// begin of its queue.
+func TestOffsetsWhoseRecordsWereDeletedCountAsRemoved(t *testing.T) {
+	r := newRig(t)
+	r.Write(func(tx *journal.Tx) { tx.Append(&codec.Retain{LogStart: journaltest.SegmentBytes}) })
+	r.Snapshot()
+	_, _, err := r.Journal.Log().RemoveBefore(journaltest.SegmentBytes)
+	r.Must(err)
+	check := func() {
+		t.Helper()
+		for offset, entry := range r.entries(mails) {
+			sent, name := r.sent[mails][offset], state.MessageName{Topic: mails, Offset: uint64(offset)}
+			if sent.Position >= journaltest.SegmentBytes && entry != sent ||
+				sent.Position < journaltest.SegmentBytes && (!state.WasDelayed(entry, name) || entry.Position >= journaltest.SegmentBytes) {
+				t.Fatalf("offset %d has the entry %+v", offset, entry)
+			}
+		}
+	}
+	r.repair(mails)
+	check()
+	r.Restart()
+	check()
+	if r.Lost != 0 || len(r.entries(mails)) != len(r.sent[mails]) {
+		t.Errorf("%d messages are lost, and %d have an entry", r.Lost, len(r.entries(mails)))
 	}
 }
