@@ -170,7 +170,11 @@ func (c *cluster) recoveryFault() {
 		for _, x := range lagging {
 			x.kill()
 		}
-		c.awaitDeletion()
+		if c.options.Retention.Bytes > 0 {
+			c.awaitDeletion()
+		} else { // a jump of the clock suspends deletion by age
+			time.Sleep(15 * time.Second)
+		}
 		if leader = c.awaitLeader(); c.rnd.intN(2) == 0 {
 			c.healMajority(append(others[len(lagging)+1:], leader)...)
 		} else { // either side of the copy loses power at a random step
@@ -202,7 +206,7 @@ func (c *cluster) recoveryFault() {
 func (c *cluster) awaitDeletion() {
 	c.t.Helper()
 	var end uint64
-	c.eventually("the leader has deleted old log", 3*time.Minute, func() (deleted bool) {
+	c.eventually("the leader has deleted old log", time.Minute, func() (deleted bool) {
 		if x := c.leader(); x != nil {
 			if e, _ := x.serving(); e != nil {
 				end = cmp.Or(end, e.Log().Appended())
