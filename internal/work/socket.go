@@ -22,9 +22,9 @@ type socket struct {
 	finish   context.CancelFunc
 }
 
-// socketParents lists the places for the directory of a socket, in order of preference. The default can be too long for
-// a socket address, or read-only in a container.
-func socketParents() []string { return []string{os.TempDir(), "/tmp", "/dev/shm"} }
+// socketParents lists the places for the directory of a socket, in order of preference. A directory on a disk costs each
+// per-message job about a millisecond, and TMPDIR can be too long for a socket address.
+func socketParents() []string { return []string{"/dev/shm", os.TempDir(), "/tmp"} }
 
 // listen creates a socket in a new directory whose name starts with prefix.
 func listen(prefix string) (s *socket, err error) {
