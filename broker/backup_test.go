@@ -46,7 +46,7 @@ func TestBackupKeepsLog(t *testing.T) {
 	if status, why := read(0); status != protocol.Unreadable {
 		t.Errorf("a segment that was given up: %s %s", status, why)
 	}
-	if status, why := read(b.Position - 50); status != protocol.Unreadable || !strings.Contains(why, "behind the backup") {
+	if status, why := read(b.Position - 50); status != protocol.Unreadable || !strings.Contains(why, "beyond the backup") {
 		t.Errorf("what is newer than the backup: %s %s", status, why)
 	}
 	r.pass(time.Minute)

@@ -9,15 +9,16 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// Backup is what a copy of a running broker's data has: the log from its oldest segment up to Position, and the
-// snapshots. That is what a crash would leave that took everything behind Position, so an ordinary start recovers it.
-// Log that was not read yet is not removed until Close. One goroutine at a time may use it.
+// Backup gives access to the files that a backup of a running broker copies: the log from its oldest segment up to
+// Position, and the snapshots. The copy looks like a data directory after a crash that lost everything from Position
+// on, so a normal start recovers it. Until Close, retention keeps the segments that have not been read yet. A Backup is
+// not safe for concurrent use.
 type Backup struct {
-	First        uint64 // where the oldest segment file begins
-	Position     uint64 // the log is durable below it
-	LastPosition uint64 // of the last record below Position, and its checksum: they say which log it is
+	First        uint64 // the base position of the oldest segment file
+	Position     uint64 // the end of the backup; the log is durable below it
+	LastPosition uint64 // the position of the last record; with its checksum LastCRC, it identifies the log
 	LastCRC      uint32
-	Epoch        uint32 // of that record
+	Epoch        uint32 // the epoch of the last record
 	SegmentBytes uint64
 	Snapshots    []BackupSnapshot // newest first
 
@@ -26,14 +27,14 @@ type Backup struct {
 	replicated bool
 }
 
-// BackupSnapshot is a snapshot of a backup.
+// BackupSnapshot describes a snapshot file that belongs to a backup.
 type BackupSnapshot struct {
 	Position uint64
 	Bytes    int64
 	file     mmaplog.File
 }
 
-// Backup fixes what a backup has: everything that was appended until now. It waits until that is durable.
+// Backup begins a backup of everything that has been appended so far, and waits until those records are durable.
 func (j *Journal) Backup(ctx context.Context) (*Backup, error) {
 	b := &Backup{SegmentBytes: j.segmentBytes, log: j.log, replicated: j.o.Quorum != nil}
 	b.hold, b.First = j.log.Hold()
@@ -49,7 +50,7 @@ func (j *Journal) Backup(ctx context.Context) (*Backup, error) {
 	return b, nil
 }
 
-// openSnapshots opens those that a start could begin with. Open files stay readable when newer snapshots replace them.
+// openSnapshots opens the kept snapshots. An open file stays readable even if a newer snapshot replaces it.
 func (j *Journal) openSnapshots(b *Backup) error {
 	s := &j.snaps
 	s.mu.Lock()
@@ -69,7 +70,7 @@ func (j *Journal) openSnapshots(b *Backup) error {
 	return nil
 }
 
-// end is where the log ends now, and its last record.
+// end returns the current end of the log, and the position, checksum and epoch of the last record.
 func (j *Journal) end() (position, last uint64, crc, epoch uint32) {
 	tx := j.Begin()
 	defer tx.finish()
@@ -81,9 +82,10 @@ func (j *Journal) end() (position, last uint64, crc, epoch uint32) {
 	return j.log.Appended(), last, crc, tx.State.Epoch
 }
 
-// Continues tells whether the log has a record with this checksum at a position, as Backup.LastPosition and LastCRC
-// of an older backup say. Then all that lies before it is the same, too. The nodes of a cluster differ in the checksums
-// of some records, so there the record must also be of this leader's epoch: only then has this node served that backup.
+// Continues reports whether this log extends an older backup, given that backup's LastPosition and LastCRC. If the log
+// has a record with that checksum at that position, all earlier records match too. The nodes of a cluster have
+// different checksums for some records, so in a cluster the record must also belong to this leader's epoch, which
+// proves that this node served the older backup.
 func (b *Backup) Continues(position uint64, crc uint32) bool {
 	if position == 0 || position > b.LastPosition {
 		return false
@@ -92,17 +94,17 @@ func (b *Backup) Continues(position uint64, crc uint32) bool {
 	return err == nil && h.CRC == crc && (!b.replicated || h.Epoch == b.Epoch)
 }
 
-// ReadLog fills dst with the bytes of the segment files from position on. The range must lie in one segment and below
-// Position. Segments are read in their order: what lies before this one may be removed from then on.
+// ReadLog fills dst with the bytes of the segment files, starting at position. The range must lie within one segment
+// and below Position. Segments must be read in order, because reading one allows retention to delete the earlier ones.
 func (b *Backup) ReadLog(dst []byte, position uint64) error {
 	if end := position + uint64(len(dst)); end < position || end > b.Position {
-		return fmt.Errorf("positions %d to %d lie behind the backup, which ends at %d", position, end, b.Position)
+		return fmt.Errorf("positions %d to %d are beyond the backup, which ends at %d", position, end, b.Position)
 	}
 	b.hold.Move(position - position%b.SegmentBytes)
 	return b.log.ReadFile(dst, position)
 }
 
-// ReadSnapshot fills dst with the bytes of the snapshot at position from offset on.
+// ReadSnapshot fills dst from the file of the snapshot at position, starting at offset.
 func (b *Backup) ReadSnapshot(dst []byte, position uint64, offset int64) error {
 	for i := range b.Snapshots {
 		if s := &b.Snapshots[i]; s.Position == position {
@@ -118,7 +120,7 @@ func (b *Backup) ReadSnapshot(dst []byte, position uint64, offset int64) error {
 	return fmt.Errorf("the backup has no snapshot at position %d", position)
 }
 
-// Close lets go what the backup holds. Nothing may be read afterwards.
+// Close releases the segments and closes the snapshot files. The backup must not be read afterwards.
 func (b *Backup) Close() error {
 	b.hold.Release()
 	var err error

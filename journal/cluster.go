@@ -57,7 +57,7 @@ func (tx *Tx) CloseEntry(term uint64, e *codec.Entry, members []byte) uint64 {
 	put := func(h codec.Header, payload []byte) codec.Header {
 		h.LeaseMs, h.WallMs = tx.State.LeaseMs, tx.State.WallMs
 		tx.j.log.Append(&h, nil, payload, codec.Checksum(0, payload))
-		tx.follow(&h, nil, payload)
+		tx.applyToShadow(&h, nil, payload)
 		return h
 	}
 	if members != nil {
@@ -77,8 +77,8 @@ const (
 
 // checkState hashes the state at the first entry of each period of the delay clock.
 func (tx *Tx) checkState(entry *codec.Header) {
-	period, before := entry.WallMs/checkEveryMs, tx.period
-	if tx.period = period; before != 0 && period != before && tx.State.RowBytes() <= checkedBytes {
+	period, before := entry.WallMs/checkEveryMs, tx.checkPeriod
+	if tx.checkPeriod = period; before != 0 && period != before && tx.State.RowBytes() <= checkedBytes {
 		tx.StateCheck = quorum.StateCheck{Term: entry.Term, Position: entry.Position}
 		for _, part := range tx.State.Hash() {
 			tx.StateCheck.Hash = bits.RotateLeft64(tx.StateCheck.Hash, 1) ^ part
@@ -100,13 +100,13 @@ func (tx *Tx) Follow(r *mmaplog.Record) error {
 		tx.Publish()
 	}
 	switch h.Type {
-	case codec.TypeEntry: // it repeats the clocks of a record that may be old, and so does MEMBERS
+	case codec.TypeEntry: // ENTRY and MEMBERS repeat the clocks of an earlier record, which may be old
 		tx.checkState(h)
 	case codec.TypeMembers, codec.TypeSegmentEnd:
 	default:
-		tx.heard = true
+		tx.sawLeaderClocks = true
 	}
-	tx.follow(h, r.Assigned, r.Payload)
+	tx.applyToShadow(h, r.Assigned, r.Payload)
 	return tx.State.Apply(h, r.Assigned, r.Payload)
 }
 
@@ -114,16 +114,16 @@ func (tx *Tx) Follow(r *mmaplog.Record) error {
 // that the records took to arrive, so after a fail-over nothing expires or falls due early.
 func (tx *Tx) Followed() {
 	tx.Publish()
-	if j := tx.j; tx.heard {
+	if j := tx.j; tx.sawLeaderClocks {
 		mono := j.clock.Mono()
 		j.Lease.start(tx.State.LeaseMs, mono)
 		j.Delay.zero.Store(int64(time.Duration(tx.State.WallMs)*time.Millisecond - mono))
-		tx.heard, j.hasLeaderClock = false, true
+		tx.sawLeaderClocks, j.hasLeaderClock = false, true
 	}
 }
 
-// WallAheadMs returns by how much the wall clock is ahead of the delay clock, rounded up. ok is false if the delay clock
-// is only a guess, because the node has neither led nor followed since it opened its log.
+// WallAheadMs returns how far the wall clock is ahead of the delay clock, rounded up. ok is false if the delay clock is
+// only a guess, because the node has neither led nor followed since it opened its log.
 func (tx *Tx) WallAheadMs() (ms int64, ok bool) {
 	j := tx.j
 	now := j.Delay.At(j.clock.Mono())

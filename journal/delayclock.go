@@ -7,52 +7,54 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// DelayClock is the clock by which delays, unique keys, retention and a group's hold run, and that stamps records. It
-// moves with the monotonic clock and by the time that the machine slept. Nobody can set it. A start goes on from the
-// newest stamp, and adds the time that has passed since: for that the log has WALL_CLOCK records.
+// DelayClock times delays, unique keys, retention and the hold of a group, and provides Header.WallMs for records. It
+// advances with the monotonic clock, plus any time during which the machine was suspended. Setting the system's wall
+// clock does not affect it. At startup it resumes from the last timestamp in the log and adds the downtime, which it
+// computes from the latest WALL_CLOCK record.
 type DelayClock struct {
-	zero    atomic.Int64 // what it says at monotonic zero, in ns since 1970
-	aheadMs atomic.Int64 // the wall clock minus this one, for times that people see; 0 if it is less than a second
-	calmAt  atomic.Int64 // until then, in ns of the monotonic clock, nothing is removed for its age
+	zero        atomic.Int64 // this clock's value at monotonic time 0, in ns since 1970
+	aheadMs     atomic.Int64 // see AheadMs
+	pausedUntil atomic.Int64 // deletion by age is paused until this monotonic time, in ns
 
-	// Guarded by the journal's lock.
-	slept  time.Duration   // by the machine, when it was last looked at
-	clocks codec.WallClock // as they stand to this one
+	// The journal lock guards these fields.
+	slept  time.Duration   // the total time that the machine had been suspended at the last check
+	clocks codec.WallClock // the offsets of the wall clock and the boot clock from this clock
 }
 
 const (
-	// leastStep is the least difference between two clocks that counts; below it are the times that reading them takes.
-	leastStep = 100 * time.Millisecond
-	// shownStep is the least difference for which times that people see are corrected.
-	shownStep = time.Second
-	// largeJump is by how much the clock may move on at once before nothing is removed for its age for CalmTime:
-	// whoever has set a clock wrong has the time to see it, and consumers have the time to come back.
+	// minStep is the smallest difference between two clocks that counts. Smaller ones are measurement noise.
+	minStep = 100 * time.Millisecond
+	// minDisplayedStep is the smallest offset of the wall clock for which displayed times are corrected.
+	minDisplayedStep = time.Second
+	// If the clock jumps forward by largeJump or more, deletion by age pauses for CalmTime. The pause gives the
+	// operator time to notice a wrong clock, and consumers time to reconnect.
 	largeJump = 10 * time.Minute
 	CalmTime  = 10 * time.Minute
 )
 
-// At is what the clock says at a moment of the monotonic one.
+// At returns the clock's value at the monotonic time mono, as the time since 1970.
 func (c *DelayClock) At(mono time.Duration) time.Duration { return time.Duration(c.zero.Load()) + mono }
 
-// reading is what all clocks say at one moment.
+// reading holds the values of the machine's clocks at one moment.
 type reading struct {
-	mono, since time.Duration // since is the time since the machine started
-	wall        time.Time
-	boot        [16]byte
+	mono, sinceBoot time.Duration
+	wall            time.Time
+	boot            [16]byte
 }
 
-// readClocks reads the clocks. By as much as that took they may not fit together.
+// readClocks reads the clocks one after another. The values may disagree by up to took.
 func readClocks(c Clock) (r reading, took time.Duration) {
 	r.mono = c.Mono()
-	r.wall, r.since = c.Wall(), r.mono
+	r.wall, r.sinceBoot = c.Wall(), r.mono
 	if b, ok := c.(BootClock); ok {
-		r.boot, r.since = b.Boot()
+		r.boot, r.sinceBoot = b.Boot()
 	}
 	return r, c.Mono() - r.mono
 }
 
-// readClocksOften gives the reading that took least: this process may have been stopped in the middle of others.
-func readClocksOften(c Clock) reading {
+// readClocksPrecisely takes several readings and returns the fastest, because the process may be preempted in the
+// middle of any one of them.
+func readClocksPrecisely(c Clock) reading {
 	best, least := readClocks(c)
 	for range 20 {
 		if r, took := readClocks(c); took < least {
@@ -62,106 +64,108 @@ func readClocksOften(c Clock) reading {
 	return best
 }
 
-// start sets the clock to last, the newest stamp, and the time since then: by the time since the machine started if
-// that was the same start, else by the wall clock.
+// start sets the clock at startup, never to less than last, the newest timestamp in the log. It derives the time from
+// the offsets in known: from the boot clock if the machine has not rebooted since, and otherwise from the wall clock.
+// If known is nil, it takes the wall clock as it is.
 func (c *DelayClock) start(last time.Duration, known *codec.WallClock, r reading) {
 	now := time.Duration(r.wall.UnixNano())
 	switch {
 	case known == nil:
 	case known.Boot == r.boot && r.boot != [16]byte{}:
-		now = r.since - time.Duration(known.BootMs)*time.Millisecond
+		now = r.sinceBoot - time.Duration(known.BootMs)*time.Millisecond
 	default:
 		now -= time.Duration(known.AheadMs) * time.Millisecond
 	}
 	now = max(last, now)
-	// The difference to the time since the machine started is one of whole milliseconds, as WALL_CLOCK records have it.
-	// Else the next start would be ahead of this one by the rest, and deliver messages early.
-	now += ((r.since-now)%time.Millisecond + time.Millisecond) % time.Millisecond
+	// Round up, so that the offset from the boot clock is a whole number of milliseconds, as WALL_CLOCK records store
+	// it. Otherwise the next start would gain the fraction and deliver messages early.
+	now += ((r.sinceBoot-now)%time.Millisecond + time.Millisecond) % time.Millisecond
 	c.zero.Store(int64(now - r.mono))
-	c.slept = r.since - r.mono
-	c.clocks = c.compare(r)
+	c.slept = r.sinceBoot - r.mono
+	c.clocks = c.offsets(r)
 	if known != nil && sameClocks(known, &c.clocks) {
 		c.clocks = *known
 	}
-	c.show()
+	c.updateAheadMs()
 }
 
-// compare tells how the clocks stand to this one.
-func (c *DelayClock) compare(r reading) codec.WallClock {
+// offsets returns the offsets of the clocks in r from this clock.
+func (c *DelayClock) offsets(r reading) codec.WallClock {
 	nowMs := c.At(r.mono).Milliseconds()
-	return codec.WallClock{AheadMs: r.wall.UnixMilli() - nowMs, Boot: r.boot, BootMs: r.since.Milliseconds() - nowMs}
+	return codec.WallClock{AheadMs: r.wall.UnixMilli() - nowMs, Boot: r.boot, BootMs: r.sinceBoot.Milliseconds() - nowMs}
 }
 
 func sameClocks(a, b *codec.WallClock) bool {
-	near := func(a, b int64) bool { return max(a-b, b-a) < leastStep.Milliseconds() }
+	near := func(a, b int64) bool { return max(a-b, b-a) < minStep.Milliseconds() }
 	return a.Boot == b.Boot && near(a.AheadMs, b.AheadMs) && near(a.BootMs, b.BootMs)
 }
 
-func (c *DelayClock) show() {
+func (c *DelayClock) updateAheadMs() {
 	ahead := c.clocks.AheadMs
-	if max(ahead, -ahead) < shownStep.Milliseconds() {
+	if max(ahead, -ahead) < minDisplayedStep.Milliseconds() {
 		ahead = 0
 	}
 	c.aheadMs.Store(ahead)
 }
 
-// ShownMs is the wall time of a moment of this clock, as far as the wall clock is right now.
+// ShownMs converts a time of this clock to the wall time to display, using the wall clock's current offset.
 func (c *DelayClock) ShownMs(ms int64) int64 { return ms + c.aheadMs.Load() }
 
-// AheadMs is by how much the wall clock is ahead of this one, for times that people see; 0 if it is less than a second.
+// AheadMs returns how far the wall clock is ahead of this clock, for displaying times. It returns 0 if the clocks
+// differ by less than a second.
 func (c *DelayClock) AheadMs() int64 { return c.aheadMs.Load() }
 
-// Calm tells whether what is old may be removed.
-func (c *DelayClock) Calm(mono time.Duration) bool { return int64(mono) >= c.calmAt.Load() }
+// Calm reports whether data may be deleted by age. It is false for CalmTime after a large jump of the clock.
+func (c *DelayClock) Calm(mono time.Duration) bool { return int64(mono) >= c.pausedUntil.Load() }
 
-// startDelayClock sets the delay clock at a start.
+// startDelayClock sets the delay clock when the journal starts, and pauses deletion by age if the clock has jumped.
 func (j *Journal) startDelayClock() {
-	r := readClocksOften(j.clock)
+	r := readClocksPrecisely(j.clock)
 	c, st := &j.Delay, j.tx.State
 	last := time.Duration(st.WallMs) * time.Millisecond
 	c.start(last, j.knownClocks(r), r)
-	// The start before may have followed a jump that was put right since: the wall clock is behind this one then. Other
-	// restarts wait for nothing, or a full disk would, too.
+	// If the wall clock is far from this clock, the previous run may have started with a wrong wall clock that has been
+	// corrected since, so its pause continues. Other restarts do not pause, because that would keep a full disk full.
 	ahead := time.Duration(c.clocks.AheadMs) * time.Millisecond
 	if position, ok := st.Leases.EpochStart(); ok && ahead.Abs() >= largeJump {
-		if h, err := j.log.ReadHeader(position); err == nil { // else it was deleted, and is old
+		if h, err := j.log.ReadHeader(position); err == nil { // if the record was deleted, the epoch is old
 			before := time.Duration(h.WallMs)*time.Millisecond - c.At(0)
-			c.calmAt.Store(int64(before + CalmTime))
+			c.pausedUntil.Store(int64(before + CalmTime))
 		}
 	}
 	if step := c.At(r.mono) - last; last != 0 && step >= largeJump {
-		c.calmAt.Store(int64(r.mono + CalmTime))
+		c.pausedUntil.Store(int64(r.mono + CalmTime))
 		j.logger.Warn("the system clock is far ahead of the newest record: "+
 			"delays have advanced, and deletion by age is paused",
 			"age", step.Round(time.Second), "while", CalmTime)
 	}
 }
 
-// WatchClocks looks whether the machine has slept, and whether the wall clock was set. It is true when it has slept:
-// timers have slept, too.
+// WatchClocks checks whether the machine was suspended or the wall clock was set, and adjusts the delay clock and its
+// offsets. It returns true after a suspension, which has also delayed the caller's timers.
 func (tx *Tx) WatchClocks() (slept bool) {
 	r, took := readClocks(tx.j.clock)
-	if took >= leastStep/10 {
-		return false // the next tick looks again
+	if took >= minStep/10 {
+		return false // the reading is imprecise; the next tick tries again
 	}
 	c := &tx.j.Delay
-	if step := r.since - r.mono - c.slept; step >= leastStep {
+	if step := r.sinceBoot - r.mono - c.slept; step >= minStep {
 		slept = true
 		c.slept += step
 		c.zero.Add(int64(step))
 		if step >= largeJump {
-			c.calmAt.Store(int64(r.mono + CalmTime))
+			c.pausedUntil.Store(int64(r.mono + CalmTime))
 			tx.Later(func() {
 				tx.j.logger.Warn("the machine was suspended: delays have advanced, and deletion by age is paused",
 					"slept", step.Round(time.Second), "while", CalmTime)
 			})
 		}
 	}
-	if clocks := c.compare(r); !sameClocks(&clocks, &c.clocks) {
+	if clocks := c.offsets(r); !sameClocks(&clocks, &c.clocks) {
 		step := time.Duration(clocks.AheadMs-c.clocks.AheadMs) * time.Millisecond
 		c.clocks = clocks
-		c.show()
-		if step.Abs() >= shownStep {
+		c.updateAheadMs()
+		if step.Abs() >= minDisplayedStep {
 			tx.Later(func() {
 				tx.j.logger.Warn("the wall clock was set: "+
 					"delays, unique keys and retention follow elapsed time and are not affected",
@@ -172,17 +176,18 @@ func (tx *Tx) WatchClocks() (slept bool) {
 	return slept
 }
 
-// Rebooted tells whether the machine was started anew since the log has said how the clocks stand. NoteClocks ends
-// that.
+// Rebooted reports whether the machine has rebooted since the latest WALL_CLOCK record. It returns false again once
+// NoteClocks has appended a new one.
 func (tx *Tx) Rebooted() bool {
 	known := tx.State.Clocks
 	return known != nil && known.Boot != tx.j.Delay.clocks.Boot
 }
 
-// ClocksBytes is the most log that NoteClocks needs.
+// ClocksBytes is the most that NoteClocks appends.
 const ClocksBytes = 128
 
-// NoteClocks has the log say how the clocks stand, if they have changed. A segment of format version 1 cannot say it.
+// NoteClocks appends a WALL_CLOCK record if the offsets of the clocks have changed since the last one. A segment of
+// format version 1 cannot hold that record.
 func (tx *Tx) NoteClocks() {
 	rec := tx.j.Delay.clocks
 	if known := tx.State.Clocks; known == nil || *known != rec {

@@ -8,26 +8,27 @@ import (
 const (
 	// maxEpoch keeps fencing tokens below 2^63.
 	maxEpoch = 1<<31 - 1
-	// slowEpochs is when the numbers of epochs begin to grow by one in 16 seconds, in seconds since 1970: in May 2033.
-	// So they last until 2100.
-	slowEpochs = 2_000_000_000
-	// spareEpochs are left to starts behind one at which the clock was far too late.
+	// slowEpochsFrom is a time in May 2033, in seconds since 1970. From then on, EpochAt grows by one every 16 seconds
+	// instead of every second, so that epoch numbers last until 2100.
+	slowEpochsFrom = 2_000_000_000
+	// spareEpochs is how many epoch numbers remain for later starts after a start with a clock far in the future.
 	spareEpochs = 1 << 23
 )
 
-// EpochAt is the least number of an epoch that begins at a wall time. It never falls as time passes: so a backup that
-// is restored, of whose later epochs nobody knows, does not hand out tokens again.
+// EpochAt returns the lowest number for an epoch that begins at the given wall time. The result never decreases with
+// time. A broker restored from a backup therefore does not reuse the fencing tokens of later epochs, although its log
+// has no record of them.
 func EpochAt(wall time.Time) int64 {
 	seconds := wall.Unix()
-	if seconds > slowEpochs {
-		seconds = slowEpochs + (seconds-slowEpochs)/16
+	if seconds > slowEpochsFrom {
+		seconds = slowEpochsFrom + (seconds-slowEpochsFrom)/16
 	}
 	return min(seconds, maxEpoch-spareEpochs)
 }
 
-// nextEpoch is the number of the epoch that begins now.
+// nextEpoch returns the number for an epoch that begins now.
 func (tx *Tx) nextEpoch() (uint32, error) {
-	// A start that died may have left no EPOCH record, but the end of a segment that had no room for it.
+	// A start that crashed may have left no EPOCH record, but only a SEGMENT_END record with its epoch.
 	last := max(tx.State.Epoch, tx.j.log.Recovery().LastEpoch)
 	epoch := max(int64(last)+1, EpochAt(tx.j.clock.Wall()))
 	if epoch > maxEpoch {

@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// TestEpochsNeverFall as the clock goes on, and are a clock's seconds as long as programs are about that know nothing
-// else.
+// Epoch numbers never decrease with time. Until 2033 they equal the Unix time, which older releases use.
 func TestEpochsNeverFall(t *testing.T) {
 	last := int64(-1)
 	for wall := time.Unix(0, 0); wall.Year() < 2300; wall = wall.Add(1000 * time.Hour) {

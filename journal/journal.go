@@ -1,14 +1,26 @@
-// Package journal keeps the log and the state that its records give in step. A record is appended and applied by one
-// call, under one lock, so the order of the log is the order in which the state changed. The package also has the
-// clocks that stamp records, the epochs, and the snapshots that stand for old log.
+// Package journal keeps the log and the in-memory state consistent with each other. One call appends a record and
+// applies it, under one lock, so the state changes in log order. The package also contains the clocks that stamp
+// records, the epochs, and the snapshots that replace the old part of the log.
 //
-// Whoever changes the state begins a Tx, looks at Tx.State, and appends what was decided:
+// To change the state, begin a Tx, read Tx.State, and append a record of the decision:
 //
 //	tx := j.Begin()
 //	end, err := tx.Write(Need{Bytes: n, Disk: ForState}, func(tx *Tx) { tx.Append(&record) })
-//	notes := tx.End()
+//	deferred := tx.End()
 //
-// Nothing else appends to the log, so this is also where replication enters (cluster.go).
+// Nothing else appends to the log, so replicated records also enter here (cluster.go).
+//
+// # Invariants
+//
+//   - The state is the result of applying all appended records, including those that are not yet stable.
+//   - A write reserves its space in the log's buffer first, so an append never finds the buffer full.
+//   - A snapshot is published only when the log below its position is durable.
+//
+// # Locks
+//
+// Begin takes the journal lock, and Tx.End releases it. Its holder must not wait for the disk or the network, make a
+// system call, or wake a goroutine; Tx.Later defers such work. The snapshot lock (snapshots.mu) is held during disk
+// I/O, and is taken before the journal lock.
 package journal
 
 import (
@@ -30,37 +42,38 @@ import (
 
 // Options configure a journal.
 type Options struct {
-	Log   mmaplog.Options // but for Begin, which is the journal's own
+	Log   mmaplog.Options // the journal sets Log.Begin itself
 	Clock Clock
-	// LockWait is how long Open waits for another process that has the directory.
+	// LockWait is how long Open waits for another process to unlock the data directory.
 	LockWait time.Duration
 	// Quorum is set on the node of a cluster, and is nil on a single broker.
 	Quorum quorum.Quorum
 
-	// Found is called when the state has been loaded from a snapshot, before the log behind it is replayed.
+	// Found is called after the snapshot, if any, has been loaded, and before the rest of the log is replayed.
 	Found func(found *mmaplog.Found, from mmaplog.From) error
-	// Replayed is called with each record of the replay, when it has been applied. r is good during the call.
+	// Replayed is called for each replayed record after it has been applied. r is valid only during the call.
 	Replayed func(r *mmaplog.Record) error
-	// Sync stores what else a start needs beside a snapshot: indexes of what lies before it.
+	// Sync is called before a snapshot is published. It must make the indexes of the records below the snapshot's
+	// position durable, because recovery needs them too.
 	Sync func(ctx context.Context) error
-	// Misfit is called with what is wrong when a record does not fit the state and does nothing. It runs under the
-	// lock.
+	// Misfit is called with a description of the problem when a record contradicts the state and therefore has no
+	// effect. It runs under the journal lock.
 	Misfit func(what string)
-	// CheckDisk returns the refusal of a write for which the disk has no room, or nil. It runs under the lock. If it is
+	// CheckDisk returns an error if the disk has no room for a write. It runs under the journal lock. If CheckDisk is
 	// nil, no write is refused for lack of disk space.
 	CheckDisk func(Need) error
 	// Failed reports whether the broker has failed, so that every write must be refused. It may be nil.
 	Failed func() bool
 
-	// For tests. Verify keeps a second state, which applies records as a replay does. Observe is called after each
-	// record with the end of the log and the hash of that state.
+	// Verify and Observe are for tests. Verify keeps a shadow state, to which records are applied as in a replay.
+	// Observe is called after each record with the end of the log and a function that hashes the shadow state.
 	Verify  bool
 	Observe func(end uint64, hash func() state.Hash)
 	// RequireWrite makes a Tx panic when a record is appended outside Write. It is for tests.
 	RequireWrite bool
 }
 
-// Journal is the log, the state that its records give, and the lock that guards both.
+// Journal holds the log, the state that results from its records, and the lock that guards both.
 type Journal struct {
 	o      Options
 	logger *slog.Logger
@@ -71,11 +84,11 @@ type Journal struct {
 	Lease LeaseClock
 	Delay DelayClock
 
-	segmentBytes uint64
-	promised     atomic.Int64 // ring bytes that requests may still append
-	void         atomic.Bool  // the state is not that of the log
-	snaps        snapshots
-	lastEntry    uint64 // see LastEntry
+	segmentBytes  uint64
+	reservedBytes atomic.Int64 // bytes of the log's buffer that are reserved by Promise and Claim
+	diverged      atomic.Bool  // a panic has left the state inconsistent with the log
+	snaps         snapshots
+	lastEntry     uint64 // see LastEntry
 
 	mu      sync.Mutex
 	tx      Tx
@@ -84,15 +97,15 @@ type Journal struct {
 	hasLeaderClock bool
 }
 
-// CutFile is in a data directory whose log was cut off by a repair since the newest start.
+// CutFile returns the path of a marker file. It exists if a repair has truncated the log since the last start.
 func CutFile(dir string) string { return filepath.Join(dir, "log-was-cut") }
 
-// New makes a journal that is not open yet.
+// New returns a journal. Call Open next.
 func New(o Options) *Journal {
 	j := &Journal{o: o, logger: o.Log.Logger, clock: o.Clock}
 	j.snaps.store = snapshot.NewStore(o.Log.FS, filepath.Join(o.Log.Dir, "snapshots"))
 	j.tx.j = j
-	j.o.Log.Begin = j.begin
+	j.o.Log.Begin = j.loadSnapshot
 	if o.Quorum != nil {
 		j.o.Log.Replicated, j.o.Log.End, j.o.Log.OnCommit = true, o.Quorum.End(), o.Quorum.Kick
 		j.o.Log.Fetch, j.o.Log.OnDoubt = o.Quorum.Fetch, o.Quorum.Doubt
@@ -100,10 +113,10 @@ func New(o Options) *Journal {
 	return j
 }
 
-// Open opens the log, loads the newest good snapshot, and replays the log behind it. Nothing may be appended before
+// Open opens the log, loads the newest valid snapshot, and replays the records after it. Nothing may be appended before
 // Start.
 func (j *Journal) Open() error {
-	var record mmaplog.Record // one for all: it is on the heap
+	var record mmaplog.Record // reused, because it escapes to the heap
 	replay := func(r mmaplog.Record) error {
 		record = r
 		return j.replay(&record)
@@ -118,13 +131,13 @@ func (j *Journal) Open() error {
 		}
 		j.log = l
 		j.Lease.start(j.tx.State.LeaseMs, j.clock.Mono())
-		j.Delay.start(time.Duration(j.tx.State.WallMs)*time.Millisecond, j.tx.State.Clocks, readClocksOften(j.clock))
-		j.tx.lastMs = j.tx.State.LeaseMs
-		return j.check()
+		j.Delay.start(time.Duration(j.tx.State.WallMs)*time.Millisecond, j.tx.State.Clocks, readClocksPrecisely(j.clock))
+		j.tx.lastLeaseMs = j.tx.State.LeaseMs
+		return j.checkLogStart()
 	}
 }
 
-// replay applies a record that was appended before the start.
+// replay applies a record that recovery has read from the log.
 func (j *Journal) replay(r *mmaplog.Record) error {
 	tx := &j.tx
 	if tx.shadow != nil {
@@ -141,8 +154,8 @@ func (j *Journal) replay(r *mmaplog.Record) error {
 	return j.o.Replayed(r)
 }
 
-// Start sets the clocks and begins a new epoch. Then records can be appended. Snapshots that were found to be no good
-// are set aside. On the node of a cluster the log must have been resumed, and Start does not wait for the disk.
+// Start sets the clocks and begins a new epoch, after which records can be appended. It also sets aside the snapshots
+// that Open found unusable. On a cluster node, the log must have been resumed, and Start does not wait for the disk.
 func (j *Journal) Start() error {
 	tx := j.Begin()
 	defer tx.finish()
@@ -161,34 +174,35 @@ func (j *Journal) Start() error {
 		return err
 	}
 	h.Position = j.log.Appended() - codec.HeaderBytes
-	tx.follow(&h, nil, nil)
+	tx.applyToShadow(&h, nil, nil)
 	tx.State.Stamp(&h)
 	tx.State.StartEpoch(&h)
 	tx.lastWallMs, j.started = h.WallMs, true
-	for _, position := range j.snaps.unfit {
+	for _, position := range j.snaps.unusable {
 		j.setAside(position)
 	}
 	return nil
 }
 
-// Begin takes the lock. End gives it back.
+// Begin takes the journal lock. Tx.End releases it.
 func (j *Journal) Begin() *Tx {
 	j.mu.Lock()
 	j.tx.stamped = false
 	if j.o.Quorum != nil && j.started {
-		j.tx.began = j.log.Appended()
+		j.tx.appendedAtBegin = j.log.Appended()
 	}
 	return &j.tx
 }
 
-// Unshared is a Tx without the lock, for a start that nobody else takes part in yet.
+// Unshared returns the journal's Tx without taking the lock. It is for startup, before other goroutines use the
+// journal.
 func (j *Journal) Unshared() *Tx { return &j.tx }
 
-// Log is the log: to read it, to wait for it, and to look after its disk space.
+// Log returns the log, for reading it, waiting for it and managing its disk space. Callers must not append to it.
 func (j *Journal) Log() *mmaplog.Log { return j.log }
 
-// Stable is the position below which no record is ever taken back, as far as Options.Log.Policy promises that. What
-// depends on records below it may be told to clients.
+// Stable returns the position below which records cannot be lost, within the guarantee of Options.Log.Policy. An answer
+// may be sent once the records that it depends on are below this position.
 func (j *Journal) Stable() uint64 {
 	if j.o.Quorum != nil {
 		return j.o.Quorum.Stable()
@@ -196,8 +210,8 @@ func (j *Journal) Stable() uint64 {
 	return j.log.Committed()
 }
 
-// Durable is the position below which the log outlives what Options.Log.Policy promises to outlive: a power loss, or
-// only the end of the process.
+// Durable returns the position below which the log survives a power loss. With mmaplog.SyncNever it only survives a
+// crash of the process, and in a cluster Durable equals Stable.
 func (j *Journal) Durable() uint64 {
 	if j.o.Log.Policy == mmaplog.SyncNever || j.o.Quorum != nil {
 		return j.Stable()
@@ -205,33 +219,33 @@ func (j *Journal) Durable() uint64 {
 	return j.log.Synced()
 }
 
-// SegmentBytes is the size of the log's segments.
+// SegmentBytes returns the size of the log's segments.
 func (j *Journal) SegmentBytes() uint64 { return j.segmentBytes }
 
-// WallMs is the delay clock at a moment of the monotonic one. It is cut off to milliseconds here and nowhere before, so
-// that it is not ahead of itself after a restart.
+// WallMs returns the delay clock at the monotonic time mono. The value is truncated to milliseconds only here, at the
+// last step, so that the clock does not gain time across a restart.
 func (j *Journal) WallMs(mono time.Duration) int64 { return j.Delay.At(mono).Milliseconds() }
 
-// misfit tells of a record that does not fit the state.
+// misfit reports a record that contradicts the state.
 func (j *Journal) misfit(what string) { j.o.Misfit(what) }
 
-// Abort closes the log, if it is open, without writing anything more, as a kill would.
+// Abort closes the log, if it is open, without writing anything more, as if the process had been killed.
 func (j *Journal) Abort() {
 	if j.log != nil {
 		j.log.Abort()
 	}
 }
 
-// Close writes what was appended and marks the log as stopped in order.
+// Close flushes the appended records and closes the log cleanly.
 func (j *Journal) Close() error { return j.log.Close() }
 
 func (j *Journal) newState() *state.State { return state.New(j.segmentBytes, j.misfit) }
 
-// check looks whether all segments are there that the state needs.
-func (j *Journal) check() error {
+// checkLogStart returns an error if the oldest segments that the state still needs are missing.
+func (j *Journal) checkLogStart() error {
 	first, need := j.log.First(), j.tx.State.Topics.LogStart()
 	if first == 0 || first < j.log.SegmentEnd(need) {
-		return nil // what lies before need is deleted by retention
+		return nil // retention deletes only what lies before need
 	}
 	return fmt.Errorf("broker: the log begins at position %d, but messages from position %d on are still needed: "+
 		"a segment file is missing; restore it from a backup", first, need)

@@ -11,50 +11,50 @@ import (
 )
 
 const (
-	// searchBytes is how much is read at once to find where records go on behind damage, leastSearchBytes where the disk does not
-	// give that much back.
-	searchBytes      = 1 << 20
-	leastSearchBytes = 4 << 10
-	// positionAt is where a record's header has its own position.
-	positionAt = 16
-	// LeastMessageBytes is the size of the smallest MESSAGE record there can be.
+	// searchBytes is how much a search for the next record after damage reads at once. After a read error it falls back
+	// to minSearchBytes.
+	searchBytes    = 1 << 20
+	minSearchBytes = 4 << 10
+	// positionOffset is the offset of the position field in a record header.
+	positionOffset = 16
+	// LeastMessageBytes is the size of the smallest possible MESSAGE record.
 	LeastMessageBytes = codec.HeaderBytes + codec.MessageAssignedBytes
 )
 
-// MostDamageLines is how many places of damage of one scan are told in the broker's own log: the first.
+// MostDamageLines is how many damaged places a caller should log for one scan.
 const MostDamageLines = 10
 
-var errNoRecord = errors.New("no good record lies there")
+var errNoRecord = errors.New("no valid record at this position")
 
-// Scan reads the whole log for its messages, and goes on behind damage: with the next good record of the segment.
-// What the disk does not give back is as good as damaged. So when it ends without an error, what it has not found is
-// in the log no more.
+// Scan reads the whole log to find its messages. After damage, it continues with the next valid record of the segment.
+// Unreadable bytes count as damage. If a scan ends without an error, any record that it did not find is therefore lost
+// or deleted.
 type Scan struct {
 	Log     *mmaplog.Log
-	To      uint64                           // a record boundary that was committed
-	Each    func(mmaplog.Record) error       // is given each record; its error ends the scan
-	Damaged func(position uint64, why error) // a place where a record of a message was, or several; they come in order
+	To      uint64                           // where the scan ends: a committed record boundary
+	Each    func(mmaplog.Record) error       // called for each record; an error ends the scan
+	Damaged func(position uint64, why error) // called in order for each damaged range that could have held a message
 
-	Next        uint64 // where the next record should begin
-	Places      int    // of damage that Damaged was told of
+	Next        uint64 // the position at which the next record should begin
+	Places      int    // how often Damaged has been called
 	window, raw []byte
 }
 
-// Run scans what is in the log. Segments that retention removes meanwhile are passed over. The error is that of the
-// context or of Each, mmaplog.ErrRestorePending, or that the log was closed.
+// Run scans the log. It skips segments that retention deletes during the scan. It fails with the error of ctx or Each,
+// with mmaplog.ErrRestorePending, or with mmaplog.ErrClosed.
 func (s *Scan) Run(ctx context.Context) error {
 	s.Next = s.Log.First()
 	for s.Next < s.To {
 		var failed error
 		err := s.Log.Scan(ctx, s.Next, s.To, func(r mmaplog.Record) error {
-			failed = s.give(r)
+			failed = s.visit(r)
 			return failed
 		})
 		switch {
 		case err == nil && s.Next < s.To:
 			return fmt.Errorf("broker: a scan of the log up to position %d ended at %d", s.To, s.Next)
-		case err != nil && failed == nil && !ends(ctx, err):
-			err = s.walk(ctx, err)
+		case err != nil && failed == nil && !isInterruption(ctx, err):
+			err = s.scanDamagedSegment(ctx, err)
 		}
 		if first := s.Log.First(); errors.Is(err, mmaplog.ErrRemoved) && first > s.Next {
 			s.Next = first
@@ -67,13 +67,14 @@ func (s *Scan) Run(ctx context.Context) error {
 	return nil
 }
 
-// ends tells an error that says nothing about what is on the disk.
-func ends(ctx context.Context, err error) bool {
+// isInterruption reports whether a read failed for a reason other than damage: ctx has ended, the log is closed, or the
+// segment was deleted.
+func isInterruption(ctx context.Context, err error) bool {
 	return ctx.Err() != nil || errors.Is(err, mmaplog.ErrClosed) || errors.Is(err, mmaplog.ErrRemoved)
 }
 
-// give hands out a record and steps behind it.
-func (s *Scan) give(r mmaplog.Record) error {
+// visit calls Each with a record and advances Next past it.
+func (s *Scan) visit(r mmaplog.Record) error {
 	if err := s.Each(r); err != nil {
 		return err
 	}
@@ -84,14 +85,15 @@ func (s *Scan) give(r mmaplog.Record) error {
 	return nil
 }
 
-// walk reads the rest of a segment, from damage on, record by record.
-func (s *Scan) walk(ctx context.Context, why error) error {
+// scanDamagedSegment reads the rest of a segment one record at a time, starting at the damage. It tries to restore a
+// damaged record from another node, and otherwise reports the damage and skips it.
+func (s *Scan) scanDamagedSegment(ctx context.Context, why error) error {
 	segmentEnd := s.Log.SegmentEnd(s.Next)
 	end := min(segmentEnd, s.To)
 	good := true
 	for s.Next < end {
 		r, err := s.read(end)
-		if err != nil && good && !ends(ctx, err) {
+		if err != nil && good && !isInterruption(ctx, err) {
 			if failed := s.Log.Restore(s.Next); failed == nil {
 				r, err = s.read(end)
 			} else if !errors.Is(failed, mmaplog.ErrNoGoodCopy) {
@@ -100,12 +102,12 @@ func (s *Scan) walk(ctx context.Context, why error) error {
 		}
 		if err == nil {
 			good = true
-			if err := s.give(r); err != nil {
+			if err := s.visit(r); err != nil {
 				return err
 			}
 			continue
 		}
-		if ends(ctx, err) {
+		if isInterruption(ctx, err) {
 			return errors.Join(ctx.Err(), err)
 		}
 		if good && s.Next+LeastMessageBytes <= segmentEnd {
@@ -123,7 +125,7 @@ func (s *Scan) walk(ctx context.Context, why error) error {
 	return nil
 }
 
-// read reads and checks the record at next, which ends at end or below.
+// read reads and verifies the record at Next, which must end at or before end.
 func (s *Scan) read(end uint64) (r mmaplog.Record, err error) {
 	if s.Next+codec.HeaderBytes > end {
 		return r, errNoRecord
@@ -145,8 +147,8 @@ func (s *Scan) read(end uint64) (r mmaplog.Record, err error) {
 	return r, err
 }
 
-// search finds where the next record behind a bad one could begin: behind its length if that is good, else at the next place that
-// names its own position. It gives end if there is none.
+// search returns the next position after the damaged record at Next where a record could begin, or end if there is
+// none. It first tries the damaged record's length, and then looks for a header that contains its own position.
 func (s *Scan) search(ctx context.Context, end uint64) (uint64, error) {
 	bad := s.Next
 	var head [codec.HeaderBytes]byte
@@ -169,18 +171,18 @@ func (s *Scan) search(ctx context.Context, end uint64) (uint64, error) {
 		switch {
 		case ctx.Err() != nil:
 			return bad, ctx.Err()
-		case err != nil && ends(ctx, err):
+		case err != nil && isInterruption(ctx, err):
 			return bad, err
-		case err != nil && size > leastSearchBytes:
-			size = leastSearchBytes
+		case err != nil && size > minSearchBytes:
+			size = minSearchBytes
 			continue
 		case err != nil:
 			at += uint64(len(window))
 			continue
 		}
 		i := 0
-		for ; i+positionAt+8 <= len(window); i += codec.Align {
-			if binary.LittleEndian.Uint64(window[i+positionAt:]) == at+uint64(i) {
+		for ; i+positionOffset+8 <= len(window); i += codec.Align {
+			if binary.LittleEndian.Uint64(window[i+positionOffset:]) == at+uint64(i) {
 				return at + uint64(i), nil
 			}
 		}

@@ -15,100 +15,105 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
-// Snapshots. A snapshot at position P is the state that the records below P give. Requests go on while it is taken:
+// A snapshot at position P holds the state that results from the records below P. The broker keeps serving requests
+// while it takes one:
 //
-//  1. Inside the section the state is frozen. That copies page tables, no pages (package slab).
-//  2. Outside, the frozen state is written as rows (codec/rows.go). A page that is changed meanwhile is copied first.
-//  3. The snapshot gets its name when it is on the disk, and the log up to P and both indexes are, too.
+//  1. Under the journal lock, the state is frozen. Freezing copies only page tables (see package slab).
+//  2. Without the lock, the frozen state is written as rows (codec/rows.go). A page that changes meanwhile is copied
+//     first.
+//  3. The snapshot is published under its final name once the file, the log up to P and both indexes are durable.
 //
-// cleaner.go says how often. Rows have no slots, links or timers, so that a later version can read them: once old log
-// is deleted, nothing else has what it said (docs/decisions/005 and 007).
+// The broker's cleaner decides when to take one. Rows contain no slots, links or timers, so that later releases can
+// read them. That matters because a snapshot is the only copy of the state once old segments are deleted (see
+// docs/decisions/005 and 007).
 //
-// A start loads the newest snapshot and replays the log from P (Engine.begin). One that is damaged, or of another
-// log, is set aside, and the one before is taken. One of a newer format stops the start, and so does a log whose
-// beginning is gone when no snapshot covers it.
+// Recovery loads the newest snapshot and replays the log from P (see loadSnapshot). If that snapshot is damaged or
+// belongs to another log, recovery sets it aside and uses the previous one. Recovery fails if a snapshot has a newer
+// format, or if the beginning of the log was deleted and no snapshot covers it.
 //
-// The newest two are kept. The log begins at or before the last record below the older one, so that a start still has
-// what it needs when the newest turns out to be damaged.
+// The two newest snapshots are kept. The log is kept from the last record below the older one, so that recovery still
+// works if the newer one turns out to be damaged.
 const keptSnapshots = 2
 
-// leastSnapshotVersion is the format version of a snapshot while the log is older: the rows of its state are written in
-// that way. What a later version of the log brought is not in the state then, and so not in the snapshot either.
-const leastSnapshotVersion = 2
+// minSnapshotVersion is the oldest format version in which a snapshot is written, even if the log has an older one. A
+// snapshot otherwise has the version of the log, because the state cannot yet contain features of later versions.
+const minSnapshotVersion = 2
 
-// keptSnapshot is a published snapshot that a start could begin with.
+// keptSnapshot describes a published snapshot from which recovery could start.
 type keptSnapshot struct {
 	position uint64
-	last     uint64 // of the last record below position: it must stay readable
+	last     uint64 // the position of the last record below position, which must stay readable
 	bytes    int64
 }
 
-// snapshots is the engine's part in them. mu is held while one is taken; kept is changed under it.
+// snapshots tracks the journal's snapshot files. mu is held while a snapshot is taken, and guards kept.
 type snapshots struct {
-	store *snapshot.Store
-	mu    longlock.Mutex
-	kept  []keptSnapshot // newest first
-	unfit []uint64       // found at the start and no good: set aside when the start has gone well
-	// durable is the newest position up to which the log was durable once, as one of those says.
+	store    *snapshot.Store
+	mu       longlock.Mutex
+	kept     []keptSnapshot // newest first
+	unusable []uint64       // the snapshots that Open could not use; Start sets them aside
+	// durable is the highest position of an intact snapshot that lies beyond the end of the log. Such a snapshot proves
+	// that the log was once durable up to there.
 	durable uint64
 
-	newest atomic.Uint64 // position of the newest one; 0: another one is wanted soon
-	bytes  atomic.Int64  // its length
-	oldest atomic.Int64  // length of the one that goes when there is another; 0: none does
+	newest      atomic.Uint64 // the position of the newest snapshot; 0 asks for a new one soon
+	newestBytes atomic.Int64  // the size of the newest snapshot
+	oldestBytes atomic.Int64  // the size of the snapshot that the next one will replace, or 0
 }
 
-// SnapshotReport is what one snapshot came to.
+// SnapshotReport describes a snapshot that was taken.
 type SnapshotReport struct {
 	Position uint64
 	Bytes    int64
 	Rows     uint64
 	Took     time.Duration
-	Frozen   time.Duration // how long the section was held for it
+	Frozen   time.Duration // how long the journal lock was held to freeze the state
 }
 
-// Snapshot takes and publishes one, from any goroutine. One at a time: others wait. An error leaves the ones before as
-// they were.
+// Snapshot takes and publishes a snapshot. Any goroutine may call it, and concurrent calls run one after another. If it
+// fails, the earlier snapshots are unchanged.
 func (j *Journal) Snapshot(ctx context.Context) (SnapshotReport, error) {
 	s := &j.snaps
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r, err := j.snapshot(ctx)
-	for mmaplog.IsFull(err) && j.log.GiveReserve(j.nextBytes()) > 0 {
+	for mmaplog.IsFull(err) && j.log.GiveReserve(j.maxSnapshotBytes()) > 0 {
 		r, err = j.snapshot(ctx)
 	}
 	if err != nil {
 		return r, fmt.Errorf("broker: snapshot: %w", err)
 	}
 	s.newest.Store(r.Position)
-	s.bytes.Store(r.Bytes)
+	s.newestBytes.Store(r.Bytes)
 	j.logger.Info("snapshot taken", "position", r.Position, "bytes", r.Bytes, "rows", r.Rows, "took", r.Took, "frozen", r.Frozen)
 	return r, nil
 }
 
-// SnapshotRoom is the disk space that it takes to have keptSnapshots of the state as it is, at most: before that no
-// log can go. One more than that is there for a moment.
+// SnapshotRoom returns an upper bound of the free disk space needed to take keptSnapshots snapshots of the current
+// state, which retention requires before it can delete segments. The bound allows for the one extra snapshot that
+// exists until the oldest is deleted.
 func (tx *Tx) SnapshotRoom() int64 {
 	one := snapshot.MostBytes(tx.State.RowBytes())
-	return one + max(one-tx.j.snaps.oldest.Load(), 0)
+	return one + max(one-tx.j.snaps.oldestBytes.Load(), 0)
 }
 
-// nextBytes is the length of a snapshot of the state as it is, at most.
-func (j *Journal) nextBytes() int64 {
+// maxSnapshotBytes returns an upper bound of the size of a snapshot of the current state.
+func (j *Journal) maxSnapshotBytes() int64 {
 	tx := j.Begin()
 	defer tx.finish()
 	return snapshot.MostBytes(tx.State.RowBytes())
 }
 
-// Newest is the position and the length in bytes of the newest snapshot; 0, 0: there is none.
+// Newest returns the position and size of the newest snapshot, or zeros if there is none.
 func (j *Journal) Newest() (position uint64, bytes int64) {
-	return j.snaps.newest.Load(), j.snaps.bytes.Load()
+	return j.snaps.newest.Load(), j.snaps.newestBytes.Load()
 }
 
-// SnapshotPath is the file of the snapshot at a position.
+// SnapshotPath returns the path of the snapshot at a position.
 func (j *Journal) SnapshotPath(position uint64) string { return j.snaps.store.Path(position) }
 
-// rowsOf is emit without the rows that a format version does not have and a start can do without.
-func rowsOf(version uint32, emit state.Emit) state.Emit {
+// filterRows wraps emit to drop the optional rows that the given format version does not have.
+func filterRows(version uint32, emit state.Emit) state.Emit {
 	if version >= 7 {
 		return emit
 	}
@@ -120,8 +125,8 @@ func rowsOf(version uint32, emit state.Emit) state.Emit {
 	}
 }
 
-// until is emit, which fails when ctx has ended.
-func until(ctx context.Context, emit state.Emit) state.Emit {
+// withContext wraps emit to fail once ctx has ended.
+func withContext(ctx context.Context, emit state.Emit) state.Emit {
 	return func(kind codec.RowKind, row []byte) error {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -135,7 +140,7 @@ func (j *Journal) snapshot(ctx context.Context) (r SnapshotReport, err error) {
 	head, view := j.freeze(&r)
 	w, err := j.snaps.store.Create(head)
 	if err == nil {
-		err = view.Rows(rowsOf(head.Version, until(ctx, w.Row)))
+		err = view.Rows(filterRows(head.Version, withContext(ctx, w.Row)))
 	}
 	j.thaw()
 	if w == nil {
@@ -150,8 +155,8 @@ func (j *Journal) snapshot(ctx context.Context) (r SnapshotReport, err error) {
 	if err == nil {
 		err = j.Await(ctx, head.Position)
 	}
-	if err == nil && j.void.Load() {
-		err = errors.New("the state is not that of the log")
+	if err == nil && j.diverged.Load() {
+		err = errors.New("the state no longer matches the log")
 	}
 	if err != nil {
 		return r, errors.Join(err, w.Abort())
@@ -164,7 +169,7 @@ func (j *Journal) snapshot(ctx context.Context) (r SnapshotReport, err error) {
 	return r, nil
 }
 
-// freeze takes a view of the state. It is nil when the engine has failed.
+// freeze freezes the state, and returns a view of it and the head for its snapshot. The caller must call thaw.
 func (j *Journal) freeze(r *SnapshotReport) (head snapshot.Head, view *state.View) {
 	tx := j.Begin()
 	defer tx.finish()
@@ -173,11 +178,11 @@ func (j *Journal) freeze(r *SnapshotReport) (head snapshot.Head, view *state.Vie
 	last, crc := j.log.Last()
 	_, single := snapshot.Formats() // the segments of a cluster have a later version, which adds no rows
 	head = snapshot.Head{
-		Version:  max(min(j.log.Version(), uint32(single)), leastSnapshotVersion, tx.State.Format()),
+		Version:  max(min(j.log.Version(), uint32(single)), minSnapshotVersion, tx.State.Format()),
 		Position: j.log.Appended(), LastPosition: last, LastCRC: crc,
 		Epoch: tx.State.Epoch, LeaseMs: tx.State.LeaseMs, WallMs: tx.State.WallMs,
 	}
-	tx.writing = true
+	tx.snapshotting = true
 	view = tx.State.Freeze()
 	r.Frozen = time.Since(began)
 	return head, view
@@ -187,21 +192,21 @@ func (j *Journal) thaw() {
 	tx := j.Begin()
 	defer tx.finish()
 	tx.State.Thaw()
-	tx.writing = false
+	tx.snapshotting = false
 }
 
-// keep notes a published snapshot and removes those that are no longer needed.
+// keep adds a published snapshot to kept, and deletes the snapshots that are no longer needed.
 func (j *Journal) keep(k keptSnapshot) {
 	s := &j.snaps
 	if len(s.kept) > 0 && s.kept[0].position == k.position {
-		s.kept[0] = k // the same state again
+		s.kept[0] = k // the log has not grown since the last snapshot
 	} else {
 		s.kept = append([]keptSnapshot{k}, s.kept...)
 	}
 	if len(s.kept) > keptSnapshots {
 		s.kept = s.kept[:keptSnapshots]
 	}
-	s.noteOldest()
+	s.updateOldestBytes()
 	list, err := s.store.List()
 	if err != nil {
 		j.logger.Warn("cannot list the snapshots to remove old ones", "error", err)
@@ -216,16 +221,17 @@ func (j *Journal) keep(k keptSnapshot) {
 	}
 }
 
-func (s *snapshots) noteOldest() {
+func (s *snapshots) updateOldestBytes() {
 	var bytes int64
 	if len(s.kept) == keptSnapshots {
 		bytes = s.kept[keptSnapshots-1].bytes
 	}
-	s.oldest.Store(bytes)
+	s.oldestBytes.Store(bytes)
 }
 
-// Pinned is the position from which on the log must stay for the kept snapshots: nothing may go while there are fewer
-// than keptSnapshots. Each of them is read back before the answer, because what goes can be had from nowhere else.
+// Pinned returns the position from which the log must be retained for the kept snapshots. It first verifies each of
+// them by reading it, because they will be the only copy of the state in the deleted segments. ok is false, and nothing
+// may be deleted, if there are fewer than keptSnapshots or one fails verification.
 func (j *Journal) Pinned() (position uint64, ok bool) {
 	s := &j.snaps
 	s.mu.Lock()
@@ -239,9 +245,9 @@ func (j *Journal) Pinned() (position uint64, ok bool) {
 				"position", k.position, "error", err)
 			if _, damaged := errors.AsType[*snapshot.DamagedError](err); damaged {
 				s.kept = append(s.kept[:i:i], s.kept[i+1:]...)
-				s.noteOldest()
+				s.updateOldestBytes()
 				j.setAside(k.position)
-				s.newest.Store(0) // another one, soon
+				s.newest.Store(0) // ask for a new snapshot
 			}
 			return 0, false
 		}
@@ -249,7 +255,7 @@ func (j *Journal) Pinned() (position uint64, ok bool) {
 	return s.kept[len(s.kept)-1].last, true
 }
 
-// Covered tells whether the kept snapshots stand for the log below a position, without reading them.
+// Covered reports whether the kept snapshots make the log below position unnecessary. It does not verify them.
 func (j *Journal) Covered(position uint64) bool {
 	s := &j.snaps
 	s.mu.Lock()
@@ -266,9 +272,10 @@ func (j *Journal) setAside(position uint64) {
 	j.logger.Warn("an unusable snapshot was set aside", "position", position, "name", name)
 }
 
-// begin chooses the snapshot that recovery begins with: the newest that is good and belongs to this log. It fills the
-// state from it. Without one the whole log is replayed, if all of it is there.
-func (j *Journal) begin(found *mmaplog.Found) (mmaplog.From, error) {
+// loadSnapshot implements mmaplog.Options.Begin. It loads the state from the newest valid snapshot that belongs to this
+// log, and returns where the replay begins. Without such a snapshot the whole log is replayed, which is an error if its
+// beginning was deleted.
+func (j *Journal) loadSnapshot(found *mmaplog.Found) (mmaplog.From, error) {
 	s := &j.snaps
 	j.segmentBytes = uint64(found.SegmentBytes)
 	tx := &j.tx
@@ -292,7 +299,7 @@ func (j *Journal) begin(found *mmaplog.Found) (mmaplog.From, error) {
 		if len(s.kept) == keptSnapshots {
 			break
 		}
-		head, err := j.tryBegin(found, position, from.Position == 0)
+		head, err := j.trySnapshot(found, position, from.Position == 0)
 		switch {
 		case err == nil && from.Position == 0:
 			from = mmaplog.From{
@@ -304,13 +311,13 @@ func (j *Journal) begin(found *mmaplog.Found) (mmaplog.From, error) {
 			s.kept = append(s.kept, keptSnapshot{position, head.LastPosition, s.store.Size(position)})
 		case isNewer(err):
 			return from, err
-		case isUnfit(err):
+		case isUnusable(err):
 			j.logger.Error("a snapshot cannot be used: trying the previous one", "position", position, "error", err)
 			why = append(why, err.Error())
-			s.unfit = append(s.unfit, position) // it stays where it is until it is sure that nobody needs it
+			s.unusable = append(s.unusable, position) // it is moved only after recovery has succeeded without it
 		case j.o.Quorum != nil: // a node must not conclude from a failed read that its data is lost
 			return from, err
-		default: // it cannot be read now; it may be read another time
+		default: // the read error may be temporary, so the file stays
 			j.logger.Error("a snapshot cannot be read: trying the previous one", "position", position, "error", err)
 			why = append(why, err.Error())
 		}
@@ -328,21 +335,22 @@ func (j *Journal) begin(found *mmaplog.Found) (mmaplog.From, error) {
 	}
 	s.newest.Store(from.Position)
 	if len(s.kept) > 0 {
-		s.bytes.Store(s.kept[0].bytes)
+		s.newestBytes.Store(s.kept[0].bytes)
 	}
-	s.noteOldest()
+	s.updateOldestBytes()
 	return from, nil
 }
 
-// ErrLogGone says that there is a snapshot, which is taken of a log, and not a single segment of one: a volume that was not mounted,
-// mostly. A start would begin an empty log.
+// ErrLogGone means that the data directory has a snapshot but no segment file, usually because a volume is not mounted.
+// Starting would create an empty log.
 var ErrLogGone = errors.New("broker: the log has no segment files, but there is a snapshot: " +
 	"restore or mount the log directory, or move the snapshots away to start empty and lose all messages")
 
-// UncoveredError says that the beginning of the log is gone and that no snapshot stands for it: the state cannot be had.
+// UncoveredError means that the beginning of the log was deleted and no usable snapshot covers it, so the state cannot
+// be recovered.
 type UncoveredError struct {
-	First     uint64   // position at which the log begins
-	Snapshots []string // why those that there are do not do
+	First     uint64   // the position at which the log begins
+	Snapshots []string // why each existing snapshot is unusable
 }
 
 func (e *UncoveredError) Error() string {
@@ -354,11 +362,11 @@ func (e *UncoveredError) Error() string {
 		"Restore the snapshots directory from a backup.", e.First, what)
 }
 
-// unfitError says that a snapshot does not belong to the log that is there.
-type unfitError struct{ error }
+// unusableError means that a snapshot does not match the log, or that its rows are inconsistent.
+type unusableError struct{ error }
 
-func isUnfit(err error) bool {
-	if _, unfit := errors.AsType[unfitError](err); unfit {
+func isUnusable(err error) bool {
+	if _, unusable := errors.AsType[unusableError](err); unusable {
 		return true
 	}
 	if _, row := errors.AsType[*snapshot.RowError](err); row {
@@ -373,17 +381,18 @@ func isNewer(err error) bool {
 	return newer
 }
 
-// tryBegin looks whether a snapshot is good and of this log. With load the state is made from it.
-func (j *Journal) tryBegin(found *mmaplog.Found, position uint64, load bool) (head snapshot.Head, err error) {
+// trySnapshot checks that the snapshot at position is valid and belongs to this log. If load is true, it also replaces
+// the state with that of the snapshot.
+func (j *Journal) trySnapshot(found *mmaplog.Found, position uint64, load bool) (head snapshot.Head, err error) {
 	store := j.snaps.store
 	if head, err = store.Head(position); err != nil {
 		return head, err
 	}
 	h, err := found.ReadHeader(head.LastPosition)
 	switch {
-	case errors.Is(err, mmaplog.ErrRemoved) && head.Position == found.First: // the record went with its segment
+	case errors.Is(err, mmaplog.ErrRemoved) && head.Position == found.First: // the record's segment was deleted
 	case head.Position < found.First, errors.Is(err, mmaplog.ErrRemoved):
-		return head, unfitError{fmt.Errorf("the snapshot at position %d is older than the log, which begins at %d", head.Position, found.First)}
+		return head, unusableError{fmt.Errorf("the snapshot at position %d is older than the log, which begins at %d", head.Position, found.First)}
 	case err != nil:
 		if _, bad := errors.AsType[*mmaplog.RecordError](err); !bad {
 			return head, err
@@ -391,11 +400,11 @@ func (j *Journal) tryBegin(found *mmaplog.Found, position uint64, load bool) (he
 		if err := store.Verify(position); err != nil {
 			return head, err
 		}
-		// It was published when the log was durable up to there. If the log ends before that, some of it is gone.
+		// The log was durable up to this position when the snapshot was published. If it ends earlier, data is lost.
 		j.snaps.durable = max(j.snaps.durable, head.Position)
-		return head, unfitError{fmt.Errorf("the snapshot at position %d reaches beyond the log: %w", head.Position, err)}
+		return head, unusableError{fmt.Errorf("the snapshot at position %d reaches beyond the log: %w", head.Position, err)}
 	case h.CRC != head.LastCRC:
-		return head, unfitError{fmt.Errorf("the snapshot at position %d belongs to another log: "+
+		return head, unusableError{fmt.Errorf("the snapshot at position %d belongs to another log: "+
 			"the record at position %d does not match", head.Position, head.LastPosition)}
 	}
 	if !load {
@@ -425,7 +434,7 @@ func (j *Journal) loadState(position uint64, head snapshot.Head) (*state.State, 
 		return nil, err
 	}
 	if err := l.Finish(); err != nil {
-		return nil, unfitError{fmt.Errorf("the snapshot at position %d: %w", position, err)}
+		return nil, unusableError{fmt.Errorf("the snapshot at position %d: %w", position, err)}
 	}
 	return f, nil
 }

@@ -8,11 +8,11 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
-// Tx is the journal while its lock is held. There is one, so beginning it allocates nothing. Nothing in it waits for
-// the disk or the network, makes a system call, or wakes a goroutine.
+// Tx gives access to the journal while the journal lock is held. Each journal has a single Tx, so Begin allocates
+// nothing. No method waits for the disk or the network, makes a system call, or wakes a goroutine under the lock.
 type Tx struct {
 	j *Journal
-	// State may be read. It changes by what is appended.
+	// State is read-only for callers. Only appending a record changes it.
 	State *state.State
 	// EpochGate is the end of the newest EPOCH record that BeginEpoch appended.
 	EpochGate uint64
@@ -21,62 +21,63 @@ type Tx struct {
 	// Changes counts the appended records, except the CLOCK records by which an idle broker keeps time.
 	Changes uint64
 
-	lastMs     int64  // lease clock at the newest record
-	lastWallMs int64  // delay clock at the newest record
-	stamped    bool   // the delay clock was read since the lock was taken
-	unpromised bool   // there are records since the last one that stands for what lies before it
-	current    int    // ring bytes promised to the request that is being decided
-	writes     int    // calls of Write that are running
-	extra      uint64 // bytes that writes with Need.Extra have appended
-	began      uint64 // on the leader of a cluster: the end of the log when the lock was taken
-	period     int64  // of checkState, at the newest ENTRY record
-	heard      bool   // Follow has applied a record with the leader's clocks
-	notes      []func()
+	lastLeaseMs     int64  // the lease clock in the newest record
+	lastWallMs      int64  // the delay clock in the newest record
+	stamped         bool   // StampWall has been called since the lock was taken
+	needsPromise    bool   // records were appended since PromiseNewest last appended one
+	requestBytes    int    // buffer bytes reserved for the request that is being decided
+	writeDepth      int    // the nesting depth of Write
+	extraBytes      uint64 // the total bytes appended by writes with Need.Extra
+	appendedAtBegin uint64 // on the leader of a cluster: the end of the log when the lock was taken
+	checkPeriod     int64  // the period of checkState in which the newest ENTRY record lies
+	sawLeaderClocks bool   // Follow has applied a record with the leader's clocks since the last Followed
+	deferred        []func()
 
-	payload  []byte // of the newest record of state
+	payload  []byte // a reused buffer for encoding state records
 	assigned [codec.MessageAssignedBytes]byte
 	delayed  [codec.DelayedAssignedBytes]byte
 
 	verification
 }
 
-// End gives the lock back and has the log write what was appended. The caller runs what it returns: what was left to be
-// done without the lock.
-func (tx *Tx) End() (notes []func()) {
-	notes, tx.notes = tx.notes, nil
-	replicate := tx.j.o.Quorum != nil && tx.j.started && tx.j.log.Appended() != tx.began
+// End releases the journal lock and wakes the log's writer. It returns the functions that were passed to Later, which
+// the caller must run.
+func (tx *Tx) End() (deferred []func()) {
+	deferred, tx.deferred = tx.deferred, nil
+	replicate := tx.j.o.Quorum != nil && tx.j.started && tx.j.log.Appended() != tx.appendedAtBegin
 	tx.j.mu.Unlock()
 	if replicate {
 		tx.j.o.Quorum.Kick()
 	}
 	tx.j.log.Kick()
-	return notes
+	return deferred
 }
 
-// Void gives the lock back after a panic. The state is no longer that of the log: the process has to end.
+// Void releases the journal lock after a panic. The state may no longer match the log, so the process must exit.
 func (tx *Tx) Void() {
-	tx.j.void.Store(true)
+	tx.j.diverged.Store(true)
 	tx.j.mu.Unlock()
 }
 
-// Later has f run when the lock was given back: writing a log line may block, and waking a goroutine takes long.
-func (tx *Tx) Later(f func()) { tx.notes = append(tx.notes, f) }
+// Later defers f until the journal lock has been released. Use it for logging, which may block, and for waking
+// goroutines, which is slow.
+func (tx *Tx) Later(f func()) { tx.deferred = append(tx.deferred, f) }
 
-// header begins a record. The lease clock moves by ticks, which may be far apart; people see the other one, so it is
-// read anew whenever the lock was taken.
+// header returns the header for a new record, with its type and both clocks. The lease clock is that of the latest
+// tick, which may be old. The delay clock is shown to users, so it is read again each time the lock is taken.
 func (tx *Tx) header(t codec.Type) codec.Header {
-	if tx.writes == 0 && tx.j.o.RequireWrite {
+	if tx.writeDepth == 0 && tx.j.o.RequireWrite {
 		panic("journal: a record is appended outside Tx.Write")
 	}
-	tx.lastMs = tx.j.Lease.Now()
-	tx.unpromised = tx.unpromised || t != codec.TypeClock
+	tx.lastLeaseMs = tx.j.Lease.Now()
+	tx.needsPromise = tx.needsPromise || t != codec.TypeClock
 	if t != codec.TypeClock {
 		tx.Changes++
 	}
-	return codec.Header{Type: t, LeaseMs: tx.lastMs, WallMs: tx.StampMs()}
+	return codec.Header{Type: t, LeaseMs: tx.lastLeaseMs, WallMs: tx.StampMs()}
 }
 
-// StampMs is the delay clock as the next record will have it.
+// StampMs returns the delay clock timestamp that the next record will have.
 func (tx *Tx) StampMs() int64 {
 	if !tx.stamped {
 		tx.StampWall()
@@ -84,25 +85,26 @@ func (tx *Tx) StampMs() int64 {
 	return tx.lastWallMs
 }
 
-// StampWall has the next records say that it is at least as late as the delay clock says at this moment.
+// StampWall reads the delay clock, so that the following records have at least the current time.
 func (tx *Tx) StampWall() {
 	tx.lastWallMs = max(tx.lastWallMs, tx.j.WallMs(tx.j.clock.Mono()))
 	tx.stamped = true
 }
 
-// NextMs has the next records say that they are later than all before them, and gives their time. It may be a little
-// ahead of the clock, which catches up.
+// NextMs advances the timestamp for the following records by 1 ms, so that it differs from that of all earlier records,
+// and returns it. The timestamp may thus run ahead of the delay clock until the clock catches up. It does not advance
+// if it is already more than maxAheadMs ahead.
 func (tx *Tx) NextMs() int64 {
-	if tx.StampMs() <= tx.j.WallMs(tx.j.clock.Mono())+mostAheadMs {
+	if tx.StampMs() <= tx.j.WallMs(tx.j.clock.Mono())+maxAheadMs {
 		tx.lastWallMs++
 	}
 	return tx.lastWallMs
 }
 
-// mostAheadMs is by how much stamps may be ahead of the delay clock.
-const mostAheadMs = 100
+// maxAheadMs limits how far NextMs moves timestamps ahead of the delay clock.
+const maxAheadMs = 100
 
-// Append appends a record of state and applies it. Log().Appended() is then the position to wait for.
+// Append appends a state record and applies it. An answer that depends on it must wait for Log().Appended().
 func (tx *Tx) Append(r codec.StateRecord) codec.Header { return tx.append(r, false) }
 
 // AppendLazy is Append for a record that no answer waits for. It gets a flush of its own only if no other flush
@@ -113,29 +115,29 @@ func (tx *Tx) append(r codec.StateRecord, lazy bool) codec.Header {
 	payload := r.Append(tx.payload[:0])
 	tx.payload = payload
 	h := tx.header(r.Type())
-	if crc := codec.Checksum(0, payload); lazy { // both fill in position and epoch
+	if crc := codec.Checksum(0, payload); lazy { // both calls set h.Position and h.Epoch
 		tx.j.log.AppendLazy(&h, nil, payload, crc)
 	} else {
 		tx.j.log.Append(&h, nil, payload, crc)
 	}
 	tx.State.Stamp(&h)
-	tx.follow(&h, nil, payload)
+	tx.applyToShadow(&h, nil, payload)
 	if err := tx.State.Change(&h, r); err != nil {
 		panic(fmt.Sprintf("broker: %T: %v", r, err))
 	}
 	return h
 }
 
-// Message is what is appended of a message. It can be prepared without the lock.
+// Message is an encoded message that is ready to be appended. It can be prepared without the journal lock.
 type Message struct {
 	Payload []byte
-	CRC     uint32 // of Payload
+	CRC     uint32 // the checksum of Payload
 	TagHash uint64
 	Sending state.Sending
 }
 
-// AppendMessage appends a message to a queue, of which it gets the next offset, and applies it. The log sees it when
-// Publish is called, or the lock is given back.
+// AppendMessage appends a message at the next offset of a queue, and applies it. The record becomes visible to the
+// log's writer and readers only when Publish is called or another type of record is appended.
 func (tx *Tx) AppendMessage(topicSlot uint32, queue uint16, m *Message) (place codec.MessagePlace, end uint64) {
 	t := tx.State.Topics
 	queueSlot := t.QueuesOf(topicSlot)[queue]
@@ -148,40 +150,40 @@ func (tx *Tx) AppendMessage(topicSlot uint32, queue uint16, m *Message) (place c
 	}
 	place.Put(tx.assigned[:])
 	if got := tx.j.log.AppendMore(&h, tx.assigned[:], m.Payload, m.CRC); got != position {
-		panic(fmt.Sprintf("broker: record lies at %d, not at %d", got, position))
+		panic(fmt.Sprintf("broker: the record was appended at position %d instead of %d", got, position))
 	}
 	tx.State.Appended(&h, &place, topicSlot, queueSlot, &m.Sending)
-	tx.follow(&h, tx.assigned[:], m.Payload)
+	tx.applyToShadow(&h, tx.assigned[:], m.Payload)
 	return place, position + uint64(size)
 }
 
-// Publish has the log see the messages that were appended.
+// Publish makes the records of AppendMessage visible to the log's writer and readers.
 func (tx *Tx) Publish() { tx.j.log.Publish() }
 
-// AppendDelayed appends a message that becomes visible later, and applies it. It fills in the number and the id of
-// place, which has the rest.
+// AppendDelayed appends a delayed message and applies it. It sets place.Number and place.ID; the caller sets the other
+// fields.
 func (tx *Tx) AppendDelayed(topicSlot uint32, place *codec.DelayedPlace, m *Message) codec.Header {
 	h := tx.header(codec.TypeDelayed)
 	position := tx.j.log.Next(&h, codec.HeaderBytes+codec.DelayedAssignedBytes+len(m.Payload))
 	place.Number, place.ID = tx.State.Delayed.Next(), codec.NewMessageID(tx.State.Epoch, position)
 	tx.putDelayed(&h, place, m.Payload, m.CRC)
 	if h.Position != position {
-		panic(fmt.Sprintf("broker: record lies at %d, not at %d", h.Position, position))
+		panic(fmt.Sprintf("broker: the record was appended at position %d instead of %d", h.Position, position))
 	}
 	tx.State.SentDelayed(topicSlot, &m.Sending, place, h.WallMs)
-	tx.follow(&h, tx.delayed[:], m.Payload)
+	tx.applyToShadow(&h, tx.delayed[:], m.Payload)
 	return h
 }
 
-// AppendAgain appends a copy of a pending message, whose record lies at from: the one that counts from then on. It
-// fills in the new number of place.
+// AppendAgain appends and applies a copy of the delayed message whose record is at position from. The copy replaces
+// that record. AppendAgain assigns a new place.Number, and stores the old one in place.Replaces.
 func (tx *Tx) AppendAgain(place *codec.DelayedPlace, from uint64, born int64, payload []byte, crc uint32) codec.Header {
 	h := tx.header(codec.TypeDelayed)
 	h.BornMs = born
 	place.Replaces, place.From, place.Number = place.Number, from, tx.State.Delayed.Next()
 	tx.putDelayed(&h, place, payload, crc)
 	tx.State.MovedDelayed(place)
-	tx.follow(&h, tx.delayed[:], payload)
+	tx.applyToShadow(&h, tx.delayed[:], payload)
 	return h
 }
 
@@ -192,7 +194,7 @@ func (tx *Tx) putDelayed(h *codec.Header, place *codec.DelayedPlace, payload []b
 	tx.State.Delayed.ApplyDelayed(place, h.Position, h.Length)
 }
 
-// AppendCopy appends the copy of a message that was stored at wall clock born, and applies it.
+// AppendCopy appends and applies a copy of a message. born is the timestamp of the original, in ms.
 func (tx *Tx) AppendCopy(place *codec.MessagePlace, born int64, payload []byte, crc uint32) {
 	h := tx.header(codec.TypeCopy)
 	h.BornMs = born
@@ -200,12 +202,12 @@ func (tx *Tx) AppendCopy(place *codec.MessagePlace, born int64, payload []byte, 
 	tx.j.log.Append(&h, tx.assigned[:], payload, crc)
 	tx.State.Stamp(&h)
 	tx.State.Topics.Copied(place, state.IndexEntry(&h, place, payload))
-	tx.follow(&h, tx.assigned[:], payload)
+	tx.applyToShadow(&h, tx.assigned[:], payload)
 }
 
-// BeginEpoch begins an epoch between two records, when the running one is out of GRANT numbers. Nothing waits for it,
-// but no grant of the new epoch is told before its record is on disk: lost in a crash, its number could be given to
-// another epoch.
+// BeginEpoch begins a new epoch while the broker is running, when the current one has used up its GRANT numbers. It
+// does not wait for the disk. No grant of the new epoch may be revealed before EpochGate is on disk, because a crash
+// could otherwise lose the record and a later start could reuse the epoch's number.
 func (tx *Tx) BeginEpoch() {
 	epoch, err := tx.nextEpoch()
 	if err != nil {
@@ -214,52 +216,54 @@ func (tx *Tx) BeginEpoch() {
 	tx.j.log.SetEpoch(epoch)
 	h := tx.header(codec.TypeEpoch)
 	tx.j.log.Append(&h, nil, nil, 0)
-	tx.follow(&h, nil, nil)
+	tx.applyToShadow(&h, nil, nil)
 	tx.State.StartEpoch(&h)
 	tx.EpochGate = tx.j.log.Appended()
 }
 
 const (
-	ClockEveryMs = 1000 // without a record
-	// promiseAfterMs is how long the log has not grown when its newest records are promised by one more.
+	ClockEveryMs = 1000 // how long the log must be idle before KeepClock appends a record
+	// promiseAfterMs is how long the log must be idle before PromiseNewest appends a record.
 	promiseAfterMs = 1000
 )
 
-// AppendClock appends a record of nothing but its clocks.
+// AppendClock appends a CLOCK record, which contains only the timestamps in its header. It requests no flush.
 func (tx *Tx) AppendClock() {
 	h := tx.header(codec.TypeClock)
 	tx.j.log.AppendQuiet(&h, nil, nil, 0)
 	tx.applyClock(&h)
 }
 
-// KeepClock keeps the lease clock of an idle broker in the log.
+// KeepClock appends a CLOCK record if the log has been idle for ClockEveryMs, so that a restart resumes the lease clock
+// close to its current value.
 func (tx *Tx) KeepClock() {
-	if tx.j.Lease.Now()-tx.lastMs >= ClockEveryMs {
+	if tx.j.Lease.Now()-tx.lastLeaseMs >= ClockEveryMs {
 		tx.AppendClock()
 	}
 }
 
-// PromiseNewest has an idle broker write down that its newest records are on the disk. That stands in the header of a
-// later record only, and damage in what nothing promises cannot be told from a torn write, which a start cuts off.
+// PromiseNewest appends a CLOCK record when the log is idle and fully synced, to record that the newest records are on
+// disk. Only the header of a later record can record that (see codec.Header.Synced). Without it, recovery would take
+// damage in those records for a torn write and truncate them.
 func (tx *Tx) PromiseNewest() {
-	if !tx.unpromised || tx.j.Lease.Now()-tx.lastMs < promiseAfterMs || tx.j.log.Synced() < tx.j.log.Appended() {
+	if !tx.needsPromise || tx.j.Lease.Now()-tx.lastLeaseMs < promiseAfterMs || tx.j.log.Synced() < tx.j.log.Appended() {
 		return
 	}
 	h := tx.header(codec.TypeClock)
 	tx.j.log.Append(&h, nil, nil, 0)
 	tx.applyClock(&h)
-	tx.unpromised = false
+	tx.needsPromise = false
 }
 
 func (tx *Tx) applyClock(h *codec.Header) {
 	tx.State.Stamp(h)
 	tx.State.Stored.Age(h.WallMs)
-	tx.follow(h, nil, nil)
+	tx.applyToShadow(h, nil, nil)
 }
 
-// finish is End for the journal itself.
+// finish calls End and runs the deferred functions.
 func (tx *Tx) finish() {
-	for _, note := range tx.End() {
-		note()
+	for _, f := range tx.End() {
+		f()
 	}
 }

@@ -8,15 +8,15 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
-// verification is what tests have beside the state. It is empty unless Options.Verify is set.
+// verification holds the extra state with which tests check the journal. It is used only if Options.Verify is set.
 type verification struct {
-	shadow  *state.State // has applied the records as a replay does
-	held    heldView
-	writing bool // the state is frozen for a snapshot
+	shadow       *state.State // a second state, to which records are applied as in a replay
+	held         heldView
+	snapshotting bool // the state is frozen for a snapshot
 }
 
-// follow applies a record to the shadow.
-func (tx *Tx) follow(h *codec.Header, assigned, payload []byte) {
+// applyToShadow applies a record to the shadow state, if there is one.
+func (tx *Tx) applyToShadow(h *codec.Header, assigned, payload []byte) {
 	if tx.shadow == nil {
 		return
 	}
@@ -29,35 +29,36 @@ func (tx *Tx) follow(h *codec.Header, assigned, payload []byte) {
 	}
 }
 
-// Check recomputes all that the state counts and links, and compares it with what a replay and a snapshot give.
+// Check recomputes the state's counters and links. With Options.Verify, it also compares the state with the results of
+// a replay and of loading a snapshot.
 func (tx *Tx) Check() error {
 	if err := tx.State.Audit(); err != nil {
 		return err
 	}
 	if tx.shadow != nil {
 		if live, shadow := tx.State.Hash(), tx.shadow.Hash(); live != shadow {
-			return fmt.Errorf("the state is %x, replayed it is %x", live, shadow)
+			return fmt.Errorf("the state has hash %x, but a replay gives %x", live, shadow)
 		}
 	}
-	if tx.j.o.Verify && !tx.writing {
+	if tx.j.o.Verify && !tx.snapshotting {
 		return tx.checkView()
 	}
 	return nil
 }
 
-// heldView is a view of the state that is held from one full check to the next, so that everything in between changes a
-// frozen state, and what the view has to show.
+// heldView is a frozen view of the state, with the values that it must still have at the next Check. Holding the view
+// between checks makes every change in between exercise copy-on-write.
 type heldView struct {
 	view            *state.View
 	hash            state.Hash
 	epoch           uint32
 	leaseMs, wallMs int64
-	rowBytes        int64 // as the state said then
+	rowBytes        int64 // State.RowBytes when the view was taken
 }
 
-// checkView loads what was frozen at the last full check, as a restart would load it from a snapshot, and compares it
-// with what the state was. From then on the state as loaded takes the place of the shadow: the rest of the run checks
-// that a snapshot and the records behind it give what the records alone give.
+// checkView loads the view from the previous Check, as recovery would load a snapshot, and compares the result with the
+// state at that time. It then takes a new view and replaces the shadow state with one loaded from it. Later checks thus
+// verify that a snapshot plus the following records give the same state as the records alone.
 func (tx *Tx) checkView() error {
 	if h := tx.held; h.view != nil {
 		st, err := tx.loadView(&h)
@@ -65,10 +66,10 @@ func (tx *Tx) checkView() error {
 			return fmt.Errorf("the frozen state cannot be loaded: %w", err)
 		}
 		if got := st.Hash(); got != h.hash {
-			return fmt.Errorf("the state was %x, loaded from its view it is %x", h.hash, got)
+			return fmt.Errorf("the state had hash %x, but loading its view gives %x", h.hash, got)
 		}
 		if err := st.Audit(); err != nil {
-			return fmt.Errorf("as loaded: %w", err)
+			return fmt.Errorf("the state loaded from a view: %w", err)
 		}
 	}
 	tx.dropView()
@@ -85,7 +86,7 @@ func (tx *Tx) checkView() error {
 	return nil
 }
 
-// dropView ends the view of checkView: there can be one at a time.
+// dropView releases the view that checkView holds. The state supports only one view at a time.
 func (tx *Tx) dropView() {
 	if tx.held.view != nil {
 		tx.State.Thaw()
@@ -93,7 +94,7 @@ func (tx *Tx) dropView() {
 	}
 }
 
-// loadView makes a state of a view.
+// loadView builds a new state from the rows of a view.
 func (tx *Tx) loadView(h *heldView) (*state.State, error) {
 	st := tx.j.newState()
 	l := st.Load(h.epoch, h.leaseMs, h.wallMs)
@@ -108,7 +109,7 @@ func (tx *Tx) loadView(h *heldView) (*state.State, error) {
 		return nil, err
 	}
 	if most := snapshot.MostBytes(h.rowBytes); bytes > most {
-		return nil, fmt.Errorf("a snapshot of %d bytes, which were to be %d at most", bytes, most)
+		return nil, fmt.Errorf("the snapshot has %d bytes, more than its upper bound of %d", bytes, most)
 	}
 	return st, l.Finish()
 }

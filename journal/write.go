@@ -12,9 +12,10 @@ import (
 type DiskClass uint8
 
 const (
-	// ForSettling is never refused: acks, releases and ends of sessions are what lets old log be deleted.
+	// ForSettling is never refused. It is for acks, releases and ends of sessions, which allow old segments to be
+	// deleted.
 	ForSettling DiskClass = iota
-	// ForDrops is refused last. It is for records that end messages that no consumer holds, and for committed offsets.
+	// ForDrops is refused last. It is for records that finish messages that are not leased, and for committed offsets.
 	ForDrops
 	// ForState is refused second. It is for grants, renewals, sessions, topics, groups and users.
 	ForState
@@ -36,7 +37,7 @@ const (
 
 // Need describes what a write requires. The zero value needs only a journal that accepts writes.
 type Need struct {
-	// Bytes is the most that the write appends.
+	// Bytes is an upper bound of what the write appends.
 	Bytes int
 	// Disk says how early the write is refused when the disk fills up.
 	Disk DiskClass
@@ -44,9 +45,9 @@ type Need struct {
 	Format uint32
 	// What names what is written, for the text of a refusal: "no disk space for <What>".
 	What string
-	// Promised says that Journal.Promise has set Bytes aside. Writes nested in this one draw on those bytes.
+	// Promised means that Journal.Promise has already reserved Bytes. Nested writes use that reservation.
 	Promised bool
-	// Extra says that Bytes comes on top of the promise of an enclosing write.
+	// Extra means that Bytes is needed in addition to the reservation of an enclosing write.
 	Extra bool
 }
 
@@ -56,9 +57,9 @@ var (
 	ErrBufferFull error = &protocol.RequestError{
 		Status: protocol.LimitExceeded, Message: "the log's buffer is full; nothing was done: try again",
 	}
-	// ErrFailed means that the broker has failed and is going down.
+	// ErrFailed means that the broker has failed and is shutting down.
 	ErrFailed error = &protocol.RequestError{
-		Status: protocol.StoreFailed, Message: "the store failed and the broker goes down; the outcome is unknown",
+		Status: protocol.StoreFailed, Message: "the store failed and the broker is shutting down; the outcome is unknown",
 	}
 	// ErrNotLeading means that the journal is open but was not started.
 	ErrNotLeading error = &protocol.RequestError{
@@ -66,41 +67,41 @@ var (
 	}
 )
 
-// Write calls write if everything in need is available, and returns the log position that must be stable before anyone
-// is told of the result. Otherwise it returns one refusal and has changed nothing. Writes may be nested.
+// Write calls write if everything in need is available, and returns the log position that must be stable before the
+// result is revealed. Otherwise it returns one refusal and has changed nothing. Writes may be nested.
 func (tx *Tx) Write(need Need, write func(*Tx)) (end uint64, err error) {
 	log := tx.j.log
-	before, extra := log.Appended(), tx.extra
+	before, extra := log.Appended(), tx.extraBytes
 	if err := tx.Admit(need); err != nil {
 		return before, err
 	}
 	switch {
 	case need.Promised:
-		tx.current = need.Bytes
+		tx.requestBytes = need.Bytes
 	case need.Extra && !tx.ClaimMore(need.Bytes), !need.Extra && !tx.Claim(need.Bytes):
 		return before, ErrBufferFull
 	}
-	tx.writes++
+	tx.writeDepth++
 	write(tx)
-	tx.writes--
+	tx.writeDepth--
 	end = log.Appended()
 	if !need.Promised {
 		tx.Release(need.Bytes)
 		if need.Extra {
-			tx.extra = extra + end - before
+			tx.extraBytes = extra + end - before
 		}
 		return end, nil
 	}
-	tx.current = 0
-	// With a full buffer, appending more than was promised would end the broker.
-	if own := end - before - (tx.extra - extra); tx.j.o.Verify && own > uint64(need.Bytes) && log.SameSegment(before, end) {
+	tx.requestBytes = 0
+	// If the buffer were full, appending more than was reserved would crash the broker.
+	if own := end - before - (tx.extraBytes - extra); tx.j.o.Verify && own > uint64(need.Bytes) && log.SameSegment(before, end) {
 		panic(fmt.Sprintf("journal: %d bytes were appended, %d were promised", own, need.Bytes))
 	}
 	return end, nil
 }
 
 // Admit returns the refusal that Write would return for any reason but a full buffer, or nil. It is for a request whose
-// bytes were promised, and that finds out only while it is decided what else it needs.
+// bytes are already reserved, and whose other needs become known only while it is being decided.
 func (tx *Tx) Admit(need Need) error {
 	j := tx.j
 	switch {
@@ -127,41 +128,41 @@ func (j *Journal) Supports(format uint32) bool {
 	return format == 0 || j.log.Version() >= format || j.tx.State.Format() >= format
 }
 
-// Promise sets bytes of the log's buffer aside for a request that is decided later. It is false when more than most
-// bytes would then be in use. It needs no lock.
+// Promise reserves bytes of the log's buffer for a request that is decided later. It reserves nothing and returns false
+// if more than most bytes would then be used or reserved. It needs no lock.
 func (j *Journal) Promise(bytes int, most int64) bool {
 	used := int64(j.log.RingBytes() - j.bufferFree())
-	if used+j.promised.Add(int64(bytes)) <= most {
+	if used+j.reservedBytes.Add(int64(bytes)) <= most {
 		return true
 	}
 	j.Return(bytes)
 	return false
 }
 
-// Return ends a promise.
-func (j *Journal) Return(bytes int) { j.promised.Add(-int64(bytes)) }
+// Return releases bytes that Promise has reserved.
+func (j *Journal) Return(bytes int) { j.reservedBytes.Add(-int64(bytes)) }
 
-// Promised is how many bytes of the log's buffer are set aside.
-func (j *Journal) Promised() int64 { return j.promised.Load() }
+// Promised returns how many bytes of the log's buffer are reserved.
+func (j *Journal) Promised() int64 { return j.reservedBytes.Load() }
 
-// Deciding says how many bytes were promised to the request that is being decided; 0 means that none is. Write does
-// this for Need.Promised.
-func (tx *Tx) Deciding(bytes int) { tx.current = bytes }
+// Deciding sets how many bytes Promise has reserved for the request that is being decided, so that Claim can use them.
+// Pass 0 when the request is finished. Write does this itself for Need.Promised.
+func (tx *Tx) Deciding(bytes int) { tx.requestBytes = bytes }
 
-// Claim sets bytes of the log's buffer aside until Release, and is false if there is no room. Prefer Write, which also
-// checks the disk and the format.
-func (tx *Tx) Claim(bytes int) bool { return tx.claim(bytes, tx.current) }
+// Claim reserves bytes of the log's buffer until Release, and returns false if there is no room. The reservation of the
+// request that is being decided counts as free. Prefer Write, which also checks the disk and the format.
+func (tx *Tx) Claim(bytes int) bool { return tx.claim(bytes, tx.requestBytes) }
 
-// ClaimMore is Claim for what a request appends beyond its own promise.
+// ClaimMore is like Claim, but reserves bytes in addition to the reservation of the current request.
 func (tx *Tx) ClaimMore(bytes int) bool { return tx.claim(bytes, 0) }
 
 func (tx *Tx) claim(bytes, own int) bool {
-	if int(tx.j.promised.Add(int64(bytes)))-own <= tx.j.bufferFree() {
+	if int(tx.j.reservedBytes.Add(int64(bytes)))-own <= tx.j.bufferFree() {
 		return true
 	}
 	tx.Release(bytes)
 	return false
 }
 
-// Release ends a claim.
+// Release releases bytes that Claim or ClaimMore has reserved.
 func (tx *Tx) Release(bytes int) { tx.j.Return(bytes) }
