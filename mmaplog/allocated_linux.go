@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// What a file system says about blocks that a file has already.
+// This file queries the file system about the blocks that a file already has.
 
 // fiemap and fiemapExtent are struct fiemap and struct fiemap_extent of linux/fiemap.h, which golang.org/x/sys lacks.
 type fiemap struct {
@@ -32,7 +32,7 @@ const (
 	fiemapExtentUnsure = 2 | 4 // unknown, delayed allocation
 )
 
-// isAllocated reports whether all of [off, off+n) has disk blocks. It is false where that cannot be told.
+// isAllocated reports whether all of [off, off+n) has disk blocks. It returns false if the file system cannot tell.
 func isAllocated(f *os.File, off, n int64) bool {
 	info, err := f.Stat()
 	if err != nil || info.Size() < off+n {
@@ -58,15 +58,15 @@ func isAllocated(f *os.File, off, n int64) bool {
 	return true
 }
 
-// eachWritten calls do with the parts of [off, off+n) that may have been written. The others were only allocated, or
-// are holes: they read as zeroes from the disk, too.
+// eachWritten calls do for each part of [off, off+n) that may have been written. The other parts are holes or were only
+// allocated, so they read as zeros even after a crash.
 func eachWritten(f *os.File, off, n int64, do func(off, n int64) error) error {
 	for end := off + n; off < end; {
 		from, err := unix.Seek(int(f.Fd()), off, unix.SEEK_DATA)
 		switch {
-		case errors.Is(err, unix.ENXIO): // nothing more
+		case errors.Is(err, unix.ENXIO): // no data follows
 			return nil
-		case err != nil: // it cannot be told
+		case err != nil: // SEEK_DATA is not supported: treat the rest as written
 			from = off
 		}
 		to := end
@@ -86,10 +86,10 @@ func eachWritten(f *os.File, off, n int64, do func(off, n int64) error) error {
 	return nil
 }
 
-// writtenEnd is the end of the last part of [off, end) that may have been written, or off.
+// writtenEnd returns the end of the last part of [off, end) that may have been written, or off if there is none.
 func (o *osFile) writtenEnd(off, end int64) int64 {
-	// What somebody has only read counts as written while it is in the page cache. Pages near off stay: they may hold
-	// records that have still to be written again.
+	// SEEK_DATA counts every cached page as written, even if it was only read, so evict the pages first. Keep those
+	// near off, because they may hold records that recovery has yet to rewrite.
 	if from := off + scanBuffer; from < end {
 		evict(o.f, from, end-from)
 	}
@@ -100,8 +100,8 @@ func (o *osFile) writtenEnd(off, end int64) int64 {
 	return last
 }
 
-// traitsOf reads the type of the file system, and whether new files in dir are exempt from copying (chattr +C on
-// btrfs).
+// traitsOf derives the traits from the type of dir's file system, and from whether copy-on-write is disabled for new
+// files in dir (chattr +C on btrfs).
 func traitsOf(dir string) (t Traits) {
 	var s unix.Statfs_t
 	if unix.Statfs(dir, &s) != nil {

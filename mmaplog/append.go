@@ -7,66 +7,67 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// The section side: what runs under the caller's sequencing lock. Nothing here blocks, makes a system call,
-// wakes anybody or touches a file mapping. A broken precondition is a panic: it is the caller's mistake,
-// and a log with that record in it would not pass the next recovery.
+// This file contains the appender's side of the log: the code that runs under the journal lock. It never blocks, makes
+// a system call, wakes a goroutine or touches a mapped file. It panics if a precondition is violated, because that is a
+// bug in the caller, and the next recovery would reject the record.
 
-// SetEpoch makes epoch the epoch of the records that follow; the caller appends the EPOCH record next.
+// SetEpoch sets the epoch of the following records. The caller must append the EPOCH record next.
 func (l *Log) SetEpoch(epoch uint32) {
-	if epoch <= l.section.epoch {
-		panic(fmt.Sprintf("mmaplog: epoch %d after epoch %d", epoch, l.section.epoch))
+	if epoch <= l.appender.epoch {
+		panic(fmt.Sprintf("mmaplog: epoch %d after epoch %d", epoch, l.appender.epoch))
 	}
-	l.section.epoch = epoch
+	l.appender.epoch = epoch
 }
 
-// MaxRecord is the longest record, header included, that can be appended.
+// MaxRecord returns the size of the largest record that can be appended, including its header.
 func (l *Log) MaxRecord() int { return min(l.geo.maxRecord(), l.RingBytes()) }
 
-// Next is the position that a record of so many bytes (header included) has if it is appended now. If the
-// segment has no room for it, the segment is ended first, by a SEGMENT_END record with h's clocks. Append that record
-// next, or at least a smaller one: a segment ended for nothing is wasted.
+// Next returns the position that a record of the given size, including its header, gets if it is appended now. If the
+// record does not fit, Next first ends the current segment with a SEGMENT_END record that has h's clocks. The caller
+// should then append that record or a smaller one, or the rest of the segment was wasted for nothing.
 func (l *Log) Next(h *codec.Header, bytes int) uint64 {
 	if bytes < codec.HeaderBytes || bytes > l.geo.maxRecord() {
 		panic(fmt.Sprintf("mmaplog: record of %d bytes, the limits are %d and %d", bytes, codec.HeaderBytes, l.geo.maxRecord()))
 	}
-	if !l.geo.fits(l.section.head, bytes) {
+	if !l.geo.fits(l.appender.head, bytes) {
 		l.endSegment(h)
 	}
-	return l.section.head
+	return l.appender.head
 }
 
 // endSegment appends a SEGMENT_END record with h's clocks, and moves the head to the next segment.
 func (l *Log) endSegment(h *codec.Header) {
 	end := codec.Header{Type: codec.TypeSegmentEnd, LeaseMs: h.LeaseMs, WallMs: h.WallMs}
 	l.putRecord(&end, nil, nil, 0)
-	l.openPlace(l.geo.segment(l.section.head-1) + 1)
-	l.publishAppended(l.section.quiet)
+	l.beginSegment(l.geo.segment(l.appender.head-1) + 1)
+	l.publishAppended(l.appender.quiet)
 }
 
-// Append seals the record and copies it into the ring; the caller has checked RingFree. It fills in h's Position,
-// Epoch, Synced, Length and CRC; Type, Flags and the clocks are the caller's. payloadCRC is
-// codec.Checksum(0, payload). It returns the record's position.
+// Append completes the record's header, copies the record into the ring, and returns its position. The caller must have
+// checked RingFree, and sets h's Type, Flags and clocks. Append sets Position, Epoch, Synced, Length and CRC.
+// payloadCRC must be codec.Checksum(0, payload).
 func (l *Log) Append(h *codec.Header, assigned, payload []byte, payloadCRC uint32) uint64 {
 	pos := l.appendRecord(h, assigned, payload, payloadCRC)
 	l.publishAppended(false)
 	return pos
 }
 
-// AppendMore is Append for a record that others follow in the same hold of the section: nobody sees it before the next Append, or Publish. To
-// publish a position is to wait until the processor has stored the record before it, which costs more than copying it did.
+// AppendMore is like Append, but the record stays invisible to other goroutines until the next Append or Publish. Use
+// it for a batch of records under one hold of the lock. Publishing a position makes the CPU wait for the stores of the
+// record, which costs more than the copy itself.
 func (l *Log) AppendMore(h *codec.Header, assigned, payload []byte, payloadCRC uint32) uint64 {
 	return l.appendRecord(h, assigned, payload, payloadCRC)
 }
 
-// Publish makes visible what AppendMore has appended.
+// Publish makes the records of AppendMore visible to other goroutines.
 func (l *Log) Publish() {
-	if l.section.head != l.appended.Load() { // else quiet records would ask for a flush
+	if l.appender.head != l.appended.Load() { // otherwise it would request a flush for quiet records
 		l.publishAppended(false)
 	}
 }
 
-// AppendQuiet is Append for a record that nobody waits for: it is written, and flushed with the next
-// record that asks for it, or by WantSync.
+// AppendQuiet is like Append, but requests no flush. Use it for a record that no answer waits for. The record is
+// written, and is flushed with the next record that requests a flush, or by WantSync.
 func (l *Log) AppendQuiet(h *codec.Header, assigned, payload []byte, payloadCRC uint32) uint64 {
 	pos := l.appendRecord(h, assigned, payload, payloadCRC)
 	l.publishAppended(true)
@@ -75,11 +76,11 @@ func (l *Log) AppendQuiet(h *codec.Header, assigned, payload []byte, payloadCRC 
 
 const lazyFlushAfter = 20 * time.Millisecond
 
-// AppendLazy is AppendQuiet for a record that must not stay unflushed for long: under SyncAlways its flush begins at
+// AppendLazy is like AppendQuiet, but limits how long the record stays unflushed. Under SyncAlways, its flush begins at
 // most 20 ms after it was written.
 func (l *Log) AppendLazy(h *codec.Header, assigned, payload []byte, payloadCRC uint32) uint64 {
 	pos := l.appendRecord(h, assigned, payload, payloadCRC)
-	l.lazy.Store(l.section.head)
+	l.lazy.Store(l.appender.head)
 	l.publishAppended(true)
 	return pos
 }
@@ -90,9 +91,9 @@ func (l *Log) appendRecord(h *codec.Header, assigned, payload []byte, payloadCRC
 	return pos
 }
 
-// putRecord copies one sealed record to the head of the ring, which has the room for it.
+// putRecord completes the record's header and copies the record to the head of the ring, which must have room for it.
 func (l *Log) putRecord(h *codec.Header, assigned, payload []byte, payloadCRC uint32) {
-	s := &l.section
+	s := &l.appender
 	n := codec.HeaderBytes + len(assigned) + len(payload)
 	padded := codec.Padded(n)
 	end := s.ringHead + uint64(padded)
@@ -126,14 +127,14 @@ func (l *Log) putRecord(h *codec.Header, assigned, payload []byte, payloadCRC ui
 	s.last, s.lastCRC = h.Position, h.CRC
 }
 
-// Last is the newest appended record, a SEGMENT_END of the log's own included; 0 and 0 if the log has none. With
-// Appended it makes a From. Section only; also after Open, before Start.
-func (l *Log) Last() (position uint64, crc uint32) { return l.section.last, l.section.lastCRC }
+// Last returns the position and checksum of the newest record, which may be a SEGMENT_END record, or zeros if the log
+// is empty. A From consists of these values and Appended. Only the appender may call Last; it is valid from Open on.
+func (l *Log) Last() (position uint64, crc uint32) { return l.appender.last, l.appender.lastCRC }
 
-// publishAppended makes the head visible. quietFrom is stored before appended, so that the writer, which loads them
-// in the other order, never takes a record that asks for a flush for a quiet one.
+// publishAppended makes the appended records visible to other goroutines. It stores quietFrom before appended, and
+// owesFlush loads them in the opposite order, so a record that requests a flush is never mistaken for a quiet one.
 func (l *Log) publishAppended(quiet bool) {
-	s := &l.section
+	s := &l.appender
 	if quiet = quiet || l.o.Replicated; quiet != s.quiet {
 		s.quiet = quiet
 		if quiet {
@@ -145,51 +146,51 @@ func (l *Log) publishAppended(quiet bool) {
 	l.appended.Store(s.head)
 }
 
-// openPlace moves the head to the start of a segment. The new place is known before anybody can see a
-// position in that segment.
-func (l *Log) openPlace(segment uint64) {
-	// The slot that is overwritten belongs to a segment that has left the ring.
-	if oldest := l.geo.segment(l.written.Load()); segment >= oldest+uint64(len(l.places))-1 {
+// beginSegment moves the head to the start of a segment, and stores the segment's entry in ringDeltas. The entry is
+// thus set before any position in that segment is published.
+func (l *Log) beginSegment(segment uint64) {
+	// The slot that is reused must belong to a segment that has been written completely.
+	if oldest := l.geo.segment(l.written.Load()); segment >= oldest+uint64(len(l.ringDeltas))-1 {
 		panic(fmt.Sprintf("mmaplog: segments %d to %d are in the ring at once", oldest, segment))
 	}
-	s := &l.section
+	s := &l.appender
 	s.head = l.geo.first(segment)
-	l.places[l.placeSlot(segment)].Store(s.head - s.ringHead)
+	l.ringDeltas[l.deltaSlot(segment)].Store(s.head - s.ringHead)
 }
 
-func (l *Log) placeSlot(segment uint64) uint64 { return segment & uint64(len(l.places)-1) }
+func (l *Log) deltaSlot(segment uint64) uint64 { return segment & uint64(len(l.ringDeltas)-1) }
 
-// place is the ring position of pos; false if it is certainly no longer in the ring.
-func (l *Log) place(pos uint64) (uint64, bool) {
-	if pos < l.begin {
+// ringPosition translates a log position to a ring position. It returns false if pos is known to have left the ring.
+func (l *Log) ringPosition(pos uint64) (uint64, bool) {
+	if pos < l.endAtOpen {
 		return 0, false
 	}
 	segment := l.geo.segment(pos)
-	delta := l.places[l.placeSlot(segment)].Load()
-	// The slot was good when it was loaded if its next user has not yet been near: the section stores there
-	// only after it has published a position in the segment before.
-	if l.geo.segment(l.appended.Load())+1 >= segment+uint64(len(l.places)) {
+	delta := l.ringDeltas[l.deltaSlot(segment)].Load()
+	// The entry is valid unless the slot may have been reused. The appender reuses it for a later segment only after it
+	// has published a position in the segment just before that one.
+	if l.geo.segment(l.appended.Load())+1 >= segment+uint64(len(l.ringDeltas)) {
 		return 0, false
 	}
 	return pos - delta, true
 }
 
-// RingBytes is how many bytes of records the empty ring takes.
+// RingBytes returns how many bytes of records fit into the empty ring.
 func (l *Log) RingBytes() int { return l.ring.usable() - int(l.slack) }
 
-// RingFree is how many bytes of records, padding included, can be appended now. Whatever SEGMENT_END records that
-// takes has been subtracted. Any goroutine may ask; inside the section the answer only grows.
+// RingFree returns how many bytes of records, including padding, can be appended now. The space for SEGMENT_END records
+// is already subtracted. Any goroutine may call it. For the appender, the result shrinks only through its own appends.
 func (l *Log) RingFree() int {
-	for tail := l.ring.tail.Load(); ; { // first the tail: the head is then not behind it
-		if head, ok := l.place(l.appended.Load()); ok { // else the head moved on by a whole table of segments
+	for tail := l.ring.tail.Load(); ; { // load the tail first, so that it is not beyond the head
+		if head, ok := l.ringPosition(l.appended.Load()); ok { // retry if the slot was reused meanwhile
 			return max(0, l.RingBytes()-int(head-tail))
 		}
 	}
 }
 
-// DiskFree is how many bytes can be appended before the end of the segments that exist. A record that does
-// not fit into a segment leaves the segment's rest unused: when it matters, leave room for the longest record.
-// Any goroutine may ask.
+// DiskFree returns how many bytes can be appended before the allocated segments are full. A record that does not fit
+// into a segment leaves the rest of that segment unused, so callers that need a guarantee must allow for the largest
+// record. Any goroutine may call it.
 func (l *Log) DiskFree() int64 {
 	head, segments := l.appended.Load(), l.prepared.Load()
 	segment := l.geo.segment(head)
@@ -201,11 +202,11 @@ func (l *Log) DiskFree() int64 {
 	return free + int64(segments-1-segment)*(size-segmentHeaderBytes-endBytes)
 }
 
-// DiskFull says that the next segment could not be allocated. It is tried again in the background.
+// DiskFull reports whether the allocation of the next segment has failed. The log retries it in the background.
 func (l *Log) DiskFull() bool { return l.full.Load() }
 
-// Kick sets the log's goroutines to work on what was appended. Call it after leaving the section; it is a few
-// loads when they are awake.
+// Kick wakes the log's goroutines to process the appended records. Call it after releasing the journal lock. If they
+// are already awake, it costs only a few atomic loads.
 func (l *Log) Kick() {
 	l.wakeWriter()
 	if l.ring.wantsFill(l.ring.reserved.Load(), ringAheadBytes) {
@@ -216,7 +217,7 @@ func (l *Log) Kick() {
 	}
 }
 
-// WantSync says that an answer waits for pos to be committed. Only quiet records under SyncAlways need it.
+// WantSync requests a flush up to pos, because an answer waits for it. Only quiet records under SyncAlways need this.
 func (l *Log) WantSync(pos uint64) {
 	if l.o.Policy != SyncAlways {
 		return

@@ -7,17 +7,17 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// Found is the log's files before anything in them was read, for Options.Begin. It must not be kept.
+// Found describes the segment files before recovery has read any record. It is valid only during Options.Begin.
 type Found struct {
-	First        uint64 // position of the first record of the oldest segment; 0 if there is no segment
-	End          uint64 // behind the last segment's last byte; 0 if there is no segment
+	First        uint64 // the position of the first record of the oldest segment; 0 if there is no segment
+	End          uint64 // the end of the last segment file; 0 if there is no segment
 	SegmentBytes int64
 
 	v *recoverer
 }
 
-// ReadHeader reads and checks (length, own position, CRC) the record at a position and returns its header. The
-// error is a *RecordError where there is no good record, wraps ErrRemoved below First, else is one of reading.
+// ReadHeader verifies the length, position and checksum of the record at a position, and returns its header. It returns
+// a *RecordError if there is no valid record, an error that wraps ErrRemoved below First, or a read error.
 func (f *Found) ReadHeader(position uint64) (codec.Header, error) {
 	index := f.v.l.geo.segment(position)
 	switch {
@@ -30,24 +30,24 @@ func (f *Found) ReadHeader(position uint64) (codec.Header, error) {
 	return r.Header, err
 }
 
-// From is a record boundary below which everything is known to be durable and folded already: what a
-// snapshot vouches for. Position 0: replay from the first record there is.
+// From describes the record boundary at which a replay begins. It comes from a snapshot, which guarantees that all
+// earlier records are durable and already applied. If Position is 0, the whole log is replayed.
 type From struct {
-	Position     uint64 // of the next record: behind the one at LastPosition, or the first of the next segment
-	LastPosition uint64 // of the last record below Position
+	Position     uint64 // the first record to replay; it follows LastPosition, possibly in the next segment
+	LastPosition uint64 // the last record below Position
 	LastCRC      uint32
-	// Of that last record: what the records from Position on must fit on to.
+	// The epoch and clocks of the record at LastPosition. The replayed records must be consistent with them.
 	Epoch   uint32
 	LeaseMs int64
 	WallMs  int64
 
-	// Durable is a position below which everything was durable once, as another snapshot says, one that the log does not have the
-	// records of: if the log ends before it that is damage. 0: there is no such witness.
+	// Durable is a position below which the log is known to have been durable, for example from a newer snapshot whose
+	// records are missing. If the log ends before Durable, it is damaged. 0 means that no such position is known.
 	Durable uint64
 }
 
-// begin asks where replay begins and checks the answer against the files. The chain starts there: everything
-// below is durable, so the rewriting of what no promise covers never goes below it.
+// begin calls Options.Begin to learn where the replay begins, and checks the result against the files. Everything below
+// that position is durable, so rewrite never goes below it.
 func (v *recoverer) begin() error {
 	found := &Found{SegmentBytes: v.r.SegmentBytes, v: v}
 	if len(v.files) > 0 {
@@ -57,7 +57,7 @@ func (v *recoverer) begin() error {
 	if ask := v.l.o.Begin; ask != nil {
 		var err error
 		if from, err = ask(found); err != nil {
-			return fmt.Errorf("mmaplog: where replay begins: %w", err)
+			return fmt.Errorf("mmaplog: find the start of the replay: %w", err)
 		}
 	}
 	v.durable = from.Durable
@@ -66,13 +66,13 @@ func (v *recoverer) begin() error {
 	}
 	if v.first > 0 {
 		return missing(v.l.dir, v.l.geo.base(v.first-1),
-			fmt.Sprintf("the log begins behind it, with %s, and no snapshot covers it", segmentName(v.l.geo.base(v.first))))
+			fmt.Sprintf("the log begins after it, with %s, and no snapshot covers it", segmentName(v.l.geo.base(v.first))))
 	}
 	v.start = v.l.geo.first(0)
 	return nil
 }
 
-// anchor checks that the log has the record that from ends with, and that from.Position follows it.
+// anchor checks that the log contains the last record that from describes, and that from.Position follows that record.
 func (v *recoverer) anchor(from From) error {
 	geo, pos, last := v.l.geo, from.Position, from.LastPosition
 	index, lastIndex := geo.segment(pos), geo.segment(last)
@@ -89,9 +89,9 @@ func (v *recoverer) anchor(from From) error {
 		return refuse(v.l.dir, pos, "no record can begin there")
 	case index < v.first:
 		return missing(v.l.dir, geo.base(index),
-			fmt.Sprintf("the log begins behind it, with %s, and the oldest snapshot needs it from position %d on", segmentName(geo.base(v.first)), pos))
+			fmt.Sprintf("the log begins after it, with %s, and the oldest snapshot needs it from position %d on", segmentName(geo.base(v.first)), pos))
 	case pos == geo.first(v.first) && last < pos && (index == 0 || lastIndex+1 == index):
-		// The segment with the last record was removed, or there never was a record: nothing to compare with.
+		// The segment with the last record was deleted, or the log was empty, so there is nothing to compare.
 		v.chain.last = codec.Header{Position: last, CRC: from.LastCRC, Epoch: from.Epoch, LeaseMs: from.LeaseMs, WallMs: from.WallMs}
 		return nil
 	case last >= pos || lastIndex < v.first || index-lastIndex > 1:
@@ -111,11 +111,11 @@ func (v *recoverer) anchor(from From) error {
 		return refuse(path, last, "the record there has epoch %d and clocks %d ms and %d ms, not %d, %d ms and %d ms",
 			h.Epoch, h.LeaseMs, h.WallMs, from.Epoch, from.LeaseMs, from.WallMs)
 	}
-	next := v.behind(h)
-	if next != pos && index > lastIndex && h.Type != codec.TypeSegmentEnd { // only the log's own closing record may lie between
+	next := v.positionAfter(h)
+	if next != pos && index > lastIndex && h.Type != codec.TypeSegmentEnd { // only a SEGMENT_END may lie between
 		if r, err := v.readRecord(next); err == nil && r.Header.Type == codec.TypeSegmentEnd {
 			h = r.Header
-			next = v.behind(h)
+			next = v.positionAfter(h)
 		}
 	}
 	if next != pos {
@@ -125,15 +125,15 @@ func (v *recoverer) anchor(from From) error {
 	return nil
 }
 
-// behind is the position of the record behind the one with header h.
-func (v *recoverer) behind(h codec.Header) uint64 {
+// positionAfter returns the position of the record that follows the one with header h.
+func (v *recoverer) positionAfter(h codec.Header) uint64 {
 	if h.Type == codec.TypeSegmentEnd {
 		return v.l.geo.first(v.l.geo.segment(h.Position) + 1)
 	}
 	return h.Position + uint64(codec.Padded(int(h.Length)))
 }
 
-// readRecord reads the record at a position that lies in one of the files.
+// readRecord reads the record at a position, which must lie in one of v.files.
 func (v *recoverer) readRecord(position uint64) (Record, error) {
 	s := v.scanOf(v.l.geo.segment(position), nil)
 	return s.readRecord(v.l.geo.offset(position), s.size)

@@ -319,7 +319,7 @@ func TestNewerFormat(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := reader.Scan(0, noRecord); !errors.As(err, &version) {
+		if _, err := reader.Scan(0, ignoreRecord); !errors.As(err, &version) {
 			t.Errorf("scan: %v", err)
 		}
 		if _, err := Repair(fs, "/data", 64); !errors.As(err, &version) {

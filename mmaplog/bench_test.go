@@ -10,8 +10,8 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// BenchmarkAppend appends messages of 1 KiB from one goroutine, in sections of 64, waiting for the ring where it is
-// full, and counts until the last one is committed.
+// BenchmarkAppend appends messages of 1 KiB from one goroutine, in batches of 64, and waits when the ring is full. It
+// measures until the last message is committed.
 func BenchmarkAppend(b *testing.B) {
 	for _, policy := range []Policy{SyncInterval, SyncAlways, SyncNever} {
 		for _, io := range []IOMode{IOStaged, IOMapped} {
@@ -61,15 +61,15 @@ func benchAppend(b *testing.B, policy Policy, io IOMode) {
 	b.StopTimer()
 	s := l.Stats()
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds()/1e6, "Mmsg/s")
-	b.ReportMetric(float64(inside.Nanoseconds())/float64(b.N), "section-ns/op")
+	b.ReportMetric(float64(inside.Nanoseconds())/float64(b.N), "locked-ns/op")
 	if s.Flushes > 0 {
 		b.ReportMetric(float64(s.FlushedBytes)/float64(s.Flushes)/1e6, "MB/flush")
 		b.ReportMetric(float64(s.FlushTime.Milliseconds())/float64(s.Flushes), "ms/flush")
 	}
 }
 
-// BenchmarkSection is what an append of 1 KiB costs inside the caller's lock: no writer runs beside it.
-func BenchmarkSection(b *testing.B) {
+// BenchmarkUnderLock measures the cost of appending 1 KiB under the journal lock, with no writer running.
+func BenchmarkUnderLock(b *testing.B) {
 	for _, ring := range []int{1 << 20, 64 << 20} {
 		b.Run(fmt.Sprintf("ring%dM", ring>>20), func(b *testing.B) {
 			l, err := Open(Options{Dir: b.TempDir(), IO: IOStaged, RingBytes: ring, Logger: quietLogger()}, func(Record) error { return nil })
@@ -81,7 +81,7 @@ func BenchmarkSection(b *testing.B) {
 				b.Fatal(err)
 			}
 			l.stop()
-			l.section.closed = false
+			l.appender.closed = false
 			l.ring.fill(0, uint64(ring))
 			payload := make([]byte, 1024-codec.HeaderBytes-codec.MessageAssignedBytes)
 			assigned := make([]byte, codec.MessageAssignedBytes)
@@ -89,8 +89,8 @@ func BenchmarkSection(b *testing.B) {
 			for b.Loop() {
 				h := codec.Header{Type: codec.TypeMessage}
 				l.Append(&h, assigned, payload, 0)
-				l.written.Store(l.section.head)
-				l.ring.tail.Store(l.section.ringHead)
+				l.written.Store(l.appender.head)
+				l.ring.tail.Store(l.appender.ringHead)
 			}
 		})
 	}

@@ -6,38 +6,38 @@ import (
 	"time"
 )
 
-// bound limits how many bytes may be written and not synced. Under SyncInterval that is what the disk was
-// measured to flush in two intervals. So however fast the page cache takes bytes, a power loss costs about two
-// intervals, and flushes do not grow longer and longer. Under SyncAlways it is what is worth flushing at once.
+// bound limits how many bytes may be written but not yet synced. Under SyncInterval, the limit is what the disk was
+// measured to flush in two intervals. A power loss therefore loses about two intervals of data, and flushes do not keep
+// growing, however fast the page cache accepts writes. Under SyncAlways, the limit is the constant boundAlways.
 type bound struct {
 	limit    atomic.Int64
-	rate     atomic.Int64 // bytes a second, moving average of the flushes that say something
-	most     int64
-	interval time.Duration // 0: the limit stays
+	rate     atomic.Int64 // the disk's flush rate in bytes per second, as a moving average
+	maxLimit int64
+	interval time.Duration // 0 if the limit is fixed
 }
 
 const (
-	boundFloor = 8 << 20 // enough to keep the disk busy, and to measure it
-	// A flush tells the rate of the disk only if bytes were what it waited for.
+	boundFloor = 8 << 20 // the lowest limit: enough to keep the disk busy, and to measure its rate
+	// sampleBytes is the smallest flush that is used to measure the rate. Latency dominates the time of smaller ones.
 	sampleBytes = 4 << 20
-	// Half of it is in a flush while the other half is written; with it the first answer of a batch waits
-	// for 8 MiB at most.
+	// boundAlways is the limit under SyncAlways. One half is flushed while the other half is written, so the first
+	// answer of a batch waits for at most 8 MiB.
 	boundAlways = 16 << 20
 )
 
 func (b *bound) init(o Options) {
 	switch o.Policy {
 	case SyncAlways:
-		b.most = boundAlways
+		b.maxLimit = boundAlways
 	case SyncInterval:
-		b.most, b.interval = o.MaxUnsynced, o.Interval
+		b.maxLimit, b.interval = o.MaxUnsynced, o.Interval
 	case SyncNever:
-		b.most = math.MaxInt64
+		b.maxLimit = math.MaxInt64
 	}
-	b.limit.Store(b.most)
+	b.limit.Store(b.maxLimit)
 }
 
-// sample takes the figures of one flush. The flusher.
+// sample updates the rate and the limit after a flush. Only the flushing goroutine calls it.
 func (b *bound) sample(bytes int64, took time.Duration) {
 	if bytes < sampleBytes || took <= 0 {
 		return
@@ -51,5 +51,5 @@ func (b *bound) sample(bytes int64, took time.Duration) {
 		return
 	}
 	limit := int64(float64(rate) * 2 * b.interval.Seconds())
-	b.limit.Store(min(b.most, max(limit, boundFloor)))
+	b.limit.Store(min(b.maxLimit, max(limit, boundFloor)))
 }

@@ -49,7 +49,8 @@ func TestKickLeadsToCommit(t *testing.T) {
 	}
 }
 
-// What is appended with more to follow is seen, written and flushed with what follows it, also across the end of a segment and behind quiet records.
+// Records of AppendMore become visible, and are written and flushed, together with the next published record. That also
+// holds across the end of a segment and after quiet records.
 func TestMoreToFollow(t *testing.T) {
 	eachIO(t, func(t *testing.T, mode IOMode) {
 		disk := newMemFS()
@@ -251,7 +252,7 @@ func TestSyncToGivesUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.Abort()
-	if r.Synced() != before { // the flush that came back late found the fence
+	if r.Synced() != before { // the flush returned after the log had ended
 		t.Fatalf("synced moved from %d to %d after the end", before, r.Synced())
 	}
 }
@@ -285,27 +286,27 @@ func TestSegmentsInOrder(t *testing.T) {
 	}
 }
 
-// Many appenders under one lock, many waiters: everybody is answered, positions keep their order.
+// With many appenders under one lock and many waiters, every waiter is woken and the positions keep their order.
 func TestConcurrentAppenders(t *testing.T) {
 	eachIO(t, func(t *testing.T, mode IOMode) {
 		o := Options{Dir: t.TempDir(), IO: mode, SegmentBytes: minSegmentBytes, RingBytes: minRingBytes, Logger: quietLogger()}
 		r, _ := open(t, o)
-		var section sync.Mutex
+		var journalLock sync.Mutex
 		var all sync.WaitGroup
 		for range 8 {
 			all.Go(func() {
 				for i := range 50 {
-					section.Lock()
+					journalLock.Lock()
 					for r.RingFree() < 1000 {
-						section.Unlock()
+						journalLock.Unlock()
 						if err := r.Sync(); err != nil {
 							t.Error(err)
 							return
 						}
-						section.Lock()
+						journalLock.Lock()
 					}
 					k := r.add(i * 10)
-					section.Unlock()
+					journalLock.Unlock()
 					r.Kick()
 					if err := r.SyncTo(context.Background(), k.end()); err != nil || r.Committed() < k.end() {
 						t.Error(err, r.Committed(), k.end())

@@ -11,11 +11,11 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// Random histories of appends, commits, kills and power cuts, some of them during recovery, some during the
-// removal of old segments; replay begins at a snapshot, or where the log does. Whatever happens: the log that comes
-// back is a prefix of what was appended, and has everything that was durable (after a power cut), or
-// written (after the death of the process), from the snapshot on. Honest crashes are never taken for damage, no snapshot is
-// refused, and no segment is missing in the middle.
+// TestCrashes runs random histories of appends, commits, kills and power losses, some of them during recovery or the
+// deletion of segments. The replay begins at a snapshot or at the first record. The recovered log must be a prefix of
+// what was appended. From the snapshot on, it must contain everything that was durable (after a power loss) or written
+// (after a kill). A crash is never mistaken for damage, no snapshot is rejected, and no segment is missing in the
+// middle.
 func TestCrashes(t *testing.T) {
 	histories := 60
 	if testing.Short() {

@@ -2,14 +2,16 @@ package mmaplog
 
 import "fmt"
 
-// DamageError says that bytes which a flush had made durable are damaged or gone. The log refuses to
-// open: going on would silently take back what was acknowledged. A torn tail is not damage.
+// DamageError means that data that had been flushed is damaged or missing. Open fails with it, because continuing would
+// silently lose acknowledged records. A torn tail, which an interrupted write leaves, is not damage.
 type DamageError struct {
-	File     string // segment file
-	Offset   int64  // of the damage in File
-	Position uint64 // the same place as a log position: the log is good up to here
-	Promise  uint64 // a record further on, or a snapshot, says that all below this position was durable; 0 if the damage needs no such witness
-	Snapshot bool   // it is a snapshot that says so
+	File     string // the segment file
+	Offset   int64  // the offset of the damage in File
+	Position uint64 // the log position of the damage; the log is valid below it
+	// Promise is the position below which a later record or a snapshot proves that the log was durable. It is 0 if the
+	// damage is evident without such proof.
+	Promise  uint64
+	Snapshot bool // Promise comes from a snapshot
 	What     string
 }
 
@@ -31,11 +33,11 @@ func (e *DamageError) Error() string {
 		e.File, e.Offset, e.Position, e.What, witness)
 }
 
-// VersionError says that a segment has a format that only a newer leasemq knows. Nothing is damaged.
+// VersionError means that a segment has a format that only a newer release can read. Nothing is damaged.
 type VersionError struct {
 	File  string
-	Found uint32 // format version of the segment
-	Known uint32 // the newest one that this leasemq reads
+	Found uint32 // the format version of the segment
+	Known uint32 // the newest version that this release reads
 }
 
 func (e *VersionError) Error() string {
@@ -44,10 +46,10 @@ func (e *VersionError) Error() string {
 		" Start the broker with that version or a later one; nothing was changed.", e.File, e.Found, e.Known)
 }
 
-// AnchorError says that the log does not have what a From vouches for: the snapshot behind it belongs to
-// another log, or to a part of this one that is gone.
+// AnchorError means that the log does not contain the record that a From describes. The snapshot belongs to another
+// log, or to a part of this log that was lost.
 type AnchorError struct {
-	File     string // segment file; the directory of the log where no segment could hold the position
+	File     string // the segment file, or the log directory if no segment could hold the position
 	Position uint64
 	What     string
 }
@@ -56,7 +58,7 @@ func (e *AnchorError) Error() string {
 	return fmt.Sprintf("mmaplog: replay cannot begin at position %d in %s: %s", e.Position, e.File, e.What)
 }
 
-// RecordError says that there is no good record where one was asked for.
+// RecordError means that there is no valid record at the requested position.
 type RecordError struct {
 	File     string
 	Offset   int64 // in File

@@ -11,21 +11,20 @@ import (
 	"strings"
 )
 
-// segmentFile is a file with a segment's name, as recovery and the offline Reader find it. No record in it was
-// looked at.
+// segmentFile is a file that is named like a segment, as recovery or a Reader finds it. Its records are not yet
+// checked.
 type segmentFile struct {
-	base         uint64 // by its name
+	base         uint64 // from the file name
 	path         string
 	file         io.ReaderAt
-	size         int64 // of the file
-	segmentBytes int64 // by its header; 0 if that is not good
+	size         int64 // the actual size of the file
+	segmentBytes int64 // from the segment header; 0 if the header is invalid
 	version      uint32
-	// problem is why the file is no segment of a log: a *DamageError, a *VersionError, or an error of reading.
+	// problem says why the file is not a valid segment: a *DamageError, a *VersionError, or a read error.
 	problem error
 }
 
-// listDirectory returns the base positions of the segment files in dir, in order, and the names of
-// unfinished files.
+// listDirectory returns the sorted base positions of the segment files in dir, and the names of temporary files.
 func listDirectory(fs FS, dir string) (bases []uint64, unfinished []string, err error) {
 	names, err := fs.ReadDir(dir)
 	if err != nil {
@@ -42,8 +41,8 @@ func listDirectory(fs FS, dir string) (bases []uint64, unfinished []string, err 
 	return bases, unfinished, nil
 }
 
-// lookAtSegment checks the header and the size of the segment file at base. Its bytes are read through files.
-func lookAtSegment(files *fileReader, dir string, base uint64) (segmentFile, error) {
+// inspectSegment checks the header and size of the segment file at base. The result reads its bytes through files.
+func inspectSegment(files *fileReader, dir string, base uint64) (segmentFile, error) {
 	path := filepath.Join(dir, segmentName(base))
 	f := segmentFile{base: base, path: path, file: &pathReader{files, path}}
 	file, err := files.open(path)
@@ -58,16 +57,17 @@ func lookAtSegment(files *fileReader, dir string, base uint64) (segmentFile, err
 	return f, nil
 }
 
-// fileReader reads files by their path. There may be more of them than a process may have open: it keeps the one that
-// was read last open, and those that it is told to keep. One goroutine may use it.
+// fileReader reads files by path, with few descriptors, because a log can have more segments than a process can open.
+// It keeps open only the most recently used file and those for which keep was called. It is not safe for concurrent
+// use.
 type fileReader struct {
 	fs   FS
 	path string
-	last File // at path; nil: none
+	last File // the open file at path, or nil
 	kept map[string]File
 }
 
-// open gives the file at path. It is good until the next call, and fileReader closes it.
+// open returns the file at path. The file is valid until the next call, and the caller must not close it.
 func (r *fileReader) open(path string) (File, error) {
 	if f := r.kept[path]; f != nil {
 		return f, nil
@@ -84,7 +84,7 @@ func (r *fileReader) open(path string) (File, error) {
 	return f, nil
 }
 
-// keep keeps the file open that was opened last.
+// keep keeps the most recently opened file open until close.
 func (r *fileReader) keep() {
 	if r.kept == nil {
 		r.kept = map[string]File{}
@@ -109,7 +109,7 @@ func (r *fileReader) close() error {
 	return err
 }
 
-// pathReader is a file that is read through a fileReader.
+// pathReader is an io.ReaderAt for one file of a fileReader.
 type pathReader struct {
 	files *fileReader
 	path  string
@@ -156,13 +156,13 @@ func (f *segmentFile) damage(format string, args ...any) error {
 	return &DamageError{File: f.path, Position: f.base, What: fmt.Sprintf(format, args...)}
 }
 
-// scan reads the records of the file.
+// scan returns a segmentScan for the file.
 func (f *segmentFile) scan(size int64, buf []byte) segmentScan {
 	return segmentScan{file: f.file, path: f.path, base: f.base, size: size, buf: buf}
 }
 
-// firstProblem is why the files, in order, are not a row of segments without gaps; nil if they are. A format
-// that is newer than ours comes first: nothing else that is found can then be judged.
+// firstProblem returns why the sorted files are not a contiguous sequence of valid segments, or nil. A *VersionError
+// takes precedence, because this release cannot judge the other problems of a newer format.
 func firstProblem(files []segmentFile, segmentBytes int64) error {
 	var first error
 	for i, f := range files {
@@ -178,7 +178,7 @@ func firstProblem(files []segmentFile, segmentBytes int64) error {
 	return first
 }
 
-// follows checks that f is the segment behind the one at base.
+// follows checks that f is the segment directly after the one at base.
 func follows(base uint64, f *segmentFile, segmentBytes int64) error {
 	expected := base + uint64(segmentBytes)
 	switch {
@@ -186,11 +186,11 @@ func follows(base uint64, f *segmentFile, segmentBytes int64) error {
 		return f.damage("its header gives a segment size of %d bytes, but earlier segments have %d",
 			f.segmentBytes, segmentBytes)
 	case f.base != expected:
-		return missing(filepath.Dir(f.path), expected, fmt.Sprintf("though there is a later one, %s", segmentName(f.base)))
+		return missing(filepath.Dir(f.path), expected, fmt.Sprintf("although a later one exists, %s", segmentName(f.base)))
 	}
 	return nil
 }
 
-func missing(dir string, base uint64, though string) *DamageError {
-	return &DamageError{File: filepath.Join(dir, segmentName(base)), Position: base, What: "the segment is missing, " + though}
+func missing(dir string, base uint64, detail string) *DamageError {
+	return &DamageError{File: filepath.Join(dir, segmentName(base)), Position: base, What: "the segment is missing, " + detail}
 }

@@ -1,46 +1,58 @@
-// Package mmaplog is the CommitLog: one endless row of records in segment files, with group commit and crash
-// recovery. It knows bytes and record headers, not messages. docs/reference/file-formats.md has the layout,
-// docs/crash-model.md the guarantees, and docs/reference/recovery.md every crash case.
+// Package mmaplog is the broker's commit log: an append-only sequence of records in segment files, with group commit
+// and crash recovery. It understands record headers, but not messages. See docs/reference/file-formats.md for the
+// layout, docs/crash-model.md for the guarantees, and docs/reference/recovery.md for each crash case.
 //
-// # The way of a record
+// # The path of a record
 //
-//	Append (in the caller's section)   seal, copy into the ring                      appended
+//	Append (under the journal lock)    checksum, copy into the ring                  appended
 //	    | Kick
-//	writer goroutine                   ring -> segment: pwrite, or store + populate  written
+//	writer goroutine                   ring -> segment: pwrite, or populate + store  written
 //	    | always: at once; interval: every 100 ms
 //	flusher goroutine                  fdatasync, or ranged msync                    synced
 //	    | OnCommit
-//	the caller releases the answers that wait for a position <= Committed
+//	the caller sends the answers that wait for a position <= Committed
 //
-// docs/architecture.md says what the positions on the right mean (Log positions).
+// The positions on the right are defined in docs/architecture.md (Log positions). The comment of [Log] lists their
+// invariants.
 //
-// The section never waits for a disk, makes a system call or takes a page fault: it copies into memory that
-// is there. Everything that can stall happens in a system call of a goroutine of the log, where the Go scheduler sees
-// it: a store that faults on a slow disk would hold a processor, and with it, at the next garbage
-// collection, everybody. While a flush runs the next batch gathers in the ring, so the batch sizes itself. When the disk
-// is slower than the senders the ring fills, and RingFree tells the broker.
+// The caller serializes appends with its own lock, which in the broker is the journal lock. The holder of that lock is
+// called the appender. The appender only copies records into the ring, a buffer in resident memory, so it never waits
+// for the disk, makes a system call or takes a page fault. Everything that can stall runs in a system call on one of
+// the log's goroutines, where the Go scheduler can see it. A store that faults on a slow disk would instead block its
+// thread unnoticed, and the next garbage collection would then stop the whole process.
 //
-// # Two kinds of segment
+// The next batch accumulates while a flush runs, so the batch size adapts to the load. If the disk is slower than the
+// senders, the ring fills up, which the broker sees in RingFree.
 //
-// Staged segments are written with pwrite, mapped ones by storing into a mapping. Which is faster depends
-// on what a page fault costs, so a probe at the first start of a directory measures and decides (probe.go). The
-// interface feeder is all that differs; format, recovery and tests are the same.
+// # Promises
 //
-// # Goroutines
+// Each record header contains the synced position at the time of the append. This value is the record's promise:
+// everything below it was already durable. Recovery uses promises to tell damage, which lies below a promise, from a
+// torn tail, which an interrupted write leaves and which is safe to truncate.
 //
-//	writer         ring to segments                                       writer.go
-//	flusher        makes written bytes durable, unless the writer does    flush.go
-//	preallocator   keeps a durable, empty segment ahead                   prealloc.go
-//	populator      readies pages of mapped segments ahead of the writer   writer.go
-//	ring filler    puts memory behind the ring during its first lap       writer.go
+// # I/O modes
 //
-// They share positions (atomics, each with one owner), two leaf locks and signals that make them look again. An
-// idle log has no timer running. All of them end with the log; the fence (Log.end) sees to it that none
-// moves a position afterwards.
+// Staged segments are written with pwrite, and mapped segments by storing into a memory mapping. Which is faster
+// depends on the cost of a page fault, so a probe measures both at the first start of a data directory (probe.go). The
+// modes differ only in the implementation of the feeder interface. The format, recovery and tests are the same.
 //
-// # The two ends of the log
+// # Goroutines and locks
 //
-// Replay begins where a snapshot says that all below is folded (begin.go), and the segments below that can be removed
-// while readers and scans (logscan.go) go on (remove.go). What recovery does at the other end is in recover.go. A log
-// that does not open is read by a Reader (offline.go) and cut by Repair (repair.go); neither needs a broker.
+//	writer         copies records from the ring to segments                    writer.go
+//	flusher        flushes written bytes, unless the writer does so itself     flush.go
+//	preallocator   keeps one durable, empty segment ready                      prealloc.go
+//	populator      faults in pages of mapped segments ahead of the writer      writer.go
+//	ring filler    faults in the ring's pages during its first lap             writer.go
+//
+// The goroutines communicate through atomic positions, each with one owner, and through signals that make them check
+// their conditions again. An idle log runs no timer. All goroutines stop when the log ends, and Log.end ensures that
+// none of them advances a position afterwards.
+//
+// The lock order is Log.removeMu, Log.segMu, openSegments.mu. Log.mu is a leaf, and is never held together with segMu.
+//
+// # Recovery and deletion
+//
+// A replay begins at the position of a snapshot (begin.go). Older segments can be deleted (remove.go) while reads and
+// scans (logscan.go) continue. Recovery finds and repairs the end of the log (recover.go). If Open fails, a Reader
+// (offline.go) can still read the log and Repair (repair.go) can truncate it, both without a broker.
 package mmaplog

@@ -1,11 +1,12 @@
 package mmaplog
 
-// What was written stays in the system's page cache until memory is short. For a log that is much: a broker at full speed takes all the memory of its
-// machine in a minute, from whoever has better use for it, and each further page has to be found, and on a virtual machine often
-// be fetched from the host, before it can be written to: that was more than half of the processor time of sending. So what nobody is about to read is given
-// back as soon as it is durable, and the next writes find memory that was just in use.
+// Written data stays in the page cache until memory runs short. A broker at full speed would thus fill the machine's
+// memory within a minute, at the expense of other programs. Each further write would first need a free page, which a
+// virtual machine often has to fetch from its host; this can take more than half of the CPU time of a send. The broker
+// therefore evicts durable data that no consumer is about to read, and later writes reuse those pages.
 
-// Evictable is up to where Evict has an effect now: bytes that are not durable stay, and so does what is mapped for writing.
+// Evictable returns the position below which Evict has an effect. Pages that are not yet durable, or that are mapped
+// for writing, cannot be evicted.
 func (l *Log) Evictable() uint64 {
 	synced := l.synced.Load()
 	if l.mode == IOMapped {
@@ -14,12 +15,12 @@ func (l *Log) Evictable() uint64 {
 	return synced
 }
 
-// Evict says that nobody is about to read positions from (inclusive) to to (exclusive), which lie below Evictable: the system may use their memory
-// for something else. They can be read as before, from the disk. It may wait for locks of the file system, but not for the disk.
+// Evict advises the kernel to drop the positions [from, to), which must lie below Evictable, from the page cache. They
+// remain readable from the disk. Evict may wait for file system locks, but not for the disk.
 func (l *Log) Evict(from, to uint64) {
 	for from < to {
 		end := min(to, l.geo.base(l.geo.segment(from)+1))
-		if o := l.openNow(from); o != nil {
+		if o := l.tryOpenAt(from); o != nil {
 			o.file.Evict(l.geo.offset(from), int64(end-from))
 			o.release()
 		}
@@ -27,8 +28,8 @@ func (l *Log) Evict(from, to uint64) {
 	}
 }
 
-// openNow is openAt for what is only advice: it waits for no descriptor, and gives nil where there is nothing to open.
-func (l *Log) openNow(pos uint64) *openSegment {
+// tryOpenAt is like openAt, for optional work. It does not wait for a free descriptor, and returns nil on any failure.
+func (l *Log) tryOpenAt(pos uint64) *openSegment {
 	s, err := l.segmentAt(pos)
 	if err != nil {
 		return nil
@@ -40,6 +41,6 @@ func (l *Log) openNow(pos uint64) *openSegment {
 	if tolerant, ok := fs.(*tolerantFS); ok {
 		fs = tolerant.FS
 	}
-	o, _ := l.reading.open(fs, s)
+	o, _ := l.openFiles.open(fs, s)
 	return o
 }

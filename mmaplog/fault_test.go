@@ -9,8 +9,8 @@ import (
 	"github.com/leasemq/leasemq/mmaplog/crashfs"
 )
 
-// For every n: the nth operation of the disk fails. Nothing that was committed is lost, the failure is
-// latched and told once, and no position moves after it.
+// For every n, the nth disk operation fails. No committed record is lost, the failure is kept and reported once, and no
+// position advances after it.
 func TestNthOperationFails(t *testing.T) {
 	for name, c := range map[string]struct {
 		err error
@@ -104,7 +104,7 @@ func TestDiskFull(t *testing.T) {
 			return nil
 		}
 		fs.SetFault(full)
-		for r.geo.segment(r.section.head) == 0 {
+		for r.geo.segment(r.appender.head) == 0 {
 			if r.DiskFull() {
 				t.Fatal("full before another segment was needed")
 			}
@@ -156,7 +156,7 @@ func TestCloseOnFullDisk(t *testing.T) {
 		return nil
 	})
 	var fits []kept
-	for r.geo.segment(r.section.head) < 2 {
+	for r.geo.segment(r.appender.head) < 2 {
 		if k := r.add(3000); r.geo.segment(k.header.Position) < 2 {
 			fits = append(fits, k)
 		}

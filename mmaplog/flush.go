@@ -9,13 +9,13 @@ import (
 // syncWaiter waits for a position to be synced.
 type syncWaiter struct {
 	pos  uint64
-	done chan error // one slot
+	done chan error // has capacity 1
 }
 
-// flush makes everything that was written below to durable, oldest segment first, and publishes it.
-// False: the log has ended. Under SyncAlways the caller holds flushing; otherwise only the flusher calls it.
+// flush makes everything below to durable, oldest segment first, and advances synced. It returns false if the log has
+// ended. Under SyncAlways the caller holds the flushing token; under other policies only the flusher calls it.
 //
-// Neither sync_file_range ahead of it nor waiting for larger batches makes it faster.
+// Calling sync_file_range beforehand, or waiting for larger batches, was measured to be no faster.
 func (l *Log) flush(to uint64) bool {
 	for from := l.synced.Load(); from < to; from = l.synced.Load() {
 		index := l.geo.segment(from)
@@ -49,7 +49,7 @@ func (l *Log) flush(to uint64) bool {
 	return true
 }
 
-// retire closes the writing side of a segment that is complete and durable.
+// retire closes the feeder of a segment that is complete and durable.
 func (l *Log) retire(index uint64, f feeder) {
 	l.segMu.Lock()
 	delete(l.feeders, index)
@@ -60,12 +60,12 @@ func (l *Log) retire(index uint64, f feeder) {
 	}
 }
 
-// runFlusher makes written bytes durable.
+// runFlusher is the flusher goroutine, which makes written bytes durable.
 //
-// Under SyncAlways it flushes whatever has been written, as soon as a record that asks for it is among that;
-// what is written during a flush goes into the next, so batches size themselves. Under SyncInterval it flushes an
-// interval after the first byte that is not durable, sooner when much has gathered, and at once when
-// it is asked to. Under SyncNever only when it is asked to.
+// Under SyncAlways, it flushes everything written as soon as that includes a record that requests a flush. Bytes that
+// are written during a flush go into the next one. Under SyncInterval, it flushes one interval after the first unsynced
+// write, or earlier if many bytes have accumulated or a flush is requested. Under SyncNever, it flushes only on
+// request.
 func (l *Log) runFlusher() {
 	timer := time.NewTimer(time.Hour)
 	timer.Stop()
@@ -102,7 +102,8 @@ func (l *Log) runFlusher() {
 	}
 }
 
-// flushOwed flushes what has been written under SyncAlways, and releases flushing. False: the log has ended.
+// flushOwed flushes the written bytes under SyncAlways, if a flush is due, and releases the flushing token. It returns
+// false if the log has ended.
 func (l *Log) flushOwed() bool {
 	defer func() { <-l.flushing }()
 	if !l.owesFlush() { // the previous holder of flushing has done it
@@ -115,13 +116,14 @@ func (l *Log) flushOwed() bool {
 	return true
 }
 
-// flushLazy is what lazyTimer runs.
+// flushLazy requests a flush of the lazy records when lazyTimer fires.
 func (l *Log) flushLazy() {
 	l.lazyArmed.Store(false)
 	l.WantSync(l.lazy.Load())
 }
 
-// owesFlush decides under SyncAlways whether anybody waits for what is written and not synced.
+// owesFlush reports whether a flush is due under SyncAlways: some bytes are written but not synced, and a record or a
+// caller has requested a flush beyond synced.
 func (l *Log) owesFlush() bool {
 	synced := l.synced.Load()
 	if l.written.Load() == synced {
@@ -131,7 +133,7 @@ func (l *Log) owesFlush() bool {
 	return max(min(appended, l.quietFrom.Load()), l.requested.Load()) > synced
 }
 
-// publishWritten moves written and frees the ring below ringTail. False: the log has ended.
+// publishWritten advances written and frees the ring below ringTail. It returns false if the log has ended.
 func (l *Log) publishWritten(pos, ringTail uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -146,7 +148,7 @@ func (l *Log) publishWritten(pos, ringTail uint64) bool {
 	return true
 }
 
-// publishSynced moves synced and answers those who wait for it. False: the log has ended.
+// publishSynced advances synced and wakes the waiters that it satisfies. It returns false if the log has ended.
 func (l *Log) publishSynced(pos uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -154,7 +156,7 @@ func (l *Log) publishSynced(pos uint64) bool {
 		return false
 	}
 	l.synced.Store(pos)
-	l.stats.dirtySince.Store(monotonic()) // what is unsynced now came at most this flush ago
+	l.stats.dirtySince.Store(monotonic()) // any remaining unsynced bytes were written during this flush
 	l.progress.raise()
 	l.waiters = slices.DeleteFunc(l.waiters, func(w syncWaiter) bool {
 		if w.pos <= pos {
@@ -165,7 +167,7 @@ func (l *Log) publishSynced(pos uint64) bool {
 	return true
 }
 
-// await registers a waiter for pos.
+// await returns a channel that receives nil when pos is synced, or an error if that cannot happen.
 func (l *Log) await(pos uint64) <-chan error {
 	w := syncWaiter{pos: pos, done: make(chan error, 1)}
 	l.mu.Lock()
@@ -188,7 +190,7 @@ func (l *Log) endError() error {
 	return ErrClosed
 }
 
-// fail latches the first failure of the store.
+// fail ends the log after a storage error. Only the first error is kept and reported.
 func (l *Log) fail(err error) {
 	if l.end(err, err) {
 		l.o.Logger.Error("the log failed: no further writes can be made durable", slog.Any("error", err),
@@ -197,7 +199,8 @@ func (l *Log) fail(err error) {
 	}
 }
 
-// end raises the fence: no position moves after it. True for the call that did it.
+// end stops all positions from advancing, and fails the waiters with answer. failure, if not nil, becomes the result of
+// Err. end returns false if the log had already ended.
 func (l *Log) end(answer, failure error) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -216,8 +219,8 @@ func (l *Log) end(answer, failure error) bool {
 	return true
 }
 
-// giveUp answers those who wait for a position above pos with err. The log goes on.
-func (l *Log) giveUp(pos uint64, err error) {
+// failWaitersAbove fails the waiters for positions above pos with err. The log keeps running.
+func (l *Log) failWaitersAbove(pos uint64, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.waiters = slices.DeleteFunc(l.waiters, func(w syncWaiter) bool {

@@ -10,16 +10,16 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// The layout of the log directory and of a segment file; docs/reference/file-formats.md says the same in prose. Part of
-// the on-disk format.
+// These constants are part of the on-disk format, which docs/reference/file-formats.md also describes. The data
+// directory contains:
 //
 //	<Dir>/LOCK                       locked while a broker runs; holds its pid
-//	<Dir>/io                         what the probe of the first start found (JSON)
+//	<Dir>/io                         the result of the I/O probe at the first start (JSON)
 //	<Dir>/log/<base>.log             a segment; base is its first position, 20 digits
-//	<Dir>/log/<base>.log.tmp         a segment being made; removed at the next start
-//	<Dir>/log/<base>.log.aside-<n>   a segment that recovery or Repair moved out of the log; never read, never deleted
+//	<Dir>/log/<base>.log.tmp         a segment being created; removed at the next start
+//	<Dir>/log/<base>.log.aside-<n>   data that recovery or Repair moved out of the log; never read, never deleted
 //
-// A segment file has exactly SegmentBytes bytes, and begins with
+// A segment file has exactly SegmentBytes bytes, and begins with this header:
 //
 //	 0  8 bytes  "leasemqL"
 //	 8  u32      format version
@@ -28,25 +28,24 @@ import (
 //	24  u64      base position: the position of the file's byte 0
 //	32  32 bytes zero
 //
-// then records (codec.Header) follow. A position p lies in segment p / SegmentBytes at offset
-// p % SegmentBytes.
+// The records follow (see codec.Header). A position p lies in segment p / SegmentBytes at offset p % SegmentBytes.
 const (
 	segmentMagic       = "leasemqL"
-	formatVersion      = 7 // of the segments that are made; older ones are read, too
-	replicatedVersion  = 8 // of the segments of a replicated log: formatVersion and ENTRY records
+	formatVersion      = 7 // the version of new segments; older versions are still read
+	replicatedVersion  = 8 // the version of a replicated log's segments, which adds ENTRY records
 	segmentHeaderBytes = 64
 
-	// endBytes is kept free at the end of each segment for its closing record.
+	// endBytes is kept free at the end of each segment for its SEGMENT_END record.
 	endBytes = codec.HeaderBytes
 
 	minSegmentBytes = 64 << 10
 	maxSegmentBytes = 4 << 30
 
-	// maxBase is where a log may end: sums of positions and sizes stay far from overflow.
+	// maxBase is the highest base position of a segment. It keeps sums of positions and sizes from overflowing.
 	maxBase = 1 << 62
 
-	// MaxRecordBytes bounds a record, so that a length read from a damaged disk cannot ask for more
-	// memory than this. A segment may bound it further: Log.MaxRecord.
+	// MaxRecordBytes limits the size of a record, and thus the memory that a damaged length field can make a reader
+	// allocate. Small segments or a small ring lower the limit; see Log.MaxRecord.
 	MaxRecordBytes = 16 << 20
 
 	lockName   = "LOCK"
@@ -70,7 +69,7 @@ func parseSegmentName(name string) (uint64, bool) {
 	return base, err == nil
 }
 
-// segmentHeader is what a segment's header says.
+// segmentHeader holds the fields of a segment header.
 type segmentHeader struct {
 	version      uint32
 	segmentBytes int64
@@ -86,8 +85,8 @@ func (h segmentHeader) put(b []byte) {
 	binary.LittleEndian.PutUint32(b[12:], codec.Checksum(0, b[:segmentHeaderBytes]))
 }
 
-// parseSegmentHeader checks a segment's header. The error is a *VersionError, without a file, for a version above
-// ours.
+// parseSegmentHeader decodes and checks a segment header. For a version that is too new, it returns a *VersionError
+// whose File the caller must set.
 func parseSegmentHeader(b []byte) (h segmentHeader, err error) {
 	if string(b[:len(segmentMagic)]) != segmentMagic {
 		return h, errors.New("the file does not begin like a leasemq segment")
@@ -115,7 +114,7 @@ func validSegmentBytes(n int64) bool {
 	return n >= minSegmentBytes && n <= maxSegmentBytes && n%(64<<10) == 0
 }
 
-// geometry is the arithmetic of positions for one segment size.
+// geometry converts between positions, segment numbers and file offsets for one segment size.
 type geometry struct{ segmentBytes uint64 }
 
 func (g geometry) segment(pos uint64) uint64 { return pos / g.segmentBytes }
@@ -124,21 +123,21 @@ func (g geometry) base(segment uint64) uint64 {
 	return segment * g.segmentBytes
 }
 
-// first is the position of a segment's first record.
+// first returns the position of a segment's first record.
 func (g geometry) first(segment uint64) uint64 {
 	return segment*g.segmentBytes + segmentHeaderBytes
 }
 
-// maxRecord is the longest record that a segment can hold.
+// maxRecord returns the size of the largest record that a segment can hold.
 func (g geometry) maxRecord() int {
 	return int(min(MaxRecordBytes, g.segmentBytes-segmentHeaderBytes-endBytes))
 }
 
-// fits says whether a record of n bytes at pos leaves the closing record its place.
+// fits reports whether a record of n bytes at pos leaves room for the SEGMENT_END record.
 func (g geometry) fits(pos uint64, n int) bool {
 	return uint64(g.offset(pos))+uint64(codec.Padded(n))+endBytes <= g.segmentBytes
 }
 
-// FirstPosition is that of the first record of a log from which nothing was removed. In each segment the first record
-// lies as far behind its beginning.
+// FirstPosition is the position of the first record of a log. It is also the offset of the first record in every
+// segment.
 const FirstPosition = segmentHeaderBytes

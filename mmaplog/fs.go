@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// FS is what the log needs of a file system. The real one is osFS; tests put one in its place that fails
-// at the nth operation or forgets what was not synced.
+// FS is the file system interface that the log uses. OS is the real one. Tests substitute one that fails at a chosen
+// operation or loses unsynced data.
 type FS interface {
 	MkdirAll(dir string) error
 	// ReadDir returns the names in a directory.
@@ -18,29 +18,31 @@ type FS interface {
 	Remove(name string) error
 	// SyncDir makes the directory's entries durable.
 	SyncDir(dir string) error
-	// Space is how many bytes the file system of dir has free for us, and how many it has.
+	// Space returns the available and total bytes of the file system that contains dir.
 	Space(dir string) (free, total int64, err error)
-	// Lock locks a file against other processes until it is closed: a *LockedError if one holds it.
+	// Lock locks a file against other processes until the result is closed. It returns a *LockedError if another
+	// process holds the lock.
 	Lock(name string) (io.Closer, error)
 }
 
-// File is an open file. ReadAt, WriteAt and ReadNoWait may run beside each other and beside Datasync; Close
-// only when nothing else does.
+// File is an open file. ReadAt, WriteAt, ReadNoWait and Datasync may run concurrently. Close must not run concurrently
+// with any other method.
 type File interface {
 	io.ReaderAt
 	io.WriterAt
 	io.Closer
-	// ReadNoWait reads what is in memory, perhaps less than asked for; ErrWouldBlock if the first byte is not.
+	// ReadNoWait reads only cached data, so it may read less than len(b). It returns ErrWouldBlock if the first byte is
+	// not cached.
 	ReadNoWait(b []byte, off int64) (int, error)
 	Size() (int64, error)
-	// Allocate gives a range disk blocks, growing the file; new bytes read as zeroes.
+	// Allocate reserves disk blocks for a range, and grows the file if necessary. New bytes read as zeros.
 	Allocate(off, n int64) error
-	// ZeroRange makes an allocated range read as zeroes.
+	// ZeroRange makes an allocated range read as zeros.
 	ZeroRange(off, n int64) error
-	// Sync makes bytes and metadata durable, Datasync the bytes and what is needed to read them.
+	// Sync makes the data and all metadata durable. Datasync covers only the metadata needed to read the data.
 	Sync() error
 	Datasync() error
-	// Evict says that a range will not be read soon. What the system keeps of it in memory may go, unless it is not durable.
+	// Evict advises that a range will not be read soon, so that its durable pages can leave the page cache.
 	Evict(off, n int64)
 	// Map maps the whole file for reading and writing. The mapping outlives the File.
 	Map() (Mapping, error)
@@ -54,12 +56,14 @@ type Mapping interface {
 	Unmap() error
 }
 
-// Traits are ways in which a file system differs from what the log expects of one. An FS that has a method Traits(dir
-// string) Traits tells them.
+// Traits describe the ways in which a file system breaks the log's usual assumptions. An FS reports them through the
+// optional method Traits(dir string) Traits.
 type Traits struct {
-	// CopiesOnWrite: what is overwritten goes to a new place, so that allocated blocks are no promise of room.
+	// CopiesOnWrite means that an overwrite needs new blocks, so a write to allocated space can still find the disk
+	// full.
 	CopiesOnWrite bool
-	// StagedOnly: segments must not be written through mappings, because a store can lack room or wait for long.
+	// StagedOnly means that segments must not be written through mappings, because a store can run out of space or
+	// block for a long time.
 	StagedOnly bool
 }
 
@@ -70,14 +74,14 @@ func findTraits(fs FS, dir string) Traits {
 	return Traits{}
 }
 
-// isGone says whether an error means that there is no such file.
-func isGone(err error) bool { return errors.Is(err, fs.ErrNotExist) }
+// isNotExist reports whether err means that the file does not exist.
+func isNotExist(err error) bool { return errors.Is(err, fs.ErrNotExist) }
 
 // IsFull reports whether an error means that the disk, or a quota, has no room.
 func IsFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
-// IsShortage says whether an error means that there is no room (or no descriptor, no memory) now, as
-// opposed to a broken disk.
+// IsShortage reports whether err means a temporary lack of disk space, descriptors or memory, rather than a broken
+// disk.
 func IsShortage(err error) bool {
 	for _, e := range []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM} {
 		if errors.Is(err, e) {

@@ -12,10 +12,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// osFS is the file system of the machine.
+// osFS is the operating system's file system.
 type osFS struct{}
 
-// OS is the file system of the machine, for tests that put faults in front of it.
+// OS is the operating system's file system. Tests wrap it to inject failures.
 var OS FS = osFS{}
 
 func (osFS) MkdirAll(dir string) error { return os.MkdirAll(dir, 0o700) }
@@ -44,7 +44,7 @@ func (osFS) Rename(from, to string) error { return os.Rename(from, to) }
 func (osFS) Remove(name string) error     { return os.Remove(name) }
 func (osFS) SyncDir(dir string) error     { return SyncDir(dir) }
 
-// Traits tells how the file system of dir differs from what the log expects.
+// Traits returns the traits of the file system that contains dir.
 func (osFS) Traits(dir string) Traits { return traitsOf(dir) }
 
 func (osFS) Space(dir string) (free, total int64, err error) {
@@ -61,10 +61,10 @@ func spaceOf(s *unix.Statfs_t) (free, total int64) {
 	return int64(s.Bavail) * unit, int64(s.Blocks) * unit
 }
 
-// LockedError says that another process has the data directory.
+// LockedError means that another process has locked the data directory.
 type LockedError struct {
 	Dir string
-	PID int // 0 if the lock file did not say
+	PID int // 0 if the lock file contains no pid
 }
 
 func (e *LockedError) Error() string {
@@ -75,8 +75,8 @@ func (e *LockedError) Error() string {
 	return fmt.Sprintf("data directory %s is in use by another leasemq broker (%s)", e.Dir, pid)
 }
 
-// Lock takes the lock file with flock, which ends with the process however it ends. The pid inside is for
-// the message only.
+// Lock locks the file with flock, which the kernel releases however the process ends. The pid in the file is used only
+// for the error message.
 func (osFS) Lock(name string) (io.Closer, error) {
 	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -112,8 +112,8 @@ func (l fileLock) Close() error {
 	return l.f.Close()
 }
 
-// osFile is a file of the machine. It keeps the *os.File and never the bare descriptor: with the
-// *os.File gone its finalizer closes the descriptor, and the number becomes somebody's socket.
+// osFile is a File of osFS. It holds the *os.File rather than the raw descriptor. Otherwise the finalizer of the
+// *os.File would close the descriptor, and its number could be reused, for example for a socket.
 type osFile struct{ f *os.File }
 
 var _ File = (*osFile)(nil)

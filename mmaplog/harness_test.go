@@ -259,7 +259,7 @@ func (r *rig) until(cond func() bool) {
 // anchor is what a snapshot of this moment would vouch for.
 func (r *rig) anchor() From {
 	position, crc := r.Last()
-	s := &r.section
+	s := &r.appender
 	return From{Position: r.Appended(), LastPosition: position, LastCRC: crc, Epoch: s.epoch, LeaseMs: s.leaseMs, WallMs: s.wallMs}
 }
 
@@ -275,7 +275,7 @@ func wait[T any](t testing.TB, ch <-chan T) (v T) {
 	select {
 	case v = <-ch:
 	case <-time.After(time.Minute):
-		t.Fatal("waited 30 s in vain")
+		t.Fatal("timed out after 30 s")
 	}
 	return v
 }
@@ -285,7 +285,7 @@ func poll(t testing.TB, what string, cond func() bool) {
 	t.Helper()
 	for began := time.Now(); !cond(); {
 		if time.Since(began) > time.Minute {
-			t.Fatalf("waited 30 s in vain for: %s", what)
+			t.Fatalf("timed out after 30 s waiting for: %s", what)
 		}
 		time.Sleep(50 * time.Microsecond)
 	}

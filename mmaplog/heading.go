@@ -12,25 +12,25 @@ import (
 	"strconv"
 )
 
-// headingMark stands in the name of a copy of a damaged segment header, before its number:
+// headerCopyMark is part of the file name under which RepairHeadings saves a damaged segment header:
 //
-//	<Dir>/log/<base>.log.header-<n>   the first 64 bytes of a segment, as they were before RepairHeadings; never read, never deleted
-const headingMark = ".header-"
+//	<Dir>/log/<base>.log.header-<n>   the first 64 bytes of a segment before the repair; never read, never deleted
+const headerCopyMark = ".header-"
 
-// Headings are the segment files of which only the header is damaged: they are as long as a segment, and at the place of the first
-// record lies a good one that names its own position. All that a header says is known without it: RepairHeadings writes it anew,
-// and no record is lost.
+// Headings returns the segment files in which only the segment header is damaged: the file has the right size, and its
+// first record is valid and has the right position. RepairHeadings can reconstruct such a header without losing a
+// record.
 func (r *Reader) Headings() (paths []string) {
 	for i := range r.files {
-		if r.headingOnly(i) {
+		if r.onlyHeaderDamaged(i) {
 			paths = append(paths, r.files[i].path)
 		}
 	}
 	return paths
 }
 
-// headingOnly tells whether nothing but the header of file i is damaged, as far as its first record shows.
-func (r *Reader) headingOnly(i int) bool {
+// onlyHeaderDamaged reports whether the header of file i is damaged while its size and first record are valid.
+func (r *Reader) onlyHeaderDamaged(i int) bool {
 	f, size := &r.files[i], int64(r.geo.segmentBytes)
 	if f.problem == nil || f.stray || f.size != size {
 		return false
@@ -39,12 +39,12 @@ func (r *Reader) headingOnly(i int) bool {
 		return false
 	}
 	var head [segmentHeaderBytes]byte
-	if readFull(f.file, f.path, head[:], 0) != nil || bytes.Equal(head[:], r.heading(i)) {
+	if readFull(f.file, f.path, head[:], 0) != nil || bytes.Equal(head[:], r.expectedHeader(i)) {
 		return false
 	}
 	good := false
 	s := f.scan(size, nil)
-	_, err := s.look(segmentHeaderBytes, func(rec Record) error {
+	_, err := s.search(segmentHeaderBytes, func(rec Record) error {
 		good = rec.Header.Position == f.base+segmentHeaderBytes
 		return errStop
 	})
@@ -52,11 +52,11 @@ func (r *Reader) headingOnly(i int) bool {
 }
 
 // errStop ends a search.
-var errStop = errors.New("enough")
+var errStop = errors.New("search stopped")
 
-// heading is the header that file i must have. Its format version is that of the next good segment, for versions do
-// not fall; without one it is the newest, which can hold all records.
-func (r *Reader) heading(i int) []byte {
+// expectedHeader returns the header that file i should have. Format versions never decrease along the log, so it uses
+// the version of the next valid segment. If there is none, it uses the newest version, which can hold all records.
+func (r *Reader) expectedHeader(i int) []byte {
 	h := segmentHeader{formatVersion, int64(r.geo.segmentBytes), r.files[i].base}
 	for _, f := range r.files[:i] {
 		h.version = max(h.version, f.version)
@@ -72,8 +72,9 @@ func (r *Reader) heading(i int) []byte {
 	return b
 }
 
-// RepairHeadings writes the headers of Headings anew. What stood there before is kept in a file beside each, whose paths are
-// returned. It locks the directory, as Repair does; where a file has a format newer than ours nothing is done. Interrupted anywhere it can be run again.
+// RepairHeadings rewrites the segment headers that Reader.Headings reports. It first saves each damaged header in a
+// file next to its segment, and returns the paths of those files. Like Repair, it locks the directory, and changes
+// nothing if a segment has a newer format. It is safe to run again after an interruption.
 func RepairHeadings(fs FS, dir string) (kept []string, err error) {
 	if fs == nil {
 		fs = OS
@@ -97,22 +98,22 @@ func RepairHeadings(fs FS, dir string) (kept []string, err error) {
 	}
 	for i := range r.files {
 		f := &r.files[i]
-		if r.headingOnly(i) {
-			aside, err := keepHeading(fs, r.dir, f)
+		if r.onlyHeaderDamaged(i) {
+			aside, err := saveHeader(fs, r.dir, f)
 			if err == nil {
 				kept = append(kept, aside)
-				err = putHeading(fs, f.path, r.heading(i))
+				err = writeHeader(fs, f.path, r.expectedHeader(i))
 			}
 			if err != nil {
-				return kept, fmt.Errorf("mmaplog: header of %s: %w", f.path, bare(err))
+				return kept, fmt.Errorf("mmaplog: header of %s: %w", f.path, withoutPath(err))
 			}
 		}
 	}
 	return kept, nil
 }
 
-// keepHeading copies the header of f into a file of its own, durably.
-func keepHeading(fs FS, dir string, f *offlineFile) (path string, err error) {
+// saveHeader durably copies the header of f into a new file, and returns its path.
+func saveHeader(fs FS, dir string, f *offlineFile) (path string, err error) {
 	var head [segmentHeaderBytes]byte
 	if err := readFull(f.file, f.path, head[:], 0); err != nil {
 		return "", err
@@ -122,7 +123,7 @@ func keepHeading(fs FS, dir string, f *offlineFile) (path string, err error) {
 		return "", err
 	}
 	for n := 1; ; n++ {
-		name := filepath.Base(f.path) + headingMark + strconv.Itoa(n)
+		name := filepath.Base(f.path) + headerCopyMark + strconv.Itoa(n)
 		if !slices.Contains(taken, name) {
 			path = filepath.Join(dir, name)
 			break
@@ -139,12 +140,12 @@ func keepHeading(fs FS, dir string, f *offlineFile) (path string, err error) {
 	return path, errors.Join(err, w.Close(), fs.SyncDir(dir))
 }
 
-func putHeading(fs FS, path string, heading []byte) error {
+func writeHeader(fs FS, path string, header []byte) error {
 	w, err := fs.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}
-	_, err = w.WriteAt(heading, 0)
+	_, err = w.WriteAt(header, 0)
 	if err == nil {
 		err = w.Sync()
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// Whatever happens to the 64 bytes of a header, while the first record is good: they are written anew, every record is there again, and what
-// stood there is kept.
+// If the first record is valid, any damage to the 64 bytes of a segment header is repaired. All records are readable
+// again, and the damaged header is saved.
 func TestRepairHeadings(t *testing.T) {
 	whole, all := longLog(t, IOStaged, true)
 	for name, damage := range map[string]func(b []byte){

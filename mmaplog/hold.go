@@ -5,14 +5,14 @@ import (
 	"slices"
 )
 
-// Hold keeps segments from being removed while somebody copies them. Its methods are safe for concurrent use.
+// Hold prevents the deletion of segments while a backup copies them. Its methods are safe for concurrent use.
 type Hold struct {
 	log  *Log
 	from uint64 // guarded by Log.segMu
 }
 
-// Hold keeps all segments that there are, until Move and Release. First is the position at which the oldest file
-// begins.
+// Hold prevents the deletion of all segments until Move or Release is called. It also returns the base position of the
+// oldest segment.
 func (l *Log) Hold() (h *Hold, first uint64) {
 	l.segMu.Lock()
 	defer l.segMu.Unlock()
@@ -21,14 +21,14 @@ func (l *Log) Hold() (h *Hold, first uint64) {
 	return h, h.from
 }
 
-// Move lets the segments go that end at or below position.
+// Move releases the segments that end at or below position.
 func (h *Hold) Move(position uint64) {
 	h.log.segMu.Lock()
 	defer h.log.segMu.Unlock()
 	h.from = max(h.from, position)
 }
 
-// Release lets all segments go. It may be called again.
+// Release releases all segments. It may be called more than once.
 func (h *Hold) Release() {
 	l := h.log
 	l.segMu.Lock()
@@ -36,7 +36,7 @@ func (h *Hold) Release() {
 	l.holds = slices.DeleteFunc(l.holds, func(other *Hold) bool { return other == h })
 }
 
-// heldFrom is the position from which on segments are held. It needs segMu.
+// heldFrom returns the lowest position that a Hold protects. The caller holds segMu.
 func (l *Log) heldFrom() uint64 {
 	from := ^uint64(0)
 	for _, h := range l.holds {
@@ -45,15 +45,15 @@ func (l *Log) heldFrom() uint64 {
 	return from
 }
 
-// Held tells whether the segment that ends at a position is held.
+// Held reports whether a Hold protects the segment that ends at the given position.
 func (l *Log) Held(end uint64) bool {
 	l.segMu.Lock()
 	defer l.segMu.Unlock()
 	return end > l.heldFrom()
 }
 
-// ReadFile fills dst with the bytes of the segment files from position on, headers of segments included. The range must
-// lie in one segment and below Written. ErrRemoved: its segment was removed.
+// ReadFile fills dst with the raw bytes of a segment file, including its header, starting at position. The range must
+// lie within one segment and below Written. The error wraps ErrRemoved if the segment was deleted.
 func (l *Log) ReadFile(dst []byte, position uint64) error {
 	end := position + uint64(len(dst))
 	if len(dst) == 0 || end < position || end > l.written.Load() || l.geo.segment(position) != l.geo.segment(end-1) {

@@ -18,91 +18,91 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// Log is the one CommitLog of a broker: an endless row of records in segment files of equal size.
+// Log is a broker's commit log: an append-only sequence of records in segment files of equal size.
 //
-// Life: Open recovers and replays; Start writes the epoch record and makes the log appendable; Close or
-// Abort ends it. docs/crash-model.md has what is promised when.
+// Open recovers and replays the log. Start appends the EPOCH record and enables appends. Close or Abort ends the log.
+// docs/crash-model.md states the durability guarantees.
 //
-// Invariants. What the positions mean is in docs/architecture.md (Log positions).
+// The log maintains these invariants for the positions that docs/architecture.md defines (Log positions):
 //
 //  1. appended >= written >= synced.
-//  2. written counts only bytes that the system was handed (they outlive the process), synced only bytes
-//     that a flush has returned for without an error, every byte before them included.
-//  3. A position is published by one goroutine: appended by the section, written by the writer, synced by the
-//     one that flushes.
-//  4. Once the log has failed or was stopped no position advances any more. That is the fence: publication
-//     checks it under mu, so a goroutine that comes back late from a stuck disk cannot publish.
-//  5. A segment file is durable, its name included, before the writer writes to it. Under SyncAlways every
-//     byte of a segment is durable before the first byte of the next one is handed to the system.
+//  2. The bytes below written have been passed to the operating system, and survive a crash of the process. The bytes
+//     below synced have all been flushed without an error.
+//  3. Each position has one owner. The appender advances appended, the writer advances written, and the goroutine that
+//     is flushing advances synced.
+//  4. No position advances after the log has failed or stopped. The writer and flusher check that under mu, so one that
+//     returns late from a stuck disk cannot publish its result.
+//  5. A segment file and its name are durable before the writer writes to it. Under SyncAlways, a segment is completely
+//     durable before the first byte of the next one is written.
 //
-// Who may call what: Next, the Append methods, Last and SetEpoch are the section's; the caller has one lock of its
-// own around them. Start, Close and Abort are called once, with nobody appending. Everything else may be called by
-// anybody. Lock order: removeMu, segMu, reading.mu; mu is a leaf, never held together with segMu.
+// Only the appender may call Next, the Append methods, Last and SetEpoch; the caller serializes them with its own lock.
+// Start, Close and Abort are called once, while nothing appends. All other methods are safe for concurrent use. The
+// package comment gives the lock order.
 type Log struct {
-	o        Options
-	geo      geometry
-	dir      string // of the segments
-	mode     IOMode
-	lock     io.Closer
-	recovery Recovery
-	ring     *ring
-	slack    uint64 // ring bytes kept for the log's own records: SEGMENT_END and CLEAN_STOP
-	begin    uint64 // position at which this run began to append; what lies below is not in the ring
-	started  bool
+	o         Options
+	geo       geometry
+	dir       string // the directory of the segment files
+	mode      IOMode
+	lock      io.Closer
+	recovery  Recovery
+	ring      *ring
+	slack     uint64 // ring bytes reserved for the log's own SEGMENT_END and CLEAN_STOP records
+	endAtOpen uint64 // the end of the log at Open; earlier records are not in the ring
+	started   bool
 
-	version     uint32 // format version of new segments
-	newestFrom  uint64 // number of the first segment that has the newest format version, or will have it; from Start on it stays
-	tailVersion uint32 // format version of the segment in which recovery found the end
+	version     uint32 // the format version of new segments
+	newestFrom  uint64 // the first segment that has or will have that version; constant after Start
+	tailVersion uint32 // the format version of the segment in which recovery found the end
 
-	section section
+	appender appendState
 
-	// places[k % len] is what to take off a position in segment k to get its ring position. Written by
-	// the section before it appends to segment k.
-	places []atomic.Uint64
+	// ringDeltas[k % len] is the difference between a log position in segment k and its ring position. The appender
+	// sets it before it appends to segment k.
+	ringDeltas []atomic.Uint64
 
-	_         [64]byte // stored by the section
+	_         [64]byte // the appender writes this cache line
 	appended  atomic.Uint64
-	quietFrom atomic.Uint64 // the records from here on asked for no flush; noQuiet if the last one did
-	_         [64]byte      // stored by writer and flusher
+	quietFrom atomic.Uint64 // the records from here on requested no flush; noQuiet if the last one did
+	_         [64]byte      // the writer and the flusher write this cache line
 	written   atomic.Uint64
 	synced    atomic.Uint64
 	_         [64]byte
 
 	flushing  chan struct{} // holds a token while the writer or the flusher flushes under SyncAlways
 	lazy      atomic.Uint64 // the end of the newest record of AppendLazy
-	lazyArmed atomic.Bool   // lazyTimer runs
+	lazyArmed atomic.Bool   // lazyTimer is running
 	lazyTimer *time.Timer
 
-	requested atomic.Uint64 // somebody waits for this position to be synced
-	asleep    atomic.Bool   // the writer waits for wake
-	wake      signal        // to the writer, from Kick
-	progress  signal        // to the writer: a segment was prepared, or synced advanced
-	syncSoon  signal        // to the flusher: there are unsynced bytes
-	syncNow   signal        // to the flusher: look now
-	fillRing  signal        // to the ring filler
-	readyMore signal        // to the populator of mapped segments
-	prepare   signal        // to the preallocator
+	requested    atomic.Uint64 // the highest position for which a flush was requested
+	asleep       atomic.Bool   // the writer waits for wake
+	wake         signal        // to the writer, from Kick
+	progress     signal        // to the writer: a segment was prepared, or synced advanced
+	syncSoon     signal        // to the flusher: there are unsynced bytes
+	syncNow      signal        // to the flusher: flush now
+	fillRing     signal        // to the ring filler
+	populateMore signal        // to the populator of mapped segments
+	prepare      signal        // to the preallocator
 
-	prepareAt atomic.Uint64 // an append from this position on makes the preallocator work
-	prepared  atomic.Uint64 // number of the first segment that does not exist yet
+	prepareAt atomic.Uint64 // the preallocator creates a segment when appended reaches this position
+	prepared  atomic.Uint64 // the number of the first segment that does not exist yet
 	full      atomic.Bool   // the next segment could not be allocated
 	closing   atomic.Bool
-	ready     atomic.Bool // Start has returned: what lacks room waits for it, instead of failing
+	ready     atomic.Bool // Start has returned, so a write that lacks disk space waits instead of failing
 	traits    Traits
 	reserve   reserve
 
-	segments atomic.Pointer[segmentTable] // replaced under segMu when one is added or removed
-	segMu    sync.Mutex
-	holds    []*Hold           // what keeps segments from being removed; guarded by segMu
-	reading  openSegments      // of those, the ones that are open for reading
-	hurried  atomic.Bool       // see StopWaiting
-	feeders  map[uint64]feeder // segments that can be written to: from the oldest unsynced one on
+	segments    atomic.Pointer[segmentTable] // replaced under segMu when a segment is added or removed
+	segMu       sync.Mutex
+	holds       []*Hold           // the holds that prevent deletions; guarded by segMu
+	openFiles   openSegments      // the segments that are open for reading
+	stopWaiting atomic.Bool       // see StopWaiting
+	feeders     map[uint64]feeder // the segments that are open for writing: the oldest unsynced one and later ones
 
-	removeMu sync.Mutex // one removal at a time; the field below
-	doomed   *segment   // taken out of the table, its file perhaps still there
+	removeMu sync.Mutex // serializes deletions, and guards removing
+	removing *segment   // a segment that has left the table, but whose file may still exist
 
-	mu      sync.Mutex // publication of written and synced; the fields below
-	ended   bool       // failed or stopped
+	mu      sync.Mutex // guards advancing written and synced, and the fields below
+	ended   bool       // the log has failed or stopped
 	waiters []syncWaiter
 	failure atomic.Pointer[error]
 	done    chan struct{} // closed when ended
@@ -112,14 +112,14 @@ type Log struct {
 	stats    counters
 }
 
-// section is the state that the caller's sequencing section guards.
-type section struct {
-	head     uint64 // position of the next byte
-	ringHead uint64 // its ring position
+// appendState is the state that only the appender uses. The journal lock guards it.
+type appendState struct {
+	head     uint64 // the position of the next record
+	ringHead uint64 // the ring position of head
 	epoch    uint32
-	leaseMs  int64 // of the last record
+	leaseMs  int64 // the clocks of the last record
 	wallMs   int64
-	last     uint64 // position of the last record; 0 if there is none
+	last     uint64 // the position of the last record; 0 if there is none
 	lastCRC  uint32
 	quiet    bool
 	closed   bool
@@ -128,10 +128,13 @@ type section struct {
 
 const noQuiet = ^uint64(0)
 
-// Open locks the data directory, recovers the log and gives every record from where Options.Begin says to replay,
-// in log order. It appends nothing. A *DamageError says that data that was durable is damaged; a *LockedError
-// that another broker has the directory; an *AnchorError that the log has another record where Begin said;
-// a *VersionError that the directory is of a newer leasemq.
+// Open locks the data directory, recovers the log, and calls replay for each record in log order, starting where
+// Options.Begin says. It appends nothing. Besides I/O errors, it returns:
+//
+//   - a *DamageError if durable data is damaged;
+//   - a *LockedError if another broker has locked the directory;
+//   - an *AnchorError if the log does not match the result of Options.Begin;
+//   - a *VersionError if a newer release wrote the directory.
 func Open(o Options, replay func(Record) error) (*Log, error) {
 	began := time.Now()
 	o, err := o.withDefaults()
@@ -140,13 +143,13 @@ func Open(o Options, replay func(Record) error) (*Log, error) {
 	}
 	o.FS = Tolerant(o.FS, o.Logger)
 	l := &Log{
-		o:        o,
-		dir:      filepath.Join(o.Dir, logDirName),
-		reading:  openSegments{most: o.OpenSegments},
-		feeders:  map[uint64]feeder{},
-		wake:     newSignal(),
-		progress: newSignal(), syncSoon: newSignal(), syncNow: newSignal(),
-		fillRing: newSignal(), readyMore: newSignal(), prepare: newSignal(),
+		o:         o,
+		dir:       filepath.Join(o.Dir, logDirName),
+		openFiles: openSegments{limit: o.OpenSegments},
+		feeders:   map[uint64]feeder{},
+		wake:      newSignal(),
+		progress:  newSignal(), syncSoon: newSignal(), syncNow: newSignal(),
+		fillRing: newSignal(), populateMore: newSignal(), prepare: newSignal(),
 		done: make(chan struct{}), flushing: make(chan struct{}, 1),
 	}
 	l.lazyTimer = time.AfterFunc(time.Hour, l.flushLazy)
@@ -192,14 +195,14 @@ func (l *Log) open(replay func(Record) error) error {
 	if l.ring, err = newRing(l.o.RingBytes); err != nil {
 		return err
 	}
-	// Readers may come after Close: the ring goes when nobody can.
+	// Readers may still use the ring after Close, so it is unmapped only when the Log is unreachable.
 	runtime.AddCleanup(l, func(region mmap.MMap) { region.Unmap() }, l.ring.region)
 	l.sizeRing()
 
 	end := l.recovery.End
-	l.begin = end
-	l.section.head = end // the rest of the section is what recovery found
-	l.places[l.placeSlot(l.geo.segment(end))].Store(end)
+	l.endAtOpen = end
+	l.appender.head = end // recover has set the other fields
+	l.ringDeltas[l.deltaSlot(l.geo.segment(end))].Store(end)
 	l.appended.Store(end)
 	l.written.Store(end)
 	l.synced.Store(end)
@@ -207,21 +210,21 @@ func (l *Log) open(replay func(Record) error) error {
 	return nil
 }
 
-// syncNewDirectories makes the names of a new data directory, and of log in it, durable.
+// syncNewDirectories makes the names of a new data directory and of its log subdirectory durable.
 func (l *Log) syncNewDirectories() error {
 	if err := l.o.FS.SyncDir(l.o.Dir); err != nil {
 		return fmt.Errorf("mmaplog: %w", err)
 	}
-	// The parent may be none of our business.
+	// The broker may have no permission to open the parent.
 	if err := l.o.FS.SyncDir(filepath.Dir(l.o.Dir)); err != nil && !errors.Is(err, os.ErrPermission) {
 		return fmt.Errorf("mmaplog: %w", err)
 	}
 	return nil
 }
 
-// sizeRing works out what the ring keeps back for the log's own records, and how many segments can lie
-// in it. Two neighbouring segments together hold at least a segment's worth of records, for the first
-// one ended only because a record of the second did not fit.
+// sizeRing computes how much of the ring to reserve for the log's own records, and sizes ringDeltas for the number of
+// segments that the ring can span. Two consecutive segments together hold at least one segment's worth of records,
+// because the first ended only when a record of the second did not fit.
 func (l *Log) sizeRing() {
 	crossings := 2*(uint64(l.o.RingBytes)/(l.geo.segmentBytes-3*endBytes)+1) + 1
 	l.slack = (crossings + 2) * endBytes
@@ -232,17 +235,17 @@ func (l *Log) sizeRing() {
 	for n < 2*crossings+4 {
 		n *= 2
 	}
-	l.places = make([]atomic.Uint64, n)
+	l.ringDeltas = make([]atomic.Uint64, n)
 }
 
-// Start opens an epoch: it appends the EPOCH record, returns when that is durable, and leaves the log ready for
-// appends. A log whose last segment has an older format version goes on in a new one. The epoch must be above
-// Recovery().LastEpoch, the lease clock not below LastLeaseMs.
+// Start begins an epoch and enables appends. It appends the EPOCH record, and returns when that record is durable. If
+// the last segment has an older format version, the log continues in a new segment. epoch must be above
+// Recovery().LastEpoch, and leaseMs must not be below Recovery().LastLeaseMs.
 func (l *Log) Start(epoch uint32, leaseMs, wallMs int64) error {
 	r := &l.recovery
 	switch {
 	case l.started:
-		return errors.New("mmaplog: the log was started before")
+		return errors.New("mmaplog: the log is already started")
 	case epoch <= r.LastEpoch:
 		return fmt.Errorf("mmaplog: epoch %d is not above %d, the last one in the log", epoch, r.LastEpoch)
 	case leaseMs < r.LastLeaseMs:
@@ -271,13 +274,13 @@ func (l *Log) Start(epoch uint32, leaseMs, wallMs int64) error {
 // startWriting opens the last segments for writing and starts the log's goroutines. upgrade reports that the last
 // segment has an older format version, and that a newer one is ready.
 func (l *Log) startWriting() (upgrade bool, err error) {
-	if err := l.renewNext(); err != nil {
+	if err := l.upgradeNext(); err != nil {
 		return false, err
 	}
 	if err := l.openTail(); err != nil {
 		return false, err
 	}
-	if upgrade, err = l.makeNext(); err != nil {
+	if upgrade, err = l.prepareUpgrade(); err != nil {
 		return false, err
 	}
 	l.started = true
@@ -300,25 +303,26 @@ func (l *Log) run(name string, loop func()) {
 	})
 }
 
-// Recovery is what Open found.
+// Recovery returns what Open found and did.
 func (l *Log) Recovery() Recovery { return l.recovery }
 
-// First is the position of the first record that is still there, or of the first there will be.
+// First returns the position of the oldest record that has not been deleted, or where the first record will be.
 func (l *Log) First() uint64 { return l.geo.first(l.segments.Load().first) }
 
-// Traits are those of the log's file system.
+// Traits returns the traits of the log's file system.
 func (l *Log) Traits() Traits { return l.traits }
 
-// Appended is the end of what was appended.
+// Appended returns the end of the appended records.
 func (l *Log) Appended() uint64 { return l.appended.Load() }
 
-// Written is the end of what outlives the process.
+// Written returns the position below which the log survives a crash of the process.
 func (l *Log) Written() uint64 { return l.written.Load() }
 
-// Synced is the end of what outlives the machine.
+// Synced returns the position below which the log survives a power loss.
 func (l *Log) Synced() uint64 { return l.synced.Load() }
 
-// Committed is the end of what answers may speak of: Synced under SyncAlways, else Written.
+// Committed returns the position below which records may be revealed to clients: Synced under SyncAlways, and Written
+// otherwise.
 func (l *Log) Committed() uint64 {
 	if l.o.Policy == SyncAlways {
 		return l.synced.Load()
@@ -326,7 +330,7 @@ func (l *Log) Committed() uint64 {
 	return l.written.Load()
 }
 
-// Err is the failure of the store, nil while there is none. After it no position advances.
+// Err returns the storage error that ended the log, or nil. No position advances after such an error.
 func (l *Log) Err() error {
 	if p := l.failure.Load(); p != nil {
 		return *p
@@ -334,13 +338,13 @@ func (l *Log) Err() error {
 	return nil
 }
 
-// ErrClosed is the answer to calls after Close or Abort.
+// ErrClosed is returned by calls after Close or Abort.
 var ErrClosed = errors.New("mmaplog: the log is closed")
 
 // Sync waits until everything that was appended so far is durable.
 func (l *Log) Sync() error { return l.SyncTo(context.Background(), l.Appended()) }
 
-// SyncTo waits until everything below pos, which was appended, is durable.
+// SyncTo waits until everything below pos is durable. pos must not be beyond Appended.
 func (l *Log) SyncTo(ctx context.Context, pos uint64) error {
 	wait := l.await(pos)
 	l.demandSync(pos)
@@ -353,20 +357,20 @@ func (l *Log) SyncTo(ctx context.Context, pos uint64) error {
 	}
 }
 
-// Close ends the log in order: everything durable, a CLEAN_STOP record last. Nobody may append any more; reads
-// of what has left the ring get ErrClosed. On a full disk, or after a failure, the log ends without that
-// record and the error says why.
+// Close flushes the log, appends a CLEAN_STOP record, and closes the files. Nothing may be appended during or after the
+// call, and reads of records that have left the ring return ErrClosed. If the disk is full or the log has failed, Close
+// ends the log without that record and returns the cause.
 func (l *Log) Close() error {
 	var err error
 	if l.started {
 		l.closing.Store(true)
-		// Everything before the CLEAN_STOP record first: its promise then covers all of it, and the next
-		// start has nothing to rewrite but that record.
+		// Flush first, so that the promise of the CLEAN_STOP record covers all earlier records. The next recovery then
+		// has only that record to rewrite.
 		if err = l.Sync(); err == nil {
 			l.appendCleanStop()
 			err = l.Sync()
 		} else if IsShortage(err) && l.Err() == nil {
-			l.SyncTo(context.Background(), l.geo.first(l.prepared.Load())) // what there is room for
+			l.SyncTo(context.Background(), l.geo.first(l.prepared.Load())) // flush what fits into the existing segments
 		}
 	}
 	l.stop()
@@ -377,32 +381,32 @@ func (l *Log) appendCleanStop() {
 	if l.o.Replicated {
 		return // the other nodes have another record at this position
 	}
-	if l.full.Load() && !l.geo.fits(l.section.head, codec.HeaderBytes) {
-		return // it would need a segment that there is no room for
+	if l.full.Load() && !l.geo.fits(l.appender.head, codec.HeaderBytes) {
+		return // the record would need a new segment, and the disk is full
 	}
-	h := codec.Header{Type: codec.TypeCleanStop, LeaseMs: l.section.leaseMs, WallMs: l.section.wallMs}
+	h := codec.Header{Type: codec.TypeCleanStop, LeaseMs: l.appender.leaseMs, WallMs: l.appender.wallMs}
 	l.appendRecord(&h, nil, nil, 0)
 	l.publishAppended(false)
 }
 
-// Abort ends the log as the death of the process would: what the system was handed stays, nothing more
-// is written. For tests.
+// Abort ends the log as if the process had been killed: written bytes remain, and nothing more is written. It is for
+// tests.
 func (l *Log) Abort() {
 	l.stop()
 	l.release()
 }
 
-// stop raises the fence and waits for the goroutines.
+// stop ends the log and waits for its goroutines to exit.
 func (l *Log) stop() {
 	l.end(ErrClosed, nil)
 	l.group.Wait()
 	l.lazyTimer.Stop()
-	l.section.closed = true
+	l.appender.closed = true
 }
 
-// release closes all files and gives the lock back. The goroutines have ended.
+// release closes all files and unlocks the directory. The goroutines must have exited.
 func (l *Log) release() error {
-	l.removeMu.Lock() // a removal that is on its way still needs the directory lock
+	l.removeMu.Lock() // a deletion in progress still needs the directory lock
 	defer l.removeMu.Unlock()
 	var errs []error
 	l.segMu.Lock()
@@ -414,7 +418,7 @@ func (l *Log) release() error {
 	l.segments.Store(&segmentTable{first: table.first})
 	l.segMu.Unlock()
 	for _, s := range table.list {
-		l.reading.remove(s)
+		l.openFiles.remove(s)
 	}
 	if l.lock != nil {
 		errs = append(errs, l.lock.Close())

@@ -7,12 +7,12 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// Scan gives fn the records that begin in [from, to) in log order, the log's own included, and waits for the disk.
-// from is a record boundary. It reads files, so it stops at the first record that was not yet
-// written as a whole when it began. Any goroutine may scan, after Open.
+// Scan calls fn, in log order, for each record that begins in [from, to), including the log's own records. from must be
+// a record boundary. Scan reads the segment files, so it waits for the disk, and stops at the first record that was not
+// completely written when it was called. Any goroutine may call it after Open.
 //
-// A bad record is a *RecordError. A scan that meets a removed segment ends with ErrRemoved; a segment that it is
-// reading stays readable to it, and does not keep the file from being removed.
+// Scan returns a *RecordError for an invalid record, and an error that wraps ErrRemoved when it reaches a deleted
+// segment. It does not prevent deletions, but can finish the segment that it is reading.
 func (l *Log) Scan(ctx context.Context, from, to uint64, fn func(Record) error) error {
 	written := l.written.Load()
 	done := ctx.Done()
@@ -42,7 +42,7 @@ func (l *Log) Scan(ctx context.Context, from, to uint64, fn func(Record) error) 
 	return nil
 }
 
-// scanSegment is the part of a Scan in the segment of from, with the buffer of the one before.
+// scanSegment performs the part of a Scan that lies in the segment of from. It reuses and returns the read buffer.
 func (l *Log) scanSegment(c *chain, buf []byte, from, to, written uint64, fn func(Record) error) (scanStop, []byte, error) {
 	seg, err := l.openAt(from)
 	if err != nil {
@@ -51,12 +51,12 @@ func (l *Log) scanSegment(c *chain, buf []byte, from, to, written uint64, fn fun
 	defer seg.release()
 	base, off := l.geo.base(seg.index), l.geo.offset(from)
 	s := segmentScan{file: seg.file, path: seg.path, base: base, size: int64(l.geo.segmentBytes), buf: buf}
-	// Where a bound lies in this segment it is an offset above 0, because from lies below both.
+	// from is below both limits, so a limit in this segment has an offset above 0, and 0 can mean no limit.
 	if to-base < l.geo.segmentBytes {
 		s.to = int64(to - base)
 	}
 	if written-base < l.geo.segmentBytes {
-		s.have = int64(written - base)
+		s.readLimit = int64(written - base)
 	}
 	if off < segmentHeaderBytes || off%codec.Align != 0 {
 		return scanStop{}, nil, &RecordError{File: seg.path, Offset: off, Position: from, What: "no record can begin there"}
@@ -68,9 +68,9 @@ func (l *Log) scanSegment(c *chain, buf []byte, from, to, written uint64, fn fun
 	return stop, s.buf, err
 }
 
-// ReadHeader reads and checks (length, own position, CRC) the record at a position below Written and returns its header.
-// It waits for the disk. The error is a *RecordError where there is no good record, wraps ErrRemoved where
-// there is none any more, else is one of reading.
+// ReadHeader verifies the length, position and checksum of the record at a position below Written, and returns its
+// header. It waits for the disk. It returns a *RecordError if there is no valid record, an error that wraps ErrRemoved
+// if the segment was deleted, or a read error.
 func (l *Log) ReadHeader(position uint64) (codec.Header, error) {
 	written := l.written.Load()
 	if position >= written {
@@ -87,5 +87,5 @@ func (l *Log) ReadHeader(position uint64) (codec.Header, error) {
 	return r.Header, err
 }
 
-// SegmentEnd is the base of the segment behind the one that position lies in.
+// SegmentEnd returns the end of the segment that contains position, which is the base of the next segment.
 func (l *Log) SegmentEnd(position uint64) uint64 { return l.geo.base(l.geo.segment(position) + 1) }

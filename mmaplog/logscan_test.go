@@ -120,7 +120,7 @@ func TestScanErrors(t *testing.T) {
 		fs.Poke(segmentPath(1), func(b []byte) { copy(b, whole) })
 	}
 	for _, from := range []uint64{first + 8, first + 3, first - 8, 0} {
-		err := r.Scan(ctx, from, math.MaxUint64, noRecord)
+		err := r.Scan(ctx, from, math.MaxUint64, ignoreRecord)
 		if got, ok := errors.AsType[*RecordError](err); !ok || got.Position != from {
 			t.Errorf("from %d: %v", from, err)
 		}
@@ -148,7 +148,7 @@ func TestScanErrors(t *testing.T) {
 		t.Errorf("after %d records: %v", n, err)
 	}
 	r.Abort()
-	if err := r.Scan(context.Background(), first, math.MaxUint64, noRecord); !errors.Is(err, ErrClosed) {
+	if err := r.Scan(context.Background(), first, math.MaxUint64, ignoreRecord); !errors.Is(err, ErrClosed) {
 		t.Errorf("after the end: %v", err)
 	}
 }

@@ -7,22 +7,22 @@ import (
 	"sync/atomic"
 )
 
-// mappedFeeder writes a segment by storing into a mapping and syncs it with ranged msync.
+// mappedFeeder writes a segment by storing into a mapping, and flushes it with ranged msync.
 //
-// A store that faults stops the whole process at the next garbage collection until the disk has answered,
-// a system call only its own goroutine. So the pages are readied by system calls: a goroutine of its own
-// runs ahead of the writer by PopulateAhead (not further: it dirties what it readies, and the kernel
-// write-protects again what it has written back), and the writer calls populate once more for the very
-// pages that it is about to store to, which costs little where they are ready.
+// A store that takes a page fault stops the whole process at the next garbage collection, until the disk responds. A
+// system call blocks only its own goroutine. Pages are therefore populated (faulted in) by system calls, twice. The
+// populator goroutine runs PopulateAhead bytes ahead of the writer. It goes no further, because populating dirties a
+// page, and the kernel write-protects it again after writing it back. The writer then populates the pages again just
+// before it stores to them, which is cheap if they are still populated.
 //
-// The file's descriptor is closed once it is mapped; the mapping keeps the file.
+// The file's descriptor is closed once the file is mapped. The mapping keeps the file open.
 type mappedFeeder struct {
-	m     Mapping
-	path  string
-	size  int64
-	ready atomic.Int64 // populated up to here, at least once
+	m            Mapping
+	path         string
+	size         int64
+	populatedEnd atomic.Int64 // the pages below this offset have been populated at least once
 
-	mu     sync.Mutex // ahead against close
+	mu     sync.Mutex // keeps close from unmapping during populateTo
 	closed bool
 }
 
@@ -42,10 +42,10 @@ func newMappedFeeder(f File, path string, size int64) (feeder, error) {
 
 func (s *mappedFeeder) write(b []byte, off int64) error {
 	if err := s.m.Populate(off, int64(len(b))); err != nil {
-		return fmt.Errorf("mmaplog: ready %s at %d: %w", s.path, off, err)
+		return fmt.Errorf("mmaplog: populate %s at %d: %w", s.path, off, err)
 	}
-	if end := off + int64(len(b)); s.ready.Load() < end {
-		s.ready.Store(end) // racing with ahead loses nothing but a system call
+	if end := off + int64(len(b)); s.populatedEnd.Load() < end {
+		s.populatedEnd.Store(end) // a race with populateTo costs only an extra system call
 	}
 	if err := store(s.m.Bytes()[off:off+int64(len(b))], b); err != nil {
 		return fmt.Errorf("mmaplog: store into %s at %d: %w", s.path, off, err)
@@ -53,8 +53,8 @@ func (s *mappedFeeder) write(b []byte, off int64) error {
 	return nil
 }
 
-// store copies b to dst, a mapping, and turns the signal of a store that the medium refused into an
-// error. What was copied by then is unknown.
+// store copies b to dst, which is part of a mapping. If the copy faults because of an I/O error, store returns an error
+// instead of crashing, and it is unknown how much was copied.
 func store(dst, b []byte) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -76,26 +76,26 @@ func store(dst, b []byte) (err error) {
 
 func (s *mappedFeeder) sync(from, to int64) error {
 	if err := s.m.Flush(from, to-from); err != nil {
-		return fmt.Errorf("mmaplog: flush %s, bytes %d to %d: %w", s.path, from, to, bare(err))
+		return fmt.Errorf("mmaplog: flush %s, bytes %d to %d: %w", s.path, from, to, withoutPath(err))
 	}
 	return nil
 }
 
-func (s *mappedFeeder) ahead(off int64) (int64, error) {
+func (s *mappedFeeder) populateTo(off int64) (int64, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	from, to := s.ready.Load(), min(off, s.size)
+	from, to := s.populatedEnd.Load(), min(off, s.size)
 	if s.closed || from >= to {
 		return 0, nil
 	}
 	if err := s.m.Populate(from, to-from); err != nil {
-		return 0, fmt.Errorf("mmaplog: ready %s at %d: %w", s.path, from, err)
+		return 0, fmt.Errorf("mmaplog: populate %s at %d: %w", s.path, from, err)
 	}
-	s.ready.Store(to)
+	s.populatedEnd.Store(to)
 	return to - from, nil
 }
 
-func (s *mappedFeeder) readied() int64 { return s.ready.Load() }
+func (s *mappedFeeder) populated() int64 { return s.populatedEnd.Load() }
 
 func (s *mappedFeeder) close() error {
 	s.mu.Lock()

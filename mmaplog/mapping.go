@@ -9,22 +9,21 @@ import (
 	mmap "github.com/edsrzf/mmap-go"
 )
 
-// pageBytes is the granularity of populate and flush. It is the page size of the machine or a multiple.
+// pageBytes is the machine's page size, which is the granularity of Populate and Flush.
 var pageBytes = int64(os.Getpagesize())
 
-// mapping is a shared, writable mapping of a whole file.
+// mapping is a shared, writable mapping of a whole file. Its users must maintain these invariants:
 //
-// Invariants:
-//  1. Every byte that is stored to lies in allocated blocks (Allocate came first), so that a store cannot
-//     find the disk full. What is left to go wrong is the medium itself.
-//  2. The file is never truncated while the mapping lives.
-//  3. No descriptor that could write to the file is kept: a stray write through a reused descriptor number
-//     must not find a log behind it.
+//  1. Stores go only to blocks that Allocate has reserved, so a store cannot find the disk full. It can still fail with
+//     an I/O error.
+//  2. The file is never truncated while it is mapped.
+//  3. No writable descriptor of the file is kept, so that a stray write to a reused descriptor number cannot reach the
+//     log.
 //
-// Populate and Flush may run beside each other and beside stores; unmap may not run beside anything.
+// Populate, Flush and stores may run concurrently. Unmap must not run concurrently with any of them.
 type mapping struct {
 	mem    mmap.MMap
-	handle *os.File // for the flush, on systems whose msync does not reach the disk; else nil
+	handle *os.File // a descriptor for Flush on systems where msync does not reach the disk; nil on Linux
 }
 
 func mapFile(f *os.File) (*mapping, error) {
@@ -42,8 +41,7 @@ func mapFile(f *os.File) (*mapping, error) {
 	return &mapping{mem: mem, handle: handle}, nil
 }
 
-// NoMapping tells that a file could not be mapped because its file system supports no shared mappings that can be
-// written to.
+// NoMapping reports whether err means that the file system does not support shared, writable mappings.
 func NoMapping(err error) bool {
 	call, ok := errors.AsType[*os.SyscallError](err)
 	if !ok || call.Syscall != "mmap" {
@@ -57,10 +55,10 @@ func NoMapping(err error) bool {
 	return false
 }
 
-// Bytes is the mapped memory.
+// Bytes returns the mapped memory.
 func (m *mapping) Bytes() []byte { return m.mem }
 
-// pages is [off, off+n) of the mapping, grown to whole pages.
+// pages returns the range [off, off+n) of the mapping, extended to whole pages.
 func (m *mapping) pages(off, n int64) []byte {
 	from := off &^ (pageBytes - 1)
 	to := min((off+n+pageBytes-1)&^(pageBytes-1), int64(len(m.mem)))
@@ -70,7 +68,7 @@ func (m *mapping) pages(off, n int64) []byte {
 	return m.mem[from:to]
 }
 
-// Populate readies [off, off+n) for stores, in a system call instead of in page faults.
+// Populate faults in the pages of [off, off+n) with a system call, so that stores to them take no page faults.
 func (m *mapping) Populate(off, n int64) error {
 	p := m.pages(off, n)
 	if len(p) == 0 {
@@ -79,8 +77,8 @@ func (m *mapping) Populate(off, n int64) error {
 	return os.NewSyscallError("madvise", populate(p))
 }
 
-// Flush makes what was stored in [off, off+n) durable. After an error nothing is known about those
-// bytes, and trying again would not tell: the kernel reports a failed write once.
+// Flush makes the range [off, off+n) durable. After an error, the state of those bytes is unknown. A retry proves
+// nothing, because the kernel reports a failed write only once.
 func (m *mapping) Flush(off, n int64) error {
 	p := m.pages(off, n)
 	if len(p) == 0 {
@@ -89,7 +87,7 @@ func (m *mapping) Flush(off, n int64) error {
 	return os.NewSyscallError("msync", flushMapped(p, m.handle))
 }
 
-// Unmap gives the address range back. Nobody may hold a slice of it.
+// Unmap removes the mapping. No slice of it may be used afterwards.
 func (m *mapping) Unmap() error {
 	if m.mem == nil {
 		return nil

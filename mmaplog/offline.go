@@ -10,63 +10,62 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// Reader reads the log of a data directory that no broker need be able to open: damaged, torn, with files missing.
-// It takes no lock and changes nothing. Beside a running broker it sees the segments that were there when it was
-// opened, and some end that the log had meanwhile; a segment that has been removed since may be an error of reading.
+// Reader reads a log without a broker, even if the log is damaged or torn, or has missing files. It takes no lock and
+// changes nothing. If a broker is running, the Reader sees the segments that existed when it was opened, up to an end
+// that the log has had since. Reading a segment that the broker has deleted meanwhile may fail.
 //
-// Whatever the files hold, it does not panic and asks for no more memory than the longest record. What the disk cannot
-// read counts as damage, not as an error. One goroutine may use it.
+// Whatever the files contain, a Reader does not panic, and allocates no more than the size of the largest record. It
+// reports unreadable bytes as damage, not as an error. It is not safe for concurrent use.
 type Reader struct {
 	fs    FS
-	dir   string // of the segments
+	dir   string // the directory of the segment files
 	geo   geometry
 	bytes fileReader
-	files []offlineFile // by base
+	files []offlineFile // sorted by base
 }
 
-// mostKeptFiles is how many segments a Reader keeps open, the oldest ones: a running broker may remove them while
-// they are read.
-const mostKeptFiles = 256
+// maxKeptFiles is how many segments a Reader keeps open. It keeps the oldest, because a running broker may delete those
+// while they are being read.
+const maxKeptFiles = 256
 
-// offlineFile is a segment file with what is wrong with it.
+// offlineFile is a segment file and the problems that a Reader has found with it.
 type offlineFile struct {
 	segmentFile
-	disk *salvage // the way to its bytes
-	// stray: no segment has that name, so the file stands outside the row.
+	disk *salvage // reads the file, with zeros for unreadable pages
+	// stray means that the file's name is not a valid base position, so the file is not part of the log.
 	stray bool
-	gap   *DamageError // segments are missing between this one and the one before
+	gap   *DamageError // set if segments are missing directly before this one
 }
 
-// SegmentInfo is one file with a segment's name.
+// SegmentInfo describes a file that is named like a segment.
 type SegmentInfo struct {
-	Base    uint64 // by its name
+	Base    uint64 // from the file name
 	Path    string
 	Size    int64
-	Problem string // why it is no segment of this log (bad header, wrong size ...), or what is missing before it; empty if it is one
+	Problem string // why the file is not a valid segment, or which segments are missing before it; empty if neither
 }
 
-// Tail is where the records end, and what lies there. One of Clean, Torn and Damage holds, or none: then
-// only zeroes follow, and the broker died or is running.
+// Tail describes where the valid records end and what follows them. At most one of Clean, Torn and Damage is set. If
+// none is, only zeros follow, which means that the broker crashed or is still running.
 type Tail struct {
-	End     uint64 // behind the last good record; what Repair may be given
-	Records int64  // good ones that were read, the log's own included
-	Bytes   int64  // their length
-	Clean   bool   // the last record is CLEAN_STOP, and nothing lies behind it
-	Torn    bool   // something lies behind the end that nothing promised: the next start cuts it off
+	End     uint64 // the end of the last valid record; a position to pass to Repair
+	Records int64  // how many valid records were read, including the log's own
+	Bytes   int64  // their total size
+	Clean   bool   // the last record is CLEAN_STOP, and only zeros follow
+	Torn    bool   // bytes that no promise covers follow End; the next start truncates them
 	Damage  *DamageError
-	CutWhy  string // what is there instead of a record, if anything is
+	CutWhy  string // why the bytes at End are not a record, if Torn or Damage is set
 
-	BehindRecords int   // good records behind the end, found by search
-	BehindBytes   int64 // their length
+	BehindRecords int   // how many valid records a search found after End
+	BehindBytes   int64 // their total size
 
-	Epoch   uint32 // of the last good record, as the clocks
+	Epoch   uint32 // the epoch and clocks of the last valid record
 	LeaseMs int64
 	WallMs  int64
-	Promise uint64 // the newest in the good records
+	Promise uint64 // the highest promise in the records that were read
 }
 
-// OpenReader opens the log in a data directory (Options.Dir) for reading only: it takes no lock, changes
-// nothing. fs nil: the real one.
+// OpenReader returns a Reader for the log in the data directory dir (Options.Dir). If fs is nil, it uses OS.
 func OpenReader(fs FS, dir string) (*Reader, error) {
 	if fs == nil {
 		fs = OS
@@ -77,25 +76,26 @@ func OpenReader(fs FS, dir string) (*Reader, error) {
 		return nil, err
 	}
 	for _, base := range bases {
-		f, err := lookAtSegment(&r.bytes, r.dir, base)
+		f, err := inspectSegment(&r.bytes, r.dir, base)
 		switch {
-		case err != nil && isGone(err):
-			continue // a running broker has removed it since
+		case err != nil && isNotExist(err):
+			continue // a running broker has just deleted it
 		case err != nil:
 			r.Close()
 			return nil, err
 		}
-		if len(r.files) < mostKeptFiles {
+		if len(r.files) < maxKeptFiles {
 			r.bytes.keep()
 		}
 		r.files = append(r.files, offlineFile{segmentFile: f, disk: &salvage{file: f.file}})
 	}
 	r.geo = geometry{segmentBytes: uint64(r.guessSegmentBytes())}
-	r.judge()
+	r.findProblems()
 	return r, nil
 }
 
-// guessSegmentBytes is the segment size by the first good header, else by the first file that could be one.
+// guessSegmentBytes returns the segment size from the first valid header. If there is none, it uses the size of the
+// first file that could be a segment.
 func (r *Reader) guessSegmentBytes() int64 {
 	guess := int64(0)
 	for _, f := range r.files {
@@ -109,8 +109,8 @@ func (r *Reader) guessSegmentBytes() int64 {
 	return cmp.Or(guess, DefaultSegmentBytes)
 }
 
-// judge finds the files that are not of the row, and the gaps.
-func (r *Reader) judge() {
+// findProblems marks stray files, files with the wrong segment size, and gaps between segments.
+func (r *Reader) findProblems() {
 	size := int64(r.geo.segmentBytes)
 	before := -1
 	for i := range r.files {
@@ -129,7 +129,7 @@ func (r *Reader) judge() {
 		}
 		if before >= 0 {
 			if expected := r.files[before].base + uint64(size); f.base != expected {
-				f.gap = missing(r.dir, expected, fmt.Sprintf("though there is a later one, %s", segmentName(f.base)))
+				f.gap = missing(r.dir, expected, fmt.Sprintf("although a later one exists, %s", segmentName(f.base)))
 			}
 		}
 		before = i
@@ -142,7 +142,7 @@ func (r *Reader) Close() error {
 	return r.bytes.close()
 }
 
-// First is the position of the first record of the oldest segment; 0 if there is none.
+// First returns the position of the first record of the oldest segment, or 0 if there is no segment.
 func (r *Reader) First() uint64 {
 	for _, f := range r.files {
 		if !f.stray {
@@ -152,15 +152,15 @@ func (r *Reader) First() uint64 {
 	return 0
 }
 
-// SegmentBytes is the size of a segment, by the first good header.
+// SegmentBytes returns the segment size, according to the first valid segment header.
 func (r *Reader) SegmentBytes() int64 { return int64(r.geo.segmentBytes) }
 
-// SegmentPath is the file that holds a position, or would.
+// SegmentPath returns the path of the segment file for a position, whether or not it exists.
 func (r *Reader) SegmentPath(position uint64) string {
 	return filepath.Join(r.dir, segmentName(r.geo.base(r.geo.segment(position))))
 }
 
-// Segments are the files with a segment's name, by position.
+// Segments returns the files that are named like segments, sorted by position.
 func (r *Reader) Segments() []SegmentInfo {
 	infos := make([]SegmentInfo, len(r.files))
 	for i, f := range r.files {
@@ -182,43 +182,44 @@ func problemText(err error) string {
 	return err.Error()
 }
 
-// Scan gives fn the records from a record boundary on (0: from First) to the first place that is not a good record,
-// and says what lies there, by the rules of recovery; but where Open stops at the first thing that is wrong
-// with the files, Scan reads up to it. Errors: those of fn, a *VersionError, and for from what ReadRecord says of a position
-// that the files do not have.
+// Scan calls fn for each record from the record boundary from (or First, if from is 0) up to the first invalid one, and
+// classifies what follows by the rules of recovery. Unlike Open, which fails at once if any file has a problem, Scan
+// reads all records before the problem. It returns an error of fn, a *VersionError, or, if the files do not contain
+// from, the same error as ReadRecord.
 func (r *Reader) Scan(from uint64, fn func(Record) error) (Tail, error) {
 	t := Tail{End: cmp.Or(from, r.First())}
 	if err := r.Newer(); err != nil {
 		return t, err
 	}
 	if from != 0 {
-		if err := r.boundary(from); err != nil {
+		if err := r.checkPosition(from); err != nil {
 			return t, err
 		}
 	}
 	var c chain
 	for before := ^uint64(0); ; before = t.End {
-		i, stop, err := r.scanRow(&t, &c, fn)
+		i, stop, err := r.scanFiles(&t, &c, fn)
 		if err != nil {
 			return t, err
 		}
-		b, err := r.search(t.End, noRecord)
+		b, err := r.search(t.End, ignoreRecord)
 		if err != nil {
 			return t, err
 		}
 		if t.Damage == nil && b.promise > t.End && t.End != before {
-			// A hole; or a running broker has appended there since, and flushed that, before the search came by.
+			// Either the log has a hole, or a running broker appended and flushed records before the search got there.
 			if _, err := r.ReadRecord(t.End); err == nil {
 				continue
 			}
 		}
-		r.judgeTail(&t, &c, stop, b, i)
+		r.classifyTail(&t, &c, stop, b, i)
 		return t, nil
 	}
 }
 
-// scanRow reads records from t.End on, until they end in file i or a file is none of the row, and moves t.End there.
-func (r *Reader) scanRow(t *Tail, c *chain, fn func(Record) error) (i int, stop scanStop, err error) {
+// scanFiles reads records from t.End until it finds an invalid record or a file with a problem, and advances t.End to
+// that point. i is the index of the file at which it stopped.
+func (r *Reader) scanFiles(t *Tail, c *chain, fn func(Record) error) (i int, stop scanStop, err error) {
 	var buf []byte
 	first := r.fileOf(t.End)
 	for i = max(first, 0); i < len(r.files); i++ {
@@ -234,12 +235,12 @@ func (r *Reader) scanRow(t *Tail, c *chain, fn func(Record) error) (i int, stop 
 		if t.Damage != nil {
 			break
 		}
-		s := f.scanThrough(int64(r.geo.segmentBytes), buf)
+		s := f.scanTolerant(int64(r.geo.segmentBytes), buf)
 		if stop, err = s.run(c, r.geo.offset(t.End), fn); err != nil {
 			return i, stop, err
 		}
 		buf, t.End = s.buf, f.base+uint64(stop.off)
-		if stop.wrong {
+		if stop.inconsistent {
 			t.Damage = &DamageError{File: f.path, Offset: stop.off, Position: t.End, What: stop.why}
 		}
 		if !stop.ended {
@@ -252,8 +253,9 @@ func (r *Reader) scanRow(t *Tail, c *chain, fn func(Record) error) (i int, stop 
 	return i, stop, nil
 }
 
-// judgeTail says what lies behind the end of a scan, which stopped at file i; b is what a search found there.
-func (r *Reader) judgeTail(t *Tail, c *chain, stop scanStop, b behind, i int) {
+// classifyTail sets the fields of t that describe what follows the last valid record. The scan stopped in file i, and b
+// is the result of searching the rest of the log.
+func (r *Reader) classifyTail(t *Tail, c *chain, stop scanStop, b leftovers, i int) {
 	damaged := func(what string, promise uint64) {
 		if t.Damage == nil {
 			t.Damage = &DamageError{File: r.SegmentPath(t.End), Offset: r.geo.offset(t.End), Position: t.End, Promise: promise, What: what}
@@ -267,7 +269,7 @@ func (r *Reader) judgeTail(t *Tail, c *chain, stop scanStop, b behind, i int) {
 	for j := range r.files {
 		f := &r.files[j]
 		if f.disk.err != nil && j >= i {
-			damaged(fmt.Sprintf("%s cannot be read at byte %d: %v", f.path, f.disk.first, bare(f.disk.err)), 0)
+			damaged(fmt.Sprintf("%s cannot be read at byte %d: %v", f.path, f.disk.first, withoutPath(f.disk.err)), 0)
 		}
 		if t.Damage != nil {
 			break
@@ -285,17 +287,17 @@ func (r *Reader) judgeTail(t *Tail, c *chain, stop scanStop, b behind, i int) {
 	}
 }
 
-// ScanBehind gives fn the good records that lie at end or behind it: whatever names its own position and has a
-// good checksum, found by search, in the order of the files.
+// ScanBehind calls fn, in file order, for each valid record at or after end. It finds them by searching for headers
+// that contain their own position and a correct checksum.
 func (r *Reader) ScanBehind(end uint64, fn func(Record) error) error {
 	_, err := r.search(end, fn)
 	return err
 }
 
-// search looks for records from position end on. used of the answer says only whether there is anything but
-// zeroes.
-func (r *Reader) search(end uint64, fn func(Record) error) (behind, error) {
-	all := behind{used: noOffset}
+// search looks for valid records at or after the position end, in all files. In its result, used indicates only whether
+// any nonzero byte was found.
+func (r *Reader) search(end uint64, fn func(Record) error) (leftovers, error) {
+	all := leftovers{used: noOffset}
 	for i := range r.files {
 		b, err := r.files[i].search(r.geo, end, fn)
 		all.records, all.bytes, all.promise = all.records+b.records, all.bytes+b.bytes, max(all.promise, b.promise)
@@ -307,33 +309,33 @@ func (r *Reader) search(end uint64, fn func(Record) error) (behind, error) {
 	return all, nil
 }
 
-// search looks for records of one file from position end on.
-func (f *offlineFile) search(geo geometry, end uint64, fn func(Record) error) (behind, error) {
-	size := min(f.size, int64(geo.segmentBytes)) // what lies behind that names positions of the next segment
+// search looks for valid records at or after the position end in this file.
+func (f *offlineFile) search(geo geometry, end uint64, fn func(Record) error) (leftovers, error) {
+	size := min(f.size, int64(geo.segmentBytes)) // any excess bytes would have positions of the next segment
 	off := int64(segmentHeaderBytes)
 	if end > f.base {
 		if end-f.base >= uint64(size) {
-			return behind{used: noOffset}, nil
+			return leftovers{used: noOffset}, nil
 		}
 		off = max(off, int64(end-f.base+codec.Align-1)&^(codec.Align-1))
 	}
-	s := f.scanThrough(size, nil)
-	return s.look(off, fn)
+	s := f.scanTolerant(size, nil)
+	return s.search(off, fn)
 }
 
-// ReadRecord reads and checks (length, own position, CRC) the record at a position. The error is a *RecordError where there is
-// no good record, and wraps ErrRemoved below First.
+// ReadRecord reads the record at a position and verifies its length, position and checksum. It returns a *RecordError
+// if there is no valid record, and an error that wraps ErrRemoved below First.
 func (r *Reader) ReadRecord(position uint64) (Record, error) {
-	if err := r.boundary(position); err != nil {
+	if err := r.checkPosition(position); err != nil {
 		return Record{}, err
 	}
 	f := &r.files[r.fileOf(position)]
 	size := min(f.size, int64(r.geo.segmentBytes))
-	s := f.scanThrough(size, nil)
+	s := f.scanTolerant(size, nil)
 	return s.readRecord(r.geo.offset(position), size)
 }
 
-// fileOf is the index of the file of a position's segment; -1 if there is none.
+// fileOf returns the index of the file that contains a position, or -1.
 func (r *Reader) fileOf(position uint64) int {
 	base := position - uint64(r.geo.offset(position))
 	for i, f := range r.files {
@@ -344,8 +346,8 @@ func (r *Reader) fileOf(position uint64) int {
 	return -1
 }
 
-// boundary checks that a record could begin at a position, and that its segment is there.
-func (r *Reader) boundary(position uint64) error {
+// checkPosition checks that a record could begin at a position, and that its segment exists.
+func (r *Reader) checkPosition(position uint64) error {
 	off := r.geo.offset(position)
 	path := filepath.Join(r.dir, segmentName(position-uint64(off)))
 	bad := &RecordError{File: path, Offset: off, Position: position}
@@ -362,7 +364,8 @@ func (r *Reader) boundary(position uint64) error {
 	return bad
 }
 
-// Newer is the *VersionError of the first file that has a format newer than ours: nothing else that is found can then be judged.
+// Newer returns a *VersionError for the first file that has a newer format, or nil. If there is such a file, this
+// release cannot judge any other finding.
 func (r *Reader) Newer() error {
 	for _, f := range r.files {
 		if _, ok := errors.AsType[*VersionError](f.problem); ok {
@@ -379,25 +382,25 @@ func (f *offlineFile) asDamage() *DamageError {
 	return &DamageError{File: f.path, Position: f.base, What: problemText(f.problem)}
 }
 
-// scanThrough is scan past what the disk cannot read.
-func (f *offlineFile) scanThrough(size int64, buf []byte) segmentScan {
+// scanTolerant is like scan, but reads unreadable pages as zeros.
+func (f *offlineFile) scanTolerant(size int64, buf []byte) segmentScan {
 	s := f.scan(size, buf)
 	s.file = f.disk
 	return s
 }
 
-// salvage reads a file parts of which the disk cannot give: they come back as zeroes, page by page, and are noted.
+// salvage reads a file that may have unreadable pages. It returns zeros for them, and records the first failure.
 type salvage struct {
 	file  io.ReaderAt
-	first int64 // lowest offset that could not be read
-	err   error // why; nil: all could be read
+	first int64 // the lowest offset that could not be read
+	err   error // the error at that offset; nil if all reads succeeded
 }
 
 const salvagePage = 4 << 10
 
 func (s *salvage) ReadAt(b []byte, off int64) (int, error) {
 	n, err := s.file.ReadAt(b, off)
-	if n == len(b) || err == nil || err == io.EOF || isGone(err) || noDescriptor(err) {
+	if n == len(b) || err == nil || err == io.EOF || isNotExist(err) || noDescriptor(err) {
 		return n, err
 	}
 	for at := 0; at < len(b); {

@@ -89,7 +89,7 @@ func TestReader(t *testing.T) {
 			if _, err := r.ReadRecord(bad); err == nil {
 				t.Errorf("a record at %d", bad)
 			}
-			if _, err := r.Scan(bad, noRecord); err == nil && bad != 0 && bad != 72 && bad != last.end() {
+			if _, err := r.Scan(bad, ignoreRecord); err == nil && bad != 0 && bad != 72 && bad != last.end() {
 				t.Errorf("scanned from %d", bad)
 			}
 		}
@@ -112,8 +112,8 @@ func TestReader(t *testing.T) {
 	}
 }
 
-// Given a log that goes on while it is read, then what the reader takes for the end is no damage, although later records promise
-// more by the time that it looks behind.
+// If the log grows while it is read, the reader does not report damage at the end that it saw, although its search then
+// finds later records with higher promises.
 func TestReaderBesideAppends(t *testing.T) {
 	whole, all := longLog(t, IOStaged, true)
 	from := all[slices.IndexFunc(all, func(k kept) bool { return k.header.Position > minSegmentBytes+30_000 })].header.Position
@@ -202,9 +202,9 @@ func shortLog(t *testing.T) (*memFS, From, []kept) {
 	return fs, from, records
 }
 
-// Every byte of a log flipped, and every truncation and every torn tail of it, with its beginning removed and from
-// snapshots in it. Open refuses, naming the place, or cuts off what nothing promised; it never takes back a record that another one
-// promised. The offline reader agrees.
+// The test flips every byte of a log whose beginning was deleted, and tries every truncation and torn tail, starting
+// from snapshots. Open either fails and names the place, or truncates only what no promise covers. The offline reader
+// agrees.
 func TestEveryByteFromSnapshot(t *testing.T) {
 	whole, first, all := shortLog(t)
 	froms := append([]From{first}, anchors(all)...)
@@ -343,7 +343,7 @@ func TestReaderUnreadable(t *testing.T) {
 	fs, all := longLog(t, IOStaged, true)
 	bad := slices.IndexFunc(all, func(k kept) bool { return k.header.Position > minSegmentBytes+20_000 && len(k.raw) > salvagePage+64 })
 	broken := &brokenFS{FS: fs, name: segmentPath(1),
-		at: (int64(all[bad].header.Position-minSegmentBytes) + 64 + salvagePage) &^ (salvagePage - 1)} // of a page that begins in that record
+		at: (int64(all[bad].header.Position-minSegmentBytes) + 64 + salvagePage) &^ (salvagePage - 1)}
 	tail, records := readAll(t, broken, 0)
 	if sameRecords(t, records, all[:bad]) != 0 || tail.Damage == nil || tail.End != all[bad].header.Position {
 		t.Fatalf("%d records, %+v", len(records), tail)
@@ -387,11 +387,11 @@ func (f *brokenFile) ReadAt(b []byte, off int64) (int, error) {
 	return f.File.ReadAt(b, off)
 }
 
-// FuzzReader reads arbitrary bytes in files of arbitrary names. Nothing panics, memory stays bounded, what is given out fits together, and
-// where the reader says that a log can be cut Repair makes one that opens.
+// FuzzReader reads arbitrary bytes in files with arbitrary names. Nothing panics, memory stays bounded, and the
+// returned records are consistent. If the reader says that the log can be cut, Repair produces a log that opens.
 func FuzzReader(f *testing.F) {
 	fs := newMemFS()
-	r, err := Open(smallOptions(fs, IOStaged), noRecord)
+	r, err := Open(smallOptions(fs, IOStaged), ignoreRecord)
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -447,8 +447,8 @@ func FuzzReader(f *testing.F) {
 		}
 		for _, pos := range []uint64{baseA, baseB, tail.End, tail.End + 8, 1<<64 - 64} {
 			r.ReadRecord(pos)
-			r.Scan(pos, noRecord)
-			r.ScanBehind(pos, noRecord)
+			r.Scan(pos, ignoreRecord)
+			r.ScanBehind(pos, ignoreRecord)
 		}
 		runtime.ReadMemStats(&after)
 		if used := after.TotalAlloc - before.TotalAlloc; used > 64<<20 {
@@ -464,7 +464,7 @@ func FuzzReader(f *testing.F) {
 			}
 			return From{Position: f.First, LastPosition: f.First - 128}, nil
 		}
-		l, err := Open(o, noRecord)
+		l, err := Open(o, ignoreRecord)
 		if err != nil {
 			t.Fatalf("after a repair at %d: %v", tail.End, err)
 		}

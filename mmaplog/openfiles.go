@@ -7,25 +7,25 @@ import (
 	"sync/atomic"
 )
 
-// segment is one file of the log, as readers see it. Its file is opened when somebody waits for something in it.
+// segment is a segment file as readers see it. The file is opened on demand, by a read that may wait for the disk.
 type segment struct {
 	index uint64
 	path  string
 
-	opened atomic.Pointer[openSegment] // nil: it is not open
-	wanted atomic.Bool                 // it was read since openSegments looked at it last
-	gone   bool                        // it was removed: nothing is opened any more; guarded by openSegments.mu
+	opened       atomic.Pointer[openSegment] // nil if the file is not open
+	recentlyRead atomic.Bool                 // it was read since closeOne last examined it
+	removed      bool                        // it was deleted and must not be opened again; guarded by openSegments.mu
 }
 
-// openSegment is the open file of a segment. It is reference counted, so that it can be closed while readers come:
-// openSegments holds one reference, each read one more.
+// openSegment is the open file of a segment. It is reference counted, so that it can be closed safely during reads.
+// openSegments holds one reference, and each read holds another.
 type openSegment struct {
 	*segment
 	file File
 	refs atomic.Int64
 }
 
-// acquire gives the file of an open segment, with a reference that the caller gives back; nil if it is not open.
+// acquire returns the segment's open file with a reference that the caller must release, or nil if it is not open.
 func (s *segment) acquire() *openSegment {
 	o := s.opened.Load()
 	for o != nil {
@@ -34,8 +34,8 @@ func (s *segment) acquire() *openSegment {
 			return nil
 		}
 		if o.refs.CompareAndSwap(n, n+1) {
-			if !s.wanted.Load() {
-				s.wanted.Store(true)
+			if !s.recentlyRead.Load() {
+				s.recentlyRead.Store(true)
 			}
 			break
 		}
@@ -43,24 +43,25 @@ func (s *segment) acquire() *openSegment {
 	return o
 }
 
-// release gives a reference back; the last one closes the file.
+// release drops a reference. Dropping the last one closes the file.
 func (o *openSegment) release() {
 	if o.refs.Add(-1) == 0 {
 		o.file.Close()
 	}
 }
 
-// openSegments are the segments that are open: there are as many segments as the disk has room for, and a process has
-// few descriptors. When there are too many it closes one that was not read lately: a hand goes round, passes over
-// those that were read since it came by last, and takes the first other.
+// openSegments is a cache of open segment files, needed because a log can have more segments than the process has
+// descriptors. When it is full, it closes a file that was not read recently, which it chooses with the clock (second
+// chance) algorithm.
 type openSegments struct {
-	most int
-	mu   sync.Mutex
-	list []*segment
-	hand int
+	limit int
+	mu    sync.Mutex
+	list  []*segment
+	hand  int
 }
 
-// open opens a segment and gives it as acquire does; nil if it was removed. It may wait for the disk.
+// open opens a segment and returns it like acquire, or returns nil if the segment was deleted. It may wait for the
+// disk.
 func (t *openSegments) open(fs FS, s *segment) (*openSegment, error) {
 	file, err := fs.OpenFile(s.path, os.O_RDONLY, 0)
 	if err != nil {
@@ -68,47 +69,47 @@ func (t *openSegments) open(fs FS, s *segment) (*openSegment, error) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if s.gone {
+	if s.removed {
 		file.Close()
 		return nil, nil
 	}
-	if other := s.acquire(); other != nil { // somebody else was faster
+	if other := s.acquire(); other != nil { // another goroutine opened it first
 		file.Close()
 		return other, nil
 	}
 	o := &openSegment{segment: s, file: file}
 	o.refs.Store(2)
-	s.wanted.Store(true)
+	s.recentlyRead.Store(true)
 	s.opened.Store(o)
-	if len(t.list) >= t.most {
+	if len(t.list) >= t.limit {
 		t.closeOne()
 	}
 	t.list = append(t.list, s)
 	return o, nil
 }
 
-// closeOne closes the segment that is missed least. It needs mu.
+// closeOne closes a segment that was not read recently. The caller holds mu.
 func (t *openSegments) closeOne() {
 	for range len(t.list) {
 		t.hand = (t.hand + 1) % len(t.list)
-		if !t.list[t.hand].wanted.Swap(false) {
+		if !t.list[t.hand].recentlyRead.Swap(false) {
 			break
 		}
 	}
 	t.close(t.hand)
 }
 
-// close closes the i-th open segment. It needs mu.
+// close closes the i-th open segment. The caller holds mu.
 func (t *openSegments) close(i int) {
 	t.list[i].opened.Swap(nil).release()
 	t.list = slices.Delete(t.list, i, i+1)
 }
 
-// remove closes a segment for good. Who reads it keeps it open.
+// remove closes a segment permanently. Reads in progress keep the file open until they finish.
 func (t *openSegments) remove(s *segment) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s.gone = true
+	s.removed = true
 	if i := slices.Index(t.list, s); i >= 0 {
 		t.close(i)
 	}

@@ -68,7 +68,7 @@ func TestFewFilesAreOpen(t *testing.T) {
 		}
 		// Given a log of many segments,
 		r, _ := open(t, o)
-		for r.geo.segment(r.section.head) < segments {
+		for r.geo.segment(r.appender.head) < segments {
 			r.add(30_000)
 		}
 		r.commitAll()
@@ -92,7 +92,7 @@ func TestFewFilesAreOpen(t *testing.T) {
 			})
 		}
 		readers.Wait()
-		if err := r.Scan(context.Background(), r.First(), r.Appended(), noRecord); err != nil {
+		if err := r.Scan(context.Background(), r.First(), r.Appended(), ignoreRecord); err != nil {
 			t.Error(err)
 		}
 		// then few files are open; likewise when it starts again,
@@ -110,7 +110,7 @@ func TestFewFilesAreOpen(t *testing.T) {
 		if tail, _ := readAll(t, counted, 0); !(tail.Damage == nil && tail.Records >= int64(len(r.appended))) {
 			t.Errorf("%+v", tail)
 		}
-		atMost("read offline", mostKeptFiles+5)
+		atMost("read offline", maxKeptFiles+5)
 		closed("after a Reader")
 	})
 }

@@ -6,16 +6,16 @@ import (
 	"time"
 )
 
-// IOMode says how the writer brings bytes into a segment.
+// IOMode selects how the writer writes to segment files.
 type IOMode string
 
 const (
-	IOAuto   IOMode = "auto"   // what the probe of the directory's first start found faster
+	IOAuto   IOMode = "auto"   // the mode that the probe chose at the directory's first start
 	IOMapped IOMode = "mapped" // stores into a mapping, msync
 	IOStaged IOMode = "staged" // pwrite, fdatasync
 )
 
-// Policy says when bytes become durable, and with that what committed means.
+// Policy selects when the log is flushed, and thus which position counts as committed.
 type Policy string
 
 const (
@@ -24,61 +24,64 @@ const (
 	SyncNever    Policy = "never"    // committed = written; synced at segment ends and on request. For tests
 )
 
-// Options of a log. Zero values mean the defaults.
+// Options configure a log. A zero value selects the default.
 type Options struct {
-	Dir           string        // data directory; the log lies in Dir/log
-	IO            IOMode        // auto
-	Policy        Policy        // always
-	Interval      time.Duration // of SyncInterval: 100 ms
-	SegmentBytes  int64         // of a fresh directory: 32 MiB; a multiple of 64 KiB. An old directory keeps its own
-	RingBytes     int           // staging ring: 64 MiB
-	PopulateAhead int           // how far ahead of the writer a mapped segment's pages are readied: 8 MiB
-	OpenSegments  int           // most segments that stay open for reading: 128
-	MaxUnsynced   int64         // bound of the bytes that are written and not synced under SyncInterval: 256 MiB
+	Dir           string        // the data directory; the segments are in Dir/log
+	IO            IOMode        // default IOAuto
+	Policy        Policy        // default SyncAlways
+	Interval      time.Duration // the flush interval of SyncInterval; default 100 ms
+	SegmentBytes  int64         // a multiple of 64 KiB; default 32 MiB; an existing log keeps its own size
+	RingBytes     int           // the size of the ring buffer; default 64 MiB
+	PopulateAhead int           // how far ahead of the writer mapped pages are faulted in; default 8 MiB
+	OpenSegments  int           // how many segments stay open for reading; default 128
+	MaxUnsynced   int64         // the limit on written but unsynced bytes under SyncInterval; default 256 MiB
 
 	// Replicated makes the log that of a cluster node. Its segments have format version 8, it is started by Resume, it
 	// is flushed only on request (WantSync, SyncTo), and Close appends nothing.
 	Replicated bool
-	// Fetch, if set, returns another node's copy of the record at a position, for Restore. Its errors are those of Restore.
+	// Fetch, if set, returns another node's copy of the record at a position, for Restore. It returns the same errors
+	// as Restore.
 	Fetch func(position uint64) ([]byte, error)
 	// End, unless it is 0, makes recovery discard everything from this position on, whatever the records there promise.
 	// It must be a record boundary. The caller must pass it again after a crash, until Open has succeeded.
 	End uint64
-	// OnDoubt, if set, is called when recovery is about to cut the log at a position although no interrupted write explains
-	// what follows: those records may have been flushed and then damaged. An error makes Open fail before it cuts anything.
+	// OnDoubt, if set, is called when recovery is about to cut the log at a position although no interrupted write
+	// explains what follows. Those records may have been flushed and then damaged. If OnDoubt returns an error, Open
+	// fails before it cuts anything.
 	OnDoubt func(position uint64) error
 
-	// Begin says where replay may begin. Open calls it once, when it has the lock and has looked at names, sizes and
-	// headers of the files, before any record is read. nil: from the first record.
+	// Begin returns where the replay begins. Open calls it once, after locking the directory and checking the names,
+	// sizes and headers of the segment files, and before reading any record. If Begin is nil, the whole log is
+	// replayed.
 	Begin func(*Found) (From, error)
-	// OnCommit is called after committed advanced, by the goroutine that advanced it, under no lock. It must
-	// not block: no append reaches the disk while it runs.
+	// OnCommit is called after Committed has advanced, by the goroutine that advanced it, with no lock held. It must
+	// not block, because that would stall writes to the disk.
 	OnCommit func()
-	// OnAllocate is called after the disk has given the space of another segment, and before anything is written to
-	// that segment, by the goroutine that makes segments, under no lock. It must not block.
+	// OnAllocate is called after a new segment has been allocated and before any record is written to it. It runs on
+	// the goroutine that creates the segment, with no lock held, and must not block.
 	OnAllocate func()
-	// OnRoom is called after DiskFree has grown or DiskFull has changed, by the goroutine that makes segments,
-	// under no lock. It must not block.
+	// OnRoom is called after DiskFree has grown or DiskFull has changed. It runs on the preallocator, with no lock
+	// held, and must not block.
 	OnRoom func()
-	// OnFail is called once, when the store failed; see Log.Err. It must not block.
+	// OnFail is called once, when a storage error ends the log; see Log.Err. It must not block.
 	OnFail func(error)
 	// OnFlush is called after each flush with its duration and the bytes that it made durable, by the flushing
 	// goroutine, under no lock. It must not block.
 	OnFlush func(took time.Duration, bytes int64)
-	// FS is the file system, nil for the real one. Tests inject faults and crashes here.
+	// FS is the file system; default OS. Tests use it to inject failures and crashes.
 	FS     FS
 	Logger *slog.Logger
 }
 
-// DefaultSegmentBytes is the Options.SegmentBytes that 0 stands for.
+// DefaultSegmentBytes is the default of Options.SegmentBytes.
 const DefaultSegmentBytes = 32 << 20
 
 const (
 	minRingBytes   = 256 << 10
 	maxRingBytes   = 4 << 30
 	maxRingMargin  = 64 << 10
-	ringStepBytes  = 2 << 20 // populated at once: one huge page
-	ringAheadBytes = 8 << 20 // populated ahead of the head during the first lap
+	ringStepBytes  = 2 << 20 // the ring is populated in steps of one huge page
+	ringAheadBytes = 8 << 20 // how far ahead of its head the ring is populated during the first lap
 )
 
 func (o Options) withDefaults() (Options, error) {
@@ -141,7 +144,7 @@ func (o Options) withDefaults() (Options, error) {
 	return o, nil
 }
 
-// CheckSegmentBytes says what is wrong with n as Options.SegmentBytes.
+// CheckSegmentBytes returns an error if n is not valid for Options.SegmentBytes.
 func CheckSegmentBytes(n int64) error {
 	if n == 0 || validSegmentBytes(n) {
 		return nil

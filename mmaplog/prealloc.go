@@ -10,16 +10,16 @@ import (
 )
 
 const (
-	retryFirst = 20 * time.Millisecond
-	retryMost  = 2 * time.Second
+	firstRetryPause = 20 * time.Millisecond
+	maxRetryPause   = 2 * time.Second
 )
 
-// runPreallocator keeps one segment ready ahead of the one that is appended to, so that the writer finds
-// it. A disk without room is no failure: DiskFull tells the broker, and the next try may work.
+// runPreallocator is the preallocator goroutine. It keeps one empty segment ready after the current one, so that the
+// writer does not have to wait. A full disk does not fail the log: the preallocator sets DiskFull and retries.
 func (l *Log) runPreallocator() {
 	retry := time.NewTimer(time.Hour)
 	retry.Stop()
-	backoff := retryFirst
+	backoff := firstRetryPause
 	for {
 		for l.appended.Load() >= l.prepareAt.Load() {
 			index := l.prepared.Load()
@@ -28,7 +28,7 @@ func (l *Log) runPreallocator() {
 				if l.full.Swap(false) {
 					l.o.Logger.Info("the next log segment could be allocated again", slog.Uint64("segment", l.geo.base(index)))
 				}
-				backoff = retryFirst
+				backoff = firstRetryPause
 				l.progress.raise()
 				l.o.OnRoom()
 				continue
@@ -44,16 +44,16 @@ func (l *Log) runPreallocator() {
 				l.o.OnRoom()
 			}
 			if l.closing.Load() {
-				l.giveUp(l.geo.first(index), err) // a broker that wants to stop does not wait for room
+				l.failWaitersAbove(l.geo.first(index), err) // shutdown does not wait for disk space
 			}
 			retry.Reset(backoff)
-			backoff = min(2*backoff, retryMost)
+			backoff = min(2*backoff, maxRetryPause)
 			break
 		}
 		select {
 		case <-l.prepare:
 			if l.full.Load() && !l.closing.Load() {
-				select { // every append raises prepare now; the back-off stands
+				select { // every append now raises prepare, so wait out the back-off
 				case <-retry.C:
 				case <-l.done:
 					return
@@ -66,9 +66,9 @@ func (l *Log) runPreallocator() {
 	}
 }
 
-// prepareSegment makes a segment file: under a temporary name it is allocated, gets its header and is
-// synced; then it is renamed, and the directory synced. So a file with a segment's name is a whole, durable segment.
-// An error for which IsShortage holds may be tried again; after any other the state of the directory is unknown.
+// prepareSegment creates a segment file. It allocates, initializes and syncs the file under a temporary name, then
+// renames it and syncs the directory. A file with a segment's name is therefore always complete and durable. The call
+// may be retried if IsShortage is true of its error. After any other error, the state of the directory is unknown.
 func (l *Log) prepareSegment(index uint64) error {
 	began := time.Now()
 	base, size := l.geo.base(index), int64(l.geo.segmentBytes)
@@ -83,18 +83,19 @@ func (l *Log) prepareSegment(index uint64) error {
 		return fmt.Errorf("mmaplog: new segment: %w", errors.Join(err, l.o.FS.Remove(tmp)))
 	}
 	if err := l.o.FS.SyncDir(l.dir); noDescriptor(err) {
-		// Nothing was flushed that failed, and nothing is in the file: the next try makes it anew.
+		// No flush has failed and the file has no records, so it is safe to remove it and try again.
 		return fmt.Errorf("mmaplog: new segment: %w", errors.Join(err, f.Close(), l.o.FS.Remove(path)))
 	} else if err != nil {
 		f.Close()
-		// Not even a full disk may be retried here: the name may be durable or not.
+		// It is unknown whether the name is durable, so even a full disk must not be retried. %v hides the cause from
+		// IsShortage.
 		return fmt.Errorf("mmaplog: new segment %s: sync of the directory failed: %v", path, err)
 	}
 	l.o.OnAllocate()
 	if err := l.adoptSegment(index, path, f); err != nil {
 		return err
 	}
-	if o := l.openNow(base); o != nil { // so that the first reads need not wait for it
+	if o := l.tryOpenAt(base); o != nil { // open it now, so that the first reads need not wait
 		o.release()
 	}
 	l.stats.segmentsMade.Add(1)
@@ -102,8 +103,8 @@ func (l *Log) prepareSegment(index uint64) error {
 	return nil
 }
 
-// newSegmentFile makes an allocated, durable segment file without records, under the temporary name tmp; on an
-// error there is none.
+// newSegmentFile creates an allocated, durable and empty segment file under the temporary name tmp. On an error, it
+// removes the file.
 func newSegmentFile(fs FS, tmp string, h segmentHeader) (File, error) {
 	f, err := fs.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -126,8 +127,8 @@ func newSegmentFile(fs FS, tmp string, h segmentHeader) (File, error) {
 	return f, nil
 }
 
-// adoptSegment makes a segment that is durable on disk part of the log: w, open for writing, becomes its
-// feeder. It takes w over.
+// adoptSegment adds a durable segment file to the log. It takes ownership of w, which must be open for writing, and
+// uses it for the segment's feeder.
 func (l *Log) adoptSegment(index uint64, path string, w File) error {
 	feeder, err := l.newFeeder(l.mode, w, path, int64(l.geo.segmentBytes))
 	if err != nil {
@@ -137,11 +138,11 @@ func (l *Log) adoptSegment(index uint64, path string, w File) error {
 	defer l.segMu.Unlock()
 	l.addSegment(&segment{index: index, path: path})
 	l.feeders[index] = feeder
-	l.segmentsExist(index + 1)
+	l.setPrepared(index + 1)
 	return nil
 }
 
-// addSegment puts a segment into the readers' table. Under segMu.
+// addSegment appends a segment to the readers' table. The caller holds segMu.
 func (l *Log) addSegment(s *segment) {
 	old := l.segments.Load()
 	if old.end() != s.index {
@@ -150,9 +151,9 @@ func (l *Log) addSegment(s *segment) {
 	l.segments.Store(&segmentTable{first: old.first, list: append(old.list[:len(old.list):len(old.list)], s)})
 }
 
-// segmentsExist notes the number of the first segment that is still to be made, and from which position on
-// it is wanted.
-func (l *Log) segmentsExist(end uint64) {
+// setPrepared records that the segments below end exist, and that the next one is needed as soon as appends reach the
+// last of them.
+func (l *Log) setPrepared(end uint64) {
 	l.prepareAt.Store(l.geo.base(max(end, 1) - 1))
 	l.prepared.Store(end)
 }

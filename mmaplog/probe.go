@@ -12,15 +12,16 @@ import (
 	"time"
 )
 
-// probeResult is the file <Dir>/io: what the first start of the directory measured, and chose. It stays, so that
-// a broker does not change its ways from start to start; who moves a directory to another machine removes the file.
+// probeResult is the content of the file <Dir>/io: the measurements of the directory's first start, and the I/O mode
+// that it chose. The file is kept so that the mode does not change between starts. Delete it after moving the directory
+// to another machine.
 type probeResult struct {
 	Mode          IOMode  `json:"mode"`
-	StagedFlushes float64 `json:"stagedFlushes,omitempty"` // a second, each of a few kB; 0 in files of older versions
+	StagedFlushes float64 `json:"stagedFlushes,omitempty"` // small flushes per second; 0 in older files
 	MappedFlushes float64 `json:"mappedFlushes,omitempty"`
-	Staged        float64 `json:"stagedMBs"` // MB/s, written and flushed in chunks of 1 MiB
+	Staged        float64 `json:"stagedMBs"` // MB/s in flushed chunks of 1 MiB
 	Mapped        float64 `json:"mappedMBs"`
-	Chunks        int     `json:"chunksEach"` // of 1 MiB; 0 if small flushes decided
+	Chunks        int     `json:"chunksEach"` // 0 if the small flushes decided
 }
 
 func (p probeResult) String() string {
@@ -37,27 +38,28 @@ func (p probeResult) String() string {
 
 const (
 	probeChunk  = 1 << 20
-	probeChunks = 4 // a round
+	probeChunks = 4 // per round
 	probeRounds = 16
-	// On a slow disk fewer rounds do: leastRounds, and no more after probeTime.
-	leastRounds = 5
-	probeTime   = 1500 * time.Millisecond // for each size of writes
+	// On a slow disk, the probe stops after probeTime, provided that it has run minRounds.
+	minRounds = 5
+	probeTime = 1500 * time.Millisecond // for each write size
 
-	// clearGain is how much faster than staged writing mapped must be in small flushes. What differs by less may be
-	// noise, and then staged is the better choice: it takes less processor time, and a stalled disk does not stop the
+	// clearGain is how much faster mapped I/O must be for small flushes to be chosen. A smaller difference may be
+	// noise. Staged I/O is then the better choice, because it uses less CPU time and a stalled disk cannot stop the
 	// process.
 	clearGain = 1.1
-	// mappedShare is how much of the speed of staged writing is enough for mapped in large flushes.
+	// mappedShare is the fraction of the staged speed that mapped I/O must reach for large flushes.
 	mappedShare = 0.9
 )
 
-// What is written and flushed in a round, in bytes. Groups of messages do not end with a page.
+// The sizes, in bytes, that one round writes and flushes. Like real batches, the small ones are not page-aligned.
 var (
 	smallWrites = []int{3_000, 15_000, 3_000, 15_000, 3_000, 15_000, 3_000, 15_000}
 	largeWrites = slices.Repeat([]int{probeChunk}, probeChunks)
 )
 
-// chooseIO settles the mode: forced by the options, kept from the first start, or probed now.
+// chooseIO selects the I/O mode. It uses the mode in the options, or else the saved result of the probe, or else runs
+// the probe. A file system that is unsuitable for mappings always gets staged I/O.
 func (l *Log) chooseIO() error {
 	set := func(mode IOMode, why string) error {
 		l.mode, l.recovery.IO, l.recovery.IOWhy = mode, mode, why
@@ -72,13 +74,13 @@ func (l *Log) chooseIO() error {
 				"on this file system, writes through mmap can run out of space or hang",
 				slog.String("dir", l.dir))
 		}
-		return set(IOStaged, "the only way on this file system")
+		return set(IOStaged, "required on this file system")
 	}
 	if err := l.tryMapping(); NoMapping(err) {
 		if l.o.IO == IOMapped {
 			return fmt.Errorf("mmaplog: the file system of %s does not support mmap (%w): use --io staged", l.dir, err)
 		}
-		return set(IOStaged, "the file system supports no mappings")
+		return set(IOStaged, "the file system does not support mmap")
 	}
 	if l.o.IO == IOMapped {
 		return set(IOMapped, "forced")
@@ -103,10 +105,10 @@ func (l *Log) chooseIO() error {
 	return set(p.Mode, p.String())
 }
 
-// tryMapping maps a small file for a moment. What else goes wrong than that it cannot be mapped will be told by who
-// needs it.
+// tryMapping briefly maps a small file, to test whether the file system supports mappings. The caller ignores other
+// errors, because later operations will report them.
 func (l *Log) tryMapping() error {
-	path := filepath.Join(l.dir, "map"+tmpSuffix) // a crash leaves it to the next start to remove
+	path := filepath.Join(l.dir, "map"+tmpSuffix) // after a crash, the next start removes it
 	f, err := l.o.FS.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
@@ -165,13 +167,13 @@ func (l *Log) writeProbe(path string, p probeResult) error {
 	return fs.SyncDir(l.o.Dir)
 }
 
-// probe writes and flushes the same bytes through both kinds of segment, in turns that are short, so that whatever
-// else the disk has to do disturbs both. It stops as soon as mapped can no longer win, which keeps most first starts short.
+// probe writes and flushes the same bytes in both I/O modes. It alternates in short rounds, so that other disk activity
+// affects both equally. It stops as soon as mapped I/O can no longer win, which keeps most first starts short.
 func (l *Log) probe() (probeResult, error) {
 	round := sum(smallWrites) + sum(largeWrites)
 	feeders := map[IOMode]feeder{}
 	for _, mode := range []IOMode{IOStaged, IOMapped} {
-		path := filepath.Join(l.dir, "probe-"+string(mode)+tmpSuffix) // a crash leaves it to the next start to remove
+		path := filepath.Join(l.dir, "probe-"+string(mode)+tmpSuffix) // after a crash, the next start removes it
 		f, err := l.o.FS.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 		if err != nil {
 			return probeResult{}, err
@@ -197,7 +199,7 @@ func (l *Log) probe() (probeResult, error) {
 	// rounds measures writes of the given sizes until there are enough results, or decided reports true.
 	rounds := func(sizes []int, results func(*probeTimes) *[]time.Duration, decided func() bool) error {
 		began := time.Now()
-		for n := 0; n < probeRounds && (n < leastRounds || time.Since(began) < probeTime) && !decided(); n++ {
+		for n := 0; n < probeRounds && (n < minRounds || time.Since(began) < probeTime) && !decided(); n++ {
 			for _, mode := range modes {
 				d, err := timeWrites(feeders[mode], bytes, sizes, off)
 				if err != nil {
@@ -222,12 +224,12 @@ func (l *Log) probe() (probeResult, error) {
 	return judgeProbe(*staged, *mapped), nil
 }
 
-// probeTimes is how long each round of smallWrites, and each of largeWrites, took.
+// probeTimes holds the duration of each round of smallWrites and of largeWrites.
 type probeTimes struct{ small, large []time.Duration }
 
-// judgeProbe chooses mapped where it was clearly faster in small flushes, which is what a broker does most, and not
-// slower in large ones. It was clearly faster if it was so in three quarters of the rounds, each compared with the
-// staged round beside it: on a busy machine two probes would else choose differently.
+// judgeProbe chooses mapped I/O if it was clearly faster for small flushes, which are a broker's most common kind, and
+// not much slower for large ones. It must win three quarters of the rounds, each against the adjacent staged round.
+// That rule keeps the result repeatable on a busy machine.
 func judgeProbe(staged, mapped probeTimes) probeResult {
 	perSecond := func(what float64, rounds []time.Duration) float64 { return what / median(rounds).Seconds() }
 	p := probeResult{
@@ -257,7 +259,7 @@ func smallGains(staged, mapped probeTimes) (n int) {
 	return n
 }
 
-// median of the rounds, at least a nanosecond.
+// median returns the median duration, but at least 1 ns.
 func median(rounds []time.Duration) time.Duration {
 	return max(slices.Sorted(slices.Values(rounds))[len(rounds)/2], 1)
 }
@@ -272,7 +274,7 @@ func sum(sizes []int) (n int64) {
 // timeWrites writes and flushes pieces of these sizes from off on, and returns how long that took.
 func timeWrites(f feeder, bytes []byte, sizes []int, off int64) (time.Duration, error) {
 	began := time.Now()
-	if _, err := f.ahead(off + sum(sizes)); err != nil {
+	if _, err := f.populateTo(off + sum(sizes)); err != nil {
 		return 0, err
 	}
 	for _, size := range sizes {

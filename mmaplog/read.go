@@ -5,30 +5,30 @@ import (
 	"fmt"
 )
 
-// ErrRemoved is wrapped by the answer to reads of positions whose segment was removed.
+// ErrRemoved is wrapped by the error of a read from a segment that was deleted.
 var ErrRemoved = errors.New("mmaplog: no longer in the log")
 
 func removed(pos, first uint64) error {
 	return fmt.Errorf("%w: position %d; the log begins at %d", ErrRemoved, pos, first)
 }
 
-// TryRead fills dst with the log's bytes from pos on, without waiting for the disk: from the ring while they
-// are there, else from what the page cache holds. False: it would wait, ReadAt does. The range must lie in
-// one segment and end at or below Appended. ErrRemoved: its segment was removed.
+// TryRead fills dst with the log's bytes from pos on, using only the ring and the page cache. It returns false if it
+// would have to wait for the disk; use ReadAt then. The range must lie within one segment and end at or below Appended.
+// The error wraps ErrRemoved if the segment was deleted.
 func (l *Log) TryRead(dst []byte, pos uint64) (bool, error) {
 	return l.read(dst, pos, l.readCached)
 }
 
-// ReadAt is TryRead that waits for the disk.
+// ReadAt is like TryRead, but waits for the disk if necessary.
 func (l *Log) ReadAt(dst []byte, pos uint64) error {
 	_, err := l.read(dst, pos, l.readFile)
 	return err
 }
 
-// SameSegment says whether two positions lie in the same segment, so that one read can cover both.
+// SameSegment reports whether two positions lie in the same segment, so that one read can cover both.
 func (l *Log) SameSegment(a, b uint64) bool { return l.geo.segment(a) == l.geo.segment(b) }
 
-// read reads what is in the ring from there, and the rest with file, which is given a range that was written.
+// read fills dst from the ring where possible, and calls file for the rest. file receives only ranges below Written.
 func (l *Log) read(dst []byte, pos uint64, file func(dst []byte, pos uint64) (bool, error)) (bool, error) {
 	if len(dst) == 0 {
 		return true, nil
@@ -39,13 +39,13 @@ func (l *Log) read(dst []byte, pos uint64, file func(dst []byte, pos uint64) (bo
 			pos, end, l.appended.Load())
 	}
 	if t := l.segments.Load(); l.geo.segment(pos) < t.first {
-		return false, removed(pos, l.geo.first(t.first)) // whatever the ring still holds
+		return false, removed(pos, l.geo.first(t.first)) // even if the ring still has the bytes
 	}
 	for len(dst) > 0 {
-		if at, ok := l.place(pos); ok && l.ring.get(dst, at) {
+		if at, ok := l.ringPosition(pos); ok && l.ring.get(dst, at) {
 			return true, nil
 		}
-		// The first byte has left the ring, so it was written; perhaps not all of the range was.
+		// The first byte has left the ring, so it has been written. The end of the range may not have been.
 		written := l.written.Load()
 		if written <= pos {
 			return false, fmt.Errorf("mmaplog: position %d is neither in the ring nor written (%d)", pos, written)
@@ -60,7 +60,7 @@ func (l *Log) read(dst []byte, pos uint64, file func(dst []byte, pos uint64) (bo
 	return true, nil
 }
 
-// readCached reads what the page cache holds of a file that is open. False: there is more to do.
+// readCached reads from the page cache. It returns false if the segment is not open or the range is not fully cached.
 func (l *Log) readCached(dst []byte, pos uint64) (bool, error) {
 	s, err := l.segmentAt(pos)
 	if err != nil {
@@ -74,7 +74,7 @@ func (l *Log) readCached(dst []byte, pos uint64) (bool, error) {
 	return o.readNoWait(dst, l.geo.offset(pos))
 }
 
-// readFile waits for the disk.
+// readFile reads from the segment file, and may wait for the disk.
 func (l *Log) readFile(dst []byte, pos uint64) (bool, error) {
 	o, err := l.openAt(pos)
 	if err != nil {
@@ -84,7 +84,7 @@ func (l *Log) readFile(dst []byte, pos uint64) (bool, error) {
 	return true, o.readAt(dst, l.geo.offset(pos))
 }
 
-// segmentAt is the segment in which a position lies, which must have been written.
+// segmentAt returns the segment that contains pos, which must have been written.
 func (l *Log) segmentAt(pos uint64) (*segment, error) {
 	index, t := l.geo.segment(pos), l.segments.Load()
 	switch {
@@ -96,9 +96,9 @@ func (l *Log) segmentAt(pos uint64) (*segment, error) {
 	return t.list[index-t.first], nil
 }
 
-// openAt is the segment in which a position lies, which must have been written, with its file open; the caller
-// releases it. It may wait for the disk, and waits for a free descriptor as long as it takes, or until StopWaiting: a
-// message that cannot be read now is not damaged.
+// openAt returns the open segment that contains pos, which must have been written. The caller must release it. openAt
+// may wait for the disk. It also waits for a free descriptor, until StopWaiting is called, so that a temporary shortage
+// does not make a message look damaged.
 func (l *Log) openAt(pos uint64) (*openSegment, error) {
 	for {
 		s, err := l.segmentAt(pos)
@@ -108,22 +108,22 @@ func (l *Log) openAt(pos uint64) (*openSegment, error) {
 		if o := s.acquire(); o != nil {
 			return o, nil
 		}
-		o, err := l.reading.open(l.o.FS, s)
+		o, err := l.openFiles.open(l.o.FS, s)
 		switch {
 		case o != nil:
 			return o, nil
-		case err == nil: // it was removed since: the next look at the table says so
+		case err == nil: // the segment was just deleted, which segmentAt will report
 		case !noDescriptor(err):
 			if _, gone := l.segmentAt(pos); gone != nil {
 				return nil, gone
 			}
 			return nil, fmt.Errorf("mmaplog: %w", err)
-		case l.hurried.Load():
+		case l.stopWaiting.Load():
 			return nil, ErrClosed
 		}
 	}
 }
 
-// StopWaiting has reads that find no free descriptor end with ErrClosed. It comes before Close, where somebody waits
-// for those who read.
-func (l *Log) StopWaiting() { l.hurried.Store(true) }
+// StopWaiting makes reads that are waiting for a free descriptor fail with ErrClosed. Call it during shutdown, before
+// waiting for the goroutines that read.
+func (l *Log) StopWaiting() { l.stopWaiting.Store(true) }

@@ -13,33 +13,33 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// Recovery is what Open found and did.
+// Recovery describes what Open found and did.
 type Recovery struct {
 	Fresh        bool // there was no log
 	SegmentBytes int64
 	Segments     int
-	First        uint64 // position of the first record that is still there, or of the first there will be
-	From         uint64 // position at which replay began, as Options.Begin said; 0: the whole log was replayed
-	End          uint64 // position at which the log goes on
-	Records      int64  // good ones that were replayed, the log's own included
-	Bytes        int64  // their length
-	LastEpoch    uint32 // of the last good record, replayed or not; these four are 0 if there was none
+	First        uint64 // see Log.First
+	From         uint64 // where the replay began, according to Options.Begin; 0 if the whole log was replayed
+	End          uint64 // where the next record will be appended
+	Records      int64  // how many records were replayed, including the log's own
+	Bytes        int64  // their total size
+	LastEpoch    uint32 // from the last valid record, replayed or not, like the two clocks; 0 if there is none
 	LastLeaseMs  int64
 	LastWallMs   int64
-	Promise      uint64 // newest: what a record, or From, said was durable
-	CleanStop    bool   // the log ends with a CLEAN_STOP record and nothing behind it
+	Promise      uint64 // the highest position that a record or From shows to have been durable
+	CleanStop    bool   // the last record is CLEAN_STOP, and only zeros follow
 
-	BytesRewritten int64    // good bytes that may never have reached the disk
-	BytesCut       int64    // what lay behind the end in its segment, up to the last byte that was not zero
-	CutWhy         string   // what was there instead of a record
-	RecordsCut     int      // good records among that, which were copied aside
-	Aside          []string // files beside the segments that have what was taken out of the log
-	TempRemoved    []string // unfinished segment files that were removed
-	NextMissing    bool     // the last segment is complete, and the one that is always made before is not there
+	BytesRewritten int64    // valid bytes that were written again, because they may not have reached the disk
+	BytesCut       int64    // bytes truncated from the segment of End, up to the last nonzero one
+	CutWhy         string   // why the bytes at End were not a record
+	RecordsCut     int      // valid records among the truncated bytes; they were copied aside
+	Aside          []string // the files in the log directory that hold the data removed from the log
+	TempRemoved    []string // the temporary files that were removed
+	NextMissing    bool     // the last segment is complete, but the next one, which is preallocated, is missing
 
 	Duration time.Duration
 	IO       IOMode
-	IOWhy    string // "forced", or the figures of the probe
+	IOWhy    string // the reason for IO, such as "forced" or the probe's measurements
 }
 
 func (r *Recovery) log(logger *slog.Logger) {
@@ -60,24 +60,23 @@ func (r *Recovery) log(logger *slog.Logger) {
 	}
 }
 
-// recoverer finds the end of the log and makes everything before it durable and everything behind it
-// gone. It is safe to be interrupted and run again at any point: each step leaves a directory from which
-// the same end is found.
+// recoverer finds the end of the log, makes everything before it durable, and removes everything after it. It is safe
+// to interrupt at any point and run again, because the same end is found after each step.
 type recoverer struct {
-	l       *Log
-	r       *Recovery
-	reader  fileReader
-	files   []segmentFile // segments first, first+1 ...
-	first   uint64
-	start   uint64 // position at which replay begins
-	durable uint64 // From.Durable
-	chain   chain
-	stop    scanStop
-	index   uint64 // segment in which the log ends, or end() if it ends with the last file
-	rest    []behind
+	l         *Log
+	r         *Recovery
+	reader    fileReader
+	files     []segmentFile // the segments, starting with number first
+	first     uint64
+	start     uint64 // the position at which the replay begins
+	durable   uint64 // From.Durable
+	chain     chain
+	stop      scanStop
+	index     uint64 // the segment in which the log ends; end() if the last file is complete
+	leftovers []leftovers
 }
 
-// end is the number of the segment behind the last file.
+// end returns the number of the segment after the last file.
 func (v *recoverer) end() uint64 { return v.first + uint64(len(v.files)) }
 
 func (l *Log) recover(replay func(Record) error) error {
@@ -87,7 +86,7 @@ func (l *Log) recover(replay func(Record) error) error {
 		v.openFiles,
 		v.begin,
 		func() error { return v.findEnd(replay) },
-		v.lookBehind,
+		v.checkTail,
 		v.reportDoubt,
 		v.syncNames,
 		v.rewrite,
@@ -99,7 +98,7 @@ func (l *Log) recover(replay func(Record) error) error {
 		}
 	}
 	h := v.chain.last
-	l.section = section{epoch: h.Epoch, leaseMs: h.LeaseMs, wallMs: h.WallMs, last: h.Position, lastCRC: h.CRC}
+	l.appender = appendState{epoch: h.Epoch, leaseMs: h.LeaseMs, wallMs: h.WallMs, last: h.Position, lastCRC: h.CRC}
 	l.segMu.Lock()
 	defer l.segMu.Unlock()
 	l.segments.Store(&segmentTable{first: v.first})
@@ -107,7 +106,7 @@ func (l *Log) recover(replay func(Record) error) error {
 	if l.o.Replicated {
 		l.version = replicatedVersion
 	}
-	for _, f := range v.files { // versions never fall, so the restored backup of a cluster keeps its own
+	for _, f := range v.files { // versions never decrease, so the restored backup of a cluster keeps its version
 		l.version = max(l.version, f.version)
 	}
 	for i, f := range v.files {
@@ -120,14 +119,14 @@ func (l *Log) recover(replay func(Record) error) error {
 			l.tailVersion = f.version
 		}
 	}
-	l.segmentsExist(v.end())
+	l.setPrepared(v.end())
 	v.r.Segments, v.r.First = len(v.files), l.First()
 	v.r.NextMissing = len(v.files) > 0 && v.index == v.end()
 	return nil
 }
 
-// openFiles lists the directory, checks names, sizes and headers, and removes unfinished segments. The oldest
-// segments may be gone: begin asks for a snapshot then.
+// openFiles lists the directory, checks the names, sizes and headers of the segments, and removes temporary files. The
+// oldest segments may be missing; begin then requires a snapshot.
 func (v *recoverer) openFiles() error {
 	fs, dir := v.l.o.FS, v.l.dir
 	bases, unfinished, err := listDirectory(fs, dir)
@@ -135,7 +134,7 @@ func (v *recoverer) openFiles() error {
 		return err
 	}
 	for _, base := range bases {
-		f, err := lookAtSegment(&v.reader, dir, base)
+		f, err := inspectSegment(&v.reader, dir, base)
 		if err != nil {
 			return err
 		}
@@ -172,12 +171,12 @@ func (v *recoverer) scanOf(index uint64, buf []byte) segmentScan {
 	return v.files[index-v.first].scan(int64(v.l.geo.segmentBytes), buf)
 }
 
-// path is that of the segment with a number.
+// path returns the path of the segment with the given number.
 func (v *recoverer) path(index uint64) string {
 	return filepath.Join(v.l.dir, segmentName(v.l.geo.base(index)))
 }
 
-// findEnd replays from where begin said to the last good record.
+// findEnd replays the records from v.start up to the last valid one.
 func (v *recoverer) findEnd(replay func(Record) error) error {
 	var buf []byte
 	v.r.End = v.start
@@ -192,7 +191,7 @@ func (v *recoverer) findEnd(replay func(Record) error) error {
 		}
 		v.stop, buf = stop, s.buf
 		v.r.End = v.l.geo.base(v.index) + uint64(stop.off)
-		if stop.wrong {
+		if stop.inconsistent {
 			return &DamageError{File: s.path, Offset: stop.off, Position: v.r.End, What: stop.why}
 		}
 		if !stop.ended {
@@ -206,9 +205,9 @@ func (v *recoverer) findEnd(replay func(Record) error) error {
 	return nil
 }
 
-// lookBehind tells a torn tail from damage: if anything behind the end knows of durable bytes behind it,
-// the end is a hole.
-func (v *recoverer) lookBehind() error {
+// checkTail searches the bytes after the last valid record, to tell a torn tail from damage. It returns a *DamageError
+// if a record there, or From.Durable, shows that the log was durable beyond its apparent end.
+func (v *recoverer) checkTail() error {
 	v.r.CleanStop = v.chain.last.Type == codec.TypeCleanStop
 	var promise uint64
 	for i := v.index; i < v.end(); i++ {
@@ -218,11 +217,11 @@ func (v *recoverer) lookBehind() error {
 			from = v.stop.off
 		}
 		s.zeroFrom = v.writtenEnd(s.path, from)
-		b, err := s.look(from, noRecord)
+		b, err := s.search(from, ignoreRecord)
 		if err != nil {
 			return err
 		}
-		v.rest = append(v.rest, b)
+		v.leftovers = append(v.leftovers, b)
 		promise = max(promise, b.promise)
 		if b.used != noOffset {
 			v.r.CleanStop = false
@@ -248,28 +247,28 @@ func (v *recoverer) lookBehind() error {
 // discards reports whether the log ends at Options.End. What follows is then neither damage nor worth keeping.
 func (v *recoverer) discards() bool { return v.l.o.End != 0 && v.r.End == v.l.o.End }
 
-// writtenEnd is from where on, at or behind from, a segment was only allocated; 0: that cannot be told. To read those
-// hundreds of MiB would take long, and would put them into the page cache. There they count as written, and clear would
-// write them.
+// writtenEnd returns the offset, at or after from, beyond which a segment was allocated but never written, or 0 if that
+// is unknown. Recovery skips that part. Reading it would be slow, and would put it into the page cache, where it would
+// count as written and clear would overwrite it.
 func (v *recoverer) writtenEnd(path string, from int64) int64 {
-	f, _ := v.reader.open(path) // an error comes again when it is read
+	f, _ := v.reader.open(path) // the read that follows reports any error
 	if f, ok := f.(interface{ writtenEnd(off, end int64) int64 }); ok {
 		return f.writtenEnd(from, int64(v.l.geo.segmentBytes))
 	}
 	return 0
 }
 
-// syncNames makes the names of the segments durable. One that a broker renamed and died before the
-// directory was synced is there now, and could be gone after a power cut with everything that was written to it since.
+// syncNames makes the names of the segments durable. A broker may have crashed between renaming a new segment and
+// syncing the directory. A later power loss could then lose that file, with everything written to it since.
 func (v *recoverer) syncNames() error {
-	if err := v.l.onReserve(func() error { return v.l.o.FS.SyncDir(v.l.dir) }); err != nil {
+	if err := v.l.withReserve(func() error { return v.l.o.FS.SyncDir(v.l.dir) }); err != nil {
 		return fmt.Errorf("mmaplog: %w", err)
 	}
 	return nil
 }
 
-// rewrite writes everything again that no promise covers: a page that never reached the disk can look
-// good, read from memory, and its write error may have been reported to a process that is gone.
+// rewrite writes and flushes again all records that no promise covers. A page that never reached the disk can look
+// valid in the page cache, and its write error may have been reported only to the previous process.
 func (v *recoverer) rewrite() error {
 	from := max(v.r.Promise, v.l.geo.first(v.first))
 	buf := make([]byte, min(1<<20, v.r.End-min(from, v.r.End)))
@@ -304,39 +303,39 @@ func (v *recoverer) rewrite() error {
 	return nil
 }
 
-// clear zeroes what lies behind the end, so that no old record can line up with new ones later. Good records that were there are copied
-// aside first.
+// clear zeroes everything after the end of the log, so that an old record there cannot later appear to continue the new
+// ones. It first copies any valid records aside.
 func (v *recoverer) clear() error {
 	if v.r.CleanStop {
 		return nil
 	}
-	for i, b := range v.rest {
+	for i, b := range v.leftovers {
 		index, from := v.index+uint64(i), int64(segmentHeaderBytes)
 		if i == 0 {
 			from = v.stop.off
 		}
 		if v.discards() {
-			v.rest[i].used = noOffset
+			v.leftovers[i].used = noOffset
 		} else if i == 0 {
 			v.r.CutWhy = v.stop.why
 			v.r.BytesCut = max(0, b.used-from)
-			if err := v.keepTail(index, b); err != nil {
+			if err := v.saveTail(index, b); err != nil {
 				return err
 			}
 		} else if b.used != noOffset {
-			break // it and what follows goes aside
+			break // moveAside handles this segment and the later ones
 		}
 		err := v.change(index, func(f File) error { return f.ZeroRange(from, int64(v.l.geo.segmentBytes)-from) })
 		if err != nil {
-			return fmt.Errorf("mmaplog: clear %s behind byte %d: %w", v.path(index), from, err)
+			return fmt.Errorf("mmaplog: clear %s from byte %d: %w", v.path(index), from, err)
 		}
 	}
 	return nil
 }
 
-// change opens a segment for writing, lets do write, and makes that durable. On a full disk do may be called again.
+// change opens a segment for writing, calls do, and flushes the file. On a full disk, it may call do more than once.
 func (v *recoverer) change(index uint64, do func(File) error) error {
-	return v.l.onReserve(func() error { return v.tryChange(index, do) })
+	return v.l.withReserve(func() error { return v.tryChange(index, do) })
 }
 
 func (v *recoverer) tryChange(index uint64, do func(File) error) error {
@@ -354,12 +353,12 @@ func (v *recoverer) tryChange(index uint64, do func(File) error) error {
 	return err
 }
 
-// moveAside renames the segments behind the end, from the first one that has anything in it, the last
-// one first: interrupted anywhere, no segment is missing in the middle. Segments without a single byte were
-// only prepared, and stay.
+// moveAside renames the segments after the end of the log, from the first one that contains data. It renames them in
+// reverse order, so that an interruption leaves no gap. Empty segments before that one were only preallocated, and
+// stay.
 func (v *recoverer) moveAside() error {
 	keep := v.end()
-	for i, b := range v.rest {
+	for i, b := range v.leftovers {
 		if i > 0 && b.used != noOffset {
 			keep = v.index + uint64(i)
 			break
@@ -380,7 +379,7 @@ func (v *recoverer) moveAside() error {
 			err = v.l.o.FS.SyncDir(v.l.dir)
 		}
 		if err != nil {
-			return fmt.Errorf("mmaplog: move a segment behind the end of the log aside: %w", err)
+			return fmt.Errorf("mmaplog: move aside a segment after the end of the log: %w", err)
 		}
 		v.files = v.files[:len(v.files)-1]
 		v.r.Aside = append(v.r.Aside, aside)
@@ -388,7 +387,7 @@ func (v *recoverer) moveAside() error {
 	return nil
 }
 
-// asideName is the first free name for a segment that is moved aside.
+// asideName returns the first unused name for a segment that is moved aside.
 func asideName(name string, taken []string) string {
 	for n := 1; ; n++ {
 		if aside := name + asideMark + strconv.Itoa(n); !slices.Contains(taken, aside) {
@@ -397,8 +396,8 @@ func asideName(name string, taken []string) string {
 	}
 }
 
-// openTail gives the segments from the end of the log on their writing side, and makes the first of them
-// if there is none.
+// openTail creates feeders for the segment in which the log ends and for any later ones. If that segment does not
+// exist, openTail creates it.
 func (l *Log) openTail() error {
 	size := int64(l.geo.segmentBytes)
 	for index := l.geo.segment(l.recovery.End); index < l.prepared.Load(); index++ {
@@ -407,8 +406,8 @@ func (l *Log) openTail() error {
 		if err != nil {
 			return fmt.Errorf("mmaplog: %w", err)
 		}
-		// A copied file may have holes; this fills them, and costs nothing where there are none.
-		if err := l.onReserve(func() error { return f.Allocate(0, size) }); err != nil {
+		// A copied file may have holes. Allocate fills them, and is cheap if there are none.
+		if err := l.withReserve(func() error { return f.Allocate(0, size) }); err != nil {
 			f.Close()
 			return fmt.Errorf("mmaplog: %s: %w", path, err)
 		}
@@ -424,8 +423,9 @@ func (l *Log) openTail() error {
 		return nil
 	}
 	err := l.prepareSegment(l.prepared.Load())
-	if free, _, spaceErr := l.o.FS.Space(l.dir); IsFull(err) && spaceErr == nil && free+l.Reserved() >= size { // else it would be given for nothing
-		err = l.onReserve(func() error { return l.prepareSegment(l.prepared.Load()) })
+	// Use the reserve only if that frees enough space for the segment.
+	if free, _, spaceErr := l.o.FS.Space(l.dir); IsFull(err) && spaceErr == nil && free+l.Reserved() >= size {
+		err = l.withReserve(func() error { return l.prepareSegment(l.prepared.Load()) })
 	}
 	return err
 }

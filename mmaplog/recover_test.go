@@ -135,12 +135,12 @@ func TestBitFlips(t *testing.T) {
 	}
 }
 
-// What lay behind a cut does not come back when new records happen to reach its place. The good records of it are in a file beside.
+// Truncated records do not reappear when new records happen to end where they began. They are saved in another file.
 func TestStaleBytesStayGone(t *testing.T) {
 	eachIO(t, func(t *testing.T, mode IOMode) {
 		fs, all := logWith(t, mode, 100, 100, 100, 100, 100, 100)
 		torn := all[3]
-		fs.Poke(segmentPath(0), func(b []byte) { clear(b[torn.header.Position:torn.end()]) }) // a hole; 4 and 5 lie behind it
+		fs.Poke(segmentPath(0), func(b []byte) { clear(b[torn.header.Position:torn.end()]) }) // a hole before 4 and 5
 		r, k := open(t, smallOptions(fs, mode))
 		sameRecords(t, k.own(), all[:3])
 		f := r.Recovery()
@@ -453,7 +453,7 @@ func TestReplayError(t *testing.T) {
 	if !errors.Is(err, broken) || !strings.Contains(err.Error(), fmt.Sprint(all[2].header.Position)) {
 		t.Fatalf("error %v", err)
 	}
-	r, _ := open(t, smallOptions(fs, IOStaged)) // the lock was given back
+	r, _ := open(t, smallOptions(fs, IOStaged)) // the directory was unlocked
 	r.Abort()
 }
 

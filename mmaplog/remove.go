@@ -5,15 +5,15 @@ import (
 	"log/slog"
 )
 
-// RemoveBefore removes the segments that end at or below position, oldest first, and says how many and how many
-// bytes they were. It leaves the segments that are not complete and synced, and the last one there is. Whoever
-// keeps a snapshot passes its From.LastPosition: then the record that the next start compares it with stays.
+// RemoveBefore deletes the segments that end at or below position, oldest first, and returns their number and total
+// size. It keeps segments that are incomplete, unsynced or protected by a Hold, and always keeps the last one. To keep
+// a snapshot usable, pass its From.LastPosition, so that recovery can still check the snapshot against that record.
 //
-// The order for each: out of the readers' table (who reads it keeps it open), unlink, sync of the directory; only then the
-// next one, so that no crash leaves a gap. An error of the disk names the file and stops the removal; the log goes on.
-// The segment can no longer be read then, and the next call tries its file again.
+// Each segment is removed from the readers' table and unlinked, and the directory is synced before the next one, so a
+// crash cannot leave a gap. Reads in progress keep the file open. A disk error stops the deletion but does not fail the
+// log. The error names the file; that segment is no longer readable, and the next call retries its deletion.
 //
-// Any goroutine may call it, after Open.
+// Any goroutine may call RemoveBefore after Open.
 func (l *Log) RemoveBefore(position uint64) (segments int, bytes int64, err error) {
 	l.removeMu.Lock()
 	defer l.removeMu.Unlock()
@@ -23,28 +23,28 @@ func (l *Log) RemoveBefore(position uint64) (segments int, bytes int64, err erro
 			return segments, bytes, l.endError()
 		default:
 		}
-		if l.doomed == nil {
-			if l.doomed = l.takeOldest(position); l.doomed == nil {
+		if l.removing == nil {
+			if l.removing = l.takeOldest(position); l.removing == nil {
 				return segments, bytes, nil
 			}
 		}
-		path := l.doomed.path
-		if err := l.o.FS.Remove(path); err != nil && !isGone(err) { // gone already: an earlier try did that
-			return segments, bytes, fmt.Errorf("mmaplog: remove %s: %w", path, bare(err))
+		path := l.removing.path
+		if err := l.o.FS.Remove(path); err != nil && !isNotExist(err) { // an earlier attempt may have unlinked it
+			return segments, bytes, fmt.Errorf("mmaplog: remove %s: %w", path, withoutPath(err))
 		}
 		if err := l.o.FS.SyncDir(l.dir); err != nil {
-			return segments, bytes, fmt.Errorf("mmaplog: sync of the directory after the removal of %s: %w", path, bare(err))
+			return segments, bytes, fmt.Errorf("mmaplog: sync of the directory after the removal of %s: %w", path, withoutPath(err))
 		}
-		l.o.Logger.Debug("log segment removed", slog.Uint64("segment", l.geo.base(l.doomed.index)))
-		l.doomed = nil
+		l.o.Logger.Debug("log segment removed", slog.Uint64("segment", l.geo.base(l.removing.index)))
+		l.removing = nil
 		l.stats.segmentsRemoved.Add(1)
 		segments, bytes = segments+1, bytes+int64(l.geo.segmentBytes)
 	}
 }
 
-// takeOldest takes the oldest segment out of the readers' table, if it may go; else nil. The last segment stays
-// even when it is complete and synced, as it can be while the disk has no room for the next: without any
-// segment the log would begin anew at position 0.
+// takeOldest removes the oldest segment from the readers' table and returns it, or returns nil if it must stay. The
+// last segment always stays, although on a full disk it can be complete and synced. Without any segment, the log would
+// restart at position 0.
 func (l *Log) takeOldest(position uint64) *segment {
 	l.segMu.Lock()
 	defer l.segMu.Unlock()
@@ -57,16 +57,15 @@ func (l *Log) takeOldest(position uint64) *segment {
 		return nil
 	}
 	l.segments.Store(&segmentTable{first: t.first + 1, list: t.list[1:]})
-	l.reading.remove(s)
+	l.openFiles.remove(s)
 	return s
 }
 
-// Space is how many bytes the file system of the data directory has free for us, and how many it has. Any goroutine
-// may ask.
+// Space returns the available and total bytes of the data directory's file system. Any goroutine may call it.
 func (l *Log) Space() (free, total int64, err error) {
 	free, total, err = l.o.FS.Space(l.o.Dir)
 	if err != nil {
-		err = fmt.Errorf("mmaplog: space of the disk: %w", err)
+		err = fmt.Errorf("mmaplog: query free disk space: %w", err)
 	}
 	return free, total, err
 }

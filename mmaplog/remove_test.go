@@ -34,7 +34,7 @@ func checkReads(t testing.TB, r *rig) {
 		err := r.ReadAt(got, pos)
 		_, tryErr := r.TryRead(make([]byte, len(want.raw)), pos)
 		h, headerErr := r.ReadHeader(pos)
-		scanErr := r.Scan(context.Background(), pos, pos+1, noRecord)
+		scanErr := r.Scan(context.Background(), pos, pos+1, ignoreRecord)
 		for _, err := range []error{err, tryErr, headerErr, scanErr} {
 			if gone := pos < r.First(); errors.Is(err, ErrRemoved) != gone || !gone && err != nil {
 				t.Fatalf("position %d of a log that begins at %d: %v", pos, r.First(), err)
@@ -96,7 +96,7 @@ func TestRemoveBefore(t *testing.T) {
 	})
 }
 
-// What is not synced stays, however complete; so does the last segment there is while the disk has no room for the next.
+// An unsynced segment stays even if it is complete. So does the last segment, while the disk has no room for the next.
 func TestRemoveLeavesWhatIsNeeded(t *testing.T) {
 	eachIO(t, func(t *testing.T, mode IOMode) {
 		fs := newMemFS()
@@ -161,8 +161,8 @@ func TestRemoveLeavesWhatIsNeeded(t *testing.T) {
 	})
 }
 
-// For every n: the nth operation of a removal fails. The error names the file, the log goes on, its segment can no longer be
-// read, and the next try ends the work. Should the machine die in between, there is no gap.
+// For every n, the nth operation of a deletion fails. The error names the file, the log keeps running, the segment is
+// no longer readable, and the next call completes the deletion. A power loss in between leaves no gap.
 func TestRemoveOperationFails(t *testing.T) {
 	rng := newRand(t)
 	for n := 0; ; n++ {
@@ -214,8 +214,8 @@ func TestRemoveOperationFails(t *testing.T) {
 	}
 }
 
-// For every n: the power fails at the nth operation of a removal. The next start finds an older or a younger first segment, and all
-// behind the snapshot.
+// For every n, the power fails at the nth operation of a deletion. The log then begins at an older or a newer segment,
+// and has all records after the snapshot.
 func TestRemoveInterrupted(t *testing.T) {
 	eachIO(t, func(t *testing.T, mode IOMode) {
 		rng := newRand(t)
@@ -248,7 +248,7 @@ func TestRemoveInterrupted(t *testing.T) {
 	})
 }
 
-// Readers beside a removal get what was there, or ErrRemoved, and nothing else; a scan that has a segment goes on in it.
+// Reads during a deletion return the right bytes or ErrRemoved. A scan finishes the segment that it is reading.
 func TestReadersDuringRemoval(t *testing.T) {
 	eachIO(t, func(t *testing.T, mode IOMode) {
 		for _, dir := range []string{"/data", t.TempDir()} {
@@ -301,7 +301,7 @@ func TestReadersDuringRemoval(t *testing.T) {
 						return
 					default:
 					}
-					if err := r.Scan(context.Background(), r.First(), r.Written(), noRecord); err != nil && !gone(err) {
+					if err := r.Scan(context.Background(), r.First(), r.Written(), ignoreRecord); err != nil && !gone(err) {
 						t.Error(err)
 					}
 				}
@@ -396,7 +396,7 @@ func TestCloseWaitsForRemoval(t *testing.T) {
 	default:
 	}
 	if _, err := fs.Lock("/data/" + lockName); err == nil {
-		t.Fatal("the lock was given back beside a removal")
+		t.Fatal("the directory was unlocked during a deletion")
 	}
 	close(gate)
 	if err := wait(t, removed); !errors.Is(err, ErrClosed) { // the second segment

@@ -55,7 +55,7 @@ func TestSegmentFitsExactly(t *testing.T) {
 		o := smallOptions(newMemFS(), mode)
 		r, _ := open(t, o)
 		overhead := codec.HeaderBytes + codec.MessageAssignedBytes
-		rest := int(r.geo.segmentBytes) - int(r.geo.offset(r.section.head)) - endBytes
+		rest := int(r.geo.segmentBytes) - int(r.geo.offset(r.appender.head)) - endBytes
 		first := r.add(rest - overhead)
 		if !r.SameSegment(first.header.Position, first.end()-1) || r.geo.offset(first.end()) != minSegmentBytes-endBytes {
 			t.Fatalf("record ends at %d", first.end())

@@ -12,31 +12,31 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// RepairReport is what Repair moved out of the log. After an error it is what was moved by then.
+// RepairReport describes what Repair moved out of the log. After an error, it describes what had been moved so far.
 type RepairReport struct {
 	At    uint64
-	Moved []MovedSegment // by position
-	// Good records in what was moved, and their length, as a search finds them.
+	Moved []MovedSegment // sorted by position
+	// The number and total size of the valid records that a search found in the moved data.
 	Records int
 	Bytes   int64
-	// Promise is the newest promise that is broken: a record that was moved says that everything below this position was
-	// durable. 0: no promise reached behind At.
+	// Promise is the highest promise beyond At among the moved records, or 0. If it is set, the repair removed data
+	// that had been durable.
 	Promise uint64
 }
 
-// MovedSegment is one segment file of which all or a part left the log.
+// MovedSegment describes a segment file that was wholly or partly moved out of the log.
 type MovedSegment struct {
-	Segment string // path of the file in the log
-	Aside   string // path of where its bytes are now
-	From    uint64 // the first position that left the log
-	Copied  bool   // Aside is a copy: the file itself stays, with zeroes from From on
-	Records int    // good ones from From on
+	Segment string // the path of the segment file
+	Aside   string // the path of the file that now has its data
+	From    uint64 // the first position that was moved
+	Copied  bool   // Aside is a copy; the segment file remains, with zeros from From on
+	Records int    // the valid records from From on
 	Bytes   int64
 }
 
-// repair is one cut. Order: copy of the segment that is cut, later segments aside, the last one first, then
-// the cut itself; each durable before the next. So wherever it stops, what was not yet moved is still there for the next
-// try, and there is no gap in the names that was not there before.
+// repair holds the state of one call to Repair. It copies the segment that is cut, then moves the later segments aside
+// in reverse order, and finally cuts the segment. Each step is durable before the next. An interruption therefore loses
+// no data and creates no new gap between segments.
 type repair struct {
 	fs     FS
 	r      *Reader
@@ -44,13 +44,13 @@ type repair struct {
 	report RepairReport
 }
 
-// Repair cuts the log of a data directory at a record boundary, for one that does not open: everything from there on is
-// moved aside, nothing is deleted. Take Tail.End for at. It locks the directory: a *LockedError says that a
-// broker runs. Interrupted anywhere it can be run again, with the same outcome. fs nil: the real one.
+// Repair truncates a log that Open rejects, at the record boundary at, which is normally Tail.End. It moves everything
+// from there on to other files, and deletes nothing. It locks the directory, and returns a *LockedError if a broker is
+// running. After an interruption it can be run again, with the same result. If fs is nil, it uses OS.
 //
-// The segment that contains at is copied whole and then zeroed from there on; if at is its first record the file
-// itself is moved. But the oldest segment of a log that does not begin at position 0 stays as an empty one: its name is what
-// tells the position.
+// The segment that contains at is copied and then zeroed from at on. If at is the segment's first record, the file is
+// renamed instead. The exception is the oldest segment of a log that does not begin at position 0: it is replaced with
+// an empty segment, because only its name records the log's position.
 func Repair(fs FS, dir string, at uint64) (RepairReport, error) {
 	if fs == nil {
 		fs = OS
@@ -58,7 +58,7 @@ func Repair(fs FS, dir string, at uint64) (RepairReport, error) {
 	fs = Tolerant(fs, slog.New(slog.DiscardHandler))
 	none := RepairReport{At: at}
 	if _, err := fs.ReadDir(filepath.Join(dir, logDirName)); err != nil {
-		return none, fmt.Errorf("mmaplog: repair: %w", err) // before a lock file is made in a place that has no log
+		return none, fmt.Errorf("mmaplog: repair: %w", err) // before creating a lock file in the wrong place
 	}
 	lock, err := lockForRepair(fs, dir)
 	if err != nil {
@@ -79,7 +79,7 @@ func Repair(fs FS, dir string, at uint64) (RepairReport, error) {
 	return p.report, err
 }
 
-// check refuses a cut that would leave a log that does not open, before anything is changed.
+// check returns an error if Open would still fail after the cut. It changes nothing.
 func (p *repair) check() error {
 	if err := p.r.Newer(); err != nil {
 		return err
@@ -91,7 +91,7 @@ func (p *repair) check() error {
 	segment, first := geo.segment(p.at), p.r.First()
 	switch {
 	case first == 0:
-		return nil // an earlier try has moved all there was, or there is nothing to move
+		return nil // an earlier attempt has moved everything, or the log is empty
 	case p.at < first:
 		return refuse("it begins at position %d", first)
 	case geo.offset(p.at) < segmentHeaderBytes || p.at%codec.Align != 0:
@@ -131,7 +131,7 @@ func (p *repair) run() error {
 	geo := p.r.geo
 	cut := p.r.fileOf(p.at)
 	whole := p.at == geo.first(geo.segment(p.at))
-	// The oldest segment may not leave the log without a trace of its position.
+	// The oldest segment must remain, even if empty, to record the log's position.
 	emptied := cut >= 0 && whole && p.r.files[cut].base > 0 && p.at == p.r.First()
 	if cut >= 0 && (!whole || emptied) {
 		if err := p.copyAside(&p.r.files[cut]); err != nil {
@@ -156,13 +156,13 @@ func (p *repair) run() error {
 	return nil
 }
 
-// count adds what leaves the log with f to the report.
+// count adds the data that was moved out of f to the report.
 func (p *repair) count(f *offlineFile, aside string, copied bool) error {
 	from := max(p.at, f.base+segmentHeaderBytes)
 	if f.stray {
 		from = f.base
 	}
-	b, err := f.search(p.r.geo, from, noRecord)
+	b, err := f.search(p.r.geo, from, ignoreRecord)
 	if err != nil {
 		return err
 	}
@@ -175,7 +175,7 @@ func (p *repair) count(f *offlineFile, aside string, copied bool) error {
 	return nil
 }
 
-// aside is a free name beside a segment for what is moved out of it.
+// aside returns an unused path for the data that is moved out of f.
 func (p *repair) aside(f *offlineFile) (string, error) {
 	names, err := p.fs.ReadDir(p.r.dir)
 	if err != nil {
@@ -184,10 +184,10 @@ func (p *repair) aside(f *offlineFile) (string, error) {
 	return filepath.Join(p.r.dir, asideName(filepath.Base(f.path), names)), nil
 }
 
-// copyAside copies the whole file f aside. Nothing is copied if there is nothing to lose: an earlier try came as far as
-// the cut.
+// copyAside copies the whole file f aside. It does nothing if the cut would remove no data, as when an earlier attempt
+// has already made the cut.
 func (p *repair) copyAside(f *offlineFile) error {
-	b, err := f.search(p.r.geo, p.at, noRecord)
+	b, err := f.search(p.r.geo, p.at, ignoreRecord)
 	if err != nil {
 		return err
 	}
@@ -207,19 +207,19 @@ func (p *repair) copyAside(f *offlineFile) error {
 		err = p.fs.SyncDir(p.r.dir)
 	}
 	if err != nil {
-		return fmt.Errorf("mmaplog: copy %s to %s: %w", f.path, aside, bare(err))
+		return fmt.Errorf("mmaplog: copy %s to %s: %w", f.path, aside, withoutPath(err))
 	}
 	return p.count(f, aside, true)
 }
 
-// copyTo copies what can be read of f into a new durable file; on an error there is none.
+// copyTo copies the readable parts of f into a new, durable file. On an error, it removes the new file.
 func (p *repair) copyTo(f *offlineFile, path string) error {
 	w, err := p.fs.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
 	err = func() error {
-		buf := make([]byte, lookBuffer)
+		buf := make([]byte, searchBuffer)
 		for off := int64(0); off < f.size; off += int64(len(buf)) {
 			b := buf[:min(int64(len(buf)), f.size-off)]
 			if err := readFull(f.disk, f.path, b, off); err != nil {
@@ -251,7 +251,7 @@ func (p *repair) moveAside(f *offlineFile) error {
 		err = p.fs.SyncDir(p.r.dir)
 	}
 	if err != nil {
-		return fmt.Errorf("mmaplog: move %s aside: %w", f.path, bare(err))
+		return fmt.Errorf("mmaplog: move %s aside: %w", f.path, withoutPath(err))
 	}
 	return p.count(f, aside, false)
 }
@@ -270,12 +270,12 @@ func (p *repair) zero(f *offlineFile) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("mmaplog: clear %s behind byte %d: %w", f.path, from, bare(err))
+		return fmt.Errorf("mmaplog: clear %s from byte %d: %w", f.path, from, withoutPath(err))
 	}
 	return nil
 }
 
-// replace puts an empty segment in the place of f.
+// replace replaces f with an empty segment.
 func (p *repair) replace(f *offlineFile) error {
 	tmp := f.path + tmpSuffix
 	w, err := newSegmentFile(p.fs, tmp, segmentHeader{max(f.version, formatVersion), int64(p.r.geo.segmentBytes), f.base})
@@ -290,7 +290,7 @@ func (p *repair) replace(f *offlineFile) error {
 		err = p.fs.SyncDir(p.r.dir)
 	}
 	if err != nil {
-		return fmt.Errorf("mmaplog: an empty segment in the place of %s: %w", f.path, bare(err))
+		return fmt.Errorf("mmaplog: replace %s with an empty segment: %w", f.path, withoutPath(err))
 	}
 	return nil
 }

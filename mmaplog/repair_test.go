@@ -13,8 +13,8 @@ import (
 	"testing"
 )
 
-// damages are ways in which a log (longLog, clean) does not open, with the position up to which it is good and what Repair
-// does about it: the segments that are moved or copied aside.
+// damages returns ways to damage a cleanly stopped longLog so that Open fails. Each gives the position up to which the
+// log is valid, and the segments that Repair moves or copies aside.
 func damages(all []kept) map[string]damagedLog {
 	at := func(pos uint64) uint64 {
 		return all[slices.IndexFunc(all, func(k kept) bool { return k.header.Position >= pos })].header.Position
@@ -62,7 +62,7 @@ func logFiles(t testing.TB, fs *memFS) (segments map[string][]byte, aside map[ui
 		case strings.HasSuffix(n, tmpSuffix): // a copy that was not finished
 		default:
 			s := segmentScan{file: bytes.NewReader(content), base: base, size: int64(len(content))}
-			if _, err := s.look(64, func(r Record) error { aside[r.Header.Position] = true; return nil }); err != nil {
+			if _, err := s.search(64, func(r Record) error { aside[r.Header.Position] = true; return nil }); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -70,8 +70,8 @@ func logFiles(t testing.TB, fs *memFS) (segments map[string][]byte, aside map[ui
 	return segments, aside
 }
 
-// Whatever a log does not open for: Repair, at the end that Scan finds, makes one that opens and has exactly the records before that. All
-// that lay behind is still there, aside, and the report says so.
+// For each kind of damage, Repair at the end that Scan finds produces a log that opens and has exactly the earlier
+// records. All later data is in the files that the report names.
 func TestRepair(t *testing.T) {
 	whole, all := longLog(t, IOStaged, true)
 	for name, c := range damages(all) {
@@ -140,7 +140,8 @@ func TestRepair(t *testing.T) {
 	}
 }
 
-// For every n: the power fails at the nth operation of a repair. Run again it ends in the same log, and no good record is lost.
+// For every n, the power fails at the nth operation of a repair. A second run produces the same log, and loses no valid
+// record.
 func TestRepairInterrupted(t *testing.T) {
 	whole, all := longLog(t, IOStaged, true)
 	cases := damages(all)
@@ -201,8 +202,8 @@ func TestRepairInterrupted(t *testing.T) {
 	}
 }
 
-// The oldest segment of a log without its beginning stays, empty: otherwise the log would begin anew at position 0, and
-// no snapshot fit it.
+// If the beginning of a log was deleted, Repair leaves its oldest segment in place, empty. Otherwise the log would
+// restart at position 0, and no snapshot would match it.
 func TestRepairOldestSegment(t *testing.T) {
 	fs, from, _ := shortLog(t)
 	fs.Poke(segmentPath(1), func(b []byte) { b[0] = 'X' })
@@ -318,7 +319,7 @@ func TestRepairOnDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.Close()
-	_, err = Open(o, noRecord)
+	_, err = Open(o, ignoreRecord)
 	damage, ok := errors.AsType[*DamageError](err)
 	if !ok || damage.Position != bad.header.Position {
 		t.Fatalf("error %v", err)
@@ -326,7 +327,7 @@ func TestRepairOnDisk(t *testing.T) {
 	if _, err := Repair(&fullFS{OS}, o.Dir, damage.Position); !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("on a full disk: %v", err)
 	}
-	if _, err = Open(o, noRecord); err.Error() != damage.Error() {
+	if _, err = Open(o, ignoreRecord); err.Error() != damage.Error() {
 		t.Fatalf("after a repair on a full disk: %v", err)
 	}
 	broken := &brokenFS{FS: OS, name: path, at: int64(bad.header.Position-base) + 4000}

@@ -26,7 +26,7 @@ func (l *Log) Resume() error {
 		return err
 	}
 	if upgrade {
-		l.endSegment(&codec.Header{LeaseMs: l.section.leaseMs, WallMs: l.section.wallMs})
+		l.endSegment(&codec.Header{LeaseMs: l.appender.leaseMs, WallMs: l.appender.wallMs})
 		if err := l.Sync(); err != nil {
 			return err
 		}
@@ -42,7 +42,7 @@ func (l *Log) Resume() error {
 // Follow appends a record that the leader has appended to its own log, and may update h.Synced and h.CRC. It returns
 // an error, and appends nothing, if the record does not continue this log. The rules of AppendMore apply.
 func (l *Log) Follow(h *codec.Header, assigned, payload []byte) error {
-	s := &l.section
+	s := &l.appender
 	if h.Position != s.head || h.Epoch < s.epoch || h.LeaseMs < s.leaseMs {
 		return fmt.Errorf("mmaplog: a record of epoch %d at position %d and %d ms does not continue the log, "+
 			"which ends in epoch %d at position %d and %d ms", h.Epoch, h.Position, h.LeaseMs, s.epoch, s.head, s.leaseMs)

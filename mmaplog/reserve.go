@@ -13,18 +13,19 @@ import (
 	"time"
 )
 
-// reserve is disk space that the log keeps for a full disk: allocated files that nobody reads. They are given back
-// one by one when something that must not be refused lacks room: a start, an ack, a snapshot. See Log.Reserve.
+// reserve is disk space that the log sets aside for a full disk, in allocated files (pieces) that are never read. The
+// pieces are deleted one at a time when an operation that must not fail needs space, such as a start, an ack or a
+// snapshot. See Log.Reserve.
 //
-// Nothing of it need be durable: what a power loss takes is made again.
+// The files need not be durable, because any that a power loss destroys are created again.
 type reserve struct {
 	fs  FS
 	dir string // <Dir>/reserve
 
-	bytes  atomic.Int64 // of all pieces; changed under mu
-	mu     sync.Mutex   // held while files are made and removed
+	bytes  atomic.Int64 // the total size of the pieces; changed under mu
+	mu     sync.Mutex   // held while pieces are created or deleted
 	pieces []reservePiece
-	next   int // number of the next piece
+	next   int // the number, and file name, of the next piece
 }
 
 type reservePiece struct {
@@ -34,17 +35,17 @@ type reservePiece struct {
 
 const (
 	reserveDirName = "reserve"
-	// reservePieces is in how many steps a reserve is given back, so that others on the disk do not get all of it at
-	// once.
-	reservePieces     = 32
-	reserveLeastPiece = 64 << 10
+	// reservePieces is the number of pieces in a reserve. Freeing it in steps keeps other programs on the disk from
+	// taking all of it at once.
+	reservePieces = 32
+	minPieceBytes = 64 << 10
 )
 
-// open finds what an earlier run held.
+// open finds the pieces that an earlier run left.
 func (r *reserve) open(fs FS, dir string) error {
 	r.fs, r.dir = fs, filepath.Join(dir, reserveDirName)
 	names, err := fs.ReadDir(r.dir)
-	if isGone(err) {
+	if isNotExist(err) {
 		return nil
 	}
 	if err != nil {
@@ -53,7 +54,7 @@ func (r *reserve) open(fs FS, dir string) error {
 	for _, name := range names {
 		number, err := strconv.Atoi(name)
 		if err != nil {
-			continue // somebody else's
+			continue // not a piece
 		}
 		r.next = max(r.next, number+1)
 		path := filepath.Join(r.dir, name)
@@ -72,8 +73,8 @@ func (r *reserve) open(fs FS, dir string) error {
 	return nil
 }
 
-// refill gives a piece the blocks that it lacks, and returns its size; 0 if it cannot have them. A copy of a file is
-// one hole where nothing was written.
+// refill allocates the missing blocks of a piece and returns its size, or 0 on an error. Copying a data directory turns
+// the pieces into sparse files.
 func refill(fs FS, path string) (size int64, err error) {
 	f, err := fs.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
@@ -88,8 +89,8 @@ func refill(fs FS, path string) (size int64, err error) {
 	return size, nil
 }
 
-// hold brings the reserve to want bytes.
-func (r *reserve) hold(want int64) error {
+// resize grows or shrinks the reserve to about want bytes.
+func (r *reserve) resize(want int64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for len(r.pieces) > 0 && r.bytes.Load()-r.pieces[len(r.pieces)-1].bytes >= want {
@@ -98,7 +99,7 @@ func (r *reserve) hold(want int64) error {
 		}
 	}
 	for r.bytes.Load() < want {
-		if err := r.add(min(max(want/reservePieces, reserveLeastPiece), want-r.bytes.Load())); err != nil {
+		if err := r.add(min(max(want/reservePieces, minPieceBytes), want-r.bytes.Load())); err != nil {
 			return err
 		}
 	}
@@ -125,7 +126,7 @@ func (r *reserve) add(n int64) error {
 
 func (r *reserve) removeLast() error {
 	last := r.pieces[len(r.pieces)-1]
-	if err := r.fs.Remove(last.path); err != nil && !isGone(err) {
+	if err := r.fs.Remove(last.path); err != nil && !isNotExist(err) {
 		return err
 	}
 	r.pieces = r.pieces[:len(r.pieces)-1]
@@ -133,8 +134,8 @@ func (r *reserve) removeLast() error {
 	return nil
 }
 
-// give frees at least n bytes, or all that is left, and returns how many.
-func (r *reserve) give(n int64) (given int64) {
+// free deletes pieces until it has freed at least n bytes or none are left. It returns the bytes freed.
+func (r *reserve) free(n int64) (freed int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	held := r.bytes.Load()
@@ -146,36 +147,36 @@ func (r *reserve) give(n int64) (given int64) {
 	return held - r.bytes.Load()
 }
 
-// Reserve has the log keep n bytes of the disk for itself, beside its segments. What it writes that must not be
-// refused takes them when the disk is full. An error says that there is less; it harms nothing else.
+// Reserve sets n bytes of disk space aside, in addition to the segments. Writes that must not fail use that space when
+// the disk is full. An error means only that the reserve is smaller than n.
 func (l *Log) Reserve(n int64) error {
-	if err := l.reserve.hold(n); err != nil {
+	if err := l.reserve.resize(n); err != nil {
 		return fmt.Errorf("mmaplog: reserve of disk space: %w", err)
 	}
 	return nil
 }
 
-// Reserved is how many bytes Reserve has kept, and not yet given back.
+// Reserved returns the current size of the reserve, in bytes.
 func (l *Log) Reserved() int64 { return l.reserve.bytes.Load() }
 
-// GiveReserve frees n bytes of what Reserve has kept, or what is left of it. It returns how many are free now that
-// were not.
-func (l *Log) GiveReserve(n int64) int64 { return l.reserve.give(n) }
+// GiveReserve frees at least n bytes of the reserve, or all that is left. It returns the number of bytes freed.
+func (l *Log) GiveReserve(n int64) int64 { return l.reserve.free(n) }
 
-// onReserve runs a write that may be repeated, and gives back pieces of the reserve as long as that has no room.
-func (l *Log) onReserve(write func() error) error {
+// withReserve calls write, which must be safe to repeat. While write fails for lack of disk space, withReserve frees a
+// piece of the reserve and tries again.
+func (l *Log) withReserve(write func() error) error {
 	for {
-		if err := write(); !l.lacksRoom(err) || l.reserve.give(1) == 0 {
+		if err := write(); !l.lacksRoom(err) || l.reserve.free(1) == 0 {
 			return err
 		}
 	}
 }
 
-// fullBytes is how little is free on a disk on which a failed store is put down to that.
+// fullBytes is the free space below which a page fault error is attributed to a full disk.
 const fullBytes = 1 << 20
 
-// lacksRoom reports whether a write failed because the disk is full. Of a page of a mapping the system says only that
-// it cannot be stored to.
+// lacksRoom reports whether a write failed because the disk is full. For a mapping, the kernel reports only EFAULT, so
+// lacksRoom then checks the free space.
 func (l *Log) lacksRoom(err error) bool {
 	if !errors.Is(err, syscall.EFAULT) {
 		return IsFull(err)
@@ -184,13 +185,14 @@ func (l *Log) lacksRoom(err error) bool {
 	return spaceErr == nil && free < fullBytes
 }
 
-// awaitRoom runs a write to allocated blocks of a segment. A file system that copies what is overwritten (btrfs;
-// files that share blocks with a copy) may lack room for it all the same: then the reserve goes, and without one the
-// log waits. What is to be written stays in the ring meanwhile, and nobody is answered.
+// awaitRoom calls write, which writes to allocated blocks of a segment. On a copy-on-write file system such as btrfs,
+// or in a file that shares blocks with a copy, that write can still find the disk full. awaitRoom then frees the
+// reserve, and after that waits for space, unless the log is starting or closing. Meanwhile the records stay in the
+// ring, and no request that depends on them is answered.
 func (l *Log) awaitRoom(write func() error) error {
 	waited := false
-	for pause := retryFirst; ; pause = min(2*pause, retryMost) {
-		err := l.onReserve(write)
+	for pause := firstRetryPause; ; pause = min(2*pause, maxRetryPause) {
+		err := l.withReserve(write)
 		if !l.lacksRoom(err) || !l.ready.Load() || l.closing.Load() {
 			if waited && err == nil {
 				l.o.Logger.Info("the log can be written again")

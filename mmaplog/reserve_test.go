@@ -63,7 +63,7 @@ func TestOverwritingWithoutRoomTakesTheReserve(t *testing.T) {
 		t.Fatalf("%d records, %d bytes held", len(k.own()), r.Reserved())
 	}
 	if r.GiveReserve(held) == 0 || r.Reserved() != 0 {
-		t.Fatalf("%d bytes are held after all was given back", r.Reserved())
+		t.Fatalf("%d bytes are held after the whole reserve was freed", r.Reserved())
 	}
 	disk.room.Store(0)
 	r.add(100)
@@ -78,7 +78,7 @@ func TestOverwritingWithoutRoomTakesTheReserve(t *testing.T) {
 	}
 }
 
-// TestAFullDiskDoesNotKeepTheLogFromStopping: there is nothing to wait for when nobody will make room.
+// Close does not wait for disk space, which may never become free.
 func TestAFullDiskDoesNotKeepTheLogFromStopping(t *testing.T) {
 	disk := newCopyingDisk()
 	r, _ := open(t, smallOptions(disk, IOStaged))

@@ -17,8 +17,8 @@ var (
 	ErrRestorePending = errors.New("mmaplog: the record is damaged here, and a node that may have a good copy does not answer")
 )
 
-// Restore overwrites a damaged record with another node's copy. It waits for the network and the disk. It returns nil if
-// the record is good now, ErrNoGoodCopy, or an error that matches ErrRestorePending.
+// Restore overwrites a damaged record with another node's copy. It waits for the network and the disk. It returns nil
+// if the record is now valid, ErrNoGoodCopy, or an error that matches ErrRestorePending.
 func (l *Log) Restore(position uint64) error {
 	if l.o.Fetch == nil {
 		return ErrNoGoodCopy
@@ -44,7 +44,7 @@ func (l *Log) Restore(position uint64) error {
 }
 
 func (l *Log) overwrite(position uint64, raw []byte) error {
-	l.removeMu.Lock() // the directory stays locked, and the segment stays
+	l.removeMu.Lock() // keeps the directory locked and the segment from being deleted
 	defer l.removeMu.Unlock()
 	s, err := l.segmentAt(position)
 	if err != nil {

@@ -7,36 +7,38 @@ import (
 	mmap "github.com/edsrzf/mmap-go"
 )
 
-// ring is the staging ring: the newest bytes of the log in memory. The section copies records in at its
-// head, the writer takes them out at its tail and brings them into segments, readers copy recent ones.
+// ring is the ring buffer that holds the newest bytes of the log. The appender copies records in at the head, the
+// writer copies them from the tail to the segments, and readers copy recent records without a lock.
 //
-// A ring position counts every byte that ever went through, so it lies at memory[position % size]. It is
-// not the log position, because the unused end of a segment takes no room here: Log.place translates.
+// A ring position counts all bytes that have ever entered the ring, and its byte is at mem[position % size]. It differs
+// from the log position, because the unused end of a segment takes no space in the ring. Log.ringPosition translates.
 //
 // Invariants:
-//  1. tail <= head <= reserved < head + margin, and head <= tail + usable, where usable is size less two
-//     margins. The section checks the room before it copies; it never waits.
-//  2. reserved is published before the first byte of a record is copied in, so a reader that finds, after
-//     its copy, that its bytes are still at least margin away from being overwritten got the right ones.
-//     The margin is there for machines whose stores may overtake the publication: it is thousands of
-//     times what a core can have in flight. reserved moves in steps of margin, because each publication makes
-//     the section wait for the stores of the record before.
-//  3. Bytes at or above tail are valid for every reader (from 1): what is not in the ring is in a file.
 //
-// reserve, put, zero: the section. release: the writer. get, window: anybody. fill: one goroutine at a time.
+//  1. tail <= head <= reserved < head + margin, and head <= tail + usable, where usable is size minus two margins. The
+//     appender checks for room before it copies, and never waits.
+//  2. The appender advances reserved before it copies a record in. A reader checks reserved after its copy: if its
+//     bytes are still at least margin away from being overwritten, the copy is valid. The margin covers CPUs that may
+//     make the record's stores visible before reserved; it is thousands of times what a core can have in flight.
+//     reserved advances in steps of margin, because each update makes the appender wait for its earlier stores.
+//  3. By invariant 1, every reader can read the bytes at or above tail. Bytes that have left the ring are therefore in
+//     a file.
+//
+// Only the appender calls reserve, put and zero. Only the writer calls piece and advances tail. Any goroutine may call
+// get, and one at a time may call fill.
 type ring struct {
 	region mmap.MMap
 	mem    []byte
 	size   uint64
 	margin uint64
 
-	_        [64]byte // the section stores here, others read
+	_        [64]byte // the appender writes this cache line
 	reserved atomic.Uint64
-	limit    uint64   // = reserved, for the section
-	_        [64]byte // the writer stores here
+	limit    uint64   // the appender's private copy of reserved
+	_        [64]byte // the writer writes this cache line
 	tail     atomic.Uint64
 	_        [64]byte
-	filled   atomic.Uint64 // memory[:filled] has pages behind it
+	filled   atomic.Uint64 // mem[:filled] has been populated
 }
 
 func newRing(bytes int) (*ring, error) {
@@ -44,7 +46,7 @@ func newRing(bytes int) (*ring, error) {
 	if err != nil {
 		return nil, fmt.Errorf("mmaplog: no memory for a ring of %d bytes: %w", bytes, err)
 	}
-	skip := -int(address(region)) & (ringStepBytes - 1) // huge pages need the alignment
+	skip := -int(address(region)) & (ringStepBytes - 1) // huge pages must be aligned
 	r := &ring{
 		region: region,
 		mem:    region[skip : skip+bytes : skip+bytes],
@@ -57,10 +59,10 @@ func newRing(bytes int) (*ring, error) {
 
 func (r *ring) unmap() error { return r.region.Unmap() }
 
-// usable is how many bytes can wait for the writer.
+// usable returns how many unwritten bytes the ring can hold.
 func (r *ring) usable() int { return int(r.size - 2*r.margin) }
 
-// reserve announces that everything below ring position end may be overwritten with what belongs there.
+// reserve announces to readers that the appender is about to store up to ring position end, overwriting older bytes.
 func (r *ring) reserve(end uint64) {
 	if end > r.limit {
 		r.limit = end + r.margin - 1
@@ -68,7 +70,7 @@ func (r *ring) reserve(end uint64) {
 	}
 }
 
-// put copies b in at ring position at. The caller has reserved the room.
+// put copies b to the ring position at. The caller must have called reserve.
 func (r *ring) put(at uint64, b []byte) {
 	i := at % r.size
 	n := copy(r.mem[i:], b)
@@ -77,15 +79,15 @@ func (r *ring) put(at uint64, b []byte) {
 	}
 }
 
-// zero clears the fewer than 8 bytes that pad a record at ring position at.
+// zero clears the n bytes of padding, fewer than 8, at the ring position at.
 func (r *ring) zero(at uint64, n int) {
 	for i := range uint64(n) {
 		r.mem[(at+i)%r.size] = 0
 	}
 }
 
-// get copies [at, at+len(dst)) out. False if that is no longer in the ring: then all of it that lies below
-// tail, and at least its first byte, is in a file.
+// get copies len(dst) bytes from the ring position at. It returns false if they are no longer all in the ring. In that
+// case the part below tail, which includes at least the first byte, is in a file.
 func (r *ring) get(dst []byte, at uint64) bool {
 	if !r.holds(at) {
 		return false
@@ -100,20 +102,19 @@ func (r *ring) get(dst []byte, at uint64) bool {
 
 func (r *ring) holds(at uint64) bool { return r.reserved.Load() <= at+r.size-r.margin }
 
-// piece is the longest contiguous part of [at, at+n): the ring's memory itself. For the writer, between
-// tail and head, where nobody writes.
+// piece returns the longest contiguous prefix of [at, at+n), without copying. Only the writer calls it, for bytes
+// between tail and head, which do not change.
 func (r *ring) piece(at, n uint64) []byte {
 	i := at % r.size
 	return r.mem[i:min(i+n, r.size)]
 }
 
-// fill brings memory behind the ring up to ahead bytes in front of position at, a step at a time. After the first
-// lap there is nothing left to do.
+// fill populates the ring's memory up to the ring position at+ahead, in steps. After the first lap it does nothing.
 func (r *ring) fill(at, ahead uint64) {
 	for r.wantsFill(at, ahead) {
 		from := r.filled.Load()
 		step := min(ringStepBytes, r.size-from)
-		_ = populate(r.mem[from : from+step]) // no memory left: the store will say so
+		_ = populate(r.mem[from : from+step]) // if memory is exhausted, the later store fails instead
 		r.filled.Store(from + step)
 	}
 }

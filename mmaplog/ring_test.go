@@ -103,8 +103,8 @@ func TestRingOverrunPanics(t *testing.T) {
 	}
 }
 
-// Readers get the very bytes that were appended, whether they still find them in the ring, on their way
-// out of it, or in the file, while the section overwrites the ring behind them.
+// Readers get exactly the bytes that were appended, from the ring, the file or both, while the appender overwrites the
+// ring.
 func TestReadsDuringOverwrite(t *testing.T) {
 	eachIO(t, func(t *testing.T, mode IOMode) {
 		o := Options{Dir: t.TempDir(), IO: mode, Policy: SyncNever, SegmentBytes: minSegmentBytes, RingBytes: minRingBytes, Logger: quietLogger()}
@@ -184,7 +184,7 @@ func TestReadAcross(t *testing.T) {
 			r.add(2000)
 			r.Kick()
 		}
-		if at, _ := r.place(first.header.Position); r.ring.holds(at) || r.Written() >= r.Appended() {
+		if at, _ := r.ringPosition(first.header.Position); r.ring.holds(at) || r.Written() >= r.Appended() {
 			t.Fatal("the ring still holds everything")
 		}
 		got := make([]byte, r.Appended()-first.header.Position)
@@ -246,8 +246,8 @@ func TestRingFillsAsItIsUsed(t *testing.T) {
 	}
 }
 
-// The ring gives out only bytes that stayed what they were during the copy, however close behind the
-// section comes.
+// The ring returns only bytes that did not change during the copy, however close the appender comes to overwriting
+// them.
 func TestRingGetOrNothing(t *testing.T) {
 	r, err := newRing(minRingBytes)
 	if err != nil {
@@ -256,8 +256,8 @@ func TestRingGetOrNothing(t *testing.T) {
 	defer r.unmap()
 	const block = 4096
 	stop := make(chan struct{})
-	var section sync.WaitGroup
-	section.Go(func() {
+	var appender sync.WaitGroup
+	appender.Go(func() {
 		b := make([]byte, block)
 		for at := uint64(0); ; at += block {
 			select {
@@ -292,7 +292,7 @@ func TestRingGetOrNothing(t *testing.T) {
 		}
 	}
 	close(stop)
-	section.Wait()
+	appender.Wait()
 }
 
 // Positions of long ago are read from their files, though their places in the tables of the ring have
@@ -300,14 +300,14 @@ func TestRingGetOrNothing(t *testing.T) {
 func TestReadLongAgo(t *testing.T) {
 	r, _ := open(t, smallOptions(newMemFS(), IOStaged))
 	defer r.Abort()
-	for range 5 * len(r.places) {
+	for range 5 * len(r.ringDeltas) {
 		for range 3 {
 			r.add(20000)
 		}
 		r.commitAll()
 	}
-	if got := int(r.geo.segment(r.Appended())); got < 3*len(r.places) {
-		t.Fatalf("only %d segments for %d places", got, len(r.places))
+	if got := int(r.geo.segment(r.Appended())); got < 3*len(r.ringDeltas) {
+		t.Fatalf("only %d segments for %d places", got, len(r.ringDeltas))
 	}
 	for _, k := range r.appended {
 		got := make([]byte, len(k.raw))

@@ -10,7 +10,8 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// Record is one record as the log gives it out. The slices are valid during the call only.
+// Record is a record that was read from the log. When it is passed to a callback, its slices are valid only during the
+// call.
 type Record struct {
 	Header   codec.Header
 	Assigned []byte
@@ -19,54 +20,53 @@ type Record struct {
 }
 
 const (
-	// Bytes read at once; a longer record gets a longer buffer. The kernel reads ahead by itself: asking for it with
-	// FADV_WILLNEED made a cold start slower (0.4 instead of 0.8 GB/s).
-	scanBuffer = 4 << 20
-	lookBuffer = 1 << 20   // the same, behind the end of the data
-	lookBlock  = 4 << 10   // skipped at once where it is all zero
-	fieldsEnd  = 16 + 8    // header bytes that hold length and own position
-	headerPos  = 16        // offset of the own position in a header
-	noOffset   = int64(-1) // nothing found
+	// scanBuffer is how many bytes a scan reads at once, unless a record is longer. The kernel's own read-ahead is
+	// enough: FADV_WILLNEED was measured to halve the speed of a cold start, from 0.8 to 0.4 GB/s.
+	scanBuffer   = 4 << 20
+	searchBuffer = 1 << 20   // how many bytes a search reads at once
+	searchBlock  = 4 << 10   // a search skips blocks of this size that contain only zeros
+	fieldsEnd    = 16 + 8    // the header bytes up to the end of the position field
+	headerPos    = 16        // the offset of the position field in a header
+	noOffset     = int64(-1) // nothing was found
 )
 
-// noRecord is for a search that only counts.
-func noRecord(Record) error { return nil }
+// ignoreRecord is the callback for a search that only counts records.
+func ignoreRecord(Record) error { return nil }
 
-// chain is what a record must fit on to: the state that the records before it left. It is the
-// same from segment to segment.
+// chain is the state of a scan that carries over from record to record, and from segment to segment.
 type chain struct {
-	last    codec.Header // the record before; zero if there is none
-	promise uint64       // newest: all below was durable
+	last    codec.Header // the previous record, which the next must be consistent with; zero if there is none
+	promise uint64       // the highest promise so far
 	records int64
 	bytes   int64
 }
 
 // segmentScan reads the records of one segment in order.
 type segmentScan struct {
-	file     io.ReaderAt
-	path     string
-	base     uint64
-	size     int64
-	to       int64 // no record that begins here or behind is read; 0: no such bound
-	have     int64 // nor one that ends behind this, nor any byte there; 0: no such bound
-	zeroFrom int64 // the file is known to be zero from here on, so look ends here; 0: not known
+	file      io.ReaderAt
+	path      string
+	base      uint64
+	size      int64
+	to        int64 // read no record that begins at or after this offset; 0 means no limit
+	readLimit int64 // read no byte at or after this offset; 0 means no limit
+	zeroFrom  int64 // the file is known to be zero from this offset on, so search stops here; 0 if unknown
 
-	buf []byte // file bytes from off on
+	buf []byte // the bytes of the file from off on
 	off int64
-	lo  int // start of the next record in buf
+	lo  int // the start of the next record in buf
 }
 
-// scanStop says why a segment's records end.
+// scanStop says where and why the scan of a segment stopped.
 type scanStop struct {
-	off     int64  // where: the offset behind the last good record
-	ended   bool   // by a SEGMENT_END record
-	bounded bool   // by the bounds of the scan
-	wrong   bool   // by a record that is good and yet contradicts the ones before it
-	why     string // what is there instead of a good record; empty for a zero word
+	off          int64  // the offset after the last valid record
+	ended        bool   // the scan reached a SEGMENT_END record
+	bounded      bool   // the scan reached one of its limits
+	inconsistent bool   // a record with a valid checksum contradicts the earlier ones
+	why          string // why the bytes at off are not a valid record; empty if their length field is 0
 }
 
-// run calls fn for every good record from off on and says where they end. Errors: those of fn and of
-// reading.
+// run calls fn for each valid record from off on, and returns where the valid records end. It returns an error only if
+// fn or a read fails.
 func (s *segmentScan) run(c *chain, off int64, fn func(Record) error) (scanStop, error) {
 	s.off, s.lo, s.buf = off, 0, s.buf[:0]
 	for {
@@ -75,12 +75,12 @@ func (s *segmentScan) run(c *chain, off int64, fn func(Record) error) (scanStop,
 			return scanStop{off: at, why: fmt.Sprintf(format, args...)}, nil
 		}
 		switch {
-		case s.to > 0 && at >= s.to, s.have > 0 && at+codec.HeaderBytes > s.have:
+		case s.to > 0 && at >= s.to, s.readLimit > 0 && at+codec.HeaderBytes > s.readLimit:
 			return scanStop{off: at, bounded: true}, nil
 		case at+codec.HeaderBytes > s.size:
 			return stop("the segment ends without a closing record")
 		}
-		head, err := s.need(codec.HeaderBytes)
+		head, err := s.peek(codec.HeaderBytes)
 		if err != nil {
 			return scanStop{}, err
 		}
@@ -94,10 +94,10 @@ func (s *segmentScan) run(c *chain, off int64, fn func(Record) error) (scanStop,
 			return stop("a record cannot have %d bytes there", length)
 		case own != pos:
 			return stop("the record there belongs to position %d", own)
-		case s.have > 0 && at+length > s.have:
+		case s.readLimit > 0 && at+length > s.readLimit:
 			return scanStop{off: at, bounded: true}, nil
 		}
-		raw, err := s.need(int(length))
+		raw, err := s.peek(int(length))
 		if err != nil {
 			return scanStop{}, err
 		}
@@ -111,10 +111,10 @@ func (s *segmentScan) run(c *chain, off int64, fn func(Record) error) (scanStop,
 		case h.LeaseMs < c.last.LeaseMs:
 			contradiction = fmt.Sprintf("the lease clock falls from %d ms to %d ms", c.last.LeaseMs, h.LeaseMs)
 		case h.Synced > pos:
-			contradiction = fmt.Sprintf("a record promises that position %d, behind itself, was durable", h.Synced)
+			contradiction = fmt.Sprintf("a record promises that position %d, beyond its own, was durable", h.Synced)
 		}
 		if contradiction != "" {
-			return scanStop{off: at, wrong: true, why: contradiction}, nil
+			return scanStop{off: at, inconsistent: true, why: contradiction}, nil
 		}
 		if err := fn(Record{Header: h, Assigned: assigned, Payload: payload, Raw: raw}); err != nil {
 			return scanStop{}, fmt.Errorf("mmaplog: record at position %d (%s, byte %d): %w", pos, s.path, at, err)
@@ -130,8 +130,8 @@ func (s *segmentScan) run(c *chain, off int64, fn func(Record) error) (scanStop,
 	}
 }
 
-// readRecord reads and checks the one record at off, of which nothing is known but that it should end at or
-// below have. The error is a *RecordError, or that of reading.
+// readRecord reads and verifies the record at off, which must end at or before the offset have. It returns a
+// *RecordError if there is no valid record, or a read error.
 func (s *segmentScan) readRecord(off, have int64) (Record, error) {
 	bad := func(format string, args ...any) (Record, error) {
 		return Record{}, &RecordError{File: s.path, Offset: off, Position: s.base + uint64(off), What: fmt.Sprintf(format, args...)}
@@ -140,7 +140,7 @@ func (s *segmentScan) readRecord(off, have int64) (Record, error) {
 		return bad("no record can begin there")
 	}
 	if off+codec.HeaderBytes > have {
-		return bad("it lies behind byte %d, where the records end", have)
+		return bad("the records end at byte %d", have)
 	}
 	var head [codec.HeaderBytes]byte
 	if err := readFull(s.file, s.path, head[:], off); err != nil {
@@ -164,7 +164,7 @@ func (s *segmentScan) readRecord(off, have int64) (Record, error) {
 	return Record{Header: h, Assigned: assigned, Payload: payload, Raw: raw}, nil
 }
 
-// readFull fills b from the file; the end of the file is an error.
+// readFull fills b from the file. Reaching the end of the file first is an error.
 func readFull(file io.ReaderAt, path string, b []byte, off int64) error {
 	n, err := file.ReadAt(b, off)
 	if n == len(b) {
@@ -173,11 +173,11 @@ func readFull(file io.ReaderAt, path string, b []byte, off int64) error {
 	if err == nil || err == io.EOF {
 		err = io.ErrUnexpectedEOF
 	}
-	return fmt.Errorf("mmaplog: read %s at %d: %w", path, off+int64(n), bare(err))
+	return fmt.Errorf("mmaplog: read %s at %d: %w", path, off+int64(n), withoutPath(err))
 }
 
-// need returns the next n bytes, which the segment has. They stay valid until the next call.
-func (s *segmentScan) need(n int) ([]byte, error) {
+// peek returns the next n bytes, which the segment must contain. They are valid until the next call.
+func (s *segmentScan) peek(n int) ([]byte, error) {
 	if s.lo+n <= len(s.buf) {
 		return s.buf[s.lo : s.lo+n], nil
 	}
@@ -194,8 +194,8 @@ func (s *segmentScan) need(n int) ([]byte, error) {
 	s.off, s.lo = s.off+int64(s.lo), 0
 	from := s.off + int64(len(s.buf))
 	end := s.size
-	if s.have > 0 {
-		end = s.have // what lies behind it may be changing
+	if s.readLimit > 0 {
+		end = s.readLimit // the writer may be changing the bytes after it
 	}
 	more := min(int64(cap(s.buf)-len(s.buf)), end-from)
 	got := len(s.buf)
@@ -206,35 +206,36 @@ func (s *segmentScan) need(n int) ([]byte, error) {
 	return s.buf[:n], nil
 }
 
-// behind is what lies behind the end of the data in a segment.
-type behind struct {
-	used    int64  // offset behind the last byte that is not zero; noOffset if all are zero
-	records int    // good records
-	end     int64  // offset behind the last of them
-	bytes   int64  // their length
-	promise uint64 // newest promise in them
+// leftovers describes what a search found after the last valid record of a segment.
+type leftovers struct {
+	used    int64  // the offset after the last nonzero byte; noOffset if all bytes are zero
+	records int    // the number of valid records
+	end     int64  // the offset after the last of those records
+	bytes   int64  // their total size
+	promise uint64 // their highest promise
 }
 
-// look searches [off, size) for records at 8-byte steps: anything that names its own position and has a
-// good checksum. They decide between a torn tail and damage. found is called for each.
-func (s *segmentScan) look(off int64, found func(Record) error) (behind, error) {
-	b := behind{used: noOffset}
+// search looks for valid records at every multiple of 8 bytes in [off, size), and calls found for each. A record is
+// valid if it contains its own position and has a correct checksum. The promises of these records distinguish damage
+// from a torn tail.
+func (s *segmentScan) search(off int64, found func(Record) error) (leftovers, error) {
+	b := leftovers{used: noOffset}
 	if off >= s.size {
 		return b, nil
 	}
-	zero := make([]byte, lookBlock)
-	buf := make([]byte, min(lookBuffer+fieldsEnd, s.size-off))
+	zero := make([]byte, searchBlock)
+	buf := make([]byte, min(searchBuffer+fieldsEnd, s.size-off))
 	var record []byte
-	skip := off // good records are stepped over whole
-	for end := cmp.Or(s.zeroFrom, s.size); off < end; off += lookBuffer {
+	skip := off // the end of the last record found
+	for end := cmp.Or(s.zeroFrom, s.size); off < end; off += searchBuffer {
 		window := buf[:min(int64(len(buf)), s.size-off)]
 		if err := readFull(s.file, s.path, window, off); err != nil {
 			return b, err
 		}
-		for start := 0; start < min(len(window), lookBuffer); start += lookBlock {
-			block := window[start:min(start+lookBlock, len(window))]
+		for start := 0; start < min(len(window), searchBuffer); start += searchBlock {
+			block := window[start:min(start+searchBlock, len(window))]
 			if bytes.Equal(block, zero[:len(block)]) {
-				continue // no header begins here: its length is not zero
+				continue // no header begins here, because its length would not be zero
 			}
 			used := len(bytes.TrimRight(block, "\x00"))
 			b.used = off + int64(start+used)

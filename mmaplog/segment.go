@@ -6,10 +6,10 @@ import (
 	"io/fs"
 )
 
-// readAt fills dst from the file, waiting for the disk if need be.
+// readAt fills dst from the file, and may wait for the disk.
 func (s *openSegment) readAt(dst []byte, off int64) error { return readFull(s.file, s.path, dst, off) }
 
-// readNoWait fills dst with what is in memory; false if not all of it is.
+// readNoWait fills dst from the page cache. It returns false if part of the range is not cached.
 func (s *openSegment) readNoWait(dst []byte, off int64) (bool, error) {
 	for len(dst) > 0 {
 		n, err := s.file.ReadNoWait(dst, off)
@@ -24,35 +24,35 @@ func (s *openSegment) readNoWait(dst []byte, off int64) (bool, error) {
 	return true, nil
 }
 
-// segmentTable is the row of segments that can be read. A table is never changed, only replaced by another.
+// segmentTable lists the readable segments in order. It is immutable: a change replaces the whole table.
 type segmentTable struct {
-	first uint64 // number of the oldest segment
+	first uint64 // the number of the oldest segment
 	list  []*segment
 }
 
 func (t *segmentTable) end() uint64 { return t.first + uint64(len(t.list)) }
 
-// feeder is the writing side of a segment. There are two kinds with the same rules, and the same tests
-// run on both:
+// A feeder writes and flushes one segment file. It has one implementation for each I/O mode, and the same tests run on
+// both.
 //
-//   - write brings bytes into the file, so that readers of the file see them and the death of the process
-//     does not lose them. It may wait, in a system call.
-//   - sync makes everything written in [from, to) durable, whatever else it may take along.
-//   - after an error of either nothing may be written or synced any more.
+//   - write stores bytes in the file, so that readers see them and they survive a crash of the process. It may block,
+//     but only in a system call.
+//   - sync makes the bytes in [from, to) durable. It may flush other bytes too.
+//   - After either has failed, nothing more may be written or synced.
 //
-// write: the writer goroutine. ahead: the populate goroutine. sync: the flusher, beside write. close: the
-// flusher, once the writer has left the segment; ahead may run beside it.
+// The writer calls write, and the populator calls populateTo. The flushing goroutine calls sync, concurrently with
+// write, and calls close once the writer has left the segment. populateTo may run concurrently with close.
 type feeder interface {
 	write(b []byte, off int64) error
 	sync(from, to int64) error
-	// ahead readies what will be written soon, up to off; returns the bytes readied.
-	ahead(off int64) (int64, error)
-	// readied is up to where ahead has come.
-	readied() int64
+	// populateTo faults in the pages below off, ahead of the writer. It returns how many bytes it populated.
+	populateTo(off int64) (int64, error)
+	// populated returns the offset below which pages have been populated.
+	populated() int64
 	close() error
 }
 
-// newFeeder makes the writing side of an allocated segment file, and takes f over.
+// newFeeder returns a feeder for an allocated segment file. It takes ownership of f.
 func (l *Log) newFeeder(mode IOMode, f File, path string, size int64) (feeder, error) {
 	if mode == IOMapped {
 		return newMappedFeeder(f, path, size)
@@ -61,9 +61,9 @@ func (l *Log) newFeeder(mode IOMode, f File, path string, size int64) (feeder, e
 	return &stagedFeeder{file: f, path: path, size: size, zeroesAhead: zeroesAhead}, nil
 }
 
-// bare is err without the name of its file: one that is open keeps the name under which it was opened, and a
-// segment was opened under a temporary one.
-func bare(err error) error {
+// withoutPath removes the file name from err. An open file reports the name under which it was opened, which for a new
+// segment is the temporary name.
+func withoutPath(err error) error {
 	if p, ok := errors.AsType[*fs.PathError](err); ok {
 		return fmt.Errorf("%s: %w", p.Op, p.Err)
 	}

@@ -2,8 +2,8 @@ package mmaplog
 
 import "sync/atomic"
 
-// signal wakes one goroutine that re-checks its conditions when it wakes. Raising it again before it was
-// seen changes nothing; raising never blocks.
+// signal wakes one goroutine, which then checks its conditions again. raise never blocks, and several raises before the
+// goroutine wakes count as one.
 type signal chan struct{}
 
 func newSignal() signal { return make(signal, 1) }
@@ -15,8 +15,8 @@ func (s signal) raise() {
 	}
 }
 
-// raise lifts a to at least v.
-func raise(a *atomic.Uint64, v uint64) {
+// storeMax atomically sets a to the maximum of a and v.
+func storeMax(a *atomic.Uint64, v uint64) {
 	for {
 		old := a.Load()
 		if old >= v || a.CompareAndSwap(old, v) {

@@ -5,16 +5,16 @@ import (
 	"io"
 )
 
-// stagedFeeder writes a segment with pwrite and syncs it with fdatasync, through one descriptor that is
-// open from before the first write to after the last sync: a failed write-back is reported once, to the
-// descriptors that were open when it failed.
+// stagedFeeder writes a segment with pwrite and flushes it with fdatasync. It keeps one descriptor open from before the
+// first write until after the last flush, because the kernel reports a failed write-back only once, to the descriptors
+// that were open at the time.
 type stagedFeeder struct {
 	file File
 	path string
 	size int64
 
 	zeroesAhead bool  // see zeroAhead
-	smallWrites int   // in a row
+	smallWrites int   // the number of consecutive small writes
 	zeroed      int64 // the offset up to which zeroAhead has written
 }
 
@@ -35,9 +35,10 @@ func (s *stagedFeeder) write(b []byte, off int64) error {
 	return s.zeroAhead(len(b), off+int64(len(b)))
 }
 
-// zeroAhead writes zeroes behind a write of n bytes while writes are small. The first flush of an allocated block must
-// also store the file system's note that the block is now in use. For a small write that second request to the disk is
-// a large part of the latency, so one flush pays it for many blocks.
+// zeroAhead is called after a write of n bytes that ends at end. During a run of small writes, it writes zeros to the
+// blocks that follow. The first flush of an allocated block must also update the file system's metadata to mark the
+// block as used. That second disk request is a large part of a small write's latency, so zeroAhead lets one flush pay
+// it for many blocks.
 func (s *stagedFeeder) zeroAhead(n int, end int64) error {
 	if s.smallWrites++; n > smallWriteBytes {
 		s.smallWrites = 0
@@ -55,18 +56,18 @@ func (s *stagedFeeder) writeAt(b []byte, off int64) error {
 		err = io.ErrShortWrite
 	}
 	if err != nil {
-		return fmt.Errorf("mmaplog: write %s at %d: %w", s.path, off, bare(err))
+		return fmt.Errorf("mmaplog: write %s at %d: %w", s.path, off, withoutPath(err))
 	}
 	return nil
 }
 
 func (s *stagedFeeder) sync(from, to int64) error {
 	if err := s.file.Datasync(); err != nil {
-		return fmt.Errorf("mmaplog: flush %s, bytes %d to %d: %w", s.path, from, to, bare(err))
+		return fmt.Errorf("mmaplog: flush %s, bytes %d to %d: %w", s.path, from, to, withoutPath(err))
 	}
 	return nil
 }
 
-func (s *stagedFeeder) ahead(int64) (int64, error) { return 0, nil }
-func (s *stagedFeeder) readied() int64             { return s.size }
-func (s *stagedFeeder) close() error               { return s.file.Close() }
+func (s *stagedFeeder) populateTo(int64) (int64, error) { return 0, nil }
+func (s *stagedFeeder) populated() int64                { return s.size }
+func (s *stagedFeeder) close() error                    { return s.file.Close() }

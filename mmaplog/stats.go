@@ -5,31 +5,31 @@ import (
 	"time"
 )
 
-// Stats are counters of this run and gauges of this moment.
+// Stats holds the log's counters since Open, and its current gauges.
 type Stats struct {
 	Appended, Written, Synced uint64
 
-	Writes, WrittenBytes  int64 // steps of the writer and the bytes in them
-	Flushes, FlushedBytes int64 // FlushedBytes/Flushes is the batch that shared a flush
+	Writes, WrittenBytes  int64 // the writer's steps, and their total size
+	Flushes, FlushedBytes int64 // FlushedBytes/Flushes is the average size of a group commit
 	FlushTime, FlushMax   time.Duration
-	BoundWaits            int64 // the writer waited because too much was unsynced
-	SegmentWaits          int64 // the writer waited for a segment to be made
-	Populates             int64 // of mapped segments, ahead of the writer
+	BoundWaits            int64 // how often the writer waited because too much was unsynced
+	SegmentWaits          int64 // how often the writer waited for a new segment
+	Populates             int64 // the populator's calls for mapped segments
 	PopulatedBytes        int64
 	PopulateTime          time.Duration
 	SegmentsMade          int64
 	SegmentsRemoved       int64
 
 	Segments      int
-	RingUsed      int64 // appended and not written
-	Unsynced      int64 // written and not synced
-	UnsyncedLimit int64 // what Unsynced may reach under SyncInterval
+	RingUsed      int64 // bytes appended but not written
+	Unsynced      int64 // bytes written but not synced
+	UnsyncedLimit int64 // the current limit on Unsynced
 	UnsyncedAge   time.Duration
-	DiskRate      int64 // bytes a second, as flushes showed it; 0 if not known
+	DiskRate      int64 // the measured flush rate in bytes per second; 0 if unknown
 	DiskFull      bool
 }
 
-// counters are the parts of Stats that are counted.
+// counters holds the atomic counters behind Stats.
 type counters struct {
 	restored                                 atomic.Uint64
 	writes, writtenBytes                     atomic.Int64
@@ -38,10 +38,10 @@ type counters struct {
 	boundWaits, segmentWaits                 atomic.Int64
 	populates, populatedBytes, populateNanos atomic.Int64
 	segmentsMade, segmentsRemoved            atomic.Int64
-	dirtySince                               atomic.Int64 // by monotonic; means something while written > synced
+	dirtySince                               atomic.Int64 // from monotonic; valid while written > synced
 }
 
-// flushed counts one flush. The flusher.
+// flushed counts one flush. Only the flushing goroutine calls it.
 func (c *counters) flushed(took time.Duration, bytes int64) {
 	c.flushes.Add(1)
 	c.flushedBytes.Add(bytes)
@@ -51,7 +51,7 @@ func (c *counters) flushed(took time.Duration, bytes int64) {
 	}
 }
 
-// Stats returns the figures; they are read one after another.
+// Stats returns the current statistics. The fields are read one after another, not as an atomic snapshot.
 func (l *Log) Stats() Stats {
 	c := &l.stats
 	s := Stats{
@@ -87,5 +87,5 @@ func (l *Log) Stats() Stats {
 
 var processStart = time.Now()
 
-// monotonic is a clock in ns that nobody sets.
+// monotonic returns the nanoseconds since the process started.
 func monotonic() int64 { return int64(time.Since(processStart)) }

@@ -6,9 +6,9 @@ import (
 	"path/filepath"
 )
 
-// SyncDir makes the directory entries of dir durable: needed after a file was created or renamed in it. Where the
-// file system cannot do that for one directory, it is asked to store all that it has, and the error is one for which
-// NoDirSync holds.
+// SyncDir makes the entries of the directory dir durable, which is needed after creating or renaming a file in it. If
+// the file system cannot sync a directory, SyncDir tries to sync the whole file system, and returns an error for which
+// NoDirSync is true.
 func SyncDir(dir string) error {
 	d, err := os.Open(filepath.Clean(dir))
 	if err != nil {

@@ -9,11 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// This file has every system call that only Linux knows. sys_other.go has a slower, honest substitute
-// for each: zeroes are written where nothing can be allocated, and a read that must not wait always says
-// that it would.
+// This file contains the Linux-specific system calls. sys_other.go has a slower but equally safe substitute for each.
+// For example, it allocates by writing zeros, and its non-blocking read always returns ErrWouldBlock.
 
-// retry repeats a system call that was interrupted: fallocate and madvise are, often, where timers run.
+// retry repeats an interrupted system call. Timer signals often interrupt fallocate and madvise.
 func retry(call func() error) error {
 	for {
 		err := call()
@@ -23,8 +22,8 @@ func retry(call func() error) error {
 	}
 }
 
-// allocate gives [off, off+n) of the file disk blocks and grows it to off+n. The bytes read as zeroes
-// where nothing was written. XFS wants free space for the call also where every block is there: that is no shortage.
+// allocate reserves disk blocks for [off, off+n), and grows the file to off+n. Unwritten bytes read as zeros. A full
+// XFS fails the call even if all blocks are already allocated, so allocate ignores the error in that case.
 func allocate(f *os.File, off, n int64) error {
 	err := retry(func() error { return unix.Fallocate(int(f.Fd()), 0, off, n) })
 	runtime.KeepAlive(f)
@@ -37,21 +36,21 @@ func allocate(f *os.File, off, n int64) error {
 	return err
 }
 
-// zeroRange makes [off, off+n) of an allocated file read as zeroes and keeps its blocks. It writes:
-// FALLOC_FL_ZERO_RANGE needs free space on XFS, which gives the blocks back first, and on btrfs.
+// zeroRange makes [off, off+n) of an allocated file read as zeros, and keeps its blocks. It writes zeros instead of
+// using FALLOC_FL_ZERO_RANGE, which needs free space on btrfs, and on XFS, where it first frees the blocks.
 func zeroRange(f *os.File, off, n int64) error {
 	return eachWritten(f, off, n, func(off, n int64) error { return writeZeroes(f, off, n) })
 }
 
-// datasync makes the file's bytes durable, and of its metadata what is needed to read them.
+// datasync makes the file's data durable, along with the metadata needed to read it.
 func datasync(f *os.File) error {
 	err := retry(func() error { return unix.Fdatasync(int(f.Fd())) })
 	runtime.KeepAlive(f)
 	return err
 }
 
-// readNoWait reads what the page cache holds of [off, off+len(b)): ErrWouldBlock if the first byte is not
-// there. It may read less than was asked for.
+// readNoWait reads from the page cache only, so it may read less than len(b). It returns ErrWouldBlock if the first
+// byte is not cached.
 func readNoWait(f *os.File, b []byte, off int64) (int, error) {
 	if len(b) == 0 {
 		return 0, nil
@@ -67,15 +66,15 @@ func readNoWait(f *os.File, b []byte, off int64) (int, error) {
 	return n, nil
 }
 
-// evict is advice: a kernel that does not take it keeps the pages until memory is short.
+// evict advises the kernel to drop a range from the page cache. A failure only means that the pages stay cached.
 func evict(f *os.File, off, n int64) {
 	_ = unix.Fadvise(int(f.Fd()), off, n, unix.FADV_DONTNEED)
 	runtime.KeepAlive(f)
 }
 
-// populate readies the pages of mem, which is page aligned, for stores: after it a store takes no fault
-// until the kernel has written the page back. A full disk or a bad sector is an error here, where a store
-// would be a signal. Kernels before 5.14 don't know the call: there the store itself takes the fault.
+// populate faults in the pages of mem, which must be page-aligned. Stores to a page then take no fault until the kernel
+// has written it back. A full disk or a bad sector is an error here, whereas a store would raise a signal. Kernels
+// before 5.14 lack the call, so there populate does nothing and the store takes the fault.
 func populate(mem []byte) error {
 	err := retry(func() error { return unix.Madvise(mem, unix.MADV_POPULATE_WRITE) })
 	if errors.Is(err, unix.EINVAL) {
@@ -84,29 +83,27 @@ func populate(mem []byte) error {
 	return err
 }
 
-// adviseHuge asks for huge pages behind anonymous memory.
+// adviseHuge asks the kernel to back anonymous memory with huge pages.
 func adviseHuge(mem []byte) { _ = unix.Madvise(mem, unix.MADV_HUGEPAGE) }
 
-// flushHandle is what flushMapped needs beyond the mapping: nothing, msync reaches the file through it.
+// flushHandle returns the descriptor that flushMapped needs. On Linux it needs none.
 func flushHandle(*os.File) (*os.File, error) { return nil, nil }
 
-// flushMapped makes the pages of mem, which is page aligned and part of a mapped file, durable: msync is
-// a ranged fdatasync on Linux.
+// flushMapped makes mem, a page-aligned part of a mapped file, durable. On Linux, msync is a ranged fdatasync.
 func flushMapped(mem []byte, _ *os.File) error {
 	return retry(func() error { return unix.Msync(mem, unix.MS_SYNC) })
 }
 
 func address(b []byte) uintptr { return uintptr(unsafe.Pointer(unsafe.SliceData(b))) }
 
-// syncFileSystem makes all durable that the file system of f has.
+// syncFileSystem flushes the whole file system that contains f.
 func syncFileSystem(f *os.File) error {
 	err := retry(func() error { return unix.Syncfs(int(f.Fd())) })
 	runtime.KeepAlive(f)
 	return os.NewSyscallError("syncfs", err)
 }
 
-// fragmentBytes is the unit in which statfs counts blocks. The other size that it tells is the best one for
-// transfers, and may be larger.
+// fragmentBytes returns the unit of statfs's block counts. Bsize is the preferred transfer size, which may be larger.
 func fragmentBytes(s *unix.Statfs_t) int64 {
 	if s.Frsize > 0 {
 		return int64(s.Frsize)

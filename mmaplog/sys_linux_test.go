@@ -13,6 +13,6 @@ func TestSpaceCountsFragments(t *testing.T) {
 		t.Errorf("%d bytes free of %d", free, total)
 	}
 	if free, _ := spaceOf(&unix.Statfs_t{Bsize: 4096, Blocks: 1000, Bavail: 10}); free != 10*4096 {
-		t.Errorf("%d bytes free where no fragment size is told", free)
+		t.Errorf("%d bytes free without a fragment size", free)
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Substitutes for the system calls of sys_linux.go: slower, and as strict. They are there for
-// development on other systems; nobody should run a broker on them for speed.
+// This file has substitutes for the system calls of sys_linux.go. They give the same guarantees but are slower, and are
+// meant for development on other systems.
 
 func allocate(f *os.File, off, n int64) error { return allocateByWriting(f, off, n) }
 
@@ -18,19 +18,19 @@ func zeroRange(f *os.File, off, n int64) error { return writeZeroes(f, off, n) }
 
 func traitsOf(string) Traits { return Traits{} }
 
-// datasync is a full sync: os.File.Sync asks the drive itself where the system has a call for that.
+// datasync does a full sync. os.File.Sync also flushes the drive's cache where the system has a call for that.
 func datasync(f *os.File) error { return f.Sync() }
 
 func readNoWait(*os.File, []byte, int64) (int, error) { return 0, ErrWouldBlock }
 
 func evict(*os.File, int64, int64) {}
 
-// populate does nothing: the stores take the faults.
+// populate does nothing, so stores take the page faults.
 func populate([]byte) error { return nil }
 
 func adviseHuge([]byte) {}
 
-// flushHandle keeps a descriptor of the mapped file, for the sync that msync alone does not give here.
+// flushHandle duplicates the descriptor of a mapped file, because msync alone does not reach the disk on these systems.
 func flushHandle(f *os.File) (*os.File, error) {
 	fd, err := unix.Dup(int(f.Fd()))
 	if err != nil {
@@ -39,7 +39,7 @@ func flushHandle(f *os.File) (*os.File, error) {
 	return os.NewFile(uintptr(fd), f.Name()), nil
 }
 
-// flushMapped hands the pages to the file, then syncs the file.
+// flushMapped writes the pages to the file, and then syncs the file.
 func flushMapped(mem []byte, handle *os.File) error {
 	if err := unix.Msync(mem, unix.MS_SYNC); err != nil {
 		return err

@@ -7,12 +7,13 @@ import (
 	"path/filepath"
 )
 
-// keepTail copies what lies behind the end of the log in its segment aside, if there are good records in it, before it is zeroed. Nobody
-// was told that they are safe; but they may be what somebody looks for after a power cut. A disk without room for that does not keep
-// the log from opening.
+// saveTail copies the bytes after the end of the log in segment index aside before they are zeroed, if they include
+// valid records. Those records were never reported as durable, but the operator may want them after a power loss.
+// If the disk has no room for the copy, recovery continues without it.
 //
-// The copy is a file as moveAside leaves them, but for what lies before the end: that is zero, and takes no space.
-func (v *recoverer) keepTail(index uint64, b behind) error {
+// The copy has the name and layout of a file from moveAside, but the records before the end are a hole that takes no
+// space.
+func (v *recoverer) saveTail(index uint64, b leftovers) error {
 	if b.records == 0 {
 		return nil
 	}
@@ -35,22 +36,22 @@ func (v *recoverer) keepTail(index uint64, b behind) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("mmaplog: copy what lies behind the end of the log to %s: %w", aside, bare(err))
+		return fmt.Errorf("mmaplog: copy the torn tail of the log to %s: %w", aside, withoutPath(err))
 	}
 	v.r.RecordsCut = b.records
 	v.r.Aside = append(v.r.Aside, filepath.Base(aside))
 	return nil
 }
 
-// copyRanges makes a durable file of parts of a segment, each where it lies there. On an error there is no file, or one that the next
-// start removes.
+// copyRanges creates a durable file with the given ranges of a segment, at their original offsets. On an error, it
+// removes the file, or else the next start does.
 func (v *recoverer) copyRanges(index uint64, path string, ranges ...[2]int64) error {
 	w, err := v.l.o.FS.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
 	err = func() error {
-		buf := make([]byte, lookBuffer)
+		buf := make([]byte, searchBuffer)
 		for _, r := range ranges {
 			for off := r[0]; off < r[1]; {
 				b := buf[:min(int64(len(buf)), r[1]-off)]

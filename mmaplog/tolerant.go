@@ -12,24 +12,25 @@ import (
 
 const (
 	// descriptorWait is how long one operation waits for a free descriptor before it fails.
-	descriptorWait  = 5 * time.Second
-	descriptorFirst = 5 * time.Millisecond // the first pause; it doubles
-	descriptorMost  = 250 * time.Millisecond
+	descriptorWait       = 5 * time.Second
+	firstDescriptorPause = 5 * time.Millisecond // the first pause; it doubles
+	maxDescriptorPause   = 250 * time.Millisecond
 )
 
-// tolerantFS keeps apart from the failures of a disk what is none.
+// tolerantFS is the FS that Tolerant returns.
 type tolerantFS struct {
 	FS
 	logger *slog.Logger
-	short  atomic.Bool // a want of descriptors was logged, and is not over
-	noSync atomic.Bool // it was logged that directories cannot be synced
+	short  atomic.Bool // a shortage of descriptors has been logged and has not ended
+	noSync atomic.Bool // the lack of directory syncs has been logged
 }
 
-// Tolerant is fs with two errors taken for what they are; each is logged once:
+// Tolerant wraps fs to handle two errors that do not indicate a failing disk. It logs each of them once.
 //
-//   - While no file can be opened for want of a descriptor, operations wait for some seconds, and then fail with what the system says. That passes
-//     when somebody closes something.
-//   - A file system that cannot sync directories makes names durable in its own time, and SyncDir succeeds there.
+//   - If no descriptor is free, an operation retries for a few seconds, in case another file is closed. It then returns
+//     the system's error.
+//   - If the file system cannot sync directories, SyncDir succeeds. Such a file system makes names durable on its own
+//     schedule.
 func Tolerant(fs FS, logger *slog.Logger) FS {
 	if _, ok := fs.(*tolerantFS); ok {
 		return fs
@@ -37,26 +38,25 @@ func Tolerant(fs FS, logger *slog.Logger) FS {
 	return &tolerantFS{FS: fs, logger: logger}
 }
 
-// noDescriptor tells that something was not done because no file could be opened. No flush has such an error, so
-// whatever gave it can be repeated.
+// noDescriptor reports whether err means that no file descriptor was free. A flush never fails in this way, so the
+// operation is safe to repeat.
 func noDescriptor(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
-// AwaitDescriptor calls do, which opens a file, again while it fails for want of a free descriptor, for some seconds
-// at most.
+// AwaitDescriptor calls do, which opens a file. It retries for up to five seconds while no descriptor is free.
 func AwaitDescriptor(do func() error) error {
 	err := do()
-	pause := descriptorFirst
+	pause := firstDescriptorPause
 	for began := time.Now(); noDescriptor(err) && time.Since(began) < descriptorWait; err = do() {
 		time.Sleep(pause)
-		pause = min(2*pause, descriptorMost)
+		pause = min(2*pause, maxDescriptorPause)
 	}
 	return err
 }
 
-// NoDirSync tells that SyncDir failed because the file system has no such operation, and not because something was
-// lost.
+// NoDirSync reports whether an error of SyncDir means that the file system cannot sync directories. Such an error does
+// not mean that data was lost.
 func NoDirSync(err error) bool {
 	return errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.ENOTSUP) || errors.Is(err, syscall.ENOSYS)
 }
@@ -103,5 +103,5 @@ func (p *tolerantFS) Lock(name string) (lock io.Closer, err error) {
 	return lock, err
 }
 
-// Traits are those of the file system behind it.
+// Traits returns the traits of the wrapped file system.
 func (p *tolerantFS) Traits(dir string) Traits { return findTraits(p.FS, dir) }

@@ -23,7 +23,7 @@ func withoutMappings() *memFS {
 	return disk
 }
 
-// Where files cannot be mapped the log is written staged, unless somebody insists: then it says what is wrong.
+// If files cannot be mapped, the log uses staged I/O. If the options demand mapped I/O, Open explains the problem.
 func TestNoMappings(t *testing.T) {
 	for _, mode := range []IOMode{IOStaged, IOAuto} {
 		r, _ := open(t, smallOptions(withoutMappings(), mode))
@@ -55,7 +55,7 @@ func TestNoMappingsAfterAMove(t *testing.T) {
 	}
 }
 
-// A file system that cannot sync directories is told of once, and keeps nobody from starting.
+// A file system that cannot sync directories causes one warning, and the log still starts.
 func TestNoDirectorySync(t *testing.T) {
 	for _, refusal := range []syscall.Errno{syscall.EINVAL, syscall.ENOTSUP} {
 		disk := newMemFS()

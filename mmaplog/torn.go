@@ -18,7 +18,8 @@ const (
 	sectorBytes = 512
 	// entryPrefixBytes is the part of an ENTRY record before its commit index. A whole record has data beyond that.
 	entryPrefixBytes = codec.HeaderBytes + 24
-	// layoutBytes is the start of a header: the length, the checksum and the type, which decide what the checksum covers.
+	// layoutBytes is the start of a header: the length, the checksum and the type, which decide what the checksum
+	// covers.
 	layoutBytes = 10
 )
 
@@ -37,22 +38,22 @@ func (v *recoverer) reportDoubt() error {
 
 // tailIsTorn reports whether an interrupted write explains the bytes that follow the last good record.
 func (v *recoverer) tailIsTorn() (bool, error) {
-	off, end := v.stop.off, v.rest[0].used
+	off, end := v.stop.off, v.leftovers[0].used
 	if end == noOffset {
 		return true, nil
 	}
 	s := v.scanOf(v.index, nil)
-	followed := slices.ContainsFunc(v.rest[1:], func(b behind) bool { return b.used != noOffset })
-	if v.rest[0].records > 0 {
+	followed := slices.ContainsFunc(v.leftovers[1:], func(b leftovers) bool { return b.used != noOffset })
+	if v.leftovers[0].records > 0 {
 		errFound := errors.New("found")
-		if _, err := s.look(off, func(r Record) error {
+		if _, err := s.search(off, func(r Record) error {
 			end, followed = v.l.geo.offset(r.Header.Position), true
 			return errFound
 		}); err != nil && !errors.Is(err, errFound) {
 			return false, err
 		}
 	}
-	// The bad record may end with zeros, so more is read than its last byte that is not zero.
+	// The bad record may end with zeros, so read beyond its last nonzero byte.
 	raw := make([]byte, min(s.size-off, MaxRecordBytes+sectorBytes))
 	if err := readFull(s.file, s.path, raw, off); err != nil {
 		return false, err

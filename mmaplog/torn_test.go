@@ -28,7 +28,7 @@ func replicatedOptions(disk FS) Options {
 // writeLastFlush writes two entries, each with one record that has the payload.
 func writeLastFlush(t *testing.T, payload []byte) lastFlush {
 	f := lastFlush{disk: crashfs.New[File, Mapping]()}
-	l, err := Open(replicatedOptions(f.disk), noRecord)
+	l, err := Open(replicatedOptions(f.disk), ignoreRecord)
 	if err == nil {
 		err = l.Resume()
 	}
@@ -57,7 +57,7 @@ func (f lastFlush) doubts(t *testing.T, change func(segment []byte)) bool {
 	before := bytes.Clone(disk.Files()[path])
 	o := replicatedOptions(disk)
 	o.OnDoubt = func(uint64) error { return errDoubt }
-	l, err := Open(o, noRecord)
+	l, err := Open(o, ignoreRecord)
 	if err == nil {
 		l.Abort()
 		return false

@@ -8,40 +8,43 @@ import (
 	"path/filepath"
 )
 
-// A log whose last segment has an older format version goes on in a new one, so that no segment ever holds a record
-// that its version does not know. Versions never fall from one segment to the next.
+// If the last segment has an older format version, the log continues in a new segment, so that a segment never holds a
+// record that its version does not define. Versions never decrease from one segment to the next.
 //
-// Start makes sure that the next segment has the newest version (renewNext, before the segments are opened for writing;
-// makeNext, after that), and ends the old one with a SEGMENT_END record. Killed anywhere between, the next start does
-// the rest. If the disk has no room for a next segment, the log goes on in the old one until it has.
+// Start first ensures that the next segment has the newest version: it calls upgradeNext before it opens the segments
+// for writing, and prepareUpgrade afterwards. It then ends the old segment with a SEGMENT_END record. After a crash at
+// any point, the next start completes the upgrade. If the disk has no room for a new segment, the log continues in the
+// old one until there is room.
 
-// Formats returns the oldest format version of segments that a log is read from, and the one that it is written in.
+// Formats returns the oldest segment format version that this release reads, and the version that it writes.
 func Formats() (reads, writes int) { return 1, formatVersion }
 
-// Version is the format version of the segment that is being appended to: 6, or less while an old log has no room for
-// a new segment. A record of a type that exists since version n may be appended if it is n or above, even if the record
-// will lie in the next segment. Any goroutine may ask, after Start: the answer only grows.
+// Version returns the format version of the segment that is being appended to. That is the newest version, unless an
+// upgraded log has had no room for a new segment yet. A record type that was introduced in version n may be appended
+// only if Version is at least n, even if the record will go into the next segment. Any goroutine may call Version after
+// Start, and the result never decreases.
 func (l *Log) Version() uint32 {
-	if l.geo.segment(l.appended.Load()) < l.newestFrom { // the end of a segment is published at once
+	if l.geo.segment(l.appended.Load()) < l.newestFrom { // endSegment publishes the new segment at once
 		return l.tailVersion
 	}
 	return l.version
 }
 
-// renewNext gives the segment behind the tail the newest version, if it was made ahead with an older one. It has no
-// records, so it can do without room on the disk: the file gets another header.
-func (l *Log) renewNext() error {
+// upgradeNext gives the segment after the current one the newest format version, if an older release preallocated it.
+// That segment has no records, so rewriting its header is enough, and needs no disk space.
+func (l *Log) upgradeNext() error {
 	next := l.geo.segment(l.recovery.End) + 1
 	if l.newestFrom <= next {
 		return nil
 	}
-	for l.prepared.Load() > next+1 { // a crash can leave more than one; the last one goes first, so that there is never a gap
+	// A crash can leave several empty segments. Remove the last one first, so that there is never a gap.
+	for l.prepared.Load() > next+1 {
 		if err := l.dropLast(); err != nil {
 			return err
 		}
 	}
-	err := l.renewHeader(next)
-	if IsShortage(err) { // a file system that copies on write
+	err := l.rewriteHeader(next)
+	if IsShortage(err) { // possible on a copy-on-write file system
 		l.o.Logger.Warn("cannot rewrite the header of the next log segment: recreating the segment",
 			slog.Any("error", err))
 		err = l.dropLast()
@@ -50,9 +53,9 @@ func (l *Log) renewNext() error {
 	return err
 }
 
-// makeNext makes the segment behind a tail of an older version, if there is none, and tells whether the log can go on
-// there.
-func (l *Log) makeNext() (bool, error) {
+// prepareUpgrade reports whether the log should now move on to a segment of the newest format version. If the current
+// segment has an older version and the next one does not exist, it tries to create that segment.
+func (l *Log) prepareUpgrade() (bool, error) {
 	next := l.geo.segment(l.recovery.End) + 1
 	if l.newestFrom < next {
 		return false, nil
@@ -70,9 +73,9 @@ func (l *Log) makeNext() (bool, error) {
 	return err == nil, err
 }
 
-// renewHeader writes the header of an empty segment anew. Meanwhile the file has a temporary name: if the header is
-// torn, the next start removes the file.
-func (l *Log) renewHeader(index uint64) error {
+// rewriteHeader rewrites the header of an empty segment. The file has a temporary name meanwhile, so if a crash tears
+// the header, the next start removes the file.
+func (l *Log) rewriteHeader(index uint64) error {
 	path := l.segmentPath(index)
 	tmp := path + tmpSuffix
 	fs := l.o.FS
@@ -86,7 +89,7 @@ func (l *Log) renewHeader(index uint64) error {
 			}
 			head := make([]byte, segmentHeaderBytes)
 			segmentHeader{l.version, int64(l.geo.segmentBytes), l.geo.base(index)}.put(head)
-			err = l.onReserve(func() error { _, err := f.WriteAt(head, 0); return err })
+			err = l.withReserve(func() error { _, err := f.WriteAt(head, 0); return err })
 			if err == nil {
 				err = f.Sync()
 			}
@@ -102,23 +105,23 @@ func (l *Log) renewHeader(index uint64) error {
 	return nil
 }
 
-// dropLast removes the last segment, which has no records, under whichever of its two names it has. Only before the
-// log's goroutines run.
+// dropLast deletes the last segment, which must have no records, under its final or its temporary name. It may be
+// called only before the log's goroutines start.
 func (l *Log) dropLast() error {
 	l.segMu.Lock()
 	t := l.segments.Load()
 	n := len(t.list) - 1
 	s := t.list[n]
 	l.segments.Store(&segmentTable{first: t.first, list: t.list[:n:n]})
-	l.segmentsExist(s.index)
+	l.setPrepared(s.index)
 	l.segMu.Unlock()
-	l.reading.remove(s)
+	l.openFiles.remove(s)
 	for _, name := range []string{s.path, s.path + tmpSuffix} {
-		if err := l.o.FS.Remove(name); err != nil && !isGone(err) {
+		if err := l.o.FS.Remove(name); err != nil && !isNotExist(err) {
 			return fmt.Errorf("mmaplog: remove the empty segment %s: %w", name, err)
 		}
 	}
-	if err := l.o.FS.SyncDir(l.dir); err != nil && !IsShortage(err) { // an empty segment that comes back does no harm
+	if err := l.o.FS.SyncDir(l.dir); err != nil && !IsShortage(err) { // an empty segment that reappears is harmless
 		return fmt.Errorf("mmaplog: remove the empty segment %s: %w", s.path, err)
 	}
 	return nil

@@ -2,20 +2,19 @@ package mmaplog
 
 import "time"
 
-// writeChunk bounds one write: the ring is freed, and positions move, in steps of this size. Writes of 128 KiB to 512
-// KiB are no faster.
+// writeChunk is the maximum size of one write, and thus the step in which written advances and the ring is freed.
+// Writes of 128 KiB to 512 KiB were measured to be no faster.
 const writeChunk = 1 << 20
 
-// writer is the state of the one goroutine that takes records out of the ring and brings them into
-// segments. It runs beside the flusher: while a flush is on its way it writes what the next one will take.
-// Whatever it waits for - the disk, a segment that is not there yet, room under the bound of unsynced
-// bytes - the ring fills behind it, and the broker feels that as RingFree.
+// writer is the state of the writer goroutine, which copies records from the ring to the segments. It runs concurrently
+// with the flusher, and writes the next batch during a flush. It may wait for the disk, for a new segment, or for the
+// unsynced bytes to fall below their limit. The ring then fills up, which the broker sees in RingFree.
 type writer struct {
 	l       *Log
-	pos     uint64 // = written
-	ringPos uint64 // = tail
-	index   uint64 // of feeder
-	feeder  feeder // nil: look it up
+	pos     uint64 // equals Log.written
+	ringPos uint64 // equals the ring's tail
+	index   uint64 // the number of feeder's segment
+	feeder  feeder // nil if findFeeder must look it up
 }
 
 func (l *Log) runWriter() {
@@ -35,25 +34,25 @@ func (l *Log) runWriter() {
 	}
 }
 
-// afterWrite tells those who wait for written bytes: the flusher, and where commit does not wait for it, the
-// broker.
+// afterWrite starts or schedules a flush of the written bytes. Unless the policy is SyncAlways, those bytes are now
+// committed, so it also calls OnCommit.
 func (l *Log) afterWrite() {
 	if l.o.Policy == SyncAlways {
 		l.flushOrDelegate()
 		return
 	}
 	l.o.OnCommit()
-	behind := int64(l.written.Load() - l.synced.Load())
+	unsynced := int64(l.written.Load() - l.synced.Load())
 	switch {
-	case l.requested.Load() > l.synced.Load(), behind > l.unsynced.limit.Load()/4:
+	case l.requested.Load() > l.synced.Load(), unsynced > l.unsynced.limit.Load()/4:
 		l.syncNow.raise()
 	case l.o.Policy == SyncInterval:
 		l.syncSoon.raise()
 	}
 }
 
-// flushOrDelegate starts the flush that written bytes are owed under SyncAlways. The writer performs a small flush
-// itself, which saves waking the flusher; little can be gained by writing on meanwhile.
+// flushOrDelegate starts a flush under SyncAlways, if one is due. The writer performs a small flush itself, which saves
+// waking the flusher; it would have little to write in the meantime anyway.
 func (l *Log) flushOrDelegate() {
 	if l.lazy.Load() > l.synced.Load() && l.lazyArmed.CompareAndSwap(false, true) {
 		l.lazyTimer.Reset(lazyFlushAfter)
@@ -76,11 +75,11 @@ func (l *Log) tryFlushing() bool {
 	}
 }
 
-// step writes the next chunk. False: the log has ended.
+// step writes the next chunk below target. It returns false if the log has ended.
 func (w *writer) step(target uint64) bool {
 	l := w.l
 	n := min(w.chunk(target), uint64(l.unsynced.limit.Load()))
-	if !w.belowBound(n) || !w.segmentBefore() || !w.findFeeder() {
+	if !w.awaitUnsyncedLimit(n) || !w.awaitPreviousSegment() || !w.findFeeder() {
 		return false
 	}
 	off := l.geo.offset(w.pos)
@@ -93,8 +92,8 @@ func (w *writer) step(target uint64) bool {
 		at, left, off = at+uint64(len(piece)), left-uint64(len(piece)), off+int64(len(piece))
 	}
 	w.pos, w.ringPos = w.pos+n, w.ringPos+n
-	if w.feeder.readied()-off < int64(l.o.PopulateAhead)/2 {
-		l.readyMore.raise()
+	if w.feeder.populated()-off < int64(l.o.PopulateAhead)/2 {
+		l.populateMore.raise()
 	}
 	l.stats.writes.Add(1)
 	l.stats.writtenBytes.Add(int64(n))
@@ -107,12 +106,12 @@ func (w *writer) step(target uint64) bool {
 		return false
 	}
 	if ended && l.o.Policy != SyncAlways {
-		l.syncNow.raise() // a segment is synced at its end whatever the policy; the flusher must see what was written
+		l.syncNow.raise() // every policy flushes a complete segment; written must be published first
 	}
 	return true
 }
 
-// chunk is how many bytes the next write takes: to target, to the end of the segment's records, or
+// chunk returns the size of the next write. It ends at target or at the end of the segment's records, and is at most
 // writeChunk.
 func (w *writer) chunk(target uint64) uint64 {
 	segment := w.l.geo.segment(w.pos)
@@ -123,19 +122,19 @@ func (w *writer) chunk(target uint64) uint64 {
 	return min(n, writeChunk)
 }
 
-// segmentEnd is the ring position of the end of an ended segment's records. It means nothing for a
-// segment that has not ended.
+// segmentEnd returns the ring position at which the records of a segment end. The segment must have been ended.
 func (l *Log) segmentEnd(segment uint64) uint64 {
 	next := segment + 1
-	return l.geo.first(next) - l.places[l.placeSlot(next)].Load()
+	return l.geo.first(next) - l.ringDeltas[l.deltaSlot(next)].Load()
 }
 
-// belowBound waits until n more bytes may be written and not synced.
-func (w *writer) belowBound(n uint64) bool {
+// awaitUnsyncedLimit waits until n more bytes can be written without exceeding the limit on unsynced bytes. It returns
+// false if the log has ended.
+func (w *writer) awaitUnsyncedLimit(n uint64) bool {
 	l := w.l
 	over := func() bool {
-		behind := w.pos - l.synced.Load()
-		return behind > 0 && behind+n > uint64(l.unsynced.limit.Load()) // it may have shrunk below n
+		unsynced := w.pos - l.synced.Load()
+		return unsynced > 0 && unsynced+n > uint64(l.unsynced.limit.Load()) // the limit may have fallen below n
 	}
 	if !over() {
 		return true
@@ -144,8 +143,9 @@ func (w *writer) belowBound(n uint64) bool {
 	return l.awaitProgress(func() bool { l.demandSync(w.pos); return !over() })
 }
 
-// segmentBefore waits under SyncAlways, where a new segment begins, until all of the one before is durable.
-func (w *writer) segmentBefore() bool {
+// awaitPreviousSegment waits, under SyncAlways and at the start of a segment, until the previous segment is durable. It
+// returns false if the log has ended.
+func (w *writer) awaitPreviousSegment() bool {
 	l := w.l
 	if w.feeder != nil || l.o.Policy != SyncAlways {
 		return true
@@ -154,16 +154,17 @@ func (w *writer) segmentBefore() bool {
 	return l.awaitProgress(func() bool { l.demandSync(first); return l.synced.Load() >= first })
 }
 
-// demandSync has everything below pos flushed, quiet records or not.
+// demandSync requests a flush of everything below pos, including quiet records.
 func (l *Log) demandSync(pos uint64) {
-	raise(&l.requested, pos)
-	// The writer reads requested after it has moved written, so it will see a request for bytes that it has yet to write.
+	storeMax(&l.requested, pos)
+	// If the bytes are not written yet, the writer will see the request: it loads requested after it advances written.
 	if l.o.Policy != SyncAlways || l.written.Load() >= pos {
 		l.syncNow.raise()
 	}
 }
 
-// findFeeder looks up the segment to write to and waits for it to exist.
+// findFeeder sets w.feeder for the segment at w.pos, and waits for that segment to be created if necessary. It returns
+// false if the log has ended.
 func (w *writer) findFeeder() bool {
 	l := w.l
 	if w.feeder != nil {
@@ -183,8 +184,8 @@ func (w *writer) findFeeder() bool {
 	return l.awaitProgress(func() bool { l.prepare.raise(); return found() })
 }
 
-// awaitProgress waits until a segment was prepared or synced advanced, and cond holds. False: the log
-// has ended.
+// awaitProgress waits until cond is true. It checks again whenever a segment is created or synced advances. It returns
+// false if the log has ended.
 func (l *Log) awaitProgress(cond func() bool) bool {
 	for !cond() {
 		select {
@@ -196,15 +197,15 @@ func (l *Log) awaitProgress(cond func() bool) bool {
 	return true
 }
 
-// sleep waits for a Kick. False: the log has ended. It announces itself before it looks at appended for the last
-// time, and Kick looks after that moved: one of the two sees the other.
+// sleep waits for a Kick, and returns false if the log has ended. No wake-up is lost: sleep sets asleep before it
+// checks appended for the last time, and Kick checks asleep after appended has advanced.
 func (w *writer) sleep() bool {
 	l := w.l
 	l.asleep.Store(true)
 	if w.pos < l.appended.Load() && l.asleep.CompareAndSwap(true, false) {
 		return true
 	}
-	select { // a Kick that came between has cleared asleep and raised wake
+	select { // a concurrent Kick has cleared asleep and raised wake
 	case <-l.wake:
 		return true
 	case <-l.done:
@@ -212,7 +213,7 @@ func (w *writer) sleep() bool {
 	}
 }
 
-// runRingFiller puts memory behind the ring ahead of its head, during the first lap.
+// runRingFiller is the goroutine that populates the ring's memory ahead of its head, during the first lap.
 func (l *Log) runRingFiller() {
 	for l.ring.filled.Load() < l.ring.size {
 		select {
@@ -224,11 +225,12 @@ func (l *Log) runRingFiller() {
 	}
 }
 
-// runPopulator readies the pages of mapped segments ahead of the writer, across the end of a segment.
+// runPopulator is the goroutine that populates the pages of mapped segments ahead of the writer, including those of the
+// next segment.
 func (l *Log) runPopulator() {
 	for {
 		select {
-		case <-l.readyMore:
+		case <-l.populateMore:
 		case <-l.done:
 			return
 		}
@@ -243,7 +245,7 @@ func (l *Log) runPopulator() {
 			}
 			began := time.Now()
 			n := int64(0)
-			err := l.awaitRoom(func() (err error) { n, err = f.ahead(off); return err })
+			err := l.awaitRoom(func() (err error) { n, err = f.populateTo(off); return err })
 			if err != nil {
 				l.fail(err)
 				return

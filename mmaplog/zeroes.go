@@ -5,7 +5,7 @@ import (
 	"os"
 )
 
-// ErrWouldBlock is the answer of a read that must not wait for the disk, and would have to.
+// ErrWouldBlock is returned by a non-blocking read whose data is not in the page cache.
 var ErrWouldBlock = errors.New("mmaplog: the read would wait for the disk")
 
 // zeroChunk is the buffer size of writeZeroes.
@@ -24,9 +24,8 @@ func writeZeroes(f *os.File, off, n int64) error {
 	return nil
 }
 
-// allocateByWriting allocates where the system or the file system has no call for it. What the file
-// already has lies in allocated blocks only if it was allocated here, so holes in [off, size) are filled
-// with the bytes that they read as, by writing them back.
+// allocateByWriting allocates [off, off+n) on systems that lack fallocate. The existing part of the file may have
+// holes, so it reads that part and writes it back. It fills the rest with zeros.
 func allocateByWriting(f *os.File, off, n int64) error {
 	info, err := f.Stat()
 	if err != nil {

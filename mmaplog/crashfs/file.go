@@ -10,14 +10,14 @@ import (
 	"sync"
 )
 
-// inode is a file, whatever its names.
+// inode holds the contents of a file, independently of its names.
 type inode struct {
-	name    string // as it was created
+	name    string // the name with which it was created
 	mu      sync.RWMutex
 	cur     []byte
 	durable []byte
-	// clean are pages whose write-back has failed, by their first byte, as they were then: the system takes them for
-	// written. Who writes to one makes it dirty again.
+	// clean maps the offset of each page whose flush has failed to its contents at that time. Later flushes skip such a
+	// page, as the kernel does, until it is written again.
 	clean map[int64][]byte
 }
 
@@ -27,7 +27,7 @@ func (n *inode) size() int64 {
 	return int64(len(n.cur))
 }
 
-// flush makes [from, to) durable, but for pages that are taken for clean.
+// flush makes [from, to) durable, except for the pages in clean.
 func (n *inode) flush(from, to int64) {
 	for page := from &^ (pageBytes - 1); page < to; page += pageBytes {
 		a, b := max(page, from), min(page+pageBytes, to)
@@ -39,7 +39,7 @@ func (n *inode) flush(from, to int64) {
 	}
 }
 
-// lose notes that a flush of [from, to) has failed.
+// lose records that a flush of [from, to) has failed.
 func (n *inode) lose(from, to int64) {
 	if n.clean == nil {
 		n.clean = map[int64][]byte{}
@@ -53,21 +53,21 @@ func (n *inode) lose(from, to int64) {
 	}
 }
 
-// dirty notes that [from, to) was written to.
+// dirty records that [from, to) was written.
 func (n *inode) dirty(from, to int64) {
 	for page := from &^ (pageBytes - 1); page < to && len(n.clean) > 0; page += pageBytes {
 		delete(n.clean, page)
 	}
 }
 
-// extend makes the file at least so long.
+// extend grows the file to at least size bytes.
 func (n *inode) extend(size int64) {
 	if more := size - int64(len(n.cur)); more > 0 {
 		n.cur = append(n.cur, make([]byte, more)...)
 	}
 }
 
-// afterCrash are bytes that a crash may leave.
+// afterCrash returns contents that the file could have after a power loss.
 func (n *inode) afterCrash(rng *rand.Rand) []byte {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
@@ -96,7 +96,7 @@ func (n *inode) afterCrash(rng *rand.Rand) []byte {
 	return b
 }
 
-// openFile is a file that somebody has open.
+// openFile is a handle of an open file.
 type openFile struct {
 	disk     *Disk
 	node     *inode
@@ -104,7 +104,7 @@ type openFile struct {
 	closed   bool
 }
 
-// file is an openFile with the type that its mappings are to have.
+// file is an openFile whose mappings have type M.
 type file[M any] struct{ openFile }
 
 func (f *openFile) Close() error {
@@ -223,7 +223,7 @@ func (f *file[M]) Map() (M, error) {
 	n := f.node
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	// From here on the bytes must stay where they are, and flushes copy ranges only.
+	// From now on the slices must not be reallocated, and flushes copy only ranges.
 	n.durable = append(n.durable, make([]byte, len(n.cur)-len(n.durable))...)
 	return any(&mapping{disk: f.disk, node: n}).(M), nil
 }

@@ -1,15 +1,15 @@
-// Package crashfs is a file system in memory for tests of what a crash leaves. It keeps apart what was synced and what was
-// not: a crash keeps the synced bytes, and of the rest what it likes, in sectors of 512 bytes, and of the changes of
-// each directory a prefix. Every operation can be made to fail, and the disk can be stopped at any of them.
+// Package crashfs is an in-memory file system for crash tests. It tracks which data has been synced. A simulated crash
+// keeps the synced bytes, a random subset of the other 512-byte sectors, and a random prefix of each directory's
+// unsynced changes. A test can make any operation fail, or freeze the disk at any operation.
 //
-// It does what the file system of package mmaplog is asked to do. It does not import that package, so that the tests inside
-// it can use this one; the interfaces come as type parameters instead:
+// The package implements mmaplog.FS. It does not import mmaplog, so that the internal tests of that package can use it.
+// The interface types are type parameters instead:
 //
 //	disk := crashfs.New[mmaplog.File, mmaplog.Mapping]()
 //
-// Stores through a mapping go to the file's bytes themselves, so the model sees them like writes. A flush that
-// fails leaves the pages clean, as the kernel does: they read well, and no later flush writes them unless they are written
-// again.
+// A mapping refers directly to the file's bytes, so stores are modelled like writes. As in the Linux kernel, a failed
+// flush leaves its pages marked clean: reads return the new data, but no later flush makes it durable unless it is
+// written again.
 package crashfs
 
 import (
@@ -33,23 +33,23 @@ const (
 	defaultSpaceBytes = 1 << 30
 )
 
-// ErrFrozen is what every operation of a frozen disk gives, but for reads, and for the opening of a file for reading.
+// ErrFrozen is the error of every operation on a frozen disk, except reading and opening a file read-only.
 var ErrFrozen = errors.New("crashfs: the disk has stopped")
 
-// ErrLocked is what Lock gives while the lock is held.
+// ErrLocked is the default error of Lock while the lock is held.
 var ErrLocked = errors.New("crashfs: locked")
 
-// ShortWrite, given as the fault of a write, lets half of it happen.
+// ShortWrite is an injected error that lets the first half of a write succeed. See SetFault.
 type ShortWrite struct{ Err error }
 
 func (s *ShortWrite) Error() string { return "short write: " + s.Err.Error() }
 func (s *ShortWrite) Unwrap() error { return s.Err }
 
-// FS is a disk as a file system whose files are F and whose mappings are M. All methods may be called from anywhere; those
-// that look at whole files (Crash, Clone, WriteBack, Files) only while nobody stores through a mapping.
+// FS is a file system on a Disk, with files of type F and mappings of type M. Its methods are safe for concurrent use,
+// but those that read whole files (Crash, Clone, WriteBack, Files) must not run during a store to a mapping.
 type FS[F, M any] struct{ *Disk }
 
-// New is an empty disk of 1 GiB.
+// New returns an empty file system of 1 GiB.
 func New[F, M any]() *FS[F, M] {
 	return &FS[F, M]{&Disk{
 		names: map[string]*inode{}, durable: map[string]*inode{}, locked: map[string]bool{},
@@ -57,7 +57,7 @@ func New[F, M any]() *FS[F, M] {
 	}}
 }
 
-// OpenFile opens or makes a file.
+// OpenFile opens or creates a file.
 func (f *FS[F, M]) OpenFile(name string, flag int, _ fs.FileMode) (F, error) {
 	var none F
 	x, err := f.open(name, flag)
@@ -67,21 +67,21 @@ func (f *FS[F, M]) OpenFile(name string, flag int, _ fs.FileMode) (F, error) {
 	return any(&file[M]{*x}).(F), nil
 }
 
-// Crash returns the disk as the next start of the machine finds it, and leaves this one as it is.
+// Crash returns a new file system with the contents that a power loss could leave. It does not change f.
 func (f *FS[F, M]) Crash(rng *rand.Rand) *FS[F, M] {
 	after := New[F, M]()
 	f.crash(after.Disk, rng)
 	return after
 }
 
-// Kill returns the disk as the next start of the process finds it: nothing is lost but the locks, and nothing has become
-// durable. It is this disk, running again.
+// Kill simulates a crash of the process. It unfreezes this disk, releases its locks, and returns it. No data is lost,
+// and none becomes durable.
 func (f *FS[F, M]) Kill() *FS[F, M] {
 	f.thaw()
 	return f
 }
 
-// Clone is an independent copy in which everything is durable: the starting point of a what-if.
+// Clone returns an independent copy in which everything is durable.
 func (f *FS[F, M]) Clone() *FS[F, M] {
 	after := New[F, M]()
 	f.mu.Lock()
@@ -93,13 +93,13 @@ func (f *FS[F, M]) Clone() *FS[F, M] {
 	return after
 }
 
-// change is a change of a directory that may not be durable yet.
+// change is a change to a directory that may not be durable yet.
 type change struct {
 	dir   string
 	apply func(map[string]*inode)
 }
 
-// Disk is the part of an FS that knows nothing of its types.
+// Disk is the part of an FS that does not depend on the type parameters.
 type Disk struct {
 	mu      sync.Mutex
 	names   map[string]*inode
@@ -108,27 +108,28 @@ type Disk struct {
 	locked  map[string]bool
 	total   int64
 	fault   func(op, name string) error
-	// Locked makes the error that Lock gives while the lock is held; nil: ErrLocked.
+	// Locked, if set, returns the error that Lock uses instead of ErrLocked.
 	Locked func() error
 
-	ops      int // but for reads
+	ops      int // the number of operations, except reads
 	freezeAt int // 0: never
 	frozen   bool
 	stopped  chan struct{} // closed when frozen
 }
 
-// SetFault sets what is asked before each operation: "open", "openread" (for reading only), "write", "flush"
-// (Datasync and a mapping's Flush), "sync", "allocate", "zero", "populate", "map", "rename", "remove", "syncdir",
-// "read", with the last part of the file's name as it was created. Its error is the operation's, which then has no
-// effect; a *ShortWrite lets half of a write happen. nil: none.
+// SetFault sets a function that is called before each operation, or removes it if fault is nil. If the function returns
+// an error, the operation fails with it and has no effect, except that a *ShortWrite lets half of a write succeed.
+//
+// op is "open", "openread" (read-only), "write", "flush" (Datasync, or Flush of a mapping), "sync", "allocate", "zero",
+// "populate", "map", "rename", "remove", "syncdir" or "read". name is the base name with which the file was created.
 func (d *Disk) SetFault(fault func(op, name string) error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.fault = fault
 }
 
-// FreezeAt stops the disk at the nth operation from now, what only reads not counted: of that one, if it is a write,
-// half happens; nothing of any later one does. Operations that are under way are finished. 0: never.
+// FreezeAt freezes the disk at the nth operation from now, not counting reads, or never if n is 0. If that operation is
+// a write, half of it takes effect. Later operations have no effect, and those already in progress finish.
 func (d *Disk) FreezeAt(n int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -162,28 +163,28 @@ func (d *Disk) thaw() {
 	}
 }
 
-// Frozen tells whether the disk has stopped.
+// Frozen reports whether the disk is frozen.
 func (d *Disk) Frozen() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.frozen
 }
 
-// Ops is how many operations there were, what only reads not counted.
+// Ops returns the number of operations so far, not counting reads.
 func (d *Disk) Ops() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.ops
 }
 
-// SetSpace sets how many bytes the disk has in all. Files may be longer than that already; they cannot grow then.
+// SetSpace sets the capacity of the disk in bytes. If the files already exceed it, they cannot grow.
 func (d *Disk) SetSpace(total int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.total = total
 }
 
-// Space is that of the disk; files take what they have bytes.
+// Space returns the free and total bytes of the disk. Each file uses as much space as its size.
 func (d *Disk) Space(string) (free, total int64, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -197,7 +198,7 @@ func (d *Disk) used() (n int64) {
 	return n
 }
 
-// grow tells whether a file may have so many more bytes.
+// grow returns an error if the disk has no room for more additional bytes.
 func (d *Disk) grow(more int64) error {
 	if more <= 0 {
 		return nil
@@ -210,7 +211,7 @@ func (d *Disk) grow(more int64) error {
 	return nil
 }
 
-// check is asked before each operation.
+// check is called before each operation. It returns the injected error or ErrFrozen, if any.
 func (d *Disk) check(op, name string) error {
 	d.mu.Lock()
 	if op != "read" && op != "openread" {
@@ -232,13 +233,13 @@ func (d *Disk) check(op, name string) error {
 	return fault(op, filepath.Base(name))
 }
 
-// change applies a change of a directory now, and to the durable names when SyncDir or a crash says so.
+// change applies a change to a directory. The change becomes durable with SyncDir, or if Crash chooses to keep it.
 func (d *Disk) change(name string, apply func(map[string]*inode)) {
 	apply(d.names)
 	d.pending = append(d.pending, change{filepath.Dir(name), apply})
 }
 
-// Has tells whether a file has that name.
+// Has reports whether a file with that name exists.
 func (d *Disk) Has(name string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -298,7 +299,7 @@ func (d *Disk) Rename(from, to string) error {
 	return nil
 }
 
-// Remove takes a name away. Who has the file open keeps it.
+// Remove unlinks a file. Open handles of the file remain usable.
 func (d *Disk) Remove(name string) error {
 	if err := d.check("remove", name); err != nil {
 		return err
@@ -329,7 +330,7 @@ func (d *Disk) SyncDir(dir string) error {
 	return nil
 }
 
-// ForgetNames decides the fate of what was done to directories and not synced: a crash keeps none of it.
+// ForgetNames ensures that a crash loses all directory changes that have not been synced so far.
 func (d *Disk) ForgetNames() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -341,7 +342,7 @@ type lock struct {
 	name string
 }
 
-// Lock takes a lock, if nobody has it.
+// Lock takes the named lock, and fails if it is already held.
 func (d *Disk) Lock(name string) (io.Closer, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -362,13 +363,13 @@ func (l *lock) Close() error {
 	return nil
 }
 
-// crash fills after, an empty disk.
+// crash fills the empty disk after with contents that a power loss could leave.
 func (d *Disk) crash(after *Disk, rng *rand.Rand) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	after.total, after.Locked = d.total, d.Locked
 	names := maps.Clone(d.durable)
-	left := map[string]int{} // changes that each directory keeps
+	left := map[string]int{} // how many more pending changes survive in each directory
 	for _, c := range d.pending {
 		left[c.dir]++
 	}
@@ -385,20 +386,20 @@ func (d *Disk) crash(after *Disk, rng *rand.Rand) {
 	}
 }
 
-// put makes a durable file. The caller has d.mu, or d for itself.
+// put creates a durable file. The caller holds d.mu, or has exclusive use of d.
 func (d *Disk) put(name string, b []byte) {
 	n := &inode{name: name, cur: bytes.Clone(b), durable: bytes.Clone(b)}
 	d.names[name], d.durable[name] = n, n
 }
 
-// Put makes a durable file, or replaces one.
+// Put creates or replaces a durable file.
 func (d *Disk) Put(name string, b []byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.put(name, b)
 }
 
-// Files are the bytes of all files by name. They are not copies.
+// Files returns the contents of all files by name, without copying them.
 func (d *Disk) Files() map[string][]byte {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -409,7 +410,7 @@ func (d *Disk) Files() map[string][]byte {
 	return files
 }
 
-// Poke lets do change the bytes of a file as damage does: what is durable as well.
+// Poke simulates damage: it calls do to change the bytes of a file, including the durable ones.
 func (d *Disk) Poke(name string, do func(b []byte)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -421,7 +422,7 @@ func (d *Disk) Poke(name string, do func(b []byte)) {
 	n.durable = bytes.Clone(n.cur)
 }
 
-// Cut shortens a file, or makes it longer, as damage does.
+// Cut simulates damage: it truncates or extends a file to size.
 func (d *Disk) Cut(name string, size int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -430,7 +431,7 @@ func (d *Disk) Cut(name string, size int) {
 	n.cur, n.durable = b, bytes.Clone(b)
 }
 
-// WriteBack makes some pages durable that nobody asked for, as the kernel does.
+// WriteBack makes some random pages durable, like the kernel's background write-back.
 func (d *Disk) WriteBack(rng *rand.Rand) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
