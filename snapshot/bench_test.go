@@ -6,7 +6,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// benchRow is about as long as that of a lease.
+// benchRow is about as long as the row of a lease.
 var benchRow = make([]byte, 72)
 
 const benchRows = 100_000
@@ -35,7 +35,7 @@ func BenchmarkWrite(b *testing.B) {
 	}
 }
 
-// BenchmarkRead reads it, as a start does.
+// BenchmarkRead reads the snapshot that BenchmarkWrite writes, as recovery does.
 func BenchmarkRead(b *testing.B) {
 	s := newStore(b)
 	rows := make([]row, benchRows)

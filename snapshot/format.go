@@ -1,39 +1,43 @@
-// Package snapshot is the file in which the broker keeps its state as of one position of the log, so that a restart replays
-// only what lies behind it and old segments of the log can go. It knows files, blocks and checksums; what the
-// rows in them mean is in codec (rows.go) and in the packages that write and load them.
+// Package snapshot stores the broker's state as of one log position in a file, so that a restart replays only the
+// records after that position and retention can delete old log segments. The package handles files, blocks and
+// checksums. Package codec (rows.go) defines the rows, and the parts of the state write and load them.
 //
-// A snapshot is never changed. It is written under a temporary name, flushed, renamed, and the directory flushed; it is
-// published only when the log is durable up to its position. A bad one is passed over for the one before.
+// A snapshot file is immutable. It is written under a temporary name, flushed and renamed, and then the directory is
+// flushed, so a crash never leaves a partial snapshot under its final name. The caller publishes a snapshot only when
+// the log is durable up to its position. Recovery skips a damaged snapshot and uses the previous one.
+//
+// The package has no locks. Only one goroutine at a time may use a Store or a Writer.
 //
 // # File
 //
 //	<dir>/<position, 20 digits>.snap            a snapshot
-//	<dir>/<position>.snap.tmp                   one being written; removed at the next start
-//	<dir>/<position>.snap.aside-<n>             one that does not belong to this log; never read, never deleted
+//	<dir>/<position>.snap.tmp                   a snapshot being written; the next start removes it
+//	<dir>/<position>.snap.aside-<n>             a snapshot that is damaged or of another log; never read or deleted
 //
-// All integers are little endian, CRC is CRC-32C. The file begins with 64 bytes:
+// All integers are little endian, and every CRC is CRC-32C. The file begins with a header of 64 bytes:
 //
 //	 0  8 bytes  "leasemqS"
 //	 8  u32      format version
-//	12  u32      CRC over these 64 bytes with this field zero
-//	16  u64      position: the state is that of all records below it
-//	24  u64      position of the last of them
-//	32  u32      CRC of the last of them
-//	36  u32      epoch of the last of them
-//	40  u64      its lease clock, ms
-//	48  u64      its wall clock, ms
+//	12  u32      CRC of these 64 bytes, with this field set to zero
+//	16  u64      position: the snapshot includes all records below it
+//	24  u64      position of the last included record
+//	32  u32      CRC of that record
+//	36  u32      epoch of that record
+//	40  u64      lease clock of that record, in ms
+//	48  u64      delay clock of that record, in ms
 //	56  8 bytes  zero
 //
 // Blocks follow:
 //
-//	 0  u32  length of the rows
-//	 4  u32  CRC over the block with this field zero
+//	 0  u32  total length of the rows
+//	 4  u32  CRC of the block, with this field set to zero
 //	 8  u32  number of rows
-//	12  u16  kind of all its rows; 0 ends the file
+//	12  u16  kind of all rows in the block; 0 marks the last block
 //	14  u16  zero
-//	16       rows: u16 length, then as many bytes
+//	16       rows, each a u16 length followed by that many bytes
 //
-// The last block has kind 0 and one row of 16 bytes: u64 rows and u64 blocks before it. Nothing follows it.
+// The last block has kind 0 and one row of 16 bytes: the number of rows and the number of blocks before it, each a u64.
+// Nothing follows it.
 package snapshot
 
 import (
@@ -51,7 +55,7 @@ const (
 	blockHead     = codec.RowBlockBytes
 	endRowBytes   = 16
 
-	// blockBytes is about how long a block gets; maxBlock is what a reader believes.
+	// blockBytes is the length at which a writer ends a block. A reader rejects a block longer than maxBlock.
 	blockBytes = 256 << 10
 	maxBlock   = 1 << 20
 )
@@ -60,19 +64,19 @@ const (
 // cluster writes the version that its members have agreed on, if that is newer.
 func Formats() (reads, writes int) { return 1, 7 }
 
-// MostBytes is the length of a snapshot whose rows come to that many bytes, at most.
+// MostBytes returns an upper bound on the size of a snapshot file whose rows take the given number of bytes.
 func MostBytes(rows int64) int64 {
-	const kinds = 64 // that are not interleaved with others
+	const kinds = 64 // allows one partly filled block for each row kind that is not interleaved with others
 	return headBytes + rows + (rows/blockBytes+kinds)*blockHead + endRowBytes
 }
 
-// Head is what a snapshot is of.
+// Head is the header of a snapshot. It identifies the log position whose state the snapshot holds.
 type Head struct {
-	Version      uint32 // format version: one that knows all kinds of rows that are in it
-	Position     uint64 // the state is that of all records below it
-	LastPosition uint64 // of the last of them
-	LastCRC      uint32 // and its checksum: the snapshot belongs to the log that has this record there
-	Epoch        uint32 // its epoch and clocks
+	Version      uint32 // format version, which must define every kind of row in the snapshot
+	Position     uint64 // the snapshot includes all records below this position
+	LastPosition uint64 // position of the last included record
+	LastCRC      uint32 // checksum of that record; the snapshot belongs only to a log that contains it
+	Epoch        uint32 // epoch of that record; LeaseMs and WallMs are its clocks
 	LeaseMs      int64
 	WallMs       int64
 }
@@ -92,13 +96,13 @@ func (h *Head) put(b []byte) {
 
 func (h *Head) parse(b []byte) error {
 	if string(b[:len(magic)]) != magic {
-		return errors.New("it does not begin like a snapshot")
+		return errors.New("the file does not begin with the magic bytes of a snapshot")
 	}
 	var own [headBytes]byte
 	copy(own[:], b)
 	clear(own[12:16])
 	if codec.Checksum(0, own[:]) != binary.LittleEndian.Uint32(b[12:]) {
-		return errors.New("the checksum of its head is wrong")
+		return errors.New("the header checksum is wrong")
 	}
 	version := binary.LittleEndian.Uint32(b[8:])
 	if version == 0 || version > formatVersion {
@@ -113,7 +117,7 @@ func (h *Head) parse(b []byte) error {
 	return nil
 }
 
-// DamagedError says that a file is no good snapshot. Another one may be.
+// DamagedError reports that a snapshot file is corrupt or incomplete. An older snapshot may still be usable.
 type DamagedError struct {
 	Path   string
 	Offset int64
@@ -124,10 +128,10 @@ func (e *DamagedError) Error() string {
 	return fmt.Sprintf("snapshot: %s is damaged at byte %d: %s", e.Path, e.Offset, e.What)
 }
 
-// RowError says that who read a snapshot refused one of its rows, though every checksum was right.
+// RowError reports that the callback of Store.Read rejected a row whose checksum was correct.
 type RowError struct {
 	Path   string
-	Offset int64 // of its block
+	Offset int64 // file offset of the block that contains the row
 	Err    error
 }
 
@@ -137,7 +141,7 @@ func (e *RowError) Error() string {
 
 func (e *RowError) Unwrap() error { return e.Err }
 
-// VersionError says that a snapshot was written in a format that this program does not know.
+// VersionError reports that a snapshot has a format version that this program cannot read.
 type VersionError struct {
 	Path         string
 	Found, Known uint32

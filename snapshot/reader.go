@@ -11,7 +11,7 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// Head reads the head of a snapshot.
+// Head reads and checks the header of the snapshot at position.
 func (s *Store) Head(position uint64) (Head, error) {
 	r, err := s.open(position)
 	if err != nil {
@@ -21,7 +21,7 @@ func (s *Store) Head(position uint64) (Head, error) {
 	return r.head, nil
 }
 
-// Size is the length of a snapshot's file, 0 if that cannot be told.
+// Size returns the file size of the snapshot at position, or 0 if its header cannot be read or is invalid.
 func (s *Store) Size(position uint64) int64 {
 	r, err := s.open(position)
 	if err != nil {
@@ -31,25 +31,28 @@ func (s *Store) Size(position uint64) int64 {
 	return r.size
 }
 
-// Read checks a snapshot as a whole and gives its rows to row, in order; a row is valid during the call. Blocks are
-// checked one by one before their rows are given out, so what was given out before an error is to be thrown away.
-// A *DamagedError says that the file is no good, a *RowError that row refused one; any other is of reading it.
+// Read reads the snapshot at position and calls row for each of its rows, in order. The bytes are valid only during the
+// call. Each block is verified just before its rows are passed on, so after an error the caller must discard the rows
+// that it has received.
+//
+// Read returns a *DamagedError if the file is corrupt, a *VersionError if its format is unknown, and a *RowError if row
+// returned an error. Any other error is an I/O error.
 func (s *Store) Read(position uint64, row func(kind codec.RowKind, row []byte) error) (Head, error) {
 	r, err := s.open(position)
 	if err != nil {
 		return Head{}, err
 	}
 	defer r.file.Close()
-	return r.head, r.blocks(row)
+	return r.head, r.readBlocks(row)
 }
 
-// Verify reads a snapshot and looks at its checksums only.
+// Verify checks the structure and the checksums of the snapshot at position, without decoding its rows.
 func (s *Store) Verify(position uint64) error {
 	_, err := s.Read(position, func(codec.RowKind, []byte) error { return nil })
 	return err
 }
 
-// reader reads one file from front to back.
+// reader reads one snapshot file sequentially.
 type reader struct {
 	file mmaplog.File
 	path string
@@ -81,7 +84,7 @@ func (r *reader) readHead(position uint64) (err error) {
 	if r.size, err = r.file.Size(); err != nil {
 		return fmt.Errorf("snapshot: %w", err)
 	}
-	b, err := r.take(headBytes)
+	b, err := r.next(headBytes)
 	if err != nil {
 		return err
 	}
@@ -94,15 +97,15 @@ func (r *reader) readHead(position uint64) (err error) {
 		return r.damaged(err.Error())
 	}
 	if r.head.Position != position {
-		return r.damaged(fmt.Sprintf("it is of position %d", r.head.Position))
+		return r.damaged(fmt.Sprintf("the header names position %d, which differs from the file name", r.head.Position))
 	}
 	return nil
 }
 
-// take reads the next n bytes; they are valid until the next call.
-func (r *reader) take(n int) ([]byte, error) {
+// next reads the next n bytes, which are valid until the following call.
+func (r *reader) next(n int) ([]byte, error) {
 	if int64(n) > r.size-r.off {
-		return nil, r.damaged(fmt.Sprintf("it ends after %d bytes", r.size))
+		return nil, r.damaged(fmt.Sprintf("the file is truncated to %d bytes", r.size))
 	}
 	if cap(r.buf) < n {
 		r.buf = make([]byte, n, max(n, blockBytes+blockHead))
@@ -118,22 +121,22 @@ func (r *reader) take(n int) ([]byte, error) {
 	return b, nil
 }
 
-// blocks gives out the rows of all blocks and checks that the last one counts them right.
-func (r *reader) blocks(row func(codec.RowKind, []byte) error) error {
+// readBlocks verifies each block and passes its rows to row. It then checks the totals in the last block.
+func (r *reader) readBlocks(row func(codec.RowKind, []byte) error) error {
 	var rows, blocks uint64
 	for {
 		at := r.off
-		head, err := r.take(blockHead)
+		head, err := r.next(blockHead)
 		if err != nil {
 			return err
 		}
 		length, n, kind := binary.LittleEndian.Uint32(head), binary.LittleEndian.Uint32(head[8:]), binary.LittleEndian.Uint16(head[12:])
 		if length > maxBlock || kind > 255 {
 			r.off = at
-			return r.damaged(fmt.Sprintf("a block of %d bytes and kind %d", length, kind))
+			return r.damaged(fmt.Sprintf("invalid block header: length %d, kind %d", length, kind))
 		}
 		r.off = at
-		b, err := r.take(blockHead + int(length))
+		b, err := r.next(blockHead + int(length))
 		if err != nil {
 			return err
 		}
@@ -141,23 +144,23 @@ func (r *reader) blocks(row func(codec.RowKind, []byte) error) error {
 		clear(b[4:8])
 		if sum := codec.Checksum(0, b); sum != stored {
 			r.off = at
-			return r.damaged(fmt.Sprintf("the checksum of a block is %08x, stored is %08x", sum, stored))
+			return r.damaged(fmt.Sprintf("a block has the checksum %08x, but its header says %08x", sum, stored))
 		}
 		if kind == 0 {
-			return r.end(b[blockHead:], n, rows, blocks)
+			return r.checkLastBlock(b[blockHead:], n, rows, blocks)
 		}
-		if err := r.rows(at, codec.RowKind(kind), b[blockHead:], n, row); err != nil {
+		if err := r.readRows(at, codec.RowKind(kind), b[blockHead:], n, row); err != nil {
 			return err
 		}
 		rows, blocks = rows+uint64(n), blocks+1
 	}
 }
 
-func (r *reader) rows(at int64, kind codec.RowKind, b []byte, n uint32, row func(codec.RowKind, []byte) error) error {
+func (r *reader) readRows(at int64, kind codec.RowKind, b []byte, n uint32, row func(codec.RowKind, []byte) error) error {
 	for range n {
 		if len(b) < 2 || len(b)-2 < int(binary.LittleEndian.Uint16(b)) {
 			r.off = at
-			return r.damaged("a block has fewer rows than it says")
+			return r.damaged("a block has fewer rows than its header says")
 		}
 		size := int(binary.LittleEndian.Uint16(b))
 		if err := row(kind, b[2:2+size]); err != nil {
@@ -167,20 +170,20 @@ func (r *reader) rows(at int64, kind codec.RowKind, b []byte, n uint32, row func
 	}
 	if len(b) != 0 {
 		r.off = at
-		return r.damaged("a block has more rows than it says")
+		return r.damaged("a block has more rows than its header says")
 	}
 	return nil
 }
 
-func (r *reader) end(b []byte, n uint32, rows, blocks uint64) error {
+func (r *reader) checkLastBlock(b []byte, n uint32, rows, blocks uint64) error {
 	switch {
 	case n != 1 || len(b) != 2+endRowBytes || binary.LittleEndian.Uint16(b) != endRowBytes:
-		return r.damaged("its last block is none")
+		return r.damaged("the last block is malformed")
 	case binary.LittleEndian.Uint64(b[2:]) != rows || binary.LittleEndian.Uint64(b[10:]) != blocks:
-		return r.damaged(fmt.Sprintf("it has %d rows in %d blocks, and says %d in %d", rows, blocks,
+		return r.damaged(fmt.Sprintf("found %d rows in %d blocks, but the last block says %d in %d", rows, blocks,
 			binary.LittleEndian.Uint64(b[2:]), binary.LittleEndian.Uint64(b[10:])))
 	case r.off != r.size:
-		return r.damaged("something lies behind its last block")
+		return r.damaged("data follows the last block")
 	}
 	return nil
 }

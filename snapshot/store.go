@@ -17,16 +17,16 @@ const (
 	asideMark = ".aside-"
 )
 
-// Store is a directory of snapshots. Its methods are called by one goroutine at a time.
+// Store is a directory of snapshots. Only one goroutine at a time may call its methods.
 type Store struct {
 	fs  mmaplog.FS
 	dir string
 }
 
-// NewStore names the directory; Open makes it.
+// NewStore returns the store for dir. It does not access the file system; Open creates the directory.
 func NewStore(fs mmaplog.FS, dir string) *Store { return &Store{fs, dir} }
 
-// Open makes the directory if it is missing, and removes what an earlier start has left unfinished.
+// Open creates the directory if it is missing, and removes the temporary files of unfinished snapshots.
 func (s *Store) Open() error {
 	if err := s.fs.MkdirAll(s.dir); err != nil {
 		return fmt.Errorf("snapshot: %w", err)
@@ -41,14 +41,14 @@ func (s *Store) Open() error {
 	for _, name := range names {
 		if strings.HasSuffix(name, suffix+tmpSuffix) {
 			if err := s.fs.Remove(filepath.Join(s.dir, name)); err != nil {
-				return fmt.Errorf("snapshot: unfinished file of an earlier start: %w", err)
+				return fmt.Errorf("snapshot: remove an unfinished snapshot: %w", err)
 			}
 		}
 	}
 	return nil
 }
 
-// Path is the file of the snapshot at a position.
+// Path returns the file name of the snapshot at position, including the directory.
 func (s *Store) Path(position uint64) string {
 	return filepath.Join(s.dir, fmt.Sprintf("%020d%s", position, suffix))
 }
@@ -62,7 +62,7 @@ func parseName(name string) (position uint64, ok bool) {
 	return position, err == nil
 }
 
-// List names the snapshots by position, newest first. Whether they are good is not looked at.
+// List returns the positions of all snapshots, newest first. It does not check their contents.
 func (s *Store) List() ([]uint64, error) {
 	names, err := s.fs.ReadDir(s.dir)
 	if err != nil {
@@ -79,7 +79,7 @@ func (s *Store) List() ([]uint64, error) {
 	return list, nil
 }
 
-// Remove deletes a snapshot that newer ones have made useless.
+// Remove durably deletes the snapshot at position.
 func (s *Store) Remove(position uint64) error {
 	err := s.fs.Remove(s.Path(position))
 	if err == nil {
@@ -91,7 +91,8 @@ func (s *Store) Remove(position uint64) error {
 	return nil
 }
 
-// SetAside renames a snapshot that does not belong to this log, and tells its new name.
+// SetAside durably renames a snapshot that is damaged or belongs to another log, so that List omits it. It returns the
+// new file name, and never overwrites a file.
 func (s *Store) SetAside(position uint64) (string, error) {
 	names, err := s.fs.ReadDir(s.dir)
 	if err != nil {
@@ -114,7 +115,7 @@ func (s *Store) SetAside(position uint64) (string, error) {
 	}
 }
 
-// OpenFile opens the file of a snapshot for reading. It can be read to its end even when the snapshot is removed.
+// OpenFile opens the snapshot at position for reading. The file stays readable even if the snapshot is removed.
 func (s *Store) OpenFile(position uint64) (mmaplog.File, error) {
 	f, err := s.fs.OpenFile(s.Path(position), os.O_RDONLY, 0)
 	if err != nil {

@@ -81,7 +81,7 @@ func TestWhatIsWrittenIsRead(t *testing.T) {
 			LeaseMs: rnd.Int64(), WallMs: rnd.Int64(),
 		}
 		var rows []row
-		for range rnd.IntN(3000) { // empty ones, long ones, many of a kind and few
+		for range rnd.IntN(3000) { // empty rows and long rows, in short and long runs of one kind
 			size := []int{0, rnd.IntN(60), rnd.IntN(60), rnd.IntN(2000), codec.MaxRowBytes}[min(rnd.IntN(30), 4)%5]
 			if rnd.IntN(20) > 0 {
 				size = rnd.IntN(80)
@@ -111,7 +111,7 @@ func someRows() []row {
 	}
 }
 
-// TestEveryByteCounts: whichever byte of a file is changed, and wherever it is cut, it is not taken for good.
+// TestEveryByteCounts checks that a file is rejected if any byte is changed or if it is truncated anywhere.
 func TestEveryByteCounts(t *testing.T) {
 	s := newStore(t)
 	head := Head{Version: formatVersion, Position: 4096, LastPosition: 4000, LastCRC: 1, Epoch: 2, LeaseMs: 3, WallMs: 4}
@@ -174,7 +174,7 @@ func TestUnfinishedFilesAreRemovedAtTheNextStart(t *testing.T) {
 	if err := w.Row(codec.RowState, nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Open(); err != nil { // another start: the writer is dead
+	if err := s.Open(); err != nil { // simulates a restart after the writer has crashed
 		t.Fatal(err)
 	}
 	if list, err := s.List(); err != nil || !slices.Equal(list, []uint64{64}) {
@@ -216,7 +216,7 @@ var goldenFiles = [...]string{
 	5: "testdata/snapshot5.hex", 6: "testdata/snapshot6.hex", 7: "testdata/snapshot7.hex", "", "testdata/snapshot9.hex",
 }
 
-// TestGolden: a file that was written once is read for ever, and written the same.
+// TestGolden checks that files of every format version are still read, and are written byte for byte the same.
 func TestGolden(t *testing.T) {
 	s := newStore(t)
 	for version, golden := range goldenFiles {
@@ -255,7 +255,7 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-// undump is the bytes of a hex dump.
+// undump returns the bytes of a hex dump.
 func undump(t testing.TB, text string) (b []byte) {
 	t.Helper()
 	for line := range strings.Lines(text) {
@@ -271,7 +271,7 @@ func undump(t testing.TB, text string) (b []byte) {
 	return b
 }
 
-// FuzzRead: no bytes panic, and none that were not written as they are pass for a snapshot.
+// FuzzRead checks that no input causes a panic, and that no altered file is accepted as a snapshot.
 func FuzzRead(f *testing.F) {
 	s := newStore(f)
 	put(f, s, Head{Version: formatVersion, Position: 64}, someRows())

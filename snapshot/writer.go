@@ -11,11 +11,13 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// syncBytes is how much is written between two flushes. One flush of a large file would keep the log's waiting: at a million leases, 72 MB,
-// beside sends flat out, their p99 was 25 ms with one, and 15 ms with these.
+// syncBytes is the number of bytes written between flushes. A single flush of a large snapshot would delay the flushes
+// of the log. With a million leases (72 MB) and sends at full speed, the p99 latency of sends is 25 ms with one flush
+// and 15 ms with this interval.
 const syncBytes = 4 << 20
 
-// Writer writes one snapshot: rows, then Finish, then Publish. After an error, and instead of Publish, Abort.
+// Writer writes one snapshot. Call Row for each row, then Finish, then Publish. Call Abort after an error, or to
+// discard the snapshot instead of publishing it.
 type Writer struct {
 	s    *Store
 	path string
@@ -23,16 +25,17 @@ type Writer struct {
 	file mmaplog.File
 	off  int64
 
-	synced int64 // off at the last flush
+	synced int64 // value of off at the last sync
 
-	block  []byte // the open one, its head included
-	kind   codec.RowKind
-	inIt   uint32
-	rows   uint64
-	blocks uint64
+	block     []byte // the block being filled, including its header
+	kind      codec.RowKind
+	blockRows uint32
+	rows      uint64
+	blocks    uint64
 }
 
-// Create begins the snapshot of a position. Rows that h.Version does not know may not be added to it.
+// Create starts writing the snapshot that h describes, under a temporary name. The caller may add only rows that
+// h.Version defines. Create panics if the version is unknown.
 func (s *Store) Create(h Head) (*Writer, error) {
 	if h.Version == 0 || h.Version > formatVersion {
 		panic(fmt.Sprintf("snapshot: there is no format version %d", h.Version))
@@ -54,34 +57,34 @@ func (s *Store) Create(h Head) (*Writer, error) {
 	return w, nil
 }
 
-// Row adds a row of 0 to codec.MaxRowBytes bytes.
+// Row adds a row. It panics if kind is 0 or the row is longer than codec.MaxRowBytes.
 func (w *Writer) Row(kind codec.RowKind, row []byte) error {
 	if kind == 0 || len(row) > codec.MaxRowBytes {
-		panic(fmt.Sprintf("snapshot: a row of kind %d and %d bytes", kind, len(row)))
+		panic(fmt.Sprintf("snapshot: invalid row of kind %d and %d bytes", kind, len(row)))
 	}
-	if w.inIt > 0 && (kind != w.kind || len(w.block) >= blockBytes) {
-		if err := w.flush(); err != nil {
+	if w.blockRows > 0 && (kind != w.kind || len(w.block) >= blockBytes) {
+		if err := w.writeBlock(); err != nil {
 			return err
 		}
 	}
 	w.kind = kind
 	w.block = binary.LittleEndian.AppendUint16(w.block, uint16(len(row)))
 	w.block = append(w.block, row...)
-	w.inIt++
+	w.blockRows++
 	w.rows++
 	return nil
 }
 
-// flush writes the open block.
-func (w *Writer) flush() error {
+// writeBlock writes the current block to the file and starts a new one.
+func (w *Writer) writeBlock() error {
 	b := w.block
 	binary.LittleEndian.PutUint32(b[0:], uint32(len(b)-blockHead))
 	binary.LittleEndian.PutUint32(b[4:], 0)
-	binary.LittleEndian.PutUint32(b[8:], w.inIt)
+	binary.LittleEndian.PutUint32(b[8:], w.blockRows)
 	binary.LittleEndian.PutUint16(b[12:], uint16(w.kind))
 	binary.LittleEndian.PutUint16(b[14:], 0)
 	binary.LittleEndian.PutUint32(b[4:], codec.Checksum(0, b))
-	w.block, w.inIt = w.block[:blockHead], 0
+	w.block, w.blockRows = w.block[:blockHead], 0
 	w.blocks++
 	return w.write(b)
 }
@@ -104,20 +107,20 @@ func (w *Writer) write(b []byte) error {
 	return nil
 }
 
-// Finish ends the file and makes it durable. It does not have its name yet.
+// Finish writes the last block, flushes the file and closes it. The file keeps its temporary name until Publish.
 func (w *Writer) Finish() error {
-	if w.inIt > 0 {
-		if err := w.flush(); err != nil {
+	if w.blockRows > 0 {
+		if err := w.writeBlock(); err != nil {
 			return err
 		}
 	}
 	var end [endRowBytes]byte
 	binary.LittleEndian.PutUint64(end[0:], w.rows)
 	binary.LittleEndian.PutUint64(end[8:], w.blocks)
-	w.kind, w.inIt = 0, 1
+	w.kind, w.blockRows = 0, 1
 	w.block = binary.LittleEndian.AppendUint16(w.block, endRowBytes)
 	w.block = append(w.block, end[:]...)
-	if err := w.flush(); err != nil {
+	if err := w.writeBlock(); err != nil {
 		return err
 	}
 	if err := w.file.Sync(); err != nil {
@@ -131,7 +134,7 @@ func (w *Writer) Finish() error {
 	return nil
 }
 
-// Publish gives the finished file its name, durably.
+// Publish durably renames the finished file to its final name.
 func (w *Writer) Publish() error {
 	err := w.s.fs.Rename(w.tmp, w.path)
 	if err == nil {
@@ -143,7 +146,7 @@ func (w *Writer) Publish() error {
 	return nil
 }
 
-// Abort removes what was written. Its error says that something is left, which the next Open removes.
+// Abort closes and removes the temporary file. After an error the file may remain, and the next Store.Open removes it.
 func (w *Writer) Abort() error {
 	var err error
 	if w.file != nil {
@@ -153,8 +156,8 @@ func (w *Writer) Abort() error {
 	return errors.Join(err, w.s.fs.Remove(w.tmp))
 }
 
-// Bytes is the length of the file so far.
+// Bytes returns the number of bytes written to the file so far.
 func (w *Writer) Bytes() int64 { return w.off }
 
-// Rows is the number of rows so far.
+// Rows returns the number of rows added so far.
 func (w *Writer) Rows() uint64 { return w.rows }
