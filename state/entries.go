@@ -6,14 +6,14 @@ import (
 	"github.com/leasemq/leasemq/delay"
 )
 
-// IndexEntry is the index entry of a message record.
+// IndexEntry returns the queue index entry for a MESSAGE or COPY record.
 func IndexEntry(h *codec.Header, p *codec.MessagePlace, payload []byte) consumequeue.Entry {
 	return consumequeue.Entry{
 		Position: h.Position, Size: h.Length, TagHash: p.TagHash, OrderHash: OrderHash(payload),
 	}
 }
 
-// OrderHash is the hash of a message's order key, 0 when it has none.
+// OrderHash returns the hash of the order key in a message payload, or 0 if it has none or the payload is invalid.
 func OrderHash(payload []byte) uint64 {
 	var v codec.View
 	if err := v.Parse(payload); err != nil {
@@ -22,8 +22,8 @@ func OrderHash(payload []byte) uint64 {
 	return codec.TagHash(v.OrderKey)
 }
 
-// IsRecordOf reports whether the record, of type t, is that message. The index entry that led there has these flags.
-// The record is long enough for the fields of its type.
+// IsRecordOf reports whether record, which has type t, holds the message m. flags are those of the index entry that
+// points to the record. record must include the header and the assigned fields of its type.
 func IsRecordOf(record []byte, t codec.Type, m MessageName, flags uint32) bool {
 	switch t {
 	case codec.TypeMessage, codec.TypeCopy:
@@ -38,19 +38,19 @@ func IsRecordOf(record []byte, t codec.Type, m MessageName, flags uint32) bool {
 	return false
 }
 
-// WasDelayed reports whether an index entry is that of a message that was delayed, and is this message's own.
+// WasDelayed reports whether entry points to a DELAYED record, and its check bits confirm that it belongs to m.
 func WasDelayed(entry consumequeue.Entry, m MessageName) bool {
 	return entry.Flags&delay.QueueEntryFlag != 0 && delay.InPlace(entry.Flags, m.Topic, m.Queue, m.Offset, entry.Position)
 }
 
-// VisibleBytes is how much of a record VisibleMs needs.
+// VisibleBytes is the number of leading bytes of a record that VisibleMs reads.
 const VisibleBytes = codec.HeaderBytes + max(codec.DelayedAssignedBytes, codec.MessageAssignedBytes+codec.DeliverAtEnd)
 
-// VisibleMs is when a message became visible first, by the delay clock: the first VisibleBytes of its record are
-// enough, and the flags of its index entry. aheadMs is by how much the wall clock is ahead of that clock.
+// VisibleMs returns the time on the delay clock at which a message first became visible. record needs only its first
+// VisibleBytes bytes, and flags are those of its index entry. aheadMs is the wall clock minus the delay clock.
 func VisibleMs(record []byte, flags uint32, aheadMs int64) int64 {
 	h := codec.ParseHeader(record)
-	if flags&delay.QueueEntryFlag == 0 { // the copy of a delayed message has the time in the message
+	if flags&delay.QueueEntryFlag == 0 { // the COPY of a delayed message has its due time in the payload
 		ms, calendar, _ := codec.DeliverAt(record[codec.HeaderBytes+codec.MessageAssignedBytes:])
 		if calendar {
 			return max(h.Born(), int64(ms)-aheadMs)

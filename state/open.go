@@ -7,8 +7,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Whether a job is open is computed from the leases each time. Nothing is locked and nothing has to be released, so no
-// way of ending a job can leave a lock behind.
+// Whether a job is open is computed from the lease table on every call. A unique key is not a lock that must be
+// released, so no way of ending a job can leave its key taken.
 
 // IsOpen reports whether a message is ready, blocked, leased or retrying in every group whose filter accepts its tag.
 // Without such a group, a message is open while its topic stores it. tagHash is the codec.TagHash of its tag.
@@ -29,7 +29,7 @@ func (st *State) KeyTaken(topicSlot uint32, key dedup.KeyHash, first dedup.Place
 		return st.covers(m, job.TagHash, tagHash, topic.Rules.UniqueUntil)
 	}
 	delayed := st.Delayed.Pending(job.Number)
-	if job.Number == 0 { // it was sent before the topic got its rule, so only its due time is known
+	if job.Number == 0 { // sent before the topic got its rule, so only the due time is known
 		delayed = wallMs/1000 < codec.DelayHandle(first.Offset).Second()
 	}
 	if !delayed {
@@ -43,26 +43,26 @@ func (st *State) KeyTaken(topicSlot uint32, key dedup.KeyHash, first dedup.Place
 	return true
 }
 
-// covers reports whether every group that would get a message with newTag has yet to start or to end the message m,
-// which has the tag ownTag.
+// covers reports whether the message m, whose tag hash is ownTag, still has to be started or ended (as until selects)
+// in every group that would receive a message with newTag. Without such a group, it reports whether m is still stored.
 func (st *State) covers(m MessageName, ownTag, newTag uint64, until protocol.UniqueUntil) bool {
 	queueSlot, ok := st.Topics.QueueSlot(m.Topic, m.Queue)
 	if !ok || m.Offset >= st.Topics.Queue(queueSlot).Next {
 		return false
 	}
-	read := false
+	hasGroup := false
 	for _, sub := range st.Leases.SubsOf(m.Topic) {
 		if !st.Leases.Accepts(sub, newTag) {
 			continue
 		}
-		if read = true; !st.awaits(sub, m, ownTag, until) {
+		if hasGroup = true; !st.awaits(sub, m, ownTag, until) {
 			return false
 		}
 	}
-	return read || m.Offset >= st.Topics.Queue(queueSlot).Begin
+	return hasGroup || m.Offset >= st.Topics.Queue(queueSlot).Begin
 }
 
-// awaits reports whether a subscription has yet to start or to end a message.
+// awaits reports whether a subscription still has to start or to end the message m, as until selects.
 func (st *State) awaits(sub uint32, m MessageName, tagHash uint64, until protocol.UniqueUntil) bool {
 	untilEnded := until == protocol.UniqueUntilEnded
 	switch l := st.Leases.Look(sub, m.Queue, m.Offset); l.Progress {
@@ -81,7 +81,7 @@ func (st *State) awaits(sub uint32, m MessageName, tagHash uint64, until protoco
 	return false
 }
 
-// noteJob stores what KeyTaken needs to know about the message that has just taken a key.
+// noteJob stores what KeyTaken needs to know about the message that has just taken a unique key.
 func (st *State) noteJob(topicSlot uint32, key dedup.KeyHash, job dedup.Job) {
 	if x := st.Topics.At(topicSlot); x.Rules.UniqueUntil != protocol.UniqueUntilWindow && job != (dedup.Job{}) {
 		st.Stored.ApplyJob(x.ID, key, job)
@@ -96,7 +96,7 @@ func (st *State) SentDelayed(topicSlot uint32, s *Sending, p *codec.DelayedPlace
 	}
 }
 
-// MovedDelayed lets a unique key follow its delayed message, which was rescheduled or copied to p.
+// MovedDelayed updates the unique key of a delayed message that was rescheduled or copied, so that it points to p.
 func (st *State) MovedDelayed(p *codec.DelayedPlace) {
 	at := PlaceOfDelayed(p)
 	st.Stored.MoveDelayed(p.Replaces, p.Number, at.Queue, at.Offset)

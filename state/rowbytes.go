@@ -5,7 +5,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// What each part of the state takes in a snapshot at most.
+// The maximum number of bytes that each item of the state takes in a snapshot.
 var (
 	countersBytes = codec.RowBytes(&codec.StateRow{}) + codec.RowBytes(&codec.WallClock{}) + codec.RowBytes(&codec.Format{})
 	topicRowBytes = codec.RowBytes(&codec.TopicRow{Name: make([]byte, protocol.MaxWireNameBytes)}) +
@@ -14,7 +14,7 @@ var (
 	copyRowBytes = codec.RowBytes(&codec.CopyRow{})
 )
 
-// RowBytes is how many bytes the rows of a snapshot of the state come to at most. It costs nothing.
+// RowBytes returns an upper bound on the total size of the rows in a snapshot of the state. It takes constant time.
 func (st *State) RowBytes() int64 {
 	t := st.Topics
 	return countersBytes + int64(t.slab.Len())*topicRowBytes + int64(t.queues.Len())*queueBytes + int64(t.copies.Len())*copyRowBytes +

@@ -49,8 +49,8 @@ func cloneSchedule(r codec.Schedule) codec.Schedule {
 	return r
 }
 
-// schedule applies a SCHEDULE record.
-func (st *State) schedule(r *codec.Schedule) {
+// applySchedule applies a SCHEDULE record.
+func (st *State) applySchedule(r *codec.Schedule) {
 	old := st.Schedules.Named(string(r.Name))
 	_, hasTopic := st.Topics.WithID(r.Topic)
 	switch {
@@ -65,12 +65,12 @@ func (st *State) schedule(r *codec.Schedule) {
 		}
 		st.Schedules.put(codec.ScheduleRow{Schedule: cloneSchedule(*r), Current: ticks, Previous: ticks})
 	default:
-		st.violate("operation %d on schedule %q of topic %d", r.Op, r.Name, r.Topic)
+		st.violate("operation %d cannot be applied to schedule %q of topic %d", r.Op, r.Name, r.Topic)
 	}
 }
 
-// tick applies a TICK record.
-func (st *State) tick(r *codec.Tick) {
+// applyTick applies a TICK record.
+func (st *State) applyTick(r *codec.Tick) {
 	s := st.Schedules.Named(string(r.Name))
 	if s == nil || r.TickMs <= s.AfterMs() {
 		st.violate("tick %d of schedule %q, which does not exist or is past it", r.TickMs, r.Name)
@@ -98,7 +98,7 @@ func (t *Schedules) dropTopic(topic uint32) {
 	}
 }
 
-// scheduleRowBytes is the most that a schedule takes in a snapshot.
+// scheduleRowBytes is the maximum size of a schedule's row in a snapshot.
 var scheduleRowBytes = codec.RowBytes(&codec.ScheduleRow{}) +
 	protocol.MaxNameBytes + 2*protocol.MaxFieldBytes + protocol.MaxScheduleMessageBytes
 
@@ -126,7 +126,7 @@ func (st *State) loadSchedule(b []byte) error {
 	return nil
 }
 
-// hash is 0 if there are no schedules.
+// hash returns a hash of all schedules, or 0 if there are none.
 func (t *Schedules) hash() (sum uint64) {
 	var b []byte
 	for _, s := range t.After("") {

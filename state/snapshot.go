@@ -12,8 +12,8 @@ import (
 	"github.com/leasemq/leasemq/lease"
 )
 
-// View is the state as it was when it was frozen: what a snapshot is made of. Another goroutine writes it while the
-// state goes on.
+// View is a read-only image of the state at the time of Freeze. Another goroutine writes it to a snapshot, without the
+// journal lock, while the state keeps changing.
 type View struct {
 	topics   topicsView
 	sessions *heartbeat.View
@@ -29,7 +29,8 @@ type View struct {
 	schedules *Schedules
 }
 
-// Freeze takes a view of the state. It costs copies of page tables, not of pages.
+// Freeze returns a view of the state, which is valid until Thaw. It copies only page tables; a page is copied when the
+// state next changes it.
 func (st *State) Freeze() *View {
 	v := &View{topics: st.Topics.freeze(), sessions: st.Sessions.Freeze(), leases: st.Leases.Freeze(), stored: st.Stored.Freeze(), delayed: st.Delayed.Freeze()}
 	v.state = codec.StateRow{
@@ -42,7 +43,7 @@ func (st *State) Freeze() *View {
 	return v
 }
 
-// Thaw ends the view, which nobody reads any more.
+// Thaw releases the view that Freeze returned. No goroutine may still be reading the view.
 func (st *State) Thaw() {
 	st.Topics.thaw()
 	st.Sessions.Thaw()
@@ -51,7 +52,7 @@ func (st *State) Thaw() {
 	st.Delayed.Thaw()
 }
 
-// Rows gives out the whole state, in the order in which a stateLoader wants it.
+// Rows calls emit for every row of the state, in the order that a Loader requires.
 func (v *View) Rows(emit Emit) error {
 	if err := emit(codec.RowState, v.state.Append(nil)); err != nil {
 		return err
@@ -100,24 +101,25 @@ type Loader struct {
 	assigned *assign.Loader
 }
 
-// Load begins to load a snapshot whose newest record had these clocks and was of this epoch.
+// Load returns a Loader for st, which must be empty. The arguments are the epoch and the clocks of the last record that
+// the snapshot includes.
 func (st *State) Load(epoch uint32, leaseMs, wallMs int64) *Loader {
 	st.Epoch, st.LeaseMs, st.WallMs = epoch, leaseMs, wallMs
 	return &Loader{st: st, assigned: st.Assigned.Load()}
 }
 
-// Row takes a row. An error says that it contradicts others.
+// Row loads one row. It returns an error if the row is malformed or contradicts earlier rows.
 func (l *Loader) Row(kind codec.RowKind, b []byte) error {
-	err := l.take(kind, b)
+	err := l.loadRow(kind, b)
 	if err != nil {
 		return fmt.Errorf("row of kind %d: %w", kind, err)
 	}
 	return nil
 }
 
-func (l *Loader) take(kind codec.RowKind, b []byte) error {
+func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 	if (kind == codec.RowState) != (l.leases == nil) {
-		return fmt.Errorf("the counters of the state are not the first row, or stand there twice")
+		return fmt.Errorf("the STATE row must come first and appear only once")
 	}
 	switch kind {
 	case codec.RowState:
@@ -203,10 +205,10 @@ func (l *Loader) begin(r *codec.StateRow) {
 	})
 }
 
-// Finish ends the loading.
+// Finish rebuilds the derived state after the last row. It returns an error if the rows contradict each other.
 func (l *Loader) Finish() error {
 	if l.leases == nil {
-		return fmt.Errorf("the counters of the state are missing")
+		return fmt.Errorf("the STATE row is missing")
 	}
 	if err := l.leases.Finish(); err != nil {
 		return err
@@ -221,19 +223,20 @@ func (l *Loader) Finish() error {
 	if err := l.st.Delayed.Loaded(); err != nil {
 		return err
 	}
-	if err := l.fits(); err != nil {
+	if err := l.checkSubscriptions(); err != nil {
 		return err
 	}
 	return l.st.auditBegins()
 }
 
-// fits looks whether subscriptions are of topics and groups that there are, with a cursor for each queue.
-func (l *Loader) fits() error {
+// checkSubscriptions checks that the topic and the group of each subscription exist, that it has one cursor per queue,
+// and that no cursor is past the end of its queue.
+func (l *Loader) checkSubscriptions() error {
 	for _, slot := range l.st.Leases.Subs() {
 		sub := l.st.Leases.At(slot)
 		topicSlot, ok := l.st.Topics.WithID(sub.Topic)
 		if _, known := l.st.Sessions.GroupByID(sub.Group); !ok || !known {
-			return fmt.Errorf("subscription %d is of group %d to topic %d", sub.ID, sub.Group, sub.Topic)
+			return fmt.Errorf("subscription %d names group %d and topic %d, but one of them does not exist", sub.ID, sub.Group, sub.Topic)
 		}
 		queues := l.st.Topics.QueuesOf(topicSlot)
 		if len(queues) != l.st.Leases.Queues(slot) {

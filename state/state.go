@@ -1,6 +1,18 @@
-// Package state is the state of the broker: what the records of the log say when they are applied in order. It reads no
-// clock, no file and no settings. A snapshot is a file with a row for each
-// topic, group, session and message that the state has.
+// Package state holds the broker's in-memory state, which is the result of applying the records of the log in order. It
+// routes each record to the parts that it changes: the topics and schedules in this package, and the tables of packages
+// heartbeat, lease, dedup, delay, access and assign. It also converts the state to and from the rows of a snapshot.
+//
+// These invariants hold:
+//
+//   - Only records change the state. Applying one reads no clock, file, setting or random number, so a replay gives the
+//     same Hash whether it starts at a snapshot or at the first record.
+//   - The offsets of a queue are consecutive, and topic ids are never reused.
+//   - Every cursor is between the beginning and the end of its queue. An unfinished message below the beginning has a
+//     copy in the log.
+//   - Every lease is held by a live session.
+//
+// The package has no locks. The caller must hold the journal lock for every use of a State, except where a method says
+// otherwise. Another goroutine may read a View without it.
 package state
 
 import (
@@ -20,42 +32,43 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// State is the state of the broker as a function of the log's records. The running broker, recovery and the shadow of
-// the tests drive the same methods. A record is applied when it is appended, in log order. Whoever appends has the lock
-// that guards all of it, but for heartbeat.Live.
+// State is the state of the broker, as a function of the log's records. The running broker, recovery and the shadow
+// state of the tests all call the same methods. The broker applies a record when it appends it, in log order. The
+// journal lock guards all of the state except heartbeat.Live.
 //
-// Records carry outcomes (tokens, deadlines, when a message is visible again), so applying one reads no clock, no
-// settings and no random number. A record that does not fit the state does nothing, is counted (records_misfit), and
-// is fatal in tests.
+// Records contain outcomes, such as tokens, deadlines and the time at which a message becomes visible again. A record
+// that contradicts the state is a violation: it has no effect, is counted (records_misfit), and is fatal in tests.
 //
-// Not part of the state, because they are made from it or need not survive: queue index files, timers, parked requests
-// and whose turn it is (package broker), and when a session was heard of last (heartbeat.Live).
+// Some things are not part of the state, because they are derived from it or need not survive a restart: the queue
+// index files, timers, waiting requests and their order (package broker), and the time of each session's last heartbeat
+// (heartbeat.Live).
 type State struct {
 	Topics   *Topics
 	Sessions *heartbeat.Registry
 	Leases   *lease.Table
-	Stored   *dedup.Table // sends
+	Stored   *dedup.Table // recent sends, for deduplication
 	Delayed  *delay.Table
 	Users    *access.Table
-	Assigned *assign.Table // queues of assigned groups
+	Assigned *assign.Table // queue ownership in assigned groups
 
 	Schedules Schedules
 
-	LeaseMs int64 // stamp of the newest record
+	LeaseMs int64 // lease clock of the newest record; WallMs is its delay clock
 	WallMs  int64
 	Epoch   uint32
-	Clocks  *codec.WallClock // the newest WALL_CLOCK record; nil: there was none
+	Clocks  *codec.WallClock // the newest WALL_CLOCK record, or nil
 
-	// Delivered is told of each run of delayed messages that got their offsets. nil: nobody is.
+	// Delivered, if not nil, is called for each run of delayed messages to which a FIRE record assigns offsets.
 	Delivered func(h *codec.Header, run *codec.FireRun, entries []codec.FireEntry) error
 
 	format      atomic.Uint32                    // see Format
-	records     map[codec.Type]codec.StateRecord // memory to decode into
+	records     map[codec.Type]codec.StateRecord // one reusable value of each type to decode into
 	violations  uint64
 	OnViolation func(string)
 }
 
-// New makes the state of an empty log with segments of that many bytes.
+// New returns the state of an empty log whose segments have segmentBytes bytes. onViolation, if not nil, is called with
+// a description of each record that contradicts the state.
 func New(segmentBytes uint64, onViolation func(string)) *State {
 	st := &State{
 		Sessions: heartbeat.New(), Leases: lease.New(), Stored: dedup.New(), Delayed: delay.NewTable(segmentBytes), Users: access.New(), Assigned: assign.New(),
@@ -78,19 +91,19 @@ func (st *State) violate(format string, args ...any) {
 	}
 }
 
-// TotalViolations is how many records did not fit the state.
+// TotalViolations returns the number of times that a record has contradicted the state.
 func (st *State) TotalViolations() uint64 {
 	return st.violations + st.Sessions.Violations() + st.Leases.Violations() + st.Stored.Violations() + st.Delayed.Violations() + st.Users.Violations() + st.Assigned.Violations()
 }
 
-// Stamp notes the clocks of a record, which never fall.
+// Stamp advances LeaseMs and WallMs to the clocks in a record's header. They never decrease.
 func (st *State) Stamp(h *codec.Header) {
 	st.LeaseMs = max(st.LeaseMs, h.LeaseMs)
 	st.WallMs = max(st.WallMs, h.WallMs)
 }
 
-// Apply decodes a record and applies it. The error means that the record cannot be read, which its
-// checksum should have told before.
+// Apply decodes a record and applies it. An error means that the record is malformed or unknown to this version,
+// although its checksum was correct.
 func (st *State) Apply(h *codec.Header, assigned, payload []byte) error {
 	st.Stamp(h)
 	switch h.Type {
@@ -104,7 +117,7 @@ func (st *State) Apply(h *codec.Header, assigned, payload []byte) error {
 		st.Topics.Copied(&p, IndexEntry(h, &p, payload))
 	case codec.TypeDelayed:
 		p := codec.ParseDelayedPlace(assigned)
-		st.delay(h, &p, payload)
+		st.applyDelayed(h, &p, payload)
 	case codec.TypeClock:
 		st.Stored.Age(h.WallMs)
 	case codec.TypeSegmentEnd, codec.TypeCleanStop, codec.TypeEntry, codec.TypeMembers:
@@ -114,7 +127,7 @@ func (st *State) Apply(h *codec.Header, assigned, payload []byte) error {
 	return nil
 }
 
-// applyState decodes a record of state and applies it.
+// applyState decodes a state record and applies it.
 func (st *State) applyState(h *codec.Header, payload []byte) error {
 	r := st.records[h.Type]
 	if r == nil {
@@ -133,24 +146,24 @@ func (st *State) applyState(h *codec.Header, payload []byte) error {
 	return nil
 }
 
-// Change applies a record of state.
+// Change applies a state record that is already decoded.
 func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 	switch r := record.(type) {
 	case *codec.Format:
 		return st.setFormat(r)
 	case *codec.Topic:
-		st.topic(h, r)
+		st.applyTopic(h, r)
 	case *codec.TopicRules:
-		return st.topicRules(h, r)
+		return st.applyTopicRules(h, r)
 	case *codec.Group:
-		st.group(h, r)
+		st.applyGroup(h, r)
 	case *codec.GroupRules:
 		err := st.Sessions.GroupRules(r, h.WallMs, st.Leases.NewestToken())
 		st.setKeyRules(r.ID)
 		return err
 	case *codec.KeyLimit:
 		if _, ok := st.Sessions.GroupByID(r.Group); !ok {
-			st.violate("limit of a key of group %d, which there is not", r.Group)
+			st.violate("key limit for unknown group %d", r.Group)
 			return nil
 		}
 		st.Leases.ApplyKeyLimit(r)
@@ -161,24 +174,25 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 	case *codec.LeaseKeys:
 		st.Leases.ApplyLeaseKeys(r, h.LeaseMs)
 	case *codec.Retain:
-		st.retain(h, r)
+		st.applyRetain(h, r)
 	case *codec.Keep:
 		st.Leases.Keep(r, h.LeaseMs)
 	case *codec.Subscribe:
 		st.Leases.Subscribe(r)
-		// A group that is bound without a session must keep its new messages. Before format 7 only sessions wrote this
-		// record, and for a group with a session the call does nothing.
+		// Retention must keep the new messages of a group that subscribes without a session. For a group with a
+		// session, which is the only case before format 7, the call does nothing.
 		st.Sessions.HoldAnew(r.Group, h.WallMs)
 	case *codec.Reset:
-		if slot, ok := st.Leases.Reset(r, h.LeaseMs, st.Topics.begin); ok { // what is given out again waits for the group's consumers
+		// Retention must keep the messages that the group will receive again.
+		if slot, ok := st.Leases.Reset(r, h.LeaseMs, st.Topics.begin); ok {
 			st.Sessions.HoldAnew(st.Leases.At(slot).Group, h.WallMs)
 		}
 	case *codec.Filter:
 		st.Leases.SetFilter(r)
 	case *codec.Grant:
-		st.grant(h, r, func(holder uint32) { st.Leases.Grant(r, h.Epoch, h.LeaseMs, holder) })
+		st.applyGrant(h, r, func(holder uint32) { st.Leases.Grant(r, h.Epoch, h.LeaseMs, holder) })
 	case *codec.GrantByKey:
-		st.grant(h, &r.Grant, func(holder uint32) { st.Leases.GrantByKey(r, h.Epoch, h.LeaseMs, holder) })
+		st.applyGrant(h, &r.Grant, func(holder uint32) { st.Leases.GrantByKey(r, h.Epoch, h.LeaseMs, holder) })
 	case *codec.Settle:
 		st.Leases.Settle(r, h.LeaseMs)
 	case *codec.Change:
@@ -199,7 +213,8 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 		st.Leases.RetryNow(r)
 	case *codec.Retry:
 		st.Leases.Retry(r, h.LeaseMs)
-		if slot, ok := st.Leases.SlotOf(r.Sub); ok { // what is given out again waits for the group's consumers
+		// Retention must keep the retried messages.
+		if slot, ok := st.Leases.SlotOf(r.Sub); ok {
 			st.Sessions.HoldAnew(st.Leases.At(slot).Group, h.WallMs)
 		}
 	case *codec.Discard:
@@ -209,7 +224,7 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 	case *codec.SessionStart:
 		st.Sessions.StartSession(r, h.LeaseMs)
 	case *codec.Join:
-		st.join(r)
+		st.applyJoin(r)
 	case *codec.Assign:
 		st.Assigned.Assign(r)
 		st.Sessions.Assigned(r.Group)
@@ -222,25 +237,26 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 	case *codec.SessionEnd:
 		st.endSession(h, r)
 	case *codec.Fire:
-		return st.fire(h, r)
+		return st.applyFire(h, r)
 	case *codec.Recall:
-		st.recall(r)
+		st.applyRecall(r)
 	case *codec.Schedule:
-		st.schedule(r)
+		st.applySchedule(r)
 	case *codec.Tick:
-		st.tick(r)
+		st.applyTick(r)
 	case *codec.Forget:
 		st.Stored.ForgetSequences(int(r.Chunks))
 	case *codec.WallClock:
 		clocks := *r
 		st.Clocks = &clocks
 	default:
-		return fmt.Errorf("nothing applies a %T", record)
+		return fmt.Errorf("cannot apply a record of type %T", record)
 	}
 	return nil
 }
 
-// Appended is message for one that was just appended, whose slots are known.
+// Appended is like Message for a record that was just appended. The caller has already found its slots and parsed its
+// payload.
 func (st *State) Appended(h *codec.Header, p *codec.MessagePlace, topicSlot, queueSlot uint32, s *Sending) {
 	st.Stamp(h)
 	st.Topics.queues.Mut(queueSlot).Next++
@@ -251,9 +267,10 @@ func (st *State) Appended(h *codec.Header, p *codec.MessagePlace, topicSlot, que
 	}
 }
 
-// Message applies a MESSAGE record. It is false when the topic was deleted later.
+// Message applies a MESSAGE record. It returns false if the topic was deleted later or the record contradicts the
+// state.
 func (st *State) Message(h *codec.Header, p *codec.MessagePlace, payload []byte) bool {
-	slot, ok := st.Topics.message(p)
+	slot, ok := st.Topics.addMessage(p)
 	if !ok {
 		return false
 	}
@@ -265,7 +282,7 @@ func (st *State) Message(h *codec.Header, p *codec.MessagePlace, payload []byte)
 	return true
 }
 
-// sendingOf is what a stored message says of itself so that its repetition is found out.
+// sendingOf returns the fields of a stored message that identify a duplicate send.
 func sendingOf(payload []byte) Sending {
 	producer, sequence, key := codec.Deduplicating(payload)
 	s := Sending{Producer: producer, Sequence: sequence, Keyed: len(key) > 0}
@@ -275,11 +292,11 @@ func sendingOf(payload []byte) Sending {
 	return s
 }
 
-// delay applies a DELAYED record.
-func (st *State) delay(h *codec.Header, p *codec.DelayedPlace, payload []byte) {
+// applyDelayed applies a DELAYED record.
+func (st *State) applyDelayed(h *codec.Header, p *codec.DelayedPlace, payload []byte) {
 	slot, ok := st.Topics.WithID(p.Topic)
 	if !ok || int(p.Queue) >= len(st.Topics.QueuesOf(slot)) {
-		st.violate("delayed message for queue %d of topic %d", p.Queue, p.Topic)
+		st.violate("delayed message for unknown queue %d of topic %d", p.Queue, p.Topic)
 		return
 	}
 	st.Delayed.ApplyDelayed(p, h.Position, h.Length)
@@ -291,30 +308,31 @@ func (st *State) delay(h *codec.Header, p *codec.DelayedPlace, payload []byte) {
 	st.SentDelayed(slot, &s, p, h.WallMs)
 }
 
-// PlaceDelayed in the queue of a dedup.Place says that its offset is a message's handle for RECALL.
+// PlaceDelayed is a flag in the Queue field of a dedup.Place. It means that the message is delayed, and that the Offset
+// field holds its codec.DelayHandle.
 const PlaceDelayed = 1 << 15
 
 const _ = uint(PlaceDelayed - protocol.MaxQueuesPerTopic)
 
-// PlaceOfDelayed is what is kept of a delayed message to answer its repetition.
+// PlaceOfDelayed returns what the deduplication table stores about a delayed message to answer a duplicate send.
 func PlaceOfDelayed(p *codec.DelayedPlace) dedup.Place {
 	return dedup.Place{Queue: p.Queue | PlaceDelayed, Offset: uint64(p.Handle()), ID: p.ID}
 }
 
-// recall applies a RECALL record.
-func (st *State) recall(r *codec.Recall) {
+// applyRecall applies a RECALL record.
+func (st *State) applyRecall(r *codec.Recall) {
 	st.Delayed.ApplyRecall(r)
 	if r.UniqueKey != [2]uint64{} {
 		st.Stored.FreeKey(r.Topic, r.UniqueKey)
 	}
 }
 
-// fire applies a FIRE record, and tells of each run whose messages got offsets. A run of which a message is not
-// pending any more does nothing: nobody is delivered twice.
-func (st *State) fire(h *codec.Header, r *codec.Fire) error {
+// applyFire applies a FIRE record, and calls Delivered for each run whose messages get offsets. It ignores a run that
+// contains a message that is not pending, so that no message is delivered twice.
+func (st *State) applyFire(h *codec.Header, r *codec.Fire) error {
 	var failed error
 	err := r.Each(func(run *codec.FireRun, entries []codec.FireEntry) bool {
-		if !st.fits(run, entries) {
+		if !st.checkFireRun(run, entries) {
 			return true
 		}
 		for i := range entries {
@@ -337,11 +355,12 @@ func (st *State) fire(h *codec.Header, r *codec.Fire) error {
 	return errors.Join(err, failed)
 }
 
-// fits tells whether all messages of a run are pending, and its offsets are the next of its queue.
-func (st *State) fits(run *codec.FireRun, entries []codec.FireEntry) bool {
+// checkFireRun reports whether all messages of a run are pending and, unless the run is dropped, whether it starts at
+// the next offset of its queue. If not, it counts a violation.
+func (st *State) checkFireRun(run *codec.FireRun, entries []codec.FireEntry) bool {
 	for i := range entries {
 		if !st.Delayed.Pending(entries[i].Number) {
-			st.violate("delayed message %d is delivered, which is not pending", entries[i].Number)
+			st.violate("delayed message %d is delivered but is not pending", entries[i].Number)
 			return false
 		}
 	}
@@ -350,27 +369,27 @@ func (st *State) fits(run *codec.FireRun, entries []codec.FireEntry) bool {
 	}
 	slot, ok := st.Topics.QueueSlot(run.Topic, run.Queue)
 	if !ok || st.Topics.Queue(slot).Next != run.Offset {
-		st.violate("delayed messages are delivered to queue %d of topic %d at offset %d", run.Queue, run.Topic, run.Offset)
+		st.violate("delayed messages for queue %d of topic %d get offset %d, which is not the next", run.Queue, run.Topic, run.Offset)
 		return false
 	}
 	return true
 }
 
-// Sending is what a message says of itself so that its repetition is found out.
+// Sending holds the fields of a message that identify a duplicate send.
 type Sending struct {
 	Producer, Sequence uint64
 	Key                dedup.KeyHash
 	Keyed              bool
 }
 
-// Sent notes where a message was stored.
+// Sent records in the deduplication table that the message s was stored at the given place.
 func (st *State) Sent(topicSlot uint32, s *Sending, at dedup.Place, wallMs int64) {
 	if s.Producer != 0 {
 		st.Stored.ApplySequence(s.Producer, s.Sequence, at, wallMs)
 	}
 	if s.Keyed {
 		x := st.Topics.At(topicSlot)
-		if x.Rules.UniqueUntil != protocol.UniqueUntilWindow { // the record proves that KeyTaken has found the key free
+		if x.Rules.UniqueUntil != protocol.UniqueUntilWindow { // the record proves that KeyTaken found the key free
 			st.Stored.ForgetKey(x.ID, s.Key)
 		}
 		st.Stored.ApplyKey(x.ID, s.Key, at, int64(x.UniqueKeyMs), wallMs)
@@ -380,6 +399,7 @@ func (st *State) Sent(topicSlot uint32, s *Sending, at dedup.Place, wallMs int64
 	}
 }
 
+// StartEpoch applies an EPOCH record.
 func (st *State) StartEpoch(h *codec.Header) {
 	st.Epoch = h.Epoch
 	st.Leases.StartEpoch(h.Epoch, h.Position)
@@ -387,7 +407,7 @@ func (st *State) StartEpoch(h *codec.Header) {
 	st.undoUnsentTicks()
 }
 
-func (st *State) topic(h *codec.Header, r *codec.Topic) {
+func (st *State) applyTopic(h *codec.Header, r *codec.Topic) {
 	slot, ok := st.Topics.apply(r)
 	if !ok {
 		return
@@ -398,7 +418,7 @@ func (st *State) topic(h *codec.Header, r *codec.Topic) {
 	case codec.OpPurge:
 		st.Stored.DropTopic(r.ID)
 		st.Delayed.EmptyTopic(r.ID, h.Position)
-		st.Leases.Renew(r.ID, st.Topics.ends(slot))
+		st.Leases.Renew(r.ID, st.Topics.nextOffsets(slot))
 	case codec.OpDelete:
 		st.Stored.DropTopic(r.ID)
 		st.Delayed.DropTopic(r.ID)
@@ -411,32 +431,33 @@ func (st *State) topic(h *codec.Header, r *codec.Topic) {
 	}
 }
 
-// join has a session take part in sharing the queues of a topic.
-func (st *State) join(r *codec.Join) {
+// applyJoin adds a session to those that share the queues of a topic.
+func (st *State) applyJoin(r *codec.Join) {
 	s, live := st.Sessions.Session(r.Session)
 	if _, ok := st.Topics.WithID(r.Topic); !ok || !live || s.Ended {
-		st.violate("session %d takes part in topic %d", r.Session, r.Topic)
+		st.violate("session %d joins topic %d, but one of them does not exist", r.Session, r.Topic)
 		return
 	}
 	st.Assigned.Join(assign.Name{Group: s.Group, Topic: r.Topic}, r.Session)
 }
 
-// livesIn tells whether a session lives and is one of a group.
-func (st *State) livesIn(session uint64, group uint32) bool {
+// isLiveMember reports whether a session is live and belongs to the group.
+func (st *State) isLiveMember(session uint64, group uint32) bool {
 	s, ok := st.Sessions.Session(session)
 	return ok && !s.Ended && s.Group == group
 }
 
-func (st *State) group(h *codec.Header, r *codec.Group) {
+func (st *State) applyGroup(h *codec.Header, r *codec.Group) {
 	if st.Sessions.Group(r, h.WallMs, st.Leases.NewestToken()) && r.Op == codec.OpDelete {
 		st.Leases.Drop(r.ID, 0)
 		st.Leases.DropKeyRules(r.ID)
 	}
 }
 
-// retain removes old messages. What a group had not settled of them, and no copy keeps, is dropped.
-func (st *State) retain(h *codec.Header, r *codec.Retain) {
-	st.Topics.startAt(r.LogStart, func(topic uint32, q uint16, offset uint64) {
+// applyRetain applies a RETAIN record, which removes old messages. Groups drop those that they have not finished,
+// unless the message has a copy.
+func (st *State) applyRetain(h *codec.Header, r *codec.Retain) {
+	st.Topics.advanceLogStart(r.LogStart, func(topic uint32, q uint16, offset uint64) {
 		if slot, ok := st.Topics.QueueSlot(topic, q); ok && offset < st.Topics.Queue(slot).Begin {
 			st.Leases.DropMessage(topic, q, offset, h.LeaseMs)
 		}
@@ -446,7 +467,7 @@ func (st *State) retain(h *codec.Header, r *codec.Retain) {
 	}
 	for i := range r.Queues {
 		x := &r.Queues[i]
-		if q, before, ok := st.Topics.retain(x); ok {
+		if q, before, ok := st.Topics.advanceBegin(x); ok {
 			st.Leases.Retain(x.Topic, x.Queue, before, x.Begin, h.LeaseMs, func(offset uint64) bool {
 				_, kept := st.Topics.CopyAt(q, offset)
 				return kept
@@ -455,7 +476,7 @@ func (st *State) retain(h *codec.Header, r *codec.Retain) {
 	}
 }
 
-// setKeyRules tells the leases what a group does by key.
+// setKeyRules passes a group's rules on ordering, per-key limits and rate to the lease table.
 func (st *State) setKeyRules(group uint32) {
 	g, ok := st.Sessions.GroupByID(group)
 	if !ok {
@@ -478,10 +499,10 @@ func (st *State) setKeyRules(group uint32) {
 	})
 }
 
-func (st *State) grant(h *codec.Header, r *codec.Grant, apply func(holder uint32)) {
+func (st *State) applyGrant(h *codec.Header, r *codec.Grant, apply func(holder uint32)) {
 	s, ok := st.Sessions.Session(r.Session)
 	if !ok || s.Ended {
-		st.violate("grant to session %d, which does not live", r.Session)
+		st.violate("grant to session %d, which is not live", r.Session)
 		return
 	}
 	apply(s.Slot)
@@ -490,13 +511,13 @@ func (st *State) grant(h *codec.Header, r *codec.Grant, apply func(holder uint32
 func (st *State) changeLeases(h *codec.Header, r *codec.Change) {
 	s, ok := st.Sessions.Session(r.Session)
 	if !ok || s.Ended {
-		st.violate("change by session %d, which does not live", r.Session)
+		st.violate("change by session %d, which is not live", r.Session)
 		return
 	}
 	st.Leases.Change(r, h.LeaseMs, s.Slot)
 }
 
-// endSession ends a session and releases its leases, in one record: nothing can come between.
+// endSession ends a session and releases its leases. One record does both, so that nothing can happen in between.
 func (st *State) endSession(h *codec.Header, r *codec.SessionEnd) {
 	if slot, ok := st.Sessions.EndSession(r, h.LeaseMs, h.WallMs); ok {
 		st.Leases.EndSession(r.Releases, h.LeaseMs, slot, r.Cause != codec.EndLeft)
@@ -504,13 +525,13 @@ func (st *State) endSession(h *codec.Header, r *codec.SessionEnd) {
 	}
 }
 
-// sessionID is the id of the session in a slot.
+// sessionID returns the id of the session in a slot.
 func (st *State) sessionID(slot uint32) uint64 { return st.Sessions.SessionAt(slot).ID }
 
-// Hash is a hash of each part of the state.
+// Hash holds one hash for each part of the state.
 type Hash [8]uint64
 
-// Hash is the same for equal states. It walks everything.
+// Hash returns a value that is the same for equal states. It reads the whole state.
 func (st *State) Hash() Hash {
 	h := Hash{st.Topics.hash(), st.Sessions.Hash(), st.Leases.Hash(st.sessionID), st.Stored.Hash(), st.Delayed.Hash()}
 	if st.Clocks != nil {
@@ -522,7 +543,7 @@ func (st *State) Hash() Hash {
 	return h
 }
 
-// Audit recomputes what the state counts and links.
+// Audit recomputes the counters and links of the whole state, and returns the first inconsistency.
 func (st *State) Audit() error {
 	if err := st.Topics.audit(); err != nil {
 		return fmt.Errorf("topics: %w", err)
@@ -542,7 +563,7 @@ func (st *State) Audit() error {
 	if err := st.auditBegins(); err != nil {
 		return err
 	}
-	if err := st.Assigned.Audit(st.livesIn); err != nil {
+	if err := st.Assigned.Audit(st.isLiveMember); err != nil {
 		return fmt.Errorf("assigned queues: %w", err)
 	}
 	var held, leased uint64
@@ -554,24 +575,25 @@ func (st *State) Audit() error {
 		leased += st.Leases.At(slot).Leased
 	}
 	if held != leased {
-		return fmt.Errorf("%d leases, live sessions hold %d", leased, held)
+		return fmt.Errorf("there are %d leases, but live sessions hold %d", leased, held)
 	}
 	return nil
 }
 
-// auditBegins looks whether everything unsettled is still there: at or behind the beginning of its queue, or copied.
+// auditBegins checks that every unfinished message is still stored: it is at or after the beginning of its queue, or it
+// has a copy.
 func (st *State) auditBegins() error {
 	for _, slot := range st.Leases.Subs() {
 		sub := st.Leases.At(slot)
 		for i, q := range st.Topics.queueOf[st.Topics.SlotOf(sub.Topic)] {
 			begin := st.Topics.Queue(q).Begin
 			if next := st.Leases.Position(slot, uint16(i)).Next; next < begin {
-				return fmt.Errorf("subscription %d queue %d is at %d, the queue begins at %d", sub.ID, i, next, begin)
+				return fmt.Errorf("subscription %d queue %d: the cursor is at %d, but the queue begins at %d", sub.ID, i, next, begin)
 			}
 			var err error
 			st.Leases.UnsettledBetween(slot, uint16(i), 0, begin, func(offset uint64) bool {
 				if _, ok := st.Topics.CopyAt(q, offset); !ok {
-					err = fmt.Errorf("subscription %d queue %d: offset %d is unsettled and gone, the queue begins at %d", sub.ID, i, offset, begin)
+					err = fmt.Errorf("subscription %d queue %d: unfinished offset %d has no copy, and the queue begins at %d", sub.ID, i, offset, begin)
 				}
 				return err == nil
 			})

@@ -51,8 +51,8 @@ func (l *log) message(kind codec.Type, queue uint16, offset uint64) {
 	l.apply(codec.Header{Type: kind}, assigned, payload)
 }
 
-// TestASnapshotIsTheState: loaded from its rows a state is the same, and goes on in the same way. What was frozen
-// stays as it was meanwhile.
+// TestASnapshotIsTheState checks that a state loaded from its rows equals the original and reacts to further records in
+// the same way. The frozen view must not change meanwhile.
 func TestASnapshotIsTheState(t *testing.T) {
 	l := newLog(t)
 	l.append(&codec.Topic{Op: codec.OpCreate, ID: 1, Queues: 2, UniqueKeyMs: 1000, Name: []byte("jobs")})
@@ -101,7 +101,7 @@ func TestASnapshotIsTheState(t *testing.T) {
 	}
 }
 
-// TestWhatDoesNotFitDoesNothing, and is told.
+// TestWhatDoesNotFitDoesNothing checks that a record that contradicts the state has no effect and is reported.
 func TestWhatDoesNotFitDoesNothing(t *testing.T) {
 	l := newLog(t)
 	l.append(&codec.Topic{Op: codec.OpCreate, ID: 1, Queues: 1, Name: []byte("jobs")})
@@ -113,6 +113,6 @@ func TestWhatDoesNotFitDoesNothing(t *testing.T) {
 	l.append(&codec.Topic{Op: codec.OpCreate, ID: 9, Queues: 1, Name: []byte("other")})
 	l.append(&codec.Retain{Queues: []codec.QueueBegin{{Topic: 1, Queue: 0, Begin: 1}}})
 	if after := l.st.Hash(); after != before || misfits != 4 || l.st.TotalViolations() != 4 {
-		t.Errorf("%d misfits were told of, %d counted; changed: %t", misfits, l.st.TotalViolations(), after != before)
+		t.Errorf("%d violations were reported, %d counted; changed: %t", misfits, l.st.TotalViolations(), after != before)
 	}
 }

@@ -7,9 +7,10 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// The rules of topics: when their messages are deleted. TOPIC_RULES records change them, and remove messages by them.
+// This file holds the rules of topics, such as the limits by which their messages are deleted. A TOPIC_RULES record
+// either changes the rules or removes messages because of them.
 
-// RulesRecord is the record that gives a topic other rules, and KeyQueues.
+// RulesRecord returns the record that replaces the topic's Rules and KeyQueues.
 func (x *Topic) RulesRecord(rules protocol.TopicRules, keyQueues uint16) *codec.TopicRules {
 	return &codec.TopicRules{Op: codec.OpUpdate, ID: x.ID, Rules: storedRules(rules, keyQueues)}
 }
@@ -23,7 +24,7 @@ func (x *Topic) LevelQueues() uint16 {
 	return uint16(x.Rules.LevelQueues)
 }
 
-// ruleKeyQueues is Topic.KeyQueues among the stored rules. No request names it.
+// ruleKeyQueues is the rule number under which Topic.KeyQueues is stored. It exists only on disk, not in the protocol.
 const ruleKeyQueues = 200
 
 func storedRules(rules protocol.TopicRules, keyQueues uint16) (list []codec.Rule) {
@@ -36,7 +37,7 @@ func storedRules(rules protocol.TopicRules, keyQueues uint16) (list []codec.Rule
 	return list
 }
 
-// rulesOf reads stored rules. One that this version does not know can't be kept to, so it is an error.
+// rulesOf decodes stored rules. An unknown rule is an error, because this version could not enforce it.
 func rulesOf(list []codec.Rule) (rules protocol.TopicRules, keyQueues uint16, err error) {
 	for _, x := range list {
 		if x.Number == ruleKeyQueues {
@@ -45,18 +46,18 @@ func rulesOf(list []codec.Rule) (rules protocol.TopicRules, keyQueues uint16, er
 		}
 		rule := protocol.TopicRuleNumbered(x.Number)
 		if rule == nil {
-			return rules, 0, fmt.Errorf("rule %d of topics is not known to this version", x.Number)
+			return rules, 0, fmt.Errorf("topic rule %d is not known to this version", x.Number)
 		}
 		rule.Set(&rules, x.Value)
 	}
 	return rules, keyQueues, nil
 }
 
-// topicRules applies a TOPIC_RULES record.
-func (st *State) topicRules(h *codec.Header, r *codec.TopicRules) error {
+// applyTopicRules applies a TOPIC_RULES record.
+func (st *State) applyTopicRules(h *codec.Header, r *codec.TopicRules) error {
 	slot, ok := st.Topics.ids[r.ID]
 	if !ok {
-		st.violate("rules of topic %d, which there is not", r.ID)
+		st.violate("rules for unknown topic %d", r.ID)
 		return nil
 	}
 	switch r.Op {
@@ -69,16 +70,16 @@ func (st *State) topicRules(h *codec.Header, r *codec.TopicRules) error {
 	case codec.OpPurge:
 		st.trim(h, slot, r)
 	default:
-		st.violate("operation %d on the rules of topic %d", r.Op, r.ID)
+		st.violate("unknown operation %d on the rules of topic %d", r.Op, r.ID)
 	}
 	return nil
 }
 
-// trim removes messages by the rules of their topic.
+// trim removes the messages that a TOPIC_RULES record lists, and adds them to the topic's counters.
 func (st *State) trim(h *codec.Header, slot uint32, r *codec.TopicRules) {
 	removed, dropped := st.Topics.messages, st.Leases.Dropped()
 	for _, x := range r.Trims {
-		q, _, ok := st.Topics.retain(&codec.QueueBegin{Topic: r.ID, Queue: x.Queue, Begin: max(x.Begin, st.Topics.beginOf(slot, x.Queue))})
+		q, _, ok := st.Topics.advanceBegin(&codec.QueueBegin{Topic: r.ID, Queue: x.Queue, Begin: max(x.Begin, st.Topics.beginOf(slot, x.Queue))})
 		if !ok {
 			continue
 		}
@@ -115,7 +116,7 @@ func (t *Topics) UniqueUntilStarted(id uint32) bool {
 	return ok && t.At(slot).Rules.UniqueUntil == protocol.UniqueUntilStarted
 }
 
-// Limited lists the ids of the topics that have a limit, in no order.
+// Limited returns the ids of the topics that have a limit, in no particular order.
 func (t *Topics) Limited() []uint32 {
 	list := make([]uint32, 0, len(t.limited))
 	for id := range t.limited {
@@ -124,7 +125,7 @@ func (t *Topics) Limited() []uint32 {
 	return list
 }
 
-// rulesRow is what a snapshot says of a topic's rules; nil: nothing.
+// rulesRow returns the snapshot row for the topic's rules and their counters, or nil if all of them are zero.
 func (x *Topic) rulesRow() *codec.TopicRulesRow {
 	if x.Rules == (protocol.TopicRules{}) && x.Removed == 0 && x.Dropped == 0 && x.KeyQueues == 0 {
 		return nil
@@ -135,7 +136,7 @@ func (x *Topic) rulesRow() *codec.TopicRulesRow {
 func (t *Topics) loadRules(r *codec.TopicRulesRow) error {
 	slot, ok := t.ids[r.ID]
 	if !ok {
-		return fmt.Errorf("rules of topic %d, which there is not", r.ID)
+		return fmt.Errorf("rules for unknown topic %d", r.ID)
 	}
 	rules, keyQueues, err := rulesOf(r.Rules)
 	if err != nil {

@@ -16,150 +16,159 @@ import (
 	"github.com/leasemq/leasemq/slab"
 )
 
-// Topic is one topic: its queues are those of queueOf.
+// Topic is the state of one topic. Topics.QueuesOf returns its queues.
 type Topic struct {
 	ID          uint32
 	UniqueKeyMs uint32
 	Queues      uint16
-	nName       uint8
+	nameLen     uint8
 	Rules       protocol.TopicRules
-	// KeyQueues is how many queues, from the first one on, get messages with an order key or a key: as many as there were
-	// before some were added, so that each key stays where it is. 0: all.
+	// KeyQueues is the number of queues, counted from the first, that receive messages with an order key or a key. It
+	// is the number of queues before the topic first grew, so that no key moves to another queue. 0 means all.
 	KeyQueues uint16
-	// Removed is how many messages the rules have removed, Dropped how many of them groups had not settled: one for
-	// each group.
+	// Removed counts the messages that the topic's rules have removed. Dropped counts those that a group had not
+	// finished, once for each such group.
 	Removed, Dropped uint64
 	name             [protocol.MaxWireNameBytes]byte
 }
 
 // Queue is one queue of a topic.
 type Queue struct {
-	Topic uint32 // slot
+	Topic uint32 // topic slot
 	Index uint16
-	Begin uint64 // offset of the first message that is still there, but for copies
+	Begin uint64 // offset of the oldest stored message, not counting copies
 	Next  uint64 // offset of the next message
 }
 
-// moved is where the newest copy of a message lies that was copied forward in the log.
-type moved struct {
-	queue  uint32 // slot
-	offset uint64 // in the queue
+// newestCopy locates the newest copy of a message that was copied forward in the log.
+type newestCopy struct {
+	queue  uint32 // queue slot
+	offset uint64 // offset in the queue
 	entry  consumequeue.Entry
 }
 
-// Topics is the part of the state that knows topics, where their queues begin and end, and which of their messages were
-// moved. It is changed by TOPIC, MESSAGE, COPY and RETAIN records only. The sequencing section owns it.
+// Topics is the part of the state that holds the topics, the first and next offset of each queue, and the messages that
+// were copied forward. Only TOPIC, TOPIC_RULES, MESSAGE, COPY, FIRE and RETAIN records change it. The journal lock
+// guards it.
 type Topics struct {
 	slab     *slab.Slab[Topic]
 	queues   *slab.Slab[Queue]
-	copies   *slab.Slab[moved]
+	copies   *slab.Slab[newestCopy]
 	nextID   uint32
-	logStart uint64 // no message that is still there lies below this position
+	logStart uint64 // no stored message is below this log position
 
-	// Derived.
-	names    map[string]uint32   // slot
-	sorted   []uint32            // slots, by name
-	ids      map[uint32]uint32   // slot
-	queueOf  [][]uint32          // by slot of the topic: slot of each queue
-	copyOf   map[movedKey]uint32 // slot
-	places   []copyPlace         // of copies, by position; some are not true any more
-	messages uint64              // in all queues
-	limited  map[uint32]struct{} // ids of the topics that have rules
+	// The following fields are derived from those above.
+	names    map[string]uint32   // topic slot by name
+	sorted   []uint32            // topic slots, sorted by name
+	ids      map[uint32]uint32   // topic slot by id
+	queueOf  [][]uint32          // queue slots by topic slot and queue number
+	copyOf   map[copyKey]uint32  // slot in copies
+	places   []copyPlace         // copies in log order; some are stale
+	messages uint64              // total in all queues
+	limited  map[uint32]struct{} // ids of the topics whose rules have a limit
 
 	violate func(format string, args ...any)
 }
 
 func newTopics(violate func(string, ...any)) *Topics {
 	return &Topics{
-		slab: slab.New[Topic](), queues: slab.New[Queue](), copies: slab.New[moved](), nextID: 1,
-		names: map[string]uint32{}, ids: map[uint32]uint32{}, copyOf: map[movedKey]uint32{}, limited: map[uint32]struct{}{}, violate: violate,
+		slab: slab.New[Topic](), queues: slab.New[Queue](), copies: slab.New[newestCopy](), nextID: 1,
+		names: map[string]uint32{}, ids: map[uint32]uint32{}, copyOf: map[copyKey]uint32{}, limited: map[uint32]struct{}{}, violate: violate,
 	}
 }
 
-// At is the topic in a slot.
+// At returns the topic in a slot.
 func (t *Topics) At(slot uint32) *Topic { return t.slab.At(slot) }
 
-// Queue is the queue in a slot.
+// Queue returns the queue in a slot.
 func (t *Topics) Queue(slot uint32) *Queue { return t.queues.At(slot) }
 
-// Count is the number of topics, queueCount that of their queues.
-func (t *Topics) Count() int      { return t.slab.Len() }
+// Count returns the number of topics.
+func (t *Topics) Count() int { return t.slab.Len() }
+
+// QueueCount returns the number of queues of all topics.
 func (t *Topics) QueueCount() int { return t.queues.Len() }
 
-// End is the slot behind the last one, used tells whether there is a topic in a slot.
-func (t *Topics) End() uint32           { return t.slab.End() }
+// End returns a number that is greater than every topic slot in use.
+func (t *Topics) End() uint32 { return t.slab.End() }
+
+// Used reports whether a slot holds a topic.
 func (t *Topics) Used(slot uint32) bool { return t.slab.Used(slot) }
 
-// Messages is how many messages there are, in all queues. Copies is how many of them were copied forward.
+// Messages returns the number of messages in all queues.
 func (t *Topics) Messages() uint64 { return t.messages }
-func (t *Topics) Copies() int      { return t.copies.Len() }
 
-// NextID is the id that the next new topic gets.
+// Copies returns the number of messages that have a copy.
+func (t *Topics) Copies() int { return t.copies.Len() }
+
+// NextID returns the id that the next new topic will get.
 func (t *Topics) NextID() uint32 { return t.nextID }
 
-// LogStart is the position below which no message lies that is still there.
+// LogStart returns the log position below which no message is stored.
 func (t *Topics) LogStart() uint64 { return t.logStart }
 
-// Named finds a topic by its name, withID by its id.
+// Named returns the slot of the topic with the given name.
 func (t *Topics) Named(name string) (slot uint32, ok bool) {
 	slot, ok = t.names[name]
 	return slot, ok
 }
 
+// WithID returns the slot of the topic with the given id.
 func (t *Topics) WithID(id uint32) (slot uint32, ok bool) {
 	slot, ok = t.ids[id]
 	return slot, ok
 }
 
-// SlotOf is withID for an id that is known.
+// SlotOf is like WithID for a topic that is known to exist.
 func (t *Topics) SlotOf(id uint32) uint32 { return t.ids[id] }
 
-// QueuesOf lists the slots of a topic's queues.
+// QueuesOf returns the slots of a topic's queues. The caller must not modify the slice.
 func (t *Topics) QueuesOf(slot uint32) []uint32 { return t.queueOf[slot] }
 
+// Name returns the name of the topic in a slot.
 func (t *Topics) Name(slot uint32) string {
 	x := t.slab.At(slot)
-	return string(x.name[:x.nName])
+	return string(x.name[:x.nameLen])
 }
 
-// Sorted lists the slots in use, by name.
+// Sorted returns the slots of all topics, sorted by name.
 func (t *Topics) Sorted() []uint32 { return slices.Clone(t.sorted) }
 
-// rank is the place of a topic in sorted, whether it stands there or not.
-func (t *Topics) rank(slot uint32) int {
+// sortedIndex returns the index in sorted at which a topic is, or at which it must be inserted.
+func (t *Topics) sortedIndex(slot uint32) int {
 	at, _ := slices.BinarySearchFunc(t.sorted, slot, func(a, b uint32) int {
 		x, y := t.slab.At(a), t.slab.At(b)
-		return bytes.Compare(x.name[:x.nName], y.name[:y.nName])
+		return bytes.Compare(x.name[:x.nameLen], y.name[:y.nameLen])
 	})
 	return at
 }
 
-// apply applies a TOPIC record and tells the slot it is about.
+// apply applies a TOPIC record and returns the topic's slot. ok is false if the record contradicts the state.
 func (t *Topics) apply(r *codec.Topic) (slot uint32, ok bool) {
 	slot, known := t.ids[r.ID]
 	switch r.Op {
 	case codec.OpCreate:
 		if _, taken := t.names[string(r.Name)]; taken || r.ID != t.nextID {
-			t.violate("topic %d %q made again", r.ID, r.Name)
+			t.violate("cannot create topic %d %q: the name is taken or the id is not the next", r.ID, r.Name)
 			return 0, false
 		}
 		t.nextID++
 		slot = t.slab.Alloc()
 		x := t.slab.Mut(slot)
 		x.ID, x.UniqueKeyMs = r.ID, r.UniqueKeyMs
-		x.nName = uint8(copy(x.name[:], r.Name))
-		t.link(slot)
+		x.nameLen = uint8(copy(x.name[:], r.Name))
+		t.addToIndexes(slot)
 		t.grow(slot, r.Queues)
 	case codec.OpUpdate:
 		if !known || r.Queues < t.slab.At(slot).Queues {
-			t.violate("topic %d grown to %d queues", r.ID, r.Queues)
+			t.violate("topic %d is unknown or already has more than %d queues", r.ID, r.Queues)
 			return 0, false
 		}
 		t.slab.Mut(slot).UniqueKeyMs = r.UniqueKeyMs
 		t.grow(slot, r.Queues)
 	case codec.OpPurge:
 		if !known {
-			t.violate("purge of topic %d", r.ID)
+			t.violate("purge of unknown topic %d", r.ID)
 			return 0, false
 		}
 		t.forgetCopies(slot)
@@ -170,7 +179,7 @@ func (t *Topics) apply(r *codec.Topic) (slot uint32, ok bool) {
 		}
 	case codec.OpDelete:
 		if !known {
-			t.violate("deletion of topic %d", r.ID)
+			t.violate("deletion of unknown topic %d", r.ID)
 			return 0, false
 		}
 		t.forgetCopies(slot)
@@ -180,20 +189,20 @@ func (t *Topics) apply(r *codec.Topic) (slot uint32, ok bool) {
 		}
 		t.queueOf[slot] = t.queueOf[slot][:0]
 		delete(t.names, t.Name(slot))
-		at := t.rank(slot)
+		at := t.sortedIndex(slot)
 		t.sorted = slices.Delete(t.sorted, at, at+1)
 		delete(t.ids, r.ID)
 		delete(t.limited, r.ID)
 		t.slab.Free(slot)
 	default:
-		t.violate("topic operation %d", r.Op)
+		t.violate("unknown topic operation %d", r.Op)
 		return 0, false
 	}
 	return slot, true
 }
 
-// ends lists the next offset of each queue of a topic.
-func (t *Topics) ends(slot uint32) []uint64 {
+// nextOffsets returns the next offset of each queue of a topic.
+func (t *Topics) nextOffsets(slot uint32) []uint64 {
 	list := make([]uint64, 0, len(t.queueOf[slot]))
 	for _, q := range t.queueOf[slot] {
 		list = append(list, t.queues.At(q).Next)
@@ -201,10 +210,10 @@ func (t *Topics) ends(slot uint32) []uint64 {
 	return list
 }
 
-// link makes the derived parts of a topic.
-func (t *Topics) link(slot uint32) {
+// addToIndexes enters a new topic in the derived lookup tables.
+func (t *Topics) addToIndexes(slot uint32) {
 	t.names[t.Name(slot)] = slot
-	t.sorted = slices.Insert(t.sorted, t.rank(slot), slot)
+	t.sorted = slices.Insert(t.sorted, t.sortedIndex(slot), slot)
 	t.ids[t.slab.At(slot).ID] = slot
 	for int(slot) >= len(t.queueOf) {
 		t.queueOf = append(t.queueOf, nil)
@@ -221,19 +230,19 @@ func (t *Topics) grow(slot uint32, queues uint16) {
 	t.slab.Mut(slot).Queues = queues
 }
 
-// message applies a MESSAGE record's place.
-func (t *Topics) message(p *codec.MessagePlace) (slot uint32, ok bool) {
+// addMessage advances the queue of a MESSAGE record by one offset, and returns the slot of its topic.
+func (t *Topics) addMessage(p *codec.MessagePlace) (slot uint32, ok bool) {
 	slot, known := t.ids[p.Topic]
 	if !known {
-		return 0, false // the topic was deleted later; its messages mean nothing any more
+		return 0, false // the topic was deleted later, so its messages are irrelevant
 	}
 	if int(p.Queue) >= len(t.queueOf[slot]) {
-		t.violate("message for queue %d of topic %d", p.Queue, p.Topic)
+		t.violate("message for unknown queue %d of topic %d", p.Queue, p.Topic)
 		return 0, false
 	}
 	q := t.queues.Mut(t.queueOf[slot][p.Queue])
 	if q.Next != p.Offset {
-		t.violate("message at offset %d of queue %d of topic %d, which is at %d", p.Offset, p.Queue, p.Topic, q.Next)
+		t.violate("message at offset %d of queue %d of topic %d, but the next offset is %d", p.Offset, p.Queue, p.Topic, q.Next)
 		return 0, false
 	}
 	q.Next++
@@ -241,7 +250,7 @@ func (t *Topics) message(p *codec.MessagePlace) (slot uint32, ok bool) {
 	return slot, true
 }
 
-// QueueSlot finds a queue by the id of its topic.
+// QueueSlot returns the slot of queue q of the topic with the given id.
 func (t *Topics) QueueSlot(topicID uint32, q uint16) (slot uint32, ok bool) {
 	topicSlot, known := t.ids[topicID]
 	if !known || int(q) >= len(t.queueOf[topicSlot]) {
@@ -250,11 +259,11 @@ func (t *Topics) QueueSlot(topicID uint32, q uint16) (slot uint32, ok bool) {
 	return t.queueOf[topicSlot][q], true
 }
 
-// SlotOfQueue is queueSlot for a queue that is known.
+// SlotOfQueue is like QueueSlot for a queue that is known to exist.
 func (t *Topics) SlotOfQueue(topicID uint32, q uint16) uint32 { return t.queueOf[t.ids[topicID]][q] }
 
-// retain moves the beginning of a queue.
-func (t *Topics) retain(r *codec.QueueBegin) (queueSlot uint32, before uint64, ok bool) {
+// advanceBegin raises the beginning of a queue. It returns the queue's slot and its previous beginning.
+func (t *Topics) advanceBegin(r *codec.QueueBegin) (queueSlot uint32, before uint64, ok bool) {
 	q, ok := t.QueueSlot(r.Topic, r.Queue)
 	if !ok {
 		return 0, 0, false
@@ -262,7 +271,7 @@ func (t *Topics) retain(r *codec.QueueBegin) (queueSlot uint32, before uint64, o
 	x := t.queues.Mut(q)
 	before = x.Begin
 	if r.Begin < x.Begin || r.Begin > x.Next {
-		t.violate("queue %d of topic %d, offsets %d to %d, begins at %d", r.Queue, r.Topic, x.Begin, x.Next, r.Begin)
+		t.violate("queue %d of topic %d has offsets %d to %d and cannot begin at %d", r.Queue, r.Topic, x.Begin, x.Next, r.Begin)
 		return 0, 0, false
 	}
 	t.messages -= r.Begin - x.Begin
@@ -293,7 +302,7 @@ func (t *Topics) hash() uint64 {
 	return h.Sum64()
 }
 
-// audit recomputes what is counted and linked.
+// audit recomputes the derived fields, and returns the first inconsistency.
 func (t *Topics) audit() error {
 	var messages uint64
 	queues, limited := 0, 0
@@ -319,33 +328,33 @@ func (t *Topics) audit() error {
 			messages, t.messages, queues, t.queues.Len(), t.slab.Len(), len(t.names), t.copies.Len(), len(t.copyOf))
 	}
 	if !slices.EqualFunc(t.sorted, slices.Sorted(maps.Keys(t.names)), func(slot uint32, name string) bool { return t.names[name] == slot }) {
-		return fmt.Errorf("%d topics are listed by name, or out of order; there are %d", len(t.sorted), len(t.names))
+		return fmt.Errorf("the list of %d topics is not sorted by name or does not match the %d names", len(t.sorted), len(t.names))
 	}
 	if limited != len(t.limited) {
-		return fmt.Errorf("%d topics have rules, %d are known", limited, len(t.limited))
+		return fmt.Errorf("%d topics have limits, but %d are listed", limited, len(t.limited))
 	}
 	placed := 0
 	for i, p := range t.places {
 		if i > 0 && p.position <= t.places[i-1].position {
-			return fmt.Errorf("the copy at %d is placed behind the one at %d", p.position, t.places[i-1].position)
+			return fmt.Errorf("the copy at %d is listed after the one at %d", p.position, t.places[i-1].position)
 		}
-		if _, ok := t.copyIn(p); ok {
+		if _, ok := t.copyAtPlace(p); ok {
 			placed++
 		}
 	}
 	if placed != t.copies.Len() {
-		return fmt.Errorf("%d copies, of %d the place is known", t.copies.Len(), placed)
+		return fmt.Errorf("there are %d copies, but %d are listed by position", t.copies.Len(), placed)
 	}
 	for key, i := range t.copyOf {
 		x := t.copies.At(i)
 		if x.queue != key.queue || x.offset != key.offset || x.offset >= t.queues.At(x.queue).Next || x.entry.Position < t.logStart {
-			return fmt.Errorf("copy of offset %d at %d, the log starts at %d", x.offset, x.entry.Position, t.logStart)
+			return fmt.Errorf("invalid copy of offset %d at position %d; the log starts at %d", x.offset, x.entry.Position, t.logStart)
 		}
 	}
 	return nil
 }
 
-// Ends tells how long each queue is.
+// Ends yields the first and the next offset of every queue, by topic name and queue number.
 func (t *Topics) Ends() iter.Seq[consumequeue.QueueEnd] {
 	return func(yield func(consumequeue.QueueEnd) bool) {
 		for _, slot := range t.Sorted() {
@@ -359,7 +368,7 @@ func (t *Topics) Ends() iter.Seq[consumequeue.QueueEnd] {
 	}
 }
 
-// begin is the first offset that a queue has; 0 if there is no such queue.
+// begin returns the first offset of a queue, or 0 if the queue does not exist.
 func (t *Topics) begin(topic uint32, queue uint16) uint64 {
 	if slot, ok := t.QueueSlot(topic, queue); ok {
 		return t.Queue(slot).Begin

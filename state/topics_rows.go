@@ -11,14 +11,14 @@ import (
 	"github.com/leasemq/leasemq/slab"
 )
 
-// Emit takes one row of a snapshot; the bytes are its own after the call.
+// Emit receives one row of a snapshot. It must not keep row, because the caller reuses the memory.
 type Emit func(kind codec.RowKind, row []byte) error
 
-// topicsView is the topics as they were when they were frozen, for another goroutine to write.
+// topicsView is a frozen image of the topics, which another goroutine writes to a snapshot.
 type topicsView struct {
 	slab   *slab.Slab[Topic]
 	queues *slab.Slab[Queue]
-	copies *slab.Slab[moved]
+	copies *slab.Slab[newestCopy]
 }
 
 func (t *Topics) freeze() topicsView {
@@ -31,7 +31,7 @@ func (t *Topics) thaw() {
 	t.copies.Thaw()
 }
 
-// rows gives out a row for each topic, by id, then those of their rules, then one for each copy.
+// rows emits the topics by id, then their rules, and then the copies.
 func (v *topicsView) rows(emit Emit) error {
 	byID := map[uint32]*codec.TopicRow{}
 	rules := map[uint32]*codec.TopicRulesRow{}
@@ -39,7 +39,7 @@ func (v *topicsView) rows(emit Emit) error {
 		if v.slab.Used(i) {
 			x := v.slab.At(i)
 			byID[x.ID] = &codec.TopicRow{
-				ID: x.ID, UniqueKeyMs: x.UniqueKeyMs, Name: x.name[:x.nName], Queues: make([]codec.QueueRange, x.Queues),
+				ID: x.ID, UniqueKeyMs: x.UniqueKeyMs, Name: x.name[:x.nameLen], Queues: make([]codec.QueueRange, x.Queues),
 			}
 			if row := x.rulesRow(); row != nil {
 				rules[x.ID] = row
@@ -79,8 +79,8 @@ func (v *topicsView) rows(emit Emit) error {
 	return nil
 }
 
-// copyRows lists copies by topic, queue and offset.
-func copyRows(topics *slab.Slab[Topic], queues *slab.Slab[Queue], copies *slab.Slab[moved]) []codec.CopyRow {
+// copyRows returns the rows of all copies, sorted by topic, queue and offset.
+func copyRows(topics *slab.Slab[Topic], queues *slab.Slab[Queue], copies *slab.Slab[newestCopy]) []codec.CopyRow {
 	rows := make([]codec.CopyRow, 0, copies.Len())
 	for i := uint32(1); i < copies.End(); i++ {
 		if !copies.Used(i) {
@@ -101,16 +101,16 @@ func copyRows(topics *slab.Slab[Topic], queues *slab.Slab[Queue], copies *slab.S
 
 func (t *Topics) loadTopic(r *codec.TopicRow) error {
 	if _, taken := t.ids[r.ID]; taken || r.ID == 0 || r.ID >= t.nextID || len(r.Queues) > 1<<16-1 {
-		return fmt.Errorf("topic %d %q of %d queues", r.ID, r.Name, len(r.Queues))
+		return fmt.Errorf("topic %d %q with %d queues has an invalid or duplicate id, or too many queues", r.ID, r.Name, len(r.Queues))
 	}
 	if _, taken := t.names[string(r.Name)]; taken || len(r.Name) > len(Topic{}.name) {
-		return fmt.Errorf("topic %d is named %q", r.ID, r.Name)
+		return fmt.Errorf("topic %d has the duplicate or overlong name %q", r.ID, r.Name)
 	}
 	slot := t.slab.Alloc()
 	x := t.slab.Mut(slot)
 	x.ID, x.UniqueKeyMs = r.ID, r.UniqueKeyMs
-	x.nName = uint8(copy(x.name[:], r.Name))
-	t.link(slot)
+	x.nameLen = uint8(copy(x.name[:], r.Name))
+	t.addToIndexes(slot)
 	t.grow(slot, uint16(len(r.Queues)))
 	for i, q := range t.queueOf[slot] {
 		if r.Queues[i].Begin > r.Queues[i].Next {
@@ -126,7 +126,7 @@ func (t *Topics) loadTopic(r *codec.TopicRow) error {
 func (t *Topics) loadCopy(r *codec.CopyRow) error {
 	q, ok := t.QueueSlot(r.Topic, r.Queue)
 	if !ok || r.Offset >= t.queues.At(q).Next || r.Position < t.logStart {
-		return fmt.Errorf("copy of offset %d of queue %d of topic %d at %d", r.Offset, r.Queue, r.Topic, r.Position)
+		return fmt.Errorf("invalid copy of offset %d of queue %d of topic %d at position %d", r.Offset, r.Queue, r.Topic, r.Position)
 	}
 	t.Copied(&codec.MessagePlace{Topic: r.Topic, Queue: r.Queue, Offset: r.Offset},
 		consumequeue.Entry{Position: r.Position, Size: r.Size, TagHash: r.TagHash, OrderHash: r.OrderHash})
