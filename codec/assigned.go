@@ -1,44 +1,44 @@
 package codec
 
-// The records of assigned groups, since format version 6: each queue of a topic belongs to one session of the group.
+// Records of assigned groups, in which each queue of a topic belongs to one session. They need format version 6.
 const (
-	// TypeJoin has a session take part in sharing a topic.
+	// TypeJoin adds a session to those that share the queues of a topic.
 	TypeJoin Type = 67
-	// TypeAssign gives queues to sessions.
+	// TypeAssign assigns queues to sessions.
 	TypeAssign Type = 68
-	// TypeCommit says how far a group has come.
+	// TypeCommit stores the offsets up to which a group has finished.
 	TypeCommit Type = 61
 )
 
-// The rows of shared topics, behind all sessions, since format version 6.
+// Rows of assigned groups. They follow all sessions, and need format version 6.
 const (
-	RowShare  RowKind = 27 // the queues that sessions own
-	RowMember RowKind = 28 // of the share before: a session
+	RowShare  RowKind = 27 // an Assign with the queues that a group's sessions own in one topic
+	RowMember RowKind = 28 // a session that shares the topic of the preceding RowShare
 )
 
-// Join has a session take part in sharing the queues of a topic.
+// Join adds a session to those that share the queues of a topic.
 type Join struct {
 	Session uint64
 	Topic   uint32
 }
 
-// QueueOwner says to whom a queue belongs.
+// QueueOwner names the session that owns a queue.
 type QueueOwner struct {
 	Queue   uint16
-	Session uint64 // 0: nobody
-	Claim   uint64 // names the ownership; grows
+	Session uint64 // 0 if the queue has no owner
+	Claim   uint64 // identifies this period of ownership; always increases
 }
 
-// QueueOwnerBytes is what one entry of Assign.Queues takes.
+// QueueOwnerBytes is the encoded size of a QueueOwner.
 const QueueOwnerBytes = 18
 
-// Assign gives queues of a topic to sessions of a group.
+// Assign assigns queues of a topic to sessions of a group.
 type Assign struct {
 	Group, Topic uint32
 	Queues       []QueueOwner
 }
 
-// Commit says that a group has done the messages of queues below some offsets.
+// Commit records that a group has finished all messages below the given offset of each listed queue.
 type Commit struct {
 	Sub    uint32
 	Queues []NewStart
@@ -91,7 +91,7 @@ func (r *Commit) Decode(b []byte) error {
 	return f.end()
 }
 
-// MemberRow is one session that takes part in the share before.
+// MemberRow is one of the sessions that share the topic of the preceding RowShare.
 type MemberRow struct {
 	Session uint64
 }

@@ -1,41 +1,41 @@
 package codec
 
-// Records of messages that fail. They stand only in log segments of format version 3: see mmaplog.Log.Version.
+// Records about failed attempts and dead letters. They need format version 3; see mmaplog.Log.Version.
 const (
-	// TypeAttempts says how attempts at messages ended, and why. It follows the record that ended them.
+	// TypeAttempts records how and why attempts ended. It follows the record that ended them.
 	TypeAttempts Type = 53
-	// TypeHistory has all that is kept of the attempts of one message, so that the records that had it can go.
+	// TypeHistory gathers the stored attempts of one message, so that their original records can be deleted.
 	TypeHistory Type = 54
-	// TypeCheckpoint keeps what the holder of a message wants the next one to know.
+	// TypeCheckpoint stores the data that the holder of a message leaves for the next holder.
 	TypeCheckpoint Type = 55
-	// TypeRetry gives dead letters out again.
+	// TypeRetry makes dead letters ready again.
 	TypeRetry Type = 56
-	// TypeDiscard ends messages that nobody will get any more.
+	// TypeDiscard finishes messages so that they are never delivered again.
 	TypeDiscard Type = 57
-	// TypePublished says that dead letters were copied to the topic of dead letters of their group.
+	// TypePublished records that dead letters were copied to their group's dead-letter topic.
 	TypePublished Type = 58
 )
 
-// DeadAtMs in place of the time at which a message is visible again says that it is a dead letter. It stands in CHANGE,
-// EXPIRE and SESSION_END records of format version 3.
+// DeadAtMs replaces the time at which a message becomes visible again, and makes the message a dead letter. It appears
+// in CHANGE, EXPIRE, ABANDON and SESSION_END records, from format version 3 on.
 const DeadAtMs int64 = -1
 
 // AttemptEnd says how an attempt ended.
 type AttemptEnd uint8
 
 const (
-	AttemptFailed   AttemptEnd = 1 // its handler said so
-	AttemptRejected AttemptEnd = 2 // its handler said that it is in vain to try again
-	AttemptExpired  AttemptEnd = 3 // its lease ended by time
-	AttemptLost     AttemptEnd = 4 // its session was lost
-	AttemptTooLate  AttemptEnd = 5 // it did not begin: the message was not worth it any more
-	AttemptTaken    AttemptEnd = 6 // somebody released its lease, or the broker: its holder was stalled
+	AttemptFailed   AttemptEnd = 1 // the handler reported a failure
+	AttemptRejected AttemptEnd = 2 // the handler reported that a retry would be pointless
+	AttemptExpired  AttemptEnd = 3 // the lease expired
+	AttemptLost     AttemptEnd = 4 // the holder's session was lost
+	AttemptTooLate  AttemptEnd = 5 // the message missed its start deadline, so the attempt never began
+	AttemptTaken    AttemptEnd = 6 // an operator released the lease, or the broker revoked it from a stalled holder
 )
 
 const (
-	// MaxAttempts is how many attempts of a message are kept: the newest.
+	// MaxAttempts is the number of attempts that are kept for a message. Older ones are forgotten.
 	MaxAttempts = 16
-	// MaxCheckpointBytes is the longest checkpoint.
+	// MaxCheckpointBytes is the maximum length of a checkpoint.
 	MaxCheckpointBytes = 1024
 )
 
@@ -43,20 +43,22 @@ const (
 type Attempted struct {
 	Sub    uint32
 	Queue  uint16
-	Number uint16 // 1: the first attempt
-	RanMs  uint32 // how long the lease has run
+	Number uint16 // 1 for the first attempt
+	RanMs  uint32 // duration of the lease
 	Offset uint64
 	Token  uint64
-	Before uint64 // position of the record of the attempt before; 0: nothing is kept of one
+	Before uint64 // position of the record with the previous attempt, or 0 if none is kept
 }
 
-// AttemptedBytes is the length of one.
+// AttemptedBytes is the encoded size of an Attempted.
 const AttemptedBytes = 36
 
-// Attempts says how attempts of one consumer ended.
+// Attempts records attempts of one consumer that ended in the same way.
 type Attempts struct {
-	End      AttemptEnd
-	Print    uint64 // fingerprint of the error: equal for errors that differ in numbers and names only. 0: there is none
+	End AttemptEnd
+	// Print is the fingerprint of Error, or 0 if there is none. Errors that differ only in numbers and names have the
+	// same fingerprint.
+	Print    uint64
 	Session  uint64
 	Consumer []byte
 	Error    []byte
@@ -92,10 +94,10 @@ func (r *Attempts) Decode(b []byte) error {
 	return f.end()
 }
 
-// Attempt is one attempt at a message.
+// Attempt is one attempt in the History of a message.
 type Attempt struct {
 	End      AttemptEnd
-	Number   uint16 // 1: the first attempt
+	Number   uint16 // 1 for the first attempt
 	RanMs    uint32
 	EndedMs  int64 // delay clock, ms since 1970
 	Print    uint64
@@ -105,10 +107,10 @@ type Attempt struct {
 	Error    []byte
 }
 
-const leastAttemptBytes = 41
+const minAttemptBytes = 41
 
-// History is what is kept of the attempts and of the checkpoint of one message. It counts only if the newest attempt
-// and the checkpoint are still those of the records at these positions.
+// History holds the stored attempts and the checkpoint of one message. It takes effect only if the message's newest
+// attempt is still the record at Newest, and its checkpoint is still the record at CheckpointAt.
 type History struct {
 	Sub          uint32
 	Queue        uint16
@@ -116,7 +118,7 @@ type History struct {
 	Newest       uint64
 	CheckpointAt uint64
 	Checkpoint   Long
-	Attempts     []Attempt // newest first, MaxAttempts at most
+	Attempts     []Attempt // newest first; at most MaxAttempts
 }
 
 func (r *History) Append(dst []byte) []byte {
@@ -145,7 +147,7 @@ func (r *History) Decode(b []byte) error {
 	r.Sub, r.Queue, r.Offset, r.Newest, r.CheckpointAt = f.u32(), f.u16(), f.u64(), f.u64(), f.u64()
 	r.Checkpoint = f.long()
 	r.Attempts = r.Attempts[:0]
-	for n := f.count(leastAttemptBytes); n > 0; n-- {
+	for n := f.count(minAttemptBytes); n > 0; n-- {
 		r.Attempts = append(r.Attempts, Attempt{
 			AttemptEnd(f.u8()), f.u16(), f.u32(), f.i64(), f.u64(), f.u64(), f.u64(), f.short(), f.short(),
 		})
@@ -153,13 +155,14 @@ func (r *History) Decode(b []byte) error {
 	return f.end()
 }
 
-// Checkpoint is what the holder of a message leaves to the next one, in place of what was there. Empty: nothing.
+// Checkpoint holds the data that the holder of a message leaves for the next holder. It replaces the previous
+// checkpoint, and empty Data removes it.
 type Checkpoint struct {
 	Sub    uint32
 	Queue  uint16
 	Offset uint64
 	Token  uint64
-	Data   Long // MaxCheckpointBytes at most
+	Data   Long // at most MaxCheckpointBytes
 }
 
 func (r *Checkpoint) Append(dst []byte) []byte {
@@ -177,14 +180,15 @@ func (r *Checkpoint) Decode(b []byte) error {
 	return f.end()
 }
 
-// HeldMessage is a message of a subscription. Token is that of its newest grant, 0 if there was none.
+// HeldMessage identifies a message of a subscription, which need not be leased. Token is the fencing token of its
+// newest grant, or 0 if it has had none.
 type HeldMessage struct {
 	Queue  uint16
 	Offset uint64
 	Token  uint64
 }
 
-// HeldMessageBytes is the length of one.
+// HeldMessageBytes is the encoded size of a HeldMessage.
 const HeldMessageBytes = 18
 
 func appendHeld(dst []byte, list []HeldMessage) []byte {
@@ -206,7 +210,7 @@ func (f *fields) held(list []HeldMessage) []HeldMessage {
 	return list
 }
 
-// Retry has dead letters of a subscription given out again, as if nobody had begun with them.
+// Retry makes dead letters of a subscription ready again, and resets their counters.
 type Retry struct {
 	Sub      uint32
 	Messages []HeldMessage
@@ -223,16 +227,17 @@ func (r *Retry) Decode(b []byte) error {
 	return f.end()
 }
 
-// DiscardCause says why messages are given to nobody any more.
+// DiscardCause says why messages are discarded.
 type DiscardCause uint8
 
 const (
-	DiscardDropped   DiscardCause = 1 // dead letters that somebody has dropped
-	DiscardTooOld    DiscardCause = 2 // dead letters that were kept for as long as their group says
-	DiscardCancelled DiscardCause = 3 // messages that somebody has cancelled
+	DiscardDropped   DiscardCause = 1 // an operator dropped the dead letters
+	DiscardTooOld    DiscardCause = 2 // the dead letters reached their group's maximum age
+	DiscardCancelled DiscardCause = 3 // a client cancelled the messages
 )
 
-// Discard ends messages of a subscription, whether they are dead letters, wait, are leased or come next.
+// Discard finishes messages of a subscription without an ack. They may be dead letters, leased, waiting for a delivery,
+// or not yet reached by the cursor.
 type Discard struct {
 	Sub      uint32
 	Cause    DiscardCause
@@ -250,7 +255,7 @@ func (r *Discard) Decode(b []byte) error {
 	return f.end()
 }
 
-// Published says that copies of dead letters of a subscription were sent to the topic of dead letters of its group.
+// Published records that dead letters of a subscription were copied to their group's dead-letter topic.
 type Published struct {
 	Sub      uint32
 	Messages []HeldMessage
@@ -267,19 +272,19 @@ func (r *Published) Decode(b []byte) error {
 	return f.end()
 }
 
-// Note is where the log has what is kept of a message that was tried.
+// Note locates the attempt history and the checkpoint of a message in the log.
 type Note struct {
 	Offset     uint64
-	Newest     uint64 // position of the record of the newest attempt; 0: there is none
-	Oldest     uint64 // position of the first record that Newest leads to
-	Checkpoint uint64 // position of the record that has the checkpoint; 0: there is none
-	Print      uint64 // of the newest attempt
+	Newest     uint64 // position of the record with the newest attempt, or 0
+	Oldest     uint64 // position of the oldest record in the chain that starts at Newest
+	Checkpoint uint64 // position of the record with the checkpoint, or 0
+	Print      uint64 // error fingerprint of the newest attempt
 }
 
-// MaxNotesRow is the most notes of one NotesRow.
+// MaxNotesRow is the maximum number of notes in a NotesRow.
 const MaxNotesRow = 1600
 
-// NotesRow has notes of one queue of a subscription.
+// NotesRow holds notes for one queue of a subscription.
 type NotesRow struct {
 	Sub   uint32
 	Queue uint16

@@ -8,9 +8,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// Bodies are compressed by the client that sends and decompressed by the client that consumes; the
-// broker stores and delivers them as they came. A body whose compressed form is not smaller is kept
-// as it is.
+// The producer's client compresses a body, and the consumer's client decompresses it. The broker stores and delivers it
+// unchanged. A body that compression does not shrink stays uncompressed.
 
 var zstdEncoder = sync.OnceValue(func() *zstd.Encoder {
 	e, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderCRC(false),
@@ -30,7 +29,7 @@ var zstdDecoder = sync.OnceValue(func() *zstd.Decoder {
 	return d
 })
 
-// Compress sets the body of m to its compressed form if that is smaller.
+// Compress replaces the body of m with its compressed form, if that is smaller.
 func (m *Message) Compress(c Compression) error {
 	if m.Compression != None {
 		return fmt.Errorf("%w: the body is compressed already", ErrMessage)
@@ -55,8 +54,8 @@ func (m *Message) Compress(c Compression) error {
 	return nil
 }
 
-// Decompress returns the body of m as its sender had it. It produces at most MaxDecompressed bytes, and
-// exactly RawBytes, or fails: neither the claim of the sender nor the data can make it produce more.
+// Decompress returns the original body of m. It fails unless the result has exactly RawBytes bytes, and RawBytes is at
+// most MaxDecompressed. Neither a false RawBytes nor crafted data can make it produce more.
 func (m *Message) Decompress() ([]byte, error) {
 	if m.Compression == None {
 		return m.Body, nil
@@ -68,13 +67,13 @@ func (m *Message) Decompress() ([]byte, error) {
 	var err error
 	switch m.Compression {
 	case Zstd:
-		// The capacity of the destination is a hard limit on what the decoder produces. (It looks after each
-		// block, of 128 KiB at most, which may have made the buffer grow by a quarter.)
+		// The capacity of the destination is a hard limit on the decoder's output. The decoder checks it after each
+		// block of at most 128 KiB, by which time the buffer may have grown by a quarter.
 		out, err = zstdDecoder().DecodeAll(m.Body, make([]byte, 0, m.RawBytes))
 	case S2:
 		var n int
 		if n, err = s2.DecodedLen(m.Body); err == nil && n != int(m.RawBytes) {
-			err = fmt.Errorf("it claims %d bytes, its block %d", m.RawBytes, n)
+			err = fmt.Errorf("the message declares %d bytes, but its s2 block declares %d", m.RawBytes, n)
 		}
 		if err == nil {
 			out, err = s2.Decode(make([]byte, n), m.Body)
@@ -83,7 +82,7 @@ func (m *Message) Decompress() ([]byte, error) {
 		err = fmt.Errorf("unknown compression %d", m.Compression)
 	}
 	if err == nil && len(out) != int(m.RawBytes) {
-		err = fmt.Errorf("it claims %d bytes and has %d", m.RawBytes, len(out))
+		err = fmt.Errorf("the message declares %d bytes, but the body decompresses to %d", m.RawBytes, len(out))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: compressed body: %w", ErrMessage, err)

@@ -55,7 +55,7 @@ func TestCompressionRoundTrip(t *testing.T) {
 	}
 }
 
-// TestIncompressibleStaysRaw: also what is too short to gain anything, and nothing at all.
+// TestIncompressibleStaysRaw also covers an empty body and one that is too short to shrink.
 func TestIncompressibleStaysRaw(t *testing.T) {
 	r := newRand(t)
 	for _, c := range append(compressions[:], None) {
@@ -94,7 +94,7 @@ func TestCompressRefuses(t *testing.T) {
 	}
 }
 
-// stream encodes as a stream does, without a word on how much will come out.
+// stream compresses as a streaming encoder does, without declaring the decompressed size.
 func stream(t testing.TB, body []byte, options ...zstd.EOption) []byte {
 	t.Helper()
 	var b bytes.Buffer
@@ -160,8 +160,8 @@ func hostileBodies(t testing.TB, r *rand.Rand) map[string]Message {
 	return cases
 }
 
-// TestHostileBodies: none is taken for a body, and none makes us allocate more than the decoder's window and what
-// the limits allow.
+// TestHostileBodies checks that every hostile body is rejected, and that none causes more allocation than the decoder's
+// window and the limits allow.
 func TestHostileBodies(t *testing.T) {
 	r := newRand(t)
 	warm := Message{Body: repetitive(MaxDecompressed)} // the decoders make their tables at their first use
@@ -191,7 +191,7 @@ func TestHostileBodies(t *testing.T) {
 	}
 }
 
-// TestClaimedLengthIsExact: also a claim below what is there, by a stream that ends inside its last block.
+// TestClaimedLengthIsExact also covers a declared length that is too small and ends inside the last block of a stream.
 func TestClaimedLengthIsExact(t *testing.T) {
 	body := repetitive(300_000)
 	packed := stream(t, body)
@@ -208,7 +208,7 @@ func TestClaimedLengthIsExact(t *testing.T) {
 	}
 }
 
-// TestFlippedBitsOfCompressedBodies: the record's checksum is what finds them; here they only must do no harm.
+// TestFlippedBitsOfCompressedBodies checks only that flipped bits do no harm. The record's checksum detects them.
 func TestFlippedBitsOfCompressedBodies(t *testing.T) {
 	r := newRand(t)
 	for _, c := range compressions {

@@ -2,41 +2,41 @@ package codec
 
 import "fmt"
 
-// # Delayed messages
+// DelayedAssignedBytes is the length of the assigned fields of a DELAYED record.
 //
-// A message that is sent to become visible later is one DELAYED record. It has its queue from the start and its offset only when it is
-// due: a FIRE record gives it that, and the index entry of the offset points at the DELAYED record. A RECALL record takes one back
-// that is not due yet. Copies (moved forward in the log, or rescheduled) are DELAYED records, too.
+// A delayed message is stored as one DELAYED record. It has a queue from the start, but gets an offset only when it is
+// due. A FIRE record assigns that offset, whose index entry then points to the DELAYED record. A RECALL record
+// withdraws a message that is not due yet. A message that is copied forward or rescheduled gets a new DELAYED record.
 //
-// The assigned fields of a TypeDelayed record, behind its header. Part of the on-disk format:
+// The assigned fields follow the header, and are part of the on-disk format:
 //
 //	 64  u32  topic id
 //	 68  u16  queue
-//	 70  u8   kind: the clock by which it is due; 0 the delay clock, 1 the wall clock
+//	 70  u8   kind of due time: 0 the delay clock, 1 the wall clock
 //	 71  u8   zero
-//	 72  u64  number: its identity while it is pending: epoch << 32 | a count from 1. Each DELAYED record has the next one
+//	 72  u64  number, which identifies the pending message: epoch << 32 | a count of DELAYED records from 1
 //	 80  u64  hash of the tag
-//	 88  u32  epoch at birth      \
-//	 92  u32  zero                 > the message id, 16 bytes
-//	 96  u64  position at birth   /
-//	104  i64  due, ms since 1970 by that clock
-//	112  u64  0: sent. Else a copy, of the message with this number, which is over by this record
-//	120  u64  position of the record that it is a copy of; else 0
+//	 88  u32  epoch of the original record      \
+//	 92  u32  zero                               > the message id, 16 bytes
+//	 96  u64  position of the original record   /
+//	104  i64  due time in ms since 1970, on the clock that the kind selects
+//	112  u64  in a copy, the number that this record replaces and ends; otherwise 0
+//	120  u64  in a copy, the position of the replaced record; otherwise 0
 //
-// The payload is that of a MESSAGE record.
+// The payload is the same as in a MESSAGE record.
 const DelayedAssignedBytes = 64
 
-// DelayKind is the clock by which a message is due.
+// DelayKind selects the clock on which the due time of a message is measured.
 type DelayKind uint8
 
 const (
-	// DelayDuration: the delay clock, which counts from the wall clock at the broker's start and ignores its steps.
+	// DelayDuration selects the delay clock, which advances with elapsed time and ignores steps of the wall clock.
 	DelayDuration DelayKind = 0
-	// DelayCalendar: the wall clock.
+	// DelayCalendar selects the wall clock.
 	DelayCalendar DelayKind = 1
 )
 
-// DelayedPlace is the assigned part of a DELAYED record.
+// DelayedPlace holds the assigned fields of a DELAYED record. DelayedAssignedBytes describes them.
 type DelayedPlace struct {
 	Topic    uint32
 	Queue    uint16
@@ -63,7 +63,7 @@ func (p *DelayedPlace) Put(b []byte) {
 	le.PutUint64(b[56:], p.From)
 }
 
-// ParseDelayedPlace reads the assigned part of a DELAYED record.
+// ParseDelayedPlace reads the assigned fields of a DELAYED record.
 func ParseDelayedPlace(b []byte) (p DelayedPlace) {
 	_ = b[DelayedAssignedBytes-1]
 	p.Topic, p.Queue, p.Kind = le.Uint32(b), le.Uint16(b[4:]), DelayKind(b[6])
@@ -73,41 +73,43 @@ func ParseDelayedPlace(b []byte) (p DelayedPlace) {
 	return p
 }
 
-// Handle names p to RECALL.
+// Handle returns the handle with which a client can recall the message.
 func (p *DelayedPlace) Handle() DelayHandle { return NewDelayHandle(p.Kind, p.DueMs, p.ID) }
 
-// DelayHandle names a delayed message, together with its id: bit 63 is its kind, bits 62 to 30 the second since 1970 in which it is due, bits
-// 29 to 0 those of its mark. It is never 0. With the second a message is found that was moved in the log since.
+// DelayHandle locates a delayed message, together with the message id. Bit 63 is the kind, bits 62 to 30 are the due
+// time in seconds since 1970, and bits 29 to 0 are the mark of the id. A handle is never 0. The due time lets the
+// broker find a message that has since been copied to another position.
 type DelayHandle uint64
 
 const handleMarkBits = 30
 
-// NewDelayHandle makes the handle of a message.
+// NewDelayHandle returns the handle of a delayed message.
 func NewDelayHandle(kind DelayKind, dueMs int64, id MessageID) DelayHandle {
 	second := uint64(dueMs/1000) & (1<<33 - 1)
 	return DelayHandle(uint64(kind)<<63 | second<<handleMarkBits | uint64(id.Mark()))
 }
 
-// Kind is the clock by which the message is due.
+// Kind returns the clock on which the message is due.
 func (h DelayHandle) Kind() DelayKind { return DelayKind(h >> 63) }
 
-// Second is the second since 1970 in which the message is due.
+// Second returns the due time in seconds since 1970.
 func (h DelayHandle) Second() int64 { return int64(h >> handleMarkBits & (1<<33 - 1)) }
 
-// Mark is that of the message's id.
+// Mark returns the MessageID.Mark of the message.
 func (h DelayHandle) Mark() uint32 { return uint32(h & (1<<handleMarkBits - 1)) }
 
-// Mark is a number of 30 bits that tells messages apart which were born within 8 GiB of log: the low bits of the position at birth, over 8.
+// Mark returns the low 30 bits of the message's original log position divided by 8. Messages that were first stored
+// within 8 GiB of log of each other have different marks.
 func (id MessageID) Mark() uint32 {
 	_, position := id.Birth()
 	return uint32(position / Align & (1<<handleMarkBits - 1))
 }
 
-// String is the handle as 16 hex digits.
+// String returns the handle as 16 hex digits.
 func (h DelayHandle) String() string { return fmt.Sprintf("%016x", uint64(h)) }
 
-// Delivered makes a DELAYED record, which lies at the start of b, the MESSAGE record that consumers are given once it has an offset:
-// shorter by skip bytes, and so to be found at b[skip:]. Nothing but b is written to. The record must have been checked.
+// Delivered converts the DELAYED record at the start of b, in place, to the MESSAGE record with the given offset that
+// consumers receive. The result is skip bytes shorter and starts at b[skip:]. The caller must have verified the record.
 func Delivered(b []byte, offset uint64) (skip int) {
 	skip = DelayedAssignedBytes - MessageAssignedBytes
 	h := ParseHeader(b)
@@ -120,8 +122,8 @@ func Delivered(b []byte, offset uint64) (skip int) {
 	return skip
 }
 
-// FireRun is messages of one queue, of one kind, that are over: the next Count entries of a FIRE. They got the offsets from Offset on; or,
-// if they are dropped, none: their topic was deleted or emptied meanwhile.
+// FireRun describes the next Count entries of a FIRE record, which have the same queue and kind. The messages get
+// consecutive offsets from Offset on. If Dropped is set they get none, because their topic was deleted or purged.
 type FireRun struct {
 	Topic   uint32
 	Queue   uint16
@@ -131,25 +133,25 @@ type FireRun struct {
 	Offset  uint64
 }
 
-// FireEntry is one message of a FIRE: all that the queue index must know of it.
+// FireEntry is one message of a FIRE record, with everything that its queue index entry needs.
 type FireEntry struct {
 	Number    uint64
 	DueMs     int64
-	Position  uint64 // of its record
+	Position  uint64 // position of the DELAYED record
 	TagHash   uint64
 	OrderHash uint64
-	Size      uint32 // of its record, in bytes
-	Mark      uint32 // of its id
+	Size      uint32 // size of the DELAYED record in bytes
+	Mark      uint32 // MessageID.Mark
 }
 
 // Fire makes delayed messages visible, or drops them.
 type Fire struct {
-	Previous uint64 // position of the FIRE before; 0: none
+	Previous uint64 // position of the previous FIRE record, or 0
 	Runs     []FireRun
 	Entries  []FireEntry
 }
 
-// FireEntryBytes and FireRunBytes are what a FIRE grows by.
+// FireEntryBytes and FireRunBytes are the encoded sizes of a FireEntry and a FireRun.
 const (
 	FireEntryBytes = 48
 	FireRunBytes   = 20
@@ -197,13 +199,14 @@ func (r *Fire) Decode(b []byte) error {
 	return f.end()
 }
 
-// Each gives each run with its entries, until do returns false. An error says that the runs do not come to the entries.
+// Each calls do for each run and its entries, until do returns false. It returns an error if the counts of the runs do
+// not add up to the number of entries.
 func (r *Fire) Each(do func(run *FireRun, entries []FireEntry) bool) error {
 	rest := r.Entries
 	for i := range r.Runs {
 		run := &r.Runs[i]
 		if uint64(run.Count) > uint64(len(rest)) {
-			return fmt.Errorf("%w: a FIRE of %d entries has more in its runs", ErrFields, len(r.Entries))
+			return fmt.Errorf("%w: the runs of a FIRE record need more than its %d entries", ErrFields, len(r.Entries))
 		}
 		if !do(run, rest[:run.Count]) {
 			return nil
@@ -211,18 +214,19 @@ func (r *Fire) Each(do func(run *FireRun, entries []FireEntry) bool) error {
 		rest = rest[run.Count:]
 	}
 	if len(rest) > 0 {
-		return fmt.Errorf("%w: a FIRE of %d entries has %d that are in no run", ErrFields, len(r.Entries), len(rest))
+		return fmt.Errorf("%w: a FIRE record has %d entries, of which %d are in no run", ErrFields, len(r.Entries), len(rest))
 	}
 	return nil
 }
 
-// Recall takes a delayed message back, before it is due.
+// Recall withdraws a delayed message before it is due.
 type Recall struct {
 	Number   uint64
-	Position uint64 // of its record
-	Size     uint32 // of its record
+	Position uint64 // position of the DELAYED record
+	Size     uint32 // size of the DELAYED record in bytes
 	Topic    uint32
-	// UniqueKey is the hash of the message's unique key, which is free from now on. Zero: it has none, or the key was free already.
+	// UniqueKey is the hash of the unique key that the recall frees. It is zero if the message has no such key, or if
+	// the key was already free.
 	UniqueKey [2]uint64
 }
 

@@ -32,8 +32,8 @@ func TestHandleNamesItsMessage(t *testing.T) {
 	}
 }
 
-// TestDeliveredIsTheMessage: what consumers are given of a delayed message is a MESSAGE record with the offset that it got, of the time at which it
-// was stored first, with everything that its sender gave.
+// TestDeliveredIsTheMessage checks that consumers receive a delayed message as a MESSAGE record with its new offset,
+// the time at which it was first stored, and the producer's payload.
 func TestDeliveredIsTheMessage(t *testing.T) {
 	r := newRand(t)
 	for range 200 {

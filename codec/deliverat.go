@@ -1,9 +1,10 @@
 package codec
 
-// DeliverAtEnd is how much of an encoded message DeliverAt needs.
+// DeliverAtEnd is the number of leading bytes of a message payload that DeliverAt reads.
 const DeliverAtEnd = messageFixedBytes + 8
 
-// DeliverAt reads the fields DeliverAt, Calendar and Delayed of an encoded message, or of its beginning.
+// DeliverAt returns the fields DeliverAt, Calendar and Delayed of a message payload. It needs only the first
+// DeliverAtEnd bytes.
 func DeliverAt(payload []byte) (ms uint64, calendar, delayed bool) {
 	if len(payload) < DeliverAtEnd || payload[1]&flagDeliverAt == 0 {
 		return 0, false, false
@@ -11,10 +12,11 @@ func DeliverAt(payload []byte) (ms uint64, calendar, delayed bool) {
 	return le.Uint64(payload[messageFixedBytes:]), payload[1]&flagCalendar != 0, true
 }
 
-// NoteDue has an encoded message that was stored at bornMs name the time at which it was due by p, if it was
-// rescheduled. A COPY has no other place for that.
+// NoteDue writes the actual due time from p into the payload of a rescheduled message, because a COPY record has no
+// other field for it. bornMs is when the message was first stored. The payload of a message that was not rescheduled
+// stays unchanged.
 func NoteDue(payload []byte, p *DelayedPlace, bornMs int64) {
-	const storingMs = 1000 // a delay begins a moment behind the stamp of its record
+	const storingMs = 1000 // a delay starts slightly later than the timestamp of its record
 	asked, calendar, delayed := DeliverAt(payload)
 	ms, flags := max(p.DueMs-bornMs, 0), byte(0)
 	if p.Kind == DelayCalendar {

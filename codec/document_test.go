@@ -11,8 +11,8 @@ import (
 
 const formatDocument = "../docs/reference/file-formats.md"
 
-// documented are the payloads and rows whose layouts the reference lists, in its order. Where a layout is not the fields
-// of its struct in their order, lines says it.
+// documented lists the payloads and rows whose layouts are in the reference, in the same order. lines gives the layout
+// if it differs from the fields of the struct.
 var documented = []struct {
 	name  string
 	value any

@@ -1,7 +1,7 @@
 package codec
 
-// RowEndings is an EndingsRow of the subscription before. It follows that subscription's RowSettled rows, since format
-// version 7.
+// RowEndings is an EndingsRow of the preceding subscription. It follows that subscription's RowSettled rows, and needs
+// format version 7.
 const RowEndings RowKind = 60
 
 // MaxEndingsRow is the maximum number of marks in an EndingsRow.
@@ -26,7 +26,7 @@ type EndingMark struct {
 	Offset uint64
 }
 
-// EndingsRow says how the messages of a subscription ended that were not acked.
+// EndingsRow records the endings of a subscription's messages that were not acked.
 type EndingsRow struct {
 	Marks []EndingMark
 }

@@ -5,11 +5,11 @@ import (
 	"errors"
 )
 
-// ErrFields is wrapped by complaints about the fields of a record whose checksum was good.
+// ErrFields is wrapped by the errors for a record or row whose checksum is correct but whose fields are malformed.
 var ErrFields = errors.New("codec: bad record fields")
 
-// fields reads little-endian fields one after the other. The first read past the end latches bad, and
-// every later read gives zero, so that a decoder checks once, at its end.
+// fields reads consecutive little-endian fields. A read past the end sets bad, and every later read returns zero, so a
+// decoder needs to check for an error only once, by calling end.
 type fields struct {
 	b   []byte
 	bad bool
@@ -55,7 +55,7 @@ func (f *fields) u64() uint64 {
 
 func (f *fields) i64() int64 { return int64(f.u64()) }
 
-// bool reads a flag. Only 0 and 1 are flags: every record has one encoding.
+// bool reads a flag. It accepts only 0 and 1, so that every record has exactly one encoding.
 func (f *fields) bool() bool {
 	v := f.u8()
 	if v > 1 {
@@ -64,16 +64,17 @@ func (f *fields) bool() bool {
 	return v == 1
 }
 
-// short reads a byte string of up to 255 bytes; it points into the record.
+// short reads a byte string of up to 255 bytes. The result points into the record.
 func (f *fields) short() []byte { return f.take(int(f.u8())) }
 
-// Long is a byte string of up to 65,535 bytes. Others have up to 255.
+// Long is a byte string that is encoded with a u16 length. A plain []byte field has a u8 length.
 type Long []byte
 
-// long reads a byte string of up to 65,535 bytes; it points into the record.
+// long reads a byte string of up to 65,535 bytes. The result points into the record.
 func (f *fields) long() Long { return f.take(int(f.u16())) }
 
-// count reads the number of entries of at least size bytes each that follow, and refuses more than can.
+// count reads the length of a list whose entries take at least size bytes each. It sets bad and returns 0 if the
+// remaining bytes cannot hold that many.
 func (f *fields) count(size int) int {
 	n := int(f.u32())
 	if n > len(f.b)/size {
@@ -83,7 +84,7 @@ func (f *fields) count(size int) int {
 	return n
 }
 
-// end is the verdict: everything was there and nothing is left.
+// end returns ErrFields if a read failed or if unread bytes remain.
 func (f *fields) end() error {
 	if f.bad || len(f.b) != 0 {
 		return ErrFields
@@ -93,8 +94,8 @@ func (f *fields) end() error {
 
 var le = binary.LittleEndian
 
-// appendShort writes a byte string of up to 255 bytes. Callers have checked its length: a longer one would
-// be a record that nobody can read again.
+// appendShort appends a byte string of up to 255 bytes. It panics on a longer one, which would make the record
+// unreadable, so callers must check the length.
 func appendShort[T string | []byte](dst []byte, s T) []byte {
 	if len(s) > maxShort {
 		panic("codec: a short field is too long")
@@ -103,7 +104,7 @@ func appendShort[T string | []byte](dst []byte, s T) []byte {
 	return append(dst, s...)
 }
 
-// appendLong writes a byte string of up to 65,535 bytes. Callers have checked its length.
+// appendLong appends a byte string of up to 65,535 bytes. It panics on a longer one.
 func appendLong(dst, s []byte) []byte {
 	if len(s) > 1<<16-1 {
 		panic("codec: a long field is too long")

@@ -1,8 +1,8 @@
 package codec
 
-// Forget makes room among what is known of sends: the oldest numbers of producers go, however young they are.
+// Forget frees memory in the deduplication table by dropping the oldest producer sequence numbers before they expire.
 type Forget struct {
-	Chunks uint32 // of 16 neighbouring sequences each, of which some may be missing
+	Chunks uint32 // number of chunks to drop; each holds up to 16 consecutive sequence numbers
 }
 
 func (r *Forget) Append(dst []byte) []byte { return le.AppendUint32(dst, r.Chunks) }

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// FuzzReadRecord: whatever lies in a segment, reading it neither panics nor reads past it; and what is read is
-// what was written: with its checksum put right, any header that leaves room reads as itself.
+// FuzzReadRecord checks that reading arbitrary bytes neither panics nor reads past their end. It also checks that any
+// header with a valid length reads back unchanged once its checksum is corrected.
 func FuzzReadRecord(f *testing.F) {
 	for _, v := range vectors() {
 		f.Add(v.bytes)
@@ -29,7 +29,7 @@ func FuzzReadRecord(f *testing.F) {
 		h = ParseHeader(fixed)
 		least := HeaderBytes + h.Type.AssignedBytes()
 		if room := len(fixed) - least; room >= 0 {
-			// Most lengths that chance gives do not fit: half of the inputs get one that does.
+			// Most random lengths are invalid, so half of the inputs get a valid one.
 			if h.Length%2 == 0 {
 				h.Length = uint32(least + int(h.Length/2)%(room+1))
 				binary.LittleEndian.PutUint32(fixed, h.Length)
@@ -51,7 +51,7 @@ func FuzzReadRecord(f *testing.F) {
 	})
 }
 
-// checkSealed holds a record that was read against what Seal makes of its parts.
+// checkSealed compares a record that was read with the result of sealing its parts again.
 func checkSealed(t *testing.T, b []byte, h Header, assigned, payload []byte) {
 	t.Helper()
 	if int(h.Length) != HeaderBytes+len(assigned)+len(payload) || int(h.Length) > len(b) {

@@ -1,14 +1,14 @@
 package codec
 
-// TypeGroupRules makes a group or changes its rules. It stands only in log segments of format version 2 and later;
-// in those of version 1 GROUP does the same, whose rules can't grow.
+// TypeGroupRules creates a group or changes its rules. It needs format version 2. Segments of version 1 use GROUP
+// records for this, which have a fixed set of rules.
 const TypeGroupRules Type = 37
 
-// Rule is one rule of a group as it is stored. What the number means is in protocol.Rules. A rule that is 0 is left
-// out, so that an older program can read the rules of a group that does without newer ones.
+// Rule is one stored rule. For a group, protocol.Rules defines the numbers. Rules with the value 0 are omitted, so that
+// an older release can read a group that uses no newer rule.
 type Rule struct {
 	Number  uint8
-	InForce bool // false: the value is a default, and the limit does not count
+	InForce bool // false if the value is only a default and the limit is not enforced
 	Value   uint64
 }
 
@@ -31,11 +31,11 @@ func (f *fields) ruleList(rules []Rule) []Rule {
 	return rules
 }
 
-// GroupRules makes a group (OpCreate) or changes its rules (OpUpdate). GROUP deletes it.
+// GroupRules creates a group (OpCreate) or changes its rules (OpUpdate). A GROUP record deletes the group.
 type GroupRules struct {
 	Op    Op
 	ID    uint32
-	Rules []Rule // by number
+	Rules []Rule // sorted by number
 	Name  []byte
 }
 
@@ -52,14 +52,14 @@ func (r *GroupRules) Decode(b []byte) error {
 	return f.end()
 }
 
-// EarlierTotal is a cap on the total time of a lease that was replaced: leases with tokens up to Token keep it, unless
-// one before it is theirs.
+// EarlierTotal is an earlier value of a group's limit on the total time of a lease. A lease uses the first EarlierTotal
+// whose Token is not lower than its own, or else the current limit.
 type EarlierTotal struct {
 	Token      uint64
-	MaxTotalMs uint64 // 0: none
+	MaxTotalMs uint64 // 0 means no limit
 }
 
-// GroupRulesRow is one group, as GroupRow, which came before it.
+// GroupRulesRow is one group. It replaces GroupRow from format version 2 on, and its fields have the same meaning.
 type GroupRulesRow struct {
 	ID      uint32
 	Version uint64

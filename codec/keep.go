@@ -1,11 +1,11 @@
 package codec
 
-// TypeKeep says that messages which a group was not given yet wait apart from their queue, so that its old part can go.
-// It stands only in log segments of format version 3.
+// TypeKeep makes a subscription track undelivered messages individually, so that retention can delete the old part of
+// their queue. It needs format version 3.
 const TypeKeep Type = 38
 
-// Keep moves a cursor over the messages of its runs: those of kind RunNew wait from then on, as if they had been given
-// back unseen; RunSkipped and RunKnown are as in a GRANT. There are no other kinds.
+// Keep advances cursors over the messages of its runs. Messages of kind RunNew become ready, as if they had been
+// released unseen. RunSkipped and RunKnown mean the same as in a Grant. No other kinds are allowed.
 type Keep struct {
 	Sub  uint32
 	Runs []GrantRun
@@ -20,7 +20,7 @@ func (r *Keep) Decode(b []byte) error {
 	return f.end()
 }
 
-// GrantRunBytes is what a run takes of a record.
+// GrantRunBytes is the encoded size of a GrantRun.
 const GrantRunBytes = 15
 
 func appendGrantRuns(dst []byte, runs []GrantRun) []byte {

@@ -1,44 +1,43 @@
 package codec
 
-// Records of groups that give out messages in order, or with limits, by key. They stand only in log segments of format
-// version 5.
+// Records of groups that order or limit deliveries by key. They need format version 5.
 const (
-	// TypeKeyLimit gives one key of a group limits of its own, or takes them away.
+	// TypeKeyLimit sets or removes the limits of a single key in a group.
 	TypeKeyLimit Type = 43
-	// TypeGrantByKey is a GRANT of such a group.
+	// TypeGrantByKey replaces TypeGrant in a group with key rules.
 	TypeGrantByKey Type = 60
 )
 
 const (
-	// RowKeys is messages of the cursor before with their keys: those that it knows, then those that are parked.
+	// RowKeys is a KeysRow of the preceding cursor. Messages with a MessageRow come first, then the blocked ones.
 	RowKeys RowKind = 23
-	// RowKeyLimit is a KeyLimit that is in force. They stand before all subscriptions.
+	// RowKeyLimit is a KeyLimit that is in force. These rows precede all subscriptions.
 	RowKeyLimit RowKind = 26
-	// RowKeyStart is when a key may start again. They stand behind all subscriptions.
+	// RowKeyStart is a KeyStartRow. These rows follow all subscriptions.
 	RowKeyStart RowKind = 25
 )
 
-// Runs of a GrantByKey.
+// Kinds of runs that appear only in a GrantByKey.
 const (
-	// RunParked is messages that wait for their key; the cursor passes them.
+	// RunParked holds messages that become blocked by their key. The cursor moves past them.
 	RunParked RunKind = 6
-	// RunUnparked is first grants of those.
+	// RunUnparked holds first deliveries of blocked messages.
 	RunUnparked RunKind = 8
-	// RunJoined is messages that came back and whose key was not known to the state. They wait for it.
+	// RunJoined holds requeued messages whose keys were unknown to the state. They now wait for their key.
 	RunJoined RunKind = 9
 )
 
-// HasKeys tells whether GrantByKey.Keys has a key for each offset of the run.
+// HasKeys reports whether GrantByKey.Keys has a key for each offset in a run of this kind.
 func (k RunKind) HasKeys() bool {
 	return k == RunNew || k == RunAgain || k == RunParked || k == RunUnparked || k == RunJoined
 }
 
-// KeyLimit sets (OpUpdate) or deletes (OpDelete) the limits of one key of a group, which count instead of the group's.
+// KeyLimit sets (OpUpdate) or deletes (OpDelete) the limits of one key in a group. They override the group's limits.
 type KeyLimit struct {
 	Op        Op
 	Group     uint32
-	Running   uint32 // most messages that run at once; 0: none, all ones: no limit
-	PerSecond uint32 // most starts a second; all ones: no limit
+	Running   uint32 // maximum number of leased messages; 0 allows none, and math.MaxUint32 means no limit
+	PerSecond uint32 // maximum number of starts per second; math.MaxUint32 means no limit
 	Key       []byte
 }
 
@@ -54,11 +53,11 @@ func (r *KeyLimit) Decode(b []byte) error {
 	return f.end()
 }
 
-// GrantByKey is a Grant whose messages have keys.
+// GrantByKey is a Grant that also names the order keys of its messages.
 type GrantByKey struct {
 	Grant
-	AtMs int64    // lease clock, read finely: when the messages start
-	Keys []uint64 // hashes, 0 for none: one for each offset of each run that HasKeys
+	AtMs int64    // when the messages start, on the lease clock; more precise than the record's header
+	Keys []uint64 // one key hash (0 for no key) for each offset of each run whose kind HasKeys
 }
 
 func (r *GrantByKey) Append(dst []byte) []byte {
@@ -81,13 +80,13 @@ func (r *GrantByKey) Decode(b []byte) error {
 	return f.end()
 }
 
-// KeyedMessage is a message and the hash of its key.
+// KeyedMessage is the offset of a message and the hash of its order key.
 type KeyedMessage struct{ Offset, Key uint64 }
 
-// MaxKeysRow is the most messages of one KeysRow.
+// MaxKeysRow is the maximum number of messages in a KeysRow.
 const MaxKeysRow = 4000
 
-// KeysRow is messages of a cursor with their keys.
+// KeysRow lists messages of a cursor with their keys.
 type KeysRow struct {
 	Messages []KeyedMessage
 }
@@ -109,12 +108,13 @@ func (r *KeysRow) Decode(b []byte) error {
 	return f.end()
 }
 
-// KeyStartRow is when a key of a group may start again: behind the newest start by the share of a second that its limit
-// gives it. Since format version 7, Key 0 stands for the whole group and its max rate.
+// KeyStartRow holds the earliest time at which a key of a group may start its next message. That is its newest start
+// plus the interval that its rate limit implies. From format version 7 on, Key 0 stands for the whole group and its max
+// rate.
 type KeyStartRow struct {
 	Group  uint32
 	Key    uint64
-	NextUs int64 // lease clock
+	NextUs int64 // lease clock, in µs
 }
 
 func (r *KeyStartRow) Append(dst []byte) []byte {

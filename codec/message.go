@@ -8,41 +8,39 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// # Message record
-//
-// The assigned fields of a TypeMessage record, behind its header. Part of the on-disk and wire format:
+// A MESSAGE record has these assigned fields after its header. They are part of the on-disk and wire formats:
 //
 //	64  u32  topic id
 //	68  u16  queue
 //	70  u16  zero
 //	72  u64  queue offset
-//	80  u64  hash of the tag (xxhash64; 0: no tag)
-//	88  u32  epoch at birth      \
-//	92  u32  zero                 > the message id, 16 bytes
-//	96  u64  position at birth   /
+//	80  u64  hash of the tag (xxhash64), or 0 if there is no tag
+//	88  u32  epoch of the original record      \
+//	92  u32  zero                               > the message id, 16 bytes
+//	96  u64  position of the original record   /
 //
-// The payload is the message as the sender encoded it:
+// The payload is the message as the producer encoded it:
 //
 //	 0  u8   compression of the body: 0 none, 1 zstd, 2 s2
 //	 1  u8   flags: 1 a deliver-at follows, 2 producer id and sequence follow, 4 deliver-at is a
-//	         calendar time (else a delay in ms)
+//	         calendar time (otherwise a delay in ms)
 //	 2  u8   length of the tag
 //	 3  u8   length of the key
 //	 4  u8   length of the order key
 //	 5  u8   length of the unique key
 //	 6  u16  length of the properties
 //	 8  u32  length of the body as stored
-//	12  u32  length of the body decompressed
+//	12  u32  length of the decompressed body
 //	16       [u64 deliver-at] [u64 producer id, u64 sequence]
 //	         tag, key, order key, unique key
-//	         properties: {u8 length, u16 length, name, value} each
+//	         properties, each {u8 name length, u16 value length, name, value}
 //	         body
 const (
 	// MessageAssignedBytes is the length of the assigned fields of a message record.
 	MessageAssignedBytes = 40
 	messageFixedBytes    = 16
 
-	// MaxBody is the most bytes of a stored body, MaxDecompressed of a decompressed one.
+	// MaxBody is the maximum size of a body as stored, and MaxDecompressed is its maximum size after decompression.
 	MaxBody         = 4 << 20
 	MaxDecompressed = 16 << 20
 	// MaxProperties and MaxPropertyBytes limit the properties of a message.
@@ -58,7 +56,7 @@ const (
 	flagsKnown = flagDeliverAt | flagProducer | flagCalendar
 )
 
-// Compression of a message body.
+// Compression identifies the algorithm with which a message body is compressed.
 type Compression uint8
 
 const (
@@ -72,34 +70,34 @@ type Property struct {
 	Name, Value string
 }
 
-// Message is what a sender hands in and a consumer gets: everything but what the broker assigns.
+// Message is what a producer sends and a consumer receives, without the fields that the broker assigns.
 type Message struct {
 	Compression Compression
-	RawBytes    uint32 // length of the body decompressed
-	DeliverAt   uint64 // ms: a delay, or since 1970 when Calendar; only when Delayed
+	RawBytes    uint32 // length of the decompressed body
+	DeliverAt   uint64 // if Delayed: a delay in ms, or with Calendar a time in ms since 1970
 	Delayed     bool
 	Calendar    bool
-	ProducerID  uint64 // 0: none
+	ProducerID  uint64 // 0 if there is none
 	Sequence    uint64
 	Tag         string
 	Key         string
 	OrderKey    string
 	UniqueKey   string
 	Properties  []Property
-	Body        []byte // as stored
+	Body        []byte // as stored, so possibly compressed
 }
 
-// ErrMessage is wrapped by every complaint about a message.
+// ErrMessage is wrapped by every error about an invalid message.
 var ErrMessage = errors.New("invalid message")
 
-// ErrTooLarge is wrapped, beside ErrMessage, when a message is over a size limit.
+// ErrTooLarge is wrapped, in addition to ErrMessage, when a message exceeds a size limit.
 var ErrTooLarge = errors.New("too large")
 
 func tooLarge(what string, n, limit int) error {
 	return fmt.Errorf("%w: %w: %s of %d bytes, limit %d", ErrMessage, ErrTooLarge, what, n, limit)
 }
 
-// Append encodes m behind dst. It fails when m is over a limit or is not what Parse would accept.
+// Append appends the encoding of m to dst. It fails if m exceeds a limit or if View.Parse would reject the result.
 func (m *Message) Append(dst []byte) ([]byte, error) {
 	for _, f := range [...]struct{ what, s string }{
 		{"tag", m.Tag}, {"key", m.Key}, {"order key", m.OrderKey}, {"unique key", m.UniqueKey},
@@ -171,8 +169,8 @@ func (m *Message) Append(dst []byte) ([]byte, error) {
 	return append(dst, m.Body...), nil
 }
 
-// View is a message payload whose lengths have been checked. Its slices point into the payload. The
-// broker works on views: it looks at what routing needs and stores the payload as it came.
+// View is a parsed message payload whose lengths have been checked. Its slices point into the payload. The broker uses
+// a View to read the routing fields without copying, and stores the payload unchanged.
 type View struct {
 	Compression Compression
 	Delayed     bool
@@ -189,7 +187,7 @@ type View struct {
 	Body        []byte
 }
 
-// Parse checks payload and sets v to it. It allocates nothing.
+// Parse validates payload and makes v refer to it. It does not allocate unless it fails.
 func (v *View) Parse(payload []byte) error {
 	if len(payload) < messageFixedBytes {
 		return fmt.Errorf("%w: %d bytes, at least %d", ErrMessage, len(payload), messageFixedBytes)
@@ -268,8 +266,8 @@ func (v *View) checkProperties() error {
 	return nil
 }
 
-// RouteHash is the hash that chooses the queue, by order key or else key; ok is false when the message
-// has neither.
+// RouteHash returns the hash that selects the message's queue: that of the order key, or else that of the key. ok is
+// false if the message has neither.
 func (v *View) RouteHash() (hash uint64, ok bool) {
 	switch {
 	case len(v.OrderKey) > 0:
@@ -280,7 +278,7 @@ func (v *View) RouteHash() (hash uint64, ok bool) {
 	return 0, false
 }
 
-// TagHash is the hash of a tag as stored in records and index entries; 0 stands for no tag.
+// TagHash returns the hash of a tag as records and index entries store it. It is 0 only for the empty tag.
 func TagHash[T string | []byte](tag T) uint64 {
 	if len(tag) == 0 {
 		return 0
@@ -295,7 +293,7 @@ func TagHash[T string | []byte](tag T) uint64 {
 	return max(h, 1)
 }
 
-// Message copies v out of the payload it points into. The body is left as stored.
+// Message returns a copy of v that shares no memory with the payload. It does not decompress the body.
 func (v *View) Message() Message {
 	m := Message{
 		Compression: v.Compression, RawBytes: v.RawBytes,
@@ -312,8 +310,8 @@ func (v *View) Message() Message {
 	return m
 }
 
-// Deduplicating is what of a stored message deduplicates sends: 0 and nil where it has none. The payload has been checked
-// before.
+// Deduplicating returns the fields of a validated message payload that identify a duplicate send. Absent fields are 0
+// or nil.
 func Deduplicating(payload []byte) (producer, sequence uint64, uniqueKey []byte) {
 	if len(payload) < messageFixedBytes || payload[1]&flagProducer == 0 && payload[5] == 0 {
 		return 0, 0, nil
@@ -325,31 +323,32 @@ func Deduplicating(payload []byte) (producer, sequence uint64, uniqueKey []byte)
 	return v.ProducerID, v.Sequence, v.UniqueKey
 }
 
-// MaxKeysBytes is how much of a payload Keys needs at most.
+// MaxKeysBytes is the maximum number of leading bytes of a payload that Keys reads.
 const MaxKeysBytes = messageFixedBytes + 8 + 16 + 4*maxShort
 
-// Keys is the key and the unique key of a stored message, empty where it has none. The beginning of its payload is enough, and they point into that.
+// Keys returns the key and the unique key of a message payload; either is empty if the message has none. It needs only
+// the first MaxKeysBytes bytes. The results point into payload.
 func Keys(payload []byte) (key, uniqueKey []byte) {
 	if len(payload) < messageFixedBytes {
 		return nil, nil
 	}
-	at := messageFixedBytes + int(payload[2]) // behind the tag
+	at := messageFixedBytes + int(payload[2]) // skip the tag
 	if payload[1]&flagDeliverAt != 0 {
 		at += 8
 	}
 	if payload[1]&flagProducer != 0 {
 		at += 16
 	}
-	behindKey := at + int(payload[3])
-	unique := behindKey + int(payload[4])
+	keyEnd := at + int(payload[3])
+	unique := keyEnd + int(payload[4])
 	end := unique + int(payload[5])
 	if end > len(payload) {
 		return nil, nil
 	}
-	return payload[at:behindKey], payload[unique:end]
+	return payload[at:keyEnd], payload[unique:end]
 }
 
-// MessagePlace is the assigned part of a message record.
+// MessagePlace holds the assigned fields of a MESSAGE or COPY record.
 type MessagePlace struct {
 	Topic   uint32
 	Queue   uint16
@@ -369,7 +368,7 @@ func (p *MessagePlace) Put(b []byte) {
 	copy(b[24:40], p.ID[:])
 }
 
-// ParseMessagePlace reads the assigned part of a message record.
+// ParseMessagePlace reads the assigned fields of a MESSAGE or COPY record.
 func ParseMessagePlace(b []byte) (p MessagePlace) {
 	_ = b[MessageAssignedBytes-1]
 	p.Topic = binary.LittleEndian.Uint32(b)

@@ -76,8 +76,7 @@ func TestMessageRoundTrip(t *testing.T) {
 	}
 }
 
-// TestViewPointsIntoThePayload: the broker looks at a message and stores it as it came, without a copy; a Message
-// has nothing in common with it.
+// TestViewPointsIntoThePayload checks that a View shares memory with the payload, and that a Message does not.
 func TestViewPointsIntoThePayload(t *testing.T) {
 	m := Message{Tag: "tag", Body: []byte("body"), Properties: []Property{{"name", "value"}}}
 	b := mustAppend(t, &m)
@@ -110,9 +109,8 @@ func (v *View) messageBody() ([]byte, error) {
 	return m.Decompress()
 }
 
-// TestMessageLimits: what is at a limit is written and read again, what is over it is refused by the writer with
-// the same two errors.
-// TestKeysOfTheBeginningOfAMessage: the longest fields in front of them included.
+// TestKeysOfTheBeginningOfAMessage checks that Keys needs only MaxKeysBytes, even if the preceding fields have their
+// maximum length.
 func TestKeysOfTheBeginningOfAMessage(t *testing.T) {
 	r := newRand(t)
 	long := strings.Repeat("x", maxShort)
@@ -129,6 +127,8 @@ func TestKeysOfTheBeginningOfAMessage(t *testing.T) {
 	}
 }
 
+// TestMessageLimits checks that a message at a limit survives a round trip, and that Append rejects one above the limit
+// with both ErrMessage and ErrTooLarge.
 func TestMessageLimits(t *testing.T) {
 	text := func(n int) string { return strings.Repeat("x", n) }
 	properties := func(n, bytes int) []Property { // n of them, bytes in all
@@ -180,14 +180,14 @@ func TestMessageLimits(t *testing.T) {
 	}
 }
 
-// hostile is a payload with nothing but a fixed part, and some bytes behind.
+// hostile returns a payload that consists of the fixed part and some further bytes.
 func hostile(change func(fixed []byte), behind int) []byte {
 	b := make([]byte, messageFixedBytes+behind)
 	change(b)
 	return b
 }
 
-// hostilePayloads claim what they do not have, or what they may not have.
+// hostilePayloads declare lengths that they do not have, or that exceed a limit.
 func hostilePayloads() map[string][]byte {
 	u16 := func(at int, v uint16) func([]byte) {
 		return func(b []byte) { binary.LittleEndian.PutUint16(b[at:], v) }
@@ -252,7 +252,7 @@ func TestParseRefuses(t *testing.T) {
 			if err := v.Parse(payload); !errors.Is(err, ErrMessage) {
 				t.Fatalf("%v", err)
 			}
-			// The words of the refusal are all that a hostile sender can make us allocate.
+			// A hostile producer can make the parser allocate only the error text.
 			if n := leastAllocs(func() { _ = v.Parse(payload) }); n > 10 {
 				t.Errorf("%v allocations", n)
 			}

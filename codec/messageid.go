@@ -7,19 +7,20 @@ import (
 	"fmt"
 )
 
-// MessageID is the broker's identity of a message: u32 epoch, u32 zero, u64 position, both at birth.
+// MessageID is the id that the broker gives a message. It consists of a u32 epoch, a u32 zero and a u64 log position,
+// which are those of the record that first stored the message.
 //
-// Its text form is that of String, in JSON, as the key of a map, in logs and in flags; ParseMessageID reads it.
+// JSON values, map keys, logs and flags all use the text form that String returns and ParseMessageID reads.
 type MessageID [16]byte
 
-// NewMessageID makes the id of a message born at position in epoch.
+// NewMessageID returns the id of a message that was first stored at position in epoch.
 func NewMessageID(epoch uint32, position uint64) (id MessageID) {
 	binary.LittleEndian.PutUint32(id[:], epoch)
 	binary.LittleEndian.PutUint64(id[8:], position)
 	return id
 }
 
-// ParseMessageID reads what String wrote.
+// ParseMessageID parses the text form that String returns.
 func ParseMessageID(s string) (id MessageID, err error) {
 	digits := s
 	if len(s) == 8+1+16 && s[8] == '-' {
@@ -35,13 +36,13 @@ func ParseMessageID(s string) (id MessageID, err error) {
 	return id, fmt.Errorf("%q is not a message id, which is like 6553f100-0000000000000f80", s)
 }
 
-// Birth is the epoch and position that id is made of.
+// Birth returns the epoch and the log position of the record that first stored the message.
 func (id MessageID) Birth() (epoch uint32, position uint64) {
 	return binary.LittleEndian.Uint32(id[:]), binary.LittleEndian.Uint64(id[8:])
 }
 
-// String is the id as users see it: 8 hex digits of the epoch, a dash, 16 of the position. 16 bytes that no broker
-// made an id of are 32 hex digits.
+// String returns the id as users see it: the epoch as 8 hex digits, a dash, and the position as 16 hex digits. A value
+// that no broker could have assigned is formatted as 32 hex digits.
 func (id MessageID) String() string {
 	e, p := id.Birth()
 	if NewMessageID(e, p) != id {
@@ -50,10 +51,10 @@ func (id MessageID) String() string {
 	return fmt.Sprintf("%08x-%016x", e, p)
 }
 
-// MarshalText gives what String does.
+// MarshalText returns the same text as String.
 func (id MessageID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }
 
-// UnmarshalText reads what String wrote.
+// UnmarshalText parses the text form that String returns.
 func (id *MessageID) UnmarshalText(text []byte) (err error) {
 	parsed, err := ParseMessageID(string(text))
 	if err == nil {
@@ -62,7 +63,8 @@ func (id *MessageID) UnmarshalText(text []byte) (err error) {
 	return err
 }
 
-// UnmarshalJSON reads the text form, and an array of 16 numbers, which programs have stored.
+// UnmarshalJSON parses the text form. It also accepts an array of 16 numbers, because programs have stored ids that
+// way.
 func (id *MessageID) UnmarshalJSON(b []byte) error {
 	if len(b) > 0 && b[0] == '"' {
 		var s string

@@ -5,13 +5,13 @@ import (
 	"strconv"
 )
 
-// Properties by which a message says something to the broker. They count only as the first ones, in this order, so that
-// looking for them costs nothing.
+// Message properties that the broker interprets. They take effect only if they are the first properties of the message
+// and in this order, so that the broker need not search for them.
 const (
-	// PropertyStartWithin names the property by which a message says for how long it is worth starting: a decimal number
-	// of ms, counted from when it became visible first.
+	// PropertyStartWithin names the property that holds the start deadline of a message, as a decimal number of ms
+	// after the message first became visible.
 	PropertyStartWithin = "leasemq-start-within-ms"
-	// PropertyInvisible names the property by which a message says how long its leases are: a decimal number of ms.
+	// PropertyInvisible names the property that holds the lease length of a message, as a decimal number of ms.
 	PropertyInvisible = "leasemq-invisible-ms"
 	// PropertyPriority names the property that holds the priority of a message: high, normal or low.
 	PropertyPriority = "leasemq-priority"
@@ -43,7 +43,8 @@ func Priority(payload []byte) (name []byte, ok bool) {
 	return name, next != at
 }
 
-// StartWithin is for how many ms the message in a payload, which has been checked, is worth starting; 0: always.
+// StartWithin returns the value of PropertyStartWithin in a validated payload, or 0 if the message has no start
+// deadline.
 func StartWithin(payload []byte) (ms int64) {
 	if payload[6]|payload[7] == 0 { // no properties
 		return 0
@@ -52,7 +53,8 @@ func StartWithin(payload []byte) (ms int64) {
 	return ms
 }
 
-// Invisible is how many ms the leases of the message in a payload, which has been checked, are long; 0: it does not say.
+// Invisible returns the value of PropertyInvisible in a validated payload, or 0 if the message requests no lease
+// length.
 func Invisible(payload []byte) (ms int64) {
 	if payload[6]|payload[7] == 0 {
 		return 0
@@ -62,7 +64,7 @@ func Invisible(payload []byte) (ms int64) {
 	return ms
 }
 
-// firstProperty is where in a payload its properties begin.
+// firstProperty returns the offset in payload at which the properties begin.
 func firstProperty(payload []byte) int {
 	at := messageFixedBytes + int(payload[2]) + int(payload[3]) + int(payload[4]) + int(payload[5])
 	if payload[1]&flagDeliverAt != 0 {
@@ -74,8 +76,8 @@ func firstProperty(payload []byte) int {
 	return at
 }
 
-// propertyAt returns the value of the property at a place in a payload, if it has that name. next is the place behind
-// that property, or at if the name differs.
+// propertyAt returns the value of the property at offset at in payload, if the property has the given name. next is the
+// offset after that property, or at if the name differs.
 func propertyAt(payload []byte, at int, name string) (value []byte, next int) {
 	head := at + 3 + len(name)
 	if len(payload) < head || payload[at] != byte(len(name)) || string(payload[at+3:head]) != name {

@@ -7,24 +7,25 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// MaxWindow is the most bytes of window that a zstd frame of a body may ask for: consumers have no more memory for it.
+// MaxWindow is the largest window, in bytes, that a zstd frame in a body may declare. Consumers allow no more memory
+// for it.
 const MaxWindow = MaxDecompressed
 
-// CheckCompressed finds bodies that no consumer can decompress, as far as their frames tell it without decompressing.
-// It is for what is sent; what is stored is delivered as it is.
+// CheckCompressed returns an error if the frame headers of the body show that no consumer could decompress it. It
+// decompresses nothing. The broker checks only incoming messages, and delivers stored ones as they are.
 func (v *View) CheckCompressed() error {
 	switch v.Compression {
 	case Zstd:
 		return checkFrames(v.Body, uint64(v.RawBytes))
 	case S2:
 		if n, err := s2.DecodedLen(v.Body); err != nil || n != int(v.RawBytes) {
-			return fmt.Errorf("%w: the s2 block of a body that claims %d bytes has %d (%v)", ErrMessage, v.RawBytes, n, err)
+			return fmt.Errorf("%w: the message declares %d bytes, but its s2 block declares %d (%v)", ErrMessage, v.RawBytes, n, err)
 		}
 	}
 	return nil
 }
 
-// checkFrames walks over the frames of a zstd body (RFC 8878, section 3.1), which claims to become raw bytes.
+// checkFrames checks the frames of a zstd body (RFC 8878, section 3.1) whose declared decompressed size is raw.
 func checkFrames(body []byte, raw uint64) error {
 	content, known := uint64(0), true
 	for len(body) > 0 {
@@ -44,12 +45,12 @@ func checkFrames(body []byte, raw uint64) error {
 		body = body[end:]
 	}
 	if known && content != raw {
-		return fmt.Errorf("%w: the zstd frames of a body that claims %d bytes have %d", ErrMessage, raw, content)
+		return fmt.Errorf("%w: the message declares %d bytes, but its zstd frames declare %d", ErrMessage, raw, content)
 	}
 	return nil
 }
 
-// frameEnd is where the frame at the beginning of body ends; false: not within body.
+// frameEnd returns the length of the frame at the start of body. ok is false if the frame is truncated.
 func frameEnd(body []byte, h *zstd.Header) (end int, ok bool) {
 	const headBytes, runBlock, sumBytes = 3, 1, 4
 	end = h.HeaderSize

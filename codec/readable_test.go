@@ -61,7 +61,8 @@ func TestReadableBodiesPass(t *testing.T) {
 	}
 }
 
-// A window that no consumer has memory for is refused by name, the largest one that they have is not.
+// A window that is too large for consumers is rejected with an error that names it. The largest allowed one is
+// accepted.
 func TestWindowsOverTheLimit(t *testing.T) {
 	body := repetitive(100_000)
 	for window, readable := range map[int]bool{MaxWindow: true, 2 * MaxWindow: false, zstd.MaxWindowSize: false} {
@@ -82,7 +83,7 @@ func TestWindowsOverTheLimit(t *testing.T) {
 	}
 }
 
-// What is found is really unreadable, and all that its frames tell is found.
+// Every body that CheckCompressed rejects is unreadable, and it rejects all that the frame headers show to be so.
 func TestUnreadableBodiesAreFound(t *testing.T) {
 	seed := testsize.Seed()
 	r := rand.New(rand.NewPCG(seed, 0))

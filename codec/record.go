@@ -1,30 +1,32 @@
-// Package codec is the byte layout of everything that leasemq stores: the record of the CommitLog, the
-// message inside it, and the records that carry changes of state. It imports nothing of ours. All
-// integers are little endian.
+// Package codec defines the byte layouts of what leasemq stores: log records, the messages inside them, the records
+// that change the state, and the rows of snapshots. All integers are little endian. The layouts and the numbers of
+// types never change, and decoders check every length before they use it.
+//
+// The package imports no other leasemq package. It has no locks, and its functions are safe for concurrent use on
+// different values.
 //
 // # Record
 //
-// A record is a 64-byte header, the fields that the broker's sequencing section assigns (a fixed number
-// of bytes for each record type), and a payload that was encoded before. Records start at positions
-// that are multiples of 8; up to 7 zero bytes follow each. Part of the on-disk format and, since POP and
-// PEEK answers carry records as they lie in the log, of the wire format:
+// A record consists of a 64-byte header, the fields that the broker assigns under the journal lock, and a payload that
+// was encoded earlier. The length of the assigned fields depends only on the record type. A record starts at a multiple
+// of 8 and is padded with up to 7 zero bytes. POP and PEEK answers carry records as the log stores them, so this layout
+// is part of both the on-disk format and the wire format:
 //
-//	 0  u32  length of the record: header, assigned fields and payload, without the padding behind
-//	 4  u32  CRC-32C over payload, assigned fields, header with this field zero, in that order
+//	 0  u32  length of the header, the assigned fields and the payload, without the padding
+//	 4  u32  CRC-32C of the payload, then the assigned fields, then the header with this field set to zero
 //	 8  u16  type
-//	10  u16  flags (none defined: zero)
-//	12  u32  epoch of the broker start that wrote it
-//	16  u64  own position in the log
-//	24  u64  lease clock, ms
-//	32  u64  wall clock, ms since 1970
-//	40  u64  synced position when it was appended: the promise that all below it was on disk
-//	48  u64  of an ENTRY the Raft term; else zero
-//	56  u64  of a copy the wall clock of the message's birth, ms since 1970; else zero
+//	10  u16  flags: zero
+//	12  u32  epoch in which the record was written
+//	16  u64  the record's own position in the log
+//	24  u64  lease clock, in ms
+//	32  u64  delay clock, in ms since 1970 (Header.WallMs)
+//	40  u64  promise: the log below this position was durable when the record was appended
+//	48  u64  in an ENTRY, the Raft term; otherwise zero
+//	56  u64  in a copy, the delay clock when the message was first stored; otherwise zero
 //	64       assigned fields, then payload
 //
-// The order in which the checksum runs lets the payload be summed outside the section. Position and
-// epoch lie inside it, so that a stale record in a recycled file, or one that reached the wrong place,
-// cannot pass for a good one.
+// The checksum starts with the payload, so that the broker can compute that part before it takes the journal lock. It
+// covers the position and the epoch, so a stale record in a reused file and a misdirected write are both detected.
 package codec
 
 import (
@@ -40,46 +42,45 @@ const HeaderBytes = 64
 // Align is the alignment of record positions.
 const Align = 8
 
-// Type says what a record is. The numbers are part of the on-disk format and are never reused.
+// Type identifies the kind of a record. The numbers are part of the on-disk format and are never reused.
 type Type uint16
 
 const (
-	TypeEpoch        Type = 1  // a broker start: the first record of its epoch
-	TypeSegmentEnd   Type = 2  // the log goes on in the next segment
-	TypeCleanStop    Type = 3  // an orderly stop; only counts as the very last record
-	TypeClock        Type = 4  // nothing but its lease clock
+	TypeEpoch        Type = 1  // the broker has started; the first record of an epoch
+	TypeSegmentEnd   Type = 2  // the log continues in the next segment
+	TypeCleanStop    Type = 3  // a graceful shutdown; counts only if it is the last record
+	TypeClock        Type = 4  // carries only the clocks in its header
 	TypeMessage      Type = 16 // a message
-	TypeCopy         Type = 17 // a message that was copied forward, so that its segment can go: same identity, same place in its queue
-	TypeDelayed      Type = 18 // a message that becomes visible later, or a copy of one
-	TypeTopic        Type = 32 // a topic made, grown, emptied or deleted
-	TypeGroup        Type = 33 // a group made, changed or deleted
-	TypeSubscribe    Type = 34 // a group's first pop of a topic
-	TypeRetain       Type = 35 // old messages removed
-	TypeGrant        Type = 48 // leases given, offsets passed
-	TypeSettle       Type = 49 // acks
-	TypeChange       Type = 50 // renewals, releases
-	TypeExpire       Type = 51 // leases that ended by time
-	TypeUnreadable   Type = 52 // a message whose stored bytes are damaged: its lease ends uncounted
+	TypeCopy         Type = 17 // a message that retention copied forward; it keeps its id and its offset
+	TypeDelayed      Type = 18 // a delayed message, or a copy of one
+	TypeTopic        Type = 32 // creates, changes, purges or deletes a topic
+	TypeGroup        Type = 33 // creates, changes or deletes a group
+	TypeSubscribe    Type = 34 // subscribes a group to a topic
+	TypeRetain       Type = 35 // removes old messages
+	TypeGrant        Type = 48 // leases messages and advances cursors
+	TypeSettle       Type = 49 // acks messages
+	TypeChange       Type = 50 // renews or releases leases
+	TypeExpire       Type = 51 // ends leases that have expired
+	TypeUnreadable   Type = 52 // ends the lease on a damaged message, without counting an attempt
 	TypeSessionStart Type = 64
 	TypeSessionEnd   Type = 65
-	TypeFire         Type = 80 // delayed messages made visible
-	TypeRecall       Type = 81 // a delayed message taken back
+	TypeFire         Type = 80 // makes delayed messages visible
+	TypeRecall       Type = 81 // withdraws a delayed message
 )
 
-// TypeWallClock says how the machine's clocks stand to the one that stamps records. It stands only in log segments of
-// format version 2 and later: see mmaplog.Log.Version.
+// TypeWallClock relates the machine's clocks to the delay clock in record headers. It needs format version 2; see
+// mmaplog.Log.Version.
 const TypeWallClock Type = 36
 
-// TypeForget says that numbers of sent messages are forgotten before their time, to make room. It stands only in log
-// segments of format version 2 and later.
+// TypeForget drops producer sequence numbers before they expire, to free memory. It needs format version 2.
 const TypeForget Type = 96
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Checksum continues a CRC-32C.
+// Checksum returns the CRC-32C crc updated with the bytes of b. A new checksum starts at 0.
 func Checksum(crc uint32, b []byte) uint32 { return crc32.Update(crc, castagnoli, b) }
 
-// Header is the fixed part of a record.
+// Header is the fixed part of a record. The package comment describes its fields.
 type Header struct {
 	Length   uint32
 	CRC      uint32
@@ -91,11 +92,11 @@ type Header struct {
 	WallMs   int64
 	Synced   uint64
 	Term     uint64
-	BornMs   int64 // of a COPY, or a DELAYED that is a copy: WallMs of the message that it is a copy of; else zero
+	BornMs   int64 // in a COPY or a copied DELAYED record, the WallMs of the original; otherwise zero
 }
 
-// Born is the wall clock, in ms since 1970, at which the message in a MESSAGE, COPY or DELAYED record was stored first. Of a copy that does
-// not say so, as they were made once, it is when the copy was stored.
+// Born returns the time on the delay clock, in ms since 1970, at which the message in a MESSAGE, COPY or DELAYED record
+// was first stored. For an old copy without BornMs, it returns the time of the copy.
 func (h *Header) Born() int64 {
 	if (h.Type == TypeCopy || h.Type == TypeDelayed) && h.BornMs != 0 {
 		return h.BornMs
@@ -136,16 +137,16 @@ func ParseHeader(b []byte) (h Header) {
 	return h
 }
 
-// Padded is n rounded up to the alignment of records.
+// Padded returns n rounded up to a multiple of Align.
 func Padded(n int) int { return (n + Align - 1) &^ (Align - 1) }
 
-// noCRC is what a checksum is computed over in its own place.
+// noCRC stands in for the CRC field while the checksum is computed.
 var noCRC [4]byte
 
-// ErrNoRecord says that bytes are not a whole, valid record.
+// ErrNoRecord reports that the bytes are not a complete, valid record.
 var ErrNoRecord = errors.New("codec: not a record")
 
-// AssignedBytes is the length of the assigned fields of a record type.
+// AssignedBytes returns the length of the assigned fields of a record of type t.
 func (t Type) AssignedBytes() int {
 	switch t {
 	case TypeMessage, TypeCopy:
@@ -157,8 +158,8 @@ func (t Type) AssignedBytes() int {
 	}
 }
 
-// Seal writes the header h in front of the assigned fields and the payload that b already holds,
-// computing length and checksum. payloadCRC is Checksum(0, payload). b is the whole record.
+// Seal sets the length and the checksum in h, and writes h to the start of b. b is the whole record, and must already
+// contain the assigned fields and the payload. payloadCRC is Checksum(0, payload).
 func Seal(b []byte, h *Header, assigned int, payloadCRC uint32) {
 	h.Length = uint32(len(b))
 	h.CRC = 0
@@ -172,12 +173,12 @@ func Seal(b []byte, h *Header, assigned int, payloadCRC uint32) {
 // which point into b. The error wraps ErrNoRecord and says what is wrong.
 func ReadRecord(b []byte) (h Header, assigned, payload []byte, err error) {
 	if len(b) < HeaderBytes {
-		return h, nil, nil, fmt.Errorf("%w: %d bytes are no header", ErrNoRecord, len(b))
+		return h, nil, nil, fmt.Errorf("%w: %d bytes are too few for a header", ErrNoRecord, len(b))
 	}
 	h = ParseHeader(b)
 	n := h.Type.AssignedBytes()
 	if int64(h.Length) < int64(HeaderBytes+n) || int64(h.Length) > int64(len(b)) {
-		return h, nil, nil, fmt.Errorf("%w: length %d of %d bytes", ErrNoRecord, h.Length, len(b))
+		return h, nil, nil, fmt.Errorf("%w: invalid length %d with %d bytes available", ErrNoRecord, h.Length, len(b))
 	}
 	assigned = b[HeaderBytes : HeaderBytes+n]
 	payload = b[HeaderBytes+n : h.Length]

@@ -53,7 +53,7 @@ func TestRecordRoundTrip(t *testing.T) {
 	}
 }
 
-// TestHeaderLayout holds the header against the table in the package comment, field by field.
+// TestHeaderLayout compares the header with the table in the package comment, field by field.
 func TestHeaderLayout(t *testing.T) {
 	h := Header{
 		Type: TypeMessage, Flags: 0x0203, Epoch: 0x04050607, Position: 0x08090a0b0c0d0e0f,
@@ -199,7 +199,7 @@ func TestPadded(t *testing.T) {
 	}
 }
 
-// TestOnlyMessagesHaveAssignedFields: the broker encodes every other payload inside the section.
+// TestOnlyMessagesHaveAssignedFields holds because the broker encodes every other payload under the journal lock.
 func TestOnlyMessagesHaveAssignedFields(t *testing.T) {
 	for _, typ := range recordTypes {
 		want := 0

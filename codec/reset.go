@@ -1,32 +1,32 @@
 package codec
 
-// The records by which somebody moves a group, since format version 5.
+// Records with which an operator changes what a group reads. They need format version 5.
 const (
-	// TypeReset has a group go on elsewhere on a topic.
+	// TypeReset moves a group's cursors on a topic.
 	TypeReset Type = 41
 	// TypeFilter changes the tag filter with which a group reads a topic.
 	TypeFilter Type = 42
 )
 
-// RowReset is of the cursor before, if it was reset, since format version 5.
+// RowReset is the ResetRow of the preceding cursor, if that cursor was ever reset. It needs format version 5.
 const RowReset RowKind = 24
 
-// NewStart is where a group goes on in a queue.
+// NewStart is the offset at which a group continues in a queue.
 type NewStart struct {
 	Queue uint16
 	Next  uint64
 }
 
-// Reset gives the cursors of some queues of a subscription a new start. What was known of their messages is void, but for
-// dead letters, if they are not dropped. With a start below the beginning of its queue the cursor starts at that
-// beginning, and what was not settled in between waits.
+// Reset moves the cursors of some queues of a subscription. The subscription forgets the state of their messages, but
+// keeps the dead letters unless DropDead is set. If a new start is below the beginning of its queue, the cursor starts
+// at the beginning, and the unfinished copies in between become ready.
 type Reset struct {
 	Sub      uint32
 	DropDead bool
 	Queues   []NewStart
 }
 
-// NewStartBytes is what one entry of Reset.Queues takes.
+// NewStartBytes is the encoded size of a NewStart.
 const NewStartBytes = 10
 
 func (r *Reset) Append(dst []byte) []byte {
@@ -48,7 +48,8 @@ func (r *Reset) Decode(b []byte) error {
 	return f.end()
 }
 
-// Filter replaces the tag filter of a subscription by hashes of tags, in their order. None: every message passes.
+// Filter replaces the tag filter of a subscription with a sorted list of tag hashes. An empty list accepts every
+// message.
 type Filter struct {
 	Sub    uint32
 	Filter []uint64
@@ -75,10 +76,10 @@ func (r *Filter) Decode(b []byte) error {
 	return f.end()
 }
 
-// ResetRow is what a cursor keeps of its newest reset.
+// ResetRow holds what a cursor remembers about its latest reset.
 type ResetRow struct {
-	Token uint64 // receipts with this token or an older one are void
-	Kept  uint64 // dead letters, and copies that waited, before its start
+	Token uint64 // receipts with this token or a lower one are invalid
+	Kept  uint64 // number of dead letters and ready copies below the new start that the reset kept
 }
 
 func (r *ResetRow) Append(dst []byte) []byte {

@@ -1,9 +1,9 @@
 package codec
 
-// RowBlockBytes is what a snapshot takes beside a sequence of rows of one kind.
+// RowBlockBytes is the size of a block header in a snapshot. A block holds consecutive rows of one kind.
 const RowBlockBytes = 16
 
-// RowBytes is how many bytes a row takes in a snapshot, with its length.
+// RowBytes returns the number of bytes that a row takes in a snapshot, including its length prefix.
 func RowBytes(row interface{ Append(dst []byte) []byte }) int64 {
 	return int64(2 + len(row.Append(nil)))
 }

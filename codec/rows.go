@@ -1,47 +1,47 @@
 package codec
 
-// The rows of a snapshot: the broker's state below one position of the log (docs/reference/file-formats.md).
-// Like the records that change state (state.go) each has Append and Decode, fields in the order of the struct,
-// u32 counts before lists, a u8 length before short strings. A row is at most MaxRowBytes long.
+// This file defines the rows of a snapshot, which holds the broker's state below one log position
+// (docs/reference/file-formats.md). Rows have Append and Decode methods and are encoded like state records (state.go).
+// A row is at most MaxRowBytes long.
 //
-// Slots of memory and list links are not stored: a snapshot outlives the program that wrote it. What refers to a
-// session, a topic or a subscription does so by its id.
+// Rows contain no memory slots or list links, because a snapshot outlives the process that wrote it. They refer to
+// sessions, topics and subscriptions by id.
 
-// RowKind says what a row is. The numbers are part of the on-disk format and are never reused.
+// RowKind identifies the kind of a row. The numbers are part of the on-disk format and are never reused.
 type RowKind uint8
 
 const (
-	RowState        RowKind = 1 // the counters of the whole state: one, the first
+	RowState        RowKind = 1 // the global counters; appears once, as the first row
 	RowEpoch        RowKind = 2 // oldest first
 	RowTopic        RowKind = 3
-	RowCopy         RowKind = 4 // a message that was moved forward in the log
+	RowCopy         RowKind = 4 // a message that was copied forward in the log
 	RowGroup        RowKind = 5
-	RowSession      RowKind = 6 // ended ones first, in the order in which they ended
+	RowSession      RowKind = 6 // ended sessions come first, in the order in which they ended
 	RowSubscription RowKind = 7
-	RowCursor       RowKind = 8  // of the subscription before, in the order of queues
-	RowMessage      RowKind = 9  // of the cursor before, in the order of offsets
-	RowMemory       RowKind = 10 // of the subscription before: its settled messages, oldest first. Only in format version 1
+	RowCursor       RowKind = 8  // belongs to the preceding subscription; in queue order
+	RowMessage      RowKind = 9  // belongs to the preceding cursor; in offset order
+	RowMemory       RowKind = 10 // tombstones of the preceding subscription, oldest first; only format version 1
 	RowPopMark      RowKind = 11
-	RowReady        RowKind = 12 // of the cursor before: messages that were given back without a wait, in the order in which they came
-	RowUnseen       RowKind = 13 // of the cursor before, since format version 2
-	RowWallClock    RowKind = 14 // behind RowState, since format version 2
-	RowGroupRules   RowKind = 15 // in place of RowGroup, since format version 2
-	RowSettled      RowKind = 16 // of the subscription before, in place of RowMemory, since format version 2
-	RowNotes        RowKind = 17 // behind all subscriptions, since format version 3
-	RowUsers        RowKind = 18 // before all users, since format version 4, as the next two
+	RowReady        RowKind = 12 // messages of the preceding cursor that were released without a delay, in that order
+	RowUnseen       RowKind = 13 // belongs to the preceding cursor; since format version 2
+	RowWallClock    RowKind = 14 // follows RowState; since format version 2
+	RowGroupRules   RowKind = 15 // replaces RowGroup; since format version 2
+	RowSettled      RowKind = 16 // tombstones of the preceding subscription; replaces RowMemory since format version 2
+	RowNotes        RowKind = 17 // follows all subscriptions; since format version 3
+	RowUsers        RowKind = 18 // precedes all users; this kind and the next two exist since format version 4
 	RowUser         RowKind = 19
-	RowSessionOwner RowKind = 20 // behind all sessions
-	RowTopicRules   RowKind = 21 // behind all topics, since format version 5
-	RowShortened    RowKind = 22 // of the cursor before: leases that their holders have shortened, since format version 5
+	RowSessionOwner RowKind = 20 // follows all sessions
+	RowTopicRules   RowKind = 21 // follows all topics; since format version 5
+	RowShortened    RowKind = 22 // leases of the preceding cursor that their holders shortened; since format version 5
 
-	// What is known of sends that were stored, in the order in which it is written (rows_dedup.go).
+	// Rows of the deduplication table, in the order in which they are written (rows_dedup.go).
 	RowProducer   RowKind = 32
 	RowSequences  RowKind = 33
 	RowUniqueKey  RowKind = 34
 	RowSingleSend RowKind = 35 // since format version 2
 	RowUniqueJob  RowKind = 65 // since format version 7
 
-	// What is known of delayed messages, in the order in which it is written (rows_delay.go).
+	// Rows of delayed messages, in the order in which they are written (rows_delay.go).
 	RowDelay          RowKind = 48
 	RowPending        RowKind = 49
 	RowDelayedSegment RowKind = 50
@@ -50,12 +50,12 @@ const (
 	RowDelayedTopic   RowKind = 53
 )
 
-// MaxRowBytes is the longest row.
+// MaxRowBytes is the maximum length of a row.
 const MaxRowBytes = 1<<16 - 1
 
-// StateRow is what the state counts as a whole.
+// StateRow holds the global counters of the state.
 type StateRow struct {
-	LogStart    uint64 // what lies below may be gone
+	LogStart    uint64 // the log below this position may have been deleted
 	NextTopic   uint32
 	NextGroup   uint32
 	NextSub     uint32
@@ -76,7 +76,8 @@ func (r *StateRow) Decode(b []byte) error {
 	return f.end()
 }
 
-// EpochRow is one broker start: the position of its EPOCH record, and the highest GRANT number that is known of it.
+// EpochRow describes one epoch. Start is the position of its EPOCH record, and Number is its highest known GRANT
+// number.
 type EpochRow struct {
 	Epoch  uint32
 	Number uint32
@@ -95,7 +96,7 @@ func (r *EpochRow) Decode(b []byte) error {
 	return f.end()
 }
 
-// QueueRange is what there is of a queue: offsets from Begin to below Next.
+// QueueRange is the range [Begin, Next) of the offsets that a queue stores.
 type QueueRange struct{ Begin, Next uint64 }
 
 // TopicRow is one topic.
@@ -128,7 +129,7 @@ func (r *TopicRow) Decode(b []byte) error {
 	return f.end()
 }
 
-// CopyRow is where the newest copy of a moved message lies.
+// CopyRow locates the newest copy of a message that was copied forward.
 type CopyRow struct {
 	Topic     uint32
 	Queue     uint16
@@ -156,8 +157,8 @@ func (r *CopyRow) Decode(b []byte) error {
 	return f.end()
 }
 
-// GroupRow is one group. IdleMs is the wall clock at which its last session ended, it was made, or dead letters were
-// retried; 0 while it has a session.
+// GroupRow is one group, in format version 1. IdleMs is the record time (Header.WallMs) at which the group was created,
+// its last session ended, or its dead letters were retried, whichever is latest. It is 0 while the group has a session.
 type GroupRow struct {
 	ID      uint32
 	Version uint64
@@ -182,7 +183,7 @@ func (r *GroupRow) Decode(b []byte) error {
 	return f.end()
 }
 
-// SessionRow is one session, live or remembered.
+// SessionRow is one session, which is either live or has ended and is still remembered.
 type SessionRow struct {
 	ID          uint64
 	Group       uint32
@@ -217,7 +218,8 @@ func (r *SessionRow) Decode(b []byte) error {
 	return f.end()
 }
 
-// SubscriptionRow is one subscription. HorizonMs is the newest settle time that was forgotten, -1 if none.
+// SubscriptionRow is one subscription. HorizonMs is the time of the newest tombstone that was evicted, or -1 if none
+// was.
 type SubscriptionRow struct {
 	Sub       uint32
 	Group     uint32
@@ -251,7 +253,8 @@ func (r *SubscriptionRow) Decode(b []byte) error {
 	return f.end()
 }
 
-// CursorRow is the position of a subscription on one queue, and what became of the offsets that it has passed.
+// CursorRow is the position of a subscription in one queue, and counts the outcomes of the messages below it. Settled
+// counts the finished ones.
 type CursorRow struct {
 	Queue      uint16
 	Start      uint64
@@ -277,8 +280,8 @@ func (r *CursorRow) Decode(b []byte) error {
 	return f.end()
 }
 
-// MessageRow is one message that a subscription knows. State and Ending are those of package lease; Session is who
-// holds it, 0 if nobody does.
+// MessageRow is one message that a subscription tracks individually. Package lease defines the values of State and
+// Ending. Session is the holder of the lease, or 0 if there is none.
 type MessageRow struct {
 	Offset   uint64
 	Token    uint64
@@ -315,17 +318,17 @@ func (r *MessageRow) Decode(b []byte) error {
 	return f.end()
 }
 
-// QueueOffset names a message of a topic.
+// QueueOffset identifies a message within a topic.
 type QueueOffset struct {
 	Queue  uint16
 	Offset uint64
 }
 
-// MaxMemoryRow is the most messages of one MemoryRow.
+// MaxMemoryRow is the maximum number of messages in a MemoryRow.
 const MaxMemoryRow = 4096
 
-// MemoryRow goes on with the list of settled messages that are kept, oldest first, each of which has a MessageRow. Rows
-// of the kinds RowReady and RowShortened have the same layout.
+// MemoryRow is a part of a list of messages. With the kind RowMemory, it lists a subscription's tombstones, oldest
+// first, each of which also has a MessageRow. Rows of the kinds RowReady and RowShortened have the same layout.
 type MemoryRow struct {
 	Messages []QueueOffset
 }
@@ -348,19 +351,19 @@ func (r *MemoryRow) Decode(b []byte) error {
 	return f.end()
 }
 
-// SettledMessage is what is kept of a settled message that more than one receipt may speak of.
+// SettledMessage is a tombstone: what is kept of a finished message so that the broker can still answer its receipts.
 type SettledMessage struct {
 	Queue   uint16
 	Offset  uint64
-	Token   uint64 // of its newest grant
-	SinceMs int64  // lease clock when it was settled
-	Lost    bool   // damaged, or removed before it was settled: no receipt has settled it
+	Token   uint64 // token of the newest grant
+	SinceMs int64  // lease clock when the message was finished
+	Lost    bool   // the message was damaged or removed, and no receipt acked it
 }
 
-// MaxSettledRow is the most messages of one SettledRow.
+// MaxSettledRow is the maximum number of messages in a SettledRow.
 const MaxSettledRow = 2048
 
-// SettledRow goes on with the list of settled messages of a subscription that are kept, oldest first.
+// SettledRow is a part of the list of a subscription's tombstones, oldest first.
 type SettledRow struct {
 	Messages []SettledMessage
 }
@@ -387,13 +390,13 @@ func (r *SettledRow) Decode(b []byte) error {
 	return f.end()
 }
 
-// UnseenGrants is how many grants of a message do not count.
+// UnseenGrants is the number of grants of a message that do not count as attempts, because no handler saw them.
 type UnseenGrants struct {
 	Offset uint64
 	Grants uint16
 }
 
-// UnseenRow has messages of a cursor of which some grants do not count, MaxMemoryRow at most.
+// UnseenRow lists at most MaxMemoryRow messages of a cursor that have unseen grants.
 type UnseenRow struct {
 	Messages []UnseenGrants
 }
@@ -416,7 +419,7 @@ func (r *UnseenRow) Decode(b []byte) error {
 	return f.end()
 }
 
-// PopMarkRow is the newest pop of a session's slot that was granted something.
+// PopMarkRow describes the newest pop in one of a session's pop slots that received messages.
 type PopMarkRow struct {
 	Session  uint64
 	Slot     uint8

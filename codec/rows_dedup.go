@@ -2,15 +2,15 @@ package codec
 
 import "math/bits"
 
-// The rows of the table that deduplicates sends. Like the records of state they have Append and Decode, and their
-// layouts are part of the on-disk format: fields in the order of the struct. Times are wall milliseconds of records.
+// This file defines the snapshot rows of the table that deduplicates sends. Their layouts are part of the on-disk
+// format: fields are encoded in struct order. Times are record times (Header.WallMs).
 
-// ProducerRow is one producer. Those without sequences come in the order in which they will be forgotten.
+// ProducerRow is one producer. Producers without sequences are written in the order in which they will be evicted.
 //
 //	 0  u64  id, not zero
-//	 8  u64  floor: it and every sequence below are too old to be known
+//	 8  u64  floor: this sequence and all lower ones are too old to be checked
 //	16  u64  highest sequence stored
-//	24  i64  stamp of the newest message
+//	24  i64  time of the newest message
 type ProducerRow struct {
 	ID      uint64
 	Floor   uint64
@@ -31,12 +31,12 @@ func (r *ProducerRow) Decode(b []byte) error {
 	return f.end()
 }
 
-// StoredPlace is where a message was stored: queue and offset, and the epoch and position of its id.
+// StoredPlace locates a stored message. It holds the queue, the offset, and the two parts of the message id.
 //
 //	 0  u16  queue
-//	 2  u32  epoch at birth
+//	 2  u32  epoch of the id
 //	 6  u64  queue offset
-//	14  u64  position at birth
+//	14  u64  position of the id
 type StoredPlace struct {
 	Queue    uint16
 	Epoch    uint32
@@ -55,14 +55,14 @@ func (f *fields) storedPlace() StoredPlace {
 	return StoredPlace{Queue: f.u16(), Epoch: f.u32(), Offset: f.u64(), Position: f.u64()}
 }
 
-// SequencesRow is up to 16 neighbouring sequences of a producer whose row came before. These rows come in the order in
-// which age is looked at.
+// SequencesRow holds up to 16 consecutive sequences of a producer, whose ProducerRow comes earlier. The rows are
+// written in the order in which they are checked for expiry.
 //
 //	 0  u64  producer id
 //	 8  u64  first sequence that the row could hold, a multiple of 16
-//	16  i64  stamp of the newest message among them
-//	24  i64  stamp of when the row was put at the end of the order
-//	32  u16  which are known: bit k stands for first + k
+//	16  i64  time of the newest message in the row
+//	24  i64  time at which the row was moved to the end of the expiry order
+//	32  u16  bitmap of stored sequences: bit k stands for first + k
 //	34       a StoredPlace of 22 bytes for each bit that is set, from bit 0 on
 type SequencesRow struct {
 	Producer uint64
@@ -70,7 +70,7 @@ type SequencesRow struct {
 	NewestMs int64
 	QueuedMs int64
 	Known    uint16
-	Places   [16]StoredPlace // zero where Known has no bit
+	Places   [16]StoredPlace // zero for the bits that are clear in Known
 }
 
 func (r *SequencesRow) Append(dst []byte) []byte {
@@ -94,11 +94,11 @@ func (r *SequencesRow) Decode(b []byte) error {
 	return f.end()
 }
 
-// UniqueKeyRow is one unique key of a topic. The rows of a topic come in the order in which they were stored.
+// UniqueKeyRow is one unique key of a topic. The keys of a topic are written in the order in which they were stored.
 //
 //	 0  u32     topic id
-//	 4  2 u64   siphash-128 of the key, with a key of zeroes; the lower half first
-//	20  i64     from this stamp on the key is free again
+//	 4  2 u64   SipHash-128 of the unique key, with an all-zero hash key; the lower half first
+//	20  i64     time at which the key expires
 //	28          StoredPlace, 22 bytes
 type UniqueKeyRow struct {
 	Topic     uint32
@@ -121,11 +121,12 @@ func (r *UniqueKeyRow) Decode(b []byte) error {
 	return f.end()
 }
 
-// SingleSendRow is a producer of which a single message is known, and nothing was forgotten. They come oldest first.
+// SingleSendRow is a producer that has exactly one stored message and no evicted ones. The rows are written oldest
+// first.
 //
 //	 0  u64  producer id, not zero
 //	 8  u64  sequence of the message, 1 to 65,536
-//	16  i64  stamp of the message, below 2^48
+//	16  i64  time of the message, below 2^48
 //	24       StoredPlace, 22 bytes
 type SingleSendRow struct {
 	Producer uint64

@@ -1,13 +1,14 @@
 package codec
 
-// The rows of what is known of delayed messages. Like the records of state they have Append and Decode, and their layouts are part of the
-// on-disk format: fields in the order of the struct.
+// This file defines the snapshot rows of delayed messages. Their layouts are part of the on-disk format: fields are
+// encoded in struct order.
 
-// DelayRow is what is counted of all delayed messages: one row, the first of them.
+// DelayRow holds the global counters of delayed messages. It appears once, before their other rows.
 type DelayRow struct {
-	Next     uint64 // the next number
-	LastFire uint64 // position of the newest FIRE; 0: none
-	// DurationFrom and CalendarFrom are the seconds since 1970 from which on it is known, of each kind, which FIREs there were.
+	Next     uint64 // number of the next delayed message
+	LastFire uint64 // position of the newest FIRE record, or 0
+	// DurationFrom and CalendarFrom are due times in seconds since 1970, one for each DelayKind. The FireMarkRows are
+	// complete from that second on.
 	DurationFrom int64
 	CalendarFrom int64
 }
@@ -25,14 +26,14 @@ func (r *DelayRow) Decode(b []byte) error {
 	return f.end()
 }
 
-// PendingRow is the numbers of messages that are pending, of a range of PendingNumbers from First on, which is a multiple of that. Rows come in
-// the order of First.
+// PendingRow lists the pending message numbers in the range [First, First+PendingNumbers). First is a multiple of
+// PendingNumbers, and the rows are sorted by it.
 type PendingRow struct {
 	First uint64
-	At    []uint16 // numbers less First, rising
+	At    []uint16 // each number minus First, ascending
 }
 
-// PendingNumbers is the range of a PendingRow.
+// PendingNumbers is the size of the range of numbers that a PendingRow covers.
 const PendingNumbers = 2048
 
 func (r *PendingRow) Append(dst []byte) []byte {
@@ -54,9 +55,9 @@ func (r *PendingRow) Decode(b []byte) error {
 	return f.end()
 }
 
-// DelayedSegmentRow is how many pending messages have their records in a segment of the log, and of how many bytes.
+// DelayedSegmentRow counts the pending messages whose records are in one log segment, and their bytes.
 type DelayedSegmentRow struct {
-	Segment  uint64 // position at which it begins
+	Segment  uint64 // position at which the segment begins
 	Messages uint64
 	Bytes    uint64
 }
@@ -73,14 +74,14 @@ func (r *DelayedSegmentRow) Decode(b []byte) error {
 	return f.end()
 }
 
-// LateRow says that a queue got messages whose records lie in an older segment than the FIRE that gave them their offsets: the last of
-// them lies before End, and came at FiredMs.
+// LateRow records that a queue has received messages whose DELAYED records are in an older segment than their FIRE
+// record. All of them have offsets below End, and the last one was fired at FiredMs.
 type LateRow struct {
-	Segment uint64 // position at which that segment begins
+	Segment uint64 // position at which the older segment begins
 	Topic   uint32
 	Queue   uint16
 	End     uint64
-	FiredMs int64 // wall clock of the record
+	FiredMs int64 // Header.WallMs of the FIRE record
 }
 
 func (r *LateRow) Append(dst []byte) []byte {
@@ -97,11 +98,12 @@ func (r *LateRow) Decode(b []byte) error {
 	return f.end()
 }
 
-// FireMarkRow is the oldest and the newest FIRE that delivered messages which were due in one second. They come in the order of the newest.
+// FireMarkRow locates the oldest and the newest FIRE record that delivered messages due in one particular second. The
+// rows are sorted by Last.
 type FireMarkRow struct {
 	Kind   DelayKind
 	Second int64  // since 1970
-	First  uint64 // position
+	First  uint64 // log position, like Last
 	Last   uint64
 }
 
@@ -118,11 +120,11 @@ func (r *FireMarkRow) Decode(b []byte) error {
 	return f.end()
 }
 
-// DelayedTopicRow is what is known of a topic's delayed messages.
+// DelayedTopicRow counts the pending delayed messages of one topic.
 type DelayedTopicRow struct {
 	Topic   uint32
 	Pending uint64
-	Emptied uint64 // pending messages whose records lie below this position were dropped when the topic was emptied
+	Emptied uint64 // a purge has dropped the pending messages whose records are below this position
 }
 
 func (r *DelayedTopicRow) Append(dst []byte) []byte {

@@ -32,7 +32,7 @@ type Schedule struct {
 	Message    Long // the payload, without PropertySchedule and PropertyTick
 }
 
-// TickState describes how far a schedule has come.
+// TickState describes the progress of a schedule.
 type TickState struct {
 	TickMs int64 // wall clock of the newest tick that was sent or skipped
 	SentMs int64 // wall clock of the newest tick that was sent to the current topic; 0 if there is none

@@ -1,28 +1,27 @@
 package codec
 
-// The records that change state. Each type has
+// This file defines the records that change the state. Each type has these methods:
 //
-//	func (r *T) Append(dst []byte) []byte // the payload of its record
-//	func (r *T) Decode(b []byte) error    // the reverse; slices point into b where they are []byte
+//	func (r *T) Append(dst []byte) []byte // appends the payload of the record
+//	func (r *T) Decode(b []byte) error    // reads a payload; fields of type []byte point into b
 //
-// They carry outcomes (tokens, deadlines, next visible times), never what an outcome was computed from,
-// so that applying them needs no clock, no configuration and no chance. Times are lease-clock
-// milliseconds. Their layouts are part of the on-disk format: fields in the order of the struct,
-// u32 counts before lists, a u8 length before short strings.
+// A record contains the outcome of a decision, such as a token or a deadline, and never its inputs. Applying it
+// therefore needs no clock, configuration or random number. Times are in ms on the lease clock. The layouts are part of
+// the on-disk format: fields are encoded in struct order, a list has a u32 count, and a short string has a u8 length.
 
-// Op says what a TOPIC or GROUP record does.
+// Op is the operation that a record performs on a topic, a group or another named object.
 type Op uint8
 
 const (
 	OpCreate Op = 1
 	OpUpdate Op = 2
 	OpDelete Op = 3
-	// OpPurge, of a topic: every message that it has is gone, and what groups knew of it begins anew at its end.
+	// OpPurge deletes all messages of a topic. Its groups lose their state for the topic and restart at its end.
 	OpPurge Op = 4
 )
 
-// Topic makes, changes, empties or deletes a topic. Ids are never reused. UniqueKeyMs is for how long a unique key
-// stands for the message that came with it.
+// Topic creates, changes, purges or deletes a topic. Ids are never reused. UniqueKeyMs is how long a message holds its
+// unique key.
 type Topic struct {
 	Op          Op
 	ID          uint32
@@ -45,15 +44,16 @@ func (r *Topic) Decode(b []byte) error {
 	return f.end()
 }
 
-// QueueBegin says from which offset on a queue still has its messages.
+// QueueBegin is the lowest offset that a queue still stores.
 type QueueBegin struct {
 	Topic uint32
 	Queue uint16
 	Begin uint64
 }
 
-// Retain removes old messages: those of each queue below its new beginning, but for copies of them that lie above
-// LogStart. What a group had not settled of them is dropped. Behind it nothing below LogStart is needed any more.
+// Retain removes the messages of each listed queue below its new beginning, except those that have a copy at or after
+// LogStart. Groups drop the removed messages that they have not finished. After this record, the log below LogStart is
+// not needed.
 type Retain struct {
 	LogStart uint64
 	Queues   []QueueBegin
@@ -80,7 +80,7 @@ func (r *Retain) Decode(b []byte) error {
 	return f.end()
 }
 
-// Rules are the settings of a group as stored; protocol.GroupRules explains them.
+// Rules holds the rules of a group as format version 1 stores them. protocol.GroupRules describes the fields.
 type Rules struct {
 	InvisibleMs      uint32
 	MaxInvisibleMs   uint32
@@ -122,7 +122,7 @@ func (f *fields) rules() Rules {
 	}
 }
 
-// Group makes, changes or deletes a group. Ids are never reused.
+// Group creates, changes or deletes a group. Ids are never reused.
 type Group struct {
 	Op    Op
 	ID    uint32
@@ -145,15 +145,15 @@ func (r *Group) Decode(b []byte) error {
 	return f.end()
 }
 
-// MaxFilterTags is the most tags of a subscription's filter.
+// MaxFilterTags is the maximum number of tags in a subscription's filter.
 const MaxFilterTags = 16
 
-// Subscribe begins a group's reading of a topic. Sub is the incarnation: a number never reused.
+// Subscribe subscribes a group to a topic. Sub is the id of the subscription, which is never reused.
 type Subscribe struct {
 	Sub    uint32
 	Group  uint32
 	Topic  uint32
-	Filter []uint64 // tag hashes, sorted; none: everything
+	Filter []uint64 // sorted tag hashes; empty accepts every message
 	Starts []uint64 // start offset of each queue
 }
 
@@ -190,27 +190,27 @@ func (r *Subscribe) Decode(b []byte) error {
 type RunKind uint8
 
 const (
-	RunNew     RunKind = 0 // first grants; the cursor passes them
-	RunAgain   RunKind = 1 // grants of messages that came back
-	RunSkipped RunKind = 2 // the filter says no; the cursor passes them
-	RunKnown   RunKind = 3 // in the table already, by a receipt of a grant lost in a crash; the cursor passes them
+	RunNew     RunKind = 0 // first deliveries; the cursor moves past them
+	RunAgain   RunKind = 1 // redeliveries of requeued messages
+	RunSkipped RunKind = 2 // messages that the filter rejects; the cursor moves past them
+	RunKnown   RunKind = 3 // already tracked through the receipt of a grant that a crash lost; the cursor moves on
 
-	// RunReclaimed grants messages back to who held them in a session that has ended, wait or no wait.
+	// RunReclaimed returns messages to the consumer that held them in a session that has ended, even if their back-off
+	// is not over.
 	RunReclaimed RunKind = 4
 
-	// RunDropped is messages that retention has removed, though their offsets are not below the queue's beginning:
-	// they became visible long after they were stored, among newer ones. The cursor passes them; what came back of
-	// them is over.
+	// RunDropped holds messages that retention has removed although their offsets are not below the beginning of the
+	// queue. They were delayed, and got their offsets among much newer messages. The cursor moves past them, and those
+	// that were requeued are dropped.
 	RunDropped RunKind = 5
-	// RunFiltered is messages that came back and do not fit a filter that was changed meanwhile: they are passed. Since
-	// format version 5.
+	// RunFiltered holds requeued messages that are skipped because the filter has changed. It needs format version 5.
 	RunFiltered RunKind = 7
 )
 
-// Passes tells whether the cursor passes all offsets of the run, so that it must begin at the cursor.
+// Passes reports whether the cursor moves past every offset in a run of this kind. Such a run must begin at the cursor.
 func (k RunKind) Passes() bool { return k == RunNew || k == RunSkipped || k == RunKnown }
 
-// GrantRun is Count offsets of one queue from Offset on.
+// GrantRun is a run of Count consecutive offsets in one queue, starting at Offset.
 type GrantRun struct {
 	Queue  uint16
 	Kind   RunKind
@@ -218,7 +218,7 @@ type GrantRun struct {
 	Offset uint64
 }
 
-// Grant gives leases to a session and moves cursors. Its messages share the fencing token, which is the
+// Grant leases messages to a session and advances cursors. All its messages have the same fencing token, which is the
 // record's epoch << 32 | Number.
 type Grant struct {
 	Sub         uint32
@@ -227,7 +227,7 @@ type Grant struct {
 	DeadlineMs  int64
 	PopSequence uint64
 	PopSlot     uint8
-	Lost        bool // the pop said that its predecessor's answer was lost
+	Lost        bool // the pop reported that the answer to the previous pop was lost
 	Runs        []GrantRun
 }
 
@@ -253,8 +253,8 @@ func (r *Grant) decode(f *fields) {
 	r.Runs = f.grantRuns(r.Runs)
 }
 
-// SettleRun is Count offsets of one queue from Offset on, settled by receipts of one token. Lost: the
-// grant behind the token was lost in a crash, and the record stands for it too.
+// SettleRun is a run of Count consecutive offsets in one queue, starting at Offset, that were acked with the same
+// token. Lost means that a crash lost the grant with that token, and that this record also stands for the grant.
 type SettleRun struct {
 	Queue  uint16
 	Lost   bool
@@ -263,7 +263,7 @@ type SettleRun struct {
 	Token  uint64
 }
 
-// Settle ends messages for a group.
+// Settle acks messages of a subscription.
 type Settle struct {
 	Sub     uint32
 	Session uint64
@@ -295,39 +295,40 @@ func (r *Settle) Decode(b []byte) error {
 	return f.end()
 }
 
-// ChangeKind says what became of a lease by a CHANGE record.
+// ChangeKind says what a CHANGE record does to a lease.
 type ChangeKind uint8
 
 const (
-	ChangeRenewed   ChangeKind = 0 // a later deadline; counts as a renewal
-	ChangeShortened ChangeKind = 1 // an earlier one, or the same
-	ChangeReleased  ChangeKind = 2 // given back, visible at AtMs; counts nowhere
-	ChangeFailed    ChangeKind = 3 // given back as failed
-	ChangePostponed ChangeKind = 4 // given back, not now
-	// ChangeTaken is not the holder's: the broker takes a lease back of which the holder has not heard, or somebody
-	// releases it. It has no ordinal.
+	ChangeRenewed   ChangeKind = 0 // moves the deadline later; counts as a renewal
+	ChangeShortened ChangeKind = 1 // moves the deadline earlier, or keeps it
+	ChangeReleased  ChangeKind = 2 // releases the message until AtMs; counts against no limit
+	ChangeFailed    ChangeKind = 3 // releases the message after a failed attempt
+	ChangePostponed ChangeKind = 4 // releases the message because the holder wants to handle it later
+	// ChangeTaken ends a lease without a request from its holder. Either the broker withdraws it before the holder has
+	// learned of it, or an operator releases it. It has no ordinal.
 	ChangeTaken ChangeKind = 5
-	// ChangeUnseen takes a grant back that nobody has begun with. Without an ordinal it is the broker's own. It
-	// stands only in log segments of format version 2 and later: see mmaplog.Log.Version.
+	// ChangeUnseen undoes a grant that no handler has started. It has an ordinal only if the holder requested it. It
+	// needs format version 2; see mmaplog.Log.Version.
 	ChangeUnseen ChangeKind = 6
-	// ChangeRejected makes the message a dead letter at once: its holder says that it is in vain to try again. It
-	// stands only in log segments of format version 3.
+	// ChangeRejected makes the message a dead letter at once, because its holder reports that a retry would be
+	// pointless. It needs format version 3.
 	ChangeRejected ChangeKind = 7
-	// ChangeTooLate is the broker's own: the message is a dead letter before anybody has begun with it, since it is not
-	// worth it any more. It has no ordinal, and stands only in log segments of format version 3.
+	// ChangeTooLate makes the message a dead letter because it missed its start deadline. The broker decides this
+	// before any handler starts. It has no ordinal, and needs format version 3.
 	ChangeTooLate ChangeKind = 8
-	// ChangeExtended is not the holder's: somebody has the lease end later. It counts as no renewal, has no ordinal,
-	// and stands only in log segments of format version 3.
+	// ChangeExtended moves the deadline later at the request of an operator. It does not count as a renewal, has no
+	// ordinal, and needs format version 3.
 	ChangeExtended ChangeKind = 9
-	// ChangeFitted is the broker's own: the lease gets the length that its message asks for, before its holder hears of
-	// it. It has no ordinal, and stands only in log segments of format version 5.
+	// ChangeFitted sets the lease to the length that its message requests, before the holder has learned of the lease.
+	// It has no ordinal, and needs format version 5.
 	ChangeFitted ChangeKind = 10
-	// ChangeStalled is the broker's own: it takes a lease whose holder gets nowhere, and that counts like an expiry. It
-	// has no ordinal, and stands only in log segments of format version 6.
+	// ChangeStalled revokes a lease whose holder makes no progress, and counts as an expiry. It has no ordinal, and
+	// needs format version 6.
 	ChangeStalled ChangeKind = 11
 )
 
-// ChangeEntry is one lease that was changed. AtMs is its new end, or when the message is visible again.
+// ChangeEntry is a change to one lease. AtMs is the new deadline or, if the lease ends, the time at which the message
+// becomes visible again.
 type ChangeEntry struct {
 	Queue   uint16
 	Kind    ChangeKind
@@ -338,7 +339,7 @@ type ChangeEntry struct {
 	AtMs    int64
 }
 
-// Change renews and gives back leases of one session.
+// Change renews or releases leases of one session.
 type Change struct {
 	Sub     uint32
 	Session uint64
@@ -374,7 +375,7 @@ func (r *Change) Decode(b []byte) error {
 	return f.end()
 }
 
-// ReleaseEntry is one lease that ends without its holder's word; the message is visible again at AtMs.
+// ReleaseEntry is a lease that ends without a request from its holder. The message becomes visible again at AtMs.
 type ReleaseEntry struct {
 	Sub    uint32
 	Queue  uint16
@@ -404,7 +405,7 @@ func decodeReleases(f *fields, list []ReleaseEntry) []ReleaseEntry {
 	return list
 }
 
-// Expire ends leases whose time is over.
+// Expire ends leases whose deadline has passed.
 type Expire struct {
 	Entries []ReleaseEntry
 }
@@ -417,7 +418,7 @@ func (r *Expire) Decode(b []byte) error {
 	return f.end()
 }
 
-// Unreadable passes messages whose stored bytes are damaged: a lease on them ends uncounted.
+// Unreadable skips a message whose stored bytes are damaged. Its lease ends without counting as an attempt.
 type Unreadable struct {
 	Sub    uint32
 	Queue  uint16
@@ -438,7 +439,7 @@ func (r *Unreadable) Decode(b []byte) error {
 	return f.end()
 }
 
-// SessionStart begins a session. Session is its id and its generation: epoch << 32 | a counter.
+// SessionStart starts a session. Session is both its id and its generation: epoch << 32 | a counter.
 type SessionStart struct {
 	Session    uint64
 	Group      uint32
@@ -472,7 +473,7 @@ const (
 	EndLeft    EndCause = 7
 )
 
-// SessionEnd ends a session and releases everything it holds, at once.
+// SessionEnd atomically ends a session and releases all its leases.
 type SessionEnd struct {
 	Session  uint64
 	Cause    EndCause

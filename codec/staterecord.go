@@ -1,12 +1,12 @@
 package codec
 
-// StateRecord is a record of state: the log says with it what the broker has decided.
+// StateRecord is the payload of a record that changes the state, and describes a decision of the broker.
 type StateRecord interface {
-	// Type is the type of the record's header.
+	// Type returns the type for the record's header.
 	Type() Type
 	// Append adds the payload to dst.
 	Append(dst []byte) []byte
-	// Decode reads a payload. Byte strings point into it; lists use the memory that the record had before.
+	// Decode reads a payload. Byte strings point into the payload, and lists reuse the record's existing memory.
 	Decode(payload []byte) error
 }
 
@@ -44,7 +44,7 @@ func (*Join) Type() Type         { return TypeJoin }
 func (*Assign) Type() Type       { return TypeAssign }
 func (*Commit) Type() Type       { return TypeCommit }
 
-// NewStateRecord is an empty record of a type; nil: it is none of state.
+// NewStateRecord returns an empty record of type t, or nil if t is not the type of a state record.
 func NewStateRecord(t Type) StateRecord {
 	switch t {
 	case TypeFormat:

@@ -1,26 +1,25 @@
 package codec
 
-// TypeTopicRules changes the rules of a topic, or removes messages by them. It stands only in log segments of format
-// version 5 and later.
+// TypeTopicRules changes the rules of a topic, or removes messages because of them. It needs format version 5.
 const TypeTopicRules Type = 40
 
-// QueueTrim removes messages of a queue: all below Begin, where the queue begins from then on. Of the messages that
-// were copied forward, those below From stay as they are.
+// QueueTrim removes the messages of a queue below Begin, which becomes its new beginning. Messages below From that were
+// copied forward are not affected.
 type QueueTrim struct {
 	Queue       uint16
 	From, Begin uint64
 }
 
-// QueueTrimBytes is what a QueueTrim takes of a record.
+// QueueTrimBytes is the encoded size of a QueueTrim.
 const QueueTrimBytes = 18
 
-// TopicRules changes the rules of a topic (OpUpdate), or removes messages by them (OpPurge). What a group has not
-// settled of these is dropped, but for messages that are leased or dead letters and have a copy.
+// TopicRules replaces the rules of a topic (OpUpdate), or removes messages because of them (OpPurge). Groups drop the
+// removed messages that they have not finished, except leased messages and dead letters that have a copy.
 type TopicRules struct {
 	Op    Op
 	ID    uint32
-	Rules []Rule      // of OpUpdate: all that the topic has from then on, by number
-	Trims []QueueTrim // of OpPurge
+	Rules []Rule      // for OpUpdate: all rules of the topic, sorted by number
+	Trims []QueueTrim // for OpPurge
 }
 
 func (r *TopicRules) Append(dst []byte) []byte {
@@ -43,12 +42,12 @@ func (r *TopicRules) Decode(b []byte) error {
 	return f.end()
 }
 
-// TopicRulesRow is the rules of one topic, and what they have removed. It stands behind all topics.
+// TopicRulesRow holds the rules of one topic, and counts what they have removed. These rows follow all topics.
 type TopicRulesRow struct {
 	ID      uint32
-	Removed uint64 // messages
-	Dropped uint64 // that groups had not settled: one for each group
-	Rules   []Rule // by number
+	Removed uint64 // number of messages removed
+	Dropped uint64 // removed messages that a group had not finished, counted once for each group
+	Rules   []Rule // sorted by number
 }
 
 func (r *TopicRulesRow) Append(dst []byte) []byte {

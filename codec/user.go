@@ -1,22 +1,22 @@
 package codec
 
-// Records of users. They stand only in log segments of format version 4.
+// Records of users. They need format version 4.
 const (
-	// TypeUser makes, changes or deletes a user who may log in.
+	// TypeUser creates, changes or deletes a user account.
 	TypeUser Type = 39
-	// TypeSessionOwner says which user has registered a session.
+	// TypeSessionOwner records which user registered a session.
 	TypeSessionOwner Type = 66
 )
 
-// Right allows a user something on the topics or groups whose names match a pattern.
+// Right allows a user to perform actions on the topics or groups whose names match a pattern.
 type Right struct {
-	Actions uint8 // bits; package access says what they mean
-	Of      uint8 // kind of the names; package access
+	Actions uint8 // a bit set that package access defines
+	Of      uint8 // the kind of object that Pattern names; package access defines the values
 	Pattern []byte
 }
 
-// User makes (OpCreate), changes (OpUpdate) or deletes (OpDelete) a user. Ids are never reused. As a row of a
-// snapshot it is a user that there is. Of the password it has what SCRAM-SHA-256 checks a log-in with (RFC 5802).
+// User creates (OpCreate), changes (OpUpdate) or deletes (OpDelete) a user. Ids are never reused. As a snapshot row, it
+// is an existing user. It contains no password, only the values with which SCRAM-SHA-256 verifies a login (RFC 5802).
 type User struct {
 	Op         Op
 	ID         uint32
@@ -53,7 +53,7 @@ func (r *User) Decode(b []byte) error {
 	return f.end()
 }
 
-// UsersRow is what a snapshot says of all users.
+// UsersRow holds the id that the next new user will get.
 type UsersRow struct {
 	NextUser uint32
 }
@@ -66,8 +66,8 @@ func (r *UsersRow) Decode(b []byte) error {
 	return f.end()
 }
 
-// SessionOwner says which user has registered a session. It stands behind the SESSION_START. As a row of a snapshot it
-// stands behind all sessions.
+// SessionOwner records which user registered a session. As a record, it follows the SESSION_START. As a snapshot row,
+// it follows all sessions.
 type SessionOwner struct {
 	Session uint64
 	User    uint32

@@ -1,11 +1,12 @@
 package codec
 
-// WallClock tells how the machine's clocks stand to the delay clock, which stamps records and is never set: so a start
-// can tell how much time has passed since the newest record. As a row of a snapshot it is the newest such record.
+// WallClock relates the machine's clocks to the delay clock, which timestamps records and is never adjusted. A broker
+// that starts uses it to compute how much time has passed since the newest record. A snapshot has the newest WallClock
+// record as a row.
 type WallClock struct {
 	AheadMs int64    // the wall clock minus the delay clock
-	Boot    [16]byte // names the start of the machine; zero: unknown
-	BootMs  int64    // the time since that start, during which the machine slept included, minus the delay clock
+	Boot    [16]byte // the machine's boot id, or zero if unknown
+	BootMs  int64    // the time since that boot, including suspension, minus the delay clock
 }
 
 func (r *WallClock) Append(dst []byte) []byte {
@@ -22,8 +23,8 @@ func (r *WallClock) Decode(b []byte) error {
 	return f.end()
 }
 
-// AddWallMs moves the wall clock in the header of a message's record, and the time of its birth, by ms, and mends its
-// checksum. The rest of the record is neither read nor changed: a record that was damaged stays so.
+// AddWallMs adds ms to WallMs and, if it is set, to BornMs in the header of a message record, and adjusts the checksum.
+// It neither reads nor changes the rest of the record, so a damaged record still fails its check.
 func AddWallMs(record []byte, ms int64) {
 	var before, after [HeaderBytes]byte
 	copy(before[:], record)
@@ -36,8 +37,8 @@ func AddWallMs(record []byte, ms int64) {
 	for i := range before {
 		before[i] ^= after[i]
 	}
-	// The header is the last that the checksum runs over, and a CRC is linear: the difference of two records' is that
-	// of their differing bytes, begun with a register of zeroes.
+	// The checksum covers the header last, and a CRC is linear. The checksums of the two records therefore differ by
+	// the CRC of the XOR of their headers, computed with a zero initial register.
 	h.CRC ^= ^Checksum(^uint32(0), before[:])
 	h.Put(record)
 }

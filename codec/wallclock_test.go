@@ -2,7 +2,7 @@ package codec
 
 import "testing"
 
-// AddWallMs gives the record that would have been sealed with the other times; one that was damaged stays so.
+// AddWallMs produces the record that Seal would produce with the shifted times. A damaged record stays damaged.
 func TestAddWallMs(t *testing.T) {
 	r := newRand(t)
 	for range 500 {
@@ -24,7 +24,7 @@ func TestAddWallMs(t *testing.T) {
 		got[r.IntN(len(got))] ^= 1
 		AddWallMs(got, -by)
 		if _, _, _, err := ReadRecord(got); err == nil {
-			t.Fatal("damage was mended")
+			t.Fatal("a damaged record became valid")
 		}
 	}
 }
