@@ -13,17 +13,17 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// asideMark stands between a file's name and a number when it was moved aside.
+// asideMark separates the original name of a file that was moved aside from its number.
 const asideMark = ".aside-"
 
 // asideSegment is a segment file, or a copy of one, that recovery or a repair moved out of the log.
 type asideSegment struct {
 	name string
 	path string
-	base uint64 // position of its byte 0
+	base uint64 // log position of the file's first byte
 }
 
-// asideSegments lists the files that were moved aside, by position.
+// asideSegments returns the segment files that were moved aside, sorted by position.
 func asideSegments(dir string) ([]asideSegment, error) {
 	dir = filepath.Join(dir, logDirName)
 	entries, err := os.ReadDir(dir)
@@ -40,7 +40,7 @@ func asideSegments(dir string) ([]asideSegment, error) {
 	return list, nil
 }
 
-// parseAside reads <20 digits>.log.aside-<n>.
+// parseAside parses a file name of the form <20 digits>.log.aside-<n>.
 func parseAside(name string) (base uint64, ok bool) {
 	segment, number, ok := strings.Cut(name, asideMark)
 	if !ok {
@@ -59,11 +59,11 @@ func parseAside(name string) (base uint64, ok bool) {
 
 const (
 	searchBuffer = 1 << 20
-	ownPosition  = 16 // offset in a record's header
+	ownPosition  = 16 // offset of the position field in a record header
 )
 
-// search gives fn whatever in the file names its own position and has a good checksum, looked for at every multiple of 8: such a
-// file need not be whole, nor begin like a segment.
+// search calls fn for every record in the file that has the right position and a correct checksum. It tries every
+// multiple of 8, because the file may be incomplete or lack a segment header.
 func (a *asideSegment) search(fn func(mmaplog.Record) error) error {
 	f, err := os.Open(a.path)
 	if err != nil {
@@ -86,8 +86,8 @@ func (a *asideSegment) search(fn func(mmaplog.Record) error) error {
 	}
 }
 
-// searchWindow looks at where a record may begin in the first searchBuffer bytes of window, which lies at off. A record that
-// lies inside another one, as bytes of a payload, is found too if it names its own position, which nobody can foretell.
+// searchWindow tries each possible record start in the first searchBuffer bytes of window, which was read at file
+// offset off. It would also find a record embedded in a payload, but only if the producer had predicted its position.
 func (a *asideSegment) searchWindow(f io.ReaderAt, off int64, window []byte, fn func(mmaplog.Record) error) error {
 	for i := 0; i < searchBuffer && i+codec.HeaderBytes <= len(window); i += codec.Align {
 		at := a.base + uint64(off) + uint64(i)

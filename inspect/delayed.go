@@ -10,70 +10,70 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// What Verify checks of delayed messages: that each is over once, by a FIRE or a RECALL or a copy; that none was delivered before it was due;
-// that a FIRE tells the truth of the records that it points at. Which are pending is not known until everything before was
-// read, or a snapshot has told.
+// Verify checks that each delayed message ends exactly once (by a FIRE, a RECALL or a copy), that none is delivered
+// before it is due, and that each FIRE matches the records that it points to. The set of pending messages is known only
+// if the log was read from its beginning, or after the first snapshot.
 
-// newDelayed makes the table of delayed messages. What does not fit it is a finding about the record that is being read.
+// newDelayed returns a table of delayed messages that reports each violation as a finding about the current record.
 func (t *tally) newDelayed() *delay.Table {
 	d := delay.NewTable(t.segmentBytes)
 	d.OnViolation = func(what string) {
-		t.find(&t.at, "a %s record does not fit those before it: %s", TypeName(t.at.Type), what)
+		t.find(&t.current, "a %s record contradicts earlier records: %s", TypeName(t.current.Type), what)
 	}
 	return d
 }
 
-// delay takes a DELAYED record.
-func (t *tally) delay(r *mmaplog.Record) {
+// checkDelayed checks and applies a DELAYED record.
+func (t *tally) checkDelayed(r *mmaplog.Record) {
 	h, p := &r.Header, codec.ParseDelayedPlace(r.Assigned)
 	if p.Replaces == 0 && p.ID != codec.NewMessageID(h.Epoch, h.Position) {
-		t.find(h, "a DELAYED record carries the id %s, which is that of another: two records for one message", p.ID)
+		t.find(h, "a DELAYED record carries the id %s, which belongs to another record: two records for one message", p.ID)
 	}
 	if err := t.view.Parse(r.Payload); err != nil {
-		t.find(h, "a DELAYED record has a good checksum and cannot be decoded: %v", err)
+		t.find(h, "a DELAYED record has a correct checksum but cannot be decoded: %v", err)
 	} else if codec.TagHash(t.view.Tag) != p.TagHash {
-		t.find(h, "a DELAYED record has the tag %q and the hash %016x, which is that of another tag", t.view.Tag, p.TagHash)
+		t.find(h, "a DELAYED record has the tag %q and the hash %016x, which belongs to another tag", t.view.Tag, p.TagHash)
 	}
 	if t.queue(p.Topic, p.Queue) == nil {
-		t.find(h, "a DELAYED record is for %s, which there is not", t.nameOf(p.Topic, p.Queue))
+		t.find(h, "a DELAYED record is for %s, which does not exist", t.nameOf(p.Topic, p.Queue))
 		return
 	}
-	if t.whole {
-		t.at = *h
+	if t.complete {
+		t.current = *h
 		t.delayed.ApplyDelayed(&p, h.Position, h.Length)
 	}
 }
 
-// fire takes a FIRE record.
-func (t *tally) fire(h *codec.Header, r *codec.Fire) {
+// checkFire checks and applies a FIRE record.
+func (t *tally) checkFire(h *codec.Header, r *codec.Fire) {
 	err := r.Each(func(run *codec.FireRun, entries []codec.FireEntry) bool {
 		for i := range entries {
-			t.fired(h, run, &entries[i])
+			t.checkFireEntry(h, run, &entries[i])
 		}
 		if !run.Dropped {
-			t.placed(h, run, entries)
+			t.assignOffsets(h, run, entries)
 		}
 		return true
 	})
 	if err != nil {
-		t.find(h, "a FIRE record has a good checksum and cannot be decoded: %v", err)
+		t.find(h, "a FIRE record has a correct checksum but cannot be decoded: %v", err)
 	}
-	if t.whole {
-		t.at = *h
+	if t.complete {
+		t.current = *h
 		t.delayed.Fired(r, h.Position, h.WallMs)
 	}
 }
 
-// fired ends a message of a FIRE.
-func (t *tally) fired(h *codec.Header, run *codec.FireRun, x *codec.FireEntry) {
-	t.at = *h
+// checkFireEntry ends one message of a FIRE record, and compares the entry with the message's DELAYED record.
+func (t *tally) checkFireEntry(h *codec.Header, run *codec.FireRun, x *codec.FireEntry) {
+	t.current = *h
 	if run.Kind == codec.DelayDuration && !run.Dropped && x.DueMs > h.WallMs {
 		t.find(h, "a FIRE record delivers delayed message %d %d ms before it is due", x.Number, x.DueMs-h.WallMs)
 	}
 	switch {
-	case t.whole && !t.delayed.Pending(x.Number):
-		t.find(h, "a FIRE record delivers delayed message %d to %s, which was over before: two deliveries of one message", x.Number, t.nameOf(run.Topic, run.Queue))
-	case t.whole:
+	case t.complete && !t.delayed.Pending(x.Number):
+		t.find(h, "a FIRE record delivers delayed message %d to %s, but that message is not pending: two deliveries of one message", x.Number, t.nameOf(run.Topic, run.Queue))
+	case t.complete:
 		t.delayed.Over(x.Number, run.Topic, x.Position, x.Size)
 	}
 	if x.Position < t.first {
@@ -82,30 +82,30 @@ func (t *tally) fired(h *codec.Header, run *codec.FireRun, x *codec.FireEntry) {
 	rec, err := t.read(x.Position)
 	if err != nil {
 		if !run.Dropped {
-			t.find(h, "a FIRE record delivers delayed message %d, and there is no such record: %v", x.Number, err)
+			t.find(h, "a FIRE record delivers delayed message %d, but its record cannot be read: %v", x.Number, err)
 		}
 		return
 	}
 	if rec.Header.Type != codec.TypeDelayed {
-		t.find(h, "a FIRE record delivers delayed message %d, and the record at position %d is a %s", x.Number, x.Position, TypeName(rec.Header.Type))
+		t.find(h, "a FIRE record delivers delayed message %d, but the record at position %d is a %s", x.Number, x.Position, TypeName(rec.Header.Type))
 		return
 	}
 	p := codec.ParseDelayedPlace(rec.Assigned)
 	if p.Number != x.Number || p.Topic != run.Topic || p.Queue != run.Queue || p.DueMs != x.DueMs || p.Kind != run.Kind || p.ID.Mark() != x.Mark ||
 		p.TagHash != x.TagHash || rec.Header.Length != x.Size {
-		t.find(h, "a FIRE record says of delayed message %d what its record at position %d does not say", x.Number, x.Position)
+		t.find(h, "the FIRE entry of delayed message %d does not match its record at position %d", x.Number, x.Position)
 	}
 }
 
-// placed gives the messages of a run their offsets.
-func (t *tally) placed(h *codec.Header, run *codec.FireRun, entries []codec.FireEntry) {
+// assignOffsets adds the messages of a FIRE run to their queue.
+func (t *tally) assignOffsets(h *codec.Header, run *codec.FireRun, entries []codec.FireEntry) {
 	q := t.queue(run.Topic, run.Queue)
 	if q == nil {
-		t.find(h, "a FIRE record delivers to %s, which there is not", t.nameOf(run.Topic, run.Queue))
+		t.find(h, "a FIRE record delivers to %s, which does not exist", t.nameOf(run.Topic, run.Queue))
 		return
 	}
 	if q.nextKnown && run.Offset != q.next {
-		t.find(h, "a FIRE record delivers to %s at offset %d, whose next is %d", t.nameOf(run.Topic, run.Queue), run.Offset, q.next)
+		t.find(h, "a FIRE record delivers to %s at offset %d, but the next offset is %d", t.nameOf(run.Topic, run.Queue), run.Offset, q.next)
 		if run.Offset < q.next {
 			return
 		}
@@ -126,18 +126,19 @@ func encodeEntry(x consumequeue.Entry) (b [consumequeue.EntryBytes]byte) {
 	return b
 }
 
-// recall takes a RECALL record.
-func (t *tally) recall(h *codec.Header, r *codec.Recall) {
-	if t.whole {
-		t.at = *h
+// checkRecall checks and applies a RECALL record.
+func (t *tally) checkRecall(h *codec.Header, r *codec.Recall) {
+	if t.complete {
+		t.current = *h
 		t.delayed.ApplyRecall(r)
 	}
 }
 
-// compareDelayed looks whether a snapshot says of delayed messages what the records say, or takes what it says.
+// compareDelayed compares a snapshot's table of delayed messages with the one built from the records, if that is
+// complete. It then continues with the snapshot's table.
 func (t *tally) compareDelayed(s *snapshotState, find func(string, ...any)) {
-	if t.whole && s.delayed.Hash() != t.delayed.Hash() {
-		find("%d delayed messages are pending, and what follows from those; the records say %d, or something else of them", s.delayed.Len(), t.delayed.Len())
+	if t.complete && s.delayed.Hash() != t.delayed.Hash() {
+		find("%d delayed messages are pending; the records say %d, or differ in the details", s.delayed.Len(), t.delayed.Len())
 	}
 	t.delayed = s.delayed
 	t.delayed.OnViolation = t.newDelayed().OnViolation
@@ -153,8 +154,8 @@ func (d *describer) delayed(l *Line, r *mmaplog.Record) {
 	}
 }
 
-// fires describes a FIRE record.
-func (d *describer) fires(l *Line, r *codec.Fire) {
+// fire describes a FIRE record.
+func (d *describer) fire(l *Line, r *codec.Fire) {
 	var t detail
 	fmt.Fprintf(&t, "%d messages:", len(r.Entries))
 	_ = r.Each(func(run *codec.FireRun, entries []codec.FireEntry) bool {
@@ -174,8 +175,8 @@ func (d *describer) fires(l *Line, r *codec.Fire) {
 	l.Detail = t.text()
 }
 
-// recalled describes a RECALL record.
-func (d *describer) recalled(l *Line, r *codec.Recall) {
+// recall describes a RECALL record.
+func (d *describer) recall(l *Line, r *codec.Recall) {
 	d.touched.wholeTopic(r.Topic)
 	l.Topic = d.names.topic(r.Topic)
 	l.Detail = fmt.Sprintf("number %d at %d", r.Number, r.Position)

@@ -10,8 +10,8 @@ import (
 	"github.com/leasemq/leasemq/inspect"
 )
 
-// TestDelayedMessagesAreShownAndVerified: DELAYED, FIRE and RECALL records have lines that say what they are about; a directory with all of them, with
-// snapshots and a restart, has no findings.
+// TestDelayedMessagesAreShownAndVerified checks that Dump describes DELAYED, FIRE and RECALL records, and that a
+// directory with all of them, snapshots and a restart has no findings.
 func TestDelayedMessagesAreShownAndVerified(t *testing.T) {
 	r := newRig(t, nil)
 	p := r.c.Producer(client.ProducerOptions{Create: true})
@@ -69,8 +69,8 @@ func TestDelayedMessagesAreShownAndVerified(t *testing.T) {
 	}
 }
 
-// TestLateMessagesThatWentHaveNoFindings: segments went to make room, with delayed messages that became visible later. The index still says where they
-// lay; those that a group had still to come to were copied.
+// TestLateMessagesThatWentHaveNoFindings deletes segments that hold delayed messages which became visible much later.
+// The index still points into those segments, and the messages that a group had not reached were copied.
 func TestLateMessagesThatWentHaveNoFindings(t *testing.T) {
 	for name, read := range map[string]bool{"gaps": false, "copies": true} {
 		t.Run(name, func(t *testing.T) {

@@ -1,23 +1,25 @@
-// Package inspect looks at a data directory from outside: it prints the records of the log (Dump), checks everything that
-// can be checked without a broker (Verify), and cuts off what keeps a broker from starting (PlanRepair, Repair).
+// Package inspect examines a data directory without a broker. Dump lists the records of the log, Verify checks the
+// files for damage, and PlanRepair and Repair cut off the part of a log that prevents a broker from starting.
 //
-// Dump and Verify take no lock and change nothing, so they may look at the directory of a running broker. What such a
-// broker does meanwhile they see in part, and do not judge. Repair moves files aside and deletes none; it locks the directory.
+// Dump, Verify and PlanRepair take no lock and change nothing, so they can read the directory of a running broker. They
+// may see only some of its concurrent changes, and do not report those as damage. Repair locks the directory. It moves
+// files aside and never deletes log data. The package has no other locks.
 //
-// # What is a finding
+// # Findings and notes
 //
-// Verify tells findings from notes. A note is what a kill, a power loss or a running broker may leave and what
-// the next start puts right by itself: a torn tail, index entries that were not stored yet, unfinished files. A finding is what none of
-// them leaves: something damaged it, or a fault in the broker did.
+// Verify distinguishes findings from notes. A note describes something that a crash, a power loss or a running broker
+// can leave, and that the next start fixes automatically: a torn tail, index entries that are not stored yet, or
+// unfinished files. A finding has no such explanation, so its cause is damage or a bug in the broker.
 //
 // # Memory
 //
-// The log is read once, front to back, at the speed of the disk. Beside a few buffers Verify keeps 12 bytes for each message that is
-// still in its queue (where its record lies, and a checksum of the rest of what its index entry must say): about 1 % of a
-// log of messages of 1 KiB. Dump keeps the names of topics and groups, and who the sessions belong to.
+// The log is read once, sequentially, at the speed of the disk. Apart from a few buffers, Verify keeps 12 bytes for
+// each message that is still in its queue: the position of its record, and a checksum of the rest of its index entry.
+// With messages of 1 KiB, that is about 1% of the log's size. Dump keeps the names of topics and groups, and the group
+// of each session.
 //
-// The state of the broker is not made as a broker does it (package broker): only where queues begin and end, names,
-// and the numbers of grants are followed. Leases are taken as they are.
+// Verify does not rebuild the broker's full state. It tracks only names, the first and next offset of each queue,
+// delayed messages and the numbers of grants. It does not check leases.
 package inspect
 
 import (
@@ -35,7 +37,7 @@ const (
 	queuesDirName   = "queues"
 	keyFileName     = "receipt.key"
 
-	// firstPosition is that of the first record of a log from which nothing was removed.
+	// firstPosition is the position of the first record in a log from which nothing was deleted.
 	firstPosition = 64
 )
 

@@ -10,15 +10,15 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// errEnough ends a scan.
-var errEnough = errors.New("enough")
+// errStopScan is returned by a callback to end a scan early.
+var errStopScan = errors.New("enough")
 
-// Dump gives each the records of a data directory that f lets through, in log order, then, with f.Aside, those of the files
-// that were moved aside, file by file. It says how the log ends, unless it came to f.Limit, f.To or f.Until before: ended
-// tells.
+// Dump calls each for every record in a data directory that matches f, in log order. If f.Aside is set, the records of
+// the files that were moved aside follow, file by file. If ended is true, tail describes the end of the log. ended is
+// false if the scan stopped earlier because of f.Limit, f.To or f.Until.
 //
-// Names come from the records that are read and from the newest good snapshot. Where there is none, and f begins behind the
-// beginning of the log, what lies before is read for them, too.
+// Dump takes the names of topics and groups from the newest valid snapshot and from the records that it reads. If there
+// is no such snapshot, it also reads the part of the log that f skips, to learn the names.
 func Dump(ctx context.Context, dir string, f *Filter, each func(*Line) error) (tail mmaplog.Tail, ended bool, err error) {
 	r, err := mmaplog.OpenReader(nil, dir)
 	if err != nil {
@@ -26,18 +26,18 @@ func Dump(ctx context.Context, dir string, f *Filter, each func(*Line) error) (t
 	}
 	defer r.Close()
 	d := &dump{ctx: ctx, r: r, f: f, each: each}
-	d.describer = describer{names: newNames(), body: f.Body, done: map[queueOfSub]uint64{}}
-	from, err := d.begin(dir)
+	d.describer = describer{names: newNames(), body: f.Body, committed: map[queueOfSub]uint64{}}
+	from, err := d.prepare(dir)
 	if err != nil {
 		return tail, false, err
 	}
 	tail, err = r.Scan(from, d.record)
-	enough := errors.Is(err, errEnough)
+	enough := errors.Is(err, errStopScan)
 	if err != nil && !enough {
 		return tail, false, err
 	}
 	if f.Aside && !d.full() {
-		if err := d.aside(dir); err != nil && !errors.Is(err, errEnough) {
+		if err := d.dumpAside(dir); err != nil && !errors.Is(err, errStopScan) {
 			return tail, false, err
 		}
 	}
@@ -46,28 +46,30 @@ func Dump(ctx context.Context, dir string, f *Filter, each func(*Line) error) (t
 
 type dump struct {
 	describer
-	ctx   context.Context
-	r     *mmaplog.Reader
-	f     *Filter
-	each  func(*Line) error
-	file  string // that was moved aside, when its records are read
-	given int
+	ctx     context.Context
+	r       *mmaplog.Reader
+	f       *Filter
+	each    func(*Line) error
+	file    string // name of the moved-aside file being read, or "" for the log
+	emitted int
 }
 
-func (d *dump) full() bool { return d.f.Limit > 0 && d.given >= d.f.Limit }
+func (d *dump) full() bool { return d.f.Limit > 0 && d.emitted >= d.f.Limit }
 
-// wallTime changes the stamps of a record to wall time, by the wall clock as it stood when the log was written last.
-func (d *dump) wallTime(h *codec.Header) {
+// toWallTime converts the times in a record header from the delay clock to the wall clock. It uses the newest known
+// difference between the two.
+func (d *dump) toWallTime(h *codec.Header) {
 	h.WallMs += d.aheadMs
 	if h.BornMs != 0 {
 		h.BornMs += d.aheadMs
 	}
 }
 
-// learnClock learns from the log behind the newest snapshot how far the wall clock is from the stamps.
+// learnClock scans the log from the given position for the newest difference between the wall clock and the delay
+// clock.
 func (d *dump) learnClock(from uint64) error {
 	if _, err := d.r.ReadRecord(from); err != nil {
-		return nil // the log ends there, or before
+		return nil // the log has no record at that position
 	}
 	_, err := d.r.Scan(from, func(r mmaplog.Record) error {
 		var x codec.WallClock
@@ -79,8 +81,9 @@ func (d *dump) learnClock(from uint64) error {
 	return err
 }
 
-// begin learns names and says where the scan begins: with the first record of a segment before which nothing can pass.
-func (d *dump) begin(dir string) (from uint64, err error) {
+// prepare loads the names and the clock difference, and returns the position at which the scan can start. That is the
+// first record of a segment, and no earlier record can match the filter.
+func (d *dump) prepare(dir string) (from uint64, err error) {
 	first := d.r.First()
 	from = first
 	known, snapped, err := d.learnSnapshot(dir)
@@ -99,7 +102,7 @@ func (d *dump) begin(dir string) (from uint64, err error) {
 		from = startOf(d.f.From)
 	}
 	if d.f.ID != nil {
-		if _, birth := d.f.ID.Birth(); birth > from { // neither the message nor a copy of it lies before
+		if _, birth := d.f.ID.Birth(); birth > from { // no record of the message can precede its original
 			from = startOf(birth)
 		}
 	}
@@ -117,7 +120,7 @@ func (d *dump) begin(dir string) (from uint64, err error) {
 	}
 	if from != first {
 		if _, err := d.r.ReadRecord(from); err != nil {
-			from = first // behind the end, or damaged: the scan says where
+			from = first // past the end, or damaged; a full scan will report where
 		}
 	}
 	if known || from == first {
@@ -125,26 +128,27 @@ func (d *dump) begin(dir string) (from uint64, err error) {
 	}
 	_, err = d.r.Scan(first, func(r mmaplog.Record) error {
 		if r.Header.Position >= from {
-			return errEnough
+			return errStopScan
 		}
 		if rec, err := d.state.decode(r.Header.Type, r.Payload); err == nil {
 			d.names.learn(&rec)
 		}
 		return d.ctx.Err()
 	})
-	if err != nil && !errors.Is(err, errEnough) {
+	if err != nil && !errors.Is(err, errStopScan) {
 		return from, err
 	}
 	return from, nil
 }
 
-// learnSnapshot learns the names in the newest good snapshot, and tells its position.
+// learnSnapshot loads the names from the newest valid snapshot and returns its position. known is false if there is
+// none.
 func (d *dump) learnSnapshot(dir string) (known bool, at uint64, err error) {
 	store := storeOf(dir)
 	list, err := listSnapshots(store)
 	for _, position := range list {
 		n, ahead := newNames(), int64(0)
-		_, err := readSnapshot(store, position, anySegment, func(r *rowValue) {
+		_, err := readSnapshot(store, position, anySegmentBytes, func(r *rowValue) {
 			n.learnRow(r)
 			if r.kind == codec.RowWallClock {
 				ahead = r.clocks.AheadMs
@@ -161,46 +165,46 @@ func (d *dump) learnSnapshot(dir string) (known bool, at uint64, err error) {
 	return false, 0, err
 }
 
-// record takes one record of the log or of a file that was moved aside.
+// record filters, describes and emits one record of the log or of a file that was moved aside.
 func (d *dump) record(r mmaplog.Record) error {
 	if err := d.ctx.Err(); err != nil {
 		return err
 	}
 	h := &r.Header
-	d.wallTime(h)
+	d.toWallTime(h)
 	if d.file == "" && (d.f.To > 0 && h.Position >= d.f.To || !d.f.Until.IsZero() && h.WallMs >= d.f.Until.UnixMilli()) {
-		return errEnough // neither positions nor wall clocks fall
+		return errStopScan // positions and times never decrease
 	}
 	rec, broken := d.state.decode(h.Type, r.Payload)
 	if broken == nil {
 		d.names.learn(&rec)
 		defer d.names.forget(&rec)
 	}
-	if !d.f.early(h) {
+	if !d.f.matchesHeader(h) {
 		return nil
 	}
 	if h.Type == codec.TypeMessage || h.Type == codec.TypeCopy {
-		if p := codec.ParseMessagePlace(r.Assigned); !d.f.admits(&p, d.names) {
+		if p := codec.ParseMessagePlace(r.Assigned); !d.f.matchesPlace(&p, d.names) {
 			return nil
 		}
 	}
 	l := d.line(&r, &rec, broken)
-	if !d.f.passes(l, &d.touched, d.names) {
+	if !d.f.matchesLine(l, &d.touched, d.names) {
 		return nil
 	}
 	l.File = d.file
 	if err := d.each(l); err != nil {
 		return err
 	}
-	if d.given++; d.full() {
-		return errEnough
+	if d.emitted++; d.full() {
+		return errStopScan
 	}
 	return nil
 }
 
-// aside reads the files that were moved aside. What the log has, too, as it is there, is left out: of a segment that was cut
-// the whole was copied.
-func (d *dump) aside(dir string) error {
+// dumpAside dumps the files that were moved aside. It omits records that are also in the log, because a segment that
+// was cut was first copied in full.
+func (d *dump) dumpAside(dir string) error {
 	files, err := asideSegments(dir)
 	if err != nil {
 		return err

@@ -88,7 +88,7 @@ func TestDumpFilters(t *testing.T) {
 	d := held[0]
 	queue := uint16(d.Queue)
 	all := r.dump(inspect.Filter{})
-	// The story of one message: sent, granted, given back when the session ended.
+	// The history of one message: sent, granted, and released when the session ended.
 	story := inspect.Filter{Topic: "orders", Queue: &queue, Offsets: &inspect.OffsetRange{From: d.Offset, To: d.Offset}}
 	if got := types(r.dump(story)); !slices.Equal(got, []string{"MESSAGE", "GRANT", "SESSION_END"}) {
 		t.Errorf("the story is %v", got)
@@ -141,7 +141,8 @@ func TestDumpFilters(t *testing.T) {
 	}
 }
 
-// Names are known where the records that gave them are gone: from the snapshot; and where there is none, from what lies before.
+// If the records that define names were deleted, the names come from the snapshot. Without a snapshot, they come from
+// the part of the log that the filter skips.
 func TestDumpKnowsNames(t *testing.T) {
 	t.Run("whose records are gone", func(t *testing.T) {
 		r := shortened(t)
@@ -187,7 +188,7 @@ func TestDumpStops(t *testing.T) {
 	r := newRig(t, func(o *broker.Options) {})
 	r.busy()
 	r.kill()
-	// What the caller says ends it,
+	// An error from the callback ends the dump,
 	full := errors.New("the disk is full")
 	if _, _, err := inspect.Dump(t.Context(), r.o.Dir, &inspect.Filter{}, func(*inspect.Line) error { return full }); !errors.Is(err, full) {
 		t.Fatal(err)
@@ -202,7 +203,7 @@ func TestDumpStops(t *testing.T) {
 	if !errors.Is(err, context.Canceled) || n != 1 {
 		t.Fatalf("%d records, %v", n, err)
 	}
-	// and damage, which is told.
+	// and so does damage, which is reported.
 	lines := r.dump(inspect.Filter{})
 	path, off := r.segmentOf(lines[20].Position)
 	flip(t, path, off+65)

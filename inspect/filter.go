@@ -8,50 +8,52 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// Filter says which records Dump gives out: those that everything in it holds for. The zero value is all of them.
+// Filter selects the records that Dump returns. A record must match every field that is set, so the zero value selects
+// all records.
 //
-// Topic, Queue and Offsets go together: a record passes that has one message for which all that is given of the three
-// holds, be it the message itself or a run of offsets in a GRANT, a SETTLE and so on. So a topic, a queue and an offset
-// give the whole story of a message.
+// Topic, Queue and Offsets are matched together: a record must concern at least one message that matches all three. The
+// record may be the message itself, or contain a run of offsets, as GRANT and SETTLE do. A topic, a queue and an offset
+// therefore select the history of one message.
 type Filter struct {
-	From uint64 // records that begin here or behind
-	To   uint64 // records that begin before; 0: no bound
+	From uint64 // lowest position of a record
+	To   uint64 // records must begin below this position; 0 means no bound
 
 	Types   []codec.Type
-	Topic   string // name, or #id
+	Topic   string // a name, or # followed by an id
 	Queue   *uint16
 	Offsets *OffsetRange
 
-	ID        *codec.MessageID // messages and copies
-	UniqueKey string           // likewise
-	Key       string           // likewise
+	ID        *codec.MessageID // matches only messages and their copies
+	UniqueKey string           // matches only messages and their copies
+	Key       string           // matches only messages and their copies
 
-	Group   string // name, or #id
-	Session uint64 // 0: any
+	Group   string // a name, or # followed by an id
+	Session uint64 // 0 matches any session
 
-	Since, Until time.Time // by the wall clock of the record: from Since on, and before Until
+	Since, Until time.Time // the record's wall-clock time must be in [Since, Until)
 
-	Limit int  // so many records at most; 0: all
-	Body  bool // give out bodies
-	Aside bool // then the records in the files that were moved aside
+	Limit int  // maximum number of records; 0 means no limit
+	Body  bool // include message bodies
+	Aside bool // after the log, also read the files that were moved aside
 }
 
-// OffsetRange is the offsets From to To, both included.
+// OffsetRange is the range of offsets from From to To, inclusive.
 type OffsetRange struct{ From, To uint64 }
 
-// touched is what a record is about, for the filter.
+// touched lists the messages, groups and sessions that a record concerns, so that the filter can match them.
 type touched struct {
 	spans    []span
 	groups   []uint32
 	sessions []uint64
 }
 
-// span is offsets of one queue. A record about a whole topic has all of them.
+// span is a range of offsets in one queue. If anyQueue is set, it stands for the topic itself, and matches only a
+// filter without a queue or offsets.
 type span struct {
 	topic    uint32
 	queue    uint16
 	anyQueue bool
-	from, to uint64 // to is included
+	from, to uint64 // inclusive
 }
 
 func (t *touched) reset() { t.spans, t.groups, t.sessions = t.spans[:0], t.groups[:0], t.sessions[:0] }
@@ -62,18 +64,18 @@ func (t *touched) run(topic uint32, queue uint16, offset, count uint64) {
 	}
 }
 
-// wholeTopic notes a record that is about a topic and none of its messages.
+// wholeTopic records that a record concerns a topic but no particular message.
 func (t *touched) wholeTopic(topic uint32) {
 	t.spans = append(t.spans, span{topic: topic, anyQueue: true, to: ^uint64(0)})
 }
 
-// wholeQueue notes a record that is about a queue and has no place in it.
+// wholeQueue records that a record concerns a queue but no particular offset.
 func (t *touched) wholeQueue(topic uint32, queue uint16) {
 	t.spans = append(t.spans, span{topic: topic, queue: queue, to: ^uint64(0)})
 }
 
-// early tells by the header alone whether a record may pass.
-func (f *Filter) early(h *codec.Header) bool {
+// matchesHeader reports whether a record's position, type and time match the filter.
+func (f *Filter) matchesHeader(h *codec.Header) bool {
 	switch {
 	case h.Position < f.From, f.To > 0 && h.Position >= f.To:
 		return false
@@ -85,13 +87,15 @@ func (f *Filter) early(h *codec.Header) bool {
 	return true
 }
 
-// hasType: who asks for GROUP wants all that makes, changes or deletes a group.
+// hasType reports whether the filter lists type t. GROUP also selects GROUP_RULES, so that it covers every record that
+// creates, changes or deletes a group.
 func (f *Filter) hasType(t codec.Type) bool {
 	return slices.Contains(f.Types, t) || t == codec.TypeGroupRules && slices.Contains(f.Types, codec.TypeGroup)
 }
 
-// admits tells by the place alone whether a message or a copy may pass. It saves describing most of them.
-func (f *Filter) admits(p *codec.MessagePlace, n *names) bool {
+// matchesPlace reports whether a MESSAGE or COPY record can match, judging only by its assigned fields. This check
+// avoids describing most messages.
+func (f *Filter) matchesPlace(p *codec.MessagePlace, n *names) bool {
 	switch {
 	case f.ID != nil && p.ID != *f.ID, f.Group != "", f.Session != 0:
 		return false
@@ -101,8 +105,8 @@ func (f *Filter) admits(p *codec.MessagePlace, n *names) bool {
 	return f.Topic == "" || isNamed(n.topics, p.Topic, f.Topic)
 }
 
-// passes tells whether a record passes that early let through.
-func (f *Filter) passes(l *Line, t *touched, n *names) bool {
+// matchesLine reports whether a record that has passed matchesHeader also matches the rest of the filter.
+func (f *Filter) matchesLine(l *Line, t *touched, n *names) bool {
 	message := l.ID != ""
 	switch {
 	case f.ID != nil && l.ID != f.ID.String():

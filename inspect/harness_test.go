@@ -53,7 +53,7 @@ type rig struct {
 	c      *client.Client
 	n      int
 
-	removed map[string][]byte // segments as they were before old ones were let go, by path
+	removed map[string][]byte // contents of the segments before retention deleted them, by path
 }
 
 func newRig(t testing.TB, change func(*broker.Options)) *rig {
@@ -111,7 +111,7 @@ func (r *rig) kill() {
 	r.e = nil
 }
 
-// stop stops it in order.
+// stop shuts the broker down gracefully.
 func (r *rig) stop() {
 	r.t.Helper()
 	r.leave()
@@ -145,7 +145,7 @@ func (r *rig) send(topic string, bodies ...string) []client.SendResult {
 	return results
 }
 
-// fill sends messages until the log has so many more segments.
+// fill sends messages until the log has grown by the given number of segments.
 func (r *rig) fill(topic string, segments int) {
 	r.t.Helper()
 	for end := r.e.Log().Appended() + uint64(segments)*segmentBytes; r.e.Log().Appended() < end; {
@@ -162,7 +162,7 @@ func (r *rig) snapshot() uint64 {
 	return s.Position
 }
 
-// cover takes the two snapshots without which no log is let go.
+// cover takes the two snapshots that retention requires before it deletes segments.
 func (r *rig) cover() {
 	r.t.Helper()
 	for range 2 {
@@ -174,7 +174,7 @@ func (r *rig) cover() {
 	}
 }
 
-// shorten lets old log go until it begins later than it did.
+// shorten runs retention until the beginning of the log has moved.
 func (r *rig) shorten() {
 	r.t.Helper()
 	before := r.e.Log().First()
@@ -243,7 +243,7 @@ func (r *rig) clean(when string) *inspect.Report {
 	return report
 }
 
-// finds checks that there is a finding with these words, and gives it.
+// finds returns the finding that contains all the words, and fails the test if there is none.
 func (r *rig) finds(words ...string) inspect.Finding {
 	r.t.Helper()
 	report := r.verify()
@@ -315,7 +315,7 @@ func (r *rig) entry(topic uint32, queue uint16, offset uint64) (path string, at 
 
 func putUint64(v uint64) []byte { return binary.LittleEndian.AppendUint64(nil, v) }
 
-// busy gives a broker a bit of everything: topics, groups, a session that left and one that stays, grants, acks, releases.
+// busy creates topics, groups, an ended and a live session, grants, acks and releases.
 func (r *rig) busy() (s *client.Session, held []*client.Delivery) {
 	r.t.Helper()
 	s = r.register("workers")

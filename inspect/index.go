@@ -21,7 +21,7 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// indexFile is a file of a queue's index that was there when the run began.
+// indexFile is a queue index file that existed when Verify started.
 type indexFile struct {
 	topic uint32
 	queue uint16
@@ -30,11 +30,11 @@ type indexFile struct {
 	size  int64
 }
 
-// listIndex lists the index files, and notes what else lies in their directories.
+// listIndex lists the index files, and adds a note for every other file in their directories.
 func (v *verifier) listIndex() error {
 	root := filepath.Join(v.dir, queuesDirName)
 	foreign := func(path string) {
-		v.report.note(Finding{What: "the file is not one of a broker; it is left alone", File: path})
+		v.report.note(Finding{What: "the file does not belong to the broker, which ignores it", File: path})
 	}
 	topics, err := os.ReadDir(root)
 	if v.noIndex = errors.Is(err, fs.ErrNotExist); v.noIndex {
@@ -85,7 +85,7 @@ func (v *verifier) listIndex() error {
 	return nil
 }
 
-// readDir is os.ReadDir; a directory that is not there has nothing in it.
+// readDir is like os.ReadDir, but treats a missing directory as empty.
 func readDir(dir string) ([]fs.DirEntry, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -108,8 +108,8 @@ func parseIndexFile(name string) (first uint64, ok bool) {
 	return first, err == nil && first%consumequeue.FileEntries == 0
 }
 
-// index compares the index files with what the log said.
-func (v *verifier) index() error {
+// checkIndex compares the index files with the records of the log.
+func (v *verifier) checkIndex() error {
 	if v.noIndex {
 		v.report.note(Finding{
 			What: "there is no queue index, as after a restore; the next start builds it",
@@ -117,13 +117,13 @@ func (v *verifier) index() error {
 		})
 		return nil
 	}
-	x := &indexCheck{verifier: v, of: map[queueID]map[uint64]indexFile{}}
+	x := &indexCheck{verifier: v, filesOf: map[queueID]map[uint64]indexFile{}}
 	for _, f := range v.files {
 		id := queueID{f.topic, f.queue}
-		if x.of[id] == nil {
-			x.of[id] = map[uint64]indexFile{}
+		if x.filesOf[id] == nil {
+			x.filesOf[id] = map[uint64]indexFile{}
 		}
-		x.of[id][f.first] = f
+		x.filesOf[id][f.first] = f
 	}
 	if n := len(v.good); n > 0 {
 		x.stored = v.good[n-1].position
@@ -131,7 +131,7 @@ func (v *verifier) index() error {
 	if err := x.run(); err != nil {
 		return err
 	}
-	return x.settle()
+	return x.reportFindings()
 }
 
 type queueID struct {
@@ -139,26 +139,27 @@ type queueID struct {
 	queue uint16
 }
 
-// indexCheck goes through the index queue by queue.
+// indexCheck compares the index with the log, queue by queue.
 type indexCheck struct {
 	*verifier
-	of     map[queueID]map[uint64]indexFile // by first offset
-	stored uint64                           // entries of messages below this position were stored before a snapshot was published
+	filesOf map[queueID]map[uint64]indexFile // files of each queue, by first offset
+	stored  uint64                           // position of the newest snapshot; earlier entries must be stored
 
-	found []indexFinding
-	over  int // findings beyond mostFindings
+	found   []indexFinding
+	omitted int // findings beyond maxFindings
 
-	unstored uint64 // entries that are missing and may be
-	gone     int    // files that were removed during the run
+	unstored uint64 // missing entries that are newer than the newest snapshot, which is allowed
+	gone     int    // files that were removed during the check
 
 	buffer [checkBuffer]byte
 }
 
-// indexFinding is held back until it is known that the broker has not moved the queue's begin meanwhile.
+// indexFinding is a finding that is held back until it is certain that a running broker has not removed its messages in
+// the meantime.
 type indexFinding struct {
 	Finding
 	id     queueID
-	offset uint64 // the last one that it is about
+	offset uint64 // the last offset that the finding concerns
 }
 
 // run compares every queue.
@@ -173,14 +174,14 @@ func (x *indexCheck) run() error {
 			if err := x.ctx.Err(); err != nil {
 				return err
 			}
-			if err := x.queue(queueID{id, uint16(i)}, q); err != nil {
+			if err := x.checkQueue(queueID{id, uint16(i)}, q); err != nil {
 				return err
 			}
 		}
 	}
 	for _, f := range x.files {
 		if t := x.tally.topics[f.topic]; t == nil || int(f.queue) >= len(t.queues) {
-			x.report.note(Finding{What: "the index file is of a queue that there is not; the next start removes it", File: f.path})
+			x.report.note(Finding{What: "the index file belongs to a queue that does not exist; the next start removes it", File: f.path})
 		}
 	}
 	if x.unstored > 0 {
@@ -193,10 +194,10 @@ func (x *indexCheck) run() error {
 	return nil
 }
 
-// queue compares one queue, file by file. A file that is not there is one without entries.
-func (x *indexCheck) queue(id queueID, q *queueTally) error {
-	files := x.of[id]
-	for _, p := range q.places.pieces { // none spans files
+// checkQueue compares one queue, file by file. A missing file counts as a file without entries.
+func (x *indexCheck) checkQueue(id queueID, q *queueTally) error {
+	files := x.filesOf[id]
+	for _, p := range q.places.pieces { // a piece never spans two files
 		from, to := max(p.first, q.begin), min(p.end(), q.next)
 		if from >= to {
 			continue
@@ -207,7 +208,7 @@ func (x *indexCheck) queue(id queueID, q *queueTally) error {
 			dir := filepath.Join(x.dir, queuesDirName, fmt.Sprint(id.topic), fmt.Sprint(id.queue))
 			f = indexFile{id.topic, id.queue, first, filepath.Join(dir, fmt.Sprintf("%020d.cq", first)), 0}
 		}
-		if err := x.file(id, q, f, listed, from, to); err != nil {
+		if err := x.checkFile(id, q, f, listed, from, to); err != nil {
 			return err
 		}
 	}
@@ -215,15 +216,15 @@ func (x *indexCheck) queue(id queueID, q *queueTally) error {
 		f := files[first]
 		switch {
 		case first+consumequeue.FileEntries <= q.begin:
-			x.report.note(Finding{What: "the index file lies below the begin of its queue; the next start removes it", File: f.path})
+			x.report.note(Finding{What: "the index file is below the beginning of its queue; the next start removes it", File: f.path})
 		case f.size > consumequeue.FileBytes:
-			x.find(id, first+consumequeue.FileEntries-1, Finding{What: fmt.Sprintf("the index file has %d bytes, %d are right", f.size, consumequeue.FileBytes),
+			x.find(id, first+consumequeue.FileEntries-1, Finding{What: fmt.Sprintf("the index file has %d bytes instead of %d", f.size, consumequeue.FileBytes),
 				File: f.path, Offset: consumequeue.FileBytes})
 		case f.size < consumequeue.FileBytes:
-			x.report.note(Finding{What: fmt.Sprintf("the index file has %d bytes, %d are right; the next start makes it whole", f.size, consumequeue.FileBytes), File: f.path, Offset: f.size})
+			x.report.note(Finding{What: fmt.Sprintf("the index file has %d bytes instead of %d; the next start extends it", f.size, consumequeue.FileBytes), File: f.path, Offset: f.size})
 		}
 		if first+consumequeue.FileEntries > q.next {
-			if err := x.behindEnd(id, q, f); err != nil {
+			if err := x.checkPastEnd(id, q, f); err != nil {
 				return err
 			}
 		}
@@ -231,10 +232,11 @@ func (x *indexCheck) queue(id queueID, q *queueTally) error {
 	return nil
 }
 
-const checkBuffer = 64 << 10 // bytes of entries that are read at once
+const checkBuffer = 64 << 10 // bytes of entries per read
 
-// file compares the entries of the offsets from and below to in one file.
-func (x *indexCheck) file(id queueID, q *queueTally, f indexFile, listed bool, from, to uint64) error {
+// checkFile compares the entries for the offsets in [from, to), which are all in file f. listed is false if the file
+// does not exist.
+func (x *indexCheck) checkFile(id queueID, q *queueTally, f indexFile, listed bool, from, to uint64) error {
 	var file *os.File
 	if listed {
 		var err error
@@ -254,11 +256,11 @@ func (x *indexCheck) file(id queueID, q *queueTally, f indexFile, listed bool, f
 		n := min(to-at, checkBuffer/consumequeue.EntryBytes)
 		b := buf[:n*consumequeue.EntryBytes]
 		if err := c.read(b, at); err != nil {
-			x.find(id, to-1, Finding{What: fmt.Sprintf("the index file cannot be read: %v", err), File: f.path, Offset: c.place(at)})
+			x.find(id, to-1, Finding{What: fmt.Sprintf("the index file cannot be read: %v", err), File: f.path, Offset: c.byteOffset(at)})
 			return nil
 		}
 		for i := range n {
-			c.entry(b[i*consumequeue.EntryBytes:][:consumequeue.EntryBytes], at+i)
+			c.checkEntry(b[i*consumequeue.EntryBytes:][:consumequeue.EntryBytes], at+i)
 		}
 		at += n
 	}
@@ -266,30 +268,30 @@ func (x *indexCheck) file(id queueID, q *queueTally, f indexFile, listed bool, f
 	return nil
 }
 
-// fileCheck is the comparison of one file.
+// fileCheck holds the state of the comparison of one index file.
 type fileCheck struct {
 	x    *indexCheck
 	id   queueID
 	q    *queueTally
 	f    indexFile
-	file *os.File // nil: there is none
+	file *os.File // nil if the file is missing
 
-	hole   uint64 // first offset of the row of missing entries that goes on, if inHole
+	hole   uint64 // if inHole, the first offset of the current run of missing entries
 	inHole bool
 }
 
-// place is where in the file the entry of an offset lies.
-func (c *fileCheck) place(offset uint64) int64 {
+// byteOffset returns the position in the file of the entry for a queue offset.
+func (c *fileCheck) byteOffset(offset uint64) int64 {
 	return int64(offset-c.f.first) * consumequeue.EntryBytes
 }
 
-// read reads entries from an offset on. What the file does not have is zero.
+// read fills b with the entries from offset on. Entries that the file lacks read as zero.
 func (c *fileCheck) read(b []byte, offset uint64) error {
 	if c.file == nil {
 		clear(b)
 		return nil
 	}
-	n, err := c.file.ReadAt(b, c.place(offset))
+	n, err := c.file.ReadAt(b, c.byteOffset(offset))
 	clear(b[n:])
 	if err == io.EOF {
 		return nil
@@ -297,19 +299,19 @@ func (c *fileCheck) read(b []byte, offset uint64) error {
 	return err
 }
 
-// entry compares the entry of an offset with what the log said.
-func (c *fileCheck) entry(b []byte, offset uint64) {
+// checkEntry compares b, the entry for an offset, with the record in the log.
+func (c *fileCheck) checkEntry(b []byte, offset uint64) {
 	position, sum, known := c.q.places.at(offset)
 	if !known {
 		c.endHole(offset)
-		return // the record is missing, which was reported
+		return // the record is missing, which has already been reported
 	}
 	c.x.report.IndexEntries++
 	if binary.LittleEndian.Uint64(b) == position && entrySum(b) == sum {
 		c.endHole(offset)
 		return
 	}
-	// A broker that stores the entry just now may have been seen half way.
+	// Read the entry again, because a running broker may have been in the middle of writing it.
 	var again [consumequeue.EntryBytes]byte
 	if err := c.read(again[:], offset); err == nil {
 		b = again[:]
@@ -329,11 +331,11 @@ func (c *fileCheck) entry(b []byte, offset uint64) {
 		}
 	default:
 		c.endHole(offset)
-		c.wrong(b, offset, position, got)
+		c.reportMismatch(b, offset, position, got)
 	}
 }
 
-// endHole reports the row of missing entries that ends before an offset.
+// endHole reports the current run of missing entries, if there is one. The run ends just before offset.
 func (c *fileCheck) endHole(offset uint64) {
 	if !c.inHole {
 		return
@@ -344,29 +346,30 @@ func (c *fileCheck) endHole(offset uint64) {
 	if c.file == nil {
 		what = fmt.Sprintf("the index file is missing: %s has no entries for offsets %d to %d; the next start rebuilds the index", c.x.tally.nameOf(c.id.topic, c.id.queue), c.hole, offset-1)
 	}
-	c.x.find(c.id, offset-1, Finding{What: what, File: c.f.path, Offset: c.place(c.hole), Position: position})
+	c.x.find(c.id, offset-1, Finding{What: what, File: c.f.path, Offset: c.byteOffset(c.hole), Position: position})
 }
 
-// wrong reports an entry that says something else than the log.
-func (c *fileCheck) wrong(b []byte, offset, position, got uint64) {
+// reportMismatch reports an entry that differs from the log. position is where the message is, and got is the position
+// in the entry.
+func (c *fileCheck) reportMismatch(b []byte, offset, position, got uint64) {
 	x := c.x
-	if len(x.found) >= mostFindings {
-		x.over++
+	if len(x.found) >= maxFindings {
+		x.omitted++
 		return
 	}
 	name := x.tally.nameOf(c.id.topic, c.id.queue)
-	f := Finding{File: c.f.path, Offset: c.place(offset), Position: got}
+	f := Finding{File: c.f.path, Offset: c.byteOffset(offset), Position: got}
 	switch {
 	case got == position:
-		f.What = fmt.Sprintf("the index entry of %s offset %d has size %d, tag hash %016x and order hash %016x, which its record does not have",
+		f.What = fmt.Sprintf("the index entry of %s offset %d has size %d, tag hash %016x and order hash %016x, which do not match its record",
 			name, offset, binary.LittleEndian.Uint32(b[8:]), binary.LittleEndian.Uint64(b[16:]), binary.LittleEndian.Uint64(b[24:]))
 	default:
-		f.What = fmt.Sprintf("the index entry of %s offset %d %s; its message lies at position %d", name, offset, x.pointsTo(got), position)
+		f.What = fmt.Sprintf("the index entry of %s offset %d %s; its message is at position %d", name, offset, x.pointsTo(got), position)
 	}
 	x.find(c.id, offset, f)
 }
 
-// pointsTo says in words what lies at a position that an index entry names.
+// pointsTo describes what is at the log position that a wrong index entry names.
 func (x *indexCheck) pointsTo(position uint64) string {
 	r, err := x.r.ReadRecord(position)
 	if err != nil {
@@ -377,19 +380,19 @@ func (x *indexCheck) pointsTo(position uint64) string {
 	}
 	if r.Header.Type == codec.TypeDelayed {
 		p := codec.ParseDelayedPlace(r.Assigned)
-		return fmt.Sprintf("points to position %d, where a delayed message of %s lies", position, x.tally.nameOf(p.Topic, p.Queue))
+		return fmt.Sprintf("points to position %d, which holds a delayed message of %s", position, x.tally.nameOf(p.Topic, p.Queue))
 	}
 	if r.Header.Type != codec.TypeMessage {
 		return fmt.Sprintf("points to no message: there is a %s record at position %d", TypeName(r.Header.Type), position)
 	}
 	p := codec.ParseMessagePlace(r.Assigned)
-	return fmt.Sprintf("points to position %d, where the message of %s offset %d lies: two index entries for one message", position, x.tally.nameOf(p.Topic, p.Queue), p.Offset)
+	return fmt.Sprintf("points to position %d, which holds the message of %s offset %d: two index entries for one message", position, x.tally.nameOf(p.Topic, p.Queue), p.Offset)
 }
 
-// behindEnd looks for entries behind the end of a queue. Entries of messages that lie behind the end of the log are what a
-// kill, a cut or a running broker leaves: they are stored before the log is durable. One that names a position of the log
-// is of none of them.
-func (x *indexCheck) behindEnd(id queueID, q *queueTally, f indexFile) error {
+// checkPastEnd looks for entries past the end of a queue. Entries are written before the log is durable, so a crash, a
+// cut or a running broker can leave entries that point past the end of the log. Those get a note. An entry that points
+// into the log is a finding.
+func (x *indexCheck) checkPastEnd(id queueID, q *queueTally, f indexFile) error {
 	file, err := os.Open(f.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		x.gone++
@@ -411,8 +414,8 @@ func (x *indexCheck) behindEnd(id queueID, q *queueTally, f indexFile) error {
 		return err
 	}
 	position := binary.LittleEndian.Uint64(b[:])
-	what := fmt.Sprintf("the index of %s has an entry for offset %d, and the queue ends at %d", x.tally.nameOf(id.topic, id.queue), offset, q.next)
-	// That of a message that was delayed names its record, which lies before the FIRE that may be lost.
+	what := fmt.Sprintf("the index of %s has an entry for offset %d, but the queue ends at %d", x.tally.nameOf(id.topic, id.queue), offset, q.next)
+	// The entry of a delayed message points to its DELAYED record, which may have survived although its FIRE was lost.
 	delayed := binary.LittleEndian.Uint32(b[12:])&delay.QueueEntryFlag != 0
 	if position < x.tail.End && x.tail.Damage == nil && !delayed {
 		x.find(id, offset, Finding{What: what + ": it " + x.pointsTo(position), File: f.path, Offset: at, Position: position})
@@ -422,10 +425,10 @@ func (x *indexCheck) behindEnd(id queueID, q *queueTally, f indexFile) error {
 	return nil
 }
 
-// firstUsed is the offset of the first byte of an index file from off on that is not zero; -1 if there is none.
+// firstUsed returns the offset of the first nonzero byte at or after off in an index file, or -1 if there is none.
 func firstUsed(file *os.File, off int64, buf []byte) (int64, error) {
 	for off < consumequeue.FileBytes {
-		// Most of the file is a hole; where the file system cannot tell, all of it is read.
+		// Most of the file is a hole. If the file system cannot skip holes, the whole file is read.
 		at, err := unix.Seek(int(file.Fd()), off, unix.SEEK_DATA)
 		if errors.Is(err, unix.ENXIO) {
 			return -1, nil
@@ -451,16 +454,16 @@ func firstUsed(file *os.File, off int64, buf []byte) (int64, error) {
 }
 
 func (x *indexCheck) find(id queueID, offset uint64, f Finding) {
-	if len(x.found) >= mostFindings {
-		x.over++
+	if len(x.found) >= maxFindings {
+		x.omitted++
 		return
 	}
 	x.found = append(x.found, indexFinding{f, id, offset})
 }
 
-// settle reports what was found, unless a running broker explains it: then the log has gone on meanwhile, and says what became
-// of the queues.
-func (x *indexCheck) settle() error {
+// reportFindings reports the findings that were held back. It first reads the records that a running broker has
+// appended in the meantime, and drops the findings about messages that those records removed.
+func (x *indexCheck) reportFindings() error {
 	if len(x.found) == 0 {
 		return nil
 	}
@@ -469,9 +472,9 @@ func (x *indexCheck) settle() error {
 		return err
 	}
 	defer now.Close()
-	later := newTally(newReport(x.dir), x.tail.End, x.tally.segmentBytes) // what it finds is not looked at
-	later.whole = false
-	later.read, later.files = now.ReadRecord, x.placeOf
+	later := newTally(newReport(x.dir), x.tail.End, x.tally.segmentBytes) // its own findings are ignored
+	later.complete = false
+	later.read, later.placeOf = now.ReadRecord, x.placeOf
 	purged := map[uint32]bool{}
 	var state stateDecoder
 	if _, err := now.ReadRecord(x.tail.End); err == nil && x.tail.Damage == nil {
@@ -501,6 +504,6 @@ func (x *indexCheck) settle() error {
 		}
 		x.report.find(f.Finding)
 	}
-	x.report.FindingsLeftOff += x.over
+	x.report.FindingsLeftOff += x.omitted
 	return nil
 }

@@ -12,16 +12,16 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Line is one record as Dump gives it out. What a record does not have is empty. A topic or group whose name
-// is not known stands there as #id.
+// Line is the description of one record that Dump returns. Fields that do not apply to the record are empty. A topic or
+// group whose name is unknown appears as # followed by its id.
 type Line struct {
-	File     string     `json:"file,omitempty"` // name of the file that was moved aside; empty for a record of the log
+	File     string     `json:"file,omitempty"` // name of the moved-aside file; empty for a record in the log
 	Position uint64     `json:"position"`
-	Size     int64      `json:"size"` // on disk, the padding included
+	Size     int64      `json:"size"` // bytes on disk, including the padding
 	Type     string     `json:"type"`
 	Epoch    uint32     `json:"epoch"`
-	Stored   time.Time  `json:"stored"`         // the record's wall clock
-	Born     *time.Time `json:"born,omitempty"` // of a message: when it was stored first. A copy is stored later
+	Stored   time.Time  `json:"stored"`         // wall-clock time of the record
+	Born     *time.Time `json:"born,omitempty"` // when the message was first stored; for a copy, earlier than Stored
 	Topic    string     `json:"topic,omitempty"`
 	Queue    *uint16    `json:"queue,omitempty"`
 	Offset   *uint64    `json:"offset,omitempty"`
@@ -33,26 +33,26 @@ type Line struct {
 	OrderKey  string `json:"order_key,omitempty"`
 
 	Group   string `json:"group,omitempty"`
-	Session string `json:"session,omitempty"` // in decimal; as a string: it may not fit a double
-	Detail  string `json:"detail,omitempty"`  // what the record says beyond that, in words
+	Session string `json:"session,omitempty"` // a decimal string, because the id may not fit a float64
+	Detail  string `json:"detail,omitempty"`  // the remaining contents of the record, for people to read
 
-	Compression string `json:"compression,omitempty"` // of Body, which is as stored
-	Body        []byte `json:"body,omitempty"`        // with Filter.Body
+	Compression string `json:"compression,omitempty"` // compression of Body, which is not decompressed
+	Body        []byte `json:"body,omitempty"`        // only with Filter.Body
 }
 
-// mostRuns is how many runs or leases Detail lists.
-const mostRuns = 8
+// maxDetailItems is the maximum number of runs or leases that Line.Detail lists.
+const maxDetailItems = 8
 
 // describer turns records into lines.
 type describer struct {
 	names   *names
 	body    bool
-	aheadMs int64 // wall clock minus the clock that stamps records
+	aheadMs int64 // the wall clock minus the delay clock
 
-	state   stateDecoder
-	touched touched
-	done    map[queueOfSub]uint64 // offsets that assigned groups have committed, as far as records were read
-	view    codec.View
+	state     stateDecoder
+	touched   touched
+	committed map[queueOfSub]uint64 // committed offsets of assigned groups, from the records read so far
+	view      codec.View
 }
 
 type queueOfSub struct {
@@ -60,7 +60,7 @@ type queueOfSub struct {
 	queue uint16
 }
 
-// line describes a record. What it touches is in d.touched until the next one.
+// line describes a record. Until the next call, d.touched lists what the record concerns.
 func (d *describer) line(r *mmaplog.Record, rec *decoded, broken error) *Line {
 	h := &r.Header
 	d.touched.reset()
@@ -83,9 +83,9 @@ func (d *describer) line(r *mmaplog.Record, rec *decoded, broken error) *Line {
 			l.Detail = fmt.Sprintf("entry %d of term %d; committed up to entry %d", e.Index, h.Term, e.Commit)
 		}
 	case rec.fire != nil:
-		d.fires(l, rec.fire)
+		d.fire(l, rec.fire)
 	case rec.recall != nil:
-		d.recalled(l, rec.recall)
+		d.recall(l, rec.recall)
 	case rec.grant != nil, rec.keep != nil, rec.settle != nil, rec.change != nil, rec.expire != nil, rec.unreadable != nil:
 		d.leases(l, rec)
 	default:
@@ -100,7 +100,7 @@ func (d *describer) message(l *Line, r *mmaplog.Record) {
 	d.stored(l, r, p.Topic, &p.Queue, &p.Offset, p.ID)
 }
 
-// stored describes what a message is, wherever it stands.
+// stored fills in the fields that MESSAGE, COPY and DELAYED records have in common. offset is nil for a DELAYED record.
 func (d *describer) stored(l *Line, r *mmaplog.Record, topic uint32, queue *uint16, offset *uint64, id codec.MessageID) {
 	l.Topic, l.Queue, l.Offset, l.ID = d.names.topic(topic), queue, offset, id.String()
 	if offset == nil {
@@ -136,7 +136,7 @@ func (d *describer) stored(l *Line, r *mmaplog.Record, topic uint32, queue *uint
 	}
 }
 
-// dueText is when a delayed message is due, and by which clock.
+// dueText formats the due time of a delayed message, and says if it is a calendar time.
 func (d *describer) dueText(kind codec.DelayKind, dueMs int64) string {
 	const layout = "2006-01-02T15:04:05.000Z"
 	if kind == codec.DelayCalendar {
@@ -145,8 +145,9 @@ func (d *describer) dueText(kind codec.DelayKind, dueMs int64) string {
 	return time.UnixMilli(dueMs + d.aheadMs).UTC().Format(layout)
 }
 
-// of sets topic and group of a line by the subscription that its record is about.
-func (d *describer) of(l *Line, sub uint32) (topic uint32) {
+// setSubscription sets the topic and the group of l to those of a subscription. It returns the topic's id, or 0 if the
+// subscription is unknown.
+func (d *describer) setSubscription(l *Line, sub uint32) (topic uint32) {
 	s, ok := d.names.subs[sub]
 	if !ok {
 		return 0
@@ -165,7 +166,7 @@ func (d *describer) session(l *Line, session uint64) {
 	d.touched.sessions = append(d.touched.sessions, session)
 }
 
-// token is a fencing token in words.
+// token formats a fencing token as epoch-number.
 func token(t uint64) string { return fmt.Sprintf("%d-%d", t>>32, t&(1<<32-1)) }
 
 var runKinds = map[codec.RunKind]string{
@@ -176,21 +177,21 @@ var runKinds = map[codec.RunKind]string{
 
 var changeKinds = map[codec.ChangeKind]string{
 	codec.ChangeRenewed: "renewed", codec.ChangeShortened: "shortened", codec.ChangeReleased: "released", codec.ChangeFailed: "failed",
-	codec.ChangePostponed: "postponed", codec.ChangeTaken: "taken back", codec.ChangeUnseen: "given back unseen", codec.ChangeRejected: "rejected", codec.ChangeTooLate: "too late to begin",
+	codec.ChangePostponed: "postponed", codec.ChangeTaken: "taken back", codec.ChangeUnseen: "released unseen", codec.ChangeRejected: "rejected", codec.ChangeTooLate: "too late to begin",
 	codec.ChangeExtended: "extended", codec.ChangeFitted: "as long as its message asks", codec.ChangeStalled: "taken from a stalled holder",
 }
 
 var endCauses = map[codec.EndCause]string{codec.EndExpired: "expired", codec.EndFenced: "fenced", codec.EndLeft: "left"}
 
-// word is the name of a number of an enumeration.
-func word[K interface{ ~uint8 }](words map[K]string, k K) string {
+// enumName returns the name of an enumeration value, or "kind N" if it has none.
+func enumName[K interface{ ~uint8 }](words map[K]string, k K) string {
 	if w, ok := words[k]; ok {
 		return w
 	}
 	return fmt.Sprintf("kind %d", k)
 }
 
-// runText is a run of offsets of one queue.
+// runText formats a run of offsets as queue:first-last, or as queue:offset if it has only one.
 func runText(queue uint16, offset uint64, count uint64) string {
 	if count == 1 {
 		return fmt.Sprintf("%d:%d", queue, offset)
@@ -198,22 +199,22 @@ func runText(queue uint16, offset uint64, count uint64) string {
 	return fmt.Sprintf("%d:%d-%d", queue, offset, offset+count-1)
 }
 
-// detail is a head and the first of a list.
+// detail builds the text of Line.Detail: a prefix, followed by at most maxDetailItems items and the number of the rest.
 type detail struct {
 	strings.Builder
 	n int
 }
 
 func (t *detail) item(format string, args ...any) {
-	if t.n++; t.n <= mostRuns {
+	if t.n++; t.n <= maxDetailItems {
 		t.WriteString(" ")
 		fmt.Fprintf(t, format, args...)
 	}
 }
 
 func (t *detail) text() string {
-	if t.n > mostRuns {
-		fmt.Fprintf(t, " and %d more", t.n-mostRuns)
+	if t.n > maxDetailItems {
+		fmt.Fprintf(t, " and %d more", t.n-maxDetailItems)
 	}
 	return t.String()
 }
@@ -221,7 +222,7 @@ func (t *detail) text() string {
 func (d *describer) runs(t *detail, topic uint32, runs []codec.GrantRun) {
 	for _, run := range runs {
 		d.touched.run(topic, run.Queue, run.Offset, uint64(run.Count))
-		t.item("%s %s", runText(run.Queue, run.Offset, uint64(run.Count)), word(runKinds, run.Kind))
+		t.item("%s %s", runText(run.Queue, run.Offset, uint64(run.Count)), enumName(runKinds, run.Kind))
 	}
 }
 
@@ -230,17 +231,17 @@ func (d *describer) leases(l *Line, rec *decoded) {
 	switch {
 	case rec.grant != nil:
 		r := rec.grant
-		topic := d.of(l, r.Sub)
+		topic := d.setSubscription(l, r.Sub)
 		d.session(l, r.Session)
 		fmt.Fprintf(&t, "sub %d, token %d-%d, until %d:", r.Sub, l.Epoch, r.Number, r.DeadlineMs)
 		d.runs(&t, topic, r.Runs)
 	case rec.keep != nil:
-		topic := d.of(l, rec.keep.Sub)
-		fmt.Fprintf(&t, "sub %d, not given out yet:", rec.keep.Sub)
+		topic := d.setSubscription(l, rec.keep.Sub)
+		fmt.Fprintf(&t, "sub %d, not delivered yet:", rec.keep.Sub)
 		d.runs(&t, topic, rec.keep.Runs)
 	case rec.settle != nil:
 		r := rec.settle
-		topic := d.of(l, r.Sub)
+		topic := d.setSubscription(l, r.Sub)
 		d.session(l, r.Session)
 		fmt.Fprintf(&t, "sub %d:", r.Sub)
 		for _, run := range r.Runs {
@@ -249,31 +250,31 @@ func (d *describer) leases(l *Line, rec *decoded) {
 		}
 	case rec.change != nil:
 		r := rec.change
-		topic := d.of(l, r.Sub)
+		topic := d.setSubscription(l, r.Sub)
 		d.session(l, r.Session)
 		fmt.Fprintf(&t, "sub %d:", r.Sub)
 		for _, e := range r.Entries {
 			d.touched.run(topic, e.Queue, e.Offset, 1)
-			t.item("%d:%d by %s %s, at %d", e.Queue, e.Offset, token(e.Token), word(changeKinds, e.Kind), e.AtMs)
+			t.item("%d:%d by %s %s, at %d", e.Queue, e.Offset, token(e.Token), enumName(changeKinds, e.Kind), e.AtMs)
 		}
 	case rec.expire != nil:
 		fmt.Fprintf(&t, "%d leases:", len(rec.expire.Entries))
 		d.releases(l, &t, rec.expire.Entries)
 	case rec.unreadable != nil:
 		r := rec.unreadable
-		topic := d.of(l, r.Sub)
+		topic := d.setSubscription(l, r.Sub)
 		d.touched.run(topic, r.Queue, r.Offset, 1)
 		fmt.Fprintf(&t, "sub %d: %d:%d by %s", r.Sub, r.Queue, r.Offset, token(r.Token))
 	}
 	l.Detail = t.text()
 }
 
-// releases lists leases that end without their holder's word. They may be of several subscriptions; a line has a topic
-// and a group if all are of one.
+// releases lists leases that end without a request from their holder. They may belong to several subscriptions, so the
+// line names a topic or a group only if all of them share it.
 func (d *describer) releases(l *Line, t *detail, entries []codec.ReleaseEntry) {
 	for i, e := range entries {
 		var own Line
-		topic := d.of(&own, e.Sub)
+		topic := d.setSubscription(&own, e.Sub)
 		d.touched.run(topic, e.Queue, e.Offset, 1)
 		t.item("sub %d %d:%d by %s", e.Sub, e.Queue, e.Offset, token(e.Token))
 		if i == 0 {
@@ -296,7 +297,7 @@ var ops = map[codec.Op]string{codec.OpCreate: "create", codec.OpUpdate: "update"
 func (d *describer) group(l *Line, t *detail, op codec.Op, id uint32) {
 	l.Group = d.names.group(id)
 	d.touched.groups = append(d.touched.groups, id)
-	fmt.Fprintf(t, "%s group %d", word(ops, op), id)
+	fmt.Fprintf(t, "%s group %d", enumName(ops, op), id)
 }
 
 func (d *describer) topicRules(l *Line, t *detail, r *codec.TopicRules) {
@@ -330,7 +331,7 @@ func (d *describer) others(l *Line, rec *decoded) {
 		r := rec.topic
 		l.Topic = d.names.topic(r.ID)
 		d.touched.wholeTopic(r.ID)
-		fmt.Fprintf(&t, "%s topic %d", word(ops, r.Op), r.ID)
+		fmt.Fprintf(&t, "%s topic %d", enumName(ops, r.Op), r.ID)
 		if r.Op == codec.OpCreate || r.Op == codec.OpUpdate {
 			fmt.Fprintf(&t, ", %d queues", r.Queues)
 		}
@@ -342,24 +343,24 @@ func (d *describer) others(l *Line, rec *decoded) {
 		d.group(l, &t, rec.groupRules.Op, rec.groupRules.ID)
 	case rec.subscribe != nil:
 		r := rec.subscribe
-		d.of(l, r.Sub)
-		fmt.Fprintf(&t, "sub %d, %d filter tags, starts at %v", r.Sub, len(r.Filter), r.Starts[:min(len(r.Starts), mostRuns)])
+		d.setSubscription(l, r.Sub)
+		fmt.Fprintf(&t, "sub %d, %d filter tags, starts at %v", r.Sub, len(r.Filter), r.Starts[:min(len(r.Starts), maxDetailItems)])
 	case rec.reset != nil:
 		r := rec.reset
-		d.of(l, r.Sub)
+		d.setSubscription(l, r.Sub)
 		fmt.Fprintf(&t, "sub %d goes on, ", r.Sub)
 		if r.DropDead {
 			t.WriteString("without its dead letters, ")
 		}
 		t.WriteString("queue and offset:")
 		for _, q := range r.Queues {
-			delete(d.done, queueOfSub{r.Sub, q.Queue})
+			delete(d.committed, queueOfSub{r.Sub, q.Queue})
 			t.item("%d at %d", q.Queue, q.Next)
 		}
 	case rec.join != nil, rec.assign != nil, rec.commit != nil:
 		d.assigned(l, &t, rec)
 	case rec.filter != nil:
-		d.of(l, rec.filter.Sub)
+		d.setSubscription(l, rec.filter.Sub)
 		fmt.Fprintf(&t, "sub %d, %d filter tags", rec.filter.Sub, len(rec.filter.Filter))
 	case rec.retain != nil:
 		r := rec.retain
@@ -394,9 +395,9 @@ func (d *describer) others(l *Line, rec *decoded) {
 		fmt.Fprintf(&t, "version %d", rec.format.Version)
 	case rec.tick != nil:
 		describeTick(&t, rec.tick)
-	case rec.user != nil: // what log-ins are checked with stays out of it
+	case rec.user != nil: // the password verifier is not printed
 		r := rec.user
-		fmt.Fprintf(&t, "%s user %d %q, %d rights", word(ops, r.Op), r.ID, r.Name, len(r.Rights))
+		fmt.Fprintf(&t, "%s user %d %q, %d rights", enumName(ops, r.Op), r.ID, r.Name, len(r.Rights))
 	case rec.sessionOwner != nil:
 		r := rec.sessionOwner
 		d.session(l, r.Session)
@@ -424,7 +425,7 @@ func (d *describer) others(l *Line, rec *decoded) {
 			l.Group = d.names.group(g)
 			d.touched.groups = append(d.touched.groups, g)
 		}
-		fmt.Fprintf(&t, "%s, releases %d:", word(endCauses, r.Cause), len(r.Releases))
+		fmt.Fprintf(&t, "%s, releases %d:", enumName(endCauses, r.Cause), len(r.Releases))
 		group := l.Group
 		d.releases(l, &t, r.Releases)
 		if group != "" {

@@ -31,13 +31,13 @@ func (d *describer) assigned(l *Line, t *detail, rec *decoded) {
 		}
 	case rec.commit != nil:
 		r := rec.commit
-		topic := d.of(l, r.Sub)
-		fmt.Fprintf(t, "sub %d has done what lies below, queue and offset:", r.Sub)
+		topic := d.setSubscription(l, r.Sub)
+		fmt.Fprintf(t, "sub %d commits, queue and offset:", r.Sub)
 		for _, q := range r.Queues {
 			at := queueOfSub{r.Sub, q.Queue}
-			from := min(d.done[at], q.Next)
+			from := min(d.committed[at], q.Next)
 			d.touched.run(topic, q.Queue, from, q.Next-from)
-			d.done[at] = q.Next
+			d.committed[at] = q.Next
 			t.item("%d at %d", q.Queue, q.Next)
 		}
 	}

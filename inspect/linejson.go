@@ -6,8 +6,8 @@ import (
 	"unicode/utf8"
 )
 
-// MarshalJSON has keys and tags that are no UTF-8 in fields of their own, in base64: as texts two of them might look
-// alike.
+// MarshalJSON encodes the line. A key or tag that is not valid UTF-8 goes into a separate field in base64, because as
+// JSON strings two different values could look the same.
 func (l *Line) MarshalJSON() ([]byte, error) {
 	type line Line
 	shown := struct {
@@ -30,7 +30,7 @@ func (l *Line) MarshalJSON() ([]byte, error) {
 	}
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
-	e.SetEscapeHTML(false) // whoever encodes the line decides about that
+	e.SetEscapeHTML(false) // the caller's encoder decides whether to escape
 	err := e.Encode(&shown)
 	return b.Bytes(), err
 }

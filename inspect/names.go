@@ -6,13 +6,13 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// names knows what ids stand for, from the records that gave them out and from the rows of a snapshot. Ids are never reused, so
-// what was deleted keeps its name.
+// names maps ids to names and owners. It learns them from the records that create the ids and from snapshot rows. Ids
+// are never reused, so a deleted topic or group keeps its name.
 type names struct {
 	topics   map[uint32]string
 	groups   map[uint32]string
 	subs     map[uint32]subscription
-	sessions map[uint64]uint32 // group; live ones, and ended ones that the snapshot remembers
+	sessions map[uint64]uint32 // group of each live session, and of ended ones that the snapshot lists
 }
 
 type subscription struct{ group, topic uint32 }
@@ -31,7 +31,7 @@ func named(names map[uint32]string, id uint32) string {
 func (n *names) topic(id uint32) string { return named(n.topics, id) }
 func (n *names) group(id uint32) string { return named(n.groups, id) }
 
-// learn takes what a record says about names.
+// learn stores the names and owners that a record defines.
 func (n *names) learn(d *decoded) {
 	switch {
 	case d.topic != nil && len(d.topic.Name) > 0:
@@ -47,14 +47,14 @@ func (n *names) learn(d *decoded) {
 	}
 }
 
-// forget drops what no later record can name.
+// forget drops a session when its SESSION_END is read, because no later record can refer to it.
 func (n *names) forget(d *decoded) {
 	if d.sessionEnd != nil {
 		delete(n.sessions, d.sessionEnd.Session)
 	}
 }
 
-// learnRow takes what a row of a snapshot says about names.
+// learnRow stores the names and owners that a snapshot row defines.
 func (n *names) learnRow(r *rowValue) {
 	switch r.kind {
 	case codec.RowTopic:

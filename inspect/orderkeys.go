@@ -33,7 +33,7 @@ func (d *describer) orderKeys(l *Line, t *detail, rec *decoded) {
 	case rec.leaseKeys != nil:
 		fmt.Fprintf(t, "%d messages:", len(rec.leaseKeys.Messages))
 		for _, m := range rec.leaseKeys.Messages {
-			topic := d.of(l, m.Sub)
+			topic := d.setSubscription(l, m.Sub)
 			d.touched.run(topic, m.Queue, m.Offset, 1)
 			t.item("sub %d %d:%d has key %016x", m.Sub, m.Queue, m.Offset, m.Key)
 		}

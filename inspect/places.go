@@ -8,13 +8,13 @@ import (
 	"github.com/leasemq/leasemq/consumequeue"
 )
 
-// places are where the messages of a queue lie, by offset: for each the position of its record, and a checksum of what else its
-// index entry must say. 12 bytes a message.
+// places holds the expected index entries of one queue, by offset. For each message it has the position of the record
+// and a checksum of the rest of the entry, which take 12 bytes.
 type places struct {
-	pieces []piece // by first
+	pieces []piece // sorted by first
 }
 
-// piece is consecutive offsets within one index file.
+// piece holds consecutive offsets within one index file.
 type piece struct {
 	first     uint64
 	positions []uint64
@@ -23,7 +23,7 @@ type piece struct {
 
 func (p *piece) end() uint64 { return p.first + uint64(len(p.positions)) }
 
-// add notes a message at an offset above all others.
+// add adds a message, whose offset must be greater than all earlier ones.
 func (p *places) add(offset, position uint64, sum uint32) {
 	last := len(p.pieces) - 1
 	if last < 0 || p.pieces[last].end() != offset || offset%consumequeue.FileEntries == 0 {
@@ -34,7 +34,7 @@ func (p *places) add(offset, position uint64, sum uint32) {
 	x.positions, x.sums = append(x.positions, position), append(x.sums, sum)
 }
 
-// at finds a message.
+// at returns the position and the checksum for an offset, or false if the offset is unknown.
 func (p *places) at(offset uint64) (position uint64, sum uint32, ok bool) {
 	i := sort.Search(len(p.pieces), func(i int) bool { return p.pieces[i].end() > offset })
 	if i == len(p.pieces) || p.pieces[i].first > offset {
@@ -44,7 +44,7 @@ func (p *places) at(offset uint64) (position uint64, sum uint32, ok bool) {
 	return x.positions[offset-x.first], x.sums[offset-x.first], true
 }
 
-// dropBefore forgets messages below an offset, as far as whole pieces go.
+// dropBefore drops the pieces that are entirely below offset.
 func (p *places) dropBefore(offset uint64) {
 	n := 0
 	for n < len(p.pieces) && p.pieces[n].end() <= offset {
@@ -53,15 +53,16 @@ func (p *places) dropBefore(offset uint64) {
 	p.pieces = append([]piece(nil), p.pieces[n:]...)
 }
 
-// An index entry is {u64 position, u32 size, u32 flags, u64 tag hash, u64 order hash} (docs/reference/file-formats.md).
+// entryRest is the offset of the first field after the position in an index entry, which is {u64 position, u32 size,
+// u32 flags, u64 tag hash, u64 order hash} (docs/reference/file-formats.md).
 const entryRest = 8
 
-// entrySum is the checksum of an index entry behind its position.
+// entrySum returns the checksum of an index entry without its position.
 func entrySum(entry []byte) uint32 {
 	return codec.Checksum(0, entry[entryRest:consumequeue.EntryBytes])
 }
 
-// expectedEntry is the index entry that a message record must have.
+// expectedEntry returns the encoded index entry that a MESSAGE record must have.
 func expectedEntry(h *codec.Header, p *codec.MessagePlace, v *codec.View) (b [consumequeue.EntryBytes]byte) {
 	binary.LittleEndian.PutUint64(b[0:], h.Position)
 	binary.LittleEndian.PutUint32(b[8:], h.Length)

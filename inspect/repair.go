@@ -13,29 +13,32 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// Plan is what Repair would do to a log that keeps a broker from starting.
+// Plan describes what Repair would do to a log that prevents a broker from starting.
 type Plan struct {
 	Dir    string   `json:"dir"`
-	Needed bool     `json:"needed"` // false: there is nothing to repair
-	At     uint64   `json:"at"`     // the log is cut here: what lies at or behind it leaves the log
-	Damage *Finding `json:"damage"` // why; nil where somebody else has named the position
+	Needed bool     `json:"needed"` // false if there is nothing to repair
+	At     uint64   `json:"at"`     // position of the cut; everything from here on leaves the log
+	Damage *Finding `json:"damage"` // the reason for the cut; nil if the caller chose the position
 
-	// Headings are segment files of which only the header is damaged. They are written anew, before anything is cut: whether there is
-	// something to be cut besides is seen by planning again afterwards. At and what follows says nothing then.
+	// Headings lists the segment files in which only the header is damaged. If a plan without a given position lists
+	// any, Repair only rewrites those headers, and At and the fields below have no meaning. Plan again afterwards to
+	// find out whether the log must also be cut.
 	Headings []string `json:"headings"`
 
 	Moves   []Move `json:"moves"`
-	Records int    `json:"records"` // good ones in what leaves the log
+	Records int    `json:"records"` // number of valid records that leave the log
 	Bytes   int64  `json:"bytes"`
-	Promise uint64 `json:"promise"` // a record that leaves the log, or a snapshot beyond At, says that all below was durable; 0: none does
+	// Promise is the highest position below which the log was durable, according to a record that leaves the log or a
+	// snapshot beyond At. It is 0 if none of them shows that anything beyond At was durable.
+	Promise uint64 `json:"promise"`
 
-	Snapshots []string `json:"snapshots"` // files that are set aside, because they reach beyond At
-	Replay    uint64   `json:"replay"`    // the next start replays from here on: a snapshot that stays, or the beginning of the log
-	// Uncovered: the log no longer has its beginning, and no good snapshot that stays stands for it. A broker does not
-	// start on what is left.
+	Snapshots []string `json:"snapshots"` // snapshots that are set aside because they are beyond At
+	Replay    uint64   `json:"replay"`    // where the next start replays from: a snapshot, or the log's beginning
+	// Uncovered means that the beginning of the log was deleted, and that no valid snapshot at or below At covers it. A
+	// broker could not start after the cut.
 	Uncovered bool `json:"uncovered"`
-	// Missing: the state needs messages from the position Need on, and the segment file that held the first of them is gone: the
-	// log begins at First. A broker does not start on that either.
+	// Missing means that the state needs the log from position Need on, but the segment with that position is gone and
+	// the log begins at First. A broker could not start in this case either.
 	Missing bool   `json:"missing"`
 	Need    uint64 `json:"need"`
 	First   uint64 `json:"first"`
@@ -43,47 +46,47 @@ type Plan struct {
 	beyond []uint64
 }
 
-// Move is one file of the log that is moved aside as a whole, or copied and cut.
+// Move describes one segment file that is either moved aside entirely, or copied aside and then cut.
 type Move struct {
 	Segment string `json:"segment"`
-	Copied  bool   `json:"copied"` // the file stays, with what lies before From
+	Copied  bool   `json:"copied"` // the file stays in the log with its data below From
 	From    uint64 `json:"from"`   // position of the first byte that leaves the log
 	Records int    `json:"records"`
 	Bytes   int64  `json:"bytes"`
 }
 
-// Done is what Repair did; after an error, what was done by then.
+// Done describes what Repair did. After an error, it describes the steps that were completed.
 type Done struct {
 	Moved     []Moved  `json:"moved"`
-	Records   int      `json:"records"` // good ones in what was moved
+	Records   int      `json:"records"` // number of valid records that were moved
 	Bytes     int64    `json:"bytes"`
-	Snapshots []string `json:"snapshots"` // names that those have now which were set aside
-	Headings  []string `json:"headings"`  // files that hold the headers as they were which were written anew
+	Snapshots []string `json:"snapshots"` // new names of the snapshots that were set aside
+	Headings  []string `json:"headings"`  // files that preserve the old contents of the rewritten headers
 }
 
-// Moved is what became of one file of the log.
+// Moved is a Move that was carried out.
 type Moved struct {
 	Move
-	Aside string `json:"aside"` // where it is now; the copy, if it was copied
+	Aside string `json:"aside"` // new path of the file, or the path of its copy
 }
 
-// cutter finds out where a log must be cut.
+// cutter finds the position at which a log must be cut.
 type cutter struct {
 	ctx    context.Context
 	r      *mmaplog.Reader
-	usable []uint64          // positions of the snapshots that a start could begin with, newest first
-	needs  map[uint64]uint64 // by the position of such a snapshot, from where on its state needs the log
+	usable []uint64          // positions of the snapshots that recovery could load, newest first
+	needs  map[uint64]uint64 // for each usable snapshot, the first log position that its state needs
 	damage *mmaplog.DamageError
 
-	durable uint64 // position of the newest good snapshot that ends with a record that the log does not have; 0: there is none
+	durable uint64 // position of the newest valid snapshot whose last record is missing from the log, or 0
 }
 
-// PlanRepair finds where the log must be cut for a broker to start, with at 0, or looks at what a cut at that position means. It
-// changes nothing.
+// PlanRepair plans a repair without changing anything. If at is 0, it finds the position at which the log must be cut
+// so that a broker can start. Otherwise it reports the consequences of a cut at that position.
 //
-// A start does not read what lies before its snapshot, so damage there is none that it stumbles over: nothing is cut for
-// it. (What is damaged cannot be delivered; Verify shows it.) The error says that it could not look, or that the log cannot be
-// cut there.
+// Recovery does not read the log below its snapshot, so damage there causes no cut. Verify reports such damage, and the
+// affected messages cannot be delivered. PlanRepair returns an error if it cannot read the directory, or one that wraps
+// ErrPosition if the log cannot be cut at the given position.
 func PlanRepair(ctx context.Context, dir string, at uint64) (*Plan, error) {
 	r, err := mmaplog.OpenReader(nil, dir)
 	if err != nil {
@@ -103,7 +106,7 @@ func PlanRepair(ctx context.Context, dir string, at uint64) (*Plan, error) {
 		s, err := readSnapshot(store, position, uint64(r.SegmentBytes()), nil)
 		var fit error
 		if err == nil {
-			fit = anchored(r, &s.head)
+			fit = checkAnchor(r, &s.head)
 		}
 		_, unknown := errors.AsType[*mmaplog.RecordError](fit)
 		switch {
@@ -112,7 +115,7 @@ func PlanRepair(ctx context.Context, dir string, at uint64) (*Plan, error) {
 			c.needs[position] = s.logStart
 		case unknown:
 			c.durable = max(c.durable, position)
-		case err != nil && !isBad(err) && !isGone(err):
+		case err != nil && !isCorrupt(err) && !isGone(err):
 			return nil, err
 		}
 	}
@@ -122,22 +125,22 @@ func PlanRepair(ctx context.Context, dir string, at uint64) (*Plan, error) {
 		return p, nil
 	}
 	if at == 0 {
-		p.At, err = c.find()
-		c.missEnd(p.At)
+		p.At, err = c.findCut()
+		c.checkDurableEnd(p.At)
 		if d := c.damage; d != nil {
 			p.Needed, p.Damage = true, &Finding{What: d.What, File: d.File, Offset: d.Offset, Position: d.Position}
 		}
 	} else {
-		err = c.check(at)
+		err = c.checkCut(at)
 		p.Needed = true
 	}
 	if err != nil {
 		return nil, err
 	}
-	p.Replay = c.start(p.At)
+	p.Replay = c.replayStart(p.At)
 	p.First = r.First()
 	p.Uncovered = r.First() > firstPosition && c.snapshotAt(p.At) == 0
-	if p.Need, p.Missing, err = c.missing(p.At); err != nil {
+	if p.Need, p.Missing, err = c.neededStart(p.At); err != nil {
 		return nil, err
 	}
 	if !p.Needed {
@@ -146,14 +149,14 @@ func PlanRepair(ctx context.Context, dir string, at uint64) (*Plan, error) {
 	for _, position := range list {
 		if position > p.At {
 			p.beyond = append(p.beyond, position)
-			p.Promise = max(p.Promise, position) // it was published when the log was durable up to there
+			p.Promise = max(p.Promise, position) // a snapshot is published only when the log below it is durable
 			p.Snapshots = append(p.Snapshots, store.Path(position))
 		}
 	}
-	return p, p.moves(r)
+	return p, p.listMoves(r)
 }
 
-// snapshotAt is the newest usable snapshot that reaches no further than a position; 0 if there is none.
+// snapshotAt returns the position of the newest usable snapshot at or below position, or 0 if there is none.
 func (c *cutter) snapshotAt(position uint64) uint64 {
 	for _, s := range c.usable {
 		if s <= position {
@@ -163,9 +166,9 @@ func (c *cutter) snapshotAt(position uint64) uint64 {
 	return 0
 }
 
-// missing is from where on messages are needed, and whether the log that ends at a position has no longer the segment that holds
-// the first of them.
-func (c *cutter) missing(end uint64) (need uint64, missing bool, err error) {
+// neededStart returns the first log position that the state needs if the log ends at end. missing reports that the
+// segment with that position no longer exists.
+func (c *cutter) neededStart(end uint64) (need uint64, missing bool, err error) {
 	snapshot := c.snapshotAt(end)
 	if snapshot == 0 {
 		return 0, false, nil
@@ -176,7 +179,7 @@ func (c *cutter) missing(end uint64) (need uint64, missing bool, err error) {
 	if !gone() {
 		return need, false, nil
 	}
-	_, err = c.r.Scan(c.scannable(snapshot), func(rec mmaplog.Record) error {
+	_, err = c.r.Scan(c.scanStart(snapshot), func(rec mmaplog.Record) error {
 		if rec.Header.Position < snapshot || rec.Header.Type != codec.TypeRetain {
 			return c.ctx.Err()
 		}
@@ -190,17 +193,18 @@ func (c *cutter) missing(end uint64) (need uint64, missing bool, err error) {
 	return need, err == nil && gone(), err
 }
 
-// start is where a start begins to replay a log that ends at a position.
-func (c *cutter) start(end uint64) uint64 { return cmp.Or(c.snapshotAt(end), c.r.First()) }
+// replayStart returns the position at which recovery would start to replay a log that ends at end.
+func (c *cutter) replayStart(end uint64) uint64 { return cmp.Or(c.snapshotAt(end), c.r.First()) }
 
-// fileCut is the first record of the first segment that is none, or is missing, and what is wrong; the highest position if all
-// are well. A start looks at all files, wherever it begins to replay.
-func (c *cutter) fileCut() (uint64, *mmaplog.DamageError) {
+// firstBadSegment returns the position of the first record of the first segment that is invalid or missing, and the
+// damage. If all segments are intact, it returns the maximum uint64. Recovery checks all segment files, wherever its
+// replay starts.
+func (c *cutter) firstBadSegment() (uint64, *mmaplog.DamageError) {
 	size := uint64(c.r.SegmentBytes())
 	expected := c.r.First()
 	for _, s := range c.r.Segments() {
 		if s.Base%size != 0 {
-			continue // it stands outside the row
+			continue // a stray file, not part of the sequence of segments
 		}
 		if s.Problem != "" {
 			return expected, &mmaplog.DamageError{File: s.Path, Position: expected, What: s.Problem}
@@ -210,16 +214,17 @@ func (c *cutter) fileCut() (uint64, *mmaplog.DamageError) {
 	return ^uint64(0), nil
 }
 
-// find is the last position at which the log can be cut so that a start reads it without damage. An earlier cut may leave an
-// older snapshot to begin with, and more to read: so it goes on until nothing is found any more.
-func (c *cutter) find() (at uint64, err error) {
-	at, c.damage = c.fileCut()
+// findCut returns the highest position at which the log can be cut so that recovery meets no damage. A cut may leave
+// only an older snapshot, from which recovery must read more of the log. findCut therefore repeats its scan until it
+// finds no further damage.
+func (c *cutter) findCut() (at uint64, err error) {
+	at, c.damage = c.firstBadSegment()
 	for {
-		from := c.start(at)
+		from := c.replayStart(at)
 		if from >= at {
-			return at, nil // nothing is left to be read
+			return at, nil // there is nothing to replay
 		}
-		tail, err := c.r.Scan(c.scannable(from), func(mmaplog.Record) error { return c.ctx.Err() })
+		tail, err := c.r.Scan(c.scanStart(from), func(mmaplog.Record) error { return c.ctx.Err() })
 		switch {
 		case err != nil:
 			return 0, err
@@ -233,8 +238,8 @@ func (c *cutter) find() (at uint64, err error) {
 	}
 }
 
-// missEnd notes as damage that the log ends before what a snapshot says was durable.
-func (c *cutter) missEnd(end uint64) {
+// checkDurableEnd sets c.damage if the log ends below a position that a snapshot shows to have been durable.
+func (c *cutter) checkDurableEnd(end uint64) {
 	if c.damage != nil || end >= c.durable {
 		return
 	}
@@ -244,8 +249,9 @@ func (c *cutter) missEnd(end uint64) {
 	}
 }
 
-// scannable is where a scan can begin for replay to begin at a position: the segment of that may not have been made yet.
-func (c *cutter) scannable(from uint64) uint64 {
+// scanStart returns a position from which a scan covers the records at and after from. If the segment of from has not
+// been created yet, the result is in the previous segment.
+func (c *cutter) scanStart(from uint64) uint64 {
 	size := uint64(c.r.SegmentBytes())
 	for _, s := range c.r.Segments() {
 		if s.Base == from-from%size {
@@ -255,32 +261,32 @@ func (c *cutter) scannable(from uint64) uint64 {
 	return max(c.r.First(), from-min(from, size))
 }
 
-// ErrPosition is a position at which the log cannot be cut; errors.Is finds it in the error of PlanRepair.
+// ErrPosition is wrapped by the error that PlanRepair returns if the log cannot be cut at the requested position.
 var ErrPosition = errors.New("the log cannot be cut")
 
-// check says why the log cannot be cut at a position; nil if it can.
-func (c *cutter) check(at uint64) error {
+// checkCut returns an error if the log cannot be cut at the given position.
+func (c *cutter) checkCut(at uint64) error {
 	if first := c.r.First(); at < first {
 		return fmt.Errorf("%w at position %d: it begins at position %d", ErrPosition, at, first)
 	}
-	if cut, _ := c.fileCut(); at > cut {
+	if cut, _ := c.firstBadSegment(); at > cut {
 		return fmt.Errorf("%w at position %d: a segment before it is damaged or missing; cut it at position %d", ErrPosition, at, cut)
 	}
-	from := c.start(at)
+	from := c.replayStart(at)
 	if from == at {
 		return nil
 	}
 	last, boundary := from, false
-	tail, err := c.r.Scan(c.scannable(from), func(r mmaplog.Record) error {
+	tail, err := c.r.Scan(c.scanStart(from), func(r mmaplog.Record) error {
 		if r.Header.Position >= at {
 			boundary = boundary || r.Header.Position == at
-			return errEnough
+			return errStopScan
 		}
 		last = r.Header.Position
 		return c.ctx.Err()
 	})
 	switch {
-	case errors.Is(err, errEnough):
+	case errors.Is(err, errStopScan):
 	case err != nil:
 		return err
 	case at > tail.End && tail.Damage != nil:
@@ -296,8 +302,8 @@ func (c *cutter) check(at uint64) error {
 	return nil
 }
 
-// moves lists what leaves the log, file by file.
-func (p *Plan) moves(r *mmaplog.Reader) error {
+// listMoves fills in p.Moves, and counts the records that leave the log.
+func (p *Plan) listMoves(r *mmaplog.Reader) error {
 	size := uint64(r.SegmentBytes())
 	whole := p.At%size == firstPosition
 	for _, s := range r.Segments() {
@@ -332,8 +338,9 @@ func (p *Plan) moves(r *mmaplog.Reader) error {
 	})
 }
 
-// Repair does what p says: it writes headers anew, or it cuts the log, then sets aside the snapshots that reach beyond the cut. Nothing is deleted. A
-// *mmaplog.LockedError says that a broker runs. Interrupted or failed it can be planned and run again.
+// Repair carries out a plan. It either rewrites damaged headers, or cuts the log and then sets aside the snapshots
+// beyond the cut. It deletes no data. It returns a *mmaplog.LockedError if a broker is using the directory. After an
+// interruption or a failure, it is safe to plan and repair again.
 func Repair(p *Plan) (Done, error) {
 	var d Done
 	if !p.Needed {
@@ -351,7 +358,7 @@ func Repair(p *Plan) (Done, error) {
 		return d, err
 	}
 	mark := journal.CutFile(p.Dir)
-	if err := os.WriteFile(mark, nil, 0o600); err != nil { // before, since an interrupted cut counts, too
+	if err := os.WriteFile(mark, nil, 0o600); err != nil { // first, so that an interrupted cut is marked too
 		return d, err
 	}
 	report, err := mmaplog.Repair(nil, p.Dir, p.At)
@@ -379,15 +386,16 @@ func Repair(p *Plan) (Done, error) {
 	return d, nil
 }
 
-// Uncovers is why a broker would not start on what is left; nil if it would. Repair refuses then.
+// Uncovers returns the reason why a broker could not start after the repair, or nil if it could. Repair refuses a plan
+// that has such a reason.
 func (p *Plan) Uncovers() error {
 	if p.Missing {
 		return fmt.Errorf("the log begins at position %d, but messages from position %d on are still needed: a segment file is "+
-			"missing, and a broker does not start on that. Restore it from a backup", p.First, p.Need)
+			"missing, so a broker cannot start. Restore it from a backup", p.First, p.Need)
 	}
 	if !p.Uncovered {
 		return nil
 	}
-	return fmt.Errorf("the log no longer has its beginning, and no good snapshot reaches no further than position %d: "+
-		"a broker does not start on that. Restore a snapshot from a backup", p.At)
+	return fmt.Errorf("the beginning of the log was deleted, and there is no valid snapshot at or below position %d, "+
+		"so a broker cannot start. Restore a snapshot from a backup", p.At)
 }

@@ -65,8 +65,8 @@ func TestNothingToRepair(t *testing.T) {
 	r.open()
 }
 
-// TestTheEndOfTheLogIsGone: a log that lost its last segments, or was put back to what it was once, opens as if it had never been longer.
-// A snapshot knows better.
+// TestTheEndOfTheLogIsGone covers a log that has lost its last segments or was restored to an earlier state. The log
+// alone looks intact, but a snapshot shows that it was longer.
 func TestTheEndOfTheLogIsGone(t *testing.T) {
 	for what, older := range map[string]bool{"the last segments are removed": false, "a copy of an earlier log": true} {
 		t.Run(what, func(t *testing.T) {
@@ -129,8 +129,8 @@ func TestTheEndOfTheLogIsGone(t *testing.T) {
 	}
 }
 
-// TestABrokerStartsAfterARepair: what damage keeps a broker from starting is cut off, everything before it is there, and
-// everything behind it can be looked at.
+// TestABrokerStartsAfterARepair checks that a repair cuts off damage that prevents a start. Everything before the
+// damage remains, and everything after it can still be dumped.
 func TestABrokerStartsAfterARepair(t *testing.T) {
 	for what, plant := range map[string]func(r *rig, at uint64){
 		"a flipped bit":   func(r *rig, at uint64) { path, off := r.segmentOf(at); flip(r.t, path, off+66) },
@@ -253,7 +253,7 @@ func listing(t testing.TB, dir string) (list []string) {
 	return list
 }
 
-// Rot in a part of the log that a start does not read is nothing to cut everything behind it for.
+// Damage in a part of the log that recovery does not read causes no cut.
 func TestDamageBelowTheSnapshotIsNotCut(t *testing.T) {
 	r := newRig(t, nil)
 	r.busy()
@@ -269,7 +269,8 @@ func TestDamageBelowTheSnapshotIsNotCut(t *testing.T) {
 	r.open()
 }
 
-// A cut sets aside the newest snapshot; with the one before, a start has more to read, and what is damaged there counts again.
+// A cut sets aside the newest snapshot. Recovery from the previous one reads more of the log, so damage there matters
+// again.
 func TestACutIsFoundThatAnOlderSnapshotCanReplayTo(t *testing.T) {
 	r := newRig(t, nil)
 	r.busy()
@@ -378,7 +379,7 @@ func TestRepairOfALogWithoutItsBeginning(t *testing.T) {
 	r.clean("stopped")
 }
 
-// The oldest segments are gone and the state needs them: no cut mends that, and the plan says what the broker says.
+// The state needs segments that are gone. No cut can fix that, and the plan reports the same problem as the broker.
 func TestTheBeginningIsMissed(t *testing.T) {
 	r := newRig(t, nil)
 	r.fill("jobs", 3)
@@ -397,7 +398,7 @@ func TestTheBeginningIsMissed(t *testing.T) {
 	}
 }
 
-// A damaged header costs no record: it is written anew, and the broker starts with everything.
+// A damaged segment header loses no records: Repair rewrites it, and the broker starts with all data.
 func TestADamagedHeaderIsWrittenAnew(t *testing.T) {
 	r := newRig(t, nil)
 	r.fill("jobs", 3)

@@ -7,12 +7,12 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// Finding is one thing that Verify saw, and where.
+// Finding describes one problem that Verify found, and its location. Notes have the same form.
 type Finding struct {
 	What     string `json:"what"`
 	File     string `json:"file,omitempty"`
-	Offset   int64  `json:"offset"`             // in File
-	Position uint64 `json:"position,omitempty"` // in the log; 0: it is about none
+	Offset   int64  `json:"offset"`             // byte offset in File
+	Position uint64 `json:"position,omitempty"` // position in the log, or 0 if none applies
 }
 
 func (f Finding) String() string {
@@ -28,13 +28,13 @@ func (f Finding) String() string {
 	return b.String()
 }
 
-// mostFindings is how many findings, and how many notes, a report lists. The rest is counted.
-const mostFindings = 1000
+// maxFindings is the maximum number of findings, and of notes, that a report lists. Further ones are only counted.
+const maxFindings = 1000
 
 // Report is what Verify found and counted.
 type Report struct {
 	Dir             string    `json:"dir"`
-	Good            bool      `json:"good"` // there is no finding
+	Good            bool      `json:"good"` // true if there are no findings
 	Findings        []Finding `json:"findings"`
 	Notes           []Finding `json:"notes"`
 	FindingsLeftOff int       `json:"findings_left_off,omitempty"`
@@ -42,34 +42,34 @@ type Report struct {
 
 	Segments      int              `json:"segments"`
 	SegmentBytes  int64            `json:"segment_bytes"`
-	First         uint64           `json:"first"` // position of the first record; 0: there is no segment
-	End           uint64           `json:"end"`   // position behind the last good one
+	First         uint64           `json:"first"` // position of the first record, or 0 if there is no segment
+	End           uint64           `json:"end"`   // position after the last valid record
 	HowItEnds     string           `json:"how_it_ends"`
 	Records       int64            `json:"records"`
 	RecordsByType map[string]int64 `json:"records_by_type"`
-	Bytes         int64            `json:"bytes"`    // of the records
-	Messages      uint64           `json:"messages"` // in the queues now
+	Bytes         int64            `json:"bytes"`    // total size of the records
+	Messages      uint64           `json:"messages"` // messages that the queues hold now
 	Topics        int              `json:"topics"`
 	Queues        int              `json:"queues"`
-	IndexEntries  uint64           `json:"index_entries"` // that were compared
+	IndexEntries  uint64           `json:"index_entries"` // number of index entries that were compared
 	Snapshots     []SnapshotInfo   `json:"snapshots"`     // newest first
-	Aside         []string         `json:"aside"`         // files that were moved aside, of segments and snapshots
+	Aside         []string         `json:"aside"`         // segment and snapshot files that were moved aside
 }
 
-// SnapshotInfo is one snapshot.
+// SnapshotInfo describes one snapshot.
 type SnapshotInfo struct {
 	Position uint64 `json:"position"`
 	Path     string `json:"path"`
 	Rows     uint64 `json:"rows"`
-	Good     bool   `json:"good"` // all of it can be read, and it fits the log
+	Good     bool   `json:"good"` // the snapshot is fully readable and matches the log
 }
 
 func newReport(dir string) *Report {
 	return &Report{Dir: dir, Findings: []Finding{}, Notes: []Finding{}, RecordsByType: map[string]int64{}, Snapshots: []SnapshotInfo{}, Aside: []string{}}
 }
 
-// full tells that another finding would only be counted: nothing need be read for its words.
-func (r *Report) full() bool { return len(r.Findings) >= mostFindings }
+// full reports whether further findings would only be counted, not listed.
+func (r *Report) full() bool { return len(r.Findings) >= maxFindings }
 
 func (r *Report) find(f Finding) {
 	if r.full() {
@@ -80,15 +80,15 @@ func (r *Report) find(f Finding) {
 }
 
 func (r *Report) note(f Finding) {
-	if len(r.Notes) >= mostFindings {
+	if len(r.Notes) >= maxFindings {
 		r.NotesLeftOff++
 		return
 	}
 	r.Notes = append(r.Notes, f)
 }
 
-// ofDamage is what the log says about damage, as a finding.
-func ofDamage(d *mmaplog.DamageError, t *mmaplog.Tail) Finding {
+// damageFinding converts damage in the log to a finding.
+func damageFinding(d *mmaplog.DamageError, t *mmaplog.Tail) Finding {
 	what := "the log is damaged: " + d.What
 	if d.Promise != 0 {
 		who := "later record"
@@ -97,6 +97,6 @@ func ofDamage(d *mmaplog.DamageError, t *mmaplog.Tail) Finding {
 		}
 		what += fmt.Sprintf("; a %s promises that everything below position %d was durable", who, d.Promise)
 	}
-	return Finding{What: fmt.Sprintf("%s; %d good records of %d bytes lie behind it", what, t.BehindRecords, t.BehindBytes),
+	return Finding{What: fmt.Sprintf("%s; %d good records of %d bytes follow it", what, t.BehindRecords, t.BehindBytes),
 		File: d.File, Offset: d.Offset, Position: d.Position}
 }

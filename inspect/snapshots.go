@@ -12,7 +12,7 @@ import (
 	"github.com/leasemq/leasemq/snapshot"
 )
 
-// rowValue is one row of a snapshot, as a value that the next one overwrites. Of the rest only what kind says is set.
+// rowValue holds one decoded snapshot row, and is reused for the next. Only the field that matches kind is valid.
 type rowValue struct {
 	kind         codec.RowKind
 	state        codec.StateRow
@@ -50,7 +50,7 @@ type rowValue struct {
 	keyHolds     codec.KeyHolds
 	share        codec.Assign
 	member       codec.MemberRow
-	raw          []byte // of rows of delayed messages
+	raw          []byte // the undecoded row, for rows of delayed messages
 }
 
 func (r *rowValue) decode(kind codec.RowKind, b []byte) error {
@@ -130,34 +130,35 @@ func (r *rowValue) decode(kind codec.RowKind, b []byte) error {
 		r.raw = b
 		return nil
 	}
-	return errors.New("a row of that kind is not known")
+	return errors.New("the kind is unknown")
 }
 
-// snapshotState is what Verify keeps of a snapshot: where the queues begin and end in it.
+// snapshotState holds the parts of a snapshot that Verify compares with the log.
 type snapshotState struct {
-	position uint64
-	path     string
-	head     snapshot.Head
-	rows     uint64
-	logStart uint64
-	number   codec.EpochRow // of its newest epoch
-	topics   []codec.TopicRow
-	delayed  *delay.Table
+	position    uint64
+	path        string
+	head        snapshot.Head
+	rows        uint64
+	logStart    uint64
+	newestEpoch codec.EpochRow // the newest epoch and its highest grant number
+	topics      []codec.TopicRow
+	delayed     *delay.Table
 }
 
-// readSnapshot reads a whole snapshot: checksums, and every row decoded. see, if it is not nil, is given each.
-func readSnapshot(store *snapshot.Store, position, segmentBytes uint64, see func(*rowValue)) (s snapshotState, err error) {
+// readSnapshot reads a whole snapshot, verifies its checksums and decodes every row. If visit is not nil, it is called
+// for each row.
+func readSnapshot(store *snapshot.Store, position, segmentBytes uint64, visit func(*rowValue)) (s snapshotState, err error) {
 	s = snapshotState{position: position, path: store.Path(position), delayed: delay.NewTable(segmentBytes)}
 	var r rowValue
 	s.head, err = store.Read(position, func(kind codec.RowKind, b []byte) error {
 		if err := r.decode(kind, b); err != nil {
 			return fmt.Errorf("row of kind %d: %w", kind, err)
 		}
-		if err := s.take(&r); err != nil {
+		if err := s.addRow(&r); err != nil {
 			return err
 		}
-		if see != nil {
-			see(&r)
+		if visit != nil {
+			visit(&r)
 		}
 		return nil
 	})
@@ -170,16 +171,16 @@ func readSnapshot(store *snapshot.Store, position, segmentBytes uint64, see func
 	return s, err
 }
 
-func (s *snapshotState) take(r *rowValue) error {
+func (s *snapshotState) addRow(r *rowValue) error {
 	if (r.kind == codec.RowState) != (s.rows == 0) {
-		return errors.New("the counters of the state are not the first row, or stand there twice")
+		return errors.New("the STATE row must come first and appear only once")
 	}
 	s.rows++
 	switch r.kind {
 	case codec.RowState:
 		s.logStart = r.state.LogStart
 	case codec.RowEpoch:
-		s.number = r.epoch
+		s.newestEpoch = r.epoch
 	case codec.RowTopic:
 		for i, q := range r.topic.Queues {
 			if q.Begin > q.Next {
@@ -195,8 +196,8 @@ func (s *snapshotState) take(r *rowValue) error {
 	return nil
 }
 
-// isBad tells an error that says that a snapshot is no good from one of looking at it.
-func isBad(err error) bool {
+// isCorrupt reports whether err means that the contents of a snapshot are invalid, rather than that reading it failed.
+func isCorrupt(err error) bool {
 	if _, damaged := errors.AsType[*snapshot.DamagedError](err); damaged {
 		return true
 	}
@@ -206,7 +207,7 @@ func isBad(err error) bool {
 
 func isGone(err error) bool { return errors.Is(err, fs.ErrNotExist) }
 
-// listSnapshots names the snapshots, newest first; none where there is no directory for them.
+// listSnapshots returns the positions of the snapshots, newest first. It treats a missing directory as empty.
 func listSnapshots(store *snapshot.Store) ([]uint64, error) {
 	list, err := store.List()
 	if isGone(err) {
@@ -215,20 +216,21 @@ func listSnapshots(store *snapshot.Store) ([]uint64, error) {
 	return list, err
 }
 
-// anchored says why a snapshot does not fit the log; nil if it does. It follows the rules by which a start chooses one.
-func anchored(r *mmaplog.Reader, h *snapshot.Head) error {
+// checkAnchor returns an error unless the last record that a snapshot includes matches the log. It applies the rules by
+// which recovery chooses a snapshot.
+func checkAnchor(r *mmaplog.Reader, h *snapshot.Head) error {
 	size := uint64(r.SegmentBytes())
 	firstOf := func(p uint64) uint64 { return p - p%size + firstPosition }
 	if h.Position < r.First() {
 		return fmt.Errorf("it is older than the log, which begins at %d", r.First())
 	}
 	if h.LastPosition >= h.Position {
-		return fmt.Errorf("it says that the record at %d is the last one before it", h.LastPosition)
+		return fmt.Errorf("its last record is at %d, which is not below its own position", h.LastPosition)
 	}
 	rec, err := r.ReadRecord(h.LastPosition)
 	switch {
 	case errors.Is(err, mmaplog.ErrRemoved) && h.Position == r.First():
-		return nil // the record went with its segment
+		return nil // the record was deleted with its segment
 	case err != nil:
 		return fmt.Errorf("it ends with a record that the log does not have: %w", err)
 	case rec.Header.CRC != h.LastCRC || rec.Header.Epoch != h.Epoch || rec.Header.LeaseMs != h.LeaseMs || rec.Header.WallMs != h.WallMs:
@@ -236,25 +238,25 @@ func anchored(r *mmaplog.Reader, h *snapshot.Head) error {
 			"the record at position %d does not match (checksum %08x, not %08x)",
 			h.LastPosition, rec.Header.CRC, h.LastCRC)
 	}
-	next := behind(&rec.Header, size)
+	next := nextPosition(&rec.Header, size)
 	if next != h.Position && firstOf(h.Position) == h.Position && rec.Header.Type != codec.TypeSegmentEnd {
 		if end, err := r.ReadRecord(next); err == nil && end.Header.Type == codec.TypeSegmentEnd {
-			next = behind(&end.Header, size) // only the log's own closing record may lie between
+			next = nextPosition(&end.Header, size) // only a SEGMENT_END may be in between
 		}
 	}
 	if next != h.Position {
-		return fmt.Errorf("the record at %d, with which it ends, is followed by position %d", h.LastPosition, next)
+		return fmt.Errorf("its last record is at %d, and is followed by position %d instead of the snapshot's position", h.LastPosition, next)
 	}
 	return nil
 }
 
-// behind is the position behind a record.
-func behind(h *codec.Header, segmentBytes uint64) uint64 {
+// nextPosition returns the position of the record that follows h.
+func nextPosition(h *codec.Header, segmentBytes uint64) uint64 {
 	if h.Type == codec.TypeSegmentEnd {
 		return h.Position - h.Position%segmentBytes + segmentBytes + firstPosition
 	}
 	return h.Position + uint64(codec.Padded(int(h.Length)))
 }
 
-// anySegment is a size of segments for who does not look at what depends on it.
-const anySegment = 256 << 20
+// anySegmentBytes is an arbitrary segment size, for callers that use no result that depends on it.
+const anySegmentBytes = 256 << 20

@@ -25,7 +25,7 @@ var typeNames = map[codec.Type]string{
 	codec.TypeJoin: "JOIN", codec.TypeAssign: "ASSIGN", codec.TypeCommit: "COMMIT",
 }
 
-// TypeName is a record type in words.
+// TypeName returns the name of a record type, such as GRANT, or TYPE_n if the type is unknown.
 func TypeName(t codec.Type) string {
 	if name, ok := typeNames[t]; ok {
 		return name
@@ -33,7 +33,7 @@ func TypeName(t codec.Type) string {
 	return fmt.Sprintf("TYPE_%d", t)
 }
 
-// TypeNames are the names of all types, in the order of their numbers.
+// TypeNames returns the names of all record types, sorted by their numbers.
 func TypeNames() []string {
 	list := make([]string, 0, len(typeNames))
 	for _, t := range slices.Sorted(maps.Keys(typeNames)) {
@@ -42,7 +42,7 @@ func TypeNames() []string {
 	return list
 }
 
-// ParseType reads a record type from its name, in capitals or not.
+// ParseType returns the record type with the given name, ignoring case.
 func ParseType(name string) (codec.Type, error) {
 	for t, n := range typeNames {
 		if strings.EqualFold(n, name) {
@@ -52,8 +52,8 @@ func ParseType(name string) (codec.Type, error) {
 	return 0, fmt.Errorf("there is no record type %q", name)
 }
 
-// decoded is a record that changes state, as a value that the next one overwrites. One of the pointers is set; none for a
-// record of another type.
+// decoded points to one decoded state record, which is valid until the decoder's next call. The pointer for the
+// record's type is set; a GRANT_BY_KEY also sets grant. All are nil if the record is not a state record.
 type decoded struct {
 	topic        *codec.Topic
 	group        *codec.Group
@@ -96,7 +96,7 @@ type decoded struct {
 	commit       *codec.Commit
 }
 
-// stateDecoder decodes records into values that it uses again.
+// stateDecoder decodes state records into values that it reuses.
 type stateDecoder struct {
 	topic        codec.Topic
 	group        codec.Group
@@ -139,7 +139,7 @@ type stateDecoder struct {
 	commit       codec.Commit
 }
 
-// decode decodes the payload of a record that changes state.
+// decode decodes the payload of a state record. For any other type, it returns the zero value and no error.
 func (s *stateDecoder) decode(t codec.Type, payload []byte) (decoded, error) {
 	switch t {
 	case codec.TypeTopic:

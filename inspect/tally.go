@@ -11,51 +11,52 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// tally follows what can be followed with little state while the log is read: which topics there are, where their
-// queues begin and end, the numbers of grants. It compares that with each good snapshot when it comes to its position.
+// tally tracks a small part of the state while Verify reads the log: the topics, the first and next offset of each
+// queue, delayed messages and the numbers of grants. When the scan reaches the position of a valid snapshot, tally
+// compares the two.
 //
-// Where the log no longer begins at position 64 what came before is not known until the first snapshot tells. Until then
-// a queue begins to be known with its first message.
+// If the beginning of the log was deleted, the earlier state is unknown until the first snapshot supplies it. Until
+// then, tally learns of a queue from the first record that names it.
 type tally struct {
-	report *Report
-	read   func(position uint64) (mmaplog.Record, error) // of the log
-	first  uint64                                        // first position of the log
-	files  func(position uint64) (file string, offset int64)
+	report  *Report
+	read    func(position uint64) (mmaplog.Record, error) // reads a record from the log
+	first   uint64                                        // first position of the log
+	placeOf func(position uint64) (file string, offset int64)
 
-	whole    bool // nothing lies before what was read, or a snapshot stood for it
+	complete bool // the log was read from its beginning, or a snapshot has supplied the earlier state
 	topics   map[uint32]*topicTally
-	deleted  map[uint32]struct{} // topics that the log says were deleted
+	deleted  map[uint32]struct{} // ids of the topics that the log has deleted
 	logStart uint64
 
-	epoch       uint32
-	number      uint32 // of the newest grant in it
-	numberKnown bool
+	epoch            uint32
+	grantNumber      uint32 // number of the newest grant in the epoch
+	grantNumberKnown bool
 
 	state stateDecoder
 	view  codec.View
 
 	segmentBytes uint64
 	delayed      *delay.Table
-	at           codec.Header // of the record that delayed is being told of
+	current      codec.Header // header of the record being applied to delayed, for its findings
 }
 
 type topicTally struct {
-	name   string // empty: not known
-	all    bool   // queues has all that there are
-	queues []*queueTally
+	name           string // empty if unknown
+	allQueuesKnown bool   // queues is known to list all queues of the topic
+	queues         []*queueTally
 }
 
-// queueTally is one queue. What is not known is as if it were 0.
+// queueTally is the state of one queue. begin and next are 0 while they are unknown.
 type queueTally struct {
 	begin, next           uint64
 	beginKnown, nextKnown bool
-	copied                map[uint64]bool // offsets of messages that have copies: their records may be gone
+	copied                map[uint64]bool // offsets of messages with a copy, whose originals may be deleted
 	places                places
 }
 
 func newTally(report *Report, first, segmentBytes uint64) *tally {
 	t := &tally{
-		report: report, first: first, whole: first <= firstPosition, topics: map[uint32]*topicTally{}, deleted: map[uint32]struct{}{},
+		report: report, first: first, complete: first <= firstPosition, topics: map[uint32]*topicTally{}, deleted: map[uint32]struct{}{},
 		segmentBytes: segmentBytes,
 	}
 	t.delayed = t.newDelayed()
@@ -63,30 +64,30 @@ func newTally(report *Report, first, segmentBytes uint64) *tally {
 }
 
 func (t *tally) find(h *codec.Header, format string, args ...any) {
-	file, offset := t.files(h.Position)
+	file, offset := t.placeOf(h.Position)
 	t.report.find(Finding{What: fmt.Sprintf(format, args...), File: file, Offset: offset, Position: h.Position})
 }
 
-// record takes the next record of the log.
+// record checks and applies the next record of the log.
 func (t *tally) record(r *mmaplog.Record) {
 	h := &r.Header
 	t.report.RecordsByType[TypeName(h.Type)]++
 	switch h.Type {
 	case codec.TypeMessage:
-		t.message(r)
+		t.checkMessage(r)
 		return
 	case codec.TypeCopy:
-		t.copied(r)
+		t.checkCopy(r)
 		return
 	case codec.TypeDelayed:
-		t.delay(r)
+		t.checkDelayed(r)
 		return
 	case codec.TypeEpoch:
 		if h.Epoch <= t.epoch {
-			t.find(h, "an EPOCH record begins epoch %d, and epoch %d was before", h.Epoch, t.epoch)
+			t.find(h, "an EPOCH record begins epoch %d, which is not greater than the previous epoch %d", h.Epoch, t.epoch)
 		}
-		t.epoch, t.number, t.numberKnown = h.Epoch, 0, true
-		if t.whole {
+		t.epoch, t.grantNumber, t.grantNumberKnown = h.Epoch, 0, true
+		if t.complete {
 			t.delayed.StartEpoch(h.Epoch)
 		}
 		return
@@ -96,36 +97,37 @@ func (t *tally) record(r *mmaplog.Record) {
 	rec, err := t.state.decode(h.Type, r.Payload)
 	switch {
 	case err != nil:
-		t.find(h, "a %s record has a good checksum and cannot be decoded: %v", TypeName(h.Type), err)
+		t.find(h, "a %s record has a correct checksum but cannot be decoded: %v", TypeName(h.Type), err)
 	case rec.topic != nil:
-		t.topic(h, rec.topic)
+		t.checkTopic(h, rec.topic)
 	case rec.topicRules != nil:
-		t.topicRules(h, rec.topicRules)
+		t.checkTopicRules(h, rec.topicRules)
 	case rec.retain != nil:
-		t.retain(h, rec.retain)
+		t.checkRetain(h, rec.retain)
 	case rec.grant != nil:
-		t.grant(h, rec.grant)
+		t.checkGrant(h, rec.grant)
 	case rec.fire != nil:
-		t.fire(h, rec.fire)
+		t.checkFire(h, rec.fire)
 	case rec.recall != nil:
-		t.recall(h, rec.recall)
+		t.checkRecall(h, rec.recall)
 	case typeNames[h.Type] == "":
-		t.find(h, "a record has type %d, which is not known", h.Type)
+		t.find(h, "a record has the unknown type %d", h.Type)
 	}
 }
 
-// queue is a queue that a record names; nil if there is none. It is made when the topic is one whose beginnings are not known.
+// queue returns the queue that a record names, or nil if it does not exist. While the earlier state is unknown, queue
+// creates it on first use.
 func (t *tally) queue(topic uint32, queue uint16) *queueTally {
 	x := t.topics[topic]
 	if x == nil {
-		if _, gone := t.deleted[topic]; gone || t.whole {
+		if _, gone := t.deleted[topic]; gone || t.complete {
 			return nil
 		}
 		x = &topicTally{}
 		t.topics[topic] = x
 	}
 	for int(queue) >= len(x.queues) {
-		if x.all {
+		if x.allQueuesKnown {
 			return nil
 		}
 		x.queues = append(x.queues, &queueTally{})
@@ -133,7 +135,7 @@ func (t *tally) queue(topic uint32, queue uint16) *queueTally {
 	return x.queues[queue]
 }
 
-// nameOf is how messages name a queue.
+// nameOf returns the name of a queue for use in findings.
 func (t *tally) nameOf(topic uint32, queue uint16) string {
 	if x := t.topics[topic]; x != nil && x.name != "" {
 		return fmt.Sprintf("topic %s queue %d", x.name, queue)
@@ -141,48 +143,48 @@ func (t *tally) nameOf(topic uint32, queue uint16) string {
 	return fmt.Sprintf("topic #%d queue %d", topic, queue)
 }
 
-func (t *tally) message(r *mmaplog.Record) {
+func (t *tally) checkMessage(r *mmaplog.Record) {
 	h, p := &r.Header, codec.ParseMessagePlace(r.Assigned)
 	if p.ID != codec.NewMessageID(h.Epoch, h.Position) {
-		t.find(h, "a MESSAGE record carries the id %s, which is that of another: two records for one message", p.ID)
+		t.find(h, "a MESSAGE record carries the id %s, which belongs to another record: two records for one message", p.ID)
 	}
 	if err := t.view.Parse(r.Payload); err != nil {
-		t.find(h, "a MESSAGE record has a good checksum and cannot be decoded: %v", err)
+		t.find(h, "a MESSAGE record has a correct checksum but cannot be decoded: %v", err)
 		t.view = codec.View{}
 	} else if codec.TagHash(t.view.Tag) != p.TagHash {
-		t.find(h, "a MESSAGE record has the tag %q and the hash %016x, which is that of another tag", t.view.Tag, p.TagHash)
+		t.find(h, "a MESSAGE record has the tag %q and the hash %016x, which belongs to another tag", t.view.Tag, p.TagHash)
 	}
 	q := t.queue(p.Topic, p.Queue)
 	if q == nil {
-		t.find(h, "a MESSAGE record is of %s, which there is not", t.nameOf(p.Topic, p.Queue))
+		t.find(h, "a MESSAGE record names %s, which does not exist", t.nameOf(p.Topic, p.Queue))
 		return
 	}
 	switch {
 	case q.nextKnown && p.Offset < q.next:
 		what := "two records for one offset"
 		if position, _, ok := q.places.at(p.Offset); ok {
-			what = fmt.Sprintf("the one at position %d has it, too: two records for one offset", position)
+			what = fmt.Sprintf("the record at position %d has the same offset: two records for one offset", position)
 		}
-		t.find(h, "a MESSAGE record has offset %d of %s, whose next is %d; %s", p.Offset, t.nameOf(p.Topic, p.Queue), q.next, what)
+		t.find(h, "a MESSAGE record has offset %d of %s, whose next offset is %d; %s", p.Offset, t.nameOf(p.Topic, p.Queue), q.next, what)
 		return
 	case q.nextKnown && p.Offset > q.next:
-		t.find(h, "a MESSAGE record has offset %d of %s, whose next is %d: %d messages are missing", p.Offset, t.nameOf(p.Topic, p.Queue), q.next, p.Offset-q.next)
+		t.find(h, "a MESSAGE record has offset %d of %s, whose next offset is %d: %d messages are missing", p.Offset, t.nameOf(p.Topic, p.Queue), q.next, p.Offset-q.next)
 	}
 	q.next, q.nextKnown = p.Offset+1, true
 	entry := expectedEntry(h, &p, &t.view)
 	q.places.add(p.Offset, h.Position, entrySum(entry[:]))
 }
 
-// copied compares a copy with its original, as long as that is there.
-func (t *tally) copied(r *mmaplog.Record) {
+// checkCopy checks a COPY record, and compares it with the original if that is still in the log.
+func (t *tally) checkCopy(r *mmaplog.Record) {
 	h, p := &r.Header, codec.ParseMessagePlace(r.Assigned)
 	q := t.queue(p.Topic, p.Queue)
 	if q == nil {
-		t.find(h, "a COPY record is of %s, which there is not", t.nameOf(p.Topic, p.Queue))
+		t.find(h, "a COPY record names %s, which does not exist", t.nameOf(p.Topic, p.Queue))
 		return
 	}
 	if q.nextKnown && p.Offset >= q.next {
-		t.find(h, "a COPY record has offset %d of %s, whose next is %d", p.Offset, t.nameOf(p.Topic, p.Queue), q.next)
+		t.find(h, "a COPY record has offset %d of %s, whose next offset is %d", p.Offset, t.nameOf(p.Topic, p.Queue), q.next)
 	}
 	if q.copied == nil {
 		q.copied = map[uint64]bool{}
@@ -190,7 +192,7 @@ func (t *tally) copied(r *mmaplog.Record) {
 	q.copied[p.Offset] = true
 	epoch, birth := p.ID.Birth()
 	if birth >= h.Position || epoch > h.Epoch {
-		t.find(h, "a COPY record carries the id %s, which is of a later message", p.ID)
+		t.find(h, "a COPY record carries the id %s, which belongs to a later message", p.ID)
 		return
 	}
 	if birth < t.first {
@@ -198,46 +200,46 @@ func (t *tally) copied(r *mmaplog.Record) {
 	}
 	original, err := t.read(birth)
 	if err != nil {
-		t.find(h, "a COPY record carries the id %s, and there is no such message: %v", p.ID, err)
+		t.find(h, "a COPY record carries the id %s, but there is no such message: %v", p.ID, err)
 		return
 	}
 	o := p
 	switch original.Header.Type {
 	case codec.TypeMessage:
 		o = codec.ParseMessagePlace(original.Assigned)
-	case codec.TypeDelayed: // it does not know the offset
+	case codec.TypeDelayed: // a DELAYED record has no offset
 		d := codec.ParseDelayedPlace(original.Assigned)
 		o.Topic, o.Queue, o.TagHash, o.ID = d.Topic, d.Queue, d.TagHash, d.ID
 	default:
-		t.find(h, "a COPY record carries the id %s, and the record there is a %s", p.ID, TypeName(original.Header.Type))
+		t.find(h, "a COPY record carries the id %s, but the record at that position is a %s", p.ID, TypeName(original.Header.Type))
 		return
 	}
 	if o != p {
-		t.find(h, "a COPY record is offset %d of %s with the id %s, its original is offset %d of %s with the id %s: they are not the same message",
+		t.find(h, "a COPY record has offset %d of %s with the id %s, but its original has offset %d of %s with the id %s: they are not the same message",
 			p.Offset, t.nameOf(p.Topic, p.Queue), p.ID, o.Offset, t.nameOf(o.Topic, o.Queue), o.ID)
 	} else if !bytes.Equal(original.Payload, r.Payload) {
-		t.find(h, "a COPY record of %s has another content than its original at position %d", p.ID, birth)
+		t.find(h, "a COPY record of %s has a different payload than its original at position %d", p.ID, birth)
 	} else if at := h.BornMs; at != 0 && at != original.Header.WallMs {
-		t.find(h, "a COPY record of %s says that it was born at %d ms, its original at position %d at %d ms", p.ID, at, birth, original.Header.WallMs)
+		t.find(h, "a COPY record of %s says that it was first stored at %d ms, but its original at position %d says %d ms", p.ID, at, birth, original.Header.WallMs)
 	}
 }
 
-func (t *tally) topic(h *codec.Header, r *codec.Topic) {
+func (t *tally) checkTopic(h *codec.Header, r *codec.Topic) {
 	x := t.topics[r.ID]
 	_, gone := t.deleted[r.ID]
 	if r.Op == codec.OpCreate {
 		if x != nil || gone {
-			t.find(h, "a TOPIC record makes topic %d %q, which was there before", r.ID, r.Name)
+			t.find(h, "a TOPIC record creates topic %d %q, whose id was already used", r.ID, r.Name)
 			return
 		}
-		x = &topicTally{name: string(r.Name), all: true}
+		x = &topicTally{name: string(r.Name), allQueuesKnown: true}
 		t.topics[r.ID] = x
 		x.grow(r.Queues)
 		return
 	}
 	if x == nil {
-		if t.whole || gone {
-			t.find(h, "a TOPIC record is of topic %d, which there is not", r.ID)
+		if t.complete || gone {
+			t.find(h, "a TOPIC record names topic %d, which does not exist", r.ID)
 			return
 		}
 		x = &topicTally{}
@@ -246,9 +248,9 @@ func (t *tally) topic(h *codec.Header, r *codec.Topic) {
 	switch r.Op {
 	case codec.OpUpdate:
 		switch {
-		case x.all && int(r.Queues) < len(x.queues):
-			t.find(h, "a TOPIC record leaves topic %d %d queues, it had %d", r.ID, r.Queues, len(x.queues))
-		case x.all:
+		case x.allQueuesKnown && int(r.Queues) < len(x.queues):
+			t.find(h, "a TOPIC record shrinks topic %d to %d queues from %d", r.ID, r.Queues, len(x.queues))
+		case x.allQueuesKnown:
 			x.grow(r.Queues)
 		}
 	case codec.OpPurge:
@@ -262,33 +264,33 @@ func (t *tally) topic(h *codec.Header, r *codec.Topic) {
 		delete(t.topics, r.ID)
 		t.deleted[r.ID] = struct{}{}
 	default:
-		t.find(h, "a TOPIC record has operation %d, which is not known", r.Op)
+		t.find(h, "a TOPIC record has the unknown operation %d", r.Op)
 	}
 }
 
-// grow gives a topic queues that begin at 0.
+// grow adds empty queues to a topic until it has the given number.
 func (x *topicTally) grow(queues uint16) {
 	for len(x.queues) < int(queues) {
 		x.queues = append(x.queues, &queueTally{beginKnown: true, nextKnown: true})
 	}
 }
 
-func (t *tally) retain(h *codec.Header, r *codec.Retain) {
+func (t *tally) checkRetain(h *codec.Header, r *codec.Retain) {
 	t.logStart = max(t.logStart, r.LogStart)
-	if t.at = *h; r.LogStart > 0 && t.whole {
+	if t.current = *h; r.LogStart > 0 && t.complete {
 		t.delayed.StartAt(r.LogStart)
 	}
 	if r.LogStart > h.Position {
-		t.find(h, "a RETAIN record lets go of the log below position %d, behind itself", r.LogStart)
+		t.find(h, "a RETAIN record releases the log below position %d, which is past the record itself", r.LogStart)
 	}
 	for i := range r.Queues {
 		b := &r.Queues[i]
 		q := t.queue(b.Topic, b.Queue)
 		switch {
 		case q == nil:
-			t.find(h, "a RETAIN record is of %s, which there is not", t.nameOf(b.Topic, b.Queue))
+			t.find(h, "a RETAIN record names %s, which does not exist", t.nameOf(b.Topic, b.Queue))
 		case q.beginKnown && b.Begin < q.begin, q.nextKnown && b.Begin > q.next:
-			t.find(h, "a RETAIN record has %s begin at offset %d, it has %d to %d", t.nameOf(b.Topic, b.Queue), b.Begin, q.begin, q.next)
+			t.find(h, "a RETAIN record moves the beginning of %s to offset %d, outside its range of %d to %d", t.nameOf(b.Topic, b.Queue), b.Begin, q.begin, q.next)
 		default:
 			q.begin, q.beginKnown = b.Begin, true
 			q.places.dropBefore(b.Begin)
@@ -296,42 +298,43 @@ func (t *tally) retain(h *codec.Header, r *codec.Retain) {
 	}
 }
 
-func (t *tally) topicRules(h *codec.Header, r *codec.TopicRules) {
+func (t *tally) checkTopicRules(h *codec.Header, r *codec.TopicRules) {
 	for _, x := range r.Trims {
 		q := t.queue(r.ID, x.Queue)
 		switch {
 		case q == nil:
-			t.find(h, "a TOPIC_RULES record is of %s, which there is not", t.nameOf(r.ID, x.Queue))
+			t.find(h, "a TOPIC_RULES record names %s, which does not exist", t.nameOf(r.ID, x.Queue))
 		case q.nextKnown && x.Begin > q.next:
-			t.find(h, "a TOPIC_RULES record has %s begin at offset %d, it has %d to %d", t.nameOf(r.ID, x.Queue), x.Begin, q.begin, q.next)
-		case x.Begin > q.begin: // else it is about copies
+			t.find(h, "a TOPIC_RULES record moves the beginning of %s to offset %d, outside its range of %d to %d", t.nameOf(r.ID, x.Queue), x.Begin, q.begin, q.next)
+		case x.Begin > q.begin: // otherwise the trim affects only copies
 			q.begin = x.Begin
 			q.places.dropBefore(x.Begin)
 		}
 	}
 }
 
-func (t *tally) grant(h *codec.Header, r *codec.Grant) {
+func (t *tally) checkGrant(h *codec.Header, r *codec.Grant) {
 	if t.epoch == 0 {
-		t.epoch = h.Epoch // the EPOCH record is gone
+		t.epoch = h.Epoch // the EPOCH record was deleted with its segment
 	}
 	if h.Epoch != t.epoch {
-		t.find(h, "a GRANT record is of epoch %d, the newest EPOCH record began epoch %d", h.Epoch, t.epoch)
+		t.find(h, "a GRANT record has epoch %d, but the newest EPOCH record began epoch %d", h.Epoch, t.epoch)
 		return
 	}
-	if t.numberKnown && r.Number != t.number+1 {
-		t.find(h, "a GRANT record has number %d of epoch %d, the one before has %d", r.Number, h.Epoch, t.number)
+	if t.grantNumberKnown && r.Number != t.grantNumber+1 {
+		t.find(h, "a GRANT record has number %d of epoch %d, but the previous one has %d", r.Number, h.Epoch, t.grantNumber)
 	}
-	t.number, t.numberKnown = r.Number, true
+	t.grantNumber, t.grantNumberKnown = r.Number, true
 }
 
-// compare looks whether a snapshot says of its position what the records before it say, and takes from it what is not known.
+// compare checks a snapshot against the state built from the records below its position. It takes from the snapshot
+// whatever is still unknown.
 func (t *tally) compare(s *snapshotState) {
 	find := func(format string, args ...any) {
 		t.report.find(Finding{What: fmt.Sprintf("the snapshot of position %d says that ", s.position) + fmt.Sprintf(format, args...),
 			File: s.path, Position: s.position})
 	}
-	if t.whole && t.logStart != s.logStart {
+	if t.complete && t.logStart != s.logStart {
 		find("nothing below position %d is needed; the records say %d", s.logStart, t.logStart)
 	}
 	t.logStart = max(t.logStart, s.logStart)
@@ -343,33 +346,33 @@ func (t *tally) compare(s *snapshotState) {
 	}
 	for id, x := range t.topics {
 		if _, ok := in[id]; !ok {
-			find("there is no topic #%d %s; the records know it", id, x.name)
-			if !t.whole {
+			find("there is no topic #%d %s; the records contain it", id, x.name)
+			if !t.complete {
 				delete(t.topics, id)
 			}
 		}
 	}
 	t.compareDelayed(s, find)
-	if e := &s.number; e.Epoch != 0 {
+	if e := &s.newestEpoch; e.Epoch != 0 {
 		switch {
 		case t.epoch == 0:
-			t.epoch, t.number, t.numberKnown = e.Epoch, e.Number, true
+			t.epoch, t.grantNumber, t.grantNumberKnown = e.Epoch, e.Number, true
 		case e.Epoch != t.epoch:
 			find("the epoch is %d; the records say %d", e.Epoch, t.epoch)
-		case !t.numberKnown:
-			t.number, t.numberKnown = e.Number, true
-		case e.Number != t.number:
-			find("the newest grant is number %d of epoch %d; the records say %d", e.Number, e.Epoch, t.number)
+		case !t.grantNumberKnown:
+			t.grantNumber, t.grantNumberKnown = e.Number, true
+		case e.Number != t.grantNumber:
+			find("the newest grant is number %d of epoch %d; the records say %d", e.Number, e.Epoch, t.grantNumber)
 		}
 	}
-	t.whole = true
+	t.complete = true
 }
 
 func (t *tally) compareTopic(row *codec.TopicRow, find func(string, ...any)) {
 	x := t.topics[row.ID]
 	if x == nil {
-		if _, gone := t.deleted[row.ID]; gone || t.whole {
-			find("there is a topic #%d %q; the records do not know it", row.ID, row.Name)
+		if _, gone := t.deleted[row.ID]; gone || t.complete {
+			find("there is a topic #%d %q; the records do not contain it", row.ID, row.Name)
 			return
 		}
 		x = &topicTally{}
@@ -378,13 +381,13 @@ func (t *tally) compareTopic(row *codec.TopicRow, find func(string, ...any)) {
 	if x.name == "" {
 		x.name = string(row.Name)
 	}
-	if x.name != string(row.Name) || x.all && len(x.queues) != len(row.Queues) || len(x.queues) > len(row.Queues) {
+	if x.name != string(row.Name) || x.allQueuesKnown && len(x.queues) != len(row.Queues) || len(x.queues) > len(row.Queues) {
 		find("topic #%d is %q with %d queues; the records say %q with %d", row.ID, row.Name, len(row.Queues), x.name, len(x.queues))
 	}
 	for len(x.queues) < len(row.Queues) {
 		x.queues = append(x.queues, &queueTally{})
 	}
-	x.all = true
+	x.allQueuesKnown = true
 	for i, r := range row.Queues {
 		q := x.queues[i]
 		name := t.nameOf(row.ID, uint16(i))
@@ -404,7 +407,8 @@ func (t *tally) compareTopic(row *codec.TopicRow, find func(string, ...any)) {
 	}
 }
 
-// adopt goes on with the state of a snapshot behind a part of the log that cannot be read. What was read before stays known.
+// adopt replaces the tracked state with that of a snapshot, so that the check can continue after an unreadable part of
+// the log. It keeps the expected index entries of the messages read so far.
 func (t *tally) adopt(s *snapshotState) {
 	in := make(map[uint32]struct{}, len(s.topics))
 	for _, row := range s.topics {
@@ -414,7 +418,7 @@ func (t *tally) adopt(s *snapshotState) {
 			x = &topicTally{}
 			t.topics[row.ID] = x
 		}
-		x.name, x.all = string(row.Name), true
+		x.name, x.allQueuesKnown = string(row.Name), true
 		for len(x.queues) < len(row.Queues) {
 			x.queues = append(x.queues, &queueTally{})
 		}
@@ -430,13 +434,13 @@ func (t *tally) adopt(s *snapshotState) {
 			t.deleted[id] = struct{}{}
 		}
 	}
-	t.epoch, t.number, t.numberKnown = s.head.Epoch, s.number.Number, s.number.Epoch == s.head.Epoch
-	t.logStart, t.whole = s.logStart, true
+	t.epoch, t.grantNumber, t.grantNumberKnown = s.head.Epoch, s.newestEpoch.Number, s.newestEpoch.Epoch == s.head.Epoch
+	t.logStart, t.complete = s.logStart, true
 	t.delayed = s.delayed
 	t.delayed.OnViolation = t.newDelayed().OnViolation
 }
 
-// finish looks whether what the queues begin with is in the log. That the rest is was seen on the way.
+// finish checks that the log contains the first message of each queue. The scan has already checked the later ones.
 func (t *tally) finish() {
 	for _, id := range slices.Sorted(maps.Keys(t.topics)) {
 		for i, q := range t.topics[id].queues {
@@ -444,7 +448,7 @@ func (t *tally) finish() {
 				continue
 			}
 			if _, _, ok := q.places.at(q.begin); !ok && !q.copied[q.begin] {
-				t.report.find(Finding{What: fmt.Sprintf("%s has offsets %d to %d, and the log has no message of offset %d",
+				t.report.find(Finding{What: fmt.Sprintf("%s has offsets %d to %d, but the log has no message at offset %d",
 					t.nameOf(id, uint16(i)), q.begin, q.next-1, q.begin)})
 			}
 		}

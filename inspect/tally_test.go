@@ -15,13 +15,13 @@ func readRecord(b []byte) (r mmaplog.Record, err error) {
 	return r, err
 }
 
-// TestADoubleDeliveryIsFound: a FIRE that stands in the log twice, with offsets of its own, is two deliveries of one message; one that comes before the
-// message is due is found, too.
+// TestADoubleDeliveryIsFound checks that Verify reports a FIRE that is repeated with new offsets, and a FIRE that
+// precedes the due time.
 func TestADoubleDeliveryIsFound(t *testing.T) {
 	report := newReport("")
 	y := newTally(report, firstPosition, 64<<10)
-	y.files = func(uint64) (string, int64) { return "", 0 }
-	y.topics[1] = &topicTally{name: "jobs", all: true}
+	y.placeOf = func(uint64) (string, int64) { return "", 0 }
+	y.topics[1] = &topicTally{name: "jobs", allQueuesKnown: true}
 	y.topics[1].grow(1)
 	place := codec.DelayedPlace{Topic: 1, Number: 1, DueMs: 5000, ID: codec.NewMessageID(0, 64)}
 	assigned := make([]byte, codec.DelayedAssignedBytes)
@@ -45,7 +45,7 @@ func TestADoubleDeliveryIsFound(t *testing.T) {
 			Previous: previous, Runs: []codec.FireRun{{Topic: 1, Count: 1, Offset: offset}},
 			Entries: []codec.FireEntry{{Number: 1, DueMs: 5000, Position: 64, Size: h.Length, Mark: place.ID.Mark()}},
 		}
-		y.fire(&codec.Header{Type: codec.TypeFire, Position: position, WallMs: wallMs}, &f)
+		y.checkFire(&codec.Header{Type: codec.TypeFire, Position: position, WallMs: wallMs}, &f)
 	}
 	fire(1000, 0, 6000, 0)
 	if len(report.Findings) > 0 {

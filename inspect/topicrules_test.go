@@ -39,8 +39,8 @@ func TestADirectoryWithLimitsAndUsers(t *testing.T) {
 	r.clean("killed")
 }
 
-// Where the limits of one topic have freed log that had messages of others between, these are copies, and their queues
-// begin with messages whose records are gone.
+// When the limits of one topic free segments that also hold messages of other topics, those messages are copied. Their
+// queues then begin with messages whose original records are gone.
 func TestADirectoryWithMovedMessages(t *testing.T) {
 	r := newRig(t, nil)
 	for i := range 80 {

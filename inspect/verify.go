@@ -19,18 +19,20 @@ import (
 	"github.com/leasemq/leasemq/snapshot"
 )
 
-// Verify checks a data directory. It changes nothing and takes no lock. The error says that it could not look: there is no
-// log, the disk does not read, a newer leasemq has written the files.
+// Verify checks a data directory and reports damage in the Report. It changes nothing and takes no lock. It returns an
+// error only if it cannot perform the check, for example because there is no log, a read fails, or a newer release
+// wrote the log.
 //
-// Order: the log's files are opened first, so that a running broker can remove none of them from under it; then the snapshots
-// are read, which such a broker keeps until there are newer ones; then names of the index files; then the log from front
-// to back; then the index files, which must say what the log said.
+// The order of the steps makes it safe to run beside a broker. Verify first opens the segment files, so that they stay
+// readable if the broker deletes them. It then reads the snapshots, which the broker keeps until newer ones exist, and
+// lists the index files. Finally it reads the log sequentially, and compares the index files with it.
 func Verify(ctx context.Context, dir string) (*Report, error) {
 	return verify(ctx, mmaplog.OS, dir, true)
 }
 
-// VerifyBackup is Verify for a backup, which has no queue index: a start builds it anew. Of segments and snapshots it
-// reads those that files names, relative to dir. Others are of a later backup that was interrupted.
+// VerifyBackup is like Verify for a backup, which has no queue index because recovery rebuilds it. It reads only the
+// segments and snapshots that are listed in files, with paths relative to dir. Any others were left by a later backup
+// that was interrupted.
 func VerifyBackup(ctx context.Context, dir string, files []string) (*Report, error) {
 	listed := listedFiles{mmaplog.OS, map[string]bool{}}
 	for _, name := range files {
@@ -39,7 +41,7 @@ func VerifyBackup(ctx context.Context, dir string, files []string) (*Report, err
 	return verify(ctx, listed, dir, false)
 }
 
-// listedFiles is a file system whose directories show only some files.
+// listedFiles is a file system whose directory listings contain only the given paths.
 type listedFiles struct {
 	mmaplog.FS
 	paths map[string]bool
@@ -57,9 +59,9 @@ func verify(ctx context.Context, disk mmaplog.FS, dir string, index bool) (*Repo
 	}
 	defer r.Close()
 	v := &verifier{ctx: ctx, disk: disk, dir: dir, r: r, report: newReport(dir), seen: map[Finding]struct{}{}}
-	steps := []func() error{v.segments, v.snapshots, v.listIndex, v.log, v.segmentProblems, v.lateSnapshots, v.index, v.key, v.finish}
+	steps := []func() error{v.listSegments, v.readSnapshots, v.listIndex, v.scanLog, v.checkSegments, v.recheckSnapshots, v.checkIndex, v.checkReceiptKey, v.finish}
 	if !index {
-		steps = []func() error{v.segments, v.snapshots, v.log, v.segmentProblems, v.lateSnapshots, v.key, v.finish}
+		steps = []func() error{v.listSegments, v.readSnapshots, v.scanLog, v.checkSegments, v.recheckSnapshots, v.checkReceiptKey, v.finish}
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {
@@ -78,13 +80,13 @@ type verifier struct {
 	dir    string
 	r      *mmaplog.Reader
 	report *Report
-	seen   map[Finding]struct{} // damage that was reported
+	seen   map[Finding]struct{} // locations of damage that was already reported
 
-	good  []snapshotState // that can be read and fit the log, by position
-	ahead []snapshotState // that can be read and end with a record that the log did not have
-	files []indexFile
-	tally *tally
-	tail  mmaplog.Tail
+	good      []snapshotState // readable snapshots that match the log, sorted by position
+	unmatched []snapshotState // readable snapshots that did not match the log when it was opened
+	files     []indexFile
+	tally     *tally
+	tail      mmaplog.Tail
 
 	noIndex bool // the directory of the queue index does not exist
 }
@@ -97,8 +99,8 @@ func (v *verifier) belongsToCluster() bool {
 	return err == nil
 }
 
-// segments looks at the names in the directory of the log.
-func (v *verifier) segments() error {
+// listSegments adds the segment counts to the report, and classifies the other files in the log directory.
+func (v *verifier) listSegments() error {
 	infos := v.r.Segments()
 	v.report.Segments, v.report.SegmentBytes, v.report.First = len(infos), v.r.SegmentBytes(), v.r.First()
 	dir := filepath.Join(v.dir, logDirName)
@@ -108,15 +110,15 @@ func (v *verifier) segments() error {
 	}, func(name string) bool { _, aside := parseAside(name); return aside })
 }
 
-// segmentProblems reports what is wrong with names, sizes and headers of segments, but for what the reading of the log has
-// stumbled over and reported.
-func (v *verifier) segmentProblems() error {
+// checkSegments reports problems with the names, sizes and headers of segments, except those that the scan of the log
+// has already reported.
+func (v *verifier) checkSegments() error {
 	size := uint64(v.r.SegmentBytes())
 	expected := v.r.First() - min(v.r.First(), firstPosition)
 	for _, s := range v.r.Segments() {
 		stray := s.Base%size != 0
 		f := Finding{What: "the segment is damaged: " + s.Problem, File: s.Path, Position: s.Base}
-		if !stray && s.Base != expected { // others are missing before it
+		if !stray && s.Base != expected { // there is a gap before this segment
 			f.What = "segments are missing: " + filepath.Base(s.Path) + " is there, and " + s.Problem
 			f.File, _ = v.placeOf(expected)
 			f.Position = expected
@@ -125,13 +127,14 @@ func (v *verifier) segmentProblems() error {
 			expected = s.Base + size
 		}
 		if s.Problem != "" {
-			v.damage(f)
+			v.reportDamage(f)
 		}
 	}
 	return nil
 }
 
-// otherFiles lists what was moved aside in a directory, and notes what is neither of it nor unfinished.
+// otherFiles classifies the files in dir that known rejects. It lists those that were moved aside, and adds a note for
+// each of the others.
 func (v *verifier) otherFiles(dir string, known, aside func(name string) bool) error {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -149,14 +152,14 @@ func (v *verifier) otherFiles(dir string, known, aside func(name string) bool) e
 		case strings.HasSuffix(name, ".tmp"):
 			v.report.note(Finding{What: "the file is unfinished; the next start removes it", File: path})
 		default:
-			v.report.note(Finding{What: "the file is not one of a broker", File: path})
+			v.report.note(Finding{What: "the file does not belong to the broker", File: path})
 		}
 	}
 	return nil
 }
 
-// damage reports a finding about a file of the log once.
-func (v *verifier) damage(f Finding) {
+// reportDamage reports a finding about a segment file, unless the same location was already reported.
+func (v *verifier) reportDamage(f Finding) {
 	key := Finding{File: f.File, Offset: f.Offset}
 	if _, twice := v.seen[key]; !twice {
 		v.seen[key] = struct{}{}
@@ -164,8 +167,9 @@ func (v *verifier) damage(f Finding) {
 	}
 }
 
-// snapshots reads them all. One that a running broker removes meanwhile was replaced by a newer one: they are listed again.
-func (v *verifier) snapshots() error {
+// readSnapshots reads all snapshots. If a running broker removes one in the meantime, a newer one has replaced it, so
+// the directory is listed again.
+func (v *verifier) readSnapshots() error {
 	store := snapshot.NewStore(v.disk, filepath.Join(v.dir, snapshotDirName))
 	done := map[uint64]bool{}
 	for again := true; again; {
@@ -182,7 +186,7 @@ func (v *verifier) snapshots() error {
 				return err
 			}
 			done[position] = true
-			gone, err := v.snapshot(store, position)
+			gone, err := v.checkSnapshot(store, position)
 			if err != nil {
 				return err
 			}
@@ -192,7 +196,7 @@ func (v *verifier) snapshots() error {
 	byPosition := func(a, b snapshotState) int { return cmp.Compare(a.position, b.position) }
 	slices.SortFunc(v.good, byPosition)
 	slices.SortFunc(v.report.Snapshots, func(a, b SnapshotInfo) int { return cmp.Compare(b.Position, a.Position) })
-	if first := v.r.First(); first > firstPosition && len(v.good) == 0 && len(v.ahead) == 0 {
+	if first := v.r.First(); first > firstPosition && len(v.good) == 0 && len(v.unmatched) == 0 {
 		v.report.find(Finding{What: fmt.Sprintf("the log begins at position %d, and no usable snapshot covers the "+
 			"deleted part: the state cannot be recovered", first),
 			File: filepath.Join(v.dir, snapshotDirName)})
@@ -203,14 +207,14 @@ func (v *verifier) snapshots() error {
 	}, func(name string) bool { return strings.Contains(name, ".snap"+asideMark) })
 }
 
-// snapshot reads one; gone says that it is no longer there.
-func (v *verifier) snapshot(store *snapshot.Store, position uint64) (gone bool, err error) {
+// checkSnapshot reads one snapshot and adds it to the report. gone is true if the file has been removed.
+func (v *verifier) checkSnapshot(store *snapshot.Store, position uint64) (gone bool, err error) {
 	s, err := readSnapshot(store, position, uint64(v.r.SegmentBytes()), nil)
 	if isGone(err) {
 		return true, nil
 	}
 	info := SnapshotInfo{Position: position, Path: s.path, Rows: s.rows}
-	switch anchor := anchored(v.r, &s.head); {
+	switch anchor := checkAnchor(v.r, &s.head); {
 	case err != nil:
 		f := Finding{What: err.Error(), File: s.path, Position: position}
 		if d, ok := errors.AsType[*snapshot.DamagedError](err); ok {
@@ -223,18 +227,18 @@ func (v *verifier) snapshot(store *snapshot.Store, position uint64) (gone bool, 
 		info.Good = true
 		v.good = append(v.good, s)
 	case position < v.r.First():
-		v.report.note(Finding{What: "the snapshot is of no use: " + anchor.Error(), File: s.path, Position: position})
+		v.report.note(Finding{What: "the snapshot cannot be used: " + anchor.Error(), File: s.path, Position: position})
 	default:
-		v.ahead = append(v.ahead, s)
+		v.unmatched = append(v.unmatched, s)
 	}
 	v.report.Snapshots = append(v.report.Snapshots, info)
 	return false, nil
 }
 
-// lateSnapshots judges the snapshots that do not fit the log as it was opened: a running broker may have brought the log
-// there since.
-func (v *verifier) lateSnapshots() error {
-	if len(v.ahead) == 0 {
+// recheckSnapshots opens the log again and rechecks the snapshots that did not match it, because a running broker may
+// have extended the log since.
+func (v *verifier) recheckSnapshots() error {
+	if len(v.unmatched) == 0 {
 		return nil
 	}
 	now, err := mmaplog.OpenReader(v.disk, v.dir)
@@ -242,9 +246,9 @@ func (v *verifier) lateSnapshots() error {
 		return err
 	}
 	defer now.Close()
-	for i := range v.ahead {
-		s := &v.ahead[i]
-		if err := anchored(now, &s.head); err != nil && s.position >= now.First() {
+	for i := range v.unmatched {
+		s := &v.unmatched[i]
+		if err := checkAnchor(now, &s.head); err != nil && s.position >= now.First() {
 			v.report.find(Finding{What: "the snapshot does not fit the log: " + err.Error(), File: s.path, Position: s.position})
 			continue
 		}
@@ -253,11 +257,12 @@ func (v *verifier) lateSnapshots() error {
 	return nil
 }
 
-// log reads it from front to back. Behind damage it goes on with the next good snapshot, as a start would.
-func (v *verifier) log() error {
+// scanLog reads and checks the log sequentially. After damage it continues at the next valid snapshot, as recovery
+// would.
+func (v *verifier) scanLog() error {
 	v.tally = newTally(v.report, v.r.First(), uint64(v.r.SegmentBytes()))
 	v.tally.read = v.r.ReadRecord
-	v.tally.files = v.placeOf
+	v.tally.placeOf = v.placeOf
 	pending := v.good
 	for from := uint64(0); ; {
 		tail, err := v.r.Scan(from, func(r mmaplog.Record) error {
@@ -283,34 +288,34 @@ func (v *verifier) log() error {
 			}
 			return nil
 		}
-		v.damage(ofDamage(tail.Damage, &tail))
+		v.reportDamage(damageFinding(tail.Damage, &tail))
 		if len(pending) == 0 {
 			return nil
 		}
-		v.report.note(Finding{What: "what lies between the damage and this snapshot was not looked at; a start begins with a snapshot and does not read it either",
+		v.report.note(Finding{What: "the log between the damage and this snapshot was not checked; recovery starts at a snapshot and does not read it either",
 			File: pending[0].path, Position: pending[0].position})
 		v.tally.adopt(&pending[0])
 		from = pending[0].position
 		pending = pending[1:]
 		if _, err := v.r.ReadRecord(from); err != nil {
-			return nil // nothing lies behind it
+			return nil // no record follows the snapshot
 		}
 	}
 }
 
-// placeOf is the file in which a position lies.
+// placeOf returns the segment file that contains a log position, and the byte offset in that file.
 func (v *verifier) placeOf(position uint64) (file string, offset int64) {
 	size := uint64(v.r.SegmentBytes())
 	return filepath.Join(v.dir, logDirName, fmt.Sprintf("%020d.log", position-position%size)), int64(position % size)
 }
 
-// key looks at the key under which receipts are made.
-func (v *verifier) key() error {
+// checkReceiptKey checks the file with the key that signs receipts.
+func (v *verifier) checkReceiptKey() error {
 	path := filepath.Join(v.dir, keyFileName)
 	b, err := os.ReadFile(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && v.tail.Records == 0:
-		return nil // the first start makes it
+		return nil // the first start creates the key
 	case errors.Is(err, fs.ErrNotExist):
 		v.report.find(Finding{What: "the receipt key is missing: every receipt that consumers hold is void, and the broker does not start; restore it from a backup", File: path})
 	case err != nil:
@@ -323,7 +328,7 @@ func (v *verifier) key() error {
 	return nil
 }
 
-// finish makes the summary.
+// finish fills in the summary of the report.
 func (v *verifier) finish() error {
 	r, t := v.report, &v.tail
 	r.End, r.Records, r.Bytes = t.End, t.Records, t.Bytes
@@ -342,7 +347,7 @@ func (v *verifier) finish() error {
 		r.HowItEnds = "torn: the next start cuts what lies behind the end, which nothing promised"
 		what := "the log has a torn tail, which the next start cuts: " + t.CutWhy
 		if t.BehindRecords > 0 {
-			what += fmt.Sprintf("; it copies aside the %d good records of %d bytes that lie in it, which nothing promised", t.BehindRecords, t.BehindBytes)
+			what += fmt.Sprintf("; it copies aside the %d good records of %d bytes in it, which were not known to be durable", t.BehindRecords, t.BehindBytes)
 		}
 		r.note(Finding{What: what, File: file, Offset: offset, Position: t.End})
 	case t.Clean:

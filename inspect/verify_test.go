@@ -19,7 +19,7 @@ func TestACleanDirectoryHasNoFindings(t *testing.T) {
 	r := newRig(t, nil)
 	// A new one, beside its broker,
 	r.clean("new")
-	// a busy one beside its broker, killed, and stopped in order, again and again,
+	// a busy one beside its broker, killed, and shut down gracefully, again and again,
 	for round := range 3 {
 		s, held := r.busy()
 		if len(held) > 0 { // what is kept of it is in snapshots, too
@@ -54,7 +54,7 @@ func TestACleanDirectoryHasNoFindings(t *testing.T) {
 	if err := r.c.DeleteTopic(t.Context(), "mail"); err != nil {
 		t.Fatal(err)
 	}
-	r.send("mail", "anew")
+	r.send("mail", "again")
 	r.clean("topics changed")
 	// Groups that were moved, and users, are no findings, either.
 	if _, err := r.c.ResetGroup(t.Context(), "workers", client.Earliest(), client.ResetOptions{}); err != nil {
@@ -196,7 +196,7 @@ func TestDamageIsFound(t *testing.T) {
 			return r.segmentOf(second.Position)
 		}, []string{"two records for one offset"}},
 		{"a message of no topic", forged(codec.TypeMessage, func(raw []byte) { raw[codec.HeaderBytes+1] = 7 }),
-			[]string{"which there is not"}},
+			[]string{"which does not exist"}},
 		{"a message with another tag", forged(codec.TypeMessage, func(raw []byte) { raw[codec.HeaderBytes+16]++ }),
 			[]string{"hash", "another tag"}},
 		{"a message that cannot be decoded", forged(codec.TypeMessage, func(raw []byte) { raw[codec.HeaderBytes+40] = 9 }),
@@ -285,7 +285,7 @@ func TestDamageIsFound(t *testing.T) {
 		}, []string{"receipt key is damaged"}},
 	} {
 		t.Run(d.what, func(t *testing.T) {
-			// Given a directory that was stopped in order,
+			// Given a directory whose broker was shut down gracefully,
 			r := newRig(t, nil)
 			r.busy()
 			r.fill("mail", 2)
@@ -323,12 +323,12 @@ func TestACopyThatIsNoneIsFound(t *testing.T) {
 		"":                    {func(raw []byte) {}, nil},
 		"another place":       {func(raw []byte) { raw[codec.HeaderBytes+4]++ }, []string{"COPY", "not the same message"}},
 		"another identity":    {func(raw []byte) { raw[codec.HeaderBytes+32] += 8 }, []string{"COPY", "there is no such message"}},
-		"another content":     {func(raw []byte) { raw[len(raw)-1]++ }, []string{"COPY", "another content"}},
-		"another birth":       {func(raw []byte) { raw[56] ^= 1 }, []string{"COPY", "born at"}},
+		"another content":     {func(raw []byte) { raw[len(raw)-1]++ }, []string{"COPY", "different payload"}},
+		"another birth":       {func(raw []byte) { raw[56] ^= 1 }, []string{"COPY", "first stored at"}},
 		"of a future message": {func(raw []byte) { raw[codec.HeaderBytes+38]++ }, []string{"COPY", "later message"}},
 	} {
 		t.Run(what, func(t *testing.T) {
-			// Given a log with copies, whose beginning is put back as if a crash had come between the copies and the removal,
+			// Given a log with copies whose first segments are restored, as after a crash before their removal,
 			r := shortened(t)
 			r.kill()
 			for path, b := range r.removed {
@@ -357,8 +357,8 @@ func TestACopyThatIsNoneIsFound(t *testing.T) {
 	}
 }
 
-// TestAnIndexIsBuiltAnew: what docs/reference/storage-rules.md says to do about a damaged index helps.
-func TestAnIndexIsBuiltAnew(t *testing.T) {
+// TestAnIndexIsRebuilt checks that the procedure for a damaged index in docs/reference/storage-rules.md works.
+func TestAnIndexIsRebuilt(t *testing.T) {
 	r := shortened(t)
 	r.stop()
 	l := r.dump(inspect.Filter{Types: []codec.Type{codec.TypeMessage}, From: r.verify().First + segmentBytes})[0]
@@ -373,7 +373,7 @@ func TestAnIndexIsBuiltAnew(t *testing.T) {
 	}
 	r.open()
 	r.stop()
-	if report := r.clean("built anew"); report.IndexEntries == 0 || report.IndexEntries != report.Messages {
+	if report := r.clean("rebuilt"); report.IndexEntries == 0 || report.IndexEntries != report.Messages {
 		t.Fatalf("%d entries of %d messages", report.IndexEntries, report.Messages)
 	}
 }
@@ -400,11 +400,11 @@ func TestMessagesThatShouldBeThere(t *testing.T) {
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
-	r.finds("topic orders queue", "and the log has no message of offset")
+	r.finds("topic orders queue", "but the log has no message at offset")
 }
 
-// TestBesideABusyBroker: while a broker sends, empties and deletes topics, lets old log go and takes snapshots, nothing of that
-// is taken for a fault.
+// TestBesideABusyBroker checks that Verify reports no findings while a broker stores messages, purges and deletes
+// topics, deletes old segments and takes snapshots.
 func TestBesideABusyBroker(t *testing.T) {
 	r := newRig(t, func(o *broker.Options) {
 		o.Retention.Bytes = 4 * segmentBytes
@@ -466,7 +466,7 @@ func TestWhatStandsForTheBeginning(t *testing.T) {
 	r.finds("the log begins at position", "no usable snapshot")
 }
 
-// Rot that a start does not read does not keep Verify from looking at the rest.
+// Damage in a part of the log that recovery does not read does not stop Verify from checking the rest.
 func TestBehindDamageItGoesOnWithTheSnapshot(t *testing.T) {
 	r := newRig(t, nil)
 	r.busy()
@@ -566,7 +566,7 @@ func TestGroupsThatWorkInOtherWays(t *testing.T) {
 
 	session := fmt.Sprint(owner.ID())
 	for kind, want := range map[codec.Type]string{
-		codec.TypeJoin: "takes part in sharing the queues", codec.TypeAssign: "queue and session: 0=" + session + " (claim ", codec.TypeCommit: "has done what lies below, queue and offset: ",
+		codec.TypeJoin: "takes part in sharing the queues", codec.TypeAssign: "queue and session: 0=" + session + " (claim ", codec.TypeCommit: "commits, queue and offset: ",
 	} {
 		lines := r.dump(inspect.Filter{Types: []codec.Type{kind}, Topic: "orders", Group: "shares"})
 		if len(lines) == 0 || !strings.Contains(lines[0].Detail, want) {

@@ -9,8 +9,8 @@ import (
 	"github.com/leasemq/leasemq/inspect"
 )
 
-// TestDumpShowsWallTime: times and filters are by the wall clock as it was put right, whether a snapshot says so or the
-// log.
+// TestDumpShowsWallTime checks that times and filters use the corrected wall clock, whether the correction is in a
+// snapshot or in the log.
 func TestDumpShowsWallTime(t *testing.T) {
 	for _, how := range []string{"snapshot", "log"} {
 		t.Run(how, func(t *testing.T) {
