@@ -5,39 +5,40 @@ var (
 	_ Body = (*ListActionsAnswer)(nil)
 )
 
-// ListActionsRequest lists who did what to topics, groups, sessions and messages of others, the newest first.
+// ListActionsRequest asks for a page of the action log, newest first. That log records who changed topics, groups, and
+// the sessions and messages of other clients.
 type ListActionsRequest struct {
-	Group    string // empty: all
-	Topic    string // empty: all
-	WithinMs uint64 // only what was done within this time before now; 0: all
-	From     uint64 // ListActionsAnswer.Next of the page before; 0: the newest
+	Group    string // empty for all groups
+	Topic    string // empty for all topics
+	WithinMs uint64 // maximum age of an action; 0 for any age
+	From     uint64 // ListActionsAnswer.Next of the previous page; 0 starts at the newest
 	Max      uint16 // 1 to MaxListActions
 }
 
-// LoggedAction is a request, or several alike that came soon after each other on one connection.
+// LoggedAction is one request, or several similar requests that arrived in quick succession on one connection.
 type LoggedAction struct {
-	AtMs       uint64 // when it was answered, the last of several; in ms since 1970
-	ForMs      uint64 // between the first and the last; 0: there was one
-	Messages   uint64 // that were changed, or lost their holder
-	Session    uint64 // 0: none
+	AtMs       uint64 // when the last request was answered, in ms since 1970
+	ForMs      uint64 // time between the first and the last request; 0 if there was only one
+	Messages   uint64 // number of messages that were changed or lost their holder
+	Session    uint64 // 0 if no session was affected
 	Requests   uint32
-	Status     Status // OK: done
-	Action     string // like "lease release"
+	Status     Status // OK if the action succeeded
+	Action     string // for example "lease release"
 	Topic      string
 	Group      string
-	ConsumerID string // of the session, or of the message's holder
-	Names      string // of the messages; the first ones, where there are many
-	Details    string // what else was asked for, like "--queues 8"
-	Error      string // why it was refused
-	ClientInfo string // who did it, as the connection's HELLO says
-	Address    string // of the connection
-	User       string // who was logged in; empty: nobody, as the broker had no users
+	ConsumerID string // consumer id of the session, or of the message's holder
+	Names      string // identifies the messages; only the first ones if there are many
+	Details    string // further arguments, for example "--queues 8"
+	Error      string // why the request was refused
+	ClientInfo string // the client info from the connection's HELLO
+	Address    string // remote address of the connection
+	User       string // the logged-in user; empty if the broker had no users
 }
 
-// ListActionsAnswer has a page of actions. Fewer than were asked for do not mean that it is the last one.
+// ListActionsAnswer is a page of actions. A short page need not be the last.
 type ListActionsAnswer struct {
-	Next    uint64 // where the next page begins; 0: this one is the last
-	Damaged uint32 // entries that could not be read, and were passed over
+	Next    uint64 // start of the next page; 0 if this page is the last
+	Damaged uint32 // number of unreadable entries that were skipped
 	Rows    []LoggedAction
 }
 
@@ -56,7 +57,7 @@ func (m *ListActionsRequest) Decode(b []byte) error {
 	return r.done()
 }
 
-// Validate checks names and bounds. A name may be one that is gone.
+// Validate checks the names and the page size. The names may be those of deleted groups and topics.
 func (m *ListActionsRequest) Validate() error {
 	if m.Max == 0 || m.Max > MaxListActions {
 		return invalid(MaxListActions, "a page of %d actions, 1 to %d are legal", m.Max, MaxListActions)
@@ -72,8 +73,8 @@ func (m *ListActionsRequest) Validate() error {
 	return nil
 }
 
-// leastActionRow is the length of a row whose texts are empty.
-const leastActionRow = 51
+// minActionRowBytes is the length of a row whose strings are all empty.
+const minActionRowBytes = 51
 
 func (m *ListActionsAnswer) Append(dst []byte) []byte {
 	dst = appendCount(appendU32(appendU64(dst, m.Next), m.Damaged), len(m.Rows))
@@ -85,7 +86,7 @@ func (m *ListActionsAnswer) Append(dst []byte) []byte {
 			dst = appendText(dst, s)
 		}
 		for _, s := range [...]string{x.Names, x.Details, x.Error} {
-			dst = appendMedium(dst, cut(s, MaxActionText))
+			dst = appendMedium(dst, truncate(s, MaxActionText))
 		}
 		dst = appendText(appendText(appendText(dst, x.ClientInfo), x.Address), x.User)
 	}
@@ -96,7 +97,7 @@ func (m *ListActionsAnswer) Decode(b []byte) error {
 	r := reader{b: b, body: "LIST_ACTIONS answer"}
 	m.Next = r.u64("next")
 	m.Damaged = r.u32("damaged")
-	m.Rows = resize(m.Rows, r.count("rows", leastActionRow, 0))
+	m.Rows = resize(m.Rows, r.count("rows", minActionRowBytes, 0))
 	for i := range m.Rows {
 		r.entry("rows", i)
 		x := &m.Rows[i]

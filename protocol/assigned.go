@@ -2,8 +2,8 @@ package protocol
 
 import "encoding/binary"
 
-// Requests of assigned groups (GroupRules.Assigned): each queue belongs to one session at a time, which reads it with
-// PULL and says with COMMIT_OFFSET how far it has come.
+// Requests of assigned groups (GroupRules.Assigned). Each queue belongs to one session at a time, which reads it with
+// PULL and records its progress with COMMIT_OFFSET.
 
 var (
 	_ Body = (*JoinTopicRequest)(nil)
@@ -19,11 +19,12 @@ var (
 	_ Body = (*PrefetchRevoked)(nil)
 )
 
-// JoinTopicRequest has a session take its share of a topic's queues. Repeated, it tells the share as it is.
+// JoinTopicRequest adds a session to those that share a topic's queues. Repeating it returns the session's current
+// queues.
 type JoinTopicRequest struct {
 	Session     uint64
 	StartTimeMs uint64
-	Start       uint8 // where the group begins if nobody has read the topic for it: as in PopRequest
+	Start       uint8 // where the group starts if it has not read the topic yet; as in PopRequest
 	Topic       string
 	FilterTags  []string // as in PopRequest
 }
@@ -31,27 +32,27 @@ type JoinTopicRequest struct {
 // OwnedQueue is a queue that belongs to a session.
 type OwnedQueue struct {
 	Queue  uint16
-	MoveMs uint32 // another is to have it: finish, commit and give it up within this time; 0: it stays
-	Claim  uint64 // names this ownership. Greater than that of any owner before
-	Offset uint64 // committed: the first message that the group has not done
+	MoveMs uint32 // if not 0, the queue is being reassigned: finish, commit and give it up within this time
+	Claim  uint64 // identifies this period of ownership; greater than any earlier claim on the queue
+	Offset uint64 // the committed offset: the first message that the group has not finished
 }
 
-// JoinTopicAnswer is the session's share.
+// JoinTopicAnswer lists the queues that the session owns.
 type JoinTopicAnswer struct {
 	GroupVersion uint64
-	Queues       uint16 // of the topic
-	Members      uint32 // sessions of the group that share them
+	Queues       uint16 // number of queues of the topic
+	Members      uint32 // number of sessions of the group that share them
 	Own          []OwnedQueue
 }
 
-// ClaimedQueue names an ownership.
+// ClaimedQueue identifies one period of ownership of a queue.
 type ClaimedQueue struct {
 	Queue uint16
 	Claim uint64
 }
 
-// GiveUpQueuesRequest gives queues to others. Those that the session does not own by that claim are passed over. It has
-// no answer body.
+// GiveUpQueuesRequest hands queues over to other sessions. The broker ignores queues that the session does not own
+// under the given claim. The answer has no body.
 type GiveUpQueuesRequest struct {
 	Session uint64
 	Topic   string
@@ -62,25 +63,25 @@ type GiveUpQueuesRequest struct {
 type PullRequest struct {
 	Session  uint64
 	Claim    uint64
-	Offset   uint64 // of the first message that is wanted
-	MaxBytes uint32 // of message records; 0: MaxPopBytes
-	AwaitMs  uint32 // how long to wait if there is none
-	Max      uint16 // messages, 1 to MaxPopMessages
+	Offset   uint64 // offset of the first message to read
+	MaxBytes uint32 // limit on the total size of the records; 0 means MaxPopBytes
+	AwaitMs  uint32 // how long to wait if no message is available
+	Max      uint16 // limit on the number of messages, 1 to MaxPopMessages
 	Queue    uint16
 	Topic    string
 }
 
-// PullAnswer has the log's bytes. Status EMPTY has no rows.
+// PullAnswer contains log records. With the status EMPTY, it has no rows.
 type PullAnswer struct {
-	Next    uint64 // offset to go on from: messages between the rows and this one are not for the group, or damaged
-	End     uint64 // of the queue
-	Damaged uint32 // messages that were passed because their records are damaged
-	MoveMs  uint32 // another is to have the queue: see OwnedQueue. There are no messages then
+	Next    uint64 // offset for the next pull; messages below it that have no row are filtered out or damaged
+	End     uint64 // end offset of the queue
+	Damaged uint32 // number of messages that were skipped because their records are damaged
+	MoveMs  uint32 // if not 0, the queue is being reassigned and there are no rows; see OwnedQueue
 	Rows    []RecordRange
 	Records []byte
 }
 
-// QueueOffset says that the group has done the messages of a queue below Offset.
+// QueueOffset says that the group has finished all messages of a queue below Offset.
 type QueueOffset struct {
 	Queue  uint16
 	Claim  uint64
@@ -96,9 +97,9 @@ type CommitOffsetRequest struct {
 
 // CommitResult is the outcome for one queue.
 type CommitResult struct {
-	Status Status // OK, NOT_OWNER, or INVALID: below what is committed, or behind the end of the queue
-	Reason Reason // of NOT_OWNER: MOVED or RESET
-	Offset uint64 // what is committed; of INVALID behind the end: that end
+	Status Status // OK, NOT_OWNER, or INVALID if below the committed offset or past the end of the queue
+	Reason Reason // with NOT_OWNER: MOVED or RESET
+	Offset uint64 // the committed offset; the end of the queue if the request was past it
 }
 
 // CommitOffsetAnswer has a result for each queue, in order.
@@ -106,7 +107,7 @@ type CommitOffsetAnswer struct {
 	Results []CommitResult
 }
 
-// QueryOffsetRequest asks how far a group has come with a topic, and who owns its queues.
+// QueryOffsetRequest asks for a group's committed offsets in a topic, and for the owners of its queues.
 type QueryOffsetRequest struct {
 	Group string
 	Topic string
@@ -114,31 +115,31 @@ type QueryOffsetRequest struct {
 
 // QueueState is one queue of an assigned group.
 type QueueState struct {
-	Begin     uint64 // offset of the first message that is kept
+	Begin     uint64 // offset of the oldest stored message
 	Committed uint64
 	End       uint64
-	Session   uint64 // of the owner; 0: it has none
+	Session   uint64 // the owner, or 0 if there is none
 	Claim     uint64
-	MoveMs    uint32 // how long the owner may still finish with it; 0: it stays
+	MoveMs    uint32 // time left for the owner to hand over the queue; 0 if it is not being reassigned
 }
 
-// QueueMember is a session that takes part.
+// QueueMember is one of the sessions that share the topic.
 type QueueMember struct {
 	Session    uint64
-	Queues     uint16 // that it owns
+	Queues     uint16 // number of queues that it owns
 	ConsumerID string
 	ClientInfo string
 }
 
-// QueryOffsetAnswer has the queues by number, and the members by session.
+// QueryOffsetAnswer lists the queues, sorted by number, and the members, sorted by session.
 type QueryOffsetAnswer struct {
 	GroupVersion uint64
 	Queues       []QueueState
 	Members      []QueueMember
 }
 
-// QueuesChanged is pushed to connections with FeatureAssigned that speak for a session, when its queues of a topic have
-// changed: JOIN_TOPIC tells its share.
+// QueuesChanged is pushed when a session's queues in a topic have changed. It goes to the session's connections that
+// have FeatureAssigned. The client repeats JOIN_TOPIC to learn the new queues.
 type QueuesChanged struct {
 	Session      uint64
 	GroupVersion uint64
@@ -263,10 +264,11 @@ func (m *PullRequest) Validate() error {
 	return (&PopRequest{Session: m.Session, Topic: m.Topic, Max: m.Max, MaxBytes: m.MaxBytes, AwaitMs: m.AwaitMs}).Validate()
 }
 
-// PullAnswerHeadBytes is what an answer to PULL has before its records.
+// PullAnswerHeadBytes returns the number of bytes before the records in a PULL answer with that many rows.
 func PullAnswerHeadBytes(rows int) int { return 8 + 8 + 4 + 4 + 4 + rows*RecordRangeBytes + 4 }
 
-// PutPullAnswerHead writes all of m but its records, recordBytes long, into b, which is PullAnswerHeadBytes long.
+// PutPullAnswerHead writes everything in m except the records to b, which must be PullAnswerHeadBytes long. recordBytes
+// is the total length of the records that will follow.
 func PutPullAnswerHead(b []byte, m *PullAnswer, recordBytes uint32) {
 	le := binary.LittleEndian
 	le.PutUint64(b, m.Next)
@@ -299,7 +301,7 @@ func (m *PullAnswer) Decode(b []byte) error {
 	return r.done()
 }
 
-// Record is the log record of row i.
+// Record returns the log record of row i.
 func (m *PullAnswer) Record(i int) []byte {
 	row := m.Rows[i]
 	return m.Records[row.Offset:][:row.Length:row.Length]

@@ -5,38 +5,40 @@ var (
 	_ Body = (*ListBacklogAnswer)(nil)
 )
 
-// ListBacklogRequest asks what groups have still to do. The answer comes in pages.
+// ListBacklogRequest asks for a page of the backlogs of groups.
 type ListBacklogRequest struct {
-	From  uint64 // 0: the first page; else Next of the page before
-	Topic string // empty: all
-	Group string // empty: all
+	From  uint64 // Next of the previous page; 0 for the first page
+	Topic string // empty for all topics
+	Group string // empty for all groups
 }
 
-// Backlog is what one group has still to do on one topic that it reads.
+// Backlog counts the unfinished messages of one group in one topic that it reads.
 type Backlog struct {
 	Topic    string
-	Group    string // empty: no group that the user may see reads the topic
-	Ready    uint64 // visible and not leased: a pop gets them
+	Group    string // empty if no group that the user may see reads the topic
+	Ready    uint64 // messages that a pop can get now
 	Leased   uint64
-	Waiting  uint64 // given back or expired, and not leased again; Ready has those whose wait is over, too
-	Open     uint64 // everything visible or taken that is not settled, each message once
-	Delayed  uint64 // messages of the topic that become visible later
-	Filtered bool   // the group reads with a tag filter: Ready, Open and Delayed count messages that it will skip
-	KeptLog  uint64 // bytes of log that are old enough to go, from there to the end, and stay for these messages; 0: none
-	KeptWhy  string // why, for people; empty with a KeptLog of 0
-	PausedMs uint64 // for how long the group still gets no messages; PauseForever; 0: it is not paused
+	Waiting  uint64 // requeued messages: the retrying ones, and those in Ready that were delivered before
+	Open     uint64 // messages that are ready, blocked, leased or retrying, each counted once
+	Delayed  uint64 // delayed messages of the topic
+	Filtered bool   // the group has a tag filter, so Ready, Open and Delayed include messages that it will skip
+	// KeptLog is not 0 if these messages prevent retention from deleting log that is old enough. It is then the number
+	// of bytes from that position to the end of the log.
+	KeptLog  uint64
+	KeptWhy  string // the reason for KeptLog, as text for the operator; empty if KeptLog is 0
+	PausedMs uint64 // remaining time of the group's pause, or PauseForever; 0 if it is not paused
 	Dead     uint64 // dead letters of the group
-	OldestMs uint64 // for how long the oldest message that a pop gets now has been visible; 0: there is none
-	Settled  uint64 // messages that the group has settled since it began with the topic, or since the topic was purged
+	OldestMs uint64 // how long the oldest ready message has been visible; 0 if there is none
+	Settled  uint64 // messages finished since the group subscribed or the topic was purged
 	Sent     uint64 // messages ever sent to the topic, as in TopicInfo
-	ForKeys  uint64 // messages that wait until their order key has room: not among Ready
-	HeldKeys uint64 // order keys that have such messages
-	Assigned bool   // the queues of the group are assigned (GroupRules.Assigned)
+	ForKeys  uint64 // messages blocked by their order key; not included in Ready
+	HeldKeys uint64 // order keys that have blocked messages
+	Assigned bool   // the group is an assigned group (GroupRules.Assigned)
 }
 
-// ListBacklogAnswer is one page. A page may be empty and not the last one.
+// ListBacklogAnswer is one page. An empty page need not be the last.
 type ListBacklogAnswer struct {
-	Next uint64 // From of the next page; 0: this is the last one
+	Next uint64 // From for the next page; 0 if this page is the last
 	Rows []Backlog
 }
 

@@ -8,56 +8,57 @@ var (
 	_ Body = (*EndBackupRequest)(nil)
 )
 
-// BeginBackupRequest fixes what a backup has. Its fields are those of an older backup, from the BeginBackupAnswer; 0:
-// there is none.
+// BeginBackupRequest starts a backup and fixes its contents. To continue an earlier backup, set the fields to those of
+// its BeginBackupAnswer. Otherwise leave them 0.
 type BeginBackupRequest struct {
 	LastPosition uint64
 	LastCRC      uint32
 }
 
-// BeginBackupAnswer says what a backup has: the log from First up to Position, the snapshots, and the receipt key.
+// BeginBackupAnswer describes the contents of a backup: the log from First up to Position, the snapshots, and the
+// receipt key.
 type BeginBackupAnswer struct {
-	Backup       uint64 // its number, for READ_BACKUP and END_BACKUP
-	First        uint64 // where the oldest segment file begins
-	Position     uint64 // up to where the log is in the backup
-	LastPosition uint64 // of the last record before Position
+	Backup       uint64 // id of the backup, for READ_BACKUP and END_BACKUP
+	First        uint64 // position at which the oldest segment file begins
+	Position     uint64 // position at which the backup's log ends
+	LastPosition uint64 // position of the last record before Position
 	LastCRC      uint32 // checksum of that record
 	Epoch        uint32
 	SegmentBytes uint64
 	AtMs         uint64 // the broker's wall clock, ms since 1970
-	Continues    bool   // the log is that of the older backup: segments that were complete in it are the same
+	Continues    bool   // the log continues the earlier backup, whose complete segments are still valid
 	Snapshots    []SnapshotFile
 }
 
-// SnapshotFile is a snapshot of the state at a position of the log.
+// SnapshotFile is the log position and the size of a snapshot.
 type SnapshotFile struct {
 	Position uint64
 	Bytes    uint64
 }
 
-// What READ_BACKUP reads.
+// The kinds of files for ReadBackupRequest.Of.
 const (
-	BackupLog      uint8 = 0 // segment files: Position is that of the segment's first byte
+	BackupLog      uint8 = 0 // the segment whose first byte is at Position
 	BackupSnapshot uint8 = 1 // the snapshot at Position
 	BackupKey      uint8 = 2 // receipt.key
 )
 
-// ReadBackupRequest reads a piece of a file of a backup. Segments are read in their order.
+// ReadBackupRequest reads part of a file of a backup. Segments must be read in order.
 type ReadBackupRequest struct {
 	Backup   uint64
 	Of       uint8
 	Position uint64
-	Offset   uint64 // in the file
+	Offset   uint64 // byte offset in the file
 	Length   uint32 // 1 to MaxBackupBytes
 }
 
-// ReadBackupAnswer has the piece, whole.
+// ReadBackupAnswer contains all the requested bytes.
 type ReadBackupAnswer struct{ Data []byte }
 
-// EndBackupRequest ends a backup. One that has ended is no error.
+// EndBackupRequest ends a backup. It is not an error if the backup has already ended.
 type EndBackupRequest struct {
 	Backup   uint64
-	Complete bool // the client has stored all of it
+	Complete bool // the client has stored the whole backup
 }
 
 func (m *BeginBackupRequest) Append(dst []byte) []byte {
@@ -124,7 +125,7 @@ func (m *ReadBackupRequest) Validate() error {
 		return invalid(uint64(BackupKey), "a file of kind %d, 0 to %d are legal", m.Of, BackupKey)
 	}
 	if m.Offset > 1<<62 || m.Position > 1<<62 {
-		return invalid(1<<62, "offset %d at position %d lies behind every file", m.Offset, m.Position)
+		return invalid(1<<62, "offset %d at position %d is beyond the end of any file", m.Offset, m.Position)
 	}
 	return nil
 }

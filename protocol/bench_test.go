@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// The bodies of a batch of 64, as the hot path has them: one operation is one body. None may allocate once its memory has
-// grown.
+// These benchmarks use batches of 64, as the hot path does. One operation is one body, and none may allocate once its
+// buffers have grown.
 
 func BenchmarkSendRequestDecode(b *testing.B) {
 	request := SendRequest{Topic: "jobs"}

@@ -112,13 +112,13 @@ func (m *ListDelayedRequest) Decode(b []byte) error {
 	r.text("topic", MaxWireNameBytes, &m.Topic)
 	if m.Behind = 0; len(r.b) > 0 {
 		if m.Behind = r.u64("behind"); m.Behind == 0 {
-			r.fail(Invalid, "behind", 0, "is there and zero")
+			r.fail(Invalid, "behind", 0, "is present but zero")
 		}
 	}
 	return r.done()
 }
 
-// ValidateWith checks a request on a connection whose HELLO agreed on features.
+// ValidateWith is like Validate for a connection whose HELLO agreed on the given features.
 func (m *ListDelayedRequest) ValidateWith(features uint64) error {
 	if m.Behind != 0 && features&FeatureListPages == 0 {
 		return invalid(0, "a further page on a connection without the feature LIST_PAGES")
@@ -166,7 +166,7 @@ func (m *ListDelayedAnswer) Decode(b []byte) error {
 	r.list = ""
 	if m.Next = 0; len(r.b) > 0 {
 		if m.Next = r.u64("next"); m.Next == 0 {
-			r.fail(Invalid, "next", 0, "is there and zero")
+			r.fail(Invalid, "next", 0, "is present but zero")
 		}
 	}
 	return r.done()

@@ -54,8 +54,8 @@ func (m *PopRequest) Decode(b []byte) error {
 	return r.done()
 }
 
-// The body of a POP answer. Part of the wire format. The records come last, so that a broker can read
-// them from its log straight into the frame.
+// The layout of a POP answer, which is part of the wire format. The records come last, so that the broker can read them
+// from its log directly into the frame.
 //
 //	 0  u64  leased
 //	 8  u64  waiting
@@ -86,18 +86,18 @@ const (
 	RecordRangeBytes = 8
 )
 
-// PopAnswerHeadBytes is the length of a POP answer up to where its record bytes begin, with so many rows
-// and so many bytes of checkpoints in all.
+// PopAnswerHeadBytes returns the number of bytes before the records in a POP answer, given the number of rows and the
+// total length of their checkpoints.
 func PopAnswerHeadBytes(rows, checkpointBytes int) int {
 	return popHeadBytes + rows*LeaseRowBytes + checkpointBytes + 4
 }
 
-// PopCheckpointsAt is where in a POP answer of so many rows the checkpoints begin.
+// PopCheckpointsAt returns the offset of the checkpoints in a POP answer with that many rows.
 func PopCheckpointsAt(rows int) int { return popHeadBytes + rows*LeaseRowBytes }
 
-// PutPopAnswerHead writes the fields around the rows into body, which is at least PopAnswerHeadBytes
-// long. The rows are filled by PutLeaseRow, the checkpoints by the caller at PopCheckpointsAt, and
-// recordsLen record bytes go behind.
+// PutPopAnswerHead writes the fixed fields of a POP answer to body, which must be at least PopAnswerHeadBytes long. The
+// caller writes the rows with PutLeaseRow, copies the checkpoints to PopCheckpointsAt, and appends recordsLen bytes of
+// records.
 func PutPopAnswerHead(body []byte, leased, waiting uint64, rows, checkpointBytes int, recordsLen uint32) {
 	binary.LittleEndian.PutUint64(body[0:], leased)
 	binary.LittleEndian.PutUint64(body[8:], waiting)
@@ -105,8 +105,8 @@ func PutPopAnswerHead(body []byte, leased, waiting uint64, rows, checkpointBytes
 	binary.LittleEndian.PutUint32(body[PopAnswerHeadBytes(rows, checkpointBytes)-4:], recordsLen)
 }
 
-// PutLeaseRow writes row i of the POP answer body. The receipt must be ReceiptBytes long; of the
-// checkpoint only the length is written.
+// PutLeaseRow writes row i of a POP answer. It writes the length of the checkpoint, but not its data. It panics if the
+// receipt is not ReceiptBytes long or the checkpoint is too long.
 func PutLeaseRow(body []byte, i int, row *LeaseRow) {
 	if len(row.Receipt) != ReceiptBytes || len(row.Checkpoint) > MaxCheckpointBytes {
 		panic(fmt.Sprintf("protocol: lease row with a receipt of %d bytes and a checkpoint of %d", len(row.Receipt), len(row.Checkpoint)))
@@ -124,7 +124,7 @@ func PutLeaseRow(body []byte, i int, row *LeaseRow) {
 	copy(b[36:], row.Receipt)
 }
 
-// PutLeaseTerms changes in row i of the POP answer body what PutLeaseRow has written of how long the lease lasts.
+// PutLeaseTerms overwrites the remaining time, the budget and the renewals left in row i of a POP answer.
 func PutLeaseTerms(body []byte, i int, remainingMs, budgetMs uint32, renewalsLeft uint16) {
 	b := body[popHeadBytes+i*LeaseRowBytes:][:LeaseRowBytes]
 	binary.LittleEndian.PutUint32(b[20:], remainingMs)
@@ -132,8 +132,8 @@ func PutLeaseTerms(body []byte, i int, remainingMs, budgetMs uint32, renewalsLef
 	binary.LittleEndian.PutUint16(b[28:], renewalsLeft)
 }
 
-// LeaseRowReceipt is the place of the receipt of row i in the POP answer body. A receipt may be made
-// there and handed to PutLeaseRow as it lies.
+// LeaseRowReceipt returns the bytes of body that hold the receipt of row i. The caller may build the receipt there and
+// pass that slice to PutLeaseRow.
 func LeaseRowReceipt(body []byte, i int) []byte {
 	at := popHeadBytes + i*LeaseRowBytes + 36
 	return body[at : at+ReceiptBytes : at+ReceiptBytes]
@@ -181,19 +181,19 @@ func (m *PopAnswer) Decode(b []byte) error {
 	m.Records = r.long("records")
 	for i := range m.Rows {
 		r.entry("rows", i)
-		r.inside("record", m.Rows[i].RecordOffset, m.Rows[i].RecordLength, len(m.Records))
+		r.checkRecordRange("record", m.Rows[i].RecordOffset, m.Rows[i].RecordLength, len(m.Records))
 	}
 	return r.done()
 }
 
-// inside checks that a record lies in the record bytes that came with it.
-func (r *reader) inside(field string, offset, length uint32, records int) {
+// checkRecordRange checks that a row's record is within the answer's record bytes.
+func (r *reader) checkRecordRange(field string, offset, length uint32, records int) {
 	if uint64(offset)+uint64(length) > uint64(records) {
 		r.fail(Invalid, field, 0, "%d bytes at %d of %d", length, offset, records)
 	}
 }
 
-// Record is the log record of row i.
+// Record returns the log record of row i.
 func (m *PopAnswer) Record(i int) []byte {
 	row := &m.Rows[i]
 	return m.Records[row.RecordOffset:][:row.RecordLength:row.RecordLength]
@@ -215,10 +215,10 @@ func (m *PeekRequest) Decode(b []byte) error {
 	return r.done()
 }
 
-// PeekAnswerHeadBytes is the length of a PEEK answer of so many rows up to where its record bytes begin.
+// PeekAnswerHeadBytes returns the number of bytes before the records in a PEEK answer with that many rows.
 func PeekAnswerHeadBytes(rows int) int { return peekHeadBytes + rows*RecordRangeBytes + 4 }
 
-// PutPeekAnswerHead writes a PEEK answer up to where its record bytes begin into body.
+// PutPeekAnswerHead writes everything that precedes the records of a PEEK answer to body.
 func PutPeekAnswerHead(body []byte, begin, end uint64, rows []RecordRange, recordsLen uint32) {
 	binary.LittleEndian.PutUint64(body[0:], begin)
 	binary.LittleEndian.PutUint64(body[8:], end)
@@ -238,7 +238,7 @@ func (m *PeekAnswer) Append(dst []byte) []byte {
 	return append(dst, m.Records...)
 }
 
-// records reads the log records at the end of an answer, and where each lies in them.
+// records reads the rows and the log records at the end of an answer.
 func (r *reader) records(rows []RecordRange, most int) ([]RecordRange, []byte) {
 	rows = resize(rows, r.count("rows", RecordRangeBytes, most))
 	for i := range rows {
@@ -250,7 +250,7 @@ func (r *reader) records(rows []RecordRange, most int) ([]RecordRange, []byte) {
 	records := r.long("records")
 	for i := range rows {
 		r.entry("rows", i)
-		r.inside("record", rows[i].Offset, rows[i].Length, len(records))
+		r.checkRecordRange("record", rows[i].Offset, rows[i].Length, len(records))
 	}
 	return rows, records
 }
@@ -263,7 +263,7 @@ func (m *PeekAnswer) Decode(b []byte) error {
 	return r.done()
 }
 
-// Record is the log record of row i.
+// Record returns the log record of row i.
 func (m *PeekAnswer) Record(i int) []byte {
 	row := m.Rows[i]
 	return m.Records[row.Offset:][:row.Length:row.Length]

@@ -33,8 +33,8 @@ func (m *SendRequest) Decode(b []byte) error {
 	return r.done()
 }
 
-// SendCount is how many messages the body of a SEND claims, at most as many as a SEND may have: enough to
-// judge a request by before it is decoded. What the body really has, Decode tells.
+// SendCount returns the number of messages that the body of a SEND declares, capped at MaxSendEntries. It lets the
+// broker size up a request before decoding it. Only Decode checks that the messages are really there.
 func SendCount(body []byte) int {
 	r := reader{b: body, body: "SEND request"}
 	r.take("fixed fields", 4+8+8)
@@ -42,7 +42,7 @@ func SendCount(body []byte) int {
 	return int(min(r.u32("messages"), MaxSendEntries))
 }
 
-// One result of a SEND answer. Part of the wire format.
+// SendResultBytes is the length of one result in a SEND answer. Its layout is part of the wire format:
 //
 //	 0  u16  status
 //	 2  u16  queue
@@ -51,7 +51,7 @@ func SendCount(body []byte) int {
 //	28  u64  handle
 const SendResultBytes = 36
 
-// AppendSendAnswerHead begins a SEND answer of n results; AppendSendResult is then called n times.
+// AppendSendAnswerHead begins a SEND answer with n results. The caller then calls AppendSendResult n times.
 func AppendSendAnswerHead(dst []byte, n int) []byte { return appendCount(dst, n) }
 
 // AppendSendResult adds one result to a SEND answer.
@@ -65,7 +65,7 @@ func AppendSendResult(dst []byte, m *SendResult) []byte {
 	return dst
 }
 
-// AppendRefusal ends a SEND answer with SendAnswer.Refusal, which is not empty and is cut to MaxFieldBytes.
+// AppendRefusal ends a SEND answer with SendAnswer.Refusal. text must not be empty, and is truncated to MaxFieldBytes.
 func AppendRefusal(dst []byte, text string) []byte { return appendText(dst, text) }
 
 // AppendSendAnswerTail ends a SEND answer with SendAnswer.Refusal and SendAnswer.Duplicates. Both may be empty.
@@ -106,13 +106,13 @@ func (m *SendAnswer) Decode(b []byte) error {
 		m.Refusal = ""
 	} else if r.text("refusal", MaxFieldBytes, &m.Refusal); len(r.b) > 0 {
 		if m.Duplicates = resize(m.Duplicates, r.count("duplicates", 4, MaxSendEntries)); len(m.Duplicates) == 0 {
-			r.fail(Invalid, "duplicates", 0, "is there and empty")
+			r.fail(Invalid, "duplicates", 0, "is present but empty")
 		}
 		for i := range m.Duplicates {
 			m.Duplicates[i] = r.u32("duplicates")
 		}
 	} else if m.Refusal == "" {
-		r.fail(Invalid, "refusal", 0, "is there and empty")
+		r.fail(Invalid, "refusal", 0, "is present but empty")
 	}
 	return r.done()
 }

@@ -1,6 +1,6 @@
 package protocol
 
-// Body is what every request, answer and push but the empty ones has.
+// Body is implemented by every request, answer and push that has a body.
 type Body interface {
 	Append(dst []byte) []byte
 	Decode(b []byte) error
@@ -18,8 +18,8 @@ var (
 	_ Body = (*ErrorBody)(nil)
 )
 
-// reclaimedLeast is the length of an entry of RegisterAnswer.Reclaimed without its receipt.
-const reclaimedLeast = 34
+// minReclaimedBytes is the length of an entry of RegisterAnswer.Reclaimed whose receipt is empty.
+const minReclaimedBytes = 34
 
 func (m *HelloRequest) Append(dst []byte) []byte {
 	dst = append(dst, m.MinVersion, m.MaxVersion)
@@ -139,7 +139,7 @@ func (m *RegisterAnswer) Decode(b []byte) error {
 	m.TimeoutMs = r.u32("timeout ms")
 	m.InvisibleMs = r.u32("invisible ms")
 	m.MaxInvisibleMs = r.u32("max invisible ms")
-	m.Reclaimed = resize(m.Reclaimed, r.count("reclaimed", reclaimedLeast, MaxReclaimReceipts))
+	m.Reclaimed = resize(m.Reclaimed, r.count("reclaimed", minReclaimedBytes, MaxReclaimReceipts))
 	for i := range m.Reclaimed {
 		r.entry("reclaimed", i)
 		x := &m.Reclaimed[i]
@@ -156,12 +156,12 @@ func (m *RegisterAnswer) Decode(b []byte) error {
 	r.list = ""
 	if m.MaxInFlight = 0; len(r.b) >= 4 {
 		if m.MaxInFlight = r.u32("max in flight"); m.MaxInFlight == 0 {
-			r.fail(Invalid, "max in flight", 0, "is there and zero")
+			r.fail(Invalid, "max in flight", 0, "is present but zero")
 		}
 	}
 	if m.ByKey = KeysNotTold; len(r.b) > 0 {
 		if m.ByKey = KeyUse(r.u8("by key")); m.ByKey == KeysNotTold {
-			r.fail(Invalid, "by key", 0, "is there and zero")
+			r.fail(Invalid, "by key", 0, "is present but zero")
 		}
 	}
 	return r.done()
@@ -188,7 +188,7 @@ func (m *HeartbeatRequest) Decode(b []byte) error {
 	m.ProgressMs = r.u32("progress ms")
 	if m.CloseGraceMs = 0; len(r.b) > 0 {
 		if m.CloseGraceMs = r.u32("close grace ms"); m.CloseGraceMs == 0 {
-			r.fail(Invalid, "close grace ms", 0, "is there and zero")
+			r.fail(Invalid, "close grace ms", 0, "is present but zero")
 		}
 	}
 	return r.done()
@@ -213,7 +213,7 @@ func (m *HeartbeatAnswer) Decode(b []byte) error {
 	m.Draining = r.bool("draining")
 	if m.StalledMs = 0; len(r.b) > 0 {
 		if m.StalledMs = r.u32("stalled ms"); m.StalledMs == 0 {
-			r.fail(Invalid, "stalled ms", 0, "is there and zero")
+			r.fail(Invalid, "stalled ms", 0, "is present but zero")
 		}
 	}
 	return r.done()
@@ -241,7 +241,7 @@ func (m *SessionEnded) Decode(b []byte) error {
 func (m *ErrorBody) Append(dst []byte) []byte {
 	dst = append(dst, byte(m.Reason))
 	dst = appendU64(dst, m.Detail)
-	return appendMedium(dst, cut(m.Message, 1<<16-1))
+	return appendMedium(dst, truncate(m.Message, 1<<16-1))
 }
 
 func (m *ErrorBody) Decode(b []byte) error {

@@ -9,12 +9,12 @@ var (
 	_ Body = (*ChangeInvisibleAnswer)(nil)
 )
 
-// A receipt of any length is decoded, so that one that was cut short or forged costs its own entry an
-// INVALID_RECEIPT and not its whole batch.
+// The minimum lengths of entries, with an empty receipt. Decode accepts a receipt of any length, so that a truncated or
+// forged one fails only its own entry, with INVALID_RECEIPT, and not the whole batch.
 
 const (
-	ackEntryLeast    = 2
-	changeEntryLeast = 13
+	minAckEntryBytes    = 2
+	minChangeEntryBytes = 13
 )
 
 func (m *AckRequest) Append(dst []byte) []byte {
@@ -30,7 +30,7 @@ func (m *AckRequest) Append(dst []byte) []byte {
 func (m *AckRequest) Decode(b []byte) error {
 	r := reader{b: b, body: "ACK request"}
 	m.Session = r.u64("session")
-	m.Entries = resize(m.Entries, r.count("entries", ackEntryLeast, MaxAckEntries))
+	m.Entries = resize(m.Entries, r.count("entries", minAckEntryBytes, MaxAckEntries))
 	for i := range m.Entries {
 		r.entry("entries", i)
 		m.Entries[i].Duplicate = r.bool("duplicate")
@@ -57,7 +57,7 @@ func (m *ChangeInvisibleRequest) Append(dst []byte) []byte {
 func (m *ChangeInvisibleRequest) Decode(b []byte) error {
 	r := reader{b: b, body: "CHANGE_INVISIBLE request"}
 	m.Session = r.u64("session")
-	m.Entries = resize(m.Entries, r.count("entries", changeEntryLeast, MaxAckEntries))
+	m.Entries = resize(m.Entries, r.count("entries", minChangeEntryBytes, MaxAckEntries))
 	for i := range m.Entries {
 		r.entry("entries", i)
 		entry := &m.Entries[i]
@@ -71,7 +71,8 @@ func (m *ChangeInvisibleRequest) Decode(b []byte) error {
 	return r.done()
 }
 
-// One result of an ACK or CHANGE_INVISIBLE answer. Part of the wire format.
+// SettleResultBytes is the length of one result in an ACK or CHANGE_INVISIBLE answer. Its layout is part of the wire
+// format:
 //
 //	 0  u16  status
 //	 2  u8   reason
@@ -84,8 +85,8 @@ func (m *ChangeInvisibleRequest) Decode(b []byte) error {
 //	24  u64  token
 const SettleResultBytes = 32
 
-// AppendSettleAnswerHead begins an ACK or CHANGE_INVISIBLE answer of n results; AppendSettleResult is then
-// called n times.
+// AppendSettleAnswerHead begins an ACK or CHANGE_INVISIBLE answer with n results. The caller then calls
+// AppendSettleResult n times.
 func AppendSettleAnswerHead(dst []byte, n int) []byte { return appendCount(dst, n) }
 
 // AppendSettleResult adds one result to an ACK or CHANGE_INVISIBLE answer.
@@ -116,7 +117,7 @@ func (r *reader) settleResults(results []SettleResult) []SettleResult {
 		r.entry("results", i)
 		b, result := r.take("result", SettleResultBytes), &results[i]
 		if b == nil {
-			break // a reserved field before was not zero
+			break // an earlier result had a nonzero reserved field
 		}
 		result.Status = Status(binary.LittleEndian.Uint16(b[0:]))
 		result.Reason = Reason(b[2])

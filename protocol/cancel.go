@@ -6,44 +6,45 @@ var (
 	_ Body = (*Cancelled)(nil)
 )
 
-// CancelRequest has a message given to nobody any more: of one group, or of all that read its topic. Who holds it is
-// told (Cancelled).
+// CancelRequest cancels a message in one group, or in all groups that read its topic, so that it is never delivered
+// again. A consumer that holds the message gets a Cancelled push.
 type CancelRequest struct {
-	Group string // empty: all
+	Group string // empty for all groups
 
-	// The message, as in FindMessageRequest.
+	// These fields identify the message, as in FindMessageRequest.
 	MessageID [16]byte
 	Handle    uint64
 	Topic     string
 	UniqueKey []byte
 }
 
-// Find asks for the message.
+// Find returns the request that looks up the same message.
 func (m *CancelRequest) Find() *FindMessageRequest {
 	return &FindMessageRequest{MessageID: m.MessageID, Handle: m.Handle, Topic: m.Topic, UniqueKey: m.UniqueKey}
 }
 
-// CancelledIn is what became of a message in one group.
+// CancelledIn is the outcome of a CANCEL in one group.
 type CancelledIn struct {
 	Group     string
-	Was       GroupState // when the request came
-	Cancelled bool       // false: it was over before
+	Was       GroupState // the state when the request arrived
+	Cancelled bool       // false if the message was already finished
 }
 
-// CancelAnswer tells where the message was. One that is DELAYED was not cancelled: RECALL takes it back.
+// CancelAnswer reports where the message was. A message whose State is MessageDelayed was not cancelled; use RECALL for
+// it.
 type CancelAnswer struct {
 	State     MessageState
 	MessageID [16]byte
 	Topic     string
 	Queue     uint16
 	Offset    uint64
-	Handle    uint64 // DELAYED: for RECALL
+	Handle    uint64 // with MessageDelayed: the handle for RECALL
 	Groups    []CancelledIn
 	Endings   []Ending // one for each of Groups, from before the request; only with FeatureEndings
 }
 
-// Cancelled is pushed to connections with FeatureCancel, when a message was cancelled that a session of theirs holds.
-// Its lease is over.
+// Cancelled is pushed when a leased message is cancelled, which ends its lease. It goes to the holder's connections
+// that have FeatureCancel.
 type Cancelled struct {
 	Session uint64
 	Token   uint64
@@ -59,13 +60,13 @@ func (m *CancelRequest) Append(dst []byte) []byte {
 func (m *CancelRequest) Decode(b []byte) error {
 	r := reader{b: b, body: "CANCEL request"}
 	r.text("group", MaxWireNameBytes, &m.Group)
-	find := FindMessageRequest{Topic: m.Topic} // so that a string that is the same stays
+	find := FindMessageRequest{Topic: m.Topic} // reuses the string if it is unchanged
 	find.read(&r)
 	m.MessageID, m.Handle, m.Topic, m.UniqueKey = find.MessageID, find.Handle, find.Topic, find.UniqueKey
 	return r.done()
 }
 
-// Validate wants either an id or a topic and a key.
+// Validate checks that the request has either an id, or a topic and a unique key.
 func (m *CancelRequest) Validate() error {
 	if m.Group != "" {
 		if err := CheckExistingName("group", m.Group); err != nil {

@@ -2,12 +2,12 @@ package protocol
 
 var _ Body = (*CheckpointRequest)(nil)
 
-// CheckpointRequest keeps data with a message, in place of what was kept before, for the next one who holds it. The end
-// of the lease and its renewals stay as they are. The answer is that to an ACK of one entry.
+// CheckpointRequest stores data with a message for its next holder, and replaces any earlier checkpoint. It does not
+// change the lease's deadline or its renewals. The answer is an AckAnswer with one result.
 type CheckpointRequest struct {
 	Session uint64
 	Receipt []byte
-	Data    []byte // MaxCheckpointBytes at most; empty: nothing is kept any more
+	Data    []byte // at most MaxCheckpointBytes; empty removes the checkpoint
 }
 
 func (m *CheckpointRequest) Append(dst []byte) []byte {

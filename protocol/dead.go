@@ -13,71 +13,71 @@ var (
 type AttemptEnd uint8
 
 const (
-	AttemptFailed   AttemptEnd = 1 // its handler said so
-	AttemptRejected AttemptEnd = 2 // its handler said that it is in vain to try again
-	AttemptExpired  AttemptEnd = 3 // its lease ended by time
-	AttemptLost     AttemptEnd = 4 // its session was lost
-	AttemptTooLate  AttemptEnd = 5 // it did not begin: the message was not worth it any more
-	AttemptTaken    AttemptEnd = 6 // somebody has released its lease, or the broker: its holder was stalled
+	AttemptFailed   AttemptEnd = 1 // the handler reported a failure
+	AttemptRejected AttemptEnd = 2 // the handler reported that a retry would be pointless
+	AttemptExpired  AttemptEnd = 3 // the lease expired
+	AttemptLost     AttemptEnd = 4 // the holder's session was lost
+	AttemptTooLate  AttemptEnd = 5 // the message missed its start deadline, so the attempt never began
+	AttemptTaken    AttemptEnd = 6 // an operator released the lease, or the broker revoked it from a stalled holder
 	// AttemptPostponed means that its handler asked for a later attempt. Only LIST_OPEN reports it.
 	AttemptPostponed AttemptEnd = 7
 )
 
-// DeadMark is a place among the dead letters, or the leases, of a group. Zero: the beginning.
+// DeadMark is a position in the list of a group's dead letters or leases, for paging. The zero value is the beginning.
 type DeadMark struct {
-	Sub    uint32 // the group's position on one topic
+	Sub    uint32 // id of the group's subscription to one topic
 	Queue  uint16
 	Offset uint64
 }
 
-// ListDeadRequest lists dead letters of a group, by topic, queue and offset.
+// ListDeadRequest asks for a page of a group's dead letters, sorted by topic, queue and offset.
 type ListDeadRequest struct {
 	Group  string
-	Topic  string   // empty: all
-	From   DeadMark // ListDeadAnswer.Next of the page before
+	Topic  string   // empty for all topics
+	From   DeadMark // ListDeadAnswer.Next of the previous page
 	Max    uint16   // 1 to MaxListDead
-	Print  uint64   // only those whose newest error has this fingerprint; 0: all
-	Bodies bool     // with the messages
+	Print  uint64   // if not 0, only dead letters whose newest error has this fingerprint
+	Bodies bool     // include the messages' records
 }
 
-// DeadLetter is a message that its group does not give out any more.
+// DeadLetter is a message that its group has stopped delivering.
 type DeadLetter struct {
 	Topic         string
 	Queue         uint16
 	Offset        uint64
-	Token         uint64 // of its newest lease; names the dead letter together with its place
+	Token         uint64 // token of its newest lease; identifies the dead letter together with Queue and Offset
 	MessageID     [16]byte
-	Key           string // the beginning of it, where it is long
+	Key           string // truncated if it is long
 	BornMs        uint64 // when it was sent, in ms since 1970
-	DiedMs        uint64 // when it became a dead letter, in ms since 1970; 0: not known
-	Bytes         uint32 // of the message in the log
+	DiedMs        uint64 // when it became a dead letter, in ms since 1970; 0 if unknown
+	Bytes         uint32 // size of the message in the log
 	Attempts      uint16
 	Failures      uint8
 	Expiries      uint8
 	SessionLosses uint8
-	End           AttemptEnd // of its newest attempt; 0: not known
-	Print         uint64     // fingerprint of its newest error: equal for errors that differ in numbers and names only
-	ConsumerID    string     // that had it last
-	Error         string     // its newest
-	Record        []byte     // the log record of the message (codec.Record), if bodies were asked for
+	End           AttemptEnd // how its newest attempt ended; 0 if unknown
+	Print         uint64     // fingerprint of Error; the same for errors that differ only in numbers and names
+	ConsumerID    string     // its last holder
+	Error         string     // its newest error
+	Record        []byte     // its log record (see codec.ReadRecord), if the request set Bodies
 }
 
-// ListDeadAnswer has a page of dead letters. Fewer than were asked for do not mean that it is the last one.
+// ListDeadAnswer is a page of dead letters. A short page need not be the last.
 type ListDeadAnswer struct {
-	Dead uint64 // that the group has, of the topic or of all
+	Dead uint64 // total number of the group's dead letters in the requested topics
 	Rows []DeadLetter
 	More bool
-	Next DeadMark // if there are more
+	Next DeadMark // start of the next page, if More is set
 }
 
-// DeadRef names a dead letter.
+// DeadRef identifies a dead letter.
 type DeadRef struct {
 	Queue  uint16
 	Offset uint64
 	Token  uint64
 }
 
-// DeadRequest is the body of RETRY_DEAD, which has dead letters given out again, and of DROP_DEAD, which ends them.
+// DeadRequest is the body of RETRY_DEAD, which makes dead letters ready again, and of DROP_DEAD, which removes them.
 type DeadRequest struct {
 	Group   string
 	Topic   string
@@ -89,7 +89,7 @@ type DeadAnswer struct {
 	Results []Status
 }
 
-// ShowAttemptsRequest asks for the attempts of a group at a message that it has not settled.
+// ShowAttemptsRequest asks for a group's attempts at a message that is open or dead.
 type ShowAttemptsRequest struct {
 	Group  string
 	Topic  string
@@ -100,15 +100,15 @@ type ShowAttemptsRequest struct {
 // Attempt is one attempt at a message.
 type Attempt struct {
 	End        AttemptEnd
-	Number     uint16 // 1: the first attempt; it begins anew when a dead letter is retried
-	RanMs      uint32 // how long its lease has run
+	Number     uint16 // 1 for the first attempt; restarts when a dead letter is retried
+	RanMs      uint32 // duration of the lease
 	EndedMs    uint64 // ms since 1970
 	Session    uint64
 	ConsumerID string
 	Error      string
 }
 
-// ShowAttemptsAnswer has the newest attempts, MaxAttempts at most, and the checkpoint.
+// ShowAttemptsAnswer contains the checkpoint and at most MaxAttempts of the newest attempts.
 type ShowAttemptsAnswer struct {
 	Attempts   []Attempt // newest first
 	Checkpoint []byte
@@ -174,7 +174,7 @@ func (m *ListDeadAnswer) Decode(b []byte) error {
 	m.Dead = r.u64("dead")
 	m.More = r.bool("more")
 	m.Next = r.deadMark()
-	m.Rows = resize(m.Rows, r.count("rows", leastDeadRow, 0))
+	m.Rows = resize(m.Rows, r.count("rows", minDeadRowBytes, 0))
 	for i := range m.Rows {
 		r.entry("rows", i)
 		r.deadLetter(&m.Rows[i])
@@ -212,8 +212,8 @@ func (r *reader) deadLetter(x *DeadLetter) {
 	x.Record = r.long("record")
 }
 
-// leastDeadRow is the length of a row whose texts are empty.
-const leastDeadRow = 76
+// minDeadRowBytes is the length of a row whose strings are all empty.
+const minDeadRowBytes = 76
 
 func (m *DeadRequest) Append(dst []byte) []byte {
 	dst = appendCount(appendShort(appendShort(dst, m.Group), m.Topic), len(m.Entries))

@@ -34,7 +34,7 @@ func (r *reader) endings(to *[]Ending) {
 	const list = "endings"
 	n := r.count(list, 1, 0)
 	if n == 0 {
-		r.fail(Invalid, list, 0, "is there and empty")
+		r.fail(Invalid, list, 0, "is present but empty")
 	}
 	*to = resize(*to, n)
 	for i := range *to {

@@ -5,13 +5,13 @@ import (
 	"fmt"
 )
 
-// Three things can be wrong with what a peer sent, with three consequences:
+// There are three kinds of errors in what a peer sends:
 //
-//   - the frame (FrameError): the bytes that follow have no known meaning, the connection is closed;
-//   - the body (BodyError): the frame's end is known, the request is answered with its status;
-//   - a value (RequestError): the body says clearly what is not allowed, likewise answered.
+//   - FrameError: the frame is malformed. The following bytes cannot be interpreted, so the connection is closed.
+//   - BodyError: the body is malformed. The end of the frame is known, so the request gets an error status.
+//   - RequestError: the body is well formed, but a value is not allowed. The request gets an error status.
 
-// FrameError is a broken frame. The connection ends with a GOODBYE that carries Status and Reason.
+// FrameError describes a malformed frame. The connection ends with a GOODBYE that carries Status and Reason.
 type FrameError struct {
 	Status Status // BadFrame or FrameTooLarge
 	Reason string
@@ -19,30 +19,30 @@ type FrameError struct {
 
 func (e *FrameError) Error() string { return fmt.Sprintf("%s: %s", e.Status, e.Reason) }
 
-// BodyError is a body that its layout does not allow.
+// BodyError describes a body that does not match its layout.
 type BodyError struct {
-	Status Status // Invalid; TooLarge when something is over a limit; Unsupported for a group rule that is not known
-	Body   string // "POP request"
-	Field  string // "filter tags[2]"
+	Status Status // Invalid, TooLarge if a limit is exceeded, or Unsupported for an unknown group rule
+	Body   string // for example "POP request"
+	Field  string // for example "filter tags[2] tag"
 	Reason string
-	Detail uint64 // the limit, if one was passed
+	Detail uint64 // the limit that was exceeded, if any
 }
 
 func (e *BodyError) Error() string {
 	return fmt.Sprintf("%s: %s: %s: %s", e.Status, e.Body, e.Field, e.Reason)
 }
 
-// RequestError is a well-formed request with a value that is not allowed or not served.
+// RequestError describes a well-formed request with a value that is not allowed or not supported.
 type RequestError struct {
 	Status  Status
 	Message string
-	Detail  uint64 // the limit that was passed, if any
+	Detail  uint64 // the limit that was exceeded, if any
 }
 
 func (e *RequestError) Error() string { return fmt.Sprintf("%s: %s", e.Status, e.Message) }
 
-// Refusal is the status and the body of the answer to a request that failed with err, one of the three
-// errors above. Any other error is INTERNAL.
+// Refusal returns the status and the body of the answer to a request that failed with err. An error other than a
+// *FrameError, *BodyError or *RequestError gives the status INTERNAL.
 func Refusal(err error) (Status, ErrorBody) {
 	var frame *FrameError
 	var body *BodyError

@@ -1,10 +1,11 @@
 package protocol
 
-// Features of a connection. HELLO names those that the client knows, its answer those of them that the broker has, too.
-// These are in force until the connection ends. What a feature changes stays as it was where either side lacks it.
+// Features are optional parts of the protocol. HELLO lists those that the client knows, and its answer lists the subset
+// that the broker also has. That subset applies until the connection ends. If either side lacks a feature, the protocol
+// works as it does without it.
 const (
-	// FeatureSessionCredit: requests of a session (Opcode.OfSession) have a credit of their own, as large as that of
-	// all others, and a session has the pop slots 0 to MaxPopSlotWide.
+	// FeatureSessionCredit: requests of sessions (Opcode.OfSession) have their own flow-control credit, of the same
+	// size as the credit for all other requests. A session also has the pop slots 0 to MaxPopSlotWide.
 	FeatureSessionCredit uint64 = 1 << 0
 
 	// FeatureInFlight: the answer to REGISTER ends with RegisterAnswer.MaxInFlight.
@@ -13,7 +14,7 @@ const (
 	// FeatureCloseGrace: a HEARTBEAT may end with HeartbeatRequest.CloseGraceMs.
 	FeatureCloseGrace uint64 = 1 << 2
 
-	// FeatureUnseen: CHANGE_INVISIBLE knows CauseUnseen.
+	// FeatureUnseen: CHANGE_INVISIBLE accepts CauseUnseen.
 	FeatureUnseen uint64 = 1 << 3
 
 	// FeatureRefusal: the answer to SEND may end with SendAnswer.Refusal.
@@ -26,7 +27,7 @@ const (
 	// FeatureRuleList: CREATE_GROUP, UPDATE_GROUP and the answer to SHOW_GROUP may end with a list of rules.
 	FeatureRuleList uint64 = 1 << 6
 
-	// FeatureReject: CHANGE_INVISIBLE knows CauseReject.
+	// FeatureReject: CHANGE_INVISIBLE accepts CauseReject.
 	FeatureReject uint64 = 1 << 7
 
 	// FeatureCancel: the broker pushes CANCELLED.
@@ -35,30 +36,32 @@ const (
 	// FeatureLeaseChanged: the broker pushes LEASE_CHANGED.
 	FeatureLeaseChanged uint64 = 1 << 9
 
-	// FeatureProgress: the broker knows PROGRESS.
+	// FeatureProgress: the broker supports PROGRESS.
 	FeatureProgress uint64 = 1 << 10
 
-	// FeatureLogin: the client can log in. In the answer to HELLO: the broker has users, and the connection has to.
+	// FeatureLogin: the client can log in. In the answer to HELLO, it means that the broker has users and requires a
+	// login.
 	FeatureLogin uint64 = 1 << 11
 
 	// FeatureFilterDiffers: the broker pushes FILTER_DIFFERS.
 	FeatureFilterDiffers uint64 = 1 << 14
 
-	// FeatureOwnLengths: an answer to POP may have leases that are shorter than the group's, since their messages ask for
-	// it. For a client without it they are only made longer.
+	// FeatureOwnLengths: a POP answer may contain leases that are shorter than the group's default, because their
+	// messages request that. Without this feature, a message can only lengthen its lease.
 	FeatureOwnLengths uint64 = 1 << 15
 
 	// FeatureDuplicates: the answer to SEND may end with SendAnswer.Duplicates.
 	FeatureDuplicates uint64 = 1 << 38
 
-	// FeatureResume: a SEND may have FlagResume. After a SEND was answered with THROTTLED all of the connection are,
-	// until one has it. So none overtakes another one that is sent again.
+	// FeatureResume: a SEND may have FlagResume. After the broker has answered one SEND with THROTTLED, it throttles
+	// every SEND on the connection until one has that flag. A later SEND therefore cannot overtake one that must be
+	// repeated.
 	FeatureResume uint64 = 1 << 20
 
 	// FeatureByKey: the answer to REGISTER ends with RegisterAnswer.ByKey.
 	FeatureByKey uint64 = 1 << 16
 
-	// FeatureAssigned: the broker has assigned groups, and pushes QUEUES_CHANGED.
+	// FeatureAssigned: the broker supports assigned groups, and pushes QUEUES_CHANGED.
 	FeatureAssigned uint64 = 1 << 21
 
 	// FeatureStalled: the answer to LIST_SESSIONS may end with ListSessionsAnswer.Stalled, and the broker knows
@@ -68,8 +71,8 @@ const (
 	// FeatureGroupByKey: the broker pushes GROUP_BY_KEY.
 	FeatureGroupByKey uint64 = 1 << 23
 
-	// FeatureAnswersRevoked: after LEASE_CHANGED has ended a lease in a group with key rules, the client acks or releases
-	// the message as soon as its handler has returned. The broker can therefore hold the key until then.
+	// FeatureAnswersRevoked: after LEASE_CHANGED has ended a lease in a group with key rules, the client acks or
+	// releases the message as soon as its handler has returned. The broker can therefore hold the key until then.
 	FeatureAnswersRevoked uint64 = 1 << 35
 
 	// FeaturePrefetchRevoked: the broker pushes PREFETCH_REVOKED and CANCELLED to the owners of assigned queues.
@@ -85,8 +88,9 @@ const (
 	// FeatureSuspects: the answer to LIST_LEASES may end with ListLeasesAnswer.Suspects.
 	FeatureSuspects uint64 = 1 << 34
 
-	// FeatureCluster: the broker is a node of a cluster. Another node takes over when it fails, so nothing proves that
-	// leases stand still, and a close grace is at least ClusterCloseGraceMs. A single broker never answers with it.
+	// FeatureCluster: the broker is a node of a cluster. Another node takes over if it fails, so a client cannot assume
+	// that leases stop running while the broker is unreachable. A close grace is at least ClusterCloseGraceMs. A single
+	// broker never answers with this feature.
 	FeatureCluster uint64 = 1 << 24
 
 	// FeaturePriorities: the broker reads the priority of a message, and refuses a message whose priority cannot apply.
@@ -98,7 +102,7 @@ const (
 	// FeatureSupersede: a HELLO may end with HelloRequest.ClientID and HelloRequest.Connection.
 	FeatureSupersede uint64 = 1 << 47
 
-	// Features are all that this version knows.
+	// Features is the set of all features that this version knows.
 	Features = FeatureDuplicates |
 		FeatureSuspects |
 		FeatureStalledHandlers | FeatureEndings |

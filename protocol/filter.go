@@ -6,27 +6,28 @@ var (
 	_ Body = (*FilterDiffers)(nil)
 )
 
-// SetFilterRequest has a group read a topic with another tag filter from now on.
+// SetFilterRequest replaces the tag filter with which a group reads a topic.
 type SetFilterRequest struct {
 	Group  string
 	Topic  string
-	Tags   []string // none: every message
-	DryRun bool     // only tell what would happen
+	Tags   []string // empty accepts every message
+	DryRun bool     // report the effect without changing anything
 }
 
-// SetFilterAnswer tells what the change meets.
+// SetFilterAnswer describes the effect of a change of the filter.
 type SetFilterAnswer struct {
-	Changed bool   // false: the group has this filter
-	Skipped uint64 // messages that the group has passed without having been given them: they stay passed
-	Waiting uint64 // messages that were given out and came back: those that do not fit are passed when they come up again
+	Changed bool   // false if the group already has this filter
+	Skipped uint64 // messages that the group has skipped so far; they stay skipped
+	Waiting uint64 // requeued messages; those that the new filter rejects are skipped at their next turn
 
-	// Only a dry run tells these. The broker keeps hashes of tags, so it cannot name them.
-	Has    uint8  // how many tags the group's filter has
-	Shared uint16 // bit i: tag i of the request is one of them
+	// Only a dry run sets the following fields. The broker stores only hashes of tags, so it cannot list the tags.
+	Has    uint8  // number of tags in the group's current filter
+	Shared uint16 // bit i is set if tag i of the request is in the current filter
 }
 
-// FilterDiffers is pushed to connections with FeatureFilterDiffers, once for each session and topic, when a pop names
-// more tags than the group's filter has, or none: it gets what fits the group's.
+// FilterDiffers is pushed when a pop has no filter, or more tags than the group's filter. The pop gets only the
+// messages that the group's filter accepts. The push needs FeatureFilterDiffers, and is sent once for each session and
+// topic.
 type FilterDiffers struct {
 	Session uint64
 	Topic   string
@@ -65,7 +66,6 @@ func (m *SetFilterRequest) Validate() error {
 	return checkFilterTags(m.Tags)
 }
 
-// checkFilterTags checks the tags of a filter.
 func checkFilterTags(tags []string) error {
 	if len(tags) > MaxFilterTags {
 		return invalid(MaxFilterTags, "%d filter tags, limit %d", len(tags), MaxFilterTags)

@@ -5,12 +5,12 @@ var (
 	_ Body = (*FindMessageAnswer)(nil)
 )
 
-// FindMessageRequest asks what became of one message: by its id, or by its unique key as long as the topic remembers
-// that.
+// FindMessageRequest asks for the state of one message. It identifies the message by its id, or by its unique key while
+// the topic remembers that key.
 type FindMessageRequest struct {
-	MessageID [16]byte // zeroes: by key
-	Handle    uint64   // with MessageID: that SEND or RESCHEDULE gave for a delayed message; 0: it is not known
-	Topic     string   // with UniqueKey
+	MessageID [16]byte // all zero to search by UniqueKey
+	Handle    uint64   // with MessageID: the handle from SEND or RESCHEDULE of a delayed message; 0 if unknown
+	Topic     string   // required with UniqueKey
 	UniqueKey []byte
 }
 
@@ -18,35 +18,35 @@ type FindMessageRequest struct {
 type MessageState uint8
 
 const (
-	// MessageUnknown: there was no such message, or nothing is known of it any more.
+	// MessageUnknown: the message never existed, or the broker has forgotten it.
 	MessageUnknown MessageState = 0
-	// MessageQueued: it has a place in its queue. What each group does with it is in Groups.
+	// MessageQueued: the message has an offset in its queue. FindMessageAnswer.Groups has its state in each group.
 	MessageQueued MessageState = 1
-	// MessageDelayed: it becomes visible later.
+	// MessageDelayed: the message is not due yet.
 	MessageDelayed MessageState = 2
-	// MessageTakenBack: it was delayed, and was recalled or purged before it was due. It never becomes visible.
+	// MessageTakenBack: the message was recalled or purged while it was delayed, and will never be delivered.
 	MessageTakenBack MessageState = 3
 )
 
-// GroupState says what a group does with a message.
+// GroupState is the state of a message in one group.
 type GroupState uint8
 
 const (
-	// GroupWaiting: a pop gets it, at once or when AvailableInMs are over.
+	// GroupWaiting: the message is ready or blocked, or it is retrying for another MessageInGroup.LeftMs.
 	GroupWaiting GroupState = 1
-	// GroupRunning: a consumer holds it.
+	// GroupRunning: the message is leased.
 	GroupRunning GroupState = 2
 	// GroupSettled: it was acked, or the broker no longer knows how it ended. Ending tells these cases apart.
 	GroupSettled GroupState = 3
 	// GroupDropped: it ended without an ack, because it was cancelled, dropped, damaged, or deleted by retention.
 	GroupDropped GroupState = 4
-	// GroupSkipped: the group's tag filter leaves it out, or it lies before the start of the group.
+	// GroupSkipped: the group's tag filter excludes it, or it is older than the group's start position.
 	GroupSkipped GroupState = 5
 	// GroupDead: it is a dead letter of the group.
 	GroupDead GroupState = 6
 )
 
-// MessageInGroup is what one group does with a message.
+// MessageInGroup describes a message in one group.
 type MessageInGroup struct {
 	Group         string
 	State         GroupState
@@ -54,25 +54,25 @@ type MessageInGroup struct {
 	Failures      uint8
 	Expiries      uint8
 	SessionLosses uint8
-	SinceMs       uint64 // since when it is RUNNING or SETTLED, or was given back, in ms before the answer; 0: not known
-	LeftMs        uint64 // RUNNING: until its lease ends. WAITING: until a pop gets it
-	Session       uint64 // RUNNING: that holds it
-	ConsumerID    string // of that session
-	PausedMs      uint64 // for how long the group still gets no messages; PauseForever; 0: it is not paused
-	Progress      string // RUNNING: the newest note of its holder
-	ProgressMs    uint64 // since it was made; 0: there is none
+	SinceMs       uint64 // time since it was leased, finished or requeued; 0 if unknown
+	LeftMs        uint64 // GroupRunning: time until the lease ends. GroupWaiting: time until it is ready
+	Session       uint64 // GroupRunning: the holder
+	ConsumerID    string // consumer id of that session
+	PausedMs      uint64 // remaining time of the group's pause, or PauseForever; 0 if it is not paused
+	Progress      string // GroupRunning: the holder's newest progress note
+	ProgressMs    uint64 // age of that note; 0 if there is none
 }
 
-// FindMessageAnswer is what is known of a message. All but State is zero if it is UNKNOWN.
+// FindMessageAnswer describes a message. If State is MessageUnknown, all other fields are zero.
 type FindMessageAnswer struct {
 	State     MessageState
 	MessageID [16]byte
 	Topic     string
 	Queue     uint16
-	Offset    uint64 // QUEUED
+	Offset    uint64 // only with MessageQueued
 	BornMs    uint64 // when it was stored, in ms since 1970
-	DueMs     uint64 // DELAYED: when it becomes visible, in ms since 1970
-	Handle    uint64 // DELAYED: names it to RECALL and RESCHEDULE, together with its id
+	DueMs     uint64 // with MessageDelayed: the due time, in ms since 1970
+	Handle    uint64 // with MessageDelayed: the handle for RECALL and RESCHEDULE
 	Groups    []MessageInGroup
 	Endings   []Ending // one for each of Groups; only with FeatureEndings
 }
@@ -94,7 +94,7 @@ func (m *FindMessageRequest) read(r *reader) {
 	m.UniqueKey = r.short("unique_key")
 }
 
-// Validate wants either an id or a topic and a key.
+// Validate checks that the request has either an id, or a topic and a unique key.
 func (m *FindMessageRequest) Validate() error {
 	byID, byKey := m.MessageID != [16]byte{}, len(m.UniqueKey) > 0
 	if byID == byKey || byID && m.Topic != "" || byKey && m.Handle != 0 {

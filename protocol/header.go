@@ -1,10 +1,12 @@
-// Package protocol is the wire format between a client and a broker: frames, opcodes, statuses, limits
-// and the body of every request, answer and push. It imports nothing of ours and knows no connection;
-// docs/reference/protocol.md is the same in prose.
+// Package protocol defines the wire format between a client and a broker: frames, opcodes, statuses, limits, and the
+// body of every request, answer and push. docs/reference/protocol.md describes the same format. Existing layouts and
+// numbers never change; new fields need a new opcode or a feature bit.
 //
-// Encoders cannot fail: they panic when a name or a receipt is longer than its length byte can say, which
-// Validate or CheckName would have found. Decoders trust nothing and allocate nothing that the bytes at
-// hand do not pay for.
+// Encoders return no errors. They panic if a name or a receipt is too long for its length prefix, which Validate or
+// CheckName would have reported. Decoders treat their input as untrusted, and check every length against the remaining
+// bytes before they allocate.
+//
+// The package does no I/O, has no locks, and imports no other leasemq package.
 package protocol
 
 import (
@@ -13,8 +15,8 @@ import (
 	"fmt"
 )
 
-// Everything on a connection is a frame: this header, then a body. Integers are little endian, here and
-// in every body.
+// HeaderBytes is the length of a frame header. Everything on a connection is a frame, which is a header followed by a
+// body. All integers in headers and bodies are little endian.
 //
 //	 0  u16  magic: the bytes 'L' 'Q'
 //	 2  u8   version: 1
@@ -38,19 +40,19 @@ const (
 // MaxFrameBodyBytes is the longest body that a frame may have.
 const MaxFrameBodyBytes = MaxFrameBytes - HeaderBytes
 
-// Flags of a frame.
+// Flags is the set of flags in a frame header.
 type Flags uint16
 
 const (
-	FlagAnswer Flags = 1 << 0 // an answer of the broker
-	FlagPush   Flags = 1 << 1 // sent by the broker unasked, with request id 0
-	FlagCreate Flags = 1 << 2 // SEND, POP: make the topic when it is missing; REGISTER: the group
+	FlagAnswer Flags = 1 << 0 // the frame is an answer from the broker
+	FlagPush   Flags = 1 << 1 // the broker sends the frame without a request, with request id 0
+	FlagCreate Flags = 1 << 2 // SEND and POP create a missing topic, and REGISTER a missing group
 	FlagResume Flags = 1 << 3 // SEND: the client has read every THROTTLED of the connection; see FeatureResume
 
 	flagsKnown = FlagAnswer | FlagPush | FlagCreate | FlagResume
 )
 
-// Header is the fixed part of a frame. A zero Version is written as the package's.
+// Header is the fixed part of a frame. If its Version is 0, Put and Append write the package's Version.
 type Header struct {
 	Version   uint8
 	Opcode    Opcode
@@ -60,10 +62,11 @@ type Header struct {
 	BodyLen   uint32
 }
 
-// ErrShort says that there are fewer bytes than a header has. It is no fault of the peer: more may come.
+// ErrShort reports that fewer than HeaderBytes bytes are available. It is not a protocol error, because more may
+// arrive.
 var ErrShort = errors.New("protocol: fewer bytes than a frame header")
 
-// Append encodes h behind dst.
+// Append appends the encoded header to dst.
 func (h Header) Append(dst []byte) []byte {
 	n := len(dst)
 	dst = append(dst, make([]byte, HeaderBytes)...)
@@ -86,9 +89,9 @@ func (h Header) Put(b []byte) {
 	binary.LittleEndian.PutUint32(b[offsetZero:], 0)
 }
 
-// ParseHeader reads the header at the start of b. Fewer than HeaderBytes give ErrShort; every other
-// error is a *FrameError, after which nothing that follows on the connection can be trusted. The header
-// is returned with the error as far as it could be read, for the log.
+// ParseHeader reads the header at the start of b. It returns ErrShort if b has fewer than HeaderBytes bytes. Any other
+// error is a *FrameError, after which the rest of the connection's data is meaningless. With such an error, it also
+// returns the fields that it could read, for logging.
 func ParseHeader(b []byte) (Header, error) {
 	if len(b) < HeaderBytes {
 		return Header{}, ErrShort
@@ -117,9 +120,9 @@ func ParseHeader(b []byte) (Header, error) {
 	return h, nil
 }
 
-// CheckRequest says what is wrong with h as the header of a request, beyond what ParseHeader checks:
-// only the broker answers and pushes, and an answer to request id 0 would look like a push. An opcode
-// that nobody knows is no fault of the frame; it is answered with UNSUPPORTED.
+// CheckRequest returns a *FrameError if h, which ParseHeader has accepted, is not valid for a request. Only the broker
+// sends answers, pushes and statuses, and an answer to request id 0 would look like a push. An unknown opcode is not a
+// frame error; the broker answers it with UNSUPPORTED.
 func (h Header) CheckRequest() error {
 	switch {
 	case h.Flags&(FlagAnswer|FlagPush) != 0:
@@ -132,11 +135,11 @@ func (h Header) CheckRequest() error {
 	return nil
 }
 
-// StatusOf is the status of an encoded answer.
+// StatusOf returns the status in the header of an encoded frame.
 func StatusOf(frame []byte) Status { return Status(binary.LittleEndian.Uint16(frame[6:])) }
 
-// BeginFrame appends h to dst; the caller appends the body behind it and calls EndFrame with the length
-// that dst had before. So frames are built in place:
+// BeginFrame appends h to dst, so that a frame can be built in place. The caller then appends the body, and calls
+// EndFrame with the length that dst had before:
 //
 //	start := len(dst)
 //	dst = protocol.BeginFrame(dst, header)
@@ -144,8 +147,7 @@ func StatusOf(frame []byte) Status { return Status(binary.LittleEndian.Uint16(fr
 //	protocol.EndFrame(dst, start)
 func BeginFrame(dst []byte, h Header) []byte { return h.Append(dst) }
 
-// EndFrame sets the body length of the frame that begins at dst[start] and ends where dst ends. Whoever
-// builds a frame keeps it within MaxFrameBytes.
+// EndFrame sets the body length of the frame in dst[start:]. The caller must keep the frame within MaxFrameBytes.
 func EndFrame(dst []byte, start int) {
 	binary.LittleEndian.PutUint32(dst[start+offsetBodyLen:], uint32(len(dst)-start-HeaderBytes))
 }

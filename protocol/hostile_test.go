@@ -9,14 +9,14 @@ import (
 	"testing"
 )
 
-// TestTruncatedBodies: no beginning of a body is a body, and neither is one with a byte more.
+// TestTruncatedBodies checks that a truncated body is rejected, and so is one with an extra byte.
 func TestTruncatedBodies(t *testing.T) {
 	for _, v := range vectors() {
 		if v.body == nil {
 			continue
 		}
 		whole := v.encodeBody()
-		shorter := strings.Contains(v.name, " with ") // one is whole without what the feature adds
+		shorter := strings.Contains(v.name, " with ") // valid without the part that the feature adds
 		for n := range len(whole) + 1 {
 			b := whole[:n:n]
 			if n == len(whole) {
@@ -38,8 +38,8 @@ func TestTruncatedBodies(t *testing.T) {
 	}
 }
 
-// TestLengthsAreNotTrusted: whatever four bytes of a body claim to be, decoding makes room only for what
-// the bytes at hand can hold.
+// TestLengthsAreNotTrusted checks that, whatever value any four bytes of a body have, decoding allocates only for as
+// many entries as the input can hold.
 func TestLengthsAreNotTrusted(t *testing.T) {
 	allocated := func() uint64 {
 		var stats runtime.MemStats
@@ -70,7 +70,7 @@ func TestLengthsAreNotTrusted(t *testing.T) {
 	}
 }
 
-// TestFailedCount: a refused count costs a used variable nothing but the error.
+// TestFailedCount checks that an invalid count allocates nothing but the error when a variable is reused.
 func TestFailedCount(t *testing.T) {
 	b := (&SendRequest{Topic: "orders"}).Append(nil)
 	binary.LittleEndian.PutUint32(b[len(b)-4:], 4000)
@@ -139,7 +139,7 @@ func TestStrangeReceipts(t *testing.T) {
 	}
 }
 
-// TestStringsEndWhereTheyEnd: appending to a decoded string does not reach what lies behind it.
+// TestStringsEndWhereTheyEnd checks that appending to a decoded byte string does not overwrite the bytes after it.
 func TestStringsEndWhereTheyEnd(t *testing.T) {
 	b := (&SendRequest{Topic: "orders", Messages: [][]byte{[]byte("first"), []byte("second")}}).Append(nil)
 	var m SendRequest

@@ -6,49 +6,49 @@ var (
 	_ Body = (*GroupByKey)(nil)
 )
 
-// KeyUse says whether a group does something by order key.
+// KeyUse says whether a group has ordering or limits by order key.
 type KeyUse uint8
 
 const (
-	KeysNotTold KeyUse = 0 // the answer does not tell (FeatureByKey)
+	KeysNotTold KeyUse = 0 // the answer omits the field, because the connection lacks FeatureByKey
 	KeysUnused  KeyUse = 1
 	KeysUsed    KeyUse = 2
 )
 
-// SetKeyLimitRequest gives one order key of a group limits of its own, which count instead of those of the group. It has no
-// answer body.
+// SetKeyLimitRequest sets the limits of one order key in a group, which override the group's limits. The answer has no
+// body.
 type SetKeyLimitRequest struct {
-	Delete    bool   // the limits of the group count again; the next two are zero
-	Running   uint32 // most messages that run at once; 0: the key is paused, UnlimitedPerKey: no limit
-	PerSecond uint32 // most that start in a second; UnlimitedPerKey: no limit
+	Delete    bool   // restore the group's limits; Running and PerSecond must be 0
+	Running   uint32 // maximum number of leased messages, or UnlimitedPerKey; 0 pauses the key
+	PerSecond uint32 // maximum number of starts per second, or UnlimitedPerKey
 	Group     string
 	Key       string
 }
 
-// MaxKeyRate is the most messages that a limit of a second may allow, beside UnlimitedPerKey.
+// MaxKeyRate is the largest value of SetKeyLimitRequest.PerSecond other than UnlimitedPerKey.
 const MaxKeyRate = 100_000
 
-// KeyRow is an order key of a group that has limits of its own, or messages that wait for it.
+// KeyRow is an order key that has its own limits or has blocked messages.
 type KeyRow struct {
-	Running    uint32 // messages that run
-	Waiting    uint64 // messages that wait for it
-	Own        bool   // it has limits of its own
-	MostAtOnce uint32 // of them, or of the group: most messages that run at once; UnlimitedPerKey: no limit
-	PerSecond  uint32 // most that start in a second; UnlimitedPerKey: no limit
+	Running    uint32 // number of leased messages
+	Waiting    uint64 // number of blocked messages
+	Own        bool   // the key has its own limits; otherwise the next two fields are the group's
+	MostAtOnce uint32 // maximum number of leased messages, or UnlimitedPerKey
+	PerSecond  uint32 // maximum number of starts per second, or UnlimitedPerKey
 	Key        string
 }
 
-// ListKeysAnswer has the keys of a group that have limits of their own, and of the others those for which most messages
-// wait, MaxListedKeys at most; those with most waiting messages at the beginning, as many as fit a frame.
+// ListKeysAnswer lists the keys of a group that have their own limits, and up to MaxListedKeys other keys with the most
+// blocked messages. Keys with more blocked messages come first, and the list is truncated to fit a frame.
 type ListKeysAnswer struct {
 	Rows []KeyRow
 }
 
-// MaxListedKeys is how many keys without limits of their own LIST_KEYS tells.
+// MaxListedKeys is the maximum number of keys without their own limits in a LIST_KEYS answer.
 const MaxListedKeys = 100
 
-// GroupByKey is pushed to connections with FeatureGroupByKey when a session pops whose group has got order, or limits,
-// by key since the session began: what waits in its client holds its key.
+// GroupByKey is pushed when a session pops and its group has gained ordering or limits by key since the session began.
+// The client should stop prefetching, because a prefetched message occupies its key. The push needs FeatureGroupByKey.
 type GroupByKey struct {
 	Session uint64
 }
@@ -84,7 +84,7 @@ func (m *SetKeyLimitRequest) Validate() error {
 	case len(m.Key) > MaxFieldBytes:
 		return invalid(MaxFieldBytes, "an order key of %d bytes, limit %d", len(m.Key), MaxFieldBytes)
 	case m.Delete && (m.Running != 0 || m.PerSecond != 0):
-		return invalid(0, "there are values that are not to be set")
+		return invalid(0, "a request that deletes the limits of a key cannot also set them")
 	case !m.Delete && (m.PerSecond == 0 || m.PerSecond > MaxKeyRate && m.PerSecond != UnlimitedPerKey):
 		return invalid(MaxKeyRate, "%d a second, 1 to %d are legal", m.PerSecond, MaxKeyRate)
 	}

@@ -11,7 +11,7 @@ import (
 type field struct {
 	Name    string  `json:"name"`
 	Type    string  `json:"type"`
-	Offset  *int    `json:"offset,omitempty"`  // from the begin of the layout or entry; nil: it depends on what came before
+	Offset  *int    `json:"offset,omitempty"`  // from the start of the layout or entry; nil if it is variable
 	Length  string  `json:"length,omitempty"`  // of bytes: the field that has their number
 	List    string  `json:"list,omitempty"`    // of bytes[]: the list whose entries have Length
 	Layout  string  `json:"layout,omitempty"`  // the layout of what is in the field

@@ -8,83 +8,83 @@ var (
 	_ Body = (*LeaseChanged)(nil)
 )
 
-// ListLeasesRequest lists leases of a group, by topic, queue and offset.
+// ListLeasesRequest asks for a page of a group's leases, sorted by topic, queue and offset.
 type ListLeasesRequest struct {
 	Group      string
-	Topic      string   // empty: all
-	ConsumerID string   // only those of its session; empty: all
-	HeldMs     uint64   // only those that have been held for as long, or longer
-	From       DeadMark // ListLeasesAnswer.Next of the page before, or the place of a lease
+	Topic      string   // empty for all topics
+	ConsumerID string   // if not empty, only the leases of this consumer
+	HeldMs     uint64   // only leases that are at least this old
+	From       DeadMark // ListLeasesAnswer.Next of the previous page, or the position of a lease
 	Max        uint16   // 1 to MaxListLeases
-	Brief      bool     // numbers only: without texts and message ids
+	Brief      bool     // omit the strings and the message ids
 }
 
 // Lease is a message that a session holds.
 type Lease struct {
-	Sub           uint32 // the group's position on the topic: with queue and offset it is the place of the lease
+	Sub           uint32 // id of the subscription; with Queue and Offset, it forms the DeadMark of the lease
 	Queue         uint16
 	Offset        uint64
 	Token         uint64
 	Session       uint64
-	HeldMs        uint64 // since it was given out
-	LeftMs        uint64 // until the lease ends
+	HeldMs        uint64 // time since the delivery
+	LeftMs        uint64 // time until the lease ends
 	Renewals      uint16
-	Attempt       uint16 // 1: the first one
+	Attempt       uint16 // 1 for the first attempt
 	Failures      uint8
 	Expiries      uint8
 	SessionLosses uint8
-	End           AttemptEnd // of the attempt before; 0: there was none, or it is not known
+	End           AttemptEnd // how the previous attempt ended; 0 if there was none or it is unknown
 	MessageID     [16]byte
 	Topic         string
-	Key           string // the beginning of it, where it is long
+	Key           string // truncated if it is long
 	ConsumerID    string
-	ClientInfo    string // of the holder's session
-	Error         string // of the attempt before
-	Progress      string // the newest note of its holder
-	ProgressMs    uint64 // since it was made; 0: there is none
+	ClientInfo    string // client info of the holder's session
+	Error         string // error of the previous attempt
+	Progress      string // the holder's newest progress note
+	ProgressMs    uint64 // age of that note; 0 if there is none
 }
 
-// ListLeasesAnswer has a page of leases. Fewer than were asked for do not mean that it is the last one.
+// ListLeasesAnswer is a page of leases. A short page need not be the last.
 type ListLeasesAnswer struct {
-	Leases uint64 // that the group has, of the topic or of all
+	Leases uint64 // total number of the group's leases in the requested topics
 	More   bool
-	Next   DeadMark // if there are more
+	Next   DeadMark // start of the next page, if More is set
 	Rows   []Lease
 	// Suspects has the indexes of the rows whose messages may be killing their workers; only with FeatureSuspects.
 	Suspects []uint16
 }
 
-// ChangeLeaseRequest has a lease end at once, so that others get its message, or last for longer. It is for people: the
-// holder itself uses CHANGE_INVISIBLE. Who holds it is told (LeaseChanged).
+// ChangeLeaseRequest lets an operator extend a lease, or end it at once so that other consumers can get the message.
+// The holder gets a LeaseChanged push. A holder changes its own leases with CHANGE_INVISIBLE.
 type ChangeLeaseRequest struct {
 	Group    string
 	Topic    string
 	Queue    uint16
 	Offset   uint64
-	Token    uint64 // only if it has this token; 0: whichever it has
-	ExtendMs uint32 // up to MaxInvisibleMs; 0: it ends
-	Beyond   bool   // extend it beyond the rules of the group, too
+	Token    uint64 // if not 0, the lease must have this token
+	ExtendMs uint32 // at most MaxInvisibleMs; 0 ends the lease
+	Beyond   bool   // allow the extension to exceed the group's limits
 }
 
-// ChangeLeaseAnswer tells which lease was changed.
+// ChangeLeaseAnswer describes the lease that was changed.
 type ChangeLeaseAnswer struct {
 	Token      uint64
-	Session    uint64 // of its holder
-	HeldMs     uint64 // since it was given out
-	LeftMs     uint64 // until it ends; 0: it has ended
-	ConsumerID string // of its holder
+	Session    uint64 // the holder
+	HeldMs     uint64 // time since the delivery
+	LeftMs     uint64 // time until the lease ends; 0 if it has ended
+	ConsumerID string // consumer id of the holder
 }
 
-// LeaseChanged is pushed to connections with FeatureLeaseChanged, when somebody else has changed a lease of a session
-// of theirs.
+// LeaseChanged is pushed when an operator or the broker has changed a lease. It goes to the holder's connections that
+// have FeatureLeaseChanged.
 type LeaseChanged struct {
 	Session  uint64
 	Token    uint64
 	Queue    uint16
 	Offset   uint64
-	Ordinal  uint32 // of the newest change by its holder
-	ExtendMs uint32 // by how much longer it lasts; 0: it has ended, and others may have the message
-	LeftMs   uint64 // until it ends
+	Ordinal  uint32 // ordinal of the holder's newest change
+	ExtendMs uint32 // length of the extension; 0 if the lease has ended and the message may be redelivered
+	LeftMs   uint64 // time until the lease ends
 	Topic    string
 }
 
@@ -140,15 +140,15 @@ func (m *ListLeasesAnswer) Append(dst []byte) []byte {
 	return dst
 }
 
-// leastLeaseRow is the length of a row whose texts are empty.
-const leastLeaseRow = 84
+// minLeaseRowBytes is the length of a row whose strings are all empty.
+const minLeaseRowBytes = 84
 
 func (m *ListLeasesAnswer) Decode(b []byte) error {
 	r := reader{b: b, body: "LIST_LEASES answer"}
 	m.Leases = r.u64("leases")
 	m.More = r.bool("more")
 	m.Next = r.deadMark()
-	m.Rows = resize(m.Rows, r.count("rows", leastLeaseRow, 0))
+	m.Rows = resize(m.Rows, r.count("rows", minLeaseRowBytes, 0))
 	for i := range m.Rows {
 		r.entry("rows", i)
 		x := &m.Rows[i]
@@ -187,7 +187,7 @@ func (r *reader) suspects(to *[]uint16) {
 	const list = "suspects"
 	n := r.count(list, 2, 0)
 	if n == 0 {
-		r.fail(Invalid, list, 0, "is there and empty")
+		r.fail(Invalid, list, 0, "is present but empty")
 	}
 	*to = resize(*to, n)
 	for i := range *to {

@@ -1,7 +1,7 @@
 package protocol
 
-// The limits of the wire, in one place. A broker may lower most of them by configuration and tells the
-// ones in force in its HELLO answer. Lengths are bytes, times milliseconds.
+// The limits of the wire protocol. A broker's configuration may lower most of them, and its HELLO answer reports the
+// frame and body limits in force. Lengths are in bytes, and times in milliseconds.
 const (
 	MaxFrameBytes = 8 << 20 // header included
 	MaxBodyBytes  = 4 << 20 // one message as stored
@@ -9,16 +9,17 @@ const (
 	MaxSendEntries  = 4096
 	MaxAckEntries   = 1024 // ACK and CHANGE_INVISIBLE
 	MaxPopMessages  = 256
-	MaxPopBytes     = 1 << 20 // message records in one POP answer, always at least one message
+	MaxPopBytes     = 1 << 20 // records in one POP answer; the first message may exceed it
 	MaxPeekMessages = 256
 	MaxFilterTags   = 16
 
-	// MaxLookups is how many requests that read the log or long lists, as PEEK does, a connection may have unanswered.
+	// MaxLookups is the maximum number of unanswered lookups on a connection. A lookup is a request that reads the log
+	// or a long list, such as PEEK; see Opcode.IsLookup.
 	MaxLookups = 4
 
 	MaxNameBytes = 127 // topics and groups
-	// MaxWireNameBytes is the longest name that a body may carry: the dead-letter topic of the group with the
-	// longest name.
+	// MaxWireNameBytes is the maximum length of a name in a body, which is that of the dead-letter topic of a group
+	// with the longest name.
 	MaxWireNameBytes   = MaxNameBytes + len(DeadLetterPrefix)
 	MaxFieldBytes      = 255 // tag, key, order key, unique key, consumer id, client info, reason
 	MaxCheckpointBytes = 1 << 10
@@ -56,16 +57,16 @@ const (
 	MaxListLeases    = 1000
 	MaxListSessions  = 1000
 	MaxListActions   = 1000
-	MaxActionText    = 1 << 10 // each of the long texts of an action
-	MaxDeadEntries   = 1000    // of one RETRY_DEAD or DROP_DEAD
-	MaxAttempts      = 16      // that are kept of a message
-	MaxProgressNotes = 1024    // of one PROGRESS
+	MaxActionText    = 1 << 10 // each of Names, Details and Error in a LoggedAction
+	MaxDeadEntries   = 1000    // in one RETRY_DEAD or DROP_DEAD
+	MaxAttempts      = 16      // attempts that are kept for a message
+	MaxProgressNotes = 1024    // in one PROGRESS
 
-	MaxBackupBytes = 1 << 20 // of one READ_BACKUP
+	MaxBackupBytes = 1 << 20 // in one READ_BACKUP
 
-	MaxLoginBytes = 1 << 10 // one step of a log-in
-	MaxRights     = 64      // of a user
-	MinIterations = 4096    // of PBKDF2, see UserSecret
+	MaxLoginBytes = 1 << 10 // one step of a login
+	MaxRights     = 64      // for one user
+	MinIterations = 4096    // PBKDF2 iterations; see UserSecret
 	MaxIterations = 1_000_000
 	MinSaltBytes  = 8
 
@@ -74,14 +75,14 @@ const (
 	MaxPopSlot = 15
 	// MaxPopSlotWide is the highest pop slot on a connection with FeatureSessionCredit.
 	MaxPopSlotWide = 255
-	// MaxSessionWaitingPops and MaxWaitingPops are how many pops of one session, and on one connection, may wait for
-	// messages.
+	// MaxSessionWaitingPops and MaxWaitingPops are the maximum numbers of pops that may wait for messages, per session
+	// and per connection.
 	MaxSessionWaitingPops = 256
 	MaxWaitingPops        = 16_384
-	// MaxPopSequence leaves room for a next one.
+	// MaxPopSequence is the highest pop sequence. It is low enough that the next one cannot overflow.
 	MaxPopSequence = 1<<63 - 1
 
-	MaxReclaimReceipts = 4096 // as many as a session may hold leases
+	MaxReclaimReceipts = 4096 // the maximum number of leases of a session
 
 	MaxQueuesPerTopic = 1024
 

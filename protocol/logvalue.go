@@ -2,8 +2,8 @@ package protocol
 
 import "log/slog"
 
-// In a log these are their names, also where it is written as JSON. encoding/json goes on writing numbers, which
-// programs have stored.
+// The LogValue methods make log/slog print these types by name, even in JSON logs. encoding/json still writes numbers,
+// because programs have stored those.
 
 func (s Status) LogValue() slog.Value  { return slog.StringValue(s.String()) }
 func (o Opcode) LogValue() slog.Value  { return slog.StringValue(o.String()) }

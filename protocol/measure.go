@@ -2,20 +2,21 @@ package protocol
 
 var _ Body = (*MeasureGroupAnswer)(nil)
 
-// MeasureGroupAnswer is what the broker has measured of a group since its start. The request is a NameRequest.
+// MeasureGroupAnswer contains the metrics that the broker has collected for a group since the broker started. The
+// request is a NameRequest.
 type MeasureGroupAnswer struct {
-	SinceMs uint64 // for how long it has measured: since the broker started
+	SinceMs uint64 // length of the measurement
 
-	Acked      uint64 // messages
-	WorkMs     uint64 // sum of the times from their delivery to the ack
-	WorkMaxMs  uint64 // the longest
-	AckedLate  uint64 // messages acked when more than 0.8 of a lease was over that was never renewed
-	Failures   uint64 // attempts that their holders have called failed, or rejected
+	Acked      uint64 // acked messages
+	WorkMs     uint64 // sum of the times from delivery to ack
+	WorkMaxMs  uint64 // maximum of those times
+	AckedLate  uint64 // messages acked after more than 80% of a lease that was never renewed
+	Failures   uint64 // attempts that their holders failed or rejected
 	DeadMade   uint64 // messages that became dead letters
-	Expired    uint64 // leases that ended by time
-	AliveStill uint64 // those of them whose session lived
+	Expired    uint64 // leases that expired
+	AliveStill uint64 // expired leases whose session was still live
 
-	RedeliveredExpired   uint64 // messages given out again, by how the lease before had ended
+	RedeliveredExpired   uint64 // this field and the next six count redeliveries, by how the previous lease ended
 	RedeliveredLost      uint64
 	RedeliveredFailed    uint64
 	RedeliveredPostponed uint64
@@ -23,29 +24,29 @@ type MeasureGroupAnswer struct {
 	RedeliveredUnseen    uint64
 	RedeliveredOther     uint64
 
-	Renewals        uint64 // that worked
+	Renewals        uint64 // successful renewals
 	RenewalsRefused uint64
-	RenewalsUsedUp  uint64 // those refused as the rules of the group allowed no more
+	RenewalsUsedUp  uint64 // renewals refused because the group's rules allowed no more
 
-	SessionsExpired uint64 // sessions that ended as they were silent
-	Heartbeats      uint64 // but for the first one of each session
-	BeatLateMs      uint64 // sum of the times by which they came later than their interval
-	BeatLateMaxMs   uint64 // the longest
-	BeatsNearEnd    uint64 // that came when more than 0.8 of the session's timeout was over
+	SessionsExpired uint64 // sessions that ended for lack of heartbeats
+	Heartbeats      uint64 // not counting the first heartbeat of each session
+	BeatLateMs      uint64 // sum of the times by which heartbeats exceeded their interval
+	BeatLateMaxMs   uint64 // maximum of those times
+	BeatsNearEnd    uint64 // heartbeats that arrived after more than 80% of the session timeout
 
-	Work     []TimeClass // the times from delivery to ack
-	BeatLate []TimeClass // by how much heartbeats came later than their interval
+	Work     []TimeClass // histogram of the times from delivery to ack
+	BeatLate []TimeClass // histogram of the times by which heartbeats exceeded their interval
 }
 
-// TimeClass is how many times there are up to a longest one and above that of the class before. Classes without any are
-// left out.
+// TimeClass is one bucket of a histogram. It counts the times that are at most MostMs, and above the bound of the
+// previous bucket. Empty buckets are omitted.
 type TimeClass struct {
 	MostMs uint64
 	Count  uint64
 }
 
-// numbers are the fixed part, with the names of the document.
-func (m *MeasureGroupAnswer) numbers(do func(name string, v *uint64)) {
+// eachCounter calls do for each fixed field in wire order, with the field's name in the protocol reference.
+func (m *MeasureGroupAnswer) eachCounter(do func(name string, v *uint64)) {
 	do("since ms", &m.SinceMs)
 	do("acked", &m.Acked)
 	do("work ms", &m.WorkMs)
@@ -73,13 +74,13 @@ func (m *MeasureGroupAnswer) numbers(do func(name string, v *uint64)) {
 }
 
 func (m *MeasureGroupAnswer) Append(dst []byte) []byte {
-	m.numbers(func(_ string, v *uint64) { dst = appendU64(dst, *v) })
+	m.eachCounter(func(_ string, v *uint64) { dst = appendU64(dst, *v) })
 	return appendClasses(appendClasses(dst, m.Work), m.BeatLate)
 }
 
 func (m *MeasureGroupAnswer) Decode(b []byte) error {
 	r := reader{b: b, body: "MEASURE_GROUP answer"}
-	m.numbers(func(name string, v *uint64) { *v = r.u64(name) })
+	m.eachCounter(func(name string, v *uint64) { *v = r.u64(name) })
 	r.classes("work", &m.Work)
 	r.classes("beat late", &m.BeatLate)
 	return r.done()

@@ -33,13 +33,13 @@ func (r Role) String() string {
 // Member is one node of a cluster.
 type Member struct {
 	Name      string
-	Addr      string // of its peer port
+	Addr      string // address of its peer port
 	Role      Role
 	Term      uint64 // the newest Raft term in which the member is known to have taken part
 	Position  uint64 // the end of the log that it is known to have stored
 	LagBytes  uint64 // how far Position is behind the end of the leader's log
-	ContactMs uint64 // since the answering node last heard from it; 0 for that node itself
-	LagMs     uint64 // between the oldest entry that it lacks and the newest; 0 if Position is unknown
+	ContactMs uint64 // time since the answering node last heard from it; 0 for that node itself
+	LagMs     uint64 // time between the oldest entry that it lacks and the newest; 0 if Position is unknown
 	SkewMs    int64  // by how much its wall clock is ahead of the leader's
 	Voter     bool   // it counts towards the majority, even while it is unreachable
 	DiskShort bool   // its disk has no room for new messages

@@ -1,19 +1,19 @@
 package protocol
 
-// Bodies. Every type has
+// Every body type has these methods:
 //
-//	func (m *T) Append(dst []byte) []byte // encodes m behind dst
-//	func (m *T) Decode(b []byte) error    // decodes b, which must be used up exactly
+//	func (m *T) Append(dst []byte) []byte // appends the encoding of m to dst
+//	func (m *T) Decode(b []byte) error    // decodes b, which must be exactly one body
 //
-// Decode reuses the slices that m already has and keeps byte slices that point into b (they are valid as
-// long as b is). A string field that already holds the decoded value is left alone, so that decoding the
-// same kind of request into the same variable allocates nothing. Durations are milliseconds.
+// Decode reuses the slices that m already has. Decoded byte slices point into b, and are valid only as long as b is.
+// Decode keeps a string field that already has the decoded value, so decoding similar requests into the same variable
+// allocates nothing. Durations are in milliseconds.
 
 // HelloRequest is the first frame of every connection.
 type HelloRequest struct {
 	MinVersion, MaxVersion uint8
-	Features               uint64 // that the client knows
-	Auth                   []byte // empty: none; anything else answers UNSUPPORTED
+	Features               uint64 // the features that the client knows
+	Auth                   []byte // must be empty; anything else gets UNSUPPORTED
 	ClientInfo             string
 
 	// ClientID is a random value that all connections of one client share, and Connection numbers them from 1. The
@@ -22,57 +22,58 @@ type HelloRequest struct {
 	ClientID, Connection uint64
 }
 
-// HelloAnswer tells what the connection may do.
+// HelloAnswer reports the features and the limits of the connection.
 type HelloAnswer struct {
 	Version       uint8
-	Features      uint64 // in force
+	Features      uint64 // the features that both sides have
 	BrokerID      string
-	Epoch         uint32 // grows with every start of the broker
-	CreditBytes   uint32 // request bytes (headers included) that may be unanswered; one frame always may
+	Epoch         uint32 // increases with every start of the broker
+	CreditBytes   uint32 // limit on unanswered request bytes, with headers; one frame is always allowed
 	MaxFrameBytes uint32
 	MaxBodyBytes  uint32
 }
 
-// RegisterRequest opens a session. The frame flag CREATE makes the group when it is missing.
+// RegisterRequest opens a session. With FlagCreate, the broker creates the group if it is missing.
 type RegisterRequest struct {
 	Group      string
-	ConsumerID string // names the consumer; a later registration of it fences the earlier one
+	ConsumerID string // a later registration with the same id fences this session
 	ClientInfo string
-	Nonce      [NonceBytes]byte // the retry of a lost answer carries the same nonce and gets the same session
-	// Previous is the session that this one comes after, which has ended; 0: none. Should another
-	// registration of the consumer id live by now, it is not fenced: the answer is SESSION_FENCED.
+	Nonce      [NonceBytes]byte // a retry with the same nonce gets the same session
+	// Previous is the ended session that this one replaces, or 0. If it is set and another session with the same
+	// consumer id is live, that session is not fenced, and this request gets SESSION_FENCED.
 	Previous uint64
-	// Receipts name leases of sessions that have ended. Those messages that nobody was granted since are leased
-	// to the new session, for ReclaimMs (0: the group's default).
+	// Receipts are those of leases that ended with an earlier session. Each message that has not been delivered again
+	// since is leased to the new session for ReclaimMs, or for the group's default if that is 0.
 	Receipts  [][]byte
 	ReclaimMs uint32
 }
 
-// RegisterAnswer tells the session.
+// RegisterAnswer describes the new session.
 type RegisterAnswer struct {
 	Session      uint64
-	Generation   uint64 // strictly grows with every registration of one consumer id
-	HeartbeatMs  uint32 // send a heartbeat this often
-	TimeoutMs    uint32 // silence this long ends the session
-	GroupVersion uint64 // grows with every session that comes or goes
-	InvisibleMs  uint32 // the group's default
-	// MaxInvisibleMs is the most that a pop or a renewal may ask for.
+	Generation   uint64 // increases with every registration of the same consumer id
+	HeartbeatMs  uint32 // interval at which the client must send heartbeats
+	TimeoutMs    uint32 // the session ends after this time without a heartbeat
+	GroupVersion uint64 // increases whenever a session of the group starts or ends
+	InvisibleMs  uint32 // the group's default lease length
+	// MaxInvisibleMs is the longest lease that a pop or a renewal may request.
 	MaxInvisibleMs uint32
-	Reclaimed      []Reclaimed // a result for each receipt presented, in order
-	// MaxInFlight is how many leases the group may have on one queue. 0: the answer does not tell (FeatureInFlight).
+	Reclaimed      []Reclaimed // one result for each receipt of the request, in order
+	// MaxInFlight is the maximum number of leases that the group may have in one queue. It is 0 without
+	// FeatureInFlight.
 	MaxInFlight uint32
-	// ByKey tells whether the group has order, or limits, by key. A message that waits in a consumer would hold its key,
-	// so no consumer of such a group takes any ahead.
+	// ByKey reports whether the group has ordering or limits by key. Consumers of such a group do not prefetch, because
+	// a prefetched message would occupy its key.
 	ByKey KeyUse
 }
 
-// Reclaimed is what became of one receipt presented with REGISTER. With status OK the message is leased to the
-// new session, and Receipt, Token and what follows are those of the new lease.
+// Reclaimed is the result for one receipt of a REGISTER. If Status is OK, the message is leased to the new session, and
+// the other fields describe the new lease.
 type Reclaimed struct {
 	Status       Status
 	Reason       Reason
-	Token        uint64 // with any other status the newest fencing token known; 0: unknown
-	AgoMs        uint64 // how long ago what Reason names happened; 0: unknown
+	Token        uint64 // if Status is not OK, the newest known fencing token, or 0
+	AgoMs        uint64 // time since the event that Reason names; 0 if unknown
 	Attempt      uint32
 	RemainingMs  uint32
 	RenewalsLeft uint16
@@ -83,39 +84,39 @@ type Reclaimed struct {
 // HeartbeatRequest keeps a session alive.
 type HeartbeatRequest struct {
 	Session      uint64
-	GroupVersion uint64 // newest seen
-	Held         uint32 // messages held
-	ProgressMs   uint32 // age of the newest progress of any held message; 0 when none is held
-	Timestamp    uint64 // client's own, echoed
-	// CloseGraceMs is after which time the session ends when the connection that this heartbeat came over is closed,
-	// and nothing is heard from the session meanwhile. 0: a closed connection ends nothing. Only with
-	// FeatureCloseGrace.
+	GroupVersion uint64 // the newest version that the client has seen
+	Held         uint32 // number of messages that the client holds
+	ProgressMs   uint32 // time since the newest progress on any of them; 0 if there are none
+	Timestamp    uint64 // any value; the answer echoes it
+	// CloseGraceMs ends the session this long after the connection that carried this heartbeat is closed, unless the
+	// broker hears from the session in the meantime. If it is 0, closing the connection does not end the session. It
+	// needs FeatureCloseGrace.
 	CloseGraceMs uint32
 }
 
-// HeartbeatAnswer is the broker's word on the session. A status other than OK has no body of this type.
+// HeartbeatAnswer is the body of a heartbeat's answer with the status OK.
 type HeartbeatAnswer struct {
 	GroupVersion uint64
-	LeasesLost   uint32 // leases of this session that ended by expiry since it began, or since the broker started
-	Draining     bool   // the broker is stopping in order
+	LeasesLost   uint32 // leases of this session that have expired since it began or the broker started
+	Draining     bool   // the broker is shutting down gracefully
 	Timestamp    uint64
 	// StalledMs is the time without progress after which the client reports a handler with REPORT_STALLED. 0 means
 	// never. It is sent only with FeatureStalledHandlers.
 	StalledMs uint32
 }
 
-// UnregisterRequest ends a session and releases what it holds.
+// UnregisterRequest ends a session and releases its leases.
 type UnregisterRequest struct {
 	Session uint64
 }
 
-// SendRequest carries messages of one topic, each as codec.Message encodes it. The frame flag CREATE
-// makes the topic when it is missing.
+// SendRequest carries messages for one topic, each encoded by codec.Message.Append. With FlagCreate, the broker creates
+// the topic if it is missing.
 type SendRequest struct {
 	Topic      string
-	Queue      int32  // AnyQueue: by order key or key, else the whole batch to the next queue in rotation
-	ProducerID uint64 // 0: none; else the messages are stored once under it and their sequences
-	Sequence   uint64 // of the first message
+	Queue      int32  // AnyQueue routes by order key or key, and the rest of the batch to one queue in rotation
+	ProducerID uint64 // must be 0; the producer id for deduplication is in each message
+	Sequence   uint64 // should be 0; each message carries its own sequence number
 	Messages   [][]byte
 }
 
@@ -127,40 +128,41 @@ type SendResult struct {
 	Status    Status
 	Queue     uint16
 	Offset    uint64
-	MessageID [16]byte // u32 epoch, u32 zero, u64 position, at birth
-	Handle    uint64   // for RECALL; 0: not delayed
+	MessageID [16]byte // u32 epoch, u32 zero and u64 position of the original record
+	Handle    uint64   // for RECALL; 0 if the message is not delayed
 }
 
 // SendAnswer has a result for each message, in order.
 type SendAnswer struct {
 	Results []SendResult
-	// Refusal is why the first message with LIMIT_EXCEEDED was refused, for people. Empty: there is none, or the answer
-	// does not tell (FeatureRefusal).
+	// Refusal explains, as text for the user, why the first message with LIMIT_EXCEEDED was refused. It is empty if
+	// there is no such message, or without FeatureRefusal.
 	Refusal string
 	// Duplicates are the indexes in Results, in ascending order, of the messages that were not stored because the topic
 	// already knew their unique key (FeatureDuplicates).
 	Duplicates []uint32
 }
 
-// Where a new subscription starts. A subscription is made by the first POP of a group on a topic.
+// The values of PopRequest.Start, which select where a new subscription starts. A group's first POP on a topic creates
+// the subscription.
 const (
-	StartEarliest uint8 = 0 // or where the rules of the group say
+	StartEarliest uint8 = 0 // unless GroupRules.From names another start
 	StartLatest   uint8 = 1
 	StartTime     uint8 = 2 // at PopRequest.StartTimeMs
 )
 
-// PopRequest takes messages under leases. The frame flag CREATE makes the topic when it is missing.
+// PopRequest leases messages to a session. With FlagCreate, the broker creates the topic if it is missing.
 type PopRequest struct {
 	Session      uint64
 	Topic        string
-	FilterTags   []string // deliver only these tags; none: everything. The first pop fixes them
-	Max          uint16   // messages, 1 to MaxPopMessages
-	MaxBytes     uint32   // of message records; 0: MaxPopBytes
-	InvisibleMs  uint32   // 0: the group's default
+	FilterTags   []string // tags to deliver, or empty for all; the group's first pop sets its filter
+	Max          uint16   // limit on the number of messages, 1 to MaxPopMessages
+	MaxBytes     uint32   // limit on the total size of the records; 0 means MaxPopBytes
+	InvisibleMs  uint32   // lease length; 0 means the group's default
 	AwaitMs      uint32
 	Slot         uint8 // 0 to MaxPopSlot; see FeatureSessionCredit
 	PreviousLost bool
-	Sequence     uint64 // from 1 in each slot; 0: no pop id
+	Sequence     uint64 // counts from 1 in each slot; 0 means that the pop has no id
 	Start        uint8
 	StartTimeMs  uint64
 	GroupVersion uint64
@@ -168,42 +170,42 @@ type PopRequest struct {
 
 // LeaseRow is one message of a POP answer.
 type LeaseRow struct {
-	RecordOffset  uint32 // of the log record (codec.Record) in PopAnswer.Records
+	RecordOffset  uint32 // offset of the log record in PopAnswer.Records; see codec.ReadRecord
 	RecordLength  uint32
 	Token         uint64 // fencing token
-	Attempt       uint32 // 1: first
-	RemainingMs   uint32 // of the lease
-	RenewalsLeft  uint16 // UnlimitedRenewals: no limit
+	Attempt       uint32 // 1 for the first attempt
+	RemainingMs   uint32 // time until the lease ends
+	RenewalsLeft  uint16 // or UnlimitedRenewals
 	Failures      uint8
 	Expiries      uint8
 	SessionLosses uint8
-	BudgetMs      uint32 // time by which this grant may still be extended in all
+	BudgetMs      uint32 // total time by which the lease can still be extended
 	Receipt       []byte // ReceiptBytes long
 	Checkpoint    []byte
 }
 
-// UnlimitedRenewals in a RenewalsLeft field.
+// UnlimitedRenewals in a RenewalsLeft field means that the number of renewals is not limited.
 const UnlimitedRenewals uint16 = 0xffff
 
-// UnlimitedBudget in a BudgetMs field: nothing but the length of each single renewal is limited (or the
-// field cannot say as much as is left).
+// UnlimitedBudget in a BudgetMs field means that only the length of each renewal is limited, or that the remaining time
+// is too large for the field.
 const UnlimitedBudget uint32 = 1<<32 - 1
 
-// PopAnswer has the leases and the log's bytes. Status EMPTY has no rows.
+// PopAnswer contains leases and the log records of their messages. With the status EMPTY, it has no rows.
 type PopAnswer struct {
-	Leased  uint64 // messages of this topic that the group holds under leases, these included
-	Waiting uint64 // messages that wait for a back-off or a postponement
+	Leased  uint64 // the group's leased messages in this topic, including those in the answer
+	Waiting uint64 // messages that are waiting after a failed or postponed attempt
 	Rows    []LeaseRow
 	Records []byte
 }
 
-// AckEntry settles one message.
+// AckEntry acks one message.
 type AckEntry struct {
 	Receipt   []byte
-	Duplicate bool // the handler found the work already done; counted
+	Duplicate bool // the handler found that the work was already done; the broker counts these
 }
 
-// AckRequest settles messages.
+// AckRequest acks messages, which makes them done.
 type AckRequest struct {
 	Session uint64
 	Entries []AckEntry
@@ -214,10 +216,10 @@ type SettleResult struct {
 	Status       Status
 	Reason       Reason
 	RenewalsLeft uint16
-	RemainingMs  uint32 // of the lease, or until a released message is visible
+	RemainingMs  uint32 // time until the lease ends, or until a released message is ready
 	BudgetMs     uint32
-	AgoMs        uint64 // how long ago what Reason names happened; 0: unknown
-	Token        uint64 // the newest fencing token known; 0: unknown
+	AgoMs        uint64 // time since the event that Reason names; 0 if unknown
+	Token        uint64 // the newest known fencing token, or 0
 }
 
 // AckAnswer has a result for each entry, in order.
@@ -225,32 +227,33 @@ type AckAnswer struct {
 	Results []SettleResult
 }
 
-// Cause of a change of the invisible time.
+// Cause is the reason for a change of a lease's invisible time.
 type Cause uint8
 
 const (
 	CauseRenew     Cause = 0 // extend (or shorten) the lease
-	CauseFailed    Cause = 1 // release: the attempt failed; counted, backed off by the group's rule
-	CausePostponed Cause = 2 // release: not now; counted nowhere, visible after InvisibleMs
-	// CauseUnseen takes the grant back: nobody has begun with the message, which keeps its place and its attempts.
-	// InvisibleMs is 0. Only where both sides have FeatureUnseen.
+	CauseFailed    Cause = 1 // release after a failed attempt, which counts and starts the group's back-off
+	CausePostponed Cause = 2 // release until InvisibleMs has passed; counts against no limit
+	// CauseUnseen releases a message that no handler has started. The delivery does not count as an attempt, and the
+	// message keeps its place in the order. InvisibleMs must be 0. It needs FeatureUnseen.
 	CauseUnseen Cause = 3
-	// CauseReject makes the message a dead letter at once: it is in vain to try again. InvisibleMs is 0. Only where
-	// both sides have FeatureReject.
+	// CauseReject makes the message a dead letter at once, because a retry would be pointless. InvisibleMs must be 0.
+	// It needs FeatureReject.
 	CauseReject Cause = 4
 )
 
-// ChangeEntry changes the invisible time of one lease. A renewal with InvisibleMs 0 releases the message, visible now.
+// ChangeEntry changes the invisible time of one lease. CauseRenew with an InvisibleMs of 0 releases the message and
+// makes it ready at once.
 type ChangeEntry struct {
 	Receipt     []byte
-	Ordinal     uint32 // 1 for the first change of a grant, then 2 ...; a repetition repeats it
+	Ordinal     uint32 // numbers the changes of a lease from 1; a retry uses the same ordinal
 	Cause       Cause
-	InvisibleMs uint32 // from now. For CauseFailed 0 takes the group's back-off, more replaces it
-	Checkpoint  []byte // kept with the message, as by CHECKPOINT; empty: what was kept stays
-	Reason      string // of a failure: kept with the message
+	InvisibleMs uint32 // counted from now; with CauseFailed, it overrides the group's back-off unless it is 0
+	Checkpoint  []byte // stored as by CHECKPOINT; empty keeps the current checkpoint
+	Reason      string // the error of a failed attempt, which is stored with the message
 }
 
-// ChangeInvisibleRequest extends or gives back messages.
+// ChangeInvisibleRequest renews or releases leases.
 type ChangeInvisibleRequest struct {
 	Session uint64
 	Entries []ChangeEntry
@@ -261,34 +264,35 @@ type ChangeInvisibleAnswer struct {
 	Results []SettleResult
 }
 
-// DelayRef names a delayed message by what its SEND returned.
+// DelayRef identifies a delayed message by the handle and the id that SEND returned.
 type DelayRef struct {
 	Handle    uint64
 	MessageID [16]byte
 }
 
-// RecallRequest takes delayed messages back that are not visible yet.
+// RecallRequest withdraws delayed messages that are not due yet.
 type RecallRequest struct {
 	Topic   string
 	Entries []DelayRef
 }
 
-// RescheduleEntry has a delayed message become visible at another time.
+// RescheduleEntry gives a delayed message a new due time.
 type RescheduleEntry struct {
 	Handle    uint64
 	MessageID [16]byte
-	Calendar  bool   // DeliverAt is ms since 1970; else a delay in ms from now
-	DeliverAt uint64 // at most MaxDelayMs ahead; what is over is visible now
+	Calendar  bool   // DeliverAt is in ms since 1970; otherwise it is a delay in ms from now
+	DeliverAt uint64 // at most MaxDelayMs ahead; a time in the past makes the message due at once
 }
 
-// RescheduleRequest has delayed messages become visible at other times.
+// RescheduleRequest changes the due times of delayed messages.
 type RescheduleRequest struct {
 	Topic   string
 	Entries []RescheduleEntry
 }
 
-// DelayResult is the outcome of one entry of RECALL or RESCHEDULE. With ALREADY_DELIVERED the message became visible at AtMs (ms since 1970) in
-// Queue at Offset. With OK to RESCHEDULE Handle is its new one, and AtMs when it is due.
+// DelayResult is the outcome of one entry of RECALL or RESCHEDULE. With ALREADY_DELIVERED, the message became visible
+// in Queue at Offset, at the time AtMs. After a successful RESCHEDULE, Handle is the new handle and AtMs is the new due
+// time. AtMs is in ms since 1970.
 type DelayResult struct {
 	Status Status
 	Queue  uint16
@@ -302,72 +306,73 @@ type DelayAnswer struct {
 	Results []DelayResult
 }
 
-// ListDelayedRequest lists pending messages of a topic by when they are due.
+// ListDelayedRequest asks for a page of a topic's delayed messages, sorted by due time.
 type ListDelayedRequest struct {
 	Topic  string
-	FromMs uint64 // due then or later, ms since 1970
+	FromMs uint64 // earliest due time, in ms since 1970
 	Max    uint16 // 1 to MaxListDelayed
-	// Behind is the Next of an answer of which FromMs is the DueMs of the last row: the list goes on behind that. 0:
-	// it begins at FromMs (FeatureListPages).
+	// Behind continues the list after the previous page. Set it to that page's Next, and FromMs to the DueMs of its
+	// last row. If it is 0, the list begins at FromMs. It needs FeatureListPages.
 	Behind uint64
 }
 
-// DelayedRow is one pending message.
+// DelayedRow is one delayed message.
 type DelayedRow struct {
 	Handle    uint64
 	MessageID [16]byte
-	Calendar  bool   // due by the wall clock; else by the delay clock, which ignores its steps
+	Calendar  bool   // due by the wall clock; otherwise by the delay clock, which ignores clock steps
 	DueMs     uint64 // ms since 1970
 	BornMs    uint64 // when it was sent
 	Queue     uint16
-	Bytes     uint32 // of its record
-	Key       string // beginning of it, where it is long
+	Bytes     uint32 // size of its log record
+	Key       string // truncated if it is long
 }
 
-// ListDelayedAnswer is sorted by DueMs.
+// ListDelayedAnswer is a page of delayed messages, sorted by DueMs.
 type ListDelayedAnswer struct {
-	Pending uint64 // of the topic, in all
+	Pending uint64 // total number of delayed messages in the topic
 	Rows    []DelayedRow
-	// Next is for ListDelayedRequest.Behind. 0: nothing follows, or the answer does not tell (FeatureListPages).
+	// Next is the ListDelayedRequest.Behind for the next page. It is 0 on the last page, and without FeatureListPages.
 	Next uint64
 }
 
-// PeekRequest reads messages without leases.
+// PeekRequest reads messages without leasing them.
 type PeekRequest struct {
 	Topic  string
 	Queue  uint16
-	Offset uint64 // below the first one kept: the first one kept
+	Offset uint64 // if the message was already deleted, reading starts at the oldest stored one
 	Max    uint16 // 1 to MaxPeekMessages
 }
 
-// RecordRange is one log record in PeekAnswer.Records.
+// RecordRange locates one log record in the Records of an answer.
 type RecordRange struct {
 	Offset, Length uint32
 }
 
-// PeekAnswer has the log's bytes and where the queue begins and ends.
+// PeekAnswer contains log records and the range of offsets that the queue stores.
 type PeekAnswer struct {
-	Begin, End uint64 // queue offsets: first kept, next to come
+	Begin, End uint64 // offsets of the oldest stored message and of the next new one
 	Rows       []RecordRange
 	Records    []byte
 }
 
-// CreateTopicRequest makes a topic.
+// CreateTopicRequest creates a topic.
 type CreateTopicRequest struct {
 	Name        string
 	Queues      uint16
-	UniqueKeyMs uint32 // for how long a unique key deduplicates; 0: DefaultUniqueKeyMs
+	UniqueKeyMs uint32 // how long a unique key deduplicates sends; 0 means DefaultUniqueKeyMs
 }
 
-// UpdateTopicRequest adds queues, there are never fewer, and sets for how long unique keys deduplicate. Zero fields leave what
-// there is.
+// UpdateTopicRequest increases the number of a topic's queues, or sets how long its unique keys deduplicate sends. A
+// field that is 0 keeps its current value.
 type UpdateTopicRequest struct {
 	Name        string
 	Queues      uint16
-	UniqueKeyMs uint32 // for messages that are sent from now on
+	UniqueKeyMs uint32 // applies only to messages that are sent from now on
 }
 
-// NameRequest is the body of DELETE_TOPIC, PURGE_TOPIC, DELETE_GROUP and SHOW_GROUP.
+// NameRequest is the body of requests that carry only a name, such as DELETE_TOPIC, PURGE_TOPIC, DELETE_GROUP and
+// SHOW_GROUP.
 type NameRequest struct {
 	Name string
 }
@@ -377,12 +382,12 @@ type TopicInfo struct {
 	Name        string
 	ID          uint32
 	Queues      uint16
-	Messages    uint64 // that are there
-	Sent        uint64 // ever
+	Messages    uint64 // messages that are stored now
+	Sent        uint64 // messages that were ever sent
 	UniqueKeyMs uint32
 }
 
-// ListTopicsAnswer is sorted by name.
+// ListTopicsAnswer lists topics, sorted by name.
 type ListTopicsAnswer struct {
 	Topics []TopicInfo
 }
@@ -391,13 +396,13 @@ type ListTopicsAnswer struct {
 type BackOff uint8
 
 const (
-	BackOffExponential BackOff = 0 // BackOffMinMs doubling to BackOffMaxMs, with jitter
+	BackOffExponential BackOff = 0 // doubles from BackOffMinMs up to BackOffMaxMs, with jitter
 	BackOffNone        BackOff = 1
-	BackOffFixed       BackOff = 2 // BackOffMinMs
+	BackOffFixed       BackOff = 2 // always BackOffMinMs
 	BackOffLevels      BackOff = 3 // 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h
 
-	// BackOffExponentialAgain asks for BackOffExponential in UPDATE_GROUP, where 0 means: what it was.
-	// The rules of a group never hold it.
+	// BackOffExponentialAgain selects BackOffExponential in UPDATE_GROUP, where 0 keeps the current value. It is never
+	// stored.
 	BackOffExponentialAgain BackOff = 4
 )
 
@@ -407,7 +412,7 @@ type GroupRequest struct {
 	Rules GroupRules
 }
 
-// ListGroupsAnswer is sorted by name.
+// ListGroupsAnswer lists groups, sorted by name.
 type ListGroupsAnswer struct {
 	Groups []GroupSummary
 }
@@ -427,51 +432,51 @@ type SessionInfo struct {
 	ConsumerID string
 	ClientInfo string
 	Leases     uint32
-	SilentMs   uint32 // since the newest sign of life
+	SilentMs   uint32 // time since the session's last heartbeat or request
 }
 
 // CursorInfo is a group's position on one queue.
 type CursorInfo struct {
 	Topic   string
 	Queue   uint16
-	Next    uint64 // first offset never granted
-	End     uint64 // of the queue
+	Next    uint64 // first offset that the cursor has not reached
+	End     uint64 // end offset of the queue
 	Leased  uint64
-	Waiting uint64 // released or expired, not granted again
+	Waiting uint64 // requeued after a release or an expiry, and not leased again
 	Settled uint64
-	Skipped uint64 // by the tag filter, or removed before the group came
-	Dropped uint64 // removed by retention before the group had settled them
+	Skipped uint64 // skipped by the tag filter, or deleted before the group reached them
+	Dropped uint64 // deleted by retention before the group had finished them
 }
 
-// ShowGroupAnswer is one group, whole.
+// ShowGroupAnswer describes one group with its rules, sessions and cursors.
 type ShowGroupAnswer struct {
 	Name     string
 	ID       uint32
 	Version  uint64
-	IdleMs   uint64 // for how long it has had no session
+	IdleMs   uint64 // how long the group has had no session
 	Rules    GroupRules
 	Sessions []SessionInfo
 	Cursors  []CursorInfo
 
-	SessionsLeftOff, CursorsLeftOff uint32 // how many the answer has no room for
+	SessionsLeftOff, CursorsLeftOff uint32 // numbers of entries that did not fit in the answer
 }
 
-// Stat is one figure of the broker.
+// Stat is one metric of the broker.
 type Stat struct {
 	Name  string
 	Value uint64
 }
 
-// StatsAnswer lists the figures, sorted by name.
+// StatsAnswer lists the broker's metrics, sorted by name.
 type StatsAnswer struct {
 	Stats []Stat
 }
 
 // ErrorBody is the body of every answer with a status other than OK and EMPTY, and of GOODBYE.
 type ErrorBody struct {
-	Message string // for people
+	Message string // text for the user
 	Reason  Reason
-	Detail  uint64 // the limit or the expected number that Message speaks of, if any
+	Detail  uint64 // the limit or the expected number that Message mentions, if any
 }
 
 // SessionEnded is the body of the SESSION_ENDED push.

@@ -5,13 +5,13 @@ import (
 	"strings"
 )
 
-// DeadLetterPrefix begins the name of a group's dead-letter topic, the group's name follows. It is the
-// only use of '%' in a name.
+// DeadLetterPrefix, followed by a group's name, is the name of that group's dead-letter topic. No other name contains
+// '%'.
 const DeadLetterPrefix = "%DLQ%"
 
-// CheckName says what is wrong with s as the name of a new topic or group; kind is "topic" or "group".
-// The error is a *RequestError. A name is 1 to MaxNameBytes letters, digits, '.', '_' and '-', and does
-// not begin with '.': it may become part of a file name or a metric, and must survive both.
+// CheckName returns a *RequestError unless s is a valid name for a new object. kind, such as "topic" or "group", names
+// the object in the error. A name has 1 to MaxNameBytes letters, digits, '.', '_' and '-', and does not begin with '.',
+// so that it is safe in file names and metrics.
 func CheckName(kind, s string) error {
 	if len(s) == 0 {
 		return &RequestError{Status: Invalid, Message: "the " + kind + " has no name"}
@@ -20,7 +20,7 @@ func CheckName(kind, s string) error {
 		return &RequestError{Invalid, fmt.Sprintf("%s name of %d bytes, limit %d", kind, len(s), MaxNameBytes), MaxNameBytes}
 	}
 	if s[0] == '%' {
-		return &RequestError{Status: Invalid, Message: fmt.Sprintf("%s name %q: names that begin with %% are reserved for the broker's own", kind, s)}
+		return &RequestError{Status: Invalid, Message: fmt.Sprintf("%s name %q: names that begin with %% are reserved for the broker", kind, s)}
 	}
 	if s[0] == '.' {
 		return &RequestError{Status: Invalid, Message: fmt.Sprintf("%s name %q begins with a dot", kind, s)}
@@ -35,8 +35,8 @@ func CheckName(kind, s string) error {
 	return nil
 }
 
-// CheckExistingName is CheckName for a name that need not be made by the caller: the dead-letter topic
-// of a group is legal too.
+// CheckExistingName is like CheckName for a reference to an existing object. It also accepts the name of a group's
+// dead-letter topic.
 func CheckExistingName(kind, s string) error {
 	if group, ok := strings.CutPrefix(s, DeadLetterPrefix); ok && kind == "topic" {
 		return CheckName("group", group)

@@ -2,7 +2,7 @@ package protocol
 
 import "fmt"
 
-// The names of the numbers as they stand in the protocol reference, in logs and on the command line.
+// This file holds the names that the protocol reference, logs and the command line use for the protocol's numbers.
 
 type statusText struct{ name, advice string }
 
@@ -66,7 +66,7 @@ var statusTexts = [...]statusText{
 	Incomplete: {"INCOMPLETE", "A backup ended before it was completely stored. Run the backup again. This status appears only in the action log."},
 }
 
-// StatusLimit is above the numbers of all statuses.
+// StatusLimit is greater than the number of every status.
 const StatusLimit = len(statusTexts)
 
 func (s Status) text() statusText {
@@ -76,7 +76,7 @@ func (s Status) text() statusText {
 	return statusText{}
 }
 
-// String is the name of s in the protocol's words.
+// String returns the name of s in the protocol reference, such as "TOO_LARGE".
 func (s Status) String() string {
 	if name := s.text().name; name != "" {
 		return name
@@ -84,7 +84,7 @@ func (s Status) String() string {
 	return fmt.Sprintf("STATUS_%d", uint16(s))
 }
 
-// Advice is what the caller does about s; empty for a status that this package does not know.
+// Advice explains s and says what the caller should do. It returns "" for an unknown status.
 func (s Status) Advice() string { return s.text().advice }
 
 // Statuses lists every status in the order of their numbers.
@@ -112,7 +112,7 @@ var reasonNames = [...]string{
 	ReasonMoved:          "MOVED",
 }
 
-// String is the name of r in the protocol's words.
+// String returns the name of r in the protocol reference.
 func (r Reason) String() string {
 	if int(r) < len(reasonNames) {
 		return reasonNames[r]
@@ -129,7 +129,7 @@ func Reasons() []Reason {
 	return list
 }
 
-// String is the name of c in the protocol's words.
+// String returns the name of c in the protocol reference.
 func (c Cause) String() string {
 	switch c {
 	case CauseRenew:
@@ -146,7 +146,7 @@ func (c Cause) String() string {
 	return fmt.Sprintf("CAUSE_%d", uint8(c))
 }
 
-// String is the name of b in the protocol's words.
+// String returns the name of b in the protocol reference.
 func (b BackOff) String() string {
 	switch b {
 	case BackOffExponential, BackOffExponentialAgain:

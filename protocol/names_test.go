@@ -8,8 +8,7 @@ import (
 	"testing"
 )
 
-// TestEveryNumberHasItsWords counts against the source's own lists: a status without a name is a bug
-// that a caller meets in the worst moment.
+// TestEveryNumberHasItsWords checks that every status, opcode and reason has a name.
 func TestEveryNumberHasItsWords(t *testing.T) {
 	if n := len(Statuses()); n != 46 {
 		t.Errorf("%d statuses have words, there are 46", n)

@@ -1,8 +1,8 @@
 package protocol
 
-// Opcode names what a frame asks for. An answer carries the opcode of its request. Opcodes of
-// 0x80 and above are pushed by the broker with request id 0. The numbers are part of the wire
-// format and are never reused. Each opcode has a row in opcode_table.go.
+// Opcode identifies the operation of a frame. An answer has the opcode of its request. Opcodes from 0x80 on are pushes,
+// which the broker sends with request id 0. The numbers are part of the wire format and are never reused. Each opcode
+// has a row in opcode_table.go.
 type Opcode uint8
 
 const (
@@ -14,7 +14,7 @@ const (
 	OpPop             Opcode = 0x06
 	OpAck             Opcode = 0x07
 	OpChangeInvisible Opcode = 0x08
-	OpReject          Opcode = 0x09 // answers UNSUPPORTED
+	OpReject          Opcode = 0x09 // reserved; the broker answers UNSUPPORTED
 	OpPull            Opcode = 0x0a
 	OpCommitOffset    Opcode = 0x0b
 	OpQueryOffset     Opcode = 0x0c
@@ -82,24 +82,23 @@ const (
 	OpDeleteSchedule Opcode = 0x67
 	OpListSchedules  Opcode = 0x68
 
-	// OpSessionEnded is pushed to a connection when a session named on it has ended (body: SessionEnded).
+	// OpSessionEnded is pushed when a session that the connection has used ends (body: SessionEnded).
 	OpSessionEnded Opcode = 0x80
-	// OpDrain is pushed when the broker has begun an orderly stop (no body).
+	// OpDrain is pushed when the broker begins to shut down gracefully (no body).
 	OpDrain Opcode = 0x81
-	// OpCancelled is pushed when a message was cancelled that a session named on the connection holds (body:
-	// Cancelled).
+	// OpCancelled is pushed when a message that a session of the connection holds is cancelled (body: Cancelled).
 	OpCancelled Opcode = 0x82
-	// OpLeaseChanged is pushed when somebody else has changed a lease of a session named on the connection (body:
-	// LeaseChanged).
+	// OpLeaseChanged is pushed when an operator or the broker changes a lease that a session of the connection holds
+	// (body: LeaseChanged).
 	OpLeaseChanged Opcode = 0x83
 	// OpFilterDiffers is pushed when a session on the connection pops with more tags than its group's filter has (body:
 	// FilterDiffers).
 	OpFilterDiffers Opcode = 0x84
-	// OpQueuesChanged is pushed when the queues of a topic that a session on the connection takes part in are shared out
-	// anew (body: QueuesChanged).
+	// OpQueuesChanged is pushed when the queues of a topic that a session of the connection has joined are reassigned
+	// (body: QueuesChanged).
 	OpQueuesChanged Opcode = 0x85
-	// OpGroupByKey is pushed when a session on the connection pops for a group that has got order, or limits, by key since
-	// the session began (body: GroupByKey).
+	// OpGroupByKey is pushed when a session of the connection pops and its group has gained ordering or limits by key
+	// since the session began (body: GroupByKey).
 	OpGroupByKey Opcode = 0x86
 	// OpPrefetchRevoked is pushed when the owner of assigned queues must not start the messages that it has pulled
 	// (body: PrefetchRevoked).

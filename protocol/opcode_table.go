@@ -131,7 +131,7 @@ func Opcodes() []Opcode {
 	return list
 }
 
-// String is the name of o in the protocol's words.
+// String returns the name of o in the protocol reference, such as "POP".
 func (o Opcode) String() string {
 	if name := opcodeTable[o].name; name != "" {
 		return name

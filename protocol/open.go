@@ -18,7 +18,7 @@ type ListOpenRequest struct {
 // OpenMessage is a row of LIST_OPEN. Its DiedMs is the end of the last attempt.
 type OpenMessage struct {
 	DeadLetter
-	LeftMs uint64 // until the next attempt; 0 unless the message is retrying
+	LeftMs uint64 // time until the next attempt; 0 unless the message is retrying
 }
 
 // ListOpenAnswer has a page of open messages, all of one subscription. A short or empty page need not be the last.
@@ -87,7 +87,7 @@ func (m *ListOpenAnswer) Decode(b []byte) error {
 	m.Sub = r.u32("sub")
 	m.More = r.bool("more")
 	m.Next = r.deadMark()
-	m.Rows = resize(m.Rows, r.count("rows", 8+leastDeadRow, 0))
+	m.Rows = resize(m.Rows, r.count("rows", 8+minDeadRowBytes, 0))
 	for i := range m.Rows {
 		r.entry("rows", i)
 		m.Rows[i].LeftMs = r.u64("left_ms")

@@ -2,9 +2,9 @@ package protocol
 
 var _ Body = (*PrepareStopRequest)(nil)
 
-// PrepareStopRequest has the broker give out no messages for a time, or give them out again. It has no answer body.
+// PrepareStopRequest suspends all deliveries for a time, or resumes them. The answer has no body.
 type PrepareStopRequest struct {
-	ForMs uint32 // from when it is carried out; 0: messages are given out again
+	ForMs uint32 // counted from when the broker executes the request; 0 resumes deliveries
 }
 
 func (m *PrepareStopRequest) Append(dst []byte) []byte { return appendU32(dst, m.ForMs) }

@@ -7,22 +7,21 @@ import (
 	"unicode/utf8"
 )
 
-// The primitives of bodies: integers little endian; a bool is a byte 0 or 1; a short string is a u8
-// length and its bytes, a medium one a u16 length, a long one a u32 length; a list is a u32 count and
-// its entries.
+// Bodies are built from these primitives. Integers are little endian, and a bool is one byte, 0 or 1. A short, medium
+// or long string is a u8, u16 or u32 length followed by that many bytes. A list is a u32 count followed by its entries.
 
-// reader takes a body apart. The first thing that is wrong is kept in err and leaves nothing to read, so
-// that decoders need to look only once, at the end. Nothing in here escapes: decoding allocates for
-// errors, for strings that changed and for lists that outgrew their slice, and for nothing else.
+// reader decodes the fields of a body. It keeps the first error in err and discards the remaining input, so a decoder
+// needs to check only once, by calling done. A reader does not escape to the heap: decoding allocates only for errors,
+// for strings that have changed, and for lists that outgrow their slice.
 type reader struct {
 	b     []byte
-	body  string // for errors
-	list  string // the list being read, if any, and where in it
+	body  string // name of the body, for errors
+	list  string // name of the list being read, if any; index is the current entry
 	index int
 	err   *BodyError
 }
 
-// fail records what is wrong with field, unless something was wrong before.
+// fail records an error in field, unless there was an earlier error.
 func (r *reader) fail(status Status, field string, detail uint64, format string, args ...any) {
 	if r.err != nil {
 		return
@@ -34,7 +33,7 @@ func (r *reader) fail(status Status, field string, detail uint64, format string,
 	r.b = nil
 }
 
-// cutOff and overLimit keep the formatting, and the allocations of its arguments, away from the readers.
+// cutOff and overLimit are separate functions so that the callers' fast paths do not allocate for format arguments.
 func (r *reader) cutOff(field string, want int) {
 	r.fail(Invalid, field, 0, "cut off: %d bytes are left of %d", len(r.b), want)
 }
@@ -43,7 +42,7 @@ func (r *reader) overLimit(field string, n, limit int) {
 	r.fail(TooLarge, field, uint64(limit), "%d, limit %d", n, limit)
 }
 
-// done ends the decoding; a body must be used up.
+// done returns the first error, or an error if unread bytes remain.
 func (r *reader) done() error {
 	r.list = ""
 	if len(r.b) != 0 {
@@ -55,7 +54,7 @@ func (r *reader) done() error {
 	return nil
 }
 
-// take returns the next n bytes; nil when there are fewer.
+// take returns the next n bytes. If fewer remain, it records an error and returns nil.
 func (r *reader) take(field string, n int) []byte {
 	if n > len(r.b) {
 		r.cutOff(field, n)
@@ -102,7 +101,7 @@ func (r *reader) bool(field string) bool {
 	return v == 1
 }
 
-// bytes returns the next n bytes; an empty string is nil.
+// bytes is like take, but also checks n against limit, and returns nil if n is 0.
 func (r *reader) bytes(field string, n, limit int) []byte {
 	if n > limit {
 		r.overLimit(field, n, limit)
@@ -119,7 +118,7 @@ func (r *reader) medium(field string, limit int) []byte {
 	return r.bytes(field, int(r.u16(field)), limit)
 }
 
-// long reads a string whose only limit is what is left of the body.
+// long reads a long string, which is limited only by the length of the body.
 func (r *reader) long(field string) []byte {
 	n := r.u32(field)
 	if uint64(n) > uint64(len(r.b)) {
@@ -129,7 +128,7 @@ func (r *reader) long(field string) []byte {
 	return r.bytes(field, int(n), len(r.b))
 }
 
-// text reads a short string into s, which is left alone when it is the same.
+// text reads a short string into s. It does not allocate if s already has that value.
 func (r *reader) text(field string, limit int, s *string) {
 	r.set(r.bytes(field, int(r.u8(field)), limit), s)
 }
@@ -140,25 +139,26 @@ func (r *reader) set(b []byte, s *string) {
 	}
 }
 
-// count reads the length of a list. It is checked against the limit (0: none) and against the bytes that
-// are left, of which each entry needs at least least, before anybody makes room for the entries.
-func (r *reader) count(field string, least, limit int) int {
+// count reads the length of a list whose entries take at least minBytes each. It checks the length against limit
+// (unless that is 0) and against the remaining bytes, so that the caller can safely allocate the entries.
+func (r *reader) count(field string, minBytes, limit int) int {
 	n := r.u32(field)
 	if limit != 0 && uint64(n) > uint64(limit) {
 		r.fail(TooLarge, field, uint64(limit), "%d entries, limit %d", n, limit)
 		return 0
 	}
-	if uint64(n)*uint64(least) > uint64(len(r.b)) {
-		r.fail(Invalid, field, 0, "%d entries of at least %d bytes in the %d that are left", n, least, len(r.b))
+	if uint64(n)*uint64(minBytes) > uint64(len(r.b)) {
+		r.fail(Invalid, field, 0, "%d entries of at least %d bytes in the %d that are left", n, minBytes, len(r.b))
 		return 0
 	}
 	return int(n)
 }
 
-// entry says which entry of which list is being read.
+// entry notes which list entry is being read, for error messages.
 func (r *reader) entry(list string, i int) { r.list, r.index = list, i }
 
-// resize makes s n long and keeps the elements it had room for, with the strings and slices in them.
+// resize returns s with length n. It keeps all elements within the old capacity, so their strings and slices can be
+// reused.
 func resize[T any](s []T, n int) []T {
 	if n <= cap(s) {
 		return s[:n]
@@ -177,8 +177,8 @@ func appendBool(dst []byte, v bool) []byte {
 	return append(dst, 0)
 }
 
-// appendShort encodes a name, a key or a receipt. One that does not fit its length byte is a fault of
-// the program (Validate would have found it), and cutting it would name something else.
+// appendShort appends a name, a key or a receipt as a short string. It panics if s is too long: that is a bug in the
+// caller, which Validate would have found, and a truncated value would identify something else.
 func appendShort[T string | []byte](dst []byte, s T) []byte {
 	if len(s) > MaxFieldBytes {
 		panic(fmt.Sprintf("protocol: a string of %d bytes where at most %d fit", len(s), MaxFieldBytes))
@@ -186,8 +186,8 @@ func appendShort[T string | []byte](dst []byte, s T) []byte {
 	return append(append(dst, byte(len(s))), s...)
 }
 
-// appendText encodes a short string that only people read; it is cut where it is too long.
-func appendText(dst []byte, s string) []byte { return appendShort(dst, cut(s, MaxFieldBytes)) }
+// appendText appends text for people to read as a short string, and truncates it if necessary.
+func appendText(dst []byte, s string) []byte { return appendShort(dst, truncate(s, MaxFieldBytes)) }
 
 func appendMedium[T string | []byte](dst []byte, s T) []byte {
 	if len(s) > 1<<16-1 {
@@ -200,8 +200,8 @@ func appendLong(dst []byte, s []byte) []byte { return append(appendU32(dst, uint
 
 func appendCount(dst []byte, n int) []byte { return appendU32(dst, uint32(n)) }
 
-// cut shortens s to at most n bytes, between characters.
-func cut(s string, n int) string {
+// truncate shortens s to at most n bytes, without splitting a UTF-8 character.
+func truncate(s string, n int) string {
 	if len(s) <= n {
 		return s
 	}
@@ -211,7 +211,7 @@ func cut(s string, n int) string {
 	return s[:n]
 }
 
-// extend makes room for n more bytes behind dst and returns both.
+// extend lengthens dst by n bytes, and returns the whole slice and the added part.
 func extend(dst []byte, n int) (whole, added []byte) {
 	whole = slices.Grow(dst, n)[:len(dst)+n]
 	return whole, whole[len(dst):]

@@ -8,11 +8,11 @@ import (
 // Profile is a set of group rules for one kind of work.
 type Profile struct {
 	Name    string
-	Meaning string     // what it is for
-	Rules   GroupRules // as an update names them: those that are zero are not part of it
+	Meaning string     // the kind of work that the profile suits
+	Rules   GroupRules // rules that are zero are not part of the profile
 }
 
-// Profiles is every profile. No broker knows them: they become rules before a group is made.
+// Profiles lists all profiles. The broker does not know them; the client converts a profile to rules.
 var Profiles = []Profile{
 	{
 		Name: "jobs", Meaning: "jobs that take seconds to hours",
@@ -35,14 +35,14 @@ var Profiles = []Profile{
 	},
 }
 
-// Heartbeats are pairs of heartbeat interval and session timeout by name.
+// Heartbeats lists named presets for the heartbeat interval and the session timeout.
 var Heartbeats = []Profile{
 	{Name: "realtime", Meaning: "hand-over within 4 s", Rules: GroupRules{HeartbeatMs: 1000, SessionTimeoutMs: 3000}},
 	{Name: "standard", Meaning: "hand-over within 14 s", Rules: GroupRules{HeartbeatMs: 3000, SessionTimeoutMs: 10_000}},
 	{Name: "tolerant", Meaning: "a worker may pause for 27 s", Rules: GroupRules{HeartbeatMs: 5000, SessionTimeoutMs: 30_000}},
 }
 
-// NamesOfProfiles has the name of each profile of a list.
+// NamesOfProfiles returns the names of the profiles in list.
 func NamesOfProfiles(list []Profile) []string {
 	names := make([]string, len(list))
 	for i := range list {
@@ -51,10 +51,10 @@ func NamesOfProfiles(list []Profile) []string {
 	return names
 }
 
-// ProfileNamed finds one of Profiles. The error says which there are.
+// ProfileNamed returns the entry of Profiles with the given name. The error lists the valid names.
 func ProfileNamed(name string) (*Profile, error) { return findProfile(Profiles, "profile", name) }
 
-// HeartbeatsNamed finds one of Heartbeats. The error says which there are.
+// HeartbeatsNamed returns the entry of Heartbeats with the given name. The error lists the valid names.
 func HeartbeatsNamed(name string) (*Profile, error) {
 	return findProfile(Heartbeats, "heartbeats", name)
 }
@@ -65,12 +65,12 @@ func findProfile(list []Profile, what, name string) (*Profile, error) {
 			return &list[i], nil
 		}
 	}
-	return nil, fmt.Errorf("no %s of the name %q; there are %s", what, name, strings.Join(NamesOfProfiles(list), ", "))
+	return nil, fmt.Errorf("unknown %s %q; there are %s", what, name, strings.Join(NamesOfProfiles(list), ", "))
 }
 
-// Complete is r with the rules of p where r has none. Of two rules that go together, such as the heartbeat interval
-// and the session timeout, that of p is left out if it does not fit the one of r, so that no single legal rule makes
-// illegal ones.
+// Complete returns r with its zero rules taken from p. Some rules come in pairs, such as the heartbeat interval and the
+// session timeout. If r sets one of a pair and the other value of p conflicts with it, Complete leaves that other rule
+// zero. One valid rule therefore never makes the result invalid.
 func (p *Profile) Complete(r GroupRules) GroupRules {
 	named := r
 	for i := range Rules {

@@ -2,19 +2,19 @@ package protocol
 
 var _ Body = (*ProgressRequest)(nil)
 
-// ProgressRequest tells how far the work on messages is, for people. The broker keeps the newest note of a lease in its
-// memory, for as long as there is room. The answer is empty.
+// ProgressRequest reports the progress of handlers, for operators to read. The broker keeps the newest note of each
+// lease in memory, as long as it has room. The answer has no body.
 type ProgressRequest struct {
 	Session uint64
 	Notes   []ProgressNote // 1 to MaxProgressNotes
 }
 
-// ProgressNote is what the holder of a message says of its work on it.
+// ProgressNote is a holder's note on its progress with one message.
 type ProgressNote struct {
 	Token  uint64
 	Queue  uint16
 	Offset uint64
-	AgoMs  uint32 // since it was said
+	AgoMs  uint32 // age of the note
 	Text   string
 }
 
@@ -47,7 +47,7 @@ func (m *ProgressRequest) Decode(b []byte) error {
 // Validate checks bounds.
 func (m *ProgressRequest) Validate() error {
 	if len(m.Notes) == 0 {
-		return invalid(MaxProgressNotes, "no note of progress, 1 to %d are legal", MaxProgressNotes)
+		return invalid(MaxProgressNotes, "the request has no progress notes: it needs 1 to %d", MaxProgressNotes)
 	}
 	return nil
 }

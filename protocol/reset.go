@@ -5,40 +5,40 @@ var (
 	_ Body = (*ResetGroupAnswer)(nil)
 )
 
-// ResetTo says what ResetGroupRequest.At means.
+// ResetTo selects the target of a reset, and with it the meaning of ResetGroupRequest.At.
 type ResetTo uint8
 
 const (
-	ResetToEarliest ResetTo = iota // the first message that the queue still has
-	ResetToLatest                  // behind the newest message
-	ResetToTime                    // the first message that was stored at At, ms since 1970, or later
+	ResetToEarliest ResetTo = iota // the oldest stored message
+	ResetToLatest                  // the end of the queue
+	ResetToTime                    // the first message stored at or after At, in ms since 1970
 	ResetToOffset                  // the message at offset At
 )
 
-// ResetGroupRequest has a group go on elsewhere on queues of one topic. What the group knew of their messages is void:
-// leases, waits and counts. Dead letters stay, unless DropDead is set.
+// ResetGroupRequest moves a group's cursors in queues of one topic. The leases, back-offs and counters of those queues'
+// messages are discarded. Dead letters are kept unless DropDead is set.
 type ResetGroupRequest struct {
 	Group    string
 	Topic    string
-	Queues   []uint16 // none: all
+	Queues   []uint16 // in ascending order; empty for all queues
 	To       ResetTo
 	At       uint64
 	DropDead bool
-	DryRun   bool // only tell what would happen
+	DryRun   bool // report the effect without changing anything
 }
 
-// ResetQueue is what a reset does on one queue. Messages that a tag filter leaves out are counted, too.
+// ResetQueue describes the effect of a reset on one queue. The counts include messages that a tag filter excludes.
 type ResetQueue struct {
 	Queue  uint16
-	Before uint64 // the next offset that was never given out, before
-	Next   uint64 // the same behind the reset
-	Again  uint64 // messages that the group has settled, passed or holds, and comes to again
-	Passed uint64 // messages that the group has not settled, and does not get
-	Leased uint64 // leases that are void
-	Dead   uint64 // dead letters that are forgotten
+	Before uint64 // the cursor's next offset before the reset
+	Next   uint64 // the cursor's next offset after the reset
+	Again  uint64 // finished, skipped or leased messages that the group will read again
+	Passed uint64 // unfinished messages that the reset skips
+	Leased uint64 // leases that the reset invalidates
+	Dead   uint64 // dead letters that the reset removes
 }
 
-// ResetGroupAnswer has a row for each queue that was named.
+// ResetGroupAnswer has a row for each requested queue.
 type ResetGroupAnswer struct {
 	Rows []ResetQueue
 }
@@ -68,20 +68,20 @@ func (m *ResetGroupRequest) Decode(b []byte) error {
 	return r.done()
 }
 
-// Validate checks what needs no state. Queues are in their order, each once.
+// Validate checks the names and the target, and that Queues is ascending without duplicates.
 func (m *ResetGroupRequest) Validate() error {
 	for i, q := range m.Queues {
 		if i > 0 && q <= m.Queues[i-1] {
-			return invalid(uint64(q), "queue %d is named behind queue %d", q, m.Queues[i-1])
+			return invalid(uint64(q), "queue %d follows queue %d, but the queues must be in ascending order", q, m.Queues[i-1])
 		}
 	}
 	switch {
 	case m.To > ResetToOffset:
-		return invalid(uint64(ResetToOffset), "a reset to %d, 0 to %d are legal", m.To, ResetToOffset)
+		return invalid(uint64(ResetToOffset), "unknown reset target %d: must be 0 to %d", m.To, ResetToOffset)
 	case m.To < ResetToTime && m.At != 0:
-		return invalid(0, "a reset to the first or the newest message, and to %d", m.At)
+		return invalid(0, "a reset to the earliest or latest message cannot also name the time or offset %d", m.At)
 	case m.To == ResetToTime && (m.At == 0 || m.At > MaxMomentMs):
-		return invalid(MaxMomentMs, "%d is no time in ms since 1970", m.At)
+		return invalid(MaxMomentMs, "%d is not a valid time in ms since 1970", m.At)
 	}
 	if err := CheckExistingName("group", m.Group); err != nil {
 		return err

@@ -243,7 +243,7 @@ func TestRecordsOfAnswers(t *testing.T) {
 	}
 }
 
-// TestTextIsCut: what only people read is cut to its length byte, between characters; a name is not.
+// TestTextIsCut checks that text for people is truncated between characters, and that a name is never truncated.
 func TestTextIsCut(t *testing.T) {
 	long := string(bytes.Repeat([]byte("ä"), 128)) // 256 bytes
 	var got HelloRequest

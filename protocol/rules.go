@@ -1,6 +1,6 @@
 package protocol
 
-// The defaults that other rules follow: see GroupRules.WithDefaults.
+// Defaults of group rules. GroupRules.WithDefaults adapts some of them to the rules that are set.
 const (
 	defaultHeartbeatMs      = 3000
 	defaultSessionTimeoutMs = 10_000
@@ -12,10 +12,10 @@ const (
 	defaultStalledMs        = 10 * 60 * 1000
 )
 
-// WithDefaults fills the zero fields of r with their defaults. Where a field that was set has a partner
-// that was not, the partner follows it, so that no single legal setting makes illegal rules.
+// WithDefaults returns r with its zero fields set to their defaults. It adapts a default to related rules that are set,
+// so that one valid rule never makes the result invalid.
 func (r GroupRules) WithDefaults() GroupRules {
-	r = r.settled()
+	r = r.normalized()
 	invisibleMs := uint64(DefaultInvisibleMs)
 	for _, most := range [...]uint64{uint64(r.MaxInvisibleMs), r.MaxTotalMs} {
 		if most != 0 {
@@ -23,7 +23,7 @@ func (r GroupRules) WithDefaults() GroupRules {
 		}
 	}
 	setDefault(&r.InvisibleMs, uint32(invisibleMs))
-	// The presets have at least three intervals in a timeout.
+	// Like the presets, allow at least three heartbeat intervals per timeout.
 	setDefault(&r.SessionTimeoutMs, uint32(max(defaultSessionTimeoutMs, min(3*uint64(r.HeartbeatMs), MaxSessionTimeoutMs))))
 	setDefault(&r.HeartbeatMs, min(defaultHeartbeatMs, r.SessionTimeoutMs*3/10))
 	if r.BackOffMaxMs != 0 {
@@ -38,11 +38,12 @@ func (r GroupRules) WithDefaults() GroupRules {
 	return r
 }
 
-// safeHeartbeats is how many heartbeats fit into a session timeout, so that two that are lost or late end no session.
+// safeHeartbeats is the number of heartbeat intervals that a session timeout should span, so that two lost or late
+// heartbeats do not end the session.
 const safeHeartbeats = 3
 
-// FewHeartbeats reports whether the session timeout is shorter than three heartbeat intervals: such rules are legal,
-// but a heartbeat or two that are late can end the session of a consumer that is well. The fields have been filled.
+// FewHeartbeats reports whether the session timeout is shorter than three heartbeat intervals. Such rules are valid,
+// but one or two late heartbeats can end the session of a healthy consumer. The defaults must already be filled in.
 func (r GroupRules) FewHeartbeats() bool {
 	return uint64(r.SessionTimeoutMs) < safeHeartbeats*uint64(r.HeartbeatMs)
 }
@@ -53,19 +54,20 @@ func setDefault(field *uint32, value uint32) {
 	}
 }
 
-// Merge is r as an update of old: the zero fields of r keep what old has. The result is to be validated:
-// a new field may contradict an old one.
+// Merge applies r as an update to old: each zero field of r keeps the value from old. The caller must validate the
+// result, because a new value may conflict with an old one.
 func (r GroupRules) Merge(old GroupRules) GroupRules {
 	for i := range Rules {
 		if x := &Rules[i]; x.get(&r) == 0 {
 			x.set(&r, x.get(&old))
 		}
 	}
-	return r.settled()
+	return r.normalized()
 }
 
-// settled replaces the values that say "the zero value, outright" by that zero value.
-func (r GroupRules) settled() GroupRules {
+// normalized returns r with the special values by which an update requests 0 or false (Rule.Zero, Unordered and
+// Unassigned) replaced by that result.
+func (r GroupRules) normalized() GroupRules {
 	for i := range Rules {
 		if x := &Rules[i]; x.Zero != 0 && x.get(&r) == x.Zero {
 			x.set(&r, 0)
@@ -80,7 +82,7 @@ func (r GroupRules) settled() GroupRules {
 	return r
 }
 
-// Validate says what is wrong with r, whether its zero fields have been filled or not.
+// Validate returns a *RequestError if a rule is out of range or conflicts with another. Zero fields are valid.
 func (r GroupRules) Validate() error {
 	for i := range Rules {
 		if err := Rules[i].check(Rules[i].get(&r)); err != nil {
@@ -96,17 +98,18 @@ func (r GroupRules) Validate() error {
 	if err := checkOrder("heartbeat interval", uint64(r.HeartbeatMs), "session timeout", uint64(r.SessionTimeoutMs)); err != nil {
 		return err
 	}
-	if x := r.settled(); x.Assigned && (x.Ordered || x.MaxPerKey != 0 || x.MaxKeyRate != 0) {
-		return invalid(0, "an assigned group has the order of its queues: order and limits by key are for other groups; --ordered=false, --max-per-key 0 and --max-key-rate 0 take them away")
+	if x := r.normalized(); x.Assigned && (x.Ordered || x.MaxPerKey != 0 || x.MaxKeyRate != 0) {
+		return invalid(0, "an assigned group reads each queue in order, so order and limits by key are for other groups; --ordered=false, --max-per-key 0 and --max-key-rate 0 remove them")
 	}
-	if x := r.settled(); x.Assigned && x.MaxRate != 0 {
+	if x := r.normalized(); x.Assigned && x.MaxRate != 0 {
 		return invalid(0, "an assigned group cannot have a max rate, because its consumers read their queues at their "+
 			"own pace; --max-rate -1 removes the rate")
 	}
 	return checkOrder("back-off min", uint64(r.BackOffMinMs), "back-off max", uint64(r.BackOffMaxMs))
 }
 
-// check looks at a value alone. 0 stands for the default or for what the rule was.
+// check validates a value without regard to other rules. 0 is always valid, because it selects the default or the
+// current value.
 func (x *Rule) check(value uint64) error {
 	switch {
 	case value == 0:
@@ -116,7 +119,7 @@ func (x *Rule) check(value uint64) error {
 	case x.Unit == Milliseconds:
 		return checkRange(x.Name, value, x.Least, x.Most)
 	case x.Unit == Moment && value > MaxMomentMs && value != x.Unlimited && value != x.Zero:
-		return invalid(MaxMomentMs, "%s %d, which is no time in ms since 1970", x.Name, value)
+		return invalid(MaxMomentMs, "%s %d is not a valid time in ms since 1970", x.Name, value)
 	case x.Unit == Word && value > x.Most:
 		return invalid(x.Most, "unknown %s %d", x.Name, value)
 	case value < x.Least:
@@ -127,10 +130,10 @@ func (x *Rule) check(value uint64) error {
 	return nil
 }
 
-// MaxMomentMs is the last time that a request can name, in ms since 1970: the end of the year 9999.
+// MaxMomentMs is the latest time that a request may contain, in ms since 1970. It is the end of the year 9999.
 const MaxMomentMs uint64 = 253_402_300_799_999
 
-// checkRange allows 0: it stands for the default or for what the field was.
+// checkRange checks that ms is in [least, most]. It also accepts 0, which selects the default or the current value.
 func checkRange(what string, ms, least, most uint64) error {
 	switch {
 	case ms == 0:

@@ -2,17 +2,17 @@ package protocol
 
 import "slices"
 
-// The layout of group rules (GroupRules.Append) is full. Rules that came later follow at the end of a request or an
-// answer, as a list of numbers and values. Those that are zero are left out, and without any there is no list, so that
-// who sets none of them sends what every version understands.
+// The fixed layout of group rules (GroupRules.Append) cannot grow. Further rules follow at the end of a request or an
+// answer, as a list of numbers and values. Rules that are zero are omitted, and so is an empty list. A client that sets
+// none of them therefore sends a body that every version understands.
 
-// lastInLayout is the number of the last rule that has a field in the layout.
+// lastInLayout is the number of the last rule that has a field in the fixed layout.
 const lastInLayout = 16
 
-// laterRules are those that go into the list.
+// laterRules returns the rules that are encoded in the list.
 func laterRules() []Rule { return Rules[lastInLayout:] }
 
-// Known is r without the rules that a connection with these features can't tell.
+// Known returns r without the rules that a connection with the given features cannot carry.
 func (r GroupRules) Known(features uint64) GroupRules {
 	if features&FeatureRuleList == 0 {
 		clearRules(&r, laterRules())
@@ -20,7 +20,8 @@ func (r GroupRules) Known(features uint64) GroupRules {
 	return r
 }
 
-// WithLaterDefaults fills in the later rules that r does not have: it was stored before there were these rules.
+// WithLaterDefaults returns r with defaults for the zero rules beyond the fixed layout. It is for rules that were
+// stored before those rules existed.
 func (r GroupRules) WithLaterDefaults() GroupRules {
 	for _, x := range laterRules() {
 		if x.get(&r) == 0 {
@@ -55,8 +56,8 @@ func appendRuleList(dst []byte, m *GroupRules, rules []Rule) []byte {
 	return dst
 }
 
-// ruleList reads the list of rules at the end of a body, if there is one. strict: a rule that is not known is an error,
-// as in a request; in an answer it is passed over.
+// ruleList reads the optional list of rules at the end of a body. An unknown rule is an error if strict is set, as it
+// is for a request. Otherwise it is skipped.
 func (r *reader) ruleList(m *GroupRules, rules []Rule, strict bool) {
 	r.list = ""
 	clearRules(m, rules)
@@ -66,13 +67,13 @@ func (r *reader) ruleList(m *GroupRules, rules []Rule, strict bool) {
 	const list = "later rules"
 	n, last := r.count(list, 9, 0), uint8(0)
 	if n == 0 {
-		r.fail(Invalid, list, 0, "there is none")
+		r.fail(Invalid, list, 0, "is present but empty")
 	}
 	for i := range n {
 		r.entry(list, i)
 		number, value := r.u8("number"), r.u64("value")
-		if number <= last || value == 0 { // so that no list has two spellings
-			r.fail(Invalid, "number", uint64(number), "rule %d is zero or behind rule %d", number, last)
+		if number <= last || value == 0 { // so that each list has exactly one encoding
+			r.fail(Invalid, "number", uint64(number), "rule %d is zero, or is out of order after rule %d", number, last)
 		}
 		last = number
 		j := slices.IndexFunc(rules, func(x Rule) bool { return x.Number == number })

@@ -5,11 +5,11 @@ import (
 	"testing"
 )
 
-// later are rules as a coming version may have them. They lie in fields that there are.
+// later simulates the rules of a future version, using existing fields.
 func later() []Rule {
 	return []Rule{
-		{Number: 17, Name: "later", ruleField: at(func(r *GroupRules) *uint64 { return &r.HoldMs })},
-		{Number: 18, Name: "small", ruleField: at(func(r *GroupRules) *uint8 { return &r.MaxFailures })},
+		{Number: 17, Name: "later", ruleField: numberField(func(r *GroupRules) *uint64 { return &r.HoldMs })},
+		{Number: 18, Name: "small", ruleField: numberField(func(r *GroupRules) *uint8 { return &r.MaxFailures })},
 	}
 }
 

@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// GroupRules are the settings of a group. In CREATE_GROUP and UPDATE_GROUP a zero field means: the default, or what it
-// was. Each field has a row in Rules, which has its default and its range.
+// GroupRules holds the settings of a group. A zero field selects the default in CREATE_GROUP, and keeps the current
+// value in UPDATE_GROUP. Each field has a row in Rules with its default and its range.
 type GroupRules struct {
-	InvisibleMs      uint32 // default lease
-	MaxInvisibleMs   uint32 // most per grant or renewal
-	MaxRenewals      uint16 // UnlimitedRenewals: no limit
-	MaxTotalMs       uint64 // cap on one grant with all its renewals; 0: none. UnlimitedTotal takes it away
+	InvisibleMs      uint32 // default lease length
+	MaxInvisibleMs   uint32 // maximum length of a lease or of one renewal
+	MaxRenewals      uint16 // or UnlimitedRenewals
+	MaxTotalMs       uint64 // limit on a lease with all its renewals; 0 is no limit; UnlimitedTotal removes it
 	HeartbeatMs      uint32
 	SessionTimeoutMs uint32
 	BackOff          BackOff
@@ -22,263 +22,262 @@ type GroupRules struct {
 	MaxFailures      uint8
 	MaxExpiries      uint8
 	MaxSessionLosses uint8
-	MaxInFlight      uint32 // leases per queue
-	HoldMs           uint64 // how long the group holds data after its last session has ended. HoldForever: always
+	MaxInFlight      uint32 // maximum number of leases per queue
+	HoldMs           uint64 // how long retention spares the group after its last session ends, or HoldForever
 	Ordered          bool   // messages of one order key run one at a time, in order
 	Assigned         bool   // each queue belongs to one session, which commits offsets
-	PauseMs          uint64 // for how long from now its consumers get no message. PauseForever; EndPause: no longer
-	DeadForMs        uint64 // how long its dead letters are kept. HoldForever: always
-	From             uint64 // where it begins with a topic: ms since 1970; 0: with the first message. FromLatest; FromEarliest
-	Unordered        bool   // asks UPDATE_GROUP to take Ordered away. The rules of a group never hold it
-	OnDead           OnDead // what a dead letter of an ordered group does to its key
-	MaxPerKey        uint32 // messages of one order key that run at once; 0: no limit. UnlimitedPerKey takes it away
-	MaxKeyRate       uint32 // messages of one order key that start in a second; the same
-	Unassigned       bool   // asks UPDATE_GROUP to take Assigned away. The rules of a group never hold it
-	MoveMs           uint32 // how long a session may finish with a queue that another is to have
-	StalledMs        uint64 // after how long without progress a session that holds messages is stalled. NeverStalled
+	PauseMs          uint64 // remaining time without deliveries, or PauseForever; EndPause ends a pause
+	DeadForMs        uint64 // how long dead letters are kept, or HoldForever
+	From             uint64 // start in a new topic: ms since 1970, FromLatest or FromEarliest; 0 is the earliest
+	Unordered        bool   // clears Ordered in UPDATE_GROUP; never stored
+	OnDead           OnDead // whether a dead letter of an ordered group blocks its key
+	MaxPerKey        uint32 // leased messages per order key; 0 is no limit; UnlimitedPerKey removes it
+	MaxKeyRate       uint32 // starts per second and order key; 0 is no limit; UnlimitedPerKey removes it
+	Unassigned       bool   // clears Assigned in UPDATE_GROUP; never stored
+	MoveMs           uint32 // how long a session has to hand over a reassigned queue
+	StalledMs        uint64 // time without progress after which a lease holder is stalled, or NeverStalled
 	OnStalled        OnStalled
-	MaxRate          uint32 // messages that the whole group starts in RatePerMs; 0: no limit. UnlimitedRate removes it
+	MaxRate          uint32 // starts of the whole group per RatePerMs; 0 is no limit; UnlimitedRate removes it
 	RatePerMs        uint32 // the period of MaxRate
 }
 
-// UnlimitedRate in MaxRate asks for no limit in UPDATE_GROUP, where 0 keeps the current value. The rules of a group
-// never hold it.
+// UnlimitedRate in MaxRate removes the limit in UPDATE_GROUP, where 0 keeps the current value. It is never stored.
 const UnlimitedRate uint32 = 1<<32 - 1
 
-// NeverStalled in StalledMs: no session of the group counts as stalled.
+// NeverStalled in StalledMs means that no session of the group ever counts as stalled.
 const NeverStalled uint64 = 1<<64 - 1
 
-// OnStalled says what becomes of the leases of a stalled session.
+// OnStalled says what happens to the leases of a stalled session.
 type OnStalled uint8
 
 const (
-	OnStalledMark    OnStalled = 0 // they stay
-	OnStalledRelease OnStalled = 1 // others get the messages
-	// OnStalledMarkAgain asks for OnStalledMark in UPDATE_GROUP, where 0 means: what it was.
+	OnStalledMark    OnStalled = 0 // the session keeps its leases
+	OnStalledRelease OnStalled = 1 // the leases are released to other consumers
+	// OnStalledMarkAgain selects OnStalledMark in UPDATE_GROUP, where 0 keeps the current value.
 	OnStalledMarkAgain OnStalled = 2
 )
 
-// FromLatest in From is the moment at which the request is decided; FromEarliest the first message, outright. The rules
-// of a group hold neither.
+// Special values of GroupRules.From, which are never stored. FromLatest stands for the time at which the broker
+// executes the request. FromEarliest selects the oldest message, even in an update.
 const (
 	FromLatest   uint64 = 1<<64 - 1
 	FromEarliest uint64 = 1<<64 - 2
 )
 
-// OnDead says what a dead letter of an ordered group does to the messages of its key that come after it.
+// OnDead says how a dead letter of an ordered group affects the later messages of its key.
 type OnDead uint8
 
 const (
-	OnDeadFree OnDead = 0 // they go on
-	OnDeadHold OnDead = 1 // they wait until it is retried or dropped
-	// OnDeadFreeAgain asks for OnDeadFree in UPDATE_GROUP, where 0 means: what it was.
+	OnDeadFree OnDead = 0 // later messages are delivered
+	OnDeadHold OnDead = 1 // later messages are blocked until the dead letter is retried or dropped
+	// OnDeadFreeAgain selects OnDeadFree in UPDATE_GROUP, where 0 keeps the current value.
 	OnDeadFreeAgain OnDead = 2
 )
 
-// UnlimitedPerKey in MaxPerKey and MaxKeyRate asks for no limit in UPDATE_GROUP, where 0 means: what it was. The rules
-// of a group never hold it.
+// UnlimitedPerKey in MaxPerKey or MaxKeyRate removes the limit in UPDATE_GROUP, where 0 keeps the current value. It is
+// never stored in the rules of a group.
 const UnlimitedPerKey uint32 = 1<<32 - 1
 
-// PauseForever in PauseMs is a pause that has no end; EndPause ends one. The rules of a group never hold EndPause.
+// Special values of GroupRules.PauseMs. PauseForever pauses a group indefinitely. EndPause ends a pause, and is never
+// stored.
 const (
 	PauseForever uint64 = 1<<64 - 1
 	EndPause     uint64 = 1<<64 - 2
 )
 
-// HoldForever in HoldMs: what the group has not settled stays however long it has no session. In DeadForMs: dead
-// letters stay until they are retried or dropped.
+// HoldForever in HoldMs keeps a group's unfinished messages however long it has no session. In DeadForMs, it keeps dead
+// letters until they are retried or dropped.
 const HoldForever uint64 = 1<<64 - 1
 
-// UnlimitedTotal in MaxTotalMs asks for no cap in UPDATE_GROUP, where 0 means: what it was. The rules of
-// a group never hold it.
+// UnlimitedTotal in MaxTotalMs removes the limit in UPDATE_GROUP, where 0 keeps the current value. It is never stored.
 const UnlimitedTotal uint64 = 1<<64 - 1
 
-// Unit says what the value of a rule is.
+// Unit is the kind of value that a rule has.
 type Unit uint8
 
 const (
 	Milliseconds Unit = iota
 	Count
-	Word   // one of Rule.Words
+	Word   // an index into Rule.Words
 	Switch // 0 or 1
 	Bytes
 	Moment // ms since 1970
 )
 
-// Rule describes one field of GroupRules. All that treats every rule alike goes by the table of them: defaults, updates
-// and checks (rules.go), records of the log and rows of snapshots, the list of rules in requests, the command line, and
-// the table in docs/reference/protocol-admin.md. What a rule does is decided by the field.
+// Rule describes one field of GroupRules. All generic handling of rules is driven by the table Rules: defaults, updates
+// and validation (rules.go), log records and snapshot rows, the list of rules in requests, the command line, and the
+// table in docs/reference/protocol-admin.md. The code that enforces a rule reads the field directly.
 type Rule struct {
-	Number  uint8  // names the rule in records and requests; never reused
-	Name    string // for people
-	Flag    string // of "leasemq group create", without dashes
+	Number  uint8  // identifies the rule in records and requests; never reused
+	Name    string // name in errors and output
+	Flag    string // flag of "leasemq group create", without the leading dashes
 	Unit    Unit
-	Words   []string // of a Word, by value
-	Default uint64   // 0: no limit
-	// Least and Most are the legal values, beside 0. A rule may have a partner, too: see GroupRules.Validate.
+	Words   []string // with the unit Word: the name of each value
+	Default uint64   // 0 means no limit
+	// Least and Most bound the valid values other than 0. GroupRules.Validate also checks rules against each other.
 	Least, Most uint64
-	// Unlimited is the value for no limit, where that is not 0.
+	// Unlimited is the value that means no limit, if that value is not 0.
 	Unlimited uint64
-	// Zero is the value by which an update asks for 0, where that is legal. No group has it.
+	// Zero is the value with which an update sets the rule to 0, if that is allowed. It is never stored.
 	Zero uint64
-	// None is the text of 0, where that is no limit: "no limit" if it is empty.
+	// None is the text for the value 0. If it is empty, the text is "no limit".
 	None string
-	// Named: the limit is in force only in groups for which a request has named it.
+	// Named means that the limit is enforced only in groups for which a request has set it.
 	Named bool
-	// Refused: no broker serves the rule yet.
+	// Refused means that the rule is reserved, and that a request which sets it gets UNSUPPORTED.
 	Refused bool
 	Meaning string
 	ruleField
 }
 
-// Rules is every rule, by number, without gaps.
+// Rules lists all group rules, sorted by number, without gaps.
 var Rules = []Rule{
 	{
 		Number: 1, Name: "invisible time", Flag: "invisible", Default: DefaultInvisibleMs, Least: MinInvisibleMs, Most: MaxInvisibleMs,
 		Meaning:   "length of a lease, unless the consumer or the message sets one",
-		ruleField: at(func(r *GroupRules) *uint32 { return &r.InvisibleMs }),
+		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.InvisibleMs }),
 	},
 	{
 		Number: 2, Name: "max invisible time", Flag: "max-invisible", Default: MaxInvisibleMs, Least: MinInvisibleMs, Most: MaxInvisibleMs,
 		Meaning:   "maximum length of a lease or of one renewal",
-		ruleField: at(func(r *GroupRules) *uint32 { return &r.MaxInvisibleMs }),
+		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.MaxInvisibleMs }),
 	},
 	{
 		Number: 3, Name: "max renewals", Flag: "max-renewals", Unit: Count, Default: 3, Least: 1, Most: uint64(UnlimitedRenewals), Unlimited: uint64(UnlimitedRenewals),
 		Meaning:   "maximum number of renewals per attempt",
-		ruleField: at(func(r *GroupRules) *uint16 { return &r.MaxRenewals }),
+		ruleField: numberField(func(r *GroupRules) *uint16 { return &r.MaxRenewals }),
 	},
 	{
 		Number: 4, Name: "max total", Flag: "max-total", Least: MinInvisibleMs, Most: UnlimitedTotal, Zero: UnlimitedTotal,
 		Meaning:   "maximum duration of an attempt, including renewals; a change applies only to new leases",
-		ruleField: at(func(r *GroupRules) *uint64 { return &r.MaxTotalMs }),
+		ruleField: numberField(func(r *GroupRules) *uint64 { return &r.MaxTotalMs }),
 	},
 	{
 		Number: 5, Name: "heartbeat interval", Flag: "heartbeat", Default: defaultHeartbeatMs, Least: MinHeartbeatMs, Most: MaxSessionTimeoutMs,
 		Meaning:   "time between a consumer's heartbeats",
-		ruleField: at(func(r *GroupRules) *uint32 { return &r.HeartbeatMs }),
+		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.HeartbeatMs }),
 	},
 	{
 		Number: 6, Name: "session timeout", Flag: "session-timeout", Default: defaultSessionTimeoutMs, Least: MinSessionTimeoutMs, Most: MaxSessionTimeoutMs,
 		Meaning:   "time without a heartbeat after which a session ends and its leases are released",
-		ruleField: at(func(r *GroupRules) *uint32 { return &r.SessionTimeoutMs }),
+		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.SessionTimeoutMs }),
 	},
 	{
 		Number: 7, Name: "back-off", Flag: "back-off", Unit: Word, Words: []string{"exponential", "none", "fixed", "levels"},
 		Most: uint64(BackOffExponentialAgain), Zero: uint64(BackOffExponentialAgain),
 		Meaning:   "how the wait before a retry grows",
-		ruleField: at(func(r *GroupRules) *BackOff { return &r.BackOff }),
+		ruleField: numberField(func(r *GroupRules) *BackOff { return &r.BackOff }),
 	},
 	{
 		Number: 8, Name: "back-off min", Flag: "back-off-min", Default: defaultBackOffMinMs, Least: 1, Most: MaxInvisibleMs,
 		Meaning:   "first wait of the exponential back-off, or every wait of the fixed one",
-		ruleField: at(func(r *GroupRules) *uint32 { return &r.BackOffMinMs }),
+		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.BackOffMinMs }),
 	},
 	{
 		Number: 9, Name: "back-off max", Flag: "back-off-max", Default: defaultBackOffMaxMs, Least: 1, Most: MaxInvisibleMs,
 		Meaning:   "longest wait of the exponential back-off",
-		ruleField: at(func(r *GroupRules) *uint32 { return &r.BackOffMaxMs }),
+		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.BackOffMaxMs }),
 	},
 	{
 		Number: 10, Name: "max failures", Flag: "max-failures", Unit: Count, Default: 16, Least: 1, Most: math.MaxUint8, Unlimited: math.MaxUint8, Named: true,
 		Meaning:   "number of failed attempts that makes a job dead",
-		ruleField: at(func(r *GroupRules) *uint8 { return &r.MaxFailures }),
+		ruleField: numberField(func(r *GroupRules) *uint8 { return &r.MaxFailures }),
 	},
 	{
 		Number: 11, Name: "max expiries", Flag: "max-expiries", Unit: Count, Default: 5, Least: 1, Most: math.MaxUint8, Unlimited: math.MaxUint8, Named: true,
 		Meaning:   "number of expired leases that makes a job dead",
-		ruleField: at(func(r *GroupRules) *uint8 { return &r.MaxExpiries }),
+		ruleField: numberField(func(r *GroupRules) *uint8 { return &r.MaxExpiries }),
 	},
 	{
 		Number: 12, Name: "max session losses", Flag: "max-session-losses", Unit: Count, Default: 3, Least: 1, Most: math.MaxUint8, Unlimited: math.MaxUint8, Named: true,
 		Meaning:   "number of lost sessions that makes a job dead",
-		ruleField: at(func(r *GroupRules) *uint8 { return &r.MaxSessionLosses }),
+		ruleField: numberField(func(r *GroupRules) *uint8 { return &r.MaxSessionLosses }),
 	},
 	{
 		Number: 13, Name: "max in flight", Flag: "max-in-flight", Unit: Count, Default: MaxInFlightPerQueue, Least: 1, Most: MaxInFlightPerQueue,
 		Meaning:   "maximum number of leased jobs per queue",
-		ruleField: at(func(r *GroupRules) *uint32 { return &r.MaxInFlight }),
+		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.MaxInFlight }),
 	},
 	{
 		Number: 14, Name: "hold", Flag: "hold", Default: defaultHoldMs, Least: MinHoldMs, Most: HoldForever, Unlimited: HoldForever,
 		Meaning:   "how long unfinished jobs are protected from retention after the last session has ended",
-		ruleField: at(func(r *GroupRules) *uint64 { return &r.HoldMs }),
+		ruleField: numberField(func(r *GroupRules) *uint64 { return &r.HoldMs }),
 	},
 	{
 		Number: 15, Name: "ordered", Flag: "ordered", Unit: Switch, Most: 1,
 		Meaning:   "run jobs with the same order key one at a time, in order",
-		ruleField: isSet(func(r *GroupRules) *bool { return &r.Ordered }),
+		ruleField: boolField(func(r *GroupRules) *bool { return &r.Ordered }),
 	},
 	{
 		Number: 16, Name: "assigned", Flag: "assigned", Unit: Switch, Most: 1,
 		Meaning:   "assign each queue to one consumer, which reads it in order and commits offsets",
-		ruleField: isSet(func(r *GroupRules) *bool { return &r.Assigned }),
+		ruleField: boolField(func(r *GroupRules) *bool { return &r.Assigned }),
 	},
 	{
 		Number: 17, Name: "pause", Flag: "pause", Most: PauseForever, Unlimited: PauseForever, Zero: EndPause, None: "none",
 		Meaning:   "deliver no jobs for this long, while leased jobs finish; 0 ends the pause",
-		ruleField: at(func(r *GroupRules) *uint64 { return &r.PauseMs }),
+		ruleField: numberField(func(r *GroupRules) *uint64 { return &r.PauseMs }),
 	},
 	{
 		Number: 18, Name: "dead for", Flag: "dead-for", Default: defaultDeadForMs, Least: MinHoldMs, Most: HoldForever, Unlimited: HoldForever,
 		Meaning:   "how long a dead job is kept, counted while the broker runs",
-		ruleField: at(func(r *GroupRules) *uint64 { return &r.DeadForMs }),
+		ruleField: numberField(func(r *GroupRules) *uint64 { return &r.DeadForMs }),
 	},
 	{
 		Number: 19, Name: "start", Flag: "from", Unit: Moment, Least: 1, Most: FromLatest, Unlimited: FromLatest, Zero: FromEarliest, None: "earliest",
 		Meaning:   "where the group starts in a topic that it has not read; latest is the time of the command",
-		ruleField: at(func(r *GroupRules) *uint64 { return &r.From }),
+		ruleField: numberField(func(r *GroupRules) *uint64 { return &r.From }),
 	},
 	{
 		Number: 20, Name: "unordered", Unit: Switch, Most: 1,
 		Meaning:   "turns off the rule ordered",
-		ruleField: isSet(func(r *GroupRules) *bool { return &r.Unordered }),
+		ruleField: boolField(func(r *GroupRules) *bool { return &r.Unordered }),
 	},
 	{
 		Number: 21, Name: "on dead", Flag: "on-dead", Unit: Word, Words: []string{"free", "hold"}, Most: uint64(OnDeadFreeAgain), Zero: uint64(OnDeadFreeAgain),
 		Meaning:   "in an ordered group, whether a dead job blocks its key until it is retried or dropped",
-		ruleField: at(func(r *GroupRules) *OnDead { return &r.OnDead }),
+		ruleField: numberField(func(r *GroupRules) *OnDead { return &r.OnDead }),
 	},
 	{
 		Number: 22, Name: "max per key", Flag: "max-per-key", Unit: Count, Least: 1, Most: uint64(UnlimitedPerKey), Zero: uint64(UnlimitedPerKey),
 		Meaning:   "maximum number of leased jobs per order key, across all topics of the group",
-		ruleField: at(func(r *GroupRules) *uint32 { return &r.MaxPerKey }),
+		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.MaxPerKey }),
 	},
 	{
 		Number: 23, Name: "max key rate", Flag: "max-key-rate", Unit: Count, Least: 1, Most: uint64(UnlimitedPerKey), Zero: uint64(UnlimitedPerKey),
 		Meaning:   "maximum number of jobs per order key that start in one second",
-		ruleField: at(func(r *GroupRules) *uint32 { return &r.MaxKeyRate }),
+		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.MaxKeyRate }),
 	},
 	{
 		Number: 24, Name: "unassigned", Unit: Switch, Most: 1,
 		Meaning:   "turns off the rule assigned",
-		ruleField: isSet(func(r *GroupRules) *bool { return &r.Unassigned }),
+		ruleField: boolField(func(r *GroupRules) *bool { return &r.Unassigned }),
 	},
 	{
 		Number: 25, Name: "move within", Flag: "move-within", Default: defaultMoveMs, Least: 100, Most: MaxInvisibleMs,
 		Meaning:   "in an assigned group, how long a consumer has to hand over a queue",
-		ruleField: at(func(r *GroupRules) *uint32 { return &r.MoveMs }),
+		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.MoveMs }),
 	},
 	{
 		Number: 26, Name: "stalled after", Flag: "stalled-after", Default: defaultStalledMs, Least: 1000, Most: NeverStalled, Unlimited: NeverStalled,
 		Meaning:   "time without a finished job or progress after which a consumer with leased jobs is stalled",
-		ruleField: at(func(r *GroupRules) *uint64 { return &r.StalledMs }),
+		ruleField: numberField(func(r *GroupRules) *uint64 { return &r.StalledMs }),
 	},
 	{
 		Number: 27, Name: "on stalled", Flag: "on-stalled", Unit: Word, Words: []string{"mark", "release"}, Most: uint64(OnStalledMarkAgain), Zero: uint64(OnStalledMarkAgain),
 		Meaning:   "whether a stalled consumer is only marked, or its leases are also released",
-		ruleField: at(func(r *GroupRules) *OnStalled { return &r.OnStalled }),
+		ruleField: numberField(func(r *GroupRules) *OnStalled { return &r.OnStalled }),
 	},
 	{
 		Number: 28, Name: "max rate", Flag: "max-rate", Unit: Count, Least: 1, Most: uint64(UnlimitedRate),
 		Unlimited: uint64(UnlimitedRate), Zero: uint64(UnlimitedRate),
 		Meaning:   "maximum number of jobs that the whole group starts per --rate-per",
-		ruleField: at(func(r *GroupRules) *uint32 { return &r.MaxRate }),
+		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.MaxRate }),
 	},
 	{
 		Number: 29, Name: "rate per", Flag: "rate-per", Default: 1000, Least: 1000, Most: 30 * 24 * 60 * 60 * 1000,
 		Meaning:   "period of --max-rate, over which the starts are evenly spaced",
-		ruleField: at(func(r *GroupRules) *uint32 { return &r.RatePerMs }),
+		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.RatePerMs }),
 	},
 }
 
@@ -286,10 +285,10 @@ var Rules = []Rule{
 type ruleField struct {
 	get func(*GroupRules) uint64
 	set func(*GroupRules, uint64)
-	max uint64 // that the field can hold
+	max uint64 // the largest value that the field can hold
 }
 
-func at[T ~uint8 | ~uint16 | ~uint32 | ~uint64](of func(*GroupRules) *T) ruleField {
+func numberField[T ~uint8 | ~uint16 | ~uint32 | ~uint64](of func(*GroupRules) *T) ruleField {
 	return ruleField{
 		get: func(r *GroupRules) uint64 { return uint64(*of(r)) },
 		set: func(r *GroupRules, v uint64) { *of(r) = T(v) },
@@ -297,7 +296,7 @@ func at[T ~uint8 | ~uint16 | ~uint32 | ~uint64](of func(*GroupRules) *T) ruleFie
 	}
 }
 
-func isSet(of func(*GroupRules) *bool) ruleField {
+func boolField(of func(*GroupRules) *bool) ruleField {
 	return ruleField{
 		get: func(r *GroupRules) uint64 {
 			if *of(r) {
@@ -310,10 +309,10 @@ func isSet(of func(*GroupRules) *bool) ruleField {
 	}
 }
 
-// Get is the rule's value in r.
+// Get returns the rule's value in r.
 func (x *Rule) Get(r *GroupRules) uint64 { return x.get(r) }
 
-// Set sets the rule in r. It is false when the field can't hold the value.
+// Set sets the rule in r. It returns false and changes nothing if the field cannot hold the value.
 func (x *Rule) Set(r *GroupRules, value uint64) bool {
 	if value > x.max {
 		return false
@@ -322,7 +321,7 @@ func (x *Rule) Set(r *GroupRules, value uint64) bool {
 	return true
 }
 
-// RuleNumbered finds a rule by its number; nil: this version does not know it.
+// RuleNumbered returns the rule with the given number, or nil if this version does not know it.
 func RuleNumbered(number uint8) *Rule {
 	if number == 0 || int(number) > len(Rules) {
 		return nil
@@ -333,10 +332,10 @@ func RuleNumbered(number uint8) *Rule {
 // RuleSet is a set of rules, by number.
 type RuleSet uint64
 
-// Has tells whether the rule of that number is in the set.
+// Has reports whether the set contains the rule with the given number.
 func (s RuleSet) Has(number uint8) bool { return s>>number&1 != 0 }
 
-// Names is the set of the rules that r names: those that are not zero.
+// Names returns the set of the rules that are not zero in r.
 func (r GroupRules) Names() (s RuleSet) {
 	for i := range Rules {
 		if x := &Rules[i]; x.get(&r) != 0 {
@@ -346,7 +345,7 @@ func (r GroupRules) Names() (s RuleSet) {
 	return s
 }
 
-// Text is a value of the rule as people read it, a time as "30s".
+// Text formats a value of the rule for people to read, for example "30s" or "no limit".
 func (x *Rule) Text(value uint64) string {
 	switch {
 	case x.Unit == Moment:
@@ -379,12 +378,12 @@ func (x *Rule) textOfMoment(ms uint64) string {
 	return TextOfMoment(ms)
 }
 
-// TextOfMoment is a time, in ms since 1970, as 2026-12-24T18:00:00Z.
+// TextOfMoment formats a time in ms since 1970 as RFC 3339 in UTC, for example 2026-12-24T18:00:00Z.
 func TextOfMoment(ms uint64) string {
 	return time.UnixMilli(int64(min(ms, MaxMomentMs))).UTC().Format(time.RFC3339Nano)
 }
 
-// TextOfMs is a length of time as people write it: 2h, not 2h0m0s.
+// TextOfMs formats a duration without trailing zero units, for example 2h instead of 2h0m0s.
 func TextOfMs(ms uint64) string {
 	text := (time.Duration(min(ms, math.MaxInt64/uint64(time.Millisecond))) * time.Millisecond).String()
 	if strings.HasSuffix(text, "m0s") {

@@ -12,8 +12,8 @@ import (
 
 const schemaFile = "schema.json"
 
-// schema is what schema.json has, for programs that generate clients: the numbers of the code, and the layouts that the
-// document has and the vectors prove.
+// schema is the content of schema.json, from which programs generate clients. It has the numbers from the code, and the
+// layouts from the reference, which the vectors verify.
 type schema struct {
 	Version  uint8              `json:"version"`
 	Flags    []named            `json:"flags"`

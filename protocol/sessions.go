@@ -7,41 +7,41 @@ var (
 	_ Body = (*FenceSessionAnswer)(nil)
 )
 
-// ListSessionsRequest lists the live sessions of a group, the oldest first.
+// ListSessionsRequest asks for a page of a group's live sessions, oldest first.
 type ListSessionsRequest struct {
 	Group string
-	From  uint64 // ListSessionsAnswer.Next of the page before; 0: the beginning
+	From  uint64 // ListSessionsAnswer.Next of the previous page; 0 for the first page
 	Max   uint16 // 1 to MaxListSessions
 }
 
-// SessionStatus is a session that lives.
+// SessionStatus describes a live session.
 type SessionStatus struct {
 	Session    uint64
-	AgeMs      uint64 // since it was registered; 0: not known, it is older than the start of the broker
-	SilentMs   uint64 // since its last sign of life
-	OldestMs   uint64 // for how long it has held the message that it has held for longest; 0: it holds none
-	Acked      uint64 // messages that it has acked since it began, or since the start of the broker
+	AgeMs      uint64 // time since it registered; 0 if that was before the broker started
+	SilentMs   uint64 // time since its last heartbeat or request
+	OldestMs   uint64 // age of its oldest lease; 0 if it has none
+	Acked      uint64 // messages that it has acked since it began or the broker started
 	Leases     uint32
 	ConsumerID string
 	ClientInfo string
 }
 
-// ListSessionsAnswer has a page of sessions. Fewer than were asked for do not mean that it is the last one.
+// ListSessionsAnswer is a page of sessions. A short page need not be the last.
 type ListSessionsAnswer struct {
-	Next    uint64 // where the next page begins; 0: this one is the last
+	Next    uint64 // start of the next page; 0 if this page is the last
 	Rows    []SessionStatus
-	Stalled []StalledSession // those of the rows that are stalled; only with FeatureStalled
+	Stalled []StalledSession // the sessions in Rows that are stalled; only with FeatureStalled
 }
 
 // FenceSessionRequest ends a session as a newer registration of its consumer id would.
 type FenceSessionRequest struct {
-	Group   string // that it has to be of; empty: any
+	Group   string // if not empty, the session must belong to this group
 	Session uint64
 }
 
-// FenceSessionAnswer tells which session was ended.
+// FenceSessionAnswer describes the session that was ended.
 type FenceSessionAnswer struct {
-	Leases     uint32 // that it had
+	Leases     uint32 // number of leases that it held
 	Group      string
 	ConsumerID string
 }

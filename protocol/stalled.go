@@ -67,13 +67,13 @@ func (m *ReportStalledAnswer) Decode(b []byte) error {
 	return r.done()
 }
 
-// StalledSession is a session that holds messages, finishes none and tells of no progress.
+// StalledSession is a session that holds messages, but has neither finished one nor reported progress for ForMs.
 type StalledSession struct {
 	Session uint64
 	ForMs   uint64
 }
 
-// StalledGroup is a group that has such sessions.
+// StalledGroup is a group and the number of its stalled sessions.
 type StalledGroup struct {
 	Sessions uint32
 	Name     string
@@ -103,7 +103,7 @@ func (m *ListStalledAnswer) Decode(b []byte) error {
 	return r.done()
 }
 
-// appendStalled adds the list at the end of an answer; without any there is none.
+// appendStalled adds the optional list at the end of an answer. An empty list is left out.
 func appendStalled(dst []byte, list []StalledSession) []byte {
 	if len(list) == 0 {
 		return dst
@@ -123,7 +123,7 @@ func (r *reader) stalled(to *[]StalledSession) {
 	const list = "stalled"
 	n := r.count(list, 16, 0)
 	if n == 0 {
-		r.fail(Invalid, list, 0, "is there and empty")
+		r.fail(Invalid, list, 0, "is present but empty")
 	}
 	*to = resize(*to, n)
 	for i := range *to {

@@ -10,7 +10,7 @@ var (
 type SubscribeRequest struct {
 	Group string
 	Topic string
-	Tags  []string // the tag filter; none: every message
+	Tags  []string // the tag filter; empty accepts every message
 }
 
 // SubscribeAnswer reports whether the request changed anything.

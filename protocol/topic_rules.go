@@ -10,7 +10,7 @@ import (
 // TopicRules are the limits and other rules of a topic. Zero means no limit, or the default.
 type TopicRules struct {
 	MaxAgeMs uint64 // older messages are deleted
-	MaxBytes uint64 // the oldest messages are deleted that are beyond this size, as they lie in the log
+	MaxBytes uint64 // the oldest messages are deleted while the topic's records exceed this size
 
 	UniqueUntil UniqueUntil
 	// LevelQueues is the number of queues of each priority, or 0 if the topic has no priorities. In a request any legal
@@ -24,16 +24,16 @@ func (r TopicRules) HasLimits() bool { return r.MaxAgeMs != 0 || r.MaxBytes != 0
 // TopicRulePriorities is the number of the rule for TopicRules.LevelQueues.
 const TopicRulePriorities = 4
 
-// TopicRule describes one field of TopicRules. All that treats every rule alike goes by the table of them: checks,
-// records of the log and rows of snapshots, lists in requests and answers, the command line, and the table in
+// TopicRule describes one field of TopicRules. All generic handling of topic rules is driven by TopicRuleTable:
+// validation, log records and snapshot rows, the lists in requests and answers, the command line, and the table in
 // docs/reference/protocol-admin.md.
 type TopicRule struct {
-	Number      uint8  // names the rule in records, requests and answers; never reused
-	Name        string // for people
-	Flag        string // of "leasemq topic create", without dashes
+	Number      uint8  // identifies the rule in records, requests and answers; never reused
+	Name        string // name in errors and output
+	Flag        string // flag of "leasemq topic create", without the leading dashes
 	Unit        Unit
-	Words       []string // of a Word, by value
-	Least, Most uint64   // the legal values, beside 0
+	Words       []string // with the unit Word: the name of each value
+	Least, Most uint64   // bounds of the valid values other than 0
 	Meaning     string
 	field       func(*TopicRules) *uint64
 }
@@ -46,7 +46,7 @@ const (
 	MaxTopicBytes uint64 = 1 << 50
 )
 
-// TopicRuleTable is every rule of topics, by number, without gaps.
+// TopicRuleTable lists all topic rules, sorted by number, without gaps.
 var TopicRuleTable = []TopicRule{
 	{
 		Number: 1, Name: "max age", Flag: "max-age", Least: MinTopicAgeMs, Most: MaxTopicAgeMs,
@@ -87,13 +87,13 @@ func (x *TopicRule) ParseWord(word string) (uint64, error) {
 	return uint64(i), nil
 }
 
-// Get is the rule's value in r; 0: none.
+// Get returns the rule's value in r, which is 0 if the rule is not set.
 func (x *TopicRule) Get(r *TopicRules) uint64 { return *x.field(r) }
 
 // Set sets the rule in r.
 func (x *TopicRule) Set(r *TopicRules, value uint64) { *x.field(r) = value }
 
-// Text is a value of the rule as people read it.
+// Text formats a value of the rule for people to read.
 func (x *TopicRule) Text(value uint64) string {
 	switch {
 	case x.Unit == Word && value < uint64(len(x.Words)):
@@ -112,7 +112,7 @@ func (x *TopicRule) Text(value uint64) string {
 	return TextOfMs(value)
 }
 
-// TextOfBytes is a size as the command line reads it: 64MB. It is exact.
+// TextOfBytes formats a size exactly, in a form that the command line accepts, for example 64MB.
 func TextOfBytes(n uint64) string {
 	unit := 0
 	for ; unit < 5 && n != 0 && n%1024 == 0; unit++ {
@@ -121,7 +121,7 @@ func TextOfBytes(n uint64) string {
 	return strconv.FormatUint(n, 10) + [...]string{"B", "KB", "MB", "GB", "TB", "PB"}[unit]
 }
 
-// TopicRuleNumbered finds a rule by its number; nil: this version does not know it.
+// TopicRuleNumbered returns the topic rule with the given number, or nil if this version does not know it.
 func TopicRuleNumbered(number uint8) *TopicRule {
 	if number == 0 || int(number) > len(TopicRuleTable) {
 		return nil
@@ -129,37 +129,37 @@ func TopicRuleNumbered(number uint8) *TopicRule {
 	return &TopicRuleTable[number-1]
 }
 
-// TopicRuleValue is a rule by its number.
+// TopicRuleValue is the number and the value of a topic rule.
 type TopicRuleValue struct {
 	Number uint8
-	Value  uint64 // 0: no limit
+	Value  uint64 // 0 means no limit, or the default
 }
 
-// PutTopicRequest makes a topic, or changes one. It does what CREATE_TOPIC and UPDATE_TOPIC do, and has rules.
+// PutTopicRequest creates or changes a topic. Unlike CREATE_TOPIC and UPDATE_TOPIC, it can also set the topic's rules.
 type PutTopicRequest struct {
-	Create      bool // there is none of the name; else there is one
+	Create      bool // if set, the topic must not exist yet; otherwise it must exist
 	Queues      uint16
 	UniqueKeyMs uint32
 	Name        string
-	Rules       []TopicRuleValue // by number; those that are not named stay
+	Rules       []TopicRuleValue // sorted by number; rules that are not listed keep their values
 }
 
-// TopicRuleInfo is a rule of a topic that has a value.
+// TopicRuleInfo is one rule that is set on a topic.
 type TopicRuleInfo struct {
-	Topic  uint32 // id
+	Topic  uint32 // topic id
 	Number uint8
 	Value  uint64
 }
 
-// TopicRemovals is what the rules of a topic have removed since it was made.
+// TopicRemovals counts the messages that a topic's rules have removed since it was created.
 type TopicRemovals struct {
-	Topic   uint32 // id
-	Removed uint64 // messages
-	Dropped uint64 // of these, unsettled ones: one for each group that had not settled it
+	Topic   uint32 // topic id
+	Removed uint64 // number of messages removed
+	Dropped uint64 // removed messages that a group had not finished, counted once for each group
 }
 
-// ListTopicRulesAnswer tells the rules of topics and what they have removed, sorted by id. Topics of which there is
-// nothing to tell are left out.
+// ListTopicRulesAnswer lists the rules of topics and their removals, sorted by topic id. Topics with neither are
+// omitted.
 type ListTopicRulesAnswer struct {
 	Rules    []TopicRuleInfo
 	Removals []TopicRemovals
@@ -193,7 +193,7 @@ func (m *PutTopicRequest) Decode(b []byte) error {
 	return r.done()
 }
 
-// Validate checks the name and the bounds. An error of a value names the nearest legal one.
+// Validate checks the name and the values. The error for a value that is out of range names the nearest valid one.
 func (m *PutTopicRequest) Validate() error {
 	if m.Create {
 		create := CreateTopicRequest{Name: m.Name, Queues: m.Queues, UniqueKeyMs: m.UniqueKeyMs}
@@ -210,7 +210,7 @@ func (m *PutTopicRequest) Validate() error {
 	}
 	for i, value := range m.Rules {
 		if i > 0 && value.Number <= m.Rules[i-1].Number {
-			return invalid(0, "rule %d stands behind rule %d", value.Number, m.Rules[i-1].Number)
+			return invalid(0, "rule %d follows rule %d, but the rules must be in ascending order", value.Number, m.Rules[i-1].Number)
 		}
 		x := TopicRuleNumbered(value.Number)
 		if x == nil {
@@ -239,7 +239,7 @@ func (x *TopicRule) check(value uint64) error {
 	return nil
 }
 
-// With is r with the values of a request.
+// With returns r with the given values set. It ignores unknown rules.
 func (r TopicRules) With(values []TopicRuleValue) TopicRules {
 	for _, value := range values {
 		if x := TopicRuleNumbered(value.Number); x != nil {
@@ -249,7 +249,7 @@ func (r TopicRules) With(values []TopicRuleValue) TopicRules {
 	return r
 }
 
-// Values lists the rules of r that have a value, by number.
+// Values returns the rules of r that are not zero, sorted by number.
 func (r TopicRules) Values() (list []TopicRuleValue) {
 	for i := range TopicRuleTable {
 		if x := &TopicRuleTable[i]; x.Get(&r) != 0 {

@@ -28,8 +28,8 @@ func (u UniqueUntil) String() string {
 }
 
 // UniqueKeyMsAfter returns the unique key time of a topic whose rule changes from u to next, in a request that names no
-// time. A topic that leaves UniqueUntilWindow with the default time gets DefaultUniqueJobMs, because a job can stay open
-// for much longer than a producer repeats a send.
+// time. A topic that leaves UniqueUntilWindow with the default time gets DefaultUniqueJobMs, because a job can stay
+// open for much longer than a producer repeats a send.
 func (u UniqueUntil) UniqueKeyMsAfter(next UniqueUntil, currentMs uint32) uint32 {
 	if u == UniqueUntilWindow && next != UniqueUntilWindow && currentMs == DefaultUniqueKeyMs {
 		return DefaultUniqueJobMs

@@ -5,7 +5,7 @@ import (
 	"strconv"
 )
 
-// The numbers of the limits that a user may have. They stand in requests and in records, and are never reused.
+// The numbers of the limits that a user may have. They appear in requests and records, and are never reused.
 const (
 	LimitRequests    uint8 = 1
 	LimitBytes       uint8 = 2
@@ -14,17 +14,17 @@ const (
 	LimitTopics      uint8 = 5
 )
 
-// UserLimitType describes a limit that a user may have. All that treats them alike goes by UserLimitTypes: checks, the
-// command line, figures and the tables in the docs.
+// UserLimitType describes a limit that a user may have. All generic handling of these limits is driven by
+// UserLimitTypes: validation, the command line, metrics and the tables in the documentation.
 type UserLimitType struct {
 	Number      uint8
-	Name        string // on the command line, in answers and in figures
-	Unit        string // of the value, in the plural
+	Name        string // name on the command line, in answers and in metrics
+	Unit        string // unit of the value, in the plural
 	Least, Most uint64
 	Meaning     string
 }
 
-// UserLimitTypes is every limit, by number, without gaps.
+// UserLimitTypes lists all user limits, sorted by number, without gaps.
 var UserLimitTypes = []UserLimitType{
 	{LimitRequests, "requests", "requests a second", 1, 10_000_000, "the rate of requests on all connections of the user"},
 	{LimitBytes, "bytes", "bytes a second", 1 << 10, 10 << 30, "the total size of those requests"},
@@ -33,13 +33,13 @@ var UserLimitTypes = []UserLimitType{
 	{LimitTopics, "topics", "topics", 1, 10_000, "topics that the user may manage; checked when creating one"},
 }
 
-// UserLimit is the value of one limit. 0: there is none.
+// UserLimit is the value of one limit. The value 0 means no limit.
 type UserLimit struct {
 	Number uint8 // LimitRequests and so on
 	Value  uint64
 }
 
-// UserLimitNumbered finds a limit by its number; nil: this version does not know it.
+// UserLimitNumbered returns the limit with the given number, or nil if this version does not know it.
 func UserLimitNumbered(number uint8) *UserLimitType {
 	if number == 0 || int(number) > len(UserLimitTypes) {
 		return nil
@@ -47,7 +47,7 @@ func UserLimitNumbered(number uint8) *UserLimitType {
 	return &UserLimitTypes[number-1]
 }
 
-// UserLimitNamed finds a limit by its name; nil: there is none.
+// UserLimitNamed returns the limit with the given name, or nil if there is none.
 func UserLimitNamed(name string) *UserLimitType {
 	for i := range UserLimitTypes {
 		if UserLimitTypes[i].Name == name {
@@ -57,7 +57,7 @@ func UserLimitNamed(name string) *UserLimitType {
 	return nil
 }
 
-// UserLimitNames are the names of all limits.
+// UserLimitNames returns the names of all user limits.
 func UserLimitNames() (names []string) {
 	for i := range UserLimitTypes {
 		names = append(names, UserLimitTypes[i].Name)
@@ -65,7 +65,7 @@ func UserLimitNames() (names []string) {
 	return names
 }
 
-// String is the limit as the command line takes it: "requests=1000".
+// String formats the limit as the command line accepts it, for example "requests=1000".
 func (x UserLimit) String() string {
 	name := "limit-" + strconv.Itoa(int(x.Number))
 	if t := UserLimitNumbered(x.Number); t != nil {
@@ -77,7 +77,7 @@ func (x UserLimit) String() string {
 	return name + "=" + x.ValueText()
 }
 
-// ValueText is the value in the largest unit that has it whole.
+// ValueText formats the value. A limit on bytes uses the largest unit that divides it exactly.
 func (x UserLimit) ValueText() string {
 	if x.Number == LimitBytes {
 		for i, unit := range []string{"GB", "MB", "KB"} {
@@ -89,7 +89,7 @@ func (x UserLimit) ValueText() string {
 	return strconv.FormatUint(x.Value, 10)
 }
 
-// Validate says what is wrong with a limit that a request sets. The error is a *RequestError.
+// Validate returns a *RequestError if the limit is unknown or its value is out of range.
 func (x UserLimit) Validate() error {
 	t := UserLimitNumbered(x.Number)
 	switch {

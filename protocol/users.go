@@ -13,45 +13,46 @@ var (
 	_ Body = (*ListUsersAnswer)(nil)
 )
 
-// MechanismScram is the mechanism of LOGIN that takes a name and a password: SCRAM-SHA-256 (RFC 5802 and 7677), without
-// channel binding. The password never travels.
+// MechanismScram is the LOGIN mechanism for a name and a password: SCRAM-SHA-256 (RFC 5802 and 7677) without channel
+// binding. The password is never sent.
 const MechanismScram = "SCRAM-SHA-256"
 
-// MechanismExternal is the mechanism of LOGIN that takes the certificate which the client has shown in the handshake of
-// TLS: its common name is that of the user.
+// MechanismExternal is the LOGIN mechanism that uses the client's TLS certificate. The certificate's common name is the
+// user name.
 const MechanismExternal = "EXTERNAL"
 
-// LoginRequest is a step of a log-in. The data of the mechanism's messages travels as it is.
+// LoginRequest is the client's side of one step of a login. Data is the mechanism's message, without further encoding.
 type LoginRequest struct {
 	Mechanism string
 	Data      []byte
 }
 
-// LoginAnswer is the broker's step. A log-in that fails is answered with LOGIN_FAILED.
+// LoginAnswer is the broker's side of one step of a login. A failed login gets the status LOGIN_FAILED instead.
 type LoginAnswer struct {
-	Done bool   // the connection is logged in. Without data in the answer to the first step: the broker has no users
-	Data []byte // of the mechanism
+	Done bool   // the login is complete; at the first step and without Data, the broker has no users
+	Data []byte // the mechanism's message
 }
 
-// UserSecret is what a log-in by SCRAM-SHA-256 is checked with. The password can't be had from it.
+// UserSecret holds the values with which the broker verifies a SCRAM-SHA-256 login. The password cannot be derived from
+// them.
 type UserSecret struct {
-	Iterations uint32 // of PBKDF2, MinIterations to MaxIterations
+	Iterations uint32 // PBKDF2 iterations, MinIterations to MaxIterations
 	Salt       []byte // MinSaltBytes or more
 	StoredKey  []byte // 32 bytes
 	ServerKey  []byte // 32 bytes
 }
 
-// What users may do, as bits of UserRight.Actions.
+// The actions that a right can allow, as bits of UserRight.Actions.
 const (
-	MaySend    uint8 = 1 << 0 // topics: send messages, and take back delayed ones
-	MayConsume uint8 = 1 << 1 // topics: read them. Groups: consume in them. It includes MayLook
-	MayLook    uint8 = 1 << 2 // see what there is, messages included
-	MayManage  uint8 = 1 << 3 // make, change and delete, and act on the work of others. It includes the others
+	MaySend    uint8 = 1 << 0 // send messages to topics, and recall delayed ones
+	MayConsume uint8 = 1 << 1 // read topics, and consume in groups; includes MayLook
+	MayLook    uint8 = 1 << 2 // see topics and groups, including their messages
+	MayManage  uint8 = 1 << 3 // create, change and delete, and act on other clients' work; includes all the above
 
 	mayAll = MaySend | MayConsume | MayLook | MayManage
 )
 
-// NamesOf says of what kind the names are that a right is about.
+// NamesOf selects the kinds of objects whose names the pattern of a right matches.
 type NamesOf uint8
 
 const (
@@ -60,26 +61,26 @@ const (
 	NamesOfGroups NamesOf = 2
 )
 
-// UserRight allows actions on the topics and groups whose names match a pattern: * stands for any characters, ? for
-// one. Who may manage all topics and groups also administers the users.
+// UserRight allows actions on the topics and groups whose names match a pattern, in which * matches any sequence of
+// characters and ? matches one. A user who may manage all topics and groups also administers the users.
 type UserRight struct {
 	Actions uint8
 	Of      NamesOf
 	Pattern string
 }
 
-// PutUserRequest makes a user, or changes parts of one.
+// PutUserRequest creates a user, or changes some of a user's settings.
 type PutUserRequest struct {
-	Create    bool // there is none of the name; else there is one
-	SetSecret bool // always with Create
+	Create    bool // if set, the user must not exist yet; otherwise it must exist
+	SetSecret bool // required with Create
 	SetRights bool
-	Secret    UserSecret // zero without SetSecret
+	Secret    UserSecret // must be zero without SetSecret
 	Name      string
-	Rights    []UserRight // none without SetRights
-	Limits    []UserLimit // those that change, by number. The others stay
+	Rights    []UserRight // must be empty without SetRights
+	Limits    []UserLimit // sorted by number; limits that are not listed keep their values
 }
 
-// UserRow is one right of a user, or a user without rights: then the right is zero.
+// UserRow is one right of a user. A user without rights has one row with a zero Right.
 type UserRow struct {
 	Right UserRight
 	Name  string
@@ -91,7 +92,7 @@ type UserLimitRow struct {
 	Name  string
 }
 
-// ListUsersAnswer is sorted by name.
+// ListUsersAnswer lists the rights and the limits of users, sorted by user name.
 type ListUsersAnswer struct {
 	Rows   []UserRow
 	Limits []UserLimitRow
@@ -166,14 +167,14 @@ func (r *reader) right(x *UserRight) {
 	r.text("pattern", MaxFieldBytes, &x.Pattern)
 }
 
-// Validate checks names, bounds, and that nothing is set that is not meant.
+// Validate checks the name and the values, and that Secret and Rights are present only if their Set flags are.
 func (m *PutUserRequest) Validate() error {
 	s := &m.Secret
 	switch {
 	case m.Create && !m.SetSecret:
 		return invalid(0, "a new user needs a secret")
 	case !m.SetSecret && (s.Iterations != 0 || len(s.Salt)+len(s.StoredKey)+len(s.ServerKey) > 0) || !m.SetRights && len(m.Rights) > 0:
-		return invalid(0, "there are values that are not to be set")
+		return invalid(0, "the request contains a secret or rights without the flag that sets them")
 	case m.SetSecret && (s.Iterations < MinIterations || s.Iterations > MaxIterations):
 		return invalid(MaxIterations, "%d iterations, %d to %d are legal", s.Iterations, MinIterations, MaxIterations)
 	case m.SetSecret && (len(s.Salt) < MinSaltBytes || len(s.StoredKey) != 32 || len(s.ServerKey) != 32):
@@ -188,8 +189,8 @@ func (m *PutUserRequest) Validate() error {
 		if err := x.Validate(); err != nil {
 			return err
 		}
-		if i > 0 && x.Number <= m.Limits[i-1].Number { // so that no list has two spellings
-			return invalid(uint64(x.Number), "limit %s is behind one with the same number or a higher one", x)
+		if i > 0 && x.Number <= m.Limits[i-1].Number { // so that each list has exactly one encoding
+			return invalid(uint64(x.Number), "limit %s is out of order: the limits must be sorted by number, without duplicates", x)
 		}
 	}
 	return CheckName("user", m.Name)
@@ -202,7 +203,7 @@ func (x *UserRight) validate() error {
 	return CheckPattern(x.Pattern)
 }
 
-// CheckPattern says what is wrong with the pattern of a right. The error is a *RequestError.
+// CheckPattern returns a *RequestError unless s is a valid pattern for a right.
 func CheckPattern(s string) error {
 	if s == "" {
 		return invalid(0, "a pattern is empty; * matches every name")
@@ -251,13 +252,13 @@ func (m *ListUsersAnswer) Decode(b []byte) error {
 	return r.done()
 }
 
-// String hides the keys: who has them can pretend to be the broker, or try passwords.
+// String omits the keys, because an attacker could use them to impersonate the broker or to guess passwords offline.
 func (s UserSecret) String() string { return fmt.Sprintf("secret of %d iterations", s.Iterations) }
 
-// actionNames are the words of the actions of a right, in the order of their bits.
+// actionNames holds the names of the actions, in the order of their bits.
 var actionNames = [...]string{"send", "consume", "look", "manage"}
 
-// String is the right as ParseRight reads it: "send,consume topic:orders*".
+// String formats the right as ParseRight reads it, for example "send,consume topic:orders*".
 func (x UserRight) String() string {
 	var names []string
 	for i, name := range actionNames {
@@ -268,12 +269,12 @@ func (x UserRight) String() string {
 	return strings.Join(names, ",") + " " + [...]string{NamesOfAll: "", NamesOfTopics: "topic:", NamesOfGroups: "group:"}[min(x.Of, NamesOfGroups)] + x.Pattern
 }
 
-// ParseRight reads a right: actions (send, consume, look, manage), and the names that it is about, as topic:PATTERN,
-// group:PATTERN, or PATTERN for both.
+// ParseRight parses a right. It consists of comma-separated actions (send, consume, look, manage), a space, and
+// topic:PATTERN, group:PATTERN, or just PATTERN for both kinds.
 func ParseRight(s string) (x UserRight, err error) {
 	actions, names, found := strings.Cut(strings.TrimSpace(s), " ")
 	if !found {
-		return x, fmt.Errorf("right %q: what, and of which names? As in \"send topic:orders*\"", s)
+		return x, fmt.Errorf("right %q: expected actions and a pattern, as in \"send topic:orders*\"", s)
 	}
 	for word := range strings.SplitSeq(actions, ",") {
 		i := slices.Index(actionNames[:], word)

@@ -2,16 +2,15 @@ package protocol
 
 import "fmt"
 
-// Decode checks that a body has its layout; Validate checks the values in it, as far as the wire format
-// sets their limits. What depends on a group's rules, on the broker's configuration or on the state of
-// anything is the broker's to check. The errors are of type *RequestError. A client may call Validate
-// before it sends.
+// Decode checks that a body matches its layout. Validate checks its values against the limits of the wire format, and
+// returns a *RequestError. The broker checks everything that depends on a group's rules, its configuration or its
+// state. A client may call Validate before it sends a request.
 
 func invalid(limit uint64, format string, args ...any) error {
 	return &RequestError{Invalid, fmt.Sprintf(format, args...), limit}
 }
 
-// unsupported refuses what the wire format has room for and this version of the broker does not serve.
+// unsupported returns the error for something that the wire format can express but this version does not support.
 func unsupported(what string) error {
 	return &RequestError{Status: Unsupported, Message: what + ": not served by this broker"}
 }
@@ -39,7 +38,7 @@ func checkEntries(n, limit int) error {
 func (m *HelloRequest) Validate() error {
 	switch {
 	case m.MinVersion > m.MaxVersion:
-		return invalid(0, "versions %d to %d", m.MinVersion, m.MaxVersion)
+		return invalid(0, "the minimum protocol version %d is above the maximum %d", m.MinVersion, m.MaxVersion)
 	case m.MinVersion > Version || m.MaxVersion < Version:
 		return &RequestError{Unsupported, fmt.Sprintf("protocol versions %d to %d, this broker speaks %d", m.MinVersion, m.MaxVersion, Version), uint64(Version)}
 	case len(m.Auth) != 0:
@@ -60,7 +59,7 @@ func (m *RegisterRequest) Validate() error {
 	return checkRange("reclaimed lease", uint64(m.ReclaimMs), MinInvisibleMs, MaxInvisibleMs)
 }
 
-// ValidateWith checks a heartbeat on a connection whose HELLO agreed on features.
+// ValidateWith checks a heartbeat on a connection whose HELLO agreed on the given features.
 func (m *HeartbeatRequest) ValidateWith(features uint64) error {
 	if m.CloseGraceMs != 0 && features&FeatureCloseGrace == 0 {
 		return invalid(0, "a close grace on a connection without the feature CLOSE_GRACE")
@@ -84,7 +83,7 @@ func (m *SendRequest) Validate() error {
 // Validate checks a pop on a connection without features.
 func (m *PopRequest) Validate() error { return m.ValidateWith(0) }
 
-// ValidateWith checks a pop on a connection whose HELLO agreed on features.
+// ValidateWith checks a pop on a connection whose HELLO agreed on the given features.
 func (m *PopRequest) ValidateWith(features uint64) error {
 	if err := CheckExistingName("topic", m.Topic); err != nil {
 		return err
@@ -105,7 +104,7 @@ func (m *PopRequest) ValidateWith(features uint64) error {
 	case m.Start > StartTime:
 		return invalid(uint64(StartTime), "start %d, 0 to %d are legal", m.Start, StartTime)
 	case m.Start == StartTime && (m.StartTimeMs == 0 || m.StartTimeMs > MaxMomentMs):
-		return invalid(MaxMomentMs, "start time %d, which is no time in ms since 1970", m.StartTimeMs)
+		return invalid(MaxMomentMs, "start time %d is not a valid time in ms since 1970", m.StartTimeMs)
 	}
 	if err := checkFilterTags(m.FilterTags); err != nil {
 		return err
@@ -115,18 +114,18 @@ func (m *PopRequest) ValidateWith(features uint64) error {
 
 func (m *AckRequest) Validate() error { return checkEntries(len(m.Entries), MaxAckEntries) }
 
-// Validate checks the batch; what is wrong with an entry (ChangeEntry.Validate) is that entry's result.
+// Validate checks the size of the batch. An invalid entry (ChangeEntry.Validate) fails only that entry.
 func (m *ChangeInvisibleRequest) Validate() error { return checkEntries(len(m.Entries), MaxAckEntries) }
 
-// Validate checks one entry. Its status goes into the entry's result.
+// Validate checks one entry. The status of the error becomes the entry's result.
 func (m *ChangeEntry) Validate() error {
 	switch {
 	case m.Cause > CauseReject:
 		return invalid(uint64(CauseReject), "unknown cause %d", m.Cause)
 	case m.Cause == CauseReject && m.InvisibleMs > 0:
-		return invalid(0, "what is rejected does not come back after %d ms", m.InvisibleMs)
+		return invalid(0, "a rejected message cannot have an invisible time, but %d ms was given", m.InvisibleMs)
 	case m.Cause == CauseUnseen && m.InvisibleMs > 0:
-		return invalid(0, "what nobody has begun with is visible at once, not after %d ms", m.InvisibleMs)
+		return invalid(0, "a message that is released unseen cannot have an invisible time, but %d ms was given", m.InvisibleMs)
 	case m.Ordinal == 0:
 		return invalid(1, "ordinal 0: the first change of a grant has 1")
 	case len(m.Checkpoint) > MaxCheckpointBytes:

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// walker takes bytes apart by a layout, knowing nothing else, and notes the value of every field.
+// walker decodes bytes using only a layout, and records the value of every field.
 type walker struct {
 	t       *testing.T
 	layouts map[string][]field
@@ -125,7 +125,7 @@ func (w *walker) read(f field, prefix, name string) {
 	}
 }
 
-// within takes apart what the field read last holds: one value of its layout, or several behind each other.
+// within decodes the contents of the last field that was read, which are one or more values of its layout.
 func (w *walker) within(f field, name string, size int) {
 	inner := &walker{w.t, w.layouts, w.what + ", " + name, w.b[:w.at], w.at - size, w.values}
 	if f.Type != "bytes" {
