@@ -7,6 +7,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/inspect"
 )
 
@@ -97,4 +98,29 @@ func TestLateMessagesThatWentHaveNoFindings(t *testing.T) {
 			r.clean("after a stop")
 		})
 	}
+}
+
+// The copy of a rescheduled message contains its new due time. Any other difference from the original is damage.
+func TestTheCopyOfARescheduledMessageMatchesItsOriginal(t *testing.T) {
+	r := shortenedAfter(t, func(r *rig) {
+		p := r.c.Producer(client.ProducerOptions{Create: true})
+		res, err := p.Send(t.Context(), &client.Message{Topic: "orders", Body: []byte("kept"), Delay: time.Hour})
+		if err != nil {
+			t.Fatal(err)
+		}
+		id, _ := res.Delayed()
+		if _, err := r.c.Reschedule(t.Context(), "orders", id, time.Second, time.Time{}); err != nil {
+			t.Fatal(err)
+		}
+		r.advance(2 * time.Second)
+		r.e.FireDue()
+	})
+	r.kill()
+	r.restoreSegments()
+	copies := r.dump(inspect.Filter{Types: []codec.Type{codec.TypeCopy}})
+	if report := r.clean("with the original and its copy"); report.First != 64 || len(copies) != 1 {
+		t.Fatalf("%d copies, the log begins at %d", len(copies), report.First)
+	}
+	r.forge(copies[0].Position, func(raw []byte) { raw[len(raw)-1]++ })
+	r.finds("COPY", "different payload")
 }

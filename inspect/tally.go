@@ -217,11 +217,24 @@ func (t *tally) checkCopy(r *mmaplog.Record) {
 	if o != p {
 		t.find(h, "a COPY record has offset %d of %s with the id %s, but its original has offset %d of %s with the id %s: they are not the same message",
 			p.Offset, t.nameOf(p.Topic, p.Queue), p.ID, o.Offset, t.nameOf(o.Topic, o.Queue), o.ID)
-	} else if !bytes.Equal(original.Payload, r.Payload) {
+	} else if !samePayload(&original, r.Payload) {
 		t.find(h, "a COPY record of %s has a different payload than its original at position %d", p.ID, birth)
 	} else if at := h.BornMs; at != 0 && at != original.Header.WallMs {
 		t.find(h, "a COPY record of %s says that it was first stored at %d ms, but its original at position %d says %d ms", p.ID, at, birth, original.Header.WallMs)
 	}
+}
+
+// samePayload reports whether a copy has the payload of its original. The due time of a delayed message may differ,
+// because the copy of a rescheduled message contains the new one.
+func samePayload(original *mmaplog.Record, copied []byte) bool {
+	if original.Header.Type != codec.TypeDelayed {
+		return bytes.Equal(original.Payload, copied)
+	}
+	a, b := bytes.Clone(original.Payload), bytes.Clone(copied)
+	sameDue := &codec.DelayedPlace{Kind: codec.DelayCalendar}
+	codec.NoteDue(a, sameDue, 0)
+	codec.NoteDue(b, sameDue, 0)
+	return bytes.Equal(a, b)
 }
 
 func (t *tally) checkTopic(h *codec.Header, r *codec.Topic) {

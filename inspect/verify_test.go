@@ -74,9 +74,15 @@ func TestACleanDirectoryHasNoFindings(t *testing.T) {
 
 // shortened is a rig whose log has lost its beginning, and has copies of messages that lay there.
 func shortened(t *testing.T) *rig {
+	return shortenedAfter(t, func(r *rig) { r.send("orders", "kept", "done", "kept too") })
+}
+
+// shortenedAfter is like shortened for the messages that send sends to the topic "orders". Those whose bodies begin
+// with "kept" stay leased and are copied.
+func shortenedAfter(t *testing.T, send func(*rig)) *rig {
 	r := newRig(t, func(o *broker.Options) { o.Retention.Bytes = 4 * segmentBytes })
 	s := r.register("workers")
-	r.send("orders", "kept", "done", "kept too")
+	send(r)
 	r.fill("orders", 5)
 	for range 100 {
 		for _, d := range r.pop(s, "orders", 50) {
@@ -303,6 +309,18 @@ func TestDamageIsFound(t *testing.T) {
 	}
 }
 
+// restoreSegments puts back the segments that retention deleted in shortened.
+func (r *rig) restoreSegments() {
+	r.t.Helper()
+	for path, b := range r.removed {
+		if _, err := os.Stat(path); err != nil {
+			if err := os.WriteFile(path, b, 0o644); err != nil {
+				r.t.Fatal(err)
+			}
+		}
+	}
+}
+
 // topicID is the id of a topic, by its TOPIC record.
 func topicID(r *rig, name string) (id uint32) {
 	r.t.Helper()
@@ -331,13 +349,7 @@ func TestACopyThatIsNoneIsFound(t *testing.T) {
 			// Given a log with copies whose first segments are restored, as after a crash before their removal,
 			r := shortened(t)
 			r.kill()
-			for path, b := range r.removed {
-				if _, err := os.Stat(path); err != nil {
-					if err := os.WriteFile(path, b, 0o644); err != nil {
-						t.Fatal(err)
-					}
-				}
-			}
+			r.restoreSegments()
 			report := r.clean("before")
 			copies := r.dump(inspect.Filter{Types: []codec.Type{codec.TypeCopy}})
 			if report.First != 64 || len(copies) != 2 || copies[0].Born == nil {
