@@ -88,6 +88,8 @@ func (d *describer) line(r *mmaplog.Record, rec *decoded, broken error) *Line {
 		d.recall(l, rec.recall)
 	case rec.grant != nil, rec.keep != nil, rec.settle != nil, rec.change != nil, rec.expire != nil, rec.unreadable != nil:
 		d.leases(l, rec)
+	case rec.attempts != nil, rec.history != nil, rec.checkpoint != nil, rec.retry != nil, rec.discard != nil, rec.published != nil:
+		d.attempts(l, rec)
 	default:
 		d.others(l, rec)
 	}
@@ -269,8 +271,8 @@ func (d *describer) leases(l *Line, rec *decoded) {
 	l.Detail = t.text()
 }
 
-// releases lists leases that end without a request from their holder. They may belong to several subscriptions, so the
-// line names a topic or a group only if all of them share it.
+// releases lists leases that have ended. They may belong to several subscriptions, so the line names a topic or a group
+// only if all of them share it.
 func (d *describer) releases(l *Line, t *detail, entries []codec.ReleaseEntry) {
 	for i, e := range entries {
 		var own Line
@@ -305,7 +307,7 @@ func (d *describer) topicRules(l *Line, t *detail, r *codec.TopicRules) {
 	if r.Op == codec.OpPurge {
 		fmt.Fprintf(t, "limits of topic %d, %d queues begin:", r.ID, len(r.Trims))
 		for _, x := range r.Trims {
-			d.touched.run(r.ID, x.Queue, min(x.From, x.Begin), x.Begin)
+			d.touched.run(r.ID, x.Queue, x.From, x.Begin-min(x.From, x.Begin))
 			t.item("%d at %d", x.Queue, x.Begin)
 		}
 		return
@@ -405,6 +407,7 @@ func (d *describer) others(l *Line, rec *decoded) {
 	case rec.keyLimit != nil:
 		r := rec.keyLimit
 		l.Group = d.names.group(r.Group)
+		d.touched.groups = append(d.touched.groups, r.Group)
 		limit := func(n uint32) string {
 			if n == math.MaxUint32 {
 				return "any number"

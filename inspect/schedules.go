@@ -10,6 +10,7 @@ import (
 
 func (d *describer) schedule(l *Line, t *detail, r *codec.Schedule) {
 	l.Topic = d.names.topic(r.Topic)
+	d.touched.wholeTopic(r.Topic)
 	switch {
 	case r.Op == codec.OpDelete:
 		fmt.Fprintf(t, "delete schedule %q", r.Name)
