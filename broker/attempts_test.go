@@ -2,7 +2,6 @@ package broker
 
 import (
 	"testing"
-	"time"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -27,11 +26,7 @@ func TestAttemptsAreToldWhenTheyAreStored(t *testing.T) {
 		{Receipt: p.Rows[0].Receipt, Ordinal: 1, Cause: protocol.CauseFailed, Reason: "no money"},
 	}})
 	close(busy)
-	for deadline := time.Now().Add(patience); r.e.node.PeekWorkers.Pending() > 0; r.await() {
-		if time.Now().After(deadline) {
-			t.Fatal("the worker does not end")
-		}
-	}
+	r.until("the end of the worker", func() bool { return r.e.node.PeekWorkers.Pending() == 0 })
 	r.loop.Wake()
 	if a, ok := c.peekAnswer(show); ok {
 		t.Errorf("an attempt is told that is not on the disk: %x", a.body)

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/internal/logtest"
+	"github.com/leasemq/leasemq/internal/testwait"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -121,7 +122,7 @@ func TestABrokerThatIsRefusedChangesNothing(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(r.o.Dir, "delay", "00000000000000ff.run"), []byte("written just now"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the first has made its next segment", func() bool {
+	testwait.Until(t, "the first has made its next segment", func() bool {
 		segments, err := filepath.Glob(filepath.Join(r.o.Dir, "log", "*.log"))
 		return err == nil && len(segments) == 2
 	})
@@ -303,8 +304,8 @@ func TestAnUnreadableIndexIsMendedFromTheLog(t *testing.T) {
 	r.e.node.Delays.Start()
 	now.ms.Add(5000)
 	r.e.node.Delays.Kick()
-	await(t, "everything is delivered", func() bool {
-		now.ms.Add(1)
+	testwait.Until(t, "everything is delivered", func() bool {
+		now.ms.Add(50)
 		return c.stat("delay_pending") == 0
 	})
 	r.commit()

@@ -3,13 +3,13 @@ package broker
 import (
 	"fmt"
 	"math/rand/v2"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/leasemq/leasemq/internal/testsize"
+	"github.com/leasemq/leasemq/internal/testwait"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -64,16 +64,6 @@ func (g *gate) held() int {
 	return len(g.stuck)
 }
 
-// await runs f until it is true. Nothing here depends on how long that takes.
-func await(t *testing.T, what string, f func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); !f(); runtime.Gosched() {
-		if time.Now().After(deadline) {
-			t.Fatal("it never came to this: ", what)
-		}
-	}
-}
-
 // delayLoopRig is an engine of which only the delay loop runs by itself.
 type delayLoopRig struct {
 	*rig
@@ -116,21 +106,21 @@ func TestALoopThatWasStuckDeliversNothingTwice(t *testing.T) {
 	d.now.ms.Add(50)
 	for restart := range 20 {
 		d.e.node.Delays.Kick()
-		await(t, "a delivery is held up", func() bool { return d.gate.held() == restart+1 })
+		testwait.Until(t, "a delivery is held up", func() bool { return d.gate.held() == restart+1 })
 		d.e.node.Delays.Pause()
 		d.now.ms.Add(2)
 		d.e.node.Delays.Restart()
 	}
-	await(t, "the newest run is held up, too", func() bool { return d.gate.held() == 21 })
+	testwait.Until(t, "the newest run is held up, too", func() bool { return d.gate.held() == 21 })
 	if n := d.e.node.Delays.Live(); n != 21 {
 		t.Fatalf("%d goroutines, of 20 stale runs and the newest", n)
 	}
 	d.gate.set(false)
 	d.gate.release(r, 21)
-	await(t, "one loop is left", func() bool { return d.e.node.Delays.Live() == 1 })
+	testwait.Until(t, "one loop is left", func() bool { return d.e.node.Delays.Live() == 1 })
 	d.now.ms.Add(100)
 	d.e.node.Delays.Kick()
-	await(t, "everything is delivered", func() bool { return c.stat("delay_pending") == 0 })
+	testwait.Until(t, "everything is delivered", func() bool { return c.stat("delay_pending") == 0 })
 	for body, n := range d.delivered(c, "jobs") {
 		if n != 1 {
 			t.Errorf("message %s was delivered %d times", body, n)
@@ -204,13 +194,13 @@ func randomStops(t *testing.T, r *rand.Rand) {
 	d.gate.set(false)
 	d.e.node.Delays.Restart()
 	d.gate.release(r, 1000)
-	await(t, "one loop is left", func() bool {
+	testwait.Until(t, "one loop is left", func() bool {
 		d.gate.release(r, 1000)
 		return d.e.node.Delays.Live() == 1
 	})
 	d.now.ms.Add(100)
 	d.e.node.Delays.Kick()
-	await(t, "nothing is pending", func() bool { return c.stat("delay_pending") == 0 })
+	testwait.Until(t, "nothing is pending", func() bool { return c.stat("delay_pending") == 0 })
 	got := d.delivered(c, "jobs")
 	for _, body := range names {
 		want := 1

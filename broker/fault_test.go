@@ -182,14 +182,7 @@ func TestFullDiskRefusesInOrder(t *testing.T) {
 	c.ok(protocol.OpUnregister, 0, &protocol.UnregisterRequest{Session: s.Session}, nil)
 	// and when there is room again, sends do too.
 	disk.full.Store(false)
-	for deadline := time.Now().Add(patience); ; r.await() {
-		if a := c.call(protocol.OpSend, 0, req); a.Status == protocol.OK {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatal("sends are refused still")
-		}
-	}
+	r.until("a send that succeeds", func() bool { return c.call(protocol.OpSend, 0, req).Status == protocol.OK })
 }
 
 // TestDeadLettersAreDroppedOnAFullDisk: all of them, however many there are; and the broker answers meanwhile.
@@ -532,11 +525,7 @@ func TestAPopOfNothingButDamageWaitsOn(t *testing.T) {
 	req := popRequest(s.Session, "jobs", 1)
 	req.AwaitMs = 60_000
 	id := c.start(protocol.OpPop, 0, req)
-	for deadline := time.Now().Add(patience); r.e.node.Stats.Unreadable.Load() == 0; r.await() {
-		if time.Now().After(deadline) {
-			t.Fatal("the message was not passed")
-		}
-	}
+	r.until("the message to be skipped", func() bool { return r.e.node.Stats.Unreadable.Load() > 0 })
 	if _, ok := c.peekAnswer(id); ok {
 		t.Fatal("answered with nothing")
 	}

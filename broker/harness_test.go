@@ -9,9 +9,15 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
+
+func TestMain(m *testing.M) {
+	testsize.CollectLessOften()
+	m.Run()
+}
 
 // patience bounds each wait of a test for something that takes milliseconds on a quiet machine. Only a fault takes so
 // long.
@@ -135,6 +141,16 @@ func (r *rig) await() {
 	case <-time.After(time.Millisecond): // the log wakes a loop only when it owes something
 	}
 	r.loop.Wake()
+}
+
+// until runs the loop until done returns true. what names the awaited event if the wait fails.
+func (r *rig) until(what string, done func() bool) {
+	r.t.Helper()
+	for began := time.Now(); !done(); r.await() {
+		if time.Since(began) > patience {
+			r.t.Fatal("gave up waiting for ", what)
+		}
+	}
 }
 
 // advance moves the clocks in ticks.

@@ -147,12 +147,7 @@ func TestOutputThatLeavesAtOnceNeedsNoTick(t *testing.T) {
 	for range pops {
 		sender.send("jobs", codec.Message{Body: make([]byte, 900<<10)})
 	}
-	for deadline := time.Now().Add(patience); len(c.answers) < pops; r.await() { // no tick
-		if time.Now().After(deadline) {
-			t.Fatalf("%d of %d pops are answered", len(c.answers), pops)
-		}
-		c.read()
-	}
+	r.until("the answers to all pops, without a tick", func() bool { c.read(); return len(c.answers) >= pops })
 }
 
 // TestACreditForSessions: with the feature pops that wait and long sends do not stand in each other's way; without it

@@ -11,6 +11,7 @@ import (
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/logtest"
+	"github.com/leasemq/leasemq/internal/testwait"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -281,11 +282,7 @@ func TestTicksContinueSoonAfterAFullBuffer(t *testing.T) {
 	if pause > 100*time.Millisecond {
 		t.Errorf("the next pass is in %v, although ticks are due", pause)
 	}
-	for began := time.Now(); r.e.leader().SendTicks() < time.Second; time.Sleep(time.Millisecond) {
-		if time.Since(began) > patience {
-			t.Fatal("the ticks stay due")
-		}
-	}
+	testwait.Until(t, "no tick is due", func() bool { return r.e.leader().SendTicks() >= time.Second })
 	if n := c.stat("schedule_ticks_sent"); n != schedules {
 		t.Errorf("%d ticks were sent, want %d", n, schedules)
 	}

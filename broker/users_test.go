@@ -234,6 +234,7 @@ func TestPageForOtherMachines(t *testing.T) {
 
 // TestLoginByCertificate: the name in a certificate that TLS has verified is enough, and no other one.
 func TestLoginByCertificate(t *testing.T) {
+	t.Parallel() // each failed login waits for a second
 	r := newRig(t, nil)
 	r.dialled().addUser("root")
 	shown := []*x509.Certificate{{Subject: pkix.Name{CommonName: "root"}}}
@@ -292,6 +293,7 @@ func TestStrangersMakeRoom(t *testing.T) {
 
 // TestLoginsThatFail: nothing tells which users there are, and each failure takes a while.
 func TestLoginsThatFail(t *testing.T) {
+	t.Parallel() // each failed login waits for a second
 	r := newRig(t, nil)
 	c := r.dial()
 	c.hello(protocol.Features)

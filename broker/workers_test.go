@@ -16,11 +16,7 @@ func TestAPanicOnAWorkerClosesOneConnection(t *testing.T) {
 	index := r.e.node.Delays.Index
 	r.e.node.Delays.Index = nil
 	c.start(protocol.OpRecall, 0, &protocol.RecallRequest{Topic: "jobs", Entries: []protocol.DelayRef{refOf(sent)}})
-	for deadline := time.Now().Add(patience); c.failed == protocol.OK; r.await() {
-		if time.Now().After(deadline) {
-			t.Fatal("the connection stays open")
-		}
-	}
+	r.until("the connection to be closed", func() bool { return c.failed != protocol.OK })
 	r.e.node.Delays.Index = index
 	if c.failed != protocol.Internal || r.e.Err() != nil {
 		t.Fatalf("the connection ends with %s, the engine with %v", c.failed, r.e.Err())

@@ -4,9 +4,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"runtime"
 	"testing"
-	"time"
 
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
@@ -14,6 +12,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
 	hist "github.com/leasemq/leasemq/internal/histogram"
+	"github.com/leasemq/leasemq/internal/testwait"
 )
 
 // scrape reads metrics as a Prometheus does that takes native histograms.
@@ -105,9 +104,7 @@ func TestMeasuresOfGroups(t *testing.T) {
 		t.Fatal(err)
 	}
 	// Ages are whole milliseconds, and a fast machine gets here in less than one.
-	for end := time.Now().Add(patience); e.OldestLeases()["pay"] == 0 && time.Now().Before(end); {
-		runtime.Gosched()
-	}
+	testwait.Until(t, "the lease has an age", func() bool { return e.OldestLeases()["pay"] > 0 })
 	got := scrape(t, url+"/metrics/groups?group=.*")
 	for name, want := range map[string]float64{
 		"leasemq_group_lease_renewals_total": 1, "leasemq_group_lease_renewals_refused_total": 0, "leasemq_group_attempts_failed_total": 1,

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testwait"
 )
 
 // longLog returns a log of several segments, all of it committed, with every record in it.
@@ -22,7 +23,7 @@ func longLog(t testing.TB, mode IOMode, clean bool) (*memFS, []kept) {
 		}
 	}
 	r.commitAll()
-	poll(t, "the next segment", func() bool { return r.prepared.Load() == 6 })
+	testwait.Until(t, "the next segment", func() bool { return r.prepared.Load() == 6 })
 	if clean {
 		if err := r.Close(); err != nil {
 			t.Fatal(err)

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/leasemq/leasemq/internal/testwait"
 )
 
 // Every Kick after an append leads to a commit and to an OnCommit that sees it, whatever the writer is
@@ -94,7 +96,7 @@ func TestQuietRecords(t *testing.T) {
 		for range 5 {
 			k := r.addAs(10, true)
 			r.Kick()
-			poll(t, "the quiet record to be written", func() bool { return r.Written() >= k.end() })
+			testwait.Until(t, "the quiet record to be written", func() bool { return r.Written() >= k.end() })
 		}
 		if got := r.Stats().Flushes; got != flushes || r.Synced() == r.Written() {
 			t.Fatalf("%d flushes for quiet records", got-flushes)
@@ -148,7 +150,7 @@ func TestUnsyncedBound(t *testing.T) {
 		for r.RingFree() >= 4000 {
 			r.add(2000)
 			r.Kick()
-			poll(t, "the writer to write or to wait", func() bool {
+			testwait.Until(t, "the writer to write or to wait", func() bool {
 				return r.Written() == r.Appended() || r.Stats().BoundWaits > 0
 			})
 		}
@@ -201,7 +203,7 @@ func TestSyncFollows(t *testing.T) {
 		for range 20 {
 			k := r.add(100)
 			r.Kick()
-			poll(t, "the interval to sync", func() bool { return r.Synced() >= k.end() })
+			testwait.Until(t, "the interval to sync", func() bool { return r.Synced() >= k.end() })
 		}
 		r.Abort()
 
@@ -221,7 +223,7 @@ func TestSyncFollows(t *testing.T) {
 			r.add(3000)
 		}
 		r.commitAll()
-		poll(t, "the end of the segment to be synced", func() bool { return r.geo.segment(r.Synced()) == 1 })
+		testwait.Until(t, "the end of the segment to be synced", func() bool { return r.geo.segment(r.Synced()) == 1 })
 	})
 }
 
@@ -244,7 +246,7 @@ func TestSyncToGivesUp(t *testing.T) {
 	r.Kick()
 	late := make(chan error)
 	go func() { late <- r.Sync() }()
-	poll(t, "the flush to hang", func() bool { return r.Written() == k.end() })
+	testwait.Until(t, "the flush to hang", func() bool { return r.Written() == k.end() })
 	before := r.Synced()
 	r.end(ErrClosed, nil)
 	close(gate)
@@ -263,7 +265,7 @@ func TestSegmentsInOrder(t *testing.T) {
 	fs := newMemFS()
 	r, _ := open(t, smallOptions(fs, IOStaged))
 	defer r.Abort()
-	poll(t, "the second segment", func() bool { return r.prepared.Load() == 2 })
+	testwait.Until(t, "the second segment", func() bool { return r.prepared.Load() == 2 })
 	var early, writes counter
 	fs.SetFault(func(op, name string) error {
 		base, ok := parseSegmentName(strings.TrimSuffix(name, tmpSuffix))

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testsize"
 )
 
 // TestCrashes runs random histories of appends, commits, kills and power losses, some of them during recovery or the
@@ -17,10 +18,7 @@ import (
 // (after a kill). A crash is never mistaken for damage, no snapshot is rejected, and no segment is missing in the
 // middle.
 func TestCrashes(t *testing.T) {
-	histories := 60
-	if testing.Short() {
-		histories = 10
-	}
+	histories := testsize.Choose(10, 30, 60)
 	eachIO(t, func(t *testing.T, mode IOMode) {
 		rng := newRand(t)
 		removed, begun := 0, 0

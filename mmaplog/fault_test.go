@@ -6,6 +6,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/leasemq/leasemq/internal/testwait"
 	"github.com/leasemq/leasemq/mmaplog/crashfs"
 )
 
@@ -96,7 +97,7 @@ func TestDiskFull(t *testing.T) {
 	eachIO(t, func(t *testing.T, mode IOMode) {
 		fs := newMemFS()
 		r, _ := open(t, smallOptions(fs, mode))
-		poll(t, "the second segment", func() bool { return r.prepared.Load() == 2 })
+		testwait.Until(t, "the second segment", func() bool { return r.prepared.Load() == 2 })
 		full := func(op, _ string) error {
 			if op == "allocate" {
 				return syscall.ENOSPC
@@ -111,7 +112,7 @@ func TestDiskFull(t *testing.T) {
 			r.add(2000)
 		}
 		r.commitAll()
-		poll(t, "DiskFull", r.DiskFull)
+		testwait.Until(t, "DiskFull", r.DiskFull)
 		if names, _ := fs.ReadDir("/data/log"); len(names) != 2 {
 			t.Fatalf("the failed attempt left something: %q", names)
 		}
@@ -135,7 +136,7 @@ func TestDiskFull(t *testing.T) {
 		}
 		fs.SetFault(nil)
 		r.until(func() bool { return r.Committed() >= beyond.end() })
-		poll(t, "DiskFull to end", func() bool { return !r.DiskFull() })
+		testwait.Until(t, "DiskFull to end", func() bool { return !r.DiskFull() })
 		all := r.appended
 		r.Close()
 		again, k := open(t, smallOptions(fs, mode))
@@ -148,7 +149,7 @@ func TestDiskFull(t *testing.T) {
 func TestCloseOnFullDisk(t *testing.T) {
 	fs := newMemFS()
 	r, _ := open(t, smallOptions(fs, IOStaged))
-	poll(t, "the second segment", func() bool { return r.prepared.Load() == 2 })
+	testwait.Until(t, "the second segment", func() bool { return r.prepared.Load() == 2 })
 	fs.SetFault(func(op, _ string) error {
 		if op == "allocate" {
 			return syscall.ENOSPC

@@ -17,6 +17,11 @@ import (
 	"github.com/leasemq/leasemq/internal/testsize"
 )
 
+func TestMain(m *testing.M) {
+	testsize.CollectLessOften()
+	m.Run()
+}
+
 func quietLogger() *slog.Logger { return slog.New(slog.NewTextHandler(io.Discard, nil)) }
 
 // eachIO runs a test with both kinds of segment.
@@ -278,17 +283,6 @@ func wait[T any](t testing.TB, ch <-chan T) (v T) {
 		t.Fatal("timed out after 30 s")
 	}
 	return v
-}
-
-// poll waits for a condition that no channel tells of.
-func poll(t testing.TB, what string, cond func() bool) {
-	t.Helper()
-	for began := time.Now(); !cond(); {
-		if time.Since(began) > time.Minute {
-			t.Fatalf("timed out after 30 s waiting for: %s", what)
-		}
-		time.Sleep(50 * time.Microsecond)
-	}
 }
 
 // sameRecords checks that got begins with want, and returns how many more there are.

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testsize"
 )
 
 // readAll scans a log offline from a position.
@@ -245,10 +246,7 @@ func TestEveryByteFromSnapshot(t *testing.T) {
 			}
 		}
 	}
-	step := uint64(1)
-	if testing.Short() {
-		step = 5
-	}
+	step := uint64(testsize.Choose(5, 5, 1))
 	picks := []From{first, froms[2], froms[len(froms)-3]}
 	for n := uint64(1); n <= 2; n++ {
 		used := uint64(0)

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+
+	"github.com/leasemq/leasemq/internal/testwait"
 )
 
 // filled returns a running log of at least six complete segments, all of it synced and the next segment prepared.
@@ -21,7 +23,7 @@ func filled(t testing.TB, fs FS, mode IOMode) *rig {
 		r.add(7000)
 	}
 	r.commitAll()
-	poll(t, "the next segment", func() bool { return r.prepared.Load() == 8 })
+	testwait.Until(t, "the next segment", func() bool { return r.prepared.Load() == 8 })
 	return r
 }
 
@@ -103,7 +105,7 @@ func TestRemoveLeavesWhatIsNeeded(t *testing.T) {
 		o := smallOptions(fs, mode)
 		o.Policy = SyncNever
 		r, _ := open(t, o)
-		poll(t, "the second segment", func() bool { return r.prepared.Load() == 2 })
+		testwait.Until(t, "the second segment", func() bool { return r.prepared.Load() == 2 })
 		gate := make(chan struct{})
 		fs.SetFault(func(op, _ string) error {
 			if op == "flush" {
@@ -126,7 +128,7 @@ func TestRemoveLeavesWhatIsNeeded(t *testing.T) {
 		})
 		close(gate)
 		// The next segment may have been under way.
-		poll(t, "an end of the attempt at the next segment", func() bool { return r.DiskFull() || r.prepared.Load() == 4 })
+		testwait.Until(t, "an end of the attempt at the next segment", func() bool { return r.DiskFull() || r.prepared.Load() == 4 })
 		for {
 			if rest := int(r.DiskFree()); rest > r.MaxRecord() {
 				r.add(20000)

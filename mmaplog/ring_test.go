@@ -11,6 +11,7 @@ import (
 	mmap "github.com/edsrzf/mmap-go"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testwait"
 )
 
 func mapReadOnly(t *testing.T) []byte {
@@ -237,7 +238,7 @@ func TestRingFillsAsItIsUsed(t *testing.T) {
 	for r.ring.filled.Load() < r.ring.size {
 		r.add(1 << 20)
 		r.Kick()
-		poll(t, "the ring to be filled ahead", func() bool {
+		testwait.Until(t, "the ring to be filled ahead", func() bool {
 			return r.ring.filled.Load() >= min(r.ring.size, r.ring.reserved.Load()+ringAheadBytes-ringStepBytes)
 		})
 		if r.Appended() > 2*r.ring.size {

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testsize"
+	"github.com/leasemq/leasemq/internal/testwait"
 )
 
 // oldVersions are the format versions that the segments of oldLog can have: those of the two with records, and that of
@@ -71,7 +73,7 @@ func oldLog(t testing.TB, mode IOMode) (*memFS, []kept) {
 		r.add(20_000)
 	}
 	r.commitAll()
-	poll(t, "the segment ahead", func() bool { return r.prepared.Load() == 3 })
+	testwait.Until(t, "the segment ahead", func() bool { return r.prepared.Load() == 3 })
 	r.Abort()
 	return fs, r.appended
 }
@@ -146,7 +148,7 @@ func TestUpgradeInterrupted(t *testing.T) {
 					break
 				}
 				steps++
-				for i := range 4 {
+				for i := range testsize.Choose(2, 2, 4) {
 					t.Run(fmt.Sprintf("%d, %d", n, i), func(t *testing.T) {
 						checkUpgraded(t, fs.Crash(rand.New(rand.NewPCG(rng.Uint64(), 1))), mode, all, versions)
 					})

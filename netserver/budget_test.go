@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/internal/testsize"
+	"github.com/leasemq/leasemq/internal/testwait"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -49,7 +50,7 @@ func TestUnreadAnswersShareABudget(t *testing.T) {
 		other.expect(uint64(i+2), []byte("on"))
 		most = max(most, fx.unread())
 	}
-	waitFor(t, "all requests were looked at", func() bool {
+	testwait.Until(t, "all requests were looked at", func() bool {
 		waiting := false
 		fx.onLoop(func(l *loop) { waiting = len(l.stalled)+l.waiting.Len() > 0 })
 		return !waiting && fx.Stats().Accepted == clients+1
@@ -84,7 +85,7 @@ func TestHalfFramesShareTheBudget(t *testing.T) {
 			t.Fatalf("%d bytes are half received, the budget is %d", n, budget)
 		}
 	}
-	waitFor(t, "the first are cut", func() bool { return fx.Stats().CutUnread > clients/2 })
+	testwait.Until(t, "the first are cut", func() bool { return fx.Stats().CutUnread > clients/2 })
 	if why := all[0].expectGoodbye(protocol.SlowConsumer); !strings.Contains(why, "--limit unread=16777216") {
 		t.Errorf("the reason is %q", why)
 	}

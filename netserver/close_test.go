@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/testwait"
 	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -101,13 +102,13 @@ func TestNothingFollowsTheGoodbye(t *testing.T) {
 	frames := fx.Stats().Frames
 	c.send(append(request(protocol.OpPop, 2, nil), request(protocol.OpAck, 3, nil)...))
 	c.expect(2, nil)
-	waitFor(t, "the GOODBYE is written", func() bool {
+	testwait.Until(t, "the GOODBYE is written", func() bool {
 		lingers := false
 		fx.onLoop(func(l *loop) { lingers = l.peers[0].state == lingering })
 		return lingers
 	})
 	f.wake()
-	waitFor(t, "the wake ran", func() bool { return f.wakes.Load() > 0 })
+	testwait.Until(t, "the wake ran", func() bool { return f.wakes.Load() > 0 })
 	if why := c.expectGoodbye(protocol.Internal); why != "first" {
 		t.Errorf("the reason is %q", why)
 	}
@@ -122,7 +123,7 @@ func TestHalfCloseIsADisconnect(t *testing.T) {
 	if err := c.CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, "the connection is closed", func() bool { return fx.fake.closes.Load() == 1 })
+	testwait.Until(t, "the connection is closed", func() bool { return fx.fake.closes.Load() == 1 })
 	if _, _, err := c.read(); err != io.EOF {
 		t.Errorf("the client read %v", err)
 	}
@@ -157,7 +158,7 @@ func TestAClientThatDoesNotReadItsLastAnswersIsClosed(t *testing.T) {
 	fx := start(t, Options{}, f)
 	c := fx.greeted(smallReceiveBuffer)
 	c.send(request(protocol.OpPop, 2, nil))
-	waitFor(t, "it fails", func() bool { return fx.Stats().Goodbyes[protocol.Internal] == 1 })
+	testwait.Until(t, "it fails", func() bool { return fx.Stats().Goodbyes[protocol.Internal] == 1 })
 	fx.onLoop(func(*loop) {})
 	fx.clock.advance(DefaultSlowTimeout - 1)
 	fx.settle()
@@ -276,7 +277,7 @@ func TestAConnectionThatDiesInItsWriteIsClosedOnce(t *testing.T) {
 	<-inFrame
 	c.reset()
 	proceed <- struct{}{}
-	waitFor(t, "the connection is gone", func() bool { return fx.Stats().Connections == 0 })
+	testwait.Until(t, "the connection is gone", func() bool { return fx.Stats().Connections == 0 })
 	fx.settle()
 	if n := f.closes.Load(); n != 1 {
 		t.Errorf("the handler was called %d times", n)

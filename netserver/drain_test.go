@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/testwait"
 	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -52,7 +53,7 @@ func TestShutdownWaitsForOwedAnswers(t *testing.T) {
 	c.send(request(protocol.OpPop, 2, nil))
 	fx.hasRead(24 + 24)
 	ended := fx.shutdown(within(t, patience))
-	waitFor(t, "the handler was called", func() bool { return f.drains.Load() == 1 })
+	testwait.Until(t, "the handler was called", func() bool { return f.drains.Load() == 1 })
 
 	// New connections are refused, old ones still served.
 	late := fx.connect()
@@ -88,13 +89,13 @@ func TestShutdownWaitsForOutput(t *testing.T) {
 	c := fx.greeted(smallReceiveBuffer)
 	// Longer than a frame may be, but this client does not mind.
 	c.send(request(protocol.OpPop, 2, nil))
-	waitFor(t, "output waits", func() bool {
+	testwait.Until(t, "output waits", func() bool {
 		held := 0
 		fx.onLoop(func(l *loop) { held = l.peers[0].wire.buffered() })
 		return held > 0
 	})
 	ended := fx.shutdown(within(t, patience))
-	waitFor(t, "the handler was called", func() bool { return fx.fake.drains.Load() == 1 })
+	testwait.Until(t, "the handler was called", func() bool { return fx.fake.drains.Load() == 1 })
 	fx.settle()
 	stillRuns(t, ended)
 	stop := fx.keepTicking()

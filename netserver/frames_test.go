@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/internal/testsize"
+	"github.com/leasemq/leasemq/internal/testwait"
 	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -74,7 +75,7 @@ func TestFramesSplitAtEveryByteBoundary(t *testing.T) {
 		before := fx.Stats().BytesIn
 		c := fx.connect()
 		c.send(stream[:cut])
-		waitFor(t, "the first part was read", func() bool { return fx.Stats().BytesIn == before+uint64(cut) })
+		testwait.Until(t, "the first part was read", func() bool { return fx.Stats().BytesIn == before+uint64(cut) })
 		c.send(stream[cut:])
 		c.expect(1, nil)
 		c.expect(2, pattern(2, 30))
@@ -86,7 +87,7 @@ func TestFramesSplitAtEveryByteBoundary(t *testing.T) {
 	for _, b := range stream {
 		before := fx.Stats().BytesIn
 		c.send([]byte{b})
-		waitFor(t, "the byte was read", func() bool { return fx.Stats().BytesIn == before+1 })
+		testwait.Until(t, "the byte was read", func() bool { return fx.Stats().BytesIn == before+1 })
 	}
 	c.expect(1, nil)
 	c.expect(2, pattern(2, 30))

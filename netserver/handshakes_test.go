@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/testwait"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -21,7 +22,7 @@ func TestSilentHandshakesGiveWayAtTheCap(t *testing.T) {
 		defer c.Close()
 		flood = append(flood, c)
 	}
-	waitFor(t, "the flood has reached the cap", func() bool { return fx.Stats().Refused == 1+silent-limit })
+	testwait.Until(t, "the flood has reached the cap", func() bool { return fx.Stats().Refused == 1+silent-limit })
 
 	second, err := fx.dialTLS(testTLS(t).client)
 	if err != nil {
@@ -36,7 +37,7 @@ func TestSilentHandshakesGiveWayAtTheCap(t *testing.T) {
 	for _, c := range flood {
 		_ = c.Close()
 	}
-	waitFor(t, "only the clients are counted", func() bool { return fx.Stats().Connections == 3 && fx.served.Load() == 3 })
+	testwait.Until(t, "only the clients are counted", func() bool { return fx.Stats().Connections == 3 && fx.served.Load() == 3 })
 }
 
 func TestEvictedConnectionFreesItsPlaceAtOnce(t *testing.T) {

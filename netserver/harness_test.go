@@ -17,6 +17,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
+	"github.com/leasemq/leasemq/internal/testwait"
 	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -196,7 +197,7 @@ func (fx *fixture) tick() {
 // tickUntil ticks until cond holds.
 func (fx *fixture) tickUntil(what string, cond func() bool) {
 	fx.t.Helper()
-	waitFor(fx.t, what, func() bool {
+	testwait.Until(fx.t, what, func() bool {
 		fx.tick()
 		return cond()
 	})
@@ -223,7 +224,7 @@ func (fx *fixture) onLoop(f func(l *loop)) {
 // hasRead returns when the server has read n bytes in all and is done with them.
 func (fx *fixture) hasRead(n int) {
 	fx.t.Helper()
-	waitFor(fx.t, "the bytes were read", func() bool { return fx.Stats().BytesIn == uint64(n) })
+	testwait.Until(fx.t, "the bytes were read", func() bool { return fx.Stats().BytesIn == uint64(n) })
 	fx.onLoop(func(*loop) {})
 }
 
@@ -251,15 +252,6 @@ func (c *fakeClock) advance(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.now = c.now.Add(d)
-}
-
-func waitFor(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	for end := time.Now().Add(patience); !cond(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
 }
 
 // client is the other end of a connection.

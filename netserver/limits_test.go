@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/leasemq/leasemq/internal/testwait"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -27,7 +28,7 @@ func TestConnectionsOverTheCapAreToldAndClosed(t *testing.T) {
 		c.expect(2, nil)
 	}
 	_ = a.Close()
-	waitFor(t, "the first is gone", func() bool { return fx.Stats().Connections == 1 })
+	testwait.Until(t, "the first is gone", func() bool { return fx.Stats().Connections == 1 })
 	fx.greeted()
 	if st := fx.Stats(); st.Accepted != 3 || st.Refused != 1 || fx.fake.opens.Load() != 3 {
 		t.Errorf("counted %+v, the handler saw %d", st, fx.fake.opens.Load())
@@ -43,7 +44,7 @@ func TestAFloodOfRefusedConnectionsDoesNotLinger(t *testing.T) {
 	for range 2 * maxLingeringRefusals {
 		flood = append(flood, fx.connect()) // none of them closes
 	}
-	waitFor(t, "all were refused", func() bool { return fx.Stats().Refused == uint64(len(flood)) })
+	testwait.Until(t, "all were refused", func() bool { return fx.Stats().Refused == uint64(len(flood)) })
 	fx.onLoop(func(*loop) {})
 	if n := fx.Stats().Connections; n > 1+maxLingeringRefusals {
 		t.Errorf("%d connections are open", n)
@@ -52,7 +53,7 @@ func TestAFloodOfRefusedConnectionsDoesNotLinger(t *testing.T) {
 		c.expectGoodbye(protocol.TooManyConnections)
 		_ = c.Close()
 	}
-	waitFor(t, "they are gone", func() bool { return fx.Stats().Connections == 1 })
+	testwait.Until(t, "they are gone", func() bool { return fx.Stats().Connections == 1 })
 	if n := fx.lingeringRefusals.Load(); n != 0 {
 		t.Errorf("%d are still counted as lingering", n)
 	}
@@ -159,13 +160,13 @@ func TestAShortageOfDescriptorsPasses(t *testing.T) {
 		sa := &unix.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}, Port: portOf(fx)}
 		_ = unix.Connect(fd, sa)
 	}
-	waitFor(t, "an accept has failed", func() bool { return fx.Stats().FailedAccepts > 0 })
+	testwait.Until(t, "an accept has failed", func() bool { return fx.Stats().FailedAccepts > 0 })
 	first.send(request(protocol.OpAck, 2, nil))
 	first.expect(2, nil)
 	for _, fd := range ends {
 		_ = unix.Close(fd)
 	}
-	waitFor(t, "a connection is served again", func() bool {
+	testwait.Until(t, "a connection is served again", func() bool {
 		conn, err := net.Dial("tcp", fx.port().String())
 		if err != nil {
 			return false // this side, too, may lack a descriptor for a moment

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/leasemq/leasemq/internal/testwait"
 	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -36,7 +37,7 @@ func TestAPanicClosesOneConnection(t *testing.T) {
 			bad.send(append(request(protocol.OpPop, 2, pattern(2, 10)), request(protocol.OpAck, 3, nil)[:10]...))
 			bad.expectGoodbye(protocol.Internal)
 			_ = bad.Close()
-			waitFor(t, "the handler was called", func() bool { return f.closes.Load() == 1 })
+			testwait.Until(t, "the handler was called", func() bool { return f.closes.Load() == 1 })
 			other.send(request(protocol.OpAck, 2, nil)[10:])
 			other.expect(2, nil)
 			fx.onLoop(func(*loop) {
@@ -57,7 +58,7 @@ func TestAPanicInOpenClosesTheConnection(t *testing.T) {
 	c := fx.connect()
 	c.expectGoodbye(protocol.Internal)
 	_ = c.Close()
-	waitFor(t, "Close is called for what Open was called for", func() bool { return f.closes.Load() == 1 })
+	testwait.Until(t, "Close is called for what Open was called for", func() bool { return f.closes.Load() == 1 })
 }
 
 func TestAPanicInNewHandlerClosesTheConnection(t *testing.T) {
@@ -74,7 +75,7 @@ func TestAPanicInNewHandlerClosesTheConnection(t *testing.T) {
 	c.expectGoodbye(protocol.Internal)
 	_ = c.Close()
 	fx.greeted()
-	waitFor(t, "the first is gone", func() bool { return fx.Stats().Connections == 1 })
+	testwait.Until(t, "the first is gone", func() bool { return fx.Stats().Connections == 1 })
 	if n := fx.served.Load(); n != 1 {
 		t.Errorf("%d connections count against the cap, want 1", n)
 	}
@@ -89,7 +90,7 @@ func TestAPanicInWakeDrainAndPendingIsSurvived(t *testing.T) {
 	c := fx.greeted()
 	for id := uint64(2); id < 5; id++ {
 		f.wake()
-		waitFor(t, "the wake ran", func() bool { return f.wakes.Load() == int64(id-1) })
+		testwait.Until(t, "the wake ran", func() bool { return f.wakes.Load() == int64(id-1) })
 		c.send(request(protocol.OpAck, id, nil))
 		c.expect(id, nil)
 	}

@@ -6,7 +6,9 @@ import (
 	"runtime"
 	"syscall"
 	"testing"
+	"time"
 
+	"github.com/leasemq/leasemq/internal/testwait"
 	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -53,7 +55,7 @@ func TestASlowReaderIsNotServedAboveHighWater(t *testing.T) {
 	slow, other := fx.greeted(smallReceiveBuffer), fx.greeted()
 	heap := heapBytes()
 	slow.send(pops(2, n+2))
-	waitFor(t, "the slow reader is choked", func() bool {
+	testwait.Until(t, "the slow reader is choked", func() bool {
 		choked := false
 		fx.onLoop(func(l *loop) { choked = l.peers[0].choked })
 		return choked
@@ -89,7 +91,7 @@ func TestPopsOfOneBatchDoNotOverrunTheHighWaterMark(t *testing.T) {
 	fx := start(t, Options{}, big(protocol.MaxPopBytes))
 	c := fx.greeted(smallReceiveBuffer)
 	c.send(pops(2, 200))
-	waitFor(t, "the reader is choked", func() bool {
+	testwait.Until(t, "the reader is choked", func() bool {
 		choked := false
 		fx.onLoop(func(l *loop) { choked = l.peers[0].choked })
 		return choked
@@ -105,7 +107,7 @@ func TestASlowReaderIsClosedWhenItTakesNothing(t *testing.T) {
 	fx := start(t, Options{HighWater: 1 << 20}, big(512<<10))
 	slow, other := fx.greeted(smallReceiveBuffer), fx.greeted()
 	slow.send(pops(2, 100))
-	waitFor(t, "output waits", func() bool {
+	testwait.Until(t, "output waits", func() bool {
 		choked := false
 		fx.onLoop(func(l *loop) { choked = l.peers[0].choked })
 		return choked
@@ -183,7 +185,7 @@ func passSlowTimeout(fx *fixture) {
 	fx.t.Helper()
 	var p *peer
 	fx.onLoop(func(l *loop) { p = l.peers[0] })
-	waitFor(fx.t, "the slow reader is closed", func() bool {
+	testwait.Until(fx.t, "the slow reader is closed", func() bool {
 		var before, after uint64
 		var waited, closed bool
 		fx.onLoop(func(*loop) { before, waited = p.taken, p.backedUp })
@@ -200,16 +202,16 @@ func passSlowTimeout(fx *fixture) {
 // waitForStillOutput waits until the kernels accept no more of the first connection's output.
 func waitForStillOutput(fx *fixture) {
 	fx.t.Helper()
-	last, same := -1, 0
-	waitFor(fx.t, "the socket is full", func() bool {
+	last, same, changed := -1, 0, time.Now()
+	testwait.Until(fx.t, "the socket is full", func() bool {
 		held := 0
 		fx.tick()
 		fx.onLoop(func(l *loop) { held = l.peers[0].wire.buffered() + l.peers[0].wire.unacked() })
 		if held != last {
-			last, same = held, 0
+			last, same, changed = held, 0, time.Now()
 		}
 		same++
-		return same > 20
+		return same > 20 && time.Since(changed) > 25*time.Millisecond
 	})
 	fx.settle() // a tick has seen this
 }
@@ -241,7 +243,7 @@ func TestAboveTheHardCapTheConnectionIsClosed(t *testing.T) {
 	fx := start(t, Options{HardCap: hardCap}, f)
 	slow := fx.greeted(smallReceiveBuffer)
 	other := fx.greeted()
-	waitFor(t, "the slow reader is closed", func() bool {
+	testwait.Until(t, "the slow reader is closed", func() bool {
 		f.wake()
 		held := 0
 		fx.onLoop(func(l *loop) {

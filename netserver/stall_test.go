@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/testwait"
 	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -49,7 +50,7 @@ func TestLeftoverFramesAreHandledWithoutMoreBytes(t *testing.T) {
 	fx.hasRead(24 + len(stream) + 500)
 
 	g.wake() // the gate is still closed
-	waitFor(t, "the frame was refused again", func() bool { return g.refusals.Load() >= 2 })
+	testwait.Until(t, "the frame was refused again", func() bool { return g.refusals.Load() >= 2 })
 	if n := fx.Stats().Frames; n != 1 {
 		t.Fatalf("%d frames were accepted, want HELLO only", n)
 	}
@@ -81,7 +82,7 @@ func TestAStalledConnectionDoesNotStopAnother(t *testing.T) {
 	fx := start(t, Options{}, g.fake)
 	stalled, other := fx.greeted(), fx.greeted()
 	stalled.send(request(protocol.OpSend, 2, nil))
-	waitFor(t, "the frame was refused", func() bool { return g.refusals.Load() > 0 })
+	testwait.Until(t, "the frame was refused", func() bool { return g.refusals.Load() > 0 })
 	for id := uint64(2); id < 100; id++ {
 		other.send(request(protocol.OpAck, id, []byte("on")))
 		other.expect(id, []byte("on"))
@@ -173,7 +174,7 @@ func TestBackloggedTellsOfUnparsedBytes(t *testing.T) {
 	})
 
 	c.send(request(protocol.OpSend, 4, nil))
-	waitFor(t, "the frame was refused", func() bool { return g.refusals.Load() > 0 })
+	testwait.Until(t, "the frame was refused", func() bool { return g.refusals.Load() > 0 })
 	fx.onLoop(func(l *loop) {
 		if !l.peers[0].Backlogged() {
 			t.Error("not backlogged though a frame was refused")

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/testwait"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -12,7 +13,7 @@ func TestNoHelloEndsTheConnection(t *testing.T) {
 	fx := start(t, Options{}, &fake{})
 	silent, half := fx.connect(), fx.connect()
 	half.send(request(protocol.OpHello, 1, nil)[:10])
-	waitFor(t, "both are open", func() bool { return fx.Stats().Connections == 2 })
+	testwait.Until(t, "both are open", func() bool { return fx.Stats().Connections == 2 })
 	fx.hasRead(10)
 	fx.clock.advance(DefaultHelloTimeout - 1)
 	fx.settle()
@@ -77,7 +78,7 @@ func TestALoopWithNothingToWatchGetsNoTicks(t *testing.T) {
 		t.Fatal("an idle connection is watched")
 	}
 	c.send(request(protocol.OpSend, 2, nil)[:10])
-	waitFor(t, "the half frame is watched", func() bool { return pace(l.wanted.Load()) == paceSlow })
+	testwait.Until(t, "the half frame is watched", func() bool { return pace(l.wanted.Load()) == paceSlow })
 	c.send(request(protocol.OpSend, 2, nil)[10:])
 	c.expect(2, nil)
 	fx.settle()

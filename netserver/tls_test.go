@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/internal/logtest"
+	"github.com/leasemq/leasemq/internal/testwait"
 	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -217,13 +218,13 @@ func TestWhyHandshakesFail(t *testing.T) {
 		}
 		fx := startTLS(t, o, &fake{})
 		c := x.connect(fx)
-		waitFor(t, "it is counted as "+string(x.want), func() bool { return fx.Stats().HandshakesFailed[x.want] == 1 })
+		testwait.Until(t, "it is counted as "+string(x.want), func() bool { return fx.Stats().HandshakesFailed[x.want] == 1 })
 		if told := strings.Contains(log.String(), "status="+string(x.want)); told == (x.want == HandshakeClosed) {
 			t.Errorf("%s is logged: %t, in %q", x.want, told, log.String())
 		}
 		_ = c.tcp.Close()
 		fx.greeted() // without TLS
-		waitFor(t, "the connection is gone", func() bool { return fx.Stats().Connections == 1 && fx.served.Load() == 1 })
+		testwait.Until(t, "the connection is gone", func() bool { return fx.Stats().Connections == 1 && fx.served.Load() == 1 })
 		if st := fx.Stats(); st.TLSConnections != 0 || st.Handshakes != 0 || st.Accepted != 1 {
 			t.Errorf("%s: counted %+v", x.want, st)
 		}
@@ -305,7 +306,7 @@ func TestTLSAtThePortWithoutIt(t *testing.T) {
 func TestShutdownDoesNotWaitForHandshakes(t *testing.T) {
 	fx := startTLS(t, Options{HandshakeTimeout: time.Hour}, &fake{})
 	silent := dialTest(t, fx.TLSAddr().String())
-	waitFor(t, "it is there", func() bool { return fx.Stats().Connections == 1 })
+	testwait.Until(t, "it is there", func() bool { return fx.Stats().Connections == 1 })
 	if err := fx.Shutdown(within(t, patience)); err != nil {
 		t.Error(err)
 	}
@@ -322,8 +323,8 @@ func TestAFloodOverTheCapWithTLS(t *testing.T) {
 	for range flood {
 		dialTest(t, fx.TLSAddr().String())
 	}
-	waitFor(t, "all were refused", func() bool { return fx.Stats().Refused == flood })
-	waitFor(t, "most are closed", func() bool { return fx.Stats().Connections == 1+maxLingeringRefusals })
+	testwait.Until(t, "all were refused", func() bool { return fx.Stats().Refused == flood })
+	testwait.Until(t, "most are closed", func() bool { return fx.Stats().Connections == 1+maxLingeringRefusals })
 }
 
 // A connection from within the process is served like others, without a port.
@@ -344,5 +345,5 @@ func TestConnectNeedsNoPort(t *testing.T) {
 	go func() { _, _ = own.Write(request(protocol.OpSend, 2, big)) }()
 	c.expect(2, append([]byte("console "), big...))
 	_ = own.Close()
-	waitFor(t, "it is gone", func() bool { return fx.Stats().ClosedByClient == 1 })
+	testwait.Until(t, "it is gone", func() bool { return fx.Stats().ClosedByClient == 1 })
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/panjf2000/gnet/v2"
 
+	"github.com/leasemq/leasemq/internal/testwait"
 	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -39,7 +40,7 @@ func TestWakesBeforeTheRunAreOne(t *testing.T) {
 	wg.Wait()
 	proceed <- struct{}{}
 	c.expect(2, nil)
-	waitFor(t, "the wake ran", func() bool { return f.wakes.Load() > 0 })
+	testwait.Until(t, "the wake ran", func() bool { return f.wakes.Load() > 0 })
 	fx.settle()
 	if n := f.wakes.Load(); n != 1 {
 		t.Errorf("8,000 calls while the loop was busy led to %d runs", n)
@@ -57,7 +58,7 @@ func TestNoWakeIsLost(t *testing.T) {
 		stored.Store(i)
 		f.wake()
 		if i%100 == 0 {
-			waitFor(t, "the wake saw it", func() bool { return seen.Load() == i })
+			testwait.Until(t, "the wake saw it", func() bool { return seen.Load() == i })
 		}
 	}
 }

@@ -34,6 +34,7 @@ func TestBackgroundWorkBesideTraffic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e, err := broker.Open(broker.Options{
 			Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 128 << 10, SnapshotBytes: 256 << 10,
+			Clock:     NewClock(),
 			RingBytes: 1 << 20, Retention: broker.Retention{Age: 5 * time.Second}, Logger: slog.New(slog.DiscardHandler),
 		})
 		x, ctx := &together{t: t, e: e}, t.Context()

@@ -14,6 +14,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/testsize"
+	"github.com/leasemq/leasemq/internal/testwait"
 )
 
 type resources struct{ goroutines, descriptors, mappings int }
@@ -46,7 +47,7 @@ func TestChangesOfLeaderLeakNothing(t *testing.T) {
 		for range times {
 			next := names[changes%len(names)]
 			changes++
-			eventually(t, func() error {
+			testwait.NoError(t, func() error {
 				if nodes[next].leading.Load() != nil {
 					return nil
 				}
@@ -73,7 +74,7 @@ func TestChangesOfLeaderLeakNothing(t *testing.T) {
 	took := time.Since(began)
 	// Pools and files that are opened on demand vary a little. One leak for each change exceeds this.
 	const slack = 5
-	eventually(t, func() error {
+	testwait.NoError(t, func() error {
 		after := resourcesInUse(dirs...)
 		if after.goroutines > before.goroutines+slack || after.descriptors > before.descriptors+slack ||
 			after.mappings > before.mappings+slack {

@@ -18,6 +18,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/peer"
+	"github.com/leasemq/leasemq/internal/testwait"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -33,20 +34,6 @@ func must[T any](v T, err error) T {
 }
 
 func listen() net.Listener { return must(net.Listen("tcp", "127.0.0.1:0")) }
-
-// eventually repeats try until it succeeds. On a loaded machine the lead may move at any time.
-func eventually(t *testing.T, try func() error) {
-	t.Helper()
-	for began := time.Now(); ; time.Sleep(20 * time.Millisecond) {
-		err := try()
-		if err == nil {
-			return
-		}
-		if time.Since(began) > patience {
-			t.Fatal(err)
-		}
-	}
-}
 
 func nodeOptions(name, dir string, members map[string]string) Options {
 	return Options{Name: name, Members: members, Secret: []byte("the cluster's secret"), PeerTLS: true, Broker: broker.Options{
@@ -91,7 +78,7 @@ func run(t *testing.T, o Options) *Node {
 func awaitReady(t *testing.T, nodes map[string]*Node) {
 	t.Helper()
 	for _, n := range nodes {
-		eventually(t, func() error {
+		testwait.NoError(t, func() error {
 			if why := n.Unready(); why != "" {
 				return errors.New(why)
 			}
@@ -103,7 +90,7 @@ func awaitReady(t *testing.T, nodes map[string]*Node) {
 // wantAdmitted fails unless the leader lets a connection in, or asks for a log-in, as admitted says.
 func wantAdmitted(t *testing.T, admitted bool, connect func(context.Context) (net.Conn, error)) {
 	t.Helper()
-	eventually(t, func() error {
+	testwait.NoError(t, func() error {
 		c, err := client.Dial(t.Context(), "leader", client.Options{
 			Login: client.NoLogin, Logger: slog.New(slog.DiscardHandler),
 			Dialer: func(ctx context.Context, _ string) (net.Conn, error) { return connect(ctx) },
@@ -165,7 +152,7 @@ func TestAConnectedNodeLearnsOfTheFounding(t *testing.T) {
 	}
 	a.PeerPort, c.PeerPort = ports["a"], ports["c"]
 	nodes := map[string]*Node{"a": run(t, a), "c": run(t, c)}
-	eventually(t, func() error {
+	testwait.NoError(t, func() error {
 		for lane := range purposes {
 			if nodes["a"].links[linkKey{"c", lane}].conn.Load() == nil || nodes["c"].links[linkKey{"a", lane}].conn.Load() == nil {
 				return errNotConnected
@@ -174,7 +161,7 @@ func TestAConnectedNodeLearnsOfTheFounding(t *testing.T) {
 		return nil
 	})
 	b := must(New(nodeOptions("b", t.TempDir(), members)))
-	eventually(t, func() error {
+	testwait.NoError(t, func() error {
 		conn, err := b.endpoint.Dial(t.Context(), "a", peer.Control)
 		if err == nil {
 			conn.Close()
@@ -212,7 +199,7 @@ func TestStrangersAreRefused(t *testing.T) {
 		"never start a copy":      copyOf(nodes["b"]),
 	} {
 		stranger := must(New(nodeOptions("b", dir, nodes["a"].opts.Members)))
-		eventually(t, func() error {
+		testwait.NoError(t, func() error {
 			c, err := stranger.endpoint.Dial(t.Context(), "a", peer.Control)
 			if err == nil { // a copy is noticed only while the original is connected
 				c.Close()

@@ -16,6 +16,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/backup"
 	"github.com/leasemq/leasemq/internal/logtest"
+	"github.com/leasemq/leasemq/internal/testwait"
 )
 
 func dial(t *testing.T, nodes ...*Node) *client.Client {
@@ -54,7 +55,7 @@ func TestABackupContinuesAtAnotherLeader(t *testing.T) {
 			})
 			c, dir := dial(t, nodes["a"], nodes["b"], nodes["c"]), t.TempDir()
 			backUp := func() (r *backup.Report) {
-				eventually(t, func() (err error) {
+				testwait.NoError(t, func() (err error) {
 					r, err = backup.ToDirectory(t.Context(), c, dir, backup.Options{})
 					return err
 				})
@@ -64,7 +65,7 @@ func TestABackupContinuesAtAnotherLeader(t *testing.T) {
 			send(t, c, sent)
 			backUp()
 			for range 2 {
-				eventually(t, func() error {
+				testwait.NoError(t, func() error {
 					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 					defer cancel()
 					_, _, err := c.TransferLead(ctx, "")
@@ -111,7 +112,7 @@ func TestClosingTheEngineIsNoError(t *testing.T) {
 		o.Broker.SnapshotBytes, o.Broker.Logger = 64<<10, slog.New(slog.NewTextHandler(lines, nil))
 	})
 	var leader *Node
-	eventually(t, func() error {
+	testwait.NoError(t, func() error {
 		if leader = nodes[nodes["a"].replica.Status().Leader]; leader == nil || leader.leading.Load() == nil {
 			return ErrNoLeader
 		}
@@ -131,7 +132,7 @@ func TestClosingTheEngineIsNoError(t *testing.T) {
 		defer close(sending)
 		_, _ = c.Producer(client.ProducerOptions{}).Send(ctx, randomMessage(512<<10))
 	}()
-	eventually(t, func() error {
+	testwait.NoError(t, func() error {
 		if leader.replica.Status().Leader == leader.opts.Name || leader.leading.Load() != nil {
 			return errors.New("the node still leads")
 		}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/internal/peer"
+	"github.com/leasemq/leasemq/internal/testwait"
 )
 
 // Each founder derives the cluster's ID from the secret that it was started with.
@@ -21,7 +22,7 @@ func TestFoundersNeedTheSameSecret(t *testing.T) {
 	ob.Secret = []byte("another secret")
 	oa.PeerPort, oa.ExtraSecret = port, ob.Secret
 	a, b := run(t, oa), must(New(ob))
-	eventually(t, func() error {
+	testwait.NoError(t, func() error {
 		_, err := b.endpoint.Dial(t.Context(), "a", peer.Control)
 		if err == nil {
 			t.Fatal("a node without a cluster has accepted its extra secret")

@@ -3,9 +3,11 @@
 package testsize
 
 import (
+	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"runtime/debug"
 	"strconv"
 	"testing"
 )
@@ -40,6 +42,15 @@ func NeedTime(t testing.TB) {
 	t.Helper()
 	if Short() {
 		t.Skip("it takes long, and others do the same work")
+	}
+}
+
+// CollectLessOften trades memory for the CPU time of the garbage collector. It is for TestMain in packages whose tests
+// create many short-lived brokers or logs. It has no effect on benchmarks, or if GOGC is set.
+func CollectLessOften() {
+	flag.Parse()
+	if os.Getenv("GOGC") == "" && flag.Lookup("test.bench").Value.String() == "" {
+		debug.SetGCPercent(400)
 	}
 }
 
