@@ -35,10 +35,10 @@ const faint = `(() => {
 func TestContrast(t *testing.T) {
 	w := startWork(t)
 	b := openTab(t, w.url)
-	for _, scheme := range []string{"light", "dark"} {
-		call(b, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}}})
-		for _, address := range someOf(w) {
-			b.show(address)
+	for _, address := range someOf(w) {
+		b.show(address)
+		for _, scheme := range []string{"light", "dark"} {
+			call(b, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}}})
 			if texts := eval[[]string](b, faint); len(texts) > 0 {
 				t.Errorf("%q, %s: %q", address, scheme, texts)
 			}
@@ -63,10 +63,10 @@ func TestSmallScreen(t *testing.T) {
 func TestButtonsAreInSight(t *testing.T) {
 	w := startWork(t)
 	b := openTab(t, w.url)
-	for _, width := range []int64{700, 1000, 1400} {
-		b.run(chromedp.EmulateViewport(width, 800))
-		for _, address := range []string{"leases?group=cards", "consumers?group=cards", "failed?group=cards&each=1"} {
-			b.show(address)
+	for _, address := range []string{"leases?group=cards", "consumers?group=cards", "failed?group=cards&each=1"} {
+		b.show(address)
+		for _, width := range []int64{700, 1000, 1400} {
+			b.run(chromedp.EmulateViewport(width, 800))
 			hidden := eval[[]string](b, `[...document.querySelectorAll("td.actions button")].filter((x) =>
 				x.getBoundingClientRect().right > x.closest(".scroll").getBoundingClientRect().right).map((x) => x.textContent)`)
 			if len(hidden) > 0 {

@@ -43,7 +43,11 @@ func startBrowser() {
 		return
 	}
 	var path string
-	for _, name := range []string{"chromium", "google-chrome", "chromium-browser"} {
+	// The headless shell needs a quarter of the CPU time of a whole browser. Debian's script for it in /usr/bin is
+	// bypassed, because killing that script would leave the browser running.
+	for _, name := range []string{
+		"/usr/lib/chromium/chromium-headless-shell", "chrome-headless-shell", "chromium", "google-chrome", "chromium-browser",
+	} {
 		if found, err := exec.LookPath(name); err == nil {
 			path = found
 			break
@@ -53,7 +57,8 @@ func startBrowser() {
 		return
 	}
 	options := chromedp.DefaultExecAllocatorOptions[:len(chromedp.DefaultExecAllocatorOptions):len(chromedp.DefaultExecAllocatorOptions)]
-	options = append(options, chromedp.ExecPath(path), chromedp.Flag("disable-component-update", true), chromedp.WSURLReadTimeout(patience))
+	options = append(options, chromedp.ExecPath(path), chromedp.DisableGPU,
+		chromedp.Flag("disable-component-update", true), chromedp.WSURLReadTimeout(patience))
 	if os.Geteuid() == 0 {
 		options = append(options, chromedp.NoSandbox) // it does not start as root with one
 	}
@@ -183,6 +188,7 @@ func TestPages(t *testing.T) {
 	w.act("resume", url.Values{"group": {"cards"}}, http.StatusOK, nil)
 	w.leased.Progress("page 7 of 12")
 	b := openTab(t, w.url)
+	w.awaitNote("page 7 of 12")
 	for _, x := range []struct {
 		address string
 		want    []string

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"log/slog"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testwait"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/netserver"
 	"github.com/leasemq/leasemq/protocol"
@@ -156,15 +158,16 @@ func startWork(t *testing.T) *work {
 // awaitDeadCopies waits until the broker has copied the dead letters to their topic, which it does in the background.
 func (w *work) awaitDeadCopies() {
 	w.t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
+	testwait.Until(w.t, "the dead letters are copied", func() bool {
 		rows := w.rows("topics", url.Values{"q": {protocol.DeadLetterPrefix}})
-		if len(rows) == 1 && rows[0]["stored"] == strconv.Itoa(len(w.failed)) {
-			return
-		}
-		if time.Now().After(end) {
-			w.t.Fatalf("the dead letters are not copied: %v", rows)
-		}
-	}
+		return len(rows) == 1 && rows[0]["stored"] == strconv.Itoa(len(w.failed))
+	})
+}
+
+// awaitNote waits until a heartbeat has carried a note on the progress of the lease to the broker.
+func (w *work) awaitNote(note string) {
+	w.t.Helper()
+	testwait.Until(w.t, "the broker has the note", func() bool { return strings.Contains(fmt.Sprint(w.rows("leases", nil)), note) })
 }
 
 // ask asks the console a question and reads the answer into answer.

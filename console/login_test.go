@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testwait"
 )
 
 // addUsers makes ada, who may do everything, and guest, who may look.
@@ -155,17 +156,11 @@ func TestLogInsEnd(t *testing.T) {
 
 	w.console.logins.idle = 100 * time.Millisecond
 	first.logIn("ada", "s3cret", http.StatusOK)
-	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
+	testwait.Until(t, "the idle login has ended", func() bool {
 		w.console.logins.mu.Lock()
-		n := len(w.console.logins.byHash)
-		w.console.logins.mu.Unlock()
-		if n == mostLogins-1 {
-			break
-		}
-		if time.Now().After(end) {
-			t.Fatalf("%d log-ins", n)
-		}
-	}
+		defer w.console.logins.mu.Unlock()
+		return len(w.console.logins.byHash) == mostLogins-1
+	})
 	first.get("groups", http.StatusUnauthorized)
 }
 
@@ -175,6 +170,7 @@ func TestLogInForm(t *testing.T) {
 	b := openTab(t, w.url)
 	b.shows("payments")
 	w.addUsers()
+	b.do(`dispatchEvent(new Event("renew"))`)
 	const form = `document.querySelector("#login [name=%s]")`
 	b.until(fmt.Sprintf(form, "user"))
 	for _, password := range []string{"wrong", "s3cret"} {

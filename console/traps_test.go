@@ -22,6 +22,8 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testsize"
+	"github.com/leasemq/leasemq/internal/testwait"
 )
 
 // Faults that pages of other job queues had.
@@ -201,7 +203,7 @@ func TestDelayedMessageDoesNotMakeAGroupLate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const delay = 3 * time.Second
+	const delay = time.Second
 	before := time.Now()
 	producer := w.client.Producer(client.ProducerOptions{})
 	for _, d := range []time.Duration{0, delay, 24 * time.Hour} {
@@ -220,17 +222,9 @@ func TestDelayedMessageDoesNotMakeAGroupLate(t *testing.T) {
 	if r := row(); (r["ready"] != "0" || r["oldest_s"] != 0.0) && time.Since(before) < delay {
 		t.Errorf("nothing is ready: %v", r)
 	}
-	for r := row(); ; r = row() {
-		if r["ready"] == "1" {
-			if oldest, most := r["oldest_s"].(float64), (time.Since(before) - delay).Seconds(); oldest > most+0.1 {
-				t.Errorf("the oldest message waits for %g s, and was visible for at most %g s", oldest, most)
-			}
-			return
-		}
-		if time.Since(before) > patience {
-			t.Fatal("the message does not become visible")
-		}
-		time.Sleep(20 * time.Millisecond)
+	testwait.Until(t, "the message is ready", func() bool { return row()["ready"] == "1" })
+	if oldest, most := row()["oldest_s"].(float64), (time.Since(before) - delay).Seconds(); oldest > most+0.1 {
+		t.Errorf("the oldest message waits for %g s, and was visible for at most %g s", oldest, most)
 	}
 }
 
@@ -297,6 +291,7 @@ func TestPageUnderASubPath(t *testing.T) {
 
 // A tab that is open for a week makes neither the page nor the server grow.
 func TestOpenTabTakesNoMemory(t *testing.T) {
+	testsize.NeedLong(t, "it shows 160 pages")
 	w := startWork(t)
 	b := openTab(t, w.url)
 	b.do(`document.getElementById("refresh").value = "0"`)
@@ -344,7 +339,7 @@ func TestOpenTabTakesNoMemory(t *testing.T) {
 func TestOpenTabAndARestart(t *testing.T) {
 	w := startWork(t)
 	b := openTab(t, w.url)
-	b.do(`document.getElementById("refresh").value = "2"; window.same = true`)
+	b.do(`document.getElementById("refresh").value = "2"; window.same = true; dispatchEvent(new Event("renew"))`)
 	b.until(`document.querySelector("td a")`)
 	b.do(`new MutationObserver(() => { window.negative ||= /-\d/.test(document.getElementById("top").innerText); }).observe(document.getElementById("top"), { childList: true })`)
 	w.stop()

@@ -11,6 +11,7 @@ func TestLeasesFitASmallLaptop(t *testing.T) {
 	w := startWork(t)
 	w.leased.Progress("page 7 of 12")
 	b := openTab(t, w.url)
+	w.awaitNote("page 7 of 12")
 	b.open("leases?group=cards")
 	b.shows("page 7 of 12")
 	for _, width := range []int64{1100, 1280} {
