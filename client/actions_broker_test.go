@@ -210,7 +210,7 @@ func TestEveryActionIsNoted(t *testing.T) {
 		if got := actionsOf(t, operator, client.ActionFilter{Group: "billing", Topic: "orders", Max: 3}); len(got) != 3 || got[0].Name != "dlq drop" {
 			t.Errorf("of a group and a topic: %d", len(got))
 		}
-		time.Sleep(time.Hour)
+		time.Sleep(2 * time.Minute)
 		if err := operator.PurgeTopic(ctx, "new"); err != nil {
 			t.Fatal(err)
 		}

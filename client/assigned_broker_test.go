@@ -267,7 +267,10 @@ func TestAssignedOverARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		open := func() *house {
-			e, err := broker.Open(broker.Options{Dir: dir, IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 4 << 20, RingBytes: 4 << 20, Verify: true})
+			e, err := broker.Open(broker.Options{
+				Dir: dir, IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 4 << 20, RingBytes: 4 << 20, Verify: true,
+				Clock: brokertest.NewClock(),
+			})
 			if err != nil {
 				t.Fatal(err)
 			}

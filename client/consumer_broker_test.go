@@ -35,6 +35,7 @@ func inHouse(t *testing.T, f func(t *testing.T, h *house)) {
 	synctest.Test(t, func(t *testing.T) {
 		e, err := broker.Open(broker.Options{
 			Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 4 << 20, RingBytes: 4 << 20, Verify: true,
+			Clock: brokertest.NewClock(),
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -202,7 +203,7 @@ func TestALongJob(t *testing.T) {
 func TestConsumersJoinWhileLeasesRun(t *testing.T) {
 	testsize.NeedTime(t)
 	inHouse(t, func(t *testing.T, h *house) {
-		const n = 1000
+		n := testsize.Choose(200, 200, 1000)
 		c, _ := h.process()
 		defer c.Close()
 		h.send(c, "jobs", n)
@@ -237,7 +238,7 @@ func TestConsumersJoinWhileLeasesRun(t *testing.T) {
 		}
 		close(finish)
 		time.Sleep(time.Minute)
-		if got := first.Stats(); got.Acked != n || got.Refused != 0 || got.Cancelled != 0 {
+		if got := first.Stats(); got.Acked != uint64(n) || got.Refused != 0 || got.Cancelled != 0 {
 			t.Errorf("got %+v", got)
 		}
 		for _, r := range append(others, first) {

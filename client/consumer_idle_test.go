@@ -21,7 +21,10 @@ import (
 func TestManyIdleConsumers(t *testing.T) {
 	const consumers, soon = 1000, 50 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
-		e, err := broker.Open(broker.Options{Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 64 << 20})
+		e, err := broker.Open(broker.Options{
+			Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 64 << 20,
+			Clock: brokertest.NewClock(),
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

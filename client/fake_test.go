@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/protocol"
 	"go.uber.org/goleak"
 )
@@ -24,6 +25,7 @@ func TestMain(m *testing.M) {
 		sinkProcess()
 		return
 	}
+	testsize.CollectLessOften()
 	// The compressors make channels at their first use, which must not be in the bubble of one test.
 	for _, c := range []codec.Compression{codec.Zstd, codec.S2} {
 		x := codec.Message{Body: make([]byte, 1000)}

@@ -23,6 +23,7 @@ func TestSharedSessionOutlivesItsProcess(t *testing.T) {
 		}
 		e, err := broker.Open(broker.Options{
 			Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 1 << 20, RingBytes: 4 << 20,
+			Clock: brokertest.NewClock(),
 		})
 		check(err)
 		defer e.Close()

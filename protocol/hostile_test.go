@@ -55,14 +55,15 @@ func TestLengthsAreNotTrusted(t *testing.T) {
 			for at := 0; at+4 <= len(whole); at++ {
 				b := bytes.Clone(whole)
 				binary.LittleEndian.PutUint32(b[at:], claim)
-				used := ^uint64(0) // the least of several runs: the runtime allocates beside them now and then
-				for range 3 {
+				// The runtime allocates in the background now and then, so a high result is measured again.
+				limit, used := uint64(64*len(b)+8192), ^uint64(0)
+				for try := 0; try < 3 && used > limit; try++ {
 					m := newBody(v.body)
 					before := allocated()
 					_ = m.Decode(b) // some claims hit a field that may be anything
-					used = min(used, allocated()-before)
+					used = allocated() - before
 				}
-				if used > uint64(64*len(b)+8192) {
+				if used > limit {
 					t.Fatalf("%s: %d bytes with %#x at %d allocate %d", v.name, len(b), claim, at, used)
 				}
 			}

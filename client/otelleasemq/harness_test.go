@@ -67,6 +67,7 @@ func (s *stage) startBroker() {
 	var err error
 	s.engine, err = broker.Open(broker.Options{
 		Dir: s.dir, IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 4 << 20, RingBytes: 4 << 20, Verify: true,
+		Clock: brokertest.NewClock(),
 	})
 	s.check(err)
 	s.server.Store(brokertest.New(s.engine))
