@@ -110,6 +110,11 @@ func TestClosingTheEngineIsNoError(t *testing.T) {
 	lines := new(logtest.Buffer)
 	nodes := startClusterWith(t, func(o *Options) {
 		o.Broker.SnapshotBytes, o.Broker.Logger = 64<<10, slog.New(slog.NewTextHandler(lines, nil))
+		o.OnEngine = func(engine *broker.Engine) {
+			if engine == nil {
+				time.Sleep(200 * time.Millisecond) // as when a request for metrics still uses the engine
+			}
+		}
 	})
 	var leader *Node
 	testwait.NoError(t, func() error {
