@@ -80,7 +80,9 @@ func TestCloseDiscardsAChangeThatWasGivenUp(t *testing.T) {
 			return
 		}
 		defer conn.Close()
-		answer := protocol.BeginFrame(nil, protocol.Header{Opcode: protocol.OpHello, Flags: protocol.FlagAnswer, RequestID: 1<<64 - 1})
+		answer := protocol.BeginFrame(nil, protocol.Header{
+			Opcode: protocol.OpHello, Flags: protocol.FlagAnswer, RequestID: 1<<64 - 1,
+		})
 		answer = (&protocol.HelloAnswer{Version: protocol.Version, CreditBytes: 1 << 20}).Append(answer)
 		protocol.EndFrame(answer, 0)
 		_, _ = conn.Write(answer)
