@@ -28,6 +28,10 @@ func (j *Journal) Await(ctx context.Context, position uint64) error {
 // the cluster has written none yet, the position is 0 or lies before the cluster's founding.
 func (j *Journal) LastEntry() uint64 { return j.lastEntry }
 
+// CommittedAtOpen returns a position below which the files of a cluster node proved all records to be committed when it
+// was opened. A snapshot is published, and a segment deleted, only after the records that justify that are committed.
+func (j *Journal) CommittedAtOpen() uint64 { return j.committed }
+
 // needsUpgrade returns the refusal of a write whose format the members of the cluster have not agreed on.
 func (j *Journal) needsUpgrade(what string) error {
 	advice := "try again in a few seconds"

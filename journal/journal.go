@@ -89,6 +89,8 @@ type Journal struct {
 	diverged      atomic.Bool  // a panic has left the state inconsistent with the log
 	snaps         snapshots
 	lastEntry     uint64 // see LastEntry
+	openedAt      uint64 // position of the first record when the log was opened
+	committed     uint64 // see CommittedAtOpen
 
 	mu      sync.Mutex
 	tx      Tx
@@ -144,6 +146,9 @@ func (j *Journal) replay(r *mmaplog.Record) error {
 		if err := tx.shadow.Apply(&r.Header, r.Assigned, r.Payload); err != nil {
 			return err
 		}
+	}
+	if r.Header.Type == codec.TypeRetain && tx.State.Topics.LogStart()/j.segmentBytes < j.openedAt/j.segmentBytes {
+		j.committed = r.Header.Position + 1 // a segment that the state still needs was deleted after this record
 	}
 	if err := tx.State.Apply(&r.Header, r.Assigned, r.Payload); err != nil {
 		return err

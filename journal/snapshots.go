@@ -329,7 +329,7 @@ func (j *Journal) loadSnapshot(found *mmaplog.Found) (mmaplog.From, error) {
 		from.Durable = max(s.durable, j.o.Quorum.Flushed())
 	}
 	// A cluster node publishes a snapshot only when an entry covers it. Unless the replay finds one, it ends here.
-	j.lastEntry = from.LastPosition
+	j.lastEntry, j.openedAt, j.committed = from.LastPosition, found.First, from.Position
 	if err := j.o.Found(found, from); err != nil {
 		return from, err
 	}

@@ -70,9 +70,9 @@ type Quorum interface {
 
 // Store is an open engine as the Raft loop sees it. Its methods take the journal lock.
 type Store interface {
-	// Opened returns the position of the last ENTRY record that the log had when it was opened, and that of the snapshot
-	// from which it was replayed. Either is 0 if there was none.
-	Opened() (lastEntry, snapshot uint64)
+	// Opened returns the position of the last ENTRY record that the log had when it was opened, or 0, and the result of
+	// journal.Journal.CommittedAtOpen.
+	Opened() (lastEntry, committed uint64)
 	// ReceiptKey returns the secret with which the engine signs receipts.
 	ReceiptKey() []byte
 	// NewestSnapshot returns the position and the size of the newest snapshot, or zeroes.

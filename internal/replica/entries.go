@@ -92,15 +92,15 @@ func openEntryLog(log *mmaplog.Log, base, lastEntry uint64, onDamage func(uint64
 	return l, err
 }
 
-// knownCommit returns an index that is certainly committed: the last entry names one, and a snapshot is published only
-// when the records before it are committed.
-func (l *entryLog) knownCommit(snapshot uint64) (uint64, error) {
+// knownCommit returns an index that is certainly committed: the last entry names one, and the caller knows that the
+// records below a position are committed.
+func (l *entryLog) knownCommit(position uint64) (uint64, error) {
 	commit := l.last.Commit
 	for ; commit < l.last.Index; commit++ {
 		next, err := l.get(commit + 1)
 		if err != nil && err != raft.ErrCompacted {
 			return 0, err
-		} else if err == nil && next.Begin >= snapshot {
+		} else if err == nil && next.Begin >= position {
 			break
 		}
 	}

@@ -107,11 +107,11 @@ func (n *instance) newPeer(name string) *peerState {
 	return &peerState{link: k, added: time.Now()}
 }
 
-// startRaft creates the Raft node for the log as it was opened.
-func (n *instance) startRaft(snapshot uint64) error {
+// startRaft creates the Raft node for the log as it was opened. The records below committedBelow are committed.
+func (n *instance) startRaft(committedBelow uint64) error {
 	s := &n.opens
 	n.vote, n.wallAheadMs, n.members, n.doubt = [2]uint64{s.Term, s.Vote}, s.WallAheadMs, s.Members, s.Doubt
-	known, err := n.entries.knownCommit(snapshot)
+	known, err := n.entries.knownCommit(committedBelow)
 	if err != nil {
 		return fmt.Errorf("read the last Raft entries: %w", err)
 	}
@@ -123,7 +123,7 @@ func (n *instance) startRaft(snapshot uint64) error {
 		return fmt.Errorf("read the committed Raft entry %d: %w", n.commit, err)
 	}
 	members := s.Members
-	if committed.Members != 0 && committed.Members >= snapshot { // the node may have stopped before it applied that
+	if committed.Members != 0 && committed.Members >= committedBelow { // the node may have stopped before it applied that
 		c, err := n.readChange(committed)
 		if err != nil {
 			return fmt.Errorf("read the members at position %d: %w", committed.Members, err)

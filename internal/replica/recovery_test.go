@@ -217,6 +217,32 @@ func TestNodeThatIsOnlyBehindKeepsItsVote(t *testing.T) {
 	}
 }
 
+// The last entry of a log names a commit index that may precede the record that allowed the last deletion.
+func TestCopyFromARestartedNodeHasTheLogThatItsStateNeeds(t *testing.T) {
+	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
+	tell(t, small, func(t *testing.T, s *story) {
+		behind, other := s.others(s.first)[0], s.others(s.first)[1]
+		behind.kill()
+		s.overfill()
+		e, _ := s.first.serving()
+		first := e.Log().First()
+		s.first.disk.SetFault(func(op, name string) error {
+			if op == "syncdir" && e.Log().First() > first {
+				s.first.disk.Freeze()
+			}
+			return nil
+		})
+		for range 10 {
+			must(t, s.producer.SendAsync(s.ctx, &client.Message{Topic: "filler", Body: make([]byte, 10<<10)}, func(client.SendResult, error) {}))
+		}
+		s.eventually("the leader has deleted one more segment", time.Minute, s.first.disk.Frozen)
+		s.first.kill()
+		other.kill()
+		s.healOnly(s.first, behind)
+		s.eventually("it is ready", time.Minute, behind.isReady)
+	})
+}
+
 func TestPowerFailsAtEachStepOfCatchingUp(t *testing.T) {
 	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
 	tell(t, small, func(t *testing.T, s *story) {

@@ -330,7 +330,7 @@ func (r *Replica) open(ctx context.Context) (n *instance, err error) {
 			return n, err
 		}
 	}
-	lastEntry, snapshot := n.store.Opened()
+	lastEntry, committedBelow := n.store.Opened()
 	onDamage := func(position uint64) { go n.restoreFrom(position, position+1) }
 	if n.entries, err = openEntryLog(log, base, lastEntry, onDamage); err != nil {
 		return n, fmt.Errorf("read the last Raft entry: %w", err)
@@ -338,7 +338,7 @@ func (r *Replica) open(ctx context.Context) (n *instance, err error) {
 	if n.entries.log.Appended() > n.entries.last.end() {
 		return n, errReopen
 	}
-	if err := n.startRaft(snapshot); err != nil {
+	if err := n.startRaft(committedBelow); err != nil {
 		return n, err
 	}
 	r.current.Store(n)

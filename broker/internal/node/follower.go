@@ -68,8 +68,8 @@ func (f *follower) finishFollowing(tx *journal.Tx) {
 }
 
 // Opened implements quorum.Store.
-func (f *follower) Opened() (lastEntry, snapshot uint64) {
-	return f.Journal.LastEntry(), f.Log.Recovery().From
+func (f *follower) Opened() (lastEntry, committed uint64) {
+	return f.Journal.LastEntry(), f.Journal.CommittedAtOpen()
 }
 
 // ReceiptKey implements quorum.Store.
