@@ -171,6 +171,39 @@ func TestHeartbeatsDoNotWaitForDisks(t *testing.T) {
 	})
 }
 
+func TestGrantThatWaitsForItsCommitTellsTheTimeThatIsLeft(t *testing.T) {
+	tell(t, nil, func(t *testing.T, s *story) {
+		must(t, s.CreateGroupWith(s.ctx, "prompt", client.GroupOptions{BackOff: client.BackOffNone}))
+		session, err := s.Register(s.ctx, "prompt", client.RegisterOptions{})
+		must(t, err)
+		// The first lease ends, and the waiting pop gets the message while nothing can be committed.
+		s.send("again")
+		_, err = session.Pop(s.ctx, client.PopOptions{Topic: topic, Invisible: time.Second})
+		must(t, err)
+		time.AfterFunc(500*time.Millisecond, func() {
+			for _, x := range s.nodes {
+				x.stalled.Store(true)
+			}
+		})
+		time.AfterFunc(20*time.Second, func() {
+			for _, x := range s.nodes {
+				x.stalled.Store(false)
+			}
+		})
+		second, err := session.Pop(s.ctx, client.PopOptions{Topic: topic, Invisible: 30 * time.Second, Await: 30 * time.Second})
+		must(t, err)
+		var left time.Duration
+		for lease, err := range s.Leases(s.ctx, "prompt", client.LeaseQuery{}) {
+			must(t, err)
+			left = lease.Left
+		}
+		const tick = 250 * time.Millisecond // of the broker's lease clock
+		if believed := time.Until(second.Deliveries[0].Deadline()); believed > left+tick || believed < left/2 {
+			t.Errorf("the lease has %v left, and the client counts on %v", left, believed)
+		}
+	})
+}
+
 func TestFrozenLeaderEndsNoSession(t *testing.T) {
 	tell(t, nil, func(t *testing.T, s *story) {
 		s.send("one")

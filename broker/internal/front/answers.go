@@ -39,6 +39,7 @@ type gatedAnswer struct {
 	frame    []byte
 	chunk    *chunk // nil if the frame has its own buffer
 	output   int    // bytes that are counted in output.granted
+	queuedMs int64  // the lease clock when the answer began to wait for its gate
 	push     bool   // the frame answers no request
 	released bool   // the answer has already waited for its gate
 }
@@ -134,7 +135,7 @@ func (l *Loop) deliver(c *conn, out []byte, at int, a gatedAnswer) {
 	switch {
 	case l.front.mayLeave(&a) && !passes:
 	case !l.front.HasFailed.Load():
-		a.conn, a.frame = c, out[at:]
+		a.conn, a.frame, a.queuedMs = c, out[at:], l.front.Lease.Now()
 		l.queue(a)
 		return
 	case a.push:
@@ -196,6 +197,7 @@ func (l *Loop) release() {
 func (l *Loop) sendKept(a *gatedAnswer) {
 	if c := a.conn; !c.closed {
 		c.keep(-len(a.frame))
+		l.ageLeases(a)
 		out := c.peer.Room(len(a.frame))
 		l.deliver(c, append(out, a.frame...), len(out), gatedAnswer{Call: a.Call, gate: a.gate, output: a.output, push: a.push, released: a.released})
 	} else if !a.push {

@@ -1,6 +1,11 @@
 package front
 
-import "github.com/leasemq/leasemq/broker/internal/leader"
+import (
+	"math"
+
+	"github.com/leasemq/leasemq/broker/internal/leader"
+	"github.com/leasemq/leasemq/protocol"
+)
 
 // Answer implements leader.Receiver.
 func (c *conn) Answer(w *leader.Pop) {
@@ -38,6 +43,19 @@ func (l *Loop) finishPop(c *conn, w *leader.Pop) {
 			}
 		})
 	})
+}
+
+// ageLeases deducts from the leases in a POP answer the time for which it has waited for its gate. Heartbeats overtake
+// such an answer, so a client whose pop has waited cannot know how old the grants are.
+func (l *Loop) ageLeases(a *gatedAnswer) {
+	if !a.released || a.push || a.Code != protocol.OpPop {
+		return
+	}
+	if waitedMs := l.front.Lease.Now() - a.queuedMs; waitedMs > 0 {
+		if h, err := protocol.ParseHeader(a.frame); err == nil && h.Status == protocol.OK {
+			protocol.AgePopAnswer(a.frame[protocol.HeaderBytes:], uint32(min(waitedMs, math.MaxUint32)))
+		}
+	}
 }
 
 // NewPop implements leader.Receiver.
