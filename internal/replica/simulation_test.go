@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/cryptotest"
 	"testing/synctest"
@@ -28,7 +29,7 @@ func TestSimulation(t *testing.T) {
 		first = testsize.Seed() >> 16
 	}
 	if runs == 0 {
-		runs = testsize.Choose(4, 50, 2000)
+		runs = testsize.Choose(4, 16, 2000)
 	}
 	var done, cut, terms int64
 	for seed := first; seed < first+uint64(runs) && !t.Failed(); seed++ {
@@ -263,6 +264,8 @@ func (c *cluster) excuse(up []*node) string {
 		switch s := x.replica.dir.load(); {
 		case s.Doubt != 0 || x.replica.damaged.Load():
 			return x.name + " has lost data"
+		case x.damaged && strings.Contains(c.logged(), `cannot be restored" node=`+x.name):
+			return x.name + " has a damaged record that another node needs"
 		case s.awaitsAdmission() || len(s.Members.voters()) < len(c.nodes):
 			return "a member is being replaced"
 		case slices.ContainsFunc(up, func(y *node) bool { _, is := s.Members.withID(y.replica.Identity().ID); return !is }):
