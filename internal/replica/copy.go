@@ -41,6 +41,8 @@ type manifest struct {
 	SourceTerm uint64 `json:"source_term"`
 	Leader     string `json:"leader"`
 	LastIndex  uint64 `json:"last_index"`
+	// ClockMs is a lower bound of the cluster's delay clock, or 0 if the source knows none.
+	ClockMs int64 `json:"clock_ms,omitempty"`
 }
 
 // manifestFor describes a copy for the member that asks. It returns nil if this node cannot provide one now.
@@ -60,6 +62,11 @@ func (n *instance) manifestFor(request *note) *manifest {
 	}
 	if m.Snapshot, m.SnapshotBytes = n.store.NewestSnapshot(); m.Snapshot == 0 && m.First > 0 {
 		return nil
+	}
+	if ahead, ok := n.store.WallAheadMs(); ok {
+		m.ClockMs = n.r.clock.Wall().UnixMilli() - ahead - clockMarginMs
+	} else if n.wallAheadMs != nil {
+		m.ClockMs = n.r.clock.Wall().UnixMilli() - *n.wallAheadMs
 	}
 	return m
 }
@@ -140,7 +147,10 @@ func (c *copier) run(floor uint64) error {
 		if term := max(c.Term, c.SourceTerm); term > s.Term {
 			s.Term, s.Vote = term, 0
 		}
-		s.Phase, s.Former, s.Floor, s.WallAheadMs = "", 0, 0, nil
+		if c.ClockMs != 0 { // the node may be elected before it has followed a leader
+			s.WallAheadMs = new(c.answeredMs - c.ClockMs)
+		}
+		s.Phase, s.Former, s.Floor = "", 0, 0
 		s.Base, s.Members, s.ReceiptKey = c.Base, c.Members, c.ReceiptKey
 	})
 }

@@ -40,9 +40,10 @@ func isDamage(err error) bool {
 
 // source is a node's answer to a request for a manifest.
 type source struct {
-	*manifest // nil if the node offers no copy
-	from      *link
-	isOld     bool // it runs an old release
+	*manifest  // nil if the node offers no copy
+	from       *link
+	isOld      bool  // it runs an old release
+	answeredMs int64 // by this node's wall clock
 }
 
 func (s *source) leads() bool { return s.manifest != nil && s.Leader == s.from.name }
@@ -63,7 +64,7 @@ func (r *Replica) findSource(ctx context.Context) (best source, answers []source
 			if answer.Format == 0 && answer.Manifest != nil { // of an old release, only the leader answers
 				answer.Manifest.Leader = k.name
 			}
-			results <- &source{answer.Manifest, k, answer.Format == 0}
+			results <- &source{answer.Manifest, k, answer.Format == 0, r.clock.Wall().UnixMilli()}
 		}()
 	}
 	for range r.links {

@@ -217,6 +217,28 @@ func TestNodeThatIsOnlyBehindKeepsItsVote(t *testing.T) {
 	}
 }
 
+// A node can be elected right after its copy, and must then not deliver delayed messages early.
+func TestCopyTellsTheClustersTime(t *testing.T) {
+	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
+	tell(t, small, func(t *testing.T, s *story) {
+		x := s.others(s.first)[0]
+		x.kill()
+		s.overfill()
+		x.skew = time.Hour
+		x.start()
+		for _, copies := range []bool{true, false} { // the check must precede the next append
+			for began := time.Now(); (x.replica.Identity().Phase != "") != copies; time.Sleep(100 * time.Microsecond) {
+				if time.Since(began) > 10*time.Second {
+					t.Fatal("the node does not catch up with a copy")
+				}
+			}
+		}
+		if bound := x.replica.dir.load().WallAheadMs; bound == nil || *bound < time.Hour.Milliseconds() {
+			t.Error("the node does not know that its wall clock is an hour ahead")
+		}
+	})
+}
+
 // The last entry of a log names a commit index that may precede the record that allowed the last deletion.
 func TestCopyFromARestartedNodeHasTheLogThatItsStateNeeds(t *testing.T) {
 	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
