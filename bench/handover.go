@@ -167,27 +167,31 @@ func (h *handover) killAll() {
 	}
 }
 
-// feed sends jobs until ctx ends.
+// feed sends jobs until ctx ends. Jobs that become due during a send follow in one batch, so that a slow disk does not
+// lower the rate below what keeps the workers busy.
 func (h *handover) feed(ctx context.Context) {
 	producer := h.client.Producer(client.ProducerOptions{})
-	every := time.NewTicker(jobEvery)
+	began, every := time.Now(), time.NewTicker(jobEvery)
 	defer every.Stop()
-	for n := 0; ; n++ {
+	for n := 0; ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-every.C:
 		}
-		body := fmt.Sprintf("job-%d %v", n, jobLength)
+		var jobs []*client.Message
+		for due := int(time.Since(began) / jobEvery); n < due || len(jobs) == 0; n++ {
+			jobs = append(jobs, &client.Message{Body: fmt.Appendf(nil, "job-%d %v", n, jobLength)})
+		}
 		// Once begun it is waited for: a send whose outcome is unknown cannot be counted.
-		_, err := producer.Send(context.WithoutCancel(ctx), &client.Message{Topic: handoverTopic, Body: []byte(body)})
+		_, err := producer.SendBatch(context.WithoutCancel(ctx), handoverTopic, jobs)
 		h.mu.Lock()
 		if err != nil {
 			h.unsent = err
 			h.mu.Unlock()
 			return
 		}
-		h.sent++
+		h.sent += len(jobs)
 		h.mu.Unlock()
 	}
 }
