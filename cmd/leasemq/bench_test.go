@@ -14,6 +14,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testsize"
 )
 
 // The keys are relied on by scripts.
@@ -324,6 +325,9 @@ func TestBenchDeaths(t *testing.T) {
 	for _, how := range []string{"", "--frozen --waiting", "--assigned"} {
 		t.Run("deaths"+how, func(t *testing.T) {
 			t.Parallel()
+			if how == "" {
+				testsize.NeedLong(t, "the other variants also wait for a session timeout")
+			}
 			args := "bench deaths --embedded --io staged --workers 1500 --queues 4 --session-timeout 6s -o json " + how
 			report := checkRate(t, leasemq(t, nil, append(strings.Fields(args), "--dir", t.TempDir())...), 1500)
 			checkHeartbeats(t, report)

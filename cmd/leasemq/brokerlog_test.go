@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -20,7 +21,7 @@ func loggingBroker(t *testing.T, args ...string) (*exec.Cmd, *bufio.Reader, io.C
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := exec.Command(program, append([]string{"broker", "--listen", "127.0.0.1:0", "--data", t.TempDir(), "--io", "staged", "--segment-size", "32MiB"}, args...)...)
+	c := exec.Command(program, slices.Concat([]string{"broker", "--listen", "127.0.0.1:0", "--data", t.TempDir()}, quickStartFlags, args)...)
 	log, err := c.StderrPipe()
 	if err != nil {
 		t.Fatal(err)

@@ -24,14 +24,13 @@ func brokerWithFaults(t *testing.T, dir, inject string) *bench.Child {
 	}
 	// -D leaves the broker the direct child, so that it is the broker that is killed at the end of the test.
 	call, _, _ := strings.Cut(inject, ":")
-	b, err := bench.StartChild(within(t), bench.ChildOptions{
-		Program: strace, Dir: dir, Args: []string{"--io", "staged"},
+	b, err := tryBroker(t, bench.ChildOptions{
+		Program: strace, Dir: dir,
 		Command: []string{"-D", "-f", "-o", os.DevNull, "-e", "trace=" + call, "-e", "inject=" + inject, self, "broker"},
 	})
 	if err != nil {
 		t.Skipf("processes cannot be traced here: %v", err)
 	}
-	t.Cleanup(func() { b.Kill() })
 	return b
 }
 

@@ -188,7 +188,7 @@ func lives(t *testing.T, b *bench.Child, c *client.Client) {
 // it frees space and takes sends again, without a restart. A kill on the full disk and one afterwards lose nothing.
 func TestFullDiskHealsByConsuming(t *testing.T) {
 	t.Parallel()
-	onSmallDisks(t, func(t *testing.T, disk string) {
+	onSmallDisks(t, "", func(t *testing.T, disk string) {
 		b := startOnSmallDisk(t, disk, "")
 		c := dial(t, b)
 		if err := c.CreateTopic(within(t), "t", 4); err != nil {
@@ -235,7 +235,7 @@ func TestFullDiskHealsByConsuming(t *testing.T) {
 // Given a full disk, deleting the topic that fills it frees the space, though nobody has consumed it.
 func TestFullDiskHealsByDeletingTheTopic(t *testing.T) {
 	t.Parallel()
-	onSmallDisks(t, func(t *testing.T, disk string) {
+	onSmallDisks(t, "btrfs", func(t *testing.T, disk string) {
 		b := startOnSmallDisk(t, disk, "")
 		c := dial(t, b)
 		if err := c.CreateTopic(within(t), "t", 4); err != nil {
@@ -260,7 +260,7 @@ func TestFullDiskHealsByDeletingTheTopic(t *testing.T) {
 // sessions; it can be killed and started; and it goes on by itself when there is room.
 func TestDiskFilledByOthersHeals(t *testing.T) {
 	t.Parallel()
-	onSmallDisks(t, func(t *testing.T, disk string) {
+	onSmallDisks(t, "xfs", func(t *testing.T, disk string) {
 		b := startOnSmallDisk(t, disk, "")
 		c := dial(t, b)
 		if err := c.CreateTopic(within(t), "t", 4); err != nil {
@@ -310,7 +310,7 @@ func TestDiskFilledByOthersHeals(t *testing.T) {
 func TestFullDiskIsDrained(t *testing.T) {
 	t.Parallel()
 	const leased = 50
-	onSmallDisks(t, func(t *testing.T, disk string) {
+	onSmallDisks(t, "ext4", func(t *testing.T, disk string) {
 		b := startOnSmallDisk(t, disk, "")
 		c := dial(t, b)
 		if err := c.CreateTopic(within(t), "t", 4); err != nil {
@@ -443,7 +443,7 @@ func fillWithBallast(t *testing.T, b *bench.Child, path string) {
 func TestDiskFilledByOthersBeforeTheFirstSnapshotIsDrained(t *testing.T) {
 	t.Parallel()
 	const batches, perBatch = 40, 1000
-	onSmallDisks(t, func(t *testing.T, disk string) {
+	onSmallDisks(t, "", func(t *testing.T, disk string) {
 		b := startOnSmallDisk(t, disk, "", "--snapshot-every", "256MiB")
 		c := dial(t, b)
 		if err := c.CreateTopic(within(t), "t", 4); err != nil {

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -37,6 +38,7 @@ func TestMain(m *testing.M) {
 	os.Setenv(verifyEnv, "1")
 	os.Setenv(configEnv, os.DevNull) // this machine may have a configuration
 	prepareCompressors()
+	debug.SetGCPercent(400)                        // commands make much garbage and keep little
 	slog.SetDefault(slog.New(slog.DiscardHandler)) // clients log there
 	// Most tests with processes wait more than they compute. A -parallel on the command line overrides this.
 	flag.Set("test.parallel", strconv.Itoa(max(runtime.GOMAXPROCS(0), 6)))
@@ -117,15 +119,22 @@ func startProgram(t *testing.T, program, dir, listen string, args ...string) *be
 	if listen == "" && runtime.GOOS == "linux" {
 		listen = reservedAddr(t) // the port must stay free while the broker is down
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	// The io mode is given since a probe of the disk for each test would only take time.
-	b, err := bench.StartChild(ctx, bench.ChildOptions{
-		Program: program, Dir: dir, Listen: listen,
-		Args: append([]string{"--io", "staged", "--segment-size", "32MiB"}, args...),
-	})
+	b, err := tryBroker(t, bench.ChildOptions{Program: program, Dir: dir, Listen: listen, Args: args})
 	if err != nil {
 		t.Fatal(err)
+	}
+	return b
+}
+
+// quickStartFlags save a broker the probe of the disk, and most of the writing of empty segments.
+var quickStartFlags = []string{"--io", "staged", "--segment-size", "8MiB"}
+
+// tryBroker is startBroker with all options, for a broker that may refuse to start.
+func tryBroker(t *testing.T, o bench.ChildOptions) (*bench.Child, error) {
+	o.Args = slices.Concat(quickStartFlags, o.Args)
+	b, err := bench.StartChild(within(t), o)
+	if err != nil {
+		return nil, err
 	}
 	t.Cleanup(func() {
 		if err := b.Kill(); err != nil {
@@ -135,7 +144,7 @@ func startProgram(t *testing.T, program, dir, listen string, args ...string) *be
 			t.Logf("last lines of broker %d:\n%s", b.PID(), b.LastLines())
 		}
 	})
-	return b
+	return b, nil
 }
 
 // restart kills a broker as kill -9 does and starts it again, on the same directory and port.

@@ -89,7 +89,7 @@ func TestLeasesSurviveKill(t *testing.T) {
 func TestSecondBrokerOnADirectory(t *testing.T) {
 	t.Parallel()
 	b := startBroker(t, t.TempDir(), "")
-	_, err := bench.StartChild(within(t), bench.ChildOptions{Dir: b.Dir})
+	_, err := tryBroker(t, bench.ChildOptions{Dir: b.Dir})
 	if err == nil || !strings.Contains(err.Error(), "exit status 1") ||
 		!strings.Contains(err.Error(), fmt.Sprintf("in use by another leasemq broker (pid %d)", b.PID())) {
 		t.Errorf("a second broker says: %v", err)
@@ -121,7 +121,7 @@ func TestPortInUse(t *testing.T) {
 	t.Parallel()
 	b := startBroker(t, t.TempDir(), "")
 	dir := t.TempDir()
-	_, err := bench.StartChild(within(t), bench.ChildOptions{Dir: dir, Listen: b.Addr})
+	_, err := tryBroker(t, bench.ChildOptions{Dir: dir, Listen: b.Addr})
 	if err == nil || !strings.Contains(err.Error(), "exit status 1") || !strings.Contains(err.Error(), b.Addr+" is in use by another process") {
 		t.Errorf("a broker on a port in use says: %v", err)
 	}

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -50,9 +49,7 @@ func TestALogIsLookedIntoCheckedAndRepaired(t *testing.T) {
 	position := int64(third["position"].(float64))
 	damage(t, filepath.Join(b.Dir, "log", fmt.Sprintf("%020d.log", 0)), position+70)
 	// then the broker does not start, and says what to do;
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	if _, err := bench.StartChild(ctx, bench.ChildOptions{Dir: b.Dir, Args: []string{"--io", "staged"}}); err == nil {
+	if _, err := tryBroker(t, bench.ChildOptions{Dir: b.Dir}); err == nil {
 		t.Fatal("a broker starts on a damaged log")
 	}
 	found := log(exitError, "verify")

@@ -47,12 +47,12 @@ func TestListenWithoutIPv6(t *testing.T) {
 	}
 	result, end := make(chan started), make(chan struct{})
 	defer close(end)
-	ctx, dir := within(t), t.TempDir()
+	dir := t.TempDir()
 	go func() {
 		runtime.LockOSThread() // for ever: nobody else can use this thread
 		s := started{refused: withoutIPv6()}
 		if s.refused == nil {
-			s.b, s.err = bench.StartChild(ctx, bench.ChildOptions{Dir: dir, Listen: ":0", Args: []string{"--listen-anywhere", "--io", "staged", "--segment-size", "32MiB"}})
+			s.b, s.err = tryBroker(t, bench.ChildOptions{Dir: dir, Listen: ":0", Args: []string{"--listen-anywhere"}})
 		}
 		result <- s
 		<-end // the broker ends with the thread that has started it

@@ -21,6 +21,13 @@ var update = flag.Bool("update", false, "write the generated parts of docs/refer
 
 const regenerate = "go test ./cmd/leasemq ./httpserver -run TestReference -update"
 
+// parallelUnlessUpdating keeps tests that write the same page from running at the same time.
+func parallelUnlessUpdating(t *testing.T) {
+	if !*update {
+		t.Parallel()
+	}
+}
+
 // upToDate fails the test if the file differs from want. With -update it writes the file instead.
 func upToDate(t *testing.T, path, want string) {
 	t.Helper()
@@ -61,6 +68,7 @@ func markdownHeader(titles ...string) string {
 }
 
 func TestReferenceCommands(t *testing.T) {
+	parallelUnlessUpdating(t)
 	index, sections := markdownHeader("Command", "Purpose"), ""
 	var visit func(c *cobra.Command)
 	visit = func(c *cobra.Command) {
@@ -83,6 +91,7 @@ func TestReferenceCommands(t *testing.T) {
 }
 
 func TestReferenceSettings(t *testing.T) {
+	parallelUnlessUpdating(t)
 	table := markdownHeader("Setting", "Default", "Values", "Reload", "Description")
 	eachSetting(func(f *pflag.Flag) {
 		live, values := "", possibleOf(f)
@@ -133,6 +142,7 @@ var limitTexts = map[string][2]string{
 }
 
 func TestReferenceBrokerLimits(t *testing.T) {
+	parallelUnlessUpdating(t)
 	table := markdownHeader("Limit", "Default", "Range", "What it counts", "When it is reached")
 	for _, name := range broker.LimitNames() {
 		texts, ok := limitTexts[name]
@@ -150,6 +160,7 @@ func TestReferenceBrokerLimits(t *testing.T) {
 }
 
 func TestReferenceUserLimits(t *testing.T) {
+	parallelUnlessUpdating(t)
 	table := markdownHeader("Limit", "Unit", "What it counts", "Range")
 	for _, x := range protocol.UserLimitTypes {
 		text := func(n uint64) string { return protocol.UserLimit{Number: x.Number, Value: n}.ValueText() }
@@ -159,6 +170,7 @@ func TestReferenceUserLimits(t *testing.T) {
 }
 
 func TestReferenceFixedLimits(t *testing.T) {
+	parallelUnlessUpdating(t)
 	size := func(bytes int) string {
 		switch {
 		case bytes%(1<<20) == 0:

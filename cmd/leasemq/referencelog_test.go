@@ -77,6 +77,7 @@ func attributeKeys(args []ast.Expr) (keys []string) {
 }
 
 func TestReferenceLogMessages(t *testing.T) {
+	parallelUnlessUpdating(t)
 	logCall := regexp.MustCompile(`(?:^|\.)[lL]og(?:ger)?(?:\(\))?\.(Error|Warn|Info)$`)
 	rows := map[string]map[string]bool{"Error": {}, "Warn": {}, "Info": {}}
 	inspectBrokerSource(t, func(node ast.Node) {
@@ -102,7 +103,7 @@ func TestReferenceLogMessages(t *testing.T) {
 
 // An operator searches the page for the text in the log, so each explained message must occur in the source code.
 func TestReferenceExplainsRealLogMessages(t *testing.T) {
-	t.Parallel()
+	parallelUnlessUpdating(t)
 	var texts strings.Builder
 	inspectBrokerSource(t, func(node ast.Node) {
 		if text := literalText(node); text != ellipsis {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/logtest"
 )
 
 // awaitLine reads a log until a line has all of words.
@@ -171,27 +172,19 @@ func TestBrokersOfToolsHaveNoSettingsOfTheMachine(t *testing.T) {
 func TestHangupReadsTheMetricsTokenAgain(t *testing.T) {
 	t.Parallel()
 	token := writeConfig(t, "old\n")
-	log, into, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer log.Close()
-	defer into.Close()
-	b, err := bench.StartChild(within(t), bench.ChildOptions{Dir: t.TempDir(), Log: into, Args: []string{
-		"--io", "staged", "--segment-size", "1MiB", "--config", writeConfig(t, "http: 127.0.0.1:0\n"), "--metrics-token-file", token,
+	var log logtest.Buffer
+	b, err := tryBroker(t, bench.ChildOptions{Dir: t.TempDir(), Log: &log, Args: []string{
+		"--config", writeConfig(t, "http: 127.0.0.1:0\n"), "--metrics-token-file", token,
 	}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer b.Kill()
-	log.SetReadDeadline(time.Now().Add(patience))
-	lines := bufio.NewReader(log)
-	url := metricsAt.FindStringSubmatch(awaitLine(t, lines, "metrics at"))[1] + "/metrics"
+	url := metricsAt.FindStringSubmatch(log.Take())[1] + "/metrics"
 	for _, content := range []string{"new\n", ""} { // an empty file changes nothing
 		if err := errors.Join(os.WriteFile(token, []byte(content), 0o600), syscall.Kill(b.PID(), syscall.SIGHUP)); err != nil {
 			t.Fatal(err)
 		}
-		awaitLine(t, lines, "configuration read again")
+		awaitText(t, "configuration read again", log.Take)
 		for bearer, want := range map[string]int{"old": http.StatusUnauthorized, "new": http.StatusOK} {
 			request, _ := http.NewRequestWithContext(within(t), http.MethodGet, url, nil)
 			request.Header.Set("Authorization", "Bearer "+bearer)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"syscall"
 	"testing"
@@ -133,8 +134,8 @@ func newBroker(t *testing.T, args ...string) *simulatedBroker {
 	var f brokerFlags
 	flags := pflag.NewFlagSet("broker", pflag.ContinueOnError)
 	f.define(flags)
-	defaults := []string{"--data", t.TempDir(), "--io", "staged", "--fsync", "never", "--segment-size", "8MiB"}
-	if err := flags.Parse(append(defaults, args...)); err != nil {
+	args = slices.Concat(quickStartFlags, []string{"--data", t.TempDir(), "--fsync", "never"}, args)
+	if err := flags.Parse(args); err != nil {
 		t.Fatal(err)
 	}
 	b := &simulatedBroker{Addr: networks.get(t).newAddr(), Dir: f.data, t: t}

@@ -32,23 +32,23 @@ var xfs = diskKind{"xfs", 300, []string{"mkfs.xfs", "-q"}} // the least that mkf
 
 var btrfs = diskKind{"btrfs", 192, []string{"mkfs.btrfs", "-q", "-m", "single"}}
 
-// sampleDisk is the file system, beside the one in memory, that is tested when not all of them are.
-var sampleDisk = smallDisks[1+testsize.Seed()%uint64(len(smallDisks)-1)].name
-
 type diskKind struct {
 	name     string
 	imageMiB int64 // what is above smallDiskMiB is filled before the test
 	mkfs     []string
 }
 
-// onSmallDisks runs a test on each of them that can be mounted here.
-func onSmallDisks(t *testing.T, test func(t *testing.T, disk string)) {
+// onSmallDisks runs a test on tmpfs and on the file system named sample, which may be empty. A long run tests all.
+func onSmallDisks(t *testing.T, sample string, test func(t *testing.T, disk string)) {
 	if runtime.GOOS != "linux" || os.Geteuid() != 0 {
 		t.Skip("only root on Linux can mount a small file system")
 	}
 	for _, d := range smallDisks {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
+			if d.mkfs != nil && d.name != sample {
+				testsize.NeedLong(t, "another file system covers this")
+			}
 			test(t, smallDisk(t, d))
 		})
 	}
@@ -63,7 +63,7 @@ func TestADiskThatIsTooSmallForTheLog(t *testing.T) {
 	}
 	const advice = "too small for log files of 32 MiB each"
 	start := func(dir string) (*bench.Child, error) {
-		return bench.StartChild(within(t), bench.ChildOptions{Dir: dir, Args: []string{"--io", "staged"}})
+		return tryBroker(t, bench.ChildOptions{Dir: dir, Args: []string{"--segment-size", "32MiB"}})
 	}
 	if _, err := start(filepath.Join(mounted(t, "-t", "tmpfs", "-o", "size=8m", "tmpfs"), "data")); err == nil || !strings.Contains(err.Error(), advice) {
 		t.Errorf("on a disk of 8 MiB: %v", err)
@@ -73,7 +73,6 @@ func TestADiskThatIsTooSmallForTheLog(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { b.Kill() })
 	var r result
 	eventually(t, patience, "a send is refused with the advice", func() error { // it may time out before the first answer
 		r = leasemq(t, nil, "send", "--topic", "jobs", "--addr", b.Addr, "--timeout", "1s", "x")
@@ -99,9 +98,7 @@ func smallDisk(t *testing.T, d diskKind) string {
 	if d.mkfs == nil {
 		return mounted(t, "-t", "tmpfs", "-o", fmt.Sprintf("size=%dm", smallDiskMiB), "tmpfs")
 	}
-	if testsize.Short() || !testsize.Long() && d.name != sampleDisk {
-		t.Skip("the one in memory does, or that and a sample: " + sampleDisk)
-	}
+	testsize.NeedTime(t)
 	if _, err := exec.LookPath(d.mkfs[0]); err != nil {
 		t.Skipf("not tested on %s: no %s here", d.name, d.mkfs[0])
 	}

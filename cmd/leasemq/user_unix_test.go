@@ -91,11 +91,10 @@ func TestStoryOfUsers(t *testing.T) {
 	}
 	dir := t.TempDir()
 	var log logtest.Buffer
-	b, err := bench.StartChild(within(t), bench.ChildOptions{Dir: filepath.Join(dir, "data"), Args: []string{"--io", "staged", "--segment-size", "32MiB"}, Log: &log})
+	b, err := tryBroker(t, bench.ChildOptions{Dir: filepath.Join(dir, "data"), Log: &log})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { b.Kill() })
 	at(t, b, "", "topic", "create", "orders")
 	at(t, b, "", "group", "create", "billing")
 

@@ -183,6 +183,9 @@ func TestFrozenWorkers(t *testing.T) {
 	}{{1, false}, {50, true}} {
 		t.Run(fmt.Sprintf("%d, restart %t", x.workers, x.restart), func(t *testing.T) {
 			t.Parallel()
+			if !x.restart {
+				testsize.NeedLong(t, "the variant with a restart covers this")
+			}
 			n := min(x.workers, testsize.Choose(6, 12, 50))
 			// Given workers in the middle of two jobs each, under leases of an hour,
 			b := startBroker(t, t.TempDir(), "")
