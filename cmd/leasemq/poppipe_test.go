@@ -30,7 +30,7 @@ func shell(t *testing.T, b *bench.Child, line string) (stdout, stderr string) {
 		t.Fatal(err)
 	}
 	var out, errs strings.Builder
-	c := exec.CommandContext(within(t), "sh", "-c", line, program, b.Addr)
+	c := exec.CommandContext(t.Context(), "sh", "-c", line, program, b.Addr)
 	c.Stdout, c.Stderr = &out, &errs
 	if err := c.Run(); err != nil {
 		t.Fatalf("%s: %v\n%s", line, err, errs.String())

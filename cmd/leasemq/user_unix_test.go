@@ -96,7 +96,7 @@ func TestStoryOfUsers(t *testing.T) {
 		t.Fatal(err)
 	}
 	at(t, b, "", "topic", "create", "orders")
-	at(t, b, "", "group", "create", "billing")
+	at(t, b, "", "group", "create", "billing", "--session-timeout", "5m") // it outlasts a slow change of password
 
 	sh := startTypist(t, dir, addrEnv+"="+b.Addr)
 	does := func(block string) {
@@ -124,7 +124,7 @@ func TestStoryOfUsers(t *testing.T) {
 		t.Cleanup(func() { c.Close() })
 		return c
 	}
-	ctx, stop := context.WithCancel(within(t))
+	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	var sent, handled atomic.Int64
 	worker := program("billing").Consumer("billing", "orders", client.ConsumerOptions{Workers: 2})
