@@ -70,7 +70,7 @@ func TestInvalidMessageRefusesItsWholeRequest(t *testing.T) {
 			wire.Code_BAD_MESSAGE_ID:    func(m *wire.Message) { m.Header = nil },
 			wire.Code_BAD_TAG:           func(m *wire.Message) { m.Header.Tag = &long },
 			wire.Code_BAD_MESSAGE_GROUP: func(m *wire.Message) { m.Header.MessageGroup = &long },
-			wire.Code_KIND_CONFLICT:     func(m *wire.Message) { m.Header.Kind = 6 },
+			wire.Code_KIND_CONFLICT:     func(m *wire.Message) { m.Header.Kind = 5 },
 			wire.Code_BAD_PROPERTY:      func(m *wire.Message) { m.Properties = map[string]string{propertyGzip: ""} },
 			wire.Code_PROPERTIES_TOO_LARGE: func(m *wire.Message) {
 				m.Properties = map[string]string{"p": strings.Repeat(long, 64)}

@@ -39,6 +39,7 @@ type consumerKey struct {
 type consumer struct {
 	consumerKey
 	registering *semaphore.Weighted
+	pushed      pushedReplies
 
 	// These fields are guarded by consumerTable.mu.
 	session      *client.Session // nil while detached
@@ -80,13 +81,29 @@ func (t *consumerTable) acquire(c caller, group, id string) *consumer {
 			x.info, x.grace = describeClient(c.language)
 		}
 		x.presentUntil = time.Now().Add(silenceLimit)
+		x.pushed.noteCall(c.via)
 	}
 	return x
 }
 
+// find returns the entry of a consumer, or nil.
+func (t *consumerTable) find(key consumerKey) *consumer {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.all[key]
+}
+
+// presence reports whether x is still in the table, and whether its client is present.
+func (t *consumerTable) presence(x *consumer) (known, present bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	known = t.all[x.consumerKey] == x
+	return known, known && time.Now().Before(x.presentUntil)
+}
+
 func describeClient(language string) (info string, grace time.Duration) {
 	switch language {
-	case "JAVA":
+	case languageJava:
 		return "RocketMQ client for Java", shortGrace
 	case languageNode:
 		return "RocketMQ client for Node.js", shortGrace

@@ -63,6 +63,7 @@ type Gateway struct {
 
 	consumers consumerTable
 	producers producerTable
+	refusals  refusalLog
 
 	mu        sync.Mutex
 	upstreams map[string]*upstream // by user

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"sync"
 
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
@@ -27,24 +28,25 @@ func newHandshaker(g *Gateway) handshaker { return handshaker{credentials.NewTLS
 
 func (h handshaker) Clone() credentials.TransportCredentials { return h }
 
-func (h handshaker) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+func (h handshaker) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	first := make([]byte, 1)
-	if _, err := io.ReadFull(conn, first); err != nil {
+	if _, err := io.ReadFull(raw, first); err != nil {
 		return nil, nil, err
 	}
-	conn = &peekedConn{conn, io.MultiReader(bytes.NewReader(first), conn)}
+	conn := newClientConn(raw, first)
 	from := conn.RemoteAddr().String()
 	var reason string
 	switch {
 	case first[0] == firstOfTLS:
 		secured, info, err := h.TransportCredentials.ServerHandshake(conn)
 		if err == nil {
-			return secured, info, nil
+			return secured, connInfo{info, conn}, nil
 		}
 		reason = "tls"
 		h.g.log.Warn("a TLS handshake failed", "from", from, "error", err)
 	case first[0] == firstOfHTTP2 && h.g.opts.Plaintext:
-		return insecure.NewCredentials().ServerHandshake(conn)
+		plain, info, err := insecure.NewCredentials().ServerHandshake(conn)
+		return plain, connInfo{info, conn}, err
 	case first[0] == firstOfHTTP2:
 		reason = "plaintext"
 		h.g.log.Warn("refused a client without TLS: enable TLS in the client, or set --allow-plaintext", "from", from)
@@ -60,10 +62,29 @@ func (h handshaker) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthIn
 	return nil, nil, errors.New("connection refused: " + reason)
 }
 
-// peekedConn is a connection whose first byte has been read and is read again.
-type peekedConn struct {
+// clientConn is the connection of a client.
+type clientConn struct {
 	net.Conn
-	r io.Reader
+	r          io.Reader // begins with the bytes that the handshake has read ahead
+	closed     chan struct{}
+	markClosed func()
 }
 
-func (c *peekedConn) Read(b []byte) (int, error) { return c.r.Read(b) }
+func newClientConn(raw net.Conn, readAhead []byte) *clientConn {
+	c := &clientConn{Conn: raw, r: io.MultiReader(bytes.NewReader(readAhead), raw), closed: make(chan struct{})}
+	c.markClosed = sync.OnceFunc(func() { close(c.closed) })
+	return c
+}
+
+func (c *clientConn) Read(b []byte) (int, error) { return c.r.Read(b) }
+
+func (c *clientConn) Close() error {
+	c.markClosed()
+	return c.Conn.Close()
+}
+
+// connInfo tells the handler of a call on which connection the call has arrived.
+type connInfo struct {
+	credentials.AuthInfo
+	conn *clientConn
+}

@@ -211,6 +211,13 @@ func (g *testGateway) wantLog(text string) {
 	}
 }
 
+func (g *testGateway) wantMetric(line string) {
+	g.w.Helper()
+	if !strings.Contains(g.get("/metrics").Body.String(), "\nleasemq_gateway_"+line+"\n") {
+		g.w.Errorf("the metrics lack %s", line)
+	}
+}
+
 func (g *testGateway) get(path string) *httptest.ResponseRecorder {
 	page := httptest.NewRecorder()
 	g.Handler().ServeHTTP(page, httptest.NewRequest("GET", path, nil))
@@ -234,7 +241,8 @@ func (g *testGateway) client(id string, options ...grpc.DialOption) *testClient 
 	}, options...)...)
 	g.w.check(err)
 	g.w.Cleanup(func() { conn.Close() })
-	return &testClient{w: g.w, id: id, conn: conn, headers: metadata.Pairs("x-mq-client-id", id, "x-mq-language", "JAVA")}
+	headers := metadata.Pairs("x-mq-client-id", id, "x-mq-language", "JAVA", "x-mq-client-version", "5.2.2")
+	return &testClient{w: g.w, id: id, conn: conn, headers: headers}
 }
 
 func (c *testClient) sign(key, secret string) *testClient {
@@ -351,6 +359,15 @@ func (c *testClient) receiveBy(r *wire.ReceiveRequest) []*wire.Message {
 func (c *testClient) receive(lease, wait time.Duration) []*wire.Message {
 	c.w.Helper()
 	return c.receiveBy(receiveRequest(lease, wait))
+}
+
+// receiveAll repeats a receive until it returns nothing.
+func (c *testClient) receiveAll(r *wire.ReceiveRequest) (all []*wire.Message) {
+	c.w.Helper()
+	for got := c.receiveBy(r); len(got) > 0; got = c.receiveBy(r) {
+		all = append(all, got...)
+	}
+	return all
 }
 
 // receiveOne expects exactly one message, with this body, within a minute.

@@ -114,15 +114,16 @@ type caller struct {
 	*upstream
 	id       string // the client's id, which is also its consumer id
 	language string
+	via      *clientConn
 }
 
 // authenticate identifies the client of a call by the call's headers.
 func (g *Gateway) authenticate(ctx context.Context) (caller, error) {
+	from, _ := peer.FromContext(ctx)
 	var user string
 	if keys := g.keys.Load(); keys != nil {
 		var ok bool
 		if user, ok = keys.verify(header(ctx, "authorization"), header(ctx, "x-mq-date-time")); !ok {
-			from, _ := peer.FromContext(ctx)
 			g.log.Warn("refused a call without a valid access key", "from", from.Addr.String())
 			return caller{}, errBadKey
 		}
@@ -134,7 +135,7 @@ func (g *Gateway) authenticate(ctx context.Context) (caller, error) {
 	case header(ctx, "x-mq-namespace") != "":
 		return caller{}, errNamespace
 	}
-	return caller{g.upstreamOf(user), consumerID(id), header(ctx, "x-mq-language")}, nil
+	return caller{g.upstreamOf(user), consumerID(id), header(ctx, "x-mq-language"), from.AuthInfo.(connInfo).conn}, nil
 }
 
 func header(ctx context.Context, name string) string {

@@ -27,9 +27,19 @@ const (
 	propertyTrace       = ownPrefix + "trace"       // the trace context
 	propertyGzip        = ownPrefix + "gzip"        // present if the sender compressed the body
 	propertyTransaction = ownPrefix + "transaction" // the client id of the sender
+	propertyPriority    = ownPrefix + "priority"    // the sender's number
 
 	// propertyDeadKey is where the broker keeps the unique key of a message in a dead-letter topic.
 	propertyDeadKey = "leasemq-dead-unique-key"
+)
+
+// propertyToken gives a consumer the fencing token of its delivery, in decimal. It is never stored.
+const propertyToken = "leasemq-fencing-token"
+
+// RocketMQ's priorities run from 0 to 9 by default, and a higher one is more urgent.
+const (
+	lowestNormalPriority = 4
+	lowestHighPriority   = 7
 )
 
 // toBroker translates a message that a client has sent.
@@ -38,7 +48,7 @@ func toBroker(m *wire.Message, sender string) (*client.Message, error) {
 		return nil, err
 	}
 	h := m.Header
-	out := &client.Message{Tag: h.GetTag(), OrderKey: h.GetMessageGroup(), UniqueKey: h.Id, Body: m.Body}
+	out := &client.Message{Tag: h.GetTag(), OrderKey: h.GetMessageGroup(), Body: m.Body}
 	add := func(name, value string) {
 		out.Properties = append(out.Properties, client.Property{Name: name, Value: value})
 	}
@@ -46,9 +56,11 @@ func toBroker(m *wire.Message, sender string) (*client.Message, error) {
 		if name == "" || len(name) > protocol.MaxFieldBytes || strings.HasPrefix(name, ownPrefix) {
 			return nil, refuse(wire.Code_BAD_PROPERTY, "the property name %.64q is empty, too long or reserved", name)
 		}
-		add(name, m.Properties[name])
+		if name != propertyToken { // consumers copy the properties of a message when they forward it
+			add(name, m.Properties[name])
+		}
 	}
-	add(propertyBorn, strconv.FormatInt(h.BornAt.AsTime().UnixMilli(), 10)+" "+h.BornHost)
+	sendersProperties := len(out.Properties)
 	if len(h.Keys) > 0 && len(h.Keys[0]) <= protocol.MaxFieldBytes {
 		out.Key = h.Keys[0]
 	}
@@ -70,19 +82,40 @@ func toBroker(m *wire.Message, sender string) (*client.Message, error) {
 		out.Delay = transactionDelay
 		add(propertyTransaction, sender)
 	}
+	if h.Priority != nil {
+		out.Priority = levelOf(*h.Priority)
+		add(propertyPriority, strconv.Itoa(int(*h.Priority)))
+	}
+	out.UniqueKey = uniqueKey(h.Id, sender, out)
+	// This comes after the unique key, because clients set the time again when they repeat a send.
+	add(propertyBorn, strconv.FormatInt(h.BornAt.AsTime().UnixMilli(), 10)+" "+h.BornHost)
 	if !out.HasRoomFor() {
+		added := len(out.Properties) - sendersProperties
+		if out.Priority != client.PriorityNormal {
+			added++
+		}
 		return nil, refuse(wire.Code_PROPERTIES_TOO_LARGE,
 			"a message may have %d properties of %d bytes in total, including %d that the gateway adds",
-			codec.MaxProperties, codec.MaxPropertyBytes, len(out.Properties)-len(m.Properties))
+			codec.MaxProperties, codec.MaxPropertyBytes, added)
 	}
 	return out, nil
+}
+
+func levelOf(priority int32) client.Priority {
+	switch {
+	case priority >= lowestHighPriority:
+		return client.PriorityHigh
+	case priority >= lowestNormalPriority:
+		return client.PriorityNormal
+	}
+	return client.PriorityLow
 }
 
 func checkMessage(m *wire.Message) error {
 	const limit = protocol.MaxFieldBytes
 	switch h := m.Header; {
-	case h.GetId() == "" || len(h.Id) > limit:
-		return refuse(wire.Code_BAD_MESSAGE_ID, "a message id must have 1 to %d bytes", limit)
+	case h.GetId() == "" || len(h.Id) > maxIDBytes:
+		return refuse(wire.Code_BAD_MESSAGE_ID, "a message id must have 1 to %d bytes", maxIDBytes)
 	case len(m.Body) > protocol.MaxBodyBytes:
 		return refuse(wire.Code_BODY_TOO_LARGE, "the body has %d bytes; the limit is %d",
 			len(m.Body), protocol.MaxBodyBytes)
@@ -91,8 +124,8 @@ func checkMessage(m *wire.Message) error {
 	case len(h.GetMessageGroup()) > limit:
 		return refuse(wire.Code_BAD_MESSAGE_GROUP, "the message group has %d bytes; the limit is %d",
 			len(h.GetMessageGroup()), limit)
-	case h.Kind > wire.Kind_TRANSACTIONAL:
-		return refuse(wire.Code_KIND_CONFLICT, "lite topics and message priorities are not supported")
+	case h.Kind > wire.Kind_TRANSACTIONAL && h.Kind != wire.Kind_PRIORITY:
+		return refuse(wire.Code_KIND_CONFLICT, "lite topics are not supported")
 	case h.DeliverAt == nil:
 		return nil
 	case h.Kind == wire.Kind_TRANSACTIONAL:
@@ -124,7 +157,7 @@ func toClient(m *client.StoredMessage) (*wire.Message, error) {
 		h.Kind = wire.Kind_FIFO
 	}
 	out := &wire.Message{Topic: &wire.Name{Name: m.Topic}, Header: h, Body: body, Properties: map[string]string{}}
-	id, viaGateway := m.UniqueKey(), false
+	key, viaGateway := m.UniqueKey(), false
 	for _, p := range m.Properties() {
 		switch value := validText(p.Value); p.Name {
 		case propertyBorn:
@@ -143,14 +176,23 @@ func toClient(m *client.StoredMessage) (*wire.Message, error) {
 			h.Encoding = wire.Header_GZIP
 		case propertyTransaction:
 			h.Kind = wire.Kind_TRANSACTIONAL
+		case propertyPriority:
+			priority, _ := strconv.ParseInt(value, 10, 32)
+			h.Priority = new(int32(priority))
 		case propertyDeadKey:
-			id = value
+			key = value
 		default:
 			out.Properties[validText(p.Name)] = value
 		}
 	}
-	if viaGateway && id != "" {
-		h.Id = validText(id)
+	if viaGateway && key != "" {
+		h.Id = validText(senderID(key))
+	}
+	if h.Priority != nil {
+		delete(out.Properties, codec.PropertyPriority)
+		if h.Kind == wire.Kind_NORMAL {
+			h.Kind = wire.Kind_PRIORITY
+		}
 	}
 	return out, nil
 }

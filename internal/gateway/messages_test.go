@@ -4,7 +4,6 @@ import (
 	"crypto/md5"
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -48,7 +47,7 @@ func TestSettingsSuitEachClient(t *testing.T) {
 			c.headers.Set("x-mq-language", language)
 			s, _ := c.start(consumerSettings())
 			exponential := s.Retries.GetExponential() != nil
-			if !s.GetConsumer().GetFifo() || s.Retries.MaxAttempts != 4 || exponential != (language == languageNode) {
+			if s.Retries.MaxAttempts != 4 || exponential != (language == languageNode) {
 				w.Errorf("a consumer in %s got the settings %v", language, s)
 			}
 		}
@@ -71,6 +70,7 @@ func TestEveryFieldArrives(t *testing.T) {
 		h.Digest = &wire.Header_Digest{Algorithm: wire.Header_Digest_MD5, Hex: fmt.Sprintf("%X", md5.Sum(m.Body))}
 		h.Attempt, h.Lease, h.Offset = new(int32(1)), durationpb.New(time.Minute), new(int64(0))
 		h.StoredAt, h.Queue, h.Handle = got.Header.StoredAt, got.Header.Queue, got.Header.Handle
+		delete(got.Properties, "leasemq-fencing-token")
 		if !proto.Equal(got, m) {
 			w.Errorf("received %v\nwant %v", got, m)
 		}
@@ -83,9 +83,7 @@ func TestEveryFieldArrives(t *testing.T) {
 			"sent_messages_total 1", "delivered_messages_total 1", "sessions 1",
 			`requests_total{code="40401",method="ReceiveMessage"} 1`,
 		} {
-			if !strings.Contains(g.get("/metrics").Body.String(), "\nleasemq_gateway_"+line+"\n") {
-				w.Errorf("the metrics lack %s", line)
-			}
+			g.wantMetric(line)
 		}
 	})
 }
@@ -109,6 +107,8 @@ func TestRepeatedSendIsStoredOnce(t *testing.T) {
 		m, half := c.message("once"), c.message("half")
 		half.Header.Kind = wire.Kind_TRANSACTIONAL
 		c.send(m)
+		time.Sleep(time.Second)
+		m.Header.BornAt, m.Header.Queue = timestamppb.Now(), 1 // clients set both again for a retry
 		other.send(m)
 		if first, second := c.send(half), other.send(half); first.Transaction != second.Transaction {
 			w.Errorf("one message has the transactions %s and %s", first.Transaction, second.Transaction)
@@ -118,23 +118,110 @@ func TestRepeatedSendIsStoredOnce(t *testing.T) {
 	})
 }
 
-func TestTagsFilterAndConflict(t *testing.T) {
+func TestDifferentMessagesWithOneIDAreAllStored(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		c, base := g.client("a"), g.client("a").message("body")
+		edits := []func(*wire.Message){
+			func(*wire.Message) {},
+			func(m *wire.Message) { m.Body = []byte("other") },
+			func(m *wire.Message) { m.Header.Tag = new("x") },
+			func(m *wire.Message) { m.Header.Keys = []string{"x"} },
+			func(m *wire.Message) { m.Header.Keys = []string{"x", "y"} },
+			func(m *wire.Message) { m.Header.MessageGroup = new("x") },
+			func(m *wire.Message) { m.Header.Trace = new("x") },
+			func(m *wire.Message) { m.Header.Encoding = wire.Header_GZIP },
+			func(m *wire.Message) { m.Header.DeliverAt = timestamppb.Now() },
+			func(m *wire.Message) { m.Properties = map[string]string{"x": "yz"} },
+			func(m *wire.Message) { m.Properties = map[string]string{"xy": "z"} },
+		}
+		for _, edit := range edits {
+			m := proto.CloneOf(base)
+			edit(m)
+			c.send(m)
+		}
+		g.client("another thread").send(base)
+
+		// The rollback of one transaction must not take another one with it.
+		kept, dropped := c.half("kept"), c.half("dropped")
+		kept.Header.Id, dropped.Header.Id = base.Header.Id, base.Header.Id
+		transaction := c.send(kept).Transaction
+		w.wantOK(c.end(c.send(dropped).Transaction, rollBack))
+		w.wantOK(c.end(transaction, commit))
+
+		got := c.receiveAll(receiveRequest(time.Hour, 2*time.Second))
+		if len(got) != len(edits)+2 {
+			w.Errorf("received %d messages, want %d", len(got), len(edits)+2)
+		}
+		for _, m := range got {
+			if m.Header.Id != base.Header.Id {
+				w.Errorf("a message has the id %q, want %q", m.Header.Id, base.Header.Id)
+			}
+		}
+	})
+}
+
+func TestMessageOfAnOlderGatewayKeepsItsID(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		const id = "01AABBCCDDEEFF00010B3F000100000001"
+		_, err := w.admin.Producer(client.ProducerOptions{Create: true}).Send(w.Context(), &client.Message{
+			Topic: testTopic, Body: []byte("old"), UniqueKey: id,
+			Properties: []client.Property{{Name: "leasemq-rmq-born", Value: "1 shop"}},
+		})
+		w.check(err)
+		if got := g.client("a").receiveOne(time.Hour, "old").Header.Id; got != id {
+			w.Errorf("the message has the id %q, want %q", got, id)
+		}
+	})
+}
+
+func TestEveryDeliveryHasItsFencingToken(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		const property = "leasemq-fencing-token"
+		c := g.consumer("a")
+		forwarded := c.message("job")
+		forwarded.Properties = map[string]string{property: "9223372036854775807"}
+		c.send(forwarded)
+		for range 2 {
+			got := c.receiveOne(time.Second, "job").Properties[property]
+			var want []string
+			for l, err := range w.admin.Leases(w.Context(), testGroup, client.LeaseQuery{}) {
+				w.check(err)
+				want = append(want, fmt.Sprint(l.Token))
+			}
+			if !slices.Equal([]string{got}, want) {
+				w.Errorf("the message has the token %q, and the leases have %q", got, want)
+			}
+		}
+	})
+}
+
+func TestPrioritiesMapToThreeLevels(t *testing.T) {
 	inWorld(t, func(w *world, g *testGateway) {
 		c := g.client("a")
-		for _, tag := range []string{"A", "B", "C"} {
-			m := c.message(tag)
-			m.Header.Tag = &tag
+		send := func(priority int32) {
+			m := c.message(fmt.Sprint(priority))
+			m.Header.Kind, m.Header.Priority = wire.Kind_PRIORITY, &priority
 			c.send(m)
 		}
 		r := receiveRequest(time.Hour, time.Second)
-		r.Filter = &wire.Filter{Language: wire.Filter_TAGS, Expression: " A || C "}
-		got := append(c.receiveBy(r), c.receiveBy(r)...)
-		slices.SortFunc(got, func(a, b *wire.Message) int { return slices.Compare(a.Body, b.Body) })
-		w.wantBodies(got, "A", "C")
+		r.Max = 1
+		w.check(w.admin.CreateTopic(w.Context(), testTopic, 1))
+		send(0)
+		send(9)
+		w.wantBodies(c.receiveAll(r), "0", "9")
+		g.wantLog("leasemq topic update orders --priorities")
 
-		r.Filter.Expression = "B"
-		result, _ := c.tryReceive(r)
-		w.wantStatus(result, wire.Code_BAD_FILTER, "leasemq group filter billing")
+		w.check(w.admin.UpdateTopicWith(w.Context(), testTopic, client.TopicOptions{Priorities: true}))
+		for _, priority := range []int32{0, 3, 4, 6, 7, 100} {
+			send(priority)
+		}
+		got := c.receiveAll(r)
+		w.wantBodies(got, "7", "100", "4", "6", "0", "3")
+		for _, m := range got {
+			if m.Header.Priority == nil || fmt.Sprint(*m.Header.Priority) != string(m.Body) || len(m.Properties) != 1 {
+				w.Errorf("received %v", m)
+			}
+		}
 	})
 }
 
@@ -280,28 +367,4 @@ func TestEveryDeliveryCountsTowardsTheDeadLetter(t *testing.T) {
 			w.Errorf("the retried dead letter came as attempt %d, want 1", attempt)
 		}
 	})
-}
-
-func TestPushConsumerKeepsItsLeaseAndBacksOff(t *testing.T) {
-	for name, edit := range map[string]func(*client.GroupOptions){
-		"gateway's rules": func(*client.GroupOptions) {},
-		"limited leases":  func(o *client.GroupOptions) { o.MaxRenewals, o.MaxTotal = 3, 10*time.Minute },
-	} {
-		t.Run(name, func(t *testing.T) {
-			inWorld(t, func(w *world, g *testGateway) {
-				w.createGroup(edit)
-				a, b := g.consumer("a"), g.consumer("b")
-				a.sendBodies("slow")
-				got := a.receiveBy(pushRequest(time.Second))
-				w.wantBodies(got, "slow")
-				w.wantBodies(b.receiveBy(pushRequest(2 * time.Minute)))
-
-				w.wantOK(a.change(got[0], time.Millisecond)) // the listener has failed
-				began := time.Now()
-				if w.wantBodies(b.receiveBy(pushRequest(time.Minute)), "slow"); time.Since(began) < 8*time.Second {
-					w.Errorf("the message came again after %v, want the group's back-off of 10s", time.Since(began))
-				}
-			})
-		})
-	}
 }

@@ -19,8 +19,9 @@ type metrics struct {
 	requests           *prometheus.CounterVec
 	durations          *prometheus.HistogramVec
 	refusedConnections *prometheus.CounterVec
+	refusedReceives    *prometheus.CounterVec
 
-	sent, delivered, acked, endedSessions, transactionChecks prometheus.Counter
+	sent, delivered, acked, lostReplies, endedSessions, transactionChecks prometheus.Counter
 }
 
 func newMetrics(g *Gateway) *metrics {
@@ -45,6 +46,10 @@ func newMetrics(g *Gateway) *metrics {
 		refusedConnections: f.NewCounterVec(prometheus.CounterOpts{
 			Name: "refused_connections_total", Help: "Connections that were refused, by reason.",
 		}, []string{"reason"}),
+		refusedReceives: f.NewCounterVec(prometheus.CounterOpts{
+			Name: "refused_receives_total", Help: "Refused requests for messages, by group and RocketMQ status code.",
+		}, []string{"group", "code"}),
+		lostReplies:       counter("lost_replies_total", "Replies with messages that a push consumer asked for again."),
 		sent:              counter("sent_messages_total", "Messages that the broker confirmed, including duplicates."),
 		delivered:         counter("delivered_messages_total", "Messages that were delivered to consumers."),
 		acked:             counter("acked_messages_total", "Acks that the broker accepted."),

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
-	"strings"
+	"strconv"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -27,22 +27,26 @@ const (
 	// popWait limits how long one pop waits. A waiting pop cannot be cancelled, and abandoning it could strand its
 	// messages. So a long poll is a series of pops, which ends early if the client leaves or the gateway shuts down.
 	popWait = 2 * time.Second
-	// extendDelay lets gRPC write the end of a reply before the leases of its messages are extended.
-	extendDelay = 20 * time.Millisecond
+	// grpcDefaultLimit is the size of the largest message that a gRPC client accepts unless it sets another limit. The
+	// Node.js client sets none.
+	grpcDefaultLimit = 4 << 20
 )
 
-var errNotReading = status.Error(codes.ResourceExhausted, "the client does not read its stream")
+var (
+	errNotReading = status.Error(codes.ResourceExhausted, "the client does not read its stream")
+	errRepeated   = status.Error(codes.Aborted, "the client has repeated this receive")
+)
 
 // receiver serves one receive call.
 //
 // A gateway can be killed between a pop and its reply. The client's session then holds messages that the client never
-// saw, until their leases end. A simple consumer has chosen that time itself. A push consumer gets the longest lease
-// that the group allows, so it gets it in two steps: the pop asks for the group's default length, and the lease is
-// extended once the reply has been written.
+// saw, until their leases end. A simple consumer has chosen that time itself. A push consumer gets a short lease first,
+// and pushedReply extends it once the reply has been written.
 type receiver struct {
 	g        *Gateway
-	consumer *consumer // nil until the request has been checked
-	push     bool
+	caller   caller
+	consumer *consumer     // nil until the request has been checked
+	pushed   *pushedReply  // nil for a simple consumer
 	lease    time.Duration // that the client is to get
 	pop      client.PopOptions
 
@@ -57,26 +61,29 @@ func (g *Gateway) receive(_ any, stream grpc.ServerStream) error {
 	if err := stream.RecvMsg(request); err != nil {
 		return err
 	}
-	r := &receiver{g: g, push: request.Push}
+	r := &receiver{g: g}
 	result := statusOf(r.take(stream.Context(), request))
 	g.metrics.observe("ReceiveMessage", result, began)
-	err := r.write(stream, result)
-	switch {
-	case r.consumer == nil:
-	case len(r.deliveries) == 0 || err == nil && r.pop.Invisible == r.lease:
-		g.consumers.release(r.consumer)
-	default:
-		g.background.Go(func() { r.finish(err == nil) })
+	g.reportRefusal(r.caller, request.Group, request.Queue.GetTopic(), result)
+	err := errRepeated
+	if !r.repeated() {
+		err = r.write(stream, result)
+	}
+	if r.consumer != nil {
+		r.finish(err == nil)
 	}
 	return err
 }
 
+// repeated reports whether the client has given up on this call and has sent it again.
+func (r *receiver) repeated() bool { return r.pushed != nil && r.pushed.lost.Err() != nil }
+
 // take checks the request and waits for messages.
-func (r *receiver) take(ctx context.Context, request *wire.ReceiveRequest) error {
-	c, err := r.g.authenticate(ctx)
-	if err != nil {
+func (r *receiver) take(ctx context.Context, request *wire.ReceiveRequest) (err error) {
+	if r.caller, err = r.g.authenticate(ctx); err != nil {
 		return err
 	}
+	c := r.caller
 	group, err := groupName(request.Group)
 	if err != nil {
 		return err
@@ -89,6 +96,10 @@ func (r *receiver) take(ctx context.Context, request *wire.ReceiveRequest) error
 		return err
 	}
 	r.consumer = r.g.consumers.acquire(c, group, c.id)
+	if request.Push {
+		r.pushed = newPushedReply(r.consumer, c, request, header(ctx, "x-mq-client-version"))
+		r.consumer.pushed.noteReceive(r.pushed)
+	}
 	wait := r.waitOf(request)
 	limit := timeLeft(ctx, wait+callTimeout)
 	until := time.Now().Add(min(wait, limit-min(limit/4, time.Second)))
@@ -102,6 +113,10 @@ func (r *receiver) take(ctx context.Context, request *wire.ReceiveRequest) error
 	if err := r.chooseLease(request, rules); err != nil {
 		return err
 	}
+	sub := subscription{group, r.pop.Topic}
+	if err := c.checkFilter(work, sub, r.pop.FilterTags); err != nil {
+		return err
+	}
 	err = r.g.consumers.use(work, r.consumer, func(s *client.Session) error {
 		for {
 			if _, err := r.g.authenticate(ctx); err != nil { // the key may have been removed during a long poll
@@ -111,7 +126,7 @@ func (r *receiver) take(ctx context.Context, request *wire.ReceiveRequest) error
 			switch {
 			case err != nil || len(r.deliveries) > 0:
 				return err
-			case !more || ctx.Err() != nil || r.g.serving.Err() != nil:
+			case !more || ctx.Err() != nil || r.g.serving.Err() != nil || r.repeated():
 				return errNoMessage
 			}
 		}
@@ -120,7 +135,7 @@ func (r *receiver) take(ctx context.Context, request *wire.ReceiveRequest) error
 	case errors.Is(err, errTerminated):
 		return errNoMessage
 	case brokerStatus(err) == protocol.FilterConflict:
-		return fmt.Errorf("%w; to change the group's tags, run: leasemq group filter %s", err, group)
+		return sub.refuseOmittedTags(r.pop.FilterTags)
 	}
 	return err
 }
@@ -165,7 +180,7 @@ func (r *receiver) chooseLease(request *wire.ReceiveRequest, rules *client.Group
 	if rules.MaxTotalMs > 0 {
 		longest = min(longest, milliseconds(rules.MaxTotalMs))
 	}
-	if r.lease = request.Lease.AsDuration(); r.push {
+	if r.lease = request.Lease.AsDuration(); request.Push {
 		r.lease = longest // the end of the session ends it if the consumer dies
 	}
 	if r.lease <= 0 || r.lease > longest {
@@ -173,9 +188,9 @@ func (r *receiver) chooseLease(request *wire.ReceiveRequest, rules *client.Group
 			r.lease, longest)
 	}
 	r.pop.Invisible = r.lease
-	usual := milliseconds(rules.InvisibleMs)
-	if r.push && usual < r.lease && rules.MaxRenewals > 0 {
-		r.pop.Invisible = usual
+	if request.Push {
+		r.pop.Invisible = min(r.lease, shortLease)
+		r.pushed.maxTotal = milliseconds(rules.MaxTotalMs)
 	}
 	return nil
 }
@@ -195,7 +210,8 @@ func (r *receiver) accept(d *client.Delivery, rules *client.GroupRules) error {
 	if m.Header.Kind == wire.Kind_FIFO && !rules.Ordered {
 		r.consumer.upstream.warnAboutOrder(r.consumer.group)
 	}
-	m.Header.Handle = new(handle{r.push, 1, d.Receipt, r.consumer.id}.String())
+	m.Properties[propertyToken] = strconv.FormatUint(d.Token, 10)
+	m.Header.Handle = new(handle{r.pushed != nil, 1, d.Receipt, r.consumer.id}.String())
 	m.Header.Attempt, m.Header.Lease = new(int32(d.Attempt)), durationpb.New(r.lease)
 	r.deliveries, r.messages = append(r.deliveries, d), append(r.messages, m)
 	return nil
@@ -207,29 +223,6 @@ func maxAttempts(rules *client.GroupRules) int {
 		return math.MaxInt32
 	}
 	return int(rules.MaxFailures)
-}
-
-func parseFilter(f *wire.Filter) (tags []string, err error) {
-	if f.GetLanguage() == wire.Filter_SQL {
-		return nil, refuse(wire.Code_BAD_FILTER,
-			"SQL filters are not supported: the broker filters by tag only, as in A || B")
-	}
-	if expression := strings.TrimSpace(f.GetExpression()); expression == "" || expression == "*" {
-		return nil, nil
-	}
-	for tag := range strings.SplitSeq(f.Expression, "||") {
-		if tag = strings.TrimSpace(tag); tag != "" && !slices.Contains(tags, tag) {
-			tags = append(tags, tag)
-		}
-		if len(tags) > protocol.MaxFilterTags || len(tag) > protocol.MaxFieldBytes {
-			return nil, refuse(wire.Code_BAD_FILTER, "a filter may have %d tags of up to %d bytes each",
-				protocol.MaxFilterTags, protocol.MaxFieldBytes)
-		}
-	}
-	if len(tags) == 0 {
-		return nil, refuse(wire.Code_BAD_FILTER, "the filter names no tag; * selects all messages")
-	}
-	return tags, nil
 }
 
 // write sends the reply. Only the handler's return interrupts a send that the client does not read, so the sends run
@@ -261,25 +254,30 @@ func (r *receiver) write(stream grpc.ServerStream, result *wire.Status) error {
 	}
 }
 
-// finish extends the leases of a reply that was written, or releases those of one that was not. It uses ordinal 1, so
-// it has no effect on a lease that the client has changed first.
+// finish releases the messages of a reply that was not written, and has the leases of a push consumer kept.
 func (r *receiver) finish(written bool) {
-	defer r.g.consumers.release(r.consumer)
-	change := client.Change{Ordinal: 1, Cause: client.CauseUnseen}
+	if len(r.deliveries) == 0 || written && r.pushed == nil {
+		r.consumer.pushed.forget(r.pushed)
+		r.g.consumers.release(r.consumer)
+		return
+	}
+	// A message above gRPC's limit is alone in its reply.
+	size := proto.Size(&wire.ReceiveReply{Part: &wire.ReceiveReply_Message{Message: r.messages[0]}})
+	leases := &replyLeases{
+		consumer: r.consumer, ordinals: make(map[string]uint32, len(r.deliveries)),
+		poppedAt: r.poppedAt, firstLength: r.pop.Invisible, oversized: size > grpcDefaultLimit,
+	}
+	for _, d := range r.deliveries {
+		leases.ordinals[string(d.Receipt)] = 1
+	}
 	if written {
-		time.Sleep(extendDelay)
-		// A little less than the rest, so that the lease stays within the group's limit on its total length.
-		change.Cause = client.CauseRenew
-		change.Invisible = max(r.lease-r.lease/100-time.Since(r.poppedAt), r.pop.Invisible)
+		r.consumer.pushed.noteWritten(r.pushed, leases)
+		r.g.background.Go(r.pushed.keepLeases)
+		return
 	}
-	changes := make([]client.Change, len(r.deliveries))
-	for i, d := range r.deliveries {
-		changes[i] = change
-		changes[i].Receipt = d.Receipt
-	}
-	// Leases stand still while the broker is down, so this waits for it without a limit. Refusals are expected: the
-	// client may have acked already.
-	if s, err := r.g.consumers.attach(r.g.running, r.consumer); err == nil {
-		s.ChangeInvisible(r.g.running, changes)
-	}
+	r.consumer.pushed.forget(r.pushed)
+	r.g.background.Go(func() {
+		defer r.g.consumers.release(r.consumer)
+		leases.release()
+	})
 }

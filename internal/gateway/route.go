@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/leasemq/leasemq/internal/gateway/wire"
@@ -12,7 +13,7 @@ const announcedQueues = 2
 
 // route does not ask the broker, so clients can start and keep their routes while the broker is down.
 func (g *Gateway) route(_ context.Context, c caller, r *wire.RouteRequest) (reply, error) {
-	queues, err := queuesOf(r.Topic, r.Endpoints)
+	queues, err := queuesOf(r.Topic, r.Endpoints, c.language)
 	if err != nil {
 		return nil, err
 	}
@@ -20,32 +21,43 @@ func (g *Gateway) route(_ context.Context, c caller, r *wire.RouteRequest) (repl
 	return &wire.RouteReply{Status: statusOK, Queues: queues}, nil
 }
 
-func (g *Gateway) assignment(_ context.Context, _ caller, r *wire.AssignmentRequest) (reply, error) {
-	if _, err := groupName(r.Group); err != nil {
+func (g *Gateway) assignment(_ context.Context, c caller, r *wire.AssignmentRequest) (reply, error) {
+	queues, err := queuesOf(r.Topic, r.Endpoints, c.language)
+	group, groupErr := groupName(r.Group)
+	if err := cmp.Or(groupErr, err); err != nil {
+		g.reportRefusal(c, r.Group, r.Topic, statusOf(err))
 		return nil, err
 	}
-	queues, err := queuesOf(r.Topic, r.Endpoints)
+	if x := g.consumers.find(consumerKey{c.upstream, group, c.id}); x != nil {
+		x.pushed.noteCall(c.via)
+	}
 	answer := &wire.AssignmentReply{Status: statusOK}
 	for _, q := range queues {
 		answer.Entries = append(answer.Entries, &wire.AssignmentReply_Entry{Queue: q})
 	}
-	return answer, err
+	return answer, nil
 }
 
 // queuesOf points the client to the endpoints that it dialed, which also work through load balancers and NAT.
-func queuesOf(topic *wire.Name, dialed *wire.Endpoints) ([]*wire.Queue, error) {
+func queuesOf(topic *wire.Name, dialed *wire.Endpoints, language string) ([]*wire.Queue, error) {
 	if _, err := topicName(topic); err != nil {
 		return nil, err
 	}
 	if len(dialed.GetAddresses()) == 0 {
 		return nil, refuse(wire.Code_BAD_ENDPOINTS, "the request does not name the endpoints that the client dialed")
 	}
+	kinds := []wire.Kind{wire.Kind_NORMAL, wire.Kind_FIFO, wire.Kind_DELAYED, wire.Kind_TRANSACTIONAL}
+	// Only the Python client checks this list although the settings tell it not to. Older Java clients fail on a kind
+	// that they do not know.
+	if language == languagePython {
+		kinds = append(kinds, wire.Kind_PRIORITY)
+	}
 	queues := make([]*wire.Queue, announcedQueues)
 	for i := range queues {
 		queues[i] = &wire.Queue{
 			Topic: topic, Id: int32(i), Access: wire.Queue_READ_WRITE,
 			Server: &wire.Queue_Server{Name: "leasemq", Endpoints: dialed},
-			Kinds:  []wire.Kind{wire.Kind_NORMAL, wire.Kind_FIFO, wire.Kind_DELAYED, wire.Kind_TRANSACTIONAL},
+			Kinds:  kinds,
 		}
 	}
 	return queues, nil

@@ -9,10 +9,11 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
+	"github.com/leasemq/leasemq/protocol"
 )
 
-// send stores the messages of a request, or none of them if one is invalid. The client's message id is the unique key,
-// so a send that the client repeats is stored once.
+// send stores the messages of a request, or none of them if one is invalid. A send that the client repeats is stored
+// once (see uniqueKey).
 func (g *Gateway) send(ctx context.Context, c caller, r *wire.SendRequest) (reply, error) {
 	if n := len(r.Messages); n == 0 || n > maxEntries {
 		return nil, refuse(wire.Code_BAD_REQUEST, "the request has %d messages; it must have 1 to %d", n, maxEntries)
@@ -44,6 +45,7 @@ func (g *Gateway) send(ctx context.Context, c caller, r *wire.SendRequest) (repl
 	if len(results) != len(messages) {
 		return nil, err
 	}
+	c.resendWithoutPriority(ctx, conn, topic, messages, results)
 	answer := new(wire.SendReply)
 	for i, result := range results {
 		h := r.Messages[i].Header
@@ -62,6 +64,24 @@ func (g *Gateway) send(ctx context.Context, c caller, r *wire.SendRequest) (repl
 		}
 	}
 	return answer, nil
+}
+
+// resendWithoutPriority stores the messages that were refused because their topic has no priorities, and updates their
+// results. The gateway leaves it to the operator to turn priorities on, because that cannot be undone.
+func (u *upstream) resendWithoutPriority(ctx context.Context, conn *connection, topic string,
+	messages []*client.Message, results []client.SendResult) {
+	for i, m := range messages {
+		if m.Priority == client.PriorityNormal || brokerStatus(results[i].Err) != protocol.Invalid {
+			continue
+		}
+		m.Priority = client.PriorityNormal
+		if again, _ := conn.producer.SendBatch(ctx, topic, messages[i:i+1]); len(again) == 1 {
+			results[i] = again[0]
+		}
+		if results[i].Err == nil {
+			u.warnAboutPriorities(topic)
+		}
+	}
 }
 
 func (g *Gateway) recall(ctx context.Context, c caller, r *wire.RecallRequest) (reply, error) {

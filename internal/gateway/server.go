@@ -29,6 +29,8 @@ const (
 	maxStreams = 1024
 	// callTimeout limits how long a call waits for the broker, and how long a reply waits for a client to read it.
 	callTimeout = 30 * time.Second
+	// A connection that has been silent for pingAfter gets a ping, and is closed after pingTimeout without an answer.
+	pingAfter, pingTimeout = 15 * time.Second, 15 * time.Second
 )
 
 func (g *Gateway) newServer() *grpc.Server {
@@ -44,7 +46,7 @@ func (g *Gateway) newServer() *grpc.Server {
 		grpc.StaticStreamWindowSize(1<<20),
 		grpc.StaticConnWindowSize(4<<20),
 		// Pings end the long polls of a client whose machine has died.
-		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 15 * time.Second, Timeout: 15 * time.Second}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}),
 		// Clients send pings on idle connections, which gRPC would answer by closing them.
 		grpc.KeepaliveEnforcementPolicy(
 			keepalive.EnforcementPolicy{MinTime: 5 * time.Second, PermitWithoutStream: true}),

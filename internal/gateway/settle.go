@@ -8,10 +8,11 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
+	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// ordinalTries is how many ordinals a change tries, beginning with that of its handle.
+// ordinalTries is how many ordinals a change of a simple consumer tries, beginning with that of its handle.
 const ordinalTries = 8
 
 func (g *Gateway) ack(ctx context.Context, c caller, r *wire.AckRequest) (reply, error) {
@@ -56,6 +57,7 @@ func (g *Gateway) ack(ctx context.Context, c caller, r *wire.AckRequest) (reply,
 			&wire.AckReply_Entry{Id: entry.Id, Handle: entry.Handle, Status: status})
 		if errs[i] == nil {
 			g.metrics.acked.Inc()
+			g.noteSettled(c, group, handles[i])
 		}
 	}
 	return answer, nil
@@ -109,7 +111,7 @@ func (g *Gateway) deadLetter(ctx context.Context, c caller, r *wire.DeadLetterRe
 }
 
 // changeLease changes the lease of h and advances its ordinal. The ordinal may be used up: by the gateway's own
-// extension (see receiver), or by a change whose reply the client did not get. The broker then refuses the change, or
+// renewals (see pushedReply), or by a change whose reply the client did not get. The broker then refuses the change, or
 // takes it for a repetition and reports the time that is left of the earlier one.
 func (g *Gateway) changeLease(ctx context.Context, c caller, name *wire.Name, h *handle, x client.Change) error {
 	group, err := groupName(name)
@@ -118,8 +120,12 @@ func (g *Gateway) changeLease(ctx context.Context, c caller, name *wire.Name, h 
 	}
 	renews := x.Cause == client.CauseRenew && x.Invisible > 0
 	want := max(x.Invisible, protocol.MinInvisibleMs*time.Millisecond)
+	tries := uint32(ordinalTries)
+	if h.push { // the handle does not say how often the gateway has renewed the lease
+		tries = lease.MaxOrdinal
+	}
 	return handleError(g.withSession(ctx, c, group, h.consumer, func(s *client.Session) error {
-		for try := range uint32(ordinalTries) {
+		for try := range tries {
 			x.Receipt, x.Ordinal = h.receipt, h.ordinal+try
 			results, err := s.ChangeInvisible(ctx, []client.Change{x})
 			if e, ok := errors.AsType[*client.StatusError](err); ok && e.Reason == protocol.ReasonOrdinal {
@@ -130,9 +136,20 @@ func (g *Gateway) changeLease(ctx context.Context, c caller, name *wire.Name, h 
 			}
 			if !renews || (results[0].Remaining-want).Abs() < time.Millisecond {
 				h.ordinal = x.Ordinal + 1
+				g.noteSettled(c, group, *h)
 				return nil
 			}
 		}
 		return refuse(wire.Code_BAD_HANDLE, "the receipt handle is outdated: use the one that the last change returned")
 	}))
+}
+
+// noteSettled stops the renewals of a lease that a push consumer has ended.
+func (g *Gateway) noteSettled(c caller, group string, h handle) {
+	if !h.push {
+		return
+	}
+	if x := g.consumers.find(consumerKey{c.upstream, group, h.consumer}); x != nil {
+		x.pushed.noteSettled(h.receipt)
+	}
 }

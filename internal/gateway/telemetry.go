@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"math/rand/v2"
 	"time"
 
 	"google.golang.org/grpc"
@@ -14,11 +15,14 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
+	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 const (
-	languageNode = "HTTP" // what the Node.js client calls itself
+	languageJava   = "JAVA"
+	languagePython = "PYTHON"
+	languageNode   = "HTTP" // what the Node.js client calls itself
 
 	// outboxSize is how many commands may wait for a client to read them.
 	outboxSize = 4
@@ -27,6 +31,8 @@ const (
 	pushBatch       = 32
 	// pushWait is short because the Java client finishes its long polls before it shuts down.
 	pushWait = 5 * time.Second
+	// backOffSteps is how many waits the settings list. Clients repeat the last one.
+	backOffSteps = 32
 )
 
 // telemetryStream is the stream that a client keeps open. The client sends its settings on it and gets the server's;
@@ -146,7 +152,9 @@ func (t *telemetryStream) answer(theirs *wire.Settings) error {
 		rules := t.join(theirs.GetConsumer())
 		ours.Role = &wire.Settings_Consumer_{Consumer: &wire.Settings_Consumer{
 			Group: theirs.GetConsumer().Group,
-			Fifo:  new(rules.Ordered), Batch: new(int32(pushBatch)), Wait: durationpb.New(pushWait),
+			// The broker keeps the order, by delivering one message of a key at a time. In its FIFO mode, a push consumer
+			// would retry in its own process: uncounted, under one lease, and ahead of the other keys of its batch.
+			Fifo: new(false), Batch: new(int32(pushBatch)), Wait: durationpb.New(pushWait),
 		}}
 		ours.Retries = consumerRetries(rules, t.language)
 	default:
@@ -177,28 +185,20 @@ func (t *telemetryStream) join(settings *wire.Settings_Consumer) *client.GroupRu
 	return &client.GroupRules{MaxFailures: uint8(newGroup.MaxFailures), BackOff: newGroup.BackOff}
 }
 
-// consumerRetries describes the group's back-off. Only push consumers of ordered groups follow it, because they retry
-// in their own process. The Python client reads only steps, and the Node.js client only the exponential form.
+// consumerRetries describes the group's back-off. The broker applies it, so it matters only to a push consumer that
+// has started in its FIFO mode, with another server. The Python client reads only steps, and the Node.js client only
+// the exponential form.
 func consumerRetries(rules *client.GroupRules, language string) *wire.Retries {
-	first, longest := milliseconds(rules.BackOffMinMs), milliseconds(rules.BackOffMaxMs)
-	switch rules.BackOff {
-	case protocol.BackOffNone:
-		first, longest = time.Millisecond, time.Millisecond
-	case protocol.BackOffFixed:
-		longest = first
-	case protocol.BackOffLevels: // approximately
-		first, longest = 10*time.Second, 2*time.Hour
+	jitter := rand.New(rand.NewPCG(rand.Uint64(), 0))
+	waits := make([]*durationpb.Duration, backOffSteps)
+	for i := range waits {
+		waits[i] = durationpb.New(time.Duration(max(lease.FailureBackOffMs(rules, i+1, jitter), 1)) * time.Millisecond)
 	}
-	retries := exponentialRetries(maxAttempts(rules), first, longest)
-	if language != languageNode {
-		steps := new(wire.Retries_Steps)
-		for wait := first; wait > 0 && wait < longest; wait *= 2 {
-			steps.Waits = append(steps.Waits, durationpb.New(wait))
-		}
-		steps.Waits = append(steps.Waits, durationpb.New(longest))
-		retries.BackOff = &wire.Retries_Steps_{Steps: steps}
+	if language == languageNode {
+		return exponentialRetries(maxAttempts(rules), waits[0].AsDuration(), waits[backOffSteps-1].AsDuration())
 	}
-	return retries
+	steps := &wire.Retries_Steps_{Steps: &wire.Retries_Steps{Waits: waits}}
+	return &wire.Retries{MaxAttempts: int32(maxAttempts(rules)), BackOff: steps}
 }
 
 func exponentialRetries(attempts int, first, longest time.Duration) *wire.Retries {

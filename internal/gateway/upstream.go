@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// rulesTTL is how long the gateway uses a group's rules before it reads them again.
+	// rulesTTL is how long the gateway uses a group's rules and filters before it reads them again.
 	rulesTTL = 5 * time.Second
 	// groupSessionTimeout is the session timeout of groups that the gateway creates. It bounds how long all gateways
 	// may be down, or a client may take to reconnect, before the client loses its leases.
@@ -36,8 +36,10 @@ type upstream struct {
 	conn    atomic.Pointer[connection]
 	groups  sync.Map // of *cachedRules, by group name
 
-	unordered sync.Map // the groups for which warnAboutOrder has written its line
-	checkable sync.Map // the topics whose open transactions the user may list
+	filters       sync.Map // of *matchedFilter, by subscription
+	unordered     sync.Map // the groups for which warnAboutOrder has written its line
+	unprioritized sync.Map // the topics for which warnAboutPriorities has written its line
+	checkable     sync.Map // the topics whose open transactions the user may list
 }
 
 // connection reconnects by itself once it has been established.
@@ -153,6 +155,13 @@ func (u *upstream) warnAboutOrder(group string) {
 	if _, warned := u.unordered.LoadOrStore(group, true); !warned {
 		u.g.log.Warn("the group receives FIFO messages but does not keep their order", "group", group,
 			"fix", "leasemq group update "+group+" --ordered")
+	}
+}
+
+func (u *upstream) warnAboutPriorities(topic string) {
+	if _, warned := u.unprioritized.LoadOrStore(topic, true); !warned {
+		u.g.log.Warn("the topic gets messages with priorities but ignores them", "topic", topic,
+			"fix", "leasemq topic update "+topic+" --priorities")
 	}
 }
 

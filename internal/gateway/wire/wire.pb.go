@@ -161,6 +161,7 @@ const (
 	Kind_FIFO          Kind = 2
 	Kind_DELAYED       Kind = 3
 	Kind_TRANSACTIONAL Kind = 4
+	Kind_PRIORITY      Kind = 6
 )
 
 // Enum value maps for Kind.
@@ -171,6 +172,7 @@ var (
 		2: "FIFO",
 		3: "DELAYED",
 		4: "TRANSACTIONAL",
+		6: "PRIORITY",
 	}
 	Kind_value = map[string]int32{
 		"NO_KIND":       0,
@@ -178,6 +180,7 @@ var (
 		"FIFO":          2,
 		"DELAYED":       3,
 		"TRANSACTIONAL": 4,
+		"PRIORITY":      6,
 	}
 )
 
@@ -1073,6 +1076,7 @@ type Header struct {
 	Attempt       *int32                 `protobuf:"varint,16,opt,name=attempt,proto3,oneof" json:"attempt,omitempty"`
 	MessageGroup  *string                `protobuf:"bytes,17,opt,name=message_group,json=messageGroup,proto3,oneof" json:"message_group,omitempty"`
 	Trace         *string                `protobuf:"bytes,18,opt,name=trace,proto3,oneof" json:"trace,omitempty"`
+	Priority      *int32                 `protobuf:"varint,22,opt,name=priority,proto3,oneof" json:"priority,omitempty"` // higher is more urgent
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1224,6 +1228,13 @@ func (x *Header) GetTrace() string {
 		return *x.Trace
 	}
 	return ""
+}
+
+func (x *Header) GetPriority() int32 {
+	if x != nil && x.Priority != nil {
+		return *x.Priority
+	}
+	return 0
 }
 
 type SendRequest struct {
@@ -1547,6 +1558,7 @@ type ReceiveRequest struct {
 	Lease         *durationpb.Duration   `protobuf:"bytes,5,opt,name=lease,proto3" json:"lease,omitempty"`
 	Push          bool                   `protobuf:"varint,6,opt,name=push,proto3" json:"push,omitempty"` // the server chooses the lease
 	Wait          *durationpb.Duration   `protobuf:"bytes,7,opt,name=wait,proto3" json:"wait,omitempty"`
+	Attempt       string                 `protobuf:"bytes,8,opt,name=attempt,proto3" json:"attempt,omitempty"` // a push consumer repeats it if the receive has failed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1628,6 +1640,13 @@ func (x *ReceiveRequest) GetWait() *durationpb.Duration {
 		return x.Wait
 	}
 	return nil
+}
+
+func (x *ReceiveRequest) GetAttempt() string {
+	if x != nil {
+		return x.Attempt
+	}
+	return ""
 }
 
 type ReceiveReply struct {
@@ -3067,7 +3086,7 @@ const file_wire_proto_rawDesc = "" +
 	"\x04body\x18\x04 \x01(\fR\x04body\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x94\a\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc2\a\n" +
 	"\x06Header\x12\x15\n" +
 	"\x03tag\x18\x01 \x01(\tH\x00R\x03tag\x88\x01\x01\x12\x12\n" +
 	"\x04keys\x18\x02 \x03(\tR\x04keys\x12\x0e\n" +
@@ -3086,7 +3105,8 @@ const file_wire_proto_rawDesc = "" +
 	"\x05lease\x18\x0f \x01(\v2\x19.google.protobuf.DurationR\x05lease\x12\x1d\n" +
 	"\aattempt\x18\x10 \x01(\x05H\x03R\aattempt\x88\x01\x01\x12(\n" +
 	"\rmessage_group\x18\x11 \x01(\tH\x04R\fmessageGroup\x88\x01\x01\x12\x19\n" +
-	"\x05trace\x18\x12 \x01(\tH\x05R\x05trace\x88\x01\x01\x1a\x8a\x01\n" +
+	"\x05trace\x18\x12 \x01(\tH\x05R\x05trace\x88\x01\x01\x12\x1f\n" +
+	"\bpriority\x18\x16 \x01(\x05H\x06R\bpriority\x88\x01\x01\x1a\x8a\x01\n" +
 	"\x06Digest\x12F\n" +
 	"\talgorithm\x18\x01 \x01(\x0e2(.leasemq.gateway.Header.Digest.AlgorithmR\talgorithm\x12\x10\n" +
 	"\x03hex\x18\x02 \x01(\tR\x03hex\"&\n" +
@@ -3103,7 +3123,8 @@ const file_wire_proto_rawDesc = "" +
 	"\n" +
 	"\b_attemptB\x10\n" +
 	"\x0e_message_groupB\b\n" +
-	"\x06_trace\"C\n" +
+	"\x06_traceB\v\n" +
+	"\t_priority\"C\n" +
 	"\vSendRequest\x124\n" +
 	"\bmessages\x18\x01 \x03(\v2\x18.leasemq.gateway.MessageR\bmessages\"\xa2\x02\n" +
 	"\tSendReply\x12/\n" +
@@ -3138,7 +3159,7 @@ const file_wire_proto_rawDesc = "" +
 	"\bLanguage\x12\x0f\n" +
 	"\vNO_LANGUAGE\x10\x00\x12\b\n" +
 	"\x04TAGS\x10\x01\x12\a\n" +
-	"\x03SQL\x10\x02\"\xa2\x02\n" +
+	"\x03SQL\x10\x02\"\xbc\x02\n" +
 	"\x0eReceiveRequest\x12+\n" +
 	"\x05group\x18\x01 \x01(\v2\x15.leasemq.gateway.NameR\x05group\x12,\n" +
 	"\x05queue\x18\x02 \x01(\v2\x16.leasemq.gateway.QueueR\x05queue\x12/\n" +
@@ -3146,7 +3167,8 @@ const file_wire_proto_rawDesc = "" +
 	"\x03max\x18\x04 \x01(\x05R\x03max\x12/\n" +
 	"\x05lease\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x12\x12\n" +
 	"\x04push\x18\x06 \x01(\bR\x04push\x12-\n" +
-	"\x04wait\x18\a \x01(\v2\x19.google.protobuf.DurationR\x04wait\"\xb6\x01\n" +
+	"\x04wait\x18\a \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12\x18\n" +
+	"\aattempt\x18\b \x01(\tR\aattempt\"\xb6\x01\n" +
 	"\fReceiveReply\x121\n" +
 	"\x06status\x18\x01 \x01(\v2\x17.leasemq.gateway.StatusH\x00R\x06status\x124\n" +
 	"\amessage\x18\x02 \x01(\v2\x18.leasemq.gateway.MessageH\x00R\amessage\x125\n" +
@@ -3251,14 +3273,15 @@ const file_wire_proto_rawDesc = "" +
 	"\x14PROPERTIES_TOO_LARGE\x10\xdd\xd0\x02\x12\x0e\n" +
 	"\bINTERNAL\x10ц\x03\x12\x11\n" +
 	"\vUNAVAILABLE\x10҆\x03\x12\r\n" +
-	"\aTIMEOUT\x10\xe0\x89\x03*I\n" +
+	"\aTIMEOUT\x10\xe0\x89\x03*W\n" +
 	"\x04Kind\x12\v\n" +
 	"\aNO_KIND\x10\x00\x12\n" +
 	"\n" +
 	"\x06NORMAL\x10\x01\x12\b\n" +
 	"\x04FIFO\x10\x02\x12\v\n" +
 	"\aDELAYED\x10\x03\x12\x11\n" +
-	"\rTRANSACTIONAL\x10\x04B2Z0github.com/leasemq/leasemq/internal/gateway/wireb\x06proto3"
+	"\rTRANSACTIONAL\x10\x04\x12\f\n" +
+	"\bPRIORITY\x10\x06B2Z0github.com/leasemq/leasemq/internal/gateway/wireb\x06proto3"
 
 var (
 	file_wire_proto_rawDescOnce sync.Once

@@ -37,6 +37,9 @@ public class Checks {
             "fifo", Checks::fifo, "push", Checks::push, "transaction", Checks::transaction));
         checks.putAll(Map.of(
             "fifopush", Checks::fifoPush, "renew", Checks::renew, "dead", Checks::dead, "refusals", Checks::refusals));
+        checks.putAll(Map.of("fiforetry", Checks::fifoRetry, "priority", Checks::priority,
+            "broken", topic -> loseReply(topic, "break this reply")));
+        if (System.getenv("LONG").equals("1")) checks.put("stalled", topic -> loseReply(topic, "stall this reply"));
         List<Callable<Boolean>> tasks = new ArrayList<>();
         checks.forEach((name, check) -> tasks.add(() -> run(name, check)));
         boolean passed = true;
@@ -80,12 +83,20 @@ public class Checks {
     }
 
     static void listen(String topic, MessageListener listener) throws Exception {
-        PROVIDER.newPushConsumerBuilder().setClientConfiguration(config().build()).setConsumerGroup(topic)
+        listen(config(), topic, listener);
+    }
+
+    static void listen(ClientConfigurationBuilder config, String topic, MessageListener listener) throws Exception {
+        PROVIDER.newPushConsumerBuilder().setClientConfiguration(config.build()).setConsumerGroup(topic)
             .setSubscriptionExpressions(Map.of(topic, FilterExpression.SUB_ALL)).setMessageListener(listener).build();
     }
 
     static MessageBuilder message(String topic, int n) {
         return PROVIDER.newMessageBuilder().setTopic(topic).setBody(Integer.toString(n).getBytes());
+    }
+
+    static long token(MessageView m) {
+        return Long.parseLong(m.getProperties().get("leasemq-fencing-token"));
     }
 
     static int number(MessageView m) {
@@ -134,6 +145,7 @@ public class Checks {
             expect(now() < end, "received " + got.size() + " of " + count + " messages");
             for (MessageView m : consumer.receive(Math.min(32, count - got.size()), LEASE)) {
                 got.add(m);
+                end = now() + PATIENCE_MS;
                 if (ack) consumer.ack(m);
             }
         }
@@ -152,7 +164,9 @@ public class Checks {
             }
             for (MessageView got : take(consumer, 1000, true)) {
                 Message m = sent.remove(got.getMessageId());
-                expectEqual(List.of(got.getBody(), got.getTag(), List.copyOf(got.getKeys()), got.getProperties()),
+                Map<String, String> properties = new HashMap<>(got.getProperties());
+                properties.remove("leasemq-fencing-token");
+                expectEqual(List.of(got.getBody(), got.getTag(), List.copyOf(got.getKeys()), properties),
                     List.of(m.getBody(), m.getTag(), List.copyOf(m.getKeys()), m.getProperties()));
                 expectEqual(got.getDeliveryAttempt(), 1);
             }
@@ -166,6 +180,15 @@ public class Checks {
         for (int i = 0; i < 100; i++) producer.send(message(topic, i).setTag(i % 2 == 0 ? "A" : "B").build());
         expectEqual(numbers(take(consumer, 50, true)), range(0, 100, 2));
         expectNothing(consumer);
+        SimpleConsumer wider = consumerOf(topic, "A || B");
+        expectRefusal("to widen the filter", () -> wider.receive(1, LEASE));
+    }
+
+    static void priority(String topic) throws Exception {
+        Producer producer = producerOf(topic);
+        SimpleConsumer consumer = consumerOf(topic, "*");
+        for (int n : List.of(0, 5, 9)) producer.send(message(topic, n).setPriority(n).build());
+        for (int n : List.of(9, 5, 0)) expectEqual(take(consumer, 1, true).get(0).getPriority(), Optional.of(n));
     }
 
     static void invisible(String topic) throws Exception {
@@ -180,6 +203,7 @@ public class Checks {
         MessageView again = take(consumer, 1, true).get(0);
         expectEqual(List.of(again.getMessageId(), again.getDeliveryAttempt()), List.of(shortened.getMessageId(), 2));
         expect(now() - began > 2900, "the message came again too early");
+        expect(token(again) > token(shortened), "the fencing token has not increased");
         expectRefusal("40013", () -> consumer.ack(shortened));
         consumer.ack(extended);
         expectNothing(consumer);
@@ -229,7 +253,7 @@ public class Checks {
         for (MessageView m : got) expectEqual(m.getDeliveryAttempt(), number(m) % 9 == 0 ? 2 : 1);
     }
 
-    /** A push consumer of an ordered group retries in its own process, and then forwards a dead letter. */
+    /** A push consumer of an ordered group gets the next message once the failing one is a dead letter. */
     static void fifoPush(String topic) throws Exception {
         Producer producer = producerOf(topic);
         BlockingQueue<Integer> calls = new LinkedBlockingQueue<>();
@@ -248,6 +272,37 @@ public class Checks {
                 if (now() > end) throw e;
             }
         }
+    }
+
+    /** The attempts of a FIFO message follow the group's rules, although together they outlast a lease. */
+    static void fifoRetry(String topic) throws Exception {
+        Producer producer = producerOf(topic);
+        BlockingQueue<List<Integer>> runs = new LinkedBlockingQueue<>();
+        listen(topic, m -> {
+            runs.add(List.of(number(m), m.getDeliveryAttempt()));
+            return number(m) == 0 ? ConsumeResult.FAILURE : ConsumeResult.SUCCESS;
+        });
+        long began = now();
+        for (int i = 0; i < 2; i++) producer.send(message(topic, i).setMessageGroup("g").build());
+        for (int i = 1; i <= 5; i++) expectEqual(runs.poll(PATIENCE_MS, TimeUnit.MILLISECONDS), List.of(0, i));
+        expectEqual(runs.poll(PATIENCE_MS, TimeUnit.MILLISECONDS), List.of(1, 1));
+        expect(now() - began >= 4 * 2000, "the retries did not wait for the back-off");
+    }
+
+    /** A message whose reply does not reach a push consumer comes again, and frees its message group. */
+    static void loseReply(String topic, String marker) throws Exception {
+        Producer producer = producerOf(topic);
+        for (int i = 0; i < 2; i++) {
+            producer.send(message(topic, i).setMessageGroup("g").addProperty("fault", marker).build());
+        }
+        BlockingQueue<Integer> runs = new LinkedBlockingQueue<>();
+        ClientConfigurationBuilder faulty = config().setEndpoints(System.getenv("FAULTY_ENDPOINT")).enableSsl(false)
+            .setRequestTimeout(Duration.ofSeconds(10));
+        listen(faulty, topic, m -> {
+            runs.add(number(m));
+            return ConsumeResult.SUCCESS;
+        });
+        for (int i = 0; i < 2; i++) expectEqual(runs.poll(PATIENCE_MS, TimeUnit.MILLISECONDS), i);
     }
 
     static void transaction(String topic) throws Exception {

@@ -3,6 +3,7 @@
 import contextlib
 import os
 import queue
+import subprocess
 import sys
 import time
 import traceback
@@ -47,6 +48,7 @@ def take(consumer, count, ack=True):
         assert time.monotonic() < end, f"received {len(got)} of {count} messages"
         for m in consumer.receive(min(32, count - len(got)), LEASE_S):
             got.append(m)
+            end = time.monotonic() + PATIENCE_S
             if ack:
                 consumer.ack(m)
     return got
@@ -69,7 +71,9 @@ def exact(topic):
         sent[producer.send(m).message_id] = m
     for got in take(consumer, 1000):
         m = sent.pop(got.message_id)
-        assert (got.body, got.tag, set(got.keys), dict(got.properties)) == (m.body, m.tag, m.keys, m.properties)
+        properties = dict(got.properties)
+        assert int(properties.pop("leasemq-fencing-token")) > 0
+        assert (got.body, got.tag, set(got.keys), properties) == (m.body, m.tag, m.keys, m.properties)
         assert got.delivery_attempt == 1 and not got.corrupted
     expect_nothing(consumer)
     consumer.shutdown()
@@ -82,6 +86,26 @@ def tags(topic):
         producer.send(message(topic, i, tag="AB"[i % 2]))
     assert numbers(take(consumer, 50)) == list(range(0, 100, 2))
     expect_nothing(consumer)
+
+    # A consumer with another tag is refused until the command in the refusal has been run.
+    wider = consumer_of(topic, "A || B")
+    producer.send(message(topic, 100, tag="B"))
+    try:
+        wider.receive(1, LEASE_S)
+    except Exception as error:
+        assert "to widen the filter" in str(error), error
+        subprocess.run(str(error).split("run: ")[1].split(), check=True, capture_output=True)
+    else:
+        raise AssertionError("the added tag was ignored")
+    assert numbers(take(wider, 1)) == [100]
+
+
+def priority(topic):
+    producer = producer_of(topic)
+    for n in 0, 5, 9:
+        producer.send(message(topic, n, priority=n))
+    consumer = consumer_of(topic)
+    assert [take(consumer, 1)[0].priority for _ in range(3)] == [9, 5, 0]
 
 
 def invisible(topic):
@@ -150,6 +174,46 @@ def push(topic):
     assert done.empty()
 
 
+def listen(topic, succeeds, config=CONFIG):
+    """Starts a push consumer, and returns a queue with the body and the attempt of each run."""
+    runs = queue.Queue()
+
+    class Listener(mq.MessageListener):
+        def consume(self, message):
+            runs.put((message.body, message.delivery_attempt))
+            return mq.ConsumeResult.SUCCESS if succeeds(message.body) else mq.ConsumeResult.FAILURE
+
+    started(mq.PushConsumer(config, topic, Listener(), {topic: mq.FilterExpression()}, tls_enable=config is CONFIG))
+    return runs
+
+
+def fiforetry(topic):
+    producer, runs = producer_of(topic), listen(topic, lambda body: body == b"next")
+    began = time.monotonic()
+    for body in b"failing", b"next":
+        producer.send(message(topic, body, message_group="g"))
+    got = [runs.get(timeout=PATIENCE_S) for _ in range(6)]
+    assert got == [(b"failing", attempt) for attempt in range(1, 6)] + [(b"next", 1)], got
+    assert time.monotonic() - began >= 4 * 2
+
+
+def lose_reply(topic, marker):
+    producer = producer_of(topic)
+    for body in marker, b"next":
+        producer.send(message(topic, body, message_group="g"))
+    faulty = mq.ClientConfiguration(os.environ["FAULTY_ENDPOINT"], mq.Credentials("KEY", "SECRET"), request_timeout=10)
+    runs = listen(topic, lambda _: True, faulty)
+    assert [runs.get(timeout=PATIENCE_S)[0] for _ in range(2)] == [marker, b"next"]
+
+
+def broken(topic):
+    lose_reply(topic, b"break this reply")
+
+
+def stalled(topic):
+    lose_reply(topic, b"stall this reply")
+
+
 def transaction(topic):
     class Checker(mq.TransactionChecker):
         def check(self, message):
@@ -206,8 +270,11 @@ def run(check):
     return True
 
 
-with ThreadPoolExecutor(8) as checks:
-    passed = list(checks.map(run, [exact, tags, invisible, delay, fifo, push, transaction]))
+concurrent = [exact, tags, priority, invisible, delay, fifo, push, fiforetry, broken, transaction]
+if os.environ["LONG"] == "1":
+    concurrent.append(stalled)
+with ThreadPoolExecutor(len(concurrent)) as checks:
+    passed = list(checks.map(run, concurrent))
 passed.append(run(restart))
 sys.stdout.flush()
 os._exit(0 if all(passed) else 1)  # without waiting for the clients' threads

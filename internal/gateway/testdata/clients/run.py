@@ -3,7 +3,8 @@
 Usage: run.py DIR [LANGUAGE...], where DIR has the programs and the installed clients.
 
 A program of checks gets the gateway's address, and exits with 0 if all checks pass. When it prints the line "restart",
-its gateway is killed and started again, and the program gets a line on its standard input.
+its gateway is killed and started again, and the program gets a line on its standard input. Its
+environment has FAULTY_ENDPOINT, the address of a FaultyProxy, and LONG=1 if it is to run the slow checks too.
 """
 
 import contextlib
@@ -18,16 +19,26 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from faults import FaultyProxy
+
 HERE = Path(__file__).resolve().parent
 INSTALLED = Path(sys.argv[1]).resolve()
 PASSWORD = "only for this test"
 PATIENCE_S = 600
+LONG = os.environ.get("LEASEMQ_LONG_TESTS", "")
 
 # Groups that are not named here are created by the gateway.
 GROUPS = {
     "fifo": ["--ordered"],
     "push": ["--back-off", "fixed", "--back-off-min", "1s"],
     "fifopush": ["--ordered", "--max-failures", "3", "--back-off", "none"],
+    # All attempts together take longer than the longest lease.
+    "fiforetry": [
+        *("--ordered", "--max-failures", "5", "--back-off", "fixed", "--back-off-min", "2s"),
+        *("--invisible", "6s", "--max-invisible", "6s"),
+    ],
+    "broken": ["--ordered"],
+    "stalled": ["--ordered"],
     "restart": [],
     "dead": [],
 }
@@ -64,10 +75,11 @@ def check_language(language: str, work: Path) -> bool:
     for name, flags in GROUPS.items():
         # With this timeout, only the gateway can end a session in time.
         leasemq("group", "create", f"{language}-{name}", "--max-renewals", "-1", "--session-timeout", "5m", *flags)
+    leasemq("topic", "create", f"{language}-priority", "--priorities", "--queues", "1")
     # Java uses TLS with the gateway's temporary certificate, Python verifies a real one, and Node.js uses plaintext.
     flags: list[str | Path] = ["--keys", work / "keys", "--transaction-check", "5s"]
     if language == "python":
-        flags += ["--tls-cert", work / "broker.crt", "--tls-key", work / "broker.key"]
+        flags += ["--tls-cert", work / "broker.crt", "--tls-key", work / "broker.key", "--allow-plaintext"]
     jvm = ["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", f"-Duser.home={work}"]
     command = {
         "java": ["java", *jvm, "-cp", f"{INSTALLED}/java/*", HERE / "Checks.java"],
@@ -79,11 +91,16 @@ def check_language(language: str, work: Path) -> bool:
         "PYTHONPATH": str(INSTALLED / "python"),
         "NODE_PATH": str(INSTALLED / "node/node_modules"),
         "GRPC_DEFAULT_SSL_ROOTS_FILE_PATH": str(work / "ca.crt"),
+        "PATH": f"{INSTALLED}{os.pathsep}{os.environ['PATH']}",
+        "LONG": LONG,
         "no_proxy": "127.0.0.1",
     }
     with contextlib.ExitStack() as stack:
         gateway = Server(work / f"gateway-{language}.log", "listen=", INSTALLED / "leasemq-gateway", *flags)
         stack.callback(gateway.kill)
+        proxy = stack.enter_context(FaultyProxy(gateway.address))
+        stack.callback(proxy.shutdown)
+        env["FAULTY_ENDPOINT"] = proxy.address
         checks = subprocess.Popen(
             [*command, gateway.address], env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         )
@@ -118,6 +135,7 @@ def main() -> int:
             (work / name).write_text(text + "\n")
         leasemq("cert", "dev", work)
         storage = ["--data", work / "data", "--segment-size", "16MiB", "--io", "staged", "--watermark", "0"]
+        storage += ["--fsync", "never"]  # thousands of calls run one after the other, and the broker is never killed
         broker = Server(work / "broker.log", "listening on ", INSTALLED / "leasemq", "broker", *storage)
         try:
             os.environ["LEASEMQ_ADDR"] = broker.address
