@@ -74,7 +74,7 @@ func (w *world) startBroker() {
 	var err error
 	w.engine, err = broker.Open(broker.Options{
 		Dir: w.dir, IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 16 << 20, RingBytes: 32 << 20,
-		Logger: slog.New(slog.DiscardHandler),
+		Clock: brokertest.NewClock(), Logger: slog.New(slog.DiscardHandler),
 	})
 	w.check(err)
 	w.server.Store(brokertest.New(w.engine))
