@@ -85,7 +85,11 @@ func (c testCluster) leader(t *testing.T, unreachable int) (leader *testNode) {
 			t.Fatal(err)
 		}
 		i := slices.IndexFunc(members, func(m memberLine) bool { return m.Role == "leader" && m.Term > 0 })
-		if i < 0 || strings.Count(out, `"unreachable"`) != unreachable || strings.Count(out, `"follower"`) != 2-unreachable {
+		roles := map[string]int{}
+		for _, m := range members {
+			roles[m.Role]++
+		}
+		if i < 0 || roles["unreachable"] != unreachable || roles["follower"] != 2-unreachable {
 			return errors.New(out)
 		}
 		leader = c[members[i].Name]
