@@ -173,6 +173,14 @@ def read_frame(connection):
     return header + connection.recv(_wire.parse_header(header).body_bytes, socket.MSG_WAITALL)
 
 
+def forward_until_send(client, upstream):
+    """Returns the first SEND of a client without forwarding it."""
+    while (request := read_frame(client))[3] != _wire.SEND:
+        upstream.sendall(request)
+        client.sendall(read_frame(upstream))
+    return request
+
+
 def lossy_proxy(broker, loses_answer):
     """Passes every request to the broker, but drops the connection instead of some answers to SEND."""
 
@@ -200,6 +208,29 @@ def test_outcome_is_unknown_if_no_answer_arrives(broker):
     with lossy_proxy(broker, lambda: True) as addr, pytest.raises(leasemq.OutcomeUnknown):
         leasemq.Sender(addr, timeout=5).send("t", "x")
     assert bodies(broker) == ["x"]
+
+
+def test_a_request_on_an_abandoned_connection_cannot_overtake_later_ones(broker):
+    delayed = []
+
+    def handle(client):
+        upstream = stack.enter_context(socket.create_connection(broker.addr.split(":")))
+        request = forward_until_send(client, upstream)
+        if b"overtaken" in request:
+            delayed.append((upstream, request))
+        else:
+            upstream.sendall(request)
+            client.sendall(read_frame(upstream))
+
+    with contextlib.ExitStack() as stack, server(handle) as addr, leasemq.Sender(addr, timeout=5) as sender:
+        with pytest.raises(leasemq.OutcomeUnknown):
+            sender.send("t", "overtaken")
+        sender.send("t", "later")
+        for upstream, request in delayed:
+            with contextlib.suppress(ConnectionError):
+                upstream.sendall(request)
+                read_frame(upstream)
+    assert bodies(broker) == ["later"]
 
 
 def test_unavailable_if_nothing_was_sent():
@@ -237,9 +268,7 @@ def test_an_answer_that_never_ends_does_not_outlast_the_timeout(broker):
 
     def trickle(client):
         with socket.create_connection(broker.addr.split(":")) as upstream:
-            upstream.sendall(read_frame(client))
-            client.sendall(read_frame(upstream))
-        request_id = _wire.parse_header(read_frame(client)[:24]).request_id
+            request_id = _wire.parse_header(forward_until_send(client, upstream)[:24]).request_id
         for byte in _wire.frame(_wire.SEND, 0, request_id, bytes(20 * PATIENCE))[:-1]:
             client.sendall(bytes([byte]))
             if stop.wait(0.05):

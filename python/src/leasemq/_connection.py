@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import secrets
 import socket
 import ssl
 import sys
@@ -18,6 +19,7 @@ _FEATURES = (
     | _wire.FEATURE_DUPLICATES
     | _wire.FEATURE_CLUSTER
     | _wire.FEATURE_PRIORITIES
+    | _wire.FEATURE_SUPERSEDE
 )
 
 # A frozen node neither refuses nor closes connections. These limits keep a fail-over below 3 s.
@@ -34,7 +36,8 @@ class Connection:
     def __init__(self) -> None:
         self._socket: socket.socket | None = None
         self._request_id = 0
-        self._turn = 0  # selects the next address to try
+        self._client_id = secrets.randbits(64) or 1
+        self._turn = 0  # counts the connections, and selects the next address to try
         self._patience = _NEXT_ADDRESS_SECONDS
         self._cluster = False  # remembered across connections
         self._probing = False
@@ -86,6 +89,10 @@ class Connection:
         if context:
             self._socket = context.wrap_socket(self._socket, server_hostname=name or address[0])
         self.limits = _wire.parse_hello(self.call(_wire.HELLO, _hello_request(), timeout))
+        if self.limits.features & _wire.FEATURE_SUPERSEDE:
+            # The broker closes the older connection, whose last request could otherwise be stored after newer ones.
+            hello = _wire.superseding_hello_request(_hello_request(), self._client_id, self._turn)
+            self.call(_wire.HELLO, hello, timeout)
 
     def close(self) -> None:
         """Closes the descriptor without a shutdown, so a forked child does not disturb its parent's connection."""

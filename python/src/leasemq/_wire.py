@@ -15,7 +15,7 @@ from ._message import Message, Sent, milliseconds, to_bytes
 HELLO, SEND, LOGIN, GOODBYE = 1, 5, 50, 143
 FLAG_PUSH, FLAG_CREATE = 2, 4
 FEATURE_REFUSAL, FEATURE_LOGIN, FEATURE_CLUSTER, FEATURE_DUPLICATES = 1 << 4, 1 << 11, 1 << 24, 1 << 38
-FEATURE_PRIORITIES = 1 << 44
+FEATURE_PRIORITIES, FEATURE_SUPERSEDE = 1 << 44, 1 << 47
 VERSION = 1
 
 MAX_FRAME_BYTES = 8 << 20
@@ -151,6 +151,10 @@ def parse_error(status: Status, body: bytes) -> StatusError:
 def hello_request(features: int, client_info: str) -> bytes:
     info = client_info.encode(errors="replace")[:MAX_FIELD_BYTES]
     return struct.pack("<BBQH", VERSION, VERSION, features, 0) + _short(info)
+
+
+def superseding_hello_request(hello: bytes, client_id: int, connection: int) -> bytes:
+    return hello + struct.pack("<QQ", client_id, connection)
 
 
 def parse_hello(body: bytes) -> Hello:
