@@ -101,13 +101,17 @@ def test_a_result_that_does_not_cover_the_jobs_acks_none(project, sender, result
                 for job in jobs:
                     job.progress()
                 time.sleep(0.01)""",
+        """def handle(jobs):
+            report(jobs)
+            while any(job.text() == "cancelled" and not job.cancelled for job in jobs):
+                time.sleep(0.01)""",
         """async def handle(jobs):
             report(jobs)
             if any(job.text() == "cancelled" for job in jobs):
                 with contextlib.suppress(asyncio.CancelledError):
                     await asyncio.sleep(3600)""",
     ],
-    ids=["def", "async def"],
+    ids=["raises", "returns", "async def"],
 )
 def test_cancelling_one_job_releases_the_others_of_its_batch(project, sender, handler):
     project.write(f"""

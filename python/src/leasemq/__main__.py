@@ -8,7 +8,7 @@ The flags are those of "leasemq work". The most common ones are:
   --addr HOST:PORT   the broker; overrides the App's address and LEASEMQ_ADDR
   --until-empty      exit when no job is left
   --max-jobs N       replace a process after N jobs
-  --max-memory SIZE  replace a process that uses more than SIZE, such as 8G
+  --max-memory SIZE  replace a process that uses more than SIZE, such as 8GiB
 """
 
 from __future__ import annotations

@@ -124,7 +124,8 @@ class Call:
         if not self.subscription.batch:
             return [_unfinished(result) if error is None else error]
         stopped = isinstance(error, Cancelled | asyncio.CancelledError) and any(a.cause for a in self.attempts)
-        if stopped or self.interrupted:
+        gave_up = result is None and error is None and any(a.noticed for a in self.attempts)
+        if stopped or gave_up or self.interrupted:
             # The batch was cut short for some jobs. The others are released without a failure.
             return [Cancelled(attempt.cause) if attempt.cause else Postpone(0) for attempt in self.attempts]
         count = len(self.attempts)
