@@ -52,8 +52,8 @@ func (c *Client) Actions(ctx context.Context, f ActionFilter) iter.Seq2[*Action,
 		if f.Within > 0 {
 			request.WithinMs = uint64(max(f.Within.Milliseconds(), 1))
 		}
-		// Pages are as long as they may be, also where few actions are wanted: what a busy program did is written up
-		// to a minute late, and only within a page the newest is the first.
+		// Request full pages even if few actions are wanted. The broker logs a series of similar requests up to a
+		// minute late, and sorts actions only within a page.
 		for left := f.Max; ; {
 			a, err := c.askActions(ctx, &request, f.AnswerWithin)
 			if err != nil {

@@ -177,7 +177,7 @@ func TestEveryActionIsNoted(t *testing.T) {
 		does("group delete topic= group=billing messages=0", func() error { return operator.DeleteGroup(ctx, "billing") })
 		does("group delete topic= group=billing messages=0 GROUP_NOT_FOUND", func() error { return operator.DeleteGroup(ctx, "billing") })
 
-		// Made by whoever needs it first, and taken from the one before.
+		// Implicit actions: creation by the first request that needs it, and fencing by a new registration.
 		does("topic create topic=new group= messages=0 [by the first SEND]", func() error {
 			_, err := operator.Producer(client.ProducerOptions{Create: true}).Send(ctx, &client.Message{Topic: "new", Body: []byte("x")})
 			return err

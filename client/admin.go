@@ -23,8 +23,8 @@ type TopicOptions struct {
 	// value removes the limit.
 	MaxAge   time.Duration
 	MaxBytes int64
-	// UniqueUntil lets the start or the end of a job free its unique key. Empty means UniqueUntilWindow, or no change in
-	// UpdateTopicWith. With the other values, the default of UniqueKeyFor is a day.
+	// UniqueUntil lets the start or the end of a job free its unique key. Empty means UniqueUntilWindow, or no change
+	// in UpdateTopicWith. With the other values, the default of UniqueKeyFor is a day.
 	UniqueUntil UniqueUntil
 	// Priorities makes the topic deliver messages by Message.Priority. Each of the three levels gets Queues queues, at
 	// most 341. Afterwards the number of queues cannot change, priorities cannot be turned off, and assigned groups
@@ -32,8 +32,8 @@ type TopicOptions struct {
 	Priorities bool
 }
 
-// A create, update, purge or delete whose answer was lost with its connection fails with ErrOutcomeUnknown: look with
-// the list calls, which are repeated by themselves.
+// If the connection is lost before the answer, a create, update, purge or delete fails with ErrOutcomeUnknown. The list
+// calls, which are retried automatically, show whether it took effect.
 
 // CreateTopic creates a topic with the given number of queues. Use one queue if all messages must be delivered in the
 // order in which they were sent. If the name is taken, the error has the status TOPIC_EXISTS.
@@ -101,18 +101,18 @@ func (c *Client) ListTopics(ctx context.Context) ([]TopicInfo, error) {
 // instead of milliseconds.
 func (c *Client) CreateGroup(ctx context.Context, name string, rules GroupRules) error {
 	request := protocol.GroupRequest{Name: name, Rules: rules}
-	return c.admin(ctx, protocol.OpCreateGroup, c.legalRules(&request), &request, nil)
+	return c.admin(ctx, protocol.OpCreateGroup, c.validateRules(&request), &request, nil)
 }
 
 // UpdateGroup changes the rules of a group. Zero fields of rules are left unchanged. UpdateGroupWith does the same with
 // durations instead of milliseconds.
 func (c *Client) UpdateGroup(ctx context.Context, name string, rules GroupRules) error {
 	request := protocol.GroupRequest{Name: name, Rules: rules}
-	return c.admin(ctx, protocol.OpUpdateGroup, c.legalRules(&request), &request, nil)
+	return c.admin(ctx, protocol.OpUpdateGroup, c.validateRules(&request), &request, nil)
 }
 
-// legalRules says what is wrong with the rules of a request, also that the broker is too old for one of them.
-func (c *Client) legalRules(r *protocol.GroupRequest) error {
+// validateRules returns an error if the rules of a request are invalid, or if the broker is too old for one of them.
+func (c *Client) validateRules(r *protocol.GroupRequest) error {
 	err := r.Validate()
 	if err == nil && r.Rules != r.Rules.Known(0) && !c.link.limits.Load().ruleList {
 		err = &protocol.RequestError{Status: protocol.Unsupported,
@@ -174,15 +174,15 @@ func (c *Client) Stats(ctx context.Context) ([]Stat, error) {
 	return answer.Stats, nil
 }
 
-// admin makes the call unless the request was found illegal.
+// admin performs a plain request. illegal is the result of validating it; if that is not nil, nothing is sent.
 func (c *Client) admin(ctx context.Context, op protocol.Opcode, illegal error, request, answer protocol.Body) error {
 	if illegal != nil {
 		return refused(op, illegal)
 	}
-	return c.link.simple(ctx, op, 0, request, answer)
+	return c.link.roundTrip(ctx, op, 0, request, answer)
 }
 
-// wire is o as the request has it.
+// wire validates o, which must have at least fewest queues, and returns the fields for a request.
 func (o *TopicOptions) wire(op protocol.Opcode, fewest int) (queues uint16, uniqueKeyMs uint32, err error) {
 	if o.Queues < fewest || o.Queues > protocol.MaxQueuesPerTopic {
 		return 0, 0, invalidQueues(op, o.Queues)

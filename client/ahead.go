@@ -7,82 +7,83 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// A worker that asks for its next message when it is free waits for the broker each time. So a consumer takes messages
-// ahead, unless ConsumerOptions.Prefetch says otherwise: by time, not by number, since what waits behind a long job
-// could run elsewhere. Handlers of microseconds get hundreds of messages ahead, handlers of seconds none.
+// Without prefetching, a worker waits one round trip for each message. Unless ConsumerOptions.Prefetch sets a fixed
+// number, a consumer prefetches an amount of work measured in time, because a message that waits behind a long job
+// could run elsewhere. Handlers that take microseconds get hundreds of prefetched messages, and handlers that take
+// seconds get none.
 //
-// What no handler has had is given back unseen: it keeps its place in its queue. One worker is to get the messages of a
-// queue in their order; so it gives back everything that comes behind the first one, too, and takes no more until the
-// broker has it.
+// A message that no handler has started is released as unseen, which keeps its position in its queue. A consumer with a
+// single worker must handle each queue in order. When it releases a message, it therefore releases all later ones too,
+// and does not pop until the broker has confirmed the release.
 const (
-	// aheadFor is how much work is taken ahead, by the time that handlers have needed for a message.
-	aheadFor = 50 * time.Millisecond
-	// aheadStay is how long a message waits for a worker at most; then it is given back. So is everything that waits
-	// when no worker has begun anything for aheadStuck, or aheadStuckTimes as long as a handler takes on average.
-	aheadStay       = 80 * time.Millisecond
-	aheadStuck      = 30 * time.Millisecond
-	aheadStuckTimes = 3
-	// mostAhead and mostAheadBytes limit what is taken ahead.
-	mostAhead      = 1024
-	mostAheadBytes = 4 << 20
-	// aheadShare is the part of the leases that the group may have on one queue (its max in flight) that one consumer
-	// takes ahead at most: others need some, too.
-	aheadShare = 10
-	// calmFor is for how many times as long as a handler has taken, if that is more than aheadFor, nothing is taken
-	// ahead.
-	calmFor = 4
-	// paceShare is the weight of the newest handler in the average: 1 / paceShare.
+	// prefetchTime is how much work is prefetched, judged by the handlers' average time per message.
+	prefetchTime = 50 * time.Millisecond
+	// A prefetched message is released after it has waited maxPrefetchWait for a worker. All of them are released if no
+	// worker has started a handler for stuckAfter, or for stuckFactor times the average time per message if that is
+	// longer.
+	maxPrefetchWait = 80 * time.Millisecond
+	stuckAfter      = 30 * time.Millisecond
+	stuckFactor     = 3
+	// maxPrefetch and maxPrefetchBytes limit the number and total size of prefetched messages.
+	maxPrefetch      = 1024
+	maxPrefetchBytes = 4 << 20
+	// A consumer prefetches at most 1/prefetchShare of the group's lease limit per queue (max in flight), to leave some
+	// for other consumers.
+	prefetchShare = 10
+	// After a handler that took longer than prefetchTime, prefetching pauses for slowPauseFactor times its duration.
+	slowPauseFactor = 4
+	// The latest handler has the weight 1/paceShare in the moving average.
 	paceShare = 16
 )
 
-// pace is what is known of the speed of the handlers of a run. consumerRun.mu guards it.
+// pace tracks the speed of a run's handlers, to decide how much to prefetch. consumerRun.mu guards it.
 type pace struct {
-	each  time.Duration // that a handler needs for a message, on average; 0: none has returned yet
-	bytes int           // of a message, on average
-	calm  time.Time     // nothing is taken ahead before
-	dry   bool          // the newest pop brought less than it had asked for
-	full  bool          // the newest pop brought the most messages that a pop can ask for
-	// The works that are being done, the one that began first at the head.
+	perMessage  time.Duration // the average handler time per message; 0 until a handler has returned
+	bytes       int           // the average body size in the latest non-empty pop
+	pausedUntil time.Time     // nothing is prefetched before this time
+	drained     bool          // the latest pop returned fewer messages than requested
+	full        bool          // the latest pop returned the maximum number of messages
+	// The list of running handler calls, oldest first.
 	first, last *work
 }
 
 func (p *pace) began(w *work) {
-	w.before, w.after = p.last, nil
+	w.prev, w.next = p.last, nil
 	if p.last == nil {
 		p.first = w
 	} else {
-		p.last.after = w
+		p.last.next = w
 	}
 	p.last = w
 }
 
 func (p *pace) ended(w *work, now time.Time) {
-	if w.before == nil {
-		p.first = w.after
+	if w.prev == nil {
+		p.first = w.next
 	} else {
-		w.before.after = w.after
+		w.prev.next = w.next
 	}
-	if w.after == nil {
-		p.last = w.before
+	if w.next == nil {
+		p.last = w.prev
 	} else {
-		w.after.before = w.before
+		w.next.prev = w.prev
 	}
-	w.before, w.after = nil, nil
+	w.prev, w.next = nil, nil
 	took := now.Sub(w.began)
-	if took > aheadFor {
-		if calm := now.Add(calmFor * took); calm.After(p.calm) {
-			p.calm = calm
+	if took > prefetchTime {
+		if until := now.Add(slowPauseFactor * took); until.After(p.pausedUntil) {
+			p.pausedUntil = until
 		}
 	}
 	each := max(took/time.Duration(len(w.jobs)), 1)
-	if p.each == 0 {
-		p.each = each
+	if p.perMessage == 0 {
+		p.perMessage = each
 		return
 	}
-	p.each = max(p.each+(each-p.each)/paceShare, 1)
+	p.perMessage = max(p.perMessage+(each-p.perMessage)/paceShare, 1)
 }
 
-// popped notes what a pop of n messages has brought.
+// popped records the result of a pop that requested n messages.
 func (p *pace) popped(n int, deliveries []*Delivery) {
 	bytes := 0
 	for _, d := range deliveries {
@@ -92,101 +93,103 @@ func (p *pace) popped(n int, deliveries []*Delivery) {
 		p.bytes = bytes / len(deliveries)
 	}
 	p.full = len(deliveries) == protocol.MaxPopMessages
-	p.dry = len(deliveries) < n && bytes < protocol.MaxPopBytes/2
+	p.drained = len(deliveries) < n && bytes < protocol.MaxPopBytes/2
 }
 
-// ahead is how many messages may wait for workers. The caller holds r.mu.
-func (r *consumerRun) ahead(now time.Time) int {
+// prefetchLimit returns how many messages may currently wait for a worker. The caller holds r.mu.
+func (r *consumerRun) prefetchLimit(now time.Time) int {
 	p := &r.pace
-	if r.byKey() { // what waits here would hold its key
+	if r.byKey() { // a prefetched message would block its key
 		return 0
 	}
-	if r.busy == r.opts.Workers && r.released == r.busy { // it may be stuck, and others are to have its messages
+	if r.numBusyWorkers == r.opts.Workers && r.numRevokedHandlers == r.numBusyWorkers { // all workers may be stuck
 		return 0
 	}
 	if r.opts.Prefetch != 0 {
 		return r.prefetch
 	}
-	if r.inOrder() && r.k.client.known(CauseUnseen) != CauseUnseen || p.each == 0 || now.Before(p.calm) || !now.Before(r.stuckAt()) || r.session == nil {
+	if r.inOrder() && r.k.client.supportedCause(CauseUnseen) != CauseUnseen || p.perMessage == 0 || now.Before(p.pausedUntil) || !now.Before(r.stuckAt()) || r.session == nil {
 		return 0
 	}
 	active := r.opts.Workers
-	for w := p.first; w != nil && now.Sub(w.began) > aheadFor; w = w.after {
+	for w := p.first; w != nil && now.Sub(w.began) > prefetchTime; w = w.next {
 		active--
 	}
-	n := min(active*int(aheadFor/p.each), mostAhead, r.session.inFlight/aheadShare)
+	n := min(active*int(prefetchTime/p.perMessage), maxPrefetch, r.session.maxInFlight/prefetchShare)
 	if p.bytes > 0 {
-		n = min(n, mostAheadBytes/p.bytes)
+		n = min(n, maxPrefetchBytes/p.bytes)
 	}
 	return max(n, 0)
 }
 
-// byKey tells whether the group has order, or limits, by key. The caller holds r.mu.
+// byKey reports whether the group orders or limits messages by key. The caller holds r.mu.
 func (r *consumerRun) byKey() bool { return r.session != nil && r.session.byKey.Load() }
 
-// staleDue gives back what workers will not come to soon: everything when none has begun anything for a while, and else
-// what has waited for too long. The caller holds r.mu.
+// staleDue releases the prefetched messages that will not start soon: all of them if the workers are stuck, and
+// otherwise those that have waited for maxPrefetchWait. The caller holds r.mu.
 func (k *keeper) staleDue(now time.Time) {
 	r := k.r
 	stuck := !now.Before(r.stuckAt())
 	stale := 0
-	for stale < len(r.buffer) && (stuck || now.Sub(r.buffer[stale].at) >= aheadStay) {
+	for stale < len(r.buffer) && (stuck || now.Sub(r.buffer[stale].arrivedAt) >= maxPrefetchWait) {
 		stale++
 	}
 	if stale > 0 && r.inOrder() {
 		stale = len(r.buffer)
 	}
-	r.returnUnseen(0, stale)
+	r.releaseUnseen(0, stale)
 	k.drop(&k.stale)
 	k.watchBuffer()
 }
 
-// inOrder tells whether messages go to one handler after the other.
+// inOrder reports whether the run has a single worker, and must therefore keep the order of each queue.
 func (r *consumerRun) inOrder() bool { return r.opts.Workers == 1 }
 
-// returnOne gives back a message that waits for a worker, and tells how many went with it. The caller holds r.mu.
-func (r *consumerRun) returnOne(j *job) int {
+// releaseBuffered releases the prefetched job j, and all later ones if the run must keep their order. It returns how
+// many it released. The caller holds r.mu.
+func (r *consumerRun) releaseBuffered(j *job) int {
 	from := slices.Index(r.buffer, j)
 	to := from + 1
 	if r.inOrder() {
 		to = len(r.buffer)
 	}
-	r.returnUnseen(from, to)
+	r.releaseUnseen(from, to)
 	return to - from
 }
 
-// returnUnseen gives back messages of the buffer. The caller holds r.mu.
-func (r *consumerRun) returnUnseen(from, to int) {
+// releaseUnseen releases the jobs in r.buffer[from:to] as unseen. The caller holds r.mu.
+func (r *consumerRun) releaseUnseen(from, to int) {
 	if from == to {
 		return
 	}
 	jobs := slices.Clone(r.buffer[from:to])
 	r.buffer = slices.Delete(r.buffer, from, to)
-	r.returns++
+	r.releaseSeq++
 	for _, j := range jobs {
-		r.unseen++
-		r.keeper.drop(&j.moment)
+		r.numUnseenReleases++
+		r.keeper.drop(&j.alarm)
 		j.state, j.outcome = jobFinished, outcome{kind: OutcomeReturned, unseen: true}
 		r.settle(j)
 	}
 }
 
-// stuckAt is the moment at which all workers have been busy with long jobs for long enough. It moves on as they begin
-// others. The caller holds r.mu.
+// stuckAt returns the time at which the workers count as stuck, unless one of them starts another handler first. The
+// caller holds r.mu.
 func (r *consumerRun) stuckAt() time.Time {
-	if r.busy < r.opts.Workers { // one is free, and about to begin what there is
-		return time.Now().Add(aheadStuck)
+	if r.numBusyWorkers < r.opts.Workers { // a free worker is about to start the next message
+		return time.Now().Add(stuckAfter)
 	}
-	return r.pace.last.began.Add(min(max(aheadStuck, aheadStuckTimes*r.pace.each), aheadStay))
+	return r.pace.last.began.Add(min(max(stuckAfter, stuckFactor*r.pace.perMessage), maxPrefetchWait))
 }
 
-// watchBuffer has the keeper look at what was taken ahead when it may have to be given back. The caller holds r.mu.
+// watchBuffer schedules staleDue for the earliest time at which a prefetched message may have to be released. The
+// caller holds r.mu.
 func (k *keeper) watchBuffer() {
 	r := k.r
 	if r.opts.Prefetch != 0 || len(r.buffer) == 0 || k.stale.index > 0 {
 		return
 	}
-	at := r.buffer[0].at.Add(aheadStay)
+	at := r.buffer[0].arrivedAt.Add(maxPrefetchWait)
 	if stuck := r.stuckAt(); stuck.Before(at) {
 		at = stuck
 	}

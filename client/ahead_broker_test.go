@@ -12,7 +12,7 @@ import (
 	"github.com/leasemq/leasemq/internal/testsize"
 )
 
-// Messages are taken ahead, and yet none waits behind a long job while another consumer is idle.
+// Messages are prefetched, but none waits behind a long job while another consumer is idle.
 func TestNothingWaitsBehindALongJob(t *testing.T) {
 	seed := testsize.Seed()
 	t.Logf("seed %d", seed)

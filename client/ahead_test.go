@@ -39,7 +39,7 @@ func (s *stage) asked(await uint32) int {
 	return int(m.Max)
 }
 
-// A consumer takes ahead what its handlers finish in 50 ms, while there is more.
+// During a backlog, a consumer prefetches as many messages as its handlers finish in 50 ms.
 func TestConsumerTakesWorkAhead(t *testing.T) {
 	for _, x := range []struct {
 		name     string
@@ -79,7 +79,7 @@ func TestConsumerTakesWorkAhead(t *testing.T) {
 	}
 }
 
-// One worker takes nothing ahead from a broker that would let what is given back come behind newer messages.
+// A single worker does not prefetch from an old broker, which would deliver released messages after newer ones.
 func TestOneWorkerAtABrokerThatKeepsNoPlaces(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		b.hello.Features = protocol.Features &^ protocol.FeatureUnseen
@@ -93,7 +93,7 @@ func TestOneWorkerAtABrokerThatKeepsNoPlaces(t *testing.T) {
 	})
 }
 
-// What waits behind a job that takes longer than those before it is given back, so that others can have it.
+// Messages that wait behind an unusually long job are released, so that other consumers can take them.
 func TestConsumerGivesBackWhatWaitsBehindALongJob(t *testing.T) {
 	for features, cause := range map[uint64]Cause{protocol.Features: CauseUnseen, 0: CausePostponed} {
 		t.Run(cause.String(), func(t *testing.T) { givesBack(t, features, cause) })
@@ -111,7 +111,7 @@ func givesBack(t *testing.T, features uint64, cause Cause) {
 		s.give("b 1ms", "long 10s", "c 1ms", "d 1ms")
 		s.acked()
 		r, m := s.changed(2)
-		if took := time.Since(at); took != time.Millisecond+aheadStuck { // since the long job began
+		if took := time.Since(at); took != time.Millisecond+stuckAfter { // since the long job began
 			t.Errorf("given back after %v", took)
 		}
 		for i, want := range []string{"c 1ms", "d 1ms"} {
@@ -132,8 +132,8 @@ func givesBack(t *testing.T, features uint64, cause Cause) {
 	})
 }
 
-// One worker gives back also what a pop brings that was on its way when messages before it were given back, and takes
-// no more until the broker has them.
+// A single worker also releases the messages of a pop that was in flight when it released earlier ones. It does not pop
+// again until the broker has confirmed the release.
 func TestOneWorkerGivesBackWhatComesBehind(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		b.hello.Features = protocol.Features
@@ -185,7 +185,7 @@ func TestConsumerDoesNotWaitForMoreWhileBusy(t *testing.T) {
 	})
 }
 
-// A message that a free worker is about to begin is not given back, however long the job of another worker takes.
+// A message that a free worker is about to start is not released, however long another worker's job takes.
 func TestNothingIsGivenBackWhileAWorkerIsFree(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		s, _ := timed(t, b, ConsumerOptions{Workers: 2}, 10_000)
@@ -208,10 +208,10 @@ func TestNothingIsGivenBackWhileAWorkerIsFree(t *testing.T) {
 // A group that is ordered, or has limits, by key: a message that waits in a consumer would hold its key.
 func TestNothingIsTakenAheadByKey(t *testing.T) {
 	for _, prefetch := range []int{0, 100} {
-		r := &consumerRun{opts: &ConsumerOptions{Workers: 2, Prefetch: prefetch}, prefetch: prefetch, session: &Session{inFlight: 10_000}}
+		r := &consumerRun{opts: &ConsumerOptions{Workers: 2, Prefetch: prefetch}, prefetch: prefetch, session: &Session{maxInFlight: 10_000}}
 		r.session.byKey.Store(true)
-		r.pace.each = time.Microsecond
-		if n := r.ahead(time.Now()); n != 0 {
+		r.pace.perMessage = time.Microsecond
+		if n := r.prefetchLimit(time.Now()); n != 0 {
 			t.Errorf("%d messages are taken ahead with Prefetch %d", n, prefetch)
 		}
 	}

@@ -69,7 +69,7 @@ func (s *Session) JoinTopic(ctx context.Context, topic string, o JoinOptions) (*
 
 // QueuesChanged returns a channel that receives a value when the session's queues may have been reassigned. Call
 // JoinTopic to get the new share.
-func (s *Session) QueuesChanged() <-chan struct{} { return s.shared }
+func (s *Session) QueuesChanged() <-chan struct{} { return s.queuesChanged }
 
 // GiveUpQueues releases queues to other sessions. Commit their offsets first. It ignores queues that the session no
 // longer owns under the given Claim.
@@ -145,8 +145,8 @@ func (s *Session) pull(ctx context.Context, o *PullOptions) (*protocol.PullAnswe
 		return nil, err
 	}
 	a := new(protocol.PullAnswer)
-	err := s.client.link.whole(ctx, protocol.OpPull, &request, a)
-	s.heard(err)
+	err := s.client.link.roundTripAliased(ctx, protocol.OpPull, &request, a)
+	s.endIfLost(err)
 	if err != nil {
 		return nil, err
 	}
@@ -179,7 +179,7 @@ func (s *Session) CommitOffsets(ctx context.Context, topic string, offsets []Que
 		return nil, err
 	}
 	if len(a.Results) != len(offsets) {
-		return nil, fmt.Errorf("leasemq: broken answer of the broker: %d results for %d queues", len(a.Results), len(offsets))
+		return nil, fmt.Errorf("leasemq: invalid answer from the broker: %d results for %d queues", len(a.Results), len(offsets))
 	}
 	results := make([]CommitResult, len(offsets))
 	var first error
@@ -191,7 +191,7 @@ func (s *Session) CommitOffsets(ctx context.Context, topic string, offsets []Que
 		}
 		what := "committed"
 		if from.Status == protocol.Invalid && offsets[i].Offset > from.Offset {
-			what = "which lies behind the end,"
+			what = "which is beyond the end,"
 		}
 		results[i].Err = &StatusError{
 			Op: protocol.OpCommitOffset, Status: from.Status, Reason: from.Reason,
@@ -204,7 +204,7 @@ func (s *Session) CommitOffsets(ctx context.Context, topic string, offsets []Que
 	return results, first
 }
 
-// assigned is a call of the session with nothing else to it. illegal is what is wrong with the request.
+// assigned performs a plain request of an assigned group. illegal is the result of validating the request.
 func (s *Session) assigned(ctx context.Context, op protocol.Opcode, flags protocol.Flags, illegal error, request, answer protocol.Body) error {
 	if illegal != nil {
 		return refused(op, illegal)
@@ -212,24 +212,24 @@ func (s *Session) assigned(ctx context.Context, op protocol.Opcode, flags protoc
 	if err := s.Err(); err != nil {
 		return err
 	}
-	err := s.client.link.simple(ctx, op, flags, request, answer)
-	s.heard(err)
+	err := s.client.link.roundTrip(ctx, op, flags, request, answer)
+	s.endIfLost(err)
 	return err
 }
 
-// queuesChanged is the broker's word, unasked, that the queues of a session's topic have been shared out anew.
+// queuesChanged handles the push QUEUES_CHANGED: the queues of a session's topic have been reassigned.
 func (c *Client) queuesChanged(m protocol.QueuesChanged) {
 	c.mu.Lock()
 	s := c.sessions[m.Session]
 	c.mu.Unlock()
 	if s != nil {
-		s.signalShared()
+		s.signalQueuesChanged()
 	}
 }
 
-func (s *Session) signalShared() {
+func (s *Session) signalQueuesChanged() {
 	select {
-	case s.shared <- struct{}{}:
+	case s.queuesChanged <- struct{}{}:
 	default:
 	}
 }

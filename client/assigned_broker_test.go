@@ -218,7 +218,7 @@ func TestAssignedQueuesOfAConsumerThatEnds(t *testing.T) {
 	}
 }
 
-// A group that is reset begins anew: who works on its queues is cancelled, and begins there.
+// Resetting a group cancels the handlers of its queues, and the consumers continue at the new position.
 func TestAssignedReset(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
 		c, _ := h.process()

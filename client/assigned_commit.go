@@ -9,27 +9,29 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// committer commits what is done, of all queues in one call: some time after the first of them has something new, or at
-// once where a queue waits for it. One call is under way at a time, and what is done meanwhile gathers for the next.
+// committer commits the offsets of all queues in one request. It does so CommitInterval after the first queue has new
+// progress, or at once if a queue asks for that. It has one request in flight at a time, and batches the progress that
+// accumulates meanwhile.
 type committer struct {
-	r        *assignedRun
-	wake     chan struct{} // room for one: there is something new
-	stopped  chan struct{}
-	settling context.Context // ends when it is to give up
-	giveUp   context.CancelFunc
+	r             *assignedRun
+	wake          chan struct{} // signals that the fields below have changed
+	stopped       chan struct{}
+	commitCtx     context.Context // cancelled to make the committer give up
+	cancelCommits context.CancelFunc
 
 	mu     sync.Mutex
-	queues []*queueRun // those with queueRun.dirty
+	queues []*queueRun // the queues whose dirty flag is set
 	urgent bool
-	closed bool // nothing more comes
+	closed bool // no more queues will be added
 }
 
 func (c *committer) init(r *assignedRun) {
 	c.r, c.wake, c.stopped = r, make(chan struct{}, 1), make(chan struct{})
-	c.settling, c.giveUp = context.WithCancel(context.Background())
+	c.commitCtx, c.cancelCommits = context.WithCancel(context.Background())
 }
 
-// add has what is done in q committed. The caller holds q.mu, and sees to it that q is added once.
+// add schedules a commit of q, unless q.dirty shows that one is already scheduled. The caller holds q.mu, and sets
+// q.dirty.
 func (c *committer) add(q *queueRun, urgent bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -56,24 +58,24 @@ func (c *committer) run() {
 			late = false
 			continue
 		}
-		taken := errors.Is(err, ErrNotOwner) // all of them: the topic was made anew
+		taken := errors.Is(err, ErrNotOwner) // all queues are lost, because the topic was recreated
 		for _, q := range queues {
-			if q.uncommitted(err, taken || c.settling.Err() != nil || q.s.Err() != nil); taken {
+			if q.commitFailed(err, taken || c.commitCtx.Err() != nil || q.s.Err() != nil); taken {
 				q.lose(err)
 			}
 		}
 		if taken {
 			continue
 		}
-		if s := queues[0].s; s.Err() == nil && c.settling.Err() == nil && (late || !errors.Is(err, context.DeadlineExceeded)) {
-			c.r.complain("cannot commit", err)
+		if s := queues[0].s; s.Err() == nil && c.commitCtx.Err() == nil && (late || !errors.Is(err, context.DeadlineExceeded)) {
+			c.r.logRetry("cannot commit", err)
 		}
 		late = true
-		pause(c.settling, wait.next())
+		pause(c.commitCtx, wait.next())
 	}
 }
 
-// gather waits until something is to be committed; false: nothing more comes.
+// gather waits until a commit is due. It returns false once the committer is closed and has nothing left.
 func (c *committer) gather() bool {
 	timer := time.NewTimer(c.r.opts.Assigned.CommitInterval)
 	defer timer.Stop()
@@ -99,7 +101,7 @@ func (c *committer) gather() bool {
 	}
 }
 
-// take are the queues with something new. What was done in them is queueRun.sent then.
+// take returns the queues that have new progress, and calls beginCommit for each.
 func (c *committer) take() []*queueRun {
 	c.mu.Lock()
 	queues := c.queues
@@ -115,10 +117,10 @@ func (c *committer) take() []*queueRun {
 	return queues[:n]
 }
 
-// commit sends what is done in queues. An error says that the broker has not decided.
+// commit sends the offsets of queues and applies the results. It returns an error only if the whole request failed.
 func (c *committer) commit(queues []*queueRun) error {
-	s := queues[0].s // there is one session at a time, and queues of another one are lost
-	ctx, cancel := context.WithTimeout(c.settling, answerPatience)
+	s := queues[0].s // the queues of earlier sessions are lost, so all have this session
+	ctx, cancel := context.WithTimeout(c.commitCtx, answerTimeout)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
 	offsets := make([]QueueOffset, len(queues))
@@ -131,7 +133,7 @@ func (c *committer) commit(queues []*queueRun) error {
 	}
 	for i, q := range queues {
 		if err := results[i].Err; err != nil {
-			q.uncommitted(err, true)
+			q.commitFailed(err, true)
 			q.lose(err)
 		} else {
 			q.committedTo(offsets[i].Offset)
@@ -140,49 +142,49 @@ func (c *committer) commit(queues []*queueRun) error {
 	return nil
 }
 
-// close has the rest committed, within the time given.
+// close commits the remaining progress and stops the committer. It gives up after within.
 func (c *committer) close(within time.Duration) {
-	timer := time.AfterFunc(within, c.giveUp)
+	timer := time.AfterFunc(within, c.cancelCommits)
 	defer timer.Stop()
 	c.mu.Lock()
 	c.closed = true
 	c.mu.Unlock()
 	signal(c.wake)
 	<-c.stopped
-	c.giveUp()
+	c.cancelCommits()
 }
 
-// beginCommit moves what was done in q to what is on its way; false: there is nothing to commit.
+// beginCommit moves q.fresh to q.sent. It returns false if there is nothing to commit.
 func (q *queueRun) beginCommit() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.dirty, q.hurried = false, false
+	q.dirty, q.urgent = false, false
 	if q.lost != nil || q.done == q.committed {
 		return false
 	}
-	q.sent, q.fresh, q.sentTo = q.fresh, passed{}, q.done
+	q.sent, q.fresh, q.sentTo = q.fresh, tally{}, q.done
 	return true
 }
 
-// committedTo notes that the broker has it on disk that everything below offset is done.
+// committedTo records that the broker has stored the commit of offset, and queues the calls of OnSettled.
 func (q *queueRun) committedTo(offset uint64) {
 	q.mu.Lock()
 	sent := q.sent
-	q.sent, q.committed = passed{}, offset
+	q.sent, q.committed = tally{}, offset
 	q.mu.Unlock()
 	q.signal()
 	stats := q.r.stats
 	stats.acked.Add(sent.acked + sent.duplicates)
 	stats.duplicates.Add(sent.duplicates)
 	stats.rejected.Add(sent.rejected)
-	q.r.tell(sent.untold)
+	q.r.notify(sent.notifications)
 }
 
-// uncommitted notes that a commit has failed because of why: it is to be made again, unless that is final.
-func (q *queueRun) uncommitted(why error, final bool) {
+// commitFailed handles a commit that failed with why. It schedules a retry, unless final is set or the queue is lost.
+func (q *queueRun) commitFailed(why error, final bool) {
 	q.mu.Lock()
 	sent := q.sent
-	q.sent = passed{}
+	q.sent = tally{}
 	if !final && q.lost == nil {
 		q.fresh = sent.and(&q.fresh)
 		q.commitSoon(true)
@@ -196,31 +198,31 @@ func (q *queueRun) uncommitted(why error, final bool) {
 	q.refuse(&sent, why)
 }
 
-func (p passed) and(later *passed) passed {
-	return passed{
-		n: p.n + later.n, bytes: p.bytes + later.bytes, untold: append(p.untold, later.untold...),
+func (p tally) and(later *tally) tally {
+	return tally{
+		n: p.n + later.n, bytes: p.bytes + later.bytes, notifications: append(p.notifications, later.notifications...),
 		acked: p.acked + later.acked, duplicates: p.duplicates + later.duplicates, rejected: p.rejected + later.rejected,
 	}
 }
 
-// tell has OnSettled called.
-func (r *assignedRun) tell(list []told) {
-	if len(list) == 0 || r.teller.call == nil {
+// notify queues calls of OnSettled.
+func (r *assignedRun) notify(list []notification) {
+	if len(list) == 0 || r.notifier.call == nil {
 		return
 	}
-	r.tellMu.Lock()
-	defer r.tellMu.Unlock()
+	r.notifyMu.Lock()
+	defer r.notifyMu.Unlock()
 	for i := range list {
-		r.teller.add(list[i].d, list[i].err)
+		r.notifier.add(list[i].d, list[i].err)
 	}
 }
 
-// tellerBehind tells whether OnSettled is so far behind that no more messages are read.
-func (r *assignedRun) tellerBehind() bool {
-	if r.teller.call == nil {
+// notifierBehind reports whether OnSettled is so far behind that prefetching must pause.
+func (r *assignedRun) notifierBehind() bool {
+	if r.notifier.call == nil {
 		return false
 	}
-	r.tellMu.Lock()
-	defer r.tellMu.Unlock()
-	return r.teller.behind() >= protocol.MaxReclaimReceipts
+	r.notifyMu.Lock()
+	defer r.notifyMu.Unlock()
+	return r.notifier.backlog() >= protocol.MaxReclaimReceipts
 }

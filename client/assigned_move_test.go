@@ -54,7 +54,7 @@ func TestAssignedMoveInTime(t *testing.T) {
 		h.returns(nil)
 		h.wantBegun(t, "b")
 		s.wantCommit(5, 1)
-		s.sharesAnew(protocol.OwnedQueue{Queue: 5, Claim: 1, MoveMs: 30_000}, protocol.OwnedQueue{Queue: 6, Claim: 2})
+		s.reassign(protocol.OwnedQueue{Queue: 5, Claim: 1, MoveMs: 30_000}, protocol.OwnedQueue{Queue: 6, Claim: 2})
 		time.Sleep(20 * time.Second)
 		s.quiet(giveUps, commits)
 		c.want(t)
@@ -74,7 +74,7 @@ func TestAssignedMoveInTime(t *testing.T) {
 		h.wantBegun(t, "x")
 		h.returns(nil)
 		// It comes back, and begins where the other one was.
-		s.sharesAnew(protocol.OwnedQueue{Queue: 6, Claim: 2}, protocol.OwnedQueue{Queue: 5, Claim: 9, Offset: 70})
+		s.reassign(protocol.OwnedQueue{Queue: 6, Claim: 2}, protocol.OwnedQueue{Queue: 5, Claim: 9, Offset: 70})
 		if m := s.gives(5, "y"); m.Offset != 70 || m.Claim != 9 {
 			t.Errorf("got %+v", m)
 		}
@@ -121,8 +121,8 @@ func TestAssignedMoveTakesTooLong(t *testing.T) {
 	})
 }
 
-// A handler that does not return in time keeps its queue from nobody, nor from the same consumer: it goes on there when
-// the handler has returned.
+// A handler that does not return in time does not block the hand-over of its queue. If the same consumer gets the queue
+// again, it continues there once the handler has returned.
 func TestAssignedMoveWithADeafHandler(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		h, c := newHeld(), new(comings)
@@ -130,11 +130,11 @@ func TestAssignedMoveWithADeafHandler(t *testing.T) {
 		s := runAssigned(t, b, ConsumerOptions{Assigned: c.options()}, h.handle, protocol.OwnedQueue{Queue: 5, Claim: 1})
 		s.gives(5, "a", "b")
 		h.wantBegun(t, "a")
-		s.sharesAnew(protocol.OwnedQueue{Queue: 5, Claim: 1, MoveMs: 1000})
+		s.reassign(protocol.OwnedQueue{Queue: 5, Claim: 1, MoveMs: 1000})
 		within(h.ended)
 		time.Sleep(time.Second)
-		s.sharesAnew() // it has moved
-		s.sharesAnew(protocol.OwnedQueue{Queue: 5, Claim: 3, Offset: 0})
+		s.reassign() // it has moved
+		s.reassign(protocol.OwnedQueue{Queue: 5, Claim: 3, Offset: 0})
 		s.gives(5, "a", "b")
 		h.idle(t)
 		c.want(t, "took 5/1 false")
@@ -206,7 +206,7 @@ func TestAssignedNotOwner(t *testing.T) {
 	}
 }
 
-// A topic that was deleted and made anew has other queues: what was done in the old ones cannot be committed.
+// A topic that was deleted and recreated has new queues, so progress in the old ones cannot be committed.
 func TestAssignedTopicMadeAnew(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		s := runAssigned(t, b, ConsumerOptions{}, func(context.Context, *Delivery) error { return nil }, protocol.OwnedQueue{Queue: 5, Claim: 1, Offset: 50})
@@ -222,7 +222,7 @@ func TestAssignedTopicMadeAnew(t *testing.T) {
 	})
 }
 
-// A topic is made for the first share only. Who deletes it while consumers work has it deleted, and the run ends.
+// Only the first join creates the topic. If the topic is deleted later, it stays deleted and the run ends.
 func TestAssignedTopicDeleted(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		h := newHeld()
@@ -242,7 +242,7 @@ func TestAssignedTopicDeleted(t *testing.T) {
 	})
 }
 
-// Who has a queue again, by a new claim, is not told that somebody else has it.
+// If a consumer gets its queue again under a new claim, the error does not say that another consumer has it.
 func TestAssignedQueueByANewClaim(t *testing.T) {
 	for want, own := range map[string][]protocol.OwnedQueue{
 		"the queue has a new claim": {{Queue: 5, Claim: 2}}, "the queue is no longer assigned to this consumer": nil,
@@ -250,7 +250,7 @@ func TestAssignedQueueByANewClaim(t *testing.T) {
 		bubble(t, func(t *testing.T, b *fakeBroker) {
 			var l logged
 			s := runAssigned(t, b, ConsumerOptions{Logger: l.logger()}, newHeld().handle, protocol.OwnedQueue{Queue: 5, Claim: 1})
-			s.sharesAnew(own...)
+			s.reassign(own...)
 			synctest.Wait()
 			if lines := l.of("queue lost"); len(lines) != 1 || !strings.Contains(fmt.Sprint(lines[0]), want) {
 				t.Errorf("the log has %v, want %q", lines, want)
@@ -260,7 +260,7 @@ func TestAssignedQueueByANewClaim(t *testing.T) {
 	}
 }
 
-// wantTold fails unless OnSettled was told of n messages since the last time, each with err.
+// wantTold fails unless OnSettled was called for n messages since the last check, each time with err.
 func (s *queueStage) wantTold(n int, err error) {
 	s.t.Helper()
 	list := s.told()
@@ -375,7 +375,7 @@ func TestAssignedSilentSession(t *testing.T) {
 	}
 }
 
-// That the broker stops is told once, by the end of the connection, and not for each queue.
+// The broker's shutdown is logged once, when the connection ends, and not for each queue.
 func TestAssignedBrokerStops(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		var l logged

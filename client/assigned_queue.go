@@ -10,56 +10,56 @@ import (
 	"time"
 )
 
-// queueRun is the work on one queue under one claim. One goroutine reads ahead (assigned_read.go), one calls the
-// handler (assigned_work.go). It is over when it was stopped and the handler has returned.
+// queueRun processes one queue under one claim. One goroutine prefetches (assigned_read.go), and another calls the
+// handler (assigned_work.go). It ends when it has been stopped and the handler has returned.
 type queueRun struct {
 	r   *assignedRun
 	s   *Session
 	own OwnedQueue
 
-	before  <-chan struct{} // closed when the handlers of the claim before have returned; nil: there is none
-	ended   chan struct{}
-	reading context.Context // ends when no message of the queue is to be begun any more
-	end     context.CancelFunc
-	wake    chan struct{} // room for one signal: there may be something to handle
-	room    chan struct{} // room for one signal: there may be room for more messages
+	previousEnded <-chan struct{} // closed when the previous claim's queueRun has ended; nil if there is none
+	ended         chan struct{}
+	reading       context.Context // cancelled when the queue is stopped
+	end           context.CancelFunc
+	wake          chan struct{} // signals that there may be a message to handle
+	room          chan struct{} // signals that there may be room to prefetch
 
 	mu      sync.Mutex
-	stopped bool        // no message is begun any more
-	lost    error       // others may have the queue: nothing is committed
-	moveBy  time.Time   // another consumer has the queue then; zero: it stays
-	mover   *time.Timer // cancels the handler before
-	leaving bool        // it is being given up: it may be missing in the share
-	hung    bool        // the run has ended without its handler: what that returns does not count
+	stopped bool        // no more handlers may start
+	lost    error       // set if another consumer may own the queue; nothing more is committed
+	moveBy  time.Time   // the deadline for handing the queue over; zero if it is not moving
+	mover   *time.Timer // cancels the handler shortly before moveBy
+	leaving bool        // the queue is being given up, so its absence from the share is no loss
+	hung    bool        // shutdown gave up on the handler, so its result is ignored
 
-	batches       []*readBatch // the first is being handled
-	buffered      int          // messages in them
+	batches       []*readBatch // the prefetched messages; the first batch is being handled
+	buffered      int          // the number of messages in batches
 	bufferedBytes int
 	running       *turn
-	again         *turn // with which the handler is called again
-	againAt       time.Time
-	lookAt        time.Time // the session is known to be alive until then
+	retry         *turn // the next attempt of a failed or postponed message, due at retryAt
+	retryAt       time.Time
+	recheckAt     time.Time // alive checks the session again at this time
 
 	readFrom        uint64             // offset of the next pull
 	generation      uint64             // counts the revocations of prefetched messages
-	abortPull       context.CancelFunc // of the open pull; nil: there is none
+	abortPull       context.CancelFunc // cancels the pull in flight; nil if there is none
 	cancelledInPull []uint64           // offsets that were cancelled since the open pull began
 
-	done      uint64 // all below is done
+	done      uint64 // all messages below this offset are done
 	committed uint64
-	groupAt   uint64 // as the broker has told last; above done where it has removed messages
-	fresh     passed // and in no commit yet
-	sent      passed // in the commit that is under way
-	sentTo    uint64 // its offset; the committer's
-	dirty     bool   // the committer has the queue in its list
-	hurried   bool   // and does not wait for its interval
+	groupAt   uint64 // the broker's latest committed offset; above done if it has removed messages
+	fresh     tally  // finished messages that are in no commit yet
+	sent      tally  // finished messages in the commit in flight
+	sentTo    uint64 // the offset in that commit; only the committer uses it
+	dirty     bool   // the queue is in the committer's list
+	urgent    bool   // the committer was asked to commit it at once
 }
 
-// passed is what was done with messages that are not known to be committed.
-type passed struct {
+// tally counts finished messages whose offsets are not known to be committed.
+type tally struct {
 	n, bytes                    int
 	acked, duplicates, rejected uint64
-	untold                      []told // for OnSettled
+	notifications               []notification // the calls of OnSettled that wait for the commit
 }
 
 func newQueueRun(r *assignedRun, s *Session, own OwnedQueue, former *queueRun) *queueRun {
@@ -68,7 +68,7 @@ func newQueueRun(r *assignedRun, s *Session, own OwnedQueue, former *queueRun) *
 		ended: make(chan struct{}), wake: make(chan struct{}, 1), room: make(chan struct{}, 1),
 	}
 	if former != nil {
-		q.before = former.ended
+		q.previousEnded = former.ended
 	}
 	q.reading, q.end = context.WithCancel(s.ctx)
 	return q
@@ -79,12 +79,12 @@ func (q *queueRun) start() {
 	go q.run()
 }
 
-// run works on the queue until that is over.
+// run waits for the previous claim's queueRun to end, and then processes the queue until it is stopped.
 func (q *queueRun) run() {
 	begun := true
-	if q.before != nil {
+	if q.previousEnded != nil {
 		select {
-		case <-q.before:
+		case <-q.previousEnded:
 		case <-q.reading.Done():
 			begun = false
 		}
@@ -102,7 +102,8 @@ func (q *queueRun) run() {
 	q.leave(false)
 }
 
-// callback calls a function of the user's on a goroutine of its own, which it may end.
+// callback calls the user's function f and waits for it. f runs on its own goroutine, so that it can panic or call
+// runtime.Goexit without harm.
 func (q *queueRun) callback(name string, f func()) {
 	returned := make(chan struct{})
 	go func() {
@@ -126,20 +127,20 @@ func signal(c chan struct{}) {
 	}
 }
 
-// stop has no message begun any more, and drops what was read ahead.
+// stop prevents further handlers from starting, and drops the prefetched messages.
 func (q *queueRun) stop() {
 	q.mu.Lock()
 	q.stopLocked()
 	q.mu.Unlock()
 }
 
-// stopLocked is stop for who holds q.mu.
+// stopLocked is stop for a caller that holds q.mu.
 func (q *queueRun) stopLocked() {
-	q.stopped, q.batches, q.again = true, nil, nil
+	q.stopped, q.batches, q.retry = true, nil, nil
 	q.end()
 }
 
-// cancel ends the context of the handler that runs; false: there is none, or that was done before.
+// cancel cancels the running handler. It returns false if there is none, or if it was already cancelled.
 func (q *queueRun) cancel(why error) bool {
 	q.mu.Lock()
 	t := q.running
@@ -154,7 +155,8 @@ func (q *queueRun) cancel(why error) bool {
 	return true
 }
 
-// lose ends the work at once because others may have the queue. It is false when it was lost before.
+// lose stops the queue at once and cancels its handler, because another consumer may own it. It returns false if the
+// queue was already lost or is being given up.
 func (q *queueRun) lose(why error) bool {
 	q.mu.Lock()
 	if q.lost != nil || q.leaving {
@@ -164,7 +166,7 @@ func (q *queueRun) lose(why error) bool {
 	q.lost = why
 	q.stopLocked()
 	over := q.fresh
-	q.fresh = passed{}
+	q.fresh = tally{}
 	q.mu.Unlock()
 	cause := why
 	if !errors.Is(why, ErrSessionLost) {
@@ -177,22 +179,22 @@ func (q *queueRun) lose(why error) bool {
 	return true
 }
 
-// refuse tells that what p has was not committed.
-func (q *queueRun) refuse(p *passed, why error) {
+// refuse reports to the statistics and to OnSettled that the messages in p were not committed.
+func (q *queueRun) refuse(p *tally, why error) {
 	q.r.stats.refused.Add(uint64(p.n))
-	for i := range p.untold {
-		p.untold[i].err = why
+	for i := range p.notifications {
+		p.notifications[i].err = why
 	}
-	q.r.tell(p.untold)
+	q.r.notify(p.notifications)
 }
 
-// handOverMargin is how long before the end of its time a handler is cancelled whose queue is to move: it is to return,
-// and what was done is to be committed.
+// handOverMargin returns how long before the hand-over deadline the handler is cancelled. The margin gives it time to
+// return, and the consumer time to commit.
 func handOverMargin(left time.Duration) time.Duration {
 	return min(max(left/10, 200*time.Millisecond), left/2)
 }
 
-// move ends the work on the queue in order, since another consumer is to have it after the time given.
+// move stops the queue gracefully, because another consumer will get it after the time left.
 func (q *queueRun) move(left time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -209,7 +211,8 @@ func (q *queueRun) move(left time.Duration) {
 	})
 }
 
-// leave ends the work on the queue when its last handler has returned. begun is false if there never was one.
+// leave ends the queueRun after its last handler has returned. If the queue is moving, it commits and gives the queue
+// up. begun is false if the queueRun was stopped before it could start.
 func (q *queueRun) leave(begun bool) {
 	q.mu.Lock()
 	moves, lost, hung := !q.moveBy.IsZero(), q.lost, q.hung
@@ -224,23 +227,23 @@ func (q *queueRun) leave(begun bool) {
 		q.callback("OnQueueGone", func() { f(q.own, lost) })
 	}
 	if moves && q.flush() {
-		ctx, cancel := context.WithTimeout(q.s.ctx, answerPatience)
+		ctx, cancel := context.WithTimeout(q.s.ctx, answerTimeout)
 		if err := q.s.GiveUpQueues(ctx, q.own.Topic, q.own); err != nil && q.s.Err() == nil {
-			q.r.complain("cannot give up a queue", err)
+			q.r.logRetry("cannot give up a queue", err)
 		} else if err == nil {
 			q.r.log.Info("handed a queue over to another consumer", "queue", q.own.Queue)
 		}
 		cancel()
 	}
 	if !begun {
-		<-q.before
+		<-q.previousEnded
 	}
-	q.r.over(q)
+	q.r.removeQueue(q)
 	close(q.ended)
 }
 
-// flush waits until what is done is committed. It is false when the queue was lost, or when the run ends, which commits
-// everything.
+// flush waits until all finished messages are committed. It returns false if the queue is lost, or if the run is
+// shutting down, which commits all queues itself.
 func (q *queueRun) flush() bool {
 	for {
 		q.mu.Lock()
@@ -261,7 +264,7 @@ func (q *queueRun) flush() bool {
 	}
 }
 
-// reportFailure logs what the handler of t ended with.
+// reportFailure logs the error or panic of the handler of t.
 func (q *queueRun) reportFailure(t *turn) {
 	level, what, stack := slog.LevelWarn, "a handler failed", ""
 	if panicked, ok := t.outcome.err.(*panicError); ok {

@@ -10,21 +10,21 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// readBatch is what one PULL has brought.
+// readBatch holds the messages of one PULL.
 type readBatch struct {
 	turns []turn
-	at    int    // the next one to be handled
-	next  uint64 // where the queue goes on behind them
+	at    int    // the index of the next turn to handle
+	next  uint64 // the queue offset after the batch
 	bytes int
 }
 
-// tellerPatience is how often it is looked whether OnSettled has caught up.
-const tellerPatience = 10 * time.Millisecond
+// notifierPollInterval is how often a reader checks whether OnSettled has caught up.
+const notifierPollInterval = 10 * time.Millisecond
 
-// read reads ahead until the queue is stopped: one PULL at a time, as long as there is room.
+// read prefetches until the queue is stopped. It sends one PULL at a time, whenever there is room.
 func (q *queueRun) read() {
 	var wait backOff
-	late := false // the pull before got no answer in time
+	late := false // the previous pull timed out
 	for q.waitForRoom() {
 		began := time.Now()
 		advanced, err := q.pull()
@@ -34,7 +34,7 @@ func (q *queueRun) read() {
 			continue
 		}
 		switch {
-		case err == nil: // a broker that answers EMPTY without waiting is not asked again at once
+		case err == nil: // back off if the broker answers EMPTY without waiting
 		case q.reading.Err() != nil:
 			return
 		case errors.Is(err, ErrNotOwner):
@@ -44,9 +44,9 @@ func (q *queueRun) read() {
 			q.r.fail(err)
 			return
 		case errors.Is(err, context.DeadlineExceeded) && !late:
-			late = true // an outage in the middle of a pull takes the time of that one
+			late = true // one timeout is expected after an outage, so it is not logged
 		default:
-			q.r.complain("cannot read a queue", err)
+			q.r.logRetry("cannot read a queue", err)
 		}
 		if !pause(q.reading, wait.next()) {
 			return
@@ -56,7 +56,7 @@ func (q *queueRun) read() {
 
 // pull makes one PULL and buffers its messages. advanced reports whether the next one can follow at once.
 func (q *queueRun) pull() (advanced bool, err error) {
-	ctx, cancel := context.WithTimeout(q.reading, fetchAwait+answerPatience)
+	ctx, cancel := context.WithTimeout(q.reading, fetchAwait+answerTimeout)
 	defer cancel()
 	o := &q.r.opts.Assigned
 	q.mu.Lock()
@@ -97,7 +97,7 @@ func (q *queueRun) pull() (advanced bool, err error) {
 	return b.next > from, err
 }
 
-// waitForRoom waits until half of what may be read ahead is free; false: the queue is stopped.
+// waitForRoom waits until half of the prefetch buffer is free. It returns false if the queue is stopped.
 func (q *queueRun) waitForRoom() bool {
 	for q.reading.Err() == nil {
 		o := &q.r.opts.Assigned
@@ -105,10 +105,10 @@ func (q *queueRun) waitForRoom() bool {
 		room := 2*q.buffered <= o.ReadAhead && 2*q.bufferedBytes <= o.ReadAheadBytes && q.buffered < o.ReadAhead
 		q.mu.Unlock()
 		switch {
-		case room && !q.r.tellerBehind():
+		case room && !q.r.notifierBehind():
 			return true
 		case room:
-			pause(q.reading, tellerPatience)
+			pause(q.reading, notifierPollInterval)
 			continue
 		}
 		select {
@@ -119,8 +119,8 @@ func (q *queueRun) waitForRoom() bool {
 	return false
 }
 
-// decode makes a batch of the answer to a pull from an offset. The batch ends before a record that was damaged on its
-// way, which is then read again: the broker skips the records that are damaged in its log.
+// decode converts the answer to a pull from the offset from into a batch. A record that was damaged in transit ends the
+// batch, so that it is pulled again. The broker itself skips records that are damaged in its log.
 func (q *queueRun) decode(a *protocol.PullAnswer, from, generation uint64) (b *readBatch, err error) {
 	b = &readBatch{turns: make([]turn, len(a.Rows)), next: a.Next}
 	next := from
@@ -147,7 +147,7 @@ func (q *queueRun) decode(a *protocol.PullAnswer, from, generation uint64) (b *r
 	return b, err
 }
 
-// nextRead takes the next message that was read; nil: there is none yet. The caller holds q.mu.
+// nextRead removes and returns the next prefetched message, or nil. The caller holds q.mu.
 func (q *queueRun) nextRead() *turn {
 	t := q.peekRead()
 	if t != nil {

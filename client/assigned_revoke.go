@@ -44,8 +44,8 @@ func (q *queueRun) revoke() {
 	switch {
 	case q.running != nil:
 		q.readFrom = q.running.d.Offset
-	case q.again != nil:
-		q.readFrom = q.again.d.Offset
+	case q.retry != nil:
+		q.readFrom = q.retry.d.Offset
 	default:
 		q.readFrom = q.done
 	}
@@ -64,8 +64,8 @@ func (q *queueRun) skip(offset uint64) {
 	for _, b := range q.batches {
 		b.skip(offset)
 	}
-	if q.again != nil && q.again.d.Offset == offset {
-		q.again = nil
+	if q.retry != nil && q.retry.d.Offset == offset {
+		q.retry = nil
 		q.doneTo(offset + 1)
 		signal(q.wake)
 	}
@@ -95,15 +95,15 @@ func (b *readBatch) skip(offset uint64) {
 // confirmRetry checks the message that waits for its next attempt against what was pulled since the last revocation,
 // and drops it if the broker no longer delivers it. It reports false while that is unknown. The caller holds q.mu.
 func (q *queueRun) confirmRetry() bool {
-	if q.again == nil || q.again.generation == q.generation {
+	if q.retry == nil || q.retry.generation == q.generation {
 		return true
 	}
 	switch t := q.peekRead(); {
-	case t != nil && t.d.Offset == q.again.d.Offset:
+	case t != nil && t.d.Offset == q.retry.d.Offset:
 		q.nextRead()
-		q.again.generation = q.generation
-	case t != nil, q.done > q.again.d.Offset:
-		q.again = nil
+		q.retry.generation = q.generation
+	case t != nil, q.done > q.retry.d.Offset:
+		q.retry = nil
 	default:
 		return false
 	}

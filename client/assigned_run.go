@@ -14,19 +14,19 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// assignedRun is one call of RunAssigned. Its goroutines, and what each waits for:
+// assignedRun is the state of one call of RunAssigned. It has these goroutines:
 //
-//	Run's own   registers, takes its share of the queues, and ends everything: the broker
-//	queueRun    two for each queue: one reads ahead, one calls the handler for one message after the other
-//	watch       one for each session: the moment until which it is alive; never the network
-//	committer   commits what is done, of all queues in one call
-//	teller, reporter, as in Run
+//	the caller           registers, joins the topic to get its queues, and shuts down
+//	queueRun             two for each queue: one prefetches, and one calls the handler
+//	watch                one for each session; watches AliveUntil, and never waits for the network
+//	committer            commits the offsets of all queues in one request
+//	notifier, reporter   as in Run
 //
-// A queueRun lives for one claim. It is over when the queue goes to another consumer, when it or the session is lost,
-// or when the run ends; what comes after it begins at the offset that is committed.
+// A queueRun lasts for one claim. It ends when the queue is handed over, when the queue or the session is lost, or when
+// the run ends. Its successor starts at the committed offset.
 //
-// Order of locks: assignedRun.mu, queueRun.mu, committer.mu, assignedRun.tellMu; any of them before Session.mu. Nothing
-// of the user's is called under a lock, and nothing waits under one.
+// Lock order: assignedRun.mu, queueRun.mu, committer.mu, assignedRun.notifyMu, Session.mu. Code that holds a lock never
+// blocks and never calls user code.
 type assignedRun struct {
 	k     *Consumer
 	opts  *ConsumerOptions
@@ -35,24 +35,24 @@ type assignedRun struct {
 	log   *slog.Logger
 	lines *logline.Handler
 
-	values    context.Context // the values of Run's context, without its end
-	others    sync.WaitGroup  // goroutines that end with their session or their queue
-	notes     sync.WaitGroup  // log lines that nothing waits for but the end of Run
-	reports   reporter
-	told      chan struct{} // closed at the end: what was counted is written
-	committer committer
-	tellMu    sync.Mutex
-	teller    teller
-	refused   chan error    // room for one: a refusal that ends the run
-	stopping  chan struct{} // closed when no message is to be begun any more
+	baseCtx      context.Context // has the values of the caller's context, but is never cancelled
+	others       sync.WaitGroup  // goroutines that exit with their session or queue
+	logWriters   sync.WaitGroup  // goroutines that log in the background; the run waits for them
+	reports      reporter
+	flushReports chan struct{} // closed at shutdown, so that the reporter writes its counts
+	committer    committer
+	notifyMu     sync.Mutex
+	notifier     notifier
+	refused      chan error    // receives the first refusal that ends the run
+	stopping     chan struct{} // closed at shutdown, when no more handlers may start
 
-	mu       sync.Mutex
-	session  *Session
-	labelled context.Context
-	queues   map[int]*queueRun  // the newest of each queue
-	live     map[*queueRun]bool // those that have not ended
-	joins    uint64             // how often the share was asked for
-	left     map[int]uint64     // of a queue that is over: joins at that time
+	mu          sync.Mutex
+	session     *Session
+	labelledCtx context.Context
+	queues      map[int]*queueRun  // the latest queueRun of each queue
+	live        map[*queueRun]bool // all queueRuns that have not ended
+	joins       uint64             // the number of JOIN_TOPIC requests so far
+	endedAtJoin map[int]uint64     // for each queue, the value of joins when its last queueRun ended
 }
 
 // RunAssigned is like Run, but for a group in which each queue belongs to one consumer (GroupOptions.Assigned). It
@@ -84,7 +84,7 @@ func (k *Consumer) RunAssigned(ctx context.Context, h Handler) error {
 	}
 	defer k.running.Store(false)
 	r := newAssignedRun(ctx, k, h)
-	go r.teller.run()
+	go r.notifier.run()
 	go r.committer.run()
 	return r.stop(k.withHint(ctx, r.serve(ctx)))
 }
@@ -93,41 +93,42 @@ func newAssignedRun(ctx context.Context, k *Consumer, h Handler) *assignedRun {
 	log, lines := withoutWaiting(k.opts.Logger)
 	r := &assignedRun{
 		k: k, opts: &k.opts, stats: &k.stats, call: h, lines: lines,
-		log:     log.With("group", k.group, "topic", k.topic, "consumer", k.opts.ConsumerID),
-		values:  context.WithoutCancel(ctx),
-		told:    make(chan struct{}),
-		refused: make(chan error, 1), stopping: make(chan struct{}),
-		queues: make(map[int]*queueRun), live: make(map[*queueRun]bool), left: make(map[int]uint64),
+		log:          log.With("group", k.group, "topic", k.topic, "consumer", k.opts.ConsumerID),
+		baseCtx:      context.WithoutCancel(ctx),
+		flushReports: make(chan struct{}),
+		refused:      make(chan error, 1), stopping: make(chan struct{}),
+		queues: make(map[int]*queueRun), live: make(map[*queueRun]bool), endedAtJoin: make(map[int]uint64),
 	}
-	r.reports.init(r.log, r.told)
+	r.reports.init(r.log, r.flushReports)
 	r.committer.init(r)
-	r.teller.init(k.opts.OnSettled, &r.tellMu, &r.reports, func() {}) // readers look by themselves
+	r.notifier.init(k.opts.OnSettled, &r.notifyMu, &r.reports, func() {}) // the readers poll instead
 	return r
 }
 
-// serve works in one session after the other until ctx ends (nil) or nothing more can be done.
+// serve registers and works on the assigned queues, and replaces lost sessions. It returns nil when ctx ends, or an
+// error that a retry cannot fix.
 func (r *assignedRun) serve(ctx context.Context) error {
 	var before *Session
 	var wait backOff
 	for {
 		o := RegisterOptions{
 			ConsumerID: r.opts.ConsumerID, ClientInfo: r.opts.ClientInfo, After: before,
-			OnOutage: r.opts.OnOutage, CloseGrace: r.opts.CloseGrace, running: true,
+			OnOutage: r.opts.OnOutage, CloseGrace: r.opts.CloseGrace, ownedByConsumer: true,
 		}
 		rand.Read(o.nonce[:])
-		if before != nil && !pause(ctx, wait.next()) { // others may have lost theirs at the same moment
+		if before != nil && !pause(ctx, wait.next()) { // many consumers may have lost their sessions at once
 			return nil
 		}
-		s, err := r.k.register(ctx, &o, GroupOptions{Profile: r.opts.Profile, Assigned: true}, &wait, r.complain)
+		s, err := r.k.register(ctx, &o, GroupOptions{Profile: r.opts.Profile, Assigned: true}, &wait, r.logRetry)
 		if s == nil {
 			return err
 		}
 		if before == nil {
-			r.k.askForTopic(ctx, r.log, &r.notes)
+			r.k.askForTopic(ctx, r.log, &r.logWriters)
 		}
 		began := time.Now()
 		r.begin(s)
-		err = r.share(ctx, s)
+		err = r.followAssignment(ctx, s)
 		if err != nil || ctx.Err() != nil {
 			return err
 		}
@@ -142,8 +143,8 @@ func (r *assignedRun) serve(ctx context.Context) error {
 	}
 }
 
-func (r *assignedRun) complain(what string, err error) {
-	if !errors.Is(err, ErrDraining) { // of that the end of the connection tells
+func (r *assignedRun) logRetry(what string, err error) {
+	if !errors.Is(err, ErrDraining) { // the link logs the shutdown itself
 		r.reports.put(event{eventKind: eventKind{slog.LevelWarn, what, err.Error()}})
 	}
 }
@@ -157,22 +158,22 @@ func (r *assignedRun) begin(s *Session) {
 	r.session = s
 	r.k.session.Store(s)
 	s.assignedRun.Store(r)
-	r.labelled = pprof.WithLabels(r.values, labels)
+	r.labelledCtx = pprof.WithLabels(r.baseCtx, labels)
 	r.others.Go(func() { r.watch(s) })
 }
 
-// share has the consumer work on the queues that the broker gives it, until s or ctx is over (nil), or until a refusal
-// ends the run.
-func (r *assignedRun) share(ctx context.Context, s *Session) error {
+// followAssignment joins the topic, and joins it again whenever the assignment changes. It returns nil when s or ctx
+// ends, or a refusal that ends the run.
+func (r *assignedRun) followAssignment(ctx context.Context, s *Session) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
 	var wait backOff
-	s.signalShared()
-	create := r.opts.Create // for the first time only: a topic that is deleted afterwards stays so, and ends the run
+	s.signalQueuesChanged()
+	create := r.opts.Create // only for the first join, so a deleted topic ends the run
 	for {
 		select {
-		case <-s.shared:
+		case <-s.queuesChanged:
 		case err := <-r.refused:
 			return err
 		case <-ctx.Done():
@@ -189,21 +190,21 @@ func (r *assignedRun) share(ctx context.Context, s *Session) error {
 		case endsRun(err):
 			return err
 		}
-		r.complain("cannot take queues", err)
-		s.signalShared()
+		r.logRetry("cannot take queues", err)
+		s.signalQueuesChanged()
 		if !pause(ctx, wait.next()) {
 			return nil
 		}
 	}
 }
 
-// join asks for the share of the queues, and begins and ends work on them accordingly.
+// join asks the broker for the session's queues, and starts and stops queueRuns to match.
 func (r *assignedRun) join(ctx context.Context, s *Session, create bool) error {
 	r.mu.Lock()
 	r.joins++
 	asked := r.joins
 	r.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, answerPatience)
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	share, err := s.JoinTopic(ctx, r.k.topic, JoinOptions{
 		FilterTags: r.opts.FilterTags, Start: r.opts.Start, StartAt: r.opts.StartAt, Create: create,
@@ -211,18 +212,18 @@ func (r *assignedRun) join(ctx context.Context, s *Session, create bool) error {
 	if err != nil {
 		return err
 	}
-	if leave := r.take(s, share, asked); len(leave) > 0 {
+	if leave := r.applyShare(s, share, asked); len(leave) > 0 {
 		return s.GiveUpQueues(ctx, r.k.topic, leave...)
 	}
 	return nil
 }
 
-// take begins with queues that are new in share, and ends work on those that are to move or are not in it. asked tells
-// which call of join it is from. It returns queues that others are to have before anything was begun.
-func (r *assignedRun) take(s *Session, share *Share, asked uint64) (leave []OwnedQueue) {
+// applyShare starts a queueRun for each new queue in share, and stops those whose queue is moving or missing. asked is
+// the value of joins for the request. It returns the new queues that are already moving, which the caller must give up.
+func (r *assignedRun) applyShare(s *Session, share *Share, asked uint64) (leave []OwnedQueue) {
 	var taken []*queueRun
 	r.mu.Lock()
-	if r.session != s { // lost since
+	if r.session != s { // the session was lost meanwhile
 		r.mu.Unlock()
 		return nil
 	}
@@ -236,7 +237,7 @@ func (r *assignedRun) take(s *Session, share *Share, asked uint64) (leave []Owne
 			if o.Move > 0 {
 				q.move(o.Move)
 			}
-		case r.left[o.Queue] >= asked: // it is over since the broker was asked, and the next answer tells
+		case r.endedAtJoin[o.Queue] >= asked: // its queueRun ended after the request, so wait for a newer answer
 		case o.Move > 0:
 			leave = append(leave, o)
 		default:
@@ -268,19 +269,20 @@ func (r *assignedRun) take(s *Session, share *Share, asked uint64) (leave []Owne
 	return leave
 }
 
-// over takes out q, whose work has ended. Others may have its queue now, or the consumer itself by another claim.
-func (r *assignedRun) over(q *queueRun) {
+// removeQueue forgets q, which has ended, and triggers a new join, because the consumer may own the queue under a new
+// claim.
+func (r *assignedRun) removeQueue(q *queueRun) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.live, q)
 	if r.queues[q.own.Queue] == q {
 		delete(r.queues, q.own.Queue)
-		r.left[q.own.Queue] = r.joins
+		r.endedAtJoin[q.own.Queue] = r.joins
 	}
-	q.s.signalShared()
+	q.s.signalQueuesChanged()
 }
 
-// fail ends the run because of a refusal that another attempt would not mend.
+// fail ends the run with a refusal that a retry cannot fix.
 func (r *assignedRun) fail(err error) {
 	select {
 	case r.refused <- err:
@@ -288,7 +290,7 @@ func (r *assignedRun) fail(err error) {
 	}
 }
 
-// all are the queues on which work has not ended.
+// all returns the queueRuns that have not ended.
 func (r *assignedRun) all() []*queueRun {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -299,7 +301,7 @@ func (r *assignedRun) all() []*queueRun {
 	return list
 }
 
-// lose ends the use of s, which is over: handlers are cancelled, and nothing is committed.
+// lose stops using s, which has ended. It cancels the handlers, and commits nothing more.
 func (r *assignedRun) lose(s *Session) {
 	r.mu.Lock()
 	if r.session != s {
@@ -318,8 +320,8 @@ func (r *assignedRun) lose(s *Session) {
 	r.log.Warn(sessionLost(why), "session", s.id, "error", s.Err(), "queues", n)
 }
 
-// watch ends what is done in s when no heartbeat is answered in time, since others may have its queues then, and goes
-// on when one is.
+// watch cancels the handlers when the heartbeats of s are overdue, because other consumers may then own its queues. It
+// lets the queues continue when a heartbeat is answered again.
 func (r *assignedRun) watch(s *Session) {
 	timer := time.NewTimer(time.Until(s.AliveUntil()))
 	defer timer.Stop()
@@ -330,7 +332,7 @@ func (r *assignedRun) watch(s *Session) {
 		}
 		select {
 		case <-timer.C:
-		case <-s.cut:
+		case <-s.disconnected:
 		case <-answered:
 		case <-s.lost:
 			r.lose(s)

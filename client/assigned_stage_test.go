@@ -39,8 +39,8 @@ func (s *queueStage) shares(own ...protocol.OwnedQueue) {
 	s.p.answer(s.expect(joins, nil), protocol.OK, &protocol.JoinTopicAnswer{GroupVersion: 9, Queues: 8, Members: 2, Own: own})
 }
 
-// sharesAnew tells the consumer that the queues are shared out anew, and answers what it asks then.
-func (s *queueStage) sharesAnew(own ...protocol.OwnedQueue) {
+// reassign sends the push QUEUES_CHANGED to the consumer, and answers its next join.
+func (s *queueStage) reassign(own ...protocol.OwnedQueue) {
 	s.t.Helper()
 	s.p.push(protocol.OpQueuesChanged, protocol.OK, &protocol.QueuesChanged{Session: 77, Topic: "t"})
 	s.shares(own...)

@@ -8,8 +8,9 @@ import (
 	"time"
 )
 
-// stop ends the run, which err has ended (nil: its context): first nothing more is begun, then the handlers end, then
-// what they have done is committed, and then the session ends, which gives the queues to others.
+// stop shuts the run down and returns its result. err is the error that ended the run, or nil if its context did. stop
+// lets no more handlers start, waits for the running ones, and commits their progress. It then closes the session,
+// which frees the queues for other consumers.
 func (r *assignedRun) stop(err error) error {
 	s := r.k.session.Load()
 	if s != nil && s.Err() != nil {
@@ -27,7 +28,7 @@ func (r *assignedRun) stop(err error) error {
 	if hung != nil {
 		errs = append(errs, hung)
 	}
-	if !r.teller.stop(r.opts.StopWithin) {
+	if !r.notifier.stop(r.opts.StopWithin) {
 		errs = append(errs, errors.New("leasemq: OnSettled does not return"))
 	}
 	if s != nil {
@@ -35,7 +36,7 @@ func (r *assignedRun) stop(err error) error {
 			errs = append(errs, why)
 		}
 		r.mu.Lock()
-		r.session = nil // it is not lost, but left
+		r.session = nil // so that closing it is not reported as a loss
 		r.mu.Unlock()
 		ctx, cancel := context.WithTimeout(context.Background(), leaveWithin)
 		defer cancel()
@@ -43,15 +44,15 @@ func (r *assignedRun) stop(err error) error {
 	}
 	r.k.session.Store(nil)
 	r.others.Wait()
-	r.notes.Wait()
-	close(r.told)
-	r.reports.rest()
-	r.lines.Rest(logPatience)
-	return firstOrAll(errs)
+	r.logWriters.Wait()
+	close(r.flushReports)
+	r.reports.wait()
+	r.lines.Rest(logFlushTimeout)
+	return joinDistinct(errs)
 }
 
-// await waits for the handlers to end: those that are not cancelled yet have FinishWithin, and then StopWithin. s is
-// the session that they work in.
+// await waits for the queues to end. It gives the handlers FinishWithin, or less if their session s is lost. It then
+// cancels them and waits for at most StopWithin.
 func (r *assignedRun) await(s *Session, queues []*queueRun) {
 	if s == nil || r.opts.FinishWithin > 0 && allEnded(queues, r.opts.FinishWithin, s.Lost()) {
 		return
@@ -62,7 +63,7 @@ func (r *assignedRun) await(s *Session, queues []*queueRun) {
 	allEnded(queues, r.opts.StopWithin, nil)
 }
 
-// allEnded waits for queues; false: they take longer than they may, or lost was closed.
+// allEnded waits for the queues to end. It returns false if within passes or lost is closed first.
 func allEnded(queues []*queueRun, within time.Duration, lost <-chan struct{}) bool {
 	timer := time.NewTimer(within)
 	defer timer.Stop()
@@ -78,7 +79,7 @@ func allEnded(queues []*queueRun, within time.Duration, lost <-chan struct{}) bo
 	return true
 }
 
-// giveUpHung gives up handlers that have not returned, and names them.
+// giveUpHung abandons the handlers that have not returned, and returns a *HungError that lists them, or nil.
 func (r *assignedRun) giveUpHung(queues []*queueRun) error {
 	hung := new(HungError)
 	for _, q := range queues {
@@ -103,6 +104,6 @@ func (q *queueRun) giveUpHung() (h HungHandler, ok bool) {
 	}
 	q.hung = true
 	running, d := time.Since(t.began), &t.d
-	q.r.tell([]told{{d, fmt.Errorf("%w: the handler has not returned for %v", ErrShutdown, running)}})
+	q.r.notify([]notification{{d, fmt.Errorf("%w: the handler has not returned for %v", ErrShutdown, running)}})
 	return HungHandler{d.Topic, d.Queue, d.Offset, d.ID, d.Token, running}, true
 }

@@ -65,7 +65,7 @@ func TestJoinTopic(t *testing.T) {
 	})
 }
 
-// A push tells that the queues are shared out anew; who misses it learns it from a heartbeat.
+// A push announces that the queues were reassigned. A session that misses it finds out from a heartbeat.
 func TestQueuesChanged(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})
@@ -182,7 +182,7 @@ func TestCommitOffsets(t *testing.T) {
 			{Offset: 10}, {Status: protocol.NotOwner, Reason: protocol.ReasonReset}, {Status: protocol.Invalid, Offset: 25},
 		}})
 		wantErr(t, wait(), ErrNotOwner)
-		if text := got[2].Err.Error(); !strings.Contains(text, "offset 30, which lies behind the end, 25") {
+		if text := got[2].Err.Error(); !strings.Contains(text, "offset 30, which is beyond the end, 25") {
 			t.Error(text)
 		}
 		if len(got) != 3 || got[0] != (CommitResult{Committed: 10}) || got[2].Committed != 25 {

@@ -12,22 +12,22 @@ import (
 )
 
 const (
-	leastAgain = time.Second
-	mostAgain  = time.Minute
-	// silentPatience is how long a queue waits until it looks by itself whether its session is alive again.
-	silentPatience = time.Second
-	// lookEvery is how often it is looked whether the session is alive, at least, before a message is begun.
-	lookEvery = 10 * time.Millisecond
+	minRetryDelay = time.Second
+	maxRetryDelay = time.Minute
+	// silentRecheck is how often a queue checks whether its session is alive again while heartbeats are overdue.
+	silentRecheck = time.Second
+	// aliveCacheTime is how long a queue relies on one check of the session's AliveUntil.
+	aliveCacheTime = 10 * time.Millisecond
 )
 
 // turn is one call of the handler of RunAssigned.
 type turn struct {
-	d      Delivery
-	q      *queueRun
-	bytes  int
-	ctx    workContext
-	began  time.Time
-	marked atomic.Pointer[progressMark]
+	d            Delivery
+	q            *queueRun
+	bytes        int
+	ctx          workContext
+	began        time.Time
+	lastProgress atomic.Pointer[progressMark]
 
 	// Guarded by queueRun.mu.
 	outcome    outcome
@@ -39,13 +39,13 @@ type turn struct {
 
 // progress returns when the handler started or last reported progress, and its note.
 func (t *turn) progress() (at time.Time, note string) {
-	if m := t.marked.Load(); m != nil {
+	if m := t.lastProgress.Load(); m != nil {
 		return m.at, m.note
 	}
 	return t.began, ""
 }
 
-// repeated is the next turn of the same message.
+// repeated returns the turn for the next attempt at the same message.
 func (t *turn) repeated() *turn {
 	x := &turn{q: t.q, bytes: t.bytes, generation: t.generation}
 	from, d := &t.d, &x.d
@@ -57,16 +57,16 @@ func (t *turn) repeated() *turn {
 	return x
 }
 
-// work calls the handler for one message after the other until the queue is stopped.
+// work calls the handler for one message at a time, until the queue is stopped.
 func (q *queueRun) work() {
 	stopped := false
 	defer func() {
-		if !stopped { // a handler has ended the goroutine
+		if !stopped { // the handler called runtime.Goexit, so replace this goroutine
 			go q.work()
 		}
 	}()
 	q.r.mu.Lock()
-	labelled := q.r.labelled
+	labelled := q.r.labelledCtx
 	q.r.mu.Unlock()
 	pprof.SetGoroutineLabels(labelled)
 	for {
@@ -81,7 +81,7 @@ func (q *queueRun) work() {
 	q.leave(true)
 }
 
-// next waits for the message whose turn it is; nil: the queue is stopped.
+// next waits for the next message to handle. It returns nil if the queue is stopped.
 func (q *queueRun) next() *turn {
 	for {
 		t, wait := q.ready(time.Now())
@@ -101,8 +101,8 @@ func (q *queueRun) next() *turn {
 	}
 }
 
-// ready is the message whose turn it is. Without one, wait is when to look again if nothing is signalled before; 0: not
-// at all, below 0: the queue is stopped.
+// ready returns the next message if it may start now. Otherwise wait says when to check again: 0 means only after a
+// signal, and a negative value means that the queue is stopped.
 func (q *queueRun) ready(now time.Time) (t *turn, wait time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -110,21 +110,21 @@ func (q *queueRun) ready(now time.Time) (t *turn, wait time.Duration) {
 	case q.stopped:
 		return nil, -1
 	case !q.alive(now):
-		return nil, silentPatience
+		return nil, silentRecheck
 	case q.full(1):
 		return nil, 0
 	}
-	if q.again != nil && q.again.d.Offset < q.groupAt { // nobody could cancel it any more
-		q.again = nil
+	if q.retry != nil && q.retry.d.Offset < q.groupAt { // the broker has removed it, so it could not even be cancelled
+		q.retry = nil
 	}
 	if !q.confirmRetry() {
 		return nil, 0
 	}
-	if t = q.again; t != nil {
-		if wait = q.againAt.Sub(now); wait > 0 {
+	if t = q.retry; t != nil {
+		if wait = q.retryAt.Sub(now); wait > 0 {
 			return nil, wait
 		}
-		q.again = nil
+		q.retry = nil
 	} else if t = q.nextRead(); t == nil {
 		return nil, 0
 	}
@@ -134,7 +134,7 @@ func (q *queueRun) ready(now time.Time) (t *turn, wait time.Duration) {
 	return t, 0
 }
 
-// groupIsAt notes the committed offset that the broker has. A message below it is not tried again.
+// groupIsAt records the broker's committed offset. A message below it is not retried.
 func (q *queueRun) groupIsAt(offset uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -142,27 +142,28 @@ func (q *queueRun) groupIsAt(offset uint64) {
 	signal(q.wake)
 }
 
-// alive tells whether the session is known to be alive. The process may have been stopped: so it looks at the clock.
-// The caller holds q.mu.
+// alive reports whether the session is known to be alive. It checks the clock itself, because the process may have been
+// suspended. The caller holds q.mu.
 func (q *queueRun) alive(now time.Time) bool {
-	if now.Before(q.lookAt) {
+	if now.Before(q.recheckAt) {
 		return true
 	}
 	until := q.s.AliveUntil()
-	if q.lookAt = now.Add(lookEvery); until.Before(q.lookAt) {
-		q.lookAt = until
+	if q.recheckAt = now.Add(aliveCacheTime); until.Before(q.recheckAt) {
+		q.recheckAt = until
 	}
 	return now.Before(until)
 }
 
-// full tells whether an nth part of what may be done without being committed is done. The caller holds q.mu.
+// full reports whether the uncommitted messages have reached 1/nth of their limit in number or bytes. The caller holds
+// q.mu.
 func (q *queueRun) full(nth int) bool {
 	o := &q.r.opts.Assigned
 	n, bytes := q.fresh.n+q.sent.n, q.fresh.bytes+q.sent.bytes
 	return n > 0 && (n >= o.CommitEvery/nth || bytes >= o.ReadAheadBytes/nth)
 }
 
-// handle calls the handler. It does not come back when the handler ends the goroutine, but finishes the turn then, too.
+// handle calls the handler and then finishes t, even if the handler panics or calls runtime.Goexit.
 func (q *queueRun) handle(t *turn) {
 	var err error
 	returned := false
@@ -184,7 +185,7 @@ func (q *queueRun) handle(t *turn) {
 	returned = true
 }
 
-// finish does what the handler of t has asked for.
+// finish applies the handler's outcome: it marks the message as done, or schedules its next attempt.
 func (q *queueRun) finish(t *turn, o *outcome) {
 	q.s.handling.Add(-1)
 	q.mu.Lock()
@@ -208,12 +209,12 @@ func (q *queueRun) finish(t *turn, o *outcome) {
 		return
 	}
 	if o.acks() || o.kind == OutcomeRejected {
-		q.pass(t)
+		q.markDone(t)
 		return
 	}
 	q.r.stats.done(o.kind)
-	if q.r.teller.call != nil {
-		q.r.tell([]told{{&t.d, nil}})
+	if q.r.notifier.call != nil {
+		q.r.notify([]notification{{&t.d, nil}})
 	}
 	if q.stopped {
 		return
@@ -221,24 +222,25 @@ func (q *queueRun) finish(t *turn, o *outcome) {
 	next, wait := t.repeated(), time.Duration(0)
 	switch o.kind {
 	case OutcomeFailed:
-		wait = min(leastAgain<<min(t.d.Failures, 10), mostAgain)
+		wait = min(minRetryDelay<<min(t.d.Failures, 10), maxRetryDelay)
 		next.d.Failures++
 	case OutcomePostponed:
 		wait = max(o.delay, protocol.MinInvisibleMs*time.Millisecond)
 	}
-	q.again, q.againAt = next, time.Now().Add(wait)
+	q.retry, q.retryAt = next, time.Now().Add(wait)
 }
 
-// refuseTurn tells why the outcome of t does not count. The caller holds q.mu.
+// refuseTurn reports to the statistics and to OnSettled that the outcome of t is not recorded. The caller holds q.mu.
 func (q *queueRun) refuseTurn(t *turn, why error) {
 	q.r.stats.refused.Add(1)
-	if q.r.teller.call != nil {
-		q.r.tell([]told{{&t.d, why}})
+	if q.r.notifier.call != nil {
+		q.r.notify([]notification{{&t.d, why}})
 	}
 }
 
-// pass notes that the group does not need the message of t any more. The caller holds q.mu.
-func (q *queueRun) pass(t *turn) {
+// markDone records that the message of t was acked or rejected, so that its offset can be committed. The caller holds
+// q.mu.
+func (q *queueRun) markDone(t *turn) {
 	switch t.outcome.kind {
 	case OutcomeRejected:
 		q.fresh.rejected++
@@ -248,14 +250,14 @@ func (q *queueRun) pass(t *turn) {
 		q.fresh.acked++
 	}
 	q.fresh.n++
-	if q.r.teller.call != nil {
-		q.fresh.untold = append(q.fresh.untold, told{&t.d, nil})
+	if q.r.notifier.call != nil {
+		q.fresh.notifications = append(q.fresh.notifications, notification{&t.d, nil})
 		q.fresh.bytes += t.bytes
 	}
 	q.doneTo(t.d.Offset + 1)
 }
 
-// doneTo notes that everything below offset is done. The caller holds q.mu.
+// doneTo records that all messages below offset are done, and schedules a commit. The caller holds q.mu.
 func (q *queueRun) doneTo(offset uint64) {
 	if offset > q.done {
 		q.done = offset
@@ -263,16 +265,16 @@ func (q *queueRun) doneTo(offset uint64) {
 	}
 }
 
-// commitSoon has the committer look at the queue, now or after its interval. The caller holds q.mu.
+// commitSoon asks the committer to commit the queue, either now or after its interval. The caller holds q.mu.
 func (q *queueRun) commitSoon(now bool) {
-	if !q.dirty || now && !q.hurried {
+	if !q.dirty || now && !q.urgent {
 		q.r.committer.add(q, now)
-		q.dirty, q.hurried = true, q.hurried || now
+		q.dirty, q.urgent = true, q.urgent || now
 	}
 }
 
-// lookForProgress cancels a handler that has not told of progress for too long, and looks again later as long as the
-// queue has one.
+// lookForProgress cancels the handler if it has exceeded ProgressTimeout. It reschedules itself until the queue is
+// stopped and no handler is running.
 func (q *queueRun) lookForProgress() {
 	limit := q.r.opts.ProgressTimeout
 	q.mu.Lock()

@@ -10,40 +10,40 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// asyncFullBytes is the length at which a gathering request goes out though another one is in flight.
+// asyncFullBytes is the size at which a batch is sent even though another batch of its lane is in flight.
 const asyncFullBytes = 64 << 10
 
-// An entry has at least 20 bytes, so that a request of that length cannot have too many of them.
+// An entry has at least 20 bytes, so a batch of that size cannot exceed the limit on entries.
 const _ = uint(protocol.MaxSendEntries - asyncFullBytes/20 - 1)
 
-// async is the half of a Producer that batches by itself. The clock of a topic is its own traffic: a
-// message that finds nothing in flight for its topic (and queue, if it asks for one) goes out at once;
-// others gather until an answer for that topic comes, or 64 KiB are together. So a lone message waits
-// for nothing, and batches grow as the broker slows.
+// async batches the messages of SendAsync, without a timer. Messages with the same topic and requested queue form a
+// lane. If its lane has no request in flight, a message is sent at once. Otherwise it joins a batch, which is sent when
+// the lane gets an answer or the batch reaches 64 KiB. A single message thus never waits, and batches grow as the
+// broker slows down.
 //
-// mu guards all. Invariants:
+// mu guards all fields. Invariants:
 //
-//  1. A lane with a gathering batch has at least one in flight, so that an answer will send it.
-//  2. pending is the sum of the sizes of all messages taken and not answered.
-//  3. live lists, oldest first, the batches of which a callback has not returned yet.
+//  1. A lane with a gathering batch has at least one request in flight, whose answer will send that batch.
+//  2. pending is the total size of the messages that are accepted and not yet answered.
+//  3. live lists the batches whose callbacks have not all returned, oldest first.
 type async struct {
 	mu         sync.Mutex
 	maxPending int
 	pending    int
-	waiters    line // for room
+	waiters    line // callers that wait for pending to fall
 	lanes      map[laneKey]*lane
 	live       batchList
 	lastID     uint64
 	flushes    []*asyncFlush
 	finished   []*asyncBatch // answered, callbacks not yet called
 	delivering bool          // a goroutine is calling callbacks
-	spare      []callbacks   // emptied, to be filled again
+	spare      []callbacks   // empty slices for reuse
 }
 
 type callbacks []func(SendResult, error)
 
-// mostSpare is how many emptied slices of callbacks are kept.
-const mostSpare = 16
+// maxSpare is how many empty callback slices are kept for reuse.
+const maxSpare = 16
 
 type laneKey struct {
 	topic string
@@ -53,23 +53,23 @@ type laneKey struct {
 type lane struct {
 	key       laneKey
 	inFlight  int         // requests submitted and not answered
-	gathering *asyncBatch // nil: none
+	gathering *asyncBatch // the batch that is being filled, or nil
 }
 
-// asyncBatch is one request made of messages of SendAsync.
+// asyncBatch is one SEND request that contains messages of SendAsync.
 type asyncBatch struct {
 	lane       *lane
 	call       *call
 	countAt    int
 	callbacks  callbacks
-	size       int // what it adds to pending
+	size       int // its share of async.pending
 	id         uint64
 	prev, next *asyncBatch
-	err        error // it could not be submitted
+	err        error // set if it could not be submitted
 }
 
 type asyncFlush struct {
-	upTo uint64 // the newest batch it waits for
+	upTo uint64 // the id of the newest batch that it waits for
 	done chan struct{}
 }
 
@@ -130,7 +130,7 @@ func (p *Producer) SendAsync(ctx context.Context, m *Message, done func(SendResu
 	return nil
 }
 
-// gather adds x to the gathering batch of l.
+// gather adds x to the gathering batch of l. If x does not fit, gather sends that batch and starts a new one.
 func (p *Producer) gather(l *lane, x *codec.Message, size int, done func(SendResult, error)) error {
 	fresh := l.gathering == nil
 	if fresh {
@@ -180,14 +180,14 @@ func (p *Producer) newAsyncBatch(l *lane, size int) *asyncBatch {
 	return b
 }
 
-// drop takes back a batch that got no message.
+// drop discards the gathering batch of l, which is empty.
 func (p *Producer) drop(l *lane) {
 	p.async.live.remove(l.gathering)
 	p.link.free(l.gathering.call)
 	l.gathering = nil
 }
 
-// launch submits what l has gathered.
+// launch numbers and submits the gathering batch of l.
 func (p *Producer) launch(l *lane) {
 	b := l.gathering
 	l.gathering = nil
@@ -202,7 +202,7 @@ func (p *Producer) launch(l *lane) {
 	}
 }
 
-// answered is called by the link when b is finished.
+// answered is called by the link when b has finished. It sends the lane's next batch.
 func (p *Producer) answered(b *asyncBatch) {
 	a := &p.async
 	a.mu.Lock()
@@ -213,12 +213,12 @@ func (p *Producer) answered(b *asyncBatch) {
 	}
 }
 
-// retire makes room for what comes after b and queues its callbacks.
+// retire frees the room that b occupied, and queues its callbacks.
 func (p *Producer) retire(b *asyncBatch) {
 	a := &p.async
 	b.lane.inFlight--
 	p.window.leave(b.call)
-	a.giveBack(b.size)
+	a.unreserve(b.size)
 	a.finished = append(a.finished, b)
 	if !a.delivering {
 		a.delivering = true
@@ -226,7 +226,7 @@ func (p *Producer) retire(b *asyncBatch) {
 	}
 }
 
-// deliver calls callbacks until there are none to be called.
+// deliver runs the callbacks of finished batches until none are left.
 func (p *Producer) deliver() {
 	a := &p.async
 	var batches []*asyncBatch
@@ -234,7 +234,7 @@ func (p *Producer) deliver() {
 		a.mu.Lock()
 		for _, b := range batches {
 			a.live.remove(b)
-			if len(a.spare) < mostSpare {
+			if len(a.spare) < maxSpare {
 				a.spare = append(a.spare, b.callbacks)
 			}
 		}
@@ -252,7 +252,7 @@ func (p *Producer) deliver() {
 	}
 }
 
-// callBack tells everybody who has a message in b.
+// callBack calls the callback of each message in b with its result.
 func (p *Producer) callBack(b *asyncBatch) {
 	c := b.call
 	err := b.err
@@ -316,7 +316,7 @@ func (p *Producer) Flush(ctx context.Context) error {
 	return fmt.Errorf("leasemq: flush: %w", ctx.Err())
 }
 
-// endFlushes ends the flushes whose batches are all over.
+// endFlushes wakes the Flush calls whose batches have all completed their callbacks.
 func (a *async) endFlushes() {
 	left := a.flushes[:0]
 	for _, f := range a.flushes {
@@ -330,30 +330,30 @@ func (a *async) endFlushes() {
 	a.flushes = left
 }
 
-// reserve waits for room for one more message of so many bytes. It gives up mu while it waits.
+// reserve waits for a sequence number and size bytes of MaxPending for one message. It releases mu while it waits.
 func (p *Producer) reserve(ctx context.Context, size int) error {
 	if p.id != 0 {
-		if err := p.window.promise(ctx, 1); err != nil {
+		if err := p.window.reserve(ctx, 1); err != nil {
 			return err
 		}
 	}
 	err := p.async.reserve(ctx, size)
 	if err != nil && p.id != 0 {
-		p.window.takeBack(1)
+		p.window.unreserve(1)
 	}
 	return err
 }
 
-// unreserve is for a message that had room and is not sent.
+// unreserve undoes reserve for a message that is not sent.
 func (p *Producer) unreserve(size int) {
 	if p.id != 0 {
-		p.window.takeBack(1)
+		p.window.unreserve(1)
 	}
-	p.async.giveBack(size)
+	p.async.unreserve(size)
 }
 
-// reserve waits for room for size more bytes; one message always has room when there is no other. It
-// gives up mu while it waits.
+// reserve waits until size more bytes fit within maxPending. A message of any size fits if nothing else is pending. It
+// releases mu while it waits.
 func (a *async) reserve(ctx context.Context, size int) error {
 	if len(a.waiters) == 0 && a.hasRoom(size) {
 		a.pending += size
@@ -362,13 +362,13 @@ func (a *async) reserve(ctx context.Context, size int) error {
 	if a.waiters.wait(ctx, &a.mu, size) {
 		return nil
 	}
-	a.admit() // those behind it may need less
+	a.admit() // later waiters may need less room
 	return fmt.Errorf("leasemq: SendAsync: %d bytes are unanswered, the limit is %d: %w", a.pending, a.maxPending, ctx.Err())
 }
 
 func (a *async) hasRoom(size int) bool { return a.pending == 0 || a.pending+size <= a.maxPending }
 
-func (a *async) giveBack(size int) {
+func (a *async) unreserve(size int) {
 	a.pending -= size
 	a.admit()
 }

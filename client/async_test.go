@@ -13,7 +13,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// outcomes collects what callbacks were told.
+// outcomes collects the results that callbacks receive.
 type outcomes struct {
 	mu   sync.Mutex
 	list []string

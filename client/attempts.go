@@ -62,7 +62,7 @@ func (c *Client) ShowAttempts(ctx context.Context, group, topic string, queue in
 		return nil, refused(protocol.OpShowAttempts, err)
 	}
 	var answer protocol.ShowAttemptsAnswer
-	if err := c.link.whole(ctx, protocol.OpShowAttempts, &request, &answer); err != nil {
+	if err := c.link.roundTripAliased(ctx, protocol.OpShowAttempts, &request, &answer); err != nil {
 		return nil, err
 	}
 	h := &AttemptHistory{Checkpoint: answer.Checkpoint}
@@ -76,7 +76,7 @@ func (c *Client) ShowAttempts(ctx context.Context, group, topic string, queue in
 	return h, nil
 }
 
-// attemptEnds has what a kind of error can be besides a fingerprint.
+// attemptEnds maps the protocol's values to AttemptEnd. These are also the ErrorKinds that are not fingerprints.
 var attemptEnds = map[protocol.AttemptEnd]AttemptEnd{
 	0: AttemptUnknown, protocol.AttemptFailed: AttemptFailed, protocol.AttemptRejected: AttemptRejected,
 	protocol.AttemptExpired: AttemptExpired, protocol.AttemptLost: AttemptLost, protocol.AttemptTooLate: AttemptLate,
@@ -87,10 +87,10 @@ func attemptEndOf(e protocol.AttemptEnd) AttemptEnd {
 	if end, known := attemptEnds[e]; known {
 		return end
 	}
-	return AttemptEnd(fmt.Sprint("end ", uint8(e))) // of a newer broker
+	return AttemptEnd(fmt.Sprint("end ", uint8(e))) // from a newer broker
 }
 
-// isEnd tells whether k is the kind of errors without a text.
+// isEnd reports whether k is an AttemptEnd, which is the kind of an attempt without an error text.
 func isEnd(k ErrorKind) bool {
 	for _, end := range attemptEnds {
 		if ErrorKind(end) == k {

@@ -5,32 +5,33 @@ import (
 	"time"
 )
 
-// awake knows until when this process has run, by the ticks of a timer. The answer to a pop that waited may have lain
-// in the socket for as long as the process was stopped, and the leases in it are counted from a moment before that.
+// awake uses a ticking timer to prove that this process was running recently. The answer to a waiting pop may have sat
+// in the socket while the process was suspended, so its leases must be counted from a tick before that suspension.
 //
-// Leases that are long beside the heartbeats of a session do without: the newest answered heartbeat is proof enough.
+// Leases that are long compared with the heartbeat interval need no ticks, because the latest answered heartbeat is
+// recent enough.
 type awake struct {
 	mu             sync.Mutex
-	waiting        int           // pops that need the ticks
-	every          time.Duration // between two ticks; 0: there are none
+	waiting        int           // the number of pops that need the ticks
+	every          time.Duration // the time between ticks; 0 if the timer is not running
 	timer          *time.Timer
 	newest, before time.Time // the last two ticks
 }
 
 const (
-	// ticksALease is how many ticks there are in the length of a lease.
-	ticksALease = 20
-	leastTick   = 5 * time.Millisecond
-	// longLease is how many heartbeat intervals make a lease long.
+	// ticksPerLease is how often the timer ticks during one lease length.
+	ticksPerLease = 20
+	minTick       = 5 * time.Millisecond
+	// longLease is the length, in heartbeat intervals, from which a lease needs no ticks.
 	longLease = 8
 )
 
-// begin has the timer tick for a pop of leases of the length given, until end is called.
+// begin keeps the timer ticking, often enough for leases of the given length, until end is called.
 func (a *awake) begin(lease time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.waiting++
-	every := max(lease/ticksALease, leastTick)
+	every := max(lease/ticksPerLease, minTick)
 	if a.every > 0 && a.every <= every {
 		return
 	}
@@ -62,8 +63,8 @@ func (a *awake) tick() {
 	a.timer.Reset(a.every)
 }
 
-// since returns a moment before everything that is read now was sent; zero when there are no ticks. It is the last tick
-// but one: when a stopped process goes on, the timer may tick before the socket is read, but not twice.
+// since returns a time before the broker sent whatever is being read now, or zero if the timer is not running. It is
+// the second-to-last tick, because after a suspension the timer may tick once before the socket is read.
 func (a *awake) since() time.Time {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -73,22 +74,22 @@ func (a *awake) since() time.Time {
 	return a.before
 }
 
-// popTimes are what is known of the time of a POP answer.
+// popTimes holds the times from which the deadlines of a pop's leases are computed.
 type popTimes struct {
-	grantedAfter time.Time     // a moment before the grants
+	grantedAfter time.Time     // a time known to precede the grants
 	waited       bool          // the request may have waited at the broker
-	long         time.Duration // leases of this length are counted from grantedAfter, even then
+	long         time.Duration // leases at least this long are counted from grantedAfter even after a wait
 	awakeSince   time.Time     // see awake.since
 	arrivedAt    time.Time
 }
 
-// leaseStart is the moment from which remaining, as told by the answer, is counted; see Delivery.Deadline.
+// leaseStart returns the time from which to count the remaining time in the answer. See Delivery.Deadline.
 func (t popTimes) leaseStart(remaining time.Duration) time.Time {
 	if !t.waited || remaining >= t.long {
 		return t.grantedAfter
 	}
 	recent := t.awakeSince
-	if recent.IsZero() { // the first leases that are shorter than the session told
+	if recent.IsZero() { // no ticks ran, because such short leases were not expected
 		recent = t.arrivedAt.Add(-remaining / 10)
 	}
 	if recent.After(t.grantedAfter) {
@@ -97,7 +98,7 @@ func (t popTimes) leaseStart(remaining time.Duration) time.Time {
 	return t.grantedAfter
 }
 
-// needsTicks tells whether a pop with o needs the ticks if it waits, and for leases of which length.
+// needsTicks returns the expected lease length of a pop with o, and whether the pop needs ticks if it waits.
 func (s *Session) needsTicks(o *PopOptions) (lease time.Duration, needed bool) {
 	if lease = o.Invisible; lease == 0 {
 		lease = s.invisible
@@ -108,7 +109,7 @@ func (s *Session) needsTicks(o *PopOptions) (lease time.Duration, needed bool) {
 	return lease, lease > 0 && lease < longLease*s.interval
 }
 
-// noteShort notes that there are leases as short as this, whatever was asked for: the group may have a cap.
+// noteShort remembers the shortest lease that the broker has granted, which may be shorter than requested.
 func (s *Session) noteShort(lease time.Duration) {
 	if known := s.shortest.Load(); lease < longLease*s.interval && (known == 0 || int64(lease) < known) {
 		s.shortest.Store(int64(lease))

@@ -66,7 +66,7 @@ func backlogOf(x *protocol.Backlog) Backlog {
 	return b
 }
 
-// pauseOf tells whether a group is paused, and for how much longer; 0: the pause has no end.
+// pauseOf decodes the remaining time of a group's pause. left is 0 if the pause has no end.
 func pauseOf(ms uint64) (paused bool, left time.Duration) {
 	if ms == 0 || ms > math.MaxInt64/uint64(time.Millisecond) {
 		return ms != 0, 0
@@ -90,7 +90,7 @@ type BacklogFilter struct {
 func (c *Client) Backlog(ctx context.Context, f BacklogFilter) ([]Backlog, error) {
 	request := protocol.ListBacklogRequest{Topic: f.Topic, Group: f.Group}
 	illegal := request.Validate()
-	found := map[BacklogFilter]Backlog{} // a topic that is emptied between two pages comes twice
+	found := map[BacklogFilter]Backlog{} // a topic that is purged between two pages is listed twice
 	for {
 		var page protocol.ListBacklogAnswer
 		if err := c.admin(ctx, protocol.OpListBacklog, illegal, &request, &page); err != nil {

@@ -34,7 +34,7 @@ func (b *Backup) Read(ctx context.Context, r protocol.ReadBackupRequest) ([]byte
 		return nil, refused(protocol.OpReadBackup, err)
 	}
 	var a protocol.ReadBackupAnswer
-	if err := b.client.link.whole(ctx, protocol.OpReadBackup, &r, &a); err != nil {
+	if err := b.client.link.roundTripAliased(ctx, protocol.OpReadBackup, &r, &a); err != nil {
 		return nil, err
 	}
 	return a.Data, nil

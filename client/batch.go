@@ -22,18 +22,18 @@ type Batch struct {
 	memory []Delivery
 }
 
-// Bodies of POP and PEEK answers, by the power of two in their capacity. They are filled again only after
-// Batch.Release, and have no room to spare, since most are not: so one is used again only where it happens to be
-// long enough, which it is for a consumer whose batches are all alike.
-var bodyPools [mostFrameClass + 1]sync.Pool
+// bodyPools holds buffers for the bodies of POP and PEEK answers, by the power of two of their capacity. Only
+// Batch.Release refills the pools. Most callers never call it, so buffers are allocated with their exact size. A pooled
+// buffer is reused only if it happens to be large enough, which is usual when a consumer's batches are similar.
+var bodyPools [maxFrameClass + 1]sync.Pool
 
 var batches = sync.Pool{New: func() any { return new(Batch) }}
 
-// popAnswers keeps the rows of decoded answers, which only newBatch needs.
+// popAnswers pools decoded answers, whose rows are needed only during newBatch.
 var popAnswers = sync.Pool{New: func() any { return new(protocol.PopAnswer) }}
 
 func newBody(n int) []byte {
-	if class := bits.Len(uint(n)) - 1; class >= leastFrameClass && class <= mostFrameClass {
+	if class := bits.Len(uint(n)) - 1; class >= minFrameClass && class <= maxFrameClass {
 		if b, _ := bodyPools[class].Get().(*[]byte); b != nil && cap(*b) >= n {
 			return (*b)[:n]
 		}
@@ -44,7 +44,7 @@ func newBody(n int) []byte {
 // Release recycles the batch's memory for later pops; it does not release any lease. Calling it is optional.
 // Afterwards, do not use any delivery, body or receipt of the batch.
 func (b *Batch) Release() {
-	if class := bits.Len(uint(cap(b.body))) - 1; class >= leastFrameClass && class <= mostFrameClass {
+	if class := bits.Len(uint(cap(b.body))) - 1; class >= minFrameClass && class <= maxFrameClass {
 		body := b.body[:0]
 		bodyPools[class].Put(&body)
 	}
@@ -54,7 +54,7 @@ func (b *Batch) Release() {
 	batches.Put(b)
 }
 
-// shortestLease is the length of the shortest lease. There are deliveries.
+// shortestLease returns the length of the shortest lease in the batch, which must not be empty.
 func (b *Batch) shortestLease() time.Duration {
 	shortest := b.memory[0].lease
 	for i := range b.memory {
@@ -63,8 +63,8 @@ func (b *Batch) shortestLease() time.Duration {
 	return shortest
 }
 
-// newBatch decodes the body of a POP answer. A record that is damaged costs its own delivery its contents
-// (StoredMessage.Err); a body that its layout does not allow is an error.
+// newBatch decodes the body of a POP answer. It returns an error if the body is malformed. A damaged record affects
+// only its own delivery; see StoredMessage.Err.
 func newBatch(s *Session, topic string, body []byte, times popTimes) (*Batch, error) {
 	answer := popAnswers.Get().(*protocol.PopAnswer)
 	defer func() {
@@ -73,7 +73,7 @@ func newBatch(s *Session, topic string, body []byte, times popTimes) (*Batch, er
 		popAnswers.Put(answer)
 	}()
 	if err := answer.Decode(body); err != nil {
-		return nil, fmt.Errorf("leasemq: broken answer of the broker: %w", err)
+		return nil, fmt.Errorf("leasemq: invalid answer from the broker: %w", err)
 	}
 	b := batches.Get().(*Batch)
 	b.body, b.Leased, b.Waiting = body, answer.Leased, answer.Waiting
@@ -94,7 +94,7 @@ func newBatch(s *Session, topic string, body []byte, times popTimes) (*Batch, er
 		d.Failures, d.Expiries, d.SessionLosses = int(row.Failures), int(row.Expiries), int(row.SessionLosses)
 		d.renewalsLeft, d.budget = renewals(row.RenewalsLeft), budget(row.BudgetMs)
 		remaining := milliseconds(row.RemainingMs)
-		d.deadline, d.lease = times.leaseStart(remaining).Add(remaining-s.standstill()), remaining
+		d.deadline, d.lease = times.leaseStart(remaining).Add(remaining-s.downtime()), remaining
 		b.Deliveries = append(b.Deliveries, d)
 	}
 	return b, nil

@@ -383,7 +383,7 @@ func BenchmarkConsume(b *testing.B) {
 // BenchmarkEncode: 64 messages of 1 KiB into a frame.
 func BenchmarkEncode(b *testing.B) {
 	messages := benchMessages(64)
-	p := &Producer{link: new(link), above: defaultCompressAbove, compression: codec.Zstd}
+	p := &Producer{link: new(link), compressAbove: defaultCompressAbove, compression: codec.Zstd}
 	p.link.limits.Store(&limits{frame: 8 << 20, body: 4 << 20, credit: 4 << 20})
 	b.ReportAllocs()
 	began := cpuTime()

@@ -9,79 +9,79 @@ import (
 type callState uint8
 
 const (
-	callIdle     callState = iota // the caller's alone
+	callIdle     callState = iota // belongs to the caller alone
 	callQueued                    // in one of the link's lists
 	callInFlight                  // in the link's pending map
-	callParked                    // in the link's parked list: to be sent again, or held back with what is
-	callFinished                  // answered or failed; about to be handed back
+	callDeferred                  // in the link's deferred list, waiting to be retried or queued behind a retry
+	callFinished                  // answered or failed, and about to be returned to its owner
 )
 
-// call is one request and its answer. Its life: made by link.newCall, filled, submitted, finished by the
-// reader or by the loss of its connection, read by its owner, given back with link.free.
+// call is one request and its answer. The owner gets it from link.newCall, fills it in and submits it. An answer or the
+// loss of the connection finishes it. The owner then reads the result and calls link.free.
 //
-// The owner is whoever submitted it, until it abandons it (its context ended); from then on it is the
-// link's, which frees it when it is finished.
+// If the owner's context ends while the call is in flight, the owner abandons it. The link then owns the call, and
+// frees it when it finishes.
 type call struct {
 	// Set by the owner before submit.
-	header protocol.Header // opcode and flags; the rest is put when it is sent
+	header protocol.Header // the opcode and flags; take sets the rest
 	frame  *frame
-	answer protocol.Body // decoded into when the status is OK or EMPTY and there is a body; may be nil
-	// notify is called when the call is finished, in place of the signal on done: by the reader, or by
-	// whoever noticed the loss. It must not block.
+	answer protocol.Body // receives the decoded body if the status is OK or EMPTY; may be nil
+	// notify, if set, is called instead of signalling done when the call finishes. It runs on the reader or on the
+	// goroutine that fails the call, and must not block.
 	notify func(*call)
-	// orphan is called when an abandoned call has been answered with OK, by the reader. It must not block.
+	// orphan, if set, is called on the reader when an abandoned call is answered with OK. It must not block.
 	orphan func(*call)
-	// retryFor is for how long after its first transmission a SEND is sent again; 0: never.
+	// retryFor is how long a SEND is retried after its first transmission. 0 means no retries.
 	retryFor time.Duration
-	// mostAway is for how long the call waits while there is no connection; 0: as long as its owner does. Of a SEND
-	// that was sent before, retryFor counts in its place.
-	mostAway time.Duration
-	// first: it goes before all calls that wait.
+	// maxOffline is how long the call waits for a connection. 0 means as long as its owner waits. Once a retryable SEND
+	// has been transmitted, retryFor applies instead.
+	maxOffline time.Duration
+	// first puts the call at the front of its list.
 	first bool
-	// awaited: the owner calls wait directly after submit, so it can borrow the connection (lone.go).
+	// awaited means that the owner calls wait directly after submit, so it can borrow the connection (lone.go).
 	awaited bool
 	// borrowed is the connection that submit has borrowed for wait.
 	borrowed *conn
-	// lookup: it holds one of link.lookups.
+	// lookup means that the call holds a slot of link.lookups.
 	lookup bool
-	// over is called when the call has ended, before its owner hears of it and unless notify is set. It may block
-	// for a lock and for nothing else.
-	over func(*call)
+	// onFinish, if set, is called when the call finishes, before its owner is woken. It is not called if notify is. It
+	// may take a lock, but must not otherwise block.
+	onFinish func(*call)
 
-	// The producer's, guarded by its lock: see window.
-	number       uint64 // of its first message; 0: it is not in the window
+	// These fields belong to the producer's window, and its lock guards them.
+	number       uint64 // the sequence number of its first message; 0 if it is not in the window
 	older, newer *call
 
 	// Guarded by link.mu until finished.
-	state      callState
-	abandoned  bool
-	lone       bool // it is small and awaited, and nothing was unanswered when it was sent
-	sent       bool // its bytes may have reached a broker
-	prev, next *call
-	turn       uint64    // its place among all that were submitted
-	retryUntil time.Time // set with sent
-	awayAt     time.Time // when it was submitted without a connection; zero: there was one
-	setback    error     // why its newest attempt came to nothing
-	doubt      bool      // an attempt may have been carried out
-	left       bool      // its owner has left while it was being answered: it is not sent again
+	state        callState
+	abandoned    bool
+	lone         bool // it is small and awaited, and nothing was unanswered when it was sent
+	sent         bool // its bytes may have reached a broker
+	prev, next   *call
+	turn         uint64    // its position in the order of submission
+	retryUntil   time.Time // set at the first transmission
+	offlineSince time.Time // when it was submitted, if there was no connection then
+	lastErr      error     // why its latest attempt failed
+	doubt        bool      // an earlier attempt may have taken effect
+	ownerGone    bool      // its owner gave up while its answer was being processed, so it is not retried
 
-	// The outcome.
-	sentAt     time.Time // when its newest transmission began
+	// The result.
+	sentAt     time.Time // when its latest transmission began
 	arrivedAt  time.Time // when its answer was read; POP only
-	proof      time.Time // a moment known to lie before the answer was written; POP only
+	proof      time.Time // a time known to precede the answer; POP only
 	awakeSince time.Time // see awake.since; POP only
 	status     protocol.Status
-	body       []byte // if Opcode.AnswerAliasesFrame
+	body       []byte // set if Opcode.AnswerAliasesFrame
 	err        error
 
-	done chan struct{} // room for one signal
+	done chan struct{} // signals that the call has finished
 
-	send protocol.SendAnswer // kept for its slice
+	send protocol.SendAnswer // the answer to a SEND; its slice is reused
 }
 
 func (c *call) op() protocol.Opcode { return c.header.Opcode }
 
-// callList is a queue of calls linked through themselves, so that a call can leave from the middle.
+// callList is an intrusive doubly linked queue of calls, so that a call can be removed from the middle.
 type callList struct{ first, last *call }
 
 func (l *callList) empty() bool { return l.first == nil }

@@ -69,7 +69,7 @@ func (c *Client) cancelMessage(ctx context.Context, r *protocol.CancelRequest) (
 				err = errs[0]
 			}
 			if errors.Is(err, ErrAlreadyDelivered) || errors.Is(err, ErrNotPending) {
-				continue // it has become visible, or was rescheduled, meanwhile
+				continue // it became due or was rescheduled meanwhile
 			}
 			return nil, err
 		}
@@ -86,7 +86,7 @@ func (c *Client) cancelMessage(ctx context.Context, r *protocol.CancelRequest) (
 	}
 }
 
-// messageCancelled is the broker's word, unasked, that a message was cancelled which a session holds.
+// messageCancelled handles the push CANCELLED: a message that a session holds was cancelled.
 func (c *Client) messageCancelled(m protocol.Cancelled) {
 	c.mu.Lock()
 	s := c.sessions[m.Session]
@@ -95,7 +95,7 @@ func (c *Client) messageCancelled(m protocol.Cancelled) {
 		return
 	}
 	if run := s.run.Load(); run != nil {
-		go run.taken(&takenLease{m, ErrCancelled})
+		go run.revoke(&revocation{m, ErrCancelled})
 	}
 	for _, q := range s.queueRuns() {
 		if q.own.Claim == m.Token && q.own.Queue == int(m.Queue) && q.own.Topic == m.Topic {
@@ -104,47 +104,48 @@ func (c *Client) messageCancelled(m protocol.Cancelled) {
 	}
 }
 
-// takenLease is a lease that somebody else has ended, and why the work on its message is to end.
-type takenLease struct {
+// revocation describes a lease that was cancelled or released by an operator or the broker. why becomes the cause of
+// the handler's cancellation.
+type revocation struct {
 	protocol.Cancelled
 	why error
 }
 
-// maxEarly is how many of them are remembered that were ended before the answer to their pop was looked at.
+// maxEarly is how many revocations a run remembers for messages whose pop answer it has not processed yet.
 const maxEarly = 64
 
-// taken ends the work on a message that somebody has cancelled, or released.
-func (r *consumerRun) taken(m *takenLease) {
+// revoke stops the work on a revoked lease. If the run has no such job yet, it remembers the revocation for addJobs.
+func (r *consumerRun) revoke(m *revocation) {
 	var due dueList
 	r.mu.Lock()
 	if j := r.jobOf(&m.Cancelled); j == nil {
-		r.early = append(r.early, *m)
-		r.early = r.early[max(len(r.early)-maxEarly, 0):]
-	} else if !j.told && j.lost == nil {
+		r.earlyRevocations = append(r.earlyRevocations, *m)
+		r.earlyRevocations = r.earlyRevocations[max(len(r.earlyRevocations)-maxEarly, 0):]
+	} else if !j.completed && j.lost == nil {
 		j.lost = m.why
-		if j.state == jobRunning && errors.Is(m.why, ErrReleased) && !j.work.released {
-			j.work.released = true
-			r.released++
+		if j.state == jobRunning && errors.Is(m.why, ErrReleased) && !j.work.revoked {
+			j.work.revoked = true
+			r.numRevokedHandlers++
 		}
 		if j.state != jobFinished {
-			r.keeper.drop(&j.moment)
+			r.keeper.drop(&j.alarm)
 			r.leaseOver(j, m.why, &due)
 		}
-		j.held.forget()
+		j.lease.forget()
 	}
 	r.mu.Unlock()
-	due.carryOut(r)
+	due.run(r)
 }
 
-// jobOf finds the job whose lease was cancelled; nil: there is none. The caller holds r.mu.
+// jobOf returns the job with the lease that m identifies, or nil. The caller holds r.mu.
 func (r *consumerRun) jobOf(m *protocol.Cancelled) *job {
 	for j := range r.jobs.all {
-		if d := j.held; d.Token == m.Token && d.Offset == m.Offset && d.Queue == int(m.Queue) && d.Topic == m.Topic {
+		if d := j.lease; d.Token == m.Token && d.Offset == m.Offset && d.Queue == int(m.Queue) && d.Topic == m.Topic {
 			return j
 		}
 	}
 	return nil
 }
 
-// wasCancelled tells whether somebody has cancelled the message of j.
+// wasCancelled reports whether the message of j was cancelled with Client.CancelMessage.
 func (j *job) wasCancelled() bool { return errors.Is(j.lost, ErrCancelled) }

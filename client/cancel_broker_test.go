@@ -10,8 +10,8 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// TestCancelledHandler: the context of the handler ends with the cause, within a second; what it returns is no failure,
-// and nobody gets the message again.
+// Cancelling a message cancels its handler's context with the cause, within a second. The handler's result is not a
+// failure, and the message is not delivered again.
 func TestCancelledHandler(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
 		c, _ := h.process()

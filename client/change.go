@@ -48,16 +48,16 @@ type Change struct {
 	// change with a checkpoint fails with ErrStoreFull, but a change without one can still release the message.
 	Checkpoint []byte
 
-	extends  bool // CauseRenew: a lease that ends later stays as it is
-	byItself bool // no handler has asked for it: that a lease is renewed says nothing of the work
+	extends   bool // with CauseRenew, never shorten the lease
+	automatic bool // the consumer sent it, not a handler, so it does not count as progress
 }
 
-// An ordinal makes a change idempotent: the broker carries out the next one, answers the newest one again, and
-// refuses all others. So the changes of one lease are made one after the other, and one whose answer was lost
-// leaves a doubt: its ordinal is used up or it is not. The doubt is resolved by making the very same
-// change again, before any other one.
+// Ordinals make changes idempotent. The broker applies a change with the next ordinal, repeats its answer for the
+// latest ordinal, and refuses all others. The changes of one lease are therefore sent one at a time. If an answer is
+// lost, it is unknown whether the ordinal was used. The client resolves that by repeating the same change before it
+// sends a different one.
 
-// openChange is a change of a lease that was sent and of which the outcome is not known.
+// openChange is a change of a lease that was sent, and whose outcome is unknown.
 type openChange struct {
 	cause       Cause
 	invisibleMs uint32
@@ -65,12 +65,12 @@ type openChange struct {
 	checkpoint  []byte
 }
 
-// is the same change as e.
+// same reports whether e requests the same change as o.
 func (o *openChange) same(e *protocol.ChangeEntry) bool {
 	return o.cause == e.Cause && o.invisibleMs == e.InvisibleMs && bytes.Equal(o.checkpoint, e.Checkpoint)
 }
 
-// changeRun marks the deliveries of one ChangeInvisible as being changed.
+// changeRun locks the deliveries of one ChangeInvisible call against concurrent changes. over is closed when it ends.
 type changeRun struct {
 	over chan struct{}
 }
@@ -94,11 +94,11 @@ func (s *Session) ChangeInvisible(ctx context.Context, changes []Change) ([]Sett
 	if err != nil {
 		return nil, err
 	}
-	results = refused.among(results)
+	results = refused.merge(results)
 	return results, firstRefusal(results)
 }
 
-// changeAll makes changes, of which entries are what is sent. The error says that none was sent.
+// changeAll performs changes, whose encoded forms are entries. If it returns an error, none of them was sent.
 func (s *Session) changeAll(ctx context.Context, changes []Change, entries []protocol.ChangeEntry) ([]SettleResult, error) {
 	run, err := s.beginChange(ctx, changes)
 	if err != nil {
@@ -119,28 +119,28 @@ func (s *Session) changeAll(ctx context.Context, changes []Change, entries []pro
 	}
 	s.mu.Unlock()
 	results := s.change(ctx, entries, func(i int) *Delivery { return changes[i].Delivery })
-	s.giveBackAgain(ctx, changes, entries, results)
+	s.retryReleases(ctx, changes, entries, results)
 	for i := range changes {
-		if results[i].Err == nil && !changes[i].byItself && changes[i].Cause != CauseUnseen {
-			s.moved()
+		if results[i].Err == nil && !changes[i].automatic && changes[i].Cause != CauseUnseen {
+			s.markProgress()
 			break
 		}
 	}
 	for i := range changes {
-		if x := &changes[i]; x.Cause == CauseRenew && !x.byItself && results[i].Err == nil {
+		if x := &changes[i]; x.Cause == CauseRenew && !x.automatic && results[i].Err == nil {
 			x.Delivery.noteActive()
 		}
 	}
 	return results, nil
 }
 
-// usedOrdinals is how many ordinals that other changes have used up are passed over to give a message back.
-const usedOrdinals = 4
+// maxOrdinalSkips is how many used ordinals retryReleases skips before it gives up.
+const maxOrdinalSkips = 4
 
-// giveBackAgain makes the changes under their next ordinals that were to give a message back and were refused for their
-// ordinal: a change of which the delivery does not know has used it up, one that was made by the receipt, or of which
-// nobody expected any more that it would arrive. The lease stands.
-func (s *Session) giveBackAgain(ctx context.Context, changes []Change, entries []protocol.ChangeEntry, results []SettleResult) {
+// retryReleases repeats, with higher ordinals, the releases that were refused only because of their ordinal. The lease
+// still exists in that case. A change that the Delivery does not know of has used the ordinal: one that was made by
+// receipt, or one that arrived unexpectedly late.
+func (s *Session) retryReleases(ctx context.Context, changes []Change, entries []protocol.ChangeEntry, results []SettleResult) {
 	for try := 1; ; try++ {
 		var again []protocol.ChangeEntry
 		var of []int
@@ -150,7 +150,7 @@ func (s *Session) giveBackAgain(ctx context.Context, changes []Change, entries [
 				continue
 			}
 			e := entries[i]
-			if e.Cause == CauseRenew && e.InvisibleMs > 0 || try > usedOrdinals {
+			if e.Cause == CauseRenew && e.InvisibleMs > 0 || try > maxOrdinalSkips {
 				d.forget()
 				continue
 			}
@@ -166,16 +166,16 @@ func (s *Session) giveBackAgain(ctx context.Context, changes []Change, entries [
 	}
 }
 
-// ordinalUsed tells whether a change was refused for nothing but its ordinal.
+// ordinalUsed reports whether a change was refused only because of its ordinal.
 func ordinalUsed(err error) bool {
 	e, ok := err.(*StatusError)
 	return ok && e.Status == protocol.Stale && e.Reason == protocol.ReasonOrdinal
 }
 
-// changeEntry checks x and sets e to it, but for the ordinal of a delivery.
+// changeEntry validates x and encodes it in e. For a change of a Delivery, the caller sets the ordinal later.
 func (s *Session) changeEntry(x *Change, e *protocol.ChangeEntry) error {
 	*e = protocol.ChangeEntry{
-		Receipt: x.Receipt, Ordinal: x.Ordinal, Cause: s.client.known(x.Cause), Reason: reasonText(x.Reason), Checkpoint: x.Checkpoint,
+		Receipt: x.Receipt, Ordinal: x.Ordinal, Cause: s.client.supportedCause(x.Cause), Reason: reasonText(x.Reason), Checkpoint: x.Checkpoint,
 	}
 	switch {
 	case x.Cause == CauseUnseen && x.Invisible > 0:
@@ -201,7 +201,7 @@ func (s *Session) changeEntry(x *Change, e *protocol.ChangeEntry) error {
 	return checkReceipt(protocol.OpChangeInvisible, e.Receipt)
 }
 
-// beginChange waits until nobody else changes any of the deliveries, and takes them all at once.
+// beginChange waits until no other call is changing any of the deliveries, and then locks all of them at once.
 func (s *Session) beginChange(ctx context.Context, changes []Change) (*changeRun, error) {
 	run := &changeRun{over: make(chan struct{})}
 	for {
@@ -220,7 +220,7 @@ func (s *Session) beginChange(ctx context.Context, changes []Change) (*changeRun
 	}
 }
 
-// tryBegin marks all deliveries as run's, or returns another run that has one of them.
+// tryBegin locks all deliveries for run. If another run has locked one, it locks none and returns that run.
 func (s *Session) tryBegin(run *changeRun, changes []Change) (*changeRun, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -256,8 +256,8 @@ func (s *Session) endChange(run *changeRun, changes []Change) {
 	close(run.over)
 }
 
-// resolve repeats the changes whose outcome is open, where the new one is not the same: else the new one would
-// be taken for its repetition, or its ordinal for a gap.
+// resolve repeats each earlier change with an unknown outcome, unless the new change is the same. Otherwise the broker
+// would take the new change for a repetition, or refuse it for skipping an ordinal.
 func (s *Session) resolve(ctx context.Context, changes []Change, entries []protocol.ChangeEntry) error {
 	var again []protocol.ChangeEntry
 	var of []*Delivery
@@ -288,7 +288,7 @@ func (s *Session) resolve(ctx context.Context, changes []Change, entries []proto
 	return nil
 }
 
-// change sends entries and notes in the deliveries what became of them.
+// change sends entries and updates the deliveries with the results.
 func (s *Session) change(ctx context.Context, entries []protocol.ChangeEntry, delivery func(int) *Delivery) []SettleResult {
 	results := make([]SettleResult, len(entries))
 	run := settleRun{session: s, op: protocol.OpChangeInvisible, results: results}
@@ -310,11 +310,11 @@ func (s *Session) change(ctx context.Context, entries []protocol.ChangeEntry, de
 	return results
 }
 
-// noteChange notes the outcome of a change. The caller holds session.mu.
+// noteChange updates d with the result of a change. The caller holds session.mu.
 func (d *Delivery) noteChange(p *settlePart, e *protocol.ChangeEntry, r *SettleResult) {
 	switch {
 	case p.err != nil && p.decided && !outcomeOpen(p.err):
-		return // refused as a whole; a doubt about an earlier transmission stays
+		return // the whole request was refused; an earlier unknown outcome stays unknown
 	case p.err != nil:
 		if p.sent {
 			d.open = &openChange{e.Cause, e.InvisibleMs, e.Reason, bytes.Clone(e.Checkpoint)}
@@ -325,18 +325,18 @@ func (d *Delivery) noteChange(p *settlePart, e *protocol.ChangeEntry, r *SettleR
 	switch {
 	case r.Err == nil && e.Cause == CauseRenew && e.InvisibleMs > 0:
 		d.ordinal = e.Ordinal
-		d.deadline, d.lease = p.sentAt.Add(r.Remaining-d.session.standstill()), r.Remaining
+		d.deadline, d.lease = p.sentAt.Add(r.Remaining-d.session.downtime()), r.Remaining
 		d.renewalsLeft, d.budget = r.RenewalsLeft, r.Budget
 	case r.Err == nil:
 		d.ordinal = e.Ordinal
 		d.noLongerHeld()
-	case ordinalUsed(r.Err): // see giveBackAgain
+	case ordinalUsed(r.Err): // see retryReleases
 	case leaseOver(r.Err):
 		d.noLongerHeld()
 	}
 }
 
-// outcomeOpen tells whether a refusal of the broker leaves it open whether the change was made.
+// outcomeOpen reports whether a change that failed with err may still have taken effect.
 func outcomeOpen(err error) bool {
 	e, ok := err.(*StatusError)
 	return !ok || e.Status == protocol.StoreFailed || e.Status == protocol.Internal
@@ -348,9 +348,9 @@ func (s *Session) Extend(ctx context.Context, d *Delivery, invisible time.Durati
 	return s.changeOne(ctx, Change{Delivery: d, Cause: CauseRenew, Invisible: invisible, extends: invisible > 0})
 }
 
-// leftMs is what is left of the lease, in whole milliseconds. The caller holds session.mu.
+// leftMs returns the remaining time of the lease, in whole milliseconds. The caller holds session.mu.
 func (d *Delivery) leftMs() uint32 {
-	left := time.Until(d.deadline.Add(d.session.standstill())).Milliseconds()
+	left := time.Until(d.deadline.Add(d.session.downtime())).Milliseconds()
 	return uint32(min(max(left, 0), protocol.MaxInvisibleMs))
 }
 

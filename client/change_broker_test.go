@@ -9,8 +9,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// A message is given back although renewals of which its delivery does not know have used up the next ordinals; one
-// that cannot be given back any more is refused.
+// A release succeeds even if renewals that its Delivery does not know of have used the next ordinals. It is refused if
+// the lease has ended.
 func TestGivingBackBehindUnknownRenewals(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
 		c, _ := h.process()
@@ -53,7 +53,7 @@ func TestGivingBackBehindUnknownRenewals(t *testing.T) {
 				t.Errorf("%s has failed %d times", d.ID, d.Failures)
 			}
 		}
-		// Given back by its receipt, and then failed: there is no lease.
+		// After a release by receipt, there is no lease to fail.
 		d := again.Deliveries[0]
 		x := client.Change{Receipt: d.Receipt, Ordinal: 1, Cause: client.CausePostponed, Invisible: time.Minute}
 		if _, err := s.ChangeInvisible(t.Context(), []client.Change{x}); err != nil {

@@ -60,7 +60,7 @@ func TestOrdinalIsReused(t *testing.T) {
 		lost := p.expectChange(1, protocol.CauseRenew, 60_000)
 		wait := going(func() error { return s.Extend(t.Context(), d, time.Minute) })
 		r := p.expectChange(1, protocol.CauseRenew, 60_000)
-		p.settled(lost, protocol.SettleResult{RemainingMs: 60_000}) // late: nobody looks at it
+		p.settled(lost, protocol.SettleResult{RemainingMs: 60_000}) // a late answer, which is ignored
 		p.settled(r, protocol.SettleResult{RemainingMs: 59_000, RenewalsLeft: 2})
 		ok(t, wait())
 		wait = going(func() error { return s.Extend(t.Context(), d, time.Minute) })
@@ -251,7 +251,7 @@ func TestBeginAck(t *testing.T) {
 		next.settled(next.expect(protocol.OpAck, nil), protocol.SettleResult{}, protocol.SettleResult{Status: protocol.Stale, Token: 99})
 		next.answer(next.expect(protocol.OpPop, nil), protocol.Empty, &protocol.PopAnswer{})
 		ok(t, pop())
-		if held := s.vitals().Held; held != 2 {
+		if held := s.heartbeatRequest().Held; held != 2 {
 			t.Errorf("%d messages are held before the answer was looked at", held)
 		}
 		for range 2 { // the second time says the same
@@ -261,7 +261,7 @@ func TestBeginAck(t *testing.T) {
 				t.Errorf("got %+v", results)
 			}
 		}
-		if held := s.vitals().Held; held != 0 {
+		if held := s.heartbeatRequest().Held; held != 0 {
 			t.Errorf("%d messages are held", held)
 		}
 

@@ -108,8 +108,8 @@ func randomLosses(t *testing.T, b *fakeBroker, rnd *rand.Rand) {
 	}
 	ok(t, s.Err())
 	t.Logf("%d losses, %d calls lost", losses.Load(), unknown.Load())
-	// A loss may have come at the very end, and then a heartbeat, or leases that are given back, are queued until
-	// the connection is there again. What stays is a leak.
+	// If the connection was lost at the very end, heartbeats and releases stay queued until it is back. Anything that
+	// remains after that is a leak.
 	l := c.link
 	left := func() (queued bool, open, counted int) {
 		synctest.Wait()
@@ -118,7 +118,7 @@ func randomLosses(t *testing.T, b *fakeBroker, rnd *rand.Rand) {
 		for _, x := range l.pending {
 			open += len(x.frame.b)
 		}
-		return !l.ordinary.empty() || !l.urgent.empty() || !l.pops.empty(), open, l.unanswered + l.ofSessions
+		return !l.ordinary.empty() || !l.urgent.empty() || !l.pops.empty(), open, l.unanswered + l.sessionUnanswered
 	}
 	queued, open, counted := left()
 	for range 60 {

@@ -44,8 +44,8 @@ func (d *Delivery) SaveCheckpoint(ctx context.Context, data []byte) error {
 	return err
 }
 
-// held is the delivery with the lease that counts: another one than d if a later session of the Consumer has reclaimed
-// the message.
+// held returns the delivery with the message's current lease. It differs from d if a later session of the Consumer has
+// reclaimed the message.
 func (d *Delivery) held() *Delivery {
 	if d.run == nil {
 		return d
@@ -55,7 +55,7 @@ func (d *Delivery) held() *Delivery {
 	if d.job == nil {
 		return d
 	}
-	return d.job.held
+	return d.job.lease
 }
 
 func checkCheckpoint(op protocol.Opcode, data []byte) error {

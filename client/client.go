@@ -18,12 +18,12 @@ type Client struct {
 
 	mu       sync.Mutex
 	closed   bool
-	sessions map[uint64]*Session // live, by id
-	timings  map[timing]int      // how many of sessions have them
+	sessions map[uint64]*Session // the live sessions, by id
+	timings  map[timing]int      // how many of those sessions have each timing
 	heart    heart
 
 	noGrace  sync.Once // see closeGraceUnknown
-	noReject sync.Once // see known
+	noReject sync.Once // see supportedCause
 }
 
 // Dial connects to the broker at addr, which is "host:port" or "leasemq://user:password@host:port". It tries once
@@ -69,7 +69,7 @@ func (c *Client) Close() error {
 	var left []uint64
 	for _, s := range c.live() {
 		s.end(ErrClosed)
-		if !s.running && !s.joint {
+		if !s.ownedByConsumer && !s.isShared {
 			left = append(left, s.id)
 		}
 	}
@@ -79,8 +79,8 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// leavePatience is how long Client.Close waits for the broker to confirm the end of its sessions.
-const leavePatience = time.Second
+// leaveTimeout is how long Client.Close waits for the broker to confirm the end of its sessions.
+const leaveTimeout = time.Second
 
 // leave unregisters sessions, if there is a connection.
 func (c *Client) leave(sessions []uint64) {
@@ -97,7 +97,7 @@ func (c *Client) leave(sessions []uint64) {
 			}
 		})
 	}
-	timer := time.NewTimer(leavePatience)
+	timer := time.NewTimer(leaveTimeout)
 	defer timer.Stop()
 	select {
 	case <-left:
@@ -115,7 +115,7 @@ func (c *Client) live() []*Session {
 // Draining reports whether the broker has announced a graceful shutdown on the current connection.
 func (c *Client) Draining() bool { return c.link.draining.Load() }
 
-// sessionEnded is the broker's word, unasked, that a session is over.
+// sessionEnded handles the push SESSION_ENDED.
 func (c *Client) sessionEnded(p protocol.SessionEnded) {
 	c.mu.Lock()
 	s := c.sessions[p.Session]
@@ -131,8 +131,8 @@ func (c *Client) sessionEnded(p protocol.SessionEnded) {
 	s.end(e)
 }
 
-// brokerBegan tells the sessions that the broker has been started anew.
-func (c *Client) brokerBegan(epoch uint32) {
+// brokerRestarted informs the sessions that the broker has a new epoch.
+func (c *Client) brokerRestarted(epoch uint32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range c.sessions {
@@ -144,7 +144,7 @@ func (c *Client) brokerBegan(epoch uint32) {
 	}
 }
 
-// add makes s known and starts its heartbeats.
+// add registers s with the client and starts its heartbeats.
 func (c *Client) add(s *Session) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -153,7 +153,7 @@ func (c *Client) add(s *Session) error {
 	}
 	c.sessions[s.id] = s
 	c.timings[s.timing()]++
-	c.setPatience()
+	c.updateTimeouts()
 	c.heart.beatBy(s.mustBeat)
 	return nil
 }
@@ -166,32 +166,32 @@ func (c *Client) forget(s *Session) {
 		if c.timings[s.timing()]--; c.timings[s.timing()] == 0 {
 			delete(c.timings, s.timing())
 		}
-		c.setPatience()
+		c.updateTimeouts()
 	}
 }
 
-// timing is what the link must know of a session. Most sessions of a client have the same.
+// timing holds the times of a session that determine the link's timeouts. Most sessions of a client have the same.
 type timing struct{ interval, timeout, grace time.Duration }
 
 func (s *Session) timing() timing { return timing{s.interval, s.timeout, s.grace} }
 
-// setPatience makes a silent connection be given up while there is still time to save every session over a
-// new one: a third of an interval after the answer to the next heartbeat is missing. (No sooner, since
-// between two heartbeats a broker whose disk stalls may have nothing to say.)
-func (c *Client) setPatience() {
-	patience, haste, grace := c.link.opts.StallTimeout, time.Duration(0), time.Duration(0)
+// updateTimeouts derives the link's timeouts from the live sessions. The stall timeout is at most 4/3 of the shortest
+// heartbeat interval, so that a silent connection is replaced in time to keep every session alive. It cannot be
+// shorter, because a broker with a stalled disk may send nothing between two heartbeats.
+func (c *Client) updateTimeouts() {
+	stallTimeout, sessionTimeout, grace := c.link.opts.StallTimeout, time.Duration(0), time.Duration(0)
 	for t := range c.timings {
-		patience = min(patience, t.interval+t.interval/3)
-		if haste == 0 || t.timeout < haste {
-			haste = t.timeout
+		stallTimeout = min(stallTimeout, t.interval+t.interval/3)
+		if sessionTimeout == 0 || t.timeout < sessionTimeout {
+			sessionTimeout = t.timeout
 		}
 		if t.grace > 0 && (grace == 0 || t.grace < grace) {
 			grace = t.grace
 		}
 	}
-	c.link.haste.Store(int64(haste))
+	c.link.minSessionTimeout.Store(int64(sessionTimeout))
 	c.link.grace.Store(int64(grace))
-	if time.Duration(c.link.patience.Load()) != patience {
-		c.link.setPatience(patience)
+	if time.Duration(c.link.stallTimeout.Load()) != stallTimeout {
+		c.link.setStallTimeout(stallTimeout)
 	}
 }

@@ -7,14 +7,15 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// A session with a close grace ends at the broker soon after its connection was closed, unless it is heard of again.
-// Its heartbeats name the grace, and bind the session to the connection that they go over. So one goes out as soon as
-// there is a session, and ahead of everything else on each new connection.
+// The broker ends a session with a close grace soon after its connection closes, unless the client reconnects. Each
+// heartbeat carries the grace period and binds the session to its connection. The client therefore sends a heartbeat
+// right after it registers, and as the first request on each new connection.
 //
-// This side counts from when it finds the connection lost, and stops work when three quarters of the grace are over. It
-// cannot know of a cut that only the broker has noticed: then the fence protects what handlers write.
+// The client counts the grace period from when it notices the lost connection, and stops work after three quarters of
+// it. It cannot detect a disconnect that only the broker has noticed. In that case, only the fencing token protects the
+// handlers' writes.
 
-// checkCloseGrace refuses a grace that the broker would refuse.
+// checkCloseGrace returns an error for a grace period that the broker would refuse.
 func checkCloseGrace(grace time.Duration) error {
 	const least, most = protocol.MinCloseGraceMs * time.Millisecond, protocol.MaxCloseGraceMs * time.Millisecond
 	if grace != 0 && (grace < least || grace > most) {
@@ -23,7 +24,7 @@ func checkCloseGrace(grace time.Duration) error {
 	return nil
 }
 
-// connectionLost tells the sessions that their connection was lost at a moment, and not by the broker's wish.
+// connectionLost informs the sessions that the connection broke at the given time, without a GOODBYE from the broker.
 func (c *Client) connectionLost(at time.Time) {
 	for _, s := range c.live() {
 		s.connectionLost(at)
@@ -35,22 +36,22 @@ func (s *Session) connectionLost(at time.Time) {
 		return
 	}
 	s.mu.Lock()
-	if s.cutAt.IsZero() {
-		s.cutAt = at
+	if s.disconnectedAt.IsZero() {
+		s.disconnectedAt = at
 	}
 	s.mu.Unlock()
 	select {
-	case s.cut <- struct{}{}:
+	case s.disconnected <- struct{}{}:
 	default:
 	}
 }
 
-// greeted has each session that ends with its connection say something over the new one, ahead of everything else. No
-// call has gone over that yet. All ask for their queues again.
+// greeted is called for a new connection before any call is sent on it. It queues a heartbeat for each session with a
+// close grace, ahead of all other calls, and makes all sessions check their assigned queues again.
 func (c *Client) greeted() {
 	unknown := false
 	for _, s := range c.live() {
-		s.signalShared() // what the broker has said meanwhile was not heard
+		s.signalQueuesChanged() // a push may have been missed
 		if s.grace == 0 {
 			continue
 		}
@@ -58,14 +59,14 @@ func (c *Client) greeted() {
 			unknown = true
 			continue
 		}
-		s.sayFirst()
+		s.sendFirstHeartbeat()
 	}
 	if unknown {
 		c.closeGraceUnknown()
 	}
 }
 
-// closeGraceUnknown says, once, that the broker ends no session with its connection.
+// closeGraceUnknown warns once that the broker does not support CloseGrace.
 func (c *Client) closeGraceUnknown() {
 	c.noGrace.Do(func() {
 		c.link.opts.Logger.Warn("the broker is too old for CloseGrace: a dead worker's leases end only at the "+
@@ -74,17 +75,17 @@ func (c *Client) closeGraceUnknown() {
 	})
 }
 
-// sayFirst sends a heartbeat that goes before all other calls, and does not wait for its answer.
-func (s *Session) sayFirst() {
-	if s.saying.Swap(true) {
-		return // it waits for a connection yet
+// sendFirstHeartbeat queues a heartbeat ahead of all other calls, and does not wait for its answer.
+func (s *Session) sendFirstHeartbeat() {
+	if s.firstBeatPending.Swap(true) {
+		return // the previous one is still queued or unanswered
 	}
 	s.mu.Lock()
 	x := s.newHeartbeat()
 	s.mu.Unlock()
 	x.first = true
 	x.notify = func(x *call) {
-		s.saying.Store(false)
+		s.firstBeatPending.Store(false)
 		s.heartbeatOver(x, x.err)
 	}
 	if s.client.link.submit(x) != nil {
@@ -92,28 +93,28 @@ func (s *Session) sayFirst() {
 	}
 }
 
-// cutUntil is the moment at which work stops because the connection was lost; zero: it is there, or the session does
-// not end with it. The caller holds mu.
-func (s *Session) cutUntil() time.Time {
-	if s.cutAt.IsZero() {
+// graceDeadline returns when work must stop because the connection was lost. It returns the zero time if the connection
+// is up or the session has no close grace. The caller holds mu.
+func (s *Session) graceDeadline() time.Time {
+	if s.disconnectedAt.IsZero() {
 		return time.Time{}
 	}
-	return s.cutAt.Add(s.grace / 4 * 3)
+	return s.disconnectedAt.Add(s.grace / 4 * 3)
 }
 
-// silence says why the session may be over though nobody has said so.
+// silence returns an error that explains why AliveUntil has passed.
 func (s *Session) silence() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if until := s.cutUntil(); !until.IsZero() && until.Equal(s.aliveUntil()) {
+	if until := s.graceDeadline(); !until.IsZero() && until.Equal(s.aliveUntil()) {
 		return fmt.Errorf("the connection was lost, and no heartbeat was answered in time for the CloseGrace of %v",
 			s.grace)
 	}
 	return fmt.Errorf("no heartbeat was answered in time for the session timeout of %v", s.timeout)
 }
 
-// cutOff has the keeper look earlier: the connection of s was lost.
-func (r *consumerRun) cutOff(s *Session) {
+// disconnected moves the keeper's session alarm, because the lost connection has made AliveUntil of s earlier.
+func (r *consumerRun) disconnected(s *Session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.session == s && !r.silent {

@@ -160,8 +160,8 @@ func TestAnAttemptThatIsStuck(t *testing.T) {
 	})
 }
 
-// Workers come back after the end of their session, and what they have finished meanwhile is acked if nobody else has
-// it.
+// Workers reconnect after their session has ended. Jobs that they finished meanwhile are acked, unless another worker
+// has them.
 func TestComingBackAfterTheGrace(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
 		c, way := h.process()

@@ -16,64 +16,64 @@ import (
 )
 
 const (
-	// readBufferBytes: a large answer is read past the buffer, into its own memory.
+	// readBufferBytes is the size of the read buffer. Larger answers are read into separate memory.
 	readBufferBytes = 32 << 10
-	// smallFrameBytes is the length up to which a frame is copied into the writer's buffer: for fewer
-	// bytes a copy is cheaper than one more element of the vector.
+	// smallFrameBytes is the largest frame that is copied into the write buffer. Up to this size, a copy is cheaper
+	// than another element in the vectored write.
 	smallFrameBytes  = 4 << 10
 	writeBufferBytes = 64 << 10
-	// lastWords is how long a connection that cannot be written to is still read, for its GOODBYE.
-	lastWords = time.Second
-	// proofOfLife is how long a write must have blocked to show that the peer made room for it. One that did
-	// not block shows only that there was room here.
+	// goodbyeWait is how long the reader keeps reading after a write has failed, to receive the broker's GOODBYE.
+	goodbyeWait = time.Second
+	// proofOfLife is how long a write must have blocked to prove that the peer is reading. A faster write proves only
+	// that the local socket buffer had room.
 	proofOfLife = 10 * time.Millisecond
 )
 
-// conn is one connection, greeted. The supervisor's goroutine reads, and one more writes. A lone caller may borrow both
-// roles (lone.go).
+// conn is one connection to a broker, after HELLO. The supervisor's goroutine reads from it, and a second goroutine
+// writes. A lone caller may borrow both roles (lone.go).
 type conn struct {
-	link     *link
-	addr     string
-	net      net.Conn
-	socket   net.Conn // what net runs over; the same without TLS
-	limits   limits
-	hasUsers bool   // the broker: the connection has to log in
-	numbered bool   // the broker has FeatureSupersede
-	epoch    uint32 // of the broker
-	born     time.Time
-	moved    atomic.Int64 // ns after born at which the peer last gave a sign of life
+	link         *link
+	addr         string
+	net          net.Conn
+	socket       net.Conn // the connection below TLS; the same as net without TLS
+	limits       limits
+	hasUsers     bool   // the broker requires a login
+	numbered     bool   // the broker has FeatureSupersede
+	epoch        uint32 // the broker's epoch
+	born         time.Time
+	lastActivity atomic.Int64 // the peer's latest sign of life, in ns after born
 
 	watchdog *time.Timer
-	probed   atomic.Int64    // ns after born at which the newest probe was submitted
-	looks    [2]atomic.Int64 // ns after born of the watchdog's last look and of the one before
+	probed   atomic.Int64    // when the latest probe was submitted, in ns after born
+	checks   [2]atomic.Int64 // the watchdog's latest and previous check, in ns after born
 
-	wake chan struct{} // room for one: there may be something to write
+	wake chan struct{} // signals that there may be something to write
 	dead chan struct{} // closed by fail
 	once sync.Once
-	err  error // why; set before dead is closed
+	err  error // why the connection ended; set before dead is closed
 
 	loan       loan
 	unwritable atomic.Bool // a write has failed
 
-	// The reader's.
+	// Only the reader uses these fields.
 	in      *bufio.Reader
-	skip    int       // bytes of the frame handed out last that still lie in the buffer
-	scratch []byte    // for answers longer than the buffer
-	proof   time.Time // send time of the newest request that was answered
+	skip    int       // the bytes of the previous frame that are still in the buffer
+	scratch []byte    // for answers that are larger than the buffer
+	proof   time.Time // the latest send time among the answered requests
 
-	hurried time.Time // the writer gathers nothing before
+	noYieldUntil time.Time // the writer's gather does not yield before this time
 
 	// Guarded by writing, which is held from taking frames until they are written.
 	writing  sync.Mutex
 	frames   []*frame
 	small    []byte
 	vector   [][]byte
-	left     net.Buffers // what a vectored write consumes
-	open     int         // requests that were unanswered when it took the last ones
+	left     net.Buffers // the part of vector that is not yet written
+	open     int         // the number of unanswered requests after the latest take
 	writeErr error
 }
 
-// openAt makes a connection and greets the broker. The error is a *StatusError when the broker refused.
+// openAt connects to addr and exchanges HELLO. If the broker refuses, the error wraps a *StatusError.
 func (l *link) openAt(ctx context.Context, addr string) (*conn, error) {
 	nc, err := l.opts.Dialer(ctx, addr)
 	if err != nil {
@@ -92,7 +92,7 @@ func (l *link) openAt(ctx context.Context, addr string) (*conn, error) {
 	}
 	c.loan.init(raw)
 	c.in = bufio.NewReaderSize(reads{c}, readBufferBytes)
-	c.watchdog = time.AfterFunc(time.Hour, c.look)
+	c.watchdog = time.AfterFunc(time.Hour, c.checkAlive)
 	c.watchdog.Stop()
 	release := context.AfterFunc(ctx, func() { nc.SetDeadline(time.Unix(1, 0)) })
 	err = c.greet(l.helloRequest())
@@ -101,7 +101,7 @@ func (l *link) openAt(ctx context.Context, addr string) (*conn, error) {
 	}
 	if err != nil {
 		nc.Close()
-		err = whyNotSecure(err) // with TLS 1.3 a client learns only here that its certificate is refused
+		err = explainTLSError(err) // with TLS 1.3 a client learns only here that its certificate is refused
 		if ctx.Err() != nil {
 			err = fmt.Errorf("%w: %w", ctx.Err(), err)
 		}
@@ -119,7 +119,7 @@ func (l *link) helloRequest() *protocol.HelloRequest {
 
 // greet exchanges HELLO.
 func (c *conn) greet(request *protocol.HelloRequest) error {
-	const id = 1<<64 - 1 // of no call
+	const id = 1<<64 - 1 // an id that no call uses
 	hello := protocol.BeginFrame(nil, protocol.Header{Opcode: protocol.OpHello, RequestID: id})
 	hello = request.Append(hello)
 	protocol.EndFrame(hello, 0)
@@ -143,7 +143,7 @@ func (c *conn) greet(request *protocol.HelloRequest) error {
 			return err
 		}
 		if answer.Version != protocol.Version {
-			return fmt.Errorf("the broker chose protocol version %d, this side speaks %d", answer.Version, protocol.Version)
+			return fmt.Errorf("the broker chose protocol version %d, but the client supports %d", answer.Version, protocol.Version)
 		}
 		c.epoch, c.hasUsers = answer.Epoch, answer.Features&protocol.FeatureLogin != 0
 		c.numbered = answer.Features&protocol.FeatureSupersede != 0
@@ -168,15 +168,15 @@ func (c *conn) greet(request *protocol.HelloRequest) error {
 	}
 }
 
-// lowered is the limit that the broker told, where that is lower than the wire format's.
-func lowered(told uint32, most int) int {
-	if told == 0 || int64(told) > int64(most) {
-		return most
+// lowered returns the limit that the broker announced, or the protocol's limit if that is lower or none was announced.
+func lowered(announced uint32, limit int) int {
+	if announced == 0 || int64(announced) > int64(limit) {
+		return limit
 	}
-	return int(told)
+	return int(announced)
 }
 
-// run reads until the connection ends, and says why it did. Both its goroutines have ended then.
+// run starts the writer and reads until the connection ends. It returns the cause after the writer has exited.
 func (c *conn) run() error {
 	var writer sync.WaitGroup
 	writer.Go(c.write)
@@ -187,25 +187,25 @@ func (c *conn) run() error {
 	writer.Wait()
 	var timeout net.Error
 	if c.writeErr != nil && errors.As(c.err, &timeout) && timeout.Timeout() {
-		return c.writeErr // the broker had no last words
+		return c.writeErr // no GOODBYE arrived
 	}
 	return c.err
 }
 
-// look is the watchdog. A network can swallow a connection without a trace, and the kernel needs a quarter of an
-// hour to notice: so a connection on which a request has waited for as long as the link's patience, and on
-// which the peer gave no sign of life in that time, is given up.
-func (c *conn) look() {
+// checkAlive is the watchdog. A network can drop a connection silently, which the kernel takes about 15 minutes to
+// notice. checkAlive therefore closes the connection if a request has been unanswered for the link's stall timeout, and
+// the peer has shown no sign of life for as long.
+func (c *conn) checkAlive() {
 	select {
 	case <-c.dead:
 		return
 	default:
 	}
-	c.looks[1].Store(c.looks[0].Load())
-	c.looks[0].Store(int64(time.Since(c.born)))
-	patience := time.Duration(c.link.patience.Load())
-	silent := time.Since(c.born) - time.Duration(c.moved.Load())
-	if silent >= patience && c.link.stalled(time.Now().Add(-patience)) {
+	c.checks[1].Store(c.checks[0].Load())
+	c.checks[0].Store(int64(time.Since(c.born)))
+	timeout := time.Duration(c.link.stallTimeout.Load())
+	silent := time.Since(c.born) - time.Duration(c.lastActivity.Load())
+	if silent >= timeout && c.link.stalled(time.Now().Add(-timeout)) {
 		c.discardUnsent()
 		c.fail(fmt.Errorf("leasemq: the broker has sent nothing for %v", silent.Round(time.Millisecond)))
 		return
@@ -220,12 +220,12 @@ func (c *conn) look() {
 	c.watchdog.Reset(c.link.watchEvery())
 }
 
-// readSince is a moment before what is being read now was sent. It is not the present: this process may have been
-// stopped while the bytes lay in the socket. Since it goes on the watchdog has looked once at most, so the look before
-// counts.
-func (c *conn) readSince() time.Time { return c.born.Add(time.Duration(c.looks[1].Load())) }
+// readSince returns a time before the broker sent whatever is being read now. The current time would be wrong, because
+// this process may have been suspended while the bytes sat in the socket. The watchdog has run at most once since the
+// process resumed, so its previous check is early enough.
+func (c *conn) readSince() time.Time { return c.born.Add(time.Duration(c.checks[1].Load())) }
 
-// fail ends the connection because of err; only the first reason counts.
+// fail closes the connection with the cause err. Only the first cause is kept.
 func (c *conn) fail(err error) {
 	c.once.Do(func() {
 		c.err = err
@@ -243,21 +243,21 @@ func (c *conn) wakeWriter() {
 	}
 }
 
-func (c *conn) sign() { c.moved.Store(int64(time.Since(c.born))) }
+func (c *conn) markActivity() { c.lastActivity.Store(int64(time.Since(c.born))) }
 
-// reads is the network side of the read buffer.
+// reads is the source of the read buffer. It records each successful read as a sign of life.
 type reads struct{ c *conn }
 
 func (r reads) Read(b []byte) (int, error) {
 	n, err := r.c.net.Read(b)
 	if n > 0 {
-		r.c.sign()
+		r.c.markActivity()
 	}
 	return n, err
 }
 
-// next returns the next frame. Its body is good until the next call, or for good if Opcode.AnswerAliasesFrame. GOODBYE
-// is returned as the error that it carries.
+// next returns the next frame. Its body is valid until the next call, or indefinitely if Opcode.AnswerAliasesFrame is
+// true. A GOODBYE is returned as an error.
 func (c *conn) next() (h protocol.Header, body []byte, err error) {
 	c.in.Discard(c.skip)
 	c.skip = 0
@@ -266,7 +266,7 @@ func (c *conn) next() (h protocol.Header, body []byte, err error) {
 		return h, nil, ended(err)
 	}
 	if h, err = protocol.ParseHeader(head); err != nil {
-		return h, nil, fmt.Errorf("leasemq: broken frame from the broker: %w", err)
+		return h, nil, fmt.Errorf("leasemq: invalid frame from the broker: %w", err)
 	}
 	c.in.Discard(protocol.HeaderBytes)
 	n := int(h.BodyLen)
@@ -296,7 +296,7 @@ func (c *conn) next() (h protocol.Header, body []byte, err error) {
 	return h, body, nil
 }
 
-// endedWithin is ended for the middle of a frame. A broker has no way to say GOODBYE there.
+// endedWithin is like ended, for a read error in the middle of a frame, where the broker cannot send a GOODBYE.
 func endedWithin(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return fmt.Errorf("leasemq: the connection ended in the middle of an answer: the broker was killed, or it closed the connection "+
@@ -312,7 +312,7 @@ func ended(err error) error {
 	return fmt.Errorf("leasemq: read: %w", err)
 }
 
-// read takes answers and pushes until the connection ends.
+// read handles answers and pushes until the connection ends.
 func (c *conn) read() error {
 	for {
 		lone, err := c.readFrame()
@@ -338,16 +338,16 @@ func (c *conn) readFrame() (lone bool, err error) {
 		return false, err
 	}
 	lone = x.lone
-	c.settle(x, h, body)
+	c.storeAnswer(x, h, body)
 	c.link.answered(c, x)
 	return lone, nil
 }
 
-// carriesAnswer tells whether the body of an answer is the one of its opcode; else it is an error's.
+// carriesAnswer reports whether an answer with status s has its opcode's body rather than an error body.
 func carriesAnswer(s protocol.Status) bool { return s == protocol.OK || s == protocol.Empty }
 
-// settle puts the answer into the call.
-func (c *conn) settle(x *call, h protocol.Header, body []byte) {
+// storeAnswer decodes an answer into its call.
+func (c *conn) storeAnswer(x *call, h protocol.Header, body []byte) {
 	x.status = h.Status
 	switch {
 	case !carriesAnswer(h.Status):
@@ -359,7 +359,7 @@ func (c *conn) settle(x *call, h protocol.Header, body []byte) {
 			if !x.op().Repeatable() {
 				err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
 			}
-			x.err = fmt.Errorf("leasemq: broken answer of the broker: %w", err)
+			x.err = fmt.Errorf("leasemq: invalid answer from the broker: %w", err)
 		}
 	}
 	if x.sentAt.After(c.proof) {
@@ -367,30 +367,30 @@ func (c *conn) settle(x *call, h protocol.Header, body []byte) {
 	}
 }
 
-// push handles what the broker sends unasked. Pushes of a newer broker are passed over.
+// push handles a frame that the broker sent without a request. It ignores unknown opcodes of a newer broker.
 func (c *conn) push(h protocol.Header, body []byte) {
 	switch h.Opcode {
 	case protocol.OpSessionEnded:
-		pushed(body, c.link.pushed)
+		pushed(body, c.link.onSessionEnded)
 	case protocol.OpCancelled:
-		pushed(body, c.link.cancelled)
+		pushed(body, c.link.onCancelled)
 	case protocol.OpLeaseChanged:
-		pushed(body, c.link.changed)
+		pushed(body, c.link.onLeaseChanged)
 	case protocol.OpFilterDiffers:
-		pushed(body, c.link.filtered)
+		pushed(body, c.link.onFilterDiffers)
 	case protocol.OpQueuesChanged:
-		pushed(body, c.link.shared)
+		pushed(body, c.link.onQueuesChanged)
 	case protocol.OpGroupByKey:
-		pushed(body, c.link.byKey)
+		pushed(body, c.link.onGroupByKey)
 	case protocol.OpPrefetchRevoked:
-		pushed(body, c.link.revoked)
+		pushed(body, c.link.onPrefetchRevoked)
 	case protocol.OpDrain:
 		c.link.draining.Store(true)
-		c.link.outage(c.readSince(), 0)
+		c.link.onOutage(c.readSince(), 0)
 	}
 }
 
-// pushed hands over what a push says; one that is broken is passed over.
+// pushed decodes a push and passes it to the function to. It ignores a malformed push.
 func pushed[M any, B interface {
 	*M
 	protocol.Body
@@ -402,30 +402,30 @@ func pushed[M any, B interface {
 }
 
 const (
-	// slowYield is how long letting others run may take before it is not done for restFor times as long: then
-	// goroutines that compute are among them, and a request would stand behind each.
-	slowYield = 2 * time.Millisecond
-	restFor   = 100
-	// gatherFrom is how many requests are unanswered where many goroutines make them.
+	// If a yield takes longer than slowYield, gather stops yielding for yieldPauseFactor times as long. A slow yield
+	// means that CPU-bound goroutines are runnable, and each request would have to wait behind them.
+	slowYield        = 2 * time.Millisecond
+	yieldPauseFactor = 100
+	// gatherFrom is the number of unanswered requests that suggests that many goroutines are making calls.
 	gatherFrom = 4
 )
 
-// gather lets goroutines run that are about to hand over requests, so that one write takes those of many.
+// gather yields to goroutines that are about to submit requests, so that one write can carry more of them.
 func (c *conn) gather() {
 	if c.open < gatherFrom {
 		return
 	}
 	began := time.Now()
-	if began.Before(c.hurried) {
+	if began.Before(c.noYieldUntil) {
 		return
 	}
 	runtime.Gosched()
 	if took := time.Since(began); took > slowYield {
-		c.hurried = began.Add(restFor * took)
+		c.noYieldUntil = began.Add(yieldPauseFactor * took)
 	}
 }
 
-// write sends what take gives until the connection ends.
+// write is the writer goroutine. It sends queued calls until the connection ends.
 func (c *conn) write() {
 	for {
 		c.writing.Lock()
@@ -460,18 +460,18 @@ func (c *conn) writeFrames() bool {
 	if err != nil {
 		c.writeErr = fmt.Errorf("leasemq: write: %w", err)
 		c.unwritable.Store(true)
-		c.awaitLastWords()
+		c.awaitGoodbye()
 	}
 	return err == nil
 }
 
-// awaitLastWords leaves the reader a moment to end the connection: what the broker had to say may still be in the socket.
-func (c *conn) awaitLastWords() { c.net.SetReadDeadline(time.Now().Add(lastWords)) }
+// awaitGoodbye gives the reader a short deadline after a failed write. The broker's GOODBYE may still be in the socket.
+func (c *conn) awaitGoodbye() { c.net.SetReadDeadline(time.Now().Add(goodbyeWait)) }
 
-// send writes c.frames: the small ones in one buffer, the large ones where they are.
+// send writes c.frames. It copies small frames into one buffer, and writes large ones without copying.
 func (c *conn) send() error {
 	small, vector := c.small[:0], c.vector[:0]
-	run := -1 // where in small the last element of vector begins; -1: it is a large frame
+	run := -1 // the offset in small of vector's last element; -1 if that element is a large frame
 	for _, f := range c.frames {
 		b := f.b
 		if len(b) > smallFrameBytes || len(small)+len(b) > cap(small) {
@@ -495,9 +495,9 @@ func (c *conn) send() error {
 		clear(vector)
 		return err
 	}
-	// In pieces, so that a long frame on a slow network gives signs of life.
+	// Write in pieces, so that a large frame on a slow network still produces signs of life.
 	for b := vector[0]; len(b) > 0; {
-		n := min(len(b), mostWriteBytes)
+		n := min(len(b), maxWriteBytes)
 		began := time.Now()
 		_, err := c.net.Write(b[:n])
 		c.wrote(began)
@@ -511,6 +511,6 @@ func (c *conn) send() error {
 
 func (c *conn) wrote(began time.Time) {
 	if time.Since(began) >= proofOfLife {
-		c.sign()
+		c.markActivity()
 	}
 }

@@ -14,11 +14,11 @@ const (
 	defaultBatch        = 64
 	defaultFinishWithin = 20 * time.Second
 	defaultStopWithin   = 5 * time.Second
-	// fetchAwait is how long a pop of a consumer waits at the broker.
+	// fetchAwait is how long a consumer's pop waits at the broker.
 	fetchAwait = 20 * time.Second
-	// mostHeld is how many messages a consumer holds at most, those included that are handled and not yet settled or
-	// told of: as many as the receipts that a registration may reclaim.
-	mostHeld = protocol.MaxReclaimReceipts
+	// maxJobs is the most messages that a consumer holds, including those whose outcome has yet to be sent or passed to
+	// OnSettled. It equals the number of receipts that a registration can reclaim.
+	maxJobs = protocol.MaxReclaimReceipts
 )
 
 // ConsumerOptions configure a Consumer. The zero value suits most programs.
@@ -55,8 +55,9 @@ type ConsumerOptions struct {
 	Batch int
 
 	// ReuseMemory lets Run and RunBatch reuse the memory of messages that are done, which saves CPU time if handlers
-	// take only microseconds. A Delivery, its body, its receipt and its checkpoint are then valid only until the handler
-	// returns, and during the call of OnSettled. Copy what you keep for longer, or another message will overwrite it.
+	// take only microseconds. A Delivery, its body, its receipt and its checkpoint are then valid only until the
+	// handler returns, and during the call of OnSettled. Copy what you keep for longer, or another message will
+	// overwrite it.
 	ReuseMemory bool
 
 	// Invisible is the length of each new lease. Default: Message.Invisible, or else the group's invisible time.
@@ -88,8 +89,8 @@ type ConsumerOptions struct {
 	FinishWithin time.Duration
 	// StopWithin is how long Run then waits for the cancelled handlers to return. Default: 5 s.
 	StopWithin time.Duration
-	// Drain, when it is closed, ends Run and RunBatch without cancelling handlers. No more handlers start, and the running
-	// ones have unlimited time, unless the context of Run ends too. Default: none.
+	// Drain, when it is closed, ends Run and RunBatch without cancelling handlers. No more handlers start, and the
+	// running ones have unlimited time, unless the context of Run ends too. Default: none.
 	Drain <-chan struct{}
 
 	// OnSettled is called once for each message that a handler received. err is nil if the broker recorded the outcome,
@@ -111,7 +112,7 @@ func (o ConsumerOptions) withDefaults(c *Client) ConsumerOptions {
 	if o.ConsumerID == "" {
 		o.ConsumerID = newConsumerID()
 	}
-	o.Workers = min(max(o.Workers, 1), mostHeld)
+	o.Workers = min(max(o.Workers, 1), maxJobs)
 	if o.Batch == 0 {
 		o.Batch = defaultBatch
 	}

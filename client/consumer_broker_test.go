@@ -110,7 +110,7 @@ func (h *house) sendFrom(c *client.Client, topic string, first, n int) {
 	}
 }
 
-// running is a consumer that runs, and what OnSettled was told.
+// running is a running consumer, and the calls of its OnSettled.
 type running struct {
 	*client.Consumer
 	cancel context.CancelFunc
@@ -349,8 +349,8 @@ func TestAnOlderConsumerComesBack(t *testing.T) {
 	})
 }
 
-// A job that has finished behind a partition which cost the session is acked in the next one; unless somebody
-// else was granted its message, who then has it alone.
+// A job that finished during a partition that ended its session is acked in the next session. If another worker has got
+// the message meanwhile, only that worker can ack it.
 func TestAJobBehindAPartition(t *testing.T) {
 	for _, taken := range []bool{false, true} {
 		t.Run(fmt.Sprintf("taken %v", taken), func(t *testing.T) {
@@ -402,7 +402,7 @@ func TestAJobBehindAPartition(t *testing.T) {
 	}
 }
 
-// Silence that does not last costs handlers their contexts, but nobody the session.
+// A short silence cancels the handlers, but does not end the session.
 func TestHeldHeartbeats(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
 		c, _ := h.process()

@@ -35,7 +35,7 @@ func (l *ledger) chance(n int) int {
 	return l.rnd.IntN(n)
 }
 
-// handle works for a while, and stops when it is told to.
+// handle works for a while, and stops when its context is cancelled.
 func (l *ledger) handle(ctx context.Context, d *client.Delivery) (err error) {
 	l.mu.Lock()
 	if l.running[d.ID]++; l.running[d.ID] > 1 {
@@ -81,7 +81,7 @@ func (l *ledger) onSettled(d *client.Delivery, err error) {
 	}
 }
 
-// trouble breaks lines, loses frames of ops and holds them up for some minutes, and then mends everything.
+// trouble breaks connections, and drops and delays frames of ops, for a few minutes. It then repairs everything.
 func (l *ledger) trouble(s *brokertest.Server, lines []*line, ops ...protocol.Opcode) {
 	minutes := time.Duration(testsize.Choose(6, 30, 30))
 	for end := time.Now().Add(minutes * time.Minute); time.Now().Before(end); {
@@ -113,8 +113,8 @@ func (l *ledger) trouble(s *brokertest.Server, lines []*line, ops ...protocol.Op
 	s.CutAll() // what was dropped would else be waited for
 }
 
-// Whatever happens to connections and frames: a handler that obeys its context never works on a message at the same
-// time as another one, each message is settled once, and OnSettled is told once of each hand-out.
+// Whatever happens to connections and frames, two handlers that obey their contexts never work on one message at the
+// same time. Each message is finished once, and OnSettled is called once for each handler call.
 func TestConsumersInTrouble(t *testing.T) {
 	for run := range uint64(testsize.Choose(1, 1, 3)) {
 		inHouse(t, func(t *testing.T, h *house) {

@@ -54,7 +54,7 @@ func (r *consumerRun) serveUntilDrained(ctx context.Context) error {
 	}
 	if s := r.beginStop(); s != nil {
 		select {
-		case <-r.gone:
+		case <-r.workersDone:
 		case <-s.Lost():
 		case <-ctx.Done():
 		}

@@ -15,9 +15,8 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// However many consumers of a client wait for messages, each gets its message at once, and a message as long as the
-// credit is sent beside them. Time is the bubble's: what passes is what somebody waits for, not what the machine
-// needs.
+// However many consumers of a client are waiting, each gets its message at once, and a message as large as the credit
+// can still be sent. The clock is that of the synctest bubble, so it advances only when all goroutines wait.
 func TestManyIdleConsumers(t *testing.T) {
 	const consumers, soon = 1000, 50 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
@@ -71,7 +70,7 @@ func TestManyIdleConsumers(t *testing.T) {
 		if last > soon {
 			t.Errorf("the last handler began %v after the message was sent", last)
 		}
-		// and one nearly as long as the credit waits for nobody.
+		// and one nearly as large as the credit is sent without waiting.
 		sent = time.Now()
 		if _, err := producer.Send(t.Context(), &client.Message{Topic: "others", Body: make([]byte, 4<<20-8<<10)}); err != nil {
 			t.Fatal(err)

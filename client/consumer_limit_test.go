@@ -67,7 +67,7 @@ func TestJobThatOutlivesItsLease(t *testing.T) {
 	}
 }
 
-// What waits for a worker for so long that its lease would end in the middle of the job is given back before.
+// A prefetched message is released before it has waited so long that its lease would end during the job.
 func TestPrefetchIsNoLongerThanLeasesLast(t *testing.T) {
 	for _, x := range []struct {
 		name  string
@@ -110,8 +110,8 @@ func TestPrefetchIsNoLongerThanLeasesLast(t *testing.T) {
 	}
 }
 
-// A handler that ignores its context, and takes longer than its lease can last, is told of with the rule: its acks
-// come too late, and the message begins again.
+// If a handler ignores its context and outlasts its lease, the log names the limiting rule. Its acks are too late, and
+// the message is delivered again.
 func TestDeafHandlerThatOutlivesItsLease(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
 		c, _ := h.process()

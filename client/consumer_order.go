@@ -47,10 +47,10 @@ func (r *consumerRun) checkGroupIsOrdered(ctx context.Context) {
 // warnIf logs a warning if the rules of the group confirm a mistake. It asks the broker in the background, because the
 // rules may have changed since the session last heard of them.
 func (r *consumerRun) warnIf(ctx context.Context, mistaken func(*GroupRules) bool, what, hint string) {
-	r.notes.Go(func() {
-		ctx, stop := outlast(ctx, endPatience) // a short run is warned, too
+	r.logWriters.Go(func() {
+		ctx, stop := outlast(ctx, outcomeGrace) // a short run is warned, too
 		defer stop()
-		ctx, cancel := context.WithTimeout(ctx, answerPatience)
+		ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 		defer cancel()
 		switch g, err := r.k.client.ShowGroup(ctx, r.k.group); {
 		case err == nil && mistaken(&g.Rules):

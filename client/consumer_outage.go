@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// What a run does while nothing is heard from the broker; see OutageRule.
+// This file decides what a run does while the broker does not answer. See OutageRule.
 
-// sessionDue looks whether the session has become silent: then it may have ended at the broker, and others may
-// have its messages.
+// sessionDue checks whether the session's AliveUntil has passed. If so, the broker may have ended the session and
+// redelivered its messages, so the handlers are cancelled, unless OnOutage is ContinueInOutage.
 func (k *keeper) sessionDue(now time.Time, due *dueList) {
 	r := k.r
 	if until := r.session.AliveUntil(); now.Before(until) {
 		k.set(&k.alive, until)
-		r.ready.Broadcast() // workers that have seen the former moment pass
+		r.ready.Broadcast() // workers may be waiting because the previous AliveUntil had passed
 		return
 	}
 	k.drop(&k.alive)
@@ -22,17 +22,17 @@ func (k *keeper) sessionDue(now time.Time, due *dueList) {
 	why := lostBecause(ErrSessionLost, silence)
 	for j := range r.jobs.all {
 		if j.state == jobRunning && r.opts.OnOutage != ContinueInOutage {
-			due.over = r.cancel(due.over, j.work, why)
+			due.cancellations = r.cancel(due.cancellations, j.work, why)
 		}
 	}
-	s, n := r.session, len(due.over)
-	due.notes = append(due.notes, func() {
+	s, n := r.session, len(due.cancellations)
+	due.logs = append(due.logs, func() {
 		r.log.Warn("the session may have ended", "session", s.ID(), "error", silence, "cancelled", n)
 	})
 }
 
-// heardOf resumes when a heartbeat of the silent s was answered: it has not ended.
-func (r *consumerRun) heardOf(s *Session) {
+// resume lets handlers start again after an overdue heartbeat of s was answered, which proves that s is still alive.
+func (r *consumerRun) resume(s *Session) {
 	until := s.AliveUntil()
 	r.mu.Lock()
 	again := r.session == s && r.silent && time.Now().Before(until)
@@ -48,29 +48,30 @@ func (r *consumerRun) heardOf(s *Session) {
 	}
 }
 
-// askEvery is how often the broker is asked about a lease that is over by this side's clock, while its handler goes on.
+// askEvery is how often the keeper tries to renew a lease that has expired by the local clock while its handler
+// continues.
 const askEvery = time.Second
 
-// goesOn tells whether the handler of j goes on though its lease is over by this side's clock: nothing is heard from
-// the broker, and ContinueInOutage was asked for. The caller holds r.mu.
-func (r *consumerRun) goesOn(j *job) bool {
+// continuesPastDeadline reports whether the handler of j keeps running although its lease has expired by the local
+// clock. That requires ContinueInOutage, and that the broker is not answering. The caller holds r.mu.
+func (r *consumerRun) continuesPastDeadline(j *job) bool {
 	return r.opts.OnOutage == ContinueInOutage && j.state == jobRunning && !j.work.cancelled && j.lost == nil &&
 		(r.silent || j.renewing || j.unanswered)
 }
 
-// ask has the broker asked for the lease of j, as soon as it hears: it says whether somebody else has the message. The
-// caller holds r.mu.
+// ask starts a renewal of the expired lease of j, and schedules the next attempt. The answer will show whether another
+// worker has the message. The caller holds r.mu.
 func (k *keeper) ask(j *job, now time.Time, due *dueList) {
-	k.set(&j.moment, now.Add(askEvery))
+	k.set(&j.alarm, now.Add(askEvery))
 	if !j.renewing {
 		length := k.r.leaseLength(j)
 		j.renewing = true
-		due.renew = append(due.renew, renewal{job: j, held: j.held, ask: length, left: length})
+		due.renew = append(due.renew, renewal{job: j, lease: j.lease, ask: length, left: length})
 	}
 }
 
-// outlives tells whether handlers go on though s is over: nothing was heard from the broker for too long, and the
-// next session may have their messages again. The caller holds r.mu.
+// outlives reports whether the handlers keep running although s has ended. With ContinueInOutage they do after a
+// session timeout, because the next session may reclaim their leases. The caller holds r.mu.
 func (r *consumerRun) outlives(s *Session) bool {
 	return r.opts.OnOutage == ContinueInOutage && !r.stopping && errors.Is(s.Err(), ErrSessionNotFound)
 }

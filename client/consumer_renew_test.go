@@ -31,7 +31,7 @@ func TestConsumerRenewals(t *testing.T) {
 		at = time.Now()
 		cause := within(h.ended) // nothing more is asked for, and the lease ends
 		wantErr(t, cause, ErrLeaseLost, ErrRenewLimit)
-		if got := time.Since(at); got != 6*time.Hour-lastWord {
+		if got := time.Since(at); got != 6*time.Hour-cancelMargin {
 			t.Errorf("cancelled after %v", got)
 		}
 		if got := s.given(); got.Cause != CauseFailed || !strings.Contains(got.Reason, "the group allows 4 renewals (max renewals)") {
@@ -55,7 +55,7 @@ func TestConsumerRenewalsAreCapped(t *testing.T) {
 		s.p.settled(r, protocol.SettleResult{RemainingMs: 109_000, RenewalsLeft: protocol.UnlimitedRenewals, BudgetMs: 0})
 		at = time.Now()
 		wantErr(t, within(h.ended), ErrLeaseLost, ErrRenewLimit)
-		if got := time.Since(at); got != 109*time.Second-lastWord {
+		if got := time.Since(at); got != 109*time.Second-cancelMargin {
 			t.Errorf("cancelled after %v", got)
 		}
 		if got := s.given(); got.Cause != CauseFailed || !strings.Contains(got.Reason, "the group allows 2m0s in all (max total)") {
@@ -73,7 +73,7 @@ func TestConsumerNoRenewals(t *testing.T) {
 		s.give("m")
 		at := time.Now()
 		wantErr(t, within(h.ended), ErrLeaseLost, ErrRenewLimit)
-		if got := time.Since(at); got != 30*time.Second-lastWord {
+		if got := time.Since(at); got != 30*time.Second-cancelMargin {
 			t.Errorf("cancelled after %v", got)
 		}
 		if got := s.given(); got.Cause != CauseFailed || !strings.Contains(got.Reason, "leases of 30s are not renewed (ConsumerOptions.NoRenewals)") {
@@ -149,7 +149,7 @@ func TestConsumerUnansweredRenewals(t *testing.T) {
 		if got := time.Since(granted); got != 30*time.Second || n < 10 || last > 150*time.Millisecond {
 			t.Errorf("cancelled after %v, %d more attempts, the last one after %v", got, n, last)
 		}
-		// The outcome of the renewal is open, so it is made certain before the message is given back.
+		// The outcome of the renewal is unknown, so it is repeated before the message is released.
 		r, e := s.changed(1)
 		if e[0].Cause != CauseRenew || e[0].Ordinal != 1 {
 			t.Errorf("got %+v", e)
@@ -231,7 +231,7 @@ func TestConsumerStaleRenewal(t *testing.T) {
 	}
 }
 
-// A message that fails while it is being renewed is given back after the renewal; an ack does not wait.
+// A message that fails during a renewal is released after the renewal. An ack does not wait.
 func TestConsumerSettlesDuringARenewal(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		h := newHeld()

@@ -16,120 +16,121 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// consumerRun is one call of Run. Its goroutines, and what each waits for:
+// consumerRun is the state of one call of Run or RunBatch. It has these goroutines:
 //
-//	Run's own   registers, pops, and ends everything: the broker, room for more messages
-//	workers     handlers, and messages to be handled
-//	keeper      the next moment; never the network (keeper.go)
-//	renewals    one for each call that is under way (renewal.go)
-//	acks, gives the broker, one call at a time each (settler.go)
-//	teller      OnSettled (teller.go)
-//	reporter    the log; it runs while there is something to write (report.go)
+//	Run's caller     registers, pops and shuts down (fetcher.go, consumer_stop.go)
+//	workers          call the handler (worker.go)
+//	keeper           watches deadlines, and never waits for the network (keeper.go)
+//	renewals         one for each renewal request in flight (renewal.go)
+//	acks, releases   two settlers, each with one request in flight at a time (settler.go)
+//	notifier         calls OnSettled (notifier.go)
+//	reporter         writes log lines about messages, and runs only while it has work (report.go)
 //
-// A lost session cancels every handler, and what was buffered is dropped. Run registers again after it, with the
-// receipts of what is not settled yet, so that a job that ended meanwhile is acked and not run again. A fenced
-// session ends Run.
+// When the session is lost, the handlers are cancelled and the prefetched messages are dropped. Run then registers
+// again and reclaims the leases of its remaining jobs, so that a job whose handler succeeded meanwhile is acked instead
+// of running again. If the session is fenced, Run returns.
 //
 // Invariants:
 //
-//  1. A message is a job from its pop until tell; jobs has exactly those. Each is in one state: buffered (in
-//     buffer), running (its work's worker has it), finished (has an outcome). tell is called once for each that a
-//     handler has had.
-//  2. A finished job is in one place: in the queue of a settler, in a settler's call (settling), with a renewal
-//     that is under way and must end first, or waiting for the next session.
-//  3. Only leases of the current session are in the keeper's heap or in a settler's queue.
-//  4. After stopping is set no message is handed out, and no session follows the current one.
-//  5. busy is the number of running works, but for those given up.
+//  1. A message is a job from its pop until complete is called, and jobs contains exactly those messages. A job is
+//     buffered (in buffer), running (passed to a handler) or finished (it has an outcome). OnSettled is called once for
+//     each job that a handler received.
+//  2. A finished job is in exactly one place: in a settler's queue, in a settler's request, waiting for its renewal in
+//     flight to end, or waiting for the next session.
+//  3. The keeper's heap and the settlers' queues contain only leases of the current session.
+//  4. Once stopping is set, no handler starts and no new session is registered.
+//  5. numBusyWorkers is the number of running handler calls, excluding those abandoned as hung.
 //  6. A job may be recycled when its ack is confirmed (jobs.go). Code that keeps a job while mu is not held must set
 //     queued, settling or renewing, or run between two sessions.
 //
-// mu guards everything below it, and the fields of jobs and works that say so. Session.mu may be taken under it.
-// Nothing of the user's is called under it, and nothing under it waits.
+// mu guards the fields below it, and the fields of job and work that say so. Session.mu may be taken while mu is held.
+// Code that holds mu never blocks and never calls user code.
 type consumerRun struct {
 	k     *Consumer
 	opts  *ConsumerOptions
 	stats *consumerCounters
-	batch int // most messages of a work
+	batch int // the most messages per handler call
 	call  func(*work) error
-	log   *slog.Logger // for which nothing waits but the end of Run
+	log   *slog.Logger // never blocks; Run flushes it before returning
 	lines *logline.Handler
 
-	values   context.Context // the values of Run's context, without its end
-	settling context.Context // ends when the settlers are to give up
-	giveUp   context.CancelFunc
-	renewing context.Context // ends with the keeper
-	rest     context.CancelFunc
-	room     chan struct{} // room for one signal: there may be room for more messages
-	gone     chan struct{} // closed when the last worker has ended
+	baseCtx       context.Context // has the values of Run's context, but is never cancelled
+	settleCtx     context.Context // cancelled to make the settlers give up
+	cancelSettles context.CancelFunc
+	keeperCtx     context.Context // cancelled to stop the keeper and the renewals
+	stopKeeper    context.CancelFunc
+	room          chan struct{} // signals that there may be room to pop more messages
+	workersDone   chan struct{} // closed when the last worker has exited
 
-	keeper   keeper
-	renewals sync.WaitGroup
-	notes    sync.WaitGroup // log lines that nothing waits for but the end of Run
-	reports  reporter       // those about messages
-	told     chan struct{}  // closed at the end: what was counted is written
-	acks     settler
-	gives    settler
-	settlers sync.WaitGroup
-	teller   teller
-	kept     sync.WaitGroup // the keeper
+	keeper       keeper
+	renewals     sync.WaitGroup
+	logWriters   sync.WaitGroup // goroutines that log in the background; Run waits for them before returning
+	reports      reporter       // logs events that concern single messages
+	flushReports chan struct{}  // closed at shutdown, so that the reporter writes its counts
+	acks         settler
+	releases     settler
+	settlers     sync.WaitGroup
+	notifier     notifier
+	keeperDone   sync.WaitGroup
 
-	complained  string    // the newest cause of trouble that was logged; Run's goroutine only
-	filtered    sync.Once // the log says that the group's filter lets less through
-	orderChecks orderChecks
+	lastLoggedError string    // for logRetry; used only by Run's goroutine
+	filterWarning   sync.Once // warns that the group's filter is narrower than FilterTags
+	orderChecks     orderChecks
 
-	mu       sync.Mutex
-	session  *Session // nil: between two sessions
-	labelled context.Context
-	silent   bool // no heartbeat was answered in time: nothing is handed out
-	stopping bool
-	crashed  bool  // a handler has returned ErrCrashed
-	fenced   error // the session was fenced: that is what Run ends with
-	jobs     jobList
-	buffer   []*job
-	unseen   int          // messages that no handler has had and that are being given back
-	returns  int          // how often some were given back
-	early    []takenLease // that were ended by others before they had come; the newest maxEarly
-	ready    *sync.Cond   // there may be something for a worker
-	taking   atomic.Int32 // words that somebody has released a lease which are being followed
-	released int          // works of which somebody has released a lease, and whose handlers have not returned
-	prefetch int          // as much of ConsumerOptions.Prefetch as leases have time for
-	pace     pace
-	busy     int
-	workers  int // goroutines
+	mu                 sync.Mutex
+	session            *Session // nil between two sessions
+	labelledCtx        context.Context
+	silent             bool // heartbeats are overdue, so no handler may start
+	stopping           bool
+	crashed            bool  // a handler has returned ErrCrashed
+	fenced             error // set if the session was fenced; Run returns it
+	jobs               jobList
+	buffer             []*job
+	numUnseenReleases  int          // prefetched messages whose release is not yet confirmed
+	releaseSeq         int          // incremented by each call of releaseUnseen
+	earlyRevocations   []revocation // revocations that arrived before the pop's answer; at most maxEarly
+	ready              *sync.Cond   // signals the workers that a message may be available
+	pendingRevocations atomic.Int32 // pushes about released leases that are still being processed
+	numRevokedHandlers int          // running handlers whose lease an operator or the broker released
+	prefetch           int          // ConsumerOptions.Prefetch, lowered while leases are too short for it
+	pace               pace
+	numBusyWorkers     int
+	numLiveWorkers     int // worker goroutines that have not exited
 }
 
 func newRun(ctx context.Context, k *Consumer, batch int, call func(*work) error) *consumerRun {
 	log, lines := withoutWaiting(k.opts.Logger)
 	r := &consumerRun{
 		k: k, opts: &k.opts, stats: &k.stats, batch: batch, call: call, lines: lines,
-		log:    log.With("group", k.group, "topic", k.topic, "consumer", k.opts.ConsumerID),
-		values: context.WithoutCancel(ctx),
-		room:   make(chan struct{}, 1), gone: make(chan struct{}), told: make(chan struct{}),
+		log:     log.With("group", k.group, "topic", k.topic, "consumer", k.opts.ConsumerID),
+		baseCtx: context.WithoutCancel(ctx),
+		room:    make(chan struct{}, 1), workersDone: make(chan struct{}), flushReports: make(chan struct{}),
 		prefetch: max(k.opts.Prefetch, 0),
 	}
 	r.ready = sync.NewCond(&r.mu)
-	r.settling, r.giveUp = context.WithCancel(context.Background())
-	r.renewing, r.rest = context.WithCancel(context.Background())
-	r.reports.init(r.log, r.told)
+	r.settleCtx, r.cancelSettles = context.WithCancel(context.Background())
+	r.keeperCtx, r.stopKeeper = context.WithCancel(context.Background())
+	r.reports.init(r.log, r.flushReports)
 	r.keeper.init(r)
 	r.acks.init(r, sendAcks)
-	r.gives.init(r, sendChanges)
-	r.teller.init(k.opts.OnSettled, &r.mu, &r.reports, r.signalRoom)
+	r.releases.init(r, sendChanges)
+	r.notifier.init(k.opts.OnSettled, &r.mu, &r.reports, r.signalRoom)
 	return r
 }
 
 func (r *consumerRun) start() {
-	r.kept.Go(r.keeper.run)
+	r.keeperDone.Go(r.keeper.run)
 	r.settlers.Go(r.acks.run)
-	r.settlers.Go(r.gives.run)
-	go r.teller.run()
-	r.workers = r.opts.Workers
-	for range r.workers {
+	r.settlers.Go(r.releases.run)
+	go r.notifier.run()
+	r.numLiveWorkers = r.opts.Workers
+	for range r.numLiveWorkers {
 		go r.work()
 	}
 }
 
-// serve takes messages, in one session after the other, until ctx ends (nil) or nothing more can be done.
+// serve registers and pops messages, and replaces lost sessions. It returns nil when ctx ends, or an error that a retry
+// cannot fix.
 func (r *consumerRun) serve(ctx context.Context) error {
 	var before *Session
 	var wait backOff
@@ -139,7 +140,7 @@ func (r *consumerRun) serve(ctx context.Context) error {
 			return err
 		}
 		if before == nil {
-			r.k.askForTopic(ctx, r.log, &r.notes)
+			r.k.askForTopic(ctx, r.log, &r.logWriters)
 		}
 		if r.opts.Ordered {
 			r.checkGroupIsOrdered(ctx)
@@ -162,34 +163,35 @@ func (r *consumerRun) serve(ctx context.Context) error {
 	}
 }
 
-// register opens the session after before (nil: the first one). It returns nil without an error when ctx has ended.
+// register opens a session that replaces before, which is nil for the first one. It returns nil, nil if ctx ends.
 func (r *consumerRun) register(ctx context.Context, before *Session, wait *backOff) (*Session, error) {
 	group := GroupOptions{Profile: r.opts.Profile, Ordered: r.opts.Ordered}
 	o := RegisterOptions{
 		ConsumerID: r.opts.ConsumerID, ClientInfo: r.opts.ClientInfo, Create: r.opts.Create && group == GroupOptions{},
-		After: before, ReclaimFor: r.opts.Invisible, OnOutage: r.opts.OnOutage, CloseGrace: r.opts.CloseGrace, running: true,
+		After: before, ReclaimFor: r.opts.Invisible, OnOutage: r.opts.OnOutage, CloseGrace: r.opts.CloseGrace, ownedByConsumer: true,
 	}
 	rand.Read(o.nonce[:])
 	var former []*job
 	if before != nil {
-		if !pause(ctx, wait.next()) { // others may have lost theirs at the same moment
+		if !pause(ctx, wait.next()) { // many consumers may have lost their sessions at once
 			return nil, nil
 		}
-		former = r.unsettled()
+		former = r.reclaimable()
 		for _, j := range former {
-			o.Reclaim = append(o.Reclaim, j.held.Receipt)
+			o.Reclaim = append(o.Reclaim, j.lease.Receipt)
 		}
 	}
-	s, err := r.k.register(ctx, &o, group, wait, r.complain)
+	s, err := r.k.register(ctx, &o, group, wait, r.logRetry)
 	if s != nil {
 		r.adopt(s, former)
 	}
 	return s, err
 }
 
-// register registers until it has succeeded; group is made if it is missing and may be. All attempts are one
-// registration to the broker. It returns nil without an error when ctx has ended.
-func (k *Consumer) register(ctx context.Context, o *RegisterOptions, group GroupOptions, wait *backOff, complain func(string, error)) (*Session, error) {
+// register retries Client.Register until it succeeds. If the group is missing and ConsumerOptions.Create is set, it
+// creates the group with the given options. All attempts use one nonce, so the broker treats them as one registration.
+// It returns nil, nil if ctx ends.
+func (k *Consumer) register(ctx context.Context, o *RegisterOptions, group GroupOptions, wait *backOff, logRetry func(string, error)) (*Session, error) {
 	for {
 		s, err := k.client.Register(ctx, k.group, *o)
 		if k.opts.Create && errors.Is(err, ErrGroupNotFound) {
@@ -205,14 +207,14 @@ func (k *Consumer) register(ctx context.Context, o *RegisterOptions, group Group
 		case endsRun(err):
 			return nil, err
 		}
-		complain("cannot register", err)
+		logRetry("cannot register", err)
 		if !pause(ctx, wait.next()) {
 			return nil, nil
 		}
 	}
 }
 
-// makeGroup makes the group, unless somebody else has made it meanwhile.
+// makeGroup creates the group. It is not an error if another client has just created it.
 func (k *Consumer) makeGroup(ctx context.Context, o GroupOptions) error {
 	err := k.client.CreateGroupWith(ctx, k.group, o)
 	if e, ok := errors.AsType[*StatusError](err); ok && e.Status == protocol.GroupExists {
@@ -221,7 +223,7 @@ func (k *Consumer) makeGroup(ctx context.Context, o GroupOptions) error {
 	return err
 }
 
-// pause is false when ctx ended before d was over.
+// pause sleeps for d. It returns false if ctx ends first.
 func pause(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -233,56 +235,56 @@ func pause(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// complain logs an error that is got over by trying again, once for each change of it.
-func (r *consumerRun) complain(what string, err error) {
-	if text := err.Error(); text != r.complained {
-		r.complained = text
+// logRetry logs an error that will be retried, unless it has the same text as the previous one.
+func (r *consumerRun) logRetry(what string, err error) {
+	if text := err.Error(); text != r.lastLoggedError {
+		r.lastLoggedError = text
 		r.log.Warn(what, "error", err)
 	}
 }
 
-// unsettled are the jobs whose receipts may be reclaimed, oldest first.
-func (r *consumerRun) unsettled() []*job {
+// reclaimable returns the jobs whose leases the next session should reclaim, oldest first.
+func (r *consumerRun) reclaimable() []*job {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	list := slices.Collect(r.jobs.all)
-	return list[:min(len(list), mostHeld)]
+	return list[:min(len(list), maxJobs)]
 }
 
-// adopt makes s the current session. What of former was reclaimed goes on under its new lease; a handler keeps the
-// context that has ended, but what it returns counts.
+// adopt makes s the current session. The jobs in former that s has reclaimed continue under their new leases. The
+// context of a cancelled handler stays cancelled, but its result still counts.
 func (r *consumerRun) adopt(s *Session, former []*job) {
 	labels := pprof.Labels("group", s.group, "consumer", s.consumerID, "session", strconv.FormatUint(s.id, 10))
 	r.stats.sessions.Add(1)
-	r.complained = ""
+	r.lastLoggedError = ""
 	r.mu.Lock()
 	r.session, r.silent = s, false
 	r.k.session.Store(s)
 	s.run.Store(r)
-	r.labelled = pprof.WithLabels(r.values, labels)
+	r.labelledCtx = pprof.WithLabels(r.baseCtx, labels)
 	r.keeper.watch(s)
-	reclaimed, over := r.takeBack(s, former)
+	reclaimed, over := r.applyReclaims(s, former)
 	r.mu.Unlock()
-	carryOut(over)
+	cancelAll(over)
 	r.stats.reclaimed.Add(uint64(reclaimed))
 	if s.reclaimed != nil {
 		r.log.Info("registered again", "session", s.id, "unsettled", len(former), "reclaimed", reclaimed)
 	}
 }
 
-// takeBack has former go on under the leases that s has reclaimed, and tells how many there are, and which handlers
-// must end since somebody else has their message. The caller holds r.mu.
-func (r *consumerRun) takeBack(s *Session, former []*job) (reclaimed int, over []cancellation) {
+// applyReclaims moves the jobs in former to the leases that s has reclaimed. It returns how many were reclaimed, and
+// the handlers to cancel because their lease was not. The caller holds r.mu.
+func (r *consumerRun) applyReclaims(s *Session, former []*job) (reclaimed int, over []cancellation) {
 	for i, j := range former {
 		x := &s.reclaimed[i]
-		if j.told { // meanwhile, and nobody is there to settle what was reclaimed
+		if j.completed { // it completed during the registration, so release the reclaimed lease
 			if x.Err == nil {
-				r.returned(x.Delivery(j.d))
+				r.releaseLease(x.Delivery(j.d))
 			}
 			continue
 		}
 		if x.Err != nil {
-			j.gone = x
+			j.failedReclaim = x
 			if j.state == jobRunning {
 				over = r.cancel(over, j.work, lostBecause(ErrSessionLost, x.Err))
 			}
@@ -290,9 +292,9 @@ func (r *consumerRun) takeBack(s *Session, former []*job) (reclaimed int, over [
 			continue
 		}
 		reclaimed++
-		j.leased(x.Delivery(j.d))
+		j.setLease(x.Delivery(j.d))
 		if j.state == jobRunning {
-			j.work.repeatProgress(j.held)
+			j.work.repeatProgress(j.lease)
 			r.keeper.keep(j)
 		}
 		r.settle(j)
@@ -300,15 +302,15 @@ func (r *consumerRun) takeBack(s *Session, former []*job) (reclaimed int, over [
 	return reclaimed, over
 }
 
-// returned gives back a lease that no handler knows of. The caller holds r.mu.
-func (r *consumerRun) returned(d *Delivery) {
+// releaseLease releases a lease that belongs to no handler. The caller holds r.mu.
+func (r *consumerRun) releaseLease(d *Delivery) {
 	j := r.jobs.add(d)
 	j.state, j.outcome = jobFinished, outcome{kind: OutcomeReturned}
 	r.settle(j)
 }
 
-// lose ends the use of s, which is over: handlers are cancelled, what no handler has is forgotten, and what
-// is not settled waits for the next session.
+// lose stops using s, which has ended. It cancels the handlers and drops the prefetched messages. Jobs whose outcome is
+// not confirmed yet wait for the next session.
 func (r *consumerRun) lose(s *Session) {
 	why := lostBecause(ErrSessionLost, s.Err())
 	var over []cancellation
@@ -322,27 +324,27 @@ func (r *consumerRun) lose(s *Session) {
 	if errors.Is(why, ErrSessionFenced) {
 		r.fenced = s.Err()
 	}
-	r.acks.queue, r.gives.queue, r.buffer = nil, nil, nil
+	r.acks.queue, r.releases.queue, r.buffer = nil, nil, nil
 	goOn := r.outlives(s)
 	for j := range r.jobs.all {
 		j.queued = false
-		j.gone = nil // the next session presents its receipt again
+		j.failedReclaim = nil // the next session tries to reclaim it again
 		switch {
-		case j.work == nil: // buffered, or being given back
-			r.tell(j, why)
+		case j.work == nil: // prefetched, or being released
+			r.complete(j, why)
 		case j.state == jobRunning && goOn:
 		case j.state == jobRunning:
 			over = r.cancel(over, j.work, why)
 		case r.stopping && !j.settling && !j.renewing:
-			r.tell(j, why)
+			r.complete(j, why)
 		}
 	}
 	r.mu.Unlock()
-	carryOut(over)
-	r.notes.Go(func() { r.log.Warn(sessionLost(why), "session", s.id, "error", s.Err(), "handlers", len(over)) })
+	cancelAll(over)
+	r.logWriters.Go(func() { r.log.Warn(sessionLost(why), "session", s.id, "error", s.Err(), "handlers", len(over)) })
 }
 
-// sessionLost is what the log says when a session is over because of why.
+// sessionLost returns the log message for a session that ended with the error why.
 func sessionLost(why error) string {
 	if errors.Is(why, ErrSessionFenced) {
 		return "the session is lost and cannot be replaced: this consumer stops"

@@ -44,7 +44,8 @@ func TestConsumerSilentSession(t *testing.T) {
 			t.Errorf("cancelled after %v", got)
 		}
 		wantErr(t, cause, ErrSessionLost)
-		// What was buffered under a lease that has ended by this side's clock is given back: the broker may see it otherwise.
+		// A prefetched message whose lease has expired by the local clock is released, because the broker may still
+		// consider it leased.
 		for _, want := range []string{"c", "a"} {
 			if got := s.given(); got.Cause != CausePostponed || got.InvisibleMs != 0 || name(got.Receipt) != want {
 				t.Errorf("got %+v, want %s", got, want)

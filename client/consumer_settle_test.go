@@ -15,7 +15,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// What the broker says against it is told with its reason.
+// If the broker refuses the outcome, OnSettled gets the refusal with its reason.
 func TestConsumerRefusedOutcome(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		s := stageFor(t, b, ConsumerOptions{}).run(func(_ context.Context, d *Delivery) error {
@@ -84,7 +84,7 @@ func TestConsumerHoldsNoMoreThanItMay(t *testing.T) {
 		for i := range 256 {
 			bodies = append(bodies, fmt.Sprint("m", i))
 		}
-		for range mostHeld / 256 {
+		for range maxJobs / 256 {
 			s.give(bodies...)
 		}
 		s.quiet(pops)
@@ -92,7 +92,7 @@ func TestConsumerHoldsNoMoreThanItMay(t *testing.T) {
 		if m := s.give(); m.Max == 0 || int(m.Max) > n { // less what OnSettled was not told of yet
 			t.Errorf("a pop of %d after %d acks", m.Max, n)
 		}
-		for n < mostHeld {
+		for n < maxJobs {
 			n += len(s.acked())
 		}
 		ok(t, s.stop())
@@ -114,7 +114,7 @@ func TestConsumerRepeatsAcks(t *testing.T) {
 		s.expect(acks, nil)
 		at := time.Now()
 		s.acked()
-		if wait := time.Since(at); wait < answerPatience || wait > answerPatience+maxBackOff {
+		if wait := time.Since(at); wait < answerTimeout || wait > answerTimeout+maxBackOff {
 			t.Errorf("sent again after %v", wait)
 		}
 		ok(t, s.toldOnce())
@@ -125,7 +125,7 @@ func TestConsumerRepeatsAcks(t *testing.T) {
 			t.Errorf("got %+v", got)
 		}
 		ok(t, s.toldOnce())
-		// Not for ever: at the end of the lease it is told why.
+		// The retries stop at the end of the lease, and OnSettled gets the error.
 		s.give("m")
 		for {
 			synctest.Wait()
@@ -230,7 +230,7 @@ func TestConsumerBatches(t *testing.T) {
 	})
 }
 
-// The context of a batch ends with the lease of any of its messages. The others are given back.
+// The context of a batch is cancelled when any of its leases ends. The other messages are released.
 func TestConsumerBatchLosesALease(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		s := stageFor(t, b, ConsumerOptions{NoRenewals: true}).runBatch(func(ctx context.Context, batch []*Delivery) error {
@@ -244,7 +244,7 @@ func TestConsumerBatchLosesALease(t *testing.T) {
 			}
 		}, "a", "b", "c")
 		s.acked()
-		if got := time.Since(at); got != 5*time.Second-lastWord {
+		if got := time.Since(at); got != 5*time.Second-cancelMargin {
 			t.Errorf("after %v", got)
 		}
 		r, e := s.changed(2)
@@ -312,7 +312,7 @@ func TestConsumerUnansweredAck(t *testing.T) {
 		s.give("n")
 		s.expect(acks, nil)
 		s.expect(acks, nil) // it is not in a call when the session is lost, but waits for the next one
-		time.Sleep(answerPatience)
+		time.Sleep(answerTimeout)
 		s.p.push(protocol.OpSessionEnded, protocol.OK, endSession(77, protocol.ReasonSessionExpired))
 		s.register(78, protocol.Reclaimed{Status: protocol.AlreadySettled, Reason: protocol.ReasonSettled, Token: 7<<32 | 1})
 		ok(t, s.toldOnce())

@@ -31,7 +31,7 @@ type stage struct {
 	mu      sync.Mutex
 	mute    bool
 	by      map[protocol.Opcode]chan request
-	settled []told
+	settled []notification
 }
 
 const (
@@ -63,7 +63,7 @@ func stageFor(t *testing.T, b *fakeBroker, o ConsumerOptions) *stage {
 		o.OnSettled = func(d *Delivery, err error) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			s.settled = append(s.settled, told{d, err})
+			s.settled = append(s.settled, notification{d, err})
 		}
 	}
 	s.k = s.c.Consumer("g", "t", o)
@@ -268,7 +268,7 @@ func (s *stage) given() protocol.ChangeEntry {
 }
 
 // told is what OnSettled was called with since the last time.
-func (s *stage) told() []told {
+func (s *stage) told() []notification {
 	synctest.Wait()
 	s.mu.Lock()
 	defer s.mu.Unlock()

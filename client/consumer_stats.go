@@ -28,7 +28,7 @@ type ConsumerStats struct {
 	Reclaimed uint64 // messages that were leased again after a lost session
 }
 
-// consumerCounters are the counters behind it.
+// consumerCounters holds the atomic counters behind ConsumerStats.
 type consumerCounters struct {
 	popped, handled, acked, duplicates, failed, postponed, rejected, returned, refused, panics, cancelled, stalled,
 	renewals, renewalsFailed, leasesLost, sessions, reclaimed atomic.Uint64

@@ -9,13 +9,13 @@ import (
 )
 
 const (
-	// settleWithin is how long a run that ends waits for the answers to its last acks and changes, leaveWithin
-	// for that to UNREGISTER. The broker may be gone.
+	// At shutdown, a run waits settleWithin for the answers to its last acks and releases, and leaveWithin for the
+	// answer to UNREGISTER. The limits are needed because the broker may be down.
 	settleWithin = 3 * time.Second
 	leaveWithin  = 2 * time.Second
 )
 
-// stop ends the run, which err has ended (nil: its context).
+// stop shuts the run down and returns Run's result. err is the error that ended the run, or nil if its context did.
 func (r *consumerRun) stop(err error) error {
 	if s := r.k.session.Load(); s != nil && s.Err() != nil {
 		r.lose(s)
@@ -23,10 +23,10 @@ func (r *consumerRun) stop(err error) error {
 	s := r.beginStop()
 	r.await(s)
 	hung := r.giveUpHung()
-	r.rest()
-	r.kept.Wait()
+	r.stopKeeper()
+	r.keeperDone.Wait()
 	r.renewals.Wait()
-	if s != nil && s.Err() != nil { // the keeper may not have seen it
+	if s != nil && s.Err() != nil { // the keeper may have stopped before noticing
 		r.lose(s)
 	}
 	r.drain()
@@ -34,7 +34,7 @@ func (r *consumerRun) stop(err error) error {
 	if hung != nil {
 		errs = append(errs, hung)
 	}
-	if !r.teller.stop(r.opts.StopWithin) {
+	if !r.notifier.stop(r.opts.StopWithin) {
 		errs = append(errs, errors.New("leasemq: OnSettled does not return"))
 	}
 	switch {
@@ -53,17 +53,18 @@ func (r *consumerRun) stop(err error) error {
 		errs = append(errs, end(ctx))
 	}
 	r.k.session.Store(nil)
-	r.notes.Wait()
-	close(r.told)
-	r.reports.rest()
-	r.lines.Rest(logPatience)
+	r.logWriters.Wait()
+	close(r.flushReports)
+	r.reports.wait()
+	r.lines.Rest(logFlushTimeout)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return firstOrAll(append(errs, r.fenced))
+	return joinDistinct(append(errs, r.fenced))
 }
 
-// firstOrAll joins errors that are not nil and not said already.
-func firstOrAll(errs []error) error {
+// joinDistinct joins the errors that are not nil and not already wrapped by an earlier one. It returns a single error
+// unwrapped.
+func joinDistinct(errs []error) error {
 	var some []error
 	for _, err := range errs {
 		if err != nil && !slices.ContainsFunc(some, func(e error) bool { return errors.Is(e, err) }) {
@@ -76,32 +77,31 @@ func firstOrAll(errs []error) error {
 	return errors.Join(some...)
 }
 
-// beginStop gives back what no handler has, and sends idle workers home. It returns the session, if there is
-// one.
+// beginStop releases the prefetched messages and makes idle workers exit. It returns the current session, or nil.
 func (r *consumerRun) beginStop() *Session {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.stopping = true
 	r.ready.Broadcast()
-	r.returnUnseen(0, len(r.buffer))
+	r.releaseUnseen(0, len(r.buffer))
 	if r.session == nil {
 		for j := range r.jobs.all {
 			if j.state == jobFinished && !j.settling && !j.renewing {
-				r.tell(j, lostBecause(ErrSessionLost, r.fenced))
+				r.complete(j, lostBecause(ErrSessionLost, r.fenced))
 			}
 		}
 	}
 	return r.session
 }
 
-// await waits for the workers to end: handlers that are not cancelled yet have FinishWithin, and then
-// StopWithin. s is the session that they work in.
+// await waits for the workers to exit. It gives the handlers FinishWithin, or less if their session s is lost. It then
+// cancels them and waits for at most StopWithin.
 func (r *consumerRun) await(s *Session) {
 	if within := r.opts.FinishWithin; s != nil && within > 0 {
 		timer := time.NewTimer(within)
 		defer timer.Stop()
 		select {
-		case <-r.gone:
+		case <-r.workersDone:
 			return
 		case <-timer.C:
 		case <-s.Lost():
@@ -116,16 +116,16 @@ func (r *consumerRun) await(s *Session) {
 		}
 	}
 	r.mu.Unlock()
-	carryOut(over)
+	cancelAll(over)
 	timer := time.NewTimer(r.opts.StopWithin)
 	defer timer.Stop()
 	select {
-	case <-r.gone:
+	case <-r.workersDone:
 	case <-timer.C:
 	}
 }
 
-// giveUpHung gives up handlers that have not returned, and names them.
+// giveUpHung abandons the handlers that have not returned, and returns a *HungError that lists them, or nil.
 func (r *consumerRun) giveUpHung() error {
 	hung := r.hung()
 	if hung == nil {
@@ -149,24 +149,24 @@ func (r *consumerRun) hung() *HungError {
 	}
 	hung := new(HungError)
 	for _, j := range jobs {
-		d := j.held
+		d := j.lease
 		running := time.Since(j.work.began)
 		hung.Handlers = append(hung.Handlers, HungHandler{d.Topic, d.Queue, d.Offset, d.ID, j.d.Token, running})
-		if !j.work.givenUp {
-			j.work.givenUp = true
-			r.busy--
+		if !j.work.abandoned {
+			j.work.abandoned = true
+			r.numBusyWorkers--
 		}
-		r.tell(j, fmt.Errorf("%w: the handler has not returned for %v", ErrShutdown, running))
+		r.complete(j, fmt.Errorf("%w: the handler has not returned for %v", ErrShutdown, running))
 	}
 	return hung
 }
 
-// drain has what is finished settled.
+// drain sends the outcomes of the finished jobs, and gives up after settleWithin.
 func (r *consumerRun) drain() {
-	timer := time.AfterFunc(settleWithin, r.giveUp)
+	timer := time.AfterFunc(settleWithin, r.cancelSettles)
 	defer timer.Stop()
 	r.acks.close()
-	r.gives.close()
+	r.releases.close()
 	r.settlers.Wait()
-	r.giveUp()
+	r.cancelSettles()
 }

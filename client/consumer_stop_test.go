@@ -136,7 +136,7 @@ func TestConsumerHungHandler(t *testing.T) {
 			t.Fatalf("told %v", list)
 		}
 		wantErr(t, list[1].err, ErrShutdown)
-		h.returns(nil) // nobody hears it
+		h.returns(nil) // the result is ignored
 		synctest.Wait()
 		s.quiet(acks, changes)
 		if list := s.told(); len(list) != 0 {
@@ -179,7 +179,7 @@ func TestConsumerShutdownWithoutASession(t *testing.T) {
 		s.cancel()
 		ok(t, s.wait())
 		s.p.answer(r, protocol.OK, registered(81))
-		s.p.answer(s.expect(leaves, nil), protocol.OK, nil) // nobody waited for it
+		s.p.answer(s.expect(leaves, nil), protocol.OK, nil) // Run did not wait for this answer
 
 		h.deaf = true
 		s.run(h.handle)

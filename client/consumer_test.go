@@ -128,7 +128,7 @@ func TestConsumerContext(t *testing.T) {
 	})
 }
 
-// A topic is made by the first pop only. Who deletes it while all workers are busy has it deleted, and the run ends.
+// Only the first pop creates the topic. If it is deleted while all workers are busy, it stays deleted and the run ends.
 func TestConsumerTopicDeleted(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		h := newHeld()
@@ -219,7 +219,7 @@ func TestMoments(t *testing.T) {
 	r := &consumerRun{}
 	k := &r.keeper
 	k.init(r)
-	all := make([]moment, 100)
+	all := make([]alarm, 100)
 	start := time.Now()
 	for range 10_000 {
 		m := &all[rnd.IntN(len(all))]
@@ -236,8 +236,8 @@ func TestMoments(t *testing.T) {
 				}
 			}
 		}
-		if n != len(k.moments)-1 || n > 0 && !k.moments[1].at.Equal(first) {
-			t.Fatalf("seed %d: %d moments of %d, first %v, want %v", seed, len(k.moments)-1, n, k.moments[1].at, first)
+		if n != len(k.alarms)-1 || n > 0 && !k.alarms[1].at.Equal(first) {
+			t.Fatalf("seed %d: %d moments of %d, first %v, want %v", seed, len(k.alarms)-1, n, k.alarms[1].at, first)
 		}
 	}
 	k.clear()
@@ -258,7 +258,7 @@ func TestConsumerUnansweredPop(t *testing.T) {
 		if m := s.give("m"); m.Sequence != 2 || !m.PreviousLost {
 			t.Errorf("got %+v", m)
 		}
-		if took := time.Since(at); took < fetchAwait+answerPatience || took > fetchAwait+answerPatience+3*minBackOff {
+		if took := time.Since(at); took < fetchAwait+answerTimeout || took > fetchAwait+answerTimeout+3*minBackOff {
 			t.Errorf("after %v", took)
 		}
 		s.acked()

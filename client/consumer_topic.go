@@ -14,34 +14,34 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// topicPatience is how long the first pop waits for the answer of askForTopic.
-const topicPatience = time.Second
+// topicLookupTimeout limits the requests that only serve to log or hint at a missing topic or group.
+const topicLookupTimeout = time.Second
 
-// askForTopic asks, before the first pop, whether the topic exists: that pop makes it if it does not. A mistyped name
-// would otherwise wait for ever without a word.
+// askForTopic checks before the first pop whether the topic exists, and logs if that pop is going to create it.
+// Otherwise a consumer with a mistyped topic name would wait forever without any message.
 func (k *Consumer) askForTopic(ctx context.Context, log *slog.Logger, notes *sync.WaitGroup) {
 	if !k.opts.Create {
 		return
 	}
-	soon, cancel := context.WithTimeout(ctx, topicPatience)
+	soon, cancel := context.WithTimeout(ctx, topicLookupTimeout)
 	defer cancel()
-	_, err := k.client.Peek(soon, k.topic, 0, math.MaxUint64, 1) // behind every message
+	_, err := k.client.Peek(soon, k.topic, 0, math.MaxUint64, 1) // an offset beyond every message
 	if errors.Is(err, ErrTopicNotFound) {
 		notes.Go(func() { k.reportNewTopic(ctx, log) })
 	}
 }
 
-// reportNewTopic logs that the first pop asks for a new topic, and which one may have been meant.
+// reportNewTopic logs that the first pop will create the topic, with a hint if an existing topic has a similar name.
 func (k *Consumer) reportNewTopic(ctx context.Context, log *slog.Logger) {
 	const what = "asking the broker to create the topic, which did not exist"
-	if hint := k.topicMeant(ctx); hint != "" {
+	if hint := k.topicHint(ctx); hint != "" {
 		log.Warn(what, "hint", hint)
 	} else {
 		log.Info(what)
 	}
 }
 
-// withHint adds to err, with which the run ends, which topic or group may have been meant.
+// withHint adds advice to the error that ends a run: a similar topic or group name, or how to fix the group's mode.
 func (k *Consumer) withHint(ctx context.Context, err error) error {
 	e, ok := err.(*StatusError)
 	if ok && e.Status == protocol.GroupModeConflict {
@@ -50,13 +50,13 @@ func (k *Consumer) withHint(ctx context.Context, err error) error {
 	if !ok || e.Status != protocol.TopicNotFound && e.Status != protocol.GroupNotFound {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, topicPatience)
+	ctx, cancel := context.WithTimeout(ctx, topicLookupTimeout)
 	defer cancel()
 	hint := ""
 	if e.Status == protocol.TopicNotFound {
-		hint = k.topicMeant(ctx)
+		hint = k.topicHint(ctx)
 	} else {
-		hint = k.groupMeant(ctx)
+		hint = k.groupHint(ctx)
 	}
 	if hint == "" {
 		return err
@@ -66,7 +66,8 @@ func (k *Consumer) withHint(ctx context.Context, err error) error {
 	return &hinted
 }
 
-// withGroupMode says what to do about a refusal because the group works in the other way.
+// withGroupMode explains how to fix a GROUP_MODE_CONFLICT, which means that Run or RunAssigned does not match the
+// group.
 func (k *Consumer) withGroupMode(e *StatusError) error {
 	hinted := *e
 	if e.Op == protocol.OpPop {
@@ -78,28 +79,29 @@ func (k *Consumer) withGroupMode(e *StatusError) error {
 	return &hinted
 }
 
-// topicMeant is a question about the topic of the run, which is missing or was; empty: there is none like it.
-func (k *Consumer) topicMeant(ctx context.Context) string {
-	topics, _ := k.client.ListTopics(ctx) // without them there is no hint
+// topicHint suggests an existing topic that the user may have meant, or returns an empty string.
+func (k *Consumer) topicHint(ctx context.Context) string {
+	topics, _ := k.client.ListTopics(ctx) // on an error there is just no hint
 	names := make([]string, len(topics))
 	for i := range topics {
 		names[i] = topics[i].Name
 	}
-	return meant("topic", k.topic, k.group, names)
+	return nameHint("topic", k.topic, k.group, names)
 }
 
-// groupMeant is topicMeant for the group.
-func (k *Consumer) groupMeant(ctx context.Context) string {
+// groupHint is like topicHint, for the group.
+func (k *Consumer) groupHint(ctx context.Context) string {
 	groups, _ := k.client.ListGroups(ctx)
 	names := make([]string, len(groups))
 	for i := range groups {
 		names[i] = groups[i].Name
 	}
-	return meant("group", k.group, k.topic, names)
+	return nameHint("group", k.group, k.topic, names)
 }
 
-// meant asks whether one of the names there are was meant by name, or whether other, which was given beside it, is one.
-func meant(kind, name, other string, names []string) string {
+// nameHint suggests the entry of names that is similar to name. Failing that, it points out if other is in names, which
+// suggests that the group and topic arguments are swapped.
+func nameHint(kind, name, other string, names []string) string {
 	if near, ok := nearest.Of(name, names); ok {
 		return fmt.Sprintf("did you mean %s?", near)
 	}

@@ -6,26 +6,26 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// limits are what HELLO told.
+// limits holds the limits and features that the broker announced in its answer to HELLO.
 type limits struct {
-	credit int // unanswered request bytes, headers included
-	frame  int // bytes of a frame, header included
-	body   int // bytes of a message body as stored
+	credit int // the most unanswered request bytes, including headers
+	frame  int // the largest frame, including its header
+	body   int // the largest message body, as stored
 
-	// sessionCredit: requests of sessions have a credit of their own, as large (protocol.FeatureSessionCredit).
+	// sessionCredit means that session requests have a second credit of the same size (protocol.FeatureSessionCredit).
 	sessionCredit bool
-	// closeGrace: sessions may end with their connection (protocol.FeatureCloseGrace).
+	// closeGrace means that the broker supports CloseGrace (protocol.FeatureCloseGrace).
 	closeGrace bool
-	unseen     bool // the broker knows CauseUnseen
-	ruleList   bool // and rules that came after its first release (protocol.FeatureRuleList)
-	reject     bool // and CauseReject
-	progress   bool // and PROGRESS
-	ownLengths bool // messages may have leases of their own length
-	priorities bool // the broker reads the priority of a message
+	unseen     bool // the broker supports CauseUnseen
+	ruleList   bool // the broker supports additional group rules (protocol.FeatureRuleList)
+	reject     bool // the broker supports CauseReject
+	progress   bool // the broker supports PROGRESS
+	ownLengths bool // the broker supports Message.Invisible
+	priorities bool // the broker supports Message.Priority
 }
 
-// known is the cause that the broker takes for x: x itself, or the nearest one if the broker is too old for it.
-func (c *Client) known(x Cause) Cause {
+// supportedCause returns x, or the closest substitute if the broker is too old for x.
+func (c *Client) supportedCause(x Cause) Cause {
 	switch l := c.link.limits.Load(); {
 	case x == CauseUnseen && !l.unseen:
 		return CausePostponed
@@ -39,22 +39,23 @@ func (c *Client) known(x Cause) Cause {
 	return x
 }
 
-// mostReserve is how much of the credit at most is kept for urgent calls.
-const mostReserve = 16 << 10
+// maxUrgentReserve is the most credit that is reserved for urgent calls.
+const maxUrgentReserve = 16 << 10
 
-// ordinary is the part of the credit that calls which are not urgent may use: a heartbeat finds room
-// however many sends are unanswered.
-func (l *limits) ordinary() int { return l.credit - min(l.credit/16, mostReserve) }
+// ordinary returns the credit for calls that are not urgent. The rest ensures that a heartbeat can be sent however many
+// sends are unanswered.
+func (l *limits) ordinary() int { return l.credit - min(l.credit/16, maxUrgentReserve) }
 
-// pops is the part of the sessions' own credit that pops may use: acks find room however many pops wait.
+// pops returns the part of the session credit that pops may use. The rest ensures that acks can be sent however many
+// pops are waiting.
 func (l *limits) pops() int { return l.credit / 4 * 3 }
 
-// mostWriteBytes is about how much goes into one write.
-const mostWriteBytes = 256 << 10
+// maxWriteBytes is the approximate maximum size of one write.
+const maxWriteBytes = 256 << 10
 
-// take moves the calls that may be sent now from the lists to pending and appends their frames to
-// frames, each with a reference for the writer. (Not the calls: they may be over before the write is.) If only is set, it
-// takes that call or none, and none while another is unanswered.
+// take moves the calls that may be sent now from the lists to pending, and appends their frames to frames. Each frame
+// gets a reference for the writer, because its call may finish before the write does. If only is set, take takes no
+// other call, and takes that one only if nothing is unanswered.
 func (l *link) take(to *conn, frames []*frame, only *call) []*frame {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -63,7 +64,7 @@ func (l *link) take(to *conn, frames []*frame, only *call) []*frame {
 	}
 	lim := l.limits.Load()
 	var now time.Time
-	for bytes := 0; bytes < mostWriteBytes; {
+	for bytes := 0; bytes < maxWriteBytes; {
 		c := l.next(lim)
 		if c == nil || only != nil && (c != only || len(l.pending) > 0) {
 			break
@@ -93,24 +94,24 @@ func (l *link) take(to *conn, frames []*frame, only *call) []*frame {
 	return frames
 }
 
-// next is the call that is sent next; nil: there is none, or no credit for it. The caller holds mu.
+// next returns the call to send next, or nil if no queued call fits the credit. The caller holds mu.
 func (l *link) next(lim *limits) *call {
 	fits := func(c *call, used, credit int) bool { return c != nil && (used == 0 || used+len(c.frame.b) <= credit) }
 	urgent, pop, other := l.urgent.first, l.pops.first, l.ordinary.first
 	if l.throttled != nil {
-		if pop = nil; other != nil && other.op() != protocol.OpHello { // a probe must pass
+		if pop = nil; other != nil && other.op() != protocol.OpHello { // a probe must still be sent
 			other = nil
 		}
 	}
 	ordinary := lim.credit
-	if l.mostUnanswered > 0 {
-		ordinary = min(ordinary, l.mostUnanswered)
+	if l.reducedCredit > 0 {
+		ordinary = min(ordinary, l.reducedCredit)
 	}
-	if lim.sessionCredit { // neither kind waits for the other
+	if lim.sessionCredit { // session calls and other calls do not block each other
 		switch {
-		case fits(urgent, l.ofSessions, lim.credit):
+		case fits(urgent, l.sessionUnanswered, lim.credit):
 			return urgent
-		case fits(pop, l.ofSessions, lim.pops()):
+		case fits(pop, l.sessionUnanswered, lim.pops()):
 			return pop
 		case fits(other, l.unanswered, ordinary):
 			return other
@@ -130,10 +131,10 @@ func (l *link) next(lim *limits) *call {
 	return c
 }
 
-// used is what is used of the credit that calls of op count against.
+// used returns the counter of unanswered bytes to which calls of op are charged.
 func (l *link) used(lim *limits, op protocol.Opcode) *int {
 	if lim.sessionCredit && op.OfSession() {
-		return &l.ofSessions
+		return &l.sessionUnanswered
 	}
 	return &l.unanswered
 }

@@ -94,7 +94,8 @@ func (c *Client) CountDead(ctx context.Context, group, topic string) (uint64, er
 //
 // Errors: ErrNotDead if no dead letter has this id; ErrNotAllowed if the user may not look at the group or the topic.
 func (c *Client) ShowDead(ctx context.Context, group string, id MessageID) (*DeadLetter, *AttemptHistory, error) {
-	// A list with messages skips hidden topics. Once the topic is known and named, the broker reports the missing right.
+	// A list with messages skips hidden topics. Once the topic is known and named, the broker reports the missing
+	// right.
 	q := DeadQuery{ID: id, Messages: true}
 	if c.link.login.knowsUser() {
 		for letter, err := range c.DeadLetters(ctx, group, DeadQuery{ID: id}) {

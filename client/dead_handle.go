@@ -65,27 +65,26 @@ func (c *Client) DropDead(ctx context.Context, group string, q DeadQuery, o Dead
 
 // bulkRun is one call that retries, drops or cancels the jobs that match a query.
 type bulkRun struct {
-	c        *Client
-	op       protocol.Opcode
-	change   protocol.OpenChange // if op is CHANGE_OPEN
-	pages    *jobPages
-	opts     DeadOptions
-	most     int           // letters of one request
-	limit    *rate.Limiter // nil: none
-	producer *Producer     // of DeadOptions.To
-	result   DeadResult
-	failure  error // of the first letter that failed
+	c             *Client
+	op            protocol.Opcode
+	change        protocol.OpenChange // if op is CHANGE_OPEN
+	pages         *jobPages
+	opts          DeadOptions
+	maxPerRequest int           // the most jobs per request
+	limit         *rate.Limiter // nil if there is no rate limit
+	producer      *Producer     // sends to DeadOptions.To
+	result        DeadResult
+	failure       error // the error of the first dead letter that could not be sent
 }
 
 const (
-	// requestsPerSecond is how many requests share a second's letters where there is a rate.
+	// requestsPerSecond is into how many requests the jobs of one second are split, if there is a rate limit.
 	requestsPerSecond = 10
-	// mostBodyBytes is how much is decompressed at a time.
-	mostBodyBytes = 4 << 20
-	// endPatience is how long a request may go on when the context of the call has ended, so that its outcome is known.
-	endPatience = time.Second
-	// clockChange is by how much a moment may differ between two answers: the broker's wall clock is put right
-	// meanwhile.
+	// maxBodyBytes limits the total size of the bodies that one request decompresses.
+	maxBodyBytes = 4 << 20
+	// outcomeGrace is how long a request may continue after the call's context has ended, to learn its outcome.
+	outcomeGrace = time.Second
+	// clockChange is how much a reported time may differ between two answers, if the broker's wall clock is corrected.
 	clockChange = time.Second
 )
 
@@ -106,9 +105,9 @@ func (r *bulkRun) do(ctx context.Context, pages jobPages) (DeadResult, error) {
 	if o.Rate < 0 {
 		return r.result, invalid(r.op, "invalid rate of %d jobs per second", o.Rate)
 	}
-	if r.most = protocol.MaxDeadEntries; o.Rate > 0 {
-		r.most = min(max(o.Rate/requestsPerSecond, 1), r.most)
-		r.limit = rate.NewLimiter(rate.Limit(o.Rate), r.most)
+	if r.maxPerRequest = protocol.MaxDeadEntries; o.Rate > 0 {
+		r.maxPerRequest = min(max(o.Rate/requestsPerSecond, 1), r.maxPerRequest)
+		r.limit = rate.NewLimiter(rate.Limit(o.Rate), r.maxPerRequest)
 	}
 	q.Messages = false
 	counted := pages
@@ -144,7 +143,7 @@ func (r *bulkRun) noMatch(group string, id MessageID) error {
 	return &StatusError{Op: r.op, Status: protocol.NotDead, Message: message}
 }
 
-// count finds out how many letters there are, and when the newest died.
+// count counts the matching jobs in r.result, and returns the latest DiedAt among them.
 func (r *bulkRun) count(ctx context.Context, pages *jobPages) (newest time.Time, err error) {
 	readable := "" // the last topic that was checked; letters are listed by topic
 	for !pages.over {
@@ -174,7 +173,7 @@ func (r *bulkRun) checkReadable(ctx context.Context, pages *jobPages, topic stri
 	p := r.c.jobPages(protocol.OpListDead, pages.request.Page.Group,
 		DeadQuery{Topic: topic, Messages: true, AnswerWithin: pages.q.AnswerWithin})
 	p.request.Page.Max = 1
-	if _, err := p.ask(ctx); !errors.Is(err, ErrTopicNotFound) { // the letters of a deleted topic are gone indeed
+	if _, err := p.ask(ctx); !errors.Is(err, ErrTopicNotFound) { // the dead letters of a deleted topic really are gone
 		return err
 	}
 	return nil
@@ -193,7 +192,7 @@ func (r *bulkRun) run(ctx context.Context, pages *jobPages) error {
 	}
 	x := &r.result
 	x.Matched = max(x.Matched, x.Done+x.Gone+x.Failed)
-	x.Gone = x.Matched - x.Done - x.Failed // also those that were gone before they were listed again
+	x.Gone = x.Matched - x.Done - x.Failed // including those that were gone before the second pass listed them
 	if x.Failed > 0 {
 		return fmt.Errorf("leasemq: %d dead letters could not be sent to %s and stay dead; first error: %w",
 			x.Failed, r.opts.To, r.failure)
@@ -201,7 +200,7 @@ func (r *bulkRun) run(ctx context.Context, pages *jobPages) error {
 	return nil
 }
 
-// handle goes through a page.
+// handle changes the jobs of one page, in as many requests as the limits require.
 func (r *bulkRun) handle(ctx context.Context, page []listedJob) error {
 	for len(page) > 0 {
 		n := r.part(page)
@@ -219,14 +218,14 @@ func (r *bulkRun) handle(ctx context.Context, page []listedJob) error {
 	return nil
 }
 
-// part is how many letters of a page go into the next request: of one topic, and with few enough bytes.
+// part returns how many jobs at the start of page fit into the next request. They must all belong to one topic.
 func (r *bulkRun) part(page []listedJob) int {
 	bytes := 0
 	for i := range page {
 		if m := page[i].Message; m != nil {
 			bytes += int(max(m.view().RawBytes, m.bodyBytes))
 		}
-		if i > 0 && (i == r.most || page[i].Topic != page[0].Topic || bytes > mostBodyBytes) {
+		if i > 0 && (i == r.maxPerRequest || page[i].Topic != page[0].Topic || bytes > maxBodyBytes) {
 			return i
 		}
 	}
@@ -235,7 +234,7 @@ func (r *bulkRun) part(page []listedJob) int {
 
 // request retries, drops, moves or cancels jobs of one topic.
 func (r *bulkRun) request(ctx context.Context, letters []listedJob) error {
-	ctx, stop := outlast(ctx, endPatience)
+	ctx, stop := outlast(ctx, outcomeGrace)
 	defer stop()
 	ctx, cancel := r.pages.q.within(ctx)
 	defer cancel()
@@ -256,7 +255,7 @@ func (r *bulkRun) request(ctx context.Context, letters []listedJob) error {
 	if r.op == protocol.OpChangeOpen {
 		body = &protocol.ChangeOpenRequest{Change: r.change, Sub: r.pages.sub, Messages: request}
 	}
-	err := r.c.link.simple(ctx, r.op, 0, body, &answer)
+	err := r.c.link.roundTrip(ctx, r.op, 0, body, &answer)
 	switch {
 	case errors.Is(err, ErrTopicNotFound): // deleted since it was listed
 		r.result.Gone += uint64(len(letters))
@@ -264,7 +263,7 @@ func (r *bulkRun) request(ctx context.Context, letters []listedJob) error {
 	case err != nil:
 		return err
 	case len(answer.Results) != len(letters):
-		return fmt.Errorf("leasemq: broken answer of the broker: %d results for %d entries", len(answer.Results), len(letters))
+		return fmt.Errorf("leasemq: invalid answer from the broker: %d results for %d entries", len(answer.Results), len(letters))
 	}
 	for _, status := range answer.Results {
 		switch status {
@@ -279,8 +278,8 @@ func (r *bulkRun) request(ctx context.Context, letters []listedJob) error {
 	return errors.Join(sendErr, err)
 }
 
-// send sends new messages with the contents of letters. It returns the letters whose messages are stored, and an error
-// that the others would meet, too.
+// send sends the contents of letters to DeadOptions.To, and returns those that were stored. It counts invalid messages
+// as failed, and returns any other error, which would affect the remaining letters too.
 func (r *bulkRun) send(ctx context.Context, letters []listedJob) (sent []listedJob, err error) {
 	var messages []*Message
 	var read []listedJob
@@ -299,7 +298,7 @@ func (r *bulkRun) send(ctx context.Context, letters []listedJob) (sent []listedJ
 			Tag: x.Message.Tag(), Key: x.Message.Key(), OrderKey: x.Message.OrderKey(), Properties: properties, Body: body,
 			UniqueKey: fmt.Sprintf("dead letter %s %d", x.ID, x.Token),
 		})
-		x.Message = nil // it keeps its decompressed body
+		x.Message = nil // free its decompressed body
 	}
 	if len(messages) == 0 {
 		return nil, nil
@@ -344,7 +343,7 @@ func (r *bulkRun) failed(err error) {
 	}
 }
 
-// outlast returns a context that ends so much later than ctx.
+// outlast returns a context that is cancelled the duration by after ctx ends.
 func outlast(ctx context.Context, by time.Duration) (context.Context, func()) {
 	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	unhook := context.AfterFunc(ctx, func() { time.AfterFunc(by, cancel) })

@@ -112,7 +112,8 @@ func TestRetryLeavesWhatDiesMeanwhile(t *testing.T) {
 	})
 }
 
-// Letters that somebody else has handled since they were listed, and those of a topic that was deleted, are told apart.
+// Dead letters that another client has handled since they were listed, and those of a deleted topic, are counted
+// separately.
 func TestRetryOfWhatIsGone(t *testing.T) {
 	withDead(t, 10, []string{"a", "bb", "ccc"}, func(t *testing.T, c *Client, d *deadStore) {
 		d.before = func(op protocol.Opcode) {

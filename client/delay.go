@@ -12,7 +12,7 @@ import (
 // MaxDelay is the longest delay of a message.
 const MaxDelay = protocol.MaxDelayMs * time.Millisecond
 
-// delayLevels are what Message.DelayLevel stands for, from 1 on.
+// delayLevels holds the delays of Message.DelayLevel, starting with level 1.
 var delayLevels = [...]time.Duration{
 	time.Second, 5 * time.Second, 10 * time.Second, 30 * time.Second,
 	time.Minute, 2 * time.Minute, 3 * time.Minute, 4 * time.Minute, 5 * time.Minute, 6 * time.Minute, 7 * time.Minute, 8 * time.Minute,
@@ -121,13 +121,13 @@ func (c *Client) Reschedule(ctx context.Context, topic string, id DelayedID, del
 	return Rescheduled{DelayedID{r.Handle, id.ID}, time.UnixMilli(int64(r.AtMs))}, nil
 }
 
-// delayCall makes a call with a result for each of n entries.
+// delayCall performs a request, and checks that the answer has n results.
 func delayCall(ctx context.Context, l *link, op protocol.Opcode, request protocol.Body, answer *protocol.DelayAnswer, n int) error {
-	if err := l.simple(ctx, op, 0, request, answer); err != nil {
+	if err := l.roundTrip(ctx, op, 0, request, answer); err != nil {
 		return err
 	}
 	if len(answer.Results) != n {
-		return fmt.Errorf("leasemq: broken answer of the broker: %d results for %d entries", len(answer.Results), n)
+		return fmt.Errorf("leasemq: invalid answer from the broker: %d results for %d entries", len(answer.Results), n)
 	}
 	return nil
 }
@@ -225,8 +225,8 @@ func (p *DelayedPages) Next(ctx context.Context, most int) (list []DelayedInfo, 
 	return list, nil
 }
 
-// deliverAt is when a message becomes visible, as the wire has it. The delay is checked against the broker's limit; a calendar time is the
-// broker's to judge.
+// deliverAt validates the delay fields of m and encodes them: at is a delay in ms, or a Unix time in ms if calendar is
+// true. It checks a delay against MaxDelay, but leaves checking a calendar time to the broker.
 func (m *Message) deliverAt(op protocol.Opcode) (at uint64, calendar bool, err error) {
 	delay := m.Delay
 	switch {

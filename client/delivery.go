@@ -34,20 +34,20 @@ type Delivery struct {
 	Checkpoint []byte
 
 	session *Session
-	run     *consumerRun // of Consumer.Run; set before the handler gets the message
+	run     *consumerRun // set by Consumer.Run before the handler gets the message
 	job     *job         // guarded by run.mu; nil once the message is done and its job was recycled
 	shared  *sharedBatch // the memory of this delivery; nil without ConsumerOptions.ReuseMemory
-	turn    *turn        // of Consumer.RunAssigned, which gives no lease
+	turn    *turn        // set by Consumer.RunAssigned, where there is no lease
 
 	// Guarded by session.mu.
-	deadline     time.Time     // but for what Session.standstill adds to it
-	lease        time.Duration // the time that deadline was set from: the length of the lease, or of its newest renewal
+	deadline     time.Time     // add Session.downtime to get the real deadline
+	lease        time.Duration // the length of the lease or of its latest renewal
 	budget       time.Duration
 	renewalsLeft int
-	over         bool // settled, given back or known to be lost
+	over         bool // the lease was acked, released or lost
 	ordinal      uint32
-	open         *openChange // nil: the outcome of every change is known
-	changing     *changeRun  // the call that changes the lease now
+	open         *openChange // the change whose outcome is unknown, or nil
+	changing     *changeRun  // the call that is changing the lease, or nil
 }
 
 // String describes the message and the attempt, for logging.
@@ -84,7 +84,7 @@ func (d *Delivery) Deadline() time.Time {
 	}
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
-	return d.deadline.Add(d.session.standstill())
+	return d.deadline.Add(d.session.downtime())
 }
 
 // RenewalsLeft returns how many more times the lease can be extended, or UnlimitedRenewals.
@@ -117,23 +117,23 @@ func (d *Delivery) Attempts(ctx context.Context) ([]Attempt, error) {
 	return history.Attempts, nil
 }
 
-// notLeased refuses to do with a message of an assigned queue what is for leases.
+// notLeased returns the error for a lease operation on a message of an assigned queue.
 func notLeased(op protocol.Opcode) error {
 	return &StatusError{Op: op, Status: protocol.NotLeased, Message: "messages of an assigned group have no lease"}
 }
 
-// forget notes that the session does not hold d any more, without the broker's being asked.
+// forget records that the session no longer holds d, without informing the broker.
 func (d *Delivery) forget() {
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
 	d.noLongerHeld()
 }
 
-// leaseTimes are the deadline and the length of the lease.
+// leaseTimes returns the deadline and the length of the lease.
 func (d *Delivery) leaseTimes() (deadline time.Time, length time.Duration) {
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
-	return d.deadline.Add(d.session.standstill()), d.lease
+	return d.deadline.Add(d.session.downtime()), d.lease
 }
 
 func renewals(n uint16) int {
@@ -154,7 +154,7 @@ func budget(ms uint32) time.Duration {
 func (d *Delivery) noLongerHeld() {
 	if !d.over {
 		d.over = true
-		d.session.held--
+		d.session.numLeases--
 		delete(d.session.notes, d)
 	}
 }

@@ -23,9 +23,9 @@ func defaultDialer(addrs []string) func(context.Context, string) (net.Conn, erro
 
 // tcpDialer connects to a single broker.
 //
-// A name may have several addresses, as localhost often has, and the broker listens at one of them. net.Dialer gives
-// the error of the first address only, but a refusal proves that the broker is down only if it comes from the broker's
-// own address. So when the error is of another one, the address that was reached last is tried by itself.
+// A host name such as localhost can have several addresses, of which the broker listens on only one. net.Dialer returns
+// the error of the first address, but a refusal proves that the broker is down only if it comes from the broker's own
+// address. If the error is from another address, tcpDialer therefore also tries the address that last worked.
 type tcpDialer struct {
 	net     net.Dialer
 	reached atomic.Pointer[string]
@@ -47,14 +47,14 @@ func (d *tcpDialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 		return nil, err
 	}
 	probe, err := d.net.DialContext(ctx, "tcp", *reached)
-	if err == nil { // the name stands for other addresses by now
+	if err == nil { // the name now resolves to other addresses
 		probe.Close()
 		err = fmt.Errorf("%s is unreachable, but the broker still answers at its earlier address %s", addr, *reached)
 	}
 	return nil, err
 }
 
-// checkAddr refuses what can never be an address, so that nobody tries it again and again.
+// checkAddr returns an error for a malformed address, so that the client does not retry it.
 func checkAddr(ctx context.Context, addr string) error {
 	_, port, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -68,19 +68,19 @@ func checkAddr(ctx context.Context, addr string) error {
 	return nil
 }
 
-// mostDialWait is the longest wait between two attempts of Dial.
-const mostDialWait = time.Second
+// maxDialWait is the longest wait between two attempts of Dial.
+const maxDialWait = time.Second
 
-// firstConn makes the first connection of l. It tries again for as long as Options.DialFor says.
+// firstConn opens the link's first connection. It retries for Options.DialFor.
 func (l *link) firstConn(ctx context.Context) (*conn, error) {
 	began := time.Now()
 	var wait backOff
 	for {
 		c, err := l.connect(ctx)
-		if err == nil || !worthAnotherDial(err) {
+		if err == nil || !shouldRetryDial(err) {
 			return c, err
 		}
-		d := wait.within(mostDialWait)
+		d := wait.within(maxDialWait)
 		if most := l.opts.DialFor; most >= 0 && time.Since(began)+d > most {
 			return nil, err
 		}
@@ -90,13 +90,13 @@ func (l *link) firstConn(ctx context.Context) (*conn, error) {
 	}
 }
 
-// worthAnotherDial tells whether an attempt that ended with err may succeed later.
-func worthAnotherDial(err error) bool {
+// shouldRetryDial reports whether an attempt to connect that failed with err may succeed later.
+func shouldRetryDial(err error) bool {
 	var address *net.AddrError
 	var refused *StatusError
 	var insecure *TLSError
 	switch {
-	case errors.As(err, &address), errors.As(err, &insecure): // a port is missing, for instance
+	case errors.As(err, &address), errors.As(err, &insecure): // for example, a missing port
 		return false
 	case errors.As(err, &refused):
 		return goingDown(err) || refused.Status == protocol.LimitExceeded || refused.Status == protocol.Internal

@@ -60,16 +60,16 @@ func (p *Producer) Encode(topic string, messages []*Message) (*EncodedBatch, err
 func (p *Producer) SendEncoded(ctx context.Context, e *EncodedBatch, results []SendResult) ([]SendResult, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.frame.refs.Load() > 1 { // an abandoned call, or its writer, still has it
+	if e.frame.refs.Load() > 1 { // an abandoned call or the writer still uses the frame
 		old := e.frame
 		e.frame = old.copied()
 		old.release()
 	}
 	e.frame.retain()
 	c := p.link.callWith(e.header, e.frame)
-	p.ready(c)
-	p.waitsFor(ctx, c)
-	c.over = p.over
+	p.initSend(c)
+	p.applyContext(ctx, c)
+	c.onFinish = p.onFinish
 	owned, err := true, p.number(ctx, c, e.countAt+countBytes, e.entries)
 	if err == nil {
 		owned, err = p.link.do(ctx, c)

@@ -57,7 +57,7 @@ var (
 	ErrThrottled = errors.New("leasemq: throttled")
 )
 
-// sentinelOf is the error that errors.Is finds for a status.
+// sentinelOf maps each status to the error that errors.Is matches for it.
 var sentinelOf = map[protocol.Status]error{
 	protocol.Invalid:         ErrInvalid,
 	protocol.Unsupported:     ErrUnsupported,
@@ -122,14 +122,14 @@ func (e *StatusError) Error() string {
 	return text + e.limit() + e.facts()
 }
 
-// limit is Detail in words, where Message does not have it.
+// limit formats Detail for the error text, unless Message already contains it.
 func (e *StatusError) limit() string {
 	switch {
 	case e.Detail == 0 || strings.Contains(e.Message, strconv.FormatUint(e.Detail, 10)):
 		return ""
 	case e.Status == protocol.StoreFull && e.Message != "": // the message has it in a larger unit
 		return ""
-	case e.Reason != protocol.ReasonNone: // of a session that is over
+	case e.Reason != protocol.ReasonNone: // Detail is the time since the session ended
 		return fmt.Sprintf(", %v ago", time.Duration(e.Detail)*time.Millisecond)
 	case e.Status == protocol.LimitExceeded || e.Status == protocol.TooLarge:
 		return fmt.Sprintf(", limit %d", e.Detail)
@@ -137,7 +137,7 @@ func (e *StatusError) limit() string {
 	return fmt.Sprintf(" (%d)", e.Detail)
 }
 
-// facts is what Token and Ago say, in words.
+// facts formats Token and Ago for the error text.
 func (e *StatusError) facts() (text string) {
 	switch {
 	case e.Token == 0:
@@ -171,14 +171,14 @@ func (e *StatusError) outcomeUnknown() bool {
 	switch e.Status {
 	case protocol.StoreFailed, protocol.Internal, protocol.SeqTooOld:
 	default:
-		if e.Status.Advice() != "" { // a status that this version does not know is one like INTERNAL
+		if e.Status.Advice() != "" { // an unknown status is treated like INTERNAL
 			return false
 		}
 	}
 	return !e.Op.Repeatable()
 }
 
-// refused turns an error of protocol or codec about something that was not sent into a StatusError.
+// refused converts a validation error of protocol or codec, for a request that was not sent, into a *StatusError.
 func refused(op protocol.Opcode, err error) error {
 	var known *StatusError
 	if errors.As(err, &known) {
@@ -195,12 +195,12 @@ func refused(op protocol.Opcode, err error) error {
 	return e
 }
 
-// invalid refuses an argument.
+// invalid returns a *StatusError with the status INVALID, for an invalid argument.
 func invalid(op protocol.Opcode, format string, args ...any) error {
 	return &StatusError{Op: op, Status: protocol.Invalid, Message: fmt.Sprintf(format, args...)}
 }
 
-// statusError is the answer h with the body of an error.
+// statusError decodes an error answer.
 func statusError(h protocol.Header, body []byte) *StatusError {
 	e := &StatusError{Op: h.Opcode, Status: h.Status}
 	var b protocol.ErrorBody

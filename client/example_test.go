@@ -41,8 +41,8 @@ func startBroker() (addr string, stop func()) {
 	}
 }
 
-// A client connects to the port at which the broker listens, 7650 unless it was told another, and again by itself
-// whenever the connection is lost.
+// A client connects to the broker's port, which is 7650 by default. It reconnects automatically whenever the connection
+// is lost.
 func ExampleDial() {
 	addr, stop := startBroker() // "127.0.0.1:7650"
 	defer stop()
@@ -145,7 +145,7 @@ func ExampleConsumer_Run() {
 	err = worker.Run(ctx, func(ctx context.Context, d *client.Delivery) error {
 		order, err := d.Body()
 		if err != nil {
-			return err // given back: it comes again, after a while
+			return err // the message is retried after a back-off
 		}
 		fmt.Printf("attempt %d: %s\n", d.Attempt, order)
 		cancel()   // one is enough for an example
@@ -213,7 +213,7 @@ func ExampleSession_Pop() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer s.Close(ctx) // what is not acked by then is given back at once
+	defer s.Close(ctx) // releases the messages that are not acked by then
 	batch, err := s.Pop(ctx, client.PopOptions{Topic: "orders", Max: 16, Await: 5 * time.Second})
 	if err != nil {
 		log.Fatal(err)
@@ -225,7 +225,7 @@ func ExampleSession_Pop() {
 		}
 		fmt.Printf("%s, held for %v\n", order, time.Until(d.Deadline()).Round(10*time.Second))
 		if _, err := s.Ack(ctx, d); err != nil {
-			log.Fatal(err) // client.ErrStale: the lease is over, and somebody else has the message
+			log.Fatal(err) // client.ErrStale: the lease has ended, and another worker has the message
 		}
 	}
 	// Output: two coffees, held for 30s
@@ -317,7 +317,7 @@ func ExampleClient_Backlog() {
 	// Output: orders: 2 ready, 0 leased, 1 delayed
 }
 
-// Jobs that a group has given up are listed with their errors, and tried again when their cause is mended.
+// List a group's dead letters with their errors, and retry them once the cause is fixed.
 func ExampleClient_RetryDead() {
 	addr, stop := startBroker() // "127.0.0.1:7650"
 	defer stop()

@@ -30,8 +30,8 @@ const (
 	clusterCloseGrace = protocol.ClusterCloseGraceMs * time.Millisecond
 )
 
-// failsOver reports whether another broker may take over from the one that the link has lost. Nothing then proves that
-// leases stand still.
+// failsOver reports whether another broker may take over from the one that the link has lost. If so, nothing proves
+// that leases have stopped running.
 func (l *link) failsOver() bool { return len(l.addrs) > 1 || l.cluster.Load() }
 
 // open returns a greeted connection to the first address that answers. It fails when every address has failed.
@@ -92,7 +92,7 @@ func (l *link) race(ctx context.Context, addrs []string) (*conn, error) {
 			timer.Reset(nextAddressAfter)
 			for range addrs {
 				i := turn % len(addrs)
-				if turn++; running[i] || errs[i] != nil && !worthAnotherDial(errs[i]) {
+				if turn++; running[i] || errs[i] != nil && !shouldRetryDial(errs[i]) {
 					continue
 				}
 				running[i] = true
@@ -114,7 +114,7 @@ func (l *link) race(ctx context.Context, addrs []string) (*conn, error) {
 // brokerRefused reports whether a broker has answered an attempt to connect, and would refuse another one too.
 func brokerRefused(err error) bool {
 	_, insecure := errors.AsType[*TLSError](err)
-	return insecure || saidGoodbye(err) && !worthAnotherDial(err)
+	return insecure || saidGoodbye(err) && !shouldRetryDial(err)
 }
 
 // addressErrors holds the error of each address. Unlike errors.Join, it prints them on one line.
@@ -134,7 +134,7 @@ func (e addressErrors) Error() string {
 // HELLO, which a leader answers without waiting for its disk or its followers.
 func (c *conn) probe(silent time.Duration) error {
 	l, now := c.link, time.Since(c.born)
-	if sent := time.Duration(c.probed.Load()); time.Duration(c.moved.Load()) < sent {
+	if sent := time.Duration(c.probed.Load()); time.Duration(c.lastActivity.Load()) < sent {
 		if now-sent < probeTimeout {
 			return nil
 		}
@@ -142,9 +142,9 @@ func (c *conn) probe(silent time.Duration) error {
 	}
 	if silent >= probeAfter && l.hasPending() {
 		c.probed.Store(int64(now))
-		x := l.newCall(protocol.OpHello, 0, 1<<leastFrameClass)
+		x := l.newCall(protocol.OpHello, 0, 1<<minFrameClass)
 		x.frame.b, x.first = l.helloRequest().Append(x.frame.b), true
-		l.forgetful(x, nil)
+		l.submitDetached(x, nil)
 	}
 	return nil
 }

@@ -203,7 +203,7 @@ func TestNothingProvesThatAClusterIsDown(t *testing.T) {
 			p.push(protocol.OpGoodbye, protocol.Draining, &protocol.ErrorBody{})
 			time.Sleep(5 * time.Second)
 			synctest.Wait()
-			if !s.AliveUntil().Equal(until) || s.standstill() != 0 {
+			if !s.AliveUntil().Equal(until) || s.downtime() != 0 {
 				t.Errorf("%s: the session's end has moved by %v", addr, s.AliveUntil().Sub(until))
 			}
 		})

@@ -8,15 +8,15 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// answerPatience is how long the answer to an ack or a release, or to a pop that has waited, may take before it is
-// asked for again.
-const answerPatience = 10 * time.Second
+// answerTimeout is how long a consumer waits for the answer to an ack, a release or a pop, in addition to the pop's
+// await time, before it tries again.
+const answerTimeout = 10 * time.Second
 
-// fetchBytes is how much a pop asks for at most for each message (one comes however long it is). A broker serves a
-// pop when its connection has room for as much as it asks for.
+// fetchBytes is the byte limit that a pop requests per message. The first message is delivered even if it is larger.
+// The limit is modest because the broker serves a pop only when the connection has room for all requested bytes.
 const fetchBytes = 64 << 10
 
-// emptyTooSoon: a pop that was to wait and came back with nothing before this is not repeated at once.
+// emptyTooSoon is the shortest plausible wait of a pop. If one returns empty earlier, the consumer backs off.
 const emptyTooSoon = 100 * time.Millisecond
 
 // fetch pops messages in s until s or ctx ends, and then returns nil, or until a pop is refused in a way that ends the
@@ -36,8 +36,8 @@ func (r *consumerRun) fetch(ctx context.Context, s *Session) error {
 	}()
 	defer context.AfterFunc(s.ctx, cancel)()
 	var wait backOff
-	create := r.opts.Create // for the first time only: a topic that is deleted afterwards stays so, and ends the run
-	late := false           // the pop before got no answer in time
+	create := r.opts.Create // only for the first pop, so a deleted topic ends the run
+	late := false           // the previous pop timed out
 	for {
 		p := next
 		if p == nil {
@@ -57,16 +57,16 @@ func (r *consumerRun) fetch(ctx context.Context, s *Session) error {
 		switch {
 		case err == nil && (got > 0 || p.await == 0 || time.Since(p.began) >= emptyTooSoon):
 			wait.reset()
-			r.complained, late = "", false
+			r.lastLoggedError, late = "", false
 			continue
 		case ctx.Err() != nil, s.Err() != nil:
 			return nil
 		case endsRun(err):
 			return err
 		case errors.Is(err, context.DeadlineExceeded) && (!late || p.overlaps):
-			late = true // an outage in the middle of a pop takes the time of that one
-		case err != nil && !errors.Is(err, ErrDraining): // of that the end of the connection tells
-			r.complain("cannot pop", err)
+			late = true // one timeout is expected after an outage, so it is not logged
+		case err != nil && !errors.Is(err, ErrDraining): // the link logs the shutdown itself
+			r.logRetry("cannot pop", err)
 		}
 		if next == nil && !pause(ctx, wait.next()) {
 			return nil
@@ -76,13 +76,13 @@ func (r *consumerRun) fetch(ctx context.Context, s *Session) error {
 
 // popRoom describes the pop that a run has room for.
 type popRoom struct {
-	n        int           // messages to ask for; 0: there is no room
-	await    time.Duration // how long the pop may wait at the broker
-	returns  int           // consumerRun.returns at that time
-	overlaps bool          // another pop may be sent before this one is answered
+	n          int           // how many messages to request; 0 if there is no room
+	await      time.Duration // how long the pop may wait at the broker
+	releaseSeq int           // consumerRun.releaseSeq when the room was computed
+	overlaps   bool          // another pop may be sent before this one is answered
 }
 
-// runPop is a pop of a run that was sent.
+// runPop is a pop that a run has sent.
 type runPop struct {
 	popRoom
 	pending pendingPop
@@ -94,11 +94,11 @@ type runPop struct {
 // beginPop sends a pop. A pop that gets no answer is abandoned in the end, and the next pop in its slot releases the
 // messages that were granted to it.
 func (r *consumerRun) beginPop(ctx context.Context, s *Session, room popRoom, create bool) *runPop {
-	if s.slots.unanswered() > 1 { // the pop for the other slot must follow soon
+	if s.slots.unanswered() > 1 { // send the pop for the other slot soon, to release its lost answer
 		room.await = 0
 	}
 	p := &runPop{popRoom: room, began: time.Now()}
-	p.ctx, p.cancel = context.WithTimeout(ctx, room.await+answerPatience)
+	p.ctx, p.cancel = context.WithTimeout(ctx, room.await+answerTimeout)
 	p.pending.begin(p.ctx, s, PopOptions{
 		Topic: r.k.topic, Max: room.n, MaxBytes: min(room.n*fetchBytes, protocol.MaxPopBytes),
 		Invisible: r.opts.Invisible, Await: room.await,
@@ -119,17 +119,17 @@ func (r *consumerRun) endPop(ctx context.Context, p *runPop) (int, error) {
 	}
 	n := len(batch.Deliveries)
 	r.checkOrder(ctx, p.pending.session, batch.Deliveries)
-	r.take(p.pending.session, p.popRoom, batch)
+	r.addJobs(p.pending.session, p.popRoom, batch)
 	return n, nil
 }
 
-// endsRun tells whether another attempt would end with err again, or must not be made.
+// endsRun reports whether err makes Run return, because a retry would fail again or is not allowed.
 func endsRun(err error) bool {
 	if errors.Is(err, ErrClosed) || errors.Is(err, ErrSessionFenced) {
 		return true
 	}
 	var e *StatusError
-	if !errors.As(err, &e) || !opensRun(e.Op) {
+	if !errors.As(err, &e) || !concernsWholeRun(e.Op) {
 		return false
 	}
 	switch e.Status {
@@ -140,8 +140,8 @@ func endsRun(err error) bool {
 	return false
 }
 
-// opensRun tells whether a refusal of op is about the run as a whole, and not about single messages.
-func opensRun(op protocol.Opcode) bool {
+// concernsWholeRun reports whether a refusal of op concerns the whole run rather than single messages.
+func concernsWholeRun(op protocol.Opcode) bool {
 	switch op {
 	case protocol.OpRegister, protocol.OpCreateGroup, protocol.OpPop, protocol.OpJoinTopic, protocol.OpPull:
 		return true
@@ -168,46 +168,46 @@ func (r *consumerRun) waitForRoom(ctx context.Context) popRoom {
 func (r *consumerRun) roomNow(asked int) popRoom {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.silent || r.stopping || r.taking.Load() > 0 || r.inOrder() && r.unseen > 0 {
+	if r.silent || r.stopping || r.pendingRevocations.Load() > 0 || r.inOrder() && r.numUnseenReleases > 0 {
 		return popRoom{}
 	}
-	free, buffered := r.opts.Workers-r.busy, len(r.buffer)
-	if buffered > 0 && r.byKey() { // a pop for the first worker that is free has all others wait for its answer
+	free, buffered := r.opts.Workers-r.numBusyWorkers, len(r.buffer)
+	if buffered > 0 && r.byKey() { // a pop for just one free worker would make the others wait for its answer
 		return popRoom{}
 	}
-	ahead := r.ahead(time.Now())
-	n, await := ahead, fetchAwait
-	taking := (buffered + r.batch - 1) / r.batch
-	if taking <= free {
-		n += (free - taking) * r.batch
+	prefetch := r.prefetchLimit(time.Now())
+	n, await := prefetch, fetchAwait
+	workersNeeded := (buffered + r.batch - 1) / r.batch
+	if workersNeeded <= free {
+		n += (free - workersNeeded) * r.batch
 	} else {
 		n -= buffered - free*r.batch
 	}
-	if r.opts.Prefetch == 0 && taking >= free {
-		if await = 0; r.pace.dry || n < ahead/2 {
-			return popRoom{} // looked at again when a handler returns
+	if r.opts.Prefetch == 0 && workersNeeded >= free {
+		if await = 0; r.pace.drained || n < prefetch/2 {
+			return popRoom{} // checked again when a handler returns
 		}
 	}
-	n = min(n, mostHeld-r.jobs.len-r.teller.behind()) - asked
+	n = min(n, maxJobs-r.jobs.len-r.notifier.backlog()) - asked
 	// A single worker gets the messages of a queue in order, and the broker may decide two pops in either order.
-	overlaps := r.pace.full && n >= protocol.MaxPopMessages && ahead > 0 && !r.inOrder()
+	overlaps := r.pace.full && n >= protocol.MaxPopMessages && prefetch > 0 && !r.inOrder()
 	switch {
 	case overlaps:
-		await = 0 // the answer to the following pop would lie unused while this one waits
+		await = 0 // otherwise the next pop's answer would sit unused while this one waits
 	case asked > 0:
 		return popRoom{}
 	}
-	return popRoom{n: min(n, protocol.MaxPopMessages), await: await, returns: r.returns, overlaps: overlaps}
+	return popRoom{n: min(n, protocol.MaxPopMessages), await: await, releaseSeq: r.releaseSeq, overlaps: overlaps}
 }
 
-// take makes jobs of the messages of a pop.
-func (r *consumerRun) take(s *Session, room popRoom, batch *Batch) {
+// addJobs turns the messages of a pop into buffered jobs, and wakes the workers.
+func (r *consumerRun) addJobs(s *Session, room popRoom, batch *Batch) {
 	deliveries := batch.Deliveries
 	r.stats.popped.Add(uint64(len(deliveries)))
 	now := time.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.session != s { // lost since: nobody's any more
+	if r.session != s { // the session was lost, and these leases with it
 		return
 	}
 	r.pace.popped(room.n, deliveries)
@@ -217,17 +217,17 @@ func (r *consumerRun) take(s *Session, room popRoom, batch *Batch) {
 	}
 	for _, d := range deliveries {
 		j := r.jobs.add(d)
-		j.at, d.shared = now, shared
+		j.arrivedAt, d.shared = now, shared
 		r.buffer = append(r.buffer, j)
 		r.keeper.keep(j)
 		r.ready.Signal()
 	}
-	if r.inOrder() && room.returns != r.returns { // what comes before these in their queues was given back meanwhile
-		r.returnUnseen(0, len(r.buffer))
+	if r.inOrder() && room.releaseSeq != r.releaseSeq { // earlier messages were just released, and must come first
+		r.releaseUnseen(0, len(r.buffer))
 	}
 	r.keeper.watchBuffer()
-	for _, m := range r.early {
-		go r.taken(&m)
+	for _, m := range r.earlyRevocations {
+		go r.revoke(&m)
 	}
-	r.early = nil
+	r.earlyRevocations = nil
 }

@@ -156,7 +156,7 @@ func TestTwoLostAnswersAreReportedAtOnce(t *testing.T) {
 		if !m1.PreviousLost || !m2.PreviousLost || m1.Slot == m2.Slot || m1.AwaitMs != 0 {
 			t.Errorf("the pops after the lost answers are %+v and %+v", m1, m2)
 		}
-		if took := time.Since(s.began); took > answerPatience+time.Second {
+		if took := time.Since(s.began); took > answerTimeout+time.Second {
 			t.Errorf("the lost answers were reported after %v", took)
 		}
 	})

@@ -57,7 +57,7 @@ func (c *Client) MatchFilter(ctx context.Context, group, topic string, tags ...s
 	}
 }
 
-// filterDiffers is the broker's word, unasked, that a pop asks for more than the group's filter lets through.
+// filterDiffers handles the push FILTER_DIFFERS: a pop names more tags than the group's filter allows.
 func (c *Client) filterDiffers(m protocol.FilterDiffers) {
 	c.mu.Lock()
 	s := c.sessions[m.Session]
@@ -67,7 +67,7 @@ func (c *Client) filterDiffers(m protocol.FilterDiffers) {
 	}
 	const what = "the group's tag filter is narrower than the requested one; leasemq group filter changes it"
 	if run := s.run.Load(); run != nil {
-		run.filtered.Do(func() { go run.log.Warn(what, "tags", run.opts.FilterTags) })
+		run.filterWarning.Do(func() { go run.log.Warn(what, "tags", run.opts.FilterTags) })
 		return
 	}
 	go c.link.log.Warn(what, "group", s.group, "topic", m.Topic)

@@ -34,8 +34,8 @@ const (
 	JobWaiting JobState = "waiting"
 	// JobRunning means that the message is leased.
 	JobRunning JobState = "running"
-	// JobSettled means that the message is done, or that the broker no longer knows how it ended. JobStatus.Ending tells
-	// these cases apart.
+	// JobSettled means that the message is done, or that the broker no longer knows how it ended. JobStatus.Ending
+	// tells these cases apart.
 	JobSettled JobState = "settled"
 	// JobDropped means that the message ended without an ack: it was cancelled, dropped, damaged or deleted.
 	JobDropped JobState = "dropped"

@@ -8,24 +8,23 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// frame is the bytes of one request, header first. A call holds one reference, the writer another one
-// while it writes; whoever gives up the last one returns the buffer to the pool of its size. The bytes
-// do not change between submit and the end of the call, but for the header, which is put by take when
-// no writer has the frame.
+// frame holds the bytes of one request, including its header. It is reference counted: the call holds one reference,
+// and the writer holds another during a write. Releasing the last one returns the buffer to its pool. The bytes do not
+// change between submit and the end of the call, except that take rewrites the header while no writer has the frame.
 type frame struct {
 	b    []byte
 	refs atomic.Int32
 }
 
-// Buffers are pooled in classes of 2^n bytes; longer ones are left to the collector.
+// Buffers are pooled in size classes of 2^n bytes. Larger ones are left to the garbage collector.
 const (
-	leastFrameClass = 9
-	mostFrameClass  = 21
+	minFrameClass = 9
+	maxFrameClass = 21
 )
 
-var framePools [mostFrameClass + 1]sync.Pool
+var framePools [maxFrameClass + 1]sync.Pool
 
-// newFrame makes a frame with a header and room for so many bytes in all. More may be appended.
+// newFrame returns a frame with a header and a capacity of at least room bytes. The frame can grow beyond that.
 func newFrame(op protocol.Opcode, flags protocol.Flags, room int) *frame {
 	f := emptyFrame(room)
 	f.b = protocol.BeginFrame(f.b, protocol.Header{Opcode: op, Flags: flags})
@@ -33,8 +32,8 @@ func newFrame(op protocol.Opcode, flags protocol.Flags, room int) *frame {
 }
 
 func emptyFrame(room int) *frame {
-	class := max(bits.Len(uint(max(room, 1)-1)), leastFrameClass)
-	if class > mostFrameClass {
+	class := max(bits.Len(uint(max(room, 1)-1)), minFrameClass)
+	if class > maxFrameClass {
 		f := &frame{b: make([]byte, 0, room)}
 		f.refs.Store(1)
 		return f
@@ -54,12 +53,12 @@ func (f *frame) release() {
 	if f.refs.Add(-1) > 0 {
 		return
 	}
-	if class := bits.Len(uint(cap(f.b))) - 1; class >= leastFrameClass && class <= mostFrameClass {
+	if class := bits.Len(uint(cap(f.b))) - 1; class >= minFrameClass && class <= maxFrameClass {
 		framePools[class].Put(f)
 	}
 }
 
-// copied is a frame of its own with the same bytes.
+// copied returns a new frame with the same bytes.
 func (f *frame) copied() *frame {
 	c := emptyFrame(len(f.b))
 	c.b = append(c.b, f.b...)

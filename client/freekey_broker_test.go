@@ -9,7 +9,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// The handler is told at once. The next job of its key starts when it has returned, and not when its lease would end.
+// The handler is cancelled at once. The next job of its key starts when it has returned, not when its lease would end.
 func TestRevokedJobFreesItsKeyWhenHandlerReturns(t *testing.T) {
 	for name, revoke := range map[string]func(context.Context, *client.Client, client.MessageID) error{
 		"purge": func(ctx context.Context, c *client.Client, _ client.MessageID) error {

@@ -58,8 +58,8 @@ func repairSums(b []byte) {
 	}
 }
 
-// FuzzLogin: whatever a broker answers to a log-in, it does not prove that it knows the password, and this side does
-// not compute for long.
+// FuzzLogin checks that no made-up answer to a login proves that the broker knows the password, or makes the client
+// compute for long.
 func FuzzLogin(f *testing.F) {
 	f.Add("r=abcdef,s=c2FsdHNhbHQ=,i=4096", "v=AAAA", false, true)
 	f.Add("r=abcdef,s=c2FsdHNhbHQ=,i=99999999999999999999", "", false, false)

@@ -99,8 +99,8 @@ func (c *Client) UpdateGroupWith(ctx context.Context, name string, o GroupOption
 	return c.UpdateGroup(ctx, name, rules)
 }
 
-// rules are o as the request has them: an option is the rule whose field has the same name. What is legal is checked
-// with the request.
+// rules converts o to GroupRules. Each option sets the rule with the same field name, ignoring the suffix Ms. The
+// request's Validate checks the values later.
 func (o *GroupOptions) rules(op protocol.Opcode) (r GroupRules, err error) {
 	options, fields := reflect.ValueOf(o).Elem(), reflect.TypeFor[GroupRules]()
 	for i := range protocol.Rules { // in the order of the fields

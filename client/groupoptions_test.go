@@ -62,7 +62,7 @@ func TestGroupOptions(t *testing.T) {
 	})
 }
 
-// Own times go before heartbeats by name, and these before the profile.
+// Explicit times override the Heartbeats preset, which overrides the profile.
 func TestHeartbeatsByName(t *testing.T) {
 	for _, x := range []struct {
 		o                  GroupOptions

@@ -120,8 +120,8 @@ func (e *HungError) Error() string {
 	return b.String()
 }
 
-// panicError is a panic of a handler. It is a failure whatever became of the context: it tells of the
-// handler, not of why it was to stop.
+// panicError is the error of a handler that panicked. It counts as a failure even if the handler's context was
+// cancelled, because a panic indicates a bug in the handler.
 type panicError struct {
 	value any
 	stack string
@@ -131,7 +131,7 @@ func (e *panicError) Error() string { return fmt.Sprintf("panic: %v", e.value) }
 
 var errGoexit = errors.New("the handler called runtime.Goexit")
 
-// lostBecause is the error sentinel with what is known about it.
+// lostBecause returns an error that wraps both sentinel and why, or just sentinel if why is nil.
 func lostBecause(sentinel, why error) error {
 	if why == nil {
 		return sentinel

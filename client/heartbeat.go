@@ -8,24 +8,25 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// leastBeat is the shortest time from the answer to a heartbeat to the next one, however late the answer was.
-const leastBeat = protocol.MinHeartbeatMs * time.Millisecond
+// minBeatGap is the shortest time between the answer to a heartbeat and the next heartbeat, even if the answer was
+// late.
+const minBeatGap = protocol.MinHeartbeatMs * time.Millisecond
 
-// heart sends the heartbeats of a client's sessions, by a timer that no handler can hold up. Those that beat at about
-// the same time do so together, in one write: when one is due, each goes along that has half of its interval behind it.
-// So sessions with the same interval soon have one rhythm, whenever they began.
+// heart sends the heartbeats of all sessions of a client, from a timer that handlers cannot block. When one heartbeat
+// is due, it also sends those of all sessions that are at least halfway through their interval, in the same write.
+// Sessions with the same interval thus soon become synchronized.
 //
-// A session has at most one heartbeat unanswered: one that is lost with its connection goes out again on the next, and
-// a connection that swallows it is given up by its watchdog.
+// A session has at most one unanswered heartbeat. If the connection is lost, that heartbeat is sent again on the next
+// one. If a connection drops it silently, the connection's watchdog closes the connection.
 type heart struct {
 	client *Client
 
 	mu    sync.Mutex
 	timer *time.Timer
-	at    time.Time // when it runs; zero: it does not
+	at    time.Time // when timer fires; zero if it is not running
 }
 
-// beatBy has the heart look at the sessions at a moment, or before.
+// beatBy ensures that the timer fires no later than at.
 func (h *heart) beatBy(at time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -61,7 +62,7 @@ func (h *heart) beat() {
 	}
 }
 
-// stop ends the timer. All sessions are over, so a beat that has begun finds nothing to do.
+// stop stops the timer. All sessions have ended, so a concurrent beat has nothing to do.
 func (h *heart) stop() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -70,7 +71,8 @@ func (h *heart) stop() {
 	}
 }
 
-// beat is a heartbeat to be submitted, or when the next one is due; neither while one is unanswered.
+// beat returns a heartbeat to submit, or else the time when the next one is due. It returns neither if the session has
+// ended or has an unanswered heartbeat.
 func (s *Session) beat(now time.Time) (x *call, due time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -81,27 +83,27 @@ func (s *Session) beat(now time.Time) (x *call, due time.Time) {
 		return nil, s.mustBeat
 	}
 	x = s.newHeartbeat()
-	x.notify = func(x *call) { s.beaten(x, now) }
+	x.notify = func(x *call) { s.afterBeat(x, now) }
 	s.beating = x
 	return x, time.Time{}
 }
 
-// beaten notes what became of the heartbeat that began at a moment.
-func (s *Session) beaten(x *call, began time.Time) {
+// afterBeat handles the result of the periodic heartbeat that began at the given time, and schedules the next one.
+func (s *Session) afterBeat(x *call, began time.Time) {
 	s.mu.Lock()
 	s.beating = nil
-	s.nextBeat(began, time.Now().Add(leastBeat))
+	s.nextBeat(began, time.Now().Add(minBeatGap))
 	due := s.mustBeat
 	s.mu.Unlock()
 	s.heartbeatOver(x, x.err)
 	if s.Err() == nil {
-		s.tellProgress()
+		s.sendProgress()
 		s.reportStalled()
 		s.client.heart.beatBy(due)
 	}
 }
 
-// nextBeat sets the time of the heartbeat after one that began at a moment. The caller holds mu.
+// nextBeat schedules the heartbeat after one that began at the given time, but not before soonest. The caller holds mu.
 func (s *Session) nextBeat(began, soonest time.Time) {
 	s.mayBeat, s.mustBeat = began.Add(s.interval/2), began.Add(s.interval)
 	if s.mayBeat.Before(soonest) {
@@ -112,21 +114,21 @@ func (s *Session) nextBeat(began, soonest time.Time) {
 	}
 }
 
-// newHeartbeat makes a heartbeat. The caller holds mu.
+// newHeartbeat returns a HEARTBEAT call. The caller holds mu.
 func (s *Session) newHeartbeat() *call {
-	request := s.vitals()
-	x := s.client.link.newCall(protocol.OpHeartbeat, 0, 1<<leastFrameClass)
+	request := s.heartbeatRequest()
+	x := s.client.link.newCall(protocol.OpHeartbeat, 0, 1<<minFrameClass)
 	x.frame.b = request.Append(x.frame.b)
 	x.answer = new(protocol.HeartbeatAnswer)
 	return x
 }
 
-// heartbeatOver notes what became of a heartbeat, and frees it.
+// heartbeatOver updates the session from the result of a heartbeat, and frees the call.
 func (s *Session) heartbeatOver(x *call, err error) {
 	sentAt, answer := x.sentAt, x.answer.(*protocol.HeartbeatAnswer)
 	s.client.link.free(x)
 	if err != nil {
-		s.heard(err)
+		s.endIfLost(err)
 		return
 	}
 	s.mu.Lock()
@@ -134,13 +136,13 @@ func (s *Session) heartbeatOver(x *call, err error) {
 	if sentAt.After(s.aliveAt) {
 		s.aliveAt = sentAt
 	}
-	if sentAt.After(s.cutAt) {
-		s.cutAt = time.Time{}
+	if sentAt.After(s.disconnectedAt) {
+		s.disconnectedAt = time.Time{}
 	}
-	// It is lower after a power loss of the broker, and when a backup was restored. 0 says nothing.
+	// The version can decrease after a power loss or a restored backup. 0 means that it is unknown.
 	if v := answer.GroupVersion; v != 0 && v != s.groupVersion {
 		s.groupVersion = v
-		s.signalShared()
+		s.signalQueuesChanged()
 	}
 	s.leasesLost = answer.LeasesLost
 	s.stalls.after = milliseconds(answer.StalledMs)
@@ -151,29 +153,30 @@ func (s *Session) heartbeatOver(x *call, err error) {
 	}
 }
 
-// moved notes that the work of the session has got on: a message was finished, or a handler has asked for something.
-func (s *Session) moved() {
+// markProgress records that the session has made progress: it has acked a message, or a handler has changed a lease.
+func (s *Session) markProgress() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.progressAt = time.Now()
 }
 
-// takes notes messages that arrived at a time. Who has some does not get on by taking more. The caller holds s.mu.
-func (s *Session) takes(n int, at time.Time) {
-	if s.held == 0 {
+// addLeases counts n messages that arrived at the given time. Their arrival counts as progress only if the session held
+// no others. The caller holds s.mu.
+func (s *Session) addLeases(n int, at time.Time) {
+	if s.numLeases == 0 {
 		s.progressAt = at
 	}
-	s.held += n
+	s.numLeases += n
 }
 
-// vitals is what a heartbeat says. The caller holds mu.
-func (s *Session) vitals() protocol.HeartbeatRequest {
+// heartbeatRequest returns the body of a heartbeat. The caller holds mu.
+func (s *Session) heartbeatRequest() protocol.HeartbeatRequest {
 	now := time.Now()
 	h := protocol.HeartbeatRequest{
 		Session: s.id, GroupVersion: s.groupVersion,
-		Held: uint32(s.held), Timestamp: uint64(now.UnixMilli()),
+		Held: uint32(s.numLeases), Timestamp: uint64(now.UnixMilli()),
 	}
-	if s.joint { // other processes pop and ack too: the broker looks up whether the session holds anything
+	if s.isShared { // other processes pop and ack too, so let the broker check what the session holds
 		h.Held = 1
 	}
 	if h.Held > 0 {
@@ -189,7 +192,7 @@ func (s *Session) vitals() protocol.HeartbeatRequest {
 	return h
 }
 
-// sessionOver tells whether err says that the session it is about has ended.
+// sessionOver reports whether err means that the broker has ended the session.
 func sessionOver(err error) bool {
 	return errors.Is(err, ErrSessionNotFound) || errors.Is(err, ErrSessionFenced)
 }

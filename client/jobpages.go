@@ -19,13 +19,13 @@ type jobPages struct {
 	c       *Client
 	op      protocol.Opcode // LIST_DEAD or LIST_OPEN
 	q       DeadQuery
-	text    string // q.Error in small letters
+	text    string // q.Error in lower case
 	illegal error
 	request protocol.ListOpenRequest // LIST_DEAD sends only its Page
 	dead    uint64                   // the total of the last answer to LIST_DEAD
 	sub     uint32                   // the subscription of the last answer to LIST_OPEN
 	begun   bool
-	sought  bool // the next row is at the place of the message that is asked for, or behind it
+	sought  bool // the next page starts at the position of the requested message
 	over    bool
 }
 
@@ -68,7 +68,7 @@ func (p *jobPages) all(ctx context.Context) iter.Seq2[*listedJob, error] {
 	}
 }
 
-// next is the next page. It may have no jobs while others follow.
+// next returns the matching jobs of the next page. It may return none although more pages follow.
 func (p *jobPages) next(ctx context.Context) ([]listedJob, error) {
 	ask := p.ask
 	if !p.begun && p.q.ID != (MessageID{}) {
@@ -124,7 +124,7 @@ func (p *jobPages) seek(ctx context.Context) (*protocol.ListOpenAnswer, error) {
 	return p.ask(ctx)
 }
 
-// ask makes the request. The answer points into memory of its own.
+// ask requests the current page. The answer does not share memory with later answers.
 func (p *jobPages) ask(ctx context.Context) (*protocol.ListOpenAnswer, error) {
 	if err := cmp.Or(p.illegal, p.request.Validate()); err != nil {
 		return nil, refused(p.op, err)
@@ -134,10 +134,10 @@ func (p *jobPages) ask(ctx context.Context) (*protocol.ListOpenAnswer, error) {
 	p.request.Page.Bodies = p.q.Messages
 	answer := new(protocol.ListOpenAnswer)
 	if p.op == protocol.OpListOpen {
-		return answer, p.c.link.whole(ctx, p.op, &p.request, answer)
+		return answer, p.c.link.roundTripAliased(ctx, p.op, &p.request, answer)
 	}
 	var dead protocol.ListDeadAnswer
-	if err := p.c.link.whole(ctx, p.op, &p.request.Page, &dead); err != nil {
+	if err := p.c.link.roundTripAliased(ctx, p.op, &p.request.Page, &dead); err != nil {
 		return nil, err
 	}
 	p.dead, answer.More, answer.Next = dead.Dead, dead.More, dead.Next
@@ -148,12 +148,12 @@ func (p *jobPages) ask(ctx context.Context) (*protocol.ListOpenAnswer, error) {
 	return answer, nil
 }
 
-// within is ctx for one request.
+// within returns the context for one request, limited by AnswerWithin.
 func (q *DeadQuery) within(ctx context.Context) (context.Context, context.CancelFunc) {
 	return answerWithin(ctx, q.AnswerWithin)
 }
 
-// answerWithin limits the time of one request; 0: it has no limit.
+// answerWithin returns ctx with the timeout within, or unchanged if within is 0.
 func answerWithin(ctx context.Context, within time.Duration) (context.Context, context.CancelFunc) {
 	if within <= 0 {
 		return ctx, func() {}

@@ -15,7 +15,7 @@ func (l *jobList) add(d *Delivery) *job {
 	} else {
 		j = new(job)
 	}
-	j.d, j.held, j.moment.job, j.older = d, d, j, l.last
+	j.d, j.lease, j.alarm.job, j.older = d, d, j, l.last
 	if l.last == nil {
 		l.first = j
 	} else {
@@ -57,7 +57,7 @@ func (l *jobList) all(yield func(*job) bool) {
 // the ack in s. All other jobs are left to the garbage collector, because a renewal, a registration or
 // Delivery.Outcome may still need them. The caller holds r.mu, and must not use j afterwards.
 func (r *consumerRun) recycle(j *job, s *Session) {
-	if j.outcome.kind != OutcomeAcked || j.renewing || j.lost != nil || j.held != j.d || s != r.session {
+	if j.outcome.kind != OutcomeAcked || j.renewing || j.lost != nil || j.lease != j.d || s != r.session {
 		return
 	}
 	j.d.job = nil

@@ -23,20 +23,20 @@ func deadLetters(t *testing.T, c *client.Client) (list []*client.DeadLetter) {
 	return list
 }
 
-// A rejected message is a dead letter at once, with its reason, and nobody gets it before it is retried.
+// A rejected message becomes a dead letter at once, with its reason, and is not delivered until it is retried.
 func TestARejectedJobIsADeadLetter(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
 		c, _ := h.process()
 		defer c.Close()
 		h.send(c, "jobs", 2)
-		attempts, mended := 0, false // the only handler's, and read while it waits
+		attempts, repaired := 0, false // the only handler's, and read while it waits
 		r := start(c, client.ConsumerOptions{}, func(_ context.Context, d *client.Delivery) error {
 			body, err := d.Body()
 			if err != nil {
 				return err
 			}
 			attempts++
-			if string(body) == "0" && !mended {
+			if string(body) == "0" && !repaired {
 				return fmt.Errorf("order 7:\n%w", client.ErrReject("no such account"))
 			}
 			return nil
@@ -53,7 +53,7 @@ func TestARejectedJobIsADeadLetter(t *testing.T) {
 		if got := r.Stats(); got.Rejected != 1 || got.Acked != 1 || got.Failed != 0 {
 			t.Errorf("got %+v", got)
 		}
-		mended = true
+		repaired = true
 		if _, err := c.RetryDead(t.Context(), "group", client.DeadQuery{}, client.DeadOptions{}); err != nil {
 			t.Fatal(err)
 		}

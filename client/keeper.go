@@ -9,48 +9,48 @@ import (
 	"time"
 )
 
-// keeper is the goroutine that watches the clock: renewals, ends of leases, handlers without progress, and the
-// moment until which the session is alive. It ends contexts and starts renewals, and waits for nothing but the
-// next moment: whatever the network does, no handler keeps its context beyond its lease.
+// keeper is the goroutine that watches a run's deadlines: renewals, lease expiry, handlers without progress, and the
+// session's AliveUntil. It cancels handlers and starts renewals, but never waits for the network. A handler is
+// therefore cancelled when its lease ends, whatever the state of the connection.
 //
-// Some moments move on while they are waited for (the session's with every heartbeat, a handler's with its
-// progress). They stay in the heap where they are, and are looked at again when they are reached.
+// Some deadlines move while the keeper waits: the session's with each heartbeat, and a handler's with its progress.
+// Their alarms are not updated each time. The keeper checks the current deadline when the alarm fires.
 type keeper struct {
 	r    *consumerRun
-	kick chan struct{} // room for one: the first moment is another one
+	kick chan struct{} // signals that the earliest alarm has changed
 
 	// Guarded by consumerRun.mu.
-	moments moments
-	alive   moment // of the session
-	stale   moment // when the oldest message that was taken ahead has waited for too long
+	alarms alarmHeap
+	alive  alarm // fires at the session's AliveUntil
+	stale  alarm // fires when prefetched messages may have to be released
 }
 
-// stallGrace is how long a handler that has stalled gets to return before what renewals have given it is taken back.
+// stallGrace is how long a stalled handler has to return before its renewed leases are shortened.
 const stallGrace = time.Second
 
-// moment is when something of one job, of one work, or, if neither is set, of the whole run is due.
-type moment struct {
+// alarm is a time at which the keeper must check a job, a handler call, or, if both are nil, the run as a whole.
+type alarm struct {
 	at    time.Time
-	index int // in the heap; 0: not in it
+	index int // the index in alarmHeap; 0 if the alarm is not set
 	job   *job
 	work  *work
 }
 
-// moments is a heap; the first element is not used, so that the zero moment is not in it.
-type moments []*moment
+// alarmHeap is a min-heap of alarms. Element 0 is unused, so that a zero alarm counts as not set.
+type alarmHeap []*alarm
 
-func (m moments) Len() int           { return len(m) - 1 }
-func (m moments) Less(i, j int) bool { return m[i+1].at.Before(m[j+1].at) }
-func (m moments) Swap(i, j int) {
+func (m alarmHeap) Len() int           { return len(m) - 1 }
+func (m alarmHeap) Less(i, j int) bool { return m[i+1].at.Before(m[j+1].at) }
+func (m alarmHeap) Swap(i, j int) {
 	i, j = i+1, j+1
 	m[i], m[j] = m[j], m[i]
 	m[i].index, m[j].index = i, j
 }
-func (m *moments) Push(x any) {
-	x.(*moment).index = len(*m)
-	*m = append(*m, x.(*moment))
+func (m *alarmHeap) Push(x any) {
+	x.(*alarm).index = len(*m)
+	*m = append(*m, x.(*alarm))
 }
-func (m *moments) Pop() any {
+func (m *alarmHeap) Pop() any {
 	last := len(*m) - 1
 	x := (*m)[last]
 	(*m)[last] = nil
@@ -60,58 +60,59 @@ func (m *moments) Pop() any {
 }
 
 func (k *keeper) init(r *consumerRun) {
-	k.r, k.kick, k.moments = r, make(chan struct{}, 1), make(moments, 1)
+	k.r, k.kick, k.alarms = r, make(chan struct{}, 1), make(alarmHeap, 1)
 }
 
-// set has m looked at at the time given. The caller holds r.mu.
-func (k *keeper) set(m *moment, at time.Time) {
+// set schedules or reschedules m. The caller holds r.mu.
+func (k *keeper) set(m *alarm, at time.Time) {
 	m.at = at
 	if m.index > 0 {
-		heap.Fix(&k.moments, m.index-1)
+		heap.Fix(&k.alarms, m.index-1)
 	} else {
-		heap.Push(&k.moments, m)
+		heap.Push(&k.alarms, m)
 	}
 	if m.index == 1 {
-		k.look()
+		k.wake()
 	}
 }
 
-// look has the goroutine look at what is new.
-func (k *keeper) look() {
+// wake makes the keeper recompute its timer and the session that it watches.
+func (k *keeper) wake() {
 	select {
 	case k.kick <- struct{}{}:
 	default:
 	}
 }
 
-// drop takes m out. The caller holds r.mu.
-func (k *keeper) drop(m *moment) {
+// drop removes m from the heap, if it is set. The caller holds r.mu.
+func (k *keeper) drop(m *alarm) {
 	if m.index > 0 {
-		heap.Remove(&k.moments, m.index-1)
+		heap.Remove(&k.alarms, m.index-1)
 	}
 }
 
-// clear takes all moments out. The caller holds r.mu.
+// clear removes all alarms. The caller holds r.mu.
 func (k *keeper) clear() {
-	for _, m := range k.moments[1:] {
+	for _, m := range k.alarms[1:] {
 		m.index = 0
 	}
-	clear(k.moments)
-	k.moments = k.moments[:1]
-	k.look()
+	clear(k.alarms)
+	k.alarms = k.alarms[:1]
+	k.wake()
 }
 
-// watch begins with a new session. The caller holds r.mu.
+// watch starts watching a new session. The caller holds r.mu.
 func (k *keeper) watch(s *Session) {
 	k.set(&k.alive, s.AliveUntil())
-	k.look()
+	k.wake()
 }
 
-// keep begins with a new lease of j. The caller holds r.mu.
+// keep starts watching the new or renewed lease of j. If the lease is renewable, it plans the next renewal after a
+// third of its length. The caller holds r.mu.
 func (k *keeper) keep(j *job) {
-	t := j.held.terms()
+	t := j.lease.terms()
 	if j.granted.since.IsZero() {
-		j.granted = t.grant(j.held.session.standstill())
+		j.granted = t.grant(j.lease.session.downtime())
 	}
 	j.renewAt = time.Time{}
 	if k.r.renewable(j, &t) {
@@ -120,13 +121,13 @@ func (k *keeper) keep(j *job) {
 	k.setJob(j, t.deadline)
 }
 
-// setJob has j looked at at its next renewal, or when its lease ends or cannot last long enough.
+// setJob sets the alarm of j to the earlier of its next renewal and limitAt.
 func (k *keeper) setJob(j *job, deadline time.Time) {
 	at := j.limitAt(deadline)
 	if !j.renewAt.IsZero() && j.renewAt.Before(at) {
 		at = j.renewAt
 	}
-	k.set(&j.moment, at)
+	k.set(&j.alarm, at)
 }
 
 func (k *keeper) run() {
@@ -136,7 +137,7 @@ func (k *keeper) run() {
 		s, silent := k.act(timer)
 		var lost, answered, restarted, cut <-chan struct{}
 		if s != nil {
-			lost, restarted, cut = s.Lost(), s.restarted, s.cut
+			lost, restarted, cut = s.Lost(), s.restarted, s.disconnected
 			if silent {
 				answered = s.answered
 			}
@@ -147,58 +148,59 @@ func (k *keeper) run() {
 		case <-lost:
 			k.r.lose(s)
 		case <-answered:
-			k.r.heardOf(s)
+			k.r.resume(s)
 		case <-cut:
-			k.r.cutOff(s)
+			k.r.disconnected(s)
 		case <-restarted:
-			k.r.proveLeases(s)
-		case <-k.r.renewing.Done():
+			k.r.confirmLeases(s)
+		case <-k.r.keeperCtx.Done():
 			return
 		}
 	}
 }
 
-// dueList is what was found to be done once r.mu is not held.
+// dueList collects actions that must run after r.mu is released.
 type dueList struct {
-	over  []cancellation
-	renew []renewal
-	notes []func() // log lines
+	cancellations []cancellation
+	renew         []renewal
+	logs          []func() // functions that write log lines
 }
 
-// carryOut ends contexts first. Log lines may be held up by whoever reads them, and are nobody's to wait for.
-func (l *dueList) carryOut(r *consumerRun) {
-	carryOut(l.over)
-	if len(l.notes) > 0 {
-		r.notes.Go(func() {
-			for _, note := range l.notes {
+// run cancels the handlers, and then logs in the background, because logging may block. The caller starts the renewals.
+func (l *dueList) run(r *consumerRun) {
+	cancelAll(l.cancellations)
+	if len(l.logs) > 0 {
+		r.logWriters.Go(func() {
+			for _, note := range l.logs {
 				note()
 			}
 		})
 	}
 }
 
-// act does what is due, sets the timer to the next moment, and returns the session to be watched.
+// act handles the alarms that are due and resets timer to the next one. It returns the current session, and whether its
+// heartbeats are overdue.
 func (k *keeper) act(timer *time.Timer) (s *Session, silent bool) {
 	now := time.Now()
 	var due dueList
 	k.r.mu.Lock()
-	for len(k.moments) > 1 && !k.moments[1].at.After(now) {
-		k.due(k.moments[1], now, &due)
+	for len(k.alarms) > 1 && !k.alarms[1].at.After(now) {
+		k.due(k.alarms[1], now, &due)
 	}
 	wait := time.Hour
-	if len(k.moments) > 1 {
-		wait = k.moments[1].at.Sub(now)
+	if len(k.alarms) > 1 {
+		wait = k.alarms[1].at.Sub(now)
 	}
 	s, silent = k.r.session, k.r.silent
 	k.r.mu.Unlock()
 	timer.Reset(wait)
-	due.carryOut(k.r)
+	due.run(k.r)
 	k.r.renewAll(due.renew, now)
 	return s, silent
 }
 
-// due looks at a moment that is reached. It moves it on, or drops it.
-func (k *keeper) due(m *moment, now time.Time, due *dueList) {
+// due handles an alarm that has fired. It always reschedules or drops the alarm.
+func (k *keeper) due(m *alarm, now time.Time, due *dueList) {
 	switch {
 	case m.job != nil:
 		k.jobDue(m.job, now, due)
@@ -213,15 +215,15 @@ func (k *keeper) due(m *moment, now time.Time, due *dueList) {
 
 func (k *keeper) jobDue(j *job, now time.Time, due *dueList) {
 	r := k.r
-	deadline, _ := j.held.leaseTimes()
+	deadline, _ := j.lease.leaseTimes()
 	if !now.Before(deadline) {
-		if r.goesOn(j) {
+		if r.continuesPastDeadline(j) {
 			k.ask(j, now, due)
 			return
 		}
-		k.drop(&j.moment)
+		k.drop(&j.alarm)
 		why := lateBy(now, deadline)
-		if j.state == jobRunning && j.final() && !j.work.cancelled { // limitAt was missed, but the cause is the same
+		if j.state == jobRunning && j.final() && !j.work.cancelled { // the keeper missed limitAt; report the same cause
 			why = r.limitOf(j)
 		}
 		r.leaseOver(j, why, due)
@@ -236,12 +238,12 @@ func (k *keeper) jobDue(j *job, now time.Time, due *dueList) {
 	}
 	switch {
 	case now.Before(j.limitAt(deadline)):
-	case r.goesOn(j):
-		k.set(&j.moment, deadline)
+	case r.continuesPastDeadline(j):
+		k.set(&j.alarm, deadline)
 		return
 	default:
 		if r.limitReached(j, due); j.state == jobFinished {
-			k.drop(&j.moment)
+			k.drop(&j.alarm)
 			return
 		}
 	}
@@ -252,38 +254,39 @@ func lateBy(now, deadline time.Time) error {
 	return fmt.Errorf("it ended %v ago by the local clock", now.Sub(deadline))
 }
 
-// leaseOver ends what is done with a job whose lease is over. The caller holds r.mu.
+// leaseOver handles a job whose lease has ended. It removes a buffered job, and cancels the handler of a running one.
+// The caller holds r.mu.
 func (r *consumerRun) leaseOver(j *job, why error, due *dueList) {
 	j.renewAt = time.Time{}
 	switch j.state {
 	case jobBuffered:
 		r.stats.leasesLost.Add(1)
-		if j.lost != nil { // so the broker says
+		if j.lost != nil { // the broker has confirmed the end
 			i := slices.Index(r.buffer, j)
 			r.buffer = slices.Delete(r.buffer, i, i+1)
-			j.held.forget()
-			r.tell(j, why)
+			j.lease.forget()
+			r.complete(j, why)
 			return
 		}
-		// The broker may have it leased for longer than this side knows: by a renewal whose answer did not come.
-		r.returnOne(j)
+		// Release it, because a renewal whose answer was lost may have extended the lease at the broker.
+		r.releaseBuffered(j)
 	case jobRunning:
 		r.stats.leasesLost.Add(1)
 		what, cause := "a handler is cancelled: its lease has ended", why
 		if j.work.cancelled {
 			what = "a handler is still running after its lease has ended: the message will be redelivered"
-			if cancelled := j.work.ctx.why(); errors.Is(cancelled, ErrRenewLimit) { // the rule that it ran into
+			if cancelled := j.work.ctx.why(); errors.Is(cancelled, ErrRenewLimit) { // name the limit that it reached
 				cause = cancelled
 			}
 		}
 		r.reports.add(slog.LevelWarn, what, j.d, cause.Error(), "")
-		due.over = r.cancel(due.over, j.work, lostBecause(ErrLeaseLost, why))
+		due.cancellations = r.cancel(due.cancellations, j.work, lostBecause(ErrLeaseLost, why))
 	}
 }
 
 func (k *keeper) workDue(w *work, now time.Time, due *dueList) {
 	if w.stalled {
-		k.drop(&w.moment)
+		k.drop(&w.alarm)
 		for _, j := range w.jobs {
 			if x, ok := k.r.shortening(j, now); ok {
 				j.renewing = true
@@ -294,17 +297,17 @@ func (k *keeper) workDue(w *work, now time.Time, due *dueList) {
 	}
 	at, note := w.progress()
 	if end := at.Add(k.r.opts.ProgressTimeout); now.Before(end) {
-		k.set(&w.moment, end)
+		k.set(&w.alarm, end)
 		return
 	}
-	k.set(&w.moment, now.Add(stallGrace))
+	k.set(&w.alarm, now.Add(stallGrace))
 	why := stalledFor(now.Sub(at), note)
 	if !w.cancelled {
 		k.r.stats.stalled.Add(1)
 		k.r.reports.add(slog.LevelWarn, stalledHandlerText, w.jobs[0].d, why.Error(), "")
 	}
 	w.stalled = true
-	due.over = k.r.cancel(due.over, w, why)
+	due.cancellations = k.r.cancel(due.cancellations, w, why)
 	for _, j := range w.jobs {
 		j.renewAt = time.Time{}
 	}

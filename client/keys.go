@@ -33,7 +33,8 @@ func (c *Client) SetKeyLimit(ctx context.Context, group, key string, limit KeyLi
 		return invalid(protocol.OpSetKeyLimit,
 			"the limits of %d leased messages and %d per second are out of range", limit.Running, limit.PerSecond)
 	}
-	r := &protocol.SetKeyLimitRequest{Running: uint32(limit.Running), PerSecond: uint32(limit.PerSecond), Group: group, Key: key} // -1 is UnlimitedPerKey
+	// The conversion turns NoKeyLimit into UnlimitedPerKey.
+	r := &protocol.SetKeyLimitRequest{Running: uint32(limit.Running), PerSecond: uint32(limit.PerSecond), Group: group, Key: key}
 	return c.admin(ctx, protocol.OpSetKeyLimit, r.Validate(), r, nil)
 }
 
@@ -69,7 +70,7 @@ func keyLimit(n uint32) int {
 	return int(n)
 }
 
-// groupByKey is the broker's word, unasked, that the group of a session has got order, or limits, by key.
+// groupByKey handles the push GROUP_BY_KEY: a session's group now orders or limits messages by key.
 func (c *Client) groupByKey(m protocol.GroupByKey) {
 	c.mu.Lock()
 	s := c.sessions[m.Session]

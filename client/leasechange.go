@@ -67,8 +67,8 @@ func (c *Client) changeLease(ctx context.Context, id MessageID, r *protocol.Chan
 	}, nil
 }
 
-// placeOfLease puts the place of a message into r. Where the broker cannot tell it, the leases of the group are looked
-// through.
+// placeOfLease sets the topic, queue and offset of the message in r. If FindMessage exceeds the broker's search limit,
+// it searches the group's leases instead.
 func (c *Client) placeOfLease(ctx context.Context, id MessageID, r *protocol.ChangeLeaseRequest) error {
 	m, err := c.FindMessage(ctx, id)
 	if e, ok := errors.AsType[*StatusError](err); ok && e.Status == protocol.LimitExceeded {
@@ -96,7 +96,7 @@ func (c *Client) placeOfLease(ctx context.Context, id MessageID, r *protocol.Cha
 	return nil
 }
 
-// leaseChanged is the broker's word, unasked, that somebody else has changed a lease of a session.
+// leaseChanged handles the push LEASE_CHANGED: an operator or the broker has released or extended a session's lease.
 func (c *Client) leaseChanged(m protocol.LeaseChanged) {
 	at := time.Now()
 	c.mu.Lock()
@@ -109,10 +109,10 @@ func (c *Client) leaseChanged(m protocol.LeaseChanged) {
 	switch {
 	case run == nil:
 	case m.ExtendMs == 0:
-		run.taking.Add(1) // before the next pop is thought of
+		run.pendingRevocations.Add(1) // blocks pops until the release has been processed
 		go func() {
-			run.taken(&takenLease{protocol.Cancelled{Session: m.Session, Token: m.Token, Queue: m.Queue, Offset: m.Offset, Topic: m.Topic}, ErrReleased})
-			run.taking.Add(-1)
+			run.revoke(&revocation{protocol.Cancelled{Session: m.Session, Token: m.Token, Queue: m.Queue, Offset: m.Offset, Topic: m.Topic}, ErrReleased})
+			run.pendingRevocations.Add(-1)
 			run.signalRoom()
 		}()
 	default:
@@ -120,36 +120,35 @@ func (c *Client) leaseChanged(m protocol.LeaseChanged) {
 	}
 }
 
-// extended has the work on a message go on for longer, since somebody has extended its lease. at is when that was
-// heard.
+// extended moves the deadline of a job whose lease an operator has extended. at is when the push arrived.
 func (r *consumerRun) extended(m *protocol.LeaseChanged, at time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	j := r.jobOf(&protocol.Cancelled{Token: m.Token, Queue: m.Queue, Offset: m.Offset, Topic: m.Topic})
-	if j == nil || j.told || j.lost != nil || j.state == jobFinished {
+	if j == nil || j.completed || j.lost != nil || j.state == jobFinished {
 		return
 	}
-	if deadline, ok := j.held.extended(m, at); ok {
+	if deadline, ok := j.lease.extended(m, at); ok {
 		r.keeper.setJob(j, deadline)
 	}
 }
 
-// extended moves the deadline of d. It is false when d was changed since, or is being changed: the answer to that tells
-// how long the lease lasts.
+// extended moves the deadline of d. It returns false if the lease has ended, or if the client has changed it since or
+// has a change with an unknown outcome. The answer to that change then determines the deadline.
 func (d *Delivery) extended(m *protocol.LeaseChanged, at time.Time) (deadline time.Time, ok bool) {
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
 	if d.over || d.open != nil || d.ordinal != m.Ordinal {
 		return deadline, false
 	}
-	still := d.session.standstill()
+	downtime := d.session.downtime()
 	by := d.deadline.Add(milliseconds(m.ExtendMs))
-	if latest := at.Add(time.Duration(m.LeftMs)*time.Millisecond - still); latest.Before(by) {
+	if latest := at.Add(time.Duration(m.LeftMs)*time.Millisecond - downtime); latest.Before(by) {
 		by = latest
 	}
 	if by.After(d.deadline) {
 		d.lease += by.Sub(d.deadline)
 		d.deadline = by
 	}
-	return d.deadline.Add(still), true
+	return d.deadline.Add(downtime), true
 }

@@ -119,7 +119,7 @@ func (c *Client) CountLeases(ctx context.Context, group, topic string) (uint64, 
 	return answer.Leases, err
 }
 
-// leaseOrders are the orders of leases. Those that are equal stay in their places.
+// leaseOrders holds the comparison function of each LeaseOrder. Equal leases keep their order by position.
 var leaseOrders = map[LeaseOrder]func(a, b *protocol.Lease) int{
 	LeasesByPlace:     nil,
 	LeasesByRemaining: func(a, b *protocol.Lease) int { return cmp.Compare(a.LeftMs, b.LeftMs) },
@@ -135,7 +135,7 @@ func (c *Client) askLeases(ctx context.Context, request *protocol.ListLeasesRequ
 	return answer, c.admin(ctx, protocol.OpListLeases, request.Validate(), request, answer)
 }
 
-// leaseRow is a row of a page, with what the end of the page says about it.
+// leaseRow is a row of a page, together with its flag from the page's list of suspects.
 type leaseRow struct {
 	*protocol.Lease
 	suspect bool
@@ -145,7 +145,7 @@ func leaseRowAt(page *protocol.ListLeasesAnswer, i int) leaseRow {
 	return leaseRow{&page.Rows[i], slices.Contains(page.Suspects, uint16(i))}
 }
 
-// leaseRows goes through the pages of a list.
+// leaseRows yields the rows of all pages.
 func (c *Client) leaseRows(ctx context.Context, request protocol.ListLeasesRequest, within time.Duration) iter.Seq2[leaseRow, error] {
 	return func(yield func(leaseRow, error) bool) {
 		for more := true; more; {
@@ -164,7 +164,7 @@ func (c *Client) leaseRows(ctx context.Context, request protocol.ListLeasesReque
 	}
 }
 
-// firstLeases are the first most leases by compare. It looks at the numbers of all.
+// firstLeases returns the first most leases in the order of compare. It ranks all leases, using brief rows.
 func (c *Client) firstLeases(
 	ctx context.Context, request protocol.ListLeasesRequest, within time.Duration, most int, compare func(a, b *protocol.Lease) int,
 ) ([]*protocol.Lease, error) {
@@ -186,7 +186,7 @@ func (c *Client) firstLeases(
 	return first, nil
 }
 
-// eachOf reads the leases of a list one by one.
+// eachOf fetches and yields the full row of each lease in list, and skips leases that have ended.
 func (c *Client) eachOf(
 	ctx context.Context, request protocol.ListLeasesRequest, within time.Duration, list []*protocol.Lease, yield func(*Lease, error) bool,
 ) {

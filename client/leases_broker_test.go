@@ -35,8 +35,8 @@ func stuck(t *testing.T, c *client.Client, id client.MessageID, o client.Consume
 	return cause, settled, ended
 }
 
-// TestReleasedHandler: somebody else gets the message at once; who held it is told within a second, and its ack is
-// refused.
+// After ReleaseLease, another worker gets the message at once. The former holder is cancelled within a second, and its
+// ack is refused.
 func TestReleasedHandler(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
 		c, _ := h.process()
@@ -89,8 +89,7 @@ func TestReleasedHandler(t *testing.T) {
 	})
 }
 
-// TestExtendedHandler: a handler whose lease cannot be renewed goes on for as long as somebody has extended it, and no
-// longer.
+// A handler whose lease cannot be renewed runs for as long as an operator has extended the lease, and no longer.
 func TestExtendedHandler(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
 		c, _ := h.process()

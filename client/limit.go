@@ -8,26 +8,26 @@ import (
 	"time"
 )
 
-// The rules of a group limit how long a lease can last, by the number of its renewals or in all. A job that needs
-// longer would be cancelled and begin again for ever. So its context ends a little before its lease does, for its
-// failure still to be counted. And a message that has waited for a worker for half of the time that its lease can last
-// is given back: the rest may be too short for the job, and the next lease is a whole one.
+// A group's rules can limit the number of renewals and the total time of a lease. A job that needs longer would be
+// cancelled and restarted forever. Its handler is therefore cancelled shortly before the lease ends, while its failure
+// can still be counted. A prefetched message is released once it has waited half of its maximum lease time, because the
+// rest may be too short for the job, and the next lease will have the full time.
 
-// lastWord is how long before the end of a lease that cannot be extended its handler is cancelled, but no more than a
-// tenth of what the lease lasts in all.
-const lastWord = time.Second / 2
+// cancelMargin is how long before the end of a final lease its handler is cancelled. For short leases, the margin is a
+// tenth of the total lease time instead.
+const cancelMargin = time.Second / 2
 
-// limitError is why a lease cannot be extended, as the cause of a handler's context.
+// limitError is the cause of a handler's cancellation when its lease cannot be extended. rule describes the limit.
 type limitError struct{ rule string }
 
 func (e *limitError) Error() string {
 	return "leasemq: the job takes longer than its lease can last: " + e.rule
 }
 
-// Is makes it a lost lease for handlers, and one that counts as a failure.
+// Is matches ErrLeaseLost, and also ErrRenewLimit, which marks the cancellation as a failure.
 func (e *limitError) Is(target error) bool { return target == ErrLeaseLost || target == ErrRenewLimit }
 
-// withReason is what a handler that was cancelled by e failed with.
+// withReason returns the failure reason for a handler that was cancelled with e and then returned err.
 func (e *limitError) withReason(err error) string {
 	if errors.Is(err, context.Canceled) || errors.Is(err, e) {
 		return e.Error()
@@ -35,10 +35,10 @@ func (e *limitError) withReason(err error) string {
 	return e.Error() + "; " + err.Error()
 }
 
-// leaseTerms are what the broker has said of a lease.
+// leaseTerms are the current terms of a lease, as the broker last reported them.
 type leaseTerms struct {
 	deadline     time.Time
-	length       time.Duration // that deadline was set from
+	length       time.Duration // the remaining time from which deadline was computed
 	renewalsLeft int
 	budget       time.Duration
 }
@@ -46,22 +46,22 @@ type leaseTerms struct {
 func (d *Delivery) terms() leaseTerms {
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
-	return leaseTerms{d.deadline.Add(d.session.standstill()), d.lease, d.renewalsLeft, d.budget}
+	return leaseTerms{d.deadline.Add(d.session.downtime()), d.lease, d.renewalsLeft, d.budget}
 }
 
-// jobGrant is what the lease of a job was granted with.
+// jobGrant holds the terms with which a job's lease was first granted.
 type jobGrant struct {
-	since    time.Time // as far as it is known, but for what Session.standstill adds
+	since    time.Time // the estimated time of the grant, minus Session.downtime at that time
 	length   time.Duration
 	renewals int
 	budget   time.Duration
 }
 
-func (t *leaseTerms) grant(standstill time.Duration) jobGrant {
-	return jobGrant{t.deadline.Add(-t.length - standstill), t.length, t.renewalsLeft, t.budget}
+func (t *leaseTerms) grant(downtime time.Duration) jobGrant {
+	return jobGrant{t.deadline.Add(-t.length - downtime), t.length, t.renewalsLeft, t.budget}
 }
 
-// total is how long the lease can last with all renewals; UnlimitedBudget: any time.
+// total returns the longest time that the lease can last with all renewals, or UnlimitedBudget.
 func (g *jobGrant) total() time.Duration {
 	if g.budget >= UnlimitedBudget-g.length {
 		return UnlimitedBudget
@@ -69,39 +69,39 @@ func (g *jobGrant) total() time.Duration {
 	return g.length + g.budget
 }
 
-// final tells whether the lease of j will not be extended any more. The caller holds r.mu.
+// final reports whether no further renewal of j is planned or in flight. The caller holds r.mu.
 func (j *job) final() bool { return j.renewAt.IsZero() && !j.renewing }
 
-// grantedAt is the moment from which the time of the lease is counted: it moves on while the broker is known to be
-// down. The caller holds r.mu.
-func (j *job) grantedAt() time.Time { return j.granted.since.Add(j.held.session.standstill()) }
+// grantedAt returns the time of the grant, moved forward by the broker's known downtime since. The caller holds r.mu.
+func (j *job) grantedAt() time.Time { return j.granted.since.Add(j.lease.session.downtime()) }
 
-// lasts is how long the lease of j can last at most, from its grant on. The caller holds r.mu.
-func (j *job) lasts(deadline time.Time) time.Duration {
+// maxLeaseTime returns the longest time that the lease of j can last, counted from its grant. The caller holds r.mu.
+func (j *job) maxLeaseTime(deadline time.Time) time.Duration {
 	if j.final() {
 		return deadline.Sub(j.grantedAt())
 	}
 	return j.granted.total()
 }
 
-// limitAt is the moment at which j is to be given up because its lease cannot last long enough; deadline when there is
-// none before. The caller holds r.mu.
+// limitAt returns when to give up j because its lease cannot last long enough, or deadline if that comes first. The
+// caller holds r.mu.
 func (j *job) limitAt(deadline time.Time) time.Time {
 	switch {
 	case j.state == jobBuffered:
-		if half := j.grantedAt().Add(j.lasts(deadline) / 2); half.Before(deadline) {
+		if half := j.grantedAt().Add(j.maxLeaseTime(deadline) / 2); half.Before(deadline) {
 			return half
 		}
 	case j.state == jobRunning && j.final() && !j.work.cancelled:
-		return deadline.Add(-min(j.lasts(deadline)/10, lastWord))
+		return deadline.Add(-min(j.maxLeaseTime(deadline)/10, cancelMargin))
 	}
 	return deadline
 }
 
-// limitReached gives up j, of which limitAt has come. The caller holds r.mu.
+// limitReached gives up j at the time of limitAt. It cancels a running handler. It releases a prefetched message, and
+// lowers the prefetch. The caller holds r.mu.
 func (r *consumerRun) limitReached(j *job, due *dueList) {
 	if j.state == jobRunning {
-		due.over = r.cancel(due.over, j.work, r.limitOf(j))
+		due.cancellations = r.cancel(due.cancellations, j.work, r.limitOf(j))
 		return
 	}
 	if r.opts.Prefetch > 0 {
@@ -109,34 +109,34 @@ func (r *consumerRun) limitReached(j *job, due *dueList) {
 			"released a prefetched message after half of its maximum lease time; lower Prefetch to avoid this",
 			j.d, r.ruleOf(j), "")
 	}
-	r.prefetch = max(r.prefetch-r.returnOne(j), 0)
+	r.prefetch = max(r.prefetch-r.releaseBuffered(j), 0)
 }
 
-// limitOf is why the lease of j cannot last longer. The caller holds r.mu.
+// limitOf returns the cancellation cause for a job whose lease cannot be extended. The caller holds r.mu.
 func (r *consumerRun) limitOf(j *job) error { return &limitError{r.ruleOf(j)} }
 
-// ruleOf names the rule that limits the lease of j. The caller holds r.mu.
+// ruleOf describes the rule that limits the lease of j. The caller holds r.mu.
 func (r *consumerRun) ruleOf(j *job) string {
-	switch t := j.held.terms(); {
+	switch t := j.lease.terms(); {
 	case r.opts.NoRenewals:
 		return fmt.Sprintf("leases of %v are not renewed (ConsumerOptions.NoRenewals)", t.length.Round(time.Millisecond))
 	case t.renewalsLeft == 0 && j.granted.renewals > 0:
 		return fmt.Sprintf("the group allows %d renewals (max renewals)", j.granted.renewals)
 	}
 	total := j.granted.total()
-	if r.opts.Invisible == 0 || j.granted.budget > 0 { // what the answer told was less by the time that it took
+	if r.opts.Invisible == 0 || j.granted.budget > 0 { // the length in the pop's answer is slightly too short
 		total = r.leaseLength(j) + j.granted.budget
 	}
 	return fmt.Sprintf("the group allows %v in all (max total)", total.Round(10*time.Millisecond))
 }
 
-// raisePrefetch takes back what limitReached did to the prefetch, by one for each message that w got soon enough. The
-// caller holds r.mu.
+// raisePrefetch undoes the reductions of limitReached. It raises the prefetch by one for each message of w that waited
+// less than a quarter of its maximum lease time. The caller holds r.mu.
 func (r *consumerRun) raisePrefetch(w *work) {
 	for i := 0; i < len(w.jobs) && r.prefetch < r.opts.Prefetch; i++ {
 		j := w.jobs[i]
-		deadline, _ := j.held.leaseTimes()
-		if waited := w.began.Sub(j.grantedAt()); waited < j.lasts(deadline)/4 {
+		deadline, _ := j.lease.leaseTimes()
+		if waited := w.began.Sub(j.grantedAt()); waited < j.maxLeaseTime(deadline)/4 {
 			r.prefetch++
 		}
 	}

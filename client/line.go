@@ -5,16 +5,17 @@ import (
 	"sync"
 )
 
-// line is callers that wait for room, first come first served. It is guarded by the lock of the room, whose owner
-// lets them in as far as there is some.
+// line is a FIFO queue of callers that wait for room in a limited resource. The resource's lock guards it, and the
+// resource admits waiters when room becomes free.
 type line []*lineWaiter
 
 type lineWaiter struct {
 	size int
-	room chan struct{} // closed when the room is the waiter's
+	room chan struct{} // closed when the waiter has been given its room
 }
 
-// wait joins the end of l and gives up mu while it waits. False: ctx ended before there was room.
+// wait joins the end of the line and waits for size units of room, with mu released. It returns false if ctx ends
+// first.
 func (l *line) wait(ctx context.Context, mu *sync.Mutex, size int) bool {
 	w := &lineWaiter{size: size, room: make(chan struct{})}
 	*l = append(*l, w)
@@ -32,10 +33,10 @@ func (l *line) wait(ctx context.Context, mu *sync.Mutex, size int) bool {
 			return false
 		}
 	}
-	return true // the room came first
+	return true // the waiter was admitted just as ctx ended
 }
 
-// next is what the first in line asks for.
+// next returns how much room the first waiter needs.
 func (l line) next() (size int, ok bool) {
 	if len(l) == 0 {
 		return 0, false
@@ -43,7 +44,7 @@ func (l line) next() (size int, ok bool) {
 	return l[0].size, true
 }
 
-// letIn gives the first in line its room.
+// letIn wakes and removes the first waiter. The caller has reserved its room.
 func (l *line) letIn() {
 	close((*l)[0].room)
 	*l = (*l)[1:]

@@ -14,139 +14,141 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// link owns every call from submit to its end, over any number of connections.
+// link carries calls to the broker over a series of connections. It owns each call from submit until the call ends.
 //
-// A call is queued and holds up nobody but its caller. The writer of the connection (conn.go) takes calls as far as the
-// credit reaches that HELLO granted (credit.go), and puts those of several callers into one write. The reader matches
-// answers by request id, in any order. When a connection is lost the link makes another one in the background
-// (reconnect.go); what becomes of unanswered calls is in call.go and retry.go.
+// A submitted call is queued, and blocks only its own caller. The connection's writer (conn.go) sends queued calls
+// within the credit that HELLO granted (credit.go), and combines the calls of several callers in one write. The reader
+// matches answers by request id, in any order. When the connection is lost, the link's supervisor reconnects in the
+// background (reconnect.go), and unanswered calls are retried or failed (retry.go).
 //
-// A call whose context ends returns at once, and counts against the credit until its answer comes. What a late answer
-// brings is given back: messages are released, a session is unregistered.
+// A call whose context ends returns at once, but counts against the credit until its answer arrives. The effects of
+// such a late answer are undone: popped messages are released, and a new session is unregistered.
 //
-// Deadlines are by the monotonic clock of this process. The broker tells durations, and they are counted from a moment
-// before the broker's own, so that this side takes a lease or a session for over before the broker does.
+// Deadlines use this process's monotonic clock. The broker reports durations, and the client counts them from a time
+// before the broker did. The client therefore considers a lease or session ended before the broker does.
 //
-// Order of locks: Client.mu and async.mu come before link.mu, consumerRun.mu before Session.mu. Nothing of the user's
-// is called under a lock.
+// Lock order: Client.mu and async.mu come before link.mu, and consumerRun.mu comes before Session.mu. User code is
+// never called under a lock.
 //
 // Invariants:
 //
-//  1. A call is in exactly one of the lists (queued, parked) or in pending (in flight), or in neither (idle,
-//     finished). Each submitted call is finished once, unless its owner takes it out of a list.
-//  2. unanswered is the sum of the frame lengths in pending, abandoned calls included: at most the credit, or
-//     one frame. The same holds for ofSessions, which has the calls of sessions where these have a credit of their own.
-//  3. pending holds calls of the current connection only. A lost connection is detached after its reader and
-//     its writer have ended, so that no goroutine reads a frame that a new connection puts a header into.
-//  4. Within a list calls leave in the order in which they came; urgent ones leave before others. A call that
-//     is sent again keeps its place: what is parked goes before ordinary, in the order of submission.
+//  1. A call is in one of the lists (queued or deferred), in pending (in flight), or in neither (idle or finished).
+//     Each submitted call is finished once, unless its owner removes it from a list.
+//  2. unanswered is the total frame size of the calls in pending, including abandoned ones. It exceeds the credit only
+//     if there is a single frame. If the broker gives sessions a separate credit, their calls count in
+//     sessionUnanswered instead, with the same rule.
+//  3. pending holds only calls of the current connection. A lost connection is detached after its reader and writer
+//     have exited, so no goroutine reads a frame while a new connection rewrites its header.
+//  4. The calls of one list are sent in the order of submission, and urgent calls are sent first. A retried call keeps
+//     its place: deferred calls are requeued ahead of the others, in their original order.
 //
-// mu guards the fields below it and the states of calls. Nothing is called and nothing blocks under it.
+// mu guards the fields below it and the states of calls. Code that holds it never blocks and runs no callback.
 type link struct {
-	addr      string // addrs, separated by commas
-	addrs     []string
-	opts      Options
-	pushed    func(protocol.SessionEnded) // by the reader; must not block
-	cancelled func(protocol.Cancelled)    // the same
-	changed   func(protocol.LeaseChanged) // the same
-	filtered  func(protocol.FilterDiffers)
-	byKey     func(protocol.GroupByKey)
-	revoked   func(protocol.PrefetchRevoked)
-	shared    func(protocol.QueuesChanged)
-	began     func(epoch uint32) // a connection to another start of the broker was made; must not block
+	addr  string // addrs, separated by commas
+	addrs []string
+	opts  Options
+	// The reader calls these handlers for pushes. They must not block.
+	onSessionEnded    func(protocol.SessionEnded)
+	onCancelled       func(protocol.Cancelled)
+	onLeaseChanged    func(protocol.LeaseChanged)
+	onFilterDiffers   func(protocol.FilterDiffers)
+	onGroupByKey      func(protocol.GroupByKey)
+	onPrefetchRevoked func(protocol.PrefetchRevoked)
+	onQueuesChanged   func(protocol.QueuesChanged)
+	onRestart         func(epoch uint32) // called after reconnecting to a broker with a new epoch; must not block
 
-	outage  func(at time.Time, still time.Duration) // the broker was down; must not block; see outage.go
-	lost    func(at time.Time)                      // the connection was lost; must not block; see closegrace.go
-	greeted func()                                  // there is another one, and nothing was sent over it; must not block
+	onOutage         func(at time.Time, downtime time.Duration) // the broker was down; must not block; see outage.go
+	onConnectionLost func(at time.Time)                         // must not block; see closegrace.go
+	onConnected      func()                                     // before the first call on a connection; must not block
 
-	lookups chan struct{} // one for each that is under way; see lookups.go
+	lookups chan struct{} // a semaphore for the lookups in flight; see lookups.go
 
 	login  authenticator
-	logins sync.WaitGroup // over connections that are in use, see loginagain.go
+	logins sync.WaitGroup // logins on established connections; see loginagain.go
 
-	log   *slog.Logger // for which nothing waits but close
+	log   *slog.Logger // never blocks; close flushes it
 	lines *logline.Handler
 
-	// The supervisor's.
-	epoch  uint32        // of the newest connection
-	downAt time.Time     // the last moment at which the broker was known to be down; zero: it is not known to be
-	lostAt time.Time     // the newest connection was lost then
-	took   time.Duration // what it took to make it
+	// Only the supervisor uses these fields.
+	epoch       uint32        // the broker's epoch on the latest connection
+	downAt      time.Time     // when the broker was last known to be down; zero if it is not known to be down
+	lostAt      time.Time     // when the latest connection was lost
+	connectTime time.Duration // how long the latest connection took to establish
 
 	firstAddr int // index of the address that is tried first
 
 	id          uint64 // see supersede.go
 	connections uint64 // the number of the newest connection
 
-	ctx      context.Context // ends with close
-	cancel   context.CancelFunc
-	stopped  chan struct{} // closed when the supervisor has ended
-	limits   atomic.Pointer[limits]
-	grace    atomic.Int64 // the shortest close grace of a live session, a time.Duration; 0: none has one
-	patience atomic.Int64 // see watch; a time.Duration
-	haste    atomic.Int64 // the shortest timeout of a live session, a time.Duration; 0: none lives
-	draining atomic.Bool  // the broker of the newest connection said so
-	cluster  atomic.Bool  // a broker has answered with FeatureCluster; it is never reset
-	loggedIn atomic.Bool  // loggingIn, and the log-in has succeeded
-	awake    awake
-	calls    sync.Pool // of *call; one a link, since the channels in them must not outlive a test's bubble
+	ctx               context.Context // cancelled by close
+	cancel            context.CancelFunc
+	stopped           chan struct{} // closed when the supervisor has exited
+	limits            atomic.Pointer[limits]
+	grace             atomic.Int64 // the shortest close grace of a live session, in ns; 0 if none has one
+	stallTimeout      atomic.Int64 // in ns; see setStallTimeout
+	minSessionTimeout atomic.Int64 // the shortest timeout of a live session, in ns; 0 if there is no session
+	draining          atomic.Bool  // the broker has announced its shutdown on this connection
+	cluster           atomic.Bool  // a broker has answered with FeatureCluster; it is never reset
+	loggedIn          atomic.Bool  // loggingIn is set, and the login has succeeded
+	awake             awake
+	calls             sync.Pool // of *call; one per link, because their channels must not leave a synctest bubble
 
-	mu         sync.Mutex
-	conn       *conn     // nil: none at the moment
-	down       error     // why there is none
-	awayAt     time.Time // since when
-	closed     bool
-	urgent     callList
-	pops       callList
-	ordinary   callList // the rest
-	parked     callList // what waits for the next connection; see retry.go
-	holding    bool     // what may be sent again is parked at once, until there is another connection
-	loggingIn  bool     // conn logs in while calls go over it
-	turns      uint64   // given out
-	retryTimer *time.Timer
-	retryAt    time.Time // when retryTimer runs; zero: it does not
-	pending    map[uint64]*call
-	unanswered int
-	ofSessions int
-	lastID     uint64
+	mu                sync.Mutex
+	conn              *conn     // nil while there is no connection
+	down              error     // why there is no usable connection
+	offlineSince      time.Time // when the connection was lost
+	closed            bool
+	urgent            callList
+	pops              callList
+	ordinary          callList // all calls that are neither urgent nor pops
+	deferred          callList // calls that wait for a new connection, a login or the end of throttling; see retry.go
+	holding           bool     // retryable calls are deferred at once, until there is a new connection or login
+	loggingIn         bool     // a login is running on conn
+	turns             uint64   // the latest value of call.turn
+	retryTimer        *time.Timer
+	retryAt           time.Time // when retryTimer fires; zero if it is not running
+	pending           map[uint64]*call
+	unanswered        int
+	sessionUnanswered int
+	lastID            uint64
 
 	// See throttled.go.
-	throttled      *StatusError // why only urgent calls are sent; nil: all are
-	isThrottled    atomic.Bool  // it is not nil
+	throttled      *StatusError // the broker's refusal while only urgent calls are sent; otherwise nil
+	isThrottled    atomic.Bool  // throttled != nil, for reading without mu
 	throttledUntil time.Time
 	resumes        bool // the next SEND has FlagResume
-	mostUnanswered int  // request bytes of ordinary calls; 0: what the credit allows
+	reducedCredit  int  // a lower credit for ordinary calls after throttling; 0 if there is none
 }
 
-// newLink connects to one of addrs for owner, which is told of what concerns its sessions.
+// newLink connects to one of addrs. It passes the pushes and events that concern sessions to owner.
 func newLink(ctx context.Context, addrs []string, opts Options, owner *Client) (*link, error) {
 	l := &link{
 		addr: strings.Join(addrs, ","), addrs: addrs,
 		opts: opts, stopped: make(chan struct{}), pending: make(map[uint64]*call),
-		revoked: owner.prefetchRevoked,
-		pushed:  owner.sessionEnded, cancelled: owner.messageCancelled, changed: owner.leaseChanged, filtered: owner.filterDiffers, byKey: owner.groupByKey, shared: owner.queuesChanged, began: owner.brokerBegan, outage: owner.brokerDown,
-		lost: owner.connectionLost, greeted: owner.greeted, lookups: make(chan struct{}, protocol.MaxLookups),
+		onPrefetchRevoked: owner.prefetchRevoked,
+		onSessionEnded:    owner.sessionEnded, onCancelled: owner.messageCancelled, onLeaseChanged: owner.leaseChanged, onFilterDiffers: owner.filterDiffers, onGroupByKey: owner.groupByKey, onQueuesChanged: owner.queuesChanged, onRestart: owner.brokerRestarted, onOutage: owner.brokerDown,
+		onConnectionLost: owner.connectionLost, onConnected: owner.greeted, lookups: make(chan struct{}, protocol.MaxLookups),
 	}
 	l.id = newClientID()
 	l.login.login = opts.Login
 	l.login.certificate = opts.TLS != nil && (len(opts.TLS.Certificates) > 0 || opts.TLS.GetClientCertificate != nil)
 	l.log, l.lines = withoutWaiting(opts.Logger)
 	l.calls.New = func() any { return &call{done: make(chan struct{}, 1)} }
-	l.patience.Store(int64(opts.StallTimeout))
+	l.stallTimeout.Store(int64(opts.StallTimeout))
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	c, err := l.firstConn(ctx)
 	if err != nil {
 		l.cancel()
 		return nil, err
 	}
-	l.took = time.Since(c.born)
+	l.connectTime = time.Since(c.born)
 	l.epoch = c.epoch
 	l.attach(c)
 	go l.supervise(c)
 	return l, nil
 }
 
-// newCall makes a call for a frame that the caller fills.
+// newCall returns a call whose frame has a header and an initial capacity of room bytes. The caller appends the body.
 func (l *link) newCall(op protocol.Opcode, flags protocol.Flags, room int) *call {
 	return l.callWith(protocol.Header{Opcode: op, Flags: flags}, newFrame(op, flags, room))
 }
@@ -157,7 +159,7 @@ func (l *link) callWith(h protocol.Header, f *frame) *call {
 	return c
 }
 
-// free gives c and its frame back. The caller owns c.
+// free recycles c and its frame. The caller must own c.
 func (l *link) free(c *call) {
 	c.frame.release()
 	if c.lookup {
@@ -167,7 +169,7 @@ func (l *link) free(c *call) {
 	l.calls.Put(c)
 }
 
-// submit queues c. It never blocks. On an error c is still the caller's and was not sent.
+// submit queues c. It never blocks. After an error, c was not sent and still belongs to the caller.
 func (l *link) submit(c *call) error {
 	if err := l.fits(c); err != nil {
 		return err
@@ -189,8 +191,8 @@ func (l *link) submit(c *call) error {
 	return nil
 }
 
-// submitAll queues calls that have notify and fit into a frame, so that they leave in one write. What was withdrawn
-// meanwhile does not leave, nor does any when the link is closed.
+// submitAll queues several calls so that they are sent in one write. Each must have notify set and be within the frame
+// limit. It frees calls that were withdrawn meanwhile, and all calls if the link is closed.
 func (l *link) submitAll(calls []*call) {
 	var dropped []*call
 	l.mu.Lock()
@@ -211,13 +213,13 @@ func (l *link) submitAll(calls []*call) {
 	}
 }
 
-// queue puts c where the writer takes it from. The caller holds mu.
+// queue adds c to the list for its opcode, or defers it. The caller holds mu.
 func (l *link) queue(c *call) {
 	l.turns++
 	c.turn = l.turns
 	if l.holding && c.retryFor > 0 {
-		l.park(c)
-		l.waitsAway(c)
+		l.deferCall(c)
+		l.limitOfflineWait(c)
 		return
 	}
 	c.state = callQueued
@@ -226,20 +228,20 @@ func (l *link) queue(c *call) {
 	} else {
 		l.list(c).pushBack(c)
 	}
-	l.waitsAway(c)
+	l.limitOfflineWait(c)
 }
 
-// withdraw is for a call with notify whose end nobody wants to know any more: it is not sent, if it was not yet. The
-// caller holds a lock that notify needs, so that c is not over meanwhile.
+// withdraw cancels a call with notify whose result is no longer needed. If the call is not sent yet, it never will be.
+// The caller must hold a lock that notify takes, so that c cannot be freed meanwhile.
 func (l *link) withdraw(c *call) {
 	l.mu.Lock()
 	waits := false
 	switch c.state {
-	case callQueued, callParked:
+	case callQueued, callDeferred:
 		l.list(c).remove(c)
 		waits = true
 	case callFinished:
-		c.left = true
+		c.ownerGone = true
 	default:
 		c.abandoned = true
 	}
@@ -258,8 +260,8 @@ func (l *link) fits(c *call) error {
 }
 
 func (l *link) list(c *call) *callList {
-	if c.state == callParked {
-		return &l.parked
+	if c.state == callDeferred {
+		return &l.deferred
 	}
 	if c.op().Urgent() {
 		return &l.urgent
@@ -270,8 +272,8 @@ func (l *link) list(c *call) *callList {
 	return &l.ordinary
 }
 
-// do submits c and waits for its end or for that of ctx. When owned is false c was abandoned and is not to be
-// touched any more; its bytes may have reached the broker.
+// do submits c and waits until it finishes or ctx ends. If owned is false, c was abandoned in flight and may have
+// reached the broker, and the caller must not touch it again.
 func (l *link) do(ctx context.Context, c *call) (owned bool, err error) {
 	if err := ctx.Err(); err != nil {
 		return true, fmt.Errorf("leasemq: %s: %w", c.op(), err)
@@ -282,7 +284,7 @@ func (l *link) do(ctx context.Context, c *call) (owned bool, err error) {
 	return l.wait(ctx, c)
 }
 
-// wait is the second half of do.
+// wait waits for a submitted call. Its results are those of do.
 func (l *link) wait(ctx context.Context, c *call) (owned bool, err error) {
 	if c.borrowed != nil {
 		c.borrowed.exchange(ctx, c)
@@ -295,29 +297,29 @@ func (l *link) wait(ctx context.Context, c *call) (owned bool, err error) {
 	}
 }
 
-// abandon ends the owner's wait for c because of why.
+// abandon stops waiting for c, whose context has ended with the error why. Its results are those of do.
 func (l *link) abandon(why error, c *call) (owned bool, err error) {
 	op := c.op()
 	l.mu.Lock()
 	switch c.state {
-	case callQueued, callParked:
+	case callQueued, callDeferred:
 		l.list(c).remove(c)
 		c.state = callIdle
 		owned = true
 	case callInFlight:
 		c.abandoned = true
 	default:
-		c.left = true
+		c.ownerGone = true
 		l.mu.Unlock()
 		<-c.done
 		return true, c.err
 	}
-	// A call that waits to be sent again has left doubt or not; one in flight does.
-	doubt, setback, down := c.doubt || !owned, c.setback, l.down
+	// A call in flight may take effect. A call that waits for a retry may have, if c.doubt is set.
+	doubt, setback, down := c.doubt || !owned, c.lastErr, l.down
 	var throttled error
 	if l.throttled != nil && !op.Urgent() {
 		throttled = l.throttled
-	} else if errors.Is(setback, ErrThrottled) { // it was, and has not been sent again
+	} else if errors.Is(setback, ErrThrottled) { // it was throttled, and has not been sent again
 		throttled = setback
 	}
 	l.mu.Unlock()
@@ -336,7 +338,7 @@ func (l *link) abandon(why error, c *call) (owned bool, err error) {
 	return owned, err
 }
 
-// claim takes the call that h answers out of pending. From then on it ends with this answer.
+// claim removes the call that h answers from pending, and returns it. The call's result is then this answer.
 func (l *link) claim(from *conn, h protocol.Header) (*call, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -350,9 +352,9 @@ func (l *link) claim(from *conn, h protocol.Header) (*call, error) {
 	delete(l.pending, h.RequestID)
 	*l.used(l.limits.Load(), c.op()) -= len(c.frame.b)
 	c.state = callFinished
-	if l.mostUnanswered > 0 && h.Status != protocol.Throttled {
-		if l.mostUnanswered += len(c.frame.b); l.mostUnanswered >= l.limits.Load().credit {
-			l.mostUnanswered = 0
+	if l.reducedCredit > 0 && h.Status != protocol.Throttled {
+		if l.reducedCredit += len(c.frame.b); l.reducedCredit >= l.limits.Load().credit {
+			l.reducedCredit = 0
 		}
 	}
 	if !l.urgent.empty() || !l.pops.empty() || !l.ordinary.empty() {
@@ -361,22 +363,22 @@ func (l *link) claim(from *conn, h protocol.Header) (*call, error) {
 	return c, nil
 }
 
-// finish hands the finished c back to whoever waits for it.
+// finish delivers a finished call to its owner or its notify function, or frees it if it was abandoned.
 func (l *link) finish(c *call) {
 	switch {
 	case c.abandoned:
 		if c.orphan != nil && c.err == nil && c.status == protocol.OK {
 			c.orphan(c)
 		}
-		if c.over != nil {
-			c.over(c)
+		if c.onFinish != nil {
+			c.onFinish(c)
 		}
 		l.free(c)
 	case c.notify != nil:
 		c.notify(c)
 	default:
-		if c.over != nil {
-			c.over(c)
+		if c.onFinish != nil {
+			c.onFinish(c)
 		}
 		c.done <- struct{}{}
 	}
@@ -388,10 +390,10 @@ func (l *link) connected() bool {
 	return l.conn != nil
 }
 
-// setPatience says how long a request that the broker answers at once may be unanswered while nothing is
-// heard from the broker.
-func (l *link) setPatience(d time.Duration) {
-	l.patience.Store(int64(d))
+// setStallTimeout sets how long a request that does not wait at the broker may stay unanswered on a silent connection,
+// before the watchdog closes that connection.
+func (l *link) setStallTimeout(d time.Duration) {
+	l.stallTimeout.Store(int64(d))
 	l.mu.Lock()
 	c := l.conn
 	l.mu.Unlock()
@@ -400,17 +402,17 @@ func (l *link) setPatience(d time.Duration) {
 	}
 }
 
-// watchEvery is how often the watchdog of a connection looks.
+// watchEvery returns the interval between two checks of a connection's watchdog.
 func (l *link) watchEvery() time.Duration {
-	patience := time.Duration(l.patience.Load())
+	timeout := time.Duration(l.stallTimeout.Load())
 	if l.cluster.Load() {
-		patience = min(patience, probeAfter)
+		timeout = min(timeout, probeAfter)
 	}
-	return patience / 8
+	return timeout / 8
 }
 
-// stalled tells whether a request that the broker answers without waiting for anything has been
-// unanswered since before the moment given.
+// stalled reports whether a request that does not wait at the broker was sent before the given time and is still
+// unanswered.
 func (l *link) stalled(before time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -422,7 +424,7 @@ func (l *link) stalled(before time.Time) bool {
 	return false
 }
 
-// close ends the connection and every call, and returns when the goroutines of the link have ended.
+// close closes the connection, fails all calls, and waits for the link's goroutines to exit.
 func (l *link) close() {
 	l.mu.Lock()
 	l.closed = true
@@ -437,13 +439,13 @@ func (l *link) close() {
 	}
 	<-l.stopped
 	l.logins.Wait()
-	l.lines.Rest(logPatience)
+	l.lines.Rest(logFlushTimeout)
 }
 
-// simple is a call whose answer is decoded into answer (nil: it has no body), with nothing else to it.
-// answer is not touched after an error.
-func (l *link) simple(ctx context.Context, op protocol.Opcode, flags protocol.Flags, request, answer protocol.Body) error {
-	c := l.newCall(op, flags, 1<<leastFrameClass)
+// roundTrip sends request and decodes the result into answer. Either may be nil if it has no body. After an error,
+// answer is not touched.
+func (l *link) roundTrip(ctx context.Context, op protocol.Opcode, flags protocol.Flags, request, answer protocol.Body) error {
+	c := l.newCall(op, flags, 1<<minFrameClass)
 	if request != nil {
 		c.frame.b = request.Append(c.frame.b)
 	}
@@ -455,9 +457,9 @@ func (l *link) simple(ctx context.Context, op protocol.Opcode, flags protocol.Fl
 	return err
 }
 
-// whole is simple for an answer that points into its body: see Opcode.AnswerAliasesFrame.
-func (l *link) whole(ctx context.Context, op protocol.Opcode, request, answer protocol.Body) error {
-	c := l.newCall(op, 0, 1<<leastFrameClass)
+// roundTripAliased is like roundTrip, for an answer that points into its frame. See Opcode.AnswerAliasesFrame.
+func (l *link) roundTripAliased(ctx context.Context, op protocol.Opcode, request, answer protocol.Body) error {
+	c := l.newCall(op, 0, 1<<minFrameClass)
 	c.frame.b = request.Append(c.frame.b)
 	owned, err := l.doInTurn(ctx, c)
 	if !owned {
@@ -468,7 +470,7 @@ func (l *link) whole(ctx context.Context, op protocol.Opcode, request, answer pr
 		return err
 	}
 	if err := answer.Decode(c.body); err != nil {
-		return fmt.Errorf("leasemq: broken answer of the broker: %w", err)
+		return fmt.Errorf("leasemq: invalid answer from the broker: %w", err)
 	}
 	return nil
 }

@@ -146,7 +146,7 @@ func TestFrameLongerThanTheCredit(t *testing.T) {
 	})
 }
 
-// Sends leave room in the credit for a heartbeat, which goes before those that wait.
+// Sends leave room in the credit for a heartbeat, which overtakes the queued sends.
 func TestHeartbeatPassesSends(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		b.hello.CreditBytes = 3740 // ten of the requests below are 3,700 bytes, a heartbeat is 56
@@ -238,7 +238,7 @@ func TestContextEndsAWait(t *testing.T) {
 			wantErr(t, err, context.DeadlineExceeded)
 			notErr(t, err, ErrOutcomeUnknown)
 		}
-		// The late answer finds nobody and harms nobody.
+		// The late answer is discarded without harm.
 		p.stored(p.expect(protocol.OpSend, nil), 0)
 		wait := going(func() error { _, err := c.Stats(t.Context()); return err })
 		p.answer(p.expect(protocol.OpStats, nil), protocol.OK, &protocol.StatsAnswer{})

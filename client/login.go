@@ -23,7 +23,7 @@ import (
 // an empty user, the connection is not logged in, and a broker with users answers ErrLoginRequired.
 type Login func(ctx context.Context) (user, password string, err error)
 
-// The environment that Options.Login is taken from where it is nil.
+// The environment variables that provide the default of Options.Login.
 const (
 	userEnv         = "LEASEMQ_USER"
 	passwordEnv     = "LEASEMQ_PASSWORD"
@@ -46,7 +46,7 @@ func LoginFromFile(user, path string) Login {
 	}
 }
 
-// loginFromEnv is nil where the environment names no user.
+// loginFromEnv returns the Login that the environment specifies, or nil if it names no user.
 func loginFromEnv() Login {
 	user := os.Getenv(userEnv)
 	if user == "" {
@@ -63,41 +63,41 @@ func loginFromEnv() Login {
 	}
 }
 
-// The time between two log-ins grows while they are refused. The broker slows them down, too, and counts them.
+// The wait between refused logins doubles within these bounds. The broker also delays and counts failed logins.
 const (
-	leastLoginRetry = time.Second
-	mostLoginRetry  = 10 * time.Second
+	minLoginRetry = time.Second
+	maxLoginRetry = 10 * time.Second
 )
 
-func (l *link) complainOfLogin(err error, again time.Duration) {
+func (l *link) reportLoginRefused(err error, again time.Duration) {
 	l.log.Error("cannot log in; trying again", "broker", l.addr, "in", again, "error", err)
 	if l.opts.OnLoginRefused != nil {
 		l.opts.OnLoginRefused(err)
 	}
 }
 
-// authenticator logs the connections of a link in.
+// authenticator logs in the connections of a link.
 type authenticator struct {
 	login       Login
-	certificate bool // without login: the one that TLS shows names the user
+	certificate bool // there is a TLS client certificate, which names the user if login is nil
 
 	mu             sync.Mutex
 	user, password string
-	scram          *scram.Client // of user and password. It keeps the keys, which take long to derive
+	scram          *scram.Client // cached for user and password, because deriving its keys is slow
 }
 
-// loginError is a log-in that another attempt with the same password would not mend.
+// loginError returns the error for a login that would fail again with the same credentials.
 func loginError(status protocol.Status, message string, cause error) error {
 	return &StatusError{Op: protocol.OpLogin, Status: status, Message: message, cause: cause}
 }
 
-// loginRefused tells whether err is one of those, or the broker's word that a log-in has failed.
+// loginRefused reports whether err is a loginError, or the broker's refusal of a login.
 func loginRefused(err error) bool {
 	e, ok := errors.AsType[*StatusError](err)
 	return ok && (e.Status == protocol.LoginRequired || e.Status == protocol.LoginFailed)
 }
 
-// conversation begins a log-in with what Login tells.
+// conversation gets the credentials from Login, and starts a SCRAM exchange. It also returns the user name.
 func (a *authenticator) conversation(ctx context.Context) (*scram.ClientConversation, string, error) {
 	var user, password string
 	var err error
@@ -107,7 +107,7 @@ func (a *authenticator) conversation(ctx context.Context) (*scram.ClientConversa
 	switch {
 	case err != nil:
 	case user == "":
-		err = errNobody
+		err = errNoUser
 	case password == "":
 		err = errors.New("user " + user + " has no password")
 	}
@@ -125,8 +125,8 @@ func (a *authenticator) conversation(ctx context.Context) (*scram.ClientConversa
 	return a.scram.NewConversation(), user, nil
 }
 
-// errNobody: the client knows no user.
-var errNobody = errors.New("the broker requires a login: set Options.Login, or " + userEnv + " and " + passwordFileEnv)
+// errNoUser means that the broker requires a login, and the client has no user name.
+var errNoUser = errors.New("the broker requires a login: set Options.Login, or " + userEnv + " and " + passwordFileEnv)
 
 // newScram returns the SCRAM client for a user and a password. Its errors do not contain the password.
 func newScram(user, password string) (*scram.Client, error) {
@@ -146,13 +146,13 @@ func newScram(user, password string) (*scram.Client, error) {
 	return scram.SHA256.NewClientUnprepped(user, password, "")
 }
 
-// knowsUser tells whether there is somebody to log in as.
+// knowsUser reports whether the client has a Login or a certificate to log in with.
 func (a *authenticator) knowsUser() bool { return a.login != nil || a.certificate }
 
-// loginStep sends one message of a log-in, and returns the broker's.
+// loginStep sends one message of a login exchange, and returns the broker's reply.
 type loginStep func(ctx context.Context, request *protocol.LoginRequest) (answer string, done bool, err error)
 
-// byCertificate logs in the user whom the certificate names that was shown in the handshake of TLS.
+// byCertificate logs in as the user that the TLS client certificate names.
 func (a *authenticator) byCertificate(ctx context.Context, step loginStep) error {
 	_, done, err := step(ctx, &protocol.LoginRequest{Mechanism: protocol.MechanismExternal})
 	switch {
@@ -164,7 +164,7 @@ func (a *authenticator) byCertificate(ctx context.Context, step loginStep) error
 	return nil
 }
 
-// run logs in, and has the broker prove that it knows the user, too.
+// run logs in. With a password, it also verifies the broker's proof that it knows the user.
 func (a *authenticator) run(ctx context.Context, step loginStep) error {
 	if a.login == nil && a.certificate {
 		return a.byCertificate(ctx, step)
@@ -181,7 +181,7 @@ func (a *authenticator) run(ctx context.Context, step loginStep) error {
 	switch {
 	case err != nil:
 		return fmt.Errorf("log-in as %s: %w", user, err)
-	case done && text == "": // the last user is gone since HELLO
+	case done && text == "": // the broker's last user was deleted after HELLO
 		return nil
 	case done:
 		return brokenLogin(errors.New("the broker ended the exchange too early"))
@@ -203,11 +203,11 @@ func (a *authenticator) run(ctx context.Context, step loginStep) error {
 }
 
 func brokenLogin(err error) error {
-	return fmt.Errorf("leasemq: broken answer of the broker to a log-in: %w", err)
+	return fmt.Errorf("leasemq: invalid answer from the broker to a log-in: %w", err)
 }
 
-// checkIterations refuses a message of the broker that would have this side compute for long. Whether the number is one
-// at all, and high enough, the library finds out.
+// checkIterations rejects a SCRAM challenge whose iteration count would take too long to compute. The SCRAM library
+// checks that the count is present and high enough.
 func checkIterations(text string) error {
 	for field := range strings.SplitSeq(text, ",") {
 		if n, found := strings.CutPrefix(field, "i="); found {
@@ -219,7 +219,7 @@ func checkIterations(text string) error {
 	return nil
 }
 
-// connect makes a connection over which calls can go: greeted, and logged in where the broker has users.
+// connect returns a connection that is ready for calls. It has exchanged HELLO, and logged in if the broker has users.
 func (l *link) connect(ctx context.Context) (*conn, error) {
 	c, err := l.open(ctx)
 	if err == nil && c.numbered {
@@ -231,7 +231,7 @@ func (l *link) connect(ctx context.Context) (*conn, error) {
 	if !c.hasUsers {
 		return c, nil
 	}
-	// The broker takes a second to refuse a log-in, and has proved that it is there: a short limit is none of these.
+	// Use the full ConnectTimeout, because the broker has already answered, and it takes a second to refuse a login.
 	ctx, cancel := context.WithTimeout(ctx, l.opts.ConnectTimeout)
 	defer cancel()
 	release := context.AfterFunc(ctx, func() { c.net.SetDeadline(time.Unix(1, 0)) })
@@ -246,9 +246,9 @@ func (l *link) connect(ctx context.Context) (*conn, error) {
 	return c, nil
 }
 
-// loginStep is for a connection on which nothing else is under way.
+// loginStep implements the type loginStep on a new connection that carries no calls yet.
 func (c *conn) loginStep(_ context.Context, request *protocol.LoginRequest) (string, bool, error) {
-	const id = 1<<64 - 2 // of no call
+	const id = 1<<64 - 2 // an id that no call uses
 	frame := protocol.BeginFrame(nil, protocol.Header{Opcode: protocol.OpLogin, RequestID: id})
 	frame = request.Append(frame)
 	protocol.EndFrame(frame, 0)

@@ -145,8 +145,8 @@ func TestDialWithUsers(t *testing.T) {
 	})
 }
 
-// TestFirstUserWhileOthersWork: a broker gets its first user while producers send and handlers work. Programs that
-// know a user go on, without an error, a lost message, one that comes twice, or a new session. Others are told.
+// A broker gets its first user while producers and handlers are working. Clients with credentials continue without an
+// error, a lost or duplicate message, or a new session. The others get an error.
 func TestFirstUserWhileOthersWork(t *testing.T) {
 	t.Run("their own", func(t *testing.T) { userWhileOthersWork(t, "root", rootPassword, 0) })
 	// The users of programs can't be made before the first one, so these wait for theirs.

@@ -8,26 +8,26 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// A broker gets its first user while clients are connected. From then on it answers their calls with LOGIN_REQUIRED,
-// and does nothing of them. A client that has a user logs in over the connection that it has, so that sessions and
-// waiting pops stay as they are, and sends those calls again.
+// A broker can get its first user while clients are connected. It then answers their calls with LOGIN_REQUIRED, and
+// does not perform them. A client with credentials logs in on its existing connection, which preserves its sessions and
+// waiting pops, and sends those calls again.
 //
-// Meanwhile they are parked (retry.go). They go on when the log-in is over and no SEND from before it is unanswered:
-// otherwise the refusal of one might come after a later SEND of its lane was stored.
+// The refused calls are deferred (retry.go) until the login has succeeded and all earlier SENDs have been answered.
+// Otherwise a refused SEND could be retried after a later SEND of its lane was stored.
 
-// parkForLogin parks x if it was refused because its connection is not logged in, and has that log in.
-func (l *link) parkForLogin(from *conn, x *call) bool {
+// deferForLogin defers x and returns true if x was refused with LOGIN_REQUIRED. It starts a login if none is running.
+func (l *link) deferForLogin(from *conn, x *call) bool {
 	if x.status != protocol.LoginRequired || x.err == nil || !l.login.knowsUser() || x.op() == protocol.OpLogin {
 		return false
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if x.abandoned || x.left || l.closed || x.retryFor > 0 && !x.retries(time.Now()) {
+	if x.abandoned || x.ownerGone || l.closed || x.retryFor > 0 && !x.retries(time.Now()) {
 		return false
 	}
-	x.setback, x.err = x.err, nil
+	x.lastErr, x.err = x.err, nil
 	l.hold()
-	l.park(x)
+	l.deferCall(x)
 	if l.conn == from && !l.loggingIn {
 		l.loggingIn = true
 		l.logins.Go(func() { l.logInAgain(from) })
@@ -35,15 +35,15 @@ func (l *link) parkForLogin(from *conn, x *call) bool {
 	return true
 }
 
-// logInAgain logs c in, over which calls go. While that is refused it keeps the connection, and with it the sessions
-// that would end: an operator who makes users makes the first one alone.
+// logInAgain logs in on the established connection c. While the login is refused, it keeps the connection and its
+// sessions, and retries, because the operator may not have created this client's user yet.
 func (l *link) logInAgain(c *conn) {
-	for wait := leastLoginRetry; ; wait = min(2*wait, mostLoginRetry) {
+	for wait := minLoginRetry; ; wait = min(2*wait, maxLoginRetry) {
 		err := l.logInOver(c)
 		if err == nil {
 			break
 		}
-		if errors.Is(err, errNobody) {
+		if errors.Is(err, errNoUser) {
 			l.endRefused(c)
 			return
 		}
@@ -53,7 +53,7 @@ func (l *link) logInAgain(c *conn) {
 			return
 		}
 		l.noteDown(c, err)
-		l.complainOfLogin(err, wait)
+		l.reportLoginRefused(err, wait)
 		timer := time.NewTimer(wait)
 		select {
 		case <-timer.C:
@@ -65,10 +65,10 @@ func (l *link) logInAgain(c *conn) {
 	l.noteDown(c, nil)
 	l.log.Info("logged in, since the broker has users", "broker", l.addr)
 	l.loggedIn.Store(true)
-	l.goOnAfterLogin()
+	l.resumeAfterLogin()
 }
 
-// endRefused ends the calls that are parked for a log-in, since there is nobody to log in as.
+// endRefused fails the calls that are deferred for a login, because the client has no user to log in as.
 func (l *link) endRefused(c *conn) {
 	var refused []*call
 	l.mu.Lock()
@@ -76,16 +76,16 @@ func (l *link) endRefused(c *conn) {
 		l.mu.Unlock()
 		return
 	}
-	for x, next := l.parked.first, (*call)(nil); x != nil; x = next {
+	for x, next := l.deferred.first, (*call)(nil); x != nil; x = next {
 		next = x.next
-		if errors.Is(x.setback, ErrLoginRequired) {
-			l.parked.remove(x)
-			x.state, x.err = callFinished, x.withDoubt(x.setback)
+		if errors.Is(x.lastErr, ErrLoginRequired) {
+			l.deferred.remove(x)
+			x.state, x.err = callFinished, x.withDoubt(x.lastErr)
 			refused = append(refused, x)
 		}
 	}
 	l.loggingIn = false
-	l.unpark()
+	l.requeueDeferred()
 	c.wakeWriter()
 	l.mu.Unlock()
 	for _, x := range refused {
@@ -93,7 +93,7 @@ func (l *link) endRefused(c *conn) {
 	}
 }
 
-// logInOver makes one attempt, by calls.
+// logInOver makes one login attempt on c, using ordinary calls.
 func (l *link) logInOver(c *conn) error {
 	ctx, cancel := context.WithTimeout(l.ctx, l.opts.ConnectTimeout)
 	defer cancel()
@@ -104,12 +104,12 @@ func (l *link) logInOver(c *conn) error {
 		default:
 		}
 		var answer protocol.LoginAnswer
-		err := l.whole(ctx, protocol.OpLogin, request, &answer)
+		err := l.roundTripAliased(ctx, protocol.OpLogin, request, &answer)
 		return string(answer.Data), answer.Done, err
 	})
 }
 
-// noteDown says why nothing goes over c, for the errors of calls whose time is over.
+// noteDown records why c cannot carry calls, for the errors of calls that time out.
 func (l *link) noteDown(c *conn, why error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -118,8 +118,8 @@ func (l *link) noteDown(c *conn, why error) {
 	}
 }
 
-// goOnAfterLogin sends what is parked for a log-in, as soon as it may go.
-func (l *link) goOnAfterLogin() {
+// resumeAfterLogin sends the calls that were deferred for a login, once no retryable SEND is unanswered.
+func (l *link) resumeAfterLogin() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.loggingIn || l.conn == nil {
@@ -132,6 +132,6 @@ func (l *link) goOnAfterLogin() {
 	}
 	l.loggingIn = false
 	l.loggedIn.Store(false)
-	l.unpark()
+	l.requeueDeferred()
 	l.conn.wakeWriter()
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// A call normally passes through three goroutines: its caller, the writer and the reader. Each hand-over wakes a thread,
-// and together they cost more than a round trip on the loopback. So while one caller sends one small request after
-// another, the reader lends it the connection, and the caller writes the request and reads the answer itself.
+// A call normally passes through three goroutines: its caller, the writer and the reader. Each hand-over wakes a
+// thread, and together they cost more than a round trip on the loopback. So while one caller sends one small request
+// after another, the reader lends it the connection, and the caller writes the request and reads the answer itself.
 //
 // The borrower handles only the answer to its own request. The reader takes the connection back as soon as anything
 // else is sent or received, the borrower's context ends, or no call has come for lendFor. A push or the end of the
@@ -26,11 +26,11 @@ const (
 type loan struct {
 	possible bool          // a small write to the idle connection cannot block
 	free     chan struct{} // holds a token while the connection is lent and no caller uses it
-	recalled chan struct{} // room for one: the reader is needed
+	recalled chan struct{} // signals that the reader must take the connection back
 	recall   func()
 	uses     atomic.Uint32
 
-	// The reader's.
+	// Only the reader uses these fields.
 	streak int
 	timer  *time.Timer
 }
@@ -64,7 +64,7 @@ func (c *conn) lend(lone bool) {
 		return
 	}
 	o.streak = 0
-	select { // from before this loan
+	select { // discard a recall from before this loan
 	case <-o.recalled:
 	default:
 	}
@@ -94,7 +94,7 @@ func (c *conn) lend(lone bool) {
 		<-o.free
 		c.net.SetReadDeadline(time.Time{})
 		if c.unwritable.Load() {
-			c.awaitLastWords()
+			c.awaitGoodbye()
 		}
 	}
 }

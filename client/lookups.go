@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// doInTurn is do, but a lookup waits while the broker would refuse it as one too many. It keeps its turn until it is
-// freed, since the broker goes on with one that was abandoned.
+// doInTurn is like do, but makes a lookup wait while the broker's limit on concurrent lookups is reached. A lookup
+// keeps its slot until the call is freed, because the broker keeps working on an abandoned one.
 func (l *link) doInTurn(ctx context.Context, c *call) (owned bool, err error) {
 	if !c.op().IsLookup() || ctx.Err() != nil {
 		return l.do(ctx, c)

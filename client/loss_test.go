@@ -84,7 +84,7 @@ func TestIdempotentCallsAreRepeated(t *testing.T) {
 	})
 }
 
-// Repeated calls keep their order, and go before those that were queued later.
+// Retried calls keep their order, and are sent before calls that were queued later.
 func TestRepeatedCallsKeepTheirOrder(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})
@@ -113,7 +113,7 @@ func TestRepeatedCallsKeepTheirOrder(t *testing.T) {
 	})
 }
 
-// A call that nobody waits for any more is not repeated.
+// An abandoned call is not retried.
 func TestAbandonedCallIsNotRepeated(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})

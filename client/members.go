@@ -137,12 +137,12 @@ func (c *Client) RemoveMember(ctx context.Context, node string) error {
 	return err
 }
 
-// removalPatience is how long RemoveMember tries to find out the outcome after its answer was lost.
-const removalPatience = 5 * time.Second
+// removalTimeout is how long RemoveMember tries to find out the outcome after its answer was lost.
+const removalTimeout = 5 * time.Second
 
 // awaitRemoval reports whether the leader has listed the members without a node.
 func (c *Client) awaitRemoval(ctx context.Context, node string) bool {
-	ctx, cancel := context.WithTimeout(ctx, removalPatience)
+	ctx, cancel := context.WithTimeout(ctx, removalTimeout)
 	defer cancel()
 	for {
 		members, err := c.Members(ctx)

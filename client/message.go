@@ -114,7 +114,7 @@ func propertyBytes(list []Property) (n int) {
 	return n
 }
 
-// ownProperties are those that StartWithin, Invisible and Priority travel in.
+// ownProperties returns the properties that encode StartWithin, Invisible and Priority.
 func (m *Message) ownProperties() (own []Property) {
 	if m.StartWithin > 0 {
 		own = append(own, startWithin(m.StartWithin))
@@ -146,7 +146,7 @@ type SendResult struct {
 	Duplicate bool `json:",omitempty"`
 }
 
-// queue is the queue field of a SEND.
+// queue validates m.Queue and returns it as the queue field of a SEND.
 func (m *Message) queue() (int32, error) {
 	switch {
 	case m.Queue == nil:
@@ -157,12 +157,12 @@ func (m *Message) queue() (int32, error) {
 	return int32(*m.Queue), nil
 }
 
-// stored sets x to m as the broker stores it, compressed if that is due.
+// stored converts m to its stored form in x, and compresses the body if it is large enough.
 func (p *Producer) stored(x *codec.Message, m *Message) error {
 	*x = codec.Message{
 		Tag: m.Tag, Key: m.Key, OrderKey: m.OrderKey, UniqueKey: m.UniqueKey,
 		Properties: m.Properties, Body: m.Body,
-		ProducerID: p.id, // the sequence is put when the request is submitted
+		ProducerID: p.id, // putNumbers sets the sequence number when the request is submitted
 	}
 	if m.StartWithin != 0 || m.Invisible != 0 || m.Priority != PriorityNormal {
 		if err := p.checkOwn(m); err != nil {
@@ -175,7 +175,7 @@ func (p *Producer) stored(x *codec.Message, m *Message) error {
 			return err
 		}
 	}
-	if p.compression != codec.None && len(x.Body) > p.above {
+	if p.compression != codec.None && len(x.Body) > p.compressAbove {
 		if err := x.Compress(p.compression); err != nil {
 			return refused(protocol.OpSend, err)
 		}
@@ -187,7 +187,8 @@ func (p *Producer) stored(x *codec.Message, m *Message) error {
 	return nil
 }
 
-// checkOwn checks StartWithin, Invisible and Priority, and says in the log once which of them the broker is too old for.
+// checkOwn validates StartWithin, Invisible and Priority. It warns once if the broker is too old for StartWithin or
+// Invisible.
 func (p *Producer) checkOwn(m *Message) error {
 	limits := p.link.limits.Load()
 	switch {
@@ -196,14 +197,14 @@ func (p *Producer) checkOwn(m *Message) error {
 	case m.Invisible < 0:
 		return invalid(protocol.OpSend, "Invisible %v is negative", m.Invisible)
 	}
-	if m.StartWithin > 0 && !limits.reject { // of the same version
-		p.lateStarts.Do(func() {
+	if m.StartWithin > 0 && !limits.reject { // StartWithin came in the same release as CauseReject
+		p.startWithinWarning.Do(func() {
 			p.link.opts.Logger.Warn("the broker is too old for StartWithin: the deadline is ignored", "broker",
 				p.link.addr)
 		})
 	}
 	if m.Invisible > 0 && !limits.ownLengths {
-		p.groupLengths.Do(func() {
+		p.invisibleWarning.Do(func() {
 			p.link.opts.Logger.Warn("the broker is too old for Message.Invisible: leases are as long as the group's", "broker", p.link.addr)
 		})
 	}
@@ -224,22 +225,22 @@ func ceilMs(d time.Duration) int64 {
 	return ms
 }
 
-// entryBytes is about how many bytes m needs in a SEND frame; it may be too few.
+// entryBytes estimates the size of m in a SEND frame. The estimate may be too low.
 func entryBytes(m *Message) int {
 	return 48 + len(m.Tag) + len(m.Key) + len(m.OrderKey) + len(m.UniqueKey) + len(m.Body) + propertyBytes(m.Properties)
 }
 
-// A SEND body is built in place: its head, then the messages, each behind its length, then the count is
-// put where the head has it.
+// A SEND body is built in place: first its head, then each message with a length prefix. Finally the count in the head
+// is filled in.
 
-// appendSendHead begins the body of a SEND and returns where in it the count of messages goes.
+// appendSendHead appends the head of a SEND body, and returns the offset of its message count.
 func appendSendHead(dst []byte, topic string, queue int32) (b []byte, countAt int) {
 	head := protocol.SendRequest{Topic: topic, Queue: queue}
 	dst = head.Append(dst)
 	return dst, len(dst) - countBytes
 }
 
-// appendSendEntry adds one message. On an error dst is as it was.
+// appendSendEntry appends one message. On an error, dst is unchanged.
 func appendSendEntry(dst []byte, x *codec.Message) ([]byte, error) {
 	at := len(dst)
 	b, err := x.Append(append(dst, 0, 0, 0, 0))
@@ -250,12 +251,12 @@ func appendSendEntry(dst []byte, x *codec.Message) ([]byte, error) {
 	return b, nil
 }
 
-// countBytes is the length of the count; the entries follow.
+// countBytes is the size of the message count, which directly precedes the entries.
 const countBytes = 4
 
 func putSendCount(b []byte, countAt, n int) { binary.LittleEndian.PutUint32(b[countAt:], uint32(n)) }
 
-// sendTarget is the length at which a SEND frame of several messages is full.
+// sendTarget returns the size at which a SEND frame with several messages is full.
 func (l *limits) sendTarget() int { return min(l.frame, max(4<<10, min(l.credit/4, 1<<20))) }
 
 // fitsLog reports whether a SEND frame of several messages is certain to fit into one log segment. A broker with small
@@ -265,7 +266,7 @@ func (l *limits) fitsLog(frameBytes, messages int) bool {
 	return frameBytes+messages*perMessage <= max(l.body/2, 16<<10)
 }
 
-var errResults = errors.New("leasemq: broken answer of the broker: wrong number of results")
+var errResults = errors.New("leasemq: invalid answer from the broker: wrong number of results")
 
 // set fills r from result i of the broker's answer.
 func (r *SendResult) set(answer *protocol.SendAnswer, i int) {

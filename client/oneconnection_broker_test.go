@@ -81,7 +81,7 @@ func (w *witnesses) noticeNothing(t *testing.T) {
 	}
 }
 
-// unregister ends a session over a connection of its own, without the knowledge of who has it.
+// unregister ends a session over a separate connection, without the knowledge of its client.
 func (h *house) unregister(session uint64) {
 	h.t.Helper()
 	c, err := h.server.Dial(h.t.Context(), "")

@@ -13,7 +13,7 @@ import (
 const (
 	defaultConnectTimeout = 10 * time.Second
 	defaultStallTimeout   = 30 * time.Second
-	leastConnectTimeout   = time.Second
+	minConnectTimeout     = time.Second
 	minBackOff            = 50 * time.Millisecond
 	maxBackOff            = 5 * time.Second
 )
@@ -83,11 +83,11 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// logPatience is how long Client.Close and Consumer.Run wait until their log lines are written.
-const logPatience = time.Second
+// logFlushTimeout is how long Client.Close and Consumer.Run wait for their log lines to be written.
+const logFlushTimeout = time.Second
 
-// withoutWaiting returns a logger before l that takes lines at once: heartbeats, renewals and new connections must
-// not wait for whoever reads the log.
+// withoutWaiting wraps l in a logger that never blocks. Heartbeats, renewals and reconnects must not wait for a slow
+// log destination.
 func withoutWaiting(l *slog.Logger) (*slog.Logger, *logline.Handler) {
 	lines := logline.NewHandler(l.Handler())
 	return slog.New(lines), lines

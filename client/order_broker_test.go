@@ -99,7 +99,7 @@ func TestOneWorkerKeepsTheOrder(t *testing.T) {
 	}
 }
 
-// While all workers hang nothing more is taken ahead, and what was is given back unseen.
+// While all workers hang, nothing more is prefetched, and the prefetched messages are released unseen.
 func TestNothingIsTakenAheadWhileAllWorkersHang(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
 		const n = 300

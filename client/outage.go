@@ -30,62 +30,62 @@ const (
 	ContinueInOutage
 )
 
-// An outage is looked at by the supervisor of the link, between two connections. What it learns there is told to the
-// sessions by link.outage: a moment at which the broker was down, or going down, and for how much longer than known
-// before it has been.
+// The link's supervisor detects an outage between two connections, and informs the sessions through link.onOutage. It
+// passes a time at which the broker was down or shutting down, and the downtime since its previous call.
 //
-// The moment is one before the proof was sent, as far as this side can know: this process may have been stopped
-// between, and the broker may be up again.
+// That time always precedes the evidence for the outage. The current time would be wrong, because this process may have
+// been suspended after the evidence arrived, and the broker may be up again.
 
-// refusedAttempt notes why an attempt to connect that was made at began has failed. Only the supervisor calls it.
-func (l *link) refusedAttempt(began time.Time, err error) {
+// noteFailedAttempt checks whether the error of a connection attempt that started at began proves that the broker is
+// down. Only the supervisor calls it.
+func (l *link) noteFailedAttempt(began time.Time, err error) {
 	switch {
 	case l.failsOver():
 	case connectionRefused(err):
-		if l.downAt.IsZero() && l.haste.Load() > 0 {
+		if l.downAt.IsZero() && l.minSessionTimeout.Load() > 0 {
 			l.log.Warn("the broker is down: sessions and leases are frozen until it is back", "broker", l.addr)
 		}
-		// Leases stand still from the first refusal to the last. Not where an attempt is missing between two: the
-		// process was stopped, and the broker may have run meanwhile.
-		still := began.Sub(l.downAt)
-		if l.downAt.IsZero() || still > l.mostWait()+time.Second {
-			l.downAt, still = time.Now(), 0
-		} else if still = max(still, 0); still > 0 {
+		// The time between consecutive refusals counts as downtime. A longer gap does not count: this process was
+		// suspended, and the broker may have run meanwhile.
+		downtime := began.Sub(l.downAt)
+		if l.downAt.IsZero() || downtime > l.maxReconnectWait()+time.Second {
+			l.downAt, downtime = time.Now(), 0
+		} else if downtime = max(downtime, 0); downtime > 0 {
 			l.downAt = began
 		}
-		l.outage(began, still)
+		l.onOutage(began, downtime)
 	case goingDown(err):
-		l.outage(began, 0) // its clock may still run
+		l.onOutage(began, 0) // its lease clock may still be running
 	default:
 		l.downAt = time.Time{}
 	}
 }
 
-// goingDown tells whether the broker has said that it is stopping or has failed.
+// goingDown reports whether err says that the broker is shutting down or has failed.
 func goingDown(err error) bool {
 	var e *StatusError
 	return errors.As(err, &e) && (e.Status == protocol.Draining || e.Status == protocol.StoreFailed)
 }
 
-// saidGoodbye tells whether the broker has closed the connection itself, and said why.
+// saidGoodbye reports whether the broker closed the connection deliberately, with a status.
 func saidGoodbye(err error) bool {
 	var e *StatusError
 	return errors.As(err, &e)
 }
 
-// brokerDown tells the sessions that the broker was down at a moment, and for how much longer than they knew.
-func (c *Client) brokerDown(at time.Time, still time.Duration) {
+// brokerDown informs the sessions that the broker was down at the given time, and adds downtime to their leases.
+func (c *Client) brokerDown(at time.Time, downtime time.Duration) {
 	if c.link.failsOver() {
 		return
 	}
 	for _, s := range c.live() {
-		s.brokerDown(at, still)
+		s.brokerDown(at, downtime)
 	}
 }
 
-// brokerDown counts the session's timeout anew from a moment at which the broker was down, unless the session may have
-// ended before.
-func (s *Session) brokerDown(at time.Time, still time.Duration) {
+// brokerDown restarts the session's timeout from a time at which the broker was down, and adds downtime to its leases.
+// It does nothing with StopInOutage, or if the session may already have ended by then.
+func (s *Session) brokerDown(at time.Time, downtime time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.outage == StopInOutage || !at.Before(s.aliveUntil()) {
@@ -94,12 +94,12 @@ func (s *Session) brokerDown(at time.Time, still time.Duration) {
 	if at.After(s.aliveAt) {
 		s.aliveAt = at
 	}
-	if at.After(s.cutAt) {
-		s.cutAt = time.Time{} // a broker that starts knows of no connection
+	if at.After(s.disconnectedAt) {
+		s.disconnectedAt = time.Time{} // a restarted broker does not know of the lost connection
 	}
-	s.still.Add(int64(still))
+	s.downtimeNs.Add(int64(downtime))
 }
 
-// standstill is for how long the broker has been known to be down since the session began: by so much its leases end
-// later than was told.
-func (s *Session) standstill() time.Duration { return time.Duration(s.still.Load()) }
+// downtime returns how long the broker has been known to be down since the session began. Leases do not run during that
+// time, so their deadlines move by the same amount.
+func (s *Session) downtime() time.Duration { return time.Duration(s.downtimeNs.Load()) }

@@ -13,7 +13,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// errRefused is how a connection fails at an address where nobody listens.
+// errRefused is the error of connecting to an address without a listener.
 var errRefused = &net.OpError{Op: "dial", Net: "tcp", Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
 
 // errSilent is how it fails in a network that is cut.
@@ -52,8 +52,8 @@ func (h *held) goesOn(t *testing.T, d time.Duration) {
 	}
 }
 
-// While connections are refused the broker is down, and nobody else can be given the message: work goes on for hours,
-// and is acked when the broker is there again.
+// While connections are refused, the broker is down and cannot redeliver the message. The handler continues for hours,
+// and its job is acked when the broker is back.
 func TestWorkGoesOnWhileTheBrokerIsDown(t *testing.T) {
 	for _, rule := range []OutageRule{ContinueWhileDown, ContinueInOutage} {
 		bubble(t, func(t *testing.T, b *fakeBroker) {
@@ -77,8 +77,8 @@ func TestWorkGoesOnWhileTheBrokerIsDown(t *testing.T) {
 	}
 }
 
-// Silence may be a partition, in which the broker gives the message to somebody else: work stops before the session's
-// timeout is over, counted from the last sign that nobody could.
+// Silence may be a partition, during which the broker redelivers the message. The handler is therefore cancelled before
+// the session timeout has passed since the last proof that the session was safe.
 func TestWorkStopsInSilence(t *testing.T) {
 	t.Run("from the beginning", func(t *testing.T) {
 		bubble(t, func(t *testing.T, b *fakeBroker) {
@@ -166,7 +166,8 @@ func TestTimeoutCountsFromTheGoodbye(t *testing.T) {
 	}
 }
 
-// With ContinueInOutage a handler goes on in a partition, until the broker says that somebody else has its message.
+// With ContinueInOutage, a handler continues during a partition, until the broker says that another worker has its
+// message.
 func TestWorkGoesOnInSilence(t *testing.T) {
 	for _, lost := range []bool{false, true} {
 		bubble(t, func(t *testing.T, b *fakeBroker) {
@@ -211,7 +212,7 @@ func TestCallsEndWhileTheBrokerIsAway(t *testing.T) {
 	}
 	took := func(t *testing.T, began time.Time, want time.Duration) {
 		t.Helper()
-		if got := time.Since(began); got < want || got > want+leastRetryTick {
+		if got := time.Since(began); got < want || got > want+minExpireInterval {
 			t.Errorf("ended after %v, want %v", got, want)
 		}
 	}
@@ -252,12 +253,12 @@ func TestCallsEndWhileTheBrokerIsAway(t *testing.T) {
 		synctest.Wait()
 		began := time.Now()
 		wantErr(t, s.Close(context.Background()), ErrNotConnected)
-		took(t, began, closePatience)
+		took(t, began, closeTimeout)
 		wantErr(t, s.Err(), ErrClosed)
 	})
 }
 
-// Dial tries once, or for as long as it is told.
+// Dial tries once, or for as long as DialFor says.
 func TestDialFor(t *testing.T) {
 	for _, x := range []struct {
 		name         string
@@ -267,10 +268,10 @@ func TestDialFor(t *testing.T) {
 		comes, wants bool
 	}{
 		{"once", errRefused, 0, 0, 0, true, false},
-		{"in vain", errRefused, 5 * time.Second, 4 * time.Second, 5 * time.Second, false, false},
+		{"without success", errRefused, 5 * time.Second, 4 * time.Second, 5 * time.Second, false, false},
 		{"in time", errRefused, 5 * time.Second, 3 * time.Second, 4 * time.Second, true, true},
 		{"until the context ends", errRefused, -1, time.Minute, time.Minute, false, false},
-		{"what another attempt would not mend", &net.AddrError{Err: "missing port in address", Addr: "x"}, -1, 0, 0, false, false},
+		{"an error that a retry cannot fix", &net.AddrError{Err: "missing port in address", Addr: "x"}, -1, 0, 0, false, false},
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, b *fakeBroker) {

@@ -63,21 +63,21 @@ func OutcomesOf(ctx context.Context, err error, n int) []Outcome {
 	return kinds
 }
 
-// outcome is an Outcome with all that it needs.
+// outcome is an Outcome together with its parameters.
 type outcome struct {
 	kind    Outcome
-	delay   time.Duration // of OutcomePostponed
-	reason  string        // told to the log and to the broker
+	delay   time.Duration // for OutcomePostponed
+	reason  string        // the text for the log and the broker
 	err     error         // what the handler returned
 	crashed bool          // the lease is left to end with the session; see ErrCrashed
-	unseen  bool          // no handler has had it
+	unseen  bool          // no handler has received the message
 }
 
-// acks tells whether the message is settled by the outcome; else it is given back by a change of its lease.
+// acks reports whether the outcome is sent as an ack. All other outcomes are sent as changes of the lease.
 func (o *outcome) acks() bool { return o.kind == OutcomeAcked || o.kind == OutcomeDuplicate }
 
-// outcomeOf is what err asks for, returned by a handler whose context had ended because of cause (nil: it
-// had not). Methods of the user's errors are called: they may panic, too.
+// outcomeOf returns the outcome for a handler that returned err. cause is why its context was cancelled, or nil. It
+// recovers from panics in the methods of the user's error.
 func outcomeOf(err, cause error) (o outcome) {
 	if err == nil {
 		return outcome{kind: OutcomeAcked}
@@ -111,7 +111,7 @@ func outcomeOf(err, cause error) (o outcome) {
 	return outcome{kind: OutcomeFailed, reason: err.Error(), err: err}
 }
 
-// outcomesOf puts outcomeOf for each message of a batch into outcomes.
+// outcomesOf sets the outcome for each message of a batch. A *BatchError gives each message its own error.
 func outcomesOf(err, cause error, outcomes []outcome) {
 	n := len(outcomes)
 	each := batchErrors(err)
@@ -134,7 +134,7 @@ func batchErrors(err error) (each *BatchError) {
 	}
 	defer func() {
 		if recover() != nil {
-			each = nil // outcomeOf finds the same, and says so
+			each = nil // outcomeOf will hit the same panic and report it
 		}
 	}()
 	each, _ = errors.AsType[*BatchError](err)

@@ -31,8 +31,7 @@ func TestConsumerRenewsByTheLeaseOfTheMessage(t *testing.T) {
 	}
 }
 
-// The length of its leases travels before the properties of the message. Who names one at a broker that passes it over is
-// told so, once.
+// Message.Invisible is encoded before the other properties. If the broker ignores it, the producer warns once.
 func TestInvisibleOfMessages(t *testing.T) {
 	const warning = "the broker is too old for Message.Invisible: leases are as long as the group's"
 	for features, want := range map[uint64]int{protocol.Features: 0, protocol.Features &^ protocol.FeatureOwnLengths: 1} {

@@ -26,9 +26,9 @@ func (c *Client) Peek(ctx context.Context, topic string, queue int, offset uint6
 		return nil, refused(protocol.OpPeek, err)
 	}
 	p := &Peeked{Messages: []*StoredMessage{}}
-	for bytes := 0; ; { // a broker whose other clients do not read answers in small pieces
+	for bytes := 0; ; { // the broker sends small answers while other clients are not reading theirs
 		var answer protocol.PeekAnswer
-		if err := c.link.whole(ctx, protocol.OpPeek, &request, &answer); err != nil {
+		if err := c.link.roundTripAliased(ctx, protocol.OpPeek, &request, &answer); err != nil {
 			return nil, err
 		}
 		if p.End = answer.End; bytes == 0 {

@@ -17,7 +17,7 @@ func (c *Client) PeekDelayed(ctx context.Context, topic string, id DelayedID) (*
 		return nil, refused(protocol.OpPeekDelayed, err)
 	}
 	var answer protocol.PeekDelayedAnswer
-	if err := c.link.whole(ctx, protocol.OpPeekDelayed, &request, &answer); err != nil {
+	if err := c.link.roundTripAliased(ctx, protocol.OpPeekDelayed, &request, &answer); err != nil {
 		return nil, err
 	}
 	m := new(StoredMessage)

@@ -43,39 +43,39 @@ type PopOptions struct {
 	Create     bool
 }
 
-// popSlot numbers the pops of one slot, so that the broker can tell the next pop from a repetition, and learns
-// whether the answer to the one before arrived. It is used by whoever took it out of popSlots; a sequence is used up
-// only by a pop that was sent.
+// popSlot numbers the pops of one slot. The numbers let the broker tell a new pop from a retry, and learn whether the
+// previous answer arrived. Only the goroutine that took the slot from popSlots uses it. Only a pop that was sent uses
+// up a sequence number.
 type popSlot struct {
 	number       uint8
-	sequence     uint64 // of the newest pop that was sent
+	sequence     uint64 // the sequence number of the latest pop that was sent
 	previousLost bool   // that pop reported a lost answer, and may have to do so again
-	lost         bool   // its answer did not come
+	lost         bool   // that pop got no answer
 
-	// The first of the pops in a row of which no answer came, the newest one included: which of them have reached
-	// the broker is not known.
+	// lostFrom is the sequence number of the first of the consecutive unanswered pops that end with the latest. It is
+	// unknown which of them reached the broker.
 	lostFrom     uint64
-	lostFromSaid bool // its previousLost
+	lostFromFlag bool // the previousLost flag of that first pop
 }
 
-// next puts the number of the next pop into r.
+// next sets the pop id in r for the slot's next pop.
 func (p *popSlot) next(r *protocol.PopRequest) {
 	r.Slot, r.Sequence, r.PreviousLost = p.number, p.sequence+1, p.lost
 }
 
-// sent notes that r went out.
+// sent records that r was sent, and whether its answer was lost.
 func (p *popSlot) sent(r *protocol.PopRequest, lost bool) {
 	now := popSlot{number: p.number, sequence: r.Sequence, previousLost: r.PreviousLost, lost: lost}
 	switch {
 	case lost && p.lost:
-		now.lostFrom, now.lostFromSaid = p.lostFrom, p.lostFromSaid
+		now.lostFrom, now.lostFromFlag = p.lostFrom, p.lostFromFlag
 	case lost:
-		now.lostFrom, now.lostFromSaid = r.Sequence, r.PreviousLost
+		now.lostFrom, now.lostFromFlag = r.Sequence, r.PreviousLost
 	}
 	*p = now
 }
 
-// ended notes how r ended after it went out. status is OK if there was no answer.
+// ended updates the slot with the result of r, which was sent. status is OK if there was no answer.
 func (p *popSlot) ended(r *protocol.PopRequest, status protocol.Status, err error) {
 	if isRefusedUnread(status) {
 		return // the broker still expects the number of r
@@ -97,18 +97,19 @@ func isRefusedUnread(status protocol.Status) bool {
 	return status == protocol.NotAllowed || status == protocol.LoginRequired || status == protocol.Throttled
 }
 
-// unseen tells whether err says that the newest of the lost pops before r never reached the broker, and puts the number
-// of the first that did not into r, for r to take its place. before is the slot as it was before r.
-func (before popSlot) unseen(err error, r *protocol.PopRequest) bool {
+// correctSequence reports whether err says that some of the unanswered pops before r never reached the broker. If so,
+// it gives r the number of the first of those, so that r can be sent again. before is the slot's state before r.
+func (before popSlot) correctSequence(err error, r *protocol.PopRequest) bool {
 	e, ok := err.(*StatusError)
 	if !ok || e.Status != protocol.Invalid || !before.lost || e.Detail < before.lostFrom || e.Detail > before.sequence {
 		return false
 	}
-	r.Sequence, r.PreviousLost = e.Detail, e.Detail > before.lostFrom || before.lostFromSaid
+	r.Sequence, r.PreviousLost = e.Detail, e.Detail > before.lostFrom || before.lostFromFlag
 	return true
 }
 
-// unknown tells whether err says that the broker has no slot of this number: it was replaced by one that allows fewer.
+// unknown reports whether err says that the slot's number is too high, because the broker was replaced by one that
+// supports fewer slots.
 func (p *popSlot) unknown(err error) bool {
 	e, ok := err.(*StatusError)
 	return ok && e.Status == protocol.Invalid && e.Detail == protocol.MaxPopSlot && p.number > protocol.MaxPopSlot
@@ -133,7 +134,7 @@ type pendingPop struct {
 	slot    *popSlot
 	call    *call
 	ticks   bool  // link.awake ticks for the call
-	err     error // why the request was not sent
+	err     error // why the request could not be sent
 }
 
 // begin sends the request. The pops that one goroutine begins reach the broker in that order.
@@ -145,7 +146,7 @@ func (p *pendingPop) begin(ctx context.Context, s *Session, o PopOptions) {
 	if p.slot, p.err = s.takeSlot(ctx, o.Await > 0); p.err != nil {
 		return
 	}
-	if !s.joint { // each process would count pop ids from 1, and get the answers of the others
+	if !s.isShared { // each process would count pop ids from 1, and get the answers of the others
 		if p.err = p.repeatRelease(ctx); p.err != nil {
 			return
 		}
@@ -178,7 +179,7 @@ func (p *pendingPop) repeatRelease(ctx context.Context) error {
 	defer l.free(x)
 	switch {
 	case err == nil:
-		p.session.giveBack(x) // the answer to the first copy may still arrive, and release the same leases
+		p.session.releaseOrphaned(x) // the answer to the first copy may still arrive, and release the same leases
 	case x.status == protocol.OK || x.status == protocol.Draining || isInDoubt(x.status) || isRefusedUnread(x.status):
 		return err
 	}
@@ -193,23 +194,23 @@ func (p *pendingPop) wait(ctx context.Context) (*Batch, error) {
 		return nil, p.err
 	}
 	defer s.freeSlot(slot, p.opts.Await > 0)
-	if s.joint {
+	if s.isShared {
 		slot = new(popSlot)
 	}
 	before := *slot
 	b, err := p.receive(ctx, slot)
 	switch {
-	case before.unseen(err, &p.request):
+	case before.correctSequence(err, &p.request):
 		*slot = before // if the corrected pop is not sent, the next pop has to correct the number
 		p.err = p.send(ctx)
 		b, err = p.receive(ctx, slot)
 	case slot.unknown(err):
-		// Without a number: it is only not found again should its answer be lost.
+		// Send it without a pop id. The only drawback is that a lost answer cannot be recovered.
 		p.request.Slot, p.request.Sequence, p.request.PreviousLost = 0, 0, false
 		p.err = p.send(ctx)
 		b, err = p.receive(ctx, new(popSlot))
 	}
-	s.heard(err)
+	s.endIfLost(err)
 	return b, err
 }
 
@@ -231,13 +232,13 @@ func (p *pendingPop) send(ctx context.Context) error {
 	if p.ticks = needed && p.request.AwaitMs > 0; p.ticks {
 		l.awake.begin(lease)
 	}
-	p.call = l.newCall(protocol.OpPop, flags, 1<<leastFrameClass)
+	p.call = l.newCall(protocol.OpPop, flags, 1<<minFrameClass)
 	p.call.frame.b = p.request.Append(p.call.frame.b)
-	p.call.orphan = s.giveBack
+	p.call.orphan = s.releaseOrphaned
 	return l.submit(p.call)
 }
 
-// receive waits for the answer to the request that send has submitted, and notes in slot whether it was lost.
+// receive waits for the answer to the request that send has submitted, and records in slot whether it was lost.
 func (p *pendingPop) receive(ctx context.Context, slot *popSlot) (*Batch, error) {
 	s, l, x, r := p.session, p.session.client.link, p.call, &p.request
 	if x == nil {
@@ -275,13 +276,13 @@ func (p *pendingPop) receive(ctx context.Context, slot *popSlot) (*Batch, error)
 	if n := len(b.Deliveries); n > 0 {
 		s.noteShort(b.shortestLease())
 		s.mu.Lock()
-		s.takes(n, x.arrivedAt)
+		s.addLeases(n, x.arrivedAt)
 		s.mu.Unlock()
 	}
 	return b, nil
 }
 
-// popRequest is the request for o, but for slot and await time.
+// popRequest validates o and builds its request, without the pop id and the await time.
 func (s *Session) popRequest(o *PopOptions) (protocol.PopRequest, error) {
 	switch {
 	case o.Max < 0 || o.Max > protocol.MaxPopMessages:
@@ -311,7 +312,7 @@ func (s *Session) popRequest(o *PopOptions) (protocol.PopRequest, error) {
 	return r, nil
 }
 
-// wireMs is d in milliseconds, rounded up.
+// wireMs converts d to milliseconds, rounding up. It returns an error if the result does not fit the protocol.
 func wireMs(op protocol.Opcode, what string, d time.Duration) (uint32, error) {
 	ms := ceilMs(d)
 	if ms < 0 || ms > 1<<32-1 {
@@ -320,7 +321,7 @@ func wireMs(op protocol.Opcode, what string, d time.Duration) (uint32, error) {
 	return uint32(ms), nil
 }
 
-// leaseMs is wireMs for a time during which a message is invisible: none, or at least what the broker can do.
+// leaseMs is like wireMs for an invisible time. It raises a nonzero value to the broker's minimum.
 func leaseMs(op protocol.Opcode, what string, d time.Duration) (uint32, error) {
 	ms, err := wireMs(op, what, d)
 	if ms > 0 {
@@ -329,8 +330,8 @@ func leaseMs(op protocol.Opcode, what string, d time.Duration) (uint32, error) {
 	return ms, err
 }
 
-// awaitMs is how long the broker is asked to wait: a little less than ctx lives, so that its answer still finds
-// somebody.
+// awaitMs returns how long the broker should wait. The wait ends slightly before the deadline of ctx, so that the
+// caller is still there to receive the answer.
 func awaitMs(ctx context.Context, await time.Duration) uint32 {
 	await = min(await, protocol.MaxAwaitMs*time.Millisecond)
 	if end, ok := ctx.Deadline(); ok {
@@ -340,19 +341,19 @@ func awaitMs(ctx context.Context, await time.Duration) uint32 {
 	return uint32(max(await.Milliseconds(), 0))
 }
 
-// giveBack gives back the messages of a pop that nobody waited for.
-func (s *Session) giveBack(x *call) {
+// releaseOrphaned releases the messages in the answer to a pop whose caller has stopped waiting.
+func (s *Session) releaseOrphaned(x *call) {
 	var answer protocol.PopAnswer
 	if answer.Decode(x.body) != nil || len(answer.Rows) == 0 {
 		return
 	}
 	l := s.client.link
-	cause := s.client.known(CauseUnseen)
+	cause := s.client.supportedCause(CauseUnseen)
 	request := protocol.ChangeInvisibleRequest{Session: s.id, Entries: make([]protocol.ChangeEntry, len(answer.Rows))}
 	for i := range answer.Rows {
 		request.Entries[i] = protocol.ChangeEntry{Receipt: answer.Rows[i].Receipt, Ordinal: 1, Cause: cause}
 	}
-	c := l.newCall(protocol.OpChangeInvisible, 0, 1<<leastFrameClass)
+	c := l.newCall(protocol.OpChangeInvisible, 0, 1<<minFrameClass)
 	c.frame.b = request.Append(c.frame.b)
-	l.forgetful(c, nil)
+	l.submitDetached(c, nil)
 }

@@ -463,7 +463,7 @@ func TestPopSlots(t *testing.T) {
 	})
 }
 
-// Messages that come for a pop whose caller has gone are given back at once, uncounted.
+// Messages that arrive for an abandoned pop are released at once, without counting an attempt.
 func TestAbandonedPop(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})
@@ -474,7 +474,7 @@ func TestAbandonedPop(t *testing.T) {
 		r := p.expect(protocol.OpPop, nil)
 		cancel()
 		wantErr(t, wait(), context.Canceled)
-		// The slot is free again, and its next pop tells that the answer found nobody.
+		// The slot is free again, and its next pop reports the answer as lost.
 		wait = going(func() error { _, err := s.Pop(t.Context(), PopOptions{Topic: "t"}); return err })
 		var next protocol.PopRequest
 		p.answer(p.expect(protocol.OpPop, &next), protocol.Empty, &protocol.PopAnswer{})
@@ -495,7 +495,7 @@ func TestAbandonedPop(t *testing.T) {
 			}
 		}
 		p.settled(r, protocol.SettleResult{}, protocol.SettleResult{})
-		// None, and an answer that cannot be read, are nothing to be given back.
+		// An empty or malformed answer leaves nothing to release.
 		for _, late := range []protocol.Body{&protocol.PopAnswer{}, &protocol.StatsAnswer{}} {
 			ctx, cancel = context.WithCancel(t.Context())
 			wait = going(func() error { _, err := s.Pop(ctx, PopOptions{Topic: "t", Await: time.Minute}); return err })
@@ -508,7 +508,7 @@ func TestAbandonedPop(t *testing.T) {
 	})
 }
 
-// A record that is not what was stored costs one message its contents, and nobody a panic.
+// A damaged record affects only the contents of its own message, and causes no panic.
 func TestDamagedRecords(t *testing.T) {
 	good := messageRecord(t, 0, codec.Message{Key: "k", Body: []byte("body")})
 	flipped := bytes.Clone(good)
@@ -535,7 +535,7 @@ func TestDamagedRecords(t *testing.T) {
 				if body, err := batch.Deliveries[1].Body(); err != nil || string(body) != "body" {
 					t.Errorf("the other one: %q, %v", body, err)
 				}
-				// It can be given back.
+				// It can be released.
 				wait := going(func() error { return s.Fail(t.Context(), d, "damaged") })
 				p.settled(p.expect(protocol.OpChangeInvisible, nil), protocol.SettleResult{})
 				ok(t, wait())

@@ -9,21 +9,21 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// quickSlots are the pop slots that pops which wait at the broker leave to those that do not.
+// quickSlots is how many pop slots are reserved for pops that do not wait at the broker.
 const quickSlots = 16
 
-// popSlots are the pop slots of a session: each carries one pop at a time. A slot takes memory when it is used first.
+// popSlots holds the pop slots of a session. Each slot carries one pop at a time, and is allocated on first use.
 type popSlots struct {
 	all     *semaphore.Weighted
-	waiting *semaphore.Weighted // those that pops may have which wait at the broker
+	waiting *semaphore.Weighted // limits the slots of pops that wait at the broker
 
 	mu   sync.Mutex
-	used int        // slots 0 to used-1 were used
-	free []*popSlot // of these, not in use now
-	lost []*popSlot // these, too; the answer to their last pop was lost
+	used int        // slots 0 to used-1 have been allocated
+	free []*popSlot // idle slots whose last pop was answered
+	lost []*popSlot // idle slots whose last answer was lost
 }
 
-// newPopSlots are the slots that the broker of a connection with these limits allows.
+// newPopSlots returns as many slots as the broker supports.
 func newPopSlots(l *limits) popSlots {
 	if l.sessionCredit {
 		return popSlots{all: semaphore.NewWeighted(protocol.MaxPopSlotWide + 1), waiting: semaphore.NewWeighted(protocol.MaxPopSlotWide + 1 - quickSlots)}
@@ -31,8 +31,8 @@ func newPopSlots(l *limits) popSlots {
 	return popSlots{all: semaphore.NewWeighted(protocol.MaxPopSlot + 1), waiting: semaphore.NewWeighted(protocol.MaxPopSlot + 1)}
 }
 
-// takeSlot waits for a free slot. One whose last answer was lost goes first: what the broker may hold for it is then
-// given back. waits: the pop is to wait at the broker.
+// takeSlot waits for a free slot. It prefers one whose last answer was lost, because the next pop in that slot releases
+// the lost leases. waits says whether the pop will wait at the broker.
 func (s *Session) takeSlot(ctx context.Context, waits bool) (*popSlot, error) {
 	p := &s.slots
 	if waits {
@@ -59,7 +59,7 @@ func (s *Session) takeSlot(ctx context.Context, waits bool) (*popSlot, error) {
 	return &popSlot{number: uint8(p.used - 1)}, nil
 }
 
-// freeSlot ends the use of a slot that takeSlot gave.
+// freeSlot returns a slot from takeSlot.
 func (s *Session) freeSlot(slot *popSlot, waits bool) {
 	p := &s.slots
 	p.mu.Lock()
@@ -82,7 +82,7 @@ func (p *popSlots) unanswered() int {
 	return len(p.lost)
 }
 
-// acquire takes one of sem, or ends with ctx or the session.
+// acquire takes one unit of sem. It fails if ctx or the session ends first.
 func (s *Session) acquire(ctx context.Context, sem *semaphore.Weighted) error {
 	if sem.TryAcquire(1) {
 		return nil

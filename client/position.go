@@ -49,7 +49,7 @@ func (p Position) String() string {
 	return "none"
 }
 
-// from is p as the rules of a group have it.
+// from converts p to a value of GroupRules.From.
 func (p Position) from(op protocol.Opcode) (uint64, error) {
 	switch p.kind {
 	case atEarliest:

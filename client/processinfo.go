@@ -11,7 +11,7 @@ import (
 
 const modulePath = "github.com/leasemq/leasemq"
 
-// processInfo tells people at the broker which process it is, so that they find a worker that is stuck.
+// processInfo describes this process, so that an operator can find a stuck worker. It is the default ClientInfo.
 var processInfo = sync.OnceValue(func() string {
 	program := "unknown program"
 	if len(os.Args) > 0 {
@@ -34,7 +34,7 @@ func newConsumerID() string {
 	return fmt.Sprintf("%.64s:%d:%.12s", hostName(), os.Getpid(), rand.Text())
 }
 
-// moduleVersion is the version of this package, as the program was built with it.
+// moduleVersion returns the version of this module from the program's build information.
 func moduleVersion() string {
 	if info, ok := debug.ReadBuildInfo(); ok {
 		return versionIn(info)

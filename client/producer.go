@@ -24,7 +24,7 @@ const (
 	defaultCompressAbove = 4096
 	defaultMaxPending    = 8 << 20
 	defaultRetryFor      = 2 * time.Minute
-	mostRetryFor         = 10 * time.Minute
+	maxRetryFor          = 10 * time.Minute
 )
 
 // ProducerOptions configure a Producer. The zero value suits most programs.
@@ -64,32 +64,32 @@ type ProducerOptions struct {
 // ProducerOptions.RetryFor). The broker remembers a producer's last 65,536 numbers. A send therefore blocks if it would
 // be that far ahead of the oldest unanswered message.
 type Producer struct {
-	link        *link
-	id          uint64 // 0: messages are not numbered
-	retryFor    time.Duration
-	mostAway    time.Duration // how long a message waits for a connection
-	patient     bool          // a context that can end decides that for calls that wait
-	flags       protocol.Flags
-	compression codec.Compression
-	above       int
+	link              *link
+	id                uint64 // 0 if messages are not numbered
+	retryFor          time.Duration
+	maxOffline        time.Duration // how long a message waits for a connection
+	contextLimitsWait bool          // a cancellable context of a synchronous send overrides maxOffline
+	flags             protocol.Flags
+	compression       codec.Compression
+	compressAbove     int
 
-	lateStarts   sync.Once // see checkOwn, as the next one
-	groupLengths sync.Once
+	startWithinWarning sync.Once // these two limit the warnings of checkOwn
+	invisibleWarning   sync.Once
 
-	async   async
-	reports reporter    // of messages whose callers are not told
-	window  window      // guarded by async.mu
-	over    func(*call) // leave, made once; nil: messages are not numbered
+	async    async
+	reports  reporter    // logs failed sends that have no callback
+	window   window      // guarded by async.mu
+	onFinish func(*call) // p.leave, allocated once; nil if messages are not numbered
 }
 
 // Producer returns a producer that sends through c.
 func (c *Client) Producer(o ProducerOptions) *Producer {
-	p := &Producer{link: c.link, above: o.CompressAbove}
+	p := &Producer{link: c.link, compressAbove: o.CompressAbove}
 	if o.Create {
 		p.flags = protocol.FlagCreate
 	}
-	if p.above <= 0 {
-		p.above = defaultCompressAbove
+	if p.compressAbove <= 0 {
+		p.compressAbove = defaultCompressAbove
 	}
 	switch o.Compression {
 	case CompressDefault, CompressZstd:
@@ -99,20 +99,20 @@ func (c *Client) Producer(o ProducerOptions) *Producer {
 	default:
 		p.compression = codec.None
 	}
-	if p.mostAway, p.patient = o.RetryFor, o.RetryFor <= 0; p.patient {
-		p.mostAway = defaultRetryFor
+	if p.maxOffline, p.contextLimitsWait = o.RetryFor, o.RetryFor <= 0; p.contextLimitsWait {
+		p.maxOffline = defaultRetryFor
 	}
 	p.async.init(o.MaxPending)
 	p.reports.init(p.link.opts.Logger, p.link.ctx.Done())
 	if !o.NotIdempotent {
 		p.id = newProducerID()
 		p.window.mu = &p.async.mu
-		p.over = p.leave
+		p.onFinish = p.leave
 		switch {
 		case o.RetryFor == 0:
 			p.retryFor = defaultRetryFor
 		case o.RetryFor > 0:
-			p.retryFor = min(o.RetryFor, mostRetryFor)
+			p.retryFor = min(o.RetryFor, maxRetryFor)
 		}
 	}
 	return p
@@ -121,23 +121,23 @@ func (c *Client) Producer(o ProducerOptions) *Producer {
 // Addr returns the broker address that was passed to Dial.
 func (p *Producer) Addr() string { return p.link.addr }
 
-// newSend makes a SEND for a frame of about so many bytes.
+// newSend returns a SEND call whose frame has a capacity of about room bytes.
 func (p *Producer) newSend(room int) *call {
 	c := p.link.newCall(protocol.OpSend, p.flags, room)
-	p.ready(c)
+	p.initSend(c)
 	return c
 }
 
-// ready makes c a SEND of p.
-func (p *Producer) ready(c *call) {
+// initSend applies the producer's settings to the SEND call c.
+func (p *Producer) initSend(c *call) {
 	c.answer = &c.send
-	c.retryFor, c.mostAway = p.retryFor, p.mostAway
+	c.retryFor, c.maxOffline = p.retryFor, p.maxOffline
 }
 
-// waitsFor is for a call of p whose caller waits for its end with ctx.
-func (p *Producer) waitsFor(ctx context.Context, c *call) {
-	if p.patient && ctx.Done() != nil {
-		c.mostAway = 0
+// applyContext lets ctx alone limit how long c waits for a connection, if ctx can end and RetryFor is not set.
+func (p *Producer) applyContext(ctx context.Context, c *call) {
+	if p.contextLimitsWait && ctx.Done() != nil {
+		c.maxOffline = 0
 	}
 }
 
@@ -196,7 +196,7 @@ func failAll(results []SendResult, err error) error {
 	return err
 }
 
-// firstError sums results up.
+// firstError returns the first error in results, with the number of failed messages if there are several results.
 func firstError(results []SendResult) error {
 	failed, first := 0, error(nil)
 	for i := range results {

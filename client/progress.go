@@ -6,11 +6,11 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// progressNote is what was said last of the work on a message.
+// progressNote is a handler's latest progress report for a message.
 type progressNote struct {
 	text string
 	at   time.Time
-	told bool // the broker has it, or gets it
+	sent bool // it has been sent to the broker, or is in flight
 }
 
 // Progress reports that the work is advancing, with an optional short note such as "page 7 of 12". Calls are cheap. The
@@ -20,9 +20,9 @@ type progressNote struct {
 // In a Consumer's handler, Progress also restarts ConsumerOptions.ProgressTimeout, and a stall is reported with the
 // last note. In RunAssigned, the note is not sent to the broker.
 func (d *Delivery) Progress(note string) {
-	if d.turn != nil { // the broker shows notes with leases
+	if d.turn != nil { // notes are shown with leases, which assigned messages do not have
 		now := time.Now()
-		d.turn.marked.Store(&progressMark{now, note})
+		d.turn.lastProgress.Store(&progressMark{now, note})
 		d.session.handledAt.Store(now.UnixNano())
 		return
 	}
@@ -30,7 +30,7 @@ func (d *Delivery) Progress(note string) {
 	if d.run != nil {
 		held = d.run.noteProgress(d, note)
 	}
-	if held.session == nil { // it is of a test of a handler
+	if held.session == nil { // a Delivery that a handler's unit test has built
 		return
 	}
 	held.session.noteProgress(held, progressNote{text: note, at: time.Now()})
@@ -58,28 +58,28 @@ func (s *Session) noteProgress(d *Delivery, note progressNote) {
 	}
 }
 
-// tellProgress sends the notes that the broker does not have. Nobody waits for the answer: what is not told goes with a
-// later heartbeat.
-func (s *Session) tellProgress() {
+// sendProgress sends the unsent progress notes, without waiting for the answer. If that fails, they are sent again
+// after a later heartbeat.
+func (s *Session) sendProgress() {
 	if !s.client.link.limits.Load().progress {
 		return
 	}
-	request, told := s.untoldProgress()
+	request, told := s.unsentProgress()
 	if len(told) == 0 {
 		return
 	}
-	x := s.client.link.newCall(protocol.OpProgress, 0, 1<<leastFrameClass)
+	x := s.client.link.newCall(protocol.OpProgress, 0, 1<<minFrameClass)
 	x.frame.b = request.Append(x.frame.b)
-	x.mostAway = s.interval
+	x.maxOffline = s.interval
 	x.notify = func(x *call) {
 		failed := x.err != nil
 		s.client.link.free(x)
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.telling = false
+		s.sendingNotes = false
 		if failed {
 			for _, note := range told {
-				note.told = false
+				note.sent = false
 			}
 		}
 	}
@@ -89,35 +89,36 @@ func (s *Session) tellProgress() {
 	}
 }
 
-// untoldProgress is a request with notes that the broker does not have, unless one is under way.
-func (s *Session) untoldProgress() (request protocol.ProgressRequest, told []*progressNote) {
+// unsentProgress builds a request from the unsent notes and marks them as sent. It returns no notes while another such
+// request is in flight.
+func (s *Session) unsentProgress() (request protocol.ProgressRequest, told []*progressNote) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.telling || len(s.notes) == 0 {
+	if s.sendingNotes || len(s.notes) == 0 {
 		return request, nil
 	}
 	epoch := s.brokerEpoch.Load()
 	forgotten := epoch != s.notesEpoch
 	s.notesEpoch = epoch
-	if forgotten { // the broker has been started anew
+	if forgotten { // a restarted broker has lost the notes
 		for _, note := range s.notes {
-			note.told = false
+			note.sent = false
 		}
 	}
 	request.Session = s.id
 	for d, note := range s.notes {
-		if note.told {
+		if note.sent {
 			continue
 		}
 		if len(told) == protocol.MaxProgressNotes {
 			break
 		}
-		note.told = true
+		note.sent = true
 		told = append(told, note)
 		request.Notes = append(request.Notes, protocol.ProgressNote{
 			Token: d.Token, Queue: uint16(d.Queue), Offset: d.Offset, AgoMs: uint32(min(time.Since(note.at).Milliseconds(), 1<<32-1)), Text: reasonText(note.text),
 		})
 	}
-	s.telling = len(told) > 0
+	s.sendingNotes = len(told) > 0
 	return request, told
 }

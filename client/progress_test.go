@@ -10,8 +10,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// The newest note of each message goes out once, behind a heartbeat, and again if it did not arrive or the broker has
-// been started anew.
+// The latest note of each message is sent once, after a heartbeat. It is sent again if it did not arrive or the broker
+// has restarted.
 func TestProgressGoesWithHeartbeats(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		b.hello.Features = protocol.Features
@@ -55,7 +55,7 @@ func TestProgressGoesWithHeartbeats(t *testing.T) {
 		first.Progress("page 4")
 		beat()
 		beat() // without notes: the message is settled
-		c.brokerBegan(8)
+		c.brokerRestarted(8)
 		notes(protocol.OK, "line "+strings.Repeat("x", 250))
 	})
 }
@@ -74,8 +74,8 @@ func TestProgressAtAnOldBroker(t *testing.T) {
 	})
 }
 
-// A heartbeat tells since when the work has not got on. Taking more, giving back what nobody has begun with, and
-// renewals that no handler has asked for do not count; what a handler does and says counts.
+// A heartbeat reports the time since the last progress. Further pops, releases of prefetched messages and automatic
+// renewals are not progress. A handler's actions and notes are.
 func TestWhatCountsAsProgress(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		b.hello.Features = protocol.Features &^ protocol.FeatureProgress
@@ -100,7 +100,7 @@ func TestWhatCountsAsProgress(t *testing.T) {
 		time.Sleep(time.Second)
 		second := p.popped(s, messageRecord(t, 1, codec.Message{})).Deliveries[0]
 		idle(2, 3*time.Second)
-		change(Change{Delivery: first, Cause: CauseRenew, Invisible: time.Minute, byItself: true})
+		change(Change{Delivery: first, Cause: CauseRenew, Invisible: time.Minute, automatic: true})
 		change(Change{Delivery: second, Cause: CauseUnseen})
 		idle(1, 6*time.Second)
 		change(Change{Delivery: first, Cause: CauseRenew, Invisible: time.Minute})

@@ -8,23 +8,23 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// mostReason is how many bytes of a handler's error the log gets.
-const mostReason = 4 << 10
+// maxReasonBytes is how much of a handler's error text is logged.
+const maxReasonBytes = 4 << 10
 
-// shortened is s for the log. A long one is not kept in memory by what is returned.
+// shortened truncates s for the log. A truncated result is a copy, so it does not keep s in memory.
 func shortened(s string) string {
-	if len(s) <= mostReason {
+	if len(s) <= maxReasonBytes {
 		return s
 	}
-	n := mostReason
-	for n > mostReason-utf8.UTFMax && !utf8.RuneStart(s[n]) {
+	n := maxReasonBytes
+	for n > maxReasonBytes-utf8.UTFMax && !utf8.RuneStart(s[n]) {
 		n--
 	}
 	return s[:n] + " ..."
 }
 
-// reasonText is s as the broker keeps it: at most protocol.MaxFieldBytes bytes of text in one line. What is no text
-// becomes U+FFFD, a control character a space.
+// reasonText converts s to what the broker stores: one line of at most protocol.MaxFieldBytes bytes. Invalid UTF-8
+// becomes U+FFFD, and control characters become spaces.
 func reasonText(s string) string {
 	if len(s) <= protocol.MaxFieldBytes && utf8.ValidString(s) && strings.IndexFunc(s, unicode.IsControl) < 0 {
 		return s

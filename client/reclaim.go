@@ -25,7 +25,7 @@ type Reclaimed struct {
 	budget       time.Duration
 }
 
-// reclaims puts the receipts of o into r.
+// reclaims validates the receipts in o and adds them to r.
 func reclaims(r *protocol.RegisterRequest, o *RegisterOptions) (err error) {
 	if n := len(o.Reclaim); n > protocol.MaxReclaimReceipts {
 		return invalid(protocol.OpRegister, "%d receipts to be reclaimed, limit %d", n, protocol.MaxReclaimReceipts)
@@ -40,7 +40,7 @@ func reclaims(r *protocol.RegisterRequest, o *RegisterOptions) (err error) {
 	return err
 }
 
-// reclaimed are the results of answer, which has one for each receipt of request.
+// reclaimed converts the reclaim results in answer, which has one for each receipt of request.
 func reclaimed(s *Session, request *protocol.RegisterRequest, answer *protocol.RegisterAnswer, sentAt time.Time) []Reclaimed {
 	if len(request.Receipts) == 0 {
 		return nil
@@ -78,7 +78,7 @@ func (r *Reclaimed) Delivery(former *Delivery) *Delivery {
 		Attempt: r.Attempt, Token: r.Token, Receipt: r.Receipt,
 		Failures: former.Failures, Expiries: former.Expiries, SessionLosses: former.SessionLosses,
 		Checkpoint: former.Checkpoint,
-		session:    r.session, deadline: r.deadline.Add(-r.session.standstill()), lease: r.lease, renewalsLeft: r.renewalsLeft, budget: r.budget,
+		session:    r.session, deadline: r.deadline.Add(-r.session.downtime()), lease: r.lease, renewalsLeft: r.renewalsLeft, budget: r.budget,
 	}
 	d.ID, d.Topic, d.Queue, d.Offset, d.BornAt = former.ID, former.Topic, former.Queue, former.Offset, former.BornAt
 	d.contents, d.err = former.contents, former.err
@@ -86,6 +86,6 @@ func (r *Reclaimed) Delivery(former *Delivery) *Delivery {
 	s := r.session
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.takes(1, time.Now())
+	s.addLeases(1, time.Now())
 	return d
 }

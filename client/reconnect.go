@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// supervise runs one connection after the other until the link is closed.
+// supervise is the supervisor goroutine. It reads from the current connection, and replaces it when it is lost, until
+// the link is closed.
 func (l *link) supervise(c *conn) {
 	defer close(l.stopped)
 	var wait backOff
@@ -19,10 +20,10 @@ func (l *link) supervise(c *conn) {
 		}
 		l.lostAt = time.Now()
 		l.detach(c, err)
-		if goingDown(err) { // so its GOODBYE says
-			l.outage(c.readSince(), 0)
+		if goingDown(err) { // according to its GOODBYE
+			l.onOutage(c.readSince(), 0)
 		} else if c.limits.closeGrace && !saidGoodbye(err) {
-			l.lost(l.lostAt)
+			l.onConnectionLost(l.lostAt)
 		}
 		if l.ctx.Err() == nil {
 			l.log.Warn("connection lost", "broker", c.addr, "error", err)
@@ -32,11 +33,11 @@ func (l *link) supervise(c *conn) {
 	l.failQueued()
 }
 
-// reconnect connects again and again until it has succeeded; nil when the link was closed meanwhile.
+// reconnect tries to connect until it succeeds. It returns nil if the link is closed first.
 func (l *link) reconnect(wait *backOff) *conn {
-	timer := time.NewTimer(wait.within(l.mostWait()))
+	timer := time.NewTimer(wait.within(l.maxReconnectWait()))
 	defer timer.Stop()
-	refused := leastLoginRetry
+	refused := minLoginRetry
 	for {
 		select {
 		case <-timer.C:
@@ -46,42 +47,42 @@ func (l *link) reconnect(wait *backOff) *conn {
 		began := time.Now()
 		c, err := l.connect(l.ctx)
 		if err == nil {
-			l.took = time.Since(began)
+			l.connectTime = time.Since(began)
 			if !l.attach(c) {
 				return nil
 			}
 			l.downAt = time.Time{}
 			if c.epoch != l.epoch {
 				l.epoch = c.epoch
-				l.began(c.epoch)
+				l.onRestart(c.epoch)
 			}
 			l.log.Info("connected again", "broker", c.addr)
 			return c
 		}
-		l.refusedAttempt(began, err)
+		l.noteFailedAttempt(began, err)
 		l.mu.Lock()
 		l.down = err
 		l.mu.Unlock()
-		again := wait.within(l.mostWait())
+		again := wait.within(l.maxReconnectWait())
 		if loginRefused(err) {
-			again, refused = refused, min(2*refused, mostLoginRetry)
-			l.complainOfLogin(err, again)
+			again, refused = refused, min(2*refused, maxLoginRetry)
+			l.reportLoginRefused(err, again)
 		}
 		timer.Reset(again)
 	}
 }
 
-// mostWait is the longest wait between two attempts to connect. While a session lives it is short: a broker that is
-// there again must hear of the session before it would take it for lost, and a refusal is what shows that work may go
-// on.
-func (l *link) mostWait() time.Duration {
+// maxReconnectWait returns the longest wait between two attempts to connect. It is short while a session is alive, for
+// two reasons. A broker that is back must get a heartbeat before the session times out. And only recent refusals prove
+// that the broker is still down, which lets handlers continue.
+func (l *link) maxReconnectWait() time.Duration {
 	most := maxBackOff
-	if haste := time.Duration(l.haste.Load()); haste > 0 {
-		most = min(mostWaitOfSession, haste/4)
+	if haste := time.Duration(l.minSessionTimeout.Load()); haste > 0 {
+		most = min(maxSessionReconnectWait, haste/4)
 	}
 	if grace := time.Duration(l.grace.Load()); l.graceLeft() > 0 {
 		most = min(most, grace/8)
-	} else if grace > 0 { // a broker that stood still counts it from when it goes on
+	} else if grace > 0 { // a broker that was frozen starts the grace period when it resumes
 		most = min(most, grace/2)
 	}
 	if l.failsOver() && time.Since(l.lostAt) < failoverTime {
@@ -90,29 +91,30 @@ func (l *link) mostWait() time.Duration {
 	return most
 }
 
-// graceLeft is what is left of the shortest close grace; 0: nothing, or no session has one.
+// graceLeft returns what remains of the shortest close grace since the connection was lost, or 0.
 func (l *link) graceLeft() time.Duration {
 	return max(time.Duration(l.grace.Load())-time.Since(l.lostAt), 0)
 }
 
-// connectTimeout limits one attempt to connect. While a session lives it is no longer than the session has: an attempt
-// made while the network was down may be stuck in the waits of the kernel when the network is there again. Nor is it as
-// long as what is left of a close grace, as far as a connection can be made in less.
+// connectTimeout returns the time limit for one attempt to connect. While a session is alive, the limit is half its
+// timeout, because an attempt that began during a network outage may stay stuck in the kernel's back-off after the
+// network is back. During a close grace, the limit is a third of the grace period, unless connections take longer.
 func (l *link) connectTimeout() time.Duration {
 	if l.graceLeft() > 0 {
-		return min(l.opts.ConnectTimeout, max(time.Duration(l.grace.Load())/3, 3*l.took))
+		return min(l.opts.ConnectTimeout, max(time.Duration(l.grace.Load())/3, 3*l.connectTime))
 	}
-	if haste := time.Duration(l.haste.Load()); haste > 0 {
-		return min(l.opts.ConnectTimeout, max(haste/2, leastConnectTimeout))
+	if haste := time.Duration(l.minSessionTimeout.Load()); haste > 0 {
+		return min(l.opts.ConnectTimeout, max(haste/2, minConnectTimeout))
 	}
 	return l.opts.ConnectTimeout
 }
 
-// attach makes c the connection that calls go over; false when the link was closed.
+// attach makes c the current connection, and fails the queued calls that exceed its frame limit. It returns false if
+// the link is closed.
 func (l *link) attach(c *conn) bool {
 	l.limits.Store(&c.limits)
 	l.draining.Store(false)
-	l.greeted()
+	l.onConnected()
 	var refused []*call
 	l.mu.Lock()
 	if l.closed {
@@ -124,7 +126,7 @@ func (l *link) attach(c *conn) bool {
 	l.loggedIn.Store(false)
 	l.endThrottle()
 	l.resumes = false
-	l.unpark()
+	l.requeueDeferred()
 	for _, list := range []*callList{&l.urgent, &l.pops, &l.ordinary} {
 		for x, next := list.first, (*call)(nil); x != nil; x = next {
 			next = x.next
@@ -142,27 +144,26 @@ func (l *link) attach(c *conn) bool {
 	return true
 }
 
-// detach ends the use of c, whose goroutines have ended because of err, and decides about each call
-// that it leaves unanswered.
+// detach stops using c, whose goroutines have exited with err. It defers, requeues or fails each unanswered call.
 func (l *link) detach(c *conn, err error) {
 	lost := fmt.Errorf("%w: %w", ErrConnectionLost, err)
 	l.mu.Lock()
-	l.conn, l.down, l.awayAt = nil, err, time.Now()
+	l.conn, l.down, l.offlineSince = nil, err, time.Now()
 	open := make([]*call, 0, len(l.pending))
 	for _, x := range l.pending {
 		open = append(open, x)
 	}
-	// Newest first: each repeated one is put in front of those that were sent after it.
+	// Sort newest first, so that pushFront restores the original order.
 	slices.SortFunc(open, func(a, b *call) int { return cmp.Compare(b.header.RequestID, a.header.RequestID) })
 	clear(l.pending)
-	l.unanswered, l.ofSessions = 0, 0
-	over, now := open[:0], l.awayAt
+	l.unanswered, l.sessionUnanswered = 0, 0
+	over, now := open[:0], l.offlineSince
 	for _, x := range open {
 		switch {
 		case x.abandoned || l.closed:
 		case x.retries(now):
-			x.doubt, x.setback = true, lost
-			l.park(x)
+			x.doubt, x.lastErr = true, lost
+			l.deferCall(x)
 			continue
 		case x.op().Repeatable():
 			x.state = callQueued
@@ -172,7 +173,7 @@ func (l *link) detach(c *conn, err error) {
 		x.state = callFinished
 		over = append(over, x)
 	}
-	l.lookAt(now) // there may be calls that do not wait for ever
+	l.expireBy(now) // some calls wait only a limited time for a connection
 	l.mu.Unlock()
 	slices.Reverse(over)
 	for _, x := range over {
@@ -183,14 +184,14 @@ func (l *link) detach(c *conn, err error) {
 	}
 }
 
-// failQueued ends the calls that still waited when the link was closed.
+// failQueued fails the calls that were still waiting when the link was closed.
 func (l *link) failQueued() {
 	l.mu.Lock()
 	if l.retryTimer != nil {
 		l.retryTimer.Stop()
 	}
 	var over []*call
-	for _, list := range []*callList{&l.urgent, &l.pops, &l.parked, &l.ordinary} {
+	for _, list := range []*callList{&l.urgent, &l.pops, &l.deferred, &l.ordinary} {
 		for !list.empty() {
 			x := list.first
 			list.remove(x)

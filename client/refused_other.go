@@ -7,5 +7,5 @@ import (
 	"syscall"
 )
 
-// connectionRefused tells whether nobody listened at the broker's address.
+// connectionRefused reports whether err means that nothing listens at the broker's address.
 func connectionRefused(err error) bool { return errors.Is(err, syscall.ECONNREFUSED) }

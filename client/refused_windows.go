@@ -8,5 +8,5 @@ import (
 // wsaeConnRefused is WSAECONNREFUSED, which package syscall does not name.
 const wsaeConnRefused = syscall.Errno(10061)
 
-// connectionRefused tells whether nobody listened at the broker's address.
+// connectionRefused reports whether err means that nothing listens at the broker's address.
 func connectionRefused(err error) bool { return errors.Is(err, wsaeConnRefused) }

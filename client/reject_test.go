@@ -150,7 +150,7 @@ func TestReasonIsText(t *testing.T) {
 				}
 				ok(t, s.stop())
 				lines := l.of("a handler failed")
-				if len(lines) != 1 || len(lines[0]["error"]) > mostReason+4 || !strings.HasPrefix(lines[0]["error"], x.text[:min(len(x.text), mostReason-utf8.UTFMax)]) {
+				if len(lines) != 1 || len(lines[0]["error"]) > maxReasonBytes+4 || !strings.HasPrefix(lines[0]["error"], x.text[:min(len(x.text), maxReasonBytes-utf8.UTFMax)]) {
 					t.Errorf("the log has %d lines", len(lines))
 				}
 			})
@@ -158,7 +158,7 @@ func TestReasonIsText(t *testing.T) {
 	}
 }
 
-// Who says for how long a message is worth starting is told, once, that the broker does not look at it.
+// If the broker ignores Message.StartWithin, the producer warns once.
 func TestStartWithinAtAnOldBroker(t *testing.T) {
 	const warning = "the broker is too old for StartWithin: the deadline is ignored"
 	for features, want := range map[uint64]int{protocol.Features: 0, 0: 1} {

@@ -11,36 +11,36 @@ import (
 )
 
 const (
-	// growth is by how much a renewal asks for more than the one before: a long lease costs nothing, since it
-	// ends with its session.
-	growth = 8
-	// leastRetry is the least time between two attempts at a renewal.
-	leastRetry = 100 * time.Millisecond
-	// mostPatience is how long an answer is waited for at most, before the attempt counts as failed.
-	mostPatience = 10 * time.Second
+	// renewalGrowth is the factor by which each renewal is longer than the previous one. A long lease does no harm,
+	// because it ends with its session.
+	renewalGrowth = 8
+	// minRenewalRetry is the shortest time between two attempts at a renewal.
+	minRenewalRetry = 100 * time.Millisecond
+	// maxRenewalTimeout is the longest wait for the answer to a renewal.
+	maxRenewalTimeout = 10 * time.Second
 )
 
-// renewal is one attempt to extend the lease held of job.
+// renewal is one attempt to set the remaining time of a job's lease to ask.
 type renewal struct {
-	job  *job
-	held *Delivery
-	ask  time.Duration
-	left time.Duration // of the lease, when the attempt began
+	job   *job
+	lease *Delivery
+	ask   time.Duration
+	left  time.Duration // the remaining time of the lease when the attempt began
 }
 
-// patience is how long the answer is waited for.
-func (x *renewal) patience() time.Duration { return min(retryAfter(x.left), mostPatience) }
+// timeout returns how long to wait for the answer.
+func (x *renewal) timeout() time.Duration { return min(retryAfter(x.left), maxRenewalTimeout) }
 
-// retryAfter is how long after a failed renewal the next one is made, when so much of the lease is left.
-func retryAfter(left time.Duration) time.Duration { return max(left/3, leastRetry) }
+// retryAfter returns how long to wait after a failed renewal, given the remaining time of the lease.
+func retryAfter(left time.Duration) time.Duration { return max(left/3, minRenewalRetry) }
 
-// mayRenew tells whether the lease of j may be extended at all. The caller holds r.mu.
+// mayRenew reports whether the options and the group's rules allow extending the lease of j. The caller holds r.mu.
 func (r *consumerRun) mayRenew(j *job) bool {
-	t := j.held.terms()
+	t := j.lease.terms()
 	return r.renewable(j, &t)
 }
 
-// renewable is mayRenew for a lease whose terms are at hand.
+// renewable is like mayRenew, for a caller that already has the lease's terms.
 func (r *consumerRun) renewable(j *job, t *leaseTerms) bool {
 	if r.opts.NoRenewals || j.work != nil && j.work.stalled {
 		return false
@@ -48,56 +48,57 @@ func (r *consumerRun) renewable(j *job, t *leaseTerms) bool {
 	return t.renewalsLeft > 0 && t.budget > 0
 }
 
-// renewalOf is the renewal that is due for j; ok is false when none is worth its while. The caller holds r.mu.
+// renewalOf returns the next renewal of j. ok is false if the lease cannot be renewed now, or if the gain would be
+// negligible. The caller holds r.mu.
 func (r *consumerRun) renewalOf(j *job, now, deadline time.Time) (x renewal, ok bool) {
 	if j.renewing || !r.mayRenew(j) {
 		return x, false
 	}
 	left := deadline.Sub(now)
-	x = renewal{job: j, held: j.held, left: left}
-	if x.ask, ok = j.held.openRenewal(); ok {
-		return x, true // the same again: should it have been made, it is not made twice
+	x = renewal{job: j, lease: j.lease, left: left}
+	if x.ask, ok = j.lease.openRenewal(); ok {
+		return x, true // repeat the unanswered request unchanged, so that it takes effect only once
 	}
-	if x.ask = r.ladder(j); j.most > 0 {
-		x.ask = min(x.ask, j.most)
+	if x.ask = r.nextRenewalLength(j); j.maxRenewal > 0 {
+		x.ask = min(x.ask, j.maxRenewal)
 	}
-	// What the answer said to be left was true when that was decided. A request that takes longer to arrive than
-	// the last one did would ask for too much, and be refused altogether: so a little less.
-	if budget := j.held.Budget(); budget < UnlimitedBudget-left {
+	// Ask for slightly less than the budget allows. If this request takes longer to arrive than the previous one, the
+	// full amount would exceed the budget, and the broker would refuse all of it.
+	if budget := j.lease.Budget(); budget < UnlimitedBudget-left {
 		x.ask = min(x.ask, left+budget-min(budget/10, time.Second))
 	}
 	x.ask = x.ask.Truncate(time.Millisecond)
-	return x, x.ask-left > min(left/10, leastRetry)
+	return x, x.ask-left > min(left/10, minRenewalRetry)
 }
 
-// shortening is the change that takes back what renewals have given a handler that has stalled since: its message
-// is free after the length of a lease, should it not even return. ok is false when there is nothing to take back,
-// or a renewal is under way, which sees to it when it ends. The caller holds r.mu.
+// shortening returns a change that shortens the lease of a stalled handler to its initial length, so that the message
+// is redelivered soon even if the handler never returns. ok is false if the lease is already that short, or if a
+// renewal is in flight; afterRenewal then shortens it. The caller holds r.mu.
 func (r *consumerRun) shortening(j *job, now time.Time) (x renewal, ok bool) {
-	if j.work == nil || !j.work.stalled || j.renewing || j.state != jobRunning || j.held.session != r.session {
+	if j.work == nil || !j.work.stalled || j.renewing || j.state != jobRunning || j.lease.session != r.session {
 		return x, false
 	}
-	deadline, _ := j.held.leaseTimes()
+	deadline, _ := j.lease.leaseTimes()
 	length := r.leaseLength(j)
-	x = renewal{job: j, held: j.held, ask: length, left: deadline.Sub(now)}
+	x = renewal{job: j, lease: j.lease, ask: length, left: deadline.Sub(now)}
 	return x, x.left > length
 }
 
-// proveLeases has the broker, which has been started anew, confirm the leases of s that a crash may have taken: the
-// record of a first grant may trail its answer. Asking for what is left anyway costs nothing of the budget. If the grant
-// was lost and nobody else has the message, it stands again; if somebody has, the handler is told at once, and not
-// when its lease is to be renewed, which may be hours away.
-func (r *consumerRun) proveLeases(s *Session) {
+// confirmLeases asks a restarted broker to confirm the leases of s that a crash may have lost. The broker can answer a
+// first delivery before its GRANT record is stored. The request asks only for the remaining time, so it uses none of
+// the budget. If the grant was lost and no other worker has the message, the broker restores the lease. If another
+// worker has it, the handler is cancelled now instead of at the next renewal, which may be hours away.
+func (r *consumerRun) confirmLeases(s *Session) {
 	var due []renewal
 	now := time.Now()
 	r.mu.Lock()
 	for j := range r.jobs.all {
-		d := j.held
-		if d.session != s || j.state == jobFinished || j.renewing || d.Attempt > 1 || !d.unproven(s.brokerEpoch.Load()) {
+		d := j.lease
+		if d.session != s || j.state == jobFinished || j.renewing || d.Attempt > 1 || !d.unconfirmed(s.brokerEpoch.Load()) {
 			continue
 		}
 		deadline, _ := d.leaseTimes()
-		x := renewal{job: j, held: d, left: deadline.Sub(now)}
+		x := renewal{job: j, lease: d, left: deadline.Sub(now)}
 		if x.ask = x.left.Truncate(time.Millisecond); x.ask >= protocol.MinInvisibleMs*time.Millisecond {
 			j.renewing = true
 			due = append(due, x)
@@ -107,49 +108,52 @@ func (r *consumerRun) proveLeases(s *Session) {
 	r.renewAll(due, now)
 }
 
-// unproven tells whether the broker, in the epoch given, has not yet been heard to know the lease.
-func (d *Delivery) unproven(epoch uint32) bool {
+// unconfirmed reports whether the lease was granted before the given broker epoch, and no change of it has been sent or
+// confirmed since the grant.
+func (d *Delivery) unconfirmed(epoch uint32) bool {
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
 	return d.ordinal == 0 && d.open == nil && uint32(d.Token>>32) < epoch
 }
 
-// leaseLength is how long the lease of j is without renewals. What an answer told is a little less.
+// leaseLength returns the length of the lease of j without renewals. It prefers the configured length, because the
+// remaining time in the pop's answer is slightly shorter.
 func (r *consumerRun) leaseLength(j *job) time.Duration {
 	if r.opts.Invisible > 0 {
 		return r.opts.Invisible
 	}
-	usual, told := j.held.session.Invisible(), j.granted.length
-	if told > 0 && (told > usual || told < usual-usual/10) { // the message has its own
+	usual, told := j.lease.session.Invisible(), j.granted.length
+	if told > 0 && (told > usual || told < usual-usual/10) { // the message has its own Invisible
 		return told
 	}
 	return usual
 }
 
-// ladder is how long the next renewal of j is by itself: the first one 8 times the lease, the next 64 times ...
-func (r *consumerRun) ladder(j *job) time.Duration {
-	s := j.held.session
+// nextRenewalLength returns the length to request in the next renewal of j, ignoring the budget: 8 times the lease
+// length, then 64 times, and so on, up to the group's maximum.
+func (r *consumerRun) nextRenewalLength(j *job) time.Duration {
+	s := j.lease.session
 	most := s.MaxInvisible()
 	if most <= 0 {
 		most = protocol.MaxInvisibleMs * time.Millisecond
 	}
 	length := r.leaseLength(j)
 	for range j.renewed + 1 {
-		if length = min(length, most) * growth; length >= most {
+		if length = min(length, most) * renewalGrowth; length >= most {
 			return most
 		}
 	}
 	return length
 }
 
-// noteLeft notes what a refused renewal says to be left.
+// noteLeft records the remaining renewals and budget that a refused renewal reported.
 func (d *Delivery) noteLeft(r *SettleResult) {
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
 	d.renewalsLeft, d.budget = r.RenewalsLeft, r.Budget
 }
 
-// openRenewal is the length of a renewal of which it is not known whether it was made.
+// openRenewal returns the requested length of a renewal whose outcome is unknown, if there is one.
 func (d *Delivery) openRenewal() (time.Duration, bool) {
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
@@ -159,13 +163,13 @@ func (d *Delivery) openRenewal() (time.Duration, bool) {
 	return milliseconds(d.open.invisibleMs), true
 }
 
-// renewAll begins list, in as few calls as may be: but none waits less than half as long as its lease would let it,
-// only because another one is nearer to its end.
+// renewAll starts the renewals in list, in as few requests as possible. Renewals share a request only if their timeouts
+// differ by at most a factor of two, because the request uses the shortest one.
 func (r *consumerRun) renewAll(list []renewal, now time.Time) {
-	slices.SortFunc(list, func(a, b renewal) int { return cmp.Compare(a.patience(), b.patience()) })
+	slices.SortFunc(list, func(a, b renewal) int { return cmp.Compare(a.timeout(), b.timeout()) })
 	for len(list) > 0 {
 		n := 1
-		for n < len(list) && list[n].patience() <= 2*list[0].patience() {
+		for n < len(list) && list[n].timeout() <= 2*list[0].timeout() {
 			n++
 		}
 		part := list[:n]
@@ -174,15 +178,15 @@ func (r *consumerRun) renewAll(list []renewal, now time.Time) {
 	}
 }
 
-// renew makes one call for list, which is of one session.
+// renew sends one request for the renewals in list, which belong to one session, and handles the results.
 func (r *consumerRun) renew(list []renewal, began time.Time) {
-	s := list[0].held.session
-	ctx, cancel := context.WithTimeout(r.renewing, list[0].patience())
+	s := list[0].lease.session
+	ctx, cancel := context.WithTimeout(r.keeperCtx, list[0].timeout())
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
 	changes := make([]Change, len(list))
 	for i := range list {
-		changes[i] = Change{Delivery: list[i].held, Cause: CauseRenew, Invisible: list[i].ask, byItself: true}
+		changes[i] = Change{Delivery: list[i].lease, Cause: CauseRenew, Invisible: list[i].ask, automatic: true}
 	}
 	results, err := s.ChangeInvisible(ctx, changes)
 	if results == nil {
@@ -192,22 +196,22 @@ func (r *consumerRun) renew(list []renewal, began time.Time) {
 	var failed error
 	r.mu.Lock()
 	for i := range list {
-		r.renewed(&list[i], &results[i], began, &due)
+		r.afterRenewal(&list[i], &results[i], began, &due)
 		if err := results[i].Err; err != nil && !leaseOver(err) {
 			failed = err
 		}
 	}
 	r.mu.Unlock()
-	due.carryOut(r)
+	due.run(r)
 	r.renewAll(due.renew, time.Now())
-	// Of a connection that is lost the client tells.
+	// The link logs a lost connection itself.
 	if failed != nil && s.Err() == nil && !errors.Is(failed, ErrNotConnected) {
 		r.log.Warn("renewals failed", "session", s.ID(), "leases", len(list), "error", failed)
 	}
 }
 
-// renewed notes what became of an attempt. The caller holds r.mu.
-func (r *consumerRun) renewed(x *renewal, result *SettleResult, began time.Time, due *dueList) {
+// afterRenewal handles the result of one renewal attempt. The caller holds r.mu.
+func (r *consumerRun) afterRenewal(x *renewal, result *SettleResult, began time.Time, due *dueList) {
 	j, err := x.job, result.Err
 	j.renewing = false
 	answer, _ := errors.AsType[*StatusError](err)
@@ -216,34 +220,34 @@ func (r *consumerRun) renewed(x *renewal, result *SettleResult, began time.Time,
 		r.stats.renewals.Add(1)
 	}
 	switch {
-	case j.told:
+	case j.completed:
 		return
-	case j.held != x.held: // reclaimed meanwhile
-		if j.state != jobFinished && j.held.session == r.session {
+	case j.lease != x.lease: // the lease was reclaimed meanwhile
+		if j.state != jobFinished && j.lease.session == r.session {
 			r.keeper.keep(j)
 		}
-	case j.state == jobFinished: // whatever it said: the message was handled
+	case j.state == jobFinished: // the handler has returned, so the result does not matter
 	case err == nil:
 		if x.ask > x.left {
 			j.renewed++
 		}
-		if j.held.session == r.session && r.session.Err() == nil {
+		if j.lease.session == r.session && r.session.Err() == nil {
 			r.keeper.keep(j)
-			if again, ok := r.shortening(j, time.Now()); ok { // it has stalled meanwhile
+			if again, ok := r.shortening(j, time.Now()); ok { // the handler has stalled meanwhile
 				j.renewing = true
 				due.renew = append(due.renew, again)
 			}
 		}
-	case errors.Is(err, ErrRenewLimit): // it asked for too much, or nothing is left
-		j.held.noteLeft(result)
+	case errors.Is(err, ErrRenewLimit): // the request exceeded the budget, or no renewals are left
+		j.lease.noteLeft(result)
 		r.retryRenewal(x, err, began)
 	case leaseOver(err):
 		j.lost = err
-		r.keeper.drop(&j.moment)
+		r.keeper.drop(&j.alarm)
 		r.leaseOver(j, err, due)
 	default:
 		if errors.Is(err, ErrInvalid) {
-			j.most = result.Budget // the group's rules have changed, and this is what they allow now
+			j.maxRenewal = result.Budget // the group's maximum has been lowered to this value
 		}
 		r.stats.renewalsFailed.Add(1)
 		r.retryRenewal(x, err, began)
@@ -251,16 +255,16 @@ func (r *consumerRun) renewed(x *renewal, result *SettleResult, began time.Time,
 	r.settle(j)
 }
 
-// retryRenewal plans the next attempt after one that failed and said nothing of the lease. One that was not
-// answered in its time has waited already. The caller holds r.mu.
+// retryRenewal schedules the next attempt after a renewal that failed without ending the lease. If the attempt timed
+// out, that time counts towards the wait. The caller holds r.mu.
 func (r *consumerRun) retryRenewal(x *renewal, err error, began time.Time) {
 	j := x.job
-	if j.moment.index == 0 || j.held.session != r.session { // the lease is over, or the session is
+	if j.alarm.index == 0 || j.lease.session != r.session { // the lease or the session has ended
 		return
 	}
 	now := time.Now()
-	deadline, _ := j.held.leaseTimes()
-	if !now.Before(deadline) { // the keeper asks again
+	deadline, _ := j.lease.leaseTimes()
+	if !now.Before(deadline) { // the keeper's alarm handles the expiry
 		return
 	}
 	if !r.mayRenew(j) {

@@ -8,48 +8,47 @@ import (
 )
 
 const (
-	// reportEvery is how long what is reported again is counted, before a line tells how often it was.
+	// reportEvery is the period over which repeated events are counted before a summary is logged.
 	reportEvery = 10 * time.Second
-	// mostAlike is how many lines of one kind are written in that time, mostKinds how many kinds there are lines of.
-	mostAlike, mostKinds = 5, 20
+	// In each period, at most maxLinesPerKind lines are logged for each of at most maxKinds kinds of event.
+	maxLinesPerKind, maxKinds = 5, 20
 )
 
-// reporter writes log lines about messages. Whoever reports something does not wait for the log: the lines are written
-// by a goroutine that runs while there is something to write or to count. What happens often takes few lines: the
-// first ones of each kind are written at once, the others are counted, and their number is written when reportEvery is
-// over, or when whoever reports ends.
+// reporter logs events about messages, with a rate limit and without blocking its callers. It logs the first few events
+// of each kind at once. It counts the others, and logs their number after reportEvery or at shutdown. Its goroutine
+// runs only while there are lines to write or counts to report.
 type reporter struct {
 	log  *slog.Logger
-	over <-chan struct{} // closed: nothing is counted any more
+	over <-chan struct{} // closed at shutdown, to log the counts at once
 
 	mu      sync.Mutex
-	quiet   sync.Cond // running has become false
+	quiet   sync.Cond // signalled when running becomes false
 	running bool
-	wake    chan struct{} // room for one: there is a line
+	wake    chan struct{} // signals that lines is not empty
 	lines   []event
-	until   time.Time // when what was counted is written
+	until   time.Time // the end of the current period
 	kinds   map[eventKind]*eventCount
 	order   []eventKind
-	others  eventCount // of kinds that are too many
+	others  eventCount // the events of all kinds beyond maxKinds
 }
 
-// eventKind is what two reports have in common that are alike.
+// eventKind identifies the events that are counted together.
 type eventKind struct {
 	level       slog.Level
 	what, cause string
 }
 
-// event is one of them. It has copies, so that no message is kept in memory by it.
+// event is one log line. It copies the fields of the message, so that it does not keep the message in memory.
 type event struct {
 	eventKind
-	topic   string // where the logger does not have it
+	topic   string // set if the logger has no topic attribute
 	id      MessageID
 	queue   int
 	offset  uint64
-	attempt int    // 0: it is about no delivery
-	stack   string // of a panic
+	attempt int    // 0 if the event concerns no delivery
+	stack   string // the stack of a panic
 
-	times int // 0: it is one that is written; else it stands for so many
+	times int // how many events this line summarizes; 0 for a single event
 	other bool
 }
 
@@ -63,7 +62,7 @@ func (p *reporter) init(log *slog.Logger, over <-chan struct{}) {
 	p.quiet.L = &p.mu
 }
 
-// add reports what happened to d because of cause. It does not block.
+// add logs the message what for d, with cause as its error. It does not block.
 func (p *reporter) add(level slog.Level, what string, d *Delivery, cause, stack string) {
 	p.put(event{
 		eventKind: eventKind{level, what, cause},
@@ -79,15 +78,15 @@ func (p *reporter) put(x event) {
 	}
 	n := p.kinds[x.eventKind]
 	switch {
-	case n == nil && len(p.kinds) < mostKinds:
+	case n == nil && len(p.kinds) < maxKinds:
 		n = new(eventCount)
 		p.kinds[x.eventKind] = n
 		p.order = append(p.order, x.eventKind)
 	case n == nil:
 		n = &p.others
-		n.written = mostAlike
+		n.written = maxLinesPerKind
 	}
-	if n.written == mostAlike {
+	if n.written == maxLinesPerKind {
 		n.counted++
 		n.newest = x
 		return
@@ -128,7 +127,7 @@ func (p *reporter) run() {
 	}
 }
 
-// next returns what is to be written; if that is nothing, how long to wait. over: the goroutine is to end.
+// next returns the lines to write, or else how long to wait. over is true if the goroutine should exit.
 func (p *reporter) next() (lines []event, wait time.Duration, over bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -161,8 +160,8 @@ func (p *reporter) next() (lines []event, wait time.Duration, over bool) {
 	return lines, 0, len(lines) == 0
 }
 
-// rest waits until everything is written. Closing over makes it soon.
-func (p *reporter) rest() {
+// wait blocks until all lines and counts are written. Close over first, or it waits until the end of the period.
+func (p *reporter) wait() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for p.running {

@@ -14,7 +14,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// logged keeps log lines. Whoever writes one waits until block is closed, if there is one.
+// logged collects log lines. If block is set, writing a line waits until it is closed.
 type logged struct {
 	block chan struct{}
 	mu    sync.Mutex
@@ -119,8 +119,8 @@ func TestConsumerLogsRepeatedFailuresOnce(t *testing.T) {
 		text        func(i int) string
 		again, most int
 	}{
-		{"one text", func(int) string { return "no luck" }, n - mostAlike, mostAlike + 1},
-		{"a text each", func(i int) string { return fmt.Sprint("no luck with ", i) }, n - mostKinds, mostKinds + 1},
+		{"one text", func(int) string { return "no luck" }, n - maxLinesPerKind, maxLinesPerKind + 1},
+		{"a text each", func(i int) string { return fmt.Sprint("no luck with ", i) }, n - maxKinds, maxKinds + 1},
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, b *fakeBroker) {
@@ -145,7 +145,7 @@ func TestConsumerLogsRepeatedFailuresOnce(t *testing.T) {
 				if last["times"] != fmt.Sprint(x.again) || last["error"] != x.text(n) {
 					t.Errorf("the last line is %v", last)
 				}
-				s.give("m") // a new one is told of at once
+				s.give("m") // a new kind is logged at once
 				s.given()
 				synctest.Wait()
 				if l.count() != x.most+1 {
@@ -162,7 +162,7 @@ func TestConsumerLogsTheRestAtTheEnd(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		var l logged
 		s := stageFor(t, b, ConsumerOptions{Logger: l.logger()}).run(func(context.Context, *Delivery) error { return errors.New("no luck") })
-		for range mostAlike + 3 {
+		for range maxLinesPerKind + 3 {
 			s.give("m")
 			s.given()
 		}
@@ -251,7 +251,7 @@ func TestSendAsyncLogsWhatNobodyHears(t *testing.T) {
 	})
 }
 
-// Nobody reads the log: the client connects again all the same, and Close returns.
+// If the log blocks, the client still reconnects, and Close returns.
 func TestNothingWaitsForTheLog(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		l := logged{block: make(chan struct{})}
@@ -265,7 +265,7 @@ func TestNothingWaitsForTheLog(t *testing.T) {
 		}
 		began = time.Now()
 		ok(t, c.Close())
-		if took := time.Since(began); took != logPatience {
+		if took := time.Since(began); took != logFlushTimeout {
 			t.Errorf("Close took %v", took)
 		}
 	})

@@ -77,7 +77,7 @@ func (c *Client) ResetGroup(ctx context.Context, group string, to Position, o Re
 	return list, err
 }
 
-// topicsOf are the topics that a group reads, or the one that is named.
+// topicsOf returns topic, or all topics that the group reads if topic is empty.
 func (c *Client) topicsOf(ctx context.Context, group, topic string) (list []string, err error) {
 	if topic != "" {
 		return []string{topic}, nil

@@ -109,7 +109,7 @@ func TestResetEndsHandlers(t *testing.T) {
 	})
 }
 
-// Latest is the moment at which the group was made, and a consumer that names a time goes before it.
+// Latest means the time at which the group was created. A consumer's StartAt overrides it.
 func TestGroupsThatBeginElsewhere(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
 		c, _ := h.process()

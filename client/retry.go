@@ -10,35 +10,34 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// A SEND of numbered messages may be sent again: the broker knows the numbers and answers with what it did the first
-// time. So the link does that by itself, with the bytes as they were, until it has an answer or call.retryFor is over.
+// A SEND with sequence numbers is safe to retry, because the broker recognizes the numbers and repeats its first
+// answer. The link therefore retries it with the same bytes until it gets an answer or call.retryFor has passed.
 //
-// What has come to nothing waits in link.parked for the next connection. A broker that is draining or going down
-// answers what comes behind with the same refusal, or not at all; so at the first such answer
-// everything that may be sent again is held back with it, and leaves in its old order (call.turn) when there is a new
-// connection. Thus nothing of a lane overtakes what was taken before it: each connection carries a lane's
-// unanswered requests from the first one on.
+// A failed attempt waits in link.deferred for the next connection. A broker that is draining or failing refuses or
+// ignores all later requests too. At the first such refusal, the link therefore defers all retryable calls, and sends
+// them in their original order (call.turn) on the next connection. Each connection thus carries a lane's unanswered
+// requests from the oldest on, and no message overtakes an earlier one of its lane.
 //
-// An attempt leaves doubt when the broker may have carried it out: its connection was lost, or the answer was
-// STORE_FAILED or INTERNAL. From then on only OK and the word on a single message are certain; a refusal of the
-// whole request says what became of this attempt and nothing of the one before. DRAINING leaves no doubt.
+// An attempt is in doubt if the broker may have performed it: its connection was lost, or the answer was STORE_FAILED
+// or INTERNAL. After that, only OK or a result for a single message is conclusive. A refusal of a whole retry says
+// nothing about the earlier attempt. DRAINING leaves no doubt.
 
-// leastRetryTick is the shortest time between two looks at calls whose time may be over, however many there are.
-const leastRetryTick = 100 * time.Millisecond
+// minExpireInterval is the shortest time between two runs of expire, however many calls are waiting.
+const minExpireInterval = 100 * time.Millisecond
 
-// retries tells whether x may be sent again at now.
+// retries reports whether x may still be retried at the time now.
 func (x *call) retries(now time.Time) bool { return x.retryFor > 0 && now.Before(x.retryUntil) }
 
-// park makes x wait for the next connection. The caller holds mu.
-func (l *link) park(x *call) {
-	x.state = callParked
-	l.parked.pushBack(x)
+// deferCall puts x in the deferred list, where it waits for requeueDeferred. The caller holds mu.
+func (l *link) deferCall(x *call) {
+	x.state = callDeferred
+	l.deferred.pushBack(x)
 	if x.sent && x.retryFor > 0 {
-		l.lookAt(x.retryUntil)
+		l.expireBy(x.retryUntil)
 	}
 }
 
-// hold parks everything that may be sent again until there is another connection. The caller holds mu.
+// hold defers all queued retryable calls, and makes queue defer new ones, until requeueDeferred. The caller holds mu.
 func (l *link) hold() {
 	if l.holding {
 		return
@@ -48,40 +47,40 @@ func (l *link) hold() {
 		next = x.next
 		if x.retryFor > 0 {
 			l.ordinary.remove(x)
-			l.park(x)
+			l.deferCall(x)
 		}
 	}
 }
 
-// unpark puts what was parked before everything else, in its old order. The caller holds mu.
-func (l *link) unpark() {
+// requeueDeferred moves the deferred calls to the front of their lists, in their original order. The caller holds mu.
+func (l *link) requeueDeferred() {
 	l.holding = false
-	var parked []*call
-	for !l.parked.empty() {
-		x := l.parked.first
-		l.parked.remove(x)
-		parked = append(parked, x)
+	var calls []*call
+	for !l.deferred.empty() {
+		x := l.deferred.first
+		l.deferred.remove(x)
+		calls = append(calls, x)
 	}
-	slices.SortFunc(parked, func(a, b *call) int { return cmp.Compare(b.turn, a.turn) })
-	for _, x := range parked {
+	slices.SortFunc(calls, func(a, b *call) int { return cmp.Compare(b.turn, a.turn) })
+	for _, x := range calls {
 		x.state = callQueued
 		l.list(x).pushFront(x)
 	}
 }
 
-// answered finishes x, or parks it when it is to be sent again.
+// answered finishes x, or defers it if it must be sent again.
 func (l *link) answered(from *conn, x *call) {
 	if l.loggedIn.Load() {
-		defer l.goOnAfterLogin()
+		defer l.resumeAfterLogin()
 	}
 	if l.isThrottled.Load() {
-		defer l.goOnThrottled()
+		defer l.resumeAfterThrottle()
 	}
-	if l.parkForLogin(from, x) || l.parkThrottled(x) {
+	if l.deferForLogin(from, x) || l.deferThrottled(x) {
 		return
 	}
 	if x.retryFor > 0 && x.err != nil {
-		if l.again(x) {
+		if l.deferForRetry(x) {
 			return
 		}
 		x.err = x.withDoubt(x.err)
@@ -89,8 +88,9 @@ func (l *link) answered(from *conn, x *call) {
 	l.finish(x)
 }
 
-// again parks x if its answer is one of a broker that is going down.
-func (l *link) again(x *call) bool {
+// deferForRetry defers x and returns true if its answer shows that the broker is going down, and x may still be
+// retried.
+func (l *link) deferForRetry(x *call) bool {
 	doubt := false
 	switch x.status {
 	case protocol.StoreFailed, protocol.Internal:
@@ -101,26 +101,26 @@ func (l *link) again(x *call) bool {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if x.abandoned || x.left || !x.retries(time.Now()) {
+	if x.abandoned || x.ownerGone || !x.retries(time.Now()) {
 		return false
 	}
 	x.doubt = x.doubt || doubt
-	x.setback, x.err = x.err, nil
+	x.lastErr, x.err = x.err, nil
 	l.hold()
-	l.park(x)
+	l.deferCall(x)
 	return true
 }
 
-// withDoubt is err, the end of x, beside ErrOutcomeUnknown where an earlier attempt may have been carried out.
+// withDoubt returns the final error err of x. It adds ErrOutcomeUnknown if an earlier attempt may have taken effect.
 func (x *call) withDoubt(err error) error {
 	if !x.doubt || errors.Is(err, ErrOutcomeUnknown) {
 		return err
 	}
-	return fmt.Errorf("%w: it was sent before and not answered (%w), then: %w", ErrOutcomeUnknown, x.setback, err)
+	return fmt.Errorf("%w: it was sent before and not answered (%w), then: %w", ErrOutcomeUnknown, x.lastErr, err)
 }
 
-// lookAt has expire run at a moment, or before. The caller holds mu.
-func (l *link) lookAt(at time.Time) {
+// expireBy ensures that expire runs no later than at. The caller holds mu.
+func (l *link) expireBy(at time.Time) {
 	if !l.retryAt.IsZero() && !at.Before(l.retryAt) {
 		return
 	}
@@ -132,39 +132,39 @@ func (l *link) lookAt(at time.Time) {
 	}
 }
 
-// waitsAway has x, which waits, end when it has waited for a connection for long enough. The caller holds mu.
-func (l *link) waitsAway(x *call) {
-	if l.conn == nil && x.mostAway > 0 {
-		x.awayAt = time.Now()
-		l.lookAt(l.endOf(x))
+// limitOfflineWait starts the maxOffline timeout of the waiting call x, if there is no connection. The caller holds mu.
+func (l *link) limitOfflineWait(x *call) {
+	if l.conn == nil && x.maxOffline > 0 {
+		x.offlineSince = time.Now()
+		l.expireBy(l.expiryOf(x))
 	}
 }
 
-// endOf is when x ends, which waits to be sent; zero: with the patience of its owner. Time on a live connection does
-// not count for a call that was never sent. The caller holds mu.
-func (l *link) endOf(x *call) time.Time {
+// expiryOf returns when the waiting call x times out, or zero if only its owner's context limits it. For a call that
+// was never sent, only time without a connection counts. The caller holds mu.
+func (l *link) expiryOf(x *call) time.Time {
 	switch {
 	case x.sent && x.retryFor > 0:
 		return x.retryUntil
-	case l.conn != nil || x.mostAway == 0:
+	case l.conn != nil || x.maxOffline == 0:
 		return time.Time{}
-	case x.awayAt.After(l.awayAt):
-		return x.awayAt.Add(x.mostAway)
+	case x.offlineSince.After(l.offlineSince):
+		return x.offlineSince.Add(x.maxOffline)
 	}
-	return l.awayAt.Add(x.mostAway)
+	return l.offlineSince.Add(x.maxOffline)
 }
 
-// expire ends the calls that wait to be sent and whose time is over. Those in flight wait for their answer.
+// expire fails the queued and deferred calls that have timed out. Calls in flight keep waiting for their answers.
 func (l *link) expire() {
 	var over []*call
 	l.mu.Lock()
 	l.retryAt = time.Time{}
 	now := time.Now()
 	var earliest time.Time
-	for _, list := range []*callList{&l.urgent, &l.pops, &l.parked, &l.ordinary} {
+	for _, list := range []*callList{&l.urgent, &l.pops, &l.deferred, &l.ordinary} {
 		for x, next := list.first, (*call)(nil); x != nil; x = next {
 			next = x.next
-			switch end := l.endOf(x); {
+			switch end := l.expiryOf(x); {
 			case end.IsZero():
 			case !now.Before(end):
 				list.remove(x)
@@ -177,21 +177,21 @@ func (l *link) expire() {
 	}
 	down := l.down
 	if !earliest.IsZero() {
-		if soonest := now.Add(leastRetryTick); earliest.Before(soonest) {
+		if soonest := now.Add(minExpireInterval); earliest.Before(soonest) {
 			earliest = soonest
 		}
-		l.lookAt(earliest)
+		l.expireBy(earliest)
 	}
 	l.mu.Unlock()
 	slices.SortFunc(over, func(a, b *call) int { return cmp.Compare(a.turn, b.turn) })
 	for _, x := range over {
 		switch {
 		case x.doubt:
-			x.err = fmt.Errorf("%w: sent again for %v: %w", ErrOutcomeUnknown, x.retryFor, x.setback)
-		case x.setback != nil && x.sent:
-			x.err = x.setback
+			x.err = fmt.Errorf("%w: sent again for %v: %w", ErrOutcomeUnknown, x.retryFor, x.lastErr)
+		case x.lastErr != nil && x.sent:
+			x.err = x.lastErr
 		default:
-			x.err = fmt.Errorf("leasemq: %s: %w to %s for %v: %w", x.op(), ErrNotConnected, l.addr, x.mostAway, down)
+			x.err = fmt.Errorf("leasemq: %s: %w to %s for %v: %w", x.op(), ErrNotConnected, l.addr, x.maxOffline, down)
 		}
 		l.finish(x)
 	}

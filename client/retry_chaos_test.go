@@ -13,8 +13,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Connections break at random moments, before or after the broker has stored what came, and the broker drains and is
-// started anew. Every message is stored once, those of a lane in their order, and every sender is told OK.
+// Connections break at random times, before or after the broker has stored a request, and the broker drains and
+// restarts. Every message is stored once, each lane keeps its order, and every send succeeds.
 func TestSendsOverRandomLosses(t *testing.T) {
 	repeated := 0
 	for run := range uint64(5) {

@@ -33,14 +33,14 @@ func TestRetriesEnd(t *testing.T) {
 			lost := time.Now()
 			_, err := wait()
 			wantErr(t, err, ErrOutcomeUnknown, ErrConnectionLost)
-			if took := time.Since(began); took < x.want || took > x.want+leastRetryTick {
+			if took := time.Since(began); took < x.want || took > x.want+minExpireInterval {
 				t.Errorf("RetryFor %v: gave up after %v", x.option, took)
 			}
 			if got := o.all(); len(got) != 0 {
 				t.Errorf("callbacks %v", got)
 			}
 			ok(t, producer.Flush(t.Context()))
-			if took := time.Since(lost); took < x.unsent || took > x.unsent+leastRetryTick {
+			if took := time.Since(lost); took < x.unsent || took > x.unsent+minExpireInterval {
 				t.Errorf("RetryFor %v: what was never sent waited for %v", x.option, took)
 			}
 			if got := o.all(); !slices.Equal(got, []string{"fits not failed"}) {
@@ -80,7 +80,7 @@ func TestManyRetriesEnd(t *testing.T) {
 			t.Errorf("callbacks %v", got)
 		}
 		for i, took := range lasted {
-			if took < 10*time.Second || took > 10*time.Second+leastRetryTick {
+			if took < 10*time.Second || took > 10*time.Second+minExpireInterval {
 				t.Errorf("message %d after %v", i, took)
 			}
 		}
@@ -290,7 +290,8 @@ func TestCloseWithRetriesInFlight(t *testing.T) {
 	})
 }
 
-// With a negative RetryFor messages have numbers, so that whoever sends the same bytes again may; the producer does not.
+// With a negative RetryFor, messages still have sequence numbers, which make a resend safe, but the producer does not
+// retry.
 func TestNeverRetried(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})
@@ -328,7 +329,7 @@ func TestContextEndsWhileTheAnswerComes(t *testing.T) {
 		cancel() // its owner leaves,
 		synctest.Wait()
 		began := time.Now()
-		l.conn.settle(x, answer, new(protocol.ErrorBody).Append(nil)) // and it turns out to be one that is sent again
+		l.conn.storeAnswer(x, answer, new(protocol.ErrorBody).Append(nil)) // and it turns out to be one that is sent again
 		l.answered(nil, x)
 		wantErr(t, waiting(), ErrDraining)
 		if waited := time.Since(began); waited > 0 {

@@ -28,7 +28,7 @@ func newSendLog(t *testing.T) *sendLog {
 	return &sendLog{t: t, results: make(map[[2]uint64]protocol.SendResult)}
 }
 
-// store does what r asks for, and returns the answer for whoever wants to send it.
+// store performs r and returns its answer, without sending it.
 func (s *sendLog) store(r request) *protocol.SendAnswer {
 	var m protocol.SendRequest
 	if err := m.Decode(r.body); err != nil {
@@ -89,11 +89,11 @@ func nothingLeft(t *testing.T, p *Producer) {
 	p.link.mu.Lock()
 	defer p.link.mu.Unlock()
 	w := &p.window
-	if w.oldest != nil || w.newest != nil || w.promised != 0 || len(w.waiters) != 0 || p.async.pending != 0 || p.async.live.first != nil {
+	if w.oldest != nil || w.newest != nil || w.reserved != 0 || len(w.waiters) != 0 || p.async.pending != 0 || p.async.live.first != nil {
 		t.Errorf("left: window %+v, %d bytes pending", w, p.async.pending)
 	}
-	if !p.link.parked.empty() || len(p.link.pending) != 0 {
-		t.Errorf("left: %d calls in flight, parked %t", len(p.link.pending), !p.link.parked.empty())
+	if !p.link.deferred.empty() || len(p.link.pending) != 0 {
+		t.Errorf("left: %d calls in flight, parked %t", len(p.link.pending), !p.link.deferred.empty())
 	}
 }
 
@@ -107,7 +107,7 @@ func TestLostAnswer(t *testing.T) {
 		wait := sending(producer, t.Context(), &Message{Topic: "t", Key: "a", Body: body(100), Delay: 0})
 		first := p.expect(protocol.OpSend, nil)
 		want := log.store(first).Results[0]
-		b.set(func() { b.hello.Epoch = 8 }) // it was started anew, and knows the numbers all the same
+		b.set(func() { b.hello.Epoch = 8 }) // it has restarted, and still knows the numbers
 		p.close()
 		next := b.accept()
 		again := next.expect(protocol.OpSend, nil)

@@ -114,8 +114,8 @@ type CancelQuery struct {
 // begun. It proceeds page by page like RetryNow, so a job can start or finish before its turn comes. To prevent that,
 // pause the group first.
 //
-// Errors: ErrNotAllowed if the user may not manage the group or look at one of the topics; ErrLimitExceeded if the
-// broker cannot remember more cancelled jobs until consumers catch up; and those of DeadLetters.
+// Errors: ErrNotAllowed if the user may not manage the group or look at one of the topics; a StatusError with
+// LIMIT_EXCEEDED if the broker cannot remember more cancelled jobs until consumers catch up; and those of DeadLetters.
 func (c *Client) CancelMessages(ctx context.Context, group string, q CancelQuery, o BulkOptions) (BulkResult, error) {
 	if q.Tag == "" && q.OrderKey == "" {
 		return BulkResult{}, invalid(protocol.OpChangeOpen, "CancelMessages needs a tag or an order key")

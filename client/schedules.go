@@ -82,7 +82,7 @@ func (c *Client) PutSchedule(ctx context.Context, s Schedule, o PutScheduleOptio
 		flags = protocol.FlagCreate
 	}
 	var a protocol.PutScheduleAnswer
-	if err := c.link.simple(ctx, protocol.OpPutSchedule, flags, r, &a); err != nil {
+	if err := c.link.roundTrip(ctx, protocol.OpPutSchedule, flags, r, &a); err != nil {
 		return PutScheduleResult{}, err
 	}
 	return PutScheduleResult{a.Created, a.Changed, tickTime(a.NextMs)}, nil
@@ -147,7 +147,7 @@ func (c *Client) Schedules(ctx context.Context, topic string) (list []ScheduleIn
 	}
 	for {
 		var a protocol.ListSchedulesAnswer
-		if err := c.link.whole(ctx, protocol.OpListSchedules, &r, &a); err != nil {
+		if err := c.link.roundTripAliased(ctx, protocol.OpListSchedules, &r, &a); err != nil {
 			return nil, err
 		}
 		for _, x := range a.Rows {

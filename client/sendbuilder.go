@@ -8,7 +8,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// sendBuilder makes the requests of one SendBatch. Each part but the open one has been submitted.
+// sendBuilder splits the messages of one SendBatch into requests. It fills one open request at a time, and submits each
+// when it is complete.
 type sendBuilder struct {
 	p      *Producer
 	topic  string
@@ -18,15 +19,15 @@ type sendBuilder struct {
 	parts []sendPart
 	room  [4]sendPart
 
-	open    *call // nil: none
+	open    *call // the request that is being filled, or nil
 	queue   int32
-	from    int // the message that open begins with
+	from    int // the index of the first message in open
 	entries int
 	countAt int
 	x       codec.Message
 }
 
-// sendPart is one request for the messages from (inclusive) to to (exclusive) that have no error of their own.
+// sendPart is the request for the messages [from, to), except for those that failed before they were encoded.
 type sendPart struct {
 	call     *call
 	from, to int
@@ -64,7 +65,7 @@ func (b *sendBuilder) add(ctx context.Context, i int, m *Message, all []*Message
 	return nil
 }
 
-// begin opens a request for message i and those after it.
+// begin opens a request that starts with message i. rest is used to estimate its size.
 func (b *sendBuilder) begin(i int, queue int32, rest []*Message) {
 	room := 2 * protocol.HeaderBytes
 	for _, m := range rest {
@@ -73,15 +74,15 @@ func (b *sendBuilder) begin(i int, queue int32, rest []*Message) {
 		}
 	}
 	c := b.p.newSend(room + len(b.topic) + 64)
-	c.over = b.p.over
+	c.onFinish = b.p.onFinish
 	c.frame.b, b.countAt = appendSendHead(c.frame.b, b.topic, queue)
 	b.open, b.queue, b.from, b.entries = c, queue, i, 0
 }
 
-// move takes the newest entry, which made the request too long, into a request of its own.
+// move moves the last entry, which made the open request too large, into a new request, and submits the old one.
 func (b *sendBuilder) move(ctx context.Context, i int, queue int32, at int, rest []*Message) {
 	full := b.open.frame
-	full.retain() // its bytes are needed after it was submitted, and writing it does not change them
+	full.retain() // entry is copied after the submit, which does not change those bytes
 	entry := full.b[at:]
 	full.b = full.b[:at]
 	b.seal(ctx, i)
@@ -90,7 +91,7 @@ func (b *sendBuilder) move(ctx context.Context, i int, queue int32, at int, rest
 	full.release()
 }
 
-// seal submits the open request, which ends before message to. It waits while there is no room in the window.
+// seal submits the open request, which ends before message to. It blocks while the producer's window is full.
 func (b *sendBuilder) seal(ctx context.Context, to int) {
 	c := b.open
 	if c == nil {
@@ -102,7 +103,7 @@ func (b *sendBuilder) seal(ctx context.Context, to int) {
 		return
 	}
 	putSendCount(c.frame.b, b.countAt, b.entries)
-	b.p.waitsFor(ctx, c)
+	b.p.applyContext(ctx, c)
 	err := ctx.Err()
 	if err != nil {
 		err = fmt.Errorf("leasemq: %s: %w", protocol.OpSend, err)
@@ -116,7 +117,7 @@ func (b *sendBuilder) seal(ctx context.Context, to int) {
 	b.parts = append(b.parts, sendPart{call: c, from: b.from, to: to, entries: b.entries, err: err})
 }
 
-// collect waits for part i and hands out its results.
+// collect waits for part i and stores its results in out.
 func (b *sendBuilder) collect(ctx context.Context, i int) {
 	part := &b.parts[i]
 	owned, err := true, part.err

@@ -47,10 +47,10 @@ type RegisterOptions struct {
 	// joins that session again.
 	Shared bool
 
-	// running: the session is that of a Consumer, which leaves in order by itself.
-	running bool
-	// nonce makes several calls attempts at one registration, for who tries again after an error that leaves
-	// the outcome open. Zero: a random one.
+	// ownedByConsumer means that a Consumer unregisters the session itself, so Client.Close must not.
+	ownedByConsumer bool
+	// nonce identifies the registration, so that a retry after an unknown outcome gets the same session. If it is zero,
+	// Register picks a random one.
 	nonce [protocol.NonceBytes]byte
 }
 
@@ -63,57 +63,57 @@ type RegisterOptions struct {
 type Session struct {
 	client *Client
 
-	// Fixed by REGISTER.
-	id          uint64
-	generation  uint64
-	group       string
-	consumerID  string
-	interval    time.Duration // between heartbeats
-	timeout     time.Duration // of silence, after which the broker ends the session
-	invisible   time.Duration
-	most        time.Duration // the longest lease of the group
-	inFlight    int           // leases that the group may have on one queue; 0: the broker does not tell
-	byKey       atomic.Bool   // the group has order, or limits, by key
-	reclaimed   []Reclaimed
-	slots       popSlots
-	ctx         context.Context // ends with the session
-	cancel      context.CancelFunc
-	lost        chan struct{}
-	answered    chan struct{} // room for one signal: a heartbeat was answered
-	restarted   chan struct{} // room for one signal: the broker has been started anew
-	brokerEpoch atomic.Uint32 // of that start
-	shortest    atomic.Int64  // the shortest lease that was seen, in ns, if it is short; see awake
-	outage      OutageRule
-	grace       time.Duration               // see RegisterOptions.CloseGrace
-	cut         chan struct{}               // room for one signal: cutAt was set
-	shared      chan struct{}               // room for one signal: see QueuesChanged
-	saying      atomic.Bool                 // see sayFirst
-	joint       bool                        // see RegisterOptions.Shared
-	running     bool                        // see RegisterOptions
-	run         atomic.Pointer[consumerRun] // of the Consumer that has it; nil: there is none
-	assignedRun atomic.Pointer[assignedRun] // the same for RunAssigned
-	handling    atomic.Int32                // messages of assigned queues that are being handled
-	handledAt   atomic.Int64                // when the newest of them was begun, or told of progress, in ns since 1970
-	still       atomic.Int64                // for how long the broker has been known to be down, in ns: leases stand still then
+	// The broker's answer to REGISTER sets the first of these fields. The rest are constant, atomic or channels.
+	id               uint64
+	generation       uint64
+	group            string
+	consumerID       string
+	interval         time.Duration // the time between heartbeats
+	timeout          time.Duration // the time without a heartbeat after which the broker ends the session
+	invisible        time.Duration
+	maxInvisible     time.Duration // the longest lease that the group allows
+	maxInFlight      int           // the group's lease limit per queue; 0 if the broker does not report it
+	byKey            atomic.Bool   // the group orders or limits messages by key
+	reclaimed        []Reclaimed
+	slots            popSlots
+	ctx              context.Context // cancelled when the session ends
+	cancel           context.CancelFunc
+	lost             chan struct{}
+	answered         chan struct{} // signals that a heartbeat was answered
+	restarted        chan struct{} // signals that the broker has restarted
+	brokerEpoch      atomic.Uint32 // the broker's epoch after that restart
+	shortest         atomic.Int64  // the shortest lease seen, in ns, if it was short; see awake
+	outage           OutageRule
+	grace            time.Duration               // see RegisterOptions.CloseGrace
+	disconnected     chan struct{}               // signals that disconnectedAt was set
+	queuesChanged    chan struct{}               // see QueuesChanged
+	firstBeatPending atomic.Bool                 // sendFirstHeartbeat has an unanswered call
+	isShared         bool                        // see RegisterOptions.Shared
+	ownedByConsumer  bool                        // see RegisterOptions
+	run              atomic.Pointer[consumerRun] // the Run that uses the session, or nil
+	assignedRun      atomic.Pointer[assignedRun] // the RunAssigned that uses the session, or nil
+	handling         atomic.Int32                // the number of running handlers in RunAssigned
+	handledAt        atomic.Int64                // their latest start or progress, in ns since 1970
+	downtimeNs       atomic.Int64                // see downtime; in ns
 
-	// mu guards what follows, and the state of this session's deliveries.
-	mu           sync.Mutex
-	err          error
-	closing      bool      // Close was called: whatever ends the session now, it was meant to end
-	beating      *call     // the unanswered heartbeat
-	mayBeat      time.Time // the next one goes along with others from then on
-	mustBeat     time.Time // and is due then
-	aliveAt      time.Time // the newest answered heartbeat was sent then, or the broker was down
-	cutAt        time.Time // the connection was lost then, and no heartbeat sent since was answered; zero: it was not
-	groupVersion uint64
-	leasesLost   uint32
-	draining     bool
-	held         int       // messages taken and neither settled nor given back
-	progressAt   time.Time // when the work on them last got on; see moved and takes
-	notes        map[*Delivery]*progressNote
-	notesEpoch   uint32 // of the broker that has those that were told
-	telling      bool   // notes are on their way
-	stalls       stallReports
+	// mu guards the fields below, and the lease state of the session's deliveries.
+	mu             sync.Mutex
+	err            error
+	closing        bool      // Close was called, so any end of the session is reported as ErrClosed
+	beating        *call     // the unanswered heartbeat
+	mayBeat        time.Time // from then on, the next heartbeat is sent along with those of other sessions
+	mustBeat       time.Time // when the next heartbeat is due
+	aliveAt        time.Time // when the latest answered heartbeat was sent, or the broker was last known to be down
+	disconnectedAt time.Time // when the connection was lost; zero again once a later heartbeat is answered
+	groupVersion   uint64
+	leasesLost     uint32
+	draining       bool
+	numLeases      int       // the number of messages that are leased to the session
+	progressAt     time.Time // the latest progress on those messages; see markProgress and addLeases
+	notes          map[*Delivery]*progressNote
+	notesEpoch     uint32 // the broker epoch in which the notes were sent
+	sendingNotes   bool   // a PROGRESS request is in flight
+	stalls         stallReports
 }
 
 // Register opens a session in group.
@@ -165,14 +165,14 @@ func (c *Client) Register(ctx context.Context, group string, o RegisterOptions) 
 	}
 	if len(answer.Reclaimed) != len(request.Receipts) {
 		c.unregister(answer.Session, nil)
-		return nil, fmt.Errorf("leasemq: broken answer of the broker: %d results for %d receipts", len(answer.Reclaimed), len(request.Receipts))
+		return nil, fmt.Errorf("leasemq: invalid answer from the broker: %d results for %d receipts", len(answer.Reclaimed), len(request.Receipts))
 	}
 	s := newSession(c, &request, answer, sentAt)
-	s.outage, s.running, s.grace, s.joint = o.OnOutage, o.running, o.CloseGrace, o.Shared
+	s.outage, s.ownedByConsumer, s.grace, s.isShared = o.OnOutage, o.ownedByConsumer, o.CloseGrace, o.Shared
 	if s.grace > 0 && c.link.cluster.Load() {
 		s.grace = max(s.grace, clusterCloseGrace)
 	}
-	if now := time.Now(); s.grace == 0 { // else the broker does not know of the grace yet
+	if now := time.Now(); s.grace == 0 { // otherwise send a heartbeat at once, to declare the grace period
 		s.nextBeat(now, now)
 	}
 	if err := c.add(s); err != nil {
@@ -185,25 +185,25 @@ func (c *Client) Register(ctx context.Context, group string, o RegisterOptions) 
 	return s, nil
 }
 
-// newSession is the session that answer tells of.
+// newSession builds a session from the answer to REGISTER.
 func newSession(c *Client, request *protocol.RegisterRequest, answer *protocol.RegisterAnswer, sentAt time.Time) *Session {
 	s := &Session{
 		client: c,
 		id:     answer.Session, generation: answer.Generation,
 		group: request.Group, consumerID: request.ConsumerID,
-		interval:     max(milliseconds(answer.HeartbeatMs), protocol.MinHeartbeatMs*time.Millisecond),
-		timeout:      max(milliseconds(answer.TimeoutMs), protocol.MinSessionTimeoutMs*time.Millisecond),
-		invisible:    milliseconds(answer.InvisibleMs),
-		most:         milliseconds(answer.MaxInvisibleMs),
-		inFlight:     int(answer.MaxInFlight),
-		slots:        newPopSlots(c.link.limits.Load()),
-		lost:         make(chan struct{}),
-		answered:     make(chan struct{}, 1),
-		restarted:    make(chan struct{}, 1),
-		cut:          make(chan struct{}, 1),
-		shared:       make(chan struct{}, 1),
-		aliveAt:      sentAt,
-		groupVersion: answer.GroupVersion,
+		interval:      max(milliseconds(answer.HeartbeatMs), protocol.MinHeartbeatMs*time.Millisecond),
+		timeout:       max(milliseconds(answer.TimeoutMs), protocol.MinSessionTimeoutMs*time.Millisecond),
+		invisible:     milliseconds(answer.InvisibleMs),
+		maxInvisible:  milliseconds(answer.MaxInvisibleMs),
+		maxInFlight:   int(answer.MaxInFlight),
+		slots:         newPopSlots(c.link.limits.Load()),
+		lost:          make(chan struct{}),
+		answered:      make(chan struct{}, 1),
+		restarted:     make(chan struct{}, 1),
+		disconnected:  make(chan struct{}, 1),
+		queuesChanged: make(chan struct{}, 1),
+		aliveAt:       sentAt,
+		groupVersion:  answer.GroupVersion,
 	}
 	s.byKey.Store(answer.ByKey == protocol.KeysUsed)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -229,7 +229,7 @@ func (s *Session) ConsumerID() string { return s.consumerID }
 func (s *Session) Invisible() time.Duration { return s.invisible }
 
 // MaxInvisible returns the longest lease or renewal that the group allowed when the session began.
-func (s *Session) MaxInvisible() time.Duration { return s.most }
+func (s *Session) MaxInvisible() time.Duration { return s.maxInvisible }
 
 // Timeout returns the time without a heartbeat after which the broker ends the session.
 func (s *Session) Timeout() time.Duration { return s.timeout }
@@ -258,10 +258,10 @@ func (s *Session) AliveUntil() time.Time {
 	return s.aliveUntil()
 }
 
-// aliveUntil is AliveUntil for who holds mu.
+// aliveUntil is AliveUntil for a caller that holds mu.
 func (s *Session) aliveUntil() time.Time {
 	until := s.aliveAt.Add(s.timeout - max(200*time.Millisecond, s.timeout/10))
-	if cut := s.cutUntil(); !cut.IsZero() && cut.Before(until) {
+	if cut := s.graceDeadline(); !cut.IsZero() && cut.Before(until) {
 		return cut
 	}
 	return until
@@ -288,8 +288,8 @@ func (s *Session) Draining() bool {
 	return s.draining || s.client.Draining()
 }
 
-// closePatience is for how long Session.Close waits for a connection.
-const closePatience = 5 * time.Second
+// closeTimeout is how long Session.Close waits for a connection.
+const closeTimeout = 5 * time.Second
 
 // Close unregisters the session, which releases all of its leases, and stops its heartbeats. Without a connection,
 // Close gives up when ctx ends, or after 5 s with ErrNotConnected. The heartbeats still stop, so the session times out.
@@ -304,31 +304,32 @@ func (s *Session) Close(ctx context.Context) error {
 	}
 	request := protocol.UnregisterRequest{Session: s.id}
 	l := s.client.link
-	x := l.newCall(protocol.OpUnregister, 0, 1<<leastFrameClass)
+	x := l.newCall(protocol.OpUnregister, 0, 1<<minFrameClass)
 	x.frame.b = request.Append(x.frame.b)
-	x.mostAway = closePatience
+	x.maxOffline = closeTimeout
 	owned, err := l.do(ctx, x)
 	if owned {
 		l.free(x)
 	}
 	s.end(ErrClosed)
 	if sessionOver(err) {
-		return nil // by an earlier transmission of this request, or by itself
+		return nil // it had expired, or an earlier transmission of this request ended it
 	}
 	return err
 }
 
-// unregister ends a session that nobody uses, without waiting for it. over, which may be nil, is called when it has
-// ended, or cannot be ended any more.
+// unregister ends an unused session without waiting for the answer. over, if not nil, is called when the request has
+// succeeded or failed.
 func (c *Client) unregister(session uint64, over func()) {
 	request := protocol.UnregisterRequest{Session: session}
-	x := c.link.newCall(protocol.OpUnregister, 0, 1<<leastFrameClass)
+	x := c.link.newCall(protocol.OpUnregister, 0, 1<<minFrameClass)
 	x.frame.b = request.Append(x.frame.b)
-	c.link.forgetful(x, over)
+	c.link.submitDetached(x, over)
 }
 
-// forgetful submits a call that nobody waits for. over, which may be nil, is called when it has ended.
-func (l *link) forgetful(x *call, over func()) {
+// submitDetached submits a call whose result is ignored, and frees it afterwards. over, if not nil, is called when the
+// call has ended.
+func (l *link) submitDetached(x *call, over func()) {
 	x.notify = func(x *call) {
 		l.free(x)
 		if over != nil {
@@ -340,7 +341,7 @@ func (l *link) forgetful(x *call, over func()) {
 	}
 }
 
-// end makes the session over; only the first reason counts.
+// end marks the session as ended and stops its heartbeats. Only the first reason is kept.
 func (s *Session) end(why error) {
 	s.mu.Lock()
 	first := s.err == nil
@@ -360,9 +361,8 @@ func (s *Session) end(why error) {
 	}
 }
 
-// heard looks at what a call of the session ended with: the end of the session is noticed by whichever call is
-// told first.
-func (s *Session) heard(err error) {
+// endIfLost ends the session if err, the result of one of its calls, says that the broker has ended it.
+func (s *Session) endIfLost(err error) {
 	if sessionOver(err) {
 		s.end(err)
 	}

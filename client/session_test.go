@@ -64,7 +64,7 @@ func TestRegisterRefused(t *testing.T) {
 	})
 }
 
-// A session that nobody waits for any more is unregistered.
+// The session of an abandoned Register call is unregistered.
 func TestAbandonedRegister(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})
@@ -182,7 +182,7 @@ func TestSessionsBeatTogether(t *testing.T) {
 		}
 		answer(rest)
 		p.answer(silent, protocol.OK, &protocol.HeartbeatAnswer{})
-		if late, one := beats(1); one[3].Opcode == 0 || late.Sub(at) != leastBeat {
+		if late, one := beats(1); one[3].Opcode == 0 || late.Sub(at) != minBeatGap {
 			t.Errorf("got %v after %v", one, late.Sub(at))
 		}
 	})
@@ -549,7 +549,7 @@ func TestReconnectInTimeForTheSession(t *testing.T) {
 	})
 }
 
-// A client that is closed gives back what its sessions hold, unless a Consumer may still be at work on it.
+// Closing a client releases the leases of its sessions, unless a Consumer may still be working on them.
 func TestCloseOfTheClientUnregisters(t *testing.T) {
 	for _, answers := range []bool{true, false} {
 		bubble(t, func(t *testing.T, b *fakeBroker) {
@@ -562,7 +562,7 @@ func TestCloseOfTheClientUnregisters(t *testing.T) {
 				p.answer(r, protocol.OK, nil)
 			}
 			ok(t, wait())
-			if took := time.Since(began); answers && took != 0 || took > leavePatience {
+			if took := time.Since(began); answers && took != 0 || took > leaveTimeout {
 				t.Errorf("Close took %v", took)
 			}
 		})

@@ -44,7 +44,8 @@ func (c *Client) Sessions(ctx context.Context, group string) iter.Seq2[*SessionS
 	}
 }
 
-// sessionsOf lists those of one group. mayBeGone: it is no error if there is no such group any more.
+// sessionsOf yields the sessions of one group, and reports whether to continue. If mayBeGone is set, a missing group is
+// not an error.
 func (c *Client) sessionsOf(ctx context.Context, group string, mayBeGone bool, yield func(*SessionStatus, error) bool) (goOn bool) {
 	request := protocol.ListSessionsRequest{Group: group, Max: protocol.MaxListSessions}
 	for {

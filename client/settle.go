@@ -50,12 +50,13 @@ type PendingAck struct {
 	deliveries []*Delivery
 	run        settleRun
 	refused    refusedEntries
-	results    []SettleResult // of Wait; begin reuses their memory
+	results    []SettleResult // the results of Wait; begin reuses their memory
 	err        error
 	over       bool // Wait has returned
 }
 
-// begin sends the ack of entries, but for those without a legal receipt, which the broker would refuse with all others.
+// begin sends an ack for entries. It leaves out malformed receipts, which would make the broker refuse the whole
+// request.
 func (p *PendingAck) begin(s *Session, entries []AckEntry) {
 	entries, p.refused = splitRefused(entries, func(x *AckEntry) error { return checkReceipt(protocol.OpAck, x.Receipt) })
 	p.run = settleRun{session: s, op: protocol.OpAck, results: fit(p.results, len(entries))}
@@ -74,7 +75,7 @@ func (p *PendingAck) Wait(ctx context.Context) ([]SettleResult, error) {
 	}
 	p.over = true
 	p.run.end(ctx)
-	p.results = p.refused.among(p.run.results)
+	p.results = p.refused.merge(p.run.results)
 	p.err = firstRefusal(p.results)
 	s := p.run.session
 	s.mu.Lock()
@@ -85,10 +86,10 @@ func (p *PendingAck) Wait(ctx context.Context) ([]SettleResult, error) {
 	return p.results, p.err
 }
 
-// refusedEntries is why entries of a call were not sent, by their places; nil: all were.
+// refusedEntries holds, by index, the error of each entry that the client refused to send. It is nil if all were sent.
 type refusedEntries []error
 
-// splitRefused returns the entries that check accepts, and why it refuses the others.
+// splitRefused returns the entries that check accepts, and the errors of the others.
 func splitRefused[T any](entries []T, check func(*T) error) (accepted []T, refused refusedEntries) {
 	for i := range entries {
 		err := check(&entries[i])
@@ -108,8 +109,8 @@ func splitRefused[T any](entries []T, check func(*T) error) (accepted []T, refus
 	return accepted, refused
 }
 
-// among puts a result for each refused entry among those of the accepted ones.
-func (r refusedEntries) among(results []SettleResult) []SettleResult {
+// merge combines the results of the sent entries with the errors of the refused ones, in their original order.
+func (r refusedEntries) merge(results []SettleResult) []SettleResult {
 	if r == nil {
 		return results
 	}
@@ -122,7 +123,7 @@ func (r refusedEntries) among(results []SettleResult) []SettleResult {
 	return all
 }
 
-// noteAck notes what an ack of d ended with. The caller holds s.mu.
+// noteAck updates d with the result of its ack. The caller holds s.mu.
 func (s *Session) noteAck(d *Delivery, err error) {
 	if leaseOver(err) && d.session == s {
 		d.noLongerHeld()
@@ -147,7 +148,7 @@ func checkReceipt(op protocol.Opcode, receipt []byte) error {
 	return nil
 }
 
-// leaseOver tells whether an ack that ended with err leaves nothing to be held.
+// leaseOver reports whether the lease has ended after an ack with the result err. That includes a nil error.
 func leaseOver(err error) bool {
 	if err == nil {
 		return true
@@ -163,7 +164,7 @@ func leaseOver(err error) bool {
 	return false
 }
 
-// limitOf is what a refused change says of the limit that it met, in words.
+// limitOf describes the limit that a refused change exceeded, or returns an empty string.
 func limitOf(r *protocol.SettleResult) string {
 	switch {
 	case r.Status == protocol.Invalid && r.BudgetMs > 0:
@@ -191,7 +192,8 @@ func firstRefusal(results []SettleResult) error {
 	return fmt.Errorf("%d of %d entries: %w", failed, len(results), first)
 }
 
-// settleRun carries one ACK or CHANGE_INVISIBLE out, in as many requests as the limit of entries asks for.
+// settleRun performs one ACK, CHANGE_INVISIBLE or CHECKPOINT. It splits the entries into as many requests as the
+// protocol's limit requires.
 type settleRun struct {
 	session *Session
 	op      protocol.Opcode
@@ -207,18 +209,18 @@ type settlePart struct {
 	err      error
 
 	sent    bool // it may have reached the broker
-	decided bool // the broker has said what became of it
+	decided bool // the broker has answered
 	sentAt  time.Time
 }
 
-// Room in a frame for what an ACK or a CHANGE_INVISIBLE begins with, and for an entry without a reason or a checkpoint.
-// A frame that is longer grows.
+// The initial frame capacity for the head of a request, and for each entry without a reason or a checkpoint. The frame
+// grows if it needs more.
 const (
 	settleHeadRoom  = 32
 	settleEntryRoom = protocol.ReceiptBytes + 24
 )
 
-// begin submits the requests. encode appends the body for a part of the entries.
+// begin submits the requests. encode appends the body for the entries [from, to).
 func (r *settleRun) begin(encode func(dst []byte, from, to int) []byte) {
 	s, l := r.session, r.session.client.link
 	if err := s.Err(); err != nil {
@@ -261,12 +263,12 @@ func (r *settleRun) collect(ctx context.Context, p *settlePart) {
 	}
 	p.call = nil
 	if err == nil && len(p.answer.Results) != p.to-p.from {
-		err = fmt.Errorf("leasemq: broken answer of the broker: %d results for %d entries", len(p.answer.Results), p.to-p.from)
+		err = fmt.Errorf("leasemq: invalid answer from the broker: %d results for %d entries", len(p.answer.Results), p.to-p.from)
 	}
 	out := r.results[p.from:p.to]
 	if err != nil {
 		p.err = err
-		r.session.heard(err)
+		r.session.endIfLost(err)
 		for i := range out {
 			out[i].Err = err
 		}
@@ -285,6 +287,6 @@ func (r *settleRun) collect(ctx context.Context, p *settlePart) {
 		}
 	}
 	if r.op == protocol.OpAck {
-		r.session.moved()
+		r.session.markProgress()
 	}
 }

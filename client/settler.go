@@ -11,37 +11,37 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// settler sends what handlers have decided to the broker: one call at a time, and what is decided meanwhile
-// gathers for the next. There are two, one for acks and one for messages that are given back. (Neither waits for
-// a renewal that is under way: an ack may overtake it, and consumerRun.settle keeps back what may not.)
+// settler sends the outcomes of jobs to the broker. It has one request in flight at a time, and batches the outcomes
+// that accumulate meanwhile. A run has two settlers, one for acks and one for releases. Neither waits for a renewal in
+// flight: an ack may overtake one, and consumerRun.settle holds a release back until the renewal has ended.
 type settler struct {
 	r    *consumerRun
 	send func(context.Context, *settlement)
-	wake chan struct{} // room for one
-	next settlement    // memory for the next call; used by run alone
+	wake chan struct{} // signals that queue or closed has changed
+	next settlement    // reused for each request; only the settler's goroutine uses it
 
 	// Guarded by consumerRun.mu.
 	queue  []*job
-	closed bool // nothing more comes
+	closed bool // no more jobs will be added
 }
 
-// settlement is one call of a settler. It has copies of what may change in the jobs meanwhile.
+// settlement is one request of a settler. It has copies of the job fields that may change while it is in flight.
 type settlement struct {
-	session  *Session
-	jobs     []*job
-	held     []*Delivery
-	outcomes []outcome
-	errs     []error         // what became of each
-	most     []time.Duration // the longest delay that the broker lets it have, where it says so
-	entries  []AckEntry
-	ack      PendingAck
+	session   *Session
+	jobs      []*job
+	leases    []*Delivery
+	outcomes  []outcome
+	errs      []error         // the result for each job
+	maxDelays []time.Duration // for each job, the longest allowed delay, if the broker reported one
+	entries   []AckEntry
+	ack       PendingAck
 }
 
 func (q *settler) init(r *consumerRun, send func(context.Context, *settlement)) {
 	q.r, q.send, q.wake = r, send, make(chan struct{}, 1)
 }
 
-// add queues j, unless it is in the queue already. The caller holds r.mu.
+// add queues j, unless it is already queued. The caller holds r.mu.
 func (q *settler) add(j *job) {
 	if j.queued {
 		return
@@ -58,7 +58,7 @@ func (q *settler) signal() {
 	}
 }
 
-// close ends the settler when its queue is empty.
+// close makes the settler exit once its queue is empty.
 func (q *settler) close() {
 	q.r.mu.Lock()
 	defer q.r.mu.Unlock()
@@ -77,22 +77,22 @@ func (q *settler) run() {
 			<-q.wake
 			continue
 		}
-		ctx, cancel := context.WithTimeout(q.r.settling, answerPatience)
+		ctx, cancel := context.WithTimeout(q.r.settleCtx, answerTimeout)
 		stop := context.AfterFunc(c.session.ctx, cancel)
 		q.send(ctx, c)
 		stop()
 		cancel()
-		again := q.settled(c)
+		again := q.handleResults(c)
 		c.clear()
 		if again {
-			pause(q.r.settling, wait.next())
+			pause(q.r.settleCtx, wait.next())
 		} else {
 			wait.reset()
 		}
 	}
 }
 
-// take makes a call of what has gathered; nil: nothing has.
+// take moves queued jobs into the next request. It returns nil if the queue is empty.
 func (q *settler) take() (c *settlement, closed bool) {
 	q.r.mu.Lock()
 	defer q.r.mu.Unlock()
@@ -102,17 +102,17 @@ func (q *settler) take() (c *settlement, closed bool) {
 	}
 	c = &q.next
 	c.session = q.r.session
-	c.jobs, c.held = append(c.jobs[:0], q.queue[:n]...), fit(c.held, n)
-	c.outcomes, c.errs, c.most = fit(c.outcomes, n), fit(c.errs, n), fit(c.most, n)
+	c.jobs, c.leases = append(c.jobs[:0], q.queue[:n]...), fit(c.leases, n)
+	c.outcomes, c.errs, c.maxDelays = fit(c.outcomes, n), fit(c.errs, n), fit(c.maxDelays, n)
 	for i, j := range c.jobs {
 		if most := c.session.MaxInvisible(); most > 0 && j.outcome.delay > most {
-			q.r.comesSooner(j, most)
+			q.r.capDelay(j, most)
 		}
-		if j.outcome.kind == OutcomeRejected && c.session.client.known(CauseReject) != CauseReject {
+		if j.outcome.kind == OutcomeRejected && c.session.client.supportedCause(CauseReject) != CauseReject {
 			j.outcome.kind = OutcomeFailed
 		}
 		j.queued, j.settling, j.sent = false, true, true
-		c.held[i], c.outcomes[i] = j.held, j.outcome
+		c.leases[i], c.outcomes[i] = j.lease, j.outcome
 	}
 	if clear(q.queue[:n]); n == len(q.queue) {
 		q.queue = q.queue[:0]
@@ -122,31 +122,31 @@ func (q *settler) take() (c *settlement, closed bool) {
 	return c, false
 }
 
-// fit gives s, which is clear, the length n.
+// fit resizes s to length n, reusing its memory. The old elements must already be zero.
 func fit[T any](s []T, n int) []T { return slices.Grow(s[:0], n)[:n] }
 
-// clear drops all references of c.
+// clear drops the references in c, so that it keeps no message in memory.
 func (c *settlement) clear() {
 	clear(c.jobs)
-	clear(c.held)
+	clear(c.leases)
 	clear(c.outcomes)
 	clear(c.errs)
-	clear(c.most)
+	clear(c.maxDelays)
 	clear(c.entries)
 	c.session = nil
 }
 
-// comesSooner cuts the time for which j is postponed to the most that the group allows. The caller holds r.mu.
-func (r *consumerRun) comesSooner(j *job, most time.Duration) {
+// capDelay shortens the postponement of j to the group's maximum, and logs that. The caller holds r.mu.
+func (r *consumerRun) capDelay(j *job, most time.Duration) {
 	r.reports.add(slog.LevelWarn, "a postponement was shortened", j.d,
 		fmt.Sprintf("postponed by %v, but the group's longest invisible time is %v", j.outcome.delay, most), "")
 	j.outcome.delay = most
 }
 
-// sendAcks is the send of the acks.
+// sendAcks is the send function of the settler for acks.
 func sendAcks(ctx context.Context, c *settlement) {
-	c.entries = fit(c.entries, len(c.held))
-	for i, d := range c.held {
+	c.entries = fit(c.entries, len(c.leases))
+	for i, d := range c.leases {
 		c.entries[i] = AckEntry{Receipt: d.Receipt, Duplicate: c.outcomes[i].kind == OutcomeDuplicate}
 	}
 	c.ack = PendingAck{results: c.ack.results}
@@ -154,15 +154,15 @@ func sendAcks(ctx context.Context, c *settlement) {
 	c.note(c.ack.Wait(ctx))
 	c.session.mu.Lock()
 	defer c.session.mu.Unlock()
-	for i, d := range c.held {
+	for i, d := range c.leases {
 		c.session.noteAck(d, c.errs[i])
 	}
 }
 
-// sendChanges is the send of what is given back.
+// sendChanges is the send function of the settler for releases.
 func sendChanges(ctx context.Context, c *settlement) {
-	changes := make([]Change, len(c.held))
-	for i, d := range c.held {
+	changes := make([]Change, len(c.leases))
+	for i, d := range c.leases {
 		o := &c.outcomes[i]
 		changes[i] = Change{Delivery: d, Cause: CausePostponed, Invisible: o.delay, Reason: o.reason}
 		switch {
@@ -177,17 +177,17 @@ func sendChanges(ctx context.Context, c *settlement) {
 	c.note(c.session.ChangeInvisible(ctx, changes))
 }
 
-// note takes the outcome of a call of the session.
+// note stores the results of the request, or err for every job if there are no results.
 func (c *settlement) note(results []SettleResult, err error) {
 	for i := range c.errs {
 		if c.errs[i] = err; results != nil {
-			c.errs[i], c.most[i] = results[i].Err, results[i].Budget
+			c.errs[i], c.maxDelays[i] = results[i].Err, results[i].Budget
 		}
 	}
 }
 
-// settled moves the jobs of c on. again: some are to be sent again, after a pause.
-func (q *settler) settled(c *settlement) (again bool) {
+// handleResults completes or requeues each job of c. It returns true if some must be sent again after a pause.
+func (q *settler) handleResults(c *settlement) (again bool) {
 	r := q.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -196,21 +196,21 @@ func (q *settler) settled(c *settlement) (again bool) {
 		j.settling = false
 		err := c.errs[i]
 		switch {
-		case j.told:
+		case j.completed:
 		case err == nil:
-			r.tell(j, nil)
+			r.complete(j, nil)
 			r.recycle(j, c.session)
 		case leaseOver(err):
-			r.tell(j, err)
+			r.complete(j, err)
 		case c.session.Err() != nil:
 			r.settle(j)
-		case errors.Is(err, ErrInvalid) && c.most[i] > 0 && c.most[i] < j.outcome.delay:
-			r.comesSooner(j, c.most[i]) // the group's rules have changed
+		case errors.Is(err, ErrInvalid) && c.maxDelays[i] > 0 && c.maxDelays[i] < j.outcome.delay:
+			r.capDelay(j, c.maxDelays[i]) // the group's maximum has been lowered
 			repeat = append(repeat, j)
-		case r.settling.Err() == nil && worthAnother(err, c.held[i].Deadline()):
+		case r.settleCtx.Err() == nil && shouldRetrySettle(err, c.leases[i].Deadline()):
 			repeat = append(repeat, j)
 		default:
-			r.tell(j, err)
+			r.complete(j, err)
 		}
 	}
 	for _, j := range repeat {
@@ -222,9 +222,10 @@ func (q *settler) settled(c *settlement) (again bool) {
 	return len(repeat) > 0
 }
 
-// worthAnother tells whether an ack or a release of a lease until deadline is to be sent again. One that may have been carried out is, as
-// long as the session lives, since the answer then tells; one that was refused for now only while the lease runs.
-func worthAnother(err error, deadline time.Time) bool {
+// shouldRetrySettle reports whether to repeat an ack or release that failed with err. If the request may have taken
+// effect, it is repeated as long as the session lives, to learn the result. After a temporary refusal, it is repeated
+// only until the lease's deadline.
+func shouldRetrySettle(err error, deadline time.Time) bool {
 	e, ok := errors.AsType[*StatusError](err)
 	if !ok {
 		return errors.Is(err, context.DeadlineExceeded)

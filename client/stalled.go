@@ -65,10 +65,10 @@ func (s *Session) reportStalled() {
 	s.mu.Lock()
 	s.stalls.any, s.stalls.pending = len(jobs) > 0, true
 	s.mu.Unlock()
-	x := s.client.link.newCall(protocol.OpReportStalled, 0, 1<<leastFrameClass)
+	x := s.client.link.newCall(protocol.OpReportStalled, 0, 1<<minFrameClass)
 	x.frame.b = request.Append(x.frame.b)
-	x.answer, x.mostAway = answer, s.interval
-	s.client.link.forgetful(x, func() {
+	x.answer, x.maxOffline = answer, s.interval
+	s.client.link.submitDetached(x, func() {
 		for _, i := range answer.Revoked {
 			if int(i) < len(jobs) && !jobs[i].lost {
 				j := &jobs[i]
@@ -107,7 +107,7 @@ func (r *consumerRun) stalledJobs(s *Session, limit time.Duration) []stalledJob 
 	}
 	// A handler that has lost its lease still occupies a worker. It comes last, because a report may be cut short.
 	var leased, lost []stalledJob
-	for w := r.pace.first; w != nil && now.Sub(w.began) >= limit; w = w.after {
+	for w := r.pace.first; w != nil && now.Sub(w.began) >= limit; w = w.next {
 		at, note := w.progress()
 		idle := min(now.Sub(at), now.Sub(w.began)-time.Duration(w.activeAfter.Load()))
 		if idle < limit {
@@ -118,10 +118,10 @@ func (r *consumerRun) stalledJobs(s *Session, limit time.Duration) []stalledJob 
 		}
 		w.reported = true
 		for _, j := range w.jobs {
-			if deadline, _ := j.held.leaseTimes(); j.lost == nil && j.gone == nil && now.Before(deadline) {
-				leased = append(leased, newStalledJob(j.held, idle, false))
+			if deadline, _ := j.lease.leaseTimes(); j.lost == nil && j.failedReclaim == nil && now.Before(deadline) {
+				leased = append(leased, newStalledJob(j.lease, idle, false))
 			} else {
-				lost = append(lost, newStalledJob(j.held, idle, true))
+				lost = append(lost, newStalledJob(j.lease, idle, true))
 			}
 		}
 	}

@@ -19,8 +19,8 @@ type StoredMessage struct {
 	BornAt time.Time // when it was first stored, by the broker's wall clock
 
 	contents
-	err   error                  // the record is damaged
-	plain atomic.Pointer[[]byte] // the body decompressed, once it was asked for
+	err   error                  // set if the record is damaged
+	plain atomic.Pointer[[]byte] // the decompressed body, cached by Body
 }
 
 // contents is the verified payload of a message, and the facts about it that every delivery needs. A codec.View would
@@ -40,7 +40,7 @@ func (c *contents) view() (v codec.View) {
 	return v
 }
 
-// read checks record, the bytes of a log record in an answer to op, and sets m to it. What is wrong with it is kept in err.
+// read verifies record, a log record from an answer to op, and fills in m. If the record is invalid, it sets m.err.
 func (m *StoredMessage) read(op protocol.Opcode, topic string, record []byte) {
 	m.Topic = topic
 	h, assigned, payload, err := codec.ReadRecord(record)

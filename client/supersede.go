@@ -52,8 +52,7 @@ func (c *conn) discardUnsent() {
 	}
 }
 
-// hasAbandonedChange reports whether a caller was told that the outcome of a request is unknown, and that request is
-// still unanswered.
+// hasAbandonedChange reports whether a request whose caller got ErrOutcomeUnknown is still unanswered.
 func (l *link) hasAbandonedChange() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

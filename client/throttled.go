@@ -6,62 +6,62 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// A user may have limits. What is above one is answered with THROTTLED, and nothing of it was done. The link waits for
-// as long as the answer says, and sends it again, as it was. Meanwhile it sends only urgent calls, which are never
-// throttled: all others would get the same answer.
+// The broker answers a request that exceeds a user's limit with THROTTLED, and does not perform it. The link waits for
+// the time in the answer, and then sends the same request again. Meanwhile it sends only urgent calls, which are never
+// throttled, because all others would get the same answer.
 //
-// The broker then throttles every SEND of the connection, until one has FlagResume. That is the first one after the
-// wait, when no SEND from before is unanswered. So SENDs keep their order.
+// After throttling one SEND, the broker throttles every SEND on the connection until one has FlagResume. The link sets
+// that flag on the first SEND after the wait, once all earlier ones have been answered. SENDs thus keep their order.
 
-// mostAfterWait is how many request bytes may be unanswered at once after a wait. It grows with each answer, so that
-// what is above the limit is not sent again and again.
-const mostAfterWait = 64 << 10
+// creditAfterThrottle is how many request bytes may be unanswered right after a wait. The limit grows with each answer.
+// This slow start avoids sending a large backlog repeatedly, only to have it throttled again.
+const creditAfterThrottle = 64 << 10
 
-// throttledAnew is for how long nothing must have been throttled for the log to have another line.
-const throttledAnew = time.Minute
+// throttleLogGap is how long there must have been no throttling before it is logged again.
+const throttleLogGap = time.Minute
 
-// parkThrottled parks x if it was refused for a limit of the user.
-func (l *link) parkThrottled(x *call) bool {
+// deferThrottled defers x and returns true if the broker answered it with THROTTLED.
+func (l *link) deferThrottled(x *call) bool {
 	refusal, ok := x.err.(*StatusError)
 	if !ok || x.status != protocol.Throttled {
 		return false
 	}
 	l.mu.Lock()
-	if x.abandoned || x.left || l.closed {
+	if x.abandoned || x.ownerGone || l.closed {
 		l.mu.Unlock()
 		return false
 	}
 	if x.err = nil; !x.doubt {
-		x.setback, x.sent = refusal, false // so its time does not run
+		x.lastErr, x.sent = refusal, false // so RetryFor does not run during the wait
 	}
-	l.park(x)
-	anew := time.Since(l.throttledUntil) > throttledAnew
-	wait := time.Duration(min(max(refusal.Detail, leastThrottleMs), mostThrottleMs)) * time.Millisecond
+	l.deferCall(x)
+	shouldLog := time.Since(l.throttledUntil) > throttleLogGap
+	wait := time.Duration(min(max(refusal.Detail, minThrottleMs), maxThrottleMs)) * time.Millisecond
 	if until := time.Now().Add(wait); l.throttled == nil || until.After(l.throttledUntil) {
 		l.throttledUntil = until
-		time.AfterFunc(wait, l.goOnThrottled)
+		time.AfterFunc(wait, l.resumeAfterThrottle)
 	}
-	l.throttled, l.mostUnanswered = refusal, mostAfterWait
+	l.throttled, l.reducedCredit = refusal, creditAfterThrottle
 	l.isThrottled.Store(true)
 	l.mu.Unlock()
-	if anew {
+	if shouldLog {
 		l.log.Warn("calls are delayed because the user is above a limit", "broker", l.addr, "error", refusal)
 	}
 	return true
 }
 
-// What a wait is at least and at most, whatever the broker says.
+// The bounds on the wait that the broker requests.
 const (
-	leastThrottleMs = 10
-	mostThrottleMs  = 24 * 60 * 60 * 1000
+	minThrottleMs = 10
+	maxThrottleMs = 24 * 60 * 60 * 1000
 )
 
-// goOnThrottled sends what has waited, as soon as it may go.
-func (l *link) goOnThrottled() {
+// resumeAfterThrottle sends the deferred calls, if the wait is over and no SEND is unanswered.
+func (l *link) resumeAfterThrottle() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.throttled == nil || l.conn == nil || time.Now().Before(l.throttledUntil) {
-		return // attach ends it where there is no connection
+		return // without a connection, attach ends the throttling
 	}
 	for _, x := range l.pending {
 		if x.op() == protocol.OpSend {
@@ -70,19 +70,20 @@ func (l *link) goOnThrottled() {
 	}
 	l.resumes = true
 	l.endThrottle()
-	if !l.holding { // else they wait for another connection, or for a log-in
-		l.unpark()
+	if !l.holding { // otherwise they still wait for a new connection or a login
+		l.requeueDeferred()
 	}
 	l.conn.wakeWriter()
 }
 
-// endThrottle has calls go again. The caller holds mu.
+// endThrottle allows all calls to be sent again. The caller holds mu.
 func (l *link) endThrottle() {
 	l.throttled = nil
 	l.isThrottled.Store(false)
 }
 
-// requestFlags are the flags with which c is sent. The caller holds mu.
+// requestFlags returns the flags for sending c. It adds FlagResume to the first SEND after throttling. The caller holds
+// mu.
 func (l *link) requestFlags(c *call) protocol.Flags {
 	if l.resumes && c.op() == protocol.OpSend {
 		l.resumes = false

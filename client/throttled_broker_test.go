@@ -58,7 +58,7 @@ func (f *farConn) Close() error {
 	return f.Conn.Close()
 }
 
-// shopWithLimits is a client of the user shop, who has limits, and one of the user root.
+// shopWithLimits returns a client of the user shop, which has limits, and one of the user root.
 func (h *house) shopWithLimits(limits ...client.UserLimit) (shop, root *client.Client) {
 	h.t.Helper()
 	h.addUser("root", rootPassword)
@@ -176,7 +176,7 @@ func TestThrottledCallEndsWithItsContext(t *testing.T) {
 	})
 }
 
-// TestConsumerWithLimits: a worker whose user is above his limit loses no session and does nothing twice.
+// A worker whose user is above a limit loses no session and runs no job twice.
 func TestConsumerWithLimits(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
 		shop, root := h.shopWithLimits(client.UserLimit{Number: client.LimitRequests, Value: 3})

@@ -23,7 +23,7 @@ func (e *TLSError) Error() string { return e.Advice + ": " + e.Err.Error() }
 // Unwrap returns the error of crypto/tls or crypto/x509.
 func (e *TLSError) Unwrap() error { return e.Err }
 
-// secure puts TLS over nc, which it closes after an error.
+// secure performs the TLS handshake on nc. It closes nc after an error.
 func (l *link) secure(ctx context.Context, nc net.Conn, addr string) (net.Conn, error) {
 	config := l.opts.TLS.Clone()
 	config.DynamicRecordSizingDisabled = true // large frames are usual
@@ -36,7 +36,8 @@ func (l *link) secure(ctx context.Context, nc net.Conn, addr string) (net.Conn, 
 	}
 	if len(config.Certificates) > 0 && config.GetClientCertificate == nil {
 		config.GetClientCertificate = func(wanted *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			// Where none fits crypto/tls would show none, and the broker could only say that it wants one.
+			// If no certificate fits, send the first one. crypto/tls would send none, and the broker's error would then
+			// be misleading.
 			i := slices.IndexFunc(config.Certificates, func(c tls.Certificate) bool { return wanted.SupportsCertificate(&c) == nil })
 			return &config.Certificates[max(i, 0)], nil
 		}
@@ -44,13 +45,14 @@ func (l *link) secure(ctx context.Context, nc net.Conn, addr string) (net.Conn, 
 	c := tls.Client(nc, config)
 	if err := c.HandshakeContext(ctx); err != nil {
 		nc.Close()
-		return nil, whyNotSecure(err)
+		return nil, explainTLSError(err)
 	}
 	return c, nil
 }
 
-// whyNotSecure explains an error that another attempt would not mend. Others it returns as they are.
-func whyNotSecure(err error) error {
+// explainTLSError wraps a TLS error that a retry cannot fix in a *TLSError with advice. It returns other errors
+// unchanged.
+func explainTLSError(err error) error {
 	var header tls.RecordHeaderError
 	var name x509.HostnameError
 	var authority x509.UnknownAuthorityError

@@ -105,7 +105,7 @@ func (s *secured) trusting(by *certificate.Authority) *tls.Config {
 
 var quiet = slog.New(slog.DiscardHandler)
 
-// Messages of all sizes go over TLS both ways, and a lost connection is made anew with TLS.
+// Messages of all sizes pass over TLS in both directions, and the client reconnects with TLS.
 func TestMessagesOverTLS(t *testing.T) {
 	s := startSecured(t, []string{"127.0.0.1"}, time.Hour, true)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -152,7 +152,7 @@ func TestMessagesOverTLS(t *testing.T) {
 	}
 }
 
-// Who cannot connect is told why and what to do, at once, though Dial was to wait for the broker.
+// A TLS failure returns its cause and a fix at once, even if Dial was asked to wait for the broker.
 func TestWhatIsWrongWithTLS(t *testing.T) {
 	stranger, err := certificate.NewAuthority("stranger", time.Hour)
 	if err != nil {

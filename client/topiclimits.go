@@ -40,11 +40,11 @@ func (c *Client) TopicLimits(ctx context.Context) (map[uint32]TopicLimits, error
 	return limits, nil
 }
 
-// rules are the limits that o names, as the request has them.
+// rules returns the topic rules that o sets, in the form of a request.
 func (o *TopicOptions) rules() (list []protocol.TopicRuleValue) {
 	ageMs := uint64(max(o.MaxAge.Milliseconds(), 0))
 	if o.MaxAge > 0 {
-		ageMs = max(ageMs, 1) // refused, as it is too short
+		ageMs = max(ageMs, 1) // not 0, so that the broker refuses it as too short
 	}
 	if o.MaxAge != 0 {
 		list = append(list, protocol.TopicRuleValue{Number: 1, Value: ageMs})

@@ -10,8 +10,8 @@ import "github.com/leasemq/leasemq/protocol"
 type UniqueUntil string
 
 const (
-	// UniqueUntilWindow keeps the key taken for all of UniqueKeyFor, whatever happens to the job. It is the default, and
-	// the right choice if keys protect against repeated sends, as in an outbox.
+	// UniqueUntilWindow keeps the key taken for all of UniqueKeyFor, whatever happens to the job. It is the default,
+	// and the right choice if keys protect against repeated sends, as in an outbox.
 	UniqueUntilWindow UniqueUntil = "window"
 	// UniqueUntilStarted frees the key when the job is first delivered, so a job that is sent during the run runs too.
 	UniqueUntilStarted UniqueUntil = "started"

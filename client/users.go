@@ -40,7 +40,7 @@ func (c *Client) Users(ctx context.Context) ([]User, error) {
 		return nil, err
 	}
 	var list []User
-	for _, x := range a.Rows { // those of a user stand together
+	for _, x := range a.Rows { // the rows of one user are adjacent
 		if n := len(list); n == 0 || list[n-1].Name != x.Name {
 			list = append(list, User{Name: x.Name})
 		}
@@ -101,7 +101,7 @@ const (
 	secretSaltBytes  = 16
 )
 
-// newSecret is what the broker checks a password with.
+// newSecret derives the salted SCRAM keys with which the broker verifies a password.
 func newSecret(password string) (s protocol.UserSecret, err error) {
 	if password == "" {
 		return s, invalid(protocol.OpPutUser, "the password is empty")

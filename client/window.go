@@ -8,33 +8,33 @@ import (
 	"sync"
 )
 
-// windowMessages is how far back the broker knows the messages of one producer: a number that lies further behind the
-// newest one is answered with SEQ_TOO_OLD, whether it was stored or not.
+// windowMessages is how many sequence numbers of a producer the broker remembers. It answers an older number with
+// SEQ_TOO_OLD, whether or not that message was stored.
 const windowMessages = 65_536
 
-// window numbers the messages of one producer, from 1. A message that is sent again keeps its number, by which the
-// broker finds that it has it already; so no number may be given out that would push an unanswered one out of the
-// broker's window.
+// window assigns sequence numbers to a producer's messages, starting at 1. A retried message keeps its number, by which
+// the broker recognizes it. The window therefore assigns no number that would push an unanswered one out of the
+// broker's memory.
 //
-// A number is given out when its request is submitted, not when its message is taken: so that numbers grow in the
-// order in which requests leave, and what gathers for a lane does not hold up the window of all others.
+// Numbers are assigned when a request is submitted, not when its messages are accepted. They thus increase in the order
+// of sending, and a lane that is still gathering does not hold back the window for the others.
 //
 // Invariants:
 //
-//  1. The open calls, oldest to newest, are those that were numbered and have not ended, by their first number.
-//  2. The newest number given out, and as many more as are promised, lie less than windowMessages behind
-//     the first number of the oldest call.
+//  1. The list from oldest to newest contains the calls that are numbered and unfinished, sorted by their first number.
+//  2. The range from the first number of the oldest call to last, plus the reserved numbers, spans at most
+//     windowMessages.
 //
-// mu is the producer's (async.mu), since a message of SendAsync needs room in both.
+// mu is the producer's async.mu, because SendAsync reserves room in both at once.
 type window struct {
 	mu             *sync.Mutex
-	last           uint64 // given out
-	promised       int    // numbers for messages that gather
+	last           uint64 // the highest number assigned
+	reserved       int    // numbers reserved for messages that are not submitted yet
 	oldest, newest *call
 	waiters        line
 }
 
-// newProducerID is random, so that no two producers share one; 0 would stand for none.
+// newProducerID returns a random id. It is never 0, which means that there is no producer id.
 func newProducerID() uint64 {
 	var b [8]byte
 	for {
@@ -46,35 +46,35 @@ func newProducerID() uint64 {
 }
 
 func (w *window) fits(n int) bool {
-	used := w.promised
+	used := w.reserved
 	if w.oldest != nil {
 		used += int(w.last - w.oldest.number + 1)
 	}
 	return used+n <= windowMessages
 }
 
-// promise waits for room for n numbers. It gives up mu while it waits.
-func (w *window) promise(ctx context.Context, n int) error {
+// reserve waits until n numbers are available and reserves them. It releases mu while it waits.
+func (w *window) reserve(ctx context.Context, n int) error {
 	if len(w.waiters) == 0 && w.fits(n) {
-		w.promised += n
+		w.reserved += n
 		return nil
 	}
 	if w.waiters.wait(ctx, w.mu, n) {
 		return nil
 	}
-	w.admit() // those behind it may need less
+	w.admit() // later waiters may need fewer numbers
 	return fmt.Errorf("leasemq: SEND: one of the last %d messages of this producer is unanswered: %w", windowMessages, ctx.Err())
 }
 
-// takeBack ends a promise of n numbers that were not given out.
-func (w *window) takeBack(n int) {
-	w.promised -= n
+// unreserve returns n reserved numbers that were not assigned.
+func (w *window) unreserve(n int) {
+	w.reserved -= n
 	w.admit()
 }
 
-// enter gives the n messages of c the numbers that were promised to them.
+// enter assigns n reserved numbers to the messages of c, and adds c to the window.
 func (w *window) enter(c *call, n int) {
-	w.promised -= n
+	w.reserved -= n
 	c.number = w.last + 1
 	w.last += uint64(n)
 	c.older = w.newest
@@ -86,7 +86,7 @@ func (w *window) enter(c *call, n int) {
 	w.newest = c
 }
 
-// leave is for a call that has ended; one that has no number, or has left, is passed over.
+// leave removes a finished call from the window. It does nothing if c is not in the window.
 func (w *window) leave(c *call) {
 	if c.number == 0 {
 		return
@@ -107,19 +107,19 @@ func (w *window) leave(c *call) {
 
 func (w *window) admit() {
 	for n, ok := w.waiters.next(); ok && w.fits(n); n, ok = w.waiters.next() {
-		w.promised += n
+		w.reserved += n
 		w.waiters.letIn()
 	}
 }
 
-// number waits for room and numbers the n messages of c, whose entries begin at entriesAt.
+// number waits for room in the window, and numbers the n messages of c, whose entries begin at the offset entriesAt.
 func (p *Producer) number(ctx context.Context, c *call, entriesAt, n int) error {
 	if p.id == 0 {
 		return nil
 	}
 	w := &p.window
 	w.mu.Lock()
-	if err := w.promise(ctx, n); err != nil {
+	if err := w.reserve(ctx, n); err != nil {
 		w.mu.Unlock()
 		return err
 	}
@@ -130,7 +130,7 @@ func (p *Producer) number(ctx context.Context, c *call, entriesAt, n int) error 
 	return nil
 }
 
-// leave is window.leave for a call of Send or SendBatch.
+// leave takes the lock and removes a synchronous call from the window.
 func (p *Producer) leave(c *call) {
 	if c.number == 0 {
 		return
@@ -140,15 +140,15 @@ func (p *Producer) leave(c *call) {
 	p.window.mu.Unlock()
 }
 
-// Where the sequence lies in a message that has one (codec.Message).
+// These constants locate the sequence number in an encoded codec.Message.
 const (
 	messageFlagsAt     = 1
 	messageDelayedFlag = 1
-	sequenceAt         = 16 + 8 // behind the lengths and the producer id
-	deliverAtBytes     = 8      // before the producer id, where a message is delayed
+	sequenceAt         = 16 + 8 // after the lengths and the producer id
+	deliverAtBytes     = 8      // precedes the producer id in a delayed message
 )
 
-// putNumbers numbers the entries of a SEND from first on.
+// putNumbers writes consecutive sequence numbers, starting at first, into the encoded entries of a SEND.
 func putNumbers(entries []byte, first uint64) {
 	for at := 0; at < len(entries); first++ {
 		n := int(binary.LittleEndian.Uint32(entries[at:]))

@@ -99,8 +99,8 @@ func TestEncodedBatchIsRepeated(t *testing.T) {
 	})
 }
 
-// As long as the oldest message is unanswered, no number is given out that would push it out of the broker's window,
-// though everything behind it is answered.
+// While the oldest message is unanswered, no number is assigned that would push it out of the broker's window, even if
+// all later messages are answered.
 func TestWindowOfSendAsync(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{StallTimeout: time.Hour})
@@ -133,7 +133,7 @@ func TestWindowOfSendAsync(t *testing.T) {
 		_, err := producer.Send(ctx, m)
 		wantErr(t, err, context.DeadlineExceeded)
 		notErr(t, err, ErrOutcomeUnknown)
-		// Those who wait are let in in turn when it is answered.
+		// The waiting sends proceed in order once it is answered.
 		waiting := sending(producer, t.Context(), m)
 		behind := going(func() error { return producer.SendAsync(t.Context(), m, nil) })
 		p.quiet()

@@ -6,19 +6,19 @@ import (
 	"time"
 )
 
-// workContext is the context of a handler. Most handlers are quick and never look at it, so what it takes to wait for
-// its end is made when somebody asks. Its zero value is not ready: see values.
+// workContext is the context of a handler. Most handlers are quick and never use it, so it creates the underlying
+// cancellable context lazily. values must be set before use.
 type workContext struct {
-	values context.Context // of Run's context; it does not end
+	values context.Context // provides the values of Run's context; never cancelled
 
 	mu    sync.Mutex
 	ended bool
 	cause error
-	made  context.Context // nil: nobody has asked
+	made  context.Context // the underlying context; nil until it is needed
 	end   context.CancelCauseFunc
 }
 
-// cancel ends the context; only the first cause counts.
+// cancel cancels the context. Only the first cause is kept.
 func (c *workContext) cancel(cause error) {
 	c.mu.Lock()
 	if c.ended {
@@ -27,13 +27,13 @@ func (c *workContext) cancel(cause error) {
 	}
 	c.ended, c.cause = true, cause
 	end := c.end
-	c.mu.Unlock() // contexts that were made of this one may ask it
+	c.mu.Unlock() // derived contexts may call back into c
 	if end != nil {
 		end(cause)
 	}
 }
 
-// why is context.Cause without making anything.
+// why returns the same as context.Cause, without creating the underlying context.
 func (c *workContext) why() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -67,7 +67,7 @@ func (c *workContext) Err() error {
 	return nil
 }
 
-// Value also lets context.Cause and contexts made of this one find the one that ends.
+// Value uses the underlying context, which is how context.Cause and derived contexts find it.
 func (c *workContext) Value(key any) any { return c.make().Value(key) }
 
 func (c *workContext) String() string { return "leasemq: context of a handler" }

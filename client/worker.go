@@ -18,60 +18,60 @@ const (
 	jobFinished
 )
 
-// job is one message from its pop until it is told of. It is guarded by consumerRun.mu, but for d, which
-// does not change until the job is recycled.
+// job tracks one message from its pop until consumerRun.complete. consumerRun.mu guards it, except for d, which does
+// not change until the job is recycled.
 type job struct {
-	d  *Delivery // as the handler knows it
-	at time.Time // when it came
+	d         *Delivery // the delivery that the handler receives
+	arrivedAt time.Time // when the pop's answer arrived
 
-	older, newer *job // in consumerRun.jobs
+	older, newer *job // links in consumerRun.jobs
 
-	state   jobState
-	held    *Delivery  // the lease that it is settled by: d, until that was reclaimed
-	gone    *Reclaimed // the lease is over and was not reclaimed: why
-	lost    error      // the broker has said that the lease is over
-	work    *work      // nil: no handler had it; once the job is finished, it describes a later call
-	outcome outcome    // once finished
+	state         jobState
+	lease         *Delivery  // the current lease: d, or its replacement after a reclaim
+	failedReclaim *Reclaimed // set if a new session failed to reclaim the lease
+	lost          error      // set if the broker has reported that the lease has ended
+	work          *work      // nil until a handler gets the job; reused for another call once the job is finished
+	outcome       outcome    // valid once the job is finished
 
-	queued   bool // in a settler's queue
-	settling bool // in a settler's call
-	sent     bool // it was in one at least once, and the answer may have been missed
-	told     bool
+	queued    bool // in a settler's queue
+	settling  bool // in a settler's request in flight
+	sent      bool // its outcome was sent at least once, so it may have taken effect without an answer
+	completed bool
 
-	granted  jobGrant // of held; zero until the keeper has it
-	moment   moment
-	renewAt  time.Time     // when to renew next; zero: not, or a renewal is under way
-	renewed  int           // renewals of held that were granted
-	most     time.Duration // the longest renewal, where the session does not know better; 0: it does
-	renewing bool
+	granted    jobGrant // the initial terms of lease; zero until keeper.keep is called
+	alarm      alarm
+	renewAt    time.Time     // the time of the next renewal; zero if none is planned or one is in flight
+	renewed    int           // how often lease has been renewed
+	maxRenewal time.Duration // the renewal limit that the broker reported after a rule change, or 0
+	renewing   bool
 
-	unanswered bool // the newest attempt at a renewal got no answer
+	unanswered bool // the latest renewal attempt got no answer
 }
 
-// leased makes d the lease of j.
-func (j *job) leased(d *Delivery) {
-	j.held, j.gone, j.lost, j.renewed, j.granted = d, nil, nil, 0, jobGrant{}
+// setLease replaces the job's lease with d, after a reclaim.
+func (j *job) setLease(d *Delivery) {
+	j.lease, j.failedReclaim, j.lost, j.renewed, j.granted = d, nil, nil, 0, jobGrant{}
 }
 
-// work is what one call of the handler gets. A worker uses the same memory for all its calls.
+// work is one call of the handler. Each worker reuses one work for all its calls.
 type work struct {
-	jobs     []*job
-	outcomes []outcome    // one for each job, when the handler has returned
-	ctx      *workContext // new for each call, because the handler may keep it
-	began    time.Time
-	moment   moment // of the next look at its progress
-	marked   atomic.Pointer[progressMark]
+	jobs         []*job
+	outcomes     []outcome    // one for each job, set when the handler returns
+	ctx          *workContext // new for each call, because the handler may keep it
+	began        time.Time
+	alarm        alarm // the next check of ConsumerOptions.ProgressTimeout
+	lastProgress atomic.Pointer[progressMark]
 	// activeAfter is the time from began to the newest call of noteActive, in nanoseconds.
 	activeAfter atomic.Int64
 
 	// Guarded by consumerRun.mu.
 	cancelled bool
-	stalled   bool // its leases are not renewed any more
+	stalled   bool // it exceeded ProgressTimeout, so its leases are no longer renewed
 	reported  bool // it was reported to the broker as stalled
-	givenUp   bool // it was told as hung; what it returns does not count
-	released  bool // somebody has released a lease of it
+	abandoned bool // shutdown gave up on the handler as hung, so its result is ignored
+	revoked   bool // an operator or the broker has released one of its leases
 
-	before, after *work // in pace
+	prev, next *work // links in pace's list
 }
 
 type progressMark struct {
@@ -79,50 +79,52 @@ type progressMark struct {
 	note string
 }
 
-// noteProgress notes the progress of the handler of d, and returns the lease that its message has by now.
+// noteProgress records that the handler of d has made progress, and returns the message's current lease.
 func (r *consumerRun) noteProgress(d *Delivery, note string) *Delivery {
 	mark := &progressMark{time.Now(), note}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if w := d.runningWork(); w != nil {
-		w.marked.Store(mark)
+		w.lastProgress.Store(mark)
 	}
 	if d.job == nil {
 		return d
 	}
-	return d.job.held
+	return d.job.lease
 }
 
 // runningWork returns the call of the handler that has d, or nil if that call is over. The caller holds d.run.mu.
 func (d *Delivery) runningWork() *work {
-	if j := d.job; j != nil && j.state == jobRunning && !j.told {
+	if j := d.job; j != nil && j.state == jobRunning && !j.completed {
 		return j.work
 	}
 	return nil
 }
 
-// repeatProgress has the newest note told with another lease of a message of w.
+// repeatProgress attaches the handler's latest progress note to a reclaimed lease of one of its messages.
 func (w *work) repeatProgress(held *Delivery) {
-	if m := w.marked.Load(); m != nil {
+	if m := w.lastProgress.Load(); m != nil {
 		held.session.noteProgress(held, progressNote{text: m.note, at: m.at})
 	}
 }
 
-// progress is when the work last told of progress, and what it said.
+// progress returns the time and note of the handler's latest progress, or its start time if it has reported none.
 func (w *work) progress() (at time.Time, note string) {
-	if m := w.marked.Load(); m != nil {
+	if m := w.lastProgress.Load(); m != nil {
 		return m.at, m.note
 	}
 	return w.began, ""
 }
 
-// cancellation is a context to be ended, once consumerRun.mu is not held: what watches it runs then.
+// cancellation is a handler's context that must be cancelled after consumerRun.mu is released, because cancelling can
+// run other code.
 type cancellation struct {
 	ctx *workContext
 	why error
 }
 
-// cancel adds w to list, unless it was cancelled before. The caller holds r.mu.
+// cancel marks w as cancelled and appends it to list, unless it is already cancelled. The caller holds r.mu, and passes
+// the list to cancelAll after releasing it.
 func (r *consumerRun) cancel(list []cancellation, w *work, why error) []cancellation {
 	if w.cancelled {
 		return list
@@ -132,17 +134,17 @@ func (r *consumerRun) cancel(list []cancellation, w *work, why error) []cancella
 	return append(list, cancellation{w.ctx, why})
 }
 
-func carryOut(list []cancellation) {
+func cancelAll(list []cancellation) {
 	for _, c := range list {
 		c.ctx.cancel(c.why)
 	}
 }
 
-// work is a worker: it calls the handler for one work after the other until the run stops.
+// work is a worker goroutine. It calls the handler repeatedly until the run stops.
 func (r *consumerRun) work() {
 	stopped := false
 	defer func() {
-		if !stopped { // a handler has ended the goroutine
+		if !stopped { // the handler called runtime.Goexit, so replace this worker
 			go r.work()
 		}
 	}()
@@ -152,8 +154,8 @@ func (r *consumerRun) work() {
 	stopped = true
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.workers--; r.workers == 0 {
-		close(r.gone)
+	if r.numLiveWorkers--; r.numLiveWorkers == 0 {
+		close(r.workersDone)
 	}
 }
 
@@ -165,7 +167,7 @@ func (r *consumerRun) next(w *work) bool {
 	clear(w.outcomes)
 	w.ctx = nil
 	now := time.Now()
-	for ; !r.stopping && (r.draining() || !r.anyToHandOut(now)); now = time.Now() {
+	for ; !r.stopping && (r.draining() || !r.hasStartableJob(now)); now = time.Now() {
 		r.ready.Wait()
 	}
 	if r.stopping {
@@ -174,7 +176,7 @@ func (r *consumerRun) next(w *work) bool {
 	n := min(len(r.buffer), r.batch)
 	*w = work{
 		jobs: append(w.jobs[:0], r.buffer[:n]...), outcomes: fit(w.outcomes, n),
-		ctx: &workContext{values: r.labelled}, began: now,
+		ctx: &workContext{values: r.labelledCtx}, began: now,
 	}
 	if clear(r.buffer[:n]); n == len(r.buffer) {
 		r.buffer = r.buffer[:0:0]
@@ -184,48 +186,47 @@ func (r *consumerRun) next(w *work) bool {
 	} else {
 		r.buffer = r.buffer[n:]
 	}
-	w.moment.work = w
+	w.alarm.work = w
 	for _, j := range w.jobs {
 		j.state, j.work, j.d.run, j.d.job = jobRunning, w, r, j
 	}
-	r.busy++
+	r.numBusyWorkers++
 	r.pace.began(w)
 	r.raisePrefetch(w)
 	if t := r.opts.ProgressTimeout; t > 0 {
-		r.keeper.set(&w.moment, w.began.Add(t))
+		r.keeper.set(&w.alarm, w.began.Add(t))
 	}
 	return true
 }
 
-// anyToHandOut tells whether a message is there that a handler may have. It looks at the clock itself: when the process was
-// stopped, a worker may come before the keeper, and the session or a lease may be long over. What would be next and
-// has no lease any more is dropped. The caller holds r.mu.
-func (r *consumerRun) anyToHandOut(now time.Time) bool {
+// hasStartableJob reports whether a buffered message may be passed to a handler now. It removes messages with expired
+// leases from the front of the buffer. It checks the clock itself, because after the process was suspended a worker may
+// run before the keeper has noticed that the session or a lease has expired. The caller holds r.mu.
+func (r *consumerRun) hasStartableJob(now time.Time) bool {
 	if r.silent || r.session == nil || !now.Before(r.session.AliveUntil()) {
-		return false // the keeper wakes the workers when it has looked at the session
+		return false // the keeper wakes the workers after it has checked the session
 	}
 	for i := 0; i < min(len(r.buffer), r.batch); {
 		j := r.buffer[i]
-		deadline, _ := j.held.leaseTimes()
+		deadline, _ := j.lease.leaseTimes()
 		if now.Before(deadline) {
 			i++
 			continue
 		}
-		r.keeper.drop(&j.moment)
+		r.keeper.drop(&j.alarm)
 		r.leaseOver(j, lateBy(now, deadline), new(dueList))
 	}
 	return len(r.buffer) > 0
 }
 
-// handle calls the handler. It does not come back when the handler ends the goroutine, but finishes the
-// work then, too.
+// handle calls the handler and then finishes w, even if the handler panics or calls runtime.Goexit.
 func (r *consumerRun) handle(w *work) {
 	pprof.SetGoroutineLabels(w.ctx.values)
 	var err error
 	returned := false
 	defer func() {
 		if !returned {
-			err = r.fault(recover())
+			err = r.panicToError(recover())
 		}
 		outcomesOf(err, w.ctx.why(), w.outcomes)
 		w.ctx.cancel(context.Canceled)
@@ -235,8 +236,9 @@ func (r *consumerRun) handle(w *work) {
 	returned = true
 }
 
-// fault is the error of a handler that did not return: v is what it panicked with.
-func (r *consumerRun) fault(v any) error {
+// panicToError returns the error for a handler that did not return. v is the result of recover, which is nil after
+// runtime.Goexit.
+func (r *consumerRun) panicToError(v any) error {
 	if v == nil {
 		return errGoexit
 	}
@@ -244,26 +246,26 @@ func (r *consumerRun) fault(v any) error {
 	return &panicError{v, string(debug.Stack())}
 }
 
-// finish has done with w what its handler asked for.
+// finish records the outcomes of a handler that has returned, and starts sending them to the broker.
 func (r *consumerRun) finish(w *work) {
 	r.stats.handled.Add(uint64(len(w.jobs)))
 	now := time.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.pace.ended(w, now)
-	if w.released {
-		r.released--
+	if w.revoked {
+		r.numRevokedHandlers--
 	}
-	if w.reported && r.session != nil { // so that the mark does not last until the next heartbeat
+	if w.reported && r.session != nil { // clear the broker's stalled mark without waiting for the next heartbeat
 		go r.session.reportStalled()
 	}
-	if w.givenUp {
+	if w.abandoned {
 		return
 	}
-	r.busy--
-	r.keeper.drop(&w.moment)
+	r.numBusyWorkers--
+	r.keeper.drop(&w.alarm)
 	for i, j := range w.jobs {
-		r.keeper.drop(&j.moment)
+		r.keeper.drop(&j.alarm)
 		j.state, j.outcome = jobFinished, w.outcomes[i]
 		if k := j.outcome.kind; k == OutcomeFailed || k == OutcomeRejected {
 			r.reportFailure(j)
@@ -273,7 +275,7 @@ func (r *consumerRun) finish(w *work) {
 	r.signalRoom()
 }
 
-// reportFailure logs what the handler of j ended with.
+// reportFailure logs the error or panic of the handler of j.
 func (r *consumerRun) reportFailure(j *job) {
 	level, what, stack := slog.LevelWarn, "a handler failed", ""
 	if panicked, ok := j.outcome.err.(*panicError); ok {
@@ -284,70 +286,73 @@ func (r *consumerRun) reportFailure(j *job) {
 	r.reports.add(level, what, j.d, j.outcome.reason, stack)
 }
 
-// settle moves a finished job on, wherever it goes next. The caller holds r.mu.
+// settle takes the next step for a finished job. It queues the job's ack or release, or completes the job with an error
+// if its outcome cannot be sent. It does nothing if the job has to wait for a renewal or a new session. The caller
+// holds r.mu.
 func (r *consumerRun) settle(j *job) {
 	switch {
-	case j.state != jobFinished || j.told || j.settling:
+	case j.state != jobFinished || j.completed || j.settling:
 	case j.wasCancelled():
-		r.tell(j, lostBecause(ErrLeaseLost, j.lost))
+		r.complete(j, lostBecause(ErrLeaseLost, j.lost))
 	case j.outcome.crashed:
 		r.crashed = true
-		r.tell(j, ErrCrashed)
-	case j.gone != nil:
-		r.tell(j, j.unreclaimed())
+		r.complete(j, ErrCrashed)
+	case j.failedReclaim != nil:
+		r.complete(j, j.reclaimError())
 	case j.lost != nil && !j.outcome.acks():
-		r.tell(j, lostBecause(ErrLeaseLost, j.lost))
-	case j.renewing && !j.outcome.acks(): // the renewal settles it when it has ended
-	case r.session == nil || j.held.session != r.session || r.session.Err() != nil:
+		r.complete(j, lostBecause(ErrLeaseLost, j.lost))
+	case j.renewing && !j.outcome.acks(): // afterRenewal calls settle again
+	case r.session == nil || j.lease.session != r.session || r.session.Err() != nil:
 		if r.stopping {
-			r.tell(j, lostBecause(ErrSessionLost, j.held.session.Err()))
-		} // else adopt settles it
+			r.complete(j, lostBecause(ErrSessionLost, j.lease.session.Err()))
+		} // otherwise adopt calls settle again
 	case j.outcome.acks():
 		r.acks.add(j)
 	default:
-		r.gives.add(j)
+		r.releases.add(j)
 	}
 }
 
-// unreclaimed is why j could not be settled: its session was lost, and its receipt was not reclaimed. An ack
-// that was sent, and of which the answer was lost with the session, may have been what settled the message.
-func (j *job) unreclaimed() error {
-	if x := j.gone; j.sent && j.outcome.acks() && errors.Is(x.Err, ErrAlreadySettled) && x.Token == j.held.Token {
+// reclaimError returns the result for a finished job whose lease the new session could not reclaim. The result is nil
+// if the job's own ack took effect and only its answer was lost with the old session.
+func (j *job) reclaimError() error {
+	if x := j.failedReclaim; j.sent && j.outcome.acks() && errors.Is(x.Err, ErrAlreadySettled) && x.Token == j.lease.Token {
 		return nil
 	}
-	return lostBecause(ErrSessionLost, j.gone.Err)
+	return lostBecause(ErrSessionLost, j.failedReclaim.Err)
 }
 
-// tell ends a job; err is nil when what its outcome asked for was done. The caller holds r.mu.
-func (r *consumerRun) tell(j *job, err error) {
-	if j.told {
+// complete removes a job from the run, and queues the call of OnSettled if a handler received it. err is nil if the
+// broker recorded the job's outcome. The caller holds r.mu.
+func (r *consumerRun) complete(j *job, err error) {
+	if j.completed {
 		return
 	}
-	j.told = true
+	j.completed = true
 	j.freeKey()
 	if j.outcome.unseen {
-		r.unseen--
+		r.numUnseenReleases--
 	}
 	r.jobs.remove(j)
-	r.keeper.drop(&j.moment)
+	r.keeper.drop(&j.alarm)
 	if err == nil {
 		r.stats.done(j.outcome.kind)
 	}
 	if j.work != nil {
 		if err != nil {
 			r.stats.refused.Add(1)
-			// One that was to be given back is: its lease has ended.
+			// A failed release is not worth a warning, because the lease has ended either way.
 			if r.opts.OnSettled == nil && !j.wasCancelled() && j.outcome.kind != OutcomeReturned {
 				r.reports.add(slog.LevelWarn, "the broker did not record a handler's outcome", j.d,
 					j.outcome.kind.String()+": "+err.Error(), "")
 			}
 		}
-		r.teller.add(j.d, err)
+		r.notifier.add(j.d, err)
 	}
 	r.signalRoom()
 }
 
-// signalRoom has Run's goroutine look whether there is room for more messages.
+// signalRoom wakes Run's goroutine to check whether it can pop more messages.
 func (r *consumerRun) signalRoom() {
 	select {
 	case r.room <- struct{}{}:
