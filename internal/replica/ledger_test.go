@@ -113,7 +113,8 @@ func (l *ledger) missing() (names []string) {
 	for name, m := range l.sent {
 		for group, j := range m.jobs {
 			if m.confirmed && !j.handled {
-				names = append(names, group+"/"+name)
+				names = append(names, fmt.Sprintf("%s/%s (%v, due at %s, last token %x, ack %x)",
+					group, name, m.id, m.notBefore.Format(time.TimeOnly+".000"), j.token, j.acked))
 			}
 		}
 	}
