@@ -1,9 +1,12 @@
 package broker
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -43,4 +46,28 @@ func TestSpaceComesBackBetweenOtherTopics(t *testing.T) {
 			r.want(r.left("jobs"), "held", "unread")
 		})
 	}
+}
+
+// The index orders a delayed message by the start of the segment in which it fell due, which precedes the other messages
+// of that segment. The search for the segment's first message must not stop at it.
+func TestSparseSegmentKeepsTheMessagesBeforeADelayedOne(t *testing.T) {
+	r := newRig(t, func(o *Options) { o.SegmentBytes = 64 << 10 })
+	c, s := r.keyed(protocol.GroupRules{})
+	want := []string{"first"}
+	c.sendBodies("jobs", want...)
+	c.send("jobs", codec.Message{Body: []byte("delayed"), Delayed: true, DeliverAt: 1000})
+	r.fill(c, "big", 1)
+	for len(want) < consumequeue.BlockEntries { // the search compares the first entry of each block
+		want = append(want, fmt.Sprint(len(want)))
+	}
+	c.sendBodies("jobs", want[1:]...)
+	r.beatFor(c, s, 2*time.Second)
+	c.sendBodies("jobs", "last")
+	r.fill(c, "big", 10)
+
+	c.ok(protocol.OpDeleteTopic, 0, &protocol.NameRequest{Name: "big"}, nil)
+	if r.review(c, s); r.removed() < 3 {
+		t.Fatalf("only %d segments were removed", r.removed())
+	}
+	r.want(r.left("jobs"), append(want, "delayed", "last")...)
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/reindex"
 	"github.com/leasemq/leasemq/state"
 )
@@ -58,7 +59,8 @@ func (s *segment) isSparse() (bool, error) {
 	}
 	s.remaining = s.remaining[:0]
 	for _, q := range s.begins {
-		from, err := r.Index.Search(q.Topic, q.Queue, s.first)
+		// Delayed messages that fell due in this segment are ordered by its start, which precedes its first record.
+		from, err := r.Index.Search(q.Topic, q.Queue, s.first-mmaplog.FirstPosition)
 		if _, hole := errors.AsType[*consumequeue.HoleError](err); hole {
 			r.Mender.Wrong(q.Topic, q.Queue)
 			return false, nil
