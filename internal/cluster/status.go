@@ -14,10 +14,10 @@ func (n *Node) Unready() string {
 		return "the node is shutting down"
 	case s.CaughtUp:
 		return ""
-	case s.Leader != "":
-		return s.Problem
 	case n.replica.Advice() != "":
 		return ErrNoLeader.Error() + "; " + n.replica.Advice()
+	case s.Leader != "", s.Joining && s.Problem != "": // a node that waits for a copy cannot know whether there is a leader
+		return s.Problem
 	case s.Problem != "":
 		return ErrNoLeader.Error() + "; " + s.Problem
 	}

@@ -123,7 +123,12 @@ func (c *copier) run(floor uint64) error {
 			lasting, keep[mmaplog.SegmentPath(c.dataDir, base)] = append(lasting, base), true
 		}
 	}
+	earlierEnd := c.dir.load().CopyEnd
+	delete(keep, mmaplog.SegmentPath(c.dataDir, earlierEnd-earlierEnd%c.segmentBytes))
 	if err := c.removeExcept(keep); err != nil {
+		return err
+	}
+	if err := c.dir.update(func(s *state) { s.CopyEnd = c.End }); err != nil {
 		return err
 	}
 	if c.Snapshot != 0 {
@@ -150,7 +155,7 @@ func (c *copier) run(floor uint64) error {
 		if c.ClockMs != 0 { // the node may be elected before it has followed a leader
 			s.WallAheadMs = new(c.answeredMs - c.ClockMs)
 		}
-		s.Phase, s.Former, s.Floor = "", 0, 0
+		s.Phase, s.Former, s.Floor, s.CopyEnd, s.Flushed = "", 0, 0, 0, c.End
 		s.Base, s.Members, s.ReceiptKey = c.Base, c.Members, c.ReceiptKey
 	})
 }

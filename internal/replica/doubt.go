@@ -83,7 +83,7 @@ func (n *instance) doubtProblem() string {
 	}
 	problem := "the end of the node's log was damaged"
 	if n.following.leader == 0 && len(unheard) > 0 {
-		return problem + ", and it cannot vote until these voters run: " + strings.Join(unheard, ", ")
+		return problem + ", and it cannot vote until it hears these voters: " + strings.Join(unheard, ", ")
 	}
 	return problem + ", and no leader has sent it again yet"
 }

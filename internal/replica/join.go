@@ -83,7 +83,11 @@ func (r *Replica) findSource(ctx context.Context) (best source, answers []source
 
 // copyFrom makes one attempt to replace the node's data. If it fails halfway, the stored phase makes Run continue it.
 func (r *Replica) copyFrom(ctx context.Context, from source, floor uint64) {
-	r.status.Store(&Status{Joining: true, Problem: "the node is copying the data of node " + from.from.name})
+	if from.Leader == r.o.Name { // the source has not noticed that this node has stopped
+		from.Leader = ""
+	}
+	r.status.Store(&Status{Leader: from.Leader, Joining: true, Problem: "the node is copying the data of node " + from.from.name})
+	defer r.status.Store(&Status{Joining: true, Problem: "the node is opening its copy of the data"})
 	r.o.OnLeader(from.Leader, from.Term) // clients of this node are relayed during the copy
 	c := copier{Replica: r, source: from, ctx: ctx, segmentBytes: uint64(r.Identity().SegmentBytes)}
 	err := c.run(floor)
@@ -130,7 +134,8 @@ func (r *Replica) repair(ctx context.Context, cause error) error {
 	if d, ok := errors.AsType[*mmaplog.DamageError](cause); ok { // its own text advises a single broker
 		cause = fmt.Errorf("%s is damaged at byte %d: %s", d.File, d.Offset, d.What)
 	}
-	if !r.damaged.Swap(true) {
+	hasWaited := r.damaged.Swap(true)
+	if !hasWaited {
 		r.logger.Error("this node cannot go on with its data, and asks the cluster for a new copy", "reason", cause)
 	}
 	r.status.Store(&Status{Joining: true, Problem: "the node's log is damaged or missing, and it is waiting for a copy"})
@@ -138,7 +143,7 @@ func (r *Replica) repair(ctx context.Context, cause error) error {
 	for began := time.Now(); time.Since(began) < retryOpenAfter && ctx.Err() == nil; sleep(ctx, reportEvery) {
 		switch from, answers := r.findSource(ctx); {
 		case !from.leads():
-			if r.mayHaveOldLeader(answers) {
+			if hasWaited && r.mayHaveOldLeader(answers) {
 				r.damaged.Store(false)
 				return r.startOver(cause)
 			}

@@ -118,9 +118,12 @@ func (n *instance) startRaft(committedBelow uint64) error {
 	if n.commit = max(known, s.Members.Index); n.commit > n.entries.last.Index {
 		return fmt.Errorf("%w: the log ends before the committed entry %d", errDamagedEntry, n.commit)
 	}
-	committed, err := n.entries.get(n.commit)
-	if err != nil {
-		return fmt.Errorf("read the committed Raft entry %d: %w", n.commit, err)
+	// The library panics if it cannot read an entry that it has not applied, so those are read into the cache now.
+	var committed entry
+	for index := n.entries.last.Index + 1; index > n.commit; index-- {
+		if committed, err = n.entries.get(index - 1); err != nil {
+			return fmt.Errorf("read Raft entry %d: %w", index-1, err)
+		}
 	}
 	members := s.Members
 	if committed.Members != 0 && committed.Members >= committedBelow { // the node may have stopped before it applied that

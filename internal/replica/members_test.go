@@ -147,6 +147,9 @@ func TestNodeKnowsTheLeaderWhileItCopies(t *testing.T) {
 				t.Errorf("it would relay its clients to %q", x.leader)
 			}
 		})
+		if status := x.replica.Status(); status.Leader != s.first.name || status.CaughtUp {
+			t.Errorf("its status is %+v", status)
+		}
 	})
 }
 

@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -217,6 +219,31 @@ func TestNodeThatIsOnlyBehindKeepsItsVote(t *testing.T) {
 	}
 }
 
+func TestInterruptedCopyKeepsNoIncompleteSegment(t *testing.T) {
+	tell(t, func(c *cluster) { c.options.Verify, c.options.SnapshotBytes = false, 64<<20 }, func(t *testing.T, s *story) {
+		x := s.others(s.first)[0]
+		s.fill(200)
+		x.wipe()
+		must(t, s.first.replica.Remove(s.ctx, x.name))
+		x.start()
+		// The first attempt fails in its last step, and the log grows before the second.
+		r, disk := x.replica, x.disk
+		var failed atomic.Bool
+		disk.SetFault(func(op, name string) error {
+			if op == "write" && strings.HasPrefix(name, "state") && disk.Has(mmaplog.SegmentPath(x.dir, 0)) && !failed.Swap(true) {
+				return syscall.EIO
+			}
+			return nil
+		})
+		for range 10 {
+			s.fill(100)
+		}
+		if n := strings.Count(s.logged(), "the copy was interrupted"); n != 1 || r.Identity().Phase != "" {
+			t.Errorf("the copy was interrupted %d times, and the node's phase is %q", n, r.Identity().Phase)
+		}
+	})
+}
+
 // A node can be elected right after its copy, and must then not deliver delayed messages early.
 func TestCopyTellsTheClustersTime(t *testing.T) {
 	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
@@ -342,7 +369,8 @@ func TestFailedReadAtAStartChangesNothing(t *testing.T) {
 }
 
 func TestLogThatAppearsLateCostsNoMajority(t *testing.T) {
-	tell(t, nil, func(t *testing.T, s *story) {
+	// The third node runs an old release, for which a damaged node would have to give up its ID.
+	tell(t, func(c *cluster) { c.net.pretendOld(c.nodes[2]) }, func(t *testing.T, s *story) {
 		s.send("confirmed")
 		s.losePower(s.nodes...)
 		volumes := map[*node]map[string][]byte{}

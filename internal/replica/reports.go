@@ -87,7 +87,7 @@ func (r *Replica) sendReports(ctx context.Context) {
 		}
 		own.WallMs = r.clock.Wall().UnixMilli()
 		for name, k := range r.links {
-			if leader == "" || leader == name {
+			if n == nil || leader == "" || leader == name {
 				k.sendNote(&note{Kind: noteReport, From: s.ID, Report: own})
 			}
 		}
@@ -155,7 +155,10 @@ func (r *Replica) adviseOperator(own *report) string {
 	case len(voters)-len(lost) <= len(voters)/2:
 		return fmt.Sprintf("these voters have lost their data: %s. If it cannot be brought back, %s",
 			strings.Join(lost, ", "), force)
-	case leaderless && len(without) > 0 && len(voters)-len(without)-len(silent) <= len(voters)/2 && len(silent) > 0:
+	case leaderless && len(lost) > 0 && len(voters)-len(without) <= len(voters)/2: // a node in doubt waits for a lost one
+		return fmt.Sprintf("these voters have lost some or all of their data: %s. If it cannot be brought back, %s",
+			strings.Join(without, ", "), force)
+	case leaderless && len(without) > 0 && len(silent) > 0 && len(voters)-len(without)-len(silent) <= len(voters)/2:
 		return fmt.Sprintf("these voters have lost data, and cannot vote: %s. Start these voters: %s. If they are lost too, %s",
 			strings.Join(without, ", "), strings.Join(silent, ", "), force)
 	}

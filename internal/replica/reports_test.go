@@ -73,6 +73,30 @@ func TestEachNodeNamesTheVotersThatHaveLostTheirData(t *testing.T) {
 	})
 }
 
+func TestNodeInDoubtThatWaitsForAnEmptiedOneNamesBoth(t *testing.T) {
+	tell(t, nil, func(t *testing.T, s *story) {
+		a, b, c := s.nodes[0], s.nodes[1], s.nodes[2]
+		time.Sleep(3 * time.Second)
+		for _, x := range s.nodes {
+			x.kill()
+		}
+		b.flipNearEnd(0, 0)
+		c.wipe()
+		s.heal()
+		time.Sleep(15 * time.Second)
+		for _, x := range s.nodes {
+			if advice := x.replica.Advice(); !strings.Contains(advice, "their data: b, c.") || !strings.Contains(advice, "cluster force") {
+				t.Errorf("node %s advises %q", x.name, advice)
+			}
+		}
+		a.kill()
+		must(t, Force(a.disk, a.dir))
+		a.id = 0
+		b.wipe()
+		c.wipe()
+	})
+}
+
 func TestReplacementOfOneNodeRaisesNoAlarm(t *testing.T) {
 	tell(t, nil, func(t *testing.T, s *story) {
 		x := s.others(s.first)[0]
@@ -108,6 +132,9 @@ func (n *network) pretendOld(old ...*node) {
 		head, data, _ := splitFrame(frame)
 		if frame[0] != noteFrame || !slices.Contains(old, from) || json.Unmarshal(head, &m) != nil {
 			return frame
+		}
+		if m.Manifest != nil && m.Manifest.Leader != from.name {
+			m.Manifest = nil
 		}
 		if m.Format = 0; m.Report != nil {
 			m.Report.Format = 0

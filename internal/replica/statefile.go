@@ -35,11 +35,13 @@ type state struct {
 	// Cut is the position at which the log must be cut when it is next opened, or 0. Without it, a crash in the middle
 	// of a cut would look like damage.
 	Cut uint64 `json:"cut"`
-	// Flushed is where the log ended at a graceful shutdown, or 0. A log that ends earlier is damaged, not torn.
+	// Flushed is where the log ended at a graceful shutdown or after a copy, or 0. A log that ends earlier is damaged, not torn.
 	Flushed uint64 `json:"flushed,omitempty"`
 	// Floor is the entry that the node's copy must reach while Phase is set. The copy then contains or supersedes every
 	// entry that the node has ever confirmed.
 	Floor uint64 `json:"floor,omitempty"`
+	// CopyEnd is where the newest attempt at a copy ends. The segment with that position is incomplete.
+	CopyEnd uint64 `json:"copy_end,omitempty"`
 	// Doubt is 0 unless the node may have forgotten entries that it has confirmed. Their terms are all below Doubt.
 	Doubt uint64 `json:"doubt,omitempty"`
 	// WallAheadMs is an upper bound of how far this machine's wall clock was ahead of the cluster's delay clock.

@@ -52,7 +52,7 @@ func (n *instance) readsFormat(k *link, r *report) bool {
 // restartOldFollower handles a rejected append. A follower of an old release that rejects the probe after a snapshot
 // offer can catch up only with a new ID. That costs its vote, so the other voters must form a majority without it.
 func (n *instance) restartOldFollower(p *peerState, m *pb.Message) {
-	isOld := p.report.format() == oldFormat
+	isOld := p.reportsNow() && p.report.format() == oldFormat
 	if !isOld || n.lead == nil || m.GetTerm() != n.lead.term || p.offered == 0 || m.GetIndex() != p.offered {
 		return
 	}
@@ -65,14 +65,15 @@ func (n *instance) restartOldFollower(p *peerState, m *pb.Message) {
 	}
 }
 
-// mayHaveOldLeader reports whether a damaged node must give up its ID to get a copy: a node of an old release may lead,
-// and all other voters are there to replace the ID.
+// mayHaveOldLeader reports whether a damaged node must give up its ID to get a copy: every other voter either runs an
+// old release, which does not say who leads, or follows a node that does.
 func (r *Replica) mayHaveOldLeader(answers []source) bool {
-	s := r.dir.load()
-	for _, name := range s.Members.voters() {
-		if name != s.Name && !slices.ContainsFunc(answers, func(a source) bool { return a.from.name == name }) {
-			return false
-		}
+	isOld := func(name string) bool {
+		return slices.ContainsFunc(answers, func(a source) bool { return a.from.name == name && a.isOld })
 	}
-	return slices.ContainsFunc(answers, func(a source) bool { return a.isOld })
+	followsOld := func(name string) bool {
+		return slices.ContainsFunc(answers, func(a source) bool { return a.from.name == name && a.manifest != nil && isOld(a.Leader) })
+	}
+	s := r.dir.load()
+	return !slices.ContainsFunc(s.Members.voters(), func(name string) bool { return name != s.Name && !isOld(name) && !followsOld(name) })
 }
