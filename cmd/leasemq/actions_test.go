@@ -161,7 +161,7 @@ func TestActionsOnAFullDisk(t *testing.T) {
 	others := filepath.Join(disk, "others")
 	free, _ := space(t, disk)
 	allocateFile(t, others, free)
-	eventually(t, patience, "the broker has seen that the disk is full", func() error {
+	eventually(t, "the broker has seen that the disk is full", func() error {
 		if err := f.send(); !errors.Is(err, client.ErrStoreFull) {
 			return fmt.Errorf("a send ended with %v", err)
 		}

@@ -56,7 +56,7 @@ func TestGroupAdvise(t *testing.T) {
 		if _, err := s.Pop(within(t), client.PopOptions{Topic: "late", Await: time.Minute, Invisible: time.Minute}); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, patience, "the advice names the lease", func() error {
+		eventually(t, "the advice names the lease", func() error {
 			got := at(t, b, "", "group", "advise", "billing").stdout
 			if !strings.Contains(got, "A message has been leased for ") || !strings.Contains(got, "leasemq lease list --group billing --sort held") {
 				return errors.New(got)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testwait"
 )
 
 // TestWorkersAfterARestore: a broker is lost and restored from a backup, and its clients go on. What they hold since
@@ -76,7 +77,7 @@ func TestBackupOfABrokerThatIsKilled(t *testing.T) {
 		at(t, b, strings.Repeat(strings.Repeat("x", 1000)+"\n", 4000), "send", "--topic", "t")
 		ended := make(chan result, 1)
 		go func() { ended <- leasemq(t, nil, "backup", dir, "--rate", "1MiB", "--timeout", "1s", "--addr", b.Addr) }()
-		await(t, "the first segment is copied", func() bool {
+		testwait.Until(t, "the first segment is copied", func() bool {
 			_, err := os.Stat(filepath.Join(dir, "log", "00000000000000000000.log"))
 			return err == nil
 		})

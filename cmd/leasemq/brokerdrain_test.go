@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testwait"
 )
 
 // popped is what a group gets of a topic at the moment, and acks.
@@ -19,7 +20,7 @@ func popped(t *testing.T, b *simulatedBroker, group, topic string) string {
 // awaitDrain returns when the broker gives out no messages.
 func awaitDrain(t *testing.T, c *client.Client) {
 	t.Helper()
-	await(t, "the broker drains", func() bool { return statOf(t, c, "drain_left_ms") > 0 })
+	testwait.Until(t, "the broker drains", func() bool { return statOf(t, c, "drain_left_ms") > 0 })
 }
 
 // Given a message that is held, when the broker is drained, then nothing more is given out, and the command ends when

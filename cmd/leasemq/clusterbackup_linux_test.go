@@ -25,7 +25,7 @@ func TestABackupAfterAChangeOfLeader(t *testing.T) {
 		t.Errorf("the dump does not describe entries:\n%s", r.stdout)
 	}
 	succeeds(t, "", "send", "--topic", "t", "--key", "k", "second")
-	eventually(t, patience, "the second backup", func() error {
+	eventually(t, "the second backup", func() error {
 		r := leasemq(t, nil, "backup", dir)
 		if strings.Contains(r.stderr, "choose another directory") {
 			t.Fatal(r.stderr)

@@ -16,7 +16,7 @@ import (
 // saysEventually repeats a command until its output contains a text, because the lead may move at any time.
 func saysEventually(t *testing.T, code int, text string, args ...string) (r result) {
 	t.Helper()
-	eventually(t, patience, strings.Join(args, " "), func() error {
+	eventually(t, strings.Join(args, " "), func() error {
 		if r = leasemq(t, nil, args...); r.code != code || !strings.Contains(r.stdout+r.stderr, text) {
 			return fmt.Errorf("%+v", r)
 		}
@@ -41,7 +41,7 @@ func TestTransferAndRemove(t *testing.T) {
 	saysEventually(t, exitError, `node "d" is not a member`, "cluster", "remove", "d")
 
 	// The node that gave the lead away has logged that, although its event loops ended at once.
-	eventually(t, patience, "the action log of node b", func() error {
+	eventually(t, "the action log of node b", func() error {
 		succeeds(t, "", "cluster", "transfer", "b")
 		succeeds(t, "", "cluster", "transfer", "c")
 		succeeds(t, "", "cluster", "transfer", "b")
@@ -53,7 +53,7 @@ func TestTransferAndRemove(t *testing.T) {
 		return errors.New("it lacks the transfer to node c")
 	})
 
-	eventually(t, patience, "the leader's metrics of the members", func() error {
+	eventually(t, "the leader's metrics of the members", func() error {
 		succeeds(t, "", "cluster", "transfer", "b")
 		for _, name := range []string{"a", "c"} {
 			if _, body := getHTTP(t, "http://"+nodes["b"].web+"/metrics"); !strings.Contains(body,
@@ -73,14 +73,14 @@ func TestTransferAndRemove(t *testing.T) {
 	if r := leasemq(t, nil, "cluster", "remove", "a"); r.code != exitError {
 		t.Errorf("node a was removed: %+v", r)
 	}
-	eventually(t, patience, "cluster remove", func() error {
+	eventually(t, "cluster remove", func() error {
 		r := leasemq(t, nil, "cluster", "remove", "c")
 		if r.stdout != "removed node c\n" && !strings.Contains(r.stderr, "not a member") { // an earlier attempt did it
 			return fmt.Errorf("%+v", r)
 		}
 		return nil
 	})
-	eventually(t, patience, "cluster list", func() error {
+	eventually(t, "cluster list", func() error {
 		if out := succeeds(t, "", "cluster", "list", "-o", "json").stdout; strings.Count(out, `"name"`) != 2 {
 			return errors.New(out)
 		}

@@ -33,7 +33,7 @@ func (n *testNode) start(t *testing.T) {
 
 func (n *testNode) awaitHTTP(t *testing.T, path string, code int, says string) {
 	t.Helper()
-	eventually(t, patience, "GET "+path, func() error {
+	eventually(t, "GET "+path, func() error {
 		if got, body := getHTTP(t, "http://"+n.web+path); got != code || !strings.Contains(body, says) {
 			return fmt.Errorf("%d %.200s", got, body)
 		}
@@ -66,7 +66,7 @@ func (c testCluster) addrs() string { return c["a"].plain + "," + c["b"].plain +
 // succeeds repeats a command until it succeeds, because on a loaded machine the lead may move at any time.
 func succeeds(t *testing.T, input string, args ...string) (r result) {
 	t.Helper()
-	eventually(t, patience, strings.Join(args, " "), func() error {
+	eventually(t, strings.Join(args, " "), func() error {
 		if r = leasemq(t, strings.NewReader(input), args...); r.code != exitOK {
 			return errors.New(r.stderr)
 		}
@@ -78,7 +78,7 @@ func succeeds(t *testing.T, input string, args ...string) (r result) {
 // leader waits until the other nodes follow, except for a number of unreachable ones.
 func (c testCluster) leader(t *testing.T, unreachable int) (leader *testNode) {
 	t.Helper()
-	eventually(t, patience, "cluster list", func() error {
+	eventually(t, "cluster list", func() error {
 		var members []memberLine
 		out := succeeds(t, "", "cluster", "list", "--addr", c.addrs(), "-o", "json").stdout
 		if err := json.Unmarshal([]byte(out), &members); err != nil {
@@ -107,7 +107,7 @@ func TestEveryNodeServesTLSAndUsers(t *testing.T) {
 		n.awaitHTTP(t, "/api/topics", http.StatusOK, "")
 		n.awaitHTTP(t, "/metrics", http.StatusOK, "leasemq_cluster_has_leader 1")
 	}
-	eventually(t, patience, "the first user", func() error {
+	eventually(t, "the first user", func() error {
 		r := leasemq(t, strings.NewReader("s3cret"), "user", "add", "ada", "--password-file", "-", "--addr", nodes.addrs())
 		if r.code != exitOK && !strings.Contains(r.stderr, "has users") { // an earlier attempt has succeeded
 			return errors.New(r.stderr)
@@ -117,7 +117,7 @@ func TestEveryNodeServesTLSAndUsers(t *testing.T) {
 	for _, n := range nodes {
 		succeeds(t, "", "send", "--topic", "t", "x", "--addr", n.secured,
 			"--ca", certs+"/ca.crt", "--cert", certs+"/client.crt", "--cert-key", certs+"/client.key")
-		eventually(t, patience, "a client without a user is refused", func() error {
+		eventually(t, "a client without a user is refused", func() error {
 			if r := leasemq(t, nil, "topic", "list", "--addr", n.plain); !strings.Contains(r.stderr, "has users") {
 				return fmt.Errorf("%+v", r)
 			}

@@ -60,7 +60,7 @@ func TestAFrozenFollowerRelaysNoOldRequest(t *testing.T) {
 		return c
 	}
 	var relayed net.Conn
-	eventually(t, patience, "the answer to HELLO", func() error {
+	eventually(t, "the answer to HELLO", func() error {
 		relayed = connect()
 		_, err := relayed.Read(make([]byte, 1<<10))
 		return err
@@ -88,7 +88,7 @@ func TestRemovingANodeThroughItself(t *testing.T) {
 	t.Parallel()
 	nodes := startCluster(t, devCertificates(t))
 	var name string
-	eventually(t, patience, "cluster remove", func() error {
+	eventually(t, "cluster remove", func() error {
 		name = nodes.follower(t)
 		// The proxy loses the answer, as the node does if it learns of its removal first.
 		proxy := forward(t, nodes[name].plain, func(data []byte) bool {

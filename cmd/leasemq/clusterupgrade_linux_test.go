@@ -20,6 +20,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/quorum"
 	"github.com/leasemq/leasemq/internal/testsize"
+	"github.com/leasemq/leasemq/internal/testwait"
 )
 
 // previousRelease is the commit from which a cluster must be upgradable one node at a time.
@@ -107,7 +108,7 @@ func (u *upgrade) awaitSends(count int64) {
 	u.t.Helper()
 	for range count {
 		before := u.sent.Load()
-		await(u.t, "another send", func() bool { return u.sent.Load() > before })
+		testwait.Until(u.t, "another send", func() bool { return u.sent.Load() > before })
 	}
 }
 
@@ -149,7 +150,7 @@ func (u *upgrade) startLoad() {
 // finish checks that the cluster uses the new format, and that every confirmed message was delivered.
 func (u *upgrade) finish() {
 	t := u.t
-	await(t, "a snapshot of the new format", func() bool {
+	testwait.Until(t, "a snapshot of the new format", func() bool {
 		paths, _ := filepath.Glob(filepath.Join(u.nodes["c"].dir, "snapshots", "*.snap"))
 		return slices.ContainsFunc(paths, func(path string) bool {
 			b, _ := os.ReadFile(path)
@@ -159,7 +160,7 @@ func (u *upgrade) finish() {
 	u.awaitSends(20)
 	u.stop()
 	for i := range u.sent.Load() {
-		await(t, fmt.Sprint("message ", i), func() bool { _, ok := u.handled.Load(fmt.Sprint(i)); return ok })
+		testwait.Until(t, fmt.Sprint("message ", i), func() bool { _, ok := u.handled.Load(fmt.Sprint(i)); return ok })
 	}
 	for _, m := range u.members() {
 		if m.Format != quorum.NewestFormat || m.Diverged {
@@ -210,7 +211,7 @@ func TestRollingUpgrade(t *testing.T) {
 		u := startUpgrade(t, old)
 		u.restart("a", "", false)
 		u.leadWith("a")
-		eventually(t, patience, "cluster list names the old nodes", func() error {
+		eventually(t, "cluster list names the old nodes", func() error {
 			if m := u.members(); fmt.Sprint(m[0].Problems, m[2].Problems) != "[] [older release]" {
 				return fmt.Errorf("%+v", m)
 			}
@@ -226,7 +227,7 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 		has := segments("c")
 		u.awaitSends(700)
-		await(t, "the deletion of old log", func() bool { return filepath.Base(segments("a")[0]) > filepath.Base(has[len(has)-1]) })
+		testwait.Until(t, "the deletion of old log", func() bool { return filepath.Base(segments("a")[0]) > filepath.Base(has[len(has)-1]) })
 		u.start("c", old)
 		u.awaitWhole()
 		u.restart("b", "", false)

@@ -69,7 +69,7 @@ func TestGroupPause(t *testing.T) {
 			t.Errorf("a pause of no length: exit code %d, %s", r.code, r.stderr)
 		}
 		at(t, b, "", "group", "pause", "g", "--for", "1h")
-		eventually(t, patience, "the pause counts down", func() error {
+		eventually(t, "the pause counts down", func() error {
 			if text := at(t, b, "", "group", "show", "g").stdout; !regexp.MustCompile(`pause.* 59m`).MatchString(text) {
 				return fmt.Errorf("a paused group is shown as\n%s", text)
 			}

@@ -82,7 +82,7 @@ func TestFailedAcceptDoesNotEndTheBroker(t *testing.T) {
 	}
 	// strace counts the calls of each thread, and lets its first one succeed. So it depends on the scheduler how many
 	// connections it takes until three accepts have failed. Each command makes one.
-	eventually(t, patience, "three failed accepts are counted and logged", func() error {
+	eventually(t, "three failed accepts are counted and logged", func() error {
 		stats := object(t, at(t, b, "", "stats", "-o", "json").stdout)
 		if failed, _ := stats["accepts_failed"].(float64); failed < 3 {
 			return fmt.Errorf("%v failed accepts are counted", stats["accepts_failed"])

@@ -88,7 +88,7 @@ func (f *filler) fill() error {
 func (f *filler) heal() {
 	f.t.Helper()
 	began := time.Now()
-	eventually(f.t, patience, "sends went on by themselves", func() error { return f.send() })
+	eventually(f.t, "sends went on by themselves", func() error { return f.send() })
 	f.t.Logf("sends went on after %v", time.Since(began).Round(time.Millisecond))
 }
 
@@ -221,7 +221,7 @@ func TestFullDiskHealsByConsuming(t *testing.T) {
 
 		f.heal()
 		for range smallDiskMiB << 20 / fullBody / fullBatch / 4 { // not only once: a quarter of the disk
-			eventually(t, patience, "a send was taken", f.send)
+			eventually(t, "a send was taken", f.send)
 		}
 		b = killedAndStarted(t, disk, b)
 		drain(t, holder, got)
@@ -250,7 +250,7 @@ func TestFullDiskHealsByDeletingTheTopic(t *testing.T) {
 		if err := c.DeleteTopic(within(t), "t"); err != nil {
 			t.Fatalf("the topic cannot be deleted: %v", err)
 		}
-		eventually(t, patience, "a topic could be made", func() error { return c.CreateTopic(within(t), "t", 4) })
+		eventually(t, "a topic could be made", func() error { return c.CreateTopic(within(t), "t", 4) })
 		f.heal()
 		lives(t, b, c)
 	})
@@ -464,7 +464,7 @@ func TestDiskFilledByOthersBeforeTheFirstSnapshotIsDrained(t *testing.T) {
 		}
 		// The reserve follows the state once a second, and all of this may have been sent in one.
 		const keyBytes, beside = 76, 768 << 10 // of a snapshot; for acks and copies
-		eventually(t, patience, "room for two snapshots was held", func() error {
+		eventually(t, "room for two snapshots was held", func() error {
 			stats, err := c.Stats(within(t))
 			for _, s := range stats {
 				if s.Name == "disk_reserve_bytes" && s.Value < 2*batches*perBatch*keyBytes+beside {

@@ -55,7 +55,7 @@ func TestHTTPPort(t *testing.T) {
 
 	// The second broker gives up after lockWait. A busy machine may not get both answers in that time.
 	setenv(t, "GOGC", "100") // so that the broker leaves the collector of this process alone
-	eventually(t, patience, "the answers of a broker that waits", func() error {
+	eventually(t, "the answers of a broker that waits", func() error {
 		var log logtest.Buffer
 		ended := make(chan int, 1)
 		go func() {

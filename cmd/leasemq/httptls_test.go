@@ -76,7 +76,7 @@ func TestHTTPS(t *testing.T) {
 		t.Fatal(err)
 	}
 	renewed := trusting(t, dir+"/ca.crt")
-	eventually(t, patience, "the new certificate is used", func() error {
+	eventually(t, "the new certificate is used", func() error {
 		if code, text := get(renewed, found[1]+"/healthz", ""); code != http.StatusOK {
 			return errors.New(text)
 		}

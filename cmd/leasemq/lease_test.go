@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testwait"
 )
 
 // holds starts a consumer of billing that keeps each message until its context ends. The causes of that come on the
@@ -71,7 +72,7 @@ func TestStoryOfAStuckWorker(t *testing.T) {
 		given, _ := holds(t, b, "worker-1")
 		c := dial(t, b)
 		awaitStat(t, c, "sessions", 2)
-		await(t, "a consumer is stalled", func() bool {
+		testwait.Until(t, "a consumer is stalled", func() bool {
 			counts, err := c.StalledConsumers(within(t))
 			if err != nil {
 				t.Fatal(err)

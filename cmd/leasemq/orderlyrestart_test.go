@@ -13,6 +13,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/testsize"
+	"github.com/leasemq/leasemq/internal/testwait"
 )
 
 // settledOnce is what a group did with the messages of a topic.
@@ -144,7 +145,7 @@ func TestOrderlyRestartsFailNothing(t *testing.T) {
 	quick := groups[0]
 	for i := range restarts {
 		before := quick.count()
-		await(t, "messages are handled", func() bool { return quick.count() >= before+100 })
+		testwait.Until(t, "messages are handled", func() bool { return quick.count() >= before+100 })
 		if err := b.Stop(patience); err != nil {
 			t.Fatal(err)
 		}
@@ -157,7 +158,7 @@ func TestOrderlyRestartsFailNothing(t *testing.T) {
 	producers.Wait()
 	all := int(sent.Load())
 	for _, g := range groups {
-		await(t, "group "+g.name+" has acked all messages", func() bool { return g.count() >= all })
+		testwait.Until(t, "group "+g.name+" has acked all messages", func() bool { return g.count() >= all })
 	}
 	stopConsuming()
 	consumers.Wait()

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/internal/testwait"
 )
 
 // numbered is so many lines, each with its number.
@@ -121,7 +122,7 @@ func TestSlowReaderOfAPipe(t *testing.T) {
 		t.Fatalf("%q, %v", first, err)
 	}
 	c := dial(t, b)
-	await(t, "the message that was read is acked", func() bool {
+	testwait.Until(t, "the message that was read is acked", func() bool {
 		g, err := c.ShowGroup(within(t), "g")
 		return err == nil && len(g.Cursors) == 1 && g.Cursors[0].Settled == 1
 	})

@@ -63,7 +63,7 @@ func TestPrometheusScrapes(t *testing.T) {
 		_ = c.Wait() // it was killed
 	}()
 	for _, query := range []string{`leasemq_messages_sent_total{job="leasemq"}==1`, `leasemq_group_messages_settled_total{job="leasemq-groups",group="g"}==1`} {
-		eventually(t, patience, query, func() error {
+		eventually(t, query, func() error {
 			if len(askPrometheus(t, addr, query)) != 1 {
 				return fmt.Errorf("it finds nothing\n%s", read(t, work+"/log"))
 			}

@@ -74,7 +74,7 @@ func TestADiskThatIsTooSmallForTheLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	var r result
-	eventually(t, patience, "a send is refused with the advice", func() error { // it may time out before the first answer
+	eventually(t, "a send is refused with the advice", func() error { // it may time out before the first answer
 		r = leasemq(t, nil, "send", "--topic", "jobs", "--addr", b.Addr, "--timeout", "1s", "x")
 		if r.code == exitOK {
 			t.Fatal("the send succeeded")

@@ -89,7 +89,7 @@ func TestNewCertificateAtSIGHUP(t *testing.T) {
 	if err := syscall.Kill(b.PID(), syscall.SIGHUP); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, patience, "the new certificate is used", func() error {
+	eventually(t, "the new certificate is used", func() error {
 		if r := leasemq(t, nil, "stats", "--addr", b.Addr, "--ca", dir+"/ca.crt"); r.code != exitOK {
 			return errors.New(r.stderr)
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/logtest"
+	"github.com/leasemq/leasemq/internal/testwait"
 )
 
 // typist runs commands one after the other, as a person does who types them. leasemq is this program.
@@ -155,7 +156,7 @@ func TestStoryOfUsers(t *testing.T) {
 	more := func(n *atomic.Int64) {
 		t.Helper()
 		from := n.Load()
-		await(t, "the programs make progress", func() bool { return n.Load() >= from+10 })
+		testwait.Until(t, "the programs make progress", func() bool { return n.Load() >= from+10 })
 	}
 	more(&handled)
 	does(blocks[1])
@@ -166,7 +167,7 @@ func TestStoryOfUsers(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Errorf("a send fails: %v", err)
 	}
-	await(t, "all messages are handled", func() bool { return handled.Load() >= sent.Load() })
+	testwait.Until(t, "all messages are handled", func() bool { return handled.Load() >= sent.Load() })
 	if s := worker.Stats(); handled.Load() != sent.Load() || s.Sessions != 1 || s.Cancelled+s.Failed+s.Refused != 0 {
 		t.Errorf("%d are sent, %d handled: %+v", sent.Load(), handled.Load(), s)
 	}

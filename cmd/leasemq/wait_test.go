@@ -1,40 +1,21 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testwait"
 )
 
-// eventually calls ask until it returns no error, and fails the test if that takes longer than most. The pauses grow
-// from 1 ms to 50 ms, so that a quick event is seen soon and a slow one costs little CPU time.
-func eventually(t *testing.T, most time.Duration, what string, ask func() error) {
+// eventually calls ask until it returns no error. what names the awaited event in the failure.
+func eventually(t *testing.T, what string, ask func() error) {
 	t.Helper()
-	end := time.Now().Add(most)
-	for pause := time.Millisecond; ; pause = min(2*pause, 50*time.Millisecond) {
-		late := time.Now().After(end) // before the call, so that the last attempt begins after the limit
-		err := ask()
-		if err == nil {
-			return
-		}
-		if late {
-			t.Fatalf("timed out after %v waiting for: %s: %v", most, what, err)
-		}
-		time.Sleep(pause)
-	}
-}
-
-// await waits until a condition holds.
-func await(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	eventually(t, patience, what, func() error {
-		if !holds() {
-			return errors.New("not yet")
+	testwait.NoError(t, func() error {
+		if err := ask(); err != nil {
+			return fmt.Errorf("%s: %w", what, err)
 		}
 		return nil
 	})
@@ -43,7 +24,7 @@ func await(t *testing.T, what string, holds func() bool) {
 // awaitText waits until the text that get returns contains want.
 func awaitText(t *testing.T, want string, get func() string) {
 	t.Helper()
-	eventually(t, patience, fmt.Sprintf("the text %q", want), func() error {
+	eventually(t, fmt.Sprintf("the text %q", want), func() error {
 		if text := get(); !strings.Contains(text, want) {
 			return fmt.Errorf("got %q", text)
 		}
@@ -65,7 +46,7 @@ func statOf(t *testing.T, c *client.Client, name string) uint64 {
 // awaitStat waits until one of the broker's metrics has a value.
 func awaitStat(t *testing.T, c *client.Client, name string, want uint64) {
 	t.Helper()
-	eventually(t, patience, fmt.Sprintf("%s is %d", name, want), func() error {
+	eventually(t, fmt.Sprintf("%s is %d", name, want), func() error {
 		if got := statOf(t, c, name); got != want {
 			return fmt.Errorf("it is %d", got)
 		}

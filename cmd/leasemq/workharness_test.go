@@ -15,6 +15,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/testwait"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -180,7 +181,7 @@ func (w *workTest) writeFile(name, content string, mode os.FileMode) string {
 
 func (w *workTest) await(what string, holds func() bool) {
 	w.Helper()
-	await(w.T, what, holds)
+	testwait.Until(w.T, what, holds)
 }
 
 // awaitLines waits until a file has at least n lines, and returns them.

@@ -31,11 +31,12 @@ func NoError(t testing.TB, try func() error) {
 	const firstPause, longestPause = 50 * time.Microsecond, 20 * time.Millisecond
 	began := time.Now()
 	for {
+		// The time is read first, so that a pause of the whole process cannot fail the test without another try.
+		waited := time.Since(began)
 		err := try()
 		if err == nil {
 			return
 		}
-		waited := time.Since(began)
 		if waited > Limit {
 			t.Fatalf("gave up waiting after %v: %v", Limit, err)
 		}
