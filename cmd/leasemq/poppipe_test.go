@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/internal/testwait"
 )
 
@@ -72,7 +73,9 @@ func TestReaderOfAPipeThatStopsEarly(t *testing.T) {
 func TestReaderOfAPipeThatStopsLate(t *testing.T) {
 	t.Parallel()
 	b := startBroker(t, t.TempDir(), "", "--fsync", "interval")
-	const all, uses = 30_000, 20_000
+	// On a busy machine every reader looks slow, and gets one message for each turn on a CPU.
+	uses := testsize.Choose(3, 3, 20) * stepShare
+	all := uses + uses/2
 	at(t, b, "", "topic", "create", "t", "--queues", "1")
 	at(t, b, numbered(all), "send", "--topic", "t")
 	shell(t, b, fmt.Sprintf(`"$0" pop --addr $1 --topic t --group g --until-empty | head -%d >/dev/null`, uses))

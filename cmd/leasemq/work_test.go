@@ -141,8 +141,13 @@ func TestWorkKeepsOnlyTheEndOfAFlood(t *testing.T) {
 	needProgram(t, "ps")
 	w := newWorkTest(t, "--max-failures", "1")
 	sent := w.sendText("x")
-	w.drain(`ps -o rss= -p $PPID >rss; dd if=/dev/zero bs=1048576 count=100 >&2 2>/dev/null; ps -o rss= -p $PPID >>rss
-		printf '\nthe last words\n' >&2; exit 1`)
+	p := w.start(`ps -o rss= -p $PPID >rss; dd if=/dev/zero bs=1048576 count=100 >&2 2>/dev/null; ps -o rss= -p $PPID >>rss
+		printf '\nthe last words\n' >&2; exit 1`, "--until-empty")
+	// The time for the whole flood depends on the machine, so only the time for each part is limited.
+	for mib := int64(1); mib <= 100; mib++ {
+		w.await(fmt.Sprintf("%d MiB of output", mib), func() bool { return p.logged.Load() >= mib<<20 })
+	}
+	p.wantExit(exitOK)
 	w.wantDead(sent, client.AttemptFailed, "exit status 1: the last words")
 	var beforeKiB, afterKiB int
 	if _, err := fmt.Sscan(w.file("rss"), &beforeKiB, &afterKiB); err != nil || afterKiB-beforeKiB > 50<<10 {
@@ -164,25 +169,52 @@ func TestWorkKillsWhatACommandLeavesBehind(t *testing.T) {
 // The scripts ignore the cancel line and SIGTERM, and have a descendant that does the same.
 func TestWorkCancelStopsStubbornProcesses(t *testing.T) {
 	t.Parallel()
-	const stubborn = `trap '' TERM; sleep 600 & trap 'echo TERM >>steps' TERM;` + holdLifeline
-	for name, mode := range map[string]struct{ script, flag, steps string }{
-		"per message": {`exec 9>lifeline;` + stubborn + `while :; do wait; done`, "--workers=1", "TERM\n"},
-		"persistent": {
-			`ready; next; exec 9>lifeline;` + stubborn + `next; echo "$line" | cut -d, -f1,3 >>steps; while :; do wait; done`,
-			"--persistent", `{"type":"cancel","cause":"cancelled"` + "\nTERM\n",
-		},
+	const killAfter = 300 * time.Millisecond
+	const stubborn = `exec 9>lifeline; trap '' TERM; sleep 600 & ` + holdLifeline + "wait"
+	for flag, mode := range map[string]struct {
+		script string
+		grace  time.Duration
+	}{
+		"--workers=1":  {stubborn, killAfter},
+		"--persistent": {"ready; next;" + stubborn, 2 * killAfter}, // after the cancel line, and after SIGTERM
 	} {
-		t.Run(name, func(t *testing.T) {
+		t.Run(flag, func(t *testing.T) {
 			t.Parallel()
 			w := newWorkTest(t)
 			life, sent := w.lifeline(), w.sendText("x")
-			w.start(mode.script, mode.flag, "--kill-after", "2s")
-			life.awaitStart()
+			w.start(mode.script, flag, "--kill-after", killAfter.String())
+
+			// A trap might not get to run before SIGKILL. The exit status of another process in the group shows
+			// which signal came first.
+			witness := exec.CommandContext(within(t), "sleep", "600")
+			witness.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: life.awaitStart()}
+			if err := witness.Start(); err != nil {
+				t.Fatal(err)
+			}
+
+			began := time.Now()
 			at(t, w.broker, "", "message", "cancel", sent.ID.String())
 			life.awaitEnd()
-			w.wantFile("steps", mode.steps)
+			if took := time.Since(began); took < mode.grace {
+				t.Errorf("the processes were killed after %v, want at least %v", took, mode.grace)
+			}
+			if err := witness.Wait(); fmt.Sprint(err) != "signal: terminated" {
+				t.Errorf("the witness ended with %v, want SIGTERM", err)
+			}
 		})
 	}
+}
+
+func TestWorkCancelBeginsWithALine(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t)
+	sent := w.sendText("x")
+	w.start(`ready; next; echo >started; next; echo "$line" | cut -d, -f1,3 >cancel; sleep 600`,
+		"--persistent", "--kill-after", "5m")
+	w.awaitLines("started", 1)
+	at(t, w.broker, "", "message", "cancel", sent.ID.String())
+	w.awaitLines("cancel", 1)
+	w.wantFile("cancel", `{"type":"cancel","cause":"cancelled"`+"\n")
 }
 
 func TestWorkStopsAJobThatLosesItsLease(t *testing.T) {
@@ -196,20 +228,25 @@ func TestWorkStopsAJobThatLosesItsLease(t *testing.T) {
 	w.await("the second attempt", func() bool { return w.backlog().Settled == 1 })
 }
 
-func TestWorkShutsDownGracefully(t *testing.T) {
+func TestWorkShutdownLetsAJobFinish(t *testing.T) {
 	t.Parallel()
 	w := newWorkTest(t)
-	w.sendText("short")
-	long := w.sendText("long")
-	p := w.start(`trap 'exit 0' TERM; body=$(cat); echo $body >>started
-		until [ -e "finish-$body" ]; do sleep 0.02; done`, "--workers", "2", "--finish-within", "3s")
-	w.awaitLines("started", 2)
-	p.cmd.Process.Signal(syscall.SIGTERM)
-	w.writeFile("finish-short", "", 0o644)
-	p.wantExit(exitOK)
-	// The long job has exited with 0 after SIGTERM. It must be neither acked nor charged.
-	if b := w.backlog(); b.Settled != 1 || b.Ready != 1 || len(w.attempts(long)) > 0 {
-		t.Errorf("backlog %+v, attempts %+v", b, w.attempts(long))
+	w.sendText("x")
+	// The pause gives a worker that stops its jobs too early the time to do so.
+	w.start(`kill $PPID; sleep 0.5`, "--finish-within", "5m").wantExit(exitOK)
+	if b := w.backlog(); b.Settled != 1 {
+		t.Errorf("backlog: %+v", b)
+	}
+}
+
+func TestWorkShutdownReleasesAJobThatTakesTooLong(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t)
+	sent := w.sendText("x")
+	w.start(`trap 'exit 0' TERM; kill $PPID; while :; do sleep 0.02; done`, "--finish-within", "1s").wantExit(exitOK)
+	// The job has exited with 0 after SIGTERM. It must be neither acked nor charged.
+	if b := w.backlog(); b.Ready != 1 || len(w.attempts(sent)) > 0 {
+		t.Errorf("backlog %+v, attempts %+v", b, w.attempts(sent))
 	}
 }
 

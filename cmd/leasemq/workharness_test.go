@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -67,7 +68,8 @@ type workProcess struct {
 	t      *testing.T
 	cmd    *exec.Cmd
 	mu     sync.Mutex
-	log    []byte // the end of its standard error
+	log    []byte       // the end of its standard error
+	logged atomic.Int64 // bytes of standard error in all
 	exited chan struct{}
 }
 
@@ -78,6 +80,7 @@ func (p *workProcess) Write(b []byte) (int, error) {
 		p.log = p.log[:copy(p.log, p.log[len(p.log)-1<<16:])]
 	}
 	p.log = append(p.log, b...)
+	p.logged.Add(int64(len(b)))
 	return len(b), nil
 }
 
