@@ -95,6 +95,8 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 	case codec.TypeKeep, codec.TypeAttempts, codec.TypeHistory, codec.TypeCheckpoint, codec.TypeRetry,
 		codec.TypeDiscard, codec.TypePublished:
 		return 3
+	case codec.TypeFormat: // only clusters write it
+		return 9
 	}
 	return newestFormat
 }
@@ -127,6 +129,8 @@ func rowVersion(kind codec.RowKind) uint32 {
 		return 6
 	case kind == codec.RowNotes:
 		return 3
+	case kind == codec.RowFormat:
+		return 9
 	}
 	return newestFormat
 }
