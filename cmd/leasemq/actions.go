@@ -17,22 +17,22 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// actionLine is an action as JSON.
+// actionLine is the JSON form of an administrative action.
 type actionLine struct {
 	Time     time.Time `json:"time"`
 	ForS     float64   `json:"for_s,omitempty"`
 	Requests int       `json:"requests"`
 	Action   string    `json:"action"`
-	Result   string    `json:"result"` // done, or the status of the refusal
+	Result   string    `json:"result"` // "done", or the status with which it was refused
 	Error    string    `json:"error,omitempty"`
 	Topic    string    `json:"topic,omitempty"`
 	Group    string    `json:"group,omitempty"`
-	Session  string    `json:"session,omitempty"` // as a string: it may not fit a double
+	Session  string    `json:"session,omitempty"` // a string, because it may not fit a float64
 	Consumer string    `json:"consumer,omitempty"`
 	Messages uint64    `json:"messages,omitempty"`
 	Names    []string  `json:"names,omitempty"`
 	Details  string    `json:"details,omitempty"`
-	User     string    `json:"user,omitempty"` // who was logged in
+	User     string    `json:"user,omitempty"` // the logged-in user
 	Client   string    `json:"client"`
 	Address  string    `json:"address"`
 }
@@ -55,8 +55,8 @@ func resultOf(x *client.Action) string {
 	return x.Status.String()
 }
 
-// actedOn says in one column what an action was about, beside topic and group.
-func actedOn(x *client.Action) string {
+// actionSubject formats the ABOUT column: the request count, the consumer, the first three names and the details.
+func actionSubject(x *client.Action) string {
 	var list []string
 	if x.Requests > 1 {
 		list = append(list, fmt.Sprintf("%d requests", x.Requests))
@@ -77,8 +77,8 @@ func actedOn(x *client.Action) string {
 	return cmp.Or(strings.Join(list, ", "), "-")
 }
 
-// whoDid is the user who was logged in, and what the client has said of itself.
-func whoDid(x *client.Action) string {
+// actorText formats the logged-in user, if there is one, and the client's description of itself.
+func actorText(x *client.Action) string {
 	who := cmp.Or(escaped(x.ClientInfo), "-")
 	if x.User != "" {
 		who = "user " + escaped(x.User) + ", " + who
@@ -151,9 +151,9 @@ func (a *app) listActions(ctx context.Context, c *client.Client, f client.Action
 				fmt.Fprintln(table, "WHEN\tACTION\tTOPIC\tGROUP\tMESSAGES\tRESULT\tBY\tABOUT")
 			}
 			_, err = fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%d\t%s\t%s, %s\t%s\n", shownMoment(x.Time), escaped(x.Name), cmp.Or(escaped(x.Topic), "-"),
-				cmp.Or(escaped(x.Group), "-"), x.Messages, resultOf(x), whoDid(x), escaped(x.Address), actedOn(x))
+				cmp.Or(escaped(x.Group), "-"), x.Messages, resultOf(x), actorText(x), escaped(x.Address), actionSubject(x))
 		}
-		if n++; err == nil && n%mostRows == 0 {
+		if n++; err == nil && n%maxAlignedRows == 0 {
 			err = table.Flush()
 		}
 		if err != nil {

@@ -14,11 +14,11 @@ const (
 	defaultPort = "7650"
 	defaultAddr = defaultHost + ":" + defaultPort
 
-	// addrEnv names the broker where --addr does not.
+	// addrEnv is the environment variable that is used when --addr is not given.
 	addrEnv = "LEASEMQ_ADDR"
 )
 
-// hostPort is a flag that takes the address of a broker. What is left out of it is that of the default address.
+// hostPort is a flag that takes the address of a broker. A missing host or port gets its default.
 type hostPort string
 
 func (h *hostPort) Type() string   { return "HOST:PORT" }
@@ -60,7 +60,7 @@ func parseAddr(s string) (string, error) { return parseAddrOr(s, defaultPort) }
 func parseAddrOr(s, defaultPort string) (string, error) {
 	s = strings.TrimSpace(s)
 	host, port, err := net.SplitHostPort(s)
-	if err != nil { // no port, or nothing but one
+	if err != nil { // s is only a host or only a port
 		host, port = s, defaultPort
 		if inner, ok := strings.CutPrefix(s, "["); ok && strings.HasSuffix(s, "]") {
 			host = strings.TrimSuffix(inner, "]")
@@ -70,7 +70,7 @@ func parseAddrOr(s, defaultPort string) (string, error) {
 		}
 	}
 	isName := !strings.ContainsAny(host, ":/[]@, \t")
-	literal, _, _ := strings.Cut(host, "%") // the zone of an IPv6 address
+	literal, _, _ := strings.Cut(host, "%") // strip the zone of an IPv6 address
 	if s == "" || port == "" || !isName && net.ParseIP(literal) == nil {
 		return "", errAddr
 	}
@@ -80,7 +80,7 @@ func parseAddrOr(s, defaultPort string) (string, error) {
 	return net.JoinHostPort(host, port), nil
 }
 
-// withoutPassword is an address as errors may show it: it may be a URL for programs, with a password in it.
+// withoutPassword hides everything before the last "@", so that an error does not show the password of a URL.
 func withoutPassword(addr string) string {
 	if at := strings.LastIndex(addr, "@"); at >= 0 {
 		return "..." + addr[at:]
@@ -88,7 +88,7 @@ func withoutPassword(addr string) string {
 	return addr
 }
 
-// brokerAddr is where the broker is: what --addr says, else the environment, else the default.
+// brokerAddr returns the broker's addresses from --addr, else from the environment, else the default address.
 func (a *app) brokerAddr(flags *pflag.FlagSet) (addrList, error) {
 	env := a.env.Get(addrEnv)
 	if env == "" || flags.Changed("addr") {

@@ -12,8 +12,8 @@ import (
 	"github.com/leasemq/leasemq/internal/advice"
 )
 
-// mostBeside is the most that a lease may have beside the time of the work: no advice for more makes sense.
-const mostBeside = time.Minute
+// maxAllowance is the largest value of --network and --margin, which the advice adds to the duration of a job.
+const maxAllowance = time.Minute
 
 func (a *app) groupAdvise() *cobra.Command {
 	o := advice.Defaults
@@ -26,8 +26,8 @@ command changes nothing; it prints the command that applies the advice.
 Advice on the lease length needs 1,000 acked messages, or 100 if the jobs take minutes.`,
 		PreRunE: func(c *cobra.Command, _ []string) error {
 			for name, d := range map[string]time.Duration{"network": o.Network, "margin": o.Margin} {
-				if d > mostBeside { // 500m is not 500ms
-					return usageError{fmt.Errorf("--%s %v: at most %v", name, d, mostBeside)}
+				if d > maxAllowance { // catches 500m typed for 500ms
+					return usageError{fmt.Errorf("--%s %v: at most %v", name, d, maxAllowance)}
 				}
 			}
 			return nil

@@ -22,7 +22,7 @@ func (s groupScope) Type() string   { return "string" }
 func (s groupScope) String() string { return string(s) }
 
 func (s *groupScope) Set(name string) error {
-	if *s = groupScope(name); name == "" { // a script has not set its variable
+	if *s = groupScope(name); name == "" { // probably an unset variable in a script
 		return errors.New("a name is needed")
 	}
 	return nil
@@ -30,7 +30,7 @@ func (s *groupScope) Set(name string) error {
 
 func (s groupScope) all() bool { return s == "" }
 
-// words is the scope in a sentence.
+// words returns the group's name or "all groups", for use in a sentence.
 func (s groupScope) words() string {
 	if s.all() {
 		return "all groups"
@@ -38,7 +38,8 @@ func (s groupScope) words() string {
 	return string(s)
 }
 
-// column is the first cell of a row, with its tab. A list of one group has no such column.
+// column returns text and a tab as the first cell of a row. It returns "" for a single group, whose list has no GROUP
+// column.
 func (s groupScope) column(text string) string {
 	if s.all() {
 		return text + "\t"
@@ -46,8 +47,8 @@ func (s groupScope) column(text string) string {
 	return ""
 }
 
-// skips reports whether a list of all groups goes on after err: the group was just deleted, has no leases because it is
-// assigned, or is not the user's to see.
+// skips reports whether a list of all groups should skip the group that returned err: the group was just deleted, is
+// assigned and so has no leases, or is hidden from the user.
 func (s groupScope) skips(err error) bool {
 	return s.all() && (errors.Is(err, client.ErrGroupNotFound) || errors.Is(err, client.ErrGroupMode) ||
 		errors.Is(err, client.ErrNotAllowed))

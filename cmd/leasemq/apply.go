@@ -16,7 +16,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// manifestExample is in the help and in docs/reference/admin-tools.md.
+// manifestExample appears in the help and in docs/reference/admin-tools.md.
 const manifestExample = `topics:
   orders:
     queues: 16
@@ -101,7 +101,7 @@ func (a *app) readManifest(file string) (*manifest.Manifest, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(text) == 0 { // as from an export that has failed
+	if len(text) == 0 { // for example, the output of a failed export
 		return nil, fmt.Errorf("%s is empty", file)
 	}
 	return manifest.Parse(file, text, manifestSyntax)

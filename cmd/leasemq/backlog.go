@@ -14,7 +14,7 @@ import (
 	"github.com/leasemq/leasemq/internal/summary"
 )
 
-// backlogHelp explains the columns to people.
+// backlogHelp is the part of the help that explains the backlog columns.
 const backlogHelp = `
   READY     messages that a consumer can pop now
   LEASED    messages that consumers hold
@@ -29,20 +29,20 @@ For a group with a tag filter, READY and OPEN are upper bounds and start with <=
 counts filtered messages until a pop has skipped them. A group reads a topic once it is bound to it,
 by --topic or by its first pop.`
 
-// openWork is what a group has still to do, of one topic or of all that it reads.
+// openWork is the backlog of a group, in one topic or summed over all topics that it reads.
 type openWork struct {
 	Ready    uint64  `json:"ready"`
 	Open     uint64  `json:"open"`
 	Delayed  uint64  `json:"delayed"`
 	Retrying uint64  `json:"retrying,omitempty"`
-	ForKeys  uint64  `json:"for_keys,omitempty"`  // wait until their order key has room
-	HeldKeys uint64  `json:"held_keys,omitempty"` // keys that have such messages
+	ForKeys  uint64  `json:"for_keys,omitempty"`  // blocked messages
+	HeldKeys uint64  `json:"held_keys,omitempty"` // order keys that have blocked messages
 	Dead     uint64  `json:"dead,omitempty"`
-	OldestS  float64 `json:"oldest_s,omitempty"` // for how long the oldest of those that are ready has been visible
-	Filtered bool    `json:"filtered,omitempty"` // ready, open and delayed are upper bounds
+	OldestS  float64 `json:"oldest_s,omitempty"` // how long the oldest ready message has been ready
+	Filtered bool    `json:"filtered,omitempty"` // Ready, Open and Delayed are upper bounds
 }
 
-// ready and open are the columns: "<=" says that a figure is an upper bound.
+// ready and open format their counts for a table. The prefix "<=" marks an upper bound.
 func (x *openWork) ready() string { return x.bound(x.Ready) }
 func (x *openWork) open() string  { return x.bound(x.Open) }
 
@@ -53,20 +53,20 @@ func (x *openWork) bound(n uint64) string {
 	return fmt.Sprint(n)
 }
 
-// topicWork is what a group has still to do of one topic.
+// topicWork is the backlog of one group in one topic.
 type topicWork struct {
 	Topic   string `json:"topic,omitempty"`
 	Group   string `json:"group,omitempty"`
 	Leased  uint64 `json:"leased"`
 	Waiting uint64 `json:"waiting"`
 	openWork
-	KeptLog uint64  `json:"kept_log_bytes,omitempty"` // log that is old enough to be deleted and stays for these messages
+	KeptLog uint64  `json:"kept_log_bytes,omitempty"` // old log that is retained only for these messages
 	KeptWhy string  `json:"kept_log_why,omitempty"`
-	Pause   pauseMs `json:"pause_ms,omitempty"` // of the group
+	Pause   pauseMs `json:"pause_ms,omitempty"` // the group's pause
 }
 
-// listBacklog asks what groups have still to do. If known is false the figures are to be left out: an older broker
-// cannot tell them, and with a million queues and groups there may be no time for it.
+// listBacklog fetches the backlog rows that match f. If the broker is too old to report them, or does not answer in
+// time (as with a million queues), it returns known == false and no error, and the caller omits the counts.
 func (a *app) listBacklog(ctx context.Context, c *client.Client, f client.BacklogFilter) (rows []client.Backlog, known bool, err error) {
 	rows, err = c.Backlog(ctx, f)
 	switch {
@@ -86,18 +86,19 @@ func workOf(x *client.Backlog) openWork {
 	}
 }
 
-// behindS is from when on a group counts as behind, in seconds.
+// behindS is the age, in seconds, of the oldest ready message at which a group counts as behind.
 const behindS = 10
 
-// lateColumns are columns that are left out while they have nothing to say.
-type lateColumns struct{ forKeys, dead, oldest bool }
+// optionalColumns records which of the columns BLOCKED, DEAD and OLDEST a table needs. A column appears only if some
+// row has a notable value in it.
+type optionalColumns struct{ forKeys, dead, oldest bool }
 
-func (l *lateColumns) look(x *openWork) {
+func (l *optionalColumns) include(x *openWork) {
 	l.forKeys = l.forKeys || x.ForKeys > 0
 	l.dead, l.oldest = l.dead || x.Dead > 0, l.oldest || x.OldestS >= behindS
 }
 
-func (l *lateColumns) head(w io.Writer) {
+func (l *optionalColumns) writeHeader(w io.Writer) {
 	if l.forKeys {
 		fmt.Fprint(w, "\tBLOCKED")
 	}
@@ -109,7 +110,7 @@ func (l *lateColumns) head(w io.Writer) {
 	}
 }
 
-func (l *lateColumns) row(w io.Writer, x *openWork) {
+func (l *optionalColumns) writeRow(w io.Writer, x *openWork) {
 	if l.forKeys {
 		fmt.Fprintf(w, "\t%d", x.ForKeys)
 	}
@@ -124,12 +125,12 @@ func (l *lateColumns) row(w io.Writer, x *openWork) {
 	}
 }
 
-// topicBacklog is what a list of topics tells beside each: what is delayed, and what its groups have still to do.
+// topicBacklog is the backlog that a list of topics shows for each topic.
 type topicBacklog struct {
 	Delayed uint64      `json:"delayed"`
-	Groups  []topicWork `json:"groups"` // that read it, those with most to do before the others
+	Groups  []topicWork `json:"groups"` // the groups that read the topic, largest backlog first
 
-	HiddenGroups int `json:"hidden_groups,omitempty"` // that read it too, and that the user may not see
+	HiddenGroups int `json:"hidden_groups,omitempty"` // further readers that the user may not see
 }
 
 func hiddenGroupsText(n int) string { return counted(n, "group") + " that you may not see" }
@@ -153,10 +154,10 @@ func backlogByTopic(rows []client.Backlog) map[string]*topicBacklog {
 	return topics
 }
 
-// shownGroups is how many groups a line of a list of topics has room for.
+// shownGroups is the maximum number of groups in one row of a list of topics.
 const shownGroups = 3
 
-// text is the groups in a few words.
+// text summarizes the backlogs of the topic's groups for the GROUPS column.
 func (t *topicBacklog) text() string {
 	if len(t.Groups)+t.HiddenGroups == 0 {
 		return "no group reads it"
@@ -168,10 +169,10 @@ func (t *topicBacklog) text() string {
 			break
 		}
 		g := &t.Groups[i]
-		var figures []string
+		var counts []string
 		add := func(figure, what string) {
 			if figure != "0" {
-				figures = append(figures, figure+" "+what)
+				counts = append(counts, figure+" "+what)
 			}
 		}
 		add(g.ready(), "ready")
@@ -179,15 +180,15 @@ func (t *topicBacklog) text() string {
 		add(fmt.Sprint(g.Retrying), "retrying")
 		add(fmt.Sprint(g.ForKeys), "blocked")
 		add(fmt.Sprint(g.Dead), "dead")
-		if len(figures) == 0 && t.Delayed > 0 {
-			figures = []string{"nothing due yet"}
-		} else if len(figures) == 0 {
-			figures = []string{"nothing open"}
+		if len(counts) == 0 && t.Delayed > 0 {
+			counts = []string{"nothing due yet"}
+		} else if len(counts) == 0 {
+			counts = []string{"nothing open"}
 		}
 		if g.Pause != 0 {
-			figures = append(figures, "paused")
+			counts = append(counts, "paused")
 		}
-		parts = append(parts, g.Group+": "+strings.Join(figures, ", "))
+		parts = append(parts, g.Group+": "+strings.Join(counts, ", "))
 	}
 	if t.HiddenGroups > 0 {
 		parts = append(parts, hiddenGroupsText(t.HiddenGroups))
@@ -197,17 +198,17 @@ func (t *topicBacklog) text() string {
 
 // showTopics prints a row for each topic of a group.
 func showTopics(w io.Writer, topics []topicWork) {
-	var late lateColumns
+	var optional optionalColumns
 	for i := range topics {
-		late.look(&topics[i].openWork)
+		optional.include(&topics[i].openWork)
 	}
 	fmt.Fprint(w, "\nTOPIC\tREADY\tLEASED\tRETRYING\tOPEN\tDELAYED")
-	late.head(w)
+	optional.writeHeader(w)
 	fmt.Fprintln(w)
 	for i := range topics {
 		x := &topics[i]
 		fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%d", x.Topic, x.ready(), x.Leased, x.Retrying, x.open(), x.Delayed)
-		late.row(w, &x.openWork)
+		optional.writeRow(w, &x.openWork)
 		fmt.Fprintln(w)
 	}
 	for i := range topics {

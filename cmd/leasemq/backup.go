@@ -15,9 +15,9 @@ import (
 	"github.com/leasemq/leasemq/internal/backup"
 )
 
-// backupLine is a backup, or a restore of one, as JSON.
+// backupLine is the JSON result of a backup, a verification or a restore.
 type backupLine struct {
-	Time     time.Time `json:"time"` // what was answered before is in it
+	Time     time.Time `json:"time"` // the backup has everything confirmed before this time
 	Position uint64    `json:"position"`
 	Files    int       `json:"files"`
 	Bytes    int64     `json:"bytes"`
@@ -87,7 +87,7 @@ the right "manage *".`,
 
 func (a *app) backUp(ctx context.Context, c *client.Client, to string, rate int64, check bool) error {
 	began := time.Now()
-	o := backup.Options{By: version(), Rate: rate, Check: check, Within: a.timeout, Progress: a.tellCopied("copied")}
+	o := backup.Options{By: version(), Rate: rate, Check: check, Within: a.timeout, Progress: a.copyProgress("copied")}
 	if to == "-" {
 		r, err := backup.ToStream(ctx, c, a.stdout, o)
 		if err == nil {
@@ -131,7 +131,7 @@ The exit code is 0 if the backup is good, 1 if it is damaged, and 2 if it could 
 			if _, err := os.Stat(dir); err != nil {
 				return usageError{err}
 			}
-			m, err := backup.Verify(ctx, dir, a.tellCopied("read"))
+			m, err := backup.Verify(ctx, dir, a.copyProgress("read"))
 			if err != nil {
 				return err
 			}
@@ -152,13 +152,13 @@ The exit code is 0 if the backup is good, 1 if it is damaged, and 2 if it could 
 	}
 }
 
-// isFile tells whether there is something else than a directory at path.
+// isFile reports whether path exists and is not a directory.
 func isFile(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && !info.IsDir()
 }
 
-// refuseBackup is for commands that write to a data directory.
+// refuseBackup returns an error if dir holds a backup. Commands call it before they write to a data directory.
 func refuseBackup(dir string) error {
 	if !backup.IsIn(dir) {
 		return nil
@@ -219,9 +219,9 @@ func (a *app) restore(ctx context.Context, from, data string) error {
 		if isTerminal(a.stdin) {
 			return usageError{errors.New("there is no stream on standard input: 'leasemq backup -' makes one")}
 		}
-		m, err = backup.FromStream(ctx, a.stdin, data, a.tellCopied("restored"))
+		m, err = backup.FromStream(ctx, a.stdin, data, a.copyProgress("restored"))
 	} else {
-		m, err = backup.FromDirectory(ctx, from, data, a.tellCopied("restored"))
+		m, err = backup.FromDirectory(ctx, from, data, a.copyProgress("restored"))
 	}
 	if errors.Is(err, backup.ErrNotEmpty) {
 		return usageError{err}
@@ -229,7 +229,7 @@ func (a *app) restore(ctx context.Context, from, data string) error {
 	if err != nil {
 		return fmt.Errorf("nothing was restored: %w", err)
 	}
-	if err := noteMade(data); err != nil {
+	if err := writeMadeFile(data); err != nil {
 		return err
 	}
 	return a.print(backupLineOf(m, m.Bytes(), began), func(w io.Writer) {
@@ -238,14 +238,15 @@ func (a *app) restore(ctx context.Context, from, data string) error {
 	})
 }
 
-// tellCopied tells a person from time to time how far it is.
-func (a *app) tellCopied(what string) func(backup.Progress) {
+// copyProgress returns a callback that prints the bytes processed every progressInterval. It returns nil if standard
+// error is not a terminal.
+func (a *app) copyProgress(what string) func(backup.Progress) {
 	if !isTerminal(a.stderr) {
 		return nil
 	}
 	told := time.Now()
 	return func(p backup.Progress) {
-		if time.Since(told) < tellEvery {
+		if time.Since(told) < progressInterval {
 			return
 		}
 		told = time.Now()
@@ -257,7 +258,7 @@ func (a *app) tellCopied(what string) func(backup.Progress) {
 	}
 }
 
-// shownBytes is a size for people.
+// shownBytes formats a size with a binary unit, as in "1.5 MiB".
 func shownBytes(n int64) string {
 	unit, value := 0, float64(n)
 	for value >= 1024 && unit < len(sizeUnits)-1 {

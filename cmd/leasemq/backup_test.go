@@ -45,7 +45,7 @@ func TestWorkersAfterARestore(t *testing.T) {
 	if r := leasemq(t, nil, "restore", dir, "--data", data); r.code != exitOK || !strings.Contains(r.stdout, "leasemq broker --data "+data) {
 		t.Fatalf("exit code %d: %s%s", r.code, r.stdout, r.stderr)
 	}
-	if madeBefore(data) {
+	if isLegacyDataDir(data) {
 		t.Error("the rules for new data directories do not hold for it")
 	}
 	b = startBroker(t, data, b.Addr)

@@ -17,7 +17,7 @@ import (
 	"github.com/leasemq/leasemq/internal/logline"
 )
 
-// benchOutput says what becomes of a bench's report.
+// benchOutput holds the flags that control how a benchmark's report is checked and printed.
 type benchOutput struct {
 	goals    []string
 	check    bool
@@ -84,28 +84,30 @@ func (a *app) benchWorkload(w bench.Workload) *cobra.Command {
 			setup.Goals = append(setup.Goals, goal)
 		}
 		if o.progress || isTerminal(a.stderr) {
-			progress := logline.NewWriter(a.stderr, func(io.Writer, int) error { return nil }) // the report has all samples
-			defer progress.Rest(lastLinesTime)
+			// Dropped progress lines need no notice, because the report has all samples.
+			progress := logline.NewWriter(a.stderr, func(io.Writer, int) error { return nil })
+			defer progress.Rest(logFlushTimeout)
 			setup.Progress = progress
 		}
 		switch {
 		case about.Alone:
 			setup.Target.Addr = ""
 		case !flags.Settings.Embedded:
-			first, err := a.dial(ctx) // a broker that is just starting is waited for
+			first, err := a.dial(ctx) // waits for a broker that is still starting
 			if err != nil {
 				return err
 			}
 			first.Close()
 		}
 		report, err := bench.Execute(ctx, w, flags, setup)
-		return a.benched(report, &o, err)
+		return a.printBenchReport(report, &o, err)
 	}))
 	return c
 }
 
-// benched shows a report, also one that an error has cut short.
-func (a *app) benched(report *bench.Report, o *benchOutput, err error) error {
+// printBenchReport prints a report and checks its goals. err is the error of the run; a partial report is still printed
+// if it covers any messages.
+func (a *app) printBenchReport(report *bench.Report, o *benchOutput, err error) error {
 	var setting *bench.SettingError
 	if errors.As(err, &setting) {
 		return usageError{err}
@@ -132,7 +134,8 @@ func writeHTML(path string, report *bench.Report) (err error) {
 	return report.HTML(f)
 }
 
-// benchEcho is the child of `bench ceiling`: a front without a broker.
+// benchEcho returns the hidden command that "bench ceiling" runs as a child process: a network server without a broker
+// behind it.
 func (a *app) benchEcho() *cobra.Command {
 	var o echo.Options
 	c := &cobra.Command{
@@ -145,7 +148,7 @@ func (a *app) benchEcho() *cobra.Command {
 	return c
 }
 
-// benchFlags is the command line of a bench.
+// benchFlags adapts a pflag.FlagSet to bench.FlagSet.
 type benchFlags struct{ *pflag.FlagSet }
 
 var _ bench.FlagSet = benchFlags{}

@@ -500,7 +500,7 @@ func TestDemoWorkers(t *testing.T) {
 	}
 	// The exit code also tells of times, which on a busy machine are the machine's.
 	r := leasemq(t, nil, "demo", "--act", "workers", "--io", "staged", "-o", "json")
-	if r.code != exitOK && !strings.Contains(r.stderr, errBrokenPromise.Error()) {
+	if r.code != exitOK && !strings.Contains(r.stderr, errGuaranteeViolated.Error()) {
 		t.Fatalf("exit code %d: %s\n%s", r.code, r.stderr, r.stdout)
 	}
 	report := object(t, r.stdout)

@@ -31,38 +31,38 @@ import (
 )
 
 const (
-	// stopTime is how long a broker takes to end after SIGTERM, whatever its clients do, on a disk that keeps up.
+	// stopTime bounds the shutdown after SIGTERM, regardless of the clients, provided that the disk keeps up.
 	stopTime = 10 * time.Second
-	// drainTime is how much of it answers and output may take. The rest is for the engine: see broker.Engine.Close.
+	// drainTime is the part of stopTime for sending pending answers. The rest is for broker.Engine.Close.
 	drainTime = 5 * time.Second
-	// failTime is how long the answers of a broker whose store has failed may take.
+	// failTime is how long a broker may spend sending answers after its store has failed.
 	failTime = time.Second
 
-	// smallestLog is the size of the smallest segment: --retention-hard-size below it is a size without its unit.
+	// smallestLog is the smallest segment size. A smaller --retention-hard-size probably lacks its unit.
 	smallestLog = 64 << 10
 
-	// lockWait is how long a start waits for a broker that was killed to be gone.
+	// lockWait is how long a starting broker waits for a killed predecessor to release its lock and ports.
 	lockWait = 2 * time.Second
 
-	// verifyEnv turns the engine's checks of itself on, for tests. They cost most of the speed.
+	// verifyEnv is the variable that enables the engine's self-checks. They are for tests, and are very slow.
 	verifyEnv = "LEASEMQ_VERIFY"
 )
 
 type brokerFlags struct {
-	listen          hostPort // "": no port without TLS
-	listenAnywhere  bool
-	tls             tlsFlags
-	cluster         clusterFlags
-	data            string
-	profiles        string
-	http            string
-	httpTLS         bool
-	httpAnywhere    bool
-	httpHosts       []string
-	metricsToken    string
-	fsync, io       choice
-	segment         byteSize
-	level, logShape choice
+	listen           hostPort // empty if there is no port without TLS
+	listenAnywhere   bool
+	tls              tlsFlags
+	cluster          clusterFlags
+	data             string
+	profiles         string
+	http             string
+	httpTLS          bool
+	httpAnywhere     bool
+	httpHosts        []string
+	metricsToken     string
+	fsync, io        choice
+	segment          byteSize
+	level, logFormat choice
 
 	retention                         time.Duration
 	retentionSize, hardSize, snapshot byteSize
@@ -106,12 +106,12 @@ LEASEMQ_LOG_LEVEL; see 'leasemq config --help'. SIGHUP reloads the file.`,
 	return c
 }
 
-// define adds the settings of a broker to flags. Each of them can also stand in the configuration file and in the
-// environment. Those that can change while the broker runs have a row in reload.go, too.
+// define adds the broker's settings to flags. Each setting can also come from the configuration file or the
+// environment. A setting that can change at run time also needs an entry in reloads.
 func (f *brokerFlags) define(flags *pflag.FlagSet) {
 	f.fsync = oneOf("always", "interval", "never")
 	f.io = oneOf("auto", "mapped", "staged")
-	f.level, f.logShape = oneOf("info", "debug", "warn", "error"), oneOf("text", "json")
+	f.level, f.logFormat = oneOf("info", "debug", "warn", "error"), oneOf("text", "json")
 	f.listen = defaultAddr
 	flags.Var(portOrNone{&f.listen}, "listen",
 		"address for connections without TLS; port 0 picks a free port, and none allows only TLS. --addr is an alias")
@@ -164,11 +164,11 @@ func (f *brokerFlags) define(flags *pflag.FlagSet) {
 	flags.StringVar(&f.profiles, "profile", "",
 		"`HOST:PORT` where profiles for go tool pprof are served; use a loopback address (default: nowhere)")
 	flags.Var(&f.level, "log-level", "lowest severity that is logged")
-	flags.Var(&f.logShape, "log-format", "format of the log lines")
+	flags.Var(&f.logFormat, "log-format", "format of the log lines")
 }
 
-// checkDataDir finds what can't be a directory before anything is made. Parts of the path may be missing: they are
-// made.
+// checkDataDir returns an error if dir cannot become a data directory: it is empty or a backup, or its path contains a
+// file or a dangling link. Missing directories are fine, because the broker creates them.
 func checkDataDir(dir string) error {
 	if dir == "" {
 		return errors.New("a directory is needed")
@@ -191,10 +191,10 @@ func checkDataDir(dir string) error {
 	}
 }
 
-// runBroker returns when the broker has ended. read reads its settings again.
+// runBroker runs a broker with the settings s until it stops. It calls read to reload the settings on SIGHUP.
 func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(context.Context) *brokerSettings) error {
 	f := &s.brokerFlags
-	hangups := make(chan os.Signal, 1) // one that comes during the start counts
+	hangups := make(chan os.Signal, 1) // buffered, to keep a SIGHUP that arrives during startup
 	signal.Notify(hangups, syscall.SIGHUP)
 	lines := a.openLog(f)
 	logger, flushLog := lines.logger, lines.flush
@@ -213,10 +213,10 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 		defer stop()
 	}
 	if backup.Unfinished(f.data) {
-		return fmt.Errorf("a restore to %s has not finished: run it again, or remove what is in there", f.data)
+		return fmt.Errorf("a restore to %s has not finished: run it again, or empty the directory", f.data)
 	}
-	old, admitsAsBefore := madeBefore(f.data), f.admitsAsBefore()
-	if err := f.checkReach(ctx, admitsAsBefore, logger); err != nil {
+	legacyDir, legacyAccess := isLegacyDataDir(f.data), f.hasLegacyAccess()
+	if err := f.checkReach(ctx, legacyAccess, logger); err != nil {
 		return err
 	}
 	certificates, err := f.openCertificates(logger)
@@ -251,8 +251,8 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	keepProcessorIdle()
 	ballast := make([]byte, ballastBytes)
 	defer runtime.KeepAlive(ballast)
-	if !old {
-		if err := noteMade(f.data); err != nil {
+	if !legacyDir {
+		if err := writeMadeFile(f.data); err != nil {
 			return fmt.Errorf("--data %s: %w", f.data, err)
 		}
 	}
@@ -261,7 +261,7 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	}
 	options := f.engineOptions(logger)
 	options.Verify = a.env.Get(verifyEnv) == "1"
-	options.LocalWithoutUsers = !admitsAsBefore && !f.listenAnywhere
+	options.LocalWithoutUsers = !legacyAccess && !f.listenAnywhere
 	r := &running{
 		started: s, settings: s, read: read, hangups: hangups, lines: lines, certificates: certificates, http: http,
 	}
@@ -296,7 +296,7 @@ func (r *running) runAlone(ctx context.Context, options broker.Options, own *own
 		if s := front.Load(); s != nil {
 			return append(s.Stats().Named(), certificateStats(r.certificates)...)
 		}
-		return nil // it is just starting
+		return nil // the server is not listening yet
 	}
 	engine, err := broker.Open(options)
 	if err != nil {
@@ -330,15 +330,15 @@ func (r *running) runAlone(ctx context.Context, options broker.Options, own *own
 	return serve(ctx, watchedEngine{engine, r.http, reloadOnHangup(r)}, server, logger)
 }
 
-// notifySystemd tells systemd what the broker does, if it was started by it as a unit of type notify.
+// notifySystemd reports the broker's state to systemd. It does nothing unless the broker runs in a unit of type notify.
 func notifySystemd(state string, logger *slog.Logger) {
 	if _, err := daemon.SdNotify(false, state); err != nil {
 		logger.Warn("systemd was not told the state of the broker", "state", state, "error", err)
 	}
 }
 
-// awaitFreePort finds out whether the broker will be able to listen, before it makes anything on the disk. A broker
-// that was killed has a moment to be gone.
+// awaitFreePort checks that the broker can listen on addr, before the broker creates any files. It waits up to lockWait
+// for a killed predecessor to release the port.
 func awaitFreePort(ctx context.Context, addr string) error {
 	l, err := listenWhenFree(ctx, addr)
 	if err != nil {
@@ -347,7 +347,7 @@ func awaitFreePort(ctx context.Context, addr string) error {
 	return l.Close()
 }
 
-// listenWhenFree waits for a moment if another process listens on addr.
+// listenWhenFree listens on addr. If the address is in use, it retries for up to lockWait.
 func listenWhenFree(ctx context.Context, addr string) (net.Listener, error) {
 	for began := time.Now(); ; {
 		l, err := net.Listen("tcp", addr)
@@ -372,7 +372,7 @@ func cannotListen(addr string, err error) error {
 	return fmt.Errorf("cannot listen on %s: %w", addr, err)
 }
 
-// store and front are the engine and the network as serve sees them.
+// store and front are the parts of the engine and of the network server that serve uses.
 type store interface {
 	Failed() <-chan struct{}
 	Err() error
@@ -385,23 +385,25 @@ type front interface {
 	Err() error
 }
 
-// serve returns when the broker has ended: nil after an orderly stop, which the end of ctx asks for.
+// serve waits until ctx ends or the engine or the server fails, and then stops the broker. It returns nil after a
+// graceful shutdown that ctx requested.
 func serve(ctx context.Context, engine store, server front, logger *slog.Logger) error {
 	select {
 	case <-ctx.Done():
-		return stopInOrder(engine, server, logger)
+		return shutDownGracefully(engine, server, logger)
 	case <-engine.Failed():
-		return goDown(engine, server)
+		return shutDownAfterFailure(engine, server)
 	case <-server.Done():
 		if engine.Err() != nil || errors.Is(server.Err(), netserver.ErrVoid) {
-			return errors.Join(engine.Err(), server.Err()) // the engine's failure may be what ended the network
+			return errors.Join(engine.Err(), server.Err()) // the engine's failure may have stopped the server
 		}
-		return errors.Join(server.Err(), stopInOrder(engine, server, logger))
+		return errors.Join(server.Err(), shutDownGracefully(engine, server, logger))
 	}
 }
 
-// stopInOrder lets answers and output go out, then flushes the log and marks it.
-func stopInOrder(engine store, server front, logger *slog.Logger) error {
+// shutDownGracefully gives the server drainTime to send pending answers. It then closes the engine, which flushes the
+// log and marks it as cleanly closed.
+func shutDownGracefully(engine store, server front, logger *slog.Logger) error {
 	logger.Info("stopping")
 	notifySystemd(daemon.SdNotifyStopping, logger)
 	drained := make(chan error, 1)
@@ -416,7 +418,7 @@ func stopInOrder(engine store, server front, logger *slog.Logger) error {
 			logger.Warn("some clients did not take their last answers in time", "waited", drainTime)
 		}
 	case <-engine.Failed():
-		return goDown(engine, server)
+		return shutDownAfterFailure(engine, server)
 	}
 	if err := engine.Close(); err != nil {
 		return errors.Join(engine.Err(), fmt.Errorf("the broker stopped, but not cleanly: %w", err))
@@ -424,9 +426,9 @@ func stopInOrder(engine store, server front, logger *slog.Logger) error {
 	return nil
 }
 
-// goDown ends a broker whose store has failed. What is in memory is void, so clients are told that the outcome
-// of their calls is unknown, as far as a second suffices for it, and nothing is written any more.
-func goDown(engine store, server front) error {
+// shutDownAfterFailure stops a broker whose store has failed. The state in memory is invalid, so nothing more is
+// written to disk. The server has failTime to tell clients that the outcome of their requests is unknown.
+func shutDownAfterFailure(engine store, server front) error {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -434,7 +436,7 @@ func goDown(engine store, server front) error {
 		defer cancel()
 		server.Shutdown(ctx)
 	}()
-	late := time.NewTimer(2 * failTime) // a loop that hangs must not keep the process
+	late := time.NewTimer(2 * failTime) // a hung event loop must not keep the process alive
 	defer late.Stop()
 	select {
 	case <-ended:
@@ -443,15 +445,15 @@ func goDown(engine store, server front) error {
 	return engine.Err()
 }
 
-// ballastBytes makes garbage collections rare. A young broker has little on the heap and makes little garbage, but with
-// little live a collection comes every few MiB; and each one takes time from the event loops, which on a small
-// machine is time from every client. The collector lets garbage grow up to a share of what lives, so a ballast
-// is a lower bound for that. It is never touched and takes no memory itself; and unlike a larger GOGC it does
-// not let a broker with GiBs of leases grow to a multiple of them.
+// ballastBytes is the size of an allocation that makes garbage collections rare. With a small live heap, the collector
+// would run every few MiB and take CPU time from the event loops, which delays all clients on a small machine. The
+// ballast sets a lower bound on the live heap. It is never touched, so it uses no physical memory. Unlike a larger
+// GOGC, it does not multiply the memory of a broker with GiBs of leases.
 const ballastBytes = 32 << 20
 
-// garbagePercent is how much garbage there may be beside what lives before it is collected. What lives is mostly pages without pointers, which cost a
-// collection next to nothing; so 40 % instead of the usual 100 is as fast, and a broker with millions of messages needs a quarter less memory.
+// garbagePercent is the broker's default GOGC. The live heap consists mostly of pages without pointers, which are cheap
+// to collect. So 40 is as fast as Go's default of 100, and a broker with millions of messages needs a quarter less
+// memory.
 const garbagePercent = 40
 
 // keepProcessorIdle lets a small machine run a third goroutine at once. The event loop and the log's writer mostly wait

@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	// afterDrain is for how long beyond --wait the broker gives out no messages: by then it is to be stopped. So one that
-	// is forgotten, or whose drain was killed, serves again.
+	// afterDrain is how long deliveries stay off after --wait, so that the operator can stop the broker. They then
+	// resume, in case the operator forgot the drain or the command was killed.
 	afterDrain = 10 * time.Minute
-	// drainLooks is how often the broker is asked how many messages are held, and drainNotes how often that is printed.
-	drainLooks = 250 * time.Millisecond
-	drainNotes = 5 * time.Second
+	// drainPollInterval is how often the command fetches the lease count, and drainNoteInterval how often it prints it.
+	drainPollInterval = 250 * time.Millisecond
+	drainNoteInterval = 5 * time.Second
 )
 
 func (a *app) brokerDrain() *cobra.Command {
@@ -62,11 +62,11 @@ and the broker resumes deliveries. It also resumes them if you interrupt the com
 	return c
 }
 
-// drainLine is what a drain came to, as JSON.
+// drainLine is the JSON result of a drain.
 type drainLine struct {
 	Drained bool         `json:"drained"`
 	TookS   float64      `json:"took_s"`
-	Holders []holderLine `json:"holders"` // who holds messages, whoever has one for longest first
+	Holders []holderLine `json:"holders"` // consumers that still have leases, oldest lease first
 }
 
 type holderLine struct {
@@ -83,7 +83,8 @@ func (a *app) prepareStop(ctx context.Context, c *client.Client, d time.Duration
 	return c.PrepareStop(ctx, d)
 }
 
-// drainBroker returns nil when nothing is held. After an error the broker gives out messages again.
+// drainBroker stops deliveries and returns nil once no message is leased. If it fails or wait passes, it resumes
+// deliveries.
 func (a *app) drainBroker(ctx context.Context, c *client.Client, wait time.Duration) (err error) {
 	began := time.Now()
 	err = a.prepareStop(ctx, c, wait+afterDrain)
@@ -97,17 +98,17 @@ func (a *app) drainBroker(ctx context.Context, c *client.Client, wait time.Durat
 		switch again := a.prepareStop(context.WithoutCancel(ctx), c, 0); {
 		case again != nil:
 			err = errors.Join(err, again)
-		case ctx.Err() != nil: // whatever was under way then, its outcome is known
+		case ctx.Err() != nil: // deliveries have resumed, so the outcome is no longer unknown
 			err = ctx.Err()
 		}
 	}()
 	if err != nil {
 		return err
 	}
-	look := time.NewTicker(drainLooks)
+	look := time.NewTicker(drainPollInterval)
 	defer look.Stop()
-	for noted := began.Add(-drainNotes); ; {
-		held, left, err := a.heldOf(ctx, c)
+	for noted := began.Add(-drainNoteInterval); ; {
+		held, left, err := a.drainStatus(ctx, c)
 		switch {
 		case err != nil:
 			return err
@@ -124,7 +125,7 @@ func (a *app) drainBroker(ctx context.Context, c *client.Client, wait time.Durat
 			})
 		case time.Since(began) >= wait:
 			return a.notDrained(ctx, c, held, began)
-		case time.Since(noted) >= drainNotes:
+		case time.Since(noted) >= drainNoteInterval:
 			noted = time.Now()
 			a.note("%s leased, %s left", messagesAre(held), shownTime(wait-time.Since(began)))
 		}
@@ -136,8 +137,9 @@ func (a *app) drainBroker(ctx context.Context, c *client.Client, wait time.Durat
 	}
 }
 
-// heldOf tells how many messages are held, and for how long the broker gives out none.
-func (a *app) heldOf(ctx context.Context, c *client.Client) (held uint64, left time.Duration, err error) {
+// drainStatus returns the number of leased messages, and the time until deliveries resume, which is 0 unless the broker
+// is draining.
+func (a *app) drainStatus(ctx context.Context, c *client.Client) (held uint64, left time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	stats, err := c.Stats(ctx)
@@ -152,7 +154,7 @@ func (a *app) heldOf(ctx context.Context, c *client.Client) (held uint64, left t
 	return held, left, err
 }
 
-// notDrained says who holds what.
+// notDrained prints the consumers that still have leases, and returns the error of a drain that timed out.
 func (a *app) notDrained(ctx context.Context, c *client.Client, held uint64, began time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()

@@ -19,32 +19,33 @@ import (
 )
 
 const (
-	// configEnv names the configuration file where --config does not.
+	// configEnv is the environment variable that is used when --config is not given.
 	configEnv = "LEASEMQ_CONFIG"
-	// usualConfig is read if it is there, and no other file is named.
-	usualConfig = "/etc/leasemq/leasemq.yaml"
+	// defaultConfigFile is read if it exists and no other file is named.
+	defaultConfigFile = "/etc/leasemq/leasemq.yaml"
 )
 
-// brokerSettings are the settings of a broker, from the file, the environment and the command line. What
-// brokerFlags.define adds can stand in all three.
+// brokerSettings are a broker's settings, merged from the configuration file, the environment and the command line.
+// Every flag of brokerFlags.define can come from any of the three.
 type brokerSettings struct {
 	brokerFlags
 	*settings.Values
 }
 
-// otherVariables mean something else than a setting of the broker.
+// otherVariables returns the LEASEMQ_ variables that are known but are not settings of the broker.
 func otherVariables() []string {
 	return slices.AppendSeq([]string{addrEnv, configEnv, verifyEnv}, maps.Values(secureEnv))
 }
 
-// configFlag adds --config, which is no setting itself.
+// configFlag adds --config, which is not a setting itself.
 func configFlag(flags *pflag.FlagSet) {
 	flags.String("config", "",
 		"YAML `FILE` with settings, which variables and flags override; "+
-			"the default is "+configEnv+", else "+usualConfig+" if it exists")
+			"the default is "+configEnv+", else "+defaultConfigFile+" if it exists")
 }
 
-// configFile is the file to read; "": none, as with --config= or --config /dev/null.
+// configFile returns the path of the configuration file. It returns "" if there is none, as with --config= or --config
+// /dev/null.
 func (a *app) configFile(given *pflag.FlagSet) string {
 	path := a.env.Get(configEnv)
 	f := given.Lookup("config")
@@ -54,19 +55,20 @@ func (a *app) configFile(given *pflag.FlagSet) string {
 	if path != "" || f.Changed {
 		return strings.TrimPrefix(path, os.DevNull)
 	}
-	if _, err := os.Stat(usualConfig); err == nil {
-		return usualConfig
+	if _, err := os.Stat(defaultConfigFile); err == nil {
+		return defaultConfigFile
 	}
 	return ""
 }
 
-// readSettings returns the settings that a broker has with these flags and this file. What is wrong is in Mistakes.
+// readSettings merges and checks the settings from the given flags, the environment and file. It records errors in the
+// result's Mistakes.
 func (a *app) readSettings(ctx context.Context, given *pflag.FlagSet, file string) *brokerSettings {
 	s := a.gatherSettings(given, file)
 	found := slices.Clone(s.Mistakes)
 	s.check(ctx, func(setting string, why error) {
 		of := func(m settings.Mistake) bool { return firstWord(m.Name) == firstWord(setting) }
-		if !slices.ContainsFunc(found, of) { // else it may be a consequence
+		if !slices.ContainsFunc(found, of) { // it may follow from a mistake in a related setting
 			s.Refuse(setting, why)
 		}
 	})
@@ -74,7 +76,7 @@ func (a *app) readSettings(ctx context.Context, given *pflag.FlagSet, file strin
 	return s
 }
 
-// firstWord is what settings that belong together have in common: tls, of tls-key.
+// firstWord returns the prefix that related settings share, such as "tls" for tls-key.
 func firstWord(setting string) string {
 	word, _, _ := strings.Cut(setting, "-")
 	return word
@@ -125,7 +127,7 @@ func (a *app) dataFromConfig(c *cobra.Command, data *string) {
 	}
 }
 
-// mistakes are what is wrong with the settings of a broker.
+// mistakes is the error for invalid settings of a broker.
 type mistakes []settings.Mistake
 
 func (m mistakes) Error() string {
@@ -143,7 +145,7 @@ func (m mistakes) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// err is nil if all settings are right.
+// err returns the mistakes as a usage error, or nil if there are none.
 func (s *brokerSettings) err() error {
 	if len(s.Mistakes) == 0 {
 		return nil
@@ -151,8 +153,8 @@ func (s *brokerSettings) err() error {
 	return usageError{mistakes(s.Mistakes)}
 }
 
-// check calls refuse for each setting that is wrong for a reason that its flag alone does not know. It runs before
-// anything is made, when the settings are checked, and when they are read again.
+// check calls refuse for each setting that is invalid for a reason that its flag's parser cannot see. It runs at
+// startup before any file is created, in "config check", and at each reload.
 func (f *brokerFlags) check(ctx context.Context, refuse func(setting string, why error)) {
 	if err := mmaplog.CheckSegmentBytes(int64(f.segment)); err != nil {
 		refuse("segment-size", err)

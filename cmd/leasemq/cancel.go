@@ -13,12 +13,12 @@ import (
 	"github.com/leasemq/leasemq/internal/summary"
 )
 
-// cancelledLine is what became of a message in one group, as JSON.
+// cancelledLine is the JSON result of cancelling a message in one group.
 type cancelledLine struct {
 	Group     string `json:"group"`
 	Was       string `json:"was"`
 	Cancelled bool   `json:"cancelled"`
-	Ending    string `json:"ending,omitempty"` // before the command
+	Ending    string `json:"ending,omitempty"` // how the job had ended before the command
 }
 
 func (a *app) messageCancel() *cobra.Command {
@@ -129,7 +129,7 @@ func (a *app) showCancelled(jobs []client.CancelledJob, err error) error {
 	if err != nil {
 		return err
 	}
-	if jobs != nil && len(jobs) == 0 { // nil means that a delayed message was taken back
+	if jobs != nil && len(jobs) == 0 { // nil means that a delayed message was recalled
 		return errors.New("nothing was cancelled: no group reads the message's topic yet; " +
 			"bind one with leasemq group update GROUP --topic TOPIC, then cancel again")
 	}

@@ -49,7 +49,7 @@ The client certificate logs in as the user given by --user, or as "client" witho
 	return c
 }
 
-// devFiles are what cert dev makes.
+// devFiles lists the files that "cert dev" creates, and the names in the broker's certificate.
 type devFiles struct {
 	CA         string   `json:"ca"`
 	BrokerCert string   `json:"broker_cert"`
@@ -115,7 +115,7 @@ func (a *app) makeDevCertificates(dir string, hosts []string, force bool) error 
 	})
 }
 
-// replaceFile writes a file as a whole. (The mode of a file that is written over would stay.)
+// replaceFile writes a new file and renames it to path. Overwriting the old file would keep its mode.
 func replaceFile(path string, content []byte, mode os.FileMode) error {
 	next := path + ".new"
 	if err := os.Remove(next); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -127,7 +127,7 @@ func replaceFile(path string, content []byte, mode os.FileMode) error {
 	return os.Rename(next, path)
 }
 
-// ownNames are the names and addresses of this machine.
+// ownNames returns the host names and IP addresses of this machine.
 func ownNames() ([]string, error) {
 	names := []string{"localhost", "127.0.0.1", "::1"}
 	if host, err := os.Hostname(); err == nil && !slices.Contains(names, host) {

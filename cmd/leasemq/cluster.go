@@ -169,7 +169,7 @@ At a terminal, the command asks for confirmation. --yes skips the question, and 
 asked.`,
 		Args: cobra.MatchAll(oneArgument("the name of a node"), checkNodeNames),
 	}
-	c.RunE = a.afterQuestion(c, "node", lostWithNode, func(ctx context.Context, c *client.Client, node string) error {
+	c.RunE = a.withConfirmation(c, "node", lostWithNode, func(ctx context.Context, c *client.Client, node string) error {
 		if err := c.RemoveMember(ctx, node); err != nil {
 			return explainChange(err)
 		}
@@ -178,7 +178,8 @@ asked.`,
 	return c
 }
 
-// lostWithNode says what a removal leaves of the cluster. It says nothing if the removal will be refused.
+// lostWithNode describes the cluster without node, for the confirmation prompt. It returns "" if the node is unknown or
+// is the leader, because the removal will be refused.
 func lostWithNode(ctx context.Context, c *client.Client, node string) (string, error) {
 	members, err := c.Members(ctx)
 	i := slices.IndexFunc(members, func(m client.Member) bool { return m.Name == node })
@@ -190,7 +191,8 @@ func lostWithNode(ctx context.Context, c *client.Client, node string) (string, e
 		"data directory.", counted(len(voters), "voter"), (len(voters)-1)/2, node), nil
 }
 
-// explainChange words the error of a change. A refusal depends on the cluster's state, so it is no usage error.
+// explainChange rewords the error of a transfer or a removal. A refusal depends on the cluster's state, so it becomes
+// an ordinary error instead of a usage error.
 func explainChange(err error) error {
 	status, ok := errors.AsType[*client.StatusError](err)
 	if ok && (status.Status == protocol.Invalid || status.Status == protocol.Unsupported) {

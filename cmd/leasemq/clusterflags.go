@@ -19,7 +19,7 @@ const (
 	defaultPeerPort = "7660"
 	minMembers      = 3
 	maxMembers      = 9
-	// minSecretBytes resists guessing by somebody who has recorded a handshake.
+	// minSecretBytes is long enough to resist guessing by an attacker who has recorded a handshake.
 	minSecretBytes = 16
 )
 
@@ -184,7 +184,7 @@ func readSecret(file string) ([]byte, error) {
 	return []byte(secret), err
 }
 
-// readExtraSecret is readSecret for --cluster-extra-secret-file. It returns nil if no file is named or the file is empty.
+// readExtraSecret is readSecret for --cluster-extra-secret-file. It returns nil if no file is named or it is empty.
 func readExtraSecret(file string) ([]byte, error) {
 	if file == "" {
 		return nil, nil

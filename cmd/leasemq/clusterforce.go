@@ -165,8 +165,8 @@ func checkAllListed(addrs string, voters []string) error {
 	return nil
 }
 
-// checkNoLeader fails unless every address of --addr stays without an answer. A node passes connections on to the
-// leader and says nothing itself, so any answer, even a refusal, comes from a leader.
+// checkNoLeader returns an error if any address in --addr answers. A node only forwards connections to the leader, so
+// any answer, even a refusal, comes from a leader.
 func (a *app) checkNoLeader(ctx context.Context) error {
 	secured, err := a.tls()
 	if err != nil {
@@ -180,8 +180,9 @@ func (a *app) checkNoLeader(ctx context.Context) error {
 	var all sync.WaitGroup
 	for i, addr := range addrs {
 		all.Go(func() {
-			o := a.clientOptions(secured, a.whoAsks())
-			o.Login = func(context.Context) (string, string, error) { return "", "", errNoPassword } // it has answered
+			o := a.clientOptions(secured, a.clientInfo())
+			// A request to log in is already an answer.
+			o.Login = func(context.Context) (string, string, error) { return "", "", errNoPassword }
 			var c *client.Client
 			if c, errs[i] = client.Dial(asking, addr, o); errs[i] == nil {
 				c.Close()
@@ -200,7 +201,7 @@ func (a *app) checkNoLeader(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// noAnswer reports whether an attempt to connect has failed without a word from a leader.
+// noAnswer reports whether a connection attempt failed without any answer from a leader.
 func noAnswer(err error) bool {
 	_, network := errors.AsType[net.Error](err) // which includes timeouts
 	return noNodeAnswered(err) && (network || errors.Is(err, io.EOF))

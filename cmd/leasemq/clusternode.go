@@ -39,7 +39,8 @@ func (f *clusterFlags) nodeOptions(ctx context.Context, logger *slog.Logger) (cl
 	}, nil
 }
 
-// readAccess returns the addresses and the secrets. A pipe can be read only once, so its secret is taken from before.
+// readAccess returns the nodes' addresses and the secrets. A pipe can be read only once, so on a reload its secret is
+// copied from before.
 func (f *clusterFlags) readAccess(before peer.Access, logger *slog.Logger) (a peer.Access, err error) {
 	read := func(file string, known []byte, from func(string) ([]byte, error)) ([]byte, error) {
 		if info, err := os.Stat(file); before.Secret != nil && err == nil && !info.Mode().IsRegular() {
@@ -149,7 +150,8 @@ func addrOf(l net.Listener) net.Addr {
 	return l.Addr()
 }
 
-// nodeEngine is what the HTTP port asks on a node of a cluster.
+// nodeEngine is the engine that the HTTP server queries on a node of a cluster. Readiness and members come from the
+// node.
 type nodeEngine struct {
 	*broker.Engine
 	node *cluster.Node

@@ -43,7 +43,7 @@ func (a *app) addCompletion(c *cobra.Command) {
 	}
 }
 
-// completionOf is what a flag can be completed with.
+// completionOf returns the function that completes the values of a flag.
 func (a *app) completionOf(f *pflag.Flag) cobra.CompletionFunc {
 	switch f.Name {
 	case "topic":
@@ -76,7 +76,8 @@ func (a *app) completeName(list nameList) cobra.CompletionFunc {
 	}
 }
 
-// completeNames asks the broker. Without one there is nothing to complete, and nothing to say.
+// completeNames returns a completion function that fetches names from the broker. On any error it silently offers
+// nothing.
 func (a *app) completeNames(list nameList) cobra.CompletionFunc {
 	return func(c *cobra.Command, _ []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context()), completionPatience)

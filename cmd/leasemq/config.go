@@ -20,7 +20,7 @@ Variables override the file, and flags override both. A setting has the same nam
 log-level in the file, LEASEMQ_LOG_LEVEL in the environment, and --log-level as a flag.
 
 The file is the one given by --config, else by LEASEMQ_CONFIG, else
-` + usualConfig + " if it exists.",
+` + defaultConfigFile + " if it exists.",
 		Args: onlyCommands, RunE: needsSubcommand,
 	}
 	c.AddCommand(a.configCheckCommand(), a.configShowCommand(), a.configExampleCommand())

@@ -11,8 +11,8 @@ import (
 	"github.com/leasemq/leasemq/internal/settings"
 )
 
-// possible is what a setting can be, where its unit does not say it.
-var possible = map[string]string{
+// allowedValues describes the values of those settings for which the unit says too little.
+var allowedValues = map[string]string{
 	"node":                "up to 63 letters, digits, '.', '_' and '-'",
 	"cluster":             "a list of NAME=HOST:PORT",
 	"segment-size":        "64KiB to 4GiB, in steps of 64KiB",
@@ -20,19 +20,19 @@ var possible = map[string]string{
 	"limit":               "see [Limits](#limits)",
 }
 
-// ofUnit is what a setting of a unit can be.
-var ofUnit = map[string]string{
+// allowedByUnit describes the values of a setting by its unit.
+var allowedByUnit = map[string]string{
 	"duration": "0 or more, as 90s, 2h30m or 7d", "SIZE": "0 or more, as 64MiB or 20GB", "PERCENT": "0 to 100", "DIR": "a directory", "FILE": "a file",
 	"int": "a whole number", "float64": "a number", "string": "a text", "strings": "a list",
 }
 
-// possibleOf says what a setting can be.
-func possibleOf(f *pflag.Flag) string {
+// allowedValuesOf describes the values that a setting accepts.
+func allowedValuesOf(f *pflag.Flag) string {
 	unit := settings.UnitOf(f)
-	return cmp.Or(possible[f.Name], ofUnit[unit], strings.ReplaceAll(unit, "|", ", "))
+	return cmp.Or(allowedValues[f.Name], allowedByUnit[unit], strings.ReplaceAll(unit, "|", ", "))
 }
 
-// samples are values for settings without a default that could be written.
+// samples are example values for settings whose default cannot serve as one.
 var samples = map[string]string{
 	"tls-listen": "127.0.0.1:7651", "tls-cert": "/etc/leasemq/broker.crt", "tls-key": "/etc/leasemq/broker.key", "tls-client-ca": "/etc/leasemq/ca.crt",
 	"node": "a", "cluster": "[a=10.0.0.1:7660, b=10.0.0.2:7660, c=10.0.0.3:7660]",
@@ -41,7 +41,7 @@ var samples = map[string]string{
 	"data":                "/var/lib/leasemq", "retention-size": "100GB", "retention-hard-size": "200GB", "http": "127.0.0.1:7652", "profile": "127.0.0.1:7653",
 }
 
-// sampleOf is a value that a setting can have: its default, if that is one.
+// sampleOf returns an example value for a setting: its entry in samples, else its default, else a value of its unit.
 func sampleOf(f *pflag.Flag) string {
 	byUnit := map[string]string{"duration": "1h", "SIZE": "1GB", "HOST:PORT": "127.0.0.1:7654", "FILE": "/etc/leasemq/" + f.Name, "true|false": "false"}
 	return cmp.Or(samples[f.Name], settings.DefaultValueOf(f), byUnit[settings.UnitOf(f)], `""`)
@@ -59,19 +59,19 @@ func eachSetting(visit func(*pflag.Flag)) {
 	})
 }
 
-const exampleHead = `# Settings of 'leasemq broker'. The broker reads ` + usualConfig + `, or the file given by --config
+const exampleHead = `# Settings of 'leasemq broker'. The broker reads ` + defaultConfigFile + `, or the file given by --config
 # or LEASEMQ_CONFIG. Flags, and variables such as LEASEMQ_LOG_LEVEL, override the file. To change a setting, remove
 # the # in front of it. 'leasemq config check' finds mistakes, and 'leasemq config show' prints the effective settings.
 # Settings marked "SIGHUP" change when the running broker receives that signal. The others change at the next start.
 `
 
-// exampleConfig is a configuration file with every setting.
+// exampleConfig returns a configuration file that has every setting, commented out.
 func exampleConfig() string {
 	var b strings.Builder
 	b.WriteString(exampleHead)
 	eachSetting(func(f *pflag.Flag) {
 		b.WriteByte('\n')
-		about := settings.PurposeOf(f) + ". Possible: " + possibleOf(f)
+		about := settings.PurposeOf(f) + ". Possible: " + allowedValuesOf(f)
 		if f.Name == "limit" {
 			about = "limits on the broker's resources; see docs/reference/limits.md"
 		} else if usual := settings.DefaultOf(f); usual != "" {
@@ -97,7 +97,7 @@ func exampleConfig() string {
 	return b.String()
 }
 
-// writeComment writes words in lines of up to 118 bytes.
+// writeComment writes text as a YAML comment, wrapped at 118 bytes.
 func writeComment(b *strings.Builder, text string) {
 	line := "#"
 	for _, word := range strings.Fields(text) {

@@ -16,15 +16,15 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// deleteAliases are other names of a command that deletes.
+// deleteAliases are the aliases of every delete command.
 var deleteAliases = []string{"rm", "remove", "del"}
 
-// countPatience bounds how long it is counted what a deletion would take.
+// countPatience bounds the time spent counting what a deletion would lose.
 const countPatience = 2 * time.Second
 
 var errNothingDone = errors.New("nothing was done")
 
-// isTerminal tells whether somebody may be reading what is written to w, or typing what is read from it.
+// isTerminal reports whether the reader or writer w is a terminal.
 func isTerminal(w any) bool {
 	f, ok := w.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
@@ -33,8 +33,9 @@ func isTerminal(w any) bool {
 const askHelp = `At a terminal, the command asks for confirmation if messages would be lost. --yes skips the
 question, and scripts are never asked.`
 
-// afterQuestion is asks for a command that takes messages away. lost says which; nothing: there is no question.
-func (a *app) afterQuestion(
+// withConfirmation is like asks, for a destructive command, and adds --yes to c. At a terminal it first calls lost,
+// which describes what would be lost, and asks for confirmation unless the description is empty.
+func (a *app) withConfirmation(
 	c *cobra.Command, kind string, lost func(ctx context.Context, c *client.Client, name string) (string, error),
 	f func(ctx context.Context, c *client.Client, name string) error,
 ) func(*cobra.Command, []string) error {
@@ -47,7 +48,7 @@ func (a *app) afterQuestion(
 			counting, cancel := context.WithTimeout(ctx, countPatience)
 			defer cancel()
 			what, err := lost(counting, c, name)
-			// Of what is missing the deletion itself will tell.
+			// The deletion itself reports a missing topic or group.
 			missing := errors.Is(err, client.ErrTopicNotFound) || errors.Is(err, client.ErrGroupNotFound)
 			if err != nil && !missing {
 				what = fmt.Sprintf("What would be lost could not be counted (%s).", inWords(err))
@@ -64,7 +65,7 @@ func (a *app) afterQuestion(
 	})
 }
 
-// confirm asks at the terminal whether to go on.
+// confirm asks a yes/no question at the terminal. It returns errNothingDone unless the answer is yes.
 func (a *app) confirm(ctx context.Context, question string) error {
 	fmt.Fprintf(a.stderr, "%s? [y/N] ", question)
 	typed := make(chan string, 1)
@@ -84,7 +85,8 @@ func (a *app) confirm(ctx context.Context, question string) error {
 	}
 }
 
-// lostOfTopic says which messages of a topic are there, and which groups still need some.
+// lostOfTopic describes the messages of a topic and the groups that still need them. It returns "" if nothing would be
+// lost.
 func lostOfTopic(ctx context.Context, c *client.Client, topic string) (string, error) {
 	rows, err := c.Backlog(ctx, client.BacklogFilter{Topic: topic})
 	if err != nil {
@@ -103,7 +105,7 @@ func lostOfTopic(ctx context.Context, c *client.Client, topic string) (string, e
 	var needed []string
 	hidden := 0
 	for i := range rows {
-		delayed, hidden = rows[i].Delayed, rows[i].HiddenGroups // of the topic: the same in each row
+		delayed, hidden = rows[i].Delayed, rows[i].HiddenGroups // the same in every row of the topic
 		if rows[i].Open > 0 {
 			needed = append(needed, fmt.Sprintf("%s (%s)", rows[i].Group, openOf(rows[i])))
 		}
@@ -124,7 +126,7 @@ func lostOfTopic(ctx context.Context, c *client.Client, topic string) (string, e
 	return text + ".", nil
 }
 
-// lostOfGroup says how many messages a group has not settled.
+// lostOfGroup describes the open messages of a group. It returns "" if there are none.
 func lostOfGroup(ctx context.Context, c *client.Client, group string) (string, error) {
 	rows, err := c.Backlog(ctx, client.BacklogFilter{Group: group})
 	if err != nil {
@@ -148,7 +150,7 @@ func lostOfGroup(ctx context.Context, c *client.Client, group string) (string, e
 	return fmt.Sprintf("%s has not finished %s %s of %s.", group, openOf(sum), noun, counted(topics, "topic")), nil
 }
 
-// openOf is how many messages a group has not settled, in words.
+// openOf formats the number of open messages, with "up to" if it is an upper bound.
 func openOf(x client.Backlog) string {
 	if x.Filtered {
 		return fmt.Sprintf("up to %d", x.Open)

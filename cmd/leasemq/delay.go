@@ -15,7 +15,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// delayFlags say when a message becomes visible, and for how long it is invisible to others then.
+// delayFlags are the flags that set a message's due time, its deadline for starting, and the length of its lease.
 type delayFlags struct {
 	delay       time.Duration
 	at          time.Time
@@ -26,7 +26,7 @@ type delayFlags struct {
 
 const atHelp = "`TIME` at which to deliver: " + momentHelp
 
-// longPast is how old a time must be for a word about it: a script may have taken it a moment ago.
+// longPast is how far in the past --at must be to cause a warning. A script may have read the clock a moment ago.
 const longPast = time.Minute
 
 func (f *delayFlags) add(c *cobra.Command) {
@@ -57,7 +57,7 @@ func (f *delayFlags) addDelay(c *cobra.Command, usage string) {
 	c.Flags().Lookup("delay").DefValue = ""
 }
 
-// delayTime is a duration that a message may be delayed for.
+// delayTime is a flag that takes a delay of at most client.MaxDelay.
 type delayTime duration
 
 func (d *delayTime) Type() string   { return (*duration)(d).Type() }
@@ -71,7 +71,8 @@ func (d *delayTime) Set(s string) error {
 	return err
 }
 
-// addAt adds a flag that must be a time when it is there: with an empty one, of a variable that a script has not set, messages would be visible at once.
+// addAt adds --at. It rejects an empty value, such as an unset variable in a script, which would make the messages
+// ready at once.
 func (f *delayFlags) addAt(c *cobra.Command) {
 	c.Flags().Func("at", atHelp, func(s string) (err error) {
 		now := time.Now()
@@ -85,16 +86,16 @@ func (f *delayFlags) addAt(c *cobra.Command) {
 		if now.Sub(f.at) > longPast {
 			fmt.Fprintf(c.ErrOrStderr(), "leasemq: --at %s is %s, which is past: the message is ready at once\n",
 				s, understood)
-		} else if !strings.Contains(s, "-") && strings.Contains(s, ":") { // no day was named
+		} else if !strings.Contains(s, "-") && strings.Contains(s, ":") { // a time of day without a date
 			fmt.Fprintf(c.ErrOrStderr(), "leasemq: --at %s is %s\n", s, understood)
 		}
 		return nil
 	})
 }
 
-// of sets what m says of it, where the flags name something.
-func (f *delayFlags) of(m *client.Message) {
-	if m.Delay == 0 && m.DelayLevel == 0 && m.DeliverAt.IsZero() { // else the input does
+// applyTo sets the timing of m from the flags. A delay or lease length that m already has overrides them.
+func (f *delayFlags) applyTo(m *client.Message) {
+	if m.Delay == 0 && m.DelayLevel == 0 && m.DeliverAt.IsZero() { // the input sets no delay
 		m.Delay, m.DelayLevel, m.DeliverAt = f.delay, f.level, f.at
 	}
 	m.StartWithin = f.startWithin
@@ -128,12 +129,12 @@ func (a *app) delayStats() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.print(figures(stats, "delay_"), func(w io.Writer) { printFigures(w, stats, "delay_") })
+			return a.print(statsByName(stats, "delay_"), func(w io.Writer) { printStats(w, stats, "delay_") })
 		}),
 	}
 }
 
-// delayedRow is one pending message as delay list prints it.
+// delayedRow is one delayed message as "delay list" prints it.
 type delayedRow struct {
 	ID       string    `json:"id"` // for recall and reschedule
 	Topic    string    `json:"topic"`
@@ -144,7 +145,7 @@ type delayedRow struct {
 	Bytes    int       `json:"bytes"`
 	Key      string    `json:"key,omitempty"`
 
-	KeyBase64 []byte `json:"key_base64,omitempty"` // of a key that is no UTF-8
+	KeyBase64 []byte `json:"key_base64,omitempty"` // replaces Key if that is not UTF-8
 }
 
 func (a *app) delayList() *cobra.Command {
@@ -195,7 +196,7 @@ func (a *app) delayList() *cobra.Command {
 	return c
 }
 
-// recalledRow is what became of one message of delay recall.
+// recalledRow is the result of "delay recall" for one message.
 type recalledRow struct {
 	ID     string     `json:"id"`
 	Done   string     `json:"done"` // recalled, delivered, not pending, not found, failed
@@ -289,7 +290,7 @@ func (a *app) delayReschedule() *cobra.Command {
 				return usageError{err}
 			}
 			var m client.Message
-			f.of(&m)
+			f.applyTo(&m)
 			r, err := c.Reschedule(ctx, topic, id, m.Delay, m.DeliverAt)
 			if err != nil {
 				return err

@@ -62,11 +62,11 @@ The exit code is 1 if a result violates a guarantee.`,
 	return c
 }
 
-// errBrokenPromise is the error of a demo whose figures are not as they must be.
-var errBrokenPromise = errors.New("the broker violated a guarantee: see the marked results")
+// errGuaranteeViolated is the error of a demo whose results violate a guarantee.
+var errGuaranteeViolated = errors.New("the broker violated a guarantee: see the marked results")
 
-// play runs an act in a directory of its own, with a voice for what happens on the way, and then shows the act's
-// report. What is measured does not wait for whoever listens.
+// play runs an act in a temporary directory and then shows its report. The act narrates through say, which never
+// blocks, so that a slow reader cannot distort the measurements.
 func (a *app) play(act func(dir string, say func(string)) (show func() error, err error)) (err error) {
 	dir, err := os.MkdirTemp("", "leasemq-demo-")
 	if err != nil {
@@ -82,7 +82,7 @@ func (a *app) play(act func(dir string, say func(string)) (show func() error, er
 		return err
 	})
 	show, err := act(dir, func(line string) { fmt.Fprintln(said, line) })
-	said.Rest(math.MaxInt64) // the report comes behind
+	said.Rest(math.MaxInt64) // finish the narration before the report
 	if err != nil {
 		return err
 	}
@@ -102,18 +102,18 @@ func (a *app) runCrashAct(ctx context.Context, traffic time.Duration, brokerArgs
 	})
 }
 
-// showAct writes a report, and returns an error if it has figures that must not be.
+// showAct prints a report, and returns errGuaranteeViolated if broken is set.
 func (a *app) showAct(report any, broken bool, table func(io.Writer)) error {
 	if err := a.print(report, table); err != nil {
 		return err
 	}
 	if broken {
-		return errBrokenPromise
+		return errGuaranteeViolated
 	}
 	return nil
 }
 
-// Sessions of the demo are short, so that it is; see the realtime preset.
+// The demo uses short session times so that it finishes quickly; see the realtime preset.
 const (
 	demoHeartbeat  = time.Second
 	demoTimeout    = 3 * time.Second

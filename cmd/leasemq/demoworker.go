@@ -8,7 +8,7 @@ import (
 	"github.com/leasemq/leasemq/bench"
 )
 
-// demoWorkerCommand is a worker process of the demo. It is hidden: nobody but the demo and tests start it.
+// demoWorkerCommand returns the hidden command that the demo and tests run as a worker process.
 func (a *app) demoWorkerCommand() *cobra.Command {
 	var o bench.WorkerOptions
 	c := &cobra.Command{

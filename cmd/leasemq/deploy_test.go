@@ -232,7 +232,7 @@ func unitValues(t *testing.T, key string) (values []string) {
 // runUnitCommand runs a leasemq command of the systemd unit with another configuration file.
 func runUnitCommand(t *testing.T, line, config string) result {
 	t.Helper()
-	args, ok := strings.CutPrefix(strings.ReplaceAll(line, usualConfig, writeConfig(t, config)), "/usr/bin/leasemq ")
+	args, ok := strings.CutPrefix(strings.ReplaceAll(line, defaultConfigFile, writeConfig(t, config)), "/usr/bin/leasemq ")
 	if !ok {
 		t.Fatalf("%q does not run leasemq", line)
 	}

@@ -19,18 +19,18 @@ import (
 )
 
 const (
-	// startPatience is how long a broker that was just started may take until it listens: the first start on a
-	// directory probes the disk.
+	// startPatience is how long a command waits for a starting broker to listen. The first start in a data directory is
+	// slow, because it probes the disk.
 	startPatience = 5 * time.Second
 	redialEvery   = 100 * time.Millisecond
 )
 
-// dial connects, and asks for a password where one is needed.
+// dial connects to the broker. If a password is missing, it asks for one at the terminal and connects again.
 func (a *app) dial(ctx context.Context) (*client.Client, error) {
 	c, err := a.dialOnce(ctx)
 	if errors.Is(err, errNoPassword) {
 		if typed, failed := a.askPassword(ctx, "Password of "+a.userName()+": "); failed == nil {
-			a.typed = typed
+			a.typedPassword = typed
 			return a.dialOnce(ctx)
 		} else if !errors.Is(failed, errNoPassword) {
 			return nil, failed
@@ -39,8 +39,8 @@ func (a *app) dial(ctx context.Context) (*client.Client, error) {
 	return c, err
 }
 
-// dialOnce connects. While nobody listens it tries again for a moment, so that a script may start a broker and use it
-// in the next line.
+// dialOnce connects without asking for a password. It retries for up to startPatience while the broker seems to be
+// starting, so that a script can start a broker and use it in the next line.
 func (a *app) dialOnce(ctx context.Context) (*client.Client, error) {
 	secured, err := a.tls()
 	if err != nil {
@@ -49,13 +49,12 @@ func (a *app) dialOnce(ctx context.Context) (*client.Client, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	for began, told := time.Now(), !isTerminal(a.stderr); ; {
-		c, err := client.Dial(ctx, string(a.addr), a.clientOptions(secured, a.whoAsks()))
+		c, err := client.Dial(ctx, string(a.addr), a.clientOptions(secured, a.clientInfo()))
 		if err == nil {
 			return c, nil
 		}
-		// A broker that starts tries for a moment whether it can listen: whoever meets that is reset. One that stops says
-		// so, or closes the connection if it is one of TLS.
-		// A node of a cluster says INTERNAL instead.
+		// A starting broker briefly opens its port as a test, which resets connections. A stopping broker returns
+		// ErrDraining, or closes a TLS connection. A node of a cluster returns INTERNAL instead.
 		status, refused := errors.AsType[*client.StatusError](err)
 		mayStart := errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ECONNRESET) ||
 			errors.Is(err, client.ErrDraining) || errors.Is(err, io.EOF) || refused && status.Status == protocol.Internal
@@ -74,7 +73,7 @@ func (a *app) dialOnce(ctx context.Context) (*client.Client, error) {
 	}
 }
 
-// clientOptions are those of each client of a command.
+// clientOptions returns the options for every client that a command creates.
 func (a *app) clientOptions(secured *tls.Config, info string) client.Options {
 	logger := cmp.Or(a.clientLog, slog.New(slog.DiscardHandler))
 	return client.Options{
@@ -83,14 +82,14 @@ func (a *app) clientOptions(secured *tls.Config, info string) client.Options {
 	}
 }
 
-// noBroker says why there is no connection, and how to start a broker that is missing.
+// noBroker turns the error of a failed connection into one that names the likely cause and the remedy.
 func (a *app) noBroker(err error) error {
 	if strings.Contains(string(a.addr), ",") && noNodeAnswered(err) {
 		return fmt.Errorf("no node at %s has answered: %w. %s", a.addr, err, needsMajority)
 	}
 	if errors.Is(err, syscall.ECONNREFUSED) {
 		listen := string(a.addr)
-		if strings.HasPrefix(listen, ":") { // which is this machine for a client, and all the world for a broker
+		if strings.HasPrefix(listen, ":") { // as --listen, this would open all interfaces
 			listen = defaultHost + listen
 		}
 		return fmt.Errorf("there is no broker at %s: %w. To start one there: leasemq broker --listen %s", a.addr, syscall.ECONNREFUSED, listen)
@@ -121,7 +120,7 @@ func (a *app) noBroker(err error) error {
 
 const needsMajority = "A cluster answers only while most of its nodes run and reach each other; their logs say what is missing"
 
-// noNodeAnswered reports whether err is made of the errors of all addresses, and not of one broker's refusal.
+// noNodeAnswered reports whether a dial error is neither a broker's refusal nor a TLS failure.
 func noNodeAnswered(err error) bool {
 	_, refused := errors.AsType[*client.StatusError](err)
 	_, insecure := errors.AsType[*client.TLSError](err)

@@ -26,11 +26,12 @@ affected.`,
 
 // jobState holds what differs between the commands for dead letters, for retrying jobs and for open jobs.
 type jobState struct {
-	noun    string // for one job
-	gone    string // what a job is that has left the state
-	command string // that has the subcommand list
+	noun    string // the word for one job in this state
+	gone    string // describes jobs that have left the state
+	command string // the parent of the "list" subcommand
 	list    summary.List
-	// aged is the help of the age filters. Its placeholder is older for --older-than, and "less" for --newer-than.
+	// aged is the help of the age filters. Its %s is filled with older for --older-than, and with "less" for
+	// --newer-than.
 	aged, older string
 }
 
@@ -47,7 +48,7 @@ func (s *jobState) matching(n uint64, group string) string {
 	return fmt.Sprintf("%s of %s match", counted(n, s.noun), group)
 }
 
-// deadFlags say which dead letters or retrying jobs are meant.
+// deadFlags are the flags that select dead letters or retrying jobs.
 type deadFlags struct {
 	group        string
 	topic        string
@@ -57,10 +58,10 @@ type deadFlags struct {
 	id           string
 	older, newer time.Duration
 
-	narrowed bool // one of the filters is there
+	narrowed bool // at least one filter was given; set by check
 }
 
-// deadFilters are the flags that leave dead letters out.
+// deadFilters are the names of the flags that narrow the selection.
 var deadFilters = []string{"topic", "error", "kind", "key", "id", "older-than", "newer-than"}
 
 func (f *deadFlags) addFilters(c *cobra.Command, of *jobState) {
@@ -74,7 +75,7 @@ func (f *deadFlags) addFilters(c *cobra.Command, of *jobState) {
 	durationVar(flags, &f.newer, "newer-than", 0, "select "+fmt.Sprintf(of.aged, "less"))
 }
 
-// check refuses filters without a value, as a script has them from a variable that it has not set: all would be meant.
+// check sets f.narrowed and rejects empty filters. An unset variable in a script would otherwise select every job.
 func (f *deadFlags) check(c *cobra.Command) error {
 	for _, name := range deadFilters {
 		flag := c.Flags().Lookup(name)
@@ -89,7 +90,7 @@ func (f *deadFlags) check(c *cobra.Command) error {
 	return nil
 }
 
-// query is what the flags say. Answers may take as long as --timeout says, each of them.
+// deadQuery converts the flags to a query. --timeout applies to each answer separately.
 func (a *app) deadQuery(f *deadFlags) (q client.DeadQuery, err error) {
 	q = client.DeadQuery{Topic: f.topic, Error: f.text, Kind: client.ErrorKind(f.kind), Key: f.key, AnswerWithin: a.timeout}
 	now := time.Now()
@@ -105,7 +106,7 @@ func (a *app) deadQuery(f *deadFlags) (q client.DeadQuery, err error) {
 	return q, err
 }
 
-// parseMessageName reads the id of a message, or the name that it had while it was delayed.
+// parseMessageName parses a message ID or a delayed ID, and returns the message ID.
 func parseMessageName(s string) (client.MessageID, error) {
 	id, err := client.ParseMessageID(s)
 	if err == nil {
@@ -117,10 +118,10 @@ func parseMessageName(s string) (client.MessageID, error) {
 	return id, usageError{err}
 }
 
-// escaped is a text of users for a line at a terminal: what would move the cursor or change colours is shown as \x1b.
+// escaped makes user-supplied text safe for one line of a terminal, by escaping control characters as in \x1b.
 func escaped(s string) string { return plaintext.Escape(s) }
 
-// shownMoment is a moment as a table has it.
+// shownMoment formats a time for a table. The zero time is "-".
 func shownMoment(t time.Time) string {
 	if t.IsZero() {
 		return "-"

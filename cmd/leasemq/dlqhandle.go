@@ -104,11 +104,11 @@ func (f *handleFlags) checkRate(c *cobra.Command) error {
 	return nil
 }
 
-// handledLine is what became of the jobs that matched.
+// handledLine is the JSON result of a jobAction.
 type handledLine struct {
 	Matched uint64 `json:"matched"`
 	Done    uint64 `json:"done"`
-	Gone    uint64 `json:"gone"`   // had left their state when their turn came
+	Gone    uint64 `json:"gone"`   // left their state before they were processed
 	Failed  uint64 `json:"failed"` // could not be sent to another topic
 }
 
@@ -126,7 +126,7 @@ func (a *app) handleDead(ctx context.Context, c *client.Client, action jobAction
 		begun = err == nil
 		return err
 	}
-	o.Progress = a.tellDead(action)
+	o.Progress = a.actionProgress(action)
 	r, err := action.call(c, ctx, f.group, q, o)
 	if err == nil && r.Matched == 0 && !o.DryRun {
 		err = a.checkBound(ctx, c, f.group, action.of)
@@ -155,7 +155,8 @@ func (a *app) handleDead(ctx context.Context, c *client.Client, action jobAction
 	if err != nil && !missing && r.Done+r.Gone+r.Failed < r.Matched {
 		a.note("run the same command again to process the rest")
 	} else if r.Failed > 0 {
-		err = errors.New(inWords(err)) // what a topic does not take is no fault of the command line
+		// Drop the error's type, so that a topic's refusal does not count as a usage error.
+		err = errors.New(inWords(err))
 	}
 	return errors.Join(err, printErr)
 }
@@ -172,17 +173,18 @@ func (a *app) checkBound(ctx context.Context, c *client.Client, group string, of
 		group, of.noun)
 }
 
-// tellEvery is how often a person is told how far it is.
-const tellEvery = 10 * time.Second
+// progressInterval is how often a long-running command prints its progress.
+const progressInterval = 10 * time.Second
 
-// tellDead tells a person from time to time how many jobs are done.
-func (a *app) tellDead(action jobAction) func(client.DeadResult) {
+// actionProgress returns a callback that prints the number of processed jobs every progressInterval. It returns nil if
+// standard error is not a terminal.
+func (a *app) actionProgress(action jobAction) func(client.DeadResult) {
 	if !isTerminal(a.stderr) {
 		return nil
 	}
 	told := time.Now()
 	return func(r client.DeadResult) {
-		if time.Since(told) >= tellEvery {
+		if time.Since(told) >= progressInterval {
 			told = time.Now()
 			a.note("%s: %d of %d", action.done, r.Done, r.Matched)
 		}

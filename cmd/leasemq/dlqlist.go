@@ -25,10 +25,10 @@ type deadLine struct {
 	Queue         int        `json:"queue"`
 	Offset        uint64     `json:"offset"`
 	Key           string     `json:"key,omitempty"`
-	KeyBase64     []byte     `json:"key_base64,omitempty"` // of a key that is no UTF-8
+	KeyBase64     []byte     `json:"key_base64,omitempty"` // replaces Key if that is not UTF-8
 	BornAt        time.Time  `json:"born_at"`
 	DiedAt        *time.Time `json:"died_at,omitempty"`
-	FailedAt      *time.Time `json:"failed_at,omitempty"` // of a retrying job, like the next field
+	FailedAt      *time.Time `json:"failed_at,omitempty"` // only for a retrying job, like NextInS
 	NextInS       float64    `json:"next_in_s,omitempty"`
 	Bytes         int        `json:"bytes"`
 	Attempts      int        `json:"attempts"`
@@ -51,7 +51,7 @@ func deadLineOf(x *client.DeadLetter) deadLine {
 	return line
 }
 
-// utc is t for JSON; nil: it is not known.
+// utc returns t in UTC for JSON output, or nil for the zero time.
 func utc(t time.Time) *time.Time {
 	if t.IsZero() {
 		return nil
@@ -98,10 +98,10 @@ groups.`, of.noun),
 	return c
 }
 
-// mostRows is how many rows of a table are gathered, so that its columns are aligned, before they are written.
-const mostRows = 1000
+// maxAlignedRows is how many rows of a table are buffered and aligned together before they are written.
+const maxAlignedRows = 1000
 
-// listDead prints jobs as they come.
+// listDead prints dead letters or retrying jobs while they arrive from the broker, and then their count.
 func (a *app) listDead(
 	of *jobState, scope groupScope, letters iter.Seq2[inGroup[summary.Job], error], narrowed bool,
 ) error {
@@ -139,7 +139,7 @@ func (a *app) listDead(
 			_, err = fmt.Fprintf(table, "%s\t%s\t%d\t%s\n",
 				x.Topic, cmp.Or(escaped(x.Key), "-"), x.Attempts, errorOf(x.Error, x.End))
 		}
-		if n++; err == nil && n%mostRows == 0 {
+		if n++; err == nil && n%maxAlignedRows == 0 {
 			err = table.Flush()
 		}
 		if err != nil {
@@ -161,7 +161,7 @@ func (a *app) listDead(
 	return nil
 }
 
-// errorOf is the error of an attempt, or how it ended where there was no text.
+// errorOf formats the error text of an attempt, or how the attempt ended if there is no text.
 func errorOf(text string, end client.AttemptEnd) string { return plaintext.Error(text, end) }
 
 // kindLine is one kind of error of a group.
@@ -170,13 +170,13 @@ type kindLine struct {
 	Kind   string     `json:"kind"`
 	Count  uint64     `json:"count"`
 	Newest *time.Time `json:"newest,omitempty"`
-	Error  string     `json:"error,omitempty"` // an example: the newest
+	Error  string     `json:"error,omitempty"` // the newest error, as an example
 	End    string     `json:"end"`
 
 	// For retrying jobs, these are the times until the first and the last of their next attempts.
 	FirstInS float64 `json:"first_in_s,omitempty"`
 	LastInS  float64 `json:"last_in_s,omitempty"`
-	next     string  // the same for a table
+	next     string  // both times, formatted for a table
 }
 
 func kindLineOf(k *summary.Kind) kindLine {
@@ -186,8 +186,8 @@ func kindLineOf(k *summary.Kind) kindLine {
 	}
 }
 
-// mostKinds is how many kinds of errors are told apart.
-const mostKinds = 10_000
+// maxErrorKinds is the maximum number of kinds of error that are counted separately per group.
+const maxErrorKinds = 10_000
 
 func (a *app) listKinds(
 	of *jobState, scope groupScope, groups []string, letters func(group string) iter.Seq2[*summary.Job, error],
@@ -195,7 +195,7 @@ func (a *app) listKinds(
 	rows := []kindLine{}
 	var n, others uint64
 	for _, group := range groups {
-		kinds, count, err := summary.Kinds(letters(group), mostKinds, nil)
+		kinds, count, err := summary.Kinds(letters(group), maxErrorKinds, nil)
 		if scope.skips(err) {
 			continue
 		}

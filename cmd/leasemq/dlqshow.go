@@ -20,7 +20,7 @@ type attemptLine struct {
 	End      string    `json:"end"`
 	EndedAt  time.Time `json:"ended_at"`
 	RanS     float64   `json:"ran_s"`
-	Session  string    `json:"session"` // as a string: it may not fit a double
+	Session  string    `json:"session"` // a string, because it may not fit a float64
 	Consumer string    `json:"consumer,omitempty"`
 	Error    string    `json:"error,omitempty"`
 }
@@ -46,7 +46,7 @@ func attemptTable(w io.Writer, h *client.AttemptHistory) {
 	}
 }
 
-// ranFor is how long an attempt has run, as a table has it.
+// ranFor formats the duration of an attempt for a table.
 func ranFor(d time.Duration) string {
 	switch {
 	case d < time.Millisecond:
@@ -57,7 +57,7 @@ func ranFor(d time.Duration) string {
 	return shownTime(d)
 }
 
-// shownDead is a dead letter with all that is known of it, as JSON.
+// shownDead is the JSON output of "dlq show": a dead letter with its attempts and its message.
 type shownDead struct {
 	deadLine
 	History    []attemptLine `json:"history"`

@@ -8,11 +8,11 @@ import (
 	"github.com/leasemq/leasemq/internal/timetext"
 )
 
-// durationVar adds a flag that takes a duration as people write it.
+// durationVar adds a duration flag that also accepts forms such as 5min and 7d, and rejects negative values.
 func durationVar(flags *pflag.FlagSet, p *time.Duration, name string, value time.Duration, usage string) {
 	*p = value
 	if flags.Var((*duration)(p), name, usage); value == 0 {
-		flags.Lookup(name).DefValue = "" // the help is not to show it
+		flags.Lookup(name).DefValue = "" // hide the default in the help
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/leasemq/leasemq/internal/summary"
 )
 
-// foundLine is what became of a message, as JSON.
+// foundLine is the JSON output of "message show": a message and its state in each group.
 type foundLine struct {
 	ID     string     `json:"id"`
 	State  string     `json:"state"`
@@ -27,10 +27,10 @@ type foundLine struct {
 	Due    *time.Time `json:"due,omitempty"`
 	// DelayedID is for delay recall and delay reschedule.
 	DelayedID   string    `json:"delayed_id,omitempty"`
-	messageLine           // what was sent, as long as it is there
+	messageLine           // the content, if it can still be read
 	Groups      []jobLine `json:"groups"`
 
-	HiddenGroups int `json:"hidden_groups,omitempty"` // that read the topic, and that the user may not see
+	HiddenGroups int `json:"hidden_groups,omitempty"` // further readers that the user may not see
 }
 
 type jobLine struct {
@@ -43,12 +43,12 @@ type jobLine struct {
 	SessionLosses int     `json:"session_losses"`
 	SinceS        float64 `json:"since_s,omitempty"`
 	LeftS         float64 `json:"left_s,omitempty"`
-	Session       string  `json:"session,omitempty"` // as a string: it may not fit a double
+	Session       string  `json:"session,omitempty"` // a string, because it may not fit a float64
 	Consumer      string  `json:"consumer,omitempty"`
-	Pause         pauseMs `json:"pause_ms,omitempty"` // of the group
+	Pause         pauseMs `json:"pause_ms,omitempty"` // the group's pause
 	progressLine
 
-	History    []attemptLine `json:"history,omitempty"` // how attempts have ended, the newest first
+	History    []attemptLine `json:"history,omitempty"` // finished attempts, newest first
 	Checkpoint []byte        `json:"checkpoint_base64,omitempty"`
 }
 
@@ -132,7 +132,7 @@ and shows every message with that id.
 	return c
 }
 
-// findAt finds the message at a place.
+// findAt returns the status of the message at an offset of a queue.
 func findAt(ctx context.Context, c *client.Client, topic string, queue int, offset uint64) (*client.MessageStatus, error) {
 	found, err := c.Peek(ctx, topic, queue, offset, 1)
 	if err != nil {
@@ -205,7 +205,8 @@ func (a *app) showFound(ctx context.Context, c *client.Client, m *client.Message
 	})
 }
 
-// attemptsOf is how the attempts of a group have ended that has not settled the message; nil: there is nothing to tell.
+// attemptsOf returns a group's attempts at a message. It returns nil unless the job is open or dead and the broker can
+// report attempts.
 func attemptsOf(ctx context.Context, c *client.Client, m *client.MessageStatus, g *client.JobStatus) (*client.AttemptHistory, error) {
 	if g.State != client.JobWaiting && g.State != client.JobRunning && g.State != client.JobDead {
 		return nil, nil
@@ -217,7 +218,8 @@ func attemptsOf(ctx context.Context, c *client.Client, m *client.MessageStatus, 
 	return h, err
 }
 
-// storedOf reads a message that is visible; nil: it cannot be read any more.
+// storedOf reads a queued message from its queue, or else from a group's dead letters. It returns nil if the message is
+// not queued or cannot be read.
 func storedOf(ctx context.Context, c *client.Client, m *client.MessageStatus) *client.StoredMessage {
 	if m.State != client.MessageQueued {
 		return nil
@@ -283,7 +285,7 @@ func foundTable(
 	fmt.Fprintln(w)
 	for _, g := range m.Groups {
 		attempt, failures := fmt.Sprint(g.Attempt), fmt.Sprint(g.Failures)
-		if g.Ending != "" && g.State != client.JobDead && g.Attempt == 0 { // nothing more is kept of most
+		if g.Ending != "" && g.State != client.JobDead && g.Attempt == 0 { // most finished jobs have no stored counts
 			attempt, failures = "-", "-"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s", g.Group, stateOf(&g), attempt, failures,
@@ -298,5 +300,5 @@ func foundTable(
 	}
 }
 
-// shownTime is a time as a table has it.
+// shownTime formats a duration for a table.
 func shownTime(d time.Duration) string { return plaintext.Length(d) }

@@ -13,14 +13,14 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// A topic or group that is missing is made on first use, so that workers may start before senders. Since the name may
-// as well be mistyped, people are told.
+// A missing topic or group is created on first use, so that workers can start before senders. The command reports this,
+// because the name may be a typo.
 
 // firstUse describes a missing topic or group that the next request asks the broker to create.
 type firstUse struct {
 	name    string // such as "topic orders"
 	created string // what the broker does if it agrees
-	guess   string // which name may have been meant, or ""
+	guess   string // a suggestion for the intended name, or ""
 }
 
 // noteFirstUse reports the outcome of the request that was to create u. u is nil if nothing was missing.
@@ -36,7 +36,7 @@ func (a *app) noteFirstUse(u *firstUse, err error) {
 
 // newTopic describes a missing topic. group is the group that is to read it, or empty.
 func newTopic(ctx context.Context, c *client.Client, topic, group string) *firstUse {
-	names, _ := topicNames(ctx, c) // without them the note is shorter
+	names, _ := topicNames(ctx, c) // on an error, the note has no suggestion
 	guess := didYouMean(topic, names)
 	if group != "" && slices.Contains(names, group) {
 		guess = fmt.Sprintf("; %s is a topic: are --topic and --group swapped?", group)
@@ -70,5 +70,5 @@ func newGroup(ctx context.Context, c *client.Client, group, from string) *firstU
 
 func didYouMean(name string, known []string) string {
 	near, _ := nearest.Of(name, known)
-	return orRather(near)
+	return suggestionText(near)
 }

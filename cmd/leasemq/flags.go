@@ -23,7 +23,7 @@ func (c *choice) Type() string       { return c.word().Type() }
 func (c *choice) Set(s string) error { return c.word().Set(s) }
 func (c *choice) words() []string    { return c.from }
 
-// word is a choice whose value lies elsewhere.
+// word is like choice, but stores its value in the caller's variable.
 type word struct {
 	value *string
 	from  []string
@@ -42,7 +42,7 @@ func (w *word) Set(s string) error {
 	return nil
 }
 
-// percentage is a flag that takes a share of 0 to 100, with or without its sign.
+// percentage is a flag that takes a number from 0 to 100, with or without "%".
 type percentage int
 
 func (p *percentage) String() string { return strconv.Itoa(int(*p)) }

@@ -23,11 +23,11 @@ type groupRow struct {
 	Waiting  uint64  `json:"waiting"`
 	FailedS  float64 `json:"failed_per_s,omitempty"` // failed attempts, averaged over the last minute
 	*openWork
-	groupWay
+	groupMode
 }
 
-// groupWay is how a group works.
-type groupWay struct {
+// groupMode says whether a group is paused and whether its queues are assigned.
+type groupMode struct {
 	Pause    pauseMs `json:"pause_ms,omitempty"`
 	Assigned bool    `json:"assigned,omitempty"` // each queue belongs to one consumer
 }
@@ -43,7 +43,7 @@ func (a *app) groupCommand() *cobra.Command {
 	return c
 }
 
-// groupChange is create and update: both take the rules.
+// groupChange builds the commands "group create" and "group update", which take the same flags.
 func (a *app) groupChange(verb, done, short string, call func(*client.Client, context.Context, string, client.GroupRules) error) *cobra.Command {
 	c := &cobra.Command{Use: verb + " NAME", Short: short, Args: oneName("group")}
 	var existing ifNotExists
@@ -147,9 +147,9 @@ func (a *app) groupList() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			work, ways := summary.ByGroup(backlog), map[string]groupWay{}
+			work, modes := summary.ByGroup(backlog), map[string]groupMode{}
 			if known {
-				if ways, err = a.waysOf(ctx, c, groups, backlog); err != nil {
+				if modes, err = a.groupModes(ctx, c, groups, backlog); err != nil {
 					return err
 				}
 			}
@@ -159,7 +159,7 @@ func (a *app) groupList() *cobra.Command {
 			}
 			rows := make([]groupRow, 0, len(groups))
 			for _, g := range groups {
-				row := groupRow{Name: g.Name, ID: g.ID, Sessions: g.Sessions, Leased: g.Leased, Waiting: g.Waiting, groupWay: ways[g.Name]}
+				row := groupRow{Name: g.Name, ID: g.ID, Sessions: g.Sessions, Leased: g.Leased, Waiting: g.Waiting, groupMode: modes[g.Name]}
 				row.FailedS = failed[g.Name].PerSecond()
 				if known {
 					row.openWork = new(openWork)
@@ -174,13 +174,13 @@ func (a *app) groupList() *cobra.Command {
 				if known {
 					fmt.Fprint(w, "\tREADY\tOPEN\tDELAYED")
 				}
-				var late lateColumns
+				var optional optionalColumns
 				for _, r := range rows {
 					if known {
-						late.look(r.openWork)
+						optional.include(r.openWork)
 					}
 				}
-				late.head(w)
+				optional.writeHeader(w)
 				failing := slices.ContainsFunc(rows, func(r groupRow) bool { return r.FailedS > 0 })
 				if failing {
 					fmt.Fprint(w, "\tFAILED/S")
@@ -202,7 +202,7 @@ func (a *app) groupList() *cobra.Command {
 					fmt.Fprintf(w, "%s\t%d\t%d\t%d", r.Name, r.Sessions, r.Leased, retrying)
 					if known {
 						fmt.Fprintf(w, "\t%s\t%s\t%d", r.ready(), r.open(), r.Delayed)
-						late.row(w, r.openWork)
+						optional.writeRow(w, r.openWork)
 					}
 					if failing {
 						fmt.Fprintf(w, "\t%s", top.Rate(r.FailedS))
@@ -220,37 +220,38 @@ func (a *app) groupList() *cobra.Command {
 	}
 }
 
-// queues is a cell of a table with the headline QUEUES.
-func (g groupWay) queues() string {
+// queues formats the QUEUES column.
+func (g groupMode) queues() string {
 	if g.Assigned {
 		return "assigned"
 	}
 	return "shared"
 }
 
-// waysOf tells how groups work. The backlog says it of those that read a topic.
-func (a *app) waysOf(ctx context.Context, c *client.Client, groups []client.GroupSummary, backlog []client.Backlog) (map[string]groupWay, error) {
-	ways := map[string]groupWay{}
+// groupModes returns the mode of each group by name. It takes the modes from backlog, and asks the broker about the
+// groups that read no topic.
+func (a *app) groupModes(ctx context.Context, c *client.Client, groups []client.GroupSummary, backlog []client.Backlog) (map[string]groupMode, error) {
+	modes := map[string]groupMode{}
 	for i := range backlog {
-		ways[backlog[i].Group] = groupWay{pauseOf(backlog[i].Paused, backlog[i].PauseLeft), backlog[i].Assigned}
+		modes[backlog[i].Group] = groupMode{pauseOf(backlog[i].Paused, backlog[i].PauseLeft), backlog[i].Assigned}
 	}
 	for _, g := range groups {
-		if _, told := ways[g.Name]; told {
+		if _, told := modes[g.Name]; told {
 			continue
 		}
-		way, err := wayOfGroup(ctx, c, g.Name)
+		mode, err := fetchGroupMode(ctx, c, g.Name)
 		switch {
 		case errors.Is(err, client.ErrGroupNotFound): // deleted a moment ago
 		case errors.Is(err, context.DeadlineExceeded):
 			a.note("some groups may be paused or assigned: the broker did not report it within %v (--timeout)",
 				a.timeout)
-			return ways, nil
+			return modes, nil
 		case err != nil:
 			return nil, err
 		}
-		ways[g.Name] = way
+		modes[g.Name] = mode
 	}
-	return ways, nil
+	return modes, nil
 }
 
 func (a *app) groupDelete() *cobra.Command {
@@ -264,7 +265,7 @@ receives all stored messages again.
 ` + askHelp,
 		Args: oneName("group"),
 	}
-	c.RunE = a.afterQuestion(c, "group", lostOfGroup, func(ctx context.Context, c *client.Client, name string) error {
+	c.RunE = a.withConfirmation(c, "group", lostOfGroup, func(ctx context.Context, c *client.Client, name string) error {
 		if err := c.DeleteGroup(ctx, name); err != nil {
 			return err
 		}
@@ -275,7 +276,7 @@ receives all stored messages again.
 }
 
 type sessionRow struct {
-	Session    string `json:"session"` // as a string: it may not fit a double
+	Session    string `json:"session"` // a string, because it may not fit a float64
 	ConsumerID string `json:"consumer_id"`
 	ClientInfo string `json:"client_info"`
 	Leases     uint32 `json:"leases"`
@@ -292,11 +293,12 @@ type cursorRow struct {
 	Waiting uint64 `json:"waiting"`
 	Settled uint64 `json:"settled"`
 	Skipped uint64 `json:"skipped"`
-	Dropped uint64 `json:"dropped"` // removed by retention before they were settled
+	Dropped uint64 `json:"dropped"` // deleted by retention before they were done
 	Dead    uint64 `json:"dead,omitempty"`
 }
 
-// cursorOf is a cursor with its dead letters: what was given out and is nothing else.
+// cursorOf converts a cursor to a row. The number of dead letters is derived: it is the messages before Next that are
+// in no other state.
 func cursorOf(c *client.CursorInfo) cursorRow {
 	other := uint64(c.Leased) + uint64(c.Waiting) + c.Settled + c.Skipped + c.Dropped
 	return cursorRow{c.Topic, c.Queue, c.Next, c.End, uint64(c.Leased), uint64(c.Waiting), c.Settled, c.Skipped, c.Dropped, c.Next - min(other, c.Next)}
@@ -306,10 +308,10 @@ type groupShown struct {
 	Name            string       `json:"name"`
 	ID              uint32       `json:"id"`
 	Version         uint64       `json:"version"`
-	IdleMs          uint64       `json:"idle_ms"` // since it had a session
+	IdleMs          uint64       `json:"idle_ms"` // time since the group last had a session
 	Rules           *rulesShown  `json:"rules"`
 	Sessions        []sessionRow `json:"sessions"`
-	Topics          []topicWork  `json:"topics,omitempty"` // sums of the cursors, and what is ready and delayed
+	Topics          []topicWork  `json:"topics,omitempty"` // the backlog per topic
 	Cursors         []cursorRow  `json:"cursors"`
 	Dead            uint64       `json:"dead_letters"`
 	SessionsLeftOff uint32       `json:"sessions_left_off,omitempty"`
@@ -366,7 +368,7 @@ func showEnforced(ctx context.Context, c *client.Client, group string) (*client.
 	return info, nil
 }
 
-// stalledOf tells which consumers of a group are stalled, by session, and for how long.
+// stalledOf returns how long each stalled consumer of a group has been stalled, by session ID.
 func stalledOf(ctx context.Context, c *client.Client, group string) (map[uint64]time.Duration, error) {
 	counts, err := c.StalledConsumers(ctx)
 	if err != nil || counts[group] == 0 {
@@ -435,10 +437,11 @@ func (g *groupShown) text(w io.Writer) {
 	leftOff(w, g.CursorsLeftOff)
 }
 
-// manyForOneKey is from how many messages on that wait for a single key it looks like a mistake.
+// manyForOneKey is the number of messages blocked on a single order key that suggests a mistake.
 const manyForOneKey = 100
 
-// adviseOnKeys says when all that waits has one key: more workers do not help then.
+// adviseOnKeys prints a hint if a topic has no ready messages and many that are blocked on one order key. More workers
+// do not help in that case.
 func (g *groupShown) adviseOnKeys(w io.Writer) {
 	for i := range g.Topics {
 		if x := &g.Topics[i]; x.HeldKeys == 1 && x.ForKeys >= manyForOneKey && x.Ready == 0 {

@@ -12,7 +12,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// filterLine is what a changed filter meets.
+// filterLine is the result of changing a group's tag filter.
 type filterLine struct {
 	Group   string   `json:"group"`
 	Topic   string   `json:"topic"`
@@ -74,7 +74,8 @@ It reports how many tags it could not name.`,
 	return c
 }
 
-// checkTags finds a tag that is probably meant as a list or a pattern. A filter would pass the messages that were meant.
+// checkTags rejects a tag that looks like a list or a pattern. Filters match tags literally, so the group would skip
+// the intended messages.
 func checkTags(tags []string) error {
 	for _, tag := range tags {
 		if tag != strings.TrimSpace(tag) || strings.ContainsAny(tag, "*|") {

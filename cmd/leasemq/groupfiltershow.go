@@ -12,20 +12,20 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// How far the names of a filter's tags are looked for.
+// These constants limit the search for the names of a filter's tags.
 const (
 	tagActions  = 1000
 	tagQueues   = 32
 	tagMessages = 256 // at each end of a queue
 )
 
-// shownFilter is the filter that a group has.
+// shownFilter is a group's tag filter for a topic, with the tag names found so far.
 type shownFilter struct {
 	Group   string   `json:"group"`
 	Topic   string   `json:"topic"`
-	All     bool     `json:"all"` // every message
+	All     bool     `json:"all"` // there is no filter
 	Tags    []string `json:"tags"`
-	Unnamed int      `json:"unnamed"` // more tags, whose names were not found
+	Unnamed int      `json:"unnamed"` // the number of tags whose names were not found
 
 	tried map[string]bool
 }
@@ -56,7 +56,8 @@ func findFilter(ctx context.Context, c *client.Client, group, topic string) (*sh
 	return f, nil
 }
 
-// try adds those of some tags that the filter has.
+// try asks the broker which of the candidate tags are in the filter, adds them to f.Tags, and updates f.All and
+// f.Unnamed.
 func (f *shownFilter) try(ctx context.Context, c *client.Client, tags []string) error {
 	var untried []string
 	for _, tag := range tags {

@@ -12,11 +12,11 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// topicOffsets is how far an assigned group is with a topic, as JSON.
+// topicOffsets is the JSON form of an assigned group's progress in a topic.
 type topicOffsets struct {
 	Topic   string        `json:"topic"`
 	Queues  []queueOffset `json:"queues"`
-	Members []queueMember `json:"members"` // in the order in which they came
+	Members []queueMember `json:"members"` // in the order in which they joined
 }
 
 type queueOffset struct {
@@ -25,8 +25,8 @@ type queueOffset struct {
 	End       uint64 `json:"end"`
 	Lag       uint64 `json:"lag"`
 	Consumer  string `json:"consumer,omitempty"`
-	Session   string `json:"session,omitempty"` // as a string: it may not fit a double
-	MoveMs    int64  `json:"move_ms,omitempty"` // for how long the owner may keep it that is to give it up
+	Session   string `json:"session,omitempty"` // a string, because it may not fit a float64
+	MoveMs    int64  `json:"move_ms,omitempty"` // time left until the owner must release the queue
 }
 
 type queueMember struct {
@@ -70,7 +70,7 @@ func (a *app) groupOffsets() *cobra.Command {
 	return c
 }
 
-// offsetsOf asks for one topic of a group, or for all that it reads.
+// offsetsOf fetches an assigned group's offsets in a topic, or in all its topics if topic is empty.
 func offsetsOf(ctx context.Context, c *client.Client, group, topic string) ([]topicOffsets, error) {
 	info, err := c.ShowGroup(ctx, group)
 	if err != nil {

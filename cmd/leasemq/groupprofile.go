@@ -10,11 +10,11 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// profileFlag names the rules that a group gets where no flag does.
+// profileFlag is a flag that selects a named set of rules. The flags of single rules override it.
 type profileFlag struct {
 	find    func(name string) (*protocol.Profile, error)
 	names   []string
-	profile *protocol.Profile // nil: none
+	profile *protocol.Profile // nil if the flag was not given
 }
 
 func newProfileFlag(flags *pflag.FlagSet) *profileFlag {
@@ -40,7 +40,7 @@ func newHeartbeatsFlag(flags *pflag.FlagSet) *profileFlag {
 	return f
 }
 
-// flagsOf is p as the flags that do the same.
+// flagsOf returns the command-line flags that are equivalent to p.
 func flagsOf(p *protocol.Profile) string {
 	var flags []string
 	rules := p.Rules.WithDefaults()
@@ -73,7 +73,7 @@ func (f *profileFlag) Set(name string) (err error) {
 	return err
 }
 
-// complete is r with the rules of the profile where r has none.
+// complete returns r with its unset rules filled in from the profile.
 func (f *profileFlag) complete(r client.GroupRules) client.GroupRules {
 	if f.profile == nil {
 		return r

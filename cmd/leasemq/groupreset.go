@@ -17,11 +17,12 @@ import (
 
 var errPosition = fmt.Errorf("%s, %s, an offset like 4711 or offset:4711, or %w", earliest, latest, errMoment)
 
-// position is a place in a topic, as a flag.
+// position is a flag that takes a position in a topic: earliest, latest, an offset or a time.
 type position struct {
 	typed string
 	at    client.Position
-	// For a group that begins. Earliest is a time long ago: a start of zero leaves it to the group's rules.
+	// start and time give the position as the start of a new group. "earliest" becomes a time long ago, because zero
+	// values would leave the start to the group's rules.
 	start client.Start
 	time  time.Time
 }
@@ -40,7 +41,7 @@ func (p *position) Set(s string) error {
 		p.at, p.time = client.Earliest(), time.UnixMilli(1)
 	case s == latest:
 		p.at, p.start = client.Latest(), client.StartLatest
-	case err == nil && (offset || n < uint64(timetext.FirstUnixTime.Unix())): // else it is a time
+	case err == nil && (offset || n < uint64(timetext.FirstUnixTime.Unix())): // a larger bare number is a Unix time
 		p.at = client.AtOffset(n)
 	case offset:
 		return errPosition
@@ -102,16 +103,16 @@ Times: ` + pastMomentHelp + ".",
 	return c
 }
 
-// resetLine is what a reset does, in all and on each queue.
+// resetLine is the effect of a reset, in total and per queue.
 type resetLine struct {
 	Group  string       `json:"group"`
 	To     string       `json:"to"`
 	DryRun bool         `json:"dry_run"`
 	Binds  string       `json:"binds,omitempty"` // the topic that the reset binds the group to
-	Again  uint64       `json:"again"`           // messages that the group has settled, passed or holds, and comes to again
-	Passed uint64       `json:"passed"`          // messages that it has not settled, and does not get
-	Leased uint64       `json:"leased"`          // leases that are void
-	Dead   uint64       `json:"dead"`            // dead letters that are forgotten
+	Again  uint64       `json:"again"`           // done, skipped or leased messages that are delivered again
+	Passed uint64       `json:"passed"`          // messages that are not done and are skipped
+	Leased uint64       `json:"leased"`          // leases that are revoked
+	Dead   uint64       `json:"dead"`            // dead letters that are dropped
 	Queues []resetQueue `json:"queues"`
 }
 
@@ -139,7 +140,7 @@ func resetLineOf(group string, f *resetFlags, list []client.ResetQueue) *resetLi
 	return r
 }
 
-// words is the sum in words.
+// words summarizes the totals in a sentence.
 func (r *resetLine) words() string {
 	text := fmt.Sprintf("%s to %s: %s again, %s skipped",
 		r.Group, r.To, countedAs(r.Again, "message comes", "messages come"), countedAs(r.Passed, "is", "are"))
@@ -160,7 +161,8 @@ func (a *app) resetGroup(ctx context.Context, c *client.Client, group string, f 
 		ctx, cancel := context.WithTimeout(ctx, a.timeout)
 		defer cancel()
 		list, err := c.ResetGroup(ctx, group, f.to.at, o)
-		if o.Topic == "" && errors.Is(err, client.ErrTopicNotFound) { // the list of its topics is empty for who may not see them
+		// A group that is hidden from the user seems to have no topics. Report the missing right instead.
+		if o.Topic == "" && errors.Is(err, client.ErrTopicNotFound) {
 			if _, hidden := c.ShowGroup(ctx, group); errors.Is(hidden, client.ErrNotAllowed) {
 				err = hidden
 			}

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// healthCommand is for what watches a broker and has no other program beside it, as in a container.
+// healthCommand returns the command for health probes that have no HTTP client, as in a container.
 func (a *app) healthCommand() *cobra.Command {
 	ready := false
 	c := &cobra.Command{
@@ -49,13 +49,14 @@ answer.`,
 	return c
 }
 
-// askHealth prints what is said at url, and fails if that is not "yes".
+// askHealth requests url and prints the answer. It returns an error unless the status is 200.
 func (a *app) askHealth(ctx context.Context, url string) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return err
 	}
-	// No proxy. The certificate is the broker's own, and has other names than the loopback; nothing secret is sent.
+	// This client uses no proxy. It skips verification because the broker's certificate need not name the loopback
+	// address, and the request contains no secret.
 	direct := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
 	answer, err := direct.Do(request)
 	if errors.Is(err, http.ErrSchemeMismatch) {

@@ -20,7 +20,8 @@ import (
 	"github.com/leasemq/leasemq/internal/secretfile"
 )
 
-// checkHTTP finds out what is wrong with --http before anything is made.
+// checkHTTP returns an error if --http is malformed, or if other machines can reach it without --http-tls or
+// --http-anywhere.
 func checkHTTP(ctx context.Context, f *brokerFlags) error {
 	if f.http == "" {
 		return nil
@@ -62,7 +63,7 @@ func checkHTTPHosts(f *brokerFlags) error {
 	return nil
 }
 
-// startHTTP answers at --http from here on. Without it there is no server: nil.
+// startHTTP starts the HTTP server at --http. It returns nil if that setting is empty.
 func startHTTP(ctx context.Context, f *brokerFlags, certificates *certificate.Store, page http.Handler, logger *slog.Logger) (*httpserver.Server, error) {
 	if f.http == "" {
 		return nil, nil
@@ -81,7 +82,7 @@ func startHTTP(ctx context.Context, f *brokerFlags, certificates *certificate.St
 	if f.httpTLS {
 		at, o.TLS = "https://"+listener.Addr().String(), certificates.WebConfig()
 	}
-	if f.httpAnywhere && !f.httpTLS { // passwords would be readable on their way
+	if f.httpAnywhere && !f.httpTLS { // no console, since passwords would travel in plain text
 		logger.Info("metrics at " + at + "/metrics")
 	} else {
 		logger.Info("console at " + at + ", metrics at " + at + "/metrics")
@@ -90,7 +91,7 @@ func startHTTP(ctx context.Context, f *brokerFlags, certificates *certificate.St
 	return httpserver.Start(o), nil
 }
 
-// readMetricsToken reads --metrics-token-file; empty: there is none.
+// readMetricsToken returns the token in --metrics-token-file, or "" if that setting is empty.
 func (f *brokerFlags) readMetricsToken(logger *slog.Logger) (string, error) {
 	if f.metricsToken == "" {
 		return "", nil
@@ -110,9 +111,9 @@ func readableByAll(file string) bool {
 	return err == nil && info.Mode().Perm()&0o007 != 0
 }
 
-// ownClient connects the console to the broker that this process runs, whatever ports that has.
+// ownClient connects the console to the broker in this process, without using any of the broker's ports.
 type ownClient struct {
-	connect atomic.Pointer[connectFunc] // nil: it does not listen yet
+	connect atomic.Pointer[connectFunc] // nil until the broker listens
 }
 
 // connectFunc connects on behalf of the browser at an address, or of the console itself if that is empty.
@@ -131,10 +132,11 @@ func (c *ownClient) dial(ctx context.Context, a console.Asker, login client.Logi
 	})
 }
 
-// watchedEngine is an engine that nobody asks or changes any more when it is closed.
+// watchedEngine is an engine that first stops reloads and detaches the HTTP server when it is closed, so that neither
+// uses the closed engine.
 type watchedEngine struct {
 	*broker.Engine
-	http          *httpserver.Server // nil: there is none
+	http          *httpserver.Server // nil without --http
 	stopReloading func()
 }
 

@@ -118,7 +118,8 @@ blocked messages. In JSON, -1 means no limit.`,
 	}
 }
 
-// noteHeldKeys says so if dead letters of a group hold their keys: no limit explains why those wait.
+// noteHeldKeys prints a hint if the group's dead letters block their order keys, which the listed limits do not
+// explain.
 func (a *app) noteHeldKeys(ctx context.Context, c *client.Client, group string) {
 	g, err := c.ShowGroup(ctx, group)
 	if err != nil || !g.Rules.Ordered || g.Rules.OnDead != client.OnDeadHold {
@@ -133,7 +134,7 @@ func (a *app) noteHeldKeys(ctx context.Context, c *client.Client, group string) 
 	}
 }
 
-// limitText is a limit as people read it.
+// limitText formats a key's limit for a table.
 func limitText(n int) string {
 	switch n {
 	case client.NoKeyLimit:

@@ -35,9 +35,9 @@ type leaseLine struct {
 	Topic         string  `json:"topic"`
 	Queue         int     `json:"queue"`
 	Offset        uint64  `json:"offset"`
-	Token         string  `json:"token"` // as a string, like the session: it may not fit a double
+	Token         string  `json:"token"` // a string, like Session: it may not fit a float64
 	Key           string  `json:"key,omitempty"`
-	KeyBase64     []byte  `json:"key_base64,omitempty"` // of a key that is no UTF-8
+	KeyBase64     []byte  `json:"key_base64,omitempty"` // replaces Key if that is not UTF-8
 	Consumer      string  `json:"consumer"`
 	Client        string  `json:"client"`
 	Session       string  `json:"session"`
@@ -54,13 +54,13 @@ type leaseLine struct {
 	progressLine
 }
 
-// progressLine is the newest note of who holds a message.
+// progressLine is the latest progress report of the consumer that holds a lease.
 type progressLine struct {
 	Progress  string  `json:"progress,omitempty"`
-	ProgressS float64 `json:"progress_s,omitempty"` // since it was made
+	ProgressS float64 `json:"progress_s,omitempty"` // the age of the report
 }
 
-// shownProgress is a note of progress as a table has it.
+// shownProgress formats a progress report and its age for a table.
 func shownProgress(note string, age time.Duration) string { return plaintext.Progress(note, age) }
 
 func leaseLineOf(x *client.Lease) leaseLine {
@@ -197,7 +197,7 @@ func (a *app) listLeases(ctx context.Context, c *client.Client, scope groupScope
 				escaped(x.ConsumerID), cmp.Or(escaped(x.ClientInfo), "-"), shownTime(x.Held), shownTime(x.Left), x.Renewals, x.Attempt,
 				shownProgress(x.Progress, x.ProgressAge), last)
 		}
-		if n++; err == nil && n%mostRows == 0 {
+		if n++; err == nil && n%maxAlignedRows == 0 {
 			err = table.Flush()
 		}
 		if err != nil {
@@ -226,13 +226,13 @@ func (a *app) listLeases(ctx context.Context, c *client.Client, scope groupScope
 	return nil
 }
 
-// heldFlags say which lease of a message is meant.
-type heldFlags struct {
+// leaseFlags are the flags that select which lease of a message a command changes.
+type leaseFlags struct {
 	group string
 	token uint64
 }
 
-func (f *heldFlags) add(c *cobra.Command) {
+func (f *leaseFlags) add(c *cobra.Command) {
 	c.Flags().StringVar(&f.group, "group", "", "group that holds the leases")
 	c.MarkFlagRequired("group")
 	c.Flags().Uint64Var(&f.token, "token", 0,
@@ -241,7 +241,7 @@ func (f *heldFlags) add(c *cobra.Command) {
 }
 
 func (a *app) leaseRelease() *cobra.Command {
-	var f heldFlags
+	var f leaseFlags
 	c := &cobra.Command{
 		Use:   "release --group G ID...",
 		Short: "End leases, so that other consumers get the messages",
@@ -261,7 +261,7 @@ The exit code is 1 if any of the messages was not leased.`,
 }
 
 func (a *app) leaseExtend() *cobra.Command {
-	var f heldFlags
+	var f leaseFlags
 	var by time.Duration
 	var beyond bool
 	c := &cobra.Command{
@@ -287,10 +287,10 @@ group's --max-invisible and --max-total limit the extension, unless you pass --b
 	return c
 }
 
-// changedLine is what became of one lease, as JSON.
+// changedLine is the JSON result of releasing or extending one lease.
 type changedLine struct {
 	ID       string  `json:"id"`
-	Done     string  `json:"done"` // released, extended, not leased, failed
+	Done     string  `json:"done"` // released, extended, not released or not extended
 	Consumer string  `json:"consumer,omitempty"`
 	Session  string  `json:"session,omitempty"`
 	SinceS   float64 `json:"since_s,omitempty"`
@@ -298,7 +298,8 @@ type changedLine struct {
 	Error    string  `json:"error,omitempty"`
 }
 
-// changeLeases changes the lease of each message, and prints what became of it.
+// changeLeases calls change for each message ID in args and prints the results. It continues after a message that is
+// missing, not leased or at its renewal limit, and stops at any other error.
 func (a *app) changeLeases(args []string, done string, change func(client.MessageID) (*client.ChangedLease, error)) error {
 	ids := make([]client.MessageID, len(args))
 	for i, arg := range args {

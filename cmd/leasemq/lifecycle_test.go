@@ -199,8 +199,8 @@ func TestFailedStoreEndsTheBroker(t *testing.T) {
 		if err := serve(stopping, s, f, logger); exitCode(err) != exitStoreFailed {
 			t.Errorf("while stopping, serve returned %v", err)
 		}
-		if err := stopInOrder(s, f, logger); exitCode(err) != exitStoreFailed { // serve takes this way only by chance
-			t.Errorf("stopInOrder returned %v", err)
+		if err := shutDownGracefully(s, f, logger); exitCode(err) != exitStoreFailed { // serve takes this way only by chance
+			t.Errorf("shutDownGracefully returned %v", err)
 		}
 	})
 }

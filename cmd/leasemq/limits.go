@@ -11,7 +11,7 @@ import (
 	"github.com/leasemq/leasemq/internal/settings"
 )
 
-// limitFlag is a flag that sets one limit of the broker, or several with commas between: NAME=COUNT.
+// limitFlag is a flag that sets limits of the broker. It takes NAME=COUNT pairs, separated by commas.
 type limitFlag struct{ limits broker.Limits }
 
 var _ settings.Section = (*limitFlag)(nil)
@@ -26,7 +26,7 @@ func (f *limitFlag) Named(name string) (value string, set bool) {
 	return countText(cmp.Or(n, usual)), n > 0
 }
 
-// countText is a number as parseSize reads it: 32M.
+// countText formats a count so that parseSize can read it, as in 32M.
 func countText(n int) string {
 	if n > 0 && n%(1<<20) == 0 {
 		return strconv.Itoa(n>>20) + "M"
@@ -57,7 +57,7 @@ func (f *limitFlag) Set(s string) error {
 		}
 		if err := f.limits.Set(name, int(n)); err != nil {
 			near, _ := nearest.Of(name, broker.LimitNames())
-			return fmt.Errorf("%w%s", err, orRather(near))
+			return fmt.Errorf("%w%s", err, suggestionText(near))
 		}
 	}
 	return nil

@@ -46,8 +46,9 @@ func (a *app) dataFlag(c *cobra.Command, data *string) {
 	a.dataFromConfig(c, data)
 }
 
-// couldNotLook gives an error of looking at a directory the exit code of a wrong command line.
-func couldNotLook(data string, err error) error {
+// inspectionError turns a failure to read a data directory into a usage error, so that the exit code is 2. Exit code 1
+// is for damage that was found.
+func inspectionError(data string, err error) error {
 	if err == nil || errors.Is(err, context.Canceled) {
 		return err
 	}
@@ -137,7 +138,7 @@ repair' moved aside, except for records that are still in the log.`,
 	return c
 }
 
-// filter reads the flags. Ago is counted from now.
+// filter converts the flags to a filter. Relative times count back from now.
 func (f *dumpFlags) filter(given *pflag.FlagSet, now time.Time) (*inspect.Filter, error) {
 	out := &inspect.Filter{
 		From: f.from, To: f.to, Topic: f.topic, UniqueKey: f.uniqueKey, Key: f.key, Group: f.group, Session: f.session,
@@ -208,7 +209,7 @@ func parseTime(s string, now time.Time) (time.Time, error) {
 	if s == "" {
 		return time.Time{}, nil
 	}
-	if s == "0" { // how long ago, not Unix time
+	if s == "0" { // a duration of zero, not a Unix time
 		return now, nil
 	}
 	t, err := parsePastMoment(s, now)
@@ -218,7 +219,7 @@ func parseTime(s string, now time.Time) (time.Time, error) {
 	return t, nil
 }
 
-// alignedLines is how many lines of a dump are aligned with each other: all of them would have to be kept until the end.
+// alignedLines is how many lines of a dump are aligned together. Aligning all lines would buffer the whole dump.
 const alignedLines = 200
 
 const lineTime = "2006-01-02T15:04:05.000Z"
@@ -254,7 +255,7 @@ func (a *app) dump(ctx context.Context, data string, f *inspect.Filter) error {
 		return flushErr
 	}
 	if err != nil {
-		return couldNotLook(data, err)
+		return inspectionError(data, err)
 	}
 	if ended && tail.Damage != nil {
 		d := tail.Damage
@@ -333,7 +334,7 @@ not be checked.`,
 		RunE: a.does(func(ctx context.Context, _ []string) error {
 			report, err := inspect.Verify(ctx, data)
 			if err != nil {
-				return couldNotLook(data, err)
+				return inspectionError(data, err)
 			}
 			if err := a.print(report, func(w io.Writer) { verifyText(w, report) }); err != nil {
 				return err
@@ -433,7 +434,7 @@ func (a *app) repair(ctx context.Context, data string, at uint64, yes bool) erro
 	}
 	plan, err := inspect.PlanRepair(ctx, data, at)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, inspect.ErrPosition) {
-		return couldNotLook(data, err)
+		return inspectionError(data, err)
 	}
 	if err != nil {
 		return err

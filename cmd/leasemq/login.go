@@ -17,7 +17,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// The environment that commands and programs log in with. There is no flag for a password: others see command lines.
+// Commands and programs log in with these environment variables. There is no flag for the password, because other
+// accounts can see command lines.
 const (
 	userEnv         = "LEASEMQ_USER"
 	passwordEnv     = "LEASEMQ_PASSWORD"
@@ -29,10 +30,11 @@ const passwordAdvice = "the command asks for the password at a terminal; " +
 
 var errNoPassword = errors.New("a password is needed, too")
 
-// userName is whom a command logs in as: what --user says, else the environment; empty: nobody.
+// userName returns the user from --user, else from the environment, else "".
 func (a *app) userName() string { return cmp.Or(a.user, a.env.Get(userEnv)) }
 
-// loginOver is how a connection logs in; nil: as the user whom its certificate names.
+// loginOver returns the log-in callback for a connection with the given TLS configuration. It returns nil if the client
+// certificate is to identify the user.
 func (a *app) loginOver(secured *tls.Config) client.Login {
 	if secured != nil && a.secure.cert != "" && a.userName() == "" {
 		return nil
@@ -40,15 +42,16 @@ func (a *app) loginOver(secured *tls.Config) client.Login {
 	return a.login
 }
 
-// login tells who asks, once the broker wants to know. The password of the environment is that of the user there.
+// login returns the credentials when the broker asks for them. A password from the environment is not used if --user
+// and LEASEMQ_USER name different users.
 func (a *app) login(context.Context) (user, password string, err error) {
 	user = a.userName()
 	other := a.user != "" && a.env.Get(userEnv) != "" && a.user != a.env.Get(userEnv)
 	switch password, path := a.env.Get(passwordEnv), a.env.Get(passwordFileEnv); {
 	case user == "":
 		return "", "", errors.New("choose a user with --user NAME or " + userEnv + "; " + passwordAdvice)
-	case a.typed != "":
-		return user, a.typed, nil
+	case a.typedPassword != "":
+		return user, a.typedPassword, nil
 	case password != "" && !other:
 		return user, password, nil
 	case path != "" && !other:
@@ -62,7 +65,8 @@ func (a *app) login(context.Context) (user, password string, err error) {
 	return user, "", fmt.Errorf("%w; %s", errNoPassword, passwordAdvice)
 }
 
-// readPassword reads a file, and warns of one that others can read; "-" is standard input.
+// readPassword reads a password from a file, or from standard input if path is "-". It warns once if other accounts can
+// read the file.
 func (a *app) readPassword(path string) (string, error) {
 	if path == "-" {
 		password, err := secretfile.FirstLine(a.stdin)
@@ -72,25 +76,25 @@ func (a *app) readPassword(path string) (string, error) {
 		return password, nil
 	}
 	password, exposed, err := secretfile.Read(path)
-	if exposed && !a.warned {
-		a.warned = true
+	if exposed && !a.warnedOfPasswordFile {
+		a.warnedOfPasswordFile = true
 		a.note("leasemq: other accounts can read the password in %s: chmod 600 %s", path, path)
 	}
 	return password, err
 }
 
-// askPassword asks at the terminal, which does not show what is typed.
+// askPassword reads a password at the terminal without echo. It returns errNoPassword if there is no terminal.
 func (a *app) askPassword(ctx context.Context, prompt string) (string, error) {
 	f, ok := a.stdin.(*os.File)
 	if !ok || !isTerminal(a.stdin) || !isTerminal(a.stderr) {
 		return "", errNoPassword
 	}
-	before, err := term.MakeRaw(int(f.Fd())) // before the question is there, since somebody may paste the answer
+	before, err := term.MakeRaw(int(f.Fd())) // disable echo before the prompt, in case of a quick paste
 	if err != nil {
 		return "", err
 	}
 	defer term.Restore(int(f.Fd()), before)
-	if a.terminal == nil { // one for all questions: it may have read ahead
+	if a.terminal == nil { // reused for all prompts, because it may have read ahead
 		a.terminal = term.NewTerminal(struct {
 			io.Reader
 			io.Writer
@@ -117,14 +121,14 @@ func (a *app) askPassword(ctx context.Context, prompt string) (string, error) {
 	}
 }
 
-// loginRefused explains why a broker with users lets nobody in; nil: that is not why err is there.
+// loginRefused explains an error that means a failed or missing log-in. It returns nil for any other error.
 func (a *app) loginRefused(err error) error {
 	refused, ok := errors.AsType[*client.StatusError](err)
 	if !ok {
 		return nil
 	}
 	switch {
-	case refused.Op == protocol.OpHello: // not for lack of a password: it serves nobody from here
+	case refused.Op == protocol.OpHello: // the broker refused the connection before any log-in
 		return nil
 	case errors.Is(err, client.ErrLoginFailed) && a.userName() != "":
 		return fmt.Errorf("the broker at %s does not let %s in: %w", a.addr, a.userName(), refusal{refused})
@@ -138,13 +142,13 @@ func (a *app) loginRefused(err error) error {
 	return nil
 }
 
-// refusal is a StatusError that says only what people need.
+// refusal is a StatusError whose text is only the broker's message, without the request and the status.
 type refusal struct{ *client.StatusError }
 
 func (r refusal) Error() string { return r.Message }
 func (r refusal) Unwrap() error { return r.StatusError }
 
-// notAllowed adds what to do to the error of a user who lacks a right.
+// notAllowed returns advice to append to an error about a missing right, or "" for any other error.
 func notAllowed(err error) string {
 	if refused, ok := errors.AsType[*client.StatusError](err); ok && strings.Contains(refused.Message, "lacks the right") {
 		return ". An administrator can grant it: leasemq user update --help"

@@ -1,6 +1,7 @@
-// Command leasemq is the broker and everything to work with it from a shell.
+// Command leasemq runs a broker, and lets operators and scripts use and administer it from a shell.
 //
-// One file a command. Here are flags and printing; what a command does lies in the package that it is about.
+// This package holds the flags, the help and the output of each command, mostly in one file per command. The work
+// itself is done by the package for the command's subject.
 package main
 
 import (
@@ -50,7 +51,7 @@ func main() {
 	signalled, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	ctx, cancel := context.WithCancelCause(context.Background())
 	context.AfterFunc(signalled, func() {
-		stop() // before the command reacts, so that a second signal from then on ends the process at once
+		stop() // first, so that a second signal ends the process at once
 		cancel(context.Cause(signalled))
 	})
 	a := &app{stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr, env: os.Environ(), notifyContext: signal.NotifyContext}
@@ -72,7 +73,7 @@ func (a *app) run(ctx context.Context, args []string) int {
 	return code
 }
 
-// explain says why a command ended with err, and returns the exit code.
+// explain prints the error of a command, if there is one, and returns the exit code.
 func (a *app) explain(ctx context.Context, command *cobra.Command, err error) int {
 	if err == nil {
 		return exitOK
@@ -83,27 +84,29 @@ func (a *app) explain(ctx context.Context, command *cobra.Command, err error) in
 	}
 	said := inWords(err)
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
-		if said = "interrupted: " + said; strings.HasSuffix(said, context.Canceled.Error()) { // and only says what was under way
+		// The rest of such an error only names the interrupted request.
+		if said = "interrupted: " + said; strings.HasSuffix(said, context.Canceled.Error()) {
 			said = "interrupted"
 		}
 	}
 	a.note("leasemq: %s", said)
 	code := exitCode(err)
 	if code == exitStoreFailed && command.Name() == "broker" {
-		// The error may be long, a stack for example; this is to be the last line.
+		// The error may be long, for example a stack trace, so end with a short summary.
 		a.note("leasemq: the store failed and the broker has ended: look at the disk, then start it again")
 	}
 	return code
 }
 
-// isUsage tells whether what was typed is the cause of err. What the broker or the client refuses as invalid stood on
-// the command line, but for send: there it may as well be in the input.
+// isUsage reports whether the command line caused err. A value that the broker or the client rejects as invalid counts
+// as such, except in "send" without --queue, where it may have come from the input.
 func isUsage(command *cobra.Command, err error) bool {
 	var usage usageError
 	return errors.As(err, &usage) || errors.Is(err, client.ErrInvalid) && (command.Name() != "send" || command.Flags().Changed("queue"))
 }
 
-// inWords is err without the program's name, and with the protocol's advice where the broker named a status and said no more.
+// inWords formats err for the user, without the prefix "leasemq: ". It adds the protocol's advice if the broker sent a
+// status without an explanation.
 func inWords(err error) string {
 	text := strings.TrimPrefix(err.Error(), "leasemq: ")
 	refused, ok := errors.AsType[*client.StatusError](err)
@@ -123,7 +126,7 @@ func inWords(err error) string {
 	return text + notAllowed(err)
 }
 
-// exitCode is the code for an error of a command that has begun.
+// exitCode returns the exit code for an error that is not a usage error.
 func exitCode(err error) int {
 	switch {
 	case errors.Is(err, client.ErrOutcomeUnknown):

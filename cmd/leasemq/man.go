@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra/doc"
 )
 
-// manCommand is for those who make packages.
+// manCommand returns the hidden command that writes manual pages, for packagers.
 func (a *app) manCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:    "man DIR",
@@ -28,7 +28,7 @@ func (a *app) manCommand() *cobra.Command {
 	return c
 }
 
-// forManual makes the help of c and all below it Markdown, which cobra makes manual pages from.
+// forManual converts the help of c and its subcommands to Markdown, from which cobra generates manual pages.
 func forManual(c *cobra.Command) {
 	c.DisableAutoGenTag = true
 	if c.Long != "" {
@@ -39,7 +39,7 @@ func forManual(c *cobra.Command) {
 	}
 }
 
-// asMarkdown keeps lines that begin with a space as they are, and lets the others flow.
+// asMarkdown turns the indented lines of a help text into code blocks. The other lines become paragraphs.
 func asMarkdown(help string) string {
 	var b strings.Builder
 	literal := false

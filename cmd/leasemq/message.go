@@ -10,8 +10,8 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// messageLine is what a message consists of, as one line of JSON. What is valid UTF-8 is a text; anything else is in
-// the field that ends in _base64. Package messagefile reads it.
+// messageLine is the JSON form of a message's content. A value that is valid UTF-8 is a string, and any other value
+// goes into the field that ends in _base64. Package messagefile reads this format.
 type messageLine struct {
 	Key              string            `json:"key,omitempty"`
 	KeyBase64        []byte            `json:"key_base64,omitempty"`
@@ -22,12 +22,12 @@ type messageLine struct {
 	UniqueKey        string            `json:"unique_key,omitempty"`
 	UniqueKeyBase64  []byte            `json:"unique_key_base64,omitempty"`
 	Properties       map[string]string `json:"properties,omitempty"`
-	PropertiesBase64 map[string][]byte `json:"properties_base64,omitempty"` // the names, too
+	PropertiesBase64 map[string][]byte `json:"properties_base64,omitempty"` // the names are in base64 too
 	Body             *string           `json:"body,omitempty"`
 	BodyBase64       []byte            `json:"body_base64,omitempty"`
 }
 
-// storedLine is a message that the broker has, as pop and peek print it.
+// storedLine is a stored message as "pop" and "peek" print it.
 type storedLine struct {
 	Topic  string    `json:"topic"`
 	Queue  int       `json:"queue"`
@@ -36,7 +36,7 @@ type storedLine struct {
 	BornAt time.Time `json:"born_at"`
 
 	Attempt       int    `json:"attempt,omitempty"`
-	Token         string `json:"token,omitempty"` // as a string: it may not fit a double
+	Token         string `json:"token,omitempty"` // a string, because it may not fit a float64
 	Failures      int    `json:"failures,omitempty"`
 	Expiries      int    `json:"expiries,omitempty"`
 	SessionLosses int    `json:"session_losses,omitempty"`
@@ -44,7 +44,7 @@ type storedLine struct {
 	messageLine
 }
 
-// showMessage is m, whose body has been read.
+// showMessage returns the JSON form of m with the given body.
 func showMessage(m *client.StoredMessage, body []byte) storedLine {
 	line := storedLine{Topic: m.Topic, Queue: m.Queue, Offset: m.Offset, ID: m.ID.String(), BornAt: m.BornAt.UTC()}
 	line.addAttributes(m)
@@ -61,13 +61,14 @@ func (l *messageLine) setBody(body []byte) {
 	}
 }
 
-// shownBody is how much of a body a table has.
+// shownBody is the maximum number of bytes of a body that a table shows.
 const shownBody = 200
 
-// beginningOf is a body as a table has it: its beginning, and how long it is if that is not all, or if it is no text.
+// beginningOf formats a body for a table. It truncates a long body and adds its size, and shows only the size of a
+// binary body.
 func beginningOf(body []byte) string {
 	text, rest := string(body[:min(len(body), shownBody)]), len(body) > shownBody
-	for rest && len(text) > 0 && !utf8.RuneStart(body[len(text)]) { // not in the middle of a character
+	for rest && len(text) > 0 && !utf8.RuneStart(body[len(text)]) { // do not cut a character in two
 		text = text[:len(text)-1]
 	}
 	switch {
@@ -79,7 +80,7 @@ func beginningOf(body []byte) string {
 	return escaped(text)
 }
 
-// shownText is s as a text or, if it is none, as bytes.
+// shownText returns s as its first result if it is valid UTF-8, and otherwise as its second.
 func shownText(s string) (string, []byte) {
 	if utf8.ValidString(s) {
 		return s, nil
@@ -87,7 +88,7 @@ func shownText(s string) (string, []byte) {
 	return "", []byte(s)
 }
 
-// addAttributes takes all of a message but its body.
+// addAttributes copies the keys, the tag and the properties of m.
 func (l *messageLine) addAttributes(m *client.StoredMessage) {
 	l.Key, l.KeyBase64 = shownText(m.Key())
 	l.Tag, l.TagBase64 = shownText(m.Tag())
@@ -98,7 +99,7 @@ func (l *messageLine) addAttributes(m *client.StoredMessage) {
 	}
 }
 
-// showKeys writes the keys and the tag of a message, those that it has.
+// showKeys writes a row for each key of a message that is set, and for its tag.
 func showKeys(w io.Writer, m *client.StoredMessage) {
 	for _, f := range [][2]string{{"key", m.Key()}, {"tag", m.Tag()}, {"order key", m.OrderKey()}, {"unique key", m.UniqueKey()}} {
 		if f[1] != "" {
@@ -121,7 +122,7 @@ func (l *messageLine) addProperty(p client.Property) {
 	l.PropertiesBase64[base64.StdEncoding.EncodeToString([]byte(p.Name))] = []byte(p.Value)
 }
 
-// showDelivery is showMessage with the lease.
+// showDelivery is like showMessage, but adds the lease's token and attempt counters.
 func showDelivery(d *client.Delivery, body []byte) storedLine {
 	line := showMessage(&d.StoredMessage, body)
 	line.Attempt, line.Token = d.Attempt, fmt.Sprint(d.Token)

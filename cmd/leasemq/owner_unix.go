@@ -10,7 +10,9 @@ import (
 	"syscall"
 )
 
-// hiddenFrom tells root whether the owner of a data directory, who runs its broker, may not read a file.
+// hiddenFrom reports whether the owner of a data directory, who runs its broker, lacks permission to read file. It also
+// returns the directory's owner and group. It checks only when root runs the command, since root can read the file
+// regardless.
 func hiddenFrom(dataDir, file string) (owner, group string, hidden bool) {
 	dir, errDir := os.Stat(dataDir)
 	info, err := os.Stat(file)
@@ -42,8 +44,8 @@ func hiddenFrom(dataDir, file string) (owner, group string, hidden bool) {
 	return owner, group, info.Mode().Perm()&readable == 0
 }
 
-// shareWithGroup lets the group of a directory read a file in it, if root makes it there: the broker's configuration is
-// in such a one, and the broker is in its group.
+// shareWithGroup lets the group of dir read file, if root runs the command and the group is not root's. The broker
+// belongs to the group of its configuration directory, so it can then read a key that root creates there.
 func shareWithGroup(dir, file string) error {
 	info, err := os.Stat(dir)
 	if err != nil || os.Geteuid() != 0 {

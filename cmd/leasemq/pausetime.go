@@ -9,8 +9,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// pauseMs is for how long a group still gets no messages, as JSON has it. unlimited: until it is resumed. 0: it is not
-// paused.
+// pauseMs is the remaining time of a group's pause in milliseconds. It is 0 if the group is not paused, and unlimited
+// if the pause has no end.
 type pauseMs int64
 
 func pauseOf(paused bool, left time.Duration) pauseMs {
@@ -20,7 +20,7 @@ func pauseOf(paused bool, left time.Duration) pauseMs {
 	return pauseMs(left.Milliseconds())
 }
 
-// until is a cell of a table with the headline PAUSED UNTIL.
+// until formats the PAUSED UNTIL column.
 func (p pauseMs) until() string {
 	switch {
 	case p == 0:
@@ -31,7 +31,7 @@ func (p pauseMs) until() string {
 	return time.Now().Add(time.Duration(p) * time.Millisecond).Format(time.DateTime)
 }
 
-// note is a sentence about a group that is paused.
+// note returns a sentence that says until when the group is paused.
 func (p pauseMs) note(group string) string {
 	if p < 0 {
 		return fmt.Sprintf("group %s is paused, until leasemq group resume %s", group, group)
@@ -39,15 +39,15 @@ func (p pauseMs) note(group string) string {
 	return fmt.Sprintf("group %s is paused until %s", group, p.until())
 }
 
-// wayOfGroup asks the broker.
-func wayOfGroup(ctx context.Context, c *client.Client, group string) (groupWay, error) {
+// fetchGroupMode asks the broker whether a group is paused and whether it is assigned.
+func fetchGroupMode(ctx context.Context, c *client.Client, group string) (groupMode, error) {
 	g, err := c.ShowGroup(ctx, group)
 	if err != nil {
-		return groupWay{}, err
+		return groupMode{}, err
 	}
 	pause := pauseMs(g.Rules.PauseMs)
 	if g.Rules.PauseMs == protocol.PauseForever {
 		pause = unlimited
 	}
-	return groupWay{pause, g.Rules.Assigned}, nil
+	return groupMode{pause, g.Rules.Assigned}, nil
 }

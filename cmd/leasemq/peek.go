@@ -82,7 +82,7 @@ func (a *app) runPeek(unlimited context.Context, c *client.Client, f *peekFlags)
 		return (&keySearch{peekFlags: f, app: a, client: c, match: match}).run(unlimited, queue, queues)
 	}
 	var messages []*client.StoredMessage
-	var there uint64 // messages from the offset on
+	var there uint64 // messages at or after the offset
 	var last *client.Peeked
 	for i := range queues {
 		seen, err := c.Peek(ctx, f.topic, queue+i, f.offset, f.max)
@@ -112,8 +112,8 @@ func (a *app) runPeek(unlimited context.Context, c *client.Client, f *peekFlags)
 	return nil
 }
 
-// merge puts the messages of another queue among those of the first ones, by when they were sent, and keeps at most so
-// many. The order within a queue stays.
+// merge merges two lists of messages by BornAt, and returns at most the given number. It keeps the order within each
+// list.
 func merge(first, other []*client.StoredMessage, most int) []*client.StoredMessage {
 	merged := make([]*client.StoredMessage, 0, most)
 	for len(merged) < most && len(first)+len(other) > 0 {

@@ -8,15 +8,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// hasUnread: this system tells how much of a pipe was read.
+// hasUnread reports whether this system tells a writer how much of a pipe is unread.
 const hasUnread = true
 
-// unread is how many of the bytes written to the pipe fd have not been read yet.
+// unread returns the number of bytes in the pipe fd that have not been read yet.
 func unread(fd int) (int, error) { return unix.IoctlGetInt(fd, unix.TIOCINQ) }
 
-// closedWithin waits for the last reader of the pipe fd to close it, at most so long, and reports whether it has.
+// closedWithin waits up to d for the last reader to close the pipe fd, and reports whether it did.
 func closedWithin(fd int, d time.Duration) bool {
-	polled := []unix.PollFd{{Fd: int32(fd)}} // an error state is told without asking for it
+	polled := []unix.PollFd{{Fd: int32(fd)}} // poll reports POLLERR even if no events are requested
 	limit := unix.NsecToTimespec(int64(d))
 	n, err := unix.Ppoll(polled, &limit, nil)
 	if errors.Is(err, unix.EINTR) {
@@ -25,10 +25,10 @@ func closedWithin(fd int, d time.Duration) bool {
 	return err != nil || n > 0 && polled[0].Revents&(unix.POLLERR|unix.POLLNVAL) != 0
 }
 
-// yield lets another process run: the reader, mostly.
+// yield gives up the CPU, so that the pipe's reader can run.
 func yield() { unix.Syscall(unix.SYS_SCHED_YIELD, 0, 0, 0) }
 
-// pipeOf returns the file descriptor of w where w is a pipe.
+// pipeOf returns the file descriptor of w if w is a pipe.
 func pipeOf(w any) (fd int, ok bool) {
 	file, isFile := w.(*os.File)
 	if !isFile {

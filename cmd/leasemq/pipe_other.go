@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Other systems do not tell a writer how much of a pipe was read. What was written passes for read; since only a few
-// messages are taken and written at a time at first, a reader that stops early loses no more than those.
+// hasUnread is false because other systems do not tell a writer how much of a pipe is unread. Everything written counts
+// as read. The first batches are small, so a reader that stops early loses only a few messages.
 
 const hasUnread = false
 

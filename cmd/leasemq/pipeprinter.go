@@ -11,42 +11,43 @@ import (
 )
 
 const (
-	// stepShare is the part of what a reader has used so far that is written in one step.
+	// stepShare sets the size of a step: it grows by one message for every stepShare messages used.
 	stepShare = 1000
-	// slowStep is how long a reader takes for a step when the next one is to be a single message.
+	// If the reader needs longer than slowStep for a step, the next step is a single message.
 	slowStep = 10 * time.Millisecond
-	// closingTime is how long a reader that has all it wants may take to close the pipe.
+	// closingTime is how long finish waits for a reader that wants no more messages to close the pipe.
 	closingTime = 20 * time.Millisecond
-	// signalTime is how long a reader may take for what was written before a signal. After that it comes again.
+	// signalTime bounds the wait for the reader after a signal. Messages that are still unread are delivered again.
 	signalTime = time.Second
 )
 
-// pipePrinter writes messages to a pipe and finds out which of them its reader has used.
+// pipePrinter writes messages to a pipe and finds out which of them the reader has used, so that only those are acked.
 //
-// A pipe holds 64 KiB, and a reader such as head takes all that is there, uses three lines, and ends. So messages are
-// written in steps, each when the one before has been read. A step is one message for the first thousand, which makes
-// it exact which ones were used, and later a thousandth of what was used, which costs a fast reader nothing. Of the
-// messages that are read together it is known that they were used once the reader comes back for more. If it closes the
-// pipe instead, they pass for unused: some may come twice, none is lost.
+// A pipe buffers 64 KiB, and a reader such as head reads all of it, uses three lines and exits. The printer therefore
+// writes in steps, each after the previous one has been read. A step is one message for the first thousand, so the
+// result is exact. Later it is a thousandth of the messages used so far, so a fast reader is not slowed down.
+//
+// A message that is read alone counts as used. Messages that are read together count as used once the reader reads
+// again. If it closes the pipe instead, they count as unused: some may be delivered twice, but none is lost.
 type pipePrinter struct {
 	out     io.Writer
 	fd      int
-	written int64 // bytes
-	read    int64 // bytes that the reader had taken when it was last looked at
+	written int64 // bytes written to the pipe
+	read    int64 // bytes that the reader had read at the last update
 	open    []pipedMessage
-	used    []*client.Delivery // and not yet acked
-	count   int                // messages used in all
+	used    []*client.Delivery // used but not yet acked
+	count   int                // the total number of used messages
 	slow    bool
-	closed  bool // there is no reader any more
+	closed  bool // the reader has closed the pipe
 }
 
-// pipedMessage is a message of which it is not known whether the reader has used it.
+// pipedMessage is a written message that the reader is not yet known to have used.
 type pipedMessage struct {
 	delivery *client.Delivery
-	end      int64 // where it ends in all that was written
+	end      int64 // the offset in the output at which the message ends
 }
 
-// step is how many messages may be written next.
+// step returns how many messages may be written next.
 func (p *pipePrinter) step() int {
 	if p.slow {
 		return 1
@@ -54,7 +55,7 @@ func (p *pipePrinter) step() int {
 	return 1 + p.count/stepShare
 }
 
-// write writes text, in which each message ends where ends says.
+// write writes text to the pipe. ends[i] is the offset in text at which messages[i] ends.
 func (p *pipePrinter) write(text []byte, messages []*client.Delivery, ends []int) error {
 	for i, d := range messages {
 		p.open = append(p.open, pipedMessage{d, p.written + int64(ends[i])})
@@ -63,13 +64,13 @@ func (p *pipePrinter) write(text []byte, messages []*client.Delivery, ends []int
 	p.written += int64(n)
 	if errors.Is(err, syscall.EPIPE) {
 		p.closed = true
-		return p.look()
+		return p.update()
 	}
 	return err
 }
 
-// look finds out how far the reader is, and which messages it has used.
-func (p *pipePrinter) look() error {
+// update checks how far the reader has read, and marks messages as used.
+func (p *pipePrinter) update() error {
 	left, err := unread(p.fd)
 	if err != nil {
 		return err
@@ -78,15 +79,15 @@ func (p *pipePrinter) look() error {
 	if p.read = p.written - int64(left); p.read == before {
 		return nil
 	}
-	n := p.endingBy(before) // it has come back after these
+	n := p.endingBy(before) // the reader has read again since it read these
 	if p.endingBy(p.read) == n+1 {
-		n++ // it took this one alone
+		n++ // the reader read this message alone
 	}
 	p.use(n)
 	return nil
 }
 
-// endingBy counts the open messages that end at a position or before.
+// endingBy counts the open messages that end at or before an offset of the output.
 func (p *pipePrinter) endingBy(position int64) int {
 	n := 0
 	for n < len(p.open) && p.open[n].end <= position {
@@ -95,7 +96,7 @@ func (p *pipePrinter) endingBy(position int64) int {
 	return n
 }
 
-// use notes that the first n open messages were used.
+// use marks the first n open messages as used.
 func (p *pipePrinter) use(n int) {
 	for _, m := range p.open[:n] {
 		p.used = append(p.used, m.delivery)
@@ -104,17 +105,17 @@ func (p *pipePrinter) use(n int) {
 	p.open = append(p.open[:0], p.open[n:]...)
 }
 
-// await waits until the reader has taken all that was written. While it has to wait for long it lets ack settle what
-// was used.
+// await waits until the reader has read everything or has closed the pipe. If ctx has ended, it waits for at most
+// signalTime. During a long wait, it calls ack to ack the used messages.
 func (p *pipePrinter) await(ctx context.Context, ack func() error) error {
 	const quickTries, shortest, longest = 100, 50 * time.Microsecond, 10 * time.Millisecond
 	began := time.Now()
 	for tries := 0; ; tries++ {
 		if tries > quickTries {
 			pause := min(max(time.Since(began)/4, shortest), longest)
-			p.closed = closedWithin(p.fd, pause) // before the look, which then is the last one
+			p.closed = closedWithin(p.fd, pause) // before update, so that update sees the reader's last read
 		}
-		if err := p.look(); err != nil {
+		if err := p.update(); err != nil {
 			return err
 		}
 		p.slow = time.Since(began) > slowStep
@@ -130,8 +131,8 @@ func (p *pipePrinter) await(ctx context.Context, ack func() error) error {
 	}
 }
 
-// finish notes that what the reader took last was used, unless it closes the pipe now: there is nothing more to come
-// back for.
+// finish marks the messages of the reader's last read as used, unless the reader closes the pipe within closingTime.
+// There is no more output, so no later read can confirm them.
 func (p *pipePrinter) finish() {
 	if len(p.open) == 0 || p.closed {
 		return

@@ -16,8 +16,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// mostHeld is how many leases a session may hold.
-const mostHeld = protocol.MaxReclaimReceipts
+// maxSessionLeases is how many leases a session may hold.
+const maxSessionLeases = protocol.MaxReclaimReceipts
 
 type popFlags struct {
 	topic, group     string
@@ -74,7 +74,7 @@ positions and rules after the command exits.`,
 	c.MarkFlagRequired("topic")
 	c.MarkFlagRequired("group")
 	c.PreRunE = func(c *cobra.Command, _ []string) error {
-		if err := checkTags(f.tags); err != nil { // not refused: there may be groups that read such tags
+		if err := checkTags(f.tags); err != nil { // only a warning, because a group may use such tags
 			a.note("leasemq: %v, or no --tag for every message", err)
 		}
 		if f.from.offset() {
@@ -88,11 +88,11 @@ positions and rules after the command exits.`,
 		if f.max < 1 {
 			return usageError{fmt.Errorf("--max %d: at least 1", f.max)}
 		}
-		if f.noAck && f.max > mostHeld {
+		if f.noAck && f.max > maxSessionLeases {
 			if c.Flags().Changed("max") {
-				return usageError{fmt.Errorf("--max %d: at most %d with --no-ack", f.max, mostHeld)}
+				return usageError{fmt.Errorf("--max %d: at most %d with --no-ack", f.max, maxSessionLeases)}
 			}
-			f.max = mostHeld
+			f.max = maxSessionLeases
 		}
 		return nil
 	}
@@ -106,21 +106,21 @@ type popping struct {
 	client  *client.Client
 	session *client.Session
 	out     io.Writer
-	pipe    *pipePrinter   // nil: the output is no pipe, or nothing is acked
-	written []writtenBatch // to a pipe
-	text    bytes.Buffer   // what is printed next
-	create  bool           // the topic
+	pipe    *pipePrinter   // nil with --no-ack, or if the output is not a pipe
+	written []writtenBatch // batches written to the pipe and not yet freed
+	text    bytes.Buffer   // output that is not written yet
+	create  bool           // pops create the topic if it is missing
 
 	terminal bool // out is a terminal, so control characters are escaped
 
 	printed    int
 	unreadable int
 	refused    int
-	firstBad   error
+	firstErr   error
 }
 
 func (a *app) runPop(ctx context.Context, f *popFlags) error {
-	ctx, stop := a.notifyContext(ctx, syscall.SIGHUP) // the terminal is gone: what is held is given back
+	ctx, stop := a.notifyContext(ctx, syscall.SIGHUP) // release the leases if the terminal closes
 	defer stop()
 	// Without this, the client would repeat a refused log-in until --await is over.
 	loggedIn, refuse := context.WithCancelCause(context.WithoutCancel(ctx))
@@ -136,13 +136,13 @@ func (a *app) runPop(ctx context.Context, f *popFlags) error {
 	if err != nil {
 		return err
 	}
-	// What is not acked by then is given back at once.
+	// Closing the session releases all unacked messages at once.
 	defer func() {
 		leaving, cancel := context.WithTimeout(loggedIn, a.timeout)
 		defer cancel()
 		s.Close(leaving)
 	}()
-	// Else a reader that closes the pipe would end this process before it could give anything back.
+	// Catch SIGPIPE, or a reader that closes the pipe would kill the process before it releases its messages.
 	_, stopCatching := a.notifyContext(context.WithoutCancel(ctx), syscall.SIGPIPE)
 	defer stopCatching()
 	p := &popping{app: a, flags: f, client: c, session: s, out: a.stdout, terminal: isTerminal(a.stdout)}
@@ -151,7 +151,7 @@ func (a *app) runPop(ctx context.Context, f *popFlags) error {
 	}
 	err = p.run(ctx)
 	if errors.Is(err, syscall.EPIPE) {
-		return nil // the reader has all that it wants
+		return nil // the reader wants no more messages
 	}
 	if err != nil && loggedIn.Err() != nil {
 		return a.noBroker(context.Cause(loggedIn))
@@ -159,7 +159,7 @@ func (a *app) runPop(ctx context.Context, f *popFlags) error {
 	return err
 }
 
-// register opens a session, and makes the group if it is missing.
+// register opens a session, and creates the group if it is missing.
 func (a *app) register(ctx context.Context, c *client.Client, f *popFlags) (*client.Session, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
@@ -178,11 +178,12 @@ func (p *popping) run(ctx context.Context) error {
 	for left := p.flags.max; left > 0 && !p.readerGone(); {
 		batch, err := p.pop(ctx, min(left, size))
 		if err != nil {
-			return errors.Join(err, p.settleLast(ctx))
+			return errors.Join(err, p.ackLast(ctx))
 		}
 		if len(batch.Deliveries) == 0 {
-			if p.pipe != nil && len(p.pipe.open) > 0 { // the broker counts them as leased, and was not asked to wait
-				if err := p.settleLast(ctx); err != nil {
+			// That pop did not wait, and its counts include the messages in the pipe. Ack those and pop again.
+			if p.pipe != nil && len(p.pipe.open) > 0 {
+				if err := p.ackLast(ctx); err != nil {
 					return err
 				}
 				continue
@@ -198,26 +199,27 @@ func (p *popping) run(ctx context.Context) error {
 		left -= taken
 		size = nextBatch(size, time.Since(began))
 	}
-	if err := p.settleLast(ctx); err != nil {
+	if err := p.ackLast(ctx); err != nil {
 		return err
 	}
 	switch {
 	case p.refused > 0:
-		return fmt.Errorf("%s printed, could not be acked, and may come again; the first: %w", countedAs(p.refused, "message was", "messages were"), p.firstBad)
+		return fmt.Errorf("%s printed, could not be acked, and may come again; the first: %w", countedAs(p.refused, "message was", "messages were"), p.firstErr)
 	case p.unreadable > 0:
-		return fmt.Errorf("%s could not be read and went back to the group; the first: %w", counted(p.unreadable, "message"), p.firstBad)
+		return fmt.Errorf("%s could not be read and went back to the group; the first: %w", counted(p.unreadable, "message"), p.firstErr)
 	}
 	return nil
 }
 
 func (p *popping) readerGone() bool { return p.pipe != nil && p.pipe.closed }
 
-// noteEmpty says that there were fewer messages than asked for, and where others may be.
+// noteEmpty reports that no more messages can be popped, with the possible reasons, such as a pause, a rate limit, or
+// blocked, delayed and leased messages.
 func (p *popping) noteEmpty(ctx context.Context, last *client.Batch) {
 	ready, delayed := "nothing more is ready", ""
 	ctx, cancel := context.WithTimeout(ctx, p.app.timeout)
 	defer cancel()
-	// Without the answer the note is shorter.
+	// If this request fails, the note omits the details.
 	if rows, err := p.client.Backlog(ctx, client.BacklogFilter{Topic: p.flags.topic, Group: p.flags.group}); err == nil && len(rows) == 1 {
 		if pause := pauseOf(rows[0].Paused, rows[0].PauseLeft); pause != 0 {
 			ready = fmt.Sprintf("%s, %s ready", pause.note(p.flags.group), countedAs(rows[0].Ready, "is", "are"))
@@ -235,7 +237,7 @@ func (p *popping) noteEmpty(ctx context.Context, last *client.Batch) {
 			delayed += fmt.Sprintf("; %d delayed: leasemq delay list --topic %s", n, p.flags.topic)
 		}
 	}
-	if _, left, err := p.app.heldOf(ctx, p.client); err == nil && left > 0 {
+	if _, left, err := p.app.drainStatus(ctx, p.client); err == nil && left > 0 {
 		ready = "the broker is draining and delivers no messages (leasemq broker drain)"
 	}
 	if p.flags.noAck {
@@ -259,20 +261,20 @@ func (p *popping) groupRate(ctx context.Context, ready uint64) string {
 	return counted(g.Rules.MaxRate, "job") + " per " + spelled(uint64(g.Rules.RatePerMs))
 }
 
-// notePause says before a wait that it may be in vain.
+// notePause warns that the group is paused, if the command is about to wait for messages.
 func (p *popping) notePause(ctx context.Context) {
 	if p.flags.await <= 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, p.app.timeout)
 	defer cancel()
-	if way, err := wayOfGroup(ctx, p.client, p.flags.group); err == nil && way.Pause != 0 {
-		p.app.note("%s", way.Pause.note(p.flags.group))
+	if mode, err := fetchGroupMode(ctx, p.client, p.flags.group); err == nil && mode.Pause != 0 {
+		p.app.note("%s", mode.Pause.note(p.flags.group))
 	}
 }
 
-// firstBatch is how many messages are taken at first. Behind a pipe there may be a reader that wants few, or is slow:
-// what it leaves was held for nothing, or for too long.
+// firstBatch returns the size of the first batch. It is 1 for a pipe, whose reader may be slow or want only a few
+// messages; the other messages would then be leased needlessly or for too long.
 func (p *popping) firstBatch() int {
 	if p.pipe == nil {
 		return protocol.MaxPopMessages
@@ -280,7 +282,7 @@ func (p *popping) firstBatch() int {
 	return 1
 }
 
-// nextBatch is how many messages to take when it took so long to print a batch of size.
+// nextBatch returns the size of the next batch, given the size of the last one and how long it took to print.
 func nextBatch(size int, took time.Duration) int {
 	const quick, slow = 500 * time.Millisecond, 2 * time.Second
 	switch {
@@ -300,11 +302,12 @@ func (p *popping) pop(ctx context.Context, most int) (*client.Batch, error) {
 	return awaitMessages(await, func(await time.Duration) (*client.Batch, error) { return p.popOnce(ctx, most, await) })
 }
 
-// awaitMessages pops until there is a message or the time is over: one pop waits for some minutes at most.
+// awaitMessages repeats pop until it returns a message or await has passed, because a single pop waits for only a few
+// minutes.
 func awaitMessages(await time.Duration, pop func(await time.Duration) (*client.Batch, error)) (*client.Batch, error) {
 	for end := time.Now().Add(await); ; {
 		batch, err := pop(max(time.Until(end), 0))
-		if errors.Is(err, client.ErrDraining) && time.Until(end) > redialEvery { // the broker that follows is waited for, too
+		if errors.Is(err, client.ErrDraining) && time.Until(end) > redialEvery { // wait for the broker to restart
 			time.Sleep(redialEvery)
 			continue
 		}

@@ -10,18 +10,18 @@ import (
 	"github.com/leasemq/leasemq/internal/plaintext"
 )
 
-// mostText is how many bytes are gathered before they are written, as long as no message ends behind them.
-const mostText = 64 << 10
+// maxBufferedText is the amount of buffered output at which it is written, even in the middle of a batch.
+const maxBufferedText = 64 << 10
 
-// writtenBatch is a batch of which the reader of a pipe may not have used all, and where it ends in all that was
-// written.
+// writtenBatch is a batch that was written to a pipe, whose reader may not have used all its messages. end is the
+// offset in the output at which the batch ends.
 type writtenBatch struct {
 	batch *client.Batch
 	end   int64
 }
 
-// take prints the messages of a batch and acks those that were used. It returns how many it has dealt with; the others
-// were held for too long, and come again.
+// take prints the messages of a batch and acks those that were used. It returns how many messages it processed. It
+// leaves the rest to be delivered again, for example because their leases have expired.
 func (p *popping) take(ctx context.Context, batch *client.Batch) (int, error) {
 	if p.pipe != nil {
 		n, err := p.takePiped(ctx, batch.Deliveries)
@@ -33,7 +33,7 @@ func (p *popping) take(ctx context.Context, batch *client.Batch) (int, error) {
 		if p.add(d) {
 			printed = append(printed, d)
 		}
-		if p.text.Len() >= mostText {
+		if p.text.Len() >= maxBufferedText {
 			if err := p.flush(); err != nil {
 				return 0, err
 			}
@@ -52,8 +52,8 @@ func (p *popping) take(ctx context.Context, batch *client.Batch) (int, error) {
 	return n, err
 }
 
-// takePiped is take for a pipe. It does not wait for the reader to take what is written last, which it may do while the
-// next messages are fetched.
+// takePiped implements take for a pipe. It does not wait for the reader to read the last step, so that the next pop
+// overlaps with the reading.
 func (p *popping) takePiped(ctx context.Context, deliveries []*client.Delivery) (int, error) {
 	var ends []int
 	for at := 0; at < len(deliveries); {
@@ -84,8 +84,8 @@ func (p *popping) awaitReader(ctx context.Context) error {
 	return p.pipe.await(ctx, func() error { return p.ackUsed(ctx) })
 }
 
-// settleLast acks what the reader of a pipe took last.
-func (p *popping) settleLast(ctx context.Context) error {
+// ackLast waits for the reader of a pipe and acks the messages that it read last. Without a pipe it does nothing.
+func (p *popping) ackLast(ctx context.Context) error {
 	if p.pipe == nil {
 		return nil
 	}
@@ -108,17 +108,17 @@ func (p *popping) ackUsed(ctx context.Context) error {
 	return err
 }
 
-// add puts d into the text that is printed next; false: its body could not be read.
+// add appends d to the buffered output. It returns false, and records the error, if the body cannot be read.
 func (p *popping) add(d *client.Delivery) bool {
 	body, err := d.Body()
 	if err != nil {
 		p.unreadable++
-		p.bad(err)
+		p.recordError(err)
 		return false
 	}
 	switch {
 	case p.app.json():
-		jsonTo(&p.text, showDelivery(d, body)) // a buffer takes everything
+		jsonTo(&p.text, showDelivery(d, body)) // writing to a buffer cannot fail
 	case p.terminal:
 		p.text.WriteString(plaintext.EscapeLines(string(body)) + "\n")
 	default:
@@ -136,12 +136,12 @@ func (p *popping) flush() error {
 	return nil
 }
 
-// ack settles messages that were printed.
+// ack acks printed messages and counts those that the broker refuses.
 func (p *popping) ack(ctx context.Context, printed []*client.Delivery) error {
 	if len(printed) == 0 {
 		return nil
 	}
-	// Not ended by a signal: what was printed is to be acked.
+	// A signal must not cancel the ack of messages that were already printed.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.app.timeout)
 	defer cancel()
 	results, err := p.session.Ack(ctx, printed...)
@@ -151,17 +151,17 @@ func (p *popping) ack(ctx context.Context, printed []*client.Delivery) error {
 	for i := range results {
 		if results[i].Err != nil {
 			p.refused++
-			p.bad(results[i].Err)
+			p.recordError(results[i].Err)
 		}
 	}
 	if errors.Is(err, client.ErrStale) || errors.Is(err, client.ErrAlreadySettled) {
-		return nil // a slow reader of the output: others have these messages now; go on with the next ones
+		return nil // the reader was slow and other consumers got these messages; continue with the next
 	}
 	return fmt.Errorf("ack of %s: %w", counted(len(printed), "printed message"), err)
 }
 
-func (p *popping) bad(err error) {
-	if p.firstBad == nil {
-		p.firstBad = err
+func (p *popping) recordError(err error) {
+	if p.firstErr == nil {
+		p.firstErr = err
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// serveProfiles answers under /debug/pprof/ at addr, as `go tool pprof` asks, until the process ends. The profiles tell names
-// of functions, no data of users; but anybody who reaches them can slow the broker down.
+// serveProfiles serves /debug/pprof/ at addr until stop is called. Profiles reveal function names but no user data.
+// However, any client that reaches them can slow the broker down.
 func serveProfiles(addr string, logger *slog.Logger) (stop func(), err error) {
 	listener, err := net.Listen("tcp", addr)
 	if err != nil {

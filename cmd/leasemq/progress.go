@@ -1,10 +1,10 @@
 package main
 
-// progress knows up to where an input is stored. Answers come in any order.
+// progress tracks up to which line of the input all messages are stored. The broker's answers arrive in any order.
 type progress struct {
-	open    []sentLine // handed over; the first one is not stored
-	first   int        // the number of open[0] among all messages
-	reached int        // line of the newest message
+	open    []sentLine // the sent messages, starting with the oldest one that is not stored
+	first   int        // the sequence number of open[0]
+	reached int        // the line of the newest message
 }
 
 type sentLine struct {
@@ -12,14 +12,14 @@ type sentLine struct {
 	stored bool
 }
 
-// begin notes a message that is handed over, and returns its number.
+// begin records that the message on a line is being sent, and returns its sequence number.
 func (p *progress) begin(line int) int {
 	p.open = append(p.open, sentLine{line: line})
 	p.reached = line
 	return p.first + len(p.open) - 1
 }
 
-// stored notes that a message is stored.
+// stored records that the message with a sequence number is stored.
 func (p *progress) stored(number int) {
 	p.open[number-p.first].stored = true
 	n := 0
@@ -29,7 +29,7 @@ func (p *progress) stored(number int) {
 	p.open, p.first = p.open[n:], p.first+n
 }
 
-// next is the line to go on with, and how many messages from there on are stored already.
+// next returns the line at which to resume, and how many messages after that line are already stored.
 func (p *progress) next() (line, ahead int) {
 	if len(p.open) == 0 {
 		return p.reached + 1, 0

@@ -13,34 +13,35 @@ import (
 	"github.com/leasemq/leasemq/httpserver"
 )
 
-// Whoever reaches a port without TLS and without users may do everything. So a broker is for its own machine until it
-// is told otherwise. Data directories from before that rule go on as they did: they lack madeFile.
+// On a broker without users, every client that can connect has all rights. By default, a broker therefore serves only
+// its own machine. Legacy data directories, which have a log but no madeFile, are exempt: their brokers still admit
+// other machines.
 
-// madeFile says which version has made a data directory.
+// madeFile is the file in a data directory that records which version created the directory.
 const madeFile = "made"
 
-type madeBy struct {
+type madeFileContent struct {
 	Version string `json:"version"`
 }
 
-// madeBefore tells whether a data directory has a log from before madeFile.
-func madeBefore(dir string) bool {
+// isLegacyDataDir reports whether a data directory has a log but no madeFile.
+func isLegacyDataDir(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, madeFile))
 	logs, _ := filepath.Glob(filepath.Join(dir, "log", "*.log"))
 	return errors.Is(err, fs.ErrNotExist) && len(logs) > 0
 }
 
-// admitsAsBefore reports whether other machines are admitted because the data directory is old. That never holds for a
-// node of a cluster, where it would depend on which node leads.
-func (f *brokerFlags) admitsAsBefore() bool { return madeBefore(f.data) && !f.cluster.enabled() }
+// hasLegacyAccess reports whether other machines are admitted because the data directory is a legacy one. That never
+// holds for a node of a cluster, where access would depend on which node leads.
+func (f *brokerFlags) hasLegacyAccess() bool { return isLegacyDataDir(f.data) && !f.cluster.enabled() }
 
-// noteMade leaves madeFile in a new data directory.
-func noteMade(dir string) error {
+// writeMadeFile creates the data directory and its madeFile, unless the file exists.
+func writeMadeFile(dir string) error {
 	path := filepath.Join(dir, madeFile)
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	text, err := json.Marshal(madeBy{version()})
+	text, err := json.Marshal(madeFileContent{version()})
 	if err == nil {
 		err = os.MkdirAll(dir, 0o700)
 	}
@@ -61,8 +62,9 @@ func openDataWarning(dir string) string {
 		"chmod o-rwx %[1]s", dir, info.Mode().Perm())
 }
 
-// checkReach refuses a port without TLS that other machines reach. old: the directory was made before that was refused.
-func (f *brokerFlags) checkReach(ctx context.Context, old bool, logger *slog.Logger) error {
+// checkReach returns a usage error if other machines can reach the port without TLS, unless --listen-anywhere allows
+// that. For a legacy data directory, it only logs a warning.
+func (f *brokerFlags) checkReach(ctx context.Context, legacy bool, logger *slog.Logger) error {
 	if f.listenAnywhere || f.listen == "" {
 		return nil
 	}
@@ -70,9 +72,10 @@ func (f *brokerFlags) checkReach(ctx context.Context, old bool, logger *slog.Log
 	if err == nil {
 		return nil
 	}
-	if old {
-		logger.Warn("other machines reach the port without TLS: whoever does can read, and without users do, everything. "+
-			"Use --tls-listen and 'leasemq user add', or say that it is meant by --listen-anywhere", "listen", f.listen)
+	if legacy {
+		logger.Warn("other machines can reach the port without TLS: they can read its traffic, and have all rights "+
+			"if the broker has no users. Use --tls-listen and 'leasemq user add', or confirm with --listen-anywhere",
+			"listen", f.listen)
 		return nil
 	}
 	return usageError{fmt.Errorf(

@@ -33,7 +33,7 @@ func TestListenForOthersWithAnOldDirectory(t *testing.T) {
 	if err := b.Stop(patience); err != nil {
 		t.Fatal(err)
 	}
-	if madeBefore(dir) {
+	if isLegacyDataDir(dir) {
 		t.Error("a new directory passes for an old one")
 	}
 	if err := os.Remove(filepath.Join(dir, madeFile)); err != nil {
@@ -42,7 +42,7 @@ func TestListenForOthersWithAnOldDirectory(t *testing.T) {
 	if err := startBroker(t, dir, "").Stop(patience); err != nil {
 		t.Fatal(err)
 	}
-	if !madeBefore(dir) {
+	if !isLegacyDataDir(dir) {
 		t.Error("an old directory passes for a new one after a start")
 	}
 	// The settings are only checked, so nothing listens on these addresses.

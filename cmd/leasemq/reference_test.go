@@ -94,7 +94,7 @@ func TestReferenceSettings(t *testing.T) {
 	parallelUnlessUpdating(t)
 	table := markdownHeader("Setting", "Default", "Values", "Reload", "Description")
 	eachSetting(func(f *pflag.Flag) {
-		live, values := "", possibleOf(f)
+		live, values := "", allowedValuesOf(f)
 		if isLive(f.Name) {
 			live = "yes"
 		}

@@ -17,25 +17,25 @@ import (
 	"github.com/leasemq/leasemq/internal/settings"
 )
 
-// running is a broker whose settings can be read again.
+// running is a running broker, with the parts that a reload of its settings can change.
 type running struct {
-	started  *brokerSettings // those that it was started with
-	settings *brokerSettings // those that were read last
+	started  *brokerSettings // the settings at startup
+	settings *brokerSettings // the settings of the last reload
 	read     func(context.Context) *brokerSettings
 	lines    *brokerLog
 	hangups  <-chan os.Signal
 	adjust   func(broker.Adjustable) // changes the engine and its network server
 
-	certificates *certificate.Store // nil: there is no port with TLS
-	http         *httpserver.Server // nil: there is none
+	certificates *certificate.Store // nil if no port uses TLS
+	http         *httpserver.Server // nil without --http
 	node         *cluster.Node      // nil for a single broker
 }
 
-// reloads are what SIGHUP puts into force, by the settings that each is about. apply runs at each SIGHUP whose settings
-// are right, also when none of them has changed: files that they name may have. It must be safe while requests are
-// served. What an error of it leaves in force is what was.
+// reloads lists the settings that SIGHUP can change, with the function that applies them. If the new settings are
+// valid, every apply function runs, even if its settings are unchanged, because the files that they name may have
+// changed. It must be safe to run while requests are served, and must keep the old values if it fails.
 //
-// What can be wrong with a setting belongs in brokerFlags.check: then nothing at all is changed.
+// Validation belongs in brokerFlags.check, so that an invalid setting changes nothing at all.
 var reloads = []struct {
 	settings []string
 	apply    func(r *running, f *brokerFlags) error
@@ -49,7 +49,7 @@ var reloads = []struct {
 		return nil
 	}},
 	{[]string{"tls-cert", "tls-key", "tls-client-ca", "tls-client-cert"}, func(r *running, f *brokerFlags) error {
-		if r.certificates == nil || !f.needCertificates() { // the port comes, or goes, with the next start
+		if r.certificates == nil || !f.needCertificates() { // a TLS port is added or removed only by a restart
 			return nil
 		}
 		return r.certificates.Use(f.tls.files())
@@ -63,7 +63,7 @@ func (r *running) reloadMetricsToken(f *brokerFlags) error {
 		return nil
 	}
 	if f.metricsToken == "" && (f.http != r.started.http || f.httpAnywhere != r.started.httpAnywhere) {
-		return nil // the port that is to have no token comes with the next start
+		return nil // keep the token until a restart applies the new HTTP settings
 	}
 	if info, err := os.Stat(f.metricsToken); err == nil && info.Mode()&os.ModeNamedPipe != 0 {
 		return nil // a pipe can be read only once
@@ -75,7 +75,7 @@ func (r *running) reloadMetricsToken(f *brokerFlags) error {
 	return err
 }
 
-// isLive tells whether a setting can change while the broker runs.
+// isLive reports whether a setting can change while the broker runs.
 func isLive(name string) bool {
 	for _, r := range reloads {
 		if slices.Contains(r.settings, name) {
@@ -85,7 +85,7 @@ func isLive(name string) bool {
 	return false
 }
 
-// adjustable are the options of the engine that can change while it runs.
+// adjustable returns the engine options that can change while the broker runs.
 func (f *brokerFlags) adjustable() broker.Adjustable {
 	age := f.retention
 	if age == 0 {
@@ -97,10 +97,10 @@ func (f *brokerFlags) adjustable() broker.Adjustable {
 	}
 }
 
-// reloadTime is how long the checks of the settings may take: some look up names.
+// reloadTime bounds the validation of the settings, which may resolve host names.
 const reloadTime = 10 * time.Second
 
-// reloadOnHangup reads the settings again at each SIGHUP, until stop.
+// reloadOnHangup reloads the settings at each SIGHUP until stop is called.
 func reloadOnHangup(r *running) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
@@ -121,12 +121,13 @@ func reloadOnHangup(r *running) (stop func()) {
 	}
 }
 
-// reload puts into force what has changed and can. Settings with a mistake change nothing.
+// reload reads the settings again and applies those that can change at run time. If any setting is invalid, it applies
+// none. It reloads the current certificate files in either case.
 func (r *running) reload(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, reloadTime)
 	defer cancel()
 	if r.certificates != nil {
-		_ = r.certificates.Reload() // it logs what it finds, and whatever is wrong with the settings does not matter for it
+		_ = r.certificates.Reload() // it logs its own errors
 	}
 	log, before := r.lines.logger, r.settings
 	next := before
@@ -140,7 +141,8 @@ func (r *running) reload(ctx context.Context) {
 	if len(next.Mistakes) > 0 {
 		listed, _ := settings.Listed(next.Mistakes)
 		for _, m := range listed {
-			log.Error("a mistake in the configuration: " + m.String()) // as the message, since of equal ones few are written
+			// The mistake is part of the message, because the log suppresses repeats of the same message.
+			log.Error("a mistake in the configuration: " + m.String())
 		}
 		log.Error("the configuration is not changed", "file", next.File, "mistakes", len(next.Mistakes))
 		return

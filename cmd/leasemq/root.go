@@ -32,12 +32,12 @@ type app struct {
 	output  choice
 	timeout time.Duration
 	secure  secureFlags
-	flags   *pflag.FlagSet // of the command that runs
+	flags   *pflag.FlagSet // the flags of the running command
 
-	user     string         // that --user names
-	typed    string         // the password that somebody typed
-	warned   bool           // of a password file that others can read
-	terminal *term.Terminal // where passwords are asked for; nil: none was yet
+	user                 string         // the value of --user
+	typedPassword        string         // the password typed at the terminal
+	warnedOfPasswordFile bool           // the warning about a readable password file was printed
+	terminal             *term.Terminal // reads passwords; nil until the first prompt
 
 	stdin          io.Reader
 	stdout, stderr io.Writer
@@ -47,15 +47,15 @@ type app struct {
 	// notifyContext is signal.NotifyContext, unless the command shares its process with others.
 	notifyContext func(context.Context, ...os.Signal) (context.Context, context.CancelFunc)
 
-	endLog func() // writes what waits for standard error; nil: nothing does
+	endLog func() // flushes the broker's log to standard error; nil for other commands
 
 	clientLog *slog.Logger // receives the log of connections; nil discards it
 
 	onLoginRefused func(error) // see client.Options
 
-	command string // that runs, like "leasemq lease release"
+	command string // the running command, such as "leasemq lease release"
 
-	began bool // the command line was understood; an error is the command's own from here on
+	began bool // the command's action has started; any earlier error is a usage error
 }
 
 func (a *app) rootCommand() *cobra.Command {
@@ -77,7 +77,7 @@ func (a *app) rootCommand() *cobra.Command {
 		if a.addr, err = a.brokerAddr(c.Flags()); err != nil {
 			return err
 		}
-		if c.Flags().Changed("addr") && ofFiles(c) {
+		if c.Flags().Changed("addr") && worksOnFiles(c) {
 			a.note("leasemq: --addr is not used: '%s' works on files", c.CommandPath())
 		}
 		a.flags = c.Flags()
@@ -107,7 +107,7 @@ func (a *app) rootCommand() *cobra.Command {
 	return root
 }
 
-// needsSubcommand is for commands that only hold others: alone they show what there is.
+// needsSubcommand is the action of a command that only has subcommands. It prints the help and returns a usage error.
 func needsSubcommand(c *cobra.Command, _ []string) error {
 	if err := c.Help(); err != nil {
 		return err
@@ -115,7 +115,7 @@ func needsSubcommand(c *cobra.Command, _ []string) error {
 	return usageError{fmt.Errorf("'%s' needs a command", c.CommandPath())}
 }
 
-// does makes f the action of a command.
+// does adapts f to cobra's RunE, and records that the command line was accepted.
 func (a *app) does(f func(ctx context.Context, args []string) error) func(*cobra.Command, []string) error {
 	return func(c *cobra.Command, args []string) error {
 		a.began = true
@@ -123,8 +123,8 @@ func (a *app) does(f func(ctx context.Context, args []string) error) func(*cobra
 	}
 }
 
-// whileRead is for commands that must clean up behind them: f's context ends, too, when the terminal or the reader of
-// the output is gone, which otherwise ends the process at its next line.
+// whileRead wraps an action that must clean up before it exits. If the terminal closes or the output's reader exits,
+// f's context is cancelled instead of the process being killed by SIGHUP or SIGPIPE.
 func (a *app) whileRead(f func(ctx context.Context, args []string) error) func(context.Context, []string) error {
 	return func(ctx context.Context, args []string) error {
 		read, stop := a.notifyContext(ctx, syscall.SIGPIPE, syscall.SIGHUP)
@@ -139,7 +139,7 @@ func (a *app) whileRead(f func(ctx context.Context, args []string) error) func(c
 
 var errUnread = errors.New("interrupted: the output was closed")
 
-// asks is does for a command that makes one call to the broker.
+// asks is like connects, but limits all of f to --timeout. It suits commands that make a few quick requests.
 func (a *app) asks(f func(ctx context.Context, c *client.Client, args []string) error) func(*cobra.Command, []string) error {
 	return a.connects(func(ctx context.Context, c *client.Client, args []string) error {
 		ctx, cancel := context.WithTimeout(ctx, a.timeout)
@@ -148,7 +148,8 @@ func (a *app) asks(f func(ctx context.Context, c *client.Client, args []string) 
 	})
 }
 
-// connects is does for a command that needs the broker for as long as it likes.
+// connects is like does, but passes f a connected client and closes it afterwards. f has no time limit. An error about
+// an unknown name gets a suggestion for a similar one.
 func (a *app) connects(f func(ctx context.Context, c *client.Client, args []string) error) func(*cobra.Command, []string) error {
 	return func(command *cobra.Command, args []string) error {
 		return a.does(func(ctx context.Context, args []string) error {
@@ -164,7 +165,7 @@ func (a *app) connects(f func(ctx context.Context, c *client.Client, args []stri
 
 func (a *app) json() bool { return a.output.value == "json" }
 
-// print writes v as JSON, or lets text write what people get.
+// print writes v as JSON with -o json. Otherwise it calls text with a writer that aligns tab-separated columns.
 func (a *app) print(v any, text func(w io.Writer)) error {
 	if a.json() {
 		return jsonTo(a.stdout, v)
@@ -186,7 +187,8 @@ func jsonTo(w io.Writer, v any) error {
 	return err
 }
 
-// escapeControls escapes U+0080 to U+009F in JSON, where they may stand as they are: some terminals obey them.
+// escapeControls escapes U+0080 to U+009F in a line of JSON. JSON allows these control characters, but some terminals
+// interpret them.
 func escapeControls(line []byte) []byte {
 	const lead = 0xc2 // the first byte of each of them in UTF-8
 	if bytes.IndexByte(line, lead) < 0 {
@@ -204,7 +206,7 @@ func escapeControls(line []byte) []byte {
 	return escaped
 }
 
-// note tells people something that is not the command's output.
+// note prints a line to standard error, with control characters escaped.
 func (a *app) note(format string, args ...any) {
 	a.noteMu.Lock()
 	defer a.noteMu.Unlock()

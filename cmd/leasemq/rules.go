@@ -18,23 +18,24 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// The rules of a group as flags, and as they are printed. What there is comes from the table protocol.Rules.
+// This file derives the flags and the output for a group's rules from the table protocol.Rules.
 
-// unlimited stands for no limit in flags that take a number, and for no limit or for ever in JSON.
+// unlimited means no limit in numeric flags, and no limit or forever in JSON.
 const unlimited = -1
 
-// earliest and latest are places in a topic.
+// earliest and latest name the two ends of a topic.
 const earliest, latest = "earliest", "latest"
 
-// forever stands for no limit in flags that take a time.
+// forever means no limit in flags that take a duration.
 const forever = "forever"
 
-// spelled is a time in words.
+// spelled formats milliseconds as a duration, as in "1m30s".
 func spelled(ms uint64) string {
 	return (time.Duration(min(ms, math.MaxInt64/uint64(time.Millisecond))) * time.Millisecond).String()
 }
 
-// ruleFlag is the flag of a rule. One that is not given is left to the broker: its default, or what it was.
+// ruleFlag is the flag for one rule of a group. If it is not given, the broker uses the default or keeps the current
+// value.
 type ruleFlag struct {
 	rule  *protocol.Rule
 	typed string
@@ -57,7 +58,7 @@ func (f *ruleFlag) Type() string {
 	return "number"
 }
 
-// words are what completion offers.
+// words returns the values that shell completion offers.
 func (f *ruleFlag) words() []string {
 	switch {
 	case f.rule.Unit == protocol.Moment:
@@ -93,7 +94,7 @@ func (f *ruleFlag) Set(s string) (err error) {
 		err = &strconv.NumError{Func: "ParseUint", Num: s, Err: strconv.ErrRange}
 	}
 	if f.value == 0 {
-		f.value = f.rule.Zero // an update would take 0 for "as it was"
+		f.value = f.rule.Zero // in an update, 0 would mean "keep the current value"
 	}
 	return err
 }
@@ -173,7 +174,7 @@ func newRuleFlags(flags *pflag.FlagSet) (all ruleFlags) {
 	return all
 }
 
-// rules are what the flags say.
+// rules returns the rules that were given as flags. The others are zero.
 func (all ruleFlags) rules() (r client.GroupRules) {
 	for _, f := range all {
 		if f.typed != "" {
@@ -238,7 +239,7 @@ func (s *rulesShown) text(w io.Writer) {
 		case v != 0 && x.Unit == protocol.Moment:
 			text = time.UnixMilli(int64(v)).Format(time.DateTime)
 		}
-		switch x.Flag { // some share a line
+		switch x.Flag { // some rules share a line
 		case "back-off":
 			label, text = "back-off", fmt.Sprintf("%s, %s to %s", text, spelled(uint64(r.BackOffMinMs)), spelled(uint64(r.BackOffMaxMs)))
 		case "max-failures":

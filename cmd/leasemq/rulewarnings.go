@@ -14,11 +14,12 @@ var leaseRules = []string{
 	"max-failures", "max-expiries", "max-session-losses", "max-in-flight", "dead-for", "on-dead", "on-stalled",
 }
 
-// warnOfRules tells of rules that were asked for and taken, but will not do what one expects. What was not named in a
-// change only the broker knows. heartbeats are those that were asked for by name; nil: none.
+// warnOfRules warns about rules that the broker accepted but that will not have the expected effect. It fetches the
+// group, because only the broker knows the rules that the command did not name. heartbeats is the value of
+// --heartbeats, or nil.
 func (a *app) warnOfRules(ctx context.Context, c *client.Client, group string, asked *client.GroupRules, flags ruleFlags, heartbeats *protocol.Profile) {
 	g, err := c.ShowGroup(ctx, group)
-	if err != nil { // the change was made in any case
+	if err != nil { // the change has succeeded anyway
 		return
 	}
 	if (asked.HeartbeatMs > 0 || asked.SessionTimeoutMs > 0) && g.Rules.FewHeartbeats() {

@@ -268,7 +268,7 @@ func scheduleNames(ctx context.Context, c *client.Client) (names []string, err e
 	return names, err
 }
 
-// lostWithTopic is lostOfTopic for a deletion, which also takes the topic's schedules.
+// lostWithTopic is like lostOfTopic, but also counts the schedules that are deleted with the topic.
 func lostWithTopic(ctx context.Context, c *client.Client, topic string) (string, error) {
 	text, err := lostOfTopic(ctx, c, topic)
 	if list, _ := c.Schedules(ctx, topic); len(list) > 0 { // an old broker has none

@@ -132,7 +132,7 @@ func hasProperty(list []client.Property, name string) bool {
 	return slices.ContainsFunc(list, func(p client.Property) bool { return p.Name == name })
 }
 
-// check finds flags that do not go together.
+// check returns a usage error for invalid or conflicting flags.
 func (f *sendFlags) check(args []string) error {
 	var err error
 	switch {

@@ -16,22 +16,22 @@ import (
 	"github.com/leasemq/leasemq/internal/messagefile"
 )
 
-// sendSummary is what a send command has to say in the end.
+// sendSummary is the result of a send command.
 type sendSummary struct {
 	Acknowledged uint64  `json:"acknowledged"`
 	ID           string  `json:"id,omitempty"` // if one message was sent
-	Duplicates   uint64  `json:"duplicates"`   // acknowledged and not stored, because their unique keys were known
+	Duplicates   uint64  `json:"duplicates"`   // acknowledged but not stored, because of a known unique key
 	Failed       uint64  `json:"failed"`       // not stored
-	Unknown      uint64  `json:"unknown"`      // stored or not
-	Bytes        uint64  `json:"bytes"`        // of the bodies of those that were acknowledged
+	Unknown      uint64  `json:"unknown"`      // may or may not have been stored
+	Bytes        uint64  `json:"bytes"`        // the size of the acknowledged bodies
 	Seconds      float64 `json:"seconds"`
 	MessagesPerS float64 `json:"msgs_per_s"`
-	NextLine     int     `json:"next_line,omitempty"` // of a send that was broken off: where to go on
+	NextLine     int     `json:"next_line,omitempty"` // the line at which to resume an interrupted send
 }
 
-// sentLater is what is printed of a message that becomes visible later.
+// sentLater is the JSON line that is printed for each delayed message.
 type sentLater struct {
-	Delayed string `json:"delayed"` // its name
+	Delayed string `json:"delayed"` // the delayed ID
 }
 
 // sending is one run of the send command. mu guards what the callbacks of the producer change.
@@ -40,9 +40,9 @@ type sending struct {
 	flags    *sendFlags
 	producer *client.Producer
 	queue    *int
-	seen     *messagefile.Seen // belongs to who reads until that has ended
+	seen     *messagefile.Seen // owned by the reading goroutine until it ends
 	text     bool              // the message is on the command line
-	trace    []client.Property // of the environment
+	trace    []client.Property // the trace context from the environment
 
 	checkOrder func() // warns once about a key that gives no order
 
@@ -50,8 +50,8 @@ type sending struct {
 	summary  sendSummary
 	progress progress
 	newTopic *firstUse // reported with the first answer
-	first    error     // why a message was not acknowledged
-	unnamed  error     // why the name of a delayed message was not printed
+	firstErr error     // the error of the first message that was not acknowledged
+	printErr error     // the first failure to print a delayed ID
 	stop     context.CancelCauseFunc
 
 	duplicateLine int              // of the first duplicate
@@ -93,7 +93,7 @@ func (a *app) runSend(ctx context.Context, f *sendFlags, args []string) error {
 	select {
 	case readErr = <-read:
 		defer func() { s.noteSeen(s.seen) }()
-	case <-reading.Done(): // without waiting for an input that may be silent for long
+	case <-reading.Done(): // do not wait for the reader, which may be blocked on its input
 		readErr = context.Cause(reading)
 	}
 	flushErr := s.flush(reading, a.timeout)
@@ -103,7 +103,8 @@ func (a *app) runSend(ctx context.Context, f *sendFlags, args []string) error {
 // nextMessage returns a message and its line, or io.EOF.
 type nextMessage func() (*client.Message, int, error)
 
-// messages prepares reading what is to be sent. Of a regular file all is checked.
+// messages returns a function that reads the messages to send. It first validates the whole input if that is a regular
+// file.
 func (s *sending) messages(ctx context.Context, in *sendInput, args []string) (nextMessage, error) {
 	if len(args) > 0 && s.flags.format.value == "lines" {
 		s.text = true
@@ -117,13 +118,14 @@ func (s *sending) messages(ctx context.Context, in *sendInput, args []string) (n
 			return nil, err
 		}
 		input = in.whole()
-		if _, err := in.file.Seek(in.from+in.size, io.SeekStart); err != nil { // as if it had been read once
+		// Leave the file's offset at the end, as if the file had been read once.
+		if _, err := in.file.Seek(in.from+in.size, io.SeekStart); err != nil {
 			return nil, err
 		}
 	}
 	var r *messagefile.Reader
 	return func() (m *client.Message, line int, err error) {
-		if r == nil { // not before, since a pipe may be silent for long
+		if r == nil { // created on first use, because reading a pipe may block
 			if r, err = messagefile.New(input, o); err != nil {
 				return nil, 0, err
 			}
@@ -146,14 +148,14 @@ func once(m *client.Message) nextMessage {
 	}
 }
 
-// noteFileName warns who has left out --file.
+// noteFileName warns if the text to send is the name of a file, because the user may have forgotten --file.
 func (s *sending) noteFileName(args []string) {
 	if info, err := os.Stat(args[0]); len(args) == 1 && err == nil && info.Mode().IsRegular() {
 		s.app.note("leasemq: sending the text %q, not the file of that name: that would be --file %s", args[0], args[0])
 	}
 }
 
-// read sends what there is until the input ends or something has gone wrong.
+// read sends the messages from next until the input ends, an error occurs or ctx ends.
 func (s *sending) read(ctx context.Context, next nextMessage) error {
 	if s.flags.uniqueKey != "" {
 		var err error
@@ -182,7 +184,8 @@ func (s *sending) read(ctx context.Context, next nextMessage) error {
 	}
 }
 
-// onlyOne reads the only message that there is, and makes certain that there is no other.
+// onlyOne reads ahead and returns errSeveral if next has more than one message. Otherwise it returns a replacement for
+// next.
 func onlyOne(next nextMessage) (nextMessage, error) {
 	m, _, err := next()
 	if err == io.EOF {
@@ -200,7 +203,7 @@ func onlyOne(next nextMessage) (nextMessage, error) {
 	return once(m), nil
 }
 
-// complete sets what the flags say of a message and the input does not.
+// complete fills in from the flags and the environment the fields of m that the input did not set.
 func (s *sending) complete(m *client.Message) {
 	m.Topic, m.Queue = s.flags.topic, s.queue
 	if m.Tag == "" {
@@ -226,7 +229,7 @@ func (s *sending) complete(m *client.Message) {
 	if !hasProperty(m.Properties, codec.PropertyPriority) {
 		m.Priority = s.flags.priority
 	}
-	s.flags.when.of(m)
+	s.flags.when.applyTo(m)
 	addTrace(m, s.trace)
 }
 
@@ -246,8 +249,8 @@ func (s *sending) send(ctx context.Context, m *client.Message, line int) error {
 	return nil
 }
 
-// answered counts an outcome. After the first bad one nothing more is read: what comes behind it would be
-// stored out of order, or not at all.
+// answered records the outcome of one message. The first failure stops the reading, because later messages would be
+// stored out of order or not at all.
 func (s *sending) answered(number, line, size int, r client.SendResult, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -268,10 +271,10 @@ func (s *sending) answered(number, line, size int, r client.SendResult, err erro
 		s.progress.stored(number)
 		s.summary.Bytes += uint64(size)
 		if id, delayed := r.Delayed(); delayed {
-			if err := s.name(id); err != nil && s.unnamed == nil {
-				s.unnamed = fmt.Errorf("the IDs of delayed messages could not be printed; delay list shows them: %w",
+			if err := s.printDelayedID(id); err != nil && s.printErr == nil {
+				s.printErr = fmt.Errorf("the IDs of delayed messages could not be printed; delay list shows them: %w",
 					err)
-				s.stop(s.unnamed)
+				s.stop(s.printErr)
 			}
 		}
 		return
@@ -280,17 +283,17 @@ func (s *sending) answered(number, line, size int, r client.SendResult, err erro
 	default:
 		s.summary.Failed++
 	}
-	if s.first == nil {
-		if s.first = err; !s.text && s.flags.format.value != "whole" {
-			s.first = fmt.Errorf("line %d: %w", line, err)
+	if s.firstErr == nil {
+		if s.firstErr = err; !s.text && s.flags.format.value != "whole" {
+			s.firstErr = fmt.Errorf("line %d: %w", line, err)
 		}
 		s.stop(errNotAcknowledged)
 	}
 }
 
-// name prints the name of a message that becomes visible later, at once: a command that is killed has told of all that
-// it knew to be stored.
-func (s *sending) name(id client.DelayedID) error {
+// printDelayedID prints the ID of a delayed message without buffering, so that even a killed command has printed the
+// IDs of all confirmed messages.
+func (s *sending) printDelayedID(id client.DelayedID) error {
 	if s.app.json() {
 		return jsonTo(s.app.stdout, sentLater{id.String()})
 	}
@@ -298,8 +301,8 @@ func (s *sending) name(id client.DelayedID) error {
 	return err
 }
 
-// flush waits for all answers. Once something has gone wrong, which ends reading, it does so no longer than
-// patience: a broker that is gone may never come back.
+// flush waits for the answers to all sent messages. After a failure has cancelled reading, it waits at most for
+// patience, because the broker may never come back.
 func (s *sending) flush(reading context.Context, patience time.Duration) error {
 	waiting, giveUp := context.WithCancel(context.WithoutCancel(reading))
 	defer giveUp()
@@ -315,18 +318,18 @@ func (s *sending) flush(reading context.Context, patience time.Duration) error {
 	return <-flushed
 }
 
-// notStored says how many messages were not acknowledged, and why the first was not.
+// notStored returns an error that says how many messages were not acknowledged, and why the first one was not.
 func (s *sending) notStored() error {
 	failed, unknown := s.summary.Failed, s.summary.Unknown
 	switch {
-	case s.summary.Acknowledged == 0 && failed+unknown == 1: // all that there was, often
-		return s.first
+	case s.summary.Acknowledged == 0 && failed+unknown == 1: // usually the only message
+		return s.firstErr
 	case unknown == 0:
-		return fmt.Errorf("%s not stored; the first: %w", countedAs(failed, "message was", "messages were"), s.first)
+		return fmt.Errorf("%s not stored; the first: %w", countedAs(failed, "message was", "messages were"), s.firstErr)
 	case failed == 0:
-		return fmt.Errorf("of %s stored; the first: %w", countedAs(unknown, "message it is not known whether it was", "messages it is not known whether they were"), s.first)
+		return fmt.Errorf("of %s stored; the first: %w", countedAs(unknown, "message it is not known whether it was", "messages it is not known whether they were"), s.firstErr)
 	}
-	return fmt.Errorf("%s not stored, and of %d it is not known; the first: %w", countedAs(failed, "message was", "messages were"), unknown, s.first)
+	return fmt.Errorf("%s not stored, and of %d it is not known; the first: %w", countedAs(failed, "message was", "messages were"), unknown, s.firstErr)
 }
 
 func (s *sending) report(took time.Duration, err error) error {
@@ -336,7 +339,7 @@ func (s *sending) report(took time.Duration, err error) error {
 	sum.Seconds = took.Seconds()
 	sum.MessagesPerS = float64(sum.Acknowledged) / max(sum.Seconds, 1e-9)
 	switch {
-	case sum.Acknowledged == 0 && (err != nil || s.first != nil): // the error says it all
+	case sum.Acknowledged == 0 && (err != nil || s.firstErr != nil): // the error is enough
 	case sum.ID != "" && sum.Duplicates == 1:
 		a.note("not stored: a duplicate of message %s, which has the same unique key", sum.ID)
 	case sum.ID != "":
@@ -348,7 +351,7 @@ func (s *sending) report(took time.Duration, err error) error {
 				countedAs(sum.Duplicates, "of them was", "of them were"), s.duplicateLine, s.duplicateOf)
 		}
 	}
-	if (err != nil || s.first != nil) && sum.Acknowledged > 0 {
+	if (err != nil || s.firstErr != nil) && sum.Acknowledged > 0 {
 		next, ahead := s.progress.next()
 		sum.NextLine = next
 		twice := ""
@@ -362,11 +365,11 @@ func (s *sending) report(took time.Duration, err error) error {
 			return err
 		}
 	}
-	if s.first != nil {
+	if s.firstErr != nil {
 		return s.notStored()
 	}
-	if s.unnamed != nil && !errors.Is(err, s.unnamed) { // the input had ended before
-		err = errors.Join(err, s.unnamed)
+	if s.printErr != nil && !errors.Is(err, s.printErr) { // it happened after the input had ended
+		err = errors.Join(err, s.printErr)
 	}
 	return err
 }

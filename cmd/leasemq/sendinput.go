@@ -18,10 +18,10 @@ import (
 // sendInput is where the messages of a send command come from.
 type sendInput struct {
 	stream io.Reader
-	file   *os.File // not nil: a regular file, which is read twice
-	from   int64    // where in the file to begin
+	file   *os.File // set for a regular file, which is read twice
+	from   int64    // the offset in file at which the input starts
 	size   int64
-	name   string // of the file, as it was given
+	name   string // the value of --file; empty for standard input
 }
 
 // openInput opens what f names: the arguments, a file, or standard input.
@@ -84,10 +84,10 @@ func (in *sendInput) close() {
 	}
 }
 
-// whole is the file from its beginning, without what is written to it meanwhile.
+// whole returns a new reader for the file's input. It excludes data appended since the file was opened.
 func (in *sendInput) whole() io.Reader { return io.NewSectionReader(in.file, in.from, in.size) }
 
-// located puts the name of the file before err.
+// located prefixes err with the name of the input file, if there is one.
 func (in *sendInput) located(err error) error {
 	if err == nil || in.name == "" {
 		return err
@@ -102,7 +102,7 @@ func (f *sendFlags) options() messagefile.Options {
 	}
 }
 
-// check reads a whole file before anything of it is sent, and returns how to read it again.
+// check validates a whole file before anything is sent, and returns the options for reading it a second time.
 func (s *sending) check(ctx context.Context, in *sendInput) (messagefile.Options, error) {
 	o := s.flags.options()
 	o.KeepCR = true
@@ -138,7 +138,8 @@ func (s *sending) check(ctx context.Context, in *sendInput) (messagefile.Options
 
 var errSeveral = errors.New("--unique-key is for an input of one message")
 
-// sendable finds out whether the client would refuse m. What is the same for all lines is checked with the first.
+// sendable returns the error with which the client would reject m. With --format lines, messages differ only in their
+// bodies, so only the first message and oversized ones are checked.
 func (s *sending) sendable(m *client.Message, first bool) error {
 	small := *m
 	if len(m.Body) <= protocol.MaxBodyBytes {
@@ -150,7 +151,7 @@ func (s *sending) sendable(m *client.Message, first bool) error {
 	return err
 }
 
-// noteSeen says what people may not expect of lines that were sent as they are.
+// noteSeen warns about surprises in the input, such as mixed line endings, invalid UTF-8 or odd CSV rows.
 func (s *sending) noteSeen(seen *messagefile.Seen) {
 	if seen == nil {
 		return

@@ -25,7 +25,7 @@ func (a *app) sessionCommand() *cobra.Command {
 
 // sessionLine is a session as JSON.
 type sessionLine struct {
-	Session  string  `json:"session"` // as a string: it may not fit a double
+	Session  string  `json:"session"` // a string, because it may not fit a float64
 	Group    string  `json:"group"`
 	Consumer string  `json:"consumer"`
 	Client   string  `json:"client"`
@@ -95,7 +95,7 @@ func (a *app) sessionList() *cobra.Command {
 	return c
 }
 
-// fencedLine is a session that was ended, as JSON.
+// fencedLine is the JSON result of "session fence".
 type fencedLine struct {
 	Session  string `json:"session"`
 	Group    string `json:"group"`

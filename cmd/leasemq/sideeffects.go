@@ -15,14 +15,14 @@ import (
 // noteUnnamedRules lists the rules of a group that a profile has changed. before is the group before the update.
 func (a *app) noteUnnamedRules(ctx context.Context, c *client.Client, before *client.GroupInfo, flags ruleFlags) {
 	after, err := showEnforced(ctx, c, before.Name)
-	if err != nil { // the update was made in any case
+	if err != nil { // the update has succeeded anyway
 		return
 	}
 	var changes []string
 	for _, f := range flags {
 		x := f.rule
 		was, is := x.Text(x.Get(&before.Rules)), x.Text(x.Get(&after.Rules))
-		// The rest of a pause and a start time move with the clock.
+		// The remaining pause and the start time change with the clock.
 		if f.typed == "" && was != is && x.Flag != "pause" && x.Unit != protocol.Moment {
 			changes = append(changes, fmt.Sprintf("--%s from %s to %s", x.Flag, was, is))
 		}

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// byteSize is a flag that takes a number of bytes as people write it.
+// byteSize is a flag that takes a size in any form that parseSize accepts.
 type byteSize int64
 
 func (b *byteSize) Type() string { return "SIZE" }
@@ -31,7 +31,7 @@ func (b *byteSize) Set(s string) error {
 	return nil
 }
 
-// bodySize is a byteSize for a few bytes; reports have it as a plain number.
+// bodySize is like byteSize, but for message bodies. It prints as a plain number in reports.
 type bodySize int
 
 func (b *bodySize) Type() string   { return "SIZE" }
@@ -48,7 +48,7 @@ func (b *bodySize) Set(s string) error {
 	return err
 }
 
-// sizeUnits are the letters of the powers of 1,024, from that of 0 on.
+// sizeUnits has the letter for 1024^i at index i.
 const sizeUnits = "bkmgt"
 
 var errSize = errors.New("a size like 1048576, 64KB, 256MiB or 1.5G is needed (1 KB is 1,024 bytes)")

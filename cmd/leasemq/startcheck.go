@@ -12,7 +12,8 @@ import (
 	"github.com/leasemq/leasemq/internal/secretfile"
 )
 
-// checkStart finds what a start would find behind the settings: files, and ports that are too open.
+// checkStart records the further mistakes that a starting broker would find: unusable certificate, token and secret
+// files, and a port without TLS that other machines can reach.
 func (s *brokerSettings) checkStart(ctx context.Context) {
 	for _, x := range []struct{ setting, file string }{
 		{"tls-cert", s.tls.cert}, {"tls-key", s.tls.key}, {"tls-client-ca", s.tls.clientCA}, {"metrics-token-file", s.metricsToken},
@@ -23,7 +24,7 @@ func (s *brokerSettings) checkStart(ctx context.Context) {
 				"%s cannot be read by the user %s, who owns the data directory and runs the broker: chgrp %s %[1]s; "+
 					"chmod 0640 %[1]s",
 				x.file, user, group))
-			return // it can be read here, so the rest would say that all is well
+			return // root can read the file, so the checks below would pass
 		}
 	}
 	certificates, err := s.openCertificates(slog.New(slog.DiscardHandler))
@@ -46,9 +47,9 @@ func (s *brokerSettings) checkStart(ctx context.Context) {
 	if _, err := readExtraSecret(s.cluster.extraSecretFile); err != nil {
 		s.Refuse("cluster-extra-secret-file", err)
 	}
-	// Who may not look into the directory does not know whether it is an old one.
+	// Skip this check without access to the data directory, because it may be a legacy one.
 	if _, err := os.Stat(filepath.Join(s.data, madeFile)); err == nil || errors.Is(err, fs.ErrNotExist) {
-		if err := s.checkReach(ctx, s.admitsAsBefore(), slog.New(slog.DiscardHandler)); err != nil {
+		if err := s.checkReach(ctx, s.hasLegacyAccess(), slog.New(slog.DiscardHandler)); err != nil {
 			s.Refuse("listen", err)
 		}
 	}

@@ -21,13 +21,13 @@ func (a *app) statsCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.print(figures(stats, ""), func(w io.Writer) { printFigures(w, stats, "") })
+			return a.print(statsByName(stats, ""), func(w io.Writer) { printStats(w, stats, "") })
 		}),
 	}
 }
 
-// figures are the stats whose names begin with prefix.
-func figures(stats []client.Stat, prefix string) map[string]uint64 {
+// statsByName returns the metrics whose names begin with prefix.
+func statsByName(stats []client.Stat, prefix string) map[string]uint64 {
 	list := make(map[string]uint64, len(stats))
 	for _, s := range stats {
 		if strings.HasPrefix(s.Name, prefix) {
@@ -37,7 +37,7 @@ func figures(stats []client.Stat, prefix string) map[string]uint64 {
 	return list
 }
 
-func printFigures(w io.Writer, stats []client.Stat, prefix string) {
+func printStats(w io.Writer, stats []client.Stat, prefix string) {
 	for _, s := range stats {
 		if strings.HasPrefix(s.Name, prefix) {
 			fmt.Fprintf(w, "%s\t%d\n", s.Name, s.Value)

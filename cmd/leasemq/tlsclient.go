@@ -12,14 +12,14 @@ import (
 	"github.com/leasemq/leasemq/internal/settings"
 )
 
-// secureFlags say how commands connect with TLS. (--key is a message's in some commands, so a file with a key has
-// another name.)
+// secureFlags are the TLS flags of commands that connect to a broker. The key file is --cert-key, because some commands
+// use --key for a message's key.
 type secureFlags struct {
 	on                        bool
 	ca, cert, key, serverName string
 }
 
-// secureEnv are the variables of the environment that stand for these flags where they are not given.
+// secureEnv maps each TLS flag to the environment variable that is used when the flag is not given.
 var secureEnv = map[string]string{
 	"tls": "LEASEMQ_TLS", "ca": "LEASEMQ_CA", "cert": "LEASEMQ_CERT", "cert-key": "LEASEMQ_CERT_KEY", "server-name": "LEASEMQ_SERVER_NAME",
 }
@@ -35,11 +35,12 @@ func (f *secureFlags) define(flags *pflag.FlagSet) {
 		"host `NAME` to expect in the broker's certificate (default: the host of --addr)")
 }
 
-// secured makes what clients connect with; nil: no TLS.
+// secured returns the client's TLS configuration from the flags and the environment, or nil if TLS is off.
 func (f *secureFlags) secured(flags *pflag.FlagSet, env settings.Environment) (*tls.Config, error) {
 	for name, variable := range secureEnv {
 		value := env.Get(variable)
-		if value == "" || flags.Changed(name) || name == "cert-key" && flags.Changed("cert") { // the key of another one
+		// If --cert is given, the key in the environment belongs to another certificate.
+		if value == "" || flags.Changed(name) || name == "cert-key" && flags.Changed("cert") {
 			continue
 		}
 		if err := flags.Lookup(name).Value.Set(value); err != nil {
@@ -62,7 +63,8 @@ func (f *secureFlags) secured(flags *pflag.FlagSet, env settings.Environment) (*
 	return config, nil
 }
 
-// tls is what the command connects with; nil: no TLS. Only a command that connects reads the files.
+// tls returns the command's TLS configuration, or nil if TLS is off. It reads the files on demand, so that commands
+// that do not connect never need them.
 func (a *app) tls() (*tls.Config, error) {
 	config, err := a.secure.secured(a.flags, a.env)
 	if err != nil {
@@ -71,7 +73,7 @@ func (a *app) tls() (*tls.Config, error) {
 	return config, nil
 }
 
-// refuseSecure refuses flags for clients that the broker itself gets, which has others.
+// refuseSecure returns an error if "leasemq broker" is given a client's TLS flag. The broker has its own TLS flags.
 func refuseSecure(c *cobra.Command) error {
 	for name := range secureEnv {
 		if c.Name() == "broker" && c.Flags().Changed(name) {

@@ -17,7 +17,7 @@ import (
 
 // tlsFlags are the settings of the broker's port with TLS.
 type tlsFlags struct {
-	listen              hostPort // "": there is none
+	listen              hostPort // empty if there is no TLS port
 	cert, key, clientCA string
 	clientCert          choice
 }
@@ -36,7 +36,7 @@ func (f *tlsFlags) define(flags *pflag.FlagSet) {
 		"whether clients must present a certificate when --tls-client-ca is set")
 }
 
-// checkTLS finds what does not go together.
+// checkTLS returns an error for missing or conflicting TLS settings.
 func (f *brokerFlags) checkTLS() error {
 	t := &f.tls
 	switch {
@@ -70,7 +70,7 @@ func (f *brokerFlags) checkPorts(refuse func(setting string, why error)) {
 	}
 }
 
-// needCertificates tells whether a port speaks TLS.
+// needCertificates reports whether any port uses TLS.
 func (f *brokerFlags) needCertificates() bool { return f.tls.listen != "" || f.http != "" && f.httpTLS }
 
 func (f *tlsFlags) files() certificate.Files {
@@ -79,7 +79,7 @@ func (f *tlsFlags) files() certificate.Files {
 	}
 }
 
-// openCertificates reads them; nil: there is no port with TLS.
+// openCertificates loads the broker's certificates. It returns nil if no port uses TLS.
 func (f *brokerFlags) openCertificates(log *slog.Logger) (*certificate.Store, error) {
 	if !f.needCertificates() {
 		return nil, nil
@@ -91,7 +91,8 @@ func (f *brokerFlags) openCertificates(log *slog.Logger) (*certificate.Store, er
 	return s, nil
 }
 
-// watchCertificates has the files read again when they change, until stop. SIGHUP has that done at once: see reload.go.
+// watchCertificates reloads the certificate files when they change, until stop is called. SIGHUP also reloads them; see
+// running.reload.
 func watchCertificates(s *certificate.Store) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -102,7 +103,7 @@ func watchCertificates(s *certificate.Store) (stop func()) {
 	}
 }
 
-// describePorts tells people where a broker listens. One of the addresses may be nil.
+// describePorts formats the broker's addresses for the log. One of them may be nil.
 func describePorts(plain, secured net.Addr) string {
 	switch {
 	case secured == nil:
@@ -114,7 +115,7 @@ func describePorts(plain, secured net.Addr) string {
 	}
 }
 
-// certificateStats tells when the certificate in force ends.
+// certificateStats returns the metric for the expiry time of the current certificate. s may be nil.
 func certificateStats(s *certificate.Store) []protocol.Stat {
 	if s == nil {
 		return nil
@@ -122,7 +123,7 @@ func certificateStats(s *certificate.Store) []protocol.Stat {
 	return []protocol.Stat{{Name: "tls_certificate_expires", Value: uint64(max(s.Expires().Unix(), 0))}}
 }
 
-// awaitFreePorts finds out whether the broker will be able to listen.
+// awaitFreePorts calls awaitFreePort for each address that is not empty.
 func awaitFreePorts(ctx context.Context, addrs ...hostPort) error {
 	for _, addr := range addrs {
 		if addr == "" {
@@ -135,7 +136,7 @@ func awaitFreePorts(ctx context.Context, addrs ...hostPort) error {
 	return nil
 }
 
-// portOrNone is an address that can be "none".
+// portOrNone is a flag that takes an address or "none".
 type portOrNone struct{ *hostPort }
 
 func (p portOrNone) Type() string { return "HOST:PORT|none" }

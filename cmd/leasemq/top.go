@@ -14,15 +14,15 @@ import (
 )
 
 const (
-	leastEvery = 100 * time.Millisecond
-	// rateTime is the most time between the two looks of one that is printed: its rates are of that time.
+	minRefreshInterval = 100 * time.Millisecond
+	// rateTime is the longest time between the two samples from which printTop computes its rates.
 	rateTime = time.Second
 )
 
 func (a *app) topCommand() *cobra.Command {
 	var group string
 	var every time.Duration
-	var once, named bool // named: --addr is there, and has to be in commands that people copy
+	var once, named bool // named: --addr was given, so suggested commands must include it
 	c := &cobra.Command{
 		Use:   "top",
 		Short: "Watch rates, backlogs, leases and dead letters in the terminal",
@@ -48,8 +48,8 @@ exits.`,
 		Args: noArguments,
 		PreRunE: func(c *cobra.Command, _ []string) error {
 			named = c.Flags().Changed("addr")
-			if every < leastEvery {
-				return usageError{fmt.Errorf("--every %v: at least %v is needed", every, leastEvery)}
+			if every < minRefreshInterval {
+				return usageError{fmt.Errorf("--every %v: at least %v is needed", every, minRefreshInterval)}
 			}
 			return nil
 		},
@@ -80,13 +80,13 @@ exits.`,
 	return c
 }
 
-// reach connects once, to see whether that is possible.
+// reach checks that the broker is reachable, by opening and closing a connection.
 func (a *app) reach(ctx context.Context) error {
 	secured, err := a.tls()
 	if err != nil {
 		return err
 	}
-	c, err := client.Dial(ctx, string(a.addr), a.clientOptions(secured, a.whoAsks()))
+	c, err := client.Dial(ctx, string(a.addr), a.clientOptions(secured, a.clientInfo()))
 	if err == nil {
 		err = c.Close()
 	}
@@ -103,7 +103,7 @@ func firstLook(ctx context.Context, o top.Options, list top.List) (*top.Look, er
 	return look, err
 }
 
-// printTop prints one look. Its rates need another one before.
+// printTop prints the table once. It takes two samples, to compute the rates.
 func (a *app) printTop(ctx context.Context, o top.Options) error {
 	var work top.Work
 	for i := range 2 {
@@ -126,17 +126,18 @@ func (a *app) printTop(ctx context.Context, o top.Options) error {
 	return top.Print(a.stdout, &work)
 }
 
-// topLine is a look as JSON. Rates are messages a second; null: not known, as the broker has started again meanwhile.
+// topLine is the JSON output of "top". Rates are per second. They are null if the broker restarted between the two
+// samples.
 type topLine struct {
 	At         time.Time      `json:"at"`
 	SentS      *float64       `json:"sent_per_s"`
 	DeliveredS *float64       `json:"delivered_per_s"`
 	DoneS      *float64       `json:"done_per_s"`
-	FailedS    *float64       `json:"failed_per_s"`    // attempts
+	FailedS    *float64       `json:"failed_per_s"`    // failed attempts
 	DeadS      *float64       `json:"dead_per_s"`      // new dead letters
 	DiskLeft   uint64         `json:"disk_left_bytes"` // before sends are refused
 	Groups     []topGroupLine `json:"groups"`
-	Leases     []leaseLine    `json:"leases,omitempty"` // of the group that was named, like those that follow
+	Leases     []leaseLine    `json:"leases,omitempty"` // only with --group, like the next two fields
 	Consumers  []sessionLine  `json:"consumers,omitempty"`
 	Failures   []kindLine     `json:"failures,omitempty"`
 
@@ -146,14 +147,14 @@ type topLine struct {
 type topGroupLine struct {
 	Name     string `json:"name"`
 	Sessions int    `json:"sessions"`
-	Stalled  int    `json:"stalled,omitempty"` // of them
+	Stalled  int    `json:"stalled,omitempty"` // the number of stalled sessions
 	Leased   uint64 `json:"leased"`
 	Waiting  uint64 `json:"waiting"`
 	openWork
 	Pause   pauseMs  `json:"pause_ms,omitempty"`
 	InS     *float64 `json:"in_per_s"`
 	DoneS   *float64 `json:"done_per_s"`
-	FailedS *float64 `json:"failed_per_s"` // attempts
+	FailedS *float64 `json:"failed_per_s"` // failed attempts
 	Topics  []string `json:"topics"`
 }
 

@@ -20,8 +20,8 @@ type topicRow struct {
 	Name        string `json:"name"`
 	ID          uint32 `json:"id"`
 	Queues      int    `json:"queues"`
-	Messages    uint64 `json:"messages"` // that are there
-	Sent        uint64 `json:"sent"`     // ever
+	Messages    uint64 `json:"messages"` // stored now
+	Sent        uint64 `json:"sent"`     // sent since the topic was created
 	UniqueKeyMs uint32 `json:"unique_key_ms"`
 	UniqueUntil string `json:"unique_until,omitempty"` // empty for window
 	Priorities  bool   `json:"priorities,omitempty"`
@@ -152,8 +152,8 @@ func (a *app) topicList() *cobra.Command {
 	}
 }
 
-// listTopics asks for all topics, and what groups have still to do of those that the filter names. known is false when
-// that is left out.
+// listTopics fetches all topics, and the backlogs of those that match f. known is false if the backlogs are not
+// available; see listBacklog.
 func (a *app) listTopics(ctx context.Context, c *client.Client, f client.BacklogFilter) (rows []topicRow, known bool, err error) {
 	topics, err := c.ListTopics(ctx)
 	if err != nil {
@@ -183,7 +183,7 @@ func (a *app) listTopics(ctx context.Context, c *client.Client, f client.Backlog
 		if until := row.rules.UniqueUntil; until != protocol.UniqueUntilWindow {
 			row.UniqueUntil = until.String()
 		}
-		if known && row.topicBacklog == nil { // made since
+		if known && row.topicBacklog == nil { // the backlog has no row for this topic
 			row.topicBacklog = &topicBacklog{Groups: []topicWork{}}
 		}
 		rows = append(rows, row)
@@ -203,14 +203,15 @@ func (a *app) topicDelete() *cobra.Command {
 	return c
 }
 
-// topicLoss is purge and delete: both take messages from whoever still needs them.
+// topicLoss builds the commands "topic purge" and "topic delete". Both ask for confirmation, because groups may still
+// need the messages.
 func (a *app) topicLoss(verb, done, short string, call func(*client.Client, context.Context, string) error) *cobra.Command {
 	c := &cobra.Command{Use: verb + " NAME", Short: short, Long: short + ".\n\n" + askHelp, Args: oneName("topic")}
 	lost := lostOfTopic
 	if verb == "delete" {
 		lost = lostWithTopic
 	}
-	c.RunE = a.afterQuestion(c, "topic", lost, func(ctx context.Context, c *client.Client, name string) error {
+	c.RunE = a.withConfirmation(c, "topic", lost, func(ctx context.Context, c *client.Client, name string) error {
 		if err := call(c, ctx, name); err != nil {
 			return err
 		}
@@ -219,7 +220,7 @@ func (a *app) topicLoss(verb, done, short string, call func(*client.Client, cont
 	return c
 }
 
-// done says that a change was made.
+// done prints the result of a change, as in "topic orders created".
 func (a *app) done(what, kind, name string) error {
 	return a.print(map[string]string{"done": what, kind: name}, func(w io.Writer) {
 		fmt.Fprintf(w, "%s %s %s\n", kind, name, what)

@@ -13,7 +13,6 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// topicLimitsHelp says what the limits of a topic do.
 const topicLimitsHelp = `
 --max-age and --max-size limit what the topic keeps. The broker deletes the oldest messages beyond
 these limits EVEN IF A GROUP HAS NOT PROCESSED THEM. A leased message stays with its consumer, and a
@@ -23,7 +22,7 @@ due time.
 The broker's own --retention and --retention-size also apply, and the stricter limit wins. A value
 of 0 removes a limit.`
 
-// topicLimits are the flags of the limits of a topic.
+// topicLimits holds the flags --max-age and --max-size.
 type topicLimits struct {
 	age  time.Duration
 	size byteSize
@@ -38,7 +37,8 @@ func (l *topicLimits) addTo(c *cobra.Command) {
 	c.Flags().Lookup("max-size").DefValue = ""
 }
 
-// setIn puts the limits that were named into the options of a request. zero is what 0 stands for there.
+// setIn copies the limits from the flags to o. An explicit 0, which means no limit, is replaced by zero, the request's
+// value for that.
 func (l *topicLimits) setIn(o *client.TopicOptions, c *cobra.Command, zero int64) {
 	if o.MaxAge = l.age; l.age == 0 && c.Flags().Changed("max-age") {
 		o.MaxAge = time.Duration(zero)
@@ -48,15 +48,15 @@ func (l *topicLimits) setIn(o *client.TopicOptions, c *cobra.Command, zero int64
 	}
 }
 
-// limitsShown are the limits of a topic and what they have removed, for who has some.
+// limitsShown holds a topic's limits and the number of messages that they have deleted.
 type limitsShown struct {
 	MaxAgeMs uint64 `json:"max_age_ms,omitempty"`
 	MaxBytes uint64 `json:"max_bytes,omitempty"`
 	Removed  uint64 `json:"removed_by_limits,omitempty"`
-	Dropped  uint64 `json:"dropped_by_limits,omitempty"` // unsettled ones, for each group that had not settled them
+	Dropped  uint64 `json:"dropped_by_limits,omitempty"` // deleted messages, once per group that had not finished them
 }
 
-// listLimits asks for the limits of topics; an older broker has none.
+// listLimits fetches the limits of topics by ID. It returns nil for a broker that is too old to have them.
 func listLimits(ctx context.Context, c *client.Client) (map[uint32]client.TopicLimits, error) {
 	limits, err := c.TopicLimits(ctx)
 	if errors.Is(err, client.ErrUnsupported) {
@@ -69,7 +69,7 @@ func shownLimits(l client.TopicLimits) limitsShown {
 	return limitsShown{uint64(l.MaxAge.Milliseconds()), uint64(l.MaxBytes), l.Removed, l.Dropped}
 }
 
-// limits are age and size in a few words; "-" where there are none.
+// limits formats the maximum age and size for a table, or returns "-" if there are no limits.
 func (l *limitsShown) limits() string {
 	age, size := protocol.TextOfMs(l.MaxAgeMs), protocol.TextOfBytes(l.MaxBytes)
 	switch {

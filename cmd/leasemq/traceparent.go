@@ -7,13 +7,13 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// The names of the W3C for a trace context in properties.
+// traceparent and tracestate are the property names that W3C Trace Context defines.
 const traceparent, tracestate = "traceparent", "tracestate"
 
 var traceparentForm = regexp.MustCompile(`^00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$`)
 
-// traceContext is the trace context of the environment, where otel-cli, CI systems and others leave it for the programs
-// that they start. What has another form is not passed on.
+// traceContext returns the trace context in TRACEPARENT and TRACESTATE, which otel-cli and CI systems set for the
+// programs that they start. It returns nil if TRACEPARENT is missing or malformed.
 func (a *app) traceContext() []client.Property {
 	parent := a.env.Get("TRACEPARENT")
 	if !traceparentForm.MatchString(parent) {
@@ -26,7 +26,7 @@ func (a *app) traceContext() []client.Property {
 	return list
 }
 
-// addTrace gives m a trace context, unless it has one, or no room.
+// addTrace adds a trace context to m, unless m already has one or has no room for it.
 func addTrace(m *client.Message, context []client.Property) {
 	has := func(p client.Property) bool { return p.Name == traceparent || p.Name == tracestate }
 	if len(context) > 0 && !slices.ContainsFunc(m.Properties, has) && m.HasRoomFor(context...) {

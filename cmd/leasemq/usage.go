@@ -17,12 +17,12 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// usageError is a command line that cannot be carried out.
+// usageError is an error in the command line or the configuration. Its exit code is exitUsage.
 type usageError struct{ error }
 
 func (e usageError) Unwrap() error { return e.error }
 
-// otherWords are what other brokers and tools call our commands.
+// otherWords maps the command names of other brokers and tools to leasemq's, for suggestions.
 var otherWords = map[string]string{
 	"publish": "send", "produce": "send", "push": "send", "put": "send", "enqueue": "send",
 	"consume": "pop", "receive": "pop", "read": "pop", "dequeue": "pop", "subscribe": "pop", "browse": "peek", "tail": "peek",
@@ -38,7 +38,7 @@ var otherWords = map[string]string{
 	"cancel": "delay recall", "verify": "log verify", "dump": "log dump", "repair": "log repair",
 }
 
-// onlyCommands is the Args of a command that only holds others.
+// onlyCommands is the Args of a command that only has subcommands. It suggests a subcommand for an unknown word.
 func onlyCommands(c *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
@@ -58,10 +58,10 @@ func onlyCommands(c *cobra.Command, args []string) error {
 	if near, ok := nearest.Of(typed, names); ok && meant == "" {
 		meant = near
 	}
-	return fmt.Errorf("unknown command %q for %q%s", typed, c.CommandPath(), orRather(meant))
+	return fmt.Errorf("unknown command %q for %q%s", typed, c.CommandPath(), suggestionText(meant))
 }
 
-func orRather(meant string) string {
+func suggestionText(meant string) string {
 	if meant == "" {
 		return ""
 	}
@@ -79,7 +79,7 @@ func noArguments(c *cobra.Command, args []string) error {
 		name = "group"
 	}
 	if f := c.Flags().Lookup(name); f != nil && !f.Changed {
-		hint = orRather("--" + name + " " + args[0])
+		hint = suggestionText("--" + name + " " + args[0])
 	}
 	return fmt.Errorf("%q: '%s' takes only flags%s", args[0], c.CommandPath(), hint)
 }
@@ -89,7 +89,7 @@ func isRequired(c *cobra.Command, flag string) bool {
 	return f != nil && len(f.Annotations[cobra.BashCompOneRequiredFlag]) > 0
 }
 
-// oneArgument is the Args of a command about one thing; what says what is to be named.
+// oneArgument is the Args of a command with exactly one argument. what describes the argument in the error.
 func oneArgument(what string) cobra.PositionalArgs {
 	return func(c *cobra.Command, args []string) error {
 		if len(args) != 1 {
@@ -106,10 +106,10 @@ func oneName(kind string) cobra.PositionalArgs {
 	})
 }
 
-// checkFlags refuses values that no command can do anything with. It saves each of them to look, and finds them before
-// a broker is there.
+// checkFlags rejects values of common flags that no command accepts. Commands thus need not check them, and the error
+// does not depend on a running broker.
 func checkFlags(c *cobra.Command) (err error) {
-	c.Flags().Visit(func(f *pflag.Flag) { // those that were given
+	c.Flags().Visit(func(f *pflag.Flag) { // visits only the flags that were given
 		check, value := error(nil), f.Value.String()
 		switch f.Name {
 		case "topic", "group":
@@ -117,7 +117,7 @@ func checkFlags(c *cobra.Command) (err error) {
 				for _, name := range list.GetSlice() {
 					check = cmp.Or(check, protocol.CheckExistingName(f.Name, name))
 				}
-			} else if !ofFiles(c) || !strings.HasPrefix(value, "#") { // there also by number
+			} else if !worksOnFiles(c) || !strings.HasPrefix(value, "#") { // commands on files also accept #id
 				check = protocol.CheckExistingName(f.Name, value)
 			}
 		case "key", "tag", "order-key", "unique-key":
@@ -143,7 +143,8 @@ func checkFlags(c *cobra.Command) (err error) {
 	return err
 }
 
-// zeroSetting refuses 0 where the broker would take it for its default, or for what it was: who types it means none.
+// zeroSetting returns the error for a flag of a create or update command that was set to 0, or nil if 0 is valid. The
+// user means "none", but the broker would use the default or keep the current value.
 func zeroSetting(c *cobra.Command, flag string) error {
 	if c.Name() != "create" && c.Name() != "update" {
 		return nil
@@ -161,13 +162,13 @@ func zeroSetting(c *cobra.Command, flag string) error {
 	return errors.New("more than 0 is needed; leave the flag out to use the default or keep the current value")
 }
 
-// ofFiles tells whether c works on the files of a broker and not with the broker.
-func ofFiles(c *cobra.Command) bool {
+// worksOnFiles reports whether c works on files instead of connecting to a broker.
+func worksOnFiles(c *cobra.Command) bool {
 	return c.HasParent() && (c.Parent().Name() == "log" || c.Parent().Name() == "backup") || c.Name() == "restore" ||
 		c.CommandPath() == "leasemq cluster status"
 }
 
-// withNearest adds to an err that says that there is no such topic or group the one that was meant perhaps.
+// withNearest adds a similar existing name to an error about an unknown topic, group or schedule.
 func (a *app) withNearest(ctx context.Context, conn *client.Client, c *cobra.Command, args []string, err error) error {
 	kind, list := "topic", topicNames
 	if errors.Is(err, client.ErrGroupNotFound) {
@@ -187,12 +188,13 @@ func (a *app) withNearest(ctx context.Context, conn *client.Client, c *cobra.Com
 	defer cancel()
 	names, _ := list(ctx, conn)
 	if near, ok := nearest.Of(name, names); ok {
-		return fmt.Errorf("%w%s", err, orRather(near))
+		return fmt.Errorf("%w%s", err, suggestionText(near))
 	}
 	return err
 }
 
-// strictDefaults makes the commands that cobra adds refuse what they do not know, as the others do.
+// strictDefaults makes cobra's built-in commands "help" and "completion" reject unknown arguments, like all other
+// commands.
 func strictDefaults(root *cobra.Command) {
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
@@ -215,13 +217,13 @@ func strictDefaults(root *cobra.Command) {
 	}
 }
 
-// flagError says what is wrong with a flag, and what it should have been.
+// flagError rewrites pflag's errors. It suggests a similar name for an unknown flag, and explains an invalid value.
 func flagError(c *cobra.Command, err error) error {
 	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
 		name := unknown.GetSpecifiedName()
 		if group := unknown.GetSpecifiedShortnames(); group != "" {
-			if c.Flags().Lookup(group) != nil { // -topic
-				return fmt.Errorf("unknown flag: -%s%s", group, orRather("--"+group))
+			if c.Flags().Lookup(group) != nil { // one dash instead of two, as in -topic
+				return fmt.Errorf("unknown flag: -%s%s", group, suggestionText("--"+group))
 			}
 			return fmt.Errorf("unknown flag: -%s", group)
 		}
@@ -238,7 +240,7 @@ func flagError(c *cobra.Command, err error) error {
 		if ok {
 			near = "--" + near
 		}
-		return fmt.Errorf("unknown flag: --%s%s", name, orRather(near))
+		return fmt.Errorf("unknown flag: --%s%s", name, suggestionText(near))
 	}
 	if value, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
 		given := value.GetValue()
@@ -250,7 +252,7 @@ func flagError(c *cobra.Command, err error) error {
 	return err
 }
 
-// whyInvalid says what a flag needs whose Set returned err.
+// whyInvalid replaces a strconv error from a flag's Set method with a description of the valid values.
 func whyInvalid(f *pflag.Flag, err error) error {
 	number, ok := errors.AsType[*strconv.NumError](err)
 	switch {
@@ -264,7 +266,7 @@ func whyInvalid(f *pflag.Flag, err error) error {
 	return errors.New("a whole number, like 8, is needed")
 }
 
-// atLeastOne refuses a number of rows that is none.
+// atLeastOne returns a usage error if the flag was given and its value n is less than 1.
 func atLeastOne(c *cobra.Command, flag string, n int) error {
 	if c.Flags().Changed(flag) && n < 1 {
 		return usageError{fmt.Errorf("--%s %d: at least 1", flag, n)}

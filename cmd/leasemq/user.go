@@ -40,7 +40,7 @@ Commands log in with --user or ` + userEnv + `.
 	return c
 }
 
-// parseRights reads what --allow has.
+// parseRights parses the values of --allow.
 func parseRights(texts []string) (list []client.UserRight, err error) {
 	for _, text := range texts {
 		x, err := client.ParseRight(text)
@@ -123,7 +123,7 @@ func passwordFlag(c *cobra.Command, file *string) {
 	c.Flags().StringVar(file, "password-file", "", "`FILE` whose first line is the new password; - is standard input (default: ask at the terminal)")
 }
 
-// newPassword is what a file has, or what somebody types twice.
+// newPassword reads a new password from file. If file is empty, it asks twice at the terminal.
 func (a *app) newPassword(ctx context.Context, user, file string) (string, error) {
 	if file != "" {
 		return a.readPassword(file)

@@ -12,7 +12,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// limitsHelp explains limits of users.
+// limitsHelp returns the part of the help that lists the limits of users.
 func limitsHelp() string {
 	var b strings.Builder
 	b.WriteString(`A limit applies to all connections of a user together. Requests over a limit are slowed down; only
@@ -25,7 +25,7 @@ log-ins and new topics are refused. Acks, heartbeats and renewals are never slow
 	return b.String()
 }
 
-// userLimitsFlag is a flag that takes limits of a user, with commas between or one after the other.
+// userLimitsFlag is a repeatable flag that takes limits of a user, separated by commas.
 type userLimitsFlag []client.UserLimit
 
 func (f *userLimitsFlag) Type() string { return "NAME=NUMBER" }
@@ -58,7 +58,7 @@ func parseUserLimit(s string) (x client.UserLimit, err error) {
 	t := protocol.UserLimitNamed(name)
 	if t == nil {
 		near, _ := nearest.Of(name, protocol.UserLimitNames())
-		return x, fmt.Errorf("no limit has the name %q; there are %s%s", name, strings.Join(protocol.UserLimitNames(), ", "), orRather(near))
+		return x, fmt.Errorf("no limit has the name %q; there are %s%s", name, strings.Join(protocol.UserLimitNames(), ", "), suggestionText(near))
 	}
 	x.Number = t.Number
 	if value == "none" {

@@ -19,13 +19,13 @@ type versionInfo struct {
 	Protocol int    `json:"protocol"`
 	Go       string `json:"go"`
 	Platform string `json:"platform"`
-	Commit   string `json:"commit,omitempty"` // empty where the Go tool did not know it, as after 'go install PATH@VERSION'
+	Commit   string `json:"commit,omitempty"` // empty if unknown, as after 'go install PATH@VERSION'
 
 	LogFormat      formatInfo `json:"log_format"`
 	SnapshotFormat formatInfo `json:"snapshot_format"`
 }
 
-// formatInfo has the versions of a file format: all from ReadsFrom to Writes are read.
+// formatInfo gives the versions of a file format that this binary reads: ReadsFrom to Writes. It writes the newest.
 type formatInfo struct {
 	ReadsFrom int `json:"reads_from"`
 	Writes    int `json:"writes"`
@@ -65,7 +65,7 @@ func (a *app) versionCommand() *cobra.Command {
 	}
 }
 
-// version is what the Go tool noted when it built the binary: a module version, or the commit.
+// version returns the module version from the build information, or else "devel" with the commit.
 func version() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
@@ -84,7 +84,8 @@ func version() string {
 	return "devel-" + commit[:min(12, len(commit))]
 }
 
-// builtFrom returns the commit that the Go tool noted, and whether files were changed in it. "": it knew none.
+// builtFrom returns the commit from the build information, or "" if it is unknown, and whether the working tree had
+// changes.
 func builtFrom() (commit string, changed bool) {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {

@@ -7,9 +7,9 @@ import (
 	"os/user"
 )
 
-// whoAsks is what a command says of itself to the broker, which shows it to people: the command, the user, the host
-// and the process, as far as the system tells them.
-func (a *app) whoAsks() string {
+// clientInfo returns the description that a command sends to the broker, which shows it to operators: the command, the
+// system user, the host and the process ID.
+func (a *app) clientInfo() string {
 	name := cmp.Or(a.env.Get("USER"), a.env.Get("USERNAME"), "unknown user")
 	if u, err := user.Current(); err == nil {
 		name = u.Username

@@ -124,7 +124,7 @@ func (a *app) runWork(ctx context.Context, o work.Options) error {
 		handler = slog.NewJSONHandler(a.stderr, nil)
 	}
 	lines := logline.NewHandler(handler)
-	defer lines.Rest(lastLinesTime)
+	defer lines.Rest(logFlushTimeout)
 	a.clientLog = slog.New(lines)
 	c, err := a.dial(ctx)
 	if err != nil {
