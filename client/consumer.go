@@ -90,7 +90,7 @@ type ConsumerOptions struct {
 	// StopWithin is how long Run then waits for the cancelled handlers to return. Default: 5 s.
 	StopWithin time.Duration
 	// Drain, when it is closed, ends Run and RunBatch without cancelling handlers. No more handlers start, and the
-	// running ones have unlimited time, unless the context of Run ends too. Default: none.
+	// running ones and their acks have unlimited time, unless the context of Run ends too. Default: none.
 	Drain <-chan struct{}
 
 	// OnSettled is called once for each message that a handler received. err is nil if the broker recorded the outcome,

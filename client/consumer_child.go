@@ -35,7 +35,7 @@ func (r *consumerRun) draining() bool {
 	}
 }
 
-// serveUntilDrained is serve, except that it also returns when the run has been drained and its handlers have returned.
+// serveUntilDrained is serve, except that it also returns when the run has been drained and has no jobs left.
 func (r *consumerRun) serveUntilDrained(ctx context.Context) error {
 	if r.opts.Drain == nil {
 		return r.serve(ctx)
@@ -52,12 +52,20 @@ func (r *consumerRun) serveUntilDrained(ctx context.Context) error {
 	if err := r.serve(popping); err != nil || ctx.Err() != nil {
 		return err
 	}
-	if s := r.beginStop(); s != nil {
+	// A shutdown would give up on an ack while the broker restarts, and the finished job would run again.
+	for s := r.beginStop(); s != nil && s.Err() == nil && ctx.Err() == nil && r.hasJobs(); {
 		select {
-		case <-r.workersDone:
+		case <-r.room:
 		case <-s.Lost():
 		case <-ctx.Done():
 		}
 	}
 	return nil
+}
+
+// hasJobs reports whether a job is running, or has an outcome that the broker has not answered.
+func (r *consumerRun) hasJobs() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.jobs.len > 0
 }

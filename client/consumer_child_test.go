@@ -49,3 +49,21 @@ func TestErrCrashedReplacesTheSessionWithoutReleasingTheLease(t *testing.T) {
 		}
 	})
 }
+
+func TestDrainWaitsForASlowAck(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		h, drain := newHeld(), make(chan struct{})
+		s := stageFor(t, b, ConsumerOptions{Drain: drain}).run(h.handle)
+		s.give("a")
+		within(h.begun)
+		close(drain)
+		h.returns(nil)
+		ack := s.expect(acks, nil)
+		time.Sleep(settleWithin + time.Second)
+		s.quiet(leaves)
+		s.p.settled(ack, protocol.SettleResult{})
+		ok(t, s.toldOnce())
+		s.p.answer(s.expect(leaves, nil), protocol.OK, nil)
+		ok(t, s.wait())
+	})
+}
