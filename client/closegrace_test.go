@@ -110,3 +110,18 @@ func TestCloseGraceWithABrokerOfBefore(t *testing.T) {
 		}
 	})
 }
+
+func TestSessionExpiresWithItsTimeoutOrItsCloseGrace(t *testing.T) {
+	heard := time.Now()
+	for _, c := range []struct{ grace, disconnectedAfter, want time.Duration }{
+		{0, time.Second, 30 * time.Second},
+		{700 * time.Millisecond, time.Second, 1700 * time.Millisecond},
+		{4 * time.Second, 28 * time.Second, 30 * time.Second},
+	} {
+		s := &Session{aliveAt: heard, timeout: 30 * time.Second, grace: c.grace}
+		s.connectionLost(heard.Add(c.disconnectedAfter))
+		if got := s.ExpiresAt().Sub(heard); got != c.want {
+			t.Errorf("%+v: the session expires after %v", c, got)
+		}
+	}
+}

@@ -267,6 +267,18 @@ func (s *Session) aliveUntil() time.Time {
 	return until
 }
 
+// ExpiresAt is like AliveUntil, but leaves no margin for work to stop. It returns the end of the session timeout, or of
+// the CloseGrace after a lost connection, whichever is earlier.
+func (s *Session) ExpiresAt() time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	end := s.aliveAt.Add(s.timeout)
+	if graceEnd := s.disconnectedAt.Add(s.grace); !s.disconnectedAt.IsZero() && graceEnd.Before(end) {
+		return graceEnd
+	}
+	return end
+}
+
 // GroupVersion returns the latest known version of the group, which grows whenever a session starts or ends.
 func (s *Session) GroupVersion() uint64 {
 	s.mu.Lock()

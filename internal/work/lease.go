@@ -19,9 +19,7 @@ type lease struct {
 
 // end returns the time from which the broker may deliver the job again. Renewals and heartbeats move it.
 func (l *lease) end() time.Time {
-	deadline := l.Deadline()
-	// AliveUntil leaves this margin for handlers to stop.
-	sessionEnd := l.session.AliveUntil().Add(max(200*time.Millisecond, l.session.Timeout()/10))
+	deadline, sessionEnd := l.Deadline(), l.session.ExpiresAt()
 	if sessionEnd.Before(deadline) {
 		return sessionEnd
 	}
