@@ -69,7 +69,8 @@ func TestWorkCtrlZSuspendsTheJobs(t *testing.T) {
 
 func TestWorkSuspendedBeyondItsSessionLeavesNoJobRunning(t *testing.T) {
 	t.Parallel()
-	const busy = `[ ! -e again ] || { echo "$LEASEMQ_JOB_FAILURES" >>failures; exit 0; };` + holdLifeline + "sleep 600"
+	const busy = `[ ! -e again ] || { echo "$LEASEMQ_JOB_FAILURES" >>failures; exit 0; };` + holdLifeline +
+		`echo '{"type":"progress","note":"page 7"}' >&4; sleep 600`
 	for _, signal := range []syscall.Signal{syscall.SIGTSTP, syscall.SIGSTOP} {
 		t.Run(signal.String(), func(t *testing.T) {
 			t.Parallel()
@@ -78,6 +79,10 @@ func TestWorkSuspendedBeyondItsSessionLeavesNoJobRunning(t *testing.T) {
 			w.sendText("x")
 			p := w.startWith(&syscall.SysProcAttr{Setpgid: true}, busy, "--until-empty")
 			life.awaitStart()
+			// The worker reads a job's reports only after it has told the guard about the lease.
+			w.await("the progress note", func() bool {
+				return strings.Contains(at(t, w.broker, "", "lease", "list", "--group", "g").stdout, "page 7")
+			})
 			w.writeFile("again", "", 0o644)
 			p.cmd.Process.Signal(signal)
 			life.awaitEnd()
