@@ -47,6 +47,9 @@ def test_an_old_broker_gets_no_priority(broker, sender, monkeypatch):
     monkeypatch.setattr(_connection, "_FEATURES", _connection._FEATURES & ~_wire.FEATURE_PRIORITIES)
     with pytest.raises(leasemq.Refused, match="too old for priorities"):
         sender.send("t", "x", priority="high")
+    with pytest.raises(leasemq.BatchError) as error:
+        sender.send_batch("t", ["a", Message("x", priority="high"), "b"])
+    assert [type(result) for result in error.value.results] == [leasemq.Sent, leasemq.Refused, leasemq.Sent]
 
 
 def test_delay(broker, sender):

@@ -247,6 +247,8 @@ class Outbox:
                     self._finish_one(call, Refused("TOO_LARGE", f"the message has {size} bytes; the limit is {limit}"))
                     continue
                 if call.messages[i].prioritized and not limits.features & _wire.FEATURE_PRIORITIES:
+                    if batch:  # the results of a call are recorded in the order of its messages
+                        return batch
                     self._finish_one(call, Refused("UNSUPPORTED", "the broker is too old for priorities"))
                     continue
                 batch.append((call, i))
