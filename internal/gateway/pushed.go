@@ -30,6 +30,9 @@ const (
 	renewInterval = 5 * time.Minute
 	// crossingTime is for how long after a reply a call may arrive that the client sent before it.
 	crossingTime = time.Second
+	// repeatTime is how long after a lost reply a client has repeated its receive, if it has the default request timeout.
+	// An earlier call on the same connection proves nothing, because a connection can fail in one direction only.
+	repeatTime = pushWait + 4*time.Second
 	// silentConnLimit is the time after which pings have closed a connection that does not reach the client.
 	silentConnLimit = pingAfter + pingTimeout + 5*time.Second
 )
@@ -185,7 +188,10 @@ func (t *pushedReplies) noteReceive(next *pushedReply) {
 func (t *pushedReplies) noteCall(via *clientConn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.confirm(via, func(p *pushedReply) bool { return time.Since(p.writtenAt) >= crossingTime })
+	t.confirm(via, func(p *pushedReply) bool {
+		age := time.Since(p.writtenAt)
+		return age >= repeatTime || p.via != via && age >= crossingTime
+	})
 }
 
 // confirm marks the replies that match as arrived. A call on another connection says nothing about a reply, unless the

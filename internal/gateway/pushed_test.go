@@ -54,6 +54,14 @@ func TestLostReplyIsDeliveredAgainWithinAMinute(t *testing.T) {
 			c.conn.Close()
 			return w.startGateway(nil).consumer(c.id), "first"
 		}, 2},
+		"a call gets through before the client moves": {"5.2.2", func(w *world, _ *testGateway, c *testClient) (*testClient, string) {
+			time.Sleep(1500 * time.Millisecond)
+			otherQueue := attemptRequest("other", 0)
+			otherQueue.Queue.Id = 1
+			c.receiveBy(otherQueue)
+			c.conn.Close()
+			return w.startGateway(nil).consumer(c.id), "first"
+		}, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(w *world, g *testGateway) {
