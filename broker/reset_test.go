@@ -144,7 +144,7 @@ func TestResetsThatAreRefused(t *testing.T) {
 		"no queue":            {protocol.ResetGroupRequest{Group: "g", Topic: "jobs", Queues: []uint16{0, 2}}, protocol.Invalid, 1, "the topic has no queue 2, only 0 to 1"},
 		"behind the end":      {protocol.ResetGroupRequest{Group: "g", Topic: "jobs", To: protocol.ResetToOffset, At: 3}, protocol.Invalid, 2, "offset 3 is past the end of queue 0, which is 2"},
 		"a time to come":      {protocol.ResetGroupRequest{Group: "g", Topic: "jobs", To: protocol.ResetToTime, At: wallMs(r.clock.wall) + 1}, protocol.Invalid, wallMs(r.clock.wall), "the time is in the future: by the broker's clock it is 2026-09-21T14:13:24Z"},
-		"queues out of order": {protocol.ResetGroupRequest{Group: "g", Topic: "jobs", Queues: []uint16{1, 0}}, protocol.Invalid, 0, "queue 0 follows queue 1"},
+		"queues out of order": {protocol.ResetGroupRequest{Group: "g", Topic: "jobs", Queues: []uint16{1, 0}}, protocol.Invalid, 0, "queue 0 follows queue 1, but the queues must be in ascending order"},
 	} {
 		status, why := c.refused(protocol.OpResetGroup, 0, &x.req)
 		if status != x.status || why.Detail != x.detail || why.Message != x.why {
