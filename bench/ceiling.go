@@ -14,10 +14,10 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// EchoCommand is the hidden command, below bench, of the child that echoes.
+// EchoCommand is the hidden subcommand of "leasemq bench" that runs the echo server.
 const EchoCommand = "echo"
 
-// ceilingWorkload is `bench ceiling`.
+// ceilingWorkload implements "leasemq bench ceiling".
 type ceilingWorkload struct {
 	rounds int
 	chunk  int64
@@ -49,7 +49,7 @@ func (w *ceilingWorkload) Flags(f *Flags) {
 	f.BytesVar(&w.chunk, "chunk", "size of each write in the flush part (default: all data that can be in flight)")
 }
 
-// CeilingPart is one part of the work, over all rounds.
+// CeilingPart holds the rates of one part of a send, or of a limit derived from the parts, over all rounds.
 type CeilingPart struct {
 	Part   string    `json:"part"`
 	Rounds []float64 `json:"rounds_msgs_per_s"`
@@ -61,10 +61,10 @@ type CeilingPart struct {
 	Shares []float64 `json:"rounds_share,omitempty"`
 }
 
-// The parts, and the limits made of them.
+// Names of the parts, and of the limits that are derived from them.
 const (
 	partEcho, partCopy, partFlush, partSend = "echo", "copy", "flush", "send"
-	// partAnswered is send without its last flush; there is one where answers do not wait for it.
+	// partAnswered is the send rate without the final flush. It exists only if answers do not wait for a flush.
 	partAnswered   = "send, answered"
 	limitBurst     = "limit of a burst"
 	limitSustained = "limit, sustained"
@@ -79,14 +79,14 @@ func (w *ceilingWorkload) Run(ctx context.Context, run *Run) error {
 	if chunk == 0 {
 		chunk = min(run.Producers*run.Window*run.Batch*c.record(), 64<<20)
 	}
-	c.chunk = noise(chunk, 2) // takes a while, of which nothing counts
+	c.chunk = noise(chunk, 2) // slow, so done before the clock starts
 	defer c.report()
 	for round := range w.rounds {
 		for _, part := range []struct {
 			name string
 			do   func(context.Context, *Lane) error
 		}{{partEcho, c.echo}, {partCopy, c.copy}, {partFlush, c.flush}, {partSend, c.send}} {
-			lane, err := c.do(ctx, part.name, part.do)
+			lane, err := c.runPart(ctx, part.name, part.do)
 			if err != nil {
 				return err
 			}
@@ -98,26 +98,27 @@ func (w *ceilingWorkload) Run(ctx context.Context, run *Run) error {
 	return nil
 }
 
-// ceiling is one run.
+// ceiling is the state of one run of ceilingWorkload.
 type ceiling struct {
 	run   *Run
-	chunk []byte             // a write of flush
+	chunk []byte             // the data of each write in the flush part
 	lanes map[string][]*Lane // by part, one for each round
 }
 
-// record is about how many bytes of the log a message takes.
+// record returns the approximate size of one message in the log.
 func (c *ceiling) record() int {
 	return codec.Padded(recordHeadBytes + c.run.Size)
 }
 
-// recordHeadBytes is about what the log has of a message besides its body, with its producer's number.
+// recordHeadBytes is the approximate overhead of a message in the log, including its producer's number.
 const recordHeadBytes = codec.HeaderBytes + codec.MessageAssignedBytes + 32
 
-// do does a part. What the one before has left in the page cache is on the disk then, and no load for this one.
-func (c *ceiling) do(ctx context.Context, name string, part func(context.Context, *Lane) error) (*Lane, error) {
+// runPart measures one round of a part. It first syncs the file system, so that dirty pages of the previous part do not
+// slow this one down.
+func (c *ceiling) runPart(ctx context.Context, name string, part func(context.Context, *Lane) error) (*Lane, error) {
 	lane := newLane(name, c.run.Size)
 	lane.main = name == partSend
-	err := settle(cmp.Or(c.run.Dir, os.TempDir()))
+	err := syncFilesystem(cmp.Or(c.run.Dir, os.TempDir()))
 	if err == nil {
 		err = part(ctx, lane)
 	}
@@ -136,15 +137,16 @@ func (c *ceiling) begin(lane *Lane) (began, until time.Time) {
 }
 
 func (c *ceiling) echo(ctx context.Context, lane *Lane) error {
-	return c.against(ctx, lane, ChildOptions{Command: []string{"bench", EchoCommand}, Args: []string{"--io", c.run.IO}}, false)
+	return c.sendToChild(ctx, lane, ChildOptions{Command: []string{"bench", EchoCommand}, Args: []string{"--io", c.run.IO}}, false)
 }
 
 func (c *ceiling) send(ctx context.Context, lane *Lane) error {
-	return c.against(ctx, lane, ChildOptions{Args: []string{"--fsync", c.run.Fsync, "--io", c.run.IO}}, c.run.Fsync == "interval")
+	return c.sendToChild(ctx, lane, ChildOptions{Args: []string{"--fsync", c.run.Fsync, "--io", c.run.IO}}, c.run.Fsync == "interval")
 }
 
-// against sends to a child on a fresh directory.
-func (c *ceiling) against(ctx context.Context, lane *Lane, o ChildOptions, flushes bool) (err error) {
+// sendToChild measures sends to a child process with a new directory. If flushes is set, the clock runs until the child
+// has flushed its log.
+func (c *ceiling) sendToChild(ctx context.Context, lane *Lane, o ChildOptions, flushes bool) (err error) {
 	dir, remove, err := c.directory()
 	if err != nil {
 		return err
@@ -180,7 +182,7 @@ func (c *ceiling) against(ctx context.Context, lane *Lane, o ChildOptions, flush
 	return nil
 }
 
-// copy has messages copied into a log in this process.
+// copy measures how fast this process can copy messages into a log.
 func (c *ceiling) copy(ctx context.Context, lane *Lane) (err error) {
 	dir, remove, err := c.directory()
 	if err != nil {
@@ -196,8 +198,8 @@ func (c *ceiling) copy(ctx context.Context, lane *Lane) (err error) {
 	return err
 }
 
-// CopyLoop is what the copy part does: requests of Batch records are appended to a log in Dir until the moment that Begin tells
-// when the log is open. Done is told of each.
+// CopyLoop configures the copy part, which appends requests of Batch records to a log in Dir. The loop calls Begin once
+// the log is open, runs until the time that Begin returns, and calls Done after each request.
 type CopyLoop struct {
 	Dir, IO            string
 	Batch, RecordBytes int
@@ -216,13 +218,13 @@ func (c *ceiling) flush(ctx context.Context, lane *Lane) error {
 	})
 }
 
-// directory makes one for a part.
+// directory creates a temporary directory for one part.
 func (c *ceiling) directory() (dir string, remove func() error, err error) {
 	dir, err = os.MkdirTemp(c.run.Dir, "leasemq-bench-")
 	return dir, func() error { return os.RemoveAll(dir) }, err
 }
 
-// report puts the parts and the limits into the report, and as the lane of each part its middle round.
+// report adds the parts and the limits to the report. The lane of each part is that of its median round.
 func (c *ceiling) report() {
 	rates := map[string][]float64{}
 	for _, name := range []string{partSend, partEcho, partCopy, partFlush} {
@@ -282,14 +284,16 @@ func (p CeilingPart) doubt() string {
 	return ""
 }
 
-// partOf sums up the rounds of a part. Of an even number the lower of the middle ones is the median: a round that was.
+// partOf summarizes the rounds of a part. For an even count the median is the lower middle value, so that it is always
+// the rate of a real round.
 func partOf(name string, rates []float64) CeilingPart {
 	sorted := slices.Sorted(slices.Values(rates))
 	return CeilingPart{Part: name, Rounds: rates, Median: sorted[(len(sorted)-1)/2], Min: sorted[0], Max: sorted[len(sorted)-1]}
 }
 
-// limits adds the limits that a policy has, and fills in leasemq's shares. Both are computed round by round, because the
-// speed of a machine changes over time. The share of a burst counts answered sends, whose flush comes later.
+// limits appends the limits that apply under an fsync policy, and fills in leasemq's shares. Both are computed round by
+// round, because the speed of a machine changes over time. The share of a burst counts answered sends, whose flush
+// comes later.
 func limits(fsync string, parts []CeilingPart) []CeilingPart {
 	find := func(name string) (p CeilingPart, ok bool) {
 		i := slices.IndexFunc(parts, func(p CeilingPart) bool { return p.Part == name })
@@ -349,7 +353,7 @@ func byRound(a, b []float64, combine func(a, b float64) float64) []float64 {
 	return combined
 }
 
-// Shown is the share as people read it: of leasemq's own parts there is none.
+// Shown formats the share as a percentage. It returns "" for the parts that measure leasemq itself.
 func (p CeilingPart) Shown() string {
 	if p.Part == partSend || p.Part == partAnswered {
 		return ""
@@ -357,7 +361,7 @@ func (p CeilingPart) Shown() string {
 	return fmt.Sprintf("%.1f %%", 100*p.Share)
 }
 
-// ceilingText writes the parts as people read them.
+// ceilingText writes the parts as a table.
 func ceilingText(w io.Writer, parts []CeilingPart) {
 	fmt.Fprintln(w)
 	fmt.Fprintln(w, "part\tmedian/s\tmin .. max\tleasemq's share")

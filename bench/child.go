@@ -15,18 +15,18 @@ import (
 	"time"
 )
 
-// readyMark is what stands before the address in the line that a broker logs when clients can connect.
+// readyMark precedes the address in the line that a broker logs when clients can connect.
 const readyMark = "listening on "
 
-// keptLines of what a child wrote last go into the error when it ends unasked.
+// keptLines is how many of a child's last log lines are kept for error messages.
 const keptLines = 12
 
-// ChildOptions say how a broker process is started.
+// ChildOptions configure StartChild.
 type ChildOptions struct {
-	Program string   // "": the running executable
-	Listen  string   // "": a free port of the loopback interface
+	Program string   // "" means the running executable
+	Listen  string   // "" means a free port on the loopback
 	Dir     string   // data directory
-	Command []string // of Program; nil: broker
+	Command []string // the subcommand of Program; nil means "broker"
 	Args    []string // further flags of the command
 	Log     io.Writer
 }
@@ -44,8 +44,8 @@ type Child struct {
 	lines []string
 }
 
-// StartChild starts a broker and returns when clients can connect. If ctx ends first the child is killed. The
-// caller ends it with Kill or Stop.
+// StartChild starts a broker and returns when clients can connect. If ctx ends first, it kills the child. The caller
+// must end the child with Kill or Stop.
 func StartChild(ctx context.Context, o ChildOptions) (*Child, error) {
 	if o.Program == "" {
 		program, err := os.Executable()
@@ -83,8 +83,8 @@ func StartChild(ctx context.Context, o ChildOptions) (*Child, error) {
 	}
 }
 
-// brokerEnvironment leaves out of an environment what would be settings of the broker: those of this machine's own one
-// are not meant, nor is its configuration file.
+// brokerEnvironment returns the environment for a child. It removes the LEASEMQ_ settings, except those for tests, and
+// disables the configuration file, because they belong to this machine's own broker.
 func brokerEnvironment(from []string) []string {
 	env := slices.DeleteFunc(slices.Clone(from), func(pair string) bool {
 		name, ours := strings.CutPrefix(pair, "LEASEMQ_")
@@ -93,7 +93,8 @@ func brokerEnvironment(from []string) []string {
 	return append(env, "LEASEMQ_CONFIG="+os.DevNull)
 }
 
-// follow reads what the child logs until it ends.
+// follow reads the child's log until the child exits, and then closes c.done. It sends the child's address to ready and
+// copies the log to the writer to, if that is not nil.
 func (c *Child) follow(log io.Reader, ready chan<- string, to io.Writer) {
 	for lines := bufio.NewReader(log); ; {
 		line, err := lines.ReadString('\n')
@@ -129,33 +130,33 @@ func (c *Child) keep(line string) {
 	c.lines = append(c.lines, line)
 }
 
-// endError says how a process that has ended came to its end.
+// endError describes how the process ended, with its last log lines.
 func (c *Child) endError() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return fmt.Errorf("bench: the broker process ended (%s):\n  %s", c.cmd.ProcessState, strings.Join(c.lines, "\n  "))
 }
 
-// PID is the number of the process.
+// PID returns the process ID.
 func (c *Child) PID() int { return c.cmd.Process.Pid }
 
-// Done is closed when the process has ended.
+// Done returns a channel that is closed when the process has ended.
 func (c *Child) Done() <-chan struct{} { return c.done }
 
-// ExitCode is that of the ended process; -1 if a signal ended it.
+// ExitCode waits for the process and returns its exit code, or -1 if a signal ended it.
 func (c *Child) ExitCode() int {
 	<-c.done
 	return c.cmd.ProcessState.ExitCode()
 }
 
-// LastLines are the last lines that the process logged.
+// LastLines returns the last lines that the process logged.
 func (c *Child) LastLines() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return strings.Join(c.lines, "\n")
 }
 
-// Signal sends the process a signal: SIGSTOP freezes it, SIGCONT lets it go on.
+// Signal sends a signal to the process, such as SIGSTOP to freeze it or SIGCONT to resume it.
 func (c *Child) Signal(s syscall.Signal) error {
 	if err := c.cmd.Process.Signal(s); err != nil {
 		return fmt.Errorf("bench: signal %v to broker process %d: %w", s, c.PID(), err)
@@ -163,7 +164,7 @@ func (c *Child) Signal(s syscall.Signal) error {
 	return nil
 }
 
-// Kill ends the process as kill -9 does, and returns when it is gone. It is no error if it was gone before.
+// Kill sends SIGKILL and waits for the process to end. It succeeds if the process has already ended.
 func (c *Child) Kill() error {
 	if err := c.cmd.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("bench: kill of broker process %d: %w", c.PID(), err)
@@ -172,8 +173,8 @@ func (c *Child) Kill() error {
 	return nil
 }
 
-// Stop asks the process to stop in order and waits for it. It is an error if it does not end with
-// exit code 0, or not within patience: then it is killed.
+// Stop shuts the broker down gracefully and waits for it. It returns an error if the exit code is not 0. If the process
+// still runs after patience, Stop kills it and returns an error.
 func (c *Child) Stop(patience time.Duration) error {
 	if err := c.cmd.Process.Signal(syscall.SIGTERM); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return errors.Join(fmt.Errorf("bench: stop of broker process %d: %w", c.PID(), err), c.Kill())

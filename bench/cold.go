@@ -9,7 +9,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// coldWorkload is `bench cold`.
+// coldWorkload implements "leasemq bench cold".
 type coldWorkload struct{ backlog int64 }
 
 func (*coldWorkload) About() About {
@@ -48,7 +48,7 @@ func (w *coldWorkload) Run(ctx context.Context, run *Run) error {
 	}
 	defer closeAll(producers)
 	taking, err := run.newTaking(ctx, consumers)
-	defer taking.leave(ctx)
+	defer taking.cleanUp(ctx)
 	if err != nil {
 		return err
 	}
@@ -63,7 +63,7 @@ func (w *coldWorkload) Run(ctx context.Context, run *Run) error {
 	}
 	run.Note("%.1f GB of log were filled, then the cache was dropped: %s", float64(w.backlog)/1e9, how)
 	run.Topic += "-live"
-	var parts [3]*sending // alone, beside the reading, and alone again
+	var parts [3]*sending // alone, during the read, and alone again
 	for i, name := range []string{"alone", "send", "alone again"} {
 		if parts[i], err = run.newSending(ctx, producers, run.Lane(name, i == 1)); err != nil {
 			return err
@@ -84,7 +84,7 @@ func (w *coldWorkload) Run(ctx context.Context, run *Run) error {
 	return nil
 }
 
-// cold sends three times, the second time while the backlog is read.
+// cold runs the three phases of sends. During the second one, consumers read the backlog.
 func (run *Run) cold(ctx context.Context, parts [3]*sending, taking *taking) error {
 	for i, s := range parts {
 		began := time.Now()

@@ -14,19 +14,19 @@ import (
 )
 
 const (
-	// fillBatch is the least number of messages of a request while the queues are filled; fillWindow how many
-	// requests are in flight then. What is measured is the reading.
+	// fillBatch is the minimum number of messages per request while a topic is filled, and fillWindow the number of
+	// requests in flight. Filling is not measured, so it should be fast.
 	fillBatch  = 64
 	fillWindow = 8
-	// consumeStall is after how long without a message a consuming run gives up.
+	// consumeStall is how long a run may go without an ack before it fails.
 	consumeStall = 30 * time.Second
-	// idlePop is how long a pop waits when its taker has several topics to look at, and has found none of them to have something.
+	// idlePop is how long a pop waits once a taker has found all of its several topics empty.
 	idlePop = 5 * time.Millisecond
-	// leavePatience is for taking leave of a broker that may be gone.
-	leavePatience = 5 * time.Second
+	// cleanUpTimeout bounds the clean-up after a run, because the broker may be gone.
+	cleanUpTimeout = 5 * time.Second
 )
 
-// consumeWorkload is `bench consume`.
+// consumeWorkload implements "leasemq bench consume".
 type consumeWorkload struct{}
 
 func (*consumeWorkload) About() About {
@@ -57,7 +57,7 @@ func (*consumeWorkload) Run(ctx context.Context, run *Run) error {
 	}
 	defer closeAll(clients)
 	taking, err := run.newTaking(ctx, clients)
-	defer taking.leave(ctx)
+	defer taking.cleanUp(ctx)
 	if err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func (*consumeWorkload) Run(ctx context.Context, run *Run) error {
 	return run.besideHeartbeats(ctx, clients[0], func() error { return taking.run(ctx, run.Messages, run.until()) })
 }
 
-// taking pops and acks, raw: what a batch costs without a client.Consumer.
+// taking pops and acks batches directly on sessions, to measure them without the overhead of client.Consumer.
 type taking struct {
 	topics            []string
 	batch             int
@@ -80,12 +80,12 @@ type taking struct {
 	takers            []*taker
 	whole, pops, acks *Lane
 
-	most     uint64 // messages; then the run ends
+	most     uint64 // the run ends after this many messages
 	taken    atomic.Uint64
 	settled  atomic.Uint64
-	popping  context.Context // ends when the last message is taken, or the time is over
+	popping  context.Context // ends when the last message is popped, or at the time limit
 	allTaken context.CancelFunc
-	ended    context.CancelFunc // called by whoever settles the last message
+	ended    context.CancelFunc // ends the run; called after the last ack or an error
 	first    firstError
 }
 
@@ -98,11 +98,11 @@ type taker struct {
 	whole, pops, acks *Recorder
 	redelivered       uint64
 	before            acking
-	endedAt           time.Time // of the last ack
+	endedAt           time.Time // the time of the last ack
 }
 
-// newTaking prepares to consume over some connections, and makes lanes for it. The topics are read from where they end now.
-// Take leave also of one that comes with an error.
+// newTaking creates the group, the sessions and the lanes for consuming over clients. The group starts at the current
+// end of the topics. The caller must call cleanUp on the result, even after an error.
 func (run *Run) newTaking(ctx context.Context, clients []*client.Client) (*taking, error) {
 	t := &taking{
 		topics: run.topics(), batch: run.Batch, group: run.Group, client: clients[0],
@@ -124,8 +124,8 @@ func (run *Run) newTaking(ctx context.Context, clients []*client.Client) (*takin
 	return t, nil
 }
 
-// roundOf is what taker i of n pops from in turn: one topic if there are enough takers for each, else all of them, so that nobody has
-// more to do than others, beginning at another one than they do.
+// roundOf returns the topics from which taker i of n pops in turn. With at least one taker per topic, that is a single
+// topic. Otherwise each taker gets all topics, starting at a different one, so that the load is even.
 func roundOf(topics []string, i, n int) []string {
 	if n >= len(topics) {
 		return shareOf(topics, i, n)
@@ -134,14 +134,14 @@ func roundOf(topics []string, i, n int) []string {
 	return slices.Concat(topics[at:], topics[:at])
 }
 
-// leave clears away what newTaking made.
-func (t *taking) leave(ctx context.Context) {
+// cleanUp closes the sessions and deletes the group that newTaking created.
+func (t *taking) cleanUp(ctx context.Context) {
 	if t.sessions != nil {
-		leave(ctx, t.client, t.group, t.sessions)
+		cleanUpGroup(ctx, t.client, t.group, t.sessions)
 	}
 }
 
-// report puts counters and figures of its own into the run's report.
+// report adds the number of redeliveries and the latencies of pops and acks to the run's report.
 func (t *taking) report(run *Run) {
 	var redelivered uint64
 	for _, x := range t.takers {
@@ -155,9 +155,9 @@ func (t *taking) report(run *Run) {
 	run.Extra("ack_p99_us", acks.P99)
 }
 
-// subscribe makes the topics, if they are missing, and the group, opens a session on each connection, and the group's
-// reading of the topics: behind what they hold already. The sessions are nil when there is no group to be
-// deleted: when one of that name was there before, it is somebody else's.
+// subscribe creates the group and any missing topics, opens a session on each client, and binds the group to the topics
+// at their current end. If it returns nil sessions, it did not create the group, and the caller must not delete it: an
+// existing group of that name belongs to another user.
 func subscribe(ctx context.Context, clients []*client.Client, topics []string, group string, queues int) ([]*client.Session, error) {
 	for _, topic := range topics {
 		if _, err := needTopic(ctx, clients[0], topic, queues); err != nil {
@@ -187,12 +187,12 @@ func subscribe(ctx context.Context, clients []*client.Client, topics []string, g
 	return sessions, nil
 }
 
-// leave clears away what the run made, as far as the broker still lets it.
-func leave(ctx context.Context, c *client.Client, group string, sessions []*client.Session) {
+// cleanUpGroup closes the sessions and deletes the group. It ignores errors, and does nothing if the broker is gone.
+func cleanUpGroup(ctx context.Context, c *client.Client, group string, sessions []*client.Session) {
 	if _, gone := errors.AsType[*brokerGone](context.Cause(ctx)); gone {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leavePatience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanUpTimeout)
 	defer cancel()
 	for _, s := range sessions {
 		s.Close(ctx)
@@ -200,7 +200,8 @@ func leave(ctx context.Context, c *client.Client, group string, sessions []*clie
 	c.DeleteGroup(ctx, group)
 }
 
-// run pops and acks until so many messages are settled, or the time is over (zero: never), or ctx ends.
+// run pops and acks until most messages are acked, the time until has come, or ctx ends. A zero until means no time
+// limit.
 func (t *taking) run(ctx context.Context, most uint64, until time.Time) error {
 	work, ended := context.WithCancel(ctx)
 	defer ended()
@@ -223,7 +224,7 @@ func (t *taking) run(ctx context.Context, most uint64, until time.Time) error {
 	return ctx.Err()
 }
 
-// watch ends a run in which nothing moves.
+// watch fails the run if no message is acked for consumeStall.
 func (t *taking) watch(ctx context.Context) {
 	for before := uint64(0); sleep(ctx, consumeStall) == nil; {
 		now := t.settled.Load()
@@ -244,7 +245,7 @@ func (x *taker) work(ctx context.Context) {
 	}()
 	err := x.rounds(ctx)
 	if err == nil {
-		err = x.settle(ctx)
+		err = x.awaitAck(ctx)
 	}
 	if err != nil && ctx.Err() == nil {
 		x.run.first.set(fmt.Errorf("bench: consume: %w", err))
@@ -252,7 +253,7 @@ func (x *taker) work(ctx context.Context) {
 	}
 }
 
-// rounds pops until there is nothing more to be popped. The ack of the last batch may then still be under way.
+// rounds pops until all messages are popped or the time is over. The last ack may still be in flight when it returns.
 func (x *taker) rounds(ctx context.Context) error {
 	options := client.PopOptions{Max: min(x.run.batch, protocol.MaxPopMessages)}
 	for empty := 0; x.run.popping.Err() == nil; {
@@ -277,25 +278,25 @@ func (x *taker) rounds(ctx context.Context) error {
 	return nil
 }
 
-// acking is a batch whose ack is under way.
+// acking is a batch whose ack is in flight.
 type acking struct {
 	batch         *client.Batch
 	ack           *client.PendingAck
 	began, popped time.Time
 }
 
-// round pops once, and has the batch acked while the next one is popped: so both requests go out in one write. It tells how many messages
-// came.
+// round pops one batch, starts its ack, and returns its size. It does not wait for the ack, so that the ack and the
+// next pop go out in one write.
 func (x *taker) round(ctx context.Context, options client.PopOptions) (n int, err error) {
 	began := time.Now()
 	batch, err := x.session.Pop(x.run.popping, options)
 	popped := time.Now()
-	if failed := x.settle(ctx); failed != nil {
+	if failed := x.awaitAck(ctx); failed != nil {
 		return 0, failed
 	}
 	if err != nil {
 		if x.run.popping.Err() != nil {
-			return 0, nil // that is why
+			return 0, nil // the end of the run cancelled the pop
 		}
 		return 0, err
 	}
@@ -320,8 +321,8 @@ func (x *taker) round(ctx context.Context, options client.PopOptions) (n int, er
 	return n, nil
 }
 
-// settle waits for the ack that is under way.
-func (x *taker) settle(ctx context.Context) error {
+// awaitAck waits for the ack in flight, if there is one, and records the batch's latencies.
+func (x *taker) awaitAck(ctx context.Context) error {
 	b := x.before
 	if b.ack == nil {
 		return nil

@@ -17,57 +17,57 @@ const (
 	crashTopic = "demo"
 	crashGroup = "demo"
 
-	// crashLease is short, so that what consumers held without knowing it, because the answer died with the
-	// broker, is back before the run is over.
+	// crashLease is short, so that messages whose pop answer was lost in the kill are delivered again before the run
+	// ends.
 	crashLease = 2 * time.Second
 	crashAwait = 250 * time.Millisecond
-	// crashPopMax is above what a producer sends at once, so that consumers catch up after the outage.
+	// crashPopMax is larger than a producer's batch, so that consumers catch up after the outage.
 	crashPopMax = 256
-	// drainPatience is how long the group may take at the end until nothing is left: the lease, the back-off
-	// after it, and much more.
+	// drainPatience is how long the group may take to become empty at the end. It is far longer than a lease and the
+	// back-off after it.
 	drainPatience = 15 * time.Second
-	// stopPatience is for the orderly stop of the broker at the end.
+	// stopPatience bounds the graceful shutdown of the broker at the end.
 	stopPatience = 10 * time.Second
 
-	crashBodyBytes = 4 + 8 + 8 // the least
+	crashBodyBytes = 4 + 8 + 8 // the minimum size of a body
 )
 
-// CrashOptions say how Crash goes about it.
+// CrashOptions configure Crash.
 type CrashOptions struct {
 	Broker    ChildOptions // its Dir is kept across the kill
 	Queues    int
-	Producers int           // each sends a batch, waits for its answer, sends the next
-	Consumers int           // each pops, acks, pops again
-	Batch     int           // messages of a send
-	Size      int           // bytes of a body
-	Before    time.Duration // of traffic until the kill
-	After     time.Duration // of traffic from the moment the broker is back
-	Say       func(string)  // is told what happens, and every half second how far it is
+	Producers int           // each has one batch in flight
+	Consumers int           // each pops and acks one batch at a time
+	Batch     int           // messages per send
+	Size      int           // bytes per body
+	Before    time.Duration // how long traffic runs before the kill
+	After     time.Duration // how long traffic runs after the restart
+	Say       func(string)  // receives events, and the progress every half second
 }
 
-// CrashReport is what Crash found. A latency is end to end: from before a send until the message's first
-// delivery, the outage included.
+// CrashReport is the result of Crash. Latencies run from before a send until the message's first delivery, and include
+// the outage.
 type CrashReport struct {
 	Verdict
-	MessagesPerS float64 `json:"msgs_per_s"` // sent, delivered and acked, from the first send to the last ack, outage included
+	MessagesPerS float64 `json:"msgs_per_s"` // acked messages, over the whole run
 	P50          float64 `json:"p50_us"`
 	P99          float64 `json:"p99_us"`
 	Seconds      float64 `json:"seconds"`
 	OutageS      float64 `json:"outage_s"`  // from the kill until clients could connect again
-	LeftOver     bool    `json:"left_over"` // the group still had something when patience ended: it counts as lost
+	LeftOver     bool    `json:"left_over"` // the group did not drain; the rest counts as lost
 }
 
 // crashRun is the state of one Crash.
 type crashRun struct {
 	o      CrashOptions
 	ledger Ledger
-	epoch  time.Time // of the times in the bodies
+	epoch  time.Time // the origin of the times in the bodies
 	sent   context.Context
-	stop   context.CancelFunc // ends sent: no further batch is begun
+	stop   context.CancelFunc // cancels sent: producers start no further batch
 	empty  context.Context
-	drain  context.CancelFunc // ends empty: nothing is left to be taken
+	drain  context.CancelFunc // cancels empty: the group is drained
 	quiet  atomic.Bool        // every send has been answered
-	idle   atomic.Int64       // consumers that found the group empty when it was quiet
+	idle   atomic.Int64       // consumers that found the group empty after quiet was set
 	last   atomic.Int64       // ns from epoch to the newest ack
 
 	mu        sync.Mutex
@@ -75,9 +75,8 @@ type crashRun struct {
 	first     firstError
 }
 
-// Crash starts a broker, has producers and consumers work with it, kills it without warning in the middle, starts
-// it again on the same directory and port, and lets the work go on. Then it lets the group run dry and reads the
-// ledger.
+// Crash starts a broker, runs producers and consumers against it, kills it with SIGKILL, and restarts it on the same
+// directory and port. After more traffic, it drains the group and reports the verdict of a Ledger.
 func Crash(ctx context.Context, o CrashOptions) (CrashReport, error) {
 	if o.Size < crashBodyBytes {
 		return CrashReport{}, fmt.Errorf("bench: a body of %d bytes, at least %d are needed", o.Size, crashBodyBytes)
@@ -105,13 +104,13 @@ func Crash(ctx context.Context, o CrashOptions) (CrashReport, error) {
 		consumers.Wait()
 	}()
 	var report CrashReport
-	if err := run.pass(o.Before); err != nil {
+	if err := run.runFor(o.Before); err != nil {
 		return report, err
 	}
 	if broker, err = run.outage(ctx, broker, &report); err != nil {
 		return report, err
 	}
-	if err := run.pass(o.After); err != nil {
+	if err := run.runFor(o.After); err != nil {
 		return report, err
 	}
 	run.stop()
@@ -129,7 +128,7 @@ func Crash(ctx context.Context, o CrashOptions) (CrashReport, error) {
 	return report, broker.Stop(stopPatience)
 }
 
-// start makes topic and group and sets everybody to work.
+// start creates the topic and the group, and starts the producers and consumers.
 func (run *crashRun) start(ctx context.Context, addr string) (producers, consumers *sync.WaitGroup, err error) {
 	clients, err := dialAll(ctx, addr, "leasemq demo", run.o.Producers+run.o.Consumers)
 	if err != nil {
@@ -159,8 +158,8 @@ func (run *crashRun) start(ctx context.Context, addr string) (producers, consume
 	return producers, consumers, nil
 }
 
-// pass lets time pass and says how far everybody is.
-func (run *crashRun) pass(d time.Duration) error {
+// runFor lets the traffic run for d, and reports the progress every half second.
+func (run *crashRun) runFor(d time.Duration) error {
 	end := time.NewTimer(d)
 	defer end.Stop()
 	tick := time.NewTicker(500 * time.Millisecond)
@@ -199,7 +198,7 @@ func (run *crashRun) outage(ctx context.Context, broker *Child, report *CrashRep
 	return again, nil
 }
 
-// awaitEmpty waits until every consumer has found the group empty; false when it takes too long.
+// awaitEmpty waits until every consumer has found the group empty. It returns false on a timeout.
 func (run *crashRun) awaitEmpty(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, drainPatience)
 	defer cancel()
@@ -219,7 +218,8 @@ func (run *crashRun) sum(report *CrashReport) {
 	report.MessagesPerS = float64(report.Acked) / max(report.Seconds, 1e-9)
 }
 
-// appendCrashBody makes the body of a message: a checksum of the rest, the number, the moment, filling.
+// appendCrashBody appends a body that consists of a checksum of the rest, the message's number, its send time and
+// padding.
 func appendCrashBody(b []byte, size int, number uint64, sentAt time.Duration) []byte {
 	at := len(b)
 	b = append(b, 0, 0, 0, 0)

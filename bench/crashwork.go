@@ -9,14 +9,14 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// fail ends the run because of something that neither producers nor consumers know how to go on from.
+// fail ends the run with an error from which producers and consumers cannot recover.
 func (run *crashRun) fail(err error) {
 	run.first.set(err)
 	run.stop()
 	run.drain()
 }
 
-// produce sends a batch, tells the ledger what became of it, and sends the next.
+// produce sends one batch at a time and records the outcomes in the ledger.
 func (run *crashRun) produce(ctx context.Context, p *client.Producer) {
 	n := run.o.Batch
 	memory := make([]client.Message, n)
@@ -31,14 +31,14 @@ func (run *crashRun) produce(ctx context.Context, p *client.Producer) {
 		for i, m := range messages {
 			m.Body = appendCrashBody(m.Body[:0], run.o.Size, first+uint64(i), sentAt)
 		}
-		// Not under run.sent: what is on its way when the sends end gets its answer.
+		// Use ctx instead of run.sent, so that the last batch still gets its answer.
 		results, _ = p.SendBatchInto(ctx, crashTopic, messages, results[:0])
 		for i := range results {
 			switch err := results[i].Err; {
 			case err == nil:
 				run.ledger.Acknowledged(first + uint64(i))
 			case errors.Is(err, client.ErrOutcomeUnknown) || ctx.Err() != nil:
-				// The ledger takes it for unknown until it is told.
+				// The ledger's default outcome is unknown.
 			default:
 				run.ledger.Refused(first + uint64(i))
 				run.fail(fmt.Errorf("bench: a send was refused: %w", err))
@@ -47,8 +47,8 @@ func (run *crashRun) produce(ctx context.Context, p *client.Producer) {
 	}
 }
 
-// consume pops and acks until nothing is left. The session outlives the broker; only if it has ended all the same is
-// there a new one.
+// consume pops and acks until the group is drained. The session normally survives the restart; if it ends, consume
+// registers a new one.
 func (run *crashRun) consume(ctx context.Context, c *client.Client) {
 	idle := false
 	for run.empty.Err() == nil {
@@ -63,11 +63,11 @@ func (run *crashRun) consume(ctx context.Context, c *client.Client) {
 	}
 }
 
-// consumeWith is consume with one session. idle is set when this consumer has found the group empty.
+// consumeWith is the loop of consume for one session. It sets idle once this consumer has found the group empty.
 func (run *crashRun) consumeWith(ctx context.Context, s *client.Session, idle *bool) {
 	options := client.PopOptions{Topic: crashTopic, Max: crashPopMax, Invisible: crashLease, Await: crashAwait}
 	for run.empty.Err() == nil && s.Err() == nil {
-		quiet := run.quiet.Load() // before the pop: one that is out while sends go on may miss the last of them
+		quiet := run.quiet.Load() // read first: a pop that overlaps the last sends may miss them
 		batch, err := s.Pop(ctx, options)
 		if err != nil {
 			if errors.Is(err, client.ErrConnectionLost) || s.Err() != nil || ctx.Err() != nil {
@@ -90,7 +90,7 @@ func (run *crashRun) consumeWith(ctx context.Context, s *client.Session, idle *b
 	}
 }
 
-// work looks at what a pop brought and acks it.
+// work checks the messages of a batch, acks them, and records both steps in the ledger.
 func (run *crashRun) work(ctx context.Context, s *client.Session, batch *client.Batch) {
 	defer batch.Release()
 	now := time.Since(run.epoch)

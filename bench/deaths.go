@@ -13,7 +13,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// deathsWorkload is `bench deaths`.
+// deathsWorkload implements "leasemq bench deaths".
 type deathsWorkload struct {
 	workers  int
 	timeout  time.Duration
@@ -24,7 +24,7 @@ type deathsWorkload struct {
 	assigned bool
 }
 
-// afterGrace is how soon after their close grace the messages of killed workers are to be with others.
+// afterGrace is how soon after the close grace the messages of killed workers must reach other workers.
 const afterGrace = 300 * time.Millisecond
 
 func (*deathsWorkload) About() About {
@@ -63,7 +63,7 @@ func (w *deathsWorkload) Flags(f *Flags) {
 		"end each session this long after its connection closes (default: wait for the session timeout)")
 }
 
-// check says what is wrong with the flags.
+// check returns an error for invalid or conflicting flags.
 func (w *deathsWorkload) check(queues, batch int) error {
 	const leastGrace = protocol.MinCloseGraceMs * time.Millisecond
 	switch {
@@ -89,10 +89,10 @@ func (w *deathsWorkload) check(queues, batch int) error {
 	return nil
 }
 
-// lasts is how long the sessions of the dead go on.
-func (w *deathsWorkload) lasts() time.Duration { return cmp.Or(w.grace, w.timeout) }
+// sessionLifetime returns how long the session of a dead worker lasts.
+func (w *deathsWorkload) sessionLifetime() time.Duration { return cmp.Or(w.grace, w.timeout) }
 
-// bound is how soon after that their messages are to be with others.
+// bound returns how soon after the end of their session the messages must reach other workers.
 func (w *deathsWorkload) bound() time.Duration {
 	if w.grace > 0 {
 		return afterGrace
@@ -100,7 +100,7 @@ func (w *deathsWorkload) bound() time.Duration {
 	return w.timeout/3 + time.Second
 }
 
-// deaths is one run of it.
+// deaths is the state of one run of deathsWorkload.
 type deaths struct {
 	*deathsWorkload
 	run    *Run
@@ -108,16 +108,16 @@ type deaths struct {
 	dying  *rawWorkers
 	others []*client.Client
 
-	seen   sync.Map     // client.MessageID of what others have got
-	taken  atomic.Int64 // of these
+	seen   sync.Map     // the client.MessageID of each message that was handed over
+	taken  atomic.Int64 // the number of entries in seen
 	twice  atomic.Uint64
 	early  atomic.Uint64
-	again  atomic.Uint64 // had lost more than one session
+	again  atomic.Uint64 // messages that lost more than one session
 	silent atomic.Pointer[silence]
 	first  firstError
 }
 
-// silence is when the dying were heard of last: the first and the last of them.
+// silence is the period in which the dying workers sent their last heartbeats or closed their connections.
 type silence struct{ from, to time.Time }
 
 func (w *deathsWorkload) Run(ctx context.Context, run *Run) (err error) {
@@ -131,7 +131,7 @@ func (w *deathsWorkload) Run(ctx context.Context, run *Run) (err error) {
 	defer closeAll(d.others)
 	admin := d.others[0]
 	defer func() {
-		leave(ctx, admin, run.Group, nil)
+		cleanUpGroup(ctx, admin, run.Group, nil)
 		admin.DeleteTopic(context.WithoutCancel(ctx), d.topic)
 	}()
 	fill := SendOptions{Target: run.target(), Topic: d.topic, Queues: run.Queues, Size: run.Size, Batch: fillBatch, Producers: heldClients, Messages: uint64(w.workers)}
@@ -169,7 +169,7 @@ func (w *deathsWorkload) Run(ctx context.Context, run *Run) (err error) {
 	})
 }
 
-// die has all workers fall silent, and waits until others have what they held.
+// die stops the heartbeats of all dying workers, and waits until the other workers have received their messages.
 func (d *deaths) die(ctx context.Context, lane *Lane) error {
 	var working sync.WaitGroup
 	defer working.Wait()
@@ -188,7 +188,8 @@ func (d *deaths) die(ctx context.Context, lane *Lane) error {
 			}
 		})
 	}
-	if err := sleep(ctx, max(shortLease+expiryWait-d.lasts(), 0)); err != nil { // until short leases come back
+	// Wait so that the unrelated group's leases are already expiring when the sessions end.
+	if err := sleep(ctx, max(shortLease+expiryWait-d.sessionLifetime(), 0)); err != nil {
 		return cmp.Or(d.first.get(), err)
 	}
 	last, err := d.dying.fallSilent(d.frozen)
@@ -196,7 +197,7 @@ func (d *deaths) die(ctx context.Context, lane *Lane) error {
 		return err
 	}
 	d.silent.Store(&last)
-	due := last.to.Add(d.lasts())
+	due := last.to.Add(d.sessionLifetime())
 	lane.begin(due)
 	for d.taken.Load() < int64(d.workers) && time.Since(due) < d.patience {
 		if sleep(ctx, 5*time.Millisecond) != nil {
@@ -209,9 +210,9 @@ func (d *deaths) die(ctx context.Context, lane *Lane) error {
 	return d.first.get()
 }
 
-// pull takes messages from the queues that it is given.
+// pull consumes as a member of an assigned group.
 func (d *deaths) pull(ctx context.Context, c *client.Client, record *Recorder) error {
-	var recording sync.Mutex // each queue has a handler of its own
+	var recording sync.Mutex // each queue has its own handler goroutine
 	return c.Consumer(d.run.Group, d.topic, client.ConsumerOptions{}).RunAssigned(ctx, func(_ context.Context, m *client.Delivery) error {
 		recording.Lock()
 		defer recording.Unlock()
@@ -220,7 +221,7 @@ func (d *deaths) pull(ctx context.Context, c *client.Client, record *Recorder) e
 	})
 }
 
-// pop takes messages and acks them.
+// pop pops and acks messages until ctx ends.
 func (d *deaths) pop(ctx context.Context, c *client.Client, record *Recorder) error {
 	s, err := c.Register(ctx, d.run.Group, client.RegisterOptions{})
 	if err != nil {
@@ -246,7 +247,7 @@ func (d *deaths) pop(ctx context.Context, c *client.Client, record *Recorder) er
 	}
 }
 
-// clockGrain is by how much the session timeout may seem to be missed: the lease clock counts whole milliseconds.
+// clockGrain is the tolerance for an early hand-over, because the lease clock counts whole milliseconds.
 const clockGrain = 2 * time.Millisecond
 
 func (d *deaths) got(record *Recorder, now time.Time, m *client.Delivery) {
@@ -258,11 +259,11 @@ func (d *deaths) got(record *Recorder, now time.Time, m *client.Delivery) {
 		d.again.Add(1)
 	}
 	last := d.silent.Load()
-	if last == nil || now.Before(last.from.Add(d.lasts()-clockGrain)) {
+	if last == nil || now.Before(last.from.Add(d.sessionLifetime()-clockGrain)) {
 		d.early.Add(1)
 	}
 	if last != nil {
-		due := last.to.Add(d.lasts())
+		due := last.to.Add(d.sessionLifetime())
 		record.Record(due, max(now.Sub(due), time.Microsecond), 1)
 	}
 	d.taken.Add(1)

@@ -14,7 +14,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// delayWorkload is `bench delay`.
+// delayWorkload implements "leasemq bench delay".
 type delayWorkload struct{ spread, first time.Duration }
 
 func (*delayWorkload) About() About {
@@ -39,14 +39,14 @@ func (w *delayWorkload) Flags(f *Flags) {
 	f.DurationVar(&w.first, "first", 30*time.Second, "initial part of --spread in which deliveries are measured")
 }
 
-// delaying is one run of it.
+// delaying is the state of one run of delayWorkload.
 type delaying struct {
 	run     *Run
 	topic   string
 	clients []*client.Client
-	every   float64 // ns from one message's time to the next one's
+	every   float64 // ns between the due times of consecutive messages
 
-	base  time.Time // when the first one is due
+	base  time.Time // the due time of the first message
 	seen  []atomic.Uint64
 	early atomic.Uint64
 	twice atomic.Uint64
@@ -78,7 +78,7 @@ func (w *delayWorkload) Run(ctx context.Context, run *Run) error {
 	if err := d.sendPlain(ctx, plain); err != nil {
 		return err
 	}
-	// They may not begin to be due while the rest is still being sent.
+	// Choose the first due time so late that all messages are sent before it.
 	patience := time.Duration(float64(run.Messages)/max(plain.rate().MessagesPerS, 1)*3*float64(time.Second)) + 5*time.Second
 	d.base = time.Now().Add(patience).Truncate(time.Millisecond)
 	delayed.begin(time.Now())
@@ -88,7 +88,7 @@ func (w *delayWorkload) Run(ctx context.Context, run *Run) error {
 	if late := time.Since(d.base); late > 0 {
 		run.Note("sending took %v longer than was thought: the first messages were due before all were sent", late)
 	}
-	if err := d.bringForward(ctx); err != nil {
+	if err := d.awaitFirstDue(ctx); err != nil {
 		return err
 	}
 	if err := d.takeAll(ctx, delivery, w.first); err != nil {
@@ -98,7 +98,8 @@ func (w *delayWorkload) Run(ctx context.Context, run *Run) error {
 	return nil
 }
 
-// sendPlain measures plain sends: with an embedded broker on one of its own, so that what they need of memory does not count.
+// sendPlain measures sends without a delay. With --embedded it uses a separate broker, so that they do not count
+// towards the measured memory.
 func (d *delaying) sendPlain(ctx context.Context, lane *Lane) (err error) {
 	run, clients := d.run, d.clients
 	if run.child != nil {
@@ -124,7 +125,8 @@ func (d *delaying) sendPlain(ctx context.Context, lane *Lane) (err error) {
 	return d.send(ctx, clients, topic, lane, math.MaxUint64, time.Now().Add(run.Duration))
 }
 
-// send sends messages until there are so many, or until a moment: delayed ones if that is zero. The lane's clock ends with the last answer.
+// send sends up to most messages. If until is zero, they are delayed messages; otherwise they are plain ones, and
+// sending stops at until. The lane's clock stops at the last answer.
 func (d *delaying) send(ctx context.Context, clients []*client.Client, topic string, lane *Lane, most uint64, until time.Time) error {
 	var next atomic.Uint64
 	var working sync.WaitGroup
@@ -164,7 +166,7 @@ func (d *delaying) send(ctx context.Context, clients []*client.Client, topic str
 	return errors.Join(d.first.get(), ctx.Err())
 }
 
-// message is message number n. Its body says which it is and when it is due.
+// message returns message number n. The body of a delayed message contains its number and its due time.
 func (d *delaying) message(body []byte, n uint64, delayed bool) client.Message {
 	m := client.Message{Body: body}
 	if delayed {
@@ -175,17 +177,17 @@ func (d *delaying) message(body []byte, n uint64, delayed bool) client.Message {
 	return m
 }
 
-// due is when message n is due, in whole milliseconds.
+// due returns the due time of message n, in whole milliseconds.
 func (d *delaying) due(n uint64) time.Time {
 	return d.base.Add(time.Duration(float64(n) * d.every)).Truncate(time.Millisecond)
 }
 
-// bringForward waits until shortly before the first message is due.
-func (d *delaying) bringForward(ctx context.Context) error {
+// awaitFirstDue waits until one second before the first message is due.
+func (d *delaying) awaitFirstDue(ctx context.Context) error {
 	return sleep(ctx, time.Until(d.base)-time.Second)
 }
 
-// takeAll takes what becomes visible until the first part of it is over.
+// takeAll consumes the messages that become due within first of the first due time.
 func (d *delaying) takeAll(ctx context.Context, lane *Lane, first time.Duration) error {
 	lane.begin(d.base)
 	ctx, cancel := context.WithDeadline(ctx, d.base.Add(first))
@@ -211,7 +213,7 @@ func (d *delaying) takeAll(ctx context.Context, lane *Lane, first time.Duration)
 	return d.first.get()
 }
 
-// take takes messages and acks them.
+// take pops, counts and acks messages until ctx ends.
 func (d *delaying) take(ctx context.Context, s *client.Session, record *Recorder) error {
 	for ctx.Err() == nil {
 		batch, err := s.Pop(ctx, client.PopOptions{Topic: d.topic, Max: 64, Await: 10 * time.Second})
@@ -252,7 +254,7 @@ func (d *delaying) got(record *Recorder, now time.Time, n uint64, due time.Time)
 	record.Record(due, max(late, 0), 1)
 }
 
-// grace is how long before the end of the measuring a message must have been due, if it counts as lost when it has not come.
+// A message that was not delivered counts as lost only if it was due at least grace before the measurement ended.
 const grace = 2 * time.Second
 
 func (d *delaying) report(ctx context.Context, plain, delayed *Lane, first time.Duration, aboveIdle uint64) {
@@ -280,14 +282,15 @@ func (d *delaying) report(ctx context.Context, plain, delayed *Lane, first time.
 		}
 		run.report.always = append(run.report.always, g)
 	}
-	if figures, err := figuresOf(ctx, d.clients[0]); err == nil {
+	if metrics, err := fetchMetrics(ctx, d.clients[0]); err == nil {
 		for _, name := range []string{"delay_pending", "delay_overdue_ms", "delay_index_runs", "delay_index_bytes", "delay_loops_live", "delay_error_max_ms"} {
-			run.Count(name, figures[name])
+			run.Count(name, metrics[name])
 		}
 	}
 }
 
-// watchMemory looks at the memory of an embedded broker that is no file's. The result tells by how much it was above what it was at first, at most.
+// watchMemory samples the anonymous memory of an embedded broker. The returned function stops the sampling and returns
+// the peak growth in bytes, or 0 without an embedded broker.
 func (run *Run) watchMemory(ctx context.Context) (aboveIdle func() uint64) {
 	if run.child == nil {
 		return func() uint64 { return 0 }

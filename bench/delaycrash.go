@@ -16,17 +16,17 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// DelayCrashOptions say how DelayCrash goes about it.
+// DelayCrashOptions configure DelayCrash.
 type DelayCrashOptions struct {
 	Program   string // the broker's binary
 	Dir       string // data directory
 	Duration  time.Duration
 	Seed      uint64
-	Say       func(string) // is told what happens
-	BrokerLog io.Writer    // nil: nobody gets it
+	Say       func(string) // receives progress messages
+	BrokerLog io.Writer    // receives the broker's log; may be nil
 }
 
-// DelayCrashReport is what DelayCrash found.
+// DelayCrashReport is the result of DelayCrash.
 type DelayCrashReport struct {
 	Seed    uint64  `json:"seed"`
 	Seconds float64 `json:"seconds"`
@@ -34,25 +34,25 @@ type DelayCrashReport struct {
 	Freezes int     `json:"freezes"`
 
 	Sent       int `json:"sent"`    // acknowledged
-	Unknown    int `json:"unknown"` // sends whose outcome nobody knows
+	Unknown    int `json:"unknown"` // sends with an unknown outcome
 	Delivered  int `json:"delivered"`
 	Recalled   int `json:"recalled"`
 	TooLate    int `json:"recalls_too_late"`
 	Reschedule int `json:"rescheduled"`
 
 	Lost        int    `json:"lost"`         // acknowledged, and neither delivered nor recalled
-	Twice       int    `json:"twice"`        // at two places of queues
-	Early       int    `json:"early"`        // before it was due
-	EarlyUs     int64  `json:"early_us"`     // by how much at most
-	Raised      int    `json:"raised"`       // delivered although a recall was answered OK, or said to be delivered and was not
-	LoopsLive   uint64 `json:"loops_live"`   // in the end
-	Pending     uint64 `json:"left_pending"` // in the end
+	Twice       int    `json:"twice"`        // stored at two positions
+	Early       int    `json:"early"`        // delivered before the due time
+	EarlyUs     int64  `json:"early_us"`     // the largest such error
+	Raised      int    `json:"raised"`       // contradicted the answer to its recall
+	LoopsLive   uint64 `json:"loops_live"`   // delivery loops at the end; must be 1
+	Pending     uint64 `json:"left_pending"` // messages still delayed at the end
 	MaxLateMs   int64  `json:"max_late_ms"`
 	LogVerify   string `json:"log_verify"` // "ok", or its findings
 	VerifyWrong bool   `json:"log_verify_failed"`
 }
 
-// Broken tells whether the broker has broken a promise.
+// Broken reports whether the broker has violated a guarantee.
 func (r *DelayCrashReport) Broken() bool {
 	return r.Lost+r.Twice+r.Early+r.Raised > 0 || r.LoopsLive != 1 || r.Pending > 0 || r.VerifyWrong
 }
@@ -60,19 +60,19 @@ func (r *DelayCrashReport) Broken() bool {
 const (
 	delayCrashTopic = "later"
 	delayCrashEvery = 10 * time.Millisecond
-	delayCrashMost  = 3 * time.Second // delay of a message
+	delayCrashMost  = 3 * time.Second // the maximum delay
 	delayPatience   = time.Minute
 )
 
-// delayedSend is what is known of one message.
+// delayedSend records what is known about one message.
 type delayedSend struct {
-	due      time.Time // not before
+	due      time.Time // the earliest valid delivery time
 	id       client.DelayedID
 	acked    bool
 	unknown  bool
 	recalled bool // a recall was answered OK
-	asked    bool // a recall is under way, or its outcome is unknown
-	late     bool // a recall was told that it was delivered
+	asked    bool // a recall is in flight, or its outcome is unknown
+	late     bool // a recall or reschedule was refused as already delivered
 	places   map[place]bool
 }
 
@@ -81,7 +81,7 @@ type place struct {
 	offset uint64
 }
 
-// delayCrash is one run.
+// delayCrash is the state of one DelayCrash.
 type delayCrash struct {
 	o      DelayCrashOptions
 	report *DelayCrashReport
@@ -94,8 +94,9 @@ type delayCrash struct {
 	first firstError
 }
 
-// DelayCrash sends a delayed message every 10 ms, recalls and reschedules some, and freezes, kills and restarts the broker at random meanwhile. In the end every
-// acknowledged message must have been delivered, to one place in a queue, not early; or recalled.
+// DelayCrash sends a delayed message every 10 ms, and recalls or reschedules some, while it freezes, kills and restarts
+// the broker at random. In the end, every acknowledged message must have been recalled, or else delivered at exactly
+// one position of a queue and not early.
 func DelayCrash(ctx context.Context, o DelayCrashOptions) (report DelayCrashReport, err error) {
 	began := time.Now()
 	d := &delayCrash{o: o, report: &report, rnd: rand.New(rand.NewPCG(o.Seed, 1))}
@@ -125,7 +126,7 @@ func DelayCrash(ctx context.Context, o DelayCrashOptions) (report DelayCrashRepo
 	err = d.disturb(ctx, until)
 	sending.Wait()
 	if err == nil {
-		err = d.settle(ctx, c)
+		err = d.drain(ctx, c)
 	}
 	stop()
 	consumers.Wait()
@@ -147,7 +148,7 @@ func (d *delayCrash) say(format string, args ...any) {
 	}
 }
 
-// start starts the broker, on the address that it had before.
+// start starts the broker on addr, or on a free port if addr is empty.
 func (d *delayCrash) start(ctx context.Context, addr string) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, startPatience)
 	defer cancel()
@@ -191,7 +192,7 @@ func (d *delayCrash) disturb(ctx context.Context, until time.Time) error {
 	return nil
 }
 
-// send sends a message every 10 ms, whatever becomes of those before, and returns when each has its answer.
+// send sends a message every 10 ms without waiting for earlier answers. It returns when all sends are answered.
 func (d *delayCrash) send(ctx context.Context, c *client.Client, until time.Time) {
 	var answers sync.WaitGroup
 	defer answers.Wait()
@@ -212,7 +213,7 @@ func (d *delayCrash) send(ctx context.Context, c *client.Client, until time.Time
 		answers.Go(func() {
 			r, err := producer.Send(ctx, m)
 			d.mu.Lock()
-			pending := false // else its time was over when it was stored: the broker had been away
+			pending := false // stays false if an outage made the message due before it was stored
 			s.id, pending = r.Delayed()
 			s.acked, s.unknown = err == nil, errors.Is(err, client.ErrOutcomeUnknown)
 			d.mu.Unlock()
@@ -234,13 +235,13 @@ func (d *delayCrash) random(n int) int {
 	return d.rnd.IntN(n)
 }
 
-// message is message n, and what is known of it.
+// message creates message n and its entry in d.sends.
 func (d *delayCrash) message(n uint64) (*client.Message, *delayedSend) {
 	m := &client.Message{Topic: delayCrashTopic, Body: binary.LittleEndian.AppendUint64(nil, n)}
 	delay := time.Duration(1+d.random(int(delayCrashMost/time.Millisecond))) * time.Millisecond
 	now := time.Now()
 	if d.random(4) == 0 {
-		m.DeliverAt = now.Add(delay).Round(0) // no monotonic part: the wall clock is what counts
+		m.DeliverAt = now.Add(delay).Round(0) // strip the monotonic reading: the wall clock counts
 	} else {
 		m.Delay = delay
 	}
@@ -251,7 +252,7 @@ func (d *delayCrash) message(n uint64) (*client.Message, *delayedSend) {
 	return m, s
 }
 
-// recall takes a message back after a while: sometimes when it is just due.
+// recall recalls a message after a random wait, which sometimes ends just as the message becomes due.
 func (d *delayCrash) recall(ctx context.Context, c *client.Client, s *delayedSend) {
 	if sleep(ctx, time.Duration(d.random(int(max(time.Until(s.due), time.Millisecond)/time.Microsecond)+2000))*time.Microsecond) != nil {
 		return
@@ -259,7 +260,7 @@ func (d *delayCrash) recall(ctx context.Context, c *client.Client, s *delayedSen
 	d.mark(s, func() { s.asked = true })
 	errs, err := c.Recall(ctx, delayCrashTopic, s.id)
 	if err != nil {
-		return // it may be recalled or not
+		return // the outcome is unknown
 	}
 	d.mark(s, func() {
 		switch err := errs[0]; {
@@ -273,11 +274,12 @@ func (d *delayCrash) recall(ctx context.Context, c *client.Client, s *delayedSen
 	})
 }
 
-// reschedule has a message come later.
+// reschedule gives a message a new random delay.
 func (d *delayCrash) reschedule(ctx context.Context, c *client.Client, s *delayedSend) {
 	began := time.Now()
 	delay := time.Duration(d.random(int(delayCrashMost/time.Millisecond))) * time.Millisecond
-	d.mark(s, func() { s.due = began.Add(min(delay, time.Until(s.due))) }) // whether it is done or not
+	// Allow the earlier of the two due times, because the request may or may not take effect.
+	d.mark(s, func() { s.due = began.Add(min(delay, time.Until(s.due))) })
 	r, err := c.Reschedule(ctx, delayCrashTopic, s.id, delay, time.Time{})
 	switch {
 	case err == nil:
@@ -296,7 +298,7 @@ func (d *delayCrash) mark(_ *delayedSend, f func()) {
 	f()
 }
 
-// handle notes where a message came.
+// handle records the time and the position of a delivery.
 func (d *delayCrash) handle(_ context.Context, m *client.Delivery) error {
 	now := time.Now()
 	body, err := m.Body()
@@ -322,8 +324,8 @@ func (d *delayCrash) handle(_ context.Context, m *client.Delivery) error {
 	return nil
 }
 
-// settle waits until nothing is pending any more, and everything has come.
-func (d *delayCrash) settle(ctx context.Context, c *client.Client) error {
+// drain waits until no message is delayed and all expected messages have arrived.
+func (d *delayCrash) drain(ctx context.Context, c *client.Client) error {
 	ctx, cancel := context.WithTimeout(ctx, delayPatience)
 	defer cancel()
 	for {
@@ -343,12 +345,12 @@ func (d *delayCrash) settle(ctx context.Context, c *client.Client) error {
 			return nil
 		}
 		if sleep(ctx, 50*time.Millisecond) != nil {
-			return nil // what is missing counts as lost
+			return nil // missing messages count as lost
 		}
 	}
 }
 
-// missing is how many messages must still come.
+// missing returns the number of messages that still have to arrive.
 func (d *delayCrash) missing() (n int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -360,7 +362,7 @@ func (d *delayCrash) missing() (n int) {
 	return n
 }
 
-// judge counts what became of all.
+// judge adds the outcomes of all messages to the report.
 func (d *delayCrash) judge() {
 	r := d.report
 	r.Lost = d.missing()
@@ -391,7 +393,8 @@ func (d *delayCrash) judge() {
 	}
 }
 
-// verifyLog has a program check a data directory, if it knows how to.
+// verifyLog runs "log verify" of program on dir, and returns "ok" or the findings. It returns "" if the program has no
+// such command.
 func verifyLog(ctx context.Context, program, dir string) (said string, wrong bool) {
 	help, err := exec.CommandContext(ctx, program, "log", "verify", "--help").Output()
 	if err != nil || !bytes.Contains(help, []byte("leasemq log verify")) {

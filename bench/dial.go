@@ -15,15 +15,15 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Target is a broker, and what it takes to be let in.
+// Target is the address of a broker and the credentials for it.
 type Target struct {
 	Addr  string
-	TLS   *tls.Config  // nil: no TLS
-	Login client.Login // asked if the broker has users; nil: the certificate of TLS names the user
+	TLS   *tls.Config  // nil for no TLS
+	Login client.Login // called if the broker has users; if nil, the TLS certificate identifies the user
 }
 
-// dialHeart makes a connection without a client: it says HELLO, and logs in if the broker has users.
-func (t Target) dialHeart(ctx context.Context) (*heart, error) {
+// dialFrameConn opens a connection without a client.Client. It sends HELLO, and logs in if the broker has users.
+func (t Target) dialFrameConn(ctx context.Context) (*frameConn, error) {
 	dial := new(net.Dialer).DialContext
 	if t.TLS != nil {
 		dial = (&tls.Dialer{Config: t.TLS}).DialContext
@@ -38,7 +38,7 @@ func (t Target) dialHeart(ctx context.Context) (*heart, error) {
 	if err != nil {
 		return nil, fmt.Errorf("bench: %w", err)
 	}
-	c := &rawConn{heart: &heart{conn: conn, in: bufio.NewReader(conn)}}
+	c := &rawConn{frameConn: &frameConn{conn: conn, in: bufio.NewReader(conn)}}
 	var answer protocol.HelloAnswer
 	err = c.call(protocol.OpHello, &protocol.HelloRequest{
 		MinVersion: protocol.Version, MaxVersion: protocol.Version,
@@ -51,7 +51,7 @@ func (t Target) dialHeart(ctx context.Context) (*heart, error) {
 		conn.Close()
 		return nil, err
 	}
-	return c.heart, nil
+	return c.frameConn, nil
 }
 
 func (c *rawConn) logIn(ctx context.Context, login client.Login) error {
@@ -64,7 +64,7 @@ func (c *rawConn) logIn(ctx context.Context, login client.Login) error {
 		return fmt.Errorf("bench: log-in: %w", err)
 	}
 	keys, err := scram.SHA256.NewClient(user, password, "")
-	if err != nil { // its text has the password
+	if err != nil { // do not wrap err, whose text contains the password
 		return errors.New("bench: log-in: the user or the password has characters that none may have")
 	}
 	for talk := keys.NewConversation(); ; {
@@ -82,8 +82,8 @@ func (c *rawConn) logIn(ctx context.Context, login client.Login) error {
 	}
 }
 
-// socket is the connection below TLS, if there is any.
-func (h *heart) socket() *net.TCPConn {
+// socket returns the underlying TCP connection, even if TLS is in use.
+func (h *frameConn) socket() *net.TCPConn {
 	if secured, ok := h.conn.(*tls.Conn); ok {
 		return secured.NetConn().(*net.TCPConn)
 	}

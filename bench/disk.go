@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// diskWorkload is `bench disk`: the yardstick for sends that are flushed.
+// diskWorkload implements "leasemq bench disk", the baseline for flushed sends.
 type diskWorkload struct{ chunk int64 }
 
 func (*diskWorkload) About() About {
@@ -32,7 +32,7 @@ func (w *diskWorkload) Run(ctx context.Context, run *Run) error {
 	if w.chunk < 1 || w.chunk > 1<<30 || run.Size < 1 {
 		return &SettingError{errors.New("--size or --chunk is out of range")}
 	}
-	chunk := noise(int(w.chunk), 2) // takes a while, of which nothing counts
+	chunk := noise(int(w.chunk), 2) // slow, so done before the clock starts
 	return onFile(run.Dir, func(f *os.File) error {
 		lane := run.Lane("write", true)
 		run.Begin(0)
@@ -40,7 +40,7 @@ func (w *diskWorkload) Run(ctx context.Context, run *Run) error {
 	})
 }
 
-// onFile makes a file in a directory of its own, and removes both.
+// onFile calls do with a new file in a temporary directory below dir, and then removes both.
 func onFile(dir string, do func(*os.File) error) (err error) {
 	dir, err = os.MkdirTemp(dir, "leasemq-bench-")
 	if err != nil {
@@ -55,16 +55,16 @@ func onFile(dir string, do func(*os.File) error) (err error) {
 	return do(f)
 }
 
-// writeLoop writes and flushes, one after the other, until the time is over.
+// writeLoop alternates between writing a chunk and flushing it, until the time is over.
 func writeLoop(ctx context.Context, f *os.File, chunk []byte, size int, lane *Lane, until time.Time) error {
 	return writeChunks(ctx, f, chunk, size, lane, until, func() error { return syncData(f) })
 }
 
-// writtenAhead is about how many bytes writeAhead has written and not flushed at most, as a broker with --fsync interval.
+// writtenAhead is roughly the most unflushed data that writeAhead allows, like a broker with --fsync interval.
 const writtenAhead = 256 << 20
 
-// writeAhead writes until the time is over, and flushes beside that what is written, again and again. The lane's clock stops with the
-// last flush.
+// writeAhead writes until the time is over, while another goroutine flushes continuously. The lane's clock stops after
+// the last flush.
 func writeAhead(ctx context.Context, f *os.File, chunk []byte, size int, lane *Lane, until time.Time) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -73,7 +73,7 @@ func writeAhead(ctx context.Context, f *os.File, chunk []byte, size int, lane *L
 	flushing.Go(func() {
 		for range written {
 			for len(written) > 0 {
-				<-written // the flush is this one's, too
+				<-written // the next flush covers this write too
 			}
 			if err := syncData(f); err != nil {
 				cancel(fmt.Errorf("bench: %w", err))
@@ -93,8 +93,8 @@ func writeAhead(ctx context.Context, f *os.File, chunk []byte, size int, lane *L
 	return err
 }
 
-// writeChunks writes a file, one chunk behind the other, and calls then after each. A latency is that of both. It writes
-// at least one chunk, so that a run always has a result.
+// writeChunks appends chunks to a file and calls then after each. The recorded latency covers both steps. It writes at
+// least one chunk, so that a run always has a result.
 func writeChunks(ctx context.Context, f *os.File, chunk []byte, size int, lane *Lane, until time.Time, then func() error) error {
 	record := lane.Recorder()
 	for now, at := time.Now(), int64(0); (at == 0 || now.Before(until)) && ctx.Err() == nil; at += int64(len(chunk)) {

@@ -1,14 +1,15 @@
-// Package bench makes load for a broker and reports what it took: Execute runs a Workload, of which Workloads lists those that
-// there are; and Crash, Rounds, Restart and Handover kill brokers and workers and keep a ledger of what was promised.
+// Package bench measures how fast a broker is, and checks that it keeps its guarantees through crashes. Execute runs
+// one of the Workloads and reports rates and latencies. Crash, Rounds, Long, FailOver and Handover kill brokers or
+// workers under load, and report lost or repeated messages. Restart measures the start after a kill.
 //
-// The broker is always another process, reached over TCP: one that runs already, or a Child, started from
-// this very binary on a directory of its own. A generator in the broker's process would measure a scheduler
-// that serves both.
+// The broker always runs in another process and is reached over TCP. It is either an existing broker or a Child, which
+// by default runs this binary in a directory of its own. A load generator in the broker's process would share the Go
+// scheduler with it and distort the results.
 //
-// Generators are cheap so that they measure the broker: a request is encoded once and sent again and again, the
-// memory of answers is used again, a latency costs two clock readings a batch.
+// The generators are cheap, so that the results describe the broker. They encode a request once and send it repeatedly,
+// reuse the memory of answers, and read the clock only twice per batch.
 //
-// A Workload is one file: its help, its flags, and a Run that makes load. Settings, the broker, warm-up, sampling,
-// goals and reports are the same for all (Execute). Figures go into a Lane for each kind of operation. Package echo
-// is a broker without an engine, to compare with.
+// Each Workload is one file with its help, its flags, and a Run method that generates the load. Execute provides what
+// all share: settings, the broker, warm-up, sampling, goals and the report. A Lane collects the measurements of one
+// kind of operation. Package echo provides a server without an engine, for comparison.
 package bench

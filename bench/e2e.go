@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// e2eWorkload is `bench e2e`.
+// e2eWorkload implements "leasemq bench e2e".
 type e2eWorkload struct{ h handling }
 
 func (*e2eWorkload) About() About {

@@ -7,25 +7,24 @@ import (
 	"time"
 )
 
-// Endings holds a broker to its word on messages that a group gets no more without having settled them: dead letters,
-// and what was dropped or cancelled. In the end each message is in one place: settled, a dead letter, dropped or
-// cancelled.
+// Endings checks the messages that a group finishes without an ack: dead letters, and dropped or cancelled messages. In
+// the end, each message must be in exactly one of the states done, dead, dropped and cancelled.
 //
-// A moment is as in Regrants. What a request without an answer was to end may be over or not. It may be used by any
-// number of goroutines, and beside a Ledger's lock, which comes first.
+// Times are offsets on the monotonic clock, as in Regrants. If a request to end a message got no answer, both outcomes
+// are accepted. Endings is safe for concurrent use. A Ledger's lock is acquired before that of its Endings.
 type Endings struct {
 	mu      sync.Mutex
-	of      map[uint64]*ending // by number of the message
+	of      map[uint64]*ending // by message number
 	verdict EndingVerdict
 }
 
 type ending struct {
 	how    endedHow
-	at     time.Duration // the moment at which the broker had said so
-	unsure bool          // a request to drop or to cancel it had no answer
-	dead   uint64        // token of its newest death
-	found  time.Duration // the moment at which that was listed first
-	saved  uint64        // token of the newest delivery that has kept a checkpoint
+	at     time.Duration // when the broker reported the ending
+	unsure bool          // a request to drop or cancel it got no answer
+	dead   uint64        // the token of its latest death
+	found  time.Duration // when that death was first listed
+	saved  uint64        // the token of the latest delivery that saved a checkpoint
 }
 
 type endedHow uint8
@@ -37,24 +36,24 @@ const (
 	endedCancelled
 )
 
-// EndingVerdict is what Endings adds up to. All must-be-zero figures are in Broken.
+// EndingVerdict is the result of Endings. Broken checks the counts that must be zero.
 type EndingVerdict struct {
-	Died        uint64 `json:"died"` // that were found among the dead letters, each death once
+	Died        uint64 `json:"died"` // deaths found in the list of dead letters
 	Retried     uint64 `json:"retried"`
 	Dropped     uint64 `json:"dropped"`
 	Cancelled   uint64 `json:"cancelled"`
 	Left        uint64 `json:"dead_in_the_end"`
-	Unanswered  uint64 `json:"unanswered"` // retries, drops and cancels: they may have been done or not
+	Unanswered  uint64 `json:"unanswered"` // retries, drops and cancels with an unknown outcome
 	Checkpoints uint64 `json:"checkpoints"`
 
 	Back            uint64   `json:"delivered_after_their_end"`
 	TwoPlaces       uint64   `json:"in_two_places"`
-	Unexplained     uint64   `json:"dead_without_a_cause"` // or with the error of another message
-	CheckpointsLost uint64   `json:"checkpoints_lost"`     // or of another message
+	Unexplained     uint64   `json:"dead_without_a_cause"` // or with another message's error
+	CheckpointsLost uint64   `json:"checkpoints_lost"`     // or replaced by another message's
 	Examples        []string `json:"ending_examples,omitempty"`
 }
 
-// Broken tells whether the broker has broken a promise.
+// Broken reports whether the broker has violated a guarantee.
 func (v *EndingVerdict) Broken() bool {
 	return v.Back+v.TwoPlaces+v.Unexplained+v.CheckpointsLost > 0
 }
@@ -65,8 +64,8 @@ func (v *EndingVerdict) example(format string, args ...any) {
 	}
 }
 
-// known is what is known of a message. The caller holds the lock.
-func (e *Endings) known(number uint64) *ending {
+// entry returns the record of a message, and creates it if needed. The caller must hold e.mu.
+func (e *Endings) entry(number uint64) *ending {
 	if e.of == nil {
 		e.of = map[uint64]*ending{}
 	}
@@ -78,7 +77,8 @@ func (e *Endings) known(number uint64) *ending {
 	return x
 }
 
-// Delivered: a pop that was called at a moment brought the message under a token, with a checkpoint.
+// Delivered records a delivery by a pop that started at called. It checks that the message had not ended by then, and
+// that checkpoint is not older than the last one saved.
 func (e *Endings) Delivered(number, token uint64, called time.Duration, checkpoint []byte) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -99,7 +99,7 @@ func (e *Endings) Delivered(number, token uint64, called time.Duration, checkpoi
 	}
 }
 
-// appendCheckpoint makes the checkpoint that the holder of a delivery keeps.
+// appendCheckpoint returns the checkpoint for a delivery, which consists of the message's number and the token.
 func appendCheckpoint(number, token uint64) []byte {
 	return binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, number), token)
 }
@@ -111,21 +111,21 @@ func parseCheckpoint(b []byte) (number, token uint64) {
 	return binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint64(b[8:])
 }
 
-// Saved: that a delivery keeps its checkpoint was answered OK.
+// Saved records that the broker confirmed the checkpoint of the delivery with this token.
 func (e *Endings) Saved(number, token uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	x := e.known(number)
+	x := e.entry(number)
 	x.saved = max(x.saved, token)
 	e.verdict.Checkpoints++
 }
 
-// Dead: the message was listed as a dead letter by a request at a moment, whose answer came at another. It returns
-// for how long it has been known as one.
+// Dead records that a request, which ran from called to answered, listed the message as a dead letter. It returns how
+// long this death has been known.
 func (e *Endings) Dead(number, token uint64, called, answered time.Duration) time.Duration {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	x := e.known(number)
+	x := e.entry(number)
 	if (x.how == endedDropped || x.how == endedCancelled) && x.at <= called {
 		e.verdict.TwoPlaces++
 		e.verdict.example("message %d: a dead letter with token %d at %v; since %v it was %v", number, token, called, x.at, x.how)
@@ -140,7 +140,7 @@ func (e *Endings) Dead(number, token uint64, called, answered time.Duration) tim
 	return answered - x.found
 }
 
-// Unexplained: a dead letter has no cause for being one, or that of another message.
+// Unexplained records a dead letter that has no valid cause, or that has the error of another message.
 func (e *Endings) Unexplained(number uint64, why string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -148,25 +148,25 @@ func (e *Endings) Unexplained(number uint64, why string) {
 	e.verdict.example("message %d: a dead letter, but %s", number, why)
 }
 
-// Retrying: the message is about to be given out again.
+// Retrying records that a dead letter is about to be retried, so that it may be delivered again.
 func (e *Endings) Retrying(number uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.known(number).how = notEnded
+	e.entry(number).how = notEnded
 }
 
-// Retried: that was answered OK.
+// Retried counts a retry that the broker confirmed.
 func (e *Endings) Retried() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.verdict.Retried++
 }
 
-// ended: the message was dropped or cancelled, the broker has said at a moment.
+// ended records that the broker confirmed, at the given time, that it dropped or cancelled the message.
 func (e *Endings) ended(number uint64, how endedHow, at time.Duration) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	x := e.known(number)
+	x := e.entry(number)
 	x.how, x.at = how, at
 	if how == endedDropped {
 		e.verdict.Dropped++
@@ -175,17 +175,18 @@ func (e *Endings) ended(number uint64, how endedHow, at time.Duration) {
 	}
 }
 
-// unanswered: a request to retry, drop or cancel the message had no answer.
+// unanswered records that a request to retry, drop or cancel the message got no answer. over is set for a drop or a
+// cancel, which may have ended the message.
 func (e *Endings) unanswered(number uint64, over bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	x := e.known(number)
+	x := e.entry(number)
 	x.how = notEnded
 	x.unsure = x.unsure || over
 	e.verdict.Unanswered++
 }
 
-// forgetDead forgets which messages are dead letters: those that still are will be listed once more.
+// forgetDead forgets which messages are dead letters, so that a final listing can record those that still are.
 func (e *Endings) forgetDead() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -196,7 +197,8 @@ func (e *Endings) forgetDead() {
 	}
 }
 
-// judge says of a message in the end whether it is over without an ack, or may be. acked: an ack was answered OK.
+// judge reports at the end whether a message ended without an ack (over), or may have (perhaps). acked says whether an
+// ack was confirmed; an acked message that also ended otherwise is a violation.
 func (e *Endings) judge(number uint64, acked bool) (over, perhaps bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -214,7 +216,7 @@ func (e *Endings) judge(number uint64, acked bool) (over, perhaps bool) {
 	return over, x.unsure
 }
 
-// Verdict sums up, after that of the Ledger.
+// Verdict returns the result. Call it after Ledger.Verdict, which completes the counts.
 func (e *Endings) Verdict() EndingVerdict {
 	e.mu.Lock()
 	defer e.mu.Unlock()

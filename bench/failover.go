@@ -18,10 +18,10 @@ const FailOverBound = 3 * time.Second
 type FailOverOptions struct {
 	RoundsOptions
 	Freezes int           // how many leaders are stopped with SIGSTOP, and resumed after the fail-over
-	Traffic time.Duration // before each fault; 0 means a random time of up to 1.5 s
+	Traffic time.Duration // before each failure; 0 means a random time of up to 1.5 s
 }
 
-// FailOverReport is what FailOver found. Its outages last from a fault until the first answer of the next leader.
+// FailOverReport is the result of FailOver. Its outages last from a failure until the first answer of the next leader.
 type FailOverReport struct {
 	RoundsReport
 	Freezes int         `json:"freezes"`
@@ -50,8 +50,8 @@ type failOver struct {
 	freezes int
 }
 
-// FailOver is Rounds for a cluster of three, whose leader is killed or frozen again and again. Workers of all kinds of
-// groups run beside the clients of Rounds. An error is what kept it from getting a result.
+// FailOver is like Rounds, for a cluster of three whose leader is repeatedly killed or frozen. Workers of all kinds of
+// groups run beside the clients of Rounds. An error means that the run could not produce a result.
 func FailOver(ctx context.Context, o FailOverOptions) (report FailOverReport, err error) {
 	f := newFailOver(o, &report)
 	cluster, err := startCluster(ctx, ChildOptions{Program: o.Program, Dir: o.Dir, Log: o.BrokerLog, Args: brokerArgs(0)})
@@ -113,8 +113,8 @@ func (f *failOver) disturb(ctx context.Context) error {
 
 // replace kills or freezes the leader, waits until clients work with its successor, and brings the node back.
 func (f *failOver) replace(ctx context.Context, freeze bool) error {
-	// The epoch is read before the leader. If the lead moves after that, the fault may hit a follower, but the wait for
-	// a later epoch still ends.
+	// The epoch is read before the leader. If the lead moves after that, the signal may hit a follower, but the wait
+	// for a later epoch still ends.
 	if err := f.noteEpoch(ctx); err != nil {
 		return err
 	}
@@ -123,7 +123,7 @@ func (f *failOver) replace(ctx context.Context, freeze bool) error {
 		return err
 	}
 	f.broker = f.cluster.nodes[leader]
-	f.look(ctx)
+	f.addMetrics(ctx)
 	node, epoch, fault := f.broker, f.epoch.Swap(0), "kill -9"
 	f.broker = f.cluster.nodes[(leader+1)%len(f.cluster.nodes)]
 	f.jobs.faults.Add(1)

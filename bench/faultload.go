@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// faultSendsPerS is light, because the faults are the subject and three nodes share one machine.
+// faultSendsPerS is low, because the injected failures are the subject and three nodes share one machine.
 const faultSendsPerS = 400
 
 // FaultLoad is the load of FailOver on a cluster that the caller runs and disturbs.
@@ -31,15 +31,15 @@ func RunFaultLoad(
 	return report, err
 }
 
-// AwaitWhole waits until all nodes have caught up and clients are at work, and returns the leader's index. It is called
-// before each fault. It fails after 30 s, or if a node has exited or a client has failed.
+// AwaitWhole waits until all nodes have caught up and clients are at work, and returns the leader's index. Call it
+// before injecting each failure. It fails after 30 s, or if a node has exited or a client has failed.
 func (l FaultLoad) AwaitWhole(ctx context.Context) (leader int, err error) {
 	if leader, err = l.f.cluster.awaitWhole(ctx, l.f.watcher); err != nil {
 		return 0, err
 	}
 	l.f.jobs.faults.Add(1)
 	l.f.broker = l.f.cluster.nodes[leader]
-	l.f.look(ctx)
+	l.f.addMetrics(ctx)
 	return leader, l.Work(ctx, leader, 0)
 }
 

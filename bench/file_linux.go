@@ -6,11 +6,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// forget asks the system to give up what it has of a file in memory.
-func forget(f *os.File) error { return unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) }
+// evictFromCache asks the kernel to drop a file from the page cache.
+func evictFromCache(f *os.File) error { return unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) }
 
-// settle waits until nothing of a directory's file system is still to be written.
-func settle(dir string) error {
+// syncFilesystem flushes the whole file system that contains dir.
+func syncFilesystem(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
 		return err
@@ -19,5 +19,5 @@ func settle(dir string) error {
 	return unix.Syncfs(int(d.Fd()))
 }
 
-// syncData brings what was written to a file to the disk, and of what describes it only what is needed to read it.
+// syncData flushes a file's data, and only the metadata that is needed to read it.
 func syncData(f *os.File) error { return unix.Fdatasync(int(f.Fd())) }

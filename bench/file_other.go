@@ -9,14 +9,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// forget asks the system to give up what it has of a file in memory.
-func forget(*os.File) error { return errors.ErrUnsupported }
+// evictFromCache is supported only on Linux.
+func evictFromCache(*os.File) error { return errors.ErrUnsupported }
 
-// settle waits until nothing of a directory's file system is still to be written, as far as the system waits for that.
-func settle(string) error {
+// syncFilesystem flushes all file systems. Some systems do not wait for the writes to finish.
+func syncFilesystem(string) error {
 	unix.Sync()
 	return nil
 }
 
-// syncData brings what was written to a file to the disk.
+// syncData flushes a file.
 func syncData(f *os.File) error { return f.Sync() }

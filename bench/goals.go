@@ -7,26 +7,27 @@ import (
 	"time"
 )
 
-// Goal is a bound for one figure of a report: "p99<=1ms", "send.rate>=350000", "renewals>=1".
+// Goal is a bound for one result of a report, such as "p99<=1ms", "send.rate>=350000" or "renewals>=1".
 //
 //	goal   = [ lane "." ] metric ( "<=" | ">=" ) bound
 //	metric = "rate" | "mb_per_s" | "p50" | "p90" | "p99" | "p99.9" | "max" | "messages" | "errors" | a counter's name
 //
-// A latency's bound is a duration, any other a number. Without a lane it is a goal of each lane that the workload is about.
+// The bound of a latency is a duration, and any other bound is a number. A goal without a lane applies to every main
+// lane.
 type Goal struct {
-	Lane   string // "": each main lane, or a counter
+	Lane   string // "" for every main lane, or for a counter
 	Metric string
-	Most   bool    // the figure may be at most Bound, else at least
-	Bound  float64 // of a latency in us
+	Most   bool    // Bound is an upper bound; otherwise it is a lower bound
+	Bound  float64 // in µs for a latency
 }
 
-// GoalResult is a goal and what became of it.
+// GoalResult is a goal and whether it was met.
 type GoalResult struct {
-	Goal     string  `json:"goal"` // as it was written, with its lane
+	Goal     string  `json:"goal"` // the goal as text, including its lane
 	Bound    float64 `json:"bound"`
-	Measured float64 `json:"measured"` // in the unit of Bound: us for latencies
+	Measured float64 `json:"measured"` // in the unit of Bound: µs for a latency
 	Met      bool    `json:"met"`
-	Unknown  bool    `json:"unknown,omitempty"` // the report has no such figure, so it is not met
+	Unknown  bool    `json:"unknown,omitempty"` // the report has no such metric, so the goal is missed
 }
 
 // latencies are the metrics whose bound is a duration.
@@ -45,7 +46,7 @@ var numbers = map[string]func(*Rate) float64{
 	"errors":   func(r *Rate) float64 { return float64(r.Errors) },
 }
 
-// ParseGoal reads a goal.
+// ParseGoal parses a goal; see Goal for the syntax.
 func ParseGoal(s string) (g Goal, err error) {
 	name, bound, found := strings.Cut(s, "<=")
 	if g.Most = found; !found {
@@ -55,7 +56,7 @@ func ParseGoal(s string) (g Goal, err error) {
 	if !found || name == "" || bound == "" {
 		return g, fmt.Errorf("goal %q: a metric, <= or >=, and a bound are needed, as in p99<=1ms or send.rate>=350000", s)
 	}
-	if g.Metric = name; !g.known() { // p99.9 has a point of its own
+	if g.Metric = name; !g.isLaneMetric() { // the dot in p99.9 does not separate a lane
 		if lane, metric, ok := strings.Cut(name, "."); ok {
 			g.Lane, g.Metric = lane, metric
 		}
@@ -75,8 +76,8 @@ func ParseGoal(s string) (g Goal, err error) {
 	return g, nil
 }
 
-// known tells whether the metric is one of a lane.
-func (g *Goal) known() bool { return latencies[g.Metric] != nil || numbers[g.Metric] != nil }
+// isLaneMetric reports whether the goal's metric is one that lanes have, rather than a counter.
+func (g *Goal) isLaneMetric() bool { return latencies[g.Metric] != nil || numbers[g.Metric] != nil }
 
 func (g Goal) String() string {
 	name := g.Metric
@@ -93,7 +94,7 @@ func (g Goal) String() string {
 	return name + sign + strconv.FormatFloat(g.Bound, 'f', -1, 64)
 }
 
-// judge holds a report against the goals that its workload always has, and others.
+// judge evaluates the given goals, the workload's own goals, and the goal that no main lane has errors.
 func (r *Report) judge(goals []Goal) {
 	for _, l := range r.Lanes {
 		if l.Main {
@@ -105,9 +106,9 @@ func (r *Report) judge(goals []Goal) {
 	}
 }
 
-// results are those of one goal: one for each lane that it is about.
+// results evaluates a goal, once for each lane to which it applies.
 func (r *Report) results(g Goal) (results []GoalResult) {
-	if g.known() {
+	if g.isLaneMetric() {
 		for _, l := range r.Lanes {
 			if l.Name == g.Lane || g.Lane == "" && l.Main {
 				g := g
@@ -116,11 +117,11 @@ func (r *Report) results(g Goal) (results []GoalResult) {
 				if figure == nil {
 					figure = latencies[g.Metric]
 				}
-				results = append(results, g.hold(figure(&l.Rate)))
+				results = append(results, g.evaluate(figure(&l.Rate)))
 			}
 		}
 	} else if n, ok := r.Counters[g.Metric]; ok && g.Lane == "" {
-		results = append(results, g.hold(float64(n)))
+		results = append(results, g.evaluate(float64(n)))
 	}
 	if results == nil {
 		results = append(results, GoalResult{Goal: g.String(), Bound: g.Bound, Unknown: true})
@@ -128,8 +129,8 @@ func (r *Report) results(g Goal) (results []GoalResult) {
 	return results
 }
 
-// hold compares.
-func (g Goal) hold(measured float64) GoalResult {
+// evaluate compares a measured value with the goal's bound.
+func (g Goal) evaluate(measured float64) GoalResult {
 	met := measured >= g.Bound
 	if g.Most {
 		met = measured <= g.Bound
@@ -137,7 +138,7 @@ func (g Goal) hold(measured float64) GoalResult {
 	return GoalResult{Goal: g.String(), Bound: g.Bound, Measured: measured, Met: met}
 }
 
-// Missed says which goals were missed; nil if none was.
+// Missed returns an error that lists the missed goals, or nil if all were met.
 func (r *Report) Missed() error {
 	var missed []string
 	for _, g := range r.Goals {
@@ -154,7 +155,7 @@ func (r *Report) Missed() error {
 	return fmt.Errorf("goals missed: %s", strings.Join(missed, ", "))
 }
 
-// show is the measured figure as people read it.
+// show formats the measured value.
 func (g *GoalResult) show() string {
 	if g.Unknown {
 		return "-"
@@ -171,7 +172,7 @@ func (g *GoalResult) show() string {
 	return strconv.FormatFloat(g.Measured, 'f', 0, 64)
 }
 
-// showUs shows microseconds with about three digits.
+// showUs formats microseconds as a duration with about three significant digits.
 func showUs(us float64) string {
 	d := time.Duration(us * float64(time.Microsecond))
 	switch {

@@ -16,75 +16,75 @@ const (
 	handoverTopic = "jobs"
 	handoverGroup = "workers"
 
-	// jobLength and jobEvery keep a quarter of the workers' hands busy, so that what comes back finds a free one.
-	jobLength = 400 * time.Millisecond
-	jobEvery  = 30 * time.Millisecond
-	hands     = 16 // jobs at once of a worker
-	busyWith  = 3  // jobs that a worker is in the middle of when something happens to it
-	// killBound is how long it may take beyond the close grace until the jobs of a killed worker are with others.
+	// jobLength and jobEvery keep a quarter of the handlers busy, so that a redelivered job finds a free one.
+	jobLength      = 400 * time.Millisecond
+	jobEvery       = 30 * time.Millisecond
+	jobsPerWorker  = 16 // concurrent jobs per worker
+	minRunningJobs = 3  // jobs that a worker must be running before it is disturbed
+	// killBound is how soon after the close grace the jobs of a killed worker must reach other workers.
 	killBound = 300 * time.Millisecond
-	// leaveBound is how long it may take until the jobs of a worker that leaves in order are with others.
+	// leaveBound is how soon the jobs of a worker that shuts down gracefully must reach other workers.
 	leaveBound = 100 * time.Millisecond
 )
 
-// HandoverOptions say how Handover goes about it.
+// HandoverOptions configure Handover.
 type HandoverOptions struct {
 	Broker    ChildOptions
 	Worker    WorkerCommand
-	Lease     time.Duration // of the workers: long, since it must not matter
+	Lease     time.Duration // the workers' lease; long, so that expiry plays no part
 	Heartbeat time.Duration
-	Timeout   time.Duration // of their sessions
-	// CloseGrace is after which time a session ends with its connection.
+	Timeout   time.Duration // the workers' session timeout
+	// CloseGrace is how long a session lasts after its connection has closed.
 	CloseGrace time.Duration
-	Say        func(string) // is told what happens
+	Say        func(string) // receives progress messages
 }
 
-// Handed is what became of the jobs that a worker was in the middle of.
+// Handed reports how soon other workers took over the running jobs of a worker.
 type Handed struct {
 	Jobs    int     `json:"jobs"`
-	FirstMs float64 `json:"first_ms"` // until the first one ran at another worker
-	LastMs  float64 `json:"last_ms"`  // until the last one did
+	FirstMs float64 `json:"first_ms"` // until the first job started on another worker
+	LastMs  float64 `json:"last_ms"`  // until the last job did
 	BoundMs float64 `json:"bound_ms"`
 }
 
-// Late tells whether a hand-over took longer than it may.
+// Late reports whether the hand-over exceeded its bound, or had no jobs to measure.
 func (h *Handed) Late() bool { return h.Jobs == 0 || h.LastMs > h.BoundMs }
 
-// Kept is what became of the jobs that a worker was in the middle of when it lost its connection for a moment.
+// Kept reports how many running jobs a worker finished although its connection was reset.
 type Kept struct {
 	Jobs    int `json:"jobs"`
-	Settled int `json:"settled"` // by this worker, and not cancelled before
+	Settled int `json:"settled"` // acked by this worker without being cancelled
 }
 
-// Lost tells whether a job was lost to it.
+// Lost reports whether the worker lost a job, or had no jobs to measure.
 func (k *Kept) Lost() bool { return k.Jobs == 0 || k.Settled < k.Jobs }
 
-// HandoverReport is what Handover found.
+// HandoverReport is the result of Handover.
 type HandoverReport struct {
 	LeaseS float64 `json:"lease_s"`
 	Sent   int     `json:"sent"`
 
 	Cut    Kept   `json:"cut"`    // its connection was reset
 	Killed Handed `json:"killed"` // with kill -9
-	Frozen Handed `json:"frozen"` // with SIGSTOP, continued after it was lost
-	Left   Handed `json:"left"`   // in order
+	Frozen Handed `json:"frozen"` // with SIGSTOP, and resumed after its session ended
+	Left   Handed `json:"left"`   // shut down gracefully
 
-	Cancelled int    `json:"frozen_cancelled"` // jobs of the frozen worker whose context was cancelled when it went on
+	Cancelled int    `json:"frozen_cancelled"` // handlers cancelled when the frozen worker resumed
 	CancelWhy string `json:"frozen_cancelled_why"`
-	Refused   int    `json:"frozen_refused"` // late acks of it that the broker refused
+	Refused   int    `json:"frozen_refused"` // its late acks that the broker refused
 	RefuseWhy string `json:"frozen_refused_why"`
-	LateTaken int    `json:"frozen_late_acks_taken"` // and those that it took: must be none
+	LateTaken int    `json:"frozen_late_acks_taken"` // its late acks that the broker accepted; must be 0
 	Lost      int    `json:"lost"`
 	Twice     int    `json:"settled_twice"`
 }
 
-// Broken tells whether a promise was broken.
+// Broken reports whether the broker has violated a guarantee.
 func (r *HandoverReport) Broken() bool {
 	return r.Cut.Lost() || r.Killed.Late() || r.Frozen.Late() || r.Left.Late() || r.Lost+r.Twice+r.LateTaken > 0 ||
 		r.Cancelled == 0 || r.Refused == 0
 }
 
-// handover is one run of Handover.
+// handover is the state of one Handover.
 type handover struct {
 	o      HandoverOptions
 	client *client.Client
@@ -92,15 +92,15 @@ type handover struct {
 
 	workers []*WorkerChild
 
-	mu     sync.Mutex
-	sent   int
-	unsent error
+	mu      sync.Mutex
+	sent    int
+	sendErr error
 }
 
-// Handover starts a broker and three workers on long leases and feeds them with jobs. One worker loses its connection
-// for a moment, and is then killed in the middle of its jobs, one is frozen and goes on when its session is long
-// lost, one leaves in order; each time it is measured how long it takes until others work on the same jobs. In the
-// end every job must be settled, once.
+// Handover measures how soon other workers take over the jobs of a lost worker. It starts a broker and three workers
+// with long leases, and sends them jobs. The first worker has its connection reset and is then killed. The second is
+// frozen until well after its session has ended. The third shuts down gracefully. In the end, every job must have been
+// acked exactly once.
 func Handover(ctx context.Context, o HandoverOptions) (report HandoverReport, err error) {
 	broker, err := StartChild(ctx, o.Broker)
 	if err != nil {
@@ -123,12 +123,12 @@ func Handover(ctx context.Context, o HandoverOptions) (report HandoverReport, er
 	defer stop()
 
 	report.LeaseS = o.Lease.Seconds()
-	if err := h.acts(ctx, &report); err != nil {
+	if err := h.disturb(ctx, &report); err != nil {
 		return report, err
 	}
 	stop()
 	feeder.Wait()
-	return report, h.settle(ctx, &report)
+	return report, h.drain(ctx, &report)
 }
 
 func (h *handover) prepare(ctx context.Context) error {
@@ -152,7 +152,7 @@ func (h *handover) prepare(ctx context.Context) error {
 func (h *handover) start(name string) error {
 	w, err := StartWorker(name, h.o.Worker, WorkerOptions{
 		Addr: h.addr, Group: handoverGroup, Topic: handoverTopic, ConsumerID: "worker-" + name,
-		Workers: hands, Lease: h.o.Lease, FinishJobs: -1, CloseGrace: h.o.CloseGrace,
+		Workers: jobsPerWorker, Lease: h.o.Lease, FinishJobs: -1, CloseGrace: h.o.CloseGrace,
 	})
 	if err != nil {
 		return err
@@ -183,11 +183,11 @@ func (h *handover) feed(ctx context.Context) {
 		for due := int(time.Since(began) / jobEvery); n < due || len(jobs) == 0; n++ {
 			jobs = append(jobs, &client.Message{Body: fmt.Appendf(nil, "job-%d %v", n, jobLength)})
 		}
-		// Once begun it is waited for: a send whose outcome is unknown cannot be counted.
+		// Do not cancel the send, because a send with an unknown outcome cannot be counted.
 		_, err := producer.SendBatch(context.WithoutCancel(ctx), handoverTopic, jobs)
 		h.mu.Lock()
 		if err != nil {
-			h.unsent = err
+			h.sendErr = err
 			h.mu.Unlock()
 			return
 		}
@@ -196,13 +196,13 @@ func (h *handover) feed(ctx context.Context) {
 	}
 }
 
-// acts carries out what happens to the three workers.
-func (h *handover) acts(ctx context.Context, r *HandoverReport) (err error) {
+// disturb disturbs the three workers in turn, and records the results in r.
+func (h *handover) disturb(ctx context.Context, r *HandoverReport) (err error) {
 	a, b, c := h.workers[0], h.workers[1], h.workers[2]
 	lost := h.o.Timeout + h.o.Timeout/3
 	h.o.Say(fmt.Sprintf("three workers take jobs under leases of %v; a session is lost after %v of silence", h.o.Lease, h.o.Timeout))
 
-	if err := h.busy(ctx, a); err != nil {
+	if err := h.awaitBusy(ctx, a); err != nil {
 		return err
 	}
 	at := time.Now()
@@ -210,11 +210,11 @@ func (h *handover) acts(ctx context.Context, r *HandoverReport) (err error) {
 		return err
 	}
 	h.o.Say("the connection of worker a was reset in the middle of its jobs, and it reconnects")
-	if r.Cut, err = h.kept(ctx, a, at); err != nil {
+	if r.Cut, err = h.awaitKept(ctx, a, at); err != nil {
 		return err
 	}
 
-	if err := h.busy(ctx, a); err != nil {
+	if err := h.awaitBusy(ctx, a); err != nil {
 		return err
 	}
 	at = time.Now()
@@ -222,14 +222,14 @@ func (h *handover) acts(ctx context.Context, r *HandoverReport) (err error) {
 		return err
 	}
 	h.o.Say(fmt.Sprintf("worker a was killed with -9 in the middle of %d jobs", len(a.Working())))
-	if r.Killed, err = h.handed(ctx, a, at, h.o.CloseGrace+killBound); err != nil {
+	if r.Killed, err = h.awaitHandedOver(ctx, a, at, h.o.CloseGrace+killBound); err != nil {
 		return err
 	}
 	if err := h.start("d"); err != nil {
 		return err
 	}
 
-	if err := h.busy(ctx, b); err != nil {
+	if err := h.awaitBusy(ctx, b); err != nil {
 		return err
 	}
 	at = time.Now()
@@ -237,7 +237,7 @@ func (h *handover) acts(ctx context.Context, r *HandoverReport) (err error) {
 		return err
 	}
 	h.o.Say("worker b was frozen with SIGSTOP in the middle of its jobs")
-	if r.Frozen, err = h.handed(ctx, b, at, lost+time.Second); err != nil {
+	if r.Frozen, err = h.awaitHandedOver(ctx, b, at, lost+time.Second); err != nil {
 		return err
 	}
 	if err := sleep(ctx, time.Until(at.Add(lost+time.Second))); err != nil {
@@ -248,11 +248,11 @@ func (h *handover) acts(ctx context.Context, r *HandoverReport) (err error) {
 		return err
 	}
 	h.o.Say(fmt.Sprintf("worker b resumes after %.1f s, unaware that its session has ended", time.Since(at).Seconds()))
-	if err := h.awake(ctx, b, mine, r); err != nil {
+	if err := h.awaitLateAcks(ctx, b, mine, r); err != nil {
 		return err
 	}
 
-	if err := h.busy(ctx, c); err != nil {
+	if err := h.awaitBusy(ctx, c); err != nil {
 		return err
 	}
 	at = time.Now()
@@ -260,18 +260,19 @@ func (h *handover) acts(ctx context.Context, r *HandoverReport) (err error) {
 		return err
 	}
 	h.o.Say("worker c shuts down gracefully without finishing its jobs")
-	r.Left, err = h.handed(ctx, c, at, leaveBound)
+	r.Left, err = h.awaitHandedOver(ctx, c, at, leaveBound)
 	return err
 }
 
-// await waits until is is true, which it asks whenever a worker has something to tell.
+// await waits until is returns true, and calls it after each event of a worker. It fails after patience, or if a send
+// has failed. what describes the condition in the error.
 func (h *handover) await(ctx context.Context, patience time.Duration, what string, is func() bool) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("bench: timed out after %v of waiting until %s", patience, what))
 	defer cancel()
 	var unsent error
 	err := AwaitWorkers(ctx, h.workers, func() bool {
 		h.mu.Lock()
-		unsent = h.unsent
+		unsent = h.sendErr
 		h.mu.Unlock()
 		return unsent != nil || is()
 	})
@@ -280,8 +281,8 @@ func (h *handover) await(ctx context.Context, patience time.Duration, what strin
 
 const actPatience = 30 * time.Second
 
-// busy returns when w is in the middle of jobs that will take a while.
-func (h *handover) busy(ctx context.Context, w *WorkerChild) error {
+// awaitBusy waits until w runs at least minRunningJobs jobs that are less than half done.
+func (h *handover) awaitBusy(ctx context.Context, w *WorkerChild) error {
 	return h.await(ctx, actPatience, "worker "+w.Name+" was busy", func() bool {
 		young := 0
 		for _, e := range w.Working() {
@@ -289,15 +290,15 @@ func (h *handover) busy(ctx context.Context, w *WorkerChild) error {
 				young++
 			}
 		}
-		return young >= busyWith
+		return young >= minRunningJobs
 	})
 }
 
-// kept waits until it is known what became of each job that w was in the middle of at a moment.
-func (h *handover) kept(ctx context.Context, w *WorkerChild, at time.Time) (out Kept, err error) {
+// awaitKept waits for the outcome of each job that w was running at the given time.
+func (h *handover) awaitKept(ctx context.Context, w *WorkerChild, at time.Time) (out Kept, err error) {
 	jobs := h.heldAt(w, at)
 	err = h.await(ctx, actPatience, "the jobs of worker "+w.Name+" had come to an end", func() bool {
-		over := map[string]bool{} // whether it ended well
+		over := map[string]bool{} // by job: whether it was acked
 		events, _ := w.Events(0)
 		for _, e := range events {
 			if _, settled := over[e.Job]; !jobs[e.Job] || settled {
@@ -321,14 +322,14 @@ func (h *handover) kept(ctx context.Context, w *WorkerChild, at time.Time) (out 
 	return out, err
 }
 
-// handed waits until every job that w was in the middle of at a moment runs elsewhere.
-func (h *handover) handed(ctx context.Context, w *WorkerChild, at time.Time, bound time.Duration) (Handed, error) {
+// awaitHandedOver waits until every job that w was running at the given time has started on another worker.
+func (h *handover) awaitHandedOver(ctx context.Context, w *WorkerChild, at time.Time, bound time.Duration) (Handed, error) {
 	out := Handed{BoundMs: ms(bound)}
 	err := h.await(ctx, bound+actPatience, "the jobs of worker "+w.Name+" ran elsewhere", func() bool {
 		jobs := h.heldAt(w, at)
 		out.Jobs, out.FirstMs, out.LastMs = len(jobs), 0, 0
 		for job := range jobs {
-			began, ok := h.elsewhere(w, job, at)
+			began, ok := h.startedElsewhere(w, job, at)
 			if !ok {
 				return false
 			}
@@ -345,7 +346,7 @@ func (h *handover) handed(ctx context.Context, w *WorkerChild, at time.Time, bou
 
 func ms(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
-// heldAt are the jobs that w had begun by a moment and did not bring to an end.
+// heldAt returns the jobs that w was running at the given time and has not completed since.
 func (h *handover) heldAt(w *WorkerChild, at time.Time) map[string]bool {
 	events, _ := w.Events(0)
 	jobs := map[string]bool{}
@@ -360,8 +361,8 @@ func (h *handover) heldAt(w *WorkerChild, at time.Time) map[string]bool {
 	return jobs
 }
 
-// elsewhere is when another worker began a job after a moment.
-func (h *handover) elsewhere(w *WorkerChild, job string, at time.Time) (began time.Time, ok bool) {
+// startedElsewhere returns when a worker other than w first started the job after the given time.
+func (h *handover) startedElsewhere(w *WorkerChild, job string, at time.Time) (began time.Time, ok bool) {
 	for _, other := range h.workers {
 		if other == w {
 			continue
@@ -376,8 +377,9 @@ func (h *handover) elsewhere(w *WorkerChild, job string, at time.Time) (began ti
 	return began, ok
 }
 
-// awake waits until the frozen worker has heard of each of its jobs that they are not its own any more.
-func (h *handover) awake(ctx context.Context, w *WorkerChild, jobs map[string]WorkerEvent, r *HandoverReport) error {
+// awaitLateAcks waits until the resumed worker has an answer to the ack of each of its old jobs, and counts the
+// outcomes in r.
+func (h *handover) awaitLateAcks(ctx context.Context, w *WorkerChild, jobs map[string]WorkerEvent, r *HandoverReport) error {
 	return h.await(ctx, actPatience, "worker "+w.Name+" heard that it had been lost", func() bool {
 		events, _ := w.Events(0)
 		heard := 0
@@ -403,8 +405,8 @@ func (h *handover) awake(ctx context.Context, w *WorkerChild, jobs map[string]Wo
 	})
 }
 
-// settle waits until the group has nothing left and counts.
-func (h *handover) settle(ctx context.Context, r *HandoverReport) error {
+// drain waits until all jobs are done, stops the workers, and counts the jobs that were lost or acked twice.
+func (h *handover) drain(ctx context.Context, r *HandoverReport) error {
 	r.Sent = h.sent
 	var settled uint64
 	for deadline := time.Now().Add(drainPatience); ; {

@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	// flatOutFor is for how long messages are sent flat out, to learn what half of that is.
-	flatOutFor = 2 * time.Second
-	// mostHeartbeatCPU is the goal for the broker's processor time, in percent of one core.
+	// fullSpeedFor is how long messages are sent at full speed to measure the maximum rate.
+	fullSpeedFor = 2 * time.Second
+	// mostHeartbeatCPU is the goal for the broker's CPU time, in percent of one core.
 	mostHeartbeatCPU = 15
-	// mostHeartbeatP99 is the goal for heartbeats beside other work.
+	// mostHeartbeatP99 is the goal for the latency of heartbeats under load.
 	mostHeartbeatP99 = 5 * time.Millisecond
 )
 
-// heartbeatWorkload is `bench heartbeat`.
+// heartbeatWorkload implements "leasemq bench heartbeat".
 type heartbeatWorkload struct {
 	sessions, connections, pops int
 	interval                    time.Duration
@@ -54,7 +54,7 @@ func (w *heartbeatWorkload) Flags(f *Flags) {
 	f.DurationVar(&w.interval, "interval", 3*time.Second, "heartbeat interval; the session timeout is 10/3 of it")
 }
 
-// check says what cannot be.
+// check returns an error for invalid or conflicting flags.
 func (w *heartbeatWorkload) check(run *Run) error {
 	switch {
 	case w.sessions < 1 || w.connections < 1 || w.connections > w.sessions:
@@ -72,16 +72,16 @@ func (w *heartbeatWorkload) check(run *Run) error {
 	return nil
 }
 
-// beatingSessions is one run of it.
+// beatingSessions is the state of one run of heartbeatWorkload.
 type beatingSessions struct {
 	*heartbeatWorkload
 	run     *Run
 	raw     *rawWorkers
-	epoch   time.Time                // from which the turns of the connections are counted
-	record  atomic.Pointer[Recorder] // of the heartbeats of the moment
-	lane    atomic.Pointer[Lane]     // the same
+	epoch   time.Time                // the origin of the connections' turns
+	record  atomic.Pointer[Recorder] // the recorder of the current phase
+	lane    atomic.Pointer[Lane]     // the lane of the current phase
 	refused atomic.Uint64            // heartbeats of sessions that have ended
-	failure firstError               // of a connection
+	failure firstError               // the first error of a connection
 }
 
 func (w *heartbeatWorkload) Run(ctx context.Context, run *Run) error {
@@ -97,7 +97,7 @@ func (w *heartbeatWorkload) Run(ctx context.Context, run *Run) error {
 		return err
 	}
 	defer closeAll(clients)
-	if err := w.fits(ctx, clients[0]); err != nil {
+	if err := w.checkSessionLimit(ctx, clients[0]); err != nil {
 		return err
 	}
 	ms := uint32(w.interval.Milliseconds())
@@ -105,14 +105,14 @@ func (w *heartbeatWorkload) Run(ctx context.Context, run *Run) error {
 	if err := clients[0].CreateGroup(ctx, run.Group, rules); err != nil {
 		return fmt.Errorf("bench: group %s: %w", run.Group, err)
 	}
-	defer leave(ctx, clients[0], run.Group, nil)
+	defer cleanUpGroup(ctx, clients[0], run.Group, nil)
 	if run.Rate == 0 {
-		if err := run.halfOfFlatOut(ctx, clients); err != nil {
+		if err := run.useHalfMaxRate(ctx, clients); err != nil {
 			return err
 		}
 	}
 	b := &beatingSessions{heartbeatWorkload: w, run: run, epoch: time.Now()}
-	b.set(newLane("", 0)) // until there is one that counts
+	b.useLane(newLane("", 0)) // discard measurements until the first phase begins
 	b.raw = &rawWorkers{
 		target: run.target(), group: run.Group, every: w.interval, info: "leasemq bench heartbeat",
 		share: (w.sessions + w.connections - 1) / w.connections, keep: b.keep,
@@ -129,20 +129,20 @@ func (w *heartbeatWorkload) Run(ctx context.Context, run *Run) error {
 	return errors.Join(err, b.failure.get())
 }
 
-// fits asks whether the broker takes so many sessions.
-func (w *heartbeatWorkload) fits(ctx context.Context, c *client.Client) error {
-	figures, err := figuresOf(ctx, c)
+// checkSessionLimit returns an error if the broker's session limit is too low for the run.
+func (w *heartbeatWorkload) checkSessionLimit(ctx context.Context, c *client.Client) error {
+	metrics, err := fetchMetrics(ctx, c)
 	if err != nil {
 		return err
 	}
-	if most, there := figures["limit_sessions"], figures["sessions"]; there+uint64(w.sessions) > most {
+	if most, there := metrics["limit_sessions"], metrics["sessions"]; there+uint64(w.sessions) > most {
 		return &SettingError{fmt.Errorf("--sessions: the broker has %d, and takes %d in all (--limit sessions=%d)", there, most, most)}
 	}
 	return nil
 }
 
-// halfOfFlatOut sets the run's rate to half of what the broker takes.
-func (run *Run) halfOfFlatOut(ctx context.Context, clients []*client.Client) error {
+// useHalfMaxRate measures the broker's maximum send rate, and sets the run's rate to half of it.
+func (run *Run) useHalfMaxRate(ctx context.Context, clients []*client.Client) error {
 	lane := newLane("flat out", run.Size)
 	s, err := run.newSending(ctx, clients, lane)
 	if err != nil {
@@ -150,7 +150,7 @@ func (run *Run) halfOfFlatOut(ctx context.Context, clients []*client.Client) err
 	}
 	began := time.Now()
 	lane.begin(began)
-	if err := s.run(ctx, newPacer(began, began.Add(flatOutFor), 0, 0)); err != nil {
+	if err := s.run(ctx, newPacer(began, began.Add(fullSpeedFor), 0, 0)); err != nil {
 		return err
 	}
 	run.Rate = max(int(lane.rate().MessagesPerS/2), 1)
@@ -158,8 +158,8 @@ func (run *Run) halfOfFlatOut(ctx context.Context, clients []*client.Client) err
 	return nil
 }
 
-// set has heartbeats counted in another lane.
-func (b *beatingSessions) set(l *Lane) {
+// useLane directs the measurements of further heartbeats to l.
+func (b *beatingSessions) useLane(l *Lane) {
 	b.record.Store(l.Recorder())
 	b.lane.Store(l)
 }
@@ -192,7 +192,7 @@ func (b *beatingSessions) keep(c *rawConn) error {
 	}
 }
 
-// measure is both halves.
+// measure runs the quiet half and then the busy half.
 func (b *beatingSessions) measure(ctx context.Context, clients []*client.Client) error {
 	run := b.run
 	quiet, busy, send := run.Lane("quiet", true), run.Lane("busy", true), run.Lane("send", false)
@@ -203,7 +203,7 @@ func (b *beatingSessions) measure(ctx context.Context, clients []*client.Client)
 	}
 	run.Begin(0)
 	half := run.Duration / 2
-	b.set(quiet)
+	b.useLane(quiet)
 	m := newMonitor(ctx, run)
 	defer m.close()
 	before := m.sample(ctx, heartbeatPatience)
@@ -219,7 +219,7 @@ func (b *beatingSessions) measure(ctx context.Context, clients []*client.Client)
 	run.report.always = append(run.report.always, Goal{Metric: "heartbeat_cpu_percent", Most: true, Bound: mostHeartbeatCPU},
 		Goal{Lane: busy.name, Metric: "p99", Most: true, Bound: microseconds(mostHeartbeatP99)})
 
-	waiting, err := b.wait(ctx, clients[0])
+	waiting, err := b.startWaitingPops(ctx, clients[0])
 	if err != nil {
 		return err
 	}
@@ -228,18 +228,18 @@ func (b *beatingSessions) measure(ctx context.Context, clients []*client.Client)
 	for _, l := range []*Lane{busy, send} {
 		l.begin(began)
 	}
-	b.set(busy)
+	b.useLane(busy)
 	if err := sending.run(ctx, newPacer(began, began.Add(half), run.Rate, 0)); err != nil {
 		return err
 	}
-	if err := sleep(ctx, time.Until(began.Add(half))); err != nil { // the last batch may have been early
+	if err := sleep(ctx, time.Until(began.Add(half))); err != nil { // the last batch may have finished early
 		return err
 	}
-	figures, err := figuresOf(ctx, clients[0])
+	metrics, err := fetchMetrics(ctx, clients[0])
 	if err != nil {
 		return err
 	}
-	run.Count("pops_waiting", figures["pops_parked"])
+	run.Count("pops_waiting", metrics["pops_parked"])
 	run.report.always = append(run.report.always, Goal{Metric: "pops_waiting", Bound: float64(b.pops)})
 	groups, err := clients[0].ListGroups(ctx)
 	if err != nil {
@@ -257,13 +257,14 @@ func (b *beatingSessions) measure(ctx context.Context, clients []*client.Client)
 	return nil
 }
 
-// wait has pops wait for messages that do not come.
-func (b *beatingSessions) wait(ctx context.Context, c *client.Client) (*heart, error) {
+// startWaitingPops sends pops for an empty topic, which then wait in the broker. The caller must close the returned
+// connection.
+func (b *beatingSessions) startWaitingPops(ctx context.Context, c *client.Client) (*frameConn, error) {
 	topic := b.run.Group + "-empty"
 	if _, err := needTopic(ctx, c, topic, b.run.Queues); err != nil {
 		return nil, err
 	}
-	h, err := b.run.target().dialHeart(ctx)
+	h, err := b.run.target().dialFrameConn(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -14,14 +14,14 @@ import (
 )
 
 const (
-	// heartbeatRate is how many heartbeats are sent a second: enough for a p99 of a few seconds, and no load.
+	// heartbeatRate is in heartbeats per second. It yields a p99 within seconds and adds no real load.
 	heartbeatRate = 100
-	// heartbeatPatience is for one answer, and much more.
+	// heartbeatPatience is a generous timeout for one answer.
 	heartbeatPatience = 30 * time.Second
 )
 
-// besideHeartbeats begins the run and does work, and measures meanwhile, in a lane of their own, how long heartbeats take: those of a
-// session of its own, over a connection that has nothing else to carry.
+// besideHeartbeats begins the run and calls work. Meanwhile it measures the latency of heartbeats in the lane
+// "heartbeat", using a separate session on an otherwise idle connection.
 func (run *Run) besideHeartbeats(ctx context.Context, c *client.Client, work func() error) error {
 	group := run.Group + "-heartbeats"
 	if err := c.CreateGroup(ctx, group, client.GroupRules{}); err != nil {
@@ -29,17 +29,17 @@ func (run *Run) besideHeartbeats(ctx context.Context, c *client.Client, work fun
 	}
 	s, err := c.Register(ctx, group, client.RegisterOptions{})
 	if err != nil {
-		leave(ctx, c, group, nil)
+		cleanUpGroup(ctx, c, group, nil)
 		return fmt.Errorf("bench: group %s: %w", group, err)
 	}
-	defer leave(ctx, c, group, []*client.Session{s})
-	h, err := run.target().dialHeart(ctx)
+	defer cleanUpGroup(ctx, c, group, []*client.Session{s})
+	h, err := run.target().dialFrameConn(ctx)
 	if err != nil {
 		return err
 	}
 	defer h.conn.Close()
 	lane := run.Lane("heartbeat", false)
-	lane.size = 0 // it has no bodies
+	lane.size = 0 // heartbeats have no bodies
 	record := lane.Recorder()
 	run.Begin(0)
 	beating, stop := context.WithCancel(ctx)
@@ -50,16 +50,16 @@ func (run *Run) besideHeartbeats(ctx context.Context, c *client.Client, work fun
 	return errors.Join(err, <-beaten)
 }
 
-// heart is a connection for heartbeats.
-type heart struct {
+// frameConn is a connection that sends and reads protocol frames directly, without a client.Client.
+type frameConn struct {
 	conn net.Conn
 	in   *bufio.Reader
 	out  []byte
-	id   uint64 // of the last request
+	id   uint64 // the ID of the last request
 }
 
 // ask sends a request and waits for its answer.
-func (h *heart) ask(op protocol.Opcode, body func([]byte) []byte) error {
+func (h *frameConn) ask(op protocol.Opcode, body func([]byte) []byte) error {
 	h.id++
 	h.out = body(protocol.BeginFrame(h.out[:0], protocol.Header{Opcode: op, RequestID: h.id}))
 	protocol.EndFrame(h.out, 0)
@@ -83,7 +83,7 @@ func (h *heart) ask(op protocol.Opcode, body func([]byte) []byte) error {
 	}
 }
 
-// closedByBroker is the error of a connection on which a GOODBYE came.
+// closedByBroker returns the error for a connection that received a GOODBYE.
 func closedByBroker(status protocol.Status) error {
 	why := "the broker closes a connection"
 	if status == protocol.TooManyConnections {
@@ -92,8 +92,8 @@ func closedByBroker(status protocol.Status) error {
 	return fmt.Errorf("bench: %s: %w", why, &client.StatusError{Op: protocol.OpGoodbye, Status: status})
 }
 
-// next reads a frame.
-func (h *heart) next() (protocol.Header, error) {
+// next reads a frame, discards its body, and returns its header.
+func (h *frameConn) next() (protocol.Header, error) {
 	head, err := h.in.Peek(protocol.HeaderBytes)
 	if err != nil {
 		return protocol.Header{}, err
@@ -106,10 +106,10 @@ func (h *heart) next() (protocol.Header, error) {
 	return answer, err
 }
 
-// beat sends heartbeats of a session until ctx ends. A round trip counts from when it began; one that was held up by the answer
-// to the heartbeat before it, from when it was due. So a stall is not hidden, and what the generator's timers are late is
-// not part of it.
-func (h *heart) beat(ctx context.Context, session uint64, lane *Lane, record *Recorder) error {
+// beat sends heartbeats for a session until ctx ends. A latency counts from the actual send, so that late timers of the
+// generator are excluded. If the previous answer delayed the send, it counts from the scheduled time, so that stalls
+// are included.
+func (h *frameConn) beat(ctx context.Context, session uint64, lane *Lane, record *Recorder) error {
 	request := protocol.HeartbeatRequest{Session: session}
 	pace := newPacer(time.Now(), time.Time{}, heartbeatRate, 0)
 	for {

@@ -15,7 +15,7 @@ import (
 
 // heartTo is a heart whose broker answers request n when answer returns, with the frames that that says; with none it closes the
 // connection.
-func heartTo(t *testing.T, answer func(n int, h protocol.Header) []protocol.Header) *heart {
+func heartTo(t *testing.T, answer func(n int, h protocol.Header) []protocol.Header) *frameConn {
 	t.Helper()
 	mine, theirs := net.Pipe()
 	t.Cleanup(func() { mine.Close() })
@@ -45,7 +45,7 @@ func heartTo(t *testing.T, answer func(n int, h protocol.Header) []protocol.Head
 			}
 		}
 	}()
-	return &heart{conn: mine, in: bufio.NewReader(mine)}
+	return &frameConn{conn: mine, in: bufio.NewReader(mine)}
 }
 
 // A broker that stands still for a second: the heartbeats that were due meanwhile tell of it, too.

@@ -11,16 +11,17 @@ import (
 )
 
 const (
-	heldQueues  = 128       // each holds less than the default cap of a queue and group, 10,000, up to a million and more
-	heldShare   = 4000      // leases of a session, whose default cap is 4,096
-	heldClients = 4         // connections of the sessions
-	heldFor     = time.Hour // a lease
+	heldQueues  = 128       // keeps a million leases below the default limit of 10,000 per queue
+	heldShare   = 4000      // leases per session; the default limit is 4,096
+	heldClients = 4         // connections that the sessions share
+	heldFor     = time.Hour // the length of each lease
 )
 
-// hold has sessions of a group of its own hold so many leases, of a topic of its own, until release is called.
+// hold creates a separate topic and group, whose sessions hold the given number of leases until release is called.
 func (run *Run) hold(ctx context.Context, leases int) (release func(), err error) {
 	topic, group := run.Topic+"-held", run.Group+"-holders"
-	fill := SendOptions{Target: run.target(), Topic: topic, Queues: heldQueues, Size: 100, Batch: fillBatch, Producers: heldClients, Messages: uint64(leases + leases/10)} // so that no session has to look for the last ones
+	// Send a tenth more, so that no session has to search for the last messages.
+	fill := SendOptions{Target: run.target(), Topic: topic, Queues: heldQueues, Size: 100, Batch: fillBatch, Producers: heldClients, Messages: uint64(leases + leases/10)}
 	if _, err := Send(ctx, fill); err != nil {
 		return nil, err
 	}
@@ -29,7 +30,7 @@ func (run *Run) hold(ctx context.Context, leases int) (release func(), err error
 		return nil, err
 	}
 	release = func() {
-		leave(ctx, clients[0], group, nil)
+		cleanUpGroup(ctx, clients[0], group, nil)
 		closeAll(clients)
 	}
 	if err := clients[0].CreateGroup(ctx, group, client.GroupRules{MaxInvisibleMs: uint32(heldFor.Milliseconds())}); err != nil {
@@ -38,18 +39,18 @@ func (run *Run) hold(ctx context.Context, leases int) (release func(), err error
 	if err := leaseAll(ctx, clients, (leases+heldShare-1)/heldShare, leases, heldGroup{group, topic, heldFor}); err != nil {
 		return release, err
 	}
-	figures, err := figuresOf(ctx, clients[0])
-	run.Count("leases_held", figures["leases"])
+	metrics, err := fetchMetrics(ctx, clients[0])
+	run.Count("leases_held", metrics["leases"])
 	return release, err
 }
 
-// heldGroup says whose leases they are.
+// heldGroup names the group, the topic and the lease length for leaseAll.
 type heldGroup struct {
 	group, topic string
 	invisible    time.Duration
 }
 
-// leaseAll has so many sessions take so many messages, and keep them.
+// leaseAll opens the given number of sessions, which together pop the given number of messages and keep them leased.
 func leaseAll(ctx context.Context, clients []*client.Client, sessions, leases int, g heldGroup) error {
 	var working sync.WaitGroup
 	var first firstError
@@ -68,7 +69,7 @@ func leaseAll(ctx context.Context, clients []*client.Client, sessions, leases in
 	return errors.Join(first.get(), ctx.Err())
 }
 
-// take has a new session take messages.
+// take opens a session and leases share messages with it.
 func (g *heldGroup) take(ctx context.Context, c *client.Client, share int) error {
 	s, err := c.Register(ctx, g.group, client.RegisterOptions{})
 	if err != nil {

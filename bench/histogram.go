@@ -6,13 +6,14 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// What a histogram can hold: a value is off by less than a thousandth of itself, and one that is longer than the longest counts as that.
+// A histogram records values with an error below 0.1 %. Values above histogramLongest count as that maximum.
 const (
 	histogramLongest = 48 * time.Hour
 	histogramDigits  = 3
 )
 
-// Histogram counts durations (HdrHistogram). The zero value is empty. It belongs to one goroutine; Merge brings several together.
+// Histogram is an HdrHistogram of durations. The zero value is empty. It is not safe for concurrent use; use one per
+// goroutine and combine them with Merge.
 type Histogram struct {
 	h    *hdrhistogram.Histogram
 	most time.Duration
@@ -25,14 +26,14 @@ func (h *Histogram) made() *hdrhistogram.Histogram {
 	return h.h
 }
 
-// Record counts n times the duration d.
+// Record records the duration d n times.
 func (h *Histogram) Record(d time.Duration, n int) {
 	d = max(d, 0)
-	h.made().RecordValues(int64(min(d, histogramLongest)), int64(n)) // what is in range is recorded
+	h.made().RecordValues(int64(min(d, histogramLongest)), int64(n)) // cannot fail: the value is in range
 	h.most = max(h.most, d)
 }
 
-// Merge adds what other has counted.
+// Merge adds the values of other to h.
 func (h *Histogram) Merge(other *Histogram) {
 	if other.h != nil {
 		h.made().Merge(other.h)
@@ -40,7 +41,7 @@ func (h *Histogram) Merge(other *Histogram) {
 	h.most = max(h.most, other.most)
 }
 
-// Reset makes h empty and keeps its memory.
+// Reset empties h and keeps its memory.
 func (h *Histogram) Reset() {
 	if h.h != nil {
 		h.h.Reset()
@@ -48,7 +49,7 @@ func (h *Histogram) Reset() {
 	h.most = 0
 }
 
-// Count is how many durations were recorded.
+// Count returns the number of recorded durations.
 func (h *Histogram) Count() uint64 {
 	if h.h == nil {
 		return 0
@@ -56,10 +57,10 @@ func (h *Histogram) Count() uint64 {
 	return uint64(h.h.TotalCount())
 }
 
-// Max is the longest one, exactly.
+// Max returns the exact longest duration.
 func (h *Histogram) Max() time.Duration { return h.most }
 
-// Quantile is the duration that the share q (0 to 1) of all does not pass; 0 when there are none.
+// Quantile returns the q-quantile for q from 0 to 1, or 0 if h is empty.
 func (h *Histogram) Quantile(q float64) time.Duration {
 	if h.h == nil {
 		return 0

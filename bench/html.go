@@ -13,7 +13,7 @@ import (
 	"github.com/leasemq/leasemq/internal/uplot"
 )
 
-// The page loads nothing: uPlot, the script that draws with it, and the figures are in it.
+// The page is self-contained: it embeds uPlot, the script that draws the plots, and the data.
 var (
 	//go:embed html/report.html.tmpl
 	pageSource string
@@ -31,7 +31,7 @@ var page = template.Must(template.New("report").Funcs(template.FuncMap{
 	"mb":    func(n uint64) string { return fmt.Sprintf("%.0f MB", float64(n)/1e6) },
 }).Parse(pageSource))
 
-// shownPair is a name and what it has.
+// shownPair is a name and its value.
 type shownPair struct{ Name, Value string }
 
 // shownGoal is a goal as the page shows it.
@@ -47,7 +47,7 @@ type plotted struct {
 	Rounds []CeilingPart `json:"rounds"`
 }
 
-// shownPage is what the page is made of.
+// shownPage is the data for the page's template.
 type shownPage struct {
 	*Report
 	Counts  []shownPair

@@ -28,7 +28,7 @@ var jobGroups = map[string]client.GroupOptions{
 // JobVerdict is what the handlers of client.Consumer have seen. A job is one message in one group.
 type JobVerdict struct {
 	Jobs        int `json:"jobs"`
-	RanThrough  int `json:"ran_through_a_fault"` // the handler began before a fault and succeeded after it
+	RanThrough  int `json:"ran_through_a_fault"` // the handler began before a failure and succeeded after it
 	Interrupted int `json:"interrupted"`         // the handler was cancelled
 
 	Lost       int `json:"lost"`
@@ -45,7 +45,7 @@ type jobLedger struct {
 	faults  atomic.Int64
 	sending sync.WaitGroup
 	working sync.WaitGroup
-	stop    context.CancelFunc // of the workers
+	stop    context.CancelFunc // stops the workers
 
 	mu      sync.Mutex
 	jobs    map[jobName]*jobState
@@ -58,7 +58,7 @@ type jobName struct {
 }
 
 type jobState struct {
-	running        context.Context // of its newest handler, until that returns
+	running        context.Context // the context of the newest handler, until that returns
 	handled, acked bool
 }
 

@@ -12,16 +12,16 @@ import (
 )
 
 const (
-	keptPostponed = 5 * time.Hour   // for how long messages are given back
-	keptPatience  = 2 * time.Minute // for how long the log may get shorter in the end
+	keptPostponed = 5 * time.Hour   // the delay of released messages
+	keptPatience  = 2 * time.Minute // the longest wait for the log to stop shrinking
 )
 
-// keptWorkload is `bench kept`.
+// keptWorkload implements "leasemq bench kept".
 type keptWorkload struct {
-	givenBack, delayed int // one message of so many; 0: none
-	delay, retention   time.Duration
-	still              time.Duration
-	segment            int64
+	released, delayed int // one in this many messages; 0 for none
+	delay, retention  time.Duration
+	still             time.Duration
+	segment           int64
 }
 
 func (*keptWorkload) About() About {
@@ -44,7 +44,7 @@ func (w *keptWorkload) Flags(f *Flags) {
 	w.segment = 16 << 20
 	f.Share(brokerSettings...)
 	f.Share("batch", "messages", "rate")
-	f.IntVar(&w.givenBack, "given-back", 6, "release one in this many messages; 0 releases none")
+	f.IntVar(&w.released, "given-back", 6, "release one in this many messages; 0 releases none")
 	f.IntVar(&w.delayed, "delayed", 0, "delay one in this many messages; 0 delays none")
 	f.DurationVar(&w.delay, "delay", 20*time.Second, "maximum delay")
 	f.DurationVar(&w.retention, "retention", time.Second, "retention of the broker")
@@ -53,13 +53,13 @@ func (w *keptWorkload) Flags(f *Flags) {
 	f.BytesVar(&w.segment, "segment-size", "size of the broker's log files")
 }
 
-// BrokerArgs are the flags of the embedded broker.
+// BrokerArgs returns the flags of the embedded broker.
 func (w *keptWorkload) BrokerArgs() []string {
 	return []string{"--retention", w.retention.String(), "--segment-size", fmt.Sprint(w.segment), "--snapshot-every", fmt.Sprint(w.segment / 2)}
 }
 
 func (w *keptWorkload) Run(ctx context.Context, run *Run) error {
-	if !run.Embedded || run.Messages == 0 || run.Topics != 1 || w.givenBack < 0 || w.delayed < 0 || w.delay <= 0 {
+	if !run.Embedded || run.Messages == 0 || run.Topics != 1 || w.released < 0 || w.delayed < 0 || w.delay <= 0 {
 		return &SettingError{errors.New("--embedded is off, --topics is not 1, or --messages, --given-back, --delayed or --delay is too small")}
 	}
 	clients, err := run.dialAll(ctx, "leasemq bench kept", 2)
@@ -68,7 +68,7 @@ func (w *keptWorkload) Run(ctx context.Context, run *Run) error {
 	}
 	defer closeAll(clients)
 	sessions, err := subscribe(ctx, clients[:1], run.topics(), run.Group, run.Queues)
-	defer leave(ctx, clients[0], run.Group, sessions)
+	defer cleanUpGroup(ctx, clients[0], run.Group, sessions)
 	if err != nil {
 		return err
 	}
@@ -109,7 +109,7 @@ func (w *keptWorkload) send(ctx context.Context, run *Run, p *client.Producer, l
 	}
 }
 
-// take takes each message once, and gives the greatest length of the log since half of them were taken.
+// take pops each message once and acks or releases it. It returns the peak size of the log during the second half.
 func (w *keptWorkload) take(ctx context.Context, run *Run, c *client.Client, s *client.Session, sent <-chan error) (most uint64, err error) {
 	looked := time.Now()
 	for taken := uint64(0); taken < run.Messages; {
@@ -127,7 +127,7 @@ func (w *keptWorkload) take(ctx context.Context, run *Run, c *client.Client, s *
 		var done []*client.Delivery
 		var back []client.Change
 		for _, d := range batch.Deliveries {
-			if taken++; w.givenBack > 0 && taken%uint64(w.givenBack) == 0 {
+			if taken++; w.released > 0 && taken%uint64(w.released) == 0 {
 				back = append(back, client.Change{Delivery: d, Cause: client.CausePostponed, Invisible: keptPostponed})
 			} else {
 				done = append(done, d)
@@ -144,41 +144,41 @@ func (w *keptWorkload) take(ctx context.Context, run *Run, c *client.Client, s *
 		}
 		if taken > run.Messages/2 && time.Since(looked) > time.Second/4 {
 			looked = time.Now()
-			figures, err := figuresOf(ctx, c)
+			metrics, err := fetchMetrics(ctx, c)
 			if err != nil {
 				return 0, err
 			}
-			most = max(most, logBytes(figures))
+			most = max(most, logBytes(metrics))
 		}
 	}
 	return most, nil
 }
 
-// logBytes is the length of the log.
-func logBytes(figures map[string]uint64) uint64 {
-	return figures["log_appended"] - figures["log_first"]
+// logBytes returns the size of the log.
+func logBytes(metrics map[string]uint64) uint64 {
+	return metrics["log_appended"] - metrics["log_first"]
 }
 
-// report waits until the log gets no shorter.
+// report waits until the log stops shrinking, and then adds its size to the report.
 func (w *keptWorkload) report(ctx context.Context, run *Run, c *client.Client, most uint64) error {
-	var figures map[string]uint64
+	var metrics map[string]uint64
 	least := ^uint64(0)
 	for began, changed := time.Now(), time.Now(); time.Since(changed) < w.retention+w.still && time.Since(began) < keptPatience; {
 		var err error
-		if figures, err = figuresOf(ctx, c); err != nil {
+		if metrics, err = fetchMetrics(ctx, c); err != nil {
 			return err
 		}
-		if n := logBytes(figures); n < least {
+		if n := logBytes(metrics); n < least {
 			least, changed = n, time.Now()
 		}
 		if err := sleep(ctx, time.Second/4); err != nil {
 			return err
 		}
 	}
-	run.Count("log_bytes_most", max(most, logBytes(figures)))
-	run.Count("log_bytes", logBytes(figures))
-	run.Count("log_segments", figures["log_segments"])
-	run.Count("unsettled_bytes", figures["messages_unsettled"]*uint64(codec.Padded(recordHeadBytes+run.Size)))
-	run.Count("messages_copied_forward", figures["messages_copied_forward"])
+	run.Count("log_bytes_most", max(most, logBytes(metrics)))
+	run.Count("log_bytes", logBytes(metrics))
+	run.Count("log_segments", metrics["log_segments"])
+	run.Count("unsettled_bytes", metrics["messages_unsettled"]*uint64(codec.Padded(recordHeadBytes+run.Size)))
+	run.Count("messages_copied_forward", metrics["messages_copied_forward"])
 	return nil
 }

@@ -5,40 +5,40 @@ import (
 	"time"
 )
 
-// Lane is one kind of operation in a report: sends, or pops with their acks, or the way from a send to a handler.
-// Its Recorders are filled by many goroutines; what they hold is gathered now and then by the run's sampler.
+// Lane collects the measurements of one kind of operation in a report, such as sends, pops with their acks, or the time
+// from a send to a handler. Many goroutines write to its Recorders, and the run's sampler gathers them periodically.
 type Lane struct {
 	name string
-	main bool // the workload is about it: a goal that names no lane is one of each main lane
-	size int  // bytes of a body
+	main bool // goals that name no lane apply to this one
+	size int  // bytes per body
 
 	mu        sync.Mutex
 	recorders []*Recorder
-	turn      int       // of the recorder that is shared next, when there are enough
+	turn      int       // selects the next recorder to share, once there are mostRecorders
 	total     Histogram // gathered so far, warm-up excluded
 	errors    uint64
-	from, to  time.Time // the clock: from the end of the warm-up; to is zero until End
-	flushed   time.Time // when the log was on the disk; zero: nobody waited for that
+	from, to  time.Time // the measured period, after the warm-up; to is zero until End
+	flushed   time.Time // when the log was on disk; zero if the run did not wait for that
 }
 
-// Recorder takes what goroutines of a lane have measured. It is held for some tens of ns a batch, so its mutex is free nearly
-// always.
+// Recorder records measurements for a lane. It is safe for concurrent use. Its mutex is held for tens of nanoseconds
+// per batch, so it is rarely contended.
 type Recorder struct {
 	mu         sync.Mutex
-	from       time.Time // what began earlier is warm-up
+	from       time.Time // operations that began earlier belong to the warm-up
 	now, spare *Histogram
-	warm       uint64 // messages of the warm-up, since the last gathering
-	errors     uint64 // since the last gathering
+	warm       uint64 // warm-up messages since the last gather
+	errors     uint64 // failed messages since the last gather
 }
 
-// newLane makes a lane whose clock begins now; a run's lanes begin with the run.
+// newLane returns a lane whose clock starts now. Run.Begin restarts the clocks of a run's lanes.
 func newLane(name string, size int) *Lane { return &Lane{name: name, size: size, from: time.Now()} }
 
-// mostRecorders bounds what a gathering costs, 0.2 ms of processor time a recorder, which the broker then lacks; and the memory of a
-// lane: a recorder has up to 0.6 MB.
+// mostRecorders bounds the cost of a lane. Each recorder takes up to 0.6 MB of memory, and 0.2 ms of CPU time per
+// gather, which the broker then lacks.
 const mostRecorders = 8
 
-// Recorder is one for a goroutine, which may share it with others.
+// Recorder returns a recorder for one goroutine. Once the lane has enough recorders, it returns a shared one.
 func (l *Lane) Recorder() *Recorder {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -51,7 +51,7 @@ func (l *Lane) Recorder() *Recorder {
 	return c
 }
 
-// begin sets the clock back to from.
+// begin sets the start of the measured period.
 func (l *Lane) begin(from time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -63,8 +63,8 @@ func (l *Lane) begin(from time.Time) {
 	}
 }
 
-// Record counts n messages of an operation that began, or was due, at a moment and took so long. What began in the warm-up
-// is part of the throughput over time and of nothing else.
+// Record counts an operation on n messages that began, or was due, at began and lasted for took. An operation that
+// began in the warm-up counts only towards the throughput over time.
 func (c *Recorder) Record(began time.Time, took time.Duration, n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -82,7 +82,7 @@ func (c *Recorder) Fail(n int) {
 	c.errors += uint64(n)
 }
 
-// End stops the clock at a moment; of several the last one counts.
+// End stops the lane's clock at the given time. If it is called several times, the latest time counts.
 func (l *Lane) End(at time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -91,21 +91,21 @@ func (l *Lane) End(at time.Time) {
 	}
 }
 
-// Flushed stops the clock when the log is on the disk; End was when the last answer was there.
+// Flushed extends the lane's clock to the time at which the log was on disk. End marks the last answer.
 func (l *Lane) Flushed(at time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.flushed = at
 }
 
-// slice is what a lane did between two gatherings.
-type slice struct {
+// laneInterval holds the measurements of a lane between two calls of gather.
+type laneInterval struct {
 	h    Histogram
 	warm uint64
 }
 
-// gather takes what the recorders hold.
-func (l *Lane) gather() (s slice) {
+// gather empties the recorders, adds their measurements to the lane's total, and returns them.
+func (l *Lane) gather() (s laneInterval) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, c := range l.recorders {
@@ -125,7 +125,7 @@ func (l *Lane) gather() (s slice) {
 	return s
 }
 
-// rate sums the lane up.
+// rate returns the lane's totals so far.
 func (l *Lane) rate() Rate {
 	l.gather()
 	l.mu.Lock()
@@ -143,7 +143,7 @@ func (l *Lane) rate() Rate {
 	return r
 }
 
-// percentiles are the points of the lane's percentile plot: share of all, and the latency that it does not pass.
+// percentiles returns the points of the lane's percentile plot.
 func (l *Lane) percentiles() (points []Percentile) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -156,7 +156,7 @@ func (l *Lane) percentiles() (points []Percentile) {
 	return points
 }
 
-// percentilePoints end where a run of some million messages has a hundred left.
+// percentilePoints stop at 99.999, above which a run of several million messages has about a hundred left.
 var percentilePoints = []float64{
 	0, 10, 20, 30, 40, 50, 60, 70, 75, 80, 85, 90, 92.5, 95, 96, 97, 98, 99, 99.5, 99.75, 99.9, 99.95, 99.99, 99.995, 99.999, 100,
 }

@@ -5,25 +5,21 @@ import (
 	"sync/atomic"
 )
 
-// Ledger holds a broker to its word. Every message has a number, and the ledger is told of each what the broker
-// promised and what it did: acknowledged (the send was answered OK), delivered under a fencing token,
-// acked (the ack was answered OK). In the end, when the group has nothing left to take, Verdict says which
-// promises were broken.
+// Ledger checks a broker's delivery guarantees for one group. Each message has a number, under which the caller records
+// its events: acknowledged (the send was confirmed), delivered under a fencing token, and acked (the ack was
+// confirmed). Once the group is drained, Verdict reports the violations.
 //
-// What it may conclude:
+// The rules are:
 //
-//   - A message that was acknowledged must be acked in the end. One of which the sender does not know (the
-//     answer was lost) may be there or not.
-//   - A message whose ack was answered OK for token t is settled: no delivery may have a token above t, and
-//     none may come twice under one token. A delivery with a token below t proves nothing: it was granted
-//     before, and only its receiver was slow to say so. So the order in which goroutines tell the ledger does
-//     not matter.
-//   - An ack that got no answer may have settled the message or not. If nothing came under a higher token, it
-//     did.
-//   - A message that was refused must never be delivered.
-//   - What ended without an ack, as Endings knows, is not lost.
+//   - An acknowledged message must be acked in the end. If the answer to its send was lost, it may or may not exist.
+//   - After a confirmed ack with token t, no delivery may have a token above t. A delivery with a lower token is valid:
+//     it was granted earlier and only recorded late. So the order in which goroutines record events does not matter.
+//   - No message may be delivered twice under one token.
+//   - An ack without an answer may or may not have taken effect. It did if no delivery has a higher token.
+//   - A refused message must never be delivered.
+//   - A message that ended without an ack, as recorded in Endings, is not lost.
 //
-// It may be used by any number of goroutines.
+// A Ledger is safe for concurrent use.
 type Ledger struct {
 	Endings Endings
 
@@ -39,9 +35,9 @@ type ledgerEntry struct {
 	outcome    sendOutcome
 	twice      bool // delivered twice under one token
 	deliveries uint16
-	newest     uint64 // highest token of a delivery
-	acked      uint64 // lowest token of an ack that was answered OK; 0: none
-	unanswered uint64 // highest token of an ack that got no answer; 0: none
+	newest     uint64 // the highest token of a delivery
+	acked      uint64 // the lowest token of a confirmed ack, or 0
+	unanswered uint64 // the highest token of an unanswered ack, or 0
 }
 
 type sendOutcome uint8
@@ -52,8 +48,8 @@ const (
 	outcomeRefused
 )
 
-// Reserve gives n new messages their numbers, from the one returned on. What becomes of them is unknown until it
-// is told.
+// Reserve assigns consecutive numbers to n new messages and returns the first. Their outcome is unknown until
+// Acknowledged or Refused is called.
 func (l *Ledger) Reserve(n int) (first uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -62,7 +58,7 @@ func (l *Ledger) Reserve(n int) (first uint64) {
 	return first
 }
 
-// Acknowledged: the send of the message was answered OK.
+// Acknowledged records that the broker confirmed the send of a message.
 func (l *Ledger) Acknowledged(number uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -70,14 +66,14 @@ func (l *Ledger) Acknowledged(number uint64) {
 	l.acknowledged.Add(1)
 }
 
-// Refused: the broker said that the message was not stored.
+// Refused records that the broker did not store a message.
 func (l *Ledger) Refused(number uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.entries[number].outcome = outcomeRefused
 }
 
-// Delivered: a pop brought the message under a token. first tells whether it was the first time.
+// Delivered records a delivery under a token, and reports whether it is the message's first.
 func (l *Ledger) Delivered(number, token uint64) (first bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -101,10 +97,10 @@ func (l *Ledger) Delivered(number, token uint64) (first bool) {
 	return first
 }
 
-// Damaged: a pop brought something that was never sent.
+// Damaged records the delivery of a message that was never sent.
 func (l *Ledger) Damaged() { l.damaged.Add(1) }
 
-// Acked: the ack of the delivery with this token was answered OK.
+// Acked records that the broker confirmed the ack of the delivery with this token.
 func (l *Ledger) Acked(number, token uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -119,7 +115,7 @@ func (l *Ledger) Acked(number, token uint64) {
 	e.acked = min(e.acked, token)
 }
 
-// AckUnknown: the ack of the delivery with this token got no answer.
+// AckUnknown records that the ack of the delivery with this token got no answer.
 func (l *Ledger) AckUnknown(number, token uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -129,34 +125,35 @@ func (l *Ledger) AckUnknown(number, token uint64) {
 	}
 }
 
-// AckRefused: the ack of a delivery was refused, so the message has to come again, or was settled by another.
+// AckRefused counts a refused ack. The message must be delivered again, unless another consumer has acked it.
 func (l *Ledger) AckRefused() { l.refusedAcks.Add(1) }
 
-// Verdict is what the ledger adds up to. All must-be-zero figures are in Broken.
+// Verdict is the result of a Ledger. Broken checks the counts that must be zero.
 type Verdict struct {
-	Acknowledged uint64 `json:"acknowledged"` // messages whose send was answered OK
-	Unknown      uint64 `json:"unknown"`      // whose send got no answer
-	UnknownKept  uint64 `json:"unknown_kept"` // of these: stored all the same
+	Acknowledged uint64 `json:"acknowledged"` // messages whose send was confirmed
+	Unknown      uint64 `json:"unknown"`      // messages whose send got no answer
+	UnknownKept  uint64 `json:"unknown_kept"` // those of Unknown that were stored
 	Refused      uint64 `json:"refused"`
-	Delivered    uint64 `json:"delivered"`                    // messages that came at least once
-	Again        uint64 `json:"delivered_again"`              // further deliveries of messages that were not acked yet
-	Acked        uint64 `json:"acked"`                        // messages whose ack was answered OK
+	Delivered    uint64 `json:"delivered"`                    // messages delivered at least once
+	Again        uint64 `json:"delivered_again"`              // redeliveries before an ack
+	Acked        uint64 `json:"acked"`                        // messages whose ack was confirmed
 	RefusedAcks  uint64 `json:"acks_refused"`                 // acks that came too late
-	UnknownAcks  uint64 `json:"acks_unknown,omitempty"`       // messages that had an ack without an answer
-	UnknownTaken uint64 `json:"acks_unknown_taken,omitempty"` // of these: settled by it, as nothing came later
-	Lost         uint64 `json:"lost"`                         // acknowledged, and never acked although nothing is left to take
-	AfterAck     uint64 `json:"redelivered_acked"`            // delivered again although an ack had been answered OK
+	UnknownAcks  uint64 `json:"acks_unknown,omitempty"`       // messages with an unanswered ack
+	UnknownTaken uint64 `json:"acks_unknown_taken,omitempty"` // those of UnknownAcks that this ack finished
+	Lost         uint64 `json:"lost"`                         // acknowledged but never finished
+	AfterAck     uint64 `json:"redelivered_acked"`            // delivered again after a confirmed ack
 	TwiceGranted uint64 `json:"same_token_twice"`             // delivered twice under one fencing token
 	Phantoms     uint64 `json:"refused_delivered"`            // delivered although the send was refused
-	Damaged      uint64 `json:"damaged"`                      // deliveries of something that was never sent
+	Damaged      uint64 `json:"damaged"`                      // deliveries of messages that were never sent
 }
 
-// Broken tells whether the broker has broken a promise.
+// Broken reports whether the broker has violated a guarantee.
 func (v *Verdict) Broken() bool {
 	return v.Lost+v.AfterAck+v.TwiceGranted+v.Phantoms+v.Damaged > 0
 }
 
-// Verdict sums up. It is asked when the group has nothing left: what is acknowledged and not acked counts as lost.
+// Verdict returns the result. Call it once the group is drained, because an acknowledged message that is not finished
+// counts as lost.
 func (l *Ledger) Verdict() Verdict {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -169,7 +166,7 @@ func (l *Ledger) Verdict() Verdict {
 	return v
 }
 
-// add adds a message. over: it has ended without an ack; perhaps: it may have.
+// add counts one message. over means that it ended without an ack, and perhaps that it did or may have.
 func (v *Verdict) add(e *ledgerEntry, over, perhaps bool) {
 	came := e.deliveries > 0
 	switch e.outcome {
@@ -213,7 +210,8 @@ func (v *Verdict) add(e *ledgerEntry, over, perhaps bool) {
 	v.Again += again
 }
 
-// settledUnknown tells whether only an ack without an answer can have settled the message.
+// settledUnknown reports whether the message was finished by an ack that got no answer: no ack was confirmed, and no
+// later delivery followed.
 func (e *ledgerEntry) settledUnknown() bool {
 	return e.acked == 0 && e.unanswered != 0 && e.newest <= e.unanswered
 }

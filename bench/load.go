@@ -14,20 +14,20 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// handling says what consumers do with what a load sends them.
+// handling describes how the consumers of a load handle its messages.
 type handling struct {
-	workers   int // handlers at once of each consumer
+	workers   int // concurrent handlers per consumer
 	prefetch  int
-	invisible time.Duration // length of a lease; 0: the group's default
-	// work is how long a handler works on a message; nil: it returns at once. Every pauseEvery nothing of a consumer's handlers
-	// moves for pause, as when its process collects garbage or its machine stands still; 0: never.
+	invisible time.Duration // the length of a lease; 0 for the group's default
+	// work returns how long a handler works on a message. If it is nil, handlers return at once. Every pauseEvery, all
+	// handlers of a consumer stall for pause, as in a garbage collection. Zero means no pauses.
 	work              func(*rand.Rand) time.Duration
 	pause, pauseEvery time.Duration
-	// patience is how long after the last send the last message may take until it is settled.
+	// patience is how long the run waits for the last ack after the last send.
 	patience time.Duration
 }
 
-// A body begins with when it was due, in ns since the start, and its number; it ends with the CRC-32C of what lies before.
+// A body begins with its due time, in ns since the start, and its number. It ends with a CRC-32C of all earlier bytes.
 const (
 	loadHead = 16
 	loadTail = 4
@@ -35,31 +35,31 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// load is one run in which messages are sent when they are due, and consumers with handlers work on what comes, as programs do
-// it (client.Consumer). Each message has a number, and is followed until it is settled.
+// load is the state of a run that sends messages at a fixed rate and handles them with client.Consumer, as applications
+// do. It tracks each message by its number until it is acked.
 type load struct {
 	*Run
 	handling
-	filler []byte // what stands between head and tail
+	filler []byte // the bytes between a body's head and tail
 
 	sending, toHandler, hold *Lane
 
 	sent  atomic.Uint64
 	first firstError
 
-	// By the number of a message.
-	seen []atomic.Uint32 // the consumer that handled it last, counted from 1; 0: none yet
-	done []atomic.Bool   // settled
+	// These are indexed by message number.
+	seen []atomic.Uint32 // the consumer that handled it last, counted from 1; 0 for none
+	done []atomic.Bool   // acked
 
 	settled, redelivered, duplicates, handovers, twice, corrupt atomic.Uint64
 
-	lastFirst atomic.Int64 // when the last message came to its first handler, in ns since the beginning
+	lastFirst atomic.Int64 // the time of the latest first delivery, in ns since the start
 
 	allSent atomic.Bool
 	ended   context.CancelFunc
 }
 
-// load makes a load of the run's settings, and reports it.
+// load runs a load with the run's settings, and adds its results to the report.
 func (run *Run) load(ctx context.Context, h handling) error {
 	if run.Size < loadHead+loadTail || run.Rate < 1 || run.Duration <= 0 || h.workers < 1 || h.prefetch < 0 {
 		return &SettingError{fmt.Errorf("--rate, --duration, --workers or --prefetch is too small, or --size is below %d", loadHead+loadTail)}
@@ -78,10 +78,10 @@ func (run *Run) load(ctx context.Context, h handling) error {
 		return err
 	}
 	defer closeAll(consumers)
-	// The group begins to read where the topics end now.
+	// The group starts at the current end of the topics.
 	sessions, err := subscribe(ctx, consumers[:1], run.topics(), run.Group, run.Queues)
 	if sessions != nil {
-		defer leave(ctx, producers[0], run.Group, nil)
+		defer cleanUpGroup(ctx, producers[0], run.Group, nil)
 	}
 	for _, s := range sessions {
 		err = errors.Join(err, s.Close(ctx))
@@ -98,7 +98,7 @@ func (l *load) run(ctx context.Context, producers, consumers []*client.Client) e
 	working, ended := context.WithCancel(ctx)
 	defer ended()
 	l.ended = ended
-	l.Begin(loadLead) // the consumers are there before the first message is due
+	l.Begin(loadLead) // start the consumers before the first message is due
 	takers := make([]*loadTaker, max(len(consumers), l.Topics))
 	var taking, sending sync.WaitGroup
 	for i := range takers {
@@ -133,13 +133,13 @@ func (l *load) run(ctx context.Context, producers, consumers []*client.Client) e
 	return ctx.Err()
 }
 
-// loadLead is how long consumers have to be there before the first message is due.
+// loadLead is how long the consumers run before the first message is due.
 const loadLead = 200 * time.Millisecond
 
-// sendTick is how often a sender looks for what is due.
+// sendTick is how often a sender checks for due messages.
 const sendTick = 250 * time.Microsecond
 
-// send sends every Producers-th message when it is due.
+// send sends this producer's share of the messages, which is every Producers-th one, each at its due time.
 func (l *load) send(ctx context.Context, producer int, p *client.Producer) {
 	body := make([]byte, l.Size)
 	copy(body[loadHead:], l.filler)
@@ -167,7 +167,7 @@ func (l *load) send(ctx context.Context, producer int, p *client.Producer) {
 	}
 }
 
-// answered is told of the answer to the message that was due at a moment.
+// answered returns the callback for the answer to the message that was due at the given time.
 func (l *load) answered(record *Recorder, at time.Duration) func(client.SendResult, error) {
 	return func(_ client.SendResult, err error) {
 		if err != nil {
@@ -181,13 +181,13 @@ func (l *load) answered(record *Recorder, at time.Duration) func(client.SendResu
 	}
 }
 
-// fail ends the run.
+// fail ends the run with err.
 func (l *load) fail(err error) {
 	l.first.set(err)
 	l.ended()
 }
 
-// seal writes the head and the tail of a body. (SendAsync copies it.)
+// seal writes the head and the tail of a body in place. The buffer can be reused, because SendAsync copies it.
 func seal(body []byte, due time.Duration, number uint64) {
 	binary.LittleEndian.PutUint64(body, uint64(due))
 	binary.LittleEndian.PutUint64(body[8:], number)
@@ -195,7 +195,7 @@ func seal(body []byte, due time.Duration, number uint64) {
 	binary.LittleEndian.PutUint32(body[tail:], crc32.Checksum(body[:tail], castagnoli))
 }
 
-// open reads a body; ok is false when it is not one of this run.
+// open parses a body. ok is false if the body is damaged or does not belong to this run.
 func (l *load) open(body []byte) (due time.Duration, number uint64, ok bool) {
 	tail := len(body) - loadTail
 	if len(body) != l.Size || binary.LittleEndian.Uint32(body[tail:]) != crc32.Checksum(body[:tail], castagnoli) {
@@ -205,7 +205,7 @@ func (l *load) open(body []byte) (due time.Duration, number uint64, ok bool) {
 	return time.Duration(binary.LittleEndian.Uint64(body)), number, number < uint64(len(l.seen))
 }
 
-// checkEnd ends the run when all that was acknowledged is settled.
+// checkEnd ends the run once all messages are sent and all confirmed ones are acked.
 func (l *load) checkEnd() {
 	if l.allSent.Load() && l.settled.Load() >= l.sent.Load() {
 		l.ended()
@@ -230,7 +230,7 @@ func (l *load) report(takers []*loadTaker, aborted bool) {
 	l.Count("leases_lost", lost)
 	l.Count("sessions", sessions)
 	open := sent - min(settled, sent)
-	if aborted { // nobody has waited for them
+	if aborted { // the run did not wait for them, so they are not lost
 		l.Count("cut_off", open)
 		open = 0
 	}

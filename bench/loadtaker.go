@@ -13,13 +13,13 @@ import (
 // loadTaker is one consumer of a load.
 type loadTaker struct {
 	load     *load
-	number   uint32 // from 1
+	number   uint32 // counted from 1
 	consumer *client.Consumer
-	moving   sync.RWMutex // held for writing while nothing moves
-	starts   sync.Map     // *client.Delivery to the time.Time at which its handler began; not of those that failed
+	moving   sync.RWMutex // held for writing during a pause
+	starts   sync.Map     // maps a *client.Delivery to its handler's start time, unless the handler failed
 
-	toHandler *Recorder // due until first handled
-	hold      *Recorder // handler's start until acked
+	toHandler *Recorder // from the due time until the first handler starts
+	hold      *Recorder // from the handler's start until the ack
 
 	mu     sync.Mutex
 	random *rand.Rand
@@ -43,7 +43,7 @@ func (t *loadTaker) consume(ctx context.Context) {
 	}
 }
 
-// pauses keeps the handlers from moving now and then.
+// pauses stalls all handlers periodically, as configured in handling.
 func (t *loadTaker) pauses(ctx context.Context) {
 	if t.load.pause <= 0 || t.load.pauseEvery <= 0 {
 		return
@@ -81,7 +81,7 @@ func (t *loadTaker) workOn(ctx context.Context, d *client.Delivery, now time.Tim
 	due, number, ok := t.load.open(body)
 	if !ok {
 		t.load.corrupt.Add(1)
-		return nil // it would only come again
+		return nil // an error would only cause a redelivery
 	}
 	t.note(d, due, number, now)
 	if t.load.work != nil {
@@ -97,7 +97,7 @@ func (t *loadTaker) workOn(ctx context.Context, d *client.Delivery, now time.Tim
 	return ctx.Err()
 }
 
-// note counts the message that is about to be handled.
+// note counts a delivery whose handler is starting, as a first delivery, a duplicate or a hand-over.
 func (t *loadTaker) note(d *client.Delivery, due time.Duration, number uint64, now time.Time) {
 	if d.Attempt > 1 {
 		t.load.redelivered.Add(1)
@@ -105,7 +105,7 @@ func (t *loadTaker) note(d *client.Delivery, due time.Duration, number uint64, n
 	switch before := t.load.seen[number].Swap(t.number); before {
 	case 0:
 		at := t.load.began.Add(due)
-		t.load.reached(now.Sub(t.load.began))
+		t.load.noteFirstDelivery(now.Sub(t.load.began))
 		t.toHandler.Record(at, now.Sub(at), 1)
 	case t.number:
 		t.load.duplicates.Add(1)
@@ -115,8 +115,8 @@ func (t *loadTaker) note(d *client.Delivery, due time.Duration, number uint64, n
 	}
 }
 
-// reached notes when a message came to its first handler.
-func (l *load) reached(since time.Duration) {
+// noteFirstDelivery raises l.lastFirst to the given time of a first delivery.
+func (l *load) noteFirstDelivery(since time.Duration) {
 	for {
 		last := l.lastFirst.Load()
 		if int64(since) <= last || l.lastFirst.CompareAndSwap(last, int64(since)) {

@@ -14,27 +14,27 @@ import (
 )
 
 const (
-	// The time is in longParts. The first of them ends with the figures that those at the end are compared with. The
-	// first third of each has kills, but not of the last two: a process that lives for long shows what it does not
-	// give back.
+	// A run has longParts equal parts. The metrics at the end of the first part are the baseline for those at the end
+	// of the run. The broker is killed in the first third of each of the first longKillParts parts. The last two parts
+	// have no kills, because only a long-lived process reveals leaks.
 	longParts      = 6
 	longKillParts  = 4
-	longSamples    = 120 // in all, but at most ten a minute
+	longSamples    = 120 // per run; more if they would be over 6 s apart
 	longLeastKills = 500 * time.Millisecond
 
-	longKeyFor   = 10 * time.Second // a unique key is known
+	longKeyFor   = 10 * time.Second // how long the topic remembers a unique key
 	longMaxDelay = 20 * time.Second
-	longCutEvery = 3 * time.Second // two of three connections of clients go through the relay
+	longCutEvery = 3 * time.Second // the mean time between two cuts by the relay
 )
 
-// LongOptions say how Long goes about it.
+// LongOptions configure Long.
 type LongOptions struct {
-	RoundsOptions // without Rounds
+	RoundsOptions // Rounds is ignored
 	Duration      time.Duration
-	Rate          int // messages a second of all producers. Each takes up to 600 bytes of this process's memory
+	Rate          int // total messages per second; each message takes up to 600 bytes in this process
 }
 
-// LongReport is what Long found.
+// LongReport is the result of Long.
 type LongReport struct {
 	RoundsReport
 	Figures []FigureVerdict `json:"figures"`
@@ -46,12 +46,12 @@ type LongReport struct {
 	Delayed     uint64 `json:"delayed"`
 	Recalled    uint64 `json:"recalled"`
 	KeysKnown   uint64 `json:"keys_recognised"`
-	KeysMissed  uint64 `json:"keys_not_recognised"` // within their time: must be none
-	Early       uint64 `json:"delivered_early"`     // must be none
+	KeysMissed  uint64 `json:"keys_not_recognised"` // duplicates stored within the key's window; must be 0
+	Early       uint64 `json:"delivered_early"`     // must be 0
 	EarlyMostUs int64  `json:"delivered_early_by_us"`
 }
 
-// Broken tells whether the broker has broken a promise, or a figure its bound.
+// Broken reports whether the broker has violated a guarantee, or a metric has exceeded its bound.
 func (r *LongReport) Broken() bool {
 	for i := range r.Figures {
 		if r.Figures[i].Broken() {
@@ -67,23 +67,24 @@ type long struct {
 	o      LongOptions
 	report *LongReport
 	relay  *relay
-	series figureSeries
+	series metricSeries
 
-	producers                        atomic.Uint64 // that were made
+	producers                        atomic.Uint64 // the number of producers created
 	cuts, died, visits, failures     atomic.Uint64
 	delayed, recalled, known, missed atomic.Uint64
 	mu                               sync.Mutex
-	due                              map[uint64]time.Duration // by number of a delayed message: not before
+	due                              map[uint64]time.Duration // the earliest delivery time, by message number
 	early                            uint64
 	earlyMost                        time.Duration
 }
 
-// Long does everything at once, for long: plain, delayed, keyed and recalled messages; workers that ack, fail,
-// forget, give back and ack late; dead letters; consumers that come, leave and die; topics and groups that are made
-// and deleted; connections that are cut, and a broker that is killed. Its limits are small, so that all that it keeps
-// is replaced many times. What it has in memory and on the disk must be in the end what it was after a sixth of the
-// time, within bounds; and as with Rounds nothing may be lost, come back after its ack, or come again without a
-// cause.
+// Long is a soak test that looks for leaks. It sends plain, delayed, keyed and recalled messages. Its workers ack,
+// fail, abandon and release messages, or ack them late, and some messages become dead letters. Consumers join, leave
+// and die, topics and groups are created and deleted, connections are cut, and the broker is killed.
+//
+// The broker's limits are small, so all its state is replaced many times. Its memory and disk usage at the end must be
+// within bounds of those after a sixth of the time. As in Rounds, no message may be lost, or be delivered again after
+// its ack or without a cause.
 func Long(ctx context.Context, o LongOptions) (report LongReport, err error) {
 	l := &long{o: o, report: &report, rounds: newRounds(o.RoundsOptions, &report.RoundsReport), due: map[uint64]time.Duration{}}
 	l.load = roundsLoad{
@@ -105,16 +106,16 @@ func Long(ctx context.Context, o LongOptions) (report LongReport, err error) {
 	return report, err
 }
 
-// longArgs are the flags of the broker's n-th start. Old log goes for its age alone, and what would grow without end
-// reaches its limit, and is refused.
+// longArgs returns the flags for the broker's n-th start. The log is deleted by age only. The limits are low, so that
+// anything that grows without bound causes a refusal.
 func longArgs(n int) []string {
 	return append(smallLogArgs(n),
 		"--limit", "topics=16", "--limit", "groups=16", "--limit", "queues=64", "--limit", "cursors=256", "--limit", "sessions=256",
 		"--limit", "unsettled=65536", "--limit", "delayed=65536", "--limit", "unique-keys=32768", "--limit", "sequences=65536")
 }
 
-// prepareDeadTopic has the topic of dead letters keep unique keys as long as the other topic does. By itself it keeps
-// them for an hour, so they would grow for as long as the run lasts. Only a pop can make it before its first message.
+// prepareDeadTopic gives the dead-letter topic the same window for unique keys as the main topic. With its default of
+// an hour, the keys would grow throughout the run. Only a pop can create this topic before its first message.
 func prepareDeadTopic(ctx context.Context, c *client.Client) error {
 	const group, topic = "prepare", protocol.DeadLetterPrefix + workGroup
 	s, err := c.Register(ctx, group, client.RegisterOptions{Create: true})
@@ -128,7 +129,7 @@ func prepareDeadTopic(ctx context.Context, c *client.Client) error {
 	return nil
 }
 
-// connect has two clients of three go through the relay.
+// connect opens the relay and connects n clients, two of every three through the relay.
 func (l *long) connect(ctx context.Context, addr string, n int) (clients []*client.Client, err error) {
 	if l.relay, err = openRelay(addr); err != nil {
 		return nil, err
@@ -148,7 +149,7 @@ func (l *long) connect(ctx context.Context, addr string, n int) (clients []*clie
 	return clients, nil
 }
 
-// killTimes are the moments of the kills.
+// killTimes returns the random times of the kills, relative to the start.
 func (l *long) killTimes(random *rand.Rand) (times []time.Duration) {
 	part := l.o.Duration / longParts
 	for n := range longKillParts {
@@ -161,17 +162,18 @@ func (l *long) killTimes(random *rand.Rand) (times []time.Duration) {
 			times = append(times, time.Duration(n)*part+at)
 		}
 	}
-	return append(times, l.o.Duration) // the state of the process that has lived for long comes back, too
+	return append(times, l.o.Duration) // a last kill tests recovery of the long-lived process's state
 }
 
-// disturb kills the broker, cuts connections, has others come and go, and looks at the figures, until the time is over.
+// disturb kills the broker, cuts connections, creates short-lived consumers, topics and groups, and samples the
+// metrics, until the time is over.
 func (l *long) disturb(ctx context.Context) error {
 	var beside sync.WaitGroup
 	defer beside.Wait()
 	defer l.stop()
 	began := l.now()
 	random := rand.New(rand.NewPCG(l.o.Seed, 1<<32))
-	for i, do := range []func(context.Context, *rand.Rand){l.cutLines, l.comeAndDie, l.makeAndDelete} {
+	for i, do := range []func(context.Context, *rand.Rand){l.cutConnections, l.comeAndDie, l.makeAndDelete} {
 		random := rand.New(rand.NewPCG(l.o.Seed, 1<<33+uint64(i)))
 		beside.Go(func() { do(ctx, random) })
 	}
@@ -202,8 +204,8 @@ func (l *long) disturb(ctx context.Context) error {
 	return nil
 }
 
-// cutLines cuts connections at random moments.
-func (l *long) cutLines(_ context.Context, random *rand.Rand) {
+// cutConnections cuts connections at random times.
+func (l *long) cutConnections(_ context.Context, random *rand.Rand) {
 	for sleep(l.sending, time.Duration(random.Int64N(int64(2*longCutEvery)))) == nil {
 		if l.relay.Cut(random) {
 			l.cuts.Add(1)
@@ -211,38 +213,38 @@ func (l *long) cutLines(_ context.Context, random *rand.Rand) {
 	}
 }
 
-// sample notes the figures as they are.
+// sample records the current metrics of the broker, its process and its data directory.
 func (l *long) sample(ctx context.Context, at time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, startPatience)
 	defer cancel()
-	figures, err := figuresOf(ctx, l.watcher)
+	metrics, err := fetchMetrics(ctx, l.watcher)
 	if err != nil {
 		return err
 	}
 	if open, err := descriptorsOf(l.broker.PID()); err == nil {
-		figures["descriptors"] = uint64(open)
+		metrics["descriptors"] = uint64(open)
 	}
-	if figures["files"], figures["files_bytes"], err = filesOf(l.o.Dir); err != nil {
+	if metrics["files"], metrics["files_bytes"], err = filesOf(l.o.Dir); err != nil {
 		return err
 	}
-	figures["producers_made"], figures["messages_again"] = l.producers.Load(), l.again.Load()
-	l.series.add(at, figures)
+	metrics["producers_made"], metrics["messages_again"] = l.producers.Load(), l.again.Load()
+	l.series.add(at, metrics)
 	return nil
 }
 
-// drained waits until no message is to become visible later.
+// drained waits until no message is delayed.
 func (l *long) drained(ctx context.Context) error {
 	l.o.Say("waiting for what is delayed")
 	for late := time.Now().Add(longMaxDelay + startPatience); ; {
-		figures, err := figuresOf(ctx, l.watcher)
+		metrics, err := fetchMetrics(ctx, l.watcher)
 		if err != nil {
 			return err
 		}
-		if figures["delay_pending"] == 0 {
+		if metrics["delay_pending"] == 0 {
 			return nil
 		}
 		if time.Now().After(late) {
-			return fmt.Errorf("bench: %d messages are still delayed %v after their time", figures["delay_pending"], startPatience)
+			return fmt.Errorf("bench: %d messages are still delayed %v after their time", metrics["delay_pending"], startPatience)
 		}
 		if err := sleep(ctx, workStep); err != nil {
 			return err

@@ -9,8 +9,8 @@ import (
 )
 
 // seriesOf has a sample of one figure each second of a minute.
-func seriesOf(name string, value func(second int) uint64) *figureSeries {
-	s := &figureSeries{}
+func seriesOf(name string, value func(second int) uint64) *metricSeries {
+	s := &metricSeries{}
 	for second := 1; second <= 60; second++ {
 		s.add(time.Duration(second)*time.Second, map[string]uint64{name: value(second), "epoch": 1, "limit_sequences": 1000})
 	}
@@ -53,7 +53,7 @@ func TestFiguresThatGrowAreBroken(t *testing.T) {
 }
 
 func TestPeriodsWithoutASampleExtendToTheNearestOne(t *testing.T) {
-	s := &figureSeries{}
+	s := &metricSeries{}
 	for second := uint64(12); second <= 50; second++ {
 		s.add(time.Duration(second)*time.Second, map[string]uint64{"unique_keys": 1000 * second})
 	}
@@ -64,7 +64,7 @@ func TestPeriodsWithoutASampleExtendToTheNearestOne(t *testing.T) {
 }
 
 func TestRunWithoutFiguresIsNoVerdict(t *testing.T) {
-	if all, err := new(figureSeries).judge(time.Minute); err == nil {
+	if all, err := new(metricSeries).judge(time.Minute); err == nil {
 		t.Fatalf("%+v", all)
 	}
 }

@@ -11,33 +11,32 @@ import (
 	"time"
 )
 
-// FigureVerdict compares a figure of the broker early in a run and at its end. Each value is the mean over a twelfth
-// of the time.
+// FigureVerdict compares a metric of the broker early in a run and at its end. First and Last are means over a twelfth
+// of the run.
 type FigureVerdict struct {
-	Name  string  `json:"name"`  // as in leasemq stats; or descriptors, files, files_bytes: of the process and its data directory
-	First float64 `json:"first"` // at a sixth of the time
+	Name  string  `json:"name"`  // a name from "leasemq stats", or descriptors, files or files_bytes
+	First float64 `json:"first"` // at a sixth of the run
 	Last  float64 `json:"last"`
 	Most  float64 `json:"most"`
-	Bound float64 `json:"bound"` // of Last
-	Why   string  `json:"why"`   // the bound is what it is
+	Bound float64 `json:"bound"` // the upper bound for Last
+	Why   string  `json:"why"`   // how Bound is calculated
 }
 
-// Broken tells whether the figure is above its bound in the end.
+// Broken reports whether the metric exceeds its bound at the end.
 func (v *FigureVerdict) Broken() bool { return v.Last > v.Bound }
 
-// boundedFigure is a figure that must not grow with the time.
-type boundedFigure struct {
+// boundedMetric is a metric that must not grow over time.
+type boundedMetric struct {
 	name string
-	// slack is by how much it may be above one and a half of what it was: the noise, and in a run of less than some
-	// minutes what belongs to the longest time for which something is kept.
+	// slack is added to 1.5 times the early value to get the bound. It covers noise and, in a run of only a few
+	// minutes, state that has not yet reached the end of its retention.
 	slack float64
-	// again is how many bytes of it a message takes that was given out again: those are remembered for 24 h, for late
-	// acks.
+	// again is the growth that is allowed per redelivered message. The broker remembers those for 24 h, for late acks.
 	again float64
-	limit string // another figure that is its bound instead
+	limit string // if set, the name of another metric that is the bound instead
 }
 
-var longFigures = []boundedFigure{
+var longMetrics = []boundedMetric{
 	{name: "process_rss_anon_bytes", slack: 32 << 20, again: 256},
 	{name: "descriptors", slack: 32},
 	{name: "files", slack: 64},
@@ -63,24 +62,24 @@ var longFigures = []boundedFigure{
 	{name: "connections", slack: 4},
 	{name: "topics", slack: 0.5},
 	{name: "groups", slack: 0.5},
-	{name: "copies_per_s", slack: 1_500}, // what is delayed is copied in bursts
+	{name: "copies_per_s", slack: 1_500}, // delayed messages are copied in bursts
 }
 
-// figureSeries are figures over the time.
-type figureSeries struct {
+// metricSeries holds samples of the metrics over time.
+type metricSeries struct {
 	at      []time.Duration
-	figures []map[string]uint64
+	metrics []map[string]uint64
 }
 
-func (s *figureSeries) add(at time.Duration, figures map[string]uint64) {
-	s.at, s.figures = append(s.at, at), append(s.figures, figures)
+func (s *metricSeries) add(at time.Duration, metrics map[string]uint64) {
+	s.at, s.metrics = append(s.at, at), append(s.metrics, metrics)
 }
 
-// mean is that of a figure between two moments; ok is false where there is none.
-func (s *figureSeries) mean(name string, from, to time.Duration) (mean float64, ok bool) {
+// mean returns the mean of a metric after from and up to to. ok is false if that period has no sample of it.
+func (s *metricSeries) mean(name string, from, to time.Duration) (mean float64, ok bool) {
 	n := 0
-	for i, figures := range s.figures {
-		if v, has := figures[name]; has && s.at[i] > from && s.at[i] <= to {
+	for i, metrics := range s.metrics {
+		if v, has := metrics[name]; has && s.at[i] > from && s.at[i] <= to {
 			mean += float64(v)
 			n++
 		}
@@ -90,7 +89,7 @@ func (s *figureSeries) mean(name string, from, to time.Duration) (mean float64, 
 
 // judge compares the second half of the first sixth of the time with the last twelfth. In a short run, a slow
 // restart or a pause can leave either period without a sample. That period then extends to the nearest sample.
-func (s *figureSeries) judge(d time.Duration) (all []FigureVerdict, err error) {
+func (s *metricSeries) judge(d time.Duration) (all []FigureVerdict, err error) {
 	earlyEnd, lateStart := d/6, d-d/12
 	if i := slices.IndexFunc(s.at, func(at time.Duration) bool { return at > d/12 }); i >= 0 && s.at[i] <= d/2 {
 		earlyEnd = max(earlyEnd, s.at[i])
@@ -99,28 +98,28 @@ func (s *figureSeries) judge(d time.Duration) (all []FigureVerdict, err error) {
 		lateStart = min(lateStart, s.at[n-1]-1)
 	}
 	s.rate("messages_copied_forward", "copies_per_s")
-	for _, f := range longFigures {
+	for _, f := range longMetrics {
 		v := FigureVerdict{Name: f.name}
 		var early, late bool
 		v.First, early = s.mean(f.name, d/12, earlyEnd)
 		v.Last, late = s.mean(f.name, lateStart, d+startPatience)
 		if !early || !late {
-			continue // not a figure of this broker, or of this system
+			continue // this broker or system does not report the metric
 		}
-		for _, figures := range s.figures {
-			v.Most = max(v.Most, float64(figures[f.name]))
+		for _, metrics := range s.metrics {
+			v.Most = max(v.Most, float64(metrics[f.name]))
 		}
 		s.bound(&v, f)
 		all = append(all, v)
 	}
 	if len(all) == 0 {
-		return nil, errors.New("bench: the run was too short for any figure")
+		return nil, errors.New("bench: the run was too short to compare any metric")
 	}
 	return all, nil
 }
 
-func (s *figureSeries) bound(v *FigureVerdict, f boundedFigure) {
-	newest := s.figures[len(s.figures)-1]
+func (s *metricSeries) bound(v *FigureVerdict, f boundedMetric) {
+	newest := s.metrics[len(s.metrics)-1]
 	if f.limit != "" {
 		v.Bound, v.Why = float64(newest[f.limit]), f.limit
 		return
@@ -135,17 +134,18 @@ func (s *figureSeries) bound(v *FigureVerdict, f boundedFigure) {
 	}
 }
 
-// rate makes a figure of how fast a counter grows in a second. A broker that was started anew counts from zero.
-func (s *figureSeries) rate(counter, name string) {
-	for i := 1; i < len(s.figures); i++ {
-		before, now := s.figures[i-1], s.figures[i]
+// rate adds the metric name, which is the growth of a counter per second. It skips intervals with a restart, which
+// resets the counter.
+func (s *metricSeries) rate(counter, name string) {
+	for i := 1; i < len(s.metrics); i++ {
+		before, now := s.metrics[i-1], s.metrics[i]
 		if passed := s.at[i] - s.at[i-1]; before["epoch"] == now["epoch"] && passed > 0 {
 			now[name] = uint64(float64(now[counter]-before[counter]) / passed.Seconds())
 		}
 	}
 }
 
-// filesOf is how many files a directory has, and what they take of the disk. They may come and go meanwhile.
+// filesOf returns the number of files below dir and their disk usage. It tolerates files that are deleted meanwhile.
 func filesOf(dir string) (files, bytes uint64, err error) {
 	err = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if errors.Is(err, os.ErrNotExist) {

@@ -12,12 +12,12 @@ import (
 )
 
 const (
-	longVisitEvery = 500 * time.Millisecond // at most twice that, after the one before
-	longVisitTakes = 16                     // messages of a consumer that comes for a short time
+	longVisitEvery = 500 * time.Millisecond // the mean time between two visits
+	longVisitTakes = 16                     // messages that a short-lived consumer pops
 )
 
-// comeAndDie has one consumer after the other join the workers, settle some messages, and go: in order, or with its
-// connection and some messages in its hands.
+// comeAndDie runs one short-lived consumer after another. Each joins the workers' group and acks some messages. It then
+// either shuts down gracefully, or loses its connection while it holds leases.
 func (l *long) comeAndDie(ctx context.Context, random *rand.Rand) {
 	for sleep(l.sending, time.Duration(random.Int64N(int64(2*longVisitEvery)))) == nil {
 		if err := l.comeOnce(ctx, random); err != nil && ctx.Err() == nil {
@@ -42,7 +42,7 @@ func (l *long) comeOnce(ctx context.Context, random *rand.Rand) error {
 	defer c.Close()
 	register := client.RegisterOptions{}
 	if random.IntN(2) == 0 {
-		register.CloseGrace = time.Second // else only its silence ends the session
+		register.CloseGrace = time.Second // otherwise only the timeout ends the session
 	}
 	s, err := c.Register(ctx, workGroup, register)
 	if err != nil {
@@ -64,7 +64,7 @@ func (l *long) comeOnce(ctx context.Context, random *rand.Rand) error {
 	return nil
 }
 
-// makeAndDelete makes one topic and one group after the other, uses them, and deletes them with what they have.
+// makeAndDelete repeatedly creates a topic and a group, uses them, and deletes them while they still have messages.
 func (l *long) makeAndDelete(ctx context.Context, random *rand.Rand) {
 	c, err := dialAll(ctx, l.relay.to, "leasemq crash long", 1)
 	if err != nil {
@@ -81,7 +81,7 @@ func (l *long) makeAndDelete(ctx context.Context, random *rand.Rand) {
 	}
 }
 
-// makeOnce makes a topic and a group of the same name.
+// makeOnce creates, uses and deletes a topic and a group of the same name.
 func (l *long) makeOnce(ctx context.Context, c *client.Client, name string, random *rand.Rand) error {
 	if err := untilDone(func() error { return c.CreateTopic(ctx, name, 1+random.IntN(4)) }, protocol.TopicExists); err != nil {
 		return err
@@ -94,7 +94,8 @@ func (l *long) makeOnce(ctx context.Context, c *client.Client, name string, rand
 		m := &client.Message{Body: []byte(name)}
 		switch random.IntN(4) {
 		case 0:
-			m.Delay = time.Duration(1+random.IntN(60_000)) * time.Millisecond // most are pending when their topic goes
+			// Most of these are still delayed when the topic is deleted.
+			m.Delay = time.Duration(1+random.IntN(60_000)) * time.Millisecond
 		case 1:
 			m.UniqueKey = fmt.Sprint(i)
 		}
@@ -111,8 +112,8 @@ func (l *long) makeOnce(ctx context.Context, c *client.Client, name string, rand
 	if err != nil {
 		return err
 	}
-	// Also from the topic that all others use: the group goes with what it has not settled there. It begins with what
-	// comes, since of what lies there retention has removed some, which would count as dropped.
+	// Also pop from the shared topic, so that the group is deleted with open messages there. Start at its end, because
+	// older messages that retention deletes would count as dropped.
 	for _, pop := range []client.PopOptions{{Topic: name}, {Topic: roundsTopic, Start: client.StartLatest}} {
 		pop.Max, pop.Await = longVisitTakes, popAwait
 		batch, err := s.Pop(ctx, pop)
@@ -146,7 +147,8 @@ func (l *long) makeOnce(ctx context.Context, c *client.Client, name string, rand
 	return errors.Join(deletes[first](), deletes[1-first]())
 }
 
-// untilDone makes a change again while its outcome is unknown. already is what the broker says if it was done.
+// untilDone repeats a change while its outcome is unknown. already is the status that means that an earlier try
+// succeeded.
 func untilDone(change func() error, already protocol.Status) error {
 	for {
 		err := change()

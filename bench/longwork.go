@@ -13,13 +13,13 @@ import (
 
 const (
 	longBatch = 64
-	// A producer sends so many batches until another one comes in its place.
+	// longBatches is how many batches a producer sends before a new one replaces it.
 	longBatches = 20
-	// Of so many messages a worker mistreats one, each in its way.
+	// A worker fails, renews or acks late one in this many messages.
 	failOneOf  = 50
 	renewOneOf = 50
 	lateOneOf  = 200
-	// lateAfter is when a late ack comes: after the lease, and mostly before another one has the message.
+	// lateAfter is the delay of a late ack. It ends after the lease, and usually before the message is delivered again.
 	lateAfter = workLease + 500*time.Millisecond
 )
 
@@ -46,7 +46,7 @@ func (l *long) produce(ctx context.Context, c *client.Client, random *rand.Rand)
 			called := l.now()
 			results, _ := p.SendBatch(ctx, roundsTopic, messages)
 			for i := range results {
-				l.told(ctx, first+uint64(i), called, results[i].Err)
+				l.recordSend(ctx, first+uint64(i), called, results[i].Err)
 			}
 			l.operator.mayCancel(first, results)
 		}
@@ -59,7 +59,7 @@ func (l *long) message(random *rand.Rand, number uint64) *client.Message {
 	return &client.Message{Body: appendCrashBody(nil, size, number, l.now())}
 }
 
-// sendDelayed sends messages that become visible later, and recalls one of them.
+// sendDelayed sends delayed messages and recalls one of them.
 func (l *long) sendDelayed(ctx context.Context, c *client.Client, p *client.Producer, messages []*client.Message, first uint64, random *rand.Rand) {
 	called := l.now()
 	most := min(longMaxDelay, l.o.Duration/longParts)
@@ -80,11 +80,11 @@ func (l *long) sendDelayed(ctx context.Context, c *client.Client, p *client.Prod
 			l.recall(ctx, c, number, called, id)
 			continue
 		}
-		l.told(ctx, number, called, err)
+		l.recordSend(ctx, number, called, err)
 	}
 }
 
-// recall takes a message back. The ledgers are told what became of it, and not before.
+// recall recalls a message. It records the message's send in the ledgers only once the outcome of the recall is known.
 func (l *long) recall(ctx context.Context, c *client.Client, number uint64, called time.Duration, id client.DelayedID) {
 	errs, err := c.Recall(ctx, roundsTopic, id)
 	if err == nil {
@@ -98,14 +98,15 @@ func (l *long) recall(ctx context.Context, c *client.Client, number uint64, call
 		delete(l.due, number)
 		l.mu.Unlock()
 	case errors.Is(err, client.ErrAlreadyDelivered):
-		l.told(ctx, number, called, nil)
+		l.recordSend(ctx, number, called, nil)
 	case errors.Is(err, client.ErrOutcomeUnknown) || ctx.Err() != nil:
 	default:
 		l.fail(fmt.Errorf("bench: recall: %w", err))
 	}
 }
 
-// sendKeyed sends messages with unique keys, and another message with one of the keys again.
+// sendKeyed sends messages with unique keys, and then checks that a message that repeats one of the keys is recognized
+// as a duplicate.
 func (l *long) sendKeyed(ctx context.Context, p *client.Producer, messages []*client.Message, first uint64, random *rand.Rand) {
 	for i, m := range messages {
 		m.UniqueKey = strconv.FormatUint(first+uint64(i), 10)
@@ -113,7 +114,7 @@ func (l *long) sendKeyed(ctx context.Context, p *client.Producer, messages []*cl
 	called := l.now()
 	results, _ := p.SendBatch(ctx, roundsTopic, messages)
 	for i := range results {
-		l.told(ctx, first+uint64(i), called, results[i].Err)
+		l.recordSend(ctx, first+uint64(i), called, results[i].Err)
 	}
 	i := random.IntN(len(results))
 	if results[i].Err != nil {
@@ -132,11 +133,12 @@ func (l *long) sendKeyed(ctx context.Context, p *client.Producer, messages []*cl
 		l.missed.Add(1)
 		fallthrough
 	default:
-		l.told(ctx, number, calledAgain, err)
+		l.recordSend(ctx, number, calledAgain, err)
 	}
 }
 
-// treat does with a message what workers do, and tells whether to ack it.
+// treat randomly fails, renews or postpones the ack of a message, or else calls mistreat. It reports whether the caller
+// should ack the message.
 func (l *long) treat(ctx context.Context, h *holder, m *held) bool {
 	l.arrived(m)
 	for len(h.late) > 0 && time.Now().After(h.late[0].until) {
@@ -147,7 +149,7 @@ func (l *long) treat(ctx context.Context, h *holder, m *held) bool {
 	case h.random.IntN(failOneOf) == 0:
 		l.failures.Add(1)
 		h.book.leases.Releasing(m.name, l.now())
-		h.session.Fail(ctx, m.Delivery, "once more") // whatever it is answered: the lease may be over
+		h.session.Fail(ctx, m.Delivery, "once more") // ignore errors: the lease may have ended
 		return false
 	case h.random.IntN(renewOneOf) == 0:
 		h.session.Extend(ctx, m.Delivery, 2*workLease)
@@ -160,7 +162,7 @@ func (l *long) treat(ctx context.Context, h *holder, m *held) bool {
 	return mistreat(ctx, h, m)
 }
 
-// arrived looks whether a delayed message is early.
+// arrived counts a delayed message that was delivered early.
 func (l *long) arrived(m *held) {
 	now := l.now()
 	l.mu.Lock()

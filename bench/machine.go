@@ -5,23 +5,24 @@ import (
 	"runtime/debug"
 )
 
-// Machine is where a report's figures were taken. What the system does not tell is empty.
+// Machine describes the machine on which a report was measured. Fields that the system does not report are empty.
 type Machine struct {
 	CPU         string `json:"cpu"`
 	Cores       int    `json:"cores"`
 	MemoryBytes uint64 `json:"memory_bytes"`
 	OS          string `json:"os"`
 	Kernel      string `json:"kernel"`
-	Filesystem  string `json:"filesystem"` // of the directories that benches make
+	Filesystem  string `json:"filesystem"` // the file system of the temporary directories
 	Go          string `json:"go"`
 	Commit      string `json:"commit"`
-	Version     string `json:"version"` // of leasemq
+	Version     string `json:"version"` // the version of leasemq
 }
 
-// commit may be set by the linker: -ldflags '-X github.com/leasemq/leasemq/bench.commit=...'. Empty: what the Go tool has noted.
+// commit overrides the commit in the build information. Set it with -ldflags '-X
+// github.com/leasemq/leasemq/bench.commit=...'.
 var commit string
 
-// thisMachine is the one that runs this program, on which it makes directories in dir.
+// thisMachine describes this machine. dir is the parent of the temporary directories.
 func thisMachine(dir, version string) Machine {
 	m := Machine{
 		Cores: runtime.NumCPU(), OS: runtime.GOOS + "/" + runtime.GOARCH, Go: runtime.Version(), Version: version,

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// filesystems are names of magic numbers (statfs(2)).
+// filesystems maps the magic numbers of statfs(2) to names.
 var filesystems = map[int64]string{
 	unix.EXT4_SUPER_MAGIC: "ext4", unix.XFS_SUPER_MAGIC: "xfs", unix.BTRFS_SUPER_MAGIC: "btrfs", unix.TMPFS_MAGIC: "tmpfs",
 	unix.OVERLAYFS_SUPER_MAGIC: "overlay", unix.NFS_SUPER_MAGIC: "nfs", unix.F2FS_SUPER_MAGIC: "f2fs", 0x2fc12fc1: "zfs",
@@ -23,7 +23,7 @@ func (m *Machine) look(dir string) {
 	if _, err := fmt.Sscan(procField("/proc/meminfo", "MemTotal"), &kb); err == nil {
 		m.MemoryBytes = kb << 10
 	}
-	if limit, err := memlimit.FromCgroup(); err == nil { // of the container
+	if limit, err := memlimit.FromCgroup(); err == nil { // a container's limit
 		m.MemoryBytes = min(m.MemoryBytes, limit)
 	}
 	var u unix.Utsname
@@ -41,7 +41,7 @@ func (m *Machine) look(dir string) {
 	}
 }
 
-// procField is the value of the first line of a file that begins with name.
+// procField returns the value of the first "name: value" line of a file, or "".
 func procField(path, name string) string {
 	f, err := os.Open(path)
 	if err != nil {

@@ -9,15 +9,15 @@ import (
 	"time"
 )
 
-// mixedWorkload is `bench mixed`.
+// mixedWorkload implements "leasemq bench mixed".
 type mixedWorkload struct {
 	scenario string
 	scale    float64
 	flags    FlagSet
 }
 
-// flatOut is mixed without a scenario.
-const flatOut = "flat-out"
+// noScenario is the value of --scenario for sending and consuming at full speed.
+const noScenario = "flat-out"
 
 func (*mixedWorkload) About() About {
 	var about strings.Builder
@@ -43,11 +43,11 @@ func (w *mixedWorkload) Flags(f *Flags) {
 	f.Settings.Window, f.Settings.Duration, f.Settings.WarmUp = 4, 10*time.Second, time.Second
 	f.Share(brokerSettings...)
 	f.Share("batch", "producers", "consumers", "window", "compression", "rate", "duration", "warm-up", "leases")
-	names := []string{flatOut}
+	names := []string{noScenario}
 	for _, s := range scenarios {
 		names = append(names, s.name)
 	}
-	w.scenario = flatOut
+	w.scenario = noScenario
 	f.WordVar(&w.scenario, "scenario", names, "scenario to run")
 	f.Float64Var(&w.scale, "scale", 1, "factor for the durations in a scenario")
 }
@@ -87,7 +87,7 @@ func (w *mixedWorkload) Run(ctx context.Context, run *Run) error {
 	return run.load(ctx, s.handling(w.scale))
 }
 
-// mixed sends as fast as the broker takes it, while consumers pop and ack as fast as it gives.
+// mixed sends, pops and acks at the same time, all at full speed.
 func (run *Run) mixed(ctx context.Context) error {
 	lane := run.Lane("send", true)
 	producers, err := run.dialAll(ctx, "leasemq bench mixed", run.Producers)
@@ -101,7 +101,7 @@ func (run *Run) mixed(ctx context.Context) error {
 	}
 	defer closeAll(consumers)
 	taking, err := run.newTaking(ctx, consumers)
-	defer taking.leave(ctx)
+	defer taking.cleanUp(ctx)
 	if err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func (run *Run) mixed(ctx context.Context) error {
 	})
 }
 
-// besideTaking ends when send does.
+// besideTaking runs t in the background until send returns.
 func besideTaking(ctx context.Context, t *taking, send func() error) error {
 	working, ended := context.WithCancel(ctx)
 	defer ended()
@@ -144,5 +144,5 @@ func (run *Run) reportMixed(s *sending, t *taking) {
 	run.Count("sent", sent)
 	run.Count("settled", settled)
 	run.Count("left", sent-min(settled, sent))
-	run.MustBeZero("out_of_count", settled-min(settled, sent)) // more were settled than sent
+	run.MustBeZero("out_of_count", settled-min(settled, sent)) // more messages were acked than sent
 }

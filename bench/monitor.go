@@ -8,15 +8,16 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// Point is one sample of a run: what happened since the one before.
+// Point is one sample of a run. It covers the interval since the previous sample.
 type Point struct {
-	At     float64              `json:"t_s"`               // its end, from the beginning of the warm-up
-	Warm   bool                 `json:"warm_up,omitempty"` // it began in the warm-up
+	At     float64              `json:"t_s"`               // the interval's end, since the start of the warm-up
+	Warm   bool                 `json:"warm_up,omitempty"` // the interval began in the warm-up
 	Lanes  map[string]LanePoint `json:"lanes"`
-	Broker *BrokerPoint         `json:"broker,omitempty"` // nil: the broker did not tell in time
+	Broker *BrokerPoint         `json:"broker,omitempty"` // nil if the broker did not answer in time
 }
 
-// LanePoint is a lane in a sample. Percentiles are those of what ended in it and counts: in the warm-up there are none.
+// LanePoint is one lane's part of a sample. The percentiles cover the operations that ended in the interval, and are
+// zero in the warm-up.
 type LanePoint struct {
 	MessagesPerS float64 `json:"msgs_per_s"`
 	P50          float64 `json:"p50_us"`
@@ -24,39 +25,40 @@ type LanePoint struct {
 	Max          float64 `json:"max_us"`
 }
 
-// BrokerPoint is the broker's process in a sample.
+// BrokerPoint is the broker's resource usage in a sample.
 type BrokerPoint struct {
-	Cores     float64 `json:"cpu_cores"`      // processor time by time
-	RSSAnon   uint64  `json:"rss_anon_bytes"` // memory that is no file's; 0: the system does not tell
+	Cores     float64 `json:"cpu_cores"`      // CPU time divided by elapsed time
+	RSSAnon   uint64  `json:"rss_anon_bytes"` // anonymous memory; 0 if the system does not report it
 	GCCycles  uint64  `json:"gc_cycles"`
-	GCPauseUs uint64  `json:"gc_pause_us"` // in all
+	GCPauseUs uint64  `json:"gc_pause_us"` // the sum of the pauses
 	Appended  uint64  `json:"log_appended"`
 	Synced    uint64  `json:"log_synced"`
 }
 
-// BrokerUse sums the broker's process up.
+// BrokerUse is the broker's resource usage over the whole run.
 type BrokerUse struct {
-	Source      string  `json:"source"`       // where processor time and memory are from
+	Source      string  `json:"source"`       // the source of the CPU time and the memory
 	Cores       float64 `json:"cpu_cores"`    // mean, warm-up excluded
-	RSSAnonMax  uint64  `json:"rss_anon_max"` // of the samples
+	RSSAnonMax  uint64  `json:"rss_anon_max"` // the peak of the samples
 	GCCycles    uint64  `json:"gc_cycles"`
 	GCPauseUs   uint64  `json:"gc_pause_us"`
 	GCPauseMax  uint64  `json:"gc_pause_us_max"` // since the broker's start
 	LogAppended uint64  `json:"log_appended"`    // bytes, during the run
 }
 
-// processUse is what a process has used.
+// processUse is the CPU time and the anonymous memory of a process.
 type processUse struct {
 	cpu     time.Duration
 	rssAnon uint64
 }
 
-// monitor looks at the broker, over a connection of its own and, where the broker is a child and the system shows it, in /proc.
+// monitor samples the broker's metrics over a separate connection. For a child process, it takes CPU time and memory
+// from /proc if that is available.
 type monitor struct {
-	c      *client.Client // nil: no broker, or none that answers
-	pid    int            // 0: unknown
+	c      *client.Client // nil if there is no broker or it is unreachable
+	pid    int            // 0 if /proc is not used
 	before brokerSample
-	first  brokerSample // of what counts
+	first  brokerSample // the first sample after the warm-up
 	last   brokerSample
 	rssMax uint64
 }
@@ -64,7 +66,7 @@ type monitor struct {
 type brokerSample struct {
 	at       time.Time
 	use      processUse
-	figures  map[string]uint64
+	metrics  map[string]uint64
 	complete bool
 }
 
@@ -91,7 +93,7 @@ func (m *monitor) close() {
 	}
 }
 
-// sample asks the broker.
+// sample fetches the broker's metrics. The result is incomplete if the broker does not answer within patience.
 func (m *monitor) sample(ctx context.Context, patience time.Duration) (s brokerSample) {
 	s.at = time.Now()
 	if m.c == nil {
@@ -99,12 +101,12 @@ func (m *monitor) sample(ctx context.Context, patience time.Duration) (s brokerS
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	figures, err := figuresOf(ctx, m.c)
+	metrics, err := fetchMetrics(ctx, m.c)
 	if err != nil {
 		return s
 	}
-	s.at, s.figures, s.complete = time.Now(), figures, true
-	s.use = processUse{cpu: time.Duration(figures["process_cpu_us"]) * time.Microsecond, rssAnon: figures["process_rss_anon_bytes"]}
+	s.at, s.metrics, s.complete = time.Now(), metrics, true
+	s.use = processUse{cpu: time.Duration(metrics["process_cpu_us"]) * time.Microsecond, rssAnon: metrics["process_rss_anon_bytes"]}
 	if m.pid != 0 {
 		if use, err := processOf(m.pid); err == nil {
 			s.use = use
@@ -113,7 +115,7 @@ func (m *monitor) sample(ctx context.Context, patience time.Duration) (s brokerS
 	return s
 }
 
-// watch samples until ctx ends.
+// watch adds samples to the run's report until ctx ends.
 func (m *monitor) watch(ctx context.Context, run *Run) {
 	every := run.interval()
 	tick := time.NewTicker(every)
@@ -127,7 +129,7 @@ func (m *monitor) watch(ctx context.Context, run *Run) {
 		}
 		now := time.Now()
 		took := now.Sub(before)
-		if took <= 0 || done && took < every/4 { // too little to say anything; its messages are in the sum
+		if took <= 0 || done && took < every/4 { // too short for a sample; the totals still count it
 			continue
 		}
 		p := Point{At: now.Sub(run.began).Seconds(), Warm: before.Before(run.from), Lanes: map[string]LanePoint{}}
@@ -145,7 +147,7 @@ func (m *monitor) watch(ctx context.Context, run *Run) {
 	run.report.Broker = m.sum()
 }
 
-// point is the lane's part of a sample.
+// point gathers the lane's measurements for a sample that lasted for took.
 func (l *Lane) point(took time.Duration) LanePoint {
 	s := l.gather()
 	return LanePoint{
@@ -174,7 +176,7 @@ func (m *monitor) point(ctx context.Context, patience time.Duration, counts bool
 	return &BrokerPoint{
 		Cores: cores(&before, &s), RSSAnon: s.use.rssAnon,
 		GCCycles: grown(&before, &s, "gc_cycles"), GCPauseUs: grown(&before, &s, "gc_pause_us_total"),
-		Appended: s.figures["log_appended"], Synced: s.figures["log_synced"],
+		Appended: s.metrics["log_appended"], Synced: s.metrics["log_synced"],
 	}
 }
 
@@ -185,7 +187,7 @@ func (m *monitor) sum() *BrokerUse {
 	u := &BrokerUse{
 		Source: "STATS", Cores: cores(&m.first, &m.last), RSSAnonMax: m.rssMax,
 		GCCycles: grown(&m.first, &m.last, "gc_cycles"), GCPauseUs: grown(&m.first, &m.last, "gc_pause_us_total"),
-		GCPauseMax: m.last.figures["gc_pause_us_max"], LogAppended: grown(&m.first, &m.last, "log_appended"),
+		GCPauseMax: m.last.metrics["gc_pause_us_max"], LogAppended: grown(&m.first, &m.last, "log_appended"),
 	}
 	switch {
 	case m.pid != 0:
@@ -205,8 +207,8 @@ func cores(a, b *brokerSample) float64 {
 }
 
 func grown(a, b *brokerSample, name string) uint64 {
-	if b.figures[name] < a.figures[name] {
+	if b.metrics[name] < a.metrics[name] {
 		return 0
 	}
-	return b.figures[name] - a.figures[name]
+	return b.metrics[name] - a.metrics[name]
 }

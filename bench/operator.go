@@ -14,23 +14,25 @@ import (
 )
 
 const (
-	// Of so many messages one fails whenever workers have it, but for one time of luckOneOf.
+	// One in badOneOf messages is bad. An attempt at a bad message fails, except one time in luckOneOf.
 	badOneOf  = 200
 	luckOneOf = 8
-	// After so many attempts a message is a dead letter of the workers.
+	// These limits on attempts make a message a dead letter of the workers.
 	mostFailures, mostExpiries, mostLosses = 3, 2, 2
 
-	cancelOneOf = 200 // batches of which one message is cancelled are one of cancelOneOf/10
+	cancelOneOf = 200 // one batch in cancelOneOf/10 has a message cancelled
 	lookEvery   = 500 * time.Millisecond
 )
 
-// deadFor is after how long dead letters are retried or dropped, by their numbers. Some are left until the end.
+// deadFor lists how long a dead letter is left before it is retried or dropped. The message's number selects the entry.
+// The longest leaves some until the end of the run.
 var deadFor = [...]time.Duration{0, time.Second, 5 * time.Second, time.Minute}
 
-// badReason is the error of a message that fails.
+// badReason returns the error text for a bad message.
 func badReason(number uint64) string { return fmt.Sprintf("order %d: it is sold out", number) }
 
-// failAgain ends an attempt at a message badly, in one of the ways that there are. It may keep a checkpoint before.
+// failAgain fails an attempt by a random method: it lets the lease expire, rejects the message, or reports a failure.
+// It sometimes saves a checkpoint.
 func (h *holder) failAgain(ctx context.Context, m *held) {
 	checkpoint := appendCheckpoint(m.number, m.Token)
 	if h.random.IntN(2) == 0 && m.SaveCheckpoint(ctx, checkpoint) == nil {
@@ -39,30 +41,30 @@ func (h *holder) failAgain(ctx context.Context, m *held) {
 	change := client.Change{Delivery: m.Delivery, Cause: client.CauseFailed, Reason: badReason(m.number)}
 	switch h.random.IntN(6) {
 	case 0:
-		return // until its lease ends
+		return // let the lease expire
 	case 1:
 		change.Cause = client.CauseReject
 	case 2:
 		change.Checkpoint = checkpoint
 	}
 	h.book.leases.Releasing(m.name, h.r.now())
-	results, _ := h.session.ChangeInvisible(ctx, []client.Change{change}) // the lease may be over
+	results, _ := h.session.ChangeInvisible(ctx, []client.Change{change}) // the lease may have ended
 	if change.Checkpoint != nil && results[0].Err == nil {
 		h.book.Endings.Saved(m.number, m.Token)
 	}
 }
 
-// operator does what people do who look after jobs: it lists dead letters, retries some and drops others, and cancels
-// messages. Each request is made once, so that it is known of which there was no answer.
+// operator simulates a human operator: it lists dead letters, retries or drops them, and cancels messages. It uses a
+// raw connection that never repeats a request, so that it knows which requests got no answer.
 type operator struct {
 	r      *rounds
-	addr   string // of the broker, whose process r replaces with each kill
+	addr   string // the broker's address, which stays the same across kills
 	random *rand.Rand
-	conn   *rawConn // nil: there is none
+	conn   *rawConn // nil while disconnected
 	wanted chan unwanted
 }
 
-// unwanted is a message that is to be cancelled.
+// unwanted is a message to cancel.
 type unwanted struct {
 	number uint64
 	id     client.MessageID
@@ -72,7 +74,7 @@ func newOperator(r *rounds) *operator {
 	return &operator{r: r, random: rand.New(rand.NewPCG(r.o.Seed, 1<<34)), wanted: make(chan unwanted, 64)}
 }
 
-// mayCancel has one message of some batches cancelled. first is the number of the first one.
+// mayCancel selects one message from some batches for cancellation. first is the number of the batch's first message.
 func (o *operator) mayCancel(first uint64, results []client.SendResult) {
 	i := int(first % uint64(len(results)))
 	if first%(cancelOneOf/10) != 0 || results[i].Err != nil {
@@ -84,7 +86,7 @@ func (o *operator) mayCancel(first uint64, results []client.SendResult) {
 	}
 }
 
-// work goes on until sends end.
+// work cancels messages and processes dead letters until the producers stop.
 func (o *operator) work(ctx context.Context) {
 	look := time.NewTicker(lookEvery)
 	defer look.Stop()
@@ -94,7 +96,7 @@ func (o *operator) work(ctx context.Context) {
 		case x := <-o.wanted:
 			err = o.cancel(ctx, x)
 		case <-look.C:
-			err = o.look(ctx, o.handle)
+			err = o.scanDead(ctx, o.handle)
 		case <-o.r.sending.Done():
 			o.hangUp()
 			return
@@ -105,11 +107,11 @@ func (o *operator) work(ctx context.Context) {
 	}
 }
 
-// listLast notes which messages are dead letters in the end.
+// listLast records which messages are dead letters at the end of the run.
 func (o *operator) listLast(ctx context.Context) error {
 	o.r.workers.Endings.forgetDead()
 	defer o.hangUp()
-	return o.look(ctx, nil)
+	return o.scanDead(ctx, nil)
 }
 
 func (o *operator) hangUp() {
@@ -119,14 +121,15 @@ func (o *operator) hangUp() {
 	}
 }
 
-// ask makes a request. The error is a refusal (client.StatusError), or that there was no answer.
+// ask makes one request, and connects first if needed. An error is a *client.StatusError for a refusal; any other error
+// means that there was no answer.
 func (o *operator) ask(ctx context.Context, op protocol.Opcode, request, answer protocol.Body) (err error) {
 	if o.conn == nil {
-		h, err := Target{Addr: o.addr}.dialHeart(ctx)
+		h, err := Target{Addr: o.addr}.dialFrameConn(ctx)
 		if err != nil {
 			return err
 		}
-		o.conn = &rawConn{heart: h}
+		o.conn = &rawConn{frameConn: h}
 	}
 	if err = o.conn.call(op, request, answer); err != nil {
 		o.hangUp()
@@ -158,8 +161,9 @@ func (o *operator) cancel(ctx context.Context, x unwanted) error {
 	return nil
 }
 
-// look goes through all dead letters of the workers.
-func (o *operator) look(ctx context.Context, handle func(context.Context, []deadFound) error) error {
+// scanDead lists all dead letters of the workers and records them in the ledger. It passes each page to handle, unless
+// that is nil.
+func (o *operator) scanDead(ctx context.Context, handle func(context.Context, []deadFound) error) error {
 	for request := (protocol.ListDeadRequest{Group: workGroup, Topic: roundsTopic, Max: 256, Bodies: true}); ; {
 		var page protocol.ListDeadAnswer
 		called := o.r.now()
@@ -188,10 +192,10 @@ func (o *operator) look(ctx context.Context, handle func(context.Context, []dead
 type deadFound struct {
 	protocol.DeadRef
 	number uint64
-	known  time.Duration // for so long
+	known  time.Duration // how long it has been known to be dead
 }
 
-// found tells the ledger of a dead letter.
+// found checks a listed dead letter and records it in the ledger. ok is false if its message is damaged.
 func (o *operator) found(x *protocol.DeadLetter, called time.Duration) (f deadFound, ok bool) {
 	b := &o.r.workers
 	_, _, payload, err := codec.ReadRecord(x.Record)
@@ -248,7 +252,7 @@ func (o *operator) end(ctx context.Context, op protocol.Opcode, list []deadFound
 	}
 	for i, status := range answer.Results {
 		switch {
-		case status != protocol.OK: // an ack that came late has settled it
+		case status != protocol.OK: // a late ack has finished it
 		case drop:
 			ends.ended(list[i].number, endedDropped, o.r.now())
 			o.r.workers.done.Add(1)

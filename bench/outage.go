@@ -12,7 +12,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// outageWorkload is `bench outage`.
+// outageWorkload implements "leasemq bench outage".
 type outageWorkload struct {
 	outage, calm time.Duration
 	scale        float64
@@ -20,12 +20,12 @@ type outageWorkload struct {
 }
 
 const (
-	// outageBatch is how many jobs a worker has at once.
+	// outageBatch is how many jobs a worker pops at once.
 	outageBatch = 256
-	// outageLease is the length of their leases: nobody is slow.
+	// outageLease is long enough that no lease expires.
 	outageLease = time.Minute
-	// outageLooks is how often the broker's figures are looked at.
-	outageLooks = time.Second / 2
+	// outageSampleInterval is how often the broker's metrics are sampled.
+	outageSampleInterval = time.Second / 2
 )
 
 func (*outageWorkload) About() About {
@@ -57,17 +57,17 @@ func (w *outageWorkload) Flags(f *Flags) {
 		"fail all jobs with the same error text instead of one that names the job")
 }
 
-// outage is one run of it.
+// outage is the state of one run of outageWorkload.
 type outage struct {
 	*outageWorkload
 	run     *Run
-	jobs    string // a topic
+	jobs    string // the topic of the failing jobs
 	workers []*client.Client
 	beside  *paced
-	lanes   []*Lane // of the phases
+	lanes   []*Lane // one for each phase
 
 	down     atomic.Bool
-	attempts atomic.Uint64 // that failed
+	attempts atomic.Uint64 // failed attempts
 	done     atomic.Uint64
 	again    atomic.Uint64 // acks that were refused
 	first    firstError
@@ -91,7 +91,7 @@ func (w *outageWorkload) Run(ctx context.Context, run *Run) (err error) {
 	if err := admin.CreateGroupWith(ctx, run.Group, o.rules()); err != nil {
 		return fmt.Errorf("bench: group %s: %w", run.Group, err)
 	}
-	defer leave(ctx, admin, run.Group, nil)
+	defer cleanUpGroup(ctx, admin, run.Group, nil)
 	if o.beside, err = run.newPaced(ctx, run.Group+"-beside"); err != nil {
 		return err
 	}
@@ -111,7 +111,7 @@ func (o *outage) scaled(d time.Duration) time.Duration {
 	return max(time.Duration(float64(d)*o.scale).Truncate(time.Millisecond), 10*time.Millisecond)
 }
 
-// rules are those of the profile jobs, with shorter waits.
+// rules returns the rules of the profile "jobs", with its back-off scaled.
 func (o *outage) rules() client.GroupOptions {
 	jobs, err := protocol.ProfileNamed("jobs")
 	if err != nil {
@@ -150,7 +150,7 @@ func (o *outage) phases(ctx context.Context) error {
 		return during.err
 	}
 	o.down.Store(false)
-	// The last job waits as long again as it has been failing, and as long again as the broker was behind.
+	// The last job's back-off can be as long as the outage, and the broker may lag by as much again.
 	after := o.phase(ctx, o.lanes[2], func() error {
 		return o.until(ctx, 3*o.scaled(o.outage)+time.Minute, func() bool { return o.done.Load() >= o.run.Messages })
 	})
@@ -160,11 +160,11 @@ func (o *outage) phases(ctx context.Context) error {
 	run.Count("done", o.done.Load())
 	run.Count("acks_refused", o.again.Load())
 	run.MustBeZero("not_done", run.Messages-min(o.done.Load(), run.Messages))
-	run.MustBeZero("dead_letters", after.figures["dead_letters"])
+	run.MustBeZero("dead_letters", after.metrics["dead_letters"])
 	return errors.Join(after.err, o.beside.first.get())
 }
 
-// until waits until something is so, or a time is over, or the workers have failed.
+// until waits until is returns true or d has passed. It returns an error if a client fails or ctx ends.
 func (o *outage) until(ctx context.Context, d time.Duration, is func() bool) error {
 	for end := time.Now().Add(d); time.Now().Before(end) && !is(); {
 		if err := errors.Join(o.first.get(), o.beside.first.get(), sleep(ctx, 20*time.Millisecond)); err != nil {
@@ -174,18 +174,18 @@ func (o *outage) until(ctx context.Context, d time.Duration, is func() bool) err
 	return nil
 }
 
-// outagePhase is what the broker needed in one part of the run.
+// outagePhase is the broker's resource usage in one phase of the run.
 type outagePhase struct {
-	heap, heapMost uint64 // in use at the end, and at most
-	figures        map[string]uint64
+	heap, heapMost uint64 // the live heap at the end, and its peak
+	metrics        map[string]uint64
 	err            error
 }
 
-// phase has the other group's messages recorded in a lane while do runs, and looks at the broker.
+// phase calls do. Meanwhile it records the other group's latencies in lane, and samples the broker's metrics.
 func (o *outage) phase(ctx context.Context, lane *Lane, do func() error) (p outagePhase) {
 	lane.begin(time.Now())
 	o.beside.record.Store(lane.Recorder())
-	first, err := figuresOf(ctx, o.workers[0])
+	first, err := fetchMetrics(ctx, o.workers[0])
 	if err != nil {
 		p.err = err
 		return p
@@ -194,13 +194,13 @@ func (o *outage) phase(ctx context.Context, lane *Lane, do func() error) (p outa
 	var watcher sync.WaitGroup
 	rssMost := uint64(0)
 	look := func() {
-		if figures, err := figuresOf(ctx, o.workers[0]); err == nil {
-			p.figures, p.heap = figures, figures["process_heap_live_bytes"]
-			p.heapMost, rssMost = max(p.heapMost, p.heap), max(rssMost, figures["process_rss_anon_bytes"])
+		if metrics, err := fetchMetrics(ctx, o.workers[0]); err == nil {
+			p.metrics, p.heap = metrics, metrics["process_heap_live_bytes"]
+			p.heapMost, rssMost = max(p.heapMost, p.heap), max(rssMost, metrics["process_rss_anon_bytes"])
 		}
 	}
 	watcher.Go(func() {
-		for sleep(watching, outageLooks) == nil {
+		for sleep(watching, outageSampleInterval) == nil {
 			look()
 		}
 	})
@@ -211,11 +211,11 @@ func (o *outage) phase(ctx context.Context, lane *Lane, do func() error) (p outa
 	lane.End(time.Now())
 	o.run.Count("heap_mb_"+lane.name, p.heapMost>>20)
 	o.run.Count("rss_anon_mb_"+lane.name, rssMost>>20)
-	o.run.Count("log_mb_"+lane.name, (p.figures["log_appended"]-first["log_appended"])>>20)
+	o.run.Count("log_mb_"+lane.name, (p.metrics["log_appended"]-first["log_appended"])>>20)
 	return p
 }
 
-// work takes jobs, which fail while the service is down.
+// work pops jobs. It fails them during the outage, and acks them afterwards.
 func (o *outage) work(ctx context.Context, c *client.Client) error {
 	s, err := c.Register(ctx, o.run.Group, client.RegisterOptions{})
 	if err != nil {
@@ -254,7 +254,7 @@ func (o *outage) work(ctx context.Context, c *client.Client) error {
 	}
 }
 
-// reason is what a handler says when the service is down.
+// reason returns the error text of an attempt during the outage.
 func (o *outage) reason(d *client.Delivery) string {
 	const text = "dial tcp 10.1.4.7:5432: connect: connection refused"
 	if o.sameError {

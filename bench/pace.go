@@ -6,18 +6,18 @@ import (
 	"time"
 )
 
-// pacer says when messages are due. With a rate, message n, counted from 0, is due n/rate after the beginning, however slow the
-// answers are: whoever is late sends at once, and the latency counts from when the message was due. Without one a message
-// is due when somebody asks, and latencies count from then.
+// pacer schedules the messages of a run. With a rate, message n (from 0) is due n/rate after the start, however slow
+// the answers are. A late sender sends at once, and the latency counts from the due time. Without a rate, a message is
+// due when a sender asks for it.
 type pacer struct {
 	began time.Time
-	until time.Time // without a rate: no message begins later; zero: no end by time
-	rate  int       // 0: no rate
-	most  uint64    // messages in all
+	until time.Time // without a rate, the time at which sending stops; zero for no limit
+	rate  int       // messages per second; 0 for full speed
+	most  uint64    // the total number of messages
 	taken atomic.Uint64
 }
 
-// newPacer makes one. until may be zero, and most 0: there is no end by time, or by number.
+// newPacer returns a pacer. A zero until means no time limit, and a zero most no limit on the count.
 func newPacer(began, until time.Time, rate int, most uint64) *pacer {
 	if most == 0 {
 		most = ^uint64(0)
@@ -28,8 +28,8 @@ func newPacer(began, until time.Time, rate int, most uint64) *pacer {
 	return &pacer{began: began, until: until, rate: rate, most: most}
 }
 
-// next claims up to n messages, which are sent together when the first of them is due. n is 0 when there are no more. The
-// caller waits until then, and sends.
+// next claims up to n messages for one batch, and returns their count and the due time of the first. The caller waits
+// until then and sends them. A count of 0 means that the run is over.
 func (p *pacer) next(now time.Time, n int) (due time.Time, _ int) {
 	if p.rate == 0 && !p.until.IsZero() && !now.Before(p.until) {
 		return now, 0
@@ -45,8 +45,8 @@ func (p *pacer) next(now time.Time, n int) (due time.Time, _ int) {
 	return p.began.Add(dueAt(first, p.rate)), n
 }
 
-// end is until when the messages of a rate take: when one more would be due. Without a rate it is zero: they take until
-// the last answer. (Two messages at 2/s take a second, not half of one.)
+// end returns the time at which one more message would be due, so that two messages at 2/s count as a whole second.
+// Without a rate it returns the zero time, and the run ends with the last answer.
 func (p *pacer) end() time.Time {
 	if p.rate == 0 {
 		return time.Time{}
@@ -54,13 +54,13 @@ func (p *pacer) end() time.Time {
 	return p.began.Add(dueAt(p.most, p.rate))
 }
 
-// dueAt is when message n of a rate is due, from the beginning.
+// dueAt returns the due time of message n, relative to the start.
 func dueAt(n uint64, rate int) time.Duration {
 	seconds, rest := n/uint64(rate), n%uint64(rate)
 	return time.Duration(seconds)*time.Second + time.Duration(rest*uint64(time.Second)/uint64(rate))
 }
 
-// dueBy is how many messages are due before a moment, from the beginning.
+// dueBy returns how many messages are due before at, which is relative to the start.
 func dueBy(rate int, at time.Duration) int {
 	if at <= 0 {
 		return 0
@@ -69,7 +69,7 @@ func dueBy(rate int, at time.Duration) int {
 	return int(seconds)*rate + int((uint64(rest)*uint64(rate)+uint64(time.Second)-1)/uint64(time.Second))
 }
 
-// sleep waits, or says why ctx has ended before.
+// sleep waits for d. If ctx ends first, it returns the cause.
 func sleep(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return context.Cause(ctx)

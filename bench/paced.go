@@ -11,11 +11,11 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// pacedBytes is the least size of a body that says when it was due.
+// pacedBytes is the minimum size of a body, which holds its due time.
 const pacedBytes = 8
 
-// paced sends messages of a topic of its own at the run's rate, and has a group take them, until it is closed. How
-// long each takes from when it was due until a pop has it goes to the recorder of the moment.
+// paced is a background load that sends and consumes messages on a separate topic at the run's rate, until it is
+// closed. It records the time from each message's due time to its pop in the current recorder.
 type paced struct {
 	record atomic.Pointer[Recorder]
 	first  firstError
@@ -39,7 +39,7 @@ func (run *Run) newPaced(ctx context.Context, name string) (p *paced, err error)
 	}
 	p.session = sessions[0]
 	ctx, p.stop = context.WithCancel(ctx)
-	p.record.Store(newLane("", run.Size).Recorder()) // until there is a lane
+	p.record.Store(newLane("", run.Size).Recorder()) // discard measurements until a phase begins
 	began := time.Now()
 	p.working.Go(func() { p.send(ctx, run, began) })
 	p.working.Go(func() {
@@ -50,11 +50,11 @@ func (run *Run) newPaced(ctx context.Context, name string) (p *paced, err error)
 	return p, nil
 }
 
-// close ends it, and clears away what it made.
+// close stops the load, and deletes its group and its topic.
 func (p *paced) close(ctx context.Context) {
 	p.stop()
 	p.working.Wait()
-	leave(ctx, p.clients[0], p.group, []*client.Session{p.session})
+	cleanUpGroup(ctx, p.clients[0], p.group, []*client.Session{p.session})
 	p.clients[0].DeleteTopic(context.WithoutCancel(ctx), p.topic)
 	closeAll(p.clients)
 }

@@ -12,19 +12,19 @@ import (
 	"time"
 )
 
-// endWithParent makes the system kill the process of c when this one has ended, however it came to its end.
+// endWithParent makes the kernel kill c's process when this process ends, for any reason.
 func endWithParent(c *exec.Cmd) { c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
 
-// ticksPerSecond is USER_HZ, in which /proc counts processor time on every platform that Go runs on.
+// ticksPerSecond is USER_HZ, the unit of CPU time in /proc on every platform that Go supports.
 const ticksPerSecond = 100
 
-// processOf is what a process has used, from /proc (proc_pid_stat(5), proc_pid_status(5)).
+// processOf reads the resource usage of a process from /proc; see proc_pid_stat(5) and proc_pid_status(5).
 func processOf(pid int) (u processUse, err error) {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return u, err
 	}
-	// The name of the program, in brackets, may hold anything; fields are counted from behind it.
+	// The program's name, in parentheses, may contain any character, so count the fields after it.
 	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
 	if len(fields) < 13 {
 		return u, errors.New("bench: /proc/PID/stat is too short")
@@ -50,7 +50,7 @@ func processOf(pid int) (u processUse, err error) {
 	return u, nil
 }
 
-// descriptorsOf is how many files and connections a process has open.
+// descriptorsOf returns the number of open file descriptors of a process.
 func descriptorsOf(pid int) (int, error) {
 	open, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
 	return len(open), err

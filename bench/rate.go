@@ -13,7 +13,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Rate is how fast something went and how long each piece of it took. Its JSON keys are relied on by scripts.
+// Rate is the throughput and the latencies of one kind of operation. Scripts rely on its JSON keys.
 type Rate struct {
 	MessagesPerS float64 `json:"msgs_per_s"`
 	MBPerS       float64 `json:"mb_per_s"` // bodies only; 1 MB is 10^6 bytes
@@ -26,12 +26,13 @@ type Rate struct {
 	Errors       uint64  `json:"errors"` // messages for which a call failed
 	Seconds      float64 `json:"seconds"`
 
-	// Where the broker answers before it flushes, Seconds and MessagesPerS include the last flush; these leave it out.
+	// If the broker answers before it flushes, Seconds and MessagesPerS include the final flush. Answered is the rate
+	// without that flush, and FlushSeconds is its duration.
 	Answered     float64 `json:"answered_msgs_per_s,omitempty"`
 	FlushSeconds float64 `json:"last_flush_s,omitempty"`
 }
 
-// rateOf sums up: the latencies in h, of messages of size bytes, took so long altogether.
+// rateOf summarizes the latencies in h, for messages of size bytes that were processed within took.
 func rateOf(h *Histogram, errors uint64, size int, took time.Duration) Rate {
 	seconds := max(took.Seconds(), 1e-9)
 	n := h.Count()
@@ -71,7 +72,7 @@ func (f *firstError) get() error {
 	return f.err
 }
 
-// noise is a body that no compressor can shorten, on the way or on the disk.
+// noise returns pseudo-random bytes that cannot be compressed.
 func noise(size int, seed uint64) []byte {
 	random := rand.New(rand.NewPCG(seed, 0x6c656173656d71))
 	b := make([]byte, size)
@@ -81,24 +82,24 @@ func noise(size int, seed uint64) []byte {
 	return b
 }
 
-// quiet are the options of a client that logs nothing: standard error belongs to the command that makes the report.
+// quiet returns the options for a client that logs nothing, because standard error belongs to the command.
 func quiet(info string) client.Options {
 	return client.Options{ClientInfo: info, Logger: slog.New(slog.DiscardHandler)}
 }
 
-// options are quiet ones for the run's broker.
+// options returns quiet client options with the run's TLS configuration and credentials.
 func (run *Run) options(info string) client.Options {
 	o := quiet(info)
 	o.TLS, o.Login = run.TLS, run.Login
 	return o
 }
 
-// dialAll makes n clients. Those that were made before an error are closed.
+// dialAll connects n clients to addr. On an error, it closes those that it has connected.
 func dialAll(ctx context.Context, addr, info string, n int) ([]*client.Client, error) {
 	return (&Run{Target: Target{Addr: addr}}).dialAll(ctx, info, n)
 }
 
-// dialAll makes n clients of the run's broker.
+// dialAll connects n clients to the run's broker. On an error, it closes those that it has connected.
 func (run *Run) dialAll(ctx context.Context, info string, n int) ([]*client.Client, error) {
 	clients := make([]*client.Client, 0, n)
 	for range n {
@@ -118,7 +119,7 @@ func closeAll(clients []*client.Client) {
 	}
 }
 
-// needTopic makes a topic unless it is there.
+// needTopic creates a topic unless it exists, and reports whether it did.
 func needTopic(ctx context.Context, c *client.Client, topic string, queues int) (made bool, err error) {
 	err = c.CreateTopic(ctx, topic, queues)
 	var refusal *client.StatusError

@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	// mostConnSessions is for how many sessions a broker remembers that a connection speaks for them.
+	// mostConnSessions is the maximum number of sessions that the broker associates with one connection.
 	mostConnSessions = 1024
-	// rawShare is how many workers share a connection, unless rawWorkers say otherwise.
+	// rawShare is the default number of workers per connection.
 	rawShare = 1000
 	// rawBatch is how many requests are sent before their answers are read.
 	rawBatch = 100
@@ -27,38 +27,38 @@ const (
 	rawDials = 8
 )
 
-// rawWorkers are sessions that hold one message each, or none, and send heartbeats, and do nothing else. They have no
-// client of their own, so that there can be hundreds of thousands.
+// rawWorkers simulates workers that only send heartbeats and hold at most one message each. They use no client.Client,
+// so that there can be hundreds of thousands of them.
 type rawWorkers struct {
 	target Target
 	group  string
-	topic  string               // of the messages; "": they hold none
-	info   string               // what they say of themselves
-	every  time.Duration        // between heartbeats
-	share  int                  // workers of a connection; 0: rawShare
-	keep   func(*rawConn) error // sends the heartbeats of a connection until ending is closed; nil: beat
+	topic  string               // the topic of their messages; "" if they hold none
+	info   string               // their client description
+	every  time.Duration        // the heartbeat interval
+	share  int                  // workers per connection; 0 means rawShare
+	keep   func(*rawConn) error // sends a connection's heartbeats until ending closes; nil means beat
 
-	assigned bool          // they take part in sharing the topic's queues, and hold no message
-	waiting  bool          // each has a pop wait when it falls silent
-	grace    time.Duration // after which they end with their connection; 0: they do not
+	assigned bool          // they join an assigned group and hold no message
+	waiting  bool          // each leaves a waiting pop before its last heartbeat
+	grace    time.Duration // their close grace; 0 for none
 
 	conns   []*rawConn
-	ending  chan struct{} // closed when they send their last heartbeat
+	ending  chan struct{} // closed to make them send their last heartbeat
 	beating sync.WaitGroup
 }
 
-// rawConn is a connection of some of them.
+// rawConn is a frameConn that pipelines requests. It carries the sessions of some rawWorkers.
 type rawConn struct {
-	*heart
-	number   int    // of those of its rawWorkers
-	body     []byte // of the answer that was read last
+	*frameConn
+	number   int    // its index in rawWorkers.conns
+	body     []byte // the body of the last answer
 	sessions []uint64
-	refused  *atomic.Uint64 // counts requests that were refused; nil: a refusal is an error
-	last     time.Time      // when the newest heartbeats began to be sent
-	err      error          // of the heartbeats; guarded by rawWorkers.beating
+	refused  *atomic.Uint64 // counts refused requests; if nil, a refusal is an error
+	last     time.Time      // when the latest round of heartbeats began
+	err      error          // the error of the heartbeats; read it after rawWorkers.beating ends
 }
 
-// register registers so many, and has each take a message.
+// register connects and registers the given number of workers, and starts their heartbeats.
 func (w *rawWorkers) register(ctx context.Context, workers int) error {
 	w.ending = make(chan struct{})
 	share, keep := cmp.Or(w.share, rawShare), w.keep
@@ -70,12 +70,12 @@ func (w *rawWorkers) register(ctx context.Context, workers int) error {
 	places := make(chan struct{}, rawDials)
 	for from := 0; from < workers && first.get() == nil; from += share {
 		places <- struct{}{}
-		h, err := w.target.dialHeart(ctx)
+		h, err := w.target.dialFrameConn(ctx)
 		if err != nil {
 			first.set(err)
 			break
 		}
-		c := &rawConn{heart: h, number: len(w.conns)}
+		c := &rawConn{frameConn: h, number: len(w.conns)}
 		w.conns = append(w.conns, c)
 		working.Go(func() {
 			defer func() { <-places }()
@@ -90,7 +90,7 @@ func (w *rawWorkers) register(ctx context.Context, workers int) error {
 	return errors.Join(first.get(), ctx.Err())
 }
 
-// begin registers the workers of a connection, and has each take a message.
+// begin registers n workers on a connection. Each then joins the topic or pops a message, if w asks for that.
 func (w *rawWorkers) begin(ctx context.Context, c *rawConn, from, n int) error {
 	for ; n > 0 && ctx.Err() == nil; from, n = from+rawBatch, n-rawBatch {
 		batch, known := min(n, rawBatch), len(c.sessions)
@@ -124,7 +124,7 @@ func (w *rawWorkers) begin(ctx context.Context, c *rawConn, from, n int) error {
 	return ctx.Err()
 }
 
-// pops makes a pop of one message for each of some sessions.
+// pops returns an encoder for sendAll whose request i pops one message for sessions[i].
 func (w *rawWorkers) pops(sessions []uint64, await time.Duration) func(i int, dst []byte) []byte {
 	pop := protocol.PopRequest{Topic: w.topic, Max: 1, InvisibleMs: uint32(heldFor.Milliseconds()), AwaitMs: uint32(await.Milliseconds())}
 	return func(i int, dst []byte) []byte {
@@ -133,7 +133,7 @@ func (w *rawWorkers) pops(sessions []uint64, await time.Duration) func(i int, ds
 	}
 }
 
-// beat sends heartbeats of a connection's workers until they are to fall silent, and then a last time.
+// beat sends the heartbeats of a connection's workers until w.ending is closed, and then once more.
 func (w *rawWorkers) beat(c *rawConn) error {
 	turn := time.NewTicker(w.every)
 	defer turn.Stop()
@@ -159,8 +159,8 @@ func (w *rawWorkers) beat(c *rawConn) error {
 	return nil
 }
 
-// fallSilent has all send a last heartbeat, and closes their connections unless these are to stay open. It tells from
-// when their timeouts count, or their close graces.
+// fallSilent makes all workers send a last heartbeat, and closes their connections unless open is set. It returns the
+// period in which their session timeouts, or their close graces, began.
 func (w *rawWorkers) fallSilent(open bool) (last silence, err error) {
 	close(w.ending)
 	w.beating.Wait()
@@ -182,14 +182,14 @@ func (w *rawWorkers) fallSilent(open bool) (last silence, err error) {
 	return last, err
 }
 
-// close closes the connections. It may be called again.
+// close closes the connections. It may be called more than once.
 func (w *rawWorkers) close() {
 	for _, c := range w.conns {
 		c.conn.Close()
 	}
 }
 
-// call makes one request. What answer points to is good until the next one.
+// call makes one request. The decoded answer is valid until the next request.
 func (c *rawConn) call(op protocol.Opcode, request, answer protocol.Body) error {
 	return c.askAll(op, 1,
 		func(_ int, dst []byte) []byte { return request.Append(dst) },
@@ -243,7 +243,7 @@ func (c *rawConn) askAll(op protocol.Opcode, n int, request func(i int, dst []by
 	return nil
 }
 
-// read reads a frame.
+// read reads a frame. It returns the header and stores the body in c.body.
 func (c *rawConn) read() (protocol.Header, error) {
 	head, err := c.in.Peek(protocol.HeaderBytes)
 	if err != nil {

@@ -9,69 +9,69 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// Regrants holds a broker to its word on giving a message again to a group. It is told of every delivery and of
-// what its holder did with it, and asks of each one that was not the first: what had ended the lease before?
+// Regrants checks that a broker delivers a message to a group again only after the previous lease has ended. The caller
+// records every delivery, and what the consumer did with it.
 //
-// The deliveries of a message are put in the order of their tokens, which is the order in which the broker granted
-// them. A delivery is legitimate if one of these is true of the one before it:
+// The deliveries of a message are sorted by token, which is the order in which the broker granted them. A redelivery is
+// valid if one of these holds for the delivery before it:
 //
-//  1. Expired: the lease may have ended by time. It lasts at least from before the pop was called for as long as the pop
-//     asked, so what arrives sooner is too early. (The lease clock stands still while the broker is down: a
-//     restart ends no lease, and only makes this rule more lenient than the broker.)
-//  2. Released: its holder had begun to give it back, whether that was answered or not.
-//  3. Session ended: its holder had begun to leave in order.
-//  4. Lost in a kill: it was the first grant of the message (attempt 1) and belongs to an earlier run of the broker.
-//     The answer to a pop of first grants alone may leave before its records are on their way to the disk. But no
-//     other answer may: if an ack that was called after the delivery had arrived was answered OK by the same run,
-//     then the log held the grant when that answer left, and the kill cannot have taken it.
+//  1. Expired: its lease may have run out. A lease lasts at least the requested time from the start of the pop, so an
+//     earlier redelivery is a violation. The lease clock stops while the broker is down, so a restart ends no lease and
+//     only makes this rule more lenient than the broker.
+//  2. Released: its consumer had begun to release it, whether or not the broker answered.
+//  3. Session ended: its consumer had begun to close the session.
+//  4. Lost in a kill: it was the message's first attempt, granted by an earlier run of the broker. The answer to a pop
+//     that has only first attempts may leave before its records are written. No other answer may. So this cause does
+//     not apply if the same run confirmed an ack that began after the delivery arrived: the log had the grant by then.
 //
-// Nothing else ends a lease. An ack without an answer is no cause: it settles the message, or the lease goes on.
+// Nothing else ends a lease. An unanswered ack is not a cause, because it either finished the message or left the lease
+// in place.
 //
-// Apart from that: a pop that was called after a delivery had arrived never brings the same message under the same or
-// a lower token; and one body is never delivered as two different messages.
+// Regrants checks two more rules. A pop that began after a delivery arrived never returns that message with the same or
+// a lower token. And one body is never delivered under two message IDs.
 //
-// A moment is the time since any common beginning, by the monotonic clock. What goroutines tell may come in any order. It may
-// be used by any number of them.
+// Times are offsets from any common origin on the monotonic clock. Regrants is safe for concurrent use, and events may
+// be recorded in any order.
 type Regrants struct {
 	mu       sync.Mutex
-	newest   []uint32   // by number of the message: its delivery that was told last, as an index from 1
-	list     []delivery // what was told
+	newest   []uint32   // by message number: the last recorded delivery, as index+1 in list
+	list     []delivery // all recorded deliveries
 	left     map[uint32]time.Duration
 	sessions uint32
-	vouched  map[uint32]time.Duration // by epoch: when the newest ack that it answered OK was called
+	vouched  map[uint32]time.Duration // by epoch: when the latest confirmed ack began
 }
 
 // DeliveryNote is what a consumer knows of a delivery.
 type DeliveryNote struct {
-	Number  uint64 // of the message, as Ledger gave it
+	Number  uint64 // the message's number in the Ledger
 	ID      client.MessageID
 	Token   uint64
 	Attempt int
-	Session uint32        // as NewSession gave it
-	Called  time.Duration // the moment before the pop was called
-	Arrived time.Duration // the moment after it returned
-	Lease   time.Duration // that the pop asked for
+	Session uint32        // the number from NewSession
+	Called  time.Duration // the time just before the pop was called
+	Arrived time.Duration // the time just after the pop returned
+	Lease   time.Duration // the lease length that the pop requested
 }
 
-// delivery is a DeliveryNote as it is kept: there are millions.
+// delivery is the compact form of a DeliveryNote, because a run stores millions.
 type delivery struct {
 	token           uint64
 	id              client.MessageID
 	called, arrived time.Duration
-	released        time.Duration // the moment before it was given back; 0: it was not
+	released        time.Duration // when its release began, or 0
 	lease           time.Duration
 	session         uint32
-	before          uint32 // the delivery of the same message that was told before; 0: none
+	before          uint32 // the message's previously recorded delivery, as index+1, or 0
 	attempt         uint32
 }
 
-// epoch is the run of the broker that granted it.
+// epoch returns the run of the broker that granted the delivery.
 func (d *delivery) epoch() uint32 { return EpochOf(d.token) }
 
-// EpochOf is the run of the broker that a token comes from.
+// EpochOf returns the epoch of a token, which identifies the run of the broker that issued it.
 func EpochOf(token uint64) uint32 { return uint32(token >> 32) }
 
-// NewSession gives a session its number.
+// NewSession returns the number for a new session.
 func (r *Regrants) NewSession() uint32 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -79,7 +79,7 @@ func (r *Regrants) NewSession() uint32 {
 	return r.sessions
 }
 
-// Leaving: the holder is about to end its session.
+// Leaving records that a consumer is about to end its session.
 func (r *Regrants) Leaving(session uint32, at time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -89,7 +89,7 @@ func (r *Regrants) Leaving(session uint32, at time.Duration) {
 	r.left[session] = at
 }
 
-// Delivered notes a delivery and gives it a name for Releasing.
+// Delivered records a delivery and returns its handle for Releasing.
 func (r *Regrants) Delivered(n DeliveryNote) (name uint32) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -105,14 +105,14 @@ func (r *Regrants) Delivered(n DeliveryNote) (name uint32) {
 	return name
 }
 
-// Releasing: the holder is about to give a delivery back.
+// Releasing records that a consumer is about to release a delivery.
 func (r *Regrants) Releasing(name uint32, at time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.list[name-1].released = at
 }
 
-// Vouched: an ack that was called at a moment was answered OK by the run with this epoch, from beginning to end.
+// Vouched records a confirmed ack that began at called. The broker must have had this epoch for the whole call.
 func (r *Regrants) Vouched(epoch uint32, called time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -122,20 +122,20 @@ func (r *Regrants) Vouched(epoch uint32, called time.Duration) {
 	r.vouched[epoch] = max(r.vouched[epoch], called)
 }
 
-// RegrantVerdict is what Regrants adds up to. All must-be-zero figures are in Broken.
+// RegrantVerdict is the result of Regrants. Broken checks the counts that must be zero.
 type RegrantVerdict struct {
 	Deliveries   uint64   `json:"deliveries"`
-	AfterExpiry  uint64   `json:"again_after_expiry"` // deliveries of what had been delivered before, by cause
+	AfterExpiry  uint64   `json:"again_after_expiry"` // this and the next fields count redeliveries by cause
 	AfterRelease uint64   `json:"again_after_release"`
 	AfterSession uint64   `json:"again_after_session_end"`
 	AfterKill    uint64   `json:"again_after_lost_first_grant"`
 	WithoutCause uint64   `json:"again_without_cause"`
 	StaleTokens  uint64   `json:"stale_tokens"`
 	StoredTwice  uint64   `json:"stored_twice"`
-	Examples     []string `json:"examples,omitempty"` // of what must be zero
+	Examples     []string `json:"examples,omitempty"` // examples of violations
 }
 
-// Broken tells whether the broker has broken a promise.
+// Broken reports whether the broker has violated a guarantee.
 func (v *RegrantVerdict) Broken() bool { return v.WithoutCause+v.StaleTokens+v.StoredTwice > 0 }
 
 const mostExamples = 10
@@ -146,7 +146,7 @@ func (v *RegrantVerdict) example(format string, args ...any) {
 	}
 }
 
-// Verdict sums up.
+// Verdict checks all recorded deliveries and returns the result.
 func (r *Regrants) Verdict() RegrantVerdict {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -165,7 +165,7 @@ func (r *Regrants) Verdict() RegrantVerdict {
 	return v
 }
 
-// judge looks at the deliveries of one message.
+// judge checks the deliveries of one message.
 func (r *Regrants) judge(v *RegrantVerdict, number uint64, of []*delivery) {
 	slices.SortFunc(of, func(a, b *delivery) int {
 		if a.token != b.token {

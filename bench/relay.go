@@ -8,7 +8,7 @@ import (
 	"sync"
 )
 
-// relay is a network between clients and a broker, on a port of the loopback interface, whose connections can be cut.
+// relay is a TCP proxy on the loopback between clients and a broker. It can cut its connections.
 type relay struct {
 	listener net.Listener
 	to       string
@@ -19,10 +19,10 @@ type relay struct {
 	lines  []*relayLine
 }
 
-// relayLine is one connection.
+// relayLine is one proxied connection.
 type relayLine struct{ client, broker *net.TCPConn }
 
-// openRelay carries what connects to its Addr to the address to.
+// openRelay starts a relay that forwards connections from its Addr to the address to.
 func openRelay(to string) (*relay, error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -65,7 +65,7 @@ func (r *relay) carry(c *net.TCPConn) {
 	r.remove(line)
 }
 
-// cut resets both ends. What is on its way is lost.
+// cut resets both sides of the connection. Data in flight is lost.
 func (l *relayLine) cut() {
 	reset(l.client)
 	reset(l.broker)
@@ -96,7 +96,7 @@ func (r *relay) remove(l *relayLine) {
 	}
 }
 
-// Cut cuts one of the connections, if there is one.
+// Cut cuts a random connection, and reports whether there was one.
 func (r *relay) Cut(random *rand.Rand) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

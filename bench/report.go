@@ -7,28 +7,28 @@ import (
 	"time"
 )
 
-// Report is what a run found. Its JSON keys are relied on by scripts: keys are added, not renamed.
+// Report is the result of a run. Scripts rely on its JSON keys, so keys may be added but not renamed.
 //
-// In JSON the figures of the first lane (Rate), the counters, and the workload's own figures stand at the top level, beside what
-// is declared here.
+// Besides the fields below, the top level of the JSON has the Rate of the first lane, the counters, and the workload's
+// extra results.
 type Report struct {
 	Workload string            `json:"workload"`
 	Started  time.Time         `json:"started"`
 	Machine  Machine           `json:"machine"`
-	Flags    map[string]string `json:"flags"` // all, with their values
+	Flags    map[string]string `json:"flags"` // all flags and their values
 	Notes    []string          `json:"notes,omitempty"`
 	Lanes    []LaneReport      `json:"lanes"`
 	Counters map[string]uint64 `json:"counters"`
 	Goals    []GoalResult      `json:"goals"`
-	Broker   *BrokerUse        `json:"broker,omitempty"` // nil: nothing is known of its process
+	Broker   *BrokerUse        `json:"broker,omitempty"` // nil if the broker could not be sampled
 	Series   []Point           `json:"series"`
 
-	order  []string // of the counters, as they were counted
-	always []Goal   // that the workload has, whoever asks
+	order  []string // the names of the counters, in the order of their addition
+	always []Goal   // the workload's own goals, which are always checked
 	extra  map[string]any
 }
 
-// LaneReport is what a lane adds up to.
+// LaneReport is the result of one lane.
 type LaneReport struct {
 	Name string `json:"lane"`
 	Main bool   `json:"main"`
@@ -36,7 +36,7 @@ type LaneReport struct {
 	Percentiles []Percentile `json:"percentiles"`
 }
 
-// Percentile is a share of all, in percent, and the latency that it does not pass.
+// Percentile is one point of a latency distribution: P percent of the latencies are at most Us microseconds.
 type Percentile struct {
 	P  float64 `json:"p"`
 	Us float64 `json:"us"`
@@ -73,7 +73,7 @@ func (r *Report) addLane(l *Lane) {
 	r.Lanes = append(r.Lanes, LaneReport{Name: l.name, Main: l.main, Rate: l.rate(), Percentiles: l.percentiles()})
 }
 
-// Messages is how many messages the lanes have counted.
+// Messages returns the total number of messages in all lanes.
 func (r *Report) Messages() (n uint64) {
 	for _, l := range r.Lanes {
 		n += l.Messages
@@ -81,7 +81,7 @@ func (r *Report) Messages() (n uint64) {
 	return n
 }
 
-// MarshalJSON writes what is declared, and behind it what stands at the top level, too.
+// MarshalJSON writes the report's fields, followed by the additional top-level keys that Report describes.
 func (r *Report) MarshalJSON() ([]byte, error) {
 	type declared Report
 	b, err := json.Marshal((*declared)(r))

@@ -21,21 +21,21 @@ const (
 	restartBody  = 1024
 	holdGroup    = "holders"
 	probeGroup   = "probes"
-	// restartLease is the longest there is: what is leased stays so.
+	// restartLease is the longest possible lease, so that none expires during the run.
 	restartLease = 6 * time.Hour
 	// holdClients is how many connections the sessions that hold messages share.
 	holdClients = 8
-	// nearlyDue is the share of a snapshot's distance, in percent, that is written before the kill.
+	// nearlyDue is how much of the log between two snapshots is written before the kill, in percent.
 	nearlyDue = 95
-	// pastDue is more than the rest of that distance, which is 1 GiB at most.
+	// pastDue is enough bytes to pass the next snapshot, since snapshots are at most 1 GiB apart.
 	pastDue = 64 << 20
-	// redialEvery is how often a broker that starts is tried.
+	// redialEvery is the interval between attempts to connect to a starting broker.
 	redialEvery = 2 * time.Millisecond
-	// restartPatience is for a start from a cold disk, and much more.
+	// restartPatience is a generous timeout for a start with a cold page cache.
 	restartPatience = 5 * time.Minute
 )
 
-// RestartOptions say how Restart goes about it.
+// RestartOptions configure Restart.
 type RestartOptions struct {
 	Program   string
 	Dir       string
@@ -43,21 +43,21 @@ type RestartOptions struct {
 	Unsettled int
 	Queues    int
 	Sessions  int
-	Delayed   int // not 0: so many delayed messages are sent, and nothing else
+	Delayed   int // if not 0, fill the broker with this many delayed messages instead
 	Say       func(string)
 }
 
-// RestartStart is one start after a kill. Times run from the start of the process.
+// RestartStart is the result of one start after a kill. Times count from the start of the process.
 type RestartStart struct {
-	Cache        string   `json:"cache"`        // what the system had of the files in memory
+	Cache        string   `json:"cache"`        // the state of the page cache: warm or cold
 	ReplayBytes  uint64   `json:"replay_bytes"` // log since the newest snapshot at the kill
 	ListeningS   float64  `json:"listening_s"`
 	FirstAnswerS float64  `json:"first_answer_s"`
 	PopAckS      float64  `json:"pop_ack_s"`
-	Log          []string `json:"log"` // what the broker said of it
+	Log          []string `json:"log"` // the broker's log lines about its recovery
 }
 
-// RestartReport is what Restart found.
+// RestartReport is the result of Restart.
 type RestartReport struct {
 	LogBytes   uint64         `json:"log_bytes"`
 	Segments   uint64         `json:"segments"`
@@ -88,7 +88,7 @@ func Restart(ctx context.Context, o RestartOptions) (report RestartReport, err e
 		return report, err
 	}
 	for i, cache := range []string{"warm", "cold"} {
-		if i > 0 { // past the snapshot that was due, so that there is as much to do again
+		if i > 0 { // pass the snapshot that was due, so that the next cycle starts
 			if _, err := sendRestart(ctx, broker.Addr, pastDue/restartRecord); err != nil {
 				return report, err
 			}
@@ -100,7 +100,7 @@ func Restart(ctx context.Context, o RestartOptions) (report RestartReport, err e
 		if err := broker.Kill(); err != nil {
 			return report, err
 		}
-		closeAll(holders) // not before the kill: their sessions would leave, and give back what they hold
+		closeAll(holders) // after the kill, or the sessions would release their leases
 		if cache == "cold" {
 			if s.Cache, err = dropCache(o.Dir); err != nil {
 				return report, err
@@ -123,7 +123,7 @@ func startRestart(ctx context.Context, o RestartOptions, listen string, log *byt
 	return StartChild(ctx, c)
 }
 
-// fillRestart writes the log and has sessions of the clients lease the messages.
+// fillRestart fills the log, and leases o.Unsettled messages with sessions on the given clients.
 func fillRestart(ctx context.Context, addr string, clients []*client.Client, o RestartOptions, report *RestartReport) error {
 	watcher := clients[0]
 	if _, err := needTopic(ctx, watcher, restartTopic, o.Queues); err != nil {
@@ -135,7 +135,7 @@ func fillRestart(ctx context.Context, addr string, clients []*client.Client, o R
 			return err
 		}
 	}
-	// What is leased must be there before; the rest is sent afterwards.
+	// Send the messages to be leased first, and the rest of the log afterwards.
 	early := uint64(o.Unsettled + o.Unsettled/10)
 	o.Say(fmt.Sprintf("%d messages are sent", early))
 	if _, err := sendRestart(ctx, addr, early); err != nil {
@@ -150,11 +150,11 @@ func fillRestart(ctx context.Context, addr string, clients []*client.Client, o R
 	if err := popAndAck(ctx, watcher); err != nil {
 		return err
 	}
-	figures, err := figuresOf(ctx, watcher)
+	metrics, err := fetchMetrics(ctx, watcher)
 	if err != nil {
 		return err
 	}
-	if left := o.LogBytes - int64(figures["log_appended"]); left > 0 {
+	if left := o.LogBytes - int64(metrics["log_appended"]); left > 0 {
 		o.Say(fmt.Sprintf("%.1f GB more of log are written", float64(left)/1e9))
 		rate, err := sendRestart(ctx, addr, uint64(left)/restartRecord)
 		if err != nil {
@@ -165,15 +165,15 @@ func fillRestart(ctx context.Context, addr string, clients []*client.Client, o R
 	return nil
 }
 
-// restartRecord is about what a message of the fill takes in the log.
+// restartRecord is the approximate size of one message in the log.
 const restartRecord = restartBody + 120
 
 func sendRestart(ctx context.Context, addr string, messages uint64) (Rate, error) {
 	return Send(ctx, SendOptions{Target: Target{Addr: addr}, Topic: restartTopic, Queues: 1, Size: restartBody, Batch: 64, Producers: 4, Messages: messages})
 }
 
-// worstMoment sends on until the next snapshot is nearly due, and tells how much log a start then has to replay: there is
-// no moment with more.
+// worstMoment sends until the next snapshot is nearly due, which is when a restart has the most log to replay. It
+// returns that amount in bytes.
 func worstMoment(ctx context.Context, addr string, o RestartOptions, report *RestartReport) (replay uint64, err error) {
 	c, err := client.Dial(ctx, addr, quiet(""))
 	if err != nil {
@@ -182,23 +182,23 @@ func worstMoment(ctx context.Context, addr string, o RestartOptions, report *Res
 	defer c.Close()
 	o.Say("the next snapshot comes near")
 	for {
-		figures, err := figuresOf(ctx, c)
+		metrics, err := fetchMetrics(ctx, c)
 		if err != nil {
 			return 0, err
 		}
-		replay = figures["log_appended"] - figures["snapshot_position"]
-		distance := figures["snapshot_next"] - figures["snapshot_position"]
+		replay = metrics["log_appended"] - metrics["snapshot_position"]
+		distance := metrics["snapshot_next"] - metrics["snapshot_position"]
 		near := distance * nearlyDue / 100
 		switch {
 		case replay < near:
 			_, err = sendRestart(ctx, addr, max(1000, (near-replay)/restartRecord))
-		case replay >= distance || figures["log_synced"] < figures["log_appended"]:
+		case replay >= distance || metrics["log_synced"] < metrics["log_appended"]:
 			err = sleep(ctx, workStep) // the snapshot is being taken, or the disk is behind
-		case figures["leases"] < uint64(o.Unsettled):
-			err = fmt.Errorf("bench: sessions hold %d messages before the kill, not %d", figures["leases"], o.Unsettled)
+		case metrics["leases"] < uint64(o.Unsettled):
+			err = fmt.Errorf("bench: sessions hold %d messages before the kill, not %d", metrics["leases"], o.Unsettled)
 		default:
-			report.Segments, report.LogBytes = figures["log_segments"], figures["log_appended"]-figures["log_first"]
-			report.Unsettled, report.Sessions = figures["leases"]+figures["messages_waiting"], figures["sessions"]
+			report.Segments, report.LogBytes = metrics["log_segments"], metrics["log_appended"]-metrics["log_first"]
+			report.Unsettled, report.Sessions = metrics["leases"]+metrics["messages_waiting"], metrics["sessions"]
 			return replay, nil
 		}
 		if err != nil {
@@ -207,7 +207,7 @@ func worstMoment(ctx context.Context, addr string, o RestartOptions, report *Res
 	}
 }
 
-// popAndAck takes one message with a new session and settles it.
+// popAndAck pops one message with a new session and acks it.
 func popAndAck(ctx context.Context, c *client.Client) error {
 	s, err := c.Register(ctx, probeGroup, client.RegisterOptions{})
 	if err != nil {
@@ -226,7 +226,8 @@ func popAndAck(ctx context.Context, c *client.Client) error {
 	return s.Close(ctx)
 }
 
-// measureStart starts the broker and asks it until it answers.
+// measureStart restarts the broker, and measures the time until it listens, answers a request, and completes a pop and
+// an ack.
 func measureStart(ctx context.Context, broker *Child, o RestartOptions, s *RestartStart) (*Child, error) {
 	ctx, cancel := context.WithTimeout(ctx, restartPatience)
 	defer cancel()
@@ -235,7 +236,7 @@ func measureStart(ctx context.Context, broker *Child, o RestartOptions, s *Resta
 		err   error
 		after time.Duration
 	}
-	var log bytes.Buffer // read when the child listens, and it says nothing of this before
+	var log bytes.Buffer // the child's log
 	up := make(chan started, 1)
 	began := time.Now()
 	go func() {
@@ -263,7 +264,7 @@ func measureStart(ctx context.Context, broker *Child, o RestartOptions, s *Resta
 	return child.child, err
 }
 
-// dialWhenUp connects as soon as somebody listens.
+// dialWhenUp retries until it can connect to addr, or until ctx ends.
 func dialWhenUp(ctx context.Context, addr string) (*client.Client, error) {
 	tick := time.NewTicker(redialEvery)
 	defer tick.Stop()
@@ -280,7 +281,7 @@ func dialWhenUp(ctx context.Context, addr string) (*client.Client, error) {
 	}
 }
 
-// linesWith are the lines of a text that have one of some words in them.
+// linesWith returns the lines of text that contain any of the words.
 func linesWith(text string, words ...string) (lines []string) {
 	for line := range strings.Lines(text) {
 		for _, word := range words {
@@ -293,7 +294,8 @@ func linesWith(text string, words ...string) (lines []string) {
 	return lines
 }
 
-// dropCache has the system forget what it has of the files in memory, and tells how.
+// dropCache evicts the files in dir from the page cache, and returns the method that it used. If it has the permission,
+// it drops the whole machine's cache.
 func dropCache(dir string) (how string, err error) {
 	unix.Sync()
 	if err := os.WriteFile("/proc/sys/vm/drop_caches", []byte("3\n"), 0); err == nil {
@@ -308,7 +310,7 @@ func dropCache(dir string) (how string, err error) {
 			return err
 		}
 		defer f.Close()
-		return forget(f)
+		return evictFromCache(f)
 	})
 	if err != nil {
 		return "", fmt.Errorf("bench: the cache cannot be dropped: %w", err)

@@ -14,7 +14,7 @@ import (
 // restartDelayedBody is the size of the bodies of delayed messages.
 const restartDelayedBody = 100
 
-// restartDelayed kills the broker while delayed messages are sent flat out, when there are so many, and measures the
+// restartDelayed sends delayed messages at full speed, kills the broker once o.Delayed are stored, and measures its
 // start.
 func restartDelayed(ctx context.Context, o RestartOptions) (report RestartReport, err error) {
 	broker, err := startRestart(ctx, o, "", nil)
@@ -70,12 +70,12 @@ func restartDelayed(ctx context.Context, o RestartOptions) (report RestartReport
 		return report, errors.Join(first.get(), ctx.Err())
 	}
 	s := RestartStart{Cache: "warm"}
-	figures, err := figuresOf(ctx, clients[0])
+	metrics, err := fetchMetrics(ctx, clients[0])
 	if err != nil {
 		return report, err
 	}
-	s.ReplayBytes = figures["log_appended"] - figures["snapshot_position"]
-	report.Segments, report.LogBytes, report.Delayed = figures["log_segments"], logBytes(figures), uint64(stored.Load())
+	s.ReplayBytes = metrics["log_appended"] - metrics["snapshot_position"]
+	report.Segments, report.LogBytes, report.Delayed = metrics["log_segments"], logBytes(metrics), uint64(stored.Load())
 	report.FillPerS = float64(report.Delayed) / time.Since(began).Seconds()
 	o.Say("the broker is killed while messages come")
 	err = broker.Kill()

@@ -20,65 +20,65 @@ const (
 	roundsTopic  = "orders"
 	roundsQueues = 8
 
-	// leastTraffic and mostTraffic bound the random time from the moment clients are at work again until the next kill.
+	// leastTraffic and mostTraffic bound the random time from the clients' recovery until the next kill.
 	leastTraffic = 50 * time.Millisecond
 	mostTraffic  = 1500 * time.Millisecond
-	// startPatience is how long a broker may take to start, and clients to be at work again.
+	// startPatience is how long a broker may take to start, and clients to resume their work.
 	startPatience = 30 * time.Second
 
-	// The log is cut into small pieces, so that snapshots are taken, old segments removed and held messages copied
-	// forward all the time, also when a kill comes.
+	// Segments and snapshot intervals are small, so that the broker constantly takes snapshots, deletes segments and
+	// copies leased messages forward. Kills then hit these operations too.
 	roundsSegment   = "4MiB"
 	roundsSnapshots = "4MiB"
 	roundsRetention = "20s"
 	roundsSize      = "12MiB"
-	// mostBacklog is how many messages a group may be behind until senders wait for it: what it has still to take keeps
-	// its log.
+	// mostBacklog is the backlog of a group at which the producers wait, because a backlog keeps its log from being
+	// deleted.
 	mostBacklog = 20_000
-	// mostLogBytes is above what the log may come to with that: a segment that a group still needed when it was looked at is
-	// looked at again after ten seconds, and the two snapshots that must cover what goes lag behind.
+	// mostLogBytes bounds the size of the log with that backlog. It allows for retention, which rechecks a needed
+	// segment only every ten seconds, and for the lag of the two snapshots that must cover a deleted segment.
 	mostLogBytes = 128 << 20
 )
 
-// RoundsOptions say how Rounds goes about it.
+// RoundsOptions configure Rounds.
 type RoundsOptions struct {
-	Program   string // the broker's binary; it is asked to check the log in the end, too
-	Dir       string // data directory, which lives through all rounds
+	Program   string // the broker's binary, which also verifies the log at the end
+	Dir       string // the data directory for all rounds
 	Rounds    int
-	Seed      uint64 // of the moments
+	Seed      uint64 // the seed of the random choices
 	Producers int
-	Consumers int          // of the group that works; the one that holds messages for long has one
-	Say       func(string) // is told what happens
-	BrokerLog io.Writer    // gets what all runs of the broker log; nil: nobody does
+	Consumers int          // consumers of the group "workers"; the group "keepers" has one
+	Say       func(string) // receives progress messages
+	BrokerLog io.Writer    // receives the log of all runs of the broker; may be nil
 }
 
-// RoundsReport is what Rounds found.
+// RoundsReport is the result of Rounds.
 type RoundsReport struct {
 	Rounds int    `json:"rounds"`
 	Seed   uint64 `json:"seed"`
 
-	Workers       Verdict        `json:"workers"` // of the group that works
+	Workers       Verdict        `json:"workers"` // the group with short leases
 	WorkerLeases  RegrantVerdict `json:"worker_leases"`
-	Keepers       Verdict        `json:"keepers"` // of the group that holds some for long
+	Keepers       Verdict        `json:"keepers"` // the group that holds some leases for a long time
 	KeeperLeases  RegrantVerdict `json:"keeper_leases"`
 	WorkerEndings EndingVerdict  `json:"worker_endings"`
 	KeeperEndings EndingVerdict  `json:"keeper_endings"`
-	SessionsLost  uint64         `json:"sessions_lost"` // that no holder had ended
-	LeftOver      bool           `json:"left_over"`     // a group still had something when patience ended: it counts as lost
-	LogVerify     string         `json:"log_verify"`    // what "leasemq log verify" said: "ok", its findings, or "" where there is no such command
+	SessionsLost  uint64         `json:"sessions_lost"` // sessions that ended without being closed
+	LeftOver      bool           `json:"left_over"`     // a group did not drain; the rest counts as lost
+	LogVerify     string         `json:"log_verify"`    // "ok", the findings, or "" without that command
 	LogVerifyFail bool           `json:"log_verify_failed"`
 
-	// From the kill until a client's call that began after it was answered OK.
+	// The time from a kill until a call that began after it succeeded.
 	OutageMedianMs float64 `json:"outage_median_ms"`
 	OutageMaxMs    float64 `json:"outage_max_ms"`
-	// From the start of the process until it said that it listens.
+	// The time from the start of the process until it logged that it listens.
 	StartMedianMs float64 `json:"start_median_ms"`
 	StartMaxMs    float64 `json:"start_max_ms"`
 
-	LogBytes        []int64 `json:"log_bytes"` // the log's files at each kill, and at the end
+	LogBytes        []int64 `json:"log_bytes"` // the log's size at each kill and at the end
 	LogBytesMax     int64   `json:"log_bytes_max"`
 	LogBytesLimit   int64   `json:"log_bytes_limit"`
-	Snapshots       uint64  `json:"snapshots"` // as of the last look before each kill
+	Snapshots       uint64  `json:"snapshots"` // summed from the metrics just before each kill
 	SegmentsRemoved uint64  `json:"segments_removed"`
 	CopiedForward   uint64  `json:"messages_copied_forward"`
 	Dropped         uint64  `json:"messages_dropped"`
@@ -87,7 +87,7 @@ type RoundsReport struct {
 	Seconds         float64 `json:"seconds"`
 }
 
-// Broken tells whether the broker has broken a promise.
+// Broken reports whether the broker has violated a guarantee.
 func (r *RoundsReport) Broken() bool {
 	return r.Workers.Broken() || r.WorkerLeases.Broken() || r.Keepers.Broken() || r.KeeperLeases.Broken() ||
 		r.WorkerEndings.Broken() || r.KeeperEndings.Broken() ||
@@ -98,7 +98,7 @@ func (r *RoundsReport) Broken() bool {
 type rounds struct {
 	o      RoundsOptions
 	load   roundsLoad
-	began  time.Time // of all moments
+	began  time.Time // the origin of all recorded times
 	report *RoundsReport
 
 	broker          *Child        // changed by kill; in a cluster, a node that runs
@@ -108,63 +108,63 @@ type rounds struct {
 	outages, starts []time.Duration
 
 	operator         *operator
-	workers, keepers book       // of the two groups
-	reserving        sync.Mutex // so that a message has one number in both
+	workers, keepers book       // the ledgers of the two groups
+	reserving        sync.Mutex // gives a message the same number in both ledgers
 
 	sending context.Context
-	stop    context.CancelFunc // ends sending: no further batch is begun
+	stop    context.CancelFunc // cancels sending: producers start no further batch
 	ending  context.Context
-	end     context.CancelFunc // ends ending: consumers return
-	quiet   atomic.Bool        // every send has been answered: hold nothing, take what is left
+	end     context.CancelFunc // cancels ending: consumers return
+	quiet   atomic.Bool        // all sends are answered; consumers only drain the groups
 	first   firstError
 
-	epoch        atomic.Uint32 // of the broker that runs, 0 while it is being killed and started
-	gone         atomic.Int64  // the moment at which the broker was gone last
-	back         atomic.Int64  // the moment of the first answer after that; 0: none yet
-	sends, acks  atomic.Uint64 // that were answered OK
-	again        atomic.Uint64 // deliveries that were not a message's first
+	epoch        atomic.Uint32 // the running broker's epoch; 0 during a restart
+	gone         atomic.Int64  // the time of the last kill
+	back         atomic.Int64  // the time of the first answer after that kill, or 0
+	sends, acks  atomic.Uint64 // confirmed ones
+	again        atomic.Uint64 // redeliveries
 	sessionsLost atomic.Uint64
 }
 
-// roundsLoad is what clients do, and what is done to the broker meanwhile.
+// roundsLoad defines the clients' behavior and the failures of a run.
 type roundsLoad struct {
-	args    func(start int) []string // flags of the broker's start, counted from 0
+	args    func(start int) []string // the flags for each start, from 0
 	connect func(ctx context.Context, addr string, n int) ([]*client.Client, error)
 	rules   client.GroupRules
 	topic   client.TopicOptions
-	perS    int                                                            // of one producer; 0: sendsPerS
+	perS    int                                                            // per producer; 0 means sendsPerS
 	mayFill bool                                                           // disks fill up, so STORE_FULL is no failure
-	prepare func(ctx context.Context, c *client.Client) error              // makes what else the load needs; nil: nothing
-	produce func(ctx context.Context, c *client.Client, random *rand.Rand) // until sending ends
-	treat   func(ctx context.Context, h *holder, m *held) (ack bool)       // what a worker does with a message
-	disturb func(ctx context.Context) error                                // kills the broker; sends end when it returns
-	drained func(ctx context.Context) error                                // returns when all that was sent is visible; nil: it is at once
+	prepare func(ctx context.Context, c *client.Client) error              // further setup; may be nil
+	produce func(ctx context.Context, c *client.Client, random *rand.Rand) // runs until sending ends
+	treat   func(ctx context.Context, h *holder, m *held) (ack bool)       // handles a worker's message
+	disturb func(ctx context.Context) error                                // sends end when it returns
+	drained func(ctx context.Context) error                                // waits for delays; may be nil
 }
 
-// book is what is known of one group.
+// book holds the ledgers of one group.
 type book struct {
 	Ledger
 	leases Regrants
-	done   atomic.Uint64 // acks that were answered OK, or not at all, and messages that ended without one
+	done   atomic.Uint64 // confirmed or unanswered acks, plus messages that ended without an ack
 	empty  chan struct{} // closed when the group was found empty after the last send
 	once   sync.Once
 }
 
-// behind tells whether the group has much to take of so many messages that were sent.
+// behind reports whether the group's backlog exceeds mostBacklog, given the number of sent messages.
 func (b *book) behind(sent uint64) bool { return sent > b.done.Load()+mostBacklog }
 
-// known tells whether a number was given to a message.
+// known reports whether number belongs to a message.
 func (b *book) known(number uint64) bool {
 	b.Ledger.mu.Lock()
 	defer b.Ledger.mu.Unlock()
 	return number < uint64(len(b.entries))
 }
 
-// brokerArgs are the flags of the broker's n-th start. A kill takes nothing that was answered under either policy, and
-// both ways of writing give the same files.
+// brokerArgs returns the flags for the broker's n-th start. The fsync policy and the I/O mode vary with n: a kill loses
+// nothing confirmed under either policy, and both modes write the same files.
 func brokerArgs(n int) []string { return append(smallLogArgs(n), "--retention-size", roundsSize) }
 
-// smallLogArgs are those of them that let old log go for its age alone.
+// smallLogArgs is brokerArgs without the size limit, so that the log is deleted by age only.
 func smallLogArgs(n int) []string {
 	return []string{
 		"--fsync", []string{"always", "interval"}[n/2%2], "--io", []string{"staged", "mapped"}[n%2],
@@ -173,10 +173,12 @@ func smallLogArgs(n int) []string {
 	}
 }
 
-// Rounds has producers and consumers work with a broker and kills it again and again, at random moments, on one data
-// directory. Some messages fail until they are dead letters, of which some are retried and some dropped; others are
-// cancelled. In the end it lets both groups run dry, and tells what was lost, came back or came again without a
-// cause. A report with figures that must not be is no error; an error is what kept Rounds from finding out.
+// Rounds runs producers and consumers against a broker, which it repeatedly kills at random times and restarts on the
+// same data directory. Some messages fail until they are dead letters, and are then retried or dropped. Others are
+// cancelled. In the end, Rounds drains both groups and reports messages that were lost, or delivered again after their
+// end or without a cause.
+//
+// Violations appear in the report. An error means that the run could not produce a result.
 func Rounds(ctx context.Context, o RoundsOptions) (report RoundsReport, err error) {
 	r := newRounds(o, &report)
 	r.load = roundsLoad{
@@ -262,7 +264,7 @@ func (r *rounds) runClients(ctx context.Context) (err error) {
 	r.quiet.Store(true)
 	o.Say("no more sends; consumers take what is left")
 	r.report.LeftOver = !r.awaitEmpty(ctx)
-	r.look(ctx)
+	r.addMetrics(ctx)
 	r.end()
 	working.Wait()
 	if err := errors.Join(r.first.get(), ctx.Err(), r.operator.listLast(ctx)); err != nil {
@@ -284,7 +286,7 @@ func (r *rounds) runClients(ctx context.Context) (err error) {
 	return nil
 }
 
-// killRounds kills the broker as often as it was asked for.
+// killRounds lets traffic run and then kills the broker, o.Rounds times.
 func (r *rounds) killRounds(ctx context.Context) error {
 	random := rand.New(rand.NewPCG(r.o.Seed, 1<<32))
 	for range r.o.Rounds {
@@ -306,10 +308,10 @@ func (r *rounds) startBroker(ctx context.Context, listen string) (*Child, error)
 	return StartChild(ctx, ChildOptions{Program: r.o.Program, Listen: listen, Dir: r.o.Dir, Args: r.load.args(r.report.Rounds), Log: r.o.BrokerLog})
 }
 
-// roundsRules are those of both groups. The workers have limits, too.
+// roundsRules are the rules of both groups. prepare adds limits on attempts for the workers.
 var roundsRules = client.GroupRules{SessionTimeoutMs: 30_000, BackOffMinMs: 100, BackOffMaxMs: 1000}
 
-// prepare makes the topic and the groups.
+// prepare creates the topic and the groups.
 func (r *rounds) prepare(ctx context.Context) error {
 	if err := r.watcher.CreateTopicWith(ctx, roundsTopic, r.load.topic); err != nil {
 		return fmt.Errorf("bench: topic %s: %w", roundsTopic, err)
@@ -329,7 +331,7 @@ func (r *rounds) prepare(ctx context.Context) error {
 	return nil
 }
 
-// fail ends the run because of something that nobody knows how to go on from.
+// fail ends the run with err. For an expected full disk, it only pauses the caller.
 func (r *rounds) fail(err error) {
 	if r.isFull(err) {
 		time.Sleep(popAwait) // the caller tries again
@@ -345,14 +347,14 @@ func (r *rounds) isFull(err error) bool {
 	return r.load.mayFill && errors.Is(err, client.ErrStoreFull)
 }
 
-// answered notes that a call was answered OK.
+// answered records the success of a call that began at called. The first such call after a kill ends the outage.
 func (r *rounds) answered(called time.Duration) {
 	if gone := r.gone.Load(); gone > 0 && int64(called) >= gone && r.back.Load() == 0 {
 		r.back.CompareAndSwap(0, int64(r.now()))
 	}
 }
 
-// awaitWork returns when a send and an ack that were called after the last kill were answered.
+// awaitWork waits until another send and another ack are confirmed, and the last outage has ended.
 func (r *rounds) awaitWork(ctx context.Context) error {
 	sends, acks := r.sends.Load(), r.acks.Load()
 	tick := time.NewTicker(time.Millisecond)
@@ -374,7 +376,7 @@ func (r *rounds) awaitWork(ctx context.Context) error {
 	}
 }
 
-// traffic lets clients work for a time.
+// traffic waits until the clients are at work, and then lets them run for d.
 func (r *rounds) traffic(ctx context.Context, d time.Duration) error {
 	if err := r.awaitWork(ctx); err != nil {
 		return err
@@ -393,7 +395,7 @@ func (r *rounds) traffic(ctx context.Context, d time.Duration) error {
 
 // kill kills the broker, starts it again, and returns when clients are at work.
 func (r *rounds) kill(ctx context.Context) error {
-	r.look(ctx)
+	r.addMetrics(ctx)
 	r.epoch.Store(0)
 	killed := r.now()
 	if err := r.broker.Kill(); err != nil {
@@ -421,48 +423,49 @@ func (r *rounds) kill(ctx context.Context) error {
 	return nil
 }
 
-// noteEpoch asks the broker for the number of its run.
+// noteEpoch fetches the broker's epoch and stores it in r.epoch.
 func (r *rounds) noteEpoch(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startPatience)
 	defer cancel()
 	called := r.now()
-	figures, err := figuresOf(ctx, r.watcher)
+	metrics, err := fetchMetrics(ctx, r.watcher)
 	if err != nil {
 		return err
 	}
 	r.answered(called)
-	r.epoch.Store(uint32(figures["epoch"]))
+	r.epoch.Store(uint32(metrics["epoch"]))
 	return nil
 }
 
-// figuresOf asks the broker for its figures.
-func figuresOf(ctx context.Context, c *client.Client) (map[string]uint64, error) {
+// fetchMetrics returns the broker's metrics by name.
+func fetchMetrics(ctx context.Context, c *client.Client) (map[string]uint64, error) {
 	stats, err := c.Stats(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("bench: stats: %w", err)
 	}
-	figures := make(map[string]uint64, len(stats))
+	metrics := make(map[string]uint64, len(stats))
 	for _, s := range stats {
-		figures[s.Name] = s.Value
+		metrics[s.Name] = s.Value
 	}
-	return figures, nil
+	return metrics, nil
 }
 
-// look adds up the figures of the run that is about to end.
-func (r *rounds) look(ctx context.Context) {
+// addMetrics adds the broker's counters and the size of its log to the report. Call it before the broker ends, because
+// a restart resets the counters.
+func (r *rounds) addMetrics(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, stopPatience)
 	defer cancel()
-	figures, err := figuresOf(ctx, r.watcher)
+	metrics, err := fetchMetrics(ctx, r.watcher)
 	if err != nil {
 		r.fail(err)
 		return
 	}
-	r.report.Snapshots += figures["snapshots_taken"]
-	r.report.SegmentsRemoved += figures["log_segments_removed"]
-	r.report.CopiedForward += figures["messages_copied_forward"]
-	r.report.Dropped += figures["messages_dropped"]
-	r.report.Unreadable += figures["messages_unreadable"]
-	r.report.Misfits += figures["records_misfit"]
+	r.report.Snapshots += metrics["snapshots_taken"]
+	r.report.SegmentsRemoved += metrics["log_segments_removed"]
+	r.report.CopiedForward += metrics["messages_copied_forward"]
+	r.report.Dropped += metrics["messages_dropped"]
+	r.report.Unreadable += metrics["messages_unreadable"]
+	r.report.Misfits += metrics["records_misfit"]
 	bytes, err := dirBytes(filepath.Join(r.broker.Dir, "log"))
 	if err != nil {
 		r.fail(err)
@@ -470,7 +473,7 @@ func (r *rounds) look(ctx context.Context) {
 	r.report.LogBytes = append(r.report.LogBytes, bytes)
 }
 
-// dirBytes is the length of all files in a directory, which may come and go meanwhile.
+// dirBytes returns the total size of the files in dir. It tolerates files that are deleted meanwhile.
 func dirBytes(dir string) (n int64, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -484,7 +487,7 @@ func dirBytes(dir string) (n int64, err error) {
 	return n, nil
 }
 
-// awaitEmpty waits until both groups were found empty; false when it takes too long.
+// awaitEmpty waits until both groups were found empty. It returns false on a timeout or if the run has ended.
 func (r *rounds) awaitEmpty(ctx context.Context) bool {
 	late := time.After(2 * drainPatience)
 	for _, b := range []*book{&r.workers, &r.keepers} {

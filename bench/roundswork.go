@@ -15,8 +15,8 @@ const (
 	workGroup = "workers"
 	keepGroup = "keepers"
 
-	// sendsPerS is how many messages a producer sends in a second: enough for a segment a second or so, little enough
-	// that the groups keep up on a small machine.
+	// sendsPerS is the rate of one producer. It fills about a segment per second, and the groups can keep up with it on
+	// a small machine.
 	sendsPerS     = 5000
 	mostSend      = 64
 	mostSendBytes = 512
@@ -24,14 +24,14 @@ const (
 	workPop   = 64
 	workLease = 2 * time.Second
 	popAwait  = 100 * time.Millisecond
-	// Of so many messages, attempts or batches a worker mistreats one.
-	forgetOneOf = 400 // leaves it until its lease ends
-	returnOneOf = 200 // gives it back
-	leaveOneOf  = 150 // leaves in order with a whole batch in its hands
-	hasteOneOf  = 4   // waits only shortly for the answer of an ack
+	// A worker misbehaves for one in this many messages, batches or acks.
+	forgetOneOf = 400 // lets the lease expire
+	returnOneOf = 200 // releases the message
+	leaveOneOf  = 150 // closes its session while it holds a whole batch
+	hasteOneOf  = 4   // waits only ackHaste for the answer to an ack
 	ackHaste    = 15 * time.Millisecond
 
-	// A keeper holds one message of so many, for so long, under long leases.
+	// A keeper uses long leases. It holds one in keepOneOf messages for keepFor, and at most keepMost at a time.
 	keepPop   = 256
 	keepLease = 10 * time.Minute
 	keepOneOf = 500
@@ -39,7 +39,7 @@ const (
 	keepFor   = 8 * time.Second
 )
 
-// produce sends a batch, tells the ledgers what became of it, and sends the next when it is time.
+// produce sends batches at a limited rate, and records their outcomes in the ledgers.
 func (r *rounds) produce(ctx context.Context, c *client.Client, random *rand.Rand) {
 	p := c.Producer(client.ProducerOptions{})
 	var results []client.SendResult
@@ -52,18 +52,18 @@ func (r *rounds) produce(ctx context.Context, c *client.Client, random *rand.Ran
 			messages[i] = &client.Message{Body: appendCrashBody(nil, size, first+uint64(i), r.now())}
 		}
 		called := r.now()
-		// Not under sending: what is on its way when the sends end gets its answer.
+		// Use ctx instead of r.sending, so that the last batch still gets its answer.
 		results, _ = p.SendBatchInto(ctx, roundsTopic, messages, results[:0])
 		for i := range results {
-			r.told(ctx, first+uint64(i), called, results[i].Err)
+			r.recordSend(ctx, first+uint64(i), called, results[i].Err)
 		}
 		r.operator.mayCancel(first, results)
 		due = r.pace(due, len(messages), cmp.Or(r.load.perS, sendsPerS))
 	}
 }
 
-// told notes what a message's sender was told.
-func (r *rounds) told(ctx context.Context, number uint64, called time.Duration, err error) {
+// recordSend records the outcome of a message's send in both ledgers. A refusal fails the run.
+func (r *rounds) recordSend(ctx context.Context, number uint64, called time.Duration, err error) {
 	switch {
 	case err == nil:
 		r.workers.Acknowledged(number)
@@ -71,24 +71,25 @@ func (r *rounds) told(ctx context.Context, number uint64, called time.Duration, 
 		r.sends.Add(1)
 		r.answered(called)
 	case errors.Is(err, client.ErrOutcomeUnknown) || ctx.Err() != nil:
-		// The ledgers take it for unknown until they are told.
+		// The ledgers' default outcome is unknown.
 	default:
 		r.notStored(number)
 		r.fail(fmt.Errorf("bench: a send was refused: %w", err))
 	}
 }
 
-// notStored notes that a message must not be delivered to anybody.
+// notStored records that a message must never be delivered.
 func (r *rounds) notStored(number uint64) {
 	r.workers.Refused(number)
 	r.keepers.Refused(number)
 }
 
-// pace waits until the next messages are due, n after those of before, and for a group that is far behind.
+// pace waits until the next batch is due, given that the last one had n messages and was due at due. It also waits
+// while a group is far behind. It returns the new due time.
 func (r *rounds) pace(due time.Time, n, perS int) time.Time {
 	due = due.Add(time.Duration(n) * time.Second / time.Duration(perS))
 	if late := time.Since(due); late > 0 {
-		due = due.Add(late) // what an outage took is not made up for
+		due = due.Add(late) // do not catch up after an outage
 	}
 	for wait := time.Until(due); ; wait = workStep {
 		select {
@@ -110,26 +111,26 @@ func (r *rounds) reserve(n int) uint64 {
 	return r.workers.Reserve(n)
 }
 
-// holder is a session of one consumer.
+// holder is one session of a consumer.
 type holder struct {
 	r       *rounds
 	book    *book
 	random  *rand.Rand
 	session *client.Session
-	number  uint32 // of the session
+	number  uint32 // the session's number in Regrants
 	lease   time.Duration
-	late    []held // of Long: acked when their leases are over
+	late    []held // only in Long: messages to ack after their leases have ended
 }
 
-// held is a message that a holder has.
+// held is a message that a holder has leased.
 type held struct {
 	*client.Delivery
 	number uint64
-	name   uint32 // in Regrants
+	name   uint32 // its handle in Regrants
 	until  time.Time
 }
 
-// hold opens a session. It is nil when the end has come.
+// hold opens a session. It returns nil if that fails, which ends the run.
 func (r *rounds) hold(ctx context.Context, c *client.Client, group string, b *book, random *rand.Rand, lease time.Duration) *holder {
 	s, err := c.Register(ctx, group, client.RegisterOptions{})
 	for r.isFull(err) {
@@ -145,7 +146,7 @@ func (r *rounds) hold(ctx context.Context, c *client.Client, group string, b *bo
 	return &holder{r: r, book: b, random: random, session: s, number: b.leases.NewSession(), lease: lease}
 }
 
-// leave ends the session in order, which gives back what it holds.
+// leave closes the session, which releases its messages.
 func (h *holder) leave(ctx context.Context) {
 	h.book.leases.Leaving(h.number, h.r.now())
 	if err := h.session.Close(ctx); err != nil && ctx.Err() == nil {
@@ -153,16 +154,17 @@ func (h *holder) leave(ctx context.Context) {
 	}
 }
 
-// lost notes a session that ended by itself: no outage here is as long as its timeout.
+// lost counts a session that ended without being closed. That is a violation, because no outage lasts as long as the
+// session timeout.
 func (h *holder) lost() {
 	h.book.leases.Leaving(h.number, 0)
 	h.r.sessionsLost.Add(1)
 }
 
-// pop takes messages. After the last send it notes whether the group had nothing left.
+// pop pops messages and records them in the ledgers. After the last send, it also signals when the group is empty.
 func (h *holder) pop(ctx context.Context, most int) []held {
 	r := h.r
-	quiet := r.quiet.Load() // before the pop: one that is out while sends go on may miss the last of them
+	quiet := r.quiet.Load() // read first: a pop that overlaps the last sends may miss them
 	called := r.now()
 	batch, err := h.session.Pop(ctx, client.PopOptions{Topic: roundsTopic, Max: most, Invisible: h.lease, Await: popAwait})
 	if err != nil {
@@ -197,7 +199,8 @@ func (h *holder) pop(ctx context.Context, most int) []held {
 	return taken
 }
 
-// ack settles what is held. Some acks are given little time, so that those around a kill stay without an answer.
+// ack acks messages and records the outcomes. Some acks get a short timeout, so that those near a kill remain
+// unanswered.
 func (h *holder) ack(ctx context.Context, all []held) {
 	if len(all) == 0 {
 		return
@@ -236,17 +239,18 @@ func (h *holder) ack(ctx context.Context, all []held) {
 		}
 	}
 	if in != ctx && h.session.Err() == nil && h.random.IntN(2) == 0 {
-		h.ack(ctx, unknown) // the other half is left to what the first one did
+		h.ack(ctx, unknown) // repeat half of the unanswered acks
 	}
 }
 
-// giveBack releases a message, visible at once.
-func (h *holder) giveBack(ctx context.Context, m *held) {
+// release releases a message without a delay.
+func (h *holder) release(ctx context.Context, m *held) {
 	h.book.leases.Releasing(m.name, h.r.now())
-	h.session.Release(ctx, m.Delivery, 0) // whatever it is answered: the lease may be over
+	h.session.Release(ctx, m.Delivery, 0) // ignore errors: the lease may have ended
 }
 
-// work takes messages and settles most of them, until the end.
+// work runs a consumer of the workers' group until the run ends. It acks most messages, and sometimes replaces its
+// session.
 func (r *rounds) work(ctx context.Context, c *client.Client, random *rand.Rand) {
 	for r.ending.Err() == nil {
 		h := r.hold(ctx, c, workGroup, &r.workers, random, workLease)
@@ -274,7 +278,8 @@ func (r *rounds) work(ctx context.Context, c *client.Client, random *rand.Rand) 
 	}
 }
 
-// mistreat forgets some messages, gives some back, and tells whether to ack this one. Some fail again and again.
+// mistreat fails bad messages, and randomly abandons or releases a few others. It reports whether the caller should ack
+// the message.
 func mistreat(ctx context.Context, h *holder, m *held) bool {
 	switch {
 	case m.number%badOneOf == 0 && h.random.IntN(luckOneOf) > 0:
@@ -285,13 +290,14 @@ func mistreat(ctx context.Context, h *holder, m *held) bool {
 	case h.random.IntN(forgetOneOf) == 0:
 		return false
 	case h.random.IntN(returnOneOf) == 0:
-		h.giveBack(ctx, m)
+		h.release(ctx, m)
 		return false
 	}
 	return true
 }
 
-// keep takes messages, settles most of them at once, and holds some for long, through kills and starts.
+// keep runs the consumer of the keepers' group. It acks most messages at once, and holds some across kills and
+// restarts.
 func (r *rounds) keep(ctx context.Context, c *client.Client, random *rand.Rand) {
 	for r.ending.Err() == nil {
 		h := r.hold(ctx, c, keepGroup, &r.keepers, random, keepLease)
@@ -304,7 +310,7 @@ func (r *rounds) keep(ctx context.Context, c *client.Client, random *rand.Rand) 
 			continue
 		}
 		h.ack(ctx, left)
-		// What an answer that never came brought is held by the session until it leaves: these leases are long.
+		// Close the session, which releases the long leases from pops whose answers were lost.
 		h.leave(ctx)
 		if r.quiet.Load() {
 			break
@@ -326,7 +332,7 @@ func (r *rounds) keep(ctx context.Context, c *client.Client, random *rand.Rand) 
 	}
 }
 
-// keepUntilQuiet returns what is held when the sends have ended.
+// keepUntilQuiet consumes until the sends have ended, and returns the messages that it still holds.
 func (h *holder) keepUntilQuiet(ctx context.Context) (keeping []held) {
 	r := h.r
 	for r.ending.Err() == nil && h.session.Err() == nil && !r.quiet.Load() {

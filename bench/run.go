@@ -17,20 +17,20 @@ import (
 )
 
 const (
-	// childStop is how long an embedded broker may take to stop in order.
+	// childStop bounds the graceful shutdown of an embedded broker.
 	childStop = 30 * time.Second
-	// generatorGC makes collections of the load generator rare: it shares the machine with the broker, and its few MiB of
-	// live memory would otherwise be walked many times a second.
+	// generatorGC is the GOGC of the load generator, which shares the machine with the broker. With the default, its
+	// few MiB of live memory would be collected many times per second.
 	generatorGC = 1000
-	// A run is sampled every second; every quarter of one if it is shorter than this, or ends by itself.
+	// A run is sampled every second, or four times per second if it is shorter than shortRun or has no fixed duration.
 	shortRun = 10 * time.Second
 )
 
-// Run is one run of a workload: its settings, what it records, and what a sampler sees meanwhile.
+// Run is the state of one run of a workload: its settings, its lanes and its report.
 type Run struct {
 	Settings
 	Target
-	Group string // a name that nobody else has
+	Group string // a unique name for the run's group
 	// Addr starts as a copy of Target.Addr. If a workload changes it, it overrides Target.Addr.
 	//
 	// Deprecated: Use Target.Addr.
@@ -38,28 +38,29 @@ type Run struct {
 
 	firstAddr string // the value of Addr when the workload was started
 
-	orderKeys int // not 0: each message that fill sends has one of so many order keys
+	orderKeys int // if not 0, fill gives each message one of this many order keys
 
 	report   *Report
 	progress io.Writer
-	child    *Child // nil: the broker runs by itself
-	dir      string // of the child
+	child    *Child // nil unless the broker is embedded
+	dir      string // the child's data directory
 	lanes    []*Lane
 	copyLoop func(context.Context, CopyLoop) (time.Time, error)
 
-	began   time.Time // of the warm-up
-	from    time.Time // of what counts
+	began   time.Time // the start of the warm-up
+	from    time.Time // the start of the measured period
 	stop    context.CancelFunc
 	sampler sync.WaitGroup
 }
 
 // Setup is what a run needs besides its workload.
 type Setup struct {
-	Target             // an embedded broker has an address of its own, and with TLS its own certificates
-	Version  string    // of this program
-	Goals    []Goal    // besides those that the workload always has
-	Progress io.Writer // nil: none
-	// CopyLoop is echo.Copy: given, so that this package needs no log. It tells when it has ended. Only ceiling needs it.
+	Target             // an embedded broker uses its own address and certificates instead
+	Version  string    // the version of this program
+	Goals    []Goal    // in addition to the workload's own goals
+	Progress io.Writer // receives progress lines; may be nil
+	// CopyLoop is echo.Copy. The caller supplies it so that this package does not depend on the log. It returns the
+	// time at which it finished. Only the workload "ceiling" needs it.
 	CopyLoop func(context.Context, CopyLoop) (time.Time, error)
 	// Addr overrides Target.Addr unless it is empty. It is a separate field: setting one does not change the other.
 	//
@@ -67,7 +68,7 @@ type Setup struct {
 	Addr string
 }
 
-// Execute runs a workload, and reports also what an error has cut short. The report is nil when nothing was begun.
+// Execute runs a workload. After an error it still returns the partial report, unless the workload never started.
 func Execute(ctx context.Context, w Workload, f *Flags, setup Setup) (report *Report, err error) {
 	setup.Target.Addr = cmp.Or(setup.Addr, setup.Target.Addr)
 	run := &Run{
@@ -128,7 +129,7 @@ func (run *Run) target() Target {
 	return t
 }
 
-// do runs the workload, beside leases that are held if there are to be any.
+// do runs the workload, while another group holds run.Leases leases.
 func (run *Run) do(ctx context.Context, w Workload) error {
 	if run.Leases > 0 {
 		release, err := run.hold(ctx, run.Leases)
@@ -142,7 +143,7 @@ func (run *Run) do(ctx context.Context, w Workload) error {
 	return w.Run(ctx, run)
 }
 
-// Lane makes a lane of the report: main for what the workload is about.
+// Lane adds a lane to the report. Goals that name no lane apply to it if main is set.
 func (run *Run) Lane(name string, main bool) *Lane {
 	l := newLane(name, run.Size)
 	l.main = main
@@ -150,24 +151,24 @@ func (run *Run) Lane(name string, main bool) *Lane {
 	return l
 }
 
-// Count puts a counter into the report.
+// Count sets a counter in the report.
 func (run *Run) Count(name string, n uint64) { run.report.count(name, n) }
 
-// MustBeZero puts a counter into the report, and the goal that it is 0.
+// MustBeZero sets a counter in the report, and adds the goal that it is 0.
 func (run *Run) MustBeZero(name string, n uint64) {
 	run.report.count(name, n)
 	run.report.always = append(run.report.always, Goal{Metric: name, Most: true})
 }
 
-// Note tells what whoever reads the report should know.
+// Note adds a remark to the report.
 func (run *Run) Note(format string, args ...any) {
 	run.report.Notes = append(run.report.Notes, fmt.Sprintf(format, args...))
 }
 
-// Extra adds a figure that only this workload has, with its JSON key.
+// Extra adds a result that is specific to the workload, under a top-level JSON key.
 func (run *Run) Extra(key string, v any) { run.report.extra[key] = v }
 
-// set notes that the workload has given a setting, which the report has among its flags, a value of its own.
+// set updates a flag's value in the report, after the workload has overridden it.
 func (run *Run) set(name string, v int) {
 	run.report.Flags[name] = strconv.Itoa(v)
 	if _, ok := run.report.extra[name]; ok {
@@ -175,7 +176,7 @@ func (run *Run) set(name string, v int) {
 	}
 }
 
-// Begin starts the sampler, and the clock after a lead.
+// Begin starts the sampler. The warm-up starts after lead, and the lanes' clocks start after the warm-up.
 func (run *Run) Begin(lead time.Duration) {
 	ctx, stop := context.WithCancel(context.Background())
 	run.stop = stop
@@ -191,7 +192,7 @@ func (run *Run) Begin(lead time.Duration) {
 	})
 }
 
-// until is when the time is over; zero: never.
+// until returns the end of the run, or the zero time if it has no fixed duration.
 func (run *Run) until() time.Time {
 	if run.Duration == 0 {
 		return time.Time{}
@@ -199,12 +200,12 @@ func (run *Run) until() time.Time {
 	return run.from.Add(run.Duration)
 }
 
-// pacer is that of the run's messages.
+// pacer returns a pacer for the run's rate, duration and number of messages.
 func (run *Run) pacer() *pacer {
 	return newPacer(run.began, run.until(), run.Rate, run.Messages)
 }
 
-// finish ends the sampling and sums up.
+// finish stops the sampler and adds the lanes to the report.
 func (run *Run) finish() {
 	if run.stop != nil {
 		run.stop()
@@ -215,7 +216,7 @@ func (run *Run) finish() {
 	}
 }
 
-// interval is how often the run is sampled.
+// interval returns the time between two samples.
 func (run *Run) interval() time.Duration {
 	if d := run.WarmUp + run.Duration; run.Duration == 0 || d < shortRun {
 		return time.Second / 4
@@ -223,11 +224,11 @@ func (run *Run) interval() time.Duration {
 	return time.Second
 }
 
-// flush waits until the log is on the disk up to where it ends now, and then stops the clock of a lane for good: what was
-// answered before it was flushed counts when it is. A broker that does not flush by itself is not waited for.
+// flush waits until the broker has flushed its current log, and extends the lane's clock to that time. Messages thus
+// count only once they are on disk. If the broker does not flush, flush adds a note instead.
 func (run *Run) flush(ctx context.Context, c *client.Client, l *Lane) error {
 	if run.Embedded && run.Fsync == "always" {
-		return nil // it is
+		return nil // every answer already waited for its flush
 	}
 	switch at, err := run.flushedBy(ctx, c); {
 	case errors.Is(err, errNoFlush):
@@ -243,14 +244,15 @@ func (run *Run) flush(ctx context.Context, c *client.Client, l *Lane) error {
 const (
 	flushEvery    = 2 * time.Millisecond
 	flushPatience = 60 * time.Second
-	// noFlush is after how long without a move of the flushed position nobody expects one any more. (A disk that is written
-	// to flat out may take seconds for one flush.)
+	// noFlush is how long the flushed position may stand still before the broker is assumed not to flush. One flush can
+	// take seconds on a saturated disk.
 	noFlush = 10 * time.Second
 )
 
 var errNoFlush = errors.New("bench: the broker does not flush its log")
 
-// flushedBy returns when the broker's log is on the disk up to where it ends at the call.
+// flushedBy waits until the broker has flushed its log up to the current end, and returns that time. It returns
+// errNoFlush if the broker does not flush.
 func (run *Run) flushedBy(ctx context.Context, c *client.Client) (time.Time, error) {
 	if run.Embedded && run.Fsync == "never" {
 		return time.Time{}, errNoFlush
@@ -264,14 +266,14 @@ func flushedBy(ctx context.Context, c *client.Client) (time.Time, error) {
 	var end, before uint64
 	moved := time.Now()
 	for first := true; ; first = false {
-		figures, err := figuresOf(ctx, c)
+		metrics, err := fetchMetrics(ctx, c)
 		if err != nil {
 			return time.Time{}, err
 		}
-		now, synced := time.Now(), figures["log_synced"]
+		now, synced := time.Now(), metrics["log_synced"]
 		switch {
 		case first:
-			end = figures["log_appended"]
+			end = metrics["log_appended"]
 		case synced != before:
 			moved = now
 		case now.Sub(moved) > noFlush:

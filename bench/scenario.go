@@ -9,18 +9,17 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// scenario is a load as users of such a broker have it.
+// scenario is a load that models a real application.
 type scenario struct {
 	name, about string
 	settings    Settings // Rate, Size, Queues and Consumers
-	workers     int      // of a consumer, at scale 1
+	workers     int      // handlers per consumer, at scale 1
 	work        func(*rand.Rand) time.Duration
 	lease       time.Duration
 
 	pause, pauseEvery time.Duration
 }
 
-// scenarios are those that there are.
 var scenarios = []scenario{
 	{
 		name: "stock", about: "stock deductions: 9,200 messages/s of 1.8 KB, work of 1.9 to 2.2 s, consumers that pause for 412 ms",
@@ -43,8 +42,8 @@ var scenarios = []scenario{
 	},
 }
 
-// handling is that of the scenario with its times scaled: work, pauses and leases are scale times as long. Workers become fewer
-// with the work that they share, and are never so few that messages wait for one.
+// handling returns the scenario's handling with work, pauses and leases multiplied by scale. Shorter work gets fewer
+// handlers, but always enough that no message waits for one.
 func (s *scenario) handling(scale float64) handling {
 	scaled := func(d time.Duration) time.Duration { return time.Duration(float64(d) * scale) }
 	return handling{
@@ -56,7 +55,7 @@ func (s *scenario) handling(scale float64) handling {
 	}
 }
 
-// findScenario finds one by its name.
+// findScenario returns the scenario with a name.
 func findScenario(name string) (s scenario, ok bool) {
 	i := slices.IndexFunc(scenarios, func(s scenario) bool { return s.name == name })
 	if i < 0 {
@@ -69,16 +68,16 @@ func between(r *rand.Rand, least, most time.Duration) time.Duration {
 	return least + time.Duration(r.Int64N(int64(most-least)))
 }
 
-// z99 is how many standard deviations the 99th percentile of the normal distribution lies above its middle.
+// z99 is the 99th percentile of the standard normal distribution.
 const z99 = 2.3263
 
-// logNormal has its median and its 99th percentile where they are said.
+// logNormal returns a random duration from the log-normal distribution with the given median and 99th percentile.
 func logNormal(r *rand.Rand, p50, p99 time.Duration) time.Duration {
 	sigma := math.Log(float64(p99)/float64(p50)) / z99
 	return time.Duration(float64(p50) * math.Exp(sigma*r.NormFloat64()))
 }
 
-// inference takes 1.2 s mostly, 6 s at the 99th percentile, and once in 500 times one to four minutes.
+// inference returns a random duration with a median of 1.2 s and a p99 of 6 s. One in 500 is one to four minutes.
 func inference(r *rand.Rand) time.Duration {
 	if r.IntN(500) == 0 {
 		return between(r, time.Minute, 4*time.Minute)

@@ -16,7 +16,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// sendWorkload is `bench send`.
+// sendWorkload implements "leasemq bench send".
 type sendWorkload struct {
 	flags       FlagSet
 	fresh, keys bool
@@ -45,7 +45,7 @@ func (w *sendWorkload) Flags(f *Flags) {
 
 func (w *sendWorkload) Run(ctx context.Context, run *Run) error {
 	if run.Messages > 0 && !w.flags.Changed("duration") {
-		run.Duration = 0 // so many, however long it takes
+		run.Duration = 0 // --messages alone sets no time limit
 	}
 	if run.Messages == 0 && run.Duration == 0 {
 		return &SettingError{errors.New("--duration or --messages is needed")}
@@ -73,15 +73,15 @@ func (w *sendWorkload) Run(ctx context.Context, run *Run) error {
 		return run.flush(ctx, clients[0], lane)
 	})
 	if err == nil && (w.fresh || w.keys) {
-		var figures map[string]uint64
-		figures, err = figuresOf(ctx, clients[0])
-		run.Count("producers", figures["producers"])
-		run.Count("unique_keys", figures["unique_keys"])
+		var metrics map[string]uint64
+		metrics, err = fetchMetrics(ctx, clients[0])
+		run.Count("producers", metrics["producers"])
+		run.Count("unique_keys", metrics["unique_keys"])
 	}
 	return err
 }
 
-// sending sends batches.
+// sending is a set of goroutines that send batches and record them in one lane.
 type sending struct {
 	lane    *Lane
 	senders []*sender
@@ -100,14 +100,15 @@ type sender struct {
 	messages []*client.Message
 	results  []client.SendResult
 
-	client  *client.Client // not nil: it makes a producer for each request
+	client  *client.Client // if set, each request uses a new producer of this client
 	options client.ProducerOptions
 	keys    bool // each message gets a unique key
 
-	orderKeys int // not 0: each message gets one of so many order keys
+	orderKeys int // if not 0, each message gets one of this many order keys
 }
 
-// newSending prepares to send from some clients, and makes the topics. Each request is encoded once and sent again and again.
+// newSending creates the topics and prepares Window senders per client. Each request is encoded once and then sent
+// repeatedly.
 func (run *Run) newSending(ctx context.Context, clients []*client.Client, lane *Lane) (*sending, error) {
 	for _, topic := range run.topics() {
 		if _, err := needTopic(ctx, clients[0], topic, run.Queues); err != nil {
@@ -138,7 +139,8 @@ func (run *Run) newSending(ctx context.Context, clients []*client.Client, lane *
 	return s, nil
 }
 
-// shareOf is what worker i of n has of some topics: one if there are more workers than topics, else every n-th.
+// shareOf returns the topics of worker i of n: one topic if there are at least as many workers as topics, and otherwise
+// every n-th topic.
 func shareOf(topics []string, i, n int) (share []string) {
 	if n >= len(topics) {
 		return []string{topics[i%len(topics)]}
@@ -149,7 +151,8 @@ func shareOf(topics []string, i, n int) (share []string) {
 	return share
 }
 
-// run sends what p says, and ends the lane's clock with the last answer, or with the end of p. The error is the first that a sender ran into.
+// run sends the messages that p schedules, and returns the first error of a sender. The lane's clock stops at the last
+// answer or at p.end, whichever is later.
 func (s *sending) run(ctx context.Context, p *pacer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -158,7 +161,7 @@ func (s *sending) run(ctx context.Context, p *pacer) error {
 		working.Go(func() {
 			if err := x.work(ctx, p); err != nil && ctx.Err() == nil {
 				s.first.set(fmt.Errorf("bench: send: %w", err))
-				cancel() // a rate with failures in it says nothing
+				cancel() // a rate that includes failures is meaningless
 			}
 		})
 	}
@@ -173,7 +176,7 @@ func (s *sending) run(ctx context.Context, p *pacer) error {
 	return nil
 }
 
-// work sends one request after the other.
+// work sends one request at a time until p has no more messages.
 func (x *sender) work(ctx context.Context, p *pacer) error {
 	ended := time.Time{}
 	defer func() { x.run.lane.End(ended) }()
@@ -207,7 +210,8 @@ func (x *sender) work(ctx context.Context, p *pacer) error {
 	}
 }
 
-// next is the request for n messages: the next topic's, or one of its own for the rest of a number of messages.
+// next returns a request with n messages for the next topic. It reuses the encoded request, unless the batch is short
+// or needs new keys or a new producer.
 func (x *sender) next(n int) (*client.EncodedBatch, error) {
 	i := x.turn
 	x.turn = (i + 1) % len(x.encoded)
@@ -230,8 +234,8 @@ func (x *sender) next(n int) (*client.EncodedBatch, error) {
 	return x.encoded[i], nil
 }
 
-// fill sends messages over connections of its own, several requests at once, and, if that is asked for, waits until they are
-// on the disk. What it takes is no part of what a run measures.
+// fill sends messages at full speed over new connections, and waits until they are on disk if flushed is set. It
+// records nothing in the run's lanes.
 func (run *Run) fill(ctx context.Context, connections int, messages uint64, flushed bool) (Rate, error) {
 	clients, err := run.dialAll(ctx, "leasemq bench fill", connections)
 	if err != nil {
@@ -258,13 +262,13 @@ func (run *Run) fill(ctx context.Context, connections int, messages uint64, flus
 	return lane.rate(), nil
 }
 
-// SendOptions say what Send sends.
+// SendOptions configure Send.
 type SendOptions struct {
 	Target
-	Topic     string // made with Queues queues if it is missing
+	Topic     string // created with Queues queues if it is missing
 	Queues    int
-	Size      int // bytes of a body
-	Batch     int // messages of a request, at least
+	Size      int // bytes per body
+	Batch     int // the minimum number of messages per request
 	Producers int // connections
 	Messages  uint64
 	// Addr overrides Target.Addr unless it is empty. It is a separate field: setting one does not change the other.
@@ -273,7 +277,7 @@ type SendOptions struct {
 	Addr string
 }
 
-// Send sends so many messages as fast as the broker takes them.
+// Send sends o.Messages messages at full speed.
 func Send(ctx context.Context, o SendOptions) (Rate, error) {
 	o.Target.Addr = cmp.Or(o.Addr, o.Target.Addr)
 	run := &Run{Settings: DefaultSettings(), Target: o.Target}

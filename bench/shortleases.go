@@ -10,16 +10,16 @@ import (
 
 const (
 	shortLease = time.Second
-	// expiryWait is how long after the end of its lease a message comes again.
+	// expiryWait is the back-off between the end of a lease and the redelivery.
 	expiryWait = time.Second
-	// shortMessages are leased again and again, and are due one after the other.
+	// shortMessages is the number of messages that are leased repeatedly, at staggered times.
 	shortMessages = 100
 )
 
-// shortLeases are leases of one second that nobody renews.
+// shortLeases is a load that pops messages under one-second leases and lets them expire.
 type shortLeases struct {
 	client  *client.Client
-	name    string // of their topic and of their group
+	name    string // the name of both its topic and its group
 	session *client.Session
 }
 
@@ -35,11 +35,11 @@ func newShortLeases(ctx context.Context, c *client.Client, name string) (*shortL
 }
 
 func (l *shortLeases) close(ctx context.Context) {
-	leave(ctx, l.client, l.name, []*client.Session{l.session})
+	cleanUpGroup(ctx, l.client, l.name, []*client.Session{l.session})
 	l.client.DeleteTopic(context.WithoutCancel(ctx), l.name)
 }
 
-// run lets leases end until ctx does, and records by how much each message came later again than it should.
+// run lets leases expire until ctx ends, and records how late each redelivery is.
 func (l *shortLeases) run(ctx context.Context, lane *Lane) error {
 	record := lane.Recorder()
 	came := make(map[client.MessageID]time.Time, shortMessages)
@@ -71,7 +71,7 @@ func (l *shortLeases) run(ctx context.Context, lane *Lane) error {
 	return nil
 }
 
-// unlessOver is err, or nil if ctx has ended.
+// unlessOver returns err, or nil if ctx has ended.
 func unlessOver(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil

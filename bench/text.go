@@ -29,7 +29,7 @@ func writeProgress(w io.Writer, lanes []*Lane, p *Point) {
 	fmt.Fprintln(w, line.String())
 }
 
-// Text writes the report as people read it. Cells are separated by tabs, for a tabwriter.
+// Text writes the report as tables. Cells are separated by tabs, for a tabwriter.
 func (r *Report) Text(w io.Writer) {
 	if len(r.Lanes) > 0 {
 		fmt.Fprintln(w, "lane\tmessages/s\tMB/s\tp50\tp90\tp99\tp99.9\tmax\tmessages\terrors")
@@ -41,7 +41,7 @@ func (r *Report) Text(w io.Writer) {
 			}
 		}
 	}
-	section(w, r.order, func(name string) { fmt.Fprintf(w, "%s\t%d\n", strings.ReplaceAll(name, "_", " "), r.Counters[name]) })
+	writeBlock(w, r.order, func(name string) { fmt.Fprintf(w, "%s\t%d\n", strings.ReplaceAll(name, "_", " "), r.Counters[name]) })
 	if parts, ok := r.extra["ceiling"].([]CeilingPart); ok {
 		ceilingText(w, parts)
 	}
@@ -50,7 +50,7 @@ func (r *Report) Text(w io.Writer) {
 		fmt.Fprintf(w, "broker\t%.2f cores, %.0f MB at most (%s)\n", b.Cores, float64(b.RSSAnonMax)/1e6, b.Source)
 		fmt.Fprintf(w, "its collections\t%d, pauses of %s in all, %s at most since its start\n", b.GCCycles, showUs(float64(b.GCPauseUs)), showUs(float64(b.GCPauseMax)))
 	}
-	section(w, r.Notes, func(note string) { fmt.Fprintf(w, "note: %s\n", note) })
+	writeBlock(w, r.Notes, func(note string) { fmt.Fprintf(w, "note: %s\n", note) })
 	if len(r.Goals) > 0 {
 		fmt.Fprintln(w)
 		fmt.Fprintln(w, "goal\tmeasured\t")
@@ -65,7 +65,7 @@ func (r *Report) Text(w io.Writer) {
 	r.originText(w)
 }
 
-// originText tells where the figures are from.
+// originText writes the machine and the flags with which the report was measured.
 func (r *Report) originText(w io.Writer) {
 	m := &r.Machine
 	fmt.Fprintf(w, "\n%s, %d cores, %.0f GiB; %s; %s; %s; leasemq %s, commit %s\n", cmp.Or(m.CPU, m.OS), m.Cores, float64(m.MemoryBytes)/(1<<30),
@@ -79,8 +79,8 @@ func (r *Report) originText(w io.Writer) {
 	fmt.Fprintf(w, "%s%s\n", r.Workload, flags.String())
 }
 
-// section writes lines behind an empty one, if there are any.
-func section[T any](w io.Writer, of []T, line func(T)) {
+// writeBlock writes an empty line and then calls line for each element. It writes nothing for an empty slice.
+func writeBlock[T any](w io.Writer, of []T, line func(T)) {
 	if len(of) > 0 {
 		fmt.Fprintln(w)
 	}

@@ -30,7 +30,7 @@ const (
 type tickLedger struct {
 	admin   *client.Client
 	first   time.Time
-	outages [][2]time.Time // from each fault until the next leader answered
+	outages [][2]time.Time // from each failure until the next leader answered
 	stop    context.CancelFunc
 	working sync.WaitGroup
 

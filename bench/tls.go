@@ -11,7 +11,8 @@ import (
 	"github.com/leasemq/leasemq/internal/certificate"
 )
 
-// securedChild has a broker listen with TLS only, and returns what its clients connect with.
+// securedChild changes o so that the broker listens only with TLS, using a new certificate. It returns the TLS
+// configuration for its clients.
 func securedChild(o *ChildOptions) (*tls.Config, error) {
 	authority, err := certificate.NewAuthority("leasemq bench", 24*time.Hour)
 	if err != nil {

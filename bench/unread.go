@@ -14,22 +14,22 @@ import (
 )
 
 const (
-	// unreadPops and unreadPeeks are the requests of each client that does not read: more than the broker keeps
-	// answers of.
+	// unreadPops and unreadPeeks are the numbers of requests per silent client. Their answers exceed what the broker
+	// buffers.
 	unreadPops, unreadPeeks = 64, 4
-	// unreadBacklog is the bytes of bodies that each of them could have.
+	// unreadBacklog is the total size of the bodies that each silent client could receive.
 	unreadBacklog = 32 << 20
-	// unreadReceive is what the system keeps for each of them.
+	// unreadReceive is the size of a silent client's socket receive buffer.
 	unreadReceive = 64 << 10
-	// besideRate is how many messages a second the client sends and takes that reads.
+	// besideRate is the messages per second of the client that reads its answers.
 	besideRate = 100
-	// newcomerRate is how many clients a second connect and take a message.
+	// newcomerRate is how many new clients per second connect and pop a message.
 	newcomerRate = 10
-	// besideBytes is the size of their bodies.
+	// besideBytes is the body size for both of these.
 	besideBytes = 1024
 )
 
-// unreadWorkload is `bench unread`.
+// unreadWorkload implements "leasemq bench unread".
 type unreadWorkload struct {
 	silent  int
 	waiting bool
@@ -85,7 +85,7 @@ func (w *unreadWorkload) Run(ctx context.Context, run *Run) error {
 		if sessions[i], err = clients[0].Register(ctx, group, client.RegisterOptions{Create: true}); err != nil {
 			return fmt.Errorf("bench: group %s: %w", group, err)
 		}
-		defer leave(ctx, clients[0], group, sessions[i:i+1])
+		defer cleanUpGroup(ctx, clients[0], group, sessions[i:i+1])
 	}
 	var others []*beside
 	for _, newcomer := range []bool{false, true} {
@@ -93,11 +93,12 @@ func (w *unreadWorkload) Run(ctx context.Context, run *Run) error {
 		if err != nil {
 			return err
 		}
-		defer leave(ctx, clients[1], b.group, []*client.Session{b.session})
+		defer cleanUpGroup(ctx, clients[1], b.group, []*client.Session{b.session})
 		others = append(others, b)
 	}
 	err = run.besideHeartbeats(ctx, clients[1], func() error {
-		// They work while the silent ones connect: that is the worst time, and may be all of the run.
+		// The other clients already run while the silent ones connect. That is the worst phase, and may last for the
+		// whole run.
 		working, ctx := errgroup.WithContext(ctx)
 		for _, b := range others {
 			working.Go(func() error { return b.work(ctx, run.until()) })
@@ -122,19 +123,19 @@ func (w *unreadWorkload) Run(ctx context.Context, run *Run) error {
 		}
 		return err
 	})
-	if figures, statsErr := figuresOf(ctx, clients[1]); statsErr == nil {
-		run.Count("connections_cut", figures["connections_cut_unread"])
+	if metrics, statsErr := fetchMetrics(ctx, clients[1]); statsErr == nil {
+		run.Count("connections_cut", metrics["connections_cut_unread"])
 	}
 	return err
 }
 
-// askOnly connects, and asks for messages of a topic without reading the answers.
+// askOnly connects and requests messages of a topic, but never reads the answers.
 func (run *Run) askOnly(ctx context.Context, topic string, session uint64) (net.Conn, error) {
-	h, err := run.target().dialHeart(ctx)
+	h, err := run.target().dialFrameConn(ctx)
 	if err != nil {
 		return nil, err
 	}
-	// The system has a limit of memory for all sockets: on one machine these clients would take it from the broker.
+	// All sockets of a machine share a memory limit, which these clients could otherwise exhaust for the broker.
 	if err := h.socket().SetReadBuffer(unreadReceive); err != nil {
 		h.conn.Close()
 		return nil, fmt.Errorf("bench: a client that does not read: %w", err)
@@ -152,7 +153,7 @@ func (run *Run) askOnly(ctx context.Context, topic string, session uint64) (net.
 	for range unreadPops {
 		add(protocol.OpPop, pop.Append)
 	}
-	for range unreadPeeks - 1 { // behind the pops, which the broker would else not come to
+	for range unreadPeeks - 1 { // after the pops, or the broker would never reach those
 		add(protocol.OpPeek, peek.Append)
 	}
 	if _, err := h.conn.Write(h.out); err != nil {
@@ -162,11 +163,11 @@ func (run *Run) askOnly(ctx context.Context, topic string, session uint64) (net.
 	return h.conn, nil
 }
 
-// beside sends messages and takes them, one at a time.
+// beside is a well-behaved client that sends and pops one message at a time.
 type beside struct {
 	run          *Run
 	topic, group string
-	newcomer     bool // each is taken by a client that connects for it
+	newcomer     bool // a new client connects to pop each message
 	rate         int
 	producer     *client.Producer
 	session      *client.Session
@@ -210,7 +211,7 @@ func (b *beside) work(ctx context.Context, until time.Time) error {
 	}
 }
 
-// take pops and acks the message that was due to be sent at a time.
+// take pops and acks one message, and records its latency since due.
 func (b *beside) take(ctx context.Context, due time.Time) error {
 	session := b.session
 	if b.newcomer {

@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// brokerGone is why a run ends whose broker has ended.
+// brokerGone is the cause with which a run is cancelled when its broker has ended.
 type brokerGone struct{ err error }
 
 func (e *brokerGone) Error() string { return e.err.Error() }
 func (e *brokerGone) Unwrap() error { return e.err }
 
-// watchBroker gives a context that ends, with the cause, when the broker does: clients wait for one that is away, and a
-// run would take as long as they do. unwatch ends the watching.
+// watchBroker returns a context that is cancelled with a brokerGone when the broker ends. Without it, the run would
+// hang while its clients wait for the broker to return. unwatch stops the watch.
 func (run *Run) watchBroker(ctx context.Context) (watched context.Context, unwatch func()) {
 	watched, end := context.WithCancelCause(ctx)
 	if run.child != nil {
@@ -30,8 +30,8 @@ func (run *Run) watchBroker(ctx context.Context) (watched context.Context, unwat
 	if target.Addr == "" {
 		return watched, func() { end(nil) }
 	}
-	h, err := target.dialHeart(ctx)
-	if err != nil { // the workload tells
+	h, err := target.dialFrameConn(ctx)
+	if err != nil { // the workload will report the error
 		return watched, func() { end(nil) }
 	}
 	h.conn.SetDeadline(time.Time{})

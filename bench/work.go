@@ -11,7 +11,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// workWorkload is `bench work`.
+// workWorkload implements "leasemq bench work".
 type workWorkload struct {
 	workers, prefetch, batch int
 	keys, maxPerKey          int
@@ -65,7 +65,7 @@ func (w *workWorkload) Run(ctx context.Context, run *Run) error {
 	defer closeAll(clients)
 	sessions, err := subscribe(ctx, clients[:1], run.topics(), run.Group, run.Queues)
 	if sessions != nil {
-		defer leave(ctx, clients[0], run.Group, nil)
+		defer cleanUpGroup(ctx, clients[0], run.Group, nil)
 	}
 	for _, s := range sessions {
 		err = errors.Join(err, s.Close(ctx))
@@ -98,7 +98,7 @@ type workRun struct {
 	running  context.Context
 	ended    context.CancelFunc
 	settled  atomic.Uint64
-	cut      atomic.Uint64 // not settled when the run had ended: nobody waits for their answers for long
+	cut      atomic.Uint64 // acks that the end of the run cut off
 	first    firstError
 }
 
@@ -145,7 +145,7 @@ type workTaker struct {
 	starts   sync.Map // *client.Delivery to time.Time
 	record   *Recorder
 
-	// Of OnSettled, which is called by one goroutine; read when Run has returned.
+	// Only OnSettled writes these, from one goroutine. They are read after Run has returned.
 	redelivered uint64
 	endedAt     time.Time
 }

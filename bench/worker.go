@@ -13,22 +13,22 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// workStep is how often a job of a worker looks at its context.
+// workStep is how often a worker's job checks its context.
 const workStep = 20 * time.Millisecond
 
-// WorkerOptions say what a worker process does.
+// WorkerOptions configure a worker process.
 type WorkerOptions struct {
 	Addr       string
 	Group      string
 	Topic      string
-	ConsumerID string        // "": random
-	Workers    int           // jobs at once
-	Lease      time.Duration // invisible time; 0: the group's default
-	FinishJobs time.Duration // how long jobs may go on once the worker is told to stop; negative: not at all
+	ConsumerID string        // "" for a random ID
+	Workers    int           // concurrent jobs
+	Lease      time.Duration // the length of a lease; 0 for the group's default
+	FinishJobs time.Duration // how long jobs may continue during a shutdown; negative for not at all
 	CloseGrace time.Duration // see client.ConsumerOptions
 }
 
-// WorkerEvent is something that happened in a worker process: one line of JSON on its standard output.
+// WorkerEvent is an event in a worker process, which prints it to standard output as one line of JSON.
 type WorkerEvent struct {
 	Event   string `json:"event"`
 	Job     string `json:"job,omitempty"`
@@ -39,24 +39,26 @@ type WorkerEvent struct {
 	At time.Time `json:"-"` // when the line was read
 }
 
-// The events of a worker. Each job has one start, then one of done and cancelled, then one of settled and refused; but
-// one that is given back because the worker stops ends with cancelled.
+// These are the events of a worker. A job has EventStart, then EventDone or EventCancelled, and then EventSettled or
+// EventRefused. A job that is released because the worker shuts down ends with EventCancelled.
 const (
 	EventStart     = "start"     // a handler began
-	EventDone      = "done"      // it came to its end
-	EventCancelled = "cancelled" // its context was cancelled before: Why is the cause
-	EventSettled   = "settled"   // the broker took the ack, or what was asked for
-	EventRefused   = "refused"   // it did not: Why says so
-	EventEnded     = "ended"     // the worker stops: Why is the error, if there is one
+	EventDone      = "done"      // the handler finished its work
+	EventCancelled = "cancelled" // the handler's context was cancelled; Why is the cause
+	EventSettled   = "settled"   // the broker accepted the ack or other outcome
+	EventRefused   = "refused"   // the broker refused it; Why is the error
+	EventEnded     = "ended"     // the worker stopped; Why is its error, if any
 )
 
-// RunWorker takes jobs until ctx ends and tells out of each what becomes of it. A job's body is its name and, behind a
-// space, how long it takes. A job that is cancelled because the worker leaves gives its message back. One that is cancelled
-// for any other reason behaves as bad as can be: it takes itself for done, like one that has charged a card by
-// then, and leaves it to the broker to tell whether that still counts. SIGUSR1 resets the connection.
+// RunWorker handles jobs until ctx ends, and writes their events to out. A job's body is its name, a space and its
+// duration.
+//
+// A job that is cancelled by a shutdown releases its message. A job that is cancelled for any other reason misbehaves
+// on purpose: it reports success, like a job that has already charged a card, so that the broker must decide whether
+// the ack counts. SIGUSR1 resets the connection.
 func RunWorker(ctx context.Context, o WorkerOptions, out io.Writer) error {
 	var line workerLine
-	go line.obey(ctx)
+	go line.cutOnSignal(ctx)
 	options := quiet("leasemq demo worker")
 	options.Dialer = line.dial
 	c, err := client.Dial(ctx, o.Addr, options)
@@ -80,13 +82,13 @@ func RunWorker(ctx context.Context, o WorkerOptions, out io.Writer) error {
 type worker struct {
 	mu        sync.Mutex
 	out       *json.Encoder
-	cancelled map[*client.Delivery]bool // left by a job because the worker stops
+	cancelled map[*client.Delivery]bool // deliveries whose jobs were cancelled by a shutdown
 }
 
 func (w *worker) say(e WorkerEvent) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.out.Encode(e) // if nobody reads, nobody misses it
+	w.out.Encode(e) // an error only means that the reader is gone
 }
 
 func text(err error) string {
@@ -96,7 +98,7 @@ func text(err error) string {
 	return err.Error()
 }
 
-// work is the handler.
+// work is the handler. It simulates a job of the duration in the body.
 func (w *worker) work(ctx context.Context, d *client.Delivery) error {
 	body, err := d.Body()
 	if err != nil {
@@ -132,7 +134,7 @@ func (w *worker) work(ctx context.Context, d *client.Delivery) error {
 	return nil
 }
 
-// settled is told what the broker said to the outcome of a job.
+// settled is the OnSettled callback. It reports the broker's answer to the outcome of a job.
 func (w *worker) settled(d *client.Delivery, err error) {
 	w.mu.Lock()
 	given := w.cancelled[d]

@@ -15,11 +15,10 @@ import (
 	"time"
 )
 
-// WorkerCommand says how a worker process is started: a program that understands the arguments of
-// `leasemq demo-worker`.
+// WorkerCommand is the program for a worker process. It must accept the arguments of "leasemq demo-worker".
 type WorkerCommand struct {
-	Program string   // "": the running executable
-	Args    []string // before those that WorkerOptions become
+	Program string   // "" means the running executable
+	Args    []string // placed before "demo-worker" and its flags
 	Log     io.Writer
 }
 
@@ -32,10 +31,10 @@ type WorkerChild struct {
 
 	mu     sync.Mutex
 	events []WorkerEvent
-	watch  chan struct{} // closed with the next event
+	watch  chan struct{} // closed and replaced at each event
 }
 
-// StartWorker starts a worker process. The caller ends it with Kill or Stop.
+// StartWorker starts a worker process. The caller must end it with Kill or Stop.
 func StartWorker(name string, command WorkerCommand, o WorkerOptions) (*WorkerChild, error) {
 	if command.Program == "" {
 		program, err := os.Executable()
@@ -73,7 +72,7 @@ func (w *WorkerChild) follow(out io.Reader) {
 	w.note(WorkerEvent{})
 }
 
-// note keeps an event and wakes who watches. One without a name only wakes.
+// note stores an event and wakes the watchers. An empty event only wakes them.
 func (w *WorkerChild) note(e WorkerEvent) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -84,14 +83,14 @@ func (w *WorkerChild) note(e WorkerEvent) {
 	w.watch = make(chan struct{})
 }
 
-// Events are those from the nth on, and a channel that is closed when there are more, or when the process has ended.
+// Events returns the events from index n on, and a channel that is closed at the next event or when the process ends.
 func (w *WorkerChild) Events(n int) ([]WorkerEvent, <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return append([]WorkerEvent(nil), w.events[min(n, len(w.events)):]...), w.watch
 }
 
-// Working are the jobs that have started and neither come to their end nor been cancelled.
+// Working returns the start events of the running jobs, by job name.
 func (w *WorkerChild) Working() map[string]WorkerEvent {
 	events, _ := w.Events(0)
 	jobs := map[string]WorkerEvent{}
@@ -106,10 +105,10 @@ func (w *WorkerChild) Working() map[string]WorkerEvent {
 	return jobs
 }
 
-// PID is the number of the process.
+// PID returns the process ID.
 func (w *WorkerChild) PID() int { return w.cmd.Process.Pid }
 
-// Signal sends the process a signal: SIGSTOP freezes it, SIGCONT lets it go on, SIGTERM asks it to leave.
+// Signal sends a signal to the process: SIGSTOP freezes it, SIGCONT resumes it, and SIGTERM shuts it down gracefully.
 func (w *WorkerChild) Signal(s syscall.Signal) error {
 	if err := w.cmd.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("bench: signal %v to worker process %d: %w", s, w.PID(), err)
@@ -117,14 +116,15 @@ func (w *WorkerChild) Signal(s syscall.Signal) error {
 	return nil
 }
 
-// Kill ends the process as kill -9 does, and returns when it is gone.
+// Kill sends SIGKILL and waits for the process to end.
 func (w *WorkerChild) Kill() error {
 	err := w.Signal(syscall.SIGKILL)
 	<-w.done
 	return err
 }
 
-// Stop asks the process to leave and waits for it; if it has not ended within patience it is killed, which is an error.
+// Stop shuts the worker down gracefully and waits for it. If the process still runs after patience, Stop kills it and
+// returns an error.
 func (w *WorkerChild) Stop(patience time.Duration) error {
 	if err := w.Signal(syscall.SIGTERM); err != nil {
 		return err
@@ -139,12 +139,11 @@ func (w *WorkerChild) Stop(patience time.Duration) error {
 	}
 }
 
-// AwaitWorkers waits until is is true, which it asks whenever one of the workers has something to tell, or has
-// ended.
+// AwaitWorkers waits until is returns true. It calls is at once, and again whenever a worker has an event or ends.
 func AwaitWorkers(ctx context.Context, workers []*WorkerChild, is func() bool) error {
 	for {
-		// The channels are taken before the look, so that nothing that comes after it is missed.
-		news, stop := anyNews(workers)
+		// Get the channels before checking the condition, so that no later event is missed.
+		news, stop := anyEvent(workers)
 		if is() {
 			stop()
 			return nil
@@ -159,8 +158,8 @@ func AwaitWorkers(ctx context.Context, workers []*WorkerChild, is func() bool) e
 	}
 }
 
-// anyNews is closed when one of the workers has news.
-func anyNews(workers []*WorkerChild) (news <-chan struct{}, stop func()) {
+// anyEvent returns a channel that is closed at the next event of any worker. The caller must call stop.
+func anyEvent(workers []*WorkerChild) (news <-chan struct{}, stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	for _, w := range workers {
 		_, watch := w.Events(0)

@@ -9,10 +9,10 @@ import (
 	"syscall"
 )
 
-// cutSignal has a worker process reset its connection, as a network does that forgets it.
+// cutSignal makes a worker process reset its connection, to simulate a network failure.
 const cutSignal = syscall.SIGUSR1
 
-// workerLine makes a worker's connections, and cuts the newest when the process gets cutSignal.
+// workerLine dials a worker's connections, and resets the newest one when the process receives cutSignal.
 type workerLine struct {
 	mu     sync.Mutex
 	newest net.Conn
@@ -34,13 +34,13 @@ func (l *workerLine) cut() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if c, ok := l.newest.(*net.TCPConn); ok {
-		c.SetLinger(0) // so that the other side gets a reset
+		c.SetLinger(0) // makes Close send a TCP reset
 		c.Close()
 	}
 }
 
-// obey cuts for each signal until ctx ends.
-func (l *workerLine) obey(ctx context.Context) {
+// cutOnSignal resets the connection at each cutSignal until ctx ends.
+func (l *workerLine) cutOnSignal(ctx context.Context) {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, cutSignal)
 	defer signal.Stop(signals)

@@ -10,52 +10,52 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Workload is one kind of load. To add one: write a file with a type that has these methods, and name it in Workloads. A value
-// serves one run.
+// Workload is one kind of load. To add one, implement this interface in a new file and list the type in Workloads. A
+// value serves only one run.
 type Workload interface {
 	About() About
-	// Flags says which of the shared settings the workload has, with which defaults, and adds flags of its own.
+	// Flags selects the shared settings that the workload uses, sets their defaults, and adds its own flags.
 	Flags(f *Flags)
-	// Run makes the load. It names its lanes with run.Lane, calls run.Begin, which starts the clock, and returns when the load
-	// has ended. An error does not void what was recorded before.
+	// Run generates the load and returns when it has ended. It creates lanes with run.Lane and starts the clock with
+	// run.Begin. Measurements remain valid after an error.
 	Run(ctx context.Context, run *Run) error
 }
 
-// About is what help says of a workload.
+// About is the name and the help of a workload.
 type About struct {
 	Name, Short, Long string
-	// Alone: it needs no broker, or starts what it needs by itself.
+	// Alone is set if the workload needs no broker, or starts its own.
 	Alone bool
 }
 
-// Workloads makes one of each.
+// Workloads returns a new value of each workload.
 func Workloads() []Workload {
 	return []Workload{&sendWorkload{}, &consumeWorkload{}, &e2eWorkload{}, &mixedWorkload{}, &coldWorkload{}, &delayWorkload{}, &deathsWorkload{}, &heartbeatWorkload{}, &outageWorkload{}, &workWorkload{}, &unreadWorkload{}, &keptWorkload{}, &ceilingWorkload{}, &diskWorkload{}}
 }
 
-// Settings are what workloads have in common.
+// Settings are the settings that workloads share.
 type Settings struct {
 	Embedded  bool
-	Dir       string // where directories are made; "": the system's place for temporary files
-	Fsync, IO string // of the embedded broker
+	Dir       string // the parent of temporary directories; "" for the system's default
+	Fsync, IO string // settings of the embedded broker
 
-	Topic       string // made with Queues queues if it is missing; with several topics the first, the others have -2, -3 .. behind it
-	Topics      int    // the load is spread over so many
-	Queues      int    // of each topic that is made
-	Size, Batch int    // bytes of a body, messages of a request
+	Topic       string // created if missing; further topics get the suffixes -2, -3 and so on
+	Topics      int    // the number of topics that share the load
+	Queues      int    // queues per new topic
+	Size, Batch int    // bytes per body, messages per request
 	Producers   int    // connections that send
 	Consumers   int    // connections that consume
 	Window      int    // requests that a connection has in flight
 	Compression string
-	Leases      int // that sessions of another group hold meanwhile
+	Leases      int // leases that another group holds during the run
 
-	Rate     int // messages a second in all, sent when they are due; 0: as fast as the answers come
+	Rate     int // total messages per second; 0 for full speed
 	Duration time.Duration
-	Messages uint64        // 0: until Duration has passed
-	WarmUp   time.Duration // before Duration; not counted
+	Messages uint64        // 0 for no limit other than Duration
+	WarmUp   time.Duration // precedes Duration and is not measured
 }
 
-// DefaultSettings are where a workload's own begin.
+// DefaultSettings returns the defaults, which a workload may change in its Flags method.
 func DefaultSettings() Settings {
 	return Settings{
 		Fsync: "always", IO: "auto", Topic: "bench", Topics: 1, Queues: 8, Size: 1024, Batch: 64,
@@ -63,7 +63,7 @@ func DefaultSettings() Settings {
 	}
 }
 
-// FlagSet is a command line, as the caller's library has it.
+// FlagSet is the caller's command-line parser.
 type FlagSet interface {
 	BoolVar(p *bool, name string, value bool, usage string)
 	StringVar(p *string, name, value, usage string)
@@ -71,10 +71,10 @@ type FlagSet interface {
 	Uint64Var(p *uint64, name string, value uint64, usage string)
 	Float64Var(p *float64, name string, value float64, usage string)
 	DurationVar(p *time.Duration, name string, value time.Duration, usage string)
-	WordVar(p *string, name string, words []string, usage string) // one of a few words; the default is what p has
-	BytesVar(p *int64, name, usage string)                        // a number of bytes, as 1MiB; the default is what p has
-	Changed(name string) bool                                     // it was given
-	All() map[string]string                                       // all, with their values
+	WordVar(p *string, name string, words []string, usage string) // one of words; the default is *p
+	BytesVar(p *int64, name, usage string)                        // a size such as 1MiB; the default is *p
+	Changed(name string) bool                                     // whether the flag was given
+	All() map[string]string                                       // all flags and their values
 }
 
 // Flags are the command line of a workload.
@@ -86,7 +86,7 @@ type Flags struct {
 // brokerSettings are the flags of every workload that has a broker.
 var brokerSettings = []string{"embedded", "dir", "fsync", "io", "topic", "topics", "queues", "size"}
 
-// Share adds flags of the shared settings, by their names; the defaults are what f.Settings has.
+// Share adds the flags for the named shared settings, with the current f.Settings as defaults.
 func (f *Flags) Share(names ...string) {
 	s := &f.Settings
 	for _, name := range names {
@@ -139,7 +139,7 @@ func (f *Flags) Share(names ...string) {
 	}
 }
 
-// check says what cannot be.
+// check returns a *SettingError for a setting that is out of range.
 func (s *Settings) check() error {
 	for _, x := range []struct {
 		name        string
@@ -161,13 +161,13 @@ func (s *Settings) check() error {
 	return nil
 }
 
-// SettingError is a setting that cannot be.
+// SettingError reports an invalid setting.
 type SettingError struct{ Err error }
 
 func (e *SettingError) Error() string { return e.Err.Error() }
 func (e *SettingError) Unwrap() error { return e.Err }
 
-// topics are the names of the topics.
+// topics returns the names of the run's topics.
 func (s *Settings) topics() []string {
 	names := []string{s.Topic}
 	for i := 2; i <= s.Topics; i++ {
@@ -176,7 +176,7 @@ func (s *Settings) topics() []string {
 	return names
 }
 
-// producerOptions are those of the clients' producers.
+// producerOptions returns the producer options for the run's compression setting.
 func (s *Settings) producerOptions() client.ProducerOptions {
 	o := client.ProducerOptions{Compression: client.CompressNone, CompressAbove: 1}
 	switch s.Compression {
@@ -188,7 +188,8 @@ func (s *Settings) producerOptions() client.ProducerOptions {
 	return o
 }
 
-// body is what messages carry: noise that nothing shortens, or, with compression, noise of which every second 32 bytes are zeroes.
+// body returns a message body of incompressible noise. With compression, every second block of 32 bytes is zero, so
+// that it compresses to about half.
 func (s *Settings) body(size int, seed uint64) []byte {
 	b := noise(size, seed)
 	if s.Compression != "none" {

@@ -88,7 +88,7 @@ func longTable(w io.Writer, r *bench.LongReport) {
 	}
 }
 
-// size is a value of a figure for people.
+// size formats the value of a metric, in MiB if its name says that it is a size.
 func size(name string, v float64) string {
 	if strings.HasSuffix(name, "_bytes") || strings.HasSuffix(name, "_memory") {
 		return fmt.Sprintf("%.1f MiB", v/(1<<20))

@@ -1,26 +1,26 @@
-// Command crash kills a real broker again and again while clients work with it, and tells what was lost, what came
-// back after it had been settled, and what came again without a cause. Some messages become dead letters, are
-// retried, dropped or cancelled, and must be in one place in the end:
+// Command crash checks that a broker keeps its guarantees through crashes. It repeatedly kills a real broker under
+// load, and reports messages that were lost, or delivered again after their ack or without a cause. Some messages
+// become dead letters, or are retried, dropped or cancelled; each must end in exactly one state.
 //
 //	go run ./bench/crash --rounds 50
 //
-// Which deliveries have a cause is written down at bench.Regrants. It exits with 1 if a figure is not as it must be; then the
-// data directory is kept, with what the broker logged beside it, and named.
+// bench.Regrants defines the valid causes of a redelivery. After a violation, the command exits with 1, keeps the data
+// directory and the broker's log, and prints their location.
 //
-// With the argument restart it measures how long a broker with much log and much unsettled takes to be back after a kill:
+// The subcommand restart measures the start after a kill, for a broker with a large log and many leases:
 //
 //	go run ./bench/crash restart --log-gb 10 --unsettled 1000000
 //
-// With the argument long it does everything at once for long, under small limits, and tells whether memory, files and
-// tables are in the end what they were after a sixth of the time:
+// The subcommand long is a soak test with small limits. It checks that memory, files and tables do not grow after the
+// first sixth of the run:
 //
 //	go run ./bench/crash long --for 1h
 //
-// With the argument cluster it kills and freezes the leader of three nodes:
+// The subcommand cluster kills and freezes the leader of three nodes:
 //
 //	go run ./bench/crash cluster --kills 50 --freezes 20
 //
-// The broker is a process of its own, by default one that is built from this module first.
+// The broker runs as a separate process. By default, the command first builds it from this module.
 package main
 
 import (
@@ -46,10 +46,10 @@ import (
 // brokerPackage is what is built when no binary is given.
 const brokerPackage = "github.com/leasemq/leasemq/cmd/leasemq"
 
-// errBroken is the error of a run whose figures are not as they must be.
-var errBroken = errors.New("the broker broke a promise: see the figures that are marked")
+// errBroken is the error of a run whose results violate a guarantee.
+var errBroken = errors.New("the broker violated a guarantee: see the marked results")
 
-// app is what both commands share.
+// app holds the flags that all subcommands share.
 type app struct {
 	binary, dir, output string
 	keep, verbose       bool
@@ -162,8 +162,8 @@ With --delayed it sends so many delayed messages flat out instead, and kills the
 	return c
 }
 
-// withBroker calls do with the broker's binary and a data directory of its own, which is kept if that is asked for or
-// if a promise was broken.
+// withBroker calls do with the broker's binary and a new data directory. It keeps the directory with --keep, or if do
+// returns errBroken.
 func (a *app) withBroker(ctx context.Context, do func(program, dir string, say func(string)) error) (err error) {
 	if a.output != "text" && a.output != "json" {
 		return fmt.Errorf("--output %s: text or json is needed", a.output)
@@ -238,7 +238,7 @@ func (a *app) restart(ctx context.Context, o bench.RestartOptions) error {
 	})
 }
 
-// print writes a report as JSON, or lets text write what people get.
+// print writes a report as JSON, or calls text with a writer that aligns tab-separated columns.
 func (a *app) print(report any, text func(io.Writer)) error {
 	if a.output == "json" {
 		return json.NewEncoder(os.Stdout).Encode(report)

@@ -15,7 +15,7 @@ func (t table) row(name, format string, args ...any) {
 	fmt.Fprintf(t.to, "%s\t%s\n", name, fmt.Sprintf(format, args...))
 }
 
-// zero is a row for a figure that must be zero.
+// zero writes a row for a count that must be zero.
 func (t table) zero(name string, n uint64) {
 	mark := "ok"
 	if n != 0 {

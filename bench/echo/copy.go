@@ -11,7 +11,7 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// Copy appends to a log, request by request, and returns when the log had written the last record.
+// Copy appends requests to a new log as o describes, and returns the time at which the log had written the last record.
 func Copy(ctx context.Context, o bench.CopyLoop) (ended time.Time, err error) {
 	moved, failed := make(chan struct{}, 1), make(chan error, 1)
 	raise := func() {

@@ -1,4 +1,5 @@
-// Package echo is what `bench ceiling` compares a broker with: its network front and its log, with no broker between them.
+// Package echo gives "leasemq bench ceiling" an upper bound for the send rate. It combines the broker's network server
+// and log without the engine between them.
 package echo
 
 import (
@@ -17,18 +18,18 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Options of Serve.
+// Options configure Serve.
 type Options struct {
 	Listen string
-	Dir    string // of a log that nobody reads
+	Dir    string // the directory of the log, which is never read
 	IO     string
 }
 
-// server is what the front and the log do of the work of a SEND, with no broker between them: frames are cut and decoded,
-// checksums are made, each message is copied into the log's ring, and the answer is as long as the broker's. Nothing is
-// indexed, remembered, made durable or waited for.
+// server does only the network's and the log's share of a SEND. It decodes frames, computes checksums, copies each
+// message into the log's ring buffer, and sends an answer of the same size as the broker's. It keeps no index or state,
+// and never flushes or waits for the log.
 //
-// mu is the sequencing section. The log wakes loops that found no room.
+// mu stands for the broker's journal lock. The log wakes the event loops that found it full.
 type server struct {
 	log     *mmaplog.Log
 	mu      sync.Mutex
@@ -38,7 +39,7 @@ type server struct {
 	wakes   []func()
 }
 
-// Serve serves until ctx ends. It logs the line that a bench.Child waits for.
+// Serve runs the echo server until ctx ends. It logs the "listening on" line that bench.StartChild waits for.
 func Serve(ctx context.Context, o Options, log io.Writer) (err error) {
 	logger := slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelInfo}))
 	e := &server{}
@@ -76,7 +77,7 @@ func Serve(ctx context.Context, o Options, log io.Writer) (err error) {
 	return errors.Join(err, front.Close(), e.log.Sync()) // Abort drops what is only in the ring
 }
 
-// room wakes loops that wait for the log.
+// room wakes the event loops if any of them waits for room in the log.
 func (e *server) room() {
 	if !e.stalled.Swap(false) {
 		return
@@ -88,7 +89,7 @@ func (e *server) room() {
 	}
 }
 
-// eventLoop is one event loop's half.
+// eventLoop is the handler of one event loop.
 type eventLoop struct {
 	e        *server
 	request  protocol.SendRequest
@@ -129,7 +130,7 @@ func (l *eventLoop) Frame(p conn.Peer, h protocol.Header, body []byte) bool {
 		for range l.request.Messages {
 			out = protocol.AppendSendResult(out, &result)
 		}
-	default: // a topic is made, for example
+	default: // for example, the creation of a topic
 		out = protocol.BeginFrame(out, answer)
 	}
 	protocol.EndFrame(out, at)
@@ -137,7 +138,7 @@ func (l *eventLoop) Frame(p conn.Peer, h protocol.Header, body []byte) bool {
 	return true
 }
 
-// copy puts the messages of the request into the log; false: there is no room now.
+// copy appends the request's messages to the log. It returns false if the log has no room now.
 func (l *eventLoop) copy() bool {
 	l.sums = l.sums[:0]
 	bytes := 0
@@ -150,7 +151,7 @@ func (l *eventLoop) copy() bool {
 	defer e.mu.Unlock()
 	if !hasRoom(e.log, bytes) {
 		e.stalled.Store(true)
-		if !hasRoom(e.log, bytes) { // the log may have moved before it saw the flag
+		if !hasRoom(e.log, bytes) { // the log may have made room before it saw the flag
 			return false
 		}
 	}
@@ -161,7 +162,7 @@ func (l *eventLoop) copy() bool {
 	return true
 }
 
-// roomSlack is left in ring and segment for the ends of segments.
+// roomSlack is reserved in the ring buffer and on disk for the padding at the end of a segment.
 const roomSlack = 64 << 10
 
 func hasRoom(l *mmaplog.Log, bytes int) bool {

@@ -35,8 +35,8 @@ func (beanstalkd) durability(flushed bool) string {
 	return "every 50 ms"
 }
 
-// start runs beanstalkd with its log: synced every 50 ms, its default, or at each write. A job is answered before the sync of the
-// default, and deletes are written without one.
+// start runs beanstalkd with its binlog, which is synced at each write if flushed is set, and otherwise every 50 ms,
+// the default. With the default, a put is answered before its sync, and deletes are written without one.
 func (beanstalkd) start(ctx context.Context, dir string, flushed bool) (broker, error) {
 	addr, port, err := freeAddr()
 	if err != nil {
@@ -58,9 +58,10 @@ type beanRunning struct {
 	addr string
 }
 
-func (r *beanRunning) prepare(context.Context, string) error { return nil } // a tube is made by its first use
+// prepare does nothing, because the first use creates a tube.
+func (r *beanRunning) prepare(context.Context, string) error { return nil }
 
-// left adds up the states of the tube's jobs.
+// left sums the tube's jobs in all states.
 func (r *beanRunning) left(_ context.Context, queue string) (n int64, ok bool, err error) {
 	b, err := r.dial("use", queue, "USING")
 	if err != nil {
@@ -96,13 +97,14 @@ func (r *beanRunning) left(_ context.Context, queue string) (n int64, ok bool, e
 	return n, true, nil
 }
 
-// beanConn speaks beanstalkd's protocol (protocol.txt of its sources), pipelined: no client that is kept does that.
+// beanConn is a pipelining client for beanstalkd's protocol (protocol.txt in its source). No maintained client library
+// pipelines.
 type beanConn struct {
 	net net.Conn
 	in  *bufio.Reader
 	out *bufio.Writer
 
-	posted int // puts that are not confirmed
+	posted int // unconfirmed puts
 }
 
 func (r *beanRunning) dial(command, tube, want string) (*beanConn, error) {
@@ -156,7 +158,7 @@ func (b *beanConn) post(bodies [][]byte) error {
 	return b.confirm(postWindow - postBatch)
 }
 
-// confirm reads answers until at most so many are missing.
+// confirm reads answers until no more than most puts are unconfirmed.
 func (b *beanConn) confirm(most int) error {
 	for b.posted > most {
 		if _, err := b.expect("INSERTED"); err != nil {
@@ -184,8 +186,9 @@ func (r *beanRunning) consumer(_ context.Context, queue, _ string) (consumer, er
 	return &beanConsumer{b}, err
 }
 
-// drain sends the deletes of a batch together with the reserves of the next one. A reserve waits on the server for 1 s at most,
-// and the ones behind it wait for it. It makes twice as many reserves as got a job before: one that gets none costs as much.
+// drain pipelines the deletes of one batch with the reserves of the next. The first reserve waits on the server for up
+// to 1 s, and the others queue behind it. An empty reserve costs as much as a successful one, so each round makes only
+// twice as many as succeeded in the round before.
 func (c *beanConsumer) drain(ctx context.Context, take func([]byte)) error {
 	var done []string
 	for ctx.Err() == nil {
@@ -232,7 +235,7 @@ func (c *beanConsumer) drain(ctx context.Context, take func([]byte)) error {
 	return nil
 }
 
-// reserved reads the answer of a reserve; id is empty when its time was over.
+// reserved reads the answer to a reserve. id is empty if it timed out.
 func (c *beanConsumer) reserved() (id string, body []byte, err error) {
 	line, err := c.in.ReadString('\n')
 	if err != nil {

@@ -77,7 +77,7 @@ func chartOfFiles(paths []string) ([]byte, error) {
 func barsOf(results []*result, work string) []bar {
 	var bars []bar
 	for _, r := range results {
-		rate, _, _ := r.of(func(f *figures) float64 { return max(f.Sent, f.Taken) })
+		rate, _, _ := r.of(func(f *metrics) float64 { return max(f.Sent, f.Taken) })
 		if r.Work != work || r.Skipped != "" || rate == 0 {
 			continue
 		}

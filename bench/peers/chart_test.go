@@ -24,11 +24,11 @@ func TestPublishedChartMatchesTheReports(t *testing.T) {
 
 func TestBarIsTheMedianOfTheFastestWay(t *testing.T) {
 	got := barsOf([]*result{
-		{Work: "consume", Peer: "leasemq", Rounds: []figures{{Taken: 1}, {Taken: 30}, {Taken: 900}}},
-		{Work: "consume", Peer: "other", Way: "fast", Rounds: []figures{{Taken: 20}}},
-		{Work: "consume", Peer: "other", Way: "slow", Rounds: []figures{{Taken: 10}}},
-		{Work: "consume", Peer: "broken", Rounds: []figures{{Taken: 99}}, Skipped: "it crashed"},
-		{Work: "send", Peer: "other", Rounds: []figures{{Sent: 50}}},
+		{Work: "consume", Peer: "leasemq", Rounds: []metrics{{Taken: 1}, {Taken: 30}, {Taken: 900}}},
+		{Work: "consume", Peer: "other", Way: "fast", Rounds: []metrics{{Taken: 20}}},
+		{Work: "consume", Peer: "other", Way: "slow", Rounds: []metrics{{Taken: 10}}},
+		{Work: "consume", Peer: "broken", Rounds: []metrics{{Taken: 99}}, Skipped: "it crashed"},
+		{Work: "send", Peer: "other", Rounds: []metrics{{Sent: 50}}},
 	}, "consume")
 	if want := []bar{{"leasemq", 30}, {"other", 20}}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)

@@ -30,30 +30,30 @@ type clusterBroker interface {
 }
 
 // failOver measures the time from the kill of the leader until the next confirmed send.
-func failOver(ctx context.Context, b *run) (figures, error) {
+func failOver(ctx context.Context, b *run) (metrics, error) {
 	ctx, cancel := context.WithTimeout(ctx, readyPatience)
 	defer cancel()
 	cluster, body := b.broker.(clusterBroker), b.bodies(1)[0]
 	send, done, err := cluster.survivingSender(ctx, queueName)
 	if err != nil {
-		return figures{}, err
+		return metrics{}, err
 	}
 	defer done()
 	var sent int64
 	for more := until(time.Now().Add(500 * time.Millisecond)); more(); sent++ {
 		if err := send(ctx, body); err != nil {
-			return figures{}, err
+			return metrics{}, err
 		}
 	}
 	kill, err := cluster.leader(ctx, queueName)
 	if err != nil {
-		return figures{}, err
+		return metrics{}, err
 	}
 	began := time.Now()
 	if err = kill(); err == nil {
 		err = send(ctx, body)
 	}
-	return figures{FailOver: float64(time.Since(began).Milliseconds()), Messages: sent + 1}, err
+	return metrics{FailOver: float64(time.Since(began).Milliseconds()), Messages: sent + 1}, err
 }
 
 // freeAddrs returns n different addresses of the loopback interface at which nothing listens now.
@@ -185,12 +185,12 @@ func (s sideBySide) start(ctx context.Context, dir string, flushed bool) (broker
 	return s.ours.start(ctx, dir, flushed)
 }
 
-// run is runOne for all three. It returns their mean rates.
-func (s sideBySide) run(ctx context.Context, o *options, w workload, _ peer, way, dir string) (mean figures, err error) {
+// run calls runOne for all three brokers at once, and returns their mean rates.
+func (s sideBySide) run(ctx context.Context, o *options, w workload, _ peer, way, dir string) (mean metrics, err error) {
 	s.starting = new(sync.WaitGroup)
 	s.starting.Add(clusterNodes)
-	each := make([]figures, clusterNodes)
-	err = together(each, func(i int, _ figures) (err error) {
+	each := make([]metrics, clusterNodes)
+	err = together(each, func(i int, _ metrics) (err error) {
 		each[i], err = runOne(ctx, o, w, s, way, dir)
 		return err
 	})

@@ -27,8 +27,8 @@ func TestClustersConfirmASendAfterTheirLeaderIsKilled(t *testing.T) {
 func TestTableShowsTheClustersShareOfASingleBroker(t *testing.T) {
 	cluster := oursCluster{}.name()
 	r := report{Versions: map[string]string{cluster: "1"}, Results: []*result{
-		{Work: "send-flushed", Peer: cluster, Rounds: []figures{{Sent: 630}}},
-		{Work: "send-flushed", Peer: sideBySide{}.name(), Rounds: []figures{{Sent: 1000}}},
+		{Work: "send-flushed", Peer: cluster, Rounds: []metrics{{Sent: 630}}},
+		{Work: "send-flushed", Peer: sideBySide{}.name(), Rounds: []metrics{{Sent: 1000}}},
 	}}
 	var out bytes.Buffer
 	r.text(&out, true)

@@ -77,7 +77,7 @@ func medianOfColumn(results []javaResult, column int) float64 {
 	return median(values)
 }
 
-// startGateway runs a broker and a gateway with their defaults, in a network of their own like RocketMQ.
+// startGateway runs a broker and a gateway with their defaults, in a separate network namespace like RocketMQ.
 func startGateway(ctx context.Context, programs, data string) (*rocketRunning, error) {
 	const brokerAddr = "127.0.0.1:7650"
 	own, err := newIsland()
@@ -159,7 +159,7 @@ func runJava(ctx context.Context, o *options, dir string,
 // cpuTime is the CPU time that all processes of the server have used.
 func (r *rocketRunning) cpuTime() (sum time.Duration, err error) {
 	for _, p := range r.parts {
-		used, partErr := processorTimeOfAll(p.pids())
+		used, partErr := cpuTimeOfAll(p.pids())
 		sum, err = sum+used, errors.Join(err, partErr)
 	}
 	return sum, err

@@ -10,14 +10,15 @@ import (
 	"strings"
 )
 
-// policyFile is what Debian asks before it starts a service that it has just installed (policy-rc.d of the package init-system-helpers).
+// policyFile is the script that Debian consults before it starts a newly installed service; see policy-rc.d in the
+// package init-system-helpers.
 const policyFile = "/usr/sbin/policy-rc.d"
 
-// forbidden is the answer that a service must not be started.
+// forbidden is a policy script that forbids starting any service.
 const forbidden = "#!/bin/sh\nexit 101\n"
 
-// aptInstall installs packages of Debian without having their services started: they would listen at addresses of this machine, and
-// share it with what is measured.
+// aptInstall installs Debian packages without starting their services, which would listen on this machine's addresses
+// and compete with the measured server.
 func aptInstall(ctx context.Context, packages ...string) error {
 	if _, err := exec.LookPath("apt-get"); err != nil {
 		return errors.New("there is no apt-get")
@@ -36,7 +37,8 @@ func aptInstall(ctx context.Context, packages ...string) error {
 	return errors.Join(err, allow())
 }
 
-// forbidServices writes the policy that no service is started; allow removes it. Where there is a policy already it counts, and stays.
+// forbidServices writes a policy that forbids starting services, and returns a function that removes it. An existing
+// policy is left in place.
 func forbidServices(path string) (allow func() error, err error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o755)
 	if errors.Is(err, fs.ErrExist) {
@@ -52,7 +54,7 @@ func forbidServices(path string) (allow func() error, err error) {
 	return func() error { return os.Remove(path) }, nil
 }
 
-// command runs a command, and fails with the end of what it wrote.
+// command runs a command. If it fails, the error includes the last lines of its output.
 func command(ctx context.Context, name string, args ...string) error {
 	c := exec.CommandContext(ctx, name, args...)
 	c.Env = append(os.Environ(), "DEBIAN_FRONTEND=noninteractive")

@@ -9,16 +9,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// island is a network of its own, with a loopback interface and nothing else: for a server that can't be told at which address to listen.
-// It lives as long as the one thread that is in it. Its methods may be called from any goroutine, until close.
+// island is a network namespace with only a loopback interface, for a server whose listen address cannot be configured.
+// One locked thread keeps it alive. Its methods may be called from any goroutine until close.
 type island struct{ calls chan func() }
 
-// newIsland wants root.
+// newIsland creates a network namespace, which requires root.
 func newIsland() (*island, error) {
 	i := &island{make(chan func())}
 	made := make(chan error)
 	go func() {
-		runtime.LockOSThread() // and never unlocked: the thread ends with this function, since nobody else could use it
+		runtime.LockOSThread() // never unlocked, so that the thread ends with this goroutine
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			made <- fmt.Errorf("a network of its own: %w", err)
 			return
@@ -52,7 +52,7 @@ func raiseLoopback() error {
 	return nil
 }
 
-// in calls f on the thread that is in the network: sockets and processes that f makes are in it, too.
+// in calls f on the namespace's thread, so that the sockets and processes that f creates are in the namespace.
 func (i *island) in(f func()) {
 	done := make(chan struct{})
 	i.calls <- func() {
@@ -62,7 +62,7 @@ func (i *island) in(f func()) {
 	<-done
 }
 
-// dial connects to an address, not a name: that would be looked up by another thread.
+// dial connects to addr inside the namespace. addr must be an IP address, because another thread would resolve a name.
 func (i *island) dial(ctx context.Context, addr string) (c net.Conn, err error) {
 	i.in(func() { c, err = new(net.Dialer).DialContext(ctx, "tcp", addr) })
 	return c, err

@@ -13,7 +13,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// ours is leasemq itself, built from the sources that this module lies in.
+// ours is leasemq as a peer. By default its binary is built from this repository.
 type ours struct{ program string }
 
 func (ours) name() string           { return "leasemq" }
@@ -47,9 +47,9 @@ func (o ours) start(ctx context.Context, dir string, flushed bool) (broker, erro
 		policy = "always"
 	}
 	c := bench.ChildOptions{Program: o.program, Dir: dir, Args: []string{"--fsync", policy}}
-	if over.file != "" {
+	if tlsSetup.file != "" {
 		c.Listen = "none"
-		c.Args = append(c.Args, "--tls-listen", "127.0.0.1:0", "--tls-cert", over.file, "--tls-key", over.file)
+		c.Args = append(c.Args, "--tls-listen", "127.0.0.1:0", "--tls-cert", tlsSetup.file, "--tls-key", tlsSetup.file)
 	}
 	child, err := bench.StartChild(ctx, c)
 	if err != nil {
@@ -67,7 +67,7 @@ func (r *oursRunning) pids() []int { return []int{r.child.PID()} }
 func (r *oursRunning) stop() error { return r.child.Stop(stopPatience) }
 
 func (r *oursRunning) dial(ctx context.Context) (*client.Client, error) {
-	return client.Dial(ctx, r.addr, client.Options{TLS: over.client, ClientInfo: "peers", Logger: slog.New(slog.DiscardHandler)})
+	return client.Dial(ctx, r.addr, client.Options{TLS: tlsSetup.client, ClientInfo: "peers", Logger: slog.New(slog.DiscardHandler)})
 }
 
 // oursQueues is the number of queues of a topic, the broker's default.
@@ -117,7 +117,7 @@ func (r *oursRunning) left(ctx context.Context, queue string) (int64, bool, erro
 			n += int64(t.Sent)
 		}
 	}
-	for _, at := range group.Cursors { // a queue that nobody has popped from has none
+	for _, at := range group.Cursors { // a queue has no cursor until its first pop
 		n += int64(at.Leased) + int64(at.Waiting) - int64(at.Next)
 	}
 	return n, true, nil
@@ -173,7 +173,7 @@ func (p *oursProducer) note(err error) {
 }
 
 func (p *oursProducer) post(bodies [][]byte) error {
-	if len(bodies) < postBatch/4 { // a paced sender: messages go out as they come, gathered by the client
+	if len(bodies) < postBatch/4 { // a paced sender: send at once, and let the client batch
 		for _, b := range bodies {
 			m := &client.Message{Topic: p.queue, Body: b}
 			err := p.producer.SendAsync(context.Background(), m, func(_ client.SendResult, err error) { p.note(err) })
@@ -235,7 +235,8 @@ func (r *oursRunning) consumer(ctx context.Context, queue, _ string) (consumer, 
 	return &oursConsumer{c, s, queue}, nil
 }
 
-// oursTakers is how many pops a consumer has out: as many messages as others have in flight.
+// oursTakers is the number of concurrent pops per consumer. It gives the same number of messages in flight as the peers
+// have.
 const oursTakers = postWindow / takeBatch
 
 func (c *oursConsumer) drain(ctx context.Context, take func([]byte)) error {
@@ -302,14 +303,14 @@ type oursOwnClient struct {
 func (c *oursOwnClient) reuseMemory() { c.reuses = true }
 
 func (r *oursRunning) ownClient(ctx context.Context, queue string) (ownClient, error) {
-	c, err := client.Dial(ctx, r.addr, client.Options{TLS: over.client})
+	c, err := client.Dial(ctx, r.addr, client.Options{TLS: tlsSetup.client})
 	if err != nil {
 		return nil, err
 	}
 	return &oursOwnClient{client: c, producer: c.Producer(client.ProducerOptions{}), queue: queue}, nil
 }
 
-// work is the worker of README.md.
+// work runs the worker from README.md.
 func (c *oursOwnClient) work(ctx context.Context, handlers int, handle func([]byte)) error {
 	worker := c.client.Consumer(oursGroup, c.queue, client.ConsumerOptions{
 		Workers: handlers, Create: true, ReuseMemory: c.reuses,

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// machine is where the figures were taken.
+// machine describes the machine on which the results were measured.
 type machine struct {
 	CPU        string `json:"cpu"`
 	Cores      int    `json:"cores"`
@@ -37,7 +37,7 @@ func thisMachine(root, dir string) machine {
 	return m
 }
 
-// field is the value of the first line of a file that begins with name.
+// field returns the value of the first "name: value" line of a file, or "".
 func field(path, name string) string {
 	f, err := os.Open(path)
 	if err != nil {
@@ -57,7 +57,7 @@ func filesystem(dir string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// syncDir brings everything that was written to the file system of dir to the disk.
+// syncDir flushes the whole file system that contains dir.
 func syncDir(dir string) error {
 	f, err := os.Open(dir)
 	if err != nil {

@@ -1,9 +1,9 @@
-// Command peers measures leasemq against what a user would pick instead, on the same machine and the same work, in turn:
+// Command peers compares leasemq with other brokers, by running the same workloads against each in turn on one machine:
 //
 //	go run -C bench/peers . --quick
 //
-// Each run starts the server it measures on a free port of the loopback interface with an empty directory, and ends it. Before each
-// run of a peer there is one of leasemq: the ratios compare medians of runs that lay side by side. README.md says how each peer
+// Each run starts its server on a free loopback port with an empty directory, and stops it afterwards. A run of leasemq
+// precedes each run of a peer, so the ratios compare the medians of interleaved runs. README.md explains how each peer
 // is set up, and what cannot be compared.
 package main
 
@@ -62,7 +62,7 @@ func main() {
 		}
 		return
 	}
-	debug.SetGCPercent(400) // the load generator shares the processors with what it measures
+	debug.SetGCPercent(400) // the load generator shares the CPUs with the server
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := measure(ctx, o); err != nil {
@@ -158,7 +158,7 @@ func measure(ctx context.Context, o *options) (err error) {
 			compare(ctx, o, r, w, me, peers, dir)
 		}
 	}
-	switch o.output { // what an interrupt leaves out, too: it may come after hours
+	switch o.output { // print even after an interrupt, which may come after hours
 	case "json":
 		e := json.NewEncoder(os.Stdout)
 		e.SetIndent("", "  ")
@@ -173,7 +173,8 @@ func everyPeer() []peer {
 	return []peer{natsPeer{}, redisPeer{}, beanstalkd{}, rabbitMQ{}, rocketMQ{}}
 }
 
-// available are the peers that are asked for and can be run, installed first if that is asked for; the report says what the others lack.
+// available returns the requested peers that can run, and installs missing ones with --install. It records in the
+// report why the others are skipped.
 func available(ctx context.Context, o *options, r *report, all []peer) (peers []peer) {
 	for _, p := range all {
 		if !chosen(o.peers, p.name()) {
@@ -197,15 +198,15 @@ func available(ctx context.Context, o *options, r *report, all []peer) (peers []
 	return peers
 }
 
-// chosen tells whether a list of beginnings has one for name.
+// chosen reports whether name begins with an entry of the comma-separated list. An empty list selects every name.
 func chosen(list, name string) bool {
 	return list == "" || slices.ContainsFunc(strings.Split(list, ","), func(s string) bool {
 		return strings.HasPrefix(strings.ToLower(name), strings.ToLower(s))
 	})
 }
 
-// compare does a workload with every peer in every round, leasemq before each. A cluster takes long to start, so
-// it runs once in each round.
+// compare runs a workload with every peer in every round, and with leasemq before each peer. A cluster is slow to
+// start, so it runs only once per round.
 func compare(ctx context.Context, o *options, r *report, w workload, me peer, peers []peer, dir string) {
 	mine := &result{Work: w.id, Peer: me.name(), Durability: me.durability(w.flushed)}
 	r.Results = append(r.Results, mine)
@@ -244,7 +245,7 @@ func compare(ctx context.Context, o *options, r *report, w workload, me peer, pe
 	}
 }
 
-// once is one run. A peer that fails is not run again.
+// once performs one run and adds it to r. A failure marks r as skipped, so that the peer is not run again.
 func once(ctx context.Context, o *options, w workload, p peer, r *result, dir string) {
 	do := runOne
 	if s, ok := p.(sideBySide); ok {
@@ -262,12 +263,12 @@ func once(ctx context.Context, o *options, w workload, p peer, r *result, dir st
 	r.Rounds = append(r.Rounds, f)
 	fmt.Fprintf(os.Stderr, "%-16s %-24s %-14s", w.id, p.name(), r.Way)
 	for _, c := range columns(w) {
-		fmt.Fprintf(os.Stderr, " %s %s%s", c.title, c.text(c.figure(&f)), c.unit)
+		fmt.Fprintf(os.Stderr, " %s %s%s", c.title, c.text(c.metric(&f)), c.unit)
 	}
 	fmt.Fprintln(os.Stderr)
 }
 
-func runOne(ctx context.Context, o *options, w workload, p peer, way, dir string) (f figures, err error) {
+func runOne(ctx context.Context, o *options, w workload, p peer, way, dir string) (f metrics, err error) {
 	data, err := os.MkdirTemp(dir, "data-")
 	if err != nil {
 		return f, err

@@ -17,13 +17,14 @@ import (
 	"github.com/synadia-io/orbit.go/jetstreamext"
 )
 
-// natsEnv makes this program the NATS server: its value is the port, natsDir the directory, natsSync whether every write is synced.
+// These variables make this program run as a NATS server. They give its port, its directory, and whether it syncs every
+// write.
 const (
 	natsEnv       = "PEERS_NATS_PORT"
 	natsDirEnv    = "PEERS_NATS_DIR"
 	natsSyncEnv   = "PEERS_NATS_SYNC"
-	natsTLSEnv    = "PEERS_NATS_TLS"    // the file with its certificate and key; empty: no TLS
-	natsRoutesEnv = "PEERS_NATS_ROUTES" // the URLs of a cluster's routes, its own first; empty: no cluster
+	natsTLSEnv    = "PEERS_NATS_TLS"    // the file with the certificate and key; empty for no TLS
+	natsRoutesEnv = "PEERS_NATS_ROUTES" // a cluster's route URLs, its own first; empty for one server
 )
 
 // serveNATS runs a NATS server until SIGTERM.
@@ -125,7 +126,7 @@ func startNATS(ctx context.Context, dir string, flushed bool, routes string) (*n
 	if flushed {
 		env = append(env, natsSyncEnv+"=1")
 	}
-	env = append(env, natsTLSEnv+"="+over.file)
+	env = append(env, natsTLSEnv+"="+tlsSetup.file)
 	p, err := launch(ctx, addr, env, program)
 	if err != nil {
 		return nil, err
@@ -134,8 +135,8 @@ func startNATS(ctx context.Context, dir string, flushed bool, routes string) (*n
 }
 
 func natsConnect(addr string, options ...nats.Option) (*nats.Conn, error) {
-	if over.client != nil {
-		options = append(options, nats.Secure(over.client))
+	if tlsSetup.client != nil {
+		options = append(options, nats.Secure(tlsSetup.client))
 	}
 	return nats.Connect("nats://"+addr, options...)
 }
@@ -230,7 +231,7 @@ func (p *natsProducer) post(bodies [][]byte) error {
 	return p.reap(len(p.async) - postWindow)
 }
 
-// reap looks at the outcome of the oldest n messages.
+// reap waits for the outcomes of the oldest n messages, if that is at least a batch.
 func (p *natsProducer) reap(n int) error {
 	if n < postBatch {
 		return nil
@@ -246,7 +247,7 @@ func (p *natsProducer) reap(n int) error {
 	return nil
 }
 
-// add adds a message to the fast batch; its server tells how many may be on the way, two times 256 here.
+// add adds a message to the fast batch, whose flow control allows two windows of 256 messages in flight.
 func (p *natsProducer) add(b []byte) (err error) {
 	if p.fast == nil {
 		p.fast, err = jetstreamext.NewFastPublisher(p.js, jetstreamext.FastPublishFlowControl{Flow: postWindow / 2, MaxOutstandingAcks: 2})
@@ -308,7 +309,7 @@ func (c *natsConsumer) drain(ctx context.Context, take func([]byte)) error {
 	} else {
 		err = consumeUntil(ctx, c.c, take, jetstream.PullMaxMessages(postWindow))
 	}
-	return errors.Join(err, c.nc.Flush()) // the acks have no answer: this is when the server has read them
+	return errors.Join(err, c.nc.Flush()) // acks get no answer; Flush waits until the server has read them
 }
 
 func (c *natsConsumer) fetch(ctx context.Context, take func([]byte)) error {
@@ -330,7 +331,7 @@ func (c *natsConsumer) fetch(ctx context.Context, take func([]byte)) error {
 	return nil
 }
 
-// consumeUntil takes and acks in a callback until ctx ends.
+// consumeUntil consumes and acks messages in a callback until ctx ends.
 func consumeUntil(ctx context.Context, c jetstream.Consumer, take func([]byte), o ...jetstream.PullConsumeOpt) error {
 	var failed atomic.Pointer[error]
 	running, err := c.Consume(func(m jetstream.Msg) {
@@ -368,8 +369,8 @@ func (r *natsRunning) ownClient(_ context.Context, queue string) (ownClient, err
 	return &natsOwnClient{nc, js, queue}, err
 }
 
-// work is "Receive messages continuously in a callback" of the client's README. Consume calls its handler one at a
-// time.
+// work follows "Receive messages continuously in a callback" in the client's README. Consume calls its handler
+// sequentially.
 func (c *natsOwnClient) work(ctx context.Context, _ int, handle func([]byte)) error {
 	consumer, err := c.js.CreateOrUpdateConsumer(ctx, c.queue, jetstream.ConsumerConfig{
 		Durable: natsWorkers, AckPolicy: jetstream.AckExplicitPolicy,

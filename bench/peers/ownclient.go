@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// ownClientBroker is a broker that is measured with the Go client of its makers, too.
+// ownClientBroker is a broker that is also measured with its official Go client.
 type ownClientBroker interface {
 	broker
 	// ownClient connects a client with its default settings.
@@ -17,11 +17,11 @@ type ownClientBroker interface {
 	pids() []int
 }
 
-// ownClient is used as the first examples of its documentation show it: what a new user writes. Its methods may be
-// called from any goroutine.
+// ownClient is a broker's official client, used as in the first examples of its documentation, which is what a new user
+// writes. Its methods may be called from any goroutine.
 type ownClient interface {
-	// work calls handle with each body and settles each message by itself, until ctx ends. There are as many calls at
-	// once as handlers, where the example has a choice. It returns when what was handled is settled.
+	// work calls handle with each body and acks each message separately, until ctx ends. It runs the given number of
+	// handlers concurrently if the example allows that. It returns once all handled messages are acked.
 	work(ctx context.Context, handlers int, handle func(body []byte)) error
 	// send sends one message and waits until it is confirmed.
 	send(ctx context.Context, body []byte) error
@@ -31,18 +31,18 @@ type ownClient interface {
 // memoryReuser is an ownClient with an option to reuse the memory of messages.
 type memoryReuser interface{ reuseMemory() }
 
-// usersGCPercent is Go's default, which the programs of new users run with; the rest of this program has a higher one.
+// usersGCPercent is Go's default GOGC, which a new user's program has. The rest of this program uses a higher one.
 const usersGCPercent = 100
 
-// withOwnClient connects a client, and has the collector work as it does in a program that does nothing else. done
-// ends both.
+// withOwnClient connects a client, and sets the garbage collector to Go's default. done closes the client and restores
+// the setting.
 func (b *run) withOwnClient(ctx context.Context) (c ownClient, done func(), err error) {
 	running, ok := b.broker.(ownClientBroker)
 	if !ok {
 		return nil, nil, errors.New("this peer has no client of its own here")
 	}
 	before := debug.SetGCPercent(usersGCPercent)
-	runtime.GC() // what filling left behind
+	runtime.GC() // collect the garbage from filling
 	if c, err = running.ownClient(ctx, queueName); err != nil {
 		debug.SetGCPercent(before)
 		return nil, nil, err
@@ -56,26 +56,26 @@ func (b *run) withOwnClient(ctx context.Context) (c ownClient, done func(), err 
 	}, nil
 }
 
-// measured does some work, which says how long it took, and adds the processor time of this process and of the server.
+// measured calls work, which returns its own duration, and adds the CPU time that this process and the server used.
 func (b *run) measured(work func() (time.Duration, error)) (c cost, err error) {
 	server := b.broker.(ownClientBroker).pids()
-	clientBefore, err1 := processorTime(os.Getpid())
-	serverBefore, err2 := processorTimeOfAll(server)
+	clientBefore, err1 := cpuTimeOf(os.Getpid())
+	serverBefore, err2 := cpuTimeOfAll(server)
 	c.took, err = work()
-	clientAfter, err3 := processorTime(os.Getpid())
-	serverAfter, err4 := processorTimeOfAll(server)
+	clientAfter, err3 := cpuTimeOf(os.Getpid())
+	serverAfter, err4 := cpuTimeOfAll(server)
 	c.client, c.server = clientAfter-clientBefore, serverAfter-serverBefore
 	return c, errors.Join(err, err1, err2, err3, err4)
 }
 
-// perMessage are the figures of work that was measured, but for its rate.
-func (c cost) perMessage(n int64) figures {
+// perMessage returns the CPU time per message for n messages. The caller adds the rate.
+func (c cost) perMessage(n int64) metrics {
 	us := func(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) / float64(max(n, 1)) }
-	return figures{Messages: n, Client: us(c.client), Server: us(c.server)}
+	return metrics{Messages: n, Client: us(c.client), Server: us(c.server)}
 }
 
-// work has one client handle what was sent before.
-func work(ctx context.Context, b *run) (figures, error) {
+// work measures one worker that handles previously sent messages.
+func work(ctx context.Context, b *run) (metrics, error) {
 	n, c, err := b.stretches(ctx, func(ctx context.Context, n int64) (cost, error) {
 		client, done, err := b.withOwnClient(ctx)
 		if err != nil {
@@ -91,11 +91,11 @@ func work(ctx context.Context, b *run) (figures, error) {
 	return f, err
 }
 
-// sendSingly has goroutines share a client; each sends one message at a time.
-func sendSingly(ctx context.Context, b *run) (figures, error) {
+// sendSingly measures goroutines that share one client and each send one message at a time.
+func sendSingly(ctx context.Context, b *run) (metrics, error) {
 	client, done, err := b.withOwnClient(ctx)
 	if err != nil {
-		return figures{}, err
+		return metrics{}, err
 	}
 	defer done()
 	bodies := b.bodies(1)
@@ -113,8 +113,8 @@ func sendSingly(ctx context.Context, b *run) (figures, error) {
 		})
 		return time.Since(began), err
 	}
-	if _, err := send(b.seconds / 10); err != nil { // warms everything up
-		return figures{}, err
+	if _, err := send(b.seconds / 10); err != nil { // warm-up
+		return metrics{}, err
 	}
 	before := b.sent.Load()
 	c, err := b.measured(func() (time.Duration, error) { return send(b.seconds) })

@@ -90,8 +90,8 @@ func TestOwnClientFigures(t *testing.T) {
 			t.Errorf("%s: %v", w.id, err)
 		}
 		for _, c := range columns(w) {
-			if c.figure(&f) <= 0 {
-				t.Errorf("%s: %s is %v", w.id, c.title, c.figure(&f))
+			if c.metric(&f) <= 0 {
+				t.Errorf("%s: %s is %v", w.id, c.title, c.metric(&f))
 			}
 		}
 	}
@@ -105,13 +105,13 @@ func TestProcessorTime(t *testing.T) {
 	}
 	defer idle.Wait()
 	defer idle.Process.Kill()
-	before, err := processorTime(os.Getpid())
+	before, err := cpuTimeOf(os.Getpid())
 	if err != nil {
 		t.Fatal(err)
 	}
 	const busy = 50 * time.Millisecond
 	for now := before; now < before+busy; {
-		if now, err = processorTime(os.Getpid()); err != nil {
+		if now, err = cpuTimeOf(os.Getpid()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -122,7 +122,7 @@ func TestProcessorTime(t *testing.T) {
 	if all := time.Duration(u.Utime.Nano() + u.Stime.Nano()); all < before+busy || all > before+2*time.Second {
 		t.Errorf("%v at first, %v more since, but the kernel says %v", before, busy, all)
 	}
-	if slept, err := processorTime(idle.Process.Pid); err != nil || slept >= busy {
+	if slept, err := cpuTimeOf(idle.Process.Pid); err != nil || slept >= busy {
 		t.Errorf("a process that sleeps has used %v, %v", slept, err)
 	}
 }

@@ -12,12 +12,12 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// endToEnd sends at a fixed rate and measures from the moment at which a message was due to be sent until a consumer has its body. Each
-// connection sends what is due every millisecond or two.
-func endToEnd(ctx context.Context, b *run) (figures, error) {
+// endToEnd sends at a fixed rate, and measures the time from a message's scheduled send until a consumer has its body.
+// Each connection sends its due messages every millisecond or two.
+func endToEnd(ctx context.Context, b *run) (metrics, error) {
 	producers, consumers, err := b.connect(ctx)
 	if err != nil {
-		return figures{}, err
+		return metrics{}, err
 	}
 	defer closeAll(producers)
 	defer closeAll(consumers)
@@ -40,7 +40,7 @@ func endToEnd(ctx context.Context, b *run) (figures, error) {
 	return f, err
 }
 
-// pace sends what is due, when it is due, and returns when all of it is confirmed.
+// pace sends one connection's messages on schedule, and returns when all are confirmed.
 func (b *run) pace(ctx context.Context, s *schedule, p producer, noise [][]byte) error {
 	for tick := range s.ticks {
 		due := time.Duration(tick) * s.tick
@@ -56,12 +56,12 @@ func (b *run) pace(ctx context.Context, s *schedule, p producer, noise [][]byte)
 	return p.flush()
 }
 
-// schedule says when each message is due, and keeps how much later it came. The first tenth warms up.
+// schedule defines when each message is due, and records the latencies. A warm-up of a tenth of the run comes first.
 type schedule struct {
 	began   time.Time
 	warm    time.Duration
-	rate    int           // messages a second
-	tick    time.Duration // every one of them a connection sends perTick
+	rate    int           // messages per second
+	tick    time.Duration // each connection sends perTick messages per tick
 	perTick int
 	ticks   int
 
@@ -88,19 +88,20 @@ func (s *schedule) came(body []byte) {
 	s.histogram.RecordValue(int64(now - due))
 }
 
-// behindMost is how far a peer may be behind when the last message was sent.
-const behindMost = time.Second
+// maxLag is how far a peer may lag when the last message has been sent.
+const maxLag = time.Second
 
-// keptUp fails if a peer is behind when all is sent: its latency would only tell how long the run was.
+// keptUp returns an error if the peer lags by maxLag or more at the end. Its latency would then only reflect the length
+// of the run.
 func (s *schedule) keptUp(now time.Time, waiting int64) error {
 	late := now.Sub(s.began.Add(time.Duration(s.ticks) * s.tick))
-	if late < behindMost && waiting < int64(behindMost.Seconds()*float64(s.rate)) {
+	if late < maxLag && waiting < int64(maxLag.Seconds()*float64(s.rate)) {
 		return nil
 	}
 	return fmt.Errorf("it does not keep up: the last of %d/s was confirmed %.1f s late, when %d had not been taken", s.rate, late.Seconds(), waiting)
 }
 
-// bodiesDue are n new bodies of a tick: noise, and before it the moment at which they are due.
+// bodiesDue returns n new bodies for a tick. Each is noise that begins with its due time.
 func bodiesDue(noise [][]byte, tick, n int, due time.Duration) [][]byte {
 	bodies := make([][]byte, n)
 	for i := range bodies {

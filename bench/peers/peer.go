@@ -8,40 +8,40 @@ import (
 // peer is a broker that can be measured.
 type peer interface {
 	name() string
-	// missing says why it cannot be run on this machine, and how that is mended; "": it can.
+	// missing returns why the peer cannot run on this machine and how to fix that, or "" if it can run.
 	missing() string
 	version() string
-	// durability says in a few words when what the peer answers is on the disk.
+	// durability briefly describes when confirmed messages reach the disk.
 	durability(flushed bool) string
-	// install gets what is missing, and starts nothing.
+	// install installs what is missing, without starting anything.
 	install(ctx context.Context) error
-	// warms tells whether it gets faster as it runs, because its code is compiled or loaded when it is needed.
+	// warms reports whether the peer needs a warm-up, because its code is compiled or loaded on demand.
 	warms() bool
-	// ways are how work can be done with it; each is measured by itself. The first is the one where it makes no
-	// difference. None: the work does not apply to it.
+	// ways returns the methods by which the peer can run a workload. Each is measured separately. An empty result means
+	// that the workload does not apply.
 	ways(w workload) []string
-	// start runs it on a free port of the loopback interface with its data in dir. flushed: what it answers is on the disk; else its
-	// own default.
+	// start runs the peer on a free loopback port with its data in dir. If flushed is set, the peer flushes before it
+	// answers; otherwise it uses its default policy.
 	start(ctx context.Context, dir string, flushed bool) (broker, error)
 }
 
-// broker is a peer that runs.
+// broker is a running peer.
 type broker interface {
-	// prepare makes a queue (topic, stream) of that name.
+	// prepare creates a queue (a topic or stream) with that name.
 	prepare(ctx context.Context, queue string) error
-	// producer and consumer are a connection each.
+	// producer and consumer each open one connection.
 	producer(ctx context.Context, queue, way string) (producer, error)
 	consumer(ctx context.Context, queue, way string) (consumer, error)
-	// left is how many messages of the queue are not settled, whether they wait or are held by a consumer; consumers may have gone
-	// a moment ago. ok is false if the peer does not tell.
+	// left returns the number of unacked messages in the queue, including those that consumers hold or held until a
+	// moment ago. ok is false if the peer cannot report it.
 	left(ctx context.Context, queue string) (n int64, ok bool, err error)
-	// stop ends the process and returns when it is gone.
+	// stop ends the process and waits for it.
 	stop() error
 }
 
-// producer sends. It is used by one goroutine.
+// producer sends messages. It is used by one goroutine.
 type producer interface {
-	// post hands bodies over and returns when there is room for more: it waits only while about postWindow messages are not confirmed.
+	// post sends bodies asynchronously. It blocks only while about postWindow messages are unconfirmed.
 	post(bodies [][]byte) error
 	// flush returns when everything posted is confirmed.
 	flush() error
@@ -50,22 +50,23 @@ type producer interface {
 	close()
 }
 
-// consumer takes and settles. It is used by one goroutine.
+// consumer receives and acks messages. It is used by one goroutine.
 type consumer interface {
-	// drain takes messages in batches of up to takeBatch, calls take with each body, and settles them. It ends when ctx does, and
-	// returns when what it took is settled as far as the peer confirms that at all.
+	// drain receives batches of up to takeBatch messages, calls take with each body, and acks them, until ctx ends. It
+	// returns once its acks are confirmed, if the peer confirms acks.
 	drain(ctx context.Context, take func(body []byte)) error
 	close()
 }
 
 const (
-	// postWindow is how many messages a connection has in flight, in requests of postBatch where the peer has requests.
+	// postWindow is the number of messages in flight per connection. Peers with batch requests get postBatch per
+	// request.
 	postWindow = 512
 	postBatch  = 64
 	takeBatch  = 64
 )
 
-// counted calls stop when n calls of take were made.
+// counted returns a take function that calls stop at its n-th call, and its counter.
 func counted(n int64, stop func()) (take func([]byte), taken *atomic.Int64) {
 	taken = new(atomic.Int64)
 	return func([]byte) {

@@ -36,11 +36,11 @@ func TestMedian(t *testing.T) {
 // A table has the medians, the extremes, and how many times better leasemq is: by rate, or by how short the wait is.
 func TestTable(t *testing.T) {
 	r := report{Results: []*result{
-		{Work: "send", Peer: "leasemq", Durability: "now and then", Rounds: []figures{{Sent: 900}, {Sent: 1_000_000}, {Sent: 1000}}},
-		{Work: "send", Peer: "other", Way: "slowly", Rounds: []figures{{Sent: 400}, {Sent: 600}}},
+		{Work: "send", Peer: "leasemq", Durability: "now and then", Rounds: []metrics{{Sent: 900}, {Sent: 1_000_000}, {Sent: 1000}}},
+		{Work: "send", Peer: "other", Way: "slowly", Rounds: []metrics{{Sent: 400}, {Sent: 600}}},
 		{Work: "send", Peer: "broken", Skipped: "no such thing"},
-		{Work: "sync", Peer: "leasemq", Rounds: []figures{{P50: 50, P99: 100}}},
-		{Work: "sync", Peer: "other", Rounds: []figures{{P50: 100, P99: 50}}},
+		{Work: "sync", Peer: "leasemq", Rounds: []metrics{{P50: 50, P99: 100}}},
+		{Work: "sync", Peer: "other", Rounds: []metrics{{P50: 100, P99: 50}}},
 	}}
 	var out bytes.Buffer
 	r.text(&out, true)

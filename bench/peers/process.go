@@ -21,17 +21,17 @@ const (
 	stopPatience  = 20 * time.Second
 )
 
-// process is a server that this program has started, in a process group of its own, so that what it starts goes with it.
+// process is a server that this program has started. It has its own process group, so that its children end with it.
 type process struct {
 	cmd  *exec.Cmd
 	done chan struct{}
 	err  error
 
 	mu  sync.Mutex
-	log bytes.Buffer // the end of what it wrote
+	log bytes.Buffer // its latest output
 }
 
-// Write keeps what the server writes, for the error when it fails.
+// Write keeps the server's latest output for error messages.
 func (p *process) Write(b []byte) (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -81,7 +81,7 @@ func (p *process) failed(what string) error {
 
 func (p *process) pids() []int { return []int{p.cmd.Process.Pid} }
 
-// stop ends the server, and by force if it takes too long.
+// stop sends SIGTERM to the server's process group, and SIGKILL once the server has ended or stopPatience has passed.
 func (p *process) stop() error {
 	group := -p.cmd.Process.Pid
 	syscall.Kill(group, syscall.SIGTERM)
@@ -96,18 +96,18 @@ func (p *process) stop() error {
 	return nil
 }
 
-// processorTime is what a process has used of the processors (clock_getcpuclockid(3)).
-func processorTime(pid int) (time.Duration, error) {
+// cpuTimeOf returns the CPU time that a process has used; see clock_getcpuclockid(3).
+func cpuTimeOf(pid int) (time.Duration, error) {
 	var t unix.Timespec
 	if err := unix.ClockGettime(int32(^pid<<3|2), &t); err != nil {
-		return 0, fmt.Errorf("processor time of process %d: %w", pid, err)
+		return 0, fmt.Errorf("CPU time of process %d: %w", pid, err)
 	}
 	return time.Duration(t.Nano()), nil
 }
 
-func processorTimeOfAll(pids []int) (sum time.Duration, err error) {
+func cpuTimeOfAll(pids []int) (sum time.Duration, err error) {
 	for _, pid := range pids {
-		used, err := processorTime(pid)
+		used, err := cpuTimeOf(pid)
 		if err != nil {
 			return 0, err
 		}
@@ -124,7 +124,7 @@ var portsTried atomic.Int64
 // freeAddr returns an unused address of the loopback interface. Each call returns a different one.
 func freeAddr() (addr string, port int, err error) {
 	for range 100 {
-		port = firstPort + (os.Getpid()*100+int(portsTried.Add(1)))%portCount // other processes begin elsewhere
+		port = firstPort + (os.Getpid()*100+int(portsTried.Add(1)))%portCount // other processes start at other ports
 		var l net.Listener
 		if l, err = net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
 			return l.Addr().String(), port, l.Close()
@@ -133,7 +133,7 @@ func freeAddr() (addr string, port int, err error) {
 	return "", 0, fmt.Errorf("no free port: %w", err)
 }
 
-// installed says how a program is got that is not on the PATH.
+// installed returns "" if program is on the PATH, and otherwise advice on installing it.
 func installed(program, debianPackage string) (missing string) {
 	if _, err := exec.LookPath(program); err != nil {
 		return program + " is not installed (apt-get install " + debianPackage + ")"

@@ -15,7 +15,7 @@ import (
 
 type rabbitMQ struct{}
 
-// rabbitServer is where distributions keep the server itself: what is on the PATH there wants another user.
+// rabbitServer is the real server script. The wrapper on the PATH switches to another user.
 const rabbitServer = "/usr/lib/rabbitmq/bin/rabbitmq-server"
 
 func (rabbitMQ) name() string { return "RabbitMQ quorum queue" }
@@ -44,7 +44,7 @@ func (rabbitMQ) install(ctx context.Context) error { return aptInstall(ctx, "rab
 
 func (rabbitMQ) durability(bool) string { return "before the answer" }
 
-// start runs RabbitMQ. A quorum queue syncs its log before it confirms, whatever is asked for.
+// start runs RabbitMQ. A quorum queue always syncs its log before it confirms, so flushed has no effect.
 func (rabbitMQ) start(ctx context.Context, dir string, _ bool) (broker, error) {
 	addr, port, err := freeAddr()
 	if err != nil {
@@ -87,7 +87,7 @@ type rabbitRunning struct {
 
 func (r *rabbitRunning) stop() error {
 	err := r.process.stop()
-	// Its name server is a daemon of its own.
+	// Erlang's name server, epmd, is a separate daemon.
 	for range 20 {
 		kill := exec.Command("epmd", "-port", fmt.Sprint(r.epmd), "-kill")
 		if out, _ := kill.CombinedOutput(); !strings.Contains(string(out), "not allowed") {
@@ -109,7 +109,7 @@ func (r *rabbitRunning) dial() (*amqp.Connection, *amqp.Channel, error) {
 
 func (r *rabbitRunning) prepare(ctx context.Context, queue string) error {
 	c, ch, err := r.dial()
-	for err != nil && ctx.Err() == nil { // it listens before it serves
+	for err != nil && ctx.Err() == nil { // it listens before it can serve
 		time.Sleep(200 * time.Millisecond)
 		c, ch, err = r.dial()
 	}
@@ -121,7 +121,7 @@ func (r *rabbitRunning) prepare(ctx context.Context, queue string) error {
 	return err
 }
 
-// left counts what is ready: the consumers have gone, and what they held is ready again.
+// left counts the ready messages. The consumers have disconnected, so their unacked messages are ready again.
 func (r *rabbitRunning) left(_ context.Context, queue string) (int64, bool, error) {
 	c, ch, err := r.dial()
 	if err != nil {
@@ -198,10 +198,11 @@ func (r *rabbitRunning) consumer(_ context.Context, queue, _ string) (consumer, 
 	return &rabbitConsumer{c, ch, deliveries}, err
 }
 
-// rabbitAckAfter is how long an ack waits for the batch to be full. No delivery waits for it: the prefetch is several batches.
+// rabbitAckAfter is how long an ack waits for its batch to fill. It delays no delivery, because the prefetch covers
+// several batches.
 const rabbitAckAfter = 5 * time.Millisecond
 
-// drain acks a batch with one frame, or what there is of it after a while.
+// drain acks each batch with one frame, and acks a partial batch after rabbitAckAfter.
 func (c *rabbitConsumer) drain(ctx context.Context, take func([]byte)) error {
 	var last amqp.Delivery
 	n := 0

@@ -36,8 +36,9 @@ func (redisPeer) durability(flushed bool) string {
 	return "every second"
 }
 
-// start runs Redis with its append-only file, since without it nothing is durable at all: synced every second, which is the
-// policy that its documentation advises, or before each answer. Snapshots are off, so that a fork does not disturb.
+// start runs Redis with its append-only file, without which nothing is durable. The file is synced before each answer
+// if flushed is set, and otherwise every second, as the documentation advises. Snapshots are off, so that no fork
+// disturbs the measurement.
 func (redisPeer) start(ctx context.Context, dir string, flushed bool) (broker, error) {
 	addr, port, err := freeAddr()
 	if err != nil {
@@ -85,7 +86,8 @@ func (r *redisRunning) left(ctx context.Context, queue string) (int64, bool, err
 	return groups[0].Lag + groups[0].Pending, true, nil
 }
 
-// redisProducer sends pipelines of postWindow messages, as many as others have in flight: the server answers a pipeline as a whole.
+// redisProducer sends pipelines of postWindow messages, which the server answers as a whole. That matches the other
+// peers' messages in flight.
 type redisProducer struct {
 	c     *redis.Client
 	queue string
@@ -177,9 +179,9 @@ func (r *redisRunning) ownClient(_ context.Context, queue string) (ownClient, er
 	return &redisOwnClient{redis.NewClient(&redis.Options{Addr: r.addr}), r.addr, queue}, nil
 }
 
-// work has as many consumers as handlers. Each is the one that the introduction to Redis Streams shows ("Consumer
-// groups"): it reads 10 messages and acks one after the other. A read that waits keeps its connection, so there is
-// one for each: with fewer, acks would wait behind reads for seconds once the stream is empty.
+// work runs one consumer per handler. Each follows "Consumer groups" in the introduction to Redis Streams: it reads 10
+// messages and acks them one by one. A blocking read occupies its connection, so each consumer gets one. With fewer,
+// acks would wait behind reads for seconds once the stream is empty.
 func (c *redisOwnClient) work(ctx context.Context, handlers int, handle func([]byte)) error {
 	pool := redis.NewClient(&redis.Options{Addr: c.addr, PoolSize: handlers})
 	defer pool.Close()

@@ -15,8 +15,9 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// A small client of RocketMQ's gRPC protocol (apache/rocketmq-apis, apache/rocketmq/v2/service.proto): it does what a Producer and a
-// SimpleConsumer do, over a connection each, but a request carries as many messages as the protocol allows: its own clients send one.
+// This file is a small client for RocketMQ's gRPC protocol (apache/rocketmq/v2/service.proto in apache/rocketmq-apis).
+// It implements a Producer and a SimpleConsumer with one connection each. Unlike the official clients, which send one
+// message per request, it batches as many as the protocol allows.
 
 // Status codes of the protocol.
 const (
@@ -27,11 +28,11 @@ const (
 const (
 	rocketService = "/apache.rocketmq.v2.MessagingService/"
 	rocketGroup   = "workers"
-	rocketBatch   = 32 // the most that a receive gives
+	rocketBatch   = 32 // the maximum number of messages per receive
 	rocketTakers  = postWindow / rocketBatch
 )
 
-// rawCodec passes messages on as they are: they are built and read here.
+// rawCodec passes bytes through gRPC unchanged, because this file encodes and decodes them itself.
 type rawCodec struct{}
 
 func (rawCodec) Name() string                  { return "proto" }
@@ -46,7 +47,7 @@ func rocketIdentity(ctx context.Context, id string) context.Context {
 		"x-mq-protocol", "v2")
 }
 
-// rocketCall makes a call of which only the status counts.
+// rocketCall makes a call and returns only the status of its response.
 func rocketCall(ctx context.Context, c *grpc.ClientConn, method string, request []byte) (code int, why string, err error) {
 	var answer []byte
 	if err := c.Invoke(ctx, rocketService+method, &request, &answer); err != nil {
@@ -123,10 +124,10 @@ func appendInt(dst []byte, n protowire.Number, v int64) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(dst, n, protowire.VarintType), uint64(v))
 }
 
-// resource is a Resource: of a topic or a group.
+// resource encodes a Resource, which names a topic or a group.
 func resource(name string) []byte { return appendBytes(nil, 2, name) }
 
-// endpoint is an Endpoints, of the proxy.
+// endpoint encodes the proxy's address as an Endpoints message.
 func endpoint() []byte {
 	address := appendInt(appendBytes(nil, 1, "127.0.0.1"), 2, 8081)
 	return appendBytes(appendInt(nil, 1, 1), 2, address)
@@ -136,11 +137,11 @@ func queryRoute(topic string) []byte {
 	return appendBytes(appendBytes(nil, 1, resource(topic)), 2, endpoint())
 }
 
-// everything is a FilterExpression that lets every message through.
+// everything encodes a FilterExpression that matches all messages.
 func everything() []byte { return appendBytes(appendInt(nil, 1, 1), 2, "*") }
 
-// rocketProducer sends what waits, up to postBatch messages a request: all there is when a request may go out, so that a paced sender's
-// messages are gathered when the server is slow.
+// rocketProducer sends up to postBatch waiting messages per request. A paced sender's messages thus form batches when
+// the server is slow.
 type rocketProducer struct {
 	c     *grpc.ClientConn
 	ctx   context.Context
@@ -149,9 +150,9 @@ type rocketProducer struct {
 	sent  atomic.Uint64
 
 	mu      sync.Mutex
-	moved   sync.Cond // fewer wait, or fewer are out
+	moved   sync.Cond // signalled when waiting or out shrinks
 	waiting [][]byte
-	out     int // requests
+	out     int // requests in flight
 	err     error
 }
 
@@ -168,7 +169,7 @@ func (r *rocketRunning) producer(_ context.Context, queue, _ string) (producer, 
 	return p, nil
 }
 
-// request is a SendMessageRequest.
+// request encodes a SendMessageRequest.
 func (p *rocketProducer) request(bodies [][]byte) []byte {
 	topic := resource(p.topic)
 	var born, id, properties, message, request []byte
@@ -208,7 +209,7 @@ func (p *rocketProducer) post(bodies [][]byte) error {
 	return p.err
 }
 
-// sendWaiting makes requests, one after the other, as long as something waits.
+// sendWaiting sends one request at a time until no message waits.
 func (p *rocketProducer) sendWaiting() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -263,7 +264,7 @@ func (r *rocketRunning) consumer(_ context.Context, queue, _ string) (consumer, 
 	return t, nil
 }
 
-// introduce tells the proxy what this consumer is, as it wants to know before a receive, and keeps telling it that it is there.
+// introduce sends the consumer's settings, which the proxy requires before a receive, and starts its heartbeats.
 func (t *rocketConsumer) introduce() error {
 	stream, err := t.c.NewStream(t.ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, rocketService+"Telemetry")
 	if err != nil {
@@ -273,7 +274,7 @@ func (t *rocketConsumer) introduce() error {
 	subscription := appendBytes(appendBytes(nil, 1, resource(rocketGroup)), 2, entry)
 	settings := appendInt(nil, 1, 3) // a simple consumer
 	settings = appendBytes(settings, 2, endpoint())
-	settings = appendBytes(settings, 4, appendInt(nil, 1, 20)) // the time of a request in seconds
+	settings = appendBytes(settings, 4, appendInt(nil, 1, 20)) // the request timeout in seconds
 	settings = appendBytes(settings, 6, subscription)
 	settings = appendBytes(settings, 7, appendBytes(appendInt(nil, 1, 4), 2, "5.1.0"))
 	command := appendBytes(nil, 2, settings)
@@ -294,7 +295,7 @@ func (t *rocketConsumer) introduce() error {
 		for {
 			select {
 			case <-due.C:
-				rocketCall(t.ctx, t.c, "Heartbeat", beat) // one that fails is followed by another
+				rocketCall(t.ctx, t.c, "Heartbeat", beat) // ignore errors: another heartbeat follows
 			case <-t.ctx.Done():
 				return
 			}
@@ -338,11 +339,12 @@ func (t *rocketConsumer) takeAll(ctx context.Context, take func([]byte)) error {
 	return nil
 }
 
-// rocketPatience less half of the time of a request is how long the proxy lets a receive wait: 5 s, its least.
+// rocketPatience is the deadline of a receive. The proxy subtracts half the request timeout, which leaves its minimum
+// wait of 5 s.
 const rocketPatience = 15 * time.Second
 
-// receive makes one request, and returns the entries of an AckMessageRequest for what came. It is not given up before its time: the
-// proxy would go on waiting for messages, and give them to nobody.
+// receive makes one request, and returns the AckMessageRequest entries for the messages received. The end of the run
+// does not cancel it, because the proxy would keep waiting and deliver messages to no consumer.
 func (t *rocketConsumer) receive(request []byte, take func([]byte)) (acks []byte, err error) {
 	call, cancel := context.WithTimeout(t.ctx, rocketPatience)
 	defer cancel()
@@ -366,7 +368,8 @@ func (t *rocketConsumer) receive(request []byte, take func([]byte)) (acks []byte
 	}
 }
 
-// answered reads a ReceiveMessageResponse: a status, or a message, whose entry it adds to acks.
+// answered decodes a ReceiveMessageResponse, which is a status or a message. For a message, it calls take and appends
+// an entry to acks.
 func (t *rocketConsumer) answered(answer, acks []byte, take func([]byte)) ([]byte, error) {
 	err := fields(answer, func(n protowire.Number, _ uint64, b []byte) error {
 		switch n {
@@ -387,7 +390,7 @@ func (t *rocketConsumer) answered(answer, acks []byte, take func([]byte)) ([]byt
 	return acks, err
 }
 
-// received reads a Message: its body, and the AckMessageEntry for it.
+// received decodes a Message, and returns its body and its AckMessageEntry.
 func received(message []byte) (body, entry []byte, err error) {
 	err = fields(message, func(n protowire.Number, _ uint64, b []byte) error {
 		switch n {

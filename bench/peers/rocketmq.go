@@ -32,8 +32,8 @@ func (rocketMQ) durability(flushed bool) string {
 	return "every 500 ms"
 }
 
-// missing asks Maven's local repository for the libraries: RocketMQ has no package of Debian, but name server, broker and proxy are
-// on Maven Central as libraries with a main class each.
+// missing looks for RocketMQ in Maven's local repository. Debian has no package of it, but the name server, the broker
+// and the proxy are on Maven Central as libraries with a main class each.
 func (rocketMQ) missing() string {
 	for program, debian := range rocketPrograms {
 		if why := installed(program, debian); why != "" {
@@ -41,7 +41,7 @@ func (rocketMQ) missing() string {
 		}
 	}
 	if os.Geteuid() != 0 {
-		return "its proxy listens at every address of the machine: that it runs in a network of its own, which is made for it, wants root"
+		return "its proxy listens on all addresses, so it needs its own network namespace, which requires root"
 	}
 	if _, err := rocketClasspath(context.Background(), "--offline"); err != nil {
 		return "its libraries are not in Maven's local repository (--install gets them)"
@@ -49,7 +49,7 @@ func (rocketMQ) missing() string {
 	return ""
 }
 
-// rocketPrograms are what it needs, and Debian's packages of them.
+// rocketPrograms maps the programs that RocketMQ needs to their Debian packages.
 var rocketPrograms = map[string]string{"java": "default-jre-headless", "mvn": "maven"}
 
 func (rocketMQ) ways(w workload) []string {
@@ -87,7 +87,7 @@ const rocketPOM = `<project xmlns="http://maven.apache.org/POM/4.0.0">
 </project>
 `
 
-// foundClasspath is what Maven has said; it takes seconds to ask it.
+// foundClasspath caches Maven's answer, which takes seconds.
 var foundClasspath struct {
 	sync.Mutex
 	value string
@@ -117,7 +117,7 @@ func rocketClasspath(ctx context.Context, flags ...string) (string, error) {
 	return foundClasspath.value, err
 }
 
-// Where its parts listen, in the network that is theirs alone.
+// RocketMQ's processes listen at these addresses, in their own network namespace.
 const (
 	rocketNames = "127.0.0.1:9876"
 	rocketProxy = "127.0.0.1:8081"
@@ -125,7 +125,7 @@ const (
 
 const rocketQueues = 8
 
-// rocketFiles are the files that it is started with. The topic is made by them, as its administration tool would make it.
+// rocketFiles returns RocketMQ's configuration files by path. They define the topic as its administration tool would.
 func rocketFiles(dir, topic string, flushed bool) map[string]string {
 	flush := "ASYNC_FLUSH"
 	if flushed {
@@ -137,7 +137,7 @@ func rocketFiles(dir, topic string, flushed bool) map[string]string {
 			"brokerClusterName=DefaultCluster", "brokerName=peers", "brokerId=0", "brokerIP1=127.0.0.1", "listenPort=10911",
 			"storePathRootDir=" + dir + "/store", "storePathCommitLog=" + dir + "/store/commitlog",
 			"flushDiskType=" + flush, "autoCreateSubscriptionGroup=true",
-			"waitTimeMillsInSendQueue=10000", // else a send that waits for 200 ms is refused
+			"waitTimeMillsInSendQueue=10000", // otherwise a send that waits for 200 ms is refused
 			"",
 		}, "\n"),
 		"conf/rmq-proxy.json": `{"rocketMQClusterName":"DefaultCluster","proxyMode":"LOCAL","localServeAddr":"127.0.0.1","grpcShutdownTimeSeconds":1}` + "\n",
@@ -147,7 +147,7 @@ func rocketFiles(dir, topic string, flushed bool) map[string]string {
 	}
 }
 
-// rocketJVM are the settings of its own start script for this Java, with a heap that fits a small machine.
+// rocketJVM has the JVM options of RocketMQ's start script, with a heap that fits a small machine.
 var rocketJVM = []string{
 	"-server", "-Xms4g", "-Xmx4g", "-XX:+UseG1GC", "-XX:G1HeapRegionSize=16m", "-XX:G1ReservePercent=25",
 	"-XX:InitiatingHeapOccupancyPercent=30", "-XX:MaxDirectMemorySize=4g",
@@ -156,7 +156,7 @@ var rocketJVM = []string{
 	"--add-opens=java.base/java.lang=ALL-UNNAMED", "--add-exports=java.base/jdk.internal.ref=ALL-UNNAMED",
 }
 
-// start runs the name server, and broker and proxy in one process: its "local mode".
+// start runs the name server, and then the broker and the proxy in one process ("local mode").
 func (rocketMQ) start(ctx context.Context, dir string, flushed bool) (_ broker, err error) {
 	classpath, err := rocketClasspath(ctx, "--offline")
 	if err != nil {
@@ -215,7 +215,8 @@ func (r *rocketRunning) dial() (*grpc.ClientConn, error) {
 		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.ForceCodec(rawCodec{})))
 }
 
-// prepare waits until the proxy knows the way to the topic: if it asked the name server too early, it asks again after 20 s.
+// prepare waits until the proxy has a route to the topic. If the proxy asked the name server too early, it asks again
+// only after 20 s.
 func (r *rocketRunning) prepare(ctx context.Context, queue string) error {
 	c, err := r.dial()
 	if err != nil {
@@ -235,5 +236,5 @@ func (r *rocketRunning) prepare(ctx context.Context, queue string) error {
 	}
 }
 
-// left is not told by this protocol.
+// left is not available in this protocol.
 func (r *rocketRunning) left(context.Context, string) (int64, bool, error) { return 0, false, nil }

@@ -10,15 +10,15 @@ import (
 	"github.com/leasemq/leasemq/internal/certificate"
 )
 
-// secured is how servers are reached with --tls: leasemq and NATS, which have the same certificate.
+// secured is the TLS setup for --tls. leasemq and NATS use the same certificate.
 type secured struct {
-	file   string // certificate and key; "": there is no TLS
+	file   string // the certificate and its key; "" without TLS
 	client *tls.Config
 }
 
-var over secured
+var tlsSetup secured
 
-// makeSecured makes the certificate.
+// makeSecured creates the certificate in dir and stores the setup in tlsSetup.
 func makeSecured(dir string) error {
 	authority, err := certificate.NewAuthority("peers", 24*time.Hour)
 	if err != nil {
@@ -28,8 +28,8 @@ func makeSecured(dir string) error {
 	if err != nil {
 		return err
 	}
-	over.file = filepath.Join(dir, "peers.pem")
-	over.client = &tls.Config{RootCAs: x509.NewCertPool()}
-	over.client.RootCAs.AppendCertsFromPEM(authority.PEM())
-	return os.WriteFile(over.file, append(pair.Certificate, pair.Key...), 0o600)
+	tlsSetup.file = filepath.Join(dir, "peers.pem")
+	tlsSetup.client = &tls.Config{RootCAs: x509.NewCertPool()}
+	tlsSetup.client.RootCAs.AppendCertsFromPEM(authority.PEM())
+	return os.WriteFile(tlsSetup.file, append(pair.Certificate, pair.Key...), 0o600)
 }

@@ -8,14 +8,14 @@ import (
 	"text/tabwriter"
 )
 
-// result is what one way of working with one peer has come to in all rounds.
+// result holds all rounds of one workload with one peer and method.
 type result struct {
 	Work string `json:"work"`
 	Peer string `json:"peer"`
 	Way  string `json:"way,omitempty"`
-	// Durability is when what it answers is on the disk.
+	// Durability says when confirmed messages reach the disk.
 	Durability string    `json:"durability"`
-	Rounds     []figures `json:"rounds"`
+	Rounds     []metrics `json:"rounds"`
 	Skipped    string    `json:"skipped,omitempty"`
 }
 
@@ -39,14 +39,14 @@ func median(values []float64) float64 {
 	return sorted[len(sorted)/2]
 }
 
-// title names it in a table.
+// title returns the peer and the method, for a table.
 func (r *result) title() string { return strings.TrimSuffix(r.Peer+", "+r.Way, ", ") }
 
-// of is the median of one figure over the rounds, and its extremes.
-func (r *result) of(figure func(*figures) float64) (middle, least, most float64) {
+// of returns the median, minimum and maximum of one metric over the rounds.
+func (r *result) of(metric func(*metrics) float64) (middle, least, most float64) {
 	var all []float64
 	for i := range r.Rounds {
-		all = append(all, figure(&r.Rounds[i]))
+		all = append(all, metric(&r.Rounds[i]))
 	}
 	if len(all) == 0 {
 		return 0, 0, 0
@@ -54,16 +54,16 @@ func (r *result) of(figure func(*figures) float64) (middle, least, most float64)
 	return median(all), slices.Min(all), slices.Max(all)
 }
 
-// column is a figure that is printed.
+// column is a metric in a table.
 type column struct {
 	title  string
 	unit   string
-	figure func(*figures) float64
-	less   bool // the smaller one is the better one
-	tenths bool // it is printed with one
+	metric func(*metrics) float64
+	less   bool // smaller values are better
+	tenths bool // print one decimal place
 }
 
-// text is a value of the column without its unit.
+// text formats a value of the column without its unit.
 func (c *column) text(v float64) string {
 	if c.tenths {
 		return fmt.Sprintf("%.1f", v)
@@ -71,18 +71,18 @@ func (c *column) text(v float64) string {
 	return grouped(v)
 }
 
-// columns are the figures of a workload, in the order in which they are printed.
+// columns returns the metrics of a workload, in the order in which they are printed.
 func columns(w workload) []column {
-	sent := column{"sent", "/s", func(f *figures) float64 { return f.Sent }, false, false}
-	taken := column{"taken and acked", "/s", func(f *figures) float64 { return f.Taken }, false, false}
-	p50 := column{"p50", " us", func(f *figures) float64 { return f.P50 }, true, false}
-	p99 := column{"p99", " us", func(f *figures) float64 { return f.P99 }, true, false}
-	p999 := column{"p99.9", " us", func(f *figures) float64 { return f.P999 }, true, false}
-	client := column{"client CPU a message", " us", func(f *figures) float64 { return f.Client }, true, true}
-	server := column{"server CPU a message", " us", func(f *figures) float64 { return f.Server }, true, true}
+	sent := column{"sent", "/s", func(f *metrics) float64 { return f.Sent }, false, false}
+	taken := column{"taken and acked", "/s", func(f *metrics) float64 { return f.Taken }, false, false}
+	p50 := column{"p50", " us", func(f *metrics) float64 { return f.P50 }, true, false}
+	p99 := column{"p99", " us", func(f *metrics) float64 { return f.P99 }, true, false}
+	p999 := column{"p99.9", " us", func(f *metrics) float64 { return f.P999 }, true, false}
+	client := column{"client CPU a message", " us", func(f *metrics) float64 { return f.Client }, true, true}
+	server := column{"server CPU a message", " us", func(f *metrics) float64 { return f.Server }, true, true}
 	switch {
 	case w.failsOver:
-		return []column{{"fail-over", " ms", func(f *figures) float64 { return f.FailOver }, true, false}}
+		return []column{{"fail-over", " ms", func(f *metrics) float64 { return f.FailOver }, true, false}}
 	case w.callers > 0 && w.takes:
 		return []column{taken, client, server}
 	case w.callers > 0:
@@ -99,7 +99,7 @@ func columns(w workload) []column {
 	return []column{sent}
 }
 
-// ratio is how many times better ours is.
+// ratio formats how many times better leasemq's value is than the peer's.
 func (c *column) ratio(ours, theirs float64) string {
 	if c.less {
 		ours, theirs = theirs, ours
@@ -110,7 +110,7 @@ func (c *column) ratio(ours, theirs float64) string {
 	return fmt.Sprintf("%.1f x", ours/theirs)
 }
 
-// rows are the cells of a workload's table, the heading first.
+// rows returns the cells of a workload's table, starting with the header.
 func rows(w workload, results []*result, ours string) [][]string {
 	cols := columns(w)
 	head := []string{"peer", "on the disk"}
@@ -122,7 +122,7 @@ func rows(w workload, results []*result, ours string) [][]string {
 	for _, r := range results {
 		if r.Work == w.id && r.Peer == ours {
 			for i, c := range cols {
-				mine[i], _, _ = r.of(c.figure)
+				mine[i], _, _ = r.of(c.metric)
 			}
 		}
 	}
@@ -136,11 +136,11 @@ func rows(w workload, results []*result, ours string) [][]string {
 				cells = append(cells, "skipped", "", "")
 				continue
 			}
-			if len(r.Rounds) == 0 { // an interrupt came before
+			if len(r.Rounds) == 0 { // the program was interrupted first
 				cells = append(cells, "not run", "", "")
 				continue
 			}
-			middle, least, most := r.of(c.figure)
+			middle, least, most := r.of(c.metric)
 			ratio := ""
 			if r.Peer == (sideBySide{}).name() {
 				ratio = fmt.Sprintf("%.0f %%", 100*mine[i]/middle)
@@ -154,7 +154,7 @@ func rows(w workload, results []*result, ours string) [][]string {
 	return table
 }
 
-// grouped is a number without fraction, in groups of three digits.
+// grouped formats a number without decimals, with commas between groups of three digits.
 func grouped(v float64) string {
 	s := fmt.Sprintf("%.0f", v)
 	for i := len(s) - 3; i > 0; i -= 3 {
@@ -163,7 +163,7 @@ func grouped(v float64) string {
 	return s
 }
 
-// text prints the report for people: as aligned columns, or as the tables of a document.
+// text prints the report as aligned columns, or as Markdown tables.
 func (r *report) text(w io.Writer, markdown bool) {
 	m := r.Machine
 	fmt.Fprintf(w, "%s, %d cores, %s of memory; %s; %s; %s; commit %s\n", m.CPU, m.Cores, m.Memory, m.Kernel, m.Filesystem, m.Go, m.Commit)

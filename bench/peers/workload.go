@@ -18,17 +18,17 @@ type workload struct {
 	id, title    string
 	sends, takes bool
 	single       bool // one message at a time
-	callers      int  // with the peer's own Go client (ownclient.go): goroutines that send, or handlers at once; else 0
+	callers      int  // concurrent senders or handlers on the official client (ownclient.go); otherwise 0
 	reuses       bool // the worker may reuse the memory of messages, if its client has such an option
 	size         int
-	rate         int // messages a second, where it is fixed
+	rate         int // messages per second, if the rate is fixed
 	flushed      bool
 	failsOver    bool // it needs a cluster
-	run          func(ctx context.Context, b *run) (figures, error)
+	run          func(ctx context.Context, b *run) (metrics, error)
 }
 
-// figures are the outcome of one run. A rate of 0 and an empty latency mean that the work has none.
-type figures struct {
+// metrics are the results of one run. A value of 0 means that the workload does not measure it.
+type metrics struct {
 	Sent     float64 `json:"sent_per_s,omitempty"`
 	Taken    float64 `json:"taken_per_s,omitempty"`
 	P50      float64 `json:"p50_us,omitempty"`
@@ -37,7 +37,7 @@ type figures struct {
 	Max      float64 `json:"max_us,omitempty"`
 	FailOver float64 `json:"fail_over_ms,omitempty"`
 	Messages int64   `json:"messages"`
-	// Processor time for each message, where it is measured.
+	// CPU time per message, if it is measured.
 	Client float64 `json:"client_cpu_us,omitempty"`
 	Server float64 `json:"server_cpu_us,omitempty"`
 }
@@ -83,12 +83,12 @@ type run struct {
 	dir         string
 	seconds     time.Duration
 	laps        int
-	lapMessages int64 // of 1 KiB; of smaller ones four times as many
+	lapMessages int64 // messages of 1 KiB per lap; four times as many if they are smaller
 
-	sent, taken atomic.Int64 // everything that was confirmed and settled, warming up included
+	sent, taken atomic.Int64 // all confirmed sends and acks, including the warm-up
 }
 
-// bodies are what one connection sends again and again: bytes that nobody can compress.
+// bodies returns a batch of incompressible bodies, which one connection sends repeatedly.
 func (b *run) bodies(seed uint64) [][]byte {
 	random := rand.New(rand.NewPCG(seed, 1))
 	memory := make([]byte, postBatch*b.w.size)
@@ -124,7 +124,7 @@ func (b *run) consumers(ctx context.Context) (consumers []consumer, err error) {
 	return consumers, nil
 }
 
-// connect makes both.
+// connect opens the producers and the consumers.
 func (b *run) connect(ctx context.Context) (producers []producer, consumers []consumer, err error) {
 	if producers, err = b.producers(ctx); err != nil {
 		return nil, nil, err
@@ -142,7 +142,7 @@ func closeAll[C interface{ close() }](all []C) error {
 	return nil
 }
 
-// together runs f for each of all at once and joins the errors.
+// together calls f concurrently for each element of all, and joins the errors.
 func together[C any](all []C, f func(i int, c C) error) error {
 	errs := make([]error, len(all))
 	var running sync.WaitGroup
@@ -153,7 +153,7 @@ func together[C any](all []C, f func(i int, c C) error) error {
 	return errors.Join(errs...)
 }
 
-// send sends until more says that it is enough, and returns when all of it is confirmed.
+// send sends batches while more returns true, and returns when all are confirmed.
 func (b *run) send(ctx context.Context, producers []producer, more func() bool) (sent int64, took time.Duration, err error) {
 	var n atomic.Int64
 	began := time.Now()
@@ -174,7 +174,7 @@ func (b *run) send(ctx context.Context, producers []producer, more func() bool) 
 	return n.Load(), took, err
 }
 
-// upTo is a more that ends after about n messages.
+// upTo returns a condition for send that ends after about n messages.
 func upTo(n int64) func() bool {
 	left := new(atomic.Int64)
 	left.Store(n)
@@ -191,10 +191,10 @@ func onceThenUntil(end time.Time) func() bool {
 
 func perSecond(n int64, took time.Duration) float64 { return float64(n) / max(took.Seconds(), 1e-9) }
 
-// warmStretch is how many messages are sent in warming up before all of them have to be taken.
+// warmStretch is how many messages the warm-up sends before it waits for the consumers to catch up.
 const warmStretch = 4 << 10
 
-// warmUp sends and takes for a while, all that a workload could do, and leaves nothing behind.
+// warmUp sends and consumes for d, and leaves the queue empty.
 func (b *run) warmUp(ctx context.Context, d time.Duration) error {
 	producers, consumers, err := b.connect(ctx)
 	if err != nil {
@@ -214,12 +214,12 @@ func (b *run) warmUp(ctx context.Context, d time.Duration) error {
 	return errors.Join(err, <-drained)
 }
 
-// laps sends the same amount several times, with everything on the disk in between, and reports the median lap: what the
-// broker takes while the disk is not what limits it.
-func laps(ctx context.Context, b *run) (figures, error) {
+// laps sends the same amount several times, syncs the disk between the laps, and reports the median rate. That is the
+// broker's rate while the disk is not the limit.
+func laps(ctx context.Context, b *run) (metrics, error) {
 	producers, err := b.producers(ctx)
 	if err != nil {
-		return figures{}, err
+		return metrics{}, err
 	}
 	defer closeAll(producers)
 	n := b.lapMessages
@@ -230,63 +230,63 @@ func laps(ctx context.Context, b *run) (figures, error) {
 	var all int64
 	for lap := range b.laps + 1 {
 		if err := syncDir(b.dir); err != nil {
-			return figures{}, err
+			return metrics{}, err
 		}
 		sent, took, err := b.send(ctx, producers, upTo(n))
 		if err != nil {
-			return figures{}, err
+			return metrics{}, err
 		}
-		if lap > 0 { // the first one warms everything up
+		if lap > 0 { // the first lap is the warm-up
 			rates = append(rates, perSecond(sent, took))
 			all += sent
 		}
 	}
-	return figures{Sent: median(rates), Messages: all}, nil
+	return metrics{Sent: median(rates), Messages: all}, nil
 }
 
-func sustained(ctx context.Context, b *run) (figures, error) {
+func sustained(ctx context.Context, b *run) (metrics, error) {
 	producers, err := b.producers(ctx)
 	if err != nil {
-		return figures{}, err
+		return metrics{}, err
 	}
 	defer closeAll(producers)
 	if _, _, err := b.send(ctx, producers, until(time.Now().Add(b.seconds/10))); err != nil {
-		return figures{}, err
+		return metrics{}, err
 	}
 	sent, took, err := b.send(ctx, producers, until(time.Now().Add(b.seconds)))
-	return figures{Sent: perSecond(sent, took), Messages: sent}, err
+	return metrics{Sent: perSecond(sent, took), Messages: sent}, err
 }
 
-// fillAtOnce is how many messages are filled in before each stretch of taking, or as many as go in in fillAtMost.
+// Before each stretch of consuming, the queue is filled with up to fillAtOnce messages, for at most fillAtMost.
 const (
 	fillAtOnce = 256 << 10
 	fillAtMost = 5 * time.Second
 
-	// consumeAtMost is how many times as long as its taking is to last a run of consume goes on, filling included: one that fills
-	// slowly, because it flushes, ends with less taking.
+	// consumeAtMost bounds a run, including the filling, as a multiple of its requested duration. A peer that fills
+	// slowly, because it flushes, is therefore measured for a shorter time.
 	consumeAtMost = 4
 
 	catchUpPatience = 3 * time.Minute
 	countPatience   = 20 * time.Second
 )
 
-// consume takes and settles over all connections.
-func consume(ctx context.Context, b *run) (figures, error) {
+// consume measures receiving and acking over all connections.
+func consume(ctx context.Context, b *run) (metrics, error) {
 	n, c, err := b.stretches(ctx, b.take)
-	return figures{Taken: perSecond(n, c.took), Messages: n}, err
+	return metrics{Taken: perSecond(n, c.took), Messages: n}, err
 }
 
-// cost is what some work has taken.
+// cost is the time that some work took.
 type cost struct {
 	took           time.Duration
-	client, server time.Duration // processor time, where it is measured
+	client, server time.Duration // CPU time, if it is measured
 }
 
-// stretches fills in and takes, a stretch after the other, until the taking has gone on for as long as is asked for,
-// or filling has taken too long.
+// stretches alternates between filling the queue and calling take, until take has run for the requested time or
+// consumeAtMost is reached. It returns the totals without the first stretch.
 func (b *run) stretches(ctx context.Context, take func(ctx context.Context, n int64) (cost, error)) (all int64, sum cost, err error) {
 	more := until(time.Now().Add(consumeAtMost * b.seconds))
-	most, atMost := int64(fillAtOnce/16), min(fillAtMost, b.seconds)/4 // warms everything up
+	most, atMost := int64(fillAtOnce/16), min(fillAtMost, b.seconds)/4 // a small first stretch is the warm-up
 	for stretch := 0; stretch < 2 || sum.took < b.seconds && more(); stretch++ {
 		n, err := b.fill(ctx, most, atMost)
 		if err != nil {
@@ -300,14 +300,14 @@ func (b *run) stretches(ctx context.Context, take func(ctx context.Context, n in
 			all += n
 			sum.took, sum.client, sum.server = sum.took+c.took, sum.client+c.client, sum.server+c.server
 		}
-		// Not much more than is taken in the time of the run.
+		// Fill little more than the consumers can process in the time of the run.
 		most = int64(min(fillAtOnce, max(perSecond(n, c.took)*b.seconds.Seconds(), postBatch)))
 		atMost = min(fillAtMost, b.seconds)
 	}
 	return all, sum, nil
 }
 
-// fill sends up to about n messages, for so long at most, and returns when they are on the disk.
+// fill sends up to about n messages, for no longer than atMost, and returns when they are on disk.
 func (b *run) fill(ctx context.Context, n int64, atMost time.Duration) (sent int64, err error) {
 	producers, err := b.producers(ctx)
 	if err != nil {
@@ -321,7 +321,7 @@ func (b *run) fill(ctx context.Context, n int64, atMost time.Duration) (sent int
 	return sent, syncDir(b.dir)
 }
 
-// take takes and settles n messages over all connections.
+// take receives and acks n messages over all connections.
 func (b *run) take(ctx context.Context, n int64) (cost, error) {
 	consumers, err := b.consumers(ctx)
 	if err != nil {
@@ -334,7 +334,8 @@ func (b *run) take(ctx context.Context, n int64) (cost, error) {
 	return cost{took: took}, err
 }
 
-// takeWith has drain take and settle n messages, no more and no fewer. The time is that until the last one was taken.
+// takeWith runs drain until it has received n messages, and returns the time until the last one. Any other count is an
+// error.
 func (b *run) takeWith(ctx context.Context, n int64, drain func(ctx context.Context, take func([]byte)) error) (time.Duration, error) {
 	patience, cancel := context.WithTimeout(ctx, catchUpPatience)
 	defer cancel()
@@ -354,10 +355,10 @@ func (b *run) takeWith(ctx context.Context, n int64, drain func(ctx context.Cont
 	return time.Duration(ended.Load()), err
 }
 
-func both(ctx context.Context, b *run) (figures, error) {
+func both(ctx context.Context, b *run) (metrics, error) {
 	producers, consumers, err := b.connect(ctx)
 	if err != nil {
-		return figures{}, err
+		return metrics{}, err
 	}
 	defer closeAll(producers)
 	defer closeAll(consumers)
@@ -372,7 +373,8 @@ func both(ctx context.Context, b *run) (figures, error) {
 	return f, errors.Join(err, <-drained)
 }
 
-// takeAlong takes and settles, and counts, until ctx ends.
+// takeAlong runs the consumers in the background until ctx ends, and counts their messages. The channel receives their
+// error.
 func (b *run) takeAlong(ctx context.Context, consumers []consumer, take func([]byte)) (drained <-chan error) {
 	ended := make(chan error, 1)
 	go func() {
@@ -386,17 +388,17 @@ func (b *run) takeAlong(ctx context.Context, consumers []consumer, take func([]b
 	return ended
 }
 
-// sendBeside sends flat out while consumers take, and reports the rates of both as long as it goes on.
-func (b *run) sendBeside(ctx context.Context, producers []producer) (figures, error) {
+// sendBeside sends at full speed while consumers run, and reports both rates over that time.
+func (b *run) sendBeside(ctx context.Context, producers []producer) (metrics, error) {
 	if _, _, err := b.send(ctx, producers, until(time.Now().Add(b.seconds/10))); err != nil {
-		return figures{}, err
+		return metrics{}, err
 	}
 	before := b.taken.Load()
 	sent, took, err := b.send(ctx, producers, until(time.Now().Add(b.seconds)))
-	return figures{Sent: perSecond(sent, took), Taken: perSecond(b.taken.Load()-before, took), Messages: sent}, err
+	return metrics{Sent: perSecond(sent, took), Taken: perSecond(b.taken.Load()-before, took), Messages: sent}, err
 }
 
-// catchUp waits until consumers have taken everything that was sent.
+// catchUp waits until the consumers have received all sent messages.
 func (b *run) catchUp(ctx context.Context) error {
 	patience, cancel := context.WithTimeout(ctx, catchUpPatience)
 	defer cancel()
@@ -412,8 +414,8 @@ func (b *run) catchUp(ctx context.Context) error {
 	return nil
 }
 
-// settled fails unless the peer itself counts as many messages as were sent and not settled. It is asked again for a while: some
-// count what is settled a moment later.
+// settled checks that the peer's own count of unacked messages matches this program's. It polls for a while, because
+// some peers count acks with a delay.
 func (b *run) settled(ctx context.Context) error {
 	want := b.sent.Load() - b.taken.Load()
 	if want < 0 || b.w.takes && want != 0 {
@@ -437,10 +439,10 @@ func (b *run) settled(ctx context.Context) error {
 	}
 }
 
-func oneAtATime(ctx context.Context, b *run) (figures, error) {
+func oneAtATime(ctx context.Context, b *run) (metrics, error) {
 	p, err := b.broker.producer(ctx, queueName, b.way)
 	if err != nil {
-		return figures{}, err
+		return metrics{}, err
 	}
 	defer p.close()
 	h := newHistogram()
@@ -449,7 +451,7 @@ func oneAtATime(ctx context.Context, b *run) (figures, error) {
 	n, end := int64(0), warm.Add(b.seconds)
 	for now := time.Now(); now.Before(end) && ctx.Err() == nil; {
 		if err := p.one(bodies[n%postBatch]); err != nil {
-			return figures{}, err
+			return metrics{}, err
 		}
 		answered := time.Now()
 		b.sent.Add(1)
@@ -464,12 +466,12 @@ func oneAtATime(ctx context.Context, b *run) (figures, error) {
 	return f, nil
 }
 
-// newHistogram holds 1 us to a minute, exact to three digits.
+// newHistogram returns a histogram for 1 µs to a minute, with three significant digits.
 func newHistogram() *hdrhistogram.Histogram { return hdrhistogram.New(1000, int64(time.Minute), 3) }
 
-func latencies(h *hdrhistogram.Histogram) figures {
+func latencies(h *hdrhistogram.Histogram) metrics {
 	us := func(ns int64) float64 { return float64(ns) / 1000 }
-	return figures{
+	return metrics{
 		P50: us(h.ValueAtQuantile(50)), P99: us(h.ValueAtQuantile(99)), P999: us(h.ValueAtQuantile(99.9)), Max: us(h.Max()),
 	}
 }
