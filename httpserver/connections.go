@@ -10,16 +10,16 @@ import (
 	"sync"
 )
 
-// Files that the system gives to connections are missing to the broker. So there are few of them, and one machine can't
-// have them all.
+// Each connection uses a file descriptor that the broker may need. These limits keep their number small, and keep one
+// host from taking all of them.
 const (
 	mostConnections       = 512
 	mostConnectionsOfHost = 64
 )
 
-// limited closes the connections of l that are too many. When all places are taken, the connection that has been idle
-// longest makes room, so that silent clients cannot lock out the console, the metrics and the health checks.
-type limited struct {
+// limitListener closes connections that exceed the limits. At the total limit, it first evicts the connection that has
+// been idle longest, so that silent clients cannot lock out the console, the metrics and the health checks.
+type limitListener struct {
 	net.Listener
 	log *slog.Logger
 
@@ -29,22 +29,22 @@ type limited struct {
 	idle   []net.Conn // without a request in progress, oldest first
 }
 
-func (l *limited) Accept() (net.Conn, error) {
+func (l *limitListener) Accept() (net.Conn, error) {
 	for {
 		c, err := l.Listener.Accept()
 		if err != nil {
 			return nil, err
 		}
 		host := hostOf(c.RemoteAddr().String())
-		if l.take(host) || l.evictIdle(host) && l.take(host) {
-			return &counted{Conn: c, end: func() { l.give(host) }}, nil
+		if l.acquire(host) || l.evictIdle(host) && l.acquire(host) {
+			return &countedConn{Conn: c, end: func() { l.release(host) }}, nil
 		}
 		l.log.Warn("a connection to the HTTP port is refused: there are too many", "peer", c.RemoteAddr().String())
 		_ = c.Close()
 	}
 }
 
-func (l *limited) take(host netip.Addr) bool {
+func (l *limitListener) acquire(host netip.Addr) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.all >= mostConnections || l.atHostLimit(host) {
@@ -58,13 +58,14 @@ func (l *limited) take(host netip.Addr) bool {
 	return true
 }
 
-// atHostLimit needs l.mu. This machine has no limit of its own, because it may run a proxy.
-func (l *limited) atHostLimit(host netip.Addr) bool {
+// atHostLimit reports whether host may open no more connections. The loopback has no such limit, because a proxy may
+// run there. The caller must hold l.mu.
+func (l *limitListener) atHostLimit(host netip.Addr) bool {
 	return !host.IsLoopback() && l.byHost[host] >= mostConnectionsOfHost
 }
 
 // track is the server's ConnState hook.
-func (l *limited) track(c net.Conn, state http.ConnState) {
+func (l *limitListener) track(c net.Conn, state http.ConnState) {
 	if secured, ok := c.(*tls.Conn); ok {
 		c = secured.NetConn() // closing it never waits for the client
 	}
@@ -79,7 +80,7 @@ func (l *limited) track(c net.Conn, state http.ConnState) {
 }
 
 // evictIdle closes the oldest idle connection to make room for host, and reports whether it did.
-func (l *limited) evictIdle(host netip.Addr) bool {
+func (l *limitListener) evictIdle(host netip.Addr) bool {
 	l.mu.Lock()
 	if len(l.idle) == 0 || l.atHostLimit(host) {
 		l.mu.Unlock()
@@ -92,7 +93,7 @@ func (l *limited) evictIdle(host netip.Addr) bool {
 	return true
 }
 
-func (l *limited) give(host netip.Addr) {
+func (l *limitListener) release(host netip.Addr) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.all--
@@ -101,20 +102,20 @@ func (l *limited) give(host netip.Addr) {
 	}
 }
 
-// counted is a connection that makes room when it is closed.
-type counted struct {
+// countedConn is a connection that releases its slot in the limitListener when it is closed.
+type countedConn struct {
 	net.Conn
 	once sync.Once
 	end  func()
 }
 
-func (c *counted) Close() error {
+func (c *countedConn) Close() error {
 	defer c.once.Do(c.end)
 	return c.Conn.Close()
 }
 
-// CloseWrite ends what this side sends.
-func (c *counted) CloseWrite() error {
+// CloseWrite shuts down the writing side, if the underlying connection supports that.
+func (c *countedConn) CloseWrite() error {
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()
 	}

@@ -28,7 +28,7 @@ type telling struct{ played }
 
 func (*telling) Stats() []protocol.Stat {
 	names := []string{"log_first", "requests_send", "requests_refused_stale", "limit_topics"}
-	for _, f := range figures {
+	for _, f := range statMetrics {
 		names = append(names, f.stat)
 	}
 	var list []protocol.Stat
@@ -77,7 +77,7 @@ func metricNames(t *testing.T) map[string]*dto.MetricFamily {
 func TestReferenceMetrics(t *testing.T) {
 	all := metricNames(t)
 	stats := map[string]string{}
-	for _, f := range figures {
+	for _, f := range statMetrics {
 		if stats[f.metric] = "`" + f.stat + "`"; f.label != "" {
 			stats[f.metric] = "`" + strings.TrimSuffix(f.stat, strings.ReplaceAll(f.value, "-", "_")) + "*`"
 		}

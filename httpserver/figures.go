@@ -2,24 +2,24 @@ package httpserver
 
 import "strings"
 
-// figure makes a metric of a figure of `leasemq stats`. A metric whose name ends with _total is a counter, each other
-// one a gauge.
-type figure struct {
+// statMetric maps a value of "leasemq stats" to a Prometheus metric. The metric is a counter if its name ends in
+// _total, and a gauge otherwise.
+type statMetric struct {
 	stat, metric string
 	help         string
-	per          float64 // how many of the figure's units are one of the metric's; 0: 1
-	label, value string  // several figures may be one metric
+	per          float64 // the divisor from the stat's unit to the metric's; 0 means 1
+	label, value string  // distinguish the stats that share one metric
 }
 
-func (f *figure) counter() bool { return strings.HasSuffix(f.metric, "_total") }
+func (f *statMetric) counter() bool { return strings.HasSuffix(f.metric, "_total") }
 
 const (
 	msPerSecond = 1e3
 	usPerSecond = 1e6
 )
 
-// figures are the metrics that are figures of `leasemq stats`, too. Those that count begin at 0 with the broker.
-var figures = []figure{
+// statMetrics are the metrics that come directly from "leasemq stats". Counters restart at 0 when the broker starts.
+var statMetrics = []statMetric{
 	{stat: "messages_sent", metric: "leasemq_messages_sent_total",
 		help: "Messages that producers sent and the broker stored."},
 	{stat: "messages_popped", metric: "leasemq_messages_popped_total",
@@ -202,33 +202,33 @@ var figures = []figure{
 		help: "How long the newest snapshot took."},
 }
 
-func redelivered(cause string) figure {
-	return figure{stat: "messages_redelivered_" + cause, metric: "leasemq_messages_redelivered_total", label: "cause", value: cause,
+func redelivered(cause string) statMetric {
+	return statMetric{stat: "messages_redelivered_" + cause, metric: "leasemq_messages_redelivered_total", label: "cause", value: cause,
 		help: "Messages delivered again, by the reason why the previous lease ended."}
 }
 
-func userLimit(name string) figure {
-	return figure{
+func userLimit(name string) statMetric {
+	return statMetric{
 		stat: "user_limit_refusals_" + strings.ReplaceAll(name, "-", "_"), metric: "leasemq_user_limit_refusals_total", label: "limit", value: name,
 		help: "Requests refused because the user exceeded a limit.",
 	}
 }
 
-func handshakeFailed(reason string) figure {
-	return figure{stat: "tls_handshakes_failed_" + reason, metric: "leasemq_tls_handshakes_failed_total", label: "reason", value: reason,
+func handshakeFailed(reason string) statMetric {
+	return statMetric{stat: "tls_handshakes_failed_" + reason, metric: "leasemq_tls_handshakes_failed_total", label: "reason", value: reason,
 		help: "TLS handshakes that failed, by reason."}
 }
 
-func ended(cause string) figure {
-	return figure{stat: "sessions_ended_" + cause, metric: "leasemq_sessions_ended_total", label: "cause", value: cause,
+func ended(cause string) statMetric {
+	return statMetric{stat: "sessions_ended_" + cause, metric: "leasemq_sessions_ended_total", label: "cause", value: cause,
 		help: "Ended sessions, by cause: expired (timed out), fenced (replaced or ended by an operator) or left."}
 }
 
-// distribution makes a histogram of one of broker.Distributions.
+// distribution maps an entry of Broker.Distributions to a Prometheus histogram.
 type distribution struct {
 	name, metric string
 	help         string
-	per          float64 // as in figure
+	per          float64 // the divisor from the distribution's unit to the metric's
 }
 
 var distributions = []distribution{

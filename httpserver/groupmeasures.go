@@ -10,7 +10,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 )
 
-// measureMetric is a counter of what was measured of a group.
+// measureMetric maps a field of broker.GroupMeasures to a counter.
 type measureMetric struct {
 	name, help string
 	value      func(*broker.GroupMeasures) uint64
@@ -51,7 +51,7 @@ var (
 		"Age of the group's oldest lease, or 0 if there is none.", "group")
 )
 
-// measuresCollector makes the metrics of groups that have consumers, or have had some since the broker started.
+// measuresCollector exports the measurements of the groups that have had consumers since the broker started.
 type measuresCollector struct {
 	groups []broker.GroupMeasures
 	oldest map[string]time.Duration

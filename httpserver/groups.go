@@ -14,15 +14,15 @@ import (
 )
 
 const (
-	// maxGroupRows is how many topics of groups one answer has at most: some 8 MB.
+	// maxGroupRows limits a response to about 8 MB. A row is one topic of one group.
 	maxGroupRows = 10_000
-	// measuredRows is how many of them the measures of one group are worth.
+	// measuredRows is how many rows the measurements of one group count as.
 	measuredRows = 5
 	// maxPatternBytes bounds the memory that a regular expression may take.
 	maxPatternBytes = 1000
 )
 
-// groupMetric is a metric of each topic of a group.
+// groupMetric is a metric with a series for each topic of each group.
 type groupMetric struct {
 	name, help string
 	value      func(*broker.GroupFigures) float64
@@ -58,7 +58,7 @@ var groupMetrics = []groupMetric{
 		func(f *broker.GroupFigures) float64 { return oneIf(f.Paused) }},
 }
 
-// rowsCollector makes metrics of rows that are there already.
+// rowsCollector exports groupMetrics for rows that were already fetched from the broker.
 type rowsCollector []broker.GroupFigures
 
 func (c rowsCollector) Describe(chan<- *prometheus.Desc) {}
@@ -76,17 +76,17 @@ func (c rowsCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// groupMetrics answers with the metrics of the groups that the query names, each topic on its own.
+// groupMetrics serves /metrics/groups: the metrics of the groups and topics that match the query.
 func (s *Server) groupMetrics(w http.ResponseWriter, r *http.Request) {
 	groups, topics, err := readPatterns(r.URL.RawQuery)
 	if err != nil {
-		sayText(w, http.StatusBadRequest, err.Error())
+		writeText(w, http.StatusBadRequest, err.Error())
 		return
 	}
 	var rows rowsCollector
 	var measured measuresCollector
 	found, tooMany := false, false
-	asked := s.ask(func(b Broker) {
+	asked := s.withBroker(func(b Broker) {
 		var names []string
 		all := b.Groups()
 		for _, name := range all {
@@ -94,7 +94,7 @@ func (s *Server) groupMetrics(w http.ResponseWriter, r *http.Request) {
 				names = append(names, name)
 			}
 		}
-		found = len(names) > 0 || len(all) == 0 // a new broker is no reason for an alarm
+		found = len(names) > 0 || len(all) == 0 // a broker without groups must not cause an alert
 		b.EachGroup(names, func(f *broker.GroupFigures) bool {
 			if topics != nil && !topics.match(f.Topic) {
 				return true
@@ -104,7 +104,7 @@ func (s *Server) groupMetrics(w http.ResponseWriter, r *http.Request) {
 			}
 			return !tooMany
 		})
-		if topics != nil || tooMany { // measures are those of all topics together
+		if topics != nil || tooMany { // measurements are not available per topic
 			return
 		}
 		measured.oldest = b.OldestLeases()
@@ -119,11 +119,11 @@ func (s *Server) groupMetrics(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case !asked:
 		c := s.condition()
-		s.tell(w, r, http.StatusServiceUnavailable, c)
+		s.writeCondition(w, r, http.StatusServiceUnavailable, c)
 	case !found:
-		sayText(w, http.StatusNotFound, "no group has such a name")
+		writeText(w, http.StatusNotFound, "no group has such a name")
 	case tooMany:
-		sayText(w, http.StatusBadRequest, fmt.Sprintf("that is more than an answer holds (%d rows, and a group that has consumers takes %d more): name fewer groups, or topics by &topic=REGEX", maxGroupRows, measuredRows))
+		writeText(w, http.StatusBadRequest, fmt.Sprintf("that is more than an answer holds (%d rows, and a group that has consumers takes %d more): name fewer groups, or topics by &topic=REGEX", maxGroupRows, measuredRows))
 	default:
 		registry := prometheus.NewRegistry()
 		registry.MustRegister(rows, measured)
@@ -131,7 +131,7 @@ func (s *Server) groupMetrics(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// patterns match a name if one of them matches all of it.
+// patterns is a list of regular expressions, of which one must match a whole name.
 type patterns []*regexp.Regexp
 
 func (p patterns) match(name string) bool {
@@ -143,7 +143,8 @@ func (p patterns) match(name string) bool {
 	return false
 }
 
-// readPatterns reads group=REGEX and topic=REGEX, each as often as one likes. Without the latter topics is nil.
+// readPatterns parses the repeatable query parameters group=REGEX and topic=REGEX. A group is required. topics is nil
+// if there is no topic parameter.
 func readPatterns(query string) (groups, topics patterns, err error) {
 	q, err := url.ParseQuery(query)
 	if err != nil {

@@ -2,17 +2,17 @@ package httpserver
 
 import "net/http"
 
-// condition is what the broker can do at a moment.
+// condition is the broker's current state, as the health endpoints report it.
 type condition struct {
 	state state
-	why   string // for people; may be empty
-	// needed: consumers must reach the broker all the same, to finish what they hold.
-	needed bool
+	why   string // an explanation for operators; may be empty
+	// consumersNeedAccess is set if the broker is not ready, but consumers must still reach it to finish their jobs.
+	consumersNeedAccess bool
 }
 
 type state string
 
-// The states, the worst one that holds counts.
+// These are the states of a broker. If several apply, the most severe one is reported.
 const (
 	failed     state = "failed"
 	draining   state = "draining"
@@ -28,7 +28,7 @@ func (s *Server) condition() condition {
 	defer s.mu.RUnlock()
 	b := s.broker
 	switch {
-	case s.over:
+	case s.detached:
 		return condition{state: draining, why: "the broker is stopping"}
 	case b == nil:
 		return condition{state: recovering, why: "the broker reads its log; clients cannot connect yet"}
@@ -50,41 +50,41 @@ func (s *Server) condition() condition {
 	return condition{state: ready}
 }
 
-// tell answers with the state, and with the reason where who asks may know it.
-func (s *Server) tell(w http.ResponseWriter, r *http.Request, code int, c condition) {
+// writeCondition responds with the state, and with its reason if the client may see that.
+func (s *Server) writeCondition(w http.ResponseWriter, r *http.Request, code int, c condition) {
 	text := string(c.state)
-	if c.why != "" && s.access.reasons(r) {
+	if c.why != "" && s.access.maySeeReasons(r) {
 		text += ": " + c.why
 	}
-	sayText(w, code, text)
+	writeText(w, code, text)
 }
 
-// health answers whether the broker has failed. All other states are no reason to start it again.
+// health serves /healthz. It fails only if the broker has failed, because a restart helps in no other state.
 func (s *Server) health(w http.ResponseWriter, r *http.Request) {
 	c, code := s.condition(), http.StatusOK
 	if c.state == failed {
 		code = http.StatusServiceUnavailable
 	}
-	s.tell(w, r, code, c)
+	s.writeCondition(w, r, code, c)
 }
 
-// ready answers whether the broker takes all requests and gives out messages. With exclude=disk it also counts as ready
-// when it does not, and consumers must reach it all the same: what they settle makes room on a full disk, and ends a
-// drain.
+// ready serves /readyz, which succeeds if the broker accepts all requests and delivers messages. With exclude=disk, it
+// also succeeds while the disk is full or the broker is being drained. Consumers must still reach the broker then,
+// because their acks free disk space and complete the drain.
 func (s *Server) ready(w http.ResponseWriter, r *http.Request) {
 	c, code := s.condition(), http.StatusOK
 	for _, name := range r.URL.Query()["exclude"] {
 		if name != "disk" {
-			sayText(w, http.StatusBadRequest, "exclude="+name+": only disk can be left out")
+			writeText(w, http.StatusBadRequest, "exclude="+name+": only disk can be left out")
 			return
 		}
 	}
 	switch {
-	case c.needed && r.URL.Query().Has("exclude"):
+	case c.consumersNeedAccess && r.URL.Query().Has("exclude"):
 	case c.state == readOnly:
 		code = http.StatusInsufficientStorage
 	case c.state != ready:
 		code = http.StatusServiceUnavailable
 	}
-	s.tell(w, r, code, c)
+	s.writeCondition(w, r, code, c)
 }

@@ -10,11 +10,12 @@ import (
 	"github.com/leasemq/leasemq/broker"
 )
 
-// nativeSchema makes the classes of native histograms 9 % wide: 8 for each power of two.
+// nativeSchema gives native histograms 8 buckets per power of two, each 9 % wide.
 const nativeSchema = 3
 
-// bothHistogram is a histogram with fixed buckets and with native ones. The library makes constant ones of either kind,
-// and a metric may carry both: a scraper takes the native buckets if it is told to, and else the fixed ones.
+// bothHistogram is a histogram with both fixed and native buckets. The library builds constant histograms of only one
+// kind, but a metric may carry both. A scraper uses the native buckets if it is configured to, and otherwise the fixed
+// ones.
 type bothHistogram struct{ fixed, native prometheus.Metric }
 
 func (h bothHistogram) Desc() *prometheus.Desc { return h.fixed.Desc() }
@@ -33,7 +34,8 @@ func (h bothHistogram) Write(out *dto.Metric) error {
 	return nil
 }
 
-// histogram makes a histogram of a distribution of which per units are one of the metric's.
+// histogram converts a distribution to a Prometheus histogram, dividing its values by per. It adds native buckets if
+// the distribution has fine classes.
 func histogram(desc *prometheus.Desc, d *broker.Distribution, per float64, labels ...string) prometheus.Metric {
 	fixed, count := make(map[float64]uint64, len(d.Bounds)), uint64(0)
 	for i, n := range d.Counts {
@@ -53,11 +55,11 @@ func histogram(desc *prometheus.Desc, d *broker.Distribution, per float64, label
 			zeros = x.Count
 			continue
 		}
-		middle := float64(x.Most) * (1 - 1./128) // of a class that is 3 % wide
+		middle := float64(x.Most) * (1 - 1./128) // a value inside the class, which is up to 3 % wide
 		native[int(math.Ceil(math.Log2(middle/per)*(1<<nativeSchema)))] += int64(x.Count)
 	}
 	n, err := prometheus.NewConstNativeHistogram(desc, count, sum, native, nil, zeros, nativeSchema, prometheus.DefNativeHistogramZeroThreshold, time.Time{}, labels...)
-	if err != nil { // the counts differ: those in fixed buckets are right in any case
+	if err != nil { // the counts disagree; the fixed buckets are always right
 		return m
 	}
 	return bothHistogram{m, n}

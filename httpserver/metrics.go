@@ -13,10 +13,10 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// A scrape asks the broker and keeps nothing: the metrics of /metrics are made of its figures (figures.go) and
-// distributions, those of /metrics/groups of what it measures of single groups (groups.go, groupmeasures.go).
+// Each scrape queries the broker, and nothing is cached. /metrics is built from the broker's stats and distributions
+// (figures.go), and /metrics/groups from its data per group (groups.go, groupmeasures.go).
 
-// desc describes a metric.
+// desc returns the description of a metric without constant labels.
 func desc(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc(name, help, labels, nil)
 }
@@ -52,8 +52,8 @@ var (
 	limit = desc("leasemq_limit", "Current value of each limit. Most limits can be set with --limit.", "name")
 )
 
-// brokerCollector makes the metrics of the broker. It describes none: which there are depends on what was asked of the
-// broker.
+// brokerCollector exports the metrics of /metrics. It is an unchecked collector, whose Describe sends nothing, because
+// the set of metrics depends on which requests the broker has served.
 type brokerCollector struct {
 	s       *Server
 	version string
@@ -67,7 +67,7 @@ func (c brokerCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, x := range states {
 		ch <- gauge(stateInfo, oneIf(x == now), strings.ReplaceAll(string(x), "-", "_"))
 	}
-	c.s.ask(func(b Broker) {
+	c.s.withBroker(func(b Broker) {
 		collectGroups(ch, b)
 		collectStats(ch, b.Stats())
 		collectDistributions(ch, b.Distributions())
@@ -97,8 +97,8 @@ func collectStats(ch chan<- prometheus.Metric, list []protocol.Stat) {
 			ch <- gauge(limit, float64(x.Value), strings.ReplaceAll(name, "_", "-"))
 		}
 	}
-	for i := range figures {
-		f := &figures[i]
+	for i := range statMetrics {
+		f := &statMetrics[i]
 		v, ok := stats[f.stat]
 		if !ok {
 			continue
@@ -171,13 +171,13 @@ func oneIf(b bool) float64 {
 	return 0
 }
 
-// metrics answers with what the registry gathers. All of it is in memory before the first byte is sent, so who reads
-// slowly holds up nobody.
+// metrics returns the handler for /metrics. It gathers all metrics before it sends the first byte, so a slow client
+// holds no lock of the broker.
 func (s *Server) metrics() http.Handler {
 	all := promhttp.HandlerFor(s.registry, promhttp.HandlerOpts{})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if q := r.URL.Query(); q.Has("group") || q.Has("topic") {
-			sayText(w, http.StatusBadRequest, "single groups are at /metrics/groups?group=REGEX")
+			writeText(w, http.StatusBadRequest, "single groups are at /metrics/groups?group=REGEX")
 			return
 		}
 		all.ServeHTTP(w, r)

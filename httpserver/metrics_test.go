@@ -149,7 +149,7 @@ func TestMetricsOfABroker(t *testing.T) {
 		t.Error("the disk, the runtime or the process is missing")
 	}
 	known := map[string]bool{}
-	for _, f := range figures {
+	for _, f := range statMetrics {
 		known[f.stat] = true
 		if got[f.metric] == nil && !strings.HasPrefix(f.stat, "cluster_") { // a single broker has none of these
 			t.Errorf("%s is made of %s, which the broker does not tell", f.metric, f.stat)

@@ -14,19 +14,19 @@ import (
 	"sync/atomic"
 )
 
-// access says who may read what. The console asks for users itself.
+// access decides who may read the metrics and the reasons for a state. The console does its own authentication.
 type access struct {
-	token    atomic.Pointer[string] // for metrics; empty: this machine needs none
-	anywhere bool                   // nor do others
+	token    atomic.Pointer[string] // the bearer token for metrics; if empty, local clients need none
+	anywhere bool                   // other machines are treated like local clients
 }
 
-// metrics answers only those who may read them.
+// metrics wraps next with the access check for metrics.
 func (a *access) metrics(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		token := *a.token.Load()
 		if token == "" {
-			if !a.anywhere && isElsewhere(r) {
-				sayText(w, http.StatusForbidden, "other machines need a token for metrics, and the broker has none: it needs the setting metrics-token-file")
+			if !a.anywhere && isRemote(r) {
+				writeText(w, http.StatusForbidden, "other machines need a token for metrics, and the broker has none: it needs the setting metrics-token-file")
 				return
 			}
 			next.ServeHTTP(w, r)
@@ -34,31 +34,34 @@ func (a *access) metrics(next http.Handler) http.Handler {
 		}
 		scheme, named, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 		want := sha256.Sum256([]byte(token))
-		got := sha256.Sum256([]byte(strings.TrimSpace(named))) // of one length, whatever was named
+		got := sha256.Sum256([]byte(strings.TrimSpace(named))) // hashing hides the token's length from timing
 		if !strings.EqualFold(scheme, "Bearer") || subtle.ConstantTimeCompare(got[:], want[:]) != 1 {
 			w.Header().Set("WWW-Authenticate", "Bearer")
-			sayText(w, http.StatusUnauthorized, "metrics need a token: Authorization: Bearer TOKEN")
+			writeText(w, http.StatusUnauthorized, "metrics need a token: Authorization: Bearer TOKEN")
 			return
 		}
 		next.ServeHTTP(w, r)
 	})
 }
 
-// reasons tells whether who asks for the state of the broker may know why it is so.
-func (a *access) reasons(r *http.Request) bool { return a.anywhere || !isElsewhere(r) }
+// maySeeReasons reports whether the client may learn why the broker is in its state.
+func (a *access) maySeeReasons(r *http.Request) bool { return a.anywhere || !isRemote(r) }
 
-// isElsewhere tells whether a request comes from another machine. A proxy on this one counts as this one.
-func isElsewhere(r *http.Request) bool { return !hostOf(r.RemoteAddr).IsLoopback() }
+// isRemote reports whether a request comes from another machine. A request through a local proxy counts as local.
+func isRemote(r *http.Request) bool { return !hostOf(r.RemoteAddr).IsLoopback() }
 
-// hostOf is the address in HOST:PORT.
+// hostOf returns the IP address in HOST:PORT, or the zero address if it cannot be parsed.
 func hostOf(addr string) netip.Addr {
 	x, _ := netip.ParseAddrPort(addr)
 	return x.Addr().Unmap()
 }
 
-// checkHost refuses requests for another host where the server listens on the loopback: a page of another site may have
-// its name point here, to have the user's browser read what it may not. Elsewhere there is no console without TLS, and with
-// it browsers compare the name with the certificate. proxied are the host names that a reverse proxy may pass on.
+// checkHost protects a server on the loopback against DNS rebinding, in which another site points its name at the
+// loopback to read through the user's browser. It refuses requests whose Host is neither the loopback nor one of the
+// names in proxied, which a reverse proxy may pass on.
+//
+// A server on another address needs no such check. It serves the console only over TLS, where browsers compare the name
+// with the certificate.
 func checkHost(addr net.Addr, next http.Handler, proxied ...string) http.Handler {
 	if tcp, ok := addr.(*net.TCPAddr); !ok || !tcp.IP.IsLoopback() {
 		return next
@@ -67,7 +70,7 @@ func checkHost(addr net.Addr, next http.Handler, proxied ...string) http.Handler
 		host := hostName(r.Host)
 		isProxied := slices.ContainsFunc(proxied, func(x string) bool { return strings.EqualFold(hostName(x), host) })
 		if !isLoopback(host) && !isProxied {
-			sayText(w, http.StatusForbidden, "the request is for another host than this machine: "+
+			writeText(w, http.StatusForbidden, "the request is for another host than this machine: "+
 				"ask for localhost or 127.0.0.1. Behind a reverse proxy, add the host name to the broker's setting http-host")
 			return
 		}
@@ -92,8 +95,8 @@ func isLoopback(host string) bool {
 	return err == nil && ip.Unmap().IsLoopback()
 }
 
-// CheckAddr refuses an address that others than this machine reach: whoever reaches the port may read all that it
-// tells.
+// CheckAddr returns an error unless the host in addr resolves only to loopback addresses. Callers use it to keep a port
+// without TLS or authentication away from other machines.
 func CheckAddr(ctx context.Context, addr string) error {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {

@@ -226,23 +226,23 @@ func TestSilentConnectionsGiveWay(t *testing.T) {
 
 // TestLimitOfConnections: all together may have no more than there may be, and make room when they end.
 func TestLimitOfConnections(t *testing.T) {
-	var l limited
+	var l limitListener
 	loopback, far := hostOf("127.0.0.1:1"), hostOf("[::ffff:192.0.2.7]:1")
 	for i := range mostConnections {
-		if !l.take(loopback) {
+		if !l.acquire(loopback) {
 			t.Fatalf("%d are too many", i)
 		}
 	}
-	if l.take(far) || l.take(loopback) {
+	if l.acquire(far) || l.acquire(loopback) {
 		t.Error("there are too many")
 	}
-	l.give(loopback)
-	if !l.take(far) {
+	l.release(loopback)
+	if !l.acquire(far) {
 		t.Error("there is room")
 	}
-	l.give(far)
+	l.release(far)
 	for range mostConnections - 1 {
-		l.give(loopback)
+		l.release(loopback)
 	}
 	if l.all != 0 || len(l.byHost) != 0 {
 		t.Errorf("%d, %v are left", l.all, l.byHost)
@@ -254,7 +254,7 @@ func TestVisitorIsNotMadeUp(t *testing.T) {
 	r := httptest.NewRequest(http.MethodGet, "/", nil)
 	r.Header.Set("X-Forwarded-For", "127.0.0.1")
 	for addr, want := range map[string]bool{"192.0.2.7:1": true, "[2001:db8::1]:1": true, "127.0.0.1:1": false, "[::1]:1": false, "[::ffff:127.0.0.1]:1": false} {
-		if r.RemoteAddr = addr; isElsewhere(r) != want {
+		if r.RemoteAddr = addr; isRemote(r) != want {
 			t.Errorf("%s: %v", addr, !want)
 		}
 	}

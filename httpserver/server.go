@@ -1,5 +1,5 @@
-// Package httpserver tells monitoring systems how a broker is: whether it is well, and its metrics in the format of
-// Prometheus. It is off the data path. Its port answers before the broker has recovered, and until it has stopped.
+// Package httpserver lets monitoring systems check a broker's health and scrape its Prometheus metrics. It also hosts
+// the console. It is not on the data path, and it answers from before the broker's recovery until after its shutdown.
 package httpserver
 
 import (
@@ -21,41 +21,42 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Broker is what the server asks. A *broker.Engine is one.
+// Broker is the source of the server's data. *broker.Engine implements it.
 //
 // A node of a cluster also has the method Unready() string. While that returns a reason, the node counts as recovering.
 type Broker interface {
-	// Err is why the broker has failed; nil: it has not.
+	// Err returns why the broker has failed, or nil.
 	Err() error
 	Draining() bool
-	// Withholds tells for how long no messages are given out, so that the broker can be stopped; 0: they are.
+	// Withholds returns how much longer "leasemq broker drain" stops deliveries, or 0.
 	Withholds() time.Duration
-	// SendsRefused says why no messages are taken; empty: they are.
+	// SendsRefused returns why the broker refuses sends, or "" if it accepts them.
 	SendsRefused() string
-	// Stats are the figures that `leasemq stats` shows.
+	// Stats returns the metrics that "leasemq stats" shows.
 	Stats() []protocol.Stat
 	Distributions() []broker.Distribution
 	AllGroups() broker.GroupFigures
 	Groups() []string
 	EachGroup(groups []string, visit func(*broker.GroupFigures) bool)
 	MeasureGroups(groups []string, visit func(*broker.GroupMeasures) bool)
-	// OldestLeases tells for how long the oldest lease of each group has lasted.
+	// OldestLeases returns the age of each group's oldest lease.
 	OldestLeases() map[string]time.Duration
 }
 
-// Options say where the server listens.
+// Options configure a Server.
 type Options struct {
-	// Listener is where requests come in. The server closes it.
+	// Listener accepts the connections. The server closes it.
 	Listener net.Listener
-	// TLS has the server speak HTTPS; nil: HTTP.
+	// TLS enables HTTPS if it is not nil.
 	TLS     *tls.Config
-	Version string // of the broker
-	// Console answers what the server does not know itself; nil: nothing does.
+	Version string // the broker's version
+	// Console handles all paths that the server does not. It may be nil.
 	Console http.Handler
-	// MetricsToken is what who asks for metrics has to name, as in "Authorization: Bearer TOKEN"; empty: nothing, and
-	// other machines get none.
+	// MetricsToken is the token that requests for metrics must send, as in "Authorization: Bearer TOKEN". If it is
+	// empty, local clients need no token, and other machines are refused unless Anywhere is set.
 	MetricsToken string
-	// Anywhere tells other machines all that this one is told, but for the console.
+	// Anywhere gives other machines the same access to metrics and health as local clients. It does not affect the
+	// console.
 	Anywhere bool
 	// Hosts is a comma-separated list of the names that a server on the loopback accepts in the Host header, in
 	// addition to localhost. A reverse proxy that passes the header on needs them. Ports are ignored.
@@ -64,26 +65,27 @@ type Options struct {
 }
 
 const (
-	readTime  = 10 * time.Second // for the head of a request
-	writeTime = time.Minute      // for an answer, its making included
+	readTime  = 10 * time.Second // for reading a request
+	writeTime = time.Minute      // for building and writing a response
 	idleTime  = 2 * time.Minute
 
 	maxHeaderBytes = 16 << 10
 )
 
-// Server is a running server.
+// Server is a running HTTP server. Create one with Start.
 type Server struct {
 	http     http.Server
 	access   access
 	registry *prometheus.Registry
 
-	// mu is held for reading while the broker is asked.
-	mu     sync.RWMutex
-	broker Broker // nil: it recovers, or has stopped
-	over   bool   // it has stopped
+	// mu is held for reading during every call to the broker.
+	mu       sync.RWMutex
+	broker   Broker // nil during recovery and after Detach
+	detached bool   // Detach was called
 }
 
-// Start answers requests until Close is called. Until Attach is called the broker recovers.
+// Start serves requests in the background until Close is called. The server reports that the broker is recovering until
+// Attach is called.
 func Start(o Options) *Server {
 	s := &Server{registry: prometheus.NewRegistry()}
 	s.registry.MustRegister(
@@ -92,7 +94,7 @@ func Start(o Options) *Server {
 	s.access.anywhere = o.Anywhere
 	s.SetMetricsToken(o.MetricsToken)
 	hosts := strings.FieldsFunc(o.Hosts, func(r rune) bool { return r == ',' || r == ' ' })
-	connections := &limited{Listener: o.Listener, log: o.Logger}
+	connections := &limitListener{Listener: o.Listener, log: o.Logger}
 	s.http = http.Server{
 		Handler: checkHost(o.Listener.Addr(), s.routes(o.Console), hosts...), ConnState: connections.track,
 		ReadHeaderTimeout: readTime, ReadTimeout: readTime, WriteTimeout: writeTime,
@@ -113,27 +115,27 @@ func Start(o Options) *Server {
 // SetMetricsToken replaces Options.MetricsToken, from the next request on.
 func (s *Server) SetMetricsToken(token string) { s.access.token.Store(&token) }
 
-// Attach has the server ask a broker that has recovered. After Attach(nil), nothing asks the earlier broker, and the
-// server says again that it is recovering.
+// Attach gives the server a broker that has finished its recovery. After Attach(nil), the server no longer calls the
+// previous broker, and reports again that it is recovering.
 func (s *Server) Attach(b Broker) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.broker = b
 }
 
-// Detach is called before the broker is closed. When it returns nothing asks the broker any more, and the server says
-// that it is stopping.
+// Detach must be called before the broker is closed. Once it returns, the server no longer calls the broker, and
+// reports that it is stopping.
 func (s *Server) Detach() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.broker, s.over = nil, true
+	s.broker, s.detached = nil, true
 }
 
 // Close ends the server and its connections at once.
 func (s *Server) Close() error { return s.http.Close() }
 
-// ask calls do with the broker, if there is one that can be asked.
-func (s *Server) ask(do func(Broker)) (asked bool) {
+// withBroker calls do with the broker and returns true, unless no broker is attached or it has failed.
+func (s *Server) withBroker(do func(Broker)) (asked bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if s.broker == nil || s.broker.Err() != nil {
@@ -146,7 +148,7 @@ func (s *Server) ask(do func(Broker)) (asked bool) {
 func (s *Server) routes(console http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	list := func(w http.ResponseWriter, _ *http.Request) {
-		sayText(w, http.StatusOK, "leasemq\n\n"+
+		writeText(w, http.StatusOK, "leasemq\n\n"+
 			"/metrics                      metrics of the broker, sums of all groups and topics\n"+
 			"/metrics/groups?group=REGEX   metrics of single groups\n"+
 			"/healthz                      200 unless the broker has failed\n"+
@@ -164,7 +166,7 @@ func (s *Server) routes(console http.Handler) http.Handler {
 	return mux
 }
 
-func sayText(w http.ResponseWriter, code int, text string) {
+func writeText(w http.ResponseWriter, code int, text string) {
 	h := w.Header()
 	h.Set("Content-Type", "text/plain; charset=utf-8")
 	h.Set("X-Content-Type-Options", "nosniff")

@@ -11,21 +11,21 @@ import (
 	"time"
 )
 
-// The port speaks HTTPS where Options.TLS is set. It does not ask browsers to remember that (HSTS): they would, for all
-// ports of the machine, and others may serve pages without TLS.
+// The port uses HTTPS if Options.TLS is set. It sends no HSTS header, because browsers would apply that to all ports of
+// the host, where other programs may serve plain HTTP.
 
-// notHTTPS answers a request that came without TLS.
+// notHTTPS is the response to a plain HTTP request on the HTTPS port.
 const notHTTPS = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nX-Content-Type-Options: nosniff\r\nConnection: close\r\n\r\n" +
 	"This port speaks HTTPS: the address has to begin with https://\n"
 
 var errNotTLS = errors.New("the client speaks HTTP without TLS")
 
 const (
-	unreadTime  = time.Second // for what a client still sends when it gets notHTTPS
+	unreadTime  = time.Second // bounds writing notHTTPS and discarding the request
 	unreadBytes = 1 << 20
 )
 
-// overTLS has the connections of l begin with a handshake.
+// overTLS returns a TLS listener that answers plain HTTP requests with notHTTPS.
 func overTLS(l net.Listener, config *tls.Config) net.Listener {
 	return tls.NewListener(firstByteListener{l}, config)
 }
@@ -40,8 +40,8 @@ func (l firstByteListener) Accept() (net.Conn, error) {
 	return &firstByteConn{Conn: c}, nil
 }
 
-// firstByteConn answers a client that does not begin as TLS does. (What crypto/tls and net/http do then resets the
-// connection where the request is long, and the browser does not show their answer.)
+// firstByteConn responds with notHTTPS if the first byte looks like plain HTTP. net/http has its own response for that,
+// but it resets the connection if the request is long, and browsers then do not show it.
 type firstByteConn struct {
 	net.Conn
 	looked sync.Once
@@ -58,7 +58,7 @@ func (c *firstByteConn) Read(b []byte) (n int, err error) {
 	return n, err
 }
 
-// isLetter tells whether a request without TLS may begin so: with its method. TLS begins with a 22.
+// isLetter reports whether b can begin an HTTP method. A TLS handshake begins with the byte 22.
 func isLetter(b byte) bool { return 'A' <= b && b <= 'Z' }
 
 func (c *firstByteConn) answer() {
@@ -72,8 +72,8 @@ func (c *firstByteConn) answer() {
 	_, _ = io.CopyN(io.Discard, c.Conn, unreadBytes) // closing with unread input would destroy the answer
 }
 
-// serverLog takes the lines of a http.Server. Those about handshakes are rewritten, since of lines with one message few
-// are logged: they name the client and the reason, and anybody can cause them.
+// serverLog forwards the error log of an http.Server. Any client can cause handshake errors, so it gives those a
+// constant message, which the log rate-limits, with the client and the reason as attributes.
 type serverLog struct{ log *slog.Logger }
 
 func (l serverLog) Write(line []byte) (int, error) {
@@ -82,7 +82,7 @@ func (l serverLog) Write(line []byte) (int, error) {
 	switch peer, why, _ := strings.Cut(about, ": "); {
 	case !failed:
 		l.log.Warn("the HTTP port: " + text)
-	case why != io.EOF.Error(): // which is how others look whether the port is open
+	case why != io.EOF.Error(): // EOF is only a probe of whether the port is open
 		l.log.Info("a TLS handshake of the HTTP port failed", "peer", peer, "error", why)
 	}
 	return len(line), nil
