@@ -6,15 +6,15 @@ import (
 	tea "charm.land/bubbletea/v2"
 )
 
-// binding is a thing that keys do.
+// binding is an action and the keystrokes that trigger it.
 type binding struct {
-	name, does string // for people
+	name, does string // the keys and the action, as the help shows them
 	strokes    []string
 }
 
 func (b *binding) is(k tea.KeyPressMsg) bool { return slices.Contains(b.strokes, k.String()) }
 
-// keys are what the screen listens to, in the order in which it explains them.
+// keys are the key bindings, in the order of the help page.
 var keys = struct {
 	up, down, pageUp, pageDown, first, last, enter, back, tab, tabBack, sort, sortBack, filter, stop, help, suspend, quit binding
 }{
@@ -41,7 +41,7 @@ func bind(name, does string, strokes ...string) binding {
 	return binding{name, does, strokes}
 }
 
-// explained are all keys, for the page that lists them.
+// explained returns all bindings for the help page.
 func explained() []binding {
 	k := &keys
 	return []binding{

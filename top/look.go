@@ -1,5 +1,5 @@
-// Package top shows the work of a broker in a terminal, as it is at each moment: what waits, who holds what, and what
-// fails. It asks the broker by package client for what is on the screen, and for no more.
+// Package top lets an operator watch a broker live in a terminal: its backlogs, leases, consumers and dead letters. It
+// polls the broker through package client, and fetches only what the screen shows. The result of one poll is a Look.
 package top
 
 import (
@@ -11,55 +11,55 @@ import (
 	"github.com/leasemq/leasemq/internal/summary"
 )
 
-// List is what can be listed of a group.
+// List selects one of the lists of a group.
 type List int
 
 const (
 	Leases List = iota
 	Consumers
 	Failures
-	Everything // all of them, for one look
+	Everything // all three lists, for printing once
 )
 
-// Question is what a look is to tell.
+// Question selects what a poll fetches.
 type Question struct {
-	Group string // empty: all groups
-	List  List   // of the group
+	Group string // empty for all groups
+	List  List   // which list of Group to fetch
 	Order client.LeaseOrder
 }
 
-// Look is what a broker has told at one moment.
+// Look is a sample of the broker's state: the result of one poll.
 type Look struct {
 	Question
-	At    time.Time         // of Stats and Backlog
-	Stats map[string]uint64 // figures of the broker, by name
-	// Backlog has a row for each topic and each group that reads it, or those of the group that was asked for.
+	At    time.Time         // when Stats and Backlog were fetched
+	Stats map[string]uint64 // the broker's metrics by name
+	// Backlog has a row for each topic and each group that reads it. If Group is set, it has only that group's rows.
 	Backlog []client.Backlog
-	Groups  []client.GroupSummary // all; nil if one group was asked for
-	Stalled map[string]int        // consumers, by group; likewise
-	Unread  []summary.UnreadTopic // likewise
+	Groups  []client.GroupSummary // all groups; nil if Group is set
+	Stalled map[string]int        // stalled consumers by group; nil if Group is set
+	Unread  []summary.UnreadTopic // nil if Group is set
 	Cluster *client.ClusterStatus // nil for a single broker
 	// FailedAttempts are those of all groups, by name. It is nil if the broker is too old to report them.
 	FailedAttempts map[string]client.FailedAttempts
 
-	// Of the group that was asked for.
-	Leases   []*client.Lease // the first ones in the order that was asked for, if there are very many
+	// These are fetched only if Group is set.
+	Leases   []*client.Lease // with very many leases, only the first ones in Order
 	Sessions []*client.SessionStatus
 	Failures []*summary.Kind
-	Failed   uint64 // dead letters that Failures counts
+	Failed   uint64 // the number of dead letters that Failures covers
 }
 
 const (
-	// allLeases is up to how many leases a list has all of a group. The broker reads them page by page, and those at
-	// the head of a sorted list one by one.
+	// A group with up to allLeases leases is listed in full. Of a larger one, only the firstLeases in the sort order
+	// are fetched, because the broker reads the leases of a sorted list one by one instead of in pages.
 	allLeases   = 1000
 	firstLeases = 100
 
-	maxKinds = 1000        // errors that are told apart
-	deadTime = time.Second // for which dead letters are gone through
+	maxKinds = 1000        // the most kinds of error that are counted separately
+	deadTime = time.Second // the time limit for scanning dead letters
 )
 
-// Ask looks at a broker.
+// Ask polls the broker once.
 func Ask(ctx context.Context, c *client.Client, q Question) (*Look, error) {
 	l := &Look{Question: q, Stats: map[string]uint64{}}
 	stats, err := c.Stats(ctx)

@@ -12,51 +12,51 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// Options say what the screen shows.
+// Options configure the screen.
 type Options struct {
-	Addr    string        // of the broker, for people
-	Group   string        // with which it begins; empty: all groups
-	Every   time.Duration // between two looks
-	Timeout time.Duration // of one look
-	// Flags go behind the commands that it shows to people.
+	Addr    string        // the broker's address, for display
+	Group   string        // the group to open first; empty for the list of groups
+	Every   time.Duration // the interval between polls
+	Timeout time.Duration // the time limit of one poll
+	// Flags are appended to the commands that the screen suggests.
 	Flags string
 	Ask   func(context.Context, Question) (*Look, error)
-	// Reach tries to connect, and says why that fails. It is called while there are no answers.
+	// Reach tries to connect and returns the error. It is called while polls get no answer, to find out why.
 	Reach func(context.Context) error
 }
 
-// screen is the state of what is shown. Only Update changes it.
+// screen is the Bubble Tea model. Only Update changes it.
 type screen struct {
 	Options
-	ctx           context.Context // ends what is asked for
+	ctx           context.Context // cancels the polls
 	width, height int
 	now           time.Time
 
-	work   Work          // what the newest look has told
-	asked  time.Time     // when the newest question was put
-	waits  bool          // for its answer
-	silent time.Time     // since when no question was answered; zero: the newest one was
-	took   time.Duration // how long the newest look took
-	cost   time.Duration // the shorter of the newest two looks: one alone may have waited for a broker that was away
-	number int           // of the newest question: answers to others come too late
-	cancel context.CancelFunc
-	due    time.Time // when to ask next
-	err    error     // why there was no answer the last time
-	gone   bool      // the group that is shown does not exist
-	tried  time.Time // when Reach was called last
-	reach  string    // what it said
+	work            Work          // the data of the latest polls
+	asked           time.Time     // when the latest poll began
+	polling         bool          // that poll is in flight
+	unansweredSince time.Time     // since when polls have been unanswered; zero after an answer
+	took            time.Duration // the duration of the last successful poll
+	cost            time.Duration // the shorter of the last two polls, since one may include an outage
+	number          int           // identifies the latest poll; answers to older ones are ignored
+	cancel          context.CancelFunc
+	due             time.Time // when to poll next
+	err             error     // the error of the last poll
+	gone            bool      // the open group no longer exists
+	tried           time.Time // when Reach was last called
+	reach           string    // its result, as text
 
-	group     string // empty: all groups are shown
-	list      List   // of the group
+	group     string // the open group; empty for the list of groups
+	list      List   // the open list of that group
 	groups    *table[*Group]
 	leases    *table[lease]
 	consumers *table[session]
 	failures  *table[kind]
 
-	open    bool // everything about the chosen row is shown
+	open    bool // the details of the selected row are shown
 	help    bool
 	stopped bool
-	typing  bool // a filter
+	typing  bool // the user is typing a filter
 	filter  string
 }
 
@@ -70,7 +70,7 @@ type (
 	tick    struct{}
 )
 
-// newScreen begins with a first look.
+// newScreen returns a screen that shows the sample first.
 func newScreen(ctx context.Context, o Options, first *Look) *screen {
 	s := &screen{Options: o, ctx: ctx, width: 80, height: 24, now: time.Now(), groups: groupTable()}
 	s.enter(o.Group)
@@ -81,10 +81,10 @@ func newScreen(ctx context.Context, o Options, first *Look) *screen {
 
 func (s *screen) Init() tea.Cmd { return s.wait() }
 
-// wait is until the screen has to change: once a second, for the times that it shows, or for the next look.
+// wait schedules the next tick: when the next poll is due, or after at most a second to update the times shown.
 func (s *screen) wait() tea.Cmd {
 	next := min(time.Second, s.Every)
-	if !s.waits && !s.stopped {
+	if !s.polling && !s.stopped {
 		next = max(min(next, s.due.Sub(s.now)), time.Millisecond)
 	}
 	return tea.Tick(next, func(time.Time) tea.Msg { return tick{} })
@@ -96,12 +96,12 @@ func (s *screen) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 	case tea.WindowSizeMsg:
 		s.width, s.height = msg.Width, msg.Height
 	case tick:
-		if !s.waits && !s.stopped && !s.now.Before(s.due) {
-			return s, tea.Batch(s.ask(), s.wait())
+		if !s.polling && !s.stopped && !s.now.Before(s.due) {
+			return s, tea.Batch(s.poll(), s.wait())
 		}
-		if s.away() && s.now.Sub(s.tried) >= slow {
+		if s.stale() && s.now.Sub(s.tried) >= slow {
 			s.tried = s.now
-			return s, tea.Batch(s.try, s.wait())
+			return s, tea.Batch(s.probe, s.wait())
 		}
 		return s, s.wait()
 	case reached:
@@ -118,15 +118,15 @@ func (s *screen) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 	return s, nil
 }
 
-// ask puts the question that fits what is shown. The one before it is given up.
-func (s *screen) ask() tea.Cmd {
+// poll cancels any poll in flight, and starts one for the current view.
+func (s *screen) poll() tea.Cmd {
 	if s.cancel != nil {
 		s.cancel()
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, s.Timeout)
 	s.number++
-	if s.cancel, s.asked, s.waits = cancel, s.now, true; s.silent.IsZero() {
-		s.silent = s.now
+	if s.cancel, s.asked, s.polling = cancel, s.now, true; s.unansweredSince.IsZero() {
+		s.unansweredSince = s.now
 	}
 	number, q := s.number, Question{Group: s.group, List: s.list, Order: leaseOrders[s.leases.order()]}
 	return func() tea.Msg {
@@ -136,36 +136,36 @@ func (s *screen) ask() tea.Cmd {
 	}
 }
 
-// try finds out why there is no answer.
-func (s *screen) try() tea.Msg {
+// probe calls Reach to find out why polls get no answer.
+func (s *screen) probe() tea.Msg {
 	ctx, cancel := context.WithTimeout(s.ctx, slow)
 	defer cancel()
 	return reached{s.Reach(ctx)}
 }
 
-// restShare is how much longer than a look the time between two is at least, so that looking at very much work does not
-// become work itself.
+// restShare is the minimum pause between two polls, as a multiple of a poll's duration. It keeps the polls from adding
+// much load to a busy broker.
 const restShare = 4
 
 func (s *screen) answered(a answer) {
 	if a.number != s.number {
 		return
 	}
-	s.waits = false
+	s.polling = false
 	if s.gone = errors.Is(a.err, client.ErrGroupNotFound); s.gone {
-		s.silent = time.Time{}
+		s.unansweredSince = time.Time{}
 	}
 	if s.err = a.err; a.err != nil {
 		s.due = s.now.Add(min(s.Every, time.Second))
 		return
 	}
 	s.cost = min(s.took, s.now.Sub(s.asked))
-	s.silent, s.reach, s.took = time.Time{}, "", s.now.Sub(s.asked)
+	s.unansweredSince, s.reach, s.took = time.Time{}, "", s.now.Sub(s.asked)
 	s.due = s.asked.Add(max(s.Every, (1+restShare)*s.cost))
 	s.show(a.look)
 }
 
-// show takes what a look has told into the tables.
+// show updates the tables from a sample.
 func (s *screen) show(l *Look) {
 	s.work.Take(l)
 	s.groups.set(s.work.Groups)
@@ -180,18 +180,18 @@ func (s *screen) show(l *Look) {
 	}
 }
 
-// enter shows one group.
+// enter opens a group, with empty tables.
 func (s *screen) enter(group string) {
 	s.group, s.list, s.open, s.gone = group, Leases, false, false
 	s.leases, s.consumers, s.failures = leaseTable(group, s.command), consumerTable(group, s.command), failureTable(group, s.command)
 }
 
-// command is a command line that people can copy.
+// command returns a command line that the user can copy.
 func (s *screen) command(words ...string) string {
 	return strings.TrimSpace("leasemq " + strings.Join(words, " ") + " " + s.Flags)
 }
 
-// table is the one that is shown.
+// table returns the table that is shown.
 func (s *screen) table() list {
 	switch {
 	case s.group == "":
@@ -204,7 +204,7 @@ func (s *screen) table() list {
 	return s.leases
 }
 
-// press does what a key is for.
+// press handles a keystroke.
 func (s *screen) press(k tea.KeyPressMsg) tea.Cmd {
 	is := func(b binding) bool { return b.is(k) }
 	switch {
@@ -224,7 +224,7 @@ func (s *screen) press(k tea.KeyPressMsg) tea.Cmd {
 		return s.back()
 	case is(keys.stop):
 		if s.stopped = !s.stopped; !s.stopped {
-			return s.ask()
+			return s.poll()
 		}
 	case s.open:
 	case is(keys.filter):
@@ -237,14 +237,14 @@ func (s *screen) press(k tea.KeyPressMsg) tea.Cmd {
 			by = -1
 		}
 		if s.table().sort(by); s.table() == list(s.leases) {
-			return s.ask()
+			return s.poll()
 		}
 	case s.group != "" && is(keys.tab):
-		return s.turn((s.list + 1) % Everything)
+		return s.switchList((s.list + 1) % Everything)
 	case s.group != "" && is(keys.tabBack):
-		return s.turn((s.list + Everything - 1) % Everything)
+		return s.switchList((s.list + Everything - 1) % Everything)
 	case s.group != "" && len(k.Text) == 1 && k.Text >= "1" && k.Text <= "3":
-		return s.turn(List(k.Text[0] - '1'))
+		return s.switchList(List(k.Text[0] - '1'))
 	default:
 		s.move(is)
 	}
@@ -276,14 +276,14 @@ func (s *screen) choose() tea.Cmd {
 	}
 	s.endFilter()
 	s.enter(g.Group)
-	return s.ask()
+	return s.poll()
 }
 
-// turn goes to another list of the group.
-func (s *screen) turn(to List) tea.Cmd {
+// switchList shows another list of the open group.
+func (s *screen) switchList(to List) tea.Cmd {
 	s.endFilter()
 	s.list = to
-	return s.ask()
+	return s.poll()
 }
 
 func (s *screen) back() tea.Cmd {
@@ -294,14 +294,14 @@ func (s *screen) back() tea.Cmd {
 		s.endFilter()
 	case s.group != "":
 		s.group, s.gone = "", false
-		return s.ask()
+		return s.poll()
 	}
 	return nil
 }
 
 func (s *screen) endFilter() { s.edit("") }
 
-// edit changes the filter. Rows follow it as it is typed.
+// edit sets the filter and applies it at once.
 func (s *screen) edit(text string) {
 	s.filter = text
 	s.table().find(text)

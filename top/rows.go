@@ -13,17 +13,17 @@ import (
 	"github.com/leasemq/leasemq/internal/summary"
 )
 
-// Group is what a group has to do, and how quickly that changes.
+// Group is the backlog and the rates of a group.
 type Group struct {
-	client.Backlog // of all topics that it reads
+	client.Backlog // summed over all its topics
 	Consumers      int
-	Stalled        int  // of them
-	In, Done       Rate // a second
+	Stalled        int  // stalled consumers
+	In, Done       Rate // messages sent to its topics, and done, per second
 	Topics         []string
 	Failed         Rate // failed attempts per second
 
 	failures   uint64 // failed attempts since the broker started
-	lastMinute uint64 // those of them in the last minute
+	lastMinute uint64 // failed attempts in the last minute
 }
 
 // failing reports whether jobs of the group are retrying, and a tenth or more of its recent attempts have failed.
@@ -34,10 +34,10 @@ func (g *Group) failing() bool {
 type (
 	lease   = *client.Lease
 	session = *client.SessionStatus
-	kind    = *summary.Kind // of error
+	kind    = *summary.Kind // a kind of error
 )
 
-// span is a length of time in a few cells: its two largest units.
+// span formats a duration compactly, with at most its two largest units.
 func span(d time.Duration) string {
 	whole := d.Round(time.Second)
 	switch {
@@ -55,7 +55,7 @@ func span(d time.Duration) string {
 	return fmt.Sprintf("%dd%02dh", whole/(24*time.Hour), whole%(24*time.Hour)/time.Hour)
 }
 
-// bound is a number of messages that may be fewer, where a group reads with a tag filter.
+// bound formats a count. For a group with a tag filter, the prefix "<=" marks it as an upper bound.
 func bound(n uint64, filtered bool) string {
 	if filtered && n > 0 {
 		return fmt.Sprintf("<=%d", n)
@@ -67,8 +67,8 @@ func number[T any](of func(T) uint64) func(T) string {
 	return func(x T) string { return fmt.Sprint(of(x)) }
 }
 
-// most sorts what has most of something to the head.
-func most[T any, N cmp.Ordered](of func(T) N) func(a, b T) int {
+// descending returns a comparison that sorts rows by the given value, largest first.
+func descending[T any, N cmp.Ordered](of func(T) N) func(a, b T) int {
 	return func(a, b T) int { return cmp.Compare(of(b), of(a)) }
 }
 
@@ -81,11 +81,12 @@ func styled[T any](style lipgloss.Style, when func(T) bool) func(T) lipgloss.Sty
 	}
 }
 
-// behind is from when on a group counts as behind.
+// behind is the age of the oldest ready message at which a group counts as behind.
 const behind = 10 * time.Second
 
 func groupTable() *table[*Group] {
-	oldest := func(g *Group) time.Duration { return g.Oldest.Truncate(time.Second) } // what changes below that moves no row
+	// Whole seconds keep small differences from reordering the rows.
+	oldest := func(g *Group) time.Duration { return g.Oldest.Truncate(time.Second) }
 	retrying := func(g *Group) uint64 { return summary.Retrying(&g.Backlog) }
 	blocked := func(g *Group) uint64 { return g.ForKeys }
 	return &table[*Group]{
@@ -93,24 +94,24 @@ func groupTable() *table[*Group] {
 		name:  func(g *Group) string { return g.Group },
 		texts: func(g *Group) []string { return append([]string{g.Group}, g.Topics...) },
 		columns: []column[*Group]{
-			{title: "GROUP", text: func(g *Group) string { return g.Group }, words: true, grows: true,
+			{title: "GROUP", text: func(g *Group) string { return g.Group }, alignLeft: true, grows: true,
 				by: func(a, b *Group) int { return cmp.Compare(a.Group, b.Group) }, style: styled(bad, (*Group).failing)},
-			{title: "READY", text: func(g *Group) string { return bound(g.Ready, g.Filtered) }, by: most(func(g *Group) uint64 { return g.Ready })},
+			{title: "READY", text: func(g *Group) string { return bound(g.Ready, g.Filtered) }, by: descending(func(g *Group) uint64 { return g.Ready })},
 			{title: "LEASED", text: func(g *Group) string {
 				if g.Assigned {
 					return "assigned"
 				}
 				return fmt.Sprint(g.Leased)
-			}, by: most(func(g *Group) uint64 { return g.Leased })},
-			{title: "RETRYING", text: number(retrying), by: most(retrying), late: 1,
+			}, by: descending(func(g *Group) uint64 { return g.Leased })},
+			{title: "RETRYING", text: number(retrying), by: descending(retrying), dropOrder: 1,
 				style: styled(warning, func(g *Group) bool { return retrying(g) > 0 })},
-			{title: "BLOCKED", text: number(blocked), late: 1, silent: func(g *Group) bool { return g.ForKeys == 0 }},
-			{title: "DEAD", text: number(func(g *Group) uint64 { return g.Dead }), style: styled(bad, func(g *Group) bool { return g.Dead > 0 }), by: most(func(g *Group) uint64 { return g.Dead })},
-			{title: "OLDEST", text: func(g *Group) string { return span(g.Oldest) }, style: styled(warning, func(g *Group) bool { return g.Oldest >= behind }), by: most(oldest)},
-			{title: "IN/S", text: func(g *Group) string { return g.In.String() }, by: most(func(g *Group) Rate { return g.In }), late: 4},
-			{title: "DONE/S", text: func(g *Group) string { return g.Done.String() }, by: most(func(g *Group) Rate { return g.Done }), late: 1},
-			{title: "FAILED/S", text: func(g *Group) string { return g.Failed.String() }, late: 1,
-				by: most(func(g *Group) Rate { return g.Failed }), silent: func(g *Group) bool { return g.failures == 0 },
+			{title: "BLOCKED", text: number(blocked), dropOrder: 1, blank: func(g *Group) bool { return g.ForKeys == 0 }},
+			{title: "DEAD", text: number(func(g *Group) uint64 { return g.Dead }), style: styled(bad, func(g *Group) bool { return g.Dead > 0 }), by: descending(func(g *Group) uint64 { return g.Dead })},
+			{title: "OLDEST", text: func(g *Group) string { return span(g.Oldest) }, style: styled(warning, func(g *Group) bool { return g.Oldest >= behind }), by: descending(oldest)},
+			{title: "IN/S", text: func(g *Group) string { return g.In.String() }, by: descending(func(g *Group) Rate { return g.In }), dropOrder: 4},
+			{title: "DONE/S", text: func(g *Group) string { return g.Done.String() }, by: descending(func(g *Group) Rate { return g.Done }), dropOrder: 1},
+			{title: "FAILED/S", text: func(g *Group) string { return g.Failed.String() }, dropOrder: 1,
+				by: descending(func(g *Group) Rate { return g.Failed }), blank: func(g *Group) bool { return g.failures == 0 },
 				style: styled(bad, func(g *Group) bool { return g.Failed > 0 })},
 			{title: "CONS", text: func(g *Group) string {
 				if g.Paused {
@@ -120,17 +121,17 @@ func groupTable() *table[*Group] {
 					return "stalled"
 				}
 				return fmt.Sprint(g.Consumers)
-			}, style: styled(warning, func(g *Group) bool { return g.Paused || g.Stalled > 0 || g.Consumers == 0 && g.Ready > 0 }), by: most(func(g *Group) int { return g.Consumers }), late: 2},
-			{title: "TOPICS", text: func(g *Group) string { return strings.Join(g.Topics, " ") }, words: true, most: 40, late: 5},
+			}, style: styled(warning, func(g *Group) bool { return g.Paused || g.Stalled > 0 || g.Consumers == 0 && g.Ready > 0 }), by: descending(func(g *Group) int { return g.Consumers }), dropOrder: 2},
+			{title: "TOPICS", text: func(g *Group) string { return strings.Join(g.Topics, " ") }, alignLeft: true, maxWidth: 40, dropOrder: 5},
 		},
 		sortBy: 6,
 	}
 }
 
-// idCells has room for the ids that consumers get by themselves.
+// idCells is wide enough for a generated consumer ID.
 const idCells = 26
 
-// progress begins with the age: where a note is cut, that tells who is stuck.
+// progress formats a lease's progress report. The age comes first, so that a truncated cell still shows who is stuck.
 func progress(x lease) string {
 	if x.ProgressAge == 0 {
 		return "-"
@@ -156,17 +157,17 @@ func leaseTable(group string, command func(words ...string) string) *table[lease
 			return []string{x.ID.String(), x.Topic, x.Key, x.ConsumerID, x.ClientInfo, x.LastError}
 		},
 		columns: []column[lease]{
-			{title: "CONSUMER", text: func(x lease) string { return plaintext.Escape(x.ConsumerID) }, words: true, most: idCells},
+			{title: "CONSUMER", text: func(x lease) string { return plaintext.Escape(x.ConsumerID) }, alignLeft: true, maxWidth: idCells},
 			{title: "LEASED FOR", text: func(x lease) string { return span(max(x.Held, 1)) },
-				by: most(func(x lease) time.Duration { return x.Held })},
+				by: descending(func(x lease) time.Duration { return x.Held })},
 			{title: "LEFT", text: func(x lease) string { return span(x.Left) }, by: func(a, b lease) int { return cmp.Compare(a.Left, b.Left) }},
-			{title: "ATTEMPT", text: func(x lease) string { return fmt.Sprint(x.Attempt) }, style: styled(warning, func(x lease) bool { return x.Attempt > 1 }), by: most(func(x lease) int { return x.Attempt })},
-			{title: "KEY", text: func(x lease) string { return plaintext.Escape(x.Key) }, words: true, most: 20, late: 3},
-			{title: "TOPIC", text: func(x lease) string { return x.Topic }, words: true, most: 20, late: 5},
-			{title: "PROGRESS", text: progress, words: true, most: 22, late: 1, silent: func(x lease) bool { return x.ProgressAge == 0 }},
-			{title: "MESSAGE", text: func(x lease) string { return x.ID.String() }, words: true, late: 4},
-			{title: "CLIENT", text: func(x lease) string { return plaintext.Escape(x.ClientInfo) }, words: true, most: 50, late: 6},
-			{title: "LAST ERROR", text: last, words: true, grows: true, late: 2, silent: func(x lease) bool { return x.LastEnd == client.AttemptUnknown }},
+			{title: "ATTEMPT", text: func(x lease) string { return fmt.Sprint(x.Attempt) }, style: styled(warning, func(x lease) bool { return x.Attempt > 1 }), by: descending(func(x lease) int { return x.Attempt })},
+			{title: "KEY", text: func(x lease) string { return plaintext.Escape(x.Key) }, alignLeft: true, maxWidth: 20, dropOrder: 3},
+			{title: "TOPIC", text: func(x lease) string { return x.Topic }, alignLeft: true, maxWidth: 20, dropOrder: 5},
+			{title: "PROGRESS", text: progress, alignLeft: true, maxWidth: 22, dropOrder: 1, blank: func(x lease) bool { return x.ProgressAge == 0 }},
+			{title: "MESSAGE", text: func(x lease) string { return x.ID.String() }, alignLeft: true, dropOrder: 4},
+			{title: "CLIENT", text: func(x lease) string { return plaintext.Escape(x.ClientInfo) }, alignLeft: true, maxWidth: 50, dropOrder: 6},
+			{title: "LAST ERROR", text: last, alignLeft: true, grows: true, dropOrder: 2, blank: func(x lease) bool { return x.LastEnd == client.AttemptUnknown }},
 		},
 		sortBy: 1,
 		more: func(x lease) [][2]string {
@@ -190,18 +191,18 @@ func consumerTable(group string, command func(words ...string) string) *table[se
 		name:  func(x session) string { return fmt.Sprint(x.ID) },
 		texts: func(x session) []string { return []string{x.ConsumerID, x.ClientInfo, fmt.Sprint(x.ID)} },
 		columns: []column[session]{
-			{title: "CONSUMER", text: func(x session) string { return plaintext.Escape(x.ConsumerID) }, words: true, most: idCells, by: func(a, b session) int { return cmp.Compare(a.ConsumerID, b.ConsumerID) }},
+			{title: "CONSUMER", text: func(x session) string { return plaintext.Escape(x.ConsumerID) }, alignLeft: true, maxWidth: idCells, by: func(a, b session) int { return cmp.Compare(a.ConsumerID, b.ConsumerID) }},
 			{title: "LEASES", text: func(x session) string { return fmt.Sprint(x.Leases) },
-				by: most(func(x session) int { return x.Leases })},
+				by: descending(func(x session) int { return x.Leases })},
 			{title: "OLDEST", text: func(x session) string { return span(x.Oldest) },
-				by: most(func(x session) time.Duration { return x.Oldest })},
-			{title: "STALLED", text: func(x session) string { return span(x.Stalled) }, style: styled(warning, func(x session) bool { return x.Stalled > 0 }), silent: func(x session) bool { return x.Stalled == 0 }},
-			{title: "DONE", text: func(x session) string { return fmt.Sprint(x.Acked) }, by: most(func(x session) uint64 { return x.Acked }), late: 3},
+				by: descending(func(x session) time.Duration { return x.Oldest })},
+			{title: "STALLED", text: func(x session) string { return span(x.Stalled) }, style: styled(warning, func(x session) bool { return x.Stalled > 0 }), blank: func(x session) bool { return x.Stalled == 0 }},
+			{title: "DONE", text: func(x session) string { return fmt.Sprint(x.Acked) }, by: descending(func(x session) uint64 { return x.Acked }), dropOrder: 3},
 			{title: "LAST SEEN", text: func(x session) string { return span(max(x.Silent, 1)) + " ago" },
-				by: most(func(x session) time.Duration { return x.Silent })},
+				by: descending(func(x session) time.Duration { return x.Silent })},
 			{title: "CONNECTED", text: func(x session) string { return span(x.Age) },
-				by: most(func(x session) time.Duration { return x.Age }), late: 2},
-			{title: "CLIENT", text: func(x session) string { return plaintext.Escape(x.ClientInfo) }, words: true, grows: true, late: 1},
+				by: descending(func(x session) time.Duration { return x.Age }), dropOrder: 2},
+			{title: "CLIENT", text: func(x session) string { return plaintext.Escape(x.ClientInfo) }, alignLeft: true, grows: true, dropOrder: 1},
 		},
 		sortBy: 2,
 		more: func(x session) [][2]string {
@@ -232,9 +233,9 @@ func failureTable(group string, command func(words ...string) string) *table[kin
 		name:  func(x kind) string { return string(x.Kind) },
 		texts: func(x kind) []string { return []string{x.Error, string(x.End), string(x.Kind)} },
 		columns: []column[kind]{
-			{title: "MESSAGES", text: number(func(x kind) uint64 { return x.Count }), by: most(func(x kind) uint64 { return x.Count })},
+			{title: "MESSAGES", text: number(func(x kind) uint64 { return x.Count }), by: descending(func(x kind) uint64 { return x.Count })},
 			{title: "NEWEST", text: newest, by: func(a, b kind) int { return b.Newest.Compare(a.Newest) }},
-			{title: "ERROR", text: func(x kind) string { return plaintext.Error(x.Error, x.End) }, words: true, grows: true},
+			{title: "ERROR", text: func(x kind) string { return plaintext.Error(x.Error, x.End) }, alignLeft: true, grows: true},
 		},
 		more: func(x kind) [][2]string {
 			return [][2]string{

@@ -12,8 +12,8 @@ import (
 	"github.com/charmbracelet/x/ansi"
 )
 
-// Run shows a broker in a terminal until somebody quits or ctx ends. The terminal is then as it was before. first is
-// what the screen begins with. The error says why it ended: that of ctx, or of the terminal.
+// Run shows the broker in a terminal, starting with the sample first, until the user quits or ctx ends. It then
+// restores the terminal. It returns the cause of ctx, an error of the terminal, or nil if the user quit.
 func Run(ctx context.Context, o Options, first *Look, in io.Reader, out io.Writer) error {
 	asking, stop := context.WithCancel(ctx)
 	defer stop()
@@ -29,20 +29,20 @@ func Run(ctx context.Context, o Options, first *Look, in io.Reader, out io.Write
 	return err
 }
 
-// Print writes what the screen would show, whole and as plain text.
+// Print writes the screen's content once, as plain text and with all rows.
 func Print(w io.Writer, work *Work) error {
 	s := &screen{work: *work, width: 80, height: 24, group: work.Look.Group}
-	lines := s.figures()
+	lines := s.headerLines()
 	for i := range lines {
 		lines[i] = ansi.Strip(lines[i])[1:]
 	}
-	if work.drained() {
+	if work.draining() {
 		lines = append([]string{"DRAINING: no messages are delivered, so that the broker can be stopped", ""}, lines...)
 	}
 	table := func(t list) {
 		lines = append(lines, "")
 		for _, line := range t.lines(math.MaxInt32, math.MaxInt32) {
-			lines = append(lines, ansi.Strip(line)[gap:]) // without the mark of the cursor
+			lines = append(lines, ansi.Strip(line)[gap:]) // strip the cursor's mark
 		}
 	}
 	if s.group == "" {

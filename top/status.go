@@ -12,15 +12,15 @@ import (
 	"github.com/leasemq/leasemq/internal/plaintext"
 )
 
-// slow is after how long without an answer it says so.
+// slow is how long a poll may go unanswered before the screen reports it.
 const slow = 3 * time.Second
 
-// away tells whether the figures are older than they should be.
-func (s *screen) away() bool {
-	return s.err != nil && !s.gone || !s.silent.IsZero() && s.now.Sub(s.silent) >= max(slow, 2*s.took)
+// stale reports whether the data is out of date, because the last poll failed or is overdue.
+func (s *screen) stale() bool {
+	return s.err != nil && !s.gone || !s.unansweredSince.IsZero() && s.now.Sub(s.unansweredSince) >= max(slow, 2*s.took)
 }
 
-// status is the line above the table: what is wrong, else what the table shows.
+// status returns the line above the table. It shows a problem if there is one, and otherwise describes the table.
 func (s *screen) status() string {
 	at := s.work.Look.At.Format(time.TimeOnly)
 	switch {
@@ -28,7 +28,7 @@ func (s *screen) status() string {
 		return " filter: " + plaintext.Escape(s.filter) + selected.Render(" ")
 	case s.gone:
 		return bad.Render(fmt.Sprintf(" there is no group %s any more: Esc goes back", s.group))
-	case s.away():
+	case s.stale():
 		why := s.reach
 		if why == "" && s.err != nil {
 			why = reason(s.err)
@@ -38,10 +38,10 @@ func (s *screen) status() string {
 	case s.stopped:
 		return warning.Render(fmt.Sprintf(" STOPPED at %s: Space resumes", at))
 	}
-	return " " + s.shows()
+	return " " + s.describeTable()
 }
 
-// reason is why there are no answers, in few words.
+// reason briefly explains why polls get no answer, given the error of a poll or of Reach.
 func reason(err error) string {
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		return errno.Error()
@@ -55,8 +55,8 @@ func reason(err error) string {
 	return plaintext.Escape(strings.TrimPrefix(err.Error(), "leasemq: "))
 }
 
-// shows says what is in the table.
-func (s *screen) shows() string {
+// describeTable returns what the table lists, with its filter and sort order.
+func (s *screen) describeTable() string {
 	shown, all := s.table().size()
 	found := ""
 	if s.filter != "" {
@@ -102,7 +102,7 @@ func counted(n int, what string) string {
 	return fmt.Sprintf("%d %ss", n, what)
 }
 
-// leaseOrders are the orders in which a broker can tell leases, by the name of ours.
+// leaseOrders maps the titles of sortable columns to the broker's sort orders.
 var leaseOrders = map[string]client.LeaseOrder{
 	"LEASED FOR": client.LeasesByHeld, "LEFT": client.LeasesByRemaining, "ATTEMPT": client.LeasesByAttempt,
 }

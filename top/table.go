@@ -9,22 +9,22 @@ import (
 	"github.com/charmbracelet/x/ansi"
 )
 
-// column is one of a table whose rows are T.
+// column is one column of a table whose rows are of type T.
 type column[T any] struct {
 	title string
 	text  func(T) string
-	style func(T) lipgloss.Style // nil: plain
+	style func(T) lipgloss.Style // nil for plain
 
-	words  bool         // to the left, as texts are
-	most   int          // cells at most; 0: as many as it needs
-	grows  bool         // it gets what the others leave
-	silent func(T) bool // it is left out where each row is; nil: never
-	late   int          // the higher, the sooner it is left out where there is no room; 0: never
+	alignLeft bool         // align left instead of right
+	maxWidth  int          // in terminal cells; 0 for no limit
+	grows     bool         // the column gets the remaining width
+	blank     func(T) bool // omit the column if this holds for all visible rows; may be nil
+	dropOrder int          // higher values are omitted first on a narrow screen; 0 never
 
-	by func(a, b T) int // the order of the rows when they are sorted by it; nil: they cannot be
+	by func(a, b T) int // the sort order; nil if the column is not sortable
 }
 
-// list is a table, whatever its rows are.
+// list is a table with any type of row.
 type list interface {
 	move(by int)
 	sort(by int)
@@ -36,30 +36,30 @@ type list interface {
 	details() (facts [][2]string, listed bool)
 }
 
-// table is a list of rows of which one is chosen. Rows are sorted and cut before they become text.
+// table is a sortable, filterable list of rows with a cursor. Only the visible rows are formatted.
 type table[T any] struct {
 	columns []column[T]
-	empty   string              // says that there are no rows
-	name    func(T) string      // by which a row is known again at the next look
-	texts   func(T) []string    // in which find looks
-	more    func(T) [][2]string // everything about a row
+	empty   string              // shown if there are no rows
+	name    func(T) string      // identifies a row across polls
+	texts   func(T) []string    // the texts that the filter searches
+	more    func(T) [][2]string // the details of a row, as names and values
 
-	told      bool // whether there are any
-	all, rows []T  // rows are those that are found, in order
+	loaded    bool // set was called, so no rows means none exist
+	all, rows []T  // rows is all, filtered and sorted
 	words     []string
-	sortBy    int // column
-	top       int // first row on the screen
+	sortBy    int // the index of the sort column
+	top       int // the first visible row
 	cursor    int
-	opened    T      // of which details tells
-	chosen    string // name of the row at the cursor; empty: whichever is the first one
+	opened    T      // the row that details describes
+	chosen    string // the name of the row at the cursor; empty keeps the cursor at the top
 }
 
 func (t *table[T]) set(rows []T) {
-	t.all, t.told = rows, true
+	t.all, t.loaded = rows, true
 	t.arrange()
 }
 
-// arrange finds and sorts the rows anew. The cursor stays at its row, or at the head of the list where it began.
+// arrange filters and sorts the rows again. The cursor follows its row, unless it is at the top of the list.
 func (t *table[T]) arrange() {
 	t.rows = t.rows[:0]
 	for _, x := range t.all {
@@ -99,7 +99,7 @@ func (t *table[T]) move(by int) {
 	}
 }
 
-// sort goes on to the next column that rows can be sorted by, or back.
+// sort switches to the next sortable column if by is 1, and to the previous one if it is -1.
 func (t *table[T]) sort(by int) {
 	for n := len(t.columns); ; {
 		if t.sortBy = (t.sortBy + by + n) % n; t.columns[t.sortBy].by != nil {
@@ -114,7 +114,7 @@ func (t *table[T]) size() (shown, all int) { return len(t.rows), len(t.all) }
 
 func (t *table[T]) order() string { return t.columns[t.sortBy].title }
 
-// at is the row at the cursor.
+// at returns the row at the cursor. ok is false if there are no rows.
 func (t *table[T]) at() (x T, ok bool) {
 	if len(t.rows) == 0 {
 		return x, false
@@ -122,14 +122,15 @@ func (t *table[T]) at() (x T, ok bool) {
 	return t.rows[t.cursor], true
 }
 
-// open has details tell of the row at the cursor; false: there is none.
+// open selects the row at the cursor for details. It returns false if there are no rows.
 func (t *table[T]) open() bool {
 	x, ok := t.at()
 	t.opened = x
 	return ok
 }
 
-// details is everything about the row that was opened, or what was last known of it if it is not listed any more.
+// details returns the details of the opened row, and whether the row is still listed. If it is not, they are its last
+// known values.
 func (t *table[T]) details() (facts [][2]string, listed bool) {
 	name := t.name(t.opened)
 	i := slices.IndexFunc(t.all, func(x T) bool { return t.name(x) == name })
@@ -139,9 +140,9 @@ func (t *table[T]) details() (facts [][2]string, listed bool) {
 	return t.more(t.opened), i >= 0
 }
 
-const gap = 2 // between columns, and before the first one
+const gap = 2 // spaces between columns, and before the first one
 
-// lines are the head of the table and as many rows as there is room for.
+// lines renders the header and as many rows as fit.
 func (t *table[T]) lines(width, height int) []string {
 	room := max(height-1, 1)
 	t.top = max(min(t.top, t.cursor, len(t.rows)-room), t.cursor-room+1, 0)
@@ -154,7 +155,7 @@ func (t *table[T]) lines(width, height int) []string {
 		for i, c := range shown {
 			text, style := cell(c)
 			text = ansi.Truncate(text, cells[i], "…")
-			if space := strings.Repeat(" ", cells[i]-ansi.StringWidth(text)); t.columns[c].words {
+			if space := strings.Repeat(" ", cells[i]-ansi.StringWidth(text)); t.columns[c].alignLeft {
 				text += space
 			} else {
 				text = space + text
@@ -172,7 +173,7 @@ func (t *table[T]) lines(width, height int) []string {
 		}
 		return t.columns[c].title, heading
 	}, false)}
-	if t.told && len(t.all) == 0 {
+	if t.loaded && len(t.all) == 0 {
 		lines = append(lines, "  "+t.empty)
 	}
 	for i, x := range rows {
@@ -191,7 +192,7 @@ func (t *table[T]) lines(width, height int) []string {
 	return lines
 }
 
-// layout chooses the columns for which there is room, and says how many cells each has.
+// layout returns the indexes of the columns that fit into width, and the width of each.
 func (t *table[T]) layout(rows []T, width int) (shown, cells []int) {
 	needs, order := make([]int, len(t.columns)), make([]int, 0, len(t.columns))
 	for i, c := range t.columns {
@@ -199,10 +200,10 @@ func (t *table[T]) layout(rows []T, width int) (shown, cells []int) {
 		for _, x := range rows {
 			needs[i] = max(needs[i], ansi.StringWidth(c.text(x)))
 		}
-		if c.most > 0 {
-			needs[i] = min(needs[i], max(c.most, len(c.title)))
+		if c.maxWidth > 0 {
+			needs[i] = min(needs[i], max(c.maxWidth, len(c.title)))
 		}
-		if c.silent == nil || slices.ContainsFunc(rows, func(x T) bool { return !c.silent(x) }) {
+		if c.blank == nil || slices.ContainsFunc(rows, func(x T) bool { return !c.blank(x) }) {
 			order = append(order, i)
 		}
 	}
@@ -212,10 +213,10 @@ func (t *table[T]) layout(rows []T, width int) (shown, cells []int) {
 		}
 		return needs[i]
 	}
-	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(t.columns[a].late, t.columns[b].late) })
+	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(t.columns[a].dropOrder, t.columns[b].dropOrder) })
 	left := width
 	for _, i := range order {
-		if n := least(i) + gap; t.columns[i].late == 0 || n <= left {
+		if n := least(i) + gap; t.columns[i].dropOrder == 0 || n <= left {
 			left -= n
 			shown = append(shown, i)
 		}
@@ -231,5 +232,5 @@ func (t *table[T]) layout(rows []T, width int) (shown, cells []int) {
 	return shown, cells
 }
 
-// leastGrowing is the width below which other columns are left out for one that grows.
+// leastGrowing is the minimum width of a growing column. Other columns are omitted to keep it.
 const leastGrowing = 16

@@ -12,7 +12,7 @@ import (
 	"github.com/leasemq/leasemq/internal/summary"
 )
 
-// Of colours there are only the 16 that each terminal has in shades that can be read there.
+// The styles use only the 16 ANSI colours, for which every terminal theme has readable shades.
 var (
 	plain    = lipgloss.NewStyle()
 	heading  = lipgloss.NewStyle().Bold(true)
@@ -28,7 +28,7 @@ func (s *screen) View() tea.View {
 	return v
 }
 
-// text is the screen, line by line: never more or wider than the terminal.
+// text renders the screen's lines. They never exceed the terminal's size.
 func (s *screen) text() []string {
 	lines := []string{s.title()}
 	if s.help {
@@ -38,7 +38,7 @@ func (s *screen) text() []string {
 		}
 		return s.fit(lines, "any key: back")
 	}
-	lines = append(lines, s.figures()...)
+	lines = append(lines, s.headerLines()...)
 	status := s.status()
 	lines = append(lines, status)
 	if s.open {
@@ -59,7 +59,7 @@ func (s *screen) text() []string {
 	return s.fit(lines, foot)
 }
 
-// fit cuts what has no room, and puts foot into the last line.
+// fit pads or cuts the lines to the terminal's size, and puts foot into the last line.
 func (s *screen) fit(lines []string, foot string) []string {
 	for len(lines) < s.height-1 {
 		lines = append(lines, "")
@@ -71,12 +71,12 @@ func (s *screen) fit(lines []string, foot string) []string {
 	return lines
 }
 
-// rows is how many lines the table has.
-func (s *screen) rows() int { return s.height - len(s.figures()) - 3 }
+// rows returns how many lines are available for the table's rows.
+func (s *screen) rows() int { return s.height - len(s.headerLines()) - 3 }
 
 func (s *screen) title() string {
 	left := heading.Render("leasemq top") + "  " + s.Addr
-	if s.work.drained() {
+	if s.work.draining() {
 		left += "  " + warning.Render("DRAINING")
 	}
 	if s.group != "" {
@@ -87,28 +87,28 @@ func (s *screen) title() string {
 	return left + strings.Repeat(" ", max(s.width-ansi.StringWidth(left)-len(right), 2)) + right
 }
 
-// figure is a number and what it means.
-type figure struct {
+// metric is a named value in the screen's header.
+type metric struct {
 	name, value string
 	style       lipgloss.Style
 }
 
-const figureCells = 20 // so that four are beside each other in a terminal of 80
+const metricCells = 20 // four fit into 80 columns
 
-// figures are as many beside each other as there is room for.
-func (s *screen) figures() (lines []string) {
-	list := s.work.figures()
+// headerLines renders the metrics, as many per line as fit, followed by the cluster's line and the warnings.
+func (s *screen) headerLines() (lines []string) {
+	list := s.work.metrics()
 	if s.group != "" {
-		list = s.work.Of(s.group).figures()
+		list = s.work.Of(s.group).metrics()
 	}
-	perLine := max(s.width/figureCells, 1)
+	perLine := max(s.width/metricCells, 1)
 	for i, f := range list {
 		if i%perLine == 0 {
 			lines = append(lines, "")
 		}
-		space := strings.Repeat(" ", max(figureCells-3-len(f.name)-ansi.StringWidth(f.value), 1))
+		space := strings.Repeat(" ", max(metricCells-3-len(f.name)-ansi.StringWidth(f.value), 1))
 		style := f.style
-		if s.away() {
+		if s.stale() {
 			style = old
 		}
 		lines[len(lines)-1] += " " + f.name + space + style.Render(f.value) + "  "
@@ -125,10 +125,10 @@ func alarm(style lipgloss.Style, when bool) lipgloss.Style {
 	return plain
 }
 
-// drained tells whether the broker gives out no messages, so that it can be stopped.
-func (w *Work) drained() bool { return w.Look.Stats["drain_left_ms"] > 0 }
+// draining reports whether "leasemq broker drain" has stopped deliveries.
+func (w *Work) draining() bool { return w.Look.Stats["drain_left_ms"] > 0 }
 
-func (w *Work) figures() []figure {
+func (w *Work) metrics() []metric {
 	stats := w.Look.Stats
 	disk, full := "-", stats["disk_reserve_short"] > 0
 	switch {
@@ -137,10 +137,10 @@ func (w *Work) figures() []figure {
 	case stats["disk_left"] > 0:
 		disk = size(stats["disk_left"])
 	}
-	return []figure{
+	return []metric{
 		{"sent/s", w.Sent.String(), plain}, {"delivered/s", w.Delivered.String(), plain}, {"done/s", w.Done.String(), plain},
 		{"failed/s", w.Failed.String(), alarm(bad, w.Failed > 0)},
-		{"ready", fmt.Sprint(w.Ready), plain}, {"leased", fmt.Sprint(w.held), plain},
+		{"ready", fmt.Sprint(w.Ready), plain}, {"leased", fmt.Sprint(w.leased), plain},
 		{"retrying", fmt.Sprint(w.Later), alarm(warning, w.Later > 0)},
 		{"dead", fmt.Sprint(w.dead), alarm(bad, w.dead > 0)},
 		{"delayed", fmt.Sprint(w.delayed), plain}, {"oldest", span(w.Oldest), alarm(warning, w.Oldest >= behind)}, {"consumers", fmt.Sprint(w.consumers), plain},
@@ -148,7 +148,7 @@ func (w *Work) figures() []figure {
 	}
 }
 
-func (g *Group) figures() []figure {
+func (g *Group) metrics() []metric {
 	if g == nil {
 		return nil
 	}
@@ -159,22 +159,22 @@ func (g *Group) figures() []figure {
 		}
 	}
 	retrying := summary.Retrying(&g.Backlog)
-	held := figure{"leased", fmt.Sprint(g.Leased), plain}
-	later := figure{"retrying", fmt.Sprint(retrying), alarm(warning, retrying > 0)}
-	if g.Assigned { // it has no leases
-		held, later = figure{"queues", "assigned", plain}, figure{"consumers", fmt.Sprint(g.Consumers), plain}
+	held := metric{"leased", fmt.Sprint(g.Leased), plain}
+	later := metric{"retrying", fmt.Sprint(retrying), alarm(warning, retrying > 0)}
+	if g.Assigned { // an assigned group has no leases
+		held, later = metric{"queues", "assigned", plain}, metric{"consumers", fmt.Sprint(g.Consumers), plain}
 	}
-	list := []figure{
+	list := []metric{
 		{"in/s", g.In.String(), plain}, {"done/s", g.Done.String(), plain}, {"oldest", span(g.Oldest), alarm(warning, g.Oldest >= behind)},
 		{"paused", paused, alarm(warning, g.Paused)},
 		{"ready", bound(g.Ready, g.Filtered), plain}, held, later,
 		{"dead", fmt.Sprint(g.Dead), alarm(bad, g.Dead > 0)},
 	}
 	if g.ForKeys > 0 {
-		list = append(list, figure{"blocked", fmt.Sprint(g.ForKeys), plain})
+		list = append(list, metric{"blocked", fmt.Sprint(g.ForKeys), plain})
 	}
 	if g.failures > 0 {
-		list = append(list, figure{"failed/s", g.Failed.String(), alarm(bad, g.Failed > 0)})
+		list = append(list, metric{"failed/s", g.Failed.String(), alarm(bad, g.Failed > 0)})
 	}
 	return list
 }
@@ -220,7 +220,7 @@ func (w *Work) unreadWarning() []string {
 	return []string{warning.Render(" unread, no group is bound: " + strings.Join(names, ", "))}
 }
 
-// size is a number of bytes.
+// size formats a number of bytes with a binary unit.
 func size(n uint64) string {
 	const units = "KMGTPE"
 	x, unit := float64(n)/1024, 0
@@ -230,7 +230,8 @@ func size(n uint64) string {
 	return fmt.Sprintf("%.1f %ciB", x, units[unit])
 }
 
-// facts are lines with a name and a value. Long values go on in the next line, commands so that a shell takes them.
+// facts renders pairs of names and values. It wraps long values, and ends the wrapped lines of a command with a
+// backslash so that a shell accepts them.
 func (s *screen) facts(facts [][2]string) (lines []string) {
 	const name = 14
 	for _, f := range facts {

@@ -9,27 +9,27 @@ import (
 	"github.com/leasemq/leasemq/internal/summary"
 )
 
-// Work is what looks have told: the newest figures, and with a second look how quickly they change.
+// Work accumulates samples of a broker. It holds the latest metrics and, from the second sample on, their rates.
 type Work struct {
-	Look   *Look // the newest one
+	Look   *Look // the latest sample
 	Groups []*Group
 
-	Sent, Delivered, Done, Failed Rate // a second, of the whole broker
+	Sent, Delivered, Done, Failed Rate // per second, for the whole broker
 	Died                          Rate // new dead letters per second; Failed counts failed attempts
 	Ready, Later                  uint64
 	Oldest                        time.Duration
 
-	held, dead, delayed, consumers uint64 // sums of what the user may see: the broker's own figures count everything
+	leased, dead, delayed, consumers uint64 // sums over what the user may see, unlike the broker's metrics
 
-	counters rates[string]               // of the broker, by name
+	counters rates[string]               // the broker's counters, by name
 	sent     rates[string]               // by topic
 	failed   rates[string]               // by group
 	settled  rates[client.BacklogFilter] // by topic and group
 }
 
-// Take adds a look.
+// Take adds a sample.
 func (w *Work) Take(l *Look) {
-	if w.Look != nil && w.Look.Stats["epoch"] != l.Stats["epoch"] { // the broker has started again, and counts from 0
+	if w.Look != nil && w.Look.Stats["epoch"] != l.Stats["epoch"] { // a restart has reset the counters
 		w.counters, w.sent, w.settled = rates[string]{}, rates[string]{}, rates[client.BacklogFilter]{}
 		w.failed = rates[string]{}
 	}
@@ -89,13 +89,13 @@ func (w *Work) Take(l *Look) {
 	}
 }
 
-// sum adds up a look at all groups.
+// sum computes the totals from a sample of all groups.
 func (w *Work) sum(l *Look) {
-	w.held, w.dead, w.delayed, w.consumers = 0, 0, 0, 0
+	w.leased, w.dead, w.delayed, w.consumers = 0, 0, 0, 0
 	topics := map[string]bool{}
 	for i := range l.Backlog {
 		x := &l.Backlog[i]
-		w.held, w.dead = w.held+x.Leased, w.dead+x.Dead
+		w.leased, w.dead = w.leased+x.Leased, w.dead+x.Dead
 		if !topics[x.Topic] { // each row of a topic has all its delayed messages
 			topics[x.Topic] = true
 			w.delayed += x.Delayed
@@ -106,7 +106,7 @@ func (w *Work) sum(l *Look) {
 	}
 }
 
-// replace takes what is new of one group.
+// replace updates or inserts one group from a sample of only that group. g is nil if the group has read no topic.
 func (w *Work) replace(l *Look, g *Group) {
 	name := l.Group
 	if g == nil {
@@ -125,7 +125,7 @@ func (w *Work) replace(l *Look, g *Group) {
 	w.Groups[i] = g
 }
 
-// Of is a group; nil: it is not known.
+// Of returns the group with a name, or nil if it is unknown.
 func (w *Work) Of(name string) *Group {
 	i, found := slices.BinarySearchFunc(w.Groups, name, func(g *Group, name string) int { return cmp.Compare(g.Group, name) })
 	if !found {
