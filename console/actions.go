@@ -17,7 +17,7 @@ func resume(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 	return struct{}{}, broker.ResumeGroup(ctx, q.Get("group"))
 }
 
-// release takes a lease from its holder: others get the message.
+// release ends a lease, so that other consumers can get the message.
 func release(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	id, token, err := leaseOf(q)
 	if err != nil {
@@ -27,7 +27,7 @@ func release(ctx context.Context, broker *client.Client, q url.Values) (any, err
 	return changedLease(x, err)
 }
 
-// extend has a lease last for longer, as far as the group's rules reach.
+// extend extends a lease, within the limits of the group's rules.
 func extend(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	id, token, err := leaseOf(q)
 	if err != nil {

@@ -1,5 +1,5 @@
-// Package console is the page on which people see the work of a broker and act on it: what waits, who holds what, and
-// what has failed. It asks the broker by package client, like any program, so it is off the data path.
+// Package console serves the web page on which operators inspect a broker's backlogs, leases and dead letters, and act
+// on them. It uses package client like any other program, so it is not on the data path.
 package console
 
 import (
@@ -28,11 +28,11 @@ import (
 //go:embed page
 var files embed.FS
 
-// Console serves the page and what it asks for. Make one with New.
+// Console serves the page and its JSON API. Create one with New.
 type Console struct {
 	dial     Dial
 	mux      http.ServeMux
-	version  string // of the page
+	version  string // a hash of the page's files
 	origins  http.CrossOriginProtection
 	logins   logins
 	attempts attempts
@@ -44,30 +44,31 @@ type Console struct {
 }
 
 const (
-	askTime = 20 * time.Second // for one question
-	// actTime is for how long one request retries or drops dead letters. The page asks again for the rest.
+	askTime = 20 * time.Second // the time limit for reading from the broker
+	// actTime is how long one request may spend on a bulk action, such as retrying dead letters. The page sends another
+	// request for the rest.
 	actTime = 20 * time.Second
-	maxBody = 16 << 10 // of a request
+	maxBody = 16 << 10 // the maximum size of a request's body
 	// maxSendBody is maxBody for the form that sends a message.
 	maxSendBody = 1 << 20
 )
 
-// Asker is whom a connection to the broker is for.
+// Asker identifies the browser on whose behalf a connection to the broker is made.
 type Asker struct {
-	Who  string // what the connection says of itself: client.Options.ClientInfo
-	Addr string // of the browser. The broker lets nobody at another machine in without a user. Empty: the console itself
+	Who  string // the connection's client.Options.ClientInfo
+	Addr string // the browser's address, or "" for the console itself; remote ones need a user
 }
 
-// Dial connects to the broker. login tells the user: it must not be another one.
+// Dial connects to the broker. It must log in only with login, never with other credentials.
 type Dial func(ctx context.Context, a Asker, login client.Login) (*client.Client, error)
 
-// New makes a console. All questions go over one connection, which is made when the first one comes. Each action has
-// its own, so that the broker's log of actions says whose browser asked for it. Where the broker has users see
-// login.go.
+// New returns a console. Reads share one connection, which the first read opens. Each action uses a new connection, so
+// that the broker's action log names the browser. If the broker has users, each log-in has its own connection instead;
+// see login.go.
 func New(dial Dial) *Console {
 	page, err := fs.Sub(files, "page")
 	if err != nil {
-		panic(err) // the files are part of the program
+		panic(err) // the files are embedded
 	}
 	c := &Console{dial: dial, version: versionOf(page)}
 	c.logins.byHash, c.logins.idle = map[[sha256.Size]byte]*login{}, loginIdle
@@ -89,11 +90,11 @@ func New(dial Dial) *Console {
 func serveText(contentType, text string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", contentType+"; charset=utf-8")
-		_, _ = io.WriteString(w, text) // as in tell
+		_, _ = io.WriteString(w, text) // an error means that the client is gone
 	}
 }
 
-// versionOf is the same for pages that are the same.
+// versionOf returns a hash of the contents of the page's files.
 func versionOf(page fs.FS) string {
 	hash := fnv.New64a()
 	err := fs.WalkDir(page, ".", func(path string, entry fs.DirEntry, err error) error {
@@ -105,7 +106,7 @@ func versionOf(page fs.FS) string {
 		return err
 	})
 	if err != nil {
-		panic(err) // as above
+		panic(err) // the files are embedded
 	}
 	return strconv.FormatUint(hash.Sum64(), 16)
 }
@@ -158,7 +159,7 @@ func (c *Console) Close() error {
 	return nil
 }
 
-// policy lets the page load what comes from here and nothing else, and nobody show it in a frame.
+// policy lets the page load resources only from this server, and forbids showing it in a frame.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 
 func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -167,28 +168,28 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Referrer-Policy", "no-referrer")
 	h.Set("Cache-Control", "no-store")
-	h.Set("X-Leasemq-Page", c.version) // a tab that is open while the broker is updated loads the new page
+	h.Set("X-Leasemq-Page", c.version) // lets an open tab reload after an upgrade
 	if c.leaderCheck.Load() != nil {
 		h.Set(clusterHeader, "1")
 	}
-	// Another site can't set the header, and browsers say where a request comes from.
+	// This prevents cross-site request forgery: another site cannot set the header, and browsers report the origin.
 	if r.Method == http.MethodPost && (r.Header.Get("X-Leasemq-Console") == "" || c.origins.Check(r) != nil) {
-		tell(w, http.StatusForbidden, map[string]string{"error": "the request comes from another site"})
+		writeJSON(w, http.StatusForbidden, map[string]string{"error": "the request comes from another site"})
 		return
 	}
 	c.mux.ServeHTTP(w, r)
 }
 
-// answerer answers one question. What it returns becomes JSON: numbers that may not fit a double are texts (count),
-// times are RFC 3339 in UTC, lengths of time seconds.
+// answerer handles one API request. Its result is encoded as JSON. Numbers that may not fit a float64 are strings (see
+// count), times are RFC 3339 in UTC, and durations are seconds.
 type answerer func(ctx context.Context, broker *client.Client, q url.Values) (any, error)
 
-// count is a number of any size.
+// count is a uint64 that JSON encodes as a string, so that JavaScript loses no precision.
 type count uint64
 
 func (n count) MarshalText() ([]byte, error) { return strconv.AppendUint(nil, uint64(n), 10), nil }
 
-// badRequest is an error of the request.
+// badRequest marks an error that gets the HTTP status 400.
 type badRequest struct{ error }
 
 func (c *Console) answer(ask answerer) http.HandlerFunc {
@@ -202,7 +203,7 @@ func (c *Console) answer(ask answerer) http.HandlerFunc {
 			if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
 				err = fmt.Errorf("the form is larger than %d KiB; use the command line instead", limit>>10)
 			}
-			tell(w, http.StatusBadRequest, map[string]string{"error": err.Error()})
+			writeJSON(w, http.StatusBadRequest, map[string]string{"error": err.Error()})
 			return
 		}
 		if err := c.checkLeader(); err != nil {
@@ -220,8 +221,8 @@ func (c *Console) answer(ask answerer) http.HandlerFunc {
 		case known != nil:
 			broker = known.broker
 			w.Header().Set(userHeader, known.user)
-		case isElsewhere(r):
-			tell(w, http.StatusUnauthorized, map[string]string{"error": "other machines need a user of the broker: log in"})
+		case isRemote(r):
+			writeJSON(w, http.StatusUnauthorized, map[string]string{"error": "other machines need a user of the broker: log in"})
 			return
 		case r.Method != http.MethodPost:
 			broker, err = c.connected(ctx)
@@ -234,30 +235,30 @@ func (c *Console) answer(ask answerer) http.HandlerFunc {
 		if err == nil {
 			result, err = ask(ctx, broker, r.Form)
 		}
-		if file, is := result.(download); is && err == nil { // never shown: it may be a page with a script
+		if file, is := result.(download); is && err == nil { // never inline: it may be HTML with a script
 			w.Header().Set("Content-Type", "application/octet-stream")
 			w.Header().Set("Content-Disposition", `attachment; filename="`+file.name+`"`)
-			_, _ = w.Write(file.body) // as in tell
+			_, _ = w.Write(file.body) // an error means that the client is gone
 			return
 		}
 		if err == nil {
-			tell(w, http.StatusOK, result)
+			writeJSON(w, http.StatusOK, result)
 			return
 		}
 		if lost, ok := errors.AsType[noLeader](errors.Join(c.checkLeader(), context.Cause(ctx))); ok {
 			if err = lost; r.Method == http.MethodPost {
 				err = fmt.Errorf("%w. The action may or may not have taken effect", lost)
 			}
-		} else if known != nil && errors.Is(err, client.ErrClosed) { // it has ended meanwhile
+		} else if known != nil && errors.Is(err, client.ErrClosed) { // the log-in has ended meanwhile
 			err = client.ErrLoginRequired
 		}
 		refuse(w, err)
 	}
 }
 
-// refuse answers with an error.
+// refuse responds with err as JSON, and with the matching HTTP status.
 func refuse(w http.ResponseWriter, err error) {
-	code, text := http.StatusBadGateway, shown(err)
+	code, text := http.StatusBadGateway, errorText(err)
 	var bad badRequest
 	switch {
 	case errors.As(err, new(noLeader)):
@@ -279,18 +280,18 @@ func refuse(w http.ResponseWriter, err error) {
 	case isNameTaken(err):
 		code = http.StatusConflict
 	}
-	tell(w, code, map[string]string{"error": text})
+	writeJSON(w, code, map[string]string{"error": text})
 }
 
-// shown is an error as the page shows it: without the words that programs need.
-func shown(err error) string {
+// errorText formats an error for the page, without the request's name, the status or the "leasemq: " prefix.
+func errorText(err error) string {
 	if e, refused := errors.AsType[*client.StatusError](err); refused && e.Message != "" {
 		return e.Message
 	}
 	return strings.TrimPrefix(err.Error(), "leasemq: ")
 }
 
-// connected is the connection to the broker, which is made when there is none.
+// connected returns the shared connection for reads, and opens it if needed.
 func (c *Console) connected(ctx context.Context) (*client.Client, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -304,8 +305,8 @@ func (c *Console) connected(ctx context.Context) (*client.Client, error) {
 	return broker, err
 }
 
-func tell(w http.ResponseWriter, code int, what any) {
+func writeJSON(w http.ResponseWriter, code int, what any) {
 	w.Header().Set("Content-Type", "application/json; charset=utf-8")
 	w.WriteHeader(code)
-	_ = json.NewEncoder(w).Encode(what) // whoever does not read it is gone
+	_ = json.NewEncoder(w).Encode(what) // an error means that the client is gone
 }

@@ -192,7 +192,7 @@ func createGroup(ctx context.Context, broker *client.Client, q url.Values) (any,
 		return map[string]string{"name": name}, err
 	}
 	if _, err := broker.Subscribe(ctx, name, topic, client.SubscribeOptions{}); err != nil {
-		return nil, fmt.Errorf("group %s was created, but not bound to topic %s: %s", name, topic, shown(err))
+		return nil, fmt.Errorf("group %s was created, but not bound to topic %s: %s", name, topic, errorText(err))
 	}
 	return map[string]string{"name": name}, nil
 }
@@ -207,7 +207,7 @@ func readRule(x *protocol.Rule, q url.Values, rules *client.GroupRules) error {
 	if err != nil {
 		return err
 	}
-	// The broker would take 0 for the default, without saying so.
+	// The broker would silently replace 0 with the default.
 	if !x.Set(rules, value) || value == 0 && text != "" && x.Default != 0 {
 		return badRequest{fmt.Errorf("%s cannot be %s", x.Name, text)}
 	}

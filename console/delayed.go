@@ -16,7 +16,7 @@ import (
 )
 
 type delayedRow struct {
-	ID    string    `json:"id"` // of the message
+	ID    string    `json:"id"` // the message ID
 	Name  string    `json:"name"`
 	Due   time.Time `json:"due"`
 	Key   string    `json:"key"`
@@ -25,12 +25,12 @@ type delayedRow struct {
 	Bytes int       `json:"bytes"`
 }
 
-// delayedFields are those by which delayed messages can be chosen.
+// delayedFields are the fields by which delayed messages can be filtered.
 var delayedFields = []string{"due", "key", "id"}
 
-// delayedQuery is what the filter of delayed messages says.
+// delayedQuery is a parsed filter for delayed messages.
 type delayedQuery struct {
-	from, until time.Time // when they are due; zero: any time
+	from, until time.Time // bounds of the due time; zero for no bound
 	key         string
 	id          string
 }
@@ -40,7 +40,7 @@ func readDelayedQuery(text string, now time.Time) (d delayedQuery, err error) {
 		switch name {
 		case "due":
 			if len(value) < 2 {
-				return // somebody is writing it
+				return // the user is still typing
 			}
 			at, wrong := readMoment(timetext.Future, value[1:], now)
 			switch {
@@ -68,7 +68,7 @@ func readMoment(parse func(string, time.Time) (time.Time, error), text string, n
 	return time.Time{}, badRequest{fmt.Errorf("%q: a time like 2h or 2026-12-24T15:00 (UTC) is needed", text)}
 }
 
-// delayed is a page of the messages of a topic that become visible later, the first due first.
+// delayed returns a page of a topic's delayed messages, earliest due time first.
 func delayed(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	query, err := readDelayedQuery(q.Get("q"), time.Now())
 	if err != nil {
@@ -84,7 +84,7 @@ func delayed(ctx context.Context, broker *client.Client, q url.Values) (any, err
 	n := map[string]count{}
 	for i := range backlog {
 		if x := &backlog[i]; x.Delayed > 0 || x.Topic == q.Get("topic") {
-			n[x.Topic] = count(x.Delayed) // each group of a topic has the same
+			n[x.Topic] = count(x.Delayed) // the same in every row of the topic
 		}
 	}
 	topic, topics := choices(n, q.Get("topic"))
@@ -111,12 +111,12 @@ func delayed(ctx context.Context, broker *client.Client, q url.Values) (any, err
 	return map[string]any{"topic": topic, "choices": topics, "pending": count(pages.Pending), "next": next, "whole": whole, "list": chosen}, nil
 }
 
-// nextDelayed reads the next pageRows messages that are meant. whole is false if it has looked for lookTime before;
-// over is true if all others are due later than those that are meant.
+// nextDelayed reads up to pageRows messages that match query. whole is false if the search stopped at lookTime. over is
+// true if all further messages are due after query.until.
 func nextDelayed(ctx context.Context, pages *client.DelayedPages, query *delayedQuery) (rows []delayedRow, whole, over bool, err error) {
 	rows = []delayedRow{}
 	for began := time.Now(); len(rows) < pageRows; {
-		page, err := pages.Next(ctx, pageRows-len(rows)) // no more than are shown, since the mark is behind them
+		page, err := pages.Next(ctx, pageRows-len(rows)) // read no more than fit, or the next page would skip some
 		if err != nil || len(page) == 0 {
 			return rows, true, false, err
 		}
@@ -135,7 +135,7 @@ func nextDelayed(ctx context.Context, pages *client.DelayedPages, query *delayed
 	return rows, true, false, nil
 }
 
-// delayedByID finds a message by its id, or by the name that its sender has for it.
+// delayedByID finds a message by its message ID or its delayed ID.
 func delayedByID(ctx context.Context, broker *client.Client, text string) (any, error) {
 	name, err := client.ParseDelayedID(text)
 	var m *client.MessageStatus
@@ -172,7 +172,7 @@ func readDelayedMark(text string) (mark client.DelayedMark, err error) {
 	return mark, nil
 }
 
-// recall takes a delayed message back.
+// recall recalls a delayed message, so that it is never delivered.
 func recall(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	name, err := client.ParseDelayedID(q.Get("name"))
 	if err != nil {
@@ -185,15 +185,15 @@ func recall(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 	return struct{}{}, results[0]
 }
 
-// reschedule has a delayed message become visible at another time.
+// reschedule changes the due time of a delayed message. The parameter "when" is a delay or a time.
 func reschedule(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	name, err := client.ParseDelayedID(q.Get("name"))
 	if err != nil {
 		return nil, err
 	}
 	var at time.Time
-	after, isLength := timetext.Duration(cmp.Or(q.Get("when"), "none"))
-	if isLength != nil {
+	after, durationErr := timetext.Duration(cmp.Or(q.Get("when"), "none"))
+	if durationErr != nil {
 		if at, err = readMoment(timetext.Future, q.Get("when"), time.Now()); err != nil {
 			return nil, err
 		}

@@ -20,20 +20,20 @@ type kindRow struct {
 	Count  count     `json:"count"`
 	Newest time.Time `json:"newest"`
 	Error  string    `json:"error"`
-	Next   time.Time `json:"next,omitzero"` // the first next attempt of retrying jobs
-	Last   time.Time `json:"last,omitzero"` // the last one
+	Next   time.Time `json:"next,omitzero"` // for retrying jobs, the earliest next attempt
+	Last   time.Time `json:"last,omitzero"` // the latest next attempt
 }
 
 const (
-	maxKinds = 1000            // errors that are told apart
-	lookTime = 5 * time.Second // for which a long list is gone through
+	maxKinds = 1000            // the most kinds of error that are counted separately
+	lookTime = 5 * time.Second // the time limit for scanning a long list
 )
 
 // failedJobs is a list of dead letters or of retrying jobs. Both have the same pages and filters.
 type failedJobs struct {
 	list   summary.List
 	total  func(*client.Backlog) uint64
-	fields []string // of the filter; the last one is the age of the last attempt
+	fields []string // the filter's fields; the last one is the age of the last attempt
 }
 
 var (
@@ -55,10 +55,11 @@ func nextAt(in time.Duration) time.Time {
 	return time.Now().Add(in).UTC()
 }
 
-// query says which jobs a request means. The actions take exactly the jobs that a list shows for it.
+// query converts a request's filter to a query. Lists and actions share it, so an action affects exactly the jobs that
+// the list shows.
 func (of *failedJobs) query(q url.Values) (d client.DeadQuery, err error) {
 	d.Kind = client.ErrorKind(q.Get("kind"))
-	var words []string // without a field they are text of the error
+	var words []string // terms without a field match the error text
 	set := func(field *string, value string) {
 		if *field != "" {
 			err = fmt.Errorf("%q and %q: one of them is possible", *field, value)
@@ -76,7 +77,7 @@ func (of *failedJobs) query(q url.Values) (d client.DeadQuery, err error) {
 			set(&id, value)
 		case "died", "failed":
 			if len(value) < 2 {
-				return // somebody is writing it
+				return // the user is still typing
 			}
 			ago, wrong := timetext.Duration(value[1:])
 			switch at := time.Now().Add(-ago); {
@@ -146,7 +147,7 @@ type letterRow struct {
 	Consumer string    `json:"consumer"`
 	Queue    int       `json:"queue"`
 	Offset   uint64    `json:"offset,string"`
-	Next     time.Time `json:"next,omitzero"` // of a retrying job
+	Next     time.Time `json:"next,omitzero"` // only for a retrying job
 }
 
 // each lists single jobs of a group: those with one kind of error, or all.
@@ -191,7 +192,7 @@ func (of *failedJobs) selected(change summary.Change) bulkCall {
 		if !o.DryRun && query == (client.DeadQuery{}) && strings.TrimSpace(q.Get("all")) == "" {
 			return client.BulkResult{}, badRequest{errors.New("neither a kind of error nor a message was named")}
 		}
-		// A request that continues an earlier one must not retry the jobs again that have failed since.
+		// A request that continues an earlier one must skip the jobs that have failed again since.
 		if began, err := time.Parse(time.RFC3339Nano, q.Get("began")); err == nil &&
 			(query.DiedBefore.IsZero() || began.Before(query.DiedBefore)) {
 			query.DiedBefore = began
@@ -208,7 +209,8 @@ func cancelOpen(
 	return broker.CancelMessages(ctx, q.Get("group"), query, o)
 }
 
-// matching counts the jobs that the call would change. There are more if counting takes longer than lookTime.
+// matching counts the jobs that the call would change. If counting takes longer than lookTime, the answer is a lower
+// bound and has "more" set.
 func (call bulkCall) matching(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	within, cancel := context.WithTimeout(ctx, lookTime)
 	defer cancel()

@@ -18,17 +18,17 @@ import (
 	"github.com/leasemq/leasemq/internal/timetext"
 )
 
-// column is a field of a row, as filters and orders name it: its JSON name without the unit.
+// column is a field of a row that can be filtered and sorted. Its name is the JSON name without the suffix "_s".
 type column struct {
 	name  string
 	index int
-	part  bool // a filter names a part of the text, and not all of it
+	part  bool // a filter matches a substring instead of the whole text
 }
 
 // stateNames maps JSON fields to the names that the page shows for them. A filter accepts both.
 var stateNames = map[string]string{"held": "leased", "later": "retrying", "for_keys": "blocked", "failed": "dead"}
 
-// columnsOf are the fields of a row by which people can choose.
+// columnsOf returns the fields of a row type, except those tagged filter:"no".
 func columnsOf(row reflect.Type) (columns []column) {
 	for i := range row.NumField() {
 		f := row.Field(i)
@@ -39,24 +39,24 @@ func columnsOf(row reflect.Type) (columns []column) {
 	return columns
 }
 
-// filter is what people write above a list. A row fits if each term does.
+// filter is the parsed text of the filter box above a list. A row matches if all terms do.
 type filter struct {
 	columns []column
 	terms   []term
 }
 
-// term is a word that stands in some text of the row or, with a column, what is in that. Numbers, lengths of time and
-// ages can be compared, as in held:>5m.
+// term is one condition of a filter: a word that any text field may contain, or a value for one column. Numbers,
+// durations and ages can be compared, as in held:>5m.
 type term struct {
-	column int // -1: any text
+	column int // -1 for any text field
 	sign   byte
-	text   string // in small letters
+	text   string // in lower case
 	number float64
 }
 
 var termPattern = regexp.MustCompile(`(?:([a-z]+):)?(?:"((?:[^"\\]|\\.)*)"?|(\S+))`)
 
-// splitFilter calls each with the terms of a filter. Without a column that is known the term is a word.
+// splitFilter calls each for every term of a filter. A term without a known column is passed whole, with an empty name.
 func splitFilter(text string, known func(string) bool, each func(name, value string)) {
 	for _, m := range termPattern.FindAllStringSubmatch(text, -1) {
 		name, value := m[1], m[3]
@@ -67,7 +67,7 @@ func splitFilter(text string, known func(string) bool, each func(name, value str
 			name, value = "", name+":"+value
 		}
 		if begun, unfinished := strings.CutSuffix(value, ":"); name == "" && unfinished && known(begun) {
-			continue // somebody is writing it
+			continue // the user is still typing
 		}
 		if value != "" {
 			each(name, value)
@@ -96,7 +96,7 @@ func readFilter(text string, row reflect.Type) (f filter, err error) {
 	return f, err
 }
 
-// readNumber reads the text for a field of a type that is no text.
+// readNumber parses the term's text for a column that is not a string: an optional < or >, and a number or a duration.
 func (t *term) readNumber(kind reflect.Type) (err error) {
 	t.sign = '='
 	if t.text[0] == '<' || t.text[0] == '>' {
@@ -105,7 +105,7 @@ func (t *term) readNumber(kind reflect.Type) (err error) {
 	if kind.Kind() == reflect.Bool {
 		return nil
 	}
-	if t.text == "" { // somebody is writing it
+	if t.text == "" { // the user is still typing
 		t.sign = 0
 		return nil
 	}
@@ -119,7 +119,7 @@ func (t *term) readNumber(kind reflect.Type) (err error) {
 	return nil
 }
 
-// fits tells whether a row fits. It is the struct that the filter was read for.
+// fits reports whether a row matches all terms. The row must have the type that was passed to readFilter.
 func (f *filter) fits(row reflect.Value) bool {
 	for i := range f.terms {
 		t := &f.terms[i]
@@ -143,7 +143,7 @@ func (t *term) fits(v reflect.Value, part bool) bool {
 		return part && strings.Contains(strings.ToLower(x), t.text) || strings.EqualFold(x, t.text)
 	case bool:
 		return x == (t.text == "yes" || t.text == "true")
-	case count: // of any size, so that equal means equal
+	case count: // compare as text, because a float64 would lose precision
 		if t.sign == '=' {
 			return strconv.FormatUint(uint64(x), 10) == t.text
 		}
@@ -155,7 +155,7 @@ func (t *term) fits(v reflect.Value, part bool) bool {
 	return t.sign == 0 || t.sign == '=' && n == t.number || t.sign == '<' && n < t.number || t.sign == '>' && n > t.number
 }
 
-// numberOf is a field that is no text as a number, for comparisons.
+// numberOf converts a field that is not a string to a number, for comparisons.
 func numberOf(v reflect.Value) float64 {
 	switch x := v.Interface().(type) {
 	case time.Time:
@@ -177,18 +177,18 @@ func numberOf(v reflect.Value) float64 {
 	return math.NaN()
 }
 
-// list is the part of a list that is shown.
+// list is the page of a list that is shown.
 type list[T any] struct {
 	Rows   []T      `json:"rows"`
-	Found  int      `json:"found"`  // rows that fit the filter
-	Fields []string `json:"fields"` // by which one can choose
+	Found  int      `json:"found"`  // the total number of matching rows
+	Fields []string `json:"fields"` // the fields that a filter can use
 }
 
-// pageRows is how many rows of a list are shown. More take a browser long, and nobody reads them.
+// pageRows is the maximum number of rows that a list shows. More would be slow to render and too many to read.
 const pageRows = 200
 
-// choose gives the rows that the page asks for: q says what they must be, sort by which field they are sorted, and down
-// that the highest come first.
+// choose filters and sorts rows, and returns the first pageRows. The parameter "q" is the filter, "sort" names the
+// field to sort by, and "down" reverses the order.
 func choose[T any](rows []T, q url.Values) (chosen list[T], err error) {
 	f, err := readFilter(q.Get("q"), reflect.TypeFor[T]())
 	if err != nil {
@@ -210,7 +210,7 @@ func choose[T any](rows []T, q url.Values) (chosen list[T], err error) {
 	return chosen, nil
 }
 
-// sortRows sorts rows by a field. Texts are in the order that people expect: job-9 before job-10.
+// sortRows sorts rows by a field. Strings are in natural order, with job-9 before job-10.
 func sortRows[T any](rows []T, field int, down bool) {
 	type keyed struct {
 		text   []byte

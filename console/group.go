@@ -21,8 +21,8 @@ type readRow struct {
 	Delayed count   `json:"delayed"`
 	Failed  count   `json:"failed"`
 	OldestS float64 `json:"oldest_s"`
-	Sent    count   `json:"sent" filter:"no"` // ever
-	Done    count   `json:"done" filter:"no"` // ever, by the group
+	Sent    count   `json:"sent" filter:"no"` // the total ever sent
+	Done    count   `json:"done" filter:"no"` // the total that the group has finished
 }
 
 type settingRow struct {
@@ -33,7 +33,7 @@ type settingRow struct {
 	Default bool   `json:"default"`
 }
 
-// group is one group: what it has to do on each topic, who works for it, and its settings.
+// group returns the page of one group: its backlog per topic, consumers, settings, charts and recent actions.
 func group(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	name := q.Get("group")
 	info, err := broker.ShowGroup(ctx, name)
@@ -66,7 +66,7 @@ func group(ctx context.Context, broker *client.Client, q url.Values) (any, error
 	if err != nil {
 		return nil, err
 	}
-	var queues *queuesAnswer // null: the group is no assigned one
+	var queues *queuesAnswer // nil unless the group is assigned
 	if info.Rules.Assigned {
 		if queues, err = queuesOf(ctx, broker, name, read.Rows); err != nil {
 			return nil, err
@@ -145,7 +145,7 @@ func jobTimes(t *client.Times) (bars []choice) {
 	return bars
 }
 
-// pauseLeft is for how many seconds a group is still paused; 0: the pause has no end.
+// pauseLeft returns the remaining seconds of a pause, or 0 if it has no end.
 func pauseLeft(ms uint64) float64 {
 	if ms == protocol.PauseForever {
 		return 0
@@ -153,7 +153,7 @@ func pauseLeft(ms uint64) float64 {
 	return float64(ms) / 1000
 }
 
-// causeRow is how often messages were given out again for one reason.
+// causeRow is the number of redeliveries with one cause.
 type causeRow struct {
 	Cause string `json:"cause"`
 	N     count  `json:"n"`
@@ -180,7 +180,8 @@ type adviceNote struct {
 	Command string `json:"command"`
 }
 
-// adviceFor is what "leasemq group advise" says; nil: the group has acked nothing since the start of the broker.
+// adviceFor returns the advice of "leasemq group advise", or nil if the group has acked nothing since the broker
+// started.
 func adviceFor(info *client.GroupInfo, m *client.GroupMeasures, members []sessionRow) *adviceAnswer {
 	if m.Work.Count == 0 {
 		return nil

@@ -14,9 +14,9 @@ import (
 
 type groupRow struct {
 	Group     string  `json:"group"`
-	Topic     string  `json:"topic" filter:"part"` // all that it reads
+	Topic     string  `json:"topic" filter:"part"` // all topics that the group reads
 	Consumers int     `json:"consumers"`
-	Stalled   int     `json:"stalled"` // of them
+	Stalled   int     `json:"stalled"` // stalled consumers
 	Ready     count   `json:"ready"`
 	Held      count   `json:"held"`
 	Retrying  count   `json:"retrying"`
@@ -25,7 +25,7 @@ type groupRow struct {
 	OldestS   float64 `json:"oldest_s"`
 	Paused    bool    `json:"paused"`
 	Assigned  bool    `json:"assigned"`
-	Done      count   `json:"done" filter:"no"` // ever
+	Done      count   `json:"done" filter:"no"` // the total that the group has finished
 
 	FailedAttempts   count    `json:"failed_attempts" filter:"no"` // since the broker started
 	FailedLastMinute count    `json:"failed_last_minute" filter:"no"`
@@ -56,7 +56,7 @@ func failedAttempts(ctx context.Context, broker *client.Client) (map[string]clie
 	return failed, err
 }
 
-// oldestReady is where the message is that has waited for longest, of those that a consumer could have.
+// oldestReady identifies the group and the topic of the oldest ready message.
 type oldestReady struct {
 	Group string  `json:"group"`
 	Topic string  `json:"topic"`
@@ -66,7 +66,7 @@ type oldestReady struct {
 // maxShownTopics is how many topics of a group are named in a list of groups.
 const maxShownTopics = 3
 
-// groups is what each group has to do, and figures of the broker.
+// groups returns the overview: the backlog of each group, and metrics of the broker.
 func groups(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	backlog, err := broker.Backlog(ctx, client.BacklogFilter{})
 	if err != nil {
@@ -92,19 +92,19 @@ func groups(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 	if err != nil {
 		return nil, err
 	}
-	// These are sums of what the user may see: the broker's own figures count everything.
-	figures := map[string]count{"leases": 0, "dead_letters": 0, "delay_pending": 0, "retrying": 0, "failed_attempts": 0}
+	// Sum these over what the user may see, because the broker's own metrics count everything.
+	metrics := map[string]count{"leases": 0, "dead_letters": 0, "delay_pending": 0, "retrying": 0, "failed_attempts": 0}
 	for _, f := range failed {
-		figures["failed_attempts"] += count(f.Total)
-		figures["failed_last_minute"] += count(f.LastMinute)
+		metrics["failed_attempts"] += count(f.Total)
+		metrics["failed_last_minute"] += count(f.LastMinute)
 	}
 	for _, s := range stats {
 		name := s.Name
-		if name == "messages_committed" { // done is done, in assigned groups, too
+		if name == "messages_committed" { // count commits of assigned groups as done too
 			name = "messages_acked"
 		}
 		if slices.Contains(shownStats, name) {
-			figures[name] += count(s.Value)
+			metrics[name] += count(s.Value)
 		}
 	}
 	var oldest oldestReady
@@ -112,15 +112,15 @@ func groups(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 	for i := range backlog {
 		x := &backlog[i]
 		topics[x.Group] = append(topics[x.Group], x.Topic)
-		figures["leases"] += count(x.Leased)
-		figures["retrying"] += count(summary.Retrying(x))
-		figures["blocked"] += count(x.ForKeys)
-		figures["dead_letters"] += count(x.Dead)
+		metrics["leases"] += count(x.Leased)
+		metrics["retrying"] += count(summary.Retrying(x))
+		metrics["blocked"] += count(x.ForKeys)
+		metrics["dead_letters"] += count(x.Dead)
 		if !counted[x.Topic] { // each row of a topic has all its delayed messages
 			counted[x.Topic] = true
-			figures["delay_pending"] += count(x.Delayed)
+			metrics["delay_pending"] += count(x.Delayed)
 		}
-		if figures["ready"] += count(x.Ready); x.Oldest.Seconds() > oldest.AgeS {
+		if metrics["ready"] += count(x.Ready); x.Oldest.Seconds() > oldest.AgeS {
 			oldest = oldestReady{x.Group, x.Topic, x.Oldest.Seconds()}
 		}
 	}
@@ -151,7 +151,7 @@ func groups(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 		}
 	}
 	return map[string]any{
-		"list": chosen, "figures": figures, "oldest": oldest, "charts": charts, "findings": findingsOf(rows),
+		"list": chosen, "figures": metrics, "oldest": oldest, "charts": charts, "findings": findingsOf(rows),
 		"unread": unread[:min(len(unread), maxShownTopics)], "unread_found": len(unread),
 	}, nil
 }
@@ -162,7 +162,7 @@ func chooseGroups(rows []groupRow, q url.Values) (list[groupRow], error) {
 		return choose(rows, q)
 	}
 	q = url.Values{"q": q["q"], "sort": {"group"}}
-	if len(rows) > pageRows { // those that are furthest behind
+	if len(rows) > pageRows { // not all fit, so show those that are furthest behind
 		q["sort"], q["down"] = []string{"oldest"}, []string{"1"}
 	}
 	byFailing := map[bool][]groupRow{}
@@ -184,7 +184,7 @@ var shownStats = []string{
 	"cluster_voters", "cluster_unreachable",
 }
 
-// choice is what a page lets people choose from: the names with the most of something first.
+// choice is a name with a count, such as an entry of a page's menu of groups or topics.
 type choice struct {
 	Name string `json:"name"`
 	N    count  `json:"n"`
@@ -192,8 +192,8 @@ type choice struct {
 
 const maxChoices = 100
 
-// choices are the names that have the most of something, and chosen is the one that is wanted or, without a wish, the
-// first.
+// choices returns up to maxChoices names, largest count first, and the selected name, which is wanted or else the first
+// one. The list always includes the selected name.
 func choices(n map[string]count, wanted string) (chosen string, most []choice) {
 	most = make([]choice, 0, len(n))
 	for name, n := range n {
@@ -211,8 +211,8 @@ func choices(n map[string]count, wanted string) (chosen string, most []choice) {
 	return chosen, most
 }
 
-// ofGroup answers for the group that the page names, or for the one that has the most of something. If most is nil,
-// it counts consumers.
+// ofGroup returns an answerer that calls ask for the group in the request. If the request names none, it picks the
+// group with the largest sum of most, or with the most consumers if most is nil.
 func ofGroup(most func(*client.Backlog) uint64, ask func(context.Context, *client.Client, string, url.Values) (map[string]any, error)) answerer {
 	return func(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 		summaries, err := broker.ListGroups(ctx)

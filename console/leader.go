@@ -61,11 +61,11 @@ func (c *Console) whileLeader(ctx context.Context) (context.Context, context.Can
 	return ctx, func() { cancel(nil) }
 }
 
-// leader answers the page's poll. It needs no log-in, because it tells no more than /readyz.
+// leader answers the page's poll. It needs no log-in, because it reveals no more than /readyz.
 func (c *Console) leader(w http.ResponseWriter, _ *http.Request) {
 	if err := c.checkLeader(); err != nil {
 		refuse(w, err)
 		return
 	}
-	tell(w, http.StatusOK, struct{}{})
+	writeJSON(w, http.StatusOK, struct{}{})
 }

@@ -26,13 +26,13 @@ type leaseRow struct {
 	Renewals int     `json:"renewals"`
 	Attempt  int     `json:"attempt"`
 	Error    string  `json:"error" filter:"part"`
-	Progress string  `json:"progress" filter:"part"` // newest note of the holder
-	NotedS   float64 `json:"noted_s"`                // age of that
+	Progress string  `json:"progress" filter:"part"` // the consumer's latest progress report
+	NotedS   float64 `json:"noted_s"`                // the age of that report
 	Queue    int     `json:"queue"`
 	Offset   count   `json:"offset"`
 }
 
-// leases is who holds what in a group, what is held for longest first.
+// leases lists the leases of a group, oldest first.
 func leases(ctx context.Context, broker *client.Client, group string, q url.Values) (map[string]any, error) {
 	f, err := readFilter(q.Get("q"), reflect.TypeFor[leaseRow]())
 	if err != nil {
@@ -59,8 +59,8 @@ func leases(ctx context.Context, broker *client.Client, group string, q url.Valu
 	return map[string]any{"total": count(total), "whole": whole, "list": chosen}, err
 }
 
-// longestHeld are the leases that fit a filter and are held for longest, pageRows at most, and how many fit. whole is
-// false if enough was true before the end.
+// longestHeld returns the pageRows oldest leases that match f, and the total number of matches. It stops early, with
+// whole set to false, once enough returns true.
 func longestHeld(all iter.Seq2[*client.Lease, error], f *filter, enough func() bool) (rows []leaseRow, found int, whole bool, err error) {
 	cut := func() {
 		slices.SortStableFunc(rows, func(a, b leaseRow) int { return cmp.Compare(b.HeldS, a.HeldS) })
@@ -100,11 +100,11 @@ type sessionRow struct {
 	SilentS  float64 `json:"silent_s"`
 	Holds    int     `json:"holds"`
 	OldestS  float64 `json:"oldest_s"`
-	Done     count   `json:"done"`      // since it began, or since the start of the broker
-	StalledS float64 `json:"stalled_s"` // since it has finished one or told of progress, if it is stalled
+	Done     count   `json:"done"`      // acks since the session began or the broker started
+	StalledS float64 `json:"stalled_s"` // if stalled, the time without a finished job or progress
 }
 
-// sessions are the consumers of a group.
+// sessions lists the consumers of a group.
 func sessions(ctx context.Context, broker *client.Client, group string, q url.Values) (map[string]any, error) {
 	rows, err := sessionsOf(ctx, broker, group)
 	if err != nil {

@@ -14,20 +14,20 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// actionRow is an entry of the log of who did what.
+// actionRow is an entry of the action log.
 type actionRow struct {
 	Time     time.Time `json:"time"`
 	Action   string    `json:"action" filter:"part"`
-	Requests count     `json:"requests"` // that the entry stands for
+	Requests count     `json:"requests"` // how many requests the entry covers
 	Topic    string    `json:"topic"`
 	Group    string    `json:"group"`
 	Consumer string    `json:"consumer"`
 	Messages count     `json:"messages"`
-	Names    string    `json:"names" filter:"part"` // of messages; of many the first ones
+	Names    string    `json:"names" filter:"part"` // the messages' IDs; only the first few of many
 	Details  string    `json:"details" filter:"part"`
 	Result   string    `json:"result"`
 	Error    string    `json:"error" filter:"part"`
-	User     string    `json:"user"` // who was logged in
+	User     string    `json:"user"` // the logged-in user
 	Who      string    `json:"who" filter:"part"`
 	Address  string    `json:"address" filter:"part"`
 }
@@ -42,7 +42,7 @@ func actionRowOf(x *client.Action) actionRow {
 	return row
 }
 
-// actionLog is who did what to topics, groups, sessions and messages of others, the newest first.
+// actionLog lists the administrative actions, newest first.
 func actionLog(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	f, err := readFilter(q.Get("q"), reflect.TypeFor[actionRow]())
 	if err != nil {
@@ -56,7 +56,7 @@ func actionLog(ctx context.Context, broker *client.Client, q url.Values) (any, e
 	return map[string]any{"list": chosen, "more": more}, err
 }
 
-// findActions are the newest actions that fit, most of them at most. more is true if there may be others.
+// findActions returns up to most of the newest actions for which fits returns true. more is set if there may be others.
 func findActions(
 	ctx context.Context, broker *client.Client, filter client.ActionFilter, most int, fits func(*actionRow) bool,
 ) (rows []actionRow, more bool, err error) {
@@ -76,8 +76,8 @@ func findActions(
 	return rows, false, nil
 }
 
-// actionsOn is what the page of a group or a message shows: the newest actions that fit, and none to a user who may
-// not see the log.
+// actionsOn returns the newest matching actions for the page of a group or a message. It returns none if the user may
+// not see the action log.
 func actionsOn(ctx context.Context, broker *client.Client, filter client.ActionFilter, fits func(*actionRow) bool) ([]actionRow, error) {
 	rows, _, err := findActions(ctx, broker, filter, maxShownActions, fits)
 	if errors.Is(err, client.ErrNotAllowed) {
@@ -86,16 +86,17 @@ func actionsOn(ctx context.Context, broker *client.Client, filter client.ActionF
 	return rows, err
 }
 
-// actionsOnMessage is what was done to one message, as far as the log names it.
+// actionsOnMessage returns the actions whose log entries name the message.
 func actionsOnMessage(ctx context.Context, broker *client.Client, m *client.MessageStatus) ([]actionRow, error) {
 	place := fmt.Sprintf("%d/%d", m.Queue, m.Offset)
 	sinceSent := client.ActionFilter{Topic: m.Topic, Within: max(time.Since(m.BornAt), 0) + time.Minute}
 	return actionsOn(ctx, broker, sinceSent, func(row *actionRow) bool {
-		return slices.ContainsFunc(strings.Fields(row.Names), func(name string) bool { // of delayed ones the id is the end of the name
+		// A delayed ID ends with the message ID.
+		return slices.ContainsFunc(strings.Fields(row.Names), func(name string) bool {
 			return strings.HasSuffix(name, m.ID.String()) || m.State == client.MessageQueued && name == place
 		})
 	})
 }
 
-// maxShownActions is how many are shown on the page of a group or a message.
+// maxShownActions is the number of actions on the page of a group or a message.
 const maxShownActions = 20

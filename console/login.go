@@ -12,25 +12,27 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// Where the broker has users, whoever uses the page logs in. Each log-in has a connection of its own, so the broker
-// itself decides what the user may see and do. The browser has a random cookie for it.
+// If the broker has users, everyone who uses the page must log in. Each log-in has its own connection, so the broker
+// itself decides what the user may see and do. A random cookie ties the browser to its log-in.
 
 const (
 	cookieName = "leasemq-console"
-	// loginIdle is how long a log-in lasts that nobody uses. A page that is looked at uses it.
+	// loginIdle is how long an unused log-in lasts. An open page keeps its log-in in use.
 	loginIdle = 4 * time.Hour
-	// mostLogins is how many there may be. Above that the one ends that was used longest ago.
+	// mostLogins limits the number of log-ins. Beyond it, the least recently used one ends.
 	mostLogins = 100
 )
 
 // userHeader tells the page who is logged in.
 const userHeader = "X-Leasemq-User"
 
-// login is somebody who is logged in.
+// login is the session of a logged-in user.
 type login struct {
 	user   string
 	broker *client.Client
-	far    bool // made from another machine. One made here may do more when there are no users, and is not for others
+	// remote is set if the log-in came from another machine. A local log-in may have more rights while the broker has
+	// no users, so other machines cannot use its cookie.
+	remote bool
 
 	// Guarded by logins.mu.
 	usedAt time.Time
@@ -39,12 +41,12 @@ type login struct {
 
 type logins struct {
 	mu     sync.Mutex
-	byHash map[[sha256.Size]byte]*login // of the cookie
+	byHash map[[sha256.Size]byte]*login // by the hash of the cookie
 	idle   time.Duration
 	closed bool
 }
 
-// of is the log-in of a request; nil: there is none.
+// of returns the log-in of a request, or nil, and restarts its idle timer.
 func (l *logins) of(r *http.Request) *login {
 	cookie, err := r.Cookie(cookieName)
 	if err != nil {
@@ -53,7 +55,7 @@ func (l *logins) of(r *http.Request) *login {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	x := l.byHash[sha256.Sum256([]byte(cookie.Value))]
-	if x != nil && isElsewhere(r) && !x.far {
+	if x != nil && isRemote(r) && !x.remote {
 		return nil
 	}
 	if x != nil {
@@ -63,7 +65,7 @@ func (l *logins) of(r *http.Request) *login {
 	return x
 }
 
-// add keeps a log-in, and returns the value of its cookie. After Close it is nobody's, and false.
+// add stores a log-in and returns the value of its cookie. It returns false once the console is closed.
 func (l *logins) add(x *login) (cookie string, ok bool) {
 	cookie = rand.Text()
 	hash := sha256.Sum256([]byte(cookie))
@@ -88,7 +90,7 @@ func (l *logins) add(x *login) (cookie string, ok bool) {
 	return cookie, true
 }
 
-// end logs x out, unless it is nil or has ended.
+// end logs x out and closes its connection. It does nothing if x is nil or has already ended.
 func (l *logins) end(x *login) {
 	l.mu.Lock()
 	found := false
@@ -124,11 +126,11 @@ func (l *logins) endAll() {
 	}
 }
 
-// logIn answers the form.
+// logIn handles the log-in form.
 func (c *Console) logIn(w http.ResponseWriter, r *http.Request) {
 	r.Body = http.MaxBytesReader(w, r.Body, maxBody)
 	if err := r.ParseForm(); err != nil {
-		tell(w, http.StatusBadRequest, map[string]string{"error": err.Error()})
+		writeJSON(w, http.StatusBadRequest, map[string]string{"error": err.Error()})
 		return
 	}
 	if err := c.checkLeader(); err != nil {
@@ -138,7 +140,7 @@ func (c *Console) logIn(w http.ResponseWriter, r *http.Request) {
 	end, ok := c.attempts.begin(r)
 	if !ok {
 		w.Header().Set("Retry-After", "1")
-		tell(w, http.StatusTooManyRequests, map[string]string{"error": "too many log-ins at once: try again in a second"})
+		writeJSON(w, http.StatusTooManyRequests, map[string]string{"error": "too many log-ins at once: try again in a second"})
 		return
 	}
 	defer end()
@@ -147,23 +149,23 @@ func (c *Console) logIn(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	user, password := r.PostForm.Get("user"), r.PostForm.Get("password")
 	if user == "" || password == "" {
-		tell(w, http.StatusUnauthorized, map[string]string{"error": "a user and a password are needed"})
+		writeJSON(w, http.StatusUnauthorized, map[string]string{"error": "a user and a password are needed"})
 		return
 	}
-	x := &login{user: user, far: isElsewhere(r)}
-	// The broker asks once. If it asks again it has lost the user, or the password is another one: then the log-in is
-	// over.
+	x := &login{user: user, remote: isRemote(r)}
+	// The credentials serve only once. If the client needs them again, for example because the user was deleted or the
+	// password has changed, the log-in ends.
 	credentials := once(client.LoginAs(user, password), func() { go c.logins.end(x) })
 	broker, err := c.dial(ctx, asker(r), credentials)
 	if errors.Is(err, client.ErrLoginRequired) { // there are no users
-		tell(w, http.StatusUnauthorized, map[string]string{"error": shown(err)})
+		writeJSON(w, http.StatusUnauthorized, map[string]string{"error": errorText(err)})
 		return
 	}
 	if err != nil {
 		refuse(w, err)
 		return
 	}
-	if r.Context().Err() != nil { // nobody would receive the cookie
+	if r.Context().Err() != nil { // the browser is gone and would not get the cookie
 		broker.Close()
 		return
 	}
@@ -174,13 +176,13 @@ func (c *Console) logIn(w http.ResponseWriter, r *http.Request) {
 		refuse(w, client.ErrClosed)
 		return
 	}
-	c.logins.end(c.logins.of(r)) // the one before
+	c.logins.end(c.logins.of(r)) // end the browser's previous log-in
 	http.SetCookie(w, &http.Cookie{Name: cookieName, Value: cookie, Path: "/", HttpOnly: true, SameSite: http.SameSiteStrictMode, Secure: secure(r)})
 	w.Header().Set(userHeader, user)
-	tell(w, http.StatusOK, struct{}{})
+	writeJSON(w, http.StatusOK, struct{}{})
 }
 
-// once is l for one connection. At the next one it calls over.
+// once returns a Login that calls l only the first time. Later calls fail and call over.
 func once(l client.Login, over func()) client.Login {
 	var told sync.Once
 	return func(ctx context.Context) (user, password string, err error) {
@@ -196,10 +198,10 @@ func once(l client.Login, over func()) client.Login {
 func (c *Console) logOut(w http.ResponseWriter, r *http.Request) {
 	c.logins.end(c.logins.of(r))
 	http.SetCookie(w, &http.Cookie{Name: cookieName, Path: "/", MaxAge: -1, HttpOnly: true, SameSite: http.SameSiteStrictMode, Secure: secure(r)})
-	tell(w, http.StatusOK, struct{}{})
+	writeJSON(w, http.StatusOK, struct{}{})
 }
 
-// secure tells whether the page came over TLS, also where a proxy before the console has ended it.
+// secure reports whether the browser used HTTPS, either directly or to a reverse proxy.
 func secure(r *http.Request) bool {
 	return r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https"
 }

@@ -23,14 +23,14 @@ type attemptRow struct {
 type jobRow struct {
 	Group    string       `json:"group"`
 	State    string       `json:"state"`
-	Shown    string       `json:"state_name"` // State as people see it
+	Shown    string       `json:"state_name"` // State as the page names it
 	Ending   string       `json:"ending,omitempty"`
 	Attempt  int          `json:"attempt"`
 	SinceS   float64      `json:"since_s"`
 	LeftS    float64      `json:"left_s"`
 	Consumer string       `json:"consumer"`
-	Progress string       `json:"progress"` // newest note of who runs it
-	NotedS   float64      `json:"noted_s"`  // age of that
+	Progress string       `json:"progress"` // the consumer's latest progress report
+	NotedS   float64      `json:"noted_s"`  // the age of that report
 	Attempts []attemptRow `json:"attempts"`
 }
 
@@ -41,21 +41,21 @@ type messageAnswer struct {
 	Queue        int               `json:"queue"`
 	Offset       count             `json:"offset"`
 	Sent         time.Time         `json:"sent"`
-	Due          time.Time         `json:"due"`  // of a delayed one
-	Name         string            `json:"name"` // of a delayed one, for recall and reschedule
+	Due          time.Time         `json:"due"`  // only for a delayed message
+	Name         string            `json:"name"` // the delayed ID, for recall and reschedule
 	Key          string            `json:"key"`
 	Tag          string            `json:"tag"`
 	OrderKey     string            `json:"order_key"`
 	UniqueKey    string            `json:"unique_key"`
-	Body         *string           `json:"body"`          // null: it is not there, or no text
-	Bytes        int               `json:"bytes"`         // of the body
-	Cut          bool              `json:"cut"`           // Body is the beginning of it
+	Body         *string           `json:"body"`          // nil if the body is unavailable or binary
+	Bytes        int               `json:"bytes"`         // the size of the whole body
+	Cut          bool              `json:"cut"`           // Body or Hex has only the beginning
 	JSON         bool              `json:"json"`          // the whole body is valid JSON
 	Hex          string            `json:"hex,omitempty"` // a dump of the beginning of a binary body
 	Props        map[string]string `json:"properties"`
 	Groups       []jobRow          `json:"groups"`
-	HiddenGroups int               `json:"hidden_groups,omitempty"` // that read the topic, and that the user may not see
-	// Actions is what people did to it.
+	HiddenGroups int               `json:"hidden_groups,omitempty"` // further readers that the user may not see
+	// Actions are the administrative actions on the message.
 	Actions []actionRow `json:"actions"`
 }
 
@@ -73,7 +73,7 @@ func findMessage(ctx context.Context, broker *client.Client, q url.Values) (*cli
 	return broker.FindMessage(ctx, id)
 }
 
-// message is the story of one message.
+// message returns the page of one message: its content, and its state and attempts in each group.
 func message(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	m, err := findMessage(ctx, broker, q)
 	if err != nil {
@@ -111,7 +111,7 @@ func message(ctx context.Context, broker *client.Client, q url.Values) (any, err
 	return a, err
 }
 
-// storedMessage reads a message as it was sent; nil: it is not there, or can't be read.
+// storedMessage reads the content of a message. It returns nil if the message is gone or cannot be read.
 func storedMessage(ctx context.Context, broker *client.Client, m *client.MessageStatus) *client.StoredMessage {
 	for _, g := range m.Groups {
 		if g.State != client.JobDead {
@@ -136,7 +136,7 @@ func storedMessage(ctx context.Context, broker *client.Client, m *client.Message
 	return found.Messages[0]
 }
 
-// download is the whole body of a message, as a file.
+// download is a result that is sent as a file instead of JSON.
 type download struct {
 	name string
 	body []byte
@@ -155,7 +155,7 @@ func body(ctx context.Context, broker *client.Client, q url.Values) (any, error)
 	return download{m.ID.String(), text}, err
 }
 
-// read takes what a stored message says.
+// read copies the keys, the properties and the beginning of the body from stored.
 func (a *messageAnswer) read(stored *client.StoredMessage) {
 	a.Key, a.Tag, a.OrderKey, a.UniqueKey = stored.Key(), stored.Tag(), stored.OrderKey(), stored.UniqueKey()
 	for _, p := range stored.Properties() {

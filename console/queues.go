@@ -16,9 +16,9 @@ type queueRow struct {
 	Committed count   `json:"committed"`
 	End       count   `json:"end"`
 	Lag       count   `json:"lag"`
-	Session   count   `json:"session"` // of the owner; 0: nobody has it
+	Session   count   `json:"session"` // the owner's session; 0 if there is no owner
 	Consumer  string  `json:"consumer"`
-	MoveS     float64 `json:"move_s"` // for how long the owner may keep it that is to give it up
+	MoveS     float64 `json:"move_s"` // time left until the owner must release the queue
 }
 
 // idleMember is a consumer that waits for a queue.
@@ -29,19 +29,19 @@ type idleMember struct {
 }
 
 type queuesAnswer struct {
-	Rows  []queueRow   `json:"rows"` // where there are too many, those that are furthest behind
+	Rows  []queueRow   `json:"rows"` // if there are too many, those that are furthest behind
 	Found int          `json:"found"`
 	Idle  []idleMember `json:"idle"`
 	Waits int          `json:"waits"` // consumers that wait for a queue; Idle names the first ones
 }
 
-// queuesOf tells who has which queue of some topics of an assigned group.
+// queuesOf returns the offsets and owners of an assigned group's queues in the given topics.
 func queuesOf(ctx context.Context, broker *client.Client, group string, topics []readRow) (*queuesAnswer, error) {
 	a := &queuesAnswer{Rows: []queueRow{}, Idle: []idleMember{}}
 	for i := range topics {
 		topic := topics[i].Topic
 		g, err := broker.GroupOffsets(ctx, group, topic)
-		if errors.Is(err, client.ErrTopicNotFound) || errors.Is(err, client.ErrGroupMode) { // a moment ago it was another
+		if errors.Is(err, client.ErrTopicNotFound) || errors.Is(err, client.ErrGroupMode) { // changed a moment ago
 			continue
 		}
 		if err != nil {

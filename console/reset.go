@@ -10,7 +10,7 @@ import (
 	"github.com/leasemq/leasemq/internal/timetext"
 )
 
-// reset has a group go on elsewhere on all topics that it reads. With dry it only tells what would happen.
+// reset moves a group's position in all topics that it reads. With the parameter "dry", it only reports the effect.
 func reset(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	to, err := readPosition(q.Get("to"))
 	if err != nil {
@@ -27,7 +27,7 @@ func reset(ctx context.Context, broker *client.Client, q url.Values) (any, error
 	return map[string]any{"to": to.String(), "again": count(again), "passed": count(passed), "held": count(held)}, nil
 }
 
-// readPosition reads earliest, latest, a time in UTC, or how long ago.
+// readPosition parses "earliest", "latest", a time in UTC, or a duration that means that long ago.
 func readPosition(text string) (client.Position, error) {
 	switch text = strings.TrimSpace(text); text {
 	case "earliest":

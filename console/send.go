@@ -37,7 +37,7 @@ func readMessage(q url.Values) (*client.Message, error) {
 	return m, nil
 }
 
-// send stores one message, for tests.
+// send sends one message from the form, so that users can try out a topic.
 func send(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	m, err := readMessage(q)
 	if err != nil {

@@ -36,7 +36,7 @@ type chartData struct {
 	Retrying []uint64   `json:"retrying"`
 	WaitS    []float64  `json:"wait_s"`
 	Done     []*float64 `json:"done"`   // per second; null for the broker's first sample
-	Failed   []*float64 `json:"failed"` // the same
+	Failed   []*float64 `json:"failed"` // like Done
 	Outlook  outlook    `json:"outlook"`
 }
 

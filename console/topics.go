@@ -19,8 +19,8 @@ type topicRow struct {
 	Queues int    `json:"queues"`
 	Stored count  `json:"stored"`
 	Sent   count  `json:"sent"`
-	Limits string `json:"limits"` // age and size; empty: none
-	// Dropped is what groups had not settled of the messages that the limits have removed.
+	Limits string `json:"limits"` // the maximum age and size, or ""
+	// Dropped counts the messages that the limits deleted before a group had finished them.
 	Dropped count `json:"dropped"`
 	// Unread is set if the topic has messages and no group is bound to it.
 	Unread bool `json:"unread"`
@@ -98,11 +98,11 @@ type storedRow struct {
 func (r *storedRow) rank() int { return slices.Index([]string{"high", "normal", "low"}, r.Priority) }
 
 const (
-	maxLookedQueues = 64 // of a topic
+	maxLookedQueues = 64 // per topic
 	shownOfQueue    = 10
 )
 
-// stored is the newest messages of each queue of a topic. Nobody loses them by that.
+// stored lists the newest messages of each queue of a topic, without consuming them.
 func stored(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	topics, err := broker.ListTopics(ctx)
 	if err != nil {
@@ -119,7 +119,7 @@ func stored(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 		if err != nil {
 			return nil, err
 		}
-		if rows, err = lookAt(ctx, broker, topics[i].Name, queue, ends.End-min(ends.End, shownOfQueue), rows); err != nil {
+		if rows, err = appendPeeked(ctx, broker, topics[i].Name, queue, ends.End-min(ends.End, shownOfQueue), rows); err != nil {
 			return nil, err
 		}
 	}
@@ -128,8 +128,8 @@ func stored(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 	return map[string]any{"list": chosen, "queues": queues, "looked": min(queues, maxLookedQueues)}, err
 }
 
-// lookAt appends the next messages of a queue to rows.
-func lookAt(ctx context.Context, broker *client.Client, topic string, queue int, offset uint64, rows []storedRow) ([]storedRow, error) {
+// appendPeeked appends up to shownOfQueue messages of a queue to rows, starting at offset.
+func appendPeeked(ctx context.Context, broker *client.Client, topic string, queue int, offset uint64, rows []storedRow) ([]storedRow, error) {
 	some, err := broker.Peek(ctx, topic, queue, offset, shownOfQueue)
 	if err != nil {
 		return nil, err
@@ -145,7 +145,7 @@ func lookAt(ctx context.Context, broker *client.Client, topic string, queue int,
 	return rows, nil
 }
 
-// ready is what the consumers of a group get next of a topic: of each queue the first messages that none has had.
+// ready lists the messages of a topic that a group gets next: the first undelivered ones of each queue.
 func ready(ctx context.Context, broker *client.Client, group string, q url.Values) (map[string]any, error) {
 	backlog, err := broker.Backlog(ctx, client.BacklogFilter{Group: group})
 	if err != nil {
@@ -172,7 +172,7 @@ func ready(ctx context.Context, broker *client.Client, group string, q url.Value
 			if queues++; queues > maxLookedQueues {
 				break
 			}
-			if rows, err = lookAt(ctx, broker, topic, int(c.Queue), c.Next, rows); err != nil {
+			if rows, err = appendPeeked(ctx, broker, topic, int(c.Queue), c.Next, rows); err != nil {
 				return nil, err
 			}
 		}
@@ -186,7 +186,8 @@ func ready(ctx context.Context, broker *client.Client, group string, q url.Value
 	return map[string]any{"topic": topic, "topics": topics, "ready": n[topic], "later": waiting, "list": chosen}, err
 }
 
-// waitingOf leaves out what the group does not get: messages that were cancelled, or that its tag filter skips.
+// waitingOf returns the rows that the group will still receive. It omits cancelled messages and those that the tag
+// filter skips.
 func waitingOf(ctx context.Context, broker *client.Client, group string, rows []storedRow) (waiting []storedRow, err error) {
 	for _, row := range rows {
 		id, err := client.ParseMessageID(row.ID)

@@ -8,13 +8,13 @@ import (
 	"sync"
 )
 
-// isElsewhere tells whether a request comes from another machine. A proxy on this one counts as this one.
-func isElsewhere(r *http.Request) bool {
+// isRemote reports whether a request comes from another machine. A request through a local proxy counts as local.
+func isRemote(r *http.Request) bool {
 	addr, err := netip.ParseAddrPort(r.RemoteAddr)
 	return err == nil && !addr.Addr().Unmap().IsLoopback()
 }
 
-// asker names the browser that has sent r.
+// asker describes the browser that sent r.
 func asker(r *http.Request) Asker {
 	host, _, err := net.SplitHostPort(r.RemoteAddr)
 	if err != nil {
@@ -27,21 +27,21 @@ func asker(r *http.Request) Asker {
 	return Asker{Who: who, Addr: r.RemoteAddr}
 }
 
-// To check a password takes this process some time, and the broker answers a wrong one after a second. So only a few are
-// checked at once, and one machine can't keep others from it.
+// Checking a password costs CPU time, and the broker delays the answer to a wrong one by a second. These constants
+// limit the concurrent log-in attempts, in total and per host, so that one host cannot lock out the others.
 const (
 	mostAttempts       = 16
 	mostAttemptsOfHost = 2
 )
 
-// attempts are the log-ins under way.
+// attempts counts the log-in attempts in progress.
 type attempts struct {
 	mu     sync.Mutex
 	all    int
-	byHost map[netip.Prefix]int // not valid: this machine, where a proxy may be, so it may have all
+	byHost map[netip.Prefix]int // the zero key is this machine, which may run a proxy and has no limit
 }
 
-// begin is false where there are too many. Else end has to be called.
+// begin registers an attempt, unless there are too many. If ok is true, the caller must call end.
 func (a *attempts) begin(r *http.Request) (end func(), ok bool) {
 	host := hostOf(r)
 	a.mu.Lock()
@@ -64,7 +64,8 @@ func (a *attempts) begin(r *http.Request) (end func(), ok bool) {
 	}, true
 }
 
-// hostOf is the machine that has sent r; not valid: this one. Who has one IPv6 address has 2^64 of them.
+// hostOf returns the network that identifies the sender of r, or the zero prefix for this machine. For IPv6 it is a
+// /64, because one host can use all of those addresses.
 func hostOf(r *http.Request) netip.Prefix {
 	addr, err := netip.ParseAddrPort(r.RemoteAddr)
 	ip := addr.Addr().Unmap().WithZone("")
