@@ -27,8 +27,9 @@ type preview struct {
 	Bytes int    `json:"bytes"`
 }
 
-// previews answers with the start of each body that an "m" names, in order. The answer may cover only the first ones. An
-// "m" is a message id, optionally followed by its topic, and then by its queue and offset, which saves a search.
+// previews answers with the start of each body that a parameter "m" names, in order. The answer may cover only the
+// first ones. An "m" is a message ID, optionally followed by its topic, and then by its queue and offset, which saves a
+// search.
 func previews(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	if len(q["m"]) > maxPreviews {
 		return nil, badRequest{fmt.Errorf("%d messages were named, but the limit is %d", len(q["m"]), maxPreviews)}

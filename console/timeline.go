@@ -120,8 +120,8 @@ func addTrends(ctx context.Context, broker *client.Client, rows []groupRow) erro
 	return err
 }
 
-// markFailing sets Failing in the rows of groups whose attempts fail often. A group that has finished all its jobs since
-// has recovered.
+// markFailing sets Failing in the rows of groups whose attempts fail often. A group that has finished all its jobs
+// since then counts as recovered.
 func markFailing(ctx context.Context, broker *client.Client, rows []groupRow) error {
 	var suspects []*groupRow
 	for i := range rows {

@@ -23,7 +23,7 @@ type sendFunc func(ctx context.Context, body []byte) error
 
 // clusterBroker is a broker whose leader can be killed.
 type clusterBroker interface {
-	// survivingSender connects to all nodes. Its send returns when a message is confirmed, whichever node leads by then.
+	// survivingSender connects to all nodes. Its send returns when a message is confirmed, even if the leader changes.
 	survivingSender(ctx context.Context, queue string) (send sendFunc, done func(), err error)
 	// leader returns a function that kills the node that leads now, and waits until it is gone.
 	leader(ctx context.Context, queue string) (kill func() error, err error)
