@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// The limits of a policy are the lowest of the parts that bound it, and leasemq's share is that of the same stretch of time.
+// A policy's limit is the lowest of the parts that bound it, and leasemq's share compares the same period.
 func TestLimits(t *testing.T) {
 	parts := func(send ...CeilingPart) []CeilingPart {
 		return append([]CeilingPart{
@@ -41,7 +41,7 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// Of an even number of rounds the lower of the middle ones is told: a round that was.
+// For an even number of rounds, the median is the lower middle one, so it is the rate of a real round.
 func TestTheMiddleRound(t *testing.T) {
 	if p := partOf("x", []float64{4, 1, 3, 2}); p.Median != 2 || p.Min != 1 || p.Max != 4 {
 		t.Errorf("%+v", p)

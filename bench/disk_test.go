@@ -54,7 +54,7 @@ func TestWriteLoops(t *testing.T) {
 	}
 }
 
-// A flush that fails ends the writing beside it.
+// A failed flush stops the concurrent writes.
 func TestWriteAheadOfAFlushThatFails(t *testing.T) {
 	f, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0)
 	if err != nil {

@@ -57,7 +57,7 @@ func twoLanes() *Report {
 	}
 }
 
-// A goal without a lane is one of each main lane; one with a lane is of any; a counter's has none.
+// A goal without a lane applies to every main lane. A goal can name any lane, and a counter's goal names none.
 func TestGoalsAreHeldAgainstTheReport(t *testing.T) {
 	for _, x := range []struct{ goal, missed string }{
 		{"rate>=500", ""},
@@ -86,7 +86,7 @@ func TestGoalsAreHeldAgainstTheReport(t *testing.T) {
 	}
 }
 
-// Errors and what must be zero are goals, whoever asks.
+// Errors and counters that must be zero are always goals.
 func TestCorrectnessIsAlwaysAGoal(t *testing.T) {
 	if err := judged(t, twoLanes()).Missed(); err != nil {
 		t.Errorf("nothing is wrong, but: %v", err)

@@ -13,8 +13,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// heartTo is a heart whose broker answers request n when answer returns, with the frames that that says; with none it closes the
-// connection.
+// heartTo returns a connection to a fake broker, which responds to request n with the frames that answer returns. If
+// there are none, it closes the connection.
 func heartTo(t *testing.T, answer func(n int, h protocol.Header) []protocol.Header) *frameConn {
 	t.Helper()
 	mine, theirs := net.Pipe()
@@ -48,7 +48,7 @@ func heartTo(t *testing.T, answer func(n int, h protocol.Header) []protocol.Head
 	return &frameConn{conn: mine, in: bufio.NewReader(mine)}
 }
 
-// A broker that stands still for a second: the heartbeats that were due meanwhile tell of it, too.
+// If the broker stalls for a second, the heartbeats that were due meanwhile show the stall too.
 func TestAStallOfHeartbeatsIsNotHidden(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := heartTo(t, func(n int, h protocol.Header) []protocol.Header {

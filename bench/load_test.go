@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// What a body says of itself is read back; one with a flipped bit, of another length or of another run is none.
+// A body's fields are read back. A body with a flipped bit, another length or from another run is rejected.
 func TestABodyProvesItself(t *testing.T) {
 	run := load{Run: &Run{Settings: Settings{Size: 64}}, seen: make([]atomic.Uint32, 10)}
 	body := noise(64, 1)
@@ -58,7 +58,7 @@ func TestScenarios(t *testing.T) {
 		if !near(p50, x.p50) || !near(p99, x.p99) || most < x.max {
 			t.Errorf("%s: p50 %v, p99 %v, max %v", x.name, p50, p99, most)
 		}
-		// There are hands enough: work that comes in while one job takes its mean time.
+		// There are enough handlers for the jobs that arrive during the mean duration of one job.
 		var sum time.Duration
 		for _, d := range all {
 			sum += d

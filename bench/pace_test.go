@@ -28,7 +28,8 @@ func TestDue(t *testing.T) {
 	}
 }
 
-// A broker that stands still for a second: what was due meanwhile is sent at once, and its latencies tell of the second.
+// If the broker stalls for a second, the messages that were due meanwhile are sent at once, and their latencies show
+// the stall.
 func TestAStallIsNotHidden(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
@@ -64,7 +65,7 @@ func TestAStallIsNotHidden(t *testing.T) {
 	})
 }
 
-// Flat out a latency counts from the call, and no more messages are given out than were asked for.
+// At full speed, latency counts from the call, and the pacer schedules no more messages than requested.
 func TestFlatOut(t *testing.T) {
 	now := time.Now()
 	p := newPacer(now, time.Time{}, 0, 10)
@@ -85,8 +86,8 @@ func TestFlatOut(t *testing.T) {
 	}
 }
 
-// At a rate as many are given out as are due in the time, whatever the batch is; and two messages a second take half a second
-// each, the last one too.
+// At a fixed rate, the pacer schedules exactly the messages that are due, for any batch size. At two per second, each
+// takes half a second, including the last.
 func TestTheTimeOfARate(t *testing.T) {
 	now := time.Now()
 	for _, x := range []struct {

@@ -130,7 +130,7 @@ func TestReportAsPage(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// A report of which an error has cut short everything is a page, too.
+	// A report that an error has left empty also renders.
 	if err := (&Report{Workload: "send"}).HTML(io.Discard); err != nil {
 		t.Error(err)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/chromedp/chromedp/kb"
 )
 
-// someOf are addresses of pages with all that they are made of.
+// someOf returns the addresses of a representative set of pages.
 func someOf(w *work) []string {
 	return []string{
 		"", "group?group=cards", "failed?group=cards", "failed?group=cards&each=1", "leases?group=cards", "consumers?group=cards", "delayed", "topics",
@@ -46,7 +46,7 @@ func TestContrast(t *testing.T) {
 	}
 }
 
-// On a small screen nobody has to scroll sideways, however long the texts are.
+// A small screen needs no horizontal scrolling, however long the texts are.
 func TestSmallScreen(t *testing.T) {
 	w := startWork(t)
 	b := openTab(t, w.url)
@@ -59,7 +59,7 @@ func TestSmallScreen(t *testing.T) {
 	}
 }
 
-// What can be done to a row is in sight, however wide the row is.
+// The buttons of a row are visible, however wide the row is.
 func TestButtonsAreInSight(t *testing.T) {
 	w := startWork(t)
 	b := openTab(t, w.url)
@@ -126,14 +126,14 @@ func TestKeyboardOnly(t *testing.T) {
 		t.Errorf("after the question the focus is on %s", got)
 	}
 	b.do(`window.old = document.activeElement`)
-	b.keys("r") // the page is made anew
+	b.keys("r") // renders the page again
 	b.until("!window.old.isConnected")
 	if got := focused(); got != "Release" {
 		t.Errorf("after a refresh the focus is on %s", got)
 	}
 }
 
-// isOrder tells whether all has the texts of some in the same order.
+// isOrder reports whether some is a subsequence of all.
 func isOrder(all, some []string) bool {
 	for _, text := range some {
 		i := slices.Index(all, text)

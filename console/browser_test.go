@@ -73,7 +73,7 @@ type tab struct {
 	ctx context.Context
 }
 
-// openTab opens the console at url. Whatever the page complains of is an error.
+// openTab opens the console at url. Any error that the page reports fails the test.
 func openTab(t *testing.T, url string) *tab {
 	t.Helper()
 	browser.start.Do(startBrowser)
@@ -165,8 +165,8 @@ func (b *tab) shows(text string) {
 	b.until(fmt.Sprintf("document.body?.innerText.includes(%q)", text))
 }
 
-// press presses the button with a text, as somebody does who has no mouse: the first one in the node that a selector
-// names.
+// press presses, without a mouse, the first button with the given text inside the node that the selector within
+// matches.
 func (b *tab) press(within, text string) {
 	b.t.Helper()
 	button := fmt.Sprintf("[...document.querySelectorAll(%q)].find((b) => b.textContent.trim() === %q)", within+" button", text)
@@ -219,7 +219,7 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// A group is reset from its page, which tells before what that does.
+// A group can be reset from its page, which first shows the effect.
 func TestResetOfAGroup(t *testing.T) {
 	w := startWork(t)
 	b := openTab(t, w.url)
@@ -251,7 +251,7 @@ func TestQuestionOutlastsTheClosingOfThePreviousOne(t *testing.T) {
 	}
 }
 
-// A message that was cancelled does not wait, and its page says who did it.
+// A cancelled message is not listed as ready, and its page says who cancelled it.
 func TestCancelledMessage(t *testing.T) {
 	w := startWork(t)
 	b := openTab(t, w.url)

@@ -41,7 +41,7 @@ func TestFilter(t *testing.T) {
 		"held:>5m":                     "job-10",
 		"leased:>5m":                   "job-10",
 		"held:<1s":                     "job 10",
-		"held:>":                       "job-10,job-9,job 10", // somebody is writing it
+		"held:>":                       "job-10,job-9,job 10", // the user is still typing the term
 		"error:":                       "job-10,job-9,job 10",
 		"died:<5m":                     "job-9",
 		"on:yes":                       "job-10",
@@ -81,7 +81,7 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-// Of long lists the first rows are shown, and what is sorted is all of it.
+// A long list is sorted as a whole before it is truncated.
 func TestLongListIsCutAfterItIsSorted(t *testing.T) {
 	rows := make([]filteredRow, 10_000)
 	for i := range rows {

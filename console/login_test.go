@@ -25,7 +25,7 @@ func (w *work) addUsers() {
 	}
 }
 
-// visitor is somebody with a browser.
+// visitor is an HTTP client that acts as one user's browser.
 type visitor struct {
 	w  *work
 	at string // the console
@@ -73,10 +73,9 @@ func (v *visitor) logIn(user, password string, code int) *http.Cookie {
 	return v.post("login", url.Values{"user": {user}, "password": {password}}, code)
 }
 
-// TestLogInToTheConsole: from the first user on nothing is told without a log-in, and each visitor may do what his
-// user may.
+// Once the broker has a user, every request needs a log-in, and a visitor has the permissions of the logged-in user.
 func TestLogInToTheConsole(t *testing.T) {
-	t.Setenv("LEASEMQ_USER", "ada") // which is nobody's who only reaches the page
+	t.Setenv("LEASEMQ_USER", "ada") // must not apply to visitors of the page
 	t.Setenv("LEASEMQ_PASSWORD", "s3cret")
 	w := startWork(t)
 	stranger, ada, guest := w.visitor(), w.visitor(), w.visitor()
@@ -104,7 +103,7 @@ func TestLogInToTheConsole(t *testing.T) {
 
 	ada.post("logout", nil, http.StatusOK)
 	ada.get("groups", http.StatusUnauthorized)
-	r, err = http.Get(w.url + "/api/groups") // the cookie is worth nothing
+	r, err = http.Get(w.url + "/api/groups") // the cookie is no longer valid
 	w.read(r, err, http.StatusUnauthorized, nil)
 	request, _ := http.NewRequest(http.MethodGet, w.url+"/api/groups", nil)
 	request.AddCookie(cookie)
@@ -118,8 +117,7 @@ func TestLogInToTheConsole(t *testing.T) {
 	guest.get("groups", http.StatusUnauthorized)
 }
 
-// TestPagesOfAUserWithFewRights: who may look at one group and its topic sees their pages whole, but for the log of
-// actions.
+// A user who may see one group and its topic gets their complete pages, except for the action log.
 func TestPagesOfAUserWithFewRights(t *testing.T) {
 	w := startWork(t)
 	w.addUsers()
@@ -139,7 +137,7 @@ func TestPagesOfAUserWithFewRights(t *testing.T) {
 	clerk.get("actions", http.StatusForbidden)
 }
 
-// TestLogInsEnd when nobody uses them, and when there are many.
+// Log-ins end when they are idle, and when there are too many.
 func TestLogInsEnd(t *testing.T) {
 	w := startWork(t)
 	w.addUsers()

@@ -10,7 +10,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// The page of an assigned group shows who has which queue, how far the group is, and who waits for one.
+// The page of an assigned group shows each queue's owner and lag, and the consumers without a queue.
 func TestQueuesOfAnAssignedGroup(t *testing.T) {
 	w := startWork(t)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)

@@ -26,9 +26,9 @@ import (
 	"github.com/leasemq/leasemq/internal/testwait"
 )
 
-// Faults that pages of other job queues had.
+// These tests guard against bugs that the web consoles of other job queues have had.
 
-// between is a server between the browser and the console. It answers some questions itself, and counts them all.
+// between is a proxy between the browser and the console. It answers some requests itself, and counts all of them.
 type between struct {
 	console string
 	answers map[string]any // by path, as in topics
@@ -139,8 +139,8 @@ func TestNamesWithSpecialCharactersInLinks(t *testing.T) {
 	b.until(`!document.getElementById("notice").textContent`)
 }
 
-// Text of a user neither hides what is in it nor turns what stands beside it. A body is copied from the page, so it
-// stays whole.
+// Invisible characters in a user's text are written out, and cannot reverse the text around them. A body stays
+// unchanged, because users copy it from the page.
 func TestUnseenCharactersAreWrittenOut(t *testing.T) {
 	const name = "w\x1b[31m\u202egnp.exe\u0085 \u05e9\u05dc\u05d5\u05dd"
 	w := startWork(t)
@@ -160,7 +160,7 @@ func TestUnseenCharactersAreWrittenOut(t *testing.T) {
 	b.until(fmt.Sprintf(`document.querySelector("pre")?.textContent === %q`, name))
 }
 
-// A broker that refuses messages does not look well.
+// The page warns when the broker refuses messages.
 func TestFullDiskIsSeen(t *testing.T) {
 	figures := map[string]string{"messages_sent": "1", "messages_acked": "1", "leases": "0", "dead_letters": "0", "delay_pending": "0", "disk_left": "0", "disk_reserve_short": "1"}
 	answer := map[string]any{"list": list[groupRow]{Rows: []groupRow{}, Fields: []string{}}, "figures": figures, "oldest": oldestReady{}}
@@ -176,7 +176,7 @@ func TestFullDiskIsSeen(t *testing.T) {
 	}
 }
 
-// A broker that gives out nothing because it is to be stopped says so, and for how long.
+// The page shows that the broker has suspended deliveries for a drain, and for how long.
 func TestDrainIsSeen(t *testing.T) {
 	figures := map[string]string{"messages_sent": "1", "messages_acked": "1", "leases": "0", "dead_letters": "0", "delay_pending": "0", "disk_left": "1", "drain_left_ms": "240000"}
 	answer := map[string]any{"list": list[groupRow]{Rows: []groupRow{}, Fields: []string{}}, "figures": figures, "oldest": oldestReady{}}
@@ -335,7 +335,7 @@ func TestOpenTabTakesNoMemory(t *testing.T) {
 	}
 }
 
-// A tab that is open while the broker is restarted says that it shows what was, and goes on by itself.
+// While the broker restarts, an open tab marks its data as stale, and then resumes by itself.
 func TestOpenTabAndARestart(t *testing.T) {
 	w := startWork(t)
 	b := openTab(t, w.url)
@@ -357,7 +357,7 @@ func TestOpenTabAndARestart(t *testing.T) {
 	}
 }
 
-// A tab that is open while the broker is updated loads the page of the new one, where it is.
+// After an upgrade of the broker, an open tab loads the new page at the same address.
 func TestOpenTabAndAnUpdate(t *testing.T) {
 	w := startWork(t)
 	s, b := openBetween(t, w, nil)

@@ -40,7 +40,7 @@ func (w *work) farVisitor(addr string) *visitor {
 	return v
 }
 
-// TestOtherMachinesNeedAUser, also when the last user goes while somebody is logged in.
+// Other machines need a user, even if the last user is deleted while a visitor is logged in.
 func TestOtherMachinesNeedAUser(t *testing.T) {
 	w := startWork(t)
 	far := w.farVisitor(elsewhere)
@@ -65,13 +65,13 @@ func TestOtherMachinesNeedAUser(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	w.visitor().get("groups", http.StatusOK) // this machine may everything
+	w.visitor().get("groups", http.StatusOK) // the local machine has full access
 	far.get("groups", http.StatusUnauthorized)
 	far.post("resume", url.Values{"group": {"cards"}}, http.StatusUnauthorized)
 	far.get("groups", http.StatusUnauthorized)
 }
 
-// TestCookieOfThisMachine: a log-in that was made on the broker's machine is worth nothing elsewhere.
+// A log-in from the broker's machine is not valid from another machine.
 func TestCookieOfThisMachine(t *testing.T) {
 	w := startWork(t)
 	w.addUsers()
@@ -87,7 +87,7 @@ func TestCookieOfThisMachine(t *testing.T) {
 	}
 }
 
-// TestLogInsAtOnce: one machine that tries passwords is slowed, and keeps nobody else out.
+// A machine that guesses passwords is slowed down, and does not lock out others.
 func TestLogInsAtOnce(t *testing.T) {
 	w := startWork(t)
 	w.addUsers()

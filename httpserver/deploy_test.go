@@ -13,7 +13,7 @@ import (
 
 var metricName = regexp.MustCompile(`\bleasemq_[a-z0-9_]+`)
 
-// TestDeployedNamesExist: the alerts and the dashboard ask for metrics that there are.
+// The alerts and the dashboard query only metrics that exist.
 func TestDeployedNamesExist(t *testing.T) {
 	all := metricNames(t)
 	for _, path := range []string{"../deploy/prometheus/alerts.yml", "../deploy/grafana/leasemq.json"} {
@@ -39,7 +39,7 @@ func TestDeployedNamesExist(t *testing.T) {
 	}
 }
 
-// TestDashboardIsWhole: each panel has a query, an own id and an own place.
+// Each panel has a query, a unique ID and its own position.
 func TestDashboardIsWhole(t *testing.T) {
 	b, err := os.ReadFile("../deploy/grafana/leasemq.json")
 	if err != nil {

@@ -23,7 +23,7 @@ const (
 	listEnd   = "<!-- end generated metrics -->\n"
 )
 
-// telling is a broker that tells every figure that makes a metric.
+// telling is a fake broker that reports every statistic that has a metric.
 type telling struct{ played }
 
 func (*telling) Stats() []protocol.Stat {
@@ -60,7 +60,7 @@ func (*telling) MeasureGroups(_ []string, visit func(*broker.GroupMeasures) bool
 	visit(&broker.GroupMeasures{Group: "g", Redelivered: map[string]uint64{"failed": 0}})
 }
 
-// metricNames are all metrics of the broker, as Prometheus sees them.
+// metricNames returns all metrics of the broker, as Prometheus sees them.
 func metricNames(t *testing.T) map[string]*dto.MetricFamily {
 	t.Helper()
 	s, url := start(t)

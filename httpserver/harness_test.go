@@ -63,7 +63,7 @@ func startEngine(t *testing.T) (*broker.Engine, *client.Client) {
 		t.Fatal(err)
 	}
 	server, err = netserver.Listen(netserver.Options{
-		Listen: "127.0.0.1:0", TLSListen: "127.0.0.1:0", TLS: new(tls.Config), // nobody connects there
+		Listen: "127.0.0.1:0", TLSListen: "127.0.0.1:0", TLS: new(tls.Config), // no client connects to it
 		Logger: slog.New(slog.DiscardHandler), NewHandler: func(wake func()) netserver.Handler { return e.NewLoop(wake) },
 	})
 	if err != nil {

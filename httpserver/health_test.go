@@ -14,7 +14,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// played is a broker that is in the state that a test needs.
+// played is a fake Broker whose state the test sets.
 type played struct {
 	err      error
 	draining bool
@@ -34,8 +34,7 @@ func (p *played) EachGroup([]string, func(*broker.GroupFigures) bool)      {}
 func (p *played) MeasureGroups([]string, func(*broker.GroupMeasures) bool) {}
 func (p *played) OldestLeases() map[string]time.Duration                   { return nil }
 
-// TestStates: the port says in words and by its code what the broker can do, also while there is none that can be
-// asked.
+// The status code and the text report the broker's state, even while no broker is attached.
 func TestStates(t *testing.T) {
 	s, url := start(t)
 	for _, x := range []struct {
@@ -43,7 +42,7 @@ func TestStates(t *testing.T) {
 		change                 func()
 		health, ready, exclude int
 		says, state            string
-		asked                  bool // metrics of the broker are there
+		asked                  bool // whether the broker's metrics are present
 	}{
 		{"recovering", func() {}, 200, 503, 503, "recovering: ", "recovering", false},
 		{"ready", func() { s.Attach(&played{}) }, 200, 200, 200, "ready", "ready", true},
@@ -83,7 +82,7 @@ func TestStates(t *testing.T) {
 	}
 }
 
-// TestPageOfAnotherSite: a browser that was told that another site is at this address gets nothing.
+// A request for a foreign host name, as after DNS rebinding, is refused.
 func TestPageOfAnotherSite(t *testing.T) {
 	yes := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusOK) })
 	loopback, open := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}, &net.TCPAddr{IP: net.IPv4zero}
@@ -114,7 +113,7 @@ func TestCheckAddr(t *testing.T) {
 	}
 }
 
-// TestMetricsToken: metrics are for who names the token; whether the broker is well is for everybody.
+// Metrics require the token, and health checks do not.
 func TestMetricsToken(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/leasemq/leasemq/internal/testwait"
 )
 
-// scrape reads metrics as a Prometheus does that takes native histograms.
+// scrape reads the metrics as a Prometheus server with native histograms enabled does.
 func scrape(t *testing.T, url string) map[string]*dto.MetricFamily {
 	t.Helper()
 	request, err := http.NewRequest(http.MethodGet, url, nil)
@@ -40,7 +40,7 @@ func scrape(t *testing.T, url string) map[string]*dto.MetricFamily {
 	}
 }
 
-// buckets are the native ones, by their number.
+// buckets returns the counts of the native buckets, by index.
 func buckets(h *dto.Histogram) map[int32]int64 {
 	counts, i, number, n := map[int32]int64{}, 0, int32(0), int64(0)
 	for _, span := range h.PositiveSpan {
@@ -55,7 +55,7 @@ func buckets(h *dto.Histogram) map[int32]int64 {
 	return counts
 }
 
-// TestHistogramsAreOfBothKinds: the same values in fixed buckets and in native ones.
+// The fixed and the native buckets hold the same values.
 func TestHistogramsAreOfBothKinds(t *testing.T) {
 	h := hist.Histogram{Scale: hist.NewScale(100, 1000, 5000)}
 	for _, ms := range []int64{0, 0, 100, 101, 1000, 1000, 1000, 4000, 70_000} {
@@ -84,7 +84,7 @@ func TestHistogramsAreOfBothKinds(t *testing.T) {
 	}
 }
 
-// TestMeasuresOfGroups: what a scraper gets of a group that has worked, and nothing of one that has not.
+// A group that has consumed messages has counters and histograms, and an idle group has none.
 func TestMeasuresOfGroups(t *testing.T) {
 	e, c := startEngine(t)
 	h, url := start(t)

@@ -56,7 +56,7 @@ func valueOf(m *dto.Metric) float64 {
 	return m.Gauge.GetValue()
 }
 
-// value is that of a metric with these label values.
+// value returns the value of the series with the given label values.
 func value(t *testing.T, families map[string]*dto.MetricFamily, name string, labels ...string) float64 {
 	t.Helper()
 	f := families[name]
@@ -77,7 +77,7 @@ next:
 	return -1
 }
 
-// notMetrics are figures of `leasemq stats` that are no metrics, with the reason.
+// notMetrics lists the statistics that have no metric, with the reason.
 var notMetrics = map[string]string{
 	"messages_redelivered": "the sum of those by cause", "sessions_ended": "the sum of those by cause",
 	"messages_waiting": "leasemq_messages_backing_off, and part of leasemq_messages_ready", "messages_unsettled": "leased, backing off and given back",
@@ -94,11 +94,12 @@ var notMetrics = map[string]string{
 	"settled_kept": "bounded", "settled_kept_bytes": "bounded",
 }
 
-// madeOtherwise are figures that have metrics of their own, or those of the Go runtime and the process.
+// madeOtherwise matches the statistics that are exported by dedicated code, or by the Go runtime and process
+// collectors.
 var madeOtherwise = regexp.MustCompile("^(requests|limit|delay_error_within|gc|process)_")
 
-// TestMetricsOfABroker: what a broker tells that has worked is read by Prometheus, follows its conventions and has
-// counted right; and each figure of `leasemq stats` is a metric, or there is a reason why it is none.
+// After some traffic, the metrics parse, follow the Prometheus conventions and have the right values. Every statistic
+// has a metric, or a reason for having none.
 func TestMetricsOfABroker(t *testing.T) {
 	e, c := startEngine(t)
 	send(t, c, "jobs", 10)
@@ -167,7 +168,7 @@ func TestMetricsOfABroker(t *testing.T) {
 	}
 }
 
-// TestMetricsOfGroups: each topic of the groups that were asked for, and nothing of others.
+// The response covers each topic of the requested groups, and no other group.
 func TestMetricsOfGroups(t *testing.T) {
 	e, c := startEngine(t)
 	h, url := start(t)
@@ -229,7 +230,7 @@ func TestMetricsOfGroups(t *testing.T) {
 
 func longText(n int) string { return strings.Repeat("x", n) }
 
-// TestSlowReaderHoldsUpNobody: one that asks and does not read, while others ask at the same time.
+// A client that does not read its responses blocks neither other scrapes nor Detach.
 func TestSlowReaderHoldsUpNobody(t *testing.T) {
 	e, c := startEngine(t)
 	send(t, c, "jobs", 1)
@@ -266,7 +267,7 @@ func TestSlowReaderHoldsUpNobody(t *testing.T) {
 	h.Detach() // would wait for a scrape that holds the broker
 }
 
-// Queues of an assigned group that nobody has are counted, and those that are to move.
+// The metrics count the unowned and the moving queues of an assigned group.
 func TestMetricsOfAssignedGroups(t *testing.T) {
 	e, c := startEngine(t)
 	h, url := start(t)

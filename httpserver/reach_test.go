@@ -16,10 +16,10 @@ import (
 	"github.com/leasemq/leasemq/internal/certificate"
 )
 
-// farListener has all connections come from another machine.
+// farListener makes all connections appear to come from another machine.
 type farListener struct {
 	net.Listener
-	last atomic.Uint32 // byte of its address
+	last atomic.Uint32 // last byte of that machine's address
 }
 
 type farConn struct {
@@ -108,7 +108,7 @@ func ask(t *testing.T, c *http.Client, url, name, value string) (*http.Response,
 	return answer, string(text)
 }
 
-// TestWhatOtherMachinesAreTold: nothing but the state, unless they have the token, or all is open.
+// Remote clients see only the state, unless they have the token or Anywhere is set.
 func TestWhatOtherMachinesAreTold(t *testing.T) {
 	for name, x := range map[string]struct {
 		o                     Options
@@ -151,7 +151,7 @@ func TestHostOverTLS(t *testing.T) {
 	}
 }
 
-// TestHTTPAtAPortWithTLS: a request without TLS gets a text that says what to do, however long it is.
+// A plain HTTP request of any length gets a response that says what to do.
 func TestHTTPAtAPortWithTLS(t *testing.T) {
 	l := listen(t)
 	lines := make(lineWriter, 10)
@@ -180,7 +180,7 @@ func (l lineWriter) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// TestConnectionsThatSayNothing: one machine can't take the connections of others.
+// The silent connections of one host cannot use up the slots of other hosts.
 func TestConnectionsThatSayNothing(t *testing.T) {
 	l := listen(t)
 	far := &farListener{Listener: l}
@@ -224,7 +224,7 @@ func TestSilentConnectionsGiveWay(t *testing.T) {
 	}
 }
 
-// TestLimitOfConnections: all together may have no more than there may be, and make room when they end.
+// The total number of connections is limited, and a closed connection frees its slot.
 func TestLimitOfConnections(t *testing.T) {
 	var l limitListener
 	loopback, far := hostOf("127.0.0.1:1"), hostOf("[::ffff:192.0.2.7]:1")
@@ -249,7 +249,7 @@ func TestLimitOfConnections(t *testing.T) {
 	}
 }
 
-// TestVisitorIsNotMadeUp: a header does not make another machine this one.
+// No header makes a remote client count as local.
 func TestVisitorIsNotMadeUp(t *testing.T) {
 	r := httptest.NewRequest(http.MethodGet, "/", nil)
 	r.Header.Set("X-Forwarded-For", "127.0.0.1")

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/term"
 )
 
-// A panic leaves a terminal in which people can read what it says, and type.
+// After a panic, the terminal is restored, so that the user can read the message and type.
 func TestPanicLeavesTheTerminalAsItWas(t *testing.T) {
 	terminal, line, err := pty.Open()
 	if err != nil {

@@ -14,12 +14,12 @@ import (
 	"github.com/leasemq/leasemq/internal/testsize"
 )
 
-// Whatever keys are pressed, in a terminal of whatever size, with a broker that comes and goes: the screen fits it.
+// The screen fits the terminal for any keys and any terminal size, while the broker goes down and comes back.
 func TestAnyKeysInAnyTerminal(t *testing.T) {
 	seed := testsize.Seed()
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
-	var mu sync.Mutex // looks go on beside the keys
+	var mu sync.Mutex // polls run concurrently with key presses
 	answers := rand.New(rand.NewPCG(seed, 1))
 	roll := func(n int) int {
 		mu.Lock()

@@ -56,7 +56,7 @@ func TestScreens(t *testing.T) {
 	})
 }
 
-// The reference shows the screen as it is.
+// The screen in the reference matches the real one.
 func TestDocumentedScreen(t *testing.T) {
 	page, err := os.ReadFile("../docs/reference/admin-tools.md")
 	screen, err2 := os.ReadFile("testdata/groups.txt")
@@ -140,7 +140,7 @@ func TestKeys(t *testing.T) {
 		v.press("esc")
 		v.says("4 groups, by GROUP")
 		at("mail")
-		v.give(tea.PasteMsg{Content: "x"}) // nobody types
+		v.give(tea.PasteMsg{Content: "x"}) // ignored, because no filter is being typed
 		v.says("4 groups, by GROUP")
 		v.press("/")
 		v.give(tea.PasteMsg{Content: "ord"}) // a topic
@@ -176,8 +176,8 @@ func TestKeys(t *testing.T) {
 	})
 }
 
-// 80 cells tell which consumer is stuck, at what and since when, also where ids are long and an attempt has failed
-// before.
+// A screen of 80 columns shows which consumer is stuck, on what and for how long, even with long IDs and an earlier
+// failed attempt.
 func TestWhoIsStuckIn80Cells(t *testing.T) {
 	const id = "ZBTPFMCQZ7Q56CSIVRJKBKSNQK" // as the client makes them
 	x := &client.Lease{
@@ -193,7 +193,7 @@ func TestWhoIsStuckIn80Cells(t *testing.T) {
 	}
 }
 
-// The cursor stays at its group while others overtake it. Where nobody has moved it, it stays at the head.
+// The cursor follows its group when the order changes. If the user has not moved it, it stays on the first row.
 func TestCursorFollowsItsRow(t *testing.T) {
 	worse := false
 	ask := func(ctx context.Context, q Question) (*Look, error) {
@@ -218,7 +218,7 @@ func TestCursorFollowsItsRow(t *testing.T) {
 	})
 }
 
-// What is read in the details of a lease is about that lease, also when it has ended and others took its place.
+// The detail view keeps showing its lease after the lease has ended and others have taken its row.
 func TestDetailsOfWhatIsOver(t *testing.T) {
 	over := false
 	ask := func(ctx context.Context, q Question) (*Look, error) {
@@ -249,7 +249,7 @@ func TestOutage(t *testing.T) {
 		}
 		l, err := shop(ctx, q)
 		if l.Stats["epoch"] = epoch.Load(); epoch.Load() != 7 {
-			l.Stats["messages_sent"] += 1_000_000 // whatever a new start counts
+			l.Stats["messages_sent"] += 1_000_000 // a restarted broker's counter may have any value
 			l.Backlog[1].Settled += 1_000_000
 		}
 		return l, err
@@ -258,7 +258,7 @@ func TestOutage(t *testing.T) {
 		v.pass(4500 * time.Millisecond)
 		v.says("4 groups")
 		away.Store(true)
-		v.pass(4 * time.Second) // one of them until it asks again
+		v.pass(4 * time.Second) // includes one second until the next poll
 		v.says("4 groups")
 		v.pass(2 * time.Second)
 		v.shows("outage")
@@ -272,7 +272,7 @@ func TestOutage(t *testing.T) {
 		away.Store(false)
 		v.pass(11 * time.Second)
 		v.says("4 groups")
-		for range 100 { // the first look after the start tells no rates, and the next ones only what came since
+		for range 100 { // the first poll after a restart has no rates, and later ones count only new messages
 			if sent, done := v.s.work.Sent, v.s.work.Of("billing").Done; sent > 100 || done > 80 {
 				t.Fatalf("%v sent and %v done a second", sent, done)
 			}
@@ -329,7 +329,7 @@ func TestGroupThatIsDeleted(t *testing.T) {
 	})
 }
 
-// A broker with so much work that a look takes long is looked at less often.
+// A broker whose polls are slow is polled less often.
 func TestSlowLooksAreRare(t *testing.T) {
 	ask := func(ctx context.Context, q Question) (*Look, error) {
 		time.Sleep(time.Second)
@@ -346,7 +346,7 @@ func TestSlowLooksAreRare(t *testing.T) {
 	})
 }
 
-// The client waits for a broker that restarts, so one look takes as long as the outage.
+// The client waits for a broker that restarts, so one poll takes as long as the outage.
 func TestRestartIsNoSlowLook(t *testing.T) {
 	var looks atomic.Int32
 	ask := func(ctx context.Context, q Question) (*Look, error) {

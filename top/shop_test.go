@@ -9,7 +9,7 @@ import (
 	"github.com/leasemq/leasemq/internal/summary"
 )
 
-// shop is a broker with some groups in trouble. Each second 100 messages are sent and 80 settled.
+// shop fakes a broker with some groups in trouble. Each second, 100 messages are sent and 80 are finished.
 func shop(_ context.Context, q Question) (*Look, error) {
 	s := uint64(time.Since(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)).Seconds())
 	rows := []client.Backlog{

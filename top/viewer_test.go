@@ -15,7 +15,7 @@ import (
 	"github.com/charmbracelet/x/ansi"
 )
 
-// viewer is a terminal without one: it gives the screen what a program would, and runs its commands.
+// viewer drives a screen without a terminal. It delivers messages and runs commands as a tea.Program would.
 type viewer struct {
 	t    *testing.T
 	s    *screen
@@ -28,7 +28,8 @@ type viewer struct {
 	quit      bool
 }
 
-// watch has body look at a broker that answers by ask. Time is that of a synctest bubble, which begins at midnight.
+// watch runs body with a viewer whose polls are answered by ask. It runs in a synctest bubble, whose clock starts at
+// midnight.
 func watch(t *testing.T, o Options, ask func(context.Context, Question) (*Look, error), body func(v *viewer)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -82,7 +83,7 @@ func (v *viewer) give(msg tea.Msg) {
 	v.check()
 }
 
-// pass lets time pass.
+// pass advances the clock by d.
 func (v *viewer) pass(d time.Duration) {
 	for end := time.After(d); ; {
 		select {
@@ -102,7 +103,7 @@ var named = map[string]rune{
 	"tab": tea.KeyTab, "backspace": tea.KeyBackspace,
 }
 
-// press presses keys one after the other, and waits for what they have asked for.
+// press presses the keys in order, and waits for the polls that they start.
 func (v *viewer) press(keys ...string) {
 	for _, k := range keys {
 		msg := tea.KeyPressMsg{Text: k, Code: []rune(k)[0]}
@@ -116,7 +117,7 @@ func (v *viewer) press(keys ...string) {
 	}
 }
 
-// text is the screen as people see it.
+// text returns the screen as the user sees it.
 func (v *viewer) text() string {
 	lines := strings.Split(ansi.Strip(v.s.View().Content), "\n")
 	for i := range lines {
@@ -125,7 +126,7 @@ func (v *viewer) text() string {
 	return strings.Join(lines, "\n") + "\n"
 }
 
-// check holds after each step: the screen fits the terminal, and nothing in it moves the cursor.
+// check verifies that the screen fits the terminal, and contains nothing that moves the cursor.
 func (v *viewer) check() {
 	v.t.Helper()
 	content := v.s.View().Content
@@ -169,7 +170,7 @@ func (v *viewer) shows(name string) {
 	}
 }
 
-// says tells whether the line above the table has a text.
+// says checks that the status line contains text.
 func (v *viewer) says(text string) {
 	v.t.Helper()
 	if line := ansi.Strip(v.s.status()); !strings.Contains(line, text) {

@@ -61,7 +61,7 @@ func TestSpans(t *testing.T) {
 	}
 }
 
-// Of 10,000 groups only those on the screen become text.
+// Of 10,000 groups, only the visible ones are formatted.
 func TestLongListsAreCutFirst(t *testing.T) {
 	groups := make([]*Group, 10_000)
 	for i := range groups {

@@ -18,7 +18,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// recorded opens the log in a directory as a start does, and counts its messages and their payloads' bytes.
+// recorded recovers the log in dir, and returns its number of messages and the total size of their payloads.
 func recorded(t *testing.T, dir string) (messages, payload int) {
 	t.Helper()
 	l, err := mmaplog.Open(mmaplog.Options{Dir: dir, IO: mmaplog.IOStaged, Logger: slog.New(slog.DiscardHandler)}, func(r mmaplog.Record) error {
@@ -35,7 +35,7 @@ func recorded(t *testing.T, dir string) (messages, payload int) {
 	return messages, payload
 }
 
-// serve runs an echo until the test ends or stop is called, which returns its error.
+// serve runs an echo server until the test ends or stop is called. stop returns the server's error.
 func serve(t *testing.T, dir string) (addr string, stop func() error) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -64,8 +64,8 @@ func serve(t *testing.T, dir string) (addr string, stop func() error) {
 	}
 }
 
-// A client that knows nothing of it makes a topic and sends: each message is answered, and lies in the log, also when
-// the end comes right after the last answer.
+// An ordinary client can create a topic and send. Every message gets a response and is in the log, even if the server
+// stops right after the last response.
 func TestEveryMessageIsAnswered(t *testing.T) {
 	dir := t.TempDir()
 	addr, stop := serve(t, dir)
@@ -101,7 +101,7 @@ func TestEveryMessageIsAnswered(t *testing.T) {
 	}
 }
 
-// peer is a connection that keeps what it is told.
+// peer is a fake connection that records what the server does with it.
 type peer struct {
 	conn.Peer
 	out    []byte
@@ -112,7 +112,7 @@ func (p *peer) Out() []byte                           { return p.out }
 func (p *peer) SetOut(b []byte)                       { p.out = b }
 func (p *peer) Fail(status protocol.Status, _ string) { p.failed = status }
 
-// opened is a server with a log whose ring is small. Nothing moves in it until it is kicked.
+// opened returns a server whose log has a small ring buffer. The log writes nothing until it is kicked.
 func opened(t *testing.T) *server {
 	t.Helper()
 	e := &server{}
@@ -131,7 +131,7 @@ func opened(t *testing.T) *server {
 	return e
 }
 
-// sendOf is the body of a SEND with some messages of a size.
+// sendOf returns the body of a SEND with the given number and size of messages.
 func sendOf(t *testing.T, messages, size int) []byte {
 	t.Helper()
 	m := codec.Message{Body: make([]byte, size)}
@@ -146,8 +146,8 @@ func sendOf(t *testing.T, messages, size int) []byte {
 	return r.Append(nil)
 }
 
-// A full ring: the frame is put off, nothing of it is in the log, and when the log has moved the loop is woken and the same
-// frame is taken.
+// If the ring buffer is full, the frame is deferred and none of it is appended. Once the log has room, the event loop
+// is woken and accepts the same frame.
 func TestAFullRingPutsOff(t *testing.T) {
 	e := opened(t)
 	woken := make(chan struct{}, 100)
@@ -178,7 +178,7 @@ func TestAFullRingPutsOff(t *testing.T) {
 	}
 }
 
-// The answer is as long as the broker's; what is no SEND ends the connection.
+// The response is as long as the broker's, and a malformed SEND closes the connection.
 func TestAnswers(t *testing.T) {
 	loop, p := &eventLoop{e: opened(t)}, &peer{}
 	if !loop.Frame(p, protocol.Header{Opcode: protocol.OpSend, RequestID: 7}, sendOf(t, 3, 10)) {
@@ -197,7 +197,7 @@ func TestAnswers(t *testing.T) {
 	}
 }
 
-// What Copy says was done lies in the log.
+// Every record that Copy reports is in the log.
 func TestCopy(t *testing.T) {
 	dir, done := t.TempDir(), 0
 	const batch, record = 16, 512
@@ -229,7 +229,7 @@ func TestCopy(t *testing.T) {
 	}
 }
 
-// What cannot be served is said.
+// Invalid options cause an error.
 func TestErrors(t *testing.T) {
 	var log bytes.Buffer
 	for _, o := range []Options{{Dir: "", IO: "auto"}, {Dir: t.TempDir(), IO: "odd"}, {Dir: t.TempDir(), IO: "staged", Listen: "nowhere"}} {

@@ -27,8 +27,8 @@ const (
 	skippedCode = 77
 )
 
-// asRoot has the test run where it may make network namespaces: here, or else in another process with a user namespace.
-// It is false when that process has done the work. Where neither may be the test is skipped.
+// asRoot reports whether this process may create network namespaces. If not, it runs the test in another process with a
+// user namespace, and returns false. If that is not permitted either, the test is skipped.
 func asRoot(t *testing.T) bool {
 	t.Helper()
 	_, err := newHost()
@@ -106,7 +106,7 @@ func newHost() (*host, error) {
 	return h, err
 }
 
-// onThread runs f on a thread of its own, and has that return to its network namespace.
+// onThread runs f on a locked thread, and then returns the thread to its original network namespace.
 func onThread(f func() error) error {
 	runtime.LockOSThread()
 	home, err := os.Open("/proc/thread-self/ns/net")
@@ -142,7 +142,7 @@ func (h *host) dial(ctx context.Context, addr string) (c net.Conn, err error) {
 	return c, err
 }
 
-// run runs a program in the host, with what the words of a command say and then args.
+// run runs a program in the host. Its command line is the words of command, followed by args.
 func (h *host) run(t *testing.T, command string, args ...string) {
 	t.Helper()
 	words := append(strings.Fields(command), args...)
@@ -156,7 +156,7 @@ func (h *host) run(t *testing.T, command string, args ...string) {
 	}
 }
 
-// start has a program run in the host until the test ends. It must bear that its input is open and empty.
+// start runs a program in the host until the test ends. The program's standard input stays open and empty.
 func (h *host) start(t *testing.T, args ...string) {
 	t.Helper()
 	c := exec.Command(args[0], args[1:]...)
@@ -180,10 +180,10 @@ func (h *host) start(t *testing.T, args ...string) {
 	})
 }
 
-// brokerAddress is that of the broker's host, which workers reach over links of their own.
+// brokerAddress is the address of the broker's host, which each worker reaches over its own link.
 const brokerAddress = "198.18.0.1"
 
-// newBrokerHost is the host of a broker.
+// newBrokerHost creates the host of a broker.
 func newBrokerHost(t *testing.T) *host {
 	t.Helper()
 	h, err := newHost()
@@ -195,14 +195,14 @@ func newBrokerHost(t *testing.T) *host {
 	return h
 }
 
-// link is a worker's host and the way from there to the broker.
+// link is a worker's host and its connection to the broker's host.
 type link struct {
 	*host
 	broker *host
 	number int
 }
 
-// link makes the host of a worker, number n, with a wire to the broker.
+// link creates the host of worker n, and connects it to the broker's host.
 func (h *host) link(t *testing.T, n int) *link {
 	t.Helper()
 	l := h.wire(t, n)
@@ -210,7 +210,7 @@ func (h *host) link(t *testing.T, n int) *link {
 	return l
 }
 
-// wire is link without addresses.
+// wire is like link, but assigns no addresses.
 func (h *host) wire(t *testing.T, n int) *link {
 	t.Helper()
 	l := h.newLink(t, n)
@@ -228,7 +228,7 @@ func (h *host) wire(t *testing.T, n int) *link {
 	return l
 }
 
-// slowLink is link with a wire on which each packet takes so many milliseconds more, and some percent are lost.
+// slowLink is like link, but delays each packet by delayMs and loses lossPercent of them.
 func (h *host) slowLink(t *testing.T, n, delayMs, lossPercent int) *link {
 	t.Helper()
 	l := h.newLink(t, n)
@@ -251,7 +251,7 @@ func (h *host) newLink(t *testing.T, n int) *link {
 	return &link{worker, h, n}
 }
 
-// await returns when ready says so.
+// await waits until ready returns true.
 func await(t *testing.T, what string, ready func() bool) {
 	t.Helper()
 	for !ready() {
@@ -263,7 +263,7 @@ func await(t *testing.T, what string, ready func() bool) {
 	}
 }
 
-// awaitDevice returns when a network device of the host is there.
+// awaitDevice waits until the host has the named network device.
 func (h *host) awaitDevice(t *testing.T, name string) {
 	t.Helper()
 	await(t, name, func() bool {
@@ -271,7 +271,7 @@ func (h *host) awaitDevice(t *testing.T, name string) {
 	})
 }
 
-// device is the broker's end of the wire; the worker's is called up.
+// device returns the name of the link's device at the broker's end. The worker's end is called "up".
 func (l *link) device() string { return "down" + strconv.Itoa(l.number) }
 
 func (l *link) address(t *testing.T) {
@@ -284,7 +284,7 @@ func (l *link) address(t *testing.T) {
 	l.run(t, "ip route add", brokerAddress, "via", net+".1")
 }
 
-// cut drops what goes to the worker, to the broker, or both, until heal.
+// cut drops the packets to the worker, to the broker, or both, until heal is called.
 func (l *link) cut(t *testing.T, toWorker, toBroker bool) {
 	t.Helper()
 	if toWorker {

@@ -20,9 +20,9 @@ import (
 const (
 	heartbeat = 5 * time.Second
 	timeout   = 30 * time.Second
-	// shortCut is a fault after which there is just time for one more heartbeat.
+	// shortCut is the length of an outage that leaves just enough time for one more heartbeat.
 	shortCut = timeout - heartbeat - time.Second
-	// patience is for what the network does not hold up.
+	// patience limits waits that the network faults do not affect.
 	patience = 20 * time.Second
 )
 
@@ -63,8 +63,8 @@ next:
 	return lines
 }
 
-// TestFaults: sessions outlast what is shorter than their timeout, and others get the messages of a worker that is away
-// for longer. The cases run side by side, since they mostly wait.
+// A session survives an outage that is shorter than its timeout. After a longer one, other workers get its messages.
+// The cases run concurrently, because they mostly wait.
 func TestFaults(t *testing.T) {
 	testsize.NeedLong(t, "it waits for session timeouts of 30 s")
 	for _, tool := range []string{"ip", "nft", "vde_switch", "wirefilter"} {
@@ -140,7 +140,7 @@ func newPlace(t *testing.T) *place {
 	return p
 }
 
-// client is one of a host, closed when t ends.
+// client returns a client on the given host, which is closed when t ends.
 func (p *place) client(t *testing.T, on *host, name string) *client.Client {
 	t.Helper()
 	c, err := client.Dial(t.Context(), p.broker.Addr, client.Options{Dialer: on.dial, ClientInfo: name})
@@ -190,7 +190,7 @@ func (w *worker) register(c *client.Client, consumer string) *client.Session {
 	return s
 }
 
-// send sends so many messages.
+// send sends n messages.
 func (w *worker) send(n int) {
 	w.t.Helper()
 	producer := w.place.admin.Producer(client.ProducerOptions{})
@@ -200,7 +200,7 @@ func (w *worker) send(n int) {
 	}
 }
 
-// take takes n messages, for which it waits.
+// take waits for n messages and returns them.
 func (w *worker) take(s *client.Session, n int, patience time.Duration) (taken []*client.Delivery) {
 	w.t.Helper()
 	ctx := w.within(patience)
@@ -212,7 +212,7 @@ func (w *worker) take(s *client.Session, n int, patience time.Duration) (taken [
 	return taken
 }
 
-// during cuts the link for so long while f runs.
+// during cuts the link for the given time, and runs f meanwhile.
 func (w *worker) during(cut time.Duration, toWorker, toBroker bool, f func()) {
 	w.link.cut(w.t, toWorker, toBroker)
 	over := time.After(cut)
@@ -221,7 +221,7 @@ func (w *worker) during(cut time.Duration, toWorker, toBroker bool, f func()) {
 	w.link.heal(w.t)
 }
 
-// outlasts: the worker is away for less than its timeout, and goes on with what it holds.
+// outlasts checks that a worker keeps its leases if it is cut off for less than its session timeout.
 func (w *worker) outlasts(toWorker, toBroker bool) {
 	w.send(3)
 	held := w.take(w.session, 3, patience)
@@ -238,7 +238,7 @@ func (w *worker) stillLives() {
 	}
 }
 
-// missesAnswers: the worker asks for a message while nothing reaches it. It gets that message afterwards.
+// missesAnswers checks that a worker that pops while no response can reach it gets the message afterwards.
 func (w *worker) missesAnswers() {
 	w.send(1)
 	type answer struct {
@@ -268,8 +268,8 @@ func (w *worker) missesAnswers() {
 	w.stillLives()
 }
 
-// isReplaced: the worker is away for longer than its timeout. Another one gets its messages, and its acks are
-// refused.
+// isReplaced checks that a worker that is cut off for longer than its session timeout loses its messages to another
+// worker, and that its acks are refused.
 func (w *worker) isReplaced() {
 	w.send(3)
 	held := w.take(w.session, 3, patience)
@@ -290,7 +290,7 @@ func (w *worker) isReplaced() {
 	w.try(err)
 }
 
-// worksOn: a consumer handles what comes, each message once.
+// worksOn checks that a consumer handles every message exactly once.
 func (w *worker) worksOn() {
 	const messages = 60
 	w.try(w.session.Close(w.within(patience)))
@@ -334,8 +334,7 @@ func (w *worker) worksOn() {
 	w.try(<-ended)
 }
 
-// checkLog: the broker tells of the one session that has ended by silence, and found nothing else that people should
-// know.
+// checkLog checks that the broker has logged the one session that timed out, and no other problem.
 func (p *place) checkLog() {
 	p.t.Helper()
 	ends := p.log.with("a session has ended", "cause=silent")

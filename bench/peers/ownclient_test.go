@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ownClientWork are the workloads that are done with the peers' own clients.
+// ownClientWork returns the workloads that use the peers' official clients.
 func ownClientWork() (all []workload) {
 	for _, w := range workloads() {
 		if w.callers > 0 {
@@ -21,8 +21,7 @@ func ownClientWork() (all []workload) {
 	return all
 }
 
-// What goroutines send one at a time comes to the handlers, each message once, and the server counts all of it as
-// settled.
+// Every message that is sent singly reaches a handler exactly once, and the server counts all as acked.
 func TestOwnClient(t *testing.T) {
 	me := ours{program: t.TempDir() + "/leasemq"}
 	if err := build("../..", me.program); err != nil {
@@ -76,7 +75,7 @@ func TestOwnClient(t *testing.T) {
 	}
 }
 
-// A run has a rate, and the processor time of both sides.
+// A run reports a rate, and the CPU time of both the client and the server.
 func TestOwnClientFigures(t *testing.T) {
 	dir := t.TempDir()
 	me := ours{program: dir + "/leasemq"}
@@ -97,7 +96,7 @@ func TestOwnClientFigures(t *testing.T) {
 	}
 }
 
-// Processor time agrees with what the kernel counts for a busy process, and one that sleeps has next to none.
+// The CPU time of a busy process matches the kernel's count, and that of a sleeping process is almost zero.
 func TestProcessorTime(t *testing.T) {
 	idle := exec.Command("sleep", "3600")
 	if err := idle.Start(); err != nil {
@@ -127,7 +126,7 @@ func TestProcessorTime(t *testing.T) {
 	}
 }
 
-// A peer of which no client is measured has a row that says so.
+// A peer without a measured client gets a row that says so.
 func TestWorkDoesNotApply(t *testing.T) {
 	for _, w := range ownClientWork() {
 		r := new(report)

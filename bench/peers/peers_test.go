@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// TestMain makes this program the NATS server where it was started as that.
+// TestMain runs the test binary as a NATS server if it was started for that purpose.
 func TestMain(m *testing.M) {
 	if port := os.Getenv(natsEnv); port != "" {
 		if err := serveNATS(port); err != nil {
@@ -33,7 +33,7 @@ func TestMedian(t *testing.T) {
 	}
 }
 
-// A table has the medians, the extremes, and how many times better leasemq is: by rate, or by how short the wait is.
+// A table has the medians, the extremes, and the factor by which leasemq's rate or latency is better.
 func TestTable(t *testing.T) {
 	r := report{Results: []*result{
 		{Work: "send", Peer: "leasemq", Durability: "now and then", Rounds: []metrics{{Sent: 900}, {Sent: 1_000_000}, {Sent: 1000}}},
@@ -58,7 +58,7 @@ func TestTable(t *testing.T) {
 	}
 }
 
-// Each durability of RocketMQ is a setting of its broker, and everything lies in the directory that is removed afterwards.
+// RocketMQ's durability is set in its broker's configuration, and all its files are in the temporary directory.
 func TestRocketFiles(t *testing.T) {
 	for flushed, want := range map[bool]string{false: "flushDiskType=ASYNC_FLUSH\n", true: "flushDiskType=SYNC_FLUSH\n"} {
 		files := rocketFiles("/here", "jobs", flushed)
@@ -73,7 +73,7 @@ func TestRocketFiles(t *testing.T) {
 	}
 }
 
-// Services are forbidden while packages are installed, and no longer; a policy of the administrator stays as it is.
+// Services are forbidden only while packages are installed. An administrator's existing policy stays unchanged.
 func TestForbidServices(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "policy-rc.d")
 	allow, err := forbidServices(path)
@@ -118,7 +118,7 @@ func TestSettled(t *testing.T) {
 	}
 }
 
-// At a fixed rate, a peer that is behind when all is sent has no latency.
+// At a fixed rate, no latency is reported for a peer that is behind when sending ends.
 func TestKeptUp(t *testing.T) {
 	began := time.Now()
 	const rate = 20_000
@@ -139,7 +139,7 @@ func TestKeptUp(t *testing.T) {
 	}
 }
 
-// A stretch is not longer than the run: else one of a slow peer would take minutes.
+// A stretch is no longer than the run, because a slow peer would otherwise need minutes for one.
 func TestStretches(t *testing.T) {
 	const rate = 2000 // messages taken a second
 	b := &run{broker: swallowingBroker{}, w: workload{size: 8}, dir: t.TempDir(), seconds: time.Second}
@@ -181,7 +181,7 @@ type countingBroker struct {
 
 func (b countingBroker) left(context.Context, string) (int64, bool, error) { return b.n, true, nil }
 
-// Every peer that is here gives back what it was sent, each message once, and says so over every way of working.
+// Every installed peer delivers each message exactly once, and reports that, with each of its methods.
 func TestRoundTrip(t *testing.T) {
 	dir := t.TempDir()
 	me := ours{program: dir + "/leasemq"}
@@ -256,7 +256,7 @@ func roundTrip(t *testing.T, p peer, way string) {
 	takesEachOnce(t, taker.drain, way, sent)
 }
 
-// takesEachOnce takes until as many messages came as were sent, and settles them.
+// takesEachOnce consumes and acks messages until as many have arrived as were sent.
 func takesEachOnce(t *testing.T, drain func(context.Context, func([]byte)) error, way string, sent map[string]bool) {
 	t.Helper()
 	taking, enough := context.WithTimeout(t.Context(), 2*time.Minute)
