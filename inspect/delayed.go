@@ -115,6 +115,12 @@ func (t *tally) assignOffsets(h *codec.Header, run *codec.FireRun, entries []cod
 		q.places.add(run.Offset+uint64(i), entries[i].Position, entrySum(entry[:]))
 	}
 	q.next, q.nextKnown = run.Offset+uint64(len(entries)), true
+	if h.Position >= t.stored {
+		if q.firedTo == 0 {
+			q.firedFrom = run.Offset
+		}
+		q.firedTo = q.next
+	}
 }
 
 func encodeEntry(x consumequeue.Entry) (b [consumequeue.EntryBytes]byte) {

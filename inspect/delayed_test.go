@@ -8,6 +8,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/inspect"
 )
 
@@ -68,6 +69,39 @@ func TestDelayedMessagesAreShownAndVerified(t *testing.T) {
 			t.Errorf("no line says %q:\n%s", part, all)
 		}
 	}
+}
+
+// The index entry of a delayed message is as old as its FIRE record, although it points to the earlier DELAYED record.
+func TestADelayedMessageNeedsItsIndexEntryOnlyAfterTheNextSnapshot(t *testing.T) {
+	r := newRig(t, nil)
+	p := r.c.Producer(client.ProducerOptions{Create: true})
+	var queue uint16
+	for _, d := range []time.Duration{time.Second, time.Minute} {
+		res, err := p.Send(t.Context(), &client.Message{Topic: "jobs", Key: "k", Delay: d})
+		if err != nil {
+			t.Fatal(err)
+		}
+		queue = uint16(res.Queue)
+	}
+	r.advance(2 * time.Second)
+	r.e.FireDue()
+	r.snapshot()
+	r.advance(time.Minute)
+	r.e.FireDue()
+	r.send("other", "flushes the FIRE record")
+	topic := topicID(r, "jobs")
+	r.kill()
+
+	erase := func(offset uint64) {
+		path, at := r.entry(topic, queue, offset)
+		overwrite(t, path, at, make([]byte, consumequeue.EntryBytes))
+	}
+	erase(1)
+	if n := r.clean("without the newer entry").RecordsByType["FIRE"]; n != 2 {
+		t.Fatalf("%d FIRE records, want 2", n)
+	}
+	erase(0)
+	r.finds("no entries for offsets 0 to 0")
 }
 
 // TestLateMessagesThatWentHaveNoFindings deletes segments that hold delayed messages which became visible much later.

@@ -125,9 +125,6 @@ func (v *verifier) checkIndex() error {
 		}
 		x.filesOf[id][f.first] = f
 	}
-	if n := len(v.good); n > 0 {
-		x.stored = v.good[n-1].position
-	}
 	if err := x.run(); err != nil {
 		return err
 	}
@@ -143,7 +140,6 @@ type queueID struct {
 type indexCheck struct {
 	*verifier
 	filesOf map[queueID]map[uint64]indexFile // files of each queue, by first offset
-	stored  uint64                           // position of the newest snapshot; earlier entries must be stored
 
 	found   []indexFinding
 	omitted int // findings beyond maxFindings
@@ -321,7 +317,8 @@ func (c *fileCheck) checkEntry(b []byte, offset uint64) {
 	case got == position && entrySum(b) == sum:
 		c.endHole(offset)
 	case got == 0 && binary.LittleEndian.Uint32(b[8:]) == 0:
-		if position >= c.x.stored {
+		// The entry of a delayed message points to its DELAYED record, but is only as old as its FIRE record.
+		if position >= c.x.tally.stored || c.q.firedFrom <= offset && offset < c.q.firedTo {
 			c.endHole(offset)
 			c.x.unstored++
 			return

@@ -22,6 +22,7 @@ type tally struct {
 	read    func(position uint64) (mmaplog.Record, error) // reads a record from the log
 	first   uint64                                        // first position of the log
 	placeOf func(position uint64) (file string, offset int64)
+	stored  uint64 // position of the newest snapshot; the index entries of earlier records must be stored
 
 	complete bool // the log was read from its beginning, or a snapshot has supplied the earlier state
 	topics   map[uint32]*topicTally
@@ -52,6 +53,7 @@ type queueTally struct {
 	beginKnown, nextKnown bool
 	copied                map[uint64]bool // offsets of messages with a copy, whose originals may be deleted
 	places                places
+	firedFrom, firedTo    uint64 // range of the offsets that FIRE records after the newest snapshot have assigned
 }
 
 func newTally(report *Report, first, segmentBytes uint64) *tally {

@@ -263,6 +263,9 @@ func (v *verifier) scanLog() error {
 	v.tally = newTally(v.report, v.r.First(), uint64(v.r.SegmentBytes()))
 	v.tally.read = v.r.ReadRecord
 	v.tally.placeOf = v.placeOf
+	if n := len(v.good); n > 0 {
+		v.tally.stored = v.good[n-1].position
+	}
 	pending := v.good
 	for from := uint64(0); ; {
 		tail, err := v.r.Scan(from, func(r mmaplog.Record) error {
