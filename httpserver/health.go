@@ -30,6 +30,8 @@ func (s *Server) condition() condition {
 	switch {
 	case s.detached:
 		return condition{state: draining, why: "the broker is stopping"}
+	case b == nil && s.explain != nil:
+		return condition{state: recovering, why: s.explain()}
 	case b == nil:
 		return condition{state: recovering, why: "the broker reads its log; clients cannot connect yet"}
 	case b.Err() != nil:

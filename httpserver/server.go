@@ -82,6 +82,8 @@ type Server struct {
 	mu       sync.RWMutex
 	broker   Broker // nil during recovery and after Detach
 	detached bool   // Detach was called
+
+	explain func() string // see ExplainRecovery; may be nil
 }
 
 // Start serves requests in the background until Close is called. The server reports that the broker is recovering until
@@ -121,6 +123,14 @@ func (s *Server) Attach(b Broker) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.broker = b
+}
+
+// ExplainRecovery sets the function whose result /readyz gives as its reason while no broker is attached. The function
+// must not block.
+func (s *Server) ExplainRecovery(explain func() string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.explain = explain
 }
 
 // Detach must be called before the broker is closed. Once it returns, the server no longer calls the broker, and

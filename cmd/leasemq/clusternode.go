@@ -71,7 +71,8 @@ func (r *running) reloadCluster(f *brokerFlags) error {
 	case !started.enabled():
 		return nil
 	case next.usesTLS() && !started.usesTLS():
-		return errors.New("the nodes do not encrypt their traffic, and with these settings they would: restart all nodes")
+		return errors.New("these settings would turn on encryption between the nodes, through --cluster-tls or an address " +
+			"that is not on the loopback: if that is intended, restart all nodes")
 	}
 	before := r.node.Access()
 	a, err := next.readAccess(before, logger)
@@ -122,6 +123,9 @@ func (r *running) runNode(ctx context.Context, o cluster.Options, own *ownClient
 	node, err := cluster.New(o)
 	if err != nil {
 		return err
+	}
+	if r.http != nil {
+		r.http.ExplainRecovery(node.Unopened)
 	}
 	page.WatchLeader(node.CheckLeader)
 	own.connectBy(func(ctx context.Context, browser string) (net.Conn, error) {

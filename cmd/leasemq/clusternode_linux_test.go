@@ -204,6 +204,22 @@ func TestAJobOutlastsThreeFailovers(t *testing.T) {
 	}
 }
 
+func TestAnEmptiedNodeSaysWhatItWaitsFor(t *testing.T) {
+	t.Parallel()
+	nodes := startCluster(t, devCertificates(t))
+	for _, n := range nodes {
+		if err := n.Stop(patience); err != nil {
+			t.Fatal(err, n.LastLines())
+		}
+	}
+	emptied := nodes["a"]
+	emptied.dir = t.TempDir()
+	emptied.start(t)
+	emptied.awaitHTTP(t, "/readyz", http.StatusServiceUnavailable, "waiting for the other nodes")
+	nodes["b"].start(t)
+	emptied.awaitHTTP(t, "/readyz", http.StatusServiceUnavailable, "waiting for a copy")
+}
+
 func TestANodeWithoutAMajority(t *testing.T) {
 	t.Parallel()
 	nodes := startCluster(t, devCertificates(t))

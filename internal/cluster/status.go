@@ -24,6 +24,22 @@ func (n *Node) Unready() string {
 	return ErrNoLeader.Error()
 }
 
+// Unopened is like Unready for a node that has no open engine, and never returns "".
+func (n *Node) Unopened() string {
+	select {
+	case <-n.replica.Founded():
+	default:
+		return "the node is waiting for the other nodes to found the cluster; its log says what is missing"
+	}
+	if advice := n.replica.Advice(); advice != "" {
+		return ErrNoLeader.Error() + "; " + advice
+	}
+	if s := n.replica.Status(); s.Joining && s.Problem != "" {
+		return s.Problem
+	}
+	return "the node is reading its log"
+}
+
 // Members returns the answer to LIST_MEMBERS. It lists no members unless this node leads. It takes no lock.
 func (n *Node) Members() protocol.ListMembersAnswer {
 	c := n.replica.Counts()
