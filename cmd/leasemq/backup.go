@@ -43,8 +43,7 @@ A backup to an existing backup directory is incremental: it copies new data and 
 the broker has deleted. The previous backup stays valid until the new one is complete, and an
 interrupted backup resumes where it stopped. Files that were modified after they were copied are
 verified against their checksums, and copied again if they are damaged; --check verifies all files.
-The command refuses to overwrite a backup that holds newer data than the broker. After a cluster has
-changed its leader, the next backup copies everything again.
+The command refuses to overwrite a backup that holds newer data than the broker.
 
 With -, the command writes a tar stream to standard output:
 

@@ -68,9 +68,12 @@ func (e *Endpoint) check(h Hello, dialed bool) *Refusal {
 	case h.Version != Version:
 		return refuse("version", "node %s speaks version %d of the peer protocol, and node %s version %d: "+
 			"run the same release on all nodes", h.Node, h.Version, own, Version)
-	case h.Node == own || !slices.Contains(e.members, h.Node):
+	case h.Node == own:
 		return refuse("name", "node %s was contacted by a node named %s: "+
 			"give each node its own --node, and its own address in --cluster", own, h.Node)
+	case !slices.Contains(e.members, h.Node):
+		return refuse("name", "node %s was contacted by node %s, which its --cluster does not list: "+
+			"add that node and restart node %[1]s, or stop that node if it was removed", own, h.Node)
 	case h.To != own:
 		return refuse("address", "node %s has reached node %s at the address of node %s: "+
 			"correct the addresses in --cluster", h.Node, own, h.To)

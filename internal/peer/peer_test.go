@@ -172,6 +172,7 @@ func TestBothSidesLearnWhyAHandshakeIsRefused(t *testing.T) {
 		"same name":        {config: func(a, _ *Config) { a.Node = "b" }, says: "its own --node"},
 		"dialer's check":   {config: func(a, _ *Config) { a.Check = other }, says: "another cluster"},
 		"listener's check": {config: func(_, b *Config) { b.Check = other }, says: "another cluster"},
+		"unlisted name":    {hello: func(h *Hello) { h.Node = "z" }, says: "does not list"},
 		"address":          {hello: func(h *Hello) { h.To = "c" }, says: "correct the addresses"},
 		"version":          {hello: func(h *Hello) { h.Version++ }, says: "version 2"},
 		"group":            {hello: func(h *Hello) { h.Group++ }, says: "Raft group 1"},

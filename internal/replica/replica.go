@@ -351,7 +351,7 @@ func (n *instance) storeEnd(flushed uint64) error {
 	cut, end := cmp.Or(n.cut, n.entries.last.end()), n.entries.log.Appended()
 	switch {
 	case cut < end:
-		n.r.logger.Info("records that were never committed are discarded", "from", cut, "to", end)
+		n.r.logger.Info("discarding the end of the log, which is incomplete or differs from the leader's", "from", cut, "to", end)
 		return n.r.dir.update(func(s *state) { s.Cut, s.Flushed = cut, min(max(flushed, s.Flushed), cut) })
 	case flushed != 0:
 		return n.r.dir.update(func(s *state) { s.Flushed = flushed })
