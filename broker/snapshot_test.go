@@ -167,23 +167,23 @@ func TestASnapshotOfANewerFormatIsRefused(t *testing.T) {
 	taken := r.take()
 	r.e.Abort()
 	path := r.e.node.Journal.SnapshotPath(taken.Position)
+	r.e = nil
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	head := make([]byte, 64)
 	f.ReadAt(head, 0)
-	head[8] = 9
+	head[8] = 10
 	clear(head[12:16])
 	sum := codec.Checksum(0, head)
 	head[12], head[13], head[14], head[15] = byte(sum), byte(sum>>8), byte(sum>>16), byte(sum>>24)
 	f.WriteAt(head, 0)
 	f.Close()
 	_, err = Open(r.o)
-	if err == nil || !strings.Contains(err.Error(), "version 9") || !strings.Contains(err.Error(), "up to 7") {
+	if err == nil || !strings.Contains(err.Error(), "version 10") || !strings.Contains(err.Error(), "up to 9") {
 		t.Fatalf("%v", err)
 	}
-	r.e = nil
 }
 
 // TestALogThatEndsBeforeASnapshotIsDamaged: the snapshot was published when the log was durable up to there, so what is not there any
