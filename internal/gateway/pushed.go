@@ -33,6 +33,9 @@ const (
 	// repeatTime is how long after a lost reply a client has repeated its receive, if it has the default request timeout.
 	// An earlier call on the same connection proves nothing, because a connection can fail in one direction only.
 	repeatTime = pushWait + 4*time.Second
+	// suspiciousLosses is the number of lost replies in a row after which a message may be the cause, because the client
+	// cannot decode it. Further replies have one message each, and their loss counts as its failed attempt.
+	suspiciousLosses = 3
 	// silentConnLimit is the time after which pings have closed a connection that does not reach the client.
 	silentConnLimit = pingAfter + pingTimeout + 5*time.Second
 )
@@ -46,6 +49,7 @@ type pushedReply struct {
 	attempt  string        // empty if the client names none
 	repeats  bool          // see repeatsFailedReceives
 	maxTotal time.Duration // the group's limit on a lease with all its renewals; 0 if it has none
+	losses   int           // the earlier replies with this attempt id; noteReceive sets it
 
 	// Each of these contexts ends when its event occurs. A reply that seemed to have arrived can still be lost.
 	arrived, lost, settled             context.Context
@@ -176,6 +180,9 @@ func (t *pushedReplies) noteReceive(next *pushedReply) {
 	}
 	if next.attempt != "" {
 		if p := t.byAttempt[next.attempt]; p != nil {
+			if next.losses = p.losses; p.leases != nil {
+				next.losses++
+			}
 			p.markLost()
 			delete(t.unconfirmed, p)
 		}

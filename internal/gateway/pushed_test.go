@@ -1,6 +1,8 @@
 package gateway
 
 import (
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -142,6 +144,28 @@ func TestMessageThatIsTooLargeForItsConsumerBecomesADeadLetter(t *testing.T) {
 			w.Errorf("received %d messages, and the group has %d dead letters", len(got), w.deadLetters())
 		}
 		g.wantMetric("lost_replies_total 1")
+	})
+}
+
+func TestMessageThatItsConsumerCannotDecodeBecomesADeadLetterAlone(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		w.createGroup(func(o *client.GroupOptions) { o.MaxFailures = 1 })
+		c := g.consumer("a")
+		c.sendBodies("unreadable", "good", "good")
+		unreadable := func(m *wire.Message) bool { return string(m.Body) == "unreadable" }
+		for attempt, receives, done := 0, 0, 0; done < 2 || w.deadLetters() == 0; receives++ {
+			if receives == 30 {
+				w.Fatalf("%d messages are done, and the group has %d dead letters", done, w.deadLetters())
+			}
+			got := c.receiveBy(attemptRequest(strconv.Itoa(attempt), time.Second))
+			if slices.ContainsFunc(got, unreadable) {
+				continue // the client repeats a receive that has failed
+			}
+			for _, m := range got {
+				w.wantOK(c.ack(m))
+			}
+			attempt, done = attempt+1, done+len(got)
+		}
 	})
 }
 

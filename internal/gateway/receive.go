@@ -99,6 +99,9 @@ func (r *receiver) take(ctx context.Context, request *wire.ReceiveRequest) (err 
 	if request.Push {
 		r.pushed = newPushedReply(r.consumer, c, request, header(ctx, "x-mq-client-version"))
 		r.consumer.pushed.noteReceive(r.pushed)
+		if r.pushed.losses >= suspiciousLosses {
+			r.pop.Max = 1
+		}
 	}
 	wait := r.waitOf(request)
 	limit := timeLeft(ctx, wait+callTimeout)
@@ -265,7 +268,12 @@ func (r *receiver) finish(written bool) {
 	size := proto.Size(&wire.ReceiveReply{Part: &wire.ReceiveReply_Message{Message: r.messages[0]}})
 	leases := &replyLeases{
 		consumer: r.consumer, ordinals: make(map[string]uint32, len(r.deliveries)),
-		poppedAt: r.poppedAt, firstLength: r.pop.Invisible, oversized: size > grpcDefaultLimit,
+		poppedAt: r.poppedAt, firstLength: r.pop.Invisible,
+	}
+	if size > grpcDefaultLimit {
+		leases.likelyCause = "may be too large for it"
+	} else if written && r.pushed.losses >= suspiciousLosses {
+		leases.likelyCause = "may be unreadable for it"
 	}
 	for _, d := range r.deliveries {
 		leases.ordinals[string(d.Receipt)] = 1

@@ -22,7 +22,7 @@ type replyLeases struct {
 	consumer    *consumer
 	poppedAt    time.Time
 	firstLength time.Duration
-	oversized   bool // the reply exceeds grpcDefaultLimit
+	likelyCause string // why the reply's only message would cause its loss; empty if nothing suggests that
 
 	mu       sync.Mutex
 	ordinals map[string]uint32 // of the next change, by receipt
@@ -46,9 +46,9 @@ func (l *replyLeases) count() int {
 // message itself is the likely cause, and would come back forever.
 func (l *replyLeases) release() {
 	x := client.Change{Cause: client.CauseUnseen}
-	if l.oversized {
+	if l.likelyCause != "" {
 		x = client.Change{
-			Cause: client.CauseFailed, Reason: "the message did not reach a RocketMQ consumer, and may be too large for it",
+			Cause: client.CauseFailed, Reason: "the message did not reach a RocketMQ consumer, and " + l.likelyCause,
 		}
 	}
 	l.change(x)
