@@ -170,7 +170,7 @@ func ready(ctx context.Context, broker *client.Client, group string, q url.Value
 				continue
 			}
 			if queues++; queues > maxLookedQueues {
-				break
+				continue
 			}
 			if rows, err = appendPeeked(ctx, broker, topic, int(c.Queue), c.Next, rows); err != nil {
 				return nil, err
