@@ -111,6 +111,9 @@ func (a *app) force(ctx context.Context, dir string, yes bool) error {
 	if err != nil {
 		return err
 	}
+	if err := replica.CheckForce(mmaplog.OS, dir); err != nil {
+		return err
+	}
 	if err := checkAllListed(string(a.addr), s.Voters); err != nil {
 		return err
 	}

@@ -71,8 +71,8 @@ func (d *DirectoryStatus) findLastEntry(disk mmaplog.FS, dir string, s *state) e
 // found a new cluster. Whatever the old cluster has confirmed and this node lacks is lost.
 func Force(disk mmaplog.FS, dir string) error {
 	return withStoppedNode(disk, dir, func(s *state) error {
-		if s.Phase == phaseCopying {
-			return fmt.Errorf("node %q has only a part of the cluster's data: use another node's directory", s.Name)
+		if err := checkHasData(disk, dir, s); err != nil {
+			return err
 		}
 		if err := markTailLost(dir); err != nil {
 			return err
@@ -83,6 +83,25 @@ func Force(disk mmaplog.FS, dir string) error {
 		}
 		return syncNames(disk, path)
 	})
+}
+
+// CheckForce returns the error with which Force would refuse the directory. It changes nothing.
+func CheckForce(disk mmaplog.FS, dir string) error {
+	return withStoppedNode(disk, dir, func(s *state) error { return checkHasData(disk, dir, s) })
+}
+
+func checkHasData(disk mmaplog.FS, dir string, s *state) error {
+	if s.Phase == phaseCopying {
+		return fmt.Errorf("node %q has only a part of the cluster's data: use another node's directory", s.Name)
+	}
+	log, err := mmaplog.OpenReader(disk, dir)
+	if err == nil {
+		defer log.Close()
+	}
+	if errors.Is(err, fs.ErrNotExist) || err == nil && len(log.Segments()) == 0 {
+		return fmt.Errorf("node %q has no data: use another node's directory", s.Name)
+	}
+	return err
 }
 
 func withStoppedNode(disk mmaplog.FS, dir string, do func(*state) error) error {
