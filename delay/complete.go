@@ -56,4 +56,5 @@ func (x *Index) skipBadBlock(r *run, at uint64, why error) (next uint64, missing
 	return (block + 1) * blockEntries, x.Missing()
 }
 
-var errUnanchored = errors.New("the index was incomplete when its manifest was written")
+// ErrNotSaved is the result of Missing if no complete index was saved in the directory, as opposed to a damaged one.
+var ErrNotSaved = errors.New("no complete index was saved")

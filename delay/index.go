@@ -220,7 +220,7 @@ func (x *Index) load() error {
 		return err
 	}
 	if anchor == (Anchor{}) {
-		return errUnanchored
+		return ErrNotSaved
 	}
 	if err := x.o.Fits(anchor); err != nil {
 		return err
@@ -251,7 +251,9 @@ func (x *Index) load() error {
 
 func (x *Index) readManifest() (a Anchor, files []manifestFile, err error) {
 	f, err := x.o.FS.OpenFile(filepath.Join(x.o.Dir, manifestName), os.O_RDONLY, 0)
-	if err != nil {
+	if errors.Is(err, os.ErrNotExist) {
+		return a, nil, ErrNotSaved
+	} else if err != nil {
 		return a, nil, err
 	}
 	defer f.Close()

@@ -40,6 +40,8 @@ type Recovery struct {
 	Duration time.Duration
 	IO       IOMode
 	IOWhy    string // the reason for IO, such as "forced" or the probe's measurements
+
+	doubted bool // Options.OnDoubt was called
 }
 
 func (r *Recovery) log(logger *slog.Logger) {
@@ -54,7 +56,10 @@ func (r *Recovery) log(logger *slog.Logger) {
 			"if that file was deleted, its records are lost",
 			slog.Uint64("end", r.End))
 	}
-	if r.BytesCut > 0 || len(r.Aside) > 0 {
+	if r.doubted {
+		logger.Info("truncated the damaged end of the log",
+			slog.Uint64("end", r.End), slog.Int64("bytesCut", r.BytesCut), slog.Any("aside", r.Aside))
+	} else if r.BytesCut > 0 || len(r.Aside) > 0 {
 		logger.Warn("truncated a torn tail of the log, as is normal after a crash: it was not recorded as flushed",
 			slog.Uint64("end", r.End), slog.Int64("bytesCut", r.BytesCut), slog.String("why", r.CutWhy), slog.Int("goodRecordsCut", r.RecordsCut), slog.Any("aside", r.Aside))
 	}

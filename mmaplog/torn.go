@@ -33,6 +33,7 @@ func (v *recoverer) reportDoubt() error {
 			return err
 		}
 	}
+	v.r.doubted = true
 	return v.l.o.OnDoubt(v.r.End)
 }
 

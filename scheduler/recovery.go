@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -71,7 +72,11 @@ func (s *Scheduler) FinishReplay(ctx context.Context, from uint64) error {
 		if from == 0 || pending == 0 {
 			return nil
 		}
-		s.o.Logger.Warn("the index of delayed messages is missing or damaged: rebuilding it from the log", "found", why)
+		if errors.Is(why, delay.ErrNotSaved) { // as after a restore, or after a copy from another node
+			s.o.Logger.Info("building the index of delayed messages from the log")
+		} else {
+			s.o.Logger.Warn("the index of delayed messages is missing or damaged: rebuilding it from the log", "found", why)
+		}
 		began := time.Now()
 		err := s.rebuild(ctx, s.makeRoomAtStart)
 		s.o.Logger.Info("the index of delayed messages was rebuilt", "pending", pending, "took", time.Since(began))

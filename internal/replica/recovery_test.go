@@ -168,6 +168,9 @@ func TestNodesThatAreAllInDoubtElectTheNewest(t *testing.T) {
 		if n := strings.Count(s.logged(), "the end of the log is damaged"); n != 3 {
 			t.Errorf("%d nodes were in doubt", n)
 		}
+		if strings.Contains(s.logged(), "as is normal after a crash") {
+			t.Error("a node has called its damage normal")
+		}
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/quorum"
 )
 
@@ -64,6 +65,7 @@ func TestEachNodeNamesTheVotersThatHaveLostTheirData(t *testing.T) {
 		for _, x := range s.nodes {
 			x.kill()
 		}
+		wantError(t, Force(c.disk, c.dir), "has no data")
 		must(t, Force(a.disk, a.dir))
 		a.id = 0
 		b.wipe()
@@ -98,13 +100,19 @@ func TestNodeInDoubtThatWaitsForAnEmptiedOneNamesBoth(t *testing.T) {
 }
 
 func TestReplacementOfOneNodeRaisesNoAlarm(t *testing.T) {
-	tell(t, nil, func(t *testing.T, s *story) {
+	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
+	tell(t, small, func(t *testing.T, s *story) {
+		_, err := s.producer.Send(s.ctx, &client.Message{Topic: topic, Delay: time.Hour})
+		must(t, err)
+		s.overfill()
 		x := s.others(s.first)[0]
 		x.wipe()
 		x.start()
 		s.wantEqualNodes()
-		if strings.Contains(s.logged(), "level=ERROR") {
-			t.Error("a node has logged an error")
+		for _, alarm := range []string{"level=ERROR", "missing or damaged"} {
+			if strings.Contains(s.logged(), alarm) {
+				t.Errorf("a node has logged %q", alarm)
+			}
 		}
 	})
 }

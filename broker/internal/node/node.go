@@ -109,6 +109,8 @@ type Node struct {
 	UserChanges atomic.Uint64             // counts changes to users; incremented last, after the change can be seen
 	HasFailed   atomic.Bool               // see Fail
 	Reindexed   bool                      // Open has rebuilt the queue index
+
+	indexWasAbsent bool // as after a restore, or after a copy from another node
 	// TailMayBeLost says that the log may lack records that clients were told of: the machine crashed, a backup was
 	// restored, or a repair cut the log. It is valid after Start.
 	TailMayBeLost bool

@@ -80,7 +80,8 @@ func (nd *Node) recoverState() (err error) {
 		}
 	}
 	_, err = os.Stat(nd.indexDir())
-	nd.TailMayBeLost = errors.Is(err, fs.ErrNotExist) // a restored backup has no index
+	nd.indexWasAbsent = errors.Is(err, fs.ErrNotExist)
+	nd.TailMayBeLost = nd.indexWasAbsent // a restored backup has no index
 	if err = nd.openIndex(); err != nil {
 		return err
 	}
@@ -243,7 +244,11 @@ func (nd *Node) finishIndex() error {
 		return err
 	}
 	began := time.Now()
-	nd.Logger.Warn("index files are missing or damaged: they are being rebuilt from the log", "found", incomplete)
+	if nd.indexWasAbsent {
+		nd.Logger.Info("building the index files from the log")
+	} else {
+		nd.Logger.Warn("index files are missing or damaged: they are being rebuilt from the log", "found", incomplete)
+	}
 	nd.Reindexed = true
 	nd.Index.Abort()
 	if err := nd.openIndex(); err != nil {
