@@ -27,6 +27,9 @@ func TestVersionSaysWhatItReadsAndWrites(t *testing.T) {
 				t.Errorf("there is no %s in %v", name, v)
 			}
 		}
+		if format, _ := v["cluster_format"].(map[string]any); format["reads_from"] != 8.0 || format["writes"] != 9.0 {
+			t.Errorf("the format of a cluster is %v", format)
+		}
 		b := newBroker(t)
 		at(t, b, "x", "send", "--topic", "t")
 		b.stop()

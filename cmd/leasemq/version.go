@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/leasemq/leasemq/internal/replica"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/snapshot"
@@ -23,6 +24,7 @@ type versionInfo struct {
 
 	LogFormat      formatInfo `json:"log_format"`
 	SnapshotFormat formatInfo `json:"snapshot_format"`
+	ClusterFormat  formatInfo `json:"cluster_format"` // a cluster writes the newest once all its nodes can read it
 }
 
 // formatInfo gives the versions of a file format that this binary reads: ReadsFrom to Writes. It writes the newest.
@@ -41,7 +43,7 @@ func versionNow() versionInfo {
 	commit, _ := builtFrom()
 	return versionInfo{
 		version(), int(protocol.Version), runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH,
-		commit, formatOf(mmaplog.Formats()), formatOf(snapshot.Formats()),
+		commit, formatOf(mmaplog.Formats()), formatOf(snapshot.Formats()), formatOf(replica.Formats()),
 	}
 }
 
@@ -50,7 +52,7 @@ func (v versionInfo) String() string {
 	if v.Commit != "" {
 		text += "\ncommit " + v.Commit
 	}
-	return text + fmt.Sprintf("\nlog: %v\nsnapshots: %v", v.LogFormat, v.SnapshotFormat)
+	return text + fmt.Sprintf("\nlog: %v\nsnapshots: %v\nin a cluster: %v", v.LogFormat, v.SnapshotFormat, v.ClusterFormat)
 }
 
 func (a *app) versionCommand() *cobra.Command {

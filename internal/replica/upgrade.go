@@ -15,6 +15,9 @@ import (
 // oldFormat is the newest format that an old release reads.
 const oldFormat = 8
 
+// Formats returns the oldest and the newest format of a cluster that this release reads.
+func Formats() (oldest, newest int) { return oldFormat, quorum.NewestFormat }
+
 // agreeOnFormat appends a FORMAT record when all members, learners included, report that they can read it. Until then
 // every node can go back to the old release.
 func (n *instance) agreeOnFormat() {
