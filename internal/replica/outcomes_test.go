@@ -71,11 +71,13 @@ func (o *outcomes) locked(do func()) {
 func (o *outcomes) handle(ctx context.Context, d *client.Delivery) error {
 	switch {
 	case d.Key() == "busy": // its progress keeps the session from stalling entirely
+		began := time.Now()
 		for ; ctx.Err() == nil; time.Sleep(500 * time.Millisecond) {
 			d.Progress("")
 		}
 		if errors.Is(context.Cause(ctx), client.ErrReleased) {
-			o.c.t.Error("the lease of a handler that makes progress was released")
+			o.c.t.Errorf("the lease of a handler that has made progress since %s was released after %v",
+				began.Format(time.TimeOnly+".000"), time.Since(began))
 		}
 		return ctx.Err()
 	case d.Key() == "hang" && d.Attempt == 1:

@@ -40,9 +40,9 @@ func TestSimulationFindsPlantedBugs(t *testing.T) {
 		"r.catchUp(ctx, behind.floor)", "return r.startOver(behind)",
 		"has started over",
 	}, {
-		"a failed read counts as damage", "statefile.go",
-		"n < len(b) && err != io.EOF", "n < 0 && err != io.EOF",
-		"has started over",
+		"a failed read counts as damage", "replica.go",
+		`fmt.Errorf("read the last Raft entry: %w", err)`, `fmt.Errorf("%w: %w", err, errStartOver)`,
+		"has started over|has given up data that was not damaged",
 	}} {
 		t.Run(bug.name, func(t *testing.T) {
 			path, err := filepath.Abs(bug.file)
