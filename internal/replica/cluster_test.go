@@ -156,7 +156,7 @@ func (c *cluster) logged() string {
 
 // Write implements io.Writer for the nodes' loggers.
 func (c *cluster) Write(line []byte) (int, error) {
-	if bytes.Contains(line, []byte("are discarded")) {
+	if bytes.Contains(line, []byte("discarding the end of the log")) {
 		c.cuts.Add(1)
 	}
 	if _, rest, found := bytes.Cut(line, []byte(`asks the cluster for a new copy" node=`)); found {
