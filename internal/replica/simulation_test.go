@@ -145,8 +145,11 @@ func (c *cluster) randomFault() {
 	case 14:
 		c.net.loseLargeFrames()
 	case 15:
-		x.kill()
-		x.startWithFailedRead(1 + c.rnd.intN(40))
+		for read, reached := 0, true; reached && read < 100; {
+			x.kill()
+			read += 1 + c.rnd.intN(12)
+			reached = x.startWithFailedRead(read)
+		}
 	default:
 		c.losePower(x)
 		x.start()
