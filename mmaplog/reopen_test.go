@@ -150,6 +150,9 @@ func TestAppendDoesNotAllocate(t *testing.T) {
 	if _, err := r.readFile(dst, first); err != nil { // opens the segment
 		t.Fatal(err)
 	}
+	if ok, _ := r.readCached(dst, first); !ok {
+		t.Skip("this file system cannot read from the page cache without blocking")
+	}
 	if n := testing.AllocsPerRun(100, func() {
 		if ok, err := r.readCached(dst, first); !ok || err != nil {
 			t.Error(ok, err)

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/leasemq/leasemq/codec"
 )
 
@@ -38,7 +40,11 @@ func TestAStartLeavesAloneWhatWasOnlyAllocated(t *testing.T) {
 			}
 			return all
 		}
-		if written() > sparseSegmentBytes/4 {
+		var fs unix.Statfs_t
+		if err := unix.Statfs(o.Dir, &fs); err != nil {
+			t.Fatal(err)
+		}
+		if written() > sparseSegmentBytes/4 || fs.Type == unix.TMPFS_MAGIC { // tmpfs counts what was read as written
 			t.Skip("this file system does not tell what was only allocated")
 		}
 		if _, err := io.Copy(io.Discard, f); err != nil { // as a check of the log does, or a copy
