@@ -95,8 +95,9 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 	case codec.TypeKeep, codec.TypeAttempts, codec.TypeHistory, codec.TypeCheckpoint, codec.TypeRetry,
 		codec.TypeDiscard, codec.TypePublished:
 		return 3
-	case codec.TypeFormat: // only clusters write it
-		return 9
+	case codec.TypeAbandon, codec.TypeRetryNow, codec.TypeKeyHolds, codec.TypeKeyStart, codec.TypeLeaseKeys,
+		codec.TypeSchedule, codec.TypeTick:
+		return 7
 	}
 	return newestFormat
 }
@@ -129,8 +130,8 @@ func rowVersion(kind codec.RowKind) uint32 {
 		return 6
 	case kind == codec.RowNotes:
 		return 3
-	case kind == codec.RowFormat:
-		return 9
+	case kind == codec.RowSchedule, kind == codec.RowEndings, kind == codec.RowKeyHolds, kind == codec.RowUniqueJob:
+		return 7
 	}
 	return newestFormat
 }

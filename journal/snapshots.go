@@ -35,9 +35,14 @@ import (
 // works if the newer one turns out to be damaged.
 const keptSnapshots = 2
 
-// minSnapshotVersion is the oldest format version in which a snapshot is written, even if the log has an older one. A
-// snapshot otherwise has the version of the log, because the state cannot yet contain features of later versions.
-const minSnapshotVersion = 2
+// snapshotVersion returns the format version of a snapshot of a log with the given version. That is usually the same,
+// because the state cannot yet contain features of later versions.
+func snapshotVersion(log uint32) uint32 {
+	if log == 8 { // it adds no rows, and the release that writes it reads snapshots only up to version 7
+		return 7
+	}
+	return max(log, 2) // the rows of version 1 are only read
+}
 
 // keptSnapshot describes a published snapshot from which recovery could start.
 type keptSnapshot struct {
@@ -176,9 +181,8 @@ func (j *Journal) freeze(r *SnapshotReport) (head snapshot.Head, view *state.Vie
 	began := time.Now()
 	tx.dropView()
 	last, crc := j.log.Last()
-	_, single := snapshot.Formats() // the segments of a cluster have a later version, which adds no rows
 	head = snapshot.Head{
-		Version:  max(min(j.log.Version(), uint32(single)), minSnapshotVersion, tx.State.Format()),
+		Version:  snapshotVersion(j.Format()),
 		Position: j.log.Appended(), LastPosition: last, LastCRC: crc,
 		Epoch: tx.State.Epoch, LeaseMs: tx.State.LeaseMs, WallMs: tx.State.WallMs,
 	}

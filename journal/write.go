@@ -33,6 +33,7 @@ const (
 	FormatStalled  = 6 // releases of the leases of stalled consumers
 	FormatKeyHolds = 7 // key holds, abandoned leases, bindings before the first pop, checkpoints of lost grants
 	FormatRetryNow = 7 // early retries
+	FormatResults  = 9 // results
 )
 
 // Need describes what a write requires. The zero value needs only a journal that accepts writes.
@@ -124,9 +125,11 @@ func (tx *Tx) Admit(need Need) error {
 }
 
 // Supports reports whether records of a format version can be appended. It needs no lock.
-func (j *Journal) Supports(format uint32) bool {
-	return format == 0 || j.log.Version() >= format || j.tx.State.Format() >= format
-}
+func (j *Journal) Supports(format uint32) bool { return format == 0 || j.Format() >= format }
+
+// Format returns the newest format version whose records can be appended: that of the current segment, or the one that
+// the members of a cluster have agreed on. It needs no lock.
+func (j *Journal) Format() uint32 { return max(j.log.Version(), j.tx.State.Format()) }
 
 // Promise reserves bytes of the log's buffer for a request that is decided later. It reserves nothing and returns false
 // if more than most bytes would then be used or reserved. It needs no lock.

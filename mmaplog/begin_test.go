@@ -294,7 +294,7 @@ func TestNewerFormat(t *testing.T) {
 		fs.OpenFile(segmentPath(9)+tmpSuffix, 0x42, 0)
 		fs.Poke(segmentPath(1), func(b []byte) { b[3] ^= 1 }) // whatever else is wrong
 		fs.Poke(segmentPath(n), func(b []byte) {
-			b[8] = replicatedVersion + 1
+			b[8] = formatVersion + 1
 			clear(b[12:16])
 			sum := codec.Checksum(0, b[:64])
 			b[12], b[13], b[14], b[15] = byte(sum), byte(sum>>8), byte(sum>>16), byte(sum>>24)
@@ -302,10 +302,10 @@ func TestNewerFormat(t *testing.T) {
 		before, _ := fs.ReadDir("/data/log")
 		_, _, err := openOnly(t, smallOptions(fs, IOStaged))
 		version, ok := errors.AsType[*VersionError](err)
-		if !ok || *version != (VersionError{segmentPath(n), replicatedVersion + 1, replicatedVersion}) {
+		if !ok || *version != (VersionError{segmentPath(n), formatVersion + 1, formatVersion}) {
 			t.Fatalf("error %v", err)
 		}
-		for _, part := range []string{segmentPath(n), fmt.Sprint("version ", replicatedVersion+1), fmt.Sprint("up to ", replicatedVersion)} {
+		for _, part := range []string{segmentPath(n), fmt.Sprint("version ", formatVersion+1), fmt.Sprint("up to ", formatVersion)} {
 			if !strings.Contains(err.Error(), part) {
 				t.Errorf("%q is not in %q", part, err)
 			}

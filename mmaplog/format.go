@@ -31,8 +31,8 @@ import (
 // The records follow (see codec.Header). A position p lies in segment p / SegmentBytes at offset p % SegmentBytes.
 const (
 	segmentMagic       = "leasemqL"
-	formatVersion      = 7 // the version of new segments; older versions are still read
-	replicatedVersion  = 8 // the version of a replicated log's segments, which adds ENTRY records
+	formatVersion      = codec.NewestFormat // the version of new segments; older versions are still read
+	replicatedVersion  = 8                  // the version of a replicated log's new segments, which must be equal on all nodes
 	segmentHeaderBytes = 64
 
 	// endBytes is kept free at the end of each segment for its SEGMENT_END record.
@@ -98,8 +98,8 @@ func parseSegmentHeader(b []byte) (h segmentHeader, err error) {
 		return h, errors.New("the checksum of the segment header is wrong")
 	}
 	version := binary.LittleEndian.Uint32(b[8:])
-	if version > replicatedVersion {
-		return h, &VersionError{Found: version, Known: replicatedVersion}
+	if version > formatVersion {
+		return h, &VersionError{Found: version, Known: formatVersion}
 	} else if version == 0 {
 		return h, errors.New("the segment header has the invalid format version 0")
 	}

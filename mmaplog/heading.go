@@ -57,10 +57,7 @@ var errStop = errors.New("search stopped")
 // expectedHeader returns the header that file i should have. Format versions never decrease along the log, so it uses
 // the version of the next valid segment. If there is none, it uses the newest version, which can hold all records.
 func (r *Reader) expectedHeader(i int) []byte {
-	h := segmentHeader{formatVersion, int64(r.geo.segmentBytes), r.files[i].base}
-	for _, f := range r.files[:i] {
-		h.version = max(h.version, f.version)
-	}
+	h := segmentHeader{r.newestVersion(), int64(r.geo.segmentBytes), r.files[i].base}
 	for _, f := range r.files[i+1:] {
 		if f.problem == nil {
 			h.version = f.version
@@ -70,6 +67,18 @@ func (r *Reader) expectedHeader(i int) []byte {
 	b := make([]byte, segmentHeaderBytes)
 	h.put(b)
 	return b
+}
+
+// newestVersion returns the format version that this release gives to new segments of the log.
+func (r *Reader) newestVersion() uint32 {
+	var highest uint32
+	for _, f := range r.files {
+		highest = max(highest, f.version)
+	}
+	if highest == replicatedVersion {
+		return replicatedVersion
+	}
+	return formatVersion
 }
 
 // RepairHeadings rewrites the segment headers that Reader.Headings reports. It first saves each damaged header in a

@@ -110,7 +110,7 @@ func isLocked(err error) bool {
 // putNewerHeader makes the header one of the next format.
 func putNewerHeader(b []byte) {
 	head := b[:segmentHeaderBytes]
-	head[8] = replicatedVersion + 1
+	head[8] = formatVersion + 1
 	clear(head[12:16])
 	binary.LittleEndian.PutUint32(head[12:], codec.Checksum(0, head))
 }

@@ -111,7 +111,7 @@ func (l *Log) recover(replay func(Record) error) error {
 	if l.o.Replicated {
 		l.version = replicatedVersion
 	}
-	for _, f := range v.files { // versions never decrease, so the restored backup of a cluster keeps its version
+	for _, f := range v.files { // versions never decrease, so a cluster that grew from a single broker keeps its version
 		l.version = max(l.version, f.version)
 	}
 	for i, f := range v.files {

@@ -278,7 +278,7 @@ func (p *repair) zero(f *offlineFile) error {
 // replace replaces f with an empty segment.
 func (p *repair) replace(f *offlineFile) error {
 	tmp := f.path + tmpSuffix
-	w, err := newSegmentFile(p.fs, tmp, segmentHeader{max(f.version, formatVersion), int64(p.r.geo.segmentBytes), f.base})
+	w, err := newSegmentFile(p.fs, tmp, segmentHeader{p.r.newestVersion(), int64(p.r.geo.segmentBytes), f.base})
 	if err != nil {
 		return err
 	}

@@ -50,7 +50,7 @@ import (
 
 const (
 	magic         = "leasemqS"
-	formatVersion = 9 // each adds kinds of rows, and older ones are read too; there is no version 8
+	formatVersion = codec.NewestFormat // each adds kinds of rows, and older ones are read too; there is no version 8
 	headBytes     = 64
 	blockHead     = codec.RowBlockBytes
 	endRowBytes   = 16
@@ -60,9 +60,9 @@ const (
 	maxBlock   = 1 << 20
 )
 
-// Formats returns the oldest format version of snapshots that is read, and the one that a single broker writes. A
-// cluster writes the version that its members have agreed on, if that is newer.
-func Formats() (reads, writes int) { return 1, 7 }
+// Formats returns the oldest format version of snapshots that is read, and the newest that is written. A snapshot has
+// the version of its log, so a cluster writes an older one until its members have agreed on the newest.
+func Formats() (reads, writes int) { return 1, formatVersion }
 
 // MostBytes returns an upper bound on the size of a snapshot file whose rows take the given number of bytes.
 func MostBytes(rows int64) int64 {

@@ -18,7 +18,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/quorum"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/testsize"
 	"github.com/leasemq/leasemq/internal/testwait"
 )
@@ -154,7 +154,7 @@ func (u *upgrade) finish() {
 		paths, _ := filepath.Glob(filepath.Join(u.nodes["c"].dir, "snapshots", "*.snap"))
 		return slices.ContainsFunc(paths, func(path string) bool {
 			b, _ := os.ReadFile(path)
-			return len(b) > 12 && binary.LittleEndian.Uint32(b[8:]) == quorum.NewestFormat
+			return len(b) > 12 && binary.LittleEndian.Uint32(b[8:]) == codec.NewestFormat
 		})
 	})
 	u.awaitSends(20)
@@ -163,7 +163,7 @@ func (u *upgrade) finish() {
 		testwait.Until(t, fmt.Sprint("message ", i), func() bool { _, ok := u.handled.Load(fmt.Sprint(i)); return ok })
 	}
 	for _, m := range u.members() {
-		if m.Format != quorum.NewestFormat || m.Diverged {
+		if m.Format != codec.NewestFormat || m.Diverged {
 			t.Errorf("the cluster has the member %+v", m)
 		}
 	}

@@ -14,9 +14,6 @@ import (
 // StateFile names the file, relative to a data directory, that makes the directory a member of a cluster.
 const StateFile = "raft/state"
 
-// NewestFormat is the newest format version that this release can read. A cluster uses it once all members can.
-const NewestFormat = 9
-
 // RefuseMember returns an error if a data directory belongs to a cluster. Anything that changed its log alone could
 // make the cluster lose confirmed records.
 func RefuseMember(fs mmaplog.FS, dir string) error {
@@ -49,7 +46,7 @@ type Quorum interface {
 
 	// MajorityIsFull reports whether too many nodes lack disk space for the cluster to accept more messages.
 	MajorityIsFull() bool
-	// OldMembers returns the names of the members that are not known to read NewestFormat. It takes no lock.
+	// OldMembers returns the names of the members that are not known to read codec.NewestFormat. It takes no lock.
 	OldMembers() []string
 	// Fetch is mmaplog.Options.Fetch.
 	Fetch(position uint64) ([]byte, error)
@@ -96,9 +93,9 @@ type Store interface {
 	SpareBytes() int64
 	// LogIsTooLong reports whether the log exceeds one of its size limits.
 	LogIsTooLong() bool
-	// Format returns the version of the newest FORMAT record, or 0. It takes no lock.
+	// Format returns the newest format version that the log may contain. It takes no lock.
 	Format() uint32
-	// RaiseFormat appends a FORMAT record for NewestFormat. It returns the refusal of journal.Tx.Write.
+	// RaiseFormat appends a FORMAT record for codec.NewestFormat. It returns the refusal of journal.Tx.Write.
 	RaiseFormat() error
 	// StateCheck returns the newest check of the state, or the zero value.
 	StateCheck() StateCheck

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/quorum"
 )
 
@@ -65,7 +66,7 @@ func TestLogOfAClusterOpensAsASingleBroker(t *testing.T) {
 		must(t, err)
 		defer e.Abort()
 		for _, stat := range e.Stats() {
-			if stat.Name == "topics" && stat.Value == 1 && e.Log().Version() == 8 {
+			if stat.Name == "topics" && stat.Value == 1 && e.Log().Version() == codec.NewestFormat {
 				return
 			}
 		}

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leasemq/leasemq/internal/quorum"
+	"github.com/leasemq/leasemq/codec"
 )
 
 // Notes are the messages between nodes that are not Raft's. Any of them may be lost or repeated.
@@ -73,7 +73,7 @@ func (r *Replica) ask(ctx context.Context, k *link, request note) (*note, error)
 	q, answer := &r.requests, make(chan *note, 1)
 	q.mu.Lock()
 	q.last++
-	request.Request, request.Format, q.waiting[q.last] = q.last, quorum.NewestFormat, answer
+	request.Request, request.Format, q.waiting[q.last] = q.last, codec.NewestFormat, answer
 	q.mu.Unlock()
 	defer func() {
 		q.mu.Lock()
@@ -126,7 +126,7 @@ func (r *Replica) receiveNote(k *link, frame []byte) error {
 		select {
 		case k.serving <- struct{}{}:
 			go func() {
-				answer := note{Kind: noteAnswer, Request: m.Request, Format: quorum.NewestFormat}
+				answer := note{Kind: noteAnswer, Request: m.Request, Format: codec.NewestFormat}
 				if n != nil {
 					n.serve(m, &answer)
 				}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/quorum"
 	"github.com/leasemq/leasemq/retention"
 )
@@ -79,7 +80,7 @@ func (r *Replica) sendReports(ctx context.Context) {
 		s, n, leader := r.dir.load(), r.current.Load(), r.Status().Leader
 		own := &report{
 			Joining: s.awaitsAdmission(), Former: s.Former, MembersIndex: s.Members.Index, Voters: s.Members.voters(),
-			Format: quorum.NewestFormat, Settings: *r.settings.Load(),
+			Format: codec.NewestFormat, Settings: *r.settings.Load(),
 			Copying: s.Phase != "", Damaged: r.damaged.Load(), InDoubt: s.Doubt != 0, Leaderless: n != nil && leader == "",
 		}
 		if n != nil {

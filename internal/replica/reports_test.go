@@ -10,7 +10,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/quorum"
+	"github.com/leasemq/leasemq/codec"
 )
 
 func (s *story) member(x *node) Member {
@@ -178,7 +178,7 @@ func TestFormatRisesWhenAllMembersReadIt(t *testing.T) {
 		s.net.pretendOld(c)
 		c.kill() // an absent member may run any release
 		time.Sleep(10 * time.Second)
-		if old := a.replica.current.Load().OldMembers(); a.format() != 0 || !slices.Equal(old, []string{"c"}) {
+		if old := a.replica.current.Load().OldMembers(); a.format() != oldFormat || !slices.Equal(old, []string{"c"}) {
 			t.Fatalf("the cluster has format %d, and waits for %q", a.format(), old)
 		}
 		b.kill()
@@ -190,13 +190,13 @@ func TestFormatRisesWhenAllMembersReadIt(t *testing.T) {
 		s.wantEqualNodes()
 		s.fill(300)
 		s.losePower(s.nodes...)
-		if versions := b.snapshotVersions(); len(versions) == 0 || slices.Max(versions) != quorum.NewestFormat {
+		if versions := b.snapshotVersions(); len(versions) == 0 || slices.Max(versions) != codec.NewestFormat {
 			t.Errorf("the snapshots have the versions %v", versions)
 		}
 		s.heal()
 		s.wantEqualNodes()
 		for _, x := range s.nodes {
-			if x.format() != quorum.NewestFormat {
+			if x.format() != codec.NewestFormat {
 				t.Errorf("node %s has format %d", x.name, x.format())
 			}
 		}

@@ -6,7 +6,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/leasemq/leasemq/internal/quorum"
+	"github.com/leasemq/leasemq/codec"
 )
 
 // A cluster is upgraded one node at a time. An old release is one that names no format in its notes: it reads format 8,
@@ -16,17 +16,17 @@ import (
 const oldFormat = 8
 
 // Formats returns the oldest and the newest format of a cluster that this release reads.
-func Formats() (oldest, newest int) { return oldFormat, quorum.NewestFormat }
+func Formats() (oldest, newest int) { return oldFormat, codec.NewestFormat }
 
 // agreeOnFormat appends a FORMAT record when all members, learners included, report that they can read it. Until then
 // every node can go back to the old release.
 func (n *instance) agreeOnFormat() {
-	if n.store.Format() >= quorum.NewestFormat {
+	if n.store.Format() >= codec.NewestFormat {
 		return
 	}
 	var old []string
 	for _, x := range n.members.Nodes {
-		if p := n.peers[x.ID]; p != nil && (!p.reportsNow() || p.report.format() < quorum.NewestFormat) {
+		if p := n.peers[x.ID]; p != nil && (!p.reportsNow() || p.report.format() < codec.NewestFormat) {
 			old = append(old, x.Name)
 		}
 	}
@@ -34,7 +34,7 @@ func (n *instance) agreeOnFormat() {
 	n.oldMembers.Store(&old)
 	// A refusal is temporary, and the next tick tries again.
 	if len(old) == 0 && n.mayChange() && n.lead.serves.Load() && n.store.RaiseFormat() == nil {
-		n.r.logger.Info("all nodes can read the newest format, and the cluster uses it from now on", "format", quorum.NewestFormat)
+		n.r.logger.Info("all nodes can read the newest format, and the cluster uses it from now on", "format", codec.NewestFormat)
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/quorum"
 )
 
 // With each tick the leader looks at its followers and at its own disk.
@@ -66,7 +65,7 @@ func (n *instance) watchMembers() (members []Member) {
 	for _, x := range n.members.Nodes {
 		pr := progress[x.ID]
 		m := Member{Name: x.Name, Learner: x.Learner, Reachable: true, Term: n.lead.term, DiskIsShort: n.store.DiskIsShort()}
-		m.Format = quorum.NewestFormat
+		m.Format = codec.NewestFormat
 		matched, err := n.entries.get(pr.Match)
 		if err == nil && pr.Match > 0 {
 			m.Position = matched.end()

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/quorum"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -28,7 +28,7 @@ func MemberProblems(m client.Member) []string {
 		{m.Role == protocol.RoleFollower && m.Lag > largeLag, "lagging"},
 		{m.ClockSkew.Abs() > largeSkew, "clock differs"},
 		{m.OtherSettings != "", "settings differ (" + m.OtherSettings + ")"},
-		{m.Format != 0 && m.Format < quorum.NewestFormat, "older release"},
+		{m.Format != 0 && m.Format < codec.NewestFormat, "older release"},
 	} {
 		if x.has {
 			problems = append(problems, x.name)

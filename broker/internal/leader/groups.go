@@ -40,7 +40,7 @@ func (ad *admin) createGroup(name string, rules protocol.GroupRules) error {
 func (ad *admin) writeRules(
 	op codec.Op, id uint32, name string, old, rules protocol.GroupRules, inForce protocol.RuleSet,
 ) error {
-	rec, err := heartbeat.GroupRecord(ad.Log.Version(), op, id, name, &rules, inForce)
+	rec, err := heartbeat.GroupRecord(ad.Journal.Format(), op, id, name, &rules, inForce)
 	if err != nil {
 		return request.Refusal(protocol.StoreFull, 0, err.Error())
 	}

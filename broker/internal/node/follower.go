@@ -126,13 +126,13 @@ func (f *follower) LogIsTooLong() bool {
 }
 
 // Format implements quorum.Store.
-func (f *follower) Format() uint32 { return f.State.Format() }
+func (f *follower) Format() uint32 { return f.Journal.Format() }
 
 // RaiseFormat implements quorum.Store.
 func (f *follower) RaiseFormat() (err error) {
 	f.Hold(func(tx *journal.Tx) {
 		_, err = tx.Write(journal.Need{Bytes: SmallRecordBytes}, func(tx *journal.Tx) {
-			tx.Append(&codec.Format{Version: quorum.NewestFormat})
+			tx.Append(&codec.Format{Version: codec.NewestFormat})
 		})
 	})
 	return err
