@@ -27,6 +27,9 @@ func (d *lockstep) sendTo(topic string) {
 	if req.Queue == protocol.AnyQueue {
 		keys = []string{one(d.rnd, keys...)}
 	}
+	if d.nextSend != nil {
+		req.Queue, keys = protocol.AnyQueue, []string{d.nextSend.key}
+	}
 	priority, priorityProperty := d.somePriority(req)
 	var messages []codec.Message
 	for range 1 + d.rnd.IntN(5) {

@@ -69,7 +69,7 @@ func TestLockstep(t *testing.T) {
 		"keys until started, taken true", "keys until started, taken false",
 		"keys until ended, taken true", "keys until ended, taken false",
 		"CHANGE_OPEN 1", "CHANGE_OPEN 2", "CHANGE_OPEN 3",
-		"topics with priorities", "streaks of pops with priorities", "rates of groups changed",
+		"topics with priorities", "streaks of pops with priorities", "streaks of a busy key", "rates of groups changed",
 		"leases of stalled handlers released", "reports that are ignored", "ending 1", "ending 2", "ending 3", "ending 5", "ending 6",
 		"purges", "fences", "keys held for handlers that are stopping",
 		"keys that are paused", "limits of keys", "limits of keys that go", "pops that find keys at their rate",
@@ -103,6 +103,7 @@ type lockstep struct {
 	met        map[string]int      // what has been met how often
 	refiltered map[uint32][]uint64 // by subscription id: how far its queues were read when its filter last changed
 	gone       map[string]uint64   // what was measured of groups that were deleted since the broker started
+	nextSend   *sendChoice         // nil leaves the choice to chance
 }
 
 // client is one consumer id and the session that it thinks it has.

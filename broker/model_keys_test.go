@@ -22,6 +22,12 @@ type modelKeys struct {
 	// stopping are the handlers that may still be running on a revoked lease: see model_revoke_test.go.
 	stopping []modelHandler
 	rate     modelRate // of the whole group
+	levels   map[modelKeyOfSub]modelKeyLevels
+}
+
+type modelKeyOfSub struct {
+	sub uint32
+	key string
 }
 
 // modelKeyLimit is how many messages of a key run at once, and start in a second.
@@ -30,11 +36,16 @@ type modelKeyLimit struct{ running, perSecond int }
 const modelNoLimit = 1 << 30
 
 func newModelKeys() modelKeys {
-	return modelKeys{map[string]modelKeyLimit{}, map[string]int64{}, map[string][]int64{}, map[string]uint64{}, nil, modelRate{}}
+	return modelKeys{map[string]modelKeyLimit{}, map[string]int64{}, map[string][]int64{}, map[string]uint64{}, nil, modelRate{},
+		map[modelKeyOfSub]modelKeyLevels{}}
 }
 
 func (k *modelKeys) clone() modelKeys {
-	c := modelKeys{maps.Clone(k.own), maps.Clone(k.next), maps.Clone(k.began), maps.Clone(k.newest), slices.Clone(k.stopping), k.rate}
+	c := modelKeys{maps.Clone(k.own), maps.Clone(k.next), maps.Clone(k.began), maps.Clone(k.newest), slices.Clone(k.stopping), k.rate,
+		maps.Clone(k.levels)}
+	for name, x := range c.levels { // a copy serves a restart, which resets the broker's counts
+		c.levels[name] = modelKeyLevels{overtaken: x.overtaken}
+	}
 	for key, list := range c.began {
 		c.began[key] = slices.Clone(list)
 	}

@@ -21,6 +21,56 @@ type modelLevels struct {
 	starved [3]int // consecutive pops that took from the level and nothing from the lower levels that had messages
 }
 
+// modelKeyLevels counts, by rank, the starts that a key has given to higher levels since it last served that rank.
+type modelKeyLevels struct {
+	overtaken [3]int
+	starved   [3]int // only starts while the level had a blocked message, and the key had none of a third level
+}
+
+// blockedRanks reports in which levels a key has messages that the cursor has passed without delivering them, and in
+// which it has any message to deliver.
+func (m *model) blockedRanks(g *modelGroup, topic, key string) (blocked, open [3]bool) {
+	t, sub := m.topics[topic], g.subs[topic]
+	for q, queue := range t.queues {
+		for offset, message := range queue {
+			if at := (modelPlace{uint16(q), uint64(offset)}); message.key == key && m.open(g, topic, at) {
+				rank := t.rankOf(at.queue)
+				open[rank] = true
+				blocked[rank] = blocked[rank] || sub.entries[at] == nil && m.passed(modelReceipt{sub: sub.id, at: at})
+			}
+		}
+	}
+	return blocked, open
+}
+
+// checkKeyLevels counts the start of a message. It reports whether the message's key owed that start to its level, and
+// returns an error if a limited key starves a lower level.
+func (m *model) checkKeyLevels(g *modelGroup, topic string, at modelPlace, first bool) (owed bool, err error) {
+	key, sub, own := m.keyAt(topic, at), g.subs[topic], m.topics[topic].rankOf(at.queue)
+	if key == "" || !g.byKey() {
+		return false, nil
+	}
+	name := modelKeyOfSub{sub.id, key}
+	x := g.keys.levels[name]
+	owed, x.overtaken[own] = x.overtaken[own] >= modelStreak, 0
+	blocked, open := m.blockedRanks(g, topic, key)
+	for rank := range 3 {
+		if rank > own {
+			x.overtaken[rank]++
+		}
+		switch {
+		case rank <= own, !blocked[rank], open[3-rank-own], g.limitOf(key) == modelKeyLimit{modelNoLimit, modelNoLimit}:
+			x.starved[rank] = 0
+		case first: // the broker may have blocked the message only after the other rows of this pop
+			if x.starved[rank]++; x.starved[rank] > modelStreak+2 { // it may also have to load the message's index
+				return owed, fmt.Errorf("key %q starves its level %d", key, rank)
+			}
+		}
+	}
+	g.keys.levels[name] = x
+	return owed, nil
+}
+
 func (t *modelTopic) rankOf(queue uint16) int { return [...]int{1, 0, 2}[queue/t.levelQueues] }
 
 // availableByRank returns how many messages of each level a pop is certain to find.
@@ -55,7 +105,17 @@ func (m *model) checkLevels(g *modelGroup, p *modelPop, rows []modelRow) error {
 	var overtaken [3]bool
 	for i, r := range rows {
 		rank := t.rankOf(r.at.queue)
+		owed, err := m.checkKeyLevels(g, p.topic, r.at, !slices.ContainsFunc(rows[:i], func(before modelRow) bool {
+			return m.keyAt(p.topic, before.at) == m.keyAt(p.topic, r.at)
+		}))
+		if err != nil {
+			return err
+		}
 		for higher := range rank {
+			if owed { // the higher level may have passed its pop on
+				taken[higher]++
+				continue
+			}
 			overtaken[higher] = overtaken[higher] || (exact || i == 0) && taken[higher] < available[higher]
 		}
 		taken[rank]++
@@ -104,6 +164,9 @@ func (d *lockstep) somePriority(req *protocol.SendRequest) (p protocol.Priority,
 		return p, nil
 	}
 	p = one(d.rnd, protocol.PriorityHigh, protocol.PriorityHigh, protocol.PriorityNormal, protocol.PriorityLow)
+	if d.nextSend != nil {
+		p = d.nextSend.priority
+	}
 	return p, []codec.Property{{Name: codec.PropertyPriority, Value: p.String()}}
 }
 
@@ -135,6 +198,42 @@ func (d *lockstep) stepStreak() {
 		d.ackSince(x, had)
 	}
 	d.met["streaks of pops with priorities"]++
+}
+
+// stepBusyKey runs the high jobs of a key that also has a normal one, while the normal level serves another key.
+func (d *lockstep) stepBusyKey() {
+	x, topic := one(d.rnd, d.clients...), one(d.rnd, d.topics...)
+	if d.m.topics[topic].levelQueues == 0 || !d.m.groups[x.group].byKey() || !d.lives(x.session) {
+		return
+	}
+	defer func() { d.nextSend = nil }()
+	send := func(key string, p protocol.Priority) {
+		d.nextSend = &sendChoice{key, p}
+		d.sendTo(topic)
+	}
+	d.limitKey(x.group, "a", &modelKeyLimit{1, modelNoLimit})
+	send("a", protocol.PriorityNormal)
+	for i := 0; i < modelStreak+6 && d.lives(x.session); i++ {
+		send("a", protocol.PriorityHigh)
+		send("b", protocol.PriorityNormal)
+		had := len(d.receipts)
+		for range 2 {
+			req := popRequest(x.session, topic, 1)
+			req.FilterTags = d.someTags(x.group, topic)
+			d.pop(x, req, false)
+		}
+		if len(d.receipts) == had {
+			return
+		}
+		d.ackSince(x, had)
+	}
+	d.met["streaks of a busy key"]++
+}
+
+// sendChoice fixes the order key and the priority of the messages of a SEND.
+type sendChoice struct {
+	key      string
+	priority protocol.Priority
 }
 
 // modelRate is what a group with a rate remembers of its starts.
@@ -224,7 +323,9 @@ func (d *lockstep) setRate(group string, starts uint32) {
 
 // stepPriorityOrRate is one random step of this file.
 func (d *lockstep) stepPriorityOrRate() {
-	switch d.rnd.IntN(5) {
+	switch d.rnd.IntN(7) {
+	case 5, 6:
+		d.stepBusyKey()
 	case 0:
 		d.stepPriorities(one(d.rnd, d.topics...))
 	case 1, 2:

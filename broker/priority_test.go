@@ -139,6 +139,105 @@ func TestOrderKeyAcrossLevels(t *testing.T) {
 	r.want(got, slices.Concat(nine, []string{"first"}, nine, []string{"second"})...)
 }
 
+// sendKeyAt sends n messages of a key whose bodies are the key and the priority, such as "a-high".
+func (c *conn) sendKeyAt(key, priority string, n int) {
+	m := prioritized(priority, key+"-"+priority)
+	m.OrderKey = key
+	c.send("jobs", slices.Repeat([]codec.Message{m}, n)...)
+	c.r.commit()
+}
+
+// Jobs of other keys must not use up the turns that the lower levels of a limited key are owed.
+func TestLimitedKeyDoesNotStarveItsLowerLevels(t *testing.T) {
+	for name, x := range map[string]struct {
+		rules protocol.GroupRules
+		every int // starts of the key a between two jobs of another key
+	}{
+		"max per key":         {protocol.GroupRules{MaxPerKey: 1}, 5},
+		"a steady other load": {protocol.GroupRules{MaxPerKey: 1}, 1},
+		"ordered":             {protocol.GroupRules{Ordered: true}, 5},
+		"key rate":            {protocol.GroupRules{MaxKeyRate: 10}, 5},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r, c, s := prioritiesRig(t, x.rules)
+			c.sendKeyAt("a", "low", 5)
+			c.sendKeyAt("a", "normal", 20)
+			c.sendKeyAt("a", "high", 200)
+			var starts []string
+			for len(starts) < 101 {
+				bodies, receipts := c.take(s, 10)
+				if len(bodies) != 1 {
+					t.Fatalf("%q start at once", bodies)
+				}
+				if starts = append(starts, bodies[0]); len(starts)%x.every == 0 {
+					c.sendKeyAt("b", []string{"normal", "low"}[len(starts)%2], 1)
+					if other := c.work(s, 1); len(other) != 1 || other[0][0] != 'b' {
+						t.Fatalf("got %q while the key a is busy", other)
+					}
+				}
+				c.ack(s, receipts...)
+				r.advance(110 * time.Millisecond)
+			}
+			got := map[string]int{}
+			for _, body := range starts {
+				got[body]++
+			}
+			if first := slices.Index(starts, "a-normal"); first < 0 || first > 10 || got["a-normal"] != 9 || got["a-low"] != 1 {
+				t.Errorf("101 starts are %v, and the first normal one has the index %d; want 9 normal and 1 low", got, first)
+			}
+		})
+	}
+}
+
+// A pop for several jobs takes each message once, although it reads the lower level both for a key and in its turn.
+func TestOnePopSharesAKeyAmongItsLevels(t *testing.T) {
+	_, c, s := prioritiesRig(t, protocol.GroupRules{MaxPerKey: 25})
+	c.sendKeyAt("a", "normal", 10)
+	c.sendKeyAt("a", "high", 45)
+	_, receipts := c.take(s, 100)
+	c.ack(s, receipts...)
+	got, _ := c.take(s, 100)
+	high, normal := slices.Repeat([]string{"a-high"}, 9), []string{"a-normal"}
+	c.r.want(got, slices.Concat(high, normal, high, normal, high[:2], normal, normal, normal)...)
+}
+
+// The topics of a group take turns at the starts of a limited key.
+func TestLimitedKeyDoesNotStarveATopic(t *testing.T) {
+	r := newRig(t, nil)
+	c, s := r.keyed(protocol.GroupRules{MaxPerKey: 1})
+	c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "other", Queues: 1}, nil)
+	wait := func(topic string) uint64 {
+		req := popRequest(s, topic, 1)
+		req.AwaitMs = 5000
+		return c.start(protocol.OpPop, 0, req)
+	}
+	waiting := map[string]uint64{}
+	for _, topic := range []string{"jobs", "other"} {
+		c.send(topic, slices.Repeat([]codec.Message{{OrderKey: "a"}}, 20)...)
+		r.commit()
+		waiting[topic] = wait(topic)
+	}
+	got := map[string]int{}
+	for range 10 {
+		var served string
+		r.until("a pop is answered", func() bool {
+			for topic, id := range waiting {
+				if _, ok := c.peekAnswer(id); ok {
+					served = topic
+				}
+			}
+			return served != ""
+		})
+		p := c.popped(c.wait(waiting[served]))
+		got[served]++
+		waiting[served] = wait(served)
+		c.ack(s, receipts(&p)...)
+	}
+	if got["jobs"] < 4 || got["other"] < 4 {
+		t.Errorf("the starts by topic are %v, want about 5 each", got)
+	}
+}
+
 func TestRetriedDeadJobOfABusyKeyIsNotOvertaken(t *testing.T) {
 	r, c, s := prioritiesRig(t, protocol.GroupRules{MaxPerKey: 1})
 	first, second := prioritized("high", "first"), prioritized("high", "second")

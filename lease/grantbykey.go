@@ -78,10 +78,42 @@ func (t *Table) OpenQueues(slot uint32, visit func(queue uint16)) {
 
 // OpenKey is a key that has messages to deliver in one queue and may start at least one of them.
 type OpenKey struct {
-	Key      uint64 // hash of the key
-	Room     int    // how many of its messages may start now
-	keyQueue uint32
+	Key   uint64 // hash of the key
+	Room  int    // how many of its messages may start now
+	Queue uint16
+	// Overtaken counts the starts that the key has given to a higher priority while these messages waited. The broker
+	// maintains it with SetOvertaken. It is derived, so a restart resets it.
+	Overtaken uint8
+	keyQueue  uint32
 }
+
+// openKey describes keyQueue l, whose key may start room messages.
+func (t *Table) openKey(l, room uint32) OpenKey {
+	x := t.keyQueues.At(l)
+	return OpenKey{
+		Key: t.keys.rows.At(x.key).hash, Room: int(min(room, 1<<30)), Queue: t.cursors.At(x.cursor).queue,
+		Overtaken: x.overtaken, keyQueue: l,
+	}
+}
+
+// AppendQueuesOfKey appends to list an OpenKey for each queue of a subscription in which a key has messages to deliver.
+// It appends nothing if the key may not start a message at nowMs, the fine reading of the lease clock.
+func (t *Table) AppendQueuesOfKey(list []OpenKey, slot uint32, hash uint64, nowMs int64) []OpenKey {
+	k := t.keys.find(t.subs.At(slot).group, hash)
+	if k == 0 {
+		return list
+	}
+	room, _ := t.roomOfKey(k, nowMs)
+	for l := t.keys.rows.At(k).firstQueue; l != 0 && room > 0; l = t.keyQueues.At(l).nextOfKey {
+		if x := t.keyQueues.At(l); x.hasMessages() && t.cursors.At(x.cursor).sub == slot {
+			list = append(list, t.openKey(l, room))
+		}
+	}
+	return list
+}
+
+// SetOvertaken sets the value that later calls report in k.Overtaken.
+func (t *Table) SetOvertaken(k OpenKey, starts uint8) { t.keyQueues.Mut(k.keyQueue).overtaken = starts }
 
 // EachOpen calls visit for each open key of a queue, beginning with the key that has been open longest, until visit
 // returns false. nowMs is the fine reading of the lease clock.
@@ -91,9 +123,7 @@ func (t *Table) EachOpen(slot uint32, queue uint16, nowMs int64, visit func(Open
 		return
 	}
 	for l := t.cursorKeys.At(c.keys).firstOpen; l != 0; l = t.keyQueues.At(l).nextOpen {
-		k := t.keyQueues.At(l).key
-		if room, _ := t.roomOfKey(k, nowMs); room > 0 &&
-			!visit(OpenKey{t.keys.rows.At(k).hash, int(min(room, 1<<30)), l}) {
+		if room, _ := t.roomOfKey(t.keyQueues.At(l).key, nowMs); room > 0 && !visit(t.openKey(l, room)) {
 			return
 		}
 	}

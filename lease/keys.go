@@ -38,8 +38,9 @@ type keyQueue struct {
 	blocked      uint32
 	head, tail   uint64 // first and last offset of that chain
 	open         bool
-	stopped      bool // it has messages to deliver, but its key may not start one
-	blockedFirst bool // in an unordered group, deliver a blocked message before the ready ones
+	stopped      bool  // it has messages to deliver, but its key may not start one
+	blockedFirst bool  // in an unordered group, deliver a blocked message before the ready ones
+	overtaken    uint8 // see OpenKey.Overtaken
 }
 
 func (l *keyQueue) hasMessages() bool { return l.ready.count > 0 || l.blocked > 0 }
@@ -159,6 +160,12 @@ func (t *Table) keyLeaseStarted(i uint32, atMs int64, refundable uint64) {
 	if x.open { // close and reopen the keyQueue, which moves it behind the other open ones
 		t.setOpen(l, false, false)
 	}
+	// refreshKey calls OnReady in the order of the key's list, and the broker serves the last call first. The other
+	// topics of the group therefore get the key's next start.
+	if t.keys.rows.At(x.key).firstQueue != l {
+		t.unlinkFromKey(l)
+		x.nextOfKey, t.keys.rows.Mut(x.key).firstQueue = t.keys.rows.At(x.key).firstQueue, l
+	}
 	t.refreshKey(x.key)
 }
 
@@ -252,6 +259,13 @@ func (t *Table) freeKeyQueue(l uint32) {
 	if x.next != 0 {
 		t.keyQueues.Mut(x.next).prev = x.prev
 	}
+	t.unlinkFromKey(l)
+	t.keyQueues.Free(l)
+}
+
+// unlinkFromKey removes keyQueue l from the list of its key.
+func (t *Table) unlinkFromKey(l uint32) {
+	x := t.keyQueues.At(l)
 	if key := t.keys.rows.Mut(x.key); key.firstQueue == l {
 		key.firstQueue = x.nextOfKey
 	} else {
@@ -261,7 +275,6 @@ func (t *Table) freeKeyQueue(l uint32) {
 		}
 		t.keyQueues.Mut(at).nextOfKey = x.nextOfKey
 	}
-	t.keyQueues.Free(l)
 }
 
 // delaysStarts reports whether a key whose next start is at nextUs can still delay a grant that follows the latest

@@ -76,6 +76,8 @@ type plan struct {
 	known   bool // one of the messages was granted before
 	load    bool
 	nowMs   int64 // exact reading of the lease clock
+	// levelQueues is the number of queues per priority level, or 0 if the topic has no priorities.
+	levelQueues uint16
 	byKey
 	suspectPlan
 }
@@ -90,6 +92,8 @@ type queuePlan struct {
 	most      int  // the most rows that the whole plan may have
 	ruled     bool // the group orders or limits messages by key
 	ordered   bool
+	// suspectWaits says that room keeps a place for a suspect. The queue stays active in case the suspect goes away.
+	suspectWaits bool
 }
 
 // beginQueue prepares the plan for the messages of a queue.
@@ -103,6 +107,17 @@ func (pl *planner) beginQueue(w *Pop, p *plan, q uint16, most int) queuePlan {
 	if x.pos.ByKey {
 		x.ruled, x.ordered = pl.State.Leases.HasKeyRules(w.group), g.Rules.Ordered
 		p.begin(len(p.rows))
+	}
+	for i := 0; p.revisits && i < len(p.rows); i++ {
+		if p.rows[i].queue == q {
+			x.room--
+			x.unsettled++
+		}
+	}
+	if p.suspectWaits && !p.alone {
+		if _, x.suspectWaits = pl.State.Leases.NextSuspect(w.sub, q, p.nowMs); x.suspectWaits {
+			x.room--
+		}
 	}
 	return x
 }
@@ -142,12 +157,6 @@ func (p *plan) needsAnotherRound() bool {
 // granted until some event marks the queue active again.
 func (pl *planner) planQueue(w *Pop, p *plan, q uint16, most int) (exhausted bool) {
 	x := pl.beginQueue(w, p, q, most)
-	suspect := false
-	if p.suspectWaits {
-		if _, suspect = pl.State.Leases.NextSuspect(w.sub, q, p.nowMs); suspect {
-			x.room-- // keep a place for the suspect; the queue stays active in case the suspect goes away
-		}
-	}
 	run := &pl.subs.bySlot[w.sub]
 	had, newFirst := len(p.rows), run.newFirst.has(q)
 	if x.pos.ByKey {
@@ -155,7 +164,7 @@ func (pl *planner) planQueue(w *Pop, p *plan, q uint16, most int) (exhausted boo
 		if len(p.rows) > had {
 			run.newFirst.put(q, !newFirst)
 		}
-		return exhausted && !suspect
+		return exhausted && !x.suspectWaits
 	}
 	if newFirst {
 		exhausted = pl.planNew(w, p, &x)
@@ -172,7 +181,7 @@ func (pl *planner) planQueue(w *Pop, p *plan, q uint16, most int) (exhausted boo
 	if len(p.rows) > had {
 		run.newFirst.put(q, !beganNew)
 	}
-	return exhausted && !suspect
+	return exhausted && !x.suspectWaits
 }
 
 // planReturned plans messages that are ready again. It returns false if it left some that could be granted.
@@ -227,7 +236,7 @@ func (pl *planner) planKnown(w *Pop, p *plan, x *queuePlan, known *knownPlan, of
 	key := x.keyOf(&entry)
 	suspect := p.suspects && pl.State.Leases.IsSuspect(w.sub, x.q, offset)
 	// A suspect starts only once the state knows its key, and NextSuspect has then checked the room of that key.
-	if suspect && key != 0 && !pl.State.Leases.HasKey(w.sub, x.q, offset) || !suspect && !pl.keyHasRoom(w, p, x, key) ||
+	if suspect && key != 0 && !pl.State.Leases.HasKey(w.sub, x.q, offset) || !suspect && !pl.offerStart(w, p, x, key) ||
 		key != 0 && !suspect && pl.wouldOvertake(x, offset) {
 		p.block(x.q, codec.RunJoined, offset, key)
 		known.exhausted = len(p.runs) < maxGrantRuns && len(p.keys) < keySlice
@@ -236,7 +245,7 @@ func (pl *planner) planKnown(w *Pop, p *plan, x *queuePlan, known *knownPlan, of
 	if suspect && !p.alone {
 		return true
 	}
-	if known.exhausted = p.take(w, x, codec.RunAgain, offset, entry, key); known.exhausted {
+	if known.exhausted = pl.take(w, p, x, codec.RunAgain, offset, entry, key); known.exhausted {
 		p.known, p.again = true, p.again || !first
 	}
 	return known.exhausted
@@ -288,14 +297,14 @@ func (pl *planner) planFresh(w *Pop, p *plan, x *queuePlan) (exhausted bool) {
 			continue
 		}
 		key := x.keyOf(&entry)
-		if !pl.keyHasRoom(w, p, x, key) {
+		if !pl.offerStart(w, p, x, key) {
 			if !pl.mayBlock(p) {
 				return false
 			}
 			p.block(x.q, codec.RunParked, offset, key)
 			continue
 		}
-		if !p.take(w, x, codec.RunNew, offset, entry, key) {
+		if !pl.take(w, p, x, codec.RunNew, offset, entry, key) {
 			return false
 		}
 		pl.noteRead(w.sub, entry.Position)
@@ -305,7 +314,9 @@ func (pl *planner) planFresh(w *Pop, p *plan, x *queuePlan) (exhausted bool) {
 }
 
 // take adds a message to the plan unless the answer is full. One message always fits.
-func (p *plan) take(w *Pop, x *queuePlan, kind codec.RunKind, offset uint64, entry consumequeue.Entry, key uint64) bool {
+func (pl *planner) take(
+	w *Pop, p *plan, x *queuePlan, kind codec.RunKind, offset uint64, entry consumequeue.Entry, key uint64,
+) bool {
 	if len(p.rows) >= x.most || len(p.runs) >= maxGrantRuns {
 		return false
 	}
@@ -318,6 +329,7 @@ func (p *plan) take(w *Pop, x *queuePlan, kind codec.RunKind, offset uint64, ent
 	p.run(x.q, kind, offset)
 	if p.on {
 		p.note(kind, key)
+		pl.countOvertaking(w, p, x.q, key)
 	}
 	x.room--
 	return true

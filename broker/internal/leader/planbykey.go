@@ -25,12 +25,28 @@ type byKey struct {
 	any     bool           // some key is not 0, or the group has a rate, so the record must list the keys
 	keys    []uint64       // hashes
 	started map[uint64]int // the number of planned messages of each key
+	// revisits says that the plan has taken a message outside the turn of its queue, so it may reach a queue twice.
+	revisits bool
+	lines    map[lineName]lineProgress // only for plans that may revisit a queue
+}
+
+// A line is the messages that one key has to deliver in one queue.
+type lineName struct {
+	key   uint64
+	queue uint16
+}
+
+// lineProgress says how far a plan has come in a line.
+type lineProgress struct {
+	passed   int // messages at its head that the plan has dealt with
+	suspects int // those among them that keep a place in the key's limits
 }
 
 func (b *byKey) reset() {
 	if b.on {
 		clear(b.started)
-		b.on, b.any, b.keys = false, false, b.keys[:0]
+		clear(b.lines)
+		b.on, b.any, b.revisits, b.keys = false, false, false, b.keys[:0]
 	}
 }
 
@@ -41,7 +57,7 @@ func (b *byKey) begin(rows int) {
 	}
 	b.on = true
 	if b.started == nil {
-		b.started = map[uint64]int{}
+		b.started, b.lines = map[uint64]int{}, map[lineName]lineProgress{}
 	}
 	for range rows {
 		b.keys = append(b.keys, 0)
@@ -91,6 +107,12 @@ func (pl *planner) keyHasRoom(w *Pop, p *plan, x *queuePlan, key uint64) bool {
 	return key == 0 || pl.State.Leases.KeyRoom(w.sub, x.q, key, p.nowMs) > p.started[key]
 }
 
+// offerStart reports whether a key may start a message of x. If a lower priority level is owed that start, offerStart
+// first plans a message of that level.
+func (pl *planner) offerStart(w *Pop, p *plan, x *queuePlan, key uint64) bool {
+	return pl.keyHasRoom(w, p, x, key) && (!pl.planOvertaken(w, p, x, key) || pl.keyHasRoom(w, p, x, key))
+}
+
 // wouldOvertake reports whether a message of an ordered group must wait until the cursor has passed it. A reset leaves
 // dead letters ahead of the cursor, and a lost grant can leave other messages there. The cursor may yet find earlier
 // messages of the same key. If a limit stops the cursor, the message goes first, because only that can make room.
@@ -108,78 +130,101 @@ func (p *plan) block(q uint16, kind codec.RunKind, offset, key uint64) {
 	p.note(kind, key)
 }
 
+// linesPlan tracks the planning of a queue's lines.
+type linesPlan struct {
+	more     bool // a message that could be granted was left out
+	stop     bool // no other line of the queue can be planned
+	unloaded int  // lines that were skipped; see maxUnloadedKeys
+}
+
 // planKeys plans blocked messages whose keys have room again. It returns false if it left some that could be granted.
 func (pl *planner) planKeys(w *Pop, p *plan, x *queuePlan) (exhausted bool) {
-	more, stop, unloaded := false, false, 0
+	var s linesPlan
 	pl.State.Leases.EachOpen(w.sub, x.q, p.nowMs, func(k lease.OpenKey) bool {
-		room := k.Room - p.started[k.Key]
-		if room <= 0 {
-			return true // markOpenQueues checks the key again after the grant
-		}
-		left, all := pl.unsettledRoom(x.unsettled, len(p.rows))
-		if left <= 0 { // returned messages are already unsettled and need no room
-			if all {
-				pl.noteUnsettledLimit() // retryBlockedPops continues when any queue settles messages
-			}
-			more = more || all
-			if x.pos.Returned == 0 {
-				stop = true
-				return false
-			}
-		}
-		pl.State.Leases.EachOfKey(k, left <= 0, func(offset uint64, parked bool) bool {
-			if x.room <= 0 { // the end of a lease marks the queue active
-				stop = true
-				return false
-			}
-			if left, _ := pl.unsettledRoom(x.unsettled, len(p.rows)); parked && left <= 0 {
-				more = true // returned messages may follow this one
-				return false
-			}
-			if pl.wouldOvertake(x, offset) {
-				unloaded++
-				more, stop = true, unloaded == maxUnloadedKeys
-				return false
-			}
-			entry, v := pl.inspect(w.sub, x.slot, offset)
-			switch v {
-			case notLoaded: // continue with other keys
-				p.load, more = true, true
-				unloaded++
-				stop = unloaded == maxUnloadedKeys
-				return false
-			case entryLost:
-				pl.indexHole(w, x.q, offset)
-				return false
-			case filtered, removed:
-				stop = !p.skipKnown(x.q, v, offset)
-				more = more || stop
-				return !stop
-			}
-			if p.suspects && pl.State.Leases.IsSuspect(w.sub, x.q, offset) { // it keeps its place in the key's limits
-				room--
-				return room > 0
-			}
-			kind := codec.RunAgain
-			if parked {
-				kind = codec.RunUnparked
-			}
-			if !p.take(w, x, kind, offset, entry, k.Key) {
-				more, stop = true, true
-				return false
-			}
-			if parked {
-				x.unsettled++
-				pl.noteRead(w.sub, entry.Position)
-			} else {
-				p.known, p.again = true, true
-			}
-			room--
-			return room > 0
-		})
-		return !stop
+		pl.planLine(w, p, x, &s, k, noMore)
+		return !s.stop
 	})
-	return !more
+	return !s.more
+}
+
+// planLine plans up to most messages of an open key in the queue of x.
+func (pl *planner) planLine(w *Pop, p *plan, x *queuePlan, s *linesPlan, k lease.OpenKey, most int) {
+	name, had := lineName{k.Key, x.q}, len(p.rows)
+	line := p.lines[name]
+	wantsMore := func() bool { return k.Room > p.started[k.Key]+line.suspects && len(p.rows)-had < most }
+	if !wantsMore() {
+		return // markOpenQueues checks the key again after the grant
+	}
+	left, all := pl.unsettledRoom(x.unsettled, len(p.rows))
+	if left <= 0 { // returned messages are already unsettled and need no room
+		if all {
+			pl.noteUnsettledLimit() // retryBlockedPops continues when any queue settles messages
+		}
+		s.more, s.stop = s.more || all || line.passed > 0, x.pos.Returned == 0
+		if s.stop || line.passed > 0 { // passed may count messages that EachOfKey would now omit
+			return
+		}
+	}
+	skip := line.passed
+	pl.State.Leases.EachOfKey(k, left <= 0, func(offset uint64, parked bool) bool {
+		if skip--; skip >= 0 {
+			return true
+		}
+		if x.room <= 0 { // the end of a lease marks the queue active
+			s.stop = true
+			return false
+		}
+		if left, _ := pl.unsettledRoom(x.unsettled, len(p.rows)); parked && left <= 0 {
+			s.more = true // returned messages may follow this one
+			return false
+		}
+		if pl.wouldOvertake(x, offset) {
+			s.unloaded++
+			s.more, s.stop = true, s.unloaded == maxUnloadedKeys
+			return false
+		}
+		entry, v := pl.inspect(w.sub, x.slot, offset)
+		switch v {
+		case notLoaded: // continue with other keys
+			s.unloaded++
+			p.load, s.more, s.stop = true, true, s.unloaded == maxUnloadedKeys
+			return false
+		case entryLost:
+			pl.indexHole(w, x.q, offset)
+			return false
+		case filtered, removed:
+			line.passed++
+			s.stop = !p.skipKnown(x.q, v, offset)
+			s.more = s.more || s.stop
+			return !s.stop
+		}
+		if p.suspects && pl.State.Leases.IsSuspect(w.sub, x.q, offset) {
+			line.passed++
+			line.suspects++
+			return wantsMore()
+		}
+		if pl.planOvertaken(w, p, x, k.Key) && !wantsMore() {
+			return false
+		}
+		kind := codec.RunAgain
+		if parked {
+			kind = codec.RunUnparked
+		}
+		if !pl.take(w, p, x, kind, offset, entry, k.Key) {
+			s.more, s.stop = true, true
+			return false
+		}
+		if line.passed++; parked {
+			x.unsettled++
+			pl.noteRead(w.sub, entry.Position)
+		} else {
+			p.known, p.again = true, true
+		}
+		return wantsMore()
+	})
+	if p.revisits || p.levelQueues != 0 {
+		p.lines[name] = line
+	}
 }
 
 // markOpenQueues marks the queues active in which some key has room after a grant. The plan knew only the room before

@@ -223,6 +223,7 @@ var grantNeed = journal.Need{Bytes: maxPopLogBytes, Disk: journal.ForState, What
 func (ps *pops) planAndGrant(w *Pop, most int, rated bool, nowMs int64) popOutcome {
 	p := &ps.planner.plan
 	p.runs, p.rows, p.bytes, p.skipped, p.again, p.known, p.load, p.nowMs = p.runs[:0], p.rows[:0], 0, 0, false, false, false, nowMs
+	p.levelQueues = ps.State.Topics.At(ps.State.Topics.SlotOf(w.topic)).LevelQueues()
 	p.reset()
 	if !ps.keys.LearnKeys(w.group) {
 		return ps.awaitIndex(w.sub)
@@ -231,7 +232,7 @@ func (ps *pops) planAndGrant(w *Pop, most int, rated bool, nowMs int64) popOutco
 		return popSuspect
 	}
 	run := &ps.subs.bySlot[w.sub]
-	if n := ps.State.Topics.At(ps.State.Topics.SlotOf(w.topic)).LevelQueues(); n == 0 {
+	if n := p.levelQueues; n == 0 {
 		ps.planner.planQueues(w, most, 0, ps.State.Leases.Queues(w.sub), &run.turn)
 	} else if !p.alone {
 		run.levels.Plan(int(n), run.active.has, func(first, n int, turn *int) (served, stop bool) {

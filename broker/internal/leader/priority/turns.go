@@ -5,15 +5,23 @@
 // need no memory per message.
 package priority
 
-import "github.com/leasemq/leasemq/protocol"
+import (
+	"slices"
 
-// maxStreak is how many pops a level may serve before it lets waiting lower levels go first once.
-const maxStreak = 9
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// MaxStreak is how many pops a level may serve before it lets waiting lower levels go first once. It is also
+// how many starts of a limited key a level may take before the key's next lower level gets one.
+const MaxStreak = 9
 
 // ranked lists the levels from the highest to the lowest. An index into it is a rank.
 var ranked = [protocol.PriorityLevels]protocol.Priority{
 	protocol.PriorityHigh, protocol.PriorityNormal, protocol.PriorityLow,
 }
+
+// RankOf returns the rank of a queue in a topic with n queues per level: 0 is high, 1 is normal and 2 is low.
+func RankOf(queue, n uint16) int { return slices.Index(ranked[:], protocol.Priority(queue/n)) }
 
 // Turns holds whose turn it is in one subscription. The zero value is ready for use. Turns are not part of the state,
 // because GRANT records list their messages.
@@ -47,10 +55,10 @@ func (t *Turns) Plan(n int, active func(queue uint16) bool, plan Planner) {
 	lowerWaited, lowerServed := false, false
 	for rank := len(ranked) - 1; rank >= 0; rank-- {
 		switch streak := &t.streak[rank]; {
-		case lowerServed && (*streak == maxStreak || !served[rank]), served[rank] && !lowerWaited:
+		case lowerServed && (*streak == MaxStreak || !served[rank]), served[rank] && !lowerWaited:
 			*streak = 0
 		case served[rank]:
-			*streak = min(*streak+1, maxStreak)
+			*streak = min(*streak+1, MaxStreak)
 		}
 		lowerWaited, lowerServed = lowerWaited || waited[rank], lowerServed || served[rank]
 	}
@@ -60,7 +68,7 @@ func (t *Turns) Plan(n int, active func(queue uint16) bool, plan Planner) {
 func (t *Turns) order() (ranks [protocol.PriorityLevels]int) {
 	front, back := 0, len(ranks)-1
 	for rank, streak := range t.streak {
-		if streak == maxStreak {
+		if streak == MaxStreak {
 			ranks[back] = rank
 			back--
 		} else {
