@@ -132,6 +132,7 @@ func TestEmptyNodesDoNotKeepADeadClusterAlive(t *testing.T) {
 }
 
 // pretendOld makes the notes of some nodes look like those of a release that names no format.
+// Such a node still raises the format if it leads and all others are new, so begin a test with two of them.
 func (n *network) pretendOld(old ...*node) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -212,6 +213,24 @@ func TestFormatRisesWhenAllMembersReadIt(t *testing.T) {
 			t.Error("the leader has not logged its refusal")
 		}
 		s.net.pretendOld()
+	})
+}
+
+// A node that gets a new ID is no member for a moment. If the others raised the format then, it could not come back.
+func TestFormatWaitsForAnOldNodeThatJoinsAgain(t *testing.T) {
+	tell(t, func(c *cluster) { c.net.pretendOld(c.nodes[1], c.nodes[2]) }, func(t *testing.T, s *story) {
+		a, c := s.nodes[0], s.nodes[2]
+		s.wantEqualNodes()
+		s.leadWith(a)
+		s.first = a
+		s.net.pretendOld(c)
+		c.wipe()
+		c.start()
+		s.eventually("it is a member again", time.Minute, func() bool { state := c.replica.dir.load(); return state.Phase == "" && state.Term > 0 })
+		s.wantEqualNodes()
+		if a.format() != oldFormat {
+			t.Errorf("the cluster has format %d", a.format())
+		}
 	})
 }
 

@@ -18,8 +18,8 @@ const oldFormat = 8
 // Formats returns the oldest and the newest format of a cluster that this release reads.
 func Formats() (oldest, newest int) { return oldFormat, codec.NewestFormat }
 
-// agreeOnFormat appends a FORMAT record when all members, learners included, report that they can read it. Until then
-// every node can go back to the old release.
+// agreeOnFormat appends a FORMAT record when all members, learners included, report that they can read it, and no old
+// node wants to join. Until then every node can go back to the old release.
 func (n *instance) agreeOnFormat() {
 	if n.store.Format() >= codec.NewestFormat {
 		return
@@ -28,6 +28,14 @@ func (n *instance) agreeOnFormat() {
 	for _, x := range n.members.Nodes {
 		if p := n.peers[x.ID]; p != nil && (!p.reportsNow() || p.report.format() < codec.NewestFormat) {
 			old = append(old, x.Name)
+		}
+	}
+	// A node that gets a new ID is no member between the removal of its old ID and its admission.
+	for name, k := range n.r.links {
+		_, isMember := n.members.named(name)
+		got := k.lastReport.Load()
+		if !isMember && got != nil && got.Joining && got.format() < codec.NewestFormat && time.Since(got.arrived) < replaceAfter {
+			old = append(old, name)
 		}
 	}
 	slices.Sort(old)
