@@ -248,6 +248,26 @@ func TestStalledConsumerLosesItsMessages(t *testing.T) {
 	checkFormats(t, r.o.Dir)
 }
 
+// A job that has only just begun is not charged with an expiry because the other jobs of its consumer hang.
+func TestStalledConsumerKeepsAYoungLease(t *testing.T) {
+	r := newRig(t, nil)
+	c := r.dial()
+	c.ok(protocol.OpCreateGroup, 0, longLeases(protocol.GroupRules{StalledMs: 60_000, OnStalled: protocol.OnStalledRelease}), nil)
+	c.sendBodies("jobs", "old", "young", "younger")
+	w := r.worker("g", "first")
+	old := w.take(1)
+	r.live(58*time.Second, w)
+	young := w.take(2)
+	r.live(30*time.Second, w)
+	if res := w.ack(w.session, old.Rows[0].Receipt, young.Rows[0].Receipt); res[0].Status != protocol.Stale || res[1].Status != protocol.OK {
+		t.Errorf("the acks of the old and the young job: %+v", res)
+	}
+	r.live(65*time.Second, w)
+	if res := w.ack(w.session, young.Rows[1].Receipt); res[0].Status != protocol.Stale {
+		t.Errorf("the ack of a young job that has stalled in turn: %+v", res)
+	}
+}
+
 // Who comes back after an outage, or after a restart of the broker, may have finished its work and first gets the time
 // to say so.
 func TestStalledOnlyWhenItCouldSpeak(t *testing.T) {

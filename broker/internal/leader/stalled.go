@@ -115,7 +115,6 @@ func (sl *stalls) noteReport(o *request.Request, r *protocol.ReportStalledReques
 		sl.EntriesHandled += len(held)
 	}
 	w.report = stallReport{sinceMs: nowMs}
-	grantedByMs := nowMs - stallMs(&g.Rules.GroupRules)
 	for i, x := range r.Jobs {
 		if uint64(x.IdleMs) < g.Rules.StalledMs {
 			continue
@@ -125,8 +124,7 @@ func (sl *stalls) noteReport(o *request.Request, r *protocol.ReportStalledReques
 		switch lease, ok := held[x]; {
 		case releases && !ok:
 			answer.Revoked = append(answer.Revoked, uint16(i))
-		// The client measures real time, which includes the time in which the broker was down.
-		case releases && sl.State.Leases.Look(lease.Sub, x.Queue, x.Offset).SinceMs <= grantedByMs:
+		case releases:
 			w.report.leases = append(w.report.leases, lease)
 		}
 	}
@@ -209,7 +207,11 @@ func (sl *stalls) checkSession(live *heartbeat.Live, nowMs int64) (examined int)
 			if examined = len(leases); !still {
 				leases = intersect(leases, reported)
 			}
-			sl.releaseLeases(live, leases)
+			// A younger lease has not had the rule's time. The client may report one, because it measures real time,
+			// which includes the time in which the broker was down.
+			sl.releaseLeases(live, slices.DeleteFunc(leases, func(x keyhold.Revocation) bool {
+				return nowMs-sl.State.Leases.Look(x.Sub, x.Queue, x.Offset).SinceMs < stallMs(rules)
+			}))
 		}
 		sl.wheel.Schedule(live.Slot, nowMs+stalledCheckMs)
 	case w.stalledMs != 0 && !holds && w.progressMs < w.stalledMs: // it has lost its leases but shown no progress
