@@ -14,6 +14,8 @@ import (
 	_ "time/tzdata" // small containers have no zone files
 
 	cron "github.com/netresearch/go-cron"
+
+	"github.com/leasemq/leasemq/internal/timetext"
 )
 
 // Timetable is an immutable series of ticks.
@@ -30,7 +32,18 @@ const searchYears = 41
 
 // The day fields behave as in Vixie cron: if both are restricted, either may match.
 var parser = cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor | cron.DomL |
-	cron.DowOrDom | cron.StepWildcard).WithMaxSearchYears(searchYears)
+	cron.DowNth | cron.DowLast | cron.DowOrDom | cron.StepWildcard).WithMaxSearchYears(searchYears)
+
+// The fields of an expression.
+const (
+	minute = iota
+	hour
+	_
+	month
+	weekday
+)
+
+var fieldNames = []string{"minute", "hour", "day of month", "month", "day of week"}
 
 var descriptors = []string{"@hourly", "@daily", "@midnight", "@weekly", "@monthly", "@yearly", "@annually"}
 
@@ -47,18 +60,22 @@ func New(expression, zone string, everyMs uint64) (*Timetable, error) {
 	if err != nil {
 		return nil, err
 	}
-	t, err := parseCron(strings.Fields(expression), location)
+	t, err := parseCron(normalFields(strings.Fields(expression)), location)
 	if err != nil {
 		return nil, fmt.Errorf("the cron expression %q %w", expression, err)
 	}
 	return t, nil
 }
 
+// spaceInField matches a list, range or step that a space has split, such as "1, 15".
+var spaceInField = regexp.MustCompile(`\S+(?:(?: [,/-] ?|[,/-] )[^\s,/-]+[^\s,]*)+`)
+
 // parseCron returns errors that complete the sentence "the cron expression ...".
 func parseCron(fields []string, zone *time.Location) (*Timetable, error) {
 	const layout = "minute, hour, day of month, month and day of week"
 	expression := strings.Join(fields, " ")
 	t := &Timetable{zone: zone}
+	split := spaceInField.FindString(expression)
 	switch {
 	case strings.Contains(expression, "TZ="):
 		return nil, errors.New("contains a time zone; give the zone separately")
@@ -66,16 +83,22 @@ func parseCron(fields []string, zone *time.Location) (*Timetable, error) {
 		t.fixedHours = expression != "@hourly"
 	case strings.HasPrefix(expression, "@"):
 		return nil, fmt.Errorf("is not one of %s; use an interval for other periods", strings.Join(descriptors, ", "))
+	case len(fields) > 5 && split != "":
+		return nil, fmt.Errorf("has a space in %q, which starts a new field: write %s", split,
+			strings.ReplaceAll(split, " ", ""))
 	case len(fields) == 6:
 		return nil, errors.New("has 6 fields, but needs 5: " + layout + ". Use an interval to tick by the second")
 	case len(fields) != 5:
 		return nil, fmt.Errorf("needs 5 fields, but has %d: %s", len(fields), layout)
 	default:
-		t.fixedHours = !strings.HasPrefix(fields[1], "*")
+		t.fixedHours = !strings.HasPrefix(fields[hour], "*")
 	}
 	var err error
 	if t.spec, err = parser.Parse(expression); err != nil {
 		reason, _, _ := strings.Cut(err.Error(), ": strconv.")
+		if strings.Contains(reason, "must be less than range size") {
+			reason = "a step cannot be longer than its range; use an interval for such a period"
+		}
 		return nil, fmt.Errorf("is invalid%s: %s", wrongField(fields), reason)
 	}
 	if t.Next(0) == 0 {
@@ -86,7 +109,7 @@ func parseCron(fields []string, zone *time.Location) (*Timetable, error) {
 
 // wrongField names the first field that the parser rejects, because the parser's errors do not.
 func wrongField(fields []string) string {
-	for i, name := range []string{"minute", "hour", "day of month", "month", "day of week"}[:len(fields)] {
+	for i, name := range fieldNames[:len(fields)] {
 		alone := []string{"*", "*", "*", "*", "*"}
 		alone[i] = fields[i]
 		if _, err := parser.Parse(strings.Join(alone, " ")); err != nil {
@@ -103,7 +126,8 @@ var (
 	zones    sync.Map // of *time.Location, by name
 )
 
-func loadZone(name string) (*time.Location, error) {
+func loadZone(typed string) (*time.Location, error) {
+	name := timetext.ZoneName(typed)
 	if zone, ok := zones.Load(name); ok {
 		return zone.(*time.Location), nil
 	}
@@ -117,7 +141,7 @@ func loadZone(name string) (*time.Location, error) {
 			return zone, nil
 		}
 	}
-	return nil, fmt.Errorf("the time zone %q is unknown; %s", name, advice)
+	return nil, fmt.Errorf("the time zone %q is unknown; %s", typed, advice)
 }
 
 // Next returns the first tick after afterMs, or 0 if there is none.
@@ -166,14 +190,17 @@ func (t *Timetable) Newest(firstMs, nowMs int64) (tickMs int64, missed uint64) {
 // toleranceMs is the largest difference of times that is not reported. The clocks of a cluster differ a little.
 const toleranceMs = 5000
 
+// IsAhead reports whether a schedule that has handled all ticks up to afterMs shows that the clock was set back.
+func IsAhead(afterMs, nowMs int64) bool { return afterMs-nowMs > toleranceMs }
+
 // Problem explains why a schedule is not sending on time, or returns "". The schedule has handled all ticks up to
 // afterMs, and nextMs is the tick after that.
 func Problem(afterMs, nextMs, nowMs int64) string {
 	text := func(ms int64) string { return time.UnixMilli(ms).UTC().Format(time.RFC3339) }
 	switch {
-	case afterMs-nowMs > toleranceMs:
+	case IsAhead(afterMs, nowMs):
 		return "the broker's clock was set back: the schedule has already reached " + text(afterMs) +
-			" and sends nothing until then. To restart it from now, delete it and create it again"
+			" and sends nothing until then. If the clock is right now, run leasemq schedule reset --all"
 	case nowMs-nextMs > toleranceMs:
 		return "the tick of " + text(nextMs) + " is overdue; the broker's log gives the reason"
 	}

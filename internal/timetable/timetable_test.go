@@ -50,6 +50,18 @@ func TestTicks(t *testing.T) {
 			"2028-01-15 00:00 +0000", "2028-01-31 00:00 +0000", "2028-02-29 00:00 +0000"}},
 		"leap days are up to eight years apart": {"0 0 29 2 *", "", 0, []string{
 			"2095-01-01 00:00 +0000", "2096-02-29 00:00 +0000", "2104-02-29 00:00 +0000"}},
+		"a range of all hours includes the repeated one": {"*/30 0-23 * * *", "europe/berlin", 0, []string{
+			"2027-10-31 02:00 +0200", "2027-10-31 02:30 +0200", "2027-10-31 02:00 +0100", "2027-10-31 02:30 +0100"}},
+		"so does such a range with a step": {"0 0-23/2 * * *", berlin, 0, []string{
+			"2027-10-31 01:00 +0200", "2027-10-31 02:00 +0200", "2027-10-31 02:00 +0100", "2027-10-31 04:00 +0100"}},
+		"full names": {"0 9 * January,Sept Monday-Tues", "GMT", 0, []string{
+			"2027-01-25 00:00 +0000", "2027-01-25 09:00 +0000", "2027-01-26 09:00 +0000", "2027-09-06 09:00 +0000"}},
+		"the first Monday": {"0 9 * * mon#1", "utc", 0, []string{
+			"2027-01-01 00:00 +0000", "2027-01-04 09:00 +0000", "2027-02-01 09:00 +0000", "2027-03-01 09:00 +0000"}},
+		"the last Friday": {"0 9 * * Friday#L", "", 0, []string{
+			"2027-01-01 00:00 +0000", "2027-01-29 09:00 +0000", "2027-02-26 09:00 +0000"}},
+		"steps as long as their fields": {"*/60 */24 1 */12 *", "Singapore", 0, []string{
+			"2027-01-02 00:00 +0800", "2028-01-01 00:00 +0800", "2029-01-01 00:00 +0800"}},
 		"an interval counts from 1970": {"", "", 600_000, []string{
 			"2027-01-01 12:03 +0000", "2027-01-01 12:10 +0000", "2027-01-01 12:20 +0000"}},
 	} {
@@ -95,6 +107,11 @@ func TestErrorsNameTheCause(t *testing.T) {
 		{" ", "", "needs 5 fields, but has 0"},
 		{"daily", "", "needs 5 fields, but has 1"},
 		{"0 30 2 * * *", "", "has 6 fields, but needs 5"},
+		{"0 9 1, 15 * *", "", `has a space in "1, 15", which starts a new field: write 1,15`},
+		{"0 9 * * mon - fri", "", "write mon-fri"},
+		{"0, 20, 40 * * * *", "", "write 0,20,40"},
+		{"*/90 * * * *", "", "minute field: a step cannot be longer than its range; use an interval"},
+		{"0 9 * * mon#6", "", "in its day of week field"},
 		{"60 * * * *", "", "in its minute field"},
 		{"*/0 * * * *", "", "in its minute field"},
 		{"0 24 * * *", "", "in its hour field"},
@@ -124,5 +141,21 @@ func TestZonesAreEmbedded(t *testing.T) {
 	pkg, err := build.ImportDir(".", 0)
 	if err != nil || !slices.Contains(pkg.Imports, "time/tzdata") {
 		t.Errorf("a machine without zone files would know no zones: %v", err)
+	}
+}
+
+// Nodes of older releases read the stored form, so it must use only the syntax that they know.
+func TestNormalize(t *testing.T) {
+	for _, c := range [][4]string{
+		{"0  9 * * MON", "Europe/Berlin", "0  9 * * MON", "Europe/Berlin"},
+		{"0 9 * March Monday", "america/new york", "0 9 * mar mon", "America/New_York"},
+		{"*/60 */24 * * *", "GMT", "0 0 * * *", ""},
+		{"*/20 0-11,12-23 * * *", "Singapore", "*/20 * * * *", "Asia/Singapore"},
+		{"*/20 0-22 * * *", "", "*/20 0-22 * * *", ""},
+		{"@Daily", "UTC", "@daily", ""},
+	} {
+		if expression, zone := Normalize(c[0], c[1]); expression != c[2] || zone != c[3] {
+			t.Errorf("%q in %q is stored as %q in %q", c[0], c[1], expression, zone)
+		}
 	}
 }

@@ -53,3 +53,19 @@ func Duration(s string) (time.Duration, error) {
 	}
 	return d, nil
 }
+
+// Rate splits a rate such as 100/m, 5/30s or "1000 per day" into its count and its period. A text without a period is
+// returned as the count, with a period of 0. The count is not checked.
+func Rate(s string) (count string, per time.Duration, err error) {
+	count, period, ok := strings.Cut(strings.Replace(s, " per ", "/", 1), "/")
+	if !ok {
+		return s, 0, nil
+	}
+	if per, err = Duration(period); err != nil {
+		per, err = Duration("1" + period)
+	}
+	if err != nil || per < time.Second || per%time.Millisecond != 0 {
+		return "", 0, errors.New("a rate like 100/s, 100/m or 100/12h is needed, with a period of at least a second")
+	}
+	return strings.TrimSpace(count), per, nil
+}

@@ -37,6 +37,22 @@ const (
 var calendarForm = regexp.MustCompile(
 	`^(\d{4}[-/]\d\d?[-/]\d\d?)?(?:(?:^|[Tt]|\s+)(\d\d?:\d\d)(:\d\d(?:[.,]\d+)?)?)?\s*(.*)$`)
 
+// twelveHours matches a time of day such as 9pm, 9:30 PM or 9:30:15 p.m.
+var twelveHours = regexp.MustCompile(`(?i)(^|[\sT])(0?[1-9]|1[0-2])((?::\d\d){0,2})\s*([ap])\.?m\.?($|\s)`)
+
+// with24Hours rewrites a time of day that has AM or PM.
+func with24Hours(s string) string {
+	part := twelveHours.FindStringSubmatch(s)
+	if part == nil {
+		return s
+	}
+	hour, _ := strconv.Atoi(part[2])
+	if hour %= 12; strings.EqualFold(part[4], "p") {
+		hour += 12
+	}
+	return strings.Replace(s, part[0], part[1]+strconv.Itoa(hour)+cmp.Or(part[3], ":00")+part[5], 1)
+}
+
 func parse(s string, now time.Time, way direction) (time.Time, error) {
 	s = strings.TrimSpace(s)
 	if n, err := strconv.ParseInt(s, 10, 64); err == nil {
@@ -49,7 +65,7 @@ func parse(s string, now time.Time, way direction) (time.Time, error) {
 	if d, ok := relative(s, way); ok {
 		return now.Add(d), nil
 	}
-	part := calendarForm.FindStringSubmatch(s)
+	part := calendarForm.FindStringSubmatch(with24Hours(s))
 	if part == nil || part[1] == "" && part[2] == "" {
 		return time.Time{}, ErrMoment
 	}
@@ -60,6 +76,8 @@ func parse(s string, now time.Time, way direction) (time.Time, error) {
 	}
 	zone, ok := zoneOf(part[4], now.Location())
 	switch {
+	case strings.EqualFold(part[4], "AM") || strings.EqualFold(part[4], "PM"):
+		return time.Time{}, fmt.Errorf("%s needs an hour from 1 to 12; %w", part[4], ErrMoment)
 	case !ok:
 		return time.Time{}, fmt.Errorf("%q is not a time zone like UTC, +01:00 or Europe/Berlin; %w", part[4], ErrMoment)
 	case date == "":
@@ -93,10 +111,10 @@ var offsetForm = regexp.MustCompile(`^(?:UTC|GMT)?([+-])(\d\d?)(?::?([0-5]\d))?(
 // zones in different countries.
 func zoneOf(name string, local *time.Location) (*time.Location, bool) {
 	upper := strings.ToUpper(name)
-	switch upper {
+	switch name = ZoneName(name); name {
 	case "":
 		return local, true
-	case "Z", "UTC", "GMT":
+	case "UTC":
 		return time.UTC, true
 	}
 	if part := offsetForm.FindStringSubmatch(upper); part != nil {
