@@ -61,7 +61,10 @@ var newArchive = flag.String("new-archive", "", "store the directory of TestMixe
 
 // TestMixedDirectory writes a mixed directory in the current format, and checks that it has the newest record types.
 func TestMixedDirectory(t *testing.T) {
-	dir := putMixed(t, (*rig).writeRecordsOfVersion7)
+	dir := putMixed(t, func(r *rig, prefix string) {
+		r.writeRecordsOfVersion7(prefix)
+		r.writeScheduleControl(prefix + "paused")
+	})
 	wantAllRecordsOf(t, dir, 7)
 	if *newArchive != "" {
 		pack(t, *newArchive, dir)

@@ -47,7 +47,7 @@ func (d *lockstep) sendTo(topic string) {
 			ms := one(d.rnd, 1, 10, 700, 2000, 3500, 9000, 30_000_000)
 			x.Properties = []codec.Property{{Name: codec.PropertyInvisible, Value: fmt.Sprint(ms)}}
 		}
-		x.OrderKey, x.Properties = one(d.rnd, keys...), append(x.Properties, priorityProperty...)
+		x.OrderKey, x.Properties = one(d.rnd, keys...), slices.Concat(d.someDeadline(&x), x.Properties, priorityProperty)
 		b, err := x.Append(nil)
 		if err != nil {
 			d.fail("%v", err)

@@ -67,6 +67,8 @@ func TestLockstep(t *testing.T) {
 		"leases longer than the group's", "leases shorter than the group's", "leases that ended when their holders had said",
 		"ticks skipped: true", "ticks skipped: false", "ticks missed", "ticks taken back: true",
 		"keys until started, taken true", "keys until started, taken false",
+		"keys freed by a deadline, taken until then: true", "keys freed by a deadline, taken until then: false",
+		"schedule pause", "schedule resume", "schedule run",
 		"keys until ended, taken true", "keys until ended, taken false",
 		"CHANGE_OPEN 1", "CHANGE_OPEN 2", "CHANGE_OPEN 3",
 		"topics with priorities", "streaks of pops with priorities", "streaks of a busy key", "rates of groups changed",

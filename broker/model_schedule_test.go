@@ -16,9 +16,14 @@ type modelSchedule struct {
 	message codec.Message
 	afterMs int64      // wall clock; only later ticks count
 	job     modelPlace // the message of row.LastMs
+	paused  bool
 }
 
+// nextMs returns the next tick, or 0 during a pause.
 func (s *modelSchedule) nextMs() int64 {
+	if s.paused {
+		return 0
+	}
 	return (s.afterMs/int64(s.row.EveryMs) + 1) * int64(s.row.EveryMs)
 }
 
@@ -30,6 +35,10 @@ func (d *lockstep) stepSchedule() {
 		d.say("the schedule is deleted")
 		d.conns[0].ok(protocol.OpDeleteSchedule, 0, &protocol.NameRequest{Name: "s"}, nil)
 		d.m.schedule = modelSchedule{}
+	case p == 3:
+		d.stepRunSchedule()
+	case p < 6 || p < 12 && d.m.schedule.paused:
+		d.stepPauseSchedule(p == 4)
 	default:
 		d.stepScheduleTick()
 	}
@@ -40,9 +49,6 @@ func (d *lockstep) stepSchedule() {
 func (d *lockstep) stepPutSchedule() {
 	s := &d.m.schedule
 	message := codec.Message{Body: []byte("scheduled"), Tag: one(d.rnd, d.tags...), OrderKey: one(d.rnd, "", "a")}
-	if s.row.LastMs != 0 {
-		message.Tag = s.message.Tag // the broker judges the previous job by the current tag, which the model leaves out
-	}
 	put := protocol.Schedule{
 		Name: "s", Topic: one(d.rnd, d.topics...), EveryMs: one[uint64](d.rnd, 1000, 1000, 2000), SkipIfOpen: d.rnd.IntN(3) > 0,
 	}
@@ -62,11 +68,47 @@ func (d *lockstep) stepPutSchedule() {
 	d.same("the answer to PUT_SCHEDULE", d.conns[0].putSchedule(&put), want)
 }
 
+func (d *lockstep) stepPauseSchedule(pause bool) {
+	s, change := &d.m.schedule, protocol.ResumeSchedule
+	if pause {
+		change = protocol.PauseSchedule
+	}
+	d.say("schedule %s", change)
+	d.same("whether the schedule has changed", d.conns[0].changeSchedule("s", change).Changed, s.paused != pause)
+	if s.paused == pause {
+		return
+	}
+	if s.paused = pause; !pause {
+		s.afterMs = d.clock.wall.UnixMilli()
+	}
+	d.met["schedule "+change.String()]++
+}
+
+// stepRunSchedule sends the schedule's message, which changes nothing about the schedule.
+func (d *lockstep) stepRunSchedule() {
+	s := &d.m.schedule
+	d.say("schedule run")
+	d.met["schedule run"]++
+	d.stamp()
+	id := d.conns[0].changeSchedule("s", protocol.RunSchedule).MessageID
+	for q, known := range d.m.topics[s.row.Topic].queues {
+		at := protocol.SendResult{Queue: uint16(q), Offset: uint64(len(known)), MessageID: id}
+		if stored := d.conns[0].peekScheduled(s.row.Topic, at.Queue, at.Offset); len(stored) == 1 && stored[0].place.ID == id {
+			if err := d.m.send(s.row.Topic, &s.message, at); err != nil {
+				d.fail("%v", err)
+			}
+			d.routed(s.row.Topic, &s.message, at.Queue)
+			return
+		}
+	}
+	d.fail("the run has stored no message")
+}
+
 // stepScheduleTick has the broker send the newest due tick, if there is one.
 func (d *lockstep) stepScheduleTick() {
 	d.tick(one[int64](d.rnd, 0, 400))
 	s, nowMs := &d.m.schedule, d.clock.wall.UnixMilli()
-	if s.nextMs() > nowMs {
+	if s.paused || s.nextMs() > nowMs {
 		d.e.FireDue()
 		return
 	}
@@ -128,7 +170,8 @@ func (d *lockstep) compareSchedule() {
 	d.same("the schedules", got, want)
 }
 
-// isOpen reports whether every group that reads messages with a tag has yet to end the message at a place.
+// isOpen reports whether every group that reads messages with a tag has yet to end the message at a place, which may
+// have another tag.
 func (m *model) isOpen(topic string, at modelPlace, tag string) bool {
 	t, readers := m.topics[topic], 0
 	for _, g := range m.groups {
@@ -138,8 +181,9 @@ func (m *model) isOpen(topic string, at modelPlace, tag string) bool {
 		}
 		readers++
 		e := sub.entries[at]
-		if !(e == nil && sub.isNew(at, &t.queues[at.queue][at.offset]) ||
-			e != nil && (e.state == modelWaiting || e.state == modelLeased && !e.cancelled)) {
+		job := &t.queues[at.queue][at.offset]
+		if !(e == nil && sub.isNew(at, job) && sub.fits(job) ||
+			e != nil && (e.state == modelWaiting && sub.fits(job) || e.state == modelLeased && !e.cancelled)) {
 			return false
 		}
 	}

@@ -104,6 +104,8 @@ type modelMessage struct {
 	tag    string
 	key    string // order key
 	keyTag string // the tag that its unique key remembers
+	// keyWithinMs is the start deadline that its unique key remembers, or 0.
+	keyWithinMs int64
 }
 
 type modelGroup struct {
@@ -266,7 +268,7 @@ func (m *model) sentBefore(topic string, x *codec.Message) (res protocol.SendRes
 		return res, ok
 	}
 	if res, ok = m.topics[topic].keys[x.UniqueKey]; ok {
-		return res, m.keyTaken(topic, res, x.Tag)
+		return res, m.keyTaken(topic, res, x.Tag, m.stampMs)
 	}
 	free := m.uniqueKeys
 	for _, t := range m.topics {
@@ -286,7 +288,7 @@ func (m *model) send(topic string, x *codec.Message, res protocol.SendResult) er
 	if err := m.store(topic, res.Queue, res.Offset, modelMessage{id: res.MessageID, body: string(x.Body), tag: x.Tag, key: x.OrderKey, sentMs: m.stampMs}); err != nil {
 		return err
 	}
-	m.topics[topic].queues[res.Queue][res.Offset].keyTag = m.topics[topic].keyTagOf(x)
+	m.topics[topic].noteJob(x, res)
 	for _, p := range x.Properties {
 		if p.Name == "leasemq-invisible-ms" {
 			_, err := fmt.Sscan(p.Value, &m.topics[topic].queues[res.Queue][res.Offset].askMs)

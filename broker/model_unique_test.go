@@ -8,18 +8,23 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/dedup"
 	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/state"
 )
 
 // The model of keys that are unique until their job has started or ended.
 
 // keyTaken reports whether a message with a tag is dropped because the message first has its unique key.
-func (m *model) keyTaken(topic string, first protocol.SendResult, tag string) bool {
+// atMs is the time on the delay clock by which start deadlines are judged.
+func (m *model) keyTaken(topic string, first protocol.SendResult, tag string, atMs int64) bool {
 	t := m.topics[topic]
 	if t.uniqueUntil == protocol.UniqueUntilWindow {
 		return true
 	}
 	at := modelPlace{first.Queue, first.Offset}
 	job, readers := &t.queues[at.queue][at.offset], 0
+	inTime := func(waitMs int64) bool {
+		return job.keyWithinMs == 0 || atMs+max(waitMs, 0) <= job.sentMs+job.keyWithinMs
+	}
 	for _, g := range m.groups {
 		sub := g.subs[topic]
 		if sub == nil || !sub.fits(&modelMessage{tag: tag}) {
@@ -28,23 +33,37 @@ func (m *model) keyTaken(topic string, first protocol.SendResult, tag string) bo
 		readers++
 		e := sub.entries[at]
 		fits := sub.fits(&modelMessage{tag: job.keyTag})
-		open := fits && e == nil && sub.isNew(at, job) ||
-			fits && e != nil && e.state == modelWaiting ||
+		open := fits && e == nil && sub.isNew(at, job) && inTime(0) ||
+			fits && e != nil && e.state == modelWaiting && (inTime(e.endMs-m.nowMs) || e.retried && e.counts.attempts == 0) ||
 			e != nil && e.state == modelLeased && !e.cancelled
 		started := e != nil && (e.state == modelLeased || e.counts.attempts > 0)
 		if !open || started && t.uniqueUntil == protocol.UniqueUntilStarted {
 			return false
 		}
 	}
-	return readers > 0 || at.offset >= t.begins[at.queue]
+	return readers > 0 || at.offset >= t.begins[at.queue] && inTime(0)
 }
 
-// keyTagOf returns the tag that a topic remembers with the unique key of a new message.
-func (t *modelTopic) keyTagOf(x *codec.Message) string {
+// noteJob notes the tag and the start deadline that a topic remembers with the unique key of a new message.
+func (t *modelTopic) noteJob(x *codec.Message, at protocol.SendResult) {
 	if t.uniqueUntil == protocol.UniqueUntilWindow {
-		return ""
+		return
 	}
-	return x.Tag
+	job := &t.queues[at.Queue][at.Offset]
+	if job.keyTag = x.Tag; len(x.Properties) > 0 && x.Properties[0].Name == codec.PropertyStartWithin {
+		job.keyWithinMs = modelWithinMs
+	}
+}
+
+// modelWithinMs is longer than any history, so no pop meets a late job. compareUniqueKeys asks about later times.
+const modelWithinMs = 1000 * 24 * 3_600_000
+
+// someDeadline returns the property of a start deadline for half of the messages that have a unique key.
+func (d *lockstep) someDeadline(x *codec.Message) []codec.Property {
+	if x.UniqueKey == "" || d.names%2 == 0 {
+		return nil
+	}
+	return []codec.Property{{Name: codec.PropertyStartWithin, Value: fmt.Sprint(modelWithinMs)}}
 }
 
 // stepUniqueUntil changes what frees the keys of a topic.
@@ -70,11 +89,21 @@ func (d *lockstep) compareUniqueKeys() {
 			hash := dedup.Hash([]byte(key))
 			verdict, first := st.Stored.CheckKey(st.Topics.At(slot).ID, hash, st.WallMs)
 			d.same("the message of "+key, first.ID, codec.MessageID(t.keys[key].MessageID))
+			taken := func(tag string, atMs int64) bool {
+				now := state.Now{DelayMs: atMs, LeaseMs: d.m.nowMs}
+				got := verdict == dedup.Duplicate && st.KeyTakenAt(slot, hash, first, codec.TagHash(tag), now)
+				if want := d.m.keyTaken(topic, t.keys[key], tag, atMs); got != want {
+					d.fail("%s of %s is taken for tag %q at %d: %t, want %t", key, topic, tag, atMs, got, want)
+				}
+				return got
+			}
+			deadlineMs := t.queues[first.Queue][first.Offset].sentMs + modelWithinMs
 			for _, tag := range d.tags {
-				got := verdict == dedup.Duplicate && st.KeyTaken(slot, hash, first, codec.TagHash(tag), st.WallMs)
-				d.same(fmt.Sprintf("whether %s of %s is taken for tag %q", key, topic, tag),
-					got, d.m.keyTaken(topic, t.keys[key], tag))
-				d.met[fmt.Sprintf("keys until %s, taken %t", t.uniqueUntil, got)]++
+				now := taken(tag, st.WallMs)
+				d.met[fmt.Sprintf("keys until %s, taken %t", t.uniqueUntil, now)]++
+				if at, after := taken(tag, deadlineMs), taken(tag, deadlineMs+1); now && !after {
+					d.met[fmt.Sprint("keys freed by a deadline, taken until then: ", at)]++
+				}
 			}
 		}
 	}

@@ -206,9 +206,7 @@ func TestScheduleFollowsAClockThatJumps(t *testing.T) {
 	r.log.Take()
 	r.jump(-time.Hour)
 	r.jump(time.Second)
-	c := r.dial()
-	c.ok(protocol.OpDeleteSchedule, 0, &protocol.NameRequest{Name: "s"}, nil) // as the problem advises
-	c.putSchedule(r.s)
+	r.dial().changeSchedule("s", protocol.ResetSchedule) // as the problem advises
 	r.jump(time.Second)
 	r.wantTicks(1, 3601, 3602, 4)
 	r.wantLogged("clock was set back")
@@ -492,6 +490,7 @@ func TestRightsOfSchedules(t *testing.T) {
 	for name, says := range map[string]string{"of-audit": `"manage topic:audit"`, "of-bank": "belongs to a topic that"} {
 		for code, body := range map[protocol.Opcode]protocol.Body{
 			protocol.OpDeleteSchedule: &protocol.NameRequest{Name: name},
+			protocol.OpChangeSchedule: &protocol.ChangeScheduleRequest{Change: protocol.RunSchedule, Name: name},
 			protocol.OpPutSchedule:    everySecond(t, name, "shop"), // moving it would end it for its topic
 		} {
 			if status, why := shop.refusal(code, body); status != protocol.NotAllowed || !strings.Contains(why.Message, says) {

@@ -475,6 +475,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpHello: true, protocol.OpLogin: true, protocol.OpStats: true, protocol.OpListHidden: true,
 		protocol.OpListFailures: true, protocol.OpListMembers: true,
 		protocol.OpDeleteSchedule: true, // its right depends on the schedule: see TestRightsOfSchedules
+		protocol.OpChangeSchedule: true,
 		protocol.OpListTopics:     true, protocol.OpListTopicRules: true, protocol.OpListGroups: true, protocol.OpListStalled: true, protocol.OpListBacklog: true,
 	}
 	root.addUser("one")

@@ -29,12 +29,13 @@ type Schedule struct {
 	// ticks on the hour.
 	Every time.Duration
 
-	// SkipIfOpen skips a tick while the previous message is ready, blocked, leased or retrying. If several groups read
-	// the topic, the tick is skipped only if that is so in all of them.
+	// SkipIfOpen skips a tick while the previous message is leased, or is ready, blocked or retrying and can still meet
+	// its start deadline. If several groups read the topic, the tick is skipped only if that is so in all of them.
 	SkipIfOpen bool
 
 	// Message is sent to Message.Topic at each tick. It can have at most 4 KiB including its keys and properties, and
-	// cannot have a UniqueKey, a Queue or a delay. A high or low Priority needs a topic with priorities.
+	// cannot have a UniqueKey, a Queue or a delay. A high or low Priority needs a topic with priorities. StartWithin
+	// counts from the tick.
 	Message Message
 }
 
@@ -48,13 +49,13 @@ type PutScheduleOptions struct {
 type PutScheduleResult struct {
 	Created bool
 	Changed bool      // false if an identical schedule existed
-	Next    time.Time // the next tick
+	Next    time.Time // the next tick; zero if the schedule is paused
 }
 
 // ScheduleInfo is a schedule and what it has done since it was created.
 type ScheduleInfo struct {
 	Schedule
-	Next time.Time // the next tick; zero if the broker cannot compute it, which Problem explains
+	Next time.Time // the next tick; zero if the schedule is paused, or for the reason in Problem
 	Last time.Time // the newest tick that sent a message to the current topic; zero if there is none
 
 	Sent    uint64 // ticks that sent a message
@@ -63,11 +64,13 @@ type ScheduleInfo struct {
 
 	// Problem explains why the schedule is not sending on time. It is empty if nothing is wrong.
 	Problem string
+	// Paused is true between PauseSchedule and ResumeSchedule.
+	Paused bool
 }
 
 // PutSchedule creates a schedule, or replaces the one with the same name. Putting an identical schedule changes
-// nothing, so a program can call PutSchedule at every start. New times count from now. The user needs the right to
-// manage the topic. Deleting the topic deletes the schedule.
+// nothing, so a program can call PutSchedule at every start. New times count from now, and a paused schedule stays
+// paused. The user needs the right to manage the topic. Deleting the topic deletes the schedule.
 //
 // Errors: ErrInvalid, with the reason; ErrTooLarge; ErrTopicNotFound; a StatusError with LIMIT_EXCEEDED if the broker
 // has too many schedules; ErrOutcomeUnknown if the answer was lost, in which case the call can be repeated;
@@ -136,6 +139,50 @@ func (c *Client) DeleteSchedule(ctx context.Context, name string) error {
 	return c.admin(ctx, protocol.OpDeleteSchedule, protocol.CheckName("schedule", name), &r, nil)
 }
 
+// PauseSchedule stops the ticks of a schedule until ResumeSchedule. The pause survives PutSchedule. The user needs the
+// right to manage the schedule's topic. The result is false if the schedule was already paused.
+//
+// Errors: ErrScheduleNotFound; ErrOutcomeUnknown if the answer was lost, in which case the call can be repeated;
+// ErrUnsupported if the broker, or a node of its cluster, is too old for this call.
+func (c *Client) PauseSchedule(ctx context.Context, name string) (changed bool, err error) {
+	a, err := c.changeSchedule(ctx, protocol.PauseSchedule, name)
+	return a.Changed, err
+}
+
+// ResumeSchedule ends a pause. Ticks that fell into the pause are not sent. The result is false if the schedule was not
+// paused. Rights and errors are those of PauseSchedule.
+func (c *Client) ResumeSchedule(ctx context.Context, name string) (changed bool, err error) {
+	a, err := c.changeSchedule(ctx, protocol.ResumeSchedule, name)
+	return a.Changed, err
+}
+
+// ResetSchedule lets a schedule continue from now after the broker's clock was ahead by mistake. Ticks that were sent
+// too early are sent again when their time comes. The result is false if the schedule was not ahead of the clock. Rights
+// and errors are those of PauseSchedule.
+func (c *Client) ResetSchedule(ctx context.Context, name string) (changed bool, err error) {
+	a, err := c.changeSchedule(ctx, protocol.ResetSchedule, name)
+	return a.Changed, err
+}
+
+// RunSchedule sends the message of a schedule now, even if the schedule is paused or its previous job is open. The
+// message's Tick is the current time. The schedule's ticks and counts do not change, and SkipIfOpen ignores the job.
+// The user needs the right to manage the schedule's topic.
+//
+// Errors: ErrScheduleNotFound; ErrOutcomeUnknown if the answer was lost, in which case the message may have been sent;
+// ErrUnsupported if the broker is too old for this call.
+func (c *Client) RunSchedule(ctx context.Context, name string) (MessageID, error) {
+	a, err := c.changeSchedule(ctx, protocol.RunSchedule, name)
+	return a.MessageID, err
+}
+
+func (c *Client) changeSchedule(
+	ctx context.Context, change protocol.ScheduleChange, name string,
+) (a protocol.ChangeScheduleAnswer, err error) {
+	r := protocol.ChangeScheduleRequest{Change: change, Name: name}
+	err = c.admin(ctx, protocol.OpChangeSchedule, r.Validate(), &r, &a)
+	return a, err
+}
+
 // Schedules returns the schedules of a topic, or of all topics that the user may look at if topic is empty. They are
 // sorted by name.
 //
@@ -157,7 +204,7 @@ func (c *Client) Schedules(ctx context.Context, topic string) (list []ScheduleIn
 			}
 			list = append(list, ScheduleInfo{
 				Schedule{x.Name, x.Cron, x.Zone, time.Duration(x.EveryMs) * time.Millisecond, x.SkipIfOpen, m},
-				tickTime(x.NextMs), tickTime(x.LastMs), x.Sent, x.Skipped, x.Missed, x.Problem,
+				tickTime(x.NextMs), tickTime(x.LastMs), x.Sent, x.Skipped, x.Missed, x.Problem, x.IsPaused(),
 			})
 			r.After = x.Name
 		}

@@ -9,7 +9,7 @@ import (
 // and in this order, so that the broker need not search for them.
 const (
 	// PropertyStartWithin names the property that holds the start deadline of a message, as a decimal number of ms
-	// after the message first became visible.
+	// after the message first became visible, or after its tick (see DueTick).
 	PropertyStartWithin = "leasemq-start-within-ms"
 	// PropertyInvisible names the property that holds the lease length of a message, as a decimal number of ms.
 	PropertyInvisible = "leasemq-invisible-ms"

@@ -11,6 +11,12 @@ const (
 // RowSchedule is a ScheduleRow. These rows follow all topics.
 const RowSchedule RowKind = 63
 
+// TypeScheduleControl pauses, resumes or resets a schedule. It exists since format version 9.
+const TypeScheduleControl Type = 85
+
+// RowScheduleControl is the ScheduleControl of a paused schedule. These rows follow all schedules.
+const RowScheduleControl RowKind = 68
+
 // Properties that the broker adds to the message of a schedule, after the message's own.
 const (
 	// PropertySchedule is the name of the schedule.
@@ -109,5 +115,29 @@ func (r *ScheduleRow) Append(dst []byte) []byte {
 func (r *ScheduleRow) Decode(b []byte) error {
 	f := fields{b: b}
 	r.Schedule, r.Current, r.Previous = f.schedule(), f.tickState(), f.tickState()
+	return f.end()
+}
+
+// ScheduleControl sets whether a schedule is paused, and the time after which its ticks count.
+type ScheduleControl struct {
+	Paused  bool
+	SinceMs int64 // replaces Schedule.SinceMs
+	TickMs  int64 // replaces TickState.TickMs
+	Name    []byte
+}
+
+// Type returns TypeScheduleControl.
+func (*ScheduleControl) Type() Type { return TypeScheduleControl }
+
+// Append adds the payload to dst.
+func (r *ScheduleControl) Append(dst []byte) []byte {
+	dst = le.AppendUint64(append(dst, boolByte(r.Paused)), uint64(r.SinceMs))
+	return appendShort(le.AppendUint64(dst, uint64(r.TickMs)), r.Name)
+}
+
+// Decode reads a payload. It fails if the payload is truncated or too long.
+func (r *ScheduleControl) Decode(b []byte) error {
+	f := fields{b: b}
+	*r = ScheduleControl{f.bool(), f.i64(), f.i64(), f.short()}
 	return f.end()
 }

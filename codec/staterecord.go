@@ -115,6 +115,8 @@ func NewStateRecord(t Type) StateRecord {
 		return new(Schedule)
 	case TypeTick:
 		return new(Tick)
+	case TypeScheduleControl:
+		return new(ScheduleControl)
 	case TypeKeyHolds:
 		return new(KeyHolds)
 	case TypeKeyStart:

@@ -62,7 +62,7 @@ func (t *Table) Hash() uint64 {
 		for i := k.list.head; i != 0; i = t.keys.At(i).next {
 			e := t.keys.At(i)
 			put(e.hash[0], e.hash[1], uint64(e.expiresMs), uint64(e.queue)<<32|uint64(e.epoch), e.offset, e.position)
-			if job := t.jobAt(i); job != (Job{}) {
+			if job := t.jobAt(i); !job.isPlain() {
 				put(job.TagHash, job.Number)
 			}
 		}

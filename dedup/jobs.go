@@ -10,11 +10,17 @@ import (
 // looks up the job at the key's place, and replaces the key if the job is no longer open. This file stores the other
 // facts that the lookup needs.
 
-// Job describes the message that holds a key. The zero value, a message without a tag or a delay, takes no memory.
+// Job describes the message that holds a key. The zero value, a message without a tag, a delay or a start deadline,
+// takes no memory.
 type Job struct {
 	TagHash uint64
 	Number  uint64 // the message's delay number while it is delayed, and otherwise 0
+	// Deadline is not part of Table.Hash, because a snapshot of an old format omits it.
+	Deadline codec.StartDeadline
 }
+
+// isPlain reports whether the job has neither a tag nor a delay.
+func (j *Job) isPlain() bool { return j.TagHash == 0 && j.Number == 0 }
 
 // lookUpKey returns the index of a topic's key, even if it has expired, or 0 if the key is not stored.
 func (t *Table) lookUpKey(topic uint32, h KeyHash) uint32 {
@@ -56,7 +62,17 @@ func (t *Table) MoveDelayed(number, newNumber uint64, queue uint16, offset uint6
 	}
 	k := t.keys.Mut(i)
 	k.queue, k.offset = queue, offset
-	t.setJob(i, Job{TagHash: t.jobAt(i).TagHash, Number: newNumber})
+	job := t.jobAt(i)
+	job.Number = newNumber
+	t.setJob(i, job)
+}
+
+// MoveDeadline makes the start deadline of the delayed message with the given number count from a new due time.
+func (t *Table) MoveDeadline(number uint64, dueMs int64, calendar bool) {
+	if i := t.delayed[number]; i != 0 && t.jobAt(i).Deadline.WithinMs != 0 {
+		d := &t.jobs.Mut(t.keys.At(i).job).Deadline
+		d.FromMs, d.Calendar = dueMs, calendar
+	}
 }
 
 func (t *Table) jobAt(i uint32) Job {
@@ -83,12 +99,34 @@ func (t *Table) setJob(i uint32, job Job) {
 	}
 }
 
-// jobRows emits a row for each key that has a job, in the order of the keys.
+// jobRows emits the rows of the jobs and then those of their deadlines, each in the order of the keys.
 func (v *View) jobRows(emit func(kind codec.RowKind, row []byte) error) error {
+	var buffer []byte
+	err := v.eachJob(func(topic uint32, h KeyHash, job *Job) error {
+		if job.isPlain() {
+			return nil
+		}
+		row := codec.UniqueJobRow{Topic: topic, Hash: h, TagHash: job.TagHash, Number: job.Number}
+		buffer = row.Append(buffer[:0])
+		return emit(codec.RowUniqueJob, buffer)
+	})
+	if err != nil {
+		return err
+	}
+	return v.eachJob(func(topic uint32, h KeyHash, job *Job) error {
+		if job.Deadline.WithinMs == 0 {
+			return nil
+		}
+		row := codec.JobDeadlineRow{Topic: topic, Hash: h, StartDeadline: job.Deadline}
+		buffer = row.Append(buffer[:0])
+		return emit(codec.RowJobDeadline, buffer)
+	})
+}
+
+func (v *View) eachJob(visit func(topic uint32, h KeyHash, job *Job) error) error {
 	if v.jobs.Len() == 0 {
 		return nil
 	}
-	var buffer []byte
 	for _, slot := range v.topicSlots() {
 		topic := v.topics.At(slot)
 		for i := topic.list.head; i != 0; i = v.keys.At(i).next {
@@ -96,10 +134,7 @@ func (v *View) jobRows(emit func(kind codec.RowKind, row []byte) error) error {
 			if k.job == 0 {
 				continue
 			}
-			job := v.jobs.At(k.job)
-			row := codec.UniqueJobRow{Topic: topic.id, Hash: k.hash, TagHash: job.TagHash, Number: job.Number}
-			buffer = row.Append(buffer[:0])
-			if err := emit(codec.RowUniqueJob, buffer); err != nil {
+			if err := visit(topic.id, k.hash, v.jobs.At(k.job)); err != nil {
 				return err
 			}
 		}
@@ -118,6 +153,22 @@ func (t *Table) loadJob(row []byte) error {
 			r.Hash[1], r.Hash[0], r.Topic)
 	}
 	t.setJob(i, Job{TagHash: r.TagHash, Number: r.Number})
+	return nil
+}
+
+func (t *Table) loadDeadline(row []byte) error {
+	var r codec.JobDeadlineRow
+	if err := r.Decode(row); err != nil {
+		return fmt.Errorf("dedup: row of a start deadline: %w", err)
+	}
+	i := t.lookUpKey(r.Topic, r.Hash)
+	if i == 0 {
+		return fmt.Errorf("dedup: the start deadline of key %016x%016x of topic %d has no key",
+			r.Hash[1], r.Hash[0], r.Topic)
+	}
+	job := t.jobAt(i)
+	job.Deadline = r.StartDeadline
+	t.setJob(i, job)
 	return nil
 }
 

@@ -13,7 +13,7 @@ var (
 	sequencesRowBytes = codec.RowBytes(&codec.SequencesRow{})
 	sequenceBytes     = (codec.RowBytes(&codec.SequencesRow{Known: math.MaxUint16}) - sequencesRowBytes) / perChunk
 	keyRowBytes       = codec.RowBytes(&codec.UniqueKeyRow{})
-	jobRowBytes       = codec.RowBytes(&codec.UniqueJobRow{})
+	jobRowBytes       = codec.RowBytes(&codec.UniqueJobRow{}) + codec.RowBytes(&codec.JobDeadlineRow{})
 )
 
 // RowBytes returns an upper bound of the size of the table's snapshot rows. It takes constant time.

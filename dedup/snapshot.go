@@ -155,6 +155,8 @@ func (t *Table) Load(kind codec.RowKind, row []byte) error {
 		return t.loadSingle(row)
 	case codec.RowUniqueJob:
 		return t.loadJob(row)
+	case codec.RowJobDeadline:
+		return t.loadDeadline(row)
 	}
 	return fmt.Errorf("dedup: row of unknown kind %d", kind)
 }

@@ -135,7 +135,8 @@ var statMetrics = []statMetric{
 	{stat: "schedule_ticks_missed", metric: "leasemq_schedule_ticks_missed_total",
 		help: "Ticks that were not sent because a later tick was already due, for example after downtime."},
 	{stat: "schedule_overdue_ms", metric: "leasemq_schedule_overdue_seconds", per: msPerSecond,
-		help: "Time since the oldest tick that the broker cannot send was due, or 0 if there is none."},
+		help: "Time since the oldest tick that the broker cannot send was due, or by which a schedule is ahead of " +
+			"a clock that was set back; otherwise 0."},
 
 	{stat: "topics", metric: "leasemq_topics", help: "Topics."},
 	{stat: "groups", metric: "leasemq_groups", help: "Consumer groups."},

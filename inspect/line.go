@@ -395,6 +395,8 @@ func (d *describer) others(l *Line, rec *decoded) {
 		d.schedule(l, &t, rec.schedule)
 	case rec.format != nil:
 		fmt.Fprintf(&t, "version %d", rec.format.Version)
+	case rec.control != nil:
+		describeControl(&t, rec.control)
 	case rec.tick != nil:
 		describeTick(&t, rec.tick)
 	case rec.user != nil: // the password verifier is not printed

@@ -29,3 +29,12 @@ func describeTick(t *detail, r *codec.Tick) {
 		fmt.Fprint(t, "skipped")
 	}
 }
+
+func describeControl(t *detail, r *codec.ScheduleControl) {
+	after := time.UnixMilli(max(r.SinceMs, r.TickMs)).UTC().Format(time.RFC3339)
+	if r.Paused {
+		fmt.Fprintf(t, "schedule %q is paused", r.Name)
+	} else {
+		fmt.Fprintf(t, "schedule %q ticks after %s", r.Name, after)
+	}
+}

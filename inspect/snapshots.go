@@ -68,6 +68,10 @@ func (r *rowValue) decode(kind codec.RowKind, b []byte) error {
 		return r.topic.Decode(b)
 	case codec.RowTopicRules:
 		return r.topicRules.Decode(b)
+	case codec.RowScheduleControl:
+		return new(codec.ScheduleControl).Decode(b)
+	case codec.RowJobDeadline:
+		return new(codec.JobDeadlineRow).Decode(b)
 	case codec.RowSchedule:
 		return r.schedule.Decode(b)
 	case codec.RowUsers:

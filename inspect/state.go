@@ -21,7 +21,7 @@ var typeNames = map[codec.Type]string{
 	codec.TypeRetryNow: "RETRY_NOW",
 	codec.TypeKeyLimit: "KEY_LIMIT", codec.TypeGrantByKey: "GRANT_BY_KEY", codec.TypeAbandon: "ABANDON",
 	codec.TypeKeyHolds: "KEY_HOLDS", codec.TypeKeyStart: "KEY_START", codec.TypeLeaseKeys: "LEASE_KEYS",
-	codec.TypeSchedule: "SCHEDULE", codec.TypeTick: "TICK",
+	codec.TypeSchedule: "SCHEDULE", codec.TypeTick: "TICK", codec.TypeScheduleControl: "SCHEDULE_CONTROL",
 	codec.TypeJoin: "JOIN", codec.TypeAssign: "ASSIGN", codec.TypeCommit: "COMMIT",
 }
 
@@ -83,6 +83,7 @@ type decoded struct {
 	published    *codec.Published
 	user         *codec.User
 	schedule     *codec.Schedule
+	control      *codec.ScheduleControl
 	tick         *codec.Tick
 	format       *codec.Format
 	sessionOwner *codec.SessionOwner
@@ -126,6 +127,7 @@ type stateDecoder struct {
 	published    codec.Published
 	user         codec.User
 	schedule     codec.Schedule
+	control      codec.ScheduleControl
 	tick         codec.Tick
 	format       codec.Format
 	sessionOwner codec.SessionOwner
@@ -196,6 +198,8 @@ func (s *stateDecoder) decode(t codec.Type, payload []byte) (decoded, error) {
 		return decoded{schedule: &s.schedule}, s.schedule.Decode(payload)
 	case codec.TypeFormat:
 		return decoded{format: &s.format}, s.format.Decode(payload)
+	case codec.TypeScheduleControl:
+		return decoded{control: &s.control}, s.control.Decode(payload)
 	case codec.TypeTick:
 		return decoded{tick: &s.tick}, s.tick.Decode(payload)
 	case codec.TypeUser:

@@ -119,11 +119,12 @@ func (j *Journal) SnapshotPath(position uint64) string { return j.snaps.store.Pa
 
 // filterRows wraps emit to drop the optional rows that the given format version does not have.
 func filterRows(version uint32, emit state.Emit) state.Emit {
-	if version >= 7 {
+	if version >= 9 {
 		return emit
 	}
 	return func(kind codec.RowKind, row []byte) error {
-		if kind == codec.RowEndings || kind == codec.RowShortened && version < 5 {
+		if kind == codec.RowJobDeadline || kind == codec.RowEndings && version < 7 ||
+			kind == codec.RowShortened && version < 5 {
 			return nil
 		}
 		return emit(kind, row)

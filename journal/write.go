@@ -34,6 +34,8 @@ const (
 	FormatKeyHolds = 7 // key holds, abandoned leases, bindings before the first pop, checkpoints of lost grants
 	FormatRetryNow = 7 // early retries
 	FormatResults  = 9 // results
+
+	FormatScheduleControl = 9 // pauses and resets of schedules, cron expressions with #
 )
 
 // Need describes what a write requires. The zero value needs only a journal that accepts writes.

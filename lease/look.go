@@ -29,6 +29,7 @@ type Look struct {
 	SinceMs                    int64  // when the lease began (Leased) or ended (otherwise); 0 if unknown
 	AtMs                       int64  // when the lease ends (Leased), or when the message is ready (Waiting)
 	After                      Cause  // how the last lease ended
+	Retried                    bool   // a dead letter that was retried, and that no handler has started since
 }
 
 // Look returns the state of the message at an offset in one of a subscription's queues.
@@ -51,7 +52,7 @@ func (t *Table) Look(slot uint32, queue uint16, offset uint64) (l Look) {
 	l = Look{
 		Known: true, Attempts: e.countedAttempts(), Token: e.token, Failures: e.failures, Expiries: e.expiries,
 		Losses: e.losses, SinceMs: e.sinceMs, AtMs: e.atMs,
-		After: e.ending.cause(),
+		After: e.ending.cause(), Retried: e.retried(),
 	}
 	switch {
 	case e.cancelled():

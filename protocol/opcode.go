@@ -81,6 +81,7 @@ const (
 	OpPutSchedule    Opcode = 0x66
 	OpDeleteSchedule Opcode = 0x67
 	OpListSchedules  Opcode = 0x68
+	OpChangeSchedule Opcode = 0x69
 
 	// OpSessionEnded is pushed when a session that the connection has used ends (body: SessionEnded).
 	OpSessionEnded Opcode = 0x80

@@ -107,6 +107,7 @@ var opcodeTable = [256]opcodeRow{
 
 	OpPutSchedule:    {name: "PUT_SCHEDULE", traits: writes, action: "schedule put"},
 	OpDeleteSchedule: {name: "DELETE_SCHEDULE", traits: writes, action: "schedule delete"},
+	OpChangeSchedule: {name: "CHANGE_SCHEDULE", traits: writes, action: "schedule pause"},
 	OpListSchedules:  {name: "LIST_SCHEDULES", traits: repeatable | lookup | listAnswer | aliasesFrame},
 
 	OpSessionEnded:    {name: "SESSION_ENDED"},

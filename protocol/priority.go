@@ -62,7 +62,8 @@ func (c SendCause) String() string {
 	case SendUnknownPriority:
 		return "the priority of the message must be high, normal or low"
 	case SendNoPriorities:
-		return "the topic has no priorities: turn them on with leasemq topic update --priorities"
+		return "the topic has no priorities: turn them on with leasemq topic update TOPIC --priorities, " +
+			"or with topic create for a new topic"
 	case SendPriorityWithQueue:
 		return "a message with a high or low priority cannot name a queue"
 	case SendQueueOfPriority:

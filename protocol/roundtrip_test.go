@@ -21,6 +21,7 @@ func bodies() []Body {
 		&FindMessageRequest{}, &FindMessageAnswer{}, &ReportStalledRequest{}, &ReportStalledAnswer{},
 		&PeekDelayedRequest{}, &PeekDelayedAnswer{},
 		&Schedule{}, &PutScheduleAnswer{}, &ListSchedulesRequest{}, &ListSchedulesAnswer{},
+		&ChangeScheduleRequest{}, &ChangeScheduleAnswer{},
 		&ShowTimelineRequest{}, &ShowTimelineAnswer{},
 		&CheckpointRequest{}, &ListDeadRequest{}, &ListDeadAnswer{}, &DeadRequest{}, &DeadAnswer{}, &ShowAttemptsRequest{}, &ShowAttemptsAnswer{},
 		&ListOpenRequest{}, &ListOpenAnswer{}, &ChangeOpenRequest{},

@@ -275,7 +275,7 @@ var Rules = []Rule{
 		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.MaxRate }),
 	},
 	{
-		Number: 29, Name: "rate per", Flag: "rate-per", Default: 1000, Least: 1000, Most: 30 * 24 * 60 * 60 * 1000,
+		Number: 29, Name: "rate per", Flag: "rate-per", Default: defaultRatePerMs, Least: 1000, Most: 30 * 24 * 60 * 60 * 1000,
 		Meaning:   "period of --max-rate, over which the starts are evenly spaced",
 		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.RatePerMs }),
 	},

@@ -7,6 +7,8 @@ var (
 	_ Body = (*PutScheduleAnswer)(nil)
 	_ Body = (*ListSchedulesRequest)(nil)
 	_ Body = (*ListSchedulesAnswer)(nil)
+	_ Body = (*ChangeScheduleRequest)(nil)
+	_ Body = (*ChangeScheduleAnswer)(nil)
 )
 
 // Limits of schedules.
@@ -32,7 +34,7 @@ type Schedule struct {
 type PutScheduleAnswer struct {
 	Created bool
 	Changed bool   // false if an identical schedule existed
-	NextMs  uint64 // the next tick, in ms since 1970
+	NextMs  uint64 // the next tick, in ms since 1970; 0 if the schedule is paused
 }
 
 // ListSchedulesRequest asks for a page of schedules, sorted by name.
@@ -43,7 +45,7 @@ type ListSchedulesRequest struct {
 
 // ScheduleRow is a schedule and what it has done.
 type ScheduleRow struct {
-	NextMs  uint64 // the next tick, in ms since 1970; 0 if it is unknown
+	NextMs  uint64 // the next tick, in ms since 1970; 0 if it is unknown or the schedule is paused
 	LastMs  uint64 // the newest tick that sent a message; 0 if there is none
 	Sent    uint64 // ticks that sent a message
 	Skipped uint64 // ticks that SkipIfOpen skipped
@@ -51,6 +53,9 @@ type ScheduleRow struct {
 	Schedule
 	Problem string // why the schedule does not send; empty if nothing is wrong
 }
+
+// IsPaused reports whether the schedule is paused: it has no next tick, although nothing is wrong.
+func (r *ScheduleRow) IsPaused() bool { return r.NextMs == 0 && r.Problem == "" }
 
 // ListSchedulesAnswer is a page of schedules.
 type ListSchedulesAnswer struct {
@@ -177,5 +182,70 @@ func (m *ListSchedulesAnswer) Decode(b []byte) error {
 		x.read(&r)
 		r.text("problem", MaxFieldBytes, &x.Problem)
 	}
+	return r.done()
+}
+
+// ScheduleChange is what a CHANGE_SCHEDULE does.
+type ScheduleChange uint8
+
+// The values of ScheduleChange.
+const (
+	PauseSchedule  ScheduleChange = 1 // send no ticks until the schedule is resumed
+	ResumeSchedule ScheduleChange = 2 // end the pause; ticks count from now
+	RunSchedule    ScheduleChange = 3 // send the message now, and leave the ticks alone
+	ResetSchedule  ScheduleChange = 4 // if the schedule is ahead of the clock, let ticks count from now
+)
+
+// String returns the subcommand of "leasemq schedule" that makes the change.
+func (c ScheduleChange) String() string {
+	if c < PauseSchedule || c > ResetSchedule {
+		return "change"
+	}
+	return [...]string{"pause", "resume", "run", "reset"}[c-PauseSchedule]
+}
+
+// ChangeScheduleRequest is the body of CHANGE_SCHEDULE.
+type ChangeScheduleRequest struct {
+	Change ScheduleChange
+	Name   string
+}
+
+// ChangeScheduleAnswer reports what CHANGE_SCHEDULE did.
+type ChangeScheduleAnswer struct {
+	Changed   bool     // false if the schedule was already as requested
+	MessageID [16]byte // of the message that RunSchedule sent; otherwise zero
+}
+
+// Append adds the body to dst.
+func (m *ChangeScheduleRequest) Append(dst []byte) []byte {
+	return appendShort(append(dst, byte(m.Change)), m.Name)
+}
+
+// Decode reads a body. The error is a *BodyError.
+func (m *ChangeScheduleRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "CHANGE_SCHEDULE request"}
+	m.Change = ScheduleChange(r.u8("change"))
+	r.text("name", MaxWireNameBytes, &m.Name)
+	return r.done()
+}
+
+// Validate checks the change and the name. The error is a *RequestError.
+func (m *ChangeScheduleRequest) Validate() error {
+	if m.Change < PauseSchedule || m.Change > ResetSchedule {
+		return invalid(uint64(ResetSchedule), "unknown change %d of a schedule", uint8(m.Change))
+	}
+	return CheckName("schedule", m.Name)
+}
+
+// Append adds the body to dst.
+func (m *ChangeScheduleAnswer) Append(dst []byte) []byte {
+	return append(appendBool(dst, m.Changed), m.MessageID[:]...)
+}
+
+// Decode reads a body. The error is a *BodyError.
+func (m *ChangeScheduleAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "CHANGE_SCHEDULE answer"}
+	m.Changed = r.bool("changed")
+	copy(m.MessageID[:], r.take("message id", 16))
 	return r.done()
 }

@@ -472,6 +472,8 @@ func vectors() []vector {
 				EveryMs: 600_000, Name: "poll", Topic: "reports", Message: vectorPayload(),
 			},
 		}}}),
+		request("CHANGE_SCHEDULE", OpChangeSchedule, &ChangeScheduleRequest{Change: RunSchedule, Name: "nightly"}),
+		answer("CHANGE_SCHEDULE", OpChangeSchedule, &ChangeScheduleAnswer{Changed: true, MessageID: [16]byte{5, 8: 64}}),
 		request("PREPARE_STOP", OpPrepareStop, &PrepareStopRequest{ForMs: 1_200_000}),
 		answer("PREPARE_STOP", OpPrepareStop, nil),
 		request("SUBSCRIBE", OpSubscribe, &SubscribeRequest{Group: "billing", Topic: "orders", Tags: []string{"new", "paid"}}),

@@ -63,3 +63,20 @@ func VisibleMs(record []byte, flags uint32, aheadMs int64) int64 {
 	}
 	return max(h.Born(), p.DueMs)
 }
+
+// DeadlineOf returns the start deadline of the message in a verified record. The arguments are those of VisibleMs.
+func DeadlineOf(record []byte, flags uint32, aheadMs int64) codec.StartDeadline {
+	payload := record[codec.HeaderBytes+codec.MessageAssignedBytes:]
+	if flags&delay.QueueEntryFlag != 0 {
+		payload = record[codec.HeaderBytes+codec.DelayedAssignedBytes:]
+	}
+	d := codec.StartDeadline{WithinMs: codec.StartWithin(payload)}
+	if d.WithinMs == 0 {
+		return d
+	}
+	d.FromMs = VisibleMs(record, flags, aheadMs)
+	if tickMs, ok := codec.DueTick(payload); ok {
+		d.FromMs = min(d.FromMs, tickMs-aheadMs)
+	}
+	return d
+}

@@ -13,12 +13,21 @@ import (
 )
 
 // Schedule is a schedule and its newest ticks. It is immutable: every record that concerns it creates a new one.
-type Schedule struct{ codec.ScheduleRow }
+type Schedule struct {
+	codec.ScheduleRow
+	Paused bool
+}
+
+// Control returns the record that would leave the schedule as it is.
+func (s *Schedule) Control() codec.ScheduleControl {
+	return codec.ScheduleControl{Paused: s.Paused, SinceMs: s.SinceMs, TickMs: s.Current.TickMs, Name: s.Name}
+}
 
 // AfterMs returns the wall-clock time, in ms since 1970, after which the schedule's next tick lies.
 func (s *Schedule) AfterMs() int64 { return max(s.SinceMs, s.Current.TickMs) }
 
-// Schedules is the part of the state that SCHEDULE and TICK records change. The zero value is empty.
+// Schedules is the part of the state that SCHEDULE, SCHEDULE_CONTROL and TICK records change. The zero value is
+// empty.
 type Schedules struct {
 	byName btree.Map[string, *Schedule]
 }
@@ -40,7 +49,11 @@ func (t *Schedules) After(name string) iter.Seq2[string, *Schedule] {
 // Copy returns a copy in constant time. It needs the journal lock, but the copy can be read without it.
 func (t *Schedules) Copy() *Schedules { return &Schedules{*t.byName.Copy()} }
 
-func (t *Schedules) put(row codec.ScheduleRow) { t.byName.Set(string(row.Name), &Schedule{row}) }
+// put stores a schedule, and keeps the pause of the one that it replaces.
+func (t *Schedules) put(row codec.ScheduleRow) {
+	old := t.Named(string(row.Name))
+	t.byName.Set(string(row.Name), &Schedule{row, old != nil && old.Paused})
+}
 
 // cloneSchedule returns a copy of r that does not point into a record.
 func cloneSchedule(r codec.Schedule) codec.Schedule {
@@ -79,6 +92,19 @@ func (st *State) applyTick(r *codec.Tick) {
 	st.Schedules.put(codec.ScheduleRow{Schedule: s.Schedule, Current: r.TickState, Previous: s.Current})
 }
 
+// applyScheduleControl applies a SCHEDULE_CONTROL record.
+func (st *State) applyScheduleControl(r *codec.ScheduleControl) {
+	old := st.Schedules.Named(string(r.Name))
+	if old == nil {
+		st.violate("schedule %q is paused, resumed or reset, but does not exist", r.Name)
+		return
+	}
+	s := *old
+	s.Paused, s.SinceMs, s.Current.TickMs = r.Paused, r.SinceMs, r.TickMs
+	s.Previous = s.Current
+	st.Schedules.byName.Set(string(r.Name), &s)
+}
+
 // undoUnsentTicks makes a tick due again if the log ended between its TICK and its MESSAGE record. Such a log always
 // continues with an EPOCH record, so no other message can have taken the offset.
 func (st *State) undoUnsentTicks() {
@@ -98,9 +124,9 @@ func (t *Schedules) dropTopic(topic uint32) {
 	}
 }
 
-// scheduleRowBytes is the maximum size of a schedule's row in a snapshot.
-var scheduleRowBytes = codec.RowBytes(&codec.ScheduleRow{}) +
-	protocol.MaxNameBytes + 2*protocol.MaxFieldBytes + protocol.MaxScheduleMessageBytes
+// scheduleRowBytes is the maximum size of a schedule's rows in a snapshot.
+var scheduleRowBytes = codec.RowBytes(&codec.ScheduleRow{}) + codec.RowBytes(&codec.ScheduleControl{}) +
+	2*protocol.MaxNameBytes + 2*protocol.MaxFieldBytes + protocol.MaxScheduleMessageBytes
 
 func (t *Schedules) rows(emit Emit) error {
 	var b []byte
@@ -110,6 +136,25 @@ func (t *Schedules) rows(emit Emit) error {
 			return err
 		}
 	}
+	for _, s := range t.After("") {
+		if control := s.Control(); s.Paused {
+			if err := emit(codec.RowScheduleControl, control.Append(b[:0])); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (st *State) loadScheduleControl(b []byte) error {
+	var r codec.ScheduleControl
+	if err := r.Decode(b); err != nil {
+		return err
+	}
+	if st.Schedules.Named(string(r.Name)) == nil {
+		return fmt.Errorf("schedule %q is paused, but does not exist", r.Name)
+	}
+	st.applyScheduleControl(&r)
 	return nil
 }
 
@@ -130,7 +175,9 @@ func (st *State) loadSchedule(b []byte) error {
 func (t *Schedules) hash() (sum uint64) {
 	var b []byte
 	for _, s := range t.After("") {
-		b = s.Append(b[:0])
+		if b = s.Append(b[:0]); s.Paused {
+			b = append(b, 1)
+		}
 		sum += xxhash.Sum64(b)
 	}
 	return sum

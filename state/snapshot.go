@@ -152,6 +152,8 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 		return l.st.Topics.loadRules(&r)
 	case codec.RowSchedule:
 		return l.st.loadSchedule(b)
+	case codec.RowScheduleControl:
+		return l.st.loadScheduleControl(b)
 	case codec.RowCopy:
 		var r codec.CopyRow
 		if err := r.Decode(b); err != nil {
@@ -188,7 +190,8 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 		return l.assigned.Row(kind, b)
 	case codec.RowUsers, codec.RowUser:
 		return l.st.Users.Load(kind, b)
-	case codec.RowProducer, codec.RowSequences, codec.RowUniqueKey, codec.RowSingleSend, codec.RowUniqueJob:
+	case codec.RowProducer, codec.RowSequences, codec.RowUniqueKey, codec.RowSingleSend, codec.RowUniqueJob,
+		codec.RowJobDeadline:
 		return l.st.Stored.Load(kind, b)
 	case codec.RowDelay, codec.RowPending, codec.RowDelayedSegment, codec.RowLate, codec.RowFireMark, codec.RowDelayedTopic:
 		return l.st.Delayed.Load(kind, b)

@@ -244,6 +244,8 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 		st.applySchedule(r)
 	case *codec.Tick:
 		st.applyTick(r)
+	case *codec.ScheduleControl:
+		st.applyScheduleControl(r)
 	case *codec.Forget:
 		st.Stored.ForgetSequences(int(r.Chunks))
 	case *codec.WallClock:
@@ -263,7 +265,7 @@ func (st *State) Appended(h *codec.Header, p *codec.MessagePlace, topicSlot, que
 	st.Topics.messages++
 	st.Sent(topicSlot, s, dedup.Place{Queue: p.Queue, Offset: p.Offset, ID: p.ID}, h.WallMs)
 	if s.Keyed {
-		st.noteJob(topicSlot, s.Key, dedup.Job{TagHash: p.TagHash})
+		st.noteJob(topicSlot, s.Key, dedup.Job{TagHash: p.TagHash, Deadline: s.deadlineFrom(h.WallMs, false)})
 	}
 }
 
@@ -277,7 +279,7 @@ func (st *State) Message(h *codec.Header, p *codec.MessagePlace, payload []byte)
 	s := sendingOf(payload)
 	st.Sent(slot, &s, dedup.Place{Queue: p.Queue, Offset: p.Offset, ID: p.ID}, h.WallMs)
 	if s.Keyed {
-		st.noteJob(slot, s.Key, dedup.Job{TagHash: p.TagHash})
+		st.noteJob(slot, s.Key, dedup.Job{TagHash: p.TagHash, Deadline: s.deadlineFrom(h.WallMs, false)})
 	}
 	return true
 }
@@ -287,7 +289,7 @@ func sendingOf(payload []byte) Sending {
 	producer, sequence, key := codec.Deduplicating(payload)
 	s := Sending{Producer: producer, Sequence: sequence, Keyed: len(key) > 0}
 	if s.Keyed {
-		s.Key = dedup.Hash(key)
+		s.Key, s.StartWithinMs = dedup.Hash(key), codec.StartWithin(payload)
 	}
 	return s
 }
@@ -380,6 +382,7 @@ type Sending struct {
 	Producer, Sequence uint64
 	Key                dedup.KeyHash
 	Keyed              bool
+	StartWithinMs      int64 // codec.StartWithin of a message with a key
 }
 
 // Sent records in the deduplication table that the message s was stored at the given place.

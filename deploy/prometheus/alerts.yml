@@ -249,7 +249,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: A schedule has a due tick that the broker cannot send.
+          summary: A schedule cannot send a due tick, or waits for a clock that was set back.
           command: leasemq schedule list
           runbook: docs/monitoring.md#the-broker-is-slow-or-refuses-requests
       - alert: LeasemqFlushesSlow

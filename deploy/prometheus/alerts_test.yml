@@ -537,7 +537,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: bad}
             exp_annotations:
-              summary: A schedule has a due tick that the broker cannot send.
+              summary: A schedule cannot send a due tick, or waits for a clock that was set back.
               command: leasemq schedule list
               runbook: docs/monitoring.md#the-broker-is-slow-or-refuses-requests
 

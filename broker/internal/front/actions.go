@@ -99,6 +99,8 @@ func describeAction(x *actionlog.Entry, code protocol.Opcode, asked any) {
 		}
 	case *schedules.Put:
 		x.Topic, x.Details = r.Topic, scheduleOptions(r.Schedule)
+	case *protocol.ChangeScheduleRequest:
+		x.Action, x.Details = "schedule "+r.Change.String(), r.Name
 	case *protocol.PutUserRequest:
 		describeUser(x, r)
 	case *protocol.BeginBackupRequest:

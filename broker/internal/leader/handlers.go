@@ -132,6 +132,7 @@ func (ld *Leader) addHandlers() {
 			Read: ld.schedules.ReadPut, Decide: ld.schedules.DecidePut,
 		}),
 		protocol.OpDeleteSchedule: plain(small, request.Handle(ld.schedules.Delete)),
+		protocol.OpChangeSchedule: plain(atMost(schedules.ChangeLogBytes), request.Handle(ld.schedules.Change)),
 
 		// These requests read the log first, so a worker appends their records.
 		protocol.OpCancel:     plain(nil, request.Handle(ad.cancel)),

@@ -5,11 +5,12 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/history"
+	"github.com/leasemq/leasemq/state"
 )
 
 // A message may have a start deadline (codec.StartWithin). A pop detects a missed deadline only when it has read the
 // body. The message then becomes a dead letter of the group instead of being delivered. A retried dead letter is always
-// delivered, however late it is.
+// delivered, however late it is. Package state applies the same rule when it decides whether a job is open.
 
 // payloadOf returns the sender's encoding of the message in a verified record. flags come from its index entry.
 func payloadOf(flags uint32, record []byte) []byte {
@@ -22,11 +23,11 @@ func payloadOf(flags uint32, record []byte) []byte {
 
 // isLate reports whether the message in a verified record has missed its start deadline.
 func (en *encoder) isLate(row *popRow, record []byte) bool {
-	if row.allowLate {
+	if row.allowLate || codec.StartWithin(payloadOf(row.flags, record)) == 0 {
 		return false
 	}
-	withinMs := codec.StartWithin(payloadOf(row.flags, record))
-	return withinMs != 0 && en.DelayNowMs()-en.VisibleMs(record, row.flags) > withinMs
+	aheadMs := en.Delay.AheadMs()
+	return state.DeadlineOf(record, row.flags, aheadMs).MissedAt(en.DelayNowMs(), aheadMs)
 }
 
 // runsAlthoughLate reports whether a late message is delivered anyway, because its recorded attempts show that it is a

@@ -41,6 +41,9 @@ func (qs *Queries) listSchedules(o *request.Request, r *protocol.ListSchedulesRe
 	nowMs := qs.Clock.Wall().UnixMilli()
 	o.Lookup(&qs.PeekWorkers, func() (protocol.Body, error) {
 		for i, s := range page {
+			if s.Paused {
+				continue
+			}
 			row := &a.Rows[i]
 			times, err := timetable.New(row.Cron, row.Zone, row.EveryMs)
 			if err != nil {

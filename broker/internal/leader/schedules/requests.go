@@ -34,11 +34,9 @@ func (sc *Schedules) ReadPut(o *request.Request, body []byte) error {
 	if err := put.Validate(); err != nil {
 		return err
 	}
-	if put.Zone == "UTC" {
-		put.Zone = ""
-	}
 	var err error
 	if put.times, err = timetable.New(put.Cron, put.Zone, put.EveryMs); err == nil {
+		put.Cron, put.Zone = timetable.Normalize(put.Cron, put.Zone)
 		err = checkMessage(put.Message)
 	}
 	if err == nil {
@@ -94,8 +92,10 @@ func (sc *Schedules) DecidePut(o *request.Request) {
 		Op: codec.OpUpdate, SinceMs: sc.Clock.Wall().UnixMilli(), EveryMs: put.EveryMs, SkipIfOpen: put.SkipIfOpen,
 		Name: []byte(put.Name), Cron: []byte(put.Cron), Zone: []byte(put.Zone), Message: put.Message,
 	}
-	if old != nil && old.EveryMs == put.EveryMs && string(old.Cron) == put.Cron && string(old.Zone) == put.Zone {
-		rec.SinceMs = old.SinceMs // a tick that is due stays due
+	if old != nil && old.EveryMs == put.EveryMs {
+		if cron, zone := timetable.Normalize(string(old.Cron), string(old.Zone)); cron == put.Cron && zone == put.Zone {
+			rec.SinceMs = old.SinceMs // a tick that is due stays due
+		}
 	}
 	levelQueues := uint16(0) // as in a topic that the request creates
 	slot, topicExists := sc.State.Topics.Named(put.Topic)
@@ -103,9 +103,9 @@ func (sc *Schedules) DecidePut(o *request.Request) {
 		rec.Topic, levelQueues = sc.State.Topics.At(slot).ID, sc.State.Topics.At(slot).LevelQueues()
 	}
 	if put.priority != protocol.PriorityNormal && levelQueues == 0 { // a topic never loses its priorities
-		why := protocol.SendNoPriorities.String()
+		why := "the topic has no priorities: turn them on with leasemq topic update " + put.Topic + " --priorities"
 		if !topicExists {
-			why = "no topic " + put.Topic + ": for a priority, first create it with leasemq topic create --priorities"
+			why = "for a priority, first create the topic with leasemq topic create " + put.Topic + " --priorities"
 		}
 		o.Refuse(protocol.Invalid, 0, why)
 		return
@@ -114,13 +114,19 @@ func (sc *Schedules) DecidePut(o *request.Request) {
 	if changed && o.Refused(sc.store(o, put.Topic, &rec)) {
 		return
 	}
-	nextMs := put.times.Next(sc.State.Schedules.Named(put.Name).AfterMs())
-	o.Reply(&protocol.PutScheduleAnswer{Created: old == nil, Changed: changed, NextMs: uint64(nextMs)})
+	a := protocol.PutScheduleAnswer{Created: old == nil, Changed: changed}
+	if s := sc.State.Schedules.Named(put.Name); !s.Paused {
+		a.NextMs = uint64(put.times.Next(s.AfterMs()))
+	}
+	o.Reply(&a)
 }
 
 // store appends rec, after creating its topic if that is missing and the request allows it.
 func (sc *Schedules) store(o *request.Request, topic string, rec *codec.Schedule) error {
 	need := journal.Need{Bytes: PutLogBytes, Disk: journal.ForState, Format: journal.FormatKeyHolds, What: "schedules"}
+	if timetable.CountsWeekdays(string(rec.Cron)) {
+		need.Format, need.What = journal.FormatScheduleControl, "cron expressions with #"
+	}
 	if err := sc.Tx.Admit(need); err != nil {
 		return err
 	}
@@ -136,15 +142,26 @@ func (sc *Schedules) store(o *request.Request, topic string, rec *codec.Schedule
 
 // Delete deletes a schedule. The messages that it has sent stay.
 func (sc *Schedules) Delete(o *request.Request, r *protocol.NameRequest) {
-	s := sc.State.Schedules.Named(r.Name)
-	if s == nil {
-		o.Refuse(protocol.ScheduleNotFound, 0, "no schedule "+r.Name)
-	} else if sc.mayManage(o, s) {
-		if o.Action != nil {
-			o.Action.Topic = sc.topicOf(s)
-		}
+	if s := sc.managed(o, r.Name); s != nil {
 		sc.Tx.Append(&codec.Schedule{Op: codec.OpDelete, Topic: s.Topic, Name: s.Name})
 	}
+}
+
+// managed returns the schedule with a name. If it is missing or the user may not manage it, managed refuses the request
+// and returns nil.
+func (sc *Schedules) managed(o *request.Request, name string) *state.Schedule {
+	s := sc.State.Schedules.Named(name)
+	if s == nil {
+		o.Refuse(protocol.ScheduleNotFound, 0, "no schedule "+name)
+		return nil
+	}
+	if !sc.mayManage(o, s) {
+		return nil
+	}
+	if o.Action != nil {
+		o.Action.Topic = sc.topicOf(s)
+	}
+	return s
 }
 
 // mayManage refuses the request unless its user may manage the topic of an existing schedule.

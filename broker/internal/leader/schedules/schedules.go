@@ -17,6 +17,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/dedup"
 	"github.com/leasemq/leasemq/internal/timetable"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/state"
@@ -32,7 +33,7 @@ type Schedules struct {
 	plans map[string]*plan // by name; only Pass uses it
 
 	sent, skipped, missed atomic.Uint64 // ticks
-	overdueMs             atomic.Int64  // age of the oldest tick that the last pass could not send
+	overdueMs             atomic.Int64  // see the metric schedule_overdue_ms
 }
 
 // plan caches the next tick of a schedule.
@@ -75,6 +76,9 @@ func (sc *Schedules) Pass(run background.Run) time.Duration {
 		if !run.Current() || sc.Stopping.Load() {
 			break
 		}
+		if s.Paused {
+			continue
+		}
 		p := sc.planFor(name, s)
 		var err error
 		switch {
@@ -84,10 +88,9 @@ func (sc *Schedules) Pass(run background.Run) time.Duration {
 			if err = sc.tick(name, p, nowMs); err != nil {
 				overdueMs = max(overdueMs, nowMs-p.nextMs)
 			}
-		case nowMs < s.AfterMs():
-			if problem := timetable.Problem(s.AfterMs(), p.nextMs, nowMs); problem != "" {
-				err = errors.New(problem)
-			}
+		case timetable.IsAhead(s.AfterMs(), nowMs):
+			err = errors.New(timetable.Problem(s.AfterMs(), p.nextMs, nowMs))
+			overdueMs = max(overdueMs, s.AfterMs()-nowMs)
 		}
 		if errors.Is(err, journal.ErrBufferFull) {
 			sc.overdueMs.Store(overdueMs)
@@ -131,10 +134,10 @@ func (sc *Schedules) tick(name string, p *plan, nowMs int64) error {
 	}
 	rec := codec.Tick{TickState: s.Current, Name: s.Name}
 	rec.TickMs, rec.Missed = tickMs, rec.Missed+missed
-	replaced := false
+	previous, replaced := sc.previousJob(s, m), false
 	sc.Hold(func(*journal.Tx) {
 		if replaced = sc.State.Schedules.Named(name) != s; !replaced {
-			err = sc.appendTick(s, &rec, m)
+			err = sc.appendTick(s, &rec, m, previous)
 		}
 	})
 	if replaced || err != nil {
@@ -145,7 +148,7 @@ func (sc *Schedules) tick(name string, p *plan, nowMs int64) error {
 		sc.Logger.Warn("a schedule has missed ticks, because the broker could not send or its clock jumped ahead",
 			"schedule", name, "missed", missed, "from", time.UnixMilli(p.nextMs).UTC(), "continues_at", at)
 	}
-	if rec.SentMs == tickMs {
+	if rec.Sent > s.Current.Sent {
 		sc.sent.Add(1)
 		return nil
 	}
@@ -155,8 +158,30 @@ func (sc *Schedules) tick(name string, p *plan, nowMs int64) error {
 	return nil
 }
 
+// maySkip reports whether the next tick of a schedule depends on its previous job.
+func maySkip(s *state.Schedule) bool { return s.SkipIfOpen && s.Current.SentMs != 0 }
+
+func previousMessage(s *state.Schedule) state.MessageName {
+	return state.MessageName{Topic: s.Topic, Queue: s.Current.Queue, Offset: s.Current.Offset}
+}
+
+// previousJob reads the tag and the start deadline of a schedule's previous job, which may differ from those of its
+// next message m. It reads nothing if no group has the job open. It takes the lock.
+func (sc *Schedules) previousJob(s *state.Schedule, m *send.Message) dedup.Job {
+	guess, open := dedup.Job{TagHash: m.TagHash}, false
+	if maySkip(s) {
+		sc.Hold(func(*journal.Tx) { open = sc.State.IsOpen(previousMessage(s), m.TagHash) })
+	}
+	if open {
+		if job, ok := sc.ReadJob(previousMessage(s)); ok {
+			return job
+		}
+	}
+	return guess
+}
+
 // appendTick completes rec and appends it, followed by m unless the tick is skipped.
-func (sc *Schedules) appendTick(s *state.Schedule, rec *codec.Tick, m *send.Message) error {
+func (sc *Schedules) appendTick(s *state.Schedule, rec *codec.Tick, m *send.Message, previous dedup.Job) error {
 	need := journal.Need{
 		Bytes: node.SmallRecordBytes + len(m.Payload), Disk: journal.ForMessages, Format: journal.FormatKeyHolds,
 		What: "messages",
@@ -166,9 +191,8 @@ func (sc *Schedules) appendTick(s *state.Schedule, rec *codec.Tick, m *send.Mess
 	}
 	topics := sc.State.Topics
 	slot := topics.SlotOf(s.Topic)
-	previous := state.MessageName{Topic: s.Topic, Queue: rec.Queue, Offset: rec.Offset}
 	_, err := sc.Tx.Write(need, func(tx *journal.Tx) {
-		if s.SkipIfOpen && rec.SentMs != 0 && sc.State.IsOpen(previous, m.TagHash) {
+		if maySkip(s) && sc.State.StandsFor(previousMessage(s), previous, m.TagHash, sc.Now()) {
 			rec.Skipped++
 			tx.Append(rec)
 			return
@@ -191,5 +215,8 @@ func messageOf(s *state.Schedule, tickMs int64) (*send.Message, error) {
 	m := v.Message()
 	m.Properties = append(m.Properties, codec.Property{Name: codec.PropertySchedule, Value: string(s.Name)},
 		codec.Property{Name: codec.PropertyTick, Value: strconv.FormatInt(tickMs, 10)})
+	if codec.StartWithin(s.Message) != 0 { // see codec.DueTick
+		m.Delayed, m.Calendar, m.DeliverAt = true, true, uint64(tickMs)
+	}
 	return send.NewMessage(&m)
 }

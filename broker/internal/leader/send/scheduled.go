@@ -10,7 +10,7 @@ import (
 
 // A schedule stores its message in steps, because its TICK record names the queue and precedes the message.
 
-// NewMessage encodes a message that has no delay, producer id or unique key. It needs no lock.
+// NewMessage encodes a message that is due and has no producer id or unique key. It needs no lock.
 func NewMessage(x *codec.Message) (*Message, error) {
 	payload, err := x.Append(nil)
 	if err != nil {
@@ -39,10 +39,11 @@ func (sd *Sender) QueueFor(topicSlot uint32, m *Message) uint16 {
 	return first + uint16(sd.nextTurn(topicSlot))
 }
 
-// StoreIn appends a message that the broker has made to a queue.
-func (sd *Sender) StoreIn(topicSlot uint32, queue uint16, m *Message) {
+// StoreIn appends a message that the broker has made to a queue, and returns its place.
+func (sd *Sender) StoreIn(topicSlot uint32, queue uint16, m *Message) codec.MessagePlace {
 	sd.BeginBatch()
-	_, position := sd.AppendMessage(topicSlot, queue, &m.Message, m.Order)
+	place, position := sd.AppendMessage(topicSlot, queue, &m.Message, m.Order)
 	sd.evictor.Expect(position, sd.readersOf(topicSlot))
 	sd.Tx.Publish()
+	return place
 }

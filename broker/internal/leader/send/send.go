@@ -81,7 +81,7 @@ func (sd *Sender) Read(o *request.Request, batch *Batch, b []byte) error {
 			m.readPriority()
 			m.Sending.Producer, m.Sending.Sequence = v.ProducerID, v.Sequence
 			if m.Sending.Keyed = len(v.UniqueKey) > 0; m.Sending.Keyed {
-				m.Sending.Key = dedup.Hash(v.UniqueKey)
+				m.Sending.Key, m.Sending.StartWithinMs = dedup.Hash(v.UniqueKey), codec.StartWithin(payload)
 			}
 			if v.Delayed {
 				sd.prepareDelayed(&m, &v)
@@ -257,7 +257,7 @@ func (sd *Sender) isDuplicate(topicSlot uint32, m *Message, res *protocol.SendRe
 	}
 	if verdict == dedup.Fresh && s.Keyed {
 		verdict, at = sd.State.Stored.CheckKey(sd.State.Topics.At(topicSlot).ID, s.Key, sd.StampMs())
-		if verdict == dedup.Duplicate && !sd.State.KeyTaken(topicSlot, s.Key, at, m.TagHash, sd.StampMs()) {
+		if verdict == dedup.Duplicate && !sd.State.KeyTakenAt(topicSlot, s.Key, at, m.TagHash, sd.Now()) {
 			verdict, m.keyReused = dedup.Fresh, true
 		}
 		m.keyTaken = verdict == dedup.Duplicate
