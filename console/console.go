@@ -145,7 +145,9 @@ var actions = map[string]answerer{
 	"pause": pause, "resume": resume, "reset": reset,
 	"send": send, "create-topic": createTopic, "create-group": createGroup,
 	"release": release, "extend": extend, "fence": fence, "cancel": cancel, "recall": recall, "reschedule": reschedule,
-	"create-schedule": createSchedule, "delete-schedule": deleteSchedule,
+	"create-schedule": createSchedule, "delete-schedule": deleteSchedule, "run-schedule": runSchedule,
+	"pause-schedule":  changeSchedule((*client.Client).PauseSchedule),
+	"resume-schedule": changeSchedule((*client.Client).ResumeSchedule),
 }
 
 // Close ends the connections to the broker.

@@ -26,6 +26,7 @@ type scheduleRow struct {
 	Skipped    count     `json:"skipped"`
 	Missed     count     `json:"missed"`
 	Problem    string    `json:"problem" filter:"part"`
+	Paused     bool      `json:"paused" filter:"no"`
 }
 
 // scheduleBodyBytes is how much of a schedule's body the list shows.
@@ -49,7 +50,7 @@ func schedules(ctx context.Context, broker *client.Client, q url.Values) (any, e
 		}
 		rows[i] = scheduleRow{
 			s.Name, s.Message.Topic, when, zone, s.SkipIfOpen, body, s.Next, s.Last,
-			count(s.Sent), count(s.Skipped), count(s.Missed), s.Problem,
+			count(s.Sent), count(s.Skipped), count(s.Missed), s.Problem, s.Paused,
 		}
 	}
 	chosen, err := choose(rows, q)
@@ -84,4 +85,16 @@ func createSchedule(ctx context.Context, broker *client.Client, q url.Values) (a
 
 func deleteSchedule(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	return struct{}{}, broker.DeleteSchedule(ctx, q.Get("name"))
+}
+
+func changeSchedule(change func(*client.Client, context.Context, string) (bool, error)) answerer {
+	return func(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+		_, err := change(broker, ctx, q.Get("name"))
+		return struct{}{}, err
+	}
+}
+
+func runSchedule(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+	id, err := broker.RunSchedule(ctx, q.Get("name"))
+	return map[string]any{"id": id}, err
 }

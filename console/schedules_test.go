@@ -34,6 +34,24 @@ func TestSchedulesAreListedAndDeleted(t *testing.T) {
 	}
 }
 
+func TestScheduleIsPausedRunAndResumed(t *testing.T) {
+	w := startWork(t)
+	w.putSchedules(t)
+	leap := url.Values{"name": {"leap"}}
+	paused := func() any { return w.rows("schedules", url.Values{"q": {"name:leap"}})[0]["paused"] }
+	if w.act("pause-schedule", leap, http.StatusOK, nil); paused() != true {
+		t.Error("the schedule is not paused")
+	}
+	var sent struct{ ID client.MessageID }
+	w.act("run-schedule", leap, http.StatusOK, &sent)
+	if m, err := w.client.FindMessage(t.Context(), sent.ID); err != nil || m.Topic != "payments" {
+		t.Errorf("the run has sent %+v: %v", m, err)
+	}
+	if w.act("resume-schedule", leap, http.StatusOK, nil); paused() != false {
+		t.Error("the schedule is still paused")
+	}
+}
+
 func TestScheduleIsCreatedFromAForm(t *testing.T) {
 	w := startWork(t)
 	form := url.Values{"name": {"leap"}, "topic": {"payments"}, "cron": {"0 0 30 2 *"}, "skip-if-open": {"yes"}, "body": {"x"}}
@@ -55,6 +73,14 @@ func TestSchedulesPage(t *testing.T) {
 	for _, text := range []string{"30 2 29 2 *", "Europe/Berlin", "skips if open", hostile} {
 		b.shows(text)
 	}
+	b.press("#content", "Pause")
+	b.press("dialog", "Pause")
+	b.shows("Resume")
+	b.press("#content", "Run now")
+	b.press("dialog", "Run now")
+	b.shows("schedule leap sent message")
+	b.press("#content", "Resume")
+	b.shows("schedule leap was resumed")
 	b.press("#content", "Delete")
 	b.press("dialog", "Delete")
 	b.shows("schedule leap was deleted")

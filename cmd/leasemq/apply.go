@@ -48,15 +48,17 @@ var manifestSyntax = manifest.Syntax{
 
 func (a *app) applyCommand() *cobra.Command {
 	var dryRun bool
+	var options manifest.PlanOptions
 	c := &cobra.Command{
 		Use:   "apply FILE|-",
 		Short: "Make topics, groups, bindings, schedules and users' rights match a YAML file",
 		Long: `Creates and updates topics, groups and their bindings, and updates the rights and limits of users, until they match the
-file. It deletes nothing: objects and settings that the file does not mention stay as they are. A list of rights or tags
-replaces the previous list. Users must exist already, because the file has no passwords.
+file. Objects and settings that the file does not mention stay as they are. A list of rights or tags replaces the
+previous list. Users must exist already, because the file has no passwords.
 
 Keys and values are the flags of 'topic create', 'group create' and 'user add --limit'. 'leasemq export' writes such a file.
-An entry under "schedules" has the flags of 'schedule put' and a body, and replaces the whole schedule.
+An entry under "schedules" has the flags of 'schedule put' and a body, and replaces the whole schedule. A warning names
+the schedules that the file does not have, and --prune-schedules deletes them, whoever has created them.
 
 The whole file is checked against the broker first; if it has a mistake, nothing is changed and the exit code is 2. If the
 broker refuses a change, the command stops there. It is safe to run it again.
@@ -73,13 +75,14 @@ broker refuses a change, the command stops there. It is safe to run it again.
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),
 	}
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "print the changes without making them")
+	c.Flags().BoolVar(&options.PruneSchedules, "prune-schedules", false, "delete all schedules that the file does not have")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		m, err := a.readManifest(args[0])
 		if err != nil {
 			return usageError{err}
 		}
 		return a.connects(func(ctx context.Context, conn *client.Client, _ []string) error {
-			return a.apply(ctx, conn, m, dryRun)
+			return a.apply(ctx, conn, m, options, dryRun)
 		})(c, nil)
 	}
 	return c
@@ -111,8 +114,8 @@ func (a *app) manifestBroker(c *client.Client) manifest.Broker {
 	return manifest.Broker{Client: c, User: a.userName(), Timeout: a.timeout}
 }
 
-func (a *app) apply(ctx context.Context, c *client.Client, m *manifest.Manifest, dryRun bool) error {
-	plan, err := manifest.NewPlan(ctx, a.manifestBroker(c), m)
+func (a *app) apply(ctx context.Context, c *client.Client, m *manifest.Manifest, o manifest.PlanOptions, dryRun bool) error {
+	plan, err := manifest.NewPlan(ctx, a.manifestBroker(c), m, o)
 	if _, invalid := errors.AsType[*manifest.InvalidError](err); invalid {
 		return usageError{err}
 	} else if err != nil {
@@ -143,18 +146,22 @@ func (r applyResult) text(w io.Writer) {
 			return
 		}
 		fmt.Fprintf(w, "%s %s\n", verb, c.Object())
-		for _, f := range c.Fields {
-			if f.From == "" {
-				fmt.Fprintf(w, "  %s: %s\n", f.Key, f.To)
-			} else {
-				fmt.Fprintf(w, "  %s: %s -> %s\n", f.Key, f.From, f.To)
-			}
-		}
+		printFieldChanges(w, c.Fields)
 	}
 	if len(r.Changes) == 0 {
 		fmt.Fprintln(w, "nothing to change")
 	} else if r.DryRun {
 		fmt.Fprintln(w, "nothing was changed: --dry-run")
+	}
+}
+
+func printFieldChanges(w io.Writer, fields []manifest.FieldChange) {
+	for _, f := range fields {
+		if f.From == "" {
+			fmt.Fprintf(w, "  %s: %s\n", f.Key, f.To)
+		} else {
+			fmt.Fprintf(w, "  %s: %s -> %s\n", f.Key, f.From, f.To)
+		}
 	}
 }
 
@@ -164,7 +171,7 @@ func (a *app) exportCommand() *cobra.Command {
 		Short: "Print topics, groups, bindings, schedules and users' rights as a file for 'leasemq apply'",
 		Long: `Prints every setting of the topics, groups, schedules and users as YAML, sorted by name; with -o json as JSON, which
 'leasemq apply' reads too. The file has no passwords, stored messages, positions, pauses or limits of single keys:
-'leasemq backup' copies those.
+'leasemq backup' copies those. A warning names the groups and schedules that have such pauses or limits.
 
 The broker keeps only hashes of a filter's tags. If their names cannot be found (see 'leasemq group filter --help'), the
 binding is left out with a warning.`,

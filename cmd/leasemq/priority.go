@@ -1,7 +1,9 @@
 package main
 
 import (
+	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -26,6 +28,20 @@ func addPriorities(c *cobra.Command, on *bool) {
 // only for a topic without priorities.
 func turnsPrioritiesOff(c *cobra.Command, o *client.TopicOptions) (rule protocol.TopicRuleValue, ok bool) {
 	return protocol.TopicRuleValue{Number: protocol.TopicRulePriorities}, c.Flags().Changed("priorities") && !o.Priorities
+}
+
+// withPriorityAdvice names the exact command in the refusal of a priority, which does not say whether the topic is
+// missing. Other errors are returned as they are.
+func withPriorityAdvice(err error, topic string, missing bool) error {
+	refused, ok := errors.AsType[*client.StatusError](err)
+	if !ok || refused.Message != protocol.SendNoPriorities.String() {
+		return err
+	}
+	advice := "the topic has no priorities: turn them on with leasemq topic update " + topic + " --priorities"
+	if missing {
+		advice = "for a priority, first create the topic with leasemq topic create " + topic + " --priorities"
+	}
+	return errors.New(strings.Replace(inWords(err), refused.Message, advice, 1))
 }
 
 // levelsText says which queues belong to which priority in a topic with n queues per level.

@@ -15,6 +15,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/configfile"
+	"github.com/leasemq/leasemq/internal/timetext"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -40,6 +42,9 @@ type ruleFlag struct {
 	rule  *protocol.Rule
 	typed string
 	value uint64 // as in client.GroupRules
+	// period is the flag --rate-per, if this is --max-rate. A value such as 100/m sets both.
+	period  *ruleFlag
+	implied bool // --max-rate has set this flag
 }
 
 func (f *ruleFlag) String() string { return f.typed }
@@ -72,13 +77,16 @@ func (f *ruleFlag) words() []string {
 func (f *ruleFlag) Set(s string) (err error) {
 	switch f.rule.Unit {
 	case protocol.Switch:
-		on, err := strconv.ParseBool(s)
+		on, err := configfile.ParseBool(s)
 		if f.typed, f.value = s, 0; on {
 			f.value = 1
 		}
 		return err
 	case protocol.Milliseconds:
-		f.typed, f.value, err = f.duration(s)
+		before := f.value
+		if f.typed, f.value, err = f.duration(s); err == nil && f.implied && f.value != before {
+			return errTwoPeriods
+		}
 	case protocol.Moment:
 		f.typed, f.value, err = f.moment(s)
 	case protocol.Word:
@@ -88,7 +96,7 @@ func (f *ruleFlag) Set(s string) (err error) {
 		}
 		f.typed, f.value = s, uint64(i)
 	default:
-		f.typed, f.value, err = f.number(s)
+		f.typed, f.value, err = f.numberOrRate(s)
 	}
 	if err == nil && !f.rule.Set(new(client.GroupRules), f.value) {
 		err = &strconv.NumError{Func: "ParseUint", Num: s, Err: strconv.ErrRange}
@@ -129,6 +137,37 @@ func (f *ruleFlag) moment(s string) (typed string, ms uint64, err error) {
 	return s, uint64(t.UnixMilli()), nil
 }
 
+func (f *ruleFlag) numberOrRate(s string) (typed string, n uint64, err error) {
+	if f.period != nil {
+		var per time.Duration
+		if s, per, err = timetext.Rate(s); err == nil && per != 0 {
+			err = f.period.setPeriod(per)
+		}
+		if err != nil {
+			return "", 0, err
+		}
+	}
+	if typed, n, err = f.number(s); errors.Is(err, strconv.ErrSyntax) {
+		err = errors.New("a whole number is needed")
+		if f.rule.Flag == "max-key-rate" {
+			err = errors.New("a whole number of jobs per second is needed, such as 5")
+		}
+	}
+	return typed, n, err
+}
+
+// setPeriod sets --rate-per to the period of a rate such as 100/m.
+func (f *ruleFlag) setPeriod(per time.Duration) error {
+	if f.typed != "" && f.value != uint64(per.Milliseconds()) {
+		return errTwoPeriods
+	}
+	err := f.Set(per.String())
+	f.implied = true
+	return err
+}
+
+var errTwoPeriods = errors.New("--max-rate and --rate-per name different periods")
+
 func (f *ruleFlag) number(s string) (typed string, n uint64, err error) {
 	if most := f.rule.Unlimited; most != 0 {
 		n, err := strconv.ParseInt(s, 10, 64)
@@ -160,6 +199,9 @@ func newRuleFlags(flags *pflag.FlagSet) (all ruleFlags) {
 		if x.Unit == protocol.Count && x.Unlimited != 0 {
 			usage += ", -1 for any number"
 		}
+		if x.Flag == "max-rate" {
+			usage += "; 100/m sets both"
+		}
 		byDefault := x.Default
 		if x.Named { // the broker stores Default, but does not enforce it
 			byDefault = x.Unlimited
@@ -171,7 +213,12 @@ func newRuleFlags(flags *pflag.FlagSet) (all ruleFlags) {
 		}
 		all = append(all, f)
 	}
+	all.named("max-rate").period = all.named("rate-per")
 	return all
+}
+
+func (all ruleFlags) named(flag string) *ruleFlag {
+	return all[slices.IndexFunc(all, func(f *ruleFlag) bool { return f.rule.Flag == flag })]
 }
 
 // rules returns the rules that were given as flags. The others are zero.

@@ -44,6 +44,9 @@ func (a *app) warnOfRules(ctx context.Context, c *client.Client, group string, a
 			a.note("leasemq: --move-within has no effect without --assigned")
 		case name == "rate-per" && g.Rules.MaxRate == 0:
 			a.note("leasemq: --rate-per has no effect without --max-rate")
+		case name == "max-rate" && g.Rules.MaxRate != 0 && asked.RatePerMs == 0 && g.Rules.RatePerMs != 1000:
+			a.note("leasemq: the rate is now %d per %s, because the group keeps its --rate-per", g.Rules.MaxRate,
+				spelled(uint64(g.Rules.RatePerMs)))
 		case name == "on-dead" && g.Rules.OnDead == client.OnDeadHold && !g.Rules.Ordered:
 			a.note("leasemq: --on-dead hold has no effect without --ordered")
 		}

@@ -13,6 +13,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/manifest"
+	"github.com/leasemq/leasemq/internal/plaintext"
 	"github.com/leasemq/leasemq/internal/timetable"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -23,7 +25,8 @@ func scheduleCommand(a *app) *cobra.Command {
 		Short: "Send messages by a cron expression or at an interval",
 		Args:  onlyCommands, RunE: needsSubcommand,
 	}
-	c.AddCommand(schedulePut(a), scheduleList(a), scheduleDelete(a))
+	c.AddCommand(schedulePut(a), scheduleList(a), schedulePause(a), scheduleResume(a), scheduleRun(a), scheduleReset(a),
+		scheduleDelete(a))
 	return c
 }
 
@@ -42,8 +45,8 @@ A cron expression has five fields: minute, hour, day of month, month and day of 
 @hourly, @daily, @weekly, @monthly and @yearly also work. A fixed local time runs once on the days
 when the clocks change. An interval counts from 1970, so --every 1h ticks on the hour.
 
-The command replaces all settings of an existing schedule, and changes nothing if they are the same.
-New times count from now. The command creates a missing topic with 8 queues.`,
+The command replaces all settings of an existing schedule, and prints those that change. New times
+count from now, and a paused schedule stays paused. The command creates a missing topic with 8 queues.`,
 		Example: `  leasemq schedule put nightly --topic reports --cron '30 2 * * *' --zone Europe/Berlin daily
   leasemq schedule put poll --topic imports --every 10m --skip-if-open`,
 		Args: func(c *cobra.Command, args []string) error { return oneName("schedule")(c, args[:min(len(args), 1)]) },
@@ -58,24 +61,11 @@ New times count from now. The command creates a missing topic with 8 queues.`,
 			if err != nil {
 				return usageError{err}
 			}
+			s.Cron, s.Zone = timetable.Normalize(s.Cron, s.Zone) // an older broker knows only this form
 			return nil
 		},
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
-			missing := a.topicIfNew(ctx, c, s.Message.Topic)
-			r, err := c.PutSchedule(ctx, s, client.PutScheduleOptions{Create: true})
-			if a.noteFirstUse(missing, err); err != nil {
-				return err
-			}
-			done := "unchanged"
-			if r.Created {
-				done = "created"
-			} else if r.Changed {
-				done = "updated"
-			}
-			return a.print(map[string]any{"done": done, "schedule": s.Name, "next": r.Next}, func(w io.Writer) {
-				fmt.Fprintf(w, "schedule %s %s; the next tick is at %s, in %s\n", s.Name, done, tickText(r.Next, s.Zone),
-					untilTick(r.Next))
-			})
+			return a.putSchedule(ctx, c, s)
 		}),
 	}
 	flags, m := c.Flags(), &s.Message
@@ -84,7 +74,7 @@ New times count from now. The command creates a missing topic with 8 queues.`,
 	flags.StringVar(&s.Zone, "zone", "", "time `ZONE` of --cron, such as Europe/Berlin (default: UTC)")
 	durationVar(flags, &s.Every, "every", 0, "interval between ticks, in whole seconds")
 	flags.BoolVar(&s.SkipIfOpen, "skip-if-open", false,
-		"skip a tick while the previous job is ready, blocked, leased or retrying")
+		"skip a tick while the previous job is leased or can still start")
 	flags.StringVar(&file, "file", "", "file whose content is the body; - reads standard input")
 	flags.StringVar(&m.Tag, "tag", "", "tag of the messages")
 	flags.StringVar(&m.Key, "key", "", "key of the messages; it selects the queue")
@@ -93,10 +83,44 @@ New times count from now. The command creates a missing topic with 8 queues.`,
 		"priority of the messages; high and low need a topic with --priorities")
 	flags.Func("property", "add the property `NAME=VALUE` to the messages; can be repeated", send.addProperty)
 	durationVar(flags, &m.StartWithin, "start-within", 0,
-		"`TIME` within which a job must start; otherwise it becomes a dead letter")
+		"`TIME` after its tick within which a job must start; otherwise it becomes a dead letter")
 	durationVar(flags, &m.Invisible, "invisible", 0, "lease `TIME` of the messages (default: the group's)")
 	c.MarkFlagRequired("topic")
 	return c
+}
+
+func (a *app) putSchedule(ctx context.Context, c *client.Client, s client.Schedule) error {
+	before, missing := findSchedule(ctx, c, s.Name), a.topicIfNew(ctx, c, s.Message.Topic)
+	r, err := c.PutSchedule(ctx, s, client.PutScheduleOptions{Create: true})
+	if a.noteFirstUse(missing, err); err != nil {
+		return err
+	}
+	result := struct {
+		Done     string                 `json:"done"`
+		Schedule string                 `json:"schedule"`
+		Next     time.Time              `json:"next,omitzero"`
+		Paused   bool                   `json:"paused,omitempty"`
+		Fields   []manifest.FieldChange `json:"fields,omitempty"`
+	}{Done: "unchanged", Schedule: s.Name, Next: r.Next, Paused: r.Next.IsZero()}
+	if r.Created {
+		result.Done = "created"
+	} else if r.Changed {
+		if result.Done = "updated"; before != nil {
+			result.Fields = manifest.ScheduleChanges(before.Schedule, s)
+		}
+	}
+	return a.print(result, func(w io.Writer) {
+		next := nextTickText(r.Next, s.Zone)
+		if result.Paused {
+			next = "it stays paused until 'leasemq schedule resume " + s.Name + "'"
+		}
+		fmt.Fprintf(w, "schedule %s %s; %s\n", s.Name, result.Done, next)
+		printFieldChanges(w, result.Fields)
+	})
+}
+
+func nextTickText(tick time.Time, zone string) string {
+	return "the next tick is at " + tickText(tick, zone) + ", in " + untilTick(tick)
 }
 
 // scheduleBody returns the words joined by spaces, or the content of a file. It reads at most one byte over the limit.
@@ -160,6 +184,7 @@ type scheduleRow struct {
 	Zone          string          `json:"zone,omitempty"`
 	EveryMs       int64           `json:"every_ms,omitempty"`
 	SkipIfOpen    bool            `json:"skip_if_open"`
+	Paused        bool            `json:"paused"`
 	Next          time.Time       `json:"next,omitzero"`
 	Last          time.Time       `json:"last,omitzero"`
 	Sent          uint64          `json:"sent"`
@@ -177,6 +202,7 @@ func newScheduleRow(s *client.ScheduleInfo) scheduleRow {
 	r := scheduleRow{
 		Name: s.Name, Topic: m.Topic, Cron: s.Cron, EveryMs: s.Every.Milliseconds(), SkipIfOpen: s.SkipIfOpen,
 		Next: s.Next, Last: s.Last, Sent: s.Sent, Skipped: s.Skipped, Missed: s.Missed, Problem: s.Problem,
+		Paused:        s.Paused,
 		StartWithinMs: m.StartWithin.Milliseconds(), InvisibleMs: m.Invisible.Milliseconds(), Priority: m.Priority,
 	}
 	if s.Cron != "" {
@@ -232,8 +258,12 @@ If a schedule is not sending on time, standard error gives the reason.`,
 			return a.print(rows, func(w io.Writer) {
 				fmt.Fprintln(w, "SCHEDULE\tTOPIC\tWHEN\tNEXT TICK\tIN\tLAST TICK\tSENT\tSKIPPED\tMISSED")
 				for _, r := range rows {
+					next := tickText(r.Next, r.Zone)
+					if r.Paused {
+						next = "paused"
+					}
 					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%d\t%d\t%d\n", r.Name, r.Topic, r.when(),
-						tickText(r.Next, r.Zone), untilTick(r.Next), tickText(r.Last, r.Zone), r.Sent, r.Skipped, r.Missed)
+						next, untilTick(r.Next), tickText(r.Last, r.Zone), r.Sent, r.Skipped, r.Missed)
 				}
 			})
 		}),
@@ -268,11 +298,24 @@ func scheduleNames(ctx context.Context, c *client.Client) (names []string, err e
 	return names, err
 }
 
-// lostWithTopic is like lostOfTopic, but also counts the schedules that are deleted with the topic.
+// lostWithTopic is like lostOfTopic, but also names the schedules that are deleted with the topic.
 func lostWithTopic(ctx context.Context, c *client.Client, topic string) (string, error) {
 	text, err := lostOfTopic(ctx, c, topic)
-	if list, _ := c.Schedules(ctx, topic); len(list) > 0 { // an old broker has none
-		text = strings.TrimSpace(fmt.Sprintf("%s This also deletes %s.", text, counted(len(list), "schedule")))
+	if names := schedulesOfTopic(ctx, c, topic); len(names) > 0 {
+		text = strings.TrimSpace(fmt.Sprintf("%s This also deletes %s.", text, schedulesText(names)))
 	}
 	return text, err
+}
+
+// schedulesOfTopic returns no names if the schedules cannot be listed, as on an old broker.
+func schedulesOfTopic(ctx context.Context, c *client.Client, topic string) (names []string) {
+	list, _ := c.Schedules(ctx, topic)
+	for i := range list {
+		names = append(names, list[i].Name)
+	}
+	return names
+}
+
+func schedulesText(names []string) string {
+	return counted(len(names), "schedule") + ": " + plaintext.SomeNames(names)
 }

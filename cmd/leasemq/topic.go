@@ -212,10 +212,19 @@ func (a *app) topicLoss(verb, done, short string, call func(*client.Client, cont
 		lost = lostWithTopic
 	}
 	c.RunE = a.withConfirmation(c, "topic", lost, func(ctx context.Context, c *client.Client, name string) error {
+		var schedules []string
+		if verb == "delete" {
+			schedules = schedulesOfTopic(ctx, c, name)
+		}
 		if err := call(c, ctx, name); err != nil {
 			return err
 		}
-		return a.done(done, "topic", name)
+		if len(schedules) == 0 {
+			return a.done(done, "topic", name)
+		}
+		return a.print(map[string]any{"done": done, "topic": name, "schedules": schedules}, func(w io.Writer) {
+			fmt.Fprintf(w, "topic %s %s, with %s\n", name, done, schedulesText(schedules))
+		})
 	})
 	return c
 }

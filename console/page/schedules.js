@@ -12,10 +12,10 @@ export async function schedules(query) {
     { title: "topic", field: "topic", cell: (x) => el("a", { href: address("topics", { topic: x.topic }) }, x.topic) },
     { title: "when", cell: (x) => [el("code", {}, x.when), detail(x.zone), detail(x.skip_if_open && "skips if open")] },
     { title: "body", class: "text", cell: (x) => x.body },
-    { title: "next tick", field: "next", cell: (x) => due(x.next) },
+    { title: "next tick", field: "next", cell: (x) => (x.paused ? el("strong", {}, "paused") : due(x.next)) },
     { title: "last tick", field: "last", cell: (x) => ago(x.last) },
     ...["sent", "skipped", "missed"].map((field) => ({ title: field, field, class: "number", cell: (x) => number(x[field]) })),
-    { title: "", class: "actions", cell: (x) => button("Delete", () => remove(x), "danger") },
+    { title: "", class: "actions", cell: buttons },
   ];
   return {
     title: "Schedules", filter: list, buttons: formButton("Create schedule", form),
@@ -25,6 +25,14 @@ export async function schedules(query) {
         el("code", {}, "leasemq schedule put"), " changes a schedule."),
     ],
   };
+}
+
+function buttons(x) {
+  return [
+    button("Run now", () => runNow(x)), " ",
+    x.paused ? button("Resume", () => resume(x)) : button("Pause", () => pause(x)), " ",
+    button("Delete", () => remove(x), "danger"),
+  ];
 }
 
 function form({ topics }) {
@@ -49,6 +57,22 @@ function form({ topics }) {
     ],
     done: ({ name, next }) => [`Created schedule ${name}. Its first tick is due `, due(next)],
   };
+}
+
+async function runNow({ name, topic }) {
+  if (await confirmed(`Send the message of schedule ${name} to ${topic} now? Its ticks stay as they are.`, "Run now")) {
+    run(async () => `schedule ${name} sent message ${(await act("run-schedule", { name })).id}`);
+  }
+}
+
+async function pause({ name }) {
+  if (await confirmed(`Pause schedule ${name}? The ticks until you resume it will not be sent.`, "Pause")) {
+    run(async () => { await act("pause-schedule", { name }); return `schedule ${name} is paused`; });
+  }
+}
+
+function resume({ name }) {
+  run(async () => { await act("resume-schedule", { name }); return `schedule ${name} was resumed`; });
 }
 
 async function remove({ name, topic }) {

@@ -1,6 +1,11 @@
 package configfile
 
-import "github.com/goccy/go-yaml/ast"
+import (
+	"errors"
+	"strings"
+
+	"github.com/goccy/go-yaml/ast"
+)
 
 // Kind is the shape of a Node.
 type Kind int
@@ -62,4 +67,15 @@ func (r *reader) readNode(key string, line int, value ast.Node) Node {
 		n.Kind, n.Text = Scalar, text
 	}
 	return n
+}
+
+// ParseBool is like strconv.ParseBool, but also accepts YAML's yes, no, on and off. Its error names the right form.
+func ParseBool(text string) (bool, error) {
+	switch strings.ToLower(text) {
+	case "true", "t", "1", "yes", "on":
+		return true, nil
+	case "false", "f", "0", "no", "off":
+		return false, nil
+	}
+	return false, errors.New("true or false is needed")
 }

@@ -95,6 +95,12 @@ func (e *exporter) writeGroups(ctx context.Context) error {
 		}
 		e.line(1, "%s:", quote(g.Name))
 		e.fields(2, groupFields(rules))
+		if rules.PauseMs != 0 {
+			e.warn(2, "the pause of group %s is left out", g.Name)
+		}
+		if err := e.warnOfKeyLimits(ctx, g.Name); err != nil {
+			return err
+		}
 		if len(topics) > 0 {
 			e.line(2, "topics:")
 		}
@@ -103,6 +109,22 @@ func (e *exporter) writeGroups(ctx context.Context) error {
 				return err
 			}
 		}
+	}
+	return nil
+}
+
+func (e *exporter) warnOfKeyLimits(ctx context.Context, group string) error {
+	var keys []client.Key
+	err := e.within(ctx, func(ctx context.Context) (err error) {
+		keys, err = e.Client.Keys(ctx, group)
+		return err
+	})
+	if err != nil && !errors.Is(err, client.ErrGroupNotFound) && !errors.Is(err, client.ErrUnsupported) {
+		return fmt.Errorf("reading the keys of group %s: %w", group, err)
+	}
+	if slices.ContainsFunc(keys, func(k client.Key) bool { return k.Own }) {
+		e.warn(2, "the limits that 'leasemq group key' has set in group %s are left out; "+
+			"'leasemq group keys %[1]s' lists them", group)
 	}
 	return nil
 }

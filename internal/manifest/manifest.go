@@ -2,8 +2,8 @@
 // groups, their bindings, schedules, and the rights and limits of users.
 //
 // Applying has three steps: Parse checks the file, NewPlan compares it with a broker, and Plan.Apply makes the changes.
-// Whatever the file does not mention stays as it is. The keys for rules and limits come from the tables in package
-// protocol, so a new row there needs no code here.
+// Whatever the file does not mention stays as it is, unless schedules are pruned. The keys for rules and limits come
+// from the tables in package protocol, so a new row there needs no code here.
 package manifest
 
 import (

@@ -11,6 +11,7 @@ import (
 
 	"github.com/leasemq/leasemq/internal/configfile"
 	"github.com/leasemq/leasemq/internal/nearest"
+	"github.com/leasemq/leasemq/internal/timetext"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -161,12 +162,11 @@ func (p *parser) quantity(unit protocol.Unit, text string) (uint64, error) {
 		}
 		return uint64(d.Milliseconds()), err
 	case protocol.Switch:
-		if on, err := strconv.ParseBool(text); err != nil {
-			return 0, errors.New("true or false is needed")
-		} else if on {
+		on, err := configfile.ParseBool(text)
+		if on {
 			return 1, nil
 		}
-		return 0, nil
+		return 0, err
 	case protocol.Bytes:
 		n, err := p.Size(text)
 		return uint64(n), err
@@ -191,7 +191,21 @@ func (p *parser) readGroup(n node) group {
 	for _, x := range groupRules() {
 		known[x.Flag] = p.scalar(func(text string) error { return p.setGroupRule(&g.rules, x, text) })
 	}
+	var per time.Duration // of a rate such as 100/m
+	known["max-rate"] = p.scalar(func(text string) (err error) {
+		if text, per, err = timetext.Rate(text); err != nil {
+			return err
+		}
+		return p.setGroupRule(&g.rules, groupRuleNamed("max-rate"), text)
+	})
 	p.readKeys(n, known)
+	if ms := int64(g.rules.RatePerMs); per != 0 && ms != 0 && ms != per.Milliseconds() {
+		p.add(n.Line, "group %s: max-rate and rate-per name different periods", g.name)
+	} else if per != 0 {
+		if err := p.setGroupRule(&g.rules, groupRuleNamed("rate-per"), per.String()); err != nil {
+			p.add(n.Line, "group %s: the period of max-rate is invalid: %s", g.name, reason(err))
+		}
+	}
 	for _, preset := range []*protocol.Profile{heartbeats, profile} {
 		if preset != nil {
 			g.rules = preset.Complete(g.rules)

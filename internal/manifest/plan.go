@@ -23,9 +23,9 @@ type Plan struct {
 	broker Broker
 }
 
-// Change creates or updates one object.
+// Change creates, updates or deletes one object.
 type Change struct {
-	Action string `json:"action"`          // create or update
+	Action string `json:"action"`          // create, update or delete
 	Kind   string `json:"kind"`            // topic, group, binding, schedule or user
 	Name   string `json:"name"`            // of a binding: its group
 	Topic  string `json:"topic,omitempty"` // of a binding
@@ -43,7 +43,7 @@ type FieldChange struct {
 	To   string `json:"to"`
 }
 
-const create, update = "create", "update"
+const create, update, remove = "create", "update", "delete"
 
 // Object names what is changed, such as "topic orders".
 func (c *Change) Object() string {
@@ -66,9 +66,15 @@ func (p *Plan) Apply(ctx context.Context) error {
 	return nil
 }
 
+// PlanOptions are the options of NewPlan.
+type PlanOptions struct {
+	// PruneSchedules deletes the schedules that the manifest does not have. Otherwise a warning names them.
+	PruneSchedules bool
+}
+
 // NewPlan compares a manifest with a broker, and changes nothing. It returns an *InvalidError if the manifest cannot be
 // applied to this broker, for example because it names a user that does not exist.
-func NewPlan(ctx context.Context, b Broker, m *Manifest) (*Plan, error) {
+func NewPlan(ctx context.Context, b Broker, m *Manifest, o PlanOptions) (*Plan, error) {
 	topics, err := b.readTopics(ctx)
 	if err != nil {
 		return nil, err
@@ -82,7 +88,8 @@ func NewPlan(ctx context.Context, b Broker, m *Manifest) (*Plan, error) {
 			return nil, err
 		}
 	}
-	if err := p.planSchedules(ctx, m.schedules); err != nil { // after the bindings, so that groups get the first tick
+	// Schedules follow the bindings, so that groups get the first tick.
+	if err := p.planSchedules(ctx, m.schedules, o.PruneSchedules); err != nil {
 		return nil, err
 	}
 	if len(m.users) > 0 { // listing users needs the right to manage everything
@@ -106,19 +113,23 @@ type planner struct {
 
 // addChange adds a change, unless it is an update that changes nothing. before and after have the same keys.
 func (p *planner) addChange(c Change, before, after []field) {
+	if c.Fields = changedFields(c.Action, before, after); c.Action == create || len(c.Fields) > 0 {
+		p.Changes = append(p.Changes, c)
+	}
+}
+
+func changedFields(action string, before, after []field) (changes []FieldChange) {
 	for i, f := range after {
 		if f == before[i] {
 			continue
 		}
 		change := FieldChange{Key: f.key, To: f.text}
-		if c.Action == update {
+		if action == update {
 			change.From = before[i].text
 		}
-		c.Fields = append(c.Fields, change)
+		changes = append(changes, change)
 	}
-	if c.Action == create || len(c.Fields) > 0 {
-		p.Changes = append(p.Changes, c)
-	}
+	return changes
 }
 
 func (p *planner) warn(format string, args ...any) {
@@ -211,6 +222,10 @@ func (p *planner) planGroup(ctx context.Context, g group) error {
 			g.rules.From = 0 // "latest" became a time when it was first applied
 		}
 		want = g.rules.Merge(have)
+		if have.MaxRate == 0 && want.MaxRate != 0 && g.rules.RatePerMs == 0 && want.RatePerMs != 1000 {
+			p.warn("the rate of group %s counts per %s, because the group keeps its rate-per", g.name,
+				protocol.TextOfMs(uint64(want.RatePerMs)))
+		}
 		c.run = func(ctx context.Context) error { return p.client.UpdateGroup(ctx, g.name, g.rules) }
 	}
 	if err := want.Validate(); err != nil {

@@ -6,13 +6,15 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/configfile"
+	"github.com/leasemq/leasemq/internal/plaintext"
 	"github.com/leasemq/leasemq/internal/timetable"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -27,13 +29,13 @@ func (p *parser) readSchedule(n node) schedule {
 	s := schedule{n.Line, client.Schedule{Name: n.Key}}
 	m, before := &s.Message, len(p.mistakes)
 	text := func(to *string) func(node) {
-		return p.scalar(func(text string) error { *to = text; return nil })
+		return p.text(func(text string) error { *to = text; return nil })
 	}
 	duration := func(to *time.Duration) func(node) {
 		return p.scalar(func(text string) (err error) { *to, err = p.Duration(text); return err })
 	}
 	body := func(decode func(string) ([]byte, error)) func(node) {
-		return p.scalar(func(text string) (err error) {
+		return p.text(func(text string) (err error) {
 			if m.Body != nil {
 				return errors.New("a schedule has either body or body-base64, not both")
 			}
@@ -45,10 +47,13 @@ func (p *parser) readSchedule(n node) schedule {
 		"topic": text(&m.Topic), "cron": text(&s.Cron), "zone": text(&s.Zone), "every": duration(&s.Every),
 		"tag": text(&m.Tag), "key": text(&m.Key), "order-key": text(&m.OrderKey),
 		"start-within": duration(&m.StartWithin), "invisible": duration(&m.Invisible),
-		"skip-if-open": p.scalar(func(text string) (err error) { s.SkipIfOpen, err = strconv.ParseBool(text); return err }),
-		"body":         body(func(text string) ([]byte, error) { return []byte(text), nil }),
-		"priority":     p.scalar(func(text string) error { return m.Priority.UnmarshalText([]byte(text)) }),
-		"body-base64":  body(base64.StdEncoding.DecodeString),
+		"skip-if-open": p.scalar(func(text string) (err error) {
+			s.SkipIfOpen, err = configfile.ParseBool(text)
+			return err
+		}),
+		"body":        body(func(text string) ([]byte, error) { return []byte(text), nil }),
+		"priority":    p.scalar(func(text string) error { return m.Priority.UnmarshalText([]byte(text)) }),
+		"body-base64": body(base64.StdEncoding.DecodeString),
 		"properties": func(n node) {
 			for _, child := range p.mapping(n) {
 				property := client.Property{Name: child.Key}
@@ -67,7 +72,19 @@ func (p *parser) readSchedule(n node) schedule {
 	} else if _, err := timetable.New(s.Cron, s.Zone, uint64(s.Every.Milliseconds())); err != nil {
 		p.add(n.Line, "schedule %s: %v", s.Name, err)
 	}
+	s.Cron, s.Zone = timetable.Normalize(s.Cron, s.Zone)
 	return s
+}
+
+// text is scalar for a key whose value is any text. YAML reads JSON without quotes as a mapping or a list.
+func (p *parser) text(set func(text string) error) func(node) {
+	return func(n node) {
+		if n.Kind == configfile.Mapping || n.Kind == configfile.List {
+			p.add(n.Line, `%s needs a text; put JSON in single quotes, as in %[1]s: '{"report": "daily"}'`, n.Key)
+			return
+		}
+		p.scalar(set)(n)
+	}
 }
 
 // unset is the text of a field that has its default value.
@@ -76,6 +93,7 @@ const unset = `""`
 // scheduleFields returns the same keys for every schedule.
 func scheduleFields(s client.Schedule) []field {
 	m := &s.Message
+	s.Cron, s.Zone = timetable.Normalize(s.Cron, s.Zone)
 	duration := func(d time.Duration) string {
 		if d == 0 {
 			return unset
@@ -110,6 +128,11 @@ func scheduleFields(s client.Schedule) []field {
 	}
 }
 
+// ScheduleChanges returns the settings in which two schedules differ, spelled as in a file.
+func ScheduleChanges(before, after client.Schedule) []FieldChange {
+	return changedFields(update, scheduleFields(before), scheduleFields(after))
+}
+
 func (b Broker) readSchedules(ctx context.Context) (list []client.ScheduleInfo, err error) {
 	err = b.within(ctx, func(ctx context.Context) (err error) {
 		list, err = b.Client.Schedules(ctx, "")
@@ -121,17 +144,16 @@ func (b Broker) readSchedules(ctx context.Context) (list []client.ScheduleInfo, 
 	return list, err
 }
 
-func (p *planner) planSchedules(ctx context.Context, wanted []schedule) error {
-	if len(wanted) == 0 {
-		return nil
-	}
+func (p *planner) planSchedules(ctx context.Context, wanted []schedule, prune bool) error {
 	list, err := p.broker.readSchedules(ctx)
-	if err != nil {
+	if len(wanted) == 0 && errors.Is(err, client.ErrUnsupported) {
+		return nil
+	} else if err != nil {
 		return err
 	}
-	existing := map[string]client.Schedule{}
+	existing := map[string]client.ScheduleInfo{}
 	for i := range list {
-		existing[list[i].Name] = list[i].Schedule
+		existing[list[i].Name] = list[i]
 	}
 	for _, s := range wanted {
 		if t, ok := p.topics[s.Message.Topic]; !ok {
@@ -141,16 +163,39 @@ func (p *planner) planSchedules(ctx context.Context, wanted []schedule) error {
 		}
 		c := Change{Action: update, Kind: "schedule", Name: s.Name}
 		have, exists := existing[s.Name]
-		if !exists {
+		if delete(existing, s.Name); !exists {
 			c.Action = create
+		} else if have.Paused {
+			p.warn("schedule %s stays paused until 'leasemq schedule resume %[1]s'", s.Name)
 		}
 		c.run = func(ctx context.Context) error {
 			_, err := p.client.PutSchedule(ctx, s.Schedule, client.PutScheduleOptions{})
 			return err
 		}
-		p.addChange(c, scheduleFields(have), scheduleFields(s.Schedule))
+		p.addChange(c, scheduleFields(have.Schedule), scheduleFields(s.Schedule))
 	}
+	p.planOtherSchedules(slices.Sorted(maps.Keys(existing)), prune)
 	return nil
+}
+
+// planOtherSchedules deletes or reports the schedules that the file does not have. Unlike an unused topic or group,
+// such a schedule keeps creating work.
+func (p *planner) planOtherSchedules(names []string, prune bool) {
+	if !prune {
+		if len(names) > 0 {
+			p.warn("the broker has schedules that are not in the file: %s; --prune-schedules deletes them",
+				plaintext.SomeNames(names))
+		}
+		return
+	}
+	for _, name := range names {
+		p.Changes = append(p.Changes, Change{Action: remove, Kind: "schedule", Name: name, run: func(ctx context.Context) error {
+			if err := p.client.DeleteSchedule(ctx, name); !errors.Is(err, client.ErrScheduleNotFound) {
+				return err
+			}
+			return nil
+		}})
+	}
 }
 
 func (e *exporter) writeSchedules(ctx context.Context) error {
@@ -167,7 +212,9 @@ func (e *exporter) writeSchedules(ctx context.Context) error {
 				"repeated", s.Name)
 			continue
 		}
-		e.line(1, "%s:", quote(s.Name))
+		if e.line(1, "%s:", quote(s.Name)); s.Paused {
+			e.warn(2, "the pause of schedule %s is left out", s.Name)
+		}
 		e.fields(2, slices.DeleteFunc(scheduleFields(s.Schedule), func(f field) bool { return f.text == unset }))
 	}
 	return err
