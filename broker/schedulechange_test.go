@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -72,6 +73,17 @@ func TestRunLeavesTheTicksAlone(t *testing.T) {
 	if m := c.peekScheduled("jobs", 0, 0)[0]; m.place.ID != codec.MessageID(id) || string(m.Body) != "tick" {
 		t.Errorf("the run has sent %+v, and answered with the id %x", m, id)
 	}
+}
+
+func TestRunOfTheLargestSchedule(t *testing.T) {
+	r := newScheduleRig(t, nil)
+	c, m := r.dial(), withDeadline(codec.Message{}, time.Hour)
+	empty, _ := m.Append(nil)
+	m.Body = make([]byte, protocol.MaxScheduleMessageBytes-len(empty))
+	r.s.Name = strings.Repeat("s", protocol.MaxNameBytes)
+	r.put(c, m)
+	c.changeSchedule(r.s.Name, protocol.RunSchedule)
+	r.wantTicks(0)
 }
 
 func TestResetAfterAClockThatWasAWeekAhead(t *testing.T) {

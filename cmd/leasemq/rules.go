@@ -200,7 +200,7 @@ func newRuleFlags(flags *pflag.FlagSet) (all ruleFlags) {
 			usage += ", -1 for any number"
 		}
 		if x.Flag == "max-rate" {
-			usage += "; 100/m sets both"
+			usage += "; 100/m also sets --rate-per"
 		}
 		byDefault := x.Default
 		if x.Named { // the broker stores Default, but does not enforce it

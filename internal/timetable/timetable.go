@@ -95,16 +95,31 @@ func parseCron(fields []string, zone *time.Location) (*Timetable, error) {
 	}
 	var err error
 	if t.spec, err = parser.Parse(expression); err != nil {
-		reason, _, _ := strings.Cut(err.Error(), ": strconv.")
-		if strings.Contains(reason, "must be less than range size") {
-			reason = "a step cannot be longer than its range; use an interval for such a period"
-		}
-		return nil, fmt.Errorf("is invalid%s: %s", wrongField(fields), reason)
+		return nil, fmt.Errorf("is invalid%s: %s", wrongField(fields), explain(err))
 	}
 	if t.Next(0) == 0 {
 		return nil, errors.New("never fires: none of its months has such a day")
 	}
 	return t, nil
+}
+
+// explain rewords the parser's errors that speak of its own types and options.
+func explain(err error) string {
+	reason, _, _ := strings.Cut(err.Error(), ": strconv.")
+	_, value, unknown := strings.Cut(reason, "failed to parse int from ")
+	switch {
+	case strings.Contains(reason, "must be less than range size"):
+		return "a step must be shorter than its range; use an interval for such a period"
+	case strings.Contains(reason, "DomW"):
+		return "W, the nearest weekday, is not supported"
+	case strings.Contains(reason, "hash option"):
+		return "H, a random value, is not supported"
+	case unknown && strings.HasSuffix(value, `L"`):
+		return value + " is not a value of that field; the last Friday of a month is fri#L"
+	case unknown:
+		return value + " is not a value of that field"
+	}
+	return reason
 }
 
 // wrongField names the first field that the parser rejects, because the parser's errors do not.
