@@ -109,8 +109,8 @@ func TestDeadLetters(t *testing.T) {
 		t.Fatalf("after the retry: %+v", p.Rows)
 	}
 	c.ack(billing, p.Rows[0].Receipt)
-	if n := len(c.attempts("billing", "jobs", sent).Attempts); n != 0 {
-		t.Errorf("%d attempts are kept of a message that is settled", n)
+	if n := len(c.attempts("billing", "jobs", sent).Attempts); n != 3 {
+		t.Errorf("the job is done, and has %d earlier attempts instead of 3", n)
 	}
 }
 

@@ -64,6 +64,7 @@ func TestMixedDirectory(t *testing.T) {
 	dir := putMixed(t, func(r *rig, prefix string) {
 		r.writeRecordsOfVersion7(prefix)
 		r.writeScheduleControl(prefix + "paused")
+		r.writeTracebacks(prefix)
 	})
 	wantAllRecordsOf(t, dir, 7)
 	if *newArchive != "" {

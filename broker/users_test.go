@@ -369,6 +369,7 @@ func TestSessionsBelongToUsers(t *testing.T) {
 			protocol.OpAck:             &protocol.AckRequest{Session: session.Session, Entries: []protocol.AckEntry{{Receipt: receipt}}},
 			protocol.OpChangeInvisible: &protocol.ChangeInvisibleRequest{Session: session.Session, Entries: []protocol.ChangeEntry{{Receipt: receipt, Ordinal: 1}}},
 			protocol.OpCheckpoint:      &protocol.CheckpointRequest{Session: session.Session, Receipt: receipt},
+			protocol.OpFail:            failRequest(session.Session, receipt, "error", "traceback"),
 			protocol.OpReportStalled:   &protocol.ReportStalledRequest{Session: session.Session},
 			protocol.OpProgress:        &protocol.ProgressRequest{Session: session.Session, Notes: make([]protocol.ProgressNote, 1)},
 		} {

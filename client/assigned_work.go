@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"log/slog"
-	"runtime/debug"
 	"runtime/pprof"
 	"sync/atomic"
 	"time"
@@ -171,7 +170,7 @@ func (q *queueRun) handle(t *turn) {
 		if !returned {
 			if v := recover(); v != nil {
 				q.r.stats.panics.Add(1)
-				err = &panicError{v, string(debug.Stack())}
+				err = newPanicError(v)
 			} else {
 				err = errGoexit
 			}

@@ -46,10 +46,12 @@ type Attempt struct {
 type AttemptHistory struct {
 	Attempts   []Attempt // the last 16, newest first, without uncounted releases
 	Checkpoint []byte    // the last saved checkpoint
+	// Traceback is that of the newest attempt that failed or was rejected, if it has one. See TracedError.
+	Traceback string
 }
 
-// ShowAttempts returns a group's attempts at a message that is not done yet. FindMessage returns the topic, queue and
-// offset for a message id.
+// ShowAttempts returns a group's attempts at a message. After the job has ended, they stay available for up to 24
+// hours. FindMessage returns the topic, queue and offset for a message id.
 //
 // Errors: ErrGroupNotFound; ErrTopicNotFound; ErrUnsupported if the broker is too old for this call.
 func (c *Client) ShowAttempts(ctx context.Context, group, topic string, queue int, offset uint64) (*AttemptHistory, error) {
@@ -65,7 +67,7 @@ func (c *Client) ShowAttempts(ctx context.Context, group, topic string, queue in
 	if err := c.link.roundTripAliased(ctx, protocol.OpShowAttempts, &request, &answer); err != nil {
 		return nil, err
 	}
-	h := &AttemptHistory{Checkpoint: answer.Checkpoint}
+	h := &AttemptHistory{Checkpoint: answer.Checkpoint, Traceback: answer.Traceback}
 	for i := range answer.Attempts {
 		x := &answer.Attempts[i]
 		h.Attempts = append(h.Attempts, Attempt{

@@ -3,7 +3,9 @@ package client
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/protocol"
@@ -44,6 +46,10 @@ type Change struct {
 	// Reason is stored with the message for operators to read. It is cut to 255 bytes, and control characters are
 	// replaced by spaces.
 	Reason string
+	// File, Line and Traceback say where a failure came from. They are stored as those of a TracedError are.
+	File      string
+	Line      int
+	Traceback string
 	// Checkpoint, if not empty, replaces the message's checkpoint, as Delivery.SaveCheckpoint does. On a full disk, a
 	// change with a checkpoint fails with ErrStoreFull, but a change without one can still release the message.
 	Checkpoint []byte
@@ -118,7 +124,7 @@ func (s *Session) changeAll(ctx context.Context, changes []Change, entries []pro
 		}
 	}
 	s.mu.Unlock()
-	results := s.change(ctx, entries, func(i int) *Delivery { return changes[i].Delivery })
+	results := s.change(ctx, entries, tracebacksOf(changes), func(i int) *Delivery { return changes[i].Delivery })
 	s.retryReleases(ctx, changes, entries, results)
 	for i := range changes {
 		if results[i].Err == nil && !changes[i].automatic && changes[i].Cause != CauseUnseen {
@@ -143,7 +149,8 @@ const maxOrdinalSkips = 4
 func (s *Session) retryReleases(ctx context.Context, changes []Change, entries []protocol.ChangeEntry, results []SettleResult) {
 	for try := 1; ; try++ {
 		var again []protocol.ChangeEntry
-		var of []int
+		var of []Change
+		var at []int
 		for i := range changes {
 			d := changes[i].Delivery
 			if d == nil || !ordinalUsed(results[i].Err) {
@@ -155,13 +162,13 @@ func (s *Session) retryReleases(ctx context.Context, changes []Change, entries [
 				continue
 			}
 			e.Ordinal += uint32(try)
-			again, of = append(again, e), append(of, i)
+			again, of, at = append(again, e), append(of, changes[i]), append(at, i)
 		}
 		if len(again) == 0 {
 			return
 		}
-		for i, result := range s.change(ctx, again, func(i int) *Delivery { return changes[of[i]].Delivery }) {
-			results[of[i]] = result
+		for i, result := range s.change(ctx, again, tracebacksOf(of), func(i int) *Delivery { return of[i].Delivery }) {
+			results[at[i]] = result
 		}
 	}
 }
@@ -175,7 +182,7 @@ func ordinalUsed(err error) bool {
 // changeEntry validates x and encodes it in e. For a change of a Delivery, the caller sets the ordinal later.
 func (s *Session) changeEntry(x *Change, e *protocol.ChangeEntry) error {
 	*e = protocol.ChangeEntry{
-		Receipt: x.Receipt, Ordinal: x.Ordinal, Cause: s.client.supportedCause(x.Cause), Reason: reasonText(x.Reason), Checkpoint: x.Checkpoint,
+		Receipt: x.Receipt, Ordinal: x.Ordinal, Cause: s.client.supportedCause(x.Cause), Reason: s.client.storedReason(x), Checkpoint: x.Checkpoint,
 	}
 	switch {
 	case x.Cause == CauseUnseen && x.Invisible > 0:
@@ -277,7 +284,7 @@ func (s *Session) resolve(ctx context.Context, changes []Change, entries []proto
 	if len(again) == 0 {
 		return nil
 	}
-	results := s.change(ctx, again, func(i int) *Delivery { return of[i] })
+	results := s.change(ctx, again, nil, func(i int) *Delivery { return of[i] })
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, d := range of {
@@ -288,15 +295,28 @@ func (s *Session) resolve(ctx context.Context, changes []Change, entries []proto
 	return nil
 }
 
-// change sends entries and updates the deliveries with the results.
-func (s *Session) change(ctx context.Context, entries []protocol.ChangeEntry, delivery func(int) *Delivery) []SettleResult {
+// change sends entries and updates the deliveries with the results. tracebacks is nil or has one for each entry.
+func (s *Session) change(
+	ctx context.Context, entries []protocol.ChangeEntry, tracebacks []string, delivery func(int) *Delivery,
+) []SettleResult {
 	results := make([]SettleResult, len(entries))
 	run := settleRun{session: s, op: protocol.OpChangeInvisible, results: results}
+	if tracebacks != nil && s.client.link.limits.Load().tracebacks {
+		run.op, run.maxEntries = protocol.OpFail, protocol.MaxFailEntries
+	}
 	run.begin(func(dst []byte, from, to int) []byte {
 		request := protocol.ChangeInvisibleRequest{Session: s.id, Entries: entries[from:to]}
+		if run.op == protocol.OpFail {
+			return (&protocol.FailRequest{ChangeInvisibleRequest: request, Tracebacks: tracebacks[from:to]}).Append(dst)
+		}
 		return request.Append(dst)
 	})
 	run.end(ctx)
+	unsupported := func(p settlePart) bool { return errors.Is(p.err, ErrUnsupported) }
+	if run.op == protocol.OpFail && slices.ContainsFunc(run.parts, unsupported) {
+		// The client has reconnected to an older broker. The ordinals make it safe to repeat all entries.
+		return s.change(ctx, entries, nil, delivery)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range run.parts {

@@ -161,6 +161,7 @@ func (c *conn) greet(request *protocol.HelloRequest) error {
 			ruleList:      answer.Features&protocol.FeatureRuleList != 0,
 			reject:        answer.Features&protocol.FeatureReject != 0,
 			progress:      answer.Features&protocol.FeatureProgress != 0,
+			tracebacks:    answer.Features&protocol.FeatureHistories != 0,
 			ownLengths:    answer.Features&protocol.FeatureOwnLengths != 0,
 			priorities:    answer.Features&protocol.FeaturePriorities != 0,
 		}

@@ -51,6 +51,7 @@ func stageFor(t *testing.T, b *fakeBroker, o ConsumerOptions) *stage {
 	s := &stage{t: t, b: b, by: map[protocol.Opcode]chan request{}}
 	for _, op := range []protocol.Opcode{
 		pops, acks, changes, sessions, leaves, protocol.OpHeartbeat, joins, pulls, commits, giveUps, protocol.OpCreateGroup,
+		protocol.OpFail,
 	} {
 		s.by[op] = make(chan request, 10_000)
 	}

@@ -20,6 +20,7 @@ type limits struct {
 	ruleList   bool // the broker supports additional group rules (protocol.FeatureRuleList)
 	reject     bool // the broker supports CauseReject
 	progress   bool // the broker supports PROGRESS
+	tracebacks bool // the broker supports FAIL
 	ownLengths bool // the broker supports Message.Invisible
 	priorities bool // the broker supports Message.Priority
 }

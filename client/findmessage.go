@@ -126,6 +126,9 @@ type JobStatus struct {
 	ProgressAge time.Duration
 	// Ending says how the job ended. Use it instead of State to learn whether a job has succeeded.
 	Ending Ending
+	// CountsUnknown means that Attempt, Failures, Expiries and SessionLosses are 0 because the broker does not know
+	// them. It keeps them for up to 24 hours after a job has ended.
+	CountsUnknown bool
 }
 
 // FindMessage returns a message's position and its state in each group, including the holder and times of a lease.
@@ -180,10 +183,19 @@ func (c *Client) findMessage(ctx context.Context, r *protocol.FindMessageRequest
 			SessionLosses: int(x.SessionLosses), Since: time.Duration(x.SinceMs) * time.Millisecond,
 			Left: time.Duration(x.LeftMs) * time.Millisecond, SessionID: x.Session, ConsumerID: x.ConsumerID, Paused: paused, PauseLeft: left,
 			Progress: x.Progress, ProgressAge: time.Duration(x.ProgressMs) * time.Millisecond,
-			Ending: endingOf(a.Endings, i, x.State),
+			Ending: endingOf(a.Endings, i, x.State), CountsUnknown: !isCounted(&a, i),
 		})
 	}
 	return m, nil
+}
+
+// isCounted reports whether the counts of attempts in the group with index i of an answer are known.
+func isCounted(a *protocol.FindMessageAnswer, i int) bool {
+	if i < len(a.Counted) {
+		return a.Counted[i]
+	}
+	x := &a.Groups[i] // an older broker reports zeros for most jobs that have ended
+	return x.Attempt > 0 || x.State != protocol.GroupSettled && x.State != protocol.GroupDropped
 }
 
 func jobStateOf(s protocol.GroupState) JobState {

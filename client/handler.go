@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime/debug"
 	"strings"
 	"time"
 )
@@ -16,10 +17,10 @@ import (
 //	ErrReject(reason)      the message is a dead letter at once
 //	another error, panic   the attempt has failed, and the message is retried after the group's back-off
 //
-// The broker stores the error text with the message. A panic is recovered and logged with its stack. If the group
-// limits failures (GroupOptions.MaxFailures, or a profile), the failure that reaches the limit makes the message a dead
-// letter. Delivery.Attempts returns the earlier errors, and Delivery.SaveCheckpoint saves progress for the next
-// attempt.
+// The broker stores the error text with the message. A panic is recovered, and is logged and stored with its stack.
+// WithStack has the stack of an ordinary error stored too. If the group limits failures (GroupOptions.MaxFailures, or a
+// profile), the failure that reaches the limit makes the message a dead letter. Delivery.Attempts returns the earlier
+// errors, and Delivery.SaveCheckpoint saves progress for the next attempt.
 //
 // The handler's context inherits the values of the context passed to Run, but is not cancelled with it. It is cancelled
 // when the handler has to stop, and context.Cause then matches ErrLeaseLost, ErrSessionLost, ErrStalled or ErrShutdown.
@@ -123,8 +124,16 @@ func (e *HungError) Error() string {
 // panicError is the error of a handler that panicked. It counts as a failure even if the handler's context was
 // cancelled, because a panic indicates a bug in the handler.
 type panicError struct {
-	value any
-	stack string
+	value  any
+	stack  string       // for the log
+	traced *TracedError // for the broker
+}
+
+// newPanicError returns the error for the value v of recover. It must run in the deferred call that recovered.
+func newPanicError(v any) *panicError {
+	e := &panicError{value: v, stack: string(debug.Stack())}
+	e.traced = tracePanic(e)
+	return e
 }
 
 func (e *panicError) Error() string { return fmt.Sprintf("panic: %v", e.value) }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime/debug"
 	"time"
 )
 
@@ -69,6 +68,7 @@ type outcome struct {
 	delay   time.Duration // for OutcomePostponed
 	reason  string        // the text for the log and the broker
 	err     error         // what the handler returned
+	traced  *TracedError  // where a failure or a rejection came from, or nil
 	crashed bool          // the lease is left to end with the session; see ErrCrashed
 	unseen  bool          // no handler has received the message
 }
@@ -84,31 +84,32 @@ func outcomeOf(err, cause error) (o outcome) {
 	}
 	defer func() {
 		if v := recover(); v != nil {
-			panicked := &panicError{v, string(debug.Stack())}
-			o = outcome{kind: OutcomeFailed, reason: panicked.Error(), err: panicked}
+			panicked := newPanicError(v)
+			o = outcome{kind: OutcomeFailed, reason: panicked.Error(), err: panicked, traced: panicked.traced}
 		}
 	}()
+	traced, _ := errors.AsType[*TracedError](err)
 	var panicked *panicError
 	var postpone ErrPostpone
 	var reject ErrReject
 	var limit *limitError
 	switch {
 	case errors.As(err, &panicked):
-		return outcome{kind: OutcomeFailed, reason: panicked.Error(), err: err}
+		return outcome{kind: OutcomeFailed, reason: panicked.Error(), err: err, traced: panicked.traced}
 	case errors.Is(err, ErrDuplicate):
 		return outcome{kind: OutcomeDuplicate, err: err}
 	case errors.As(err, &postpone):
 		return outcome{kind: OutcomePostponed, delay: max(time.Duration(postpone), 0), err: err}
 	case errors.As(err, &reject):
-		return outcome{kind: OutcomeRejected, reason: err.Error(), err: err}
+		return outcome{kind: OutcomeRejected, reason: err.Error(), err: err, traced: traced}
 	case errors.Is(err, ErrCrashed):
 		return outcome{kind: OutcomeReturned, err: err, crashed: true}
 	case errors.As(cause, &limit):
-		return outcome{kind: OutcomeFailed, reason: limit.withReason(err), err: err}
+		return outcome{kind: OutcomeFailed, reason: limit.withReason(err), err: err, traced: traced}
 	case cause != nil && !errors.Is(cause, ErrStalled):
 		return outcome{kind: OutcomeReturned, reason: err.Error(), err: err}
 	}
-	return outcome{kind: OutcomeFailed, reason: err.Error(), err: err}
+	return outcome{kind: OutcomeFailed, reason: err.Error(), err: err, traced: traced}
 }
 
 // outcomesOf sets the outcome for each message of a batch. A *BatchError gives each message its own error.

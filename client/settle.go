@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -192,12 +193,14 @@ func firstRefusal(results []SettleResult) error {
 	return fmt.Errorf("%d of %d entries: %w", failed, len(results), first)
 }
 
-// settleRun performs one ACK, CHANGE_INVISIBLE or CHECKPOINT. It splits the entries into as many requests as the
-// protocol's limit requires.
+// settleRun performs one ACK, CHANGE_INVISIBLE, FAIL or CHECKPOINT. It splits the entries into as many requests as
+// the protocol's limit requires.
 type settleRun struct {
 	session *Session
 	op      protocol.Opcode
 	results []SettleResult
+	// maxEntries is the number of entries per request. 0 means protocol.MaxAckEntries.
+	maxEntries int
 
 	parts []settlePart
 }
@@ -229,10 +232,10 @@ func (r *settleRun) begin(encode func(dst []byte, from, to int) []byte) {
 		}
 		return
 	}
-	n := len(r.results)
-	r.parts = make([]settlePart, 0, (n+protocol.MaxAckEntries-1)/protocol.MaxAckEntries)
-	for from := 0; from < n; from += protocol.MaxAckEntries {
-		r.parts = append(r.parts, settlePart{from: from, to: min(from+protocol.MaxAckEntries, n)})
+	n, step := len(r.results), cmp.Or(r.maxEntries, protocol.MaxAckEntries)
+	r.parts = make([]settlePart, 0, (n+step-1)/step)
+	for from := 0; from < n; from += step {
+		r.parts = append(r.parts, settlePart{from: from, to: min(from+step, n)})
 		p := &r.parts[len(r.parts)-1]
 		p.call = l.newCall(r.op, 0, protocol.HeaderBytes+settleHeadRoom+(p.to-p.from)*settleEntryRoom)
 		p.call.frame.b = encode(p.call.frame.b, p.from, p.to)

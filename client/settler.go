@@ -165,6 +165,9 @@ func sendChanges(ctx context.Context, c *settlement) {
 	for i, d := range c.leases {
 		o := &c.outcomes[i]
 		changes[i] = Change{Delivery: d, Cause: CausePostponed, Invisible: o.delay, Reason: o.reason}
+		if t := o.traced; t != nil {
+			changes[i].File, changes[i].Line, changes[i].Traceback = t.File, t.Line, t.Traceback
+		}
 		switch {
 		case o.kind == OutcomeFailed:
 			changes[i].Cause = CauseFailed

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"runtime/debug"
 	"runtime/pprof"
 	"sync/atomic"
 	"time"
@@ -243,7 +242,7 @@ func (r *consumerRun) panicToError(v any) error {
 		return errGoexit
 	}
 	r.stats.panics.Add(1)
-	return &panicError{v, string(debug.Stack())}
+	return newPanicError(v)
 }
 
 // finish records the outcomes of a handler that has returned, and starts sending them to the broker.

@@ -219,6 +219,15 @@ func vectors() []vector {
 				{End: AttemptExpired, Number: 1, RanMs: 2, EndedMs: 3, Print: 4, Session: 5, Token: 6},
 			},
 		}),
+		stateVector("TRACED_ATTEMPTS", &TracedAttempts{Traceback: []byte("line 7"), Attempts: Attempts{
+			End: AttemptFailed, Print: 1, Session: 2, Error: []byte("no route"), Messages: []Attempted{{1, 2, 3, 4, 5, 6, 7}},
+		}}),
+		stateVector("TRACED_HISTORY", &TracedHistory{Traceback: []byte("line 7"), History: History{
+			Sub: 1, Queue: 2, Offset: 3, Newest: 4, Attempts: []Attempt{{End: AttemptFailed, Number: 1}},
+		}}),
+		stateVector("row PAST_ATTEMPTS", &PastAttemptsRow{Messages: []PastAttempts{
+			{0x01020304, 0x1112, 0x2122232425262728, 0x3132333435363738, 0x4142, 0x51, 0x61, 0x71},
+		}}),
 		stateVector("CHECKPOINT", &Checkpoint{
 			Sub: 0x01020304, Queue: 0x1112, Offset: 0x2122232425262728, Token: 0x3132333435363738, Data: []byte("page 7"),
 		}),

@@ -95,6 +95,10 @@ func NewStateRecord(t Type) StateRecord {
 		return new(Attempts)
 	case TypeHistory:
 		return new(History)
+	case TypeTracedAttempts:
+		return new(TracedAttempts)
+	case TypeTracedHistory:
+		return new(TracedHistory)
 	case TypeCheckpoint:
 		return new(Checkpoint)
 	case TypeRetryNow:

@@ -1,6 +1,7 @@
 // Package history reads the attempt history and the checkpoint of a message from the log. Each ATTEMPTS record points
 // to the record of the message's previous attempt, and the state stores only the position of the latest one
 // (lease.Note). A chain may end in a HISTORY record, which holds a copy of earlier attempts and of the checkpoint.
+// TRACED_ATTEMPTS and TRACED_HISTORY take the place of these records where there is a traceback.
 //
 // The package changes no state and has no locks. Its reads may wait for the disk, so the caller must not hold the
 // journal lock.
@@ -29,8 +30,8 @@ type Reader struct {
 	position uint64 // position of the cached record, or 0
 	header   codec.Header
 	raw      []byte
-	attempts codec.Attempts
-	history  codec.History
+	attempts codec.TracedAttempts // also holds an ATTEMPTS record
+	history  codec.TracedHistory  // also holds a HISTORY record
 }
 
 // Message identifies a message of a subscription.
@@ -77,11 +78,15 @@ func (r *Reader) read(position uint64) error {
 	if err != nil {
 		return fmt.Errorf("position %d: %w", position, err)
 	}
-	r.attempts.Messages = r.attempts.Messages[:0]
+	r.attempts.Messages, r.attempts.Traceback, r.history.Traceback = r.attempts.Messages[:0], nil, nil
 	switch h.Type {
 	case codec.TypeAttempts:
+		err = r.attempts.Attempts.Decode(payload)
+	case codec.TypeTracedAttempts:
 		err = r.attempts.Decode(payload)
 	case codec.TypeHistory:
+		err = r.history.History.Decode(payload)
+	case codec.TypeTracedHistory:
 		err = r.history.Decode(payload)
 	case codec.TypeCheckpoint:
 	default:
@@ -95,35 +100,53 @@ func (r *Reader) read(position uint64) error {
 }
 
 // maxRecordBytes is an upper bound of the size of the records that a Reader reads.
-const maxRecordBytes = codec.HeaderBytes + 1024 + MaxAlike*codec.AttemptedBytes
+const maxRecordBytes = codec.HeaderBytes + 1024 + MaxAlike*codec.AttemptedBytes + codec.MaxTracebackBytes
+
+// hasHistory reports whether the cached record is a HISTORY or a TRACED_HISTORY.
+func (r *Reader) hasHistory() bool {
+	return r.header.Type == codec.TypeHistory || r.header.Type == codec.TypeTracedHistory
+}
 
 // Newest returns up to limit attempts of message m, newest first. position is the log position of the record of its
 // latest attempt. Older attempts that retention has deleted are omitted without an error. If the latest attempt was
 // deleted, or a record cannot be read, Newest returns the attempts read so far and an error.
 func (r *Reader) Newest(m Message, position uint64, limit int) (list []codec.Attempt, err error) {
+	list, _, err = r.Traced(m, position, limit)
+	return list, err
+}
+
+// Traced is like Newest, but also returns the traceback of the newest failure among the attempts, if that has one.
+func (r *Reader) Traced(m Message, position uint64, limit int) (list []codec.Attempt, traceback []byte, err error) {
+	failed := false
+	add := func(a codec.Attempt, stored []byte) {
+		if list = append(list, a); !failed && a.End.IsFailure() {
+			failed, traceback = true, slices.Clone(stored)
+		}
+	}
 	for position != 0 && len(list) < limit {
 		if err := r.load(position); err != nil {
 			if len(list) > 0 && errors.Is(err, mmaplog.ErrRemoved) {
-				return list, nil
+				return list, traceback, nil
 			}
-			return list, err
+			return list, traceback, err
 		}
-		if r.header.Type == codec.TypeHistory {
+		if r.hasHistory() {
 			for i := range r.history.Attempts[:min(len(r.history.Attempts), limit-len(list))] {
 				a := r.history.Attempts[i]
 				a.Consumer, a.Error = slices.Clone(a.Consumer), slices.Clone(a.Error)
-				list = append(list, a)
+				add(a, r.history.Traceback)
 			}
-			return list, nil
+			break
 		}
 		a, before, ok := r.attemptAt(m)
 		if !ok {
-			return list, fmt.Errorf("the record at position %d has no attempt for offset %d of queue %d",
+			return list, traceback, fmt.Errorf("the record at position %d has no attempt for offset %d of queue %d",
 				position, m.Offset, m.Queue)
 		}
-		list, position = append(list, a), before
+		add(a, r.attempts.Traceback)
+		position = before
 	}
-	return list, nil
+	return list, traceback, nil
 }
 
 // attemptAt returns the attempt of m in the cached ATTEMPTS record, and the position of the record of its previous
@@ -150,7 +173,7 @@ func (r *Reader) Checkpoint(position uint64) ([]byte, error) {
 	if err := r.load(position); err != nil {
 		return nil, err
 	}
-	if r.header.Type == codec.TypeHistory {
+	if r.hasHistory() {
 		return slices.Clone(r.history.Checkpoint), nil
 	}
 	var c codec.Checkpoint

@@ -34,6 +34,7 @@ type rowValue struct {
 	settled      codec.SettledRow
 	endings      codec.EndingsRow
 	notes        codec.NotesRow
+	past         codec.PastAttemptsRow
 	mark         codec.PopMarkRow
 	reset        codec.ResetRow
 	producer     codec.ProducerRow
@@ -118,6 +119,8 @@ func (r *rowValue) decode(kind codec.RowKind, b []byte) error {
 		return r.endings.Decode(b)
 	case codec.RowNotes:
 		return r.notes.Decode(b)
+	case codec.RowPastAttempts:
+		return r.past.Decode(b)
 	case codec.RowPopMark:
 		return r.mark.Decode(b)
 	case codec.RowProducer:

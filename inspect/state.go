@@ -17,6 +17,7 @@ var typeNames = map[codec.Type]string{
 	codec.TypeGrant: "GRANT", codec.TypeSettle: "SETTLE", codec.TypeChange: "CHANGE", codec.TypeExpire: "EXPIRE",
 	codec.TypeUnreadable: "UNREADABLE", codec.TypeWallClock: "WALL_CLOCK", codec.TypeForget: "FORGET", codec.TypeGroupRules: "GROUP_RULES", codec.TypeTopicRules: "TOPIC_RULES",
 	codec.TypeAttempts: "ATTEMPTS", codec.TypeHistory: "HISTORY", codec.TypeCheckpoint: "CHECKPOINT", codec.TypeRetry: "RETRY", codec.TypeDiscard: "DISCARD", codec.TypePublished: "PUBLISHED",
+	codec.TypeTracedAttempts: "TRACED_ATTEMPTS", codec.TypeTracedHistory: "TRACED_HISTORY",
 	codec.TypeSessionStart: "SESSION_START", codec.TypeSessionEnd: "SESSION_END", codec.TypeUser: "USER", codec.TypeSessionOwner: "SESSION_OWNER",
 	codec.TypeRetryNow: "RETRY_NOW",
 	codec.TypeKeyLimit: "KEY_LIMIT", codec.TypeGrantByKey: "GRANT_BY_KEY", codec.TypeAbandon: "ABANDON",
@@ -119,8 +120,8 @@ type stateDecoder struct {
 	recall       codec.Recall
 	wallClock    codec.WallClock
 	forget       codec.Forget
-	attempts     codec.Attempts
-	history      codec.History
+	attempts     codec.TracedAttempts
+	history      codec.TracedHistory
 	checkpoint   codec.Checkpoint
 	retry        codec.Retry
 	discard      codec.Discard
@@ -183,9 +184,13 @@ func (s *stateDecoder) decode(t codec.Type, payload []byte) (decoded, error) {
 	case codec.TypeForget:
 		return decoded{forget: &s.forget}, s.forget.Decode(payload)
 	case codec.TypeAttempts:
-		return decoded{attempts: &s.attempts}, s.attempts.Decode(payload)
+		return decoded{attempts: &s.attempts.Attempts}, s.attempts.Attempts.Decode(payload)
+	case codec.TypeTracedAttempts:
+		return decoded{attempts: &s.attempts.Attempts}, s.attempts.Decode(payload)
 	case codec.TypeHistory:
-		return decoded{history: &s.history}, s.history.Decode(payload)
+		return decoded{history: &s.history.History}, s.history.History.Decode(payload)
+	case codec.TypeTracedHistory:
+		return decoded{history: &s.history.History}, s.history.Decode(payload)
 	case codec.TypeCheckpoint:
 		return decoded{checkpoint: &s.checkpoint}, s.checkpoint.Decode(payload)
 	case codec.TypeRetry, codec.TypeRetryNow:

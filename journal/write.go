@@ -34,6 +34,7 @@ const (
 	FormatKeyHolds = 7 // key holds, abandoned leases, bindings before the first pop, checkpoints of lost grants
 	FormatRetryNow = 7 // early retries
 	FormatResults  = 9 // results
+	FormatTraced   = 9 // tracebacks
 
 	FormatScheduleControl = 9 // pauses and resets of schedules, cron expressions with #
 )

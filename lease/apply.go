@@ -356,6 +356,7 @@ func (t *Table) settle(ci uint32, offset, token uint64, stampMs int64) {
 // finish marks entry i, which must be on no list, as finished. If the cursor has passed the message, a tombstone
 // replaces the entry. Otherwise the entry stays, because it prevents the message from being granted.
 func (t *Table) finish(ci uint32, c *cursor, i uint32, stampMs int64) {
+	t.keepPastAttempts(t.entries.At(i))
 	t.forgetNote(i)
 	t.leaveKey(i)
 	e := t.entries.Mut(i)

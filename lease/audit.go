@@ -155,6 +155,9 @@ func (t *Table) Audit() error {
 		return fmt.Errorf("counters differ (found/stored): dead letters %d/%d, leases %d/%d",
 			deadTotal, t.dead, leasedTotal, t.leased)
 	}
+	if err := t.auditPastAttempts(); err != nil {
+		return err
+	}
 	if err := t.auditNotes(); err != nil {
 		return err
 	}

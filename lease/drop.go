@@ -96,7 +96,7 @@ func (t *Table) freeGarbage(limit int) (more bool) {
 		g := &t.garbage.subs[last]
 		if g.firstTombstone != 0 {
 			next := t.tombstones.rows.At(g.firstTombstone).next
-			t.tombstones.remove(g.firstTombstone)
+			t.removeTombstone(g.firstTombstone)
 			g.firstTombstone = next
 			limit--
 			continue
@@ -131,6 +131,7 @@ func (t *Table) freeEntry(i uint32) {
 	switch e := t.entries.At(i); e.state {
 	case finished:
 		t.finishedEntries--
+		t.forgetPastAttempts(e.cursor, e.offset)
 	case leased:
 		t.unlinkEntry(&t.holders[e.holder].list, i)
 		fallthrough

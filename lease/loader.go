@@ -98,6 +98,8 @@ func (l *Loader) Row(kind codec.RowKind, b []byte) error {
 			return err
 		}
 		return l.addNotes(&r)
+	case codec.RowPastAttempts:
+		return l.pastAttempts(b)
 	case codec.RowPopMark:
 		var r codec.PopMarkRow
 		if err := r.Decode(b); err != nil {

@@ -22,6 +22,7 @@ type Look struct {
 	// Ending says how the message ended. Unless Known is set, EndingDone holds only if the filter accepts the message.
 	Ending                     protocol.Ending
 	Known                      bool   // the message has an entry or a tombstone, which fills the following fields
+	Counted                    bool   // Attempts, Failures, Expiries and Losses are known
 	Attempts                   uint16 // grants in which a handler may have started
 	Token                      uint64 // fencing token of the latest grant
 	Failures, Expiries, Losses uint8
@@ -37,7 +38,8 @@ func (t *Table) Look(slot uint32, queue uint16, offset uint64) (l Look) {
 	e := t.find(slot, queue, offset)
 	if e == nil {
 		ci := t.queues[slot][queue]
-		switch m, c := t.tombstoneAt(ci, offset), t.cursors.At(ci); {
+		m, c := t.tombstoneAt(ci, offset), t.cursors.At(ci)
+		switch {
 		case m != nil && m.notAcked():
 			l = Look{Progress: Passed, Ending: markedEndings[m.mark()], Known: true, Token: m.token, SinceMs: m.sinceMs}
 		case m != nil:
@@ -47,11 +49,14 @@ func (t *Table) Look(slot uint32, queue uint16, offset uint64) (l Look) {
 		case offset < c.next:
 			l.Progress, l.Ending = Settled, c.inferEnding(offset)
 		}
+		if m != nil {
+			t.countPastAttempts(m, &l)
+		}
 		return l
 	}
 	l = Look{
-		Known: true, Attempts: e.countedAttempts(), Token: e.token, Failures: e.failures, Expiries: e.expiries,
-		Losses: e.losses, SinceMs: e.sinceMs, AtMs: e.atMs,
+		Known: true, Counted: true, Attempts: e.countedAttempts(), Token: e.token,
+		Failures: e.failures, Expiries: e.expiries, Losses: e.losses, SinceMs: e.sinceMs, AtMs: e.atMs,
 		After: e.ending.cause(), Retried: e.retried(),
 	}
 	switch {

@@ -218,7 +218,7 @@ func heapBytes() int64 {
 }
 
 // TestBytesOfASettledMessage checks that a tombstone takes no more than SettledBytes, however far it is from the
-// others.
+// others, and that the attempts at its message take no more than that again.
 func TestBytesOfASettledMessage(t *testing.T) {
 	const n = 64 << 10
 	for _, spread := range []int{1, 70} {
@@ -232,8 +232,8 @@ func TestBytesOfASettledMessage(t *testing.T) {
 		}
 		// The table keeps the memory of a batch in flight for the next batch.
 		inFlight := int64(redeliverBatch*spread*100 + 256<<10)
-		if took > n*SettledBytes+inFlight {
-			t.Errorf("one in %d redelivered: %d bytes each, stated are %d", spread, took/n, SettledBytes)
+		if took > n*2*SettledBytes+inFlight {
+			t.Errorf("one in %d redelivered: %d bytes each, stated are %d", spread, took/n, 2*SettledBytes)
 		}
 		t.Logf("one in %d redelivered: %d bytes each", spread, took/n)
 		runtime.KeepAlive(table)

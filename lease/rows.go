@@ -17,6 +17,7 @@ type View struct {
 	popMarks     *slab.Slab[popMark]
 	tombstones   *slab.Slab[tombstone]
 	notes        *slab.Slab[note]
+	past         *slab.Slab[pastAttempts]
 	index        radix
 	epochs       []epochSpan
 	firstPopMark []uint32
@@ -30,7 +31,7 @@ type View struct {
 func (t *Table) Freeze() *View {
 	return &View{
 		subs: t.subs.Freeze(), cursors: t.cursors.Freeze(), entries: t.entries.Freeze(), popMarks: t.popMarks.Freeze(),
-		tombstones: t.tombstones.rows.Freeze(), notes: t.notes.rows.Freeze(),
+		tombstones: t.tombstones.rows.Freeze(), notes: t.notes.rows.Freeze(), past: t.past.rows.Freeze(),
 		index: radix{nodes: t.index.nodes.Freeze()}, NextSub: t.nextSub,
 		epochs: slices.Clone(t.epochs), firstPopMark: slices.Clone(t.firstPopMark), keysView: t.freezeKeys(),
 	}
@@ -44,6 +45,7 @@ func (t *Table) Thaw() {
 	t.popMarks.Thaw()
 	t.tombstones.rows.Thaw()
 	t.notes.rows.Thaw()
+	t.past.rows.Thaw()
 	t.thawKeys()
 	t.index.nodes.Thaw()
 }
@@ -62,8 +64,8 @@ func (v *View) EpochRows(emit func(kind codec.RowKind, row []byte) error) error 
 }
 
 // Rows calls emit with all snapshot rows except the epochs: the key limits, each subscription in id order with its
-// cursors and messages, and then the notes, pop marks, key starts and key holds. sessionID must return the id of the
-// session in a slot. Rows returns the first error from emit.
+// cursors and messages, and then the notes, past attempts, pop marks, key starts and key holds. sessionID must return
+// the id of the session in a slot. Rows returns the first error from emit.
 func (v *View) Rows(sessionID func(slot uint32) uint64, emit func(kind codec.RowKind, row []byte) error) error {
 	cursors := map[uint32][]uint32{} // cursor indexes by subscription slot
 	for i := uint32(1); i < v.cursors.End(); i++ {
@@ -89,6 +91,7 @@ func (v *View) Rows(sessionID func(slot uint32) uint64, emit func(kind codec.Row
 		w.subscription(v.subs.At(slot), list)
 	}
 	w.notes()
+	w.pastAttempts()
 	w.popMarks()
 	w.keyStarts()
 	w.keyHolds()

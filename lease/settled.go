@@ -154,7 +154,7 @@ func (t *Table) dropOldestTombstone(slot uint32) {
 	l.count--
 	t.tombstones.live--
 	t.tombstones.bySize.resize(slot, l.count)
-	t.tombstones.remove(i)
+	t.removeTombstone(i)
 }
 
 // expireTombstones discards up to evictPerRecord tombstones of a subscription that are at least 24 hours old at

@@ -116,6 +116,7 @@ type Table struct {
 	firstPopMark []uint32 // head of each session's list of pop marks, by session slot
 	tombstones   tombstoneSet
 	notes        rowMap[note, *note]
+	past         rowMap[pastAttempts, *pastAttempts]
 
 	// The following fields implement ordering and limits by key (keys.go).
 	keyedGroups     map[uint32]*keyedGroup // by group id
@@ -177,6 +178,7 @@ func New() *Table {
 		nextSub:     1,
 		tombstones:  newTombstoneSet(),
 		notes:       newRowMap[note](),
+		past:        newRowMap[pastAttempts](),
 		keyedGroups: map[uint32]*keyedGroup{}, keys: newRowMap[activeKey](), cursorKeys: slab.New[cursorKeys](),
 		keyQueues:  slab.New[keyQueue](),
 		keyMembers: newRowMap[keyMember](), farLinks: map[messagePlace]uint64{}, maxLinkDistance: maxLinkDistance,

@@ -56,8 +56,13 @@ func (m *ChangeInvisibleRequest) Append(dst []byte) []byte {
 
 func (m *ChangeInvisibleRequest) Decode(b []byte) error {
 	r := reader{b: b, body: "CHANGE_INVISIBLE request"}
+	m.read(&r, MaxAckEntries)
+	return r.done()
+}
+
+func (m *ChangeInvisibleRequest) read(r *reader, maxEntries int) {
 	m.Session = r.u64("session")
-	m.Entries = resize(m.Entries, r.count("entries", minChangeEntryBytes, MaxAckEntries))
+	m.Entries = resize(m.Entries, r.count("entries", minChangeEntryBytes, maxEntries))
 	for i := range m.Entries {
 		r.entry("entries", i)
 		entry := &m.Entries[i]
@@ -68,7 +73,6 @@ func (m *ChangeInvisibleRequest) Decode(b []byte) error {
 		r.text("reason", MaxFieldBytes, &entry.Reason)
 		entry.Checkpoint = r.medium("checkpoint", MaxCheckpointBytes)
 	}
-	return r.done()
 }
 
 // SettleResultBytes is the length of one result in an ACK or CHANGE_INVISIBLE answer. Its layout is part of the wire

@@ -89,7 +89,7 @@ type DeadAnswer struct {
 	Results []Status
 }
 
-// ShowAttemptsRequest asks for a group's attempts at a message that is open or dead.
+// ShowAttemptsRequest asks for a group's attempts at a message that is open or dead, or that finished recently.
 type ShowAttemptsRequest struct {
 	Group  string
 	Topic  string
@@ -112,6 +112,8 @@ type Attempt struct {
 type ShowAttemptsAnswer struct {
 	Attempts   []Attempt // newest first
 	Checkpoint []byte
+	// Traceback is that of the newest attempt that failed or was rejected. It needs FeatureHistories.
+	Traceback string
 }
 
 func appendDeadMark(dst []byte, m *DeadMark) []byte {
@@ -297,6 +299,9 @@ func (m *ShowAttemptsAnswer) Append(dst []byte) []byte {
 		dst = appendU64(appendU64(appendU32(dst, a.RanMs), a.EndedMs), a.Session)
 		dst = appendShort(appendShort(dst, a.ConsumerID), a.Error)
 	}
+	if m.Traceback != "" {
+		dst = appendMedium(dst, m.Traceback)
+	}
 	return dst
 }
 
@@ -315,5 +320,12 @@ func (m *ShowAttemptsAnswer) Decode(b []byte) error {
 		r.text("consumer_id", MaxFieldBytes, &a.ConsumerID)
 		r.text("error", MaxFieldBytes, &a.Error)
 	}
+	var traceback []byte
+	if r.list = ""; len(r.b) > 0 {
+		if traceback = r.medium("traceback", MaxTracebackBytes); len(traceback) == 0 {
+			r.fail(Invalid, "traceback", 0, "is present but empty")
+		}
+	}
+	r.set(traceback, &m.Traceback)
 	return r.done()
 }

@@ -109,6 +109,8 @@ func TestDocumentHasTheLimits(t *testing.T) {
 		{"Topic or group name", size(MaxNameBytes)},
 		{"Tag, key, order key, unique key, consumer id, client info, reason", size(MaxFieldBytes)},
 		{"Checkpoint", size(MaxCheckpointBytes)},
+		{"Traceback", size(MaxTracebackBytes)},
+		{"Entries in a FAIL", count(MaxFailEntries)},
 		{"Records in a POP answer, unless it has only one", size(MaxPopBytes)},
 		{"Data in a READ_BACKUP answer", size(MaxBackupBytes)},
 		{"Messages in a SEND", count(MaxSendEntries)},

@@ -85,6 +85,10 @@ const (
 	// FeatureEndings: the answers to FIND_MESSAGE and CANCEL may end with a list of endings.
 	FeatureEndings uint64 = 1 << 42
 
+	// FeatureHistories: the broker knows FAIL. The answer to SHOW_ATTEMPTS may end with ShowAttemptsAnswer.Traceback.
+	// With FeatureEndings, the answer to FIND_MESSAGE may end with FindMessageAnswer.Counted.
+	FeatureHistories uint64 = 1 << 52
+
 	// FeatureSuspects: the answer to LIST_LEASES may end with ListLeasesAnswer.Suspects.
 	FeatureSuspects uint64 = 1 << 34
 
@@ -105,6 +109,7 @@ const (
 	// Features is the set of all features that this version knows.
 	Features = FeatureDuplicates |
 		FeatureSuspects |
+		FeatureHistories |
 		FeatureStalledHandlers | FeatureEndings |
 		FeaturePriorities |
 		FeatureSupersede |

@@ -75,6 +75,9 @@ type FindMessageAnswer struct {
 	Handle    uint64 // with MessageDelayed: the handle for RECALL and RESCHEDULE
 	Groups    []MessageInGroup
 	Endings   []Ending // one for each of Groups; only with FeatureEndings
+	// Counted says for each of Groups whether its attempts, failures, expiries and session losses are known. If not,
+	// they are 0. It follows Endings, and needs FeatureHistories.
+	Counted []bool
 }
 
 func (m *FindMessageRequest) Append(dst []byte) []byte {
@@ -119,7 +122,13 @@ func (m *FindMessageAnswer) Append(dst []byte) []byte {
 		dst = appendText(appendShort(dst, x.Group), x.ConsumerID)
 		dst = appendShort(appendU64(dst, x.ProgressMs), x.Progress)
 	}
-	return appendEndings(dst, m.Endings)
+	if dst = appendEndings(dst, m.Endings); len(m.Endings) > 0 && len(m.Counted) > 0 {
+		dst = appendCount(dst, len(m.Counted))
+		for _, known := range m.Counted {
+			dst = appendBool(dst, known)
+		}
+	}
+	return dst
 }
 
 func (m *FindMessageAnswer) Decode(b []byte) error {
@@ -151,5 +160,14 @@ func (m *FindMessageAnswer) Decode(b []byte) error {
 		r.text("progress", MaxFieldBytes, &x.Progress)
 	}
 	r.endings(&m.Endings)
+	if r.list, m.Counted = "", m.Counted[:0]; len(r.b) > 0 {
+		if m.Counted = resize(m.Counted, r.count("counted", 1, 0)); len(m.Counted) == 0 {
+			r.fail(Invalid, "counted", 0, "is present but empty")
+		}
+		for i := range m.Counted {
+			r.entry("counted", i)
+			m.Counted[i] = r.bool("known")
+		}
+	}
 	return r.done()
 }

@@ -16,15 +16,15 @@ func TestTruncatedBodies(t *testing.T) {
 			continue
 		}
 		whole := v.encodeBody()
-		shorter := strings.Contains(v.name, " with ") // valid without the part that the feature adds
+		shorter := strings.Count(v.name, " with ") // valid without the part that each feature adds
 		for n := range len(whole) + 1 {
 			b := whole[:n:n]
 			if n == len(whole) {
 				b = append(b, 0)
 			}
 			err := newBody(v.body).Decode(b)
-			if err == nil && shorter {
-				shorter = false
+			if err == nil && shorter > 0 {
+				shorter--
 				continue
 			}
 			var bodyError *BodyError

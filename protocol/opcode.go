@@ -77,6 +77,7 @@ const (
 	OpReportStalled  Opcode = 0x64
 	OpShowTimeline   Opcode = 0x65
 	OpPeekDelayed    Opcode = 0x72
+	OpFail           Opcode = 0x5a
 
 	OpPutSchedule    Opcode = 0x66
 	OpDeleteSchedule Opcode = 0x67

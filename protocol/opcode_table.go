@@ -42,6 +42,7 @@ var opcodeTable = [256]opcodeRow{
 	OpPop:             {name: "POP", traits: writes | fetches},
 	OpAck:             {name: "ACK", traits: writes | keepsAlive},
 	OpChangeInvisible: {name: "CHANGE_INVISIBLE", traits: writes | keepsAlive},
+	OpFail:            {name: "FAIL", traits: writes | keepsAlive},
 	OpReject:          {name: "REJECT", traits: reserved},
 	OpPull:            {name: "PULL", traits: fetches},
 	OpCommitOffset:    {name: "COMMIT_OFFSET", traits: writes | keepsAlive},

@@ -30,6 +30,7 @@ func bodies() []Body {
 		&SubscribeRequest{}, &SubscribeAnswer{}, &ListFailuresAnswer{},
 		&ListLeasesRequest{}, &ListLeasesAnswer{}, &ChangeLeaseRequest{}, &ChangeLeaseAnswer{}, &LeaseChanged{},
 		&ListHiddenAnswer{},
+		&FailRequest{},
 		&ListMembersAnswer{}, &ChangeClusterRequest{},
 		&ListSessionsRequest{}, &ListSessionsAnswer{}, &ListStalledAnswer{}, &FenceSessionRequest{}, &FenceSessionAnswer{},
 		&JoinTopicRequest{}, &JoinTopicAnswer{}, &GiveUpQueuesRequest{}, &PullRequest{}, &PullAnswer{}, &CommitOffsetRequest{}, &CommitOffsetAnswer{},
@@ -102,6 +103,10 @@ func randomiseRecords(rng *rand.Rand, m any) {
 	case *HelloRequest:
 		if m.Connection == 0 {
 			m.ClientID = 0
+		}
+	case *FindMessageAnswer:
+		if len(m.Endings) == 0 {
+			m.Counted = nil
 		}
 	case *LeaseRow:
 		m.Receipt = countingBytes(byte(rng.Uint32()), ReceiptBytes)

@@ -66,6 +66,7 @@ var featureNames = map[uint64]string{
 	FeaturePrefetchRevoked: "PREFETCH_REVOKED",
 	FeatureStalledHandlers: "STALLED_HANDLERS",
 	FeatureEndings:         "ENDINGS",
+	FeatureHistories:       "HISTORIES",
 	FeatureSuspects:        "SUSPECTS",
 	FeatureMemberDetails:   "MEMBER_DETAILS",
 	FeatureSupersede:       "SUPERSEDE",

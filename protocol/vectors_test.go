@@ -113,13 +113,13 @@ func describe(b *strings.Builder, name string, v reflect.Value) {
 		for i := range fields {
 			field := words(v.Type().Field(i).Name)
 			switch v.Field(i).Interface().(type) {
-			case DeadLetter, ListDeadRequest, DeadRequest: // a layout lists the fields of these parts as its own
+			case DeadLetter, ChangeInvisibleRequest, ListDeadRequest, DeadRequest: // a layout lists the fields of these parts as its own
 				field = ""
 			}
 			describe(b, strings.TrimSpace(name+" "+field), v.Field(i))
 		}
 	case reflect.Slice:
-		if v.Len() == 0 && (name == "suspects" || name == "endings" || name == "stalled" || name == "duplicates" || name == "details") { // without any there is no list
+		if v.Len() == 0 && (name == "suspects" || name == "endings" || name == "counted" || name == "stalled" || name == "duplicates" || name == "details") { // without any there is no list
 			return
 		}
 		fmt.Fprintf(b, "# %s: %d\n", name, v.Len())
@@ -386,6 +386,21 @@ func vectors() []vector {
 			State: MessageQueued, MessageID: vectorMessageID(), Topic: "orders", Queue: 5, Offset: 41,
 			Groups: []MessageInGroup{{Group: "billing", State: GroupSettled}}, Endings: []Ending{EndingUnknown},
 		}).of("ENDINGS"),
+		answer("FIND_MESSAGE", OpFindMessage, &FindMessageAnswer{
+			State: MessageQueued, MessageID: vectorMessageID(), Topic: "orders", Queue: 5, Offset: 41,
+			Groups:  []MessageInGroup{{Group: "billing", State: GroupSettled, Attempt: 3, Failures: 2}},
+			Endings: []Ending{EndingDone}, Counted: []bool{true},
+		}).of("ENDINGS").of("HISTORIES"),
+		answer("SHOW_ATTEMPTS", OpShowAttempts, &ShowAttemptsAnswer{
+			Attempts: []Attempt{{End: AttemptFailed, Number: 1, Error: "no route [at net.py:7]"}}, Traceback: "net.py, line 7\n",
+		}).of("HISTORIES"),
+		request("FAIL", OpFail, &FailRequest{
+			ChangeInvisibleRequest: ChangeInvisibleRequest{Session: session, Entries: []ChangeEntry{
+				{Receipt: receipt, Ordinal: 1, Cause: CauseFailed, Reason: "no route [at net.py:7]"},
+			}},
+			Tracebacks: []string{"net.py, line 7\n"},
+		}),
+		answer("FAIL", OpFail, &ChangeInvisibleAnswer{Results: []SettleResult{{Status: OK, Token: 5<<32 | 17}}}),
 		request("LIST_LEASES", OpListLeases, &ListLeasesRequest{Group: "billing", Topic: "orders", ConsumerID: "host-3:9921", HeldMs: 300_000, From: DeadMark{3, 5, 40}, Max: 100, Brief: true}),
 		answer("LIST_LEASES", OpListLeases, &ListLeasesAnswer{Leases: 812, More: true, Next: DeadMark{3, 5, 42}, Rows: []Lease{{
 			Sub: 3, Queue: 5, Offset: 41, Token: 5<<32 | 17, Session: session, HeldMs: 312_000, LeftMs: 48_000, Renewals: 2, Attempt: 3, Failures: 1, Expiries: 1,

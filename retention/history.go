@@ -14,7 +14,7 @@ import (
 // This file preserves the attempt histories and checkpoints of messages whose records lie in a segment that is being
 // deleted. Each message gets one new HISTORY record at the end of the log, with all of that data.
 
-// maxHistoryBytes is the maximum size of a HISTORY record.
+// maxHistoryBytes is the maximum size of a HISTORY record. A TRACED_HISTORY record adds its traceback.
 const maxHistoryBytes = codec.HeaderBytes + 64 + codec.MaxCheckpointBytes + codec.MaxAttempts*(64+2*255)
 
 // moveHistories rewrites every history that has a record in the segment. It returns false if the pass must end.
@@ -60,6 +60,10 @@ func (s *segment) moveHistory(reader *history.Reader, m *lease.NotedMessage) (mo
 		s.held = "a disk that has no room to copy the attempt history of messages"
 		return false, false, nil
 	}
+	var copied codec.StateRecord = record // only a log that already has a traceback gets another
+	if len(record.Traceback) == 0 || r.log.DiskFull() {
+		copied, record.Traceback = &record.History, nil
+	}
 	ok = s.ifCurrent(func(tx *journal.Tx) bool {
 		slot, exists := tx.State.Leases.SlotOf(m.Sub)
 		if !exists {
@@ -71,17 +75,21 @@ func (s *segment) moveHistory(reader *history.Reader, m *lease.NotedMessage) (mo
 			moved = now == lease.Note{} // the message has finished, so it has no history
 			return true
 		}
-		moved = s.write(tx, maxHistoryBytes, func(tx *journal.Tx) { tx.Append(record) })
+		moved = s.write(tx, maxHistoryBytes+len(record.Traceback), func(tx *journal.Tx) { tx.Append(copied) })
 		return moved
 	})
 	return moved, ok, nil
 }
 
-// readHistory reads the attempts and the checkpoint of a message. With an error, it still returns the readable part.
-func readHistory(reader *history.Reader, m *lease.NotedMessage) (*codec.History, error) {
-	h := &codec.History{Sub: m.Sub, Queue: m.Queue, Offset: m.Offset, Newest: m.Newest, CheckpointAt: m.Checkpoint}
+// readHistory reads the attempts, the traceback and the checkpoint of a message. With an error, it still returns the
+// readable part.
+func readHistory(reader *history.Reader, m *lease.NotedMessage) (*codec.TracedHistory, error) {
+	h := &codec.TracedHistory{
+		History: codec.History{Sub: m.Sub, Queue: m.Queue, Offset: m.Offset, Newest: m.Newest, CheckpointAt: m.Checkpoint},
+	}
 	var missing, noCheckpoint error
-	h.Attempts, missing = reader.Newest(history.Message{Sub: m.Sub, Queue: m.Queue, Offset: m.Offset}, m.Newest, codec.MaxAttempts)
+	message := history.Message{Sub: m.Sub, Queue: m.Queue, Offset: m.Offset}
+	h.Attempts, h.Traceback, missing = reader.Traced(message, m.Newest, codec.MaxAttempts)
 	h.Checkpoint, noCheckpoint = reader.Checkpoint(m.Checkpoint)
 	return h, errors.Join(missing, noCheckpoint)
 }

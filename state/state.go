@@ -207,6 +207,10 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 		st.Leases.Attempted(r, h.Position)
 	case *codec.History:
 		st.Leases.History(r, h.Position)
+	case *codec.TracedAttempts:
+		st.Leases.Attempted(&r.Attempts, h.Position)
+	case *codec.TracedHistory:
+		st.Leases.History(&r.History, h.Position)
 	case *codec.Checkpoint:
 		st.Leases.Checkpoint(r, h.Position)
 	case *codec.RetryNow:

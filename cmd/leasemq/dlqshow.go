@@ -33,7 +33,7 @@ func attemptLines(h *client.AttemptHistory) []attemptLine {
 	return lines
 }
 
-// attemptTable prints a group's attempts at a message, the newest first.
+// attemptTable prints a group's attempts at a message, the newest first, and the traceback of the last failure.
 func attemptTable(w io.Writer, h *client.AttemptHistory) {
 	if len(h.Checkpoint) > 0 {
 		fmt.Fprintf(w, "checkpoint: %s\n", escaped(string(h.Checkpoint)))
@@ -43,6 +43,19 @@ func attemptTable(w io.Writer, h *client.AttemptHistory) {
 	}
 	for _, x := range h.Attempts {
 		fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%s\n", x.Number, shownMoment(x.EndedAt), ranFor(x.Ran), cmp.Or(escaped(x.ConsumerID), "-"), errorOf(x.Error, x.End))
+	}
+	if h.Traceback != "" {
+		fmt.Fprintln(w, "\ntraceback of the last failure")
+		showIndented(w, h.Traceback)
+	}
+}
+
+// showIndented writes the lines of an untrusted text, escaped and indented, so that none can pass for the command's own
+// output.
+func showIndented(w io.Writer, text string) {
+	for line := range strings.Lines(text) {
+		line = strings.TrimSuffix(strings.TrimSuffix(line, "\n"), "\r")
+		fmt.Fprintf(w, "  %s\n", escaped(strings.ReplaceAll(line, "\t", "    ")))
 	}
 }
 
@@ -63,6 +76,7 @@ type shownDead struct {
 	History    []attemptLine `json:"history"`
 	Checkpoint []byte        `json:"checkpoint_base64,omitempty"`
 	Message    *storedLine   `json:"message"`
+	Traceback  string        `json:"traceback,omitempty"` // of the last failure
 }
 
 func (a *app) dlqShow() *cobra.Command {
@@ -85,7 +99,7 @@ func (a *app) dlqShow() *cobra.Command {
 				return err
 			}
 			message := showMessage(x.Message, body)
-			line := shownDead{deadLineOf(x), attemptLines(history), history.Checkpoint, &message}
+			line := shownDead{deadLineOf(x), attemptLines(history), history.Checkpoint, &message, history.Traceback}
 			return a.print(line, func(w io.Writer) { deadTable(w, x, history, body) })
 		}),
 	}

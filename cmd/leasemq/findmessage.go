@@ -37,10 +37,10 @@ type jobLine struct {
 	Group         string  `json:"group"`
 	State         string  `json:"state"`
 	Ending        string  `json:"ending,omitempty"`
-	Attempt       int     `json:"attempt"`
-	Failures      int     `json:"failures"`
-	Expiries      int     `json:"expiries"`
-	SessionLosses int     `json:"session_losses"`
+	Attempt       *int    `json:"attempt"` // this and the next three are null if they are unknown
+	Failures      *int    `json:"failures"`
+	Expiries      *int    `json:"expiries"`
+	SessionLosses *int    `json:"session_losses"`
 	SinceS        float64 `json:"since_s,omitempty"`
 	LeftS         float64 `json:"left_s,omitempty"`
 	Session       string  `json:"session,omitempty"` // a string, because it may not fit a float64
@@ -50,6 +50,7 @@ type jobLine struct {
 
 	History    []attemptLine `json:"history,omitempty"` // finished attempts, newest first
 	Checkpoint []byte        `json:"checkpoint_base64,omitempty"`
+	Traceback  string        `json:"traceback,omitempty"` // of the last failure
 }
 
 func (a *app) messageCommand() *cobra.Command {
@@ -92,8 +93,9 @@ func (a *app) messageShow() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "show {ID | --topic T --unique-key K | --topic T --queue Q --offset N}",
 		Short: "Show a message and its state in each group",
-		Long: `Shows a message and its state in each group that reads its topic. For an open or dead job, it also
-shows how the latest attempts ended.
+		Long: `Shows a message and its state in each group that reads its topic. It also shows how the latest
+attempts ended, and the traceback of the last failure. For a finished job, the broker keeps these
+for up to 24 hours. A count that it does not know is "-", or null in JSON.
 
 A finished job is done, cancelled, dead, dropped or skipped. If the broker does not know which, the
 state is "ended". docs/reference/state-names.md explains the states.
@@ -173,15 +175,19 @@ func (a *app) showFound(ctx context.Context, c *client.Client, m *client.Message
 	}
 	for i, g := range m.Groups {
 		x := jobLine{
-			Group: g.Group, State: string(g.State), Attempt: g.Attempt, Failures: g.Failures, Expiries: g.Expiries, SessionLosses: g.SessionLosses,
+			Group: g.Group, State: string(g.State),
 			SinceS: g.Since.Seconds(), LeftS: g.Left.Seconds(), Consumer: g.ConsumerID, Pause: pauseOf(g.Paused, g.PauseLeft),
 			progressLine: progressLine{g.Progress, g.ProgressAge.Seconds()}, Ending: string(g.Ending),
+		}
+		if !g.CountsUnknown {
+			x.Attempt, x.Failures, x.Expiries, x.SessionLosses = &g.Attempt, &g.Failures, &g.Expiries, &g.SessionLosses
 		}
 		if g.SessionID != 0 {
 			x.Session = fmt.Sprint(g.SessionID)
 		}
 		if histories[i] != nil {
 			x.History, x.Checkpoint = attemptLines(histories[i]), histories[i].Checkpoint
+			x.Traceback = histories[i].Traceback
 		}
 		line.Groups = append(line.Groups, x)
 	}
@@ -205,14 +211,12 @@ func (a *app) showFound(ctx context.Context, c *client.Client, m *client.Message
 	})
 }
 
-// attemptsOf returns a group's attempts at a message. It returns nil unless the job is open or dead and the broker can
-// report attempts.
+// attemptsOf returns a group's attempts at a message. It returns nil if the broker is too old for that, or if the job is
+// finished and the user may not look at the group.
 func attemptsOf(ctx context.Context, c *client.Client, m *client.MessageStatus, g *client.JobStatus) (*client.AttemptHistory, error) {
-	if g.State != client.JobWaiting && g.State != client.JobRunning && g.State != client.JobDead {
-		return nil, nil
-	}
 	h, err := c.ShowAttempts(ctx, g.Group, m.Topic, m.Queue, m.Offset)
-	if errors.Is(err, client.ErrUnsupported) { // an older broker
+	finished := g.Ending != "" && g.State != client.JobDead
+	if errors.Is(err, client.ErrUnsupported) || finished && errors.Is(err, client.ErrNotAllowed) {
 		err = nil
 	}
 	return h, err
@@ -285,7 +289,7 @@ func foundTable(
 	fmt.Fprintln(w)
 	for _, g := range m.Groups {
 		attempt, failures := fmt.Sprint(g.Attempt), fmt.Sprint(g.Failures)
-		if g.Ending != "" && g.State != client.JobDead && g.Attempt == 0 { // most finished jobs have no stored counts
+		if g.CountsUnknown {
 			attempt, failures = "-", "-"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s", g.Group, stateOf(&g), attempt, failures,

@@ -8,12 +8,13 @@ import (
 )
 
 // Of is the fingerprint of an error: the same for errors that differ in numbers, ids and quoted parts only, so
-// that a million failures can be told apart by what went wrong. 0: there is no text.
+// that a million failures can be told apart by what went wrong. A Place at the end counts in full. 0: there is no text.
 func Of(text string) uint64 {
 	if text == "" {
 		return 0
 	}
-	return max(xxhash.Sum64String(patternOf(text)), 1)
+	message, place := cutPlace(text)
+	return max(xxhash.Sum64String(patternOf(message)+place), 1)
 }
 
 // patternOf is an error with # in place of what is different each time.

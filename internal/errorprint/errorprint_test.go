@@ -27,6 +27,24 @@ func TestErrorsAreTheSameButForNumbersAndNames(t *testing.T) {
 	}
 }
 
+func TestPlaceCountsInFull(t *testing.T) {
+	email := Of("KeyError: 'email'" + Place("v1.py", 12))
+	if email != Of("KeyError: 'name'"+Place("v1.py", 12)) {
+		t.Error("errors from one line are different")
+	}
+	if email == Of("KeyError: 'email'"+Place("v1.py", 13)) || email == Of("KeyError: 'email'"+Place("v2.py", 12)) {
+		t.Error("errors from different places are alike")
+	}
+	if Of("it's 'open"+Place("it's.py", 1)) == Of("it's 'open"+Place("it's.py", 2)) {
+		t.Error("a quote hides the place")
+	}
+	for _, text := range []string{"index [7]", "late [at 12]", "late [at a:]", "[a:7]", "x [at a:7] y"} {
+		if _, place := cutPlace(text); place != "" {
+			t.Errorf("%q has the place %q", text, place)
+		}
+	}
+}
+
 func FuzzErrorPrint(f *testing.F) {
 	f.Add("row 1 of 'x' at 10.0.0.7:5432")
 	f.Fuzz(func(t *testing.T, text string) {

@@ -33,6 +33,7 @@ func TestEveryRequestIsAnActionOrNot(t *testing.T) {
 	// What a client does with its own messages, leases and sessions.
 	own := []protocol.Opcode{
 		protocol.OpSend, protocol.OpPop, protocol.OpAck, protocol.OpChangeInvisible, protocol.OpCheckpoint,
+		protocol.OpFail,
 		protocol.OpRegister, protocol.OpHeartbeat, protocol.OpUnregister, protocol.OpProgress, protocol.OpReportStalled,
 		protocol.OpJoinTopic, protocol.OpGiveUpQueues, protocol.OpPull, protocol.OpCommitOffset,
 	}

@@ -36,8 +36,22 @@ func (ls *leases) countLostRenewals(group uint32, entries []protocol.ChangeEntry
 	}
 }
 
-// readChange checks the entries of a CHANGE_INVISIBLE and the signatures of their receipts, without the lock.
+// readChange reads a CHANGE_INVISIBLE, without the lock.
 func (ls *leases) readChange(o *Request, b []byte) error {
+	o.changeRequest.Tracebacks = nil // a refused FAIL may have left some
+	r := &o.changeRequest.ChangeInvisibleRequest
+	if err := r.Decode(b); err != nil {
+		return err
+	}
+	if err := r.Validate(); err != nil {
+		return err
+	}
+	ls.addChangeTickets(o)
+	return nil
+}
+
+// readFail reads a FAIL, without the lock.
+func (ls *leases) readFail(o *Request, b []byte) error {
 	r := &o.changeRequest
 	if err := r.Decode(b); err != nil {
 		return err
@@ -45,6 +59,13 @@ func (ls *leases) readChange(o *Request, b []byte) error {
 	if err := r.Validate(); err != nil {
 		return err
 	}
+	ls.addChangeTickets(o)
+	return nil
+}
+
+// addChangeTickets checks the entries of a CHANGE_INVISIBLE or FAIL, and the signatures of their receipts.
+func (ls *leases) addChangeTickets(o *Request) {
+	r := &o.changeRequest
 	o.Client.Touch(r.Session)
 	for i := range r.Entries {
 		x := &r.Entries[i]
@@ -58,15 +79,22 @@ func (ls *leases) readChange(o *Request, b []byte) error {
 			t.print = errorprint.Of(x.Reason)
 		}
 	}
-	return nil
 }
 
 func changeLogBytes(b []byte) int {
 	return len(b)/protocol.ReceiptBytes*changeBytes + len(b) + node.SmallRecordBytes
 }
 
-// change decides a CHANGE_INVISIBLE.
+// failLogBytes leaves out the tracebacks, which are written only if the log's buffer has room to spare.
+func failLogBytes(b []byte) int {
+	const maxBytes = protocol.MaxFailEntries*(changeBytes+protocol.MaxCheckpointBytes) + node.SmallRecordBytes
+	return min(changeLogBytes(b), maxBytes)
+}
+
+// change decides a CHANGE_INVISIBLE or a FAIL.
 func (ls *leases) change(o *Request) {
+	tracebacks := o.changeRequest.Tracebacks
+	o.changeRequest.Tracebacks = nil // a request that is kept for reuse must not hold on to them
 	if session := o.changeRequest.Session; ls.State.Leases.HasKeyHolds(session) {
 		ls.endHolds(o, func(i int, r *lease.Receipt) bool { // a renewal shows that the handler is still running
 			x := &o.changeRequest.Entries[i]
@@ -129,7 +157,11 @@ func (ls *leases) change(o *Request) {
 					ls.keepCheckpoint(&t.receipt, x.Checkpoint)
 				}
 				rec.Entries = append(rec.Entries, c.Entry)
-				ls.changeEnds(&s, rec.Sub, &c.Entry, x.Reason, t.print)
+				failure := deadletter.Attempt{Error: x.Reason, Print: t.print}
+				if tracebacks != nil {
+					failure.Traceback = tracebacks[i]
+				}
+				ls.changeEnds(&s, rec.Sub, &c.Entry, failure)
 				if restores || c.Lost && len(x.Checkpoint) > 0 {
 					ls.flushChange(rec) // later checks must see the restored lease
 				}
@@ -153,8 +185,8 @@ func (ls *leases) change(o *Request) {
 	ls.flushChange(rec)
 }
 
-// changeEnds notes the end of an attempt if the change fails or rejects the message.
-func (ls *leases) changeEnds(s *heartbeat.Session, sub uint32, x *codec.ChangeEntry, reason string, print uint64) {
+// changeEnds notes the end of an attempt if the change fails or rejects the message. failure holds its error.
+func (ls *leases) changeEnds(s *heartbeat.Session, sub uint32, x *codec.ChangeEntry, failure deadletter.Attempt) {
 	end := codec.AttemptFailed
 	switch x.Kind {
 	case codec.ChangeFailed:
@@ -168,10 +200,9 @@ func (ls *leases) changeEnds(s *heartbeat.Session, sub uint32, x *codec.ChangeEn
 	if x.AtMs == codec.DeadAtMs {
 		ls.dead.CountDead(s.Group)
 	}
-	ls.dead.NoteAttemptEnd(deadletter.Attempt{
-		End: end, Session: s.ID, Error: reason, Print: print,
-		Message: codec.Attempted{Sub: sub, Queue: x.Queue, Offset: x.Offset, Token: x.Token},
-	})
+	failure.End, failure.Session = end, s.ID
+	failure.Message = codec.Attempted{Sub: sub, Queue: x.Queue, Offset: x.Offset, Token: x.Token}
+	ls.dead.NoteAttemptEnd(failure)
 }
 
 // unseenKind returns the kind of change that releases a lease that its holder never received.

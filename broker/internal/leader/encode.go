@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/history"
@@ -57,7 +58,9 @@ func (en *encoder) readCheckpoints(w *Pop) (waiting []undeliverableRow) {
 		row := &res.rows[i]
 		data, err := reader.Checkpoint(row.checkpoint)
 		if errors.Is(err, mmaplog.ErrRemoved) { // retention has copied it forward
-			_, data, err = en.HistoryOf(history.Message{Sub: w.subID, Queue: row.queue, Offset: row.offset})
+			var h node.History
+			h, err = en.HistoryOf(history.Message{Sub: w.subID, Queue: row.queue, Offset: row.offset})
+			data = h.Checkpoint
 		}
 		if errors.Is(err, mmaplog.ErrRestorePending) {
 			waiting = append(waiting, undeliverableRow{popRow: *row, misplaced: true, why: err.Error()})

@@ -23,7 +23,7 @@ type Request struct {
 
 	batch         send.Batch
 	ackRequest    protocol.AckRequest
-	changeRequest protocol.ChangeInvisibleRequest
+	changeRequest protocol.FailRequest // also holds a CHANGE_INVISIBLE, which has no tracebacks
 	popRequest    protocol.PopRequest
 
 	tickets    []ticket
@@ -96,6 +96,7 @@ func (ld *Leader) addHandlers() {
 		protocol.OpChangeInvisible: {
 			Read: ls.readChange, LogBytes: changeLogBytes, Decide: ls.change, Answer: answerSettled,
 		},
+		protocol.OpFail:       {Read: ls.readFail, LogBytes: failLogBytes, Decide: ls.change, Answer: answerSettled},
 		protocol.OpCheckpoint: {Read: ls.readCheckpoint, LogBytes: small, Decide: ls.checkpoint, Answer: answerSettled},
 		protocol.OpRegister: {
 			Read: ss.readRegister, LogBytes: registerLogBytes, Decide: ss.register, Answer: ls.answerRegister,

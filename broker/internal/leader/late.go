@@ -33,11 +33,11 @@ func (en *encoder) isLate(row *popRow, record []byte) bool {
 // runsAlthoughLate reports whether a late message is delivered anyway, because its recorded attempts show that it is a
 // retried dead letter, or because it cannot become a dead letter. It takes the lock.
 func (en *encoder) runsAlthoughLate(w *Pop, row *popRow) bool {
-	attempts, _, _ := en.HistoryOf(history.Message{Sub: w.subID, Queue: row.queue, Offset: row.offset})
+	h, _ := en.HistoryOf(history.Message{Sub: w.subID, Queue: row.queue, Offset: row.offset})
 	en.Lock()
 	defer en.Unlock()
 	slot, ok := en.State.Leases.SlotOf(w.subID)
-	return !en.dead.HasRoom() || ok && wasRetried(attempts, en.State.Leases.Look(slot, row.queue, row.offset).Attempts)
+	return !en.dead.HasRoom() || ok && wasRetried(h.Attempts, en.State.Leases.Look(slot, row.queue, row.offset).Attempts)
 }
 
 // wasRetried reports whether a message has been a dead letter, given its ended attempts, newest first, and the number

@@ -13,31 +13,37 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
-// HistoryOf reads the attempts and the checkpoint of an unsettled message, and tries again if retention moves them
-// meanwhile. It takes the lock.
-func (rd *Reader) HistoryOf(m history.Message) (attempts []codec.Attempt, checkpoint []byte, err error) {
+// History is what the log holds about a group's attempts at a message.
+type History struct {
+	Attempts   []codec.Attempt // newest first
+	Traceback  []byte          // of the newest failure
+	Checkpoint []byte
+}
+
+// HistoryOf reads the history of a message, and tries again if retention moves it meanwhile. It takes the lock.
+func (rd *Reader) HistoryOf(m history.Message) (h History, err error) {
 	reader := history.Reader{Log: rd.node.Log}
 	for range 3 {
 		note := func() (n lease.Note) {
 			rd.Lock()
 			defer rd.Unlock()
 			if slot, ok := rd.State.Leases.SlotOf(m.Sub); ok {
-				n = rd.State.Leases.NoteAt(slot, m.Queue, m.Offset)
+				n = rd.State.Leases.HistoryAt(slot, m.Queue, m.Offset)
 			}
 			return n
 		}()
 		var noCheckpoint error
-		attempts, err = reader.Newest(m, note.Newest, codec.MaxAttempts)
-		checkpoint, noCheckpoint = reader.Checkpoint(note.Checkpoint)
+		h.Attempts, h.Traceback, err = reader.Traced(m, note.Newest, codec.MaxAttempts)
+		h.Checkpoint, noCheckpoint = reader.Checkpoint(note.Checkpoint)
 		err = errors.Join(err, noCheckpoint)
 		if !errors.Is(err, mmaplog.ErrRemoved) {
 			break
 		}
 	}
-	if errors.Is(err, mmaplog.ErrRemoved) { // the size limit of the log has deleted the history
+	if errors.Is(err, mmaplog.ErrRemoved) { // the message is finished, or the log has reached its size limit
 		err = nil
 	}
-	return attempts, checkpoint, err
+	return h, err
 }
 
 // MessageRow is what Describer needs to know about a dead letter or another unsettled message.
@@ -59,7 +65,9 @@ func (rd *Reader) describe(reader *history.Reader, x *MessageRow, body bool) (d 
 	m := history.Message{Sub: x.Sub, Queue: x.Name.Queue, Offset: x.Offset}
 	attempts, err := reader.Newest(m, x.Note.Newest, 1)
 	if errors.Is(err, mmaplog.ErrRemoved) { // retention has moved the attempt
-		attempts, _, err = rd.HistoryOf(m)
+		var h History
+		h, err = rd.HistoryOf(m)
+		attempts = h.Attempts
 	}
 	if err != nil { // the message is still listed, without its attempt
 		rd.Logger.Warn("cannot read the attempts of a message",

@@ -65,8 +65,30 @@ func (rd *Reader) StateInGroup(slot uint32, found *FoundMessage, nowMs int64) pr
 	early := l.Progress == lease.Settled && found.Offset < rd.State.Leases.Position(slot, found.Queue).Start
 	if early && !l.Known || l.Ending == protocol.EndingSkipped || rd.isFiltered(slot, found, &l) {
 		x.State = protocol.GroupSkipped
+	} else if rd.isDoneAtFirstAttempt(slot, found, &l, nowMs) {
+		x.Attempt = 1
 	}
 	return x
+}
+
+// isDoneAtFirstAttempt reports whether a message that the group's filter accepts is known to have been acked at its
+// first attempt. Such a message has no tombstone, but neither has an old one whose tombstone was discarded.
+func (rd *Reader) isDoneAtFirstAttempt(slot uint32, found *FoundMessage, l *lease.Look, nowMs int64) bool {
+	// The lease clock stops while the broker is down, so this estimate of the message's birth can only be too early.
+	const roundingMs = 1000
+	bornMs := nowMs - (rd.DelayNowMs() - found.BornMs) - roundingMs
+	return !l.Known && l.Ending == protocol.EndingDone && rd.State.Leases.KeepsTombstonesSince(slot, bornMs)
+}
+
+// CountedInGroup reports whether the counts of attempts that StateInGroup returns are known.
+func (rd *Reader) CountedInGroup(slot uint32, found *FoundMessage, nowMs int64) bool {
+	l := rd.State.Leases.Look(slot, found.Queue, found.Offset)
+	if l.Known {
+		return l.Counted
+	}
+	ending := rd.EndingInGroup(slot, found)
+	return ending == protocol.EndingNone || ending == protocol.EndingSkipped ||
+		rd.isDoneAtFirstAttempt(slot, found, &l, nowMs)
 }
 
 // EndingInGroup returns how the subscription at slot finished with a message.

@@ -143,7 +143,7 @@ func (qs *Queries) deadFrom(
 	return rows, next, false
 }
 
-// showAttempts answers with the attempts and the checkpoint of a message, which a worker reads from the log.
+// showAttempts answers with the history of a message, which a worker reads from the log.
 func (qs *Queries) showAttempts(o *request.Request, r *protocol.ShowAttemptsRequest) {
 	sub, ok := qs.Subscription(o, r.Group, r.Topic)
 	if !ok || !o.Require(request.LookAtTopic(r.Topic)) ||
@@ -151,11 +151,15 @@ func (qs *Queries) showAttempts(o *request.Request, r *protocol.ShowAttemptsRequ
 		return
 	}
 	m := history.Message{Sub: sub.ID, Queue: r.Queue, Offset: r.Offset}
+	withTraceback := o.Features&protocol.FeatureHistories != 0
 	o.Lookup(&qs.PeekWorkers, func() (protocol.Body, error) {
-		attempts, checkpoint, err := qs.HistoryOf(m)
-		a := &protocol.ShowAttemptsAnswer{Checkpoint: checkpoint}
-		for i := range attempts {
-			x := &attempts[i]
+		h, err := qs.HistoryOf(m)
+		a := &protocol.ShowAttemptsAnswer{Checkpoint: h.Checkpoint}
+		if withTraceback {
+			a.Traceback = string(h.Traceback)
+		}
+		for i := range h.Attempts {
+			x := &h.Attempts[i]
 			a.Attempts = append(a.Attempts, protocol.Attempt{
 				End: protocol.AttemptEnd(x.End), Number: x.Number, RanMs: x.RanMs, EndedMs: uint64(qs.Delay.ShownMs(x.EndedMs)),
 				Session: x.Session, ConsumerID: string(x.Consumer), Error: string(x.Error),

@@ -10,15 +10,15 @@ import (
 
 // findMessage answers FIND_MESSAGE.
 func (qs *Queries) findMessage(o *request.Request, r *protocol.FindMessageRequest) {
-	user, endings := o.User, o.Features&protocol.FeatureEndings != 0
+	user, features := o.User, o.Features
 	qs.FindMessageThen(o, r, &protocol.FindMessageAnswer{}, func(id codec.MessageID, found *node.FoundMessage) (protocol.Body, error) {
-		return qs.describeFound(id, found, user, endings), nil
+		return qs.describeFound(id, found, user, features), nil
 	})
 }
 
 // describeFound reports the state of a message in each group that the user may see. It takes the lock.
 func (qs *Queries) describeFound(
-	id codec.MessageID, found *node.FoundMessage, user *access.User, withEndings bool,
+	id codec.MessageID, found *node.FoundMessage, user *access.User, features uint64,
 ) protocol.Body {
 	qs.Lock()
 	defer qs.Unlock()
@@ -42,8 +42,11 @@ func (qs *Queries) describeFound(
 				x.Progress, x.ProgressMs = qs.leader.Progress(x.Session, token, found.Queue, found.Offset, nowMs)
 			}
 			a.Groups = append(a.Groups, x)
-			if withEndings {
+			if features&protocol.FeatureEndings != 0 {
 				a.Endings = append(a.Endings, qs.EndingInGroup(slot, found))
+			}
+			if features&protocol.FeatureHistories != 0 {
+				a.Counted = append(a.Counted, qs.CountedInGroup(slot, found, nowMs))
 			}
 		}
 	}

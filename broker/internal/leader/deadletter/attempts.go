@@ -10,7 +10,8 @@ import (
 )
 
 // An ATTEMPTS record follows each record that ends attempts without an ack. It only informs operators and affects no
-// decision, so it is omitted when the disk or the log's buffer is full.
+// decision, so it is omitted when the disk or the log's buffer is full. A traceback is omitted earlier, as soon as the
+// disk refuses new messages.
 
 // Attempt is an attempt that ends by the record that is appended next.
 type Attempt struct {
@@ -19,6 +20,8 @@ type Attempt struct {
 	Error   string
 	Print   uint64          // fingerprint of the error, computed before the lock is taken
 	Message codec.Attempted // Number and Before are filled in when it is written
+
+	Traceback string // at most codec.MaxTracebackBytes; may be empty
 }
 
 // HasRoom reports whether one more message may become a dead letter.
@@ -76,12 +79,13 @@ func (dl *Letters) WriteAttempts() {
 	for len(list) > 0 {
 		n := 1
 		for n < len(list) && n < history.MaxAlike && list[n].End == list[0].End && list[n].Session == list[0].Session &&
-			list[n].Error == list[0].Error {
+			list[n].Error == list[0].Error && list[n].Traceback == list[0].Traceback {
 			n++
 		}
 		dl.writeAlike(list[:n])
 		list = list[n:]
 	}
+	clear(dl.endedAttempts) // release the tracebacks
 	dl.endedAttempts = dl.endedAttempts[:0]
 }
 
@@ -108,11 +112,20 @@ func (dl *Letters) writeAlike(list []Attempt) {
 	}
 	payload := len(rec.Consumer) + len(rec.Error) + len(rec.Messages)*codec.AttemptedBytes
 	size := codec.Padded(codec.HeaderBytes+payload) + emptyRecordBytes
-	if len(rec.Messages) > 0 {
-		dl.TryWrite(journal.Need{Bytes: size, Disk: journal.ForState, Extra: true}, func(tx *journal.Tx) {
-			tx.Append(rec)
-		})
+	if len(rec.Messages) == 0 || first.Traceback != "" && dl.writeTraced(rec, size, first.Traceback) {
+		return
 	}
+	dl.TryWrite(journal.Need{Bytes: size, Disk: journal.ForState, Extra: true}, func(tx *journal.Tx) { tx.Append(rec) })
+}
+
+// writeTraced appends rec, which takes size bytes, together with a traceback. It returns false if that is refused.
+func (dl *Letters) writeTraced(rec *codec.Attempts, size int, traceback string) bool {
+	need := journal.Need{
+		Bytes: size + len(traceback), Disk: journal.ForMessages, Format: journal.FormatTraced, What: "tracebacks", Extra: true,
+	}
+	return dl.TryWrite(need, func(tx *journal.Tx) {
+		tx.Append(&codec.TracedAttempts{Traceback: []byte(traceback), Attempts: *rec})
+	})
 }
 
 // emptyRecordBytes bounds the fixed fields of a record plus the marker at the end of a segment.
