@@ -405,7 +405,9 @@ func (h *handover) awaitLateAcks(ctx context.Context, w *WorkerChild, jobs map[s
 	})
 }
 
-// drain waits until all jobs are done, stops the workers, and counts the jobs that were lost or acked twice.
+// drain waits up to drainPatience for the group to finish all jobs that were sent, and then stops the workers. It
+// records in r how many jobs were sent, lost and acked twice. A job that is unfinished when the wait ends counts as
+// lost; the timeout is not an error.
 func (h *handover) drain(ctx context.Context, r *HandoverReport) error {
 	r.Sent = h.sent
 	var settled uint64

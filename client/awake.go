@@ -63,8 +63,9 @@ func (a *awake) tick() {
 	a.timer.Reset(a.every)
 }
 
-// since returns a time before the broker sent whatever is being read now, or zero if the timer is not running. It is
-// the second-to-last tick, because after a suspension the timer may tick once before the socket is read.
+// since returns a lower bound on the time at which the broker sent the answer that is being read now. It returns the
+// zero time if the timer is not running. The bound is the second-to-last tick: when a suspended process resumes, the
+// timer may tick once before the client reads an answer that arrived during the suspension.
 func (a *awake) since() time.Time {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -63,7 +63,8 @@ func (p *DelayedPlace) Put(b []byte) {
 	le.PutUint64(b[56:], p.From)
 }
 
-// ParseDelayedPlace reads the assigned fields of a DELAYED record.
+// ParseDelayedPlace decodes the fields that the broker assigns to a DELAYED record, such as its topic, queue, number
+// and due time. b must start just after the record's header. It panics if b is shorter than DelayedAssignedBytes.
 func ParseDelayedPlace(b []byte) (p DelayedPlace) {
 	_ = b[DelayedAssignedBytes-1]
 	p.Topic, p.Queue, p.Kind = le.Uint32(b), le.Uint16(b[4:]), DelayKind(b[6])

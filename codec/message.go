@@ -368,7 +368,9 @@ func (p *MessagePlace) Put(b []byte) {
 	copy(b[24:40], p.ID[:])
 }
 
-// ParseMessagePlace reads the assigned fields of a MESSAGE or COPY record.
+// ParseMessagePlace decodes the fields that the broker assigns to a MESSAGE or COPY record: its topic, queue, offset,
+// tag hash and message id. b must start just after the record's header. It panics if b is shorter than
+// MessageAssignedBytes.
 func ParseMessagePlace(b []byte) (p MessagePlace) {
 	_ = b[MessageAssignedBytes-1]
 	p.Topic = binary.LittleEndian.Uint32(b)

@@ -294,7 +294,8 @@ func (t *Table) countLateDeliveries() (n int) {
 	return n
 }
 
-// countCurrentMarkRefs returns the number of elements of markOrder that are current.
+// countCurrentMarkRefs counts the elements of markOrder that point to an existing fire mark and hold the position of
+// that mark's newest FIRE record. A consistent table has exactly one such element per fire mark.
 func (t *Table) countCurrentMarkRefs() (n int) {
 	for _, p := range t.markOrder {
 		if t.isCurrent(p) {

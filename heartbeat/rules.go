@@ -153,7 +153,9 @@ func GroupRecord(version uint32, op codec.Op, id uint32, name string, rules *pro
 	return &codec.Group{Op: op, ID: id, Rules: old, Name: []byte(name)}, nil
 }
 
-// oldRules converts the rules of a GROUP record or row. That format cannot mark an opt-in limit as set.
+// oldRules converts group rules from format version 1, as stored in a GROUP record or a snapshot row. It copies every
+// stored value, and gives the rules that were added later their defaults. Version 1 does not record which rules a
+// request set explicitly, so callers treat the opt-in limits (see protocol.Rule.Named) as not in force.
 func oldRules(r *codec.Rules) protocol.GroupRules {
 	return protocol.GroupRules{
 		InvisibleMs: r.InvisibleMs, MaxInvisibleMs: r.MaxInvisibleMs, MaxRenewals: r.MaxRenewals, MaxTotalMs: r.MaxTotalMs,

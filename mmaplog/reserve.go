@@ -41,7 +41,9 @@ const (
 	minPieceBytes = 64 << 10
 )
 
-// open finds the pieces that an earlier run left.
+// open initializes the reserve from the files that an earlier run left in the reserve directory under dir. It allocates
+// any missing blocks of each file, and deletes a file if a resource shortage prevents that. A missing directory means
+// that the reserve is empty.
 func (r *reserve) open(fs FS, dir string) error {
 	r.fs, r.dir = fs, filepath.Join(dir, reserveDirName)
 	names, err := fs.ReadDir(r.dir)

@@ -433,8 +433,9 @@ func (s *segment) addCopies(tx *journal.Tx) {
 	})
 }
 
-// hasNeededCopy reports whether a copy below the position start is still needed. That happens if an idle group has
-// started to hold data again since the copying.
+// hasNeededCopy reports whether moving the log's start to start would delete the newest copy of an undamaged message
+// that is still needed. Retention copies needed messages forward before it deletes a segment, but an idle group may
+// have started to hold data again since that step.
 func (s *segment) hasNeededCopy(tx *journal.Tx, start uint64) (missed bool) {
 	tx.State.Topics.CopiesBelow(start, func(m state.CopiedMessage) bool {
 		missed = !s.damaged[m.MessageName] && s.isCopyNeeded(tx, m)

@@ -42,8 +42,9 @@ func (s *Scheduler) Follow(tx *journal.Tx, r *mmaplog.Record) {
 // pending messages of deleted and purged topics, which the former leader may not have finished.
 func (s *Scheduler) Followed(tx *journal.Tx) { s.forgotten.all = tx.State.Delayed.Forgotten() > 0 }
 
-// dropEnded removes up to maxFireEntries due entries from the start of the index, and returns how many it removed. It
-// stops at the first message that the leader has not ended yet.
+// dropEnded removes from a follower's index the due entries of the given kind whose messages are no longer pending, for
+// example because the leader has fired or recalled them. It stops at the first pending message or after maxFireEntries
+// entries, and returns how many it removed. It first waits until the records that ended them can no longer be lost.
 func (s *Scheduler) dropEnded(run background.Run, kind delay.Kind) (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
