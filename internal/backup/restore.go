@@ -147,7 +147,7 @@ func restore(ctx context.Context, data string, tell func(Progress), fill func(*r
 	if err != nil {
 		return nil, errors.Join(err, r.clear())
 	}
-	if err := r.awaitEpoch(); err != nil {
+	if err := waitForEpoch(r); err != nil {
 		return nil, errors.Join(err, r.clear())
 	}
 	return m, r.place()
@@ -283,8 +283,11 @@ func (r *restorer) fillUp(x *File, size int64) error {
 	return cmp.Or(err, f.Close())
 }
 
-// awaitEpoch waits until a broker that starts gives out greater fencing tokens than one that was started before the
-// restore, and perhaps twice in a second: two seconds since the restore began, until 2033.
+// waitForEpoch is a variable so that the tests that restore many backups need not wait.
+var waitForEpoch = (*restorer).awaitEpoch
+
+// awaitEpoch waits until a broker that starts now issues higher fencing tokens than one that started before the restore,
+// even if that one started twice in a second. Until 2033, that is at most two seconds after the restore began.
 func (r *restorer) awaitEpoch() error {
 	for journal.EpochAt(time.Now()) <= journal.EpochAt(r.began)+1 {
 		select {

@@ -9,8 +9,23 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/leasemq/leasemq/journal"
 )
+
+func init() { waitForEpoch = func(*restorer) error { return nil } }
+
+func TestRestoreWaitsForALaterEpoch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &restorer{ctx: t.Context(), began: time.Now()}
+		must(t, r.awaitEpoch())
+		if before, after := journal.EpochAt(r.began), journal.EpochAt(time.Now()); after < before+2 {
+			t.Errorf("the restore began in epoch %d, and ended in epoch %d", before, after)
+		}
+	})
+}
 
 // small is a backup of a broker with a few messages, as a directory and as a stream.
 func small(t *testing.T) (dir string, stream []byte) {
