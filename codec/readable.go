@@ -36,7 +36,7 @@ func checkFrames(body []byte, raw uint64) error {
 		if h.WindowSize > MaxWindow {
 			return fmt.Errorf("%w: %w: a zstd window of %d bytes, limit %d", ErrMessage, ErrTooLarge, h.WindowSize, MaxWindow)
 		}
-		content += h.FrameContentSize
+		content += min(h.FrameContentSize, MaxDecompressed+1) // the sum must not wrap around
 		known = known && (h.HasFCS || h.Skippable)
 		end, ok := frameEnd(body, &h)
 		if !ok {

@@ -106,6 +106,14 @@ func TestUnreadableBodiesAreFound(t *testing.T) {
 	}
 }
 
+func TestFrameSizesCannotWrapAround(t *testing.T) {
+	// An empty frame with a small window that declares 2^63 bytes.
+	frame := []byte("\x28\xb5\x2f\xfd\xc0\x00\x00\x00\x00\x00\x00\x00\x00\x80\x01\x00\x00")
+	if err := view(Zstd, 0, bytes.Repeat(frame, 2)).CheckCompressed(); !errors.Is(err, ErrMessage) {
+		t.Errorf("two frames whose sizes add up to 2^64: %v", err)
+	}
+}
+
 func BenchmarkCheckCompressed(b *testing.B) {
 	m := Message{Body: repetitive(16 << 10)}
 	if err := m.Compress(Zstd); err != nil {
