@@ -370,6 +370,8 @@ func TestSessionsBelongToUsers(t *testing.T) {
 			protocol.OpChangeInvisible: &protocol.ChangeInvisibleRequest{Session: session.Session, Entries: []protocol.ChangeEntry{{Receipt: receipt, Ordinal: 1}}},
 			protocol.OpCheckpoint:      &protocol.CheckpointRequest{Session: session.Session, Receipt: receipt},
 			protocol.OpFail:            failRequest(session.Session, receipt, "error", "traceback"),
+			protocol.OpFinish:          &protocol.FinishRequest{Session: session.Session, Entries: []protocol.FinishEntry{{Receipt: receipt}}},
+			protocol.OpOutput:          &protocol.OutputRequest{Session: session.Session, Entries: []protocol.OutputEntry{{Receipt: receipt}}},
 			protocol.OpReportStalled:   &protocol.ReportStalledRequest{Session: session.Session},
 			protocol.OpProgress:        &protocol.ProgressRequest{Session: session.Session, Notes: make([]protocol.ProgressNote, 1)},
 		} {
@@ -427,6 +429,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpPeekDelayed:  {&protocol.PeekDelayedRequest{Topic: "orders"}, "look topic:orders"},
 		protocol.OpPeek:         {&protocol.PeekRequest{Topic: "orders", Max: 1}, "look topic:orders"},
 		protocol.OpFindMessage:  {&protocol.FindMessageRequest{Topic: "orders", UniqueKey: []byte("k")}, "look topic:orders"},
+		protocol.OpWait:         {&protocol.WaitRequest{Topic: "orders", UniqueKey: []byte("k")}, "look topic:orders"},
 		protocol.OpCancel:       {&protocol.CancelRequest{Topic: "orders", UniqueKey: []byte("k")}, "manage topic:orders"},
 		protocol.OpShowAttempts: {&protocol.ShowAttemptsRequest{Group: "billing", Topic: "orders"}, "look group:billing"},
 		protocol.OpListDead:     {&protocol.ListDeadRequest{Group: "billing", Max: 1}, "look group:billing"},

@@ -137,6 +137,7 @@ func (c *Client) brokerRestarted(epoch uint32) {
 	defer c.mu.Unlock()
 	for _, s := range c.sessions {
 		s.brokerEpoch.Store(epoch)
+		go s.resendOutputs()
 		select {
 		case s.restarted <- struct{}{}:
 		default:

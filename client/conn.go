@@ -164,6 +164,8 @@ func (c *conn) greet(request *protocol.HelloRequest) error {
 			tracebacks:    answer.Features&protocol.FeatureHistories != 0,
 			ownLengths:    answer.Features&protocol.FeatureOwnLengths != 0,
 			priorities:    answer.Features&protocol.FeaturePriorities != 0,
+			results:       answer.Features&protocol.FeatureResults != 0,
+			storesResults: answer.Features&protocol.FeatureStoresResults != 0,
 		}
 		return nil
 	}

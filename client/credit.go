@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/leasemq/leasemq/protocol"
@@ -23,6 +24,9 @@ type limits struct {
 	tracebacks bool // the broker supports FAIL
 	ownLengths bool // the broker supports Message.Invisible
 	priorities bool // the broker supports Message.Priority
+
+	results       bool // the broker supports WAIT, FINISH and OUTPUT
+	storesResults bool // its log can hold results
 }
 
 // supportedCause returns x, or the closest substitute if the broker is too old for x.
@@ -98,7 +102,7 @@ func (l *link) take(to *conn, frames []*frame, only *call) []*frame {
 // next returns the call to send next, or nil if no queued call fits the credit. The caller holds mu.
 func (l *link) next(lim *limits) *call {
 	fits := func(c *call, used, credit int) bool { return c != nil && (used == 0 || used+len(c.frame.b) <= credit) }
-	urgent, pop, other := l.urgent.first, l.pops.first, l.ordinary.first
+	urgent, reply, pop, other := l.urgent.first, l.replies.first, l.pops.first, l.ordinary.first
 	if l.throttled != nil {
 		if pop = nil; other != nil && other.op() != protocol.OpHello { // a probe must still be sent
 			other = nil
@@ -112,6 +116,8 @@ func (l *link) next(lim *limits) *call {
 		switch {
 		case fits(urgent, l.sessionUnanswered, lim.credit):
 			return urgent
+		case fits(reply, l.sessionUnanswered, lim.ordinary()):
+			return reply
 		case fits(pop, l.sessionUnanswered, lim.pops()):
 			return pop
 		case fits(other, l.unanswered, ordinary):
@@ -125,6 +131,7 @@ func (l *link) next(lim *limits) *call {
 		if c == nil || pop != nil && pop.turn < c.turn {
 			c = pop
 		}
+		c = cmp.Or(reply, c)
 	}
 	if !fits(c, l.unanswered, credit) {
 		return nil
@@ -134,7 +141,7 @@ func (l *link) next(lim *limits) *call {
 
 // used returns the counter of unanswered bytes to which calls of op are charged.
 func (l *link) used(lim *limits, op protocol.Opcode) *int {
-	if lim.sessionCredit && op.OfSession() {
+	if lim.sessionCredit && op.UsesSessionCredit() {
 		return &l.sessionUnanswered
 	}
 	return &l.unanswered

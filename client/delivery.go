@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"sync/atomic"
 	"time"
 
 	"github.com/leasemq/leasemq/protocol"
@@ -34,10 +35,11 @@ type Delivery struct {
 	Checkpoint []byte
 
 	session *Session
-	run     *consumerRun // set by Consumer.Run before the handler gets the message
-	job     *job         // guarded by run.mu; nil once the message is done and its job was recycled
-	shared  *sharedBatch // the memory of this delivery; nil without ConsumerOptions.ReuseMemory
-	turn    *turn        // set by Consumer.RunAssigned, where there is no lease
+	run     *consumerRun          // set by Consumer.Run before the handler gets the message
+	job     *job                  // guarded by run.mu; nil once the message is done and its job was recycled
+	shared  *sharedBatch          // the memory of this delivery; nil without ConsumerOptions.ReuseMemory
+	turn    *turn                 // set by Consumer.RunAssigned, where there is no lease
+	reply   atomic.Pointer[reply] // nil until the handler has a result or output
 
 	// Guarded by session.mu.
 	deadline     time.Time     // add Session.downtime to get the real deadline
@@ -156,5 +158,6 @@ func (d *Delivery) noLongerHeld() {
 		d.over = true
 		d.session.numLeases--
 		delete(d.session.notes, d)
+		delete(d.session.outputs.streams, d)
 	}
 }

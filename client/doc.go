@@ -54,6 +54,11 @@
 //
 // Programs that schedule their own work can call Pop and Ack on a [Session] instead.
 //
+// # Results
+//
+// A handler can attach a result to its ack with [Delivery.SetResult], and stream output with [Delivery.Emit]. The sender
+// gets them from [Client.Wait] or [Client.Follow].
+//
 // # Order
 //
 // By default, messages run concurrently and in no guaranteed order. In an ordered group (ConsumerOptions.Ordered),

@@ -99,8 +99,9 @@ type link struct {
 	offlineSince      time.Time // when the connection was lost
 	closed            bool
 	urgent            callList
-	pops              callList
-	ordinary          callList // all calls that are neither urgent nor pops
+	replies           callList // FINISH and OUTPUT, which are too large to be urgent, but must not wait behind sends
+	pops              callList // calls that wait at the broker
+	ordinary          callList // all other calls
 	deferred          callList // calls that wait for a new connection, a login or the end of throttling; see retry.go
 	holding           bool     // retryable calls are deferred at once, until there is a new connection or login
 	loggingIn         bool     // a login is running on conn
@@ -266,6 +267,9 @@ func (l *link) list(c *call) *callList {
 	if c.op().Urgent() {
 		return &l.urgent
 	}
+	if op := c.op(); op == protocol.OpFinish || op == protocol.OpOutput {
+		return &l.replies
+	}
 	if c.op().Waits() {
 		return &l.pops
 	}
@@ -357,7 +361,7 @@ func (l *link) claim(from *conn, h protocol.Header) (*call, error) {
 			l.reducedCredit = 0
 		}
 	}
-	if !l.urgent.empty() || !l.pops.empty() || !l.ordinary.empty() {
+	if !l.urgent.empty() || !l.replies.empty() || !l.pops.empty() || !l.ordinary.empty() {
 		from.wakeWriter()
 	}
 	return c, nil

@@ -50,7 +50,7 @@ func (o *loan) init(raw net.Conn) {
 
 // idle reports whether no call is queued or unanswered. The caller holds mu.
 func (l *link) idle() bool {
-	return len(l.pending) == 0 && l.urgent.empty() && l.pops.empty() && l.ordinary.empty()
+	return len(l.pending) == 0 && l.urgent.empty() && l.replies.empty() && l.pops.empty() && l.ordinary.empty()
 }
 
 // lend is called by the reader after an answer. If lone calls have followed each other, it returns only when the reader

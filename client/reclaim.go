@@ -83,6 +83,7 @@ func (r *Reclaimed) Delivery(former *Delivery) *Delivery {
 	d.ID, d.Topic, d.Queue, d.Offset, d.BornAt = former.ID, former.Topic, former.Queue, former.Offset, former.BornAt
 	d.contents, d.err = former.contents, former.err
 	d.plain.Store(former.plain.Load())
+	d.inheritReply(former)
 	s := r.session
 	s.mu.Lock()
 	defer s.mu.Unlock()

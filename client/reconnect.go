@@ -127,7 +127,7 @@ func (l *link) attach(c *conn) bool {
 	l.endThrottle()
 	l.resumes = false
 	l.requeueDeferred()
-	for _, list := range []*callList{&l.urgent, &l.pops, &l.ordinary} {
+	for _, list := range []*callList{&l.urgent, &l.replies, &l.pops, &l.ordinary} {
 		for x, next := list.first, (*call)(nil); x != nil; x = next {
 			next = x.next
 			if err := l.fits(x); err != nil {
@@ -191,7 +191,7 @@ func (l *link) failQueued() {
 		l.retryTimer.Stop()
 	}
 	var over []*call
-	for _, list := range []*callList{&l.urgent, &l.pops, &l.deferred, &l.ordinary} {
+	for _, list := range []*callList{&l.urgent, &l.replies, &l.pops, &l.deferred, &l.ordinary} {
 		for !list.empty() {
 			x := list.first
 			list.remove(x)

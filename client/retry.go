@@ -161,7 +161,7 @@ func (l *link) expire() {
 	l.retryAt = time.Time{}
 	now := time.Now()
 	var earliest time.Time
-	for _, list := range []*callList{&l.urgent, &l.pops, &l.deferred, &l.ordinary} {
+	for _, list := range []*callList{&l.urgent, &l.replies, &l.pops, &l.deferred, &l.ordinary} {
 		for x, next := list.first, (*call)(nil); x != nil; x = next {
 			next = x.next
 			switch end := l.expiryOf(x); {

@@ -114,6 +114,7 @@ type Session struct {
 	notesEpoch     uint32 // the broker epoch in which the notes were sent
 	sendingNotes   bool   // a PROGRESS request is in flight
 	stalls         stallReports
+	outputs        outputSender
 }
 
 // Register opens a session in group.

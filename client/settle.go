@@ -18,6 +18,9 @@ type SettleResult struct {
 	Remaining    time.Duration // time until the lease ends, or until a released message is ready
 	RenewalsLeft int           // remaining renewals, or UnlimitedRenewals
 	Budget       time.Duration // total time by which the lease can still be extended, or UnlimitedBudget
+
+	// ResultLost reports that the message is done, but that the broker has discarded its result, as on a full disk.
+	ResultLost bool
 }
 
 // AckEntry identifies a lease to ack by its receipt. It has these fields:
@@ -28,32 +31,42 @@ type AckEntry = protocol.AckEntry
 
 // Ack marks messages as done, so that the group never gets them again. It returns one result per delivery, in order,
 // and the first error among them. The client retries after a lost connection, and it is safe for the caller to repeat
-// an ack.
+// an ack. The ack of a delivery carries its result (Delivery.SetResult).
 func (s *Session) Ack(ctx context.Context, deliveries ...*Delivery) ([]SettleResult, error) {
 	return s.BeginAck(deliveries...).Wait(ctx)
 }
 
 // BeginAck sends an ack without waiting for the answer, so that a loop can pop its next batch meanwhile. Requests that
 // are sent at about the same time share one write. Always call Wait on the result: the messages are done only when the
-// broker has confirmed the ack.
+// broker has confirmed the ack. If a delivery has output (Delivery.Emit), which must arrive first, Wait sends the ack.
 func (s *Session) BeginAck(deliveries ...*Delivery) *PendingAck {
-	p := &PendingAck{deliveries: deliveries}
-	entries := make([]protocol.AckEntry, len(deliveries))
-	for i, d := range deliveries {
+	p := &PendingAck{deliveries: deliveries, session: s, afterOutput: s.hasOutput(deliveries)}
+	if !p.afterOutput {
+		p.beginDeliveries()
+	}
+	return p
+}
+
+// beginDeliveries sends the ack of p.deliveries.
+func (p *PendingAck) beginDeliveries() {
+	entries := make([]protocol.AckEntry, len(p.deliveries))
+	for i, d := range p.deliveries {
 		entries[i].Receipt = d.Receipt
 	}
-	p.begin(s, entries)
-	return p
+	p.beginWithReplies(p.session, entries, p.deliveries)
 }
 
 // PendingAck is an ack that was sent by BeginAck. It is not safe for concurrent use.
 type PendingAck struct {
-	deliveries []*Delivery
-	run        settleRun
-	refused    refusedEntries
-	results    []SettleResult // the results of Wait; begin reuses their memory
-	err        error
-	over       bool // Wait has returned
+	deliveries  []*Delivery
+	session     *Session
+	afterOutput bool       // nothing was sent yet
+	plain       []AckEntry // the entries of a FINISH without their results
+	run         settleRun
+	refused     refusedEntries
+	results     []SettleResult // the results of Wait; begin reuses their memory
+	err         error
+	over        bool // Wait has returned
 }
 
 // begin sends an ack for entries. It leaves out malformed receipts, which would make the broker refuse the whole
@@ -75,7 +88,12 @@ func (p *PendingAck) Wait(ctx context.Context) ([]SettleResult, error) {
 		return p.results, p.err
 	}
 	p.over = true
+	if p.afterOutput {
+		p.session.flushOutputs(ctx, p.deliveries)
+		p.beginDeliveries()
+	}
 	p.run.end(ctx)
+	p.ackIfUnsupported(ctx)
 	p.results = p.refused.merge(p.run.results)
 	p.err = firstRefusal(p.results)
 	s := p.run.session
@@ -193,14 +211,17 @@ func firstRefusal(results []SettleResult) error {
 	return fmt.Errorf("%d of %d entries: %w", failed, len(results), first)
 }
 
-// settleRun performs one ACK, CHANGE_INVISIBLE, FAIL or CHECKPOINT. It splits the entries into as many requests as
-// the protocol's limit requires.
+// settleRun performs one ACK, FINISH, CHANGE_INVISIBLE, FAIL or CHECKPOINT. It splits the entries into as many requests
+// as the protocol's limit requires.
 type settleRun struct {
 	session *Session
 	op      protocol.Opcode
 	results []SettleResult
 	// maxEntries is the number of entries per request. 0 means protocol.MaxAckEntries.
 	maxEntries int
+
+	// partEnd, if set, returns where a request that begins at the entry from must end at the latest.
+	partEnd func(from int) int
 
 	parts []settlePart
 }
@@ -234,9 +255,14 @@ func (r *settleRun) begin(encode func(dst []byte, from, to int) []byte) {
 	}
 	n, step := len(r.results), cmp.Or(r.maxEntries, protocol.MaxAckEntries)
 	r.parts = make([]settlePart, 0, (n+step-1)/step)
-	for from := 0; from < n; from += step {
-		r.parts = append(r.parts, settlePart{from: from, to: min(from+step, n)})
-		p := &r.parts[len(r.parts)-1]
+	for from, to := 0, 0; from < n; from = to {
+		if to = min(from+step, n); r.partEnd != nil {
+			to = min(to, r.partEnd(from))
+		}
+		r.parts = append(r.parts, settlePart{from: from, to: to})
+	}
+	for i := range r.parts {
+		p := &r.parts[i]
 		p.call = l.newCall(r.op, 0, protocol.HeaderBytes+settleHeadRoom+(p.to-p.from)*settleEntryRoom)
 		p.call.frame.b = encode(p.call.frame.b, p.from, p.to)
 		p.call.answer = &p.answer
@@ -283,13 +309,14 @@ func (r *settleRun) collect(ctx context.Context, p *settlePart) {
 			Token: from.Token, Ago: time.Duration(from.AgoMs) * time.Millisecond,
 			Remaining: milliseconds(from.RemainingMs), RenewalsLeft: renewals(from.RenewalsLeft), Budget: budget(from.BudgetMs),
 		}
+		out[i].ResultLost = from.Reason == protocol.ReasonResultLost
 		if from.Status != protocol.OK {
 			out[i].Err = &StatusError{
 				Op: r.op, Status: from.Status, Message: limitOf(from), Reason: from.Reason, Token: from.Token, Ago: out[i].Ago,
 			}
 		}
 	}
-	if r.op == protocol.OpAck {
+	if r.op == protocol.OpAck || r.op == protocol.OpFinish {
 		r.session.markProgress()
 	}
 }

@@ -150,7 +150,8 @@ func sendAcks(ctx context.Context, c *settlement) {
 		c.entries[i] = AckEntry{Receipt: d.Receipt, Duplicate: c.outcomes[i].kind == OutcomeDuplicate}
 	}
 	c.ack = PendingAck{results: c.ack.results}
-	c.ack.begin(c.session, c.entries)
+	c.session.flushOutputs(ctx, c.leases)
+	c.ack.beginWithReplies(c.session, c.entries, c.leases)
 	c.note(c.ack.Wait(ctx))
 	c.session.mu.Lock()
 	defer c.session.mu.Unlock()
@@ -177,6 +178,7 @@ func sendChanges(ctx context.Context, c *settlement) {
 			changes[i].Cause = CauseUnseen
 		}
 	}
+	c.session.flushOutputs(ctx, c.leases) // readers get the last words of a failed attempt
 	c.note(c.session.ChangeInvisible(ctx, changes))
 }
 
@@ -201,6 +203,10 @@ func (q *settler) handleResults(c *settlement) (again bool) {
 		switch {
 		case j.completed:
 		case err == nil:
+			if j.outcome.acks() && c.ack.results[i].ResultLost {
+				r.reports.add(slog.LevelWarn, "the broker has discarded a result", j.d,
+					"the job is done, but the broker's disk is full or its log cannot store results yet", "")
+			}
 			r.complete(j, nil)
 			r.recycle(j, c.session)
 		case leaseOver(err):

@@ -62,6 +62,7 @@ var documented = []struct {
 	{name: "KEY_START, type 87; row 25, KEY_START", value: KeyStartRow{}},
 	{name: "LEASE_KEYS, type 88", value: LeaseKeys{}},
 	{name: "FORGET, type 96", value: Forget{}},
+	{name: "RESULT, type 110", value: Result{}},
 	{name: "row 1, STATE", value: StateRow{}},
 	{name: "row 2, EPOCH", value: EpochRow{}},
 	{name: "row 3, TOPIC", value: TopicRow{}},
@@ -99,6 +100,7 @@ var documented = []struct {
 	{name: "row 52, FIRE_MARK", value: FireMarkRow{}},
 	{name: "row 53, DELAYED_TOPIC", value: DelayedTopicRow{}},
 	{name: "row 60, ENDINGS", value: EndingsRow{}},
+	{name: "row 110, RESULTS", value: ResultsRow{}},
 }
 
 // words is a field's name as the document has it.
@@ -127,6 +129,9 @@ func layoutLines(t reflect.Type) (lines []string) {
 				kind := "short "
 				if f.Type == reflect.TypeFor[Long]() {
 					kind = "long "
+				}
+				if f.Type == reflect.TypeFor[Blob]() {
+					kind, name = "list ", name+": u8"
 				}
 				lines = append(lines, kind+name)
 			case reflect.Struct:

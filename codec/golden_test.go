@@ -231,6 +231,10 @@ func vectors() []vector {
 		stateVector("CHECKPOINT", &Checkpoint{
 			Sub: 0x01020304, Queue: 0x1112, Offset: 0x2122232425262728, Token: 0x3132333435363738, Data: []byte("page 7"),
 		}),
+		stateVector("RESULT", &Result{
+			Sub: 0x01020304, Session: 0x1112131415161718, Queue: 0x2122, Lost: true, Kind: ResultStored, Offset: 0x3132333435363738,
+			Token: 0x4142434445464748, ID: NewMessageID(0x51525354, 0x6162636465666768), OutputBytes: 0x71727374, Data: Blob("42"),
+		}),
 		stateVector("RETRY_NOW", &RetryNow{Sub: 0x01020304, Messages: []HeldMessage{{0x1112, 2, 0x3132333435363738}}}),
 		stateVector("RETRY", &Retry{Sub: 0x01020304, Messages: []HeldMessage{{0x1112, 0x2122232425262728, 0x3132333435363738}, {1, 2, 3}}}),
 		stateVector("DISCARD", &Discard{Sub: 0x01020304, Cause: DiscardCancelled, Messages: []HeldMessage{{0x1112, 0x2122232425262728, 0}}}),
@@ -290,6 +294,9 @@ func vectors() []vector {
 		stateVector("KEY_HOLDS", &KeyHolds{Holds: []KeyHold{{0x0102030405060708, 2, 0x1112, 3, 0x21222324, 4, 5}}}),
 		stateVector("LEASE_KEYS", &LeaseKeys{Messages: []LeaseKey{{0x01020304, 0x1112, 2, 0x2122232425262728}}}),
 		stateVector("row KEYS", &KeysRow{Messages: []KeyedMessage{{0x0102030405060708, 0x1112131415161718}}}),
+		stateVector("row RESULTS", &ResultsRow{Results: []KeptResult{
+			{NewMessageID(0x01020304, 0x1112131415161718), 0x2122, ResultLost, 0x3132333435363738, 0x4142434445464748, 0x5152535455565758},
+		}}),
 		stateVector("row ENDINGS", &EndingsRow{Marks: []EndingMark{{0x0102, MarkCancelled, 0x1112131415161718}}}),
 		stateVector("row KEY_START", &KeyStartRow{Group: 0x01020304, Key: 0x1112131415161718, NextUs: 0x2122232425262728}),
 		stateVector("row STATE", &StateRow{

@@ -75,6 +75,8 @@ func NewStateRecord(t Type) StateRecord {
 		return new(Grant)
 	case TypeSettle:
 		return new(Settle)
+	case TypeResult:
+		return new(Result)
 	case TypeChange:
 		return new(Change)
 	case TypeExpire:

@@ -117,6 +117,14 @@ var statMetrics = []statMetric{
 	{stat: "pops_repeated", metric: "leasemq_pops_repeated_total",
 		help: "Pops that a client repeated because the response was lost."},
 
+	{stat: "waits_parked", metric: "leasemq_waits", help: "Requests that are waiting for the end or the output of a job."},
+	{stat: "results_kept", metric: "leasemq_results", help: "Results that the broker remembers, of at most 4,194,304."},
+	{stat: "results_stored", metric: "leasemq_results_stored_total", help: "Results that were stored with an ack."},
+	{stat: "results_discarded", metric: "leasemq_results_discarded_total",
+		help: "Jobs that were acked, but whose result could not be stored."},
+	{stat: "output_bytes", metric: "leasemq_output_bytes", help: "Memory that holds the live output of jobs."},
+	{stat: "output_refused", metric: "leasemq_output_refused_total", help: "Times that a job's output was refused at a limit."},
+
 	{stat: "delay_delivered", metric: "leasemq_delayed_delivered_total", help: "Delayed messages that became ready."},
 	{stat: "delay_recalled", metric: "leasemq_delayed_recalled_total", help: "Delayed messages that were recalled."},
 	{stat: "delay_dropped", metric: "leasemq_delayed_dropped_total",

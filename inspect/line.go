@@ -86,7 +86,7 @@ func (d *describer) line(r *mmaplog.Record, rec *decoded, broken error) *Line {
 		d.fire(l, rec.fire)
 	case rec.recall != nil:
 		d.recall(l, rec.recall)
-	case rec.grant != nil, rec.keep != nil, rec.settle != nil, rec.change != nil, rec.expire != nil, rec.unreadable != nil:
+	case rec.grant != nil, rec.keep != nil, rec.settle != nil, rec.result != nil, rec.change != nil, rec.expire != nil, rec.unreadable != nil:
 		d.leases(l, rec)
 	case rec.attempts != nil, rec.history != nil, rec.checkpoint != nil, rec.retry != nil, rec.discard != nil, rec.published != nil:
 		d.attempts(l, rec)
@@ -250,6 +250,19 @@ func (d *describer) leases(l *Line, rec *decoded) {
 			d.touched.run(topic, run.Queue, run.Offset, uint64(run.Count))
 			t.item("%s by %s", runText(run.Queue, run.Offset, uint64(run.Count)), token(run.Token))
 		}
+	case rec.result != nil:
+		r := rec.result
+		d.touched.run(d.setSubscription(l, r.Sub), r.Queue, r.Offset, 1)
+		d.session(l, r.Session)
+		fmt.Fprintf(&t, "sub %d:", r.Sub)
+		t.item("%d:%d by %s", r.Queue, r.Offset, token(r.Token))
+		switch r.Kind {
+		case codec.ResultStored:
+			t.item("result of %d bytes", len(r.Data))
+		case codec.ResultLost:
+			t.item("result discarded: %q", r.Data)
+		}
+		t.item("output of %d bytes", r.OutputBytes)
 	case rec.change != nil:
 		r := rec.change
 		topic := d.setSubscription(l, r.Sub)

@@ -32,6 +32,7 @@ type rowValue struct {
 	memory       codec.MemoryRow
 	unseen       codec.UnseenRow
 	settled      codec.SettledRow
+	results      codec.ResultsRow
 	endings      codec.EndingsRow
 	notes        codec.NotesRow
 	past         codec.PastAttemptsRow
@@ -115,6 +116,8 @@ func (r *rowValue) decode(kind codec.RowKind, b []byte) error {
 		return r.unseen.Decode(b)
 	case codec.RowSettled:
 		return r.settled.Decode(b)
+	case codec.RowResults:
+		return r.results.Decode(b)
 	case codec.RowEndings:
 		return r.endings.Decode(b)
 	case codec.RowNotes:

@@ -19,7 +19,7 @@ var typeNames = map[codec.Type]string{
 	codec.TypeAttempts: "ATTEMPTS", codec.TypeHistory: "HISTORY", codec.TypeCheckpoint: "CHECKPOINT", codec.TypeRetry: "RETRY", codec.TypeDiscard: "DISCARD", codec.TypePublished: "PUBLISHED",
 	codec.TypeTracedAttempts: "TRACED_ATTEMPTS", codec.TypeTracedHistory: "TRACED_HISTORY",
 	codec.TypeSessionStart: "SESSION_START", codec.TypeSessionEnd: "SESSION_END", codec.TypeUser: "USER", codec.TypeSessionOwner: "SESSION_OWNER",
-	codec.TypeRetryNow: "RETRY_NOW",
+	codec.TypeRetryNow: "RETRY_NOW", codec.TypeResult: "RESULT",
 	codec.TypeKeyLimit: "KEY_LIMIT", codec.TypeGrantByKey: "GRANT_BY_KEY", codec.TypeAbandon: "ABANDON",
 	codec.TypeKeyHolds: "KEY_HOLDS", codec.TypeKeyStart: "KEY_START", codec.TypeLeaseKeys: "LEASE_KEYS",
 	codec.TypeSchedule: "SCHEDULE", codec.TypeTick: "TICK", codec.TypeScheduleControl: "SCHEDULE_CONTROL",
@@ -67,6 +67,7 @@ type decoded struct {
 	subscribe    *codec.Subscribe
 	grant        *codec.Grant
 	settle       *codec.Settle
+	result       *codec.Result
 	change       *codec.Change
 	expire       *codec.Expire
 	unreadable   *codec.Unreadable
@@ -111,6 +112,7 @@ type stateDecoder struct {
 	subscribe    codec.Subscribe
 	grant        codec.Grant
 	settle       codec.Settle
+	result       codec.Result
 	change       codec.Change
 	expire       codec.Expire
 	unreadable   codec.Unreadable
@@ -167,6 +169,8 @@ func (s *stateDecoder) decode(t codec.Type, payload []byte) (decoded, error) {
 		return decoded{grant: &s.grant}, s.grant.Decode(payload)
 	case codec.TypeSettle:
 		return decoded{settle: &s.settle}, s.settle.Decode(payload)
+	case codec.TypeResult:
+		return decoded{result: &s.result}, s.result.Decode(payload)
 	case codec.TypeChange:
 		return decoded{change: &s.change}, s.change.Decode(payload)
 	case codec.TypeExpire, codec.TypeAbandon:

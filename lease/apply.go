@@ -39,6 +39,7 @@ func (t *Table) addSub(s *sub, filter []uint64) (slot uint32) {
 	t.ofTopic[s.topic] = append(t.ofTopic[s.topic], slot) // ids only increase, so the list stays sorted
 	t.ofGroup[s.group] = append(t.ofGroup[s.group], slot)
 	t.tombstones.bySize.register(slot, s.id)
+	t.results.bySize.register(slot, s.id)
 	for int(slot) >= len(t.queues) {
 		t.queues = append(t.queues, nil)
 	}
@@ -232,6 +233,7 @@ func (t *Table) startLease(g *grantBatch, c *cursor, i uint32) {
 	bump16(&e.attempts)
 	t.pushEntry(&t.holders[g.holder].list, i)
 	t.wheel.Schedule(i, g.deadlineMs)
+	t.noteChanged(c, e.offset, false)
 	g.leases++
 	c.leased++
 	t.subs.Mut(c.sub).leased++
@@ -320,6 +322,7 @@ func (t *Table) Settle(r *codec.Settle, stampMs int64) {
 		n += run.Count
 	}
 	t.freeGarbage(2 * int(n))
+	t.expireResults(slot, stampMs)
 	t.expireTombstones(slot, stampMs)
 }
 
@@ -343,6 +346,7 @@ func (t *Table) settle(ci uint32, offset, token uint64, stampMs int64) {
 	}
 	if offset < c.next && e.attempts == 1 && !t.lostToken(token) && e.ending != endedCancelled {
 		// The message has only ever had this one receipt, and its grant is in the log, so it needs no tombstone.
+		t.noteChanged(c, offset, true)
 		c.finished++
 		t.forgetNote(i)
 		t.leaveKey(i)
@@ -362,6 +366,7 @@ func (t *Table) finish(ci uint32, c *cursor, i uint32, stampMs int64) {
 	e := t.entries.Mut(i)
 	e.state, e.sinceMs, e.atMs = finished, stampMs, 0
 	t.finishedEntries++
+	t.noteChanged(c, e.offset, true)
 	if e.offset < c.next {
 		t.makeTombstone(ci, c, i)
 	}

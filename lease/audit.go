@@ -32,6 +32,7 @@ func (t *Table) Hash(sessionID func(slot uint32) uint64) uint64 {
 			uint64(s.dead.count))
 		put(uint64(s.nTags), uint64(len(t.queues[slot])), uint64(s.tombstones.count))
 		put(s.filter[:s.nTags]...)
+		t.hashResults(s, put)
 		for _, ci := range t.queues[slot] {
 			c := t.cursors.At(ci)
 			put(c.start, c.next, uint64(c.leased), uint64(c.requeued), uint64(c.ahead), c.finished, c.skipped,
@@ -138,6 +139,9 @@ func (t *Table) Audit() error {
 	if ofTopic != t.subs.Len() || ofGroup != t.subs.Len() || len(t.byID) != t.subs.Len() || len(t.byPair) != t.subs.Len() {
 		return fmt.Errorf("there are %d subscriptions, but %d are indexed by topic, %d by group, %d by id and %d by pair",
 			t.subs.Len(), ofTopic, ofGroup, len(t.byID), len(t.byPair))
+	}
+	if err := t.auditResults(); err != nil {
+		return err
 	}
 	if err := t.auditTombstones(); err != nil {
 		return err

@@ -14,6 +14,7 @@ func deadTree(cursor uint32) uint32 { return cursor | 1<<30 }
 func (t *Table) makeDead(c *cursor, i uint32) {
 	e := t.entries.Mut(i)
 	e.state, e.atMs, e.published = dead, 0, false
+	t.noteChanged(c, e.offset, true)
 	t.index.set(deadTree(e.cursor), &c.dead, e.offset, i)
 	c.nDead++
 	s := t.subs.Mut(c.sub)

@@ -57,6 +57,7 @@ func (t *Table) dropSub(slot uint32) {
 	t.queues[slot] = nil
 	t.tombstones.live -= int(s.tombstones.count)
 	t.tombstones.bySize.resize(slot, 0)
+	t.dropResults(slot)
 	delete(t.byID, s.id)
 	delete(t.byPair, pair(s.group, s.topic))
 	unlist(t.ofTopic, s.topic, slot)

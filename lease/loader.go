@@ -64,6 +64,8 @@ func (l *Loader) Row(kind codec.RowKind, b []byte) error {
 		return l.reset(b)
 	case codec.RowEndings:
 		return l.endings(b)
+	case codec.RowResults:
+		return l.results(b)
 	case codec.RowMessage:
 		if err := l.message.Decode(b); err != nil {
 			return err

@@ -26,7 +26,7 @@ var (
 
 // RowBytes returns an upper bound of the size of the table's snapshot rows. It takes constant time.
 func (t *Table) RowBytes() int64 {
-	return int64(len(t.epochs))*epochRowBytes +
+	return int64(len(t.epochs))*epochRowBytes + t.resultRowBytes() +
 		int64(t.subs.Len())*(subRowBytes+listRowBytes+2*codec.RowBlockBytes) +
 		int64(t.cursors.Len())*(cursorRowBytes+3*listRowBytes+5*codec.RowBlockBytes) +
 		int64(t.entries.Len())*(messageRowBytes+readyBytes+unseenBytes) +

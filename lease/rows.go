@@ -16,6 +16,7 @@ type View struct {
 	entries      *slab.Slab[entry]
 	popMarks     *slab.Slab[popMark]
 	tombstones   *slab.Slab[tombstone]
+	results      *slab.Slab[result]
 	notes        *slab.Slab[note]
 	past         *slab.Slab[pastAttempts]
 	index        radix
@@ -33,7 +34,8 @@ func (t *Table) Freeze() *View {
 		subs: t.subs.Freeze(), cursors: t.cursors.Freeze(), entries: t.entries.Freeze(), popMarks: t.popMarks.Freeze(),
 		tombstones: t.tombstones.rows.Freeze(), notes: t.notes.rows.Freeze(), past: t.past.rows.Freeze(),
 		index: radix{nodes: t.index.nodes.Freeze()}, NextSub: t.nextSub,
-		epochs: slices.Clone(t.epochs), firstPopMark: slices.Clone(t.firstPopMark), keysView: t.freezeKeys(),
+		results: t.results.rows.Freeze(),
+		epochs:  slices.Clone(t.epochs), firstPopMark: slices.Clone(t.firstPopMark), keysView: t.freezeKeys(),
 	}
 }
 
@@ -44,6 +46,7 @@ func (t *Table) Thaw() {
 	t.entries.Thaw()
 	t.popMarks.Thaw()
 	t.tombstones.rows.Thaw()
+	t.results.rows.Thaw()
 	t.notes.rows.Thaw()
 	t.past.rows.Thaw()
 	t.thawKeys()
@@ -142,6 +145,7 @@ func (w *rowWriter) subscription(s *sub, cursors []uint32) {
 		w.flushShortened()
 		w.keys(i)
 	}
+	w.results(s)
 	w.tombstones(s.tombstones.head)
 	w.endings(s, cursors)
 }

@@ -51,6 +51,8 @@ type sub struct {
 	filter [codec.MaxFilterTags]uint64
 	// tombstones lists the tombstones of finished messages, oldest first. The list is singly linked.
 	tombstones list
+	// results lists the results of its messages, oldest first. The list is singly linked.
+	results list
 	// horizonMs is the latest finish time of any tombstone that has been discarded, or -1 if none has.
 	horizonMs int64
 	leased    uint64
@@ -115,6 +117,7 @@ type Table struct {
 	popMarks     *slab.Slab[popMark]
 	firstPopMark []uint32 // head of each session's list of pop marks, by session slot
 	tombstones   tombstoneSet
+	results      resultSet
 	notes        rowMap[note, *note]
 	past         rowMap[pastAttempts, *pastAttempts]
 
@@ -161,6 +164,10 @@ type Table struct {
 	// OnLeaseDropped, if not nil, is called when retention removes a leased message that counts against a key. It
 	// receives the holder's session slot and the result of KeyHoldFor.
 	OnLeaseDropped func(holder uint32, h codec.KeyHold)
+	// OnChanged, if not nil, is called with a subscription's slot when a message is leased, or when it has ended: it was
+	// finished or became a dead letter. It is called while a record is applied, and must not read the message's state.
+	// Messages that end in bulk, as in a reset or a purge, are not reported.
+	OnChanged func(sub uint32, queue uint16, offset uint64, ended bool)
 	// OnViolation, if not nil, is called when a precondition of a record does not hold. The offending part of the
 	// record is ignored and counted in Violations.
 	OnViolation func(what string)
@@ -177,6 +184,7 @@ func New() *Table {
 		index:       newRadix(),
 		nextSub:     1,
 		tombstones:  newTombstoneSet(),
+		results:     newResultSet(),
 		notes:       newRowMap[note](),
 		past:        newRowMap[pastAttempts](),
 		keyedGroups: map[uint32]*keyedGroup{}, keys: newRowMap[activeKey](), cursorKeys: slab.New[cursorKeys](),
@@ -477,6 +485,7 @@ func (t *Table) Advance(nowMs int64, limit int, proposals []codec.ReleaseEntry) 
 		}
 	})
 	more = t.advanceKeys(nowMs, limit) || more
+	more = t.freeDroppedResults(limit) || more
 	return proposals, t.freeGarbage(limit) || more
 }
 

@@ -4,7 +4,7 @@ package protocol
 // that the broker also has. That subset applies until the connection ends. If either side lacks a feature, the protocol
 // works as it does without it.
 const (
-	// FeatureSessionCredit: requests of sessions (Opcode.OfSession) have their own flow-control credit, of the same
+	// FeatureSessionCredit: requests of sessions and WAIT (Opcode.UsesSessionCredit) have their own credit, of the same
 	// size as the credit for all other requests. A session also has the pop slots 0 to MaxPopSlotWide.
 	FeatureSessionCredit uint64 = 1 << 0
 
@@ -106,6 +106,13 @@ const (
 	// FeatureSupersede: a HELLO may end with HelloRequest.ClientID and HelloRequest.Connection.
 	FeatureSupersede uint64 = 1 << 47
 
+	// FeatureResults: the broker supports WAIT, FINISH and OUTPUT.
+	FeatureResults uint64 = 1 << 56
+
+	// FeatureStoresResults: the log has a format that can hold results. A cluster lacks this feature until all its nodes
+	// are upgraded. Unlike other features, it can appear in the answer to a later HELLO on the same connection.
+	FeatureStoresResults uint64 = 1 << 57
+
 	// Features is the set of all features that this version knows.
 	Features = FeatureDuplicates |
 		FeatureSuspects |
@@ -113,6 +120,7 @@ const (
 		FeatureStalledHandlers | FeatureEndings |
 		FeaturePriorities |
 		FeatureSupersede |
+		FeatureResults | FeatureStoresResults |
 		FeatureCluster |
 		FeatureMemberDetails |
 		FeatureSessionCredit | FeatureInFlight | FeatureCloseGrace | FeatureUnseen | FeatureRefusal | FeatureListPages | FeatureRuleList | FeatureReject |

@@ -110,6 +110,7 @@ var reasonNames = [...]string{
 	ReasonOrdinal:        "ORDINAL",
 	ReasonReset:          "RESET",
 	ReasonMoved:          "MOVED",
+	ReasonResultLost:     "RESULT_LOST",
 }
 
 // String returns the name of r in the protocol reference.

@@ -34,6 +34,9 @@ const (
 	OpListSessions    Opcode = 0x1a
 	OpFenceSession    Opcode = 0x1b
 	OpProgress        Opcode = 0x1c
+	OpWait            Opcode = 0x1d
+	OpFinish          Opcode = 0x1e
+	OpOutput          Opcode = 0x1f
 
 	OpCreateTopic    Opcode = 0x20
 	OpUpdateTopic    Opcode = 0x21

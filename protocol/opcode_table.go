@@ -65,6 +65,9 @@ var opcodeTable = [256]opcodeRow{
 	OpListSessions:    {name: "LIST_SESSIONS", traits: repeatable | listAnswer},
 	OpFenceSession:    {name: "FENCE_SESSION", traits: writes, action: "session fence"},
 	OpProgress:        {name: "PROGRESS", traits: ofSession | unthrottled},
+	OpWait:            {name: "WAIT", traits: repeatable | waits | aliasesFrame},
+	OpFinish:          {name: "FINISH", traits: writes | ofSession | repeatable | unthrottled},
+	OpOutput:          {name: "OUTPUT", traits: ofSession | repeatable | unthrottled},
 	OpCreateTopic:     {name: "CREATE_TOPIC", traits: writes, action: "topic create"},
 	OpUpdateTopic:     {name: "UPDATE_TOPIC", traits: writes, action: "topic update"},
 	OpDeleteTopic:     {name: "DELETE_TOPIC", traits: writes, action: "topic delete"},
@@ -164,11 +167,15 @@ func (o Opcode) Repeatable() bool { return o.has(repeatable) }
 // OfSession reports whether the request belongs to a session, which is the first field of its body.
 func (o Opcode) OfSession() bool { return o.has(ofSession) }
 
+// UsesSessionCredit reports whether the request counts against the second credit of FeatureSessionCredit. WAIT does, so
+// that waiting for jobs never delays a SEND.
+func (o Opcode) UsesSessionCredit() bool { return o.has(ofSession | waits) }
+
 // AsksForWork reports whether a session gets messages or queues by the request. The user needs the right to consume for
 // it, but not for finishing the work that the session already has.
 func (o Opcode) AsksForWork() bool { return o.has(asksForWork) }
 
-// Waits reports whether the request may wait at the broker until there are messages.
+// Waits reports whether the request may wait at the broker until there are messages, or until a job has ended.
 func (o Opcode) Waits() bool { return o.has(waits) }
 
 // Urgent reports whether a client should send the request ahead of those that it has queued.

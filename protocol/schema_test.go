@@ -67,6 +67,8 @@ var featureNames = map[uint64]string{
 	FeatureStalledHandlers: "STALLED_HANDLERS",
 	FeatureEndings:         "ENDINGS",
 	FeatureHistories:       "HISTORIES",
+	FeatureResults:         "RESULTS",
+	FeatureStoresResults:   "STORES_RESULTS",
 	FeatureSuspects:        "SUSPECTS",
 	FeatureMemberDetails:   "MEMBER_DETAILS",
 	FeatureSupersede:       "SUPERSEDE",

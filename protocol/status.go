@@ -134,4 +134,5 @@ const (
 	ReasonOrdinal        Reason = 8  // the ordinal is neither the next one nor a repetition of the same change
 	ReasonReset          Reason = 9  // the topic, the group or the group's position in the topic was reset or recreated
 	ReasonMoved          Reason = 10 // the queue belongs to another session
+	ReasonResultLost     Reason = 11 // with OK in the answer to FINISH: the message is done, but its result was discarded
 )

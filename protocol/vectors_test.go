@@ -441,6 +441,19 @@ func vectors() []vector {
 		answer("FENCE_SESSION", OpFenceSession, &FenceSessionAnswer{Leases: 2, Group: "billing", ConsumerID: "host-3:9921"}),
 		request("PROGRESS", OpProgress, &ProgressRequest{Session: session, Notes: []ProgressNote{{Token: 5<<32 | 17, Queue: 5, Offset: 41, AgoMs: 1500, Text: "page 7 of 12"}}}),
 		answer("PROGRESS", OpProgress, nil),
+		request("WAIT", OpWait, &WaitRequest{
+			MessageID: [16]byte{5, 8: 0x40}, Topic: "prompts", Group: "inference", AwaitMs: 20_000, Follow: true, Token: 5<<32 | 17, Offset: 6,
+		}),
+		answer("WAIT", OpWait, &WaitAnswer{
+			State: JobEnded, Ending: EndingDone, ResultKind: ResultStored, MessageID: [16]byte{5, 8: 0x40}, Token: 5<<32 | 17, Offset: 6,
+			Topic: "prompts", Group: "inference", Output: []byte("world"), Result: []byte("hello world"),
+		}),
+		request("FINISH", OpFinish, &FinishRequest{Session: session, Entries: []FinishEntry{
+			{ResultKind: ResultStored, OutputBytes: 11, Receipt: receipt, Result: []byte("hello world")},
+		}}),
+		answer("FINISH", OpFinish, &AckAnswer{Results: []SettleResult{{Status: OK, Reason: ReasonResultLost, Token: 5<<32 | 17}}}),
+		request("OUTPUT", OpOutput, &OutputRequest{Session: session, Entries: []OutputEntry{{Offset: 6, Receipt: receipt, Data: []byte("world")}}}),
+		answer("OUTPUT", OpOutput, &OutputAnswer{Results: []OutputResult{{Length: 11}, {Status: Stale, Reason: ReasonRegranted}}}),
 		request("LOGIN", OpLogin, &LoginRequest{Mechanism: MechanismScram, Data: []byte("n,,n=shop,r=5UyVU7")}),
 		answer("LOGIN", OpLogin, &LoginAnswer{Done: true, Data: []byte("v=AQID")}),
 		request("PUT_TOPIC", OpPutTopic, &PutTopicRequest{

@@ -195,6 +195,8 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 		st.applyGrant(h, &r.Grant, func(holder uint32) { st.Leases.GrantByKey(r, h.Epoch, h.LeaseMs, holder) })
 	case *codec.Settle:
 		st.Leases.Settle(r, h.LeaseMs)
+	case *codec.Result:
+		st.Leases.Result(r, h.Position, h.LeaseMs)
 	case *codec.Change:
 		st.changeLeases(h, r)
 	case *codec.Expire:

@@ -51,7 +51,7 @@ type conn struct {
 
 // used returns the counter of the credit that an opcode is charged to.
 func (c *conn) used(code protocol.Opcode) *int {
-	if c.pops.Features&protocol.FeatureSessionCredit != 0 && code.OfSession() {
+	if c.pops.Features&protocol.FeatureSessionCredit != 0 && code.UsesSessionCredit() {
 		return &c.ofSessions
 	}
 	return &c.unanswered
@@ -138,6 +138,25 @@ func (c *conn) run(call *request.Call, job *request.Job, login request.Login, ne
 		status, why = protocol.Refusal(refused)
 	}
 	return call.AppendAnswer(nil, status, &why)
+}
+
+// Reply implements leader.Receiver. The frame counts as output on its way to the client, as the answer to a pop does.
+func (c *conn) Reply(call request.Call, frame []byte, gate uint64) {
+	l := c.loop
+	if l.front.Ctx.Err() != nil { // the work on the answer may have been cut short
+		call.EndInFlight()
+		return
+	}
+	c.Granted(len(frame))
+	l.call(func() {
+		if c.closed {
+			l.end(c, &call, nil)
+			return
+		}
+		c.countTaken()
+		c.keep(len(frame))
+		l.frameReady(gatedAnswer{Call: call, gate: gate, conn: c, frame: frame, output: len(frame)})
+	})
 }
 
 // Abort implements request.Client. The connection is closed because its requests may be half done.

@@ -10,6 +10,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/internal/fairqueue"
+	"github.com/leasemq/leasemq/journal"
 	netconn "github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -286,6 +287,9 @@ func (l *Loop) hello(c *conn, h protocol.Header, call request.Call, b []byte) {
 		if !l.front.Options.Cluster {
 			features &^= protocol.FeatureCluster
 		}
+		if !l.front.Journal.Supports(journal.FormatResults) {
+			features &^= protocol.FeatureStoresResults
+		}
 		a := protocol.HelloAnswer{
 			Version: protocol.Version, Features: features, BrokerID: "leasemq", Epoch: l.front.Epoch(),
 			CreditBytes: uint32(l.front.Limits.CreditBytes), MaxFrameBytes: protocol.MaxFrameBytes,
@@ -330,9 +334,15 @@ func (fr *Front) reserve(code protocol.Opcode, worst int) bool {
 	if !fr.Journal.Promise(worst, fr.bufferShare(code)) {
 		return false
 	}
-	if code != protocol.OpSend || fr.Index.DirtyFree() > 0 && fr.Delays.Room() && fr.SegmentReady(fr.Journal.Promised()) {
-		return true
+	ready := true
+	switch code {
+	case protocol.OpSend:
+		ready = fr.Index.DirtyFree() > 0 && fr.Delays.Room() && fr.SegmentReady(fr.Journal.Promised())
+	case protocol.OpFinish: // results must not outrun the allocation of segments either, but may exceed a tiny segment
+		ready = fr.SegmentReady(min(fr.Journal.Promised(), fr.Log.Recovery().SegmentBytes/2))
 	}
-	fr.Journal.Return(worst)
-	return false
+	if !ready {
+		fr.Journal.Return(worst)
+	}
+	return ready
 }

@@ -112,6 +112,12 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 			}
 			return request.Right{} // the query checks the right to the topic that it finds
 		},
+		protocol.OpWait: func(o *leader.Request) request.Right {
+			if r := o.Args.(*protocol.WaitRequest); r.Topic != "" {
+				return request.Right{Action: look, Of: topic, Name: r.Topic}
+			}
+			return request.Right{} // package waits checks the topic that it finds, and always the group
+		},
 		protocol.OpCancel: func(o *leader.Request) request.Right {
 			r := o.Args.(*protocol.CancelRequest)
 			if r.Group != "" {

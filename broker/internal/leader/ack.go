@@ -95,7 +95,7 @@ func (ls *leases) settleResult(v *lease.Verdict) protocol.SettleResult {
 	return res
 }
 
-// ack decides an ACK. Consecutive entries of one subscription share a SETTLE record.
+// ack decides an ACK or a FINISH. Consecutive entries of one subscription share a SETTLE record.
 func (ls *leases) ack(o *Request) {
 	if session := o.ackRequest.Session; ls.State.Leases.HasKeyHolds(session) {
 		ls.endHolds(o, func(_ int, r *lease.Receipt) bool { return r.Session == session })
@@ -110,6 +110,7 @@ func (ls *leases) ack(o *Request) {
 	nowMs := ls.NowMs()
 	ls.stalls.markProgress(s.Slot, nowMs)
 	var measures *stats.Group
+	finish, _ := o.Args.(*protocol.FinishRequest)
 	for i := range o.tickets {
 		t := &o.tickets[i]
 		if t.good && (rec.Sub != t.receipt.Sub || pendingSettle(rec.Runs, t.receipt.Queue, t.receipt.Offset)) {
@@ -119,8 +120,13 @@ func (ls *leases) ack(o *Request) {
 		res, done := ls.checkTicket(t, &s)
 		if !done {
 			v := ls.State.Leases.CheckAck(&t.receipt)
+			res = ls.settleResult(&v)
 			if v.Apply {
-				addSettle(rec, &t.receipt, v.Lost)
+				if finish == nil || v.Status != protocol.OK { // a cancelled job stores no result
+					addSettle(rec, &t.receipt, v.Lost)
+				} else if ls.finish(rec, &t.receipt, v.Lost, &finish.Entries[i]) {
+					res.Reason = protocol.ReasonResultLost
+				}
 				if measures == nil {
 					measures = ls.Measures.Of(s.Group)
 				}
@@ -129,7 +135,6 @@ func (ls *leases) ack(o *Request) {
 					ls.sessions.bySlot[s.Slot].acked++
 				}
 			}
-			res = ls.settleResult(&v)
 			ls.countAck(&v, o.ackRequest.Entries[i].Duplicate)
 		}
 		o.settled = append(o.settled, res)

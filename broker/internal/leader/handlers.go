@@ -98,6 +98,9 @@ func (ld *Leader) addHandlers() {
 		},
 		protocol.OpFail:       {Read: ls.readFail, LogBytes: failLogBytes, Decide: ls.change, Answer: answerSettled},
 		protocol.OpCheckpoint: {Read: ls.readCheckpoint, LogBytes: small, Decide: ls.checkpoint, Answer: answerSettled},
+		protocol.OpFinish:     {Read: ls.readFinish, LogBytes: finishLogBytes, Decide: ls.ack, Answer: answerSettled},
+		protocol.OpOutput:     {Read: ls.readOutput, Decide: ls.output},
+		protocol.OpWait:       ld.waitHandler(),
 		protocol.OpRegister: {
 			Read: ss.readRegister, LogBytes: registerLogBytes, Decide: ss.register, Answer: ls.answerRegister,
 		},

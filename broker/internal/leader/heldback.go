@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leasemq/leasemq/broker/internal/leader/waits"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 )
@@ -27,6 +28,8 @@ type Receiver interface {
 	Answer(w *Pop)
 	// WatchRoom asks for a call of Leader.ResumePops when Room is no longer 0. It is called under the journal lock.
 	WatchRoom()
+	// Reply sends the frame that answers a WAIT when the log is stable up to gate. It is called without the lock.
+	Reply(call request.Call, frame []byte, gate uint64)
 }
 
 // Conn is what the leader keeps for one client.
@@ -34,6 +37,7 @@ type Conn struct {
 	Receiver
 	Features uint64 // negotiated with the client
 
+	waits         waits.Conn // for jobs
 	waiters       []*Pop
 	suspectHolder uint64                   // the session that last received a suspect over this connection
 	full          bool                     // a pop is held back, and WatchRoom was called
@@ -41,14 +45,21 @@ type Conn struct {
 	heldBack      map[uint32]time.Duration // by subscription slot: when the oldest held-back pop began
 }
 
-// ResumePops retries the pops of c that were held back. Serve must follow.
-func (ld *Leader) ResumePops(c *Conn) { ld.waiting.resumePops(c) }
+// ResumePops retries the pops and waits of c that were held back. Serve must follow.
+func (ld *Leader) ResumePops(c *Conn) {
+	ld.waiting.resumePops(c)
+	ld.waits.Resume(&c.waits)
+}
 
-// RefusePops answers the waiting pops of c with DRAINING.
-func (ld *Leader) RefusePops(c *Conn) { ld.waiting.refuseWith(c.waiters, node.ErrStopping) }
+// RefusePops answers the waiting pops and waits of c with DRAINING.
+func (ld *Leader) RefusePops(c *Conn) {
+	ld.waiting.refuseWith(c.waiters, node.ErrStopping)
+	ld.waits.WakeAll(&c.waits)
+}
 
-// DropPops forgets the waiting pops of a client that has disconnected.
+// DropPops forgets the waiting pops and waits of a client that has disconnected.
 func (ld *Leader) DropPops(c *Conn) {
+	ld.waits.WakeAll(&c.waits)
 	for len(c.waiters) > 0 {
 		w := c.waiters[0]
 		ld.waiting.remove(w)

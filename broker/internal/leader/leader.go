@@ -23,6 +23,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/leader/keyhold"
 	"github.com/leasemq/leasemq/broker/internal/leader/schedules"
 	"github.com/leasemq/leasemq/broker/internal/leader/send"
+	"github.com/leasemq/leasemq/broker/internal/leader/waits"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
@@ -54,6 +55,7 @@ type Leader struct {
 	dead      *deadletter.Letters
 	copier    *deadletter.Copier
 	schedules *schedules.Schedules
+	waits     *waits.Waits
 	keys      *keyhold.Holds
 	shares    *assigned.Shares
 	backups   *backups.Backups
@@ -108,6 +110,8 @@ func Lead(nd *node.Node, front Front) (*Leader, error) {
 	ld.stalls = stalls{Leader: ld, wheel: timingwheel.New(0)}
 	ld.keys, ld.backups, ld.evictor = &keyhold.Holds{Node: nd}, &backups.Backups{Node: nd}, &evict.Evictor{Node: nd}
 	ld.sender = send.New(nd, ld.evictor, ld.admin.topicToUse)
+	ld.waits = waits.New(nd, ld.Progress)
+	ld.sender.OnDelayedMoved = ld.waits.DelayedMoved
 	ld.dead = deadletter.New(nd, ld.subs.markActive)
 	ld.copier = deadletter.NewCopier(nd, ld.sender, ld.admin.makeDeadTopic)
 	ld.schedules = schedules.New(nd, ld.sender, ld.admin.topicToUse)
@@ -119,6 +123,7 @@ func Lead(nd *node.Node, front Front) (*Leader, error) {
 		return nil, err
 	}
 	ld.PopWorkers.Start(2)
+	ld.waits.Start()
 	ld.sender.RecallWorkers.Start(1)
 	ld.backups.Workers.Start(1)
 	if !nd.Options.Manual {
@@ -188,6 +193,7 @@ func (ld *Leader) Stop() {
 	stop(&ld.schedules.Loop)
 	stop(&ld.evictor.Loop)
 	ld.PopWorkers.Stop()
+	ld.waits.Stop()
 	ld.sender.RecallWorkers.Stop()
 	ld.backups.Stop()
 	ld.Hold(func(*journal.Tx) { ld.sessions.flushEndLog(true) })
@@ -240,7 +246,7 @@ func (ld *Leader) IndexLoaded() { ld.workLeft.Store(true) }
 
 // PendingJobs returns how many requests the leader's workers have still to answer. It needs no lock.
 func (ld *Leader) PendingJobs() int {
-	return ld.PopWorkers.Pending() + ld.sender.RecallWorkers.Pending() + ld.backups.Workers.Pending()
+	return ld.PopWorkers.Pending() + ld.sender.RecallWorkers.Pending() + ld.backups.Workers.Pending() + ld.waits.Pending()
 }
 
 // LimitsChanged retries whatever a limit or the retention policy has held back. It takes the lock.

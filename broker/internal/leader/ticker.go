@@ -49,7 +49,7 @@ func (tk *ticker) shouldTickSooner() bool {
 
 // deadlineIsNear reports whether a timer is due within nearMs or a pop is held back.
 func (tk *ticker) deadlineIsNear() bool {
-	if tk.waiting.heldBackConns > 0 {
+	if tk.waiting.heldBackConns > 0 || tk.waits.HoldsBack() {
 		return true
 	}
 	soon := tk.Lease.Now() + nearMs
@@ -60,6 +60,9 @@ func (tk *ticker) deadlineIsNear() bool {
 		return true
 	}
 	if at, ok := tk.shares.NextDeadline(); ok && at <= soon {
+		return true
+	}
+	if at, ok := tk.waits.NextTimer(); ok && at <= soon {
 		return true
 	}
 	at, ok := tk.waiting.wheel.Next()
@@ -100,7 +103,7 @@ func (tk *ticker) tickOnce(run background.Run, first bool) (more bool, held time
 	}
 	if tk.HasFailed.Load() {
 		tk.waiting.failAll()
-		return false, 0
+		return tk.waits.Tick(tk.Lease.Now()), 0
 	}
 	// The lease clock stands still during a shutdown, because clients rely on no lease or session expiring then.
 	if !tk.Stopping.Load() {
@@ -111,7 +114,7 @@ func (tk *ticker) tickOnce(run background.Run, first bool) (more bool, held time
 			tk.indexedMs = nowMs
 			tk.Index.Tick(nowMs)
 		}
-		tk.front.Tick(tk.waiting.heldBackConns > 0)
+		tk.front.Tick(tk.waiting.heldBackConns > 0 || tk.waits.HoldsBack())
 	}
 	nowMs := tk.Lease.Now()
 	// After a refusal the next tick finds the same work.
@@ -137,6 +140,7 @@ func (tk *ticker) runTimers(nowMs int64, first bool) (more bool) {
 	tk.shares.TakeOverdueQueues(nowMs)
 	more = tk.stalls.tick(nowMs) || more
 	more = tk.waiting.expire(nowMs, expireSlice) || more
+	more = tk.waits.Tick(nowMs) || more
 	tk.sessions.flushEndLog(false)
 	tk.subs.endPauses()
 	tk.subs.endDrain(nowMs)

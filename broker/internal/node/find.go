@@ -6,10 +6,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
-	"github.com/leasemq/leasemq/dedup"
-	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/leasemq/leasemq/scheduler"
 	"github.com/leasemq/leasemq/state"
 )
 
@@ -20,38 +17,21 @@ import (
 // FindMessageThen has a worker find a message and call then, without the lock, to build the answer. unknown is the
 // answer for a unique key that the topic does not remember.
 func (rd *Reader) FindMessageThen(o *request.Request, r *protocol.FindMessageRequest, unknown protocol.Body, then func(codec.MessageID, *FoundMessage) (protocol.Body, error)) {
-	id, handle, known := codec.MessageID(r.MessageID), codec.DelayHandle(r.Handle), (*FoundMessage)(nil)
+	id, hint := codec.MessageID(r.MessageID), FoundMessage{Handle: codec.DelayHandle(r.Handle)}
 	if len(r.UniqueKey) > 0 {
 		slot, ok := rd.Topic(o, r.Topic)
 		if !ok {
 			return
 		}
-		verdict, at := rd.State.Stored.CheckKey(rd.State.Topics.At(slot).ID, dedup.Hash(r.UniqueKey), rd.StampMs())
-		if verdict != dedup.Duplicate {
+		if id, hint, ok = rd.MessageOfKey(rd.State.Topics.At(slot).ID, r.UniqueKey); !ok {
 			o.Reply(unknown)
 			return
-		}
-		id = at.ID
-		if at.Queue&state.PlaceDelayed != 0 {
-			handle = codec.DelayHandle(at.Offset)
-		} else {
-			known = &FoundMessage{MessageName: state.MessageName{Topic: rd.State.Topics.At(slot).ID, Queue: at.Queue, Offset: at.Offset}}
 		}
 	}
 	client, login, needs := o.Client, o.Client.Login(), o.Needs
 	o.Lookup(&rd.FindWorkers, func() (protocol.Body, error) {
-		found, err := FoundMessage{}, error(nil)
-		if known != nil {
-			found, err = rd.findAt(*known)
-		} else {
-			found, err = rd.find(id, handle, client)
-		}
-		switch {
-		case errors.Is(err, mmaplog.ErrRemoved): // the segment was deleted during the search
-			found = FoundMessage{}
-		case errors.Is(err, scheduler.ErrSearchLimit):
-			return nil, &protocol.RequestError{Status: protocol.LimitExceeded, Message: err.Error()}
-		case err != nil:
+		found, err := rd.Locate(id, hint, client)
+		if err != nil {
 			return nil, err
 		}
 		if err := login.Check(needs); err != nil { // the user may have lost the right during a long search

@@ -30,6 +30,7 @@ type Limits struct {
 	Producers        int // 16 M that have sent within the last 15 minutes
 	Sequences        int // 64 M sequence numbers that are remembered to detect duplicates
 	UnreadBytes      int // for unread answers and partial requests: 1/32 of the memory, 64 MiB to 1 GiB
+	OutputBytes      int // 256 MiB for the output of all jobs
 	MaxBodyBytes     int // 4 MiB for one message as stored
 	CreditBytes      int // 4 MiB of unanswered requests per connection, and as much again for session requests
 }
@@ -63,6 +64,7 @@ var limitTable = []limit{
 	{"producers", func(l *Limits) *int { return &l.Producers }, 16 << 20, 1 << 30, 0},
 	{"sequences", func(l *Limits) *int { return &l.Sequences }, 64 << 20, 1 << 30, 0},
 	{"unread", func(l *Limits) *int { return &l.UnreadBytes }, defaultUnreadBytes(stats.MemoryBytes()), maxUnreadBytes, minUnreadBytes},
+	{"output", func(l *Limits) *int { return &l.OutputBytes }, 256 << 20, 1<<31 - 1, 1 << 20},
 }
 
 // defaultUnreadBytes returns the default of UnreadBytes for a memory size in bytes, which is 0 if unknown.

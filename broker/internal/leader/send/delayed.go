@@ -34,13 +34,28 @@ func (sd *Sender) changeDelayed(o *request.Request, topic string, change func(to
 // Recall decides a RECALL.
 func (sd *Sender) Recall(o *request.Request, r *protocol.RecallRequest) {
 	sd.changeDelayed(o, r.Topic, func(topic uint32) []protocol.DelayResult {
-		return sd.Delays.Recall(sd.Ctx, topic, r.Entries)
+		results := sd.Delays.Recall(sd.Ctx, topic, r.Entries)
+		sd.reportMoved(results, func(i int) codec.MessageID { return r.Entries[i].MessageID })
+		return results
 	})
 }
 
 // Reschedule decides a RESCHEDULE.
 func (sd *Sender) Reschedule(o *request.Request, r *protocol.RescheduleRequest) {
 	sd.changeDelayed(o, r.Topic, func(topic uint32) []protocol.DelayResult {
-		return sd.Delays.Reschedule(sd.Ctx, topic, r.Entries)
+		results := sd.Delays.Reschedule(sd.Ctx, topic, r.Entries)
+		sd.reportMoved(results, func(i int) codec.MessageID { return r.Entries[i].MessageID })
+		return results
 	})
+}
+
+// reportMoved calls OnDelayedMoved for each entry of a RECALL or RESCHEDULE that has succeeded. It takes the lock.
+func (sd *Sender) reportMoved(results []protocol.DelayResult, idOf func(entry int) codec.MessageID) {
+	sd.Lock()
+	defer sd.Unlock()
+	for i := range results {
+		if results[i].Status == protocol.OK {
+			sd.OnDelayedMoved(idOf(i))
+		}
+	}
 }

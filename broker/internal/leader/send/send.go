@@ -23,7 +23,9 @@ const NewTopicQueues = 8
 // Sender stores messages. Its methods need the journal lock unless they say otherwise.
 type Sender struct {
 	*node.Node
-	RecallWorkers request.Workers
+	// OnDelayedMoved is called under the lock after a delayed message was recalled or rescheduled.
+	OnDelayedMoved func(codec.MessageID)
+	RecallWorkers  request.Workers
 
 	evictor     *evict.Evictor
 	createTopic func(o *request.Request, name string) (slot uint32, err error)

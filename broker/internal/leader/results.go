@@ -1,0 +1,156 @@
+package leader
+
+import (
+	"encoding/binary"
+	"fmt"
+	"strings"
+
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// A FINISH is decided as an ACK (ack.go). An entry that has a result or output gets a RESULT record instead of a place
+// in a SETTLE record. Nothing about a result may prevent its ack, so a result that cannot be stored is discarded.
+
+// resultRecordBytes is an upper bound of the size of a RESULT record, not counting the data of a stored result.
+const resultRecordBytes = codec.HeaderBytes + codec.ResultFieldBytes + protocol.MaxFieldBytes + codec.Align
+
+// readFinish checks the signatures of the receipts of a FINISH, without the lock.
+func (ls *leases) readFinish(o *Request, b []byte) error {
+	r, err := request.Decode[protocol.FinishRequest](&o.Request, b)
+	if err != nil {
+		return err
+	}
+	if err := r.Validate(); err != nil {
+		return err
+	}
+	o.Client.Touch(r.Session)
+	o.ackRequest.Session, o.ackRequest.Entries = r.Session, o.ackRequest.Entries[:0]
+	for i := range r.Entries {
+		o.addTicket(&ls.Key, r.Entries[i].Receipt)
+		o.ackRequest.Entries = append(o.ackRequest.Entries, protocol.AckEntry{Duplicate: r.Entries[i].Duplicate})
+	}
+	return nil
+}
+
+func finishLogBytes(b []byte) int {
+	entries := len(b) / protocol.ReceiptBytes
+	if entries > 0 { // the count of entries follows the session
+		entries = min(entries, int(min(binary.LittleEndian.Uint32(b[8:]), protocol.MaxAckEntries)))
+	}
+	return min(len(b), protocol.MaxBatchDataBytes) + entries*resultRecordBytes + node.SmallRecordBytes
+}
+
+// finish acks the lease of r with the entry x of a FINISH, and reports whether it has discarded the result. lostGrant is
+// lease.Verdict.Lost. settle is the SETTLE record that the request is building.
+func (ls *leases) finish(settle *codec.Settle, r *lease.Receipt, lostGrant bool, x *protocol.FinishEntry) (discarded bool) {
+	if x.ResultKind == protocol.ResultNone && x.OutputBytes == 0 {
+		addSettle(settle, r, lostGrant)
+		return false
+	}
+	rec := codec.Result{
+		Sub: r.Sub, Session: r.Session, Queue: r.Queue, Lost: lostGrant, Kind: codec.ResultKind(x.ResultKind),
+		Offset: r.Offset, Token: r.Token, ID: r.ID, OutputBytes: x.OutputBytes, Data: x.Result,
+	}
+	if rec.Kind == codec.ResultStored {
+		if why := ls.whyNotStored(x.Result); why != "" {
+			rec.Kind, rec.Data, discarded = codec.ResultLost, []byte(why), true
+		}
+	}
+	var whyLost string
+	switch rec.Kind {
+	case codec.ResultStored:
+		ls.Stats.ResultsStored.Add(1)
+	case codec.ResultLost:
+		ls.Stats.ResultsDiscarded.Add(1)
+		whyLost = strings.ToValidUTF8(string(rec.Data[:min(len(rec.Data), protocol.MaxFieldBytes)]), "")
+		if whyLost == "" {
+			whyLost = "the worker gave no reason"
+		}
+		rec.Data = []byte(whyLost)
+	}
+	if rec.Kind != codec.ResultStored &&
+		ls.Tx.Admit(journal.Need{Bytes: resultRecordBytes, Disk: journal.ForState, Format: journal.FormatResults}) != nil {
+		addSettle(settle, r, lostGrant)
+		ls.waits.EndAttempt(r, x.OutputBytes, whyLost)
+		return discarded
+	}
+	ls.flushSettle(settle)
+	if lostGrant {
+		ls.freeOlderLease(r.Sub, r.Queue, r.Offset)
+	}
+	ls.Tx.Append(&rec)
+	ls.waiting.leaseEnded(r.Sub, r.Queue, r.Session)
+	ls.planner.retryBlockedPops()
+	ls.waits.EndAttempt(r, x.OutputBytes, "")
+	return discarded
+}
+
+// whyNotStored returns why the log cannot take a result, or "" if it can. Results are refused as early as messages, so
+// that they never use up the space that consumers need to drain a full disk.
+func (ls *leases) whyNotStored(result []byte) string {
+	if most := min(protocol.MaxResultBytes, ls.Limits.MaxBodyBytes); len(result) > most {
+		return fmt.Sprintf("the result has %d bytes, but the limit is %d", len(result), most)
+	}
+	err := ls.Tx.Admit(journal.Need{
+		Bytes: resultRecordBytes + len(result), Disk: journal.ForMessages, Format: journal.FormatResults, What: "results",
+	})
+	if err == nil {
+		return ""
+	}
+	_, why := protocol.Refusal(err)
+	return why.Message
+}
+
+// readOutput checks the signatures of the receipts of an OUTPUT, without the lock.
+func (ls *leases) readOutput(o *Request, b []byte) error {
+	r, err := request.Decode[protocol.OutputRequest](&o.Request, b)
+	if err != nil {
+		return err
+	}
+	if err := r.Validate(); err != nil {
+		return err
+	}
+	o.Client.Touch(r.Session)
+	for i := range r.Entries {
+		o.addTicket(&ls.Key, r.Entries[i].Receipt)
+	}
+	return nil
+}
+
+// output decides an OUTPUT. Only the current holder of a job can add to its output.
+func (ls *leases) output(o *Request) {
+	r := o.Args.(*protocol.OutputRequest)
+	s, ok := ls.LiveSession(&o.Request, r.Session)
+	if !ok {
+		return
+	}
+	a := protocol.OutputAnswer{Results: make([]protocol.OutputResult, len(r.Entries))}
+	for i := range o.tickets {
+		t := &o.tickets[i]
+		res, done := ls.checkTicket(t, &s)
+		if !done {
+			v := ls.State.Leases.CheckHeld(&t.receipt)
+			if res = ls.settleResult(&v); v.Apply {
+				ls.stalls.markProgress(s.Slot, ls.Lease.Now())
+				a.Results[i] = ls.waits.AddOutput(&t.receipt, &r.Entries[i])
+				continue
+			}
+		}
+		a.Results[i] = protocol.OutputResult{Status: res.Status, Reason: res.Reason}
+	}
+	o.Reply(&a)
+}
+
+// waitHandler returns the handler of WAIT.
+func (ld *Leader) waitHandler() Handler {
+	h := Adapt(request.Handle(func(*request.Request, *protocol.WaitRequest) {}))
+	h.Decide = func(o *Request) {
+		ld.waits.Decide(&o.Request, o.Args.(*protocol.WaitRequest), o.Conn.Receiver, &o.Conn.waits)
+	}
+	return h
+}

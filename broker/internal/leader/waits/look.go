@@ -1,0 +1,260 @@
+package waits
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// step is what a worker must do after it has looked at a job.
+type step uint8
+
+const (
+	stepAnswer step = iota
+	stepSearch      // the place of the message is not known yet
+	stepNone        // the wait is parked or held back, and no longer belongs to the worker
+)
+
+// draft is an answer without the parts that must be read from the log.
+type draft struct {
+	protocol.WaitAnswer
+	result *codec.KeptResult // the record to read, or nil
+	gate   uint64
+}
+
+// look reads the state of the job of w, and parks w if there is nothing to report yet. It takes the lock.
+func (ws *Waits) look(w *wait, d *draft) (step, error) {
+	ws.Lock()
+	defer ws.Unlock()
+	d.gate = ws.Log.Appended()
+	switch {
+	case w.client.Gone():
+		return stepAnswer, nil
+	case ws.HasFailed.Load():
+		return stepAnswer, journal.ErrFailed
+	case w.located && w.found.State == protocol.MessageUnknown:
+		return stepAnswer, nil
+	case w.topic == 0:
+		w.delayMoves = ws.delayMoves
+		return stepSearch, nil
+	}
+	sub, err := ws.subscription(w, d)
+	if err != nil {
+		return stepAnswer, err
+	}
+	nowMs := ws.NowMs()
+	var out *output
+	if sub != nil {
+		out = ws.outputs.byJob[outputKey{sub.ID, w.id}]
+		if kept, ok := ws.State.Leases.ResultOf(sub.Slot, w.id, nowMs); ok {
+			d.result = &kept
+			w.locateDelivered(kept.Queue, kept.Offset)
+		} else if out != nil {
+			w.locateDelivered(out.queue, out.offset)
+		}
+	}
+	if !w.located {
+		w.delayMoves = ws.delayMoves
+		return stepSearch, nil
+	}
+
+	job, wakeMs := keyOfID(w.id), w.deadlineMs
+	d.MessageID, d.Token, d.Offset = w.id, w.args.Token, w.args.Offset
+	switch {
+	case w.found.State == protocol.MessageTakenBack:
+		d.State, d.Ending = protocol.JobEnded, protocol.EndingCancelled
+	case w.found.State == protocol.MessageDelayed:
+		d.State, d.Handle = protocol.JobDelayed, uint64(w.found.Handle)
+		wakeMs = min(wakeMs, nowMs+ws.untilDueMs(w))
+	case sub == nil:
+		d.State = protocol.JobReady
+	default:
+		job = jobKey{sub.ID, w.found.Queue, w.found.Offset}
+		ws.describe(w, d, sub, out, nowMs)
+	}
+
+	restarted := d.Token != w.args.Token && w.args.Offset > 0
+	switch hasNews := d.State == protocol.JobEnded || len(d.Output) > 0 || restarted; {
+	case !hasNews && nowMs < w.deadlineMs && ws.Stopping.Load():
+		return stepAnswer, node.ErrStopping
+	case !hasNews && nowMs < w.deadlineMs:
+		ws.park(w, job, wakeMs)
+		return stepNone, nil
+	case (d.result != nil || len(d.Output) > 0) && w.client.Room(1) == 0:
+		ws.holdBack(w)
+		return stepNone, nil
+	}
+	return stepAnswer, nil
+}
+
+// locateDelivered notes the place of a job that has a result or output, which saves a search of the log.
+func (w *wait) locateDelivered(queue uint16, offset uint64) {
+	w.found = node.FoundMessage{State: protocol.MessageQueued}
+	w.found.Topic, w.found.Queue, w.found.Offset = w.topic, queue, offset
+	w.located, w.delivered = true, true
+}
+
+// untilDueMs returns when to search again for a delayed message.
+func (ws *Waits) untilDueMs(w *wait) int64 {
+	leftMs := ws.DelayMs(w.found.DueMs) - ws.DelayNowMs()
+	if leftMs <= 0 { // the delivery is late, perhaps because the disk is full, so back off
+		return 1 - leftMs/2
+	}
+	if w.delayMoves != ws.delayMoves { // the message may have been moved during the search
+		return min(leftMs, 1000)
+	}
+	return leftMs
+}
+
+// subscription checks the user's rights, and returns the subscription in which w waits. It returns nil if the group
+// does not read the topic yet, or if no group is named and none does. It sets the names in d.
+func (ws *Waits) subscription(w *wait, d *draft) (*lease.Sub, error) {
+	topicSlot, ok := ws.State.Topics.WithID(w.topic)
+	if !ok {
+		return nil, request.Refusal(protocol.TopicNotFound, 0, "the topic of the job was deleted")
+	}
+	d.Topic = ws.State.Topics.Name(topicSlot)
+	if err := w.mayLook(protocol.NamesOfTopics, d.Topic, w.args.Topic); err != nil {
+		return nil, err
+	}
+	if w.group == 0 {
+		if err := ws.chooseGroup(w, d.Topic); err != nil || w.group == 0 {
+			return nil, err
+		}
+	}
+	g, ok := ws.State.Sessions.GroupByID(w.group)
+	if !ok {
+		return nil, request.Refusal(protocol.GroupNotFound, 0, "the group of the job was deleted")
+	}
+	d.Group = ws.State.Sessions.GroupName(w.group)
+	if err := w.mayLook(protocol.NamesOfGroups, d.Group, w.args.Group); err != nil {
+		return nil, err
+	}
+	if g.Rules.Assigned {
+		return nil, request.Refusal(protocol.GroupModeConflict, 0, fmt.Sprintf(
+			"the group %s has assigned queues: it does not ack single jobs, so they cannot be waited for", d.Group))
+	}
+	sub, ok := ws.State.Leases.Find(w.group, w.topic)
+	if !ok {
+		return nil, nil
+	}
+	return &sub, nil
+}
+
+// chooseGroup sets w.group to the group that the request names, or to the only group that reads the topic.
+func (ws *Waits) chooseGroup(w *wait, topic string) error {
+	if name := w.args.Group; name != "" {
+		if err := w.mayLook(protocol.NamesOfGroups, name, name); err != nil {
+			return err
+		}
+		g, ok := ws.State.Sessions.GroupNamed(name)
+		if !ok {
+			return request.Refusal(protocol.GroupNotFound, 0, "no group "+name)
+		}
+		w.group = g.ID
+		return nil
+	}
+	subs := ws.State.Leases.SubsOf(w.topic)
+	if len(subs) == 1 {
+		w.group = ws.State.Leases.At(subs[0]).Group
+	}
+	if len(subs) <= 1 {
+		return nil
+	}
+	const mostNames = 3
+	var names []string
+	for _, slot := range subs[:min(len(subs), mostNames)] {
+		name := ws.State.Sessions.GroupName(ws.State.Leases.At(slot).Group)
+		if w.mayLook(protocol.NamesOfGroups, name, name) != nil {
+			name = request.HiddenText
+		}
+		names = append(names, name)
+	}
+	if len(subs) > mostNames {
+		names = append(names, "...")
+	}
+	return request.Refusal(protocol.Invalid, 0, fmt.Sprintf(
+		"name a group, because %d groups read the topic %s: %s", len(subs), topic, strings.Join(names, ", ")))
+}
+
+// mayLook returns the refusal of w if its user may not look at a topic or a group. requested is the name in the
+// request. If it is empty, the refusal does not reveal the name.
+func (w *wait) mayLook(of protocol.NamesOf, name, requested string) error {
+	err := w.login.Check(request.Right{Action: protocol.MayLook, Of: of, Name: name})
+	if refusal, ok := errors.AsType[*protocol.RequestError](err); ok && refusal.Status == protocol.NotAllowed && requested == "" {
+		what := "topic"
+		if of == protocol.NamesOfGroups {
+			what = "group"
+		}
+		return request.Refusal(protocol.NotAllowed, 0, `the user lacks the right "look" on the `+what+" of the job")
+	}
+	return err
+}
+
+// describe fills d with the state of a job in a subscription, and with its output, which may be nil.
+func (ws *Waits) describe(w *wait, d *draft, sub *lease.Sub, out *output, nowMs int64) {
+	l := ws.State.Leases.Look(sub.Slot, w.found.Queue, w.found.Offset)
+	d.Attempt, d.Ending = ws.StateInGroup(sub.Slot, &w.found, nowMs).Attempt, l.Ending
+	switch {
+	case w.sub != 0 && w.sub != sub.ID: // only a purge replaces a subscription
+		d.Ending = protocol.EndingDropped
+	case d.result != nil && (l.Ending == protocol.EndingUnknown || l.Ending == protocol.EndingSkipped):
+		d.Ending = protocol.EndingDone // a reset has forgotten the ack
+	case !w.delivered:
+		d.Ending = ws.EndingInGroup(sub.Slot, &w.found)
+	}
+	w.sub = sub.ID
+	switch {
+	case d.Ending != protocol.EndingNone:
+		d.State = protocol.JobEnded
+	case l.Progress == lease.Leased:
+		d.State = protocol.JobLeased
+		d.Progress, _ = ws.progress(ws.State.Sessions.SessionAt(l.Holder).ID, l.Token, w.found.Queue, w.found.Offset, nowMs)
+	case l.Progress == lease.Parked:
+		d.State = protocol.JobBlocked
+	case l.IsRetrying(nowMs):
+		d.State = protocol.JobRetrying
+	default:
+		d.State = protocol.JobReady
+	}
+
+	// After a reset, an open job still has its earlier result. Only a request that does not wait gets that.
+	if d.Ending != protocol.EndingDone && (d.State == protocol.JobEnded || w.args.AwaitMs > 0) {
+		d.result = nil
+	}
+	if d.Ending == protocol.EndingDone && out != nil && out.lostResult != "" {
+		d.result, d.ResultKind, d.Result = nil, protocol.ResultLost, []byte(out.lostResult)
+	}
+	if w.args.Follow {
+		d.addOutput(out, l.Token)
+	}
+}
+
+// addOutput adds the output beyond the reader's place, which is in d. token is the job's latest fencing token, or 0.
+func (d *draft) addOutput(out *output, token uint64) {
+	d.startAttempt(token)
+	if out != nil {
+		d.startAttempt(out.token)
+	}
+	hasOutput := out != nil && out.token == d.Token
+	if hasOutput && int(d.Offset) < len(out.data) {
+		d.Output = out.data[d.Offset:] // the bytes never change, so a worker can read them without the lock
+	}
+	if d.State == protocol.JobEnded {
+		d.OutputIncomplete = hasOutput && int(d.Offset)+len(d.Output) < out.produced || !hasOutput && d.Offset > 0
+	}
+}
+
+// startAttempt moves the reader to the start of an attempt's output, if that attempt is newer than the reader's.
+func (d *draft) startAttempt(token uint64) {
+	if token > d.Token {
+		d.Token, d.Offset, d.Output = token, 0, nil
+	}
+}

@@ -1,0 +1,281 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// The broker keeps output only in memory, so the client keeps a lease's output until the lease is over. Each answer to
+// OUTPUT says how much the broker has, and the client continues from there. After a restart of the broker, that is the
+// first byte.
+
+// outputEvery is how long a session collects output between two requests.
+const outputEvery = 20 * time.Millisecond
+
+// Emit adds data to the live output of this attempt, such as the tokens of a model, for Client.Follow to read. It copies
+// data and does not wait for the broker. The client sends the output within 20 ms, and always before the ack. A call
+// counts as progress, as one of Progress does.
+//
+// Output is not durable, so also pass whatever must arrive to SetResult. After an error, later calls fail too, so that
+// the output has no gap. The message can still be acked, and readers learn that the output is incomplete.
+//
+// Errors: ErrTooLarge if the attempt's output would exceed MaxOutputBytes (1 MiB); the status LIMIT_EXCEEDED if the
+// broker had no room for earlier output; ErrStale or another error of Session.Extend if the lease has ended;
+// ErrNotLeased in RunAssigned; ErrUnsupported if the broker is too old for this call.
+func (d *Delivery) Emit(data []byte) error {
+	if d.turn != nil {
+		return notLeased(protocol.OpOutput)
+	}
+	if d.session != nil && !d.session.client.link.limits.Load().results {
+		return tooOldForResults(protocol.OpOutput)
+	}
+	if len(data) == 0 {
+		return nil
+	}
+	r, held := d.ensureReply(), d
+	if d.run != nil {
+		held = d.run.noteOutput(d)
+	}
+	if err := r.addOutput(data); err != nil || held.session == nil {
+		return err
+	}
+	return held.session.sendOutput(held, r)
+}
+
+// noteOutput records progress of the handler of d without changing its note, and returns the message's current lease.
+func (r *consumerRun) noteOutput(d *Delivery) *Delivery {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if w := d.runningWork(); w != nil {
+		_, note := w.progress()
+		w.lastProgress.Store(&progressMark{time.Now(), note})
+	}
+	if d.job == nil {
+		return d
+	}
+	return d.job.lease
+}
+
+func (r *reply) addOutput(data []byte) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.produced = min(r.produced+len(data), MaxOutputBytes+1); r.produced > MaxOutputBytes {
+		return &StatusError{Op: protocol.OpOutput, Status: protocol.TooLarge, Detail: MaxOutputBytes,
+			Message: fmt.Sprintf("the output of one attempt may have at most %d bytes", MaxOutputBytes)}
+	}
+	r.output = append(r.output, data...)
+	return nil
+}
+
+func (r *reply) outputSoFar() []byte {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.output
+}
+
+// outputSender sends the output of a session's leases. Session.mu guards it. Its goroutine runs only while there is
+// something to send, and has one request in flight.
+type outputSender struct {
+	streams map[*Delivery]*outputStream
+	queue   []*outputStream // the streams that need a request, oldest first
+	running bool
+	hurry   chan struct{} // signals that an ack waits for the next request
+}
+
+// outputStream is the output of one lease.
+type outputStream struct {
+	reply   *reply
+	receipt []byte // a copy, because the memory of a delivery may be reused while a request is built
+	sent    int    // how many bytes the broker had at its latest answer
+	err     error  // why nothing more is sent
+	queued  bool
+	flushed chan struct{} // if not nil, it is closed when the broker has confirmed everything, or err is set
+}
+
+// sendOutput has the output of r sent under the lease d. It returns an error if that is no longer possible.
+func (s *Session) sendOutput(d *Delivery, r *reply) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case s.err != nil:
+		return s.err
+	case d.over:
+		return &StatusError{Op: protocol.OpOutput, Status: protocol.Stale, Message: "the lease has ended"}
+	}
+	o := &s.outputs
+	x := o.streams[d]
+	if x == nil {
+		if o.streams == nil {
+			o.streams, o.hurry = map[*Delivery]*outputStream{}, make(chan struct{}, 1)
+		}
+		x = &outputStream{reply: r, receipt: slices.Clone(d.Receipt)}
+		o.streams[d] = x
+	}
+	s.progressAt = time.Now()
+	s.queueOutput(x)
+	return x.err
+}
+
+// queueOutput makes x part of a later request. The caller holds s.mu.
+func (s *Session) queueOutput(x *outputStream) {
+	o := &s.outputs
+	if x.queued || x.err != nil {
+		return
+	}
+	x.queued, o.queue = true, append(o.queue, x)
+	if !o.running {
+		o.running = true
+		go s.runOutputs()
+	}
+}
+
+// resendOutputs asks the broker how much it has of each output, because it has restarted.
+func (s *Session) resendOutputs() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, x := range s.outputs.streams {
+		s.queueOutput(x)
+	}
+}
+
+// inheritReply gives a reclaimed lease the result and the output of the former one. The new lease has a new fencing
+// token, so the output is sent again from its start.
+func (d *Delivery) inheritReply(former *Delivery) {
+	r := former.ensureReply()
+	d.reply.Store(r)
+	if len(r.outputSoFar()) > 0 {
+		_ = d.session.sendOutput(d, r) // the next Emit reports an error
+	}
+}
+
+// flushOutputs waits until the broker has all output of the given leases, has refused it, or ctx ends. It always asks the
+// broker, which may have restarted since its last answer.
+func (s *Session) flushOutputs(ctx context.Context, leases []*Delivery) {
+	var pending []chan struct{}
+	s.mu.Lock()
+	for _, d := range leases {
+		if x := s.outputs.streams[d]; x != nil && x.err == nil {
+			if x.flushed == nil {
+				x.flushed = make(chan struct{})
+			}
+			pending = append(pending, x.flushed)
+			s.queueOutput(x)
+		}
+	}
+	if len(pending) > 0 {
+		select {
+		case s.outputs.hurry <- struct{}{}:
+		default:
+		}
+	}
+	s.mu.Unlock()
+	for _, flushed := range pending {
+		select {
+		case <-flushed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// hasOutput reports whether any of the given leases has output.
+func (s *Session) hasOutput(leases []*Delivery) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.ContainsFunc(leases, func(d *Delivery) bool { return s.outputs.streams[d] != nil })
+}
+
+// runOutputs is the goroutine of the session's outputSender.
+func (s *Session) runOutputs() {
+	timer := time.NewTimer(outputEvery)
+	defer timer.Stop()
+	for {
+		request, streams := s.takeOutputs()
+		if len(streams) == 0 {
+			return
+		}
+		timer.Reset(outputEvery)
+		var answer protocol.OutputAnswer
+		err := s.client.link.roundTrip(s.ctx, protocol.OpOutput, 0, request, &answer)
+		if err == nil && len(answer.Results) != len(streams) {
+			err = fmt.Errorf("leasemq: invalid answer from the broker: %d results for %d entries", len(answer.Results), len(streams))
+		}
+		if err != nil {
+			s.endIfLost(err)
+		}
+		if behind := s.noteOutputs(request, streams, &answer, err); !behind {
+			select {
+			case <-timer.C:
+			case <-s.outputs.hurry:
+			case <-s.ctx.Done():
+			}
+		}
+	}
+}
+
+// takeOutputs builds the next request. If there is nothing to send, it returns no streams, and the goroutine must exit.
+func (s *Session) takeOutputs() (*protocol.OutputRequest, []*outputStream) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	o, request := &s.outputs, &protocol.OutputRequest{Session: s.id}
+	room := min(protocol.MaxBatchDataBytes, s.client.link.limits.Load().frame/2)
+	for _, x := range o.queue[:min(len(o.queue), protocol.MaxAckEntries)] {
+		if room == 0 {
+			break
+		}
+		data := x.reply.outputSoFar()[x.sent:]
+		data = data[:min(len(data), room)]
+		room -= len(data)
+		x.queued = false
+		request.Entries = append(request.Entries, protocol.OutputEntry{Offset: uint32(x.sent), Receipt: x.receipt, Data: data})
+	}
+	n := len(request.Entries)
+	streams := o.queue[:n:n]
+	if o.queue = o.queue[n:]; n == 0 {
+		o.queue, o.running = nil, false
+	}
+	return request, streams
+}
+
+// noteOutputs handles the answer to request, or its error. It reports whether the next request should follow at once,
+// because this one was full or the broker had lost output.
+func (s *Session) noteOutputs(request *protocol.OutputRequest, streams []*outputStream, answer *protocol.OutputAnswer, err error) (behind bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i, x := range streams {
+		switch {
+		case errors.Is(err, ErrStoreFailed), errors.Is(err, ErrDraining): // the broker's successor gets it
+			s.queueOutput(x)
+			continue
+		case err != nil:
+			x.err = err
+		case answer.Results[i].Status != protocol.OK:
+			x.err = outputRefusal(&answer.Results[i])
+		default:
+			entry, length := &request.Entries[i], len(x.reply.outputSoFar())
+			x.sent = min(int(answer.Results[i].Length), length)
+			if x.sent < length {
+				s.queueOutput(x)
+				behind = behind || x.flushed != nil || x.sent < int(entry.Offset)
+			}
+		}
+		if x.flushed != nil && (x.err != nil || !x.queued) {
+			close(x.flushed)
+			x.flushed = nil
+		}
+	}
+	return behind || err == nil && len(streams) == protocol.MaxAckEntries
+}
+
+func outputRefusal(r *protocol.OutputResult) error {
+	e := &StatusError{Op: protocol.OpOutput, Status: r.Status, Reason: r.Reason}
+	if r.Status == protocol.LimitExceeded {
+		e.Message = "the broker has no room for more output (--limit output)"
+	}
+	return e
+}

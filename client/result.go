@@ -1,0 +1,176 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+const (
+	// MaxResultBytes is the maximum size of a result.
+	MaxResultBytes = protocol.MaxResultBytes
+	// MaxOutputBytes is the maximum size of the output of one attempt.
+	MaxOutputBytes = protocol.MaxOutputBytes
+)
+
+// reply is what a handler has produced for the sender of a message. It moves to the new lease after a reclaim.
+type reply struct {
+	mu       sync.Mutex // taken after Session.mu
+	kind     protocol.ResultKind
+	result   []byte // the data, or why it was discarded; replaced, but never changed
+	output   []byte // only grows
+	produced int    // the length of output, plus the bytes that Emit has refused
+}
+
+// ensureReply returns the reply of d, and creates it if necessary.
+func (d *Delivery) ensureReply() *reply {
+	if d.reply.Load() == nil {
+		d.reply.CompareAndSwap(nil, new(reply))
+	}
+	return d.reply.Load()
+}
+
+// SetResult attaches up to MaxResultBytes (256 KiB) to the message's ack, for Client.Wait to return. The broker stores
+// the result in the same record as the ack, so only the holder whose ack is accepted can store one. If the attempt fails,
+// the result is not stored. SetResult copies data, and replaces the result of an earlier call. With Session.Pop, ack the
+// message with Session.Ack, because AckReceipts sends no results.
+//
+// After an error the message can still be acked, and waiters then get ErrResultLost with that error as the reason.
+//
+// Errors: ErrTooLarge; ErrUnsupported if the broker is too old, or if some nodes of its cluster are; ErrNotLeased in
+// RunAssigned.
+func (d *Delivery) SetResult(data []byte) error {
+	if d.turn != nil {
+		return notLeased(protocol.OpFinish)
+	}
+	if err := d.checkResult(len(data)); err != nil {
+		d.DiscardResult(err.Message)
+		return err
+	}
+	d.ensureReply().setResult(protocol.ResultStored, slices.Clone(data))
+	return nil
+}
+
+// DiscardResult reports that the handler has a result that it cannot deliver, for example because it cannot be encoded.
+// If the message is acked, waiters get ErrResultLost with the first 255 bytes of reason. DiscardResult replaces the
+// result of an earlier SetResult.
+func (d *Delivery) DiscardResult(reason string) {
+	d.ensureReply().setResult(protocol.ResultLost, []byte(reasonText(reason)))
+}
+
+func (r *reply) setResult(kind protocol.ResultKind, data []byte) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.kind, r.result = kind, data
+}
+
+// isEmpty reports whether r, which may be nil, has neither a result nor output.
+func (r *reply) isEmpty() bool {
+	if r == nil {
+		return true
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.kind == protocol.ResultNone && r.produced == 0
+}
+
+// checkResult returns why the broker would not store a result of n bytes, or nil.
+func (d *Delivery) checkResult(n int) *StatusError {
+	most := MaxResultBytes
+	if d.session != nil { // it is nil in a Delivery that a handler's unit test has built
+		l := d.session.client.link
+		switch lim := l.limits.Load(); {
+		case !lim.results:
+			return tooOldForResults(protocol.OpFinish)
+		case !lim.storesResults && !l.askIfStoresResults():
+			return &StatusError{Op: protocol.OpFinish, Status: protocol.Unsupported,
+				Message: "the log's format cannot store results yet: every node of a cluster must be upgraded first"}
+		default:
+			most = min(most, lim.body)
+		}
+	}
+	if n > most {
+		return &StatusError{Op: protocol.OpFinish, Status: protocol.TooLarge, Detail: uint64(most),
+			Message: fmt.Sprintf("the result has %d bytes, but the limit is %d: store it elsewhere and return its name", n, most)}
+	}
+	return nil
+}
+
+func tooOldForResults(op protocol.Opcode) *StatusError {
+	return &StatusError{Op: op, Status: protocol.Unsupported, Message: "the broker is too old for results and output"}
+}
+
+// askTimeout is how long SetResult waits to learn whether the log's format has been upgraded.
+const askTimeout = 2 * time.Second
+
+// askIfStoresResults repeats HELLO, because a cluster can finish its upgrade during a connection.
+func (l *link) askIfStoresResults() bool {
+	known := l.limits.Load()
+	ctx, cancel := context.WithTimeout(l.ctx, askTimeout)
+	defer cancel()
+	var answer protocol.HelloAnswer
+	if l.roundTrip(ctx, protocol.OpHello, 0, l.helloRequest(), &answer) != nil || answer.Features&protocol.FeatureStoresResults == 0 {
+		return false
+	}
+	upgraded := *known
+	upgraded.storesResults = true
+	l.limits.CompareAndSwap(known, &upgraded)
+	return true
+}
+
+// finishEntries returns the entries of a FINISH that replaces the ACK of leases with the given entries, or nil if no
+// lease has a result or output.
+func finishEntries(entries []AckEntry, leases []*Delivery) []protocol.FinishEntry {
+	if !slices.ContainsFunc(leases, func(d *Delivery) bool { return !d.reply.Load().isEmpty() }) {
+		return nil
+	}
+	list := make([]protocol.FinishEntry, len(entries))
+	for i := range list {
+		x := &list[i]
+		x.Receipt, x.Duplicate = entries[i].Receipt, entries[i].Duplicate
+		if r := leases[i].reply.Load(); r != nil {
+			r.mu.Lock()
+			x.ResultKind, x.Result, x.OutputBytes = r.kind, r.result, uint32(r.produced)
+			r.mu.Unlock()
+		}
+	}
+	return list
+}
+
+// beginWithReplies is like begin, but also sends the results of leases, which has one element for each entry.
+func (p *PendingAck) beginWithReplies(s *Session, entries []AckEntry, leases []*Delivery) {
+	list, lim := finishEntries(entries, leases), s.client.link.limits.Load()
+	if list == nil || !lim.results {
+		p.begin(s, entries)
+		return
+	}
+	p.session, p.plain = s, entries
+	list, p.refused = splitRefused(list, func(x *protocol.FinishEntry) error { return checkReceipt(protocol.OpAck, x.Receipt) })
+	p.run = settleRun{session: s, op: protocol.OpFinish, results: make([]SettleResult, len(list))}
+	p.run.partEnd = func(from int) (to int) {
+		room := min(protocol.MaxBatchDataBytes, lim.body) - len(list[from].Result)
+		for to = from + 1; to < len(list) && len(list[to].Result) <= room; to++ {
+			room -= len(list[to].Result)
+		}
+		return to
+	}
+	p.run.begin(func(dst []byte, from, to int) []byte {
+		request := protocol.FinishRequest{Session: s.id, Entries: list[from:to]}
+		return request.Append(dst)
+	})
+}
+
+// ackIfUnsupported repeats a FINISH as an ACK if a fail-over has led to a broker that does not know it. That broker's
+// cluster cannot store results, so only the length of the output is lost.
+func (p *PendingAck) ackIfUnsupported(ctx context.Context) {
+	if p.run.op == protocol.OpFinish &&
+		slices.ContainsFunc(p.run.results, func(r SettleResult) bool { return errors.Is(r.Err, ErrUnsupported) }) {
+		p.begin(p.session, p.plain)
+		p.run.end(ctx)
+	}
+}

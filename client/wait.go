@@ -1,0 +1,207 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// ErrResultLost means that a job is done, but that its result was discarded, for example because it was too large or
+// the broker's disk was full. The text of the error has the reason.
+var ErrResultLost = errors.New("leasemq: the job is done, but its result was discarded")
+
+// JobRef identifies a job: a message in one group. Set exactly one of ID, UniqueKey and Delayed.
+type JobRef struct {
+	// Topic is required with UniqueKey. With an id, it lets the broker find a result whose message retention has deleted.
+	Topic string
+	// Group may be empty unless several groups read the topic.
+	Group string
+
+	ID MessageID
+	// UniqueKey finds the job while the topic remembers the key (TopicOptions.UniqueKeyFor). A wait that has found its
+	// job continues after that time.
+	UniqueKey string
+	// Delayed is the id from SendResult.Delayed or Reschedule. It finds a delayed message faster than its message id.
+	Delayed DelayedID
+}
+
+// JobEnd says how a job has ended.
+type JobEnd struct {
+	ID    MessageID
+	Topic string
+	Group string // empty if no group reads the topic
+
+	// Ending is EndingDone only if the job was acked.
+	Ending Ending
+	// Result is what the handler passed to Delivery.SetResult. HasResult is false if it set no result, or if the result
+	// has expired. An empty result has HasResult set.
+	Result    []byte
+	HasResult bool
+	// Error is the error of the last attempt at a dead job.
+	Error string
+	// OutputIncomplete reports that Follow or InspectJob could not get all output of the last attempt. Output is not
+	// durable, and is freed a minute after its attempt has ended.
+	OutputIncomplete bool
+}
+
+// Chunk is a part of a job's output.
+type Chunk struct {
+	// Data continues the earlier chunks. It may end within a UTF-8 character, and belongs to the caller.
+	Data []byte
+	// Restarted means that a new attempt has started, so the caller must discard the earlier chunks. Data may be empty.
+	Restarted bool
+}
+
+// JobView is the state of a job at one moment. Its Ending is empty while the job is open.
+type JobView struct {
+	JobEnd
+	// State is "delayed", "ready", "blocked", "leased", "retrying", or the job's Ending.
+	State string
+	// Attempt is the number of deliveries so far. It is 0 if there was none, or if the broker does not know.
+	Attempt int
+	// Progress is the holder's latest note (Delivery.Progress).
+	Progress string
+	// Output is what the broker has of the latest attempt's output.
+	Output []byte
+	// ResultLost is why the result was discarded, or empty.
+	ResultLost string
+}
+
+// Wait waits until a job has ended, and returns its ending and its result. It continues through lost connections,
+// restarts and fail-overs, and while no group reads the topic yet. A dead or cancelled job is not an error, so check
+// JobEnd.Ending. If ctx ends first, the job goes on. The user needs the right to look at the topic and the group.
+//
+// Errors: ErrResultLost, with a valid JobEnd; ErrMessageNotFound, ErrTopicNotFound or ErrGroupNotFound; ErrInvalid if
+// several groups read the topic and none is named; ErrGroupMode for an assigned group; ErrNotAllowed; the status
+// LIMIT_EXCEEDED if the client already waits for 16,384 jobs; ErrUnsupported if the broker is too old for this call.
+func (c *Client) Wait(ctx context.Context, job JobRef) (JobEnd, error) {
+	return c.Follow(ctx, job, nil)
+}
+
+// Follow is like Wait, but also passes the job's output (Delivery.Emit) to onChunk, on the caller's goroutine. The
+// caller gets every byte of the current attempt once and in order, however late it starts. A slow caller does not delay
+// the handler. If onChunk returns an error, Follow returns that error, and the job goes on.
+func (c *Client) Follow(ctx context.Context, job JobRef, onChunk func(Chunk) error) (JobEnd, error) {
+	r, err := job.request(onChunk != nil)
+	if err != nil {
+		return JobEnd{}, err
+	}
+	for {
+		if len(r.UniqueKey) == 0 { // a key is resolved without waiting, because the topic may forget it at any time
+			r.AwaitMs = awaitMsWithin(ctx)
+		}
+		a, err := c.askAboutJob(ctx, r)
+		if err != nil {
+			return JobEnd{}, err
+		}
+		if chunk := (Chunk{Data: a.Output, Restarted: a.Token != r.Token && r.Offset > 0}); onChunk != nil &&
+			(chunk.Restarted || len(chunk.Data) > 0) {
+			if err := onChunk(chunk); err != nil {
+				return JobEnd{}, err
+			}
+		}
+		if a.State == protocol.JobEnded {
+			if a.ResultKind == protocol.ResultLost {
+				err = fmt.Errorf("%w: %s", ErrResultLost, a.Result)
+			}
+			return jobEndOf(a), err
+		}
+		r = &protocol.WaitRequest{
+			MessageID: a.MessageID, Handle: cmp.Or(a.Handle, r.Handle), Topic: a.Topic, Group: a.Group,
+			Follow: r.Follow, Token: a.Token, Offset: a.Offset + uint32(len(a.Output)),
+		}
+	}
+}
+
+// InspectJob returns the state, the result and the output of a job without waiting. Its errors are those of Wait, except
+// that a discarded result is reported in JobView.ResultLost.
+func (c *Client) InspectJob(ctx context.Context, job JobRef) (JobView, error) {
+	r, err := job.request(true)
+	if err != nil {
+		return JobView{}, err
+	}
+	a, err := c.askAboutJob(ctx, r)
+	if err != nil {
+		return JobView{}, err
+	}
+	v := JobView{JobEnd: jobEndOf(a), Attempt: int(a.Attempt), Progress: a.Progress, Output: a.Output}
+	if v.State = openStateNames[a.State]; v.State == "" {
+		v.State = string(v.Ending)
+	}
+	if a.ResultKind == protocol.ResultLost {
+		v.ResultLost = string(a.Result)
+	}
+	return v, nil
+}
+
+var openStateNames = map[protocol.JobState]string{
+	protocol.JobDelayed: "delayed", protocol.JobReady: "ready", protocol.JobBlocked: "blocked",
+	protocol.JobLeased: "leased", protocol.JobRetrying: "retrying",
+}
+
+// request returns a WAIT for the job that does not wait.
+func (job *JobRef) request(follow bool) (*protocol.WaitRequest, error) {
+	r := &protocol.WaitRequest{
+		MessageID: job.ID, Topic: job.Topic, UniqueKey: []byte(job.UniqueKey), Group: job.Group, Follow: follow,
+	}
+	if job.Delayed != (DelayedID{}) {
+		if job.ID != (MessageID{}) && job.ID != job.Delayed.ID {
+			return nil, invalid(protocol.OpWait, "ID and Delayed name different messages")
+		}
+		r.MessageID, r.Handle = job.Delayed.ID, job.Delayed.Handle
+	}
+	if err := r.Validate(); err != nil {
+		return nil, refused(protocol.OpWait, err)
+	}
+	return r, nil
+}
+
+// awaitMsWithin returns an await time that ends soon after ctx, so that the broker does not keep an abandoned request.
+func awaitMsWithin(ctx context.Context) uint32 {
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		return protocol.MaxWaitMs
+	}
+	const marginMs = 100
+	return uint32(min(max(time.Until(deadline).Milliseconds(), 0)+marginMs, protocol.MaxWaitMs))
+}
+
+// askAboutJob sends one WAIT, and repeats it while the broker is going down.
+func (c *Client) askAboutJob(ctx context.Context, r *protocol.WaitRequest) (*protocol.WaitAnswer, error) {
+	for wait := (backOff{}); ; pause(ctx, wait.next()) {
+		a := new(protocol.WaitAnswer)
+		switch err := c.link.roundTripAliased(ctx, protocol.OpWait, r, a); {
+		case errors.Is(err, ErrDraining), errors.Is(err, ErrStoreFailed):
+		case err != nil:
+			return nil, err
+		case a.State != protocol.JobUnknown:
+			return a, nil
+		case len(r.UniqueKey) > 0:
+			return nil, fmt.Errorf("%w: the topic %s does not remember the unique key %q; a job is found by its key only "+
+				"within the topic's unique key time, and later by its id", ErrMessageNotFound, r.Topic, r.UniqueKey)
+		case r.Topic != "":
+			return nil, fmt.Errorf("%w: the topic %s has no message %s", ErrMessageNotFound, r.Topic, MessageID(r.MessageID))
+		default:
+			return nil, fmt.Errorf("%w: there is no message %s", ErrMessageNotFound, MessageID(r.MessageID))
+		}
+	}
+}
+
+func jobEndOf(a *protocol.WaitAnswer) JobEnd {
+	end := JobEnd{ID: a.MessageID, Topic: a.Topic, Group: a.Group, Error: a.Error, OutputIncomplete: a.OutputIncomplete}
+	switch {
+	case a.State != protocol.JobEnded:
+	case a.Ending == protocol.EndingDead:
+		end.Ending = EndingDead
+	default:
+		end.Ending = endingOf([]protocol.Ending{a.Ending}, 0, protocol.GroupSettled)
+	}
+	if a.ResultKind == protocol.ResultStored {
+		end.Result, end.HasResult = a.Result, true
+	}
+	return end
+}

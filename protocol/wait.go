@@ -1,0 +1,131 @@
+package protocol
+
+var (
+	_ Body = (*WaitRequest)(nil)
+	_ Body = (*WaitAnswer)(nil)
+)
+
+// WaitRequest waits until a job has ended in a group, or until it has more output. It identifies the job by its message
+// id, or by its topic and unique key.
+type WaitRequest struct {
+	MessageID [16]byte // all zero to search by UniqueKey
+	Handle    uint64   // with MessageID: the handle of a delayed message; 0 if unknown
+	Topic     string   // required with UniqueKey, and to find the result of a message that retention has deleted
+	UniqueKey []byte
+	Group     string // may be empty unless several groups read the topic
+	AwaitMs   uint32 // at most MaxWaitMs; 0 answers at once
+
+	// Follow asks for the job's output. Token and Offset are the reader's place in it: the fencing token of an attempt,
+	// and the number of bytes of that attempt that the reader has.
+	Follow bool
+	Token  uint64
+	Offset uint32
+}
+
+// JobState is the state of a job in the answer to WAIT.
+type JobState uint8
+
+const (
+	JobUnknown  JobState = 0 // the topic has no such message, or does not remember the unique key
+	JobDelayed  JobState = 1 // it is not due yet
+	JobReady    JobState = 2 // a consumer can pop it, or no group reads the topic yet
+	JobBlocked  JobState = 3 // it waits for its key
+	JobLeased   JobState = 4 // a consumer holds it
+	JobRetrying JobState = 5 // it waits for its next attempt
+	JobEnded    JobState = 6 // WaitAnswer.Ending says how
+)
+
+// WaitAnswer describes a job. If State is JobUnknown, all other fields are zero.
+type WaitAnswer struct {
+	State      JobState
+	Ending     Ending
+	ResultKind ResultKind
+	// OutputIncomplete says that the job has ended, and that the reader will not get all output of its last attempt.
+	OutputIncomplete bool
+	MessageID        [16]byte
+	Handle           uint64 // with JobDelayed: the handle for the next request
+	Attempt          uint32 // deliveries so far; 0 if there was none, or if the broker does not know
+
+	// Output starts at the place Token and Offset. If Token is not that of the request, a new attempt has started.
+	Token  uint64
+	Offset uint32
+
+	Topic    string
+	Group    string // empty while no group reads the topic
+	Progress string // with JobLeased: the holder's newest progress note
+	Error    string // with EndingDead: the error of the last attempt
+	Output   []byte
+	Result   []byte // the data for ResultStored, or the reason for ResultLost
+}
+
+func (m *WaitRequest) Append(dst []byte) []byte {
+	dst = appendShort(appendShort(appendU64(append(dst, m.MessageID[:]...), m.Handle), m.Topic), m.UniqueKey)
+	dst = appendBool(appendU32(appendShort(dst, m.Group), m.AwaitMs), m.Follow)
+	return appendU32(appendU64(dst, m.Token), m.Offset)
+}
+
+func (m *WaitRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "WAIT request"}
+	copy(m.MessageID[:], r.take("message_id", 16))
+	m.Handle = r.u64("handle")
+	r.text("topic", MaxWireNameBytes, &m.Topic)
+	m.UniqueKey = r.short("unique_key")
+	r.text("group", MaxWireNameBytes, &m.Group)
+	m.AwaitMs = r.u32("await_ms")
+	m.Follow = r.bool("follow")
+	m.Token = r.u64("token")
+	m.Offset = r.u32("offset")
+	return r.done()
+}
+
+// Validate checks that the request names one job, and that its values are within their limits.
+func (m *WaitRequest) Validate() error {
+	byID, byKey := m.MessageID != [16]byte{}, len(m.UniqueKey) > 0
+	switch {
+	case byID == byKey, byKey && (m.Handle != 0 || m.Topic == ""):
+		return invalid(0, "a job is found by its id, or by its topic and unique key")
+	case len(m.UniqueKey) > MaxFieldBytes:
+		return invalid(MaxFieldBytes, "the unique key has %d bytes, but the limit is %d", len(m.UniqueKey), MaxFieldBytes)
+	case m.AwaitMs > MaxWaitMs:
+		return invalid(MaxWaitMs, "the await time is %d ms, but the limit is %d ms", m.AwaitMs, MaxWaitMs)
+	case m.Offset > MaxOutputBytes:
+		return invalid(MaxOutputBytes, "the offset is %d, but output has at most %d bytes", m.Offset, MaxOutputBytes)
+	}
+	if m.Topic != "" {
+		if err := CheckExistingName("topic", m.Topic); err != nil {
+			return err
+		}
+	}
+	if m.Group != "" {
+		return CheckExistingName("group", m.Group)
+	}
+	return nil
+}
+
+func (m *WaitAnswer) Append(dst []byte) []byte {
+	dst = appendBool(append(dst, byte(m.State), byte(m.Ending), byte(m.ResultKind)), m.OutputIncomplete)
+	dst = appendU32(appendU64(append(dst, m.MessageID[:]...), m.Handle), m.Attempt)
+	dst = appendU32(appendU64(dst, m.Token), m.Offset)
+	dst = appendText(appendText(appendShort(appendShort(dst, m.Topic), m.Group), m.Progress), m.Error)
+	return appendLong(appendLong(dst, m.Output), m.Result)
+}
+
+func (m *WaitAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "WAIT answer"}
+	m.State = JobState(r.u8("state"))
+	m.Ending = Ending(r.u8("ending"))
+	m.ResultKind = ResultKind(r.u8("result_kind"))
+	m.OutputIncomplete = r.bool("output_incomplete")
+	copy(m.MessageID[:], r.take("message_id", 16))
+	m.Handle = r.u64("handle")
+	m.Attempt = r.u32("attempt")
+	m.Token = r.u64("token")
+	m.Offset = r.u32("offset")
+	r.text("topic", MaxWireNameBytes, &m.Topic)
+	r.text("group", MaxWireNameBytes, &m.Group)
+	r.text("progress", MaxFieldBytes, &m.Progress)
+	r.text("error", MaxFieldBytes, &m.Error)
+	m.Output = r.long("output")
+	m.Result = r.long("result")
+	return r.done()
+}
