@@ -15,7 +15,7 @@ import (
 func someOf(w *work) []string {
 	return []string{
 		"", "group?group=cards", "failed?group=cards", "failed?group=cards&each=1", "leases?group=cards", "consumers?group=cards", "delayed", "topics",
-		"schedules", "actions", "message?id=" + w.failed[0].String(),
+		"schedules", "actions", "message?id=" + w.failed[0].String(), "search?text=order",
 	}
 }
 

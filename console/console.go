@@ -117,6 +117,7 @@ var questions = map[string]answerer{
 	"cluster":  cluster,
 	"previews": previews,
 	"forms":    forms,
+	"search":   search,
 	"blocked":  ofGroup(func(b *client.Backlog) uint64 { return b.ForKeys }, blocked),
 
 	"schedules": schedules,

@@ -25,13 +25,16 @@ type jobRow struct {
 	State    string       `json:"state"`
 	Shown    string       `json:"state_name"` // State as the page names it
 	Ending   string       `json:"ending,omitempty"`
-	Attempt  int          `json:"attempt"`
+	Attempt  *int         `json:"attempt"` // this and Failures are null if they are unknown
+	Failures *int         `json:"failures"`
 	SinceS   float64      `json:"since_s"`
 	LeftS    float64      `json:"left_s"`
 	Consumer string       `json:"consumer"`
 	Progress string       `json:"progress"` // the consumer's latest progress report
 	NotedS   float64      `json:"noted_s"`  // the age of that report
 	Attempts []attemptRow `json:"attempts"`
+
+	Traceback string `json:"traceback,omitempty"` // of the last failure
 }
 
 type messageAnswer struct {
@@ -65,12 +68,21 @@ const (
 	maxShownBinary = 1 << 10
 )
 
+// parseMessageName parses a message ID or a delayed ID. The result of the former has no handle.
+func parseMessageName(text string) (client.DelayedID, error) {
+	if delayed, err := client.ParseDelayedID(text); err == nil {
+		return delayed, nil
+	}
+	id, err := client.ParseMessageID(text)
+	return client.DelayedID{ID: id}, err
+}
+
 func findMessage(ctx context.Context, broker *client.Client, q url.Values) (*client.MessageStatus, error) {
-	id, err := client.ParseMessageID(q.Get("id"))
+	id, err := parseMessageName(q.Get("id"))
 	if err != nil {
 		return nil, badRequest{err}
 	}
-	return broker.FindMessage(ctx, id)
+	return broker.FindDelayed(ctx, id)
 }
 
 // message returns the page of one message: its content, and its state and attempts in each group.
@@ -93,22 +105,35 @@ func message(ctx context.Context, broker *client.Client, q url.Values) (any, err
 	}
 	stored := storedMessage(ctx, broker, m)
 	for _, g := range m.Groups {
-		x := jobRow{Group: g.Group, State: string(g.State), Attempt: g.Attempt, SinceS: g.Since.Seconds(), LeftS: g.Left.Seconds(), Consumer: g.ConsumerID, Attempts: []attemptRow{}}
-		x.Progress, x.NotedS = g.Progress, g.ProgressAge.Seconds()
-		x.Shown, x.Ending = summary.StateOf(ctx, broker, &g, stored), string(g.Ending)
-		history, err := broker.ShowAttempts(ctx, g.Group, m.Topic, m.Queue, m.Offset)
-		if err == nil {
-			for _, t := range history.Attempts {
-				x.Attempts = append(x.Attempts, attemptRow{t.Number, string(t.End), t.Error, t.ConsumerID, t.EndedAt.UTC(), t.Ran.Seconds()})
-			}
-		}
-		a.Groups = append(a.Groups, x)
+		a.Groups = append(a.Groups, jobRowOf(ctx, broker, m, &g, stored))
 	}
 	if stored != nil {
 		a.read(stored)
 	}
 	a.Actions, err = actionsOnMessage(ctx, broker, m)
 	return a, err
+}
+
+// jobRowOf describes a message in one group. It omits the attempts if the broker does not report them.
+func jobRowOf(
+	ctx context.Context, broker *client.Client, m *client.MessageStatus, g *client.JobStatus, stored *client.StoredMessage,
+) jobRow {
+	x := jobRow{
+		Group: g.Group, State: string(g.State), Shown: summary.StateOf(ctx, broker, g, stored), Ending: string(g.Ending),
+		SinceS: g.Since.Seconds(), LeftS: g.Left.Seconds(), Consumer: g.ConsumerID,
+		Progress: g.Progress, NotedS: g.ProgressAge.Seconds(), Attempts: []attemptRow{},
+	}
+	if !g.CountsUnknown {
+		x.Attempt, x.Failures = &g.Attempt, &g.Failures
+	}
+	if history, err := broker.ShowAttempts(ctx, g.Group, m.Topic, m.Queue, m.Offset); err == nil {
+		x.Traceback = history.Traceback
+		for _, t := range history.Attempts {
+			x.Attempts = append(x.Attempts,
+				attemptRow{t.Number, string(t.End), t.Error, t.ConsumerID, t.EndedAt.UTC(), t.Ran.Seconds()})
+		}
+	}
+	return x
 }
 
 // storedMessage reads the content of a message. It returns nil if the message is gone or cannot be read.

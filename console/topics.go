@@ -102,7 +102,8 @@ const (
 	shownOfQueue    = 10
 )
 
-// stored lists the newest messages of each queue of a topic, without consuming them.
+// stored lists the newest messages of each queue of a topic, without consuming them. A filter by key also finds older
+// messages.
 func stored(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	topics, err := broker.ListTopics(ctx)
 	if err != nil {
@@ -123,9 +124,15 @@ func stored(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 			return nil, err
 		}
 	}
+	rows, searched, err := addKeyMatches(ctx, broker, q, rows)
+	if err != nil {
+		return nil, err
+	}
 	slices.SortStableFunc(rows, func(a, b storedRow) int { return b.Sent.Compare(a.Sent) })
 	chosen, err := choose(rows, q)
-	return map[string]any{"list": chosen, "queues": queues, "looked": min(queues, maxLookedQueues)}, err
+	return map[string]any{
+		"list": chosen, "queues": queues, "looked": min(queues, maxLookedQueues), "searched": searched,
+	}, err
 }
 
 // appendPeeked appends up to shownOfQueue messages of a queue to rows, starting at offset.
@@ -135,14 +142,18 @@ func appendPeeked(ctx context.Context, broker *client.Client, topic string, queu
 		return nil, err
 	}
 	for _, m := range some.Messages {
-		row := storedRow{ID: m.ID.String(), Topic: topic, Queue: queue, Offset: count(m.Offset), Sent: m.BornAt.UTC()}
-		row.Priority = m.Priority().String()
-		if m.Err() == nil {
-			row.Key, row.Tag = m.Key(), m.Tag()
-		}
-		rows = append(rows, row)
+		rows = append(rows, storedRowOf(topic, queue, m))
 	}
 	return rows, nil
+}
+
+func storedRowOf(topic string, queue int, m *client.StoredMessage) storedRow {
+	row := storedRow{ID: m.ID.String(), Topic: topic, Queue: queue, Offset: count(m.Offset), Sent: m.BornAt.UTC()}
+	row.Priority = m.Priority().String()
+	if m.Err() == nil {
+		row.Key, row.Tag = m.Key(), m.Tag()
+	}
+	return row
 }
 
 // ready lists the messages of a topic that a group gets next: the first undelivered ones of each queue.

@@ -2,11 +2,11 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"math"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/internal/jobsearch"
 )
 
 // keySearch is one run of "peek --key". The broker has no index of keys, so the search reads the topic page by page.
@@ -61,49 +61,24 @@ func (s *keySearch) delayedNote(ctx context.Context) string {
 		s.topic)
 }
 
-// searchQueue returns up to max matches of a queue. It ignores messages that arrive after its first request, so that it
-// also ends on a busy topic.
+// searchQueue returns up to max matches of a queue.
 func (s *keySearch) searchQueue(ctx context.Context, queue int) (matches []*client.StoredMessage, err error) {
-	damagedBelow := uint64(0) // a damaged message fails its whole page, so the messages up to it are read one by one
-	for offset, end := s.offset, ^uint64(0); offset < end; {
-		size := protocol.MaxPeekMessages
-		if offset < damagedBelow {
-			size = 1
-		}
-		page, err := s.page(ctx, queue, offset, size)
-		if e, ok := errors.AsType[*client.StatusError](err); ok && e.Status == protocol.Unreadable {
-			if damagedBelow = max(offset, e.Detail) + 1; size == 1 {
-				offset = damagedBelow
-				s.unreadable++
-			}
-			continue
-		}
-		if err != nil || len(page.Messages) == 0 {
-			return matches, err
-		}
-		end, offset = min(end, page.End), max(offset, page.Begin)
-		for _, m := range page.Messages {
-			if len(matches) == s.max {
-				s.more = true
-				return matches, nil
-			}
-			s.read++
-			if m.Err() != nil {
-				s.unreadable++
-				offset++
-				continue
-			}
-			if offset = m.Offset + 1; s.match(m) {
-				matches = append(matches, m)
-			}
-		}
+	// --timeout applies to each request, because the whole search can take much longer.
+	peek := func(ctx context.Context, offset uint64, size int) (*client.Peeked, error) {
+		ctx, cancel := context.WithTimeout(ctx, s.app.timeout)
+		defer cancel()
+		return s.client.Peek(ctx, s.topic, queue, offset, size)
 	}
-	return matches, nil
-}
-
-// page applies --timeout to each request, because the whole search can take much longer.
-func (s *keySearch) page(ctx context.Context, queue int, offset uint64, size int) (*client.Peeked, error) {
-	ctx, cancel := context.WithTimeout(ctx, s.app.timeout)
-	defer cancel()
-	return s.client.Peek(ctx, s.topic, queue, offset, size)
+	unreadable, err := jobsearch.Scan(ctx, peek, s.offset, math.MaxUint64, func(m *client.StoredMessage) bool {
+		if len(matches) == s.max {
+			s.more = true
+			return false
+		}
+		if s.read++; s.match(m) {
+			matches = append(matches, m)
+		}
+		return true
+	})
+	s.unreadable += unreadable
+	return matches, err
 }

@@ -27,6 +27,13 @@ function cutNote(m) {
   return m.cut ? el("span", { class: "warn" }, "Only the beginning is shown.") : "";
 }
 
+// textOf shows a text such as a traceback. Its name lets it keep its scroll position when the page is refreshed.
+export function textOf(text, name, kind) {
+  const pieces = el("span");
+  pieces.append(...marked(text));
+  return el("pre", { tabindex: "0", class: kind, "data-name": name }, pieces);
+}
+
 // marked labels control characters without changing the text, which users copy from the page.
 function marked(text) {
   const pieces = text.split(new RegExp(`(${invisible.source})`, "u"));

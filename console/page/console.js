@@ -13,6 +13,7 @@ import { message } from "./message.js";
 import { overview } from "./overview.js";
 import { ready } from "./ready.js";
 import { schedules } from "./schedules.js";
+import { search } from "./search.js";
 import { topics } from "./topics.js";
 import { say } from "./ask.js";
 import { address, place, renew } from "./place.js";
@@ -28,6 +29,7 @@ import "./settings.js";
 //   buttons  that act on all that is shown
 //   content
 //   soon     the page knows more in a moment
+//   once     the page costs too much to refresh by itself
 const pages = {
   "": { name: "Overview", make: overview },
   retrying: { name: "Retrying", make: retrying },
@@ -43,12 +45,14 @@ const pages = {
   blocked: { make: blocked },
   group: { make: group },
   message: { make: message },
+  search: { make: search },
 };
 
 const part = (id) => document.getElementById(id);
 const main = part("main"), notice = part("notice"), dialog = part("dialog"), filter = part("filter");
 
 let showing = 0, timer;
+let settled = false; // the page that is shown does not refresh by itself
 let shownAt; // when the page last got its data; undefined if it shows none
 
 // warn says why the page has no current data, and marks what it still shows.
@@ -66,6 +70,7 @@ async function show(fresh) {
   const page = pages[name] ?? pages[""];
   if (fresh) navigate(page, query);
   let soon = false, took = 0;
+  settled = false;
   try {
     const made = await page.make(query);
     if (number !== showing) return; // another one was asked for meanwhile
@@ -74,6 +79,7 @@ async function show(fresh) {
     main.classList.remove("old");
     shownAt = new Date();
     soon = made.soon;
+    settled = !!made.once;
     took = performance.now() - began;
   } catch (error) {
     if (number !== showing) return;
@@ -100,6 +106,7 @@ function navigate(page, query) {
 function put({ title, actions: beside = [], top = [], filter: by, choice = [], buttons = [], content = [] }) {
   const focused = document.activeElement, key = main.contains(focused) && keyOf(focused);
   const left = main.querySelector(".scroll")?.scrollLeft;
+  const tops = [...main.querySelectorAll("pre[data-name]")].map((pre) => [pre.dataset.name, pre.scrollTop]);
   const nodes = (some) => [some].flat(Infinity).filter((node) => node !== undefined && node !== "");
   part("title").replaceChildren(...nodes(title));
   part("actions").replaceChildren(...nodes(beside));
@@ -111,6 +118,7 @@ function put({ title, actions: beside = [], top = [], filter: by, choice = [], b
   part("content").replaceChildren(...nodes(content));
   document.title = `${part("title").textContent} - leasemq`;
   if (left) main.querySelector(".scroll")?.scrollTo(left, 0);
+  for (const [name, y] of tops) if (y) main.querySelector(`pre[data-name="${CSS.escape(name)}"]`)?.scrollTo(0, y);
   if (key && !focused.isConnected) {
     const same = [...main.querySelectorAll("a, button, input, select, summary, [tabindex]")].find((node) => keyOf(node) === key);
     (same ?? main).focus({ preventScroll: true });
@@ -124,7 +132,7 @@ function keyOf(node) {
 
 // refresh leaves the page alone while somebody marks text or answers a question. A hidden one asks for nothing.
 function refresh() {
-  if (document.hidden) return;
+  if (document.hidden || settled) return;
   if (dialog.open || !getSelection().isCollapsed) timer = setTimeout(refresh, 1000);
   else show(false);
 }

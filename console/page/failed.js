@@ -51,7 +51,7 @@ async function kinds(of, query) {
   return {
     title: `${of.title}: ${messages(total)} of ${group}`,
     top: [
-      note(`${of.about} Errors that differ only in numbers, IDs and quoted text share a row.`,
+      note(`${of.about} Errors that differ only in numbers, IDs and quoted text share a row, unless they come from different lines.`,
         whole ? "" : ` These are the first ${number(looked)}.`, " ",
         el("a", { href: address(of.page, { group, each: 1, q: query.q }) }, "Show them one by one")),
       paused ? el("p", { class: "warn" }, `${group} is paused. Retried jobs start when it is resumed.`) : "",

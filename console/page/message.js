@@ -1,10 +1,10 @@
 import { done } from "./actions.js";
 import { act, ask, confirmed, run } from "./ask.js";
-import { bodyOf } from "./body.js";
+import { bodyOf, textOf } from "./body.js";
 import { delayedButtons } from "./delayed.js";
 import { deadButtons, retryNowButton } from "./failed.js";
 import { address } from "./place.js";
-import { ago, button, consumerName, due, el, number, span, table } from "./show.js";
+import { ago, button, consumerName, due, el, number, plural, span, table } from "./show.js";
 
 // message is the story of one message.
 export async function message(query) {
@@ -39,10 +39,17 @@ function ofGroup(m, g) {
     el("div", { class: "bar" }, g.state_name === "retrying" ? retryNowButton(g.group, m.id) : "", buttons),
     endings[g.ending] ? el("p", { class: "dim" }, endings[g.ending]) : "",
     g.progress ? el("p", {}, g.progress, el("span", { class: "dim" }, ` ${span(g.noted_s)} ago`)) : "",
-    g.attempts.length ? table([
+    countsOf(g),
+    g.traceback ? [el("h3", {}, "Traceback of the last failure"), textOf(g.traceback, `${m.id} ${g.group} traceback`)] : "",
+    g.attempts.length ? [el("h3", {}, "Attempts that did not succeed"), table([
       { title: "attempt", class: "number", cell: (a) => number(a.number) }, { title: "ended", cell: (a) => ago(a.ended) },
       { title: "how", cell: (a) => a.end }, { title: "error", class: "text", cell: (a) => a.error },
       { title: "consumer", cell: (a) => consumerName(a.consumer) }, { title: "ran", class: "number", cell: (a) => span(a.ran_s) },
-    ], g.attempts) : "",
+    ], g.attempts)] : "",
   ];
+}
+
+function countsOf(g) {
+  if (g.attempt === null) return el("p", { class: "dim" }, "The broker does not know how many attempts the job had.");
+  return g.attempt ? el("p", {}, `${plural(g.attempt, "attempt")}, ${plural(g.failures, "failure")}`) : "";
 }

@@ -1,7 +1,7 @@
 import { ask } from "./ask.js";
 import { chooser, noGroup } from "./choice.js";
 import { messages, note } from "./show.js";
-import { storedMessages } from "./topics.js";
+import { noListedMatch, storedMessages } from "./topics.js";
 
 // ready is what the consumers of a group get next.
 export async function ready(query) {
@@ -12,7 +12,7 @@ export async function ready(query) {
     top: note("The first 10 messages that consumers get next from each queue. Viewing does not consume them.",
       r.later === "0" ? "" : ` The list leaves out ${messages(r.later)} that will be retried.`),
     filter: r.list, choice: [chooser("group", r.choices, r.group), chooserOfTopic(r)],
-    content: storedMessages(r.list.rows, query.q ? "no message matches" : "no new message is ready"),
+    content: storedMessages(r.list.rows, query.q ? noListedMatch : "no new message is ready"),
   };
 }
 

@@ -26,7 +26,7 @@ function otherTheme() {
 
 function help() {
   const rows = [
-    ["/", "filter"], ["r", "refresh"], ["t", "light or dark"], ["?", "this list"],
+    ["s", "find a job"], ["/", "filter"], ["r", "refresh"], ["t", "light or dark"], ["?", "this list"],
     ["word", "the row contains the word"], ["field:value", "the field has that value"], ['field:"two words"', "a value with spaces"],
     ["leased:>5m", "leased for more than 5 minutes; < means less"],
   ];
@@ -36,7 +36,8 @@ function help() {
   dialog.showModal();
 }
 
-const keys = { "/": () => document.getElementById("filter").focus(), r: renew, t: otherTheme, "?": help };
+const focus = (id) => () => document.getElementById(id).focus();
+const keys = { s: focus("search"), "/": focus("filter"), r: renew, t: otherTheme, "?": help };
 
 document.addEventListener("keydown", (event) => {
   if (event.ctrlKey || event.metaKey || event.altKey || dialog.open || /^(INPUT|SELECT|TEXTAREA)$/.test(event.target.tagName) || !keys[event.key]) return;

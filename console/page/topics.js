@@ -2,6 +2,7 @@ import { ask } from "./ask.js";
 import { createGroupButton, createTopicButton, sendButton } from "./forms.js";
 import { payloadColumn } from "./payload.js";
 import { address } from "./place.js";
+import { gapsOf } from "./search.js";
 import { ago, count, el, messageLink, more, note, number, table } from "./show.js";
 
 export async function topics(query) {
@@ -31,15 +32,20 @@ export async function topics(query) {
 }
 
 async function stored(query) {
-  const { list, queues, looked } = await ask("stored", query);
+  const { list, queues, looked, searched } = await ask("stored", query);
+  const listed = searched ? "The whole topic is searched for the key"
+    : `Up to 10 of each ${looked < queues ? `of the first ${looked} queues` : "queue"}`;
+  const noMatch = searched?.gaps.length === 0 ? "no message matches" : noListedMatch;
   return {
-    title: `Newest messages of ${query.topic}`,
+    once: !!searched, title: `${searched ? "Messages" : "Newest messages"} of ${query.topic}`,
     actions: query.topic.startsWith("%") ? [] : [sendButton(query.topic), createGroupButton(query.topic)],
     top: [el("p", {}, el("a", { href: address("topics") }, "← all topics")),
-      note(`Up to 10 of each ${looked < queues ? `of the first ${looked} queues` : "queue"}, including done messages. Viewing does not consume them.`)],
-    filter: list, content: [storedMessages(list.rows, query.q ? "no message matches" : "the topic has no messages"), more(list)],
+      note(`${listed}, including done messages. Viewing does not consume them.`), searched ? gapsOf(searched, query) : ""],
+    filter: list, content: [storedMessages(list.rows, query.q ? noMatch : "the topic has no messages"), more(list)],
   };
 }
+
+export const noListedMatch = "None of the listed messages matches. To search all messages by ID or key, use the field in the header.";
 
 // storedMessages is a table of messages as they stand in their queues.
 export function storedMessages(rows, empty) {

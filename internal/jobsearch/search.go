@@ -1,0 +1,279 @@
+package jobsearch
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// Query describes a search.
+type Query struct {
+	Topic string // empty for all topics
+	// Keys lists the texts to find. A message matches if its key, order key or unique key equals one of them.
+	Keys []string
+	Max  int // the search stops when it has more matches than this
+	// Expired is called between requests to the broker. The search stops when it returns true.
+	Expired func() bool
+}
+
+// Match is a message that a search has found.
+type Match struct {
+	// ID has a handle only if the message is delayed.
+	ID     client.DelayedID
+	BornAt time.Time
+}
+
+// Result holds the matches of a search, and says what the search has left out.
+type Result struct {
+	Matches []Match // newest first; at most Query.Max
+	Read    uint64  // messages in queues, and delayed messages, that were read
+	Stored  uint64  // how many of those there are
+
+	More       bool   // there are more than Query.Max matches
+	Expired    bool   // the search ran out of time
+	Unreadable uint64 // damaged messages
+	Forbidden  int    // topics and groups that the user may not look at
+}
+
+// errStopped ends a search that has expired or has enough matches.
+var errStopped = errors.New("the search has stopped")
+
+// search is one call of Search.
+type search struct {
+	Query
+	Result
+	client *client.Client
+}
+
+// queue is the part of a queue that a search has not read yet.
+type queue struct {
+	topic      string
+	number     int
+	begin, end uint64
+}
+
+// Search finds messages in queues, delayed messages, and the jobs that retention has kept beyond the beginning of their
+// queue. It reads the newest messages of all queues first, so that a search that expires has covered the recent ones.
+//
+// Errors: client.ErrTopicNotFound if Query.Topic does not exist, and those of the client's calls.
+func Search(ctx context.Context, c *client.Client, q Query) (*Result, error) {
+	s := &search{Query: q, client: c}
+	if err := s.run(ctx); err != nil && !errors.Is(err, errStopped) {
+		return nil, err
+	}
+	slices.SortStableFunc(s.Matches, func(a, b Match) int { return b.BornAt.Compare(a.BornAt) })
+	return &s.Result, nil
+}
+
+func (s *search) run(ctx context.Context) error {
+	topics, err := s.client.ListTopics(ctx)
+	if err != nil {
+		return err
+	}
+	topics = slices.DeleteFunc(topics, func(t client.TopicInfo) bool { return s.Topic != "" && t.Name != s.Topic })
+	if s.Topic != "" && len(topics) == 0 {
+		return client.ErrTopicNotFound
+	}
+	backlog, err := s.client.Backlog(ctx, client.BacklogFilter{Topic: s.Topic})
+	if err != nil {
+		return err
+	}
+	delayed := map[string]uint64{}
+	for i := range backlog {
+		delayed[backlog[i].Topic] = backlog[i].Delayed // the same in every row of the topic
+	}
+	for _, t := range topics {
+		s.Stored += t.Messages + delayed[t.Name]
+	}
+
+	var queues []queue
+	trimmed := map[string]bool{} // the readable topics; true if retention has deleted some of their messages
+	for _, t := range topics {
+		own, err := s.openTopic(ctx, &t)
+		if err == nil {
+			queues = append(queues, own...)
+			trimmed[t.Name] = slices.ContainsFunc(own, func(q queue) bool { return q.begin > 0 })
+		} else if err = s.skipOrFail(err); err != nil {
+			return err
+		}
+	}
+	if err := s.readQueues(ctx, queues); err != nil {
+		return err
+	}
+	for _, t := range topics {
+		if _, readable := trimmed[t.Name]; readable && delayed[t.Name] > 0 {
+			if err := s.skipOrFail(s.readDelayed(ctx, t.Name)); err != nil {
+				return err
+			}
+		}
+	}
+	for i := range backlog {
+		if b := &backlog[i]; trimmed[b.Topic] && b.Group != "" && !b.Assigned {
+			if err := s.skipOrFail(s.readKept(ctx, b)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// skipOrFail returns nil if err concerns only one topic or group, so that the search can go on with the others.
+func (s *search) skipOrFail(err error) error {
+	switch {
+	case errors.Is(err, client.ErrNotAllowed):
+		s.Forbidden++
+	case errors.Is(err, client.ErrTopicNotFound), errors.Is(err, client.ErrGroupNotFound): // deleted meanwhile
+	default:
+		return err
+	}
+	return nil
+}
+
+// checkStop returns errStopped if the search must not go on.
+func (s *search) checkStop() error {
+	if s.Result.Expired = !s.More && s.Query.Expired(); s.More || s.Result.Expired {
+		return errStopped
+	}
+	return nil
+}
+
+func (s *search) add(id client.DelayedID, bornAt time.Time) {
+	switch {
+	case slices.ContainsFunc(s.Matches, func(m Match) bool { return m.ID.ID == id.ID }):
+	case len(s.Matches) == s.Max:
+		s.More = true
+	default:
+		s.Matches = append(s.Matches, Match{id, bornAt})
+	}
+}
+
+func (s *search) matches(m *client.StoredMessage) bool {
+	return m.Err() == nil && slices.ContainsFunc(s.Keys, func(key string) bool {
+		return key == m.Key() || key == m.UniqueKey() || key == m.OrderKey()
+	})
+}
+
+// openTopic looks up the unique keys that a topic remembers, which is fast, and returns the topic's queues.
+func (s *search) openTopic(ctx context.Context, t *client.TopicInfo) (queues []queue, err error) {
+	for _, key := range s.Keys {
+		m, err := s.client.FindMessageByKey(ctx, t.Name, key)
+		if err == nil {
+			s.add(client.DelayedID{ID: m.ID, Handle: m.Delayed.Handle}, m.BornAt)
+		} else if e, ok := errors.AsType[*client.StatusError](err); !errors.Is(err, client.ErrMessageNotFound) &&
+			(!ok || e.Status != protocol.LimitExceeded) {
+			return nil, err
+		}
+	}
+	for number := range int(t.Queues) {
+		if err := s.checkStop(); err != nil {
+			return nil, err
+		}
+		ends, err := s.client.Peek(ctx, t.Name, number, math.MaxUint64, 1)
+		if err != nil {
+			return nil, err
+		}
+		queues = append(queues, queue{t.Name, number, ends.Begin, ends.End})
+	}
+	return queues, nil
+}
+
+// readQueues reads the queues backwards, one page of each in turn.
+func (s *search) readQueues(ctx context.Context, queues []queue) error {
+	for {
+		if queues = slices.DeleteFunc(queues, func(q queue) bool { return q.begin >= q.end }); len(queues) == 0 {
+			return nil
+		}
+		for i := range queues {
+			if err := s.checkStop(); err != nil {
+				return err
+			}
+			if err := s.readLastPage(ctx, &queues[i]); err != nil {
+				queues[i].end = 0
+				if err = s.skipOrFail(err); err != nil {
+					return err
+				}
+			}
+		}
+	}
+}
+
+func (s *search) readLastPage(ctx context.Context, q *queue) error {
+	peek := func(ctx context.Context, offset uint64, size int) (*client.Peeked, error) {
+		return s.client.Peek(ctx, q.topic, q.number, offset, size)
+	}
+	from := q.end - min(q.end-q.begin, protocol.MaxPeekMessages)
+	var found []*client.StoredMessage
+	unreadable, err := Scan(ctx, peek, from, q.end, func(m *client.StoredMessage) bool {
+		if s.Read++; s.matches(m) {
+			found = append(found, m)
+		}
+		return true
+	})
+	for _, m := range slices.Backward(found) {
+		s.add(client.DelayedID{ID: m.ID}, m.BornAt)
+	}
+	q.end, s.Unreadable = from, s.Unreadable+unreadable
+	return err
+}
+
+// readDelayed reads the delayed messages of a topic. Their list has only the key, so each other message is fetched.
+func (s *search) readDelayed(ctx context.Context, topic string) error {
+	for pages := s.client.DelayedPages(topic, time.Time{}); ; {
+		page, err := pages.Next(ctx, protocol.MaxListDelayed)
+		if err != nil || len(page) == 0 {
+			return err
+		}
+		for _, x := range page {
+			if slices.Contains(s.Keys, x.Key) {
+				s.add(x.ID, x.BornAt)
+			}
+		}
+		for _, x := range page {
+			if err := s.checkStop(); err != nil {
+				return err
+			}
+			m, err := s.client.PeekDelayed(ctx, topic, x.ID)
+			if errors.Is(err, client.ErrNotPending) || errors.Is(err, client.ErrAlreadyDelivered) {
+				continue
+			} else if err != nil {
+				return err
+			}
+			if s.Read++; s.matches(m) {
+				s.add(x.ID, x.BornAt)
+			}
+		}
+	}
+}
+
+// readKept reads the dead letters and open jobs of a subscription. Retention keeps these when it deletes the older part
+// of a queue, and Peek does not return them afterwards.
+func (s *search) readKept(ctx context.Context, b *client.Backlog) error {
+	check := func(m *client.StoredMessage) error {
+		if s.matches(m) {
+			s.add(client.DelayedID{ID: m.ID}, m.BornAt)
+		}
+		return s.checkStop()
+	}
+	for letter, err := range s.client.DeadLetters(ctx, b.Group, client.DeadQuery{Topic: b.Topic, Messages: true}) {
+		if err == nil {
+			err = check(letter.Message)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	for m, err := range s.client.OpenMessages(ctx, b.Group, b.Topic) {
+		if err == nil {
+			err = check(m)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
