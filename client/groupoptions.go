@@ -63,8 +63,8 @@ type GroupOptions struct {
 	// for a single key.
 	MaxPerKey, MaxKeyRate int
 	// MaxRate is the maximum number of messages that the group starts per RatePer, across all its consumers and topics.
-	// Starts are evenly spaced, and retries count. A negative value removes the limit. Default: no limit. RatePer is
-	// from 1 s (the default) to 30 days.
+	// Starts are evenly spaced, and retries count. A negative value removes the limit and resets RatePer. Default: no
+	// limit. RatePer is from 1 s (the default) to 30 days.
 	MaxRate int
 	RatePer time.Duration
 	// Assigned assigns each queue to one consumer, which reads it in order and commits offsets; see

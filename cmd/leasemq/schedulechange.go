@@ -105,8 +105,10 @@ func (a *app) changeSchedule(
 	if !changed {
 		result["done"], text = "unchanged", unchanged
 	}
-	if s := findSchedule(ctx, c, name); s != nil && !s.Next.IsZero() {
-		result["next"], text = s.Next, text+"; "+nextTickText(s.Next, s.Zone)
+	if s := findSchedule(ctx, c, name); s != nil {
+		if !s.Next.IsZero() {
+			result["next"], text = s.Next, text+"; "+nextTickText(s.Next, s.Zone)
+		}
 		if s.Problem != "" {
 			a.note("leasemq: schedule %s: %s", name, s.Problem)
 		}
