@@ -5,19 +5,35 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"math/bits"
 )
 
-// MessageID is the id that the broker gives a message. It consists of a u32 epoch, a u32 zero and a u64 log position,
-// which are those of the record that first stored the message.
+// MessageID is the id that the broker gives a message. It consists of a u32 epoch, a u32 zero and a u64 serial, and
+// names the record that first stored the message.
+//
+// A serial has 16 hex digits. If the first is 0, the serial is the record's log position. Otherwise the first digit says
+// how many of the last digits are the position, and the digits in between are random, so that two brokers do not assign
+// the same ids. The random digits are fixed within an epoch, so ids increase with their positions.
 //
 // JSON values, map keys, logs and flags all use the text form that String returns and ParseMessageID reads.
 type MessageID [16]byte
 
-// NewMessageID returns the id of a message that was first stored at position in epoch.
-func NewMessageID(epoch uint32, position uint64) (id MessageID) {
+// NewMessageID returns the id with an epoch and a serial. A log position is a serial without random digits.
+func NewMessageID(epoch uint32, serial uint64) (id MessageID) {
 	binary.LittleEndian.PutUint32(id[:], epoch)
-	binary.LittleEndian.PutUint64(id[8:], position)
+	binary.LittleEndian.PutUint64(id[8:], serial)
 	return id
+}
+
+// lengthShift is the bit offset of the first digit of a serial.
+const lengthShift = 60
+
+// NewSaltedMessageID returns the id of a message that was first stored at position in epoch, with random digits from
+// salt. The position must be below 2^60.
+func NewSaltedMessageID(epoch uint32, position, salt uint64) MessageID {
+	digits := uint64(bits.Len64(position)+3) / 4
+	random := salt & (1<<lengthShift - 1) >> (4 * digits) << (4 * digits)
+	return NewMessageID(epoch, digits<<lengthShift|random|position)
 }
 
 // ParseMessageID parses the text form that String returns.
@@ -38,13 +54,22 @@ func ParseMessageID(s string) (id MessageID, err error) {
 
 // Birth returns the epoch and the log position of the record that first stored the message.
 func (id MessageID) Birth() (epoch uint32, position uint64) {
+	epoch, position = id.Parts()
+	if digits := position >> lengthShift; digits != 0 {
+		position &= 1<<(4*digits) - 1
+	}
+	return epoch, position
+}
+
+// Parts returns the arguments from which NewMessageID makes the id.
+func (id MessageID) Parts() (epoch uint32, serial uint64) {
 	return binary.LittleEndian.Uint32(id[:]), binary.LittleEndian.Uint64(id[8:])
 }
 
-// String returns the id as users see it: the epoch as 8 hex digits, a dash, and the position as 16 hex digits. A value
+// String returns the id as users see it: the epoch as 8 hex digits, a dash, and the serial as 16 hex digits. A value
 // that no broker could have assigned is formatted as 32 hex digits.
 func (id MessageID) String() string {
-	e, p := id.Birth()
+	e, p := id.Parts()
 	if NewMessageID(e, p) != id {
 		return hex.EncodeToString(id[:])
 	}

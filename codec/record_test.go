@@ -244,6 +244,28 @@ func TestMessageID(t *testing.T) {
 	}
 }
 
+func TestSaltedMessageIDsKeepTheirPositionAndOrder(t *testing.T) {
+	if id := NewSaltedMessageID(0x6553f100, 0x1000, 0xf9c07e51ad3b7777); id.String() != "6553f100-49c07e51ad3b1000" {
+		t.Error(id)
+	}
+	for _, salt := range []uint64{0, 1<<64 - 1, 0x0123456789abcdef} {
+		previous := NewMessageID(7, 1<<60-8) // from before the format was raised
+		for shift := 7; shift < 60; shift++ {
+			for _, position := range []uint64{1<<shift - 8, 1 << shift} {
+				id := NewSaltedMessageID(7, position, salt)
+				parsed, err := ParseMessageID(id.String())
+				if epoch, born := id.Birth(); epoch != 7 || born != position || err != nil || parsed != id {
+					t.Fatalf("%v is born at %x, want %x; it is parsed as %v, %v", id, born, position, parsed, err)
+				}
+				if id.String() <= previous.String() {
+					t.Fatalf("%v follows %v", id, previous)
+				}
+				previous = id
+			}
+		}
+	}
+}
+
 func BenchmarkReadRecord1K(b *testing.B) {
 	h := Header{Type: TypeMessage}
 	record := sealed(&h, make([]byte, MessageAssignedBytes), make([]byte, 1024))

@@ -34,7 +34,7 @@ type topicKeys struct {
 type key struct {
 	hash      KeyHash
 	offset    uint64
-	position  uint64
+	position  uint64 // serial of the message's id
 	expiresMs int64  // first time stamp at which the key is free again
 	topic     uint32 // slot in Table.topics
 	epoch     uint32
@@ -142,7 +142,7 @@ func (t *Table) ApplyKey(topic uint32, h KeyHash, at Place, windowMs int64, wall
 	if expiresMs < wallMs {
 		expiresMs = math.MaxInt64
 	}
-	epoch, position := at.ID.Birth()
+	epoch, position := at.ID.Parts()
 	t.addKey(tag, key{
 		hash: h, topic: slot, expiresMs: expiresMs, queue: at.Queue, offset: at.Offset, epoch: epoch, position: position,
 	})

@@ -37,7 +37,7 @@ type chunk struct {
 	queue    [perChunk]uint16
 	epoch    [perChunk]uint32
 	offset   [perChunk]uint64
-	position [perChunk]uint64
+	position [perChunk]uint64 // serials of the messages' ids
 }
 
 // These declarations fail to compile if the sizes behind the documented memory use change.
@@ -159,7 +159,7 @@ func (t *Table) ApplySequence(producer, sequence uint64, at Place, wallMs int64)
 func (c *chunk) put(sequence uint64, at Place, wallMs int64) {
 	k := sequence % perChunk
 	c.queue[k], c.offset[k] = at.Queue, at.Offset
-	c.epoch[k], c.position[k] = at.ID.Birth()
+	c.epoch[k], c.position[k] = at.ID.Parts()
 	c.known |= 1 << k
 	c.newestMs = max(c.newestMs, wallMs)
 }

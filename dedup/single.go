@@ -15,7 +15,7 @@ import (
 type single struct {
 	id       uint64
 	offset   uint64 // offset of the message; if idle, the highest sequence
-	position uint64 // log position of the message; if idle, the time stamp of the latest message
+	position uint64 // serial of the message's id; if idle, the time stamp of the latest message
 	stamp    uint64 // time stamp of the message in the upper 48 bits, and its queue in the lower 16
 	epoch    uint32
 	sequence uint32 // sequence of the message, or 0 if idle
@@ -90,7 +90,7 @@ func (t *Table) newSingle(id uint64) (uint32, *single) {
 func (t *Table) addSingle(id, sequence uint64, at Place, wallMs int64) {
 	i, s := t.newSingle(id)
 	s.sequence, s.offset, s.stamp = uint32(sequence), at.Offset, uint64(wallMs)<<16|uint64(at.Queue)
-	s.epoch, s.position = at.ID.Birth()
+	s.epoch, s.position = at.ID.Parts()
 	pushBack(t.singles, &t.sent, i)
 	t.sequences++
 }

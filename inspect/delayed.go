@@ -26,7 +26,7 @@ func (t *tally) newDelayed() *delay.Table {
 // checkDelayed checks and applies a DELAYED record.
 func (t *tally) checkDelayed(r *mmaplog.Record) {
 	h, p := &r.Header, codec.ParseDelayedPlace(r.Assigned)
-	if p.Replaces == 0 && p.ID != codec.NewMessageID(h.Epoch, h.Position) {
+	if p.Replaces == 0 && !namesRecord(p.ID, h) {
 		t.find(h, "a DELAYED record carries the id %s, which belongs to another record: two records for one message", p.ID)
 	}
 	if err := t.view.Parse(r.Payload); err != nil {

@@ -145,9 +145,15 @@ func (t *tally) nameOf(topic uint32, queue uint16) string {
 	return fmt.Sprintf("topic #%d queue %d", topic, queue)
 }
 
+// namesRecord reports whether a broker can have given id to the record with the header h.
+func namesRecord(id codec.MessageID, h *codec.Header) bool {
+	_, serial := id.Parts()
+	return id == codec.NewMessageID(h.Epoch, h.Position) || id == codec.NewSaltedMessageID(h.Epoch, h.Position, serial)
+}
+
 func (t *tally) checkMessage(r *mmaplog.Record) {
 	h, p := &r.Header, codec.ParseMessagePlace(r.Assigned)
-	if p.ID != codec.NewMessageID(h.Epoch, h.Position) {
+	if !namesRecord(p.ID, h) {
 		t.find(h, "a MESSAGE record carries the id %s, which belongs to another record: two records for one message", p.ID)
 	}
 	if err := t.view.Parse(r.Payload); err != nil {

@@ -343,7 +343,7 @@ func TestACopyThatIsNoneIsFound(t *testing.T) {
 		"another identity":    {func(raw []byte) { raw[codec.HeaderBytes+32] += 8 }, []string{"COPY", "there is no such message"}},
 		"another content":     {func(raw []byte) { raw[len(raw)-1]++ }, []string{"COPY", "different payload"}},
 		"another birth":       {func(raw []byte) { raw[56] ^= 1 }, []string{"COPY", "first stored at"}},
-		"of a future message": {func(raw []byte) { raw[codec.HeaderBytes+38]++ }, []string{"COPY", "later message"}},
+		"of a future message": {func(raw []byte) { raw[codec.HeaderBytes+27]++ }, []string{"COPY", "later message"}},
 	} {
 		t.Run(what, func(t *testing.T) {
 			// Given a log with copies whose first segments are restored, as after a crash before their removal,

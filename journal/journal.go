@@ -28,6 +28,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -91,6 +92,8 @@ type Journal struct {
 	lastEntry     uint64 // see LastEntry
 	openedAt      uint64 // position of the first record when the log was opened
 	committed     uint64 // see CommittedAtOpen
+	// idSalt has the random digits of new message ids. It is not stored, so that the copies of a data directory differ.
+	idSalt uint64
 
 	mu      sync.Mutex
 	tx      Tx
@@ -104,7 +107,7 @@ func CutFile(dir string) string { return filepath.Join(dir, "log-was-cut") }
 
 // New returns a journal. Call Open next.
 func New(o Options) *Journal {
-	j := &Journal{o: o, logger: o.Log.Logger, clock: o.Clock}
+	j := &Journal{o: o, logger: o.Log.Logger, clock: o.Clock, idSalt: rand.Uint64()}
 	j.snaps.store = snapshot.NewStore(o.Log.FS, filepath.Join(o.Log.Dir, "snapshots"))
 	j.tx.j = j
 	j.o.Log.Begin = j.loadSnapshot

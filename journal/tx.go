@@ -31,6 +31,7 @@ type Tx struct {
 	appendedAtBegin uint64 // on the leader of a cluster: the end of the log when the lock was taken
 	checkPeriod     int64  // the period of checkState in which the newest ENTRY record lies
 	sawLeaderClocks bool   // Follow has applied a record with the leader's clocks since the last Followed
+	saltsIDs        bool   // the format allows random digits in message ids; it never goes back
 	deferred        []func()
 
 	payload  []byte // a reused buffer for encoding state records
@@ -136,6 +137,15 @@ type Message struct {
 	Sending state.Sending
 }
 
+// messageID returns the id of a new message whose record is at position.
+func (tx *Tx) messageID(position uint64) codec.MessageID {
+	// An older release would take the random digits for the position.
+	if tx.saltsIDs = tx.saltsIDs || tx.j.Supports(FormatSaltedIDs); !tx.saltsIDs {
+		return codec.NewMessageID(tx.State.Epoch, position)
+	}
+	return codec.NewSaltedMessageID(tx.State.Epoch, position, tx.j.idSalt)
+}
+
 // AppendMessage appends a message at the next offset of a queue, and applies it. The record becomes visible to the
 // log's writer and readers only when Publish is called or another type of record is appended.
 func (tx *Tx) AppendMessage(topicSlot uint32, queue uint16, m *Message) (place codec.MessagePlace, end uint64) {
@@ -146,7 +156,7 @@ func (tx *Tx) AppendMessage(topicSlot uint32, queue uint16, m *Message) (place c
 	position := tx.j.log.Next(&h, size)
 	place = codec.MessagePlace{
 		Topic: t.At(topicSlot).ID, Queue: queue, Offset: t.Queue(queueSlot).Next,
-		TagHash: m.TagHash, ID: codec.NewMessageID(tx.State.Epoch, position),
+		TagHash: m.TagHash, ID: tx.messageID(position),
 	}
 	place.Put(tx.assigned[:])
 	if got := tx.j.log.AppendMore(&h, tx.assigned[:], m.Payload, m.CRC); got != position {
@@ -165,7 +175,7 @@ func (tx *Tx) Publish() { tx.j.log.Publish() }
 func (tx *Tx) AppendDelayed(topicSlot uint32, place *codec.DelayedPlace, m *Message) codec.Header {
 	h := tx.header(codec.TypeDelayed)
 	position := tx.j.log.Next(&h, codec.HeaderBytes+codec.DelayedAssignedBytes+len(m.Payload))
-	place.Number, place.ID = tx.State.Delayed.Next(), codec.NewMessageID(tx.State.Epoch, position)
+	place.Number, place.ID = tx.State.Delayed.Next(), tx.messageID(position)
 	tx.putDelayed(&h, place, m.Payload, m.CRC)
 	if h.Position != position {
 		panic(fmt.Sprintf("broker: the record was appended at position %d instead of %d", h.Position, position))

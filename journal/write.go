@@ -39,6 +39,12 @@ const (
 	FormatScheduleControl = 9 // pauses and resets of schedules, cron expressions with #
 )
 
+// The oldest format versions that can hold certain values of older records.
+const (
+	FormatSaltedIDs     = 9 // message ids with random digits
+	FormatKeepCancelled = 9 // resets that keep cancellations
+)
+
 // Need describes what a write requires. The zero value needs only a journal that accepts writes.
 type Need struct {
 	// Bytes is an upper bound of what the write appends.

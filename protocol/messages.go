@@ -128,7 +128,7 @@ type SendResult struct {
 	Status    Status
 	Queue     uint16
 	Offset    uint64
-	MessageID [16]byte // u32 epoch, u32 zero and u64 position of the original record
+	MessageID [16]byte // u32 epoch, u32 zero and u64 serial; see codec.MessageID
 	Handle    uint64   // for RECALL; 0 if the message is not delayed
 }
 

@@ -30,6 +30,7 @@ type leadership struct {
 	refusedOld time.Time // when it last logged that a node is too old to join
 
 	takingOver bool
+	appends    atomic.Bool // the engine leads
 	serves     atomic.Bool // the take-over has succeeded
 	takeOver   sync.WaitGroup
 	failed     chan error
@@ -94,7 +95,12 @@ func (n *instance) beginRounds() {
 
 // takeOver runs beside the Raft loop, because it may take longer than an election timeout.
 func (n *instance) takeOver() {
-	if err := n.engine.Lead(); n.ctx.Err() != nil {
+	isFirstLeader := n.engine.Epoch() == 0
+	err := n.engine.Lead()
+	if n.lead.appends.Store(err == nil); err == nil && isFirstLeader {
+		n.awaitFormat()
+	}
+	if n.ctx.Err() != nil {
 		return
 	} else if err != nil {
 		n.lead.failed <- fmt.Errorf("take over as the leader: %w", err)

@@ -41,8 +41,18 @@ func (n *instance) agreeOnFormat() {
 	slices.Sort(old)
 	n.oldMembers.Store(&old)
 	// A refusal is temporary, and the next tick tries again.
-	if len(old) == 0 && n.mayChange() && n.lead.serves.Load() && n.store.RaiseFormat() == nil {
+	if len(old) == 0 && n.mayChange() && n.lead.appends.Load() && n.store.RaiseFormat() == nil {
 		n.r.logger.Info("all nodes can read the newest format, and the cluster uses it from now on", "format", codec.NewestFormat)
+	}
+}
+
+// awaitFormat gives the founders of a cluster time to agree on the format. Otherwise the first messages would get ids
+// without random digits, which another cluster may assign too.
+func (n *instance) awaitFormat() {
+	for began := time.Now(); time.Since(began) < reportLifetime && n.ctx.Err() == nil; sleep(n.ctx, tickEvery/5) {
+		if n.store.Format() >= codec.NewestFormat {
+			return
+		}
 	}
 }
 
