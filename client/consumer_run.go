@@ -36,12 +36,13 @@ import (
 //     buffered (in buffer), running (passed to a handler) or finished (it has an outcome). OnSettled is called once for
 //     each job that a handler received.
 //  2. A finished job is in exactly one place: in a settler's queue, in a settler's request, waiting for its renewal in
-//     flight to end, or waiting for the next session.
+//     flight to end, waiting for the next session, or waiting for its alarm (running.go).
 //  3. The keeper's heap and the settlers' queues contain only leases of the current session.
 //  4. Once stopping is set, no handler starts and no new session is registered.
 //  5. numBusyWorkers is the number of running handler calls, excluding those abandoned as hung.
 //  6. A job may be recycled when its ack is confirmed (jobs.go). Code that keeps a job while mu is not held must set
 //     queued, settling or renewing, or run between two sessions.
+//  7. No handler starts for a message whose earlier handler has not returned.
 //
 // mu guards the fields below it, and the fields of job and work that say so. Session.mu may be taken while mu is held.
 // Code that holds mu never blocks and never calls user code.
@@ -85,6 +86,7 @@ type consumerRun struct {
 	crashed            bool  // a handler has returned ErrCrashed
 	fenced             error // set if the session was fenced; Run returns it
 	jobs               jobList
+	running            runningJobs
 	buffer             []*job
 	numUnseenReleases  int          // prefetched messages whose release is not yet confirmed
 	releaseSeq         int          // incremented by each call of releaseUnseen

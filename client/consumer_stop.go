@@ -84,6 +84,7 @@ func (r *consumerRun) beginStop() *Session {
 	r.stopping = true
 	r.ready.Broadcast()
 	r.releaseUnseen(0, len(r.buffer))
+	r.releaseRepeats()
 	if r.session == nil {
 		for j := range r.jobs.all {
 			if j.state == jobFinished && !j.settling && !j.renewing {

@@ -202,6 +202,8 @@ func (k *keeper) act(timer *time.Timer) (s *Session, silent bool) {
 // due handles an alarm that has fired. It always reschedules or drops the alarm.
 func (k *keeper) due(m *alarm, now time.Time, due *dueList) {
 	switch {
+	case m.job != nil && m.job.state == jobFinished:
+		k.r.releaseRepeat(m.job)
 	case m.job != nil:
 		k.jobDue(m.job, now, due)
 	case m.work != nil:

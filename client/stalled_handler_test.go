@@ -107,11 +107,15 @@ func TestHungHandlerIsReleased(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		err := w.operator.UpdateGroupWith(h.t.Context(), "g", client.GroupOptions{OnStalled: client.OnStalledRelease})
 		time.Sleep(4 * time.Second)
-		if cause := context.Cause(w.hung); err != nil || !errors.Is(cause, client.ErrReleased) || w.retried.Load() != 1 {
-			h.t.Errorf("update: %v; cause: %v; expiries of the next attempt: %d", err, cause, w.retried.Load())
+		if cause := context.Cause(w.hung); err != nil || !errors.Is(cause, client.ErrReleased) {
+			h.t.Errorf("update: %v; cause: %v", err, cause)
 		}
 		if time.Sleep(time.Minute); stalledFor(h, w.operator) == 0 {
 			h.t.Error("the consumer is not marked, although its handler has not returned")
+		}
+		w.free()
+		if time.Sleep(2 * time.Second); w.retried.Load() != 1 {
+			h.t.Errorf("the next attempt has %d expiries", w.retried.Load())
 		}
 	})
 }

@@ -24,6 +24,7 @@ type job struct {
 	arrivedAt time.Time // when the pop's answer arrived
 
 	older, newer *job // links in consumerRun.jobs
+	nextRunning  *job // link in consumerRun.running
 
 	state         jobState
 	lease         *Delivery  // the current lease: d, or its replacement after a reclaim
@@ -188,6 +189,7 @@ func (r *consumerRun) next(w *work) bool {
 	w.alarm.work = w
 	for _, j := range w.jobs {
 		j.state, j.work, j.d.run, j.d.job = jobRunning, w, r, j
+		r.running.add(j)
 	}
 	r.numBusyWorkers++
 	r.pace.began(w)
@@ -199,21 +201,24 @@ func (r *consumerRun) next(w *work) bool {
 }
 
 // hasStartableJob reports whether a buffered message may be passed to a handler now. It removes messages with expired
-// leases from the front of the buffer. It checks the clock itself, because after the process was suspended a worker may
-// run before the keeper has noticed that the session or a lease has expired. The caller holds r.mu.
+// leases, and those that are still running, from the front of the buffer. It checks the clock itself, because after the
+// process was suspended a worker may run before the keeper has noticed that the session or a lease has expired. The
+// caller holds r.mu.
 func (r *consumerRun) hasStartableJob(now time.Time) bool {
 	if r.silent || r.session == nil || !now.Before(r.session.AliveUntil()) {
 		return false // the keeper wakes the workers after it has checked the session
 	}
 	for i := 0; i < min(len(r.buffer), r.batch); {
 		j := r.buffer[i]
-		deadline, _ := j.lease.leaseTimes()
-		if now.Before(deadline) {
+		switch deadline, _ := j.lease.leaseTimes(); {
+		case !now.Before(deadline):
+			r.keeper.drop(&j.alarm)
+			r.leaseOver(j, lateBy(now, deadline), new(dueList))
+		case r.running.hasMessageOf(j):
+			r.declineRepeat(i, now, deadline)
+		default:
 			i++
-			continue
 		}
-		r.keeper.drop(&j.alarm)
-		r.leaseOver(j, lateBy(now, deadline), new(dueList))
 	}
 	return len(r.buffer) > 0
 }
@@ -252,6 +257,9 @@ func (r *consumerRun) finish(w *work) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.pace.ended(w, now)
+	for _, j := range w.jobs {
+		r.running.remove(j)
+	}
 	if w.revoked {
 		r.numRevokedHandlers--
 	}

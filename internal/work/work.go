@@ -71,6 +71,7 @@ type runner struct {
 	env    []string
 
 	children children
+	running  runningJobs
 
 	stopping context.Context // ends when no more messages are to be popped
 	stop     context.CancelFunc
@@ -148,7 +149,7 @@ func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struc
 	o.StopWithin = 2*r.KillAfter + 10*time.Second
 	consumer := r.client.Consumer(s.Group, s.Topic, o)
 	err := consumer.Run(ctx, func(ctx context.Context, d *client.Delivery) error {
-		return h(ctx, &lease{d, consumer.Session()})
+		return r.running.exclusively(ctx, &lease{d, consumer.Session()}, h)
 	})
 	if err == nil {
 		return
