@@ -90,7 +90,13 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 			}
 		}
 		return 5
-	case codec.TypeReset, codec.TypeFilter, codec.TypeKeyLimit, codec.TypeGrantByKey:
+	case codec.TypeReset:
+		var r codec.Reset
+		if decode(&r); r.KeepCancelled {
+			return 9
+		}
+		return 5
+	case codec.TypeFilter, codec.TypeKeyLimit, codec.TypeGrantByKey:
 		return 5
 	case codec.TypeKeep, codec.TypeAttempts, codec.TypeHistory, codec.TypeCheckpoint, codec.TypeRetry,
 		codec.TypeDiscard, codec.TypePublished:

@@ -8,6 +8,7 @@ import (
 
 // compareFigures holds what monitoring is told against the model.
 func (d *lockstep) compareFigures() {
+	d.compareHoldups()
 	var sum GroupFigures
 	rows := 0
 	d.e.EachGroup(d.groups, func(got *GroupFigures) bool {

@@ -130,6 +130,7 @@ func (d *lockstep) stepReset() {
 		d.fail("reset: %s", a.Status)
 	}
 	d.m.event++
+	cancelled := sub.cancelledPlaces()
 	for i := range queues {
 		q := uint16(i)
 		if len(req.Queues) > 0 && !slices.Contains(req.Queues, q) {
@@ -143,6 +144,7 @@ func (d *lockstep) stepReset() {
 			d.met["resets that void leases"]++
 		}
 	}
+	d.met["cancellations that a reset keeps"] += d.m.keepCancelled(sub, cancelled, want.Rows)
 	d.same("a reset", got, want)
 	if told.Rows != nil {
 		d.same("a reset and its dry run", told, got)

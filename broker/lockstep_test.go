@@ -70,8 +70,9 @@ func TestLockstep(t *testing.T) {
 		"keys freed by a deadline, taken until then: true", "keys freed by a deadline, taken until then: false",
 		"schedule pause", "schedule resume", "schedule run",
 		"keys until ended, taken true", "keys until ended, taken false",
-		"CHANGE_OPEN 1", "CHANGE_OPEN 2", "CHANGE_OPEN 3",
 		"topics with priorities", "streaks of pops with priorities", "streaks of a busy key", "rates of groups changed",
+		"CHANGE_OPEN 1", "CHANGE_OPEN 2", "CHANGE_OPEN 3", "early retries of jobs that are ready",
+		"cancellations that a reset keeps", "backlogs held up by suspects",
 		"leases of stalled handlers released", "reports that are ignored", "ending 1", "ending 2", "ending 3", "ending 5", "ending 6",
 		"purges", "fences", "keys held for handlers that are stopping",
 		"keys that are paused", "limits of keys", "limits of keys that go", "pops that find keys at their rate",
@@ -196,7 +197,7 @@ func (d *lockstep) began() {
 func (d *lockstep) connect() *conn {
 	c := d.dial()
 	if d.rnd.IntN(2) == 0 {
-		c.hello(protocol.FeatureEndings | protocol.FeatureOwnLengths)
+		c.hello(protocol.FeatureEndings | protocol.FeatureOwnLengths | protocol.FeatureHoldups)
 	}
 	return c
 }

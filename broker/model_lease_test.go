@@ -16,7 +16,7 @@ import (
 func (m *model) lend(e *modelEntry, s *modelSession, token uint64, endMs int64) {
 	e.state, e.token, e.session, e.endMs, e.sinceMs = modelLeased, token, s.id, endMs, m.nowMs
 	e.ordinal, e.newest, e.renewed, e.ready = 0, modelNewEnd, 0, 0
-	e.unseen, e.taken, e.shortened = false, false, false
+	e.unseen, e.taken, e.stalled, e.shortened = false, false, false, false
 	e.counts.attempts++
 	e.grants++
 	g := m.groups[s.group]
@@ -426,7 +426,9 @@ func (m *model) reclaim(s *modelSession, receipts []modelReceipt, ms uint32, got
 		case !there:
 			no = m.refusal(protocol.Stale, protocol.ReasonReset, 0, 0)
 		case e != nil && e.state == modelSettled:
-			no = m.settledBy(e, r)
+			if no = m.settledBy(e, r); e.discarded {
+				no.Token = 0 // no receipt has acked it
+			}
 		case e != nil && e.state == modelLeased && e.session == s.id: // it has it already
 		case e != nil && (e.state == modelLeased || r.token < e.token):
 			no = m.refusal(protocol.Stale, protocol.ReasonRegranted, e.token, e.sinceMs)

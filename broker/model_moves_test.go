@@ -100,3 +100,33 @@ func (m *model) reset(sub *modelSub, queue []modelMessage, q uint16, asked, begi
 	sub.void[q] = uint64(m.epoch)<<32 | uint64(m.numbers[m.epoch])
 	return a
 }
+
+// cancelledPlaces lists the messages that the group has cancelled.
+func (s *modelSub) cancelledPlaces() (places []modelPlace) {
+	for at, e := range s.entries {
+		if e.cancelled || e.discarded && !e.dropped && !e.removed {
+			places = append(places, at)
+		}
+	}
+	return places
+}
+
+// keepCancelled cancels the messages again that a reset with these rows has made new, unless the reset goes back and
+// skips nothing. It corrects the rows, and returns how many messages it has cancelled.
+func (m *model) keepCancelled(sub *modelSub, cancelled []modelPlace, rows []protocol.ResetQueue) (kept int) {
+	var back, skips bool
+	for _, row := range rows {
+		back, skips = back || row.Next < row.Before, skips || row.Passed > 0
+	}
+	for i := range rows {
+		for _, at := range cancelled {
+			if (skips || !back) && at.queue == rows[i].Queue && at.offset >= rows[i].Next {
+				sub.entries[at] = &modelEntry{}
+				m.discard(sub.entries[at])
+				rows[i].Again--
+				kept++
+			}
+		}
+	}
+	return kept
+}

@@ -13,6 +13,21 @@ func (m *model) isRetrying(e *modelEntry) bool {
 	return e != nil && e.state == modelWaiting && e.endMs > m.fineMs
 }
 
+// awaitsRetry reports whether a message is retrying, or would be if its back-off had not passed. e may be nil.
+func (m *model) awaitsRetry(e *modelEntry) bool {
+	switch {
+	case e == nil || e.state != modelWaiting:
+		return false
+	case m.isRetrying(e):
+		return true
+	case e.why != protocol.ReasonReleased || e.unseen:
+		return e.counts.failures+e.counts.expiries+e.counts.losses > 0
+	case e.taken:
+		return e.stalled
+	}
+	return e.newest == modelFail || e.newest == modelPostpone && e.endMs > e.sinceMs
+}
+
 // isOpenIn reports whether a group still has to finish a message.
 func (m *model) isOpenIn(sub *modelSub, topic string, at modelPlace) bool {
 	if e := sub.entries[at]; e != nil {
@@ -50,7 +65,7 @@ func (d *lockstep) listOpen(req protocol.ListOpenRequest) *protocol.ChangeOpenRe
 		for offset, x := range queue {
 			at := modelPlace{uint16(q), uint64(offset)}
 			e, leftMs, failures := sub.entries[at], int64(0), 0
-			if !d.m.isOpenIn(sub, topic, at) || req.Retrying && !d.m.isRetrying(e) ||
+			if !d.m.isOpenIn(sub, topic, at) || req.Retrying && !d.m.awaitsRetry(e) ||
 				req.Tag != "" && x.tag != req.Tag || req.OrderKey != "" && x.key != req.OrderKey {
 				continue
 			}
@@ -107,13 +122,15 @@ func (d *lockstep) changeOpen(req *protocol.ChangeOpenRequest) {
 	for _, x := range req.Messages.Entries {
 		at := modelPlace{x.Queue, x.Offset}
 		e := sub.entries[at]
-		if !d.m.isOpenIn(sub, topic, at) || req.Change != protocol.CancelOpen && (!d.m.isRetrying(e) || e.token != x.Token) {
+		if !d.m.isOpenIn(sub, topic, at) || req.Change != protocol.CancelOpen && (!d.m.awaitsRetry(e) || e.token != x.Token) {
 			want = append(want, protocol.Stale)
 			continue
 		}
 		want = append(want, protocol.OK)
 		d.met[fmt.Sprint("CHANGE_OPEN ", req.Change)]++
 		switch {
+		case req.Change == protocol.RetryNow && !d.m.isRetrying(e):
+			d.met["early retries of jobs that are ready"]++
 		case req.Change == protocol.RetryNow:
 			e.endMs, e.ready = e.sinceMs, d.m.event
 		case e == nil:

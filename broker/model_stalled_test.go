@@ -95,7 +95,7 @@ func (m *model) releaseStalled() {
 			} else {
 				m.giveBack(e, protocol.ReasonReleased, 0)
 			}
-			e.taken = true
+			e.taken, e.stalled = true, true
 			for _, p := range m.parked {
 				p.asksAgain = p.asksAgain || p.session == s.id
 			}

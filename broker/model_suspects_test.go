@@ -3,6 +3,7 @@ package broker
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -116,4 +117,35 @@ func (d *lockstep) stepKillWorker(x *client) {
 		d.register(x, req)
 		d.settled()
 	}
+}
+
+// compareHoldups checks what LIST_BACKLOG says about suspects. It asks over the first connection that has the feature.
+func (d *lockstep) compareHoldups() {
+	i := slices.IndexFunc(d.conns, func(c *conn) bool { return c.r.inspect(c).Features&protocol.FeatureHoldups != 0 })
+	if i < 0 {
+		return
+	}
+	var a protocol.ListBacklogAnswer
+	d.conns[i].ok(protocol.OpListBacklog, 0, &protocol.ListBacklogRequest{}, &a)
+	got, want := make([][2]uint32, len(a.Rows)), make([][2]uint32, len(a.Rows))
+	for _, x := range a.Holdups {
+		got[x.Row] = [2]uint32{x.Suspects, x.Isolated}
+	}
+	for i, row := range a.Rows {
+		if row.Ready == 0 {
+			continue
+		}
+		for _, e := range d.m.groups[row.Group].subs[row.Topic].entries {
+			if e.readySuspect() {
+				want[i][0]++
+				d.met["backlogs held up by suspects"]++
+			}
+		}
+		for id, s := range d.m.sessions {
+			if s.group == row.Group && d.m.runsAlone(id) {
+				want[i][1]++
+			}
+		}
+	}
+	d.same("ready suspects and isolated sessions", got, want)
 }

@@ -178,6 +178,7 @@ type modelEntry struct {
 	retried    bool   // it was a dead letter
 	checkpoint []byte
 	taken      bool // waiting: somebody has released its lease
+	stalled    bool // taken: by the broker, from a stalled consumer
 	shortened  bool // leased: the newest change of its end was an earlier one, by its holder
 	cancelled  bool // leased: its end is the end of the message
 	workerLost bool // its last attempt ended with its session, or ran out while that was absent

@@ -97,8 +97,8 @@ func TestRetryNowEndsTheWaitAndKeepsTheCounters(t *testing.T) {
 	c.wantChanged(list.request(protocol.RetryNow), protocol.OK)
 	r.again(func(what string) {
 		c = r.dial()
-		c.wantChanged(list.request(protocol.RetryNow), protocol.Stale) // a repetition after a lost answer
-		if rows, _ := c.listBacklog("jobs", "g"); rows[[2]string{"jobs", "g"}].Ready != 1 || len(c.retrying().rows) > 0 {
+		c.wantChanged(list.request(protocol.RetryNow), protocol.OK) // a repetition after a lost answer
+		if rows, _ := c.listBacklog("jobs", "g"); rows[[2]string{"jobs", "g"}].Ready != 1 || c.retrying().rows[0].LeftMs > 0 {
 			t.Errorf("%s: the job is not ready: %+v", what, rows)
 		}
 	})
@@ -118,6 +118,58 @@ func TestRetryNowEndsTheWaitAndKeepsTheCounters(t *testing.T) {
 	c.wantChanged(c.retrying().request(protocol.CancelRetrying), protocol.OK)
 	if left := c.open(protocol.ListOpenRequest{}).rows; len(left) > 0 || c.stat("messages_cancelled") != 1 {
 		t.Errorf("after the cancellation: %+v", left)
+	}
+}
+
+func TestJobIsListedUntilItsNextAttemptStarts(t *testing.T) {
+	end := func(cause protocol.Cause, ms uint32) func(*conn, uint64, []byte) {
+		return func(c *conn, s uint64, receipt []byte) {
+			c.change(s, protocol.ChangeEntry{Receipt: receipt, Ordinal: 1, Cause: cause, InvisibleMs: ms})
+		}
+	}
+	for _, x := range []struct {
+		name   string
+		end    func(c *conn, session uint64, receipt []byte)
+		listed int
+	}{
+		{"failed", end(protocol.CauseFailed, 0), 1},
+		{"postponed", end(protocol.CausePostponed, 500), 1},
+		{"expired", func(*conn, uint64, []byte) {}, 1},
+		{"lost with its session", func(c *conn, _ uint64, _ []byte) {
+			c.ok(protocol.OpFenceSession, 0, &protocol.FenceSessionRequest{Session: c.register("g", "w").Session}, nil)
+		}, 1},
+		{"failed, and then only prefetched", func(c *conn, s uint64, receipt []byte) {
+			end(protocol.CauseFailed, 0)(c, s, receipt)
+			c.r.advance(time.Second)
+			end(protocol.CauseUnseen, 0)(c, s, c.wantTaken(s, "a0")[0])
+		}, 1},
+		{"released at a shutdown", end(protocol.CausePostponed, 0), 0},
+		{"only prefetched", end(protocol.CauseUnseen, 0), 0},
+	} {
+		for _, ordered := range []bool{false, true} {
+			t.Run(fmt.Sprint(x.name, ", ordered ", ordered), func(t *testing.T) {
+				r := newRig(t, nil)
+				c, _ := r.keyed(protocol.GroupRules{
+					BackOff: protocol.BackOffFixed, BackOffMinMs: 500, InvisibleMs: 1000, Ordered: ordered,
+				})
+				c.hello(protocol.Features)
+				s := c.register("g", "w").Session
+				c.sendKeys("a")
+				x.end(c, s, c.wantTaken(s, "a0")[0])
+				r.again(func(what string) {
+					r.advance(2500 * time.Millisecond)
+					c = r.dial()
+					rows, _ := c.listBacklog("jobs", "g")
+					if list := c.retrying(); len(list.rows) != x.listed || rows[[2]string{"jobs", "g"}].Ready != 1 {
+						t.Fatalf("%s: listed %+v; backlog %+v", what, list.rows, rows)
+					}
+				})
+				if x.listed > 0 {
+					c.wantChanged(c.retrying().request(protocol.CancelRetrying), protocol.OK)
+					c.wantTaken(c.register("g", "other").Session)
+				}
+			})
+		}
 	}
 }
 

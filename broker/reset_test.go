@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -177,5 +178,44 @@ func TestResetBelowWhatTheLogHas(t *testing.T) {
 		if a := c.reset(&req); a.Rows[0].Next != begin || a.Rows[0].Again != next-begin {
 			t.Errorf("%+v: %+v, the queue has %d to %d", req, a, begin, next)
 		}
+	}
+}
+
+func TestResetForwardKeepsJobsCancelled(t *testing.T) {
+	for name, rules := range map[string]protocol.GroupRules{"not reached": slowRetries, "blocked": {Ordered: true}} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, nil)
+			c, s := r.keyed(rules)
+			c.wantTaken(s) // binds the group
+			c.sendKeys("a", "a", "a", "b", "b", "b", "a")
+			if rules.Ordered { // the cursor passes all messages, and b3 is cancelled while it is leased
+				c.wantTaken(s, "a0", "b3")
+			}
+			c.wantChanged(c.open(protocol.ListOpenRequest{OrderKey: "b"}).request(protocol.CancelOpen), protocol.OK)
+			resetTo := func(offset uint64) protocol.ResetQueue {
+				return c.reset(&protocol.ResetGroupRequest{Group: "g", Topic: "jobs", To: protocol.ResetToOffset, At: offset}).Rows[0]
+			}
+			wantOpen := func(what string, want ...uint64) {
+				t.Helper()
+				var got []uint64
+				for _, x := range c.open(protocol.ListOpenRequest{}).rows {
+					got = append(got, x.Offset)
+				}
+				if !slices.Equal(got, want) {
+					t.Errorf("%s: the open jobs are %v, want %v", what, got, want)
+				}
+			}
+			for _, skipped := range []uint64{2, 0} { // the second reset does not move the group
+				if row := resetTo(2); row.Again != 0 || row.Passed != skipped {
+					t.Errorf("the reset reports %+v", row)
+				}
+				r.again(func(what string) {
+					c = r.dial()
+					wantOpen(what, 2, 6)
+				})
+			}
+			resetTo(1)
+			wantOpen("after a reset back", 1, 2, 3, 4, 5, 6)
+		})
 	}
 }

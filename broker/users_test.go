@@ -426,6 +426,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpRecall:       {&protocol.RecallRequest{Topic: "orders", Entries: make([]protocol.DelayRef, 1)}, "send topic:orders"},
 		protocol.OpReschedule:   {&protocol.RescheduleRequest{Topic: "orders", Entries: make([]protocol.RescheduleEntry, 1)}, "send topic:orders"},
 		protocol.OpListDelayed:  {&protocol.ListDelayedRequest{Topic: "orders", Max: 1}, "look topic:orders"},
+		protocol.OpFindDelayed:  {&protocol.FindDelayedRequest{Page: protocol.ListDelayedRequest{Topic: "orders", Max: 1}}, "look topic:orders"},
 		protocol.OpPeekDelayed:  {&protocol.PeekDelayedRequest{Topic: "orders"}, "look topic:orders"},
 		protocol.OpPeek:         {&protocol.PeekRequest{Topic: "orders", Max: 1}, "look topic:orders"},
 		protocol.OpFindMessage:  {&protocol.FindMessageRequest{Topic: "orders", UniqueKey: []byte("k")}, "look topic:orders"},

@@ -38,6 +38,13 @@ type Backlog struct {
 	// MaxKeyRate). They count as Open, but not as Ready. HeldKeys is the number of keys that have blocked messages.
 	ForKeys, HeldKeys uint64
 
+	// The next four fields say what keeps ready messages from starting. They are zero if no message is ready, and with a
+	// broker that is too old to report them.
+	Suspects      uint64 // ready messages that have lost two sessions, and must each run alone in a consumer
+	Isolated      int    // consumers of the group that run a suspect, and so get nothing else
+	AtRate        bool   // the group has used up GroupOptions.MaxRate
+	AtMaxInFlight bool   // a queue with ready messages has GroupOptions.MaxInFlight leases
+
 	// Assigned reports whether each queue belongs to one consumer. Client.GroupOffsets returns the owners.
 	Assigned bool
 
@@ -96,8 +103,13 @@ func (c *Client) Backlog(ctx context.Context, f BacklogFilter) ([]Backlog, error
 		if err := c.admin(ctx, protocol.OpListBacklog, illegal, &request, &page); err != nil {
 			return nil, err
 		}
+		holdups := make(map[int]protocol.Holdup, len(page.Holdups))
+		for _, x := range page.Holdups {
+			holdups[int(x.Row)] = x
+		}
 		for i := range page.Rows {
-			row := backlogOf(&page.Rows[i])
+			row, x := backlogOf(&page.Rows[i]), holdups[i]
+			row.Suspects, row.Isolated, row.AtRate, row.AtMaxInFlight = uint64(x.Suspects), int(x.Isolated), x.AtRate, x.AtMaxInFlight
 			found[BacklogFilter{row.Topic, row.Group}] = row
 		}
 		if request.From = page.Next; page.Next == 0 {

@@ -202,6 +202,11 @@ func (r *bulkRun) run(ctx context.Context, pages *jobPages) error {
 
 // handle changes the jobs of one page, in as many requests as the limits require.
 func (r *bulkRun) handle(ctx context.Context, page []listedJob) error {
+	if r.change == protocol.RetryNow { // jobs that are already ready must not use up the rate of a repeated call
+		listed := len(page)
+		page = slices.DeleteFunc(page, func(x listedJob) bool { return x.left == 0 })
+		r.result.Done += uint64(listed - len(page))
+	}
 	for len(page) > 0 {
 		n := r.part(page)
 		if r.limit != nil && !pause(ctx, r.limit.ReserveN(time.Now(), n).Delay()) || ctx.Err() != nil {

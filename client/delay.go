@@ -166,6 +166,9 @@ func (c *Client) ListDelayed(ctx context.Context, topic string, from time.Time, 
 type DelayedPages struct {
 	// Pending is the topic's total number of delayed messages at the last call of Next.
 	Pending uint64
+	// Tag and OrderKey, if set before the first call of Next, select the messages that have them. Next then returns
+	// ErrUnsupported if the broker is too old for that.
+	Tag, OrderKey string
 
 	c       *Client
 	request protocol.ListDelayedRequest
@@ -210,7 +213,13 @@ func (p *DelayedPages) Next(ctx context.Context, most int) (list []DelayedInfo, 
 	}
 	p.request.Max = uint16(min(max(most, 0), protocol.MaxListDelayed+1))
 	var answer protocol.ListDelayedAnswer
-	if err := p.c.admin(ctx, protocol.OpListDelayed, p.request.Validate(), &p.request, &answer); err != nil {
+	if p.Tag != "" || p.OrderKey != "" {
+		find := protocol.FindDelayedRequest{Page: p.request, Tag: p.Tag, OrderKey: p.OrderKey}
+		err = p.c.admin(ctx, protocol.OpFindDelayed, find.Validate(), &find, &answer)
+	} else {
+		err = p.c.admin(ctx, protocol.OpListDelayed, p.request.Validate(), &p.request, &answer)
+	}
+	if err != nil {
 		return nil, err
 	}
 	p.Pending, p.request.Behind, p.over = answer.Pending, answer.Next, answer.Next == 0

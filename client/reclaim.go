@@ -13,7 +13,9 @@ type Reclaimed struct {
 	Err error
 
 	Receipt []byte // the receipt of the new lease
-	Token   uint64 // the new token; after an error, the newest known token or 0
+	// Token is the new token. After ErrAlreadySettled it is the token that acked the message, and after another error
+	// the newest known token. It is 0 if there is none.
+	Token   uint64
 	Attempt int
 
 	Ago time.Duration // time since the event that the error's Reason names; 0 if unknown

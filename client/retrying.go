@@ -12,7 +12,8 @@ import (
 // ErrNotRetrying means that the group has no such retrying job, for example because its next attempt has started.
 var ErrNotRetrying = errors.New("leasemq: no retrying job")
 
-// RetryingJob is a message that waits for its next attempt in a group.
+// RetryingJob is a message that waits for its next attempt in a group. It keeps waiting after its back-off has passed,
+// for example while the group is paused, although Backlog then counts it as ready.
 type RetryingJob struct {
 	ID       MessageID
 	Topic    string
@@ -22,7 +23,7 @@ type RetryingJob struct {
 	Key      string
 	BornAt   time.Time     // when it was sent
 	FailedAt time.Time     // when its last attempt ended; zero if unknown
-	NextIn   time.Duration // how long it had left to wait when it was listed
+	NextIn   time.Duration // its remaining back-off when it was listed; 0 if that had passed
 	Bytes    int           // size of its record in the log
 
 	Attempts      int
@@ -83,7 +84,7 @@ func (c *Client) RetryingJobs(ctx context.Context, group string, q RetryQuery) i
 }
 
 // RetryNow makes the retrying jobs that match q ready at once. They keep their counters, and the group's pause, order
-// and limits still apply to them.
+// and limits still apply to them. A job whose back-off has passed counts as retried.
 //
 // RetryNow first counts the matches, and then processes them page by page. It retries each job at most once, and skips
 // a job that has started since it was listed. If it stops early, the result reports what was done, and the same call
@@ -112,7 +113,7 @@ type CancelQuery struct {
 // CancelMessages cancels the ready, blocked, leased and retrying jobs of a group that match q. Running handlers are
 // cancelled with ErrCancelled. The call leaves dead letters, delayed messages and messages that are sent after it has
 // begun. It proceeds page by page like RetryNow, so a job can start or finish before its turn comes. To prevent that,
-// pause the group first.
+// pause the group first. To cancel the delayed messages too, list them with DelayedPages and pass them to Recall.
 //
 // Errors: ErrNotAllowed if the user may not manage the group or look at one of the topics; a StatusError with
 // LIMIT_EXCEEDED if the broker cannot remember more cancelled jobs until consumers catch up; and those of DeadLetters.

@@ -27,7 +27,9 @@ var documented = []struct {
 	{name: "KEEP, type 38", value: Keep{}},
 	{name: "USER, type 39; row 19, USER", value: User{}},
 	{name: "TOPIC_RULES, type 40", value: TopicRules{}},
-	{name: "RESET, type 41", value: Reset{}},
+	{name: "RESET, type 41", lines: []string{
+		"u32 sub", "u8 flags: 1 drop dead, 2 keep cancelled", "list queues: u16 queue, u64 next",
+	}},
 	{name: "FILTER, type 42", value: Filter{}},
 	{name: "KEY_LIMIT, type 43; row 26, KEY_LIMIT", value: KeyLimit{}},
 	{name: "GRANT, type 48", value: Grant{}},

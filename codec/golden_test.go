@@ -269,6 +269,7 @@ func vectors() []vector {
 		stateVector("SESSION_OWNER", &SessionOwner{Session: 0x0102030405060708, User: 0x11121314}),
 		stateVector("row USERS", &UsersRow{NextUser: 0x01020304}),
 		stateVector("RESET", &Reset{Sub: 0x01020304, DropDead: true, Queues: []NewStart{{0x1112, 0x2122232425262728}, {0x1113, 1}}}),
+		stateVector("RESET that keeps cancellations", &Reset{Sub: 0x01020304, Queues: []NewStart{{0x1112, 1}}, KeepCancelled: true}),
 		stateVector("FILTER", &Filter{Sub: 0x01020304, Filter: []uint64{0x1112131415161718, 0x2122232425262728}}),
 		stateVector("JOIN", &Join{Session: 0x0102030405060708, Topic: 0x11121314}),
 		stateVector("ASSIGN", &Assign{Group: 0x01020304, Topic: 0x11121314, Queues: []QueueOwner{{0x2122, 0x3132333435363738, 0x4142434445464748}, {Queue: 0x2123}}}),

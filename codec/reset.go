@@ -24,13 +24,15 @@ type Reset struct {
 	Sub      uint32
 	DropDead bool
 	Queues   []NewStart
+	// KeepCancelled keeps the cancelled messages at or above the new starts cancelled. It needs format version 9.
+	KeepCancelled bool
 }
 
 // NewStartBytes is the encoded size of a NewStart.
 const NewStartBytes = 10
 
 func (r *Reset) Append(dst []byte) []byte {
-	dst = append(le.AppendUint32(dst, r.Sub), boolByte(r.DropDead))
+	dst = append(le.AppendUint32(dst, r.Sub), boolByte(r.DropDead)|boolByte(r.KeepCancelled)<<1)
 	dst = le.AppendUint32(dst, uint32(len(r.Queues)))
 	for _, q := range r.Queues {
 		dst = le.AppendUint64(le.AppendUint16(dst, q.Queue), q.Next)
@@ -40,11 +42,13 @@ func (r *Reset) Append(dst []byte) []byte {
 
 func (r *Reset) Decode(b []byte) error {
 	f := fields{b: b}
-	r.Sub, r.DropDead = f.u32(), f.bool()
+	sub, flags := f.u32(), f.u8()
+	r.Sub, r.DropDead, r.KeepCancelled = sub, flags&1 != 0, flags&2 != 0
 	r.Queues = r.Queues[:0]
 	for n := f.count(NewStartBytes); n > 0; n-- {
 		r.Queues = append(r.Queues, NewStart{f.u16(), f.u64()})
 	}
+	f.bad = f.bad || flags > 3
 	return f.end()
 }
 

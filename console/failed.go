@@ -42,14 +42,18 @@ var (
 		fields: []string{"error", "key", "topic", "id", "died"},
 	}
 	retryingJobs = &failedJobs{
-		list: summary.RetryingJobs, total: summary.Retrying,
+		list: summary.RetryingJobs, total: requeued,
 		fields: []string{"error", "key", "topic", "id", "failed"},
 	}
 )
 
+// requeued counts the jobs that were delivered before and are not leased. It is an upper bound of the retrying jobs
+// that a list shows, which include those whose back-off has passed.
+func requeued(b *client.Backlog) uint64 { return b.Waiting }
+
 // nextAt returns the time of a next attempt, or the zero time for a dead letter.
-func nextAt(in time.Duration) time.Time {
-	if in == 0 {
+func (of *failedJobs) nextAt(in time.Duration) time.Time {
+	if of == deadJobs {
 		return time.Time{}
 	}
 	return time.Now().Add(in).UTC()
@@ -125,14 +129,17 @@ func (of *failedJobs) kinds(
 	for i, k := range found {
 		rows[i] = kindRow{
 			string(k.Kind), count(k.Count), k.Newest.UTC(), cmp.Or(k.Error, string(k.End)),
-			nextAt(k.FirstIn), nextAt(k.LastIn),
+			of.nextAt(k.FirstIn), of.nextAt(k.LastIn),
 		}
 	}
 	kinds, err := choose(rows, url.Values{"sort": q["sort"], "down": q["down"]})
 	kinds.Fields = of.fields
+	total, whole := of.total(sum), time.Since(began) <= lookTime
+	if whole && query == (client.DeadQuery{}) {
+		total = looked
+	}
 	return map[string]any{
-		"total": count(of.total(sum)), "paused": sum.Paused, "looked": count(looked),
-		"whole": time.Since(began) <= lookTime, "list": kinds,
+		"total": count(total), "paused": sum.Paused, "looked": count(looked), "whole": whole, "list": kinds,
 	}, err
 }
 
@@ -171,7 +178,7 @@ func (of *failedJobs) each(
 		}
 		rows = append(rows, letterRow{
 			x.ID.String(), x.Topic, x.Key, x.Error, string(x.End), x.DiedAt.UTC(), x.Attempts, x.ConsumerID,
-			x.Queue, x.Offset, nextAt(x.NextIn),
+			x.Queue, x.Offset, of.nextAt(x.NextIn),
 		})
 	}
 	chosen, err := choose(rows, url.Values{"sort": q["sort"], "down": q["down"]})

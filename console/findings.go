@@ -28,6 +28,10 @@ var problems = []struct {
 	{"stalled", func(r *groupRow) count { return count(r.Stalled) }},
 	{"unattended", func(r *groupRow) count { return countIf(r.Consumers == 0 && !r.Paused, r.Ready) }},
 	{"paused", func(r *groupRow) count { return countIf(r.Paused, r.Ready+1) }},
+	{"suspects", func(r *groupRow) count { return r.Suspects }},
+	{"rate", func(r *groupRow) count { return countIf(r.AtRate, r.Ready) }},
+	{"capped", func(r *groupRow) count { return countIf(r.Capped, r.Ready) }},
+	{"blocked", func(r *groupRow) count { return r.Blocked }},
 }
 
 func countIf(condition bool, n count) count {

@@ -27,6 +27,10 @@ type groupRow struct {
 	Assigned  bool    `json:"assigned"`
 	Done      count   `json:"done" filter:"no"` // the total that the group has finished
 
+	Suspects count `json:"suspects"` // ready suspects, and those that run alone
+	AtRate   bool  `json:"rate"`     // ready jobs wait for the group's rate
+	Capped   bool  `json:"capped"`   // ready jobs wait for the limit on the leases of a queue
+
 	FailedAttempts   count    `json:"failed_attempts" filter:"no"` // since the broker started
 	FailedLastMinute count    `json:"failed_last_minute" filter:"no"`
 	Failing          bool     `json:"failing"`           // see markFailing
@@ -42,6 +46,7 @@ func (r *groupRow) setWork(x *client.Backlog, failed client.FailedAttempts) {
 	r.Ready, r.Held, r.Failed, r.Done = count(x.Ready), count(x.Leased), count(x.Dead), count(x.Settled)
 	r.Retrying, r.Blocked = count(summary.Retrying(x)), count(x.ForKeys)
 	r.OldestS, r.Paused, r.Assigned = x.Oldest.Seconds(), x.Paused, x.Assigned
+	r.Suspects, r.AtRate, r.Capped = count(x.Suspects)+count(x.Isolated), x.AtRate, x.AtMaxInFlight
 	r.FailedAttempts, r.FailedLastMinute = count(failed.Total), count(failed.LastMinute)
 }
 

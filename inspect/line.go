@@ -367,6 +367,9 @@ func (d *describer) others(l *Line, rec *decoded) {
 		if r.DropDead {
 			t.WriteString("without its dead letters, ")
 		}
+		if r.KeepCancelled {
+			t.WriteString("keeping its cancellations, ")
+		}
 		t.WriteString("queue and offset:")
 		for _, q := range r.Queues {
 			delete(d.committed, queueOfSub{r.Sub, q.Queue})

@@ -145,6 +145,8 @@ func (t *Table) CheckReclaim(r *Receipt, holder uint32) Verdict {
 	}
 	lost := r.Token > e.token && t.lostToken(r.Token)
 	switch {
+	case e.state == finished && e.finishedWithoutAck(): // a client takes its own token as proof that its ack arrived
+		return refuse(protocol.AlreadySettled, protocol.ReasonSettled, 0, e.sinceMs)
 	case e.state == finished:
 		return refuse(protocol.AlreadySettled, protocol.ReasonSettled, e.token, e.sinceMs)
 	case e.state == leased && e.holder == holder:

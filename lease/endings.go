@@ -16,7 +16,8 @@ import (
 //   - An assigned group commits an offset. A commit does not say which messages its handler rejected.
 //   - A snapshot of an older format is loaded.
 //
-// No decision depends on endings, and older snapshots lack them. They are therefore not part of Hash.
+// Snapshots before format version 7 lack endings, so they are not part of Hash. Only a reset that keeps cancellations
+// depends on them.
 
 // These bits of tombstone.cursor hold the codec.MarkKind of a message that was not acked, or 0 if that is unknown.
 const (

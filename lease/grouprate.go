@@ -38,6 +38,13 @@ func (t *Table) StartRoom(group uint32, nowMs int64) (room int, limited bool) {
 	return room, true
 }
 
+// AtRate reports whether a group has used up its rate at nowMs on the lease clock. Unlike StartRoom, it stays true
+// between the starts of a high rate.
+func (t *Table) AtRate(group uint32, nowMs int64) bool {
+	k := t.keys.find(group, wholeGroup)
+	return k != 0 && t.keys.rows.At(k).nextUs > nowMs*1000-slackUs/2
+}
+
 // RateTurns returns the slots of a group's subscriptions in the order in which they get its next starts. It returns nil
 // unless the group has a rate, may start a message at nowMs and reads several topics.
 func (t *Table) RateTurns(group uint32, nowMs int64) []uint32 {

@@ -277,7 +277,7 @@ func (l *lockstep) note() encoder {
 
 // reset returns a reset of some queues to offsets near their cursors.
 func (l *lockstep) reset() *codec.Reset {
-	r := &codec.Reset{Sub: l.sub(), DropDead: l.one(3)}
+	r := &codec.Reset{Sub: l.sub(), DropDead: l.one(3), KeepCancelled: l.one(2)}
 	slot, ok := l.live.SlotOf(r.Sub)
 	for q := range uint16(3) {
 		if l.one(3) {

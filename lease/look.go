@@ -31,6 +31,8 @@ type Look struct {
 	AtMs                       int64  // when the lease ends (Leased), or when the message is ready (Waiting)
 	After                      Cause  // how the last lease ended
 	Retried                    bool   // a dead letter that was retried, and that no handler has started since
+
+	unsuccessful bool // see AwaitsRetry
 }
 
 // Look returns the state of the message at an offset in one of a subscription's queues.
@@ -57,7 +59,7 @@ func (t *Table) Look(slot uint32, queue uint16, offset uint64) (l Look) {
 	l = Look{
 		Known: true, Counted: true, Attempts: e.countedAttempts(), Token: e.token,
 		Failures: e.failures, Expiries: e.expiries, Losses: e.losses, SinceMs: e.sinceMs, AtMs: e.atMs,
-		After: e.ending.cause(), Retried: e.retried(),
+		After: e.ending.cause(), Retried: e.retried(), unsuccessful: e.unsuccessful(),
 	}
 	switch {
 	case e.cancelled():

@@ -13,6 +13,7 @@ import (
 // the latest token at the time of the reset. Such a receipt never gets the answer OK.
 //
 // Dead letters remain dead letters unless the reset drops them, and the new cursor passes them without delivering them.
+// The same holds for cancelled messages if the record says so.
 //
 // Below the beginning of a queue, only retention's copies of unfinished messages remain. A reset to an offset in that
 // range starts the cursor at the beginning of the queue, and makes the copies at or above that offset ready. Moving
@@ -45,6 +46,10 @@ func (t *Table) Reset(r *codec.Reset, stampMs int64, begin func(topic uint32, qu
 			return true
 		})
 	}
+	cancelled := make([][]uint64, len(starts))
+	if r.KeepCancelled {
+		cancelled = t.CancelledFrom(slot, starts)
+	}
 	t.restartQueues(slot, starts, r.DropDead)
 	for i, q := range starts {
 		ci := t.queues[slot][q.Queue]
@@ -53,8 +58,38 @@ func (t *Table) Reset(r *codec.Reset, stampMs int64, begin func(topic uint32, qu
 			c.keptByReset++
 			t.addUnseen(ci, c, offset, stampMs)
 		}
+		for _, offset := range cancelled[i] {
+			c, e := t.cursors.Mut(ci), t.entries.Alloc()
+			*t.entries.Mut(e) = entry{offset: offset, cursor: ci, ending: endedCancelled}
+			t.index.set(ci, &c.entries, offset, e)
+			c.ahead++
+			t.finish(ci, c, e, stampMs)
+		}
 	}
 	return slot, true
+}
+
+// CancelledFrom returns, for each of starts, the unsorted offsets at or above it that the subscription remembers as
+// cancelled.
+func (t *Table) CancelledFrom(slot uint32, starts []codec.NewStart) [][]uint64 {
+	offsets, indexOf := make([][]uint64, len(starts)), make([]int, len(t.queues[slot]))
+	for i, q := range starts {
+		indexOf[q.Queue] = i + 1
+		t.index.walkFrom(&t.cursors.At(t.queues[slot][q.Queue]).entries, q.Next, func(offset uint64, e uint32) bool {
+			if t.entries.At(e).ending == endedCancelled {
+				offsets[i] = append(offsets[i], offset)
+			}
+			return true
+		})
+	}
+	for at := t.subs.At(slot).tombstones.head; at != 0; at = t.tombstones.rows.At(at).next {
+		if m := t.tombstones.rows.At(at); m.mark() == codec.MarkCancelled {
+			if i := indexOf[t.cursors.At(m.cursorIndex()).queue] - 1; i >= 0 && m.offset >= starts[i].Next {
+				offsets[i] = append(offsets[i], m.offset)
+			}
+		}
+	}
+	return offsets
 }
 
 // restartQueues replaces the cursors of the listed queues of a subscription. It discards their entries and tombstones,

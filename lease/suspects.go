@@ -53,6 +53,9 @@ func (t *Table) Abandon(r *codec.Abandon, stampMs int64) {
 // HasSuspects reports whether a subscription has ready suspects, including those whose key may not start a message.
 func (t *Table) HasSuspects(slot uint32) bool { return t.subs.At(slot).nSuspects > 0 }
 
+// Suspects returns the number of a subscription's ready suspects.
+func (t *Table) Suspects(slot uint32) uint32 { return t.subs.At(slot).nSuspects }
+
 // IsSuspect reports whether a leased, retrying or ready message is a suspect.
 func (t *Table) IsSuspect(slot uint32, queue uint16, offset uint64) bool {
 	e := t.find(slot, queue, offset)

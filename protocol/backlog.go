@@ -36,10 +36,21 @@ type Backlog struct {
 	Assigned bool   // the group is an assigned group (GroupRules.Assigned)
 }
 
+// Holdup says what keeps the ready messages of a row from starting, as far as the row itself does not show it.
+type Holdup struct {
+	Row           uint32 // index into ListBacklogAnswer.Rows
+	Suspects      uint32 // ready messages that must each run alone in a session
+	Isolated      uint32 // sessions of the group that run a suspect, of any topic, and so get nothing else
+	AtRate        bool   // the group has used up its rate
+	AtMaxInFlight bool   // a queue with ready messages has as many leases as the group allows
+}
+
 // ListBacklogAnswer is one page. An empty page need not be the last.
 type ListBacklogAnswer struct {
 	Next uint64 // From for the next page; 0 if this page is the last
 	Rows []Backlog
+	// Holdups has an entry for each row that is held up; only with FeatureHoldups.
+	Holdups []Holdup
 }
 
 func (m *ListBacklogRequest) Append(dst []byte) []byte {
@@ -89,6 +100,13 @@ func (m *ListBacklogAnswer) Append(dst []byte) []byte {
 		dst = appendShort(dst, x.Group)
 		dst = appendText(dst, x.KeptWhy)
 	}
+	if len(m.Holdups) > 0 {
+		dst = appendCount(dst, len(m.Holdups))
+	}
+	for _, x := range m.Holdups {
+		dst = appendU32(appendU32(appendU32(dst, x.Row), x.Suspects), x.Isolated)
+		dst = appendBool(appendBool(dst, x.AtRate), x.AtMaxInFlight)
+	}
 	return dst
 }
 
@@ -118,5 +136,20 @@ func (m *ListBacklogAnswer) Decode(b []byte) error {
 		r.text("group", MaxWireNameBytes, &x.Group)
 		r.text("kept why", MaxFieldBytes, &x.KeptWhy)
 	}
+	r.list = ""
+	if m.Holdups = m.Holdups[:0]; len(r.b) > 0 {
+		r.holdups(&m.Holdups)
+	}
 	return r.done()
+}
+
+func (r *reader) holdups(to *[]Holdup) {
+	const list = "holdups"
+	if *to = resize(*to, r.count(list, 14, 0)); len(*to) == 0 {
+		r.fail(Invalid, list, 0, "is present but empty")
+	}
+	for i := range *to {
+		r.entry(list, i)
+		(*to)[i] = Holdup{r.u32("row"), r.u32("suspects"), r.u32("isolated"), r.bool("at rate"), r.bool("at max in flight")}
+	}
 }

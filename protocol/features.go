@@ -89,6 +89,9 @@ const (
 	// With FeatureEndings, the answer to FIND_MESSAGE may end with FindMessageAnswer.Counted.
 	FeatureHistories uint64 = 1 << 52
 
+	// FeatureHoldups: the answer to LIST_BACKLOG may end with ListBacklogAnswer.Holdups.
+	FeatureHoldups uint64 = 1 << 60
+
 	// FeatureSuspects: the answer to LIST_LEASES may end with ListLeasesAnswer.Suspects.
 	FeatureSuspects uint64 = 1 << 34
 
@@ -119,6 +122,7 @@ const (
 		FeatureHistories |
 		FeatureStalledHandlers | FeatureEndings |
 		FeaturePriorities |
+		FeatureHoldups |
 		FeatureSupersede |
 		FeatureResults | FeatureStoresResults |
 		FeatureCluster |

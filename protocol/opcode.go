@@ -81,6 +81,7 @@ const (
 	OpShowTimeline   Opcode = 0x65
 	OpPeekDelayed    Opcode = 0x72
 	OpFail           Opcode = 0x5a
+	OpFindDelayed    Opcode = 0x73
 
 	OpPutSchedule    Opcode = 0x66
 	OpDeleteSchedule Opcode = 0x67

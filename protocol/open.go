@@ -9,7 +9,7 @@ var (
 // ListOpenRequest lists the open messages of a group: those that are ready, blocked, leased or retrying.
 type ListOpenRequest struct {
 	Page     ListDeadRequest // the group, the topic and the paging, as in LIST_DEAD
-	Retrying bool            // only messages that wait for their next attempt
+	Retrying bool            // only messages that wait for their next attempt, even if their back-off has passed
 	Before   uint64          // only messages that were sent before this ListOpenAnswer.Position; 0: all
 	Tag      string          // only messages with this tag; empty: all
 	OrderKey string          // only messages with this order key; empty: all
@@ -18,7 +18,7 @@ type ListOpenRequest struct {
 // OpenMessage is a row of LIST_OPEN. Its DiedMs is the end of the last attempt.
 type OpenMessage struct {
 	DeadLetter
-	LeftMs uint64 // time until the next attempt; 0 unless the message is retrying
+	LeftMs uint64 // remaining back-off; 0 if the message has none
 }
 
 // ListOpenAnswer has a page of open messages, all of one subscription. A short or empty page need not be the last.
@@ -33,7 +33,8 @@ type ListOpenAnswer struct {
 // OpenChange says what CHANGE_OPEN does.
 type OpenChange uint8
 
-// The changes. RetryNow and CancelRetrying apply only to a message that is still retrying with the token of its entry.
+// The changes. RetryNow and CancelRetrying apply only to a message that still waits for its next attempt, with the
+// token of its entry.
 const (
 	RetryNow       OpenChange = 1 // end the wait for the next attempt
 	CancelRetrying OpenChange = 2

@@ -28,7 +28,7 @@ func bodies() []Body {
 		&ListOpenRequest{}, &ListOpenAnswer{}, &ChangeOpenRequest{},
 		&CancelRequest{}, &CancelAnswer{}, &Cancelled{},
 		&ResetGroupRequest{}, &ResetGroupAnswer{}, &SetFilterRequest{}, &SetFilterAnswer{}, &FilterDiffers{},
-		&SubscribeRequest{}, &SubscribeAnswer{}, &ListFailuresAnswer{},
+		&SubscribeRequest{}, &SubscribeAnswer{}, &ListFailuresAnswer{}, &FindDelayedRequest{},
 		&ListLeasesRequest{}, &ListLeasesAnswer{}, &ChangeLeaseRequest{}, &ChangeLeaseAnswer{}, &LeaseChanged{},
 		&ListHiddenAnswer{},
 		&FailRequest{},

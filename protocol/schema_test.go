@@ -72,6 +72,7 @@ var featureNames = map[uint64]string{
 	FeatureSuspects:        "SUSPECTS",
 	FeatureMemberDetails:   "MEMBER_DETAILS",
 	FeatureSupersede:       "SUPERSEDE",
+	FeatureHoldups:         "HOLDUPS",
 	FeatureCluster:         "CLUSTER",
 	FeatureStalled:         "STALLED",
 	FeatureGroupByKey:      "GROUP_BY_KEY",

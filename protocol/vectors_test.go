@@ -113,13 +113,13 @@ func describe(b *strings.Builder, name string, v reflect.Value) {
 		for i := range fields {
 			field := words(v.Type().Field(i).Name)
 			switch v.Field(i).Interface().(type) {
-			case DeadLetter, ChangeInvisibleRequest, ListDeadRequest, DeadRequest: // a layout lists the fields of these parts as its own
+			case DeadLetter, ChangeInvisibleRequest, ListDeadRequest, DeadRequest, ListDelayedRequest: // a layout lists the fields of these parts as its own
 				field = ""
 			}
 			describe(b, strings.TrimSpace(name+" "+field), v.Field(i))
 		}
 	case reflect.Slice:
-		if v.Len() == 0 && (name == "suspects" || name == "endings" || name == "counted" || name == "stalled" || name == "duplicates" || name == "details") { // without any there is no list
+		if v.Len() == 0 && (name == "suspects" || name == "holdups" || name == "endings" || name == "counted" || name == "stalled" || name == "duplicates" || name == "details") { // without any there is no list
 			return
 		}
 		fmt.Fprintf(b, "# %s: %d\n", name, v.Len())
@@ -285,6 +285,10 @@ func vectors() []vector {
 		}}),
 		request("LIST_DELAYED", OpListDelayed, &ListDelayedRequest{Topic: "orders", FromMs: 1_700_000_600_000, Max: 100, Behind: 0x0102030405060708}).of("LIST_PAGES"),
 		answer("LIST_DELAYED", OpListDelayed, &ListDelayedAnswer{Pending: 12, Next: 0x0102030405060708}).of("LIST_PAGES"),
+		request("FIND_DELAYED", OpFindDelayed, &FindDelayedRequest{
+			Page: ListDelayedRequest{Topic: "orders", FromMs: 1_700_000_600_000, Max: 100, Behind: 7}, Tag: "paid", OrderKey: "customer-7",
+		}),
+		answer("FIND_DELAYED", OpFindDelayed, &ListDelayedAnswer{Pending: 12}),
 		request("PEEK", OpPeek, &PeekRequest{Topic: "%DLQ%billing", Queue: 5, Offset: 40, Max: 10}),
 		answer("PEEK", OpPeek, &PeekAnswer{Begin: 40, End: 42, Rows: []RecordRange{{0, uint32(len(record))}}, Records: record}),
 		request("PEEK_DELAYED", OpPeekDelayed,
@@ -322,6 +326,10 @@ func vectors() []vector {
 		answer("LIST_BACKLOG", OpListBacklog, &ListBacklogAnswer{Next: 4 << 32, Rows: []Backlog{
 			{Topic: "invoices", Delayed: 12, Sent: 18}, {Topic: "orders", Group: "billing", Ready: 999, Leased: 31, Waiting: 7, Open: 1035, Delayed: 5, Filtered: true, Assigned: true, Dead: 812, OldestMs: 61_000, Settled: 4_300_000_000, Sent: 4_300_001_847, KeptLog: 64 << 20, KeptWhy: "the group is at offset 3 of queue 5", PausedMs: 60_000},
 		}}),
+		answer("LIST_BACKLOG", OpListBacklog, &ListBacklogAnswer{
+			Rows:    []Backlog{{Topic: "orders", Group: "billing", Ready: 7, Leased: 1, Waiting: 7, Open: 8, Sent: 8}},
+			Holdups: []Holdup{{Suspects: 7, Isolated: 1, AtRate: true}},
+		}).of("HOLDUPS"),
 		request("SHOW_TIMELINE", OpShowTimeline, &ShowTimelineRequest{SpanMs: 3_600_000, MaxPoints: 720, Groups: []string{"billing"}}),
 		answer("SHOW_TIMELINE", OpShowTimeline, &ShowTimelineAnswer{Points: []TimelinePoint{
 			{AgeMs: 1200, IntervalMs: 5000, Backlog: 4711, Retrying: 600, WaitMs: 93_000, Done: 250, Failed: 12},

@@ -45,12 +45,26 @@ type listedRow struct {
 // List returns up to limit pending messages of a topic in order of due time, starting at from. next is the value of
 // ListPlace.Behind for the following page, or 0 if there is none. List reads the disk, and stops early if ctx ends.
 func (s *Scheduler) List(ctx context.Context, topic uint32, from ListPlace, limit int) (rows []protocol.DelayedRow, next uint64, err error) {
+	return s.ListMatching(ctx, topic, Match{}, from, limit)
+}
+
+// Match selects messages by the codec.TagHash of their tag and of their order key. A zero field selects all.
+type Match struct{ TagHash, OrderHash uint64 }
+
+func (m Match) selects(x *delay.Entry) bool {
+	return (m.TagHash == 0 || m.TagHash == x.TagHash) && (m.OrderHash == 0 || m.OrderHash == x.OrderHash)
+}
+
+// ListMatching is List for the messages that match selects.
+func (s *Scheduler) ListMatching(
+	ctx context.Context, topic uint32, match Match, from ListPlace, limit int,
+) (rows []protocol.DelayedRow, next uint64, err error) {
 	if limit == 0 {
 		return nil, 0, nil
 	}
 	var list []listedRow
 	for kind := range delay.Kind(delay.Kinds) {
-		ofKind, err := s.listKind(ctx, kind, topic, from, limit)
+		ofKind, err := s.listKind(ctx, kind, topic, match, from, limit)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -67,7 +81,9 @@ func (s *Scheduler) List(ctx context.Context, topic uint32, from ListPlace, limi
 	return rows, next, nil
 }
 
-func (s *Scheduler) listKind(ctx context.Context, kind delay.Kind, topic uint32, from ListPlace, limit int) (rows []listedRow, err error) {
+func (s *Scheduler) listKind(
+	ctx context.Context, kind delay.Kind, topic uint32, match Match, from ListPlace, limit int,
+) (rows []listedRow, err error) {
 	fromMs, afterNumber := from.startOf(kind)
 	if kind == delay.Duration {
 		fromMs = max(fromMs-s.j.Delay.AheadMs(), 0)
@@ -85,7 +101,10 @@ func (s *Scheduler) listKind(ctx context.Context, kind delay.Kind, topic uint32,
 		batch = batch[:0]
 	}
 	err = s.Index.EachOfTopic(kind, topic, fromMs, afterNumber, func(x delay.Entry) bool {
-		if batch = append(batch, x); len(batch) >= min(listBatch, limit) {
+		if match.selects(&x) {
+			batch = append(batch, x)
+		}
+		if len(batch) >= min(listBatch, limit) {
 			addRows()
 		}
 		return len(rows) < limit && ctx.Err() == nil

@@ -2,6 +2,7 @@ package top
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -115,6 +116,7 @@ func (s *screen) headerLines() (lines []string) {
 	}
 	lines = append(lines[:min(len(lines), max(s.height/4, 1))], s.work.clusterLine()...)
 	lines = append(lines, s.failingWarning()...)
+	lines = append(lines, s.holdupWarning()...)
 	return append(lines, s.work.unreadWarning()...)
 }
 
@@ -199,6 +201,36 @@ func (s *screen) failingWarning() []string {
 		text += fmt.Sprintf(" and %d more", others)
 	}
 	return []string{bad.Render(text) + "  see: " + s.command("retry list")}
+}
+
+// shownHeldUp is how many groups the line about holdups names.
+const shownHeldUp = 2
+
+// holdupWarning explains what holds up the open group. In the overview it names the groups with the largest backlogs
+// that are held up.
+func (s *screen) holdupWarning() (lines []string) {
+	holdups := func(g *Group) []summary.Holdup { return summary.Holdups(&g.Backlog, g.Consumers) }
+	if s.group != "" {
+		if g := s.work.Of(s.group); g != nil {
+			for _, h := range holdups(g) {
+				lines = append(lines, warning.Render(" HELD UP by "+h.Name+": ")+h.Text)
+			}
+		}
+		return lines
+	}
+	groups := slices.DeleteFunc(slices.Clone(s.work.Groups), func(g *Group) bool { return len(holdups(g)) == 0 })
+	if len(groups) == 0 {
+		return nil
+	}
+	slices.SortStableFunc(groups, descending(func(g *Group) uint64 { return g.Ready + g.ForKeys }))
+	var names []string
+	for _, g := range groups[:min(len(groups), shownHeldUp)] {
+		names = append(names, fmt.Sprintf("%s (%s)", g.Group, summary.Names(holdups(g))))
+	}
+	if more := len(groups) - len(names); more > 0 {
+		names = append(names, fmt.Sprintf("and %d more", more))
+	}
+	return []string{warning.Render(" HELD UP: " + strings.Join(names, ", "))}
 }
 
 // shownUnread is how many unread topics the warning names.

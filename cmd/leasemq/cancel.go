@@ -55,7 +55,8 @@ owner has already prefetched may still run.
 
 With --tag or --order-key, the command cancels all matching jobs of one group that are ready,
 blocked, leased or retrying. It leaves dead letters, delayed messages, and messages that are sent
-later. At a terminal, it asks for confirmation. If it is interrupted, run it again.`,
+later. It says how many delayed messages match, and how to recall them. At a terminal, it asks for
+confirmation. If it is interrupted, run it again.`,
 		Args: func(c *cobra.Command, args []string) error {
 			if c.Flags().Changed("tag") || c.Flags().Changed("order-key") {
 				return checkCancelMany(c, args, &f)
@@ -101,20 +102,15 @@ func cancelMany(many *client.CancelQuery) jobAction {
 			return c.CancelMessages(ctx, group, *many, o)
 		},
 		after: func(ctx context.Context, a *app, c *client.Client, f *handleFlags) {
-			if n := backlogOf(ctx, a, c, f.group, f.topic).Delayed; n > 0 {
-				a.note("the command does not cover delayed messages, of which there are %d: "+
-					"see leasemq delay list and leasemq delay recall", n)
-			}
+			a.noteDelayed(ctx, c, client.BacklogFilter{Group: f.group, Topic: f.topic}, delayedMatch{many.Tag, many.OrderKey})
 		},
 	}
 }
 
 // checkCancelMany checks a command line that has --tag or --order-key.
 func checkCancelMany(c *cobra.Command, args []string, f *handleFlags) error {
-	for _, name := range []string{"tag", "order-key", "topic"} { // an unset variable must not widen the selection
-		if flag := c.Flags().Lookup(name); flag.Changed && flag.Value.String() == "" {
-			return usageError{fmt.Errorf("--%s needs a value", name)}
-		}
+	if err := checkNotEmpty(c, "tag", "order-key", "topic"); err != nil {
+		return err
 	}
 	switch {
 	case len(args) > 0 || c.Flags().Changed("unique-key"):

@@ -152,13 +152,15 @@ func (a *app) delayList() *cobra.Command {
 	var topic string
 	var from time.Time
 	var most int
+	var match delayedMatch
 	c := &cobra.Command{
 		Use:     "list --topic T",
 		Aliases: []string{"ls"},
 		Short:   "List delayed messages, earliest due time first",
 		Args:    noArguments,
+		PreRunE: func(c *cobra.Command, _ []string) error { return checkNotEmpty(c, "tag", "order-key") },
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
-			pages, rows := c.DelayedPages(topic, from), []delayedRow{}
+			pages, rows := match.pages(c, topic, from), []delayedRow{}
 			for {
 				list, err := pages.Next(ctx, min(most-len(rows), protocol.MaxListDelayed))
 				if err != nil {
@@ -192,6 +194,7 @@ func (a *app) delayList() *cobra.Command {
 		return err
 	})
 	c.Flags().IntVar(&most, "max", 100, "maximum number of messages to show")
+	match.addFlags(c)
 	c.MarkFlagRequired("topic")
 	return c
 }
@@ -207,20 +210,47 @@ type recalledRow struct {
 }
 
 func (a *app) delayRecall() *cobra.Command {
-	var topic string
+	var f handleFlags
+	var match delayedMatch
+	byID := a.asks(func(ctx context.Context, c *client.Client, args []string) error {
+		return a.runRecall(ctx, c, f.topic, args)
+	})
+	matching := a.connects(func(ctx context.Context, c *client.Client, _ []string) error {
+		return a.recallMatching(ctx, c, match, &f)
+	})
 	c := &cobra.Command{
-		Use:   "recall --topic T ID...",
+		Use:   "recall --topic T {ID... | --tag X | --order-key K}",
 		Short: "Recall delayed messages, so that they are never delivered",
 		Long: `Recalls delayed messages by the IDs that 'leasemq send --delay' and 'leasemq delay list' print. For
 each message the command prints "recalled", or the time, queue and offset of its delivery if it was
-too late. The exit code is 1 if any message was not recalled.`,
-		Args: cobra.MinimumNArgs(1),
-		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
-			return a.runRecall(ctx, c, topic, args)
-		}),
+too late. The exit code is 1 if any message was not recalled.
+
+With --tag or --order-key, the command recalls all matching messages of the topic and prints their
+number. At a terminal, it asks for confirmation. Messages that have become ready meanwhile are only
+counted; cancel them with 'leasemq message cancel'.`,
+		Args: func(c *cobra.Command, args []string) error {
+			switch err := checkNotEmpty(c, "tag", "order-key"); {
+			case err != nil:
+				return err
+			case (match == delayedMatch{}) == (len(args) == 0):
+				return usageError{errors.New("name the messages either by their IDs, or by --tag or --order-key")}
+			case len(args) > 0 && (f.options.DryRun || f.yes):
+				return usageError{errors.New("--dry-run and --yes need --tag or --order-key")}
+			}
+			return nil
+		},
+		RunE: func(c *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return byID(c, args)
+			}
+			return matching(c, args)
+		},
 	}
-	c.Flags().StringVar(&topic, "topic", "", "topic of the messages")
+	c.Flags().StringVar(&f.topic, "topic", "", "topic of the messages")
 	c.MarkFlagRequired("topic")
+	match.addFlags(c)
+	c.Flags().BoolVar(&f.options.DryRun, "dry-run", false, "only print how many delayed messages match")
+	c.Flags().BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation")
 	return c
 }
 

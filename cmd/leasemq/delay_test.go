@@ -77,7 +77,7 @@ func TestDelayedMessagesFromTheShell(t *testing.T) {
 			{"delay recall --topic other " + week, exitError, "INVALID"},
 			{"delay recall --topic t " + week[:len(week)-1] + "f", exitError, "HANDLE_NOT_FOUND"},
 			{"delay recall --topic t nonsense", exitUsage, "nonsense"},
-			{"delay recall --topic t", exitUsage, "arg"},
+			{"delay recall --topic t", exitUsage, "by their IDs"},
 			{"delay list", exitUsage, `"topic" not set`},
 			{"delay list --topic nowhere", exitError, "TOPIC_NOT_FOUND"},
 			{"delay reschedule --topic t " + week, exitUsage, "delay at"},
@@ -229,6 +229,47 @@ func TestDelayListOfMoreThanAPage(t *testing.T) {
 			if len(rows) != want || len(ids) != want {
 				t.Errorf("--max %s: %d rows, %d messages, want %d", most, len(rows), len(ids), want)
 			}
+		}
+	})
+}
+
+func TestDelayedMessagesAreRecalledByTagOrOrderKey(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		run := func(input, args string, more ...string) result {
+			return at(t, b, input, append(strings.Fields(args), more...)...)
+		}
+		run(numbers(1100), "send --topic orders --delay 1h --tag acme --order-key", "it's") // more than a page
+		run("kept\n", "send --topic orders --delay 1h --tag acme --order-key other")
+		run("calendar\n", "send --topic orders --at 12:30 --tag shop --order-key", "it's")
+		run("", "group create billing --topic orders")
+		const advice = `1101 matching delayed messages of orders; to recall for all groups, run: ` +
+			`leasemq delay recall --topic orders --order-key 'it'\''s'`
+		if r := run("", "message cancel --group billing --order-key", "it's"); !strings.Contains(r.stderr, advice) {
+			t.Errorf("message cancel: %+v", r)
+		}
+		if rows := list(t, run("", "delay list --topic orders --tag shop -o json").stdout); len(rows) != 1 {
+			t.Errorf("delay list: %v", rows)
+		}
+		recall := []string{"--addr", b.Addr, "delay", "recall", "--topic", "orders"}
+		for args, says := range map[string]string{
+			"": "either by their IDs", "--tag acme ID": "either by their IDs", "--tag acme --order-key=": "needs a value",
+			"--dry-run ID": "need --tag", "--tag " + strings.Repeat("x", 256): "256 bytes",
+		} {
+			fails(t, exitUsage, says, append(recall, strings.Fields(args)...)...)
+		}
+		for _, x := range [][2]string{
+			{"--tag acme --order-key it's --dry-run", "1100 delayed messages of orders match\n"},
+			{"--order-key it's", "recalled 1101 of 1101 delayed messages of orders\n"},
+			{"--order-key it's", "0 delayed messages of orders match\n"},
+		} {
+			if got := run("", "delay recall --topic orders "+x[0]).stdout; got != x[1] {
+				t.Errorf("%s: %q, want %q", x[0], got, x[1])
+			}
+		}
+		time.Sleep(61 * time.Minute)
+		if got := run("", "pop --topic orders --group billing --until-empty").stdout; got != "kept\n" {
+			t.Errorf("billing gets %.100q", got)
 		}
 	})
 }

@@ -316,6 +316,9 @@ type groupShown struct {
 	Dead            uint64       `json:"dead_letters"`
 	SessionsLeftOff uint32       `json:"sessions_left_off,omitempty"`
 	CursorsLeftOff  uint32       `json:"cursors_left_off,omitempty"`
+	HeldUpBy        []string     `json:"held_up_by,omitempty"`
+
+	holdups []summary.Holdup
 }
 
 func (a *app) groupShow() *cobra.Command {
@@ -323,7 +326,7 @@ func (a *app) groupShow() *cobra.Command {
 		Use:   "show NAME",
 		Short: "Show the rules, consumers, backlog and positions of a group",
 		Long: "Shows a group's rules and consumers, its backlog per topic, and its position " +
-			"per queue.\n" + backlogHelp +
+			"per queue.\nIt also names what holds the backlog up, such as a pause, suspects or a limit.\n" + backlogHelp +
 			"\n\nIn the table of queues, RETRYING includes messages whose back-off has ended and that are ready again.",
 		Args: oneName("group"),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
@@ -340,6 +343,8 @@ func (a *app) groupShow() *cobra.Command {
 				return err
 			}
 			g := shown(info, stalled)
+			g.holdups = summary.Holdups(summary.ByGroup(backlog)[info.Name], len(info.Sessions))
+			g.HeldUpBy = summary.Causes(g.holdups)
 			if g.Dead, err = c.CountDead(ctx, args[0], ""); err != nil && !errors.Is(err, client.ErrUnsupported) { // an older broker
 				return err
 			}
@@ -427,6 +432,7 @@ func (g *groupShown) text(w io.Writer) {
 	leftOff(w, g.SessionsLeftOff)
 	if len(g.Topics) > 0 {
 		showTopics(w, g.Topics)
+		g.explainHoldups(w)
 		g.adviseOnKeys(w)
 	}
 	fmt.Fprintf(w, "\nTOPIC\tQUEUE\tNEXT\tEND\tLEASED\tRETRYING\tDONE\tSKIPPED\tDROPPED\tDEAD\n")
@@ -435,6 +441,16 @@ func (g *groupShown) text(w io.Writer) {
 			c.Topic, c.Queue, c.Next, c.End, c.Leased, c.Waiting, c.Settled, c.Skipped, c.Dropped, c.Dead)
 	}
 	leftOff(w, g.CursorsLeftOff)
+}
+
+// explainHoldups prints why the backlog of the group does not start.
+func (g *groupShown) explainHoldups(w io.Writer) {
+	if len(g.holdups) > 0 {
+		fmt.Fprintln(w)
+	}
+	for _, h := range g.holdups {
+		fmt.Fprintf(w, "Held up by %s: %s\n", h.Name, h.Text)
+	}
 }
 
 // manyForOneKey is the number of messages blocked on a single order key that suggests a mistake.

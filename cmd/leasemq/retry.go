@@ -41,7 +41,9 @@ func retryCommand(a *app) *cobra.Command {
 		Use:   "retry",
 		Short: "List, retry and cancel jobs that wait for their next attempt",
 		Long: `A job is retrying while it waits for its next attempt: its handler failed or postponed it, its
-lease expired, or its consumer was lost. For jobs that have used up their attempts, see 'leasemq dlq'.`,
+lease expired, or its consumer was lost. These commands cover such a job until its next attempt
+starts, although the backlog counts it as ready once its back-off has passed. For jobs that have used
+up their attempts, see 'leasemq dlq'.`,
 		Args: onlyCommands, RunE: needsSubcommand,
 	}
 	c.AddCommand(a.dlqList(retryingJobs), a.dlqHandle(retryNow), a.dlqHandle(retryCancel))
@@ -70,7 +72,12 @@ func notePause(ctx context.Context, a *app, c *client.Client, f *handleFlags) {
 // nextAttempts describes when the first and the last of some retrying jobs become ready.
 func nextAttempts(first, last time.Duration) string {
 	shown := func(d time.Duration) string { return shownTime(max(d.Round(time.Second), time.Second)) }
-	if shown(first) == shown(last) {
+	switch {
+	case last == 0:
+		return "now"
+	case first == 0:
+		return "now to " + shown(last)
+	case shown(first) == shown(last):
 		return "in " + shown(first)
 	}
 	return "in " + shown(first) + " to " + shown(last)

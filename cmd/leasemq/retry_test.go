@@ -111,7 +111,8 @@ func TestRetryCommands(t *testing.T) {
 			{"now --older-than 1h", "0 retrying jobs of billing match\n"},
 			{"cancel --key other", "0 retrying jobs of billing match\n"},
 			{"now --id " + id, "retried 1 of 1 retrying job of billing\n"},
-			{"cancel --kind " + kind + " -o json", `{"matched":1,"done":1,"gone":0,"failed":0}` + "\n"},
+			{"now --id " + id, "retried 1 of 1 retrying job of billing\n"},
+			{"cancel --kind " + kind + " -o json", `{"matched":2,"done":2,"gone":0,"failed":0}` + "\n"},
 		} {
 			if got := retry(x[0]).stdout; got != x[1] {
 				t.Errorf("retry %s: %q, want %q", x[0], got, x[1])
@@ -130,11 +131,38 @@ func TestRetryCommands(t *testing.T) {
 		}
 		at(t, b, "", "group", "resume", "billing")
 		got := strings.Fields(at(t, b, "", "pop", "--topic", "orders", "--group", "billing", "--until-empty").stdout)
-		if len(got) != 19 || slices.Contains(got, "7") {
+		if len(got) != 18 || slices.Contains(got, "7") {
 			t.Errorf("billing gets %v", got)
 		}
 		if log := at(t, b, "", "actions").stdout; !strings.Contains(log, "retry now") || !strings.Contains(log, "retry cancel") {
 			t.Errorf("the action log:\n%s", log)
+		}
+	})
+}
+
+func TestRetryCommandsCoverJobsWhoseBackOffHasPassed(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := startWithRetrying(t)
+		run := func(args string) string { return at(t, b, "", strings.Fields(args)...).stdout }
+		run("group pause billing")
+		time.Sleep(61 * time.Minute)
+		if got := run("retry list --group billing"); !strings.Contains(got, " 18     now ") {
+			t.Errorf("retry list:\n%s", got)
+		}
+		if got := list(t, run("group list -o json"))[0]; got["ready"] != 20.0 || got["retrying"] != nil {
+			t.Errorf("group list: %v", got)
+		}
+		for _, x := range [][2]string{
+			{"retry now --group billing --everything", "retried 20 of 20 retrying jobs of billing\n"},
+			{"retry cancel --group billing --everything", "cancelled 20 of 20 retrying jobs of billing\n"},
+		} {
+			if got := run(x[0]); got != x[1] {
+				t.Errorf("%s: %q, want %q", x[0], got, x[1])
+			}
+		}
+		run("group resume billing")
+		if got := run("pop --topic orders --group billing --until-empty"); got != "" {
+			t.Errorf("billing gets %q", got)
 		}
 	})
 }
@@ -171,7 +199,9 @@ func TestCancelManyCommand(t *testing.T) {
 			{"--order-key y --topic orders", "cancelled 1 of 1 open job of billing\n"},
 		} {
 			r := at(t, b, "", strings.Fields("message cancel --group billing "+x[0])...)
-			if r.stdout != x[1] || !strings.Contains(r.stderr, "delayed messages, of which there are 1") {
+			advises := strings.Contains(r.stderr, "1 matching delayed message of orders; to recall for all groups, "+
+				"run: leasemq delay recall --topic orders --tag acme\n")
+			if r.stdout != x[1] || advises == strings.Contains(x[0], "--order-key") {
 				t.Errorf("%s: %+v, want %q", x[0], r, x[1])
 			}
 		}

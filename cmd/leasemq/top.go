@@ -41,6 +41,7 @@ leases, consumers and dead letters, and ? to list the keys. The command changes 
   CONS      number of connected consumers, or "paused" or "stalled"
 
 A line above the table names the unread topics: they have messages, and no group is bound to them.
+The line HELD UP names what keeps ready or blocked jobs from starting, such as suspects or a rate.
 In a cluster, another line names the leader and the nodes that have a problem.
 
 With --once or -o json, or if the output is not a terminal, the command prints the table once and
@@ -156,6 +157,8 @@ type topGroupLine struct {
 	DoneS   *float64 `json:"done_per_s"`
 	FailedS *float64 `json:"failed_per_s"` // failed attempts
 	Topics  []string `json:"topics"`
+
+	HeldUpBy []string `json:"held_up_by,omitempty"`
 }
 
 func topLineOf(w *top.Work) *topLine {
@@ -168,7 +171,7 @@ func topLineOf(w *top.Work) *topLine {
 		line.Groups[i] = topGroupLine{
 			Name: g.Group, Sessions: g.Consumers, Stalled: g.Stalled, Leased: g.Leased, Waiting: g.Waiting, openWork: workOf(&g.Backlog),
 			Pause: pauseOf(g.Paused, g.PauseLeft), InS: g.In.Known(), DoneS: g.Done.Known(), Topics: append([]string{}, g.Topics...),
-			FailedS: g.Failed.Known(),
+			FailedS: g.Failed.Known(), HeldUpBy: summary.Causes(summary.Holdups(&g.Backlog, g.Consumers)),
 		}
 	}
 	for _, x := range w.Look.Leases {

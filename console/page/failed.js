@@ -29,7 +29,8 @@ const retryingJobs = {
 
 const cancelOpen = {
   verb: "Cancel", path: "cancel-open", done: "cancelled", danger: true,
-  effect: () => "Running handlers are stopped. Dead letters and delayed messages are not cancelled.",
+  effect: () => "Running handlers are stopped. Dead letters and delayed messages are not cancelled. " +
+    "To recall the delayed ones for all groups, run leasemq delay recall with --tag or --order-key.",
 };
 
 // These pages list the jobs of a group by error or, if the address asks for each or for one error, one by one.

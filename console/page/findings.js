@@ -40,6 +40,22 @@ const kinds = {
     level: "warn", label: "Paused", filter: "paused:yes",
     page: (g) => address("ready", { group: g.group }), text: (g) => `${plural(g.ready, "job")} ready`,
   },
+  suspects: {
+    level: "warn", label: "Suspects", filter: "suspects:>0", page: (g) => address("leases", { group: g.group }),
+    text: (g) => `${plural(g.suspects, "job")} lost a worker twice, and each must run alone in a consumer`,
+  },
+  rate: {
+    level: "dim", label: "Rate limit", filter: "rate:yes",
+    page: (g) => address("ready", { group: g.group }), text: (g) => `${plural(g.ready, "job")} held up by max-rate`,
+  },
+  capped: {
+    level: "dim", label: "Lease limit", filter: "capped:yes",
+    page: (g) => address("leases", { group: g.group }), text: (g) => `${plural(g.ready, "job")} ready, and a queue is at max-in-flight`,
+  },
+  blocked: {
+    level: "dim", label: "Key limits", filter: "blocked:>0",
+    page: (g) => address("blocked", { group: g.group }), text: (g) => `${plural(g.blocked, "job")} blocked by the order or the limit of a key`,
+  },
 };
 
 // groupFindings returns one item for each kind of problem. On a group's own page, the items leave out its name.

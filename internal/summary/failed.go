@@ -14,7 +14,7 @@ import (
 // Job is a dead letter or a retrying job. DiedAt is when its last attempt ended.
 type Job struct {
 	client.DeadLetter
-	NextIn time.Duration // until the next attempt; 0 for a dead letter
+	NextIn time.Duration // the remaining back-off; 0 if it has passed, and for a dead letter
 }
 
 // List lists the jobs of a group that match a query. It is DeadJobs or RetryingJobs.

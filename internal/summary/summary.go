@@ -34,6 +34,9 @@ func ByGroup(rows []client.Backlog) map[string]*client.Backlog {
 		sum.Settled += x.Settled
 		sum.ForKeys += x.ForKeys
 		sum.HeldKeys += x.HeldKeys
+		sum.Suspects += x.Suspects
+		sum.Isolated = max(sum.Isolated, x.Isolated)
+		sum.AtRate, sum.AtMaxInFlight = sum.AtRate || x.AtRate, sum.AtMaxInFlight || x.AtMaxInFlight
 		sum.Oldest = max(sum.Oldest, x.Oldest)
 		sum.Filtered = sum.Filtered || x.Filtered
 		sum.Paused, sum.PauseLeft, sum.Assigned = x.Paused, x.PauseLeft, x.Assigned // of the group, so each topic has the same

@@ -26,7 +26,7 @@ func TestEveryRequestIsAnActionOrNot(t *testing.T) {
 		protocol.OpPeek, protocol.OpFindMessage, protocol.OpListLeases, protocol.OpListSessions, protocol.OpListStalled, protocol.OpShowAttempts, protocol.OpListDead,
 		protocol.OpListDelayed, protocol.OpListTopics, protocol.OpListTopicRules, protocol.OpListGroups, protocol.OpShowGroup, protocol.OpShowRules, protocol.OpListBacklog, protocol.OpStats,
 		protocol.OpListActions, protocol.OpMeasureGroup, protocol.OpListUsers, protocol.OpListKeys, protocol.OpShowTimeline,
-		protocol.OpListHidden, protocol.OpListFailures, protocol.OpListMembers, protocol.OpPeekDelayed,
+		protocol.OpListHidden, protocol.OpListFailures, protocol.OpListMembers, protocol.OpPeekDelayed, protocol.OpFindDelayed,
 		protocol.OpListSchedules,
 		protocol.OpReadBackup, protocol.OpEndBackup, protocol.OpQueryOffset, protocol.OpListOpen,
 	}

@@ -104,6 +104,7 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 		protocol.OpRecall:      named(send, topic, func(r *protocol.RecallRequest) string { return r.Topic }),
 		protocol.OpReschedule:  named(send, topic, func(r *protocol.RescheduleRequest) string { return r.Topic }),
 		protocol.OpListDelayed: named(look, topic, func(r *protocol.ListDelayedRequest) string { return r.Topic }),
+		protocol.OpFindDelayed: named(look, topic, func(r *protocol.FindDelayedRequest) string { return r.Page.Topic }),
 		protocol.OpPeekDelayed: named(look, topic, func(r *protocol.PeekDelayedRequest) string { return r.Topic }),
 		protocol.OpPeek:        named(look, topic, func(r *protocol.PeekRequest) string { return r.Topic }),
 		protocol.OpFindMessage: func(o *leader.Request) request.Right {

@@ -97,12 +97,50 @@ func (ad *admin) moveGroup(r *protocol.ResetGroupRequest, subID uint32, starts [
 		return nil, node.AtLimit("the reset would leave too many unacked messages", "unsettled",
 			ad.Limits.Unsettled)
 	}
-	if r.DryRun {
-		return a, nil
+	need, err := ad.keepCancelled(slot, &rec, a.Rows)
+	if err != nil || r.DryRun {
+		return a, err
 	}
-	_, err := ad.Tx.Write(resetNeed, func(*journal.Tx) { ad.reset(slot, r.Topic, &rec) })
+	_, err = ad.Tx.Write(need, func(*journal.Tx) { ad.reset(slot, r.Topic, &rec) })
 	ad.serveWaitingPops()
 	return a, err
+}
+
+// keepCancelled decides whether a reset keeps the cancellations from its new position on. If so, it updates rec and the
+// counts in rows. It returns what the reset requires of the log.
+func (ad *admin) keepCancelled(slot uint32, rec *codec.Reset, rows []protocol.ResetQueue) (journal.Need, error) {
+	if isReplay(rows) {
+		return resetNeed, nil
+	}
+	starts := make([]codec.NewStart, len(rows))
+	for i := range rows {
+		starts[i] = codec.NewStart{Queue: rows[i].Queue, Next: rows[i].Next}
+	}
+	need, passed := resetNeed, 0 // a cancelled message that the group has passed needs an entry again
+	for i, offsets := range ad.State.Leases.CancelledFrom(slot, starts) {
+		rows[i].Again -= uint64(len(offsets))
+		for _, offset := range offsets {
+			rec.KeepCancelled = true
+			if offset < rows[i].Before {
+				passed++
+			}
+		}
+	}
+	if rec.KeepCancelled {
+		need.Format, need.What = journal.FormatKeepCancelled, "a reset that keeps jobs cancelled"
+	}
+	if passed > 0 && ad.State.Leases.Tracked()+passed > ad.Limits.Unsettled {
+		return need, node.AtLimit("the reset would leave too many cancelled jobs ahead of the group", "unsettled",
+			ad.Limits.Unsettled)
+	}
+	return need, nil
+}
+
+// isReplay reports whether a reset moves a group back and skips no open job. A cursor alone does not tell the direction,
+// because it has already passed the jobs that are blocked or retrying.
+func isReplay(rows []protocol.ResetQueue) bool {
+	return slices.ContainsFunc(rows, func(x protocol.ResetQueue) bool { return x.Next < x.Before }) &&
+		!slices.ContainsFunc(rows, func(x protocol.ResetQueue) bool { return x.Passed > 0 })
 }
 
 // newStart returns the offset at which a group continues in a queue. An offset before the queue's beginning still

@@ -72,7 +72,9 @@ type Reader struct {
 		Read(topic uint32, queue uint16, offset uint64, dst []consumequeue.Entry) (int, error)
 	}
 	Delays interface {
-		List(ctx context.Context, topic uint32, from scheduler.ListPlace, most int) ([]protocol.DelayedRow, uint64, error)
+		ListMatching(
+			ctx context.Context, topic uint32, match scheduler.Match, from scheduler.ListPlace, most int,
+		) ([]protocol.DelayedRow, uint64, error)
 		Read(ctx context.Context, topic uint32, ref protocol.DelayRef) ([]byte, error)
 		Lateness() (bounds []int64, counts []uint64, sum int64)
 	}

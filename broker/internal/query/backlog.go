@@ -32,7 +32,7 @@ func (qs *Queries) listBacklog(o *request.Request, r *protocol.ListBacklogReques
 	if !ok {
 		return
 	}
-	page := backlogPage{qs: qs, user: o.User, left: BacklogSlice}
+	page := backlogPage{qs: qs, user: o.User, left: BacklogSlice, withHoldups: o.Features&protocol.FeatureHoldups != 0}
 	for ; slot < end; slot, sub = slot+1, 0 {
 		if page.left <= 0 {
 			page.answer.Next = uint64(slot) << 32
@@ -99,6 +99,8 @@ type backlogPage struct {
 	left   int // how many more cursors fit; a topic counts as one
 	answer protocol.ListBacklogAnswer
 	first  []node.WaitingMessage
+
+	withHoldups bool
 }
 
 // addTopic adds the rows of a topic for one group, or for all if group is 0, starting at the subscription id from. If
@@ -167,4 +169,7 @@ func (p *backlogPage) addSub(topicSlot, subSlot uint32) {
 	}
 	p.answer.Rows = append(p.answer.Rows, row)
 	p.left -= len(t.QueuesOf(topicSlot))
+	if p.withHoldups && row.Ready > 0 && !row.Assigned {
+		p.addHoldup(&sub, topicSlot)
+	}
 }

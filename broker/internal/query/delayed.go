@@ -11,6 +11,15 @@ import (
 
 // listDelayed answers with a page of a topic's delayed messages, which a worker reads from the delay index.
 func (qs *Queries) listDelayed(o *request.Request, r *protocol.ListDelayedRequest) {
+	qs.pageOfDelayed(o, r, scheduler.Match{}, o.Features&protocol.FeatureListPages != 0)
+}
+
+// findDelayed is listDelayed for the messages with a tag or an order key.
+func (qs *Queries) findDelayed(o *request.Request, r *protocol.FindDelayedRequest) {
+	qs.pageOfDelayed(o, &r.Page, scheduler.Match{TagHash: codec.TagHash(r.Tag), OrderHash: codec.TagHash(r.OrderKey)}, true)
+}
+
+func (qs *Queries) pageOfDelayed(o *request.Request, r *protocol.ListDelayedRequest, match scheduler.Match, paged bool) {
 	slot, ok := qs.Topic(o, r.Topic)
 	if !ok {
 		return
@@ -18,9 +27,8 @@ func (qs *Queries) listDelayed(o *request.Request, r *protocol.ListDelayedReques
 	id, from := qs.State.Topics.At(slot).ID, scheduler.ListPlace{DueMs: int64(min(r.FromMs, math.MaxInt64/2)), Behind: r.Behind}
 	pending := qs.State.Delayed.OfTopic(id)
 	most := int(min(uint64(r.Max), pending)) // stop the scan once all are found
-	paged := o.Features&protocol.FeatureListPages != 0
 	o.Lookup(&qs.PeekWorkers, func() (protocol.Body, error) {
-		rows, next, err := qs.Delays.List(qs.Ctx, id, from, most)
+		rows, next, err := qs.Delays.ListMatching(qs.Ctx, id, match, from, most)
 		a := &protocol.ListDelayedAnswer{Pending: pending, Rows: rows}
 		if paged && uint64(len(rows)) < pending {
 			a.Next = next

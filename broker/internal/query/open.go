@@ -80,7 +80,7 @@ func (p *openPage) collectQueue(sub *lease.Sub, at protocol.DeadMark) {
 	qs, q, nowMs := p.qs, at.Queue, p.qs.NowMs()
 	leases := qs.State.Leases
 	pos := leases.Position(sub.Slot, q)
-	if p.r.Retrying && pos.Waiting == pos.Ready+pos.Returned {
+	if p.r.Retrying && pos.Waiting == 0 {
 		return
 	}
 	allMatch := p.r.Retrying && p.r.Tag == "" && p.r.OrderKey == "" // so there is no use in more rows than a page has
@@ -89,7 +89,7 @@ func (p *openPage) collectQueue(sub *lease.Sub, at protocol.DeadMark) {
 			p.answer.More, p.answer.Next = true, protocol.DeadMark{Sub: sub.ID, Queue: q, Offset: offset}
 			return false
 		}
-		if l := leases.Look(sub.Slot, q, offset); l.IsRetrying(nowMs) || !p.r.Retrying && l.IsOpen() {
+		if l := leases.Look(sub.Slot, q, offset); l.AwaitsRetry(nowMs) || !p.r.Retrying && l.IsOpen() {
 			p.addRow(sub, q, offset, &l, nowMs)
 		}
 		return true

@@ -67,6 +67,7 @@ func (qs *Queries) Handlers() map[protocol.Opcode]request.Handler {
 		protocol.OpFindMessage:    request.Handle(qs.findMessage),
 		protocol.OpShowAttempts:   request.Handle(qs.showAttempts),
 		protocol.OpListDelayed:    request.Handle(qs.listDelayed),
+		protocol.OpFindDelayed:    request.Handle(qs.findDelayed),
 		protocol.OpPeekDelayed:    request.Handle(qs.peekDelayed),
 		protocol.OpListKeys:       request.Handle(qs.listKeys),
 		protocol.OpListActions:    request.Handle(qs.listActions),

@@ -1,6 +1,8 @@
 package deadletter
 
 import (
+	"slices"
+
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/lease"
@@ -13,7 +15,7 @@ func SelectOpen(
 ) (list []codec.HeldMessage, a *protocol.DeadAnswer) {
 	nowMs, topics := nd.NowMs(), nd.State.Topics
 	queues := topics.QueuesOf(topics.SlotOf(sub.Topic))
-	return selectMessages(r.Messages.Entries, protocol.Stale, func(x protocol.DeadRef) bool {
+	list, a = selectMessages(r.Messages.Entries, protocol.Stale, func(x protocol.DeadRef) bool {
 		if r.Sub != sub.ID || int(x.Queue) >= len(queues) || x.Offset >= topics.Queue(queues[x.Queue]).Next {
 			return false
 		}
@@ -21,8 +23,15 @@ func SelectOpen(
 		if r.Change == protocol.CancelOpen {
 			return l.IsOpen()
 		}
-		return l.IsRetrying(nowMs) && l.Token == x.Token
+		return l.AwaitsRetry(nowMs) && l.Token == x.Token
 	})
+	if r.Change == protocol.RetryNow { // a message whose back-off has passed needs no record
+		list = slices.DeleteFunc(list, func(m codec.HeldMessage) bool {
+			l := nd.State.Leases.Look(sub.Slot, m.Queue, m.Offset)
+			return !l.IsRetrying(nowMs)
+		})
+	}
+	return list, a
 }
 
 // CheckRoomToCancel returns a refusal if cancelling the messages would exceed the limit on unsettled messages. A

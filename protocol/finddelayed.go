@@ -1,0 +1,35 @@
+package protocol
+
+var _ Body = (*FindDelayedRequest)(nil)
+
+// FindDelayedRequest is a LIST_DELAYED for the messages with a tag, an order key or both. The answer is a
+// ListDelayedAnswer, which has a Next whatever the features of the connection are.
+type FindDelayedRequest struct {
+	Page     ListDelayedRequest
+	Tag      string // empty: any
+	OrderKey string // empty: any
+}
+
+// Append appends the encoded body to dst.
+func (m *FindDelayedRequest) Append(dst []byte) []byte {
+	dst = appendU16(appendU64(appendU64(dst, m.Page.FromMs), m.Page.Behind), m.Page.Max)
+	return appendShort(appendShort(appendShort(dst, m.Page.Topic), m.Tag), m.OrderKey)
+}
+
+// Decode decodes the body, and returns an error if it is malformed.
+func (m *FindDelayedRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "FIND_DELAYED request"}
+	m.Page.FromMs, m.Page.Behind, m.Page.Max = r.u64("from ms"), r.u64("behind"), r.u16("max")
+	r.text("topic", MaxWireNameBytes, &m.Page.Topic)
+	r.text("tag", MaxFieldBytes, &m.Tag)
+	r.text("order key", MaxFieldBytes, &m.OrderKey)
+	return r.done()
+}
+
+// Validate checks names and bounds.
+func (m *FindDelayedRequest) Validate() error {
+	if n := max(len(m.Tag), len(m.OrderKey)); n > MaxFieldBytes {
+		return invalid(MaxFieldBytes, "the tag or order key has %d bytes, but the limit is %d", n, MaxFieldBytes)
+	}
+	return m.Page.Validate()
+}
