@@ -21,7 +21,7 @@ const (
 
 // result is the row of one result. It takes 48 bytes.
 type result struct {
-	born     uint64 // with epoch, the id of the message
+	born     uint64 // the serial that, with epoch, forms the id of the message
 	offset   uint64
 	position uint64 // of the RESULT record
 	sinceMs  int64
@@ -74,7 +74,7 @@ func (t *Table) Result(r *codec.Result, position uint64, stampMs int64) {
 func (t *Table) keepResult(slot uint32, x *codec.KeptResult) {
 	s, set := t.subs.Mut(slot), &t.results
 	row := result{offset: x.Offset, position: x.Position, sinceMs: x.SinceMs, sub: s.id, queue: x.Queue, kind: x.Kind}
-	row.epoch, row.born = x.ID.Birth()
+	row.epoch, row.born = x.ID.Parts()
 	if i := set.find(row.mapKey()); i != 0 {
 		row.next = set.rows.At(i).next
 		*set.rows.Mut(i) = row
@@ -141,7 +141,7 @@ func (t *Table) freeDroppedResults(limit int) (more bool) {
 // ResultOf returns where the log has the result of a message in the subscription at slot. ok is false if there is no
 // result, or if it has expired at nowMs on the lease clock.
 func (t *Table) ResultOf(slot uint32, id codec.MessageID, nowMs int64) (x codec.KeptResult, ok bool) {
-	_, born := id.Birth()
+	_, born := id.Parts()
 	i := t.results.find(t.subs.At(slot).id, born)
 	if i == 0 {
 		return x, false
@@ -205,7 +205,7 @@ func (l *Loader) results(b []byte) error {
 	}
 	for i := range row.Results {
 		x := &row.Results[i]
-		_, born := x.ID.Birth()
+		_, born := x.ID.Parts()
 		if l.sub == 0 || int(x.Queue) >= len(l.t.queues[l.sub]) || l.t.results.find(l.t.subs.At(l.sub).id, born) != 0 {
 			return fmt.Errorf("the result of message %s is a duplicate or belongs to an unknown queue", x.ID)
 		}
