@@ -105,6 +105,7 @@ limit:
 #  producers: 16M
 #  sequences: 64M
 #  unread: 512M
+#  output: 256M
 
 # where the console, /metrics, /healthz and /readyz are served; port 0 picks a free port. Possible: HOST:PORT.
 # Default: nowhere

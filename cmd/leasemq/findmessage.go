@@ -54,8 +54,8 @@ type jobLine struct {
 }
 
 func (a *app) messageCommand() *cobra.Command {
-	c := &cobra.Command{Use: "message", Short: "Show or cancel a message", Args: onlyCommands, RunE: needsSubcommand}
-	c.AddCommand(a.messageShow(), a.messageCancel())
+	c := &cobra.Command{Use: "message", Short: "Show, cancel or wait for a message", Args: onlyCommands, RunE: needsSubcommand}
+	c.AddCommand(a.messageShow(), a.messageCancel(), a.messageWait())
 	return c
 }
 

@@ -136,6 +136,8 @@ var limitTexts = map[string][2]string{
 		"Each takes 25 bytes of memory.",
 		"The oldest are forgotten (`producer_sequences_forgotten`). " +
 			"A producer that repeats one of them is told that the outcome is unknown."},
+	"output": {"Bytes of memory for the [live output](../results.md) of all jobs (`output_bytes`).",
+		"The output of ended attempts is freed first. Then new output is refused (`output_refused`), and its jobs go on."},
 	"unread": {"Bytes of memory for unread or unfinished responses and partly received requests (`unread_bytes`).",
 		"The connections that hold much and have been idle longest are closed with `SLOW_CONSUMER` " +
 			"(`connections_cut_unread`). Their clients reconnect and repeat the requests, so nothing is lost."},
@@ -201,6 +203,8 @@ func TestReferenceFixedLimits(t *testing.T) {
 			fmt.Sprintf("%d, with %s in total", codec.MaxProperties, size(codec.MaxPropertyBytes))},
 		{"Key, order key, unique key, tag or consumer ID", size(protocol.MaxFieldBytes)},
 		{"Checkpoint", size(protocol.MaxCheckpointBytes)},
+		{"Result", size(protocol.MaxResultBytes)},
+		{"Output of one attempt", size(protocol.MaxOutputBytes)},
 		{"Attempts kept in the history of a message", protocol.MaxAttempts},
 		{"Name of a topic or group", size(protocol.MaxNameBytes)},
 		{"Queues per topic", protocol.MaxQueuesPerTopic},
@@ -213,6 +217,7 @@ func TestReferenceFixedLimits(t *testing.T) {
 			protocol.MaxPopMessages, size(protocol.MaxPopBytes))},
 		{"Waiting pops per session", protocol.MaxSessionWaitingPops},
 		{"Waiting pops per connection", protocol.MaxWaitingPops},
+		{"Waits for jobs per connection", protocol.MaxWaits},
 		{"Unanswered lookups, such as peeks, per connection", protocol.MaxLookups},
 		{"Leases per queue and group", protocol.MaxInFlightPerQueue},
 		{"Length of a lease", span(protocol.MinInvisibleMs) + " to " + span(protocol.MaxInvisibleMs)},

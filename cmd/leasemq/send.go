@@ -29,6 +29,8 @@ type sendFlags struct {
 	priority    client.Priority
 	compress    choice
 	when        delayFlags
+	wait        bool
+	waiting     waitFlags
 }
 
 var compressions = map[string]client.Compression{"zstd": client.CompressZstd, "s2": client.CompressS2, "none": client.CompressNone}
@@ -69,6 +71,9 @@ IDs.
 --unique-key requires an input of exactly one message. While the key is taken (see --unique-for and
 --unique-until in 'leasemq topic create'), the broker stores no second message with it. Standard
 error then names the earlier message, and the exit code is 0.
+
+--wait also requires one message. The command then waits until the job has ended, and prints its
+result as 'leasemq message wait' does.
 
 If TRACEPARENT is set, as by otel-cli and CI systems, the command adds it and TRACESTATE as
 properties to messages that have no trace context.
@@ -113,6 +118,8 @@ command stops reading and exits with an error.`,
 			"cannot decompress")
 	c.MarkFlagRequired("topic")
 	f.when.add(c)
+	flags.BoolVar(&f.wait, "wait", false, "wait until the job has ended, and print its result; the input must be one message")
+	f.waiting.add(c)
 	return c
 }
 
@@ -148,6 +155,8 @@ func (f *sendFlags) check(args []string) error {
 		err = errors.New("--from-line does not go with --format whole, which sends one message")
 	case f.raw && f.encoding != "":
 		err = errors.New("--raw and --encoding cannot be combined")
+	case !f.wait && f.waiting != (waitFlags{}):
+		err = errors.New("--follow, --group and --max-wait need --wait")
 	case f.fromLine < 1:
 		err = fmt.Errorf("--from-line %d: at least 1", f.fromLine)
 	default:

@@ -58,6 +58,8 @@ type sending struct {
 
 	duplicateLine int              // of the first duplicate
 	duplicateOf   client.MessageID // the earlier message with its unique key
+
+	job client.JobRef // the latest message that was acknowledged
 }
 
 var errNotAcknowledged = errors.New("a message was not acknowledged")
@@ -100,7 +102,13 @@ func (a *app) runSend(ctx context.Context, f *sendFlags, args []string) error {
 		readErr = context.Cause(reading)
 	}
 	flushErr := s.flush(reading, a.timeout)
-	return in.located(s.report(time.Since(began), errors.Join(readErr, flushErr)))
+	if err := s.report(time.Since(began), errors.Join(readErr, flushErr)); err != nil || !f.wait {
+		return in.located(err)
+	}
+	if s.summary.Acknowledged == 0 {
+		return errors.New("the input has no message to wait for")
+	}
+	return a.waitFor(ctx, c, s.job, &f.waiting)
 }
 
 // nextMessage returns a message and its line, or io.EOF.
@@ -160,7 +168,7 @@ func (s *sending) noteFileName(args []string) {
 
 // read sends the messages from next until the input ends, an error occurs or ctx ends.
 func (s *sending) read(ctx context.Context, next nextMessage) error {
-	if s.flags.uniqueKey != "" {
+	if s.flags.uniqueKey != "" || s.flags.wait {
 		var err error
 		if next, err = onlyOne(next); err != nil {
 			return err
@@ -273,7 +281,10 @@ func (s *sending) answered(number, line, size int, r client.SendResult, err erro
 		}
 		s.progress.stored(number)
 		s.summary.Bytes += uint64(size)
-		if id, delayed := r.Delayed(); delayed {
+		s.job = client.JobRef{Topic: s.flags.topic, ID: r.ID}
+		if id, delayed := r.Delayed(); delayed && s.flags.wait { // standard output is for the result
+			s.job.Delayed = id
+		} else if delayed {
 			if err := s.printDelayedID(id); err != nil && s.printErr == nil {
 				s.printErr = fmt.Errorf("the IDs of delayed messages could not be printed; delay list shows them: %w",
 					err)

@@ -115,7 +115,7 @@ func (s *sending) check(ctx context.Context, in *sendInput) (messagefile.Options
 		if err == io.EOF {
 			break
 		}
-		if err == nil && n > 0 && s.flags.uniqueKey != "" {
+		if err == nil && n > 0 && (s.flags.uniqueKey != "" || s.flags.wait) {
 			err = fmt.Errorf("line %d: %w", line, errSeveral)
 		}
 		if err == nil {
@@ -136,7 +136,7 @@ func (s *sending) check(ctx context.Context, in *sendInput) (messagefile.Options
 	return o, nil
 }
 
-var errSeveral = errors.New("--unique-key is for an input of one message")
+var errSeveral = errors.New("--wait or --unique-key is for an input of one message")
 
 // sendable returns the error with which the client would reject m. With --format lines, messages differ only in their
 // bodies, so only the first message and oversized ones are checked.

@@ -17,6 +17,7 @@ var userGuide = map[string]string{
 	"docs/sending.md":     "cake",
 	"docs/failed-jobs.md": "\ntwo coffees\n",
 	"docs/ordering.md":    "running reserve\nrunning charge\n",
+	"docs/results.md":     "hello",
 	"docs/migrating.md":   "billing",
 }
 

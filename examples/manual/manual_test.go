@@ -105,6 +105,39 @@ func TestWorker(t *testing.T) {
 	wantEqual(t, charged, "tea")
 }
 
+func TestResultAndOutput(t *testing.T) {
+	ctx, stop, c := connect(t)
+	sent, err := c.Producer(client.ProducerOptions{Create: true}).Send(ctx, &client.Message{Topic: "prompts", Body: []byte("to be")})
+	must(t, err)
+	generate := func(prompt []byte) [][]byte { return [][]byte{prompt, []byte(" or not")} }
+	worker, ended := c.Consumer("inference", "prompts", client.ConsumerOptions{Create: true}), make(chan error)
+	go func() {
+		ended <- worker.Run(ctx, func(_ context.Context, d *client.Delivery) error {
+			prompt, _ := d.Body()
+			var answer []byte
+
+			for _, token := range generate(prompt) {
+				answer = append(answer, token...)
+				d.Emit(token) // readers learn if output is missing
+			}
+			return d.SetResult(answer)
+		})
+	}()
+	var shown strings.Builder
+
+	end, err := c.Follow(ctx, client.JobRef{Topic: "prompts", ID: sent.ID}, func(chunk client.Chunk) error {
+		if chunk.Restarted { // a new attempt has started
+			shown.Reset()
+		}
+		_, err := shown.Write(chunk.Data)
+		return err
+	})
+
+	stop()
+	must(t, errors.Join(err, <-ended))
+	wantEqual(t, []string{shown.String(), string(end.Result)}, "to be or not", "to be or not")
+}
+
 func TestLongJobResumesAtItsCheckpoint(t *testing.T) {
 	ctx, stop, c := connect(t)
 	send(ctx, t, c, "ledgers", "2026")

@@ -1,0 +1,225 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/plaintext"
+)
+
+// waitFlags are the flags that "message wait" and "send --wait" share.
+type waitFlags struct {
+	group   string
+	follow  bool
+	maxWait time.Duration
+}
+
+func (f *waitFlags) add(c *cobra.Command) {
+	flags := c.Flags()
+	flags.StringVar(&f.group, "group", "", "group in which to wait for the job (default: the only group that reads the topic)")
+	flags.BoolVar(&f.follow, "follow", false, "print the job's live output to standard error while waiting")
+	durationVar(flags, &f.maxWait, "max-wait", 0, "stop waiting after this time, and leave the job running (default: no limit)")
+}
+
+// endedLine is the JSON form of a job's end.
+type endedLine struct {
+	ID               string  `json:"id"`
+	Topic            string  `json:"topic"`
+	Group            string  `json:"group,omitempty"`
+	Ending           string  `json:"ending"`
+	Result           *string `json:"result,omitempty"`
+	ResultBase64     []byte  `json:"result_base64,omitempty"`
+	ResultLost       bool    `json:"result_lost,omitempty"`
+	Error            string  `json:"error,omitempty"`
+	OutputIncomplete bool    `json:"output_incomplete,omitempty"`
+}
+
+// outputLine is the JSON form of a chunk of live output.
+type outputLine struct {
+	Restarted    bool   `json:"restarted,omitempty"`
+	Output       string `json:"output,omitempty"`
+	OutputBase64 []byte `json:"output_base64,omitempty"`
+}
+
+func (a *app) messageWait() *cobra.Command {
+	var f waitFlags
+	var job client.JobRef
+	c := &cobra.Command{
+		Use:   "wait {ID | --topic T --unique-key K}",
+		Short: "Wait until a job has ended, and print its result",
+		Long: `Waits until a job has ended, and prints its result to standard output. The exit code is 0 only if the
+job is done and its result was not discarded. Otherwise standard error says how the job ended. The
+command waits through restarts of the broker, and while no group reads the topic yet. Interrupting
+it does not cancel the job.
+
+At a terminal, control characters other than newline and tab are escaped, as in \x1b; a pipe or a
+file receives the bytes unchanged. With -o json, --follow prints one line for each part of the
+output, and the last line describes the job's end.
+
+A job is found by its unique key for as long as the topic remembers the key (--unique-for). With an
+ID, --topic finds a result even after retention has deleted its message.`,
+		Args: func(_ *cobra.Command, args []string) (err error) {
+			switch byKey := job.UniqueKey != ""; {
+			case len(args) > 1 || byKey == (len(args) > 0) || byKey && job.Topic == "":
+				return usageError{errors.New("a job is found by its ID, or by --topic and --unique-key")}
+			case byKey:
+				return nil
+			}
+			if job.ID, err = client.ParseMessageID(args[0]); err == nil {
+				return nil
+			}
+			if delayed, delayedErr := client.ParseDelayedID(args[0]); delayedErr == nil {
+				job.Delayed = delayed
+				return nil
+			}
+			return usageError{err}
+		},
+		RunE: a.connects(func(ctx context.Context, c *client.Client, _ []string) error { return a.waitFor(ctx, c, job, &f) }),
+	}
+	c.Flags().StringVar(&job.Topic, "topic", "", "topic of the job; required with --unique-key")
+	c.Flags().StringVar(&job.UniqueKey, "unique-key", "", "unique key with which the message was sent")
+	f.add(c)
+	return c
+}
+
+// waitFor waits for a job and prints its result. It returns an error unless the job is done.
+func (a *app) waitFor(ctx context.Context, c *client.Client, job client.JobRef, f *waitFlags) error {
+	job.Group = f.group
+	if f.maxWait > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, f.maxWait)
+		defer cancel()
+	}
+	var onChunk func(client.Chunk) error
+	output := outputPrinter{app: a}
+	if f.follow {
+		onChunk = output.print
+	}
+	end, err := c.Follow(ctx, job, onChunk)
+	if flushErr := output.finish(); err == nil {
+		err = flushErr
+	}
+	switch lost := errors.Is(err, client.ErrResultLost); {
+	case f.maxWait > 0 && errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, client.ErrNotConnected):
+		return fmt.Errorf("the job has not ended within %v (--max-wait); it was not cancelled", f.maxWait)
+	case err != nil && !lost:
+		return err
+	default:
+		if err := a.printEnd(&end, lost); err != nil {
+			return err
+		}
+	}
+	switch {
+	case err != nil || end.Ending == client.EndingDone:
+		return err
+	case end.Ending == client.EndingDead && end.Error != "":
+		return fmt.Errorf("the job %s is dead: %s", end.ID, end.Error)
+	case end.Ending == client.EndingDead:
+		return fmt.Errorf("the job %s is dead", end.ID)
+	case end.Ending == client.EndingUnknown:
+		return fmt.Errorf("the job %s has ended, but the broker no longer knows how", end.ID)
+	}
+	return fmt.Errorf("the job %s was %s", end.ID, end.Ending)
+}
+
+// printEnd prints the result of a job.
+func (a *app) printEnd(end *client.JobEnd, resultLost bool) error {
+	if a.json() {
+		line := endedLine{
+			ID: end.ID.String(), Topic: end.Topic, Group: end.Group, Ending: string(end.Ending), ResultLost: resultLost,
+			Error: end.Error, OutputIncomplete: end.OutputIncomplete,
+		}
+		if !utf8.Valid(end.Result) {
+			line.ResultBase64 = end.Result
+		} else if end.HasResult {
+			line.Result = new(string(end.Result))
+		}
+		return jsonTo(a.stdout, line)
+	}
+	if end.OutputIncomplete {
+		a.note("leasemq: the job's output is incomplete")
+	}
+	if end.Ending == client.EndingDone && !end.HasResult && !resultLost {
+		a.note("the job is done, and has no result")
+	}
+	if !isTerminal(a.stdout) {
+		_, err := a.stdout.Write(end.Result)
+		return err
+	}
+	text := plaintext.EscapeLines(string(end.Result))
+	if text != "" && text[len(text)-1] != '\n' {
+		text += "\n"
+	}
+	_, err := io.WriteString(a.stdout, text)
+	return err
+}
+
+// outputPrinter prints live output. It holds back the start of a UTF-8 character until the next chunk completes it.
+type outputPrinter struct {
+	app      *app
+	partial  []byte
+	openLine bool // the text on standard error does not end with a newline
+}
+
+func (p *outputPrinter) print(chunk client.Chunk) error {
+	if chunk.Restarted {
+		p.partial = nil
+	}
+	data := append(p.partial, chunk.Data...)
+	whole := len(data)
+	for i := len(data) - 1; i >= max(len(data)-utf8.UTFMax, 0); i-- {
+		if utf8.RuneStart(data[i]) {
+			if !utf8.FullRune(data[i:]) {
+				whole = i
+			}
+			break
+		}
+	}
+	p.partial = data[whole:]
+	return p.write(data[:whole], chunk.Restarted)
+}
+
+func (p *outputPrinter) write(data []byte, restarted bool) (err error) {
+	a := p.app
+	switch {
+	case len(data) == 0 && !restarted:
+		return nil
+	case a.json() && utf8.Valid(data):
+		return jsonTo(a.stdout, outputLine{Restarted: restarted, Output: string(data)})
+	case a.json():
+		return jsonTo(a.stdout, outputLine{Restarted: restarted, OutputBase64: data})
+	case restarted:
+		p.endLine()
+		a.note("leasemq: a new attempt has started, and its output follows")
+	}
+	if len(data) == 0 {
+		return nil
+	}
+	p.openLine = data[len(data)-1] != '\n'
+	if isTerminal(a.stderr) {
+		data = []byte(plaintext.EscapeLines(string(data)))
+	}
+	_, err = a.stderr.Write(data)
+	return err
+}
+
+// finish prints what was held back, and ends the last line.
+func (p *outputPrinter) finish() error {
+	err := p.write(p.partial, false)
+	p.endLine()
+	return err
+}
+
+func (p *outputPrinter) endLine() {
+	if p.openLine {
+		p.openLine = false
+		p.app.note("")
+	}
+}
