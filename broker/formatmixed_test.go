@@ -63,6 +63,7 @@ var newArchive = flag.String("new-archive", "", "store the directory of TestMixe
 func TestMixedDirectory(t *testing.T) {
 	dir := putMixed(t, func(r *rig, prefix string) {
 		r.writeRecordsOfVersion7(prefix)
+		r.writeResults(prefix + "results")
 		r.writeScheduleControl(prefix + "paused")
 		r.writeTracebacks(prefix)
 	})

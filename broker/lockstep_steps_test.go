@@ -532,7 +532,8 @@ func (d *lockstep) stepAck() {
 		for _, x := range req.Entries {
 			d.m.answered(session, d.means[string(x.Receipt)])
 		}
-		a := d.ask(protocol.OpAck, req)
+		code, request, results := d.withResults(req)
+		a := d.ask(code, request)
 		if d.refused("ack", a, no) {
 			d.settled() // it may have freed a key
 			break
@@ -547,7 +548,7 @@ func (d *lockstep) stepAck() {
 			if d.waits(r) && got.Results[i].Status == protocol.OK {
 				d.met["late ack"]++
 			}
-			d.sameEntry("ack", i, got.Results[i], d.m.ack(s, r), d.m.lostToken(r.token))
+			d.sameEntry("ack", i, got.Results[i], d.m.finish(s, r, results[i]), d.m.lostToken(r.token))
 		}
 		d.settled()
 	}

@@ -74,6 +74,7 @@ func TestLockstep(t *testing.T) {
 		"CHANGE_OPEN 1", "CHANGE_OPEN 2", "CHANGE_OPEN 3", "early retries of jobs that are ready",
 		"cancellations that a reset keeps", "backlogs held up by suspects",
 		"leases of stalled handlers released", "reports that are ignored", "ending 1", "ending 2", "ending 3", "ending 5", "ending 6",
+		"jobs with a result: true", "jobs with a result: false",
 		"purges", "fences", "keys held for handlers that are stopping",
 		"keys that are paused", "limits of keys", "limits of keys that go", "pops that find keys at their rate",
 		"suspects granted", "queues added", "messages in queues that were added", "messages whose key stays in its queue",
@@ -88,6 +89,8 @@ type lockstep struct {
 	rnd  *rand.Rand
 	m    *model
 	said []string // what has happened, in words
+
+	resultRnd *rand.Rand // decides about results, so that the same seed has the same history with and without them
 
 	conns   []*conn
 	clients []*client
@@ -161,6 +164,7 @@ func (quickFile) Datasync() error    { return nil }
 
 func newLockstep(t *testing.T, seed uint64) *lockstep {
 	d := &lockstep{seed: seed, rnd: rand.New(rand.NewPCG(seed, 3)), m: newModel(), met: map[string]int{}}
+	d.resultRnd = rand.New(rand.NewPCG(seed, 4))
 	d.m.leasesPerSession, d.m.uniqueKeys = one(d.rnd, 6, 10, 10, 20), one(d.rnd, 10, 1000)
 	d.m.machineMs = func() int64 { return d.clock.mono.Milliseconds() }
 	d.m.connected = func(session uint64) bool { return d.e.front.IsConnected(session) }
@@ -249,6 +253,7 @@ func (d *lockstep) history() {
 			d.compare()
 			d.compareUniqueKeys()
 			d.compareEndings()
+			d.compareResults()
 		}
 	}
 	if d.rnd.IntN(4) == 0 {

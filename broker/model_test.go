@@ -125,6 +125,7 @@ type modelSub struct {
 	id      uint32 // its incarnation
 	starts  []uint64
 	entries map[modelPlace]*modelEntry // of messages that are not new
+	results map[modelPlace]string      // see model_results_test.go
 
 	// See model_moves_test.go.
 	filter  []string            // none: everything
@@ -544,7 +545,7 @@ func (m *model) clone() *model {
 			}
 			subs[topic] = &modelSub{
 				id: sub.id, starts: slices.Clone(sub.starts), entries: entries, newFirst: map[uint16]bool{},
-				filter: sub.filter, skipped: maps.Clone(sub.skipped), void: maps.Clone(sub.void),
+				filter: sub.filter, skipped: maps.Clone(sub.skipped), void: maps.Clone(sub.void), results: sub.results,
 			}
 		}
 		c.groups[name] = &modelGroup{g.rules, g.version, subs, slices.Clone(g.totals), g.fromMs, g.keys.clone()}

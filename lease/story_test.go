@@ -57,6 +57,8 @@ func (r *record) apply(t *Table, body encoder) {
 		t.Keep(b, r.stampMs)
 	case *codec.Settle:
 		t.Settle(b, r.stampMs)
+	case *codec.Result:
+		t.Result(b, r.position, r.stampMs)
 	case *codec.Change:
 		t.Change(b, r.stampMs, r.holder)
 	case *codec.Expire:

@@ -74,6 +74,9 @@ func simulate(t *testing.T, seed uint64) *cluster {
 			finishes = append(finishes, start())
 		}
 	}
+	if testsize.Long() || seed%4 == 2 {
+		finishes = append(finishes, c.startResultLoad().finish)
+	}
 	for round := 0; round < 8 && !t.Failed(); round++ {
 		time.Sleep(c.rnd.upTo(1500 * time.Millisecond))
 		if seed%2 == 1 && c.rnd.intN(3) == 0 && c.isWhole() {

@@ -1,0 +1,274 @@
+package broker
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// finishWith acks a lease with a result.
+func (c *conn) finishWith(session uint64, receipt []byte, result string) protocol.SettleResult {
+	c.r.t.Helper()
+	var a protocol.AckAnswer
+	c.ok(protocol.OpFinish, 0, &protocol.FinishRequest{Session: session, Entries: []protocol.FinishEntry{
+		{ResultKind: protocol.ResultStored, Receipt: receipt, Result: []byte(result)},
+	}}, &a)
+	return a.Results[0]
+}
+
+func (c *conn) emit(session uint64, receipt []byte, offset int, data string) protocol.OutputResult {
+	c.r.t.Helper()
+	var a protocol.OutputAnswer
+	c.ok(protocol.OpOutput, 0, &protocol.OutputRequest{Session: session, Entries: []protocol.OutputEntry{
+		{Offset: uint32(offset), Receipt: receipt, Data: []byte(data)},
+	}}, &a)
+	return a.Results[0]
+}
+
+// inspectJob returns the state, the result and the output of a job of the topic "jobs".
+func (c *conn) inspectJob(id [16]byte) (a protocol.WaitAnswer) {
+	c.r.t.Helper()
+	c.ok(protocol.OpWait, 0, &protocol.WaitRequest{MessageID: id, Topic: "jobs", Follow: true}, &a)
+	return a
+}
+
+// wantResult checks that a job is done. A stored result must equal text, and the reason for a lost one must contain it.
+func (c *conn) wantResult(id [16]byte, kind protocol.ResultKind, text string) {
+	c.r.t.Helper()
+	a := c.inspectJob(id)
+	matches := string(a.Result) == text || kind == protocol.ResultLost && strings.Contains(string(a.Result), text)
+	if a.Ending != protocol.EndingDone || a.ResultKind != kind || !matches {
+		c.r.t.Fatalf("ending %d with the result %.80q of kind %d, want %.80q of kind %d", a.Ending, a.Result, a.ResultKind, text, kind)
+	}
+}
+
+// parkWaits sends n WAITs for a job, and returns their request ids when the broker has parked them.
+func (c *conn) parkWaits(id [16]byte, n int, observer *conn) (requests []uint64) {
+	c.r.t.Helper()
+	want := observer.stats()["waits_parked"] + uint64(n)
+	for range n {
+		requests = append(requests, c.start(protocol.OpWait, 0, &protocol.WaitRequest{MessageID: id, AwaitMs: protocol.MaxWaitMs}))
+	}
+	c.r.until("parked waits", func() bool { return observer.stats()["waits_parked"] == want })
+	return requests
+}
+
+// leasedJobs returns a session that holds n jobs of the topic "jobs".
+func (r *rig) leasedJobs(n int) (c *conn, session uint64, ids [][16]byte, held [][]byte) {
+	c, session = r.keyed(protocol.GroupRules{InvisibleMs: 3_600_000})
+	for _, sent := range c.sendBodies("jobs", slices.Repeat([]string{"x"}, n)...) {
+		ids = append(ids, sent.MessageID)
+	}
+	_, held = c.take(session, n)
+	return c, session, ids, held
+}
+
+// writeResults leaves a stored and a discarded result, for a mixed directory.
+func (r *rig) writeResults(name string) {
+	c := r.dial()
+	c.sendBodies(name, "stored", "discarded")
+	s := c.register(name, "w").Session
+	p := c.pop(popRequest(s, name, 2))
+	c.finishWith(s, p.Rows[0].Receipt, "the answer")
+	c.finishWith(s, p.Rows[1].Receipt, strings.Repeat("x", protocol.MaxResultBytes+1))
+}
+
+func TestResultsSurviveRestartsAndResetsButNotAPurge(t *testing.T) {
+	r := newRig(t, nil)
+	c, s, ids, held := r.leasedJobs(3)
+	c.finishWith(s, held[0], "in the snapshot")
+	r.commit()
+	r.take()
+	c.finishWith(s, held[1], "in the log")
+	if got := c.finishWith(s, held[2], strings.Repeat("x", protocol.MaxResultBytes+1)); got.Status != protocol.OK || got.Reason != protocol.ReasonResultLost {
+		t.Errorf("a result above the limit: %+v", got)
+	}
+	r.restart()
+	c = r.dial()
+	c.wantResult(ids[0], protocol.ResultStored, "in the snapshot")
+	c.wantResult(ids[1], protocol.ResultStored, "in the log")
+	c.wantResult(ids[2], protocol.ResultLost, "the limit is 262144")
+
+	c.reset(&protocol.ResetGroupRequest{Group: "g", Topic: "jobs", To: protocol.ResetToEarliest})
+	if a := c.inspectJob(ids[0]); a.State != protocol.JobReady || string(a.Result) != "in the snapshot" {
+		t.Errorf("after a reset: %+v", a)
+	}
+	waiting := c.parkWaits(ids[0], 1, c)[0]
+	_, held = c.take(s, 1)
+	c.finishWith(s, held[0], "of the second run")
+	if a := c.wait(waiting); !bytes.HasSuffix(a.body, []byte("of the second run")) {
+		t.Errorf("a wait after a reset: %s, %q", a.Status, a.body)
+	}
+	c.reset(&protocol.ResetGroupRequest{Group: "g", Topic: "jobs", To: protocol.ResetToLatest})
+	c.wantResult(ids[1], protocol.ResultStored, "in the log")
+
+	c.ok(protocol.OpPurgeTopic, 0, &protocol.NameRequest{Name: "jobs"}, nil)
+	if a := c.inspectJob(ids[0]); a.ResultKind != protocol.ResultNone || c.stats()["results_kept"] != 0 {
+		t.Errorf("after a purge: %+v", a)
+	}
+}
+
+func TestAResultOutlivesItsMessageUntilItsOwnSegmentGoes(t *testing.T) {
+	r := newRig(t, func(o *Options) { o.SegmentBytes, o.Retention.Age = 64<<10, time.Second })
+	c, s, ids, held := r.leasedJobs(1)
+	fill := func() {
+		for range 6 {
+			c.sendBodies("filler", slices.Repeat([]string{strings.Repeat("x", 2000)}, 25)...)
+			r.commit()
+			c.drainAll(s, "filler")
+		}
+		r.review(c, s)
+	}
+	fill()
+	c.finishWith(s, held[0], "late")
+	c.wantResult(ids[0], protocol.ResultStored, "late")
+	fill()
+	c.wantResult(ids[0], protocol.ResultLost, "retention has deleted")
+}
+
+func TestAFullDiskCostsTheResultButNotTheAck(t *testing.T) {
+	const segment = 1 << 20
+	disk := &smallDisk{FS: noReserve{mmaplog.OS}}
+	disk.free.Store(500 * segment)
+	disk.total.Store(1000 * segment)
+	r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, 90, segment })
+	c, s, ids, held := r.leasedJobs(2)
+	for i, free := range []int64{50 * segment, segment / 16} { // the second is too little to record the loss
+		disk.free.Store(free)
+		r.e.Clean()
+		if got := c.finishWith(s, held[i], "the answer"); got.Status != protocol.OK || got.Reason != protocol.ReasonResultLost {
+			t.Fatalf("with %d free bytes: %+v", free, got)
+		}
+		c.wantResult(ids[i], protocol.ResultLost, "no disk space for results")
+	}
+	if stats := c.stats(); stats["results_discarded"] != 2 || stats["results_kept"] != 1 {
+		t.Errorf("%d results were discarded, and %d losses recorded", stats["results_discarded"], stats["results_kept"])
+	}
+}
+
+func TestResultsDoNotUseUpAFullDisk(t *testing.T) {
+	_, c, s, held := onFullDisk(t, 250, 1)
+	for _, receipt := range held {
+		if got := c.finishWith(s, receipt, strings.Repeat("x", 10_000)); got.Status != protocol.OK {
+			t.Fatalf("ack: %s", got.Status)
+		}
+	}
+}
+
+func TestWaitNeedsTheRightToLookAtTopicAndGroup(t *testing.T) {
+	r, root := rigWithWorker(t)
+	id := root.sendBodies("jobs", "x")[0].MessageID
+	s := root.register("g", "a").Session
+	_, held := root.take(s, 1)
+	root.addUser("web")
+	web := r.as("web")
+	for _, rights := range [][]string{{"send topic:jobs"}, {"look topic:jobs"}, {"look group:g"}} {
+		root.setRights("web", rights...)
+		status, why := web.refusal(protocol.OpWait, &protocol.WaitRequest{MessageID: id})
+		if status != protocol.NotAllowed || !strings.Contains(why.Message, `"look"`) || strings.Contains(why.Message, "jobs") {
+			t.Errorf("with %q: %s, %s", rights, status, why.Message)
+		}
+	}
+
+	for _, end := range []func(){
+		func() { r.advance(250 * time.Millisecond) },
+		func() { root.finishWith(s, held[0], "secret") }, // before the next tick
+	} {
+		root.setRights("web", "look topic:jobs", "look group:g")
+		waiting := web.parkWaits(id, 1, root)[0]
+		root.setRights("web", "look topic:jobs")
+		end()
+		if got := web.wait(waiting).Status; got != protocol.NotAllowed {
+			t.Errorf("after the right was revoked: %s", got)
+		}
+	}
+}
+
+func TestWaitsAreBoundedAndEndWithTheirTimeOrConnection(t *testing.T) {
+	r := newRig(t, func(o *Options) { o.Verify = false })
+	c, _, ids, _ := r.leasedJobs(1)
+	web := r.dial()
+	web.parkWaits(ids[0], protocol.MaxWaits, c)
+	if status, _ := web.refusal(protocol.OpWait, &protocol.WaitRequest{MessageID: ids[0]}); status != protocol.LimitExceeded {
+		t.Errorf("one wait too many: %s", status)
+	}
+	r.loop.Close(web)
+	if n := c.stats()["waits_parked"]; n != 0 {
+		t.Errorf("a closed connection has %d waits", n)
+	}
+
+	waiting := c.parkWaits(ids[0], 1, c)[0]
+	r.advance(protocol.MaxWaitMs * time.Millisecond)
+	if a := c.wait(waiting); a.Status != protocol.OK || protocol.JobState(a.body[0]) == protocol.JobEnded {
+		t.Errorf("after the await time: %s, %q", a.Status, a.body)
+	}
+	waiting = c.parkWaits(ids[0], 1, c)[0]
+	r.loop.Drain()
+	if got := c.wait(waiting).Status; got != protocol.Draining {
+		t.Errorf("in a shutdown: %s", got)
+	}
+}
+
+func TestAReaderThatNeverReadsGetsFewResults(t *testing.T) {
+	r := newRig(t, nil)
+	c, s, ids, held := r.leasedJobs(1)
+	silent, result := r.dial(), strings.Repeat("x", protocol.MaxResultBytes)
+	waiting := silent.parkWaits(ids[0], 100, c)
+	if got := c.finishWith(s, held[0], result); got.Status != protocol.OK {
+		t.Fatal(got.Status)
+	}
+	r.until("the end of the workers' jobs", func() bool { return r.loop.Pending() == 0 })
+	if unread := len(silent.out) + silent.kept; unread > 5<<20 {
+		t.Errorf("%d bytes wait for a client that does not read", unread)
+	}
+	c.wantResult(ids[0], protocol.ResultStored, result)
+	for _, id := range waiting { // it starts to read
+		if a := silent.wait(id); len(a.body) < len(result) {
+			t.Fatalf("%s with %d bytes", a.Status, len(a.body))
+		}
+	}
+}
+
+func TestOutputHasNoGapsAndStaysWithinItsLimits(t *testing.T) {
+	r := newRig(t, func(o *Options) { o.Limits.OutputBytes = 1 << 20 })
+	c, s, ids, held := r.leasedJobs(3)
+	for _, x := range []struct {
+		offset int
+		data   string
+		want   protocol.OutputResult
+	}{
+		{0, "one ", protocol.OutputResult{Length: 4}},
+		{0, "one two ", protocol.OutputResult{Length: 8}},
+		{4, "two ", protocol.OutputResult{Length: 8}},
+		{9, "gap", protocol.OutputResult{Length: 8}},
+		{8, strings.Repeat("x", protocol.MaxOutputBytes), protocol.OutputResult{Status: protocol.TooLarge, Length: 8}},
+	} {
+		if got := c.emit(s, held[0], x.offset, x.data); got != x.want {
+			t.Errorf("%.10q at %d: %+v", x.data, x.offset, got)
+		}
+	}
+	if a := c.inspectJob(ids[0]); string(a.Output) != "one two " {
+		t.Errorf("the output is %q", a.Output)
+	}
+
+	large := strings.Repeat("x", 600<<10)
+	c.emit(s, held[1], 0, large)
+	if got := c.emit(s, held[2], 0, large); got.Status != protocol.LimitExceeded || c.stats()["output_refused"] != 2 {
+		t.Errorf("above the broker's limit: %+v", got)
+	}
+	c.ack(s, held[1])
+	r.advance(3 * time.Second)
+	if got := c.emit(s, held[2], 0, large); got.Status != protocol.OK {
+		t.Errorf("the output of an ended attempt has not made room: %+v", got)
+	}
+
+	r.restart()
+	if got := r.dial().emit(s, held[0], 8, "three"); got != (protocol.OutputResult{}) {
+		t.Errorf("after a restart: %+v", got)
+	}
+}
