@@ -15,6 +15,8 @@ import (
 // stage is a fake broker's side of a running consumer. It sorts what arrives by opcode, and answers
 // heartbeats by itself unless the test mutes them.
 type stage struct {
+	answers uint32 // calls of newRecords
+
 	t *testing.T
 	b *fakeBroker
 	c *Client
@@ -200,11 +202,7 @@ func (s *stage) giveRows(change func(*protocol.LeaseRow), bodies ...string) prot
 	s.t.Helper()
 	var m protocol.PopRequest
 	r := s.expect(pops, &m)
-	var records [][]byte
-	for i, x := range bodies {
-		records = append(records, messageRecord(s.t, uint64(i), codec.Message{Body: []byte(x)}))
-	}
-	answer := popAnswer(records...)
+	answer := popAnswer(s.newRecords(bodies)...)
 	for i := range answer.Rows {
 		row := &answer.Rows[i]
 		row.Receipt = append([]byte(bodies[i]), make([]byte, protocol.ReceiptBytes-len(bodies[i]))...)
@@ -349,4 +347,20 @@ func (h *held) handle(ctx context.Context, d *Delivery) error {
 			done = nil
 		}
 	}
+}
+
+// newRecords returns the records of one answer. Their offsets begin at 0, but their ids differ from those of all earlier
+// answers, because a consumer does not start a message that it is still running.
+func (s *stage) newRecords(bodies []string) (records [][]byte) {
+	for i, body := range bodies {
+		record := messageRecord(s.t, uint64(i), codec.Message{Body: []byte(body)})
+		h, place := codec.ParseHeader(record), codec.ParseMessagePlace(record[codec.HeaderBytes:])
+		place.ID = codec.NewMessageID(h.Epoch+s.answers, h.Position)
+		place.Put(record[codec.HeaderBytes:])
+		payload := record[codec.HeaderBytes+codec.MessageAssignedBytes:]
+		codec.Seal(record, &h, codec.MessageAssignedBytes, codec.Checksum(0, payload))
+		records = append(records, record)
+	}
+	s.answers++
+	return records
 }
