@@ -8,10 +8,11 @@ import (
 	"sync"
 )
 
-// isRemote reports whether a request comes from another machine. A request through a local proxy counts as local.
+// isRemote reports whether a request may come from another machine, which includes one whose address cannot be parsed.
+// A request through a local proxy counts as local.
 func isRemote(r *http.Request) bool {
 	addr, err := netip.ParseAddrPort(r.RemoteAddr)
-	return err == nil && !addr.Addr().Unmap().IsLoopback()
+	return err != nil || !addr.Addr().Unmap().IsLoopback()
 }
 
 // asker describes the browser that sent r.
@@ -65,11 +66,14 @@ func (a *attempts) begin(r *http.Request) (end func(), ok bool) {
 }
 
 // hostOf returns the network that identifies the sender of r, or the zero prefix for this machine. For IPv6 it is a
-// /64, because one host can use all of those addresses.
+// /64, because one host can use all of those addresses. All addresses that cannot be parsed share one prefix.
 func hostOf(r *http.Request) netip.Prefix {
 	addr, err := netip.ParseAddrPort(r.RemoteAddr)
+	if err != nil {
+		return netip.PrefixFrom(netip.IPv4Unspecified(), 0)
+	}
 	ip := addr.Addr().Unmap().WithZone("")
-	if err != nil || ip.IsLoopback() {
+	if ip.IsLoopback() {
 		return netip.Prefix{}
 	}
 	bits := 32

@@ -132,7 +132,7 @@ func TestLogInsAtOnce(t *testing.T) {
 func TestHostsOfAttempts(t *testing.T) {
 	for addr, want := range map[string]string{
 		"192.0.2.7:1": "192.0.2.7/32", "[::ffff:192.0.2.7]:1": "192.0.2.7/32", "[2001:db8::1:2:3:4]:1": "2001:db8::/64", "[fe80::1%eth0]:1": "fe80::/64",
-		"127.0.0.1:1": "invalid Prefix", "[::1]:1": "invalid Prefix", "": "invalid Prefix",
+		"127.0.0.1:1": "invalid Prefix", "[::1]:1": "invalid Prefix", "": "0.0.0.0/0",
 	} {
 		if got := fmt.Sprint(hostOf(&http.Request{RemoteAddr: addr})); got != want {
 			t.Errorf("%s: %s, not %s", addr, got, want)
@@ -158,4 +158,17 @@ func TestLogInOverTLS(t *testing.T) {
 	b.shows("console, browser at " + elsewhere)
 	b.press("header", "log out ada")
 	b.until(`document.querySelector("#login [name=user]")`)
+}
+
+// A server that embeds the console may report an address without an IP, for example that of a Unix socket.
+func TestAnUnparsableAddressIsRemote(t *testing.T) {
+	w := startWork(t)
+	for _, addr := range []string{"", "@", elsewhere, "example.com:4711"} {
+		r := httptest.NewRequest(http.MethodGet, "/api/groups", nil)
+		r.RemoteAddr = addr
+		answer := httptest.NewRecorder()
+		if w.console.ServeHTTP(answer, r); answer.Code != http.StatusUnauthorized {
+			t.Errorf("from %q without a log-in: status %d", addr, answer.Code)
+		}
+	}
 }
