@@ -11,6 +11,7 @@ package broker
 
 import (
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/leasemq/leasemq/background"
@@ -64,8 +65,9 @@ func LimitBounds(name string) (least, usual, most int) { return node.LimitBounds
 
 // Engine is a broker on an open data directory. Any goroutine may call its methods.
 type Engine struct {
-	node  *node.Node
-	front *front.Front
+	node    *node.Node
+	front   *front.Front
+	stopped atomic.Bool // Close or Abort was called
 }
 
 // Open recovers the data directory and, unless Options.Standby or Options.Quorum is set, calls Lead.
@@ -97,8 +99,11 @@ func (e *Engine) lead(do func(*leader.Leader)) {
 }
 
 // Close shuts the engine down gracefully: it flushes the log and marks it as closed cleanly. The network server must
-// have been shut down.
+// have been shut down. After Abort or an earlier Close, it does nothing and returns [mmaplog.ErrClosed].
 func (e *Engine) Close() error {
+	if e.stopped.Swap(true) {
+		return mmaplog.ErrClosed
+	}
 	e.lead((*leader.Leader).Stop)
 	e.front.Queries.Sampler.Stop()
 	return e.node.Close()
@@ -106,6 +111,7 @@ func (e *Engine) Close() error {
 
 // Abort stops the engine without writing anything more, as a kill would. It is for tests.
 func (e *Engine) Abort() {
+	e.stopped.Store(true)
 	e.lead((*leader.Leader).Stop)
 	e.front.Queries.Sampler.Stop()
 	e.node.Abort()
