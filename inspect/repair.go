@@ -357,21 +357,30 @@ func Repair(p *Plan) (Done, error) {
 		d.Headings = kept
 		return d, err
 	}
-	mark := journal.CutFile(p.Dir)
-	if err := os.WriteFile(mark, nil, 0o600); err != nil { // first, so that an interrupted cut is marked too
-		return d, err
-	}
-	report, err := mmaplog.Repair(nil, p.Dir, p.At)
-	if _, locked := errors.AsType[*mmaplog.LockedError](err); locked {
-		return d, errors.Join(err, os.Remove(mark))
-	}
+	report, err := mmaplog.RepairWith(nil, p.Dir, p.At, mmaplog.RepairHooks{
+		Before: p.markCut, // first, so that an interrupted cut is marked too
+		After:  func() error { return p.setSnapshotsAside(&d) },
+	})
 	d.Records, d.Bytes = report.Records, report.Bytes
 	for _, m := range report.Moved {
 		d.Moved = append(d.Moved, Moved{Move{m.Segment, m.Copied, m.From, m.Records, m.Bytes}, m.Aside})
 	}
-	if err != nil {
-		return d, err
+	return d, err
+}
+
+// markCut durably tells the next start that records may be missing from the end of the log.
+func (p *Plan) markCut() error {
+	if err := os.WriteFile(journal.CutFile(p.Dir), nil, 0o600); err != nil {
+		return err
 	}
+	if err := mmaplog.SyncDir(p.Dir); !mmaplog.NoDirSync(err) {
+		return err
+	}
+	return nil
+}
+
+// setSnapshotsAside renames the snapshots beyond the cut, and adds their new names to d.
+func (p *Plan) setSnapshotsAside(d *Done) error {
 	store := storeOf(p.Dir)
 	for _, position := range p.beyond {
 		name, err := store.SetAside(position)
@@ -379,11 +388,11 @@ func Repair(p *Plan) (Done, error) {
 			continue
 		}
 		if err != nil {
-			return d, err
+			return err
 		}
 		d.Snapshots = append(d.Snapshots, name)
 	}
-	return d, nil
+	return nil
 }
 
 // Uncovers returns the reason why a broker could not start after the repair, or nil if it could. Repair refuses a plan

@@ -493,3 +493,20 @@ func TestGarbage(t *testing.T) {
 	}
 	r.clean("as it was")
 }
+
+// A broker removes the mark of a cut only when its start is durable. Until then the mark belongs to that broker.
+func TestRepairLeavesTheMarkOfALockedDirectoryAlone(t *testing.T) {
+	r := newRig(t, nil)
+	r.busy()
+	mark := journal.CutFile(r.path())
+	if err := os.WriteFile(mark, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	_, err := inspect.Repair(r.plan(r.dump(inspect.Filter{})[3].Position))
+	if _, locked := errors.AsType[*mmaplog.LockedError](err); !locked {
+		t.Fatalf("a repair beside a running broker returned %v", err)
+	}
+	if _, err := os.Stat(mark); err != nil {
+		t.Errorf("the refused repair removed the mark: %v", err)
+	}
+}

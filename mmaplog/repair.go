@@ -52,6 +52,18 @@ type repair struct {
 // renamed instead. The exception is the oldest segment of a log that does not begin at position 0: it is replaced with
 // an empty segment, because only its name records the log's position.
 func Repair(fs FS, dir string, at uint64) (RepairReport, error) {
+	return RepairWith(fs, dir, at, RepairHooks{})
+}
+
+// RepairHooks change other files of the data directory while a repair holds its lock. Either may be nil. An error of a
+// hook ends the repair.
+type RepairHooks struct {
+	Before func() error // runs when the position has been accepted, before the log is changed
+	After  func() error // runs when the log has been cut
+}
+
+// RepairWith is like Repair, and calls the hooks.
+func RepairWith(fs FS, dir string, at uint64, hooks RepairHooks) (RepairReport, error) {
 	if fs == nil {
 		fs = OS
 	}
@@ -74,7 +86,11 @@ func Repair(fs FS, dir string, at uint64) (RepairReport, error) {
 	if err := p.check(); err != nil {
 		return none, err
 	}
-	err = p.run()
+	for _, step := range []func() error{hooks.Before, p.run, hooks.After} {
+		if step != nil && err == nil {
+			err = step()
+		}
+	}
 	slices.SortFunc(p.report.Moved, func(a, b MovedSegment) int { return cmp.Compare(a.From, b.From) })
 	return p.report, err
 }
