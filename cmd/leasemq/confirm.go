@@ -126,7 +126,7 @@ func lostOfTopic(ctx context.Context, c *client.Client, topic string) (string, e
 	return text + ".", nil
 }
 
-// lostOfGroup describes the open messages of a group. It returns "" if there are none.
+// lostOfGroup describes the open messages and the dead letters of a group. It returns "" if there are none.
 func lostOfGroup(ctx context.Context, c *client.Client, group string) (string, error) {
 	rows, err := c.Backlog(ctx, client.BacklogFilter{Group: group})
 	if err != nil {
@@ -134,20 +134,28 @@ func lostOfGroup(ctx context.Context, c *client.Client, group string) (string, e
 	}
 	topics, sum := 0, client.Backlog{}
 	for i := range rows {
+		sum.Dead += rows[i].Dead
 		if rows[i].Open > 0 {
 			topics++
 			sum.Open += rows[i].Open
 			sum.Filtered = sum.Filtered || rows[i].Filtered
 		}
 	}
-	if topics == 0 {
+	var lost []string
+	if topics > 0 {
+		noun := "messages"
+		if sum.Open == 1 {
+			noun = "message"
+		}
+		lost = append(lost, fmt.Sprintf("has not finished %s %s of %s", openOf(sum), noun, counted(topics, "topic")))
+	}
+	if sum.Dead > 0 {
+		lost = append(lost, "has "+counted(sum.Dead, "dead letter"))
+	}
+	if len(lost) == 0 {
 		return "", nil
 	}
-	noun := "messages"
-	if sum.Open == 1 {
-		noun = "message"
-	}
-	return fmt.Sprintf("%s has not finished %s %s of %s.", group, openOf(sum), noun, counted(topics, "topic")), nil
+	return group + " " + strings.Join(lost, ", and ") + ".", nil
 }
 
 // openOf formats the number of open messages, with "up to" if it is an upper bound.

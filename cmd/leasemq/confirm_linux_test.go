@@ -107,3 +107,16 @@ func TestDeletionAsksAtTheTerminal(t *testing.T) {
 		at(t, b, "", "group", "delete", "billing")
 	})
 }
+
+func TestGroupDeleteAsksAboutDeadLetters(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := startWithDead(t, 3)
+		r := atTerminal(t, b, "n\n", "group", "delete", "billing")
+		if asked := "billing has 3 dead letters. delete group billing? [y/N]"; r.code != exitError || !strings.Contains(r.stderr, asked) {
+			t.Fatalf("answered with n: exit code %d, %s%s", r.code, r.stdout, r.stderr)
+		}
+		if r := at(t, b, "", "group", "delete", "billing"); r.stdout != "group billing deleted\n" {
+			t.Errorf("without a terminal: %s%s", r.stdout, r.stderr)
+		}
+	})
+}
