@@ -29,13 +29,13 @@ var otherWords = map[string]string{
 	"server": "broker", "serve": "broker", "start": "broker", "run": "broker", "daemon": "broker",
 	"queue": "topic", "consumer": "group", "subscription": "group", "status": "stats", "watch": "top", "monitor": "top", "htop": "top", "info": "stats", "metrics": "stats", "scheduled": "delay", "configuration": "config", "settings": "config",
 	"list": "topic list", "ls": "topic list", "create": "topic create", "delete": "topic delete", "rm": "topic delete", "purge": "topic purge",
-	"dead": "dlq", "deadletter": "dlq", "deadletters": "dlq", "dead-letters": "dlq", "failed": "dlq list", "retry": "dlq retry", "redrive": "dlq retry",
+	"dead": "dlq", "deadletter": "dlq", "deadletters": "dlq", "dead-letters": "dlq", "failed": "dlq list", "redrive": "dlq retry",
 	"leases": "lease list", "held": "lease list", "release": "lease release", "extend": "lease extend",
 	"audit": "actions", "history": "actions", "who": "actions",
 	"workers": "session list", "consumers": "session list", "fence": "session fence",
-	"export": "backup", "import": "restore",
+	"import":  "apply",
 	"offsets": "group offsets", "lag": "group list",
-	"cancel": "delay recall", "verify": "log verify", "dump": "log dump", "repair": "log repair",
+	"cancel": "message cancel", "recall": "delay recall", "verify": "log verify", "dump": "log dump", "repair": "log repair",
 }
 
 // onlyCommands is the Args of a command that only has subcommands. It suggests a subcommand for an unknown word.

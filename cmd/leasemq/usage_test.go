@@ -1,6 +1,7 @@
 package main
 
 import (
+	"io"
 	"strings"
 	"testing"
 )
@@ -162,4 +163,25 @@ func TestATightSessionTimeoutIsTakenWithAWarning(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestOtherWordsSuggestCurrentCommands(t *testing.T) {
+	root := (&app{stdin: strings.NewReader(""), stdout: io.Discard, stderr: io.Discard}).rootCommand()
+	isCommand := func(words string) bool {
+		found, rest, err := root.Find(strings.Fields(words))
+		return err == nil && found != root && len(rest) == 0
+	}
+	for word, meant := range otherWords {
+		if isCommand(word) {
+			t.Errorf("%q is a command, so %q is never suggested for it", word, meant)
+		}
+		if !isCommand(meant) {
+			t.Errorf("%q is suggested for %q, but is no command", meant, word)
+		}
+	}
+	for word, want := range map[string]string{"cancel": "message cancel", "import": "apply"} {
+		if err := onlyCommands(root, []string{word}); !strings.HasSuffix(err.Error(), suggestionText(want)) {
+			t.Errorf("%v, want the suggestion %q", err, want)
+		}
+	}
 }
