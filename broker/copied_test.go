@@ -189,3 +189,37 @@ func TestResetOfParkedCopiesLeavesRoomForOthers(t *testing.T) {
 		t.Errorf("another group, on another topic: %s", a.Status)
 	}
 }
+
+func TestListTopicsCountsCopiedMessages(t *testing.T) {
+	r := newRig(t, shortLog)
+	c, s := r.keyed(protocol.GroupRules{})
+	wantStored := func(when string, want uint64) {
+		t.Helper()
+		var a protocol.ListTopicsAnswer
+		c.ok(protocol.OpListTopics, 0, nil, &a)
+		if x := a.Topics[0]; x.Name != "jobs" || x.Messages != want {
+			t.Errorf("%s: topic %s stores %d messages, want %d", when, x.Name, x.Messages, want)
+		}
+	}
+	c.sendBodies("jobs", "done")
+	_, held := c.take(s, 1)
+	c.ack(s, held...)
+	c.sendBodies("jobs", "a", "b", "c")
+	for _, when := range []string{"copied once", "copied twice"} {
+		r.fill(c, "other", 4)
+		r.review(c, s)
+		if begin, next := r.offsets("jobs"); begin != next {
+			t.Fatalf("%s: the queue still has offsets %d to %d", when, begin, next)
+		}
+		wantStored(when, 3)
+	}
+	c.sendBodies("jobs", "d")
+	wantStored("after another send", 4)
+	r.cover()
+	r.restart()
+	c = r.dial()
+	wantStored("after a restart", 4)
+	_, held = c.take(s, 4)
+	c.ack(s, held...)
+	wantStored("when all are done", 1) // nothing can read the copies any more
+}

@@ -57,6 +57,7 @@ func (t *Topics) Copied(p *codec.MessagePlace, entry consumequeue.Entry) {
 	if !known {
 		i = t.copies.Alloc()
 		t.copyOf[key] = i
+		t.countCopy(key)
 	}
 	*t.copies.Mut(i) = newestCopy{queue: q, offset: p.Offset, entry: entry}
 	t.places = append(t.places, copyPlace{entry.Position, i})
@@ -114,7 +115,9 @@ func (t *Topics) copyAtPlace(p copyPlace) (m CopiedMessage, ok bool) {
 
 func (t *Topics) forgetCopy(i uint32) {
 	x := t.copies.At(i)
-	delete(t.copyOf, copyKey{x.queue, x.offset})
+	key := copyKey{x.queue, x.offset}
+	delete(t.copyOf, key)
+	t.uncountCopy(key)
 	t.copies.Free(i)
 }
 

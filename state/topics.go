@@ -67,6 +67,8 @@ type Topics struct {
 	messages uint64              // total in all queues
 	limited  map[uint32]struct{} // ids of the topics whose rules have a limit
 
+	copyCounts map[uint32]copyCount // by queue slot; derived from copies
+
 	violate func(format string, args ...any)
 }
 
@@ -74,6 +76,7 @@ func newTopics(violate func(string, ...any)) *Topics {
 	return &Topics{
 		slab: slab.New[Topic](), queues: slab.New[Queue](), copies: slab.New[newestCopy](), nextID: 1,
 		names: map[string]uint32{}, ids: map[uint32]uint32{}, copyOf: map[copyKey]uint32{}, limited: map[uint32]struct{}{}, violate: violate,
+		copyCounts: map[uint32]copyCount{},
 	}
 }
 
@@ -276,6 +279,7 @@ func (t *Topics) advanceBegin(r *codec.QueueBegin) (queueSlot uint32, before uin
 	}
 	t.messages -= r.Begin - x.Begin
 	x.Begin = r.Begin
+	t.recountCopies(q)
 	return q, before, true
 }
 
@@ -351,7 +355,7 @@ func (t *Topics) audit() error {
 			return fmt.Errorf("invalid copy of offset %d at position %d; the log starts at %d", x.offset, x.entry.Position, t.logStart)
 		}
 	}
-	return nil
+	return t.auditCopyCounts()
 }
 
 // Ends yields the first and the next offset of every queue, by topic name and queue number.

@@ -20,12 +20,30 @@ func (qs *Queries) listTopics(o *request.Request) {
 		}
 		info := protocol.TopicInfo{Name: t.Name(slot), ID: x.ID, Queues: x.Queues, UniqueKeyMs: x.UniqueKeyMs}
 		for _, q := range t.QueuesOf(slot) {
-			info.Messages += t.Queue(q).Next - t.Queue(q).Begin
+			info.Messages += t.Queue(q).Next - t.Queue(q).Begin + qs.neededCopies(x.ID, q)
 			info.Sent += t.Queue(q).Next
 		}
 		a.Topics = append(a.Topics, info)
 	}
 	o.Reply(&a)
+}
+
+// neededCopies returns how many messages of a queue exist only as copies that retention made for a group. The state
+// keeps a copy until its segment is deleted, but nothing can read it once all groups have finished it. The result is
+// therefore capped at the number of messages that the groups have not finished.
+func (qs *Queries) neededCopies(topicID, queueSlot uint32) uint64 {
+	copies := qs.State.Topics.CopiesBelowBegin(queueSlot)
+	if copies == 0 {
+		return 0
+	}
+	var unfinished uint64
+	for _, sub := range qs.State.Leases.SubsOf(topicID) {
+		pos := qs.State.Leases.Position(sub, qs.State.Topics.Queue(queueSlot).Index)
+		if unfinished += uint64(pos.Leased) + uint64(pos.Waiting) + uint64(pos.Parked) + uint64(pos.Dead); unfinished >= copies {
+			return copies
+		}
+	}
+	return unfinished
 }
 
 func (qs *Queries) listGroups(o *request.Request) {
