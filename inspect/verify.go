@@ -343,9 +343,24 @@ func (v *verifier) finish() error {
 		}
 	}
 	file, offset := v.placeOf(t.End)
+	lastIsDamaged := false
+	if t.Torn {
+		var err error
+		if lastIsDamaged, err = v.r.IsDamagedRecord(t.End); err != nil {
+			return err
+		}
+	}
 	switch {
 	case t.Damage != nil:
 		r.HowItEnds = "damaged"
+	case lastIsDamaged:
+		r.HowItEnds = "damaged"
+		what := "the log is damaged in one of its last records, which no interrupted write explains: " + t.CutWhy +
+			". The next start cuts the log there without a repair"
+		if t.BehindRecords > 0 {
+			what += fmt.Sprintf(", and copies aside the %d good records of %d bytes that follow", t.BehindRecords, t.BehindBytes)
+		}
+		r.find(Finding{What: what, File: file, Offset: offset, Position: t.End})
 	case t.Torn:
 		r.HowItEnds = "torn: the next start cuts what lies behind the end, which nothing promised"
 		what := "the log has a torn tail, which the next start cuts: " + t.CutWhy

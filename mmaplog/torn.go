@@ -118,3 +118,56 @@ func isOneBitFromRecord(raw []byte) bool {
 	}
 	return false
 }
+
+// IsDamagedRecord reports whether the invalid record at a position was written completely and has changed since. Use it
+// for the End of a Tail that is Torn. It reports false whenever an interrupted or a running write could explain the
+// bytes, so it misses damage that leaves zeros, and much of the damage to records that contain zeros.
+func (r *Reader) IsDamagedRecord(position uint64) (bool, error) {
+	if r.checkPosition(position) != nil {
+		return false, nil
+	}
+	f, off := &r.files[r.fileOf(position)], r.geo.offset(position)
+	raw := make([]byte, max(0, min(f.size-off, MaxRecordBytes+sectorBytes)))
+	if len(raw) < codec.HeaderBytes {
+		return false, nil
+	}
+	if err := readFull(f.disk, f.path, raw, off); err != nil {
+		return false, err
+	}
+	h := codec.ParseHeader(raw)
+	if h.Length < codec.HeaderBytes || int64(h.Length) > int64(len(raw)) || hasZeroSector(raw, int(h.Length), off) {
+		return false, nil
+	}
+	record := raw[:h.Length]
+	if isRecord(record) { // a running broker has completed it
+		return false, nil
+	}
+	payload := record[min(codec.HeaderBytes+h.Type.AssignedBytes(), len(record)):]
+	if h.Position == position && len(payload) > 0 && payload[len(payload)-1] != 0 &&
+		!bytes.Contains(payload, zeroes[:codec.Align]) {
+		return true, nil // no part of it is missing
+	}
+	// In a long record, a flip of some bit too often matches the checksum by chance.
+	return len(record) <= maxBitSearchBytes && isOneBitFromRecord(raw) && !lacksOneTrailingBit(record), nil
+}
+
+// maxBitSearchBytes keeps the chance that a torn record is one bit from a valid one below 1 in 100,000.
+const maxBitSearchBytes = 4 << 10
+
+func isRecord(raw []byte) bool {
+	_, _, _, err := codec.ReadRecord(raw)
+	return err == nil
+}
+
+// lacksOneTrailingBit reports whether setting one bit in the zeros at the end of record makes it valid. A write that
+// stopped before that bit leaves the same bytes.
+func lacksOneTrailingBit(record []byte) bool {
+	for bit := 8 * len(bytes.TrimRight(record, "\x00")); bit < 8*len(record); bit++ {
+		record[bit/8] = 1 << (bit % 8)
+		valid := isRecord(record)
+		if record[bit/8] = 0; valid {
+			return true
+		}
+	}
+	return false
+}
