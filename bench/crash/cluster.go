@@ -19,7 +19,7 @@ func (a *app) clusterCommand() *cobra.Command {
 	var untimed bool
 	c := &cobra.Command{
 		Use:   "cluster",
-		Short: "Kill and freeze the leader of three nodes again and again, under all kinds of groups",
+		Short: "Repeatedly kill and freeze the leader of three nodes, with every kind of group running",
 		Args:  cobra.NoArgs,
 		RunE:  func(c *cobra.Command, _ []string) error { return a.cluster(c.Context(), o, untimed) },
 	}
@@ -64,13 +64,13 @@ func clusterTable(w io.Writer, r *bench.FailOverReport) {
 	t := table{w}
 	t.row("freezes", "%d", r.Freezes)
 	t.zero("grants lost in a fail-over", r.WorkerLeases.AfterKill+r.KeeperLeases.AfterKill)
-	t.row("jobs of all kinds of groups", "%d, of which %d ran through a fault", r.Jobs.Jobs, r.Jobs.RanThrough)
+	t.row("jobs of all kinds of groups", "%d, of which %d ran through a kill or freeze", r.Jobs.Jobs, r.Jobs.RanThrough)
 	t.zero("  interrupted", uint64(r.Jobs.Interrupted))
 	t.zero("  lost", uint64(r.Jobs.Lost))
-	t.zero("  acked twice, or back after their ack", uint64(r.Jobs.AckedTwice))
+	t.zero("  acked twice, or redelivered after an ack", uint64(r.Jobs.AckedTwice))
 	t.zero("  two holders", uint64(r.Jobs.TwoHolders))
 	t.zero("  out of order", uint64(r.Jobs.OutOfOrder))
-	t.row("ticks of a schedule of 1 s", "%d, of which %d were missed", r.Ticks.Ticks, r.Ticks.Missed)
+	t.row("ticks of a 1 s schedule", "%d, of which %d were missed", r.Ticks.Ticks, r.Ticks.Missed)
 	t.zero("  sent twice", uint64(r.Ticks.Twice))
 	t.zero("  lost", uint64(r.Ticks.Lost))
 	t.zero("  missed while there was a leader", uint64(r.Ticks.Stalled))

@@ -20,27 +20,30 @@ func (a *app) longCommand() *cobra.Command {
 	o := bench.LongOptions{}
 	c := &cobra.Command{
 		Use:   "long",
-		Short: "Do everything at once for long, and look whether memory, files and tables stay as they are",
-		Long: `Sends plain, delayed and keyed messages, recalls some, fails, forgets and renews leases, acks late, retries and drops dead letters, has consumers, topics
-and groups come and go, cuts connections and kills the broker. Limits and retention are small, so that all that the broker keeps is replaced many times.
+		Short: "Run a long mixed load, and check that memory, files and tables do not grow",
+		Long: `Sends plain, delayed and keyed messages, and recalls some. Workers fail, abandon and renew leases,
+and ack late. Dead letters are retried and dropped. Consumers, topics and groups come and go,
+connections are cut, and the broker is killed. The limits and the retention are small, so all of the
+broker's state is replaced many times.
 
-In the end nothing may be lost, back after its ack, or come again without a cause; and memory, files, disk space and tables must be what they were after a
-sixth of the time, within the bounds that the report names. This process takes up to 600 bytes of memory for each message: 3 GB in an hour.`,
+No message may be lost, or be delivered again after its ack or without a cause. At the end, memory,
+files, disk space and tables must be within the report's bounds of their size after a sixth of the
+run. This command needs up to 600 bytes of memory per message, or 3 GB for an hour.`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error { return a.long(c.Context(), o) },
 	}
 	flags := c.Flags()
-	flags.DurationVar(&o.Duration, "for", time.Hour, "how long")
-	flags.IntVar(&o.Rate, "rate", 1500, "messages a second")
-	flags.Uint64Var(&o.Seed, "seed", 0, "of the random moments; 0: another one each time")
-	flags.IntVar(&o.Producers, "producers", 3, "connections that send")
-	flags.IntVar(&o.Consumers, "consumers", 3, "connections that take and settle, beside those that come and go")
+	flags.DurationVar(&o.Duration, "for", time.Hour, "length of the run")
+	flags.IntVar(&o.Rate, "rate", 1500, "messages per second")
+	flags.Uint64Var(&o.Seed, "seed", 0, "seed of the random times; 0 picks one")
+	flags.IntVar(&o.Producers, "producers", 3, "number of connections that send")
+	flags.IntVar(&o.Consumers, "consumers", 3, "number of connections that pop and ack, in addition to the short-lived ones")
 	return c
 }
 
 func (a *app) long(ctx context.Context, o bench.LongOptions) error {
 	if o.Duration < 20*time.Second || o.Rate < 1 || o.Producers < 1 || o.Consumers < 1 {
-		return errors.New("--for is at least 20s; --rate, --producers and --consumers are at least 1")
+		return errors.New("--for must be at least 20s, and --rate, --producers and --consumers at least 1")
 	}
 	if o.Seed == 0 {
 		o.Seed = rand.Uint64()
@@ -70,19 +73,19 @@ func longTable(w io.Writer, r *bench.LongReport) {
 	roundsTable(w, &r.RoundsReport)
 	t := table{w}
 	t.row("connections cut, consumers that died", "%d, %d", r.Cuts, r.Died)
-	t.row("topics and groups made and deleted", "%d of each", r.Visits)
+	t.row("topics and groups created and deleted", "%d of each", r.Visits)
 	t.row("failures, delayed, recalled", "%d, %d, %d", r.Failures, r.Delayed, r.Recalled)
 	t.row("unique keys recognised", "%d", r.KeysKnown)
-	t.zero("unique keys not recognised in their time", r.KeysMissed)
+	t.zero("unique keys not recognised within their window", r.KeysMissed)
 	t.zero("delayed messages delivered early", r.Early)
 	t.zero("  at most early by (µs)", uint64(r.EarlyMostUs))
 	t.row("", "")
-	t.row("figure", "at a sixth of the time\tat the end\tmost\tbound")
+	t.row("metric", "after a sixth of the run\tat the end\tmaximum\tbound")
 	for i := range r.Figures {
 		f := &r.Figures[i]
 		mark := "ok"
 		if f.Broken() {
-			mark = "MUST NOT BE MORE THAN THE BOUND"
+			mark = "MUST NOT EXCEED THE BOUND"
 		}
 		t.row(f.Name, "%s\t%s\t%s\t%s\t%s (%s)", size(f.Name, f.First), size(f.Name, f.Last), size(f.Name, f.Most), size(f.Name, f.Bound), mark, f.Why)
 	}

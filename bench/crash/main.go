@@ -43,7 +43,7 @@ import (
 	"github.com/leasemq/leasemq/bench"
 )
 
-// brokerPackage is what is built when no binary is given.
+// brokerPackage is the package that is built unless --binary is given.
 const brokerPackage = "github.com/leasemq/leasemq/cmd/leasemq"
 
 // errBroken is the error of a run whose results violate a guarantee.
@@ -70,7 +70,7 @@ func (a *app) command() *cobra.Command {
 	o := bench.RoundsOptions{}
 	c := &cobra.Command{
 		Use:           "crash",
-		Short:         "Kill a broker again and again under load, and hold it to its word",
+		Short:         "Kill a broker repeatedly under load, and check its delivery guarantees",
 		Args:          cobra.NoArgs,
 		SilenceErrors: true,
 		SilenceUsage:  true,
@@ -78,15 +78,15 @@ func (a *app) command() *cobra.Command {
 	}
 	flags := c.Flags()
 	flags.IntVar(&o.Rounds, "rounds", 20, "how many times to kill the broker")
-	flags.Uint64Var(&o.Seed, "seed", 0, "of the random moments; 0: another one each time")
-	flags.IntVar(&o.Producers, "producers", 4, "connections that send")
-	flags.IntVar(&o.Consumers, "consumers", 4, "connections that take and settle; one more holds messages for long")
+	flags.Uint64Var(&o.Seed, "seed", 0, "seed of the random times; 0 picks one")
+	flags.IntVar(&o.Producers, "producers", 4, "number of connections that send")
+	flags.IntVar(&o.Consumers, "consumers", 4, "number of connections that pop and ack; one more keeps long leases")
 	all := c.PersistentFlags()
-	all.StringVar(&a.binary, "binary", "", "`PATH` of the leasemq to kill (default: it is built)")
-	all.StringVar(&a.dir, "dir", "", "where the data directory is made (default: the system's place for temporary files)")
-	all.StringVarP(&a.output, "output", "o", "text", "text for people, json for machines")
+	all.StringVar(&a.binary, "binary", "", "`PATH` of the leasemq binary to test (default: build it from this module)")
+	all.StringVar(&a.dir, "dir", "", "where to create the data directory (default: the system's temporary directory)")
+	all.StringVarP(&a.output, "output", "o", "text", "output format: text or json")
 	all.BoolVar(&a.keep, "keep", false, "keep the data directory")
-	all.BoolVarP(&a.verbose, "verbose", "v", false, "say what happens on the way")
+	all.BoolVarP(&a.verbose, "verbose", "v", false, "print progress")
 	c.AddCommand(a.restartCommand(), a.delayCommand(), a.longCommand(), a.clusterCommand())
 	return c
 }
@@ -95,19 +95,20 @@ func (a *app) delayCommand() *cobra.Command {
 	o := bench.DelayCrashOptions{}
 	c := &cobra.Command{
 		Use:   "delay",
-		Short: "Freeze, kill and restart a broker under delayed messages, and look whether each comes once and in time",
-		Long: `Sends a delayed message every 10 ms, recalls and reschedules some, and stops, continues, kills and restarts the broker at random. In the end
-every acknowledged message must have come, to one place of a queue and not early, or have been recalled; and log verify must find nothing.
+		Short: "Freeze and kill a broker, and check that each delayed message arrives once and not early",
+		Long: `Sends a delayed message every 10 ms, and recalls or reschedules some of them. Meanwhile it freezes,
+resumes, kills and restarts the broker at random. In the end, every acknowledged message must have
+been recalled, or delivered at exactly one offset and not early. 'log verify' must have no findings.
 
-With --chaos the broker is built so that it stops and starts the loop that delivers at random, all the time, with deliveries held up on their way
-into the log.`,
+--chaos builds a broker that keeps stopping and starting its delivery loop at random, and that
+stalls due messages before it appends them to the log.`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error { return a.delay(c.Context(), o) },
 	}
 	flags := c.Flags()
-	flags.DurationVar(&o.Duration, "duration", 2*time.Minute, "how long")
-	flags.Uint64Var(&o.Seed, "seed", 0, "of the random moments; 0: another one each time")
-	flags.BoolVar(&a.chaos, "chaos", false, "disturb the delivering loop, too; not with --binary")
+	flags.DurationVar(&o.Duration, "duration", 2*time.Minute, "length of the run")
+	flags.Uint64Var(&o.Seed, "seed", 0, "seed of the random times; 0 picks one")
+	flags.BoolVar(&a.chaos, "chaos", false, "also restart the delivery loop at random; has no effect with --binary")
 	return c
 }
 
@@ -141,12 +142,14 @@ func (a *app) restartCommand() *cobra.Command {
 	var gb float64
 	c := &cobra.Command{
 		Use:   "restart",
-		Short: "Measure how long a broker with much log and much unsettled takes to be back after a kill",
-		Long: `Fills a data directory through a broker, leases many messages, sends on until the next snapshot is nearly due (the worst
-moment), kills the broker, and starts it twice: with the files in the system's cache, and without. Tells how long it took
-from the start of the process until the first request was answered, and until a pop and its ack were.
+		Short: "Measure how long a broker with a large log and many leases takes to restart after a kill",
+		Long: `Fills a data directory through a broker and leases many messages. It keeps sending until the next
+snapshot is almost due, which is the worst case, and kills the broker. It then starts the broker
+twice, with a warm and with a cold page cache. The report shows the time from the start of the
+process to the first response, and to the first completed pop and ack.
 
-With --delayed it sends so many delayed messages flat out instead, and kills the broker while more come.`,
+With --delayed, it sends that many delayed messages at full speed instead, and kills the broker
+while more are arriving.`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			o.LogBytes = int64(gb * 1e9)
@@ -154,11 +157,11 @@ With --delayed it sends so many delayed messages flat out instead, and kills the
 		},
 	}
 	flags := c.Flags()
-	flags.Float64Var(&gb, "log-gb", 10, "how much log to write, in units of 10^9 bytes")
-	flags.IntVar(&o.Unsettled, "unsettled", 1_000_000, "messages that sessions hold at the kill")
-	flags.IntVar(&o.Queues, "queues", 100, "of the topic; a group holds at most 10,000 messages of one")
-	flags.IntVar(&o.Delayed, "delayed", 0, "delayed messages that are sent, of 100 bytes, instead of what the other flags say")
-	flags.IntVar(&o.Sessions, "sessions", 250, "that hold them, at most 4,096 each")
+	flags.Float64Var(&gb, "log-gb", 10, "size of the log to write, in GB (10^9 bytes)")
+	flags.IntVar(&o.Unsettled, "unsettled", 1_000_000, "number of leased messages at the time of the kill")
+	flags.IntVar(&o.Queues, "queues", 100, "number of queues of the topic")
+	flags.IntVar(&o.Delayed, "delayed", 0, "send this many delayed messages of 100 bytes instead of filling the log and leasing messages")
+	flags.IntVar(&o.Sessions, "sessions", 250, "number of sessions that hold the leases, at most 4,096 each")
 	return c
 }
 
@@ -166,7 +169,7 @@ With --delayed it sends so many delayed messages flat out instead, and kills the
 // returns errBroken.
 func (a *app) withBroker(ctx context.Context, do func(program, dir string, say func(string)) error) (err error) {
 	if a.output != "text" && a.output != "json" {
-		return fmt.Errorf("--output %s: text or json is needed", a.output)
+		return fmt.Errorf("--output %s: must be text or json", a.output)
 	}
 	root, err := os.MkdirTemp(a.dir, "leasemq-crash-")
 	if err != nil {
@@ -175,7 +178,7 @@ func (a *app) withBroker(ctx context.Context, do func(program, dir string, say f
 	dir := filepath.Join(root, "data")
 	defer func() {
 		if a.keep || errors.Is(err, errBroken) {
-			fmt.Fprintln(os.Stderr, "kept, with what the broker logged:", root)
+			fmt.Fprintln(os.Stderr, "the data directory and the broker's log were kept in", root)
 			return
 		}
 		err = errors.Join(err, os.RemoveAll(root))
@@ -189,7 +192,7 @@ func (a *app) withBroker(ctx context.Context, do func(program, dir string, say f
 		}
 		build := exec.CommandContext(ctx, "go", "build", "-tags", tags, "-o", program, brokerPackage)
 		if out, err := build.CombinedOutput(); err != nil {
-			return fmt.Errorf("build of the broker: %w\n%s", err, out)
+			return fmt.Errorf("cannot build the broker: %w\n%s", err, out)
 		}
 	}
 	say := func(string) {}
@@ -201,7 +204,7 @@ func (a *app) withBroker(ctx context.Context, do func(program, dir string, say f
 
 func (a *app) rounds(ctx context.Context, o bench.RoundsOptions) error {
 	if o.Rounds < 1 || o.Producers < 1 || o.Consumers < 1 {
-		return errors.New("--rounds, --producers and --consumers are at least 1")
+		return errors.New("--rounds, --producers and --consumers must be at least 1")
 	}
 	if o.Seed == 0 {
 		o.Seed = rand.Uint64()
