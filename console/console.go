@@ -1,5 +1,19 @@
 // Package console serves the web page on which operators inspect a broker's backlogs, leases and dead letters, and act
 // on them. It uses package client like any other program, so it is not on the data path.
+//
+// # Invariants
+//
+//   - The console has no rights of its own. A logged-in user's requests use that user's connection, so the broker
+//     decides what they may see and do (login.go).
+//   - Only the broker's machine may use the API without a log-in. An address that cannot be parsed counts as another
+//     machine.
+//   - Every action is a POST, and a POST from another site is refused.
+//   - A downloaded message body is never shown inline, because it may be HTML with a script.
+//
+// # Locks
+//
+// Console.mu is held while the shared connection is opened or closed. logins.mu and attempts.mu guard only their
+// tables, and are never held during a call to the broker. No two of these locks are held together.
 package console
 
 import (

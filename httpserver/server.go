@@ -1,5 +1,22 @@
-// Package httpserver lets monitoring systems check a broker's health and scrape its Prometheus metrics. It also hosts
-// the console. It is not on the data path, and it answers from before the broker's recovery until after its shutdown.
+// Package httpserver is the broker's HTTP port. It lets monitoring systems check the broker's health and scrape its
+// Prometheus metrics, and it hosts the console. It is not on the data path. The server outlives the broker's engine, so
+// that a probe can tell a broker that is recovering or stopping from one that is dead.
+//
+// # Invariants
+//
+//   - The server calls a broker only while it is attached. When Attach or Detach returns, no call to the previous
+//     broker is running, so that broker may be closed.
+//   - No metric is cached. Each scrape queries the broker.
+//   - Other machines get metrics only with the token, or if [Options.Anywhere] is set and there is no token. An address
+//     that cannot be parsed counts as another machine.
+//   - Connections are limited in total and per remote host. At the total limit, a new connection replaces the one that
+//     has been idle longest.
+//
+// # Locks
+//
+// Server.mu is read-locked during every call to the broker, so it comes before the journal lock. Code that holds the
+// journal lock must not call Attach, Detach or ExplainRecovery. limitListener.mu is a leaf, and is released before a
+// connection is closed.
 package httpserver
 
 import (

@@ -1,5 +1,17 @@
 // Package top lets an operator watch a broker live in a terminal: its backlogs, leases, consumers and dead letters. It
 // polls the broker through package client, and fetches only what the screen shows. The result of one poll is a Look.
+//
+// # Invariants
+//
+//   - The package only reads. It sends no request that changes the broker.
+//   - At most one poll is current. A new poll cancels the previous one, whose answer is ignored.
+//   - Polls run on their own goroutines, so a slow broker never blocks the keyboard.
+//   - Text from clients, such as consumer ids, keys and errors, is escaped before it reaches the terminal.
+//
+// # Locks
+//
+// The package has no locks. Only Bubble Tea's event loop changes the screen's state, and a poll passes its result to
+// that loop as a message.
 package top
 
 import (
