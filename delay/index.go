@@ -26,7 +26,7 @@
 //     not contain that point, or if the replay starts after it.
 //
 // If files are missing, are damaged or belong to another log, Missing reports it. The broker then repairs the index by
-// adding all pending messages again from the log.
+// adding all pending messages again from the log (Index.Mend).
 //
 // # Locks
 //

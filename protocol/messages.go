@@ -363,8 +363,8 @@ type CreateTopicRequest struct {
 	UniqueKeyMs uint32 // how long a unique key deduplicates sends; 0 means DefaultUniqueKeyMs
 }
 
-// UpdateTopicRequest increases the number of a topic's queues, or sets how long its unique keys deduplicate sends. A
-// field that is 0 keeps its current value.
+// UpdateTopicRequest increases the number of a topic's queues, which can never decrease, or sets how long its unique
+// keys deduplicate sends. A field that is 0 keeps its current value.
 type UpdateTopicRequest struct {
 	Name        string
 	Queues      uint16
