@@ -46,7 +46,7 @@ type (
 	Peer = front.Peer
 	// SnapshotReport describes a snapshot that was taken.
 	SnapshotReport = journal.SnapshotReport
-	// GroupFigures is the backlog of one group on one topic.
+	// GroupFigures holds the backlog metrics of one group on one topic.
 	GroupFigures = query.GroupFigures
 	// GroupMeasures is what was measured of one group since the broker started.
 	GroupMeasures = query.GroupMeasures

@@ -25,7 +25,7 @@ type run struct {
 
 	next      uint64 // index of the next entry to take
 	done      uint64 // the entries below this index are done
-	taken     int    // number of entries that are taken, and neither done nor given back
+	taken     int    // number of entries that are taken, and neither done nor returned by GiveBack
 	readers   int    // number of current readers; the file of a removed run is closed after the last one
 	removed   bool
 	flushed   bool     // the file is durable

@@ -99,7 +99,7 @@ func (s *Server) CutAll() {
 	}
 }
 
-// Close breaks every connection, refuses new ones, and returns when the engine has been told and every
+// Close breaks every connection and refuses new ones. It returns when the engine has handled the closes and every
 // goroutine has ended.
 func (s *Server) Close() {
 	s.mu.Lock()

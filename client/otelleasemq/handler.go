@@ -15,8 +15,8 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// WrapHandler makes a handler for Consumer.Run that calls h with a context which also has the span, and the baggage of
-// the sender. Whoever uses Session.Pop can call it as well.
+// WrapHandler returns a handler for Consumer.Run that calls h with a context that also has the span and the sender's
+// baggage. Code that uses Session.Pop can call the handler too.
 func WrapHandler(h client.Handler, options ...Option) client.Handler {
 	if h == nil {
 		return nil
@@ -28,9 +28,8 @@ func WrapHandler(h client.Handler, options ...Option) client.Handler {
 	}
 }
 
-// WrapBatchHandler is WrapHandler for Consumer.RunBatch. A batch is one span, with a link for each message; the SDK
-// keeps 128 links of a span unless it is told another number. The context has no baggage of senders, since there are
-// several.
+// WrapBatchHandler is WrapHandler for Consumer.RunBatch. A batch is one span with a link for each message. By default,
+// the SDK keeps 128 links per span. The context has no baggage, because a batch has several senders.
 func WrapBatchHandler(h client.BatchHandler, options ...Option) client.BatchHandler {
 	if h == nil {
 		return nil

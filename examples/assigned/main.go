@@ -31,7 +31,7 @@ func (s *sums) counted(d *client.Delivery) bool {
 }
 
 func main() {
-	signal.Ignore(syscall.SIGPIPE) // a log that nobody reads does not end the program
+	signal.Ignore(syscall.SIGPIPE) // a closed log pipe must not end the program
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	c, err := client.Dial(ctx, "127.0.0.1:7650", client.Options{})

@@ -6,28 +6,29 @@ import (
 	"errors"
 )
 
-// This file is the part to take along. A lease keeps others from working on a message at the same time only as
-// long as its holder knows the time. A holder that was suspended, swapped out or cut off goes on where it stopped,
-// when somebody else has had the message for long. The broker refuses its ack; nobody but the database can refuse
-// its writes. The fencing token of a delivery is what the database needs for that: it strictly grows with each grant
-// of a message, so the writer with the greater token is the newer holder.
+// This file is the part to copy into your program. A lease prevents concurrent work on a message only while its holder
+// keeps track of time. A holder that was suspended, swapped out or cut off continues where it stopped, possibly long
+// after another worker has received the message. The broker refuses its ack, but only the database can refuse its
+// writes. The delivery's fencing token makes that possible. It strictly increases with each grant of a message, so the
+// writer with the greater token is the newer holder.
 //
-// The rules:
+// The rules are:
 //
-//  1. There is a row a message, with the token of the newest holder that has written. It is compared only with
+//  1. Each message has a row with the token of the newest holder that has written. That token is compared only with
 //     tokens of the same message.
-//  2. Every write says "WHERE fence <= ?" and leaves its own token. "<=", not "<": a holder writes more than once.
-//  3. No row changed: the message is somebody else's, and the holder stops.
-//  4. What belongs to the write, such as the balance, is changed in the same transaction, after the fenced row:
-//     that one is locked then, and no newer holder comes between the two.
-//  5. A newer holder repeats what an older one may have done. So the effect is keyed by the message id as well:
-//     the fence says who may write, the key that it is done once.
+//  2. Every write has the condition "WHERE fence <= ?" and stores its own token. The comparison is "<=" rather than "<"
+//     because a holder writes more than once.
+//  3. If no row changed, another worker has the message, and the holder stops.
+//  4. Related data, such as the balance, is changed in the same transaction, after the fenced row. That row is then
+//     locked, so no newer holder can write in between.
+//  5. A newer holder repeats work that an older one may have done, so the effect is also keyed by the message id. The
+//     fence decides which holder may write, and the key ensures that the effect happens once.
 //
-// An effect outside of the database, such as a call to a payment provider, cannot be in the transaction. It takes
-// the message id along as the provider's idempotency key.
+// An effect outside the database, such as a call to a payment provider, cannot be part of the transaction. Pass the
+// message id as the provider's idempotency key.
 //
-// Tokens are below 2^63 and fit a BIGINT. The rows belong to one group: each group grants a message for itself, with
-// tokens of its own. Where several write to one table, the group is part of the key.
+// Tokens are below 2^63 and fit a BIGINT. The rows belong to one group, because each group grants a message separately,
+// with its own tokens. If several groups write to one table, make the group part of the key.
 
 const schema = `
 CREATE TABLE payments (

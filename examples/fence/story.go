@@ -263,7 +263,7 @@ func (s *story) expect(what string, got, want any) {
 	s.checks = append(s.checks, check{what, fmt.Sprint(got), fmt.Sprint(want)})
 }
 
-// say prints a step of a holder, or of nobody's.
+// say prints a step of the holder h, or a step without a holder if h is nil.
 func (s *story) say(h *holder, format string, args ...any) {
 	who := " "
 	if h != nil {

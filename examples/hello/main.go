@@ -36,7 +36,7 @@ func hello(ctx context.Context, broker string) error {
 	if err != nil {
 		return err
 	}
-	defer s.Close(ctx) // what is not acked by then is given back at once
+	defer s.Close(ctx) // releases the unacked messages at once
 	batch, err := s.Pop(ctx, client.PopOptions{Topic: "orders", Max: 16, Await: 5 * time.Second})
 	if err != nil {
 		return err
@@ -48,7 +48,7 @@ func hello(ctx context.Context, broker string) error {
 		}
 		fmt.Printf("attempt %d, fencing token %d: %s\n", d.Attempt, d.Token, body)
 		if _, err := s.Ack(ctx, d); err != nil {
-			return err // client.ErrStale: the lease is over and somebody else has the message
+			return err // client.ErrStale: the lease has ended and another worker has the message
 		}
 	}
 	return nil

@@ -132,7 +132,7 @@ func (l *Log) append(end place) (n int, next place, err error) {
 	if err != nil {
 		return 0, end, err
 	}
-	end.offset = min(end.offset, info.Size()) // somebody may have removed it
+	end.offset = min(end.offset, info.Size()) // the file may have been removed or truncated
 	if _, err = f.WriteAt(lines, end.offset); err != nil {
 		return 0, end, errors.Join(err, f.Truncate(end.offset))
 	}

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// An entry is written when no further action has joined it for leastQuiet. After quickEntries of the same
-	// connection and action that time doubles with each, up to mostHeld, so that a program that acts all the time
-	// makes few. These begin anew when there was none for mostHeld.
+	// An entry is written when no further action has joined it for leastQuiet. After quickEntries entries for the same
+	// connection and action, that time doubles with each entry, up to mostHeld, so that a busy program causes few
+	// entries. The count restarts after mostHeld without an entry.
 	leastQuiet   = 500 * time.Millisecond
 	quickEntries = 10
 	mostHeld     = time.Minute

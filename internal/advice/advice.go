@@ -29,7 +29,7 @@ type Advice struct {
 	// Changes are the settings that are to be others than they are, Command what makes them so; empty: there are none.
 	Changes []Change `json:"changes"`
 	Command string   `json:"command,omitempty"`
-	// Notes are what else the figures show.
+	// Notes are further conclusions from the measurements.
 	Notes []Note `json:"notes"`
 	// Rules has the changed settings for client.Client.UpdateGroup, and zeros for the others.
 	Rules client.GroupRules `json:"-"`

@@ -7,7 +7,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// addNotes says what no setting mends, or what a setting costs.
+// addNotes adds notes on problems that no setting fixes, and on the costs of settings.
 func (a *Advice) addNotes(info *client.GroupInfo, m *client.GroupMeasures) {
 	note := func(label, summary, command, format string, args ...any) {
 		a.Notes = append(a.Notes, Note{label, summary, fmt.Sprintf(format, args...), command})

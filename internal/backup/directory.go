@@ -341,7 +341,7 @@ func (x *entry) path() string {
 	return x.Name
 }
 
-// clear removes what an earlier run has left and nobody needs.
+// clear removes the files of an earlier run that belong neither to the previous backup nor to the new one.
 func (t *target) clear() error {
 	return t.remove(func(name string) bool {
 		plain, isNew := strings.CutSuffix(name, newMark)

@@ -18,8 +18,8 @@ import (
 	"github.com/leasemq/leasemq/journal"
 )
 
-// A restore fills the directory restoring inside of the data directory, checks everything, and moves it out.
-// receipt.key comes last: without it no broker starts on a log. So nobody takes for whole what is not.
+// A restore fills the directory restoringName inside the data directory, verifies the files, and moves them out.
+// receipt.key is moved last. No broker starts on a log without it, so an incomplete restore cannot be used by mistake.
 const restoringName = "restoring"
 
 // restorer fills a data directory.

@@ -18,10 +18,10 @@ import (
 type Setting struct {
 	Key  string
 	Line int // from 1 on
-	// Section tells that Values have names: the key has keys of its own.
+	// Section is set if the key has nested keys, which are the names of its Values.
 	Section bool
 	Empty   bool    // nothing stands behind the key
-	Values  []Value // several in a list or a section. What Parse has found wrong is not among them
+	Values  []Value // several for a list or a section; Parse omits invalid ones
 }
 
 // Value is a value as it was written, without its quotes.
@@ -42,7 +42,8 @@ const MaxMistakes = 20
 
 var (
 	lineEnd = regexp.MustCompile(`\r\n?`)
-	// What YAML refuses and nobody sees: tabs in an indentation, and the wide space that copied text has.
+	// These match invisible characters that YAML rejects: tabs in an indentation, and the no-break spaces of copied
+	// text.
 	tabbed    = regexp.MustCompile(`(?m)^ *[\t\x{a0}][ \t\x{a0}]*`)
 	wideSpace = regexp.MustCompile(`:\x{a0}`)
 )

@@ -4,8 +4,8 @@ package fairqueue
 // Classes is how many classes a Queue has.
 const Classes = 4
 
-// Queue gives out the oldest item of the class that has been charged least. A class saves up nothing while it is
-// empty. The zero value is an empty queue. Not safe for concurrent use.
+// Queue yields the oldest item of the class that has been charged least. A class earns no credit while it is empty. The
+// zero value is an empty queue. A Queue is not safe for concurrent use.
 type Queue[T any] struct {
 	classes [Classes]class[T]
 	floor   int64 // what the class of the newest Pop had been charged before it

@@ -81,7 +81,7 @@ func (g *Gateway) change(ctx context.Context, c caller, r *wire.ChangeRequest) (
 	switch {
 	case r.Postpone:
 		x.Cause = client.CausePostponed
-	case h.push: // the group's back-off decides: the Node.js client asks for a thousandth of what it was told
+	case h.push: // the group's back-off decides: the Node.js client asks for a thousandth of the announced delay
 		x = client.Change{Cause: client.CauseFailed, Reason: "the listener of a RocketMQ push consumer failed"}
 	}
 	if longest := milliseconds(uint32(protocol.MaxInvisibleMs)); x.Invisible < 0 || x.Invisible > longest {

@@ -26,7 +26,7 @@ const (
 )
 
 // requireChecks refuses a transaction of a user who may not list delayed messages. If its producer died, the
-// transaction would stay open and nobody would be asked about it.
+// transaction would stay open and no producer would be asked to resolve it.
 func (u *upstream) requireChecks(ctx context.Context, conn *connection, topic string) error {
 	if _, ok := u.checkable.Load(topic); ok {
 		return nil

@@ -10,8 +10,8 @@ import (
 const (
 	// writtenAlike is how many lines of one kind are written before the others are counted.
 	writtenAlike = 5
-	// A count is written after shortestCount at first, and after twice the time each time that there was something to
-	// count, up to longestCount. A kind of which nothing comes for that long begins anew.
+	// The first count is written after shortestCount. The interval doubles after each count, up to longestCount. A kind
+	// without a line in a whole interval is forgotten.
 	shortestCount, longestCount = 10 * time.Second, 10 * time.Minute
 )
 
@@ -142,6 +142,6 @@ func (n *count) tell() {
 		return
 	}
 	n.newest.AddAttrs(slog.Int(timesKey, n.times))
-	_ = n.next.Handle(context.Background(), n.newest) // nobody is left to be told of an error
+	_ = n.next.Handle(context.Background(), n.newest) // there is no caller to return an error to
 	n.times, n.newest, n.next = 0, slog.Record{}, nil
 }

@@ -14,9 +14,9 @@ const (
 	recordBytes = 1 << 10
 )
 
-// queue is what waits for an output. A goroutine hands the lines over, in their order, while there are some. When too
-// much waits the newest lines stay, since they say why a process ended. The others are counted, as are those that the
-// output refused, and their number is told once it takes lines again.
+// queue holds the lines that wait for an output. While there are any, a goroutine writes them in order. If too many
+// wait, the newest are kept, because they explain why a process ended. Dropped lines and those that the output refused
+// are counted, and their number is reported when the output accepts lines again.
 type queue struct {
 	tellMissing func(lines int) error
 

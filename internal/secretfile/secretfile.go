@@ -16,8 +16,8 @@ const maxBytes = 1 << 10
 // ErrEmpty means that the first line of a file is empty.
 var ErrEmpty = errors.New("it is empty")
 
-// Read returns the first line of a file. exposed: others than its owner may read the file, which is what somebody
-// should be told. Errors name the file, and have nothing of what is in it.
+// Read returns the first line of a file. exposed reports that users other than the owner may read the file, which
+// deserves a warning. Errors name the file, but never include its content.
 func Read(path string) (secret string, exposed bool, err error) {
 	f, err := os.Open(path)
 	if err != nil {

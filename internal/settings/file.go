@@ -119,7 +119,8 @@ func (v *Values) unknown(s *configfile.Setting) {
 	v.wrong(v.at(s.Line), "", "unknown key %q%s", s.Key, v.meant(s.Key))
 }
 
-// misplaced is about keys in a section that there is not. key is a setting that has one value.
+// misplaced reports the keys that are nested in s, although s is not a Section. key is the name of s if it is a setting
+// with a single value, and otherwise empty.
 func (v *Values) misplaced(s *configfile.Setting, key string) {
 	for _, value := range s.Values {
 		at, whole := v.at(value.Line), s.Key+"-"+value.Name

@@ -9,7 +9,7 @@ import (
 
 // Row is a setting in force.
 type Row struct {
-	Name  string `json:"name"`  // in a section SECTION.NAME
+	Name  string `json:"name"`  // SECTION.NAME for a value of a Section
 	Value string `json:"value"` // as it can be written; "": there is none. Of a secret: whether it is set
 	From  string `json:"from"`  // default, file, environment, or flag
 	At    string `json:"at,omitempty"`

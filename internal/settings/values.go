@@ -17,8 +17,8 @@ func EnvOf(name string) string {
 	return EnvPrefix + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
 }
 
-// Section is a flag that has several values with names. Set takes NAME=VALUE, also more of them with commas between.
-// In the file it is a section.
+// Section is a flag with several named values. Set accepts NAME=VALUE, or a comma-separated list of those. In the
+// configuration file, the values are nested keys.
 type Section interface {
 	pflag.Value
 	Names() []string
@@ -54,7 +54,7 @@ func New(flags *pflag.FlagSet, explain func(*pflag.Flag, error) error) *Values {
 	return &Values{Flags: flags, explain: explain, origins: map[string]Origin{}}
 }
 
-// OriginOf tells where the value of a setting comes from. One in a section has the name SECTION.NAME.
+// OriginOf returns where the value of a setting comes from. A value of a Section has the name SECTION.NAME.
 func (v *Values) OriginOf(name string) Origin {
 	if o, ok := v.origins[name]; ok {
 		return o
@@ -99,7 +99,7 @@ func valuesOf(value pflag.Value) []string {
 	return []string{value.String()}
 }
 
-// set replaces the value of f; of a section, the values that are named.
+// set replaces the value of f. For a Section, it replaces only the named values.
 func (v *Values) set(f *pflag.Flag, values []string, from Origin) {
 	if list, ok := f.Value.(pflag.SliceValue); ok {
 		_ = list.Replace(nil) // no value is no wrong one
@@ -152,8 +152,8 @@ func boolOf(text string) string {
 // leastPlainSize is the smallest number that is taken for bytes where a size is needed: a smaller one lacks its unit.
 const leastPlainSize = 64 << 10
 
-// needsUnit refuses 50 as a size, which means 50 gigabytes or megabytes to who writes it. On the command line it has
-// always meant bytes.
+// needsUnit rejects a small size without a unit, such as 50, by which the user probably means gigabytes or megabytes.
+// On the command line, such a number means bytes.
 func needsUnit(f *pflag.Flag, text string) error {
 	if f.Value.Type() != "SIZE" || strings.Trim(text, "0123456789 ") != "" || len(text) > len("65535") {
 		return nil

@@ -17,7 +17,7 @@ type UnreadTopic struct {
 }
 
 // Unread returns the unread topics, those with the most messages first. backlog must cover all groups. Dead-letter
-// topics are left out: they hold copies, and it is normal that nobody reads them.
+// topics are left out: they hold copies, and often have no reader.
 func Unread(ctx context.Context, c *client.Client, backlog []client.Backlog) (unread []UnreadTopic, err error) {
 	delayed := map[string]uint64{} // by topic without a group
 	for i := range backlog {

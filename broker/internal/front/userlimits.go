@@ -21,8 +21,8 @@ import (
 // change applies at once.
 
 const (
-	// minRetryAfter is the shortest wait that a throttled client is told. After it there is room for many requests, so
-	// that few retries are pointless.
+	// minRetryAfter is the shortest wait in an answer to a throttled client. After it there is room for many requests,
+	// so that few retries are pointless.
 	minRetryAfter = 100 * time.Millisecond
 	// throttleLogEvery is how long a user must stay within the limits before throttling is logged again.
 	throttleLogEvery = time.Minute

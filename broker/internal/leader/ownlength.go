@@ -13,7 +13,7 @@ import (
 
 // A message may specify its own lease length (codec.Invisible). If the pop names no invisible time, the encoder finds
 // that length in the body, after the grant, and appends a CHANGE record that adjusts the lease. The answer waits for
-// that record, so that no crash leaves a lease shorter than its holder was told. A repeated pop gets the leases
+// that record, so that no crash leaves a lease shorter than the answer stated. A repeated pop gets the leases
 // unchanged.
 
 // ownLength is a row of a pop's answer whose message specifies its lease length.

@@ -303,7 +303,7 @@ type sessionState struct {
 	repeated uint64
 	// filtered lists the subscriptions for which the session was sent FILTER_DIFFERS.
 	filtered []uint32
-	// byKey is set if the session was told that its group has order or limits by key.
+	// byKey is set if the session has been informed that its group has order or limits by key.
 	byKey bool
 	// stopsSilently is the result of the function stopsSilently for the connection of the session's newest pop.
 	stopsSilently bool

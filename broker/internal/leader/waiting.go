@@ -30,7 +30,7 @@ func (wp *waitingPops) mayHaveDied(w *Pop, nowMs int64) bool {
 }
 
 // Pop is one POP or PULL: its terms, its place among the waiting pops, and its outcome. It is answered exactly once.
-// The journal lock guards it until it is decided, and then it belongs to whoever encodes the answer.
+// The journal lock guards it until it is decided, and then it belongs to the goroutine that encodes the answer.
 type Pop struct {
 	request.Call
 	conn       *Conn

@@ -113,7 +113,7 @@ type Node struct {
 	Reindexed   bool                      // Open has rebuilt the queue index
 
 	indexWasAbsent bool // as after a restore, or after a copy from another node
-	// TailMayBeLost says that the log may lack records that clients were told of: the machine crashed, a backup was
+	// TailMayBeLost says that the log may lack records that clients have seen: the machine crashed, a backup was
 	// restored, or a repair cut the log. It is valid after Start.
 	TailMayBeLost bool
 

@@ -64,7 +64,7 @@ func (qs *Queries) listGroups(o *request.Request) {
 	o.Reply(&a)
 }
 
-// shownRules converts the times in stored rules to what clients are told.
+// shownRules converts the times in stored rules to those that clients see.
 func (qs *Queries) shownRules(rules protocol.GroupRules) protocol.GroupRules {
 	rules.PauseMs = qs.PauseLeft(&rules)
 	if rules.From != 0 {
