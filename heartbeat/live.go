@@ -39,7 +39,7 @@ type Live struct {
 	intervalMs, timeoutMs int64        // the values that REGISTER returned to the client
 	pace                  pace
 
-	// These fields detect stalled sessions (see still.go).
+	// These fields detect stalled sessions (see progress.go).
 	// noProgressMs is 1 plus the time without progress in the latest heartbeat, or 0 if the session held no messages.
 	noProgressMs atomic.Uint32
 	resumedMs    atomic.Int64 // lease clock at which heartbeats last resumed after a gap or a restart, or 0

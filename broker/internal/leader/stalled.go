@@ -19,8 +19,8 @@ import (
 )
 
 // A consumer is stalled when it holds messages but has finished none and reported no progress for its group's
-// StalledMs. Both its heartbeats (heartbeat/still.go) and its requests (markProgress) show progress. A consumer whose
-// heartbeats do not report on progress is never stalled.
+// StalledMs. Both its heartbeats (heartbeat/progress.go) and its requests (markProgress) show progress. A consumer
+// whose heartbeats do not report on progress is never stalled.
 //
 // A busy consumer is also stalled while its client reports that one of its handlers makes no progress (noteReport).
 // Only the leases of such handlers are released. The client repeats its report after every heartbeat.
