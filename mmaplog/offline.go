@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 
 	"github.com/leasemq/leasemq/codec"
 )
@@ -79,7 +80,12 @@ func OpenReader(fs FS, dir string) (*Reader, error) {
 		f, err := inspectSegment(&r.bytes, r.dir, base)
 		switch {
 		case err != nil && isNotExist(err):
-			continue // a running broker has just deleted it
+			// A running broker has just deleted it, and the older segments before it. Keeping those would show a gap.
+			if err := r.forgetDeleted(); err != nil {
+				r.Close()
+				return nil, err
+			}
+			continue
 		case err != nil:
 			r.Close()
 			return nil, err
@@ -92,6 +98,16 @@ func OpenReader(fs FS, dir string) (*Reader, error) {
 	r.geo = geometry{segmentBytes: uint64(r.guessSegmentBytes())}
 	r.findProblems()
 	return r, nil
+}
+
+// forgetDeleted drops the files that no longer exist.
+func (r *Reader) forgetDeleted() error {
+	bases, _, err := listDirectory(r.fs, r.dir)
+	r.files = slices.DeleteFunc(r.files, func(f offlineFile) bool {
+		_, exists := slices.BinarySearch(bases, f.base)
+		return !exists
+	})
+	return err
 }
 
 // guessSegmentBytes returns the segment size from the first valid header. If there is none, it uses the size of the

@@ -472,3 +472,34 @@ func FuzzReader(f *testing.F) {
 		l.Abort()
 	})
 }
+
+// beforeOpen calls do before a file is opened.
+type beforeOpen struct {
+	FS
+	do func(name string)
+}
+
+func (b beforeOpen) OpenFile(name string, flag int, perm os.FileMode) (File, error) {
+	b.do(name)
+	return b.FS.OpenFile(name, flag, perm)
+}
+
+// A broker may delete several segments after the reader has opened the oldest one. That leaves no gap in the log.
+func TestReaderBesideDeletions(t *testing.T) {
+	disk, _ := longLog(t, IOStaged, true)
+	r, err := OpenReader(beforeOpen{disk, func(name string) {
+		if name == segmentPath(1) {
+			if err := errors.Join(disk.Remove(segmentPath(0)), disk.Remove(segmentPath(1))); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}}, filepath.Dir(filepath.Dir(segmentPath(0))))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	tail, err := r.Scan(0, ignoreRecord)
+	if want := uint64(2*minSegmentBytes + segmentHeaderBytes); err != nil || r.First() != want || !tail.Clean {
+		t.Errorf("the log begins at %d, want %d; error %v, damage %v", r.First(), want, err, tail.Damage)
+	}
+}
