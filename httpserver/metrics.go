@@ -14,7 +14,7 @@ import (
 )
 
 // Each scrape queries the broker, and nothing is cached. /metrics is built from the broker's stats and distributions
-// (figures.go), and /metrics/groups from its data per group (groups.go, groupmeasures.go).
+// (statmetrics.go), and /metrics/groups from its data per group (groups.go, groupmeasures.go).
 
 // desc returns the description of a metric without constant labels.
 func desc(name, help string, labels ...string) *prometheus.Desc {
