@@ -27,7 +27,10 @@ a command line. The command's exit code decides the outcome:
   0      the job is done
   65     the job is rejected, and is dead at once
   75     the job is postponed by --postpone; no failure is counted
-  other  the attempt failed; the error message on standard error is stored
+  other  the attempt failed; the end of standard error is stored
+
+With --result stdout, the standard output of a job that is done is stored as its result, up to 256 KiB. 'send --wait'
+and 'message wait' print it.
 
 With --persistent, each process handles many messages, so it can load a model once. It reads JSON lines from
 descriptor 3 and writes JSON lines to descriptor 4. Behind a launcher such as npm, it uses the Unix socket in
@@ -42,6 +45,7 @@ func (a *app) workCommand() *cobra.Command {
 	o := work.Options{Consumer: client.ConsumerOptions{Create: true}}
 	profile := oneOf(protocol.NamesOfProfiles(protocol.Profiles)...)
 	profile.value = "jobs"
+	result := oneOf("none", "stdout")
 	c := &cobra.Command{
 		Use:               "work --topic T --group G [flags] -- COMMAND [ARGUMENT...]",
 		Short:             "Run a command for each message, as a worker in any language",
@@ -51,6 +55,7 @@ func (a *app) workCommand() *cobra.Command {
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),
 		PreRunE: func(_ *cobra.Command, args []string) error {
 			o.Command, o.Consumer.Profile = args, profile.value
+			o.StdoutIsResult = result.value == "stdout"
 			o.ParseRules = workRulesParser(profile.value)
 			return checkWork(&o)
 		},
@@ -62,6 +67,7 @@ func (a *app) workCommand() *cobra.Command {
 	flags.StringVar(&o.Group, "group", "", "group to consume as; a persistent process may name its own")
 	flags.IntVar(&o.Workers, "workers", 1, "number of processes that run at the same time")
 	flags.BoolVar(&o.Persistent, "persistent", false, "keep the processes running, and exchange JSON lines with them")
+	flags.Var(&result, "result", "what to store as the result of a job, without --persistent")
 	flags.IntVar(&o.MaxJobs, "max-jobs", 0, "replace a persistent process after this many jobs (default: no limit)")
 	flags.Var((*byteSize)(&o.MaxMemoryBytes), "max-memory",
 		"replace a persistent process that has more resident memory than this after a job (default: no limit)")
@@ -97,6 +103,8 @@ func checkWork(o *work.Options) error {
 		return fmt.Errorf("--max-memory %d: the size must be at least 1MiB; it needs a unit, as in 512MiB", o.MaxMemoryBytes)
 	case !o.Persistent && (o.MaxJobs > 0 || o.MaxMemoryBytes > 0):
 		return errors.New("--max-jobs and --max-memory need --persistent; without it, each job has a new process")
+	case o.Persistent && o.StdoutIsResult:
+		return errors.New("--result stdout needs one process per job; a persistent process puts its result into the done line")
 	case o.KillAfter == 0:
 		return errors.New("--kill-after: the time must be greater than 0")
 	case o.Consumer.FinishWithin < time.Second: // the jobs of a process that has crashed need time to fail

@@ -413,7 +413,7 @@ func TestWorkPersistentProcessThatMisbehavesIsReplaced(t *testing.T) {
 		`the type "ack" is unknown`:  `say ack`,
 		"there is no job 9":          `job=9; say done`,
 		"already ready":              `ready`,
-		"longer than 65536 bytes":    `cat /dev/zero >&4`,
+		"longer than 2097152 bytes":  `cat /dev/zero >&4`,
 		"closed descriptor 4":        `exec 4>&-`,
 		"signal: killed: last words": `echo last words >&2; sleep 600 & kill -9 $$`,
 	} {

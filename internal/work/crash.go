@@ -25,9 +25,9 @@ func (c *child) outcomeAfterExit(ctx context.Context, j *job) error {
 		return client.ErrCrashed
 	case c.runner.reachesLossLimit(ctx, j.lease.Delivery):
 		// Losing the session would make the job dead too, but without the error text.
-		return client.ErrReject(c.end.Error())
+		return c.withStderr(client.ErrReject(c.end.Error()))
 	}
-	return c.end
+	return c.withStderr(c.end)
 }
 
 // hadSeveralJobs reports whether more than one job can have caused the exit. exact says whether c.readBytes is exact.

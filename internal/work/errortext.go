@@ -21,6 +21,13 @@ func (t *tail) add(b []byte) {
 	}
 }
 
+func (t *tail) text() string {
+	return string(bytes.TrimSpace(bytes.ToValidUTF8(t.kept, []byte("?"))))
+}
+
+// end returns the last lines of the stream, with at most n bytes.
+func (t *tail) end(n int) string { return lastLines(t.text(), n) }
+
 var (
 	// headlinePattern matches the line on which a runtime reports an uncaught error.
 	headlinePattern = regexp.MustCompile(`^((\w[\w.$]*)?(Error|Exception)\b|panic: |(?i:fatal( python)? error: )|PHP Fatal|` +
@@ -35,7 +42,7 @@ var (
 // errorText returns at most n bytes that best explain a failure. That is usually the end of the stream. But many
 // runtimes print the message before a long stack trace, so the text starts at the last headline if the end lacks it.
 func (t *tail) errorText(n int) string {
-	text := string(bytes.TrimSpace(bytes.ToValidUTF8(t.kept, []byte("?"))))
+	text := t.text()
 	end := lastLines(text, n)
 	lines := strings.Split(text, "\n")
 	i := lastHeadline(lines)

@@ -3,6 +3,7 @@ package work
 import (
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -14,7 +15,8 @@ import (
 // lease is a delivery and the session that holds it.
 type lease struct {
 	*client.Delivery
-	session *client.Session
+	session       *client.Session
+	outputRefused atomic.Bool // the log has said so
 }
 
 // end returns the time from which the broker may deliver the job again. Renewals and heartbeats move it.

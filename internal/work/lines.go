@@ -1,15 +1,14 @@
 package work
 
 import (
-	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"io"
 	"math"
+	"strconv"
 	"time"
 	"unicode/utf8"
 
@@ -134,32 +133,22 @@ type report struct {
 	Subscriptions  []subscription `json:"subscriptions"`
 	Rules          statedRules    `json:"rules"`
 	CatchesSigterm bool           `json:"catches_sigterm"`
+	Result         anyText        `json:"result"`
+	ResultBase64   anyText        `json:"result_base64"`
+	ResultError    anyText        `json:"result_error"`
+	File           anyText        `json:"file"`
+	Line           anyText        `json:"line"`
+	Traceback      anyText        `json:"traceback"`
+
+	longResult, longData bool // the value was skipped, because it made the line too long
 }
 
-const maxReportBytes = 64 << 10
-
-// readReports calls handle for each line until input ends. It returns an error for the first line that is
-// malformed or that handle refuses. An unfinished last line is ignored, since its writer may have been killed.
-func readReports(input io.Reader, handle func(*report) error) error {
-	lines := bufio.NewReaderSize(input, maxReportBytes)
-	for {
-		line, err := lines.ReadSlice('\n')
-		switch {
-		case errors.Is(err, bufio.ErrBufferFull):
-			err = fmt.Errorf("the line is longer than %d bytes", maxReportBytes)
-		case err != nil:
-			return nil
-		case len(bytes.TrimSpace(line)) == 0:
-		default:
-			r := new(report)
-			if err = json.Unmarshal(line, r); err == nil {
-				err = handle(r)
-			}
-		}
-		if err != nil {
-			return fmt.Errorf("bad line from the process: %w: %.60q", err, bytes.TrimSpace(line))
-		}
+// data returns the bytes of a checkpoint or output line.
+func (r *report) data() []byte {
+	if r.DataBase64 != nil {
+		return r.DataBase64
 	}
+	return []byte(r.Data)
 }
 
 // outcome returns what a handler returns for r. It reports false if r does not end a job.
@@ -170,16 +159,19 @@ func (r *report) outcome() (ends bool, err error) {
 	case "duplicate":
 		return true, client.ErrDuplicate
 	case "fail":
-		if r.Error == "" {
-			return true, errors.New("the command reported a failure")
-		}
-		return true, errors.New(r.Error)
+		return true, r.traced(errors.New(cmp.Or(r.Error, "the command reported a failure")))
 	case "reject":
-		return true, client.ErrReject(r.Error)
+		return true, r.traced(client.ErrReject(r.Error))
 	case "postpone":
 		return true, client.ErrPostpone(time.Duration(min(max(math.Ceil(r.DelayMs), 0), math.MaxUint32)) * time.Millisecond)
 	}
 	return false, nil
+}
+
+// traced adds the place and the traceback of a fail or reject line to its error.
+func (r *report) traced(err error) error {
+	line, _ := strconv.Atoi(string(r.Line))
+	return &client.TracedError{Err: err, File: string(r.File), Line: max(line, 0), Traceback: string(r.Traceback)}
 }
 
 // saveCheckpoint saves the data of a checkpoint line. It continues for grace after ctx has ended, because a job that
@@ -191,10 +183,9 @@ func saveCheckpoint(ctx context.Context, grace time.Duration, d *client.Delivery
 		sleep(saving, grace)
 		cancel()
 	})()
-	data := r.DataBase64
-	if data == nil {
-		data = []byte(r.Data)
-	}
 	d.Progress("")
-	return d.SaveCheckpoint(saving, data)
+	if r.longData {
+		return errLongLine
+	}
+	return d.SaveCheckpoint(saving, r.data())
 }

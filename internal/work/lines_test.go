@@ -42,7 +42,7 @@ func TestReferenceNamesEveryField(t *testing.T) {
 	for _, line := range []any{jobLine{}, controlLine{}, report{}, subscription{}} {
 		for field := range reflect.TypeOf(line).Fields() {
 			name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
-			if !bytes.Contains(page, []byte("`"+strings.TrimSuffix(name, "_base64")+"`")) {
+			if field.IsExported() && !bytes.Contains(page, []byte("`"+strings.TrimSuffix(name, "_base64")+"`")) {
 				t.Errorf("the reference does not describe the field %s", name)
 			}
 		}
@@ -72,4 +72,28 @@ func FuzzReadReports(f *testing.F) {
 			t.Errorf("the error is not text: %q", err)
 		}
 	})
+}
+
+func TestOnlyResultsAndOutputMayMakeALineTooLong(t *testing.T) {
+	read := func(line string) (reports []*report, err error) {
+		err = readReports(strings.NewReader(line+"\n"+`{"type":"retire"}`+"\n"), func(r *report) error {
+			reports = append(reports, r)
+			return nil
+		})
+		return reports, err
+	}
+	// The limit falls on each byte around the end of the value.
+	const start, end = `{"type":"done", "result" : ["`, `\\"] ,"job":7}`
+	for beyond := 1; beyond <= len(end)+2; beyond++ {
+		reports, err := read(start + strings.Repeat("x", maxReportBytes+beyond-len(start)-len(end)) + end)
+		if err != nil || len(reports) != 2 || reports[0].Job != 7 || !reports[0].longResult || reports[0].Result != nil {
+			t.Errorf("%d bytes beyond the limit: got %d reports and %v", beyond, len(reports), err)
+		}
+	}
+	long := strings.Repeat("x", maxReportBytes)
+	for _, line := range []string{long, `{"result":"x","note":"` + long + `"}`, `{"result":"` + long} {
+		if reports, err := read(line); err == nil || len(reports) > 0 {
+			t.Errorf("%.30q was accepted", line)
+		}
+	}
 }

@@ -53,7 +53,7 @@ func (r *runner) runOnce(ctx context.Context, l *lease) error {
 		}
 	})()
 
-	if broken := r.serveReports(ctx, p, l.Delivery); broken != nil {
+	if broken := r.serveReports(ctx, p, l); broken != nil {
 		return broken
 	}
 	<-p.exited
@@ -62,9 +62,10 @@ func (r *runner) runOnce(ctx context.Context, l *lease) error {
 	case p.signalled.Load(): // many programs exit with 0 after SIGTERM although their work is unfinished
 		return context.Cause(ctx)
 	case code == 0:
+		r.attachStdout(l, p.stdout)
 		return nil
 	case code == ExitReject:
-		return client.ErrReject(p.exitText())
+		return p.withStderr(client.ErrReject(p.exitText()))
 	case code == ExitPostpone:
 		return client.ErrPostpone(r.Postpone)
 	case p.blameless:
@@ -74,23 +75,25 @@ func (r *runner) runOnce(ctx context.Context, l *lease) error {
 			return r.startFailed(err)
 		}
 	}
-	return errors.New(p.exitText())
+	return p.withStderr(errors.New(p.exitText()))
 }
 
 // serveReports handles the lines of a per-message process until both transports have ended. After a bad line, it
 // terminates the process and returns the error. It reads connections one at a time, to keep checkpoints in order.
-func (r *runner) serveReports(ctx context.Context, p *process, d *client.Delivery) error {
+func (r *runner) serveReports(ctx context.Context, p *process, l *lease) error {
 	read := func(input io.Reader) error {
 		broken := readReports(input, func(line *report) error {
 			switch line.Type {
 			case "progress":
-				d.Progress(line.Note)
+				l.Progress(line.Note)
+			case "output":
+				r.emit(l, line)
 			case "checkpoint":
-				if err := saveCheckpoint(ctx, r.KillAfter, d, line); err != nil {
-					r.Logger.Warn("cannot save a checkpoint", "message", d.ID, "error", err)
+				if err := saveCheckpoint(ctx, r.KillAfter, l.Delivery, line); err != nil {
+					r.Logger.Warn("cannot save a checkpoint", "message", l.ID, "error", err)
 				}
 			default:
-				return errors.New(`without --persistent, the type must be "progress" or "checkpoint"`)
+				return errors.New(`without --persistent, the type must be "progress", "checkpoint" or "output"`)
 			}
 			return nil
 		})

@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"sync"
 	"sync/atomic"
+
+	"github.com/leasemq/leasemq/client"
 )
 
 // child is the conversation with one persistent process.
@@ -158,7 +160,7 @@ func (c *child) dispatch(line *report) error {
 		return nil
 	}
 	ends, _ := line.outcome()
-	if !ends && line.Type != "progress" && line.Type != "checkpoint" {
+	if !ends && line.Type != "progress" && line.Type != "checkpoint" && line.Type != "output" {
 		return fmt.Errorf("the type %.20q is unknown", line.Type)
 	}
 	c.mu.Lock()
@@ -181,9 +183,11 @@ func (c *child) dispatch(line *report) error {
 		return fmt.Errorf("job %d already has an outcome", line.Job)
 	case j == nil && line.Type == "checkpoint":
 		c.send(&controlLine{Type: "saved", Job: line.Job, Error: "the job already has an outcome"})
-	case j == nil: // a thread may report progress a moment too late
+	case j == nil: // a thread may report progress or output a moment too late
 	case line.Type == "progress":
 		j.lease.Progress(line.Note)
+	case line.Type == "output":
+		c.runner.emit(j.lease, line)
 	default:
 		j.reports <- line
 	}
@@ -242,6 +246,9 @@ func (c *child) handle(ctx context.Context, l *lease) error {
 			continue
 		}
 		if ends, outcome := line.outcome(); ends {
+			if outcome == nil || outcome == client.ErrDuplicate {
+				c.runner.attachResult(l, line)
+			}
 			c.checkMemory()
 			return outcome
 		}

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -35,6 +36,7 @@ type process struct {
 	// exited is closed when the child has exited and its group is killed. The fields below it are final by then.
 	exited chan struct{}
 	stderr tail
+	stdout *capture // nil unless it is the result
 	// blameless reports that the child was ended from outside, by the shutdown of the whole service or by the guard.
 	blameless bool
 }
@@ -45,13 +47,13 @@ const lingerTime = 100 * time.Millisecond
 // start starts the command. A persistent child gets an input pipe as descriptor 3, and any other child gets body as its
 // standard input. The report pipe is descriptor 4. The caller must read the reports to their end, and then call close.
 func (r *runner) start(env []string, body []byte) (*process, error) {
-	var ends [3]struct{ read, write *os.File }
-	input, reports, stderr := &ends[0], &ends[1], &ends[2]
+	var ends [4]struct{ read, write *os.File }
+	input, reports, stderr, stdout := &ends[0], &ends[1], &ends[2], &ends[3]
 	var err error
 	for i := 0; i < len(ends) && err == nil; i++ {
 		if end := &ends[i]; end == input && !r.Persistent {
 			end.read, err = bodyFile(body)
-		} else {
+		} else if end != stdout || r.StdoutIsResult {
 			end.read, end.write, err = os.Pipe()
 		}
 	}
@@ -63,6 +65,9 @@ func (r *runner) start(env []string, body []byte) (*process, error) {
 	if err == nil {
 		cmd.Env = slices.Concat(r.env, env)
 		cmd.Stdout, cmd.Stderr = r.Stdout, stderr.write
+		if r.StdoutIsResult {
+			cmd.Stdout = stdout.write
+		}
 		cmd.ExtraFiles = []*os.File{nil, reports.write}
 		if r.Persistent {
 			cmd.ExtraFiles[0] = input.read
@@ -90,6 +95,10 @@ func (r *runner) start(env []string, body []byte) (*process, error) {
 		leases: leaseWatch{guard: r.guard, group: cmd.Process.Pid, leases: map[*lease]bool{}},
 		input:  input.write, unread: input.read, reports: &outputPipe{file: reports.read}, socket: socket,
 		killed: make(chan struct{}), exited: make(chan struct{}),
+	}
+	if r.StdoutIsResult {
+		stdout.write.Close()
+		p.stdout = startCapture(stdout.read)
 	}
 	p.terminate, p.kill = sync.OnceFunc(p.terminateGroup), sync.OnceFunc(p.killGroup)
 	go r.reap(p, &outputPipe{file: stderr.read})
@@ -152,6 +161,7 @@ func (r *runner) reap(p *process, stderr *outputPipe) {
 	p.input.Close()
 	p.reports.finish()
 	p.socket.childExited()
+	p.stdout.finish()
 	stderr.finish()
 	<-forwarded
 	stderr.file.Close()
@@ -212,4 +222,9 @@ func (p *process) exitText() string {
 		text += ": " + cause
 	}
 	return text
+}
+
+// withStderr adds the end of the child's standard error to the error of its job, as the traceback.
+func (p *process) withStderr(err error) error {
+	return &client.TracedError{Err: err, Traceback: p.stderr.end(client.MaxTracebackBytes)}
 }

@@ -37,6 +37,8 @@ type Options struct {
 	Workers int
 	// Persistent keeps the children running between messages.
 	Persistent bool
+	// StdoutIsResult stores the standard output of a per-message child as its job's result, instead of forwarding it.
+	StdoutIsResult bool
 	// UntilEmpty ends Run when the groups have no ready, leased, blocked or retrying jobs.
 	UntilEmpty bool
 	// Postpone is the delay of a job whose process exits with ExitPostpone.
@@ -149,7 +151,7 @@ func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struc
 	o.StopWithin = 2*r.KillAfter + 10*time.Second
 	consumer := r.client.Consumer(s.Group, s.Topic, o)
 	err := consumer.Run(ctx, func(ctx context.Context, d *client.Delivery) error {
-		return r.running.exclusively(ctx, &lease{d, consumer.Session()}, h)
+		return r.running.exclusively(ctx, &lease{Delivery: d, session: consumer.Session()}, h)
 	})
 	if err == nil {
 		return
