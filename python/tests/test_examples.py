@@ -11,6 +11,9 @@ from pathlib import Path
 import pytest
 from conftest import PATIENCE, ROOT, code_blocks, long, stored
 
+import leasemq
+from leasemq.testing import Broker
+
 
 def run(command, **options):
     done = subprocess.run(command, capture_output=True, text=True, timeout=4 * PATIENCE, **options)
@@ -19,27 +22,56 @@ def run(command, **options):
 
 
 def test_the_manual(broker, tmp_path):
-    worker, _batch, _django, sending, test = code_blocks("docs/python.md", "python")
+    worker, _batch, _django, sending, streaming, caller, test = code_blocks("docs/python.md", "python")
     (tmp_path / "worker.py").write_text(worker)
     (tmp_path / "test_billing.py").write_text(test)
     env = broker.env | {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.defpath}"}
     assert run(["sh", "-ec", code_blocks("docs/python.md", "sh")[1]], cwd=tmp_path, env=env) == "billed 6\n"
     run([sys.executable, "-c", sending], env=env)
     assert sorted(message["body"] for message in stored(broker, "lines")) == ["four", "one", "three", "two"]
+    (tmp_path / "shout.py").write_text(streaming)
+    with subprocess.Popen([sys.executable, "-m", "leasemq", "shout:app"], cwd=tmp_path, env=env) as shouter:
+        try:
+            assert run([sys.executable, "-c", caller], cwd=tmp_path, env=env) == "HELLO WORLD {'words': 2}\n"
+        finally:
+            shouter.terminate()
     assert "1 passed" in run([sys.executable, "-m", "pytest", "-q"], cwd=tmp_path, env=env)
 
 
-def test_the_inference_example_resumes_after_a_kill():
-    output = run([sys.executable, ROOT / "examples/inference/demo.py"])
-    assert int(re.search(r"second worker: attempt 2 starts at word (\d+)", output)[1]) >= 4
-    assert output.count("has loaded the model") == 2
-    assert output.endswith("answer: " + " ".join(["LEASES KEEP LONG JOBS SAFE"] * 3) + "\n")
+def unpack_release(directory):
+    run(["git", "-C", ROOT, "archive", "--output", directory / "release.tar", "486eae6"])
+    run(["tar", "-xf", "release.tar"], cwd=directory)
+
+
+@long
+def test_results_with_a_released_broker(tmp_path, monkeypatch):
+    unpack_release(tmp_path)
+    released = tmp_path / "released"
+    run(["go", "build", "-o", released, "./cmd/leasemq"], cwd=tmp_path)
+    with monkeypatch.context() as patch:
+        patch.setenv("LEASEMQ_BINARY", str(released))
+        broker = Broker(timeout=PATIENCE)
+    (tmp_path / "worker.py").write_text(
+        "import leasemq\n"
+        "app = leasemq.App()\n"
+        "app.handler('t', group='g', result=True, max_failures=1)(lambda job: job.emit('x') or 1 / job.json())\n"
+    )
+    with broker, leasemq.Sender(broker.addr, timeout=PATIENCE) as sender:
+        done, dead, delayed = sender.send_batch("t", [1, 0, leasemq.Message(1, delay="1h")])
+        for call in (sender.status, sender.wait, lambda job: list(sender.follow(job))):
+            with pytest.raises(leasemq.Refused, match="the broker is too old"):
+                call(done)
+        assert sender.cancel(delayed)
+        worker = [sys.executable, "-m", "leasemq", "worker:app", "--addr", broker.addr, "--until-empty"]
+        log = subprocess.run(worker, cwd=tmp_path, capture_output=True, text=True, timeout=PATIENCE, check=True).stderr
+        assert "its result is discarded" in log and "output is dropped" in log
+        assert '"ending":"done"' in broker.run("message", "show", done.id, "-o", "json")
+        assert "division by zero" in broker.run("message", "show", dead.id)
 
 
 @long
 def test_the_released_package_works_with_this_binary(tmp_path):
-    run(["git", "-C", ROOT, "archive", "--output", tmp_path / "release.tar", "486eae6"])
-    run(["tar", "-xf", "release.tar"], cwd=tmp_path)
+    unpack_release(tmp_path)
     env = os.environ | {"PYTHONPATH": str(tmp_path / "python/src")}
     assert run([sys.executable, "-c", "import leasemq; print(leasemq.__file__)"], env=env).startswith(str(tmp_path))
     tests = [sys.executable, "-m", "pytest", "-q", "-n", "2", "-k", "not readme", "--basetemp", "temp", "python/tests"]

@@ -339,7 +339,8 @@ def test_tls_and_login_for_sender_and_worker(broker, tmp_path):
         secure.run("user", "add", "ada", "--yes", "--password-file", "-", input="secret")
         (addr,) = wait_for(lambda: set(re.findall(r"127\.0\.0\.1:\d+", secure.log)) - {secure.addr}, "the TLS port")
         settings = {"ca": files["ca.crt"], "timeout": PATIENCE}
-        leasemq.Sender(addr, cert=files["client.crt"], cert_key=files["client.key"], **settings).send("t", "x")
+        ada = leasemq.Sender(addr, cert=files["client.crt"], cert_key=files["client.key"], **settings)
+        sent = ada.send("t", "x")
         for wrong, says in [
             ({"tls": True}, "CERTIFICATE_VERIFY_FAILED"),
             (settings | {"server_name": "other"}, "mismatch"),
@@ -348,15 +349,19 @@ def test_tls_and_login_for_sender_and_worker(broker, tmp_path):
         ]:
             with pytest.raises(leasemq.Error, match=says):
                 leasemq.Sender(addr, **wrong).send("t", "x")
+            with pytest.raises(leasemq.Error, match=says):
+                leasemq.Sender(addr, **wrong).wait(sent)
 
         project = Project(secure, tmp_path)
         source = """
-            @app.handler("t", group="g")
+            @app.handler("t", group="g", result=True)
             def handle(job):
                 note(job.text(), app.send("u", "y").offset)
+                return bytes(200_000)
         """
         project.write(source, app=f"leasemq.App({addr!r}, user='ada', password='secret', **{settings!r})")
         assert project.drain() == ["x 0"]
+        assert ada.wait(sent).data == bytes(200_000)
 
 
 @pytest.mark.parametrize(

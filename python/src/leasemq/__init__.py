@@ -1,7 +1,7 @@
 """Workers and senders for leasemq.
 
-Define handlers on an App, and run them with ``python -m leasemq module:app``. An App also sends messages; a program
-that only sends can use a Sender.
+Define handlers on an App, and run them with ``python -m leasemq module:app``. An App also sends messages and waits
+for their results; a program without handlers can use a Sender.
 """
 
 from ._app import App
@@ -12,14 +12,20 @@ from ._errors import (
     CheckpointError,
     Duplicate,
     Error,
+    JobNotFound,
+    NoResult,
+    NotDone,
     OutcomeUnknown,
+    OutputLost,
     Postpone,
     Refused,
     Reject,
     Unavailable,
+    WaitTimeout,
 )
 from ._job import Job
-from ._message import Message, Priority, Sent
+from ._message import JobState, Message, Priority, Sent
+from ._result import Chunk, JobStatus, Result
 from ._sender import Sender
 
 __all__ = [
@@ -28,16 +34,25 @@ __all__ = [
     "BinaryNotFound",
     "Cancelled",
     "CheckpointError",
+    "Chunk",
     "Duplicate",
     "Error",
     "Job",
+    "JobNotFound",
+    "JobState",
+    "JobStatus",
     "Message",
+    "NoResult",
+    "NotDone",
     "OutcomeUnknown",
+    "OutputLost",
     "Postpone",
     "Priority",
     "Refused",
     "Reject",
+    "Result",
     "Sender",
     "Sent",
     "Unavailable",
+    "WaitTimeout",
 ]

@@ -39,6 +39,7 @@ class Subscription:
     concurrency: int
     rules: dict[str, str]
     batch: Batch | None
+    stores_result: bool
     function: Callable[[Any], object]
     is_async: bool
 
@@ -65,39 +66,53 @@ class App(Sender):
         return Registry()
 
     def handler(
-        self, topic: str, *, group: str, concurrency: int = 1, **rules: _rules.Rule
+        self, topic: str, *, group: str, concurrency: int = 1, result: bool = False, **rules: _rules.Rule
     ) -> Callable[[_Handler], _Handler]:
         """Registers a ``def`` or ``async def`` function that takes a Job, and returns the function unchanged.
 
         Each worker process runs up to ``concurrency`` jobs of this handler at the same time, in threads or in tasks.
         Returning acks the job. An exception fails the attempt, except for Reject, Postpone and Duplicate.
 
+        With ``result=True``, the return value is stored with the ack, for Sender.wait. It is encoded like a body. A
+        value that cannot be encoded or exceeds 256 KiB is discarded, and the job is still done.
+
         ``rules`` apply if the worker creates the group. They are the flags of ``leasemq group create``, as in
         ``max_failures=3`` or ``max_total="10m"``. A group that exists keeps its rules.
         """
-        return self._subscribe(topic, group, concurrency, rules, None)
+        return self._subscribe(topic, group, concurrency, rules, None, result)
 
     def batch_handler(
-        self, topic: str, *, group: str, size: int, wait: Duration = 0.05, concurrency: int = 1, **rules: _rules.Rule
+        self,
+        topic: str,
+        *,
+        group: str,
+        size: int,
+        wait: Duration = 0.05,
+        concurrency: int = 1,
+        result: bool = False,
+        **rules: _rules.Rule,
     ) -> Callable[[_BatchHandler], _BatchHandler]:
         """Like handler, for a function that takes a list of jobs. ``concurrency`` counts batches.
 
         A batch starts when it has ``size`` jobs, or ``wait`` seconds after the handler could have started its first
         job. The function returns None to ack all jobs, or a list with one entry per job: an exception is the outcome of
         its job, and any other entry acks the job. If the function raises Postpone, all jobs are postponed. If it raises
-        anything else, it is called again for each job alone.
+        anything else, it is called again for each job alone. With ``result=True``, the entries are the jobs' results.
         """
         _check_count("size", size)
-        return self._subscribe(topic, group, concurrency, rules, Batch(size, milliseconds("wait", wait) / 1000))
+        batch = Batch(size, milliseconds("wait", wait) / 1000)
+        return self._subscribe(topic, group, concurrency, rules, batch, result)
 
     def _subscribe(
-        self, topic: str, group: str, concurrency: int, rules: dict[str, _rules.Rule], batch: Batch | None
+        self, topic: str, group: str, concurrency: int, rules: dict[str, _rules.Rule], batch: Batch | None, result: bool
     ) -> Callable[[_Function], _Function]:
         check_name("group", group)
         check_name("topic", topic.removeprefix("%DLQ%") if isinstance(topic, str) else topic)
         _check_count("concurrency", concurrency)
         if batch:
             _check_count("size times concurrency", batch.size * concurrency)
+        if not isinstance(result, bool):
+            raise TypeError(f"result must be True or False, not {result!r}")
         flags = _rules.encode(rules)
 
         def register(function: _Function) -> _Function:
@@ -105,7 +120,7 @@ class App(Sender):
             if (topic, group) in self._registry.subscriptions:
                 raise ValueError(f"the topic {topic} already has a handler in the group {group}")
             self._registry.subscriptions[topic, group] = Subscription(
-                topic, group, int(concurrency), flags, batch, function, inspect.iscoroutinefunction(function)
+                topic, group, int(concurrency), flags, batch, result, function, inspect.iscoroutinefunction(function)
             )
             return function
 

@@ -3,21 +3,27 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import inspect
+import json
 import logging
 import traceback
+import warnings
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from typing import Any
 
+from . import _traceback
 from ._app import AroundHook, Subscription
 from ._channel import Channel, decode_job
 from ._errors import Cancelled, Duplicate, Postpone, Reject
 from ._job import Link
+from ._message import to_bytes
 
 _MAX_TEXT_CHARACTERS = 1024
+_MAX_RESULT_BYTES = 256 << 10
 
 _log = logging.getLogger("leasemq")
 
@@ -35,27 +41,46 @@ class Attempt(Link):
     def progress(self, note: str) -> None:
         self._channel.write({"type": "progress", "job": self.number, "note": _shorten(note)})
 
+    def emit(self, data: bytes) -> None:
+        if "output" in self._channel.features:
+            self._channel.write_output(self.number, data)
+        else:
+            warnings.warn("the leasemq binary is too old for job.emit, so output is dropped; upgrade it", stacklevel=3)
+
     def checkpoint(self, data: bytes) -> Future[None]:
         return self._channel.request_checkpoint(self.number, data)
 
-    def report(self, error: BaseException | None) -> None:
-        """Writes the outcome for the exception that the handler has raised, or for None if it has returned."""
+    def report(self, error: BaseException | None, result: object) -> None:
+        """Writes the outcome for the exception that the handler has raised, or for None if it has returned result."""
         if error is None and not self.noticed:
-            self._channel.write_bytes(b'{"type":"done","job":%d}\n' % self.number)
+            field = self._result_field(result) if self.subscription.stores_result else b""
+            self._channel.write_bytes(b'{"type":"done","job":%d%b}\n' % (self.number, field))
+        elif isinstance(error, Duplicate):
+            field = b"" if error.result is None else self._result_field(error.result)
+            self._channel.write_bytes(b'{"type":"duplicate","job":%d%b}\n' % (self.number, field))
         else:
             self._channel.write({"job": self.number} | self._outcome(error))
 
+    def _result_field(self, result: object) -> bytes:
+        """Returns the end of an outcome's JSON. The work is done, so a bad result must not fail the attempt."""
+        try:
+            data = to_bytes("the result", result)
+            if len(data) > _MAX_RESULT_BYTES:
+                raise ValueError(f"the result has {len(data)} bytes; the limit is {_MAX_RESULT_BYTES}")
+        except Exception as error:
+            return b',"result_error":%b' % json.dumps(_shorten(error) or type(error).__name__).encode()
+        return b',"result_base64":"%b"' % base64.b64encode(data)
+
     def _outcome(self, error: BaseException | None) -> dict[str, object]:
-        if isinstance(error, Duplicate):
-            return {"type": "duplicate"}
         if isinstance(error, Postpone):
             return {"type": "postpone", "delay_ms": error.delay_ms}
         if isinstance(error, Reject):
-            return {"type": "reject", "error": _shorten(error)}
+            return {"type": "reject", "error": _shorten(error)} | _traceback.describe(error, self.subscription.function)
         if error is None or (self.cause and isinstance(error, Cancelled | asyncio.CancelledError)):
             return {"type": "fail", "error": f"the job was stopped: {self.cause}"}
         _log_error(logging.ERROR, error, "attempt %d of job %s failed", self.job.attempt, self.job.id)
-        return {"type": "fail", "error": f"{type(error).__name__}: {_shorten(error)}".removesuffix(": ")}
+        text = f"{type(error).__name__}: {_shorten(error)}".removesuffix(": ")
+        return {"type": "fail", "error": text} | _traceback.describe(error, self.subscription.function)
 
 
 @dataclass(slots=True)
@@ -138,6 +163,13 @@ class Call:
             return [_error_of_entry(entry) for entry in result]
         got = f"{len(result)} entries" if isinstance(result, list | tuple) else f"a {type(result).__name__}"
         return [TypeError(f"a batch handler must return None or a list with {count} entries, not {got}")] * count
+
+    def result(self, ending: Ending, index: int) -> object:
+        """Returns what the handler has returned for one of its jobs."""
+        if not self.subscription.batch:
+            return ending.result
+        entries = ending.result
+        return entries[index] if isinstance(entries, list | tuple) and len(entries) == len(self.attempts) else None
 
 
 def _error_of_entry(entry: object) -> BaseException | None:

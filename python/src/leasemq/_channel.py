@@ -8,7 +8,7 @@ import os
 import select
 import threading
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from concurrent.futures import Future
 from datetime import datetime
 from typing import Any
@@ -18,6 +18,7 @@ from ._job import Job, Link
 
 _INPUT, _OUTPUT = 3, 4
 _READ_BYTES = 1 << 16
+_OUTPUT_LINE_BYTES = 256 << 10
 
 
 def hide_descriptors() -> None:
@@ -29,8 +30,9 @@ def hide_descriptors() -> None:
 class Channel:
     """Any thread may write, and one thread reads. With ``green``, the threads are greenlets."""
 
-    def __init__(self, green: bool) -> None:
+    def __init__(self, green: bool, features: Collection[str]) -> None:
         self._green = green
+        self.features = features  # of the binary
         self._pid = os.getpid()
         self._write_lock = threading.RLock()
         self._replies_lock = threading.Lock()
@@ -45,6 +47,12 @@ class Channel:
         with self._write_lock:
             while data:
                 data = data[os.write(_OUTPUT, data) :]
+
+    def write_output(self, number: int, data: bytes) -> None:
+        with self._write_lock:  # the output of another thread must not land between the parts
+            for start in range(0, len(data), _OUTPUT_LINE_BYTES):
+                part = base64.b64encode(data[start : start + _OUTPUT_LINE_BYTES])
+                self.write_bytes(b'{"type":"output","job":%d,"data_base64":"%b"}\n' % (number, part))
 
     def request_checkpoint(self, number: int, data: bytes) -> Future[None]:
         reply: Future[None] = Future()

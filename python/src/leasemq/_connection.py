@@ -1,4 +1,4 @@
-"""One connection to the broker, with one request at a time."""
+"""One connection to the broker."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ _FEATURES = (
     | _wire.FEATURE_LOGIN
     | _wire.FEATURE_DUPLICATES
     | _wire.FEATURE_CLUSTER
+    | _wire.FEATURE_ENDINGS
     | _wire.FEATURE_PRIORITIES
     | _wire.FEATURE_SUPERSEDE
 )
@@ -26,8 +27,22 @@ _FEATURES = (
 _NEXT_ADDRESS_SECONDS = 0.5
 _PROBE_AFTER_SECONDS = 1.0
 _PROBE_TIMEOUT_SECONDS = 1.25
-_PROBE_ID = (1 << 64) - 1
+PROBE_ID = (1 << 64) - 1
 _WRITE_BYTES = 256 << 10
+_PROBE_CREDIT_BYTES = 1024
+
+# How the threads that own a connection reconnect and end.
+MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.05, 1.0
+IDLE_SECONDS = 60.0
+THREAD_EXIT_SECONDS = 2.0
+TEMPORARY = (
+    Status.STORE_FAILED,
+    Status.INTERNAL,
+    Status.DRAINING,
+    Status.TOO_MANY_CONNECTIONS,
+    Status.TIMEOUT,
+    Status.THROTTLED,
+)
 
 
 class Connection:
@@ -41,7 +56,7 @@ class Connection:
         self._patience = _NEXT_ADDRESS_SECONDS
         self._cluster = False  # remembered across connections
         self._probing = False
-        self.limits = _wire.Hello(0, _wire.MAX_FRAME_BYTES, _wire.MAX_BODY_BYTES)
+        self.limits = _wire.Hello(0, _wire.MAX_FRAME_BYTES, _wire.MAX_BODY_BYTES, 0)
 
     def open(self, settings: Mapping[str, str], timeout: float) -> None:
         """Connects to the first address that answers, and logs in. Raises ValueError for settings that cannot work."""
@@ -113,6 +128,22 @@ class Connection:
             pass
         return False
 
+    def nonblocking_socket(self) -> socket.socket:
+        """Returns the open socket, for an owner that sends many requests at a time instead of using call."""
+        assert self._socket
+        self._socket.setblocking(False)
+        return self._socket
+
+    def request_credit_bytes(self) -> int:
+        """Returns the most that unanswered requests may add up to, which leaves room for a probe."""
+        return self.limits.credit_bytes - _PROBE_CREDIT_BYTES
+
+    def probe_times(self, timeout: float) -> tuple[float, float]:
+        """Returns the seconds of silence after which to probe the broker, and the seconds that it has to answer."""
+        if self._probing:
+            return _PROBE_AFTER_SECONDS, _PROBE_TIMEOUT_SECONDS
+        return max(timeout / 2, _PROBE_AFTER_SECONDS), max(timeout / 2, _PROBE_TIMEOUT_SECONDS)
+
     def call(self, opcode: int, body: bytes, timeout: float, flags: int = 0) -> bytes:
         """Sends a request and returns the body of its answer. The timeout applies to each write and read."""
         assert self._socket
@@ -133,7 +164,7 @@ class Connection:
                 if opcode == _wire.SEND:  # a GOODBYE does not say what became of the request
                     raise ConnectionError(f"the broker closed the connection: {error}")
                 raise error
-            if header.flags & _wire.FLAG_PUSH or header.request_id == _PROBE_ID:
+            if header.flags & _wire.FLAG_PUSH or header.request_id == PROBE_ID:
                 continue
             if (header.opcode, header.request_id) != (opcode, self._request_id):
                 raise ProtocolError("the broker answered another request")
@@ -153,7 +184,7 @@ class Connection:
             if left <= _PROBE_AFTER_SECONDS:
                 raise
         self._socket.settimeout(min(left - _PROBE_AFTER_SECONDS, _PROBE_TIMEOUT_SECONDS))
-        self._socket.sendall(_wire.frame(_wire.HELLO, 0, _PROBE_ID, _hello_request()))
+        self._socket.sendall(probe_frame())
         return self._read(1)
 
     def _read(self, count: int) -> bytes:
@@ -186,6 +217,17 @@ class Connection:
             return
         _, proof = step(_scram.MECHANISM, scram.final_message(challenge))
         scram.verify(proof)
+
+
+def is_permanent(error: Exception) -> bool:
+    """Reports whether another connection would fail in the same way."""
+    if isinstance(error, ssl.SSLError):
+        return not isinstance(error, ssl.SSLEOFError | ssl.SSLZeroReturnError | ssl.SSLSyscallError)
+    return isinstance(error, ProtocolError)
+
+
+def probe_frame() -> bytes:
+    return _wire.frame(_wire.HELLO, 0, PROBE_ID, _hello_request())
 
 
 def _hello_request() -> bytes:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ._message import Duration, Sent, milliseconds
+from ._message import Duration, JobState, Sent, milliseconds
 
 
 class Error(Exception):
@@ -10,7 +10,7 @@ class Error(Exception):
 
 
 class Refused(Error):
-    """The broker refused the message or the log-in. The message is not stored.
+    """The broker refused the message, the request or the log-in. A refused message is not stored.
 
     ``status`` is the protocol's name for the refusal, such as "NOT_ALLOWED" or "STORE_FULL".
     """
@@ -44,6 +44,39 @@ class BatchError(Error):
         return f"{len(errors)} of {len(self.results)} messages failed; the first error: {errors[0]}"
 
 
+class JobNotFound(Error):
+    """The broker does not know the id, or the topic does not remember the unique key."""
+
+
+class WaitTimeout(Error, TimeoutError):
+    """The job did not end within the timeout of a wait. The job goes on."""
+
+
+class NotDone(Error):
+    """The job has ended, but not with an ack.
+
+    ``state`` is "dead", "cancelled", "dropped", "skipped" or "ended". ``error`` is the last error of a dead job.
+    """
+
+    def __init__(self, id: str, state: JobState, error: str = "") -> None:
+        super().__init__(id, state, error)
+        self.id = id
+        self.state = state
+        self.error = error
+
+    def __str__(self) -> str:
+        ending = "has ended, and the broker does not know how" if self.state == "ended" else f"is {self.state}"
+        return f"the job {self.id} {ending}" + (f": {self.error}" if self.error else "")
+
+
+class NoResult(Error):
+    """The job is done, but its result was discarded, has expired or was never stored."""
+
+
+class OutputLost(Error):
+    """The job is done, but a part of its output is no longer available. Its result is not affected."""
+
+
 class CheckpointError(Error):
     """A checkpoint was not saved, usually because the job has lost its lease."""
 
@@ -65,11 +98,20 @@ class Postpone(Exception):
 
 
 class Duplicate(Exception):
-    """Raise this in a handler to ack a job whose work was already done. The broker counts it as a duplicate."""
+    """Raise this in a handler to ack a job whose work was already done. The broker counts it as a duplicate.
+
+    ``result``, unless it is None, is stored as the job's result.
+    """
+
+    result: object = None
+
+    def __init__(self, *args: object, result: object = None) -> None:
+        super().__init__(*args)
+        self.result = result
 
 
 class Cancelled(BaseException):
-    """Job.progress and Job.checkpoint raise this when the job has to stop. The argument is the cause.
+    """Job.progress, Job.emit and Job.checkpoint raise this when the job has to stop. The argument is the cause.
 
     Like asyncio.CancelledError, it is not caught by ``except Exception``.
     """

@@ -27,6 +27,9 @@ class Link:
     def progress(self, note: str) -> None:
         pass
 
+    def emit(self, data: bytes) -> None:
+        pass
+
     def checkpoint(self, data: bytes) -> Future[None]:
         saved: Future[None] = Future()
         saved.set_result(None)
@@ -79,6 +82,16 @@ class Job:
         """Reports that the job is advancing, without waiting. Raises Cancelled if the job has to stop."""
         self._raise_if_cancelled()
         self._link.progress(note)
+
+    def emit(self, output: str | bytes) -> None:
+        """Appends to the attempt's live output, without waiting. Raises Cancelled if the job has to stop.
+
+        Sender.follow reads the output. It is not durable, and what exceeds 1 MiB is dropped.
+        """
+        if not isinstance(output, str | bytes | bytearray | memoryview):
+            raise TypeError(f"output must be a str or bytes, not {type(output).__name__}")
+        self._raise_if_cancelled()
+        self._link.emit(to_bytes("output", output))
 
     def checkpoint(self, state: object) -> Awaitable[None]:
         """Saves up to 1,024 bytes, which the next attempt finds in ``saved``. The state is encoded like a body.

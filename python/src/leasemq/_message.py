@@ -15,6 +15,10 @@ Duration: TypeAlias = float | timedelta | str
 
 Priority: TypeAlias = Literal["high", "normal", "low"]
 
+JobState: TypeAlias = Literal[
+    "delayed", "ready", "blocked", "leased", "retrying", "done", "cancelled", "dead", "dropped", "skipped", "ended"
+]
+
 MAX_DELAY_MS = 365 * 24 * 60 * 60 * 1000
 
 

@@ -12,7 +12,6 @@ from __future__ import annotations
 import asyncio
 import random
 import secrets
-import ssl
 import threading
 import time
 from collections.abc import Mapping
@@ -20,20 +19,24 @@ from concurrent.futures import Future
 from dataclasses import dataclass, field
 
 from . import _settings, _wire
-from ._connection import Connection
+from ._connection import (
+    IDLE_SECONDS,
+    MAX_PAUSE_SECONDS,
+    MIN_PAUSE_SECONDS,
+    TEMPORARY,
+    THREAD_EXIT_SECONDS,
+    Connection,
+    is_permanent,
+)
 from ._errors import Error, OutcomeUnknown, Refused, Unavailable
 from ._message import Sent
-from ._wire import Encoded, ProtocolError, Status, StatusError
+from ._wire import Encoded, Status, StatusError
 
 Results = list[Sent | Error]
 
 _TARGET_FRAME_BYTES = 1 << 20
-_IDLE_SECONDS = 60.0
-_THREAD_EXIT_SECONDS = 2.0
-_MIN_PAUSE_SECONDS, _MAX_PAUSE_SECONDS = 0.05, 1.0
 _NO_TROUBLE = "timed out while connecting or waiting for earlier messages"
 _OUTCOME_UNKNOWN = (Status.STORE_FAILED, Status.INTERNAL)
-_TEMPORARY = (*_OUTCOME_UNKNOWN, Status.DRAINING, Status.TOO_MANY_CONNECTIONS, Status.TIMEOUT, Status.THROTTLED)
 
 
 @dataclass(eq=False, slots=True)
@@ -132,31 +135,31 @@ class Outbox:
         for call in calls:
             self._wait(call)
         if thread:
-            thread.join(min(self._timeout, _THREAD_EXIT_SECONDS))
+            thread.join(min(self._timeout, THREAD_EXIT_SECONDS))
 
     def abandon(self) -> None:
         """Closes a forked child's copy of the connection. It takes no lock, since the lock's owner may be gone."""
         self._connection.close()
 
     def _run(self) -> None:
-        pause = _MIN_PAUSE_SECONDS
+        pause = MIN_PAUSE_SECONDS
         while self._wait_for_calls():
             try:
                 self._send_next()
-                pause = _MIN_PAUSE_SECONDS
+                pause = MIN_PAUSE_SECONDS
             except (OSError, StatusError) as error:
                 self._trouble = str(error) or type(error).__name__
                 if isinstance(error, StatusError) and error.status == Status.THROTTLED:
                     self._pause(error.detail / 1000)
                     continue
                 self._connection.close()
-                if isinstance(error, StatusError) and error.status not in _TEMPORARY:
+                if isinstance(error, StatusError) and error.status not in TEMPORARY:
                     self._fail_all(error.refused())
-                elif _is_permanent(error):
+                elif is_permanent(error):
                     self._fail_all(self._unavailable())
                 else:
                     self._pause(pause * random.uniform(0.5, 1))
-                    pause = min(2 * pause, _MAX_PAUSE_SECONDS)
+                    pause = min(2 * pause, MAX_PAUSE_SECONDS)
             except Exception as error:  # wrong settings, or a bug: no caller may wait forever
                 self._connection.close()
                 self._trouble = str(error)
@@ -166,7 +169,7 @@ class Outbox:
         """Returns False if the thread is to end. An idle thread ends, so a forgotten Sender does not leak."""
         with self._changed:
             if not self._calls:
-                self._changed.wait_for(lambda: self._arrived or self._closing, _IDLE_SECONDS)
+                self._changed.wait_for(lambda: self._arrived or self._closing, IDLE_SECONDS)
             if not self._calls and not self._arrived:
                 self._connection.close()
                 self._thread = None
@@ -216,7 +219,7 @@ class Outbox:
                 _mark_doubtful(batch)
             if error.status == Status.LOGIN_REQUIRED:  # the broker got its first user after HELLO
                 raise ConnectionError(str(error)) from None
-            if error.status in _TEMPORARY:
+            if error.status in TEMPORARY:
                 raise
             with self._changed:
                 for call, _ in batch:
@@ -258,7 +261,7 @@ class Outbox:
 
     def _record(self, batch: list[tuple[_Call, int]], results: list[Sent | StatusError]) -> None:
         for result in results:
-            if isinstance(result, StatusError) and result.status in _TEMPORARY:
+            if isinstance(result, StatusError) and result.status in TEMPORARY:
                 _mark_doubtful(batch)
                 raise result  # the stored messages get their first result again
         deadline = time.monotonic() + self._timeout
@@ -299,8 +302,7 @@ class Outbox:
         self._calls = [call for call in self._calls if not call.future.done()]
 
     def _unavailable(self) -> Unavailable:
-        address = self._settings.get(_settings.ADDR, "").rpartition("@")[2] or "127.0.0.1:7650"
-        return Unavailable(f"cannot send to the broker at {address}: {self._trouble}")
+        return Unavailable(f"cannot send to the broker at {_settings.shown_address(self._settings)}: {self._trouble}")
 
 
 def _claim(call: _Call) -> bool:
@@ -311,10 +313,3 @@ def _claim(call: _Call) -> bool:
 def _mark_doubtful(batch: list[tuple[_Call, int]]) -> None:
     for call, i in batch:
         call.doubtful_end = max(call.doubtful_end, i + 1)
-
-
-def _is_permanent(error: Exception) -> bool:
-    """Reports whether another connection would fail in the same way."""
-    if isinstance(error, ssl.SSLError):
-        return not isinstance(error, ssl.SSLEOFError | ssl.SSLZeroReturnError | ssl.SSLSyscallError)
-    return isinstance(error, ProtocolError)

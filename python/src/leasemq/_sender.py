@@ -1,29 +1,34 @@
-"""The blocking and asynchronous interface for sending."""
+"""The blocking and asynchronous interface for sending jobs and for learning what became of them."""
 
 from __future__ import annotations
 
 import os
 import sys
 import weakref
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import TypeAlias, TypeVar
 
-from . import _settings, _wire
+from . import _settings, _tracking, _wire
 from ._errors import BatchError, Error
 from ._message import Duration, Message, Priority, Sent, check_name, seconds
 from ._outbox import Outbox, Results
+from ._pipeline import Pipeline, Request
+from ._result import Chunk, JobStatus, Result
 
 _Path: TypeAlias = str | os.PathLike[str]
 _Self = TypeVar("_Self", bound="Sender")
+_T = TypeVar("_T")
 
 _MAX_TIMEOUT_SECONDS = 600  # the broker recognizes a repeated message for 15 minutes
 
 
 class Sender:
-    """Sends messages. Any number of threads and event loops may share a Sender, and it is safe to use after a fork.
+    """Sends messages, and waits for their jobs.
 
-    It connects at the first send, and again whenever the connection is lost. An argument that is None is taken from the
+    Any number of threads and event loops may share a Sender, and it is safe to use after a fork.
+
+    It connects at the first call, and again whenever the connection is lost. An argument that is None is taken from the
     variable LEASEMQ_ plus its name in capitals. ``ca`` or ``cert`` implies ``tls``. ``timeout`` is the number of
     seconds for which a send keeps trying without progress. For a cluster, ``addr`` lists the nodes, as in
     ``["a", "b", "c"]`` or ``"a,b,c"``.
@@ -63,6 +68,7 @@ class Sender:
         # The key is the process id, because a server that forks in C, such as uWSGI, runs none of Python's fork hooks.
         # A lock here could be inherited while it is held.
         self._outboxes: dict[int, Outbox] = {}
+        self._pipelines: dict[int, Pipeline] = {}
         _senders.add(self)
 
     def send(
@@ -116,10 +122,112 @@ class Sender:
         """Like send_batch, without blocking the event loop."""
         return _all(await self._asend(topic, messages))
 
+    def status(
+        self, job: Sent | str | None = None, *, topic: str = "", unique_key: str = "", group: str = ""
+    ) -> JobStatus:
+        """Returns the state of a job, without waiting for it.
+
+        ``job`` is the result of send, or its id. Instead, ``topic`` and ``unique_key`` name a job for as long as the
+        topic remembers the key. ``group`` is required if several groups read the topic.
+
+        Raises JobNotFound, Refused or Unavailable.
+        """
+        ref = _tracking.job_ref(job, topic, unique_key, group)
+        return self._finish(_tracking.status(ref, self._timeout))
+
+    async def astatus(
+        self, job: Sent | str | None = None, *, topic: str = "", unique_key: str = "", group: str = ""
+    ) -> JobStatus:
+        """Like status, without blocking the event loop."""
+        ref = _tracking.job_ref(job, topic, unique_key, group)
+        return await self._afinish(_tracking.status(ref, self._timeout))
+
+    def wait(
+        self,
+        job: Sent | str | None = None,
+        *,
+        topic: str = "",
+        unique_key: str = "",
+        group: str = "",
+        timeout: Duration | None = None,
+    ) -> Result:
+        """Waits until a job is done, and returns its result. The job is named as for status.
+
+        Once it has reached a broker, the wait continues through retries, restarts and fail-overs. Raises WaitTimeout
+        after ``timeout``, NotDone if the job ends in another way, NoResult if its result was discarded, and the errors
+        of status. Giving up does not cancel the job.
+        """
+        ref = _tracking.job_ref(job, topic, unique_key, group)
+        return self._finish(_tracking.wait(ref, _tracking.deadline(timeout), self._timeout))
+
+    async def await_result(
+        self,
+        job: Sent | str | None = None,
+        *,
+        topic: str = "",
+        unique_key: str = "",
+        group: str = "",
+        timeout: Duration | None = None,
+    ) -> Result:
+        """Like wait, without blocking the event loop. Cancelling the task does not cancel the job."""
+        ref = _tracking.job_ref(job, topic, unique_key, group)
+        return await self._afinish(_tracking.wait(ref, _tracking.deadline(timeout), self._timeout))
+
+    def follow(
+        self,
+        job: Sent | str | None = None,
+        *,
+        topic: str = "",
+        unique_key: str = "",
+        group: str = "",
+        timeout: Duration | None = None,
+    ) -> Iterator[Chunk]:
+        """Yields the output of a job's current attempt from its first byte, until the job is done.
+
+        The arguments and errors are those of wait, and ``timeout`` applies to the whole iteration. Instead of NoResult,
+        the iteration ends with OutputLost if a part of the output is missing. Call wait afterwards for the result.
+        """
+        ref = _tracking.job_ref(job, topic, unique_key, group)
+        return self._run(_tracking.follow(ref, _tracking.deadline(timeout), self._timeout))
+
+    def afollow(
+        self,
+        job: Sent | str | None = None,
+        *,
+        topic: str = "",
+        unique_key: str = "",
+        group: str = "",
+        timeout: Duration | None = None,
+    ) -> AsyncIterator[Chunk]:
+        """Like follow, for ``async for``."""
+        ref = _tracking.job_ref(job, topic, unique_key, group)
+        return self._arun(_tracking.follow(ref, _tracking.deadline(timeout), self._timeout))
+
+    def cancel(self, job: Sent | str | None = None, *, topic: str = "", unique_key: str = "", group: str = "") -> bool:
+        """Cancels a job, and stops its handler if it is running. Returns False if the job had ended in another way.
+
+        The job is named as for status, but without ``group`` it is cancelled in all groups. Raises the errors of
+        status, or OutcomeUnknown, after which the call can be repeated.
+        """
+        ref = _tracking.job_ref(job, topic, unique_key, group)
+        return self._finish(_tracking.cancel(ref, self._timeout))
+
+    async def acancel(
+        self, job: Sent | str | None = None, *, topic: str = "", unique_key: str = "", group: str = ""
+    ) -> bool:
+        """Like cancel, without blocking the event loop."""
+        ref = _tracking.job_ref(job, topic, unique_key, group)
+        return await self._afinish(_tracking.cancel(ref, self._timeout))
+
     def close(self) -> None:
-        """Waits for the sends that are under way, and closes the connection. A later send connects again."""
+        """Waits for the sends that are under way, and closes the connections. A later call connects again.
+
+        A wait that is under way raises Unavailable.
+        """
         if outbox := self._outboxes.pop(os.getpid(), None):
             outbox.close()
+        if pipeline := self._pipelines.pop(os.getpid(), None):
+            pipeline.close()
 
     def __enter__(self: _Self) -> _Self:
         return self
@@ -149,6 +257,55 @@ class Sender:
         if outbox := self._outboxes.get(pid):
             return outbox
         return self._outboxes.setdefault(pid, Outbox(_settings.merge(self._given), self._timeout))
+
+    def _run(self, steps: _tracking.Steps[_T]) -> Iterator[_T]:
+        """Makes the requests of steps, and yields what it has for the caller."""
+        step = next(steps)
+        while True:
+            answer = b""
+            if isinstance(step, Request):
+                try:
+                    answer = self._pipeline().call(step)
+                finally:
+                    if _in_uwsgi_master():
+                        self.close()
+            else:
+                yield step
+            try:
+                step = steps.send(answer)
+            except StopIteration:
+                return
+
+    async def _arun(self, steps: _tracking.Steps[_T]) -> AsyncIterator[_T]:
+        step = next(steps)
+        while True:
+            answer = b""
+            if isinstance(step, Request):
+                try:
+                    answer = await self._pipeline().acall(step)
+                finally:
+                    if _in_uwsgi_master():
+                        self.close()
+            else:
+                yield step
+            try:
+                step = steps.send(answer)
+            except StopIteration:
+                return
+
+    def _finish(self, steps: _tracking.Steps[_T]) -> _T:
+        (value,) = self._run(steps)
+        return value
+
+    async def _afinish(self, steps: _tracking.Steps[_T]) -> _T:
+        (value,) = [value async for value in self._arun(steps)]
+        return value
+
+    def _pipeline(self) -> Pipeline:
+        pid = os.getpid()
+        if pipeline := self._pipelines.get(pid):
+            return pipeline
+        return self._pipelines.setdefault(pid, Pipeline(_settings.merge(self._given), self._timeout))
 
     def _reconfigure(self, given: dict[str, str]) -> None:
         self._given = given
@@ -220,6 +377,8 @@ def _reset_after_fork() -> None:
     for sender in _senders:
         while sender._outboxes:
             sender._outboxes.popitem()[1].abandon()
+        while sender._pipelines:
+            sender._pipelines.popitem()[1].abandon()
 
 
 if hasattr(os, "register_at_fork"):

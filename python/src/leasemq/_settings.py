@@ -82,6 +82,11 @@ def _parse_address(address: str) -> tuple[str, int]:
     return match["literal"] or match["name"] or _DEFAULT_HOST, port
 
 
+def shown_address(settings: Mapping[str, str]) -> str:
+    """Returns the address for an error message, without the password that a URL may hold."""
+    return settings.get(ADDR, "").rpartition("@")[2] or f"{_DEFAULT_HOST}:{_DEFAULT_PORT}"
+
+
 def tls_context(settings: Mapping[str, str]) -> ssl.SSLContext | None:
     """Returns None if the settings do not ask for TLS."""
     ca, cert = settings.get(CA), settings.get(CERT)

@@ -12,10 +12,10 @@ from typing import NamedTuple
 from ._errors import Refused
 from ._message import Message, Sent, milliseconds, to_bytes
 
-HELLO, SEND, LOGIN, GOODBYE = 1, 5, 50, 143
+HELLO, SEND, RECALL, CANCEL, WAIT, LOGIN, GOODBYE = 1, 5, 13, 23, 29, 50, 143
 FLAG_PUSH, FLAG_CREATE = 2, 4
 FEATURE_REFUSAL, FEATURE_LOGIN, FEATURE_CLUSTER, FEATURE_DUPLICATES = 1 << 4, 1 << 11, 1 << 24, 1 << 38
-FEATURE_PRIORITIES, FEATURE_SUPERSEDE = 1 << 44, 1 << 47
+FEATURE_ENDINGS, FEATURE_PRIORITIES, FEATURE_SUPERSEDE = 1 << 42, 1 << 44, 1 << 47
 VERSION = 1
 
 MAX_FRAME_BYTES = 8 << 20
@@ -46,10 +46,16 @@ class Status(IntEnum):
     TOO_LARGE = 4
     LIMIT_EXCEEDED = 5
     TOPIC_NOT_FOUND = 10
+    GROUP_NOT_FOUND = 11
+    GROUP_MODE_CONFLICT = 15
     STORE_FULL = 40
     STORE_FAILED = 41
     DRAINING = 42
+    UNREADABLE = 43
     SEQ_TOO_OLD = 44
+    ALREADY_DELIVERED = 45
+    NOT_PENDING = 46
+    HANDLE_NOT_FOUND = 47
     BAD_FRAME = 50
     FRAME_TOO_LARGE = 51
     HELLO_REQUIRED = 52
@@ -76,7 +82,8 @@ _REASONS = {
 # An INVALID result carries its cause in place of the offset.
 _CAUSES = {
     1: "the priority of the message must be high, normal or low",
-    2: "the topic has no priorities: turn them on with leasemq topic update --priorities",
+    2: "the topic has no priorities: turn them on with leasemq topic update TOPIC --priorities, or with topic create"
+    " for a new topic",
 }
 # The broker reads these properties only at the front, and in this order.
 _OWN_PROPERTIES = ("leasemq-start-within-ms", "leasemq-invisible-ms", "leasemq-priority")
@@ -109,6 +116,7 @@ class Hello(NamedTuple):
     features: int
     max_frame_bytes: int
     max_body_bytes: int
+    credit_bytes: int
 
 
 class Encoded(NamedTuple):
@@ -150,7 +158,7 @@ def parse_error(status: Status, body: bytes) -> StatusError:
 
 def hello_request(features: int, client_info: str) -> bytes:
     info = client_info.encode(errors="replace")[:MAX_FIELD_BYTES]
-    return struct.pack("<BBQH", VERSION, VERSION, features, 0) + _short(info)
+    return struct.pack("<BBQH", VERSION, VERSION, features, 0) + short(info)
 
 
 def superseding_hello_request(hello: bytes, client_id: int, connection: int) -> bytes:
@@ -158,12 +166,12 @@ def superseding_hello_request(hello: bytes, client_id: int, connection: int) -> 
 
 
 def parse_hello(body: bytes) -> Hello:
-    _, features, _, _, max_frame_bytes, max_body_bytes = _unpack("<BQIIII", body)
-    return Hello(features, max_frame_bytes, max_body_bytes)
+    _, features, _, credit_bytes, max_frame_bytes, max_body_bytes = _unpack("<BQIIII", body)
+    return Hello(features, max_frame_bytes, max_body_bytes, credit_bytes)
 
 
 def login_request(mechanism: str, data: bytes) -> bytes:
-    return _short(mechanism.encode()) + struct.pack("<H", len(data)) + data
+    return short(mechanism.encode()) + struct.pack("<H", len(data)) + data
 
 
 def parse_login(body: bytes) -> tuple[bool, bytes]:
@@ -177,10 +185,10 @@ def encode_message(message: Message) -> Encoded:
     if len(body) > MAX_BODY_BYTES:
         raise ValueError(f"the body has {len(body)} bytes; the limit is {MAX_BODY_BYTES}")
     fields = (
-        _text("tag", message.tag, MAX_FIELD_BYTES),
-        _text("key", message.key, MAX_FIELD_BYTES),
-        _text("order_key", message.order_key, MAX_FIELD_BYTES),
-        _text("unique_key", message.unique_key, MAX_FIELD_BYTES),
+        text_field("tag", message.tag, MAX_FIELD_BYTES),
+        text_field("key", message.key, MAX_FIELD_BYTES),
+        text_field("order_key", message.order_key, MAX_FIELD_BYTES),
+        text_field("unique_key", message.unique_key, MAX_FIELD_BYTES),
     )
     if message.priority not in ("high", "normal", "low"):
         raise ValueError(f"priority must be 'high', 'normal' or 'low', not {message.priority!r}")
@@ -213,8 +221,8 @@ def _encode_properties(message: Message) -> bytes:
         raise ValueError(f"there are {len(pairs)} properties; the limit is {MAX_PROPERTIES}")
     encoded = b""
     for name_text, value_text in pairs:
-        name = _text("a property name", name_text, MAX_FIELD_BYTES)
-        value = _text(f"the property {name_text!r}", value_text, MAX_PROPERTY_BYTES)
+        name = text_field("a property name", name_text, MAX_FIELD_BYTES)
+        value = text_field(f"the property {name_text!r}", value_text, MAX_PROPERTY_BYTES)
         if not name:
             raise ValueError("a property name is empty")
         encoded += struct.pack("<BH", len(name), len(value)) + name + value
@@ -224,7 +232,7 @@ def _encode_properties(message: Message) -> bytes:
 
 
 def send_request(topic: str, messages: Sequence[bytes]) -> bytes:
-    parts = [struct.pack("<iQQ", -1, 0, 0), _short(topic.encode()), struct.pack("<I", len(messages))]
+    parts = [struct.pack("<iQQ", -1, 0, 0), short(topic.encode()), struct.pack("<I", len(messages))]
     for message in messages:
         parts += (struct.pack("<I", len(message)), message)
     return b"".join(parts)
@@ -248,7 +256,7 @@ def parse_send(body: bytes, count: int) -> list[Sent | StatusError]:
     ]
 
 
-def _text(name: str, value: str, limit: int) -> bytes:
+def text_field(name: str, value: str, limit: int) -> bytes:
     if not isinstance(value, str):
         raise TypeError(f"{name} must be a str, not {type(value).__name__}")
     data = value.encode(errors="surrogateescape")
@@ -257,7 +265,7 @@ def _text(name: str, value: str, limit: int) -> bytes:
     return data
 
 
-def _short(data: bytes) -> bytes:
+def short(data: bytes) -> bytes:
     return bytes([len(data)]) + data
 
 

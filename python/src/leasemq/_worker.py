@@ -42,21 +42,23 @@ def run(registry: Registry, features: Collection[str]) -> None:
     """Runs the hooks and handlers, and returns after a graceful shutdown. ``features`` are those of the binary."""
     if "rules" not in features and any(s.rules for s in registry.subscriptions.values()):
         raise UsageError("the leasemq binary is too old for the group rules of a handler; upgrade it")
+    if "result" not in features and any(s.stores_result for s in registry.subscriptions.values()):
+        raise UsageError("the leasemq binary is too old for a handler with result=True; upgrade it")
     loop = EventLoop()
     for hook in registry.startup:
         loop.run_hook(hook)
     check_green_threads(registry)
-    _Worker(registry, loop).serve(features)  # a hook may have patched threading, so no lock or thread exists before
+    _Worker(registry, loop, features).serve()  # a hook may have patched threading, so no lock or thread exists before
     for hook in reversed(registry.shutdown):
         loop.run_hook(hook)
 
 
 class _Worker:
-    def __init__(self, registry: Registry, loop: EventLoop) -> None:
+    def __init__(self, registry: Registry, loop: EventLoop, features: Collection[str]) -> None:
         self._registry = registry
         self._loop = loop
         self._green = _process.has_green_threads()
-        self._channel = Channel(self._green)
+        self._channel = Channel(self._green, features)
         self._stopped: Future[None] = Future()
         self._attempts: dict[int, Attempt] = {}
         self._inboxes = {  # of the handlers that have threads
@@ -68,7 +70,7 @@ class _Worker:
         self._def_hooks = [hook for hook, is_async in registry.around if not is_async]
         self._async_hooks = [hook for hook, is_async in registry.around if is_async]
 
-    def serve(self, features: Collection[str]) -> None:
+    def serve(self) -> None:
         """Handles jobs until the stop line."""
         first, *others = self._registry.subscriptions.values()
         in_main_thread = not others and not first.is_async and first.concurrency == 1
@@ -76,7 +78,7 @@ class _Worker:
             self._prepare_thread(first)
         else:
             self._start_threads()
-        self._report_ready(features)
+        self._report_ready()
         _process.start_thread("leasemq reader", self._read)
         if in_main_thread:
             if not self._green:
@@ -108,7 +110,7 @@ class _Worker:
             for hook in self._registry.thread_start:
                 hook()
 
-    def _report_ready(self, features: Collection[str]) -> None:
+    def _report_ready(self) -> None:
         def retire() -> None:  # the signal may have interrupted a write
             _thread.start_new_thread(self._channel.write_bytes, (b'{"type":"retire"}\n',))
 
@@ -116,7 +118,7 @@ class _Worker:
             {"topic": s.topic, "group": s.group, "concurrency": s.max_jobs, "rules": s.rules}
             for s in self._registry.subscriptions.values()
         ]
-        catches = "retire" in features and _process.catch_shutdown_signals(retire)
+        catches = "retire" in self._channel.features and _process.catch_shutdown_signals(retire)
         self._channel.write({"type": "ready", "subscriptions": entries, "catches_sigterm": catches})
 
     def _read(self) -> None:
@@ -168,7 +170,7 @@ class _Worker:
     def _finish(self, call: Call, ending: Ending) -> None:
         if errors := call.errors(ending):
             for i, attempt in enumerate(call.attempts):
-                self._report(attempt, errors[i])
+                self._report(attempt, errors[i], call.result(ending, i))
             return
         inbox = self._inboxes[call.subscription]
         assert isinstance(inbox, BatchInbox)
@@ -177,6 +179,6 @@ class _Worker:
             if attempt.cause and inbox.remove(attempt):
                 self._report(attempt, Cancelled(attempt.cause))
 
-    def _report(self, attempt: Attempt, error: BaseException | None) -> None:
+    def _report(self, attempt: Attempt, error: BaseException | None, result: object = None) -> None:
         del self._attempts[attempt.number]
-        attempt.report(error)
+        attempt.report(error, result)

@@ -1,0 +1,138 @@
+"""The bodies of WAIT, CANCEL and RECALL. This module does no I/O."""
+
+from __future__ import annotations
+
+import re
+import struct
+from typing import NamedTuple
+
+from ._message import JobState
+from ._wire import ProtocolError, Status, short
+
+MAX_AWAIT_MS = 20_000
+NO_ID = bytes(16)
+RESULT_STORED, RESULT_DISCARDED = 1, 2
+UNKNOWN, QUEUED, DELAYED, RECALLED = range(4)
+
+_ID_TEXT = re.compile(r"([0-9a-fA-F]{8})-([0-9a-fA-F]{16})")
+_ID = struct.Struct("<I4xQ")
+_WAIT_TAIL = struct.Struct("<I?QI")
+_WAIT_HEAD = struct.Struct("<BBB?16sQIQI")
+_CANCEL_HEAD = struct.Struct("<B16s10xQ")
+_OPEN_STATES: dict[int, JobState] = {1: "delayed", 2: "ready", 3: "blocked", 4: "leased", 5: "retrying"}
+_ENDINGS: dict[int, JobState] = {1: "done", 2: "cancelled", 3: "dead", 4: "dropped", 5: "skipped"}
+_ENDED, _ENDING_CANCELLED = 6, 2
+
+
+class JobRef(NamedTuple):
+    """Names a job by its id, or by its topic and unique key."""
+
+    id: bytes = NO_ID
+    handle: int = 0
+    topic: str = ""
+    unique_key: bytes = b""
+    group: str = ""
+
+
+class WaitAnswer(NamedTuple):
+    job: JobRef
+    """The job by its id, with all that helps the broker to find it again."""
+    state: JobState | None
+    """None if the broker does not know the job."""
+    ended: bool
+    attempt: int
+    progress: str
+    error: str
+    token: int
+    offset: int
+    output: bytes
+    output_incomplete: bool
+    result_kind: int
+    result: bytes
+
+
+class CancelAnswer(NamedTuple):
+    job: JobRef
+    place: int
+    """UNKNOWN, QUEUED, DELAYED or RECALLED."""
+    cancelled: list[bool]
+    """For each group, whether the job is cancelled there, by this request or an earlier one."""
+
+
+def parse_id(text: str) -> bytes:
+    match = _ID_TEXT.fullmatch(text)
+    if not match or (id := _ID.pack(int(match[1], 16), int(match[2], 16))) == NO_ID:
+        raise ValueError(f"{text[:80]!r} is not a message id, which is like 6553f100-0000000000000f80")
+    return id
+
+
+def format_id(id: bytes) -> str:
+    epoch, serial = _ID.unpack(id)
+    return f"{epoch:08x}-{serial:016x}"
+
+
+def _message(job: JobRef) -> bytes:
+    return job.id + job.handle.to_bytes(8, "little") + short(job.topic.encode()) + short(job.unique_key)
+
+
+def wait_request(job: JobRef, await_ms: int, follow: bool, token: int, offset: int) -> bytes:
+    return _message(job) + short(job.group.encode()) + _WAIT_TAIL.pack(await_ms, follow, token, offset)
+
+
+def parse_wait(body: bytes) -> WaitAnswer:
+    reader = _Reader(body)
+    number, ending, kind, incomplete, id, handle, attempt, token, offset = _WAIT_HEAD.unpack(
+        reader.take(_WAIT_HEAD.size)
+    )
+    topic, group, progress, error = reader.text(), reader.text(), reader.text(), reader.text()
+    output, result = reader.take(reader.u32()), reader.take(reader.u32())
+    ended = number == _ENDED
+    state = _ENDINGS.get(ending, "ended") if ended else _OPEN_STATES.get(number)
+    job = JobRef(id, handle, topic, b"", group)
+    return WaitAnswer(job, state, ended, attempt, progress, error, token, offset, output, incomplete, kind, result)
+
+
+def cancel_request(job: JobRef) -> bytes:
+    return short(job.group.encode()) + _message(job if job.unique_key else job._replace(topic=""))
+
+
+def parse_cancel(body: bytes) -> CancelAnswer:
+    reader = _Reader(body)
+    place, id, handle = _CANCEL_HEAD.unpack(reader.take(_CANCEL_HEAD.size))
+    topic = reader.text()
+    cancelled = []
+    for _ in range(reader.u32()):
+        cancelled.append(bool(reader.take(2)[1]))
+        reader.text()
+    if reader.has_more():
+        for i, ending in enumerate(reader.take(reader.u32())[: len(cancelled)]):
+            cancelled[i] |= ending == _ENDING_CANCELLED
+    return CancelAnswer(JobRef(id, handle, topic), place, cancelled)
+
+
+def recall_request(job: JobRef) -> bytes:
+    return short(job.topic.encode()) + struct.pack("<IQ", 1, job.handle) + job.id
+
+
+def parse_recall(body: bytes) -> Status:
+    return Status(int.from_bytes(_Reader(body).take(6)[4:], "little"))
+
+
+class _Reader:
+    def __init__(self, body: bytes) -> None:
+        self._body, self._at = body, 0
+
+    def has_more(self) -> bool:
+        return self._at < len(self._body)
+
+    def take(self, count: int) -> bytes:
+        start, self._at = self._at, self._at + count
+        if self._at > len(self._body):
+            raise ProtocolError("an answer of the broker is too short")
+        return self._body[start : self._at]
+
+    def u32(self) -> int:
+        return int.from_bytes(self.take(4), "little")
+
+    def text(self) -> str:
+        return self.take(self.take(1)[0]).decode(errors="replace")

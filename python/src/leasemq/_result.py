@@ -1,0 +1,68 @@
+"""What a sender learns about a job."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from typing import Any
+
+from ._errors import NoResult
+from ._message import JobState
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    """The result of a job that is done."""
+
+    id: str
+    data: bytes | None
+    """None if the handler stored no result, or if the result has expired."""
+
+    def text(self) -> str:
+        """Returns the result, decoded as UTF-8. Raises NoResult if there is none."""
+        return self._stored().decode()
+
+    def json(self) -> Any:
+        """Returns the result, decoded as JSON. Raises NoResult if there is none, and ValueError if it is not JSON."""
+        try:
+            return json.loads(self._stored())
+        except ValueError as error:
+            raise ValueError(f"the result of the job {self.id} is not JSON; use text() or data: {error}") from None
+
+    def _stored(self) -> bytes:
+        if self.data is None:
+            raise NoResult(
+                f"the job {self.id} is done but has no result: its handler stored none (a Python handler needs"
+                " result=True), or the result has expired"
+            )
+        return self.data
+
+
+@dataclass(frozen=True, slots=True)
+class Chunk:
+    """A part of a job's live output."""
+
+    data: bytes
+    text: str
+    """The data as UTF-8. A character that is divided between chunks is in the text of the last."""
+    restarted: bool = False
+    """A new attempt has started, and this chunk is the start of its output. Discard all earlier chunks."""
+
+
+@dataclass(frozen=True, slots=True)
+class JobStatus:
+    """The state of a job in a group."""
+
+    id: str
+    topic: str
+    group: str
+    """Empty if no group reads the topic yet."""
+    state: JobState
+    ended: bool
+    """The state is done, cancelled, dead, dropped, skipped or ended."""
+    attempt: int | None
+    """The number of deliveries so far. None if the job has ended and the broker does not know the number."""
+    progress: str
+    """The latest progress note of a leased job."""
+    error: str
+    """The last error of a dead job."""

@@ -1,0 +1,63 @@
+"""Where an exception was raised, for the error of an attempt."""
+
+from __future__ import annotations
+
+import os
+import site
+import sysconfig
+import traceback
+from functools import cache
+from types import FrameType
+
+_MAX_TRACEBACK_CHARACTERS = 8 << 10  # the broker keeps as many bytes
+_MAX_LINE_CHARACTERS = 1024
+_OWN_DIRECTORY = os.path.dirname(__file__) + os.sep
+
+
+def describe(error: BaseException, handler: object) -> dict[str, object]:
+    """Returns the fields file, line and traceback of an outcome.
+
+    The place is the innermost frame of the application. That of a library would be the same for many unrelated errors.
+    """
+    first = error.__traceback__
+    while first and first.tb_frame.f_code.co_filename.startswith(_OWN_DIRECTORY):
+        first = first.tb_next
+    if not first:  # it was never raised, or this package has raised it
+        return {}
+    frames = list(traceback.walk_tb(first))
+    package = str(getattr(handler, "__module__", "")).partition(".")[0]
+    frame, line = next((entry for entry in reversed(frames) if _is_application(entry[0], package)), frames[-1])
+    fields: dict[str, object] = {"file": _short_path(frame), "line": line}
+    try:
+        lines = "".join(traceback.format_exception(type(error), error, first)).splitlines()
+    except Exception:  # a broken exception must not leave the job without an outcome
+        return fields
+    # A long message would otherwise push the frames out of the end that the broker keeps.
+    text = "\n".join(line[:_MAX_LINE_CHARACTERS] for line in lines)
+    return fields | {"traceback": text[-_MAX_TRACEBACK_CHARACTERS:]}
+
+
+def _is_application(frame: FrameType, package: str) -> bool:
+    """The handler's package counts as the application even if it is installed like a library."""
+    path = frame.f_code.co_filename
+    if path.startswith(("<", _OWN_DIRECTORY)):
+        return False
+    return _module_name(frame).partition(".")[0] == package or not path.startswith(_library_directories())
+
+
+@cache
+def _library_directories() -> tuple[str, ...]:
+    paths = sysconfig.get_paths()
+    directories = {paths["stdlib"], paths["purelib"], paths["platlib"], *site.getsitepackages()}
+    return tuple(directory + os.sep for directory in (*directories, site.getusersitepackages()))
+
+
+def _module_name(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__", ""))
+
+
+def _short_path(frame: FrameType) -> str:
+    """Returns the path from the top-level package on, which is the same on every machine."""
+    parts = frame.f_code.co_filename.split(os.sep)
+    depth = _module_name(frame).count(".") + 1 + (parts[-1] == "__init__.py")
+    return "/".join(parts[-depth:])

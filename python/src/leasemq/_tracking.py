@@ -1,0 +1,166 @@
+"""The steps of status, wait, follow and cancel, which the blocking and the asynchronous methods share.
+
+Each function is a generator without I/O. It yields a Request to get the body of the answer, and anything else to pass
+it to the caller.
+"""
+
+from __future__ import annotations
+
+import codecs
+import math
+import time
+from collections.abc import Generator
+from typing import TypeAlias, TypeVar
+
+from . import _jobwire, _wire
+from ._errors import JobNotFound, NoResult, NotDone, OutputLost, Refused, WaitTimeout
+from ._jobwire import JobRef, WaitAnswer, format_id
+from ._message import Duration, Sent, check_name, seconds
+from ._pipeline import Request
+from ._result import Chunk, JobStatus, Result
+from ._wire import Status
+
+_T = TypeVar("_T")
+Steps: TypeAlias = Generator[Request | _T, bytes, None]
+
+# The broker answers a wait when its timeout ends. The caller gives up on that answer this much later.
+_ANSWER_GRACE_SECONDS = 1.0
+
+
+def job_ref(job: Sent | str | None, topic: str, unique_key: str, group: str) -> JobRef:
+    """Converts the arguments that name a job. Raises ValueError or TypeError."""
+    if group != "":
+        check_name("group", group)
+    if topic != "":
+        check_name("topic", topic.removeprefix("%DLQ%") if isinstance(topic, str) else topic)
+    key = _wire.text_field("unique_key", unique_key, _wire.MAX_FIELD_BYTES)
+    if job is None and topic and key:
+        return JobRef(topic=topic, unique_key=key, group=group)
+    if job is None or key:
+        raise TypeError("name the job either by its id or the result of send, or by topic and unique_key")
+    if not isinstance(job, Sent | str):
+        raise TypeError(f"job must be a message id or the result of send, not {type(job).__name__}")
+    return JobRef(_jobwire.parse_id(job.id if isinstance(job, Sent) else job), topic=topic, group=group)
+
+
+def deadline(timeout: Duration | None) -> float:
+    """Converts the timeout of a wait to a time of time.monotonic."""
+    if timeout is None:
+        return math.inf
+    if not (length := seconds("timeout", timeout)) >= 0:
+        raise ValueError(f"timeout must be None or at least 0, not {timeout!r}")
+    return time.monotonic() + length
+
+
+def status(job: JobRef, patience: float) -> Steps[JobStatus]:
+    body = _jobwire.wait_request(job, 0, False, 0, 0)
+    answer = _jobwire.parse_wait((yield Request(_wire.WAIT, body, time.monotonic() + patience)))
+    if answer.state is None:
+        raise _not_found(job)
+    job, attempt = answer.job, None if answer.ended and not answer.attempt else answer.attempt
+    yield JobStatus(
+        format_id(job.id), job.topic, job.group, answer.state, answer.ended, attempt, answer.progress, answer.error
+    )
+
+
+def wait(job: JobRef, end_by: float, patience: float) -> Steps[Result]:
+    watch = _Watch(job, end_by, patience, follow=False)
+    while not (answer := watch.accept((yield watch.request()))).ended:
+        watch.check_deadline(answer)
+    _check_done(answer)
+    id = format_id(answer.job.id)
+    if answer.result_kind == _jobwire.RESULT_DISCARDED:
+        raise NoResult(f"the job {id} is done, but its result was discarded: {answer.result.decode(errors='replace')}")
+    yield Result(id, answer.result if answer.result_kind == _jobwire.RESULT_STORED else None)
+
+
+def follow(job: JobRef, end_by: float, patience: float) -> Steps[Chunk]:
+    watch = _Watch(job, end_by, patience, follow=True)
+    decoder = codecs.getincrementaldecoder("utf-8")(errors="replace")
+    while True:
+        answer = watch.accept((yield watch.request()))
+        if restarted := answer.token != watch.token and watch.offset > 0:
+            decoder.reset()
+        watch.token, watch.offset = answer.token, answer.offset + len(answer.output)
+        text = decoder.decode(answer.output, answer.ended)
+        if answer.output or text or restarted:
+            yield Chunk(answer.output, text, restarted)
+        if answer.ended:
+            break
+        watch.check_deadline(answer)
+    _check_done(answer)
+    if answer.output_incomplete:
+        raise OutputLost(
+            f"the job {format_id(answer.job.id)} is done, but some of its output is missing: the output exceeded a"
+            " limit, or the broker no longer has it"
+        )
+
+
+def cancel(job: JobRef, patience: float) -> Steps[bool]:
+    answer_by = time.monotonic() + patience
+    while True:
+        answer = _jobwire.parse_cancel((yield Request(_wire.CANCEL, _jobwire.cancel_request(job), answer_by)))
+        if answer.place == _jobwire.UNKNOWN:
+            raise _not_found(job)
+        if answer.place != _jobwire.DELAYED:
+            break
+        if job.group:
+            raise Refused("INVALID", "the job is still delayed, so it can be cancelled only for all groups")
+        job = answer.job  # a recall frees the unique key
+        recalled = _jobwire.parse_recall((yield Request(_wire.RECALL, _jobwire.recall_request(job), answer_by)))
+        if recalled == Status.OK:
+            yield True
+            return
+        if recalled not in (Status.ALREADY_DELIVERED, Status.NOT_PENDING):  # these two are races, so look again
+            raise Refused(recalled.name, "the delayed job cannot be recalled")
+    if answer.place == _jobwire.QUEUED and not answer.cancelled:
+        readers = f"the group {job.group} does not read" if job.group else "no group reads"
+        raise Refused("GROUP_NOT_FOUND", f"{readers} the topic {answer.job.topic} yet, so the job was not cancelled")
+    yield answer.place == _jobwire.RECALLED or any(answer.cancelled)
+
+
+class _Watch:
+    """The WAIT requests of one call of wait or follow."""
+
+    def __init__(self, job: JobRef, end_by: float, patience: float, follow: bool) -> None:
+        self._job, self._end_by, self._follow = job, end_by, follow
+        # A wrong address must not look like a slow job. Once a broker was reached, the wait outlasts any outage.
+        self._send_by = time.monotonic() + patience
+        self.token = self.offset = 0  # the reader's place in the output
+
+    def request(self) -> Request:
+        now = time.monotonic()
+        left = max(self._end_by - now, 0)
+        # A key is resolved at once, because the topic may forget it during the wait.
+        await_ms = 0 if self._job.unique_key else math.ceil(min(left * 1000, _jobwire.MAX_AWAIT_MS))
+        body = _jobwire.wait_request(self._job, await_ms, self._follow, self.token, self.offset)
+        return Request(_wire.WAIT, body, now + left + _ANSWER_GRACE_SECONDS, self._send_by, is_wait=True)
+
+    def accept(self, body: bytes) -> WaitAnswer:
+        answer = _jobwire.parse_wait(body)
+        if answer.state is None:
+            raise _not_found(self._job)
+        self._job = answer.job if answer.job.handle else answer.job._replace(handle=self._job.handle)
+        self._send_by = math.inf
+        return answer
+
+    def check_deadline(self, answer: WaitAnswer) -> None:
+        if time.monotonic() >= self._end_by:
+            unread = "" if answer.job.group else f", and no group reads the topic {answer.job.topic}"
+            raise WaitTimeout(f"the job {format_id(answer.job.id)} has not ended in time; it is {answer.state}{unread}")
+
+
+def _check_done(answer: WaitAnswer) -> None:
+    if answer.state and answer.state != "done":
+        raise NotDone(format_id(answer.job.id), answer.state, answer.error)
+
+
+def _not_found(job: JobRef) -> JobNotFound:
+    if job.unique_key:
+        key = job.unique_key.decode(errors="replace")
+        return JobNotFound(
+            f"the topic {job.topic} does not remember the unique key {key!r}: it was never sent, or the topic has"
+            " forgotten it. The job's id still works then."
+        )
+    where = f" in the topic {job.topic}" if job.topic else ""
+    return JobNotFound(f"there is no job {format_id(job.id)}{where}: it never existed, or retention has deleted it")
