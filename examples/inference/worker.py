@@ -1,45 +1,45 @@
-"""A worker that loads a slow model once, and runs long jobs that resume from their checkpoints."""
+"""A worker that loads a small language model once, streams its tokens, and stores each answer as the job's result."""
 
-import json
 import os
-import time
+from functools import cache
+from typing import Any
 
 import leasemq
+
+MODEL = os.environ.get("MODEL", "HuggingFaceTB/SmolLM2-135M-Instruct")
+MAX_TOKENS = 200
 
 app = leasemq.App()
 
 
-class Model:
-    """Stands in for a language model: it is slow to load, and produces one word at a time."""
+@app.on_startup
+@cache
+def load_model() -> tuple[Any, Any]:
+    # The import is slow, and programs that only send import this module too.
+    from transformers import AutoModelForCausalLM, AutoTokenizer
 
-    def load(self) -> None:
-        time.sleep(1)
-        print(f"process {os.getpid()} has loaded the model")
-
-    def next_word(self, prompt: str, position: int) -> str:
-        time.sleep(0.25)
-        words = prompt.upper().split()
-        return words[position % len(words)]
+    return AutoTokenizer.from_pretrained(MODEL), AutoModelForCausalLM.from_pretrained(MODEL, dtype="float32")
 
 
-model = Model()
-app.on_startup(model.load)
+@app.handler("prompts", group="inference", result=True, max_failures=3)
+def answer(job: leasemq.Job) -> dict[str, object]:
+    from transformers import TextStreamer
 
+    prompt = job.json().get("text")
+    if not isinstance(prompt, str) or not prompt.strip():
+        raise leasemq.Reject("the prompt has no text")
 
-@app.handler("prompts", group="inference")
-def generate(job: leasemq.Job) -> None:
-    request = job.json()
-    if not request["prompt"].strip():
-        raise leasemq.Reject("the prompt is empty")
+    pieces: list[str] = []
 
-    # A checkpoint holds 1,024 bytes. For more state, save the name of a file or an object.
-    words: list[str] = json.loads(job.saved or "[]")
-    print(f"attempt {job.attempt} starts at word {len(words)}")
-    while len(words) < request["words"]:
-        words.append(model.next_word(request["prompt"], len(words)))
-        job.checkpoint(words)
-        job.progress(f"word {len(words)} of {request['words']}")
-        print(f"saved word {len(words)}")
+    class Streamer(TextStreamer):  # type: ignore[misc]
+        def on_finalized_text(self, text: str, stream_end: bool = False) -> None:
+            job.emit(text)  # raises leasemq.Cancelled when the job is cancelled, which stops the model
+            pieces.append(text)
 
-    # If the process dies between this send and the ack, the unique key drops the next attempt's answer.
-    app.send("answers", " ".join(words), unique_key=job.id)
+    tokenizer, model = load_model()
+    chat = [{"role": "user", "content": prompt}]
+    inputs = tokenizer.apply_chat_template(chat, add_generation_prompt=True, return_dict=True, return_tensors="pt")
+    streamer = Streamer(tokenizer, skip_prompt=True, skip_special_tokens=True)
+    model.generate(**inputs, streamer=streamer, max_new_tokens=MAX_TOKENS, do_sample=False, repetition_penalty=1.1)
+    # Output is not durable, so the result has the whole text too.
+    return {"text": "".join(pieces), "attempt": job.attempt}
