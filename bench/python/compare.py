@@ -25,7 +25,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from record import RECORD
+from record import RECORD, TIMEOUT_SECONDS
 
 from leasemq.testing import Broker
 
@@ -36,7 +36,6 @@ PERSISTENCE = {
     "off": "no persistence",
 }
 SEND_INTERVAL_SECONDS = 0.01
-TIMEOUT_SECONDS = 60
 
 
 @dataclass
@@ -86,6 +85,28 @@ def redis(directory: Path, persistence: str) -> Iterator[str]:
         yield f"redis://127.0.0.1:{port}"
 
 
+@contextlib.contextmanager
+def servers(options: argparse.Namespace) -> Iterator[Path]:
+    """Runs Redis and a broker, and points the environment at them. Yields a temporary directory."""
+    with (
+        tempfile.TemporaryDirectory(prefix="leasemq-bench-") as directory,
+        redis(Path(directory), options.redis_persistence) as redis_url,
+        Broker(flags=["--io", "auto", "--segment-size", "32MiB"]) as broker,  # the broker's defaults
+    ):
+        env = broker.env | {"BENCH_REDIS": redis_url}
+        os.environ.clear()
+        os.environ.update(env)
+        yield Path(directory)
+
+
+def rotations(rounds: int) -> Iterator[tuple[int, str]]:
+    """Yields the number of the round and the system for each run."""
+    for number in range(rounds):
+        first = number % len(SYSTEMS)
+        for system in SYSTEMS[first:] + SYSTEMS[:first]:
+            yield number, system
+
+
 def measure(system: str, queue: str, backlog: int, options: argparse.Namespace, directory: Path) -> Run:
     app = importlib.import_module(f"on_{system}")
     records = directory / f"{queue}.records"
@@ -114,25 +135,27 @@ def compare(options: argparse.Namespace, directory: Path) -> dict[str, list[Run]
         trial = measure(system, f"{system}_trial", max(int(1000 * options.seconds), 50), options, directory)
         backlogs[system] = max(int(trial.jobs_per_second * options.seconds), 50)
     runs: dict[str, list[Run]] = {system: [] for system in SYSTEMS}
-    for number in range(options.rounds):
-        first = number % len(SYSTEMS)
-        for system in SYSTEMS[first:] + SYSTEMS[:first]:
-            run = measure(system, f"{system}_{number}", backlogs[system], options, directory)
-            runs[system].append(run)
-            print(
-                f"round {number + 1:2} {system:9} {backlogs[system]:6} jobs {run.jobs_per_second:8.0f} jobs/s,"
-                f" median latency {statistics.median(run.latencies_ms):7.2f} ms",
-                file=sys.stderr,
-            )
+    for number, system in rotations(options.rounds):
+        run = measure(system, f"{system}_{number}", backlogs[system], options, directory)
+        runs[system].append(run)
+        print(
+            f"round {number + 1:2} {system:9} {backlogs[system]:6} jobs {run.jobs_per_second:8.0f} jobs/s,"
+            f" median latency {statistics.median(run.latencies_ms):7.2f} ms",
+            file=sys.stderr,
+        )
     return runs
 
 
-def report(options: argparse.Namespace, runs: dict[str, list[Run]]) -> None:
+def print_setup(options: argparse.Namespace) -> None:
     redis_version = subprocess.check_output(["redis-server", "--version"], text=True).split()[2].removeprefix("v=")
     peers = ", ".join(f"{name} {importlib.metadata.version(name)}" for name in SYSTEMS[1:])
     print(f"Python {platform.python_version()}, {peers}, {os.cpu_count()} cores, {options.processes} worker processes")
     print("leasemq: default flush, so every send and ack is on disk before it is answered")
     print(f"Redis {redis_version}: {PERSISTENCE[options.redis_persistence]}\n")
+
+
+def report(options: argparse.Namespace, runs: dict[str, list[Run]]) -> None:
+    print_setup(options)
     print(f"| system | jobs/s, median of {options.rounds} rounds | lowest | highest | send to handler, p50 | p99 |")
     print("|---|---|---|---|---|---|")
     medians = {}
@@ -149,11 +172,8 @@ def report(options: argparse.Namespace, runs: dict[str, list[Run]]) -> None:
     print(f"\nleasemq runs {medians['leasemq'] / medians[best]:.1f} times as many jobs per second as {best}.")
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rounds", type=int, default=10)
-    parser.add_argument("--seconds", type=float, default=1, help="the intended time to work off each backlog")
-    parser.add_argument("--samples", type=int, default=50, help="single jobs per run for the latency")
+def parse_options(parser: argparse.ArgumentParser) -> argparse.Namespace:
+    """Adds the options that both benchmarks have, and parses the command line."""
     parser.add_argument("--processes", type=int, default=2, help="worker processes of each system")
     parser.add_argument("--redis-persistence", choices=PERSISTENCE, default="everysec")
     options = parser.parse_args()
@@ -161,15 +181,17 @@ def main() -> None:
         parser.error("at least 1 round, 2 samples and 1 process are required")
     if not shutil.which("redis-server"):
         parser.error("redis-server is not in PATH")
-    with (
-        tempfile.TemporaryDirectory(prefix="leasemq-bench-") as directory,
-        redis(Path(directory), options.redis_persistence) as redis_url,
-        Broker(flags=["--io", "auto", "--segment-size", "32MiB"]) as broker,  # the broker's defaults
-    ):
-        env = broker.env | {"BENCH_REDIS": redis_url}
-        os.environ.clear()
-        os.environ.update(env)
-        runs = compare(options, Path(directory))
+    return options
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--rounds", type=int, default=10)
+    parser.add_argument("--seconds", type=float, default=1, help="the intended time to work off each backlog")
+    parser.add_argument("--samples", type=int, default=50, help="single jobs per run for the latency")
+    options = parse_options(parser)
+    with servers(options) as directory:
+        runs = compare(options, directory)
     report(options, runs)
 
 
