@@ -12,7 +12,8 @@ import (
 	"github.com/leasemq/leasemq/internal/testsize"
 )
 
-// The streams share the worker's connection with its heartbeats, and run over TCP in real time.
+// The streams share the worker's connection with its heartbeats, and run over TCP in real time. The group has the
+// heartbeats "realtime".
 func TestManyStreamsEndNoRealtimeSession(t *testing.T) {
 	testsize.NeedLong(t, "it streams for 10 seconds")
 	const streams, tokens = 2000, 200
@@ -31,9 +32,12 @@ func TestManyStreamsEndNoRealtimeSession(t *testing.T) {
 		fmt.Fprint(&want, "token ", i)
 	}
 	mustSucceed(t, web.CreateTopic(t.Context(), "jobs", 8))
+	mustSucceed(t, web.CreateGroupWith(t.Context(), "group", client.GroupOptions{Heartbeat: time.Second, SessionTimeout: 3 * time.Second}))
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
 	var allRunning, readers sync.WaitGroup
 	allRunning.Add(streams)
-	r := start(worker, client.ConsumerOptions{Workers: streams, Profile: "realtime", Invisible: 5 * time.Minute},
+	r := start(worker, client.ConsumerOptions{Workers: streams, Invisible: 5 * time.Minute},
 		func(_ context.Context, d *client.Delivery) error {
 			if d.Attempt == 1 {
 				allRunning.Done()
@@ -57,7 +61,7 @@ func TestManyStreamsEndNoRealtimeSession(t *testing.T) {
 				return
 			}
 			var text []byte
-			end, err := web.Follow(t.Context(), client.JobRef{ID: sent.ID}, func(chunk client.Chunk) error {
+			end, err := web.Follow(ctx, client.JobRef{ID: sent.ID}, func(chunk client.Chunk) error {
 				text = append(text, chunk.Data...)
 				return nil
 			})
