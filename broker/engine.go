@@ -28,12 +28,6 @@ import (
 )
 
 type (
-	// Options configure an engine. Only Dir must be set.
-	Options = node.Options
-	// Adjustable are the options that can change while the engine runs.
-	Adjustable = node.Adjustable
-	// Limits are the counts that the engine stays within. A zero field means the default.
-	Limits = node.Limits
 	// Retention says how long the log is kept. The zero value means 72 hours, whatever size that comes to.
 	Retention = retention.Policy
 	// Clock is the time that the engine sees. Tests inject their own.
@@ -57,12 +51,6 @@ type (
 // ErrStoreFailed is wrapped by the error of an engine that has failed.
 var ErrStoreFailed = node.ErrStoreFailed
 
-// LimitNames returns the names that Limits.Set accepts.
-func LimitNames() []string { return node.LimitNames() }
-
-// LimitBounds returns the minimum, the default and the maximum of a limit, or zeroes for an unknown name.
-func LimitBounds(name string) (least, usual, most int) { return node.LimitBounds(name) }
-
 // Engine is a broker on an open data directory. Any goroutine may call its methods.
 type Engine struct {
 	node    *node.Node
@@ -72,7 +60,7 @@ type Engine struct {
 
 // Open recovers the data directory and, unless Options.Standby or Options.Quorum is set, calls Lead.
 func Open(o Options) (*Engine, error) {
-	e := &Engine{node: node.New(o)}
+	e := &Engine{node: node.New(o.forNode())}
 	e.front = front.New(e.node)
 	if err := e.node.Open(e.front); err != nil {
 		return nil, err
@@ -124,7 +112,7 @@ func (e *Engine) NewLoop(wake func()) *Loop { return e.front.NewLoop(wake) }
 // Adjust puts a into force. What exceeds a lowered limit stays, and new things are refused. Limits.MaxBodyBytes and
 // Limits.CreditBytes do not change, and Limits.UnreadBytes must be changed in the network server.
 func (e *Engine) Adjust(a Adjustable) {
-	e.node.Adjust(a)
+	e.node.Adjust(a.forNode())
 	e.lead((*leader.Leader).LimitsChanged)
 }
 
@@ -132,7 +120,7 @@ func (e *Engine) Adjust(a Adjustable) {
 func (e *Engine) Limits() Limits {
 	e.node.Lock()
 	defer e.node.Unlock()
-	return e.node.Limits
+	return Limits(e.node.Limits)
 }
 
 // Drain begins a graceful shutdown: requests that begin new work are refused from now on.

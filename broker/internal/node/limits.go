@@ -11,28 +11,27 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Limits bound what the broker holds. A zero field takes the default, which its comment gives. Limits are checked
-// before a record is written and never during replay, so lowering one does not keep a data directory from opening.
+// Limits bound what the broker holds. Package broker repeats the fields and documents them (broker/options.go).
 type Limits struct {
-	Topics           int // 10,000
-	Groups           int // 10,000
-	Schedules        int // 10,000
-	Queues           int // 65,536 in all topics
-	Cursors          int // 1 M: queues times the groups that read them
-	Sessions         int // 200,000
-	LeasesPerSession int // 4,096, which bounds the record that ends a session
-	UnsettledQueue   int // leased or retrying messages per queue and group; the default is Unsettled
-	Unsettled        int // 32 M in all groups; one queue may have as many as are still free
-	Parked           int // 64 M blocked messages in all groups; later messages wait until some are delivered
-	Delayed          int // 256 M delayed messages in all topics; one topic may have as many as are still free
-	UniqueKeys       int // 32 M in all topics; one topic may have as many as are still free
-	DeadLetters      int // 16 M in all groups; beyond that, messages are retried without end
-	Producers        int // 16 M that have sent within the last 15 minutes
-	Sequences        int // 64 M sequence numbers that are remembered to detect duplicates
-	UnreadBytes      int // for unread answers and partial requests: 1/32 of the memory, 64 MiB to 1 GiB
-	OutputBytes      int // 256 MiB for the output of all jobs
-	MaxBodyBytes     int // 4 MiB for one message as stored
-	CreditBytes      int // 4 MiB of unanswered requests per connection, and as much again for session requests
+	Topics           int
+	Groups           int
+	Schedules        int
+	Queues           int
+	Cursors          int
+	Sessions         int
+	LeasesPerSession int
+	UnsettledQueue   int
+	Unsettled        int
+	Parked           int
+	Delayed          int
+	UniqueKeys       int
+	DeadLetters      int
+	Producers        int
+	Sequences        int
+	UnreadBytes      int
+	OutputBytes      int
+	MaxBodyBytes     int
+	CreditBytes      int
 }
 
 // limit is a limit that the operator can set by its name.

@@ -1,0 +1,163 @@
+package broker
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/quorum"
+	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/state"
+)
+
+// The types in this file repeat those of package node, because the documentation of an alias shows no fields. The
+// conversions of Limits, and TestOptionsReachTheNode for the other two types, keep the definitions equal.
+
+// Options configure an engine. Only Dir must be set.
+type Options struct {
+	// Dir is the data directory. Open creates it if it does not exist.
+	Dir string
+	// IO selects how the log writes its segments. The default is mmaplog.IOAuto.
+	IO mmaplog.IOMode
+	// Fsync says when the log is flushed to disk. The default, mmaplog.SyncAlways, flushes before a send is confirmed.
+	Fsync mmaplog.Policy
+	// FsyncInterval is the time between two flushes with mmaplog.SyncInterval. The default is 100 ms.
+	FsyncInterval time.Duration
+	// SegmentBytes is the size of a segment file, a multiple of 64 KiB. The default is 32 MiB. An existing log keeps
+	// its own size.
+	SegmentBytes int64
+	// RingBytes is the size of the log's buffer in memory. The default is 64 MiB.
+	RingBytes int
+	// Limits bound what the engine holds.
+	Limits Limits
+	// Logger receives the engine's log messages. If it is nil, they are discarded.
+	Logger *slog.Logger
+	// SnapshotBytes is how much log is written between two snapshots, and thus about how much a restart replays. The
+	// default is 256 MiB. While the state is large, the distance grows up to four times.
+	SnapshotBytes int64
+	// Retention says how long the log is kept.
+	Retention Retention
+	// Watermark is the disk usage, in percent, above which sends are refused. 0 turns the check off.
+	Watermark int
+	// LockWait is how long Open waits for another broker to unlock the directory. A killed broker keeps the lock until
+	// the operating system has freed its memory.
+	LockWait time.Duration
+	// LocalWithoutUsers refuses connections from other machines with LOGIN_REQUIRED while there are no users.
+	LocalWithoutUsers bool
+	// Standby makes Open return an engine that only answers queries, until Engine.Lead is called.
+	Standby bool
+	// Quorum makes the engine a node of a cluster, which follows until Engine.Lead is called. Only the broker command
+	// can set it.
+	Quorum quorum.Quorum
+	// FrontStats, if set, returns network metrics that STATS adds to its answer. Event loops call it.
+	FrontStats func() []protocol.Stat
+	// Cluster marks the engine as a node of a cluster. It then never tells clients that their leases stand still, and
+	// raises close graces to protocol.ClusterCloseGraceMs. The network server needs its own Options.Cluster too.
+	Cluster bool
+	// Members, if set, returns the answer to LIST_MEMBERS. Event loops call it without the journal lock, so it must not
+	// block.
+	Members func() protocol.ListMembersAnswer
+	// ChangeCluster, if set, serves CHANGE_CLUSTER. A worker calls it, and it must return soon after ctx has ended.
+	ChangeCluster func(ctx context.Context, r protocol.ChangeClusterRequest) error
+
+	// The remaining fields are for tests.
+
+	Clock  Clock // nil means the system clock
+	Manual bool  // no ticker: the test calls Tick
+	Verify bool  // check the invariants after every hold of the journal lock
+	// Observe is called under the journal lock after every record if Verify is set. hash describes the state that a
+	// replay of the log up to end must produce.
+	Observe func(end uint64, hash func() state.Hash)
+	// BeforeFire is called after due messages are taken from the delay index and before their FIRE record is written.
+	BeforeFire func()
+	Seed       uint64     // the seed of the jitter; 0 picks a random seed
+	FS         mmaplog.FS // nil means the real file system
+	// IndexFile opens the files of the queue index. The default is consumequeue.OpenFile.
+	IndexFile func(path string, size int64) (consumequeue.File, error)
+}
+
+func (o Options) forNode() node.Options {
+	return node.Options{
+		Dir:               o.Dir,
+		IO:                o.IO,
+		Fsync:             o.Fsync,
+		FsyncInterval:     o.FsyncInterval,
+		SegmentBytes:      o.SegmentBytes,
+		RingBytes:         o.RingBytes,
+		Limits:            node.Limits(o.Limits),
+		Logger:            o.Logger,
+		SnapshotBytes:     o.SnapshotBytes,
+		Retention:         o.Retention,
+		Watermark:         o.Watermark,
+		LockWait:          o.LockWait,
+		LocalWithoutUsers: o.LocalWithoutUsers,
+		Standby:           o.Standby,
+		Quorum:            o.Quorum,
+		FrontStats:        o.FrontStats,
+		Cluster:           o.Cluster,
+		Members:           o.Members,
+		ChangeCluster:     o.ChangeCluster,
+		Clock:             o.Clock,
+		Manual:            o.Manual,
+		Verify:            o.Verify,
+		Observe:           o.Observe,
+		BeforeFire:        o.BeforeFire,
+		Seed:              o.Seed,
+		FS:                o.FS,
+		IndexFile:         o.IndexFile,
+	}
+}
+
+// Adjustable holds the [Options] that [Engine.Adjust] can change while the engine runs. Each field replaces the option
+// of the same name, and a zero value selects the default.
+type Adjustable struct {
+	Limits        Limits    // bounds on what the engine holds
+	Retention     Retention // how long the log is kept
+	Watermark     int       // the disk usage, in percent, above which sends are refused; 0 turns the check off
+	SnapshotBytes int64     // how much log is written between two snapshots; the default is 256 MiB
+}
+
+func (a Adjustable) forNode() node.Adjustable {
+	return node.Adjustable{
+		Limits: node.Limits(a.Limits), Retention: a.Retention, Watermark: a.Watermark, SnapshotBytes: a.SnapshotBytes,
+	}
+}
+
+// Limits bound what the engine holds. A zero field takes the default, which its comment gives. Limits are checked
+// before a record is written and never during replay, so lowering one does not keep a data directory from opening.
+type Limits struct {
+	Topics           int // 10,000
+	Groups           int // 10,000
+	Schedules        int // 10,000
+	Queues           int // 65,536 in all topics
+	Cursors          int // 1 M: queues times the groups that read them
+	Sessions         int // 200,000
+	LeasesPerSession int // 4,096, which bounds the record that ends a session
+	UnsettledQueue   int // leased or retrying messages per queue and group; the default is Unsettled
+	Unsettled        int // 32 M in all groups; one queue may have as many as are still free
+	Parked           int // 64 M blocked messages in all groups; later messages wait until some are delivered
+	Delayed          int // 256 M delayed messages in all topics; one topic may have as many as are still free
+	UniqueKeys       int // 32 M in all topics; one topic may have as many as are still free
+	DeadLetters      int // 16 M in all groups; beyond that, messages are retried without end
+	Producers        int // 16 M that have sent within the last 15 minutes
+	Sequences        int // 64 M sequence numbers that are remembered to detect duplicates
+	UnreadBytes      int // for unread answers and partial requests: 1/32 of the memory, 64 MiB to 1 GiB
+	OutputBytes      int // 256 MiB for the output of all jobs
+	MaxBodyBytes     int // 4 MiB for one message as stored
+	CreditBytes      int // 4 MiB of unanswered requests per connection, and as much again for session requests
+}
+
+// Set sets the limit with a name from [LimitNames]. It returns an error if the name is unknown or n is out of range.
+func (l *Limits) Set(name string, n int) error { return (*node.Limits)(l).Set(name, n) }
+
+// Named returns the value of the limit with a name from [LimitNames]. 0 stands for the default.
+func (l Limits) Named(name string) int { return node.Limits(l).Named(name) }
+
+// LimitNames returns the names that [Limits.Set] accepts.
+func LimitNames() []string { return node.LimitNames() }
+
+// LimitBounds returns the minimum, the default and the maximum of a limit, or zeroes for an unknown name.
+func LimitBounds(name string) (least, usual, most int) { return node.LimitBounds(name) }
