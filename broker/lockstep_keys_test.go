@@ -18,6 +18,9 @@ func (d *lockstep) someKeyRules(rules *protocol.GroupRules) {
 	case 2:
 		rules.MaxPerKey = uint32(one(d.rnd, 1, 2, 3))
 	}
+	if rules.Fair = !rules.Ordered && d.rnd.IntN(3) > 0; rules.Fair {
+		d.met["fair groups"]++
+	}
 	if d.rnd.IntN(2) == 0 {
 		rules.MaxKeyRate = uint32(one(d.rnd, 1, 2, 5, 30))
 	}

@@ -1,10 +1,12 @@
 package broker
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -71,7 +73,7 @@ func (d *lockstep) compareKeyHolds() {
 	}
 	for _, g := range d.m.groups {
 		for _, h := range g.keys.stopping {
-			want = append(want, fmt.Sprint(h.session, h.token, h.at, codec.TagHash(h.key), h.untilMs))
+			want = append(want, fmt.Sprint(h.session, h.token, h.at, cmp.Or(codec.TagHash(h.key), lease.NoKey), h.untilMs))
 			d.met["keys held for handlers that are stopping"]++
 		}
 	}

@@ -70,7 +70,7 @@ func TestLockstep(t *testing.T) {
 		"keys freed by a deadline, taken until then: true", "keys freed by a deadline, taken until then: false",
 		"schedule pause", "schedule resume", "schedule run",
 		"keys until ended, taken true", "keys until ended, taken false",
-		"topics with priorities", "streaks of pops with priorities", "streaks of a busy key", "rates of groups changed",
+		"topics with priorities", "streaks of pops with priorities", "streaks of a busy key", "fair groups", "rates of groups changed",
 		"CHANGE_OPEN 1", "CHANGE_OPEN 2", "CHANGE_OPEN 3", "early retries of jobs that are ready",
 		"cancellations that a reset keeps", "backlogs held up by suspects",
 		"leases of stalled handlers released", "reports that are ignored", "ending 1", "ending 2", "ending 3", "ending 5", "ending 6",

@@ -9,7 +9,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// The model of groups that are ordered, or have a limit, by key. Which key comes next is left to the broker.
+// The model of groups that are ordered, or have a limit, by key. Which key comes next is left to the broker,
+// unless the group is fair (model_fair_test.go).
 
 // modelKeys is what a group does by key beside its rules.
 type modelKeys struct {
@@ -54,7 +55,7 @@ func (k *modelKeys) clone() modelKeys {
 
 // byKey tells whether a group does something by key. It has done so from its beginning: see setUp.
 func (g *modelGroup) byKey() bool {
-	return g.rules.Ordered || g.rules.MaxPerKey > 0 || g.rules.MaxKeyRate > 0 || len(g.keys.own) > 0 || g.rules.MaxRate > 0
+	return g.rules.Ordered || g.rules.Fair || g.rules.MaxPerKey > 0 || g.rules.MaxKeyRate > 0 || len(g.keys.own) > 0 || g.rules.MaxRate > 0
 }
 
 func (g *modelGroup) limitOf(key string) modelKeyLimit {
@@ -115,7 +116,7 @@ func (m *model) keyAt(topic string, at modelPlace) string {
 
 // hasLine tells whether a message of a group waits for its key, or runs for it.
 func (m *model) hasLine(group, topic string, at modelPlace) bool {
-	return m.groups[group].byKey() && m.keyAt(topic, at) != ""
+	return m.groups[group].byKey() && (m.keyAt(topic, at) != "" || m.groups[group].rules.Fair)
 }
 
 // keyRoom is how many more messages of a key may start at a time.

@@ -284,10 +284,15 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 	m.event++
 	began := map[uint16]bool{}
 	var want []protocol.LeaseRow
-	for _, r := range rows {
+	for i, r := range rows {
 		q := r.at.queue
 		if !began[q] && !alone {
 			began[q], sub.newFirst[q] = true, sub.entries[r.at] != nil && !sub.entries[r.at].unseen
+		}
+		if g.rules.Fair && !alone && !slices.Contains(p.owed, r.at) {
+			if err := m.checkFairness(g, p.topic, rows[i:]); err != nil {
+				return nil, err
+			}
 		}
 		if g.byKey() {
 			if err := m.takeByKey(g, p.topic, r.at); err != nil {

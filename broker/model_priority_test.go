@@ -111,6 +111,9 @@ func (m *model) checkLevels(g *modelGroup, p *modelPop, rows []modelRow) error {
 		if err != nil {
 			return err
 		}
+		if owed {
+			p.owed = append(p.owed, r.at)
+		}
 		for higher := range rank {
 			if owed { // the higher level may have passed its pop on
 				taken[higher]++

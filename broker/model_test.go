@@ -234,6 +234,7 @@ type modelReceipt struct {
 }
 
 type modelPop struct {
+	owed      []modelPlace // the rows of its answer that a limited key may have owed to a lower level
 	request   uint64
 	session   uint64
 	topic     string

@@ -58,6 +58,8 @@ type GroupSummary = protocol.GroupSummary
 //	OnStalled        OnStalled  whether the leases of a stalled consumer are released: OnStalledMark
 //	MaxRate          uint32     starts of the whole group per RatePerMs, or protocol.UnlimitedRate: no limit
 //	RatePerMs        uint32     period of MaxRate: 1,000
+//	Fair             bool       whether the order key with the fewest leased messages goes first: no
+//	Unfair           bool       whether Client.UpdateGroup turns Fair off: no
 type GroupRules = protocol.GroupRules
 
 // BackOff selects how the wait before a retry grows.

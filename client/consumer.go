@@ -37,6 +37,9 @@ type ConsumerOptions struct {
 	// time, in the order in which they were sent. An existing group keeps its rules, and Run logs a warning if it is
 	// not ordered. RunAssigned ignores the option, because it handles each queue in order.
 	Ordered bool
+	// Fair makes a group that Create creates a fair group; see GroupOptions.Fair. An existing group keeps its rules,
+	// and Run logs a warning if it is not fair. RunAssigned ignores the option.
+	Fair bool
 	// FilterTags, Start and StartAt apply when the group first reads the topic. See PopOptions.
 	FilterTags []string
 	Start      Start

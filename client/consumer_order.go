@@ -29,16 +29,22 @@ func (r *consumerRun) checkOrder(ctx context.Context, s *Session, deliveries []*
 	}
 }
 
-// checkGroupIsOrdered warns if the group has no order. A group that only limits its keys is a mistake only for a
-// consumer that has asked for order.
+// checkGroupIsOrdered warns if the group has no order. A group that is fair or limits its keys is a mistake only for a
+// consumer that has asked for order. A consumer that has asked for fairness is warned about that rule instead.
 func (r *consumerRun) checkGroupIsOrdered(ctx context.Context) {
 	// The copies of dead letters have order keys only because their originals had.
-	if r.orderChecks.group || !r.opts.Ordered && strings.HasPrefix(r.k.topic, protocol.DeadLetterPrefix) {
+	if r.orderChecks.group || !r.opts.Ordered && !r.opts.Fair && strings.HasPrefix(r.k.topic, protocol.DeadLetterPrefix) {
 		return
 	}
 	r.orderChecks.group = true
+	if r.opts.Fair {
+		r.warnIf(ctx, func(rules *GroupRules) bool { return !rules.Fair },
+			"the group is not fair, so the backlog of one OrderKey can delay the others",
+			"run leasemq group update "+r.k.group+" --fair; ConsumerOptions.Fair applies only to a new group")
+		return
+	}
 	unordered := func(rules *GroupRules) bool {
-		return !rules.Ordered && (r.opts.Ordered || rules.MaxPerKey == 0 && rules.MaxKeyRate == 0)
+		return !rules.Ordered && (r.opts.Ordered || !rules.Fair && rules.MaxPerKey == 0 && rules.MaxKeyRate == 0)
 	}
 	r.warnIf(ctx, unordered, "the group is not ordered, so messages with the same OrderKey can run out of order",
 		"run leasemq group update "+r.k.group+" --ordered; ConsumerOptions.Ordered applies only to a new group")

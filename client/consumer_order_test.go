@@ -65,6 +65,12 @@ func TestConsumerKeepsOrderOrWarnsOnce(t *testing.T) {
 		"Ordered for an existing group": {
 			options: client.ConsumerOptions{Ordered: true}, group: limited, message: orderKey, warning: "is not ordered",
 		},
+		"Fair": {options: client.ConsumerOptions{Fair: true}, message: orderKey},
+		"Fair for an existing group": {
+			options: client.ConsumerOptions{Fair: true}, group: limited, message: orderKey, warning: "is not fair",
+		},
+		"order key in a fair group":       {group: &client.GroupOptions{Fair: true}, message: orderKey},
+		"fair while the consumer runs":    {update: &client.GroupOptions{Fair: true}, message: orderKey},
 		"order key in a plain group":      {message: orderKey, warning: "is not ordered"},
 		"key in an ordered group":         {group: ordered, message: key, warning: "no OrderKey"},
 		"key in a plain group":            {message: key},

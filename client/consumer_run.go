@@ -144,7 +144,7 @@ func (r *consumerRun) serve(ctx context.Context) error {
 		if before == nil {
 			r.k.askForTopic(ctx, r.log, &r.logWriters)
 		}
-		if r.opts.Ordered {
+		if r.opts.Ordered || r.opts.Fair {
 			r.checkGroupIsOrdered(ctx)
 		}
 		began := time.Now()
@@ -167,7 +167,7 @@ func (r *consumerRun) serve(ctx context.Context) error {
 
 // register opens a session that replaces before, which is nil for the first one. It returns nil, nil if ctx ends.
 func (r *consumerRun) register(ctx context.Context, before *Session, wait *backOff) (*Session, error) {
-	group := GroupOptions{Profile: r.opts.Profile, Ordered: r.opts.Ordered}
+	group := GroupOptions{Profile: r.opts.Profile, Ordered: r.opts.Ordered, Fair: r.opts.Fair}
 	o := RegisterOptions{
 		ConsumerID: r.opts.ConsumerID, ClientInfo: r.opts.ClientInfo, Create: r.opts.Create && group == GroupOptions{},
 		After: before, ReclaimFor: r.opts.Invisible, OnOutage: r.opts.OnOutage, CloseGrace: r.opts.CloseGrace, ownedByConsumer: true,

@@ -58,6 +58,9 @@ type GroupOptions struct {
 	// OnDead is OnDeadHold, a dead letter blocks its key until it is retried or dropped.
 	Ordered, Unordered bool
 	OnDead             OnDead
+	// Fair starts the next message of the order key that has the fewest leased messages, so that the backlog of one
+	// key does not delay the others. Unfair turns that off in an update. A fair group cannot be ordered or assigned.
+	Fair, Unfair bool
 	// MaxPerKey is the maximum number of leased messages per order key, and MaxKeyRate is the maximum number that start
 	// per key in one second. A negative value removes the limit. Default: no limit. Client.SetKeyLimit overrides both
 	// for a single key.

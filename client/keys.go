@@ -15,9 +15,10 @@ type KeyLimit struct {
 // NoKeyLimit means no limit in a field of KeyLimit.
 const NoKeyLimit = -1
 
-// Key describes an order key that has its own limits or has blocked messages.
+// Key describes an order key that has its own limits or has blocked messages. In a fair group, Waiting also counts
+// the key's ready messages.
 type Key struct {
-	Key     string
+	Key     string // empty for the messages without an order key in a fair group
 	Running uint32 // leased messages
 	Waiting uint64 // blocked messages, including one that is about to be delivered
 	Limit   KeyLimit

@@ -92,7 +92,12 @@ func group(ctx context.Context, broker *client.Client, q url.Values) (any, error
 	if err != nil {
 		return nil, err
 	}
+	keys, err := largestBacklogs(ctx, broker, info)
+	if err != nil {
+		return nil, err
+	}
 	return map[string]any{
+		"keys":    keys,
 		"summary": row, "findings": findingsOf([]groupRow{row}), "charts": charts, "job_times": jobTimes(&measures.Work),
 		"list": read, "queues": queues, "members": members[:min(found, pageRows)], "members_found": found, "settings": settings, "actions": done,
 		"redelivered": redelivered(&measures.Redelivered), "measured_s": measures.Since.Seconds(), "advice": adviceFor(info, measures, members),

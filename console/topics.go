@@ -168,9 +168,13 @@ func ready(ctx context.Context, broker *client.Client, group string, q url.Value
 	}
 	topic, topics := choices(n, q.Get("topic"))
 	rows, queues, waiting := []storedRow{}, 0, count(0)
+	var keys []backlogRow
 	if topic != "" {
 		info, err := broker.ShowGroup(ctx, group)
 		if err != nil {
+			return nil, err
+		}
+		if keys, err = largestBacklogs(ctx, broker, info); err != nil {
 			return nil, err
 		}
 		for _, c := range info.Cursors {
@@ -194,7 +198,9 @@ func ready(ctx context.Context, broker *client.Client, group string, q url.Value
 		return nil, err
 	}
 	chosen, err := choose(rows, q)
-	return map[string]any{"topic": topic, "topics": topics, "ready": n[topic], "later": waiting, "list": chosen}, err
+	return map[string]any{
+		"topic": topic, "topics": topics, "ready": n[topic], "later": waiting, "list": chosen, "keys": keys,
+	}, err
 }
 
 // waitingOf returns the rows that the group will still receive. It omits cancelled messages and those that the tag

@@ -121,6 +121,9 @@ const assignedVersion = 6
 // rateVersion is the first format version that can store a group's rate limit.
 const rateVersion = 7
 
+// fairVersion is the first format version that can store the rule of a fair group.
+const fairVersion = 9
+
 // startVersion is the first format version that can store a group's start position and its per-key rules.
 const startVersion = 5
 
@@ -130,7 +133,7 @@ func GroupRecord(version uint32, op codec.Op, id uint32, name string, rules *pro
 	if byKey := (protocol.GroupRules{Ordered: rules.Ordered, OnDead: rules.OnDead, MaxPerKey: rules.MaxPerKey, MaxKeyRate: rules.MaxKeyRate}); version < startVersion && (rules.From != 0 || byKey != (protocol.GroupRules{})) {
 		return nil, errOldLog
 	}
-	if version < rateVersion && (rules.MaxRate != 0 || rules.RatePerMs > 1000) {
+	if version < rateVersion && (rules.MaxRate != 0 || rules.RatePerMs > 1000) || version < fairVersion && rules.Fair {
 		return nil, errOldLog
 	}
 	if version >= 2 {

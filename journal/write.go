@@ -33,6 +33,7 @@ const (
 	FormatStalled  = 6 // releases of the leases of stalled consumers
 	FormatKeyHolds = 7 // key holds, abandoned leases, bindings before the first pop, checkpoints of lost grants
 	FormatRetryNow = 7 // early retries
+	FormatFair     = 9 // fair groups
 	FormatResults  = 9 // results
 	FormatTraced   = 9 // tracebacks
 

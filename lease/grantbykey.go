@@ -84,7 +84,11 @@ type OpenKey struct {
 	// Overtaken counts the starts that the key has given to a higher priority while these messages waited. The broker
 	// maintains it with SetOvertaken. It is derived, so a restart resets it.
 	Overtaken uint8
-	keyQueue  uint32
+	// Leased is the number of the key's leased messages in a fair group, and otherwise 0.
+	Leased int
+	// Waited orders the open keys of all queues: the key with the greatest value has waited longest for its turn.
+	Waited   int
+	keyQueue uint32
 }
 
 // openKey describes keyQueue l, whose key may start room messages.
@@ -92,7 +96,7 @@ func (t *Table) openKey(l, room uint32) OpenKey {
 	x := t.keyQueues.At(l)
 	return OpenKey{
 		Key: t.keys.rows.At(x.key).hash, Room: int(min(room, 1<<30)), Queue: t.cursors.At(x.cursor).queue,
-		Overtaken: x.overtaken, keyQueue: l,
+		Overtaken: x.overtaken, Leased: int(x.rank), Waited: t.waited(x), keyQueue: l,
 	}
 }
 
@@ -115,18 +119,29 @@ func (t *Table) AppendQueuesOfKey(list []OpenKey, slot uint32, hash uint64, nowM
 // SetOvertaken sets the value that later calls report in k.Overtaken.
 func (t *Table) SetOvertaken(k OpenKey, starts uint8) { t.keyQueues.Mut(k.keyQueue).overtaken = starts }
 
-// EachOpen calls visit for each open key of a queue, beginning with the key that has been open longest, until visit
-// returns false. nowMs is the fine reading of the lease clock.
+// EachOpen calls visit for each open key of a queue, in the order of NextOpen, until visit returns false. nowMs is the
+// fine reading of the lease clock.
 func (t *Table) EachOpen(slot uint32, queue uint16, nowMs int64, visit func(OpenKey) bool) {
-	c := t.cursors.At(t.queues[slot][queue])
-	if c.keys == 0 {
-		return
+	for k, ok := t.NextOpen(slot, OpenKey{Queue: queue}, nowMs); ok && visit(k); {
+		k, ok = t.NextOpen(slot, k, nowMs)
 	}
-	for l := t.cursorKeys.At(c.keys).firstOpen; l != 0; l = t.keyQueues.At(l).nextOpen {
-		if room, _ := t.roomOfKey(t.keyQueues.At(l).key, nowMs); room > 0 && !visit(t.openKey(l, room)) {
-			return
+}
+
+// NextOpen returns the open key that follows after in its queue, or the first one if after has only its Queue set. The
+// keys are sorted by Leased, and equal ones take turns. ok is false at the end.
+func (t *Table) NextOpen(slot uint32, after OpenKey, nowMs int64) (k OpenKey, ok bool) {
+	var l uint32
+	if after.keyQueue != 0 {
+		l = t.keyQueues.At(after.keyQueue).nextOpen
+	} else if c := t.cursors.At(t.queues[slot][after.Queue]); c.keys != 0 {
+		l = t.cursorKeys.At(c.keys).firstOpen
+	}
+	for ; l != 0; l = t.keyQueues.At(l).nextOpen {
+		if room, _ := t.roomOfKey(t.keyQueues.At(l).key, nowMs); room > 0 {
+			return t.openKey(l, room), true
 		}
 	}
+	return k, false
 }
 
 // EachOfKey calls visit for the messages that an open key has in its queue, in delivery order, until visit returns
@@ -161,8 +176,7 @@ func (t *Table) EachOfKey(k OpenKey, onlyReady bool, visit func(offset uint64, b
 	visitReadyBelow(math.MaxUint64)
 }
 
-// FirstOfOpen returns the offset of the next message of the key that has been open longest in a queue. ok is false if
-// no key is open.
+// FirstOfOpen returns the offset of the next message of the first open key of a queue. ok is false if no key is open.
 func (t *Table) FirstOfOpen(slot uint32, queue uint16) (first uint64, ok bool) {
 	t.EachOpen(slot, queue, t.wheel.Now(), func(k OpenKey) bool {
 		t.EachOfKey(k, false, func(offset uint64, _ bool) bool {

@@ -321,6 +321,9 @@ func (t *Table) auditCursorKeys(ci uint32) (members, blocked int, err error) {
 			return members, blocked, fmt.Errorf("the list of open keys has a cycle or a key that is not open")
 		}
 	}
+	if err := t.auditOpenOrder(ci); err != nil {
+		return members, blocked, err
+	}
 	if open != keys.nOpen {
 		return members, blocked, fmt.Errorf("found %d open keys, but the counter is %d", open, keys.nOpen)
 	}

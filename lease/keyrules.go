@@ -17,16 +17,17 @@ type KeyLimit struct{ Running, PerSecond uint32 }
 type KeyRules struct {
 	Ordered  bool // the messages of a key are leased one at a time, in queue order
 	HoldDead bool // in an ordered group, a dead letter blocks its key until it is retried or dropped
+	Fair     bool // the key with the fewest leased messages is served first (fair.go)
 	KeyLimit      // the default for keys that have no limit of their own
 
 	Rate GroupRate // limits all messages of the group together, with or without a key
 }
 
 func (r KeyRules) none() bool {
-	return !r.Ordered && r.KeyLimit == KeyLimit{NoLimit, NoLimit} && r.Rate.Starts == 0
+	return !r.Ordered && !r.Fair && r.KeyLimit == KeyLimit{NoLimit, NoLimit} && r.Rate.Starts == 0
 }
 
-// keyedGroup holds the rules of a group that has ordering, key limits or a rate.
+// keyedGroup holds the rules of a group that has ordering, fairness, key limits or a rate.
 type keyedGroup struct {
 	KeyRules
 	own map[uint64]ownLimit // limits of individual keys, by key hash
@@ -42,13 +43,16 @@ type ownLimit struct {
 
 // limitOf returns the key's own limit, or else the group's default. It ignores Ordered.
 func (g *keyedGroup) limitOf(hash uint64) KeyLimit {
+	if hash == NoKey {
+		return KeyLimit{NoLimit, NoLimit}
+	}
 	if own, ok := g.own[hash]; ok {
 		return own.KeyLimit
 	}
 	return g.KeyLimit
 }
 
-// HasKeyRules reports whether a group has ordering, key limits or a rate.
+// HasKeyRules reports whether a group has ordering, fairness, key limits or a rate.
 func (t *Table) HasKeyRules(group uint32) bool { return t.keyedGroups[group] != nil }
 
 // SetKeyRules replaces the key rules of a group. It must be called whenever the group's rules change.
@@ -200,7 +204,7 @@ func (t *Table) LimitOf(group uint32, hash uint64) KeyLimit {
 		return KeyLimit{NoLimit, NoLimit}
 	}
 	limit := g.limitOf(hash)
-	if g.Ordered {
+	if g.Ordered && hash != NoKey {
 		limit.Running = min(limit.Running, 1)
 	}
 	return limit

@@ -36,14 +36,19 @@ type keyQueue struct {
 	dead         uint32 // dead letters that block the key
 	chainLen     uint32 // offsets in the chain of blocked messages, including removed ones (parked.go)
 	blocked      uint32
+	rank         uint32 // its key's leased messages in a fair group, and otherwise 0 (fair.go)
 	head, tail   uint64 // first and last offset of that chain
 	open         bool
-	stopped      bool  // it has messages to deliver, but its key may not start one
-	blockedFirst bool  // in an unordered group, deliver a blocked message before the ready ones
-	overtaken    uint8 // see OpenKey.Overtaken
+	stopped      bool   // it has messages to deliver, but its key may not start one
+	blockedFirst bool   // in an unordered group, deliver a blocked message before the ready ones
+	overtaken    uint8  // see OpenKey.Overtaken
+	turn         uint32 // the value of Table.turns when it last opened
 }
 
-func (l *keyQueue) hasMessages() bool { return l.ready.count > 0 || l.blocked > 0 }
+func (l *keyQueue) hasMessages() bool { return l.messages() > 0 }
+
+// messages returns the number of messages that the keyQueue has to deliver.
+func (l *keyQueue) messages() uint32 { return l.ready.count + l.blocked }
 
 // cursorKeys holds the key state of one cursor: its keyQueues, totals over them, and the index of its blocked messages.
 type cursorKeys struct {
@@ -52,6 +57,7 @@ type cursorKeys struct {
 	nReady              uint32 // messages on the ready lists of all keyQueues
 	nStopped            uint32 // keyQueues that have messages to deliver, but whose key may not start one
 	nOpen               uint32
+	nInOpen             uint32 // messages that the open keyQueues have to deliver
 	nBlocked            uint32
 	blocked             tree // maps the offset of each blocked message to its keyQueue
 	links               tree // maps each offset in a chain of blocked messages to the next one (parked.go)
@@ -314,7 +320,7 @@ func (t *Table) roomOfKey(k uint32, nowMs int64) (n uint32, retryAtMs int64) {
 		leased, nRequeued, nReady, dead = leased+x.leased, nRequeued+x.requeued, nReady+x.ready.count, dead+x.dead
 	}
 	limit := g.limitOf(key.hash)
-	if g.Ordered {
+	if g.Ordered && key.hash != NoKey {
 		if nRequeued > nReady || g.HoldDead && dead > 0 {
 			return 0, 0
 		}
@@ -338,7 +344,9 @@ func (t *Table) refreshKey(k uint32) {
 		return
 	}
 	room, retryAtMs := t.roomOfKey(k, t.wheel.Now())
+	rank := t.rankOfKey(k)
 	for l := t.keys.rows.At(k).firstQueue; l != 0; l = t.keyQueues.At(l).nextOfKey {
+		t.setRank(l, rank)
 		x := t.keyQueues.At(l)
 		more := x.hasMessages() && t.cursors.At(x.cursor).sub != 0
 		if more && retryAtMs > 0 {
@@ -371,32 +379,27 @@ func (t *Table) setOpen(l uint32, open, stopped bool) {
 		return
 	}
 	x.open = open
-	if open { // append it, so that keys that have been open longer are served first
-		keys.nOpen++
-		x.prevOpen, x.nextOpen = keys.lastOpen, 0
-		if keys.lastOpen != 0 {
-			t.keyQueues.Mut(keys.lastOpen).nextOpen = l
-		} else {
-			keys.firstOpen = l
-		}
-		keys.lastOpen = l
-		if t.OnReady != nil {
-			t.OnReady(c.sub, c.queue)
-		}
+	if !open {
+		keys.nOpen--
+		keys.nInOpen -= x.messages()
+		t.unlinkOpen(l)
 		return
 	}
-	keys.nOpen--
-	if x.prevOpen != 0 {
-		t.keyQueues.Mut(x.prevOpen).nextOpen = x.nextOpen
-	} else {
-		keys.firstOpen = x.nextOpen
+	keys.nOpen++
+	keys.nInOpen += x.messages()
+	t.turns++
+	x.turn = t.turns
+	t.linkOpen(l)
+	if t.OnReady != nil {
+		t.OnReady(c.sub, c.queue)
 	}
-	if x.nextOpen != 0 {
-		t.keyQueues.Mut(x.nextOpen).prevOpen = x.prevOpen
-	} else {
-		keys.lastOpen = x.prevOpen
+}
+
+// countInOpen must be called when the number of messages that x has to deliver changes by delta.
+func (t *Table) countInOpen(x *keyQueue, delta int) {
+	if x.open {
+		t.cursorKeys.Mut(t.cursors.At(x.cursor).keys).nInOpen += uint32(delta)
 	}
-	x.prevOpen, x.nextOpen = 0, 0
 }
 
 // recheckAllKeys makes Advance refresh every key, for example because the rules of a group have changed.
@@ -419,6 +422,7 @@ func (t *Table) advanceKeys(nowMs int64, limit int) (more bool) {
 func (t *Table) pushKeyReady(l, i uint32) {
 	x := t.keyQueues.Mut(l)
 	t.cursorKeys.Mut(t.cursors.At(x.cursor).keys).nReady++
+	t.countInOpen(x, 1)
 	g := t.keyedGroups[t.keys.rows.At(x.key).group]
 	prev := x.ready.tail
 	for g != nil && g.Ordered && prev != 0 && t.entries.At(prev).offset > t.entries.At(i).offset {
@@ -447,6 +451,7 @@ func (t *Table) leaveReady(c *cursor, i uint32) {
 	if l := t.keyQueueOf(i); l != 0 {
 		t.unlinkEntry(&t.keyQueues.Mut(l).ready, i)
 		t.cursorKeys.Mut(c.keys).nReady--
+		t.countInOpen(t.keyQueues.At(l), -1)
 	} else if e.inPlace() {
 		t.index.remove(unseenTree(e.cursor), &c.unseen, e.offset)
 		c.nUnseen--

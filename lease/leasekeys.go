@@ -38,15 +38,20 @@ func (t *Table) KnowsKey(slot uint32, queue uint16, offset uint64) bool {
 // KeyMayRun reports whether a key's limit on leased messages allows one more. It ignores the key's rate and the
 // messages that wait for the key, because it decides about a handler that has already started.
 func (t *Table) KeyMayRun(group uint32, hash uint64) bool {
+	return t.leasedOfKey(group, hash, t.keys.find(group, hash)) < t.LimitOf(group, hash).Running
+}
+
+// leasedOfKey returns the number of leased messages and holds of a key. k is its index, or 0 if it is not active.
+func (t *Table) leasedOfKey(group uint32, hash uint64, k uint32) uint32 {
 	running := t.holds.perKey[groupKey{group, hash}]
-	if k := t.keys.find(group, hash); k != 0 {
+	if k != 0 {
 		for l := t.keys.rows.At(k).firstQueue; l != 0; l = t.keyQueues.At(l).nextOfKey {
 			if x := t.keyQueues.At(l); t.cursors.At(x.cursor).sub != 0 {
 				running += x.leased
 			}
 		}
 	}
-	return running < t.LimitOf(group, hash).Running
+	return running
 }
 
 // RefundedStart returns the KEY_START record that refunds the start which a lease has used of its key's rate. nowMs is

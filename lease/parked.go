@@ -37,6 +37,7 @@ func (t *Table) block(ci uint32, offset, hash uint64) {
 	x.blocked++
 	keys.nBlocked++
 	t.blocked++
+	t.countInOpen(x, 1)
 	t.refreshKey(x.key)
 }
 
@@ -87,6 +88,7 @@ func (t *Table) unblock(ci uint32, offset uint64) uint32 {
 	x.blocked--
 	keys.nBlocked--
 	t.blocked--
+	t.countInOpen(x, -1)
 	for x.chainLen > 0 && t.index.get(blockedTree(ci), &keys.blocked, x.head) == 0 {
 		next, _ := nextInChain(&t.index, t.farLinks, ci, keys, x.head)
 		t.index.remove(linkTree(ci), &keys.links, x.head)

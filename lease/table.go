@@ -138,6 +138,8 @@ type Table struct {
 	keyWheel         *timingwheel.Wheel // fires when the rate of a key allows its next start
 	recheckKeysBelow uint32             // Advance must still refresh the keys below this index
 	holds            keyHolds
+	rankHeads        map[uint32][]uint32 // by cursor: the first open keyQueue of each rank above 0 (fair.go); derived
+	turns            uint32              // how often a keyQueue has opened; derived
 
 	// The remaining fields are derived.
 	wheel           *timingwheel.Wheel
@@ -190,13 +192,14 @@ func New() *Table {
 		keyedGroups: map[uint32]*keyedGroup{}, keys: newRowMap[activeKey](), cursorKeys: slab.New[cursorKeys](),
 		keyQueues:  slab.New[keyQueue](),
 		keyMembers: newRowMap[keyMember](), farLinks: map[messagePlace]uint64{}, maxLinkDistance: maxLinkDistance,
-		keyWheel: timingwheel.New(0),
-		holds:    newKeyHolds(),
-		wheel:    timingwheel.New(0),
-		byID:     map[uint32]uint32{},
-		byPair:   map[uint64]uint32{},
-		ofTopic:  map[uint32][]uint32{},
-		ofGroup:  map[uint32][]uint32{},
+		keyWheel:  timingwheel.New(0),
+		holds:     newKeyHolds(),
+		rankHeads: map[uint32][]uint32{},
+		wheel:     timingwheel.New(0),
+		byID:      map[uint32]uint32{},
+		byPair:    map[uint64]uint32{},
+		ofTopic:   map[uint32][]uint32{},
+		ofGroup:   map[uint32][]uint32{},
 	}
 }
 
@@ -296,6 +299,9 @@ type Position struct {
 	Returned uint32 // requeued messages that are due and are delivered when their key allows it; not in Ready
 	HeldKeys uint32 // keys that have messages to deliver but may not start one
 	OpenKeys uint32 // keys that have messages to deliver and may start at least one
+	// KeysReady is how many of Parked and Returned count as ready. That is one message of each open key, or all of
+	// their messages if the group is fair or has no key rules any more.
+	KeysReady uint32
 }
 
 // Position returns the state of a subscription's cursor on a queue.
@@ -309,7 +315,12 @@ func (t *Table) Position(slot uint32, queue uint16) Position {
 	if c.keys != 0 {
 		keys := t.cursorKeys.At(c.keys)
 		p.ByKey, p.Parked, p.Returned, p.HeldKeys = true, keys.nBlocked, keys.nReady, keys.nStopped
-		p.OpenKeys = keys.nOpen
+		p.OpenKeys, p.KeysReady = keys.nOpen, keys.nOpen
+		if keys.nInOpen > keys.nOpen {
+			if g := t.keyedGroups[t.subs.At(slot).group]; g == nil || g.Fair {
+				p.KeysReady = keys.nInOpen
+			}
+		}
 	}
 	return p
 }

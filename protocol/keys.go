@@ -35,7 +35,7 @@ type KeyRow struct {
 	Own        bool   // the key has its own limits; otherwise the next two fields are the group's
 	MostAtOnce uint32 // maximum number of leased messages, or UnlimitedPerKey
 	PerSecond  uint32 // maximum number of starts per second, or UnlimitedPerKey
-	Key        string
+	Key        string // empty for the messages without an order key in a fair group
 }
 
 // ListKeysAnswer lists the keys of a group that have their own limits, and up to MaxListedKeys other keys with the most

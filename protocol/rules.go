@@ -69,8 +69,8 @@ func (r GroupRules) Merge(old GroupRules) GroupRules {
 	return r.normalized()
 }
 
-// normalized returns r with the special values by which an update requests 0 or false (Rule.Zero, Unordered and
-// Unassigned) replaced by that result.
+// normalized returns r with the special values by which an update requests 0 or false (Rule.Zero, Unordered,
+// Unassigned and Unfair) replaced by that result.
 func (r GroupRules) normalized() GroupRules {
 	for i := range Rules {
 		if x := &Rules[i]; x.Zero != 0 && x.get(&r) == x.Zero {
@@ -82,6 +82,9 @@ func (r GroupRules) normalized() GroupRules {
 	}
 	if r.Unassigned {
 		r.Assigned, r.Unassigned = false, false
+	}
+	if r.Unfair {
+		r.Fair, r.Unfair = false, false
 	}
 	return r
 }
@@ -108,6 +111,14 @@ func (r GroupRules) Validate() error {
 	if x := r.normalized(); x.Assigned && x.MaxRate != 0 {
 		return invalid(0, "an assigned group cannot have a max rate, because its consumers read their queues at their "+
 			"own pace; --max-rate -1 removes the rate")
+	}
+	if x := r.normalized(); x.Fair && x.Ordered {
+		return invalid(0, "a group cannot be both fair and ordered, because an ordered group already runs one job per "+
+			"key and skips busy keys; --fair=false or --ordered=false removes a rule")
+	}
+	if x := r.normalized(); x.Fair && x.Assigned {
+		return invalid(0, "a group cannot be both fair and assigned, because an assigned group reads each queue in "+
+			"order; --fair=false or --assigned=false removes a rule")
 	}
 	return checkOrder("back-off min", uint64(r.BackOffMinMs), "back-off max", uint64(r.BackOffMaxMs))
 }

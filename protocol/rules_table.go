@@ -39,6 +39,8 @@ type GroupRules struct {
 	OnStalled        OnStalled
 	MaxRate          uint32 // starts of the whole group per RatePerMs; 0 is no limit; UnlimitedRate removes it
 	RatePerMs        uint32 // the period of MaxRate
+	Fair             bool   // a pop gets the next message of the order key with the fewest leased messages
+	Unfair           bool   // clears Fair in UPDATE_GROUP; never stored
 }
 
 // UnlimitedRate in MaxRate removes the limit in UPDATE_GROUP, where 0 keeps the current value. It is never stored.
@@ -278,6 +280,16 @@ var Rules = []Rule{
 		Number: 29, Name: "rate per", Flag: "rate-per", Default: defaultRatePerMs, Least: 1000, Most: 30 * 24 * 60 * 60 * 1000,
 		Meaning:   "period of --max-rate, over which the starts are evenly spaced",
 		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.RatePerMs }),
+	},
+	{
+		Number: 30, Name: "fair", Flag: "fair", Unit: Switch, Most: 1,
+		Meaning:   "start the next job of the order key that has the fewest leased jobs",
+		ruleField: boolField(func(r *GroupRules) *bool { return &r.Fair }),
+	},
+	{
+		Number: 31, Name: "unfair", Unit: Switch, Most: 1,
+		Meaning:   "turns off the rule fair",
+		ruleField: boolField(func(r *GroupRules) *bool { return &r.Unfair }),
 	},
 }
 

@@ -36,7 +36,7 @@ func TestEveryRuleIsInTheTable(t *testing.T) {
 		if int(x.Number) != i+1 || RuleNumbered(x.Number) != x || !r.Names().Has(x.Number) || r.Names() != 1<<x.Number {
 			t.Errorf("%s: number %d in place %d; %b", x.Name, x.Number, i, r.Names())
 		}
-		if !x.Refused && x.Name != "unordered" && x.Name != "unassigned" && (x.Flag == "" || x.Meaning == "" || x.check(x.Default) != nil || x.check(x.Least) != nil || x.check(x.Most) != nil || x.check(x.Zero) != nil) {
+		if !x.Refused && x.Name != "unordered" && x.Name != "unassigned" && x.Name != "unfair" && (x.Flag == "" || x.Meaning == "" || x.check(x.Default) != nil || x.check(x.Least) != nil || x.check(x.Most) != nil || x.check(x.Zero) != nil) {
 			t.Errorf("%+v", x)
 		}
 		if x.max != 1<<64-1 && x.Set(&r, x.max+1) {

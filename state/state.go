@@ -502,7 +502,7 @@ func (st *State) setKeyRules(group uint32) {
 		rate = lease.GroupRate{Starts: g.Rules.MaxRate, PerMs: g.Rules.RatePerMs}
 	}
 	st.Leases.SetKeyRules(group, lease.KeyRules{
-		Rate:    rate,
+		Rate: rate, Fair: g.Rules.Fair,
 		Ordered: g.Rules.Ordered, HoldDead: g.Rules.OnDead == protocol.OnDeadHold,
 		KeyLimit: lease.KeyLimit{Running: limit(g.Rules.MaxPerKey), PerSecond: limit(g.Rules.MaxKeyRate)},
 	})

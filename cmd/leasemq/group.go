@@ -295,13 +295,31 @@ type cursorRow struct {
 	Skipped uint64 `json:"skipped"`
 	Dropped uint64 `json:"dropped"` // deleted by retention before they were done
 	Dead    uint64 `json:"dead,omitempty"`
+
+	deadUnknown bool // Dead is 0 because it cannot be derived
 }
 
 // cursorOf converts a cursor to a row. The number of dead letters is derived: it is the messages before Next that are
 // in no other state.
 func cursorOf(c *client.CursorInfo) cursorRow {
 	other := uint64(c.Leased) + uint64(c.Waiting) + c.Settled + c.Skipped + c.Dropped
-	return cursorRow{c.Topic, c.Queue, c.Next, c.End, uint64(c.Leased), uint64(c.Waiting), c.Settled, c.Skipped, c.Dropped, c.Next - min(other, c.Next)}
+	return cursorRow{c.Topic, c.Queue, c.Next, c.End, uint64(c.Leased), uint64(c.Waiting), c.Settled, c.Skipped, c.Dropped, c.Next - min(other, c.Next), false}
+}
+
+// correctDead corrects the cursors of a topic if the numbers that cursorOf has derived also include messages that wait
+// for their keys.
+func (g *groupShown) correctDead(x *client.Backlog) {
+	var derived uint64
+	for _, c := range g.Cursors {
+		if c.Topic == x.Topic {
+			derived += c.Dead
+		}
+	}
+	for i := range g.Cursors {
+		if c := &g.Cursors[i]; c.Topic == x.Topic && derived > x.Dead {
+			c.Dead, c.deadUnknown = 0, c.Dead > 0 && x.Dead > 0
+		}
+	}
 }
 
 type groupShown struct {
@@ -350,6 +368,7 @@ func (a *app) groupShow() *cobra.Command {
 			}
 			for i := range backlog {
 				x := &backlog[i]
+				g.correctDead(x)
 				g.Topics = append(g.Topics, topicWork{Topic: x.Topic, Leased: x.Leased, Waiting: x.Waiting, openWork: workOf(x), KeptLog: x.KeptLog, KeptWhy: x.KeptWhy})
 			}
 			return a.print(g, func(w io.Writer) { g.text(w) })
@@ -437,8 +456,12 @@ func (g *groupShown) text(w io.Writer) {
 	}
 	fmt.Fprintf(w, "\nTOPIC\tQUEUE\tNEXT\tEND\tLEASED\tRETRYING\tDONE\tSKIPPED\tDROPPED\tDEAD\n")
 	for _, c := range g.Cursors {
-		fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%d\n",
-			c.Topic, c.Queue, c.Next, c.End, c.Leased, c.Waiting, c.Settled, c.Skipped, c.Dropped, c.Dead)
+		dead := fmt.Sprint(c.Dead)
+		if c.deadUnknown {
+			dead = "?"
+		}
+		fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t%s\n",
+			c.Topic, c.Queue, c.Next, c.End, c.Leased, c.Waiting, c.Settled, c.Skipped, c.Dropped, dead)
 	}
 	leftOff(w, g.CursorsLeftOff)
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -86,7 +87,8 @@ func (a *app) groupKeys() *cobra.Command {
 		Use:   "keys GROUP",
 		Short: "List order keys that have blocked messages or their own limits",
 		Long: `Lists every order key of a group that has its own limits, and the 100 other keys with the most
-blocked messages. In JSON, -1 means no limit.`,
+blocked messages. In a fair group, the backlog of a key includes its ready messages. In JSON, -1
+means no limit.`,
 		Args: oneName("group"),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			keys, err := c.Keys(ctx, args[0])
@@ -97,21 +99,25 @@ blocked messages. In JSON, -1 means no limit.`,
 			for _, k := range keys {
 				lines = append(lines, keyLine{k.Key, k.Running, k.Waiting, k.Limit.Running, k.Limit.PerSecond, k.Own})
 			}
+			waiting, none := "BLOCKED", "no message of %s is blocked by its order key"
+			if g, err := c.ShowGroup(ctx, args[0]); err == nil && g.Rules.Fair {
+				waiting, none = "BACKLOG", "no key of %s has a backlog; the broker learns the keys when a consumer pops"
+			}
 			if len(lines) == 0 && !a.json() {
-				a.note("no message of %s is blocked by its order key", args[0])
+				a.note(none, args[0])
 				return nil
 			}
 			if !a.json() && slices.ContainsFunc(lines, func(k keyLine) bool { return k.Running == 0 && k.Waiting > 0 }) {
 				defer a.noteHeldKeys(ctx, c, args[0])
 			}
 			return a.print(lines, func(w io.Writer) {
-				fmt.Fprintln(w, "KEY\tLEASED\tBLOCKED\tMAX LEASED\tMAX RATE\tLIMIT OF")
+				fmt.Fprintf(w, "KEY\tLEASED\t%s\tMAX LEASED\tMAX RATE\tLIMIT OF\n", waiting)
 				for _, k := range lines {
 					of := "the group"
 					if k.Own {
 						of = "the key"
 					}
-					fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s\t%s\n", plaintext.Escape(k.Key), k.Running, k.Waiting, limitText(k.MaxRunning), limitText(k.Rate), of)
+					fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s\t%s\n", cmp.Or(plaintext.Escape(k.Key), "(no key)"), k.Running, k.Waiting, limitText(k.MaxRunning), limitText(k.Rate), of)
 				}
 			})
 		}),

@@ -230,6 +230,7 @@ func (all ruleFlags) rules() (r client.GroupRules) {
 		if f.typed != "" && f.rule.Unit == protocol.Switch && f.value == 0 {
 			r.Unordered = r.Unordered || f.rule.Flag == "ordered"
 			r.Unassigned = r.Unassigned || f.rule.Flag == "assigned"
+			r.Unfair = r.Unfair || f.rule.Flag == "fair"
 		}
 	}
 	return r

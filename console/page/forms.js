@@ -39,7 +39,7 @@ export function createTopicButton() {
   }));
 }
 
-const commonRules = ["from", "invisible", "max-failures", "max-rate", "rate-per", "ordered"];
+const commonRules = ["from", "invisible", "max-failures", "max-rate", "rate-per", "ordered", "fair"];
 
 export function createGroupButton(topic) {
   return formButton("Create group", ({ topics, group }) => ({

@@ -1,6 +1,7 @@
 import { done } from "./actions.js";
 import { measured } from "./advice.js";
 import { act, ask, run } from "./ask.js";
+import { largestBacklogs } from "./blocked.js";
 import { charts } from "./charts.js";
 import { members } from "./consumers.js";
 import { cancelManyButton } from "./failed.js";
@@ -42,6 +43,7 @@ export async function group(query) {
     actions: [sendButton(g.list.rows[0]?.topic), pauseButton(name, g.paused), resetButton(name), cancelManyButton(name)],
     content: [
       table(columns, g.list.rows, query.q ? "no topic matches" : "The group has not read any topic yet."),
+      largestBacklogs(name, g.keys),
       queues(name, g.queues), el("h2", {}, "Consumers"), members(name, g.members, "no consumer is connected", false),
       g.members_found > g.members.length ? el("p", {}, el("a", { href: address("consumers", { group: name }) }, `all ${number(g.members_found)}`)) : "",
       measured(g), done(g.actions), el("h2", {}, "Settings"), table(settings, g.settings), note("Bold values differ from the default. ", el("code", {}, `leasemq group update ${name} --help`), " shows how to change them."),

@@ -1,4 +1,5 @@
 import { ask } from "./ask.js";
+import { largestBacklogs } from "./blocked.js";
 import { chooser, noGroup } from "./choice.js";
 import { messages, note } from "./show.js";
 import { noListedMatch, storedMessages } from "./topics.js";
@@ -9,10 +10,14 @@ export async function ready(query) {
   if (!r.group) return noGroup("Ready");
   return {
     title: r.topic ? `Ready: ${messages(r.ready)} of ${r.topic} for ${r.group}` : `${r.group} has read no topic yet`,
-    top: note("The first 10 messages that consumers get next from each queue. Viewing does not consume them.",
+    top: note(r.keys ? "A fair group sorts its jobs by order key. The list has the first 10 unsorted messages of each queue."
+      : "The first 10 messages that consumers get next from each queue. Viewing does not consume them.",
       r.later === "0" ? "" : ` The list leaves out ${messages(r.later)} that will be retried.`),
     filter: r.list, choice: [chooser("group", r.choices, r.group), chooserOfTopic(r)],
-    content: storedMessages(r.list.rows, query.q ? noListedMatch : "no new message is ready"),
+    content: [
+      storedMessages(r.list.rows, query.q ? noListedMatch : r.keys ? "all messages are sorted" : "no new message is ready"),
+      largestBacklogs(r.group, r.keys),
+    ],
   };
 }
 

@@ -77,6 +77,9 @@ func simulate(t *testing.T, seed uint64) *cluster {
 	if testsize.Long() || seed%4 == 2 {
 		finishes = append(finishes, c.startResultLoad().finish)
 	}
+	if testsize.Long() || seed%4 == 1 {
+		finishes = append(finishes, c.startFairLoad().finish)
+	}
 	for round := 0; round < 8 && !t.Failed(); round++ {
 		time.Sleep(c.rnd.upTo(1500 * time.Millisecond))
 		if seed%2 == 1 && c.rnd.intN(3) == 0 && c.isWhole() {

@@ -43,5 +43,14 @@ func blocksMessages(ctx context.Context, c *client.Client, group string, m *clie
 		return false
 	}
 	keys, _ := c.Keys(ctx, group)
-	return slices.ContainsFunc(keys, func(k client.Key) bool { return k.Key == m.OrderKey() && k.Waiting > 0 })
+	g, err := c.ShowGroup(ctx, group)
+	return err == nil &&
+		slices.ContainsFunc(keys, func(k client.Key) bool { return k.Key == m.OrderKey() && Blocks(&k, &g.Rules) })
+}
+
+// Blocks reports whether a key has blocked jobs. In a fair group, the jobs of a key below its limits are ready.
+func Blocks(k *client.Key, rules *client.GroupRules) bool {
+	limited := k.Limit.PerSecond != client.NoKeyLimit ||
+		k.Limit.Running != client.NoKeyLimit && int(k.Running) >= k.Limit.Running
+	return k.Waiting > 0 && (limited || !rules.Fair)
 }

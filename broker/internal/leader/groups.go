@@ -40,13 +40,19 @@ func (ad *admin) createGroup(name string, rules protocol.GroupRules) error {
 func (ad *admin) writeRules(
 	op codec.Op, id uint32, name string, old, rules protocol.GroupRules, inForce protocol.RuleSet,
 ) error {
+	if rules.Fair {
+		need := journal.Need{Bytes: node.SmallRecordBytes, Format: journal.FormatFair, What: "a fair group"}
+		if err := ad.Tx.Admit(need); err != nil {
+			return err
+		}
+	}
 	rec, err := heartbeat.GroupRecord(ad.Journal.Format(), op, id, name, &rules, inForce)
 	if err != nil {
 		return request.Refusal(protocol.StoreFull, 0, err.Error())
 	}
 	hadKeyRules := ad.State.Leases.HasKeyRules(id)
 	ad.writeGroup(id, rec)
-	if !hadKeyRules {
+	if !hadKeyRules || rules.Fair && !old.Fair { // a fair group also counts the leases of messages without a key
 		ad.keys.FindUnkeyed(id)
 		ad.keys.LearnKeys(id)
 	}

@@ -80,6 +80,14 @@ type plan struct {
 	levelQueues uint16
 	byKey
 	suspectPlan
+	fairPlan
+}
+
+// empty removes all messages from the plan.
+func (p *plan) empty() {
+	p.runs, p.rows, p.bytes, p.skipped, p.again, p.known, p.load = p.runs[:0], p.rows[:0], 0, 0, false, false, false
+	p.lookingAhead = false
+	p.reset()
 }
 
 // queuePlan is the planning state for one queue.
@@ -92,6 +100,7 @@ type queuePlan struct {
 	most      int  // the most rows that the whole plan may have
 	ruled     bool // the group orders or limits messages by key
 	ordered   bool
+	fair      bool
 	// suspectWaits says that room keeps a place for a suspect. The queue stays active in case the suspect goes away.
 	suspectWaits bool
 }
@@ -105,7 +114,7 @@ func (pl *planner) beginQueue(w *Pop, p *plan, q uint16, most int) queuePlan {
 	x.room = int(g.Rules.MaxInFlight) - int(x.pos.Leased)
 	x.unsettled = int(x.pos.Leased) + int(x.pos.Waiting)
 	if x.pos.ByKey {
-		x.ruled, x.ordered = pl.State.Leases.HasKeyRules(w.group), g.Rules.Ordered
+		x.ruled, x.ordered, x.fair = pl.State.Leases.HasKeyRules(w.group), g.Rules.Ordered, g.Rules.Fair
 		p.begin(len(p.rows))
 	}
 	for i := 0; p.revisits && i < len(p.rows); i++ {
@@ -122,8 +131,18 @@ func (pl *planner) beginQueue(w *Pop, p *plan, q uint16, most int) queuePlan {
 	return x
 }
 
-// planQueues plans messages of the n queues from first on, which take turns, and reports whether it added any.
-func (pl *planner) planQueues(w *Pop, most, first, n int, turn *int) (served bool) {
+// planLevel plans messages of the n queues from first on, which have one priority, and reports whether it added any.
+func (pl *planner) planLevel(w *Pop, most, first, n int, turn *int) (served bool) {
+	p := &pl.plan
+	had := len(p.rows)
+	if !p.fair || pl.planFairly(w, p, most, first, n) {
+		pl.planQueues(w, most, first, n, turn)
+	}
+	return len(p.rows) > had
+}
+
+// planQueues plans messages of the n queues from first on, which take turns.
+func (pl *planner) planQueues(w *Pop, most, first, n int, turn *int) {
 	p, active := &pl.plan, &pl.subs.bySlot[w.sub].active
 	had := len(p.rows)
 	for i := 0; i < n && !p.alone && len(p.rows) < most && len(p.runs) < maxGrantRuns && p.bytes < w.maxBytes; i++ {
@@ -139,7 +158,6 @@ func (pl *planner) planQueues(w *Pop, most, first, n int, turn *int) (served boo
 	case p.alone && had > 0:
 		*turn = (int(p.rows[0].queue) + 1) % n
 	}
-	return len(p.rows) > had
 }
 
 // isCutShort reports whether the plan has skipped or blocked as many messages as one hold of the lock allows.
@@ -279,6 +297,9 @@ func (pl *planner) planFresh(w *Pop, p *plan, x *queuePlan) (exhausted bool) {
 		entry, v := pl.inspect(w.sub, x.slot, offset)
 		switch v {
 		case notLoaded:
+			if p.lookingAhead && !p.load {
+				pl.loadAhead(x.slot, offset, end)
+			}
 			p.load = true
 			return false
 		case entryLost:

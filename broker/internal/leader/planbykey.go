@@ -99,6 +99,9 @@ func (x *queuePlan) keyOf(entry *consumequeue.Entry) uint64 {
 	if !x.ruled {
 		return 0
 	}
+	if x.fair && entry.OrderHash == 0 {
+		return lease.NoKey
+	}
 	return entry.OrderHash
 }
 
@@ -110,7 +113,8 @@ func (pl *planner) keyHasRoom(w *Pop, p *plan, x *queuePlan, key uint64) bool {
 // offerStart reports whether a key may start a message of x. If a lower priority level is owed that start, offerStart
 // first plans a message of that level.
 func (pl *planner) offerStart(w *Pop, p *plan, x *queuePlan, key uint64) bool {
-	return pl.keyHasRoom(w, p, x, key) && (!pl.planOvertaken(w, p, x, key) || pl.keyHasRoom(w, p, x, key))
+	return !p.lookingAhead && pl.keyHasRoom(w, p, x, key) &&
+		(!pl.planOvertaken(w, p, x, key) || pl.keyHasRoom(w, p, x, key))
 }
 
 // wouldOvertake reports whether a message of an ordered group must wait until the cursor has passed it. A reset leaves
@@ -134,6 +138,7 @@ func (p *plan) block(q uint16, kind codec.RunKind, offset, key uint64) {
 type linesPlan struct {
 	more     bool // a message that could be granted was left out
 	stop     bool // no other line of the queue can be planned
+	full     bool // the pop has no room for another message
 	unloaded int  // lines that were skipped; see maxUnloadedKeys
 }
 
@@ -211,7 +216,7 @@ func (pl *planner) planLine(w *Pop, p *plan, x *queuePlan, s *linesPlan, k lease
 			kind = codec.RunUnparked
 		}
 		if !pl.take(w, p, x, kind, offset, entry, k.Key) {
-			s.more, s.stop = true, true
+			s.more, s.stop, s.full = true, true, true
 			return false
 		}
 		if line.passed++; parked {
@@ -235,6 +240,9 @@ func (pl *planner) markOpenQueues(slot uint32) {
 
 // mayBlock reports whether the limit allows another blocked message. If not, retryKeyBlockedPops continues later.
 func (pl *planner) mayBlock(p *plan) bool {
+	if p.lookingAhead {
+		return len(p.keys) < p.lookAheadRoom
+	}
 	if pl.State.Leases.Parked()+len(p.keys) < pl.Limits.Parked {
 		return true
 	}

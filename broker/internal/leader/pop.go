@@ -222,22 +222,26 @@ var grantNeed = journal.Need{Bytes: maxPopLogBytes, Disk: journal.ForState, What
 // planAndGrant grants w up to most messages. rated says that its group has a rate.
 func (ps *pops) planAndGrant(w *Pop, most int, rated bool, nowMs int64) popOutcome {
 	p := &ps.planner.plan
-	p.runs, p.rows, p.bytes, p.skipped, p.again, p.known, p.load, p.nowMs = p.runs[:0], p.rows[:0], 0, 0, false, false, false, nowMs
-	p.levelQueues = ps.State.Topics.At(ps.State.Topics.SlotOf(w.topic)).LevelQueues()
-	p.reset()
+	p.empty()
+	p.nowMs, p.levelQueues = nowMs, ps.State.Topics.At(ps.State.Topics.SlotOf(w.topic)).LevelQueues()
 	if !ps.keys.LearnKeys(w.group) {
 		return ps.awaitIndex(w.sub)
 	}
 	if !ps.planner.planSuspects(w, p) {
 		return popSuspect
 	}
+	if p.fair = !p.alone && ps.State.Leases.IsFair(w.group); p.fair {
+		if outcome, mayChoose := ps.lookAhead(w, p, most); !mayChoose {
+			return outcome
+		}
+	}
 	run := &ps.subs.bySlot[w.sub]
 	if n := p.levelQueues; n == 0 {
-		ps.planner.planQueues(w, most, 0, ps.State.Leases.Queues(w.sub), &run.turn)
+		ps.planner.planLevel(w, most, 0, ps.State.Leases.Queues(w.sub), &run.turn)
 	} else if !p.alone {
 		run.levels.Plan(int(n), run.active.has, func(first, n int, turn *int) (served, stop bool) {
 			// A level whose index is loading, or whose search is unfinished, must not be overtaken.
-			return ps.planner.planQueues(w, most, first, n, turn), p.load || p.isCutShort() || p.needsAnotherRound()
+			return ps.planner.planLevel(w, most, first, n, turn), p.load || p.isCutShort() || p.needsAnotherRound()
 		})
 	}
 	if rated && len(p.rows) > 0 {

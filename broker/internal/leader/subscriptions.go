@@ -35,6 +35,7 @@ type subState struct {
 	newFirst queueSet // queues in which new messages precede redeliveries in the next answer
 	turn     int      // queue that the next pop checks first
 	levels   priority.Turns
+	scan     fairScan
 	waiters  [popListKinds]popList
 	overdue  int    // waiters without an await time, which wait only until they can be decided
 	gate     uint64 // end of the SUBSCRIBE record

@@ -1,6 +1,8 @@
 package leader
 
 import (
+	"slices"
+
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
@@ -268,6 +270,9 @@ func (wp *waitingPops) serve(limit int) (more bool) {
 				}
 			case popMore:
 				wp.subs.markDirty(slot)
+				if i := slices.Index(wp.subs.dirty, slot); i > 0 && sub.scan.unfinished { // other groups go first
+					wp.subs.dirty[0], wp.subs.dirty[i] = slot, wp.subs.dirty[0]
+				}
 				return true
 			case popLoading:
 				if !w.pull.on {

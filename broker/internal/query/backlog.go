@@ -69,6 +69,11 @@ func (qs *Queries) firstWaiting(sub lease.Sub, q uint16, pos *lease.Position, en
 			add(offset)
 		}
 	}
+	if pos.OpenKeys > 0 && leases.IsFair(sub.Group) { // its first key is the least busy one
+		if offset, ok := leases.OldestOfOpen(sub.Slot, q); ok {
+			add(offset)
+		}
+	}
 	for offset := pos.Next; offset < min(end, pos.Next+backlogAhead); offset++ {
 		if pos.Ahead == 0 || !leases.Known(sub.Slot, q, offset) {
 			add(offset)
@@ -148,10 +153,10 @@ func (p *backlogPage) addSub(topicSlot, subSlot uint32) {
 		pos := qs.State.Leases.Position(subSlot, uint16(q))
 		// The answer is sent when the log is stable up to here, and all of these messages are visible by then.
 		fresh += t.Queue(queueSlot).Next - pos.Next - uint64(pos.Ahead)
-		again += uint64(pos.Ready + pos.OpenKeys)
+		again += uint64(pos.Ready + pos.KeysReady)
 		row.Settled += pos.Settled
 		parked += uint64(pos.Parked)
-		row.ForKeys += uint64(pos.Parked + pos.Returned - pos.OpenKeys)
+		row.ForKeys += uint64(pos.Parked + pos.Returned - pos.KeysReady)
 		row.HeldKeys += uint64(pos.HeldKeys)
 		row.Sent += t.Queue(queueSlot).Next
 		qs.firstWaiting(sub, uint16(q), &pos, t.Queue(queueSlot).Next, func(m *node.WaitingMessage, _ bool) {

@@ -158,9 +158,9 @@ func (qs *Queries) subscriptionBacklog(slot uint32) (f GroupFigures, oldest olde
 	for q, queueSlot := range qs.State.Topics.QueuesOf(topicSlot) {
 		pos := qs.State.Leases.Position(slot, uint16(q))
 		fresh := qs.State.Topics.Queue(queueSlot).Next - pos.Next - uint64(pos.Ahead)
-		f.Ready += fresh + uint64(pos.Ready+pos.OpenKeys)
+		f.Ready += fresh + uint64(pos.Ready+pos.KeysReady)
 		f.BackingOff -= uint64(pos.Ready + pos.Returned)
-		f.ForKeys += uint64(pos.Parked + pos.Returned - pos.OpenKeys)
+		f.ForKeys += uint64(pos.Parked + pos.Returned - pos.KeysReady)
 		f.HeldKeys += uint64(pos.HeldKeys)
 		f.Settled += pos.Settled
 		qs.firstWaiting(sub, uint16(q), &pos, qs.State.Topics.Queue(queueSlot).Next, func(m *node.WaitingMessage, copied bool) {

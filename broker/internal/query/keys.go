@@ -101,7 +101,7 @@ func (qs *Queries) keysOf(group uint32, names map[uint64]string, user *access.Us
 		}
 		k := &list[i]
 		name, isOwn := names[k.Hash]
-		if !isOwn {
+		if !isOwn && k.Hash != lease.NoKey {
 			if name, isOwn = qs.readKey(k), false; name == "" {
 				continue // the message is gone
 			}

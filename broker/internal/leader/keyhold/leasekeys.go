@@ -97,12 +97,15 @@ func (kh *Holds) LearnKeys(group uint32) (done bool) {
 	return len(kh.unkeyed[group]) == 0
 }
 
-// keyAt returns the hash of a message's order key, or 0 if it has none. If that part of the index is not in memory,
-// loaded is false and the index begins to load it.
+// keyAt returns the hash of a message's order key, or 0 if it counts against no key. If that part of the index is not
+// in memory, loaded is false and the index begins to load it.
 func (kh *Holds) keyAt(slot uint32, queue uint16, offset uint64) (key uint64, loaded bool) {
 	entry, loaded := kh.EntryOf(kh.State.Topics.SlotOfQueue(kh.State.Leases.At(slot).Topic, queue), offset)
 	if !loaded || !kh.IsValidEntry(entry) {
 		return 0, loaded
+	}
+	if entry.OrderHash == 0 && kh.State.Leases.IsFair(kh.State.Leases.At(slot).Group) {
+		return lease.NoKey, true
 	}
 	return entry.OrderHash, true
 }

@@ -23,6 +23,9 @@ var ranked = [protocol.PriorityLevels]protocol.Priority{
 // RankOf returns the rank of a queue in a topic with n queues per level: 0 is high, 1 is normal and 2 is low.
 func RankOf(queue, n uint16) int { return slices.Index(ranked[:], protocol.Priority(queue/n)) }
 
+// FirstQueueOf returns the first queue of a rank in a topic with n queues per level.
+func FirstQueueOf(rank, n int) int { return int(ranked[rank]) * n }
+
 // Turns holds whose turn it is in one subscription. The zero value is ready for use. Turns are not part of the state,
 // because GRANT records list their messages.
 type Turns struct {

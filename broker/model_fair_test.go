@@ -1,0 +1,51 @@
+package broker
+
+import (
+	"fmt"
+	"slices"
+)
+
+// The model of fair groups. The broker may choose among keys that have equally many leased messages.
+
+// leasedOf returns how many handlers a key occupies in a group. All messages without a key count as one key.
+func (m *model) leasedOf(g *modelGroup, key string) int {
+	n := g.stoppingOn(key)
+	for topic, sub := range g.subs {
+		for at, e := range sub.entries {
+			if e.state == modelLeased && m.keyAt(topic, at) == key {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+// checkFairness returns an error if a pop takes rows[0], and leaves a message of the same level whose key has fewer
+// leased messages even after the remaining rows.
+func (m *model) checkFairness(g *modelGroup, topic string, rows []modelRow) error {
+	for _, e := range g.subs[topic].entries {
+		if e.readySuspect() {
+			return nil // it keeps a place in the limits of its key
+		}
+	}
+	later := map[string]int{}
+	for _, r := range rows[1:] {
+		later[m.keyAt(topic, r.at)]++
+	}
+	t, at := m.topics[topic], rows[0].at
+	key := m.keyAt(topic, at)
+	for q, queue := range t.queues {
+		if t.levelQueues != 0 && t.rankOf(uint16(q)) != t.rankOf(at.queue) {
+			continue
+		}
+		for offset, message := range queue {
+			left, other := modelPlace{uint16(q), uint64(offset)}, message.key
+			if m.open(g, topic, left) && !slices.ContainsFunc(rows, func(r modelRow) bool { return r.at == left }) &&
+				m.leasedOf(g, other)+later[other] < m.leasedOf(g, key) && m.keyRoom(g, other, m.nowMs) > later[other] {
+				return fmt.Errorf("key %q with %d leases gets the message at %v, while key %q with %d has the one at %v",
+					key, m.leasedOf(g, key), at, other, m.leasedOf(g, other), left)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,158 @@
+package lease
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"sort"
+)
+
+// A fair group serves the key with the fewest leased messages first. The broker moves the cursors past the whole
+// backlog, so that every message waits in the keyQueue of its key, and then chooses among the open keyQueues
+// (broker/internal/leader/planfair.go).
+//
+// The list of a cursor's open keyQueues is sorted by rank, which is the number of leased messages of the key. Within a
+// rank, the keyQueues take turns. Table.rankHeads marks where the ranks begin, so that the cost of a change does not
+// depend on the number of keys. In other groups all ranks are 0.
+
+// NoKey is the key hash under which a fair group counts the messages that have no order key. No limit applies to it.
+const NoKey = math.MaxUint64
+
+// IsFair reports whether a group has the rule KeyRules.Fair.
+func (t *Table) IsFair(group uint32) bool {
+	g := t.keyedGroups[group]
+	return g != nil && g.Fair
+}
+
+// KeyQueues returns the number of pairs of a key and a cursor in which the key has unfinished messages.
+func (t *Table) KeyQueues() int { return t.keyQueues.Len() }
+
+// OldestOfOpen returns the lowest offset among a queue's blocked messages if its key is open. Otherwise it returns the
+// first blocked message of the open key with the most leased messages. ok is false if there is neither.
+func (t *Table) OldestOfOpen(slot uint32, queue uint16) (offset uint64, ok bool) {
+	ci := t.queues[slot][queue]
+	if offset, ok = t.nextBlocked(t.cursors.At(ci), 0); !ok || t.keyQueues.At(t.blockedIn(ci, offset)).open {
+		return offset, ok
+	}
+	if l := t.cursorKeys.At(t.cursors.At(ci).keys).lastOpen; l != 0 {
+		return t.keyQueues.At(l).head, t.keyQueues.At(l).blocked > 0
+	}
+	return 0, false
+}
+
+// rankOfKey returns the rank that the keyQueues of key k must have.
+func (t *Table) rankOfKey(k uint32) uint32 {
+	if key := t.keys.rows.At(k); t.IsFair(key.group) {
+		return t.leasedOfKey(key.group, key.hash, k)
+	}
+	return 0
+}
+
+// setRank changes the rank of keyQueue l.
+func (t *Table) setRank(l, rank uint32) {
+	switch x := t.keyQueues.At(l); {
+	case x.rank == rank:
+	case x.open:
+		t.unlinkOpen(l)
+		t.keyQueues.Mut(l).rank = rank
+		t.linkOpen(l)
+	default:
+		t.keyQueues.Mut(l).rank = rank
+	}
+}
+
+// beginsRank reports whether the open keyQueue x is the first one of a rank above 0.
+func (t *Table) beginsRank(x *keyQueue) bool {
+	return x.rank > 0 && (x.prevOpen == 0 || t.keyQueues.At(x.prevOpen).rank < x.rank)
+}
+
+// ranksUpTo returns how many of the keyQueues in heads have at most a rank.
+func (t *Table) ranksUpTo(heads []uint32, rank uint32) int {
+	return sort.Search(len(heads), func(i int) bool { return t.keyQueues.At(heads[i]).rank > rank })
+}
+
+// linkOpen adds keyQueue l to its cursor's list of open keyQueues. It goes to the end of its rank, unless it has waited
+// longer than the first one of that rank. The starts of a key in other queues therefore do not cost it its turn.
+func (t *Table) linkOpen(l uint32) {
+	x := t.keyQueues.Mut(l)
+	keys, heads := t.cursorKeys.Mut(t.cursors.At(x.cursor).keys), t.rankHeads[x.cursor]
+	i, first := t.ranksUpTo(heads, x.rank), keys.firstOpen
+	if i > 0 {
+		first = heads[i-1]
+	}
+	leads := first != 0 && t.keyQueues.At(first).rank == x.rank && t.waited(x) > t.waited(t.keyQueues.At(first))
+	if leads {
+		x.nextOpen = first
+	} else if i < len(heads) {
+		x.nextOpen = heads[i]
+	}
+	if x.nextOpen != 0 {
+		next := t.keyQueues.Mut(x.nextOpen)
+		x.prevOpen, next.prevOpen = next.prevOpen, l
+	} else {
+		x.prevOpen, keys.lastOpen = keys.lastOpen, l
+	}
+	if x.prevOpen != 0 {
+		t.keyQueues.Mut(x.prevOpen).nextOpen = l
+	} else {
+		keys.firstOpen = l
+	}
+	if leads && x.rank > 0 {
+		heads[i-1] = l
+	} else if t.beginsRank(x) {
+		t.rankHeads[x.cursor] = slices.Insert(heads, i, l)
+	}
+}
+
+// waited returns how many keyQueues have opened since x did. A keyQueue opens again with each of its starts.
+func (t *Table) waited(x *keyQueue) int { return int(t.turns - x.turn) }
+
+// unlinkOpen removes keyQueue l from its cursor's list of open keyQueues.
+func (t *Table) unlinkOpen(l uint32) {
+	x := t.keyQueues.Mut(l)
+	keys := t.cursorKeys.Mut(t.cursors.At(x.cursor).keys)
+	if t.beginsRank(x) {
+		heads := t.rankHeads[x.cursor]
+		switch i := t.ranksUpTo(heads, x.rank) - 1; {
+		case x.nextOpen != 0 && t.keyQueues.At(x.nextOpen).rank == x.rank:
+			heads[i] = x.nextOpen
+		case len(heads) > 1:
+			t.rankHeads[x.cursor] = slices.Delete(heads, i, i+1)
+		default:
+			delete(t.rankHeads, x.cursor)
+		}
+	}
+	if x.prevOpen != 0 {
+		t.keyQueues.Mut(x.prevOpen).nextOpen = x.nextOpen
+	} else {
+		keys.firstOpen = x.nextOpen
+	}
+	if x.nextOpen != 0 {
+		t.keyQueues.Mut(x.nextOpen).prevOpen = x.prevOpen
+	} else {
+		keys.lastOpen = x.prevOpen
+	}
+	x.prevOpen, x.nextOpen = 0, 0
+}
+
+// auditOpenOrder checks the ranks, the order and the message count of the open keyQueues of cursor ci.
+func (t *Table) auditOpenOrder(ci uint32) error {
+	keys := t.cursorKeys.At(t.cursors.At(ci).keys)
+	var heads []uint32
+	var rank, messages uint32
+	for l := keys.firstOpen; l != 0; l = t.keyQueues.At(l).nextOpen {
+		x := t.keyQueues.At(l)
+		if x.rank < rank || t.recheckKeysBelow <= 1 && x.rank != t.rankOfKey(x.key) {
+			return fmt.Errorf("an open key has rank %d instead of %d, or follows rank %d", x.rank, t.rankOfKey(x.key), rank)
+		}
+		if x.rank > rank {
+			heads = append(heads, l)
+		}
+		rank, messages = x.rank, messages+x.messages()
+	}
+	if !slices.Equal(heads, t.rankHeads[ci]) || messages != keys.nInOpen {
+		return fmt.Errorf("found/stored: first keys of ranks %v/%v, messages of open keys %d/%d",
+			heads, t.rankHeads[ci], messages, keys.nInOpen)
+	}
+	return nil
+}
