@@ -125,6 +125,7 @@ func (d *lockstep) measured(groups []string, before map[string]uint64) map[strin
 
 func (d *lockstep) modelFigures(group, topic string) GroupFigures {
 	f := GroupFigures{Group: group, Topic: topic, Dead: uint64(len(d.m.dead(group, topic)))}
+	f.MaxRate, f.RatePerMs = d.m.groups[group].rules.MaxRate, d.m.groups[group].rules.RatePerMs
 	for _, s := range d.m.sessions {
 		if s.group == group && d.lives(s.id) {
 			f.Sessions++

@@ -85,6 +85,7 @@ func (s *Server) groupMetrics(w http.ResponseWriter, r *http.Request) {
 	}
 	var rows rowsCollector
 	var measured measuresCollector
+	var demands demandCollector
 	found, tooMany := false, false
 	asked := s.withBroker(func(b Broker) {
 		var names []string
@@ -104,8 +105,11 @@ func (s *Server) groupMetrics(w http.ResponseWriter, r *http.Request) {
 			}
 			return !tooMany
 		})
-		if topics != nil || tooMany { // measurements are not available per topic
+		if topics != nil || tooMany { // measurements and the demand are not available per topic
 			return
+		}
+		if isCurrent(b) {
+			demands = demandCollector(rows)
 		}
 		measured.oldest = b.OldestLeases()
 		b.MeasureGroups(names, func(f *broker.GroupMeasures) bool {
@@ -126,7 +130,7 @@ func (s *Server) groupMetrics(w http.ResponseWriter, r *http.Request) {
 		writeText(w, http.StatusBadRequest, fmt.Sprintf("that is more than an answer holds (%d rows, and a group that has consumers takes %d more): name fewer groups, or topics by &topic=REGEX", maxGroupRows, measuredRows))
 	default:
 		registry := prometheus.NewRegistry()
-		registry.MustRegister(rows, measured)
+		registry.MustRegister(rows, measured, demands)
 		promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
 	}
 }

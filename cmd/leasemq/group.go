@@ -330,6 +330,7 @@ type groupShown struct {
 	Rules           *rulesShown  `json:"rules"`
 	Sessions        []sessionRow `json:"sessions"`
 	Topics          []topicWork  `json:"topics,omitempty"` // the backlog per topic
+	Demand          *uint64      `json:"demand,omitempty"` // nil if the group reads no topic
 	Cursors         []cursorRow  `json:"cursors"`
 	Dead            uint64       `json:"dead_letters"`
 	SessionsLeftOff uint32       `json:"sessions_left_off,omitempty"`
@@ -363,6 +364,7 @@ func (a *app) groupShow() *cobra.Command {
 			g := shown(info, stalled)
 			g.holdups = summary.Holdups(summary.ByGroup(backlog)[info.Name], len(info.Sessions))
 			g.HeldUpBy = summary.Causes(g.holdups)
+			g.Demand = demandOf(info, backlog)
 			if g.Dead, err = c.CountDead(ctx, args[0], ""); err != nil && !errors.Is(err, client.ErrUnsupported) { // an older broker
 				return err
 			}
@@ -429,6 +431,9 @@ func (g *groupShown) text(w io.Writer) {
 	fmt.Fprintf(w, "group %s\n", g.Name)
 	g.Rules.text(w)
 	fmt.Fprintf(w, "idle, without a session\t%s\n", spelled(g.IdleMs))
+	if g.Demand != nil {
+		fmt.Fprintf(w, "demand, in handlers\t%d\n", *g.Demand)
+	}
 	if g.Rules.Assigned {
 		fmt.Fprintf(w, "queue owners\tsee leasemq group offsets %s\n", g.Name)
 	}

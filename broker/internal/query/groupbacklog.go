@@ -17,6 +17,9 @@ type GroupFigures struct {
 	Group, Topic string
 	Sessions     uint64 // live sessions of the group, across all topics
 	Paused       bool
+	Assigned     bool
+
+	MaxRate, RatePerMs uint32 // the group's rate; MaxRate is 0 if it has none
 
 	Ready      uint64 // can be popped now; a tag filter may skip some
 	Leased     uint64
@@ -24,6 +27,7 @@ type GroupFigures struct {
 	ForKeys    uint64 // blocked messages
 	HeldKeys   uint64 // keys that have blocked messages
 	Unowned    uint64 // queues that no consumer has, in an assigned group
+	Lagging    uint64 // queues with uncommitted messages, in an assigned group
 	Moving     uint64 // queues that are being moved to another consumer
 	Dead       uint64
 	Settled    uint64        // since the group subscribed to the topic
@@ -138,6 +142,7 @@ func (qs *Queries) groupPage(groups []string, from uint32, page *groupPage) (res
 			}
 			f, oldest := qs.subscriptionBacklog(slot)
 			f.Group, f.Sessions, f.Paused = groups[0], uint64(g.Live), qs.PauseLeft(&g.Rules.GroupRules) > 0
+			f.Assigned, f.MaxRate, f.RatePerMs = g.Rules.Assigned, g.Rules.MaxRate, g.Rules.RatePerMs
 			page.rows, page.oldest = append(page.rows, f), append(page.oldest, oldest)
 			left -= 1 + leases.Queues(slot)
 		}
@@ -173,7 +178,10 @@ func (qs *Queries) subscriptionBacklog(slot uint32) (f GroupFigures, oldest olde
 	if g, _ := qs.State.Sessions.GroupByID(sub.Group); g.Rules.Assigned {
 		n := assign.Name{Group: sub.Group, Topic: sub.Topic}
 		share := qs.State.Assigned.Find(n)
-		for q := range qs.State.Leases.Queues(slot) {
+		for q, queueSlot := range qs.State.Topics.QueuesOf(topicSlot) {
+			if qs.State.Leases.Position(slot, uint16(q)).Next < qs.State.Topics.Queue(queueSlot).Next {
+				f.Lagging++
+			}
 			if share.Owner(uint16(q)).Session == 0 {
 				f.Unowned++
 			}

@@ -1,0 +1,82 @@
+# Workers that KEDA scales by the demand of their group, down to zero. The broker is that of kubernetes.yaml or
+# kubernetes-cluster.yaml, in the namespace "default". Replace the image and the command by yours, then run:
+#
+#   leasemq topic create prompts
+#   leasemq group create inference --topic prompts --profile jobs --hold forever
+#   kubectl apply -f keda.yaml
+#
+# A group has no demand until it is bound to a topic. Without --hold forever, it stops protecting its jobs from
+# retention after a week without workers.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: inference
+  labels: {app.kubernetes.io/name: inference}
+spec: # KEDA sets the number of replicas
+  selector:
+    matchLabels: {app.kubernetes.io/name: inference}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: inference}
+    spec:
+      # Scaling down also stops busy workers. Set --finish-within above the longest job, and this period 15 s above it.
+      terminationGracePeriodSeconds: 615
+      enableServiceLinks: false # they would set LEASEMQ_ variables, which are settings
+      containers:
+        - name: worker
+          image: inference
+          command: [leasemq, work, --topic=prompts, --group=inference, --workers=2, --finish-within=10m, --, ./infer]
+          env:
+            - {name: LEASEMQ_ADDR, value: "leasemq:7650"}
+---
+apiVersion: keda.sh/v1alpha1
+kind: ScaledObject
+metadata:
+  name: inference
+spec:
+  scaleTargetRef: {name: inference}
+  minReplicaCount: 0
+  maxReplicaCount: 20
+  pollingInterval: 5 # seconds
+  cooldownPeriod: 300 # seconds without demand before the last worker stops
+  advanced:
+    horizontalPodAutoscalerConfig:
+      behavior:
+        scaleUp: # the demand is an upper bound in a group with key rules or a tag filter
+          policies: [{type: Pods, value: 4, periodSeconds: 60}]
+  triggers:
+    - type: metrics-api
+      metricType: AverageValue
+      metadata:
+        url: http://leasemq.default.svc:7652/metrics/groups?group=inference
+        format: prometheus
+        valueLocation: leasemq_group_demand{group="inference"}
+        targetValue: "2" # handlers per worker, as in --workers
+      # If the broker has a metrics token, enable the next line and create the secret:
+      #   kubectl create secret generic leasemq-metrics --from-literal=token="$(cat metrics.token)" --from-literal=mode=bearer
+      # authenticationRef: {name: leasemq-metrics}
+---
+apiVersion: keda.sh/v1alpha1
+kind: TriggerAuthentication
+metadata:
+  name: leasemq-metrics
+spec:
+  secretTargetRef:
+    - {parameter: authMode, name: leasemq-metrics, key: mode}
+    - {parameter: token, name: leasemq-metrics, key: token}
+---
+# The broker's own network policy admits only its namespace. This one adds KEDA to the HTTP port. Remove it if the broker
+# has no policy, because it would then exclude all other clients.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: leasemq-keda
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: leasemq}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - namespaceSelector:
+            matchLabels: {kubernetes.io/metadata.name: keda}
+      ports: [{port: http}]
