@@ -52,8 +52,9 @@ spec:
         format: prometheus
         valueLocation: leasemq_group_demand{group="inference"}
         targetValue: "2" # handlers per worker, as in --workers
-      # If the broker has a metrics token, enable the next line and create the secret:
-      #   kubectl create secret generic leasemq-metrics --from-literal=token="$(cat metrics.token)" --from-literal=mode=bearer
+        # If the broker has a metrics token, store it in a secret and enable authMode and authenticationRef:
+        #   kubectl create secret generic leasemq-metrics --from-literal=token="$(cat metrics.token)"
+        # authMode: bearer
       # authenticationRef: {name: leasemq-metrics}
 ---
 apiVersion: keda.sh/v1alpha1
@@ -62,7 +63,6 @@ metadata:
   name: leasemq-metrics
 spec:
   secretTargetRef:
-    - {parameter: authMode, name: leasemq-metrics, key: mode}
     - {parameter: token, name: leasemq-metrics, key: token}
 ---
 # The broker's own network policy admits only its namespace. This one adds KEDA to the HTTP port. Remove it if the broker

@@ -22,7 +22,7 @@ func TestFairGroupFromTheCommandLine(t *testing.T) {
 				t.Errorf("%q does not contain %q", got, part)
 			}
 		}
-		run("topics:\n  t: {queues: 1}\ngroups:\n  g: {fair: true, topics: [t]}\n", "apply", "-f", "-")
+		applied(t, b, "topics:\n  t: {queues: 1}\ngroups:\n  g: {fair: true, topics: [t]}\n")
 		want(run("", "export"), "fair: true")
 		run(strings.Repeat("big\n", 200), "send", "--topic", "t", "--order-key", "big")
 		run("small", "send", "--topic", "t", "--order-key", "small")

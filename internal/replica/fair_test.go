@@ -86,7 +86,7 @@ func (l *fairLoad) work(ctx context.Context, s *client.Session) {
 		}
 		switch rnd.intN(40) {
 		case 0:
-			_, _ = l.client.ResetGroup(ctx, fairGroup, client.Earliest, client.ResetOptions{})
+			_, _ = l.client.ResetGroup(ctx, fairGroup, client.Earliest(), client.ResetOptions{})
 		case 1, 2:
 			_, _ = l.client.CancelMessages(ctx, fairGroup, client.CancelQuery{OrderKey: "gone"}, client.BulkOptions{})
 		case 3, 4, 5:
