@@ -155,6 +155,26 @@ func TestFairGroupEvensOutOnePopAndSurvivesARestart(t *testing.T) {
 	f.wantLeases(16, 16, map[string]int{"a": 2, "b": 7, "": 7})
 }
 
+// With one handler, no key has a lease when the next job is chosen, so the turns alone decide.
+func TestFairGroupGivesAKeyInManyQueuesOneTurn(t *testing.T) {
+	f := newFairRig(t, protocol.GroupRules{}, nil)
+	for range 8 {
+		f.sendKey("", 10)
+	}
+	f.sendKey("a", 20)
+	got := f.c.work(f.session, 32)
+	for pair := range slices.Chunk(got, 2) {
+		if pair[0] == pair[1] {
+			t.Fatalf("the keys do not take turns: %q", got)
+		}
+	}
+	var g protocol.ShowGroupAnswer
+	f.c.ok(protocol.OpShowGroup, 0, &protocol.NameRequest{Name: "g"}, &g)
+	if slices.ContainsFunc(g.Cursors, func(c protocol.CursorInfo) bool { return c.Settled < 2 }) {
+		t.Errorf("the queues do not take turns: %+v", g.Cursors)
+	}
+}
+
 func TestFairGroupKeepsLimitsOfKeys(t *testing.T) {
 	f := newFairRig(t, protocol.GroupRules{MaxPerKey: 3}, nil)
 	f.c.ok(protocol.OpSetKeyLimit, 0, &protocol.SetKeyLimitRequest{PerSecond: protocol.UnlimitedPerKey, Group: "g", Key: "paused"}, nil)

@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -61,6 +62,32 @@ func (t *Table) setRank(l, rank uint32) {
 	}
 }
 
+// endTurnInLevel is called when keyQueue l has started a message and is the first in its key's list. In a fair group,
+// the key's other keyQueues of the same topic and priority lose their turn too. Otherwise a key that spans several
+// queues, such as NoKey, would get a turn for each of them. They keep their order, which is that of the key's list.
+func (t *Table) endTurnInLevel(l uint32) {
+	x := t.keyQueues.At(l)
+	own := t.cursors.At(x.cursor)
+	s := t.subs.At(own.sub)
+	if !t.IsFair(s.group) {
+		return
+	}
+	n := uint16(math.MaxUint16)
+	if t.LevelQueues != nil {
+		n = cmp.Or(t.LevelQueues(s.topic), n)
+	}
+	var others []uint32
+	for l = x.nextOfKey; l != 0; l = t.keyQueues.At(l).nextOfKey {
+		if c := t.cursors.At(t.keyQueues.At(l).cursor); c.sub == own.sub && c.queue/n == own.queue/n {
+			others = append(others, l)
+		}
+	}
+	for _, other := range slices.Backward(others) {
+		t.turns++
+		t.keyQueues.Mut(other).turn = t.turns
+	}
+}
+
 // beginsRank reports whether the open keyQueue x is the first one of a rank above 0.
 func (t *Table) beginsRank(x *keyQueue) bool {
 	return x.rank > 0 && (x.prevOpen == 0 || t.keyQueues.At(x.prevOpen).rank < x.rank)
@@ -72,7 +99,7 @@ func (t *Table) ranksUpTo(heads []uint32, rank uint32) int {
 }
 
 // linkOpen adds keyQueue l to its cursor's list of open keyQueues. It goes to the end of its rank, unless it has waited
-// longer than the first one of that rank. The starts of a key in other queues therefore do not cost it its turn.
+// longer than the first one of that rank. The starts of a key in other levels therefore do not cost it its turn.
 func (t *Table) linkOpen(l uint32) {
 	x := t.keyQueues.Mut(l)
 	keys, heads := t.cursorKeys.Mut(t.cursors.At(x.cursor).keys), t.rankHeads[x.cursor]
@@ -104,7 +131,7 @@ func (t *Table) linkOpen(l uint32) {
 	}
 }
 
-// waited returns how many keyQueues have opened since x did. A keyQueue opens again with each of its starts.
+// waited returns how many turns have passed since x opened or had its turn.
 func (t *Table) waited(x *keyQueue) int { return int(t.turns - x.turn) }
 
 // unlinkOpen removes keyQueue l from its cursor's list of open keyQueues.

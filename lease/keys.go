@@ -42,7 +42,7 @@ type keyQueue struct {
 	stopped      bool   // it has messages to deliver, but its key may not start one
 	blockedFirst bool   // in an unordered group, deliver a blocked message before the ready ones
 	overtaken    uint8  // see OpenKey.Overtaken
-	turn         uint32 // the value of Table.turns when it last opened
+	turn         uint32 // the value of Table.turns when it last opened or had its turn
 }
 
 func (l *keyQueue) hasMessages() bool { return l.messages() > 0 }
@@ -171,6 +171,9 @@ func (t *Table) keyLeaseStarted(i uint32, atMs int64, refundable uint64) {
 	if t.keys.rows.At(x.key).firstQueue != l {
 		t.unlinkFromKey(l)
 		x.nextOfKey, t.keys.rows.Mut(x.key).firstQueue = t.keys.rows.At(x.key).firstQueue, l
+	}
+	if x.nextOfKey != 0 {
+		t.endTurnInLevel(l)
 	}
 	t.refreshKey(x.key)
 }

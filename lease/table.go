@@ -139,7 +139,7 @@ type Table struct {
 	recheckKeysBelow uint32             // Advance must still refresh the keys below this index
 	holds            keyHolds
 	rankHeads        map[uint32][]uint32 // by cursor: the first open keyQueue of each rank above 0 (fair.go); derived
-	turns            uint32              // how often a keyQueue has opened; derived
+	turns            uint32              // how often a keyQueue has opened or had its turn; derived
 
 	// The remaining fields are derived.
 	wheel           *timingwheel.Wheel
@@ -157,6 +157,9 @@ type Table struct {
 	dropped         uint64 // unfinished messages that retention has removed since New
 	moves           uint64 // resets and filter changes since New
 
+	// LevelQueues, if not nil, returns the number of queues per priority level of a topic, or 0 if it has no priorities.
+	// It affects only derived state.
+	LevelQueues func(topic uint32) uint16
 	// OnReady, if not nil, is called with a subscription's slot and a queue when a requeued or blocked message of that
 	// queue may have become deliverable.
 	OnReady func(sub uint32, queue uint16)

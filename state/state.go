@@ -77,6 +77,7 @@ func New(segmentBytes uint64, onViolation func(string)) *State {
 	st.Topics = newTopics(st.violate)
 	st.Sessions.OnViolation = onViolation
 	st.Leases.OnViolation = onViolation
+	st.Leases.LevelQueues = func(topic uint32) uint16 { return st.Topics.At(st.Topics.SlotOf(topic)).LevelQueues() }
 	st.Stored.OnViolation = onViolation
 	st.Delayed.OnViolation = onViolation
 	st.Users.OnViolation = onViolation
