@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -175,6 +176,43 @@ func TestTracebackOfADeadLetterOutlivesTheLog(t *testing.T) {
 	if a := r.dialWithFeatures().attempts("g", "jobs", sent); len(a.Attempts) != 2 || a.Traceback != traceback {
 		t.Errorf("%d attempts, and a traceback of %d bytes", len(a.Attempts), len(a.Traceback))
 	}
+}
+
+func TestNearlyFullDiskStoresAFailureWithoutItsTraceback(t *testing.T) {
+	const segment = 1 << 20
+	disk := &smallDisk{FS: noReserve{mmaplog.OS}}
+	disk.free.Store(500 * segment)
+	disk.total.Store(1000 * segment)
+	r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, 90, segment })
+	c := r.dialWithFeatures()
+	sent := c.sendBodies("jobs", "x")[0]
+	session := c.limited("g", protocol.GroupRules{})
+	disk.free.Store(50 * segment)
+	r.e.Clean()
+	c.failTraced(session, "jobs", "error", "line 7")
+	if a := c.attempts("g", "jobs", sent); len(a.Attempts) != 1 || a.Traceback != "" {
+		t.Errorf("the history is %+v", a)
+	}
+}
+
+// A cluster writes the previous format until all of its nodes are upgraded.
+func TestOlderFormatGetsNoTracebacksAndNoFalseCounts(t *testing.T) {
+	r, _ := oldLogOnAFullDisk(t, 7)
+	c := r.dialWithFeatures()
+	sent := c.sendBodies("jobs", "x")[0]
+	session := c.limited("g", protocol.GroupRules{})
+	c.failTraced(session, "jobs", "error", "line 7")
+	p := c.pop(popRequest(session, "jobs", 1))
+	c.ack(session, receipts(&p)...)
+	if a := c.attempts("g", "jobs", sent); len(a.Attempts) != 1 || a.Traceback != "" {
+		t.Errorf("the history is %+v", a)
+	}
+	c.wantCounts("before a snapshot", sent, 2, 1)
+	r.commit()
+	r.take()
+	checkFormats(t, r.o.Dir)
+	r.restart()
+	r.dialWithFeatures().wantCounts("after loading the snapshot", sent, -1, -1)
 }
 
 func TestErrorsFromDifferentLinesAreDifferentKinds(t *testing.T) {

@@ -132,6 +132,7 @@ var questions = map[string]answerer{
 	"previews": previews,
 	"forms":    forms,
 	"search":   search,
+	"result":   resultFile,
 	"blocked":  ofGroup(func(b *client.Backlog) uint64 { return b.ForKeys }, blocked),
 
 	"schedules": schedules,

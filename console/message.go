@@ -4,7 +4,9 @@ import (
 	"context"
 	"encoding/hex"
 	"encoding/json"
+	"fmt"
 	"net/url"
+	"strings"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -34,7 +36,20 @@ type jobRow struct {
 	NotedS   float64      `json:"noted_s"`  // the age of that report
 	Attempts []attemptRow `json:"attempts"`
 
-	Traceback string `json:"traceback,omitempty"` // of the last failure
+	Traceback  string   `json:"traceback,omitempty"` // of the last failure
+	Result     *content `json:"result,omitempty"`
+	ResultLost string   `json:"result_lost,omitempty"` // why the result is not available
+	Output     string   `json:"output,omitempty"`      // the end of the latest attempt's output
+	OutputCut  bool     `json:"output_cut,omitempty"`  // Output is not all of it
+}
+
+// content is what a page shows of a body or a result.
+type content struct {
+	Body  *string `json:"body"`          // nil if the body is unavailable or binary
+	Bytes int     `json:"bytes"`         // the size of the whole body
+	Cut   bool    `json:"cut"`           // Body or Hex has only the beginning
+	JSON  bool    `json:"json"`          // the whole body is valid JSON
+	Hex   string  `json:"hex,omitempty"` // a dump of the beginning of a binary body
 }
 
 type messageAnswer struct {
@@ -50,11 +65,7 @@ type messageAnswer struct {
 	Tag          string            `json:"tag"`
 	OrderKey     string            `json:"order_key"`
 	UniqueKey    string            `json:"unique_key"`
-	Body         *string           `json:"body"`          // nil if the body is unavailable or binary
-	Bytes        int               `json:"bytes"`         // the size of the whole body
-	Cut          bool              `json:"cut"`           // Body or Hex has only the beginning
-	JSON         bool              `json:"json"`          // the whole body is valid JSON
-	Hex          string            `json:"hex,omitempty"` // a dump of the beginning of a binary body
+	content                        // the body
 	Props        map[string]string `json:"properties"`
 	Groups       []jobRow          `json:"groups"`
 	HiddenGroups int               `json:"hidden_groups,omitempty"` // further readers that the user may not see
@@ -62,10 +73,11 @@ type messageAnswer struct {
 	Actions []actionRow `json:"actions"`
 }
 
-// The page shows this many bytes of a body.
+// The page shows this many bytes of a body or a result, and of a job's output.
 const (
 	maxShownBody   = 256 << 10
 	maxShownBinary = 1 << 10
+	maxShownOutput = 64 << 10
 )
 
 // parseMessageName parses a message ID or a delayed ID. The result of the former has no handle.
@@ -126,6 +138,12 @@ func jobRowOf(
 	if !g.CountsUnknown {
 		x.Attempt, x.Failures = &g.Attempt, &g.Failures
 	}
+	view := summary.ViewOf(ctx, broker, m, g)
+	if x.ResultLost = view.ResultLost; view.HasResult {
+		x.Result = new(contentOf(view.Result))
+	}
+	x.Output = strings.ToValidUTF8(string(view.Output[max(len(view.Output)-maxShownOutput, 0):]), "\uFFFD")
+	x.OutputCut = len(view.Output) > maxShownOutput || view.OutputIncomplete
 	if history, err := broker.ShowAttempts(ctx, g.Group, m.Topic, m.Queue, m.Offset); err == nil {
 		x.Traceback = history.Traceback
 		for _, t := range history.Attempts {
@@ -180,6 +198,19 @@ func body(ctx context.Context, broker *client.Client, q url.Values) (any, error)
 	return download{m.ID.String(), text}, err
 }
 
+// resultFile downloads the result of a message in the group that the parameter "group" names.
+func resultFile(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+	id, err := parseMessageName(q.Get("id"))
+	if err != nil {
+		return nil, badRequest{err}
+	}
+	job, err := broker.InspectJob(ctx, client.JobRef{ID: id.ID, Group: q.Get("group")})
+	if err == nil && !job.HasResult {
+		err = fmt.Errorf("%w: the job has no stored result", client.ErrMessageNotFound)
+	}
+	return download{id.ID.String() + "-result", job.Result}, err
+}
+
 // read copies the keys, the properties and the beginning of the body from stored.
 func (a *messageAnswer) read(stored *client.StoredMessage) {
 	a.Key, a.Tag, a.OrderKey, a.UniqueKey = stored.Key(), stored.Tag(), stored.OrderKey(), stored.UniqueKey()
@@ -187,11 +218,13 @@ func (a *messageAnswer) read(stored *client.StoredMessage) {
 		a.Props[p.Name] = p.Value
 	}
 	if body, err := stored.Body(); err == nil {
-		a.Bytes = len(body)
-		if text, isText := textPrefix(body, maxShownBody); isText {
-			a.Body, a.Cut, a.JSON = &text, len(text) < len(body), json.Valid(body)
-		} else {
-			a.Hex, a.Cut = hex.Dump(body[:min(len(body), maxShownBinary)]), len(body) > maxShownBinary
-		}
+		a.content = contentOf(body)
 	}
+}
+
+func contentOf(data []byte) content {
+	if text, isText := textPrefix(data, maxShownBody); isText {
+		return content{Body: &text, Bytes: len(data), Cut: len(text) < len(data), JSON: json.Valid(data)}
+	}
+	return content{Hex: hex.Dump(data[:min(len(data), maxShownBinary)]), Bytes: len(data), Cut: len(data) > maxShownBinary}
 }

@@ -81,9 +81,15 @@ func search(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 	if err != nil {
 		return nil, err
 	}
+	var copies []matchRow // of dead letters, which are newer than the jobs that the user is looking for
 	for _, m := range found {
-		a.Rows = append(a.Rows, matchRowOf(ctx, broker, m))
+		if row := matchRowOf(ctx, broker, m); strings.HasPrefix(m.Topic, protocol.DeadLetterPrefix) {
+			copies = append(copies, row)
+		} else {
+			a.Rows = append(a.Rows, row)
+		}
 	}
+	a.Rows = append(a.Rows, copies...)
 	topics, err := broker.ListTopics(ctx)
 	for _, t := range topics {
 		a.Topics = append(a.Topics, t.Name)

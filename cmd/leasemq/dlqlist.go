@@ -69,8 +69,8 @@ func (a *app) dlqList(of *jobState) *cobra.Command {
 		Aliases: []string{"ls"},
 		Short:   "List " + of.noun + "s, grouped by error",
 		Long: fmt.Sprintf(`Lists the errors of %ss, with a count and an example for each. Errors that differ only in
-numbers, IDs and quoted text share a row. To select the %[1]ss of a row, pass its KIND to
---kind.
+numbers, IDs and quoted text share a row, unless they come from different lines of code. To select
+the %[1]ss of a row, pass its KIND to --kind.
 
 With --all or a filter, the command lists individual %[1]ss. Without --group, it covers all
 groups.`, of.noun),

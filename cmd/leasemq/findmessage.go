@@ -51,6 +51,10 @@ type jobLine struct {
 	History    []attemptLine `json:"history,omitempty"` // finished attempts, newest first
 	Checkpoint []byte        `json:"checkpoint_base64,omitempty"`
 	Traceback  string        `json:"traceback,omitempty"` // of the last failure
+
+	Result       *string `json:"result,omitempty"`
+	ResultBase64 []byte  `json:"result_base64,omitempty"` // instead of Result, if that is not UTF-8
+	ResultLost   string  `json:"result_lost,omitempty"`   // why the result is not available
 }
 
 func (a *app) messageCommand() *cobra.Command {
@@ -93,9 +97,9 @@ func (a *app) messageShow() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "show {ID | --topic T --unique-key K | --topic T --queue Q --offset N}",
 		Short: "Show a message and its state in each group",
-		Long: `Shows a message and its state in each group that reads its topic. It also shows how the latest
-attempts ended, and the traceback of the last failure. For a finished job, the broker keeps these
-for up to 24 hours. A count that it does not know is "-", or null in JSON.
+		Long: `Shows a message and its state in each group that reads its topic. It also shows the job's result,
+how the latest attempts ended, and the traceback of the last failure. For a finished job, the broker
+keeps these for up to 24 hours. A count that it does not know is "-", or null in JSON.
 
 A finished job is done, cancelled, dead, dropped or skipped. If the broker does not know which, the
 state is "ended". docs/reference/state-names.md explains the states.
@@ -152,8 +156,9 @@ func (a *app) showFound(ctx context.Context, c *client.Client, m *client.Message
 	if err != nil {
 		return err
 	}
-	histories := make([]*client.AttemptHistory, len(m.Groups))
+	histories, views := make([]*client.AttemptHistory, len(m.Groups)), make([]client.JobView, len(m.Groups))
 	for i := range m.Groups {
+		views[i] = summary.ViewOf(ctx, c, m, &m.Groups[i])
 		if histories[i], err = attemptsOf(ctx, c, m, &m.Groups[i]); err != nil {
 			return err
 		}
@@ -189,6 +194,7 @@ func (a *app) showFound(ctx context.Context, c *client.Client, m *client.Message
 			x.History, x.Checkpoint = attemptLines(histories[i]), histories[i].Checkpoint
 			x.Traceback = histories[i].Traceback
 		}
+		x.setResult(&views[i])
 		line.Groups = append(line.Groups, x)
 	}
 	stored := storedOf(ctx, c, m)
@@ -203,6 +209,7 @@ func (a *app) showFound(ctx context.Context, c *client.Client, m *client.Message
 			return summary.StateOf(ctx, c, g, stored)
 		})
 		for i, h := range histories {
+			showResult(w, m.Groups[i].Group, &views[i])
 			if h != nil && len(h.Attempts)+len(h.Checkpoint) > 0 {
 				fmt.Fprintf(w, "\nattempts of %s\n", m.Groups[i].Group)
 				attemptTable(w, h)

@@ -34,19 +34,28 @@ func TestMessageShowOfAJobThatSucceededAtItsThirdAttempt(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		time.Sleep(time.Second)
-		at(t, b, "", "pop", "--topic", "t", "--group", "g")
+		batch, err := session.Pop(t.Context(), client.PopOptions{Topic: "t", Max: 1, Await: time.Second})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := batch.Deliveries[0].SetResult([]byte("sent\x1b[2J")); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := session.Ack(t.Context(), batch.Deliveries[0]); err != nil {
+			t.Fatal(err)
+		}
 
 		show := func(more ...string) string {
 			return at(t, b, "", append([]string{"message", "show", "--topic", "t", "--unique-key", "job"}, more...)...).stdout
 		}
 		out := show()
 		if !regexp.MustCompile(`\ng +done +3 +2 `).MatchString(out) || strings.Count(out, "'email' [at app.py:12]") != 2 ||
+			!strings.Contains(out, "\nresult of g\n  sent\\x1b[2J\n") ||
 			!strings.Contains(out, "\n  Traceback:\n      line 12\\x1b[2J\n") {
 			t.Errorf("message show prints\n%s", out)
 		}
 		if out := show("-o", "json"); !strings.Contains(out, `"attempt":3,"failures":2`) ||
-			!strings.Contains(out, `"traceback":"Traceback:`) {
+			!strings.Contains(out, `"traceback":"Traceback:`) || !strings.Contains(out, `"result":"sent\u001b[2J"`) {
 			t.Errorf("message show -o json prints %s", out)
 		}
 

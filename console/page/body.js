@@ -7,16 +7,17 @@ import { button, bytes, el, escaped, invisible, note } from "./show.js";
 const maxMarks = 20_000; // colored or escaped pieces; a body with more is shown without them
 const maxIndent = 24;
 
-// bodyOf shows the body of a message. With query.raw, JSON is shown as it was sent.
-export function bodyOf(m, query) {
-  const file = el("a", { href: `api/body?id=${m.id}`, download: m.id }, `download ${bytes(m.bytes)}`);
+// bodyOf shows the body of a message, or a result: noun says which, and href is its download. With query.raw, JSON is
+// shown as it was sent.
+export function bodyOf(m, query, noun, href) {
+  const file = el("a", { href, download: true }, `download ${bytes(m.bytes)}`);
   if (m.hex) {
     return [el("pre", { tabindex: "0", class: "hex" }, m.hex),
-      el("p", { class: "bar" }, el("span", { class: "dim" }, "The payload is binary."), file, cutNote(m))];
+      el("p", { class: "bar" }, el("span", { class: "dim" }, `The ${noun} is binary.`), file, cutNote(m))];
   }
-  if (m.body === null) return note("The payload is no longer stored.");
-  if (m.body === "") return note("The payload is empty.");
-  const body = el("pre", { tabindex: "0" });
+  if (m.body === null) return note(`The ${noun} is no longer stored.`);
+  if (m.body === "") return note(`The ${noun} is empty.`);
+  const body = el("pre", { tabindex: "0", "data-name": href });
   body.append(...(m.json && !query.raw ? formatted(m.body) : marked(m.body)));
   return [body, el("p", { class: "bar" }, button("Copy", () => copied(body)),
     m.json ? button(query.raw ? "Format" : "Show as sent", () => change({ raw: query.raw ? "" : "1" })) : "",

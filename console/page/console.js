@@ -52,7 +52,7 @@ const part = (id) => document.getElementById(id);
 const main = part("main"), notice = part("notice"), dialog = part("dialog"), filter = part("filter");
 
 let showing = 0, timer;
-let settled = false; // the page that is shown does not refresh by itself
+let once = false; // the page that is shown does not refresh by itself
 let shownAt; // when the page last got its data; undefined if it shows none
 
 // warn says why the page has no current data, and marks what it still shows.
@@ -70,7 +70,7 @@ async function show(fresh) {
   const page = pages[name] ?? pages[""];
   if (fresh) navigate(page, query);
   let soon = false, took = 0;
-  settled = false;
+  once = false;
   try {
     const made = await page.make(query);
     if (number !== showing) return; // another one was asked for meanwhile
@@ -79,7 +79,7 @@ async function show(fresh) {
     main.classList.remove("old");
     shownAt = new Date();
     soon = made.soon;
-    settled = !!made.once;
+    once = !!made.once;
     took = performance.now() - began;
   } catch (error) {
     if (number !== showing) return;
@@ -132,7 +132,7 @@ function keyOf(node) {
 
 // refresh leaves the page alone while somebody marks text or answers a question. A hidden one asks for nothing.
 function refresh() {
-  if (document.hidden || settled) return;
+  if (document.hidden || once) return;
   if (dialog.open || !getSelection().isCollapsed) timer = setTimeout(refresh, 1000);
   else show(false);
 }

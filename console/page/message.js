@@ -4,7 +4,7 @@ import { bodyOf, textOf } from "./body.js";
 import { delayedButtons } from "./delayed.js";
 import { deadButtons, retryNowButton } from "./failed.js";
 import { address } from "./place.js";
-import { ago, button, consumerName, due, el, number, plural, span, table } from "./show.js";
+import { ago, button, consumerName, due, el, note, number, plural, span, table } from "./show.js";
 
 // message is the story of one message.
 export async function message(query) {
@@ -18,7 +18,9 @@ export async function message(query) {
   return {
     title: ["Message ", el("code", {}, m.id)], actions: m.name ? delayedButtons(m.topic, m) : [],
     content: [el("dl", {}, facts.map(([name, value]) => [el("dt", {}, name), el("dd", {}, value)])),
-      el("h2", {}, "Payload"), bodyOf(m, query), m.groups.map((g) => ofGroup(m, g)), done(m.actions)],
+      el("h2", {}, "Payload"), bodyOf(m, query, "payload", `api/body?id=${m.id}`),
+      m.groups.map((g) => ofGroup(m, g, query)), done(m.actions)],
+    soon: m.groups.some((g) => g.state === "running"), // its output is live
   };
 }
 
@@ -28,7 +30,7 @@ const endings = {
   ended: "The group has finished with the job, but the broker does not know whether it was done.",
 };
 
-function ofGroup(m, g) {
+function ofGroup(m, g, query) {
   const cancel = async () => {
     if (!await confirmed(`Cancel the message for ${g.group}? The group will not receive it again.`, "Cancel it", true)) return;
     run(async () => ((await act("cancel", { id: m.id, group: g.group })).cancelled ? "cancelled" : "the job had already ended"));
@@ -39,7 +41,7 @@ function ofGroup(m, g) {
     el("div", { class: "bar" }, g.state_name === "retrying" ? retryNowButton(g.group, m.id) : "", buttons),
     endings[g.ending] ? el("p", { class: "dim" }, endings[g.ending]) : "",
     g.progress ? el("p", {}, g.progress, el("span", { class: "dim" }, ` ${span(g.noted_s)} ago`)) : "",
-    countsOf(g),
+    countsOf(g), outputOf(m, g), resultOf(m, g, query),
     g.traceback ? [el("h3", {}, "Traceback of the last failure"), textOf(g.traceback, `${m.id} ${g.group} traceback`)] : "",
     g.attempts.length ? [el("h3", {}, "Attempts that did not succeed"), table([
       { title: "attempt", class: "number", cell: (a) => number(a.number) }, { title: "ended", cell: (a) => ago(a.ended) },
@@ -52,4 +54,16 @@ function ofGroup(m, g) {
 function countsOf(g) {
   if (g.attempt === null) return el("p", { class: "dim" }, "The broker does not know how many attempts the job had.");
   return g.attempt ? el("p", {}, `${plural(g.attempt, "attempt")}, ${plural(g.failures, "failure")}`) : "";
+}
+
+function outputOf(m, g) {
+  if (!g.output) return "";
+  return [el("h3", {}, g.state === "running" ? "Live output" : "Output of the last attempt"),
+    textOf(g.output, `${m.id} ${g.group} output`, "tail"), g.output_cut ? note("Only a part of the output is shown.") : ""];
+}
+
+function resultOf(m, g, query) {
+  if (g.result_lost) return el("p", { class: "warn" }, `The result is not available: ${g.result_lost}`);
+  const href = `api/result?${new URLSearchParams({ id: m.id, group: g.group })}`;
+  return g.result ? [el("h3", {}, "Result"), bodyOf(g.result, query, "result", href)] : "";
 }

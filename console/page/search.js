@@ -1,9 +1,9 @@
 // The search field in the header, and the page of its results.
 
 import { ask, say } from "./ask.js";
-import { payloadColumn } from "./payload.js";
+import { messageColumn, payloadColumn } from "./payload.js";
 import { address, change, renew } from "./place.js";
-import { ago, button, el, messages, note, table } from "./show.js";
+import { ago, button, el, messages, table } from "./show.js";
 
 const field = document.getElementById("search");
 
@@ -16,7 +16,7 @@ field.addEventListener("keydown", (event) => {
 
 // search lists the messages that have an ID or a key. An ID leads straight to the page of its message.
 export async function search(query) {
-  field.value = query.text ?? "";
+  if (document.activeElement !== field) field.value = query.text ?? "";
   const at = location.hash;
   say("Searching ...");
   const found = await ask("search", query);
@@ -24,8 +24,8 @@ export async function search(query) {
   if (found.by_id && location.hash === at) location.replace(address("message", { id: found.rows[0].name }));
   const has = (name) => found.rows.some((x) => x[name]);
   const columns = [
-    { title: "message", cell: (x) => el("a", { href: address("message", { id: x.name }) }, el("code", {}, x.id)) },
-    payloadColumn,
+    { ...messageColumn,
+      cell: (x) => [el("a", { href: address("message", { id: x.name }) }, el("code", {}, x.id)), payloadColumn.cell(x)] },
     { title: "topic", cell: (x) => x.topic },
     has("key") && { title: "key", cell: (x) => x.key },
     has("order_key") && { title: "order key", cell: (x) => x.order_key },
@@ -43,7 +43,7 @@ export async function search(query) {
 
 function stateOf(x) {
   if (x.state !== "queued") return x.state === "delayed" ? "delayed" : "recalled or purged";
-  if (!x.groups.length) return note("no group has read it");
+  if (!x.groups.length) return el("span", { class: "dim" }, "no group reads it");
   return x.groups.map((g) => el("div", {}, `${g.group}: ${g.state_name}`));
 }
 

@@ -2,6 +2,7 @@ package summary
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/leasemq/leasemq/client"
@@ -53,4 +54,16 @@ func Blocks(k *client.Key, rules *client.GroupRules) bool {
 	limited := k.Limit.PerSecond != client.NoKeyLimit ||
 		k.Limit.Running != client.NoKeyLimit && int(k.Running) >= k.Limit.Running
 	return k.Waiting > 0 && (limited || !rules.Fair)
+}
+
+// ViewOf returns the result and the output of a message in a group. The view is empty if there can be neither, because
+// the group is assigned or the broker is too old. If they cannot be read, ResultLost says why, so that the caller can
+// still show the rest of the job.
+func ViewOf(ctx context.Context, c *client.Client, m *client.MessageStatus, job *client.JobStatus) client.JobView {
+	view, err := c.InspectJob(ctx, client.JobRef{Topic: m.Topic, Group: job.Group, ID: m.ID})
+	if err == nil || errors.Is(err, client.ErrUnsupported) || errors.Is(err, client.ErrGroupMode) ||
+		job.Ending != client.EndingDone {
+		return view
+	}
+	return client.JobView{ResultLost: "the request for it failed: " + err.Error()}
 }

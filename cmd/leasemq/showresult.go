@@ -1,0 +1,45 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+// shownResultBytes is the maximum number of bytes of a result that "message show" prints as text.
+const shownResultBytes = 4 << 10
+
+func (x *jobLine) setResult(job *client.JobView) {
+	if x.ResultLost = job.ResultLost; !job.HasResult {
+		return
+	}
+	if text, binary := shownText(string(job.Result)); binary == nil {
+		x.Result = &text
+	} else {
+		x.ResultBase64 = binary
+	}
+}
+
+// showResult prints the result of a job in a group, or why it is not available. It prints nothing if there is none.
+func showResult(w io.Writer, group string, job *client.JobView) {
+	if !job.HasResult && job.ResultLost == "" {
+		return
+	}
+	fmt.Fprintf(w, "\nresult of %s\n", group)
+	switch n := len(job.Result); {
+	case !job.HasResult:
+		fmt.Fprintf(w, "(not available: %s)\n", escaped(job.ResultLost))
+	case n == 0:
+		fmt.Fprintln(w, "(empty)")
+	case !utf8.Valid(job.Result):
+		fmt.Fprintln(w, beginningOf(job.Result))
+	case n > shownResultBytes:
+		showIndented(w, strings.ToValidUTF8(string(job.Result[:shownResultBytes]), ""))
+		fmt.Fprintf(w, "... (%d bytes; -o json has all)\n", n)
+	default:
+		showIndented(w, string(job.Result))
+	}
+}
