@@ -415,13 +415,14 @@ func (l *link) watchEvery() time.Duration {
 	return timeout / 8
 }
 
-// stalled reports whether a request that does not wait at the broker was sent before the given time and is still
-// unanswered.
+// stalled reports whether a request is unanswered whose answer was due before the given time. Pops do not count, because
+// the heartbeats of their session do. A WAIT may be the only request on its connection.
 func (l *link) stalled(before time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, c := range l.pending {
-		if !c.op().Waits() && c.sentAt.Before(before) {
+		if op := c.op(); !op.Waits() && c.sentAt.Before(before) ||
+			op == protocol.OpWait && c.sentAt.Add(protocol.MaxWaitMs*time.Millisecond).Before(before) {
 			return true
 		}
 	}

@@ -56,7 +56,8 @@ type Options struct {
 	DialFor time.Duration
 
 	// StallTimeout is how long a request other than a pop may stay unanswered on a connection without any traffic,
-	// before the client reconnects. A live session shortens it to 4/3 of its heartbeat interval. Default: 30 s.
+	// before the client reconnects. A wait for a job gets 20 s more. A live session shortens the timeout to 4/3 of its
+	// heartbeat interval. Default: 30 s.
 	StallTimeout time.Duration
 
 	// Logger receives lost and restored connections, failed attempts and retries. Lines that repeat quickly are counted

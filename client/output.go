@@ -37,28 +37,35 @@ func (d *Delivery) Emit(data []byte) error {
 	if len(data) == 0 {
 		return nil
 	}
-	r, held := d.ensureReply(), d
+	// The data is added before the lease is looked up, so that a reclaim in between sends it.
+	r, held, reclaimable := d.ensureReply(), d, false
+	err := r.addOutput(data)
 	if d.run != nil {
-		held = d.run.noteOutput(d)
+		held, reclaimable = d.run.noteOutput(d)
 	}
-	if err := r.addOutput(data); err != nil || held.session == nil {
+	if err != nil || held.session == nil {
 		return err
 	}
-	return held.session.sendOutput(held, r)
+	if err = held.session.sendOutput(held, r); err != nil && reclaimable && held.session.Err() != nil {
+		return nil // the next session sends the output, or the handler's context is cancelled
+	}
+	return err
 }
 
-// noteOutput records progress of the handler of d without changing its note, and returns the message's current lease.
-func (r *consumerRun) noteOutput(d *Delivery) *Delivery {
+// noteOutput records progress of the handler of d without changing its note. It returns the message's current lease, and
+// whether a new session would try to reclaim that lease.
+func (r *consumerRun) noteOutput(d *Delivery) (held *Delivery, reclaimable bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if w := d.runningWork(); w != nil {
 		_, note := w.progress()
 		w.lastProgress.Store(&progressMark{time.Now(), note})
 	}
-	if d.job == nil {
-		return d
+	j := d.job
+	if j == nil {
+		return d, false
 	}
-	return d.job.lease
+	return j.lease, !j.completed && j.lost == nil && j.failedReclaim == nil
 }
 
 func (r *reply) addOutput(data []byte) error {

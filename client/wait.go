@@ -16,7 +16,7 @@ var ErrResultLost = errors.New("leasemq: the job is done, but its result was dis
 
 // JobRef identifies a job: a message in one group. Set exactly one of ID, UniqueKey and Delayed.
 type JobRef struct {
-	// Topic is required with UniqueKey. With an id, it lets the broker find a result whose message retention has deleted.
+	// Topic is required with UniqueKey. With an id, it saves the broker a search for the message of a result.
 	Topic string
 	// Group may be empty unless several groups read the topic.
 	Group string
@@ -83,8 +83,9 @@ func (c *Client) Wait(ctx context.Context, job JobRef) (JobEnd, error) {
 }
 
 // Follow is like Wait, but also passes the job's output (Delivery.Emit) to onChunk, on the caller's goroutine. The
-// caller gets every byte of the current attempt once and in order, however late it starts. A slow caller does not delay
-// the handler. If onChunk returns an error, Follow returns that error, and the job goes on.
+// caller gets every byte of the current attempt once and in order, even if it starts late, until a minute after the
+// attempt has ended (see JobEnd.OutputIncomplete). A slow caller does not delay the handler. If onChunk returns an error,
+// Follow returns that error, and the job goes on.
 func (c *Client) Follow(ctx context.Context, job JobRef, onChunk func(Chunk) error) (JobEnd, error) {
 	r, err := job.request(onChunk != nil)
 	if err != nil {

@@ -100,6 +100,7 @@ func (t *Table) Discard(r *codec.Discard, stampMs int64) {
 			i = 0
 		case i != 0 && t.entries.At(i).state == leased && r.Cause == codec.DiscardCancelled && t.keyQueueOf(i) != 0:
 			t.entries.Mut(i).ending = endedCancelled
+			t.noteChanged(c, m.Offset, true)
 			continue
 		case i != 0 && t.entries.At(i).state == leased:
 			t.leaveLeased(c, i)

@@ -150,6 +150,17 @@ func (t *Table) ResultOf(slot uint32, id codec.MessageID, nowMs int64) (x codec.
 	return x, x.ID == id && nowMs < x.SinceMs+resultLifeMs
 }
 
+// TopicOfResult returns the id of the topic in which a message has a result, or 0 if it has none at nowMs on the lease
+// clock. It checks every subscription that has results.
+func (t *Table) TopicOfResult(id codec.MessageID, nowMs int64) uint32 {
+	for _, slot := range t.results.bySize.slots {
+		if _, ok := t.ResultOf(slot, id, nowMs); ok {
+			return t.subs.At(slot).topic
+		}
+	}
+	return 0
+}
+
 // Results returns the number of results of all subscriptions.
 func (t *Table) Results() int { return t.results.live }
 

@@ -170,8 +170,8 @@ type Table struct {
 	// receives the holder's session slot and the result of KeyHoldFor.
 	OnLeaseDropped func(holder uint32, h codec.KeyHold)
 	// OnChanged, if not nil, is called with a subscription's slot when a message is leased, or when it has ended: it was
-	// finished or became a dead letter. It is called while a record is applied, and must not read the message's state.
-	// Messages that end in bulk, as in a reset or a purge, are not reported.
+	// finished or cancelled, or became a dead letter. It is called while a record is applied, and must not read the
+	// message's state. Messages that end in bulk, as in a reset or a purge, are not reported.
 	OnChanged func(sub uint32, queue uint16, offset uint64, ended bool)
 	// OnViolation, if not nil, is called when a precondition of a record does not hold. The offending part of the
 	// record is ignored and counted in Violations.

@@ -10,7 +10,7 @@ var (
 type WaitRequest struct {
 	MessageID [16]byte // all zero to search by UniqueKey
 	Handle    uint64   // with MessageID: the handle of a delayed message; 0 if unknown
-	Topic     string   // required with UniqueKey, and to find the result of a message that retention has deleted
+	Topic     string   // required with UniqueKey
 	UniqueKey []byte
 	Group     string // may be empty unless several groups read the topic
 	AwaitMs   uint32 // at most MaxWaitMs; 0 answers at once

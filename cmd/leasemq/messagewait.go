@@ -63,8 +63,7 @@ At a terminal, control characters other than newline and tab are escaped, as in 
 file receives the bytes unchanged. With -o json, --follow prints one line for each part of the
 output, and the last line describes the job's end.
 
-A job is found by its unique key for as long as the topic remembers the key (--unique-for). With an
-ID, --topic finds a result even after retention has deleted its message.`,
+A job is found by its unique key for as long as the topic remembers the key (--unique-for).`,
 		Args: func(_ *cobra.Command, args []string) (err error) {
 			switch byKey := job.UniqueKey != ""; {
 			case len(args) > 1 || byKey == (len(args) > 0) || byKey && job.Topic == "":

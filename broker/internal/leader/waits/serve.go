@@ -36,6 +36,12 @@ func (ws *Waits) serve(w *wait) {
 func (ws *Waits) search(w *wait) {
 	if !w.client.Gone() {
 		found, err := ws.Locate(w.id, w.found, w.client)
+		if w.topic == 0 && (err != nil || found.State == protocol.MessageUnknown) {
+			if w.topic = ws.topicOfResult(w.id); w.topic != 0 { // a result can outlive its message
+				ws.serve(w)
+				return
+			}
+		}
 		if err != nil {
 			ws.reply(w, nil, ws.Log.Appended(), err)
 			return
@@ -46,6 +52,13 @@ func (ws *Waits) search(w *wait) {
 		w.found, w.topic, w.located = found, found.Topic, true
 	}
 	ws.serve(w)
+}
+
+// topicOfResult returns the id of the topic in which a message has a result, or 0. It takes the lock.
+func (ws *Waits) topicOfResult(id codec.MessageID) uint32 {
+	ws.Lock()
+	defer ws.Unlock()
+	return ws.State.Leases.TopicOfResult(id, ws.NowMs())
 }
 
 // complete adds the result or the last error to d.

@@ -1,0 +1,90 @@
+package client_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/broker/brokertest"
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+func TestWaitLeavesASilentConnection(t *testing.T) {
+	withClient(t, func(t *testing.T, h *house, c *client.Client) {
+		waiter, _ := h.process() // it has no session, whose heartbeats would notice the silence
+		defer waiter.Close()
+		f := follow(t, waiter, sendJob(t, c, client.Message{}))
+		s, d := popJob(t, c, "g")
+		h.server.Drop(brokertest.ToClients, protocol.OpWait, 1)
+		ackWith(t, s, d, "found")
+		time.Sleep(time.Minute)
+		f.returns(t, "found")
+	})
+}
+
+func TestAResultIsFoundByItsIDAloneAfterItsMessageIsDeleted(t *testing.T) {
+	withClient(t, func(t *testing.T, h *house, c *client.Client) {
+		mustSucceed(t, c.CreateTopicWith(t.Context(), "jobs", client.TopicOptions{Queues: 1, MaxAge: 5 * time.Second}))
+		job := sendJob(t, c, client.Message{})
+		s, d := popJob(t, c, "g")
+		ackWith(t, s, d, "kept")
+		time.Sleep(time.Minute)
+		if _, err := c.FindMessage(t.Context(), job.ID); err == nil {
+			t.Fatal("the topic still has the message")
+		}
+		follow(t, c, client.JobRef{ID: job.ID}).returns(t, "kept")
+
+		mustSucceed(t, c.CreateTopic(t.Context(), "other", 1))
+		follow(t, c, client.JobRef{Topic: "other", ID: job.ID}).fails(t, client.ErrMessageNotFound, "other")
+	})
+}
+
+// Such a job stays leased until its handler has stopped.
+func TestWaitLearnsAtOnceThatALeasedJobWithAKeyIsCancelled(t *testing.T) {
+	withClient(t, func(t *testing.T, h *house, c *client.Client) {
+		mustSucceed(t, c.CreateGroupWith(t.Context(), "g", client.GroupOptions{Ordered: true}))
+		job := sendJob(t, c, client.Message{OrderKey: "k"})
+		popJob(t, c, "g")
+		f := follow(t, c, job)
+		f.stillWaits(t)
+		_, err := c.CancelMessage(t.Context(), job.ID, "")
+		mustSucceed(t, err)
+		f.endsAs(t, client.EndingCancelled)
+	})
+}
+
+func TestEmitSucceedsWhileALeaseIsBeingReclaimed(t *testing.T) {
+	withClient(t, func(t *testing.T, h *house, c *client.Client) {
+		worker, way := h.process()
+		defer worker.Close()
+		f := follow(t, c, sendJob(t, c, client.Message{}))
+		tokens := make(chan string, 2)
+		tokens <- "before "
+		r := start(worker, client.ConsumerOptions{OnOutage: client.ContinueInOutage, Invisible: time.Hour}, func(_ context.Context, d *client.Delivery) error {
+			for token := range tokens {
+				if err := d.Emit([]byte(token)); err != nil {
+					t.Errorf("Emit of %q: %v", token, err)
+				}
+			}
+			return d.SetResult([]byte("kept"))
+		})
+		defer r.stop(t)
+		time.Sleep(time.Second)
+		way.set(true)
+		time.Sleep(2 * time.Minute) // the session ends
+		h.server.Hold(brokertest.ToClients, protocol.OpRegister)
+		lost := r.Session()
+		way.set(false)
+		for lost != nil && lost.Err() == nil {
+			time.Sleep(10 * time.Millisecond)
+		}
+		tokens <- "during"
+		time.Sleep(100 * time.Millisecond)
+		h.server.Pass(brokertest.ToClients, protocol.OpRegister)
+		time.Sleep(10 * time.Second)
+		close(tokens)
+		f.returns(t, "kept")
+		f.shows(t, "before during", 1)
+	})
+}
