@@ -10,9 +10,13 @@ import (
 // again. Starting it would let one hung job occupy every worker. The consumer instead keeps such a message for a moment,
 // and then releases it as unseen. That counts no attempt, and gives other consumers their turn.
 
-// repeatPause is how long a consumer keeps a message that it is still running. Without the pause, it would pop and
-// release the message at full speed.
-const repeatPause = time.Second
+const (
+	// repeatPause is how long a consumer keeps a message that it is still running. Without the pause, it would pop and
+	// release the message at full speed.
+	repeatPause = time.Second
+	// maxRepeatDoublings bounds the growth of that pause; see declineRepeat.
+	maxRepeatDoublings = 10
+)
 
 // runningJobs is the set of the jobs whose handlers have not returned. It is a hash table that links the jobs
 // themselves, because every message passes through it. consumerRun.mu guards it.
@@ -35,14 +39,14 @@ func (s *runningJobs) remove(j *job) {
 	*link, j.nextRunning = j.nextRunning, nil
 }
 
-// hasMessageOf reports whether a handler is running for the message of j.
-func (s *runningJobs) hasMessageOf(j *job) bool {
+// withMessageOf returns the running job that has the message of j, or nil.
+func (s *runningJobs) withMessageOf(j *job) *job {
 	for other := *s.chainOf(j); other != nil; other = other.nextRunning {
 		if other.d.ID == j.d.ID {
-			return true
+			return other
 		}
 	}
-	return false
+	return nil
 }
 
 // declineRepeat removes the job r.buffer[i], whose message is still running, and schedules its release before its lease
@@ -52,7 +56,14 @@ func (r *consumerRun) declineRepeat(i int, now, deadline time.Time) {
 	r.buffer = slices.Delete(r.buffer, i, i+1)
 	r.numUnseenReleases++
 	j.state, j.outcome = jobFinished, outcome{kind: OutcomeReturned, unseen: true}
-	r.keeper.set(&j.alarm, now.Add(min(repeatPause, deadline.Sub(now)/2)))
+	running, pause := r.running.withMessageOf(j), repeatPause
+	// In a group with a rate, the release refunds the start, and the message gets it again. The other messages of its
+	// queue can start only if the pause outlasts the time between two starts.
+	if r.byKey() {
+		pause <<= min(running.repeats, maxRepeatDoublings)
+	}
+	running.repeats++
+	r.keeper.set(&j.alarm, now.Add(min(pause, deadline.Sub(now)/2)))
 	r.reports.add(slog.LevelWarn, "a message was delivered again while its handler is still running: it is not started",
 		j.d, "", "")
 	r.signalRoom()

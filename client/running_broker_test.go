@@ -92,6 +92,39 @@ func TestConsumerNeverStartsAJobThatItIsStillRunning(t *testing.T) {
 	}
 }
 
+// A released job keeps its place in the queue and gets its start back, so it could take every start of the group.
+func TestHungJobLeavesTheStartsOfARateToOthers(t *testing.T) {
+	inHouse(t, func(t *testing.T, h *house) {
+		c, _ := h.process()
+		defer c.Close()
+		h.createJobs(c, client.GroupOptions{
+			MaxRate: 30, RatePer: time.Minute, Stalled: 5 * time.Second, OnStalled: client.OnStalledRelease,
+		})
+		h.send(c, "jobs", 1)
+		var runs, done atomic.Int32
+		free := make(chan struct{})
+		letReturn := sync.OnceFunc(func() { close(free) })
+		defer h.runConsumer(c, client.ConsumerOptions{Workers: 4}, func(_ context.Context, d *client.Delivery) error {
+			if d.Offset != 0 {
+				done.Add(1)
+			} else if runs.Add(1) == 1 {
+				<-free
+			}
+			return nil
+		})()
+		defer letReturn()
+		time.Sleep(time.Minute)
+		h.sendFrom(c, "jobs", 1, 20)
+		if time.Sleep(time.Minute); runs.Load() != 1 || done.Load() != 20 {
+			t.Fatalf("the hung job has started %d times, and %d of 20 other jobs are done", runs.Load(), done.Load())
+		}
+		letReturn()
+		if time.Sleep(3 * time.Second); runs.Load() != 2 {
+			t.Error("the job does not start again soon after its handler has returned")
+		}
+	})
+}
+
 // The connection is cut while the job is cancelled, so the worker learns of it only when it has lost its session.
 func TestAckOfACancelledJobIsNotReportedAsAccepted(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {

@@ -25,6 +25,7 @@ type job struct {
 
 	older, newer *job // links in consumerRun.jobs
 	nextRunning  *job // link in consumerRun.running
+	repeats      int  // how often its message was delivered again while it was running
 
 	state         jobState
 	lease         *Delivery  // the current lease: d, or its replacement after a reclaim
@@ -214,7 +215,7 @@ func (r *consumerRun) hasStartableJob(now time.Time) bool {
 		case !now.Before(deadline):
 			r.keeper.drop(&j.alarm)
 			r.leaseOver(j, lateBy(now, deadline), new(dueList))
-		case r.running.hasMessageOf(j):
+		case r.running.withMessageOf(j) != nil:
 			r.declineRepeat(i, now, deadline)
 		default:
 			i++
@@ -259,6 +260,9 @@ func (r *consumerRun) finish(w *work) {
 	r.pace.ended(w, now)
 	for _, j := range w.jobs {
 		r.running.remove(j)
+		if j.repeats > 0 {
+			r.releaseRepeats()
+		}
 	}
 	if w.revoked {
 		r.numRevokedHandlers--
