@@ -197,7 +197,7 @@ func TestFairnessHoldsThroughFailOvers(t *testing.T) {
 }
 
 func TestFairGroupIsRefusedUntilAllNodesKnowIt(t *testing.T) {
-	tell(t, func(c *cluster) { c.net.pretendOld(c.nodes[2]) }, func(t *testing.T, s *story) {
+	tell(t, func(c *cluster) { c.net.pretendOld(c.nodes[1], c.nodes[2]) }, func(t *testing.T, s *story) {
 		s.leadWith(s.nodes[0])
 		fair := client.GroupOptions{Fair: true}
 		for _, err := range []error{s.CreateGroupWith(s.ctx, "new", fair), s.UpdateGroupWith(s.ctx, "g", fair)} {
