@@ -48,6 +48,9 @@ func (b *Batch) Release() {
 		body := b.body[:0]
 		bodyPools[class].Put(&body)
 	}
+	for i := range b.memory {
+		b.memory[i].forgetOutput()
+	}
 	clear(b.memory)
 	clear(b.Deliveries)
 	b.body, b.Deliveries = nil, b.Deliveries[:0]

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -91,6 +92,7 @@ type outputSender struct {
 	streams map[*Delivery]*outputStream
 	queue   []*outputStream // the streams that need a request, oldest first
 	running bool
+	pruneAt int           // the number of streams at which pruneOutputs runs next
 	hurry   chan struct{} // signals that an ack waits for the next request
 }
 
@@ -120,12 +122,37 @@ func (s *Session) sendOutput(d *Delivery, r *reply) error {
 		if o.streams == nil {
 			o.streams, o.hurry = map[*Delivery]*outputStream{}, make(chan struct{}, 1)
 		}
+		s.pruneOutputs()
 		x = &outputStream{reply: r, receipt: slices.Clone(d.Receipt)}
 		o.streams[d] = x
 	}
 	s.progressAt = time.Now()
 	s.queueOutput(x)
 	return x.err
+}
+
+// pruneOutputs forgets the idle streams of leases whose deadline passed over a minute ago. The session does not learn
+// of the end of a lease that its user lets expire, or settles by its receipt. If such a lease is still held, the next
+// Emit starts a new stream. The caller holds s.mu.
+func (s *Session) pruneOutputs() {
+	o := &s.outputs
+	if len(o.streams) < o.pruneAt {
+		return
+	}
+	limit := time.Now().Add(-s.downtime() - time.Minute)
+	maps.DeleteFunc(o.streams, func(d *Delivery, x *outputStream) bool {
+		return d.deadline.Before(limit) && (x.err != nil || x.sent == len(x.reply.outputSoFar()))
+	})
+	o.pruneAt = 2 * len(o.streams)
+}
+
+// forgetOutput forgets the stream of d, whose memory is about to be reused for another lease.
+func (d *Delivery) forgetOutput() {
+	if d.reply.Load() != nil && d.session != nil {
+		d.session.mu.Lock()
+		defer d.session.mu.Unlock()
+		delete(d.session.outputs.streams, d)
+	}
 }
 
 // queueOutput makes x part of a later request. The caller holds s.mu.

@@ -2,8 +2,10 @@ package client_test
 
 import (
 	"context"
+	"runtime"
 	"testing"
 	"time"
+	"weak"
 
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
@@ -86,5 +88,50 @@ func TestEmitSucceedsWhileALeaseIsBeingReclaimed(t *testing.T) {
 		close(tokens)
 		f.returns(t, "kept")
 		f.shows(t, "before during", 1)
+	})
+}
+
+func TestOutputOfAnAbandonedLeaseIsForgotten(t *testing.T) {
+	withClient(t, func(t *testing.T, h *house, c *client.Client) {
+		s, err := c.Register(t.Context(), "g", client.RegisterOptions{Create: true})
+		mustSucceed(t, err)
+		// abandon runs a new job and acks its receipt, so that the session does not learn which lease has ended.
+		abandon := func(output string) *client.Batch {
+			job := sendJob(t, c, client.Message{})
+			b, err := s.Pop(t.Context(), client.PopOptions{Topic: "jobs", Max: 1, Await: time.Second, Invisible: time.Second})
+			mustSucceed(t, err)
+			mustSucceed(t, b.Deliveries[0].Emit([]byte(output)))
+			follow(t, c, job).shows(t, output, 0)
+			_, err = s.AckReceipts(t.Context(), []client.AckEntry{{Receipt: b.Deliveries[0].Receipt}})
+			mustSucceed(t, err)
+			time.Sleep(10 * time.Second)
+			return b
+		}
+		// The next batch reuses the memory of a released one.
+		for _, output := range []string{"one", "two", "three"} {
+			abandon(output).Release()
+		}
+
+		first := weak.Make(abandon("first").Deliveries[0])
+		for range 20 {
+			abandon("more")
+		}
+		if runtime.GC(); first.Value() != nil {
+			t.Error("the session still keeps a lease that ended long ago, with its output")
+		}
+	})
+}
+
+func TestAResultComesWithTheNumberOfAttempts(t *testing.T) {
+	withClient(t, func(t *testing.T, h *house, c *client.Client) {
+		job := sendJob(t, c, client.Message{Tag: "urgent"})
+		s, err := c.Register(t.Context(), "g", client.RegisterOptions{Create: true})
+		mustSucceed(t, err)
+		b, err := s.Pop(t.Context(), client.PopOptions{Topic: "jobs", Max: 1, FilterTags: []string{"urgent"}})
+		mustSucceed(t, err)
+		ackWith(t, s, b.Deliveries[0], "done")
+		if v, err := c.InspectJob(t.Context(), job); err != nil || v.Attempt != 1 {
+			t.Errorf("%+v, %v", v, err)
+		}
 	})
 }
