@@ -42,8 +42,11 @@ func (d *lockstep) stepPurge(topic string) {
 	d.commit()
 	d.answeredIf(func(a answer) bool { return a.Status == protocol.Empty }) // these tell the counts from before
 	d.m.purge(topic)
-	d.commit()
-	d.answered()
+	d.until("the grants that the purge has allowed", func() bool {
+		d.commit()
+		d.answered()
+		return d.noAnswerUnderWay()
+	})
 	d.tick(0) // it opens the keys that messages of the topic had blocked
 }
 

@@ -449,7 +449,17 @@ func (d *lockstep) noAnswerUnderWay() bool {
 	return d.e.leader().Inspect().Waiting == len(d.m.parked)
 }
 
-func (d *lockstep) answered() { d.answeredIf(func(answer) bool { return true }) }
+// answered checks the answers that waiting pops have got. An EMPTY can overtake an earlier grant whose messages a worker
+// is still reading, so it is left for later while any answer is under way.
+func (d *lockstep) answered() {
+	underWay := len(d.parked) - d.e.leader().Inspect().Waiting
+	for _, w := range d.parked {
+		if _, ok := w.c.peekAnswer(w.p.request); ok {
+			underWay--
+		}
+	}
+	d.answeredIf(func(a answer) bool { return underWay <= 0 || a.Status != protocol.Empty })
+}
 
 // grantedBefore takes up the grants to waiting pops that were decided while another pop was under way, and before it.
 func (d *lockstep) grantedBefore(got *protocol.PopAnswer) {
