@@ -69,7 +69,7 @@ func wantAllRecordsOf(t *testing.T, dir string, version uint32) {
 		t.Fatal(err)
 	}
 	for kind := range codec.Type(256) {
-		if empty := codec.NewStateRecord(kind); empty != nil && !found[kind] &&
+		if empty := codec.NewStateRecord(kind); empty != nil && !found[kind] && kind != codec.TypeFormat && // of clusters
 			recordVersion(t, mmaplog.Record{Header: codec.Header{Type: kind}, Payload: empty.Append(nil)}) == version {
 			t.Errorf("the directory has no record of type %d (%T)", kind, empty)
 		}

@@ -66,8 +66,12 @@ func TestMixedDirectory(t *testing.T) {
 		r.writeResults(prefix + "results")
 		r.writeScheduleControl(prefix + "paused")
 		r.writeTracebacks(prefix)
+		if prefix == "new-" {
+			r.writeFairGroupAndReset()
+		}
 	})
 	wantAllRecordsOf(t, dir, 7)
+	wantAllRecordsOf(t, dir, 9)
 	if *newArchive != "" {
 		pack(t, *newArchive, dir)
 	}

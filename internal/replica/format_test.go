@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/quorum"
 )
@@ -20,8 +21,12 @@ import (
 // that only the leader had stored when all nodes lost power.
 const version8 = "testdata/version8.zip"
 
-func unpackVersion8(c *cluster) {
-	archive, err := zip.OpenReader(version8)
+// version9 is like version8, but its cluster has agreed on format 9, and the acked message has a result and the unique
+// key "done".
+const version9 = "testdata/version9.zip"
+
+func unpackCluster(c *cluster, path string) {
+	archive, err := zip.OpenReader(path)
 	must(c.t, err)
 	defer archive.Close()
 	for _, f := range archive.File {
@@ -34,21 +39,34 @@ func unpackVersion8(c *cluster) {
 	}
 }
 
+// openArchive starts the cluster of an archive, and checks its messages.
+func openArchive(t *testing.T, path string) *story {
+	s := &story{cluster: newCluster(t, 1, 3, func(c *cluster) { unpackCluster(c, path) }), ctx: t.Context()}
+	s.Client = s.dial(s.connect)
+	time.Sleep(2 * time.Minute)
+	var got []string
+	for _, d := range s.pop(s.register(s.Client)) {
+		if body, _ := d.Body(); body[0] != '-' { // that one was never confirmed
+			got = append(got, strings.TrimSpace(string(body)))
+		}
+	}
+	if !slices.Equal(got, []string{"ready", "delayed"}) {
+		t.Errorf("the group gets %q", got)
+	}
+	s.wantEqualNodes()
+	return s
+}
+
 func TestDirectoriesOfVersion8(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { openArchive(t, version8) })
+}
+
+func TestDirectoriesOfVersion9(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &story{cluster: newCluster(t, 1, 3, unpackVersion8), ctx: t.Context()}
-		s.Client = s.dial(s.connect)
-		time.Sleep(2 * time.Minute)
-		var got []string
-		for _, d := range s.pop(s.register(s.Client)) {
-			if body, _ := d.Body(); body[0] != '-' { // that one was never confirmed
-				got = append(got, strings.TrimSpace(string(body)))
-			}
+		s := openArchive(t, version9)
+		if end, err := s.Wait(s.ctx, client.JobRef{Topic: topic, UniqueKey: "done"}); err != nil || string(end.Result) != "result" {
+			t.Errorf("the acked job has ended with %+v, %v", end, err)
 		}
-		if !slices.Equal(got, []string{"ready", "delayed"}) {
-			t.Errorf("the group gets %q", got)
-		}
-		s.wantEqualNodes()
 	})
 }
 
