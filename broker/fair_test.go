@@ -334,3 +334,15 @@ func BenchmarkFairChoice(b *testing.B) {
 		})
 	}
 }
+
+// Released clients reject an answer to SHOW_RULES that has an unknown rule, which would break their export.
+func TestOnlyNewClientsSeeTheRuleFair(t *testing.T) {
+	r := newRig(t, nil)
+	r.keyed(protocol.GroupRules{Fair: true})
+	for c, want := range map[*conn]bool{r.dial(): false, r.dialWithFeatures(): true} {
+		var a protocol.GroupRequest
+		if c.ok(protocol.OpShowRules, 0, &protocol.NameRequest{Name: "g"}, &a); a.Rules.Fair != want {
+			t.Errorf("SHOW_RULES reports fair: %t, want %t", a.Rules.Fair, want)
+		}
+	}
+}

@@ -92,6 +92,9 @@ const (
 	// FeatureHoldups: the answer to LIST_BACKLOG may end with ListBacklogAnswer.Holdups.
 	FeatureHoldups uint64 = 1 << 60
 
+	// FeatureFair: the answer to SHOW_RULES may have the rule Fair. Clients without it reject a rule that they do not know.
+	FeatureFair uint64 = 1 << 61
+
 	// FeatureSuspects: the answer to LIST_LEASES may end with ListLeasesAnswer.Suspects.
 	FeatureSuspects uint64 = 1 << 34
 
@@ -122,7 +125,7 @@ const (
 		FeatureHistories |
 		FeatureStalledHandlers | FeatureEndings |
 		FeaturePriorities |
-		FeatureHoldups |
+		FeatureHoldups | FeatureFair |
 		FeatureSupersede |
 		FeatureResults | FeatureStoresResults |
 		FeatureCluster |

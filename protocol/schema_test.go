@@ -73,6 +73,7 @@ var featureNames = map[uint64]string{
 	FeatureMemberDetails:   "MEMBER_DETAILS",
 	FeatureSupersede:       "SUPERSEDE",
 	FeatureHoldups:         "HOLDUPS",
+	FeatureFair:            "FAIR",
 	FeatureCluster:         "CLUSTER",
 	FeatureStalled:         "STALLED",
 	FeatureGroupByKey:      "GROUP_BY_KEY",

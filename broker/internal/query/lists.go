@@ -86,6 +86,7 @@ func (qs *Queries) showRules(o *request.Request, r *protocol.NameRequest) {
 			x.Set(&rules, x.Unlimited)
 		}
 	}
+	rules.Fair = rules.Fair && o.Features&protocol.FeatureFair != 0
 	a := protocol.GroupRequest{Name: r.Name, Rules: rules}
 	o.Reply(&a)
 }
