@@ -349,7 +349,7 @@ func TestListOpenInspectsABoundedNumberOfMessagesPerPage(t *testing.T) {
 		all.rows = rows
 		c.wantChanged(all.request(protocol.RetryNow), protocol.OK)
 	}
-	if l := c.retrying(); len(l.rows) > 0 || l.pages != 1 {
+	if l := c.retrying(); len(l.rows) != n || l.pages <= n/perPage { // they are listed until they start again
 		t.Errorf("after the retry: %d rows in %d pages", len(l.rows), l.pages)
 	}
 }

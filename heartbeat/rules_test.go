@@ -12,7 +12,7 @@ import (
 // record returns a GROUP_RULES record.
 func record(t testing.TB, op codec.Op, id uint32, rules protocol.GroupRules, inForce protocol.RuleSet) *codec.GroupRules {
 	t.Helper()
-	rec, err := GroupRecord(rateVersion, op, id, "g", &rules, inForce)
+	rec, err := GroupRecord(codec.NewestFormat, op, id, "g", &rules, inForce)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -193,7 +193,7 @@ func TestMetricsOfGroups(t *testing.T) {
 			t.Errorf("%s is %v, not %v: %v", name, v, want, got[name].Metric)
 		}
 	}
-	if want := len(groupMetrics) + len(measureMetrics) + 5; len(got) != want {
+	if want := len(groupMetrics) + len(measureMetrics) + 6; len(got) != want {
 		t.Errorf("%d metrics, not %d", len(got), want)
 	}
 	for query, want := range map[string]int{"group=pay.*": 2, "group=pay&group=pay-late": 2, "group=.*&topic=mails": 1} {
