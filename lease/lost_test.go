@@ -454,7 +454,7 @@ func TestAlive(t *testing.T) {
 	}{
 		{1, 99, false}, {1, 100, true}, {1, 999, true}, {1, 1000, false}, {1, 5000, false},
 		{5, 999, false}, {5, 1000, true}, {5, 1499, true}, {5, 1500, false},
-		{6, 1499, false}, {6, 1500, true}, {6, 1 << 60, true},
+		{6, 1499, false}, {6, 1500, true}, {6, 1 << 59, true},
 		{0, 100, false}, {2, 1000, false}, {7, 2000, false},
 	} {
 		r := Receipt{ID: codec.NewMessageID(test.epoch, test.position)}
