@@ -1,8 +1,10 @@
 package broker
 
 import (
+	"io/fs"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -31,11 +33,9 @@ func onFullDisk(t *testing.T, held, size int) (r *rig, c *conn, s uint64, receip
 	return r, c, s, receipts
 }
 
-// sendUntilRefused repeats a send on a full disk. It lets the log try to allocate its next segment in between, because
-// sends could otherwise fill one of these small segments before the log has learned that the disk is full.
+// sendUntilRefused repeats a send on a full disk.
 func (c *conn) sendUntilRefused(send *protocol.SendRequest) {
 	for c.call(protocol.OpSend, 0, send).Status == protocol.OK {
-		c.r.ahead()
 	}
 }
 
@@ -44,6 +44,85 @@ func (c *conn) acksEach(s uint64, receipts [][]byte) {
 	for _, receipt := range receipts {
 		if res := c.ack(s, receipt); res[0].Status != protocol.OK {
 			c.r.t.Fatalf("ack: %s", res[0].Status)
+		}
+	}
+}
+
+// lateSegmentsFS delays the creation of log segments while hold is locked.
+type lateSegmentsFS struct {
+	mmaplog.FS
+	hold sync.RWMutex
+}
+
+func (f *lateSegmentsFS) OpenFile(name string, flag int, perm fs.FileMode) (mmaplog.File, error) {
+	if strings.HasSuffix(name, ".log.tmp") {
+		f.hold.RLock()
+		defer f.hold.RUnlock()
+	}
+	return f.FS.OpenFile(name, flag, perm)
+}
+
+// sendUntilStalled repeats a send until the broker applies back-pressure. No send may be refused.
+func (c *conn) sendUntilStalled(send *protocol.SendRequest) {
+	body := send.Append(nil)
+	for {
+		c.r.next++
+		h := protocol.Header{Version: protocol.Version, Opcode: protocol.OpSend, RequestID: c.r.next, BodyLen: uint32(len(body))}
+		if !c.r.loop.Frame(c, h, body) {
+			return
+		}
+		c.r.loop.Flush(c)
+		if status := c.wait(h.RequestID).Status; status != protocol.OK {
+			c.r.t.Fatalf("a send has the status %s while the next segment is late", status)
+		}
+	}
+}
+
+func TestSendsLeaveRoomForAcksWhileTheNextSegmentIsLate(t *testing.T) {
+	const segmentBytes, leases = 256 << 10, 200
+	for name, want := range map[string]protocol.Status{"it is allocated": protocol.OK, "the disk is full": protocol.StoreFull} {
+		t.Run(name, func(t *testing.T) {
+			disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
+			late := &lateSegmentsFS{FS: disk}
+			r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.Verify = late, segmentBytes, false })
+			c, s := r.keyed(protocol.GroupRules{InvisibleMs: 3_600_000})
+			c.sendBodies("jobs", slices.Repeat([]string{"x"}, leases)...)
+			_, held := c.take(s, leases)
+			c.createTopic("other", 1)
+			r.ahead()
+
+			late.hold.Lock()
+			allocate := sync.OnceFunc(late.hold.Unlock)
+			defer allocate()
+			send := &protocol.SendRequest{Topic: "other", Messages: [][]byte{encoded(t, strings.Repeat("x", 1000))}}
+			c.sendUntilStalled(send)
+			if free := r.e.Log().DiskFree(); free > segmentBytes/2 {
+				t.Errorf("sends wait although %d bytes are free", free)
+			}
+
+			disk.full.Store(want == protocol.StoreFull)
+			defer disk.full.Store(false)
+			allocate()
+			if got := c.call(protocol.OpSend, 0, send).Status; got != want {
+				t.Errorf("the send that has waited has the status %s, want %s", got, want)
+			}
+			if free := r.e.Log().DiskFree(); free < segmentBytes/4 {
+				t.Fatalf("sends have left only %d bytes for acks", free)
+			}
+			c.acksEach(s, held)
+		})
+	}
+}
+
+// Such a send cannot leave a quarter of a segment free, and must not wait for that.
+func TestSendThatNearlyFillsASegmentIsStored(t *testing.T) {
+	r := newRig(t, func(o *Options) { o.SegmentBytes = 256 << 10 })
+	c := r.dial()
+	for range 4 {
+		for _, result := range c.sendBodies("jobs", slices.Repeat([]string{strings.Repeat("x", 10<<10)}, 24)...) {
+			if result.Status != protocol.OK {
+				t.Fatalf("a message has the status %s", result.Status)
+			}
 		}
 	}
 }

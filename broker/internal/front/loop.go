@@ -337,9 +337,9 @@ func (fr *Front) reserve(code protocol.Opcode, worst int) bool {
 	ready := true
 	switch code {
 	case protocol.OpSend:
-		ready = fr.Index.DirtyFree() > 0 && fr.Delays.Room() && fr.SegmentReady(fr.Journal.Promised())
+		ready = fr.Index.DirtyFree() > 0 && fr.Delays.Room() && fr.SegmentReady(int64(worst), fr.Journal.Promised()-int64(worst))
 	case protocol.OpFinish: // results must not outrun the allocation of segments either, but may exceed a tiny segment
-		ready = fr.SegmentReady(min(fr.Journal.Promised(), fr.Log.Recovery().SegmentBytes/2))
+		ready = fr.SegmentReady(min(fr.Journal.Promised(), fr.Log.Recovery().SegmentBytes/2), 0)
 	}
 	if !ready {
 		fr.Journal.Return(worst)

@@ -25,6 +25,7 @@ import (
 // drain a disk that other programs have filled (docs/decisions/010).
 //
 // If the next segment cannot be allocated, each class of writes must leave a part of the current one free (keptShare).
+// While the allocation is pending, a send that would use that part waits for the outcome (SegmentReady).
 
 // diskSpace is the latest measurement of the file system that holds the data directory.
 type diskSpace struct {
@@ -229,10 +230,14 @@ func (nd *Node) CheckDisk() (healed bool) {
 	return false
 }
 
-// SegmentReady reports whether a send of this many bytes can be decided now. A send waits if the next segment is merely
-// late, but not if the disk is full: it is then refused under the lock. SegmentReady needs no lock.
-func (nd *Node) SegmentReady(bytes int64) bool {
-	return nd.Log.DiskFull() || nd.Log.DiskFree() > bytes
+// SegmentReady reports whether a send of this many bytes can be decided now, after requests that may append othersBytes.
+// If the next segment is late, the send waits rather than use the space that acks need should the allocation fail. If
+// the allocation has failed, the send does not wait, and checkDiskFor decides. SegmentReady needs no lock.
+func (nd *Node) SegmentReady(bytes, othersBytes int64) bool {
+	// The log allocates only one segment ahead, so a send that waited for more space than that would wait forever.
+	segment := int64(nd.Journal.SegmentBytes())
+	keep := max(min(segment/keptShare[journal.ForMessages], segment-SmallRecordBytes-bytes), 0)
+	return nd.Log.DiskFull() || nd.Log.DiskFree() > othersBytes+bytes+keep
 }
 
 // CopyRoom returns how many bytes retention may use for copies of old messages without taking the space that acks and

@@ -268,7 +268,7 @@ func (d *Copier) publishOne(x *node.MessageRow, group string, m *send.Message) (
 	need, sends := journal.Need{Bytes: 2 * node.SmallRecordBytes}, m != nil && !IsTopic(x.Topic)
 	if sends {
 		need.Bytes, need.Disk = need.Bytes+len(m.Payload), journal.ForMessages
-		if !there || !d.SegmentReady(int64(need.Bytes)) || d.Index.DirtyFree() <= 0 {
+		if !there || !d.SegmentReady(int64(need.Bytes), 0) || d.Index.DirtyFree() <= 0 {
 			return false
 		}
 	}

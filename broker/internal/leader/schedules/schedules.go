@@ -186,7 +186,7 @@ func (sc *Schedules) appendTick(s *state.Schedule, rec *codec.Tick, m *send.Mess
 		Bytes: node.SmallRecordBytes + len(m.Payload), Disk: journal.ForMessages, Format: journal.FormatKeyHolds,
 		What: "messages",
 	}
-	if !sc.SegmentReady(int64(need.Bytes)) || sc.Index.DirtyFree() <= 0 {
+	if !sc.SegmentReady(int64(need.Bytes), 0) || sc.Index.DirtyFree() <= 0 {
 		return journal.ErrBufferFull
 	}
 	topics := sc.State.Topics
