@@ -158,6 +158,38 @@ func TestFullDisks(t *testing.T) {
 	})
 }
 
+// The disks report free space, as they may under a quota.
+func TestAcksSucceedWhenTheFollowersCannotAllocateASegment(t *testing.T) {
+	tell(t, nil, func(t *testing.T, s *story) {
+		s.send("first")
+		session := s.register(s.Client)
+		held := s.pop(session)
+		for _, x := range s.others(s.first) {
+			x.disk.SetFault(func(op, name string) error {
+				if op == "allocate" && strings.Contains(name, ".log") {
+					return syscall.EDQUOT
+				}
+				return nil
+			})
+		}
+		ctx, cancel := context.WithTimeout(s.ctx, time.Minute)
+		defer cancel()
+		var err error
+		for ; err == nil; time.Sleep(200 * time.Millisecond) {
+			_, err = s.producer.Send(ctx, &client.Message{Topic: topic, Body: make([]byte, 2<<10)})
+		}
+		if !errors.Is(err, client.ErrStoreFull) {
+			t.Fatalf("a send that no majority has room for has the result %v", err)
+		}
+		s.ack(session, held)
+		for _, x := range s.others(s.first) {
+			x.disk.SetFault(x.fault(x.disk, true))
+		}
+		time.Sleep(5 * time.Second)
+		s.send("last")
+	})
+}
+
 func TestJobWaitsForTheNodeThatHasItsCheckpoint(t *testing.T) {
 	tell(t, nil, func(t *testing.T, s *story) {
 		s.releaseWithCheckpoint("precious")
