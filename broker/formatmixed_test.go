@@ -67,6 +67,7 @@ func TestMixedDirectory(t *testing.T) {
 		r.writeScheduleControl(prefix + "paused")
 		r.writeTracebacks(prefix)
 		r.writeLateRetry(prefix + "late")
+		r.writeRetriedDeadLetter(prefix + "revived")
 		if prefix == "new-" {
 			r.writeFairGroupAndReset()
 			r.writeAnswered("answered", 7)
@@ -74,6 +75,7 @@ func TestMixedDirectory(t *testing.T) {
 	})
 	wantAllRecordsOf(t, dir, 7)
 	wantAllRecordsOf(t, dir, 9)
+	wantRowsOfVersion9(t, dir)
 	if *newArchive != "" {
 		pack(t, *newArchive, dir)
 	}

@@ -71,7 +71,7 @@ func (r *rig) leasedJobs(n int) (c *conn, session uint64, ids [][16]byte, held [
 // writeResults leaves a stored and a discarded result, for a mixed directory.
 func (r *rig) writeResults(name string) {
 	c := r.dial()
-	c.sendBodies(name, "stored", "discarded")
+	c.send(name, keyed("stored", "stored"), keyed("discarded", "discarded"))
 	s := c.register(name, "w").Session
 	p := c.pop(popRequest(s, name, 2))
 	c.finishWith(s, p.Rows[0].Receipt, "the answer")

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker"
-	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/cluster/quorum"
 )
@@ -20,10 +19,6 @@ import (
 // all later versions must open it, so it must not change. It holds an acked message, a ready one, a delayed one, and one
 // that only the leader had stored when all nodes lost power.
 const version8 = "testdata/version8.zip"
-
-// version9 is like version8, but its cluster has agreed on format 9, and the acked message has a result and the unique
-// key "done".
-const version9 = "testdata/version9.zip"
 
 func unpackCluster(c *cluster, path string) {
 	archive, err := zip.OpenReader(path)
@@ -39,9 +34,15 @@ func unpackCluster(c *cluster, path string) {
 	}
 }
 
-// openArchive starts the cluster of an archive, and checks its messages.
-func openArchive(t *testing.T, path string) *story {
-	s := &story{cluster: newCluster(t, 1, 3, func(c *cluster) { unpackCluster(c, path) }), ctx: t.Context()}
+// openArchive starts the cluster of an archive, and checks its messages. It calls inspect for each node before the
+// node starts.
+func openArchive(t *testing.T, path string, inspect func(*node)) *story {
+	s := &story{ctx: t.Context(), cluster: newCluster(t, 1, 3, func(c *cluster) {
+		unpackCluster(c, path)
+		for _, x := range c.nodes {
+			inspect(x)
+		}
+	})}
 	s.Client = s.dial(s.connect)
 	time.Sleep(2 * time.Minute)
 	var got []string
@@ -58,16 +59,7 @@ func openArchive(t *testing.T, path string) *story {
 }
 
 func TestDirectoriesOfVersion8(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { openArchive(t, version8) })
-}
-
-func TestDirectoriesOfVersion9(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := openArchive(t, version9)
-		if end, err := s.Wait(s.ctx, client.JobRef{Topic: topic, UniqueKey: "done"}); err != nil || string(end.Result) != "result" {
-			t.Errorf("the acked job has ended with %+v, %v", end, err)
-		}
-	})
+	synctest.Test(t, func(t *testing.T) { openArchive(t, version8, func(*node) {}) })
 }
 
 // A backup has no raft/ directory.
