@@ -23,7 +23,7 @@ var _ feeder = (*stagedFeeder)(nil)
 const (
 	smallWriteBytes = 16 << 10
 	zeroAfterWrites = 8
-	zeroAheadBytes  = 256 << 10
+	zeroAheadBytes  = 1 << 20
 )
 
 var zeroes [zeroAheadBytes]byte

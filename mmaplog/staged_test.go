@@ -19,7 +19,7 @@ func (f *growingFile) WriteAt(b []byte, off int64) (int, error) {
 }
 
 func TestZeroesAheadOfSmallWritesOnly(t *testing.T) {
-	const size = 1 << 20
+	const size = 4 * zeroAheadBytes
 	for name, c := range map[string]struct {
 		sizes  []int
 		zeroes bool
