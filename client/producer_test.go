@@ -243,9 +243,7 @@ func TestEncodedBatch(t *testing.T) {
 // What a producer compresses, a consumer gets as it was.
 func TestCompressionRoundTrip(t *testing.T) {
 	random := make([]byte, 6000)
-	for i := range random {
-		random[i] = byte(rand.Uint32())
-	}
+	rand.NewChaCha8([32]byte{}).Read(random)
 	for _, x := range []struct {
 		name    string
 		options ProducerOptions

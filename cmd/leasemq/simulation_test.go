@@ -18,6 +18,7 @@ import (
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
 // simulationStart is the date at which the clock of a simulation starts.
@@ -141,6 +142,7 @@ func newBroker(t *testing.T, args ...string) *simulatedBroker {
 	b := &simulatedBroker{Addr: networks.get(t).newAddr(), Dir: f.data, t: t}
 	b.options = f.engineOptions(slog.New(slog.NewTextHandler(&b.log, nil)))
 	b.options.Verify, b.options.Clock, b.options.RingBytes = true, brokertest.NewClock(), 16<<20
+	b.options.Seed = testsize.Seed()
 	t.Cleanup(func() {
 		b.stop()
 		if t.Failed() {

@@ -30,7 +30,7 @@ type story struct {
 func tell(t *testing.T, change func(*cluster), run func(*testing.T, *story)) {
 	seed := *seedFlag
 	if seed == 0 {
-		seed = testsize.Seed() >> 16
+		seed = testsize.Seed()
 	}
 	synctest.Test(t, func(t *testing.T) {
 		t.Logf("seed %d", seed)

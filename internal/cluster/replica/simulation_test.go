@@ -17,7 +17,7 @@ import (
 )
 
 var (
-	seedFlag = flag.Uint64("seed", 0, "seed of the first run of the simulation; 0 picks one")
+	seedFlag = flag.Uint64("seed", 0, "seed of the first run of the simulation; overrides LEASEMQ_TEST_SEED")
 	runsFlag = flag.Int("runs", 0, "number of runs of the simulation")
 )
 
@@ -26,7 +26,7 @@ var (
 func TestSimulation(t *testing.T) {
 	first, runs := *seedFlag, *runsFlag
 	if first == 0 {
-		first = testsize.Seed() >> 16
+		first = testsize.Seed()
 	}
 	if runs == 0 {
 		runs = testsize.Choose(4, 16, 2000)
