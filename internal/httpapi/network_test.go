@@ -80,7 +80,7 @@ func TestErrorSurvivesALargeUpload(t *testing.T) {
 }
 
 // BenchmarkFlushedSends compares HTTP with the binary protocol. For each, 64 connections send one message of 128 bytes
-// at a time, and wait until it is flushed. An iteration is one second of each, so use -benchtime 10x for ten rounds.
+// at a time, and wait until it is flushed. An iteration is 5 seconds of each, so use -benchtime 5x for five rounds.
 // The callers run in the broker's process, and the data directory is in TMPDIR.
 func BenchmarkFlushedSends(b *testing.B) {
 	const connections, bodyBytes = 64, 128
@@ -107,8 +107,8 @@ func BenchmarkFlushedSends(b *testing.B) {
 		overHTTP.senders = append(overHTTP.senders, httpSender(conn, []byte(sendHeader(bodyBytes)+body)))
 	}
 	for b.Loop() {
-		binary.run(b, time.Second)
-		overHTTP.run(b, time.Second)
+		binary.run(b, 5*time.Second)
+		overHTTP.run(b, 5*time.Second)
 	}
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(binary.rate(), "binary-sends/s")
