@@ -21,6 +21,7 @@ var chartRows = []struct {
 	{"Pop and ack in batches", [2]string{"consume-flushed", "consume"}},
 	{"One worker process with 8 handlers", [2]string{"worker-flushed", "worker"}},
 	{"Single sends from 64 goroutines", [2]string{"single-flushed", "single"}},
+	{"Single sends from 256 connections (1,800 bytes each, measured only with a flush)", [2]string{"connections-flushed", ""}},
 }
 
 var chartColumns = [2]string{"Flush before each answer", "Flush in the background"}
