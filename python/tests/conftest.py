@@ -89,7 +89,16 @@ class Project:
         return self.broker.run("dlq", "list", "--group", "g", "-o", "json")
 
     def dead_bodies(self):
-        return [message["body"] for message in stored(self.broker, "%DLQ%g")]
+        """Returns the bodies of the dead jobs from their copies, which the broker makes in the background."""
+        count = json.loads(self.broker.run("group", "show", "g", "-o", "json"))["dead_letters"]
+        bodies = []
+
+        def all_are_copied():
+            bodies.extend(message["body"] for message in stored(self.broker, "%DLQ%g"))
+            return len(bodies) >= count
+
+        wait_for(all_are_copied, f"copies of {count} dead jobs")
+        return bodies
 
     def rules(self, group):
         return json.loads(self.broker.run("group", "show", group, "-o", "json"))["rules"]
