@@ -13,7 +13,8 @@ func TestNoHelloEndsTheConnection(t *testing.T) {
 	fx := start(t, Options{}, &fake{})
 	silent, half := fx.connect(), fx.connect()
 	half.send(request(protocol.OpHello, 1, nil)[:10])
-	testwait.Until(t, "both are open", func() bool { return fx.Stats().Connections == 2 })
+	// Stats counts a TLS connection during its handshake, before the loop has started its timeout.
+	testwait.Until(t, "both are open", func() bool { return fx.Stats().Accepted == 2 })
 	fx.hasRead(10)
 	fx.clock.advance(DefaultHelloTimeout - 1)
 	fx.settle()
