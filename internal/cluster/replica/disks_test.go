@@ -175,7 +175,7 @@ func TestAcksSucceedWhenTheFollowersCannotAllocateASegment(t *testing.T) {
 		ctx, cancel := context.WithTimeout(s.ctx, time.Minute)
 		defer cancel()
 		var err error
-		for ; err == nil; time.Sleep(200 * time.Millisecond) {
+		for err == nil { // at full speed, which fills a segment between two regular reports
 			_, err = s.producer.Send(ctx, &client.Message{Topic: topic, Body: make([]byte, 2<<10)})
 		}
 		if !errors.Is(err, client.ErrStoreFull) {

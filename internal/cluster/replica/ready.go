@@ -42,6 +42,7 @@ func (n *instance) handleReady(rd raft.Ready) error {
 	}
 	if len(rd.Entries) > 0 {
 		n.requestFlush()
+		n.reportFullDisk()
 	}
 	for _, m := range rd.Messages {
 		switch m.GetTo() {

@@ -70,6 +70,8 @@ type Replica struct {
 	counts   counts
 	requests requests
 
+	reportNow chan struct{} // ends the pause between two reports
+
 	mu longlock.Mutex // guards o.Broker, and orders Adjust with opening and closing
 }
 
@@ -102,6 +104,7 @@ func New(o Options) (*Replica, error) {
 	if r.clock == nil {
 		r.clock = journal.SystemClock()
 	}
+	r.reportNow = make(chan struct{}, 1)
 	r.requests.last, r.requests.waiting = newNodeID(), map[uint64]chan *note{}
 	r.o.Broker.SegmentBytes = dir.load().SegmentBytes
 	r.ctx, r.abort = context.WithCancel(context.Background())

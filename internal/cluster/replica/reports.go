@@ -86,7 +86,7 @@ func (p *peerState) reportsNow() bool { return time.Since(p.reported) < reportLi
 // sendReports runs until ctx ends.
 func (r *Replica) sendReports(ctx context.Context) {
 	var stuckSince, advised time.Time
-	for ; ctx.Err() == nil; sleep(ctx, reportEvery) {
+	for ; ctx.Err() == nil; r.awaitNextReport(ctx) {
 		s, n, leader := r.dir.load(), r.current.Load(), r.Status().Leader
 		own := &report{
 			Joining: s.awaitsAdmission(), Former: s.Former, MembersIndex: s.Members.Index, Voters: s.Members.voters(),
@@ -115,6 +115,26 @@ func (r *Replica) sendReports(ctx context.Context) {
 				advised = time.Now()
 				r.logger.Error("the cluster has no majority, because voters have lost data", "advice", advice)
 			}
+		}
+	}
+}
+
+func (r *Replica) awaitNextReport(ctx context.Context) {
+	select {
+	case <-ctx.Done():
+	case <-r.reportNow:
+	case <-time.After(reportEvery):
+	}
+}
+
+// reportFullDisk has a report sent at once if the disk has just become short. At full speed, the leader could otherwise
+// fill this node's last segment before the next report, and leave no room for acks.
+func (n *instance) reportFullDisk() {
+	wasShort := n.diskWasShort
+	if n.diskWasShort = n.store.DiskIsShort(); n.diskWasShort && !wasShort {
+		select {
+		case n.r.reportNow <- struct{}{}:
+		default:
 		}
 	}
 }

@@ -35,9 +35,13 @@ func (n *instance) silence(p *peerState) time.Duration {
 
 // noteReport keeps a member's report, and compares its clock and state with the leader's.
 func (n *instance) noteReport(p *peerState, r *report) {
+	becameShort := r.DiskIsShort && !p.report.DiskIsShort
 	p.report, p.reported = *r, time.Now()
 	if n.lead == nil {
 		return
+	}
+	if becameShort && n.leads() {
+		n.watchDisks()
 	}
 	n.compareSettings(p)
 	p.skew.add(time.Duration(r.WallMs-n.r.clock.Wall().UnixMilli())*time.Millisecond, p.reported)
