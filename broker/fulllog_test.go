@@ -102,7 +102,15 @@ func TestSendsLeaveRoomForAcksWhileTheNextSegmentIsLate(t *testing.T) {
 
 			disk.full.Store(want == protocol.StoreFull)
 			defer disk.full.Store(false)
+			for len(r.woken) > 0 {
+				<-r.woken
+			}
 			allocate()
+			select {
+			case <-r.woken:
+			case <-time.After(patience):
+				t.Fatal("the end of the allocation does not wake the loop")
+			}
 			if got := c.call(protocol.OpSend, 0, send).Status; got != want {
 				t.Errorf("the send that has waited has the status %s, want %s", got, want)
 			}
