@@ -14,10 +14,7 @@ import (
 )
 
 // sessionTimeout is short, and still long enough for a machine that is busy with other tests.
-const (
-	sessionTimeout = 5 * time.Second
-	sessionLost    = sessionTimeout + sessionTimeout/3
-)
+const sessionTimeout = 5 * time.Second
 
 func workersGroup(t *testing.T, c *client.Client, rules client.GroupRules) {
 	t.Helper()
@@ -93,8 +90,8 @@ func signalAll(t *testing.T, workers []*bench.WorkerChild, s syscall.Signal) {
 	}
 }
 
-// wantSettled wants n messages settled, once each, and nothing left.
-func wantSettled(t *testing.T, c *client.Client, workers []*bench.WorkerChild, n int) {
+// wantAllDone checks that the group has n done jobs and no others.
+func wantAllDone(t *testing.T, c *client.Client, n int) {
 	t.Helper()
 	g, err := c.ShowGroup(within(t), "workers")
 	if err != nil {
@@ -108,6 +105,12 @@ func wantSettled(t *testing.T, c *client.Client, workers []*bench.WorkerChild, n
 	if settled != uint64(n) || left != 0 {
 		t.Errorf("%d of %d are settled, %d are left", settled, n, left)
 	}
+}
+
+// wantSettled wants n messages settled, once each, and nothing left.
+func wantSettled(t *testing.T, c *client.Client, workers []*bench.WorkerChild, n int) {
+	t.Helper()
+	wantAllDone(t, c, n)
 	by := tally(workers, bench.EventSettled)
 	if len(by) != n {
 		t.Errorf("workers settled %d of %d jobs", len(by), n)
@@ -173,6 +176,29 @@ func TestBrokerStoppedForSomeSessionTimeouts(t *testing.T) {
 	awaitWorkers(t, workers, "the next job is done", func() bool { return len(tally(workers, bench.EventDone)) == 1 })
 }
 
+// takeOver waits until a new session holds n jobs. The session and its leases outlast the test.
+func takeOver(t *testing.T, c *client.Client, n int) (*client.Session, []*client.Delivery) {
+	t.Helper()
+	ctx := within(t)
+	// Existing sessions keep the timeout with which they registered.
+	if err := c.UpdateGroup(ctx, "workers", client.GroupRules{SessionTimeoutMs: 300_000}); err != nil {
+		t.Fatal(err)
+	}
+	s, err := c.Register(ctx, "workers", client.RegisterOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var held []*client.Delivery
+	for len(held) < n {
+		batch, err := s.Pop(ctx, client.PopOptions{Topic: "jobs", Max: n, Invisible: time.Hour, Await: patience})
+		if err != nil {
+			t.Fatalf("%d of %d jobs were handed over: %v", len(held), n, err)
+		}
+		held = append(held, batch.Deliveries...)
+	}
+	return s, held
+}
+
 // Workers that stand still lose their jobs to others, are told so when they go on, and settle nothing twice; also when the broker
 // restarts meanwhile.
 func TestFrozenWorkers(t *testing.T) {
@@ -194,58 +220,34 @@ func TestFrozenWorkers(t *testing.T) {
 			frozen := startWorkers(t, b, "frozen", n, bench.WorkerOptions{Workers: 2, Lease: time.Hour})
 			awaitStat(t, c, "sessions", uint64(n))
 			jobs := 2 * n
-			sendJobs(t, c, jobs, 2*time.Second)
+			sendJobs(t, c, jobs, time.Hour)
 			awaitWorkers(t, frozen, "all jobs run", func() bool { return len(tally(frozen, bench.EventStart)) == jobs })
-			// when all of them are frozen for longer than it takes to lose their sessions,
+			// when all of them are frozen until another worker has their jobs,
 			signalAll(t, frozen, syscall.SIGSTOP)
 			if x.restart {
 				b = restart(t, b)
 				c = dial(t, b)
 			}
-			others := startWorkers(t, b, "other", 1+n/10, bench.WorkerOptions{Workers: 30, Lease: time.Hour})
-			time.Sleep(sessionLost + time.Second)
-			working := map[string]bool{} // what the frozen ones have in their hands
-			for _, w := range frozen {
-				for job := range w.Working() {
-					working[job] = true
-				}
-			}
-			if len(working) == 0 {
-				t.Fatal("no worker is frozen in the middle of a job")
-			}
-			awaitWorkers(t, others, "their jobs run elsewhere", func() bool {
-				run := tally(others, bench.EventStart)
-				for job := range working {
-					if run[job] == 0 {
-						return false
-					}
-				}
-				return true
-			})
+			other, held := takeOver(t, c, jobs)
 			// and go on,
 			signalAll(t, frozen, syscall.SIGCONT)
-			// then each of their acks is refused, and they are told why.
-			// (One that somebody else has lost meanwhile may be theirs again; once they have settled it, nobody else can.)
-			awaitWorkers(t, frozen, "they hear of it", func() bool {
-				refused, settled := tally(frozen, bench.EventRefused), tally(frozen, bench.EventSettled)
-				for job := range working {
-					if refused[job]+settled[job] == 0 {
-						return false
-					}
-				}
-				return len(refused) > 0
+			// then each of their acks is refused, and they are told why,
+			awaitWorkers(t, frozen, "their acks are answered", func() bool {
+				return len(tally(frozen, bench.EventRefused))+len(tally(frozen, bench.EventSettled)) >= jobs
 			})
 			for _, w := range frozen {
 				events, _ := w.Events(0)
 				for _, e := range events {
-					if e.Event == bench.EventRefused && !strings.Contains(e.Why, "STALE") && !strings.Contains(e.Why, "ALREADY_SETTLED") {
-						t.Errorf("%s: refused because %s", w.Name, e.Why)
+					if e.Event == bench.EventSettled || e.Event == bench.EventRefused && !strings.Contains(e.Why, "STALE") {
+						t.Errorf("%s: %+v, want the refusal STALE", w.Name, e)
 					}
 				}
 			}
-			all := append(slices.Clone(frozen), others...)
-			awaitWorkers(t, all, "all is settled", func() bool { return len(tally(all, bench.EventSettled)) == jobs })
-			wantSettled(t, c, all, jobs)
+			// and the acks of the other worker count.
+			if _, err := other.Ack(within(t), held...); err != nil {
+				t.Fatal(err)
+			}
+			wantAllDone(t, c, jobs)
 		})
 	}
 }
