@@ -131,6 +131,7 @@ func TestNamesWithSpecialCharactersInLinks(t *testing.T) {
 	b.until(`document.title !== "run" && !document.querySelector("main img")`)
 
 	// The dead letters of a group are a topic whose name begins with %.
+	w.awaitDeadCopies()
 	b.open("failed?group=cards")
 	b.open("topics")
 	b.until(`[...document.querySelectorAll("td a")].some((a) => a.textContent.startsWith("%"))`)
