@@ -19,6 +19,10 @@ import (
 // maxSessionLeases is how many leases a session may hold.
 const maxSessionLeases = protocol.MaxReclaimReceipts
 
+// skippedWait is how long the command waits for messages that it skipped because their leases had run out. The broker
+// ends such a lease somewhat later than the client assumes, and makes the message ready a second after that.
+const skippedWait = 5 * time.Second
+
 type popFlags struct {
 	topic, group     string
 	max              int
@@ -38,6 +42,10 @@ func (a *app) popCommand() *cobra.Command {
 output is written. If the write fails or the command is killed, the messages are delivered again.
 --no-ack releases the messages after printing them. To read messages without consuming them, use
 'leasemq peek'.
+
+--until-empty stops when the broker has no message to deliver at once, or within --await. Messages
+that are delayed, retrying, leased by another consumer, or held back by a pause or a limit stay in
+the group, and a note on standard error reports them. With --no-ack, it stops after 4096 messages.
 
 In a pipe, a message is acked when the reader has read it, not when the reader has processed it. If
 the reader stops early, as head does, the unread messages are released at once and the exit code is
@@ -112,6 +120,8 @@ type popping struct {
 	create  bool           // pops create the topic if it is missing
 
 	terminal bool // out is a terminal, so control characters are escaped
+
+	skippedDue time.Time // the messages that takePiped has skipped should be ready again by then
 
 	printed    int
 	unreadable int
@@ -196,7 +206,9 @@ func (p *popping) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		left -= taken
+		if left -= taken; left == 0 && p.flags.untilEmpty && p.flags.noAck && p.flags.max == maxSessionLeases {
+			p.app.note("stopped after %d messages, which is the limit with --no-ack; more may be ready", maxSessionLeases)
+		}
 		size = nextBatch(size, time.Since(began))
 	}
 	if err := p.ackLast(ctx); err != nil {
@@ -225,6 +237,12 @@ func (p *popping) noteEmpty(ctx context.Context, last *client.Batch) {
 			ready = fmt.Sprintf("%s, %s ready", pause.note(p.flags.group), countedAs(rows[0].Ready, "is", "are"))
 		} else if rate := p.groupRate(ctx, rows[0].Ready); rate != "" {
 			ready = fmt.Sprintf("group %s starts at most %s, %s ready", p.flags.group, rate,
+				countedAs(rows[0].Ready, "is", "are"))
+		} else if rows[0].AtMaxInFlight {
+			ready = fmt.Sprintf("a queue has as many leases as the group's --max-in-flight allows, %s ready",
+				countedAs(rows[0].Ready, "is", "are"))
+		} else if rows[0].Suspects > 0 {
+			ready = fmt.Sprintf("jobs that lost their worker twice must run alone in a consumer, %s ready",
 				countedAs(rows[0].Ready, "is", "are"))
 		}
 		if rows[0].Filtered && len(p.flags.tags) == 0 {
@@ -294,12 +312,24 @@ func nextBatch(size int, took time.Duration) int {
 	return size
 }
 
+// pop returns the next batch. While the pipe holds unacked messages, it does not wait.
 func (p *popping) pop(ctx context.Context, most int) (*client.Batch, error) {
-	await := p.flags.await
+	once := func(await time.Duration) (*client.Batch, error) { return p.popOnce(ctx, most, await) }
 	if p.pipe != nil && len(p.pipe.open) > 0 {
-		await = 0
+		return once(0)
 	}
-	return awaitMessages(await, func(await time.Duration) (*client.Batch, error) { return p.popOnce(ctx, most, await) })
+	batch, err := awaitMessages(p.flags.await, once)
+	if err != nil || len(batch.Deliveries) > 0 {
+		return batch, err
+	}
+	// One empty answer does not prove that no message is ready. A pop that the client repeats after a lost connection
+	// gets only the leases of the lost answer, and those may have expired.
+	var await time.Duration
+	if batch.Leased > 0 || batch.Waiting > 0 {
+		await = max(time.Until(p.skippedDue), 0)
+	}
+	batch.Release()
+	return awaitMessages(await, once)
 }
 
 // awaitMessages repeats pop until it returns a message or await has passed, because a single pop waits for only a few

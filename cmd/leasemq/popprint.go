@@ -61,6 +61,7 @@ func (p *popping) takePiped(ctx context.Context, deliveries []*client.Delivery) 
 			return at, err
 		}
 		if time.Now().After(deliveries[at].Deadline()) || p.pipe.closed || ctx.Err() != nil {
+			p.skippedDue = time.Now().Add(skippedWait)
 			return at, errors.Join(ctx.Err(), p.ackUsed(ctx))
 		}
 		step := deliveries[at:min(at+p.pipe.step(), len(deliveries))]
