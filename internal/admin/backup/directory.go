@@ -435,7 +435,8 @@ func (t *target) commit(m *Manifest) error {
 	return t.remove(func(name string) bool { return m.file(name) != nil })
 }
 
-// completeCommit performs the renames of a committed backup. It does nothing if there is no backup.next.
+// completeCommit performs the renames of a committed backup. It does nothing if there is no backup.next. The
+// caller must hold the lock of dir.
 func completeCommit(dir string) error {
 	m, err := readManifest(pathIn(dir, nextName))
 	if errors.Is(err, fs.ErrNotExist) {

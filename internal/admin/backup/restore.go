@@ -107,7 +107,7 @@ func checkUncompressed(stream *bufio.Reader) error {
 
 // openBackup returns the manifest of the backup in dir, after completing an interrupted commit.
 func openBackup(dir string) (*Manifest, error) {
-	if err := completeCommit(dir); err != nil {
+	if err := completeInterruptedCommit(dir); err != nil {
 		return nil, err
 	}
 	m, err := readManifest(pathIn(dir, manifestName))
@@ -121,6 +121,20 @@ func openBackup(dir string) (*Manifest, error) {
 		return nil, fmt.Errorf("%s: %w", dir, err)
 	}
 	return m, nil
+}
+
+// completeInterruptedCommit calls completeCommit under the lock of dir, and fails if a running backup holds that lock.
+// It takes the lock only if there is a commit to complete, because a backup may be on a read-only file system.
+func completeInterruptedCommit(dir string) error {
+	if _, err := os.Lstat(pathIn(dir, nextName)); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	lock, err := lockDirectory(dir)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	return completeCommit(dir)
 }
 
 // restore locks the data directory, calls fill to store the files, verifies them, and moves them into place.

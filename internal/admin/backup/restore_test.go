@@ -194,6 +194,32 @@ func TestRestoreRefuses(t *testing.T) {
 	}
 }
 
+func TestReadersLeaveTheCommitOfARunningBackupAlone(t *testing.T) {
+	t.Parallel()
+	dir, _ := small(t)
+	for name, read := range map[string]func() (*Manifest, error){
+		"verify":  func() (*Manifest, error) { return Verify(within(t), dir, nil) },
+		"restore": func() (*Manifest, error) { return FromDirectory(within(t), dir, t.TempDir(), nil) },
+	} {
+		lock, err := lockDirectory(dir)
+		must(t, err)
+		if _, err := read(); err != nil {
+			t.Errorf("%s while a backup copies files: %v", name, err)
+		}
+		must(t, os.Rename(pathIn(dir, manifestName), pathIn(dir, nextName)))
+		if _, err := read(); err == nil || !strings.Contains(err.Error(), "in use by another leasemq") {
+			t.Errorf("%s while a backup commits: %v", name, err)
+		}
+		if _, err := os.Stat(pathIn(dir, nextName)); err != nil {
+			t.Errorf("%s has changed the directory of a running backup: %v", name, err)
+		}
+		must(t, lock.Close())
+		if _, err := read(); err != nil {
+			t.Errorf("%s after the backup was interrupted: %v", name, err)
+		}
+	}
+}
+
 // TestInterruptedRestore: what a restore leaves that was killed is no reason to refuse the next one, at whatever step
 // it was.
 func TestInterruptedRestore(t *testing.T) {
