@@ -10,6 +10,9 @@ import (
 // Order by key needs both an ordered group and messages with an order key. With only one of them, messages run out of
 // order without any error, so Run logs one warning for each of the two mistakes.
 
+// onlyNewGroups ends a hint. It names no option, because "leasemq work" and Python workers log these hints too.
+const onlyNewGroups = "; a consumer's own settings apply only to a group that it creates"
+
 // orderChecks records which mistakes a run has looked into. Only the goroutine of Run uses it.
 type orderChecks struct{ group, key bool }
 
@@ -24,7 +27,7 @@ func (r *consumerRun) checkOrder(ctx context.Context, s *Session, deliveries []*
 			r.orderChecks.key = true
 			r.warnIf(ctx, func(rules *GroupRules) bool { return rules.Ordered },
 				"a message has a Key but no OrderKey, so the ordered group does not keep it in order",
-				"set Message.OrderKey, or use leasemq send --order-key")
+				"send it with an order key: Message.OrderKey in Go, order_key in Python, or leasemq send --order-key")
 		}
 	}
 }
@@ -40,14 +43,14 @@ func (r *consumerRun) checkGroupIsOrdered(ctx context.Context) {
 	if r.opts.Fair {
 		r.warnIf(ctx, func(rules *GroupRules) bool { return !rules.Fair },
 			"the group is not fair, so the backlog of one OrderKey can delay the others",
-			"run leasemq group update "+r.k.group+" --fair; ConsumerOptions.Fair applies only to a new group")
+			"run leasemq group update "+r.k.group+" --fair"+onlyNewGroups)
 		return
 	}
 	unordered := func(rules *GroupRules) bool {
 		return !rules.Ordered && (r.opts.Ordered || !rules.Fair && rules.MaxPerKey == 0 && rules.MaxKeyRate == 0)
 	}
 	r.warnIf(ctx, unordered, "the group is not ordered, so messages with the same OrderKey can run out of order",
-		"run leasemq group update "+r.k.group+" --ordered; ConsumerOptions.Ordered applies only to a new group")
+		"run leasemq group update "+r.k.group+" --ordered"+onlyNewGroups)
 }
 
 // warnIf logs a warning if the rules of the group confirm a mistake. It asks the broker in the background, because the

@@ -95,6 +95,9 @@ func TestConsumerKeepsOrderOrWarnsOnce(t *testing.T) {
 				if strings.Count(log, "\n") != min(len(x.warning), 1) || !strings.Contains(log, x.warning) {
 					t.Errorf("want the warning %q, got:\n%s", x.warning, log)
 				}
+				if strings.Contains(log, "ConsumerOptions") {
+					t.Errorf("the hint names an option that only Go programs have:\n%s", log)
+				}
 			})
 		})
 	}
