@@ -45,7 +45,8 @@ output is written. If the write fails or the command is killed, the messages are
 
 --until-empty stops when the broker has no message to deliver at once, or within --await. Messages
 that are delayed, retrying, leased by another consumer, or held back by a pause or a limit stay in
-the group, and a note on standard error reports them. With --no-ack, it stops after 4096 messages.
+the group. If leases have expired behind a slow reader, it waits up to 5 s for those messages. With
+--no-ack, it stops after 4096 messages.
 
 In a pipe, a message is acked when the reader has read it, not when the reader has processed it. If
 the reader stops early, as head does, the unread messages are released at once and the exit code is
@@ -319,7 +320,7 @@ func (p *popping) pop(ctx context.Context, most int) (*client.Batch, error) {
 		return once(0)
 	}
 	batch, err := awaitMessages(p.flags.await, once)
-	if err != nil || len(batch.Deliveries) > 0 {
+	if err != nil || len(batch.Deliveries) > 0 || !p.flags.untilEmpty {
 		return batch, err
 	}
 	// One empty answer does not prove that no message is ready. A pop that the client repeats after a lost connection

@@ -50,8 +50,11 @@ func TestUntilEmptyPrintsMessagesThatExpiredBehindASlowReader(t *testing.T) {
 	}()
 	c := dial(t, b)
 	testwait.Until(t, "leases expire while the pipe is unread", func() bool {
+		if n, _ := unread(int(from.Fd())); n == 0 {
+			return false
+		}
 		rows, err := c.Backlog(within(t), client.BacklogFilter{Topic: "t", Group: "g"})
-		return err == nil && len(rows) == 1 && rows[0].Waiting >= 2
+		return err == nil && len(rows) == 1 && rows[0].Leased == 0
 	})
 	out, err := io.ReadAll(from)
 	<-ended // on a busy machine, an ack may be too late for the short lease, so the exit code varies
