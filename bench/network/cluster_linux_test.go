@@ -74,7 +74,7 @@ func TestClusterFaults(t *testing.T) {
 	if r.Broken() || r.Workers.Acked == 0 || r.Jobs.Jobs == 0 {
 		t.Errorf("a guarantee is violated: %+v", r)
 	}
-	if lines := c.log.with("differs from the leader's"); len(lines) > 0 {
+	if lines := c.log.with("the state of a follower differs"); len(lines) > 0 {
 		t.Errorf("the nodes have diverged: %s", lines)
 	}
 }
