@@ -33,6 +33,8 @@ const (
 	stalledCheckMs = 3000
 	// maxStalledMs, about 34 years, keeps the rule within the range of a timer.
 	maxStalledMs = 1 << 40
+	// lateCommitMs is how long a cluster may take for a commit before that counts as an outage.
+	lateCommitMs = 2000
 )
 
 // stalls finds consumers that are stalled.
@@ -43,6 +45,33 @@ type stalls struct {
 	due       []*heartbeat.Live
 	// changed lists the groups whose stall rules have changed, each with the next session to check.
 	changed []changedGroup
+	commits commitWatch
+}
+
+// commitWatch notices when a cluster is slow to commit. Heartbeats still arrive then, but consumers get no jobs and no
+// answers, so their lack of progress says nothing about them. Its times are on the lease clock.
+type commitWatch struct {
+	position uint64 // the end of the log at sinceMs
+	sinceMs  int64
+	lateMs   int64 // when a commit was last seen to be late; 0 if none was
+}
+
+func (w *commitWatch) observe(stable, appended uint64, nowMs int64) {
+	if stable >= w.position {
+		w.position, w.sinceMs = appended, nowMs
+	} else if nowMs-w.sinceMs >= lateCommitMs {
+		w.lateMs = nowMs
+	}
+}
+
+// steadyAt returns the earliest time at which a session may be judged stalled. A session gets one session timeout to
+// continue after a gap in its heartbeats or a late commit.
+func (sl *stalls) steadyAt(live *heartbeat.Live, nowMs int64) int64 {
+	steadyMs := live.SteadyAt(nowMs)
+	if lateMs := sl.commits.lateMs; lateMs != 0 {
+		return max(steadyMs, lateMs+int64(sl.State.Sessions.SessionAt(live.Slot).TimeoutMs))
+	}
+	return steadyMs
 }
 
 type changedGroup struct {
@@ -112,7 +141,7 @@ func (sl *stalls) noteReport(o *request.Request, r *protocol.ReportStalledReques
 	nowMs, answer := sl.NowMs(), &protocol.ReportStalledAnswer{}
 	defer o.Reply(answer)
 	// After an outage, handlers that were waiting for the broker get one session timeout to continue.
-	if live, ok := sl.State.Sessions.Live(s.ID); !ok || live.SteadyAt(nowMs) > nowMs {
+	if live, ok := sl.State.Sessions.Live(s.ID); !ok || sl.steadyAt(live, nowMs) > nowMs {
 		return
 	}
 	g, _ := sl.State.Sessions.GroupByID(s.Group)
@@ -154,6 +183,9 @@ func (sl *stalls) rulesChanged(group uint32, old, rules *protocol.GroupRules) {
 
 // tick checks some of the sessions that are due, and reports whether more are.
 func (sl *stalls) tick(nowMs int64) (more bool) {
+	if sl.Options.Quorum != nil {
+		sl.commits.observe(sl.Journal.Stable(), sl.Log.Appended(), nowMs)
+	}
 	if len(sl.changed) > 0 {
 		g := &sl.changed[0]
 		ids, next := sl.State.Sessions.LiveFrom(g.id, g.from, expireSlice)
@@ -200,7 +232,7 @@ func (sl *stalls) checkSession(live *heartbeat.Live, nowMs int64) (examined int)
 		holds = sl.State.Assigned.Owned(live.ID) > 0
 	}
 	sinceMs = max(sinceMs, oldestMs, w.progressMs)
-	steadyMs, still := live.SteadyAt(nowMs), holds && reports && nowMs-sinceMs >= stallMs(rules)
+	steadyMs, still := sl.steadyAt(live, nowMs), holds && reports && nowMs-sinceMs >= stallMs(rules)
 	hung := nowMs < w.report.untilMs && nowMs-w.report.sinceMs >= stallMs(rules)
 	switch {
 	case steadyMs > nowMs:
