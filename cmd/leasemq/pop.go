@@ -45,8 +45,8 @@ output is written. If the write fails or the command is killed, the messages are
 
 --until-empty stops when the broker has no message to deliver at once, or within --await. Messages
 that are delayed, retrying, leased by another consumer, or held back by a pause or a limit stay in
-the group. If leases have expired behind a slow reader, it waits up to 5 s for those messages. With
---no-ack, it stops after 4096 messages.
+the group. If leases expire because the output is read slowly, the command waits up to 5 s for those
+messages to be delivered again. With --no-ack, the command stops after 4096 messages.
 
 In a pipe, a message is acked when the reader has read it, not when the reader has processed it. If
 the reader stops early, as head does, the unread messages are released at once and the exit code is
@@ -234,17 +234,18 @@ func (p *popping) noteEmpty(ctx context.Context, last *client.Batch) {
 	defer cancel()
 	// If this request fails, the note omits the details.
 	if rows, err := p.client.Backlog(ctx, client.BacklogFilter{Topic: p.flags.topic, Group: p.flags.group}); err == nil && len(rows) == 1 {
+		count := countedAs(rows[0].Ready, "is", "are")
+		if rows[0].Filtered && rows[0].Ready > 0 { // Ready includes excluded messages until a pop has skipped them
+			count = "at most " + count
+		}
 		if pause := pauseOf(rows[0].Paused, rows[0].PauseLeft); pause != 0 {
-			ready = fmt.Sprintf("%s, %s ready", pause.note(p.flags.group), countedAs(rows[0].Ready, "is", "are"))
+			ready = fmt.Sprintf("%s, %s ready", pause.note(p.flags.group), count)
 		} else if rate := p.groupRate(ctx, rows[0].Ready); rate != "" {
-			ready = fmt.Sprintf("group %s starts at most %s, %s ready", p.flags.group, rate,
-				countedAs(rows[0].Ready, "is", "are"))
+			ready = fmt.Sprintf("group %s starts at most %s, %s ready", p.flags.group, rate, count)
 		} else if rows[0].AtMaxInFlight {
-			ready = fmt.Sprintf("a queue has as many leases as the group's --max-in-flight allows, %s ready",
-				countedAs(rows[0].Ready, "is", "are"))
+			ready = fmt.Sprintf("a queue has as many leases as the group's --max-in-flight allows, %s ready", count)
 		} else if rows[0].Suspects > 0 {
-			ready = fmt.Sprintf("jobs that lost their worker twice must run alone in a consumer, %s ready",
-				countedAs(rows[0].Ready, "is", "are"))
+			ready = fmt.Sprintf("jobs that lost their worker twice must run alone in a consumer, %s ready", count)
 		}
 		if rows[0].Filtered && len(p.flags.tags) == 0 {
 			ready += " of those that the group's tag filter lets through (leasemq group filter)"

@@ -29,6 +29,21 @@ func TestUntilEmptyContinuesAfterALostAnswer(t *testing.T) {
 	})
 }
 
+func TestPlainPopDoesNotConfirmAnEmptyAnswer(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		const await = 2 * time.Second
+		b := newBroker(t)
+		commandLine(t, b, "topic create t")
+		// The first pop is waiting in the broker by then. A second pop would never be answered.
+		time.AfterFunc(await/2, func() { b.server.Drop(brokertest.ToBroker, protocol.OpPop, -1) })
+		began := time.Now()
+		commandLine(t, b, "pop --topic t --group g --await "+await.String())
+		if took := time.Since(began).Round(time.Second); took != await {
+			t.Errorf("the command took %v with --await %v", took, await)
+		}
+	})
+}
+
 func TestUntilEmptyPrintsMessagesThatExpiredBehindASlowReader(t *testing.T) {
 	t.Parallel()
 	if !hasUnread {
@@ -74,6 +89,37 @@ func TestUntilEmptyNamesTheLimitOnLeases(t *testing.T) {
 		popOne(t, dial(t, b), "g", "t", 0)
 		if got := at(t, b, "", popUntilEmpty...); !strings.Contains(got.stderr, "--max-in-flight allows, 8 are ready") {
 			t.Errorf("the note is %q", got.stderr)
+		}
+	})
+}
+
+func TestUntilEmptyNamesNoLimitIfNothingIsReady(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		commandLine(t, b, "topic create t --queues 1")
+		commandLine(t, b, "group create g --max-in-flight 1")
+		at(t, b, numbered(1), "send", "--topic", "t")
+		popOne(t, dial(t, b), "g", "t", 0)
+		if got := at(t, b, "", popUntilEmpty...); !strings.Contains(got.stderr, "nothing more is ready, 1 is leased") {
+			t.Errorf("the note is %q", got.stderr)
+		}
+	})
+}
+
+// At the limit on leases, no pop skips the messages that the filter excludes, so the broker counts them as ready.
+func TestUntilEmptyGivesAnUpperBoundWithATagFilter(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		commandLine(t, b, "topic create t --queues 1")
+		commandLine(t, b, "group create g --max-in-flight 1")
+		commandLine(t, b, "pop --topic t --group g --tag wanted")
+		at(t, b, numbered(1), "send", "--topic", "t", "--tag", "wanted")
+		at(t, b, numbered(8), "send", "--topic", "t", "--tag", "other")
+		popOne(t, dial(t, b), "g", "t", 0)
+		for _, args := range [][]string{popUntilEmpty, append(popUntilEmpty, "--tag", "wanted")} {
+			if got := at(t, b, "", args...); !strings.Contains(got.stderr, "allows, at most 8 are ready") {
+				t.Errorf("the note of %q is %q", args, got.stderr)
+			}
 		}
 	})
 }
