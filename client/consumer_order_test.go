@@ -51,6 +51,13 @@ func runKeyed(t *testing.T, c *client.Client, o client.ConsumerOptions, m client
 func TestConsumerKeepsOrderOrWarnsOnce(t *testing.T) {
 	orderKey, key := client.Message{OrderKey: "k"}, client.Message{Key: "k"}
 	ordered, limited := &client.GroupOptions{Ordered: true}, &client.GroupOptions{MaxPerKey: 2}
+	// Python workers and "leasemq work" log these hints too, so they must not assume a Go program.
+	const onlyNew = "; a consumer's own settings apply only to a group that it creates"
+	hints := map[string]string{
+		"is not ordered": "run leasemq group update group --ordered" + onlyNew,
+		"is not fair":    "run leasemq group update group --fair" + onlyNew,
+		"no OrderKey":    "Message.OrderKey in Go, order_key in Python, or leasemq send --order-key",
+	}
 	for name, x := range map[string]struct {
 		options       client.ConsumerOptions
 		group, update *client.GroupOptions
@@ -94,6 +101,9 @@ func TestConsumerKeepsOrderOrWarnsOnce(t *testing.T) {
 				}
 				if strings.Count(log, "\n") != min(len(x.warning), 1) || !strings.Contains(log, x.warning) {
 					t.Errorf("want the warning %q, got:\n%s", x.warning, log)
+				}
+				if hint := hints[x.warning]; !strings.Contains(log, hint) {
+					t.Errorf("want the hint %q, got:\n%s", hint, log)
 				}
 				if strings.Contains(log, "ConsumerOptions") {
 					t.Errorf("the hint names an option that only Go programs have:\n%s", log)
