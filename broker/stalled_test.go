@@ -4,10 +4,12 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/leasemq/leasemq/internal/testing/logtest"
+	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -46,12 +48,16 @@ func (w *worker) beat() {
 	w.ok(protocol.OpHeartbeat, 0, &m, nil)
 }
 
-// live has time pass in which the workers send their heartbeats.
+// live has time pass in which the workers send their heartbeats. The disk keeps up with the clock, because a late commit
+// would suspend the detection.
 func (r *rig) live(d time.Duration, workers ...*worker) {
 	r.t.Helper()
 	for d > 0 {
 		step := min(d, 3*time.Second)
-		r.advance(step)
+		for left := step; left > 0; left -= time.Second {
+			r.advance(min(left, time.Second))
+			r.until("the commit", func() bool { return r.e.Log().Committed() >= r.e.Log().CommitTarget() })
+		}
 		for _, w := range workers {
 			w.beat()
 		}
@@ -300,6 +306,44 @@ func TestStalledOnlyWhenItCouldSpeak(t *testing.T) {
 	}
 	if res := w.ack(w.session, taken.Rows[0].Receipt); res[0].Status != protocol.OK {
 		t.Errorf("%+v", res)
+	}
+}
+
+// A handler that waits for the broker's disk cannot make progress, although its heartbeats are answered.
+func TestConsumerThatWaitsForTheDiskIsNotStalled(t *testing.T) {
+	for _, policy := range []mmaplog.Policy{mmaplog.SyncAlways, mmaplog.SyncInterval} {
+		t.Run(string(policy), func(t *testing.T) {
+			disk := &stallFS{FS: unsyncedFS{mmaplog.OS}}
+			r := newRig(t, func(o *Options) { o.FS, o.Fsync = disk, policy })
+			c := r.dial()
+			rules := protocol.GroupRules{StalledMs: 60_000, OnStalled: protocol.OnStalledRelease, SessionTimeoutMs: 30_000}
+			c.ok(protocol.OpCreateGroup, 0, longLeases(rules), nil)
+			c.sendBodies("jobs", "a")
+			w := r.worker("g", "w")
+			w.take(1)
+			r.live(30*time.Second, w)
+
+			disk.stall.Lock()
+			resume := sync.OnceFunc(disk.stall.Unlock)
+			defer resume()
+			send := w.start(protocol.OpSend, protocol.FlagCreate,
+				&protocol.SendRequest{Topic: "receipts", Queue: protocol.AnyQueue, Messages: [][]byte{encoded(t, "b")}})
+			for range 30 {
+				r.advance(3 * time.Second)
+				w.beat()
+			}
+			resume()
+			w.wait(send)
+
+			r.live(29*time.Second, w)
+			if r.e.node.State.Leases.Leased() != 1 || len(c.stalled("g")) != 0 {
+				t.Fatal("the consumer was judged before it had one session timeout to continue")
+			}
+			r.live(time.Second, w)
+			if r.e.node.State.Leases.Leased() != 0 {
+				t.Error("the consumer keeps its lease although it has made no progress since the disk recovered")
+			}
+		})
 	}
 }
 

@@ -218,6 +218,14 @@ func (j *Journal) Stable() uint64 {
 	return j.log.Committed()
 }
 
+// StableTarget returns the position that Stable reaches without a further write, unless the disk or the cluster fails.
+func (j *Journal) StableTarget() uint64 {
+	if j.o.Quorum != nil {
+		return j.log.Appended()
+	}
+	return j.log.CommitTarget()
+}
+
 // Durable returns the position below which the log survives a power loss. With mmaplog.SyncNever it only survives a
 // crash of the process, and in a cluster Durable equals Stable.
 func (j *Journal) Durable() uint64 {

@@ -132,7 +132,7 @@ func (l *Log) putRecord(h *codec.Header, assigned, payload []byte, payloadCRC ui
 func (l *Log) Last() (position uint64, crc uint32) { return l.appender.last, l.appender.lastCRC }
 
 // publishAppended makes the appended records visible to other goroutines. It stores quietFrom before appended, and
-// owesFlush loads them in the opposite order, so a record that requests a flush is never mistaken for a quiet one.
+// flushWanted loads them in the opposite order, so a record that requests a flush is never mistaken for a quiet one.
 func (l *Log) publishAppended(quiet bool) {
 	s := &l.appender
 	if quiet = quiet || l.o.Replicated; quiet != s.quiet {

@@ -101,9 +101,15 @@ func TestQuietRecords(t *testing.T) {
 		if got := r.Stats().Flushes; got != flushes || r.Synced() == r.Written() {
 			t.Fatalf("%d flushes for quiet records", got-flushes)
 		}
+		if got := r.CommitTarget(); got != r.Committed() {
+			t.Errorf("the commit target is %d after quiet records, want %d", got, r.Committed())
+		}
 		quiet := r.addAs(10, true)
 		r.Kick()
 		r.WantSync(quiet.end())
+		if got := r.CommitTarget(); got != quiet.end() {
+			t.Errorf("the commit target is %d after a request, want %d", got, quiet.end())
+		}
 		r.until(func() bool { return r.Committed() >= quiet.end() })
 
 		for _, after := range []int{0, 1} {

@@ -126,11 +126,13 @@ func (l *Log) flushLazy() {
 // caller has requested a flush beyond synced.
 func (l *Log) owesFlush() bool {
 	synced := l.synced.Load()
-	if l.written.Load() == synced {
-		return false
-	}
+	return l.written.Load() != synced && l.flushWanted() > synced
+}
+
+// flushWanted returns the position up to which records or callers have requested a flush under SyncAlways.
+func (l *Log) flushWanted() uint64 {
 	appended := l.appended.Load() // before quietFrom: see publishAppended
-	return max(min(appended, l.quietFrom.Load()), l.requested.Load()) > synced
+	return max(min(appended, l.quietFrom.Load()), l.requested.Load())
 }
 
 // publishWritten advances written and frees the ring below ringTail. It returns false if the log has ended.

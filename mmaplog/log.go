@@ -330,6 +330,15 @@ func (l *Log) Committed() uint64 {
 	return l.written.Load()
 }
 
+// CommitTarget returns the position that Committed reaches without a further append or request. It is less than
+// Appended only while the log ends with quiet records under SyncAlways.
+func (l *Log) CommitTarget() uint64 {
+	if l.o.Policy == SyncAlways {
+		return l.flushWanted()
+	}
+	return l.appended.Load()
+}
+
 // Err returns the storage error that ended the log, or nil. No position advances after such an error.
 func (l *Log) Err() error {
 	if p := l.failure.Load(); p != nil {

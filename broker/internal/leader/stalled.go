@@ -33,7 +33,7 @@ const (
 	stalledCheckMs = 3000
 	// maxStalledMs, about 34 years, keeps the rule within the range of a timer.
 	maxStalledMs = 1 << 40
-	// lateCommitMs is how long a cluster may take for a commit before that counts as an outage.
+	// lateCommitMs is how long a commit may take before that counts as an outage.
 	lateCommitMs = 2000
 )
 
@@ -48,17 +48,17 @@ type stalls struct {
 	commits commitWatch
 }
 
-// commitWatch notices when a cluster is slow to commit. Heartbeats still arrive then, but consumers get no jobs and no
-// answers, so their lack of progress says nothing about them. Its times are on the lease clock.
+// commitWatch notices when the disk or the cluster is slow to commit. Heartbeats still arrive then, but consumers wait
+// for their jobs and answers, so their lack of progress says nothing about them. Its times are on the lease clock.
 type commitWatch struct {
-	position uint64 // the end of the log at sinceMs
+	position uint64 // what has had to become stable since sinceMs
 	sinceMs  int64
 	lateMs   int64 // when a commit was last seen to be late; 0 if none was
 }
 
-func (w *commitWatch) observe(stable, appended uint64, nowMs int64) {
+func (w *commitWatch) observe(stable, target uint64, nowMs int64) {
 	if stable >= w.position {
-		w.position, w.sinceMs = appended, nowMs
+		w.position, w.sinceMs = target, nowMs
 	} else if nowMs-w.sinceMs >= lateCommitMs {
 		w.lateMs = nowMs
 	}
@@ -183,9 +183,7 @@ func (sl *stalls) rulesChanged(group uint32, old, rules *protocol.GroupRules) {
 
 // tick checks some of the sessions that are due, and reports whether more are.
 func (sl *stalls) tick(nowMs int64) (more bool) {
-	if sl.Options.Quorum != nil {
-		sl.commits.observe(sl.Journal.Stable(), sl.Log.Appended(), nowMs)
-	}
+	sl.commits.observe(sl.Journal.Stable(), sl.Journal.StableTarget(), nowMs)
 	if len(sl.changed) > 0 {
 		g := &sl.changed[0]
 		ids, next := sl.State.Sessions.LiveFrom(g.id, g.from, expireSlice)
