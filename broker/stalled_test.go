@@ -2,6 +2,7 @@ package broker
 
 import (
 	"log/slog"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -311,10 +312,17 @@ func TestStalledOnlyWhenItCouldSpeak(t *testing.T) {
 
 // A handler that waits for the broker's disk cannot make progress, although its heartbeats are answered.
 func TestConsumerThatWaitsForTheDiskIsNotStalled(t *testing.T) {
-	for _, policy := range []mmaplog.Policy{mmaplog.SyncAlways, mmaplog.SyncInterval} {
-		t.Run(string(policy), func(t *testing.T) {
+	for name, x := range map[string]struct {
+		policy     mmaplog.Policy
+		fullBuffer bool // no timer runs then
+	}{
+		"always":      {policy: mmaplog.SyncAlways},
+		"interval":    {policy: mmaplog.SyncInterval},
+		"full buffer": {policy: mmaplog.SyncAlways, fullBuffer: true},
+	} {
+		t.Run(name, func(t *testing.T) {
 			disk := &stallFS{FS: unsyncedFS{mmaplog.OS}}
-			r := newRig(t, func(o *Options) { o.FS, o.Fsync = disk, policy })
+			r := newRig(t, func(o *Options) { o.FS, o.Fsync = disk, x.policy })
 			c := r.dial()
 			rules := protocol.GroupRules{StalledMs: 60_000, OnStalled: protocol.OnStalledRelease, SessionTimeoutMs: 30_000}
 			c.ok(protocol.OpCreateGroup, 0, longLeases(rules), nil)
@@ -328,12 +336,18 @@ func TestConsumerThatWaitsForTheDiskIsNotStalled(t *testing.T) {
 			defer resume()
 			send := w.start(protocol.OpSend, protocol.FlagCreate,
 				&protocol.SendRequest{Topic: "receipts", Queue: protocol.AnyQueue, Messages: [][]byte{encoded(t, "b")}})
+			reserved := 0
+			if x.fullBuffer {
+				reserved = r.e.Log().RingFree()
+				r.e.node.Journal.Promise(reserved, math.MaxInt64)
+			}
 			for range 30 {
 				r.advance(3 * time.Second)
 				w.beat()
 			}
 			resume()
 			w.wait(send)
+			r.e.node.Journal.Return(reserved)
 
 			r.live(29*time.Second, w)
 			if r.e.node.State.Leases.Leased() != 1 || len(c.stalled("g")) != 0 {

@@ -218,7 +218,7 @@ func (j *Journal) Stable() uint64 {
 	return j.log.Committed()
 }
 
-// StableTarget returns the position that Stable reaches without a further write, unless the disk or the cluster fails.
+// StableTarget returns a position that Stable will reach without a further write, unless the disk or the cluster fails.
 func (j *Journal) StableTarget() uint64 {
 	if j.o.Quorum != nil {
 		return j.log.Appended()

@@ -330,8 +330,8 @@ func (l *Log) Committed() uint64 {
 	return l.written.Load()
 }
 
-// CommitTarget returns the position that Committed reaches without a further append or request. It is less than
-// Appended only while the log ends with quiet records under SyncAlways.
+// CommitTarget returns a position that Committed will reach without a further append or request. It is less than
+// Appended only while the log ends with quiet or lazy records under SyncAlways.
 func (l *Log) CommitTarget() uint64 {
 	if l.o.Policy == SyncAlways {
 		return l.flushWanted()

@@ -183,7 +183,6 @@ func (sl *stalls) rulesChanged(group uint32, old, rules *protocol.GroupRules) {
 
 // tick checks some of the sessions that are due, and reports whether more are.
 func (sl *stalls) tick(nowMs int64) (more bool) {
-	sl.commits.observe(sl.Journal.Stable(), sl.Journal.StableTarget(), nowMs)
 	if len(sl.changed) > 0 {
 		g := &sl.changed[0]
 		ids, next := sl.State.Sessions.LiveFrom(g.id, g.from, expireSlice)

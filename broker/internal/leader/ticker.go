@@ -126,6 +126,8 @@ func (tk *ticker) tickOnce(run background.Run, first bool) (more bool, held time
 		tk.front.Tick(tk.waiting.heldBackConns > 0 || tk.waits.HoldsBack())
 	}
 	nowMs := tk.Lease.Now()
+	// A late commit may fill the buffer, so it must be noticed even if the write is refused.
+	tk.stalls.commits.observe(tk.Journal.Stable(), tk.Journal.StableTarget(), nowMs)
 	// After a refusal the next tick finds the same work.
 	tk.TryWrite(journal.Need{Bytes: expireSlice*32 + node.SmallRecordBytes}, func(*journal.Tx) {
 		more = tk.runTimers(nowMs, first)
