@@ -8,7 +8,7 @@
 #listen: 127.0.0.1:7650
 
 # allow ports without TLS on addresses that other machines can reach, and admit their clients even if there are no
-# users; for trusted networks only. Possible: true, false. Default: false
+# users, except on --api; for trusted networks only. Possible: true, false. Default: false
 #listen-anywhere: false
 
 # address for TLS connections, in addition to --listen; the usual port is 7651. Possible: HOST:PORT. Default: nowhere

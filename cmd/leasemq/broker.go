@@ -119,7 +119,7 @@ func (f *brokerFlags) define(flags *pflag.FlagSet) {
 		"address for connections without TLS; port 0 picks a free port, and none allows only TLS. --addr is an alias")
 	flags.BoolVar(&f.listenAnywhere, "listen-anywhere", false,
 		"allow ports without TLS on addresses that other machines can reach, and admit their clients "+
-			"even if there are no users; for trusted networks only")
+			"even if there are no users, except on --api; for trusted networks only")
 	f.tls.define(flags)
 	f.cluster.define(flags)
 	flags.StringVar(&f.data, "data", "leasemq-data",
