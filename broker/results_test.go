@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -111,6 +112,42 @@ func TestResultsSurviveRestartsAndResetsButNotAPurge(t *testing.T) {
 	if a := c.inspectJob(ids[0]); a.ResultKind != protocol.ResultNone || c.stats()["results_kept"] != 0 {
 		t.Errorf("after a purge: %+v", a)
 	}
+}
+
+func TestWaitReportsAJobAsBlockedOnlyIfItsKeyHoldsItBack(t *testing.T) {
+	const ready, blocked, leased, ended = protocol.JobReady, protocol.JobBlocked, protocol.JobLeased, protocol.JobEnded
+	var c *conn
+	var jobs []protocol.SendResult
+	start := func(rules protocol.GroupRules) (session uint64) {
+		c, session = newRig(t, nil).keyed(rules)
+		jobs = c.send("jobs", slices.Repeat([]codec.Message{{OrderKey: "a"}}, 3)...)
+		return session
+	}
+	want := func(when string, states ...protocol.JobState) {
+		t.Helper()
+		var got []protocol.JobState
+		for _, job := range jobs {
+			got = append(got, c.inspectJob(job.MessageID).State)
+		}
+		if !slices.Equal(got, states) {
+			t.Errorf("%s: the states are %d, want %d", when, got, states)
+		}
+	}
+
+	s := start(protocol.GroupRules{Ordered: true})
+	_, held := c.take(s, 2)
+	want("an ordered key is leased", leased, blocked, blocked)
+	c.ack(s, held...)
+	want("an ordered key is free", ended, ready, blocked)
+
+	s = start(protocol.GroupRules{Fair: true})
+	c.take(s, 1)
+	want("a fair key has no limit", leased, ready, ready)
+	c.ok(protocol.OpSetKeyLimit, 0, &protocol.SetKeyLimitRequest{PerSecond: protocol.UnlimitedPerKey, Group: "g", Key: "a"}, nil)
+	want("a fair key is paused", leased, blocked, blocked)
+	c.ok(protocol.OpUnregister, 0, &protocol.UnregisterRequest{Session: s}, nil)
+	c.r.advance(time.Second)
+	want("a job has returned to its paused key", blocked, blocked, blocked)
 }
 
 func TestAResultOutlivesItsMessageUntilItsOwnSegmentGoes(t *testing.T) {

@@ -188,6 +188,27 @@ func (t *Table) FirstOfOpen(slot uint32, queue uint16) (first uint64, ok bool) {
 	return first, ok
 }
 
+// WaitsForKey reports whether a message is due, but held back by its key. It agrees with Position.KeysReady.
+func (t *Table) WaitsForKey(slot uint32, queue uint16, offset uint64) (waits bool) {
+	l := t.blockedIn(t.queues[slot][queue], offset)
+	if i, e := t.lookup(slot, queue, offset); e != nil && e.state == requeued && e.ready {
+		l = t.keyQueueOf(i)
+	}
+	switch g := t.keyedGroups[t.subs.At(slot).group]; {
+	case l == 0:
+		return false
+	case !t.keyQueues.At(l).open:
+		return true
+	case g == nil || g.Fair:
+		return false
+	}
+	t.EachOfKey(OpenKey{keyQueue: l}, false, func(next uint64, _ bool) bool {
+		waits = next != offset
+		return false
+	})
+	return waits
+}
+
 // EachForKey calls visit for the messages of a queue that wait for their keys, until visit returns false. It first
 // visits the requeued messages that are due, key by key, and then those never delivered, in offset order.
 func (t *Table) EachForKey(slot uint32, queue uint16, visit func(offset uint64) bool) {

@@ -221,7 +221,7 @@ func (ws *Waits) describe(w *wait, d *draft, sub *lease.Sub, out *output, nowMs 
 	case l.Progress == lease.Leased:
 		d.State = protocol.JobLeased
 		d.Progress, _ = ws.progress(ws.State.Sessions.SessionAt(l.Holder).ID, l.Token, w.found.Queue, w.found.Offset, nowMs)
-	case l.Progress == lease.Parked:
+	case ws.State.Leases.WaitsForKey(sub.Slot, w.found.Queue, w.found.Offset):
 		d.State = protocol.JobBlocked
 	case l.IsRetrying(nowMs):
 		d.State = protocol.JobRetrying
