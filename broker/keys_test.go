@@ -2,12 +2,15 @@ package broker
 
 import (
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -232,7 +235,8 @@ func TestSessionsAreToldOfTheFirstRuleByKey(t *testing.T) {
 
 // Where too many messages wait for their keys, those behind them wait, and the pop says why.
 func TestTooManyWaitForTheirKeys(t *testing.T) {
-	r := newRig(t, func(o *Options) { o.Limits.Parked = 100 })
+	var lines logtest.Buffer
+	r := newRig(t, func(o *Options) { o.Limits.Parked, o.Logger = 100, slog.New(slog.NewTextHandler(&lines, nil)) })
 	c, s := r.keyed(protocol.GroupRules{MaxPerKey: 1})
 	c.sendKeys(append(slices.Repeat([]string{"a"}, 150), "b")...)
 	_, receipts := c.take(s, 1)
@@ -240,6 +244,9 @@ func TestTooManyWaitForTheirKeys(t *testing.T) {
 	a := c.call(protocol.OpPop, 0, popRequest(s, "jobs", 1))
 	if a.Status != protocol.LimitExceeded || why.Decode(a.body) != nil || why.Detail != 100 {
 		t.Fatalf("%s %+v", a.Status, why)
+	}
+	if !strings.Contains(lines.String(), "a limit is reached: too many messages are blocked") {
+		t.Errorf("the log has no warning: %s", lines.String())
 	}
 	for i := range 150 {
 		c.ack(s, receipts...)

@@ -43,8 +43,10 @@ func (pl *planner) limitRefusal(w *Pop) error {
 		return nil // neither adds unsettled messages
 	}
 	if pl.blockedLimitReached && pl.State.Leases.HasKeyRules(w.group) && pl.hasNew(w) {
-		return node.AtLimit("too many messages are blocked by their keys; later messages wait until some are delivered",
+		why := node.AtLimit("too many messages are blocked by their keys; later messages wait until some are delivered",
 			"parked", pl.Limits.Parked)
+		pl.WarnLimit("parked", why, slog.String("group", pl.State.Sessions.GroupName(w.group)))
+		return why
 	}
 	sub := pl.State.Leases.At(w.sub)
 	if room, _ := pl.unsettledRoom(int(sub.Leased+sub.Waiting), 0); room > 0 {
