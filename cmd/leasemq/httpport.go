@@ -29,7 +29,7 @@ func checkHTTP(ctx context.Context, f *brokerFlags) error {
 	}
 	port, ok := portOf(f.http)
 	if !ok {
-		return errors.New("an address like 127.0.0.1:7651 is needed")
+		return errors.New("an address like 127.0.0.1:7652 is needed")
 	}
 	if f.httpAnywhere || f.httpTLS {
 		return nil
