@@ -49,6 +49,7 @@ type ConsumerOptions struct {
 	Workers int
 	// Prefetch is the number of messages to lease in advance, beyond those that handlers are working on. Their leases
 	// are renewed while they wait. With a negative value, a message is popped only when a handler is free to start it.
+	// That is always so in a group that is ordered or fair, or has key limits or a rate.
 	//
 	// The default, 0, prefetches as many messages as the handlers have recently finished in 50 ms. That is hundreds for
 	// handlers that take microseconds, and none for handlers that take a second. If a handler is unusually slow, the

@@ -28,7 +28,7 @@ type UserLimitType struct {
 var UserLimitTypes = []UserLimitType{
 	{LimitRequests, "requests", "requests a second", 1, 10_000_000, "the rate of requests on all connections of the user"},
 	{LimitBytes, "bytes", "bytes a second", 1 << 10, 10 << 30, "the total size of those requests"},
-	{LimitUnderWay, "under-way", "unanswered requests", 1, 10_000_000, "requests in progress, including waiting pops"},
+	{LimitUnderWay, "under-way", "unanswered requests", 1, 10_000_000, "requests in progress, including waiting pops and waits for jobs"},
 	{LimitConnections, "connections", "connections", 1, 100_000, "open connections that are logged in as the user"},
 	{LimitTopics, "topics", "topics", 1, 10_000, "topics that the user may manage; checked when creating one"},
 }
