@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"bytes"
 	"fmt"
 	"maps"
 	"slices"
@@ -153,6 +154,36 @@ func TestFairGroupEvensOutOnePopAndSurvivesARestart(t *testing.T) {
 	f.again(func(string) {})
 	f.c = f.dial()
 	f.wantLeases(16, 16, map[string]int{"a": 2, "b": 7, "": 7})
+}
+
+// The pop asks for more messages than there are, but something else keeps it from taking them all.
+func TestFairGroupChoosesWhateverLimitsThePop(t *testing.T) {
+	for name, x := range map[string]struct {
+		rules    protocol.GroupRules
+		limits   Limits
+		maxBytes uint32
+	}{
+		"size of the answer":  {maxBytes: 2500},
+		"leases per queue":    {rules: protocol.GroupRules{MaxInFlight: 2}},
+		"unsettled per queue": {limits: Limits{UnsettledQueue: 2}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			x.rules.Fair = true
+			c, session := newRig(t, func(o *Options) { o.Limits = x.limits }).keyed(x.rules)
+			for _, key := range []string{"a", "a", "a", "b"} {
+				c.send("jobs", codec.Message{OrderKey: key, Body: bytes.Repeat([]byte(key), 1000)})
+			}
+			request := popRequest(session, "jobs", 10)
+			request.MaxBytes = x.maxBytes
+			got, keys := c.pop(request), ""
+			for i := range got.Rows {
+				keys += c.bodyOf(&got, i)[:1]
+			}
+			if keys != "ab" {
+				t.Errorf("the pop got messages of the keys %q, want one of each", keys)
+			}
+		})
+	}
 }
 
 // With one handler, no key has a lease when the next job is chosen, so the turns alone decide.

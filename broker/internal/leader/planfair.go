@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/broker/internal/leader/priority"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
@@ -58,7 +59,7 @@ func (c *candidate) precedes(other *candidate) bool {
 // empty. Otherwise the pop must be retried, and outcome says when.
 func (pl *planner) lookAhead(w *Pop, p *plan, most int) (outcome popOutcome, mayChoose bool) {
 	scan := &pl.bySub[w.sub].scan
-	if !pl.hasBacklog(w, most) {
+	if !pl.hasBacklog(w, p, most) {
 		scan.unfinished = false
 		return outcome, true
 	}
@@ -91,17 +92,25 @@ func (pl *planner) lookAhead(w *Pop, p *plan, most int) (outcome popOutcome, may
 // isFull reports whether the plan has as many runs, skipped messages or keys as one record may have.
 func (p *plan) isFull() bool { return p.isCutShort() || len(p.runs) >= maxGrantRuns }
 
-// hasBacklog reports whether a pop for most messages has to choose: some line is open, or there are more new messages.
-func (pl *planner) hasBacklog(w *Pop, most int) bool {
-	waiting := uint64(0)
-	for q, slot := range pl.State.Topics.QueuesOf(pl.State.Topics.SlotOf(w.topic)) {
-		if !pl.subs.bySlot[w.sub].active.has(uint16(q)) {
+// hasBacklog reports whether a pop for most messages has to choose: some line is open, or the pop may be unable to take
+// all new messages.
+func (pl *planner) hasBacklog(w *Pop, p *plan, most int) bool {
+	count, bytes := 0, 0
+	for q := range uint16(pl.State.Leases.Queues(w.sub)) {
+		if !pl.subs.bySlot[w.sub].active.has(q) {
 			continue
 		}
-		pos := pl.State.Leases.Position(w.sub, uint16(q))
-		waiting += max(pl.VisibleEnd(slot), pos.Next) - pos.Next + uint64(pos.Ready)
-		if pos.OpenKeys > 0 || waiting > uint64(most) {
+		x := pl.beginQueue(w, p, q, most)
+		if x.pos.OpenKeys > 0 || x.pos.Ready > 0 {
 			return true
+		}
+		for offset, end := x.pos.Next, pl.VisibleEnd(x.slot); offset < end; offset++ {
+			entry, loaded := pl.EntryOf(x.slot, offset)
+			room, _ := pl.unsettledRoom(x.unsettled, count)
+			if bytes += codec.Padded(int(entry.Size)); !loaded || bytes > w.maxBytes || min(room, x.room, most-count) <= 0 {
+				return true
+			}
+			count, x.room, x.unsettled = count+1, x.room-1, x.unsettled+1
 		}
 	}
 	return false
