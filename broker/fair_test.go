@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -162,10 +163,11 @@ func TestFairGroupChoosesWhateverLimitsThePop(t *testing.T) {
 		rules    protocol.GroupRules
 		limits   Limits
 		maxBytes uint32
+		next     protocol.Status // of the following pop
 	}{
-		"size of the answer":  {maxBytes: 2500},
-		"leases per queue":    {rules: protocol.GroupRules{MaxInFlight: 2}},
-		"unsettled per queue": {limits: Limits{UnsettledQueue: 2}},
+		"size of the answer":  {maxBytes: 2500, next: protocol.OK},
+		"leases per queue":    {rules: protocol.GroupRules{MaxInFlight: 2}, next: protocol.Empty},
+		"unsettled per queue": {limits: Limits{UnsettledQueue: 2}, next: protocol.LimitExceeded},
 	} {
 		t.Run(name, func(t *testing.T) {
 			x.rules.Fair = true
@@ -182,7 +184,38 @@ func TestFairGroupChoosesWhateverLimitsThePop(t *testing.T) {
 			if keys != "ab" {
 				t.Errorf("the pop got messages of the keys %q, want one of each", keys)
 			}
+			if got := c.call(protocol.OpPop, 0, request).Status; got != x.next {
+				t.Errorf("the next pop got %s, want %s", got, x.next)
+			}
 		})
+	}
+}
+
+// The room that the limit for all queues leaves to a queue depends on how many messages the pop has already taken.
+func TestFairGroupChoosesAtTheLimitForAllQueuesWhicheverQueueIsFirst(t *testing.T) {
+	for turn := range 2 {
+		f := newFairRig(t, protocol.GroupRules{}, func(o *Options) { o.Limits.Unsettled = 7 })
+		sendTo := func(queue int32, keys ...string) {
+			request := protocol.SendRequest{Topic: "jobs", Queue: queue}
+			for _, key := range keys {
+				message, _ := (&codec.Message{OrderKey: key, Body: []byte(key)}).Append(nil)
+				request.Messages = append(request.Messages, message)
+			}
+			f.c.ok(protocol.OpSend, 0, &request, nil)
+		}
+		for range turn {
+			sendTo(0, "a")
+			f.c.work(f.session, 1)
+		}
+		sendTo(0, "a", "a", "a", "b")
+		sendTo(1, "c", "c")
+		got, keys := f.c.pop(popRequest(f.session, "jobs", 10)), ""
+		for i := range got.Rows {
+			keys += f.c.bodyOf(&got, i)
+		}
+		if !strings.Contains(keys, "b") {
+			t.Errorf("from queue %d on, the pop got messages of the keys %q", turn, keys)
+		}
 	}
 }
 

@@ -188,7 +188,8 @@ func (t *Table) FirstOfOpen(slot uint32, queue uint16) (first uint64, ok bool) {
 	return first, ok
 }
 
-// WaitsForKey reports whether a message is due, but held back by its key. It agrees with Position.KeysReady.
+// WaitsForKey reports whether a message is due, but held back by its key. As in Position.KeysReady, only the next message
+// of an open key counts as ready, unless the group is fair.
 func (t *Table) WaitsForKey(slot uint32, queue uint16, offset uint64) (waits bool) {
 	l := t.blockedIn(t.queues[slot][queue], offset)
 	if i, e := t.lookup(slot, queue, offset); e != nil && e.state == requeued && e.ready {

@@ -95,7 +95,7 @@ func (p *plan) isFull() bool { return p.isCutShort() || len(p.runs) >= maxGrantR
 // hasBacklog reports whether a pop for most messages has to choose: some line is open, or the pop may be unable to take
 // all new messages.
 func (pl *planner) hasBacklog(w *Pop, p *plan, most int) bool {
-	count, bytes := 0, 0
+	count, bytes, fullest := 0, 0, 0
 	for q := range uint16(pl.State.Leases.Queues(w.sub)) {
 		if !pl.subs.bySlot[w.sub].active.has(q) {
 			continue
@@ -106,7 +106,8 @@ func (pl *planner) hasBacklog(w *Pop, p *plan, most int) bool {
 		}
 		for offset, end := x.pos.Next, pl.VisibleEnd(x.slot); offset < end; offset++ {
 			entry, loaded := pl.EntryOf(x.slot, offset)
-			room, _ := pl.unsettledRoom(x.unsettled, count)
+			fullest = max(fullest, x.unsettled) // the plan may reach that queue last
+			room, _ := pl.unsettledRoom(fullest, count)
 			if bytes += codec.Padded(int(entry.Size)); !loaded || bytes > w.maxBytes || min(room, x.room, most-count) <= 0 {
 				return true
 			}

@@ -56,7 +56,7 @@ func (pl *planner) limitRefusal(w *Pop) error {
 		pos := pl.State.Leases.Position(w.sub, uint16(q))
 		unsettled := int(pos.Leased + pos.Waiting)
 		room, all := pl.unsettledRoom(unsettled, 0)
-		if room > 0 || pos.Next >= pl.VisibleEnd(slot) {
+		if hasNew := pos.Next < pl.VisibleEnd(slot) || pos.OpenKeys > 0 && pos.Parked > 0; room > 0 || !hasNew {
 			continue
 		}
 		what := fmt.Sprintf("queue %d has %d leased or retrying messages", q, unsettled)
