@@ -151,7 +151,6 @@ func (d *lockstep) stepReset() {
 	}
 	d.met["resets"]++
 	if d.m.groups[group].byKey() { // the next tick gives room to keys that had leases there
-		d.commit()
 		d.answered()
 		d.tick(0)
 	}

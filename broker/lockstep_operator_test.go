@@ -43,7 +43,6 @@ func (d *lockstep) stepPurge(topic string) {
 	d.answeredIf(func(a answer) bool { return a.Status == protocol.Empty }) // these tell the counts from before
 	d.m.purge(topic)
 	d.until("the grants that the purge has allowed", func() bool {
-		d.commit()
 		d.answered()
 		return d.noAnswerUnderWay()
 	})

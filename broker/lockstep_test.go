@@ -432,7 +432,6 @@ func (d *lockstep) commit() {
 // waited. Their answers are held against the model in the order in which they were decided.
 func (d *lockstep) settled() {
 	for deadline := time.Now().Add(patience); ; d.await() { // parts of the index may have to be loaded
-		d.commit()
 		d.answered()
 		late := d.m.overdue()
 		if late == nil && len(d.m.refused) == 0 && d.started() && d.noAnswerUnderWay() {
@@ -450,21 +449,30 @@ func (d *lockstep) noAnswerUnderWay() bool {
 	return d.e.leader().Inspect().Waiting == len(d.m.parked)
 }
 
-// answered checks the answers that waiting pops have got. An EMPTY can overtake an earlier grant whose messages a worker
-// is still reading, so it is left for later while any answer is under way.
-func (d *lockstep) answered() {
-	underWay := len(d.parked) - d.e.leader().Inspect().Waiting
-	for _, w := range d.parked {
-		if _, ok := w.c.peekAnswer(w.p.request); ok {
-			underWay--
+// awaitDecidedPops waits for the answers of all waiting pops that the broker has decided. They must be checked together,
+// because an answer can overtake an earlier grant whose messages a worker is still reading.
+func (d *lockstep) awaitDecidedPops() {
+	d.until("the answers of waiting pops", func() bool {
+		d.commit()
+		unanswered := 0
+		for _, w := range d.parked {
+			if _, ok := w.c.peekAnswer(w.p.request); !ok {
+				unanswered++
+			}
 		}
-	}
-	d.answeredIf(func(a answer) bool { return underWay <= 0 || a.Status != protocol.Empty })
+		return unanswered <= d.e.leader().Inspect().Waiting
+	})
+}
+
+// answered checks the answers that waiting pops have got.
+func (d *lockstep) answered() {
+	d.awaitDecidedPops()
+	d.answeredIf(func(answer) bool { return true })
 }
 
 // grantedBefore takes up the grants to waiting pops that were decided while another pop was under way, and before it.
 func (d *lockstep) grantedBefore(got *protocol.PopAnswer) {
-	d.commit()
+	d.awaitDecidedPops()
 	d.answeredIf(func(a answer) bool {
 		return a.Status == protocol.OK && d.popAnswer(a).Rows[0].Token < got.Rows[0].Token
 	})
