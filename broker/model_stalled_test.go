@@ -72,21 +72,22 @@ func (m *model) reportStalled(s *modelSession, jobs []protocol.StalledJob) (revo
 		case g.rules.OnStalled != protocol.OnStalledRelease:
 		case k < 0:
 			revoked = append(revoked, uint16(i))
-		case m.fineMs-g.subs[held[k].topic].entries[held[k].at].sinceMs >= int64(g.rules.StalledMs):
+		default:
 			s.stalls.release = append(s.stalls.release, held[k])
 		}
 	}
 	return revoked, marks
 }
 
-// releaseStalled ends the reported leases that have outlasted the other timers of a tick. Each counts as an expiry.
+// releaseStalled ends the reported leases that are old enough and have outlasted the other timers of a tick. Each counts
+// as an expiry.
 func (m *model) releaseStalled() {
 	m.event++
 	for _, s := range m.sessions {
 		g := m.groups[s.group]
 		for _, l := range s.stalls.release {
 			e := g.subs[l.topic].entries[l.at]
-			if e.state != modelLeased || !m.trusts(s) {
+			if e.state != modelLeased || !m.trusts(s) || m.nowMs-e.sinceMs < int64(g.rules.StalledMs) {
 				continue
 			}
 			m.revoke(s.group, l.topic, l.at, m.fineMs+int64(g.rules.InvisibleMs))
@@ -141,11 +142,16 @@ func (d *lockstep) stepStalled() {
 	one(d.rnd, d.conns...).ok(protocol.OpReportStalled, 0, &req, &got)
 	revoked, marks := d.m.reportStalled(s, req.Jobs)
 	d.same("revoked jobs", append([]uint16(nil), got.Revoked...), revoked)
-	d.met["leases of stalled handlers released"] += len(s.stalls.release)
 	if !d.m.trusts(s) {
 		d.met["reports that are ignored"]++
 	}
+	reported := s.stalls.release
 	d.tick(1)
+	for _, l := range reported {
+		if d.m.groups[s.group].subs[l.topic].entries[l.at].stalled {
+			d.met["leases of stalled handlers released"]++
+		}
+	}
 	if marks && !d.isMarked(s.id) {
 		d.fail("session %x is not marked as stalled", s.id)
 	}
