@@ -269,8 +269,8 @@ func (m *model) grant(p *modelPop, rows []modelRow) ([]protocol.LeaseRow, error)
 		sub.turn = int(rows[0].at.queue)
 	}
 	inTurn := !g.byKey() && m.topics[p.topic].levelQueues == 0
-	if !alone && m.topics[p.topic].levelQueues != 0 {
-		if err := m.checkLevels(g, p, rows); err != nil {
+	if m.topics[p.topic].levelQueues != 0 {
+		if err := m.checkLevels(g, p, rows, alone); err != nil {
 			return nil, err
 		}
 	}

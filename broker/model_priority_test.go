@@ -44,8 +44,8 @@ func (m *model) blockedRanks(g *modelGroup, topic, key string) (blocked, open [3
 }
 
 // checkKeyLevels counts the start of a message. It reports whether the message's key owed that start to its level, and
-// returns an error if a limited key starves a lower level.
-func (m *model) checkKeyLevels(g *modelGroup, topic string, at modelPlace, first bool) (owed bool, err error) {
+// returns an error if a limited key starves a lower level. mayStarve says that the start counts towards starvation.
+func (m *model) checkKeyLevels(g *modelGroup, topic string, at modelPlace, mayStarve bool) (owed bool, err error) {
 	key, sub, own := m.keyAt(topic, at), g.subs[topic], m.topics[topic].rankOf(at.queue)
 	if key == "" || !g.byKey() {
 		return false, nil
@@ -61,7 +61,7 @@ func (m *model) checkKeyLevels(g *modelGroup, topic string, at modelPlace, first
 		switch {
 		case rank <= own, !blocked[rank], open[3-rank-own], g.limitOf(key) == modelKeyLimit{modelNoLimit, modelNoLimit}:
 			x.starved[rank] = 0
-		case first: // the broker may have blocked the message only after the other rows of this pop
+		case mayStarve:
 			if x.starved[rank]++; x.starved[rank] > modelStreak+2 { // it may also have to load the message's index
 				return owed, fmt.Errorf("key %q starves its level %d", key, rank)
 			}
@@ -96,8 +96,13 @@ func (m *model) availableByRank(g *modelGroup, topic string) (n [3]int) {
 	return n
 }
 
-// checkLevels returns an error if the rows of a pop prefer a lower level out of turn, or starve one.
-func (m *model) checkLevels(g *modelGroup, p *modelPop, rows []modelRow) error {
+// checkLevels returns an error if the rows of a pop prefer a lower level out of turn, or starve one. A suspect,
+// which runs alone, goes first whatever its level. It uses a start of its key, but no turn of its level.
+func (m *model) checkLevels(g *modelGroup, p *modelPop, rows []modelRow, alone bool) error {
+	if alone {
+		_, err := m.checkKeyLevels(g, p.topic, rows[0].at, false)
+		return err
+	}
 	t, levels := m.topics[p.topic], &g.subs[p.topic].levels
 	available := m.availableByRank(g, p.topic)
 	exact := !g.byKey() && p.maxBytes == protocol.MaxPopBytes // otherwise a row can take the room of another
@@ -105,6 +110,7 @@ func (m *model) checkLevels(g *modelGroup, p *modelPop, rows []modelRow) error {
 	var overtaken [3]bool
 	for i, r := range rows {
 		rank := t.rankOf(r.at.queue)
+		// The broker may have blocked a key's lower message only after the key's other rows of this pop.
 		owed, err := m.checkKeyLevels(g, p.topic, r.at, !slices.ContainsFunc(rows[:i], func(before modelRow) bool {
 			return m.keyAt(p.topic, before.at) == m.keyAt(p.topic, r.at)
 		}))

@@ -201,6 +201,19 @@ func TestOnePopSharesAKeyAmongItsLevels(t *testing.T) {
 	c.r.want(got, slices.Concat(high, normal, high, normal, high[:2], normal, normal, normal)...)
 }
 
+func TestSuspectCountsAsAStartAtItsLevel(t *testing.T) {
+	rules := suspectRules()
+	rules.MaxPerKey = 1
+	r, c, s := prioritiesRig(t, rules)
+	c.sendKeyAt("a", "high", 1)
+	c.sendKeyAt("a", "normal", 1)
+	r.makeSuspects("g")
+	r.restart() // resets the counts
+	c = r.dial()
+	c.sendKeyAt("a", "high", 10)
+	r.want(c.work(s, 10), append(slices.Repeat([]string{"a-high"}, 9), "a-normal")...)
+}
+
 // The topics of a group take turns at the starts of a limited key.
 func TestLimitedKeyDoesNotStarveATopic(t *testing.T) {
 	r := newRig(t, nil)
