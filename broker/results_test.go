@@ -114,6 +114,56 @@ func TestResultsSurviveRestartsAndResetsButNotAPurge(t *testing.T) {
 	}
 }
 
+func TestWaitAppliesANewFilterToJobsThatRanBeforeAReset(t *testing.T) {
+	r := newRig(t, nil)
+	c, s, ids, held := r.leasedJobs(2)
+	withResult, withOutput := ids[0], ids[1]
+	c.finishWith(s, held[0], "the answer")
+	c.emit(s, held[1], 0, "never acked")
+	c.reset(&protocol.ResetGroupRequest{Group: "g", Topic: "jobs", To: protocol.ResetToEarliest})
+	want := func(when string, acked, unacked protocol.Ending) {
+		t.Helper()
+		if a := c.inspectJob(withResult); a.Ending != acked || string(a.Result) != "the answer" {
+			t.Errorf("%s: the job with a result has the ending %d and the result %q, want the ending %d", when, a.Ending, a.Result, acked)
+		}
+		if a := c.inspectJob(withOutput); a.Ending != unacked {
+			t.Errorf("%s: the job with output has the ending %d, want %d", when, a.Ending, unacked)
+		}
+	}
+	waiting := c.parkWaits(withResult, 1, c)[0]
+
+	c.setFilter(false, "new")
+	want("ahead of the cursor", protocol.EndingDone, protocol.EndingSkipped)
+	r.advance(250 * time.Millisecond)
+	if a := c.wait(waiting); !bytes.HasSuffix(a.body, []byte("the answer")) {
+		t.Errorf("a parked wait: %s, %q", a.Status, a.body)
+	}
+
+	c.send("jobs", codec.Message{Tag: "new"})
+	c.take(s, 1)
+	want("behind the cursor", protocol.EndingDone, protocol.EndingSkipped)
+}
+
+func TestWaitReportsADeliveredJobThatTheFilterAccepts(t *testing.T) {
+	c, s := newRig(t, nil).keyed(protocol.GroupRules{})
+	jobs := c.send("jobs", codec.Message{Tag: "a"}, codec.Message{Tag: "a"})
+	c.reset(&protocol.ResetGroupRequest{Group: "g", Topic: "jobs", To: protocol.ResetToEarliest})
+	c.setFilter(false, "a")
+	_, held := c.take(s, 2)
+	c.finishWith(s, held[0], "the answer")
+	c.emit(s, held[1], 0, "output")
+	c.ack(s, held[1])
+	c.wantResult(jobs[0].MessageID, protocol.ResultStored, "the answer")
+	c.wantResult(jobs[1].MessageID, protocol.ResultNone, "")
+
+	c.reset(&protocol.ResetGroupRequest{Group: "g", Topic: "jobs", To: protocol.ResetToEarliest})
+	for i, job := range jobs {
+		if a := c.inspectJob(job.MessageID); a.State != protocol.JobReady {
+			t.Errorf("job %d after a reset: %+v", i, a)
+		}
+	}
+}
+
 func TestWaitReportsAJobAsBlockedOnlyIfItsKeyHoldsItBack(t *testing.T) {
 	const ready, blocked, leased, ended = protocol.JobReady, protocol.JobBlocked, protocol.JobLeased, protocol.JobEnded
 	var c *conn

@@ -18,7 +18,7 @@ type step uint8
 
 const (
 	stepAnswer step = iota
-	stepSearch      // the place of the message is not known yet
+	stepSearch      // the place or the tag of the message is not known yet
 	stepNone        // the wait is parked or held back, and no longer belongs to the worker
 )
 
@@ -60,7 +60,7 @@ func (ws *Waits) look(w *wait, d *draft) (step, error) {
 			w.locateDelivered(out.queue, out.offset)
 		}
 	}
-	if !w.located {
+	if !w.located || sub != nil && !w.deleted && ws.lacksTag(w, d, sub) {
 		w.delayMoves = ws.delayMoves
 		return stepSearch, nil
 	}
@@ -96,9 +96,23 @@ func (ws *Waits) look(w *wait, d *draft) (step, error) {
 
 // locateDelivered notes the place of a job that has a result or output, which saves a search of the log.
 func (w *wait) locateDelivered(queue uint16, offset uint64) {
+	if w.located && w.found.State == protocol.MessageQueued && w.found.Queue == queue && w.found.Offset == offset {
+		return
+	}
 	w.found = node.FoundMessage{State: protocol.MessageQueued}
 	w.found.Topic, w.found.Queue, w.found.Offset = w.topic, queue, offset
-	w.located, w.delivered = true, true
+	w.located, w.placeOnly = true, true
+}
+
+// lacksTag reports whether the ending of a job depends on the tag of its message, which w has not read. An earlier
+// delivery does not prove that the filter accepts the message, because the group may have a new filter and be reset.
+func (ws *Waits) lacksTag(w *wait, d *draft, sub *lease.Sub) bool {
+	if !w.placeOnly || len(ws.State.Leases.Filter(sub.Slot)) == 0 {
+		return false
+	}
+	l := ws.State.Leases.Look(sub.Slot, w.found.Queue, w.found.Offset)
+	return !l.Known && l.Progress != lease.Parked &&
+		(l.Ending == protocol.EndingNone || l.Ending == protocol.EndingDone && d.result == nil)
 }
 
 // untilDueMs returns when to search again for a delayed message.
@@ -209,10 +223,13 @@ func (ws *Waits) describe(w *wait, d *draft, sub *lease.Sub, out *output, nowMs 
 	switch {
 	case w.sub != 0 && w.sub != sub.ID: // only a purge replaces a subscription
 		d.Ending = protocol.EndingDropped
-	case d.result != nil && (l.Ending == protocol.EndingUnknown || l.Ending == protocol.EndingSkipped):
-		d.Ending = protocol.EndingDone // a reset has forgotten the ack
-	case !w.delivered:
+	case !w.placeOnly:
 		d.Ending = ws.EndingInGroup(sub.Slot, &w.found)
+	case ws.lacksTag(w, d, sub): // the message was deleted
+		d.Ending = protocol.EndingUnknown
+	}
+	if d.result != nil && (d.Ending == protocol.EndingUnknown || d.Ending == protocol.EndingSkipped) {
+		d.Ending = protocol.EndingDone // a reset has forgotten the ack
 	}
 	w.sub = sub.ID
 	switch {

@@ -49,7 +49,11 @@ func (ws *Waits) search(w *wait) {
 		if w.topic != 0 && found.Topic != w.topic {
 			found.State = protocol.MessageUnknown
 		}
-		w.found, w.topic, w.located = found, found.Topic, true
+		if w.placeOnly && found.State == protocol.MessageUnknown {
+			w.deleted = true
+		} else {
+			w.found, w.topic, w.located, w.placeOnly = found, found.Topic, true, false
+		}
 	}
 	ws.serve(w)
 }

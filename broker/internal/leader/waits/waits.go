@@ -51,7 +51,8 @@ type wait struct {
 
 	found      node.FoundMessage
 	located    bool   // found is valid
-	delivered  bool   // a result or output has located the job, so the group's filter is known to have accepted it
+	placeOnly  bool   // a result or output has located the job, so found lacks the message's tag
+	deleted    bool   // with placeOnly: a search has not found the message, so its tag cannot be read
 	delayMoves uint64 // Waits.delayMoves when the latest search began
 
 	// These fields are valid while the wait is parked.
