@@ -60,7 +60,7 @@ func (ws *Waits) look(w *wait, d *draft) (step, error) {
 			w.locateDelivered(out.queue, out.offset)
 		}
 	}
-	if !w.located || sub != nil && !w.deleted && ws.lacksTag(w, d, sub) {
+	if !w.located || sub != nil && !w.tagSought && ws.lacksTag(w, d, sub) {
 		w.delayMoves = ws.delayMoves
 		return stepSearch, nil
 	}

@@ -49,9 +49,7 @@ func (ws *Waits) search(w *wait) {
 		if w.topic != 0 && found.Topic != w.topic {
 			found.State = protocol.MessageUnknown
 		}
-		if w.placeOnly && found.State == protocol.MessageUnknown {
-			w.deleted = true
-		} else {
+		if w.tagSought = w.placeOnly; !w.placeOnly || found.State == protocol.MessageQueued {
 			w.found, w.topic, w.located, w.placeOnly = found, found.Topic, true, false
 		}
 	}

@@ -52,7 +52,7 @@ type wait struct {
 	found      node.FoundMessage
 	located    bool   // found is valid
 	placeOnly  bool   // a result or output has located the job, so found lacks the message's tag
-	deleted    bool   // with placeOnly: a search has not found the message, so its tag cannot be read
+	tagSought  bool   // a search for that tag has been made; a second one would find no more
 	delayMoves uint64 // Waits.delayMoves when the latest search began
 
 	// These fields are valid while the wait is parked.
