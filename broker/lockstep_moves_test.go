@@ -151,6 +151,7 @@ func (d *lockstep) stepReset() {
 	}
 	d.met["resets"]++
 	if d.m.groups[group].byKey() { // the next tick gives room to keys that had leases there
+		d.m.keysLag = true
 		d.answered()
 		d.tick(0)
 	}

@@ -42,6 +42,7 @@ func (d *lockstep) stepPurge(topic string) {
 	d.commit()
 	d.answeredIf(func(a answer) bool { return a.Status == protocol.Empty }) // these tell the counts from before
 	d.m.purge(topic)
+	d.m.keysLag = true
 	d.until("the grants that the purge has allowed", func() bool {
 		d.answered()
 		return d.noAnswerUnderWay()

@@ -23,6 +23,9 @@ func (m *model) leasedOf(g *modelGroup, key string) int {
 // checkFairness returns an error if a pop takes rows[0], and leaves a message of the same level whose key has fewer
 // leased messages even after the remaining rows.
 func (m *model) checkFairness(g *modelGroup, topic string, rows []modelRow) error {
+	if m.keysLag {
+		return nil
+	}
 	for _, e := range g.subs[topic].entries {
 		if e.readySuspect() {
 			return nil // it keeps a place in the limits of its key

@@ -75,6 +75,9 @@ func (t *modelTopic) rankOf(queue uint16) int { return [...]int{1, 0, 2}[queue/t
 
 // availableByRank returns how many messages of each level a pop is certain to find.
 func (m *model) availableByRank(g *modelGroup, topic string) (n [3]int) {
+	if g.byKey() && m.keysLag {
+		return n
+	}
 	t := m.topics[topic]
 	for q, queue := range t.queues {
 		rank := t.rankOf(uint16(q))

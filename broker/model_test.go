@@ -37,6 +37,8 @@ type model struct {
 	// ticked is set right after a tick. Only a tick tells a waiting pop that its session is back, or that its connection
 	// is free for another suspect.
 	ticked bool
+	// keysLag is set from a reset or a purge until the next tick, which opens the keys that removed messages had blocked.
+	keysLag bool
 
 	epoch       uint32
 	numbers     map[uint32]uint32 // of each epoch, the newest number of a grant that the log has
@@ -475,7 +477,7 @@ func (m *model) refuse(no modelRefusal, which func(*modelPop) bool) {
 // has shortened them; then sessions that have been
 // silent end, if two rounds of markers have found them silent still.
 func (m *model) tick(nowMs int64) {
-	m.nowMs, m.fineMs = nowMs, nowMs
+	m.nowMs, m.fineMs, m.keysLag = nowMs, nowMs, false
 	m.event++
 	m.stopHandlers(func(h modelHandler) bool { return h.untilMs <= nowMs })
 	alone := map[uint64]bool{}
