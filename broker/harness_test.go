@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"io/fs"
+	"sync"
 	"testing"
 	"time"
 
@@ -23,14 +24,30 @@ func TestMain(m *testing.M) {
 // long.
 const patience = time.Minute
 
-// testClock is a clock that tests move.
+// testClock is a clock that tests move. A test may set its fields directly only while the engine's workers are idle.
 type testClock struct {
+	mu   sync.Mutex
 	mono time.Duration
 	wall time.Time
 }
 
-func (c *testClock) Mono() time.Duration { return c.mono }
-func (c *testClock) Wall() time.Time     { return c.wall }
+func (c *testClock) Mono() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mono
+}
+
+func (c *testClock) Wall() time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.wall
+}
+
+func (c *testClock) add(d time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mono, c.wall = c.mono+d, c.wall.Add(d)
+}
 
 // rig is an engine with one event loop, driven by one goroutine: the test. Nothing happens by itself but
 // the writing of the log.
@@ -157,8 +174,7 @@ func (r *rig) until(what string, done func() bool) {
 func (r *rig) advance(d time.Duration) {
 	for d > 0 {
 		step := min(d, 250*time.Millisecond)
-		r.clock.mono += step
-		r.clock.wall = r.clock.wall.Add(step)
+		r.clock.add(step)
 		r.e.Tick()
 		r.e.FireDue()
 		r.loop.Wake()

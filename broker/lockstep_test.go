@@ -603,10 +603,7 @@ func (d *lockstep) stepTime() {
 	}
 }
 
-func (d *lockstep) move(ms int64) {
-	d.clock.mono += time.Duration(ms) * time.Millisecond
-	d.clock.wall = d.clock.wall.Add(time.Duration(ms) * time.Millisecond)
-}
+func (d *lockstep) move(ms int64) { d.clock.add(time.Duration(ms) * time.Millisecond) }
 
 // tick moves the clocks by ms, of which the lease clock takes what it may, and ticks.
 func (d *lockstep) tick(ms int64) {
