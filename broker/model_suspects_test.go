@@ -3,6 +3,7 @@ package broker
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/leasemq/leasemq/protocol"
@@ -86,6 +87,19 @@ func (m *model) mustGetSuspect(p *modelPop) bool {
 	return true
 }
 
+// suspectsFollowUnseen reports whether the group of p is ordered, and each suspect that p may get follows a message that
+// has kept its place in the queue. The broker may have to read the key of that message first, and then delivers it.
+func (m *model) suspectsFollowUnseen(p *modelPop) bool {
+	g := m.groups[m.sessions[p.session].group]
+	suspects := m.suspectsFor(p, m.nowMs)
+	for at, e := range g.subs[p.topic].entries {
+		if g.rules.Ordered && e.state == modelWaiting && e.unseen {
+			maps.DeleteFunc(suspects, func(x modelPlace, _ bool) bool { return x.queue == at.queue && x.offset > at.offset })
+		}
+	}
+	return len(suspects) == 0
+}
+
 // checkSuspects checks the rows of a pop against the rules for suspects, and reports whether they are a suspect.
 func (m *model) checkSuspects(p *modelPop, rows []modelRow) (alone bool, err error) {
 	sub := m.groups[m.sessions[p.session].group].subs[p.topic]
@@ -98,7 +112,7 @@ func (m *model) checkSuspects(p *modelPop, rows []modelRow) (alone bool, err err
 			return true, nil
 		}
 	}
-	if m.mustGetSuspect(p) {
+	if m.mustGetSuspect(p) && !m.suspectsFollowUnseen(p) {
 		return false, errors.New("an empty session gets other messages although a suspect waits")
 	}
 	return false, nil

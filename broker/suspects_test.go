@@ -307,6 +307,23 @@ func TestASuspectKeepsItsPlaceUnderLimits(t *testing.T) {
 	}
 }
 
+func TestASuspectDoesNotOvertakeARetriedDeadLetterOfItsKey(t *testing.T) {
+	for _, key := range []string{"a", "b"} { // the key of a retried dead letter is unknown until a pop reads it
+		want := []string{key + "0", "a1"}
+		r, rules := newRig(t, nil), suspectRules()
+		rules.Ordered, rules.MaxFailures = true, 1
+		c, s := r.keyed(rules)
+		c.sendKeys(key, "a")
+		c.change(s, protocol.ChangeEntry{Receipt: c.takes(s, 1, want[0])[0], Ordinal: 1, Cause: protocol.CauseFailed})
+		r.makeSuspects("g")
+		dead := c.dead(protocol.ListDeadRequest{Group: "g"})[0]
+		c.ok(protocol.OpRetryDead, 0, &protocol.DeadRequest{
+			Group: "g", Topic: "jobs", Entries: []protocol.DeadRef{{Queue: dead.Queue, Offset: dead.Offset, Token: dead.Token}},
+		}, nil)
+		r.want(c.work(s, 2), want...)
+	}
+}
+
 func TestALateAckOfAnAbsentWorkerIsAccepted(t *testing.T) {
 	r := newRig(t, nil)
 	rules := suspectRules()

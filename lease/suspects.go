@@ -86,12 +86,19 @@ func (t *Table) keyAllowsStart(i uint32, nowMs int64) bool {
 	room, _ := t.roomOfKey(k, nowMs)
 	allowed := room > 0
 	if g := t.keyedGroups[t.keys.rows.At(k).group]; allowed && g != nil && g.Ordered {
-		// The cursor may still find earlier messages of the key.
-		if e := t.entries.At(i); e.offset >= t.cursors.At(e.cursor).next {
+		// The cursor may still find earlier messages of the key, and a retried dead letter may turn out to be one.
+		e := t.entries.At(i)
+		c := t.cursors.At(e.cursor)
+		unknownFrom := c.next
+		t.index.walk(&c.unseen, func(offset uint64, _ uint32) bool {
+			unknownFrom = min(unknownFrom, offset)
+			return false
+		})
+		if e.offset >= unknownFrom {
 			return false
 		}
 		t.EachOfKey(OpenKey{keyQueue: l}, false, func(first uint64, _ bool) bool {
-			allowed = first == t.entries.At(i).offset
+			allowed = first == e.offset
 			return false
 		})
 	}
