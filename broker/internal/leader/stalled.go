@@ -56,9 +56,10 @@ type commitWatch struct {
 	lateMs   int64 // when a commit was last seen to be late; 0 if none was
 }
 
-func (w *commitWatch) observe(stable, target uint64, nowMs int64) {
-	if stable >= w.position {
-		w.position, w.sinceMs = target, nowMs
+// watchCommits notes whether a commit is late. The ticker calls it in every tick.
+func (sl *stalls) watchCommits(nowMs int64) {
+	if w := &sl.commits; sl.Journal.Stable() >= w.position {
+		w.position, w.sinceMs = sl.Journal.StableTarget(), nowMs
 	} else if nowMs-w.sinceMs >= lateCommitMs {
 		w.lateMs = nowMs
 	}

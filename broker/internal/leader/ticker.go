@@ -127,7 +127,7 @@ func (tk *ticker) tickOnce(run background.Run, first bool) (more bool, held time
 	}
 	nowMs := tk.Lease.Now()
 	// A late commit may fill the buffer, so it must be noticed even if the write is refused.
-	tk.stalls.commits.observe(tk.Journal.Stable(), tk.Journal.StableTarget(), nowMs)
+	tk.stalls.watchCommits(nowMs)
 	// After a refusal the next tick finds the same work.
 	tk.TryWrite(journal.Need{Bytes: expireSlice*32 + node.SmallRecordBytes}, func(*journal.Tx) {
 		more = tk.runTimers(nowMs, first)
