@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"runtime/pprof"
@@ -221,7 +222,7 @@ func (q *queueRun) finish(t *turn, o *outcome) {
 	next, wait := t.repeated(), time.Duration(0)
 	switch o.kind {
 	case OutcomeFailed:
-		wait = min(minRetryDelay<<min(t.d.Failures, 10), maxRetryDelay)
+		wait = cmp.Or(o.delay, min(minRetryDelay<<min(t.d.Failures, 10), maxRetryDelay))
 		next.d.Failures++
 	case OutcomePostponed:
 		wait = max(o.delay, protocol.MinInvisibleMs*time.Millisecond)

@@ -15,6 +15,7 @@ import (
 //	ErrDuplicate           the message is done, and is counted as a duplicate
 //	ErrPostpone(d)         the message is delivered again after d; no failure is counted
 //	ErrReject(reason)      the message is a dead letter at once
+//	RetryAfter(err, d)     the attempt has failed, and the message is retried after d
 //	another error, panic   the attempt has failed, and the message is retried after the group's back-off
 //
 // The broker stores the error text with the message. A panic is recovered, and is logged and stored with its stack.
@@ -58,6 +59,24 @@ var (
 type ErrPostpone time.Duration
 
 func (e ErrPostpone) Error() string { return "leasemq: postponed by " + time.Duration(e).String() }
+
+// RetryAfter wraps the error of a handler, so that the message is retried after d instead of the group's back-off. The
+// attempt counts as a failure, unlike with ErrPostpone, so the group's limit on failures ends the retries. The time is
+// capped like that of ErrPostpone. The result may be wrapped again. RetryAfter returns nil if err is nil, and does not
+// change the outcome of ErrReject, ErrPostpone or ErrDuplicate.
+func RetryAfter(err error, d time.Duration) error {
+	if err == nil {
+		return nil
+	}
+	return &retryAfterError{err, max(d, time.Millisecond)} // the broker takes 0 for the group's back-off
+}
+
+type retryAfterError struct {
+	error
+	delay time.Duration
+}
+
+func (e *retryAfterError) Unwrap() error { return e.error }
 
 // ErrReject is returned by a handler when a retry cannot succeed, as in ErrReject("no such account"). The message
 // becomes a dead letter at once, with the error as its reason. A wrapped ErrReject has the same effect. A broker that

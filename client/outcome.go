@@ -65,7 +65,7 @@ func OutcomesOf(ctx context.Context, err error, n int) []Outcome {
 // outcome is an Outcome together with its parameters.
 type outcome struct {
 	kind    Outcome
-	delay   time.Duration // for OutcomePostponed
+	delay   time.Duration // for OutcomePostponed; for OutcomeFailed, 0 selects the group's back-off
 	reason  string        // the text for the log and the broker
 	err     error         // what the handler returned
 	traced  *TracedError  // where a failure or a rejection came from, or nil
@@ -93,6 +93,10 @@ func outcomeOf(err, cause error) (o outcome) {
 	var postpone ErrPostpone
 	var reject ErrReject
 	var limit *limitError
+	var delay time.Duration
+	if retry, ok := errors.AsType[*retryAfterError](err); ok {
+		delay = retry.delay
+	}
 	switch {
 	case errors.As(err, &panicked):
 		return outcome{kind: OutcomeFailed, reason: panicked.Error(), err: err, traced: panicked.traced}
@@ -105,11 +109,11 @@ func outcomeOf(err, cause error) (o outcome) {
 	case errors.Is(err, ErrCrashed):
 		return outcome{kind: OutcomeReturned, err: err, crashed: true}
 	case errors.As(cause, &limit):
-		return outcome{kind: OutcomeFailed, reason: limit.withReason(err), err: err, traced: traced}
+		return outcome{kind: OutcomeFailed, delay: delay, reason: limit.withReason(err), err: err, traced: traced}
 	case cause != nil && !errors.Is(cause, ErrStalled):
 		return outcome{kind: OutcomeReturned, reason: err.Error(), err: err}
 	}
-	return outcome{kind: OutcomeFailed, reason: err.Error(), err: err, traced: traced}
+	return outcome{kind: OutcomeFailed, delay: delay, reason: err.Error(), err: err, traced: traced}
 }
 
 // outcomesOf sets the outcome for each message of a batch. A *BatchError gives each message its own error.

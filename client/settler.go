@@ -136,10 +136,14 @@ func (c *settlement) clear() {
 	c.session = nil
 }
 
-// capDelay shortens the postponement of j to the group's maximum, and logs that. The caller holds r.mu.
+// capDelay shortens the postponement or the retry delay of j to the group's maximum, and logs that. The caller holds r.mu.
 func (r *consumerRun) capDelay(j *job, most time.Duration) {
-	r.reports.add(slog.LevelWarn, "a postponement was shortened", j.d,
-		fmt.Sprintf("postponed by %v, but the group's longest invisible time is %v", j.outcome.delay, most), "")
+	what, verb := "a postponement was shortened", "postponed"
+	if j.outcome.kind == OutcomeFailed {
+		what, verb = "the delay of a retry was shortened", "delayed"
+	}
+	r.reports.add(slog.LevelWarn, what, j.d,
+		fmt.Sprintf("%s by %v, but the group's longest invisible time is %v", verb, j.outcome.delay, most), "")
 	j.outcome.delay = most
 }
 
