@@ -321,8 +321,8 @@ func TestRefusedPriorities(t *testing.T) {
 func TestRefusedSendCreatesNoTopic(t *testing.T) {
 	r := newRig(t, nil)
 	c := r.dial()
-	high := prioritized("high", "body")
-	refused, _ := high.Append(nil)
+	urgent := prioritized("urgent", "body")
+	refused, _ := urgent.Append(nil)
 	send := func(queue int32, payloads ...[]byte) *protocol.SendRequest {
 		return &protocol.SendRequest{Topic: "new", Queue: queue, Messages: payloads}
 	}
@@ -330,7 +330,7 @@ func TestRefusedSendCreatesNoTopic(t *testing.T) {
 	var a protocol.SendAnswer
 	c.ok(protocol.OpSend, protocol.FlagCreate, send(protocol.AnyQueue, refused, []byte("damaged")), &a)
 	want := []protocol.SendResult{
-		{Status: protocol.Invalid, Offset: uint64(protocol.SendNoPriorities)}, {Status: protocol.Invalid},
+		{Status: protocol.Invalid, Offset: uint64(protocol.SendUnknownPriority)}, {Status: protocol.Invalid},
 	}
 	if !slices.Equal(a.Results, want) {
 		t.Errorf("got %+v, want %+v", a.Results, want)
@@ -344,6 +344,27 @@ func TestRefusedSendCreatesNoTopic(t *testing.T) {
 	c.ok(protocol.OpSend, protocol.FlagCreate, send(protocol.AnyQueue, refused, encoded(t, "body")), &a)
 	if len(a.Results) != 2 || a.Results[0] != want[0] || a.Results[1].Status != protocol.OK {
 		t.Errorf("a batch with one valid message gets %+v", a.Results)
+	}
+}
+
+func TestSendCreatesATopicThatTakesItsPriority(t *testing.T) {
+	r := newRig(t, nil)
+	c := r.dial()
+	for priority, wantLevelQueues := range map[string]uint16{"high": 8, "normal": 8, "low": 8, "urgent": 0} {
+		topic := strings.Repeat("x", protocol.MaxNameBytes-len(priority)) + priority // the largest records
+		m := prioritized(priority, "body")
+		payload, _ := m.Append(nil)
+		var a protocol.SendAnswer
+		c.ok(protocol.OpSend, protocol.FlagCreate, &protocol.SendRequest{
+			Topic: topic, Queue: protocol.AnyQueue, Messages: [][]byte{encoded(t, "plain"), payload},
+		}, &a)
+		if stored := a.Results[1].Status == protocol.OK; stored != (wantLevelQueues != 0) {
+			t.Errorf("%s: got %+v", priority, a.Results)
+		}
+		slot, _ := r.e.node.State.Topics.Named(topic)
+		if got := r.e.node.State.Topics.At(slot).LevelQueues(); got != wantLevelQueues {
+			t.Errorf("%s: the topic has %d queues per level, want %d", priority, got, wantLevelQueues)
+		}
 	}
 }
 

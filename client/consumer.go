@@ -40,6 +40,9 @@ type ConsumerOptions struct {
 	// Fair makes a group that Create creates a fair group; see GroupOptions.Fair. An existing group keeps its rules,
 	// and Run logs a warning if it is not fair. RunAssigned ignores the option.
 	Fair bool
+	// Priorities gives a topic that Create creates priorities; see TopicOptions.Priorities. An existing topic is left as
+	// it is. RunAssigned ignores the option.
+	Priorities bool
 	// FilterTags, Start and StartAt apply when the group first reads the topic. See PopOptions.
 	FilterTags []string
 	Start      Start

@@ -143,6 +143,9 @@ func (r *consumerRun) serve(ctx context.Context) error {
 		}
 		if before == nil {
 			r.k.askForTopic(ctx, r.log, &r.logWriters)
+			if r.opts.Create && r.opts.Priorities {
+				r.createTopicWithPriorities(ctx)
+			}
 		}
 		if r.opts.Ordered || r.opts.Fair {
 			r.checkGroupIsOrdered(ctx)

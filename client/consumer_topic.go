@@ -25,9 +25,33 @@ func (k *Consumer) askForTopic(ctx context.Context, log *slog.Logger, notes *syn
 	}
 	soon, cancel := context.WithTimeout(ctx, topicLookupTimeout)
 	defer cancel()
-	_, err := k.client.Peek(soon, k.topic, 0, math.MaxUint64, 1) // an offset beyond every message
-	if errors.Is(err, ErrTopicNotFound) {
+	if errors.Is(k.lookForTopic(soon), ErrTopicNotFound) {
 		notes.Go(func() { k.reportNewTopic(ctx, log) })
+	}
+}
+
+// lookForTopic returns nil if the topic exists.
+func (k *Consumer) lookForTopic(ctx context.Context) error {
+	_, err := k.client.Peek(ctx, k.topic, 0, math.MaxUint64, 1) // an offset beyond every message
+	return err
+}
+
+// newTopicQueues is the number of queues that the broker gives a topic which is created on first use.
+const newTopicQueues = 8
+
+// createTopicWithPriorities creates a missing topic before the first pop would create it without priorities. If the
+// user or the broker cannot do that, it leaves the topic to the pop, which also reports the errors that end the run.
+func (r *consumerRun) createTopicWithPriorities(ctx context.Context) {
+	var wait backOff
+	for r.k.lookForTopic(ctx) != nil {
+		err := r.k.client.CreateTopicWith(ctx, r.k.topic, TopicOptions{Queues: newTopicQueues, Priorities: true})
+		e, refused := errors.AsType[*StatusError](err)
+		final := []protocol.Status{protocol.TopicExists, protocol.NotAllowed, protocol.Unsupported, protocol.Invalid}
+		if err == nil || ctx.Err() != nil || endsRun(err) || refused && slices.Contains(final, e.Status) {
+			return
+		}
+		r.logRetry("cannot create the topic", err)
+		pause(ctx, wait.next())
 	}
 }
 

@@ -55,8 +55,9 @@ type Message struct {
 	Queue *int
 
 	// Priority is PriorityNormal by default. PriorityHigh and PriorityLow need a topic with TopicOptions.Priorities and
-	// a nil Queue, or the send fails with ErrInvalid. With an older broker it fails with ErrUnsupported. Retries and
-	// delayed messages keep their priority. An order key keeps its order only among messages of one priority.
+	// a nil Queue, or the send fails with ErrInvalid. If the send creates the topic, the topic gets priorities. With an
+	// older broker the send fails with ErrUnsupported. Retries and delayed messages keep their priority. An order key
+	// keeps its order only among messages of one priority.
 	Priority Priority
 
 	// Delay, DeliverAt and DelayLevel delay the message. Set at most one of them. Delay counts from when the broker

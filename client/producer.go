@@ -29,7 +29,8 @@ const (
 
 // ProducerOptions configure a Producer. The zero value suits most programs.
 type ProducerOptions struct {
-	// Create creates a missing topic at the first send, with the default number of queues.
+	// Create creates a missing topic at the first send, with the default number of queues. The topic gets priorities if
+	// a message of that send has a Message.Priority.
 	Create bool
 
 	// Compression applies to bodies longer than CompressAbove bytes (default: 4,096). A body that does not shrink is

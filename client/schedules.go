@@ -41,7 +41,7 @@ type Schedule struct {
 
 // PutScheduleOptions are the options of Client.PutSchedule.
 type PutScheduleOptions struct {
-	// Create creates a missing topic with the default number of queues.
+	// Create creates a missing topic with the default number of queues, and with priorities if the message has one.
 	Create bool
 }
 

@@ -48,12 +48,17 @@ func newTopic(ctx context.Context, c *client.Client, topic, group string) *first
 	return &firstUse{"topic " + topic, "created it " + made, guess}
 }
 
-// topicIfNew returns newTopic if the topic is known to be missing, and nil otherwise.
-func (a *app) topicIfNew(ctx context.Context, c *client.Client, topic string) *firstUse {
+// topicIfNew returns newTopic if the topic is known to be missing, and nil otherwise. priority is that of the message
+// that is to create the topic.
+func (a *app) topicIfNew(ctx context.Context, c *client.Client, topic string, priority client.Priority) *firstUse {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	if _, err := c.Peek(ctx, topic, 0, math.MaxUint64, 1); errors.Is(err, client.ErrTopicNotFound) {
-		return newTopic(ctx, c, topic, "")
+		u := newTopic(ctx, c, topic, "")
+		if priority != client.PriorityNormal {
+			u.created += " for each priority"
+		}
+		return u
 	}
 	return nil
 }

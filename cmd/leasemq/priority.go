@@ -30,17 +30,13 @@ func turnsPrioritiesOff(c *cobra.Command, o *client.TopicOptions) (rule protocol
 	return protocol.TopicRuleValue{Number: protocol.TopicRulePriorities}, c.Flags().Changed("priorities") && !o.Priorities
 }
 
-// withPriorityAdvice names the exact command in the refusal of a priority, which does not say whether the topic is
-// missing. Other errors are returned as they are.
-func withPriorityAdvice(err error, topic string, missing bool) error {
+// withPriorityAdvice names the exact command in the refusal of a priority. Other errors are returned as they are.
+func withPriorityAdvice(err error, topic string) error {
 	refused, ok := errors.AsType[*client.StatusError](err)
 	if !ok || refused.Message != protocol.SendNoPriorities.String() {
 		return err
 	}
 	advice := "the topic has no priorities: turn them on with leasemq topic update " + topic + " --priorities"
-	if missing {
-		advice = "for a priority, first create the topic with leasemq topic create " + topic + " --priorities"
-	}
 	return errors.New(strings.Replace(inWords(err), refused.Message, advice, 1))
 }
 

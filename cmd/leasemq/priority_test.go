@@ -34,7 +34,12 @@ func TestPrioritiesAndGroupRate(t *testing.T) {
 		refused(exitError, "the topic has no priorities", "send --topic plain --priority high x")
 		refused(exitUsage, "must be high, normal or low", "send --topic t --priority urgent x")
 		refused(exitUsage, "topic update plain --priorities\n", "schedule put p --topic plain --every 1h --priority high x")
-		refused(exitUsage, "topic create missing --priorities\n", "schedule put p --topic missing --every 1h --priority high x")
+		for topic, line := range map[string]string{
+			"scheduled": "schedule put p --every 1h --priority high x", "sent": "send --priority low x",
+		} {
+			run("", line+" --topic "+topic)
+			want(run("", "topic show "+topic), "queues by priority high 8-15, normal 0-7, low 16-23")
+		}
 		refused(exitUsage, "cannot be turned off", "topic update t --priorities=false")
 		refused(exitUsage, "a rate of 0 would start no jobs", "group update slow --max-rate 0")
 		r := leasemq(t, strings.NewReader("topics:\n  t: {priorities: false}\n  copy: {queues: 9}\n"+

@@ -91,7 +91,7 @@ count from now, and a paused schedule stays paused. The command creates a missin
 }
 
 func (a *app) putSchedule(ctx context.Context, c *client.Client, s client.Schedule) error {
-	before, missing := findSchedule(ctx, c, s.Name), a.topicIfNew(ctx, c, s.Message.Topic)
+	before, missing := findSchedule(ctx, c, s.Name), a.topicIfNew(ctx, c, s.Message.Topic, s.Message.Priority)
 	r, err := c.PutSchedule(ctx, s, client.PutScheduleOptions{Create: true})
 	if a.noteFirstUse(missing, err); err != nil {
 		return err

@@ -132,7 +132,6 @@ func TestAdviceForAPriorityWorks(t *testing.T) {
 		s.ok("topic create b")
 		for line, code := range map[string]int{
 			"send x --topic a": exitError, "schedule put s --every 1h --topic b": exitUsage,
-			"send x --topic c": exitError, "schedule put s --every 1h --topic d": exitUsage,
 		} {
 			line += " --priority high"
 			_, advice, _ := strings.Cut(s.says("", line, code), "with leasemq ")

@@ -52,9 +52,8 @@ type sending struct {
 	newTopic *firstUse // reported with the first answer
 	firstErr error     // the error of the first message that was not acknowledged
 
-	topicWasMissing bool
-	printErr        error // the first failure to print a delayed ID
-	stop            context.CancelCauseFunc
+	printErr error // the first failure to print a delayed ID
+	stop     context.CancelCauseFunc
 
 	duplicateLine int              // of the first duplicate
 	duplicateOf   client.MessageID // the earlier message with its unique key
@@ -91,8 +90,7 @@ func (a *app) runSend(ctx context.Context, f *sendFlags, args []string) error {
 			return err
 		}
 	}
-	s.newTopic = a.topicIfNew(ctx, c, f.topic)
-	s.topicWasMissing = s.newTopic != nil
+	s.newTopic = a.topicIfNew(ctx, c, f.topic, f.priority)
 	began := time.Now()
 	reading, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -340,7 +338,7 @@ func (s *sending) flush(reading context.Context, patience time.Duration) error {
 // notStored returns an error that says how many messages were not acknowledged, and why the first one was not.
 func (s *sending) notStored() error {
 	failed, unknown := s.summary.Failed, s.summary.Unknown
-	s.firstErr = withPriorityAdvice(s.firstErr, s.flags.topic, s.topicWasMissing && s.summary.Acknowledged == 0)
+	s.firstErr = withPriorityAdvice(s.firstErr, s.flags.topic)
 	switch {
 	case s.summary.Acknowledged == 0 && failed+unknown == 1: // usually the only message
 		return s.firstErr

@@ -71,7 +71,7 @@ paths:
           schema: {type: string, maxLength: 255}
         - name: priority
           in: query
-          description: "`high` and `low` need a topic with priorities."
+          description: "`high` and `low` need a topic with priorities. With any value, `create` gives a new topic priorities."
           schema: {type: string, enum: [high, normal, low]}
         - name: delay
           in: query

@@ -110,6 +110,9 @@ func (x *exchange) message() (m client.Message, err error) {
 		}
 	}
 	m.Properties, err = parseProperties(q["property"])
+	if q.Get("priority") == "normal" && q.Has("create") { // the broker gives a new topic priorities if it sees one
+		m.Properties = slices.Insert(m.Properties, 0, client.Property{Name: codec.PropertyPriority, Value: "normal"})
+	}
 	return m, err
 }
 

@@ -45,7 +45,8 @@ func TestTopicsAndPriorities(t *testing.T) {
 		w.post("/v1/topics/new/messages?create=false", "x").want(404)
 		w.post("/v1/topics/new/messages?create=true", "x").want(201)
 		w.post("/v1/topics/new/messages?priority=high", "x").want(400, "priorities", notStored)
-		must(t, w.admin.CreateTopicWith(t.Context(), "levels", client.TopicOptions{Queues: 1, Priorities: true}))
+		w.post("/v1/topics/urgent/messages?priority=high&create=true", "x").want(201)
+		w.post("/v1/topics/levels/messages?priority=normal&create=true", "x").want(201)
 		w.do("GET "+w.post("/v1/topics/levels/messages?priority=high", "x").want(201).header.Get("Location")).want(200, `"high"`)
 	})
 }

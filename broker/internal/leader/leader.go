@@ -112,13 +112,13 @@ func Lead(nd *node.Node, front Front) (*Leader, error) {
 	ld.sessions = sessions{Leader: ld, progress: newProgressNotes()}
 	ld.stalls = stalls{Leader: ld, wheel: timingwheel.New(0)}
 	ld.keys, ld.backups, ld.evictor = &keyhold.Holds{Node: nd}, &backups.Backups{Node: nd}, &evict.Evictor{Node: nd}
-	ld.sender = send.New(nd, ld.evictor, ld.admin.topicToUse)
+	ld.sender = send.New(nd, ld.evictor, ld.admin.topicForMessages)
 	ld.waits = waits.New(nd, ld.Progress)
 	ld.sender.OnDelayedMoved = ld.waits.DelayedMoved
 	ld.dead = deadletter.New(nd, ld.subs.markActive)
 	ld.copier = deadletter.NewCopier(nd, ld.sender, ld.admin.makeDeadTopic)
 	ld.late = deadletter.NewLateRetries(ld.dead, ld.waiting.retryingMessageDied)
-	ld.schedules = schedules.New(nd, ld.sender, ld.admin.topicToUse)
+	ld.schedules = schedules.New(nd, ld.sender, ld.admin.topicForMessages)
 	ld.shares = assigned.New(nd, sharesLeader{front, ld})
 	ld.cleaner = cleaner.New(nd, ld.backups, ld.subs.retained)
 	ld.Retention = ld.cleaner.Retention

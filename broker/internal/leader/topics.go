@@ -246,6 +246,29 @@ func (ad *admin) topicToUse(o *request.Request, name string) (slot uint32, err e
 	return slot, err
 }
 
+// topicForMessages is topicToUse for a request that brings messages. If priorities is set, a new topic gets them.
+func (ad *admin) topicForMessages(o *request.Request, name string, priorities bool) (slot uint32, err error) {
+	if _, exists := ad.State.Topics.Named(name); exists || !o.Create || !priorities {
+		return ad.topicToUse(o, name)
+	}
+	put := protocol.PutTopicRequest{
+		Create: true, Name: name, Queues: send.NewTopicQueues,
+		Rules: []protocol.TopicRuleValue{{Number: protocol.TopicRulePriorities, Value: 1}},
+	}
+	queues, err := priority.Prepare(ad.Node, &put)
+	if err != nil {
+		return 0, err
+	}
+	if slot, err = ad.topicToUse(o, name); err != nil {
+		return 0, err
+	}
+	x := ad.State.Topics.At(slot)
+	ad.Tx.Append(x.RulesRecord(x.Rules.With(put.Rules), x.Queues))
+	ad.Tx.Append(&codec.Topic{Op: codec.OpUpdate, ID: x.ID, Queues: queues, UniqueKeyMs: x.UniqueKeyMs, Name: []byte(name)})
+	ad.AddQueues(slot)
+	return slot, nil
+}
+
 // checkUserTopics refuses a new topic if user u has reached the limit on topics.
 func (ad *admin) checkUserTopics(u *access.User) error {
 	if u == nil || u.Limit(protocol.LimitTopics) == 0 {

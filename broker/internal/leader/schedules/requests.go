@@ -97,18 +97,14 @@ func (sc *Schedules) DecidePut(o *request.Request) {
 			rec.SinceMs = old.SinceMs // a tick that is due stays due
 		}
 	}
-	levelQueues := uint16(0) // as in a topic that the request creates
-	slot, topicExists := sc.State.Topics.Named(put.Topic)
-	if topicExists {
-		rec.Topic, levelQueues = sc.State.Topics.At(slot).ID, sc.State.Topics.At(slot).LevelQueues()
-	}
-	if put.priority != protocol.PriorityNormal && levelQueues == 0 { // a topic never loses its priorities
-		why := "the topic has no priorities: turn them on with leasemq topic update " + put.Topic + " --priorities"
-		if !topicExists {
-			why = "for a priority, first create the topic with leasemq topic create " + put.Topic + " --priorities"
+	if slot, exists := sc.State.Topics.Named(put.Topic); exists {
+		topic := sc.State.Topics.At(slot)
+		if put.priority != protocol.PriorityNormal && topic.LevelQueues() == 0 { // a topic never loses its priorities
+			o.Refuse(protocol.Invalid, 0,
+				"the topic has no priorities: turn them on with leasemq topic update "+put.Topic+" --priorities")
+			return
 		}
-		o.Refuse(protocol.Invalid, 0, why)
-		return
+		rec.Topic = topic.ID
 	}
 	changed := old == nil || !bytes.Equal(rec.Append(nil), old.Schedule.Append(nil))
 	if changed && o.Refused(sc.store(o, put.Topic, &rec)) {
@@ -130,7 +126,7 @@ func (sc *Schedules) store(o *request.Request, topic string, rec *codec.Schedule
 	if err := sc.Tx.Admit(need); err != nil {
 		return err
 	}
-	slot, err := sc.topicToUse(o, topic)
+	slot, err := sc.topicToUse(o, topic, sc.sender.GivesPriorities(rec.Message))
 	if err != nil {
 		return err
 	}

@@ -15,7 +15,6 @@ import (
 	"github.com/leasemq/leasemq/background"
 	"github.com/leasemq/leasemq/broker/internal/leader/send"
 	"github.com/leasemq/leasemq/broker/internal/node"
-	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/dedup"
 	"github.com/leasemq/leasemq/internal/calendar/timetable"
@@ -28,7 +27,7 @@ type Schedules struct {
 	*node.Node
 	Loop       background.Loop
 	sender     *send.Sender
-	topicToUse func(o *request.Request, name string) (slot uint32, err error)
+	topicToUse send.TopicSource
 
 	plans map[string]*plan // by name; only Pass uses it
 
@@ -46,7 +45,7 @@ type plan struct {
 }
 
 // New returns the schedules of a node, with the loop stopped. topicToUse finds or creates the topic of a request.
-func New(nd *node.Node, sender *send.Sender, topicToUse func(*request.Request, string) (uint32, error)) *Schedules {
+func New(nd *node.Node, sender *send.Sender, topicToUse send.TopicSource) *Schedules {
 	return &Schedules{Node: nd, sender: sender, topicToUse: topicToUse, plans: map[string]*plan{}}
 }
 

@@ -2,6 +2,7 @@ package send
 
 import (
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -10,6 +11,25 @@ func (m *Message) readPriority() {
 	if name, ok := codec.Priority(m.Payload); ok && m.priority.UnmarshalText(name) != nil {
 		m.priority = protocol.PriorityLevels
 	}
+}
+
+// GivesPriorities reports whether a topic that is created for a message gets priorities. That is so if the message
+// states a priority, even the normal one, and the log's format has them.
+func (sd *Sender) GivesPriorities(payload []byte) bool {
+	_, stated := codec.Priority(payload)
+	return stated && sd.Journal.Supports(journal.FormatKeyHolds)
+}
+
+// newLevelQueues returns the number of queues per priority of a topic that is created for a batch, or 0 if the topic
+// gets no priorities.
+func (sd *Sender) newLevelQueues(batch *Batch) uint16 {
+	for i := range batch.Messages {
+		m := &batch.Messages[i]
+		if m.check(NewTopicQueues, batch.request.Queue).Status == protocol.OK && sd.GivesPriorities(m.Payload) {
+			return NewTopicQueues
+		}
+	}
+	return 0
 }
 
 // priorityRefusal returns why a message cannot go to a topic with levelQueues queues per priority, or 0. queue is the

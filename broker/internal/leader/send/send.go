@@ -28,16 +28,20 @@ type Sender struct {
 	RecallWorkers  request.Workers
 
 	evictor     *evict.Evictor
-	createTopic func(o *request.Request, name string) (slot uint32, err error)
+	createTopic TopicSource
 	turns       []turn         // by topic slot
 	answered    codec.Answered // reused, so that a send allocates nothing
 }
+
+// TopicSource returns the topic with a name, and creates it if the request allows that. If priorities is set, a new
+// topic gets them.
+type TopicSource func(o *request.Request, name string, priorities bool) (slot uint32, err error)
 
 // turn is the queue of a topic that gets the next SEND without a key.
 type turn struct{ topic, queue uint32 }
 
 // New returns a sender. createTopic creates a topic on its first use.
-func New(nd *node.Node, ev *evict.Evictor, createTopic func(*request.Request, string) (uint32, error)) *Sender {
+func New(nd *node.Node, ev *evict.Evictor, createTopic TopicSource) *Sender {
 	return &Sender{Node: nd, evictor: ev, createTopic: createTopic}
 }
 
@@ -135,11 +139,12 @@ func (sd *Sender) Store(o *request.Request, batch *Batch) {
 		return
 	case !ok:
 		// A send that stores nothing creates no topic.
-		if r.Queue != protocol.AnyQueue && !node.HasQueue(o, int(r.Queue), NewTopicQueues) || batch.refuseAll() {
+		levelQueues := sd.newLevelQueues(batch)
+		if r.Queue != protocol.AnyQueue && !node.HasQueue(o, int(r.Queue), NewTopicQueues) || batch.refuseAll(levelQueues) {
 			return
 		}
 		var err error
-		if slot, err = sd.createTopic(o, r.Topic); o.Refused(err) {
+		if slot, err = sd.createTopic(o, r.Topic, levelQueues != 0); o.Refused(err) {
 			return
 		}
 	}
@@ -191,10 +196,10 @@ func (sd *Sender) Store(o *request.Request, batch *Batch) {
 }
 
 // refuseAll reports whether a topic that is created on first use would refuse every message. If so, it sets the results.
-func (batch *Batch) refuseAll() bool {
+func (batch *Batch) refuseAll(levelQueues uint16) bool {
 	batch.results, batch.duplicates = batch.results[:0], batch.duplicates[:0]
 	for i := range batch.Messages {
-		res := batch.Messages[i].check(0, batch.request.Queue)
+		res := batch.Messages[i].check(levelQueues, batch.request.Queue)
 		if res.Status == protocol.OK {
 			return false
 		}
