@@ -122,23 +122,24 @@ func encodeLine(v any) []byte {
 
 // report is a line from the child.
 type report struct {
-	Type           string         `json:"type"`
-	Job            uint64         `json:"job"`
-	Error          string         `json:"error"`
-	DelayMs        float64        `json:"delay_ms"`
-	Note           string         `json:"note"`
-	Data           string         `json:"data"`
-	DataBase64     []byte         `json:"data_base64"`
-	Concurrency    int            `json:"concurrency"`
-	Subscriptions  []subscription `json:"subscriptions"`
-	Rules          statedRules    `json:"rules"`
-	CatchesSigterm bool           `json:"catches_sigterm"`
-	Result         anyText        `json:"result"`
-	ResultBase64   anyText        `json:"result_base64"`
-	ResultError    anyText        `json:"result_error"`
-	File           anyText        `json:"file"`
-	Line           anyText        `json:"line"`
-	Traceback      anyText        `json:"traceback"`
+	Type           string           `json:"type"`
+	Job            uint64           `json:"job"`
+	Error          string           `json:"error"`
+	DelayMs        float64          `json:"delay_ms"`
+	Note           string           `json:"note"`
+	Data           string           `json:"data"`
+	DataBase64     []byte           `json:"data_base64"`
+	Concurrency    int              `json:"concurrency"`
+	Subscriptions  []subscription   `json:"subscriptions"`
+	Rules          statedRules      `json:"rules"`
+	Schedules      []statedSchedule `json:"schedules"`
+	CatchesSigterm bool             `json:"catches_sigterm"`
+	Result         anyText          `json:"result"`
+	ResultBase64   anyText          `json:"result_base64"`
+	ResultError    anyText          `json:"result_error"`
+	File           anyText          `json:"file"`
+	Line           anyText          `json:"line"`
+	Traceback      anyText          `json:"traceback"`
 
 	longResult, longData bool // the value was skipped, because it made the line too long
 }
@@ -159,13 +160,21 @@ func (r *report) outcome() (ends bool, err error) {
 	case "duplicate":
 		return true, client.ErrDuplicate
 	case "fail":
-		return true, r.traced(errors.New(cmp.Or(r.Error, "the command reported a failure")))
+		err = errors.New(cmp.Or(r.Error, "the command reported a failure"))
+		if r.delay() > 0 {
+			err = client.RetryAfter(err, r.delay())
+		}
+		return true, r.traced(err)
 	case "reject":
 		return true, r.traced(client.ErrReject(r.Error))
 	case "postpone":
-		return true, client.ErrPostpone(time.Duration(min(max(math.Ceil(r.DelayMs), 0), math.MaxUint32)) * time.Millisecond)
+		return true, client.ErrPostpone(r.delay())
 	}
 	return false, nil
+}
+
+func (r *report) delay() time.Duration {
+	return time.Duration(min(max(math.Ceil(r.DelayMs), 0), math.MaxUint32)) * time.Millisecond
 }
 
 // traced adds the place and the traceback of a fail or reject line to its error.

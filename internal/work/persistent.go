@@ -21,9 +21,9 @@ type child struct {
 	*process
 	runner        *runner
 	stopConsumers func()
-	ready         chan []subscription // receives the ready line
-	queued        chan struct{}       // signals that the outbox has lines
-	stopped       chan struct{}       // closed after the stop line is queued
+	ready         chan *readiness // receives the ready line
+	queued        chan struct{}   // signals that the outbox has lines
+	stopped       chan struct{}   // closed after the stop line is queued
 
 	retiring   chan struct{} // closed when the process is to get no more jobs
 	retireOnce sync.Once
@@ -57,7 +57,7 @@ type job struct {
 func newChild(r *runner, p *process, stopConsumers func()) *child {
 	c := &child{
 		process: p, runner: r, stopConsumers: stopConsumers, jobs: map[uint64]*job{},
-		ready: make(chan []subscription, 1), queued: make(chan struct{}, 1),
+		ready: make(chan *readiness, 1), queued: make(chan struct{}, 1),
 		stopped: make(chan struct{}), gone: make(chan struct{}),
 		retiring: make(chan struct{}), memory: memoryGauge{group: p.pid()},
 	}
@@ -202,7 +202,7 @@ func (c *child) becomeReady(line *report) error {
 	if err == nil {
 		c.isReady = true
 		c.catchesSigterm.Store(line.CatchesSigterm)
-		c.ready <- subscriptions
+		c.ready <- &readiness{subscriptions, line.Schedules}
 	}
 	return err
 }

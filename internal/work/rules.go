@@ -3,10 +3,8 @@ package work
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
@@ -56,40 +54,20 @@ func (r *runner) createGroups(ctx context.Context, subscriptions []subscription)
 		parsed[group] = rules{stated, all}
 	}
 	for group, rules := range parsed {
-		for {
-			err := r.createGroup(ctx, group, rules.stated, rules.all)
-			if err == nil || ctx.Err() != nil {
-				break
-			}
-			if isRefusal(err) {
-				return fmt.Errorf("cannot create group %s with the stated rules: %w", group, err)
-			}
-			r.Logger.Warn("cannot create a group; retrying", "group", group, "error", err)
-			sleep(ctx, time.Second)
+		current, err := declareGroup(ctx, r.client, r.Logger, group, rules.all)
+		if ctx.Err() != nil {
+			return nil
 		}
+		if err != nil {
+			return fmt.Errorf("cannot create group %s with the stated rules: %w", group, err)
+		}
+		r.warnAboutDifferences(group, rules.stated, current)
 	}
 	return nil
 }
 
-// isRefusal reports whether repeating a request would lead to the same error.
-func isRefusal(err error) bool {
-	return errors.Is(err, client.ErrInvalid) || errors.Is(err, client.ErrNotAllowed) || errors.Is(err, client.ErrUnsupported)
-}
-
-// createGroup creates a group, or warns if it exists with other rules than the stated ones. It looks first, because a
-// user who may only consume is not allowed to send CREATE_GROUP.
-func (r *runner) createGroup(ctx context.Context, group string, stated, all client.GroupRules) error {
-	current, err := r.client.GroupRules(ctx, group)
-	if errors.Is(err, client.ErrGroupNotFound) {
-		err = r.client.CreateGroup(ctx, group, all)
-		if e, ok := errors.AsType[*client.StatusError](err); !ok || e.Status != protocol.GroupExists {
-			return err
-		}
-		current, err = r.client.GroupRules(ctx, group)
-	}
-	if err != nil {
-		return err
-	}
+// warnAboutDifferences logs each stated rule that the group does not have.
+func (r *runner) warnAboutDifferences(group string, stated, current client.GroupRules) {
 	wanted := stated.Merge(current)
 	for i := range protocol.Rules {
 		x := &protocol.Rules[i]
@@ -103,5 +81,4 @@ func (r *runner) createGroup(ctx context.Context, group string, stated, all clie
 				"hint", fmt.Sprintf("change it with leasemq group update %s --%s", group, x.Flag))
 		}
 	}
-	return nil
 }

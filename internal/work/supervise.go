@@ -62,7 +62,7 @@ func (r *runner) supervise(index int) {
 // while it is ready, so no message waits for a process that is still loading.
 func (r *runner) runPersistent(index int) lifetime {
 	p, err := r.start([]string{
-		workEnvPrefix + "PROTOCOL=1", workEnvPrefix + "FEATURES=rules,retire,result,output",
+		workEnvPrefix + "PROTOCOL=1", workEnvPrefix + "FEATURES=rules,retire,result,output,fail_delay,priorities,schedules",
 		workEnvPrefix + "INDEX=" + strconv.Itoa(index),
 	}, nil)
 	if err != nil {
@@ -80,15 +80,19 @@ func (r *runner) runPersistent(index int) lifetime {
 	var readyFor time.Duration
 	var retired bool
 	select {
-	case subscriptions := <-c.ready:
+	case ready := <-c.ready:
 		hint.Stop()
 		r.Logger.Info("a process is ready", "worker", index, "pid", p.pid())
 		readyAt := time.Now()
-		if err := r.createGroups(usable, subscriptions); err != nil {
+		err := r.createGroups(usable, ready.subscriptions)
+		if err == nil {
+			err = r.putSchedules(usable, ready)
+		}
+		if err != nil {
 			r.fail(err)
 		}
 		var consumers sync.WaitGroup
-		for _, s := range subscriptions {
+		for _, s := range ready.subscriptions {
 			if usable.Err() == nil {
 				consumers.Go(func() { r.consume(usable, s, c.retiring, c.handle) })
 			}

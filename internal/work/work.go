@@ -52,7 +52,7 @@ type Options struct {
 	// ParseRules reads the group rules that a persistent child states.
 	ParseRules ParseRules
 
-	// Consumer is the template for each consumer. Run sets its Workers, StopWithin, Drain and Logger.
+	// Consumer is the template for each consumer. Run sets its Workers, Priorities, StopWithin, Drain and Logger.
 	Consumer client.ConsumerOptions
 	Logger   *slog.Logger
 }
@@ -63,6 +63,13 @@ type subscription struct {
 	Group       string      `json:"group"`
 	Concurrency int         `json:"concurrency"`
 	Rules       statedRules `json:"rules"`
+	Priorities  bool        `json:"priorities"`
+}
+
+// readiness is what a ready line asks for.
+type readiness struct {
+	subscriptions []subscription
+	schedules     []statedSchedule
 }
 
 // runner is one call of Run.
@@ -79,6 +86,7 @@ type runner struct {
 	stop     context.CancelFunc
 
 	ruleWarnings  sync.Map // the group rules that the log has warned about
+	schedulesPut  sync.Map // the statedSchedules that this run has put
 	socketWarning sync.Once
 
 	mu            sync.Mutex
@@ -146,7 +154,7 @@ func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struc
 	}
 	r.mu.Unlock()
 	o := r.Consumer
-	o.Workers, o.Drain, o.Logger = s.Concurrency, drain, r.Logger
+	o.Workers, o.Priorities, o.Drain, o.Logger = s.Concurrency, s.Priorities, drain, r.Logger
 	// A cancelled handler returns after SIGKILL at the latest. The rest is a margin for the kernel.
 	o.StopWithin = 2*r.KillAfter + 10*time.Second
 	consumer := r.client.Consumer(s.Group, s.Topic, o)

@@ -1,0 +1,84 @@
+package work
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// declareGroup creates a missing group with the given rules, and returns the rules that the group has. It waits for a
+// broker that is down until ctx ends. Any error other than that of ctx is a final refusal.
+func declareGroup(ctx context.Context, c *client.Client, log *slog.Logger, group string, rules client.GroupRules) (client.GroupRules, error) {
+	var current client.GroupRules
+	err := untilAnswered(ctx, log.With("group", group), "cannot create a group; retrying", func() (err error) {
+		// It looks first, because a user who may only consume is not allowed to send CREATE_GROUP.
+		if current, err = c.GroupRules(ctx, group); !errors.Is(err, client.ErrGroupNotFound) {
+			return err
+		}
+		err = c.CreateGroup(ctx, group, rules)
+		if e, ok := errors.AsType[*client.StatusError](err); err == nil || ok && e.Status == protocol.GroupExists {
+			current, err = c.GroupRules(ctx, group)
+		}
+		return err
+	})
+	return current, err
+}
+
+// declareSchedule puts a schedule, and creates its topic if that is missing. It waits for a broker that is down until
+// ctx ends. It returns an error if the schedule is invalid. Other refusals are only logged, because an operator may have
+// put the schedule for a worker that lacks the right, and because the worker can still run jobs.
+func declareSchedule(ctx context.Context, c *client.Client, log *slog.Logger, s client.Schedule) error {
+	log = log.With("schedule", s.Name)
+	var put client.PutScheduleResult
+	err := untilAnswered(ctx, log, "cannot put a schedule; retrying", func() (err error) {
+		put, err = c.PutSchedule(ctx, s, client.PutScheduleOptions{Create: true})
+		return err
+	})
+	switch {
+	case ctx.Err() != nil:
+	case errors.Is(err, client.ErrInvalid), errors.Is(err, client.ErrTooLarge):
+		return fmt.Errorf("schedule %s: %v", s.Name, err) // a wrapped ErrInvalid would count as a wrong command line
+	case err != nil:
+		log.Error("cannot put a schedule; it is missing or stays as it was", "error", err)
+	case put.Next.IsZero():
+		log.Warn("the schedule is paused", "hint", "run leasemq schedule resume "+s.Name)
+	case put.Changed:
+		log.Info("put a schedule", "next", put.Next)
+	}
+	return nil
+}
+
+// untilAnswered repeats a request once a second until it succeeds, the broker refuses it, or ctx ends.
+func untilAnswered(ctx context.Context, log *slog.Logger, warning string, request func() error) error {
+	for {
+		err := request()
+		if err == nil || isFinal(err) {
+			return err
+		}
+		if ctx.Err() == nil {
+			log.Warn(warning, "error", err)
+		}
+		if !sleep(ctx, time.Second) {
+			return ctx.Err()
+		}
+	}
+}
+
+// isFinal reports whether repeating a request would lead to the same error.
+func isFinal(err error) bool {
+	e, ok := errors.AsType[*client.StatusError](err)
+	if !ok {
+		return errors.Is(err, client.ErrClosed) || errors.Is(err, client.ErrInvalid)
+	}
+	switch e.Status {
+	case protocol.Invalid, protocol.TooLarge, protocol.NotAllowed, protocol.Unsupported:
+		return true
+	}
+	// A worker cannot run without its group, but it must not wait until there is room for a schedule.
+	return e.Op == protocol.OpPutSchedule && (e.Status == protocol.LimitExceeded || e.Status == protocol.StoreFull)
+}
