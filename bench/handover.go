@@ -78,9 +78,10 @@ type HandoverReport struct {
 	Twice     int    `json:"settled_twice"`
 }
 
-// Broken reports whether the broker has violated a guarantee.
+// Broken reports whether the broker has violated a guarantee that does not depend on the speed of the machine.
+// [Handed.Late] judges the times.
 func (r *HandoverReport) Broken() bool {
-	return r.Cut.Lost() || r.Killed.Late() || r.Frozen.Late() || r.Left.Late() || r.Lost+r.Twice+r.LateTaken > 0 ||
+	return r.Cut.Lost() || min(r.Killed.Jobs, r.Frozen.Jobs, r.Left.Jobs) == 0 || r.Lost+r.Twice+r.LateTaken > 0 ||
 		r.Cancelled == 0 || r.Refused == 0
 }
 

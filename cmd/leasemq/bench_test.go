@@ -550,9 +550,9 @@ func TestWorkersTableMarksWhatMustNotBe(t *testing.T) {
 	for name, change := range map[string]func(*bench.HandoverReport){
 		"":                 func(*bench.HandoverReport) {},
 		"cut: a job lost":  func(r *bench.HandoverReport) { r.Cut.Settled = 0 },
-		"killed: too late": func(r *bench.HandoverReport) { r.Killed.LastMs = 11 },
+		"killed: no jobs":  func(r *bench.HandoverReport) { r.Killed.Jobs = 0 },
 		"frozen: no jobs":  func(r *bench.HandoverReport) { r.Frozen.Jobs = 0 },
-		"left: too late":   func(r *bench.HandoverReport) { r.Left.LastMs = 11 },
+		"left: no jobs":    func(r *bench.HandoverReport) { r.Left.Jobs = 0 },
 		"not cancelled":    func(r *bench.HandoverReport) { r.Cancelled = 0 },
 		"not refused":      func(r *bench.HandoverReport) { r.Refused = 0 },
 		"late ack taken":   func(r *bench.HandoverReport) { r.LateTaken = 1 },
@@ -570,6 +570,25 @@ func TestWorkersTableMarksWhatMustNotBe(t *testing.T) {
 		if n := strings.Count(b.String(), "MUST NOT BE"); n != want || report.Broken() != (want == 1) {
 			t.Errorf("%s: %d figures are marked, broken %t, in\n%s", name, n, report.Broken(), b.String())
 		}
+	}
+}
+
+func TestTheDemoReportsLongTimesWithoutFailing(t *testing.T) {
+	t.Parallel()
+	late := bench.Handed{Jobs: 1, LastMs: 664, BoundMs: 100}
+	workers := bench.HandoverReport{
+		Cut: bench.Kept{Jobs: 1, Settled: 1}, Killed: late, Frozen: late, Left: late, Cancelled: 1, Refused: 1,
+	}
+	var cluster bench.FailOverReport
+	cluster.OutageMaxMs, cluster.Jobs.Interrupted, cluster.Ticks.Stalled = 9000, 2, 1
+	var b strings.Builder
+	workersTable(&b, &workers)
+	failOverTable(&b, &cluster)
+	if workers.Broken() || failOverBroken(&cluster) || strings.Contains(b.String(), "MUST") || strings.Count(b.String(), markSlow) != 4 {
+		t.Errorf("the workers fail: %t, the cluster fails: %t, in\n%s", workers.Broken(), failOverBroken(&cluster), &b)
+	}
+	if cluster.OutageMaxMs = 900; !failOverBroken(&cluster) {
+		t.Error("the demo accepts jobs that a quick fail-over has interrupted")
 	}
 }
 

@@ -36,7 +36,8 @@ how soon other workers got the jobs, and what happened to the frozen worker's la
 The act "cluster" starts a cluster of three brokers and kills its leader under load. It reports how
 soon another node answered, and checks that nothing was lost and that running jobs went on.
 
-The exit code is 1 if a result violates a guarantee.`,
+The exit code is 1 if a result violates a guarantee. Times depend on the machine and its load, so a
+long time is marked "slow" but is no failure.`,
 		Args: noArguments,
 		RunE: a.does(a.whileRead(func(ctx context.Context, _ []string) error {
 			brokerArgs := []string{"--fsync", fsync.value, "--io", io.value}
@@ -64,6 +65,9 @@ The exit code is 1 if a result violates a guarantee.`,
 
 // errGuaranteeViolated is the error of a demo whose results violate a guarantee.
 var errGuaranteeViolated = errors.New("the broker violated a guarantee: see the marked results")
+
+// markSlow marks a time that is longer than expected. It does not make the demo fail.
+const markSlow = "slow"
 
 // play runs an act in a temporary directory and then shows its report. The act narrates through say, which never
 // blocks, so that a slow reader cannot distort the measurements.
@@ -142,7 +146,11 @@ func workersTable(w io.Writer, r *bench.HandoverReport) {
 		return "MUST NOT BE"
 	}
 	handed := func(name string, h *bench.Handed) {
-		row(name, "%.0f to %.0f ms\t%s (%d jobs, at most %.0f ms)", h.FirstMs, h.LastMs, must(!h.Late()), h.Jobs, h.BoundMs)
+		mark := must(h.Jobs > 0)
+		if h.Jobs > 0 && h.Late() {
+			mark = markSlow
+		}
+		row(name, "%.0f to %.0f ms\t%s (%d jobs, expected within %.0f ms)", h.FirstMs, h.LastMs, mark, h.Jobs, h.BoundMs)
 	}
 	fmt.Fprintln(w)
 	row("leases", "%.0f h", r.LeaseS/3600)

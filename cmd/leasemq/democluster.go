@@ -21,9 +21,19 @@ func (a *app) runClusterAct(ctx context.Context) error {
 			Traffic:       3 * time.Second,
 		})
 		return func() error {
-			return a.showAct(report, report.Broken() || report.Slow(), func(w io.Writer) { failOverTable(w, &report) })
+			return a.showAct(report, failOverBroken(&report), func(w io.Writer) { failOverTable(w, &report) })
 		}, err
 	})
+}
+
+func failOverIsSlow(r *bench.FailOverReport) bool {
+	return r.OutageMaxMs >= float64(bench.FailOverBound.Milliseconds())
+}
+
+// failOverBroken reports whether the act has failed. A worker must stop its jobs in a long outage, so interrupted jobs
+// count only if the fail-over was quick.
+func failOverBroken(r *bench.FailOverReport) bool {
+	return r.Broken() || r.Jobs.Interrupted > 0 && !failOverIsSlow(r)
 }
 
 func failOverTable(w io.Writer, r *bench.FailOverReport) {
@@ -37,10 +47,14 @@ func failOverTable(w io.Writer, r *bench.FailOverReport) {
 	lost := r.Workers.Lost + r.Keepers.Lost + uint64(r.Jobs.Lost)
 	twice := r.Workers.AfterAck + r.Keepers.AfterAck + uint64(r.Jobs.AckedTwice)
 	fmt.Fprintf(w, "\nconfirmed sends\t%d\n", r.Workers.Acknowledged)
-	check("first answer after the kill", fmt.Sprintf("%.0f ms", r.OutageMaxMs),
-		r.OutageMaxMs < float64(bench.FailOverBound.Milliseconds()))
+	outage := fmt.Sprintf("%.0f ms", r.OutageMaxMs)
+	if failOverIsSlow(r) {
+		fmt.Fprintf(w, "first answer after the kill\t%s\t%s\n", outage, markSlow)
+	} else {
+		check("first answer after the kill", outage, true)
+	}
 	check("running jobs that went on", fmt.Sprintf("%d of %d", r.Jobs.RanThrough, r.Jobs.RanThrough+r.Jobs.Interrupted),
-		r.Jobs.Interrupted == 0)
+		r.Jobs.Interrupted == 0 || failOverIsSlow(r))
 	check("lost", lost, lost == 0)
 	check("acked twice", twice, twice == 0)
 	check("jobs with two holders", r.Jobs.TwoHolders, r.Jobs.TwoHolders == 0)
