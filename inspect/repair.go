@@ -5,10 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/cluster/quorum"
+	"github.com/leasemq/leasemq/internal/system/durable"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -369,15 +369,7 @@ func Repair(p *Plan) (Done, error) {
 }
 
 // markCut durably tells the next start that records may be missing from the end of the log.
-func (p *Plan) markCut() error {
-	if err := os.WriteFile(journal.CutFile(p.Dir), nil, 0o600); err != nil {
-		return err
-	}
-	if err := mmaplog.SyncDir(p.Dir); !mmaplog.NoDirSync(err) {
-		return err
-	}
-	return nil
-}
+func (p *Plan) markCut() error { return durable.WriteFile(journal.CutFile(p.Dir), nil) }
 
 // setSnapshotsAside renames the snapshots beyond the cut, and adds their new names to d.
 func (p *Plan) setSnapshotsAside(d *Done) error {

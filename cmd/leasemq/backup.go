@@ -228,9 +228,6 @@ func (a *app) restore(ctx context.Context, from, data string) error {
 	if err != nil {
 		return fmt.Errorf("nothing was restored: %w", err)
 	}
-	if err := writeMadeFile(data); err != nil {
-		return err
-	}
 	return a.print(backupLineOf(m, m.Bytes(), began), func(w io.Writer) {
 		fmt.Fprintf(w, "restored the backup of %s to %s: %d files, %s\n", shownMoment(m.Time), data, len(m.Files), shownBytes(m.Bytes()))
 		fmt.Fprintf(w, "to start: leasemq broker --data %s\n", data)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/madefile"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
 
@@ -45,7 +46,7 @@ func TestWorkersAfterARestore(t *testing.T) {
 	if r := leasemq(t, nil, "restore", dir, "--data", data); r.code != exitOK || !strings.Contains(r.stdout, "leasemq broker --data "+data) {
 		t.Fatalf("exit code %d: %s%s", r.code, r.stdout, r.stderr)
 	}
-	if isLegacyDataDir(data) {
+	if madefile.IsLegacy(data) {
 		t.Error("the rules for new data directories do not hold for it")
 	}
 	b = startBroker(t, data, b.Addr)

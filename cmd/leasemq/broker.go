@@ -24,6 +24,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/console"
 	"github.com/leasemq/leasemq/internal/admin/backup"
+	"github.com/leasemq/leasemq/internal/admin/madefile"
 	"github.com/leasemq/leasemq/internal/cluster"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/netserver"
@@ -222,7 +223,7 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	if backup.Unfinished(f.data) {
 		return fmt.Errorf("a restore to %s has not finished: run it again, or empty the directory", f.data)
 	}
-	legacyDir, legacyAccess := isLegacyDataDir(f.data), f.hasLegacyAccess()
+	legacyDir, legacyAccess := madefile.IsLegacy(f.data), f.hasLegacyAccess()
 	if err := f.checkReach(ctx, legacyAccess, logger); err != nil {
 		return err
 	}
@@ -264,7 +265,7 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	ballast := make([]byte, ballastBytes)
 	defer runtime.KeepAlive(ballast)
 	if !legacyDir {
-		if err := writeMadeFile(f.data); err != nil {
+		if err := madefile.Write(f.data); err != nil {
 			return fmt.Errorf("--data %s: %w", f.data, err)
 		}
 	}

@@ -2,53 +2,22 @@ package main
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"os"
-	"path/filepath"
 
 	"github.com/leasemq/leasemq/httpserver"
+	"github.com/leasemq/leasemq/internal/admin/madefile"
 )
 
 // On a broker without users, every client that can connect has all rights. By default, a broker therefore serves only
-// its own machine. Legacy data directories, which have a log but no madeFile, are exempt: their brokers still admit
-// other machines.
-
-// madeFile is the file in a data directory that records which version created the directory.
-const madeFile = "made"
-
-type madeFileContent struct {
-	Version string `json:"version"`
-}
-
-// isLegacyDataDir reports whether a data directory has a log but no madeFile.
-func isLegacyDataDir(dir string) bool {
-	_, err := os.Stat(filepath.Join(dir, madeFile))
-	logs, _ := filepath.Glob(filepath.Join(dir, "log", "*.log"))
-	return errors.Is(err, fs.ErrNotExist) && len(logs) > 0
-}
+// its own machine. Legacy data directories, which have a log but no file "made", are exempt: their brokers still
+// admit other machines.
 
 // hasLegacyAccess reports whether other machines are admitted because the data directory is a legacy one. That never
 // holds for a node of a cluster, where access would depend on which node leads.
-func (f *brokerFlags) hasLegacyAccess() bool { return isLegacyDataDir(f.data) && !f.cluster.enabled() }
-
-// writeMadeFile creates the data directory and its madeFile, unless the file exists.
-func writeMadeFile(dir string) error {
-	path := filepath.Join(dir, madeFile)
-	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	text, err := json.Marshal(madeFileContent{version()})
-	if err == nil {
-		err = os.MkdirAll(dir, 0o700)
-	}
-	if err == nil {
-		err = os.WriteFile(path, append(text, '\n'), 0o600)
-	}
-	return err
+func (f *brokerFlags) hasLegacyAccess() bool {
+	return madefile.IsLegacy(f.data) && !f.cluster.enabled()
 }
 
 // openDataWarning returns a warning if every local account may enter or list a data directory, and otherwise "". Access

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/leasemq/leasemq/internal/admin/madefile"
 )
 
 // A port without TLS is for this machine, unless it is said that others are meant. Nothing is made before that is
@@ -33,16 +35,16 @@ func TestListenForOthersWithAnOldDirectory(t *testing.T) {
 	if err := b.Stop(patience); err != nil {
 		t.Fatal(err)
 	}
-	if isLegacyDataDir(dir) {
+	if madefile.IsLegacy(dir) {
 		t.Error("a new directory passes for an old one")
 	}
-	if err := os.Remove(filepath.Join(dir, madeFile)); err != nil {
+	if err := os.Remove(filepath.Join(dir, madefile.Name)); err != nil {
 		t.Fatal(err)
 	}
 	if err := startBroker(t, dir, "").Stop(patience); err != nil {
 		t.Fatal(err)
 	}
-	if !isLegacyDataDir(dir) {
+	if !madefile.IsLegacy(dir) {
 		t.Error("an old directory passes for a new one after a start")
 	}
 	// The settings are only checked, so nothing listens on these addresses.

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/leasemq/leasemq/internal/admin/madefile"
 	"github.com/leasemq/leasemq/internal/config/secretfile"
 )
 
@@ -48,7 +49,7 @@ func (s *brokerSettings) checkStart(ctx context.Context) {
 		s.Refuse("cluster-extra-secret-file", err)
 	}
 	// Skip this check without access to the data directory, because it may be a legacy one.
-	if _, err := os.Stat(filepath.Join(s.data, madeFile)); err == nil || errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(filepath.Join(s.data, madefile.Name)); err == nil || errors.Is(err, fs.ErrNotExist) {
 		if err := s.checkReach(ctx, s.hasLegacyAccess(), slog.New(slog.DiscardHandler)); err != nil {
 			s.Refuse("listen", err)
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/cluster/quorum"
+	"github.com/leasemq/leasemq/internal/system/durable"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -28,7 +29,7 @@ func loadKey(dir string, logEmpty bool, q quorum.Quorum) ([]byte, error) {
 	switch {
 	case q != nil && q.ReceiptKey() != nil: // the file is only for backups
 		if want := keyFileBytes(q.ReceiptKey()); !bytes.Equal(b, want) {
-			err = writeDurably(path, want)
+			err = durable.WriteFile(path, want)
 		}
 		return q.ReceiptKey(), err
 	case err == nil && len(b) == lease.KeyBytes+4 &&
@@ -46,7 +47,7 @@ func loadKey(dir string, logEmpty bool, q quorum.Quorum) ([]byte, error) {
 	if _, err := rand.Read(secret); err != nil {
 		return nil, fmt.Errorf("receipt key: %w", err)
 	}
-	if err := writeDurably(path, keyFileBytes(secret)); err != nil {
+	if err := durable.WriteFile(path, keyFileBytes(secret)); err != nil {
 		return nil, fmt.Errorf("receipt key: %w", err)
 	}
 	return secret, nil
@@ -54,30 +55,4 @@ func loadKey(dir string, logEmpty bool, q quorum.Quorum) ([]byte, error) {
 
 func keyFileBytes(secret []byte) []byte {
 	return binary.LittleEndian.AppendUint32(bytes.Clone(secret), codec.Checksum(0, secret))
-}
-
-// writeDurably creates a file atomically and syncs it to disk.
-func writeDurably(path string, b []byte) error {
-	tmp := path + ".tmp"
-	f, err := os.OpenFile(tmp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(b)
-	if err == nil {
-		err = f.Sync()
-	}
-	if cerr := f.Close(); err == nil {
-		err = cerr
-	}
-	if err == nil {
-		err = os.Rename(tmp, path)
-	}
-	if err != nil {
-		return err
-	}
-	if err = mmaplog.SyncDir(filepath.Dir(path)); mmaplog.NoDirSync(err) {
-		return nil // the log already warns about this file system
-	}
-	return err
 }

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/madefile"
+	"github.com/leasemq/leasemq/internal/system/durable"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -68,7 +70,7 @@ type entry struct {
 // intact, and the next call reuses the files that were copied.
 func ToDirectory(ctx context.Context, c *client.Client, dir string, o Options) (*Report, error) {
 	t := &target{dir: dir, have: map[string]entry{}}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := durable.MkdirAll(dir); err != nil {
 		return nil, err
 	}
 	if err := checkTarget(dir); err != nil {
@@ -201,7 +203,7 @@ func namesIn(dir string) (names []string, err error) {
 		return nil, err
 	}
 	for _, x := range list {
-		if !slices.Contains([]string{"lost+found", lockName, "made"}, x.Name()) {
+		if !slices.Contains([]string{"lost+found", lockName, madefile.Name, madefile.Name + tmpMark}, x.Name()) {
 			names = append(names, x.Name())
 		}
 	}
@@ -300,7 +302,7 @@ func (t *target) begin(ctx context.Context, s *source, known *Manifest, parts []
 	for _, x := range kept {
 		lines = append(lines, x.line()...)
 	}
-	if err := writeDurably(pathIn(t.dir, partName), lines); err != nil {
+	if err := durable.WriteFile(pathIn(t.dir, partName), lines); err != nil {
 		return err
 	}
 	var err error
@@ -421,11 +423,11 @@ func (t *target) copy(ctx context.Context, s *source, p *part) error {
 // commit replaces the previous backup with m, and deletes the files that m does not list.
 func (t *target) commit(m *Manifest) error {
 	for _, dir := range []string{"log", "snapshots", "."} {
-		if err := syncDir(filepath.Join(t.dir, dir)); err != nil {
+		if err := durable.SyncDir(filepath.Join(t.dir, dir)); err != nil {
 			return err
 		}
 	}
-	if err := writeDurably(pathIn(t.dir, nextName), m.encode()); err != nil {
+	if err := durable.WriteFile(pathIn(t.dir, nextName), m.encode()); err != nil {
 		return err
 	}
 	afterStep()
@@ -452,7 +454,7 @@ func completeCommit(dir string) error {
 		afterStep()
 	}
 	for _, sub := range []string{"log", "snapshots", "."} {
-		if err := syncDir(filepath.Join(dir, sub)); err != nil {
+		if err := durable.SyncDir(filepath.Join(dir, sub)); err != nil {
 			return err
 		}
 	}
@@ -463,32 +465,5 @@ func completeCommit(dir string) error {
 	if err := os.Rename(pathIn(dir, nextName), pathIn(dir, manifestName)); err != nil {
 		return err
 	}
-	return syncDir(dir)
-}
-
-func syncDir(dir string) error {
-	if err := mmaplog.SyncDir(dir); err != nil && !mmaplog.NoDirSync(err) {
-		return err
-	}
-	return nil
-}
-
-// writeDurably replaces a file atomically, and flushes it.
-func writeDurably(path string, b []byte) error {
-	f, err := os.OpenFile(path+tmpMark, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(b)
-	if err == nil {
-		err = f.Sync()
-	}
-	if err = cmp.Or(err, f.Close()); err == nil {
-		err = os.Rename(path+tmpMark, path)
-	}
-	if err != nil {
-		os.Remove(path + tmpMark)
-		return err
-	}
-	return syncDir(filepath.Dir(path))
+	return durable.SyncDir(dir)
 }

@@ -13,14 +13,21 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/admin/madefile"
+	"github.com/leasemq/leasemq/internal/system/durable"
 	"github.com/leasemq/leasemq/journal"
 )
 
 // A restore fills the directory restoringName inside the data directory, verifies the files, and moves them out.
 // receipt.key is moved last. No broker starts on a log without it, so an incomplete restore cannot be used by mistake.
 const restoringName = "restoring"
+
+// placedBeforeKey lists what a restore moves into the data directory before the key, in order. The first two files make
+// a broker more careful, so they must be durable before the log is.
+var placedBeforeKey = []string{madefile.Name, journal.CutFile(""), "log", "snapshots"}
 
 // restorer fills a data directory.
 type restorer struct {
@@ -139,7 +146,7 @@ func completeInterruptedCommit(dir string) error {
 
 // restore locks the data directory, calls fill to store the files, verifies them, and moves them into place.
 func restore(ctx context.Context, data string, tell func(Progress), fill func(*restorer) (*Manifest, error)) (*Manifest, error) {
-	if err := os.MkdirAll(data, 0o700); err != nil {
+	if err := durable.MkdirAll(data); err != nil {
 		return nil, err
 	}
 	if err := checkEmpty(data); err != nil {
@@ -186,11 +193,11 @@ func Unfinished(data string) bool {
 		return false
 	}
 	_, err = os.Lstat(pathIn(data, restoringName+"/"+keyName))
-	placing := err == nil // if so, log and snapshots may already have been moved
+	placing := err == nil // if so, the other files may already have been moved
 	found := false
 	for _, name := range names {
 		found = found || name == restoringName
-		if name != restoringName && !(placing && (name == "log" || name == "snapshots")) {
+		if name != restoringName && !(placing && slices.Contains(placedBeforeKey, name)) {
 			return false
 		}
 	}
@@ -201,7 +208,7 @@ func Unfinished(data string) bool {
 func (r *restorer) clear() error {
 	names := []string{restoringName}
 	if Unfinished(r.data) {
-		names = []string{"log", "snapshots", restoringName}
+		names = []string{"log", "snapshots", journal.CutFile(""), restoringName}
 	}
 	for _, name := range names {
 		if err := os.RemoveAll(filepath.Join(r.data, name)); err != nil {
@@ -317,26 +324,34 @@ func (r *restorer) awaitEpoch() error {
 // moveIntoPlace moves the restored files into the data directory, the key last.
 func (r *restorer) moveIntoPlace() error {
 	from := filepath.Join(r.data, restoringName)
+	if err := madefile.Write(from); err != nil {
+		return err
+	}
+	// Clients may know of records that are newer than the backup.
+	if err := durable.WriteFile(journal.CutFile(from), nil); err != nil {
+		return err
+	}
 	for _, path := range []string{from, filepath.Join(r.data, lockName)} {
 		if err := chownLike(r.data, path); err != nil {
 			return err
 		}
 	}
 	for _, dir := range []string{filepath.Join(from, "log"), filepath.Join(from, "snapshots"), from} {
-		if err := syncDir(dir); err != nil {
+		if err := durable.SyncDir(dir); err != nil {
 			return err
 		}
 	}
-	for _, name := range []string{"log", "snapshots", keyName} {
+	for _, name := range append(slices.Clone(placedBeforeKey), keyName) {
 		if err := os.Rename(filepath.Join(from, name), filepath.Join(r.data, name)); err != nil {
 			return err
 		}
-		if err := syncDir(r.data); err != nil {
+		if err := durable.SyncDir(r.data); err != nil {
 			return err
 		}
+		afterStep()
 	}
 	if err := os.Remove(from); err != nil {
 		return err
 	}
-	return syncDir(r.data)
+	return durable.SyncDir(r.data)
 }

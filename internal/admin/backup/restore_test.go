@@ -246,6 +246,39 @@ func TestInterruptedRestore(t *testing.T) {
 	}
 }
 
+// Without "made", a broker admits other machines. Without "log-was-cut", it assumes that no client knows of newer
+// records than the log has.
+func TestRestoredLogNeverAppearsWithoutItsMarks(t *testing.T) {
+	dir, _ := small(t)
+	data := filepath.Join(t.TempDir(), "new", "data")
+	exists := func(name string) bool { _, err := os.Stat(filepath.Join(data, name)); return err == nil }
+	var interrupted []string
+	check := func() {
+		for _, mark := range []string{"made", "log-was-cut"} {
+			if exists("log") && !exists(mark) {
+				t.Errorf("the data directory has a log, but no file %q", mark)
+			}
+		}
+		if !exists(keyName) {
+			interrupted = append(interrupted, copyTree(t, data))
+		}
+	}
+	afterStep = check
+	defer func() { afterStep = func() {} }()
+	_, err := FromDirectory(within(t), dir, data, nil)
+	must(t, err)
+	check()
+	afterStep = func() {}
+	for step, data := range interrupted {
+		if !Unfinished(data) {
+			t.Errorf("step %d: a broker would start on the unfinished restore", step)
+		}
+		if _, err := FromDirectory(within(t), dir, data, nil); err != nil {
+			t.Errorf("step %d: the restore cannot be repeated: %v", step, err)
+		}
+	}
+}
+
 func TestBackupRefuses(t *testing.T) {
 	t.Parallel()
 	dir, _ := small(t)

@@ -180,6 +180,10 @@ func (c *copier) removeFormerData(floor uint64) error {
 
 // removeExcept deletes the log, the snapshots and the indexes, except for some files.
 func (c *copier) removeExcept(keep map[string]bool) error {
+	// The flushes below make this removal durable. A former index could have valid entries of records that were cut.
+	if err := os.RemoveAll(filepath.Join(c.dataDir, "queues")); err != nil {
+		return err
+	}
 	disk := c.dir.fs
 	for _, sub := range []string{"snapshots", "delay", "log"} {
 		dir := filepath.Join(c.dataDir, sub)
@@ -196,7 +200,7 @@ func (c *copier) removeExcept(keep map[string]bool) error {
 			return err
 		}
 	}
-	return os.RemoveAll(filepath.Join(c.dataDir, "queues"))
+	return nil
 }
 
 // copyFile creates a file of size bytes and copies its first used bytes, unless it exists.

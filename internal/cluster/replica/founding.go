@@ -7,14 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/leasemq/leasemq/internal/system/durable"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/lease"
-	"github.com/leasemq/leasemq/mmaplog"
 )
 
 // Identity is what a node tells its peers about itself when they connect.
@@ -144,12 +143,4 @@ func (d *directory) know(change func(*state)) error {
 }
 
 // markTailLost tells the next leader that clients may know of records that the log no longer has.
-func markTailLost(dir string) error {
-	if err := os.WriteFile(journal.CutFile(dir), nil, 0o600); err != nil {
-		return err
-	}
-	if err := mmaplog.SyncDir(dir); !mmaplog.NoDirSync(err) {
-		return err
-	}
-	return nil
-}
+func markTailLost(dir string) error { return durable.WriteFile(journal.CutFile(dir), nil) }
