@@ -21,17 +21,22 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// allows reports whether the right r permits an action on the topic or group with this name. The right to manage
-// implies sending and consuming, and the right to consume implies looking.
-func allows(r *protocol.UserRight, action uint8, of protocol.NamesOf, name string) bool {
+// covers reports whether the right r permits an action on some topics or groups. The right to manage implies all other
+// actions, and the right to consume implies looking.
+func covers(r *protocol.UserRight, action uint8, of protocol.NamesOf) bool {
 	actions := r.Actions
 	if actions&protocol.MayManage != 0 {
-		actions |= protocol.MaySend | protocol.MayConsume
+		actions |= protocol.MaySend | protocol.MayConsume | protocol.MayCancel
 	}
 	if actions&protocol.MayConsume != 0 {
 		actions |= protocol.MayLook
 	}
-	if actions&action == 0 || r.Of != protocol.NamesOfAll && r.Of != of {
+	return actions&action != 0 && (r.Of == protocol.NamesOfAll || r.Of == of)
+}
+
+// allows reports whether the right r permits an action on the topic or group with this name.
+func allows(r *protocol.UserRight, action uint8, of protocol.NamesOf, name string) bool {
+	if !covers(r, action, of) {
 		return false
 	}
 	if r.Pattern == "*" {
@@ -59,6 +64,11 @@ func (u *User) May(action uint8, of protocol.NamesOf, name string) bool {
 		}
 	}
 	return false
+}
+
+// MaySome reports whether u may perform an action on the topics or groups of any pattern.
+func (u *User) MaySome(action uint8, of protocol.NamesOf) bool {
+	return slices.ContainsFunc(u.Rights, func(r protocol.UserRight) bool { return covers(&r, action, of) })
 }
 
 // Limit returns the value of u's limit with this number, or 0 if u has no such limit.

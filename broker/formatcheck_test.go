@@ -79,7 +79,16 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 		return 6
 	case codec.TypeWallClock, codec.TypeForget:
 		return 2
-	case codec.TypeUser, codec.TypeSessionOwner:
+	case codec.TypeUser:
+		var r codec.User
+		decode(&r)
+		for _, x := range r.Rights {
+			if x.Actions&protocol.MayCancel != 0 {
+				return 10
+			}
+		}
+		return 4
+	case codec.TypeSessionOwner:
 		return 4
 	case codec.TypeTopicRules:
 		var r codec.TopicRules
@@ -104,6 +113,9 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 	case codec.TypeAbandon, codec.TypeRetryNow, codec.TypeKeyHolds, codec.TypeKeyStart, codec.TypeLeaseKeys,
 		codec.TypeSchedule, codec.TypeTick:
 		return 7
+	case codec.TypeFormat, codec.TypeScheduleControl, codec.TypeTracedAttempts, codec.TypeTracedHistory, codec.TypeResult,
+		codec.TypeAnswered, codec.TypeTooLate:
+		return 9
 	}
 	return newestFormat
 }
@@ -141,6 +153,9 @@ func rowVersion(kind codec.RowKind) uint32 {
 		return 3
 	case kind == codec.RowSchedule, kind == codec.RowEndings, kind == codec.RowKeyHolds, kind == codec.RowUniqueJob:
 		return 7
+	case kind == codec.RowFormat, kind == codec.RowScheduleControl, kind == codec.RowJobDeadline, kind == codec.RowPastAttempts,
+		kind == codec.RowResults, kind == codec.RowRetried:
+		return 9
 	}
 	return newestFormat
 }

@@ -75,6 +75,7 @@ func TestMixedDirectory(t *testing.T) {
 	})
 	wantAllRecordsOf(t, dir, 7)
 	wantAllRecordsOf(t, dir, 9)
+	wantAllRecordsOf(t, dir, 10)
 	wantRowsOfVersion9(t, dir)
 	if *newArchive != "" {
 		pack(t, *newArchive, dir)

@@ -174,14 +174,15 @@ func TestASnapshotOfANewerFormatIsRefused(t *testing.T) {
 	}
 	head := make([]byte, 64)
 	f.ReadAt(head, 0)
-	head[8] = 10
+	head[8] = newestFormat + 1
 	clear(head[12:16])
 	sum := codec.Checksum(0, head)
 	head[12], head[13], head[14], head[15] = byte(sum), byte(sum>>8), byte(sum>>16), byte(sum>>24)
 	f.WriteAt(head, 0)
 	f.Close()
 	_, err = Open(r.o)
-	if err == nil || !strings.Contains(err.Error(), "version 10") || !strings.Contains(err.Error(), "up to 9") {
+	if err == nil || !strings.Contains(err.Error(), fmt.Sprint("version ", newestFormat+1)) ||
+		!strings.Contains(err.Error(), fmt.Sprint("up to ", newestFormat)) {
 		t.Fatalf("%v", err)
 	}
 }

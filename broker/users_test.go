@@ -431,7 +431,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpPeek:         {&protocol.PeekRequest{Topic: "orders", Max: 1}, "look topic:orders"},
 		protocol.OpFindMessage:  {&protocol.FindMessageRequest{Topic: "orders", UniqueKey: []byte("k")}, "look topic:orders"},
 		protocol.OpWait:         {&protocol.WaitRequest{Topic: "orders", UniqueKey: []byte("k")}, "look topic:orders"},
-		protocol.OpCancel:       {&protocol.CancelRequest{Topic: "orders", UniqueKey: []byte("k")}, "manage topic:orders"},
+		protocol.OpCancel:       {&protocol.CancelRequest{Topic: "orders", UniqueKey: []byte("k")}, "cancel topic:orders"},
 		protocol.OpShowAttempts: {&protocol.ShowAttemptsRequest{Group: "billing", Topic: "orders"}, "look group:billing"},
 		protocol.OpListDead:     {&protocol.ListDeadRequest{Group: "billing", Max: 1}, "look group:billing"},
 		protocol.OpListOpen:     {&protocol.ListOpenRequest{Page: protocol.ListDeadRequest{Group: "billing", Max: 1}}, "look group:billing"},

@@ -28,7 +28,8 @@ type CancelledJob struct {
 // gets the message. A delayed message can be cancelled only for all groups. It is recalled, and the result is nil.
 //
 // Errors: ErrMessageNotFound; ErrTopicNotFound if the named group is not bound to the message's topic (see Subscribe);
-// ErrOutcomeUnknown if the answer was lost; ErrUnsupported if the broker is too old for this call.
+// ErrOutcomeUnknown if the answer was lost; ErrUnsupported if the broker is too old for this call; ErrNotAllowed without
+// the right to cancel in the topic or the group.
 func (c *Client) CancelMessage(ctx context.Context, id MessageID, group string) ([]CancelledJob, error) {
 	return c.cancelMessage(ctx, &protocol.CancelRequest{Group: group, MessageID: id})
 }
@@ -46,6 +47,19 @@ func (c *Client) CancelMessageByKey(ctx context.Context, topic, uniqueKey, group
 			protocol.MaxFieldBytes)
 	}
 	return c.cancelMessage(ctx, &protocol.CancelRequest{Group: group, Topic: topic, UniqueKey: []byte(uniqueKey)})
+}
+
+// CancelJob is like CancelMessage, but names the job as Wait does. If job has both a topic and an id, a message of
+// another topic is ErrMessageNotFound; brokers before version 0.5 refuse that combination with ErrInvalid.
+func (c *Client) CancelJob(ctx context.Context, job JobRef) ([]CancelledJob, error) {
+	if job.UniqueKey != "" {
+		return c.CancelMessageByKey(ctx, job.Topic, job.UniqueKey, job.Group)
+	}
+	r := &protocol.CancelRequest{Group: job.Group, Topic: job.Topic, MessageID: job.ID}
+	if job.Delayed != (DelayedID{}) {
+		r.MessageID, r.Handle = job.Delayed.ID, job.Delayed.Handle
+	}
+	return c.cancelMessage(ctx, r)
 }
 
 func (c *Client) cancelMessage(ctx context.Context, r *protocol.CancelRequest) ([]CancelledJob, error) {

@@ -46,6 +46,8 @@ const (
 const (
 	FormatSaltedIDs     = 9 // message ids with random digits
 	FormatKeepCancelled = 9 // resets that keep cancellations
+
+	FormatCancelRight = 10 // users with the right to cancel
 )
 
 // Need describes what a write requires. The zero value needs only a journal that accepts writes.

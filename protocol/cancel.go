@@ -11,7 +11,8 @@ var (
 type CancelRequest struct {
 	Group string // empty for all groups
 
-	// These fields identify the message, as in FindMessageRequest.
+	// These fields identify the message, as in FindMessageRequest. Since version 0.5, Topic may accompany MessageID,
+	// and a message of another topic is then unknown.
 	MessageID [16]byte
 	Handle    uint64
 	Topic     string
@@ -20,7 +21,11 @@ type CancelRequest struct {
 
 // Find returns the request that looks up the same message.
 func (m *CancelRequest) Find() *FindMessageRequest {
-	return &FindMessageRequest{MessageID: m.MessageID, Handle: m.Handle, Topic: m.Topic, UniqueKey: m.UniqueKey}
+	r := &FindMessageRequest{MessageID: m.MessageID, Handle: m.Handle, UniqueKey: m.UniqueKey}
+	if len(m.UniqueKey) > 0 {
+		r.Topic = m.Topic
+	}
+	return r
 }
 
 // CancelledIn is the outcome of a CANCEL in one group.
@@ -54,7 +59,8 @@ type Cancelled struct {
 }
 
 func (m *CancelRequest) Append(dst []byte) []byte {
-	return m.Find().Append(appendShort(dst, m.Group))
+	find := FindMessageRequest{MessageID: m.MessageID, Handle: m.Handle, Topic: m.Topic, UniqueKey: m.UniqueKey}
+	return find.Append(appendShort(dst, m.Group))
 }
 
 func (m *CancelRequest) Decode(b []byte) error {
@@ -70,6 +76,11 @@ func (m *CancelRequest) Decode(b []byte) error {
 func (m *CancelRequest) Validate() error {
 	if m.Group != "" {
 		if err := CheckExistingName("group", m.Group); err != nil {
+			return err
+		}
+	}
+	if m.Topic != "" {
+		if err := CheckExistingName("topic", m.Topic); err != nil {
 			return err
 		}
 	}

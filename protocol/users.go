@@ -47,9 +47,10 @@ const (
 	MaySend    uint8 = 1 << 0 // send messages to topics, and recall delayed ones
 	MayConsume uint8 = 1 << 1 // read topics, and consume in groups; includes MayLook
 	MayLook    uint8 = 1 << 2 // see topics and groups, including their messages
-	MayManage  uint8 = 1 << 3 // create, change and delete, and act on other clients' work; includes all the above
+	MayManage  uint8 = 1 << 3 // create, change and delete, and act on other clients' work; includes all other actions
+	MayCancel  uint8 = 1 << 4 // cancel single jobs, and recall delayed ones
 
-	mayAll = MaySend | MayConsume | MayLook | MayManage
+	mayAll = MaySend | MayConsume | MayLook | MayManage | MayCancel
 )
 
 // NamesOf selects the kinds of objects whose names the pattern of a right matches.
@@ -256,7 +257,7 @@ func (m *ListUsersAnswer) Decode(b []byte) error {
 func (s UserSecret) String() string { return fmt.Sprintf("secret of %d iterations", s.Iterations) }
 
 // actionNames holds the names of the actions, in the order of their bits.
-var actionNames = [...]string{"send", "consume", "look", "manage"}
+var actionNames = [...]string{"send", "consume", "look", "manage", "cancel"}
 
 // String formats the right as ParseRight reads it, for example "send,consume topic:orders*".
 func (x UserRight) String() string {
@@ -269,8 +270,8 @@ func (x UserRight) String() string {
 	return strings.Join(names, ",") + " " + [...]string{NamesOfAll: "", NamesOfTopics: "topic:", NamesOfGroups: "group:"}[min(x.Of, NamesOfGroups)] + x.Pattern
 }
 
-// ParseRight parses a right. It consists of comma-separated actions (send, consume, look, manage), a space, and
-// topic:PATTERN, group:PATTERN, or just PATTERN for both kinds.
+// ParseRight parses a right. It consists of comma-separated actions (send, consume, look, cancel, manage), a space,
+// and topic:PATTERN, group:PATTERN, or just PATTERN for both kinds.
 func ParseRight(s string) (x UserRight, err error) {
 	actions, names, found := strings.Cut(strings.TrimSpace(s), " ")
 	if !found {
@@ -279,7 +280,7 @@ func ParseRight(s string) (x UserRight, err error) {
 	for word := range strings.SplitSeq(actions, ",") {
 		i := slices.Index(actionNames[:], word)
 		if i < 0 {
-			return x, fmt.Errorf("right %q: %q is none of send, consume, look, manage", s, word)
+			return x, fmt.Errorf("right %q: %q is none of send, consume, look, cancel, manage", s, word)
 		}
 		x.Actions |= 1 << i
 	}

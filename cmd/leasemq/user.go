@@ -21,6 +21,7 @@ matches one character.
   consume topic:orders*  consume from all topics whose names start with orders
   consume group:billing  consume as the group billing; a worker needs both consume rights
   look *                 view all topics, groups and messages, without changing anything
+  cancel topic:orders    cancel single jobs of the topic orders
   manage topic:shop.*    create, change and delete these topics, and all of the above
   manage *               do everything, including managing users`
 

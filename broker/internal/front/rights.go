@@ -101,7 +101,13 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 		protocol.OpQueryOffset: named(look, group, func(r *protocol.QueryOffsetRequest) string { return r.Group }),
 		protocol.OpRegister:    named(consume, group, func(r *protocol.RegisterRequest) string { return r.Group }),
 
-		protocol.OpRecall:      named(send, topic, func(r *protocol.RecallRequest) string { return r.Topic }),
+		protocol.OpRecall: func(o *leader.Request) request.Right {
+			name := o.Args.(*protocol.RecallRequest).Topic
+			if needs := request.CancelInTopic(name); needs.HeldBy(o.User) {
+				return needs
+			}
+			return request.Right{Action: send, Of: topic, Name: name}
+		},
 		protocol.OpReschedule:  named(send, topic, func(r *protocol.RescheduleRequest) string { return r.Topic }),
 		protocol.OpListDelayed: named(look, topic, func(r *protocol.ListDelayedRequest) string { return r.Topic }),
 		protocol.OpFindDelayed: named(look, topic, func(r *protocol.FindDelayedRequest) string { return r.Page.Topic }),
@@ -119,13 +125,7 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 			}
 			return request.Right{} // package waits checks the topic that it finds, and always the group
 		},
-		protocol.OpCancel: func(o *leader.Request) request.Right {
-			r := o.Args.(*protocol.CancelRequest)
-			if r.Group != "" {
-				return request.Right{Action: manage, Of: group, Name: r.Group}
-			}
-			return request.Right{Action: manage, Of: topic, Name: r.Topic}
-		},
+		protocol.OpCancel: rightToCancel,
 
 		protocol.OpShowAttempts: named(look, group, func(r *protocol.ShowAttemptsRequest) string { return r.Group }),
 		protocol.OpListDead:     named(look, group, func(r *protocol.ListDeadRequest) string { return r.Group }),
@@ -197,6 +197,21 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 
 		protocol.OpChangeCluster: manageAll,
 	}
+}
+
+// rightToCancel returns the right that a CANCEL needs. The right to cancel in a topic also covers a single group, if the
+// user may know that the group exists.
+func rightToCancel(o *leader.Request) request.Right {
+	r := o.Args.(*protocol.CancelRequest)
+	inTopic := request.CancelInTopic(r.Topic)
+	if r.Topic == "" && o.User.MaySome(protocol.MayCancel, protocol.NamesOfTopics) {
+		inTopic = request.Right{} // the handler checks the topic that it finds
+	}
+	inGroup := request.CancelInGroup(r.Group)
+	if r.Group == "" || !inGroup.HeldBy(o.User) && inTopic.HeldBy(o.User) && request.MaySee(o.User, inGroup.Of, r.Group) {
+		return inTopic
+	}
+	return inGroup
 }
 
 // manageOrLook returns the action that a request needs: a dry run only looks.

@@ -11,23 +11,38 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
+// cancellation is what a CANCEL needs after its message was found.
+type cancellation struct {
+	group       uint32 // 0: all groups
+	topic       string // empty: any topic
+	user        *access.User
+	login       request.Login
+	byGroup     bool // the user has the right to cancel in the group, and needs none for the topic
+	withEndings bool
+}
+
 // cancel decides a CANCEL. A worker searches the log for the message and then calls cancelFound.
 func (ad *admin) cancel(o *request.Request, r *protocol.CancelRequest) {
 	group, ok := ad.GroupOrAll(o, r.Group)
 	if !ok {
 		return
 	}
-	if len(r.UniqueKey) > 0 && !o.Require(request.LookAtTopic(r.Topic)) { // the answer reveals whether the key exists
+	byGroup := o.Needs.Of == protocol.NamesOfGroups
+	// The answer reveals whether the topic knows the key, and a right to a group does not allow that.
+	if len(r.UniqueKey) > 0 && !request.CancelInTopic(r.Topic).HeldBy(o.User) && !o.Require(request.LookAtTopic(r.Topic)) {
 		return
 	}
 	if o.Refused(ad.Tx.Admit(cancelNeed(1))) {
 		return
 	}
-	user, endings := o.User, o.Features&protocol.FeatureEndings != 0
+	c := &cancellation{
+		group: group, topic: r.Topic, user: o.User, login: o.Client.Login(), byGroup: byGroup,
+		withEndings: o.Features&protocol.FeatureEndings != 0,
+	}
 	ad.FindMessageThen(o, r.Find(), &protocol.CancelAnswer{},
 		func(id codec.MessageID, found *node.FoundMessage) (protocol.Body, error) {
 			ad.copier.Flush(func() []uint32 { return ad.State.Leases.SubsOf(found.Topic) })
-			return ad.cancelFound(id, found, group, user, endings)
+			return ad.cancelFound(id, found, c)
 		})
 }
 
@@ -39,11 +54,8 @@ func cancelNeed(groups int) journal.Need {
 	}
 }
 
-// cancelFound cancels a message in one group, or in all groups if group is 0. It uses one write, so that a
-// refusal leaves every group unchanged. It takes the lock.
-func (ad *admin) cancelFound(
-	id codec.MessageID, found *node.FoundMessage, group uint32, user *access.User, withEndings bool,
-) (protocol.Body, error) {
+// cancelFound cancels a message. It uses one write, so that a refusal leaves every group unchanged. It takes the lock.
+func (ad *admin) cancelFound(id codec.MessageID, found *node.FoundMessage, c *cancellation) (protocol.Body, error) {
 	ad.Lock()
 	defer ad.Unlock()
 	a := &protocol.CancelAnswer{}
@@ -51,12 +63,20 @@ func (ad *admin) cancelFound(
 	if found.State == protocol.MessageUnknown || !ok {
 		return a, nil
 	}
-	_, groupReads := ad.State.Leases.Find(group, found.Topic)
-	if !groupReads && !request.MaySee(user, protocol.NamesOfTopics, ad.State.Topics.Name(topicSlot)) {
+	topic := ad.State.Topics.Name(topicSlot)
+	if c.topic != "" && c.topic != topic {
 		return a, nil
 	}
+	if _, groupReads := ad.State.Leases.Find(c.group, found.Topic); !c.byGroup || !groupReads {
+		err := c.login.Check(request.CancelInTopic(topic))
+		if err != nil && !request.MaySee(c.user, protocol.NamesOfTopics, topic) {
+			return a, nil
+		} else if err != nil && !c.byGroup {
+			return nil, err
+		}
+	}
 	*a = protocol.CancelAnswer{
-		State: found.State, MessageID: id, Topic: ad.State.Topics.Name(topicSlot),
+		State: found.State, MessageID: id, Topic: topic,
 		Queue: found.Queue, Offset: found.Offset, Handle: uint64(found.Handle),
 	}
 	if found.State != protocol.MessageQueued {
@@ -65,12 +85,12 @@ func (ad *admin) cancelFound(
 	nowMs := ad.NowMs()
 	var open []uint32 // subscriptions in which the message can be cancelled
 	for _, slot := range ad.State.Leases.SubsOf(found.Topic) {
-		if of := ad.State.Leases.At(slot).Group; group != 0 && of != group {
+		if of := ad.State.Leases.At(slot).Group; c.group != 0 && of != c.group {
 			continue
 		}
 		was := ad.StateInGroup(slot, found, nowMs)
 		x := protocol.CancelledIn{Group: was.Group, Was: was.State}
-		if !request.MaySee(user, protocol.NamesOfGroups, x.Group) {
+		if !request.MaySee(c.user, protocol.NamesOfGroups, x.Group) {
 			x.Group = request.HiddenText
 		}
 		switch was.State {
@@ -78,7 +98,7 @@ func (ad *admin) cancelFound(
 			x.Cancelled, open = true, append(open, slot)
 		}
 		a.Groups = append(a.Groups, x)
-		if withEndings {
+		if c.withEndings {
 			a.Endings = append(a.Endings, ad.EndingInGroup(slot, found))
 		}
 	}

@@ -58,6 +58,12 @@ const HiddenText = "(hidden)"
 // LookAtTopic is the right to see the content of a topic's messages: bodies, keys, errors, checkpoints and progress.
 func LookAtTopic(name string) Right { return Right{protocol.MayLook, protocol.NamesOfTopics, name} }
 
+// CancelInTopic is the right to cancel the jobs of a topic.
+func CancelInTopic(name string) Right { return Right{protocol.MayCancel, protocol.NamesOfTopics, name} }
+
+// CancelInGroup is the right to cancel the jobs of a group.
+func CancelInGroup(name string) Right { return Right{protocol.MayCancel, protocol.NamesOfGroups, name} }
+
 // MaySee reports whether a list for u may include a topic or a group. u is nil if the broker has no users.
 func MaySee(u *access.User, of protocol.NamesOf, name string) bool {
 	return u == nil || u.May(protocol.MayLook, of, name)
