@@ -42,7 +42,7 @@ type JobEnd struct {
 	// has expired. An empty result has HasResult set.
 	Result    []byte
 	HasResult bool
-	// Error is the error of the last attempt at a dead job.
+	// Error says why a job has ended without being done. For a dead job, it is usually the error of the last attempt.
 	Error string
 	// OutputIncomplete reports that Follow or InspectJob could not get all output of the last attempt. Output is not
 	// durable, and is freed a minute after its attempt has ended.

@@ -122,6 +122,10 @@ const (
 	// FeatureAnswered: SendRequest.Sequence tells the broker which sequence numbers the producer will not send again.
 	FeatureAnswered uint64 = 1 << 58
 
+	// FeatureWaitDetails: the broker supports END_WAIT. A WAIT may end with WaitRequest.KnowsCut, and its answer with
+	// WaitAnswer.OutputCut and the fields after it.
+	FeatureWaitDetails uint64 = 1 << 59
+
 	// Features is the set of all features that this version knows.
 	Features = FeatureDuplicates |
 		FeatureSuspects |
@@ -130,7 +134,7 @@ const (
 		FeaturePriorities |
 		FeatureHoldups | FeatureFair |
 		FeatureSupersede | FeatureAnswered |
-		FeatureResults | FeatureStoresResults |
+		FeatureResults | FeatureStoresResults | FeatureWaitDetails |
 		FeatureCluster |
 		FeatureMemberDetails |
 		FeatureSessionCredit | FeatureInFlight | FeatureCloseGrace | FeatureUnseen | FeatureRefusal | FeatureListPages | FeatureRuleList | FeatureReject |

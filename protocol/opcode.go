@@ -37,6 +37,7 @@ const (
 	OpWait            Opcode = 0x1d
 	OpFinish          Opcode = 0x1e
 	OpOutput          Opcode = 0x1f
+	OpEndWait         Opcode = 0x74
 
 	OpCreateTopic    Opcode = 0x20
 	OpUpdateTopic    Opcode = 0x21

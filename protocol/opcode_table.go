@@ -67,6 +67,7 @@ var opcodeTable = [256]opcodeRow{
 	OpFenceSession:    {name: "FENCE_SESSION", traits: writes, action: "session fence"},
 	OpProgress:        {name: "PROGRESS", traits: ofSession | unthrottled},
 	OpWait:            {name: "WAIT", traits: repeatable | waits | aliasesFrame},
+	OpEndWait:         {name: "END_WAIT", traits: urgent | unthrottled},
 	OpFinish:          {name: "FINISH", traits: writes | ofSession | repeatable | unthrottled},
 	OpOutput:          {name: "OUTPUT", traits: ofSession | repeatable | unthrottled},
 	OpCreateTopic:     {name: "CREATE_TOPIC", traits: writes, action: "topic create"},

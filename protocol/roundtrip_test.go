@@ -24,7 +24,7 @@ func bodies() []Body {
 		&ChangeScheduleRequest{}, &ChangeScheduleAnswer{},
 		&ShowTimelineRequest{}, &ShowTimelineAnswer{},
 		&CheckpointRequest{}, &ListDeadRequest{}, &ListDeadAnswer{}, &DeadRequest{}, &DeadAnswer{}, &ShowAttemptsRequest{}, &ShowAttemptsAnswer{},
-		&WaitRequest{}, &WaitAnswer{}, &FinishRequest{}, &OutputRequest{}, &OutputAnswer{},
+		&WaitRequest{}, &WaitAnswer{}, &EndWaitRequest{}, &FinishRequest{}, &OutputRequest{}, &OutputAnswer{},
 		&ListOpenRequest{}, &ListOpenAnswer{}, &ChangeOpenRequest{},
 		&CancelRequest{}, &CancelAnswer{}, &Cancelled{},
 		&ResetGroupRequest{}, &ResetGroupAnswer{}, &SetFilterRequest{}, &SetFilterAnswer{}, &FilterDiffers{},

@@ -69,6 +69,7 @@ var featureNames = map[uint64]string{
 	FeatureHistories:       "HISTORIES",
 	FeatureResults:         "RESULTS",
 	FeatureStoresResults:   "STORES_RESULTS",
+	FeatureWaitDetails:     "WAIT_DETAILS",
 	FeatureAnswered:        "ANSWERED",
 	FeatureSuspects:        "SUSPECTS",
 	FeatureMemberDetails:   "MEMBER_DETAILS",

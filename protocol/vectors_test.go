@@ -456,6 +456,19 @@ func vectors() []vector {
 			State: JobEnded, Ending: EndingDone, ResultKind: ResultStored, MessageID: [16]byte{5, 8: 0x40}, Token: 5<<32 | 17, Offset: 6,
 			Topic: "prompts", Group: "inference", Output: []byte("world"), Result: []byte("hello world"),
 		}),
+		request("WAIT", OpWait, &WaitRequest{
+			MessageID: [16]byte{5, 8: 0x40}, AwaitMs: 20_000, Follow: true, Token: 5<<32 | 17, Offset: MaxOutputBytes, KnowsCut: true,
+		}).of("a known cut"),
+		answer("WAIT", OpWait, &WaitAnswer{
+			State: JobEnded, Ending: EndingDone, OutputIncomplete: true, MessageID: [16]byte{5, 8: 0x40}, Token: 5<<32 | 17,
+			Offset: MaxOutputBytes, Topic: "prompts", Group: "inference",
+			OutputCut: true, EndedMs: 1_766_570_000_000, RanMs: 1500, Consumer: "host-3:9921",
+		}).of("details"),
+		answer("WAIT", OpWait, &WaitAnswer{
+			State: JobReady, MessageID: [16]byte{5, 8: 0x40}, Topic: "prompts", Group: "inference", Holdup: WaitPaused,
+		}).of("a holdup"),
+		request("END_WAIT", OpEndWait, &EndWaitRequest{RequestID: 6}),
+		answer("END_WAIT", OpEndWait, nil),
 		request("FINISH", OpFinish, &FinishRequest{Session: session, Entries: []FinishEntry{
 			{ResultKind: ResultStored, OutputBytes: 11, Receipt: receipt, Result: []byte("hello world")},
 		}}),

@@ -3,6 +3,7 @@ package protocol
 var (
 	_ Body = (*WaitRequest)(nil)
 	_ Body = (*WaitAnswer)(nil)
+	_ Body = (*EndWaitRequest)(nil)
 )
 
 // WaitRequest waits until a job has ended in a group, or until it has more output. It identifies the job by its message
@@ -20,6 +21,14 @@ type WaitRequest struct {
 	Follow bool
 	Token  uint64
 	Offset uint32
+
+	// KnowsCut says that the reader knows that the output of the attempt Token is cut. It needs FeatureWaitDetails.
+	KnowsCut bool
+}
+
+// EndWaitRequest ends a WAIT of the same connection, which the broker then answers at once. It needs FeatureWaitDetails.
+type EndWaitRequest struct {
+	RequestID uint64 // of the WAIT; an unknown id is not an error
 }
 
 // JobState is the state of a job in the answer to WAIT.
@@ -33,6 +42,17 @@ const (
 	JobLeased   JobState = 4 // a consumer holds it
 	JobRetrying JobState = 5 // it waits for its next attempt
 	JobEnded    JobState = 6 // WaitAnswer.Ending says how
+)
+
+// WaitHoldup says what keeps a ready or blocked job from starting.
+type WaitHoldup uint8
+
+const (
+	WaitNoHoldup      WaitHoldup = 0
+	WaitNoGroup       WaitHoldup = 1 // no group reads the topic
+	WaitNotSubscribed WaitHoldup = 2 // the named group does not read the topic
+	WaitPaused        WaitHoldup = 3 // the group is paused
+	WaitNoWorkers     WaitHoldup = 4 // the group has no live session
 )
 
 // WaitAnswer describes a job. If State is JobUnknown, all other fields are zero.
@@ -53,15 +73,32 @@ type WaitAnswer struct {
 	Topic    string
 	Group    string // empty while no group reads the topic
 	Progress string // with JobLeased: the holder's newest progress note
-	Error    string // with EndingDead: the error of the last attempt
+	Error    string // with any ending but EndingDone: the reason, such as the error of the last attempt
 	Output   []byte
 	Result   []byte // the data for ResultStored, or the reason for ResultLost
+
+	// The remaining fields are zero without FeatureWaitDetails.
+
+	// OutputCut says that the attempt Token has produced more output than the broker keeps, so no more output follows.
+	OutputCut bool
+	Holdup    WaitHoldup
+	EndedMs   uint64 // when the job ended, in milliseconds since 1970; 0 if unknown
+	RanMs     uint32 // the duration of the last attempt; 0 if unknown
+	Consumer  string // the consumer id of the last attempt; empty if unknown
+}
+
+func (m *WaitAnswer) hasDetails() bool {
+	return m.OutputCut || m.Holdup != WaitNoHoldup || m.EndedMs != 0 || m.RanMs != 0 || m.Consumer != ""
 }
 
 func (m *WaitRequest) Append(dst []byte) []byte {
 	dst = appendShort(appendShort(appendU64(append(dst, m.MessageID[:]...), m.Handle), m.Topic), m.UniqueKey)
 	dst = appendBool(appendU32(appendShort(dst, m.Group), m.AwaitMs), m.Follow)
-	return appendU32(appendU64(dst, m.Token), m.Offset)
+	dst = appendU32(appendU64(dst, m.Token), m.Offset)
+	if m.KnowsCut {
+		dst = appendBool(dst, true)
+	}
+	return dst
 }
 
 func (m *WaitRequest) Decode(b []byte) error {
@@ -75,6 +112,11 @@ func (m *WaitRequest) Decode(b []byte) error {
 	m.Follow = r.bool("follow")
 	m.Token = r.u64("token")
 	m.Offset = r.u32("offset")
+	if m.KnowsCut = false; len(r.b) > 0 {
+		if m.KnowsCut = r.bool("knows_cut"); !m.KnowsCut {
+			r.fail(Invalid, "knows_cut", 0, "is present but false")
+		}
+	}
 	return r.done()
 }
 
@@ -107,7 +149,12 @@ func (m *WaitAnswer) Append(dst []byte) []byte {
 	dst = appendU32(appendU64(append(dst, m.MessageID[:]...), m.Handle), m.Attempt)
 	dst = appendU32(appendU64(dst, m.Token), m.Offset)
 	dst = appendText(appendText(appendShort(appendShort(dst, m.Topic), m.Group), m.Progress), m.Error)
-	return appendLong(appendLong(dst, m.Output), m.Result)
+	dst = appendLong(appendLong(dst, m.Output), m.Result)
+	if m.hasDetails() {
+		dst = append(appendBool(dst, m.OutputCut), byte(m.Holdup))
+		dst = appendText(appendU32(appendU64(dst, m.EndedMs), m.RanMs), m.Consumer)
+	}
+	return dst
 }
 
 func (m *WaitAnswer) Decode(b []byte) error {
@@ -127,5 +174,25 @@ func (m *WaitAnswer) Decode(b []byte) error {
 	r.text("error", MaxFieldBytes, &m.Error)
 	m.Output = r.long("output")
 	m.Result = r.long("result")
+	if len(r.b) == 0 {
+		m.OutputCut, m.Holdup, m.EndedMs, m.RanMs, m.Consumer = false, WaitNoHoldup, 0, 0, ""
+		return r.done()
+	}
+	m.OutputCut = r.bool("output_cut")
+	m.Holdup = WaitHoldup(r.u8("holdup"))
+	m.EndedMs = r.u64("ended_ms")
+	m.RanMs = r.u32("ran_ms")
+	r.text("consumer", MaxFieldBytes, &m.Consumer)
+	if !m.hasDetails() {
+		r.fail(Invalid, "output_cut", 0, "and the fields after it are present but zero")
+	}
+	return r.done()
+}
+
+func (m *EndWaitRequest) Append(dst []byte) []byte { return appendU64(dst, m.RequestID) }
+
+func (m *EndWaitRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "END_WAIT request"}
+	m.RequestID = r.u64("request_id")
 	return r.done()
 }

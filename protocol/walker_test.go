@@ -61,7 +61,7 @@ func (w *walker) walk(fields []field, prefix string) {
 		}
 		if f.Feature != "" && w.at == len(w.b) { // without the feature
 			if f.Type != "list" {
-				w.note(prefix+f.Name, "0", `""`)
+				w.note(prefix+f.Name, "0", "false", `""`)
 			}
 			continue
 		}

@@ -33,7 +33,7 @@ func TestEveryRequestIsAnActionOrNot(t *testing.T) {
 	// What a client does with its own messages, leases and sessions.
 	own := []protocol.Opcode{
 		protocol.OpSend, protocol.OpPop, protocol.OpAck, protocol.OpChangeInvisible, protocol.OpCheckpoint,
-		protocol.OpFail, protocol.OpFinish, protocol.OpOutput,
+		protocol.OpFail, protocol.OpFinish, protocol.OpOutput, protocol.OpEndWait,
 		protocol.OpRegister, protocol.OpHeartbeat, protocol.OpUnregister, protocol.OpProgress, protocol.OpReportStalled,
 		protocol.OpJoinTopic, protocol.OpGiveUpQueues, protocol.OpPull, protocol.OpCommitOffset,
 	}

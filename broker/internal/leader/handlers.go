@@ -101,6 +101,7 @@ func (ld *Leader) addHandlers() {
 		protocol.OpFinish:     {Read: ls.readFinish, LogBytes: finishLogBytes, Decide: ls.ack, Answer: answerSettled},
 		protocol.OpOutput:     {Read: ls.readOutput, Decide: ls.output},
 		protocol.OpWait:       ld.waitHandler(),
+		protocol.OpEndWait:    ld.endWaitHandler(),
 		protocol.OpRegister: {
 			Read: ss.readRegister, LogBytes: registerLogBytes, Decide: ss.register, Answer: ls.answerRegister,
 		},

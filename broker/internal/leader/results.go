@@ -146,3 +146,12 @@ func (ld *Leader) waitHandler() Handler {
 	}
 	return h
 }
+
+// endWaitHandler returns the handler of END_WAIT.
+func (ld *Leader) endWaitHandler() Handler {
+	h := Adapt(request.Handle(func(*request.Request, *protocol.EndWaitRequest) {}))
+	h.Decide = func(o *Request) {
+		ld.waits.End(o.Args.(*protocol.EndWaitRequest).RequestID, &o.Conn.waits)
+	}
+	return h
+}
