@@ -49,3 +49,19 @@ func TestWorkCreatesTopicsWithPrioritiesAndPutsSchedules(t *testing.T) {
 		t.Error("the error does not name the schedule")
 	}
 }
+
+func TestWorkMakesRoomForRetriesOrWarns(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t, "--max-failures", "3")
+	p := w.start(`ready ',"subscriptions":[{"retries":3},{"group":"many","retries":40},{"group":"few","retries":2},`+
+		`{"group":"stated","retries":9,"rules":{"max-failures":4}}]'; while next; do say done; done`, "--persistent", "--until-empty")
+	p.wantExit(exitOK)
+	for group, want := range map[string]uint8{"g": 3, "many": 41, "few": 25, "stated": 4} {
+		if rules, err := w.client.GroupRules(within(t), group); err != nil || rules.MaxFailures != want {
+			t.Errorf("group %s allows %d failures, want %d; %v", group, rules.MaxFailures, want, err)
+		}
+		if warned := strings.Contains(p.stderr(), "update "+group+" --max-failures"); warned != (want < 25) {
+			t.Errorf("group %s: warned is %v:\n%s", group, warned, p.stderr())
+		}
+	}
+}

@@ -3,10 +3,12 @@ package work
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/work/declare"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -37,12 +39,22 @@ func flagsByGroup(subscriptions []subscription) (map[string]map[string]string, e
 	return groups, nil
 }
 
-// createGroups creates the missing groups for which a process has stated rules. It waits for a broker that is down until
-// ctx ends. An error means that a restart of the process would not help.
+// createGroups creates the missing groups for which a process has stated rules or retries. It waits for a broker that is
+// down until ctx ends. An error means that a restart of the process would not help.
 func (r *runner) createGroups(ctx context.Context, subscriptions []subscription) error {
 	groups, err := flagsByGroup(subscriptions)
 	if err != nil {
 		return err
+	}
+	retries := map[string]int{}
+	for _, s := range subscriptions {
+		if s.Retries < 0 || s.Retries > declare.MaxRetries {
+			return fmt.Errorf("group %s: retries is %d, but must be 0 to %d", s.Group, s.Retries, declare.MaxRetries)
+		}
+		retries[s.Group] = max(retries[s.Group], s.Retries)
+		if s.Retries > 0 && groups[s.Group] == nil {
+			groups[s.Group] = map[string]string{}
+		}
 	}
 	type rules struct{ stated, all client.GroupRules }
 	parsed := map[string]rules{}
@@ -51,17 +63,26 @@ func (r *runner) createGroups(ctx context.Context, subscriptions []subscription)
 		if err != nil {
 			return fmt.Errorf("group %s: %w", group, err)
 		}
+		if stated.MaxFailures == 0 {
+			declare.AllowRetries(&all, retries[group])
+		}
 		parsed[group] = rules{stated, all}
 	}
 	for group, rules := range parsed {
-		current, err := declareGroup(ctx, r.client, r.Logger, group, rules.all)
+		current, err := declare.Group(ctx, r.client, r.Logger, group, rules.all)
 		if ctx.Err() != nil {
 			return nil
+		}
+		if len(groups[group]) == 0 && errors.Is(err, client.ErrNotAllowed) {
+			continue // a user who may not look at the group may still consume from it
 		}
 		if err != nil {
 			return fmt.Errorf("cannot create group %s with the stated rules: %w", group, err)
 		}
 		r.warnAboutDifferences(group, rules.stated, current)
+		if _, warned := r.ruleWarnings.LoadOrStore(group+" retries", true); !warned {
+			declare.WarnAboutRetries(r.Logger, group, current, retries[group])
+		}
 	}
 	return nil
 }

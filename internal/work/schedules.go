@@ -9,6 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/work/declare"
 )
 
 // statedSchedule is a schedule of a ready line.
@@ -40,7 +41,7 @@ func (r *runner) putSchedules(ctx context.Context, ready *readiness) error {
 		if x.Priority != "" || slices.ContainsFunc(ready.subscriptions, wantsPriorities) {
 			m.Properties = []client.Property{{Name: codec.PropertyPriority, Value: cmp.Or(x.Priority, "normal")}}
 		}
-		err := declareSchedule(ctx, r.client, r.Logger, client.Schedule{
+		err := declare.Schedule(ctx, r.client, r.Logger, client.Schedule{
 			Name: x.Name, Cron: x.Cron, Zone: x.Zone, Every: time.Duration(x.EveryMs) * time.Millisecond,
 			SkipIfOpen: x.SkipIfOpen, Message: m,
 		})

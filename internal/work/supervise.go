@@ -62,7 +62,8 @@ func (r *runner) supervise(index int) {
 // while it is ready, so no message waits for a process that is still loading.
 func (r *runner) runPersistent(index int) lifetime {
 	p, err := r.start([]string{
-		workEnvPrefix + "PROTOCOL=1", workEnvPrefix + "FEATURES=rules,retire,result,output,fail_delay,priorities,schedules",
+		workEnvPrefix + "PROTOCOL=1",
+		workEnvPrefix + "FEATURES=rules,retire,result,output,fail_delay,priorities,schedules,retries",
 		workEnvPrefix + "INDEX=" + strconv.Itoa(index),
 	}, nil)
 	if err != nil {

@@ -64,6 +64,7 @@ type subscription struct {
 	Concurrency int         `json:"concurrency"`
 	Rules       statedRules `json:"rules"`
 	Priorities  bool        `json:"priorities"`
+	Retries     int         `json:"retries"`
 }
 
 // readiness is what a ready line asks for.

@@ -1,4 +1,6 @@
-package work
+// Package declare creates the groups and schedules that a worker states in its code. It serves "leasemq work" and the
+// task package, so that workers in all languages follow the same rules.
+package declare
 
 import (
 	"context"
@@ -11,9 +13,9 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// declareGroup creates a missing group with the given rules, and returns the rules that the group has. It waits for a
+// Group creates a missing group with the given rules, and returns the rules that the group has. It waits for a
 // broker that is down until ctx ends. Any error other than that of ctx is a final refusal.
-func declareGroup(ctx context.Context, c *client.Client, log *slog.Logger, group string, rules client.GroupRules) (client.GroupRules, error) {
+func Group(ctx context.Context, c *client.Client, log *slog.Logger, group string, rules client.GroupRules) (client.GroupRules, error) {
 	var current client.GroupRules
 	err := untilAnswered(ctx, log.With("group", group), "cannot create a group; retrying", func() (err error) {
 		// It looks first, because a user who may only consume is not allowed to send CREATE_GROUP.
@@ -29,10 +31,29 @@ func declareGroup(ctx context.Context, c *client.Client, log *slog.Logger, group
 	return current, err
 }
 
-// declareSchedule puts a schedule, and creates its topic if that is missing. It waits for a broker that is down until
+// MaxRetries is the most retries that a task can ask for, because a group's limit on failures is at most 254.
+const MaxRetries = 253
+
+// AllowRetries raises the limit on failures in the rules of a new group, if it would end a job before its last retry.
+func AllowRetries(rules *client.GroupRules, retries int) {
+	if rules.MaxFailures != 0 {
+		rules.MaxFailures = max(rules.MaxFailures, uint8(retries+1))
+	}
+}
+
+// WarnAboutRetries logs if the current rules of a group end a job before its last retry.
+func WarnAboutRetries(log *slog.Logger, group string, current client.GroupRules, retries int) {
+	if int(current.MaxFailures) <= retries {
+		log.Warn("the group allows fewer retries than a task asks for", "group", group, "retries", retries,
+			"max_failures", current.MaxFailures,
+			"hint", fmt.Sprintf("run leasemq group update %s --max-failures %d", group, retries+1))
+	}
+}
+
+// Schedule puts a schedule, and creates its topic if that is missing. It waits for a broker that is down until
 // ctx ends. It returns an error if the schedule is invalid. Other refusals are only logged, because an operator may have
 // put the schedule for a worker that lacks the right, and because the worker can still run jobs.
-func declareSchedule(ctx context.Context, c *client.Client, log *slog.Logger, s client.Schedule) error {
+func Schedule(ctx context.Context, c *client.Client, log *slog.Logger, s client.Schedule) error {
 	log = log.With("schedule", s.Name)
 	var put client.PutScheduleResult
 	err := untilAnswered(ctx, log, "cannot put a schedule; retrying", func() (err error) {
@@ -63,7 +84,9 @@ func untilAnswered(ctx context.Context, log *slog.Logger, warning string, reques
 		if ctx.Err() == nil {
 			log.Warn(warning, "error", err)
 		}
-		if !sleep(ctx, time.Second) {
+		select {
+		case <-time.After(time.Second):
+		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
