@@ -28,6 +28,7 @@ type limits struct {
 
 	results       bool // the broker supports WAIT, FINISH and OUTPUT
 	storesResults bool // its log can hold results
+	waitDetails   bool // the broker supports END_WAIT and WaitRequest.KnowsCut
 }
 
 // supportedCause returns x, or the closest substitute if the broker is too old for x.

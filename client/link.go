@@ -22,7 +22,8 @@ import (
 // background (reconnect.go), and unanswered calls are retried or failed (retry.go).
 //
 // A call whose context ends returns at once, but counts against the credit until its answer arrives. The effects of
-// such a late answer are undone: popped messages are released, and a new session is unregistered.
+// such a late answer are undone: popped messages are released, and a new session is unregistered. An abandoned WAIT is
+// ended with END_WAIT.
 //
 // Deadlines use this process's monotonic clock. The broker reports durations, and the client counts them from a time
 // before the broker did. The client therefore considers a lease or session ended before the broker does.
@@ -312,6 +313,9 @@ func (l *link) abandon(why error, c *call) (owned bool, err error) {
 		owned = true
 	case callInFlight:
 		c.abandoned = true
+		if op == protocol.OpWait {
+			defer l.endWait(c.header.RequestID)
+		}
 	default:
 		c.ownerGone = true
 		l.mu.Unlock()
@@ -340,6 +344,20 @@ func (l *link) abandon(why error, c *call) (owned bool, err error) {
 		err = fmt.Errorf("leasemq: %s: %w", op, why)
 	}
 	return owned, err
+}
+
+// endWait has the broker answer an abandoned WAIT at once, so that it no longer counts against the user's limits. Request
+// ids are never reused, so the request does no harm if it is sent on a later connection.
+func (l *link) endWait(requestID uint64) {
+	if !l.limits.Load().waitDetails {
+		return
+	}
+	c := l.newCall(protocol.OpEndWait, 0, 1<<minFrameClass)
+	c.frame.b = (&protocol.EndWaitRequest{RequestID: requestID}).Append(c.frame.b)
+	c.notify = l.free
+	if l.submit(c) != nil {
+		l.free(c)
+	}
 }
 
 // claim removes the call that h answers from pending, and returns it. The call's result is then this answer.

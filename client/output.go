@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,16 +15,21 @@ import (
 // The broker keeps output only in memory, so the client keeps a lease's output until the lease is over. Each answer to
 // OUTPUT says how much the broker has, and the client continues from there. After a restart of the broker, that is the
 // first byte.
+//
+// When output is cut, by its own limit or by the broker's, each further Emit sends a marker: an entry without data at
+// cutOffset. The broker refuses it, but counts it as progress and tells the readers about the cut.
+
+const cutOffset = MaxOutputBytes + 1
 
 // outputEvery is how long a session collects output between two requests.
 const outputEvery = 20 * time.Millisecond
 
 // Emit adds data to the live output of this attempt, such as the tokens of a model, for Client.Follow to read. It copies
 // data and does not wait for the broker. The client sends the output within 20 ms, and always before the ack. A call
-// counts as progress, as one of Progress does.
+// counts as progress, as one of Progress does, even if its data is refused for lack of room.
 //
 // Output is not durable, so also pass whatever must arrive to SetResult. After an error, later calls fail too, so that
-// the output has no gap. The message can still be acked, and readers learn that the output is incomplete.
+// the output has no gap. The message can still be acked, and readers learn at once that the output is cut.
 //
 // Errors: ErrTooLarge if the attempt's output would exceed MaxOutputBytes (1 MiB); the status LIMIT_EXCEEDED if the
 // broker had no room for earlier output; ErrStale or another error of Session.Extend if the lease has ended;
@@ -40,17 +46,18 @@ func (d *Delivery) Emit(data []byte) error {
 	}
 	// The data is added before the lease is looked up, so that a reclaim in between sends it.
 	r, held, reclaimable := d.ensureReply(), d, false
-	err := r.addOutput(data)
+	tooLarge := r.addOutput(data)
 	if d.run != nil {
 		held, reclaimable = d.run.noteOutput(d)
 	}
-	if err != nil || held.session == nil {
-		return err
+	if held.session == nil {
+		return tooLarge
 	}
-	if err = held.session.sendOutput(held, r); err != nil && reclaimable && held.session.Err() != nil {
-		return nil // the next session sends the output, or the handler's context is cancelled
+	err := held.session.sendOutput(held, r)
+	if err != nil && reclaimable && held.session.Err() != nil {
+		err = nil // the next session sends the output, or the handler's context is cancelled
 	}
-	return err
+	return cmp.Or(tooLarge, err)
 }
 
 // noteOutput records progress of the handler of d without changing its note. It returns the message's current lease, and
@@ -86,6 +93,13 @@ func (r *reply) outputSoFar() []byte {
 	return r.output
 }
 
+// producedBytes returns how much output the handler has produced, or MaxOutputBytes+1 if that is more.
+func (r *reply) producedBytes() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.produced
+}
+
 // outputSender sends the output of a session's leases. Session.mu guards it. Its goroutine runs only while there is
 // something to send, and has one request in flight.
 type outputSender struct {
@@ -104,6 +118,52 @@ type outputStream struct {
 	err     error  // why nothing more is sent
 	queued  bool
 	flushed chan struct{} // if not nil, it is closed when the broker has confirmed everything, or err is set
+
+	noRoom    error // the broker's refusal for lack of room, or nil
+	roomBytes int   // with noRoom: how many bytes the broker has accepted
+	marked    bool  // the marker was sent after the latest Emit, and after the broker last lost output
+	mayBeLost bool  // the broker has restarted, and must say how much it has before it gets the marker
+}
+
+// output returns the bytes that the broker should have.
+func (x *outputStream) output() []byte {
+	data := x.reply.outputSoFar()
+	if x.noRoom != nil {
+		return data[:min(len(data), x.roomBytes)]
+	}
+	return data
+}
+
+func (x *outputStream) needsMarker() bool {
+	return !x.marked && (x.noRoom != nil || x.reply.producedBytes() > MaxOutputBytes)
+}
+
+// nextEntry returns the entry for the next request, with at most room bytes of data.
+func (x *outputStream) nextEntry(room int) protocol.OutputEntry {
+	// The cut is read first, because the output no longer grows after it.
+	needsMarker := x.needsMarker()
+	data := x.output()[x.sent:]
+	if needsMarker && len(data) == 0 && !x.mayBeLost {
+		x.marked = true
+		return protocol.OutputEntry{Offset: cutOffset, Receipt: x.receipt}
+	}
+	x.mayBeLost = false
+	return protocol.OutputEntry{Offset: uint32(x.sent), Receipt: x.receipt, Data: data[:min(len(data), room)]}
+}
+
+// accept handles the broker's result for entry. It reports whether the broker has lost output.
+func (x *outputStream) accept(entry *protocol.OutputEntry, r *protocol.OutputResult) (lost bool) {
+	switch {
+	case r.Status == protocol.LimitExceeded:
+		x.noRoom, x.roomBytes = outputRefusal(r), int(r.Length)
+	case r.Status == protocol.OK, r.Status == protocol.TooLarge && entry.Offset == cutOffset:
+	default:
+		x.err = outputRefusal(r)
+		return false
+	}
+	lost = int(r.Length) < x.sent
+	x.sent, x.marked = min(int(r.Length), len(x.output())), x.marked && !lost
+	return lost
 }
 
 // sendOutput has the output of r sent under the lease d. It returns an error if that is no longer possible.
@@ -126,9 +186,9 @@ func (s *Session) sendOutput(d *Delivery, r *reply) error {
 		x = &outputStream{reply: r, receipt: slices.Clone(d.Receipt)}
 		o.streams[d] = x
 	}
-	s.progressAt = time.Now()
+	s.progressAt, x.marked = time.Now(), false
 	s.queueOutput(x)
-	return x.err
+	return cmp.Or(x.err, x.noRoom)
 }
 
 // pruneOutputs forgets the idle streams of leases whose deadline passed over a minute ago. The session does not learn
@@ -141,7 +201,7 @@ func (s *Session) pruneOutputs() {
 	}
 	limit := time.Now().Add(-s.downtime() - time.Minute)
 	maps.DeleteFunc(o.streams, func(d *Delivery, x *outputStream) bool {
-		return d.deadline.Before(limit) && (x.err != nil || x.sent == len(x.reply.outputSoFar()))
+		return d.deadline.Before(limit) && (x.err != nil || x.sent == len(x.output()))
 	})
 	o.pruneAt = 2 * len(o.streams)
 }
@@ -173,6 +233,7 @@ func (s *Session) resendOutputs() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, x := range s.outputs.streams {
+		x.marked, x.mayBeLost = false, true
 		s.queueOutput(x)
 	}
 }
@@ -182,7 +243,7 @@ func (s *Session) resendOutputs() {
 func (d *Delivery) inheritReply(former *Delivery) {
 	r := former.ensureReply()
 	d.reply.Store(r)
-	if len(r.outputSoFar()) > 0 {
+	if r.producedBytes() > 0 {
 		_ = d.session.sendOutput(d, r) // the next Emit reports an error
 	}
 }
@@ -262,11 +323,10 @@ func (s *Session) takeOutputs() (*protocol.OutputRequest, []*outputStream) {
 		if room == 0 {
 			break
 		}
-		data := x.reply.outputSoFar()[x.sent:]
-		data = data[:min(len(data), room)]
-		room -= len(data)
+		entry := x.nextEntry(room)
+		room -= len(entry.Data)
 		x.queued = false
-		request.Entries = append(request.Entries, protocol.OutputEntry{Offset: uint32(x.sent), Receipt: x.receipt, Data: data})
+		request.Entries = append(request.Entries, entry)
 	}
 	n := len(request.Entries)
 	streams := o.queue[:n:n]
@@ -284,18 +344,16 @@ func (s *Session) noteOutputs(request *protocol.OutputRequest, streams []*output
 	for i, x := range streams {
 		switch {
 		case errors.Is(err, ErrStoreFailed), errors.Is(err, ErrDraining): // the broker's successor gets it
+			x.marked = false
 			s.queueOutput(x)
 			continue
 		case err != nil:
 			x.err = err
-		case answer.Results[i].Status != protocol.OK:
-			x.err = outputRefusal(&answer.Results[i])
 		default:
-			entry, length := &request.Entries[i], len(x.reply.outputSoFar())
-			x.sent = min(int(answer.Results[i].Length), length)
-			if x.sent < length {
+			lost := x.accept(&request.Entries[i], &answer.Results[i])
+			if x.err == nil && (x.sent < len(x.output()) || x.needsMarker()) {
 				s.queueOutput(x)
-				behind = behind || x.flushed != nil || x.sent < int(entry.Offset)
+				behind = behind || x.flushed != nil || lost
 			}
 		}
 		if x.flushed != nil && (x.err != nil || !x.queued) {

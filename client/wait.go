@@ -47,6 +47,12 @@ type JobEnd struct {
 	// OutputIncomplete reports that Follow or InspectJob could not get all output of the last attempt. Output is not
 	// durable, and is freed a minute after its attempt has ended.
 	OutputIncomplete bool
+
+	// EndedAt is when the job ended. Ran and ConsumerID are the duration and the worker of its last attempt. Each is the
+	// zero value if the broker does not know it.
+	EndedAt    time.Time
+	Ran        time.Duration
+	ConsumerID string
 }
 
 // Chunk is a part of a job's output.
@@ -57,12 +63,34 @@ type Chunk struct {
 	Restarted bool
 	// Start is the position of the first byte of Data.
 	Start OutputPosition
+	// Cut means that the attempt has produced more than the broker keeps, so its output ends after Data, which may be
+	// empty. The job goes on.
+	Cut bool
 }
 
 // OutputPosition is a place in a job's output. The zero value is the beginning.
 type OutputPosition struct {
 	Token  uint64 // the fencing token of the attempt
 	Offset uint32 // bytes from the beginning of the attempt's output
+}
+
+// JobHoldup says what keeps a ready or blocked job from starting.
+type JobHoldup string
+
+const (
+	// HoldupNoGroup means that no group reads the job's topic.
+	HoldupNoGroup JobHoldup = "no_group"
+	// HoldupNotSubscribed means that the group in JobRef does not read the job's topic.
+	HoldupNotSubscribed JobHoldup = "not_subscribed"
+	// HoldupPaused means that the group is paused.
+	HoldupPaused JobHoldup = "paused"
+	// HoldupNoWorkers means that the group has no live session.
+	HoldupNoWorkers JobHoldup = "no_workers"
+)
+
+var jobHoldups = map[protocol.WaitHoldup]JobHoldup{
+	protocol.WaitNoGroup: HoldupNoGroup, protocol.WaitNotSubscribed: HoldupNotSubscribed,
+	protocol.WaitPaused: HoldupPaused, protocol.WaitNoWorkers: HoldupNoWorkers,
 }
 
 // JobView is the state of a job at one moment. Its Ending is empty while the job is open.
@@ -78,6 +106,10 @@ type JobView struct {
 	Output []byte
 	// ResultLost is why the result was discarded, or empty.
 	ResultLost string
+	// OutputCut reports that the latest attempt has produced more than the broker keeps.
+	OutputCut bool
+	// Holdup is empty if nothing is missing for the job to start, or if the broker is too old to tell.
+	Holdup JobHoldup
 }
 
 // Wait waits until a job has ended, and returns its ending and its result. It continues through lost connections,
@@ -116,7 +148,9 @@ func (c *Client) FollowFrom(ctx context.Context, job JobRef, from OutputPosition
 			return JobEnd{}, err
 		}
 		chunk := Chunk{Data: a.Output, Restarted: a.Token != r.Token && r.Offset > 0, Start: OutputPosition{a.Token, a.Offset}}
-		if onChunk != nil && (chunk.Restarted || len(chunk.Data) > 0) {
+		knewCut := r.KnowsCut && a.Token == r.Token
+		chunk.Cut = a.OutputCut && !knewCut
+		if onChunk != nil && (chunk.Restarted || chunk.Cut || len(chunk.Data) > 0) {
 			if err := onChunk(chunk); err != nil {
 				return JobEnd{}, err
 			}
@@ -128,6 +162,7 @@ func (c *Client) FollowFrom(ctx context.Context, job JobRef, from OutputPosition
 			return jobEndOf(a), err
 		}
 		r = requestAfter(r, a)
+		r.KnowsCut = knewCut || a.OutputCut
 	}
 }
 
@@ -219,6 +254,7 @@ func (c *Client) InspectJob(ctx context.Context, job JobRef) (JobView, error) {
 
 func jobViewOf(a *protocol.WaitAnswer) JobView {
 	v := JobView{JobEnd: jobEndOf(a), Attempt: int(a.Attempt), Progress: a.Progress, Output: a.Output}
+	v.OutputCut, v.Holdup = a.OutputCut, jobHoldups[a.Holdup]
 	if v.State = openStateNames[a.State]; v.State == "" {
 		v.State = string(v.Ending)
 	}
@@ -250,7 +286,7 @@ func (job *JobRef) request(follow bool) (*protocol.WaitRequest, error) {
 	return r, nil
 }
 
-// awaitMsWithin returns an await time that ends soon after ctx, so that the broker does not keep an abandoned request.
+// awaitMsWithin returns an await time that ends soon after ctx, because a broker without END_WAIT keeps an abandoned request.
 func awaitMsWithin(ctx context.Context) uint32 {
 	deadline, ok := ctx.Deadline()
 	if !ok {
@@ -266,6 +302,8 @@ func (c *Client) askAboutJob(ctx context.Context, r *protocol.WaitRequest) (*pro
 		a := new(protocol.WaitAnswer)
 		switch err := c.link.roundTripAliased(ctx, protocol.OpWait, r, a); {
 		case errors.Is(err, ErrDraining), errors.Is(err, ErrStoreFailed):
+		case errors.Is(err, ErrInvalid) && r.KnowsCut && !c.link.limits.Load().waitDetails: // an older node has taken over
+			r.KnowsCut = false
 		case err != nil:
 			return nil, err
 		case a.State != protocol.JobUnknown:
@@ -283,6 +321,10 @@ func (c *Client) askAboutJob(ctx context.Context, r *protocol.WaitRequest) (*pro
 
 func jobEndOf(a *protocol.WaitAnswer) JobEnd {
 	end := JobEnd{ID: a.MessageID, Topic: a.Topic, Group: a.Group, Error: a.Error, OutputIncomplete: a.OutputIncomplete}
+	end.Ran, end.ConsumerID = time.Duration(a.RanMs)*time.Millisecond, a.Consumer
+	if a.EndedMs != 0 {
+		end.EndedAt = time.UnixMilli(int64(a.EndedMs))
+	}
 	switch {
 	case a.State != protocol.JobEnded:
 	case a.Ending == protocol.EndingDead:

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/messagejson"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 )
 
@@ -41,6 +42,10 @@ type jobRow struct {
 	ResultLost string   `json:"result_lost,omitempty"` // why the result is not available
 	Output     string   `json:"output,omitempty"`      // the end of the latest attempt's output
 	OutputCut  bool     `json:"output_cut,omitempty"`  // Output is not all of it
+
+	OutputStopped       bool `json:"output_stopped,omitempty"`        // the attempt has produced more than the broker keeps
+	FailuresBeforeRetry int  `json:"failures_before_retry,omitempty"` // in Attempts, but not in Failures
+	messagejson.LastRun
 }
 
 // content is what a page shows of a body or a result.
@@ -144,8 +149,9 @@ func jobRowOf(
 	}
 	x.Output = strings.ToValidUTF8(string(view.Output[max(len(view.Output)-maxShownOutput, 0):]), "\uFFFD")
 	x.OutputCut = len(view.Output) > maxShownOutput || view.OutputIncomplete
+	x.OutputStopped, x.LastRun = view.OutputCut, messagejson.LastRunOf(&view.JobEnd)
 	if history, err := broker.ShowAttempts(ctx, g.Group, m.Topic, m.Queue, m.Offset); err == nil {
-		x.Traceback = history.Traceback
+		x.Traceback, x.FailuresBeforeRetry = history.Traceback, summary.FailuresBeforeRetry(g, history)
 		for _, t := range history.Attempts {
 			x.Attempts = append(x.Attempts,
 				attemptRow{t.Number, string(t.End), t.Error, t.ConsumerID, t.EndedAt.UTC(), t.Ran.Seconds()})

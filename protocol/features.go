@@ -4,7 +4,7 @@ package protocol
 // that the broker also has. That subset applies until the connection ends. If either side lacks a feature, the protocol
 // works as it does without it.
 const (
-	// FeatureSessionCredit: requests of sessions and WAIT (Opcode.UsesSessionCredit) have their own credit, of the same
+	// FeatureSessionCredit: requests of sessions and waits (Opcode.UsesSessionCredit) have their own credit, of the same
 	// size as the credit for all other requests. A session also has the pop slots 0 to MaxPopSlotWide.
 	FeatureSessionCredit uint64 = 1 << 0
 

@@ -169,9 +169,9 @@ func (o Opcode) Repeatable() bool { return o.has(repeatable) }
 // OfSession reports whether the request belongs to a session, which is the first field of its body.
 func (o Opcode) OfSession() bool { return o.has(ofSession) }
 
-// UsesSessionCredit reports whether the request counts against the second credit of FeatureSessionCredit. WAIT does, so
-// that waiting for jobs never delays a SEND.
-func (o Opcode) UsesSessionCredit() bool { return o.has(ofSession | waits) }
+// UsesSessionCredit reports whether the request counts against the second credit of FeatureSessionCredit. WAIT and
+// END_WAIT do, so that waits for jobs and SENDs never delay each other.
+func (o Opcode) UsesSessionCredit() bool { return o.has(ofSession|waits) || o == OpEndWait }
 
 // AsksForWork reports whether a session gets messages or queues by the request. The user needs the right to consume for
 // it, but not for finishing the work that the session already has.

@@ -125,9 +125,14 @@ func (a *app) showFound(ctx context.Context, c *client.Client, m *client.Message
 			return summary.StateOf(ctx, c, g, d.Stored)
 		})
 		for i, h := range d.Histories {
+			showLastRun(w, m.Groups[i].Group, &d.Views[i])
 			showResult(w, m.Groups[i].Group, &d.Views[i])
 			if h != nil && len(h.Attempts)+len(h.Checkpoint) > 0 {
-				fmt.Fprintf(w, "\nattempts of %s\n", m.Groups[i].Group)
+				fmt.Fprintf(w, "\nattempts of %s", m.Groups[i].Group)
+				if n := summary.FailuresBeforeRetry(&m.Groups[i], h); n > 0 {
+					fmt.Fprintf(w, ", including %s before the job was retried", counted(n, "failure"))
+				}
+				fmt.Fprintln(w)
 				attemptTable(w, h)
 			}
 		}

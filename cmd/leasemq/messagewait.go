@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -12,6 +13,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
+	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
 )
 
@@ -34,6 +36,7 @@ type outputLine struct {
 	Restarted    bool   `json:"restarted,omitempty"`
 	Output       string `json:"output,omitempty"`
 	OutputBase64 []byte `json:"output_base64,omitempty"`
+	Cut          bool   `json:"cut,omitempty"`
 }
 
 func (a *app) messageWait() *cobra.Command {
@@ -44,8 +47,9 @@ func (a *app) messageWait() *cobra.Command {
 		Short: "Wait until a job has ended, and print its result",
 		Long: `Waits until a job has ended, and prints its result to standard output. The exit code is 0 only if the
 job is done and its result was not discarded. Otherwise standard error says how the job ended. The
-command waits through restarts of the broker, and while no group reads the topic yet. Interrupting
-it does not cancel the job.
+command waits through restarts of the broker. If the job cannot start because no group reads its
+topic, or because the group is paused or has no workers, the command says so and keeps waiting.
+Interrupting it does not cancel the job.
 
 At a terminal, control characters other than newline and tab are escaped, as in \x1b; a pipe or a
 file receives the bytes unchanged. With -o json, --follow prints one line for each part of the
@@ -99,7 +103,12 @@ func (a *app) waitFor(ctx context.Context, c *client.Client, job client.JobRef, 
 	if f.follow {
 		onChunk = output.print
 	}
+	watching, stopWatching := context.WithCancel(ctx)
+	var watcher sync.WaitGroup
+	watcher.Go(func() { watchHoldups(watching, c, job, output.note) })
 	end, err := c.Follow(ctx, job, onChunk)
+	stopWatching()
+	watcher.Wait()
 	if flushErr := output.finish(); err == nil {
 		err = flushErr
 	}
@@ -113,17 +122,54 @@ func (a *app) waitFor(ctx context.Context, c *client.Client, job client.JobRef, 
 			return err
 		}
 	}
-	switch {
-	case err != nil || end.Ending == client.EndingDone:
+	if err != nil || end.Ending == client.EndingDone {
 		return err
-	case end.Ending == client.EndingDead && end.Error != "":
-		return fmt.Errorf("the job %s is dead: %s", end.ID, end.Error)
-	case end.Ending == client.EndingDead:
-		return fmt.Errorf("the job %s is dead", end.ID)
-	case end.Ending == client.EndingUnknown:
+	}
+	return notDone(&end)
+}
+
+// notDone returns the error for a job that has ended without being done.
+func notDone(end *client.JobEnd) error {
+	how := "was " + string(end.Ending)
+	switch end.Ending {
+	case client.EndingDead:
+		how = "is dead"
+	case client.EndingUnknown:
 		return fmt.Errorf("the job %s has ended, but the broker no longer knows how", end.ID)
 	}
-	return fmt.Errorf("the job %s was %s", end.ID, end.Ending)
+	if end.Error == "" {
+		return fmt.Errorf("the job %s %s", end.ID, how)
+	}
+	return fmt.Errorf("the job %s %s: %s", end.ID, how, end.Error)
+}
+
+// A wait first checks for a holdup after firstHoldupCheck, so that a quick job costs no further request.
+const (
+	firstHoldupCheck = time.Second
+	holdupCheckEvery = 5 * time.Second
+)
+
+// watchHoldups reports each new reason why a job cannot start, until ctx ends. It leaves errors to the wait itself.
+func watchHoldups(ctx context.Context, c *client.Client, job client.JobRef, note func(string)) {
+	timer := time.NewTimer(firstHoldupCheck)
+	defer timer.Stop()
+	for reported := ""; ; timer.Reset(holdupCheckEvery) {
+		select {
+		case <-timer.C:
+		case <-ctx.Done():
+			return
+		}
+		view, err := c.PollJob(ctx, job, 0)
+		if err != nil {
+			continue
+		}
+		job.ID, job.UniqueKey, job.Group = view.ID, "", view.Group // the topic may forget the key, or get another group
+		text := summary.HoldupText(&view)
+		if text != "" && text != reported {
+			note("leasemq: still waiting, because " + text)
+		}
+		reported = text
+	}
 }
 
 // printEnd prints the result of a job.
@@ -152,18 +198,40 @@ func (a *app) printEnd(end *client.JobEnd, resultLost bool) error {
 // outputPrinter prints live output. It holds back the start of a UTF-8 character until the next chunk completes it.
 type outputPrinter struct {
 	app      *app
+	mu       sync.Mutex // note is called on another goroutine than print
 	partial  []byte
 	openLine bool // the text on standard error does not end with a newline
 }
 
 func (p *outputPrinter) print(chunk client.Chunk) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	if chunk.Restarted {
 		p.partial = nil
 	}
 	data := append(p.partial, chunk.Data...)
 	whole := messagejson.WholeCharacters(data)
+	if chunk.Cut {
+		whole = len(data)
+	}
 	p.partial = data[whole:]
-	return p.write(data[:whole], chunk.Restarted)
+	if err := p.write(data[:whole], chunk.Restarted); err != nil || !chunk.Cut {
+		return err
+	}
+	if p.app.json() {
+		return jsonTo(p.app.stdout, outputLine{Cut: true})
+	}
+	p.endLine()
+	p.app.note("leasemq: the output is cut here, because the attempt has produced more than the broker keeps")
+	return nil
+}
+
+// note prints text on a line of its own.
+func (p *outputPrinter) note(text string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.endLine()
+	p.app.note("%s", text)
 }
 
 func (p *outputPrinter) write(data []byte, restarted bool) (err error) {

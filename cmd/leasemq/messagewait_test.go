@@ -71,7 +71,7 @@ func TestWaitingForAJob(t *testing.T) {
 		}
 
 		text := at(t, b, "", "send", "--topic", "jobs", "--wait", "--follow", "-o", "json", "stream").stdout
-		for _, want := range []string{`{"output":"caf"}`, `{"output":"é"}`, `"restarted":true`, `"ending":"done","result":"\u001bstream"}`} {
+		for _, want := range []string{`{"output":"caf"}`, `{"output":"é"}`, `"restarted":true`, `"ending":"done","result":"\u001bstream"`} {
 			if !strings.Contains(text, want) {
 				t.Errorf("the JSON lines lack %s:\n%s", want, text)
 			}
@@ -104,6 +104,27 @@ func TestSendStoresNothingIfItCannotWait(t *testing.T) {
 		}
 		if topics, err := dial(t, b).ListTopics(within(t)); err != nil || topics[0].Sent != 0 {
 			t.Errorf("got %+v, %v", topics, err)
+		}
+	})
+}
+
+func TestShowCountsTheFailuresBeforeARetry(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "", "send", "--topic", "jobs", "--unique-key", "k", "reject")
+		stop := answerJobs(t, dial(t, b))
+		time.Sleep(time.Second)
+		stop()
+		show := []string{"message", "show", "--topic", "jobs", "--unique-key", "k"}
+		if text := at(t, b, "", show...).stdout; strings.Contains(text, "retried") {
+			t.Errorf("before the retry:\n%s", text)
+		}
+		at(t, b, "", "dlq", "retry", "--group", "g", "--everything")
+		if text := at(t, b, "", show...).stdout; !strings.Contains(text, "including 1 failure before the job was retried") {
+			t.Errorf("after the retry:\n%s", text)
+		}
+		if text := at(t, b, "", append(show, "-o", "json")...).stdout; !strings.Contains(text, `"failures_before_retry":1`) {
+			t.Errorf("after the retry: %s", text)
 		}
 	})
 }

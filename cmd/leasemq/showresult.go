@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/leasemq/leasemq/client"
@@ -11,6 +12,23 @@ import (
 
 // shownResultBytes is the maximum number of bytes of a result that "message show" prints as text.
 const shownResultBytes = 4 << 10
+
+// showLastRun prints what the broker knows of the time, the duration and the worker of a job that has ended.
+func showLastRun(w io.Writer, group string, job *client.JobView) {
+	if job.Ending == "" || job.EndedAt.IsZero() && job.Ran == 0 && job.ConsumerID == "" {
+		return
+	}
+	fmt.Fprintf(w, "\nend in %s\n", group)
+	if !job.EndedAt.IsZero() {
+		fmt.Fprintf(w, "ended\t%s\n", job.EndedAt.Format(time.DateTime))
+	}
+	if job.Ran > 0 {
+		fmt.Fprintf(w, "ran\t%s\n", shownTime(job.Ran))
+	}
+	if job.ConsumerID != "" {
+		fmt.Fprintf(w, "consumer\t%s\n", escaped(job.ConsumerID))
+	}
+}
 
 // showResult prints the result of a job in a group, or why it is not available. It prints nothing if there is none.
 func showResult(w io.Writer, group string, job *client.JobView) {

@@ -41,7 +41,7 @@ function ofGroup(m, g, query) {
     el("div", { class: "bar" }, g.state_name === "retrying" ? retryNowButton(g.group, m.id) : "", buttons),
     endings[g.ending] ? el("p", { class: "dim" }, endings[g.ending]) : "",
     g.progress ? el("p", {}, g.progress, el("span", { class: "dim" }, ` ${span(g.noted_s)} ago`)) : "",
-    countsOf(g), outputOf(m, g), resultOf(m, g, query),
+    lastRunOf(g), countsOf(g), outputOf(m, g), resultOf(m, g, query),
     g.traceback ? [el("h3", {}, "Traceback of the last failure"), textOf(g.traceback, `${m.id} ${g.group} traceback`)] : "",
     g.attempts.length ? [el("h3", {}, "Attempts that did not succeed"), table([
       { title: "attempt", class: "number", cell: (a) => number(a.number) }, { title: "ended", cell: (a) => ago(a.ended) },
@@ -51,15 +51,23 @@ function ofGroup(m, g, query) {
   ];
 }
 
+function lastRunOf(g) {
+  const ran = g.ran_s || g.ran_on ? ["The last attempt ran", g.ran_s ? ` for ${span(g.ran_s)}` : "", g.ran_on ? [" on ", consumerName(g.ran_on)] : "", "."] : "";
+  return g.ended_at || ran ? el("p", {}, g.ended_at ? ["Ended ", ago(g.ended_at), ". "] : "", ran) : "";
+}
+
 function countsOf(g) {
   if (g.attempt === null) return el("p", { class: "dim" }, "The broker does not know how many attempts the job had.");
-  return g.attempt ? el("p", {}, `${plural(g.attempt, "attempt")}, ${plural(g.failures, "failure")}`) : "";
+  const counts = `${plural(g.attempt, "attempt")}, ${plural(g.failures, "failure")}`;
+  if (g.failures_before_retry) return el("p", {}, `${plural(g.failures_before_retry, "failure")} before the job was retried; since then ${counts}`);
+  return g.attempt ? el("p", {}, counts) : "";
 }
 
 function outputOf(m, g) {
-  if (!g.output) return "";
+  if (!g.output && !g.output_stopped) return "";
   return [el("h3", {}, g.state === "running" ? "Live output" : "Output of the last attempt"),
-    textOf(g.output, `${m.id} ${g.group} output`, "tail"), g.output_cut ? note("Only a part of the output is shown.") : ""];
+    g.output ? textOf(g.output, `${m.id} ${g.group} output`, "tail") : "", g.output_cut ? note("Only a part of the output is shown.") : "",
+    g.output_stopped ? note("The output is cut, because the attempt has produced more than the broker keeps.") : ""];
 }
 
 function resultOf(m, g, query) {

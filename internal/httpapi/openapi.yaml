@@ -266,6 +266,7 @@ paths:
 
         - `output` has the next part of the output (`OutputEvent`). A UTF-8 character is never split.
         - `restart` means that a new attempt has started, so discard the earlier output. Its data is `{}`.
+        - `cut` means that the attempt has produced more than the broker keeps, so its output ends here. Its data is `{}`.
         - `end` says how the job has ended, and has its result (`EndEvent`). Close the stream then, because an
           `EventSource` would reconnect.
 
@@ -542,6 +543,12 @@ components:
           description: The last known state. It is `unknown` if the wait of a send failed before it learned one.
           enum: [delayed, ready, blocked, leased, retrying, unknown]
         message: {type: string, description: "Why the wait has failed, if it has."}
+        holdup:
+          type: string
+          description: |
+            What keeps the job from starting: no group reads its topic, the named group does not, the group is paused,
+            or the group has no workers.
+          enum: [no_group, not_subscribed, paused, no_workers]
 
     EndedJob:
       type: object
@@ -551,13 +558,16 @@ components:
         message: {type: string}
         id: {type: string}
         ending: {$ref: "#/components/schemas/Ending"}
-        error: {type: string, description: "The last error of a dead job, or why the result was lost. It may be empty."}
+        error: {type: string, description: "Why the job is not done, or why its result was lost. It may be empty."}
+        ended_at: {type: string, format: date-time, description: "When the job ended, if the broker knows."}
+        ran_s: {type: number, description: "The duration of its last attempt in seconds, if the broker knows."}
+        ran_on: {type: string, description: "The consumer id of that attempt, if the broker knows."}
 
     Event:
       type: object
       required: [event, id, data]
       properties:
-        event: {type: string, enum: [output, restart, end]}
+        event: {type: string, enum: [output, restart, cut, end]}
         id: {type: string, pattern: "^[0-9]+-[0-9]+$"}
         data: {type: string, description: "The JSON of an `OutputEvent` or an `EndEvent`, or `{}`."}
     OutputEvent:
@@ -577,7 +587,10 @@ components:
         result: {type: string}
         result_base64: {type: string, format: byte, description: "Replaces `result` if that is not UTF-8."}
         result_lost: {type: boolean, description: "The job is done, but its result was discarded."}
-        error: {type: string, description: The last error of a dead job.}
+        error: {type: string, description: "Why the job is not done, such as the last error of a dead job."}
+        ended_at: {type: string, format: date-time, description: "When the job ended, if the broker knows."}
+        ran_s: {type: number, description: "The duration of its last attempt in seconds, if the broker knows."}
+        ran_on: {type: string, description: "The consumer id of that attempt, if the broker knows."}
         output_incomplete: {type: boolean, description: The broker no longer had all of the output.}
 
     Cancellation:
@@ -643,6 +656,12 @@ components:
         pause_ms: {type: integer, format: int64, description: "The rest of the group's pause, or -1 if it has no end."}
         progress: {type: string, description: The worker's latest note.}
         progress_s: {type: number, description: The age of that note in seconds.}
+        ended_at: {type: string, format: date-time, description: "When the job ended, if the broker knows."}
+        ran_s: {type: number, description: "The duration of its last attempt in seconds, if the broker knows."}
+        ran_on: {type: string, description: "The consumer id of that attempt, if the broker knows."}
+        failures_before_retry:
+          type: integer
+          description: The failed attempts in `history` that `failures` leaves out, because the dead job was retried.
         history:
           type: array
           description: The finished attempts, newest first.

@@ -34,6 +34,7 @@ type stream struct {
 	control *http.ResponseController
 	sent    client.OutputPosition // the end of the output that the caller has
 	partial []byte                // the bytes after sent, which begin a UTF-8 character
+	cut     bool                  // the caller knows that the output of the attempt sent.Token is cut
 }
 
 // followOutput streams a job's output until the job ends. After any failure, it closes the stream without the event
@@ -81,9 +82,7 @@ func (s *stream) followUntilKeepAlive(ctx context.Context, job client.JobRef) er
 	if err != nil && !lost {
 		return err
 	}
-	if len(s.partial) > 0 {
-		s.writeOutput(s.partial)
-	}
+	s.writePartial()
 	data := encode(messagejson.EndOf(&end, lost))
 	release, err := s.hold(data)
 	if err != nil {
@@ -101,7 +100,7 @@ func (s *stream) writeChunk(chunk client.Chunk) error {
 	}
 	defer release()
 	if s.sent.Token != chunk.Start.Token {
-		s.sent, s.partial = chunk.Start, nil
+		s.sent, s.partial, s.cut = chunk.Start, nil, false
 	}
 	if chunk.Restarted {
 		s.writeEvent("restart", encode(struct{}{}))
@@ -119,7 +118,20 @@ func (s *stream) writeChunk(chunk client.Chunk) error {
 		data = data[n:]
 	}
 	s.partial = append([]byte(nil), data...) // a copy, so that the chunk can be freed
+	if chunk.Cut && !s.cut {
+		s.writePartial()
+		s.writeEvent("cut", encode(struct{}{}))
+		s.cut = true
+	}
 	return s.control.Flush()
+}
+
+// writePartial writes the start of a character that no further output will complete.
+func (s *stream) writePartial() {
+	if len(s.partial) > 0 {
+		s.writeOutput(s.partial)
+		s.partial = nil
+	}
 }
 
 func (s *stream) writeOutput(data []byte) {

@@ -14,7 +14,7 @@ import (
 
 type event struct{ name, id, data string }
 
-var eventForm = regexp.MustCompile(`^event: (output|restart|end)\nid: (\d+-\d+)\ndata: (\{[^\r\n]*\})\n\n$`)
+var eventForm = regexp.MustCompile(`^event: (output|restart|cut|end)\nid: (\d+-\d+)\ndata: (\{[^\r\n]*\})\n\n$`)
 
 // events parses a stream, and checks each event against the OpenAPI file.
 func (r *response) events() (list []event) {
@@ -71,18 +71,18 @@ func TestOutput(t *testing.T) {
 		r := <-following
 		events := r.events()
 		wantEvents(t, events, `{"text":"caf"}`, `{"text":"é"}`, `{"text":"\n\nevent: end\r\ndata: {}\n\n"}`,
-			`{"text_base64":"/w=="}`, `{"text_base64":"4oI="}`, `"ending":"done","result":"done"}`)
+			`{"text_base64":"/w=="}`, `{"text_base64":"4oI="}`, `"ending":"done","result":"done"`)
 		if n := strings.Count(r.body, ": keep-alive"); n < 7 || n > 8 {
 			t.Errorf("there are %d comments in 2 minutes", n)
 		}
 		if !strings.HasSuffix(events[0].id, "-3") || !strings.HasSuffix(events[1].id, "-5") {
 			t.Errorf("the ids are not byte offsets: %v", events)
 		}
-		wantEvents(t, w.do("GET "+path, "Last-Event-ID: "+events[3].id).events(), `{"text_base64":"4oI="}`, `"result":"done"}`)
+		wantEvents(t, w.do("GET "+path, "Last-Event-ID: "+events[3].id).events(), `{"text_base64":"4oI="}`, `"result":"done"`)
 
 		time.Sleep(2 * time.Minute) // the broker frees the output
 		wantEvents(t, w.do("GET "+path).events(), `"output_incomplete":true`)
-		wantEvents(t, w.do("GET "+path, "Last-Event-ID: "+events[4].id).events(), `"result":"done"}`)
+		wantEvents(t, w.do("GET "+path, "Last-Event-ID: "+events[4].id).events(), `"result":"done"`)
 		for _, id := range []string{"x", "1", "1-x", "1-99999999", "-1-1"} {
 			w.do("GET "+path, "Last-Event-ID: "+id).want(400, "Last-Event-ID")
 		}

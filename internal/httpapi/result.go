@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/messagejson"
 )
 
 // lateTime is how long after the end of its wait a request still waits for the broker's answer.
@@ -16,6 +17,7 @@ type openJob struct {
 	ID      string `json:"id"`
 	State   string `json:"state"`
 	Message string `json:"message,omitempty"` // why the wait ended early
+	Holdup  string `json:"holdup,omitempty"`
 }
 
 // endedJob is the body of the status 409. That is not a 5xx, because proxies and HTTP libraries repeat such requests.
@@ -25,6 +27,7 @@ type endedJob struct {
 	ID      string `json:"id"`
 	Ending  string `json:"ending"`
 	Error   string `json:"error"`
+	messagejson.LastRun
 }
 
 // result responds with the result of a job, after waiting for it if the request says so.
@@ -102,9 +105,10 @@ func (x *exchange) readJob(job client.JobRef) (client.JobView, error) {
 // writeJob responds with the result, the ending or the state of a job, unless it returns an error.
 func (x *exchange) writeJob(job *client.JobView) error {
 	ended := endedJob{Code: "job_not_done", ID: job.ID.String(), Ending: string(job.Ending), Error: job.Error}
+	ended.LastRun = messagejson.LastRunOf(&job.JobEnd)
 	switch {
 	case job.Ending == "":
-		x.writeJSON(http.StatusAccepted, openJob{ID: job.ID.String(), State: job.State})
+		x.writeJSON(http.StatusAccepted, openJob{ID: job.ID.String(), State: job.State, Holdup: string(job.Holdup)})
 	case job.Ending != client.EndingDone:
 		ended.Message = "the job has no result, because its state is " + job.State
 		x.writeJSON(http.StatusConflict, ended)
@@ -120,5 +124,6 @@ func (x *exchange) writeJob(job *client.JobView) error {
 }
 
 func (x *exchange) writeOpen(job client.JobRef, state string, why apiError) {
-	x.writeJSON(http.StatusAccepted, openJob{job.ID.String(), state, "the job is stored, but the wait has failed: " + why.Message})
+	message := "the job is stored, but the wait has failed: " + why.Message
+	x.writeJSON(http.StatusAccepted, openJob{ID: job.ID.String(), State: state, Message: message})
 }

@@ -168,12 +168,12 @@ func TestWaitEndsOnTimeAfterAFailover(t *testing.T) {
 
 func TestDisconnectEndsOnlyTheWait(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), 125*time.Second)
 		defer cancel()
 		if _, err := w.http.Do(w.newRequest("POST "+jobs+"/messages?wait=5m&unique_key=u", strings.NewReader("x")).WithContext(ctx)); err == nil {
 			t.Fatal("the request did not wait")
 		}
-		time.Sleep(protocol.MaxWaitMs*time.Millisecond + time.Second)
+		time.Sleep(time.Second)
 		if n := w.stat("waits_parked"); n != 0 {
 			t.Errorf("%d waits are left", n)
 		}

@@ -206,6 +206,34 @@ def test_close_ends_a_wait(sender):
     assert sender.status(sent).state == "ready"
 
 
+def test_a_cancelled_wait_is_freed_at_once(sender):
+    sent = sender.send("t", "x")
+
+    async def give_up():
+        task = asyncio.create_task(sender.await_result(sent))
+        await asyncio.to_thread(until_waiting, sender)
+        exchange = sender._pipeline()._exchange
+        (request_id,) = exchange._in_flight
+        task.cancel()
+        return exchange, request_id
+
+    exchange, request_id = asyncio.run(give_up())
+    for _ in range(1000):  # these round trips take far less than the 20 s of the wait
+        if request_id not in exchange._in_flight:
+            return
+        sender.status(sent)
+    pytest.fail("the broker has not answered the wait")
+
+
+def test_the_details_of_an_answer():
+    ended = _jobwire.parse_wait(answer("WAIT answer with details")[1])
+    assert (ended.output_cut, ended.ran_seconds, ended.consumer) == (True, 1.5, "host-3:9921")
+    assert ended.ended_at.timestamp() == 1_766_570_000
+    watch = _tracking._Watch(ended.job, 0, 0, follow=False)
+    with pytest.raises(leasemq.WaitTimeout, match="it is ready, and the group inference is paused"):
+        watch.check_deadline(watch.accept(answer("WAIT answer with a holdup")[1]))
+
+
 def test_a_wait_leaves_a_frozen_leader(project, broker, sender):
     frozen = threading.Event()
 

@@ -129,7 +129,7 @@ func (l *Loop) loggedIn(c *conn, o *leader.Request, u *access.User, since uint64
 		return
 	}
 	if !counted && len(u.Limits) > 0 {
-		l.count(c, u, &o.Call, true)
+		l.count(c, u, &o.Call, true, false)
 	}
 	c.user, c.since, c.login = u.ID, since, nil
 	l.knows(c)

@@ -208,7 +208,7 @@ func (l *Loop) Frame(p Peer, h protocol.Header, body []byte) bool {
 	}
 	userChanges, session := e.UserChanges.Load(), sessionNamedBy(h.Opcode, body)
 	user, refusal, why := l.admit(c, h.Opcode, session)
-	if user != nil && (len(user.Limits) > 0 || c.heldBy != 0) && refusal == protocol.OK && !l.throttle(c, user, h, &r) {
+	if user != nil && (len(user.Limits) > 0 || c.heldBy != 0) && refusal == protocol.OK && !l.throttle(c, user, h, &r, body) {
 		return true
 	}
 	handler, err := e.handler(h.Opcode)

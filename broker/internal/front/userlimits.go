@@ -15,7 +15,8 @@ import (
 
 // A request that exceeds a limit of its user (protocol.UserLimitTypes) is refused with THROTTLED before it is decoded.
 // It has no effect, so the client repeats it. Requests that settle messages or keep sessions and leases alive are
-// counted but never refused, because otherwise sessions would end and work would be done twice.
+// counted but never refused, because otherwise sessions would end and work would be done twice. A WAIT that
+// continues a stream is exempt from the rates, because the job's worker decides how many of those there are.
 //
 // Usage is counted across all connections and event loops, without a lock. Each request reads the current limits, so a
 // change applies at once.
@@ -98,11 +99,11 @@ func (u *usages) forget(id uint32) {
 }
 
 // throttle counts a request of a user who has limits. If it exceeds one, throttle answers it and returns false.
-func (l *Loop) throttle(c *conn, u *access.User, h protocol.Header, r *request.Call) bool {
+func (l *Loop) throttle(c *conn, u *access.User, h protocol.Header, r *request.Call, body []byte) bool {
 	send := h.Opcode == protocol.OpSend
 	number, wait := c.heldBy, minRetryAfter
 	if !send || number == 0 || h.Flags&protocol.FlagResume != 0 {
-		number, wait = l.count(c, u, r, h.Opcode.Unthrottled())
+		number, wait = l.count(c, u, r, h.Opcode.Unthrottled(), h.Opcode == protocol.OpWait && continuesStream(body))
 	}
 	if send && (number == 0 || c.pops.Features&protocol.FeatureResume != 0) {
 		c.heldBy = number
@@ -119,19 +120,25 @@ func (l *Loop) throttle(c *conn, u *access.User, h protocol.Header, r *request.C
 	return false
 }
 
+// continuesStream reports whether the body of a WAIT asks for the output after some that the reader already has.
+func continuesStream(body []byte) bool {
+	var r protocol.WaitRequest
+	return r.Decode(body) == nil && r.Follow && r.Offset > 0
+}
+
 // countKnown counts a HELLO or LOGIN if the connection is already logged in.
 func (l *Loop) countKnown(c *conn, r *request.Call) {
 	if c.usage == nil {
 		return
 	}
 	if u := c.userOf(l.front.State.Users.Rules()); u != nil && len(u.Limits) > 0 {
-		l.count(c, u, r, true)
+		l.count(c, u, r, true, false)
 	}
 }
 
 // count charges a request to the limits of its user. It returns the number of the limit that refuses it, or 0, and how
-// long the client should wait.
-func (l *Loop) count(c *conn, u *access.User, r *request.Call, must bool) (number uint8, wait time.Duration) {
+// long the client should wait. With must, it refuses nothing. With free, the request counts only as under way.
+func (l *Loop) count(c *conn, u *access.User, r *request.Call, must, free bool) (number uint8, wait time.Duration) {
 	use := c.usage
 	if most := u.Limit(protocol.LimitUnderWay); most > 0 {
 		if n := use.inFlight.Add(1); n > int64(most) && !must {
@@ -140,7 +147,7 @@ func (l *Loop) count(c *conn, u *access.User, r *request.Call, must bool) (numbe
 		}
 		r.InFlight = &use.inFlight
 	}
-	if c.paid { // charged before it had to wait for room
+	if c.paid || free { // a paid request was charged before it had to wait for room
 		c.paid = false
 		return 0, 0
 	}

@@ -67,6 +67,21 @@ func Cancellations(jobs []client.CancelledJob) ([]Cancellation, error) {
 	return list, nil
 }
 
+// LastRun says when a job ended, and how long and where its last attempt ran. Unknown values are left out.
+type LastRun struct {
+	EndedAt time.Time `json:"ended_at,omitzero"`
+	RanS    float64   `json:"ran_s,omitempty"`
+	RanOn   string    `json:"ran_on,omitempty"` // the consumer id
+}
+
+// LastRunOf returns the zero value for a job that is still open.
+func LastRunOf(end *client.JobEnd) LastRun {
+	if end.Ending == "" {
+		return LastRun{}
+	}
+	return LastRun{end.EndedAt.UTC(), end.Ran.Seconds(), end.ConsumerID}
+}
+
 // End says how a job has ended.
 type End struct {
 	ID               string  `json:"id"`
@@ -78,13 +93,14 @@ type End struct {
 	ResultLost       bool    `json:"result_lost,omitempty"`
 	Error            string  `json:"error,omitempty"`
 	OutputIncomplete bool    `json:"output_incomplete,omitempty"`
+	LastRun
 }
 
 // EndOf converts the result of client.Client.Wait. resultLost says whether its error was client.ErrResultLost.
 func EndOf(end *client.JobEnd, resultLost bool) End {
 	x := End{
 		ID: end.ID.String(), Topic: end.Topic, Group: end.Group, Ending: string(end.Ending), ResultLost: resultLost,
-		Error: end.Error, OutputIncomplete: end.OutputIncomplete,
+		Error: end.Error, OutputIncomplete: end.OutputIncomplete, LastRun: LastRunOf(end),
 	}
 	if end.HasResult {
 		x.Result, x.ResultBase64 = textOrBinary(end.Result)

@@ -42,6 +42,9 @@ type Job struct {
 	Consumer      string  `json:"consumer,omitempty"`
 	PauseMs       int64   `json:"pause_ms,omitempty"` // the group's pause
 	Progress
+	LastRun
+
+	FailuresBeforeRetry int `json:"failures_before_retry,omitempty"` // in History, but not in Failures
 
 	History    []Attempt `json:"history,omitempty"` // finished attempts, newest first
 	Checkpoint []byte    `json:"checkpoint_base64,omitempty"`
@@ -143,6 +146,7 @@ func jobOf(g *client.JobStatus, history *client.AttemptHistory, view *client.Job
 		Group: g.Group, State: string(g.State), Ending: string(g.Ending),
 		SinceS: g.Since.Seconds(), LeftS: g.Left.Seconds(), Consumer: g.ConsumerID, PauseMs: PauseMs(g.Paused, g.PauseLeft),
 		Progress: Progress{g.Progress, g.ProgressAge.Seconds()}, ResultLost: view.ResultLost,
+		LastRun: LastRunOf(&view.JobEnd), FailuresBeforeRetry: summary.FailuresBeforeRetry(g, history),
 	}
 	if !g.CountsUnknown {
 		x.Attempt, x.Failures, x.Expiries, x.SessionLosses = &g.Attempt, &g.Failures, &g.Expiries, &g.SessionLosses

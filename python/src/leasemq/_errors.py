@@ -55,7 +55,8 @@ class WaitTimeout(Error, TimeoutError):
 class NotDone(Error):
     """The job has ended, but not with an ack.
 
-    ``state`` is "dead", "cancelled", "dropped", "skipped" or "ended". ``error`` is the last error of a dead job.
+    ``state`` is "dead", "cancelled", "dropped", "skipped" or "ended". ``error`` is the reason, such as the last error
+    of a dead job.
     """
 
     def __init__(self, id: str, state: JobState, error: str = "") -> None:
@@ -65,8 +66,9 @@ class NotDone(Error):
         self.error = error
 
     def __str__(self) -> str:
-        ending = "has ended, and the broker does not know how" if self.state == "ended" else f"is {self.state}"
-        return f"the job {self.id} {ending}" + (f": {self.error}" if self.error else "")
+        if self.state == "ended":
+            return f"the job {self.id} has ended, and the broker does not know how"
+        return f"the job {self.id} is {self.state}" + (f": {self.error}" if self.error else "")
 
 
 class NoResult(Error):

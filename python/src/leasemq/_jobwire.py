@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import struct
+from datetime import datetime, timezone
 from typing import NamedTuple
 
 from ._message import JobState
@@ -11,6 +12,7 @@ from ._wire import ProtocolError, Status, short
 
 MAX_AWAIT_MS = 20_000
 NO_ID = bytes(16)
+KNOWS_CUT = b"\1"  # the optional end of a WAIT request
 RESULT_STORED, RESULT_DISCARDED = 1, 2
 UNKNOWN, QUEUED, DELAYED, RECALLED = range(4)
 
@@ -18,9 +20,11 @@ _ID_TEXT = re.compile(r"([0-9a-fA-F]{8})-([0-9a-fA-F]{16})")
 _ID = struct.Struct("<I4xQ")
 _WAIT_TAIL = struct.Struct("<I?QI")
 _WAIT_HEAD = struct.Struct("<BBB?16sQIQI")
+_WAIT_DETAILS = struct.Struct("<?BQI")
 _CANCEL_HEAD = struct.Struct("<B16s10xQ")
 _OPEN_STATES: dict[int, JobState] = {1: "delayed", 2: "ready", 3: "blocked", 4: "leased", 5: "retrying"}
 _ENDINGS: dict[int, JobState] = {1: "done", 2: "cancelled", 3: "dead", 4: "dropped", 5: "skipped"}
+_HOLDUPS = {1: "no_group", 2: "not_subscribed", 3: "paused", 4: "no_workers"}
 _ENDED, _ENDING_CANCELLED = 6, 2
 
 
@@ -49,6 +53,11 @@ class WaitAnswer(NamedTuple):
     output_incomplete: bool
     result_kind: int
     result: bytes
+    output_cut: bool = False
+    holdup: str = ""
+    ended_at: datetime | None = None
+    ran_seconds: float | None = None
+    consumer: str = ""
 
 
 class CancelAnswer(NamedTuple):
@@ -89,7 +98,17 @@ def parse_wait(body: bytes) -> WaitAnswer:
     ended = number == _ENDED
     state = _ENDINGS.get(ending, "ended") if ended else _OPEN_STATES.get(number)
     job = JobRef(id, handle, topic, b"", group)
-    return WaitAnswer(job, state, ended, attempt, progress, error, token, offset, output, incomplete, kind, result)
+    answer = WaitAnswer(job, state, ended, attempt, progress, error, token, offset, output, incomplete, kind, result)
+    if not reader.has_more():
+        return answer
+    cut, holdup, ended_ms, ran_ms = _WAIT_DETAILS.unpack(reader.take(_WAIT_DETAILS.size))
+    return answer._replace(
+        output_cut=cut,
+        holdup=_HOLDUPS.get(holdup, ""),
+        ended_at=datetime.fromtimestamp(ended_ms / 1000, timezone.utc) if ended_ms else None,
+        ran_seconds=ran_ms / 1000 if ran_ms else None,
+        consumer=reader.text(),
+    )
 
 
 def cancel_request(job: JobRef) -> bytes:

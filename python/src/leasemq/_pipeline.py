@@ -25,6 +25,7 @@ from ._errors import Error, OutcomeUnknown, Refused, Unavailable, WaitTimeout
 from ._wire import ProtocolError, Status, StatusError
 
 _MAX_LOOKUPS = 4
+_END_WAIT_ROOM_BYTES = 1 << 10  # the credit that waits leave for the requests that end them
 _READ_BYTES = 64 << 10
 _NO_TROUBLE = "timed out"
 _WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
@@ -40,10 +41,17 @@ class Request:
     """The caller gives up at this time if the request has not reached any broker."""
     is_wait: bool = False
     """The caller has chosen answer_by as the timeout of a wait."""
+    tail: bytes = b""
+    """The end of a WAIT's body that only a broker with FEATURE_WAIT_DETAILS gets."""
+    id: int = 0
+    """The request id of the latest attempt."""
     sent: bool = False
     answer: bytes | Error | None = None
     waiter: Callable[[], None] | asyncio.Future[None] | None = None
     """Wakes the caller. It is None when the caller has left."""
+
+    def frame_bytes(self) -> int:
+        return _wire.HEADER_BYTES + len(self.body) + len(self.tail)
 
     def seconds_left(self) -> float:
         return (self.answer_by if self.sent else min(self.answer_by, self.send_by)) - time.monotonic()
@@ -53,7 +61,8 @@ class Pipeline:
     def __init__(self, settings: Mapping[str, str], timeout: float) -> None:
         self._settings = settings
         self._timeout = timeout
-        self._lock = threading.RLock()  # guards the next four fields
+        self._lock = threading.RLock()  # guards the next five fields
+        self._given_up: list[Request] = []
         self._arrived: list[Request] = []
         self._rung = False  # the thread knows of the arrived requests
         self._thread: tuple[threading.Thread, socket.socket] | None = None  # a byte on the socket wakes the thread
@@ -70,7 +79,7 @@ class Pipeline:
             while (left := request.seconds_left()) > 0 and not unanswered.acquire(timeout=min(left, 3600)):
                 pass
         finally:
-            request.waiter = None
+            self._leave(request)
         return self._result(request)
 
     async def acall(self, request: Request) -> bytes:
@@ -90,7 +99,7 @@ class Pipeline:
             check_deadline()
             await answered
         finally:
-            request.waiter = None
+            self._leave(request)
             if timer:
                 timer.cancel()
         return self._result(request)
@@ -119,6 +128,18 @@ class Pipeline:
                 self._thread[1].send(b"\0")
             self._rung = True
 
+    def _leave(self, request: Request) -> None:
+        """Notes that the caller has left. The thread ends an unanswered wait, which counts against user limits."""
+        request.waiter = None
+        if request.opcode != _wire.WAIT or request.answer is not None:
+            return
+        with self._lock:
+            if self._thread:
+                self._given_up.append(request)
+                if not self._rung:
+                    self._thread[1].send(b"\0")
+                self._rung = True
+
     def close(self) -> None:
         """Fails the unanswered requests with Unavailable, and closes the connection."""
         with self._lock:
@@ -140,7 +161,8 @@ class Pipeline:
             while True:
                 with self._lock:
                     exchange.add(self._arrived)
-                    self._arrived, self._rung = [], False
+                    exchange.end_waits(self._given_up)
+                    self._arrived, self._given_up, self._rung = [], [], False
                     if self._closing or exchange.is_idle():  # a forgotten Sender must not leak a thread
                         exchange.fail_all(selector, Unavailable("the sender was closed"))
                         self._thread = None
@@ -174,6 +196,15 @@ class _Exchange:
             self._active_at = time.monotonic()
         for request in requests:
             (self._waits if request.opcode == _wire.WAIT else self._lookups).append(request)
+
+    def end_waits(self, requests: list[Request]) -> None:
+        for request in requests:
+            if request.id in self._in_flight and self._has_wait_details():
+                body = request.id.to_bytes(8, "little")
+                self._waits.appendleft(Request(_wire.END_WAIT, body, math.inf, waiter=lambda: None))
+
+    def _has_wait_details(self) -> bool:
+        return bool(self.connection.limits.features & _wire.FEATURE_WAIT_DETAILS)
 
     def is_idle(self) -> bool:
         busy = self._in_flight or self._waits or self._lookups
@@ -233,23 +264,25 @@ class _Exchange:
         self._socket = self._probed_at = None
         self._in_flight_bytes = self._in_flight_lookups = 0
         self._output = self._input = b""
-        self.add(unanswered)
+        self._waits = deque(request for request in self._waits if request.opcode != _wire.END_WAIT)
+        self.add([request for request in unanswered if request.opcode != _wire.END_WAIT])
 
     def _encode_requests(self) -> None:
         frames = [self._output]
         for queue in (self._lookups, self._waits):
             is_lookup = queue is self._lookups
             while queue and not (is_lookup and self._in_flight_lookups == _MAX_LOOKUPS):
-                size = _wire.HEADER_BYTES + len(queue[0].body)
-                if self._in_flight and self._in_flight_bytes + size > self.connection.request_credit_bytes():
+                size, room = queue[0].frame_bytes(), _END_WAIT_ROOM_BYTES if queue[0].opcode == _wire.WAIT else 0
+                if self._in_flight and self._in_flight_bytes + size + room > self.connection.request_credit_bytes():
                     break
                 if (request := queue.popleft()).waiter:
                     self._request_id += 1
                     self._in_flight[self._request_id] = request
                     self._in_flight_bytes += size
                     self._in_flight_lookups += is_lookup
-                    request.sent = True
-                    frames.append(_wire.frame(request.opcode, 0, self._request_id, request.body))
+                    request.sent, request.id = True, self._request_id
+                    body = request.body + request.tail if self._has_wait_details() else request.body
+                    frames.append(_wire.frame(request.opcode, 0, request.id, body))
         self._output = b"".join(frames)
 
     def _write(self, selector: selectors.BaseSelector) -> None:
@@ -319,13 +352,14 @@ class _Exchange:
         error = None if header.status == Status.OK else _wire.parse_error(header.status, body)
         if (
             error
+            and request.waiter
             and error.status != Status.THROTTLED
             and error.status in (*_connection.TEMPORARY, Status.LOGIN_REQUIRED)
         ):
             raise ConnectionError(str(error))
         del self._in_flight[header.request_id]
-        self._in_flight_bytes -= _wire.HEADER_BYTES + len(request.body)
-        self._in_flight_lookups -= request.opcode != _wire.WAIT
+        self._in_flight_bytes -= request.frame_bytes()
+        self._in_flight_lookups -= request.opcode not in (_wire.WAIT, _wire.END_WAIT)
         self._pause = _connection.MIN_PAUSE_SECONDS
         if not error:
             request.answer = body

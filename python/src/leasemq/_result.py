@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from datetime import datetime
 from typing import Any
 
 from ._errors import NoResult
@@ -17,6 +18,12 @@ class Result:
     id: str
     data: bytes | None
     """None if the handler stored no result, or if the result has expired."""
+    ended_at: datetime | None = field(default=None, compare=False)
+    """When the job ended, in UTC. None if the broker does not know."""
+    ran_seconds: float | None = field(default=None, compare=False)
+    """The duration of the last attempt of a job that has ended. None if the broker does not know."""
+    consumer: str = field(default="", compare=False)
+    """The consumer id of that attempt. Empty if the broker does not know."""
 
     def text(self) -> str:
         """Returns the result, decoded as UTF-8. Raises NoResult if there is none."""
@@ -47,6 +54,8 @@ class Chunk:
     """The data as UTF-8. A character that is divided between chunks is in the text of the last."""
     restarted: bool = False
     """A new attempt has started, and this chunk is the start of its output. Discard all earlier chunks."""
+    cut: bool = False
+    """The attempt has produced more than the broker keeps, so its output ends with this chunk. The job goes on."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,4 +74,12 @@ class JobStatus:
     progress: str
     """The latest progress note of a leased job."""
     error: str
-    """The last error of a dead job."""
+    """Why the job has ended without being done, such as the last error of a dead job."""
+    ended_at: datetime | None = field(default=None, compare=False)
+    """When the job ended, in UTC. None if the broker does not know."""
+    ran_seconds: float | None = field(default=None, compare=False)
+    """The duration of the last attempt of a job that has ended. None if the broker does not know."""
+    consumer: str = field(default="", compare=False)
+    """The consumer id of that attempt. Empty if the broker does not know."""
+    holdup: str = field(default="", compare=False)
+    """What keeps the job from starting: "no_group", "not_subscribed", "paused" or "no_workers". Otherwise empty."""

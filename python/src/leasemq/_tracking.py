@@ -26,6 +26,13 @@ Steps: TypeAlias = Generator[Request | _T, bytes, None]
 # The broker answers a wait when its timeout ends. The caller gives up on that answer this much later.
 _ANSWER_GRACE_SECONDS = 1.0
 
+_HOLDUP_TEXTS = {
+    "no_group": ", and no group reads the topic {job.topic}",
+    "not_subscribed": ", and the group {job.group} does not read the topic {job.topic}",
+    "paused": ", and the group {job.group} is paused",
+    "no_workers": ", and the group {job.group} has no workers",
+}
+
 
 def job_ref(job: Sent | str | None, topic: str, unique_key: str, group: str) -> JobRef:
     """Converts the arguments that name a job. Raises ValueError or TypeError."""
@@ -59,7 +66,18 @@ def status(job: JobRef, patience: float) -> Steps[JobStatus]:
         raise _not_found(job)
     job, attempt = answer.job, None if answer.ended and not answer.attempt else answer.attempt
     yield JobStatus(
-        format_id(job.id), job.topic, job.group, answer.state, answer.ended, attempt, answer.progress, answer.error
+        format_id(job.id),
+        job.topic,
+        job.group,
+        answer.state,
+        answer.ended,
+        attempt,
+        answer.progress,
+        answer.error,
+        answer.ended_at,
+        answer.ran_seconds,
+        answer.consumer,
+        answer.holdup,
     )
 
 
@@ -71,7 +89,8 @@ def wait(job: JobRef, end_by: float, patience: float) -> Steps[Result]:
     id = format_id(answer.job.id)
     if answer.result_kind == _jobwire.RESULT_DISCARDED:
         raise NoResult(f"the job {id} is done, but its result was discarded: {answer.result.decode(errors='replace')}")
-    yield Result(id, answer.result if answer.result_kind == _jobwire.RESULT_STORED else None)
+    data = answer.result if answer.result_kind == _jobwire.RESULT_STORED else None
+    yield Result(id, data, answer.ended_at, answer.ran_seconds, answer.consumer)
 
 
 def follow(job: JobRef, end_by: float, patience: float) -> Steps[Chunk]:
@@ -81,10 +100,12 @@ def follow(job: JobRef, end_by: float, patience: float) -> Steps[Chunk]:
         answer = watch.accept((yield watch.request()))
         if restarted := answer.token != watch.token and watch.offset > 0:
             decoder.reset()
+        knew_cut = watch.knows_cut and answer.token == watch.token
+        cut, watch.knows_cut = answer.output_cut and not knew_cut, answer.output_cut or knew_cut
         watch.token, watch.offset = answer.token, answer.offset + len(answer.output)
-        text = decoder.decode(answer.output, answer.ended)
-        if answer.output or text or restarted:
-            yield Chunk(answer.output, text, restarted)
+        text = decoder.decode(answer.output, answer.ended or cut)
+        if answer.output or text or restarted or cut:
+            yield Chunk(answer.output, text, restarted, cut)
         if answer.ended:
             break
         watch.check_deadline(answer)
@@ -127,6 +148,7 @@ class _Watch:
         # A wrong address must not look like a slow job. Once a broker was reached, the wait outlasts any outage.
         self._send_by = time.monotonic() + patience
         self.token = self.offset = 0  # the reader's place in the output
+        self.knows_cut = False  # the reader knows that the output of the attempt token is cut
 
     def request(self) -> Request:
         now = time.monotonic()
@@ -134,7 +156,8 @@ class _Watch:
         # A key is resolved at once, because the topic may forget it during the wait.
         await_ms = 0 if self._job.unique_key else math.ceil(min(left * 1000, _jobwire.MAX_AWAIT_MS))
         body = _jobwire.wait_request(self._job, await_ms, self._follow, self.token, self.offset)
-        return Request(_wire.WAIT, body, now + left + _ANSWER_GRACE_SECONDS, self._send_by, is_wait=True)
+        tail = _jobwire.KNOWS_CUT if self.knows_cut else b""
+        return Request(_wire.WAIT, body, now + left + _ANSWER_GRACE_SECONDS, self._send_by, is_wait=True, tail=tail)
 
     def accept(self, body: bytes) -> WaitAnswer:
         answer = _jobwire.parse_wait(body)
@@ -146,8 +169,9 @@ class _Watch:
 
     def check_deadline(self, answer: WaitAnswer) -> None:
         if time.monotonic() >= self._end_by:
-            unread = "" if answer.job.group else f", and no group reads the topic {answer.job.topic}"
-            raise WaitTimeout(f"the job {format_id(answer.job.id)} has not ended in time; it is {answer.state}{unread}")
+            holdup = answer.holdup if answer.job.group else "no_group"  # an older broker reports no holdups
+            why = _HOLDUP_TEXTS.get(holdup, "").format(job=answer.job)
+            raise WaitTimeout(f"the job {format_id(answer.job.id)} has not ended in time; it is {answer.state}{why}")
 
 
 def _check_done(answer: WaitAnswer) -> None:

@@ -1,0 +1,45 @@
+package client
+
+import (
+	"testing"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+func TestLostOutputIsSentAgainBeforeTheMarker(t *testing.T) {
+	for name, cut := range map[string]func(*outputStream){
+		"too large": func(x *outputStream) { _ = x.reply.addOutput(make([]byte, MaxOutputBytes)) },
+		"no room": func(x *outputStream) {
+			_ = x.reply.addOutput([]byte("refused"))
+			x.accept(new(x.nextEntry(100)), &protocol.OutputResult{Status: protocol.LimitExceeded, Length: 4})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			x := &outputStream{reply: new(reply)}
+			exchange := func(offset uint32, data string, status protocol.Status, length uint32) {
+				t.Helper()
+				entry := x.nextEntry(100)
+				if entry.Offset != offset || string(entry.Data) != data {
+					t.Fatalf("sent %q at %d, want %q at %d", entry.Data, entry.Offset, data, offset)
+				}
+				if x.accept(&entry, &protocol.OutputResult{Status: status, Length: length}); x.err != nil {
+					t.Fatal(x.err)
+				}
+			}
+			_ = x.reply.addOutput([]byte("kept"))
+			exchange(0, "kept", protocol.OK, 4)
+			cut(x)
+			exchange(cutOffset, "", protocol.TooLarge, 0) // the broker has restarted meanwhile
+			exchange(0, "kept", protocol.OK, 4)
+			exchange(cutOffset, "", protocol.TooLarge, 4)
+
+			x.marked, x.mayBeLost = false, true // the client has noticed another restart
+			exchange(4, "", protocol.OK, 0)
+			exchange(0, "kept", protocol.OK, 4)
+			exchange(cutOffset, "", protocol.TooLarge, 4)
+			if x.needsMarker() {
+				t.Error("the marker would be repeated without another Emit")
+			}
+		})
+	}
+}
