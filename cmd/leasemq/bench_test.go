@@ -548,16 +548,16 @@ func TestWorkersTableMarksWhatMustNotBe(t *testing.T) {
 		Left: bench.Handed{Jobs: 1, LastMs: 10, BoundMs: 10}, Cancelled: 1, Refused: 1,
 	}
 	for name, change := range map[string]func(*bench.HandoverReport){
-		"":                 func(*bench.HandoverReport) {},
-		"cut: a job lost":  func(r *bench.HandoverReport) { r.Cut.Settled = 0 },
-		"killed: no jobs":  func(r *bench.HandoverReport) { r.Killed.Jobs = 0 },
-		"frozen: no jobs":  func(r *bench.HandoverReport) { r.Frozen.Jobs = 0 },
-		"left: no jobs":    func(r *bench.HandoverReport) { r.Left.Jobs = 0 },
-		"not cancelled":    func(r *bench.HandoverReport) { r.Cancelled = 0 },
-		"not refused":      func(r *bench.HandoverReport) { r.Refused = 0 },
-		"late ack taken":   func(r *bench.HandoverReport) { r.LateTaken = 1 },
-		"lost":             func(r *bench.HandoverReport) { r.Lost = 1 },
-		"twice":            func(r *bench.HandoverReport) { r.Twice = 1 },
+		"":                func(*bench.HandoverReport) {},
+		"cut: a job lost": func(r *bench.HandoverReport) { r.Cut.Settled = 0 },
+		"killed: no jobs": func(r *bench.HandoverReport) { r.Killed.Jobs = 0 },
+		"frozen: no jobs": func(r *bench.HandoverReport) { r.Frozen.Jobs = 0 },
+		"left: no jobs":   func(r *bench.HandoverReport) { r.Left.Jobs = 0 },
+		"not cancelled":   func(r *bench.HandoverReport) { r.Cancelled = 0 },
+		"not refused":     func(r *bench.HandoverReport) { r.Refused = 0 },
+		"late ack taken":  func(r *bench.HandoverReport) { r.LateTaken = 1 },
+		"lost":            func(r *bench.HandoverReport) { r.Lost = 1 },
+		"twice":           func(r *bench.HandoverReport) { r.Twice = 1 },
 	} {
 		report := good
 		change(&report)
