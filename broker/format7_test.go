@@ -68,6 +68,7 @@ func wantAllRecordsOf(t *testing.T, dir string, version uint32) {
 	if _, err := log.Scan(0, func(rec mmaplog.Record) error { found[rec.Header.Type] = true; return nil }); err != nil {
 		t.Fatal(err)
 	}
+	found[codec.TypeResult] = found[codec.TypeResult] || found[codec.TypeTimedResult] // its successor
 	for kind := range codec.Type(256) {
 		if empty := codec.NewStateRecord(kind); empty != nil && !found[kind] && kind != codec.TypeFormat && // of clusters
 			recordVersion(t, mmaplog.Record{Header: codec.Header{Type: kind}, Payload: empty.Append(nil)}) == version {

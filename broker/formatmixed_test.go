@@ -71,6 +71,7 @@ func TestMixedDirectory(t *testing.T) {
 		if prefix == "new-" {
 			r.writeFairGroupAndReset()
 			r.writeAnswered("answered", 7)
+			r.writeResultCopy("moved")
 		}
 	})
 	wantAllRecordsOf(t, dir, 7)

@@ -5,11 +5,12 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // The model of results. The ack that makes a job done stores its result, and no other ack does. A result stays through
-// resets, and goes with its subscription.
+// resets until the job runs again, and goes with its subscription.
 
 // withResults turns half of the ACKs into a FINISH in which most entries have a result. results has an element for each
 // entry, which is empty if the entry has no result.
@@ -32,13 +33,16 @@ func (d *lockstep) withResults(ack *protocol.AckRequest) (code protocol.Opcode, 
 
 // finish is ack for an entry with a result, which may be empty for none.
 func (m *model) finish(s *modelSession, r modelReceipt, result string) protocol.SettleResult {
-	if !r.authentic || result == "" {
+	if !r.authentic {
 		return m.ack(s, r)
 	}
 	sub, e, _ := m.find(r)
 	stores := e == nil || e.state != modelSettled
 	answer := m.ack(s, r)
-	if stores && answer.Status == protocol.OK {
+	if !stores || answer.Status != protocol.OK {
+		return answer
+	}
+	if _, replaces := sub.results[r.at]; replaces || result != "" {
 		sub.results = maps.Clone(sub.results) // clones of the model share the map
 		if sub.results == nil {
 			sub.results = map[modelPlace]string{}
@@ -78,7 +82,8 @@ func (d *lockstep) compareResult(group, topic string, sub *modelSub, at modelPla
 	if !slices.Contains(allowed, got.Ending) {
 		d.fail("WAIT reports the ending %d for %s%v in %s, want one of %v", got.Ending, topic, at, group, allowed)
 	}
-	if stored = stored && (got.Ending == protocol.EndingDone || got.Ending == protocol.EndingNone); !stored {
+	notRunAgain := got.Ending == protocol.EndingNone && !d.hasRunSinceReset(group, topic, at)
+	if stored = want != "" && (got.Ending == protocol.EndingDone || notRunAgain); !stored {
 		want = ""
 	}
 	if stored && got.ResultKind == protocol.ResultLost && d.e.Log().First() > 0 { // retention has deleted its segment
@@ -88,4 +93,16 @@ func (d *lockstep) compareResult(group, topic string, sub *modelSub, at modelPla
 		d.fail("the result of %s%v in %s is %q of kind %d, want %q", topic, at, group, got.Result, got.ResultKind, want)
 	}
 	d.met[fmt.Sprint("jobs with a result: ", stored)]++
+}
+
+// hasRunSinceReset reports whether an open job was delivered after the latest reset of its queue. The lockstep test
+// compares the table's leases with the model elsewhere.
+func (d *lockstep) hasRunSinceReset(group, topic string, at modelPlace) (ran bool) {
+	d.e.node.Hold(func(tx *journal.Tx) {
+		g, _ := tx.State.Sessions.GroupNamed(group)
+		slot, _ := tx.State.Topics.Named(topic)
+		sub, _ := tx.State.Leases.Find(g.ID, tx.State.Topics.At(slot).ID)
+		ran = tx.State.Leases.Look(sub.Slot, at.queue, at.offset).Token > tx.State.Leases.ResetToken(sub.Slot, at.queue)
+	})
+	return ran
 }

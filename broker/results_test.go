@@ -225,16 +225,19 @@ func TestAFullDiskCostsTheResultButNotTheAck(t *testing.T) {
 	disk.total.Store(1000 * segment)
 	r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, 90, segment })
 	c, s, ids, held := r.leasedJobs(2)
-	for i, free := range []int64{50 * segment, segment / 16} { // the second is too little to record the loss
-		disk.free.Store(free)
-		r.e.Clean()
-		if got := c.finishWith(s, held[i], "the answer"); got.Status != protocol.OK || got.Reason != protocol.ReasonResultLost {
-			t.Fatalf("with %d free bytes: %+v", free, got)
-		}
-		c.wantResult(ids[i], protocol.ResultLost, "no disk space for results")
+	disk.free.Store(50 * segment) // above the watermark
+	r.e.Clean()
+	c.finishWith(s, held[0], "the answer")
+	c.wantResult(ids[0], protocol.ResultStored, "the answer")
+
+	disk.free.Store(segment) // enough for grants and acks, which even a record of the loss must not use up
+	r.e.Clean()
+	if got := c.finishWith(s, held[1], "the answer"); got.Status != protocol.OK || got.Reason != protocol.ReasonResultLost {
+		t.Fatalf("on a full disk: %+v", got)
 	}
-	if stats := c.stats(); stats["results_discarded"] != 2 || stats["results_kept"] != 1 {
-		t.Errorf("%d results were discarded, and %d losses recorded", stats["results_discarded"], stats["results_kept"])
+	c.wantResult(ids[1], protocol.ResultLost, "no disk space for results")
+	if stats := c.stats(); stats["results_discarded"] != 1 || stats["results_kept"] != 1 {
+		t.Errorf("%d results were discarded, and %d have a record", stats["results_discarded"], stats["results_kept"])
 	}
 }
 

@@ -67,6 +67,8 @@ var documented = []struct {
 	{name: "FORGET, type 96", value: Forget{}},
 	{name: "ANSWERED, type 97", value: Answered{}},
 	{name: "RESULT, type 110", value: Result{}},
+	{name: "TIMED_RESULT, type 111", value: TimedResult{}},
+	{name: "RESULT_COPY, type 112", value: ResultCopy{}},
 	{name: "row 1, STATE", value: StateRow{}},
 	{name: "row 2, EPOCH", value: EpochRow{}},
 	{name: "row 3, TOPIC", value: TopicRow{}},

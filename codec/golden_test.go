@@ -233,6 +233,8 @@ func vectors() []vector {
 		stateVector("CHECKPOINT", &Checkpoint{
 			Sub: 0x01020304, Queue: 0x1112, Offset: 0x2122232425262728, Token: 0x3132333435363738, Data: []byte("page 7"),
 		}),
+		stateVector("TIMED_RESULT", &timedResult),
+		stateVector("RESULT_COPY", &ResultCopy{From: 0x0a0b0c0d0e0f0102, EndedMs: 0x1a1b1c1d1e1f1112, TimedResult: timedResult}),
 		stateVector("RESULT", &Result{
 			Sub: 0x01020304, Session: 0x1112131415161718, Queue: 0x2122, Lost: true, Kind: ResultStored, Offset: 0x3132333435363738,
 			Token: 0x4142434445464748, ID: NewMessageID(0x51525354, 0x6162636465666768), OutputBytes: 0x71727374, Data: Blob("42"),
@@ -488,3 +490,8 @@ func TestEveryStateRecordHasAVector(t *testing.T) {
 		}
 	}
 }
+
+var timedResult = TimedResult{RanMs: 0x0a0b0c0d, Consumer: []byte("worker-1"), Result: Result{
+	Sub: 0x01020304, Session: 0x1112131415161718, Queue: 0x2122, Lost: true, Kind: ResultStored, Offset: 0x3132333435363738,
+	Token: 0x4142434445464748, ID: NewMessageID(0x51525354, 0x6162636465666768), OutputBytes: 0x71727374, Data: Blob("42"),
+}}

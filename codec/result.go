@@ -1,5 +1,7 @@
 package codec
 
+import "cmp"
+
 // TypeResult acks one message and stores its result. It needs format version 9.
 const TypeResult Type = 110
 
@@ -57,6 +59,60 @@ func (r *Result) Decode(b []byte) error {
 	r.OutputBytes = f.u32()
 	r.Data = f.take(f.count(1))
 	return f.end()
+}
+
+// These records need format version 10.
+const (
+	TypeTimedResult Type = 111 // a RESULT that also describes the attempt
+	TypeResultCopy  Type = 112 // repeats a result whose segment is about to be deleted
+)
+
+// TimedResult is the payload of a TIMED_RESULT record.
+type TimedResult struct {
+	RanMs    uint32 // the duration of the attempt; 0 if it is unknown
+	Consumer []byte // the consumer id of the holder; at most 255 bytes
+	Result
+}
+
+// Type returns TypeTimedResult.
+func (*TimedResult) Type() Type { return TypeTimedResult }
+
+// Append appends the payload to dst.
+func (r *TimedResult) Append(dst []byte) []byte {
+	return r.Result.Append(appendShort(le.AppendUint32(dst, r.RanMs), r.Consumer))
+}
+
+// Decode reads a payload, into which Consumer and Data then point. It returns ErrFields if the payload is malformed.
+func (r *TimedResult) Decode(b []byte) error {
+	f := fields{b: b}
+	r.RanMs, r.Consumer = f.u32(), f.short()
+	return cmp.Or(r.Result.Decode(f.take(len(f.b))), f.end())
+}
+
+// ResultCopy is the payload of a RESULT_COPY record. It acks nothing, and takes effect only if the message's result is
+// still the record at From.
+type ResultCopy struct {
+	From    uint64
+	EndedMs int64 // the time of the ack, on the delay clock
+	TimedResult
+}
+
+// MaxResultCopyFieldBytes is an upper bound of the length of the payload of any record with a result, without its data.
+const MaxResultCopyFieldBytes = 8 + 8 + 4 + 1 + 255 + ResultFieldBytes
+
+// Type returns TypeResultCopy.
+func (*ResultCopy) Type() Type { return TypeResultCopy }
+
+// Append appends the payload to dst.
+func (r *ResultCopy) Append(dst []byte) []byte {
+	return r.TimedResult.Append(le.AppendUint64(le.AppendUint64(dst, r.From), uint64(r.EndedMs)))
+}
+
+// Decode reads a payload, into which Consumer and Data then point. It returns ErrFields if the payload is malformed.
+func (r *ResultCopy) Decode(b []byte) error {
+	f := fields{b: b}
+	r.From, r.EndedMs = f.u64(), f.i64()
+	return cmp.Or(r.TimedResult.Decode(f.take(len(f.b))), f.end())
 }
 
 // MaxResultsRow is the maximum number of results in a ResultsRow.

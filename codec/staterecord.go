@@ -79,6 +79,10 @@ func NewStateRecord(t Type) StateRecord {
 		return new(Settle)
 	case TypeResult:
 		return new(Result)
+	case TypeTimedResult:
+		return new(TimedResult)
+	case TypeResultCopy:
+		return new(ResultCopy)
 	case TypeChange:
 		return new(Change)
 	case TypeExpire:

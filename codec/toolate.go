@@ -1,9 +1,10 @@
 package codec
 
-// TypeTooLate makes retrying messages dead letters. It appears only in log segments of format version 9 and later.
+// TypeTooLate makes messages that are not leased dead letters. It needs format version 9, or version 10 if a message has
+// never been delivered.
 const TypeTooLate Type = 90
 
-// TooLate lists retrying messages whose back-off would end after their start deadline.
+// TooLate lists messages that can no longer start before their start deadline.
 type TooLate Retry
 
 // Type returns TypeTooLate.

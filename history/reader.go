@@ -1,6 +1,6 @@
-// Package history reads the attempt history and the checkpoint of a message from the log. Each ATTEMPTS record points
-// to the record of the message's previous attempt, and the state stores only the position of the latest one
-// (lease.Note). A chain may end in a HISTORY record, which holds a copy of earlier attempts and of the checkpoint.
+// Package history reads the attempt history, the checkpoint and the result of a message from the log. Each ATTEMPTS
+// record points to the record of the message's previous attempt, and the state stores only the position of the latest
+// one (lease.Note). A chain may end in a HISTORY record, which holds a copy of earlier attempts and of the checkpoint.
 // TRACED_ATTEMPTS and TRACED_HISTORY take the place of these records where there is a traceback.
 //
 // The package changes no state and has no locks. Its reads may wait for the disk, so the caller must not hold the
@@ -48,16 +48,7 @@ func (r *Reader) load(position uint64) error {
 	if r.position == position && position != 0 {
 		return nil
 	}
-	err := r.read(position)
-	if err == nil || errors.Is(err, mmaplog.ErrRemoved) || errors.Is(err, mmaplog.ErrClosed) {
-		return err
-	}
-	if failed := r.Log.Restore(position); errors.Is(failed, mmaplog.ErrNoGoodCopy) {
-		return err
-	} else if failed != nil {
-		return failed
-	}
-	return r.read(position)
+	return r.restoring(position, r.read)
 }
 
 func (r *Reader) read(position uint64) error {

@@ -20,7 +20,7 @@ var typeNames = map[codec.Type]string{
 	codec.TypeTracedAttempts: "TRACED_ATTEMPTS", codec.TypeTracedHistory: "TRACED_HISTORY",
 	codec.TypeSessionStart: "SESSION_START", codec.TypeSessionEnd: "SESSION_END", codec.TypeUser: "USER", codec.TypeSessionOwner: "SESSION_OWNER",
 	codec.TypeRetryNow: "RETRY_NOW", codec.TypeResult: "RESULT", codec.TypeAnswered: "ANSWERED",
-	codec.TypeTooLate:  "TOO_LATE",
+	codec.TypeTooLate: "TOO_LATE", codec.TypeTimedResult: "TIMED_RESULT", codec.TypeResultCopy: "RESULT_COPY",
 	codec.TypeKeyLimit: "KEY_LIMIT", codec.TypeGrantByKey: "GRANT_BY_KEY", codec.TypeAbandon: "ABANDON",
 	codec.TypeKeyHolds: "KEY_HOLDS", codec.TypeKeyStart: "KEY_START", codec.TypeLeaseKeys: "LEASE_KEYS",
 	codec.TypeSchedule: "SCHEDULE", codec.TypeTick: "TICK", codec.TypeScheduleControl: "SCHEDULE_CONTROL",
@@ -115,7 +115,7 @@ type stateDecoder struct {
 	subscribe    codec.Subscribe
 	grant        codec.Grant
 	settle       codec.Settle
-	result       codec.Result
+	result       codec.ResultCopy
 	change       codec.Change
 	expire       codec.Expire
 	unreadable   codec.Unreadable
@@ -174,7 +174,11 @@ func (s *stateDecoder) decode(t codec.Type, payload []byte) (decoded, error) {
 	case codec.TypeSettle:
 		return decoded{settle: &s.settle}, s.settle.Decode(payload)
 	case codec.TypeResult:
-		return decoded{result: &s.result}, s.result.Decode(payload)
+		return decoded{result: &s.result.Result}, s.result.Result.Decode(payload)
+	case codec.TypeTimedResult:
+		return decoded{result: &s.result.Result}, s.result.TimedResult.Decode(payload)
+	case codec.TypeResultCopy:
+		return decoded{result: &s.result.Result}, s.result.Decode(payload)
 	case codec.TypeChange:
 		return decoded{change: &s.change}, s.change.Decode(payload)
 	case codec.TypeExpire, codec.TypeAbandon:

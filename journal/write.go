@@ -21,6 +21,8 @@ const (
 	ForState
 	// ForMessages is refused first. It is for records that store a message.
 	ForMessages
+	// ForResults is refused like ForMessages, except that it ignores the watermark. It is for the results of jobs.
+	ForResults
 )
 
 // The oldest format versions that can hold certain records. After an upgrade on a full disk the log stays in a segment
@@ -40,6 +42,8 @@ const (
 	FormatTooLate  = 9 // the deaths of retrying messages
 
 	FormatScheduleControl = 9 // pauses and resets of schedules, cron expressions with #
+
+	FormatResultCopies = 10 // results with their duration and worker, and copies of results
 )
 
 // The oldest format versions that can hold certain values of older records.
@@ -47,7 +51,8 @@ const (
 	FormatSaltedIDs     = 9 // message ids with random digits
 	FormatKeepCancelled = 9 // resets that keep cancellations
 
-	FormatCancelRight = 10 // users with the right to cancel
+	FormatCancelRight     = 10 // users with the right to cancel
+	FormatTooLateUnleased = 10 // the deaths of messages that have never been delivered
 )
 
 // Need describes what a write requires. The zero value needs only a journal that accepts writes.

@@ -287,6 +287,7 @@ func (t *Table) endLease(c *cursor, i uint32, atMs, stampMs int64, how ending) {
 		return
 	}
 	e.state, e.atMs = requeued, atMs
+	t.noteChanged(c, e.offset, true)
 	c.requeued++
 	t.subs.Mut(c.sub).requeued++
 	if atMs <= stampMs {

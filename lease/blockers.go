@@ -67,17 +67,27 @@ func (t *Table) LookAtBlocker(b Blocker) (l Look, ok bool) {
 	return t.Look(slot, b.Queue, b.Offset), true
 }
 
-// TooLate applies a TOO_LATE record, which makes requeued messages dead letters. Each keeps the ending of its last
-// lease, which decides what the receipt of that lease may still do.
+// TooLate applies a TOO_LATE record, which makes dead letters of messages that are requeued or have never been
+// delivered. Each keeps the ending of its last lease, which decides what the receipt of that lease may still do.
 func (t *Table) TooLate(r *codec.TooLate, stampMs int64) {
+	slot, ok := t.byID[r.Sub]
 	for k := range r.Messages {
 		m := &r.Messages[k]
 		c, i := t.messageOf(r.Sub, m)
-		if i == 0 || t.entries.At(i).state != requeued {
-			t.violate("offset %d with token %d is reported as too late but is not retrying", m.Offset, m.Token)
+		switch {
+		case i != 0 && t.entries.At(i).state == requeued:
+			t.leaveRequeued(c, i)
+		case i == 0 && ok && m.Token == 0 && int(m.Queue) < len(t.queues[slot]):
+			if c, i = t.takeUndelivered(t.queues[slot][m.Queue], m.Offset); i != 0 {
+				t.entries.Mut(i).ending = endedTooLate
+			}
+		default:
+			i = 0
+		}
+		if i == 0 {
+			t.violate("offset %d with token %d is reported as too late but is leased or has ended", m.Offset, m.Token)
 			continue
 		}
-		t.leaveRequeued(c, i)
 		t.entries.Mut(i).sinceMs = stampMs
 		t.makeDead(c, i)
 		t.keyMessageDied(i)

@@ -110,16 +110,7 @@ func (t *Table) Discard(r *codec.Discard, stampMs int64) {
 		case i != 0:
 			t.leaveUnleased(c, i)
 		case ok && m.Token == 0 && int(m.Queue) < len(t.queues[slot]): // the message has never been delivered
-			ci := t.queues[slot][m.Queue]
-			c = t.cursors.Mut(ci)
-			if i = t.takeBlocked(ci, c, m.Offset); i != 0 || m.Offset < c.next ||
-				t.index.get(ci, &c.entries, m.Offset) != 0 {
-				break
-			}
-			i = t.entries.Alloc()
-			*t.entries.Mut(i) = entry{offset: m.Offset, cursor: ci}
-			t.index.set(ci, &c.entries, m.Offset, i)
-			c.ahead++
+			c, i = t.takeUndelivered(t.queues[slot][m.Queue], m.Offset)
 		}
 		if i == 0 {
 			t.violate("discard of offset %d with token %d, which is finished or has another token", m.Offset, m.Token)
@@ -131,6 +122,20 @@ func (t *Table) Discard(r *codec.Discard, stampMs int64) {
 	if ok {
 		t.expireTombstones(slot, stampMs)
 	}
+}
+
+// takeUndelivered creates the entry of a message that is blocked, or that cursor ci has not reached. The entry is on no
+// list and has no timer. i is 0 if the message is finished or already has an entry.
+func (t *Table) takeUndelivered(ci uint32, offset uint64) (c *cursor, i uint32) {
+	c = t.cursors.Mut(ci)
+	if i = t.takeBlocked(ci, c, offset); i != 0 || offset < c.next || t.index.get(ci, &c.entries, offset) != 0 {
+		return c, i
+	}
+	i = t.entries.Alloc()
+	*t.entries.Mut(i) = entry{offset: offset, cursor: ci}
+	t.index.set(ci, &c.entries, offset, i)
+	c.ahead++
+	return c, i
 }
 
 // Published applies a PUBLISHED record, which says that dead letters were copied to their group's dead-letter topic.

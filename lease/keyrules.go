@@ -55,6 +55,12 @@ func (g *keyedGroup) limitOf(hash uint64) KeyLimit {
 // HasKeyRules reports whether a group has ordering, fairness, key limits or a rate.
 func (t *Table) HasKeyRules(group uint32) bool { return t.keyedGroups[group] != nil }
 
+// HoldsDead reports whether a dead letter blocks its key in a group.
+func (t *Table) HoldsDead(group uint32) bool {
+	g := t.keyedGroups[group]
+	return g != nil && g.Ordered && g.HoldDead
+}
+
 // SetKeyRules replaces the key rules of a group. It must be called whenever the group's rules change.
 func (t *Table) SetKeyRules(group uint32, rules KeyRules) {
 	g := t.keyedGroups[group]

@@ -216,7 +216,7 @@ func (t *Table) keyMessageDied(i uint32) {
 	if l == 0 {
 		return
 	}
-	if g := t.keyedGroups[t.keys.rows.At(t.keyQueues.At(l).key).group]; g == nil || !g.Ordered || !g.HoldDead {
+	if !t.HoldsDead(t.keys.rows.At(t.keyQueues.At(l).key).group) {
 		t.leaveKey(i)
 		return
 	}

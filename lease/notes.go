@@ -99,6 +99,7 @@ func (t *Table) History(r *codec.History, position uint64) {
 	}
 	i, e := t.lookup(slot, r.Queue, r.Offset)
 	if e == nil || !e.hasNote {
+		t.movePastAttempts(slot, r, position)
 		return
 	}
 	n := t.ensureNote(i)

@@ -7,14 +7,15 @@ import (
 )
 
 // pastAttempts keeps the counters and the attempt history of a finished message that has had a grant. It exists for as
-// long as the message's finished entry or tombstone does, so the limits of settled.go bound these rows too. Each takes
-// as much memory as a tombstone.
+// long as the message's finished entry or tombstone does, so the limits of settled.go bound these rows too.
 //
-// Retention does not copy the history of a finished message, so its records may be gone before the row is. No decision
-// depends on these rows, and older snapshots lack them. They are therefore not part of Hash.
+// Retention copies the history of a finished message only out of a segment that has not expired, so its records may be
+// gone before the row is. No decision depends on these rows, and older snapshots lack them. They are therefore not part
+// of Hash.
 type pastAttempts struct {
 	offset                     uint64
 	newest                     uint64 // position of the record of the latest attempt, or 0
+	oldest                     uint64 // position of the oldest record in the chain; 0 after a snapshot was loaded
 	cursor                     uint32
 	attempts                   uint16
 	failures, expiries, losses uint8
@@ -24,12 +25,46 @@ func (p *pastAttempts) mapKey() (cursor uint32, offset uint64) { return p.cursor
 
 // keepPastAttempts remembers the attempts at a message that is finishing. e must still have its note.
 func (t *Table) keepPastAttempts(e *entry) {
-	if e.attempts > 0 {
-		t.past.add(pastAttempts{
-			offset: e.offset, newest: t.noteOf(e).Newest, cursor: e.cursor,
-			attempts: e.countedAttempts(), failures: e.failures, expiries: e.expiries, losses: e.losses,
-		})
+	if e.attempts == 0 {
+		return
 	}
+	p := pastAttempts{
+		offset: e.offset, cursor: e.cursor,
+		attempts: e.countedAttempts(), failures: e.failures, expiries: e.expiries, losses: e.losses,
+	}
+	if e.hasNote {
+		n := t.notes.rows.At(t.notes.find(e.cursor, e.offset))
+		p.newest, p.oldest = n.newest, n.oldest
+	}
+	t.past.add(p)
+}
+
+// movePastAttempts applies the HISTORY record at a log position to a finished message of the subscription at slot.
+func (t *Table) movePastAttempts(slot uint32, r *codec.History, position uint64) {
+	if int(r.Queue) >= len(t.queues[slot]) || len(r.Attempts) == 0 {
+		return
+	}
+	if i := t.past.find(t.queues[slot][r.Queue], r.Offset); i != 0 && t.past.rows.At(i).newest == r.Newest {
+		p := t.past.rows.Mut(i)
+		p.newest, p.oldest = position, position
+	}
+}
+
+// PastAttemptsBetween is like NotesBetween, for finished messages. It also returns the messages whose history ends
+// after the range and has an unknown beginning.
+func (t *Table) PastAttemptsBetween(first, end uint64, from uint32, limit int) (list []NotedMessage, next uint32) {
+	rows := t.past.rows
+	for i := max(from, 1); i < rows.End(); i++ {
+		if limit--; limit < 0 {
+			return list, i
+		}
+		if p := rows.At(i); rows.Used(i) && p.newest != 0 && p.newest >= first && p.oldest < end {
+			if c := t.cursors.At(p.cursor); c.sub != 0 {
+				list = append(list, NotedMessage{t.subs.At(c.sub).id, c.queue, p.offset, Note{Newest: p.newest}})
+			}
+		}
+	}
+	return list, 0
 }
 
 func (t *Table) forgetPastAttempts(cursor uint32, offset uint64) {

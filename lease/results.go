@@ -69,6 +69,37 @@ func (t *Table) Result(r *codec.Result, position uint64, stampMs int64) {
 	}
 }
 
+// MoveResult applies the RESULT_COPY record at a log position. The result keeps its age.
+func (t *Table) MoveResult(r *codec.ResultCopy, position uint64) {
+	_, born := r.ID.Parts()
+	if i := t.results.find(r.Sub, born); i != 0 && t.results.rows.At(i).position == r.From {
+		t.results.rows.Mut(i).position = position
+	}
+}
+
+// ResultsBetween returns the log positions of the results that lie in the range [first, end), and that have not expired
+// at nowMs on the lease clock. It continues at from and stops at next, as NotesBetween does.
+func (t *Table) ResultsBetween(first, end uint64, nowMs int64, from uint32, limit int) (positions []uint64, next uint32) {
+	rows := t.results.rows
+	for i := max(from, 1); i < rows.End(); i++ {
+		if limit--; limit < 0 {
+			return positions, i
+		}
+		if r := rows.At(i); rows.Used(i) && r.position >= first && r.position < end && nowMs < r.sinceMs+resultLifeMs {
+			if _, ok := t.byID[r.sub]; ok {
+				positions = append(positions, r.position)
+			}
+		}
+	}
+	return positions, 0
+}
+
+// ResetToken returns the newest fencing token at the latest reset of one of a subscription's queues, or 0 if there was
+// no reset. A result or output whose token is not above it belongs to an earlier run of its job.
+func (t *Table) ResetToken(slot uint32, queue uint16) uint64 {
+	return t.cursors.At(t.queues[slot][queue]).voidToken
+}
+
 // keepResult adds a result to the end of a subscription's list. A result that replaces an earlier one of the same
 // message takes its place in the list.
 func (t *Table) keepResult(slot uint32, x *codec.KeptResult) {
@@ -240,6 +271,13 @@ func (t *Table) resultRowBytes() int64 {
 func (t *Table) noteChanged(c *cursor, offset uint64, ended bool) {
 	if t.OnChanged != nil {
 		t.OnChanged(c.sub, c.queue, offset, ended)
+	}
+}
+
+// noteDropped calls OnDropped for the offsets [from, end) of cursor c.
+func (t *Table) noteDropped(c *cursor, from, end uint64) {
+	if t.OnDropped != nil {
+		t.OnDropped(c.sub, c.queue, from, end)
 	}
 }
 

@@ -92,6 +92,7 @@ func (t *Table) dropAt(g *grantBatch, ci uint32, c *cursor, offset uint64) {
 	case i == 0 && offset == c.next:
 		c.next++
 		c.forgetEndingsBelow(c.next)
+		t.noteDropped(c, offset, c.next)
 		c.dropped++
 		t.dropped++
 	default:
@@ -105,6 +106,7 @@ func (t *Table) drop(ci uint32, offset uint64, stampMs int64) {
 	c := t.cursors.Mut(ci)
 	if t.dropBlocked(ci, offset) { // a blocked message has no receipt, so it needs no tombstone
 		c.forgetEndingsBelow(offset + 1)
+		t.noteDropped(c, offset, offset+1)
 		c.dropped++
 		t.dropped++
 		return
@@ -125,6 +127,9 @@ func (t *Table) drop(ci uint32, offset uint64, stampMs int64) {
 
 // dropUpTo moves cursor ci up to begin, and counts the messages without an entry that it passes as dropped.
 func (t *Table) dropUpTo(ci uint32, begin uint64) {
+	if c := t.cursors.At(ci); c.next < begin {
+		t.noteDropped(c, c.next, begin)
+	}
 	n := t.advanceCursor(ci, begin)
 	t.cursors.Mut(ci).dropped += n
 	t.dropped += n

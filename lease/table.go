@@ -171,10 +171,13 @@ type Table struct {
 	OnLeaseDropped func(holder uint32, h codec.KeyHold)
 	// OnBlocker, if not nil, is called when a retrying message begins to block its key (blockers.go).
 	OnBlocker func(Blocker)
-	// OnChanged, if not nil, is called with a subscription's slot when a message is leased, or when it has ended: it was
-	// finished or cancelled, or became a dead letter. It is called while a record is applied, and must not read the
-	// message's state. Messages that end in bulk, as in a reset or a purge, are not reported.
+	// OnChanged, if not nil, is called with a subscription's slot when a message is leased, or with ended set when its
+	// lease has ended, or it was finished or cancelled, or became a dead letter. It is called while a record is applied,
+	// and must not read the message's state. Messages that end in bulk, as in a reset or a purge, are not reported.
 	OnChanged func(sub uint32, queue uint16, offset uint64, ended bool)
+	// OnDropped, if not nil, is called like OnChanged when the messages at the offsets [from, end) were deleted before
+	// their first delivery. The table does not remember that ending. Messages with an entry or a tombstone are exempt.
+	OnDropped func(sub uint32, queue uint16, from, end uint64)
 	// OnViolation, if not nil, is called when a precondition of a record does not hold. The offending part of the
 	// record is ignored and counted in Violations.
 	OnViolation func(what string)

@@ -29,21 +29,26 @@ func (s *segment) moveHistories() (bool, error) {
 			return int(int64(a.Newest) - int64(b.Newest))
 		})
 		for i := range list {
-			for moved := false; !moved; {
-				var ok bool
-				var err error
-				if moved, ok, err = s.moveHistory(&reader, &list[i]); !ok {
-					return false, err
-				}
+			if ok, err := s.moveHistory(&reader, &list[i]); !ok {
+				return false, err
 			}
 		}
 	}
 	return true, nil
 }
 
-// moveHistory rewrites the history of one message. If the history changed while it was being read, moved is false and m
+// moveHistory rewrites the history of one message. It returns false if the pass must end.
+func (s *segment) moveHistory(reader *history.Reader, m *lease.NotedMessage) (bool, error) {
+	for {
+		if moved, ok, err := s.tryMoveHistory(reader, m); moved || !ok {
+			return ok, err
+		}
+	}
+}
+
+// tryMoveHistory is one try of moveHistory. If the history changed while it was being read, moved is false and m
 // is updated, so that the caller can try again. ok is false if the pass must end.
-func (s *segment) moveHistory(reader *history.Reader, m *lease.NotedMessage) (moved, ok bool, err error) {
+func (s *segment) tryMoveHistory(reader *history.Reader, m *lease.NotedMessage) (moved, ok bool, err error) {
 	r := s.r
 	record, err := readHistory(reader, m)
 	if errors.Is(err, mmaplog.ErrClosed) || errors.Is(err, mmaplog.ErrRestorePending) {
@@ -70,9 +75,9 @@ func (s *segment) moveHistory(reader *history.Reader, m *lease.NotedMessage) (mo
 			moved = true
 			return true
 		}
-		if now := tx.State.Leases.NoteAt(slot, m.Queue, m.Offset); now != m.Note {
+		if now := tx.State.Leases.HistoryAt(slot, m.Queue, m.Offset); now != m.Note {
 			m.Note = now
-			moved = now == lease.Note{} // the message has finished, so it has no history
+			moved = now == lease.Note{} // the table has forgotten the message
 			return true
 		}
 		moved = s.write(tx, maxHistoryBytes+len(record.Traceback), func(tx *journal.Tx) { tx.Append(copied) })

@@ -41,6 +41,7 @@ type segment struct {
 	checkedSubs map[uint32]bool            // subscriptions whose needs in lateRanges were checked
 	moves       uint64                     // lease.Table.Moves at findLateRanges
 	inPlace     inPlace                    // messages that stay in their queues for assigned groups
+	outcomes    outcomes                   // its results and histories of finished jobs (see outcomes.go)
 	held        string                     // what prevents the deletion, for the log
 	kept        *KeptLog                   // set if groups prevent the deletion
 	retrySoon   bool                       // the obstacle is temporary, so try again soon
@@ -82,7 +83,8 @@ func (s *segment) retire() (deleted bool, err error) {
 		if ok, err := s.findBegins(); !ok {
 			return false, err
 		}
-		if why == "" {
+		expired := why != ""
+		if !expired {
 			if s.sparse, err = s.isSparse(); err != nil {
 				return false, err
 			}
@@ -96,6 +98,11 @@ func (s *segment) retire() (deleted bool, err error) {
 		s.examined = true
 		if why == "" && (len(s.begins) > 0 || len(s.lateRanges) > 0 || s.pendingCount() > 0) {
 			return false, nil
+		}
+		if why == "" { // isSparse has not judged its results
+			if ok, err := s.mayMoveOutcomes(0, r.Journal.SegmentBytes()/CopyShare); !ok {
+				return false, err
+			}
 		}
 		s.unwanted = true
 		if s.uncovered = !r.Journal.Covered(s.end); s.uncovered {
@@ -115,6 +122,11 @@ func (s *segment) retire() (deleted bool, err error) {
 		}
 		if ok, err := s.moveHistories(); !ok {
 			return false, err
+		}
+		if !expired {
+			if ok, err := s.moveOutcomes(); !ok {
+				return false, err
+			}
 		}
 		if r.BeforeRemove != nil {
 			r.BeforeRemove()

@@ -20,6 +20,7 @@ import (
 // A segment counts as sparse if little of it remains, or if all remaining messages make up at most half of the log. As
 // in needed.go, one round through the whole log then copies no more than it frees, and the log is at most twice the
 // size of the remaining messages, plus a few segments. Each copy takes memory, so Options.MostKept limits their number.
+// The outcomes of finished jobs count like remaining messages (outcomes.go).
 
 // visibleSize caches the result of visibleBytes.
 type visibleSize struct {
@@ -83,11 +84,14 @@ func (s *segment) isSparse() (bool, error) {
 			s.remaining = append(s.remaining, run)
 		}
 	}
-	return left <= limit, nil
+	if left > limit {
+		return false, nil
+	}
+	return s.mayMoveOutcomes(left, limit)
 }
 
-// visibleBytes estimates the size of all messages that the log must keep: those in queues, delayed ones, and copies
-// that a group needs. It samples each queue, and caches the result.
+// visibleBytes estimates the size of all that the log must keep: messages in queues, delayed ones, copies that a group
+// needs, and the outcomes of finished jobs. It samples each queue, and caches the result.
 func (r *Retention) visibleBytes() (int64, error) {
 	x, nowMs, began := &r.visible, r.Journal.Lease.Now(), r.Clock.Mono()
 	if nowMs < x.nextMs && r.log.Appended()-x.at < r.Journal.SegmentBytes() {
@@ -127,7 +131,8 @@ func (r *Retention) visibleBytes() (int64, error) {
 		}
 		bytes += int64(float64(sum) * float64(span) / float64(max(looked, 1)))
 	}
-	bytes += r.neededCopyBytes()
+	all := r.measureOutcomes(r.log.First(), r.log.Appended(), nil)
+	bytes += r.neededCopyBytes() + int64(all.bytes)
 	*x = visibleSize{bytes: bytes, at: r.log.Appended(), nextMs: nowMs + max(100*(r.Clock.Mono()-began).Milliseconds(), reviewSoonMs)}
 	return bytes, nil
 }

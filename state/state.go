@@ -198,6 +198,10 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 		st.Leases.Settle(r, h.LeaseMs)
 	case *codec.Result:
 		st.Leases.Result(r, h.Position, h.LeaseMs)
+	case *codec.TimedResult:
+		st.Leases.Result(&r.Result, h.Position, h.LeaseMs)
+	case *codec.ResultCopy:
+		st.Leases.MoveResult(r, h.Position)
 	case *codec.Change:
 		st.changeLeases(h, r)
 	case *codec.Expire:

@@ -140,9 +140,12 @@ func (ls *leases) ack(o *Request) {
 			v := ls.State.Leases.CheckAck(&t.receipt)
 			res = ls.settleResult(&v)
 			if v.Apply {
-				if finish == nil || v.Status != protocol.OK { // a cancelled job stores no result
+				switch {
+				case v.Status != protocol.OK: // a cancelled job stores no result
 					addSettle(rec, &t.receipt, v.Lost)
-				} else if ls.finish(rec, &t.receipt, v.Lost, &finish.Entries[i]) {
+				case finish == nil:
+					ls.settleWithoutResult(rec, &t.receipt, v.Lost)
+				case ls.finish(rec, &t.receipt, v.Lost, &finish.Entries[i]):
 					res.Reason = protocol.ReasonResultLost
 				}
 				if measures == nil {

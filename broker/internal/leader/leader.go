@@ -113,11 +113,11 @@ func Lead(nd *node.Node, front Front) (*Leader, error) {
 	ld.stalls = stalls{Leader: ld, wheel: timingwheel.New(0)}
 	ld.keys, ld.backups, ld.evictor = &keyhold.Holds{Node: nd}, &backups.Backups{Node: nd}, &evict.Evictor{Node: nd}
 	ld.sender = send.New(nd, ld.evictor, ld.admin.topicForMessages)
-	ld.waits = waits.New(nd, ld.Progress)
-	ld.sender.OnDelayedMoved = ld.waits.DelayedMoved
 	ld.dead = deadletter.New(nd, ld.subs.markActive)
 	ld.copier = deadletter.NewCopier(nd, ld.sender, ld.admin.makeDeadTopic)
 	ld.late = deadletter.NewLateRetries(ld.dead, ld.waiting.retryingMessageDied)
+	ld.waits = waits.New(nd, ld.Progress, ld.late)
+	ld.sender.OnDelayedMoved = ld.waits.DelayedMoved
 	ld.schedules = schedules.New(nd, ld.sender, ld.admin.topicForMessages)
 	ld.shares = assigned.New(nd, sharesLeader{front, ld})
 	ld.cleaner = cleaner.New(nd, ld.backups, ld.subs.retained)
@@ -163,6 +163,7 @@ func (ld *Leader) takeOver() {
 	}
 	ld.State.Leases.OnReady, ld.State.Leases.OnStartRoom = ld.subs.markActive, ld.waiting.markDirty
 	ld.State.Leases.OnLeaseDropped, ld.State.Leases.OnBlocker = ld.keys.NoteDropped, ld.late.Note
+	ld.waits.TakeOver()
 	servePops := func() {
 		ld.keys.BeginForDropped() // retention may have removed leased messages
 		ld.serveWaitingPops()

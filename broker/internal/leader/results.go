@@ -3,6 +3,7 @@ package leader
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 	"strings"
 
 	"github.com/leasemq/leasemq/broker/internal/node"
@@ -17,7 +18,7 @@ import (
 // in a SETTLE record. Nothing about a result may prevent its ack, so a result that cannot be stored is discarded.
 
 // resultRecordBytes is an upper bound of the size of a RESULT record, not counting the data of a stored result.
-const resultRecordBytes = codec.HeaderBytes + codec.ResultFieldBytes + protocol.MaxFieldBytes + codec.Align
+const resultRecordBytes = codec.HeaderBytes + codec.MaxResultCopyFieldBytes + protocol.MaxFieldBytes + codec.Align
 
 // readFinish checks the signatures of the receipts of a FINISH, without the lock.
 func (ls *leases) readFinish(o *Request, b []byte) error {
@@ -48,56 +49,90 @@ func finishLogBytes(b []byte) int {
 // lease.Verdict.Lost. settle is the SETTLE record that the request is building.
 func (ls *leases) finish(settle *codec.Settle, r *lease.Receipt, lostGrant bool, x *protocol.FinishEntry) (discarded bool) {
 	if x.ResultKind == protocol.ResultNone && x.OutputBytes == 0 {
-		addSettle(settle, r, lostGrant)
+		ls.settleWithoutResult(settle, r, lostGrant)
 		return false
 	}
-	rec := codec.Result{
-		Sub: r.Sub, Session: r.Session, Queue: r.Queue, Lost: lostGrant, Kind: codec.ResultKind(x.ResultKind),
-		Offset: r.Offset, Token: r.Token, ID: r.ID, OutputBytes: x.OutputBytes, Data: x.Result,
-	}
+	rec := codec.TimedResult{Result: resultOf(r, lostGrant)}
+	rec.Kind, rec.OutputBytes, rec.Data = codec.ResultKind(x.ResultKind), x.OutputBytes, x.Result
 	if rec.Kind == codec.ResultStored {
 		if why := ls.whyNotStored(x.Result); why != "" {
 			rec.Kind, rec.Data, discarded = codec.ResultLost, []byte(why), true
 		}
 	}
-	var whyLost string
 	switch rec.Kind {
 	case codec.ResultStored:
 		ls.Stats.ResultsStored.Add(1)
 	case codec.ResultLost:
 		ls.Stats.ResultsDiscarded.Add(1)
-		whyLost = strings.ToValidUTF8(string(rec.Data[:min(len(rec.Data), protocol.MaxFieldBytes)]), "")
+		whyLost := strings.ToValidUTF8(string(rec.Data[:min(len(rec.Data), protocol.MaxFieldBytes)]), "")
 		if whyLost == "" {
 			whyLost = "the worker gave no reason"
 		}
 		rec.Data = []byte(whyLost)
 	}
-	if rec.Kind != codec.ResultStored &&
-		ls.Tx.Admit(journal.Need{Bytes: resultRecordBytes, Disk: journal.ForState, Format: journal.FormatResults}) != nil {
+	recorded := rec.Kind == codec.ResultStored || ls.admitResult(0) == nil
+	switch {
+	case !recorded:
 		addSettle(settle, r, lostGrant)
-		ls.waits.EndAttempt(r, x.OutputBytes, whyLost)
-		return discarded
+	case ls.Journal.Supports(journal.FormatResultCopies):
+		rec.RanMs = uint32(min(max(ls.NowMs()-ls.Measures.GrantMs(r.Token, r.GrantMs), 1), math.MaxUint32))
+		if s, ok := ls.State.Sessions.Session(r.Session); ok {
+			consumer, _ := ls.State.Sessions.Names(s.Slot)
+			rec.Consumer = []byte(consumer)
+		}
+		ls.appendResult(settle, r, lostGrant, &rec)
+	default:
+		ls.appendResult(settle, r, lostGrant, &rec.Result)
 	}
+	ls.waits.EndAttempt(r, x.OutputBytes, !recorded && rec.Kind == codec.ResultLost)
+	return discarded
+}
+
+// settleWithoutResult acks the lease of r. If the job has a result from before a reset, the ack is an empty RESULT
+// record, which replaces that result and fits within node.SettleBytes.
+func (ls *leases) settleWithoutResult(settle *codec.Settle, r *lease.Receipt, lostGrant bool) {
+	if table := ls.State.Leases; table.Results() > 0 {
+		if slot, ok := table.SlotOf(r.Sub); ok && table.ResetToken(slot, r.Queue) != 0 {
+			if _, stale := table.ResultOf(slot, r.ID, ls.NowMs()); stale && ls.admitResult(0) == nil {
+				rec := resultOf(r, lostGrant)
+				ls.appendResult(settle, r, lostGrant, &rec)
+				return
+			}
+		}
+	}
+	addSettle(settle, r, lostGrant)
+}
+
+// resultOf returns a record that acks the lease of r without a result.
+func resultOf(r *lease.Receipt, lostGrant bool) codec.Result {
+	return codec.Result{Sub: r.Sub, Session: r.Session, Queue: r.Queue, Lost: lostGrant, Offset: r.Offset, Token: r.Token, ID: r.ID}
+}
+
+// appendResult appends settle and then rec, which acks the lease of r.
+func (ls *leases) appendResult(settle *codec.Settle, r *lease.Receipt, lostGrant bool, rec codec.StateRecord) {
 	ls.flushSettle(settle)
 	if lostGrant {
 		ls.freeOlderLease(r.Sub, r.Queue, r.Offset)
 	}
-	ls.Tx.Append(&rec)
+	ls.Tx.Append(rec)
 	ls.waiting.leaseEnded(r.Sub, r.Queue, r.Session)
 	ls.planner.retryBlockedPops()
-	ls.waits.EndAttempt(r, x.OutputBytes, "")
-	return discarded
 }
 
-// whyNotStored returns why the log cannot take a result, or "" if it can. Results are refused as early as messages, so
-// that they never use up the space that consumers need to drain a full disk.
+// admitResult returns the refusal of a record with dataBytes of a result, or nil. Even a record without data is refused
+// before grants are, so that results never use up the space that consumers need to drain a full disk.
+func (ls *leases) admitResult(dataBytes int) error {
+	return ls.Tx.Admit(journal.Need{
+		Bytes: resultRecordBytes + dataBytes, Disk: journal.ForResults, Format: journal.FormatResults, What: "results",
+	})
+}
+
+// whyNotStored returns why the log cannot take a result, or "" if it can.
 func (ls *leases) whyNotStored(result []byte) string {
 	if most := min(protocol.MaxResultBytes, ls.Limits.MaxBodyBytes); len(result) > most {
 		return fmt.Sprintf("the result has %d bytes, but the limit is %d", len(result), most)
 	}
-	err := ls.Tx.Admit(journal.Need{
-		Bytes: resultRecordBytes + len(result), Disk: journal.ForMessages, Format: journal.FormatResults, What: "results",
-	})
+	err := ls.admitResult(len(result))
 	if err == nil {
 		return ""
 	}

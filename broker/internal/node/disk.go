@@ -50,11 +50,11 @@ func (d *diskSpace) refresh(l *mmaplog.Log) error {
 
 // keptShare gives the fraction 1/n of a segment that each class of writes must leave free when the next segment cannot
 // be allocated.
-var keptShare = [...]int64{journal.ForMessages: 4, journal.ForState: 8, journal.ForDrops: 64}
+var keptShare = [...]int64{journal.ForMessages: 4, journal.ForResults: 4, journal.ForState: 8, journal.ForDrops: 64}
 
 // checkDiskFor returns the refusal of a write for which the disk has no room, or nil. Only the journal calls it.
 func (nd *Node) checkDiskFor(need journal.Need) error {
-	if q := nd.Options.Quorum; q != nil && need.Disk == journal.ForMessages && q.MajorityIsFull() {
+	if q := nd.Options.Quorum; q != nil && need.Disk >= journal.ForMessages && q.MajorityIsFull() {
 		return &protocol.RequestError{Status: protocol.StoreFull, Message: "no disk space for " + need.What +
 			" on a majority of the cluster's nodes. Sends are accepted again when space is freed"}
 	}
@@ -139,6 +139,7 @@ func (nd *Node) keepReserve() {
 
 // reserveLack returns how many bytes of free space a class of writes lacks. Grants and renewals need ReserveNeed. Sends
 // need reserveHold, one more segment and room to deliver all delayed messages, and must stay below the watermark.
+// Results need the same, but may exceed the watermark.
 //
 // Producers alone therefore never cause grants to be refused, which would keep a full disk full. They overshoot by at
 // most one segment, because the disk is measured whenever a segment is allocated.
@@ -151,11 +152,14 @@ func (nd *Node) reserveLeft(class journal.DiskClass) int64 {
 		return 0
 	}
 	room := free + nd.Log.Reserved()
-	if class != journal.ForMessages {
+	if class < journal.ForMessages {
 		return room - nd.ReserveNeed()
 	}
-	more := nd.Log.Recovery().SegmentBytes + int64(nd.State.Delayed.Len())*fireBytes
-	return min(room-nd.reserveHold()-more, free-total/100*(100-nd.watermark.Load()))
+	left := room - nd.reserveHold() - nd.Log.Recovery().SegmentBytes - int64(nd.State.Delayed.Len())*fireBytes
+	if class == journal.ForResults {
+		return left
+	}
+	return min(left, free-total/100*(100-nd.watermark.Load()))
 }
 
 // segmentAdvice returns advice for the operator if even an empty disk would be too small for the segment size. The disk

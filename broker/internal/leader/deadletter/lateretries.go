@@ -9,6 +9,7 @@ import (
 	"github.com/leasemq/leasemq/history"
 	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/state"
 )
 
@@ -139,6 +140,33 @@ func (lr *LateRetries) makeAllDead(late []blocker) bool {
 		}
 	}
 	return true
+}
+
+// EndIfLate reports whether the open job m of a subscription has missed its start deadline, so that it will never start.
+// It then makes the job a dead letter. If that must wait, the pop that reaches the job does it. EndIfLate takes the lock.
+func (lr *LateRetries) EndIfLate(sub uint32, m state.MessageName, deadline codec.StartDeadline) (late bool) {
+	if !lr.Now().Misses(deadline, 0) {
+		return false
+	}
+	h, _ := lr.HistoryOf(history.Message{Sub: sub, Queue: m.Queue, Offset: m.Offset})
+	lr.Hold(func(*journal.Tx) {
+		slot, ok := lr.State.Leases.SlotOf(sub)
+		if !ok {
+			return
+		}
+		l := lr.State.Leases.Look(slot, m.Queue, m.Offset)
+		late = l.Ending == protocol.EndingNone && l.Progress != lease.Leased && !WasRetried(l, h.Attempts) && lr.letters.HasRoom()
+		need := tooLateNeed
+		if l.Token == 0 {
+			need.Format = journal.FormatTooLateUnleased
+		}
+		// A dead letter that blocks its key must not do so before the key's earlier jobs have run.
+		if late && (l.Token != 0 || !lr.State.Leases.HoldsDead(lr.State.Leases.At(slot).Group)) {
+			b := lease.Blocker{Sub: sub, HeldMessage: codec.HeldMessage{Queue: m.Queue, Offset: m.Offset, Token: l.Token}}
+			lr.TryWrite(need, func(*journal.Tx) { lr.makeDead(b) })
+		}
+	})
+	return late
 }
 
 func (lr *LateRetries) makeDead(b lease.Blocker) {

@@ -17,9 +17,10 @@ import (
 type step uint8
 
 const (
-	stepAnswer step = iota
-	stepSearch      // the place or the tag of the message is not known yet
-	stepNone        // the wait is parked or held back, and no longer belongs to the worker
+	stepAnswer     step = iota
+	stepSearch          // the place or the tag of the message is not known yet
+	stepCheckStart      // the job may have missed its start deadline
+	stepNone            // the wait is parked or held back, and no longer belongs to the worker
 )
 
 // draft is an answer without the parts that must be read from the log.
@@ -27,6 +28,8 @@ type draft struct {
 	protocol.WaitAnswer
 	result *codec.KeptResult // the record to read, or nil
 	gate   uint64
+	// staleToken is the newest token of the job's runs before a reset, if the job has run again since.
+	staleToken uint64
 }
 
 // look reads the state of the job of w, and parks w if there is nothing to report yet. It takes the lock.
@@ -74,14 +77,30 @@ func (ws *Waits) look(w *wait, d *draft) (step, error) {
 		d.State, d.Handle = protocol.JobDelayed, uint64(w.found.Handle)
 		wakeMs = min(wakeMs, nowMs+ws.untilDueMs(w))
 	case sub == nil:
-		d.State = protocol.JobReady
+		ws.describeWithoutGroup(w, d)
+		wakeMs = min(wakeMs, nowMs+checkUnreadMs)
 	default:
 		job = jobKey{sub.ID, w.found.Queue, w.found.Offset}
 		ws.describe(w, d, sub, out, nowMs)
 	}
+	if d.State == protocol.JobReady || d.State == protocol.JobBlocked || d.State == protocol.JobRetrying {
+		switch leftMs, limited := w.start.leftMs(ws.Now()); {
+		case !w.start.read || limited && leftMs <= 0 && !w.start.checked:
+			return stepCheckStart, nil
+		case w.start.checked && w.start.missed:
+			d.State, d.Ending, d.result = protocol.JobEnded, protocol.EndingDead, nil
+			d.Error = attemptReasons[codec.AttemptTooLate]
+		case limited && leftMs > 0:
+			wakeMs = min(wakeMs, nowMs+leftMs)
+		}
+	}
+	if d.State == protocol.JobReady || d.State == protocol.JobBlocked {
+		d.Holdup = ws.holdup(w, sub)
+	}
 
 	restarted := d.Token != w.args.Token && w.args.Offset > 0
-	switch hasNews := d.State == protocol.JobEnded || len(d.Output) > 0 || restarted; {
+	newlyCut := w.details && d.OutputCut && (!w.args.KnowsCut || d.Token != w.args.Token)
+	switch hasNews := d.State == protocol.JobEnded || len(d.Output) > 0 || restarted || newlyCut; {
 	case !hasNews && nowMs < w.deadlineMs && ws.Stopping.Load():
 		return stepAnswer, node.ErrStopping
 	case !hasNews && nowMs < w.deadlineMs:
@@ -92,6 +111,32 @@ func (ws *Waits) look(w *wait, d *draft) (step, error) {
 		return stepNone, nil
 	}
 	return stepAnswer, nil
+}
+
+// checkUnreadMs is how often a job is checked while no group reads its topic, because no hook reports its deletion.
+const checkUnreadMs = 1000
+
+// describeWithoutGroup fills d with the state of a queued job that the group of w does not read.
+func (ws *Waits) describeWithoutGroup(w *wait, d *draft) {
+	d.State = protocol.JobReady
+	if slot, ok := ws.State.Topics.QueueSlot(w.topic, w.found.Queue); ok && w.found.Offset < ws.State.Topics.Queue(slot).Begin {
+		d.State, d.Ending = protocol.JobEnded, protocol.EndingDropped
+	}
+}
+
+// holdup returns what keeps the job of w from starting. sub may be nil.
+func (ws *Waits) holdup(w *wait, sub *lease.Sub) protocol.WaitHoldup {
+	switch g, _ := ws.State.Sessions.GroupByID(w.group); {
+	case w.group == 0:
+		return protocol.WaitNoGroup
+	case sub == nil:
+		return protocol.WaitNotSubscribed
+	case ws.PauseLeft(&g.Rules.GroupRules) > 0:
+		return protocol.WaitPaused
+	case w.deadlineMs <= ws.NowMs() && len(ws.State.Sessions.LiveOf(w.group)) == 0: // only an answer is worth the list
+		return protocol.WaitNoWorkers
+	}
+	return protocol.WaitNoHoldup
 }
 
 // locateDelivered notes the place of a job that has a result or output, which saves a search of the log.
@@ -231,6 +276,19 @@ func (ws *Waits) describe(w *wait, d *draft, sub *lease.Sub, out *output, nowMs 
 	if d.result != nil && (d.Ending == protocol.EndingUnknown || d.Ending == protocol.EndingSkipped) {
 		d.Ending = protocol.EndingDone // a reset has forgotten the ack
 	}
+	if d.Ending == protocol.EndingUnknown && !l.Known && ws.dropped.has(ws.State.Leases, sub.Slot, w.found.Queue, w.found.Offset) {
+		d.Ending = protocol.EndingDropped
+	}
+	resetToken := ws.State.Leases.ResetToken(sub.Slot, w.found.Queue)
+	if l.Ending == protocol.EndingDone && d.Ending == protocol.EndingDone && ws.ranAgain(w, sub, &l) || l.Token > resetToken {
+		d.staleToken = resetToken
+	}
+	if out != nil && out.token <= resetToken && (d.staleToken != 0 || l.Ending == protocol.EndingNone) {
+		out = nil
+	}
+	if l.Known && d.Ending != protocol.EndingNone && l.SinceMs > ws.ledMs { // the lease clock stops in an outage
+		d.EndedMs = uint64(ws.Delay.ShownMs(ws.DelayNowMs() - (nowMs - l.SinceMs)))
+	}
 	w.sub = sub.ID
 	switch {
 	case d.Ending != protocol.EndingNone:
@@ -250,12 +308,24 @@ func (ws *Waits) describe(w *wait, d *draft, sub *lease.Sub, out *output, nowMs 
 	if d.Ending != protocol.EndingDone && (d.State == protocol.JobEnded || w.args.AwaitMs > 0) {
 		d.result = nil
 	}
-	if d.Ending == protocol.EndingDone && out != nil && out.lostResult != "" {
-		d.result, d.ResultKind, d.Result = nil, protocol.ResultLost, []byte(out.lostResult)
+	if d.Ending == protocol.EndingDone && ws.lostResults.has(ws.State.Leases, sub.Slot, w.found.Queue, w.found.Offset) {
+		d.result, d.ResultKind, d.Result = nil, protocol.ResultLost, []byte(unrecordedLoss)
 	}
-	if w.args.Follow {
-		d.addOutput(out, l.Token)
+	if !w.args.Follow {
+		return
 	}
+	d.addOutput(out, l.Token)
+	// Only an ack records how much output an attempt had.
+	if d.State == protocol.JobEnded && d.Ending != protocol.EndingDone && out == nil && l.Attempts > 0 && l.Token <= ws.outputs.lostToken {
+		d.OutputIncomplete = true
+	}
+}
+
+// ranAgain reports whether a job that looks done was delivered by the subscription's current cursor. If only its result
+// has located it, the filter may have skipped it.
+func (ws *Waits) ranAgain(w *wait, sub *lease.Sub, l *lease.Look) bool {
+	return l.Known || len(ws.State.Leases.Filter(sub.Slot)) == 0 ||
+		!w.placeOnly && ws.EndingInGroup(sub.Slot, &w.found) == protocol.EndingDone
 }
 
 // addOutput adds the output beyond the reader's place, which is in d. token is the job's latest fencing token, or 0.
@@ -265,6 +335,7 @@ func (d *draft) addOutput(out *output, token uint64) {
 		d.startAttempt(out.token)
 	}
 	hasOutput := out != nil && out.token == d.Token
+	d.OutputCut = hasOutput && out.cut
 	if hasOutput && int(d.Offset) < len(out.data) {
 		d.Output = out.data[d.Offset:] // the bytes never change, so a worker can read them without the lock
 	}

@@ -33,8 +33,8 @@ type output struct {
 
 	// produced is how many bytes the handler is known to have produced, including those that were refused.
 	produced int
-	// lostResult is why the result of the attempt was discarded, if the log could not even record that.
-	lostResult string
+	// cut says that output was refused, so the handler sends no more.
+	cut bool
 
 	ended   bool
 	dueMs   int64 // when it is checked, or when it is freed if it has ended
@@ -48,6 +48,8 @@ type outputs struct {
 	byJob          map[outputKey]*output
 	running, ended list.List
 	bytes          int
+	// lostToken is the newest token of an attempt whose output may have been freed, or lost with an earlier leader.
+	lostToken uint64
 }
 
 // open returns the output of the lease of r, and replaces that of an earlier attempt. It returns nil if there is no
@@ -65,6 +67,7 @@ func (s *outputs) open(r *lease.Receipt, nowMs int64, limit int) *output {
 		s.free(o)
 	}
 	if !s.makeRoom(outputOverheadBytes, limit) {
+		s.lostToken = max(s.lostToken, r.Token)
 		return nil
 	}
 	o = &output{outputKey: key, queue: r.Queue, offset: r.Offset, token: r.Token}
@@ -118,6 +121,7 @@ func (s *outputs) free(o *output) {
 	s.listOf(o).Remove(o.element)
 	delete(s.byJob, o.outputKey)
 	s.bytes -= o.bytes()
+	s.lostToken = max(s.lostToken, o.token)
 }
 
 // sweep checks and frees the outputs that are due, and reports whether more are due.
@@ -160,14 +164,24 @@ func (ws *Waits) AddOutput(r *lease.Receipt, x *protocol.OutputEntry) protocol.O
 	o.produced = max(o.produced, end)
 	switch {
 	case end > protocol.MaxOutputBytes:
-		return ws.refuseOutput(protocol.TooLarge, has)
+		return ws.cutOutput(o, protocol.TooLarge)
 	case end <= has || int(x.Offset) > has:
 	case !ws.outputs.add(o, x.Data[has-int(x.Offset):], ws.Limits.OutputBytes):
-		return ws.refuseOutput(protocol.LimitExceeded, has)
+		return ws.cutOutput(o, protocol.LimitExceeded)
 	default:
 		ws.wakeJob(jobKey{r.Sub, r.Queue, r.Offset}, true)
 	}
 	return protocol.OutputResult{Length: uint32(len(o.data))}
+}
+
+// cutOutput refuses more output for o, and tells its readers. A client repeats a refused entry to report progress.
+func (ws *Waits) cutOutput(o *output, status protocol.Status) protocol.OutputResult {
+	if o.cut {
+		return protocol.OutputResult{Status: status, Length: uint32(len(o.data))}
+	}
+	o.cut = true
+	ws.wakeJob(jobKey{o.sub, o.queue, o.offset}, true)
+	return ws.refuseOutput(status, len(o.data))
 }
 
 func (ws *Waits) refuseOutput(status protocol.Status, length int) protocol.OutputResult {
@@ -178,15 +192,19 @@ func (ws *Waits) refuseOutput(status protocol.Status, length int) protocol.Outpu
 	return protocol.OutputResult{Status: status, Length: uint32(length)}
 }
 
-// EndAttempt notes that the lease of r was acked after its handler had produced outputBytes of output. If lostResult is
-// not empty, it is why the result was discarded without a record, and waiters learn that for as long as output is kept.
-func (ws *Waits) EndAttempt(r *lease.Receipt, outputBytes uint32, lostResult string) {
-	if outputBytes == 0 && lostResult == "" {
+// EndAttempt notes that the lease of r was acked after its handler had produced outputBytes of output. lostResult says
+// that the result was discarded without a record.
+func (ws *Waits) EndAttempt(r *lease.Receipt, outputBytes uint32, lostResult bool) {
+	if lostResult {
+		slot, _ := ws.State.Leases.SlotOf(r.Sub)
+		ws.lostResults.add(ws.State.Leases, slot, r.Queue, span{r.Offset, r.Offset + 1})
+	}
+	if outputBytes == 0 {
 		return
 	}
 	nowMs := ws.Lease.Now()
 	if o := ws.outputs.open(r, nowMs, ws.Limits.OutputBytes); o != nil {
-		o.produced, o.lostResult = max(o.produced, int(outputBytes)), lostResult
+		o.produced = max(o.produced, int(outputBytes))
 		ws.outputs.enlist(o, true, nowMs)
 	}
 }

@@ -1,12 +1,14 @@
 package waits
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/history"
+	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -24,6 +26,9 @@ func (ws *Waits) serve(w *wait) {
 		} else {
 			ws.search(w)
 		}
+	case stepCheckStart:
+		ws.checkStart(w)
+		ws.serve(w)
 	case stepAnswer:
 		if err == nil {
 			err = ws.complete(w, &d)
@@ -63,26 +68,27 @@ func (ws *Waits) topicOfResult(id codec.MessageID) uint32 {
 	return ws.State.Leases.TopicOfResult(id, ws.NowMs())
 }
 
-// complete adds the result or the last error to d.
+// complete adds the result, or the reason for another ending, to d.
 func (ws *Waits) complete(w *wait, d *draft) error {
-	if d.Ending == protocol.EndingDead {
-		h, err := ws.HistoryOf(history.Message{Sub: w.sub, Queue: w.found.Queue, Offset: w.found.Offset})
-		if err != nil { // the ending matters more than its error
-			ws.Logger.Warn("cannot read the attempts of a message",
-				"topic", d.Topic, "queue", w.found.Queue, "offset", w.found.Offset, "error", err)
-		}
-		if len(h.Attempts) > 0 {
-			d.Error = string(h.Attempts[0].Error)
-		}
+	if d.Ending == protocol.EndingDead && d.Error == "" {
+		ws.addLastAttempt(w, d)
+	}
+	if d.State == protocol.JobEnded && d.Error == "" {
+		d.Error = endingReasons[d.Ending]
 	}
 	if d.result == nil {
 		return nil
 	}
-	r, err := ws.readResult(d.result.Position)
+	r, err := ws.readResult(w, d.result)
 	switch {
+	case err == nil && r.Token <= d.staleToken:
 	case err == nil:
 		d.ResultKind, d.Result = protocol.ResultKind(r.Kind), r.Data
-		if w.args.Follow && d.State == protocol.JobEnded {
+		if d.State != protocol.JobEnded {
+			break
+		}
+		d.EndedMs, d.RanMs, d.Consumer = uint64(ws.Delay.ShownMs(r.EndedMs)), r.RanMs, string(r.Consumer)
+		if w.args.Follow {
 			d.startAttempt(r.Token)
 			d.OutputIncomplete = int(d.Offset)+len(d.Output) < int(r.OutputBytes)
 		}
@@ -95,42 +101,51 @@ func (ws *Waits) complete(w *wait, d *draft) error {
 	return nil
 }
 
-// readResult reads a RESULT record. If the record is damaged, it tries to restore it from another node of the cluster.
-func (ws *Waits) readResult(position uint64) (r codec.Result, err error) {
-	if r, err = ws.readResultOnce(position); err == nil || errors.Is(err, mmaplog.ErrRemoved) || errors.Is(err, mmaplog.ErrClosed) {
-		return r, err
+// addLastAttempt adds the last attempt of a dead job to d, if it was recorded.
+func (ws *Waits) addLastAttempt(w *wait, d *draft) {
+	h, err := ws.HistoryOf(history.Message{Sub: w.sub, Queue: w.found.Queue, Offset: w.found.Offset})
+	if err != nil { // the ending matters more than its error
+		ws.Logger.Warn("cannot read the attempts of a message",
+			"topic", d.Topic, "queue", w.found.Queue, "offset", w.found.Offset, "error", err)
 	}
-	if ws.Log.Restore(position) != nil {
-		return r, err
+	if len(h.Attempts) == 0 {
+		return
 	}
-	return ws.readResultOnce(position)
+	last := &h.Attempts[0]
+	d.Error, d.EndedMs = cmp.Or(string(last.Error), attemptReasons[last.End]), uint64(ws.Delay.ShownMs(last.EndedMs))
+	if last.End != codec.AttemptTooLate {
+		d.RanMs, d.Consumer = last.RanMs, string(last.Consumer)
+	}
 }
 
-func (ws *Waits) readResultOnce(position uint64) (r codec.Result, err error) {
-	var head [codec.HeaderBytes]byte
-	if err := ws.Log.ReadAt(head[:], position); err != nil {
-		return r, err
+// readResult reads the result of w, and follows it if retention moves it meanwhile. It takes the lock.
+func (ws *Waits) readResult(w *wait, kept *codec.KeptResult) (codec.ResultCopy, error) {
+	reader := history.Reader{Log: ws.Log}
+	for position := kept.Position; ; {
+		r, err := reader.Result(position)
+		if !errors.Is(err, mmaplog.ErrRemoved) {
+			return r, err
+		}
+		ws.Hold(func(*journal.Tx) {
+			if slot, ok := ws.State.Leases.SlotOf(w.sub); ok {
+				if now, ok := ws.State.Leases.ResultOf(slot, w.id, ws.NowMs()); ok && now.SinceMs == kept.SinceMs {
+					position = now.Position
+				}
+			}
+		})
+		if position == r.From {
+			return r, err
+		}
 	}
-	h := codec.ParseHeader(head[:])
-	if h.Type != codec.TypeResult || h.Position != position ||
-		h.Length > codec.HeaderBytes+codec.ResultFieldBytes+protocol.MaxResultBytes {
-		return r, codec.ErrNoRecord
-	}
-	record := make([]byte, h.Length)
-	if err := ws.Log.ReadAt(record, position); err != nil {
-		return r, err
-	}
-	_, _, payload, err := codec.ReadRecord(record)
-	if err == nil {
-		err = r.Decode(payload)
-	}
-	return r, err
 }
 
 // reply answers w with a, or with err. An error that is not a refusal becomes UNREADABLE.
 func (ws *Waits) reply(w *wait, a *protocol.WaitAnswer, gate uint64, err error) {
 	var frame []byte
 	if err == nil {
+		if !w.details {
+			a.OutputCut, a.Holdup, a.EndedMs, a.RanMs, a.Consumer = false, protocol.WaitNoHoldup, 0, 0, ""
+		}
 		frame = w.AppendAnswer(make([]byte, 0, 256+len(a.Output)+len(a.Result)), protocol.OK, a)
 	} else {
 		refusal, ok := errors.AsType[*protocol.RequestError](err)
@@ -140,6 +155,7 @@ func (ws *Waits) reply(w *wait, a *protocol.WaitAnswer, gate uint64, err error) 
 		status, why := protocol.Refusal(refusal)
 		frame = w.AppendAnswer(nil, status, &why)
 	}
+	w.conn.byID.CompareAndDelete(w.ID, w)
 	w.conn.open.Add(-1)
 	w.client.Reply(w.Call, frame, gate)
 }

@@ -9,8 +9,10 @@ package waits
 
 import (
 	"fmt"
+	"sync"
 	"sync/atomic"
 
+	"github.com/leasemq/leasemq/broker/internal/leader/deadletter"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
@@ -32,6 +34,7 @@ type Client interface {
 // Conn holds the waits of one client. The zero value has none.
 type Conn struct {
 	open     atomic.Int32 // unanswered waits
+	byID     sync.Map     // those waits, by request id; needs no lock
 	parked   map[*wait]struct{}
 	heldBack []*wait // waits whose answers have data for which the client has no room yet
 }
@@ -44,7 +47,7 @@ type wait struct {
 	conn       *Conn
 	args       *protocol.WaitRequest
 	id         codec.MessageID
-	deadlineMs int64 // on the lease clock
+	deadlineMs int64 // on the lease clock; guarded by the lock even while a worker has the wait
 
 	// The ids of the topic, the group and the subscription. Each is 0 until it is known.
 	topic, group, sub uint32
@@ -54,6 +57,9 @@ type wait struct {
 	placeOnly  bool   // a result or output has located the job, so found lacks the message's tag
 	tagSought  bool   // a search for that tag has been made; a second one would find no more
 	delayMoves uint64 // Waits.delayMoves when the latest search began
+	details    bool   // the client has protocol.FeatureWaitDetails
+
+	start startCheck
 
 	// These fields are valid while the wait is parked.
 	timer      uint32
@@ -81,7 +87,12 @@ type ProgressFunc func(session, token uint64, queue uint16, offset uint64, nowMs
 type Waits struct {
 	*node.Node
 	progress ProgressFunc
+	late     *deadletter.LateRetries
 	outputs  outputs
+
+	dropped     spans // jobs that were deleted before their first delivery
+	lostResults spans // jobs whose results were discarded without a record
+	ledMs       int64 // the lease clock when the node began to lead
 
 	// Searches that may take long have their own worker, so that they delay no other answer.
 	workers, searchers request.Workers
@@ -105,11 +116,17 @@ type generation struct {
 }
 
 // New returns the waits of a node that is about to lead. It needs no lock.
-func New(nd *node.Node, progress ProgressFunc) *Waits {
+func New(nd *node.Node, progress ProgressFunc, late *deadletter.LateRetries) *Waits {
 	return &Waits{
-		Node: nd, progress: progress, outputs: outputs{byJob: map[outputKey]*output{}},
+		Node: nd, progress: progress, late: late, outputs: outputs{byJob: map[outputKey]*output{}},
 		byJob: map[jobKey]*wait{}, byTimer: make([]*wait, 1), wheel: timingwheel.New(0),
 	}
+}
+
+// TakeOver must be called when the node's state is complete, before the first request.
+func (ws *Waits) TakeOver() {
+	ws.ledMs, ws.outputs.lostToken = ws.NowMs(), ws.State.Leases.NewestToken()
+	ws.State.Leases.OnDropped = ws.jobsDropped
 }
 
 // Start starts the workers. It needs no lock.
@@ -136,7 +153,7 @@ func (ws *Waits) Decide(o *request.Request, r *protocol.WaitRequest, client Clie
 	}
 	w := &wait{
 		Call: o.Call, client: client, login: client.Login(), conn: conn, args: r, id: r.MessageID,
-		deadlineMs: ws.NowMs() + int64(r.AwaitMs),
+		deadlineMs: ws.NowMs() + int64(r.AwaitMs), details: o.Features&protocol.FeatureWaitDetails != 0,
 	}
 	if r.Topic != "" {
 		slot, ok := ws.Topic(o, r.Topic)
@@ -156,7 +173,19 @@ func (ws *Waits) Decide(o *request.Request, r *protocol.WaitRequest, client Clie
 	}
 	o.Deferred = true
 	conn.open.Add(1)
+	conn.byID.Store(w.ID, w)
 	ws.schedule(w)
+}
+
+// End has the wait with a request id answered as if its time were up. It ignores an unknown id.
+func (ws *Waits) End(requestID uint64, c *Conn) {
+	if x, ok := c.byID.Load(requestID); ok {
+		w := x.(*wait)
+		w.deadlineMs = ws.NowMs()
+		if _, parked := c.parked[w]; parked {
+			ws.wake(w)
+		}
+	}
 }
 
 // schedule has a worker look at w after the lock was released.
@@ -207,6 +236,7 @@ func (ws *Waits) wake(w *wait) {
 		ws.State.Leases.OnChanged = nil
 	}
 	delete(w.conn.parked, w)
+	w.start.checked = false
 	if w.found.State == protocol.MessageDelayed {
 		w.located = false
 	}
@@ -225,6 +255,23 @@ func (ws *Waits) wakeJob(job jobKey, onlyFollowers bool) {
 // jobChanged is lease.Table.OnChanged.
 func (ws *Waits) jobChanged(slot uint32, queue uint16, offset uint64, ended bool) {
 	ws.wakeJob(jobKey{ws.State.Leases.At(slot).ID, queue, offset}, !ended)
+}
+
+// jobsDropped is lease.Table.OnDropped.
+func (ws *Waits) jobsDropped(slot uint32, queue uint16, from, end uint64) {
+	ws.dropped.add(ws.State.Leases, slot, queue, span{from, end})
+	sub := ws.State.Leases.At(slot).ID
+	if end-from <= uint64(len(ws.byJob)) {
+		for offset := from; offset < end; offset++ {
+			ws.wakeJob(jobKey{sub, queue, offset}, false)
+		}
+		return
+	}
+	for job := range ws.byJob {
+		if job.sub == sub && job.queue == queue && job.offset >= from && job.offset < end {
+			ws.wakeJob(job, false)
+		}
+	}
 }
 
 // DelayedMoved wakes the waits for a delayed message that was recalled or rescheduled.
@@ -290,6 +337,8 @@ func (ws *Waits) Tick(nowMs int64) (more bool) {
 	}
 	if now != ws.seen {
 		ws.seen = now
+		ws.dropped.forgetDeleted(leases)
+		ws.lostResults.forgetDeleted(leases)
 		for timer, w := range ws.byTimer {
 			if w != nil {
 				ws.wheel.Schedule(uint32(timer), nowMs)

@@ -1,0 +1,28 @@
+package waits
+
+import (
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// endingReasons explains each ending but done. The last attempt of a dead job has a better reason, if it was recorded.
+var endingReasons = map[protocol.Ending]string{
+	protocol.EndingDead:      "the broker has no record of its last attempt",
+	protocol.EndingCancelled: "a client or an operator withdrew it",
+	protocol.EndingDropped:   "it was deleted before it was done: by a limit, a purge, an operator or damage on the disk",
+	protocol.EndingSkipped:   "the group started after it, or the group's filter excludes its tag",
+	protocol.EndingUnknown:   "the broker no longer knows whether it was done",
+}
+
+// attemptReasons explains the death of a job whose last attempt has no error text.
+var attemptReasons = map[codec.AttemptEnd]string{
+	codec.AttemptFailed:   "its last attempt failed without an error message",
+	codec.AttemptRejected: "its handler rejected it without an error message",
+	codec.AttemptExpired:  "the lease of its last attempt expired",
+	codec.AttemptLost:     "the worker of its last attempt lost its session",
+	codec.AttemptTooLate:  "it did not start before its start deadline",
+	codec.AttemptTaken:    "the lease of its last attempt was revoked",
+}
+
+// unrecordedLoss is the reason for a discarded result if the log could not take a record of it.
+const unrecordedLoss = "the broker had no disk space for results, or its log was being upgraded"

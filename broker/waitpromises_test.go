@@ -1,0 +1,119 @@
+package broker
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/history"
+	"github.com/leasemq/leasemq/journal"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+func TestAResultBelongsToOneRun(t *testing.T) {
+	r := newRig(t, nil)
+	c, s, ids, held := r.leasedJobs(1)
+	c.emit(s, held[0], 0, "output of the first run")
+	c.finishWith(s, held[0], "result of the first run")
+	c.reset(&protocol.ResetGroupRequest{Group: "g", Topic: "jobs", To: protocol.ResetToEarliest})
+	_, held = c.take(s, 1)
+	if a := c.inspectJob(ids[0]); len(a.Result)+len(a.Output) > 0 {
+		t.Errorf("the second run shows the result %q and the output %q", a.Result, a.Output)
+	}
+	c.ack(s, held[0])
+	c.wantResult(ids[0], protocol.ResultNone, "")
+	c.reset(&protocol.ResetGroupRequest{Group: "g", Topic: "jobs", To: protocol.ResetToLatest})
+	c.wantResult(ids[0], protocol.ResultNone, "")
+}
+
+func TestADeadJobHasAReasonAndAdmitsLostOutput(t *testing.T) {
+	r := newRig(t, nil)
+	c, s := r.keyed(protocol.GroupRules{InvisibleMs: 1000, MaxExpiries: 1})
+	id := c.sendBodies("jobs", "x")[0].MessageID
+	_, held := c.take(s, 1)
+	c.emit(s, held[0], 0, "half of it")
+	r.advance(2 * time.Second)
+	if a := c.inspectJob(id); a.Ending != protocol.EndingDead || !strings.Contains(a.Error, "expired") || a.OutputIncomplete {
+		t.Errorf("after its lease expired: %+v", a)
+	}
+	r.restart()
+	if a := r.dial().inspectJob(id); !a.OutputIncomplete {
+		t.Errorf("after a restart: %+v", a)
+	}
+}
+
+func TestAWaitEndsAtTheStartDeadlineOfItsJob(t *testing.T) {
+	r := newRig(t, nil)
+	c, s, _, _ := r.leasedJobs(1)
+	m := keyed("", "late")
+	m.Properties = []codec.Property{{Name: codec.PropertyStartWithin, Value: "1000"}}
+	id := c.send("jobs", m)[0].MessageID
+	waiting := c.parkWaits(id, 1, c)[0]
+	r.advance(1500 * time.Millisecond)
+	var a protocol.WaitAnswer
+	if err := a.Decode(c.wait(waiting).body); err != nil || a.Ending != protocol.EndingDead || !strings.Contains(a.Error, "deadline") {
+		t.Fatalf("the answer is %+v, %v", a, err)
+	}
+	if dead := c.stats()["dead_letters"]; dead != 1 {
+		t.Errorf("the broker has %d dead letters, want 1", dead)
+	}
+	c.sendBodies("jobs", "next")
+	c.take(s, 1)
+	r.restart()
+	if a := r.dial().inspectJob(id); a.Ending != protocol.EndingDead {
+		t.Errorf("after a restart: %+v", a)
+	}
+}
+
+func TestThePurgeOfAnotherTopicKeepsResults(t *testing.T) {
+	const segment = 1 << 20
+	r := newRig(t, func(o *Options) { o.SegmentBytes = segment })
+	c, s, ids, held := r.leasedJobs(12)
+	result := func(i int) string { return fmt.Sprint(i, strings.Repeat("r", 20_000)) }
+	for i := range held {
+		c.finishWith(s, held[i], result(i))
+		for range 5 {
+			c.sendBodies("other", strings.Repeat("x", 100_000))
+		}
+	}
+	c.ok(protocol.OpPurgeTopic, 0, &protocol.NameRequest{Name: "other"}, nil)
+	r.reviews(8)
+	if removed := c.stats()["log_segments_removed"]; removed < 3 {
+		t.Fatalf("the purge freed %d segments", removed)
+	}
+	for range 2 {
+		for i, id := range ids {
+			c.wantResult(id, protocol.ResultStored, result(i))
+		}
+		r.restart()
+		c = r.dial()
+	}
+}
+
+// writeResultCopy leaves a copy of a result, for a mixed directory. Retention writes one only when it deletes a segment
+// early, which would also delete the records that the directory must keep.
+func (r *rig) writeResultCopy(name string) {
+	c := r.dial()
+	id := c.sendBodies(name, "x")[0].MessageID
+	s := c.register(name, "w").Session
+	c.finishWith(s, c.pop(popRequest(s, name, 1)).Rows[0].Receipt, "the answer")
+	r.commit()
+	var position uint64
+	r.e.node.Hold(func(tx *journal.Tx) {
+		subs := tx.State.Leases.SubsOf(tx.State.Leases.TopicOfResult(id, 0))
+		kept, _ := tx.State.Leases.ResultOf(subs[0], id, 0)
+		position = kept.Position
+	})
+	record, err := (&history.Reader{Log: r.e.Log()}).Result(position)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	r.e.node.Hold(func(tx *journal.Tx) {
+		_, err = tx.Write(journal.Need{Bytes: 4096}, func(tx *journal.Tx) { tx.Append(&record) })
+	})
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}

@@ -1,0 +1,61 @@
+package history
+
+import (
+	"errors"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// Result reads the RESULT, TIMED_RESULT or RESULT_COPY record at a log position, and returns it as a copy of that record.
+// If the record cannot be read, Result tries to restore it from another node of the cluster. The error wraps
+// mmaplog.ErrRemoved if retention has deleted the record.
+func (r *Reader) Result(position uint64) (result codec.ResultCopy, err error) {
+	err = r.restoring(position, func(uint64) error { return r.readResult(position, &result) })
+	result.From = position
+	return result, err
+}
+
+func (r *Reader) readResult(position uint64, result *codec.ResultCopy) error {
+	var head [codec.HeaderBytes]byte
+	if err := r.Log.ReadAt(head[:], position); err != nil {
+		return err
+	}
+	h := codec.ParseHeader(head[:])
+	if h.Position != position || h.Length > codec.HeaderBytes+codec.MaxResultCopyFieldBytes+protocol.MaxResultBytes {
+		return codec.ErrNoRecord
+	}
+	record := make([]byte, h.Length)
+	if err := r.Log.ReadAt(record, position); err != nil {
+		return err
+	}
+	_, _, payload, err := codec.ReadRecord(record)
+	if err != nil {
+		return err
+	}
+	switch result.EndedMs = h.WallMs; h.Type {
+	case codec.TypeResult:
+		return result.Result.Decode(payload)
+	case codec.TypeTimedResult:
+		return result.TimedResult.Decode(payload)
+	case codec.TypeResultCopy:
+		return result.Decode(payload)
+	}
+	return codec.ErrNoRecord
+}
+
+// restoring calls read with a log position. If the record there cannot be read, it tries to restore the record from
+// another node of the cluster, and calls read again.
+func (r *Reader) restoring(position uint64, read func(position uint64) error) error {
+	err := read(position)
+	if err == nil || errors.Is(err, mmaplog.ErrRemoved) || errors.Is(err, mmaplog.ErrClosed) {
+		return err
+	}
+	if failed := r.Log.Restore(position); errors.Is(failed, mmaplog.ErrNoGoodCopy) {
+		return err
+	} else if failed != nil {
+		return failed
+	}
+	return read(position)
+}
