@@ -117,3 +117,49 @@ func (r *rig) writeResultCopy(name string) {
 		r.t.Fatal(err)
 	}
 }
+
+func TestAStatusRequestDoesNotCallALateJobReady(t *testing.T) {
+	r := newRig(t, nil)
+	c, _, _, _ := r.leasedJobs(1)
+	m := keyed("", "late")
+	m.Properties = []codec.Property{{Name: codec.PropertyStartWithin, Value: "1000"}}
+	id := c.send("jobs", m)[0].MessageID
+	r.advance(1500 * time.Millisecond)
+	var a protocol.FindMessageAnswer
+	if c.ok(protocol.OpFindMessage, 0, &protocol.FindMessageRequest{MessageID: id}, &a); a.Groups[0].State != protocol.GroupDead {
+		t.Errorf("the job is %+v", a.Groups[0])
+	}
+}
+
+func TestAWaitLearnsAtOnceThatALimitHasDroppedItsJob(t *testing.T) {
+	r := newRig(t, nil)
+	c, _, _, _ := r.leasedJobs(1)
+	id := c.sendBodies("jobs", "x")[0].MessageID
+	waiting := c.parkWaits(id, 1, c)[0]
+	r.e.node.Hold(func(tx *journal.Tx) {
+		slot, _ := tx.State.Topics.Named("jobs")
+		rec := codec.TopicRules{Op: codec.OpPurge, ID: tx.State.Topics.At(slot).ID}
+		for i, q := range tx.State.Topics.QueuesOf(slot) {
+			if next := tx.State.Topics.Queue(q).Next; next > 0 {
+				rec.Trims = append(rec.Trims, codec.QueueTrim{Queue: uint16(i), Begin: next})
+			}
+		}
+		if _, err := tx.Write(journal.Need{Bytes: 4096}, func(tx *journal.Tx) { tx.Append(&rec) }); err != nil {
+			t.Error(err)
+		}
+	})
+	var a protocol.WaitAnswer
+	if err := a.Decode(c.wait(waiting).body); err != nil || a.Ending != protocol.EndingDropped || a.Error == "" {
+		t.Errorf("the answer is %+v, %v", a, err)
+	}
+}
+
+func TestMixedDirectoryOfVersion10(t *testing.T) {
+	const archive = "version10.tar.gz"
+	dir := t.TempDir()
+	unpack(t, archive, dir)
+	checkMixed(t, archive, 10)
+	if newest := checkFormats(t, dir); newest != 10 {
+		t.Errorf("the newest record has format version %d", newest)
+	}
+}

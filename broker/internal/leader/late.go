@@ -5,13 +5,14 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/history"
+	"github.com/leasemq/leasemq/journal"
 	"github.com/leasemq/leasemq/state"
 )
 
 // A message may have a start deadline (codec.StartWithin). A pop detects a missed deadline only when it has read the
 // body. The message then becomes a dead letter of the group instead of being delivered. A retried dead letter is always
 // delivered, however late it is. Package state applies the same rule when it decides whether a job is open, and
-// deadletter.LateRetries applies it to the retrying jobs of ordered groups.
+// deadletter.LateRetries applies it to the retrying jobs of ordered groups, and to jobs that a client asks about.
 
 // payloadOf returns the sender's encoding of the message in a verified record. flags come from its index entry.
 func payloadOf(flags uint32, record []byte) []byte {
@@ -49,4 +50,26 @@ func (en *encoder) deadLetterLate(w *Pop, row *undeliverableRow, token uint64) {
 	en.leases.flushChange(en.leases.beginChange(w.subID, w.session, codec.ChangeEntry{
 		Queue: row.queue, Kind: codec.ChangeTooLate, Offset: row.offset, Token: token, AtMs: codec.DeadAtMs,
 	}))
+}
+
+// EndIfLate makes a message a dead letter of each group in which it has missed its start deadline, so that a query does
+// not report it as ready. It takes the lock.
+func (ld *Leader) EndIfLate(m state.MessageName) {
+	job, ok := ld.ReadJob(m)
+	if !ok || !ld.Now().Misses(job.Deadline, 0) {
+		return
+	}
+	var subs []uint32
+	ld.Hold(func(*journal.Tx) {
+		table := ld.State.Leases
+		for _, slot := range table.SubsOf(m.Topic) {
+			g, _ := ld.State.Sessions.GroupByID(table.At(slot).Group)
+			if !g.Rules.Assigned && (table.IsUnsettled(slot, m.Queue, m.Offset) || table.Accepts(slot, job.TagHash)) {
+				subs = append(subs, table.At(slot).ID)
+			}
+		}
+	})
+	for _, sub := range subs {
+		ld.late.EndIfLate(sub, m, job.Deadline)
+	}
 }

@@ -43,3 +43,19 @@ func (rd *Reader) Locate(id codec.MessageID, hint FoundMessage, client request.C
 	}
 	return found, err
 }
+
+// MaySearchLong reports whether Locate may have to scan delayed messages or copies. It must be called without the lock.
+func (rd *Reader) MaySearchLong(id codec.MessageID, hint FoundMessage) bool {
+	if hint.State == protocol.MessageQueued {
+		return false
+	}
+	_, position := id.Birth()
+	if position < rd.Log.First() {
+		return true
+	}
+	if position%codec.Align != 0 || position+codec.HeaderBytes > rd.Log.Appended() {
+		return false
+	}
+	h, err := rd.Log.ReadHeader(position)
+	return err == nil && h.Type == codec.TypeDelayed
+}

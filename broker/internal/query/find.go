@@ -12,6 +12,9 @@ import (
 func (qs *Queries) findMessage(o *request.Request, r *protocol.FindMessageRequest) {
 	user, features := o.User, o.Features
 	qs.FindMessageThen(o, r, &protocol.FindMessageAnswer{}, func(id codec.MessageID, found *node.FoundMessage) (protocol.Body, error) {
+		if found.State == protocol.MessageQueued {
+			qs.leader.EndIfLate(found.MessageName)
+		}
 		return qs.describeFound(id, found, user, features), nil
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/leasemq/leasemq/retention"
+	"github.com/leasemq/leasemq/state"
 )
 
 // Queries answers the queries of one node.
@@ -30,6 +31,8 @@ type Queries struct {
 type Leader interface {
 	// Progress returns the holder's last report on a leased message, and its age; an age of 0 means that there is none.
 	Progress(session, token uint64, queue uint16, offset uint64, nowMs int64) (text string, agoMs uint64)
+	// EndIfLate makes a message a dead letter where it has missed its start deadline. It takes the lock.
+	EndIfLate(m state.MessageName)
 	// SessionWork returns how many messages a session has acked, and since when it is stalled, if it is.
 	SessionWork(slot uint32) (acked uint64, sinceMs int64, stalled bool)
 	// MoveLeftMs returns how long the owner of an assigned queue may keep it; 0 means that it is not to move.
@@ -44,6 +47,7 @@ type Leader interface {
 type standby struct{}
 
 func (standby) Progress(uint64, uint64, uint16, uint64, int64) (string, uint64) { return "", 0 }
+func (standby) EndIfLate(state.MessageName)                                     {}
 func (standby) SessionWork(uint32) (uint64, int64, bool)                        { return 0, 0, false }
 func (standby) MoveLeftMs(assign.Name, uint16) uint32                           { return 0 }
 func (standby) Kept() *retention.KeptLog                                        { return nil }

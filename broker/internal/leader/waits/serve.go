@@ -21,7 +21,7 @@ func (ws *Waits) serve(w *wait) {
 	next, err := ws.look(w, &d)
 	switch next {
 	case stepSearch:
-		if _, position := w.id.Birth(); position < ws.Log.First() || w.found.Handle != 0 {
+		if ws.MaySearchLong(w.id, w.found) {
 			ws.searchers.Add(w.client, func() { ws.search(w) })
 		} else {
 			ws.search(w)
