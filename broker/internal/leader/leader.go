@@ -116,7 +116,7 @@ func Lead(nd *node.Node, front Front) (*Leader, error) {
 	ld.dead = deadletter.New(nd, ld.subs.markActive)
 	ld.copier = deadletter.NewCopier(nd, ld.sender, ld.admin.makeDeadTopic)
 	ld.late = deadletter.NewLateRetries(ld.dead, ld.waiting.retryingMessageDied)
-	ld.waits = waits.New(nd, ld.Progress, ld.late)
+	ld.waits = waits.New(nd, ld.Progress, ld.late.EndIfLate)
 	ld.sender.OnDelayedMoved = ld.waits.DelayedMoved
 	ld.schedules = schedules.New(nd, ld.sender, ld.admin.topicForMessages)
 	ld.shares = assigned.New(nd, sharesLeader{front, ld})

@@ -5,6 +5,10 @@ import (
 	"github.com/leasemq/leasemq/state"
 )
 
+// EndIfLateFunc reports whether an open job of a subscription has missed its start deadline, and ends the job if so. It
+// is called without the journal lock.
+type EndIfLateFunc func(sub uint32, m state.MessageName, deadline codec.StartDeadline) bool
+
 // startCheck is what a wait knows about the start deadline of its job. Without a wait, only a pop checks that deadline,
 // and no pop may come.
 type startCheck struct {
@@ -30,6 +34,6 @@ func (ws *Waits) checkStart(w *wait) {
 		s.deadline, s.read = job.Deadline, true
 	}
 	if s.checked = ws.Now().Misses(s.deadline, 0); s.checked {
-		s.missed = w.sub == 0 || ws.late.EndIfLate(w.sub, w.found.MessageName, s.deadline)
+		s.missed = w.sub == 0 || ws.endIfLate(w.sub, w.found.MessageName, s.deadline)
 	}
 }

@@ -12,7 +12,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/leasemq/leasemq/broker/internal/leader/deadletter"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
@@ -86,9 +85,9 @@ type ProgressFunc func(session, token uint64, queue uint16, offset uint64, nowMs
 // Waits holds the waiting requests and the output of a leader.
 type Waits struct {
 	*node.Node
-	progress ProgressFunc
-	late     *deadletter.LateRetries
-	outputs  outputs
+	progress  ProgressFunc
+	endIfLate EndIfLateFunc
+	outputs   outputs
 
 	dropped     spans // jobs that were deleted before their first delivery
 	lostResults spans // jobs whose results were discarded without a record
@@ -116,9 +115,9 @@ type generation struct {
 }
 
 // New returns the waits of a node that is about to lead. It needs no lock.
-func New(nd *node.Node, progress ProgressFunc, late *deadletter.LateRetries) *Waits {
+func New(nd *node.Node, progress ProgressFunc, endIfLate EndIfLateFunc) *Waits {
 	return &Waits{
-		Node: nd, progress: progress, late: late, outputs: outputs{byJob: map[outputKey]*output{}},
+		Node: nd, progress: progress, endIfLate: endIfLate, outputs: outputs{byJob: map[outputKey]*output{}},
 		byJob: map[jobKey]*wait{}, byTimer: make([]*wait, 1), wheel: timingwheel.New(0),
 	}
 }
