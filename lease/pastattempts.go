@@ -2,12 +2,14 @@ package lease
 
 import (
 	"fmt"
+	"math"
 
 	"github.com/leasemq/leasemq/codec"
 )
 
 // pastAttempts keeps the counters and the attempt history of a finished message that has had a grant. It exists for as
-// long as the message's finished entry or tombstone does, so the limits of settled.go bound these rows too.
+// long as the message's finished entry or tombstone does, so the limits of settled.go bound these rows too. Each takes
+// as much memory as a tombstone.
 //
 // Retention copies the history of a finished message only out of a segment that has not expired, so its records may be
 // gone before the row is. No decision depends on these rows, and older snapshots lack them. They are therefore not part
@@ -15,13 +17,18 @@ import (
 type pastAttempts struct {
 	offset                     uint64
 	newest                     uint64 // position of the record of the latest attempt, or 0
-	oldest                     uint64 // position of the oldest record in the chain; 0 after a snapshot was loaded
+	chainKiB                   uint32 // 1 plus the distance to the oldest record of the chain; 0 if unknown
 	cursor                     uint32
 	attempts                   uint16
 	failures, expiries, losses uint8
 }
 
 func (p *pastAttempts) mapKey() (cursor uint32, offset uint64) { return p.cursor, p.offset }
+
+// mayBeginBefore reports whether the history may have a record below a log position. Snapshots omit its beginning.
+func (p *pastAttempts) mayBeginBefore(position uint64) bool {
+	return p.chainKiB == 0 || p.newest < position+uint64(p.chainKiB-1)<<10
+}
 
 // keepPastAttempts remembers the attempts at a message that is finishing. e must still have its note.
 func (t *Table) keepPastAttempts(e *entry) {
@@ -34,7 +41,10 @@ func (t *Table) keepPastAttempts(e *entry) {
 	}
 	if e.hasNote {
 		n := t.notes.rows.At(t.notes.find(e.cursor, e.offset))
-		p.newest, p.oldest = n.newest, n.oldest
+		p.newest = n.newest
+		if kib := 1 + (n.newest-n.oldest+1023)>>10; kib <= math.MaxUint32 {
+			p.chainKiB = uint32(kib)
+		}
 	}
 	t.past.add(p)
 }
@@ -46,7 +56,7 @@ func (t *Table) movePastAttempts(slot uint32, r *codec.History, position uint64)
 	}
 	if i := t.past.find(t.queues[slot][r.Queue], r.Offset); i != 0 && t.past.rows.At(i).newest == r.Newest {
 		p := t.past.rows.Mut(i)
-		p.newest, p.oldest = position, position
+		p.newest, p.chainKiB = position, 1
 	}
 }
 
@@ -58,7 +68,7 @@ func (t *Table) PastAttemptsBetween(first, end uint64, from uint32, limit int) (
 		if limit--; limit < 0 {
 			return list, i
 		}
-		if p := rows.At(i); rows.Used(i) && p.newest != 0 && p.newest >= first && p.oldest < end {
+		if p := rows.At(i); rows.Used(i) && p.newest != 0 && p.newest >= first && p.mayBeginBefore(end) {
 			if c := t.cursors.At(p.cursor); c.sub != 0 {
 				list = append(list, NotedMessage{t.subs.At(c.sub).id, c.queue, p.offset, Note{Newest: p.newest}})
 			}
