@@ -41,6 +41,7 @@ def test_priorities(broker, sender):
     assert bodies(broker) == ["high", "high", "normal", "low"]
     with pytest.raises(ValueError, match="'high', 'normal' or 'low', not 'urgent'"):
         sender.send("t", "x", priority="urgent")
+    broker.run("topic", "create", "plain")
     with pytest.raises(leasemq.Refused, match="the topic has no priorities"):
         sender.send("plain", "x", priority="high")
 

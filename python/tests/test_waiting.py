@@ -81,7 +81,8 @@ def test_cancel_ends_a_wait(broker, sender, call, delay, state):
         until_waiting(sender)
         assert call(sender, "cancel", topic="t", unique_key="k") is True
         error = pickle.loads(pickle.dumps(waiting.exception()))
-    assert (type(error), error.state, str(error)) == (leasemq.NotDone, "cancelled", f"the job {sent.id} is cancelled")
+    text = f"the job {sent.id} is cancelled: a client or an operator withdrew it"
+    assert (type(error), error.state, str(error)) == (leasemq.NotDone, "cancelled", text)
     assert call(sender, "cancel", sent) is True
 
 
