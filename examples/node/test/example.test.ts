@@ -35,7 +35,7 @@ describe("with the Node.js worker", () => {
     await sender.prints(/ON/);
     sender.child.kill("SIGINT");
     assert.equal(await sender.exited, 1);
-    assert.match(sender.stderr, /is cancelled\n$/);
+    assert.match(sender.stderr, /is cancelled: .+\n$/);
   });
 
   test("the sender repeats a failed send with the same key, and resumes a broken stream", async (t) => {
