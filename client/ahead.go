@@ -102,7 +102,8 @@ func (r *consumerRun) prefetchLimit(now time.Time) int {
 	if r.byKey() { // a prefetched message would block its key
 		return 0
 	}
-	if r.numBusyWorkers == r.opts.Workers && r.numRevokedHandlers == r.numBusyWorkers { // all workers may be stuck
+	// All workers may be stuck. The broker reports releases one by one, so that of a prefetched message may come first.
+	if r.numBusyWorkers == r.opts.Workers && (r.numRevokedHandlers == r.numBusyWorkers || r.prefetchReleased) {
 		return 0
 	}
 	if r.opts.Prefetch != 0 {

@@ -141,6 +141,9 @@ func (r *consumerRun) revoke(m *revocation) {
 			j.work.revoked = true
 			r.numRevokedHandlers++
 		}
+		if j.state != jobRunning && j.state != jobFinished && errors.Is(m.why, ErrReleased) {
+			r.prefetchReleased = true
+		}
 		if j.state != jobFinished {
 			r.keeper.drop(&j.alarm)
 			r.leaseOver(j, m.why, &due)

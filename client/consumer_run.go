@@ -94,6 +94,7 @@ type consumerRun struct {
 	ready              *sync.Cond   // signals the workers that a message may be available
 	pendingRevocations atomic.Int32 // pushes about released leases that are still being processed
 	numRevokedHandlers int          // running handlers whose lease an operator or the broker released
+	prefetchReleased   bool         // the lease of a prefetched message was released, and no handler has returned since
 	prefetch           int          // ConsumerOptions.Prefetch, lowered while leases are too short for it
 	pace               pace
 	numBusyWorkers     int

@@ -150,3 +150,39 @@ func TestStalledConsumerIsReleased(t *testing.T) {
 		<-ended
 	})
 }
+
+// The broker reports the releases of a stalled consumer one by one, and the first may be that of a prefetched message.
+func TestABusyConsumerDoesNotPrefetchAReleasedMessageAgain(t *testing.T) {
+	withClient(t, func(t *testing.T, h *house, c *client.Client) {
+		if err := c.CreateGroup(t.Context(), "g", client.GroupRules{}); err != nil {
+			t.Fatal(err)
+		}
+		sendJob(t, c, client.Message{})
+		second := sendJob(t, c, client.Message{})
+		ctx, stop := context.WithCancel(t.Context())
+		ended, finish := make(chan error), make(chan struct{})
+		var handled atomic.Int32
+		go func() {
+			ended <- c.Consumer("g", second.Topic, client.ConsumerOptions{Prefetch: 1}).Run(ctx, func(context.Context, *client.Delivery) error {
+				<-finish
+				handled.Add(1)
+				return nil
+			})
+		}()
+		time.Sleep(time.Second)
+		if _, err := c.ReleaseLease(ctx, "g", second.ID, 0); err != nil {
+			t.Error(err)
+		}
+		time.Sleep(time.Second)
+		if view, err := c.InspectJob(ctx, second); err != nil || view.State != "ready" {
+			t.Errorf("the released job is %s, %v", view.State, err)
+		}
+		close(finish)
+		time.Sleep(time.Second)
+		if n := handled.Load(); n != 2 {
+			t.Errorf("the consumer handled %d jobs after its handler had returned, want 2", n)
+		}
+		stop()
+		<-ended
+	})
+}

@@ -264,6 +264,7 @@ func (r *consumerRun) finish(w *work) {
 			r.releaseRepeats()
 		}
 	}
+	r.prefetchReleased = false
 	if w.revoked {
 		r.numRevokedHandlers--
 	}

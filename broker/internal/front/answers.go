@@ -42,6 +42,8 @@ type gatedAnswer struct {
 	queuedMs int64  // the lease clock when the answer began to wait for its gate
 	push     bool   // the frame answers no request
 	released bool   // the answer has already waited for its gate
+
+	afterPushes bool // the answer must not overtake pushes that are still queued
 }
 
 // gatedAnswers is the queue of a loop's answers that wait for the log. Only that loop uses it.
@@ -131,7 +133,7 @@ func (l *Loop) appendAnswer(dst []byte, o *leader.Request) []byte {
 // deliver sends the frame out[at:], where out extends the connection's output buffer, or queues it until its gate is
 // reached.
 func (l *Loop) deliver(c *conn, out []byte, at int, a gatedAnswer) {
-	passes := a.push && !a.released && l.gated.len() > 0 // see push
+	passes := (a.push || a.afterPushes) && !a.released && l.gated.len() > 0 // see push
 	switch {
 	case l.front.mayLeave(&a) && !passes:
 	case !l.front.HasFailed.Load():

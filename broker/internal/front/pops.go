@@ -25,7 +25,9 @@ func (l *Loop) finishPop(c *conn, w *leader.Pop) {
 	bytes, gate := ld.AnswerBytes(w), l.front.gateOf(w)
 	out := c.peer.Room(bytes)
 	if encoded, ok := ld.Encode(out, w); ok {
-		l.deliver(c, encoded, len(out), gatedAnswer{Call: w.Call, gate: gate, output: w.Output})
+		// After an empty answer the client pops again, so it must first learn of the leases that it has lost.
+		empty := w.Status == protocol.Empty
+		l.deliver(c, encoded, len(out), gatedAnswer{Call: w.Call, gate: gate, output: w.Output, afterPushes: empty})
 		l.recycle(w)
 		return
 	}
