@@ -44,12 +44,15 @@ func TestADeadJobHasAReasonAndAdmitsLostOutput(t *testing.T) {
 	}
 }
 
+func (c *conn) sendToStartWithinASecond() (id [16]byte) {
+	deadline := []codec.Property{{Name: codec.PropertyStartWithin, Value: "1000"}}
+	return c.send("jobs", codec.Message{Properties: deadline, Body: []byte("late")})[0].MessageID
+}
+
 func TestAWaitEndsAtTheStartDeadlineOfItsJob(t *testing.T) {
 	r := newRig(t, nil)
 	c, s, _, _ := r.leasedJobs(1)
-	m := keyed("", "late")
-	m.Properties = []codec.Property{{Name: codec.PropertyStartWithin, Value: "1000"}}
-	id := c.send("jobs", m)[0].MessageID
+	id := c.sendToStartWithinASecond()
 	waiting := c.parkWaits(id, 1, c)[0]
 	r.advance(1500 * time.Millisecond)
 	var a protocol.WaitAnswer
@@ -121,9 +124,7 @@ func (r *rig) writeResultCopy(name string) {
 func TestAStatusRequestDoesNotCallALateJobReady(t *testing.T) {
 	r := newRig(t, nil)
 	c, _, _, _ := r.leasedJobs(1)
-	m := keyed("", "late")
-	m.Properties = []codec.Property{{Name: codec.PropertyStartWithin, Value: "1000"}}
-	id := c.send("jobs", m)[0].MessageID
+	id := c.sendToStartWithinASecond()
 	r.advance(1500 * time.Millisecond)
 	var a protocol.FindMessageAnswer
 	if c.ok(protocol.OpFindMessage, 0, &protocol.FindMessageRequest{MessageID: id}, &a); a.Groups[0].State != protocol.GroupDead {

@@ -1,5 +1,4 @@
-// Package declare creates the groups and schedules that a worker states in its code. It serves "leasemq work" and the
-// task package, so that workers in all languages follow the same rules.
+// Package declare creates the groups and schedules that a worker states in its code.
 package declare
 
 import (
