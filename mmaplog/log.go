@@ -34,6 +34,7 @@ import (
 //     returns late from a stuck disk cannot publish its result.
 //  5. A segment file and its name are durable before the writer writes to it. Under SyncAlways, a segment is completely
 //     durable before the first byte of the next one is written.
+//  6. The next segment is durable before a SEGMENT_END record is written, except on a single broker with a full disk.
 //
 // Only the appender may call Next, the Append methods, Last and SetEpoch; the caller serializes them with its own lock.
 // Start, Close and Abort are called once, while nothing appends. All other methods are safe for concurrent use. The
@@ -76,7 +77,7 @@ type Log struct {
 	requested    atomic.Uint64 // the highest position for which a flush was requested
 	asleep       atomic.Bool   // the writer waits for wake
 	wake         signal        // to the writer, from Kick
-	progress     signal        // to the writer: a segment was prepared, or synced advanced
+	progress     signal        // to the writer: a segment was prepared or could not be, or synced advanced
 	syncSoon     signal        // to the flusher: there are unsynced bytes
 	syncNow      signal        // to the flusher: flush now
 	fillRing     signal        // to the ring filler
@@ -379,7 +380,7 @@ func (l *Log) Close() error {
 			l.appendCleanStop()
 			err = l.Sync()
 		} else if IsShortage(err) && l.Err() == nil {
-			l.SyncTo(context.Background(), l.geo.first(l.prepared.Load())) // flush what fits into the existing segments
+			l.SyncTo(context.Background(), l.writableEnd()) // flush what fits into the existing segments
 		}
 	}
 	l.stop()

@@ -41,10 +41,11 @@ func (l *Log) runPreallocator() {
 				l.o.Logger.Error("the next log segment could not be allocated: "+
 					"sends are refused until allocation succeeds",
 					slog.Uint64("segment", l.geo.base(index)), slog.Any("error", err))
+				l.progress.raise()
 				l.o.OnRoom()
 			}
 			if l.closing.Load() {
-				l.failWaitersAbove(l.geo.first(index), err) // shutdown does not wait for disk space
+				l.failWaitersAbove(l.writableEnd(), err) // shutdown does not wait for disk space
 			}
 			retry.Reset(backoff)
 			backoff = min(2*backoff, maxRetryPause)

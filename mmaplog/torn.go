@@ -28,7 +28,7 @@ func (v *recoverer) reportDoubt() error {
 	if v.l.o.OnDoubt == nil || v.discards() || len(v.files) == 0 {
 		return nil
 	}
-	if v.index < v.end() { // otherwise the file that should have the end of the log is missing
+	if v.index < v.end() { // otherwise a file was lost: see Log.mayEnd
 		if torn, err := v.tailIsTorn(); torn || err != nil {
 			return err
 		}

@@ -5,7 +5,11 @@ import (
 	"errors"
 	"log/slog"
 	"math/rand/v2"
+	"strings"
+	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
@@ -103,6 +107,136 @@ func TestMissingSectorsRaiseNoDoubt(t *testing.T) {
 			}
 		}) {
 			t.Errorf("the loss of the sectors %b of a flush that ends at byte %d raises a doubt", uint16(lost), f.end)
+		}
+	}
+}
+
+// fillTwoSegments appends to a replicated log until it has ended its second segment, while the allocation of the third
+// one returns the result of allocate. It returns the position of that SEGMENT_END record.
+func fillTwoSegments(t *testing.T, disk *crashfs.FS[File, Mapping], mode IOMode, allocate func() error) (*Log, uint64) {
+	disk.SetFault(func(op, name string) error {
+		if op == "allocate" && strings.HasPrefix(name, segmentName(2*minSegmentBytes)) {
+			return allocate()
+		}
+		return nil
+	})
+	o := replicatedOptions(disk)
+	o.IO = mode
+	l, err := Open(o, ignoreRecord)
+	if err == nil {
+		err = l.Resume()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	payload := bytes.Repeat([]byte("x"), 5000)
+	for {
+		end := l.Appended()
+		l.Append(&codec.Header{Type: codec.TypeClock}, nil, payload, codec.Checksum(0, payload))
+		if l.geo.segment(l.Appended()) == 2 {
+			l.Kick()
+			l.WantSync(l.Appended())
+			return l, end
+		}
+		if l.Kick(); l.Sync() != nil {
+			t.Fatal("the flush has failed")
+		}
+	}
+}
+
+// recoverReplicated returns where the log on disk ends, and whether its recovery raises a doubt.
+func recoverReplicated(t *testing.T, disk FS) (end uint64, doubted bool) {
+	o := replicatedOptions(disk)
+	o.OnDoubt = func(uint64) error { doubted = true; return nil }
+	l, err := Open(o, ignoreRecord)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Abort()
+	return l.Recovery().End, doubted
+}
+
+func TestPowerCutBeforeTheNextSegmentExistsRaisesNoDoubt(t *testing.T) {
+	eachIO(t, func(t *testing.T, mode IOMode) {
+		synctest.Test(t, func(t *testing.T) {
+			disk, slow := crashfs.New[File, Mapping](), make(chan struct{})
+			l, end := fillTwoSegments(t, disk, mode, func() error { <-slow; return nil })
+			synctest.Wait()
+			if got, doubted := recoverReplicated(t, disk.Crash(newRand(t))); doubted || got != end {
+				t.Errorf("the log ends at %d, want %d; in doubt: %v", got, end, doubted)
+			}
+			close(slow)
+			if err := l.Close(); err != nil {
+				t.Fatal(err)
+			}
+			if got, doubted := recoverReplicated(t, disk); doubted || got != l.Appended() {
+				t.Errorf("after the allocation, the log ends at %d, want %d; in doubt: %v", got, l.Appended(), doubted)
+			}
+		})
+	})
+}
+
+func TestShutdownOnAFullDiskRaisesNoDoubt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := crashfs.New[File, Mapping]()
+		l, end := fillTwoSegments(t, disk, IOStaged, func() error { return syscall.ENOSPC })
+		if err := l.Close(); !errors.Is(err, syscall.ENOSPC) {
+			t.Errorf("Close returns %v", err)
+		}
+		if got, doubted := recoverReplicated(t, disk.Crash(newRand(t))); doubted || got != end {
+			t.Errorf("the log ends at %d, want %d; in doubt: %v", got, end, doubted)
+		}
+	})
+}
+
+func TestMissingLastSegmentRaisesDoubt(t *testing.T) {
+	disk := crashfs.New[File, Mapping]()
+	l, _ := fillTwoSegments(t, disk, IOStaged, func() error { return nil })
+	if err := l.Close(); err != nil {
+		t.Fatal(err)
+	}
+	disk.Remove(SegmentPath("data", 3*minSegmentBytes)) // the spare segment may not exist yet
+	if err := disk.Remove(SegmentPath("data", 2*minSegmentBytes)); err != nil {
+		t.Fatal(err)
+	}
+	if _, doubted := recoverReplicated(t, disk); !doubted {
+		t.Error("the loss of a segment with records raises no doubt")
+	}
+}
+
+// The disk stops at each operation in turn, while the log fills segments faster than they are allocated.
+func TestNoPowerCutLeavesACompleteLastSegment(t *testing.T) {
+	rng := newRand(t)
+	for _, policy := range []Policy{SyncAlways, SyncInterval} {
+		for n, cut := 1, true; cut; n++ {
+			synctest.Test(t, func(t *testing.T) {
+				disk := newMemFS()
+				o := smallOptions(disk, IOStaged)
+				o.Policy = policy
+				r, _ := open(t, o)
+				disk.SetFault(func(op, _ string) error {
+					if op == "allocate" {
+						time.Sleep(time.Second)
+					}
+					return nil
+				})
+				disk.FreezeAt(n)
+				for r.geo.segment(r.Appended()) < 4 && r.Err() == nil {
+					r.add(20_000)
+					r.commitAll()
+				}
+				r.Abort()
+				cut = disk.Frozen()
+				o.FS = disk.Crash(rng)
+				after, _, err := openOnly(t, o)
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer after.Abort()
+				if after.Recovery().NextMissing {
+					t.Errorf("policy %v, operation %d: the segment after a complete one is missing", policy, n)
+				}
+			})
 		}
 	}
 }

@@ -79,6 +79,13 @@ func (l *Log) tryFlushing() bool {
 func (w *writer) step(target uint64) bool {
 	l := w.l
 	n := min(w.chunk(target), uint64(l.unsynced.limit.Load()))
+	if segment := l.geo.segment(w.pos); l.geo.segment(target) > segment && !l.mayEnd(segment) {
+		if endRecord := l.endRecordPosition(segment); w.pos < endRecord {
+			n = min(n, endRecord-w.pos)
+		} else if !w.awaitNextSegment(segment) {
+			return false
+		}
+	}
 	if !w.awaitUnsyncedLimit(n) || !w.awaitPreviousSegment() || !w.findFeeder() {
 		return false
 	}
@@ -126,6 +133,36 @@ func (w *writer) chunk(target uint64) uint64 {
 func (l *Log) segmentEnd(segment uint64) uint64 {
 	next := segment + 1
 	return l.geo.first(next) - l.ringDeltas[l.deltaSlot(next)].Load()
+}
+
+// endRecordPosition returns the position of the SEGMENT_END record of a segment. That record must be in the ring.
+func (l *Log) endRecordPosition(segment uint64) uint64 {
+	return l.segmentEnd(segment) - endBytes + l.ringDeltas[l.deltaSlot(segment)].Load()
+}
+
+// mayEnd reports whether the SEGMENT_END record of a segment may be written. The next segment must be durable first, so
+// that recovery can conclude from a complete last segment that a file was lost. A single broker draws no such
+// conclusion, and does not wait on a full disk, where it may have to flush the record before it can free space.
+func (l *Log) mayEnd(segment uint64) bool {
+	return l.prepared.Load() > segment+1 || !l.o.Replicated && l.full.Load()
+}
+
+// awaitNextSegment flushes the written records, and waits until mayEnd is true. It returns false if the log has ended.
+func (w *writer) awaitNextSegment(segment uint64) bool {
+	l := w.l
+	l.stats.segmentWaits.Add(1)
+	l.demandSync(w.pos)
+	return l.awaitProgress(func() bool { l.prepare.raise(); return l.mayEnd(segment) })
+}
+
+// writableEnd returns the position up to which a full disk lets the appended records be written. Nothing may be
+// appended during the call.
+func (l *Log) writableEnd() uint64 {
+	next := l.prepared.Load()
+	if l.o.Replicated && l.geo.segment(l.appended.Load()) >= next {
+		return l.endRecordPosition(next - 1)
+	}
+	return l.geo.first(next)
 }
 
 // awaitUnsyncedLimit waits until n more bytes can be written without exceeding the limit on unsynced bytes. It returns
@@ -184,8 +221,8 @@ func (w *writer) findFeeder() bool {
 	return l.awaitProgress(func() bool { l.prepare.raise(); return found() })
 }
 
-// awaitProgress waits until cond is true. It checks again whenever a segment is created or synced advances. It returns
-// false if the log has ended.
+// awaitProgress waits until cond is true. It checks again whenever Log.progress is raised. It returns false if the log
+// has ended.
 func (l *Log) awaitProgress(cond func() bool) bool {
 	for !cond() {
 		select {
