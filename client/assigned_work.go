@@ -178,6 +178,7 @@ func (q *queueRun) handle(t *turn) {
 		}
 		var o [1]outcome
 		outcomesOf(err, t.ctx.why(), o[:])
+		o[0].applyRetryLimit(&t.d)
 		t.ctx.cancel(context.Canceled)
 		q.finish(t, &o[0])
 	}()

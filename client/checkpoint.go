@@ -26,6 +26,10 @@ func (d *Delivery) SaveCheckpoint(ctx context.Context, data []byte) error {
 	if d.turn != nil {
 		return notLeased(protocol.OpCheckpoint)
 	}
+	if d.session == nil {
+		d.offline.saveCheckpoint(data)
+		return nil
+	}
 	held := d.held()
 	s := held.session
 	run := settleRun{session: s, op: protocol.OpCheckpoint, results: make([]SettleResult, 1)}

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"log/slog"
 	"maps"
 	"slices"
 	"sync"
@@ -54,6 +55,9 @@ func Dial(ctx context.Context, addr string, o Options) (*Client, error) {
 	c.link = l
 	return c, nil
 }
+
+// Logger returns Options.Logger, or its default.
+func (c *Client) Logger() *slog.Logger { return c.link.opts.Logger }
 
 // Close shuts the client down, and returns when its goroutines have ended, except for SendAsync callbacks. It does not
 // wait for pending sends, so call Producer.Flush first. Waiting calls fail with ErrClosed. Sends and changes to topics

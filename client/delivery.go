@@ -21,6 +21,9 @@ const (
 //
 // In Consumer.RunAssigned there is no lease. Attempt and Failures then count the handler's calls since the consumer got
 // the queue, Token is the queue's claim, and Receipt, Checkpoint and the lease times are zero.
+//
+// To test a handler, get a Delivery from the package clienttest. The methods of a literal Delivery also work. It has an
+// empty body, and a lease that never ends.
 type Delivery struct {
 	StoredMessage
 
@@ -40,6 +43,9 @@ type Delivery struct {
 	shared  *sharedBatch          // the memory of this delivery; nil without ConsumerOptions.ReuseMemory
 	turn    *turn                 // set by Consumer.RunAssigned, where there is no lease
 	reply   atomic.Pointer[reply] // nil until the handler has a result or output
+	offline *offlineLease         // set by clienttest, where there is no session
+
+	noRetriesLeft atomic.Bool // see LimitRetries
 
 	// Guarded by session.mu.
 	deadline     time.Time     // add Session.downtime to get the real deadline
@@ -60,7 +66,7 @@ func (d *Delivery) String() string {
 // Group returns the group to which the message was delivered.
 func (d *Delivery) Group() string {
 	if d.session == nil {
-		return ""
+		return d.offline.groupName()
 	}
 	return d.session.group
 }
@@ -84,6 +90,9 @@ func (d *Delivery) Deadline() time.Time {
 	if d.turn != nil {
 		return time.Time{}
 	}
+	if d.session == nil {
+		return offlineDeadline()
+	}
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
 	return d.deadline.Add(d.session.downtime())
@@ -91,6 +100,9 @@ func (d *Delivery) Deadline() time.Time {
 
 // RenewalsLeft returns how many more times the lease can be extended, or UnlimitedRenewals.
 func (d *Delivery) RenewalsLeft() int {
+	if d.session == nil {
+		return UnlimitedRenewals
+	}
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
 	return d.renewalsLeft
@@ -98,6 +110,9 @@ func (d *Delivery) RenewalsLeft() int {
 
 // Budget returns the total time by which the lease can still be extended, or UnlimitedBudget.
 func (d *Delivery) Budget() time.Duration {
+	if d.session == nil {
+		return UnlimitedBudget
+	}
 	d.session.mu.Lock()
 	defer d.session.mu.Unlock()
 	return d.budget
@@ -111,6 +126,9 @@ func (d *Delivery) Budget() time.Duration {
 func (d *Delivery) Attempts(ctx context.Context) ([]Attempt, error) {
 	if d.turn != nil {
 		return nil, notLeased(protocol.OpShowAttempts)
+	}
+	if d.session == nil {
+		return d.offline.attempts(), nil
 	}
 	history, err := d.session.client.ShowAttempts(ctx, d.session.group, d.Topic, d.Queue, d.Offset)
 	if err != nil {

@@ -54,6 +54,9 @@
 //
 // Programs that schedule their own work can call Pop and Ack on a [Session] instead.
 //
+// The package task builds on handlers, and runs typed functions as jobs. The package clienttest tests a handler without a
+// broker.
+//
 // # Results
 //
 // A handler can attach a result to its ack with [Delivery.SetResult], and stream output with [Delivery.Emit]. The sender

@@ -76,6 +76,18 @@ type outcome struct {
 // acks reports whether the outcome is sent as an ack. All other outcomes are sent as changes of the lease.
 func (o *outcome) acks() bool { return o.kind == OutcomeAcked || o.kind == OutcomeDuplicate }
 
+// LimitRetries gives this message a lower limit on failures than its group has. If this attempt fails after n or more
+// earlier failures, the message is rejected with the attempt's error instead of being retried. That includes a panic and
+// RetryAfter. The limit is not stored, so a handler calls LimitRetries at the start of every attempt.
+func (d *Delivery) LimitRetries(n int) { d.noRetriesLeft.Store(d.Failures >= n) }
+
+// applyRetryLimit turns a failure of d into a rejection if Delivery.LimitRetries allows no further attempt.
+func (o *outcome) applyRetryLimit(d *Delivery) {
+	if o.kind == OutcomeFailed && d.noRetriesLeft.Load() {
+		o.kind, o.delay = OutcomeRejected, 0
+	}
+}
+
 // outcomeOf returns the outcome for a handler that returned err. cause is why its context was cancelled, or nil. It
 // recovers from panics in the methods of the user's error.
 func outcomeOf(err, cause error) (o outcome) {

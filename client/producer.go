@@ -66,6 +66,7 @@ type ProducerOptions struct {
 // it would be that far ahead of the oldest unanswered message. Each send also lets the broker forget the numbers that
 // have been answered, so reusing a producer saves the broker memory.
 type Producer struct {
+	client            *Client
 	link              *link
 	id                uint64 // 0 if messages are not numbered
 	retryFor          time.Duration
@@ -86,7 +87,7 @@ type Producer struct {
 
 // Producer returns a producer that sends through c.
 func (c *Client) Producer(o ProducerOptions) *Producer {
-	p := &Producer{link: c.link, compressAbove: o.CompressAbove}
+	p := &Producer{client: c, link: c.link, compressAbove: o.CompressAbove}
 	if o.Create {
 		p.flags = protocol.FlagCreate
 	}
@@ -122,6 +123,11 @@ func (c *Client) Producer(o ProducerOptions) *Producer {
 
 // Addr returns the broker address that was passed to Dial.
 func (p *Producer) Addr() string { return p.link.addr }
+
+// Wait calls Client.Wait, so that code that sends a job and waits for its result needs only a producer.
+func (p *Producer) Wait(ctx context.Context, job JobRef) (JobEnd, error) {
+	return p.client.Wait(ctx, job)
+}
 
 // newSend returns a SEND call whose frame has a capacity of about room bytes.
 func (p *Producer) newSend(room int) *call {

@@ -31,6 +31,7 @@ func (d *Delivery) Progress(note string) {
 		held = d.run.noteProgress(d, note)
 	}
 	if held.session == nil { // a Delivery that a handler's unit test has built
+		d.offline.noteProgress(note)
 		return
 	}
 	held.session.noteProgress(held, progressNote{text: note, at: time.Now()})

@@ -32,6 +32,11 @@ type contents struct {
 	hasKey, hasOrderKey bool
 }
 
+// contentsOf returns the contents of a payload that has been parsed into v.
+func contentsOf(payload []byte, v *codec.View) contents {
+	return contents{payload, uint32(len(v.Body)), v.Compression, len(v.Key) > 0, len(v.OrderKey) > 0}
+}
+
 // view returns the parts of the payload. They are empty if the record is damaged.
 func (c *contents) view() (v codec.View) {
 	if c.payload != nil {
@@ -59,7 +64,7 @@ func (m *StoredMessage) read(op protocol.Opcode, topic string, record []byte) {
 		m.err = &StatusError{Op: op, Status: protocol.Unreadable, Message: err.Error(), cause: err}
 		return
 	}
-	m.contents = contents{payload, uint32(len(v.Body)), v.Compression, len(v.Key) > 0, len(v.OrderKey) > 0}
+	m.contents = contentsOf(payload, &v)
 	place := codec.ParseMessagePlace(assigned)
 	m.ID, m.Queue, m.Offset = place.ID, int(place.Queue), place.Offset
 	m.BornAt = time.UnixMilli(h.Born())

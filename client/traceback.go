@@ -91,13 +91,21 @@ func traceOf(err error, stack []runtime.Frame) *TracedError {
 	return &TracedError{Err: err, File: path.Base(stack[0].File), Line: stack[0].Line, Traceback: b.String()}
 }
 
-// storedReason returns the error text that the broker stores for x. A long reason is cut so that its place still fits.
+// storedReason returns the error text that the broker stores for x.
 func (c *Client) storedReason(x *Change) string {
 	reason := reasonText(x.Reason)
-	if x.File == "" || x.Line <= 0 || !c.link.limits.Load().tracebacks {
+	if !c.link.limits.Load().tracebacks {
 		return reason
 	}
-	place := reasonText(errorprint.Place(lastBytes(x.File, maxFileBytes), x.Line))
+	return withPlace(reason, x.File, x.Line)
+}
+
+// withPlace appends a place to a reason, if both its parts are set. A long reason is cut so that the place still fits.
+func withPlace(reason, file string, line int) string {
+	if file == "" || line <= 0 {
+		return reason
+	}
+	place := reasonText(errorprint.Place(lastBytes(file, maxFileBytes), line))
 	if room := protocol.MaxFieldBytes - len(place); len(reason) > room {
 		reason = strings.ToValidUTF8(reason[:room], "")
 	}

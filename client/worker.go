@@ -279,6 +279,7 @@ func (r *consumerRun) finish(w *work) {
 	for i, j := range w.jobs {
 		r.keeper.drop(&j.alarm)
 		j.state, j.outcome = jobFinished, w.outcomes[i]
+		j.outcome.applyRetryLimit(j.d)
 		if k := j.outcome.kind; k == OutcomeFailed || k == OutcomeRejected {
 			r.reportFailure(j)
 		}

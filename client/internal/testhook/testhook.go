@@ -1,0 +1,32 @@
+// Package testhook gives clienttest and tasktest access to code in client and task that is not part of the public API.
+package testhook
+
+import "time"
+
+// Package client sets these functions when it is initialized. Their types mention types of client, which imports this
+// package, so clienttest asserts them.
+var (
+	// Encode is a func(*client.Message) (payload []byte, err error). It fails as a send would.
+	Encode any
+	// Deliver is a func(payload []byte, group string, earlier []client.Attempt) *client.Delivery.
+	Deliver any
+	// Run is a func(context.Context, client.Handler, *client.Delivery) Report, for a result of Deliver.
+	Run any
+)
+
+// MaxFailures returns the limit on failures of the group that a *task.Mux creates for a topic. Package task sets it.
+var MaxFailures func(mux any, topic string) int
+
+// Report is what a consumer would have told the broker about an attempt.
+type Report struct {
+	Outcome   uint8 // a client.Outcome
+	Err       error
+	Panicked  bool
+	Delay     time.Duration
+	Reason    string // the error as the broker stores it
+	Traceback string
+
+	Result, Output, Checkpoint []byte
+	HasResult                  bool
+	ResultLost, Progress       string
+}

@@ -1,0 +1,136 @@
+package client
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/leasemq/leasemq/client/internal/testhook"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// A Delivery without a session was built by a test, either as a literal or through clienttest. Its methods behave as
+// under a lease that never ends. This file runs handlers on such deliveries, with the encoding and the rules for outcomes
+// that producers and consumers use.
+
+func init() {
+	testhook.Encode, testhook.Deliver, testhook.Run = encodeOffline, deliverOffline, runOffline
+}
+
+// offlineLease replaces the broker for a delivery of clienttest. A literal Delivery has a nil offlineLease, which
+// remembers nothing.
+type offlineLease struct {
+	group   string
+	earlier []Attempt
+
+	mu         sync.Mutex
+	checkpoint []byte
+	progress   string
+}
+
+func (l *offlineLease) groupName() string {
+	if l == nil {
+		return ""
+	}
+	return l.group
+}
+
+func (l *offlineLease) attempts() []Attempt {
+	if l == nil {
+		return nil
+	}
+	return slices.Clone(l.earlier)
+}
+
+func (l *offlineLease) saveCheckpoint(data []byte) {
+	if l != nil {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.checkpoint = append([]byte(nil), data...)
+	}
+}
+
+func (l *offlineLease) noteProgress(note string) {
+	if l != nil && note != "" {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.progress = reasonText(note)
+	}
+}
+
+// encodeOffline returns the payload that a producer would send to a broker with the default limits.
+func encodeOffline(m *Message) ([]byte, error) {
+	if err := checkTopic(m.Topic); err != nil {
+		return nil, err
+	}
+	if _, err := m.queue(); err != nil {
+		return nil, err
+	}
+	p := &Producer{link: new(link), compression: codec.Zstd, compressAbove: codec.MaxBody}
+	p.link.limits.Store(&limits{body: codec.MaxBody, reject: true, ownLengths: true, priorities: true})
+	var x codec.Message
+	if err := p.stored(&x, m); err != nil {
+		return nil, err
+	}
+	payload, err := x.Append(nil)
+	if err != nil {
+		return nil, refused(protocol.OpSend, err)
+	}
+	return payload, nil
+}
+
+func deliverOffline(payload []byte, group string, earlier []Attempt) *Delivery {
+	d := &Delivery{offline: &offlineLease{group: group, earlier: earlier}}
+	var v codec.View
+	d.err = v.Parse(payload)
+	d.contents = contentsOf(payload, &v)
+	return d
+}
+
+// runOffline calls h on the caller's goroutine, so that the handler may call the methods of a testing.T.
+func runOffline(ctx context.Context, h Handler, d *Delivery) testhook.Report {
+	d.offline.saveCheckpoint(d.Checkpoint)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var r testhook.Report
+	func() {
+		defer func() {
+			if v := recover(); v != nil {
+				r.Err, r.Panicked = newPanicError(v), true
+			}
+		}()
+		r.Err = h(ctx, d)
+	}()
+
+	var decided [1]outcome
+	outcomesOf(r.Err, context.Cause(ctx), decided[:])
+	o := &decided[0]
+	r.Delay = o.delay
+	o.applyRetryLimit(d)
+	r.Outcome, r.Reason = uint8(o.kind), reasonText(o.reason)
+	if t := o.traced; t != nil {
+		r.Reason, r.Traceback = withPlace(r.Reason, t.File, t.Line), lastBytes(t.Traceback, MaxTracebackBytes)
+	}
+
+	reply := d.ensureReply()
+	reply.mu.Lock()
+	defer reply.mu.Unlock()
+	switch r.Output = reply.output; {
+	case !o.acks():
+	case reply.kind == protocol.ResultStored:
+		r.Result, r.HasResult = reply.result, true
+	case reply.kind == protocol.ResultLost:
+		r.ResultLost = string(reply.result)
+	}
+	d.offline.mu.Lock()
+	defer d.offline.mu.Unlock()
+	r.Checkpoint, r.Progress = d.offline.checkpoint, d.offline.progress
+	return r
+}
+
+// offlineDeadline is the deadline of a lease that has just been renewed.
+func offlineDeadline() time.Time {
+	return time.Now().Add(protocol.DefaultInvisibleMs * time.Millisecond)
+}

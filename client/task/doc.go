@@ -1,0 +1,43 @@
+// Package task runs typed functions as jobs. A task is declared once, in a package that senders and workers share:
+//
+//	type DeliverArgs struct {
+//		Hook int `json:"hook"`
+//	}
+//
+//	var Deliver = task.NewWithResult[DeliverArgs, Receipt]("hooks.deliver", task.Retries(5))
+//
+// A sender calls it through a producer, and may wait for its result:
+//
+//	producer := c.Producer(client.ProducerOptions{Create: true})
+//	job, err := Deliver.Send(ctx, producer, DeliverArgs{Hook: 7}, task.Delay(time.Minute))
+//	...
+//	receipt, err := job.Wait(ctx)
+//
+// A worker adds a function for each task to a [Mux], and runs them in one pool:
+//
+//	var mux task.Mux
+//	task.HandleWithResult(&mux, Deliver, func(ctx context.Context, a DeliverArgs) (Receipt, error) { ... })
+//	err := mux.Run(ctx, c, client.ConsumerOptions{Workers: 8})
+//
+// [New] and [Handle] do the same for a task without a result. The package tasktest runs tasks without a broker.
+//
+// # Errors and retries
+//
+// The function's error decides the outcome, as that of a [client.Handler] does. An ordinary error or a panic is retried
+// after the group's back-off, within [Retries]. [client.RetryAfter] chooses the delay, [client.ErrReject] gives up at
+// once, and [client.ErrPostpone] runs the job later without counting a failure. A job can run twice, so the function must
+// be idempotent. [Delivery] gives it the job's id, fencing token, checkpoint and output.
+//
+// # Messages
+//
+// The tag of a task's message is its name, and the body is its arguments as a JSON object. The result is stored as JSON.
+// Programs in other languages can therefore send and run the same tasks. Values are converted by encoding/json, except that
+// nil slices and maps are sent as empty ones.
+//
+// # Deployments
+//
+// Every worker of a topic must know all of its tasks, so two programs that run different tasks need different topics; see
+// [Topic]. If a worker does not know a job's task or one of its arguments, it postpones the job for a newer worker. After
+// about an hour of that, each further attempt fails, and the group's limit on failures ends the job. A missing argument
+// has its zero value.
+package task

@@ -1,0 +1,94 @@
+package task
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+// ErrNoResult means that a job is done, but has no result. The result has expired, or the worker has stored none.
+var ErrNoResult = errors.New("the job is done, but has no result")
+
+// Job is one call of a task whose result has type R.
+type Job[R any] struct {
+	// ID is the id of the job's message. Task.Job, client.Client.CancelMessage and the commands accept it.
+	ID client.MessageID
+	// Duplicate reports that the send stored nothing because of its UniqueKey, and that this is the earlier job.
+	Duplicate bool
+
+	sender Sender
+	task   *declaration
+	topic  string
+	handle uint64 // nonzero if the message was delayed
+}
+
+// JobError is the error of Job.Wait for a job that has ended without being done.
+type JobError struct {
+	ID     client.MessageID
+	Ending client.Ending // such as client.EndingDead or client.EndingCancelled
+	Reason string        // the last error of a dead job
+}
+
+// Error names the job, its ending and the reason.
+func (e *JobError) Error() string {
+	text := fmt.Sprintf("job %s is %s", e.ID, e.Ending)
+	if e.Reason != "" {
+		text += ": " + e.Reason
+	}
+	return text
+}
+
+// Ref identifies the job for client.Client.Follow, PollJob and InspectJob.
+func (j *Job[R]) Ref() client.JobRef {
+	ref := client.JobRef{Topic: j.topic, ID: j.ID}
+	if j.handle != 0 {
+		ref.Delayed = client.DelayedID{Handle: j.handle, ID: j.ID}
+	}
+	return ref
+}
+
+// Wait waits until the job has ended, through all its retries, and returns its result. If ctx ends first, the job goes on.
+// Fields of the result that R lacks are ignored.
+//
+// Errors: a *JobError if the job is dead or cancelled; ErrNoResult, unless R is None, a pointer or an interface; an error
+// of encoding/json if the result is not an R; those of client.Client.Wait.
+func (j *Job[R]) Wait(ctx context.Context) (R, error) {
+	var result R
+	if err := j.waitInto(ctx, &result); err != nil {
+		var zero R
+		return zero, j.task.wrap(err)
+	}
+	return result, nil
+}
+
+func (j *Job[R]) waitInto(ctx context.Context, result *R) error {
+	// The group is named only if several read the topic. It does not exist before the first worker has started.
+	ref := j.Ref()
+	end, err := j.sender.Wait(ctx, ref)
+	if errors.Is(err, client.ErrInvalid) {
+		ref.Group = ref.Topic
+		end, err = j.sender.Wait(ctx, ref)
+	}
+	switch kind := reflect.TypeFor[R]().Kind(); {
+	case isNone[R]() && end.Ending == client.EndingDone:
+		return nil
+	case err != nil:
+		return err
+	case end.Ending != client.EndingDone:
+		return &JobError{ID: j.ID, Ending: end.Ending, Reason: end.Error}
+	case !end.HasResult && (kind == reflect.Pointer || kind == reflect.Interface): // Python stores no result for None
+		return nil
+	case !end.HasResult:
+		return ErrNoResult
+	}
+	if err := json.Unmarshal(end.Result, result); err != nil {
+		return fmt.Errorf("cannot decode the result of job %s: %w", j.ID, err)
+	}
+	return nil
+}
+
+func isNone[T any]() bool { return reflect.TypeFor[T]() == reflect.TypeFor[None]() }

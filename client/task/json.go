@@ -1,0 +1,134 @@
+package task
+
+import (
+	"bytes"
+	"encoding"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+)
+
+// jsonSpace has the characters that JSON treats as white space.
+const jsonSpace = " \t\r\n"
+
+var errNotAnObject = errors.New("they are not a JSON object")
+
+// checkArguments refuses a type that cannot hold arguments by name.
+func checkArguments(t reflect.Type) error {
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	switch {
+	case t.Kind() != reflect.Struct && t.Kind() != reflect.Map:
+		return fmt.Errorf("the arguments must be a struct or a map, not %v", t)
+	case t.Kind() == reflect.Map || t.NumField() == 0 || encodesItself(t):
+		return nil
+	}
+	for _, f := range reflect.VisibleFields(t) {
+		if f.IsExported() {
+			return nil
+		}
+	}
+	return fmt.Errorf("%v has no exported fields, so its arguments would not be sent", t)
+}
+
+func encodeArguments(args any) ([]byte, error) {
+	body, err := encode(args)
+	if err == nil && body[0] != '{' {
+		err = errNotAnObject
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot encode the arguments: %w", err)
+	}
+	return body, nil
+}
+
+// decodeArguments refuses an unknown argument, because dropping it could change what the job does.
+func decodeArguments(body []byte, args any) error {
+	if body = bytes.Trim(body, jsonSpace); len(body) == 0 {
+		body = []byte("{}")
+	}
+	if body[0] != '{' {
+		return errNotAnObject
+	}
+	decoder := json.NewDecoder(bytes.NewReader(body))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(args); err != nil {
+		return err
+	}
+	if decoder.InputOffset() != int64(len(body)) {
+		return errors.New("there is text after the JSON object")
+	}
+	return nil
+}
+
+// encode returns what a pointer points to as JSON. Nil slices and maps become empty ones, because a program in another
+// language would refuse null for a list.
+func encode(pointer any) ([]byte, error) {
+	text, err := marshal(pointer)
+	if err != nil || !bytes.Contains(text, []byte("null")) {
+		return text, err
+	}
+	fillNils(reflect.ValueOf(&pointer).Elem(), 0)
+	return marshal(pointer)
+}
+
+func marshal(v any) ([]byte, error) {
+	var b bytes.Buffer
+	encoder := json.NewEncoder(&b)
+	encoder.SetEscapeHTML(false) // operators read the text
+	err := encoder.Encode(v)
+	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), err
+}
+
+// maxDepth ends fillNils in a cycle that encoding/json has not reported, because it skips one of the fields.
+const maxDepth = 1000
+
+// fillNils replaces the nil slices and maps in v with empty ones. It copies whatever v refers to, so the caller's value
+// does not change.
+func fillNils(v reflect.Value, depth int) {
+	if depth++; depth > maxDepth || encodesItself(v.Type()) {
+		return
+	}
+	filled := func(x reflect.Value) reflect.Value {
+		c := reflect.New(x.Type()).Elem()
+		c.Set(x)
+		fillNils(c, depth)
+		return c
+	}
+	switch kind := v.Kind(); {
+	case kind == reflect.Struct:
+		for f, value := range v.Fields() {
+			tag := f.Tag.Get("json")
+			omitted := tag == "-" || strings.Contains(tag, ",omitzero") && value.IsZero()
+			if !omitted && (f.IsExported() || f.Anonymous) {
+				fillNils(value, depth)
+			}
+		}
+	case !v.CanSet(): // an embedded type that is not exported
+	case kind == reflect.Pointer && !v.IsNil():
+		v.Set(filled(v.Elem()).Addr())
+	case kind == reflect.Interface && !v.IsNil():
+		v.Set(filled(v.Elem()))
+	case kind == reflect.Map:
+		m := reflect.MakeMapWithSize(v.Type(), v.Len())
+		for key, value := range v.Seq2() {
+			m.SetMapIndex(key, filled(value))
+		}
+		v.Set(m)
+	case kind == reflect.Slice:
+		v.Set(reflect.AppendSlice(reflect.MakeSlice(v.Type(), 0, v.Len()), v))
+		fallthrough
+	case kind == reflect.Array:
+		for i := 0; i < v.Len() && v.Type().Elem().Kind() != reflect.Uint8; i++ {
+			fillNils(v.Index(i), depth)
+		}
+	}
+}
+
+func encodesItself(t reflect.Type) bool {
+	p := reflect.PointerTo(t)
+	return p.Implements(reflect.TypeFor[json.Marshaler]()) || p.Implements(reflect.TypeFor[encoding.TextMarshaler]())
+}

@@ -1,0 +1,101 @@
+package task
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+// Mux holds the functions of a worker, and calls the right one for each job. The zero value is ready to use. Add all
+// functions and middleware before the Mux runs. It is then safe for concurrent use.
+type Mux struct {
+	routes     map[string]*route // by the task's name
+	middleware []func(client.Handler) client.Handler
+}
+
+// route is a task and its function.
+type route struct {
+	*declaration
+	call func(ctx context.Context, d *client.Delivery, body []byte, w *worker) error
+}
+
+// Handle makes f the function of a task without a result. It panics if mux already has a task with that name.
+func Handle[A any](mux *Mux, t *Task[A, None], f func(context.Context, A) error) {
+	var withResult func(context.Context, A) (None, error)
+	if f != nil {
+		withResult = func(ctx context.Context, args A) (None, error) { return None{}, f(ctx, args) }
+	}
+	HandleWithResult(mux, t, withResult)
+}
+
+// HandleWithResult is like Handle, for a task with a result. The result is stored if f returns nil or
+// client.ErrDuplicate. If the result cannot be encoded, or has more than client.MaxResultBytes, the job is done all the
+// same, and Job.Wait returns client.ErrResultLost with the reason.
+func HandleWithResult[A, R any](mux *Mux, t *Task[A, R], f func(context.Context, A) (R, error)) {
+	switch {
+	case f == nil:
+		panic(t.wrap(errors.New("the function is nil")))
+	case mux.routes[t.name] != nil:
+		panic(t.wrap(errors.New("the Mux already has a task with this name")))
+	case mux.routes == nil:
+		mux.routes = map[string]*route{}
+	}
+	hasResult := !isNone[R]()
+	mux.routes[t.name] = &route{&t.declaration, func(ctx context.Context, d *client.Delivery, body []byte, w *worker) error {
+		var args A
+		if err := decodeArguments(body, &args); err != nil {
+			return w.decline(d, t.wrap(fmt.Errorf("cannot decode the arguments: %w", err)))
+		}
+		if t.timeout > 0 {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, t.timeout)
+			defer cancel()
+		}
+		result, err := f(context.WithValue(ctx, deliveryKey{}, d), args)
+		if hasResult && (err == nil || errors.Is(err, client.ErrDuplicate)) {
+			w.storeResult(d, new(result))
+		}
+		return err
+	}}
+}
+
+type deliveryKey struct{}
+
+// Delivery returns the delivery of the job whose function got ctx, for its id, attempt, fencing token, progress,
+// checkpoint and output. For any other context it returns an empty delivery whose methods work, so the function can also
+// be called directly.
+func Delivery(ctx context.Context) *client.Delivery {
+	if d, ok := ctx.Value(deliveryKey{}).(*client.Delivery); ok {
+		return d
+	}
+	return &client.Delivery{Attempt: 1}
+}
+
+// Use adds middleware, which surrounds every job of the Mux. The first that is added is the outermost. In middleware, the
+// task's name is the delivery's Tag.
+func (mux *Mux) Use(middleware ...func(next client.Handler) client.Handler) {
+	mux.middleware = append(mux.middleware, middleware...)
+}
+
+// Handler returns a handler that runs the middleware and the tasks, for clienttest or for a client.Consumer that the
+// program sets up itself. It logs to slog.Default. Most programs call Run instead.
+func (mux *Mux) Handler() client.Handler { return mux.handler(slog.Default()) }
+
+func (mux *Mux) handler(log *slog.Logger) client.Handler {
+	w := &worker{routes: mux.routes, log: log}
+	h := w.handle
+	for _, wrap := range slices.Backward(mux.middleware) {
+		h = wrap(h)
+	}
+	return func(ctx context.Context, d *client.Delivery) error {
+		// The limit is set before the middleware runs, because an error of the middleware is a failure too.
+		if r := w.routes[d.Tag()]; r != nil && r.retries != nil {
+			d.LimitRetries(*r.retries)
+		}
+		return h(ctx, d)
+	}
+}

@@ -1,0 +1,102 @@
+package task
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/work/declare"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// DefaultTopic is the topic of a task that has no Topic option. Its workers form the group of the same name.
+const DefaultTopic = "tasks"
+
+// declaration is the part of a Task that does not depend on its types.
+type declaration struct {
+	name, topic string
+	retries     *int
+	timeout     time.Duration
+	schedule    *client.Schedule // only its times are set
+	defaults    []SendOption
+}
+
+// Option is part of a task's declaration. Every SendOption is also an Option, and then applies to all jobs of the task.
+type Option interface{ apply(*declaration) }
+
+type option func(*declaration)
+
+func (o option) apply(t *declaration) { o(t) }
+
+// Topic gives a task another topic than DefaultTopic. The group has the topic's name. Use a separate topic for tasks that
+// need their own workers, or group rules such as order, fairness or a rate.
+func Topic(name string) Option { return option(func(t *declaration) { t.topic = name }) }
+
+// Retries makes a job dead at its failure number n + 1. The range is 0 to 253. The group's limit on failures applies too.
+// Without this option, only that limit applies. In a group that Mux.Run has created, it is 25 failures, which take about 18
+// hours, or more if another task of the topic needs more.
+func Retries(n int) Option { return option(func(t *declaration) { t.retries = &n }) }
+
+// Timeout cancels the function's context when an attempt has run for d. If the function then returns an error, the attempt
+// has failed. Without this option, only the group limits an attempt, by default to 24 hours.
+func Timeout(d time.Duration) Option { return option(func(t *declaration) { t.timeout = d }) }
+
+// Cron has the broker send the task, with zero arguments, at each tick of a cron expression such as "30 2 * * *" or
+// "@hourly". zone is a time zone such as "Europe/Berlin", or empty for UTC.
+//
+// Mux.Run puts a client.Schedule with the task's name, which must therefore be valid as the name of a schedule. Each tick
+// sends one job, however many workers run. The schedule stays if the task is removed from the program, so delete it with
+// "leasemq schedule delete".
+func Cron(expression, zone string) Option {
+	return option(func(t *declaration) { t.schedule = &client.Schedule{Cron: expression, Zone: zone} })
+}
+
+// SendOption changes the message of a job. A program can write its own, for the other fields of a client.Message.
+type SendOption func(*client.Message)
+
+func (o SendOption) apply(t *declaration) { t.defaults = append(t.defaults, o) }
+
+// Delay makes the job ready after d. It overrides an earlier At.
+func Delay(d time.Duration) SendOption {
+	return func(m *client.Message) { m.Delay, m.DeliverAt = d, time.Time{} }
+}
+
+// At makes the job ready at a time. It overrides an earlier Delay.
+func At(t time.Time) SendOption { return func(m *client.Message) { m.Delay, m.DeliverAt = 0, t } }
+
+// Priority lets the job start before or after other jobs of its topic.
+func Priority(p client.Priority) SendOption { return func(m *client.Message) { m.Priority = p } }
+
+// UniqueKey deduplicates the jobs of one task. While the topic remembers the key, by default for 10 minutes, another Send
+// with it returns the first job, with Job.Duplicate set. The message's key is the task's name, a colon and key; see
+// client.Message.UniqueKey.
+func UniqueKey(key string) SendOption { return func(m *client.Message) { m.UniqueKey = key } }
+
+// OrderKey sets the key by which an ordered or fair group, or one with limits per key, schedules the job. All tasks of a
+// topic share these keys.
+func OrderKey(key string) SendOption { return func(m *client.Message) { m.OrderKey = key } }
+
+// StartWithin makes the job dead if an attempt cannot start within d from when the job is first ready.
+func StartWithin(d time.Duration) SendOption { return func(m *client.Message) { m.StartWithin = d } }
+
+func (t *declaration) checkOptions() error {
+	if err := protocol.CheckName("topic", t.topic); err != nil {
+		return err
+	}
+	switch {
+	case t.retries != nil && (*t.retries < 0 || *t.retries > declare.MaxRetries):
+		return fmt.Errorf("the number of retries is %d, but must be 0 to %d", *t.retries, declare.MaxRetries)
+	case t.timeout < 0:
+		return errors.New("the timeout is negative")
+	case t.schedule != nil:
+		return t.scheduleToPut().Validate()
+	}
+	return nil
+}
+
+func (t *declaration) scheduleToPut() *client.Schedule {
+	s := *t.schedule
+	s.Name, s.Message = t.name, *t.message([]byte("{}"), nil)
+	return &s
+}

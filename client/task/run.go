@@ -1,0 +1,109 @@
+package task
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/internal/testhook"
+	"github.com/leasemq/leasemq/internal/work/declare"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// defaultProfile has the rules of the groups that Run creates.
+const defaultProfile = "jobs"
+
+func init() {
+	testhook.MaxFailures = func(mux any, topic string) int {
+		profile, _ := protocol.ProfileNamed(defaultProfile)
+		return int(newGroupRules(profile, &client.ConsumerOptions{}, mux.(*Mux).retriesByTopic()[topic]).MaxFailures)
+	}
+}
+
+// Run runs the jobs of all tasks of the Mux until ctx ends, and then shuts down gracefully, as client.Consumer.Run does.
+//
+// Run starts one consumer with the options o for each topic, so o.Workers counts per topic, and calls of o.OnSettled for
+// different topics can overlap. For pools of different sizes, use one Mux per topic.
+//
+// Run first creates missing topics and groups, and puts the tasks' schedules. A new topic gets priorities. A new group
+// gets o.Profile, by default "jobs", and allows as many failures as the tasks' Retries need. An existing group keeps its
+// rules, and Run logs a warning if it allows fewer.
+//
+// Errors: those of client.Consumer.Run, which stop all consumers; an error if the Mux is empty or a schedule is invalid.
+func (mux *Mux) Run(ctx context.Context, c *client.Client, o client.ConsumerOptions) error {
+	if len(mux.routes) == 0 {
+		return errors.New("task: the Mux has no tasks")
+	}
+	o.Create, o.Priorities, o.Profile, o.Logger = true, true, cmp.Or(o.Profile, defaultProfile), cmp.Or(o.Logger, c.Logger())
+	retries := mux.retriesByTopic()
+	if err := mux.declare(ctx, c, &o, retries); err != nil || ctx.Err() != nil {
+		return err
+	}
+
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	h, topics := mux.handler(o.Logger), slices.Sorted(maps.Keys(retries))
+	errs := make([]error, len(topics))
+	var consumers sync.WaitGroup
+	for i, topic := range topics {
+		consumers.Go(func() {
+			if err := c.Consumer(topic, topic, o).Run(ctx, h); err != nil {
+				errs[i] = fmt.Errorf("tasks of topic %s: %w", topic, err)
+				stop()
+			}
+		})
+	}
+	consumers.Wait()
+	return errors.Join(errs...)
+}
+
+// retriesByTopic returns every topic of the Mux, with the largest Retries of its tasks.
+func (mux *Mux) retriesByTopic() map[string]int {
+	most := map[string]int{}
+	for _, r := range mux.routes {
+		n := most[r.topic]
+		if r.retries != nil {
+			n = max(n, *r.retries)
+		}
+		most[r.topic] = n
+	}
+	return most
+}
+
+func newGroupRules(profile *protocol.Profile, o *client.ConsumerOptions, retries int) client.GroupRules {
+	rules := profile.Complete(client.GroupRules{Ordered: o.Ordered, Fair: o.Fair})
+	declare.AllowRetries(&rules, retries)
+	return rules
+}
+
+// declare creates the missing groups and puts the schedules. It returns nil if ctx ends.
+func (mux *Mux) declare(ctx context.Context, c *client.Client, o *client.ConsumerOptions, retries map[string]int) error {
+	profile, err := protocol.ProfileNamed(o.Profile)
+	if err != nil {
+		return fmt.Errorf("%w: %w", client.ErrInvalid, err)
+	}
+	for group, n := range retries {
+		switch current, err := declare.Group(ctx, c, o.Logger, group, newGroupRules(profile, o, n)); {
+		case ctx.Err() != nil:
+			return nil
+		case errors.Is(err, client.ErrNotAllowed): // a user who may not look at the group may still consume from it
+		case err != nil:
+			return fmt.Errorf("cannot create group %s: %w", group, err)
+		default:
+			declare.WarnAboutRetries(o.Logger, group, current, n)
+		}
+	}
+	for _, r := range mux.routes {
+		if r.schedule != nil {
+			if err := declare.Schedule(ctx, c, o.Logger, *r.scheduleToPut()); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,261 @@
+package task_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/task"
+)
+
+type pair struct {
+	A int `json:"a"`
+	B int `json:"b"`
+}
+
+var add = task.NewWithResult[pair, int]("add", task.Retries(0))
+
+func addingMux() *task.Mux {
+	var mux task.Mux
+	task.HandleWithResult(&mux, add, func(_ context.Context, p pair) (int, error) { return p.A + p.B, nil })
+	return &mux
+}
+
+func wantResult[R comparable](t *testing.T, job *task.Job[R], want R) {
+	t.Helper()
+	if got, err := job.Wait(t.Context()); got != want || err != nil {
+		t.Errorf("got %v, %v; want %v", got, err, want)
+	}
+}
+
+func TestJobsOfANewerDeploymentWaitForItsWorkers(t *testing.T) {
+	type triple struct {
+		pair
+		C int `json:"c"`
+	}
+	addThree := task.NewWithResult[triple, int]("add", task.Retries(0))
+	negate := task.NewWithResult[pair, int]("negate", task.Retries(0))
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		stopOld := b.startWorker(addingMux())
+		newArgument := send(t, b.producer, addThree, triple{pair{1, 2}, 4})
+		newTask := send(t, b.producer, negate, pair{A: 5})
+		wantResult(t, send(t, b.producer, add, pair{1, 2}), 3)
+		time.Sleep(9*time.Minute + 50*time.Second)
+		for _, job := range []*task.Job[int]{newArgument, newTask} {
+			view, err := b.client.InspectJob(t.Context(), job.Ref())
+			if err != nil || view.State != "retrying" || view.Attempt <= 25 {
+				t.Errorf("before the deployment, a job is %s after %d attempts, %v", view.State, view.Attempt, err)
+			}
+		}
+		log := b.log.Take()
+		for _, text := range []string{`unknown task \"negate\"`, `task \"add\": cannot decode the arguments: json: unknown field \"c\"`} {
+			if n := strings.Count(log, text); n < 1 || n > 10 {
+				t.Errorf("the log has %s %d times in 10 minutes:\n%s", text, n, log)
+			}
+		}
+
+		stopOld()
+		oldArguments := send(t, b.producer, add, pair{3, 3})
+		var mux task.Mux
+		task.HandleWithResult(&mux, addThree, func(ctx context.Context, a triple) (int, error) {
+			return a.A + a.B + a.C + 100*task.Delivery(ctx).Failures, nil
+		})
+		task.HandleWithResult(&mux, negate, func(_ context.Context, p pair) (int, error) { return -p.A, nil })
+		b.startWorker(&mux)
+		wantResult(t, newArgument, 7)
+		wantResult(t, newTask, -5)
+		wantResult(t, oldArguments, 6)
+	})
+}
+
+func TestJobThatNoWorkerCanRunIsDeadAfterAnHourAndTheGroupsLimit(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		b.startWorker(addingMux())
+		b.shortenBackOff(task.DefaultTopic)
+		began := time.Now()
+		jobs := map[string]*task.Job[task.None]{
+			`unknown task "ad"`:                       send(t, b.producer, task.New[pair]("ad"), pair{}),
+			`task "add": cannot decode the arguments`: send(t, b.producer, task.New[map[string]string]("add"), map[string]string{"a": "x"}),
+		}
+		for reason, job := range jobs {
+			_, err := job.Wait(t.Context())
+			if ended, ok := errors.AsType[*task.JobError](err); !ok || !strings.HasPrefix(ended.Reason, reason) {
+				t.Errorf("got %v, want a dead job with %s", err, reason)
+			}
+			letter, _, err := b.client.ShowDead(t.Context(), task.DefaultTopic, job.ID)
+			check(t, err)
+			if took := letter.DiedAt.Sub(began); letter.Failures != 25 || took < time.Hour || took > 62*time.Minute {
+				t.Errorf("%s: dead after %v and %d failures", reason, took, letter.Failures)
+			}
+		}
+	})
+}
+
+func TestTopicsHavePrioritiesWhoeverCreatesThem(t *testing.T) {
+	for _, workerFirst := range []bool{false, true} {
+		withBroker(t, func(t *testing.T, b *testBroker) {
+			var order []int
+			note := task.New[pair]("note")
+			var mux task.Mux
+			task.Handle(&mux, note, func(_ context.Context, p pair) error {
+				order = append(order, p.A)
+				return nil
+			})
+			if workerFirst {
+				b.startWorker(&mux)()
+			}
+			send(t, b.producer, note, pair{A: 2})
+			last := send(t, b.producer, note, pair{A: 3}, task.Priority(client.PriorityLow))
+			send(t, b.producer, note, pair{A: 1}, task.Priority(client.PriorityHigh))
+			b.startWorker(&mux)
+			wantResult(t, last, task.None{})
+			if !slices.Equal(order, []int{1, 2, 3}) {
+				t.Errorf("worker first %v: the jobs ran in the order %v", workerFirst, order)
+			}
+		})
+	}
+}
+
+func TestEachTopicHasItsOwnWorkers(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		mux, slow := addingMux(), task.New[task.None]("slow", task.Topic("videos"))
+		release := make(chan struct{})
+		task.Handle(mux, slow, func(context.Context, task.None) error {
+			<-release
+			return nil
+		})
+		b.startWorker(mux)
+		job := send(t, b.producer, slow, task.None{})
+		synctest.Wait()
+		wantResult(t, send(t, b.producer, add, pair{1, 1}), 2)
+		close(release)
+		wantResult(t, job, task.None{})
+	})
+}
+
+func TestExistingGroupKeepsItsLimitAndRunWarns(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		check(t, b.client.CreateGroupWith(t.Context(), task.DefaultTopic, client.GroupOptions{MaxFailures: 2}))
+		var mux task.Mux
+		task.Handle(&mux, task.New[task.None]("a", task.Retries(1)), doNothing)
+		b.startWorker(&mux)()
+		if log := b.log.Take(); strings.Contains(log, "fewer retries") {
+			t.Errorf("a warning although the limit is enough: %s", log)
+		}
+		task.Handle(&mux, task.New[task.None]("b", task.Retries(2)), doNothing)
+		b.startWorker(&mux)
+		if log := b.log.Take(); !strings.Contains(log, "group update tasks --max-failures 3") {
+			t.Errorf("no warning: %s", log)
+		}
+	})
+}
+
+func TestShutdownUsesUpNoRetry(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		var mux task.Mux
+		task.HandleWithResult(&mux, add, func(ctx context.Context, _ pair) (int, error) {
+			<-ctx.Done()
+			return 0, ctx.Err()
+		})
+		stop := b.startWorker(&mux)
+		job := send(t, b.producer, add, pair{1, 2})
+		synctest.Wait()
+		stop()
+		b.startWorker(addingMux())
+		wantResult(t, job, 3)
+	})
+}
+
+func TestCronSendsOneJobPerTickAndKeepsAPause(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		var ticks atomic.Int32
+		var mux task.Mux
+		task.Handle(&mux, task.New[task.None]("tick", task.Cron("* * * * *", "Europe/Berlin")), func(context.Context, task.None) error {
+			ticks.Add(1)
+			return nil
+		})
+		stop := b.startWorker(&mux)
+		time.Sleep(90 * time.Second)
+		b.startWorker(&mux)
+		stop()
+		time.Sleep(2 * time.Minute)
+		_, err := b.client.PauseSchedule(t.Context(), "tick")
+		check(t, err)
+		b.startWorker(&mux)
+		time.Sleep(2 * time.Minute)
+		if n := ticks.Load(); n != 3 {
+			t.Errorf("%d jobs ran, want 3", n)
+		}
+	})
+}
+
+func TestRunRefusesWhatCannotWork(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		var badCron task.Mux
+		task.Handle(&badCron, task.New[task.None]("tick", task.Cron("61 * * * *", "")), doNothing)
+		for want, err := range map[string]error{
+			"has no tasks":    new(task.Mux).Run(t.Context(), b.client, client.ConsumerOptions{}),
+			"schedule tick":   badCron.Run(t.Context(), b.client, client.ConsumerOptions{}),
+			"unknown profile": addingMux().Run(t.Context(), b.client, client.ConsumerOptions{Profile: "job"}),
+		} {
+			if !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("got %v, want %q", err, want)
+			}
+		}
+	})
+}
+
+func TestWaitFindsItsJob(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		first := send(t, b.producer, add, pair{1, 2}, task.UniqueKey("k"), task.Delay(time.Minute))
+		again := send(t, b.producer, add, pair{5, 5}, task.UniqueKey("k"), task.Delay(time.Minute))
+		other := send(t, b.producer, task.New[pair]("other"), pair{}, task.UniqueKey("k"))
+		if first.Duplicate || !again.Duplicate || again.ID != first.ID || other.Duplicate {
+			t.Errorf("the jobs are %+v, %+v and %+v", first, again, other)
+		}
+		b.startWorker(addingMux())
+		wantResult(t, again, 3)
+		wantResult(t, add.Job(b.producer, first.ID), 3)
+
+		// A second group of the topic does not change whose result counts.
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		check(t, b.client.Consumer("audit", task.DefaultTopic, client.ConsumerOptions{Create: true}).Run(ctx,
+			func(_ context.Context, d *client.Delivery) error { return d.SetResult([]byte("0")) }))
+		wantResult(t, first, 3)
+	})
+}
+
+func TestWaitSaysWhyThereIsNoResult(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		mux := addingMux()
+		task.Handle(mux, task.New[task.None]("silent"), doNothing)
+		b.startWorker(mux)
+
+		_, err := send(t, b.producer, task.NewWithResult[task.None, int]("silent"), task.None{}).Wait(t.Context())
+		if !errors.Is(err, task.ErrNoResult) {
+			t.Errorf("a missing result: %v", err)
+		}
+		wantResult(t, send(t, b.producer, task.NewWithResult[task.None, *int]("silent"), task.None{}), nil)
+
+		_, err = send(t, b.producer, task.NewWithResult[pair, string]("add"), pair{}).Wait(t.Context())
+		if !strings.Contains(fmt.Sprint(err), "cannot decode the result") {
+			t.Errorf("a result of another type: %v", err)
+		}
+
+		job := send(t, b.producer, add, pair{}, task.Delay(time.Hour))
+		_, err = b.client.CancelMessage(t.Context(), job.ID, "")
+		check(t, err)
+		_, err = job.Wait(t.Context())
+		if ended, ok := errors.AsType[*task.JobError](err); !ok || ended.Ending != client.EndingCancelled {
+			t.Errorf("a cancelled job: %v", err)
+		}
+	})
+}

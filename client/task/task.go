@@ -1,0 +1,110 @@
+package task
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// None is the type of the arguments of a task that takes none, and of the result of a task that returns none.
+type None = struct{}
+
+// Task is the declaration of a function with arguments of type A and a result of type R. It never changes, and is safe for
+// concurrent use.
+type Task[A, R any] struct{ declaration }
+
+// New declares a task without a result. A is a struct whose exported fields are the arguments, or a map. The name has 1 to
+// 255 bytes and no white space. It identifies the task in stored jobs and in other programs, so it should never change.
+//
+// New is meant for package-level variables, and panics if the name, A or an option is invalid.
+func New[A any](name string, options ...Option) *Task[A, None] {
+	return NewWithResult[A, None](name, options...)
+}
+
+// NewWithResult is like New, for a task that returns an R to Job.Wait.
+func NewWithResult[A, R any](name string, options ...Option) *Task[A, R] {
+	t := &Task[A, R]{declaration{name: name, topic: DefaultTopic}}
+	for _, o := range options {
+		o.apply(&t.declaration)
+	}
+	if err := errors.Join(checkName(name), checkArguments(reflect.TypeFor[A]()), t.checkOptions()); err != nil {
+		panic(t.wrap(err))
+	}
+	return t
+}
+
+func checkName(name string) error {
+	if name == "" || len(name) > protocol.MaxFieldBytes || !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsSpace) {
+		return fmt.Errorf("the name must be UTF-8 of 1 to %d bytes, without white space", protocol.MaxFieldBytes)
+	}
+	return nil
+}
+
+// Name returns the task's name, which is the tag of its messages.
+func (t *Task[A, R]) Name() string { return t.name }
+
+// Sender stores messages and waits for their jobs. A *client.Producer is a Sender, and so are a producer of otelleasemq
+// and a tasktest.Queue. Unless the topic exists, the producer needs client.ProducerOptions.Create.
+type Sender interface {
+	Send(context.Context, *client.Message) (client.SendResult, error)
+	Wait(context.Context, client.JobRef) (client.JobEnd, error)
+}
+
+// Send stores a job that calls the task with args. The options override those of the declaration. If args cannot be
+// encoded, nothing is sent. The other errors are those of client.Producer.Send.
+func (t *Task[A, R]) Send(ctx context.Context, s Sender, args A, options ...SendOption) (*Job[R], error) {
+	m, err := t.Message(args, options...)
+	if err != nil {
+		return nil, err
+	}
+	sent, err := s.Send(ctx, m)
+	if err != nil {
+		return nil, t.wrap(err)
+	}
+	job := t.Job(s, sent.ID)
+	job.Duplicate, job.topic, job.handle = sent.Duplicate, m.Topic, sent.Handle
+	return job, nil
+}
+
+// Message returns the message that Send would send. Use it with client.Producer.SendBatch or SendAsync, in a
+// client.Schedule, or in an outbox. It fails if args cannot be encoded as a JSON object.
+func (t *Task[A, R]) Message(args A, options ...SendOption) (*client.Message, error) {
+	body, err := encodeArguments(&args)
+	if err != nil {
+		return nil, t.wrap(err)
+	}
+	return t.message(body, options), nil
+}
+
+// Job returns the job with an id, so that another process than the sender can wait for it. The id must be that of a job
+// of this task.
+func (t *Task[A, R]) Job(s Sender, id client.MessageID) *Job[R] {
+	return &Job[R]{ID: id, sender: s, task: &t.declaration, topic: t.topic}
+}
+
+func (t *declaration) message(body []byte, options []SendOption) *client.Message {
+	m := &client.Message{Topic: t.topic, Tag: t.name, Body: body}
+	for _, o := range t.defaults {
+		o(m)
+	}
+	for _, o := range options {
+		o(m)
+	}
+	if m.UniqueKey != "" { // a topic's keys are shared by all its tasks
+		m.UniqueKey = t.name + ":" + m.UniqueKey
+	}
+	// A topic that this message creates gets priorities, because the message states one. Message.Priority overrides it.
+	m.Properties = slices.Concat([]client.Property{{Name: codec.PropertyPriority, Value: "normal"}}, m.Properties)
+	return m
+}
+
+func (t *declaration) wrap(err error) error { return fmt.Errorf("task %q: %w", t.name, err) }

@@ -1,0 +1,276 @@
+// Package tasktest runs tasks in a test, without a broker:
+//
+//	q := tasktest.New(t, &mux)
+//	signUp(ctx, q, "ada@example.com") // code that takes a task.Sender
+//	if got := tasktest.Sent(q, Welcome); len(got) != 1 {
+//		t.Errorf("sent %v", got)
+//	}
+//	q.Drain()
+//
+// Jobs run on the test's goroutine, one at a time, in the order in which they were sent. Arguments and results pass
+// through the real encoding, and middleware runs. Retries, rejections, results, output and checkpoints behave as on a
+// broker whose groups [task.Mux.Run] has created with the default profile, but back-offs take no time.
+//
+// A Queue is not a broker. It ignores priorities, order keys, rates, start deadlines and schedules, its leases never end,
+// and it remembers a unique key for the whole test.
+package tasktest
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/clienttest"
+	"github.com/leasemq/leasemq/client/internal/testhook"
+	"github.com/leasemq/leasemq/client/task"
+)
+
+// maxAttempts is how often Wait may run a job. It is above any limit on failures, so it ends only a job that is
+// postponed forever.
+const maxAttempts = 1000
+
+// Queue is a task.Sender that keeps its jobs in memory, and runs them when the test asks. Send is safe for concurrent use,
+// and so is Wait. A task may call both.
+type Queue struct {
+	// AllowFailures lets jobs be retried after an ordinary error or a panic. By default these fail the test and make the
+	// job dead, so that a bug is not retried out of sight. client.RetryAfter and client.ErrReject are always allowed.
+	AllowFailures bool
+
+	t   testing.TB
+	mux *task.Mux
+
+	mu      sync.Mutex
+	jobs    []*entry // in the order of their sends
+	byID    map[client.MessageID]*entry
+	byKey   map[uniqueKey]*entry
+	pending []*entry // the jobs that have not ended
+}
+
+type uniqueKey struct{ topic, key string }
+
+// Job is the state of a job at the time of a call.
+type Job struct {
+	ID   client.MessageID
+	Task string // the task's name
+	Body []byte // the arguments as JSON
+	// State is "delayed", "ready", "leased", "retrying", "done" or "dead". A postponed job is retrying.
+	State    string
+	Attempts []clienttest.Report // oldest first
+}
+
+// entry is a job. Queue.mu guards Job and released. Only the goroutine that has leased the job uses stored.
+type entry struct {
+	Job
+	stored   *clienttest.Job
+	released chan struct{} // closed when the current attempt ends
+}
+
+const (
+	delayed  = "delayed"
+	ready    = "ready"
+	leased   = "leased"
+	retrying = "retrying"
+	done     = string(client.EndingDone)
+	dead     = string(client.EndingDead)
+)
+
+// New returns an empty queue whose jobs the tasks of mux run. Tasks may be added to mux afterwards, for example those that
+// need the queue to send other tasks. mux may be nil in a test that only sends.
+func New(t testing.TB, mux *task.Mux) *Queue {
+	if mux == nil {
+		mux = new(task.Mux)
+	}
+	return &Queue{t: t, mux: mux, byID: map[client.MessageID]*entry{}, byKey: map[uniqueKey]*entry{}}
+}
+
+// Send stores a job without running it. It refuses the messages that a producer would refuse.
+func (q *Queue) Send(ctx context.Context, m *client.Message) (client.SendResult, error) {
+	if err := ctx.Err(); err != nil {
+		return client.SendResult{Err: err}, err
+	}
+	stored, err := clienttest.NewJob(m)
+	if err != nil {
+		return client.SendResult{Err: err}, err
+	}
+	stored.Group = stored.Topic
+	e := &entry{Job: Job{ID: stored.ID, Task: m.Tag, Body: slices.Clone(m.Body), State: ready}, stored: stored}
+	if m.Delay > 0 || m.DelayLevel > 0 || m.DeliverAt.After(time.Now()) {
+		e.State = delayed
+	}
+
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if key := (uniqueKey{m.Topic, m.UniqueKey}); m.UniqueKey != "" {
+		if first := q.byKey[key]; first != nil {
+			return client.SendResult{ID: first.ID, Duplicate: true}, nil
+		}
+		q.byKey[key] = e
+	}
+	q.jobs, q.pending, q.byID[e.ID] = append(q.jobs, e), append(q.pending, e), e
+	return client.SendResult{ID: e.ID}, nil
+}
+
+// Drain runs the ready jobs, including their retries and the jobs that they send, until none is left. Delayed and postponed
+// jobs stay in the queue.
+func (q *Queue) Drain() {
+	q.t.Helper()
+	for {
+		q.mu.Lock()
+		q.pending = slices.DeleteFunc(q.pending, (*entry).hasEnded)
+		list := slices.DeleteFunc(slices.Clone(q.pending), func(e *entry) bool { return e.State != ready })
+		q.mu.Unlock()
+		if len(list) == 0 {
+			return
+		}
+		for _, e := range list {
+			q.attempt(e, ready)
+		}
+	}
+}
+
+// DrainDelayed makes the jobs that are now delayed or postponed ready, and then calls Drain. Jobs that are delayed or
+// postponed during the call stay in the queue, so a task that sends itself again runs once per call.
+func (q *Queue) DrainDelayed() {
+	q.t.Helper()
+	q.mu.Lock()
+	for _, e := range q.pending {
+		if e.State == delayed || e.State == retrying {
+			e.State = ready
+		}
+	}
+	q.mu.Unlock()
+	q.Drain()
+}
+
+// Wait runs one job until it has ended, even if it is delayed or postponed, and returns what client.Client.Wait would. It
+// finds the job only by its ID. Tests usually call it through task.Job.Wait.
+func (q *Queue) Wait(ctx context.Context, ref client.JobRef) (client.JobEnd, error) {
+	q.t.Helper()
+	q.mu.Lock()
+	e := q.byID[ref.ID]
+	q.mu.Unlock()
+	if e == nil {
+		return client.JobEnd{}, fmt.Errorf("%w: there is no message %s", client.ErrMessageNotFound, ref.ID)
+	}
+	for range maxAttempts {
+		if err := ctx.Err(); err != nil {
+			return client.JobEnd{}, err
+		}
+		q.mu.Lock()
+		job, released := e.Job, e.released
+		q.mu.Unlock()
+		switch job.State {
+		case done, dead:
+			return endOf(&job, ref.Topic)
+		case leased: // by another goroutine
+			select {
+			case <-released:
+			case <-ctx.Done():
+			}
+		default:
+			q.attempt(e, job.State)
+		}
+	}
+	return client.JobEnd{}, fmt.Errorf("tasktest: job %s has not ended after %d attempts", e.ID, maxAttempts)
+}
+
+func endOf(job *Job, topic string) (client.JobEnd, error) {
+	last := &job.Attempts[len(job.Attempts)-1]
+	end := client.JobEnd{
+		ID: job.ID, Topic: topic, Group: topic, Ending: client.Ending(job.State),
+		Result: slices.Clone(last.Result), HasResult: last.HasResult, Error: last.Reason,
+	}
+	if last.ResultLost != "" {
+		return end, fmt.Errorf("%w: %s", client.ErrResultLost, last.ResultLost)
+	}
+	return end, nil
+}
+
+func (e *entry) hasEnded() bool { return e.State == done || e.State == dead }
+
+// attempt runs a job once, unless it has left the state from.
+func (q *Queue) attempt(e *entry, from string) {
+	q.t.Helper()
+	q.mu.Lock()
+	if e.State != from {
+		q.mu.Unlock()
+		return
+	}
+	e.State, e.released = leased, make(chan struct{})
+	q.mu.Unlock()
+
+	r, next := clienttest.Report{Reason: "the task has ended the test"}, dead // these stay if the task calls t.Fatal
+	defer func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		e.State, e.Attempts = next, append(slices.Clip(e.Attempts), r)
+		close(e.released)
+	}()
+	// The test's context is cancelled before its cleanup functions run, and they may drain the queue.
+	r = e.stored.Run(context.WithoutCancel(q.t.Context()), q.mux.Handler())
+	next = q.stateAfter(e, &r)
+}
+
+// stateAfter returns the state of a job after an attempt. It fails the test if the attempt has gone wrong unexpectedly.
+func (q *Queue) stateAfter(e *entry, r *clienttest.Report) string {
+	q.t.Helper()
+	_, rejected := errors.AsType[client.ErrReject](r.Err)
+	switch {
+	case r.Outcome == client.OutcomeAcked, r.Outcome == client.OutcomeDuplicate:
+		return done
+	case errors.Is(r.Err, task.ErrCannotRun):
+		q.t.Errorf("tasktest: %v", r.Err)
+		r.Reason = r.Err.Error()
+		return dead
+	case r.Outcome == client.OutcomePostponed:
+		return retrying
+	case !rejected && r.Delay == 0 && !q.AllowFailures:
+		q.t.Errorf("tasktest: task %q failed with the arguments %.200s: %v\n%sIf the test expects this, set Queue.AllowFailures.",
+			e.Task, e.Body, r.Err, r.Traceback)
+		return dead
+	case r.Outcome == client.OutcomeRejected, e.stored.Failures >= testhook.MaxFailures(q.mux, e.stored.Topic):
+		return dead
+	case r.Outcome == client.OutcomeReturned: // no failure was counted, so no limit would end these attempts
+		return retrying
+	}
+	return ready
+}
+
+// Jobs returns all jobs, in the order in which they were sent.
+func (q *Queue) Jobs() []Job {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	list := make([]Job, len(q.jobs))
+	for i, e := range q.jobs {
+		list[i] = e.Job
+	}
+	return list
+}
+
+// Dead returns the dead jobs, in the order in which they were sent.
+func (q *Queue) Dead() []Job {
+	return slices.DeleteFunc(q.Jobs(), func(j Job) bool { return j.State != dead })
+}
+
+// Sent returns the arguments of all jobs of a task, whether they have run or not, in the order in which they were sent.
+func Sent[A, R any](q *Queue, t *task.Task[A, R]) []A {
+	q.t.Helper()
+	var list []A
+	for _, j := range q.Jobs() {
+		if j.Task != t.Name() {
+			continue
+		}
+		var args A
+		if err := json.Unmarshal(j.Body, &args); err != nil && len(j.Body) > 0 {
+			q.t.Errorf("tasktest: task %q: cannot decode the arguments: %v", j.Task, err)
+		}
+		list = append(list, args)
+	}
+	return list
+}

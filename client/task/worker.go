@@ -1,0 +1,100 @@
+package task
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"sync"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+// ErrCannotRun is matched by the error that middleware sees if the Mux does not know a job's task, or cannot decode its
+// arguments.
+var ErrCannotRun = errors.New("this worker cannot run the job")
+
+// A job that a worker cannot run is postponed by one second per attempt so far, up to maxPostponement. Counting attempts
+// needs no clock, and is also right for a job that was delayed or has waited in a backlog.
+const (
+	maxPostponement      = 30 * time.Second
+	maxPostponedAttempts = 135 // these postponements add up to one hour
+)
+
+const (
+	warnEvery      = time.Minute
+	maxWarnedNames = 1000 // senders choose the names, so their number needs a limit
+)
+
+// worker is the innermost handler of a Mux.
+type worker struct {
+	routes map[string]*route
+	log    *slog.Logger
+
+	mu          sync.Mutex
+	warned      map[string]bool // the names that were logged since warnedSince
+	warnedSince time.Time
+}
+
+func (w *worker) handle(ctx context.Context, d *client.Delivery) error {
+	body, err := d.Body()
+	if err != nil {
+		return err
+	}
+	r := w.routes[d.Tag()]
+	if r == nil {
+		return w.decline(d, fmt.Errorf("unknown task %q", d.Tag()))
+	}
+	return r.call(ctx, d, body, w)
+}
+
+// decline returns the error for a job that this worker cannot run, but that a newer worker perhaps can.
+func (w *worker) decline(d *client.Delivery, why error) error {
+	if d.Attempt > maxPostponedAttempts {
+		d.LimitRetries(math.MaxInt) // the task's own limit is for runs of its function
+		return &declined{why, []error{ErrCannotRun}}
+	}
+	if w.shouldWarn(d.Tag()) {
+		w.log.Warn("postponed a job that this worker cannot run", "topic", d.Topic, "id", d.ID, "error", why,
+			"hint", "this is normal during a deployment; otherwise, programs that run different tasks need different topics")
+	}
+	delay := min(time.Duration(d.Attempt)*time.Second, maxPostponement)
+	return &declined{why, []error{ErrCannotRun, client.ErrPostpone(delay)}}
+}
+
+// declined has the text of one error, and matches others.
+type declined struct {
+	error
+	matches []error
+}
+
+func (e *declined) Unwrap() []error { return e.matches }
+
+// shouldWarn reports true once per name in each period of warnEvery.
+func (w *worker) shouldWarn(name string) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if time.Since(w.warnedSince) >= warnEvery {
+		w.warned, w.warnedSince = map[string]bool{}, time.Now()
+	}
+	if w.warned[name] || len(w.warned) == maxWarnedNames {
+		return false
+	}
+	w.warned[name] = true
+	return true
+}
+
+// storeResult attaches what a pointer points to, or the reason why it cannot be stored, to the ack of d.
+func (w *worker) storeResult(d *client.Delivery, pointer any) {
+	text, err := encode(pointer)
+	if err != nil {
+		d.DiscardResult("cannot encode the result: " + err.Error())
+	} else {
+		err = d.SetResult(text)
+	}
+	if err != nil {
+		w.log.Warn("discarded the result of a task", "task", d.Tag(), "id", d.ID, "error", err)
+	}
+}
